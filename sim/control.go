@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
+	"towtank/agent/netconf"
 	"towtank/datapath"
 	"towtank/sim/effects"
 	"towtank/sim/kube"
@@ -274,12 +275,17 @@ func (w *World) CNI(n *Node, c kubelet.Bare, done func(boundary.CNIReply)) error
 // CNIGC makes a GC call for a network: keep are the container ids that stay. conf is its configuration, "" that of the
 // nodes.
 func (w *World) CNIGC(n *Node, conf string, keep []string, done func(boundary.CNIReply)) {
-	req := &boundary.CNIRequest{Verb: boundary.CNIGC, Network: defaultNetwork, Valid: w.kubelet.Attachments(keep)}
-	if _, err := n.plugin(conf, boundary.CNIGC, req); err != nil {
+	req := &boundary.CNIRequest{
+		Verb: boundary.CNIGC, Network: kubelet.DefaultNetwork, Valid: w.kubelet.Collect(n.name, conf, keep),
+	}
+	ipam, err := n.plugin(conf, boundary.CNIGC, req)
+	if err != nil {
 		w.queue.Post("kubelet/"+n.name, "cni gc", func() { done(boundary.CNIReply{Err: err}) })
 		return
 	}
-	containers{w}.send(n, req, done)
+	netconf.Call(boundary.CNIGC, ipam, func(_ boundary.CNIVerb, _ *boundary.Given, done func(boundary.CNIReply)) {
+		containers{w}.send(n, req, done)
+	}, done)
 }
 
 // CNIStatus makes a STATUS call.

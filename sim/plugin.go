@@ -45,11 +45,11 @@ func (n *Node) plugin(conf string, verb boundary.CNIVerb, req *boundary.CNIReque
 	if !c.Delegates() {
 		return nil, nil
 	}
-	return n.delegate(conf, c, a), nil
+	return n.delegate(conf, c, req), nil
 }
 
 // delegate returns the IPAM plugin that a configuration names.
-func (n *Node) delegate(conf string, c *netconf.Config, a boundary.Attachment) netconf.IPAM {
+func (n *Node) delegate(conf string, c *netconf.Config, req *boundary.CNIRequest) netconf.IPAM {
 	return func(verb boundary.CNIVerb) (*boundary.Given, error) {
 		var s struct {
 			IPAM json.RawMessage `json:"ipam"`
@@ -64,7 +64,7 @@ func (n *Node) delegate(conf string, c *netconf.Config, a boundary.Attachment) n
 			return nil, fmt.Errorf("the simulator's model of %s: %w; allowed for host-local: subnet, ranges, routes, dns; "+
 				"for static: addresses, routes, dns", c.IPAM.Type, err)
 		}
-		return p.call(n, c.Name, a, verb)
+		return p.call(n, c.Name, req, verb)
 	}
 }
 
@@ -88,7 +88,7 @@ type ipamPlugin struct {
 	DNS json.RawMessage `json:"dns"` // passed on to the runtime, which the simulator's does not read
 }
 
-func (p *ipamPlugin) call(n *Node, network string, a boundary.Attachment, verb boundary.CNIVerb) (*boundary.Given,
+func (p *ipamPlugin) call(n *Node, network string, req *boundary.CNIRequest, verb boundary.CNIVerb) (*boundary.Given,
 	error) {
 	g := &boundary.Given{}
 	switch p.Type {
@@ -105,12 +105,17 @@ func (p *ipamPlugin) call(n *Node, network string, a boundary.Attachment, verb b
 		}
 		store := n.networks[network]
 		if verb == boundary.CNIDel {
-			store.Del(a)
+			store.Del(req.Attachment)
+		}
+		if verb == boundary.CNIGC {
+			for _, a := range store.Unused(req.Valid, nil) {
+				store.Del(a)
+			}
 		}
 		if verb != boundary.CNIAdd {
 			return nil, nil
 		}
-		ips, err := store.Add(a, nil)
+		ips, err := store.Add(req.Attachment, nil)
 		if err != nil {
 			return nil, fmt.Errorf("host-local: %w", err)
 		}

@@ -47,7 +47,8 @@ func (n *Node) otherPlugin(conf string, verb boundary.CNIVerb, s *sandbox, prev 
 	default:
 		return refused(errors.New("the simulator has no model of this plugin, only of ptp"))
 	}
-	given, err := n.delegate(conf, c, boundary.Attachment{ContainerID: s.ID, Ifname: s.Ifname})(verb)
+	req := &boundary.CNIRequest{Attachment: boundary.Attachment{ContainerID: s.ID, Ifname: s.Ifname}}
+	given, err := n.delegate(conf, c, req)(verb)
 	if err != nil {
 		return refused(err)
 	}

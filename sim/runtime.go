@@ -21,9 +21,6 @@ type sandbox = kubelet.Sandbox[*host.Netns]
 // containers is the kubelet.Shell of the simulator: Pods get simulated networks, and CNI calls go to simulated agents.
 type containers struct{ w *World }
 
-// defaultNetwork is the name of the network configuration that nodes have.
-const defaultNetwork = "towtank"
-
 // cniLimit is how long the runtime waits for an answer.
 const cniLimit = 2 * time.Minute
 
@@ -139,8 +136,8 @@ func (c containers) agent(verb boundary.CNIVerb, s *sandbox, conf string, prev *
 	done func(boundary.CNIReply)) {
 	ns, name, _ := strings.Cut(s.Pod, "/")
 	req := boundary.CNIRequest{
-		Attachment: boundary.Attachment{ContainerID: s.ID, Ifname: s.Ifname}, Netns: s.ID, Network: defaultNetwork,
-		PodNamespace: ns, PodName: name, PodUID: string(s.UID), PrevResult: prev,
+		Attachment: boundary.Attachment{ContainerID: s.ID, Ifname: s.Ifname}, Netns: s.ID,
+		Network: kubelet.DefaultNetwork, PodNamespace: ns, PodName: name, PodUID: string(s.UID), PrevResult: prev,
 	}
 	if s.Lost() {
 		req.Netns = ""

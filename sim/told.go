@@ -12,6 +12,8 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/datapath"
 	"towtank/sim/effects"
+	"towtank/sim/host"
+	"towtank/sim/kubelet"
 	"towtank/sim/packet"
 )
 
@@ -204,6 +206,9 @@ func (w *World) Exchange(p *packet.Packet) (Exchange, bool) {
 // RunningPods returns the Pods that have a network of their own and whose ADD was answered, sorted by
 // name.
 func (w *World) RunningPods() []string { return w.kubelet.Running() }
+
+// SecondaryInterfaces returns those that Pods use.
+func (w *World) SecondaryInterfaces() []*kubelet.Sandbox[*host.Netns] { return w.kubelet.Secondary() }
 
 // Answers reports whether a process listens on an address and port, and the machine whose network that
 // is: a node (of a Pod, the one that it runs on), or an external host.

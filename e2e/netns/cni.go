@@ -285,7 +285,7 @@ func (c *cluster) cni(t lang.CNI) error {
 	c.containers.do(func(k *kubelet.Kubelet[*box]) {
 		switch t.Op {
 		case "gc":
-			valid := attachments(k.Attachments(t.Keep))
+			valid := attachments(k.Collect(m.name, t.Settings, t.Keep))
 			var conf map[string]any
 			if conf, err = m.settings(t.Settings); err == nil {
 				conf["cniVersion"], conf["cni.dev/valid-attachments"] = cniVersion, valid

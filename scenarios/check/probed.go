@@ -34,6 +34,8 @@ func (c *Checker) Probed(f sim.Flow, r sim.Result) []Result {
 		res = c.probedService(&d, f, r)
 	} else if x := c.externalAt(f.To); x != nil && f.From.Pod != "" {
 		res = c.probedOutside(x, f, r, quiet)
+	} else if to := c.secondaryAt(f.To); to != nil {
+		res = c.probedSecondary(to, f, r, quiet)
 	} else {
 		res = c.probedPod(f, r, quiet)
 	}

@@ -32,6 +32,7 @@ const (
 	poolStream    // addresses of Pods from an IPPool
 	networkStream // network configurations
 	antreaStream  // nodes that Antrea's agent has left
+	crowdStream   // hundreds of Egress IPs
 )
 
 // generator makes one scenario.
@@ -146,6 +147,7 @@ func (g *generator) safetyPhase() {
 	n := min(g.between(minPhase, maxPhase), max(g.cfg.Steps-len(g.lines), 1))
 	g.startCanaries()
 	g.afterAntrea()
+	g.cniGC()
 	for end := len(g.lines) + n; len(g.lines) < end; {
 		g.begin(planStream)
 		a, before := g.choose(), len(g.lines)
@@ -192,6 +194,7 @@ func (g *generator) livenessPhase() {
 		g.begin(trafficStream)
 		g.probe()
 	}
+	g.secondaryProbes()
 }
 
 // settle adds a settle that is long enough for objects that were refused several times to be tried again.
@@ -228,6 +231,7 @@ func (g *generator) setup() {
 			g.add("label node/%s topology.kubernetes.io/zone=%s", n, pick(g, "a", "b"))
 		}
 	}
+	g.crowd()
 	g.shop()
 	g.namespaces = []string{"default", "shop"}
 	g.canaries()
@@ -239,6 +243,7 @@ func (g *generator) setup() {
 		if g.networks {
 			g.begin(workStream)
 			g.cniCall()
+			g.secondaryAdd()
 		}
 	}
 	for range g.between(1, 3) {

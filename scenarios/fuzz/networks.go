@@ -1,6 +1,7 @@
 package fuzz
 
 import (
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -68,4 +69,61 @@ func (g *generator) network(node, ifname string) string {
 // rangeOf returns a network of the k-th node, as host-local reads it.
 func rangeOf(subnet string, k int) string {
 	return `[{"subnet": "` + strings.ReplaceAll(subnet, "K", strconv.Itoa(k)) + `"}]`
+}
+
+// secondary is a secondary interface with a known address.
+type secondary struct{ pod, address string }
+
+// secondaryAdd makes a container with a secondary interface. All of these have addresses of one subnet, so only their
+// VLANs and uplinks decide who reaches whom.
+func (g *generator) secondaryAdd() {
+	g.counter++
+	s := secondary{fmt.Sprintf("default/cni%d", g.counter), fmt.Sprintf("10.61.%d.%d", g.counter>>8, g.counter&0xff)}
+	prefix := s.address + "/16"
+	if !g.opts.IPv4() {
+		s.address = fmt.Sprintf("fd00:61::%x", g.counter)
+		prefix = s.address + "/64"
+	}
+	file := fmt.Sprintf("static-%d.json", g.counter)
+	g.files = append(g.files, lang.Manifest{Name: file, Data: fmt.Appendf(nil,
+		`{"name": "static", "vlan": %d, "uplink": %q, "ipam": {"type": "static", "addresses": [{"address": %q}]}}`+"\n",
+		pick(g, 7, 8, 8, 8), pick(g, "", "eth1", "eth1"), prefix)})
+	first := fmt.Sprintf("c%d %s node=%s", g.counter, s.pod, g.node())
+	for _, c := range []string{first, first + " ifname=net1 conf=" + file} {
+		g.containers = append(g.containers, c)
+		g.add("cni add %s", c)
+	}
+	g.secondaries = append(g.secondaries, s)
+}
+
+// secondaryProbes adds probes between the newest secondary interfaces: older ones are likely to be gone.
+func (g *generator) secondaryProbes() {
+	newest := g.secondaries[max(0, len(g.secondaries)-4):]
+	for i, s := range newest {
+		g.add("probe %s -> %s", s.pod, newest[(i+1)%len(newest)].address)
+	}
+}
+
+// cniGC may have the runtime lose a container, and ask for the garbage collection of its network. CNI allows no other
+// call at the same time, so this is the first step of a phase. Faults of that phase hit the removal that follows.
+func (g *generator) cniGC() {
+	g.begin(networkStream)
+	if len(g.containers) == 0 || len(g.agents) > 0 || !g.chance(30) {
+		return
+	}
+	lost := pick(g, g.containers...)
+	w := strings.Fields(lost)
+	valid := []string{"-"}
+	for _, c := range g.containers {
+		if id := strings.Fields(c)[0]; id != w[0] && !slices.Contains(valid, id) {
+			valid = append(valid, id)
+		}
+	}
+	conf := ""
+	if i := strings.Index(lost, " conf="); i >= 0 {
+		conf = lost[i:]
+	}
+	g.add("cni gc %s %s%s expect ok", strings.Join(valid, ","), w[2], conf)
+	g.add("cni check %s expect error", lost)
+	g.containers = remove(g.containers, lost)
 }

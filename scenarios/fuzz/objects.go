@@ -320,6 +320,31 @@ func (g *generator) egressWrite(e *egress) {
 			pick(g, "v1beta1", "v1beta1", "v1beta1", "v1alpha2"), e.name, to, where, band))
 }
 
+// crowd may give the first node about 255 Egress IPs, so that marks of later ones need more than eight bits.
+func (g *generator) crowd() {
+	was := g.rng
+	defer func() { g.rng = was }()
+	g.begin(crowdStream)
+	if !g.chance(2) || g.weights[topicEgress] == 0 || g.antrea || g.cfg.Profile == realProfile {
+		return
+	}
+	cidr := "172.18.2.0/23"
+	if !g.opts.IPv4() {
+		cidr = "fd00:18::2:0/119"
+	}
+	text := fmt.Sprintf("apiVersion: crd.antrea.io/v1beta1\nkind: ExternalIPPool\nmetadata: {name: crowd}\n"+
+		"spec: {ipRanges: [{cidr: %q}], nodeSelector: {matchLabels: {kubernetes.io/hostname: n1}}}\n", cidr)
+	const each = 16 // the most that an Egress may have
+	for left := g.between(254, 260); left > 0; left -= each {
+		text += fmt.Sprintf("---\napiVersion: crd.antrea.io/v1beta1\nkind: Egress\nmetadata: {name: crowd%d}\n"+
+			"spec: {appliedTo: {podSelector: {matchLabels: {app: none}}}, externalIPPools: [crowd%s]}\n",
+			left, strings.Repeat(", crowd", min(left, each)-1))
+	}
+	g.add("annotate node/n1 node.antrea.io/max-egress-ips=1000")
+	g.apply("crowd", text)
+	g.add("settle")
+}
+
 // somePool returns the name of a pool. If the pool does not exist, it is made first.
 func (g *generator) somePool() string {
 	name := pick(g, "pool-a", "pool-b")

@@ -25,6 +25,7 @@ type cluster struct {
 	counter                      int
 	workloads                    []string // KIND NS/NAME of Deployments and StatefulSets
 	containers                   []string // containers made by cni steps: ID NS/NAME node
+	secondaries                  []secondary
 	canary, canariesUnready      bool
 	canaryStreams                []string
 	gentle                       bool // no fault of this scenario may cost Pods that no step touches a packet
@@ -58,6 +59,7 @@ var podActions = []action{
 	}},
 	{topicPods, 1, workStream, nil, (*generator).workload},
 	{topicCNI, 0.7, workStream, nil, (*generator).cniCall},
+	{topicCNI, 0.7, workStream, func(g *generator) bool { return g.networks }, (*generator).secondaryAdd},
 }
 
 func (g *generator) hasPod() bool { return len(g.podOrder) > 0 }

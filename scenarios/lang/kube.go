@@ -181,7 +181,7 @@ type CNI struct {
 	// ID is the container id of add, del and check.
 	ID  string
 	Pod PodRef
-	// Keep are the ids of the containers that gc must not remove.
+	// Keep are the ids of the containers that gc must not remove; "-" stands for all that the kubelet has started.
 	Keep []string
 	Node NodeRef
 	// IfName is the name of the interface; empty stands for eth0.
@@ -221,7 +221,7 @@ func containerIDs(v *[]string) part {
 		name: "ID,…|none",
 		read: func(_, w string) (err error) {
 			if w != "none" {
-				*v, err = splitList(w, func(id string) (string, error) { return id, checkContainerID(id) })
+				*v, err = splitList(w, func(id string) (string, error) { return id, checkContainer(id) })
 			}
 			return err
 		},

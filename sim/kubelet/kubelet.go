@@ -82,7 +82,7 @@ type Sandbox[N comparable] struct {
 	Net           N                   // zero: lost with its node
 	Result        *boundary.CNIResult // nil until an ADD was answered
 	deleting      bool
-	ended         bool // a step of the scenario made a DEL: as with any, the processes have ended before
+	ended         bool // a step of the scenario made a DEL or a GC: the processes have ended before
 	order         int  // in which they were made
 	// others are secondary interfaces of the container, in the order in which they were added.
 	others  []*Sandbox[N]
@@ -254,11 +254,13 @@ func (k *Kubelet[N]) newSandbox(id, key, node, ifname string) *Sandbox[N] {
 	return s
 }
 
+// ownPrefix begins the ids of containers that the kubelet starts. Scenarios give theirs other ids.
+const ownPrefix = "kubelet-"
+
 func (k *Kubelet[N]) start(r *pod[N]) {
 	r.starting = true
 	k.next++
-	// not a name that a scenario gives
-	s := k.newSandbox(fmt.Sprintf("kubelet-%d", k.next), r.key, r.node, boundary.FirstInterface)
+	s := k.newSandbox(fmt.Sprint(ownPrefix, k.next), r.key, r.node, boundary.FirstInterface)
 	r.sandbox = s
 	k.shell.Call(boundary.CNIAdd, s, func(reply boundary.CNIReply) {
 		if k.byID[s.ID] != s || s.Lost() {

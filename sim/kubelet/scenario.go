@@ -1,6 +1,7 @@
 package kubelet
 
 import (
+	"encoding/json"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -177,16 +178,48 @@ func (s *Sandbox[N]) other(ifname string, add bool) *Sandbox[N] {
 	return o
 }
 
-// Attachments returns the interfaces of containers, as a GC call names those that stay.
-func (k *Kubelet[N]) Attachments(ids []string) []boundary.Attachment {
-	out := []boundary.Attachment{}
+// Collect returns the interfaces of the containers that a GC call names as valid; "-" stands for all that the kubelet
+// has started. The node's other interfaces on the network that conf describes are not in use any more.
+func (k *Kubelet[N]) Collect(node, conf string, ids []string) []boundary.Attachment {
+	valid := []boundary.Attachment{}
 	for _, id := range ids {
-		s := k.byID[id]
-		if s == nil {
-			s = &Sandbox[N]{Ifname: boundary.FirstInterface}
+		if id != "-" && k.byID[id] == nil {
+			valid = append(valid, boundary.Attachment{ContainerID: id, Ifname: boundary.FirstInterface})
 		}
-		for _, i := range append([]*Sandbox[N]{s}, s.others...) {
-			out = append(out, boundary.Attachment{ContainerID: id, Ifname: i.Ifname})
+	}
+	for _, id := range slices.Sorted(maps.Keys(k.byID)) {
+		s := k.byID[id]
+		stays := slices.Contains(ids, id) || slices.Contains(ids, "-") && strings.HasPrefix(id, ownPrefix)
+		for _, i := range s.interfaces() {
+			if stays {
+				valid = append(valid, boundary.Attachment{ContainerID: id, Ifname: i.Ifname})
+			} else if s.Node == node && networkName(i.Conf) == networkName(conf) {
+				i.ended = true
+			}
+		}
+	}
+	return valid
+}
+
+// DefaultNetwork is the name of the network configuration that nodes have.
+const DefaultNetwork = "towtank"
+
+func networkName(conf string) string {
+	c := struct{ Name string }{DefaultNetwork}
+	_ = json.Unmarshal([]byte(conf), &c) // the plugin reports what is wrong with it
+	return c.Name
+}
+
+func (s *Sandbox[N]) interfaces() []*Sandbox[N] { return append([]*Sandbox[N]{s}, s.others...) }
+
+// Secondary returns the secondary interfaces that are in use.
+func (k *Kubelet[N]) Secondary() []*Sandbox[N] {
+	var out []*Sandbox[N]
+	for _, s := range k.Sandboxes() {
+		for _, i := range s.interfaces() {
+			if i.Ifname != boundary.FirstInterface && !s.deleting && i.Runs() {
+				out = append(out, i)
+			}
 		}
 	}
 	return out
