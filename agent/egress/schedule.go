@@ -41,8 +41,13 @@ func schedule(t *tables.Tables) map[netip.Addr]string {
 		if serviceip.IsService(e) {
 			nodes = t.Balancing(e.Name, nodes)
 		}
-		nodes = mayHold(t, open, nodes)
-		for _, n := range byStanding(t, e, ips, preference(ips[0], nodes)) {
+		nodes = preference(ips[0], mayHold(t, open, nodes))
+		for _, ip := range ips { // a node that has one of them for an older Egress comes first
+			if i := slices.Index(nodes, out[ip]); i > 0 {
+				nodes = slices.Insert(slices.Delete(nodes, i, i+1), 0, out[ip])
+			}
+		}
+		for _, n := range byStanding(t, e, ips, nodes) {
 			if used[n]+len(open) <= capacity(t, n) {
 				node = n
 				used[n] += len(open)
