@@ -3,6 +3,7 @@
 package linux
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -43,32 +44,51 @@ func entryOf(f *netlink.ConntrackFlow) datapath.ConntrackEntry {
 	}
 }
 
+// flushes are the calls of FlushConntrack that wait for the worker.
+type flushes struct {
+	tuples []datapath.Tuple
+	done   []func(error)
+}
+
+// FlushConntrack implements datapath.Host. A flush reads the kernel's whole table, and no Pod is wired meanwhile. So
+// calls that wait at the same time share one reading, and its error.
 func (h *Host) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
+	h.mu.Lock()
+	h.flushes = flushes{append(h.flushes.tuples, tuples...), append(h.flushes.done, done)}
+	first := len(h.flushes.done) == 1
+	h.mu.Unlock()
+	if !first {
+		return
+	}
 	h.do(func() {
-		var errs []error
-		byFamily := map[int]matcher{}
-		for _, t := range tuples {
-			a := t.Frontend.Addr()
-			if !a.IsValid() {
-				a = t.Source
-			}
-			if !a.IsValid() {
-				a = t.As
-			}
-			fam := family(a)
-			byFamily[fam] = append(byFamily[fam], t)
+		h.mu.Lock()
+		all := h.flushes
+		h.flushes = flushes{}
+		h.mu.Unlock()
+		err := flush(all.tuples)
+		for _, done := range all.done {
+			h.cfg.Post(func() { done(err) })
 		}
-		for _, fam := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
-			if len(byFamily[fam]) == 0 {
-				continue
-			}
-			if _, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, netlink.InetFamily(fam),
-				byFamily[fam]); err != nil && !errors.Is(err, unix.ENOENT) {
-				errs = append(errs, fmt.Errorf("flush conntrack: %w", err))
-			}
-		}
-		h.cfg.Post(func() { done(errors.Join(errs...)) })
 	})
+}
+
+func flush(tuples []datapath.Tuple) error {
+	var errs []error
+	byFamily := map[int]matcher{}
+	for _, t := range tuples {
+		fam := family(cmp.Or(t.Frontend.Addr(), t.Source, t.As))
+		byFamily[fam] = append(byFamily[fam], t)
+	}
+	for _, fam := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
+		if len(byFamily[fam]) == 0 {
+			continue
+		}
+		if _, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, netlink.InetFamily(fam),
+			byFamily[fam]); err != nil && !errors.Is(err, unix.ENOENT) {
+			errs = append(errs, fmt.Errorf("flush conntrack: %w", err))
+		}
+	}
+	return errors.Join(errs...)
 }
 
 func (h *Host) DumpConntrack(done func([]datapath.ConntrackEntry, error)) {

@@ -16,10 +16,7 @@ import (
 // Entries are selected by what a tuple names, and by nothing else: by the source alone of a Pod whose address outside
 // is another one now, by the frontend alone of a Service port that went. Those beside it stay.
 func TestFlushConntrack(t *testing.T) {
-	if _, err := exec.LookPath("conntrack"); err != nil && os.Getenv("TOWTANK_ROOT") != "1" {
-		t.Skip("needs conntrack") // a developer's machine; CI sets TOWTANK_ROOT=1, goes on, and fails where conntrack is called
-	}
-	n := start(t)
+	n := withConntrack(t)
 	const udp, icmp, icmp6 = 17, 1, 58
 	source := func(s string) netip.Addr { return netip.MustParseAddr(s) }
 	to := netip.MustParseAddrPort
@@ -79,6 +76,35 @@ func TestFlushConntrack(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Flushes that wait together share one reading of the table. Each still removes its entries, and is answered.
+func TestFlushesAtOnce(t *testing.T) {
+	n := withConntrack(t)
+	const pods = 20
+	for i := range pods + 1 {
+		n.run("conntrack", "-I", "-t", "100", "-p", "udp", "-s", fmt.Sprint("10.10.1.", i), "-d", "172.18.0.101",
+			"--sport", "40000", "--dport", "53")
+	}
+	answers := 0
+	for i := range pods {
+		n.FlushConntrack([]datapath.Tuple{{Source: netip.AddrFrom4([4]byte{10, 10, 1, byte(i)})}}, func(err error) {
+			if answers++; err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	n.until("all flushes are answered", func() bool { return answers == pods })
+	if got, want := n.conntrack(), []string{"udp 10.10.1.20 172.18.0.101"}; !slices.Equal(got, want) {
+		t.Errorf("left are %v, want %v", got, want)
+	}
+}
+
+func withConntrack(t *testing.T) *node {
+	if _, err := exec.LookPath("conntrack"); err != nil && os.Getenv("TOWTANK_ROOT") != "1" {
+		t.Skip("needs conntrack") // a developer's machine; CI sets TOWTANK_ROOT=1, and fails without it
+	}
+	return start(t)
 }
 
 // conntrack returns protocol, source and destination of all entries, sorted.

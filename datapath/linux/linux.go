@@ -67,10 +67,11 @@ type Host struct {
 	// restored is until when iptables-restore ran last for us, or may run, as sinceStart.
 	restored atomic.Int64
 
-	mu   sync.Mutex
-	wake *sync.Cond
-	work []func()
-	stop bool
+	mu      sync.Mutex
+	wake    *sync.Cond
+	work    []func()
+	flushes flushes
+	stop    bool
 }
 
 // Open starts the worker in the namespace.
