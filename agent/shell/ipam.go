@@ -76,6 +76,15 @@ func (i *IPAM) Add(a boundary.Attachment, done func([]netip.Prefix, error)) {
 	}()
 }
 
+// lookedUp is a store in which the addresses of an attachment were looked up already. That reads the files of all Pods,
+// and the allocator would do it again for each family.
+type lookedUp struct {
+	*disk.Store
+	have []net.IP
+}
+
+func (s lookedUp) GetByID(string, string) []net.IP { return s.have }
+
 func (i *IPAM) one(s *disk.Store, a boundary.Attachment, c netip.Prefix, n int, have []net.IP) (netip.Addr, error) {
 	for _, h := range have {
 		if ip, ok := netip.AddrFromSlice(h); ok && c.Contains(ip.Unmap()) {
@@ -86,7 +95,7 @@ func (i *IPAM) one(s *disk.Store, a boundary.Attachment, c netip.Prefix, n int, 
 	if err != nil {
 		return netip.Addr{}, err
 	}
-	got, err := allocator.NewIPAllocator(set, s, n).Get(a.ContainerID, a.Ifname, nil)
+	got, err := allocator.NewIPAllocator(set, lookedUp{s, have}, n).Get(a.ContainerID, a.Ifname, nil)
 	if err != nil {
 		return netip.Addr{}, err
 	}

@@ -56,7 +56,8 @@ type Client struct {
 	cfgWaiters []cfgWaiter
 }
 
-type row map[string]json.RawMessage
+// row has its columns decoded: each update looks at all ports.
+type row map[string]any
 
 type cfgWaiter struct {
 	cfg  int64

@@ -28,14 +28,10 @@ func wireUUID(id string) any    { return []any{"uuid", id} }
 func wireNamed(name string) any { return []any{"named-uuid", name} }
 
 // atoms returns the values of a column: of a set, or the only one; a uuid is its text.
-func atoms(raw json.RawMessage) []any {
-	var v any
-	if json.Unmarshal(raw, &v) != nil {
-		return nil
-	}
-	list, ok := v.([]any)
+func atoms(column any) []any {
+	list, ok := column.([]any)
 	if !ok {
-		return []any{v}
+		return []any{column}
 	}
 	if len(list) != 2 {
 		return nil
@@ -57,8 +53,8 @@ func atoms(raw json.RawMessage) []any {
 	return nil
 }
 
-func textOf(raw json.RawMessage) string {
-	for _, a := range atoms(raw) {
+func textOf(column any) string {
+	for _, a := range atoms(column) {
 		if s, ok := a.(string); ok {
 			return s
 		}
@@ -67,8 +63,8 @@ func textOf(raw json.RawMessage) string {
 }
 
 // numberOf returns the number in a column, 0 if it is empty.
-func numberOf(raw json.RawMessage) int64 {
-	for _, a := range atoms(raw) {
+func numberOf(column any) int64 {
+	for _, a := range atoms(column) {
 		if n, ok := a.(float64); ok {
 			return int64(n)
 		}
@@ -76,9 +72,9 @@ func numberOf(raw json.RawMessage) int64 {
 	return 0
 }
 
-func textsOf(raw json.RawMessage) []string {
+func textsOf(column any) []string {
 	var out []string
-	for _, a := range atoms(raw) {
+	for _, a := range atoms(column) {
 		if s, ok := a.(string); ok {
 			out = append(out, s)
 		}
@@ -87,16 +83,16 @@ func textsOf(raw json.RawMessage) []string {
 }
 
 // mapOf returns the pairs of a map column.
-func mapOf(raw json.RawMessage) map[string]string {
-	var v []json.RawMessage
+func mapOf(column any) map[string]string {
 	out := map[string]string{}
-	if json.Unmarshal(raw, &v) != nil || len(v) != 2 {
+	tagged, _ := column.([]any)
+	if len(tagged) != 2 {
 		return out
 	}
-	var pairs [][2]string
-	if json.Unmarshal(v[1], &pairs) == nil {
-		for _, p := range pairs {
-			out[p[0]] = p[1]
+	pairs, _ := tagged[1].([]any)
+	for _, p := range pairs {
+		if pair, _ := p.([]any); len(pair) == 2 {
+			out[textOf(pair[0])] = textOf(pair[1])
 		}
 	}
 	return out
