@@ -1,8 +1,11 @@
 package shell
 
 import (
+	"bufio"
 	"fmt"
+	"io"
 	"net"
+	"net/http"
 	"os"
 	"strconv"
 	"time"
@@ -47,6 +50,26 @@ func pingSoon() error {
 	return nil
 }
 
+// bufferedWatches reads watches in large pieces. client-go reads one event at a time, and HTTP/2 then sends a window
+// update for every 4 KB: thousands of packets when an agent starts.
+type bufferedWatches struct{ next http.RoundTripper }
+
+const watchBufferBytes = 128 << 10
+
+func (t bufferedWatches) RoundTrip(req *http.Request) (*http.Response, error) {
+	resp, err := t.next.RoundTrip(req)
+	if err == nil && req.URL.Query().Has("watch") {
+		resp.Body = struct {
+			io.Reader
+			io.Closer
+		}{bufio.NewReaderSize(resp.Body, watchBufferBytes), resp.Body}
+	}
+	return resp, err
+}
+
+// WrappedRoundTripper lets client-go find the connections.
+func (t bufferedWatches) WrappedRoundTripper() http.RoundTripper { return t.next }
+
 // Clients are a process's ways to the API server.
 type Clients struct {
 	Config   *rest.Config
@@ -66,6 +89,7 @@ func Connect(kubeconfig, component, host string) (*Clients, error) {
 	}
 	c.Config.QPS, c.Config.Burst = apiQPS, apiBurst
 	c.Config.Dial = (&net.Dialer{Timeout: dialTimeout, KeepAlive: pingAfter}).DialContext
+	c.Config.Wrap(func(next http.RoundTripper) http.RoundTripper { return bufferedWatches{next} })
 	if err := pingSoon(); err != nil {
 		return nil, err
 	}

@@ -4,14 +4,16 @@ package stream
 import (
 	"fmt"
 	"net"
+	"slices"
 	"sync"
 	"time"
 )
 
-const (
-	chunk    = 64 << 10 // bytes of one write: what a deadline is for
-	keepSize = 1 << 20  // bytes of a buffer that is kept for the next time
-)
+// chunk is the size of one write, in bytes: what a deadline is for.
+const chunk = 64 << 10
+
+// scratches are buffers in which senders make their messages.
+var scratches = sync.Pool{New: func() any { return new([]byte) }}
 
 // Writer is a queue in front of a connection. A goroutine writes what was queued, so that nobody who sends, or
 // reads from the same connection, waits for the other side to read.
@@ -22,10 +24,9 @@ type Writer struct {
 	failed   func(error)
 	wake     chan struct{}
 
-	mu      sync.Mutex // never held while anything is written
-	queue   []byte
-	writing int // bytes of the queue before this one that are not written yet
-	spare   []byte
+	mu      sync.Mutex // never held while a message is made or written
+	queue   [][]byte   // in pieces, so that a long queue is not copied when it grows
+	queued  int        // bytes that are not written yet
 	stopped bool
 }
 
@@ -39,20 +40,26 @@ func NewWriter(c net.Conn, timeout time.Duration, progress func(), failed func(e
 }
 
 // Send queues what f appends to its argument. An error of f queues nothing and is returned; after Stop nothing is
-// queued. f must not send.
+// queued.
 func (w *Writer) Send(f func([]byte) ([]byte, error)) error {
+	scratch := scratches.Get().(*[]byte)
+	defer scratches.Put(scratch)
+	b, err := f((*scratch)[:0])
+	if err != nil {
+		return err
+	}
+	*scratch = b
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.stopped {
 		return net.ErrClosed
 	}
-	n := len(w.queue)
-	b, err := f(w.queue)
-	if err != nil {
-		w.queue = w.queue[:n]
-		return err
+	if last := len(w.queue) - 1; last >= 0 && len(w.queue[last])+len(b) <= chunk {
+		w.queue[last] = append(w.queue[last], b...)
+	} else {
+		w.queue = append(w.queue, slices.Clone(b))
 	}
-	w.queue = b
+	w.queued += len(b)
 	w.signal()
 	return nil
 }
@@ -61,7 +68,7 @@ func (w *Writer) Send(f func([]byte) ([]byte, error)) error {
 func (w *Writer) Queued() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return len(w.queue) + w.writing
+	return w.queued
 }
 
 // Stop drops what is queued and ends the goroutine. A write under way ends when the connection is closed.
@@ -82,39 +89,35 @@ func (w *Writer) signal() {
 func (w *Writer) run() {
 	for range w.wake {
 		w.mu.Lock()
-		b, stopped := w.queue, w.stopped
-		w.queue, w.spare, w.writing = w.spare, nil, len(b)
+		pieces, stopped := w.queue, w.stopped
+		w.queue = nil
 		w.mu.Unlock()
 		if stopped {
 			return
 		}
-		if err := w.write(b); err != nil {
+		if err := w.write(pieces); err != nil {
 			w.failed(err)
 			return
-		}
-		if cap(b) <= keepSize {
-			w.mu.Lock()
-			w.spare = b[:0]
-			w.mu.Unlock()
 		}
 	}
 }
 
-func (w *Writer) write(b []byte) error {
-	for len(b) > 0 {
-		n := min(len(b), chunk)
-		if err := w.c.SetWriteDeadline(time.Now().Add(w.timeout)); err != nil {
-			return err
-		}
-		if _, err := w.c.Write(b[:n]); err != nil {
-			return fmt.Errorf("write: %w", err)
-		}
-		b = b[n:]
-		w.mu.Lock()
-		w.writing = len(b)
-		w.mu.Unlock()
-		if n == chunk && w.progress != nil {
-			w.progress()
+func (w *Writer) write(pieces [][]byte) error {
+	written := 0
+	for _, piece := range pieces {
+		for b := range slices.Chunk(piece, chunk) {
+			if err := w.c.SetWriteDeadline(time.Now().Add(w.timeout)); err != nil {
+				return err
+			}
+			if _, err := w.c.Write(b); err != nil {
+				return fmt.Errorf("write: %w", err)
+			}
+			w.mu.Lock()
+			w.queued -= len(b)
+			w.mu.Unlock()
+			if written += len(b); written >= chunk && w.progress != nil {
+				w.progress()
+			}
 		}
 	}
 	return nil
