@@ -2,11 +2,12 @@
 # What traffic loses on bad days in the cluster of "make cluster": with kube-proxy and Debian's CNI plugins, and then
 # with Towtank. docs/bad-days.md has what came of it. It fails if Towtank is worse.
 #
-#   sudo make bad-days                                        all days, about an hour
+#   sudo make bad-days                                        all days, about two hours
 #   sudo make bad-days NETWORKS=towtank DAYS="agents reboot"  some; for the others the list keeps what it has
 #
-#   MINUTES=10   for how long the API server is away (3)        PODS=1000   how many are made and deleted in all (1000)
-#   BEFORE=v0.1  the commit that is updated from (HEAD~20)
+#   MINUTES=3    for how long the API server is away (10)
+#   BEFORE=v0.1  the commit that is updated from (HEAD~1)
+#   OVS=pod      Open vSwitch runs in Pods: that is for DAYS=ovs_pod
 #   KEEP=1       takes the cluster that is there, and leaves it
 set -euo pipefail
 cd "$(dirname "$0")"
@@ -14,7 +15,8 @@ cache=${TOWTANK_CACHE:-/var/cache/towtank}
 state=/var/lib/towtank-cluster
 network=192.168.77
 egress=$network.150
-days=${DAYS:-quiet agents update api switch certificates reboot disk crowd}
+all="quiet agents update clock api switch certificates reboot disk crowd churn"
+days=${DAYS:-$all}
 crowd=180
 here=1 # the node with the Pod that asks
 there=2
@@ -181,11 +183,29 @@ agents() {
   sleep 10
 }
 
+# release TAG updates the agents and then the controller. Old and new ones work together in between.
+release() {
+  agents set image daemonset/towtank-agent "*=towtank:$1"
+  [ "$NETWORK" = towtank ] || return 0
+  ./kubectl -n kube-system set image deployment/towtank-controller "*=towtank:$1" >/dev/null
+  ./kubectl -n kube-system rollout status --timeout=3m deployment/towtank-controller >/dev/null
+}
+
 update() {
-  local tag
-  for tag in before 0.1; do
-    agents set image daemonset/towtank-agent "install-cni=towtank:$tag" "agent=towtank:$tag"
-  done
+  release before
+  release 0.1
+}
+
+# All namespaces share the machine's clock, which is not ours to set. So this day has programs with a clock of their
+# own: see build_clock.
+clock() {
+  local took
+  release clock
+  sleep 30
+  took=$(within 300 "Pods that were made with the clocks set back" scale 10)
+  measured "$took s until 10 new Pods are ready"
+  scale 0
+  release 0.1
 }
 
 certificates() {
@@ -194,7 +214,7 @@ certificates() {
 }
 
 api() {
-  local server net p took minutes=${MINUTES:-3}
+  local server net p took minutes=${MINUTES:-10}
   local end=$((SECONDS + minutes * 60))
   server=$(cat "$state/apiserver.pid")
   kill -STOP "$server"
@@ -211,19 +231,20 @@ api() {
   sleep 20
 }
 
-# Only Towtank needs it. With OVS=pod a new Open vSwitch is rolled out.
 switch() {
   local i
   for i in $here $there; do
-    if [ "${OVS:-}" = pod ]; then
-      ./kubectl -n kube-system delete pod -l app.kubernetes.io/component=ovs \
-        --field-selector "spec.nodeName=node$i" >/dev/null
-      sleep 1
-      ./kubectl -n kube-system wait pod -l app.kubernetes.io/component=ovs --for=condition=Ready --timeout=2m >/dev/null
-      sleep 10
-      continue
-    fi
     ./node "$i" sh -c 'kill -SEGV $(cat /run/openvswitch/ovs-vswitchd.pid)' # what its monitor takes for a crash
+    sleep 10
+  done
+}
+
+ovs_pod() {
+  local i pods=(pod -n kube-system -l app.kubernetes.io/component=ovs)
+  for i in $here $there; do
+    ./kubectl delete "${pods[@]}" --field-selector "spec.nodeName=node$i" >/dev/null
+    sleep 1
+    ./kubectl wait "${pods[@]}" --for=condition=Ready --timeout=2m >/dev/null
     sleep 10
   done
 }
@@ -245,36 +266,70 @@ disk() {
   sleep 30
   mount -o remount,size=50% "$own"
   ./node "$there" mount -o remount,size=50% /run
-  took=$(within 300 "Pods that were made with a full disk" crowd_is 10True)
+  took=$(within 300 "Pods that were made with a full disk" scale 10)
   measured "$took s until all Pods are ready, from when there is room"
-  ./kubectl scale deployment/crowd --replicas=0 >/dev/null
-  within 120 "Pods do not go" crowd_is "" >/dev/null
+  scale 0
 }
 
-# crowd_is 180True: so many Pods are there, and all are ready. "" if none is there.
-crowd_is() {
-  local pods ready='{range .items[*]}{.status.conditions[?(@.type=="Ready")].status}{"\n"}{end}'
-  pods=$(./kubectl get pods -l app=crowd -o "jsonpath=$ready") &&
-    [ "$(printf %s "$pods" | sort | uniq -c | tr -d ' \n')" = "$1" ]
+# scale N waits until the crowd has so many Pods, and all are ready.
+scale() {
+  ./kubectl scale deployment/crowd --replicas="$1" >/dev/null
+  if [ "$1" = 0 ]; then
+    within 600 "Pods are deleted" no_crowd >/dev/null
+  else
+    ./kubectl wait deployment/crowd --for=jsonpath='{.status.readyReplicas}'="$1" --timeout=10m >/dev/null
+  fi
+}
+
+no_crowd() {
+  sleep 2 # to ask takes processor time from them
+  [ -z "$(./kubectl get pods -l app=crowd -o name)" ]
 }
 
 crowd() {
-  local i took first=yes before after
-  before=$(uses)
-  for i in $(seq 1 "$crowd" "${PODS:-1000}"); do
-    ./kubectl scale deployment/crowd --replicas="$crowd" >/dev/null
-    took=$(within 900 "$crowd Pods at once" ./kubectl wait deployment/crowd \
-      --for=jsonpath='{.status.readyReplicas}'="$crowd" --timeout=900s)
-    [ -z "$first" ] || measured "$took s until $crowd Pods are ready that are made at once"
-    first=
-    ./kubectl scale deployment/crowd --replicas=0 >/dev/null
-    within 600 "$crowd Pods are deleted" ./kubectl wait pod -l app=crowd --for=delete --timeout=600s >/dev/null
-  done
-  sleep 10
-  after=$(uses)
-  measured "$(((${after% *} - ${before% *}) / 1024)) MiB more memory of the agent afterwards"
-  measured "$((${after#* } - ${before#* })) files more open in it"
+  local took
+  took=$(within 600 "$crowd Pods at once" scale "$crowd")
+  measured "$took s until all are ready"
+  took=$(within 600 "$crowd Pods are deleted" scale 0)
+  measured "$took s until all are deleted"
 }
+
+# churn makes and deletes 1,000 Pods. With Towtank that is spread over an hour, to see whether the agent grows, and
+# because kubelet gives it a new token only after 48 minutes. kube-proxy has no token here.
+churn() {
+  local round began=$SECONDS before after pid old
+  pid=$(agent "$there")
+  [ "$NETWORK" = reference ] || old=$(token "$pid")
+  for round in $(seq 50); do
+    churn_round "crowd-$round"
+    while [ "$NETWORK" = towtank ] && [ $SECONDS -lt $((began + round * 72)) ]; do sleep 1; done
+    [ "$round" != 4 ] || before=$(uses)
+  done
+  [ "$(agent "$there")" = "$pid" ] || fail "churn: the agent was restarted"
+  [[ $NETWORK = reference || $(token "$pid") != "$old" ]] || fail "churn: the agent's token was not renewed"
+  after=$(uses)
+  say "KiB and open files of the agent: $before at first, $after now"
+  measured "$(((${after% *} - ${before% *}) / 1024)) MiB more memory of the agent than after the first 80 Pods"
+  measured "$((${after#* } - ${before#* })) files more open files"
+}
+
+# churn_round NAME makes and deletes 20 Pods, with a Service and an Egress for them.
+churn_round() {
+  ./kubectl expose deployment/crowd --name="$1" --port=53 --protocol=UDP >/dev/null
+  [ "$NETWORK" = reference ] || ./kubectl create -f - >/dev/null <<S
+apiVersion: crd.antrea.io/v1beta1
+kind: Egress
+metadata: {name: $1}
+spec: {appliedTo: {podSelector: {matchLabels: {app: crowd}}}, egressIP: $network.$there}
+S
+  scale 20
+  scale 0
+  ./kubectl delete service "$1" >/dev/null
+  [ "$NETWORK" = reference ] || ./kubectl delete egress "$1" >/dev/null
+}
+
+# token PID prints a checksum of the token of the agent on the other node.
+token() { ./node "$there" sha256sum "/proc/$1/root/run/secrets/kubernetes.io/serviceaccount/token"; }
 
 # uses prints the memory of the agent on the other node in KiB, and how many files it has open.
 uses() {
@@ -288,7 +343,7 @@ uses() {
 run() {
   day=$1
   results=$cache/bad-days/$NETWORK/$day
-  [ "$day $NETWORK" != "switch reference" ] || return 0
+  [[ $NETWORK = towtank || ! $day =~ ^(switch|ovs_pod|clock)$ ]] || return 0
   rm -rf "$results"
   mkdir -p "$results"
   say "$NETWORK: $day"
@@ -303,6 +358,31 @@ run() {
   if [ "$day" = reboot ]; then ./kubectl patch service answer -p "${policy//Local/Cluster}" >/dev/null; fi
 }
 
+# build_before makes the image towtank:before of an earlier commit.
+build_before() (
+  source=$(mktemp -d)
+  trap 'rm -rf "$source"' EXIT
+  git -C ../.. archive "${BEFORE:-HEAD~1}" | tar -x -C "$source"
+  SOURCE=$source TAG=before ./build.sh
+)
+
+# build_clock makes the image towtank:clock with a copy of Go whose wall clock goes back an hour every 20 s. The
+# monotonic clock goes on, as it does when somebody sets the time.
+build_clock() (
+  root=$(mktemp -d)
+  trap 'rm -rf "$root"' EXIT
+  cp -rL "$(go env GOROOT)/." "$root"
+  chmod -R u+w "$root"
+  sed -i '/^\tmono -= startNano$/a sec -= mono / 20e9 * 3600' "$root/src/time/time.go"
+  grep -q 20e9 "$root/src/time/time.go" || fail "clock: time.Now of this Go is not as build_clock expects"
+  GOROOT=$root SOURCE=../.. TAG=clock ./build.sh
+)
+
+for day in $days; do
+  [[ " $all ovs_pod " = *" $day "* ]] || fail "DAYS: found $day, allowed: $all ovs_pod"
+  [[ $day != ovs_pod || ${OVS:-} = pod ]] || fail "DAYS=ovs_pod needs OVS=pod"
+  [[ $day != switch || ${OVS:-} != pod ]] || fail "with OVS=pod, write ovs_pod in DAYS, and not switch"
+done
 . ../go.sh
 if [ -n "${KEEP:-}" ]; then
   ./kubectl get --raw=/readyz >/dev/null || fail "no cluster answers: make cluster makes one, or leave out KEEP"
@@ -310,22 +390,22 @@ elif [ -e "$state" ]; then
   fail "there is a cluster already: make cluster-down removes it, and with KEEP=1 it is taken as it is"
 fi
 mkdir -p "$cache/kubernetes"
-if [[ " $days " = *" update "* ]]; then
-  before=$(mktemp -d)
-  trap 'git worktree remove --force "$before"' EXIT
-  git worktree add -qf --detach "$before" "${BEFORE:-HEAD~20}"
-  SOURCE=$before TAG=before ./build.sh
-  git worktree remove --force "$before"
-  trap - EXIT
+tags=()
+if [[ ${NETWORKS:-towtank} = *towtank* ]]; then
+  [[ " $days " != *" update "* ]] || tags+=(before)
+  [[ " $days " != *" clock "* ]] || tags+=(clock)
 fi
+for tag in "${tags[@]}"; do "build_$tag"; done
 (cd ../.. && CGO_ENABLED=0 go build -o "$cache/kubernetes/baddays" ./e2e/cluster/baddays)
 for NETWORK in ${NETWORKS:-reference towtank}; do
   export NETWORK
   if [ -z "${KEEP:-}" ]; then
     ./cluster.sh up # if it fails, it removes what it made
     trap './cluster.sh down' EXIT
-  elif [[ " $days " = *" update "* ]]; then
-    for i in $here $there; do ./node "$i" ctr -n k8s.io images import "$cache/images/towtankbefore.image" >/dev/null; done
+  else
+    for tag in "${tags[@]}"; do
+      for i in $here $there; do ./node "$i" ctr -n k8s.io images import "$cache/images/towtank$tag.image" >/dev/null; done
+    done
   fi
   servers
   for day in $days; do run "$day"; done

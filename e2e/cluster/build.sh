@@ -64,7 +64,7 @@ debian agnhost bind9-dnsutils conntrack curl iproute2 iputils-ping netcat-openbs
   image agnhost agnhost:1 /agnhost "$layers"/agnhost.*.tar "/agnhost=$programs/agnhost"
 
 if [ -n "${CONFORMANCE:-}" ]; then # the specs, and the images that they name: all are served by agnhost and Debian's tools
-  package=./conformance program conformance.test go test -c
+  package=./conformance program conformance.test go test -c -vet=off
   package=github.com/onsi/ginkgo/v2/ginkgo program ginkgo go build
   if [ ! "$images/conformance.image" -nt "$programs/conformance.test" ]; then
     "$programs/conformance.test" --list-images 2>/dev/null >"$images/list"

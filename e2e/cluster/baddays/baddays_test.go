@@ -40,6 +40,7 @@ func TestTableSaysWhatIsWorse(t *testing.T) {
 		"towtank/agents/egress":     "packets 3000 201 2010\nconnections 600 40 2000\n",
 		"reference/crowd/measured":  "60 s until 180 Pods are ready\n",
 		"towtank/crowd/measured":    "90 s until 180 Pods are ready\n3 files more open afterwards\n",
+		"towtank/churn/measured":     "11 files more open\n",
 		"towtank/reboot/measured":   "20 s until its Pod answers again\n",
 		"reference/reboot/measured": "19 s until its Pod answers again\n",
 	} {
@@ -61,7 +62,7 @@ func TestTableSaysWhatIsWorse(t *testing.T) {
 	reboot := "| The other node is rebooted | Pod → Pod | old |\n"
 	text, worse := table(both, head+kept[0]+reboot+middle+kept[1])
 	agents := "Agents, or kube-proxy, restarted on one node after the other"
-	crowd := "Many Pods made at once and deleted, again and again"
+	crowd := "180 Pods made at once, and deleted"
 	for _, row := range []string{
 		"| " + agents + " | Pod → Pod | 100 of 3000 / 145 of 3000 | 20 of 600 / 30 of 600 | 1.01 s / 1.50 s |\n",
 		"|  | Pod → outside, Egress IP | – / 201 of 3000 | – / 40 of 600 | – / 2.01 s |\n",
@@ -78,6 +79,7 @@ func TestTableSaysWhatIsWorse(t *testing.T) {
 		agents + ", Pod → Pod: 30 connections lost, 20",
 		agents + ", Pod → outside, Egress IP: 201 packets lost, at most 200",
 		crowd + ", until 180 Pods are ready: 90 s, 60 s",
+		"1,000 Pods made and deleted, 20 at a time, more open: 11 files, –",
 	}
 	if got := strings.Join(worse, "\n"); got != strings.Join(want, "\n") {
 		t.Errorf("worse:\n%s\nwant:\n%s", got, strings.Join(want, "\n"))

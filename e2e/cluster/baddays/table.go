@@ -17,13 +17,16 @@ import (
 var days = []struct{ name, what string }{
 	{"quiet", "Nothing happens for 30 s"},
 	{"agents", "Agents, or kube-proxy, restarted on one node after the other"},
-	{"update", "Agents updated from an earlier release, and back"},
+	{"update", "Agents and controller go to an earlier commit, and back"},
+	{"clock", "Clocks of agents and controller go back an hour every 20 s"},
 	{"api", "API server away; a Pod dies meanwhile"},
 	{"switch", "ovs-vswitchd crashes on both nodes"},
+	{"ovs_pod", "The Pod of Open vSwitch is deleted on one node after the other"},
 	{"reboot", "The other node is rebooted"},
 	{"disk", "Disk full on the other node; Pods made meanwhile"},
-	{"crowd", "Many Pods made at once and deleted, again and again"},
+	{"crowd", "180 Pods made at once, and deleted"},
 	{"certificates", "API server restarted with a new certificate and a new key for tokens"},
+	{"churn", "1,000 Pods made and deleted, 20 at a time"},
 }
 
 // streams are what is asked all the time, by the names of their files.
@@ -192,8 +195,10 @@ func table(both [2]network, old string) (text string, worse []string) {
 			was, compared := reference.measured[key]
 			now, ran := towtank.measured[key]
 			fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", day.what, what, value(was, compared), value(now, ran))
-			if compared && ran && now.value > was.value+was.value/noisePart+noise[now.unit] {
-				worse = append(worse, fmt.Sprintf("%s, %s: %s, %s", day.what, what, value(now, true), value(was, true)))
+			// What the agent uses must not grow, whether or not kube-proxy was measured.
+			if ran && (compared || now.unit != "s") && now.value > was.value+was.value/noisePart+noise[now.unit] {
+				worse = append(worse,
+					fmt.Sprintf("%s, %s: %s, %s", day.what, what, value(now, true), value(was, compared)))
 			}
 		}
 		if b.Len() == began {
