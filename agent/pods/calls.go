@@ -477,14 +477,17 @@ func (c *call) del() {
 func (c *call) free() {
 	p := c.p
 	p.env.IPAM.Del(c.req.Attachment, func(err error) {
-		r := boundary.CNIReply{}
-		if err != nil {
-			r = failed(boundary.CNIIPAMFailure, "IPAM: %v", err)
-		}
-		c.answer(r)
+		c.answer(ipamReply(err))
 		p.advanceAll()
 		p.env.Wake()
 	})
+}
+
+func ipamReply(err error) boundary.CNIReply {
+	if err != nil {
+		return failed(boundary.CNIIPAMFailure, "IPAM: %v", err)
+	}
+	return boundary.CNIReply{}
 }
 
 // dumpSeen reports whether the sandboxes that were there at the start are known.

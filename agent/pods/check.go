@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
-	"strings"
 
 	"towtank/agent/boundary"
 	"towtank/agent/tables"
@@ -47,7 +47,8 @@ func (p *Pods) catchUp() {
 // firstNetwork is the name in our own network configuration: that of sandboxes from before names were kept.
 const firstNetwork = "towtank"
 
-// gc takes out every sandbox of a network that is not in the list of valid attachments, and frees unused addresses.
+// gc makes a DEL for every sandbox of a network that is not in the list of valid attachments, and frees unused
+// addresses. It answers when all that is done: after that an IPAM plugin gives their addresses to others.
 func (p *Pods) gc(req *boundary.CNIRequest) {
 	if !p.dumpSeen() {
 		w := &early{req: req}
@@ -58,41 +59,44 @@ func (p *Pods) gc(req *boundary.CNIRequest) {
 		p.early = append(p.early, w)
 		return
 	}
-	keep := slices.Clone(req.Valid)
-	//determinism:ignore adds each attachment once, and the list is sorted before it is used
-	for a := range p.calls {
-		if !slices.Contains(keep, a) {
-			keep = append(keep, a)
-		}
-	}
+	keep := slices.Concat(req.Valid, p.active())
+	var lost []boundary.Attachment
 	first, others := false, false // whether first interfaces are on this network, and on others
-	for _, s := range p.sandboxes() {
+	all := p.sandboxes()
+	for _, unit := range slices.Sorted(maps.Keys(p.leaving)) {
+		all = append(all, p.leaving[unit])
+	}
+	for _, s := range all {
 		here := cmp.Or(s.Network, firstNetwork) == req.Network
 		if s.First() {
 			first, others = first || here, others || !here
 		}
-		if slices.Contains(keep, s.Attachment) {
-			continue
+		inUse := slices.ContainsFunc(p.calls[s.Attachment], func(c *call) bool { return c.req.Verb != boundary.CNIDel })
+		if here && !inUse && !slices.Contains(req.Valid, s.Attachment) {
+			lost = append(lost, s.Attachment)
 		}
-		if here {
-			p.takeOut(s) // its address is freed when nothing of it is left
-		}
-		keep = append(keep, s.Attachment)
+		keep = append(keep, s.Attachment) // its DEL frees its address
 	}
+	reply := afterAll(len(lost)+1, req.Reply)
 	if others && !first {
-		req.Reply(boundary.CNIReply{}) // the agent gives no addresses there
-		return
+		reply(boundary.CNIReply{}) // the agent gives no addresses there
+	} else {
+		p.env.IPAM.GC(keep, nil, func(err error) { reply(ipamReply(err)) })
 	}
-	slices.SortFunc(keep, func(a, b boundary.Attachment) int {
-		return strings.Compare(tables.SandboxUnit(a), tables.SandboxUnit(b))
-	})
-	p.env.IPAM.GC(keep, nil, func(err error) {
-		if err != nil {
-			req.Reply(failed(boundary.CNIIPAMFailure, "IPAM: %v", err))
-			return
+	for _, a := range lost {
+		p.HandleCNI(&boundary.CNIRequest{Verb: boundary.CNIDel, Attachment: a, Reply: reply})
+	}
+}
+
+// afterAll returns a function that takes n answers, and then passes on the first error, or success.
+func afterAll(n int, reply func(boundary.CNIReply)) func(boundary.CNIReply) {
+	var err *boundary.CNIError
+	return func(r boundary.CNIReply) {
+		err = cmp.Or(err, r.Err)
+		if n--; n == 0 {
+			reply(boundary.CNIReply{Err: err})
 		}
-		req.Reply(boundary.CNIReply{})
-	})
+	}
 }
 
 // check compares what the runtime has in prevResult with what is known, and the container's side of

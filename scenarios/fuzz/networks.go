@@ -105,7 +105,7 @@ func (g *generator) secondaryProbes() {
 }
 
 // cniGC may have the runtime lose a container, and ask for the garbage collection of its network. CNI allows no other
-// call at the same time, so this is the first step of a phase. Faults of that phase hit the removal that follows.
+// call at the same time, so this is the first step of a phase.
 func (g *generator) cniGC() {
 	g.begin(networkStream)
 	if len(g.containers) == 0 || len(g.agents) > 0 || !g.chance(30) {
@@ -124,6 +124,9 @@ func (g *generator) cniGC() {
 		conf = lost[i:]
 	}
 	g.add("cni gc %s %s%s expect ok", strings.Join(valid, ","), w[2], conf)
+	if g.weights[topicAgents] > 0 && g.chance(50) { // what was answered holds for the next agent, too
+		g.add("agent %s restart", strings.TrimPrefix(w[2], "node="))
+	}
 	g.add("cni check %s expect error", lost)
 	g.containers = remove(g.containers, lost)
 }
