@@ -1,18 +1,22 @@
 package datapath
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // SortObjects sorts objects by their keys, each of which is made once; objects of one key stay in order.
 func SortObjects(list []Object) {
 	type keyed struct {
 		key Key
 		obj Object
+		at  int
 	}
 	all := make([]keyed, len(list))
 	for i, o := range list {
-		all[i] = keyed{o.Key(), o}
+		all[i] = keyed{o.Key(), o, i}
 	}
-	slices.SortStableFunc(all, func(a, b keyed) int { return a.key.Compare(b.key) })
+	slices.SortFunc(all, func(a, b keyed) int { return cmp.Or(a.key.Compare(b.key), a.at-b.at) })
 	for i := range all {
 		list[i] = all[i].obj
 	}

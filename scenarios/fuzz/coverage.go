@@ -14,12 +14,12 @@ import (
 // coverage collects what a run reaches: decisions of agents, shapes of objects, and effects that faults hit.
 type coverage struct {
 	seen map[string]bool
-	told map[string]int           // by node: how many effects in its journal were looked at
-	memo map[datapath.Object]bool // objects whose shape was computed
+	told map[string]int  // by node: how many effects in its journal were looked at
+	memo map[string]bool // texts of objects whose shape was computed
 }
 
 func newCoverage() *coverage {
-	return &coverage{seen: map[string]bool{}, told: map[string]int{}, memo: map[datapath.Object]bool{}}
+	return &coverage{seen: map[string]bool{}, told: map[string]int{}, memo: map[string]bool{}}
 }
 
 func (c *coverage) hook(w *sim.World) {
@@ -41,8 +41,8 @@ func (c *coverage) step(w *sim.World, s scenarios.Step) {
 		}
 		if strings.HasPrefix(s.Text, "settle") && n.Store() != nil {
 			for _, o := range n.Store().Desired() {
-				if !c.memo[o] {
-					c.memo[o] = true
+				if text := o.String(); !c.memo[text] {
+					c.memo[text] = true
 					c.seen["shape "+shape(o)] = true
 				}
 			}

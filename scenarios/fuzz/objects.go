@@ -325,7 +325,7 @@ func (g *generator) crowd() {
 	was := g.rng
 	defer func() { g.rng = was }()
 	g.begin(crowdStream)
-	if !g.chance(2) || g.weights[topicEgress] == 0 || g.antrea || g.cfg.Profile == realProfile {
+	if !g.chance(1) || g.weights[topicEgress] == 0 || g.antrea || g.cfg.Profile == realProfile {
 		return
 	}
 	cidr := "172.18.2.0/23"
