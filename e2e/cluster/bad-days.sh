@@ -36,6 +36,7 @@ within() {
     [ $SECONDS -lt $end ] || fail "$what: not in time"
     sleep 0.1
   done
+  [ $SECONDS -le $end ] || fail "$what: not in time"
   printf '%d.%d\n' $(((${EPOCHREALTIME/./} - began) / 1000000)) $(((${EPOCHREALTIME/./} - began) / 100000 % 10))
 }
 
@@ -202,7 +203,7 @@ clock() {
   local took
   release clock
   sleep 30
-  took=$(within 300 "Pods that were made with the clocks set back" scale 10)
+  took=$(within 60 "Pods that were made with the clocks set back" scale 10)
   measured "$took s until 10 new Pods are ready"
   scale 0
   release 0.1
@@ -297,7 +298,7 @@ crowd() {
 # churn makes and deletes 1,000 Pods. With Towtank that is spread over an hour, to see whether the agent grows, and
 # because kubelet gives it a new token only after 48 minutes. kube-proxy has no token here.
 churn() {
-  local round began=$SECONDS before after pid old
+  local round began=$SECONDS before after pid old new
   pid=$(agent "$there")
   [ "$NETWORK" = reference ] || old=$(token "$pid")
   for round in $(seq 50); do
@@ -306,11 +307,12 @@ churn() {
     [ "$round" != 4 ] || before=$(uses)
   done
   [ "$(agent "$there")" = "$pid" ] || fail "churn: the agent was restarted"
-  [[ $NETWORK = reference || $(token "$pid") != "$old" ]] || fail "churn: the agent's token was not renewed"
+  [ "$NETWORK" = reference ] || new=$(token "$pid")
+  [[ $NETWORK = reference || $new != "$old" ]] || fail "churn: the agent's token was not renewed"
   after=$(uses)
   say "KiB and open files of the agent: $before at first, $after now"
-  measured "$(((${after% *} - ${before% *}) / 1024)) MiB more memory of the agent than after the first 80 Pods"
-  measured "$((${after#* } - ${before#* })) files more open files"
+  measured "$(((${after% *} - ${before% *}) / 1024)) MiB growth of the agent's memory after the first 80 Pods"
+  measured "$((${after#* } - ${before#* })) files growth of its open files"
 }
 
 # churn_round NAME makes and deletes 20 Pods, with a Service and an Egress for them.

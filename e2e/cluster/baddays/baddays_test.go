@@ -40,7 +40,7 @@ func TestTableSaysWhatIsWorse(t *testing.T) {
 		"towtank/agents/egress":     "packets 3000 201 2010\nconnections 600 40 2000\n",
 		"reference/crowd/measured":  "60 s until 180 Pods are ready\n",
 		"towtank/crowd/measured":    "90 s until 180 Pods are ready\n3 files more open afterwards\n",
-		"towtank/churn/measured":     "11 files more open\n",
+		"towtank/churn/measured":    "11 files more open\n",
 		"towtank/reboot/measured":   "20 s until its Pod answers again\n",
 		"reference/reboot/measured": "19 s until its Pod answers again\n",
 	} {

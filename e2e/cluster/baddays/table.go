@@ -195,8 +195,9 @@ func table(both [2]network, old string) (text string, worse []string) {
 			was, compared := reference.measured[key]
 			now, ran := towtank.measured[key]
 			fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", day.what, what, value(was, compared), value(now, ran))
+			base := max(was.value, 0)
 			// What the agent uses must not grow, whether or not kube-proxy was measured.
-			if ran && (compared || now.unit != "s") && now.value > was.value+was.value/noisePart+noise[now.unit] {
+			if ran && (compared || now.unit != "s") && now.value > base+base/noisePart+noise[now.unit] {
 				worse = append(worse,
 					fmt.Sprintf("%s, %s: %s, %s", day.what, what, value(now, true), value(was, compared)))
 			}
