@@ -149,7 +149,7 @@ version = 2
 T
 (share system/containerd && exec containerd -c /run/containerd.toml) >"$node/containerd.log" 2>&1 &
 until ctr version >/dev/null 2>&1; do sleep 0.1; done
-for f in "$cache"/images/*.image; do ctr -n k8s.io images import "$f" >/dev/null; done
+[ -z "$new" ] || for f in "$cache"/images/*.image; do ctr -n k8s.io images import "$f" >/dev/null; done
 
 echo "nameserver $network.200" >/run/resolv.conf
 cat >/run/kubelet.yaml <<K
