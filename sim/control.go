@@ -140,6 +140,9 @@ func (w *World) NodeUp(n *Node, ips []netip.Addr) error {
 		n.downTimer.Stop()
 	}
 	n.ns.Reboot()
+	if n.world.opts.SecondNIC {
+		n.spareDown()
+	}
 	n.tunnels.forget()
 	for _, ip := range ips {
 		if ip.Is6() {

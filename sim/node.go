@@ -266,12 +266,16 @@ func (n *Node) device(address string) (*boundary.Device, error) {
 func (n *Node) plugSpare() {
 	port := n.name + "/" + Spare
 	n.ns.AddLink(Spare, macOf(port), 1500, nil)
-	err := n.world.fabric.Attach(port, 0, n.ns, Spare)
-	if err == nil {
-		_, err = n.ns.Exec("ip link set " + Spare + " down")
-	}
-	if err != nil {
+	if err := n.world.fabric.Attach(port, 0, n.ns, Spare); err != nil {
 		n.world.problem(port + ": " + err.Error())
+	}
+	n.spareDown()
+}
+
+// spareDown leaves the second network card as a boot does: nobody has configured it.
+func (n *Node) spareDown() {
+	if _, err := n.ns.Exec("ip link set " + Spare + " down"); err != nil {
+		n.world.problem(n.name + ": " + err.Error())
 	}
 }
 

@@ -162,3 +162,26 @@ func TestInterfaceThatItsPodRenamed(t *testing.T) {
 		t.Errorf("the node's side has its old MTU:\n%s", s)
 	}
 }
+
+// An uplink of secondary interfaces is up while it is used, and afterwards as it was before.
+func TestUplinkIsLeftAsItWas(t *testing.T) {
+	n := start(t)
+	n.run("ip", "link", "add", "spare", "type", "veth", "peer", "name", "wire")
+	link, err := host.NewLink(host.Link{Name: "spare", Type: host.LinkDevice, Alias: host.AliasUplink, Guard: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	isUp := func() bool { return strings.Contains(n.run("ip", "link", "show", "spare", "up"), "spare") }
+	for _, before := range []string{"down", "up"} {
+		n.run("ip", "link", "set", "spare", before)
+		n.must(put(link))
+		n.must(put(link))
+		if !isUp() {
+			t.Error("it is down while it is used")
+		}
+		n.must(del(link))
+		if isUp() != (before == "up") {
+			t.Errorf("it was %s, and is not any more", before)
+		}
+	}
+}

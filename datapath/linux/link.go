@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
+	"slices"
 	"strings"
 
 	"github.com/vishvananda/netlink"
@@ -83,6 +84,12 @@ func (h *Host) putLink(o host.Link) error {
 	if o.Type == host.LinkDevice {
 		if l == nil {
 			return fmt.Errorf("device %s does not exist", o.Name)
+		}
+		if o.Alias == host.AliasUplink && l.Attrs().Flags&net.FlagUp == 0 && !slices.Contains(h.state.Raised, o.Name) {
+			h.state.Raised = append(h.state.Raised, o.Name)
+			if err := h.state.save(); err != nil {
+				return err
+			}
 		}
 		o.Alias += deviceSuffix
 		if err := h.configure(l, o); err != nil || o.Peer == "" {
@@ -343,6 +350,11 @@ func (h *Host) deleteLink(o host.Link) error {
 	if device != (o.Type == host.LinkDevice) {
 		return nil
 	}
+	if slices.Contains(h.state.Raised, o.Name) { // else the kernel would answer ARP for the node's addresses there
+		if err := netlink.LinkSetDown(l); err != nil {
+			return err
+		}
+	}
 	if err := setGuard(o.Name, false); err != nil {
 		return err
 	}
@@ -358,9 +370,10 @@ func (h *Host) deleteLink(o host.Link) error {
 }
 
 func (h *Host) forget(link string) error {
-	if _, ok := h.state.MACs[link]; !ok {
+	if _, ok := h.state.MACs[link]; !ok && !slices.Contains(h.state.Raised, link) {
 		return nil
 	}
+	h.state.Raised = slices.DeleteFunc(h.state.Raised, func(name string) bool { return name == link })
 	delete(h.state.MACs, link)
 	return h.state.save()
 }

@@ -21,6 +21,8 @@ type state struct {
 	MACs map[string]string `json:"macs"`
 	// Moved holds the devices that were moved to containers, by the link that leads there.
 	Moved map[string]moved `json:"moved,omitempty"`
+	// Raised holds the uplinks that were down until we took them.
+	Raised []string `json:"raised,omitempty"`
 }
 
 // moved is a device of the node in a container.

@@ -124,7 +124,7 @@ func (n *Netns) putLink(o host.Link) error {
 		if l.kind != kindHardware && ourAlias(l.alias) && !l.taken {
 			return fmt.Errorf("a %s, not a device that somebody else makes", l.kind)
 		}
-		l.taken = true
+		l.taken, l.raised = true, l.raised || o.Alias == host.AliasUplink && !l.up
 		n.configure(l, o)
 		if o.Peer == "" {
 			return nil
@@ -289,7 +289,10 @@ func (n *Netns) deleteOurLink(o host.Link) error {
 	}
 	if l.taken {
 		l.peer.goHome()
-		l.alias, l.guard, l.macOur, l.taken = "", false, false, false
+		if l.raised {
+			n.setUp(l, false)
+		}
+		l.alias, l.guard, l.macOur, l.taken, l.raised = "", false, false, false, false
 		return nil
 	}
 	n.deleteLink(l)

@@ -34,6 +34,7 @@ type Link struct {
 	peer   *Link // other side of a veth
 	noTx   bool  // transmit checksum offload off
 	taken  bool  // the agent uses it as a device that somebody else made
+	raised bool  // it was down until the agent took it as an uplink
 	// home is where a virtual function of a network card belongs, and its name there; nil for other links.
 	home     *Netns
 	homeName string
