@@ -144,7 +144,9 @@ func (g *generator) nodeUp(n string) {
 	}
 	delete(g.off, n)
 	delete(g.silent, n)
-	delete(g.agents, n)
+	if !g.dying[n] { // else the new agent may be killed, too, and heal has to start it
+		delete(g.agents, n)
+	}
 }
 
 func (g *generator) cutOff() {
