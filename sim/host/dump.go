@@ -14,6 +14,16 @@ import (
 // Dump returns the agent's objects, sorted by key. Protocol numbers, aliases and name prefixes tell that they are its
 // own.
 func (n *Netns) Dump() []datapath.Object {
+	out := n.marked()
+	for _, l := range n.leftovers() {
+		out = append(out, l)
+	}
+	datapath.SortObjects(out)
+	return out
+}
+
+// marked returns the objects with our mark.
+func (n *Netns) marked() []datapath.Object {
 	var out []datapath.Object
 	for _, l := range n.byIndex {
 		if ourAlias(l.alias) {
@@ -71,10 +81,6 @@ func (n *Netns) Dump() []datapath.Object {
 	for _, port := range slices.Sorted(maps.Keys(n.health)) {
 		out = append(out, n.health[port].Health)
 	}
-	for _, l := range n.leftovers() {
-		out = append(out, l)
-	}
-	datapath.SortObjects(out)
 	return out
 }
 

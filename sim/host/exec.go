@@ -14,7 +14,8 @@ import (
 // value that is not modelled is an error that names it.
 func (n *Netns) Exec(command string) (out string, err error) {
 	n.q.Run(func() {
-		before := n.Dump()
+		before := n.marked()
+		datapath.SortObjects(before)
 		out, err = n.exec(command)
 		n.tellGone(before)
 	})
@@ -28,7 +29,7 @@ func (n *Netns) Exec(command string) (out string, err error) {
 // kernel, there is none for ipsets and for most sysctls. Links and addresses have events of their own.
 func (n *Netns) tellGone(before []datapath.Object) {
 	now := map[datapath.Key]datapath.Object{}
-	for _, o := range n.Dump() {
+	for _, o := range n.marked() {
 		now[o.Key()] = o
 	}
 	for _, o := range before {
