@@ -2,12 +2,10 @@ package services
 
 import (
 	"net/netip"
-	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
-	"towtank/agent/boundary"
 	"towtank/agent/pipeline"
 	"towtank/agent/tables"
 	"towtank/datapath"
@@ -117,12 +115,8 @@ func (s *Services) renderHealth(l *pipeline.List, key string) tables.Rendering {
 // other Nodes those answer, each for itself, and Pods at theirs.
 func (s *Services) balancers(svc *corev1.Service) []netip.Addr {
 	var out []netip.Addr
-	if !servesBalancer(s.env.Cfg, svc) {
-		return nil
-	}
-	for _, in := range svc.Status.LoadBalancer.Ingress {
-		if ip, err := boundary.ParseAddr(in.IP); err == nil && !slices.Contains(out, ip) &&
-			len(s.env.Addresses[ip]) == 0 &&
+	for _, a := range servedAddresses(s.env.Cfg, svc) {
+		if ip := a.Addr; a.balancer && len(s.env.Addresses[ip]) == 0 &&
 			len(s.env.NodesAt(ip)) == 0 && s.env.NodeOfPods(ip) == "" {
 			out = append(out, ip)
 		}
