@@ -260,12 +260,16 @@ Each stream sends 100 UDP packets a second and opens 20 TCP connections a second
 is lost. The last column is the longest time between two that were answered.
 
 The command fails if a stream with Towtank loses more than 1.25 times what kube-proxy's worst stream lost on that day,
-plus 0.2 s of traffic: so it does where many Pods are made at once. Where there is nothing to compare with, it may lose
-2 s of traffic.
+plus 0.2 s of traffic: so it does where many Pods are made and deleted. Where there is nothing to compare with, it may
+lose 2 s of traffic.
 
 Both nodes share two processor cores, which have no time to spare while many Pods are made at once. Open vSwitch in
-userspace needs a sixth of it: for each packet it looks at every port, 0.4 ms with 90 of them. The kernel, which
-forwards for kube-proxy, does not.
+userspace then needs a third of it: for each packet it looks at every port, 0.4 ms with 90 of them. And it forwards
+nothing while it takes a port in or out. The kernel, which forwards for kube-proxy, has neither cost.
+
+With Towtank the 1,000 Pods are spread over an hour, in which kubelet renews the agent's token. Open vSwitch runs in
+Pods only with OVS=pod, which has no tunnels and so no stream with an Egress IP. In userspace nothing passes until the
+new Pod runs: that takes a second on each node, and the command fails for it.
 
 | bad day | stream | packets lost | connections lost | longest silence |
 |---|---|---|---|---|
