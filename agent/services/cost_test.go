@@ -99,3 +99,30 @@ func TestClaimCostsNoMoreWithManyNodes(t *testing.T) {
 		t.Error("the kubelet's port of a Node that is gone is taken")
 	}
 }
+
+// While the gateway is set up, the kernel and Open vSwitch tell of it a dozen times. Services are rendered anew only if
+// its link comes or goes.
+func TestGatewayCountsOnlyWhenItComesOrGoes(t *testing.T) {
+	marked := false
+	env := &tables.Env{Tables: testTables(), Dirty: func(string) { marked = true }}
+	s := New(env)
+	svc := &corev1.Service{Spec: corev1.ServiceSpec{
+		ClusterIP: "10.96.0.7", ClusterIPs: []string{"10.96.0.7"}, Ports: []corev1.ServicePort{{Port: 80}},
+	}}
+	gateway := env.Cfg.ToHost.Name
+	for _, step := range []struct {
+		event any
+		marks bool
+	}{
+		{boundary.ObjectEvent{Kind: boundary.KindService, Key: "default/web", Object: svc}, true},
+		{datapath.LinkEvent{Name: gateway, Present: true}, true},
+		{datapath.LinkEvent{Name: gateway, Present: true, Up: true}, false},
+		{datapath.PortEvent{Name: gateway, OFPort: 7}, false},
+		{datapath.LinkEvent{Name: gateway}, true},
+	} {
+		marked = false
+		if s.Handle(step.event, env.Apply(step.event)); marked != step.marks {
+			t.Errorf("%+v: the Service is marked: %t, want %t", step.event, marked, step.marks)
+		}
+	}
+}

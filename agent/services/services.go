@@ -38,6 +38,8 @@ type Services struct {
 	health    map[string]int
 	unhealthy map[string]bool
 	down      bool
+	// hasGateway is set while the host has the gateway's link. No Service needs to know more of links or ports.
+	hasGateway bool
 	// refused is why the host did not take the listener of a Service, until it does.
 	refused map[string]error
 }
@@ -133,12 +135,9 @@ func (s *Services) Handle(ev any, old runtime.Object) {
 		}
 	case datapath.AddressEvent:
 		s.withAddress(e.Addr)
-	case datapath.PortEvent:
-		if e.Name == s.env.Cfg.ToHost.Name || e.Name == s.env.Cfg.ToNodes.Name {
-			s.all()
-		}
 	case datapath.LinkEvent:
-		if e.Name == s.env.Cfg.ToHost.Name {
+		if e.Name == s.env.Cfg.ToHost.Name && e.Present != s.hasGateway {
+			s.hasGateway = e.Present
 			s.all()
 		}
 	case datapath.DisconnectEvent:
@@ -161,14 +160,11 @@ func nodeMatters(old runtime.Object, cur *corev1.Node) bool {
 		!slices.Equal(tables.NodeAddresses(o), tables.NodeAddresses(cur))
 }
 
+// all marks the units of every Service. Which units a Service has depends on that Service alone.
 func (s *Services) all() {
 	//determinism:ignore units are rendered in the order of their names, whatever order they were marked in
 	for key := range s.units {
-		s.changed(key)
-	}
-	//determinism:ignore units are rendered in the order of their names, whatever order they were marked in
-	for key := range s.env.Services {
-		s.changed(key)
+		s.endpointsChanged(key)
 	}
 }
 
