@@ -17,7 +17,7 @@ type part struct {
 // parts returns the messages of a bundle in order. A flow that learns is never modified but deleted and
 // added, so that what it learned goes with it.
 func parts(ops []datapath.Op) []part {
-	var out []part
+	out := make([]part, 0, len(ops))
 	for i, op := range ops {
 		switch old, isFlow := op.Old.(*openflow.Flow); {
 		case op.Delete():
@@ -59,8 +59,8 @@ func (p part) append(b []byte, xid, bundle uint32) ([]byte, error) {
 // bundle, and the rest committed.
 func (ch *channel) applyBundle(ops []datapath.Op, done func([]datapath.OpResult)) {
 	b := &bundle{ch: ch, ops: ops, parts: parts(ops), done: done}
-	b.first = ch.newXIDs(len(b.parts) + 4)
-	b.id = b.first
+	b.first = ch.newBatch(len(b.parts), func(i int, e *openflow.Error) { b.refuse(b.parts[i].op, e) })
+	b.id = ch.newXIDs(4)
 	b.waitForAll()
 	b.sendStep(0, openflow.BundleOpen)
 	for from := 0; from < len(b.parts); from += piece {
@@ -98,22 +98,23 @@ type bundle struct {
 	ch    *channel
 	ops   []datapath.Op
 	parts []part
-	first uint32 // xid of the first part; open, close, commit and discard come after the parts
-	id    uint32
+	first uint32 // xid of the first part
+	id    uint32 // also the first of the xids of open, close, commit and discard
 	done  func([]datapath.OpResult)
 
 	refused map[int]error // by op
 }
 
-func (b *bundle) stepXID(i int) uint32 { return b.first + uint32(len(b.parts)+i) }
+func (b *bundle) stepXID(i int) uint32 { return b.id + uint32(i) }
 
 // finish reports, once: the refused ops if there are any, else the outcome of all.
 func (b *bundle) finish(all datapath.Outcome, err error) {
 	if b.done == nil {
 		return
 	}
-	for i := range len(b.parts) + 4 {
-		b.ch.forget(b.first + uint32(i))
+	b.ch.forget(b.first)
+	for i := range 4 {
+		b.ch.forget(b.stepXID(i))
 	}
 	done := b.done
 	b.done = nil
@@ -138,15 +139,6 @@ func (b *bundle) refuse(op int, err error) {
 }
 
 func (b *bundle) waitForAll() {
-	for i, p := range b.parts {
-		b.ch.wait(b.first+uint32(i), func(m openflow.Message, err error) {
-			if e, ok := m.(*openflow.Error); ok {
-				b.refuse(p.op, e)
-			} else if err != nil {
-				b.finish(datapath.Unknown, err)
-			}
-		})
-	}
 	b.step(0, func() {})
 	b.step(1, func() {
 		if len(b.refused) > 0 {

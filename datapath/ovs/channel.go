@@ -38,9 +38,17 @@ type channel struct {
 	mu      sync.Mutex // never held while anything is read or written
 	xid     uint32
 	waiting map[uint32]func(openflow.Message, error) // by xid, which grow; an answer may come in parts
+	// batches are by their first xid. There are a few at the most, however many messages they have.
+	batches map[uint32]batch
 	err     error
 	drained bool // nobody waits any more, and nobody may
 	heard   time.Time
+}
+
+// batch is a run of messages of which the switch answers only those that it refuses.
+type batch struct {
+	size    uint32
+	refused func(i int, e *openflow.Error)
 }
 
 // errLost is the error of everything that was not answered when the connection ended.
@@ -57,7 +65,7 @@ func dialOpenFlow(ctx context.Context, network, address string, unsolicited func
 	}
 	stop := context.AfterFunc(ctx, func() { c.Close() })
 	ch := &channel{c: c, unsolicit: unsolicited, waiting: map[uint32]func(openflow.Message, error){},
-		done: make(chan struct{}), heard: time.Now()}
+		batches: map[uint32]batch{}, done: make(chan struct{}), heard: time.Now()}
 	r := bufio.NewReaderSize(c, readBuffer)
 	err = ch.handshake(r)
 	if !stop() {
@@ -135,7 +143,7 @@ func (ch *channel) read(r *bufio.Reader) {
 		}
 		ch.mu.Lock()
 		ch.heard = time.Now()
-		f := ch.waiting[h.XID]
+		f := ch.waiter(h.XID, m)
 		ch.mu.Unlock()
 		switch m := m.(type) {
 		case openflow.EchoRequest:
@@ -152,6 +160,18 @@ func (ch *channel) read(r *bufio.Reader) {
 			}
 		}
 	}
+}
+
+// waiter returns who waits for a message, nil if nobody does. The caller holds mu.
+func (ch *channel) waiter(xid uint32, m openflow.Message) func(openflow.Message, error) {
+	if e, ok := m.(*openflow.Error); ok {
+		for first, b := range ch.batches {
+			if i := xid - first; i < b.size {
+				return func(openflow.Message, error) { b.refused(int(i), e) }
+			}
+		}
+	}
+	return ch.waiting[xid]
 }
 
 // drain tells everybody who waits that the connection ended, in the order in which they asked.
@@ -218,8 +238,19 @@ func (ch *channel) wait(xid uint32, f func(openflow.Message, error)) {
 	}()
 }
 
+// newBatch reserves transaction ids for n messages, and returns the first. Until that is forgotten, refused is called
+// for each of them that the switch refuses.
+func (ch *channel) newBatch(n int, refused func(i int, e *openflow.Error)) uint32 {
+	first := ch.newXIDs(max(n, 1))
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	ch.batches[first] = batch{uint32(n), refused}
+	return first
+}
+
 func (ch *channel) forget(xid uint32) {
 	ch.mu.Lock()
+	delete(ch.batches, xid)
 	delete(ch.waiting, xid)
 	ch.mu.Unlock()
 }

@@ -80,15 +80,8 @@ func (ch *channel) dumpTables(done func(Tables, error)) {
 
 // flush deletes the connections that the tuples select.
 func (ch *channel) flush(tuples []datapath.Tuple, done func(error)) {
-	first := ch.newXIDs(len(tuples))
 	var refused error
-	for i := range tuples {
-		ch.wait(first+uint32(i), func(m openflow.Message, err error) {
-			if e, ok := m.(*openflow.Error); ok {
-				refused = e
-			}
-		})
-	}
+	first := ch.newBatch(len(tuples), func(_ int, e *openflow.Error) { refused = e })
 	_ = ch.send(func(b []byte) ([]byte, error) {
 		for i, t := range tuples {
 			orig := openflow.CTTuple{Dst: t.Frontend}
@@ -104,9 +97,7 @@ func (ch *channel) flush(tuples []datapath.Tuple, done func(error)) {
 		return b, nil
 	})
 	ch.barrier(func(err error) {
-		for i := range tuples {
-			ch.forget(first + uint32(i))
-		}
+		ch.forget(first)
 		if err == nil {
 			err = refused
 		}

@@ -14,18 +14,13 @@ func (ch *channel) applyMeters(ops []datapath.Op, done func([]datapath.OpResult)
 	const typeMeterMod, codeExists = 12, 1
 	res := make([]datapath.OpResult, len(ops))
 	var again []int
-	first := ch.newXIDs(len(ops))
-	for i, op := range ops {
-		ch.wait(first+uint32(i), func(m openflow.Message, _ error) {
-			if e, ok := m.(*openflow.Error); ok {
-				if e.Type == typeMeterMod && e.Code == codeExists && !op.Delete() {
-					again = append(again, i)
-					return
-				}
-				res[i] = datapath.OpResult{Outcome: datapath.Refused, Err: fmt.Errorf("%s: %w", op.Key(), e)}
-			}
-		})
-	}
+	first := ch.newBatch(len(ops), func(i int, e *openflow.Error) {
+		if e.Type == typeMeterMod && e.Code == codeExists && !ops[i].Delete() {
+			again = append(again, i)
+			return
+		}
+		res[i] = datapath.OpResult{Outcome: datapath.Refused, Err: fmt.Errorf("%s: %w", ops[i].Key(), e)}
+	})
 	_ = ch.send(func(b []byte) ([]byte, error) {
 		for i, op := range ops {
 			b = appendMeter(b, first+uint32(i), op, openflow.Put)
@@ -33,9 +28,7 @@ func (ch *channel) applyMeters(ops []datapath.Op, done func([]datapath.OpResult)
 		return b, nil
 	})
 	ch.barrier(func(err error) {
-		for i := range ops {
-			ch.forget(first + uint32(i))
-		}
+		ch.forget(first)
 		switch {
 		case err != nil:
 			done(datapath.AllResults(len(ops), datapath.Unknown, err))
@@ -49,14 +42,10 @@ func (ch *channel) applyMeters(ops []datapath.Op, done func([]datapath.OpResult)
 
 func (ch *channel) changeMeters(ops []datapath.Op, which []int, res []datapath.OpResult,
 	done func([]datapath.OpResult)) {
-	first := ch.newXIDs(len(which))
-	for k, i := range which {
-		ch.wait(first+uint32(k), func(m openflow.Message, _ error) {
-			if e, ok := m.(*openflow.Error); ok {
-				res[i] = datapath.OpResult{Outcome: datapath.Refused, Err: fmt.Errorf("%s: %w", ops[i].Key(), e)}
-			}
-		})
-	}
+	first := ch.newBatch(len(which), func(k int, e *openflow.Error) {
+		i := which[k]
+		res[i] = datapath.OpResult{Outcome: datapath.Refused, Err: fmt.Errorf("%s: %w", ops[i].Key(), e)}
+	})
 	_ = ch.send(func(b []byte) ([]byte, error) {
 		for k, i := range which {
 			b = appendMeter(b, first+uint32(k), ops[i], openflow.Change)
@@ -64,9 +53,7 @@ func (ch *channel) changeMeters(ops []datapath.Op, which []int, res []datapath.O
 		return b, nil
 	})
 	ch.barrier(func(err error) {
-		for k := range which {
-			ch.forget(first + uint32(k))
-		}
+		ch.forget(first)
 		if err != nil {
 			done(datapath.AllResults(len(ops), datapath.Unknown, err))
 			return
