@@ -185,3 +185,18 @@ func TestUplinkIsLeftAsItWas(t *testing.T) {
 		}
 	}
 }
+
+// The table of a guard outlives its link, and on some kernels its chain does not. The next link of that name is guarded.
+func TestGuardOfAnEarlierLinkIsReplaced(t *testing.T) {
+	n := start(t)
+	n.run("nft", "add table netdev towtank-guard-spare; add chain netdev towtank-guard-spare ingress")
+	n.run("ip", "link", "add", "spare", "type", "veth", "peer", "name", "wire")
+	link, err := host.NewLink(host.Link{Name: "spare", Type: host.LinkDevice, Alias: host.AliasUplink, Guard: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	n.must(put(link))
+	if s := n.run("nft", "list", "table", "netdev", "towtank-guard-spare"); !strings.Contains(s, "policy drop") {
+		t.Errorf("the guard drops nothing:\n%s", s)
+	}
+}

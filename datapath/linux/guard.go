@@ -42,35 +42,51 @@ func guards() (map[string]bool, error) {
 	return out, nil
 }
 
-// setGuard adds or removes the guard of a link, in the namespace of the thread.
+// setGuard adds or removes the guard of a link, in the namespace of the thread. It looks first whether there is one.
+// After a transaction that removes something, or fails, the kernel waits for all processors. That takes longer than all
+// else that a new Pod needs.
 func setGuard(link string, on bool) error {
 	name := nl.ZeroTerminated(guardTable + link)
-	add := nftMessage(unix.NFT_MSG_NEWTABLE, nl.NewRtAttr(unix.NFTA_TABLE_NAME, name))
-	remove := nftMessage(unix.NFT_MSG_DELTABLE, nl.NewRtAttr(unix.NFTA_TABLE_NAME, name))
-	if !on {
-		err := nftCommit(remove)
-		if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EAFNOSUPPORT) || errors.Is(err, unix.EOPNOTSUPP) {
-			return nil // there is none, or the kernel knows none
-		}
-		return guardError(link, err)
+	table := nl.NewRtAttr(unix.NFTA_TABLE_NAME, name)
+	var messages [][]byte
+	there, err := hasTable(table)
+	if there { // also if one is wanted: it may be left of an earlier link of that name, and guard nothing
+		messages = append(messages, nftMessage(unix.NFT_MSG_DELTABLE, table))
 	}
-	hook := nl.NewRtAttr(unix.NFTA_CHAIN_HOOK|unix.NLA_F_NESTED, nil)
-	hook.AddRtAttr(unix.NFTA_HOOK_HOOKNUM, big(unix.NF_NETDEV_INGRESS))
-	hook.AddRtAttr(unix.NFTA_HOOK_PRIORITY, big(guardPriority))
-	hook.AddRtAttr(unix.NFTA_HOOK_DEV, nl.ZeroTerminated(link))
-	chain := nftMessage(unix.NFT_MSG_NEWCHAIN,
-		nl.NewRtAttr(unix.NFTA_CHAIN_TABLE, name), nl.NewRtAttr(unix.NFTA_CHAIN_NAME, nl.ZeroTerminated("ingress")),
-		hook, nl.NewRtAttr(unix.NFTA_CHAIN_POLICY, big(nfDrop)),
-		nl.NewRtAttr(unix.NFTA_CHAIN_TYPE, nl.ZeroTerminated("filter")))
-	// One may be left of an earlier link of that name: it guards nothing.
-	return guardError(link, nftCommit(add, remove, add, chain))
-}
-
-func guardError(link string, err error) error {
+	if on {
+		messages = append(messages, nftMessage(unix.NFT_MSG_NEWTABLE, table), guardChain(name, link))
+	}
+	if err == nil && len(messages) > 0 {
+		err = nftCommit(messages...)
+	}
 	if err != nil {
 		return fmt.Errorf("guard of %s: %w", link, err)
 	}
 	return nil
+}
+
+// hasTable reports whether the family netdev has a table of a name.
+func hasTable(name *nl.RtAttr) (bool, error) {
+	req := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_GETTABLE, 0)
+	req.AddData(&nl.Nfgenmsg{NfgenFamily: unix.NFPROTO_NETDEV, Version: unix.NFNETLINK_V0})
+	req.AddData(name)
+	_, err := req.Execute(unix.NETLINK_NETFILTER, 0)
+	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EINVAL) { // the second from a kernel without nftables
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// guardChain is the message that makes the chain of a guard.
+func guardChain(table []byte, link string) []byte {
+	hook := nl.NewRtAttr(unix.NFTA_CHAIN_HOOK|unix.NLA_F_NESTED, nil)
+	hook.AddRtAttr(unix.NFTA_HOOK_HOOKNUM, big(unix.NF_NETDEV_INGRESS))
+	hook.AddRtAttr(unix.NFTA_HOOK_PRIORITY, big(guardPriority))
+	hook.AddRtAttr(unix.NFTA_HOOK_DEV, nl.ZeroTerminated(link))
+	return nftMessage(unix.NFT_MSG_NEWCHAIN,
+		nl.NewRtAttr(unix.NFTA_CHAIN_TABLE, table), nl.NewRtAttr(unix.NFTA_CHAIN_NAME, nl.ZeroTerminated("ingress")),
+		hook, nl.NewRtAttr(unix.NFTA_CHAIN_POLICY, big(nfDrop)),
+		nl.NewRtAttr(unix.NFTA_CHAIN_TYPE, nl.ZeroTerminated("filter")))
 }
 
 func big(v int32) []byte { return binary.BigEndian.AppendUint32(nil, uint32(v)) }
