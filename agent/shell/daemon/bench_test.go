@@ -5,12 +5,13 @@ package daemon_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"net"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
+	goruntime "runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -30,10 +31,10 @@ import (
 	"towtank/agent"
 	"towtank/agent/apis/kubernetes"
 	"towtank/agent/boundary"
-	"towtank/agent/cnicall"
 	"towtank/agent/shell"
 	"towtank/datapath"
 	"towtank/datapath/ovs"
+	"towtank/datapath/unixctl"
 	"towtank/sim/kube"
 )
 
@@ -251,12 +252,8 @@ func BenchmarkColdStart(b *testing.B) {
 			return []string{"--node", "n1", "--settings", node.file(b, "settings.yaml", "serviceCIDRs: [10.96.0.0/16]"), "--kubeconfig", kubeconfig, "--ovs-run-dir", filepath.Dir(node.options.Database),
 				"--cni-socket", node.options.Socket, "--status-socket", node.options.StatusSocket, "--state-dir", node.options.StateDir, "--address-dir", node.options.AddressDir}
 		}, func(node *realNode) bool {
-			// Its status names all units that wait, which takes time: until it has heard of everything, ask for less.
-			answer, err := cnicall.Client(node.options.StatusSocket).Get("http://agent/readyz")
-			if err != nil {
-				return false
-			}
-			if _ = answer.Body.Close(); answer.StatusCode != http.StatusOK {
+			// Its status names all units that wait, which slows it down: it is asked when the switch has the flows.
+			if node.flows(b) < benchServices*(benchEndpoints+2) {
 				return false
 			}
 			var r shell.Report
@@ -291,6 +288,21 @@ metricsBindAddress: %q
 conntrack: {maxPerCore: 0, tcpEstablishedTimeout: 0s, tcpCloseWaitTimeout: 0s}
 nftables: {syncPeriod: 1h, minSyncPeriod: 0s}
 `
+
+// flows counts the flows of Open vSwitch, which takes it no time.
+func (node *realNode) flows(tb testing.TB) (n int) {
+	c, err := unixctl.Dial(node.options.Control)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	defer c.Close()
+	text, err := c.Call("memory/show")
+	_, count, _ := strings.Cut(text, "rules:")
+	if _, bad := fmt.Sscan(count, &n); err != nil || bad != nil {
+		tb.Fatalf("memory/show: %q: %v", text, errors.Join(err, bad))
+	}
+	return n
+}
 
 // elements counts the Services that kube-proxy serves.
 func (node *realNode) elements() (n int) {
@@ -338,6 +350,7 @@ func coldStart(b *testing.B, program string, args func(node *realNode, kubeconfi
 		c := exec.Command(path, args(node, kubeconfig)...)
 		var said bytes.Buffer
 		c.Stderr = &said
+		goruntime.GC() // of making the objects: else it takes a processor from the program
 		b.StartTimer()
 		began := time.Now()
 		node.do(func() {
@@ -346,7 +359,7 @@ func coldStart(b *testing.B, program string, args func(node *realNode, kubeconfi
 			}
 		})
 		// Sleep and ask the node again, as kube-proxy tells nobody when it is done; for 3 minutes at the most.
-		for end := began.Add(3 * time.Minute); !ready(node); time.Sleep(pollEvery) {
+		for end := began.Add(3 * time.Minute); !ready(node); time.Sleep(pause(began)) {
 			if time.Now().After(end) || c.Process.Signal(syscall.Signal(0)) != nil {
 				_ = c.Process.Kill()
 				_ = c.Wait()
@@ -358,7 +371,7 @@ func coldStart(b *testing.B, program string, args func(node *realNode, kubeconfi
 		if n := served(node); n < benchServices {
 			b.Errorf("%d Services are served, want %d", n, benchServices)
 		}
-		_ = c.Process.Signal(os.Interrupt)
+		_ = c.Process.Signal(syscall.SIGTERM)
 		_ = c.Wait() // how it ends is not what is measured
 		b.StartTimer()
 	}
@@ -366,8 +379,9 @@ func coldStart(b *testing.B, program string, args func(node *realNode, kubeconfi
 	b.ReportMetric(took[len(took)/2].Seconds(), "s-median")
 }
 
-// pollEvery is how often a program is asked whether it is ready: asking costs time, too.
-const pollEvery = 50 * time.Millisecond
+// pause is how long to wait before a program is asked again whether it is ready. Asking costs time, too: so the result
+// is exact to 2 %, or 10 ms.
+func pause(began time.Time) time.Duration { return max(10*time.Millisecond, time.Since(began)/50) }
 
 // serveAPI has the API server listen in the namespace too, and returns a kubeconfig for it.
 func (node *realNode) serveAPI(tb testing.TB) string {
