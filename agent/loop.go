@@ -459,7 +459,7 @@ func (l *Loop) render() (more bool) {
 // firstPortion is how many units of a kind a turn renders after the start: Open vSwitch takes what they want while the
 // next are rendered. Later all go in one Change, so that what one unit gives up and another takes over is never
 // missing.
-const firstPortion = 500
+const firstPortion = 200
 
 func (l *Loop) renderUnit(c tables.Concern, u string) {
 	delete(l.dirty, u)

@@ -87,8 +87,10 @@ func ready(cfg *config.Config, gw, tun uint32) bool { return gw != 0 && (tun != 
 // GatewayMAC returns the address of a node's gateway port: the one that it has, else one that is made from the node's
 // name.
 func GatewayMAC(cfg *config.Config) openflow.MAC {
-	if mac, err := openflow.ParseMAC(cfg.ToHost.MAC); err == nil {
-		return mac
+	if cfg.ToHost.MAC != "" {
+		if mac, err := openflow.ParseMAC(cfg.ToHost.MAC); err == nil {
+			return mac
+		}
 	}
 	return localMAC(0x0a, "gateway/"+cfg.NodeName)
 }

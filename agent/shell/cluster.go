@@ -137,7 +137,10 @@ func (t told) Replace(list []any, _ string) error {
 	c := t.c
 	c.q.Post(func() {
 		first := c.known[t.kind] == nil
-		known, missing := c.knownOf(t.kind), map[string]bool{}
+		if first {
+			c.known[t.kind] = make(map[string]knownObject, len(list))
+		}
+		known, missing := c.known[t.kind], map[string]bool{}
 		for key := range known {
 			missing[key] = true
 		}

@@ -147,7 +147,9 @@ func (j *Journal) apply(seam string, ops []datapath.Op, done func([]datapath.OpR
 func unitsOf(ops []datapath.Op) []string {
 	var out []string
 	for i := range ops {
-		out = append(out, ops[i].Units...)
+		if i == 0 || !slices.Equal(ops[i].Units, ops[i-1].Units) { // those of a unit mostly follow each other
+			out = append(out, ops[i].Units...)
+		}
 	}
 	slices.Sort(out)
 	return slices.Compact(out)

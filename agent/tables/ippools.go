@@ -1,7 +1,6 @@
 package tables
 
 import (
-	"maps"
 	"net/netip"
 	"slices"
 
@@ -60,12 +59,14 @@ func (t *Tables) NodeOfPooled(a netip.Addr) string {
 	if !t.AllSynced(boundary.KindIPPool) && t.hasPooled(a) {
 		return t.Cfg.NodeName
 	}
-	for _, name := range slices.Sorted(maps.Keys(t.pooled)) {
-		if node := t.pooled[name][a]; node != "" {
-			return node
+	first, at := "", ""
+	//determinism:ignore the pool that is first by name counts
+	for name, nodes := range t.pooled {
+		if node := nodes[a]; node != "" && (at == "" || name < first) {
+			first, at = name, node
 		}
 	}
-	return ""
+	return at
 }
 
 // hasPooled reports whether a Pod of this node has an address from an IPPool.
