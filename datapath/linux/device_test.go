@@ -200,3 +200,21 @@ func TestGuardOfAnEarlierLinkIsReplaced(t *testing.T) {
 		t.Errorf("the guard drops nothing:\n%s", s)
 	}
 }
+
+// A veth goes with the namespace of its Pod, also before a DEL. Its guard goes when the node is read; others stay.
+func TestGuardGoesAfterItsLink(t *testing.T) {
+	n := start(t)
+	for _, name := range []string{"stays", "goes"} {
+		n.run("ip", "link", "add", name, "type", "veth", "peer", "name", name+"-wire")
+		link, err := host.NewLink(host.Link{Name: name, Type: host.LinkDevice, Alias: host.AliasUplink, Guard: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		n.must(put(link))
+	}
+	n.run("ip", "link", "del", "goes")
+	n.dump()
+	if s := strings.TrimSpace(n.run("nft", "list", "tables", "netdev")); s != "table netdev towtank-guard-stays" {
+		t.Errorf("the tables are\n%s", s)
+	}
+}

@@ -6,8 +6,11 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
+	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 )
@@ -40,6 +43,26 @@ func guards() (map[string]bool, error) {
 		}
 	}
 	return out, nil
+}
+
+// sweepAtOnce is how many guards one transaction removes: the kernel's answers have to fit into the socket.
+const sweepAtOnce = 50
+
+// sweepGuards removes the guards of links that are gone. A veth goes with the namespace of its Pod, and no op
+// deletes a link that a dump has shown to be gone.
+func sweepGuards(guarded map[string]bool, links []netlink.Link) {
+	left := maps.Clone(guarded)
+	for _, l := range links {
+		delete(left, l.Attrs().Name)
+	}
+	var messages [][]byte
+	for link := range left {
+		table := nl.NewRtAttr(unix.NFTA_TABLE_NAME, nl.ZeroTerminated(guardTable+link))
+		messages = append(messages, nftMessage(unix.NFT_MSG_DELTABLE, table))
+	}
+	for some := range slices.Chunk(messages, sweepAtOnce) {
+		_ = nftCommit(some...) // no reason to hold up the node: the next audit finds them again
+	}
 }
 
 // setGuard adds or removes the guard of a link, in the namespace of the thread. It looks first whether there is one.

@@ -36,6 +36,7 @@ func (h *Host) dumpLinks(links []netlink.Link, names map[int]string) ([]datapath
 	if err != nil {
 		return nil, err
 	}
+	sweepGuards(guards, links)
 	var out []datapath.Object
 	for _, l := range links {
 		a := l.Attrs()
@@ -340,7 +341,7 @@ func (h *Host) deleteLink(o host.Link) error {
 	var none netlink.LinkNotFoundError
 	switch {
 	case errors.As(err, &none):
-		return errors.Join(h.moveBack(o.Name), h.forget(o.Name))
+		return errors.Join(setGuard(o.Name, false), h.moveBack(o.Name), h.forget(o.Name))
 	case err != nil:
 		return err
 	case !ourAlias(l.Attrs().Alias):

@@ -146,6 +146,9 @@ func sortHost(out string, units []inspect.Unit) *hostDump {
 		case "nft":
 			// those of iptables
 			mine = strings.HasPrefix(words[len(words)-1], ourMark) || words[1] == "ip" || words[1] == "ip6"
+			if link, ok := strings.CutPrefix(words[len(words)-1], ourMark+"-guard-"); ok {
+				owned = has(datapath.KindLink, func(t string) bool { return strings.HasPrefix(t, "dev "+link+" ") })
+			}
 		case "ovsport":
 			name, ids, _ := strings.Cut(rest, ",")
 			mine = strings.Contains(ids, ourMark+"-")
