@@ -1,10 +1,11 @@
-// Command results writes what came of Kubernetes' network specs into a list, and fails if one that passed in the list
-// of before fails now. A spec that was not run this time keeps its place.
+// Command results writes what came of Kubernetes' network specs into a list, and fails if one fails that is not
+// known to. A spec that was not run this time keeps its place.
 //
 //	go run ./e2e/cluster/results report.json docs/conformance.md
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -30,20 +31,40 @@ const (
 
 var sections = []string{violates, conforms, fails, passes, notRun}
 
-// reasons say why specs are not run, or fail. The first that matches counts.
-var reasons = []struct {
+// reasons say why specs do not pass. The first that matches counts.
+type reasons []struct {
 	spec *regexp.Regexp
 	why  string
-}{
+}
+
+// of returns the reason for a spec, "" if none is known.
+func (list reasons) of(name string) string {
+	for _, r := range list {
+		if r.spec.MatchString(name) {
+			return r.why
+		}
+	}
+	return ""
+}
+
+// knownFailures are the only specs that may fail.
+var knownFailures = reasons{
+	{regexp.MustCompile(`CLOSE_WAIT timeout|kube-proxy urls`), "tests kube-proxy itself, which is not there"},
+	{regexp.MustCompile(`HealthCheckNodePort correctly when`), "an endpoint on another node sees a process of the node " +
+		"with its gateway's address, by the tunnel: docs/limits.md"},
+}
+
+// leftOut are the specs that are not run.
+var leftOut = reasons{
 	{regexp.MustCompile(`Netpol|NetworkPolicy`), "NetworkPolicies are not enforced"},
 	{regexp.MustCompile(`SCTP`), "the kernel of the machine has no SCTP"},
 	{regexp.MustCompile(`(?i)LoadBalancer|GCE|CloudProvider|Firewall`), "needs a cloud"},
 	{regexp.MustCompile(`DualStack|IPv6`), "the cluster has IPv4 alone"},
-	{regexp.MustCompile(`HealthCheckNodePort correctly when`), "an endpoint on another node sees a process of the node " +
-		"with its gateway's address, by the tunnel: docs/limits.md"},
 	{regexp.MustCompile(`Feature:Networking-`), "needs the internet"},
 	{regexp.MustCompile(`(?i)KubeProxy|kube-proxy`), "tests kube-proxy itself, which is not there"},
-	{regexp.MustCompile(`\[(Slow|Disruptive|Serial)\]`), "takes long, or disturbs the others"},
+	{regexp.MustCompile(`restarting apiserver`), "needs an API server in a Pod; docs/bad-days.md has such a day"},
+	{regexp.MustCompile(`pull an image`), "the registry in our agnhost answers, but has no images"},
+	{regexp.MustCompile(`PerformanceDNS`), "measures the DNS server"},
 	{regexp.MustCompile(`\[Feature`), "needs a feature that the cluster does not have"},
 }
 
@@ -70,7 +91,7 @@ func main() {
 		log.Fatal(err)
 	}
 	if len(worse) > 0 {
-		log.Fatalf("passed before, and fail now:\n  %s", strings.Join(worse, "\n  "))
+		log.Fatalf("these specs fail, and are not known to:\n  %s", strings.Join(worse, "\n  "))
 	}
 }
 
@@ -94,13 +115,18 @@ func read(text string) map[string]spec {
 	return list
 }
 
-// merge puts the results of a run into a list, and names the specs that passed and do not any more.
+// merge puts the results of a run into a list, and names the specs that fail unexpectedly.
 func merge(list map[string]spec, suites []types.Report) (_ map[string]spec, worse []string) {
 	for i := range suites {
+		worse = append(worse, suites[i].SpecialSuiteFailureReasons...) // a timeout, an interrupt
 		for _, r := range suites[i].SpecReports {
 			full := r.FullText()
+			said, _, _ := strings.Cut(strings.TrimSpace(r.Failure.Message), "\n")
 			name, ours := strings.CutPrefix(full, "[sig-network] ")
 			if r.LeafNodeType != types.NodeTypeIt || !ours {
+				if r.Failed() { // such as the setup of the suite
+					worse = append(worse, fmt.Sprintf("%s %s: %s", r.LeafNodeType, full, said))
+				}
 				continue
 			}
 			must := strings.Contains(name, "[Conformance]")
@@ -112,17 +138,17 @@ func merge(list map[string]spec, suites []types.Report) (_ map[string]spec, wors
 				now.section = conforms
 			case r.State.Is(types.SpecStatePassed):
 			case r.State.Is(types.SpecStateFailureStates):
-				now = spec{fails, reason(full, r.Failure.Message)}
+				now = spec{fails, cmp.Or(knownFailures.of(full), said)}
 				if must {
 					now.section = violates
 				}
-				if was.section == conforms || was.section == passes {
+				if was.section == conforms || was.section == passes || knownFailures.of(full) == "" {
 					worse = append(worse, name)
 				}
-			case known && (was.section != notRun || r.Failure.Message == ""):
+			case known && (was.section != notRun || said == "" && leftOut.of(full) == ""):
 				now = was
 			default:
-				now = spec{notRun, reason(full, r.Failure.Message)}
+				now = spec{notRun, cmp.Or(leftOut.of(full), said)}
 			}
 			list[name] = now
 		}
@@ -130,20 +156,11 @@ func merge(list map[string]spec, suites []types.Report) (_ map[string]spec, wors
 	return list, worse
 }
 
-// reason is what is known of the kind of a spec, or what it says itself.
-func reason(name, said string) string {
-	for _, r := range reasons {
-		if r.spec.MatchString(name) {
-			return r.why
-		}
-	}
-	said, _, _ = strings.Cut(strings.TrimSpace(said), "\n")
-	return said
-}
-
 func write(list map[string]spec) string {
 	var b strings.Builder
-	b.WriteString("# Kubernetes' own network specs\n\nMade by `make conformance` in a real cluster (`make cluster`), without kube-proxy.\n")
+	b.WriteString("# Kubernetes' own network specs\n\n" +
+		"Made in a real cluster (`make cluster`), without kube-proxy. `make conformance` runs those that every cluster\n" +
+		"has to pass, `make conformance-all` also the others. Those about zones need `NODES=6`.\n")
 	for _, section := range sections {
 		var lines []string
 		for _, name := range slices.Sorted(maps.Keys(list)) {

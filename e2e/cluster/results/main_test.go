@@ -42,3 +42,21 @@ func TestListKeepsWhatWasNotRun(t *testing.T) {
 		t.Errorf("a spec that was not run is %+v now", s)
 	}
 }
+
+// Why a spec would be left out is no excuse when it runs and fails, also not the second time.
+func TestOnlyKnownFailuresAreAccepted(t *testing.T) {
+	sctp := ran("serves SCTP", types.SpecStateFailed)
+	sctp.Failure.Message = "no endpoints"
+	run := []types.Report{{SpecReports: types.SpecReports{sctp, ran("has kube-proxy urls", types.SpecStateFailed)}}}
+	list := map[string]spec{}
+	for range 2 {
+		_, worse := merge(list, run)
+		if name := "Services serves SCTP"; !slices.Equal(worse, []string{name}) || list[name].why != "no endpoints" {
+			t.Errorf("worse: %v; the list: %v", worse, list)
+		}
+	}
+	setup := types.SpecReport{LeafNodeType: types.NodeTypeSynchronizedBeforeSuite, State: types.SpecStateFailed}
+	if _, worse := merge(list, []types.Report{{SpecReports: types.SpecReports{setup}}}); len(worse) == 0 {
+		t.Error("a suite that could not begin is accepted")
+	}
+}
