@@ -8,6 +8,7 @@ GO ?= go
 # Pinned, so that a new release cannot fail an old commit.
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
 
+.PHONY: bench-cluster conformance-all
 .PHONY: bad-days behaviours cluster-run conformance cluster cluster-down cluster-uninstall fuzz-real site bench-real e2e e2e-core e2e-kernel crds soak fuzz museum seeds fidelity run test lint race bench build fmt
 
 # Run the shipped scenarios in the tank: make run SCENARIOS="-v scenarios/tour/first.scenario"
@@ -108,6 +109,10 @@ cluster-run:
 conformance:
 	@bash e2e/cluster/conformance.sh
 
+# All of sig-network that can run here. Some specs need six nodes.
+conformance-all:
+	@bash e2e/cluster/conformance.sh sig-network
+
 lint:
 	@out=$$(gofmt -l $$(git ls-files '*.go')); test -z "$$out" || { echo "gofmt would change:"; echo "$$out"; exit 1; }
 	$(GO) vet ./...
@@ -128,6 +133,10 @@ bench-real:
 	$(GO) test -run '^$$' -bench PodsAtOnce -benchtime 5x ./e2e/netns
 	$(GO) test -run '^$$' -bench SwitchRestart -benchtime 10x ./e2e/netns
 	$(GO) test -run '^$$' -bench EgressDeath -benchtime 30x ./e2e/netns
+
+# 180 Pods at once in a real cluster, next to kube-proxy and the CNI plugin ptp.
+bench-cluster:
+	@bash e2e/cluster/many-pods.sh
 
 # The page with the simulator in it, for any file server.
 site:

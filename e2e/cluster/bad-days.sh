@@ -59,7 +59,7 @@ P
 
 # servers starts one on each node, all of one Service, one of no Service, and one outside.
 servers() {
-  ./kubectl apply -f - >/dev/null <<S
+  ./kubectl apply -f crowd.yaml -f - >/dev/null <<S
 apiVersion: apps/v1
 kind: DaemonSet
 metadata: {name: answer}
@@ -83,19 +83,6 @@ spec:
   ports:
   - {name: tcp, port: 80, targetPort: 7000, nodePort: 30080}
   - {name: udp, port: 80, targetPort: 7000, nodePort: 30080, protocol: UDP}
----
-apiVersion: apps/v1
-kind: Deployment
-metadata: {name: crowd}
-spec:
-  replicas: 0
-  selector: {matchLabels: {app: crowd}}
-  template:
-    metadata: {labels: {app: crowd}}
-    spec:
-      automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 1
-      containers: [{name: pause, image: pause, imagePullPolicy: Never}]
 S
   if [ "$NETWORK" = towtank ]; then
     ./kubectl apply -f - >/dev/null <<S
