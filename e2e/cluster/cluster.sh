@@ -174,7 +174,7 @@ outside() {
   local where=towtank-outside name
   printf '. {\n template ANY ANY {\n  rcode NXDOMAIN\n }\n}\n' >"$state/outside.corefile"
   # One of Kubernetes' specs asks for this name.
-  printf '8.in-addr.arpa {\n hosts /dev/null {\n  8.8.8.8 dns.google\n }\n}\n' >>"$state/outside.corefile"
+  printf '8.in-addr.arpa {\n hosts /dev/null . {\n  8.8.8.8 dns.google\n }\n}\n' >>"$state/outside.corefile"
   name=outside background "$programs/agnhost" netexec --http-port=8080
   name=outside-dns background "$programs/coredns" -conf "$state/outside.corefile"
 }
