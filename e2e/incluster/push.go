@@ -120,6 +120,7 @@ func (t *tank) push() {
 func (t *tank) deleteObject(ctx context.Context, o *object, grace *int64) error {
 	if o.ending && grace == nil {
 		grace = ptr.To[int64](0)
+		t.letEnd(o)
 	}
 	err := t.client(o).Delete(ctx, o.name, metav1.DeleteOptions{GracePeriodSeconds: grace})
 	if gone(err) {
@@ -132,6 +133,33 @@ func gone(err error) bool { return apierrors.IsNotFound(err) }
 
 // endsLater is for how many seconds a Pod goes on that is to end: until the scenario deletes it.
 const endsLater = 3600
+
+// A kubelet that has begun to wait for so long goes on waiting when the Pod is deleted by force. So the container ends
+// by itself: a second after it is told to, or after a lock is given up. The process that has the lock ends with its
+// input, also if this program is killed.
+const (
+	untilUnlocked = `trap 'flock / sleep 1; exit' TERM; "$@" & wait`
+	locking       = `flock --shared / sh -c 'echo locked; cat'`
+)
+
+// keepRunning has a Pod go on after it is told to end, until letEnd. One that does not run has nothing to keep.
+func (t *tank) keepRunning(o *object) {
+	if o.kind != kube.KindPod {
+		return
+	}
+	in, out, err := t.reach.Exec(o.namespace, o.name, "sh", "-c", locking)
+	if err == nil {
+		_, _ = out.ReadString('\n') // it has the lock, or has ended
+		t.added[o.String()] = in
+	}
+}
+
+func (t *tank) letEnd(o *object) {
+	if lock := t.added[o.String()]; lock != nil {
+		delete(t.added, o.String())
+		t.noteProblem(lock.Close())
+	}
+}
 
 // write creates an object, or changes what is different from what was written before: the rest may be others'.
 func (t *tank) write(ctx context.Context, old, o *object) error {
@@ -169,6 +197,7 @@ func (t *tank) write(ctx context.Context, old, o *object) error {
 		}
 	}
 	if o.ending && !old.ending {
+		t.keepRunning(o)
 		return t.deleteObject(ctx, o, ptr.To[int64](endsLater))
 	}
 	return nil
@@ -373,7 +402,8 @@ func (t *tank) asPeer(x *corev1.Pod) {
 	p.Spec.HostNetwork = x.Spec.HostNetwork
 	p.Spec.ReadinessGates = []corev1.PodReadinessGate{{ConditionType: gate}}
 	p.Spec.Subdomain, p.Spec.Hostname = x.Spec.Subdomain, x.Spec.Hostname
-	p.Spec.Containers[0].Ports = ports
+	c := &p.Spec.Containers[0]
+	c.Ports, c.Command = ports, append([]string{"sh", "-c", untilUnlocked, "sh"}, c.Command...)
 	x.Spec = p.Spec
 }
 

@@ -41,7 +41,7 @@ type tank struct {
 	events   map[string]int // how often each was read back
 	problems []string
 	refused  []string             // what the API server said of objects that it does not take
-	added    map[string]io.Closer // addresses of nodes, which go with them
+	added    map[string]io.Closer // processes that hold an address of a node, or keep a Pod running
 
 	forget func()
 	once   sync.Once
