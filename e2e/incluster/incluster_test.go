@@ -147,3 +147,17 @@ func TestDifference(t *testing.T) {
 		t.Errorf("no difference: got %v", d)
 	}
 }
+
+// With only its digits translated, 172.18.0.5$K would be 192.168.77.201: not a free address, and perhaps a machine's.
+func TestAddressWithAVariableIsNotTranslated(t *testing.T) {
+	for _, address := range []string{"172.18.0.5$K", "172.18.0.$K", "172.18.$K.5", "10.96.0.1$K"} {
+		text := "nodes n1\npod default/a node=n1\nfor K in 1..2 {\n  probe default/a -> " + address + " expect ok\n}\n"
+		f, err := lang.Parse("x", []byte(text))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if g, why, err := twoNodes(t).translate(f); err != nil || !strings.HasPrefix(why, "line 4: ") {
+			t.Errorf("%s: skipped for %q, error %v:\n%s", address, why, err, g.Format())
+		}
+	}
+}

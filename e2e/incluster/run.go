@@ -198,6 +198,10 @@ func unseen(st lang.Step) string {
 		if text := st.String(); strings.Contains(text, "10.10.") || strings.Contains(text, "message=") {
 			return "the addresses of Pods and the names in messages are others in a real cluster"
 		}
+	case lang.ExpectOwner:
+		if podAddresses.Contains(s.IP) {
+			return "it names an address of a Pod network, and the cluster's nodes have others"
+		}
 	case lang.ExpectWrites:
 		return "the agents of a real cluster have others' work, too: what they write is not counted"
 	case lang.ExpectDump:

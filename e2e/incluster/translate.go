@@ -83,11 +83,22 @@ func (t *Site) fewerNodes(lines []string) (why string) {
 	return ""
 }
 
+// composed is an address of which a loop gives a part.
+var composed = regexp.MustCompile(`^[^#]*\b(172\.18|10\.96)\.[\d.]*\$`)
+
+// withVariable says where a file has such an address. It cannot be moved to those that are free.
+func withVariable(lines []string) (why string) {
+	if i := slices.IndexFunc(lines, composed.MatchString); i >= 0 {
+		return fmt.Sprintf("line %d: an address with a variable in it cannot be made one of this cluster", i+1)
+	}
+	return ""
+}
+
 // translate returns a file with the addresses that this cluster has in place of those that are written, or why there
 // are none.
 func (t *Site) translate(f *lang.File) (*lang.File, string, error) {
 	lines := strings.Split(string(f.Format()), "\n")
-	if why := cmp.Or(withoutIPv6(lines), t.fewerNodes(lines)); why != "" {
+	if why := cmp.Or(withoutIPv6(lines), t.fewerNodes(lines), withVariable(lines)); why != "" {
 		return f, why, nil
 	}
 	low, high, block, why := 255, 0, 1, "" // block is the size of the largest network of Egress IPs
