@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net/netip"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -97,16 +97,24 @@ func within20s(t *testing.T, what string, ok func() bool) {
 	gomega.NewWithT(t).Eventually(ok, "20s", "10ms").Should(gomega.BeTrue(), what)
 }
 
-// exactly compares what a client did with what its account is given: neither more nor less.
-func (s *server) exactly(t *testing.T, client, account string) {
+// conflictAlways refuses every status write until it is cleared. A fixed number of conflicts would not do: the fastest
+// writer can use them all up.
+var conflictAlways = effects.Fault{Effect: effects.APIStatus, Mode: effects.Conflict, Count: math.MaxInt}
+
+// usesAll waits until a client has used every right of its account.
+func (s *server) usesAll(t *testing.T, client, account string) {
 	t.Helper()
-	did := s.Accesses(client)
 	for _, g := range s.roles[account] {
-		if !slices.ContainsFunc(did, func(a apiserver.Access) bool { return g.Gives(a, g.Name) }) {
-			t.Errorf("%s is given %s and does not use it", account, g.Access)
-		}
+		within20s(t, fmt.Sprintf("%s is given %s and does not use it", account, g.Access), func() bool {
+			return slices.ContainsFunc(s.Accesses(client), func(a apiserver.Access) bool { return g.Gives(a, g.Name) })
+		})
 	}
-	for _, a := range did {
+}
+
+// needsNoMore checks that a client has tried nothing that its account may not do.
+func (s *server) needsNoMore(t *testing.T, client, account string) {
+	t.Helper()
+	for _, a := range s.Accesses(client) {
 		if !slices.ContainsFunc(s.roles[account], func(g apiserver.Grant) bool { return g.Gives(a, g.Name) }) {
 			t.Errorf("%s needs %s and is not given it", account, a)
 		}
@@ -164,12 +172,16 @@ func TestAgentRights(t *testing.T) {
 		t.Error(err)
 	}
 
-	// Conflicts have it read the Egress, whichever status it writes first; Pods and Namespaces that it was not told of
-	// are asked for.
-	s.AddFault("n1", effects.Fault{Effect: effects.APIStatus, Mode: effects.Conflict, Count: 3})
+	// After a conflict it reads the object again.
+	s.AddFault("n1", conflictAlways)
 	a := startAgent(t, k, crd, recorder)
 	a.ready(t)
-	if err := s.Watch("n1", "hold", []kube.Kind{kube.KindPod, kube.KindNamespace}, 0); err != nil {
+	s.did(t, "n1", "get", "egresses")
+	s.did(t, "n1", "get", "services")
+	s.ClearFaults("n1")
+
+	// It asks for Pods, Namespaces and IPPools that it was not told of.
+	if err := s.Watch("n1", "hold", []kube.Kind{kube.KindPod, kube.KindNamespace, kube.KindIPPool}, 0); err != nil {
 		t.Fatal(err)
 	}
 	s.apply(t, `
@@ -193,26 +205,13 @@ spec: {nodeName: n1, containers: [{name: c, image: c}]}
 			Reply: func(boundary.CNIReply) {},
 		})
 	})
-	s.did(t, "n1", "get", "pods")
-	s.did(t, "n1", "get", "namespaces")
-	s.did(t, "n1", "get", "ippools")
-	s.did(t, "n1", "update", "ippools/status")
-	s.did(t, "n1", "update", "egresses/status")
-	s.did(t, "n1", "get", "egresses")
-	s.did(t, "n1", "update", "services/status")
 	for range 2 {
 		a.q.Post(func() {
 			a.cluster.Record(boundary.Ref{Kind: "Egress", Name: "static"}, "Warning", "Reason", "said twice")
 		})
 	}
-	s.did(t, "n1", "patch", "events")
-	for _, r := range []string{
-		"services", "endpointslices", "nodes", "pods", "namespaces", "egresses", "externalippools", "egressgroups",
-		"ippools",
-	} {
-		s.did(t, "n1", "watch", r)
-	}
-	s.exactly(t, "n1", deploy.AgentAccount)
+	s.usesAll(t, "n1", deploy.AgentAccount)
+	s.needsNoMore(t, "n1", deploy.AgentAccount)
 }
 
 // running is an agent without a node.
@@ -377,7 +376,7 @@ spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}
 `)
 	s.apply(t, "{apiVersion: v1, kind: Secret, metadata: {name: "+controller.GossipSecret+", namespace: kube-system}}")
 	// Each write meets a conflict, so that everything that can be read again is.
-	s.AddFault(sim.ControllerName, effects.Fault{Effect: effects.APIStatus, Mode: effects.Conflict, Count: 10})
+	s.AddFault(sim.ControllerName, conflictAlways)
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() {
@@ -386,13 +385,8 @@ spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}
 			LeaseDuration: 3 * time.Second, RenewDeadline: 2 * time.Second, RetryPeriod: 100 * time.Millisecond,
 		})
 	}()
-	for _, did := range []string{
-		"update egresses", "update egresses/status", "update services/status", "update externalippools/status",
-		"get nodes", "get statefulsets", "update ippools/status", "get egresses", "get externalippools", "create egressgroups", "create events",
-		"update leases", "update secrets",
-	} {
-		verb, resource, _ := strings.Cut(did, " ")
-		s.did(t, sim.ControllerName, verb, resource)
+	for _, resource := range []string{"egresses", "externalippools", "services"} {
+		s.did(t, sim.ControllerName, "get", resource)
 	}
 	s.ClearFaults(sim.ControllerName)
 	within20s(t, "the group is there", func() (ok bool) {
@@ -407,14 +401,13 @@ spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}
 			t.Error(err)
 		}
 	})
-	s.did(t, sim.ControllerName, "update", "egressgroups")
 	for range 2 {
 		recorder.Event(&corev1.ObjectReference{Kind: "Egress", Name: "late"}, "Warning", "Reason", "said twice")
 	}
-	s.did(t, sim.ControllerName, "patch", "events")
+	s.usesAll(t, sim.ControllerName, deploy.ControllerAccount)
 	cancel()
 	if err := <-ended; err != nil {
 		t.Error(err)
 	}
-	s.exactly(t, sim.ControllerName, deploy.ControllerAccount)
+	s.needsNoMore(t, sim.ControllerName, deploy.ControllerAccount)
 }

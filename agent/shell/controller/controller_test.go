@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"net/http"
 	"path/filepath"
@@ -147,10 +148,8 @@ func (c *cluster) hasAddress(t *testing.T, name, ip string) {
 func TestAllocates(t *testing.T) {
 	c := newCluster(t)
 	c.apply(t, pool)
-	// The pool's status goes beside the Egress: as many conflicts as it can meet before the Egress is on its way, and
-	// one more.
-	c.AddFault(sim.ControllerName, effects.Fault{Effect: effects.APIStatus, Mode: effects.Conflict, Count: 4})
-	c.AddFault(sim.ControllerName, effects.Fault{Effect: effects.APIStatus, Skip: 5, Mode: effects.LostReply})
+	// Conflicts last until an Egress has met one: the pool's status could use up a fixed number of them.
+	c.AddFault(sim.ControllerName, effects.Fault{Effect: effects.APIStatus, Mode: effects.Conflict, Count: math.MaxInt})
 	socket := filepath.Join(t.TempDir(), "controller.sock")
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -161,9 +160,17 @@ func TestAllocates(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := c.start(t, sim.ControllerName, func(o *controller.Options) { o.Elect, o.StatusSocket, o.MetricsAddress = false, socket, address })
-	for i, name := range []string{"a", "b", "c"} {
+	c.apply(t, egress("a"))
+	eventually(t, "it has read the Egress again", func() bool {
+		return slices.ContainsFunc(c.Accesses(sim.ControllerName),
+			func(a apiserver.Access) bool { return a.Verb == "get" && a.Resource == "egresses" })
+	})
+	c.ClearFaults(sim.ControllerName)
+	c.AddFault(sim.ControllerName, effects.Fault{Effect: effects.APIStatus, Mode: effects.LostReply})
+	c.hasAddress(t, "a", "172.18.0.50")
+	for i, name := range []string{"b", "c"} {
 		c.apply(t, egress(name))
-		c.hasAddress(t, name, fmt.Sprintf("172.18.0.5%d", i))
+		c.hasAddress(t, name, fmt.Sprintf("172.18.0.5%d", i+1))
 	}
 	c.apply(t, egress("d"))
 	eventually(t, "the fourth of three is told that there is none", func() bool {
