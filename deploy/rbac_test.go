@@ -157,6 +157,7 @@ status:
 // keeps everything.
 func TestAgentRights(t *testing.T) {
 	s := restricted(t)
+	defer s.needsNoMore(t, "n1", deploy.AgentAccount)
 	k, crd, recorder := s.clients(t, "n1")
 	s.apply(t, cluster)
 
@@ -211,7 +212,6 @@ spec: {nodeName: n1, containers: [{name: c, image: c}]}
 		})
 	}
 	s.usesAll(t, "n1", deploy.AgentAccount)
-	s.needsNoMore(t, "n1", deploy.AgentAccount)
 }
 
 // running is an agent without a node.
@@ -347,6 +347,7 @@ func (h hostOf) Check(_ datapath.Object, done func(error)) { h.q.Post(func() { d
 // The controller may do what it does, and nothing else.
 func TestControllerRights(t *testing.T) {
 	s := restricted(t)
+	defer s.needsNoMore(t, sim.ControllerName, deploy.ControllerAccount)
 	k, crd, recorder := s.clients(t, sim.ControllerName)
 	s.apply(t, cluster)
 	s.apply(t, `
@@ -409,5 +410,4 @@ spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}
 	if err := <-ended; err != nil {
 		t.Error(err)
 	}
-	s.needsNoMore(t, sim.ControllerName, deploy.ControllerAccount)
 }

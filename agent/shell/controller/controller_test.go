@@ -160,14 +160,20 @@ func TestAllocates(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := c.start(t, sim.ControllerName, func(o *controller.Options) { o.Elect, o.StatusSocket, o.MetricsAddress = false, socket, address })
+	settled := func() bool {
+		var r shell.Report
+		return shell.Ask(t.Context(), socket, "/status", &r) == nil && r.Settled &&
+			c.Behind(sim.ControllerName, r.Kinds) == nil && r.Writes["api"] > 0
+	}
 	c.apply(t, egress("a"))
 	eventually(t, "it has read the Egress again", func() bool {
 		return slices.ContainsFunc(c.Accesses(sim.ControllerName),
 			func(a apiserver.Access) bool { return a.Verb == "get" && a.Resource == "egresses" })
 	})
 	c.ClearFaults(sim.ControllerName)
-	c.AddFault(sim.ControllerName, effects.Fault{Effect: effects.APIStatus, Mode: effects.LostReply})
 	c.hasAddress(t, "a", "172.18.0.50")
+	eventually(t, "it has settled", settled) // else the next fault would double a backoff
+	c.AddFault(sim.ControllerName, effects.Fault{Effect: effects.APIStatus, Mode: effects.LostReply})
 	for i, name := range []string{"b", "c"} {
 		c.apply(t, egress(name))
 		c.hasAddress(t, name, fmt.Sprintf("172.18.0.5%d", i+1))
@@ -177,10 +183,7 @@ func TestAllocates(t *testing.T) {
 		e := c.egress(t, "d")
 		return len(e.Status.Conditions) == 1 && e.Status.Conditions[0].Reason == v1beta1.ReasonAllocationError
 	})
-	eventually(t, "it has settled", func() bool {
-		var r shell.Report
-		return shell.Ask(t.Context(), socket, "/status", &r) == nil && r.Settled && c.Behind(sim.ControllerName, r.Kinds) == nil && r.Writes["api"] > 0
-	})
+	eventually(t, "it has settled", settled)
 	resp, err := http.Get("http://" + address + "/metrics")
 	if err != nil {
 		t.Fatal(err)
