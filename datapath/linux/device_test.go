@@ -186,7 +186,7 @@ func TestUplinkIsLeftAsItWas(t *testing.T) {
 	}
 }
 
-// The table of a guard outlives its link, and on some kernels its chain does not. The next link of that name is guarded.
+// The table of a guard outlives its link, and on some kernels its chain does not. A new link of that name is guarded.
 func TestGuardOfAnEarlierLinkIsReplaced(t *testing.T) {
 	n := start(t)
 	n.run("nft", "add table netdev towtank-guard-spare; add chain netdev towtank-guard-spare ingress")

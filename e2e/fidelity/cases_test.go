@@ -84,6 +84,19 @@ var cases = []struct {
 		},
 	},
 	{
+		// The second ping gets no translation, and so the reply tuple of the first. The third, once translated, is taken
+		// for one of the second: it finds that mark.
+		"after a ct with nat the connection is looked up again",
+		[]string{
+			"table=0, priority=1,ip actions=ct(commit,table=1,zone=1,nat(dst=10.0.0.2))",
+			"table=1, priority=2,ct_state=-dnat+trk,ip actions=ct(commit,table=2,zone=1,exec(set_field:1->ct_mark))",
+			"table=1, priority=1,ip actions=ct(table=2,zone=1)",
+			"table=2, priority=2,ct_mark=1,ip actions=output:2",
+			"table=2, priority=1,ip actions=output:3",
+		},
+		[]packet.Packet{ping("10.0.0.3", "10.0.0.9"), ping("10.0.0.3", "10.0.0.2"), ping("10.0.0.3", "10.0.0.9")},
+	},
+	{
 		// The type and code of ICMP are like ports: flows do not see them, conntrack does.
 		"ICMP in fragments",
 		[]string{

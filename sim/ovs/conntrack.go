@@ -148,7 +148,8 @@ type ctMeta struct {
 	// state is its ct_state after the recirculation. A ct in another zone clears the NAT bits.
 	state uint32
 	orig  tuple
-	// after is the tuple of the packet after that ct, with its NAT.
+	// after is the tuple of the packet after that ct, if the packet keeps its connection for the next one. In userspace
+	// it does not after a ct with nat.
 	after tuple
 }
 
@@ -203,7 +204,8 @@ func (r *run) process(a openflow.CT, zone uint16, rl *rule, t uint8) {
 		meta.state = r.ct.state & (openflow.CTSNAT | openflow.CTDNAT)
 	}
 	r.find(&meta, a, zone)
-	if meta.conn != nil {
+	meta.after = tuple{}
+	if meta.conn != nil && (a.NAT == nil || s.cfg.Datapath == "system") {
 		meta.after, _, _ = r.tuple(zone)
 	}
 	setMark, setLabel := r.execCT(a.Exec)
