@@ -56,19 +56,22 @@ func TestTableSaysWhatIsWorse(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	disk := "| Disk full on the other node; Pods made meanwhile | "
-	kept := []string{disk + "Pod → Pod | 0 of 1 / 1 of 1 |\n|  | Pod → Service | 2 of 3 / 4 of 5 |\n",
-		disk + "until all | 12 s | 10 s |\n"}
-	reboot := "| The other node is rebooted | Pod → Pod | old |\n"
-	text, worse := table(both, head+kept[0]+reboot+middle+kept[1])
-	agents := "Agents, or kube-proxy, restarted on one node after the other"
-	crowd := "180 Pods made at once, and deleted"
+	kept := []string{
+		"| disk | pod | kube-proxy | 1 | 0 | 1 | 0 | 0.05 |\n| disk | service | Towtank | 5 | 4 | 3 | 2 | 0.10 |\n",
+		"| disk | until all | 12 s | 10 s |\n",
+	}
+	reboot := "| reboot | pod | Towtank | old |\n"
+	text, worse := table(both, head+losses+kept[0]+reboot+middle+kept[1])
+	agents := "Agents, or kube-proxy, restart node by node"
+	crowd := "180 Pods are created at once, and deleted"
 	for _, row := range []string{
-		"| " + agents + " | Pod → Pod | 100 of 3000 / 145 of 3000 | 20 of 600 / 30 of 600 | 1.01 s / 1.50 s |\n",
-		"|  | Pod → outside, Egress IP | – / 201 of 3000 | – / 40 of 600 | – / 2.01 s |\n",
-		"| The other node is rebooted | until its Pod answers again | 19 s | 20 s |\n" + kept[1] +
-			"| " + crowd + " | until 180 Pods are ready | 60 s | 90 s |\n" +
-			"| " + crowd + " | more open afterwards | – | 3 files |\n",
+		"- `agents`: " + agents + "\n",
+		"| agents | pod | kube-proxy | 3000 | 100 | 600 | 20 | 1.01 |\n" +
+			"| agents | pod | Towtank | 3000 | 145 | 600 | 30 | 1.50 |\n" +
+			"| agents | egress | Towtank | 3000 | 201 | 600 | 40 | 2.01 |\n",
+		"| reboot | until its Pod answers again | 19 s | 20 s |\n" + kept[1] +
+			"| crowd | until 180 Pods are ready | 60 s | 90 s |\n" +
+			"| crowd | more open afterwards | – | 3 files |\n",
 		reboot + kept[0], // not run this time
 	} {
 		if !strings.Contains(text, row) {
@@ -79,9 +82,20 @@ func TestTableSaysWhatIsWorse(t *testing.T) {
 		agents + ", Pod → Pod: 30 connections lost, 20",
 		agents + ", Pod → outside, Egress IP: 201 packets lost, at most 200",
 		crowd + ", until 180 Pods are ready: 90 s, 60 s",
-		"1,000 Pods made and deleted, 20 at a time, more open: 11 files, –",
+		"1,000 Pods are created and deleted, 20 at a time, more open: 11 files, –",
 	}
 	if got := strings.Join(worse, "\n"); got != strings.Join(want, "\n") {
 		t.Errorf("worse:\n%s\nwant:\n%s", got, strings.Join(want, "\n"))
+	}
+}
+
+// A run of no day leaves the page in the repository as it is.
+func TestPageIsKept(t *testing.T) {
+	old, err := os.ReadFile("../../../docs/bad-days.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if text, _ := table([2]network{}, string(old)); text != string(old) {
+		t.Errorf("docs/bad-days.md would become\n%s", text)
 	}
 }

@@ -16,17 +16,17 @@ import (
 // days are the bad days in the order of the list, with their directories.
 var days = []struct{ name, what string }{
 	{"quiet", "Nothing happens for 30 s"},
-	{"agents", "Agents, or kube-proxy, restarted on one node after the other"},
-	{"update", "Agents and controller go to an earlier commit, and back"},
-	{"clock", "Clocks of agents and controller go back an hour every 20 s"},
-	{"api", "API server away; a Pod dies meanwhile"},
+	{"agents", "Agents, or kube-proxy, restart node by node"},
+	{"update", "Agents and controller are downgraded by one commit, and upgraded again"},
+	{"clock", "Clocks of agents and controller jump back an hour every 20 s"},
+	{"api", "The API server is down; a Pod dies meanwhile"},
 	{"switch", "ovs-vswitchd crashes on both nodes"},
-	{"ovs_pod", "The Pod of Open vSwitch is deleted on one node after the other"},
+	{"ovs_pod", "The Open vSwitch Pod is deleted node by node"},
 	{"reboot", "The other node is rebooted"},
-	{"disk", "Disk full on the other node; Pods made meanwhile"},
-	{"crowd", "180 Pods made at once, and deleted"},
-	{"certificates", "API server restarted with a new certificate and a new key for tokens"},
-	{"churn", "1,000 Pods made and deleted, 20 at a time"},
+	{"disk", "The other node's disk is full while Pods are created"},
+	{"crowd", "180 Pods are created at once, and deleted"},
+	{"certificates", "The API server restarts with a new certificate and token key"},
+	{"churn", "1,000 Pods are created and deleted, 20 at a time"},
 }
 
 // streams are what is asked all the time, by the names of their files.
@@ -61,6 +61,9 @@ type measure struct {
 
 // names are the directories of both networks: what is compared with comes first.
 var names = [2]string{"reference", "towtank"}
+
+// titles are what the page calls them.
+var titles = [2]string{"kube-proxy", "Towtank"}
 
 // read reads DIRECTORY/NETWORK/DAY/STREAM, as ask writes it, and DAY/measured: lines of a value, its unit and what it
 // is.
@@ -122,21 +125,37 @@ const (
 
 var noise = map[string]float64{"s": 5, "MiB": 24, "files": 10}
 
-// earlier returns the rows of a day in the list as it was.
+// earlier returns the rows of a day, by its name, in both tables of the list as it was.
 func earlier(old, day string) (streams, measured string) {
+	rows := func(text string) (found string) {
+		for line := range strings.Lines(text) {
+			if strings.HasPrefix(line, "| "+day+" |") {
+				found += line
+			}
+		}
+		return found
+	}
 	lost, more, _ := strings.Cut(old, middle)
-	in := false
-	for line := range strings.Lines(lost) {
-		if in = strings.HasPrefix(line, "| "+day+" |") || in && strings.HasPrefix(line, "|  |"); in {
-			streams += line
+	return rows(lost), rows(more)
+}
+
+// row is what a stream sent and lost on a day with this network, "" if that was not run.
+func (n *network) row(day, stream, title string) string {
+	cells := []string{day, stream, title}
+	silent := time.Duration(-1)
+	for _, k := range kinds {
+		l, ran := n.lost[day+" "+stream+" "+k.name]
+		if !ran {
+			cells = append(cells, "–", "–")
+			continue
 		}
+		cells = append(cells, fmt.Sprint(l.asked), fmt.Sprint(l.lost))
+		silent = max(silent, l.silent)
 	}
-	for line := range strings.Lines(more) {
-		if strings.HasPrefix(line, "| "+day+" |") {
-			measured += line
-		}
+	if silent < 0 {
+		return ""
 	}
-	return streams, measured
+	return fmt.Sprintf("| %s | %.2f |\n", strings.Join(cells, " | "), silent.Seconds())
 }
 
 // table writes the list, and names what was worse with Towtank than with the reference. Days that were not run here
@@ -144,24 +163,21 @@ func earlier(old, day string) (streams, measured string) {
 func table(both [2]network, old string) (text string, worse []string) {
 	var b strings.Builder
 	b.WriteString(head)
+	for _, day := range days {
+		fmt.Fprintf(&b, "- `%s`: %s\n", day.name, day.what)
+	}
+	b.WriteString(losses)
 	reference, towtank := both[0], both[1]
 	for _, day := range days {
-		title := day.what
 		began := b.Len()
 		for _, s := range streams {
-			cells := []string{title, s.what}
-			silent := [2]time.Duration{-1, -1}
+			for i := range both {
+				b.WriteString(both[i].row(day.name, s.name, titles[i]))
+			}
 			for _, k := range kinds {
 				key := day.name + " " + s.name + " " + k.name
-				was, compared := reference.lost[key]
+				_, compared := reference.lost[key]
 				now, ran := towtank.lost[key]
-				if compared {
-					silent[0] = max(silent[0], was.silent)
-				}
-				if ran {
-					silent[1] = max(silent[1], now.silent)
-				}
-				cells = append(cells, pair(of(was, compared), of(now, ran)))
 				most := reference.most(day.name, k.name)
 				allowed, than := most+most/noisePart+k.second/noiseSecond, fmt.Sprint(most)
 				if !compared {
@@ -172,15 +188,9 @@ func table(both [2]network, old string) (text string, worse []string) {
 						fmt.Sprintf("%s, %s: %d %s lost, %s", day.what, s.what, now.lost, k.name, than))
 				}
 			}
-			if silent[0] < 0 && silent[1] < 0 {
-				continue
-			}
-			cells = append(cells, pair(seconds(silent[0]), seconds(silent[1])))
-			fmt.Fprintf(&b, "| %s |\n", strings.Join(cells, " | "))
-			title = ""
 		}
 		if b.Len() == began {
-			rows, _ := earlier(old, day.what)
+			rows, _ := earlier(old, day.name)
 			b.WriteString(rows)
 		}
 	}
@@ -194,7 +204,7 @@ func table(both [2]network, old string) (text string, worse []string) {
 			}
 			was, compared := reference.measured[key]
 			now, ran := towtank.measured[key]
-			fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", day.what, what, value(was, compared), value(now, ran))
+			fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", day.name, what, value(was, compared), value(now, ran))
 			base := max(was.value, 0)
 			// What the agent uses must not grow, whether or not kube-proxy was measured.
 			if ran && (compared || now.unit != "s") && now.value > base+base/noisePart+noise[now.unit] {
@@ -203,7 +213,7 @@ func table(both [2]network, old string) (text string, worse []string) {
 			}
 		}
 		if b.Len() == began {
-			_, rows := earlier(old, day.what)
+			_, rows := earlier(old, day.name)
 			b.WriteString(rows)
 		}
 	}
@@ -226,23 +236,6 @@ func union(a, b []string) []string {
 	})...)
 }
 
-func pair(was, now string) string { return was + " / " + now }
-
-// of says how many questions were lost, of how many.
-func of(l loss, there bool) string {
-	if !there {
-		return "–"
-	}
-	return fmt.Sprintf("%d of %d", l.lost, l.asked)
-}
-
-func seconds(d time.Duration) string {
-	if d < 0 {
-		return "–"
-	}
-	return fmt.Sprintf("%.2f s", d.Seconds())
-}
-
 func value(m measure, there bool) string {
 	if !there {
 		return "–"
@@ -252,32 +245,40 @@ func value(m measure, there bool) string {
 
 const head = `# Bad days
 
-Made by ` + "`sudo make bad-days`" + ` in a real Kubernetes on one machine (` + "`make cluster`" + `: two nodes), first
-with kube-proxy (nftables mode), the CNI plugin ptp and routes between the nodes, then with Towtank and Open vSwitch in
-userspace. In each pair of numbers kube-proxy comes first, and Towtank second.
+` + "`sudo make bad-days`" + ` measures packet loss during failures, and rewrites this page. It runs each day
+once in the two-node [test cluster](backends.md#a-cluster-on-one-machine), on [two shared cores](benchmarks.md): first
+with kube-proxy (nftables mode), the ptp plugin and routes, then with Towtank on the userspace datapath.
 
-Each stream sends 100 UDP packets a second and opens 20 TCP connections a second. One without an answer within a second
-is lost. The last column is the longest time between two that were answered.
+The command fails if a Towtank stream loses more than 1.25 times what kube-proxy's worst stream lost that day, plus
+0.2 s of traffic; without a kube-proxy run, if it loses more than 2 s. On two cores it fails for three days:
 
-The command fails if a stream with Towtank loses more than 1.25 times what kube-proxy's worst stream lost on that day,
-plus 0.2 s of traffic: so it does where many Pods are made and deleted. Where there is nothing to compare with, it may
-lose 2 s of traffic.
+- crowd and churn saturate the cores. Open vSwitch in userspace takes a third of them, polls every port for each
+  packet, and stops forwarding while it adds or removes a port. The kernel, which forwards for kube-proxy, does not.
+- In ovs_pod, nothing is forwarded until the new Pod runs. This day needs OVS=pod, which has no tunnels and so no
+  Egress stream.
 
-Both nodes share two processor cores, which have no time to spare while many Pods are made at once. Open vSwitch in
-userspace then needs a third of it: for each packet it looks at every port, 0.4 ms with 90 of them. And it forwards
-nothing while it takes a port in or out. The kernel, which forwards for kube-proxy, has neither cost.
+## Days
 
-With Towtank the 1,000 Pods are spread over an hour, in which kubelet renews the agent's token. Open vSwitch runs in
-Pods only with OVS=pod, which has no tunnels and so no stream with an Egress IP. In userspace nothing passes until the
-new Pod runs: that takes a second on each node, and the command fails for it.
+`
 
-| bad day | stream | packets lost | connections lost | longest silence |
-|---|---|---|---|---|
+const losses = `
+With Towtank, churn is spread over an hour, so that kubelet renews the agent's token. The clock day patches time.Now,
+since namespaces share the machine's clock. An agent whose clock precedes the API server's certificate keeps its
+connections, but cannot open new ones.
+
+## Loss
+
+The streams are pod (Pod to Pod), service (Pod to Service), nodeport (outside to NodePort) and egress (Pod to outside,
+through an Egress IP). Each sends 100 UDP packets and opens 20 TCP connections a second. One without a reply within a
+second is lost. The gap is the longest time between two replies.
+
+| day | stream | network | UDP sent | UDP lost | TCP opened | TCP lost | gap (s) |
+|---|---|---|---|---|---|---|---|
 `
 
 const middle = `
-What else was measured; less is better:
+## Recovery and resources
 
-| bad day | | kube-proxy, ptp | Towtank |
+| day | measure | kube-proxy | Towtank |
 |---|---|---|---|
 `
