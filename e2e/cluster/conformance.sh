@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Kubernetes' own network specs against the cluster of "make cluster". What comes of them is written to docs/conformance.md, which
-# must not get worse.
+# Kubernetes' own network specs against the cluster of "make cluster". The results go to results/specs.tsv, and must
+# not get worse; docs/conformance.md sums them up.
 #
 #   conformance.sh [REGULAR EXPRESSION]        "make conformance" runs those that every cluster has to pass
 #
@@ -10,7 +10,7 @@ cd "$(dirname "$0")"
 cache=${TOWTANK_CACHE:-/var/cache/towtank}
 out=/var/lib/towtank-cluster/conformance
 focus=${1:-sig-network.*Conformance}
-# Left out is what needs more than this cluster has: docs/conformance.md says why, for each spec.
+# Left out is what needs more than this cluster has: results/specs.tsv says why, for each spec.
 labels='!Disruptive && Feature: isSubsetOf {LocalhostNodePorts}'
 
 . ../go.sh
@@ -34,4 +34,4 @@ PATH=$out/bin:$PATH ip netns exec towtank-control "$cache/kubernetes/ginkgo" --p
   --num-nodes="$(ip netns list | grep -c ^towtank-node)" --kubectl-path="$out/bin/kubectl" --report-dir="$out" \
   >"$out/log" 2>&1 || true # the report decides: some specs are known to fail
 tail -n 5 "$out/log"
-(cd ../.. && go run ./e2e/cluster/results "$out/report.json" docs/conformance.md)
+(cd ../.. && go run ./e2e/cluster/results "$out/report.json" e2e/cluster/results/specs.tsv docs/conformance.md)

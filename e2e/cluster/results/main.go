@@ -1,7 +1,7 @@
-// Command results writes what came of Kubernetes' network specs into a list, and fails if one fails that is not
-// known to. A spec that was not run this time keeps its place.
+// Command results records the results of Kubernetes' network specs in a list, and sums them up on a page. It fails if
+// a spec fails that is not known to. A spec that was not run this time keeps its result.
 //
-//	go run ./e2e/cluster/results report.json docs/conformance.md
+//	go run ./e2e/cluster/results report.json e2e/cluster/results/specs.tsv docs/conformance.md
 package main
 
 import (
@@ -20,13 +20,13 @@ import (
 	"github.com/onsi/ginkgo/v2/types"
 )
 
-// results are the sections of the list, in order, by what came of a spec.
+// The results of a spec, as the list has them. The first two are those of conformance specs.
 const (
-	conforms = "Every cluster has to pass these, and this one does"
-	violates = "Every cluster has to pass these, and this one does not"
-	passes   = "Others that pass"
-	fails    = "Others that fail"
-	notRun   = "Not run"
+	conforms = "conforms"
+	violates = "violates"
+	passes   = "passes"
+	fails    = "fails"
+	notRun   = "not-run"
 )
 
 var sections = []string{violates, conforms, fails, passes, notRun}
@@ -49,21 +49,21 @@ func (list reasons) of(name string) string {
 
 // knownFailures are the only specs that may fail.
 var knownFailures = reasons{
-	{regexp.MustCompile(`CLOSE_WAIT timeout|kube-proxy urls`), "tests kube-proxy itself, which is not there"},
-	{regexp.MustCompile(`HealthCheckNodePort correctly when`), "an endpoint on another node sees a process of the node " +
-		"with its gateway's address, by the tunnel: docs/limits.md"},
+	{regexp.MustCompile(`CLOSE_WAIT timeout|kube-proxy urls`), "tests kube-proxy itself"},
+	{regexp.MustCompile(`HealthCheckNodePort correctly when`), "a remote endpoint sees a node's own connections " +
+		"with the gateway address as source (docs/limits.md)"},
 }
 
 // leftOut are the specs that are not run.
 var leftOut = reasons{
 	{regexp.MustCompile(`Netpol|NetworkPolicy`), "NetworkPolicies are not enforced"},
-	{regexp.MustCompile(`SCTP`), "the kernel of the machine has no SCTP"},
+	{regexp.MustCompile(`SCTP`), "the test machine's kernel has no SCTP"},
 	{regexp.MustCompile(`(?i)LoadBalancer|GCE|CloudProvider|Firewall`), "needs a cloud"},
-	{regexp.MustCompile(`DualStack|IPv6`), "the cluster has IPv4 alone"},
+	{regexp.MustCompile(`DualStack|IPv6`), "the test cluster is IPv4 only"},
 	{regexp.MustCompile(`Feature:Networking-`), "needs the internet"},
-	{regexp.MustCompile(`(?i)KubeProxy|kube-proxy`), "tests kube-proxy itself, which is not there"},
-	{regexp.MustCompile(`restarting apiserver`), "needs an API server in a Pod; docs/bad-days.md has such a day"},
-	{regexp.MustCompile(`pull an image`), "the registry in our agnhost answers, but has no images"},
+	{regexp.MustCompile(`(?i)KubeProxy|kube-proxy`), "tests kube-proxy itself"},
+	{regexp.MustCompile(`restarting apiserver`), "needs the API server in a Pod"},
+	{regexp.MustCompile(`pull an image`), "the test registry has no images"},
 	{regexp.MustCompile(`PerformanceDNS`), "measures the DNS server"},
 	{regexp.MustCompile(`\[Feature`), "needs a feature that the cluster does not have"},
 }
@@ -71,8 +71,8 @@ var leftOut = reasons{
 func main() {
 	log.SetFlags(0)
 	log.SetPrefix("results: ")
-	if len(os.Args) != 3 {
-		log.Fatal("usage: results REPORT.json LIST.md")
+	if len(os.Args) != 4 {
+		log.Fatal("usage: results REPORT.json LIST.tsv PAGE.md")
 	}
 	data, err := os.ReadFile(os.Args[1])
 	if err != nil {
@@ -86,8 +86,15 @@ func main() {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		log.Fatal(err)
 	}
-	list, worse := merge(read(string(old)), suites)
+	list, err := read(string(old))
+	if err != nil {
+		log.Fatalf("%s: %v", os.Args[2], err)
+	}
+	list, worse := merge(list, suites)
 	if err := os.WriteFile(os.Args[2], []byte(write(list)), 0o644); err != nil {
+		log.Fatal(err)
+	}
+	if err := os.WriteFile(os.Args[3], []byte(page(list)), 0o644); err != nil {
 		log.Fatal(err)
 	}
 	if len(worse) > 0 {
@@ -98,21 +105,21 @@ func main() {
 // spec is what came of one, and why if it did not pass.
 type spec struct{ section, why string }
 
-// read returns the specs of a list by name.
-func read(text string) map[string]spec {
+// read returns the specs of a list by name. A line has a result, a name and perhaps a reason, separated by tabs.
+func read(text string) (map[string]spec, error) {
 	list := map[string]spec{}
-	section := ""
-	for line := range strings.Lines(text) {
-		line = strings.TrimSpace(line)
-		if title, ok := strings.CutPrefix(line, "## "); ok {
-			section = title[:max(strings.LastIndex(title, " ("), 0)]
+	for i, line := range strings.Split(text, "\n") {
+		if line = strings.TrimSpace(line); line == "" {
+			continue
 		}
-		if name, ok := strings.CutPrefix(line, "- "); ok {
-			name, why, _ := strings.Cut(name, " — ")
-			list[name] = spec{section, why}
+		section, rest, _ := strings.Cut(line, "\t")
+		name, why, _ := strings.Cut(rest, "\t")
+		if !slices.Contains(sections, section) || name == "" {
+			return nil, fmt.Errorf("line %d: found %q, want one of %v, a tab and a name", i+1, line, sections)
 		}
+		list[name] = spec{section, why}
 	}
-	return list
+	return list, nil
 }
 
 // merge puts the results of a run into a list, and names the specs that fail unexpectedly.
@@ -156,25 +163,52 @@ func merge(list map[string]spec, suites []types.Report) (_ map[string]spec, wors
 	return list, worse
 }
 
+// named returns the sorted names of the specs with a result.
+func named(list map[string]spec, section string) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(list)), func(name string) bool {
+		return list[name].section != section
+	})
+}
+
+// write returns the list as read takes it.
 func write(list map[string]spec) string {
 	var b strings.Builder
-	b.WriteString("# Kubernetes' own network specs\n\n" +
-		"Made in a real cluster (`make cluster`), without kube-proxy. `make conformance` runs those that every cluster\n" +
-		"has to pass, `make conformance-all` also the others. Those about zones need `NODES=6`.\n")
 	for _, section := range sections {
-		var lines []string
-		for _, name := range slices.Sorted(maps.Keys(list)) {
-			if s := list[name]; s.section == section {
-				line := "- " + name
-				if s.why != "" {
-					line += " — " + s.why
-				}
-				lines = append(lines, line)
-			}
-		}
-		if len(lines) > 0 {
-			fmt.Fprintf(&b, "\n## %s (%d)\n\n%s\n", section, len(lines), strings.Join(lines, "\n"))
+		for _, name := range named(list, section) {
+			fmt.Fprintln(&b, strings.TrimSpace(section+"\t"+name+"\t"+list[name].why))
 		}
 	}
 	return b.String()
 }
+
+// page returns the counts, the failures, and how many specs were not run for each reason.
+func page(list map[string]spec) string {
+	var b strings.Builder
+	b.WriteString(head)
+	fmt.Fprintf(&b, "| conformance | %d | %d |\n", len(named(list, conforms)), len(named(list, violates)))
+	fmt.Fprintf(&b, "| others | %d | %d |\n", len(named(list, passes)), len(named(list, fails)))
+	if failed := slices.Concat(named(list, violates), named(list, fails)); len(failed) > 0 {
+		b.WriteString("\n## Failures\n\n")
+		for _, name := range failed {
+			fmt.Fprintf(&b, "- %s:\n  %s\n", name, list[name].why)
+		}
+	}
+	if skipped := named(list, notRun); len(skipped) > 0 {
+		counts := map[string]int{}
+		for _, name := range skipped {
+			counts[cmp.Or(list[name].why, "not selected")]++
+		}
+		fmt.Fprintf(&b, "\n## Not run (%d)\n\n| reason | tests |\n|---|---|\n", len(skipped))
+		for _, why := range slices.Sorted(maps.Keys(counts)) {
+			fmt.Fprintf(&b, "| %s | %d |\n", why, counts[why])
+		}
+	}
+	return b.String()
+}
+
+const head = "# Conformance\n\n" +
+	"Kubernetes' sig-network tests run in the [test cluster](backends.md#a-cluster-on-one-machine), without\n" +
+	"kube-proxy. `make conformance` runs those marked `[Conformance]`, `make conformance-all` also the others;\n" +
+	"tests of zones need `NODES=6`. Both fail if a test fails that is not known to, and rewrite this page and\n" +
+	"[the list of all results](../e2e/cluster/results/specs.tsv).\n\n" +
+	"| tests | passed | failed |\n|---|---|---|\n"

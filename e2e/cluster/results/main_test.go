@@ -1,6 +1,7 @@
 package main
 
 import (
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -27,19 +28,60 @@ func TestListKeepsWhatWasNotRun(t *testing.T) {
 		t.Errorf("worse than nothing: %v", worse)
 	}
 	text := write(list)
-	if !strings.Contains(text, "(1)\n\n- Services works with NetworkPolicy — NetworkPolicies are not enforced\n") {
+	if !strings.Contains(text, "\nnot-run\tServices works with NetworkPolicy\tNetworkPolicies are not enforced\n") {
 		t.Errorf("the list is\n%s", text)
 	}
 	part := []types.Report{{SpecReports: types.SpecReports{
 		ran("serves [Conformance]", types.SpecStateSkipped), ran("balances", types.SpecStateFailed),
 		ran("works with NetworkPolicy", types.SpecStateSkipped),
 	}}}
-	list, worse = merge(read(text), part)
+	list, err := read(text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	list, worse = merge(list, part)
 	if want := []string{"Services balances"}; !slices.Equal(worse, want) {
 		t.Errorf("worse: %v, want %v", worse, want)
 	}
 	if s := list["Services serves"]; s.section != conforms {
 		t.Errorf("a spec that was not run is %+v now", s)
+	}
+	for _, want := range []string{
+		"| conformance | 1 | 0 |\n| others | 0 | 1 |\n",
+		"## Failures\n\n- Services balances:\n",
+		"| NetworkPolicies are not enforced | 1 |\n",
+	} {
+		if got := page(list); !strings.Contains(got, want) {
+			t.Errorf("the page lacks\n%s\nit is\n%s", want, got)
+		}
+	}
+}
+
+// The page in the repository sums up the list in the repository.
+func TestPageMatchesList(t *testing.T) {
+	data, err := os.ReadFile("specs.tsv")
+	if err != nil {
+		t.Fatal(err)
+	}
+	list, err := read(string(data))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if write(list) != string(data) {
+		t.Error("specs.tsv changes when it is read and written")
+	}
+	got, err := os.ReadFile("../../../docs/conformance.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if want := page(list); string(got) != want {
+		t.Errorf("docs/conformance.md should be\n%s", want)
+	}
+}
+
+func TestBadLineIsNamed(t *testing.T) {
+	if _, err := read("passes\tone\npasses two\n"); err == nil || !strings.HasPrefix(err.Error(), "line 2: ") {
+		t.Errorf("got %v, want an error about line 2", err)
 	}
 }
 
