@@ -92,7 +92,7 @@ cluster:
 cluster-down:
 	@bash e2e/cluster/cluster.sh down
 
-# Uninstalls Towtank in that cluster as docs/agent.md says, and looks for what is left on the nodes.
+# Uninstalls Towtank in that cluster as docs/install.md says, and looks for what is left on the nodes.
 cluster-uninstall:
 	@bash e2e/cluster/uninstall.sh
 

@@ -34,7 +34,7 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: towtank-
 subjects:
 - {kind: ServiceAccount, name: towtank-agent, namespace: kube-system}
 ---
-# Set serviceCIDRs to the cluster's. docs/agent.md has every field.
+# Set serviceCIDRs to the cluster's. docs/configuration.md has every field.
 apiVersion: v1
 kind: ConfigMap
 metadata:

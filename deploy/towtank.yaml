@@ -1,4 +1,4 @@
-# Towtank, whole: made of the other files here by go test ./deploy -update. docs/agent.md says how to install it.
+# Towtank, whole: made of the other files here by go test ./deploy -update. docs/install.md says how to install it.
 # The custom resources of Towtank, under the names of Antrea's, so that its manifests work unchanged.
 # What a schema cannot say (an ExternalIPPool that is not there, ranges that overlap, an end before its start) the
 # controller reports in the conditions of the Egresses.
@@ -417,7 +417,7 @@ spec:
                     name: {type: string}
 ---
 # Open vSwitch on every node, apart from the agent, so that a new agent leaves it running. Nodes with an Open vSwitch of
-# their own do without: its sockets have to be in /run/openvswitch, and the bridge has to be there (docs/agent.md).
+# their own do without: its sockets have to be in /run/openvswitch, and the bridge has to be there (docs/install.md).
 #
 # A new Open vSwitch stops traffic for a moment, so it comes node by node: delete the Pod when it suits.
 apiVersion: apps/v1
@@ -526,7 +526,7 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: towtank-
 subjects:
 - {kind: ServiceAccount, name: towtank-agent, namespace: kube-system}
 ---
-# Set serviceCIDRs to the cluster's. docs/agent.md has every field.
+# Set serviceCIDRs to the cluster's. docs/configuration.md has every field.
 apiVersion: v1
 kind: ConfigMap
 metadata:

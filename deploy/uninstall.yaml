@@ -1,4 +1,4 @@
-# Removes Towtank from every node, as docs/agent.md says: routes, rules, devices, flows, the CNI plugin and its configuration.
+# Removes Towtank from every node, as docs/install.md says: routes, rules, devices, flows, the CNI plugin and its configuration.
 # Pods that are still wired by it lose their network.
 apiVersion: apps/v1
 kind: DaemonSet

@@ -61,7 +61,7 @@ Exit status: 0 all expectations and invariants held; 1 one did not; 2 a file or 
   towtank run --junit results.xml scenarios/               for a CI server
   towtank run --report run.html scenarios/                 to look at in a browser, or to send
   towtank run --pcap run.pcapng scenarios/tour/first.scenario
-  towtank run --backend cluster scenarios/services/        in the cluster of kubectl, see docs/agent.md
+  towtank run --backend cluster scenarios/services/        in the cluster of kubectl, see docs/backends.md
   towtank run --events events.log scenarios/tour/first.scenario
   generate-a-scenario | towtank run -`,
 		Args: someFiles,
