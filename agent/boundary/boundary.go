@@ -269,11 +269,14 @@ type Members interface {
 }
 
 // MembersEvent says which nodes are alive, sorted. This node is missing if it must not hold Egress IPs of pools: it is
-// leaving, or has no gossip key yet. Without a key, all others count as alive. Joined is set once the peers of SetPeers
-// were tried, or cannot be for want of a key.
+// leaving, or agents with another gossip key take it for dead, and then those alone count. Joined is set once the peers
+// of SetPeers were tried.
 type MembersEvent struct {
 	Alive  []string
 	Joined bool
 	// Missed is set if others may have taken this node for dead: it was cut off from all of them, and one is back.
 	Missed bool
+	// FirstRelease is set while agents of the first release are among them. Those place addresses without regard to
+	// cordons and to the conditions of nodes, and all have to place them alike.
+	FirstRelease bool
 }

@@ -219,6 +219,9 @@ func standing(conditions []v1beta1.EgressCondition, ips []netip.Addr, node strin
 // byStanding puts nodes that have an address by hand first, then those that are not cordoned, and those that could not
 // hold it last: of these first the one that said so longest ago, which may be able to by now.
 func byStanding(t *tables.Tables, e *v1beta1.Egress, ips []netip.Addr, nodes []string) []string {
+	if t.FirstRelease {
+		return nodes
+	}
 	rank := func(node string) (int, time.Time) {
 		rank, refused := standing(e.Status.Conditions, ips, node)
 		if rank == rankNeutral && t.Nodes[node].Spec.Unschedulable {

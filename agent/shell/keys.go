@@ -19,11 +19,13 @@ import (
 // first by name encrypts, all are understood. The kubelets of a cluster bring a change one after the other, so a key
 // that was removed is understood for a while.
 type keys struct {
-	dir  string
-	ring *memberlist.Keyring
-	log  klog.Logger
-	read [][]byte // what was in the directory last
-	said string   // the last error
+	dir string
+	// fixed is set if a key was given beside the directory: that one encrypts, whatever the directory has.
+	fixed bool
+	ring  *memberlist.Keyring
+	log   klog.Logger
+	read  [][]byte // what was in the directory last
+	said  string   // the last error
 	// wait is until when the key that encrypts stays, as all keys are new: other nodes may not have them yet.
 	wait time.Time
 }
@@ -34,19 +36,24 @@ const (
 	bringKeys     = 3 * time.Minute // until every kubelet has brought a change
 )
 
-// newKeys returns a ring with the keys of a directory. As long as that has none, the ring has one that nobody else
-// knows: this node hears nobody then, and nobody hears it.
-func newKeys(dir string, log klog.Logger) (*keys, error) {
-	own := make([]byte, 32)
-	if _, err := rand.Read(own); err != nil {
-		return nil, fmt.Errorf("a key for the gossip: %w", err)
+// newKeys returns a ring with a key, the keys of a directory, or both. As long as there is none, the ring has one that
+// nobody else knows: this node is a stranger to all.
+func newKeys(dir string, key []byte, log klog.Logger) (*keys, error) {
+	k := &keys{dir: dir, fixed: key != nil, log: log}
+	var err error
+	if !k.fixed {
+		key = make([]byte, 32)
+		_, err = rand.Read(key)
 	}
-	ring, err := memberlist.NewKeyring(nil, own)
+	if err == nil {
+		k.ring, err = memberlist.NewKeyring(nil, key)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("a key for the gossip: %w", err)
 	}
-	k := &keys{dir: dir, ring: ring, log: log}
-	k.update()
+	if dir != "" {
+		k.update()
+	}
 	return k, nil
 }
 
@@ -77,7 +84,7 @@ func (k *keys) update() bool {
 		}
 	}
 	k.read = now
-	if time.Now().Before(k.wait) {
+	if k.fixed || time.Now().Before(k.wait) {
 		return false
 	}
 	before := k.ring.GetPrimaryKey()
@@ -87,9 +94,6 @@ func (k *keys) update() bool {
 	}
 	return !bytes.Equal(before, now[0])
 }
-
-// some reports whether there was a key at any time: the ring has more than its own.
-func (k *keys) some() bool { return len(k.ring.GetKeys()) > 1 }
 
 // forget removes a key, unless it is there again.
 func (k *keys) forget(key []byte) {

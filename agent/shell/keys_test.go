@@ -2,126 +2,66 @@ package shell_test
 
 import (
 	"bytes"
-	"net/netip"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
-	"github.com/onsi/gomega"
-
-	"towtank/agent/boundary"
 	"towtank/agent/shell"
 )
 
-// A member counts only who has a key of its own: neither one that does not encrypt nor one with another key. The keys
-// are replaced while all members hear each other. One that cannot be used does not hide the others.
-func TestGossipIsEncrypted(t *testing.T) {
-	port := freePort(t)
-	peers := map[string]netip.Addr{}
-	for i, name := range []string{"n1", "n2", "plain", "stranger"} {
-		peers[name] = netip.AddrFrom4([4]byte{127, 0, 0, byte(i + 1)})
-	}
-	start := func(name, keys string) func() string {
-		m, events := memberOf(t, shell.MembersConfig{
-			Node: name, Bind: netip.AddrPortFrom(peers[name], port), Timeout: 200 * time.Millisecond,
-			Rejoin: 100 * time.Millisecond, Ping: func(netip.Addr) bool { return false },
-			Keys: keys, ReadKeys: 20 * time.Millisecond,
-		})
-		m.SetPeers(peers)
-		return lastAlive(events)
-	}
-	old, renewed := bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 32)
-	first, second, other := t.TempDir(), t.TempDir(), t.TempDir()
-	put(t, second, "0", []byte("too short"))
-	put(t, second, "1", old)
-	put(t, other, "1", bytes.Repeat([]byte{3}, 32))
-	n1, n2 := start("n1", first), start("n2", second)
-	plain, stranger := start("plain", ""), start("stranger", other)
+func key(b byte) []byte { return bytes.Repeat([]byte{b}, 32) }
 
-	g := gomega.NewWithT(t)
-	g.Eventually(n1, "5s", "5ms").Should(gomega.Equal("n2 plain stranger"), "it has no key yet")
-	put(t, first, "1", old)
-	both := func() string { return n1() + ", " + n2() }
-	g.Eventually(both, "10s", "5ms").Should(gomega.Equal("n1 n2, n1 n2"))
-	// Who is not understood by the others takes nothing that they may have.
-	others := func() string { return plain() + ", " + stranger() }
-	g.Eventually(others, "10s", "5ms").Should(gomega.Equal("n1 n2 stranger, n1 n2 plain"))
-
-	still := func(when string) {
-		t.Helper()
-		g.Consistently(both, "1s", "5ms").Should(gomega.Equal("n1 n2, n1 n2"), when)
-	}
-	put(t, first, "2", renewed)
-	still("one node has the new key")
-	put(t, second, "2", renewed)
-	still("both have both")
-	remove(t, first, "1")
-	still("one has only the new key")
-	remove(t, second, "1")
-	still("both have only the new key")
-	put(t, first, "2", bytes.Repeat([]byte{4}, 32))
-	still("one has another in its place")
-	g.Expect(others()).To(gomega.Equal("n1 n2 stranger, n1 n2 plain"))
-}
-
-// A node without a key hears nobody. It takes the others for alive and itself not, until it has tried them with a key:
-// if it took itself for the only one, it would take every address of a pool. A node without others has nobody to hear.
-func TestWithoutKeyOthersCount(t *testing.T) {
-	port := freePort(t)
-	peers := map[string]netip.Addr{"n1": netip.MustParseAddr("127.0.0.1"), "n2": netip.MustParseAddr("127.0.0.2")}
-	start := func(node, keys string, peers map[string]netip.Addr) <-chan boundary.MembersEvent {
-		m, events := memberOf(t, shell.MembersConfig{
-			Node: node, Bind: netip.AddrPortFrom(peers[node], port), Keys: keys, ReadKeys: 20 * time.Millisecond,
-		})
-		m.SetPeers(peers)
-		return events
-	}
-	joined := func(events <-chan boundary.MembersEvent) string {
-		t.Helper()
-		for timeout := time.After(10 * time.Second); ; {
-			select {
-			case e := <-events:
-				if e.Joined {
-					return strings.Join(e.Alive, " ")
-				}
-			case <-timeout:
-				t.Fatal("it never joined: no Pod would start")
+// The keys are replaced while an agent of the first release, which counts members alone, has only the one that
+// encrypts. A key that cannot be used does not hide the others. Sleeps are on virtual time.
+func TestGossipKeysAreReplaced(t *testing.T) {
+	onNetwork(t, 2, func(w *network) {
+		dir := t.TempDir()
+		put(t, dir, "0", []byte("too short"))
+		n1, n2 := w.start("n1", shell.MembersConfig{Keys: dir}), w.startFirstRelease("n2", key(1))
+		understood := func(when string, want bool) {
+			t.Helper()
+			time.Sleep(30 * time.Second)
+			if got := n2.NumMembers() == 2 && len(n1.last().Alive) == 2; got != want {
+				t.Errorf("%s: n2 has %d members, n1 counts %v", when, n2.NumMembers(), n1.last().Alive)
 			}
 		}
-	}
-	if alive := joined(start("n1", t.TempDir(), map[string]netip.Addr{"n1": netip.MustParseAddr("127.0.0.3")})); alive != "n1" {
-		t.Errorf("alone and without a key: alive are %s", alive)
-	}
-	first, second, key := t.TempDir(), t.TempDir(), bytes.Repeat([]byte{1}, 32)
-	put(t, second, "1", key)
-	start("n2", second, peers)
-	n1 := start("n1", first, peers)
-	if alive := joined(n1); alive != "n2" {
-		t.Errorf("without a key: alive are %s", alive)
-	}
-	put(t, first, "1", key)
-	for alive := "n2"; alive != "n1 n2"; {
-		if alive = joined(n1); alive == "n1" {
-			t.Fatal("with a key it takes itself for the only one")
-		}
-	}
+		understood("without a key", false)
+		n1.alwaysCounted("n2")
+		put(t, dir, "1", key(1))
+		understood("with the key", true)
+		put(t, dir, "2", key(2))
+		understood("with a second key", true)
+		remove(t, dir, "1")
+		remove(t, dir, "2")
+		put(t, dir, "3", key(3))
+		understood("all keys are new, and other nodes may not have them yet", true)
+		time.Sleep(3 * time.Minute)
+		understood("the new key encrypts", false)
+		_ = n2.Shutdown()
+		n2 = w.startFirstRelease("n2", key(3))
+		understood("both have the new key", true)
+	})
 }
 
-// lastAlive returns who is alive by the last event.
-func lastAlive(events <-chan boundary.MembersEvent) func() string {
-	var last []string
-	return func() string {
-		for {
-			select {
-			case e := <-events:
-				last = e.Alive
-			default:
-				return strings.Join(last, " ")
-			}
-		}
-	}
+// Of two members one encrypts with the next key before the other does. They stay members, which shows in that the one
+// is missed at once when it leaves: a stranger would be waited for.
+func TestGossipUnderstandsAllKeys(t *testing.T) {
+	onNetwork(t, 2, func(w *network) {
+		first, second := t.TempDir(), t.TempDir()
+		put(t, first, "2", key(2))
+		put(t, second, "1", key(1))
+		put(t, second, "2", key(2))
+		n1 := w.start("n1", shell.MembersConfig{Key: key(1), Keys: first})
+		n2 := w.start("n2", shell.MembersConfig{Keys: second})
+		time.Sleep(time.Second)
+		remove(t, second, "1")
+		time.Sleep(time.Minute)
+		n1.alwaysCounted("n1 n2")
+		n2.Leave()
+		time.Sleep(time.Second)
+		n1.counts("n1")
+	})
 }
 
 func put(t *testing.T, dir, name string, key []byte) {

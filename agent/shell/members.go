@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -23,7 +22,9 @@ import (
 type MembersConfig struct {
 	Node string
 	Bind netip.AddrPort // transport address and gossip port
-	// Keys is the directory with the keys of the gossip, "": it is not encrypted. ReadKeys is how often it is read; 0: 10 s.
+	// Key encrypts the gossip: 16, 24 or 32 bytes. Keys is a directory of keys, of which the first encrypts if there is
+	// no Key; without both, the gossip is clear text. ReadKeys is how often the directory is read; 0: 10 s.
+	Key      []byte
 	Keys     string
 	ReadKeys time.Duration
 	// Timeout is how long an agent may be away while its node answers pings; 0: 15 s. A node that does not is taken for
@@ -43,20 +44,26 @@ type Members struct {
 	list   *memberlist.Memberlist // set under mu, before NewMembers returns
 	handle func(any)
 	log    klog.Logger
-	keys   *keys // nil: not encrypted
+	port   *gossipPort
+	// keys and cleartext are nil if the gossip is not encrypted.
+	keys      *keys
+	cleartext *memberlist.Memberlist
 
 	telling sync.Mutex // one tells at a time, so that the last one to post knows the newest
 
 	mu      sync.Mutex
 	peers   map[string]netip.Addr
-	joined  bool // the peers were tried, and none refused this node
-	told    bool // who is alive: they were tried, or there is no key yet to try them with
+	joined  bool // the peers were tried
 	leaving bool
-	// silences are the members that memberlist gave up, and which still count.
-	silences map[string]*silence
-	pings    map[string]bool // nodes that have answered a ping
-	stop     chan struct{}
-	once     sync.Once
+	members map[string]bool // as memberlist has notified
+	// silences are the members and strangers that stopped answering.
+	silences  map[string]*silence
+	strangers map[string]stranger
+	meeting   map[string]bool // see meetSoon
+	pings     map[string]bool // nodes that have answered a ping
+	stop      chan struct{}   // closed when this agent begins to end
+	down      chan struct{}   // closed when its memberlists have ended
+	once      sync.Once
 }
 
 // joinPatience bounds how long the peers are tried before this node goes by what it knows: each that is off takes
@@ -76,37 +83,66 @@ func NewMembers(q *Queue, cfg MembersConfig, handle func(any), log klog.Logger) 
 	}
 	m := &Members{
 		q: q, cfg: cfg, handle: handle, log: log, stop: make(chan struct{}), silences: map[string]*silence{},
-		pings: map[string]bool{},
+		pings: map[string]bool{}, members: map[string]bool{}, strangers: map[string]stranger{},
+		meeting: map[string]bool{}, down: make(chan struct{}),
 	}
-	c := memberlist.DefaultLANConfig()
-	c.Name = cfg.Node
-	c.BindAddr, c.BindPort = cfg.Bind.Addr().String(), int(cfg.Bind.Port())
-	c.AdvertiseAddr, c.AdvertisePort = c.BindAddr, c.BindPort
-	if cfg.Keys != "" {
-		var err error
-		if m.keys, err = newKeys(cfg.Keys, log); err != nil {
-			return nil, err
-		}
-		c.Keyring = m.keys.ring
-	}
-	detect(c)
-	c.LogOutput, c.Transport = io.Discard, cfg.Transport
-	c.Events, c.Delegate = notify{m}, metadata{m}
-	// A node that comes back under another address takes its name back at once.
-	c.DeadNodeReclaimTime = 10 * time.Millisecond
-	list, err := memberlist.Create(c)
-	if err != nil {
+	if err := m.start(); err != nil {
 		return nil, fmt.Errorf("membership on %s: %w", cfg.Bind, err)
 	}
-	m.mu.Lock()
-	m.list = list
-	m.mu.Unlock()
 	m.tell(false)
 	go m.rejoin()
-	if m.keys != nil {
+	go m.watchStrangers()
+	if cfg.Keys != "" {
 		go m.renewKeys()
 	}
 	return m, nil
+}
+
+// start opens the port and makes the memberlists.
+func (m *Members) start() (err error) {
+	if m.cfg.Keys != "" || m.cfg.Key != nil {
+		if m.keys, err = newKeys(m.cfg.Keys, m.cfg.Key, m.log); err != nil {
+			return err
+		}
+	}
+	if m.port, err = openGossipPort(m); err != nil {
+		return err
+	}
+	go m.port.serve()
+	c := m.config(m.port.members)
+	detect(c)
+	c.Events, c.Delegate = notify{m}, metadata{m}
+	// A node that comes back under another address takes its name back at once.
+	c.DeadNodeReclaimTime = 10 * time.Millisecond
+	if m.keys != nil {
+		c.Keyring = m.keys.ring
+		m.cleartext, err = newCleartext(m)
+	}
+	var list *memberlist.Memberlist
+	if err == nil {
+		list, err = memberlist.Create(c)
+	}
+	if err != nil {
+		return errors.Join(err, m.shutdown())
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.list = list
+	return nil
+}
+
+// streamTimeout is how long joining an agent that does not answer takes before it is tried anew. Linux repeats a lost
+// SYN after 1 s.
+const streamTimeout = 2 * time.Second
+
+// config returns what all memberlists of this node have in common.
+func (m *Members) config(t memberlist.Transport) *memberlist.Config {
+	c := memberlist.DefaultLANConfig()
+	c.Name = m.cfg.Node
+	c.BindAddr, c.BindPort = m.cfg.Bind.Addr().String(), int(m.cfg.Bind.Port())
+	c.AdvertiseAddr, c.AdvertisePort = c.BindAddr, c.BindPort
+	c.LogOutput, c.Transport, c.TCPTimeout = io.Discard, t, streamTimeout
+	return c
 }
 
 // defaultTimeout is how long an agent may be away.
@@ -127,14 +163,16 @@ func detect(c *memberlist.Config) {
 	c.ProbeInterval, c.ProbeTimeout = probe, probe/2
 	c.SuspicionMult, c.SuspicionMaxTimeoutMult = 1, 1
 	c.GossipInterval = probe / 3
-	// How long joining an agent that does not answer takes before it is tried anew. Linux repeats a lost SYN after 1 s.
-	c.TCPTimeout = 2 * time.Second
 }
 
 // notify is memberlist's way to tell of changes.
 type notify struct{ m *Members }
 
 func (n notify) NotifyJoin(o *memberlist.Node) {
+	n.m.mu.Lock()
+	n.m.members[o.Name] = true
+	delete(n.m.strangers, o.Name)
+	n.m.mu.Unlock()
 	if o.Name == n.m.cfg.Node {
 		n.m.tell(false)
 		return
@@ -143,11 +181,15 @@ func (n notify) NotifyJoin(o *memberlist.Node) {
 }
 
 func (n notify) NotifyLeave(o *memberlist.Node) {
+	n.m.mu.Lock()
+	delete(n.m.members, o.Name)
+	n.m.mu.Unlock()
 	if string(o.Meta) == leaving {
 		n.m.tell(false)
 		return
 	}
 	n.m.silent(o.Name, addrOf(o))
+	n.m.meetSoon(o.Name) // its agent may run with another key now
 }
 
 func (n notify) NotifyUpdate(*memberlist.Node) {}
@@ -178,7 +220,7 @@ func (w metadata) MergeRemoteState(names []byte, _ bool) {
 	for _, name := range strings.Fields(string(names)) {
 		w.m.mu.Lock()
 		addr, known := w.m.peers[name]
-		known = known && !w.m.joined && name != w.m.cfg.Node && w.m.silences[name] == nil
+		known = known && !w.m.joined && name != w.m.cfg.Node
 		w.m.mu.Unlock()
 		if known {
 			w.m.silent(name, addr)
@@ -192,36 +234,25 @@ func (m *Members) tell(missed bool) {
 		m.telling.Lock()
 		defer m.telling.Unlock()
 		m.mu.Lock()
-		list, told := m.list, m.told
+		list, joined := m.list, m.joined
 		m.mu.Unlock()
 		if list == nil {
 			return // memberlist is being made, and tells of this node itself; NewMembers tells after that
 		}
-		// Who falls silent or is back meanwhile is in one of these.
-		alive := m.stillCount()
-		for _, n := range list.Members() {
-			alive = append(alive, n.Name)
+		e := boundary.MembersEvent{Alive: m.strangersOf(deaf), Joined: joined, Missed: missed,
+			FirstRelease: len(m.strangersOf(cleartext)) > 0}
+		if len(e.Alive) == 0 {
+			// Who falls silent, is back or joins meanwhile is in one of these.
+			e.Alive = append(m.stillCount(), m.strangersOf(counting, cleartext)...)
+			for _, n := range list.Members() {
+				e.Alive = append(e.Alive, n.Name)
+			}
+			e.Alive = slices.Concat(e.Alive, m.stillCount(), m.strangersOf(counting, cleartext))
 		}
-		alive = append(alive, m.stillCount()...)
-		if others := m.unheard(); len(others) > 0 {
-			alive = others
-		}
-		slices.Sort(alive)
-		alive = slices.Compact(alive)
-		m.q.Post(func() { m.handle(boundary.MembersEvent{Alive: alive, Joined: told, Missed: missed}) })
+		slices.Sort(e.Alive)
+		e.Alive = slices.Compact(e.Alive)
+		m.q.Post(func() { m.handle(e) })
 	}()
-}
-
-// unheard returns the peers of a node that has no key yet, or another one than they have. They may have what it would
-// take if it were alone, and it is not among those that may take anything.
-func (m *Members) unheard() []string {
-	hears := len(m.list.Members()) > 1
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if !m.told || m.joined || hears {
-		return nil
-	}
-	return slices.DeleteFunc(slices.Collect(maps.Keys(m.peers)), func(n string) bool { return n == m.cfg.Node })
 }
 
 func (m *Members) SetPeers(peers map[string]netip.Addr) {
@@ -231,61 +262,28 @@ func (m *Members) SetPeers(peers map[string]netip.Addr) {
 	go m.tryPeers()
 }
 
-// tryPeers joins the peers, if there is a key, and tells who is alive.
+// tryPeers joins the peers, and tells who is alive.
 func (m *Members) tryPeers() {
-	keyed := m.keys == nil || m.keys.some()
-	if keyed {
-		done := make(chan struct{})
-		go func() {
-			defer close(done)
-			// Sleep and try again: a peer whose agent starts at the same time refuses until it listens, and cannot say
-			// when.
-			for end := time.Now().Add(joinPatience); !m.join() && time.Now().Before(end); time.Sleep(joinRetry) {
-			}
-		}()
-		select {
-		case <-done:
-		case <-time.After(joinPatience):
-		case <-m.stop:
-			return
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		// Sleep and try again: a peer whose agent starts at the same time refuses until it listens, and cannot say
+		// when.
+		for end := time.Now().Add(joinPatience); !m.join() && time.Now().Before(end); time.Sleep(joinRetry) {
 		}
+	}()
+	select {
+	case <-done:
+	case <-time.After(joinPatience):
+		m.meetMissing() // peers that are off may have kept join from getting to the strangers
+	case <-m.stop:
+		return
 	}
-	joined := keyed && !m.refused()
+	m.awaitAbsent()
 	m.mu.Lock()
-	m.told, m.joined = true, m.joined || joined
+	m.joined = true
 	m.mu.Unlock()
 	m.tell(false)
-}
-
-// refused reports whether this node hears nobody though agents of others listen: they have another key. So it is for
-// minutes if an agent starts while the keys are replaced.
-func (m *Members) refused() bool {
-	missing := m.missing()
-	if len(m.list.Members()) > 1 || len(missing) == 0 {
-		return false
-	}
-	dial := func(addr string) (net.Conn, error) { return net.DialTimeout("tcp", addr, pingWithin) }
-	if t := m.cfg.Transport; t != nil {
-		dial = func(addr string) (net.Conn, error) { return t.DialTimeout(addr, pingWithin) }
-	}
-	listens := make(chan bool, len(missing))
-	for _, addr := range missing {
-		go func() {
-			c, err := dial(addr)
-			if err == nil {
-				_ = c.Close()
-			}
-			listens <- err == nil
-		}()
-	}
-	for range missing {
-		if <-listens {
-			m.log.Info("Others listen at the port of the gossip and do not accept this agent, probably because their key " +
-				"differs: this node takes no addresses of pools until it hears them")
-			return true
-		}
-	}
-	return false
 }
 
 func (m *Members) rejoin() {
@@ -298,14 +296,7 @@ func (m *Members) rejoin() {
 	for {
 		select {
 		case <-t.C:
-			m.mu.Lock()
-			refused := m.told && !m.joined
-			m.mu.Unlock()
-			if refused {
-				m.tryPeers()
-			} else {
-				m.join()
-			}
+			m.join()
 		case <-m.stop:
 			return
 		}
@@ -338,34 +329,35 @@ func (m *Members) renewKeys() {
 	}
 }
 
-// join tries the peers that are not members; it returns whether all are. That a peer answered is not enough: one that
-// has just begun to listen does not yet count itself as a member.
+// join tries the peers that are not members; it returns whether all are members or strangers now. That a peer answered
+// is not enough: one that has just begun to listen does not yet count itself as a member.
 func (m *Members) join() bool {
 	missing := m.missing()
 	if len(missing) == 0 {
 		return true
 	}
-	if _, err := m.list.Join(missing); err != nil {
-		m.log.V(2).Info("Some members could not be joined", "addresses", missing, "err", err)
+	var addrs []string
+	for _, name := range slices.Sorted(maps.Keys(missing)) {
+		addrs = append(addrs, m.portOf(missing[name]))
 	}
-	return len(m.missing()) == 0
+	if _, err := m.list.Join(addrs); err != nil {
+		m.log.V(2).Info("Some members could not be joined", "addresses", addrs, "err", err)
+	}
+	return m.meetMissing()
 }
 
-// missing returns the addresses of the peers that are not members.
-func (m *Members) missing() []string {
-	have := map[string]bool{m.cfg.Node: true}
-	for _, n := range m.list.Members() {
-		have[n.Name] = true
-	}
+// missing returns the peers that are not members.
+func (m *Members) missing() map[string]netip.Addr {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	var addrs []string
-	for _, name := range slices.Sorted(maps.Keys(m.peers)) {
-		if !have[name] {
-			addrs = append(addrs, netip.AddrPortFrom(m.peers[name], m.cfg.Bind.Port()).String())
-		}
-	}
-	return addrs
+	missing := maps.Clone(m.peers)
+	maps.DeleteFunc(missing, func(name string, _ netip.Addr) bool { return m.members[name] })
+	return missing
+}
+
+// portOf returns the gossip port of a peer as memberlist takes it.
+func (m *Members) portOf(addr netip.Addr) string {
+	return netip.AddrPortFrom(addr, m.cfg.Bind.Port()).String()
 }
 
 func (m *Members) Leave() {
@@ -374,8 +366,7 @@ func (m *Members) Leave() {
 		m.mu.Lock()
 		m.leaving = true
 		m.mu.Unlock()
-		if err := errors.Join(m.list.UpdateNode(leaveTimeout), m.list.Leave(leaveTimeout),
-			m.list.Shutdown()); err != nil {
+		if err := errors.Join(m.list.UpdateNode(leaveTimeout), m.list.Leave(leaveTimeout), m.shutdown()); err != nil {
 			m.log.Error(err, "Leaving the membership failed")
 		}
 	})
@@ -385,10 +376,29 @@ func (m *Members) Leave() {
 func (m *Members) Close() {
 	m.once.Do(func() {
 		close(m.stop)
-		if err := m.list.Shutdown(); err != nil {
+		if err := m.shutdown(); err != nil {
 			m.log.Error(err, "Ending the membership failed")
 		}
 	})
+}
+
+func (m *Members) stopped() bool {
+	select {
+	case <-m.stop:
+		return true
+	default:
+		return false
+	}
+}
+
+func (m *Members) shutdown() (err error) {
+	for _, list := range []*memberlist.Memberlist{m.list, m.cleartext} {
+		if list != nil {
+			err = errors.Join(err, list.Shutdown())
+		}
+	}
+	close(m.down)
+	return errors.Join(err, m.port.close())
 }
 
 // DefaultGossipPort is where members talk, TCP and UDP.

@@ -41,9 +41,14 @@ const (
 func (m *Members) silent(name string, addr netip.Addr) {
 	s := &silence{back: make(chan struct{})}
 	m.mu.Lock()
-	pings := m.pings[name]
-	m.silences[name] = s
+	pings, already := m.pings[name], m.silences[name] != nil
+	if !already {
+		m.silences[name] = s
+	}
 	m.mu.Unlock()
+	if already {
+		return
+	}
 	go func() {
 		defer m.forget(name, s)
 		end := time.Now().Add(m.cfg.timeout())
@@ -52,6 +57,9 @@ func (m *Members) silent(name string, addr netip.Addr) {
 				dead = true
 				m.mu.Lock()
 				s.dead = true
+				if m.silences[name] == s {
+					delete(m.strangers, name)
+				}
 				m.mu.Unlock()
 				m.tell(false)
 			}
@@ -91,7 +99,7 @@ func (m *Members) joinSome(name string, addr netip.Addr) (known bool) {
 	m.mu.Unlock()
 	if known && turn {
 		// It fails at once if no agent listens there; one that is only late is asked again.
-		_, _ = m.list.Join([]string{netip.AddrPortFrom(addr, m.cfg.Bind.Port()).String()})
+		_, _ = m.list.Join([]string{m.portOf(addr)})
 	}
 	return known
 }

@@ -49,7 +49,8 @@ type Tables struct {
 	Addresses    map[netip.Addr][]string       // addresses of the node, and the links they are on
 	Alive        []string                      // members, sorted, see boundary.MembersEvent
 	MembersKnown bool                          // a member event has arrived after the peers were tried
-	Keyless      bool                          // this node is no member: it has no gossip key yet, or another one
+	Keyless      bool                          // this node is no member: others have another gossip key
+	FirstRelease bool                          // see boundary.MembersEvent
 
 	// Sandboxes by unit name.
 	Sandboxes map[string]*Sandbox
@@ -199,6 +200,7 @@ func (t *Tables) apply(ev any) (old runtime.Object) {
 		t.Synced[e.Kind] = true
 	case boundary.MembersEvent:
 		t.Alive, t.MembersKnown = e.Alive, t.MembersKnown || e.Joined
+		t.FirstRelease = e.FirstRelease
 		t.Keyless = e.Joined && !slices.Contains(e.Alive, t.Cfg.NodeName)
 	case datapath.PortEvent:
 		if e.OFPort == 0 {

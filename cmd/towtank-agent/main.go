@@ -31,7 +31,7 @@ type flags struct {
 	runDir, bridge, socket     string
 	statusSocket, metrics      string
 	stateDir, addressDir, keys string
-	cniConfDir                 string
+	cniConfDir, keyFile        string
 	gossipPort                 uint16
 	faults                     bool
 }
@@ -58,7 +58,7 @@ func command() *cobra.Command {
 	}
 	p := c.Flags()
 	p.StringVar(&f.node, "node", os.Getenv("NODE_NAME"), "name of the Node; by default $NODE_NAME")
-	p.StringVar(&f.settings, "settings", "", "YAML file of settings (docs/agent.md); none: defaults")
+	p.StringVar(&f.settings, "settings", "", "YAML file of settings (docs/configuration.md); none: defaults")
 	p.StringVar(&f.metrics, "metrics-address", "",
 		"TCP address of /metrics, /healthz and /readyz, such as 127.0.0.1:10352; none: nowhere")
 	p.StringVar(&f.kubeconfig, "kubeconfig", "", "kubeconfig file; none: the Pod's service account")
@@ -71,6 +71,8 @@ func command() *cobra.Command {
 	p.StringVar(&f.keys, "gossip-keys", "",
 		"directory with the gossip keys, as a Secret is mounted: files of 16, 24 or 32 bytes, of which the\n"+
 			"first by name encrypts; none: not encrypted")
+	p.StringVar(&f.keyFile, "gossip-key", "",
+		"file with one gossip key of 16, 24 or 32 bytes; it encrypts, and those of --gossip-keys are understood, too")
 	p.Uint16Var(&f.gossipPort, "gossip-port", 10351, "TCP and UDP port of the gossip, on the node's InternalIP")
 	p.BoolVar(&f.faults, "faults", false,
 		"ask the API server of a scenario before each effect whether it is to fail (e2e/faults)")
@@ -127,6 +129,21 @@ func collectLess() {
 	}
 }
 
+// readKey returns the key of --gossip-key, nil without that flag.
+func readKey(file string) ([]byte, error) {
+	if file == "" {
+		return nil, nil
+	}
+	key, err := os.ReadFile(file)
+	if err != nil {
+		return nil, fmt.Errorf("--gossip-key: %w", err)
+	}
+	if n := len(key); n != 16 && n != 24 && n != 32 {
+		return nil, fmt.Errorf("--gossip-key %s: %d bytes: allowed are 16, 24 or 32", file, n)
+	}
+	return key, nil
+}
+
 func run(ctx context.Context, f flags) error {
 	collectLess()
 	if f.node == "" {
@@ -136,6 +153,10 @@ func run(ctx context.Context, f flags) error {
 		return errors.New("--gossip-port 0: allowed are 1 to 65535")
 	}
 	settings, err := daemon.ReadSettings(f.settings)
+	if err != nil {
+		return err
+	}
+	key, err := readKey(f.keyFile)
 	if err != nil {
 		return err
 	}
@@ -157,7 +178,7 @@ func run(ctx context.Context, f flags) error {
 	o.Node, o.Settings, o.Socket, o.StatusSocket, o.MetricsAddress = f.node, settings, f.socket, f.statusSocket,
 		f.metrics
 	o.Wrap, o.GossipPort, o.GossipKeys, o.CNIConfDir = wrap, f.gossipPort, f.keys, f.cniConfDir
-	o.Kube, o.CRD, o.Recorder = api.Kube, api.CRD, api.Recorder
+	o.GossipKey, o.Kube, o.CRD, o.Recorder = key, api.Kube, api.CRD, api.Recorder
 	o.Ready = func() { log.Info("Ready for calls", "node", f.node, "socket", f.socket) }
 	return daemon.Run(ctx, o)
 }

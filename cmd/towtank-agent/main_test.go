@@ -42,6 +42,7 @@ func TestBadFlags(t *testing.T) {
 		"--node":          {"--node", ""},
 		"1 to 65535":      {"--node", "n1", "--gossip-port", "0"},
 		"settings":        {"--node", "n1", "--settings", "/nowhere"},
+		"16, 24 or 32":    {"--node", "n1", "--gossip-key", "main.go"},
 		"unknown command": {"now"},
 		"nobody.sock":     {"status", "--status-socket", t.TempDir() + "/nobody.sock"},
 	} {

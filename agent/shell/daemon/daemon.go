@@ -53,7 +53,8 @@ type Options struct {
 	CNIConfDir string
 	// GossipPort of the membership; 0: none, this node alone is alive.
 	GossipPort uint16
-	// GossipKeys is the directory with its keys (shell.MembersConfig).
+	// GossipKey is its key, GossipKeys the directory with its keys (shell.MembersConfig).
+	GossipKey  []byte
 	GossipKeys string
 
 	Kube     kubernetes.Interface
@@ -329,7 +330,7 @@ func (n *node) connect(ctx context.Context, uplink string) (*ovs.Switch, error) 
 			},
 			LearnedTables: []uint8{pipeline.TableAffinity}, MostLearned: n.mostLearned,
 			// The device of the node's address is the local port of the bridge that tunnels leave by, of the same name.
-			Neighbour: (&neighbours{o.Netns, uplink}).find, NeighbourBridge: uplink,
+			Neighbour: (&neighbours{ns: o.Netns, uplink: uplink}).find, NeighbourBridge: uplink,
 		})
 		if err == nil {
 			n.refuser.sw.Store(sw)
@@ -406,7 +407,8 @@ func membership(o Options, cfg *config.Config, q *shell.Queue, handle func(any))
 		return nil, nil, err
 	}
 	list, err := shell.NewMembers(q, shell.MembersConfig{
-		Node: o.Node, Bind: netip.AddrPortFrom(addr, o.GossipPort), Keys: o.GossipKeys, Timeout: timeout, Rejoin: rejoin,
+		Node: o.Node, Bind: netip.AddrPortFrom(addr, o.GossipPort), Key: o.GossipKey, Keys: o.GossipKeys,
+		Timeout: timeout, Rejoin: rejoin,
 	}, handle, o.Log)
 	if err != nil {
 		return nil, nil, err

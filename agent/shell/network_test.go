@@ -1,0 +1,252 @@
+package shell_test
+
+import (
+	"context"
+	"io"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+	"k8s.io/klog/v2"
+
+	"towtank/agent/boundary"
+	"towtank/agent/shell"
+)
+
+// network carries the gossip of agents on virtual time: no sleep in a test on it takes any. Node nK is at 10.0.0.K.
+type network struct {
+	t           *testing.T
+	peers       map[string]netip.Addr
+	lossPercent int
+
+	mu     sync.Mutex
+	random *rand.Rand
+	at     map[netip.Addr]*link
+	off    map[netip.Addr]bool // nodes that answer no pings
+	ends   []func()
+}
+
+const (
+	gossipPort = 10351
+	delayMost  = 20 // ms
+)
+
+// onNetwork runs a test with some nodes, on which no agent runs yet.
+func onNetwork(t *testing.T, nodes int, test func(w *network)) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &network{t: t, random: rand.New(rand.NewPCG(1, 2)), at: map[netip.Addr]*link{},
+			peers: map[string]netip.Addr{}, off: map[netip.Addr]bool{}}
+		for i := range byte(nodes) {
+			w.peers["n"+string('1'+i)] = netip.AddrFrom4([4]byte{10, 0, 0, i + 1})
+		}
+		defer func() {
+			for _, end := range w.ends {
+				end()
+			}
+			// Sleep until what they have begun has ended: the clock stops with this function, and they would hang.
+			time.Sleep(10 * time.Minute)
+		}()
+		test(w)
+	})
+}
+
+// member is a running agent, and all that it was told once it had tried its peers.
+type member struct {
+	*shell.Members
+	t    *testing.T
+	name string
+	mu   sync.Mutex
+	told []boundary.MembersEvent
+}
+
+// start starts the agent of a node.
+func (w *network) start(name string, cfg shell.MembersConfig) *member {
+	w.t.Helper()
+	q := shell.NewQueue()
+	ctx, cancel := context.WithCancel(w.t.Context())
+	go q.Run(ctx)
+	cfg.Node, cfg.Bind, cfg.Transport = name, netip.AddrPortFrom(w.peers[name], gossipPort), w.listen(name)
+	cfg.Ping = w.ping
+	m := &member{t: w.t, name: name}
+	var err error
+	m.Members, err = shell.NewMembers(q, cfg, func(ev any) {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		if e := ev.(boundary.MembersEvent); e.Joined {
+			m.told = append(m.told, e)
+		}
+	}, klog.Background())
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.ends = append(w.ends, m.Close, cancel)
+	m.SetPeers(w.peers)
+	return m
+}
+
+// startFirstRelease starts what the agent of the first release gossips with; a nil key is clear text.
+func (w *network) startFirstRelease(name string, key []byte) *memberlist.Memberlist {
+	w.t.Helper()
+	c := memberlist.DefaultLANConfig()
+	c.Name, c.SecretKey, c.Transport, c.LogOutput = name, key, w.listen(name), io.Discard
+	c.SuspicionMult, c.SuspicionMaxTimeoutMult = 12, 1
+	list, err := memberlist.Create(c)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.ends = append(w.ends, func() { _ = list.Shutdown() })
+	for _, addr := range w.peers {
+		_, _ = list.Join([]string{netip.AddrPortFrom(addr, gossipPort).String()})
+	}
+	return list
+}
+
+func (m *member) last() boundary.MembersEvent {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(m.told) == 0 {
+		return boundary.MembersEvent{}
+	}
+	return m.told[len(m.told)-1]
+}
+
+// counts fails unless the agent counts these nodes as alive now.
+func (m *member) counts(want string) {
+	m.t.Helper()
+	if got := strings.Join(m.last().Alive, " "); got != want {
+		m.t.Errorf("%s counts %q as alive, want %q", m.name, got, want)
+	}
+}
+
+// alwaysCounted fails unless the agent has never counted other nodes than these.
+func (m *member) alwaysCounted(want string) {
+	m.t.Helper()
+	m.counts(want)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, e := range m.told {
+		if got := strings.Join(e.Alive, " "); got != want {
+			m.t.Errorf("%s once counted %q as alive, want always %q", m.name, got, want)
+			return
+		}
+	}
+}
+
+func (w *network) chance(n int) int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.random.IntN(n)
+}
+
+func (w *network) ping(addr netip.Addr) bool {
+	time.Sleep(time.Millisecond) // there and back
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return !w.off[addr]
+}
+
+func (w *network) answersPings(name string, answers bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.off[w.peers[name]] = !answers
+}
+
+// link is memberlist.Transport of one agent.
+type link struct {
+	w       *network
+	addr    netip.Addr
+	paused  atomic.Bool // nothing comes in or goes out
+	packets chan *memberlist.Packet
+	streams chan net.Conn
+	done    chan struct{}
+	once    sync.Once
+}
+
+func (w *network) listen(name string) *link { return w.listenAt(w.peers[name]) }
+
+func (w *network) listenAt(addr netip.Addr) *link {
+	l := &link{w: w, addr: addr, packets: make(chan *memberlist.Packet, 1000), streams: make(chan net.Conn),
+		done: make(chan struct{})}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.at[l.addr] = l
+	return l
+}
+
+// linkTo returns what listens at "host:port", nil if nothing ever did.
+func (w *network) linkTo(to string) *link {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.at[netip.MustParseAddrPort(to).Addr()]
+}
+
+func (l *link) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
+	return l.addr.AsSlice(), gossipPort, nil
+}
+
+func (l *link) WriteTo(b []byte, to string) (time.Time, error) {
+	dest := l.w.linkTo(to)
+	if dest == nil || l.paused.Load() || l.w.chance(100) < l.w.lossPercent {
+		return time.Now(), nil
+	}
+	p := &memberlist.Packet{Buf: slices.Clone(b), From: &net.UDPAddr{IP: l.addr.AsSlice(), Port: gossipPort}}
+	time.AfterFunc(time.Duration(l.w.chance(delayMost))*time.Millisecond, func() {
+		if dest.paused.Load() {
+			return
+		}
+		p.Timestamp = time.Now()
+		select {
+		case dest.packets <- p:
+		case <-dest.done:
+		}
+	})
+	return time.Now(), nil
+}
+
+func (l *link) PacketCh() <-chan *memberlist.Packet { return l.packets }
+
+func (l *link) DialTimeout(to string, timeout time.Duration) (net.Conn, error) {
+	dest := l.w.linkTo(to)
+	if dest == nil {
+		return nil, syscall.ECONNREFUSED
+	}
+	if l.paused.Load() || dest.paused.Load() {
+		// Sleep until the caller gives up, as TCP does with somebody who does not answer.
+		time.Sleep(timeout)
+		return nil, os.ErrDeadlineExceeded
+	}
+	here, there := net.Pipe()
+	select {
+	case dest.streams <- accepted{there, l.addr}:
+		return here, nil
+	case <-dest.done:
+		return nil, syscall.ECONNREFUSED
+	case <-time.After(timeout):
+		return nil, os.ErrDeadlineExceeded
+	}
+}
+
+// accepted is a connection that says where it came from.
+type accepted struct {
+	net.Conn
+	from netip.Addr
+}
+
+func (c accepted) RemoteAddr() net.Addr { return &net.TCPAddr{IP: c.from.AsSlice(), Port: 40000} }
+
+func (l *link) StreamCh() <-chan net.Conn { return l.streams }
+
+func (l *link) Shutdown() error {
+	l.once.Do(func() { close(l.done) })
+	return nil
+}

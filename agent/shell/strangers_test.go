@@ -1,0 +1,163 @@
+package shell_test
+
+import (
+	"io"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+
+	"towtank/agent/shell"
+)
+
+// Sleeps here are on virtual time: each is how long the agents are given.
+
+const four = "n1 n2 n3 n4"
+
+// keepsCounting lets time pass, in which agents of the first release have to count all four nodes.
+func keepsCounting(t *testing.T, lists map[string]*memberlist.Memberlist, length time.Duration) {
+	t.Helper()
+	for end := time.Now().Add(length); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
+		for name, list := range lists {
+			var alive []string
+			for _, n := range list.Members() {
+				alive = append(alive, n.Name)
+			}
+			if slices.Sort(alive); strings.Join(alive, " ") != four {
+				t.Fatalf("%s, of the first release, counts %v", name, alive)
+			}
+		}
+	}
+}
+
+// Agents that gossip in clear text are replaced one by one, and back. The first new one has no key yet, as the
+// controller has not filled the Secret. Everybody counts everybody all along, so no Egress IP moves or is on two nodes.
+func TestGossipInARollingUpdateFromClearText(t *testing.T) {
+	onNetwork(t, 4, func(w *network) {
+		names, dir := strings.Fields(four), t.TempDir()
+		old, updated := map[string]*memberlist.Memberlist{}, map[string]*member{}
+		for _, name := range names {
+			old[name] = w.startFirstRelease(name, nil)
+		}
+		time.Sleep(time.Second)
+		for _, name := range names {
+			_ = old[name].Shutdown()
+			delete(old, name)
+			keepsCounting(t, old, 3*time.Second)
+			updated[name] = w.start(name, shell.MembersConfig{Keys: dir})
+			keepsCounting(t, old, 20*time.Second)
+			if got, want := updated["n1"].last().FirstRelease, len(old) > 0; got != want {
+				t.Errorf("with %d agents of the first release n1 says FirstRelease: %t", len(old), got)
+			}
+			if name == "n2" {
+				put(t, dir, "1", key(1))
+			}
+		}
+		for _, name := range names {
+			updated[name].alwaysCounted(four)
+			updated[name].Close()
+			keepsCounting(t, old, 3*time.Second)
+			list := w.startFirstRelease(name, nil)
+			keepsCounting(t, old, 3*time.Second) // that long it tries its peers before it takes addresses
+			old[name] = list
+			keepsCounting(t, old, 20*time.Second)
+		}
+	})
+}
+
+// Clear text says that a dead node is alive and that a live one is dead. Neither is believed, whether it comes from a
+// node whose agent gossips in clear text or from a machine that is no node.
+func TestGossipDoesNotBelieveClearText(t *testing.T) {
+	onNetwork(t, 4, func(w *network) {
+		cfg := shell.MembersConfig{Key: key(1)}
+		n1 := w.start("n1", cfg)
+		w.start("n2", cfg)
+		w.startFirstRelease("n3", nil)
+		time.Sleep(20 * time.Second)
+		n1.counts("n1 n2 n3")
+		n1.told = nil
+		for _, claims := range []string{"n2", "n4"} {
+			c := memberlist.DefaultLANConfig()
+			c.Name, c.LogOutput = claims, io.Discard
+			c.Transport = w.listenAt(netip.MustParseAddr("10.0.9.9"))
+			liar, err := memberlist.Create(c)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if n, _ := liar.Join([]string{"10.0.0.1:10351"}); n > 0 {
+				t.Error("n1 let a machine join in clear text")
+			}
+			if _, err := liar.Join([]string{"10.0.0.3:10351"}); err != nil {
+				t.Error(err)
+			}
+			time.Sleep(10 * time.Second)
+			_, _ = liar.Leave(time.Second), liar.Shutdown()
+			time.Sleep(10 * time.Second)
+		}
+		n1.SetPeers(w.peers)
+		time.Sleep(5 * time.Second)
+		n1.alwaysCounted("n1 n2 n3")
+	})
+}
+
+// Two halves with two keys, an agent without one and an agent in clear text count each other, and miss who dies.
+func TestGossipCountsStrangers(t *testing.T) {
+	for name, n4cfg := range map[string]shell.MembersConfig{
+		"two keys": {Key: key(2)}, "no key yet": {Keys: t.TempDir()}, "clear text": {},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onNetwork(t, 4, func(w *network) {
+				one, two := shell.MembersConfig{Key: key(1)}, shell.MembersConfig{Key: key(2)}
+				all := []*member{w.start("n1", one), w.start("n2", one), w.start("n3", two), w.start("n4", n4cfg)}
+				time.Sleep(20 * time.Second)
+				// Two agents are replaced at once, and one is slow: only strangers could tell the other of it.
+				all[2].Close()
+				all[3].Close()
+				time.Sleep(2 * time.Second)
+				all[3] = w.start("n4", n4cfg)
+				time.Sleep(8 * time.Second)
+				all[2] = w.start("n3", two)
+				time.Sleep(20 * time.Second)
+				for _, m := range all {
+					m.alwaysCounted(four)
+				}
+				all[3].Close()
+				w.answersPings("n4", false)
+				time.Sleep(2 * time.Second)
+				all[0].counts("n1 n2 n3")
+				time.Sleep(20 * time.Second)
+				w.answersPings("n4", true)
+				w.start("n4", n4cfg)
+				time.Sleep(time.Second)
+				all[0].counts(four)
+			})
+		})
+	}
+}
+
+// An earlier agent with another key takes the others for dead and takes every address, so they take none: also while
+// it is replaced, as its node still has them. With the same key it is a member.
+func TestGossipYieldsToDeafAgents(t *testing.T) {
+	onNetwork(t, 4, func(w *network) {
+		cfg := shell.MembersConfig{Key: key(1)}
+		w.startFirstRelease("n3", key(1))
+		deaf := w.startFirstRelease("n4", key(2))
+		n1, n2 := w.start("n1", cfg), w.start("n2", shell.MembersConfig{Key: key(1), Keys: t.TempDir()})
+		time.Sleep(20 * time.Second)
+		_ = deaf.Shutdown()
+		time.Sleep(5 * time.Second)
+		n1.alwaysCounted("n4")
+		n2.alwaysCounted("n4")
+		n4 := w.start("n4", cfg)
+		time.Sleep(time.Second)
+		n1.counts(four)
+		n4.Close()
+		w.startFirstRelease("n4", key(2))
+		time.Sleep(2 * time.Second) // it takes addresses after 3 s
+		n1.counts("n4")
+		n2.counts("n4")
+	})
+}
