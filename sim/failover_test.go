@@ -2,6 +2,8 @@ package sim
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -50,6 +52,41 @@ func TestFailoverDuringHundredADDs(t *testing.T) {
 		} else {
 			t.Logf("seed %d: taken over after %s with %d of 100 Pods wired", seed, took, heir.ipam.Len())
 		}
+	}
+}
+
+// The node of a Pod resolves the MAC of an Egress IP as soon as the status names another holder. The model of the
+// switch follows the gratuitous ARP, so no probe can tell; Open vSwitch in userspace may miss it, and goes on sending
+// to the dead node.
+func TestMovedEgressIPIsResolvedAtOnce(t *testing.T) {
+	w := newWorld(t, 1, "n1", "n2", "n3")
+	for _, n := range []string{"n2", "n3"} {
+		if err := w.Kube.ChangeLabels("Node", "", n, map[string]string{"egress": "yes"}, nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	pod(t, w, "default", "client", "n1", map[string]string{"app": "web"})
+	if _, err := w.Kube.Apply([]byte(egressYAML), "egress.yaml"); err != nil {
+		t.Fatal(err)
+	}
+	settle(t, w)
+	ip := mustAddr("172.18.0.50")
+	owner, heir := w.Node("n2"), w.Node("n3")
+	if heir.ns.HasAddress(ip) {
+		owner, heir = heir, owner
+	}
+	w.NodeDown(owner, false)
+	if err := w.Await(func() bool { return heir.ns.HasAddress(ip) }, time.Second); err != nil {
+		t.Fatal(err)
+	}
+	taken := w.Now()
+	resolved := func() bool {
+		return slices.ContainsFunc(w.Node("n1").journal, func(e effects.Entry) bool {
+			return e.Class == effects.Resolve && e.At.Sub(epoch) >= taken && strings.Contains(e.Text, ip.String())
+		})
+	}
+	if err := w.Await(resolved, 50*time.Millisecond); err != nil {
+		t.Errorf("n1 has not resolved %s 50 ms after it moved: %v", ip, err)
 	}
 }
 

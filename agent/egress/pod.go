@@ -198,12 +198,12 @@ func (e *Egress) resolveIP(ip netip.Addr) {
 	}
 }
 
-// letGo is how long after the status names another holder the one before it is given to let go of an address. Until
-// then both answer who asks for it; the announcement has told the neighbours.
+// letGo is how long after the status names another holder the one before it is given to release an address. Until then
+// both may reply to an ARP request for it.
 const letGo = 500 * time.Millisecond
 
-// holderChanged asks for the neighbours of the addresses of an Egress that Pods of this node use, when another node
-// has taken them.
+// holderChanged resolves the MACs of the Egress IPs that Pods of this node use, when another node has taken them. It
+// does so at once, since a userspace switch may miss the gratuitous ARP, and again when only one node replies.
 func (e *Egress) holderChanged(name string) {
 	used := map[netip.Addr]bool{}
 	for _, key := range e.env.PodsWithSandbox() {
@@ -214,12 +214,14 @@ func (e *Egress) holderChanged(name string) {
 	if !slices.ContainsFunc(e.given[name], func(ip netip.Addr) bool { return used[ip] }) {
 		return
 	}
-	e.env.Clock.AfterFunc(letGo, boundary.Work, func() {
+	resolve := func() {
 		for _, ip := range e.given[name] {
 			if used[ip] {
-				e.remote.Forget(ip) // it may have been asked for when both answered
+				e.remote.Forget(ip)
 				e.resolveIP(ip)
 			}
 		}
-	})
+	}
+	resolve()
+	e.env.Clock.AfterFunc(letGo, boundary.Work, resolve)
 }

@@ -4,6 +4,7 @@ package daemon
 
 import (
 	"net/netip"
+	"sync"
 	"time"
 
 	"github.com/vishvananda/netlink"
@@ -13,7 +14,10 @@ import (
 )
 
 // neighbours finds the Ethernet addresses of the other ends of tunnels, by the kernel's neighbour table.
-type neighbours struct{ ns, uplink string }
+type neighbours struct {
+	ns, uplink string
+	last       sync.Map // by address, the MAC that find returned last
+}
 
 // Times of one question.
 const (
@@ -29,8 +33,14 @@ const usable = netlink.NUD_REACHABLE | netlink.NUD_STALE | netlink.NUD_DELAY | n
 
 // find asks for the Ethernet address by which another node is reached, and returns whose it is: the node's own, or a
 // router's. It waits for the answer: so it is called from a goroutine that may wait. What the kernel knew before does
-// not count: an Egress IP may just have moved. A router stays where it is.
-func (n *neighbours) find(ip netip.Addr) (netip.Addr, openflow.MAC, bool) {
+// not count: an Egress IP may just have moved. A router stays where it is. And a MAC that the kernel has learned since
+// the last call does count: it is from the new holder's gratuitous ARP, while the old one may still reply to requests.
+func (n *neighbours) find(ip netip.Addr) (hop netip.Addr, mac openflow.MAC, found bool) {
+	defer func() {
+		if found {
+			n.last.Store(hop, mac)
+		}
+	}()
 	h, err := handle(n.ns)
 	if err != nil {
 		return ip, openflow.MAC{}, false
@@ -52,6 +62,11 @@ func (n *neighbours) find(ip netip.Addr) (netip.Addr, openflow.MAC, bool) {
 	}
 	if mac, ok := known(table, index, ip, trusted); ok {
 		return ip, mac, true
+	}
+	if last, ok := n.last.Load(ip); ok {
+		if mac, ok := known(table, index, ip, usable); ok && mac != last {
+			return ip, mac, true
+		}
 	}
 	entry := netlink.Neigh{LinkIndex: index, Family: netlink.FAMILY_V4, State: netlink.NUD_NONE, IP: ip.AsSlice()}
 	if ip.Is6() {

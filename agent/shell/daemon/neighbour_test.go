@@ -48,11 +48,21 @@ func TestNeighbourBehindARouter(t *testing.T) {
 			t.Fatal(out, err)
 		}
 	}
-	n := &neighbours{name, "eth0"}
+	n := &neighbours{ns: name, uplink: "eth0"}
 	for _, ip := range []string{"172.18.0.1", "172.19.0.12", "172.19.0.13"} {
 		hop, mac, ok := n.find(netip.MustParseAddr(ip))
 		if !ok || hop != netip.MustParseAddr("172.18.0.1") || mac.String() != "02:00:00:00:00:fe" {
 			t.Errorf("%s is reached through %s at %s (%t), want the router", ip, hop, mac, ok)
+		}
+	}
+	// The address moves: the kernel hears its new holder, and the old one still replies to ARP requests.
+	if out, err := s.Run("ip", "neigh", "replace", "172.18.0.1", "dev", "eth0", "lladdr", "02:00:00:00:00:fd", "nud",
+		"stale"); err != nil {
+		t.Fatal(out, err)
+	}
+	for _, want := range []string{"02:00:00:00:00:fd", "02:00:00:00:00:fe"} {
+		if _, mac, _ := n.find(netip.MustParseAddr("172.18.0.1")); mac.String() != want {
+			t.Errorf("found %s, want %s: first what was announced, then who replies", mac, want)
 		}
 	}
 	if hop, mac, ok := n.find(netip.MustParseAddr("172.18.0.99")); ok {
