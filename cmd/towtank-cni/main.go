@@ -94,14 +94,7 @@ func send(c *netconf.Config, call *cnicall.Request, conf []byte) (made *boundary
 	agent := func(verb boundary.CNIVerb, g *boundary.Given, done func(boundary.CNIReply)) {
 		one := *call
 		one.Command, one.Given = string(verb), g
-		began := time.Now()
-		a := ask(c.Socket, one)
-		for a.Unheard && verb == boundary.CNIAdd && time.Since(began) < addPatience ||
-			notThere(a) && verb == boundary.CNIStatus && time.Since(began) < statusPatience {
-			time.Sleep(retryAfter)
-			a = ask(c.Socket, one)
-		}
-		done(a.Reply())
+		done(patiently(verb, func() *cnicall.Answer { return ask(c.Socket, one) }).Reply())
 	}
 	var ipam netconf.IPAM
 	if c.Delegates() {
@@ -121,6 +114,18 @@ func send(c *netconf.Config, call *cnicall.Request, conf []byte) (made *boundary
 		}
 	})
 	return made, given, err
+}
+
+// patiently asks the agent again while it is away, if the verb is one that waits for it.
+func patiently(verb boundary.CNIVerb, ask func() *cnicall.Answer) *cnicall.Answer {
+	began := time.Now()
+	a := ask()
+	for a.Unheard && verb == boundary.CNIAdd && time.Since(began) < addPatience ||
+		notThere(a) && verb == boundary.CNIStatus && time.Since(began) < statusPatience {
+		time.Sleep(retryAfter)
+		a = ask()
+	}
+	return a
 }
 
 func ask(socket string, r cnicall.Request) *cnicall.Answer {

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/containernetworking/cni/pkg/types"
@@ -160,53 +161,34 @@ echo '{"cniVersion": "1.0.0", "ips": [{"address": "10.50.0.7/24", "gateway": "10
 // Pod again only 10 s later, and makes a node NotReady as soon as one STATUS fails. A DEL is not kept waiting, and what
 // the agent refuses for another reason is said at once.
 func TestCallsWaitForAgent(t *testing.T) {
-	t.Parallel() // it waits for most of its time
-	socket := filepath.Join(t.TempDir(), "cni.sock")
-	call := func(verb string) (string, time.Duration) {
-		began := time.Now()
-		c := exec.Command(os.Args[0])
-		c.Env = []string{
-			"CNI_COMMAND=" + verb, "CNI_CONTAINERID=c1", "CNI_NETNS=/run/netns/pod", "CNI_IFNAME=eth0", "CNI_PATH=/opt/cni/bin",
-		}
-		c.Stdin = strings.NewReader(fmt.Sprintf(`{"cniVersion": "1.1.0", "name": "towtank", "type": "towtank-cni", "socket": %q}`, socket))
-		out, _ := c.Output() // the error is in what it prints
-		return string(out), time.Since(began)
+	away := cnicall.Answer{Code: boundary.CNITryAgainLater, Unheard: true}
+	starting := cnicall.Answer{Code: boundary.CNIPluginNotAvailable}
+	refused := cnicall.Answer{Code: boundary.CNIInvalidEnv}
+	for _, c := range []struct {
+		verb    boundary.CNIVerb
+		answers []cnicall.Answer // the last one is given from then on
+		took    time.Duration
+	}{
+		{boundary.CNIDel, []cnicall.Answer{away}, 0},
+		{boundary.CNIAdd, []cnicall.Answer{away, away, refused}, 2 * retryAfter},
+		{boundary.CNIAdd, []cnicall.Answer{away}, addPatience},
+		{boundary.CNIStatus, []cnicall.Answer{away, starting, {}}, 2 * retryAfter},
+		{boundary.CNIStatus, []cnicall.Answer{refused}, 0},
+		{boundary.CNIStatus, []cnicall.Answer{away}, statusPatience},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			began, asked := time.Now(), 0
+			got := patiently(c.verb, func() *cnicall.Answer {
+				asked++
+				return &c.answers[min(asked, len(c.answers))-1]
+			})
+			if took := time.Since(began); got != &c.answers[len(c.answers)-1] || took != c.took {
+				t.Errorf("%s, answered %+v: %+v after %s, want the last after %s", c.verb, c.answers, got, took, c.took)
+			}
+		})
 	}
-	if out, took := call("DEL"); !strings.Contains(out, `"code": 11`) || took > statusPatience/2 {
-		t.Errorf("DEL without an agent, after %s: %s", took, out)
-	}
-
-	answers := make(chan cnicall.Answer, 4)
-	answers <- cnicall.Answer{Code: boundary.CNIInvalidEnv, Msg: "heard"}
-	answers <- cnicall.Answer{Code: boundary.CNIPluginNotAvailable, Msg: "starting"}
-	answers <- cnicall.Answer{}
-	answers <- cnicall.Answer{Code: boundary.CNIInvalidEnv, Msg: "no"}
-	agent := http.NewServeMux()
-	agent.HandleFunc("POST /cni", func(w http.ResponseWriter, _ *http.Request) {
-		_ = json.NewEncoder(w).Encode(<-answers)
-	})
-	served := make(chan func() error, 1)
-	time.AfterFunc(time.Second, func() {
-		end, err := shell.ServeLocal(socket, agent)
-		if err != nil {
-			t.Error(err)
-		}
-		served <- end
-	})
-	if out, took := call("ADD"); !strings.Contains(out, "heard") || took < time.Second {
-		t.Errorf("ADD before the agent listened, after %s: %s", took, out)
-	}
-	if out, took := call("STATUS"); out != "" || took < retryAfter {
-		t.Errorf("STATUS while the agent was replaced, after %s: %s", took, out)
-	}
-	if out, took := call("STATUS"); !strings.Contains(out, `"code": 4`) || took > statusPatience/2 {
-		t.Errorf("STATUS that the agent refused, after %s: %s", took, out)
-	}
-	if err := (<-served)(); err != nil {
-		t.Error(err)
-	}
-	if out, took := call("STATUS"); !strings.Contains(out, `"code": 11`) || took < statusPatience {
-		t.Errorf("STATUS without an agent, after %s: %s", took, out)
+	if got := ask(filepath.Join(t.TempDir(), "cni.sock"), cnicall.Request{}); got.Code != away.Code || !got.Unheard {
+		t.Errorf("without an agent: %+v, want %+v", got, away)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"towtank/datapath/jsonrpc"
@@ -54,7 +55,9 @@ func TestCallHasALimit(t *testing.T) {
 }
 
 // A side that only answers echo requests is alive.
-func TestEchoKeepsTheConnection(t *testing.T) {
+func TestEchoKeepsTheConnection(t *testing.T) { synctest.Test(t, echoKeepsTheConnection) }
+
+func echoKeepsTheConnection(t *testing.T) {
 	near, far := net.Pipe()
 	defer far.Close()
 	other := jsonrpc.New(far, nil) // answers echo requests
