@@ -214,7 +214,7 @@ func TestAgentOnFakeClientset(t *testing.T) {
 		`sync_proxy_rules_service_changes_total{ip_family="IPv4"} 2`, `sync_proxy_rules_service_changes_total{ip_family="IPv6"} 0`,
 		`sync_proxy_rules_endpoint_changes_total{ip_family="IPv4"} 1`, `sync_proxy_rules_endpoint_changes_total{ip_family="IPv6"} 0`,
 		`sync_proxy_rules_duration_seconds_bucket{ip_family="IPv6",le="0.001"} 0`,
-		`service_ports{ip_family="IPv4"} 1`, `service_endpoints{ip_family="IPv4"} 1`,
+		`service_ports{family="IPv4",ip_family="IPv4"} 1`, `service_endpoints{family="IPv4",ip_family="IPv4"} 1`,
 		`egresses 1`, `egress_ips 1`,
 	} {
 		until(line, func() bool {

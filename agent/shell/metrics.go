@@ -204,8 +204,9 @@ func sampleTables(s *sample, loop *agent.Loop) {
 			ports[familyOf(strings.HasSuffix(u, "/v6"))]++
 		}
 	}
+	// Users of the first release select these two by the label family.
 	for family, n := range ports {
-		s.gauge("service_ports", "Service ports that are served.", n, "ip_family", family)
+		s.gauge("service_ports", "Service ports that are served.", n, "ip_family", family, "family", family)
 	}
 	endpoints := map[string]int{"IPv4": 0, "IPv6": 0}
 	for _, slices := range env.Slices {
@@ -214,7 +215,7 @@ func sampleTables(s *sample, loop *agent.Loop) {
 		}
 	}
 	for family, n := range endpoints {
-		s.gauge("service_endpoints", "Endpoints of Services that are known.", n, "ip_family", family)
+		s.gauge("service_endpoints", "Endpoints of Services that are known.", n, "ip_family", family, "family", family)
 	}
 	s.gauge("network_policies_not_enforced", "NetworkPolicies that are known; none is enforced.",
 		len(env.NetworkPolicies))

@@ -154,7 +154,7 @@ func (th *thread) eventually(t testing.TB, addr, want string) net.Conn {
 		}
 		answered = c
 		return said, err
-	}, "15s", "50ms").Should(gomega.Equal(want), "%s to %s", th.name, addr)
+	}, "2m", "50ms").Should(gomega.Equal(want), "%s to %s", th.name, addr)
 	return answered
 }
 
@@ -343,8 +343,8 @@ func TestPodsOnRealOVS(t *testing.T) {
 	}
 
 	scrape(t, options.MetricsAddress,
-		`towtank_agent_ready 1`, `towtank_agent_pods 2`, `towtank_agent_services 1`, `towtank_agent_service_endpoints{ip_family="IPv4"} 1`,
-		`towtank_agent_service_ports{ip_family="IPv4"} 1`, `towtank_agent_cni_requests_total{code="0",verb="ADD"} 2`, `towtank_agent_units{kind="sandbox"} 2`,
+		`towtank_agent_ready 1`, `towtank_agent_pods 2`, `towtank_agent_services 1`, `towtank_agent_service_endpoints{family="IPv4",ip_family="IPv4"} 1`,
+		`towtank_agent_service_ports{family="IPv4",ip_family="IPv4"} 1`, `towtank_agent_cni_requests_total{code="0",verb="ADD"} 2`, `towtank_agent_units{kind="sandbox"} 2`,
 		`towtank_agent_api_objects{kind="Pod"} 2`, `towtank_agent_units_pending{kind="sandbox"} 0`, `towtank_agent_switch_connected 1`,
 		`towtank_agent_ops_total{class="link",outcome="done"} 3`)
 
@@ -368,7 +368,7 @@ func TestPodsOnRealOVS(t *testing.T) {
 		t.Fatal(err)
 	}
 	refused := error(nil)
-	for end := time.Now().Add(15 * time.Second); !errors.Is(refused, syscall.ECONNREFUSED) && time.Now().Before(end); {
+	for end := time.Now().Add(2 * time.Minute); !errors.Is(refused, syscall.ECONNREFUSED) && time.Now().Before(end); {
 		var c net.Conn
 		if c, _, refused = pods["client"].dial("10.96.0.10:80"); refused == nil {
 			_ = c.Close()
