@@ -17,7 +17,7 @@ import (
 
 var seeds = flag.Uint64("seeds", 1, "how many seeds each scenario file, and the kill sweep, is run with")
 
-// TestFiles runs every scenario file below this directory. Further runs are for .ci/run, which has the time for them:
+// TestFiles runs every scenario file below this directory. Further runs are for make test-long and make seeds:
 // -all-options runs each on dirty nodes, under each of the options that it must hold under as well, and -seeds with
 // several seeds, twice with each.
 func TestFiles(t *testing.T) {

@@ -15,6 +15,8 @@ import (
 // claims at most what is found to be the same anyway.
 type state struct {
 	path string
+	// Version is that of the format, see stateVersion.
+	Version int `json:"version"`
 	// Sysctls holds the value that each of ours had before.
 	Sysctls map[string]string `json:"sysctls"`
 	// MACs holds the links whose address we set.
@@ -24,6 +26,10 @@ type state struct {
 	// Raised holds the uplinks that were down until we took them.
 	Raised []string `json:"raised,omitempty"`
 }
+
+// stateVersion is the format that is written. Keys are only added, and those that an agent does not know are left out
+// without harm, so a file of any version opens, as does one without.
+const stateVersion = 2
 
 // moved is a device of the node in a container.
 type moved struct {
@@ -63,6 +69,7 @@ func openState(path string) (*state, error) {
 
 // save replaces the file: a process that is killed leaves the old one or the new one.
 func (s *state) save() error {
+	s.Version = stateVersion
 	data, err := json.Marshal(s)
 	if err != nil {
 		return fmt.Errorf("state file: %w", err)

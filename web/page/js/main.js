@@ -522,11 +522,15 @@ async function open() {
   if (tank.runs) return openReport(tank.runs);
   fetch("commands.json").then((file) => file.json()).then(learn);
   const examples = gallery();
-  const linked = await fromLink(location.hash).catch(() => null);
+  let refusal = "The link is damaged";
+  const linked = await fromLink(location.hash).catch((e) => {
+    if (e instanceof RangeError) refusal = e.message;
+    return null;
+  });
   const bug = location.hash.startsWith("#bug=") && (await examples).find((x) => x.bug && `#bug=${x.bug}` === location.hash);
   showShown();
   if (bug) return bug.record ? replay(bug) : load(bug);
-  if (location.hash && !linked) toast("The link is damaged: this is an example instead.");
+  if (location.hash && !linked) toast(`${refusal}: this is an example instead.`);
   const first = linked ?? globalThis.towtankFile ?? (await examples)[0];
   if (!first.record) return load(first);
   // Its run is there before the simulator is, which then makes the same one.
