@@ -220,9 +220,9 @@ func flowsToPutBack(b *testing.B, m *machine) (put func()) {
 const deathsMost = 20 * time.Second
 
 // BenchmarkEgressDeath has the node die that holds an Egress IP, by its link and by its processes in turn, and measures
-// how long it takes until a new connection of a Pod to the outside is answered. The floor is the same death of a node
-// that loses the pool's label at that moment: all agents are told, and nobody has to find out. Run it with -benchtime
-// 30x.
+// how long it takes until a new connection of a Pod to the outside is answered. The floor is how long it takes until
+// the heir has detected the death. Then it does the same with a node that loses the pool's label at that moment: all
+// agents are told, and nobody has to find out. Run it with -benchtime 30x.
 func BenchmarkEgressDeath(b *testing.B) {
 	c := benchNodes(b, `option memberRejoin=1s
 nodes n1 n2 n3
@@ -243,19 +243,22 @@ probe default/a -> ext expect ok source=172.18.0.50
 			b.Fatal(err)
 		}
 	}
-	var found, told []time.Duration
+	var found, detected, told []time.Duration
 	for i := 0; b.Loop(); i++ {
 		for _, tell := range []bool{false, true} {
 			node := awaitHolder(b, c, netip.MustParseAddr("172.18.0.50"))
 			live := die(b, c, node, i%2 == 1)
+			missed := make(chan time.Duration, 1)
 			if tell {
 				label(node, "no")
+			} else {
+				go func() { missed <- untilMissed(c.machine(map[string]string{"n2": "n3", "n3": "n2"}[node]), node) }()
 			}
 			d := until(b, deathsMost, to, a)
 			if tell {
 				told = append(told, d)
 			} else {
-				found = append(found, d)
+				found, detected = append(found, d), append(detected, <-missed)
 				b.Logf("death %d of %s: %s", i, node, d.Round(time.Millisecond))
 			}
 			live()
@@ -266,17 +269,30 @@ probe default/a -> ext expect ok source=172.18.0.50
 		}
 	}
 	slices.Sort(found)
+	slices.Sort(detected)
 	slices.Sort(told)
 	b.ReportMetric(0, "ns/op")
 	b.ReportMetric(percentile(found, 50).Seconds()*1000, "ms-median")
 	b.ReportMetric(percentile(found, 100).Seconds()*1000, "ms-worst")
 	b.ReportMetric(percentile(told, 50).Seconds()*1000, "told-ms-median")
 	b.ReportMetric(percentile(told, 100).Seconds()*1000, "told-ms-worst")
-	b.ReportMetric(float64(percentile(found, 50))/float64(percentile(told, 50)), "death/told-median")
+	b.ReportMetric(percentile(detected, 50).Seconds()*1000, "detected-ms-median")
+}
+
+// untilMissed returns how long it takes until an agent does not count a node as alive.
+func untilMissed(m *machine, node string) time.Duration {
+	began := time.Now()
+	for ; time.Since(began) < deathsMost; time.Sleep(2 * beatEvery) { // sleep and ask again: it tells nobody
+		var r shell.Report
+		if m.ask("/status", &r) == nil && !slices.Contains(r.Alive, node) {
+			break
+		}
+	}
+	return time.Since(began)
 }
 
 // awaitHolder returns the node that has an address: on its way from one to another nobody has it.
-func awaitHolder(b *testing.B, c *cluster, ip netip.Addr) string {
+func awaitHolder(b testing.TB, c *cluster, ip netip.Addr) string {
 	b.Helper()
 	for end := time.Now().Add(deathsMost); time.Now().Before(end); time.Sleep(pollEvery) {
 		if h := c.Holders(ip); len(h) == 1 {

@@ -16,7 +16,10 @@ import (
 )
 
 // programs are the paths of our programs that run on nodes.
-type programs struct{ agent, controller, cni, peer string }
+type programs struct {
+	agent, controller, cni, peer string
+	agentFlags                   []string // beside those that say where things are
+}
 
 var built struct {
 	sync.Once
@@ -81,7 +84,7 @@ func findPrograms() (*programs, error) {
 
 func programsIn(dir string) *programs {
 	at := func(name string) string { return filepath.Join(dir, "towtank-"+name) }
-	return &programs{at("agent"), at("controller"), at("cni"), at("peer")}
+	return &programs{at("agent"), at("controller"), at("cni"), at("peer"), []string{"--faults"}}
 }
 
 func (p *programs) there() bool {

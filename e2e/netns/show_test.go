@@ -37,11 +37,17 @@ func build(t *testing.T, text string) *cluster {
 // nodesOf runs a scenario and leaves its nodes until the test ends.
 func nodesOf(t testing.TB, text string) *cluster {
 	t.Helper()
-	f, err := lang.Parse("show.scenario", []byte(text))
+	p, err := ourPrograms()
 	if err != nil {
 		t.Fatal(err)
 	}
-	p, err := ourPrograms()
+	return nodesWith(t, p, scenarios.Options{}, text)
+}
+
+// nodesWith is nodesOf with other programs, or options.
+func nodesWith(t testing.TB, p *programs, opts scenarios.Options, text string) *cluster {
+	t.Helper()
+	f, err := lang.Parse("show.scenario", []byte(text))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,12 +58,13 @@ func nodesOf(t testing.TB, text string) *cluster {
 		}
 	})
 	var b bytes.Buffer
-	end, err := scenarios.Run(f, scenarios.Options{NoEnd: true, Backend: "netns", Cannot: cannot,
-		NewTank: func(o lang.Options, _ func([]check.Result)) (scenarios.Tank, error) {
-			var err error
-			c, err = newCluster(o, p)
-			return c, err
-		}}, &report.Text{W: &b})
+	opts.NoEnd, opts.Backend, opts.Cannot = true, "netns", cannot
+	opts.NewTank = func(o lang.Options, _ func([]check.Result)) (scenarios.Tank, error) {
+		var err error
+		c, err = newCluster(o, p)
+		return c, err
+	}
+	end, err := scenarios.Run(f, opts, &report.Text{W: &b})
 	if err != nil || end.Outcome != scenarios.Pass {
 		t.Fatalf("%v\n%s", err, b.String())
 	}

@@ -1,0 +1,200 @@
+//go:build linux
+
+package netns
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"towtank/e2e/peer"
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+)
+
+// updated are the nodes of a rolling update. Each has a Pod with an Egress of its own.
+var updated = []string{"n1", "n2", "n3", "n4"}
+
+func egressIPOf(i int) netip.Addr { return netip.AddrFrom4([4]byte{172, 18, 0, byte(50 + i)}) }
+
+// takeOverTime is how long agents are given to take each other for dead: the time for which they try their peers at
+// the start, then the member timeout of updateScenario, and a little more.
+const takeOverTime = 14 * time.Second
+
+func updateScenario() string {
+	text := `option memberTimeout=10s
+nodes n1 n2 n3 n4
+external ext
+for I in 1..4 {
+  pod default/p$I node=n$I app=b egress=e$I
+}
+apply s.yaml
+apply e.yaml
+settle
+` + service + `-- e.yaml --
+apiVersion: crd.antrea.io/v1beta1
+kind: ExternalIPPool
+metadata: {name: pool}
+spec: {ipRanges: [{start: 172.18.0.50, end: 172.18.0.59}], nodeSelector: {}}
+`
+	for i := range updated {
+		text += fmt.Sprintf(`---
+apiVersion: crd.antrea.io/v1beta1
+kind: Egress
+metadata: {name: e%d}
+spec: {appliedTo: {podSelector: {matchLabels: {egress: e%[1]d}}}, externalIPPool: pool, egressIP: %s}
+`, i+1, egressIPOf(i))
+	}
+	return text
+}
+
+// TestRollingUpdate has the programs of a release, in the directory TOWTANK_RELEASE, set up four nodes. Then their
+// agents are replaced one by one, and rolled back, while Pods talk to a Service and to the outside. No Egress IP is
+// ever on two nodes. With the flags of the shipped manifests, or with the same key, no connection is lost or reset.
+func TestRollingUpdate(t *testing.T) {
+	dir := os.Getenv("TOWTANK_RELEASE")
+	if dir == "" {
+		t.Skip("part of make compat, which builds the releases")
+	}
+	current, err := ourPrograms()
+	if err := errors.Join(err, Available()); err != nil {
+		t.Fatal(err)
+	}
+	with := func(p *programs, flags ...string) *programs {
+		return &programs{p.agent, p.controller, p.cni, current.peer, flags}
+	}
+	keys := func(key byte) string {
+		dir := t.TempDir()
+		if err := os.WriteFile(filepath.Join(dir, "1"), bytes.Repeat([]byte{key}, 32), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return dir
+	}
+	release, secret := programsIn(dir), keys(1)
+	help, err := exec.Command(release.agent, "--help").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	shipped, keyed := []string{"--gossip-keys", secret}, []string{"--gossip-keys", secret}
+	if !bytes.Contains(help, []byte("--gossip-keys")) {
+		shipped, keyed = nil, []string{"--gossip-key", filepath.Join(secret, "1")}
+		t.Run("with --gossip-key", func(t *testing.T) {
+			rollOutAndBack(t, with(release, keyed...), with(current, keyed...), true)
+		})
+	}
+	t.Run("as shipped", func(t *testing.T) {
+		rollOutAndBack(t, with(release, shipped...), with(current, "--gossip-keys", secret), true)
+	})
+	t.Run("with another key", func(t *testing.T) {
+		rollOutAndBack(t, with(release, keyed...), with(current, "--gossip-keys", keys(2)), false)
+	})
+}
+
+func rollOutAndBack(t *testing.T, release, current *programs, sameKeys bool) {
+	c := nodesWith(t, release, scenarios.Options{NoInvariants: true}, updateScenario())
+	ctx, stop := context.WithCancel(t.Context())
+	w := &updateWatch{t: t, ctx: ctx}
+	defer w.all.Wait()
+	defer stop()
+	for i := range updated {
+		pod := podOf(t, c, fmt.Sprintf("default/p%d", i+1))
+		outside := peer.Flow{Proto: "tcp", To: c.external("ext").addr(false), Port: defaultPort, Token: "u"}
+		until(t, time.Minute, outside, pod)
+		awaitHolder(t, c, egressIPOf(i))
+		w.oneHolder(c, egressIPOf(i))
+		w.traffic(pod, peer.Flow{Proto: "tcp", To: netip.MustParseAddr("10.96.0.99"), Port: 80, Token: "u"}, netip.Addr{})
+		if sameKeys {
+			w.traffic(pod, outside, egressIPOf(i))
+		}
+	}
+	for round, to := range []*programs{current, release} {
+		c.controller.kill()
+		c.programs = to
+		if err := c.controller.run(); err != nil {
+			t.Fatal(err)
+		}
+		for i, name := range updated {
+			w.during(fmt.Sprintf("%s of %s", []string{"the update", "the rollback"}[round], name))
+			if err := c.agentOp(name, "restart"); err != nil {
+				t.Fatal(err)
+			}
+			// Sleep while agents of both kinds run: what must not happen takes timeouts to happen.
+			time.Sleep([]time.Duration{takeOverTime / 3, takeOverTime}[i%2])
+		}
+		if err := c.settle(lang.DefaultSettle); err != nil {
+			t.Error(err)
+		}
+		for i := range updated {
+			awaitHolder(t, c, egressIPOf(i))
+		}
+	}
+}
+
+// updateWatch fails a test for what happens until its context ends; each watcher says so once.
+type updateWatch struct {
+	t    *testing.T
+	ctx  context.Context
+	all  sync.WaitGroup
+	mu   sync.Mutex
+	step string
+}
+
+func (w *updateWatch) during(step string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.step = step
+}
+
+func (w *updateWatch) repeat(look func() error) {
+	w.all.Go(func() {
+		// Sleep between two looks, which leaves the processors to the agents.
+		for ; w.ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
+			if err := look(); err != nil {
+				w.mu.Lock()
+				defer w.mu.Unlock()
+				w.t.Errorf("during %s: %v", w.step, err)
+				return
+			}
+		}
+	})
+}
+
+func (w *updateWatch) oneHolder(c *cluster, ip netip.Addr) {
+	w.repeat(func() error {
+		if holders := c.Holders(ip); len(holders) > 1 {
+			return fmt.Errorf("%s is on %s", ip, strings.Join(holders, " and "))
+		}
+		return nil
+	})
+}
+
+// traffic opens new connections, and sends on one that stays open. The server sees a source, if that is valid.
+func (w *updateWatch) traffic(from *source, f peer.Flow, source netip.Addr) {
+	judge := func(what string, r peer.Result, err error) error {
+		if err != nil || r.Verdict != peer.OK || source.IsValid() && r.Source != source {
+			return fmt.Errorf("%s from %s to %s: %+v, error %v", what, from.addr(false), f.To, r, err)
+		}
+		return nil
+	}
+	conn, r, err := from.space.Peer.Open(f)
+	if err := judge("the first connection", r, err); err != nil {
+		w.t.Fatal(err)
+	}
+	w.repeat(func() error {
+		r, err := from.space.Peer.Dial(f)
+		return judge("a new connection", r, err)
+	})
+	w.repeat(func() error {
+		r, err := from.space.Peer.Send(conn, f)
+		return judge("the open connection", r, err)
+	})
+}

@@ -1,0 +1,97 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const releasedSource = `package node
+
+type state struct {
+	MACs  map[string]string ~json:"macs"~
+	Count int               ~json:"count,omitempty"~
+}
+
+type server struct{}
+
+func (server) HandleFunc(string, func())               {}
+func (server) gauge(string, string, int, ...string) {}
+
+func Open(path string) {
+	server{}.HandleFunc("GET /status", nil)
+	server{}.gauge("objects", "Objects.", 1, "kind", path)
+}
+`
+
+func moduleOf(t *testing.T, source string) *module {
+	t.Helper()
+	dir := t.TempDir()
+	for name, text := range map[string]string{"go.mod": "module towtank\ngo 1.26\n", "node.go": source} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(strings.ReplaceAll(text, "~", "`")), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	m, err := load(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return m
+}
+
+// Each kind of break in the source is found and named. Additions, and a new name for what users do not see, are none.
+func TestBreaksInTheSource(t *testing.T) {
+	released := moduleOf(t, releasedSource)
+	for _, c := range []struct{ old, new, want string }{
+		{"func Open(", "func open(", "Go API Open: removed"},
+		{"path string", "path string, _ int", "Go API Open: changed"},
+		{`"macs"`, `"addresses"`, "JSON key macs (object) of towtank.state"},
+		{"Count int", "Count string", "JSON key count (number) of towtank.state"},
+		{"GET /status", "GET /state", "route GET /status"},
+		{`"kind", path`, `"type", path`, "label kind of gauge objects"},
+		{"type state struct {", "type stored struct {\nMore bool ~json:\"more\"~", ""},
+		{"func Open(", "func Close() {}\nfunc Open(", ""},
+	} {
+		current := moduleOf(t, strings.Replace(releasedSource, c.old, c.new, 1))
+		got := append(compareModules(released, current), compareGoAPI(released, current)...)
+		if c.want == "" && len(got) > 0 || c.want != "" && (len(got) != 1 || !strings.HasPrefix(got[0], c.want)) {
+			t.Errorf("%q in place of %q: %q, want %q", c.new, c.old, got, c.want)
+		}
+	}
+}
+
+func TestFlagsAreReadFromTheHelp(t *testing.T) {
+	lines, below := parseHelp("towtank", `Examples:
+      --not-a-flag
+
+Available Commands:
+  help        Help about any command
+  run         Run scenarios
+
+Flags:
+      --seed uint   decides every order, as
+                    --other says
+  -v, --verbose     show every step
+`)
+	want := []string{"command towtank", "flag towtank --seed VALUE", "flag towtank -v", "flag towtank --verbose"}
+	if !slices.Equal(lines, want) || !slices.Equal(below, []string{"run"}) {
+		t.Errorf("got %q and the commands %q, want %q and run", lines, below, want)
+	}
+	if got := gone(lines, want[:3]); !slices.Equal(got, []string{"flag towtank --verbose: removed or changed"}) {
+		t.Errorf("without a flag: %q", got)
+	}
+}
+
+func TestRecordsMayGainKeysOnly(t *testing.T) {
+	stored := map[string]any{"steps": []any{map[string]any{"line": 1.0}}}
+	if !includes(map[string]any{"v": 2.0, "steps": []any{map[string]any{"line": 1.0, "more": true}}}, stored) {
+		t.Error("a record with more keys lacks something")
+	}
+	for _, read := range []any{nil, map[string]any{"steps": []any{}}, map[string]any{"steps": []any{map[string]any{}}}} {
+		if includes(read, stored) {
+			t.Errorf("%v has all of %v", read, stored)
+		}
+	}
+}

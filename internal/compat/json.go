@@ -1,0 +1,99 @@
+package main
+
+import (
+	"cmp"
+	"go/ast"
+	"go/types"
+	"reflect"
+	"slices"
+	"strings"
+)
+
+// shape is a struct with JSON tags: settings, statuses, state.json, --json, records, the CNI plugin's calls.
+type shape struct {
+	name string   // package and type; the package alone if the struct has no name
+	keys []string // each with the JSON type of its value
+}
+
+func (m *module) shapes() (all []shape) {
+	names := map[ast.Expr]string{}
+	m.inspect(func(p *types.Package, n ast.Node) {
+		switch n := n.(type) {
+		case *ast.TypeSpec:
+			names[n.Type] = "." + n.Name.Name
+		case *ast.StructType:
+			if s, ok := m.info.Types[n].Type.(*types.Struct); ok {
+				if keys, tagged := keysOf(s); tagged {
+					all = append(all, shape{p.Path() + names[n], keys})
+				}
+			}
+		}
+	})
+	return all
+}
+
+// keysOf returns the keys that encoding/json writes, and whether any has a tag.
+func keysOf(s *types.Struct) (keys []string, tagged bool) {
+	for i := range s.NumFields() {
+		f := s.Field(i)
+		tag, has := reflect.StructTag(s.Tag(i)).Lookup("json")
+		name, _, _ := strings.Cut(tag, ",")
+		tagged = tagged || has
+		if inner, ok := pointee(f.Type()).Underlying().(*types.Struct); ok && f.Embedded() && name == "" {
+			more, _ := keysOf(inner)
+			keys = append(keys, more...)
+		} else if f.Exported() && tag != "-" {
+			keys = append(keys, cmp.Or(name, f.Name())+" ("+jsonType(f.Type())+")")
+		}
+	}
+	return keys, tagged
+}
+
+func pointee(t types.Type) types.Type {
+	if p, ok := t.Underlying().(*types.Pointer); ok {
+		return p.Elem()
+	}
+	return t
+}
+
+func jsonType(t types.Type) string {
+	t = pointee(t)
+	if marshal, _, _ := types.LookupFieldOrMethod(t, true, nil, "MarshalText"); marshal != nil {
+		return "string"
+	}
+	switch u := t.Underlying().(type) {
+	case *types.Basic:
+		if u.Info()&types.IsNumeric != 0 {
+			return "number"
+		}
+		return u.Name()
+	case *types.Slice:
+		return "list of " + jsonType(u.Elem())
+	case *types.Array:
+		return "list of " + jsonType(u.Elem())
+	case *types.Interface:
+		return "any"
+	}
+	return "object"
+}
+
+// compareJSON looks for the keys of each released struct in the current one of its name. If there is none, it was
+// renamed or moved, and the struct that lacks the fewest stands for it.
+func compareJSON(released, current []shape) (breaks []string) {
+	for _, r := range released {
+		candidates := slices.DeleteFunc(slices.Clone(current), func(c shape) bool { return c.name != r.name })
+		if len(candidates) == 0 || !strings.Contains(r.name, ".") {
+			candidates = current
+		}
+		lacking := r.keys
+		for _, c := range candidates {
+			if rest := without(r.keys, c.keys); len(rest) < len(lacking) {
+				lacking = rest
+			}
+		}
+		for _, key := range lacking {
+			breaks = append(breaks, "JSON key "+key+" of "+r.name+": removed or changed")
+		}
+	}
+	return breaks
+}

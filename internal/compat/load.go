@@ -1,0 +1,108 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"go/ast"
+	"go/importer"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+)
+
+// module is the type-checked source of a tree, without its tests.
+type module struct {
+	packages []*types.Package
+	files    map[*types.Package][]*ast.File
+	info     *types.Info
+}
+
+// listed is a package as go list prints it.
+type listed struct {
+	ImportPath, Dir, Export string
+	GoFiles                 []string
+	Module                  struct{ Main bool }
+}
+
+func list(tree string, args ...string) (packages []listed, err error) {
+	args = append([]string{"list", "-json=ImportPath,Dir,Export,GoFiles,Module"}, args...)
+	out, err := run(tree, "go", args...)
+	for d := json.NewDecoder(bytes.NewReader(out)); err == nil && d.More(); {
+		var p listed
+		err = d.Decode(&p)
+		packages = append(packages, p)
+	}
+	return packages, err
+}
+
+// load reads a tree. go/packages would compile all of it first, which takes minutes for a release. Here only the
+// dependencies come from the compiler, and those are in its cache.
+func load(tree string) (*module, error) {
+	all, err := list(tree, "-deps", "./...") // each after those that it imports
+	if err != nil {
+		return nil, err
+	}
+	args := []string{"-export"}
+	for _, p := range all {
+		if !p.Module.Main {
+			args = append(args, p.ImportPath)
+		}
+	}
+	compiled, err := list(tree, args...)
+	if err != nil {
+		return nil, err
+	}
+	fset := token.NewFileSet()
+	from := imports{own: map[string]*types.Package{}}
+	from.others = importer.ForCompiler(fset, "gc", func(path string) (io.ReadCloser, error) {
+		return os.Open(compiled[slices.IndexFunc(compiled, func(p listed) bool { return p.ImportPath == path })].Export)
+	})
+	m := &module{files: map[*types.Package][]*ast.File{}, info: &types.Info{Types: map[ast.Expr]types.TypeAndValue{}}}
+	for _, p := range all {
+		if !p.Module.Main || len(p.GoFiles) == 0 {
+			continue
+		}
+		var files []*ast.File
+		for _, name := range p.GoFiles {
+			f, err := parser.ParseFile(fset, filepath.Join(p.Dir, name), nil, parser.SkipObjectResolution)
+			if err != nil {
+				return nil, err
+			}
+			files = append(files, f)
+		}
+		pkg, err := (&types.Config{Importer: from}).Check(p.ImportPath, fset, files, m.info)
+		if err != nil {
+			return nil, err
+		}
+		from.own[p.ImportPath], m.files[pkg], m.packages = pkg, files, append(m.packages, pkg)
+	}
+	return m, nil
+}
+
+// imports is a types.Importer.
+type imports struct {
+	own    map[string]*types.Package
+	others types.Importer
+}
+
+func (i imports) Import(path string) (*types.Package, error) {
+	if p := i.own[path]; p != nil {
+		return p, nil
+	}
+	return i.others.Import(path)
+}
+
+// inspect calls f for every node of every file.
+func (m *module) inspect(f func(p *types.Package, n ast.Node)) {
+	for _, p := range m.packages {
+		for _, file := range m.files[p] {
+			for n := range ast.Preorder(file) {
+				f(p, n)
+			}
+		}
+	}
+}

@@ -1,0 +1,101 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"reflect"
+	"regexp"
+
+	"towtank/scenarios/record"
+)
+
+var reportRuns = regexp.MustCompile(`(?s)<script type="application/json" id="runs">(.*?)</script>`)
+
+// lacks reports whether the release was made before there was such a file.
+func (p pair) lacks(name string) bool {
+	_, err := os.Stat(filepath.Join(p.tree, name))
+	return errors.Is(err, fs.ErrNotExist)
+}
+
+// records has the release record its tour, and reads that: written again, it has all that it had.
+func (p pair) records() ([]string, error) {
+	if p.lacks("scenarios/record") {
+		return nil, nil
+	}
+	dir, err := os.MkdirTemp("", "towtank-compat-")
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(dir)
+	var breaks []string
+	for _, name := range []string{"first", "faults"} {
+		report, file := filepath.Join(dir, name+".html"), "scenarios/tour/"+name+".scenario"
+		if _, err := run(p.tree, filepath.Join(p.releasedBin, "towtank"), "run", "--report", report, file); err != nil {
+			return nil, err
+		}
+		page, err := os.ReadFile(report)
+		m := reportRuns.FindSubmatch(page)
+		if m == nil {
+			return nil, errors.Join(err, fmt.Errorf("the report of %s has no record", file))
+		}
+		var runs []record.Run
+		var stored, read any
+		err = errors.Join(json.Unmarshal(m[1], &runs), json.Unmarshal(m[1], &stored))
+		again, _ := json.Marshal(runs)
+		if err := errors.Join(err, json.Unmarshal(again, &read)); err != nil || !includes(read, stored) {
+			breaks = append(breaks, fmt.Sprintf("record of %s: does not open whole (error: %v)", file, err))
+		}
+	}
+	return breaks, nil
+}
+
+// includes reports whether a JSON value has all that another has; objects may have more keys.
+func includes(whole, part any) bool {
+	switch part := part.(type) {
+	case map[string]any:
+		object, _ := whole.(map[string]any)
+		for key, value := range part {
+			if !includes(object[key], value) {
+				return false
+			}
+		}
+		return true
+	case []any:
+		list, _ := whole.([]any)
+		for i, value := range part {
+			if len(list) != len(part) || !includes(list[i], value) {
+				return false
+			}
+		}
+		return true
+	}
+	return reflect.DeepEqual(whole, part)
+}
+
+// linkModule makes and opens the page's links.
+const linkModule = "web/page/js/link.js"
+
+// openLink is a program for Node.js: the module in its first argument makes a link, and that in the second opens it.
+const openLink = `
+import { readFileSync } from "node:fs";
+const load = (file) => import("data:text/javascript;base64," + readFileSync(file, "base64"));
+const [released, current] = await Promise.all(process.argv.slice(1).map(load));
+const run = { name: "größe.scenario", source: "nodes n1 # ✓\nsettle\n", seed: 7 };
+const opened = await current.fromLink(await released.toLink(run)).catch(() => null);
+if (Object.keys(run).some((key) => opened?.[key] !== run[key])) console.log("lost");
+`
+
+func (p pair) pageLinks() ([]string, error) {
+	if p.lacks(linkModule) {
+		return nil, nil
+	}
+	out, err := run(".", "node", "--input-type=module", "-e", openLink, filepath.Join(p.tree, linkModule), linkModule)
+	if len(out) > 0 {
+		return []string{"page link: does not open whole"}, nil
+	}
+	return nil, err
+}

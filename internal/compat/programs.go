@@ -1,0 +1,153 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// pair is a release and the working tree, both built.
+type pair struct{ tree, releasedBin, currentBin string }
+
+func (r release) build() (p pair, err error) {
+	if p.tree, err = r.source(); err != nil {
+		return p, err
+	}
+	if p.releasedBin, err = build(p.tree); err != nil {
+		return p, err
+	}
+	p.currentBin, err = build(".")
+	return p, err
+}
+
+// comparePrograms gives the current programs what users have from a release.
+func comparePrograms(r release) (breaks []string, err error) {
+	p, err := r.build()
+	if err != nil {
+		return nil, err
+	}
+	for _, compare := range []func() ([]string, error){p.commandLines, p.scenarioFiles, p.records, p.pageLinks} {
+		more, err := compare()
+		if err != nil {
+			return nil, err
+		}
+		breaks = append(breaks, more...)
+	}
+	return breaks, nil
+}
+
+func (p pair) commandLines() (breaks []string, err error) {
+	for _, name := range programNames {
+		released, err := commandLine(p.releasedBin, name)
+		if err != nil {
+			return nil, err
+		}
+		current, err := commandLine(p.currentBin, name)
+		if err != nil {
+			return nil, err
+		}
+		breaks = append(breaks, gone(released, current)...)
+	}
+	return breaks, nil
+}
+
+// commandLine returns a command, its flags, and the same of the commands below it.
+func commandLine(bin string, words ...string) ([]string, error) {
+	help, err := run(".", filepath.Join(bin, words[0]), slices.Concat(words[1:], []string{"--help"})...)
+	if err != nil {
+		return nil, err
+	}
+	lines, below := parseHelp(strings.Join(words, " "), string(help))
+	for _, name := range below {
+		more, err := commandLine(bin, slices.Concat(words, []string{name})...)
+		if err != nil {
+			return nil, err
+		}
+		lines = append(lines, more...)
+	}
+	return lines, nil
+}
+
+var (
+	helpCommands = regexp.MustCompile(`(?m)^Available Commands:\n((?:  .*\n)+)`)
+	// A flag's long name, then the name of its value if it takes one.
+	helpFlag = regexp.MustCompile(`(?m)^  (?:(-\w), |    )(--[\w-]+)( \S)?`)
+)
+
+// parseHelp reads what cobra prints for a command.
+func parseHelp(command, help string) (lines, below []string) {
+	lines = []string{"command " + command}
+	_, flags, _ := strings.Cut(help, "\nFlags:\n")
+	for _, m := range helpFlag.FindAllStringSubmatch(flags, -1) {
+		for _, name := range m[1:3] {
+			if name != "" && m[3] != "" {
+				name += " VALUE"
+			}
+			if name != "" {
+				lines = append(lines, "flag "+command+" "+name)
+			}
+		}
+	}
+	if m := helpCommands.FindStringSubmatch(help); m != nil {
+		for line := range strings.Lines(m[1]) {
+			if name := strings.Fields(line)[0]; name != "help" && name != "completion" {
+				below = append(below, name)
+			}
+		}
+	}
+	return lines, below
+}
+
+// scenarioFiles runs the scenarios that the release shipped, but for those that are still shipped as they were.
+func (p pair) scenarioFiles() (breaks []string, err error) {
+	args := []string{"run", "--json"}
+	err = fs.WalkDir(os.DirFS(p.tree), "scenarios", func(name string, _ fs.DirEntry, err error) error {
+		if err != nil || filepath.Ext(name) != ".scenario" || strings.Contains(name, "/testdata/") {
+			return err
+		}
+		released, err := os.ReadFile(filepath.Join(p.tree, name))
+		if current, _ := os.ReadFile(name); !bytes.Equal(released, current) {
+			args = append(args, name)
+		}
+		return err
+	})
+	if err != nil || len(args) == 2 {
+		return nil, err
+	}
+	out, failed := run(p.tree, filepath.Join(p.currentBin, "towtank"), args...)
+	for line := range bytes.Lines(out) {
+		var l struct{ Kind, File, Result string }
+		if err := json.Unmarshal(line, &l); err != nil {
+			return nil, errors.Join(failed, fmt.Errorf("towtank run --json: %w", err))
+		}
+		text := fmt.Sprintf("scenario %s: does not pass", l.File)
+		if (l.Result == "fail" || l.Result == "broken") && !slices.Contains(breaks, text) {
+			breaks = append(breaks, text)
+		}
+	}
+	if len(breaks) > 0 {
+		failed = nil
+	}
+	return breaks, failed
+}
+
+// updateNodes has TestRollingUpdate of e2e/netns run with the programs of a release.
+func updateNodes(r release) ([]string, error) {
+	p, err := r.build()
+	if err != nil {
+		return nil, err
+	}
+	out, err := run(".", "env", "TOWTANK_RELEASE="+p.releasedBin, "TOWTANK_PROGRAMS="+p.currentBin,
+		"go", "test", "-count=1", "-timeout=1h", "-run=RollingUpdate", "./e2e/netns")
+	if err != nil {
+		return []string{fmt.Sprintf("%v%s", err, out)}, nil
+	}
+	return nil, nil
+}

@@ -1,0 +1,94 @@
+package main
+
+import (
+	"go/ast"
+	"go/constant"
+	"go/types"
+	"slices"
+	"strings"
+	"sync"
+
+	"golang.org/x/exp/apidiff"
+)
+
+var workingTree = sync.OnceValues(func() (*module, error) { return load(".") })
+
+// compareSource compares what can be read from the sources.
+func compareSource(r release) ([]string, error) {
+	dir, err := r.source()
+	if err != nil {
+		return nil, err
+	}
+	released, err := load(dir)
+	if err != nil {
+		return nil, err
+	}
+	current, err := workingTree()
+	if err != nil {
+		return nil, err
+	}
+	breaks := compareModules(released, current)
+	if !r.goAPILost {
+		breaks = append(breaks, compareGoAPI(released, current)...)
+	}
+	return breaks, nil
+}
+
+func compareModules(released, current *module) []string {
+	return append(gone(released.served(), current.served()), compareJSON(released.shapes(), current.shapes())...)
+}
+
+func compareGoAPI(released, current *module) (breaks []string) {
+	for _, c := range apidiff.ModuleChanges(released.importable(), current.importable()).Changes {
+		if !c.Compatible {
+			breaks = append(breaks, "Go API "+c.Message)
+		}
+	}
+	return breaks
+}
+
+// importable returns the packages that other modules can import.
+func (m *module) importable() *apidiff.Module {
+	return &apidiff.Module{Path: "towtank", Packages: slices.DeleteFunc(slices.Clone(m.packages),
+		func(p *types.Package) bool {
+			return p.Name() == "main" || slices.Contains(strings.Split(p.Path(), "/"), "internal")
+		})}
+}
+
+// served returns the HTTP routes, and the metrics with their types and labels. They are found by the calls that make
+// them: a scrape shows only those metrics for which something has happened.
+func (m *module) served() []string {
+	var routes, metrics []string
+	m.inspect(func(_ *types.Package, n ast.Node) {
+		call, ok := n.(*ast.CallExpr)
+		if !ok || len(call.Args) < 2 {
+			return
+		}
+		method, ok := call.Fun.(*ast.SelectorExpr)
+		name := m.text(call.Args[0])
+		if !ok || name == "" {
+			return
+		}
+		switch method.Sel.Name {
+		case "Handle", "HandleFunc":
+			routes = append(routes, "route "+name)
+		case "gauge", "counter", "histogram": // name, help, value, then names and values of labels
+			metric := method.Sel.Name + " " + name
+			metrics = append(metrics, metric)
+			for i := 3; i < len(call.Args); i += 2 {
+				metrics = append(metrics, "label "+m.text(call.Args[i])+" of "+metric)
+			}
+		}
+	})
+	// Routes count each time, since several servers may have one; a metric is one wherever it is set.
+	slices.Sort(metrics)
+	return append(routes, slices.Compact(metrics)...)
+}
+
+// text returns the value of a constant string, "" of anything else.
+func (m *module) text(e ast.Expr) string {
+	if v := m.info.Types[e].Value; v != nil && v.Kind() == constant.String {
+		return constant.StringVal(v)
+	}
+	return ""
+}
