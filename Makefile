@@ -8,39 +8,84 @@ GO ?= go
 # Pinned, so that a new release cannot fail an old commit.
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
 
-.PHONY: bench-cluster conformance-all
-.PHONY: bad-days behaviours cluster-run conformance cluster cluster-down cluster-uninstall fuzz-real site bench-real e2e e2e-core e2e-kernel crds soak fuzz museum seeds fidelity run test lint race bench build fmt
+# The last release. Scripts that it has are left out of lint-scripts.
+RELEASED = 3c1e34c
+
+# Fresh seeds, for the targets that search: others each hour, and printed.
+FRESH := $(shell echo $$(($$(date +%s) / 3600)))
+
+# docs/testing.md says when to run which. Each target uses all processors, so they run one after the other.
+.NOTPARALLEL:
+.PHONY: run build fmt site check lint lint-scripts tidy test test-long test-ovs test-nodes test-page readme race crds
+.PHONY: compat compat-source compat-programs seeds fuzz fuzz-real soak museum fidelity e2e e2e-core e2e-kernel behaviours
+.PHONY: cluster cluster-down cluster-uninstall cluster-run conformance conformance-all bad-days
+.PHONY: bench bench-real bench-cluster
 
 # Run the shipped scenarios in the tank: make run SCENARIOS="-v scenarios/tour/first.scenario"
 run:
 	@$(GO) run ./cmd/towtank run $(SCENARIOS)
 
+# The inner loop, without root. It stops at the first failure.
+check: lint tidy compat-source test fuzz
+
+tidy:
+	$(GO) mod tidy -diff
+
 # Nothing here is timed: the limit is for a test that hangs, also on a busy machine. A tank makes much garbage and keeps
-# little, so its memory is cheaper than the collector's time. Left out are the tests of what make e2e runs with, and, by
-# -short, what repeats the same with other seeds and combinations: .ci/run runs those, too. Some packages only wait for
-# timers: one more than there are processors run at a time.
+# little, so its memory is cheaper than the collector's time. Left out are test-nodes and, by -short, test-long. Some
+# packages only wait for timers: one more than there are processors run at a time.
 test:
 	GOGC=400 $(GO) test -short -timeout 1h -p $$(($$(getconf _NPROCESSORS_ONLN) + 1)) $$($(GO) list ./... | grep -v /e2e/)
+
+# What repeats tests with other seeds and combinations: every scenario under each of its options, and an agent killed at
+# each of its effects.
+test-long:
+	$(GO) test -timeout 2h ./agent/shell ./sim ./scenarios/fuzz ./scenarios/suites/...
+	$(GO) test -count=1 -timeout 2h ./scenarios -run 'TestFiles|TestKillSweep' -all-options -seeds 2
+
+# Scenarios with Open vSwitch's code in the switches. OVS_SCENARIOS=scenarios/ for all.
+OVS_SCENARIOS ?= scenarios/tour scenarios/services scenarios/pods $(shell grep ^scenarios/egress e2e/core.txt)
+test-ovs:
+	$(GO) run ./cmd/towtank run --backend ovsdummy $(OVS_SCENARIOS)
+
+# The tests of what real nodes are made of; as root. Those that compare the models with reality are make fidelity.
+test-nodes: build
+	TOWTANK_PROGRAMS=$(CURDIR)/bin $(GO) test -timeout 1h -skip 'OpenVSwitch|Linux' ./e2e/...
+
+# The page, in Chromium.
+test-page:
+	TOWTANK_CHROMIUM=1 $(GO) test -timeout 1h ./web/...
+
+# The README's commands, as they stand there.
+readme:
+	TOWTANK_README=1 $(GO) test -count=1 -timeout 1h -v -run Readme ./docs
+
+# The promises of docs/compatibility.md, against the released commits. The last part needs root.
+compat:
+	$(GO) run ./internal/compat source programs nodes
+
+compat-source:
+	$(GO) run ./internal/compat source
+
+compat-programs:
+	$(GO) run ./internal/compat programs
 
 # Every scenario under twenty seeds, each twice: the verdicts and the event logs must be equal.
 seeds:
 	$(GO) test -count=1 -timeout 2h ./scenarios -run 'TestFiles|TestKillSweep' -seeds 20
 
-# Scenarios drawn from 200 seeds: others after every commit, and the range is printed. FUZZ=A..B for a certain one.
-FUZZ ?= $(shell n=$$(git rev-list --count HEAD); echo $$((n * 200 + 1))..$$((n * 200 + 200)))
+# Scenarios drawn from fixed seeds. FUZZ=A..B for others.
+FUZZ ?= 1..100
 fuzz:
-	@echo "seeds $(FUZZ)"
 	$(GO) run ./cmd/towtank fuzz --seeds $(FUZZ)
 
-# Ten seeds on real Open vSwitch, with network namespaces as nodes; as root.
-REAL ?= $(shell n=$$(git rev-list --count HEAD); echo $$((n * 10 + 1))..$$((n * 10 + 10)))
-fuzz-real:
-	@echo "seeds $(REAL)"
-	$(GO) build -o bin/ ./cmd/...
+# Ten fresh seeds on real Open vSwitch, with network namespaces as nodes; as root.
+REAL ?= $(FRESH)0..$(FRESH)9
+fuzz-real: build
 	bin/towtank fuzz --backend netns --profile real --steps 60 --nodes 2 --seeds $(REAL)
 
-# The gate of a release: 5,000 seeds of 300 steps on 3 nodes without a finding. What is found is in soak/, shrunk.
-SOAK ?= 1..5000
+# The gate of a release: 5,000 fresh seeds of 300 steps on 3 nodes. What is found is in soak/, shrunk.
+SOAK ?= $(FRESH)0000..$(FRESH)4999
 soak:
 	$(GO) run ./cmd/towtank fuzz --seeds $(SOAK) --steps 300 --nodes 3 --out soak/ --shrink --json soak.jsonl
 
@@ -53,16 +98,16 @@ museum:
 crds:
 	cd deploy/crdtest && $(GO) vet ./... && $(GO) test ./...
 
-# The packages in which goroutines meet. One test is left out: Go's runtime (1.26) crashes now and then if the race
-# detector watches its many goroutines on virtual time (testing/synctest). It runs without the detector.
+# The packages in which goroutines meet. The tests of the gossip on virtual time are left out: Go's runtime (1.26)
+# crashes now and then if the race detector watches their many goroutines (testing/synctest).
 race:
 	$(GO) test -race ./scenarios/fuzz -run SameHash
-	$(GO) test -race -skip TestNobodyIsTakenForDead ./cmd/... ./agent/shell/... ./deploy ./e2e/apiserver ./e2e/faults ./sim/kube/clients ./sim/fabric ./scenarios/spec ./datapath/...
+	$(GO) test -race -skip ^TestGossip ./cmd/... ./agent/shell/... ./deploy ./e2e/apiserver ./e2e/faults ./sim/kube/clients ./sim/fabric ./scenarios/spec ./datapath/...
 
 # The models and the real thing: the switch and Open vSwitch's code on random pipelines, PIPELINES of 100 packets; the
-# host and Linux on random rules, HOSTS of 60 packets (root); both from SEED on.
+# host and Linux on random rules, HOSTS of 60 packets (root); both from SEED on, a fresh one by default.
 PIPELINES ?= 2000
-SEED ?= 1000
+SEED ?= $(FRESH)0000
 HOSTS ?= 500
 fidelity:
 	TOWTANK_OVS=1 TOWTANK_PIPELINES=$(PIPELINES) TOWTANK_SEED=$(SEED) $(GO) test -count=1 -timeout 4h -run OpenVSwitch ./e2e/fidelity
@@ -120,19 +165,28 @@ lint:
 	$(GO) run ./tools/determinism/cmd/determinism ./...
 	@out=$$($(GO) run ./cmd/towtank fmt --check scenarios/) || { echo "towtank fmt -w would change:"; echo "$$out"; exit 1; }
 
+# Scripts that are newer than the release. It needs shellcheck and npm.
+new = $(shell git ls-files --cached --others --exclude-standard $(1) | grep -vxF "$$(git ls-tree -r --name-only $(RELEASED))")
+lint-scripts:
+	shellcheck .ci/run $(call new,'*.sh')
+	cd .ci/eslint && npm ci --no-audit --no-fund --silent
+	.ci/eslint/node_modules/.bin/eslint --max-warnings 0 -c .ci/eslint/eslint.config.mjs $(call new,'*.js' '*.mjs')
+
 bench:
 	$(GO) test -run '^$$' -bench . -benchmem ./...
 
 # In network namespaces, as root: the agent's cold start next to kube-proxy's (built from its own module); Pod starts,
-# switch restarts and Egress failover next to the same without an agent.
-bench-real:
-	$(GO) build -o bin/ ./cmd/towtank-agent
+# switch restarts and Egress failover next to a floor. It fails if a ratio is a quarter worse than in docs/benchmarks.md.
+BENCH = $(GO) test -run '^$$' -timeout 1h -bench
+bench-real: build
 	$(GO) build -C e2e/cluster/kubernetes -o ../../../bin/kube-proxy k8s.io/kubernetes/cmd/kube-proxy
-	TOWTANK_AGENT=$(CURDIR)/bin/towtank-agent TOWTANK_KUBE_PROXY=$(CURDIR)/bin/kube-proxy $(GO) test -run '^$$' -bench ColdStart -benchtime 1x -count 3 ./agent/shell/daemon
-	$(GO) test -run '^$$' -bench ServiceUpdate -benchtime 60x ./agent/shell/daemon
-	$(GO) test -run '^$$' -bench PodsAtOnce -benchtime 5x ./e2e/netns
-	$(GO) test -run '^$$' -bench SwitchRestart -benchtime 10x ./e2e/netns
-	$(GO) test -run '^$$' -bench EgressDeath -benchtime 30x ./e2e/netns
+	export TOWTANK_AGENT=$(CURDIR)/bin/towtank-agent TOWTANK_KUBE_PROXY=$(CURDIR)/bin/kube-proxy; { \
+	$(BENCH) ColdStart -benchtime 1x -count 3 ./agent/shell/daemon; \
+	$(BENCH) ServiceUpdate -benchtime 60x ./agent/shell/daemon; \
+	$(BENCH) PodsAtOnce -benchtime 5x ./e2e/netns; \
+	$(BENCH) SwitchRestart -benchtime 10x ./e2e/netns; \
+	$(BENCH) EgressDeath -benchtime 30x ./e2e/netns; } | tee bin/bench-real.txt
+	$(GO) run ./internal/benchcheck docs/benchmarks.md bin/bench-real.txt
 
 # 180 Pods at once in a real cluster, next to kube-proxy and the CNI plugin ptp.
 bench-cluster:
