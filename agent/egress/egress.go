@@ -198,9 +198,8 @@ func (e *Egress) objectChanged(t boundary.ObjectEvent, old runtime.Object) {
 				e.stale = e.stale || len(e.kept) > 0
 				e.holderChanged(t.Key)
 				if cur.Status.EgressNode == e.env.Cfg.NodeName {
-					for _, ip := range e.given[t.Key] {
-						e.announceAgain(ip) // who had it until now may have been heard since the first time
-					}
+					// Who had them until now may have been heard since the first time.
+					e.announceAgain(e.given[t.Key]...)
 				}
 			}
 			return

@@ -153,20 +153,28 @@ func (e *Egress) linkOf(ip netip.Addr) string {
 	return e.env.Cfg.Uplink
 }
 
-func (e *Egress) announce(ip netip.Addr) {
-	if e.keeps(ip) {
-		return // its next holder does, or has done so
+// announce sends a gratuitous ARP, or a neighbour advertisement, for each address, all in one call.
+func (e *Egress) announce(ips ...netip.Addr) {
+	var list []datapath.Announcement
+	for _, ip := range ips {
+		if e.keeps(ip) {
+			continue // its next holder does, or has done so
+		}
+		link := e.linkOf(ip)
+		if info := e.subnetInfo(ip); info != nil && info.VLAN != 0 && link == e.env.Cfg.Uplink {
+			// Somebody put it on the uplink, and the neighbours are in the VLAN.
+			link = pipeline.VLANLink(uint16(info.VLAN))
+		}
+		list = append(list, datapath.Announcement{IP: ip, Link: link})
+	}
+	if len(list) == 0 {
+		return
 	}
 	e.env.Decide("egress/announce")
-	link := e.linkOf(ip)
-	if info := e.subnetInfo(ip); info != nil && info.VLAN != 0 && link == e.env.Cfg.Uplink {
-		// Somebody put it on the uplink, and the neighbours are in the VLAN.
-		link = pipeline.VLANLink(uint16(info.VLAN))
-	}
-	e.env.Host.Announce([]datapath.Announcement{{IP: ip, Link: link}}, func(err error) {
+	e.env.Host.Announce(list, func(err error) {
 		if err != nil {
 			// announceAgain and defend repeat it.
-			e.env.Log.Error(err, "An Egress IP was not announced", "ip", ip)
+			e.env.Log.Error(err, "An Egress IP was not announced", "ips", ips)
 		}
 	})
 }
@@ -201,9 +209,7 @@ func (e *Egress) membersChanged(alive []string, missed bool) {
 	}
 	e.alive = alive
 	if back {
-		for _, ip := range e.reannounce() {
-			e.announceAgain(ip)
-		}
+		e.announceAgain(e.reannounce()...)
 	}
 	e.defend()
 }
@@ -212,9 +218,7 @@ func (e *Egress) membersChanged(alive []string, missed bool) {
 func (e *Egress) reannounce() []netip.Addr {
 	ours := slices.DeleteFunc(slices.SortedFunc(maps.Keys(e.announced), netip.Addr.Compare),
 		func(ip netip.Addr) bool { return !e.isLocal(ip) })
-	for _, ip := range ours {
-		e.announce(ip)
-	}
+	e.announce(ours...)
 	return ours
 }
 
@@ -245,10 +249,12 @@ func (e *Egress) defend() {
 // and whoever asked in between may have been answered by that node.
 const repeatAnnounce = 2 * time.Second
 
-func (e *Egress) announceAgain(ip netip.Addr) {
+func (e *Egress) announceAgain(ips ...netip.Addr) {
+	if len(ips) == 0 {
+		return
+	}
 	e.env.Clock.AfterFunc(repeatAnnounce, boundary.Work, func() {
-		if e.announced[ip] != "" && e.isLocal(ip) {
-			e.announce(ip)
-		}
+		gone := func(ip netip.Addr) bool { return e.announced[ip] == "" || !e.isLocal(ip) }
+		e.announce(slices.DeleteFunc(slices.Clone(ips), gone)...)
 	})
 }

@@ -165,9 +165,9 @@ func poolOf(eg *v1beta1.Egress, ip netip.Addr) string {
 	if eg == nil {
 		return ""
 	}
-	for _, s := range allSourcesOf(eg) {
-		if s.ip == ip {
-			return s.pool
+	for _, a := range eg.Spec.Addresses() {
+		if have, err := boundary.ParseAddr(a.IP); err == nil && have == ip {
+			return a.Pool
 		}
 	}
 	return ""

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/packet"
 )
@@ -94,7 +95,7 @@ func (c *Checker) left(p *packet.Packet) (netip.Addr, standing) {
 		// Without tunnels answers come to the Pod's node by another way than its packets leave, and its
 		// kernel takes the connection for one of the other end's.
 		return first, moved
-	case first != p.Src && c.view(d.node).Leaves(f.pod, f.v6).Plain:
+	case first != p.Src && c.leaving(d.node, f).Plain:
 		// No node may have room for the Egress IP: it goes while the connection is open.
 		return first, moved
 	}
@@ -103,7 +104,22 @@ func (c *Checker) left(p *packet.Packet) (netip.Addr, standing) {
 
 // leaves is how a Pod's connections may leave now, as text.
 func (c *Checker) leaves(n *sim.Node, f podFamily) string {
-	return fmt.Sprint(c.view(n).Leaves(f.pod, f.v6))
+	return fmt.Sprint(c.leaving(n, f))
+}
+
+// leaving is how a Pod's connections may leave now. Every frame asks, and the answer costs as much as there are Egress
+// IPs: it is kept until the node is told something that can change it.
+func (c *Checker) leaving(n *sim.Node, f podFamily) reference.Leaving {
+	h := c.historyOf(n)
+	l, ok := h.leaving[f]
+	if !ok {
+		if h.leaving == nil {
+			h.leaving = map[podFamily]reference.Leaving{}
+		}
+		l = c.view(n).Leaves(f.pod, f.v6)
+		h.leaving[f] = l
+	}
+	return l
 }
 
 // forgetMoved forgets the connections of a Pod if another Egress applies to it now.

@@ -65,6 +65,8 @@ type history struct {
 	// was last done.
 	lost []netip.Addr
 	hand int
+	// leaving has the answers of Checker.leaving for the present state.
+	leaving map[podFamily]reference.Leaving
 }
 
 // change is an event of the past: how things were before it.
@@ -91,10 +93,12 @@ func (c *Checker) beforeTold(n *sim.Node, ev any) {
 		}
 	case boundary.MembersEvent:
 		c.forgetMovedOf(n)
+		clear(h.leaving)
 		h.undo = append(h.undo, change{alive: h.told.Alive})
 	case boundary.ObjectEvent:
 		if before, relevant := current(h.told, e); relevant {
 			c.forgetMovedOf(n)
+			clear(h.leaving)
 			h.undo = append(h.undo, change{kind: e.Kind, key: e.Key, before: before, service: serviceOf(h.told, e)})
 		}
 	}

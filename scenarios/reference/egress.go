@@ -44,12 +44,13 @@ func (v *View) Leaves(pod string, v6 bool) Leaving {
 	var out Leaving
 	var fates map[netip.Addr]Place // of addresses from pools, once one is in question
 	for _, e := range v.byAge() {
-		ips := slices.DeleteFunc(v.AddressesOf(e), func(ip netip.Addr) bool { return ip.Is6() != v6 })
-		if len(ips) == 0 {
+		selected := v.selects(e, pod)
+		if !selected && (v.Groups == nil || !v.Picks(e, pod)) {
 			continue
 		}
-		if !v.selects(e, pod) {
-			out.Awaited = out.Awaited || v.Groups != nil && v.Picks(e, pod)
+		ips := slices.DeleteFunc(v.AddressesOf(e), func(ip netip.Addr) bool { return ip.Is6() != v6 })
+		if !selected {
+			out.Awaited = out.Awaited || len(ips) > 0
 			continue
 		}
 		sure := false

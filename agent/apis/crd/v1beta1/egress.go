@@ -58,7 +58,11 @@ func (s *EgressSpec) Addresses() []EgressAddress {
 	}
 	out := make([]EgressAddress, n)
 	for i := range out {
-		out[i].IPField, out[i].PoolField = fmt.Sprintf("egressIPs[%d]", i), fmt.Sprintf("externalIPPools[%d]", i)
+		if i < len(listFields) {
+			out[i] = listFields[i]
+		} else {
+			out[i] = fieldsAt(i)
+		}
 		if i < len(s.EgressIPs) {
 			out[i].IP = s.EgressIPs[i]
 		}
@@ -68,6 +72,18 @@ func (s *EgressSpec) Addresses() []EgressAddress {
 	}
 	return out
 }
+
+func fieldsAt(i int) EgressAddress {
+	return EgressAddress{IPField: fmt.Sprintf("egressIPs[%d]", i), PoolField: fmt.Sprintf("externalIPPools[%d]", i)}
+}
+
+// listFields are fieldsAt for as many addresses as the schema allows: Addresses is called all the time.
+var listFields = func() (all [16]EgressAddress) {
+	for i := range all {
+		all[i] = fieldsAt(i)
+	}
+	return all
+}()
 
 // FromPool reports whether an address is one that an Egress has from a pool.
 func (s *EgressSpec) FromPool(ip string) bool {
