@@ -190,7 +190,7 @@ func (a *antrea) host(objs []datapath.Object) {
 	}
 	for _, t := range sections[datapath.KindLink] {
 		if w := strings.Fields(t); w[1] != a.gateway.Name() || w[1] == antreaGateway {
-			a.add(`ip link set dev %s alias ""`, w[1])
+			a.add(`ip link set dev %s alias "" group default`, w[1])
 		}
 	}
 	for _, t := range sections[datapath.KindAddress] {

@@ -119,12 +119,14 @@ func (p *Pods) Restore(dump []datapath.Object) {
 		if port.ExternalID(idType) != typeSandbox {
 			continue
 		}
-		link, ok := links[port.Name()]
-		if !ok {
-			continue
-		}
 		s := sandboxOf(port)
 		if s == nil {
+			continue
+		}
+		there := append(flows[pipeline.Cookie(pipeline.CookieSandbox, s.Unit())], port)
+		if link, ok := links[port.Name()]; ok {
+			there = append(there, link)
+		} else if !p.lostAlias(s) {
 			continue
 		}
 		if s.First() && !s.Chained && len(s.NextHops) == 0 { // earlier versions did not write them
@@ -134,10 +136,15 @@ func (p *Pods) Restore(dump []datapath.Object) {
 		p.env.PutSandbox(s)
 		// What is there is the sandbox's from the start: if its DEL comes before it is rendered, that is
 		// what has to go.
-		p.env.Store.Set(s.Unit(), precedence(s), append(flows[pipeline.Cookie(pipeline.CookieSandbox, s.Unit())], port,
-			link))
+		p.env.Store.Set(s.Unit(), precedence(s), there)
 		p.changed(s)
 	}
+}
+
+// lostAlias reports whether the link of a sandbox is there although the dump lacks it: a device that somebody else made
+// is ours by its alias alone. A virtual function that is back on the node has no container any more.
+func (p *Pods) lostAlias(s *tables.Sandbox) bool {
+	return p.env.Links[s.HostIf].Present && (s.Chained || s.Device != "") && !p.env.Links[s.Device].Present
 }
 
 // precedence says that of two sandboxes with one address the newer one is the Pod.

@@ -23,7 +23,7 @@
 // reads any of the texts. How the node remembers that an object is ours:
 //
 //	Address, Neighbour, Route, Rule   protocol number ProtoTowtank; routes are in tables of ours (FirstTable)
-//	Link                              alias towtank:OWNER; until it has that, group 11600
+//	Link                              alias towtank:OWNER; if we made it, also group 11600
 //	IPSet, IPSetEntry                 name of the set: TOWTANK-…
 //	IPTables                          name of the chain: TOWTANK-…; a comment towtank-PRIORITY
 //	Sysctl, Health                    the backend remembers what it set, until the next boot

@@ -11,6 +11,9 @@ import (
 // AliasPrefix begins the alias of every link that is ours.
 const AliasPrefix = "towtank:"
 
+// AliasLost is what a dump shows for a link that we made and that has no alias of ours. To put the link gives it one.
+const AliasLost = AliasPrefix + "?"
+
 // AliasUplink is the alias of a device that leads from Open vSwitch to a network of others. It keeps the MTU that it has,
 // so that its Link has none.
 const AliasUplink = AliasPrefix + "segments"

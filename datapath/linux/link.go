@@ -40,10 +40,10 @@ func (h *Host) dumpLinks(links []netlink.Link, names map[int]string) ([]datapath
 	var out []datapath.Object
 	for _, l := range links {
 		a := l.Attrs()
-		if !ourAlias(a.Alias) {
+		if !ourAlias(aliasOf(l)) {
 			continue
 		}
-		o := host.Link{Name: a.Name, Type: typeOf(l), MTU: a.MTU, Down: a.Flags&net.FlagUp == 0, Alias: a.Alias,
+		o := host.Link{Name: a.Name, Type: typeOf(l), MTU: a.MTU, Down: a.Flags&net.FlagUp == 0, Alias: aliasOf(l),
 			Guard: guards[a.Name]}
 		if alias, device := strings.CutSuffix(a.Alias, deviceSuffix); device {
 			o.Type, o.Alias = host.LinkDevice, alias
@@ -104,13 +104,7 @@ func (h *Host) putLink(o host.Link) error {
 		}
 		return h.within(peer.Netns, func() error { return configurePeer(peer) })
 	}
-	if l != nil && unfinished(l) {
-		if err := netlink.LinkDel(l); err != nil {
-			return err
-		}
-		l = nil
-	}
-	if l != nil && (!ourAlias(l.Attrs().Alias) || strings.HasSuffix(l.Attrs().Alias, deviceSuffix)) {
+	if l != nil && (!ourAlias(aliasOf(l)) || strings.HasSuffix(l.Attrs().Alias, deviceSuffix)) {
 		return fmt.Errorf("a %s is there that is not ours (alias %q)", l.Type(), l.Attrs().Alias)
 	}
 	if l != nil {
@@ -194,25 +188,14 @@ func (h *Host) checkPair(l netlink.Link, peer host.Peer) error {
 // linkGroup is the group of links that we make.
 const linkGroup = 11600
 
-// unfinished reports whether we were making a link when the process was killed.
-func unfinished(l netlink.Link) bool {
+// aliasOf returns the alias of a link. One that we made is ours by its group, whatever its alias is: the process may
+// have been killed before it set one, or somebody has changed it.
+func aliasOf(l netlink.Link) string {
 	a := l.Attrs()
-	return a.Group == linkGroup && a.Alias == "" && typeOf(l) != host.LinkDevice
-}
-
-func deleteUnfinished() error {
-	links, err := netlink.LinkList()
-	if err != nil {
-		return fmt.Errorf("links: %w", err)
+	if a.Group == linkGroup && !ourAlias(a.Alias) && typeOf(l) != host.LinkDevice {
+		return host.AliasLost
 	}
-	for _, l := range links {
-		if unfinished(l) {
-			if err := netlink.LinkDel(l); err != nil {
-				return fmt.Errorf("link %s that was not finished: %w", l.Attrs().Name, err)
-			}
-		}
-	}
-	return nil
+	return a.Alias
 }
 
 func makeLink(o host.Link, peer host.Peer) (netlink.Link, error) {
@@ -344,7 +327,7 @@ func (h *Host) deleteLink(o host.Link) error {
 		return errors.Join(setGuard(o.Name, false), h.moveBack(o.Name), h.forget(o.Name))
 	case err != nil:
 		return err
-	case !ourAlias(l.Attrs().Alias):
+	case !ourAlias(aliasOf(l)):
 		return nil
 	}
 	device := strings.HasSuffix(l.Attrs().Alias, deviceSuffix)

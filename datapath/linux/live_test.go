@@ -443,9 +443,9 @@ func TestRulesOfOursInDisorder(t *testing.T) {
 	}
 }
 
-// A process may be killed at any time: a link is known as ours from the first moment, by its group and then by its
-// alias. Else it would be somebody else's for good. What was not finished is deleted at the next start. The node hears of
-// a link twice, that it is there and that it is up: each time vswitchd looks at all of its ports.
+// A process may be killed at any time: a link is known as ours from the first moment, by its group. Else it would be
+// somebody else's for good. One without its alias is in the dump, to be put again or deleted. The node hears of a link
+// twice, that it is there and that it is up: each time vswitchd looks at all of its ports.
 func TestLinkIsOursFromTheFirstMoment(t *testing.T) {
 	n := start(t)
 	pod := namespace(t, n.name+"-pod")
@@ -494,9 +494,22 @@ func TestLinkIsOursFromTheFirstMoment(t *testing.T) {
 	n.Close()
 	n.run("ip", "link", "add", "half", "group", "11600", "type", "veth", "peer", "name", "far1")
 	n.run("ip", "link", "add", "other", "type", "veth", "peer", "name", "far2")
+	n.run("ip", "link", "set", "pod0", "alias", "")
+	index, _, _ := strings.Cut(n.run("ip", "-o", "link", "show", "pod0"), ":")
 	n.open()
-	if s := n.run("ip", "-o", "link"); strings.Contains(s, "half") || strings.Contains(s, "far1") || !strings.Contains(s, "other") || !strings.Contains(s, "pod0") {
-		t.Errorf("links after a start:\n%s", s)
+	lost := slices.DeleteFunc(n.dump(), func(text string) bool { return !strings.Contains(text, host.AliasLost) })
+	if len(lost) != 2 || !strings.Contains(lost[0], "dev half ") || !strings.Contains(lost[1], "dev pod0 ") {
+		t.Errorf("links without an alias in the dump: %q, want half and pod0", lost)
+	}
+	n.must(del(parse(t, datapath.KindLink, "dev half type veth mtu 1500 down alias "+host.AliasLost)))
+	n.must(put(l))
+	if s := n.run("ip", "-o", "link", "show", "pod0"); !strings.HasPrefix(s, index+":") ||
+		!strings.Contains(s, "alias towtank:x") {
+		t.Errorf("want link %s with its alias again:\n%s", index, s)
+	}
+	if s := n.run("ip", "-o", "link"); strings.Contains(s, "half") || strings.Contains(s, "far1") ||
+		!strings.Contains(s, "other") {
+		t.Errorf("links after the one that nobody wants was deleted:\n%s", s)
 	}
 }
 

@@ -152,7 +152,7 @@ func putAddress(o host.Address) error {
 		return err
 	case have == o:
 		return nil
-	case found && have.Proto != o.Proto && !ourAlias(link.Attrs().Alias):
+	case found && have.Proto != o.Proto && !ourAlias(aliasOf(link)):
 		return fmt.Errorf("%w (protocol %d)", datapath.ErrNotOurs, have.Proto)
 	case found && have.NoPrefixRoute != o.NoPrefixRoute:
 		if err := changeAddress(unix.RTM_DELADDR, 0, i, have); err != nil {

@@ -27,6 +27,13 @@ func (m *machine) leaveToAntrea() error {
 	if err != nil {
 		return fmt.Errorf("node %s: %w", m.name, err)
 	}
+	m.mu.Lock()
+	for _, o := range objs {
+		if l, ok := o.(host.Link); ok && l.Type == host.LinkVeth {
+			m.ofAntrea = append(m.ofAntrea, "link "+l.Name)
+		}
+	}
+	m.mu.Unlock()
 	m.killAgent()
 	m.byHand(true)
 	defer m.forgetForeign()

@@ -59,7 +59,12 @@ func (m *machine) dumpHost(units []inspect.Unit) (*hostDump, error) {
 	if err != nil {
 		return nil, err
 	}
-	return sortHost(out, units), nil
+	d := sortHost(out, units)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	// The kernel ends a namespace when its last connection has timed out.
+	d.foreign = slices.DeleteFunc(d.foreign, func(line string) bool { return slices.Contains(m.ofAntrea, line) })
+	return d, nil
 }
 
 // sortHost tells what is ours from what is not.

@@ -64,6 +64,8 @@ type machine struct {
 	hand   bool // see byHand
 	// foreign is what is on the node that is not ours, nil if that is not known; see foreign.go.
 	foreign []string
+	// ofAntrea are the links that Antrea's agent left, as foreign has them. Each goes with its Pod's namespace.
+	ofAntrea []string
 	ledger  ledger
 }
 

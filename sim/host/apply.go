@@ -115,6 +115,9 @@ func ourAlias(alias string) bool {
 	return len(alias) > len(host.AliasPrefix) && alias[:len(host.AliasPrefix)] == host.AliasPrefix
 }
 
+// ours reports whether a link is the agent's: by its alias, or by its group.
+func (l *Link) ours() bool { return l.made || ourAlias(l.alias) }
+
 func (n *Netns) putLink(o host.Link) error {
 	l := n.links[o.Name]
 	if o.Type == host.LinkDevice {
@@ -131,7 +134,7 @@ func (n *Netns) putLink(o host.Link) error {
 		}
 		return n.adaptPeer(o)
 	}
-	if l != nil && (!ourAlias(l.alias) || l.taken) {
+	if l != nil && (!l.ours() || l.taken) {
 		return fmt.Errorf("%w: a %s that is not ours (alias %q)", errExists, l.kind, l.alias)
 	}
 	var peer host.Peer
@@ -155,6 +158,7 @@ func (n *Netns) putLink(o host.Link) error {
 		if l, err = n.makeLink(o, peer, peerNS); err != nil {
 			return err
 		}
+		l.made = true
 	}
 	n.configure(l, o)
 	if peerNS != nil {
@@ -281,7 +285,7 @@ func (n *Netns) configurePeer(l *Link, p host.Peer) error {
 
 func (n *Netns) deleteOurLink(o host.Link) error {
 	l := n.links[o.Name]
-	if l == nil || !ourAlias(l.alias) {
+	if l == nil || !l.ours() {
 		return nil
 	}
 	if l.taken != (o.Type == host.LinkDevice) {
@@ -305,7 +309,7 @@ func (n *Netns) putAddress(o host.Address) error {
 		return errNoDevice(o.Link)
 	}
 	if a := n.findAddress(l, o.Prefix); a != nil {
-		if a.Proto != o.Proto && !ourAlias(l.alias) {
+		if a.Proto != o.Proto && !l.ours() {
 			return fmt.Errorf("%w: %w", errAssigned, datapath.ErrNotOurs)
 		}
 		a.Proto, a.Deprecated = o.Proto, o.Deprecated

@@ -26,7 +26,7 @@ func (n *Netns) Dump() []datapath.Object {
 func (n *Netns) marked() []datapath.Object {
 	var out []datapath.Object
 	for _, l := range n.byIndex {
-		if ourAlias(l.alias) {
+		if l.ours() {
 			out = append(out, l.object())
 		}
 	}
@@ -87,6 +87,9 @@ func (n *Netns) marked() []datapath.Object {
 // object returns the link as an agent sees it.
 func (l *Link) object() host.Link {
 	o := host.Link{Name: l.name, Type: l.kind, MTU: l.mtu, VLANID: l.vlan, Down: !l.up, Alias: l.alias, Guard: l.guard}
+	if l.made && !ourAlias(l.alias) {
+		o.Alias = host.AliasLost
+	}
 	if l.taken {
 		o.Type = host.LinkDevice
 	}

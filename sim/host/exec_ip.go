@@ -303,6 +303,11 @@ func (n *Netns) execLinkSet(l *Link, a *args) error {
 			l.mac, l.macSet = m, true
 		case "alias":
 			l.alias = v
+		case "group":
+			if v != "default" && v != "0" {
+				return fmt.Errorf("ip link set group %s: not modelled", v)
+			}
+			l.made = false
 		case "netns":
 			return n.moveLink(l, v)
 		default:
@@ -334,7 +339,7 @@ func (n *Netns) moveTo(l *Link, ns *Netns, name string) {
 	l.peer, peer.peer = nil, nil // so that deleteLink leaves the other side alone
 	n.deleteLink(l)
 	l.peer, peer.peer = peer, l
-	l.ns, l.name, l.upper, l.alias, l.guard = ns, name, nil, "", false
+	l.ns, l.name, l.upper, l.alias, l.guard, l.made = ns, name, nil, "", false, false
 	ns.addLink(l)
 }
 

@@ -13,7 +13,7 @@ import (
 func (n *Netns) Foreign() []string {
 	var out []string
 	for _, l := range n.byIndex {
-		if !ourAlias(l.alias) && l.kind != kindHardware && l.kind != kindLoopback {
+		if !l.ours() && l.kind != kindHardware && l.kind != kindLoopback {
 			out = append(out, "link "+l.object().String())
 		}
 	}

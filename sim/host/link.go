@@ -28,6 +28,7 @@ type Link struct {
 	mtu    int
 	up     bool
 	alias  string
+	made   bool // it is in the group of the links that the agent makes
 	guard  bool
 	vlan   uint16
 	parent *Link
