@@ -105,6 +105,11 @@ func (c *call) check() {
 	p := c.p
 	s := c.sandbox()
 	prev := c.req.PrevResult
+	if p.noSwitch {
+		// What is known of ports and flows is from before, and nothing may be forwarded.
+		c.answer(failed(boundary.CNITryAgainLater, "Open vSwitch does not answer"))
+		return
+	}
 	if s == nil && !p.dumpSeen() {
 		return // an agent that has just started does not know yet
 	}
