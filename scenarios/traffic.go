@@ -485,6 +485,7 @@ func (r *Runner) streamEnd(c lang.StreamStop, beats []sim.Result, s *Step) {
 		if !b.Arrived {
 			continue
 		}
+		b.Verdict = sim.OK // if its reply was lost, that is counted above
 		why := r.compare(&lang.Expect{Source: e.Source, Backend: e.Backend}, b)
 		if why != "" {
 			s.fail("packet %d: %s", i+1, why)

@@ -43,6 +43,9 @@ func (w *World) Exec(n *Node, command string) (string, error) {
 		return "", fmt.Errorf("node %s is off", n.name)
 	}
 	n.ByHand()
+	if n.agent != nil && !n.agent.dead && n.agent.loop != nil {
+		defer n.noteUnannounced(n.Dump())
+	}
 	word := ""
 	if words := strings.Fields(command); len(words) > 0 {
 		word = words[0]

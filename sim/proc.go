@@ -16,6 +16,9 @@ import (
 
 // proc is a process of an agent, or of the controller, from its start to its end. A restart makes a new one.
 type proc struct {
+	// auditAwaited is the number of the first audit that can find what was changed by hand, see noteUnannounced.
+	auditAwaited uint64
+
 	node   *Node
 	loop   *agent.Loop // nil for the controller
 	handle func(ev any)

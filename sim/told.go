@@ -97,10 +97,15 @@ func (n *Node) Life() int { return n.lives }
 
 // Unquiet returns why a node is not quiet, as far as it is not about membership: "" if it is.
 func (n *Node) Unquiet() string {
-	if why := n.UnquietHost(); why != "" || n.ovsUp {
+	switch why := n.UnquietHost(); {
+	case why != "":
 		return why
+	case !n.ovsUp:
+		return "its vswitchd does not run"
+	case n.awaitsAudit():
+		return "a change by hand waits for the next audit"
 	}
-	return "its vswitchd does not run"
+	return ""
 }
 
 // UnquietHost is Unquiet for what is on the host and needs no switch, such as addresses.

@@ -29,6 +29,12 @@ func (c *Checker) EndFaults() error {
 	if err := c.w.Advance(endAdvance); err != nil {
 		return err
 	}
+	if slices.ContainsFunc(c.w.Nodes(), func(n *sim.Node) bool { return n.Unquiet() != "" }) {
+		// What was changed by hand waits for the next audit.
+		if err := c.w.Advance(c.w.Options().AuditEvery); err != nil {
+			return err
+		}
+	}
 	c.restarts = len(c.w.Nodes())
 	c.last = moment{}
 	return nil
