@@ -21,6 +21,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
+	"towtank/agent/internal/holding"
 	"towtank/agent/pipeline"
 	"towtank/agent/serviceip"
 	"towtank/agent/tables"
@@ -146,7 +147,7 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 		Tables: tables.New(cfg), Store: datapath.NewStore(),
 		Clock: seams.Clock, Cluster: serviceip.Cluster{Cluster: seams.Cluster, By: serviceip.Agent}, IPAM: seams.IPAM, Members: seams.Members,
 		Switch: seams.Switch, Host: seams.Host, Log: seams.Log, Decision: seams.Decision,
-		Dirty: l.markDirty, Wake: l.turns.Wake,
+		Dirty: l.markDirty, Tell: l.apply, Wake: l.turns.Wake,
 		IsClean:  func(u string) bool { return !l.dirty[u] },
 		Retry:    func(u string) { l.release(u); l.turns.Wake() },
 		Restored: func() bool { return l.dumped },
@@ -229,7 +230,8 @@ func (l *Loop) Handle(ev any) {
 
 // apply records an event in the tables, and tells the concerns of it.
 func (l *Loop) apply(ev any) {
-	if _, ok := ev.(datapath.AddressEvent); ok {
+	switch ev.(type) {
+	case datapath.AddressEvent, holding.Wanted:
 		l.pacing.urgent = true
 	}
 	old := l.env.Apply(ev)

@@ -18,7 +18,7 @@ const (
 type pacing struct {
 	tokens int
 	// urgent is set if the node has got or lost an address: until its Services are rendered, the node itself answers
-	// there. Also if an agent that starts has rendered some of them.
+	// there. Also if an address waits for them, and if an agent that starts has rendered some of them.
 	urgent bool
 	timer  boundary.Timer
 }

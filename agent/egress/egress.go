@@ -16,6 +16,7 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
+	"towtank/agent/internal/holding"
 	"towtank/agent/pipeline"
 	"towtank/agent/tables"
 	"towtank/datapath"
@@ -35,6 +36,8 @@ type Egress struct {
 	given   map[string][]netip.Addr // by Egress, the addresses that its Pods may leave with: see place
 	holders map[netip.Addr][]string // names of the Egresses that give an address, the oldest first
 	sorted  []*v1beta1.Egress
+	// served has the addresses of Services that this node is to hold, and whether the host has their rules.
+	served map[netip.Addr]bool
 
 	selectors map[string]*selector
 	podsDue   map[string]bool // Pods to look at again in Prepare; "*" for all
@@ -61,7 +64,7 @@ func New(env *tables.Env) *Egress {
 	e := &Egress{
 		env: env, since: env.Clock.Now(), stale: true, nodes: map[netip.Addr]string{},
 		unheard: map[string]bool{}, kept: map[netip.Addr]*keeping{}, given: map[string][]netip.Addr{},
-		holders: map[netip.Addr][]string{}, selectors: map[string]*selector{},
+		holders: map[netip.Addr][]string{}, selectors: map[string]*selector{}, served: map[netip.Addr]bool{},
 		podsDue: map[string]bool{}, announced: map[netip.Addr]string{}, found: map[netip.Addr]bool{},
 		put: map[netip.Addr]bool{}, pods: map[string]bool{}, remote: tables.NewResolver(env), lost: map[string]bool{},
 	}
@@ -141,6 +144,9 @@ func (e *Egress) Handle(ev any, old runtime.Object) {
 	switch t := ev.(type) {
 	case boundary.ObjectEvent:
 		e.objectChanged(t, old)
+	case holding.Served:
+		e.served[t.Addr] = true
+		e.env.Dirty(unitOfIP(t.Addr))
 	case boundary.SyncedEvent:
 		e.invalidate("*")
 	case datapath.DisconnectEvent:
@@ -389,6 +395,7 @@ func (e *Egress) place() {
 		}
 	}
 	e.keep()
+	e.tellServices()
 }
 
 // couldTake reports whether this node could have the addresses of an Egress if it had a gossip key.

@@ -21,7 +21,7 @@ func (e *Egress) provideIP(ip netip.Addr) {
 	if !e.rendered(ip) || !e.subnets.provide(e, ip) {
 		return
 	}
-	if node, pool := e.fromPool(ip); pool && node == e.env.Cfg.NodeName && !e.byHand(ip) {
+	if e.puts(ip) {
 		e.put[ip] = true
 	}
 	if !e.isLocal(ip) {
@@ -54,7 +54,7 @@ func (e *Egress) renderIP(l *pipeline.List, unit string, ip netip.Addr) {
 		}
 		p.SubnetDevice(l, ip.Is6(), subnet)
 	}
-	if node, pool := e.fromPool(ip); pool && node == e.env.Cfg.NodeName && !e.byHand(ip) {
+	if e.puts(ip) {
 		if subnet != nil {
 			p.SubnetAddress(l, ip, subnet)
 		} else {

@@ -29,7 +29,14 @@ const maxIPsAnnotation = "node.antrea.io/max-egress-ips"
 func schedule(t *tables.Tables) map[netip.Addr]string {
 	out := map[netip.Addr]string{}
 	used := map[string]int{}
-	for _, e := range sortedEgresses(t) {
+	sorted := sortedEgresses(t)
+	services := map[string][]string{} // by address, the oldest first
+	for _, e := range sorted {
+		if serviceip.IsService(e) {
+			services[e.Spec.EgressIP] = append(services[e.Spec.EgressIP], e.Name)
+		}
+	}
+	for _, e := range sorted {
 		ips := poolIPs(t, e)
 		placed := func(ip netip.Addr) bool { _, done := out[ip]; return done }
 		open := slices.DeleteFunc(slices.Clone(ips), placed) // the others are an older Egress', too
@@ -39,7 +46,7 @@ func schedule(t *tables.Tables) map[netip.Addr]string {
 		node := ""
 		nodes := eligible(t, e)
 		if serviceip.IsService(e) {
-			nodes = t.Balancing(e.Name, nodes)
+			nodes = balancing(t, services[e.Spec.EgressIP], nodes)
 		}
 		nodes = preference(ips[0], mayHold(t, open, nodes))
 		for _, ip := range ips { // a node that has one of them for an older Egress comes first
@@ -56,6 +63,19 @@ func schedule(t *tables.Tables) map[netip.Addr]string {
 		}
 		for _, ip := range open {
 			out[ip] = node
+		}
+	}
+	return out
+}
+
+// balancing returns those of some nodes that may hold the one address of some Services. Each Service narrows them down
+// by its traffic policy, the oldest first. One that would leave no node has no say: it must not take the address from
+// the others.
+func balancing(t *tables.Tables, services, nodes []string) []string {
+	var out []string
+	for _, name := range services {
+		if left := t.Balancing(name, nodes); len(left) > 0 {
+			nodes, out = left, left
 		}
 	}
 	return out

@@ -384,7 +384,7 @@ func (n *Node) OwnExternal(l *List, ip, virtual netip.Addr, proto uint8, port ui
 		rule(l, v6, "nat", chain, bandExternal, "-d %s -m set --match-set %s dst,dst -j DNAT --to-destination %s",
 			single(ip), setName(setExternals, v6), virtual)
 	}
-	n.viaBridge(l, single(virtual))
+	n.StandInRoute(l, virtual)
 	// A process of the node can only dial what the node has a route to.
 	r, err := host.NewRoute(host.Route{Dst: single(ip), Via: ServiceVIP(v6), Dev: n.Cfg.ToHost.Name, Onlink: true,
 		Table: elsewhereTable})
@@ -392,6 +392,9 @@ func (n *Node) OwnExternal(l *List, ip, virtual netip.Addr, proto uint8, port ui
 	last, err := host.NewRule(host.Rule{Family: family(v6), Priority: priorityElsewhere, Table: elsewhereTable})
 	Add(l, last, err)
 }
+
+// StandInRoute adds the host's route to an address that stands in for an external one, see OwnExternal.
+func (n *Node) StandInRoute(l *List, virtual netip.Addr) { n.viaBridge(l, single(virtual)) }
 
 // VirtualIPOf reads address and stand-in from a rule that OwnExternal made.
 func VirtualIPOf(t host.IPTables) (ip, virtual netip.Addr, ok bool) {

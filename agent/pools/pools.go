@@ -330,16 +330,27 @@ func (c *Controller) keep(k *claim, had bool, pools map[string]*pool, used map[n
 			k.fail("%s %s is %s", field(k.eg, a), ip, own)
 		case !fits:
 			k.fail("%s %s is not used: %s", field(k.eg, a), ip, k.only())
-		case taken:
+		case taken && (o.pool != a.Pool || !c.shares(o.egress) || !c.shares(k.eg.Name)):
 			k.fail("%s %s is used by %s", field(k.eg, a), ip, c.title(o.egress))
 		default:
-			used[ip] = user{k.eg.Name, a.Pool}
+			if !taken {
+				used[ip] = user{k.eg.Name, a.Pool}
+			}
 			was = true
 		}
 		if was && (k.want[i].IP != "" || !serviceip.IsService(k.eg)) { // a Service goes on asking for what was taken from it
 			k.has = append(k.has, a.IP)
 		}
 	}
+}
+
+// sharedAnnotation lets Services have one address, if each of them has it with "true"; the name is Antrea's.
+const sharedAnnotation = "service.antrea.io/allow-shared-load-balancer-ip"
+
+// shares reports whether an Egress stands for a Service that lets others have its address, too.
+func (c *Controller) shares(egress string) bool {
+	svc := c.network.Services[egress]
+	return svc != nil && svc.Annotations[sharedAnnotation] == "true"
 }
 
 // give fills in the addresses that are missing.

@@ -39,13 +39,16 @@ func (s *Services) frontends(l *pipeline.List, sp *servicePort, svc *corev1.Serv
 		}
 		dsr := pipeline.Of(s.env.Tables).HasDSR()
 		x := s.external(a.Addr)
-		if !a.balancer && !dsr || s.isAPIServer(a.Addr) {
-			// Machines have such addresses, with other ports that nodes need.
+		// Machines have such addresses, with other ports that nodes need: kube-vip and keepalived put a load balancer's
+		// on a node, of which the others know only that it is in their subnet.
+		foreign := !a.balancer || !serviceip.IsGiven(svc)
+		near := s.env.Cfg.TransportSubnet(sp.V6).Contains(a.Addr)
+		if foreign && (x.perPort || !dsr && (near || !a.balancer)) || s.isAPIServer(a.Addr) {
 			x.perPort, x.shared = true, true
 		}
 		var standIn netip.Addr
-		if s.env.Cfg.ProxyAll && (x.perPort || a.external && !dsr) {
-			// Also while the address is a load balancer's, too: so the host can begin and stop to use it at any time.
+		if s.env.Cfg.ProxyAll {
+			// Also while the host does not use it: its rules come before the flows of their Change, and go after them.
 			standIn = s.virtualIPs.Of(a.Addr)
 		}
 		if s.env.Cfg.ProxyAll && x.perPort && !standIn.IsValid() {
@@ -53,6 +56,7 @@ func (s *Services) frontends(l *pipeline.List, sp *servicePort, svc *corev1.Serv
 				virtualIPsMost)
 			continue
 		}
+		x.standIn = standIn
 		sp.external = append(sp.external, x)
 		sp.Frontends = append(sp.Frontends,
 			pipeline.Frontend{Addr: a.Addr, Port: n, External: true, Local: externalLocal, DSR: dsr, Sources: sources})
@@ -67,7 +71,8 @@ func (s *Services) frontends(l *pipeline.List, sp *servicePort, svc *corev1.Serv
 func (s *Services) external(ip netip.Addr) external {
 	nodes := s.env.NodesAt(ip)
 	return external{
-		Addr: ip, perPort: len(s.env.Addresses[ip]) > 0 || slices.Contains(nodes, s.env.Cfg.NodeName), shared: len(nodes) > 0,
+		Addr: ip, shared: len(nodes) > 0,
+		perPort: len(s.env.Addresses[ip]) > 0 || s.held[ip] || slices.Contains(nodes, s.env.Cfg.NodeName),
 	}
 }
 
@@ -135,6 +140,15 @@ func (s *Services) mayRoute(p *pipeline.Node, ip netip.Addr) bool {
 		func(o datapath.Object) bool { return s.env.Store.Known(o.Key()) != nil })
 }
 
+// keepWay keeps the host's route to a stand-in, if there is one: connections that the host has translated need it for
+// as long as they are open.
+func (s *Services) keepWay(l *pipeline.List, p *pipeline.Node, standIn netip.Addr) {
+	way := &pipeline.List{}
+	if p.StandInRoute(way, standIn); s.env.Store.Known(way.Objects()[0].Key()) != nil {
+		p.StandInRoute(l, standIn)
+	}
+}
+
 // nodePortsOn returns the addresses of a family at which this node sends node ports to the bridge.
 func (s *Services) nodePortsOn(v6 bool) []netip.Addr {
 	list := slices.DeleteFunc(tables.NodePortAddresses(s.env.Tables), func(a netip.Addr) bool { return a.Is6() != v6 })
@@ -164,10 +178,11 @@ func (s *Services) addresses(l *pipeline.List, p *pipeline.Node, sp *servicePort
 			p.ExternalAddress(l, x.Addr)
 		}
 		if x.perPort {
-			standIn := s.virtualIPs.Of(x.Addr)
-			p.ServiceAddress(l, standIn) // for fragments, which have no ports
-			p.OwnExternal(l, x.Addr, standIn, sp.Proto, sp.port)
+			p.ServiceAddress(l, x.standIn) // for fragments, which have no ports
+			p.OwnExternal(l, x.Addr, x.standIn, sp.Proto, sp.port)
 			p.RefuseOtherPorts(l, x.Addr)
+		} else if x.standIn.IsValid() {
+			s.keepWay(l, p, x.standIn)
 		}
 	}
 	if !hostReady {

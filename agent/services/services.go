@@ -15,6 +15,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/agent/config"
+	"towtank/agent/internal/holding"
 	"towtank/agent/pipeline"
 	"towtank/agent/serviceip"
 	"towtank/agent/tables"
@@ -42,6 +43,8 @@ type Services struct {
 	hasGateway bool
 	// refused is why the host did not take the listener of a Service, until it does.
 	refused map[string]error
+	// held are the addresses from pools that this node is to hold, waiting those of them that wait for their rules.
+	held, waiting map[netip.Addr]bool
 }
 
 // New returns the concern.
@@ -49,7 +52,7 @@ func New(env *tables.Env) *Services {
 	c := newClaims()
 	return &Services{env: env, units: map[string][]string{}, made: map[string]*pipeline.Endpoints{},
 		health: map[string]int{}, unhealthy: map[string]bool{}, refused: map[string]error{},
-		virtualIPs: newVirtualIPs(c), claims: c}
+		virtualIPs: newVirtualIPs(c), claims: c, held: map[netip.Addr]bool{}, waiting: map[netip.Addr]bool{}}
 }
 
 func (s *Services) Kinds() []string { return []string{"svcport", "svcskip", kindHealth, kindRest} }
@@ -133,6 +136,8 @@ func (s *Services) Handle(ev any, old runtime.Object) {
 				s.withAddress(tables.EgressAddresses(eg)...) // its node may be another one, or none: see mayRoute
 			}
 		}
+	case holding.Wanted:
+		s.wanted(e)
 	case datapath.AddressEvent:
 		s.withAddress(e.Addr)
 	case datapath.LinkEvent:
@@ -401,6 +406,8 @@ type external struct {
 	// shared is set if a machine has the address, this node or another one: a route into the bridge would cut the nodes
 	// off from it, and its other ports are not ours to refuse.
 	shared bool
+	// standIn is what the host translates the address to if perPort is set. There is none without proxyAll.
+	standIn netip.Addr
 }
 
 func refOf(svc *corev1.Service) boundary.Ref {
@@ -525,5 +532,6 @@ func (s *Services) Refused(unit string, err error) {
 	}
 	if strings.HasPrefix(unit, "svcport/") {
 		s.notServed(serviceOf(unit))
+		s.release(s.claims.addresses[serviceOf(unit)]...) // other ports and Services need the address all the same
 	}
 }

@@ -30,6 +30,8 @@ type Env struct {
 
 	// Dirty marks a unit to be rendered again.
 	Dirty func(unit string)
+	// Tell hands an event of one concern to all, at once. It is not to be called from Handle or Render.
+	Tell func(ev any)
 	// Wake has the loop take a turn: a concern changed something that the loop looks at.
 	Wake func()
 	// IsClean reports whether a unit is not waiting to be rendered.

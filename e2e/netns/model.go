@@ -25,6 +25,7 @@ func referenceOptions(o lang.Options) *reference.Options {
 		MaxEgressIPsPerNode: max(o.MaxEgressIPsPerNode,
 			0), Tunnelled: o.Traffic == "encap", DSR: o.LoadBalancerMode == "dsr",
 	}
+	r.Machines = []netip.Prefix{netip.MustParsePrefix("172.18.0.0/16"), netip.MustParsePrefix("fd00:18::/64")}
 	for _, p := range o.ServiceCIDRs {
 		if p.Addr().Is6() && o.IPv6() || p.Addr().Is4() && o.IPv4() {
 			r.ServiceCIDRs = append(r.ServiceCIDRs, p)

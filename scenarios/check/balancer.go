@@ -58,6 +58,18 @@ func (c *Checker) noteBalancers() {
 	}
 }
 
+// noteMachines tells the reference model where machines have addresses.
+func (c *Checker) noteMachines() {
+	c.opts.Machines = nil
+	for _, n := range c.w.Nodes() {
+		for _, p := range n.Netns().Link(sim.Uplink).Addresses() {
+			if !inCIDRs(c.opts.Machines, p.Addr()) {
+				c.opts.Machines = append(c.opts.Machines, p.Masked())
+			}
+		}
+	}
+}
+
 // meetsBalancer reports whether a connection has a load balancer at the other end: it dials, it is dialled from
 // outside, or it may be the endpoint.
 func (c *Checker) meetsBalancer(d *dial, a *reference.Answer) bool {

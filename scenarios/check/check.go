@@ -133,6 +133,7 @@ func (c *Checker) AfterSettle() []Result {
 	}
 	c.restarts = 0
 	c.noteBalancers()
+	c.noteMachines()
 	out = append(out, c.Common.AfterSettle()...)
 	out = append(out, c.egress()...)
 	out = append(out, c.services()...)

@@ -238,9 +238,14 @@ func (c *Checker) sticks(d *dial, f sim.Flow, first sim.Result, probe func(sim.F
 }
 
 // pickedAgain reports whether a node that may know other endpoints has a say: with direct server return that of the
-// endpoint picks again, and that of a Pod's Egress IP if one Service leads on to another (docs/limits.md).
+// endpoint picks again, and that of a Pod's Egress IP if one Service leads on to another (docs/limits.md). So does one
+// whose node port is the endpoint.
 func (c *Checker) pickedAgain(d *dial, a *reference.Answer) bool {
-	return a.Nested && c.mayLeave(d) ||
+	lags := func(name string) bool {
+		n := c.w.Node(name)
+		return n == nil || n.Unquiet() != "" || !n.Idle()
+	}
+	return a.Nested && c.mayLeave(d) || slices.ContainsFunc(a.Via, lags) ||
 		c.opts.DSR && slices.ContainsFunc(a.Backends, func(b netip.AddrPort) bool { return c.silent(b, d) })
 }
 

@@ -5,6 +5,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"towtank/scenarios/reference"
 	"towtank/sim/kube"
 	"towtank/sim/packet"
 )
@@ -15,8 +16,8 @@ type Target struct {
 	Proto uint8
 	Node  string // of a NodePort: whose address it is
 	Inner bool   // a ClusterIP: of no use outside the cluster
-	// Each is set for a port of a Service on an external IP: each node takes it out of what it sends itself, wherever
-	// the address is.
+	// Each is set for a port of a Service on an address that a machine may have: each node takes it out of what it
+	// sends itself, wherever the address is.
 	Each bool
 }
 
@@ -54,8 +55,10 @@ func (c *Common) Targets(nodes []Host, cidrs []netip.Prefix) []Target {
 		for _, ip := range svc.Spec.ExternalIPs {
 			add(ip, false, true)
 		}
+		pooled, _ := reference.BalancerOf(svc)
 		for _, in := range svc.Status.LoadBalancer.Ingress {
-			add(in.IP, false, false)
+			ip, _ := netip.ParseAddr(in.IP)
+			add(in.IP, false, ip != pooled && len(nodes) > 0 && inCIDRs(c.Told(nodes[0].Name).Options.Machines, ip))
 		}
 		for _, p := range svc.Spec.Ports {
 			if p.NodePort == 0 {

@@ -103,7 +103,13 @@ func (g *generator) serviceWrite(s *service) {
 	annotations := ""
 	if s.pooled {
 		s.given = true
-		annotations = ", annotations: {service.antrea.io/external-ip-pool: " + g.somePool() + "}"
+		annotations = ", annotations: {service.antrea.io/external-ip-pool: " + g.somePool()
+		if g.chance(60) {
+			annotations += `, service.antrea.io/allow-shared-load-balancer-ip: "true"`
+		}
+		if annotations += "}"; g.chance(50) {
+			line("loadBalancerIP: %s", g.address("172.18.0.5%d", "fd00:18::5%d", 1))
+		}
 	} else if s.kind == "LoadBalancer" && !s.given && g.chance(85) {
 		s.balancer = g.balancerAddress()
 		fmt.Fprintf(&b, "status: {loadBalancer: {ingress: [{ip: %s}]}}\n", s.balancer)

@@ -240,6 +240,27 @@ func (v *View) with(c claim, nodes []string) []string {
 	return slices.Compact(ready)
 }
 
+// withAll is with for an address that Services may share: it is where the oldest that can be served is served, and the
+// younger ones as far as that allows.
+func (v *View) withAll(c claim, all []claim, nodes []string) []string {
+	if c.service == nil {
+		return nodes
+	}
+	served := false
+	for _, o := range all {
+		if o.service == nil || o.ips[0] != c.ips[0] {
+			continue
+		}
+		if fewer := v.with(o, nodes); len(fewer) > 0 {
+			nodes, served = fewer, true
+		}
+	}
+	if !served {
+		return nil
+	}
+	return nodes
+}
+
 // Schedule says for every address from a pool whether a node holds it: the oldest objects get a place
 // first, on any alive node that their pools select and that has room for all of theirs. An address counts once.
 func (v *View) Schedule() map[netip.Addr]Place {
@@ -250,12 +271,13 @@ func (v *View) Schedule() map[netip.Addr]Place {
 		sure  bool
 	}
 	var older []taken
-	for _, c := range v.claims() {
-		ips := slices.DeleteFunc(c.ips, func(ip netip.Addr) bool { _, done := out[ip]; return done })
+	all := v.claims()
+	for _, c := range all {
+		ips := slices.DeleteFunc(slices.Clone(c.ips), func(ip netip.Addr) bool { _, done := out[ip]; return done })
 		if len(ips) == 0 {
 			continue
 		}
-		nodes := slices.DeleteFunc(v.with(c, v.eligible(c.pools)), func(node string) bool {
+		nodes := slices.DeleteFunc(v.withAll(c, all, v.eligible(c.pools)), func(node string) bool {
 			return slices.ContainsFunc(ips, func(ip netip.Addr) bool { return v.Belongs(ip, node) })
 		})
 		// filled is how many addresses of others it takes at least until no node has room for all of these.

@@ -47,6 +47,8 @@ type Answer struct {
 	// Nested is set if an endpoint is the address of another Service: with which source address the last endpoint sees
 	// the client is not said.
 	Nested bool
+	// Via are the other nodes that have a say, as an endpoint is one of their node ports.
+	Via []string
 	// Sticky is set if the client has the same endpoint the next time.
 	Sticky bool
 	Why    string
@@ -78,8 +80,7 @@ func (v *View) Dial(c Client, to netip.AddrPort, proto uint8) Answer {
 		if !v.Options.ProxyAll && role == roleBalancer && c.Kind != LocalPod {
 			return Answer{Why: "the host does not lead to " + to.Addr().String()}
 		}
-		// Other ports of an external IP are those of the machine that has it, as at an address of the API servers.
-		known = known || role != roleNode && role != roleExternal && !v.isAPIServer(to.Addr())
+		known = known || v.hasAllPorts(svc, role, to.Addr())
 		for i := range svc.Spec.Ports {
 			p := &svc.Spec.Ports[i]
 			if protocolNumber(p.Protocol) != proto {
@@ -106,6 +107,17 @@ func (v *View) Dial(c Client, to netip.AddrPort, proto uint8) Answer {
 	return Answer{Why: "no Service has " + to.String()}
 }
 
+// hasAllPorts reports whether an address is a Service's alone. Otherwise its other ports are those of the machine that
+// has it: so it is with an external IP, and with a load balancer's address that is not from a pool, if a machine may
+// have it.
+func (v *View) hasAllPorts(svc *corev1.Service, r role, a netip.Addr) bool {
+	if r == roleNode || r == roleExternal || v.isAPIServer(a) {
+		return false
+	}
+	pooled, _ := BalancerOf(svc)
+	return r == roleCluster || pooled == a || !inPrefixes(v.Options.Machines, a)
+}
+
 func (v *View) isAPIServer(a netip.Addr) bool {
 	for _, slice := range v.Slices["default/kubernetes"] { // is it in any: the order does not matter
 		if slices.ContainsFunc(slice.Endpoints, func(e discoveryv1.Endpoint) bool { return contains(e.Addresses, a) }) {
@@ -130,7 +142,7 @@ func oldest(found []candidate) Answer {
 			continue
 		}
 		out.Local, out.Nested = out.Local && f.answer.Local, out.Nested || f.answer.Nested
-		out.Sticky = out.Sticky && f.answer.Sticky
+		out.Sticky, out.Via = out.Sticky && f.answer.Sticky, slices.Concat(out.Via, f.answer.Via)
 		out.Why += "; or " + f.answer.Why
 		for _, verdict := range f.answer.Verdicts {
 			if !out.Allows(verdict) {
@@ -296,12 +308,11 @@ func (v *View) decide(svc *corev1.Service, key string, p *corev1.ServicePort, r 
 		}
 	}
 	for _, e := range use {
-		if a := e.at.Addr(); inPrefixes(v.Options.ServiceCIDRs, a) || v.Serves(a) {
-			next := v.next(c, out.Local, e.at, protocolNumber(p.Protocol))
+		if next, on := v.leadsOn(c, out.Local, e.at, protocolNumber(p.Protocol)); on {
 			if !next.Known {
 				return Answer{Why: what + " leads on, and " + next.Why}
 			}
-			out.Nested = true
+			out.Nested, out.Via = true, append(out.Via, next.Via...)
 			out.Backends = append(out.Backends, next.Backends...)
 			out.Why += ", which leads on to " + next.Why
 			for _, verdict := range next.Verdicts {
@@ -316,6 +327,51 @@ func (v *View) decide(svc *corev1.Service, key string, p *corev1.ServicePort, r 
 		out.Backends = append(out.Backends, e.at)
 	}
 	return out
+}
+
+// leadsOn reports whether an endpoint is an address and port of a Service, and what happens to a connection there.
+func (v *View) leadsOn(c Client, kept bool, to netip.AddrPort, proto uint8) (Answer, bool) {
+	a := to.Addr()
+	if inPrefixes(v.Options.ServiceCIDRs, a) || v.Serves(a) {
+		return v.next(c, kept, to, proto), true
+	}
+	if v.IsPooled(a) || v.isPodAddress(a) && gateway(v.Nodes[v.nodeOfPodAddress(a)], a.Is6()) != a ||
+		!v.takesOnNodes(to, proto) {
+		return Answer{}, false
+	}
+	for _, name := range slices.Sorted(maps.Keys(v.Nodes)) {
+		switch {
+		case !slices.Contains(addresses(v.Nodes[name]), a):
+		case name == v.Node:
+			return v.next(c, kept, to, proto), true
+		default:
+			there := *v
+			there.Node = name
+			next := there.next(Client{Addr: transport(v.Nodes[v.Node], a.Is6()), Kind: Outside}, true, to, proto)
+			next.Via = append(next.Via, name)
+			return next, true
+		}
+	}
+	return Answer{Why: "a node may have " + a.String()}, true
+}
+
+// takesOnNodes reports whether a Service has a port at an address, should that be a node's: as its node port, or as the
+// port of an external address.
+func (v *View) takesOnNodes(to netip.AddrPort, proto uint8) bool {
+	for _, svc := range v.Services { // is it of any: the order does not matter
+		for _, p := range svc.Spec.Ports {
+			if protocolNumber(p.Protocol) == proto &&
+				(uint16(p.NodePort) == to.Port() || uint16(p.Port) == to.Port() && hasExternal(svc, to.Addr())) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func hasExternal(svc *corev1.Service, a netip.Addr) bool {
+	return contains(svc.Spec.ExternalIPs, a) || slices.ContainsFunc(svc.Status.LoadBalancer.Ingress,
+		func(in corev1.LoadBalancerIngress) bool { return contains([]string{in.IP}, a) })
 }
 
 // mostNested is how many Services may lead on to another one before nothing is said.

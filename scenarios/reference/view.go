@@ -36,6 +36,8 @@ type Options struct {
 	// nodes then.
 	Tunnelled bool
 	DSR       bool
+	// Machines are where machines have addresses: the nodes' subnets, and what else the nodes have.
+	Machines []netip.Prefix
 }
 
 // View is what one node was told. The maps are by namespace/name, or name.
