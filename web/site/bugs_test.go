@@ -1,0 +1,29 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"towtank/scenarios/gallery"
+)
+
+// Each bug that the page shows breaks its scenario, and it is the bug that does.
+func TestBugsBreakTheirScenarios(t *testing.T) {
+	bugs, err := gallery.Bugs()
+	if err != nil {
+		t.Fatal(err)
+	}
+	recorder, err := buildRecorder(bugs, t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, x := range bugs {
+		if _, err := withBug(recorder, x); err != nil {
+			t.Errorf("bug %d: %v", x.Bug, err)
+		}
+		x.Bug = 0
+		if _, err := withBug(recorder, x); err == nil || !strings.Contains(err.Error(), "holds with the bug") {
+			t.Errorf("%s without a bug: %v, want that it holds", x.Name, err)
+		}
+	}
+}
