@@ -58,8 +58,9 @@ spec: {appliedTo: {podSelector: {matchLabels: {egress: e%[1]d}}}, externalIPPool
 }
 
 // TestRollingUpdate has the programs of a release, in the directory TOWTANK_RELEASE, set up four nodes. Then their
-// agents are replaced one by one, and rolled back, while Pods talk to a Service and to the outside. No Egress IP is
-// ever on two nodes. With the flags of the shipped manifests, or with the same key, no connection is lost or reset.
+// agents are replaced one by one, and rolled back, while Pods talk to a Service and to the outside. With the flags of
+// the shipped manifests, or with the same key, no connection is lost or reset, and no Egress IP is ever on two nodes.
+// With another key the addresses have to move, and are on two nodes for no longer than a planned move takes.
 func TestRollingUpdate(t *testing.T) {
 	dir := os.Getenv("TOWTANK_RELEASE")
 	if dir == "" {
@@ -110,10 +111,12 @@ func rollOutAndBack(t *testing.T, release, current *programs, sameKeys bool) {
 		outside := peer.Flow{Proto: "tcp", To: c.external("ext").addr(false), Port: defaultPort, Token: "u"}
 		until(t, time.Minute, outside, pod)
 		awaitHolder(t, c, egressIPOf(i))
-		w.oneHolder(c, egressIPOf(i))
 		w.traffic(pod, peer.Flow{Proto: "tcp", To: netip.MustParseAddr("10.96.0.99"), Port: 80, Token: "u"}, netip.Addr{})
 		if sameKeys {
+			w.oneHolder(c, egressIPOf(i), 0)
 			w.traffic(pod, outside, egressIPOf(i))
+		} else {
+			w.oneHolder(c, egressIPOf(i), plannedMove)
 		}
 	}
 	for round, to := range []*programs{current, release} {
@@ -130,8 +133,10 @@ func rollOutAndBack(t *testing.T, release, current *programs, sameKeys bool) {
 			// Sleep while agents of both kinds run: what must not happen takes timeouts to happen.
 			time.Sleep([]time.Duration{takeOverTime / 3, takeOverTime}[i%2])
 		}
-		if err := c.settle(lang.DefaultSettle); err != nil {
-			t.Error(err)
+		if to == current { // an earlier release may not watch all that settle asks for
+			if err := c.settle(lang.DefaultSettle); err != nil {
+				t.Error(err)
+			}
 		}
 		for i := range updated {
 			awaitHolder(t, c, egressIPOf(i))
@@ -168,9 +173,15 @@ func (w *updateWatch) repeat(look func() error) {
 	})
 }
 
-func (w *updateWatch) oneHolder(c *cluster, ip netip.Addr) {
+// plannedMove bounds how long an address stays on a live node after the next one has it (agent/egress/keep.go).
+const plannedMove = 3 * time.Second
+
+func (w *updateWatch) oneHolder(c *cluster, ip netip.Addr, overlap time.Duration) {
+	single := time.Now()
 	w.repeat(func() error {
-		if holders := c.Holders(ip); len(holders) > 1 {
+		if holders := c.Holders(ip); len(holders) <= 1 {
+			single = time.Now()
+		} else if time.Since(single) > overlap {
 			return fmt.Errorf("%s is on %s", ip, strings.Join(holders, " and "))
 		}
 		return nil
