@@ -388,6 +388,44 @@ func TestFlushBySource(t *testing.T) {
 	}
 }
 
+// A flush takes all of many connections. One pass of Open vSwitch 3.1 leaves some.
+func TestFlushOfMany(t *testing.T) {
+	const many = 300
+	l := start(t)
+	l.addPort()
+	l.done(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=0,ip,actions=ct(commit,zone=5)"))...)
+	count := func() string {
+		text, err := l.server.Call("dpctl/ct-get-nconns")
+		if err != nil {
+			t.Fatal(err)
+		}
+		return strings.TrimSpace(text)
+	}
+	for port := range many {
+		if _, err := l.server.Call("netdev-dummy/receive", "p1", fmt.Sprintf(
+			"in_port(1),eth(src=50:54:00:00:00:09,dst=50:54:00:00:00:0a),eth_type(0x0800),"+
+				"ipv4(src=10.0.0.2,dst=10.0.0.1,proto=17,tos=0,ttl=64,frag=no),udp(src=%d,dst=53)", 1000+port)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for end := time.Now().Add(10 * time.Second); count() != fmt.Sprint(many); {
+		if time.Now().After(end) {
+			t.Fatalf("there are %s connections, want %d", count(), many)
+		}
+	}
+	done := false
+	all := datapath.Tuple{Zone: 5, Proto: 17, Frontend: netip.MustParseAddrPort("10.0.0.1:53")}
+	l.FlushConntrack([]datapath.Tuple{all}, func(err error) {
+		if done = true; err != nil {
+			t.Error(err)
+		}
+	})
+	l.until("the flush is answered", func() bool { return done })
+	if left := count(); left != "0" {
+		t.Errorf("%s of %d connections are left", left, many)
+	}
+}
+
 // A killed vswitchd is told, and told again when it is back with nothing on it.
 func TestRestart(t *testing.T) {
 	l := start(t)

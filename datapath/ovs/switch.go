@@ -407,18 +407,6 @@ func (s *Switch) SyncPorts(done func(error)) {
 	db.Sync(answer)
 }
 
-// FlushConntrack implements datapath.Switch: on the OpenFlow connection, so that it comes after the bundles
-// before it.
-func (s *Switch) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
-	answer := func(err error) { s.cfg.Post(func() { done(err) }) }
-	of, _, _, err := s.conns()
-	if err != nil {
-		answer(err)
-		return
-	}
-	of.flush(tuples, answer)
-}
-
 // DumpConntrack implements datapath.Switch. Entries that it cannot read are left out.
 func (s *Switch) DumpConntrack(zones []uint16, done func([]datapath.ConntrackEntry, error)) {
 	_, _, ctl, err := s.conns()
