@@ -15,6 +15,8 @@ import (
 	kjson "sigs.k8s.io/json"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/plain"
+	"towtank/internal/reader"
 )
 
 // Result is what happened to one object of a file.
@@ -74,9 +76,9 @@ func (c *Cluster) Apply(data []byte, filename string) ([]Result, error) {
 func locate(err error, m manifest, filename string) error {
 	var invalid *InvalidError
 	if !errors.As(err, &invalid) {
-		return fmt.Errorf("%s:%d: %s: %w", filename, lineOf(m.doc, ""), describe(m.info, m.object), err)
+		return fmt.Errorf("%s:%d: %s: %w", filename, lineOf(m.doc, ""), plain.Line(describe(m.info, m.object)), err)
 	}
-	invalid.File, invalid.Document = filename, m.doc.number
+	invalid.File, invalid.Document = filename, m.doc.Document()
 	for i := range invalid.Problems {
 		invalid.Problems[i].Line = lineOf(m.doc, invalid.Problems[i].Field)
 	}
@@ -90,7 +92,7 @@ func (c *Cluster) applyOne(m manifest) (Result, error) {
 		o.SetNamespace("default")
 	}
 	r := Result{Kind: m.info.kind, Namespace: o.GetNamespace(), Name: o.GetName(), NoEffect: !m.info.effect,
-		Notes: notes(o)}
+		Notes: append(notes(o), m.warnings...)}
 	old, exists := t.objects[t.key(o)]
 	if !exists {
 		_, err := c.create(m.info, o)
@@ -315,7 +317,7 @@ func patched(info *kindInfo, old object, patch map[string]any) (object, error) {
 		return nil, err
 	}
 	strict, err := kjson.UnmarshalStrict(data, o)
-	if p := decodeProblems(o, document{text: data}, data, strict, err); len(p) > 0 {
+	if p := decodeProblems(o, reader.Of(data), data, strict, err); len(p) > 0 {
 		for i := range p {
 			p[i].Line = 0
 		}

@@ -403,3 +403,10 @@ ingress shop/in created (has no effect here)`
 	w.equal("pods", len(w.List(KindPod)), 0)
 	w.equal("slices", len(w.List(KindEndpointSlice)), 0)
 }
+
+// Charts render a label twice, and kubectl takes the last one.
+func TestAKeyTwiceIsAWarning(t *testing.T) {
+	w := newWorld(t, "v4")
+	w.equal("result", w.apply("apiVersion: v1\nkind: Namespace\nmetadata:\n  name: a\n  name: b\n"),
+		`namespace b created; f.yaml:5: the key "name" is given twice: the last one counts`)
+}

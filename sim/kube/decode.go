@@ -1,72 +1,23 @@
 package kube
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"reflect"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	kjson "sigs.k8s.io/json"
-	sigsyaml "sigs.k8s.io/yaml"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/reader"
 	"towtank/internal/spelling"
 )
-
-// document is one YAML document of a file, or an item of a List in it.
-type document struct {
-	number int // from 1
-	line   int // how many lines of the file come before it
-	text   []byte
-	item   string // where the item is in the text: "" or .items[0]
-}
-
-// splitDocuments separates a file at its --- lines. Documents without content are left out.
-func splitDocuments(data []byte) []document {
-	var out []document
-	number, start, line := 0, 0, 0
-	var cur bytes.Buffer
-	flush := func(end int) {
-		number++
-		if text := cur.Bytes(); hasContent(text) {
-			out = append(out, document{number: number, line: start, text: slices.Clone(text)})
-		}
-		cur.Reset()
-		start = end
-	}
-	for l := range bytes.Lines(data) {
-		line++
-		if rest, ok := bytes.CutPrefix(l, []byte("---")); ok &&
-			(len(rest) == 0 || bytes.IndexByte([]byte(" \t\r\n"), rest[0]) >= 0) {
-			if line > 1 || cur.Len() > 0 {
-				flush(line - 1)
-			}
-			cur.Write(append([]byte("   "), rest...)) // what follows on the line belongs to the document
-			continue
-		}
-		cur.Write(l)
-	}
-	flush(line)
-	return out
-}
-
-func hasContent(text []byte) bool {
-	for l := range bytes.Lines(text) {
-		if l = bytes.TrimSpace(l); len(l) > 0 && l[0] != '#' && string(l) != "..." {
-			return true
-		}
-	}
-	return false
-}
 
 // manifest is one object of a file.
 type manifest struct {
@@ -74,7 +25,8 @@ type manifest struct {
 	object    object
 	hasStatus bool
 	givenIP   bool // it is an Egress, and gives its egressIP itself
-	doc       document
+	doc       reader.Object
+	warnings  []string
 }
 
 // header has the fields that tell what a manifest is.
@@ -85,8 +37,7 @@ type header struct {
 		Name      string `json:"name"`
 		Namespace string `json:"namespace"`
 	} `json:"metadata"`
-	Status json.RawMessage   `json:"status"`
-	Items  []json.RawMessage `json:"items"`
+	Status json.RawMessage `json:"status"`
 }
 
 // object is Kind namespace/name, as far as they are given.
@@ -109,70 +60,41 @@ func (h *header) typed() any {
 
 // decode reads all objects of a file. The error has the problems of all that cannot be read; the others are returned.
 func decode(data []byte, file string) ([]manifest, error) {
-	var out []manifest
-	var errs []error
-	docs := splitDocuments(data)
-	if len(docs) == 0 {
+	f := reader.Read(data)
+	errs := unread(f, file)
+	if len(f.Objects)+len(errs) == 0 {
 		return nil, fmt.Errorf("%s: found no object", file)
 	}
-	for _, doc := range docs {
-		list, err := decodeDocument(doc, file)
-		if err != nil {
-			errs = append(errs, err)
+	var out []manifest
+	for _, doc := range f.Objects {
+		list, err := decodeObject(doc, file)
+		out, errs = append(out, list...), append(errs, err)
+	}
+	for _, w := range f.Warnings {
+		if i := slices.IndexFunc(out, func(m manifest) bool { return m.doc.Document() == w.Document }); i >= 0 {
+			out[i].warnings = append(out[i].warnings, fmt.Sprintf("%s:%d: %s", file, w.Line, w.Text))
 		}
-		out = append(out, list...)
 	}
 	return out, errors.Join(errs...)
 }
 
-func decodeDocument(doc document, file string) ([]manifest, error) {
+// unread returns the errors of documents that cannot be read.
+func unread(f *reader.File, file string) (errs []error) {
+	for _, p := range f.Errors {
+		errs = append(errs,
+			&InvalidError{File: file, Document: p.Document, Problems: []Problem{{Text: p.Text, Line: p.Line}}})
+	}
+	return errs
+}
+
+func decodeObject(doc reader.Object, file string) ([]manifest, error) {
 	invalid := func(object string, p ...Problem) error {
-		return &InvalidError{File: file, Document: doc.number, Object: object, Problems: p}
+		return &InvalidError{File: file, Document: doc.Document(), Object: object, Problems: p}
 	}
-	data, err := sigsyaml.YAMLToJSONStrict(doc.text)
-	if err != nil {
-		return nil, invalid("", yamlProblem(doc, err))
-	}
-	return decodeJSON(data, doc, file, invalid)
-}
-
-// yamlProblem turns an error of the YAML parser, which counts the lines of the document, into one with the line of the
-// file.
-func yamlProblem(doc document, err error) Problem {
-	text := strings.TrimPrefix(strings.TrimPrefix(err.Error(), "error converting YAML to JSON: "), "yaml: ")
-	p := Problem{Text: text, Line: doc.line + 1}
-	if m := yamlLine.FindStringSubmatchIndex(text); m != nil {
-		n, _ := strconv.Atoi(text[m[2]:m[3]]) // digits
-		p.Line = doc.line + n
-		p.Text = text[:m[2]] + strconv.Itoa(p.Line) + text[m[3]:]
-	}
-	p.Text = "not YAML: " + strings.Join(strings.Fields(p.Text), " ")
-	if strings.Contains(p.Text, "cannot start any token") && bytes.ContainsRune(doc.text, '\t') {
-		p.Text += "; a tab indents nothing in YAML, write spaces"
-	}
-	return p
-}
-
-var yamlLine = regexp.MustCompile(`line (\d+)`)
-
-func decodeJSON(data []byte, doc document, file string, invalid func(string, ...Problem) error) ([]manifest, error) {
 	var h header
+	data := doc.JSON
 	if err := json.Unmarshal(data, &h); err != nil { // h has what is right
 		return nil, invalid(h.object(), typeProblems(h.typed(), doc, data, err)...)
-	}
-	if strings.HasSuffix(h.Kind, "List") && h.Items != nil {
-		var out []manifest
-		var errs []error
-		for i, item := range h.Items {
-			in := doc
-			in.item += fmt.Sprintf(".items[%d]", i)
-			list, err := decodeJSON(item, in, file, invalid)
-			if err != nil {
-				errs = append(errs, err)
-			}
-			out = append(out, list...)
-		}
-		return out, errors.Join(errs...)
 	}
 	info, problem := headerKind(h)
 	if info == nil {
@@ -250,7 +172,7 @@ func headerKind(h header) (*kindInfo, Problem) {
 }
 
 // decodeProblems explains what the strict decoder found: unknown fields, and values of the wrong type.
-func decodeProblems(into any, doc document, data []byte, strict []error, err error) []Problem {
+func decodeProblems(into any, doc reader.Object, data []byte, strict []error, err error) []Problem {
 	var out []Problem
 	for _, e := range strict {
 		p := Problem{Text: e.Error()}
@@ -258,9 +180,6 @@ func decodeProblems(into any, doc document, data []byte, strict []error, err err
 		if errors.As(e, &f) {
 			p.Field = f.FieldPath()
 			p.Text = "unknown field" + fieldHint(into, p.Field)
-			if strings.Contains(e.Error(), "duplicate") {
-				p.Text = "the field is given twice"
-			}
 			p.Line = lineOf(doc, p.Field)
 		}
 		out = append(out, p)
@@ -273,7 +192,7 @@ func decodeProblems(into any, doc document, data []byte, strict []error, err err
 
 // typeProblems finds the fields whose values are of another type than those of into, after that was found to be so: err
 // says it of one of them.
-func typeProblems(into any, doc document, data []byte, err error) []Problem {
+func typeProblems(into any, doc reader.Object, data []byte, err error) []Problem {
 	var out []Problem
 	// walk reports whether it found something in a value or below it; key is that of the value, "" in a list.
 	var walk func(path, key string, t reflect.Type, v any) bool
@@ -315,8 +234,8 @@ func typeProblems(into any, doc document, data []byte, err error) []Problem {
 
 // typeProblem says what is wrong with a value that the decoder refuses. If it is to be a string, somebody usually
 // forgot the quotes of a number, or of a word that YAML 1.1 reads as a boolean (yes, no, on, off, y, n).
-func typeProblem(doc document, path, key string, v any, err error) Problem {
-	line, written := nodeAt(doc, path)
+func typeProblem(doc reader.Object, path, key string, v any, err error) Problem {
+	line, written := doc.Find(path)
 	p := Problem{Field: path, Line: line, Text: strings.TrimPrefix(err.Error(), "json: ")}
 	var wrong *json.UnmarshalTypeError
 	if !errors.As(err, &wrong) {
@@ -370,7 +289,7 @@ func typeName(t reflect.Type) string {
 
 // requiredFields reports missing fields that the schemas of the custom resources require. It looks at the manifest
 // because in the decoded object a missing field is the same as an empty one.
-func requiredFields(info *kindInfo, data []byte, doc document) []Problem {
+func requiredFields(info *kindInfo, data []byte, doc reader.Object) []Problem {
 	required := map[Kind][]string{KindEgress: {"appliedTo"},
 		KindExternalIPPool: {"ipRanges", "nodeSelector"}, KindIPPool: {"ipRanges"}}[info.kind]
 	if len(required) == 0 {
@@ -391,63 +310,7 @@ func requiredFields(info *kindInfo, data []byte, doc document) []Problem {
 }
 
 // lineOf returns the line of a field in the file. If the field is missing, it is the line of its nearest parent.
-func lineOf(doc document, path string) int {
-	line, _ := nodeAt(doc, path)
+func lineOf(doc reader.Object, path string) int {
+	line, _ := doc.Find(path)
 	return line
-}
-
-// nodeAt finds a field in a document: its line in the file, and, of a scalar, its value as it is written. It parses the
-// document again each time: only errors need it.
-func nodeAt(doc document, path string) (line int, value string) {
-	var root yaml.Node
-	if yaml.Unmarshal(doc.text, &root) != nil || len(root.Content) == 0 {
-		return doc.line + 1, ""
-	}
-	n := root.Content[0]
-	line = n.Line
-	parts := pathParts(doc.item + "." + path)
-	for i, part := range parts {
-		if n.Kind == yaml.AliasNode {
-			n = n.Alias
-		}
-		whole := strings.Join(parts[i:], ".") // a key with dots
-		found := false
-		if i, err := strconv.Atoi(part); err == nil && n.Kind == yaml.SequenceNode {
-			if found = i < len(n.Content); found {
-				n = n.Content[i]
-				line = n.Line
-			}
-		}
-		for i := 0; n.Kind == yaml.MappingNode && i+1 < len(n.Content) && !found; i += 2 {
-			switch n.Content[i].Value {
-			case whole:
-				line, value = n.Content[i].Line, ""
-				if v := n.Content[i+1]; v.Kind == yaml.ScalarNode {
-					value = v.Value
-				}
-				return doc.line + line, value
-			case part:
-				line = n.Content[i].Line
-				n, found = n.Content[i+1], true
-			}
-		}
-		if !found {
-			return doc.line + line, ""
-		}
-	}
-	if n.Kind == yaml.ScalarNode {
-		value = n.Value
-	}
-	return doc.line + line, value
-}
-
-// pathParts splits spec.ports[0].name into its parts.
-func pathParts(path string) []string {
-	var out []string
-	for part := range strings.SplitSeq(strings.NewReplacer("[", ".", "]", "").Replace(path), ".") {
-		if part != "" {
-			out = append(out, part)
-		}
-	}
-	return out
 }

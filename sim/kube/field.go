@@ -11,6 +11,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"towtank/internal/reader"
 	"towtank/internal/spelling"
 )
 
@@ -84,7 +85,7 @@ func CheckField(kind Kind, path string) error {
 
 // fullPath splits a path, checks it, and puts status before it if it begins there.
 func fullPath(info *kindInfo, o object, path string) ([]string, error) {
-	parts := pathParts(path)
+	parts := reader.PathParts(path)
 	if len(parts) == 0 {
 		return nil, fmt.Errorf("field %q: the path is empty", path)
 	}

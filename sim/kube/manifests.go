@@ -1,13 +1,11 @@
 package kube
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strings"
 
-	sigsyaml "sigs.k8s.io/yaml"
+	"towtank/internal/reader"
 )
 
 // Manifest is an object as it stands in a file. That it is YAML was checked, and the types of its values.
@@ -16,7 +14,9 @@ type Manifest struct {
 	File   string
 	// InList is set if it is an item of a List.
 	InList bool
-	doc    document
+	// Warnings say with file and line what is doubtful in the file. Its first object has them.
+	Warnings []string
+	doc      reader.Object
 }
 
 // Line returns the line of a field in the file. If the field is missing, it is the line of its nearest parent.
@@ -24,62 +24,38 @@ func (m *Manifest) Line(field string) int { return lineOf(m.doc, field) }
 
 // ReadManifests returns the objects of a file, also those of its Lists.
 func ReadManifests(data []byte, file string) ([]Manifest, error) {
+	f := reader.Read(data)
+	errs := unread(f, file)
 	var out []Manifest
-	var errs []error
-	for _, doc := range splitDocuments(bytes.ReplaceAll(data, []byte("\r\n"), []byte("\n"))) {
-		text, err := sigsyaml.YAMLToJSONStrict(doc.text)
-		if err != nil {
-			errs = append(errs, &InvalidError{File: file, Document: doc.number,
-				Problems: []Problem{yamlProblem(doc, err)}})
-			continue
+	for _, doc := range f.Objects {
+		m := Manifest{File: file, InList: doc.InList(), doc: doc}
+		if err := m.decode(); err != nil {
+			errs = append(errs, err)
 		}
-		m := Manifest{File: file, doc: doc}
-		if err := json.Unmarshal(text, &m.Fields); err != nil {
-			errs = append(errs, &InvalidError{File: file, Document: doc.number,
-				Problems: typeProblems(&header{}, doc, text, err)})
-			continue
+		if len(m.Fields) > 0 {
+			out = append(out, m)
 		}
-		out = m.flat(out)
 	}
-	for i := range out {
-		errs = append(errs, out[i].checkTypes())
+	for _, w := range f.Warnings {
+		if len(out) > 0 {
+			out[0].Warnings = append(out[0].Warnings, fmt.Sprintf("%s:%d: %s", file, w.Line, w.Text))
+		}
 	}
 	return out, errors.Join(errs...)
 }
 
-// checkTypes refuses values that are not of their fields' types while it is known how they are written.
-func (m *Manifest) checkTypes() error {
-	data, err := json.Marshal(m.Fields)
-	if err != nil {
-		return err
-	}
+// decode fills in the fields, and refuses values that are not of their types while it is known how they are written.
+func (m *Manifest) decode() error {
 	var h header
-	if err = json.Unmarshal(data, &h); err == nil {
+	data := m.doc.JSON
+	_ = json.Unmarshal(data, &m.Fields) // what is no map is no header either
+	err := json.Unmarshal(data, &h)
+	if err == nil {
 		err = json.Unmarshal(data, h.typed())
 	}
 	if err == nil {
 		return nil
 	}
-	return &InvalidError{File: m.File, Document: m.doc.number, Object: h.object(),
+	return &InvalidError{File: m.File, Document: m.doc.Document(), Object: h.object(),
 		Problems: typeProblems(h.typed(), m.doc, data, err)}
-}
-
-// flat appends the object to out, or, if it is a List, its items.
-func (m *Manifest) flat(out []Manifest) []Manifest {
-	kind, _ := m.Fields["kind"].(string)
-	items, ok := m.Fields["items"].([]any)
-	if !ok || kind != "" && !strings.HasSuffix(kind, "List") {
-		if len(m.Fields) > 0 {
-			out = append(out, *m)
-		}
-		return out
-	}
-	for i, item := range items {
-		if fields, ok := item.(map[string]any); ok {
-			in := Manifest{Fields: fields, File: m.File, InList: true, doc: m.doc}
-			in.doc.item += fmt.Sprintf(".items[%d]", i)
-			out = in.flat(out)
-		}
-	}
-	return out
 }

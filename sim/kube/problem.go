@@ -9,6 +9,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"towtank/internal/plain"
 )
 
 // Problem is what is wrong with one field of an object.
@@ -49,7 +51,7 @@ func (e *InvalidError) Error() string {
 			b.WriteString(p.Field + ": ")
 		}
 		b.WriteString(p.Text)
-		lines[i] = b.String()
+		lines[i] = plain.Line(b.String())
 	}
 	return strings.Join(lines, "\n")
 }

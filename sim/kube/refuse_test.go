@@ -36,7 +36,6 @@ func TestRefused(t *testing.T) {
 		{"- a\n", "found a list, allowed: an object with apiVersion, kind and metadata"},
 		{"a: b: c\n", "f.yaml:1: not YAML: "},
 		{"kind: Service\n---\na: [\nb: c\n", "f.yaml:4: not YAML: line 4"},
-		{"kind: Service\nkind: Pod\n", "already set in map"},
 		{"# x\napiVersion: v1\nkind: Servce\nmetadata: {name: a}\n",
 			`f.yaml:3: a: kind: unknown kind "Servce" of v1; did you mean "Service"?`},
 		{"apiVersion: v1\nkind: Deployment\nmetadata: {name: a}\n",

@@ -1,0 +1,106 @@
+package reader
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"strconv"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// document is one YAML document of a file, or one value of a stream of JSON.
+type document struct {
+	number int // from 1
+	line   int // how many lines of the file come before it
+	text   []byte
+
+	parsed bool
+	root   *yaml.Node
+	rest   error // what is wrong with the text after root
+}
+
+// tree returns the document with the line of each value, nil if it is no YAML. Ordinary input does not need it.
+func (d *document) tree() *yaml.Node {
+	if d.parsed {
+		return d.root
+	}
+	d.parsed = true
+	var first, second yaml.Node
+	stream := yaml.NewDecoder(bytes.NewReader(d.text))
+	if d.rest = stream.Decode(&first); d.rest != nil || len(first.Content) == 0 {
+		return nil
+	}
+	d.root = first.Content[0]
+	if err := stream.Decode(&second); !errors.Is(err, io.EOF) {
+		d.rest = err
+	}
+	return d.root
+}
+
+// keysTwice warns of each key that a map has twice.
+func (f *File) keysTwice(d *document, n *yaml.Node) {
+	if n == nil {
+		return
+	}
+	seen := map[string]bool{}
+	for i, c := range n.Content {
+		if n.Kind == yaml.MappingNode && i%2 == 0 {
+			switch {
+			case !seen[c.Value] || c.Value == "<<":
+			case n == d.root && c.Value == "kind":
+				f.warn(d, c.Line, givenTwice+", and an object is lost: is a line --- missing?", c.Value)
+			default:
+				f.warn(d, c.Line, givenTwice, c.Value)
+			}
+			seen[c.Value] = true
+		}
+		f.keysTwice(d, c)
+	}
+}
+
+// Of returns JSON that stood in no file as an object.
+func Of(data []byte) Object { return Object{JSON: data, doc: &document{text: data}} }
+
+// Find returns the line of a field in the file and, of a scalar, its value as it is written. If the field is missing,
+// it is the line of its nearest parent.
+func (o Object) Find(path string) (line int, value string) {
+	n := o.doc.tree()
+	if n == nil {
+		return o.doc.line + 1, ""
+	}
+	line = n.Line
+	parts := PathParts(o.item + "." + path)
+	for len(parts) > 0 {
+		if n.Kind == yaml.AliasNode {
+			n = n.Alias
+		}
+		var key, next *yaml.Node
+		taken := 1
+		if i, err := strconv.Atoi(parts[0]); err == nil && n.Kind == yaml.SequenceNode && i >= 0 && i < len(n.Content) {
+			key, next = n.Content[i], n.Content[i]
+		}
+		whole := strings.Join(parts, ".") // a key with dots
+		for i := 0; n.Kind == yaml.MappingNode && i+1 < len(n.Content); i += 2 {
+			if k := n.Content[i]; k.Value == whole {
+				key, next, taken = k, n.Content[i+1], len(parts)
+			} else if k.Value == parts[0] && taken == 1 {
+				key, next = k, n.Content[i+1]
+			}
+		}
+		if next == nil {
+			return o.doc.line + line, ""
+		}
+		n, line, parts = next, key.Line, parts[taken:]
+	}
+	if n.Kind == yaml.ScalarNode {
+		value = n.Value
+	}
+	return o.doc.line + line, value
+}
+
+// PathParts splits spec.ports[0].name into its parts.
+func PathParts(path string) []string {
+	return strings.FieldsFunc(path, func(r rune) bool { return r == '.' || r == '[' || r == ']' })
+}

@@ -1,0 +1,233 @@
+// Package reader turns the bytes of a file into Kubernetes objects in JSON, as kubectl does and with its decoders. All
+// that takes manifests reads them here.
+//
+//	bytes ─text.go─▶ UTF-8 ─▶ documents ─┬─ YAML ──────────┬─▶ JSON ─▶ items of lists ─▶ Objects
+//	                                     └─ stream of JSON ┘
+package reader
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"strconv"
+	"strings"
+
+	kjson "sigs.k8s.io/json"
+	sigsyaml "sigs.k8s.io/yaml"
+)
+
+// Object is a document of a file, or an item of a list in it.
+type Object struct {
+	// JSON need not be an object of JSON: who decodes it says what is wrong with it.
+	JSON []byte
+	doc  *document
+	item string // where it is in the document: "" or .items[0]
+}
+
+// Document counts the documents of the file from 1.
+func (o Object) Document() int { return o.doc.number }
+
+// InList reports whether the object is an item of a list.
+func (o Object) InList() bool { return o.item != "" }
+
+// Problem is what is wrong, or doubtful, at a line of a file.
+type Problem struct {
+	Document, Line int
+	Text           string
+}
+
+// File is what was read. Documents with an error have no objects; the others are there.
+type File struct {
+	Objects          []Object
+	Errors, Warnings []Problem
+	aliased          int // bytes that aliases have added so far
+}
+
+// Read reads YAML documents and streams of JSON objects, in UTF-8 or UTF-16.
+func Read(data []byte) *File {
+	f := &File{}
+	if len(data) > MaxBytes {
+		f.Errors = []Problem{{Document: 1, Line: 1, Text: ErrTooLarge.Error()}}
+		return f
+	}
+	for _, d := range split(Text(data)) {
+		if len(f.Errors) >= maxErrors {
+			break
+		}
+		if !f.readJSON(d) {
+			f.readYAML(d)
+		}
+	}
+	return f
+}
+
+func (f *File) fail(d *document, line int, format string, a ...any) {
+	f.Errors = append(f.Errors, Problem{d.number, d.line + line, fmt.Sprintf(format, a...)})
+}
+
+func (f *File) warn(d *document, line int, format string, a ...any) {
+	f.Warnings = append(f.Warnings, Problem{d.number, d.line + line, fmt.Sprintf(format, a...)})
+}
+
+// readJSON reads a document that is a stream of JSON values. It reports false if the first is none: YAML's flow style
+// begins in the same way.
+func (f *File) readJSON(d *document) bool {
+	start := content(d.text)
+	if c := d.text[start]; c != '{' && c != '[' {
+		return false
+	}
+	text, line := d.text[start:], d.line+lines(d.text[:start])
+	stream := json.NewDecoder(bytes.NewReader(text))
+	for done := 0; len(f.Errors) < maxErrors; {
+		var value json.RawMessage
+		err := stream.Decode(&value)
+		var syntax *json.SyntaxError
+		switch {
+		case errors.Is(err, io.EOF), err != nil && content(text[done:]) < 0:
+			return true
+		case err != nil && done == 0:
+			return false
+		case err != nil:
+			// The stream's own offsets leave out white space.
+			end := len(bytes.TrimRight(text[done:], " \t\n"))
+			if errors.As(json.Unmarshal(text[done:], &value), &syntax) {
+				end = min(end, int(syntax.Offset))
+			}
+			f.fail(d, line-d.line+lines(text[done:done+end])+1, "not JSON: %v", err)
+			return true
+		}
+		end := int(stream.InputOffset())
+		begin := end - len(value)
+		line += lines(text[done:begin])
+		f.addJSON(&document{number: d.number, line: line, text: text[begin:end]})
+		line, done = line+lines(value), end
+	}
+	return true
+}
+
+// addJSON adds a JSON value. Of a key that is there twice the last counts, as in YAML.
+func (f *File) addJSON(d *document) {
+	if f.tooDeep(d, d.text) {
+		return
+	}
+	first := len(f.Objects)
+	f.add(Object{JSON: d.text, doc: d})
+	for i := first; i < len(f.Objects); i++ {
+		o := &f.Objects[i]
+		var tree any
+		twice, err := kjson.UnmarshalStrict(o.JSON, &tree, kjson.DisallowDuplicateFields)
+		if err != nil || len(twice) == 0 {
+			continue
+		}
+		for _, e := range twice {
+			var field kjson.FieldError
+			if errors.As(e, &field) {
+				line, _ := o.Find(field.FieldPath())
+				f.warn(d, line-d.line, givenTwice, field.FieldPath())
+			}
+		}
+		o.JSON, _ = json.Marshal(tree) // it came from JSON
+	}
+}
+
+const givenTwice = "the key %q is given twice: the last one counts"
+
+func (f *File) readYAML(d *document) {
+	if f.tooManyAliases(d) {
+		return
+	}
+	data, err := sigsyaml.YAMLToJSONStrict(d.text)
+	if err != nil {
+		if data, err = sigsyaml.YAMLToJSON(d.text); err == nil {
+			f.keysTwice(d, d.tree())
+		}
+	}
+	// The decoder stops without a word after a first value in brackets, or one that is indented.
+	if start := content(d.text); err == nil && (d.text[start] == '{' || d.text[start] == '[' ||
+		start > 0 && d.text[start-1] != '\n') {
+		d.tree()
+		err = d.rest
+	}
+	switch {
+	case err != nil:
+		f.notYAML(d, err)
+	case !f.tooDeep(d, data):
+		f.add(Object{JSON: data, doc: d})
+	}
+}
+
+var yamlLine = regexp.MustCompile(`line (\d+)`)
+
+// notYAML reports an error of the parser, which counts the lines of the document, with the line of the file.
+func (f *File) notYAML(d *document, err error) {
+	text := strings.TrimPrefix(strings.TrimPrefix(err.Error(), "error converting YAML to JSON: "), "yaml: ")
+	line := 1
+	if m := yamlLine.FindStringSubmatchIndex(text); m != nil {
+		line, _ = strconv.Atoi(text[m[2]:m[3]]) // digits
+		line = max(1, min(line, lines(d.text)+1))
+		text = text[:m[2]] + strconv.Itoa(d.line+line) + text[m[3]:]
+	}
+	text = strings.Join(strings.Fields(text), " ")
+	switch {
+	case strings.Contains(text, "exceeded max depth"):
+		f.fail(d, line, tooDeep, MaxDepth)
+		return
+	case bytes.Contains(d.text, []byte("{{")) && template.Match(d.text):
+		text += "; this is a template: render it first, as helm template does"
+	case strings.Contains(text, "cannot start any token") && bytes.ContainsRune(d.text, '\t'):
+		text += "; a tab indents nothing in YAML, write spaces"
+	}
+	f.fail(d, line, "not YAML: %s", text)
+}
+
+var template = regexp.MustCompile(`\{\{-?\s*(\.[A-Z]|if |include |range |with )`)
+
+// header has the fields that tell a list from an object.
+type header struct {
+	APIVersion string          `json:"apiVersion"`
+	Kind       string          `json:"kind"`
+	Items      json.RawMessage `json:"items"`
+}
+
+// add adds an object, or the items of a list. Those of a typed list, such as a PodList, have their kind from it.
+func (f *File) add(o Object) {
+	var list header
+	var items []json.RawMessage
+	switch {
+	case string(o.JSON) == "null":
+		return
+	case o.JSON[0] == '[' && o.item == "" && json.Unmarshal(o.JSON, &items) == nil && len(items) > 0 &&
+		items[0][0] == '{':
+		for i, item := range items {
+			f.add(Object{JSON: item, doc: o.doc, item: fmt.Sprintf("[%d]", i)})
+		}
+		return
+	case !bytes.Contains(o.JSON, []byte(`"items"`)), kjson.UnmarshalCaseSensitivePreserveInts(o.JSON, &list) != nil,
+		list.Items == nil, list.Kind != "" && !strings.HasSuffix(list.Kind, "List"),
+		json.Unmarshal(list.Items, &items) != nil:
+		f.Objects = append(f.Objects, o)
+		return
+	}
+	for i, item := range items {
+		f.add(Object{JSON: list.typed(item), doc: o.doc, item: fmt.Sprintf("%s.items[%d]", o.item, i)})
+	}
+}
+
+// typed gives an item that has no kind or apiVersion those of its list.
+func (list *header) typed(item []byte) []byte {
+	kind := strings.TrimSuffix(list.Kind, "List")
+	var fields map[string]json.RawMessage
+	if kind == "" || json.Unmarshal(item, &fields) != nil || fields == nil {
+		return item
+	}
+	for _, field := range [][2]string{{"kind", kind}, {"apiVersion", list.APIVersion}} {
+		if has := string(fields[field[0]]); has == "" || has == `""` || has == "null" {
+			fields[field[0]], _ = json.Marshal(field[1]) // a string
+		}
+	}
+	item, _ = json.Marshal(fields) // it came from JSON
+	return item
+}

@@ -1,0 +1,95 @@
+package reader
+
+import (
+	"bytes"
+	"encoding/binary"
+	"unicode/utf16"
+	"unicode/utf8"
+)
+
+const byteOrderMark = "\ufeff"
+
+// Text returns a file in UTF-8, with line feeds at the ends of its lines. As in kubectl, a byte that is no character
+// becomes U+FFFD.
+func Text(data []byte) []byte {
+	var order binary.ByteOrder
+	switch {
+	case len(data) < 2:
+	case data[0] == 0xff && data[1] == 0xfe, data[0] != 0 && data[1] == 0:
+		order = binary.LittleEndian
+	case data[0] == 0xfe && data[1] == 0xff, data[0] == 0 && data[1] != 0:
+		order = binary.BigEndian
+	}
+	if order != nil {
+		units := make([]uint16, len(data)/2)
+		for i := range units {
+			units[i] = order.Uint16(data[2*i:])
+		}
+		data = []byte(string(utf16.Decode(units)))
+	}
+	if !utf8.Valid(data) {
+		data = bytes.ToValidUTF8(data, []byte(string(utf8.RuneError)))
+	}
+	// Files that were put together have a mark where each began.
+	for _, r := range [][2]string{{"\r\n", "\n"}, {"\r", "\n"}, {"\n" + byteOrderMark, "\n"}} {
+		if bytes.Contains(data, []byte(r[0])) {
+			data = bytes.ReplaceAll(data, []byte(r[0]), []byte(r[1]))
+		}
+	}
+	return bytes.TrimPrefix(data, []byte(byteOrderMark))
+}
+
+// split separates a file at its --- and ... lines. It leaves out documents without content, and the logs of containers
+// that kubectl cluster-info dump prints between the objects.
+func split(text []byte) []*document {
+	var out []*document
+	number, line, at := 1, 0, 0
+	begin, beginLine, inLogs := 0, 0, false
+	end := func(next, nextLine int) {
+		if !inLogs && content(text[begin:at]) >= 0 {
+			out = append(out, &document{number: number, line: beginLine, text: text[begin:at]})
+		}
+		if at > 0 && !inLogs {
+			number++
+		}
+		begin, beginLine = next, nextLine
+	}
+	for l := range bytes.Lines(text) {
+		switch {
+		case inLogs:
+			if bytes.Contains(l, []byte("==== END logs for container ")) { // a log need not end its last line
+				end(at+len(l), line+1)
+				inLogs = false
+			}
+		case bytes.HasPrefix(l, []byte("==== START logs for container ")):
+			end(at, line)
+			inLogs = true
+		case marker(l, "---"), marker(l, "..."):
+			end(at+len("---"), line) // what follows on the line belongs to the next document
+		case l[0] == '%' && content(text[begin:at]) < 0: // a directive
+			begin, beginLine = at+len(l), line+1
+		}
+		line, at = line+1, at+len(l)
+	}
+	end(at, line)
+	return out
+}
+
+func marker(line []byte, mark string) bool {
+	rest, ok := bytes.CutPrefix(line, []byte(mark))
+	return ok && (len(rest) == 0 || rest[0] == ' ' || rest[0] == '\t' || rest[0] == '\n')
+}
+
+// content returns where the first byte is that is neither blank nor in a comment, -1 if there is none.
+func content(text []byte) int {
+	at := 0
+	for l := range bytes.Lines(text) {
+		if rest := bytes.TrimLeft(l, " \t\n"); len(rest) > 0 && rest[0] != '#' {
+			return at + len(l) - len(rest)
+		}
+		at += len(l)
+	}
+	return -1
+}
+
+func lines(text []byte) int { return bytes.Count(text, []byte("\n")) }
