@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"towtank/internal/plain"
 	"towtank/scenarios/check"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -153,7 +154,7 @@ func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 		where += "--dirty "
 	}
 	end := End{File: file.Name, Backend: r.opts.Backend, Seed: opts.Seed,
-		Replay: fmt.Sprintf("towtank run %s--seed %d %s", where, opts.Seed, file.Name)}
+		Replay: fmt.Sprintf("towtank run %s--seed %d %s", where, opts.Seed, plain.Word(file.Name))}
 	if b := file.Backends(); len(b) > 0 && !slices.Contains(b, r.opts.Backend) {
 		end.Outcome, end.Why = Skip, "for "+strings.Join(b, " and ")+" only"
 		obs.End(end)

@@ -41,7 +41,7 @@ func worldOptions(o lang.Options, run Options) sim.Options {
 		LoadBalancerMode: o.LoadBalancerMode, NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs,
 		PodCIDRSize: o.PodCIDRSize, SecondNIC: o.NICs > 1, Functions: o.Functions, ServiceCIDRs: o.ServiceCIDRs,
 		Membership: o.Membership, MemberTimeout: o.MemberTimeout, MemberRejoin: o.MemberRejoin,
-		AuditEvery: o.AuditEvery, Dirty: o.Dirty,
+		AuditEvery: o.AuditEvery, Dirty: o.Dirty, NodePorts: o.NodePorts, OnLink: o.OnLink,
 		LogTo: run.LogTo, RestartAfterDeath: run.RestartAfterDeath, NewSwitch: run.NewSwitch,
 	}
 }

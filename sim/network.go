@@ -443,6 +443,11 @@ func (w *World) routes(ns *host.Netns) {
 	for _, name := range slices.Sorted(maps.Keys(w.nets)) {
 		w.routeTo(ns, w.nets[name], Uplink)
 	}
+	for _, p := range w.opts.OnLink {
+		if _, err := ns.Exec(ipCommand(p.Addr()) + " route replace " + p.String() + " dev " + Uplink); err != nil {
+			w.problem("onLink: " + err.Error())
+		}
+	}
 	w.subnets(ns)
 }
 

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -124,8 +125,10 @@ func addressOf(offset, k int, v6 bool) netip.Addr {
 }
 
 // AddNode adds the next node: its machine, its Node object, and its agent, which starts.
+// If the Node object is there already, the machine has the addresses and Pod networks that it names.
 func (w *World) AddNode(name string) (*Node, error) {
-	return w.addNode(name, netip.Addr{}, netip.Addr{})
+	given := w.givenNode(name)
+	return w.addNode(name, givenAddress(given, false), givenAddress(given, true))
 }
 
 func (w *World) addNode(name string, v4, v6 netip.Addr) (*Node, error) {
@@ -144,12 +147,13 @@ func (w *World) addNode(name string, v4, v6 netip.Addr) (*Node, error) {
 			n.v6 = addressOf(10, k, true)
 		}
 	}
+	given := w.givenNode(name)
 	for _, a := range n.addresses() {
 		cidr, err := PodCIDR(k, w.opts.PodCIDRSize, a.Is6())
 		if err != nil {
 			return nil, err
 		}
-		n.podCIDRs = append(n.podCIDRs, cidr)
+		n.podCIDRs = append(n.podCIDRs, cmp.Or(givenNetwork(given, a.Is6()), cidr))
 	}
 	n.ipam, n.networks = hostlocal.New(n.podCIDRs), map[string]*hostlocal.Store{}
 	n.tunnels = newTunnels(n)
@@ -162,7 +166,10 @@ func (w *World) addNode(name string, v4, v6 netip.Addr) (*Node, error) {
 	for _, f := range w.onNode[name] {
 		f(n)
 	}
-	if err := w.Kube.CreateNode(n.registration()); err != nil {
+	if slices.ContainsFunc(n.addresses(), w.opensSubnet) {
+		w.newSubnet()
+	}
+	if err := n.register(given); err != nil {
 		return nil, err
 	}
 	w.startAgent(n)

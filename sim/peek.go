@@ -21,6 +21,8 @@ const (
 type peeking struct {
 	via map[externalDst]netip.Addr // routes of externals as they were; invalid: none
 	log *schedule.Log
+	// joined are the namespaces of Pods that packets came to, if the peek began without them.
+	joined []*host.Netns
 }
 
 type externalDst struct {
@@ -32,6 +34,23 @@ type externalDst struct {
 // counters are afterwards as they were, and no client's next source port is another. Within f a probe
 // finds what an earlier one left. Nothing but probes may happen in f.
 func (w *World) Peek(f func(probe func(Flow) (Result, error))) error {
+	return w.peekAt(w.spaces(), func() {
+		f(func(fl Flow) (Result, error) {
+			if fl.SPort == 0 {
+				fl.SPort = w.nextPeekPort()
+			}
+			return w.Probe(fl)
+		})
+	})
+}
+
+func (w *World) nextPeekPort() uint16 {
+	w.peekPort = (w.peekPort + 1) % peekPorts
+	return peekPortFirst + uint16(w.peekPort)
+}
+
+// peekAt runs f, and undoes what its packets did to the switches and to these namespaces.
+func (w *World) peekAt(spaces []*host.Netns, f func()) error {
 	if w.peek != nil {
 		return fmt.Errorf("a peek inside a peek")
 	}
@@ -41,7 +60,6 @@ func (w *World) Peek(f func(probe func(Flow) (Result, error))) error {
 	w.peek = &peeking{via: map[externalDst]netip.Addr{}, log: w.log}
 	w.log = schedule.NewLog(epoch, nil)
 	ins := make([][2]int, len(w.nodeOrder))
-	spaces := w.spaces()
 	for _, ns := range spaces {
 		ns.Tick() // what was due before is no trace of ours
 	}
@@ -53,14 +71,8 @@ func (w *World) Peek(f func(probe func(Flow) (Result, error))) error {
 	for _, ns := range spaces {
 		ns.BeginPeek()
 	}
-	f(func(fl Flow) (Result, error) {
-		if fl.SPort == 0 {
-			w.peekPort = (w.peekPort + 1) % peekPorts
-			fl.SPort = peekPortFirst + uint16(w.peekPort)
-		}
-		return w.Probe(fl)
-	})
-	for _, ns := range spaces {
+	f()
+	for _, ns := range slices.Concat(spaces, w.peek.joined) {
 		ns.EndPeek()
 	}
 	for i, n := range w.nodeOrder {
@@ -81,15 +93,21 @@ func (w *World) Peek(f func(probe func(Flow) (Result, error))) error {
 
 // spaces returns every network namespace of the world, in a fixed order.
 func (w *World) spaces() []*host.Netns {
-	out := make([]*host.Netns, 0, len(w.nodeOrder)+len(w.extOrder)+w.kubelet.Len()+len(w.nets)+1)
+	out := w.machines()
+	for _, s := range w.kubelet.Sandboxes() {
+		out = append(out, s.Net)
+	}
+	return out
+}
+
+// machines returns the network namespaces that are not those of Pods, in a fixed order.
+func (w *World) machines() []*host.Netns {
+	out := make([]*host.Netns, 0, len(w.nodeOrder)+len(w.extOrder)+len(w.nets)+2)
 	for _, n := range w.nodeOrder {
 		out = append(out, n.ns)
 	}
 	for _, x := range w.extOrder {
 		out = append(out, x.ns)
-	}
-	for _, s := range w.kubelet.Sandboxes() {
-		out = append(out, s.Net)
 	}
 	for _, name := range slices.Sorted(maps.Keys(w.nets)) {
 		out = append(out, w.nets[name].ns)

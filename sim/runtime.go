@@ -13,6 +13,7 @@ import (
 	"towtank/sim/host"
 	"towtank/sim/kube"
 	"towtank/sim/kubelet"
+	"towtank/sim/packet"
 )
 
 // sandbox is a container with its simulated network.
@@ -33,7 +34,7 @@ func (w *World) wakeKubelet() {
 	w.queue.Post("kubelet", "pods", func() {
 		w.kubeletWoken = false
 		keys := w.changedPods
-		w.changedPods = nil
+		w.changedPods, w.isChanged = nil, map[string]bool{}
 		for _, k := range keys {
 			w.kubelet.Look(k)
 		}
@@ -69,11 +70,17 @@ func (c containers) Serve(node, pod string, ports []kube.PodPort) {
 	if pod == "" {
 		n.listen()
 	}
+	// An agent's Pod declares the tunnel's port, and no process listens there.
+	n.ns.Listen(packet.ProtoUDP, n.tunnels.port(), n.tunnels.receive)
 }
 
 func (c containers) Make(s *sandbox, ports []kube.PodPort) {
 	s.Net = host.New(host.Config{
-		Name: s.ID, Now: c.w.queue.Now, Queue: c.w.packets, Delivered: c.w.traffic.delivered, Seen: c.w.seen(s.Pod),
+		Name: s.ID, Now: c.w.queue.Now, Queue: c.w.packets, Seen: c.w.seen(s.Pod),
+		Delivered: func(p *packet.Packet) {
+			c.w.joinPeek(s.Net)
+			c.w.traffic.delivered(p)
+		},
 	})
 	s.Net.SetTracer(c.w.tracerFor(), s.Pod)
 	c.serve(s.Net, s.Pod, ports)

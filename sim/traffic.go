@@ -106,6 +106,7 @@ type flight struct {
 	// What leaves from then on is the answer.
 	delivered        bool
 	seenSrc, seenDst netip.Addr
+	at               netip.AddrPort // the same socket, unless what came there was a refusal
 	// answered is set once the answer is back: what leaves now (the last ACK of a handshake) counts no more.
 	answered bool
 	// src is the client's own address, dialled the one that it sends to.
@@ -141,6 +142,9 @@ func (t *traffic) delivered(p *packet.Packet) {
 		return
 	}
 	f.delivered, f.seenSrc, f.seenDst = true, p.Src, p.Dst
+	if !refusal(p) {
+		f.at = netip.AddrPortFrom(p.Dst, p.DstPort)
+	}
 }
 
 // refusal reports whether a packet says that another one was refused.
@@ -211,6 +215,7 @@ type Conn struct {
 	open    bool
 	closeFn func() bool // closes the socket, false if it is gone already
 	last    Result
+	at      netip.AddrPort // where the last packet came to
 	answer  *packet.Packet
 	seq     uint32
 	// established is set once the other end has accepted a TCP connection.
@@ -342,7 +347,7 @@ func (c *Conn) exchange(p *packet.Packet) {
 	fl, err := c.send(p, &r)
 	r.SPort = c.sport
 	c.judge(&r, fl, err)
-	c.last = r
+	c.last, c.at = r, fl.at
 	t.w.log.Add(t.w.queue.Now(), "packet", c.flow.From.Name,
 		fmt.Sprintf("%s %s:%d %s backend=%s source=%s", packet.ProtoName(c.flow.Proto), c.flow.To, c.flow.Port,
 			r.Verdict,

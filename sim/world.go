@@ -45,10 +45,12 @@ type Options struct {
 	LoadBalancerMode     string
 	NodePortAddresses    []netip.Prefix
 	ExceptCIDRs          []netip.Prefix
-	PodCIDRSize          int // IPv4; IPv6 is always /64
+	OnLink               []netip.Prefix // networks on the nodes' link, besides their subnets
+	PodCIDRSize          int            // IPv4; IPv6 is always /64
 	SecondNIC            bool
 	Functions            int // virtual functions of a card, see Function
 	ServiceCIDRs         []netip.Prefix
+	NodePorts            [2]uint16 // the first and the last that a Service may ask for
 	Membership           string
 	MemberTimeout        time.Duration
 	MemberRejoin         time.Duration
@@ -139,6 +141,7 @@ type World struct {
 	BeforeTold  func(n *Node, ev any)
 	problems    []string                 // what went wrong inside the model itself
 	changedPods []string                 // Pods that the kubelet is to look at, in the order in which they changed
+	isChanged   map[string]bool          // the same Pods
 	onNode      map[string][]func(*Node) // by node: what to do once it exists
 	peek        *peeking                 // of the Peek in progress
 	peekPort    int                      // the last source port of a probe within a Peek, counted from peekPortFirst
@@ -150,7 +153,7 @@ func New(opts Options) (*World, error) {
 	opts.defaults()
 	w := &World{
 		opts: opts, nodes: map[string]*Node{}, externals: map[string]*External{}, nets: map[string]*network{},
-		namespaces: map[string]*host.Netns{}, onNode: map[string][]func(*Node){},
+		namespaces: map[string]*host.Netns{}, onNode: map[string][]func(*Node){}, isChanged: map[string]bool{},
 		chance: schedule.NewChance(opts.Seed), agentLog: logr.Discard(),
 	}
 	w.queue = schedule.NewQueue(epoch, w.chance.Order)
@@ -167,6 +170,7 @@ func New(opts Options) (*World, error) {
 	var err error
 	w.Kube, err = kube.New(kube.Config{
 		Now: w.queue.Now, IPv4: opts.V4, IPv6: opts.V6, ServiceCIDRs: opts.ServiceCIDRs, Wake: w.pump,
+		NodePorts: opts.NodePorts,
 	})
 	if err != nil {
 		return nil, err
@@ -324,7 +328,8 @@ func (w *World) observe(e kube.Event) {
 
 // podChanged notes a Pod for the kubelet to look at.
 func (w *World) podChanged(key string) {
-	if !slices.Contains(w.changedPods, key) {
+	if !w.isChanged[key] {
+		w.isChanged[key] = true
 		w.changedPods = append(w.changedPods, key)
 	}
 }

@@ -63,7 +63,7 @@ func (e *expander) count(lines []Line, depth int) int {
 			e.errors.add(e.file.Name, l.Number, "for %s: found %d values, allowed 1 to %d", l.Loop.Var, l.Loop.size(),
 				MaxSteps)
 		case l.Loop != nil:
-			n += l.Loop.size() * e.count(l.Loop.Body, depth+1)
+			n += l.Loop.size() * max(1, e.count(l.Loop.Body, depth+1)) // a round of nothing takes its time, too
 			if n > MaxSteps {
 				e.errors.add(e.file.Name, l.Number, "for %s: with this loop the file has %d steps, allowed are %d",
 					l.Loop.Var, n, MaxSteps)

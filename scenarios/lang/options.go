@@ -27,6 +27,8 @@ type Options struct {
 	NodePortAddresses []netip.Prefix
 	// ExceptCIDRs are destinations that Pods reach with their node's address, whatever their Egress.
 	ExceptCIDRs []netip.Prefix
+	// OnLink are networks whose addresses all machines look for on the nodes' link, besides its own subnet.
+	OnLink []netip.Prefix
 	// PodCIDRSize is the length of the nodes' IPv4 Pod networks, 24 to 30.
 	PodCIDRSize int
 	// NICs is how many network cards a node has: 1, or 2 of which nobody uses eth1.
@@ -35,6 +37,8 @@ type Options struct {
 	Functions int
 	// ServiceCIDRs has one network of each family.
 	ServiceCIDRs []netip.Prefix
+	// NodePorts are the first and the last node port that a Service may ask for; zero: 30000 to 32767.
+	NodePorts [2]uint16
 	// Membership is local or egressgroup.
 	Membership string
 	// MemberTimeout is how long an agent may be away before its node is taken for dead, MemberRejoin how often dead ones
@@ -88,8 +92,11 @@ func (o *Options) parts() []part {
 		choice("loadBalancerMode", &o.LoadBalancerMode, "nat", "dsr"),
 		networks("nodePortAddresses", "CIDR,…", &o.NodePortAddresses),
 		networks("exceptCIDRs", "CIDR,…", &o.ExceptCIDRs),
+		networks("onLink", "CIDR,…", &o.OnLink),
 		number("podCIDRSize", &o.PodCIDRSize, 24, 30),
 		services,
+		field("nodePortRange", "30000-32767", &o.NodePorts, parsePortRange,
+			func(r [2]uint16) string { return fmt.Sprintf("%d-%d", r[0], r[1]) }),
 		number("nics", &o.NICs, 1, 2),
 		number("functions", &o.Functions, 0, 7),
 		choice("membership", &o.Membership, "local", "egressgroup"),
@@ -99,6 +106,16 @@ func (o *Options) parts() []part {
 		either("dirty", &o.Dirty, true, "true", "false"),
 		field("openvswitch", "3.3", &o.OpenVSwitch, parseVersion, itself),
 	}
+}
+
+// parsePortRange reads FIRST-LAST.
+func parsePortRange(w string) ([2]uint16, error) {
+	a, b, _ := strings.Cut(w, "-")
+	first, err := parsePort(a)
+	if last, wrong := parsePort(b); err == nil && wrong == nil && first <= last {
+		return [2]uint16{first, last}, nil
+	}
+	return [2]uint16{}, fmt.Errorf("found %q, allowed: FIRST-LAST, such as 30000-32767", w)
 }
 
 // parseVersion reads MAJOR.MINOR.

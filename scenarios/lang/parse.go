@@ -3,7 +3,6 @@ package lang
 import (
 	"bytes"
 	"fmt"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -12,6 +11,8 @@ import (
 	"unicode/utf8"
 
 	"golang.org/x/tools/txtar"
+
+	"towtank/internal/reader"
 )
 
 // Parse reads a scenario file, and finds all mistakes that can be found without running it. name is for errors. The
@@ -56,7 +57,7 @@ func FilesIn(dir string) func(name string) ([]byte, error) {
 		if !filepath.IsAbs(path) {
 			path = filepath.Join(dir, path)
 		}
-		return os.ReadFile(path)
+		return reader.ReadFile(path)
 	}
 }
 
@@ -114,6 +115,11 @@ func (p *parser) block(loop *Loop, opened int, vars ...string) []Line {
 			continue
 		}
 		line := p.parseLine(number, text, vars)
+		if line.Loop != nil && len(vars) >= MaxLoopDepth {
+			p.failf(number, "for: loops nest at most %d deep", MaxLoopDepth)
+			p.next, p.ended = len(p.lines), true
+			break
+		}
 		if line.Loop != nil {
 			line.Loop.Body = p.block(line.Loop, number, append(slices.Clip(vars), line.Loop.Var)...)
 		}

@@ -28,7 +28,15 @@ func (s Nodes) String() string { return text(s) }
 func (s Nodes) syntax(x *syntax) Step {
 	x.command("nodes",
 		"the k-th node has 172.18.0.(10+k), fd00:18::(10+k) and the Pod networks 10.10.k.0/24, fd00:10:k::/64")
-	many(x, &s.Names, "", func(v *string) part { return hostName("NAME", "", v) })
+	many(x, &s.Names, "", func(v *string) part {
+		// A cluster can have a node called controller. Where only a node's name may stand, that one is owner/IP.
+		return word("NAME", "", v, func(w string) error {
+			if slices.Contains(reservedNames, w) {
+				return nil
+			}
+			return checkHostName(w)
+		})
+	})
 	x.refuse(len(s.Names) > MaxNodes,
 		"found %d nodes, allowed: at most %d, the addresses that the plan has for nodes", len(s.Names), MaxNodes)
 	return s

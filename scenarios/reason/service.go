@@ -95,7 +95,7 @@ func (c *Cluster) service(svc *corev1.Service, port *corev1.ServicePort, x Conne
 	}
 	ready := c.ready(svc, port, x.To.Addr().Is6())
 	if len(ready) == 0 {
-		return fmt.Sprintf("%s has no ready endpoint: %s", what, c.withoutEndpoint(svc, port))
+		return fmt.Sprintf("%s has no ready endpoint: %s", what, c.WithoutEndpoint(svc, port))
 	}
 	if x.Answered {
 		return c.whyNotBackend(svc, x.Wanted)
@@ -111,8 +111,11 @@ func (c *Cluster) service(svc *corev1.Service, port *corev1.ServicePort, x Conne
 	}
 	if policy != "" && x.Node != "" && !slices.Contains(ready, x.Node) {
 		slices.Sort(ready)
+		if ready = slices.Compact(ready); len(ready) > 5 {
+			ready = append(ready[:4], fmt.Sprintf("and %d more", len(ready)-4))
+		}
 		return fmt.Sprintf("%s has %s: Local, and %s has no endpoint of its own; the endpoints are on %s",
-			what, policy, x.Node, strings.Join(slices.Compact(ready), ", "))
+			what, policy, x.Node, strings.Join(ready, ", "))
 	}
 	return ""
 }
@@ -181,8 +184,8 @@ func deref[T any](p *T) (v T) {
 	return v
 }
 
-// withoutEndpoint says why a Service port has no endpoint that is ready.
-func (c *Cluster) withoutEndpoint(svc *corev1.Service, port *corev1.ServicePort) string {
+// WithoutEndpoint says why a Service port has no endpoint that is ready.
+func (c *Cluster) WithoutEndpoint(svc *corev1.Service, port *corev1.ServicePort) string {
 	if len(svc.Spec.Selector) == 0 {
 		return "it has no selector, and no EndpointSlice has a ready endpoint for this port"
 	}
@@ -233,12 +236,17 @@ func (c *Cluster) withoutEndpoint(svc *corev1.Service, port *corev1.ServicePort)
 // otherwise.
 func closest[T metav1.Object](selector map[string]string, objects []T) string {
 	best, text := 1<<10, ""
+	seen := map[[2]string]bool{} // of objects with the same label the first is named
 	for _, o := range objects {
 		// determinism:ignore the smallest distance wins, of equal ones the smallest text
-		for key, want := range selector {
-			for k, v := range o.GetLabels() { //determinism:ignore the same
+		for k, v := range o.GetLabels() {
+			if seen[[2]string{k, v}] {
+				continue
+			}
+			seen[[2]string{k, v}] = true
+			for key, want := range selector { //determinism:ignore the same
 				d := spelling.Distance(key+"="+want, k+"="+v)
-				if k != key && d > 3 {
+				if k != key && d > 3 || d > best {
 					continue
 				}
 				if t := fmt.Sprintf("; %s has %s=%s", name(o), k, v); d < best || d == best && t < text {
@@ -252,11 +260,9 @@ func closest[T metav1.Object](selector map[string]string, objects []T) string {
 
 func containerPorts(pod *corev1.Pod) string {
 	var out []string
-	for _, c := range pod.Spec.Containers {
-		for _, p := range c.Ports {
-			if p.Name != "" {
-				out = append(out, p.Name)
-			}
+	for _, p := range kube.ServedPorts(pod) {
+		if p.Name != "" {
+			out = append(out, p.Name)
 		}
 	}
 	if len(out) == 0 {
@@ -274,9 +280,13 @@ func (c *Cluster) Unready(pod *corev1.Pod) string {
 		return "has ended"
 	case pod.Spec.NodeName == "" && len(pod.Spec.SchedulingGates) > 0:
 		return "waits for a node"
+	case pod.Spec.NodeName == "" && obstacles(pod) != "":
+		return "is on no node: " + obstacles(pod)
 	case pod.Spec.NodeName == "" && len(pod.Spec.NodeSelector) > 0:
 		return fmt.Sprintf("is on no node: none that is ready has the label %s of its nodeSelector",
 			labels.FormatLabels(pod.Spec.NodeSelector))
+	case pod.Spec.NodeName == "" && pod.Spec.Affinity != nil && pod.Spec.Affinity.NodeAffinity != nil:
+		return "is on no node: none that is ready fits its nodeAffinity"
 	case pod.Spec.NodeName == "":
 		return "is on no node"
 	case pod.Status.PodIP == "":
@@ -292,6 +302,16 @@ func (c *Cluster) Unready(pod *corev1.Pod) string {
 		}
 	}
 	return "is not ready"
+}
+
+// obstacles returns what the scheduler found on the nodes that a Pod selects, "" if it selects none.
+func obstacles(pod *corev1.Pod) string {
+	for _, c := range pod.Status.Conditions {
+		if c.Type == corev1.PodScheduled {
+			return c.Message
+		}
+	}
+	return ""
 }
 
 // lastWarning returns what was last reported about an object, as the end of a sentence.

@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/plain"
 	"towtank/sim/kube"
 )
 
@@ -76,7 +77,7 @@ func Objects(kind kube.Kind, list []runtime.Object) string {
 		fmt.Fprint(w, m.GetName())
 		if known {
 			for _, cell := range c.row(o) {
-				text := fmt.Sprint(cell)
+				text := plain.Line(fmt.Sprint(cell))
 				if text == "" {
 					text = "<none>"
 				}
@@ -101,7 +102,7 @@ func Events(list []kube.RecordedEvent) string {
 		e := &list[i]
 		object := strings.ToLower(string(e.Kind)) + "/" + kube.Key(e.Kind, e.Namespace, e.Name)
 		fmt.Fprintf(w, "%s\t%d\t%s\t%s\t%s\t%s\t%s\n", e.Last.Format(time.TimeOnly), e.Count, e.Type, e.Reason, object,
-			e.Source, e.Message)
+			e.Source, plain.Line(e.Message))
 	}
 	w.Flush()
 	return b.String()

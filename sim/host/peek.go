@@ -10,6 +10,9 @@ type peek struct {
 // BeginPeek begins to record what packets change: connections, neighbours, and TCP sessions of listeners.
 func (n *Netns) BeginPeek() { n.peek = &peek{} }
 
+// Peeking reports whether a peek has begun and not ended.
+func (n *Netns) Peeking() bool { return n.peek != nil }
+
 // EndPeek undoes what packets have changed since BeginPeek. In between no time may pass, and nothing but packets may
 // change the namespace.
 func (n *Netns) EndPeek() {

@@ -44,8 +44,11 @@ type index struct {
 	owned map[types.UID]map[ownedKey]struct{}
 	// siblings counts the Pods on each node by the UID of their controller.
 	siblings map[types.UID]map[string]int
-	// daemonSets has all DaemonSets, unbound the Pods without a node.
-	daemonSets, unbound set
+	// daemonSets has all DaemonSets, unbound the Pods without a node, affine those with a required podAffinity or
+	// podAntiAffinity.
+	daemonSets, unbound, affine set
+	// resting has the workloads that have all their Pods and no others, by UID.
+	resting map[types.UID]*rest
 }
 
 type ownedKey struct {
@@ -58,7 +61,7 @@ func newIndex() index {
 		podsByLabel: make(sets), podsByNode: make(sets), servicesByLabel: make(sets), slicesByService: make(sets),
 		owned: make(map[types.UID]map[ownedKey]struct{}), siblings: make(map[types.UID]map[string]int),
 		daemonSets: make(set),
-		unbound:    make(set),
+		unbound:    make(set), affine: make(set), resting: make(map[types.UID]*rest),
 	}
 }
 
@@ -128,6 +131,9 @@ func (c *Cluster) indexed(kind Kind, typ EventType, key string, old, o object) {
 	case KindDeployment, KindReplicaSet, KindStatefulSet, KindDaemonSet:
 		if !gone {
 			c.dirty.workloads[ownedKey{kind, key}] = struct{}{}
+		}
+		if gone {
+			delete(c.index.resting, o.GetUID())
 		}
 		if kind == KindDaemonSet {
 			c.index.daemonSets[key] = struct{}{}
@@ -204,9 +210,17 @@ func (c *Cluster) indexPod(key string, old, pod *corev1.Pod, gone bool) {
 			c.countSibling(old, -1)
 		}
 	}
+	c.countReady(old, pod, gone)
 	delete(c.index.unbound, key)
+	delete(c.index.affine, key)
+	if len(c.index.unbound) > 0 && (gone || old == nil || ended(pod) || !maps.Equal(old.Labels, pod.Labels)) {
+		c.dirty.schedule = true // one that waits may fit now
+	}
 	if gone {
 		return
+	}
+	if near, far := requiredTerms(&pod.Spec); len(near)+len(far) > 0 {
+		c.index.affine[key] = struct{}{}
 	}
 	eachLabel(pod.Namespace, pod.Labels, func(p string) { c.index.podsByLabel.add(p, key) })
 	if pod.Spec.NodeName != "" {

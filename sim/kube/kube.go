@@ -33,6 +33,8 @@ type Config struct {
 	// ServiceCIDRs are the networks of cluster IPs, at most one of each family; empty: 10.96.0.0/16
 	// and fd00:96::/112.
 	ServiceCIDRs []netip.Prefix
+	// NodePorts are the first and the last node port that a Service may ask for; zero: 30000 to 32767.
+	NodePorts [2]uint16
 	// Wake, if set, is called when an event was queued on a stream.
 	Wake func()
 }
@@ -77,6 +79,13 @@ func New(cfg Config) (*Cluster, error) {
 		nodePorts: newPortPool(30000, 32767), givenIP: make(map[string]bool),
 		index: newIndex(), dirty: newDirty(), watchers: make(map[Kind][]*Stream),
 		gates: make(map[string]map[Kind]*gate), eventAt: make(map[recordedKey]int),
+	}
+	if r := cfg.NodePorts; r != [2]uint16{} {
+		first := c.nodePorts.from
+		// Ports that nobody asks for are the same as in other clusters, and none of those that nodes use themselves.
+		if c.nodePorts = newPortPool(int32(r[0]), int32(r[1])); c.nodePorts.contains(first) {
+			c.nodePorts.last = first - 1
+		}
 	}
 	for _, k := range kinds {
 		c.tables[k.kind] = &table{info: k, objects: make(map[string]object)}

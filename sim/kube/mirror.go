@@ -107,7 +107,7 @@ func (c *Cluster) SetEndpoints(namespace, service string, endpoints []SliceEndpo
 	ports := []discoveryv1.EndpointPort{}
 	for i := range svc.Spec.Ports {
 		sp := &svc.Spec.Ports[i]
-		number, ok := targetPort(sp, &corev1.Pod{})
+		number, ok := targetPort(sp, namedPorts(&corev1.Pod{}))
 		if !ok {
 			return fmt.Errorf("endpoints of Service %s/%s: spec.ports[%d].targetPort: found the name %q, allowed: a number",
 				namespace, service, i, sp.TargetPort.StrVal)

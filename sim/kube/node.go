@@ -27,6 +27,7 @@ func (c *Cluster) CreateNode(n NodeConfig) error {
 	defer c.done()
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: n.Name, Labels: map[string]string{
 		corev1.LabelHostname: n.Name, corev1.LabelOSStable: "linux", corev1.LabelArchStable: "amd64",
+		"beta.kubernetes.io/os": "linux", "beta.kubernetes.io/arch": "amd64",
 	}}}
 	maps.Copy(node.Labels, n.Labels)
 	for i, p := range n.PodCIDRs {

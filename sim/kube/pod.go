@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
+	"slices"
 	"towtank/sim/packet"
 
 	corev1 "k8s.io/api/core/v1"
@@ -150,7 +151,7 @@ func setPodCondition(p *corev1.Pod, typ corev1.PodConditionType, status bool, no
 	for i := range p.Status.Conditions {
 		if cond := &p.Status.Conditions[i]; cond.Type == typ {
 			if cond.Status != s {
-				cond.Status, cond.Reason, cond.LastTransitionTime = s, "", now
+				cond.Status, cond.Reason, cond.Message, cond.LastTransitionTime = s, "", "", now
 			}
 			return
 		}
@@ -162,6 +163,7 @@ func setPodCondition(p *corev1.Pod, typ corev1.PodConditionType, status bool, no
 // ServedPorts returns the ports that a Pod's containers and sidecars declare, each once, in their order.
 func ServedPorts(pod *corev1.Pod) []PodPort {
 	var out []PodPort
+	seen := map[PodPort]bool{}
 	add := func(containers []corev1.Container, sidecars bool) {
 		for i := range containers {
 			if sidecars && ptr.Deref(containers[i].RestartPolicy, "") != corev1.ContainerRestartPolicyAlways {
@@ -172,7 +174,9 @@ func ServedPorts(pod *corev1.Pod) []PodPort {
 				if protocol == "" {
 					protocol = corev1.ProtocolTCP
 				}
-				out = appendMissing(out, PodPort{p.Name, uint16(p.ContainerPort), protocol})
+				if port := (PodPort{p.Name, uint16(p.ContainerPort), protocol}); !seen[port] {
+					out, seen[port] = append(out, port), true
+				}
 			}
 		}
 	}
@@ -183,19 +187,29 @@ func ServedPorts(pod *corev1.Pod) []PodPort {
 
 // targetPort returns the port of a Pod to which a port of a Service leads. It returns false if the Service names a port
 // that the Pod does not have.
-func targetPort(sp *corev1.ServicePort, pod *corev1.Pod) (int32, bool) {
+func targetPort(sp *corev1.ServicePort, named func() map[PodPort]uint16) (int32, bool) {
 	if sp.TargetPort.Type == intstr.Int {
 		if sp.TargetPort.IntVal == 0 {
 			return sp.Port, true
 		}
 		return sp.TargetPort.IntVal, true
 	}
-	for _, p := range ServedPorts(pod) {
-		if p.Name == sp.TargetPort.StrVal && p.Protocol == sp.Protocol {
-			return int32(p.Port), true
+	port, ok := named()[PodPort{Name: sp.TargetPort.StrVal, Protocol: sp.Protocol}]
+	return int32(port), ok
+}
+
+// namedPorts returns a function that gives the ports of a Pod by name and protocol. It finds them when first called.
+func namedPorts(pod *corev1.Pod) func() map[PodPort]uint16 {
+	var byName map[PodPort]uint16
+	return func() map[PodPort]uint16 {
+		if byName == nil {
+			byName = map[PodPort]uint16{}
+			for _, p := range slices.Backward(ServedPorts(pod)) {
+				byName[PodPort{Name: p.Name, Protocol: p.Protocol}] = p.Port
+			}
 		}
+		return byName
 	}
-	return 0, false
 }
 
 // defaultPod fills in those defaults of the API server that matter here.

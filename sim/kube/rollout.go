@@ -244,11 +244,18 @@ func admitDaemonSetStrategy(p *problems, u *appsv1.DaemonSetUpdateStrategy) {
 	r.MaxUnavailable, r.MaxSurge = ptr.To(ptr.Deref(r.MaxUnavailable, intstr.FromInt32(1))),
 		ptr.To(ptr.Deref(r.MaxSurge, intstr.FromInt32(0)))
 	validShare(p, "spec.updateStrategy.rollingUpdate.maxUnavailable", r.MaxUnavailable, true)
-	switch {
-	case !isZero(r.MaxSurge):
-		p.textf("spec.updateStrategy.rollingUpdate.maxSurge", "is not modelled: found %s, allowed: 0", r.MaxSurge)
-	case isZero(r.MaxUnavailable):
+	validShare(p, "spec.updateStrategy.rollingUpdate.maxSurge", r.MaxSurge, true)
+	if isZero(r.MaxSurge) && isZero(r.MaxUnavailable) {
 		p.textf("spec.updateStrategy.rollingUpdate.maxUnavailable", "may not be 0 when maxSurge is 0")
+	}
+}
+
+// refuseSurge refuses a new template of a DaemonSet whose Pods would be replaced with a surge.
+func refuseSurge(p *problems, old, set *appsv1.DaemonSet) {
+	if u := set.Spec.UpdateStrategy; u.Type == appsv1.RollingUpdateDaemonSetStrategyType &&
+		!isZero(u.RollingUpdate.MaxSurge) && templateHash(&old.Spec.Template) != templateHash(&set.Spec.Template) {
+		p.textf("spec.updateStrategy.rollingUpdate.maxSurge", "is not modelled: found %s, allowed with a new template: 0",
+			u.RollingUpdate.MaxSurge)
 	}
 }
 

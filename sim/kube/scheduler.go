@@ -13,26 +13,65 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// schedulePods puts every Pod without a node, and without schedulingGates, on a ready one that the Pod selects. Of
-// these it takes the node with the fewest Pods of the same controller, then the one with the fewest Pods, then the
+// schedulePods puts every Pod without a node, and without schedulingGates, on a ready one that nothing keeps it from.
+// Of these it takes the node with the fewest Pods of the same controller, then the one with the fewest Pods, then the
 // oldest.
 func (c *Cluster) schedulePods() {
+	var waiting []*corev1.Pod
+	for _, key := range c.index.unbound.sorted() {
+		if pod, ok := get[*corev1.Pod](c, KindPod, key); ok && pod.DeletionTimestamp == nil &&
+			len(pod.Spec.SchedulingGates) == 0 {
+			waiting = append(waiting, pod)
+		}
+	}
+	if len(waiting) == 0 {
+		return
+	}
 	var nodes []*corev1.Node
 	for _, key := range c.tables[KindNode].keys() {
 		if node, ok := get[*corev1.Node](c, KindNode, key); ok {
 			nodes = append(nodes, node)
 		}
 	}
-	for _, key := range c.index.unbound.sorted() {
-		pod, ok := get[*corev1.Pod](c, KindPod, key)
-		if !ok || pod.DeletionTimestamp != nil || len(pod.Spec.SchedulingGates) > 0 {
-			continue
+	affinities := c.newAffinities()
+	// A Pod may have to wait for the one that it wants to be near.
+	for before := 0; before != len(waiting); {
+		before = len(waiting)
+		waiting = slices.DeleteFunc(waiting, func(pod *corev1.Pod) bool {
+			node := c.nodeFor(pod, nodes, c.obstacles(pod, affinities))
+			if node != "" {
+				c.bind(pod.Namespace+"/"+pod.Name, node)
+				affinities.place(pod, node)
+			}
+			return node != ""
+		})
+	}
+	for _, pod := range waiting {
+		c.unschedulable(pod, nodes, affinities)
+	}
+}
+
+// notSelected is the obstacle of a node that is not ready, or not the one that a Pod asks for.
+const notSelected = "not selected"
+
+// obstacles returns a function that says what a node has that keeps a Pod from it, "" if it has nothing.
+func (c *Cluster) obstacles(pod *corev1.Pod, a *affinities) func(*corev1.Node) string {
+	ports, byAffinity := hostPorts(&pod.Spec), a.against(pod)
+	cordon := &corev1.Taint{Key: corev1.TaintNodeUnschedulable, Effect: corev1.TaintEffectNoSchedule}
+	return func(node *corev1.Node) string {
+		if !nodeReady(node) || !selectsNode(&pod.Spec, node) {
+			return notSelected
 		}
-		if node := c.nodeFor(pod, nodes); node != "" {
-			c.bind(key, node)
-		} else {
-			c.unschedulable(pod, len(nodes))
+		if node.Spec.Unschedulable && !tolerates(pod.Spec.Tolerations, cordon) {
+			return "a cordon (spec.unschedulable)"
 		}
+		if taint := untolerated(pod.Spec.Tolerations, node, false); taint != nil {
+			return "the taint " + taint.Key + ", which is not in its tolerations"
+		}
+		if port := c.takenPort(ports, node.Name); port != 0 {
+			return fmt.Sprint("another Pod at its hostPort ", port)
+		}
+		return byAffinity(node)
 	}
 }
 
@@ -46,27 +85,40 @@ func (c *Cluster) bind(key, node string) {
 }
 
 // unschedulable reports that no node fits a Pod, once, in its condition and as an Event.
-func (c *Cluster) unschedulable(pod *corev1.Pod, nodes int) {
+func (c *Cluster) unschedulable(pod *corev1.Pod, nodes []*corev1.Node, a *affinities) {
 	for i := range pod.Status.Conditions {
 		if pod.Status.Conditions[i].Type == corev1.PodScheduled {
 			return
 		}
 	}
+	var found []string
+	obstacle := c.obstacles(pod, a)
+	for _, node := range nodes {
+		if why := obstacle(node); why != notSelected {
+			found = appendMissing(found, why)
+		}
+	}
+	message := ""
+	if len(found) > 0 {
+		message = "those that it selects have " + strings.Join(found, ", or ")
+	}
 	key := pod.Namespace + "/" + pod.Name
 	// The Pod was just read.
 	_ = change(c, KindPod, key, func(p *corev1.Pod) {
 		setPodCondition(p, corev1.PodScheduled, false, c.now())
-		p.Status.Conditions[len(p.Status.Conditions)-1].Reason = corev1.PodReasonUnschedulable
+		last := &p.Status.Conditions[len(p.Status.Conditions)-1]
+		last.Reason, last.Message = corev1.PodReasonUnschedulable, message
 	})
 	c.record(RecordedEvent{
 		Kind: KindPod, Namespace: pod.Namespace, Name: pod.Name, Type: corev1.EventTypeWarning,
-		Reason:  "FailedScheduling",
-		Source:  "scheduler",
-		Message: fmt.Sprintf("0/%d nodes are available: none is ready and selected by the Pod", nodes),
+		Reason: "FailedScheduling",
+		Source: "scheduler",
+		Message: fmt.Sprintf("0/%d nodes are available: %s", len(nodes),
+			cmp.Or(message, "none is ready and selected by the Pod")),
 	})
 }
 
-func (c *Cluster) nodeFor(pod *corev1.Pod, nodes []*corev1.Node) string {
+func (c *Cluster) nodeFor(pod *corev1.Pod, nodes []*corev1.Node, obstacle func(*corev1.Node) string) string {
 	type candidate struct {
 		name         string
 		siblings     int
@@ -79,7 +131,7 @@ func (c *Cluster) nodeFor(pod *corev1.Pod, nodes []*corev1.Node) string {
 	}
 	var best *candidate
 	for _, node := range nodes {
-		if node.Spec.Unschedulable || !nodeReady(node) || !selectsNode(&pod.Spec, node) {
+		if obstacle(node) != "" {
 			continue
 		}
 		n := &candidate{node.Name, siblings[node.Name], len(c.index.podsByNode[node.Name]), string(node.UID)}
@@ -141,14 +193,6 @@ func nodeReady(node *corev1.Node) bool {
 // notModelled names the fields of a Pod's spec that a real scheduler obeys and this one ignores.
 func notModelled(spec *corev1.PodSpec) []string {
 	var out []string
-	if a := spec.Affinity; a != nil {
-		if a.PodAffinity != nil && len(a.PodAffinity.RequiredDuringSchedulingIgnoredDuringExecution) > 0 {
-			out = append(out, "podAffinity")
-		}
-		if a.PodAntiAffinity != nil && len(a.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution) > 0 {
-			out = append(out, "podAntiAffinity")
-		}
-	}
 	if len(spec.TopologySpreadConstraints) > 0 {
 		out = append(out, "topologySpreadConstraints")
 	}

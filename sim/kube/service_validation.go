@@ -208,6 +208,9 @@ func (c *Cluster) validateClusterIPs(old, s *corev1.Service, p *problems) {
 
 func (c *Cluster) validatePorts(old, s *corev1.Service, p *problems) {
 	headless := s.Spec.ClusterIP == corev1.ClusterIPNone
+	if tooManyPorts(p, "spec.ports", len(s.Spec.Ports)) {
+		return
+	}
 	if len(s.Spec.Ports) == 0 && !headless && s.Spec.Type != corev1.ServiceTypeExternalName {
 		p.textf("spec.ports", "is required: found no port")
 	}

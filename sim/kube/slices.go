@@ -157,10 +157,10 @@ func (c *Cluster) zoneOf(node string) *string {
 // endpointPorts returns the ports of a Pod that serve the ports of a Service. A named target port that the Pod does not
 // have is left out.
 func endpointPorts(svc *corev1.Service, pod *corev1.Pod) []discoveryv1.EndpointPort {
-	ports := []discoveryv1.EndpointPort{}
+	ports, named := []discoveryv1.EndpointPort{}, namedPorts(pod)
 	for i := range svc.Spec.Ports {
 		sp := &svc.Spec.Ports[i]
-		if number, ok := targetPort(sp, pod); ok {
+		if number, ok := targetPort(sp, named); ok {
 			ports = append(ports, discoveryv1.EndpointPort{
 				Name: ptr.To(sp.Name), Protocol: ptr.To(sp.Protocol), Port: ptr.To(number), AppProtocol: sp.AppProtocol,
 			})

@@ -122,6 +122,7 @@ func (c *Cluster) admit(info *kindInfo, old, o object) []Problem {
 		admitWorkload(p, nil, o.Spec.Selector, &o.Spec.Template)
 		admitDaemonSetStrategy(p, &o.Spec.UpdateStrategy)
 		if was, ok := old.(*appsv1.DaemonSet); ok {
+			refuseSurge(p, was, o)
 			immutable(p, "spec.selector", was.Spec.Selector, o.Spec.Selector)
 		}
 	}
@@ -200,12 +201,22 @@ func (c *Cluster) admitPod(old, pod *corev1.Pod, p *problems) {
 	}
 }
 
+// maxPorts is how many ports a Service or a Pod may have: as many as Kubernetes allows in an EndpointSlice.
+const maxPorts = 20_000
+
+func tooManyPorts(p *problems, field string, n int) bool {
+	if n > maxPorts {
+		p.textf(field, "found %d ports, allowed: at most %d", n, maxPorts)
+	}
+	return n > maxPorts
+}
+
 func validatePodSpec(p *problems, path string, s *corev1.PodSpec) {
 	if len(s.Containers) == 0 {
 		p.textf(path+".containers", "is required: found no container")
 	}
 	validateSelector(p, path+".nodeSelector", s.NodeSelector)
-	names, hostPorts := map[string]bool{}, map[string]bool{}
+	names, hostPorts, ports := map[string]bool{}, map[string]bool{}, 0
 	for _, list := range []struct {
 		field      string
 		containers []corev1.Container
@@ -225,6 +236,9 @@ func validatePodSpec(p *problems, path string, s *corev1.PodSpec) {
 			names[container.Name] = true
 			if container.Image == "" {
 				p.textf(at("image"), "is required")
+			}
+			if ports += len(container.Ports); tooManyPorts(p, at("ports"), ports) {
+				return
 			}
 			for j, port := range container.Ports {
 				at := func(f string) string { return fmt.Sprintf("%s.%s[%d].ports[%d].%s", path, list.field, i, j, f) }

@@ -28,6 +28,10 @@ func (c *Cluster) syncWorkload(k ownedKey) {
 	if !ok {
 		return
 	}
+	if r := c.index.resting[w.GetUID()]; r != nil && r.generation == w.GetGeneration() {
+		c.writeReplicas(t, w, r.pods, r.pods, r.ready, r.pods)
+		return
+	}
 	s := &workload{c: c, kind: k.kind, object: w}
 	s.template, s.names, s.nodes = c.wantedPods(w)
 	s.hash = templateHash(s.template)
@@ -48,6 +52,32 @@ func (c *Cluster) syncWorkload(k ownedKey) {
 		s.daemonSet(w)
 	}
 	c.countReplicas(t, w, len(s.names), s.hash)
+}
+
+// rest is what is known of a workload that has nothing to do but count: a Pod that gets ready then costs the same
+// however many replicas there are.
+type rest struct {
+	generation  int64
+	pods, ready int32
+}
+
+// countReady follows a write of a Pod in the rest of its workload, or ends that rest.
+func (c *Cluster) countReady(old, pod *corev1.Pod, gone bool) {
+	same := old != nil && !gone && pod.DeletionTimestamp == nil && !ended(pod) &&
+		old.Labels[labelTemplate] == pod.Labels[labelTemplate] && slices.EqualFunc(old.OwnerReferences,
+		pod.OwnerReferences, func(a, b metav1.OwnerReference) bool { return a.UID == b.UID })
+	for _, ref := range pod.OwnerReferences {
+		if r := c.index.resting[ref.UID]; r != nil && same {
+			r.ready += int32(truth(isReady(pod)) - truth(isReady(old)))
+		} else {
+			delete(c.index.resting, ref.UID)
+		}
+	}
+	if old != nil && !same {
+		for _, ref := range old.OwnerReferences {
+			delete(c.index.resting, ref.UID)
+		}
+	}
 }
 
 // workload is one workload during syncWorkload, with the Pods that it has and that it should have.
@@ -175,9 +205,11 @@ func (c *Cluster) wantedPods(w object) (template *corev1.PodTemplateSpec, names,
 		template, replicas = &w.Spec.Template, ptr.Deref(w.Spec.Replicas, 1)
 	case *appsv1.DaemonSet:
 		template = &w.Spec.Template
+		tolerations := slices.Concat(template.Spec.Tolerations, ofDaemons)
 		for _, key := range c.tables[KindNode].keys() {
 			node, _ := get[*corev1.Node](c, KindNode, key)
-			if selectsNode(&template.Spec, node) {
+			_, runs := c.tables[KindPod].objects[w.Namespace+"/"+w.Name+"-"+node.Name]
+			if selectsNode(&template.Spec, node) && untolerated(tolerations, node, runs) == nil {
 				names = append(names, w.Name+"-"+node.Name)
 				nodes = append(nodes, node.Name)
 			}
@@ -199,21 +231,31 @@ func templateHash(template *corev1.PodTemplateSpec) string {
 // countReplicas writes the status of a workload: how many Pods it has, how many are ready, and how many are up to date.
 func (c *Cluster) countReplicas(t *table, w object, want int, hash string) {
 	var n, ready, updated int32
+	_, daemons := w.(*appsv1.DaemonSet) // what it wants changes with the nodes
+	rests := !daemons && len(c.index.owned[w.GetUID()]) == want
 	for k := range c.index.owned[w.GetUID()] {
 		pod, ok := get[*corev1.Pod](c, KindPod, k.key)
 		if !ok || k.kind != KindPod || pod.DeletionTimestamp != nil {
 			continue
 		}
 		n++
+		rests = rests && !ended(pod)
 		ready += int32(truth(isReady(pod)))
 		updated += int32(truth(pod.Labels[labelTemplate] == hash))
 	}
+	if delete(c.index.resting, w.GetUID()); rests && int(updated) == want {
+		c.index.resting[w.GetUID()] = &rest{w.GetGeneration(), n, ready}
+	}
+	c.writeReplicas(t, w, int32(want), n, ready, updated)
+}
+
+func (c *Cluster) writeReplicas(t *table, w object, want, n, ready, updated int32) {
 	o := w.DeepCopyObject().(object)
 	switch o := o.(type) {
 	case *appsv1.Deployment:
 		o.Status.ObservedGeneration, o.Status.Replicas, o.Status.UpdatedReplicas = o.Generation, n, updated
 		o.Status.ReadyReplicas, o.Status.AvailableReplicas, o.Status.UnavailableReplicas = ready, ready,
-			max(max(n, int32(want))-ready, 0)
+			max(max(n, want)-ready, 0)
 	case *appsv1.ReplicaSet:
 		o.Status.ObservedGeneration, o.Status.Replicas, o.Status.ReadyReplicas,
 			o.Status.AvailableReplicas = o.Generation, n,
@@ -225,10 +267,10 @@ func (c *Cluster) countReplicas(t *table, w object, want int, hash string) {
 		o.Status.UpdatedReplicas = updated
 	case *appsv1.DaemonSet:
 		o.Status.ObservedGeneration, o.Status.DesiredNumberScheduled, o.Status.CurrentNumberScheduled = o.Generation,
-			int32(want), n
+			want, n
 		o.Status.UpdatedNumberScheduled = updated
 		o.Status.NumberReady, o.Status.NumberAvailable, o.Status.NumberUnavailable = ready, ready,
-			max(int32(want)-ready, 0)
+			max(want-ready, 0)
 	}
 	c.replace(t, w, o)
 }

@@ -20,14 +20,24 @@ func (k *Kubelet[N]) Prepare(key string, o Options) {
 	r.options, r.prepared = o, true
 }
 
+// AddressesAnnotation has the addresses that a Pod is to get of its node's Pod networks, separated by commas.
+const AddressesAnnotation = "towtank/addresses"
+
 // Requested returns the addresses that a container was asked to get.
-func (k *Kubelet[N]) Requested(id string) []netip.Addr {
+func (k *Kubelet[N]) Requested(id string) (ips []netip.Addr) {
 	if s := k.byID[id]; s != nil {
-		if r := k.pods[s.Pod]; r != nil {
+		if r := k.pods[s.Pod]; r != nil && len(r.options.IPs) > 0 {
 			return r.options.IPs
 		}
+		if pod := k.Pod(s.Pod); pod != nil {
+			for text := range strings.SplitSeq(pod.Annotations[AddressesAnnotation], ",") {
+				if ip, err := netip.ParseAddr(text); err == nil {
+					ips = append(ips, ip)
+				}
+			}
+		}
 	}
-	return nil
+	return ips
 }
 
 // known returns the record of a Pod. There need not be one yet: a Pod that was just applied has only its object.

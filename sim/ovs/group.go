@@ -27,6 +27,11 @@ func newGroup(g *openflow.Group) *group {
 	return x
 }
 
+// SetPickBucket replaces Config.PickBucket.
+func (s *Switch) SetPickBucket(pick func(groupID uint32, n int, hash uint32) int) {
+	s.cfg.PickBucket = pick
+}
+
 func (r *run) group(id uint32, rl *rule, table uint8) {
 	s := r.s
 	g := s.groups[id]

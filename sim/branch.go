@@ -1,0 +1,81 @@
+package sim
+
+import (
+	"net/netip"
+
+	"towtank/sim/host"
+	"towtank/sim/ovs"
+)
+
+// Branch is one of the ways that a new connection can take.
+type Branch struct {
+	Result
+	// At is the socket that its first packet came to, whether or not a process listens there; invalid if it came to none.
+	At netip.AddrPort
+}
+
+// maxChoices is how many choices of one connection Branches varies: Services that lead to each other have no end of them.
+const maxChoices = 6
+
+// Branches makes a connection for each bucket that the switches can choose for it, so for each endpoint of a Service.
+// As in Peek they leave no trace, and none finds what another one left, such as session affinity.
+func (w *World) Branches(f Flow) (out []Branch, err error) {
+	// choices count as the digits of a number do: the last one goes through its buckets first.
+	type choice struct{ bucket, of int }
+	var choices []choice
+	made := 0
+	w.pickBuckets(func(_ uint32, n int, _ uint32) int {
+		if n == 1 || made == maxChoices {
+			return 0
+		}
+		if made == len(choices) {
+			choices = append(choices, choice{0, n})
+		}
+		made++
+		return min(choices[made-1].bucket, n-1)
+	})
+	defer w.pickBuckets(nil)
+	spaces := w.machines()
+	if f.From.Pod != "" && f.From.NS != nil {
+		spaces = append(spaces, f.From.NS)
+	}
+	for {
+		var c *Conn
+		var dialled error
+		made, f.SPort = 0, w.nextPeekPort()
+		if err := w.peekAt(spaces, func() {
+			if c, dialled = w.traffic.dial(&f); dialled == nil {
+				c.close()
+			}
+		}); err != nil {
+			return nil, err
+		}
+		if dialled != nil {
+			return nil, dialled
+		}
+		out = append(out, Branch{c.last, c.at})
+		for choices = choices[:made]; made > 0 && choices[made-1].bucket+1 >= choices[made-1].of; made-- {
+			choices = choices[:made-1]
+		}
+		if made == 0 {
+			return out, nil
+		}
+		choices[made-1].bucket++
+	}
+}
+
+func (w *World) pickBuckets(pick func(group uint32, n int, hash uint32) int) {
+	for _, n := range w.nodeOrder {
+		if s, ok := n.sw.(*ovs.Switch); ok {
+			s.SetPickBucket(pick)
+		}
+	}
+}
+
+// joinPeek makes a Pod that a packet comes to a part of the peek in progress, if it is none yet.
+func (w *World) joinPeek(ns *host.Netns) {
+	if p := w.peek; p != nil && !ns.Peeking() {
+		ns.BeginPeek()
+		p.joined = append(p.joined, ns)
+	}
+}

@@ -1,0 +1,79 @@
+package sim
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/sim/kube"
+)
+
+// givenNode returns the Node object that was made before its machine, nil if there is none.
+func (w *World) givenNode(name string) *corev1.Node {
+	o, _ := w.Kube.Get(kube.KindNode, "", name)
+	node, _ := o.(*corev1.Node)
+	return node
+}
+
+// givenAddress returns the first InternalIP of a family that a Node has; invalid if it has none.
+func givenAddress(node *corev1.Node, v6 bool) netip.Addr {
+	for _, a := range cmp.Or(node, &corev1.Node{}).Status.Addresses {
+		if ip, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeInternalIP && ip.Is6() == v6 {
+			return ip
+		}
+	}
+	return netip.Addr{}
+}
+
+// givenNetwork returns the Pod network of a family that a Node has; invalid if it has none.
+func givenNetwork(node *corev1.Node, v6 bool) netip.Prefix {
+	spec := &cmp.Or(node, &corev1.Node{}).Spec
+	for _, text := range append(slices.Clip(spec.PodCIDRs), spec.PodCIDR) {
+		if p, err := netip.ParsePrefix(text); err == nil && p.Addr().Is6() == v6 {
+			return p.Masked()
+		}
+	}
+	return netip.Prefix{}
+}
+
+// register makes the Node object of a new machine. One that was there keeps what it says, and gets what it lacks.
+func (n *Node) register(given *corev1.Node) error {
+	k := n.world.Kube
+	if given == nil {
+		return k.CreateNode(n.registration())
+	}
+	if err := k.Delete(kube.KindNode, "", n.name); err != nil { // its Pod networks cannot be changed
+		return err
+	}
+	if err := k.CreateNode(n.registration()); err != nil {
+		return err
+	}
+	node := n.world.givenNode(n.name).DeepCopy()
+	maps.Copy(node.Labels, given.Labels)
+	node.Annotations, node.ResourceVersion = given.Annotations, ""
+	node.Spec.Taints, node.Spec.Unschedulable = given.Spec.Taints, given.Spec.Unschedulable
+	for _, a := range given.Status.Addresses {
+		if a.Type == corev1.NodeExternalIP {
+			node.Status.Addresses = append(node.Status.Addresses, a)
+		}
+	}
+	if slices.ContainsFunc(given.Status.Conditions, func(c corev1.NodeCondition) bool { return c.Type == corev1.NodeReady }) {
+		node.Status.Conditions = given.Status.Conditions
+	}
+	if _, err := k.Update(node); err != nil {
+		return err
+	}
+	_, err := k.UpdateStatus(node)
+	return err
+}
+
+// opensSubnet reports whether an address of the newest node is in a subnet that machines have no route to yet.
+func (w *World) opensSubnet(a netip.Addr) bool {
+	before := w.nodeOrder[:len(w.nodeOrder)-1]
+	return (len(before) > 0 || !InFirstSubnet(a)) && !slices.ContainsFunc(before, func(n *Node) bool {
+		return Subnet(a).Contains(n.transport(a.Is6()))
+	})
+}
