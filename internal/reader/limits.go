@@ -66,7 +66,7 @@ func (f *File) tooDeep(d *document, data []byte) bool {
 			depth--
 		case c == '{', c == '[':
 			if depth++; depth > MaxDepth {
-				f.fail(d, lines(d.text[:content(d.text)])+1, tooDeep, MaxDepth)
+				f.beyond(d, lines(d.text[:content(d.text)])+1, tooDeep, MaxDepth)
 				return true
 			}
 		}
@@ -106,7 +106,7 @@ func (f *File) tooManyAliases(d *document) bool {
 		return sum
 	}
 	if size(d.root); line > 0 {
-		f.fail(d, line, "found aliases that stand for more than %d MiB, allowed: %[1]d MiB in a file", MaxAliasBytes>>20)
+		f.beyond(d, line, "found aliases that stand for more than %d MiB, allowed: %[1]d MiB in a file", MaxAliasBytes>>20)
 	}
 	return line > 0
 }

@@ -37,6 +37,8 @@ func (o Object) InList() bool { return o.item != "" }
 type Problem struct {
 	Document, Line int
 	Text           string
+	// Limit is set if it is beyond a limit, and not wrong otherwise.
+	Limit bool
 }
 
 // File is what was read. Documents with an error have no objects; the others are there.
@@ -50,7 +52,7 @@ type File struct {
 func Read(data []byte) *File {
 	f := &File{}
 	if len(data) > MaxBytes {
-		f.Errors = []Problem{{Document: 1, Line: 1, Text: ErrTooLarge.Error()}}
+		f.Errors = []Problem{{Document: 1, Line: 1, Text: ErrTooLarge.Error(), Limit: true}}
 		return f
 	}
 	for _, d := range split(Text(data)) {
@@ -65,11 +67,15 @@ func Read(data []byte) *File {
 }
 
 func (f *File) fail(d *document, line int, format string, a ...any) {
-	f.Errors = append(f.Errors, Problem{d.number, d.line + line, fmt.Sprintf(format, a...)})
+	f.Errors = append(f.Errors, Problem{Document: d.number, Line: d.line + line, Text: fmt.Sprintf(format, a...)})
+}
+
+func (f *File) beyond(d *document, line int, format string, limit int) {
+	f.Errors = append(f.Errors, Problem{d.number, d.line + line, fmt.Sprintf(format, limit), true})
 }
 
 func (f *File) warn(d *document, line int, format string, a ...any) {
-	f.Warnings = append(f.Warnings, Problem{d.number, d.line + line, fmt.Sprintf(format, a...)})
+	f.Warnings = append(f.Warnings, Problem{Document: d.number, Line: d.line + line, Text: fmt.Sprintf(format, a...)})
 }
 
 // readJSON reads a document that is a stream of JSON values. It reports false if the first is none: YAML's flow style
@@ -173,7 +179,7 @@ func (f *File) notYAML(d *document, err error) {
 	text = strings.Join(strings.Fields(text), " ")
 	switch {
 	case strings.Contains(text, "exceeded max depth"):
-		f.fail(d, line, tooDeep, MaxDepth)
+		f.beyond(d, line, tooDeep, MaxDepth)
 		return
 	case bytes.Contains(d.text, []byte("{{")) && template.Match(d.text):
 		text += "; this is a template: render it first, as helm template does"

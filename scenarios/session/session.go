@@ -14,9 +14,9 @@ import (
 
 // Request is what the page asks for.
 type Request struct {
-	// Do is run, end, try, dump or paste.
+	// Do is run, end, try, dump, paste or table.
 	Do string `json:"do"`
-	// File is the name of the scenario, and Source its text; for paste that of the manifests.
+	// File is the name of the scenario, and Source its text; for paste and table that of the manifests.
 	File   string `json:"file"`
 	Source string `json:"source"`
 	Seed   uint64 `json:"seed"`
@@ -28,12 +28,14 @@ type Request struct {
 	Node string `json:"node"`
 }
 
-// Response is the answer. One of the fields is set.
+// Response is the answer. One of the fields is set; for table also Text, the scenario that its probes are for.
 type Response struct {
 	Run    *record.Run    `json:"run,omitempty"`
 	Packet *record.Packet `json:"packet,omitempty"`
 	Text   string         `json:"text,omitempty"`
 	Errors []record.Error `json:"errors,omitempty"`
+	// Table says who reaches whom, as towtank try --json does.
+	Table json.RawMessage `json:"table,omitempty"`
 }
 
 // Session is for one page, and one goroutine.
@@ -86,8 +88,10 @@ func (s *Session) Do(q Request) Response {
 		if p, err = FromManifests(lang.Manifest{Name: "manifests", Data: []byte(q.Source)}); err == nil {
 			r.Text = p.Text
 		}
+	case "table":
+		r.Text, r.Table, err = table(q)
 	default:
-		err = fmt.Errorf("found do %q, allowed: run, end, try, dump, paste", q.Do)
+		err = fmt.Errorf("found do %q, allowed: run, end, try, dump, paste, table", q.Do)
 	}
 	if err != nil {
 		r.Errors = record.Errors(q.File, err)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"towtank/internal/plain"
 	"towtank/internal/spelling"
 	"towtank/scenarios"
 )
@@ -58,6 +59,8 @@ type terminal struct {
 	// color: out is a terminal that may be coloured; live: err is a terminal, where a line may be
 	// overwritten.
 	color, live bool
+	// unread has files that were looked into and are still to be read: a pipe can be read only once.
+	unread map[string][]byte
 }
 
 // collectAt is Go's GOGC here, in percent, unless the environment has one. A tank makes much garbage and keeps little,
@@ -91,7 +94,7 @@ func Main(args []string, in io.Reader, out, errw io.Writer) int {
 		s = &status{exitWrong, err} // of cobra: a flag or an argument
 	}
 	if s.err != nil {
-		fmt.Fprintln(errw, s.err)
+		fmt.Fprintln(errw, plain.Text(s.err.Error()))
 	}
 	return s.code
 }

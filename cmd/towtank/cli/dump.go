@@ -18,7 +18,7 @@ func newDump(t *terminal) *cobra.Command {
 		Long: `Run a scenario and then print what is on a node, in the words of the tools: flows, groups, meters
 and ports as ovs-ofctl does (switch), links, addresses, routes, iptables and ipsets as ip,
 iptables-save and ipset do (host), and what the agent wants with the units that want it (store).
-Without a word: all three. NODE may be owner/IP.
+Without a word: all three. NODE may be owner/IP, and FILE manifests, as towtank try takes them.
 
 Exit status: 0 it was shown; 2 the file or the call is wrong, also if it was shown but the API refused a change of the file.`,
 		Example: `  towtank dump scenarios/tour/first.scenario n1

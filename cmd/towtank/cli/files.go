@@ -1,7 +1,7 @@
 package cli
 
 import (
-	"io"
+	"bytes"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -9,6 +9,10 @@ import (
 	"slices"
 	"strings"
 
+	"towtank/internal/inputs"
+	"towtank/internal/plain"
+	"towtank/internal/plan"
+	"towtank/internal/reader"
 	"towtank/scenarios/lang"
 )
 
@@ -17,8 +21,8 @@ const suffix = ".scenario"
 
 // stdin is the argument that stands for the standard input, and stdinName its name in messages.
 const (
-	stdin     = "-"
-	stdinName = "stdin"
+	stdin     = inputs.Stdin
+	stdinName = inputs.StdinName
 )
 
 // findFiles returns the scenario files that arguments name: files as they are, of directories all
@@ -69,10 +73,12 @@ func below(dir string) ([]string, error) {
 
 // read returns the text of a file or of the standard input, and its name in messages.
 func (t *terminal) read(path string) (name string, data []byte, err error) {
-	if path == stdin {
-		data, err = io.ReadAll(t.in)
+	if again, ok := t.unread[path]; ok {
+		data = again
+	} else if path == stdin {
+		data, err = reader.All(t.in)
 	} else {
-		data, err = os.ReadFile(path)
+		data, err = reader.ReadFile(path)
 	}
 	return nameOf(path), data, err
 }
@@ -90,7 +96,7 @@ func nameOf(path string) string {
 	if path == stdin {
 		return stdinName
 	}
-	return filepath.ToSlash(path)
+	return plain.Line(filepath.ToSlash(path))
 }
 
 // parse reads a scenario. The error is of exit status 2, and names file and line.
@@ -119,9 +125,36 @@ func (t *terminal) parse(path string) (*lang.File, error) {
 }
 
 // isManifest reports whether a text begins as Kubernetes manifests do.
-func isManifest(data []byte) bool { return manifestBegins.Match(data) }
+func isManifest(data []byte) bool { return manifestBegins.Match(reader.Text(data)) }
 
-var manifestBegins = regexp.MustCompile(`\A(\s*(#.*)?\n|---.*\n)*(apiVersion|kind|metadata|items):|\A\s*\{`)
+var manifestBegins = regexp.MustCompile(`\A(\s*(#.*)?\n|---.*\n|%.*\n)*\s*(\w+:(\s|$)|(--- +|\[\s*)?\{)`)
+
+// manifests returns the cluster of what a path names, or nil if that is a scenario.
+func (t *terminal) manifests(path string) (*plan.Plan, error) {
+	info, err := os.Stat(path)
+	switch {
+	case strings.HasSuffix(path, suffix):
+		return nil, nil
+	case path != stdin && err == nil && info.IsDir():
+		if found, _ := below(path); len(found) > 0 {
+			return nil, nil
+		}
+	case slices.Contains([]string{".yaml", ".yml", ".json", ".tgz"}, filepath.Ext(path)):
+	default:
+		_, data, err := t.read(path)
+		if err != nil {
+			return nil, &status{exitWrong, err}
+		}
+		t.unread = map[string][]byte{path: data} // it may be a pipe
+		if !isManifest(data) {
+			return nil, nil
+		}
+		if info == nil || !info.Mode().IsRegular() {
+			t.in, path = bytes.NewReader(data), stdin
+		}
+	}
+	return t.plan([]string{path}, "")
+}
 
 func notAScenario(name string) error {
 	return wrongf("%s: this is a manifest, not a scenario: towtank try %s", name, name)

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -18,7 +19,7 @@ func newGet(t *terminal) *cobra.Command {
 		Use:   "get FILE KIND [NAMESPACE/NAME]",
 		Short: "Run a scenario, then show Kubernetes objects as kubectl does",
 		Long: `Run a scenario and then print the objects of a kind, or one of them, as kubectl get -o wide does. KIND may be a
-short name, such as svc or po.
+short name, such as svc or po. FILE may be manifests, as towtank try takes them.
 
 With --on, the agent of that node says where a Service leads its Pods, or a client: its endpoints, flows and groups, as
 towtank-agent service does on a real node. A Service can also be named by its address.
@@ -67,10 +68,12 @@ Exit status: 0 it was shown; 2 the file or the call is wrong, also if it was sho
 	return c
 }
 
-// inOrder puts the scenario first for who types the kind first, and takes KIND/NAME apart, both as kubectl has it.
+var fileEnds = []string{suffix, ".yaml", ".yml", ".json"}
+
+// inOrder puts the file first for who types the kind first, and takes KIND/NAME apart, both as kubectl has it.
 func inOrder(args []string) []string {
 	out := slices.Clone(args)
-	if i := slices.IndexFunc(out, func(a string) bool { return strings.HasSuffix(a, suffix) }); i > 0 {
+	if i := slices.IndexFunc(out, func(a string) bool { return slices.Contains(fileEnds, filepath.Ext(a)) }); i > 0 {
 		out = slices.Insert(slices.Delete(out, i, i+1), 0, args[i])
 	}
 	if len(out) == 2 {

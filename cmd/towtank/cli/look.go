@@ -9,9 +9,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"towtank/internal/plain"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
+	"towtank/sim/kube"
 )
 
 // lookOptions are the options of the commands that run a file and then look at what it led to.
@@ -39,7 +41,16 @@ func (o *lookOptions) checkLine(c *cobra.Command) error {
 // fail are told on the standard error, in a line each; they are no reason not to look. Nor is a change that was
 // refused, as the run goes on after it, but then the exit status is that of towtank run.
 func (t *terminal) look(o *lookOptions, path, command string, show func(scenarios.Step) error) error {
-	f, err := t.parse(path)
+	made, err := t.manifests(path)
+	var f *lang.File
+	switch {
+	case made != nil && o.line > 0:
+		return wrongf("--line: found manifests, allowed: a scenario; towtank try --scenario %s makes one", plain.Word(path))
+	case made != nil:
+		f = made.File
+	case err == nil:
+		f, err = t.parse(path)
+	}
 	if err != nil {
 		return err
 	}
@@ -52,10 +63,16 @@ func (t *terminal) look(o *lookOptions, path, command string, show func(scenario
 		return &status{exitWrong, err}
 	}
 	last := &lastStep{index: -1}
-	_, err = scenarios.Run(f, scenarios.Options{Seed: o.seed, NoEnd: true}, last)
+	_, err = scenarios.Run(f, scenarios.Options{Seed: o.seed, NoEnd: true, NoInvariants: made != nil}, last)
+	var invalid *kube.InvalidError
+	if made != nil && errors.As(err, &invalid) {
+		return &status{exitWrong, made.Locate(err)}
+	}
 	last.tell(t.err, path, o.seed)
 	answered := last.index == len(list)-1
 	switch {
+	case errors.Is(err, scenarios.ErrCall) && !answered && made != nil:
+		return notOfTheFile(err, f)
 	case errors.Is(err, scenarios.ErrCall) && !answered:
 		return beforeThat(notOfTheFile(err, f), err, f)
 	case err != nil && !errors.Is(err, scenarios.ErrCall):
@@ -148,5 +165,5 @@ func (l *lastStep) tell(w io.Writer, path string, seed uint64) {
 	if seed != 1 {
 		with = fmt.Sprintf("--seed %d ", seed)
 	}
-	fmt.Fprintf(w, "towtank run %s%s says why\n", with, path)
+	fmt.Fprintf(w, "towtank run %s%s says why\n", with, plain.Word(path))
 }

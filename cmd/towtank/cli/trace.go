@@ -19,7 +19,7 @@ func newTrace(t *terminal) *cobra.Command {
 		Short: "Run a scenario, then explain where one packet goes",
 		Long: `Run a scenario and then send one packet: every table, flow, rule and route that it meets, node by
 node, with what was changed and the Kubernetes object that each flow is there for. The last line is the
-verdict; of a drop it says where and why.
+verdict; of a drop it says where and why. FILE may be manifests, as towtank try takes them.
 
 FROM and TO are written as in the file's probes: default/client, svc/default/web:80, ext, node/n1,
 lb/default/web, [fd00::1]:80, ext/icmp. The arrow of a probe may stand between them if it is quoted

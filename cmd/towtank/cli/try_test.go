@@ -72,8 +72,11 @@ func tried(t *testing.T, yaml string) string {
 	if code == 2 {
 		t.Errorf("status 2: %s", errs)
 	}
-	return out + errs
+	return unwrapped(out) + errs
 }
+
+// unwrapped has each reason in one line.
+func unwrapped(out string) string { return strings.ReplaceAll(out, "\n    ", " ") }
 
 // The Pod that refuses is on another node than the client, and asks for the address of its gateway before it answers.
 func TestTryNamesTheClosedPort(t *testing.T) {
@@ -94,7 +97,8 @@ spec: {type: NodePort, externalTrafficPolicy: Local, selector: {app: fe}, ports:
 `)
 	contains(t, "stdout", out, "Service default/fe:80/tcp   ✗ (1)              ✗ (1)              ✗ (2)\n",
 		"\n(1) default/fe was reached, and no process listens on port 8080 there; it declares 80/TCP (if a process "+
-			"does listen on 8080, declare that, too).\n(2) Service default/fe has externalTrafficPolicy: Local, and n1 has")
+			"does listen on 8080, declare that, too). Change spec.ports[0].targetPort of Service default/fe.\n"+
+			"(2) Service default/fe has externalTrafficPolicy: Local, and n1 has")
 }
 
 const pod = `apiVersion: v1
@@ -279,7 +283,7 @@ spec: {type: LoadBalancer, loadBalancerIP: 172.18.0.200, selector: {app: a}, por
 			if code != c.code || errs != "" {
 				t.Errorf("status %d, want %d, %s%s", code, c.code, out, errs)
 			}
-			contains(t, "stdout", out, strings.Split(c.want, "|")...)
+			contains(t, "stdout", unwrapped(out), strings.Split(c.want, "|")...)
 		})
 	}
 }
@@ -316,8 +320,7 @@ func TestTryNamesTheLineOfAMistake(t *testing.T) {
 			!strings.Contains("\n"+errs, "\n"+path+c.want) {
 			t.Errorf("%s\nstatus %d, %s%s\nwant %s", c.text, code, out, errs, c.want)
 		}
-		for _, args := range [][]string{{"run", first}, {"fmt", first}, {"get", first, "pods"},
-			{"trace", first, "a", "b"}} {
+		for _, args := range [][]string{{"run", first}, {"fmt", first}} {
 			if code, _, errs := call("", args...); code != 2 || !strings.Contains(errs, first+": this is a manifest") ||
 				!strings.Contains(errs, "towtank try ") {
 				t.Errorf("%s: status %d, %s", args, code, errs)

@@ -16,8 +16,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"towtank/scenarios/gallery"
-	"towtank/scenarios/lang"
-	"towtank/scenarios/session"
 	"towtank/web"
 )
 
@@ -39,16 +37,15 @@ The page is served to this machine only, until the command is ended.`,
 		RunE: func(_ *cobra.Command, args []string) error {
 			var start *gallery.Example
 			if len(args) > 0 {
-				name, text, err := t.read(args[0])
+				made, err := t.manifests(args[0])
+				name, text := nameOf(args[0]), []byte(nil)
+				if made != nil {
+					text = made.File.Format()
+				} else if err == nil {
+					_, text, err = t.read(args[0])
+				}
 				if err != nil {
 					return &status{exitWrong, err}
-				}
-				if isManifest(text) {
-					made, err := session.FromManifests(lang.Manifest{Name: name, Data: text})
-					if err != nil {
-						return &status{exitWrong, err}
-					}
-					text = []byte(made.Text)
 				}
 				start = &gallery.Example{Name: filepath.Base(name), Source: string(text)}
 			}

@@ -1,0 +1,83 @@
+package plan
+
+import "slices"
+
+// Fields is an object, or a map in it, as JSON has it. What is missing or of another type is empty.
+type Fields map[string]any
+
+func (f Fields) at(path []string) any {
+	var v any = map[string]any(f)
+	for _, name := range path {
+		m, _ := v.(map[string]any)
+		v = m[name]
+	}
+	return v
+}
+
+// Map returns the map at a path.
+func (f Fields) Map(path ...string) Fields {
+	m, _ := f.at(path).(map[string]any)
+	return m
+}
+
+// Text returns the string at a path.
+func (f Fields) Text(path ...string) string {
+	s, _ := f.at(path).(string)
+	return s
+}
+
+// Number returns the number at a path.
+func (f Fields) Number(path ...string) int {
+	n, _ := f.at(path).(float64)
+	return int(max(-1<<31, min(n, 1<<31-1)))
+}
+
+// List returns the list at a path.
+func (f Fields) List(path ...string) []any {
+	list, _ := f.at(path).([]any)
+	return list
+}
+
+// Maps returns the maps of the list at a path, each at its place.
+func (f Fields) Maps(path ...string) (out []Fields) {
+	for _, v := range f.List(path...) {
+		m, _ := v.(map[string]any)
+		out = append(out, m)
+	}
+	return out
+}
+
+// Texts returns the strings of the list at a path.
+func (f Fields) Texts(path ...string) (out []string) {
+	for _, v := range f.List(path...) {
+		if s, ok := v.(string); ok {
+			out = append(out, s)
+		}
+	}
+	return out
+}
+
+// make returns the map at a path, and makes what is missing of it.
+func (f Fields) make(path ...string) Fields {
+	for _, name := range path {
+		if f.Map(name) == nil {
+			f[name] = map[string]any{}
+		}
+		f = f.Map(name)
+	}
+	return f
+}
+
+func (f Fields) without(names ...string) {
+	for _, name := range names {
+		delete(f, name)
+	}
+}
+
+func (f Fields) only(names ...string) {
+	for name := range f {
+		if !slices.Contains(names, name) {
+			delete(f, name)
+		}
+	}
+}

@@ -1,0 +1,227 @@
+package plan
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"towtank/sim/kube"
+)
+
+// node is a machine of the cluster.
+type node struct {
+	name   string
+	object *object    // nil if the manifests have none
+	labels labels.Set // that it is taken to have, without an object
+	pods   []*object  // that say that they are on it
+	// addresses and networks are of IPv4 and of IPv6.
+	addresses [2]netip.Addr
+	networks  [2]netip.Prefix
+}
+
+// podsOfNode is how many Pods a kubelet takes unless it is told otherwise.
+const podsOfNode = 110
+
+// findNodes takes the nodes that the manifests have or name. If they have no Node object, nothing says that there are no
+// others: then the cluster gets as many as its workloads need.
+func (p *Plan) findNodes() {
+	byName := map[string]*node{}
+	add := func(name string) *node {
+		if byName[name] == nil {
+			byName[name] = &node{name: name, labels: labels.Set{}}
+			p.nodes = append(p.nodes, byName[name])
+		}
+		return byName[name]
+	}
+	var unplaced []*object
+	for _, o := range p.kept {
+		field, name := "spec.nodeName", o.pod().Text("spec", "nodeName")
+		if o.is(kube.KindNode) {
+			field, name = "metadata.name", o.name
+		} else if !o.is(kube.KindPod) {
+			field = "spec.template." + field
+		}
+		switch {
+		case name == "" && o.pod() != nil && o.pod().List("spec", "schedulingGates") == nil:
+			unplaced = append(unplaced, o)
+		case name == "" && !o.is(kube.KindNode):
+		case len(validation.IsDNS1123Subdomain(name)) > 0:
+			p.refuse(o, field, "found %q, allowed: the name of a node, of lower case letters, digits, - and .", name)
+		case o.is(kube.KindNode):
+			add(name).object = o
+		case o.is(kube.KindPod):
+			add(name).pods = append(add(name).pods, o)
+		default:
+			add(name)
+		}
+	}
+	if !slices.ContainsFunc(p.nodes, func(n *node) bool { return n.object != nil }) {
+		p.makeUpNodes(unplaced, func(name string) *node {
+			for k := len(p.nodes) + 1; name == ""; k++ {
+				if byName[fmt.Sprint("n", k)] == nil {
+					name = fmt.Sprint("n", k)
+				}
+			}
+			return add(name)
+		})
+	}
+	switch file := p.all[0].from.File; {
+	case len(p.nodes) > MaxNodes:
+		p.errs = append(p.errs, fmt.Errorf("%s: found %d nodes, allowed: %d", file, len(p.nodes), MaxNodes))
+	default:
+		pods := p.pods
+		for _, o := range unplaced {
+			if o.is(kube.KindDaemonSet) {
+				pods += len(p.nodes) - 1
+			}
+		}
+		if pods > MaxPods && len(p.errs) == 0 {
+			p.errs = append(p.errs, fmt.Errorf("%s: found %d Pods, allowed: %d", file, pods, MaxPods))
+		}
+	}
+}
+
+// makeUpNodes adds nodes for Pods that have none: enough of them, and with the labels that the Pods ask for.
+func (p *Plan) makeUpNodes(unplaced []*object, add func(name string) *node) {
+	// need is how many nodes with some labels there have to be.
+	type need struct {
+		labels           labels.Set
+		pods, apart, all int
+	}
+	needs, topology := map[string]*need{"": {}}, map[string]bool{}
+	for _, o := range unplaced {
+		spec := o.pod().Map("spec")
+		asked := askedLabels(spec)
+		if needs[asked.String()] == nil {
+			needs[asked.String()] = &need{labels: asked}
+		}
+		n := needs[asked.String()]
+		n.pods += o.replicas()
+		far := spec.Maps("affinity", "podAntiAffinity", required)
+		if len(far) > 0 || takesHostPorts(spec) {
+			n.apart, n.all = max(n.apart, o.replicas()), n.all+o.replicas()
+		}
+		for _, term := range append(far, spec.Maps("affinity", "podAffinity", required)...) {
+			if key := term.Text("topologyKey"); key != corev1.LabelHostname && len(validation.IsQualifiedName(key)) == 0 {
+				topology[key] = true
+			}
+		}
+	}
+	named := len(p.nodes)
+	for _, asked := range slices.Sorted(maps.Keys(needs)) {
+		n := needs[asked]
+		// Workloads may keep apart from each other, too; that is made room for in a small cluster.
+		count := min(MaxNodes, max((n.pods+podsOfNode-1)/podsOfNode, n.apart, min(n.all, 10)))
+		if asked == "" && named == 0 {
+			count = max(count, 3)
+		} else if asked == "" {
+			count -= named
+		}
+		var names []string
+		for range count {
+			made := add(n.labels[corev1.LabelHostname])
+			maps.Copy(made.labels, n.labels)
+			names = append(names, made.name)
+		}
+		if names = slices.Compact(names); asked != "" && len(names) > 0 {
+			p.assume("the input has no Nodes: %s is taken to have %s", strings.Join(names, ", "), asked)
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(topology)) {
+		for _, n := range p.nodes {
+			n.labels[key] = cmp.Or(n.labels[key], n.name[:min(len(n.name), validation.LabelValueMaxLength)])
+		}
+		p.assume("the input has no Nodes: each node is taken to have its own %s", key)
+	}
+}
+
+const required = "requiredDuringSchedulingIgnoredDuringExecution"
+
+func takesHostPorts(spec Fields) bool {
+	return slices.ContainsFunc(spec.Maps("containers"), func(c Fields) bool {
+		return slices.ContainsFunc(c.Maps("ports"),
+			func(p Fields) bool { return p.Number("hostPort") > 0 || spec["hostNetwork"] == true })
+	})
+}
+
+// ofEveryNode are labels that every simulated node has.
+var ofEveryNode = labels.Set{
+	corev1.LabelOSStable: "linux", corev1.LabelArchStable: "amd64",
+	"beta.kubernetes.io/os": "linux", "beta.kubernetes.io/arch": "amd64",
+}
+
+// askedLabels returns labels with which a node fits a Pod, as far as they have a prefix: Kubernetes or a cloud gives
+// those, where somebody has to remember the others.
+func askedLabels(spec Fields) labels.Set {
+	ask := func(set labels.Set, key string, values ...string) {
+		if has, ok := ofEveryNode[key]; len(values) > 0 && (!ok || !slices.Contains(values, has)) &&
+			strings.Contains(key, "/") && len(validation.IsQualifiedName(key))+len(validation.IsValidLabelValue(values[0])) == 0 &&
+			(key != corev1.LabelHostname || len(validation.IsDNS1123Subdomain(values[0])) == 0) {
+			set[key] = values[0]
+		}
+	}
+	var asked labels.Set // of the term that asks least
+	for _, term := range spec.Maps("affinity", "nodeAffinity", required, "nodeSelectorTerms") {
+		set := labels.Set{}
+		for _, e := range append(term.Maps("matchExpressions"), term.Maps("matchFields")...) {
+			switch key := e.Text("key"); {
+			case e.Text("operator") == "In" && key == "metadata.name":
+				ask(set, corev1.LabelHostname, e.Texts("values")...)
+			case e.Text("operator") == "In":
+				ask(set, key, e.Texts("values")...)
+			case e.Text("operator") == "Exists" && key != corev1.LabelHostname:
+				ask(set, key, cmp.Or(ofEveryNode[key], "true"))
+			}
+		}
+		if asked == nil || len(set) < len(asked) {
+			asked = set
+		}
+	}
+	asked = labels.Merge(asked, nil)
+	for key := range spec.Map("nodeSelector") {
+		ask(asked, key, spec.Text("nodeSelector", key))
+	}
+	return asked
+}
+
+// describe gives a node an object that has its addresses and networks, and of the given one what else counts.
+func (p *Plan) describe(n *node) {
+	o := n.object
+	if o == nil {
+		o = &object{kind: string(kube.KindNode), name: n.name, Fields: Fields{"apiVersion": "v1", "kind": "Node"}}
+		p.kept = append(p.kept, o)
+		o.make("metadata")
+		for key, value := range n.labels {
+			o.make("metadata", "labels")[key] = value
+		}
+	}
+	var addresses, networks, conditions []any
+	for family := range n.addresses {
+		if a := n.addresses[family]; a.IsValid() {
+			addresses = append(addresses, map[string]any{"type": "InternalIP", "address": a.String()})
+			networks = append(networks, n.networks[family].String())
+		}
+	}
+	for _, a := range o.Maps("status", "addresses") {
+		if a.Text("type") == "ExternalIP" {
+			addresses = append(addresses, map[string]any(a))
+		}
+	}
+	for _, c := range o.Maps("status", "conditions") {
+		if c.only("type", "status"); c.Text("type") == "Ready" {
+			conditions = append(conditions, map[string]any(c))
+		}
+	}
+	o.make("spec").without("podCIDR", "providerID", "externalID", "configSource")
+	o.Map("spec")["podCIDRs"] = networks
+	if o.Fields["status"] = map[string]any{"addresses": addresses}; conditions != nil {
+		o.Map("status")["conditions"] = conditions
+	}
+}

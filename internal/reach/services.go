@@ -1,0 +1,378 @@
+package reach
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/utils/ptr"
+
+	"towtank/agent/serviceip"
+	"towtank/scenarios/lang"
+	"towtank/scenarios/reason"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+// service is a Service with its EndpointSlices.
+type service struct {
+	*corev1.Service
+	id     string
+	slices []*discoveryv1.EndpointSlice
+}
+
+// servicePort is a port of a Service, with the endpoints that connections may be led to.
+type servicePort struct {
+	*service
+	port    *corev1.ServicePort
+	index   int
+	pods    []*pod
+	at      map[netip.AddrPort]*pod // nil if it is no Pod
+	on      map[string]bool         // nodes
+	hinted  bool
+	foreign *cause // set if an endpoint is beyond the simulation
+	within  int    // how many are not
+	// declared is a Pod that declares its port, where others are only taken to listen.
+	declared *pod
+}
+
+// endpointSet is the endpoints of a slice, at one of its ports.
+type endpointSet struct {
+	slice *discoveryv1.EndpointSlice
+	port  uint16
+}
+
+func (c *cluster) services() {
+	slicesOf := map[string][]*discoveryv1.EndpointSlice{}
+	for _, s := range list[*discoveryv1.EndpointSlice](c, kube.KindEndpointSlice) {
+		name := s.Namespace + "/" + s.Labels[discoveryv1.LabelServiceName]
+		slicesOf[name] = append(slicesOf[name], s)
+	}
+	others := map[netip.Addr]bool{} // addresses that something in the simulation has, besides Pods and nodes
+	for _, x := range c.world.Externals() {
+		others[x.Addr(false)], others[x.Addr(true)] = true, true
+	}
+	all := list[*corev1.Service](c, kube.KindService)
+	for _, svc := range all {
+		for _, ip := range addresses(svc.Spec.ClusterIPs) {
+			others[ip] = true
+		}
+	}
+	for _, o := range all {
+		svc := &service{o, "Service " + key(o), slicesOf[key(o)]}
+		if !c.tried(o.Namespace) {
+			continue
+		}
+		if why := c.withoutAddress(svc); why != nil {
+			c.t.Rows = append(c.t.Rows,
+				Row{To: svc.id, Object: svc.id, Inside: c.cell(only(why), "", nil), Outside: none, related: c.related(svc)})
+			continue
+		}
+		sets, related := map[string][]endpointSet{}, c.related(svc)
+		for _, s := range svc.slices {
+			for _, p := range s.Ports {
+				if name := portKey(ptr.Deref(p.Name, ""), ptr.Deref(p.Protocol, corev1.ProtocolTCP)); p.Port != nil {
+					sets[name] = append(sets[name], endpointSet{s, uint16(*p.Port)})
+				}
+			}
+		}
+		for i := range o.Spec.Ports {
+			sp := &servicePort{service: svc, port: &o.Spec.Ports[i], index: i}
+			c.findEndpoints(sp, sets[portKey(sp.port.Name, sp.port.Protocol)], others)
+			c.t.Rows = append(c.t.Rows, c.servicePort(sp, related))
+		}
+	}
+}
+
+func portKey(name string, protocol corev1.Protocol) string { return name + "/" + string(protocol) }
+
+func addresses(texts []string) (out []netip.Addr) {
+	for _, text := range texts {
+		if ip, err := netip.ParseAddr(text); err == nil {
+			out = append(out, ip)
+		}
+	}
+	return out
+}
+
+// related returns the objects that decide where a Service leads.
+func (c *cluster) related(svc *service) []string {
+	out := []string{svc.id, "Endpoints " + key(svc), "ExternalIPPool " + svc.Annotations[serviceip.PoolAnnotation]}
+	seen := map[*workload]bool{}
+	for _, s := range svc.slices {
+		out = append(out, "EndpointSlice "+key(s))
+		for i := range s.Endpoints {
+			if p := c.podOf(&s.Endpoints[i]); p != nil && !seen[p.of] {
+				seen[p.of], out = true, append(out, p.of.objects()...)
+			}
+		}
+	}
+	return out
+}
+
+func (c *cluster) podOf(e *discoveryv1.Endpoint) *pod {
+	for _, ip := range addresses(e.Addresses) {
+		if r := e.TargetRef; r != nil && c.pods[r.Namespace+"/"+r.Name] != nil && c.nodeAt[ip] != nil {
+			return c.pods[r.Namespace+"/"+r.Name]
+		}
+		return c.podAt[ip]
+	}
+	return nil
+}
+
+func usable(e discoveryv1.Endpoint) bool {
+	return ptr.Deref(e.Conditions.Ready, true) ||
+		ptr.Deref(e.Conditions.Serving, false) && ptr.Deref(e.Conditions.Terminating, false)
+}
+
+// withoutAddress says what becomes of a Service that has only a name; nil if it has an address that Towtank serves.
+func (c *cluster) withoutAddress(svc *service) *cause {
+	const otherProxy = "service.kubernetes.io/service-proxy-name"
+	proxy, other := svc.Labels[otherProxy]
+	switch {
+	case svc.Spec.Type == corev1.ServiceTypeExternalName:
+		return because(None, "%s is another name of %s: there is no DNS here", svc.id, svc.Spec.ExternalName)
+	case svc.Spec.ClusterIP != corev1.ClusterIPNone && other:
+		return because(Unknown, "%s is served by the proxy %q (label %s): not tried", svc.id, proxy, otherProxy)
+	case svc.Spec.ClusterIP != corev1.ClusterIPNone:
+		return nil
+	case slices.ContainsFunc(svc.slices, func(s *discoveryv1.EndpointSlice) bool {
+		return slices.ContainsFunc(s.Endpoints, usable)
+	}):
+		return because(None, "%s is headless: its name leads to the Pods themselves", svc.id)
+	}
+	return c.withoutEndpoint(svc, &corev1.ServicePort{}, 0, "is headless, and leads to nobody")
+}
+
+// withoutEndpoint is the cause where a port of a Service leads to nobody.
+func (c *cluster) withoutEndpoint(svc *service, port *corev1.ServicePort, index int, how string) *cause {
+	if c.Plan != nil && c.Plan.Unknowable[key(svc)] != "" && !c.selectsAny(svc) {
+		return because(Unknown, "%s has no endpoint here; %s", svc.id, c.Plan.Unknowable[key(svc)])
+	}
+	why := &cause{verdict: Unreached, key: svc.id + " without endpoint " + port.TargetPort.StrVal}
+	if len(svc.Spec.Selector) == 0 {
+		why.key += " " + port.Name
+	}
+	why.text = func() string {
+		return fmt.Sprintf("%s %s: %s", svc.id, how, cmp.Or(c.mismatch(svc, port, index), c.why.WithoutEndpoint(svc.Service, port)))
+	}
+	return why
+}
+
+func (c *cluster) selectsAny(svc *service) bool {
+	return len(svc.Spec.Selector) > 0 && slices.ContainsFunc(svc.slices,
+		func(s *discoveryv1.EndpointSlice) bool { return len(s.Endpoints) > 0 })
+}
+
+// mismatch names the field by which a port of a Service misses endpoints that are there, or nearly; "" if there is none.
+func (c *cluster) mismatch(svc *service, port *corev1.ServicePort, index int) string {
+	for _, s := range svc.slices {
+		i := slices.IndexFunc(s.Endpoints, usable)
+		if i < 0 {
+			continue
+		}
+		if len(svc.Spec.Selector) == 0 {
+			var has []string
+			for _, p := range s.Ports {
+				has = append(has, fmt.Sprintf("%q (%s)", ptr.Deref(p.Name, ""), ptr.Deref(p.Protocol, corev1.ProtocolTCP)))
+			}
+			return fmt.Sprintf("spec.ports[%d].name is %q (%s), and the ports of its endpoints are named %s: name and "+
+				"protocol have to be the same", index, port.Name, port.Protocol, cmp.Or(some(has), "nothing"))
+		}
+		if p := c.podOf(&s.Endpoints[i]); p != nil {
+			for _, has := range kube.ServedPorts(p.Pod) {
+				if has.Name != "" && has.Name == port.TargetPort.StrVal && has.Protocol != port.Protocol {
+					return fmt.Sprintf("spec.ports[%d].protocol is %s, and port %s of %s is %s", index, port.Protocol,
+						has.Name, p.name, has.Protocol)
+				}
+			}
+		}
+		return ""
+	}
+	selector := labels.SelectorFromValidatedSet(svc.Spec.Selector)
+	for _, o := range slices.Concat(c.List(kube.KindDeployment), c.List(kube.KindStatefulSet)) {
+		var id string
+		var replicas *int32
+		var template *corev1.PodTemplateSpec
+		switch w := o.(type) {
+		case *appsv1.Deployment:
+			id, replicas, template = "Deployment "+key(w), w.Spec.Replicas, &w.Spec.Template
+		case *appsv1.StatefulSet:
+			id, replicas, template = "StatefulSet "+key(w), w.Spec.Replicas, &w.Spec.Template
+		}
+		if *replicas == 0 && strings.Contains(id, " "+svc.Namespace+"/") && !selector.Empty() &&
+			selector.Matches(labels.Set(template.Labels)) {
+			return "spec.replicas of " + c.given(id) + " is 0"
+		}
+	}
+	return ""
+}
+
+func (c *cluster) findEndpoints(sp *servicePort, sets []endpointSet, others map[netip.Addr]bool) {
+	sp.at, sp.on = map[netip.AddrPort]*pod{}, map[string]bool{}
+	for _, set := range sets {
+		for i := range set.slice.Endpoints {
+			e := &set.slice.Endpoints[i]
+			ips := addresses(e.Addresses)
+			if len(ips) == 0 || !usable(*e) {
+				continue
+			}
+			p, node := c.podOf(e), ptr.Deref(e.NodeName, "")
+			sp.at[netip.AddrPortFrom(ips[0], set.port)], sp.on[node] = p, true
+			sp.hinted = sp.hinted || e.Hints != nil
+			switch {
+			case p != nil && c.unknown[p.node] != "":
+				sp.foreign = cmp.Or(sp.foreign, c.onUnknownNode(p))
+			case p != nil:
+				if sp.pods, sp.within = append(sp.pods, p), sp.within+1; sp.declared == nil && !c.undeclared(p) {
+					sp.declared = p
+				}
+			case others[ips[0]] || len(c.world.Holders(ips[0])) > 0 ||
+				c.Plan == nil && set.slice.Labels[discoveryv1.LabelManagedBy] == "towtank":
+				sp.within++
+			case sp.foreign == nil:
+				sp.foreign = because(Unknown, "%s leads to %s, which is outside the simulation: not tried", sp.id, ips[0])
+			}
+		}
+	}
+}
+
+func (c *cluster) onUnknownNode(p *pod) *cause {
+	why := because(Unknown, "%s is on node %s, which %s: not tried", p.name, p.node, c.unknown[p.node])
+	why.key, why.subject = "on "+p.node, p.name
+	return why
+}
+
+// undeclared reports whether a Pod is only taken to listen where Services dial it.
+func (c *cluster) undeclared(p *pod) bool { return c.Plan != nil && c.Plan.Undeclared[p.object()] }
+
+func (sp *servicePort) target(kind lang.AddressKind) lang.Target {
+	return lang.Target{Address: lang.Address{Kind: kind, Namespace: sp.Namespace, Name: sp.Name},
+		Port: uint16(sp.port.Port), Proto: strings.ToLower(string(sp.port.Protocol))}
+}
+
+// family returns the option by which a probe dials an address that is not the first of its target.
+func family(ip netip.Addr, all []netip.Addr) string {
+	if len(all) == 0 || all[0].Is6() == ip.Is6() {
+		return ""
+	}
+	return map[bool]string{false: "v4", true: "v6"}[ip.Is6()]
+}
+
+func (c *cluster) servicePort(sp *servicePort, related []string) Row {
+	to := sp.target(lang.AddrService)
+	r := Row{To: fmt.Sprintf("%s:%d/%s", sp.id, to.Port, to.Proto), Object: sp.id, Inside: none, related: related}
+	local := ptr.Deref(sp.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal
+	ips := addresses(sp.Spec.ClusterIPs)
+	c.fromInside(&r, sp.pods, local || sp.hinted, func(p *pod) *outcome {
+		var ways []*outcome
+		for _, ip := range ips {
+			if p.hasFamily(ip) {
+				probe := lang.Probe{From: c.address(p), To: to, Flow: lang.FlowOptions{Family: family(ip, ips)}}
+				ways = append(ways, c.dialService(sp, sim.Flow{From: p.source, To: ip, Port: to.Port}, probe, p.node, local))
+			}
+		}
+		if len(ways) == 0 {
+			return only(because(Unreached, "%s has no address of spec.ipFamilies of %s, %v", p.of.id, sp.id, sp.Spec.IPFamilies))
+		}
+		return merge(ways)
+	})
+	r.Outside = c.cell(c.fromOutside(sp, &r), c.t.Outside, r.Inside.Reasons)
+	return r
+}
+
+// dialService dials each endpoint that a node leads a connection to. With local it uses only its own.
+func (c *cluster) dialService(sp *servicePort, f sim.Flow, probe lang.Probe, node string, local bool) *outcome {
+	if sp.foreign != nil && sp.within == 0 {
+		return only(sp.foreign)
+	}
+	f.Proto = kube.ProtocolNumber(sp.port.Protocol)
+	o, branches := &outcome{}, c.dial(f)
+	for _, b := range branches {
+		p, isEndpoint := sp.at[b.At]
+		p = cmp.Or(p, c.podAt[b.At.Addr()])
+		// Simulated nodes have a port of their own, for scenarios.
+		answered := b.Verdict == sim.OK && (c.Plan == nil || !strings.HasPrefix(b.Backend, "node/") || c.pods[b.Backend] != nil)
+		var why *cause
+		shown := probe
+		switch {
+		case answered && p != nil && isEndpoint && c.undeclared(p) && sp.declared != nil:
+			why = because(Unknown, "%s is selected by %s and declares no port, unlike %s: whether it listens on %d is not known",
+				p.name, sp.id, sp.declared.name, b.At.Port())
+			why.key, why.subject = sp.id+" selects "+p.of.id, p.name
+		case answered:
+		case p != nil && b.Verdict != sim.Drop:
+			why = c.closed(sp, p, b.At.Port(), isEndpoint)
+			if len(branches) > 1 && probe.From.Kind == lang.AddrPod { // no probe of the Service is sure to come there
+				shown = lang.Probe{From: probe.From, To: podTarget(c.address(p), b.At.Port(), sp.port.Protocol),
+					Flow: lang.FlowOptions{Family: family(f.To, p.addresses)}}
+			}
+		case c.Plan != nil && c.nodeAt[b.At.Addr()] != nil && isEndpoint:
+			why = because(Unknown, "%s leads to %s, a process of a node that is no Pod: not tried", sp.id, b.At)
+			why.key, why.subject = sp.id+" leads to nodes", b.At.String()
+		case len(sp.at) == 0:
+			why = c.withoutEndpoint(sp.service, sp.port, sp.index, "has no ready endpoint")
+		case local && !sp.on[node]:
+			why = &cause{verdict: Unreached, key: fmt.Sprint(sp.id, " is Local ", f.From.Ext != nil), subject: node,
+				text: func() string {
+					return c.why.Why(reason.Connection{To: netip.AddrPortFrom(f.To, f.Port), Addr: f.From.Addr(f.To.Is6()),
+						Proto: sp.port.Protocol, Node: node})
+				}}
+		case sp.foreign != nil:
+			why = sp.foreign
+		default:
+			why = c.byTrace(probe.To.String(), probe, b.Verdict)
+		}
+		o.add(why, shown, b.Verdict)
+		if answered && f.From.Ext != nil && !local {
+			o.seen = []string{"a node's address"}
+		} else if answered && f.From.Ext != nil {
+			o.seen = []string{"its own address"}
+		}
+	}
+	if o.failed > 0 && o.failed < o.tried && o.probe.To == probe.To {
+		o.got = sim.OK + "|" + sim.Drop + "|" + sim.Reject
+	}
+	return o
+}
+
+// closed is the cause where a Service leads to a port of a Pod at which nobody listens. It names the field to change.
+func (c *cluster) closed(sp *servicePort, p *pod, port uint16, isEndpoint bool) *cause {
+	return &cause{verdict: Unreached, key: fmt.Sprint(sp.id, sp.index, " closed at ", p.of.id), subject: p.name,
+		text: func() string {
+			text := fmt.Sprintf("%s was reached, and no process listens on port %d there", p.name, port)
+			var has []string
+			var protocol corev1.Protocol
+			for _, q := range kube.ServedPorts(p.Pod) {
+				if has = append(has, fmt.Sprintf("%d/%s", q.Port, q.Protocol)); q.Port == port {
+					protocol = q.Protocol
+				}
+			}
+			if len(has) > 0 {
+				text += fmt.Sprintf("; it declares %s (if a process does listen on %d, declare that, too)", first(has, 8), port)
+			}
+			field := fmt.Sprintf("spec.ports[%d]", sp.index)
+			switch {
+			case !isEndpoint || len(sp.Spec.Selector) == 0:
+				return fmt.Sprintf("%s. Change the port of the endpoints of %s", text, sp.id)
+			case protocol != "" && protocol != sp.port.Protocol:
+				return fmt.Sprintf("%s. Change %s.protocol of %s from %s to %s", text, field, sp.id, sp.port.Protocol, protocol)
+			case slices.ContainsFunc(sp.pods, func(o *pod) bool { return o.of != p.of && serves(o, port, sp.port.Protocol) }):
+				return fmt.Sprintf("%s. Change spec.selector of %s, which selects %s, too", text, sp.id, p.of.id)
+			case int32(port) == sp.port.Port:
+				return fmt.Sprintf("%s. Set %s.targetPort of %s: without one it is the same as port", text, field, sp.id)
+			}
+			return fmt.Sprintf("%s. Change %s.targetPort of %s", text, field, sp.id)
+		}}
+}
+
+func serves(p *pod, port uint16, protocol corev1.Protocol) bool {
+	return slices.ContainsFunc(kube.ServedPorts(p.Pod),
+		func(q kube.PodPort) bool { return q.Port == port && q.Protocol == protocol })
+}
