@@ -73,7 +73,9 @@ func (w *World) peekAt(spaces []*host.Netns, f func()) error {
 	}
 	f()
 	for _, ns := range slices.Concat(spaces, w.peek.joined) {
-		ns.EndPeek()
+		if ns.Peeking() { // one that a packet came to in the ticks is there twice
+			ns.EndPeek()
+		}
 	}
 	for i, n := range w.nodeOrder {
 		n.packetIns, n.refusals = ins[i][0], ins[i][1]

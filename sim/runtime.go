@@ -75,13 +75,15 @@ func (c containers) Serve(node, pod string, ports []kube.PodPort) {
 }
 
 func (c containers) Make(s *sandbox, ports []kube.PodPort) {
-	s.Net = host.New(host.Config{
+	var ns *host.Netns
+	ns = host.New(host.Config{
 		Name: s.ID, Now: c.w.queue.Now, Queue: c.w.packets, Seen: c.w.seen(s.Pod),
 		Delivered: func(p *packet.Packet) {
-			c.w.joinPeek(s.Net)
+			c.w.joinPeek(ns)
 			c.w.traffic.delivered(p)
 		},
 	})
+	s.Net = ns
 	s.Net.SetTracer(c.w.tracerFor(), s.Pod)
 	c.serve(s.Net, s.Pod, ports)
 	c.w.namespaces[s.ID] = s.Net

@@ -45,7 +45,8 @@ A process listens at each port that its Pod declares or a probe dials; if it dec
 Exit status: 0 everybody is reached; 1 somebody is not (with --against: a connection is lost); 2 a file is wrong.`,
 		Example: `  towtank try web.yaml
   kubectl get nodes,ns,pods,svc,endpointslices -A -o yaml | towtank try -
-  towtank try deploy/ --against ../main/deploy/            what a change breaks
+  towtank try scenarios/tour/shop.yaml --json
+  git show main:web.yaml | towtank try web.yaml --against -    what a change breaks
   towtank try --scenario web.yaml > web.scenario           to go on with`,
 		Args: func(cmd *cobra.Command, args []string) error { return someFiles(cmd, append(args, files...)) },
 		RunE: func(_ *cobra.Command, args []string) error { return t.try(append(args, files...), &o) },
