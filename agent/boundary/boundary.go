@@ -276,7 +276,8 @@ type MembersEvent struct {
 	Joined bool
 	// Missed is set if others may have taken this node for dead: it was cut off from all of them, and one is back.
 	Missed bool
-	// FirstRelease is set while agents of the first release are among them. Those place addresses without regard to
-	// cordons and to the conditions of nodes, and all have to place them alike.
-	FirstRelease bool
+	// All agents have to place addresses alike. EarlierRelease is set while agents are among them that place a shared
+	// address by its oldest Service alone. FirstRelease is set while they gossip in clear text, as the first release
+	// does: that one also ignores cordons and the conditions of nodes.
+	EarlierRelease, FirstRelease bool
 }

@@ -72,6 +72,9 @@ func schedule(t *tables.Tables) map[netip.Addr]string {
 // by its traffic policy, the oldest first. One that would leave no node has no say: it must not take the address from
 // the others.
 func balancing(t *tables.Tables, services, nodes []string) []string {
+	if t.EarlierRelease {
+		services = services[:1]
+	}
 	var out []string
 	for _, name := range services {
 		if left := t.Balancing(name, nodes); len(left) > 0 {

@@ -56,6 +56,7 @@ type Members struct {
 	joined  bool // the peers were tried
 	leaving bool
 	members map[string]bool // as memberlist has notified
+	earlier map[string]bool // members, also silent ones, whose agents have no level
 	// silences are the members and strangers that stopped answering.
 	silences  map[string]*silence
 	strangers map[string]stranger
@@ -84,7 +85,7 @@ func NewMembers(q *Queue, cfg MembersConfig, handle func(any), log klog.Logger) 
 	m := &Members{
 		q: q, cfg: cfg, handle: handle, log: log, stop: make(chan struct{}), silences: map[string]*silence{},
 		pings: map[string]bool{}, members: map[string]bool{}, strangers: map[string]stranger{},
-		meeting: map[string]bool{}, down: make(chan struct{}),
+		meeting: map[string]bool{}, earlier: map[string]bool{}, down: make(chan struct{}),
 	}
 	if err := m.start(); err != nil {
 		return nil, fmt.Errorf("membership on %s: %w", cfg.Bind, err)
@@ -170,7 +171,7 @@ type notify struct{ m *Members }
 
 func (n notify) NotifyJoin(o *memberlist.Node) {
 	n.m.mu.Lock()
-	n.m.members[o.Name] = true
+	n.m.members[o.Name], n.m.earlier[o.Name] = true, len(o.Meta) == 0
 	delete(n.m.strangers, o.Name)
 	n.m.mu.Unlock()
 	if o.Name == n.m.cfg.Node {
@@ -192,13 +193,23 @@ func (n notify) NotifyLeave(o *memberlist.Node) {
 	n.m.meetSoon(o.Name) // its agent may run with another key now
 }
 
-func (n notify) NotifyUpdate(*memberlist.Node) {}
+// NotifyUpdate is how an agent shows that was replaced, by another release, before anybody missed it.
+func (n notify) NotifyUpdate(o *memberlist.Node) {
+	n.m.mu.Lock()
+	n.m.earlier[o.Name] = len(o.Meta) == 0
+	n.m.mu.Unlock()
+	n.m.tell(false)
+}
 
-// metadata is what a member tells the others of itself: nothing, or that it is leaving. memberlist knows who left, and
-// does not say.
+// metadata is what a member tells the others of itself: its level, or that it is leaving. memberlist knows who left,
+// and does not say.
 type metadata struct{ m *Members }
 
-const leaving = "leaving"
+const (
+	leaving = "leaving"
+	// level counts the changes of how agents place addresses. Earlier releases have no metadata.
+	level = "1"
+)
 
 func (w metadata) NodeMeta(int) []byte {
 	w.m.mu.Lock()
@@ -206,7 +217,7 @@ func (w metadata) NodeMeta(int) []byte {
 	if w.m.leaving {
 		return []byte(leaving)
 	}
-	return nil
+	return []byte(level)
 }
 
 func (metadata) NotifyMsg([]byte)                {}
@@ -251,6 +262,9 @@ func (m *Members) tell(missed bool) {
 		}
 		slices.Sort(e.Alive)
 		e.Alive = slices.Compact(e.Alive)
+		m.mu.Lock()
+		e.EarlierRelease = e.FirstRelease || slices.ContainsFunc(e.Alive, func(n string) bool { return m.earlier[n] })
+		m.mu.Unlock()
 		m.q.Post(func() { m.handle(e) })
 	}()
 }

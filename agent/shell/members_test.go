@@ -2,12 +2,14 @@ package shell_test
 
 import (
 	"bytes"
+	"io"
 	"net"
 	"net/netip"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/hashicorp/memberlist"
 	"github.com/onsi/gomega"
 	"k8s.io/klog/v2"
 
@@ -79,7 +81,7 @@ func TestGossipWithANodeThatAnswersPingsLater(t *testing.T) {
 	})
 }
 
-// Members and strangers find each other over real sockets, too.
+// Members and all kinds of strangers find each other over real sockets, too, and under the race detector.
 func TestMembersOnLoopback(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -90,9 +92,17 @@ func TestMembersOnLoopback(t *testing.T) {
 		t.Fatal(err)
 	}
 	peers := map[string]netip.Addr{}
-	for i, name := range []string{"n1", "n2", "n3"} {
+	for i, name := range []string{"n1", "n2", "n3", "n4"} {
 		peers[name] = netip.AddrFrom4([4]byte{127, 0, 0, byte(i + 1)})
 	}
+	c := memberlist.DefaultLANConfig()
+	c.Name, c.BindAddr, c.BindPort, c.LogOutput = "n4", "127.0.0.4", int(port), io.Discard
+	c.AdvertisePort = c.BindPort
+	cleartext, err := memberlist.Create(c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cleartext.Shutdown()
 	var complete atomic.Int32
 	for name, key := range map[string]byte{"n1": 1, "n2": 1, "n3": 2} {
 		q := shell.NewQueue()
@@ -113,5 +123,7 @@ func TestMembersOnLoopback(t *testing.T) {
 		defer m.Close()
 		m.SetPeers(peers)
 	}
-	gomega.NewWithT(t).Eventually(complete.Load, "2m", "5ms").Should(gomega.BeEquivalentTo(len(peers)))
+	g := gomega.NewWithT(t)
+	g.Eventually(complete.Load, "2m", "5ms").Should(gomega.BeEquivalentTo(3))
+	g.Eventually(cleartext.NumMembers, "2m", "5ms").Should(gomega.Equal(len(peers)))
 }

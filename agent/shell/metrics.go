@@ -155,7 +155,8 @@ func (j *Journal) sample(s *sample) {
 func (i *Inspector) sampleLoop(s *sample, loop *agent.Loop) {
 	st := loop.Status()
 	s.gauge("switch_connected", "1 if the agent is connected to Open vSwitch.", yes(st.Connected))
-	s.gauge("members", "Nodes taken for alive; this one is missing while it has no gossip key.", len(st.Alive))
+	s.gauge("members",
+		"Nodes taken for alive; this one is missing while earlier agents have another gossip key.", len(st.Alive))
 	s.gauge("cni_requests_open", "CNI calls without an answer yet.", i.Journal.openCalls)
 	if i.Refused != nil {
 		s.counter("packets_refused_total", "Packets that were answered for the pipeline, by RST or ICMP.", i.Refused())

@@ -87,6 +87,7 @@ func (m *Members) forget(name string, s *silence) {
 	}
 	if _, known := m.peers[name]; !known {
 		delete(m.pings, name)
+		delete(m.earlier, name)
 	}
 }
 

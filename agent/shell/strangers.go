@@ -19,7 +19,7 @@ import (
 //	answer to a greeting   kind        it counts this node         so this node
 //	a greeting             counting    by the same rule            counts it
 //	none, and it joins     cleartext   as long as it hears of it   counts it, and answers its probes in clear text
-//	an encrypted error     deaf        never                       takes no address of a pool: the deaf have them all
+//	an encrypted error     deaf        never                       takes no address of a pool: the deaf may have them
 //
 // A stranger that stops answering is silent like a member, see silence, and keeps its kind meanwhile.
 type stranger struct {
@@ -94,6 +94,7 @@ func (m *Members) meet(name string, addr netip.Addr) {
 	}
 	if kind != noStranger {
 		m.strangers[name] = stranger{addr, kind}
+		delete(m.earlier, name)
 	}
 	m.mu.Unlock()
 	switch {

@@ -143,7 +143,7 @@ func TestGossipCountsStrangers(t *testing.T) {
 func TestGossipYieldsToDeafAgents(t *testing.T) {
 	onNetwork(t, 4, func(w *network) {
 		cfg := shell.MembersConfig{Key: key(1)}
-		w.startFirstRelease("n3", key(1))
+		n3 := w.startFirstRelease("n3", key(1))
 		deaf := w.startFirstRelease("n4", key(2))
 		n1, n2 := w.start("n1", cfg), w.start("n2", shell.MembersConfig{Key: key(1), Keys: t.TempDir()})
 		time.Sleep(20 * time.Second)
@@ -154,6 +154,15 @@ func TestGossipYieldsToDeafAgents(t *testing.T) {
 		n4 := w.start("n4", cfg)
 		time.Sleep(time.Second)
 		n1.counts(four)
+		if !n1.last().EarlierRelease {
+			t.Error("n1 does not say that n3 is of an earlier release")
+		}
+		_ = n3.Shutdown()
+		w.start("n3", cfg)
+		time.Sleep(time.Second)
+		if e := n1.last(); e.EarlierRelease || len(e.Alive) != 4 {
+			t.Errorf("all are updated, and n1 says %+v", e)
+		}
 		n4.Close()
 		w.startFirstRelease("n4", key(2))
 		time.Sleep(2 * time.Second) // it takes addresses after 3 s

@@ -50,7 +50,8 @@ type Tables struct {
 	Alive        []string                      // members, sorted, see boundary.MembersEvent
 	MembersKnown bool                          // a member event has arrived after the peers were tried
 	Keyless      bool                          // this node is no member: others have another gossip key
-	FirstRelease bool                          // see boundary.MembersEvent
+	// See boundary.MembersEvent.
+	EarlierRelease, FirstRelease bool
 
 	// Sandboxes by unit name.
 	Sandboxes map[string]*Sandbox
@@ -200,7 +201,7 @@ func (t *Tables) apply(ev any) (old runtime.Object) {
 		t.Synced[e.Kind] = true
 	case boundary.MembersEvent:
 		t.Alive, t.MembersKnown = e.Alive, t.MembersKnown || e.Joined
-		t.FirstRelease = e.FirstRelease
+		t.EarlierRelease, t.FirstRelease = e.EarlierRelease, e.FirstRelease
 		t.Keyless = e.Joined && !slices.Contains(e.Alive, t.Cfg.NodeName)
 	case datapath.PortEvent:
 		if e.OFPort == 0 {

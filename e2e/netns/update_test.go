@@ -173,7 +173,7 @@ func (w *updateWatch) repeat(look func() error) {
 	})
 }
 
-// plannedMove bounds how long an address stays on a live node after the next one has it (agent/egress/keep.go).
+// plannedMove is how long the old holder is given to hear that the next one has an address, and to release it.
 const plannedMove = 3 * time.Second
 
 func (w *updateWatch) oneHolder(c *cluster, ip netip.Addr, overlap time.Duration) {

@@ -64,16 +64,17 @@ func (m *module) served() []string {
 		if !ok || len(call.Args) < 2 {
 			return
 		}
-		method, ok := call.Fun.(*ast.SelectorExpr)
-		name := m.text(call.Args[0])
-		if !ok || name == "" {
+		called, name := types.ExprString(call.Fun), m.text(call.Args[0])
+		if name == "" {
 			return
 		}
-		switch method.Sel.Name {
+		switch called = called[strings.LastIndex(called, ".")+1:]; called {
+		case "byKind": // makes a gauge of that name
+			metrics = append(metrics, "gauge "+name, "label kind of gauge "+name)
 		case "Handle", "HandleFunc":
 			routes = append(routes, "route "+name)
 		case "gauge", "counter", "histogram": // name, help, value, then names and values of labels
-			metric := method.Sel.Name + " " + name
+			metric := called + " " + name
 			metrics = append(metrics, metric)
 			for i := 3; i < len(call.Args); i += 2 {
 				metrics = append(metrics, "label "+m.text(call.Args[i])+" of "+metric)
