@@ -33,6 +33,14 @@ func Refuse(peer netip.Addr) []of.Action {
 	return []of.Action{tunDst(peer).SetAddr(peer), of.OutputInPort()}
 }
 
+// FragmentsTo adds the flow that has the agent look at fragments from Pods to an address of which Services have some
+// ports only. The host would put them together and translate them, but not those of a Pod with an Egress elsewhere.
+func (n *Node) FragmentsTo(l *List, a netip.Addr) {
+	flow(l, Cookie(CookieAddress, a.String()), TableServiceLB, 145, terms(of.IPFamily(a.Is6()), of.DstAddr(a),
+		of.IPFrag.IsMasked(of.Num(of.FragAny), of.Num(of.FragAny)), regSource.Is(fromPod), regHandled.Is(0),
+		regLB.Is(lbSelect)), regNoEndpoint.Set(1), of.Goto(TableEndpointDNAT))
+}
+
 // fragments adds the flows for fragments of connections that begin.
 func (n *Node) fragments(l *List, c uint64) {
 	for _, v6 := range n.Cfg.Families() {

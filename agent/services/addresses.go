@@ -13,6 +13,7 @@ import (
 	"towtank/agent/serviceip"
 	"towtank/agent/tables"
 	"towtank/datapath"
+	"towtank/datapath/openflow"
 )
 
 // frontends lists every address of a Service port.
@@ -170,6 +171,8 @@ func (s *Services) addresses(l *pipeline.List, p *pipeline.Node, sp *servicePort
 	for _, x := range sp.external {
 		if !x.shared {
 			p.ServiceAddress(l, x.Addr)
+		} else if sp.Proto == openflow.ProtoUDP {
+			p.FragmentsTo(l, x.Addr)
 		}
 		if !s.env.Cfg.ProxyAll || !hostReady {
 			continue

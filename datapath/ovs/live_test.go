@@ -404,7 +404,8 @@ func TestFlushOfMany(t *testing.T) {
 	for port := range many {
 		if _, err := l.server.Call("netdev-dummy/receive", "p1", fmt.Sprintf(
 			"in_port(1),eth(src=50:54:00:00:00:09,dst=50:54:00:00:00:0a),eth_type(0x0800),"+
-				"ipv4(src=10.0.0.2,dst=10.0.0.1,proto=17,tos=0,ttl=64,frag=no),udp(src=%d,dst=53)", 1000+port)); err != nil {
+				"ipv4(src=10.0.0.2,dst=10.0.0.1,proto=17,tos=0,ttl=64,frag=no),udp(src=%d,dst=53)",
+			1000+port)); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -20,8 +20,8 @@ import (
 // bugVariable is the environment variable by which the recorder is told which bug to have.
 const bugVariable = "TOWTANK_BUG"
 
-// buildRecorder builds one recorder below dir that has all the bugs, each behind a switch, and returns its path: a build
-// takes much longer than a run. No file of the tree is changed.
+// buildRecorder builds one recorder below dir that has all the bugs, each behind a switch, and returns its path: a
+// build takes much longer than a run. No file of the tree is changed.
 func buildRecorder(bugs []gallery.Example, dir string) (string, error) {
 	out, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}").Output()
 	if err != nil {
