@@ -67,7 +67,8 @@ type candidate struct {
 // port of a NodePort is dialled on an address of this node.
 func (v *View) Dial(c Client, to netip.AddrPort, proto uint8) Answer {
 	var found []candidate
-	known := false // some Service has the address
+	known := false   // some Service has the address with all ports
+	machine := false // some Service leaves its other ports to a machine
 	for _, key := range slices.Sorted(maps.Keys(v.Services)) {
 		svc := v.Services[key]
 		role := v.roleOf(svc, key, to.Addr())
@@ -80,7 +81,8 @@ func (v *View) Dial(c Client, to netip.AddrPort, proto uint8) Answer {
 		if !v.Options.ProxyAll && role == roleBalancer && c.Kind != LocalPod {
 			return Answer{Why: "the host does not lead to " + to.Addr().String()}
 		}
-		known = known || v.hasAllPorts(svc, role, to.Addr())
+		all := v.hasAllPorts(svc, role, to.Addr())
+		known, machine = known || all, machine || !all
 		for i := range svc.Spec.Ports {
 			p := &svc.Spec.Ports[i]
 			if protocolNumber(p.Protocol) != proto {
@@ -99,6 +101,8 @@ func (v *View) Dial(c Client, to netip.AddrPort, proto uint8) Answer {
 	switch {
 	case len(found) > 0:
 		return oldest(found)
+	case known && machine: // it depends on whether the older Service has left the other one any port
+		return Answer{Why: "Services differ on the other ports of " + to.Addr().String()}
 	case known:
 		return Answer{Known: true, Verdicts: []Verdict{Reject}, Why: "no Service port is " + to.String()}
 	case inPrefixes(v.Options.ServiceCIDRs, to.Addr()):
