@@ -112,7 +112,7 @@ func (m *Members) start() (err error) {
 	go m.port.serve()
 	c := m.config(m.port.members)
 	detect(c)
-	c.Events, c.Delegate = notify{m}, metadata{m}
+	c.Events, c.Delegate = notify{m, c}, metadata{m}
 	// A node that comes back under another address takes its name back at once.
 	c.DeadNodeReclaimTime = 10 * time.Millisecond
 	if m.keys != nil {
@@ -167,13 +167,41 @@ func detect(c *memberlist.Config) {
 }
 
 // notify is memberlist's way to tell of changes.
-type notify struct{ m *Members }
+type notify struct {
+	m *Members
+	c *memberlist.Config
+}
+
+// note records a member that came, changed or went. While members without a level are there, a suspect has the whole
+// timeout to refute: agents of the first release take a member's addresses as soon as anybody declares it dead, though
+// its agent only restarts. Those of the second declare a death quickly themselves. memberlist reads SuspicionMult under
+// the lock that it holds while it notifies.
+func (n notify) note(o *memberlist.Node, member bool) {
+	m := n.m
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if member {
+		m.members[o.Name] = true
+		delete(m.strangers, o.Name)
+	} else {
+		delete(m.members, o.Name)
+	}
+	if len(o.Meta) == 0 {
+		m.earlier[o.Name] = true
+	} else {
+		delete(m.earlier, o.Name)
+	}
+	n.c.SuspicionMult = 1
+	for name := range m.earlier {
+		if m.members[name] {
+			n.c.SuspicionMult = max(1, int(m.cfg.timeout()/n.c.ProbeInterval))
+			break
+		}
+	}
+}
 
 func (n notify) NotifyJoin(o *memberlist.Node) {
-	n.m.mu.Lock()
-	n.m.members[o.Name], n.m.earlier[o.Name] = true, len(o.Meta) == 0
-	delete(n.m.strangers, o.Name)
-	n.m.mu.Unlock()
+	n.note(o, true)
 	if o.Name == n.m.cfg.Node {
 		n.m.tell(false)
 		return
@@ -182,9 +210,7 @@ func (n notify) NotifyJoin(o *memberlist.Node) {
 }
 
 func (n notify) NotifyLeave(o *memberlist.Node) {
-	n.m.mu.Lock()
-	delete(n.m.members, o.Name)
-	n.m.mu.Unlock()
+	n.note(o, false)
 	if string(o.Meta) == leaving {
 		n.m.tell(false)
 		return
@@ -195,9 +221,7 @@ func (n notify) NotifyLeave(o *memberlist.Node) {
 
 // NotifyUpdate is how an agent shows that was replaced, by another release, before anybody missed it.
 func (n notify) NotifyUpdate(o *memberlist.Node) {
-	n.m.mu.Lock()
-	n.m.earlier[o.Name] = len(o.Meta) == 0
-	n.m.mu.Unlock()
+	n.note(o, true)
 	n.m.tell(false)
 }
 

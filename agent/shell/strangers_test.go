@@ -33,34 +33,40 @@ func keepsCounting(t *testing.T, lists map[string]*memberlist.Memberlist, length
 	}
 }
 
-// Agents that gossip in clear text are replaced one by one, and back. The first new one has no key yet, as the
-// controller has not filled the Secret. Everybody counts everybody all along, so no Egress IP moves or is on two nodes.
-func TestGossipInARollingUpdateFromClearText(t *testing.T) {
+// Agents of the first release are replaced one by one, and back; each is away for 3 s. As shipped they gossip in clear
+// text, and the first new ones have no key yet, as the controller has not filled the Secret. Everybody counts everybody
+// all along, so no Egress IP moves or is on two nodes.
+func TestGossipInARollingUpdate(t *testing.T) {
+	t.Run("as shipped", func(t *testing.T) { rollOutAndBack(t, shell.MembersConfig{Keys: t.TempDir()}) })
+	t.Run("with one key", func(t *testing.T) { rollOutAndBack(t, shell.MembersConfig{Key: key(1)}) })
+}
+
+func rollOutAndBack(t *testing.T, cfg shell.MembersConfig) {
 	onNetwork(t, 4, func(w *network) {
-		names, dir := strings.Fields(four), t.TempDir()
+		t, names, shipped := w.t, strings.Fields(four), cfg.Keys != ""
 		old, updated := map[string]*memberlist.Memberlist{}, map[string]*member{}
 		for _, name := range names {
-			old[name] = w.startFirstRelease(name, nil)
+			old[name] = w.startFirstRelease(name, cfg.Key)
 		}
 		time.Sleep(time.Second)
 		for _, name := range names {
 			_ = old[name].Shutdown()
 			delete(old, name)
 			keepsCounting(t, old, 3*time.Second)
-			updated[name] = w.start(name, shell.MembersConfig{Keys: dir})
+			updated[name] = w.start(name, cfg)
 			keepsCounting(t, old, 20*time.Second)
-			if got, want := updated["n1"].last().FirstRelease, len(old) > 0; got != want {
+			if got, want := updated["n1"].last().FirstRelease, shipped && len(old) > 0; got != want {
 				t.Errorf("with %d agents of the first release n1 says FirstRelease: %t", len(old), got)
 			}
-			if name == "n2" {
-				put(t, dir, "1", key(1))
+			if shipped && name == "n2" {
+				put(t, cfg.Keys, "1", key(1))
 			}
 		}
 		for _, name := range names {
 			updated[name].alwaysCounted(four)
 			updated[name].Close()
 			keepsCounting(t, old, 3*time.Second)
-			list := w.startFirstRelease(name, nil)
+			list := w.startFirstRelease(name, cfg.Key)
 			keepsCounting(t, old, 3*time.Second) // that long it tries its peers before it takes addresses
 			old[name] = list
 			keepsCounting(t, old, 20*time.Second)

@@ -127,11 +127,13 @@ func rollOutAndBack(t *testing.T, release, current *programs, sameKeys bool) {
 		}
 		for i, name := range updated {
 			w.during(fmt.Sprintf("%s of %s", []string{"the update", "the rollback"}[round], name))
-			if err := c.agentOp(name, "restart"); err != nil {
+			c.machine(name).killAgent()
+			time.Sleep(2 * time.Second) // sleep for as long as a kubelet takes to start the next one
+			if err := c.machine(name).startAgent(); err != nil {
 				t.Fatal(err)
 			}
 			// Sleep while agents of both kinds run: what must not happen takes timeouts to happen.
-			time.Sleep([]time.Duration{takeOverTime / 3, takeOverTime}[i%2])
+			time.Sleep([]time.Duration{takeOverTime / 7, takeOverTime}[i%2])
 		}
 		if to == current { // an earlier release may not watch all that settle asks for
 			if err := c.settle(lang.DefaultSettle); err != nil {

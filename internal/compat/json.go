@@ -58,6 +58,9 @@ func pointee(t types.Type) types.Type {
 
 func jsonType(t types.Type) string {
 	t = pointee(t)
+	if marshal, _, _ := types.LookupFieldOrMethod(t, true, nil, "MarshalJSON"); marshal != nil {
+		return "as " + types.TypeString(types.Unalias(t), (*types.Package).Name) + " writes it"
+	}
 	if marshal, _, _ := types.LookupFieldOrMethod(t, true, nil, "MarshalText"); marshal != nil {
 		return "string"
 	}
