@@ -118,9 +118,8 @@ var seldom = []string{
 	"k8s.io/...", "sigs.k8s.io/...", "go.yaml.in/...", "github.com/...", "golang.org/...", "crypto/...", "net/...",
 	"vendor/...", "math/big",
 	"encoding/...", "log/...", "reflect", "regexp/...", "text/...", "compress/...",
-	"towtank/agent/apis/...", "towtank/agent/pools/...", "towtank/agent/config/...", "towtank/agent/netconf/...",
-	"towtank/agent/serviceip/...", "towtank/agent/inspect/...", "towtank/sim/kube/...", "fmt", "time",
-	"towtank/scenarios/lang/...", "towtank/scenarios/record/...", "towtank/scenarios/reason/...", "towtank/internal/...",
+	"towtank/agent/...", "towtank/sim/kube/...", "towtank/sim/kubelet/...", "fmt", "time",
+	"towtank/scenarios/...", "towtank/internal/...", "towtank/sim", "towtank/sim/host", "towtank/datapath/...",
 }
 
 // program builds the simulator for a browser, and packs it: not every server does.
