@@ -43,7 +43,9 @@ func (w *World) Branches(f Flow) (out []Branch, err error) {
 		var c *Conn
 		var dialled error
 		made, f.SPort = 0, w.nextPeekPort()
-		if err := w.peekAt(spaces, func() {
+		tick := w.branched != w.Events()+1
+		w.branched = w.Events() + 1
+		if err := w.peekAt(spaces, tick, func() {
 			if c, dialled = w.traffic.dial(&f); dialled == nil {
 				c.close()
 			}

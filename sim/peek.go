@@ -34,7 +34,7 @@ type externalDst struct {
 // counters are afterwards as they were, and no client's next source port is another. Within f a probe
 // finds what an earlier one left. Nothing but probes may happen in f.
 func (w *World) Peek(f func(probe func(Flow) (Result, error))) error {
-	return w.peekAt(w.spaces(), func() {
+	return w.peekAt(w.spaces(), true, func() {
 		f(func(fl Flow) (Result, error) {
 			if fl.SPort == 0 {
 				fl.SPort = w.nextPeekPort()
@@ -50,7 +50,7 @@ func (w *World) nextPeekPort() uint16 {
 }
 
 // peekAt runs f, and undoes what its packets did to the switches and to these namespaces.
-func (w *World) peekAt(spaces []*host.Netns, f func()) error {
+func (w *World) peekAt(spaces []*host.Netns, tick bool, f func()) error {
 	if w.peek != nil {
 		return fmt.Errorf("a peek inside a peek")
 	}
@@ -61,7 +61,9 @@ func (w *World) peekAt(spaces []*host.Netns, f func()) error {
 	w.log = schedule.NewLog(epoch, nil)
 	ins := make([][2]int, len(w.nodeOrder))
 	for _, ns := range spaces {
-		ns.Tick() // what was due before is no trace of ours
+		if tick {
+			ns.Tick() // what was due before is no trace of ours
+		}
 	}
 	for i, n := range w.nodeOrder {
 		ins[i] = [2]int{n.packetIns, n.refusals}

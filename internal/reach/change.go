@@ -246,7 +246,7 @@ func (c *comparison) cell(was, is Cell, to string) *Change {
 	case is.share() > was.share():
 		change.What = Gained
 		return change
-	case was.seen != is.seen && was.seen != "" && is.seen != "":
+	case was.seen != is.seen && was.seen != "" && is.seen != "" && (was.As == nil || !slices.Equal(was.As, is.As)):
 		change.What, change.Before, change.After = Address, was.address(), is.address()
 		return change
 	default:

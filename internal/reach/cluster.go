@@ -49,8 +49,7 @@ type cluster struct {
 	nodeAt    map[netip.Addr]*sim.Node
 	nodes     []*sim.Node       // those that can be dialled
 	unknown   map[string]string // by node: why nothing is known of it
-	witnesses []*pod            // two of each kind, on different nodes
-	onNode    map[string][]*pod // those that can dial
+	witnesses [][]*pod          // of each kind two, on different nodes
 
 	reasons
 }
@@ -75,12 +74,12 @@ type pod struct {
 // kind is what, besides its node, makes a Pod fare otherwise than others in the cluster.
 type kind struct{ hostNetwork, pooled, v4, v6 bool }
 
-// Find tries who reaches whom in a simulation. It adds the rules of host ports to its nodes, and leaves no other trace.
+// Find tries who reaches whom in a simulation. It adds the rules of host ports to its nodes, and some neighbours.
 func Find(live *scenarios.Live, o Options) (*Table, error) {
 	c := &cluster{
 		Options: o, t: &Table{OK: true, Clients: []Client{}, Rows: []Row{}}, live: live, world: live.World(),
 		lists: map[kube.Kind][]runtime.Object{}, pods: map[string]*pod{}, podAt: map[netip.Addr]*pod{},
-		nodeAt: map[netip.Addr]*sim.Node{}, unknown: map[string]string{}, onNode: map[string][]*pod{},
+		nodeAt: map[netip.Addr]*sim.Node{}, unknown: map[string]string{},
 	}
 	c.why = &reason.Cluster{Objects: c}
 	if hosts := c.world.Externals(); len(hosts) > 0 {
@@ -93,6 +92,7 @@ func Find(live *scenarios.Live, o Options) (*Table, error) {
 	c.findPods()
 	c.findClients()
 	c.mapHostPorts()
+	c.meetOutside()
 	c.services()
 	c.routes()
 	for _, w := range c.workloads {
@@ -229,16 +229,17 @@ func (c *cluster) findClients() {
 		}
 		w.clients, c.clients = []*pod{p}, []*workload{w}
 	}
-	nodesOf := map[kind][]string{}
 	for _, w := range c.clients {
 		c.t.Clients = append(c.t.Clients, Client{
 			Name: w.clients[0].name, Workload: w.id, Pods: len(w.clients), address: c.address(w.clients[0]),
 			related: w.objects(),
 		})
 		for _, p := range w.clients {
-			c.onNode[p.node] = append(c.onNode[p.node], p)
-			if seen := nodesOf[p.kind]; len(seen) < 2 && !slices.Contains(seen, p.node) {
-				nodesOf[p.kind], c.witnesses = append(seen, p.node), append(c.witnesses, p)
+			switch i := slices.IndexFunc(c.witnesses, func(two []*pod) bool { return two[0].kind == p.kind }); {
+			case i < 0:
+				c.witnesses = append(c.witnesses, []*pod{p})
+			case len(c.witnesses[i]) == 1 && c.witnesses[i][0].node != p.node:
+				c.witnesses[i] = append(c.witnesses[i], p)
 			}
 		}
 	}
@@ -275,8 +276,8 @@ const eachPod = 50
 // fromInside fills in what becomes of the connections of every Pod. Near are Pods that the connections may lead to;
 // byNode is set if the nodes may lead them to different ones.
 //
-// A few witnesses dial: of each kind on two nodes, one that dials itself, and one beside it. If they agree, so do all
-// others. Otherwise one Pod dials for each node and kind.
+// A few witnesses dial: one that is near, and one of each kind on another node. If they agree, so do all others.
+// Otherwise one Pod dials for each node and kind.
 func (c *cluster) fromInside(r *Row, near []*pod, byNode bool, dial func(*pod) *outcome) {
 	type class struct {
 		kind
@@ -298,13 +299,13 @@ func (c *cluster) fromInside(r *Row, near []*pod, byNode bool, dial func(*pod) *
 		}
 		return known[k]
 	}
-	witnesses := slices.Clone(c.witnesses)
+	var witnesses []*pod
+	home := ""
 	if i := slices.IndexFunc(near, func(p *pod) bool { return p.source != nil }); i >= 0 {
-		witnesses = append(witnesses, near[i])
-		beside := c.onNode[near[i].node]
-		if j := slices.IndexFunc(beside, func(p *pod) bool { return !isNear[p] }); j >= 0 {
-			witnesses = append(witnesses, beside[j])
-		}
+		witnesses, home = append(witnesses, near[i]), near[i].node
+	}
+	for _, two := range c.witnesses {
+		witnesses = append(witnesses, two[max(0, slices.IndexFunc(two, func(p *pod) bool { return p.node != home }))])
 	}
 	if len(witnesses) == 0 {
 		return

@@ -14,7 +14,20 @@ import (
 	"towtank/scenarios/lang"
 	"towtank/sim"
 	"towtank/sim/kube"
+	"towtank/sim/packet"
 )
+
+// meetOutside has the nodes and the host outside resolve each other's MACs. Each connection would ask all machines anew.
+func (c *cluster) meetOutside() {
+	for _, n := range c.nodes {
+		for _, v6 := range []bool{false, true} {
+			if c.outside != nil && c.outside.Addr(v6).IsValid() {
+				f := sim.Flow{From: c.world.NodeSource(n), To: c.outside.Addr(v6), Port: 8080, Proto: packet.ProtoUDP}
+				_, _ = c.world.Probe(f) // the cells tell what fails
+			}
+		}
+	}
+}
 
 // fromOutside dials a port of a Service from the host outside: at its load balancers, its external IPs and its node
 // port. An address that it asks for and does not have, or that no node holds, is not reached in a cluster either.

@@ -319,7 +319,11 @@ func (c *cluster) seenAs(source netip.Addr, applied []exit) string {
 			if c.Plan != nil {
 				given := c.Plan.Objects["Egress "+e.Name].Map("spec")
 				if given.Text("egressIP") == "" && len(given.Texts("egressIPs")) <= i {
-					return fmt.Sprintf("the address of Egress %s from pool %s", e.Name, a.Pool)
+					var ranges []string
+					for _, r := range c.Plan.Objects["ExternalIPPool "+a.Pool].Maps("spec", "ipRanges") {
+						ranges = append(ranges, cmp.Or(r.Text("cidr"), r.Text("start")+"-"+r.Text("end")))
+					}
+					return fmt.Sprintf("of Egress %s from pool %s, %s", e.Name, a.Pool, some(ranges))
 				}
 			}
 			return source.String()

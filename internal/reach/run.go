@@ -7,6 +7,7 @@ import (
 
 	"towtank/internal/plan"
 	"towtank/scenarios"
+	"towtank/sim"
 )
 
 // Build builds the cluster of a plan. An error that wraps scenarios.ErrCall is a mistake in the manifests, with its
@@ -17,6 +18,7 @@ func Build(p *plan.Plan, seed uint64) (*scenarios.Live, error) {
 	// Nothing happens to this cluster that the invariants are there to watch.
 	_, err := scenarios.Run(p.File, scenarios.Options{
 		Seed: seed, NoEnd: true, NoInvariants: true, Live: func(l *scenarios.Live) { live = l },
+		Hook: func(w *sim.World) { w.BeforeTold = nil },
 	}, &failed)
 	switch {
 	case errors.Is(err, scenarios.ErrCall):

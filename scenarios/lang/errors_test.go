@@ -245,3 +245,15 @@ func TestCheckBuilt(t *testing.T) {
 		}
 	}
 }
+
+// Loops are refused before they are unrolled, also those around nothing.
+func TestLoopsAroundNothing(t *testing.T) {
+	for text, want := range map[string]string{
+		"for A in 1..100000 {\nfor B in 1..100000 {\n}\n}\n": "allowed are 100000",
+		strings.Repeat("for A in 1..2 {\n", 100_000):         "loops nest at most 2 deep",
+	} {
+		if _, err := Parse("f", []byte(text)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%.50q: found %v, want %s", text, err, want)
+		}
+	}
+}

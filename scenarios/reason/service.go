@@ -237,7 +237,22 @@ func (c *Cluster) WithoutEndpoint(svc *corev1.Service, port *corev1.ServicePort)
 func closest[T metav1.Object](selector map[string]string, objects []T) string {
 	best, text := 1<<10, ""
 	seen := map[[2]string]bool{} // of objects with the same label the first is named
+	missed := func(o T) (n int) {
+		for key, want := range selector { //determinism:ignore it counts
+			if v, ok := o.GetLabels()[key]; !ok || v != want {
+				n++
+			}
+		}
+		return n
+	}
+	fewest := len(selector)
 	for _, o := range objects {
+		fewest = min(fewest, missed(o))
+	}
+	for _, o := range objects {
+		if missed(o) > fewest {
+			continue
+		}
 		// determinism:ignore the smallest distance wins, of equal ones the smallest text
 		for k, v := range o.GetLabels() {
 			if seen[[2]string{k, v}] {
@@ -246,7 +261,7 @@ func closest[T metav1.Object](selector map[string]string, objects []T) string {
 			seen[[2]string{k, v}] = true
 			for key, want := range selector { //determinism:ignore the same
 				d := spelling.Distance(key+"="+want, k+"="+v)
-				if k != key && d > 3 || d > best {
+				if k != key && d > 3 || d > best || d == 0 && fewest > 0 {
 					continue
 				}
 				if t := fmt.Sprintf("; %s has %s=%s", name(o), k, v); d < best || d == best && t < text {

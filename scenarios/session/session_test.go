@@ -225,3 +225,17 @@ items:
 		t.Errorf("found\n%s", got)
 	}
 }
+
+// The page gets the table of towtank try, and a scenario in which the packet of a cell fares as the cell says.
+func TestTable(t *testing.T) {
+	var s session.Session
+	r := s.Do(session.Request{Do: "table", Seed: 1, Source: `{apiVersion: v1, kind: Pod, metadata: {name: p},
+  spec: {containers: [{name: c, image: x, ports: [{containerPort: 81, hostPort: 80}]}]}}`})
+	if !strings.Contains(string(r.Table), `"outside":{"verdict":"reached","text":"✓","probe":{"to":"node/n1:80/tcp"`) {
+		t.Fatalf("found %s %v", r.Table, r.Errors)
+	}
+	r = s.Do(session.Request{Do: "try", Source: r.Text, Seed: 1, From: "ext", To: "node/n1:80/tcp"})
+	if r.Packet == nil || r.Packet.Backend != "default/p" {
+		t.Errorf("found %+v", r)
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"towtank/sim/packet"
 
 	corev1 "k8s.io/api/core/v1"
+	apiequality "k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
@@ -78,10 +79,24 @@ func (c *Cluster) BindPod(namespace, name, node string) error {
 	return nil
 }
 
+// changePodStatus is change for the status alone: the spec, which is most of a Pod, is neither copied nor compared.
+func (c *Cluster) changePodStatus(namespace, name string, f func(*corev1.Pod)) error {
+	old, ok := get[*corev1.Pod](c, KindPod, namespace+"/"+name)
+	if !ok {
+		return c.tables[KindPod].info.notFound(name)
+	}
+	pod := *old
+	old.Status.DeepCopyInto(&pod.Status)
+	if f(&pod); !apiequality.Semantic.DeepEqual(&old.Status, &pod.Status) {
+		c.store(c.tables[KindPod], old, &pod)
+	}
+	return nil
+}
+
 // SetPodIPs sets the addresses of a Pod and its phase: Running, or Pending without an address.
 func (c *Cluster) SetPodIPs(namespace, name string, ips []netip.Addr) error {
 	defer c.done()
-	return change(c, KindPod, namespace+"/"+name, func(p *corev1.Pod) {
+	return c.changePodStatus(namespace, name, func(p *corev1.Pod) {
 		p.Status.PodIP, p.Status.PodIPs = "", nil
 		for i, ip := range ips {
 			if i == 0 {
@@ -114,7 +129,7 @@ func (c *Cluster) SetPodIPs(namespace, name string, ips []netip.Addr) error {
 // SetPodReady sets the conditions Ready and ContainersReady of a Pod.
 func (c *Cluster) SetPodReady(namespace, name string, ready bool) error {
 	defer c.done()
-	return change(c, KindPod, namespace+"/"+name, func(p *corev1.Pod) {
+	return c.changePodStatus(namespace, name, func(p *corev1.Pod) {
 		setPodCondition(p, corev1.ContainersReady, ready, c.now())
 		setPodCondition(p, corev1.PodReady, ready, c.now())
 	})

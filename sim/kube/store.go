@@ -134,6 +134,11 @@ func (c *Cluster) replace(t *table, old, o object) object {
 	case apiequality.Semantic.DeepEqual(old, o):
 		return old
 	}
+	return c.store(t, old, o)
+}
+
+// store is replace for an object that is known to differ, and has the metadata of the old one.
+func (c *Cluster) store(t *table, old, o object) object {
 	c.version++
 	o.SetResourceVersion(strconv.FormatUint(c.version, 10))
 	key := t.key(o)

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strconv"
 
@@ -272,5 +273,8 @@ func (c *Cluster) writeReplicas(t *table, w object, want, n, ready, updated int3
 		o.Status.NumberReady, o.Status.NumberAvailable, o.Status.NumberUnavailable = ready, ready,
 			max(want-ready, 0)
 	}
-	c.replace(t, w, o)
+	status := func(o object) any { return reflect.ValueOf(o).Elem().FieldByName("Status").Interface() }
+	if !reflect.DeepEqual(status(w), status(o)) {
+		c.store(t, w, o)
+	}
 }

@@ -58,7 +58,7 @@ func traceWords(args []string) []string {
 
 // wantWords wants n arguments at least.
 func wantWords(cmd *cobra.Command, args []string, n int) error {
-	if slices.Contains(args, "-") && len(args) <= n {
+	if len(args) > 0 && slices.Contains(args[1:], "-") && len(args) <= n {
 		return wrongf(
 			"%s: found - where an address should be: did the shell take the > of -> for a redirection? Leave the arrow out, or quote it", cmd.CommandPath())
 	}

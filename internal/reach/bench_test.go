@@ -1,0 +1,86 @@
+//go:build unix
+
+package reach_test
+
+import (
+	"fmt"
+	"runtime"
+	"runtime/debug"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// apps is so many Deployments with a Service each, on so many nodes.
+func apps(nodes, workloads, replicas, ports int) string {
+	var b strings.Builder
+	for i := range nodes {
+		fmt.Fprintf(&b, "---\n{apiVersion: v1, kind: Node, metadata: {name: node-%d}}\n", i)
+	}
+	var declared, served []string
+	for i := range ports {
+		declared = append(declared, fmt.Sprintf("{containerPort: %d}", 8000+i))
+		served = append(served, fmt.Sprintf("{name: p%d, port: %d, targetPort: %d}", i, 80+i, 8000+i))
+	}
+	for i := range workloads {
+		name := fmt.Sprint("app", i)
+		b.WriteString(deployment(name, replicas, "", strings.Join(declared, ", ")))
+		b.WriteString(service(name, name, "", strings.Join(served, ", ")))
+	}
+	return b.String()
+}
+
+func processorTime(b *testing.B, manifests string) time.Duration {
+	used := func() time.Duration {
+		var u syscall.Rusage
+		if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
+			b.Fatal(err)
+		}
+		return time.Duration(u.Utime.Nano() + u.Stime.Nano())
+	}
+	runtime.GC()
+	before := used()
+	if t := try(b, manifests, 1); !t.OK || t.String() == "" {
+		b.Fatal(t)
+	}
+	return used() - before
+}
+
+// Ten times the Pods, replicas or ports cost at most 13 times the processor time, from reading to printing.
+func BenchmarkTenTimes(b *testing.B) {
+	defer debug.SetGCPercent(debug.SetGCPercent(400)) // as in the command
+	for _, c := range []struct {
+		name string
+		of   func(times int) string
+	}{
+		{"Pods", func(n int) string { return apps(20, 40*n, 5, 1) }},
+		{"replicas", func(n int) string { return apps(20, 1, 200*n, 1) }},
+		{"ports", func(n int) string { return apps(3, 1, 3, 100*n) }},
+	} {
+		b.Run(c.name, func(b *testing.B) {
+			var one, ten time.Duration
+			for b.Loop() {
+				for range 3 {
+					one += processorTime(b, c.of(1)) / 3
+				}
+				ten += processorTime(b, c.of(10))
+			}
+			ratio := float64(ten) / float64(one)
+			b.ReportMetric(ratio, "times")
+			b.ReportMetric(ten.Seconds()/float64(b.N), "cpu-s")
+			if ratio > 13 {
+				b.Errorf("found %.1f times the processor time, allowed: 13", ratio)
+			}
+		})
+	}
+}
+
+// 5,000 Pods and 1,000 Services on 50 nodes.
+func BenchmarkLarge(b *testing.B) {
+	defer debug.SetGCPercent(debug.SetGCPercent(400))
+	manifests := apps(50, 1000, 5, 1)
+	for b.Loop() {
+		b.ReportMetric(processorTime(b, manifests).Seconds(), "cpu-s")
+	}
+}
