@@ -112,7 +112,7 @@ this one does it. Of %d behaviours %d are there, %d in part, and %d are missing.
 
 Each scenario has passed on the backends of the last column, or on those in brackets behind its name: on the simulator
 (sim), with Open vSwitch's own code in it (ovsdummy), and on real nodes (netns). Single steps may be left out there:
-[limits.md](limits.md) says which. ` + "`sudo make behaviours`" + ` runs them and makes this page. It finds scenarios by
+[backends.md](backends.md) says which. ` + "`sudo make behaviours`" + ` runs them and makes this page. It finds scenarios by
 the id at the start of their names; the others are named in [behaviours_list_test.go](behaviours_list_test.go).
 
 | id | behaviour | shown by | runs on |

@@ -20,6 +20,7 @@ declare -A package=(
   [conntrack]=conntrack [make]=make
 )
 missing=()
+[ -x /usr/lib/cni/ptp ] || [ -x /opt/cni/bin/ptp ] || missing+=(containernetworking-plugins)
 for tool in "${!package[@]}"; do command -v "$tool" >/dev/null || missing+=("${package[$tool]}"); done
 if [ ${#missing[@]} -gt 0 ]; then
   echo "e2e: installing ${missing[*]}"

@@ -307,12 +307,12 @@ func TestManyRulesAtOnce(t *testing.T) {
 	}
 }
 
-// The worker does nothing else while it announces: a thousand Egress IPs take it no longer than a moment. A new
-// socket for each took 10 to 30 s, as the kernel waits when one is closed.
+// The worker does nothing else while it announces, so one socket serves for a thousand Egress IPs: the kernel waits for
+// 10 ms or more when one is closed.
 func TestManyAnnouncements(t *testing.T) {
 	n := start(t)
 	const many = 1000
-	told, began := 0, time.Now()
+	told := 0
 	for range many {
 		n.Announce([]datapath.Announcement{{IP: netip.MustParseAddr("172.18.0.50"), Link: "eth0"}}, func(err error) {
 			if told++; err != nil {
@@ -321,8 +321,8 @@ func TestManyAnnouncements(t *testing.T) {
 		})
 	}
 	n.until("announcements", func() bool { return told == many })
-	if took := time.Since(began); took > 5*time.Second {
-		t.Errorf("%d announcements took %s", many, took)
+	if sockets := n.run("tail", "-n", "+2", "/proc/net/packet"); len(strings.Split(sockets, " 0000 ")) != 2 {
+		t.Errorf("after %d announcements, want one packet socket that stays open, got:\n%s", many, sockets)
 	}
 }
 

@@ -66,7 +66,7 @@ type machine struct {
 	foreign []string
 	// ofAntrea are the links that Antrea's agent left, as foreign has them. Each goes with its Pod's namespace.
 	ofAntrea []string
-	ledger  ledger
+	ledger   ledger
 }
 
 func (m *machine) isUp() bool {
