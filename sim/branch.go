@@ -10,11 +10,13 @@ import (
 // Branch is one of the ways that a new connection can take.
 type Branch struct {
 	Result
-	// At is the socket that its first packet came to, whether or not a process listens there; invalid if it came to none.
+	// At is the socket that its first packet came to, whether or not a process listens there; invalid if it came to
+	// none.
 	At netip.AddrPort
 }
 
-// maxChoices is how many choices of one connection Branches varies: Services that lead to each other have no end of them.
+// maxChoices is how many choices of one connection Branches varies: Services that lead to each other have no end of
+// them.
 const maxChoices = 6
 
 // Branches makes a connection for each bucket that the switches can choose for it, so for each endpoint of a Service.

@@ -60,7 +60,8 @@ func (n *Node) register(given *corev1.Node) error {
 			node.Status.Addresses = append(node.Status.Addresses, a)
 		}
 	}
-	if slices.ContainsFunc(given.Status.Conditions, func(c corev1.NodeCondition) bool { return c.Type == corev1.NodeReady }) {
+	if slices.ContainsFunc(given.Status.Conditions,
+		func(c corev1.NodeCondition) bool { return c.Type == corev1.NodeReady }) {
 		node.Status.Conditions = given.Status.Conditions
 	}
 	if _, err := k.Update(node); err != nil {

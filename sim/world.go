@@ -144,7 +144,7 @@ type World struct {
 	isChanged   map[string]bool          // the same Pods
 	onNode      map[string][]func(*Node) // by node: what to do once it exists
 	peek        *peeking                 // of the Peek in progress
-	branched    uint64                   // the number of the event before which Branches last had the machines do what was due
+	branched    uint64                   // the event before which Branches last had the machines tick
 	peekPort    int                      // the last source port of a probe within a Peek, counted from peekPortFirst
 	unused      []string                 // faults that EndFaults ended before they had hit
 }

@@ -173,7 +173,8 @@ func (s *Set) file(path string) error {
 	if err != nil {
 		return err
 	}
-	if text := reader.Text(data); !bytes.Contains(text, []byte("apiVersion")) && !bytes.Contains(text, []byte("metadata")) ||
+	if text := reader.Text(data); !bytes.Contains(text, []byte("apiVersion")) &&
+		!bytes.Contains(text, []byte("metadata")) ||
 		!header.Match(text) {
 		s.pass(path, "no Kubernetes object in it")
 		return nil

@@ -42,7 +42,8 @@ func (s *Set) kustomization(dir string) error {
 		data, err = made.AsYaml()
 	}
 	if err != nil {
-		return fmt.Errorf("%s: %w\nwhat kubectl makes of it is read, too: kubectl kustomize %s | towtank try -", dir, err,
+		return fmt.Errorf("%s: %w\nwhat kubectl makes of it is read, too: kubectl kustomize %s | towtank try -", dir,
+			err,
 			plain.Word(dir))
 	}
 	return s.add(dir+" (rendered)", data)
@@ -74,7 +75,8 @@ func (l *local) ReadFile(path string) ([]byte, error) {
 	for _, o := range f.Objects {
 		var fields map[string]any
 		_ = yaml.Unmarshal(o.JSON, &fields) // kustomize says what is wrong with it
-		if slices.Contains(kustomizations, filepath.Base(path)) || fields["apiVersion"] == konfig.BuiltinPluginApiVersion {
+		if slices.Contains(kustomizations, filepath.Base(path)) ||
+			fields["apiVersion"] == konfig.BuiltinPluginApiVersion {
 			if url := fetched("", fields); url != "" {
 				l.refused = fmt.Errorf("%s names %s, and nothing is fetched here", path, url)
 			}
@@ -218,7 +220,8 @@ func (s *Set) chart(path string) error {
 		_ = command.Process.Kill() // it has said too much
 	}
 	if err = cmp.Or(err, command.Wait()); err != nil {
-		return fmt.Errorf("%s: helm template: %w: %s\nwith values of your own: helm template %s -f VALUES | towtank try -",
+		return fmt.Errorf("%s: helm template: %w: %s\nwith values of your own: helm template %s -f VALUES | "+
+			"towtank try -",
 			path, err, strings.TrimSpace(said.String()), plain.Word(path))
 	}
 	return s.add(path+" (rendered)", data)

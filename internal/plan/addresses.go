@@ -115,7 +115,10 @@ func (p *Plan) address() {
 	used := slices.Concat(machines, pools, p.poolRanges(kube.KindIPPool))
 	used = append(used, p.serviceNetworks(families, used, p.otherAddresses())...)
 	used = append(used, p.otherAddresses()...)
-	own := len(machines) > 0 || slices.ContainsFunc(p.nodes, func(n *node) bool { return n.object != nil || len(n.labels) > 0 })
+	own := len(machines) > 0 || slices.ContainsFunc(p.nodes, func(n *node) bool {
+		return n.object != nil ||
+			len(n.labels) > 0
+	})
 	p.outside.Name = "ext"
 	for slices.ContainsFunc(p.nodes, func(n *node) bool { return n.name == p.outside.Name }) {
 		p.outside.Name += "-host"
@@ -175,7 +178,8 @@ func (p *Plan) givenAddresses() (used spans) {
 			for i, text := range append(n.object.Texts("spec", "podCIDRs"), n.object.Text("spec", "podCIDR")) {
 				network, err := netip.ParsePrefix(text)
 				if err != nil && text != "" {
-					p.refuse(n.object, fmt.Sprintf("spec.podCIDRs[%d]", i), "found %q, allowed: a network as 10.10.1.0/24", text)
+					p.refuse(n.object, fmt.Sprintf("spec.podCIDRs[%d]", i),
+						"found %q, allowed: a network as 10.10.1.0/24", text)
 				}
 				if family := familyOf(network.Addr()); err == nil && !n.networks[family].IsValid() {
 					n.networks[family], used = network.Masked(), append(used, spanOf(network))
@@ -196,7 +200,8 @@ func (p *Plan) givenAddresses() (used spans) {
 		var seen [2][]netip.Prefix
 		for _, pod := range n.pods {
 			for _, a := range podAddresses(pod) {
-				seen[familyOf(a)] = append(seen[familyOf(a)], netip.PrefixFrom(a, firstNetwork[familyOf(a)].Bits()).Masked())
+				seen[familyOf(a)] = append(seen[familyOf(a)], netip.PrefixFrom(a,
+					firstNetwork[familyOf(a)].Bits()).Masked())
 			}
 		}
 		for family, list := range seen {
@@ -330,7 +335,8 @@ func (p *Plan) serviceNetworks(families []int, used, named spans) (out spans) {
 		if len(given[family]) == 0 {
 			continue
 		}
-		all := span{slices.MinFunc(given[family], netip.Addr.Compare), slices.MaxFunc(given[family], netip.Addr.Compare)}
+		all := span{slices.MinFunc(given[family], netip.Addr.Compare), slices.MaxFunc(given[family],
+			netip.Addr.Compare)}
 		least := span{all.first.Prev(), all.last.Next()}.cover().Bits()
 		for _, narrower := range []int{8, 4, 0} {
 			network := netip.PrefixFrom(all.first, min(least, usual[family].Bits()+narrower)).Masked()

@@ -25,7 +25,8 @@ func (p *Plan) findBackends(o *object) {
 		// Amazon's controller has actions in the place of Services.
 		if s := backend.Map("service"); s != nil && s.Text("port", "name") != "use-annotation" {
 			p.Backends = append(p.Backends, Backend{
-				o.id(), field + ".service", o.namespace, s.Text("name"), s.Number("port", "number"), s.Text("port", "name"),
+				o.id(), field + ".service", o.namespace, s.Text("name"), s.Number("port", "number"), s.Text("port",
+					"name"),
 			})
 		}
 	}
@@ -42,7 +43,8 @@ func (p *Plan) findBackends(o *object) {
 			if o.group() == gatewayAPI && strings.HasSuffix(o.kind, "Route") && ref.Text("group") == "" &&
 				cmp.Or(ref.Text("kind"), "Service") == "Service" {
 				p.Backends = append(p.Backends, Backend{
-					o.id(), fmt.Sprintf("spec.rules[%d].backendRefs[%d]", i, j), cmp.Or(ref.Text("namespace"), o.namespace),
+					o.id(), fmt.Sprintf("spec.rules[%d].backendRefs[%d]", i, j), cmp.Or(ref.Text("namespace"),
+						o.namespace),
 					ref.Text("name"), ref.Number("port"), "",
 				})
 			}

@@ -29,8 +29,8 @@ type node struct {
 // podsOfNode is how many Pods a kubelet takes unless it is told otherwise.
 const podsOfNode = 110
 
-// findNodes takes the nodes that the manifests have or name. If they have no Node object, nothing says that there are no
-// others: then the cluster gets as many as its workloads need.
+// findNodes takes the nodes that the manifests have or name. If they have no Node object, nothing says that there are
+// no others: then the cluster gets as many as its workloads need.
 func (p *Plan) findNodes() {
 	byName := map[string]*node{}
 	add := func(name string) *node {
@@ -109,7 +109,8 @@ func (p *Plan) makeUpNodes(unplaced []*object, add func(name string) *node) {
 			n.apart, n.all = max(n.apart, o.replicas()), n.all+o.replicas()
 		}
 		for _, term := range append(far, spec.Maps("affinity", "podAffinity", required)...) {
-			if key := term.Text("topologyKey"); key != corev1.LabelHostname && len(validation.IsQualifiedName(key)) == 0 {
+			if key := term.Text("topologyKey"); key != corev1.LabelHostname &&
+				len(validation.IsQualifiedName(key)) == 0 {
 				topology[key] = true
 			}
 		}
@@ -162,7 +163,8 @@ var ofEveryNode = labels.Set{
 func askedLabels(spec Fields) labels.Set {
 	ask := func(set labels.Set, key string, values ...string) {
 		if has, ok := ofEveryNode[key]; len(values) > 0 && (!ok || !slices.Contains(values, has)) &&
-			strings.Contains(key, "/") && len(validation.IsQualifiedName(key))+len(validation.IsValidLabelValue(values[0])) == 0 &&
+			strings.Contains(key, "/") && len(validation.IsQualifiedName(key))+
+			len(validation.IsValidLabelValue(values[0])) == 0 &&
 			(key != corev1.LabelHostname || len(validation.IsDNS1123Subdomain(values[0])) == 0) {
 			set[key] = values[0]
 		}

@@ -1,5 +1,5 @@
-// Package plan lays out the cluster that somebody's manifests describe, as a scenario that builds it. The objects are in
-// its files, as data; its commands have nothing of them but names that were checked.
+// Package plan lays out the cluster that somebody's manifests describe, as a scenario that builds it. The objects are
+// in its files, as data; its commands have nothing of them but names that were checked.
 //
 //	manifests ─▶ take.go: which objects count ─▶ workloads.go: what starts Pods, where they listen
 //	          ─▶ nodes.go, addresses.go: the machines and networks around them ─▶ scenario.go
@@ -251,7 +251,10 @@ func (p *Plan) located(e kube.InvalidError) error {
 	}
 	o := p.named[id]
 	if o == nil {
-		i := slices.IndexFunc(p.all, func(o *object) bool { return o.id() == id || strings.TrimSpace(o.kind) == e.Object })
+		i := slices.IndexFunc(p.all, func(o *object) bool {
+			return o.id() == id ||
+				strings.TrimSpace(o.kind) == e.Object
+		})
 		if i < 0 {
 			return &e
 		}

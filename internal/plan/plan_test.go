@@ -19,7 +19,8 @@ items:
    spec: {type: NodePort, clusterIP: 10.43.0.7, selector: {a: b}, ports: [{port: 80, nodePort: 80}]}}
 - {apiVersion: batch/v1, kind: Job, metadata: {name: j}, spec: {template: {metadata: {labels: {a: b}},
    spec: {nodeSelector: {a.b/c: d}, containers: [{name: c, image: x, readinessProbe: {grpc: {port: 9}}}]}}}}
-- {apiVersion: crd.antrea.io/v1beta1, kind: ExternalIPPool, metadata: {name: e}, spec: {ipRanges: [{cidr: 'fd01::/120'}]}}
+- {apiVersion: crd.antrea.io/v1beta1, kind: ExternalIPPool, metadata: {name: e},
+   spec: {ipRanges: [{cidr: 'fd01::/120'}]}}
 - {apiVersion: a.b/v1, kind: Other, metadata: {name: o}}
 `
 

@@ -47,7 +47,8 @@ func (p *Plan) unchanged(files []lang.Manifest) func() []byte {
 
 // first reports whether an object asks for an address or a port that another one could be given by chance.
 func (o *object) first() bool {
-	return len(clusterIPs(o))+len(nodePortsOf(o)) > 0 || o.Text("metadata", "annotations", kubelet.AddressesAnnotation) != "" ||
+	return len(clusterIPs(o))+len(nodePortsOf(o)) > 0 ||
+		o.Text("metadata", "annotations", kubelet.AddressesAnnotation) != "" ||
 		o.Text("spec", "egressIP")+o.Text("spec", "loadBalancerIP") != "" || len(o.List("spec", "egressIPs")) > 0
 }
 
@@ -67,7 +68,8 @@ func (p *Plan) write(name string, verbatim []byte) {
 	}
 	comment("Made of pasted manifests. Every Pod answers at the ports that it declares.")
 	if p.made {
-		comment("The Pods are those of the manifests. What made them (Deployments and such) is left out: nobody makes others.")
+		comment("The Pods are those of the manifests. What made them (Deployments and such) is left out: nobody " +
+			"makes others.")
 	}
 	for _, what := range p.Left {
 		comment("Left out: " + what + ".")
@@ -78,7 +80,10 @@ func (p *Plan) write(name string, verbatim []byte) {
 
 	nodes, addressed, workloads, rest := p.stages()
 	if len(nodes) > 0 ||
-		slices.ContainsFunc(p.options, func(s lang.Setting) bool { return s.Key == "nodePortRange" || s.Key == "onLink" }) {
+		slices.ContainsFunc(p.options, func(s lang.Setting) bool {
+			return s.Key == "nodePortRange" ||
+				s.Key == "onLink"
+		}) {
 		do(lang.BackendList{Names: []string{"sim", "ovsdummy"}}) // real nodes have their own addresses and ports
 	}
 	if len(p.options) > 0 {

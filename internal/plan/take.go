@@ -222,7 +222,8 @@ var (
 // Of what comes from a cluster only these stay: it may be newer than the simulated one, and have more.
 var (
 	ofPod = []string{
-		"containers", "initContainers", "nodeName", "nodeSelector", "affinity", "tolerations", "hostNetwork", "hostname",
+		"containers", "initContainers", "nodeName", "nodeSelector", "affinity", "tolerations", "hostNetwork",
+		"hostname",
 		"subdomain", "schedulingGates",
 	}
 	ofContainer = []string{"name", "image", "ports", "restartPolicy"}

@@ -62,8 +62,8 @@ func (o *object) replicas() int {
 	return max(0, o.spec().Number(field))
 }
 
-// takeWorkload has a workload start its Pods. One of a kind that the cluster has no controller for becomes a ReplicaSet.
-// dumped is set if the input has the Pods of other workloads.
+// takeWorkload has a workload start its Pods. One of a kind that the cluster has no controller for becomes a
+// ReplicaSet. dumped is set if the input has the Pods of other workloads.
 func (p *Plan) takeWorkload(o *object, dumped bool) {
 	if o.is(kindJob, kindCronJob) && (o.Map("spec")["suspend"] == true ||
 		o.live && (dumped || o.is(kindJob) && o.Number("status", "active") == 0)) {
@@ -90,7 +90,8 @@ func (p *Plan) takeWorkload(o *object, dumped bool) {
 			}}
 	}
 	// Pods are called NAME-0, NAME-1 here, whatever their workload is. A StatefulSet's are so everywhere.
-	for kind, _, _ := strings.Cut(given, " "); o.is(kube.KindDeployment, kube.KindReplicaSet) && p.nameTaken(o, given); {
+	for kind, _, _ := strings.Cut(given, " "); o.is(kube.KindDeployment, kube.KindReplicaSet) &&
+		p.nameTaken(o, given); {
 		o.name += "-" + strings.ToLower(kind)
 	}
 	if o.id() != given {
@@ -164,7 +165,8 @@ func (p *Plan) listen() {
 				return false
 			}
 			open[at] = true
-			c["ports"] = append(c.List("ports"), map[string]any{"containerPort": float64(at.number), "protocol": at.protocol})
+			c["ports"] = append(c.List("ports"), map[string]any{"containerPort": float64(at.number),
+				"protocol": at.protocol})
 			return true
 		}
 		for _, c := range containers {

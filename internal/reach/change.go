@@ -111,8 +111,12 @@ func Compare(before, after *Table) *Changes {
 		c.row(c.before.rows[id], c.after.rows[id])
 	}
 	order := []string{Lost, Unsure, Address, Gained}
-	slices.SortStableFunc(c.out, func(a, b Change) int { return slices.Index(order, a.What) - slices.Index(order, b.What) })
-	return &Changes{OK: len(c.out) == 0 || c.out[0].What != Lost, Changes: append([]Change{}, c.out...), Left: after.Left,
+	slices.SortStableFunc(c.out, func(a, b Change) int {
+		return slices.Index(order, a.What) - slices.Index(order,
+			b.What)
+	})
+	return &Changes{OK: len(c.out) == 0 || c.out[0].What != Lost, Changes: append([]Change{}, c.out...),
+		Left:     after.Left,
 		Warnings: after.Warnings}
 }
 
@@ -280,7 +284,10 @@ func (c *comparison) causes(ofTarget, ofClient []string) []string {
 		}
 	}
 	all := slices.Sorted(maps.Values(c.differs))
-	if nodes := slices.DeleteFunc(slices.Clone(all), func(s string) bool { return !strings.HasPrefix(s, "Node ") }); len(nodes) > 0 {
+	if nodes := slices.DeleteFunc(slices.Clone(all), func(s string) bool {
+		return !strings.HasPrefix(s,
+			"Node ")
+	}); len(nodes) > 0 {
 		return nodes
 	}
 	return append([]string{}, all...)

@@ -24,8 +24,8 @@ import (
 
 // Options says what a table is of.
 type Options struct {
-	// Plan is what the cluster was built by. Without one it is that of a scenario, where anything may have happened to a
-	// node or a Pod: none stands for another then.
+	// Plan is what the cluster was built by. Without one it is that of a scenario, where anything may have happened to
+	// a node or a Pod: none stands for another then.
 	Plan *plan.Plan
 	// Namespace, if set, is the only one whose Pods and Services are tried.
 	Namespace string
@@ -183,7 +183,8 @@ func (p *pod) has(ip netip.Addr, on *sim.Node) {
 	p.addresses = append(p.addresses, ip)
 	p.kind.v4, p.kind.v6 = p.kind.v4 || ip.Is4(), p.kind.v6 || ip.Is6()
 	if on != nil && !p.kind.hostNetwork {
-		p.kind.pooled = p.kind.pooled || !slices.ContainsFunc(on.PodCIDRs(), func(n netip.Prefix) bool { return n.Contains(ip) })
+		p.kind.pooled = p.kind.pooled ||
+			!slices.ContainsFunc(on.PodCIDRs(), func(n netip.Prefix) bool { return n.Contains(ip) })
 	}
 }
 
@@ -221,7 +222,8 @@ func (c *cluster) findClients() {
 	if len(c.clients) == 0 && len(c.nodes) > 0 {
 		n := c.nodes[0]
 		w := &workload{id: "Node " + n.Name()}
-		p := &pod{name: "node/" + n.Name(), of: w, node: n.Name(), source: c.world.NodeSource(n), kind: kind{hostNetwork: true}}
+		p := &pod{name: "node/" + n.Name(), of: w, node: n.Name(), source: c.world.NodeSource(n),
+			kind: kind{hostNetwork: true}}
 		for _, v6 := range []bool{false, true} {
 			if ip := n.Transport(v6); ip.IsValid() {
 				p.has(ip, n)

@@ -26,7 +26,8 @@ spec:
 }
 
 func service(name, app, more, ports string) string {
-	return fmt.Sprintf("---\napiVersion: v1\nkind: Service\nmetadata: {name: %s}\nspec: {%s selector: {app: %s}, ports: [%s]}\n",
+	return fmt.Sprintf("---\napiVersion: v1\nkind: Service\nmetadata: {name: %s}\nspec: {%s selector: {app: %s}, "+
+		"ports: [%s]}\n",
 		name, more, app, ports)
 }
 

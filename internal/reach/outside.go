@@ -17,7 +17,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// meetOutside has the nodes and the host outside resolve each other's MACs. Each connection would ask all machines anew.
+// meetOutside has the nodes and the host outside resolve each other's MACs. Each connection would ask all machines
+// anew.
 func (c *cluster) meetOutside() {
 	for _, n := range c.nodes {
 		for _, v6 := range []bool{false, true} {
@@ -45,7 +46,8 @@ func (c *cluster) fromOutside(sp *servicePort, r *Row) *outcome {
 	at := func(ip netip.Addr, to lang.Target) {
 		switch holders := c.world.Holders(ip); {
 		case !slices.ContainsFunc(clusterIPs, func(a netip.Addr) bool { return a.Is6() == ip.Is6() }):
-			ways = append(ways, only(because(Unreached, "%s has the address %s, which is not of its spec.ipFamilies, %v",
+			ways = append(ways, only(because(Unreached, "%s has the address %s, which is not of its "+
+				"spec.ipFamilies, %v",
 				sp.id, ip, sp.Spec.IPFamilies)))
 		case len(holders) > 0:
 			ways = append(ways, c.enter(sp, c.world.Node(holders[0]), ip, to))
@@ -78,7 +80,8 @@ func (c *cluster) fromOutside(sp *servicePort, r *Row) *outcome {
 		}
 	}
 	if balanced && !c.admitted(sp, clusterIPs[0].Is6()) {
-		ways = append(ways, only(because(Unknown, "%s admits only %s (spec.loadBalancerSourceRanges), and %s is not there: "+
+		ways = append(ways, only(because(Unknown, "%s admits only %s (spec.loadBalancerSourceRanges), and %s is "+
+			"not there: "+
 			"its load balancer was not tried", sp.id, some(sp.Spec.LoadBalancerSourceRanges), c.t.Outside)))
 	}
 	for _, ip := range addresses(sp.Spec.ExternalIPs) {
@@ -101,7 +104,8 @@ func (c *cluster) fromOutside(sp *servicePort, r *Row) *outcome {
 			r.doors = append(r.doors, fmt.Sprint("node port ", sp.port.NodePort))
 		}
 	case balanced && len(ways) == 0:
-		return only(because(Unknown, "%s has no node port, and no load balancer here leads to the nodes: not tried", sp.id))
+		return only(because(Unknown, "%s has no node port, and no load balancer here leads to the nodes: not tried",
+			sp.id))
 	}
 	o := merge(ways)
 	if balanced && note != "" && sp.port.NodePort != 0 {
@@ -217,7 +221,8 @@ func (c *cluster) routes() {
 				}
 			}
 			why = because(Unreached, "%s leads to %s, which is not in the input: change %s.name%s", b.Of, id, b.Field,
-				strings.TrimSuffix(strings.Replace(spelling.Hint(b.Service, names), "did you mean", "there is", 1), "?"))
+				strings.TrimSuffix(strings.Replace(spelling.Hint(b.Service, names), "did you mean", "there is", 1),
+					"?"))
 		case svc.Spec.Type != corev1.ServiceTypeExternalName && (b.Port != 0 || b.PortName != "") &&
 			!slices.ContainsFunc(svc.Spec.Ports, func(p corev1.ServicePort) bool {
 				return int(p.Port) == b.Port || b.PortName != "" && p.Name == b.PortName

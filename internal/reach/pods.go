@@ -23,22 +23,25 @@ func podTarget(a lang.Address, port uint16, protocol corev1.Protocol) lang.Targe
 	return lang.Target{Address: a, Port: port, Proto: strings.ToLower(string(protocol))}
 }
 
-// listeners returns the ports at which a Pod is dialled. No process listens at the port of the nodes' tunnels.
+// listeners returns the ports at which a Pod is dialled. Those of the nodes' tunnels and of the agents' gossip are
+// for nodes only.
 func (c *cluster) listeners(p *pod) []kube.PodPort {
 	ports := kube.ServedPorts(p.Pod)
 	if !p.Spec.HostNetwork && len(ports) == 0 {
 		return kubelet.Served(p.Pod)[:1]
 	}
 	tunnel := map[string]uint16{"geneve": 6081, "vxlan": 4789}[c.world.Options().Tunnel]
-	return slices.DeleteFunc(ports,
-		func(q kube.PodPort) bool {
-			return p.Spec.HostNetwork && q.Protocol == corev1.ProtocolUDP && q.Port == tunnel
-		})
+	return slices.DeleteFunc(ports, func(q kube.PodPort) bool {
+		return p.Spec.HostNetwork && (q.Protocol == corev1.ProtocolUDP && q.Port == tunnel || q.Port == gossipPort)
+	})
 }
+
+const gossipPort = 10351
 
 // workload adds the row of a workload: each of its Pods is dialled at each port.
 func (c *cluster) workload(w *workload) {
-	r := Row{To: cmp.Or(append(slices.Clip(w.clients), w.pods[0])...).name, Object: w.id, Inside: none, related: w.objects()}
+	r := Row{To: cmp.Or(append(slices.Clip(w.clients), w.pods[0])...).name, Object: w.id, Inside: none,
+		related: w.objects()}
 	known, ports := map[*pod]*cause{}, map[*pod][]kube.PodPort{} // known: what is so without dialling
 	for _, p := range w.pods {
 		switch {
@@ -91,7 +94,8 @@ func (c *cluster) dialPod(from, to *pod, ports []kube.PodPort) (why *cause, show
 			f := sim.Flow{From: from.source, To: ip, Port: port.Port, Proto: kube.ProtocolNumber(port.Protocol)}
 			for _, b := range c.dial(f) {
 				if b.Verdict != sim.OK || got == "" {
-					shown, got = lang.Probe{From: c.address(from), To: podTarget(c.address(to), port.Port, port.Protocol),
+					shown, got = lang.Probe{From: c.address(from), To: podTarget(c.address(to), port.Port,
+						port.Protocol),
 						Flow: lang.FlowOptions{Family: family(ip, to.addresses)}}, b.Verdict
 				}
 				if b.Verdict != sim.OK {
@@ -141,10 +145,12 @@ func (c *cluster) mapHostPorts() {
 					continue
 				}
 				step := lang.Host{Node: ref(n), Text: fmt.Sprintf(
-					"%s -t nat -A PREROUTING -p %s --dport %d -m addrtype --dst-type LOCAL -j DNAT --to-destination %s", tool,
+					"%s -t nat -A PREROUTING -p %s --dport %d -m addrtype --dst-type LOCAL -j DNAT "+
+						"--to-destination %s", tool,
 					strings.ToLower(string(q.Protocol)), q.HostPort, netip.AddrPortFrom(ip, uint16(q.ContainerPort)))}
 				_, err := c.world.Exec(n, step.Text)
-				c.err, c.t.Setup, c.t.setup = cmp.Or(c.err, err), append(c.t.Setup, step.String()), append(c.t.setup, step)
+				c.err, c.t.Setup, c.t.setup = cmp.Or(c.err, err), append(c.t.Setup, step.String()), append(c.t.setup,
+					step)
 			}
 		}
 	}
@@ -176,7 +182,8 @@ func (c *cluster) atHostPorts(w *workload, r *Row) *outcome {
 				}
 			}
 			if o.tried == before {
-				o.add(because(Unknown, "%s of %s is on %s (hostIP), which its node does not have here: not tried", door, w.id,
+				o.add(because(Unknown, "%s of %s is on %s (hostIP), which its node does not have here: not tried",
+					door, w.id,
 					q.HostIP), lang.Probe{}, "")
 			}
 		}
@@ -191,12 +198,14 @@ func (c *cluster) dialHostPort(o *outcome, p *pod, q corev1.ContainerPort, door 
 	if to.Is6() && n.Transport(false).IsValid() {
 		probe.Flow.Family = "v6"
 	}
-	f := sim.Flow{From: c.world.ExternalSource(c.outside), To: to, Port: probe.To.Port, Proto: kube.ProtocolNumber(q.Protocol)}
+	f := sim.Flow{From: c.world.ExternalSource(c.outside), To: to, Port: probe.To.Port,
+		Proto: kube.ProtocolNumber(q.Protocol)}
 	for _, b := range c.dial(f) {
 		var why *cause
 		switch {
 		case b.Verdict != sim.OK:
 			why = c.byTrace(door+" of "+p.of.id, probe, b.Verdict)
+		case p.Spec.HostNetwork && c.pods[b.Backend] != nil && c.pods[b.Backend].Spec.HostNetwork:
 		case b.Backend != p.name:
 			why = because(Unreached, "%s of node %s leads to %s, not to %s: change the hostPort of %s", door, p.node,
 				b.Backend, p.name, p.of.id)
@@ -277,7 +286,8 @@ func (c *cluster) leave(p *pod, exits []exit) (o *outcome, related []string) {
 		related = []string{"Namespace " + p.Namespace}
 		namespace, _ := c.world.Kube.Get(kube.KindNamespace, "", p.Namespace)
 		for _, e := range exits {
-			if e.pods.Matches(labels.Set(p.Labels)) && e.namespaces.Matches(labels.Set(namespace.(*corev1.Namespace).Labels)) {
+			if e.pods.Matches(labels.Set(p.Labels)) &&
+				e.namespaces.Matches(labels.Set(namespace.(*corev1.Namespace).Labels)) {
 				applied, related = append(applied, e), append(related, "Egress "+e.Name)
 				for _, a := range e.Spec.Addresses() {
 					related = append(related, "ExternalIPPool "+a.Pool)
@@ -291,7 +301,8 @@ func (c *cluster) leave(p *pod, exits []exit) (o *outcome, related []string) {
 		if !to.IsValid() {
 			continue
 		}
-		probe := lang.Probe{From: c.address(p), To: lang.Target{Address: lang.Address{Kind: lang.AddrExternal, Name: c.t.Outside}}}
+		probe := lang.Probe{From: c.address(p), To: lang.Target{Address: lang.Address{Kind: lang.AddrExternal,
+			Name: c.t.Outside}}}
 		if ip.Is6() && c.outside.Addr(false).IsValid() {
 			probe.Flow.Family = "v6"
 		}
@@ -342,7 +353,8 @@ func (c *cluster) byGateway(applied []exit) *cause {
 			o, _ := c.world.Kube.Get(kube.KindExternalIPPool, "", a.Pool)
 			if pool, ok := o.(*v1beta1.ExternalIPPool); ok && pool.Spec.SubnetInfo != nil && c.Plan != nil &&
 				e.Status.EgressNode != "" {
-				return because(Unknown, "the Pods of Egress %s leave as %s by the gateway %s, which is outside the simulation",
+				return because(Unknown, "the Pods of Egress %s leave as %s by the gateway %s, which is outside the "+
+					"simulation",
 					e.Name, a.IP, pool.Spec.SubnetInfo.Gateway)
 			}
 		}

@@ -182,7 +182,8 @@ func (c Cell) short() string {
 	return c.Text
 }
 
-// compact has one column for all clients in the cluster. Those that fare otherwise than most follow in lines of their own.
+// compact has one column for all clients in the cluster. Those that fare otherwise than most follow in lines of their
+// own.
 func (t *Table) compact() [][]string {
 	rows := [][]string{t.withOutside([]string{`TO \ FROM`, "the cluster"}, t.Outside)}
 	for _, verdicts := range [][]Verdict{{Unreached}, {Unknown}, {Reached, None}} {

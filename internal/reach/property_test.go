@@ -30,7 +30,8 @@ func draw(seed uint64) string {
 	one := func(of ...string) string { return of[r.IntN(len(of))] }
 	var b strings.Builder
 	for i := range 2 + r.IntN(3) {
-		fmt.Fprintf(&b, "---\n{apiVersion: v1, kind: Node, metadata: {name: w%d, labels: {topology.kubernetes.io/zone: %s}}}\n",
+		fmt.Fprintf(&b, "---\n{apiVersion: v1, kind: Node, metadata: {name: w%d, labels: "+
+			"{topology.kubernetes.io/zone: %s}}}\n",
 			i, one("a", "b"))
 	}
 	b.WriteString(`---
@@ -54,10 +55,12 @@ func draw(seed uint64) string {
 `, kind, i, replicas, one("front", "front", "back"), one("", "", "", "ipam.antrea.io/ippools: own"), host, ports)
 	}
 	for i := range 4 + r.IntN(3) {
-		fmt.Fprintf(&b, "---\n{apiVersion: v1, kind: Service, metadata: {name: svc%d}, spec: {%s%s%sselector: {%s}, ports: [%s]}}\n",
+		fmt.Fprintf(&b, "---\n{apiVersion: v1, kind: Service, metadata: {name: svc%d}, spec: {%s%s%sselector: "+
+			"{%s}, ports: [%s]}}\n",
 			i, one("", "", "type: NodePort, ", "type: NodePort, externalTrafficPolicy: Local, "),
 			one("", "", "internalTrafficPolicy: Local, ", "trafficDistribution: PreferClose, "),
-			one("", "", "sessionAffinity: ClientIP, "), one("app: app0", "app: app1", "tier: front", "tier: front", "tier: front"),
+			one("", "", "sessionAffinity: ClientIP, "), one("app: app0", "app: app1", "tier: front", "tier: front",
+				"tier: front"),
 			one("{port: 80, targetPort: 81}", "{port: 80, targetPort: 81}", "{port: 80, targetPort: web}", "{port: 81}",
 				"{port: 53, protocol: UDP}"))
 	}
@@ -140,8 +143,8 @@ func dump(t *testing.T, k *kube.Cluster) string {
 	return string(data)
 }
 
-// contradictions dials every target from every Pod, and every node port from outside, as clients do: the switches choose
-// the endpoints by their hashes, so each is dialled until all must have had their turn.
+// contradictions dials every target from every Pod, and every node port from outside, as clients do: the switches
+// choose the endpoints by their hashes, so each is dialled until all must have had their turn.
 func contradictions(t *testing.T, table *reach.Table, w *sim.World) (out []string) {
 	var pods []*corev1.Pod
 	for _, o := range w.Kube.List(kube.KindPod) {
@@ -186,7 +189,8 @@ func contradictions(t *testing.T, table *reach.Table, w *sim.World) (out []strin
 				case err != nil || p.Status.PodIP == "":
 				case svc != nil:
 					port := svc.Spec.Ports[0]
-					all = all && answered(from, netip.MustParseAddr(svc.Spec.ClusterIP), port.Port, port.Protocol, times)
+					all = all && answered(from, netip.MustParseAddr(svc.Spec.ClusterIP), port.Port, port.Protocol,
+						times)
 				case r.Object == "":
 					all = all && answered(from, w.Externals()[0].Addr(false), 8080, corev1.ProtocolTCP, 1)
 				default:
@@ -203,7 +207,8 @@ func contradictions(t *testing.T, table *reach.Table, w *sim.World) (out []strin
 		if svc != nil && svc.Spec.Type == corev1.ServiceTypeNodePort {
 			all, port := true, svc.Spec.Ports[0]
 			for _, n := range w.Nodes() {
-				all = all && answered(w.ExternalSource(w.Externals()[0]), n.Transport(false), port.NodePort, port.Protocol, times)
+				all = all && answered(w.ExternalSource(w.Externals()[0]), n.Transport(false), port.NodePort,
+					port.Protocol, times)
 			}
 			compare("ext", r, r.Outside, all)
 		}

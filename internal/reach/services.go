@@ -71,7 +71,8 @@ func (c *cluster) services() {
 		}
 		if why := c.withoutAddress(svc); why != nil {
 			c.t.Rows = append(c.t.Rows,
-				Row{To: svc.id, Object: svc.id, Inside: c.cell(only(why), "", nil), Outside: none, related: c.related(svc)})
+				Row{To: svc.id, Object: svc.id, Inside: c.cell(only(why), "", nil), Outside: none,
+					related: c.related(svc)})
 			continue
 		}
 		sets, related := map[string][]endpointSet{}, c.related(svc)
@@ -160,7 +161,8 @@ func (c *cluster) withoutEndpoint(svc *service, port *corev1.ServicePort, index 
 		why.key += " " + port.Name
 	}
 	why.text = func() string {
-		return fmt.Sprintf("%s %s: %s", svc.id, how, cmp.Or(c.mismatch(svc, port, index), c.why.WithoutEndpoint(svc.Service, port)))
+		return fmt.Sprintf("%s %s: %s", svc.id, how, cmp.Or(c.mismatch(svc, port, index),
+			c.why.WithoutEndpoint(svc.Service, port)))
 	}
 	return why
 }
@@ -170,7 +172,8 @@ func (c *cluster) selectsAny(svc *service) bool {
 		func(s *discoveryv1.EndpointSlice) bool { return len(s.Endpoints) > 0 })
 }
 
-// mismatch names the field by which a port of a Service misses endpoints that are there, or nearly; "" if there is none.
+// mismatch names the field by which a port of a Service misses endpoints that are there, or nearly; "" if there is
+// none.
 func (c *cluster) mismatch(svc *service, port *corev1.ServicePort, index int) string {
 	for _, s := range svc.slices {
 		i := slices.IndexFunc(s.Endpoints, usable)
@@ -180,7 +183,8 @@ func (c *cluster) mismatch(svc *service, port *corev1.ServicePort, index int) st
 		if len(svc.Spec.Selector) == 0 {
 			var has []string
 			for _, p := range s.Ports {
-				has = append(has, fmt.Sprintf("%q (%s)", ptr.Deref(p.Name, ""), ptr.Deref(p.Protocol, corev1.ProtocolTCP)))
+				has = append(has, fmt.Sprintf("%q (%s)", ptr.Deref(p.Name, ""), ptr.Deref(p.Protocol,
+					corev1.ProtocolTCP)))
 			}
 			return fmt.Sprintf("spec.ports[%d].name is %q (%s), and the ports of its endpoints are named %s: name and "+
 				"protocol have to be the same", index, port.Name, port.Protocol, cmp.Or(some(has), "nothing"))
@@ -237,7 +241,8 @@ func (c *cluster) findEndpoints(sp *servicePort, sets []endpointSet, others map[
 				c.Plan == nil && set.slice.Labels[discoveryv1.LabelManagedBy] == "towtank":
 				sp.within++
 			case sp.foreign == nil:
-				sp.foreign = because(Unknown, "%s leads to %s, which is outside the simulation: not tried", sp.id, ips[0])
+				sp.foreign = because(Unknown, "%s leads to %s, which is outside the simulation: not tried", sp.id,
+					ips[0])
 			}
 		}
 	}
@@ -275,11 +280,13 @@ func (c *cluster) servicePort(sp *servicePort, related []string) Row {
 		for _, ip := range ips {
 			if p.hasFamily(ip) {
 				probe := lang.Probe{From: c.address(p), To: to, Flow: lang.FlowOptions{Family: family(ip, ips)}}
-				ways = append(ways, c.dialService(sp, sim.Flow{From: p.source, To: ip, Port: to.Port}, probe, p.node, local))
+				ways = append(ways, c.dialService(sp, sim.Flow{From: p.source, To: ip, Port: to.Port}, probe, p.node,
+					local))
 			}
 		}
 		if len(ways) == 0 {
-			return only(because(Unreached, "%s has no address of spec.ipFamilies of %s, %v", p.of.id, sp.id, sp.Spec.IPFamilies))
+			return only(because(Unreached, "%s has no address of spec.ipFamilies of %s, %v", p.of.id, sp.id,
+				sp.Spec.IPFamilies))
 		}
 		return merge(ways)
 	})
@@ -298,12 +305,14 @@ func (c *cluster) dialService(sp *servicePort, f sim.Flow, probe lang.Probe, nod
 		p, isEndpoint := sp.at[b.At]
 		p = cmp.Or(p, c.podAt[b.At.Addr()])
 		// Simulated nodes have a port of their own, for scenarios.
-		answered := b.Verdict == sim.OK && (c.Plan == nil || !strings.HasPrefix(b.Backend, "node/") || c.pods[b.Backend] != nil)
+		answered := b.Verdict == sim.OK && (c.Plan == nil || !strings.HasPrefix(b.Backend, "node/") ||
+			c.pods[b.Backend] != nil)
 		var why *cause
 		shown := probe
 		switch {
 		case answered && p != nil && isEndpoint && c.undeclared(p) && sp.declared != nil:
-			why = because(Unknown, "%s is selected by %s and declares no port, unlike %s: whether it listens on %d is not known",
+			why = because(Unknown, "%s is selected by %s and declares no port, unlike %s: whether it listens on %d "+
+				"is not known",
 				p.name, sp.id, sp.declared.name, b.At.Port())
 			why.key, why.subject = sp.id+" selects "+p.of.id, p.name
 		case answered:
@@ -321,7 +330,8 @@ func (c *cluster) dialService(sp *servicePort, f sim.Flow, probe lang.Probe, nod
 		case local && !sp.on[node]:
 			why = &cause{verdict: Unreached, key: fmt.Sprint(sp.id, " is Local ", f.From.Ext != nil), subject: node,
 				text: func() string {
-					return c.why.Why(reason.Connection{To: netip.AddrPortFrom(f.To, f.Port), Addr: f.From.Addr(f.To.Is6()),
+					return c.why.Why(reason.Connection{To: netip.AddrPortFrom(f.To, f.Port),
+						Addr:  f.From.Addr(f.To.Is6()),
 						Proto: sp.port.Protocol, Node: node})
 				}}
 		case sp.foreign != nil:
@@ -355,18 +365,24 @@ func (c *cluster) closed(sp *servicePort, p *pod, port uint16, isEndpoint bool) 
 				}
 			}
 			if len(has) > 0 {
-				text += fmt.Sprintf("; it declares %s (if a process does listen on %d, declare that, too)", first(has, 8), port)
+				text += fmt.Sprintf("; it declares %s (if a process does listen on %d, declare that, too)",
+					first(has, 8), port)
 			}
 			field := fmt.Sprintf("spec.ports[%d]", sp.index)
 			switch {
 			case !isEndpoint || len(sp.Spec.Selector) == 0:
 				return fmt.Sprintf("%s. Change the port of the endpoints of %s", text, sp.id)
 			case protocol != "" && protocol != sp.port.Protocol:
-				return fmt.Sprintf("%s. Change %s.protocol of %s from %s to %s", text, field, sp.id, sp.port.Protocol, protocol)
-			case slices.ContainsFunc(sp.pods, func(o *pod) bool { return o.of != p.of && serves(o, port, sp.port.Protocol) }):
+				return fmt.Sprintf("%s. Change %s.protocol of %s from %s to %s", text, field, sp.id, sp.port.Protocol,
+					protocol)
+			case slices.ContainsFunc(sp.pods, func(o *pod) bool {
+				return o.of != p.of &&
+					serves(o, port, sp.port.Protocol)
+			}):
 				return fmt.Sprintf("%s. Change spec.selector of %s, which selects %s, too", text, sp.id, p.of.id)
 			case int32(port) == sp.port.Port:
-				return fmt.Sprintf("%s. Set %s.targetPort of %s: without one it is the same as port", text, field, sp.id)
+				return fmt.Sprintf("%s. Set %s.targetPort of %s: without one it is the same as port", text, field,
+					sp.id)
 			}
 			return fmt.Sprintf("%s. Change %s.targetPort of %s", text, field, sp.id)
 		}}

@@ -106,7 +106,8 @@ func (f *File) tooManyAliases(d *document) bool {
 		return sum
 	}
 	if size(d.root); line > 0 {
-		f.beyond(d, line, "found aliases that stand for more than %d MiB, allowed: %[1]d MiB in a file", MaxAliasBytes>>20)
+		f.beyond(d, line, "found aliases that stand for more than %d MiB, allowed: %[1]d MiB in a file",
+			MaxAliasBytes>>20)
 	}
 	return line > 0
 }

@@ -11,7 +11,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -125,7 +127,7 @@ func (f *File) addJSON(d *document) {
 		o := &f.Objects[i]
 		var tree any
 		twice, err := kjson.UnmarshalStrict(o.JSON, &tree, kjson.DisallowDuplicateFields)
-		if err != nil || len(twice) == 0 {
+		if err != nil || len(twice) == 0 && !hasPoint(tree) {
 			continue
 		}
 		for _, e := range twice {
@@ -137,6 +139,18 @@ func (f *File) addJSON(d *document) {
 		}
 		o.JSON, _ = json.Marshal(tree) // it came from JSON
 	}
+}
+
+// hasPoint reports whether a number is written with a point or an exponent: 80.0 is a port, too.
+func hasPoint(v any) bool {
+	switch v := v.(type) {
+	case map[string]any:
+		return slices.ContainsFunc(slices.Collect(maps.Values(v)), hasPoint)
+	case []any:
+		return slices.ContainsFunc(v, hasPoint)
+	}
+	_, ok := v.(float64)
+	return ok
 }
 
 const givenTwice = "the key %q is given twice: the last one counts"

@@ -38,7 +38,8 @@ const two = "kind: A\nname: ü\n---\nkind: B\n"
 
 var cases = []struct{ name, data, want string }{
 	{"documents", two, "A/ü@1 B/@4"},
-	{"UTF-16 of PowerShell", inUTF16(binary.LittleEndian, "\ufeff"+strings.ReplaceAll(two, "\n", "\r\n")), "A/ü@1 B/@4"},
+	{"UTF-16 of PowerShell", inUTF16(binary.LittleEndian, "\ufeff"+strings.ReplaceAll(two, "\n", "\r\n")),
+		"A/ü@1 B/@4"},
 	{"UTF-16 without a mark", inUTF16(binary.BigEndian, two), "A/ü@1 B/@4"},
 	{"files with marks, put together", "\ufeffkind: A\n\ufeff---\n\ufeffkind: B\n", "A/@1 B/@3"},
 	{"Latin-1 in a comment", "# gr\xfc\xdfe\nkind: A\n", "A/@2"},
@@ -48,7 +49,8 @@ var cases = []struct{ name, data, want string }{
 	{"an array", "[\n{\"kind\":\"A\"},\n{\"kind\":\"B\"}]", "A/@2 B/@3"},
 	{"a stream that breaks", "{\"kind\":\"A\"}\n{\n\"kind\" \"B\"}\n",
 		"A/@1 3: not JSON: invalid character '\"' after object key"},
-	{"flow style without ---", "{kind: A}\n\n{kind: B}\n", "2: not YAML: line 2: did not find expected <document start>"},
+	{"flow style without ---", "{kind: A}\n\n{kind: B}\n",
+		"2: not YAML: line 2: did not find expected <document start>"},
 	{"an indented beginning", "  kind: A\n\nkind: B\n", "2: not YAML: line 2: did not find expected <document start>"},
 	{"typed lists", "kind: PodList\napiVersion: v1\nitems:\n- name: a\n- {kind: X, name: b}\n---\nkind: List\nitems:\n",
 		"v1Pod/a@4 v1X/b@5"},
@@ -71,6 +73,12 @@ func TestRead(t *testing.T) {
 		if got := found(c.data); got != c.want {
 			t.Errorf("%s: found %s, want %s", c.name, got, c.want)
 		}
+	}
+}
+
+func TestWholeNumbersWithAPoint(t *testing.T) {
+	if got := Read([]byte(`{"ports": [80.0]}`)).Objects[0].JSON; string(got) != `{"ports":[80]}` {
+		t.Errorf("found %s", got)
 	}
 }
 

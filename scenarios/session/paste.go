@@ -14,8 +14,8 @@ type Pasted struct {
 	plan *plan.Plan
 }
 
-// FromManifests makes a scenario of manifests, also of all that `kubectl get -o yaml` prints. Nodes and Pods that are in
-// them stay as they are: with their addresses, ready or not. What follows from the objects (Pods of a Deployment that
+// FromManifests makes a scenario of manifests, also of all that `kubectl get -o yaml` prints. Nodes and Pods that are
+// in them stay as they are: with their addresses, ready or not. What follows from the objects (Pods of a Deployment that
 // come without them, EndpointSlices) is left to the simulated cluster.
 func FromManifests(files ...lang.Manifest) (*Pasted, error) {
 	p, err := plan.New("", files...)

@@ -193,7 +193,8 @@ func (a *affinities) against(pod *corev1.Pod) func(*corev1.Node) string {
 	return func(node *corev1.Node) string {
 		for _, t := range near {
 			// The first of Pods that want to be together may go anywhere.
-			if domain, ok := node.Labels[t.key]; !ok || !t.selected[domain] && (len(t.selected) > 0 || !t.selects(pod)) {
+			if domain, ok := node.Labels[t.key]; !ok || !t.selected[domain] && (len(t.selected) > 0 ||
+				!t.selects(pod)) {
 				return "no Pod that its podAffinity asks for"
 			}
 		}

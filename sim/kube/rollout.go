@@ -254,7 +254,8 @@ func admitDaemonSetStrategy(p *problems, u *appsv1.DaemonSetUpdateStrategy) {
 func refuseSurge(p *problems, old, set *appsv1.DaemonSet) {
 	if u := set.Spec.UpdateStrategy; u.Type == appsv1.RollingUpdateDaemonSetStrategyType &&
 		!isZero(u.RollingUpdate.MaxSurge) && templateHash(&old.Spec.Template) != templateHash(&set.Spec.Template) {
-		p.textf("spec.updateStrategy.rollingUpdate.maxSurge", "is not modelled: found %s, allowed with a new template: 0",
+		p.textf("spec.updateStrategy.rollingUpdate.maxSurge",
+			"is not modelled: found %s, allowed with a new template: 0",
 			u.RollingUpdate.MaxSurge)
 	}
 }

@@ -45,7 +45,8 @@ func (t *terminal) look(o *lookOptions, path, command string, show func(scenario
 	var f *lang.File
 	switch {
 	case made != nil && o.line > 0:
-		return wrongf("--line: found manifests, allowed: a scenario; towtank try --scenario %s makes one", plain.Word(path))
+		return wrongf("--line: found manifests, allowed: a scenario; towtank try --scenario %s makes one",
+			plain.Word(path))
 	case made != nil:
 		f = made.File
 	case err == nil:

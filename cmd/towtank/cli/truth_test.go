@@ -14,10 +14,13 @@ import (
 // object is one YAML document; rest is what it has besides its kind and metadata.
 func object(kind, meta, rest string) string {
 	version := map[string]string{
-		"Deployment": "apps/v1", "StatefulSet": "apps/v1", "DaemonSet": "apps/v1", "Job": "batch/v1", "CronJob": "batch/v1",
-		"Egress": "crd.antrea.io/v1beta1", "ExternalIPPool": "crd.antrea.io/v1beta1", "IPPool": "crd.antrea.io/v1beta1",
-		"Ingress": "networking.k8s.io/v1", "HTTPRoute": "gateway.networking.k8s.io/v1", "Rollout": "argoproj.io/v1alpha1",
-		"Kafka": "example.org/v1",
+		"Deployment": "apps/v1", "StatefulSet": "apps/v1", "DaemonSet": "apps/v1", "Job": "batch/v1",
+		"CronJob": "batch/v1",
+		"Egress":  "crd.antrea.io/v1beta1", "ExternalIPPool": "crd.antrea.io/v1beta1",
+		"IPPool":  "crd.antrea.io/v1beta1",
+		"Ingress": "networking.k8s.io/v1", "HTTPRoute": "gateway.networking.k8s.io/v1",
+		"Rollout": "argoproj.io/v1alpha1",
+		"Kafka":   "example.org/v1",
 	}[kind]
 	if version == "" {
 		version = "v1"
@@ -33,14 +36,16 @@ func template(app, spec string) string {
 
 // workload has the label app with its name. more are further fields of its spec, each with a comma.
 func workload(kind, name, more, pod string) string {
-	return object(kind, name, fmt.Sprintf("spec: {%s selector: {matchLabels: {app: %s}}, %s}", more, name, template(name, pod)))
+	return object(kind, name, fmt.Sprintf("spec: {%s selector: {matchLabels: {app: %s}}, %s}", more, name,
+		template(name, pod)))
 }
 
 func deployment(name string) string { return workload("Deployment", name, "", at81) }
 
 // service leads from port 80 to port 81 of the Pods with its name.
 func service(name, more string) string {
-	return object("Service", name, fmt.Sprintf("spec: {%s selector: {app: %s}, ports: [{port: 80, targetPort: 81}]}", more, name))
+	return object("Service", name, fmt.Sprintf("spec: {%s selector: {app: %s}, ports: [{port: 80, targetPort: 81}]}",
+		more, name))
 }
 
 // dumped is a Pod as a cluster has it.
@@ -50,7 +55,8 @@ func dumped(name, meta, node, status string) string {
 }
 
 func egressOf(selector, first string) string {
-	return object("ExternalIPPool", "out", fmt.Sprintf("spec: {nodeSelector: {}, ipRanges: [{start: %s, end: %[1]s}]}", first)) +
+	return object("ExternalIPPool", "out", fmt.Sprintf("spec: {nodeSelector: {}, ipRanges: [{start: %s, end: %[1]s}]}",
+		first)) +
 		object("Egress", "out", "spec: {externalIPPool: out, appliedTo: {"+selector+"}}")
 }
 
@@ -81,117 +87,169 @@ var truths = []struct {
 	want        string // a regular expression
 }{
 	{"UTF-16", utf16LE(deployment("db") + service("api", "")), 1, `Service default/api:80/tcp +✗`},
-	{"a stream of JSON", `{"apiVersion":"v1","kind":"Namespace","metadata":{"name":"a"}} {"apiVersion":"v1","kind":"Service",
-		"metadata":{"name":"api"},"spec":{"selector":{"a\/b":"c"},"ports":[{"port":80}]}}`, 1, `selector a/b=c matches no Pod`},
+	{"a stream of JSON", `{"apiVersion":"v1","kind":"Namespace","metadata":{"name":"a"}} ` +
+		`{"apiVersion":"v1","kind":"Service",
+		"metadata":{"name":"api"},"spec":{"selector":{"a\/b":"c"},"ports":[{"port":80}]}}`,
+		1, `selector a/b=c matches no Pod`},
 	{"typed lists", deployment("api") + "---\n{apiVersion: v1, kind: ServiceList, items: [{metadata: {name: api}, " +
 		"spec: {selector: {app: api}, ports: [{port: 80, targetPort: 81}]}}]}", 0, apiReached},
 	{"a key twice", deployment("api") + service("api", "type: NodePort, type: ClusterIP,"), 0,
 		apiReached + `(?s).*Warnings:\n  stdin:4: the key "type" is given twice`},
-	{"an object twice", service("api", "type: NodePort,") + api, 0, apiReached + `(?s).*stdin:6: Service default/api is in stdin:2`},
+	{"an object twice", service("api", "type: NodePort,") + api, 0, apiReached +
+		`(?s).*stdin:6: Service default/api is in stdin:2`},
 
 	{"a beta label", workload("Deployment", "api", "", "nodeSelector: {beta.kubernetes.io/arch: amd64}, "+at81), 0,
 		`api-0 +1/1 .* n1 `},
 	{"a label of a cloud", workload("Deployment", "api", "", "nodeSelector: {kubernetes.io/arch: arm64}, "+at81), 0,
 		`Assumed:\n  the input has no Nodes: n4 is taken to have kubernetes.io/arch=arm64`},
 	{"a surge of a DaemonSet", service("api", "") +
-		workload("DaemonSet", "api", "updateStrategy: {rollingUpdate: {maxSurge: 10%, maxUnavailable: 0}},", at81), 0, apiReached},
-	{"labels of a Namespace", object("Namespace", "default, labels: {app.kubernetes.io/name: x}", "") + deployment("api") +
-		egressOf("namespaceSelector: {matchLabels: {app.kubernetes.io/name: x}}", "172.18.0.60"), 0, `✓ as 172.18.0.60`},
-	{"a pool in another network", deployment("api") + egressOf("podSelector: {}", "198.51.100.9"), 0, `✓ as 198.51.100.9`},
-	{"a pool where nodes would be", deployment("api") + egressOf("podSelector: {}", "172.18.0.11"), 0, `✓ as 172.18.0.11`},
-	{"a pool with a gateway", strings.Replace(deployment("api")+egressOf("podSelector: {}", "198.51.100.9"), "nodeSelector",
+		workload("DaemonSet", "api", "updateStrategy: {rollingUpdate: {maxSurge: 10%, maxUnavailable: 0}},", at81), 0,
+		apiReached},
+	{"labels of a Namespace", object("Namespace", "default, labels: {app.kubernetes.io/name: x}", "") +
+		deployment("api") +
+		egressOf("namespaceSelector: {matchLabels: {app.kubernetes.io/name: x}}", "172.18.0.60"), 0,
+		`✓ as 172.18.0.60`},
+	{"a pool in another network", deployment("api") + egressOf("podSelector: {}", "198.51.100.9"), 0,
+		`✓ as 198.51.100.9`},
+	{"a pool where nodes would be", deployment("api") + egressOf("podSelector: {}", "172.18.0.11"), 0,
+		`✓ as 172.18.0.11`},
+	{"a pool with a gateway", strings.Replace(deployment("api")+egressOf("podSelector: {}", "198.51.100.9"),
+		"nodeSelector",
 		"subnetInfo: {gateway: 198.51.100.1, prefixLength: 24, vlan: 7}, nodeSelector", 1), 0, `✓ as 198.51.100.9`},
 	{"a pool with an unknown gateway", strings.Replace(deployment("api")+egressOf("podSelector: {}", "198.51.100.9"),
 		"nodeSelector", "subnetInfo: {gateway: 198.51.100.254, prefixLength: 24}, nodeSelector", 1), 0,
 		`outside the cluster +\? \(1\)(?s).*by the gateway 198.51.100.254`},
 	{"an IPPool", object("IPPool", "own", "spec: {ipRanges: [{cidr: 10.77.0.8/32}]}") +
-		object("Namespace", "default, annotations: {ipam.antrea.io/ippools: own}", "") + api, 0, `api-0 .* 10.77.0.8 (?s).*` + apiReached},
-	{"words as names of nodes", dumped("api", "", "controller", "") + dumped("db", "", "ext", "") + dumped("web", "", "api", "") +
+		object("Namespace", "default, annotations: {ipam.antrea.io/ippools: own}", "") + api, 0,
+		`api-0 .* 10.77.0.8 (?s).*` + apiReached},
+	{"words as names of nodes", dumped("api", "", "controller", "") + dumped("db", "", "ext", "") + dumped("web", "",
+		"api", "") +
 		service("api", "type: NodePort,"), 0, apiOpen},
-	{"addresses of a cluster", object("Node", "a", "spec: {podCIDR: 10.42.0.0/24}, status: {addresses: [{type: InternalIP, address: 10.0.0.4}]}") +
-		dumped("api", "", "a", "podIP: 10.42.0.77,") + dumped("db", "", "b", "hostIP: 192.168.3.3,") + deployment("web") +
+	{"addresses of a cluster", object("Node", "a", "spec: {podCIDR: 10.42.0.0/24}, status: {addresses: [{type: "+
+		"InternalIP, address: 10.0.0.4}]}") +
+		dumped("api", "", "a", "podIP: 10.42.0.77,") + dumped("db", "", "b", "hostIP: 192.168.3.3,") +
+		deployment("web") +
 		service("api", "type: NodePort, clusterIP: 10.0.32.9,"), 0,
 		`(?s)10.42.0.77 .*10.0.32.9 .*` + apiOpen + `.*✓ as 10.0.0.4 +✓ as 192.168.3.3 `},
 	{"IPv6 alone", object("Node", "a", "status: {addresses: [{type: InternalIP, address: '2001:db8::7'}]}") + api, 0,
 		apiReached + `(?s).*✓ as 2001:db8::7`},
 	{"a wider range of node ports", dumped("api", "", "a", "") + object("Service", "api, uid: s",
-		"spec: {type: NodePort, selector: {app: api}, ports: [{port: 80, targetPort: 81, nodePort: 443}]}"), 0, apiOpen},
-	{"endpoints that people wrote", dumped("api", "", "a", "") + object("Service", "db, uid: s", "spec: {ports: [{port: 5}]}") +
+		"spec: {type: NodePort, selector: {app: api}, ports: [{port: 80, targetPort: 81, nodePort: 443}]}"), 0,
+		apiOpen},
+	{"endpoints that people wrote", dumped("api", "", "a", "") + object("Service", "db, uid: s",
+		"spec: {ports: [{port: 5}]}") +
 		object("Endpoints", "db, uid: e", "subsets: [{addresses: [{ip: 203.0.113.8}], ports: [{port: 5}]}]"), 0,
 		`db:5/tcp +\? \(1\)(?s).*leads to 203.0.113.8`},
-	{"endpoints at a dumped Pod", dumped("db", "", "a", "podIP: 10.244.3.9,") + object("Service", "api", "spec: {ports: [{port: 80}]}") +
+	{"endpoints at a dumped Pod", dumped("db", "", "a", "podIP: 10.244.3.9,") + object("Service", "api",
+		"spec: {ports: [{port: 80}]}") +
 		object("Endpoints", "api", "subsets: [{addresses: [{ip: 10.244.3.9}], ports: [{port: 81}]}]"), 0, apiReached},
-	{"a dump without Pods", strings.Replace(service("api", ""), "name: api", "name: api, uid: s", 1), 0, `\? \(1\)(?s).*kubectl get pods`},
-	{"Pods of an operator", service("api", "") + object("Kafka", "k", "spec: {replicas: 3}"), 0, `\? \(1\)(?s).*Kafka default/k`},
-	{"a terminating Pod", dumped("api", "deletionTimestamp: '2026-02-02T00:00:00Z',", "a", "") + dumped("db", "", "a", "") +
+	{"a dump without Pods", strings.Replace(service("api", ""), "name: api", "name: api, uid: s", 1), 0,
+		`\? \(1\)(?s).*kubectl get pods`},
+	{"Pods of an operator", service("api", "") + object("Kafka", "k", "spec: {replicas: 3}"), 0,
+		`\? \(1\)(?s).*Kafka default/k`},
+	{"a terminating Pod", dumped("api", "deletionTimestamp: '2026-02-02T00:00:00Z',", "a", "") + dumped("db", "", "a",
+		"") +
 		service("api", ""), 0, `Terminating(?s).*` + apiReached},
 	{"a node that is not ready", object("Node", "a", "status: {conditions: [{type: Ready, status: Unknown}]}") +
 		object("Node", "b", "") + dumped("db", "", "a", "") + api, 0, `default/db +\? \(1\)(?s).*which is not ready`},
-	{"a ReplicationController", service("api", "") + object("ReplicationController", "api", "spec: {"+template("api", at81)+"}"),
+	{"a ReplicationController", service("api", "") + object("ReplicationController", "api", "spec: {"+template("api",
+		at81)+"}"),
 		0, apiReached},
-	{"a CronJob", service("api", "") + object("CronJob", "api", "spec: {jobTemplate: {spec: {"+template("api", at81)+"}}}"),
+	{"a CronJob", service("api", "") + object("CronJob", "api", "spec: {jobTemplate: {spec: {"+template("api", at81)+
+		"}}}"),
 		0, apiReached},
-	{"a custom workload", service("api", "") + workload("Rollout", "api", "replicas: 2,", at81), 0, `api-1 (?s).*` + apiReached},
-	{"two workloads of one name", api + object("Job", "api", "spec: {"+template("job", at81)+"}"), 0, `api-0 .*\n.*api-job-0 `},
+	{"a custom workload", service("api", "") + workload("Rollout", "api", "replicas: 2,", at81), 0, `api-1 (?s).*` +
+		apiReached},
+	{"two workloads of one name", api + object("Job", "api", "spec: {"+template("job", at81)+"}"), 0,
+		`api-0 .*\n.*api-job-0 `},
 	{"a podAffinity", service("db", "internalTrafficPolicy: Local,") + deployment("db") +
-		workload("Deployment", "api", "replicas: 2,", apart("podAffinity", "db", "kubernetes.io/hostname")+at81), 0, `db:80/tcp +✓ +✓`},
-	{"a podAntiAffinity", workload("StatefulSet", "db", "replicas: 5,", apart("podAntiAffinity", "db", "kubernetes.io/hostname")+at81),
+		workload("Deployment", "api", "replicas: 2,", apart("podAffinity", "db", "kubernetes.io/hostname")+at81), 0,
+		`db:80/tcp +✓ +✓`},
+	{"a podAntiAffinity", workload("StatefulSet", "db", "replicas: 5,", apart("podAntiAffinity", "db",
+		"kubernetes.io/hostname")+at81),
 		0, `db-4 .* n5 `},
 	{"too few nodes for a podAntiAffinity", object("Node", "a", "") +
 		workload("Deployment", "db", "replicas: 2,", apart("podAntiAffinity", "db", "kubernetes.io/hostname")+at81), 1,
 		`✗ 1 of 2 (?s).*Pod default/db-1 is on no node: .*its podAntiAffinity`},
 	{"taints and cordons", object("Node", "a", "spec: {taints: [{key: gpu, effect: NoSchedule}]}") +
-		object("Node", "b", "spec: {unschedulable: true}") + workload("DaemonSet", "log", "", at81) + deployment("api") +
+		object("Node", "b", "spec: {unschedulable: true}") + workload("DaemonSet", "log", "", at81) +
+		deployment("api") +
 		workload("Deployment", "db", "", "tolerations: [{key: gpu, operator: Exists}], "+at81), 1,
 		`db-0 .* a .*\n.*log-b .*\n\n(?s).*default/api-0 is on no node: .* the taint gpu, .* or a cordon`},
 	{"a probed port", service("api", "") + workload("Deployment", "api", "",
-		"containers: [{name: c, image: x, ports: [{containerPort: 9}], livenessProbe: {tcpSocket: {port: 81}}}]"), 0, apiReached},
-	{"a sidecar's port", object("Secret", "s", "") + strings.Replace(service("api", ""), "81", "tls", 1) + workload("Deployment", "api", "",
-		"initContainers: [{name: p, image: x, restartPolicy: Always, ports: [{name: tls, containerPort: 9}]}], "+at81), 0, apiReached},
+		"containers: [{name: c, image: x, ports: [{containerPort: 9}], livenessProbe: {tcpSocket: {port: 81}}}]"), 0,
+		apiReached},
+	{"a sidecar's port", object("Secret", "s", "") + strings.Replace(service("api", ""), "81", "tls", 1) +
+		workload("Deployment", "api", "",
+			"initContainers: [{name: p, image: x, restartPolicy: Always, ports: [{name: tls, containerPort: 9}]}], "+
+				at81),
+		0, apiReached},
 	{"the tunnel's port", api + deployment("db") + workload("DaemonSet", "cni", "",
-		"hostNetwork: true, containers: [{name: c, image: x, ports: [{containerPort: 6081, protocol: UDP}]}]"), 0, apiReached},
+		"hostNetwork: true, containers: [{name: c, image: x, ports: [{containerPort: 6081, protocol: UDP}]}]"), 0,
+		apiReached},
 
-	{"many clients", deployment("a") + deployment("b") + deployment("c") + deployment("d") + deployment("e") + deployment("f") +
+	{"many clients", deployment("a") + deployment("b") + deployment("c") + deployment("d") + deployment("e") +
+		deployment("f") +
 		deployment("g") + egressOf("podSelector: {matchLabels: {app: g}}", "172.18.0.60"), 0,
 		`✓ as its node +-\n  but from default/g-0 +✓ as 172.18.0.60\n(?s).*8 reached, 0 not reached`},
-	{"one bad endpoint", workload("Deployment", "api", "replicas: 6,", at81) + service("api", "sessionAffinity: ClientIP,") +
-		object("Pod", "odd, labels: {app: api}", "spec: {containers: [{name: c, image: x, ports: [{containerPort: 9}]}]}"), 1,
+	{"one bad endpoint", workload("Deployment", "api", "replicas: 6,", at81) + service("api",
+		"sessionAffinity: ClientIP,") +
+		object("Pod", "odd, labels: {app: api}", "spec: {containers: [{name: c, image: x, ports: [{containerPort: "+
+			"9}]}]}"), 1,
 		`✗ 1 of 7 (?s).*default/odd was reached, .* port 81 .*Change spec.selector`},
-	{"an endpoint that declares nothing", api + object("Pod", "odd, labels: {app: api}", "spec: {containers: [{name: c, image: x}]}"),
+	{"an endpoint that declares nothing", api + object("Pod", "odd, labels: {app: api}",
+		"spec: {containers: [{name: c, image: x}]}"),
 		0, `api:80/tcp +\? (?s).*default/odd is selected`},
 	{"one client without a local endpoint", workload("Deployment", "api", "replicas: 2,", at81) +
-		service("api", "internalTrafficPolicy: Local,") + workload("DaemonSet", "log", "", at81), 1, `api:80/tcp +✓ +✗ 1 of 3 `},
+		service("api", "internalTrafficPolicy: Local,") + workload("DaemonSet", "log", "", at81), 1,
+		`api:80/tcp +✓ +✗ 1 of 3 `},
 	{"a balancer and policy Local", deployment("a") + deployment("api") +
 		service("api", "type: LoadBalancer, externalTrafficPolicy: Local,"), 0, apiOpen},
-	{"node ports and policy Local", deployment("api") + service("api", "type: NodePort, externalTrafficPolicy: Local,"), 1,
+	{"node ports and policy Local", deployment("api") + service("api",
+		"type: NodePort, externalTrafficPolicy: Local,"), 1,
 		`api:80/tcp +✓ +✗ 2 of 3 `},
 	{"an external IP", deployment("api") + service("api", "externalIPs: [203.0.113.5],"), 0, apiOpen},
 	{"a balancer that is a proxy", deployment("api") + strings.Replace(service("api", "type: LoadBalancer,"), "spec:",
 		"status: {loadBalancer: {ingress: [{ip: 203.0.113.5, ipMode: Proxy}]}}, spec:", 1), 0, apiOpen},
-	{"source ranges", deployment("api") + service("api", "type: LoadBalancer, loadBalancerSourceRanges: [203.0.113.0/24],"), 0,
+	{"source ranges", deployment("api") + service("api",
+		"type: LoadBalancer, loadBalancerSourceRanges: [203.0.113.0/24],"), 0,
 		`api:80/tcp +✓ +\? `},
-	{"a host port", workload("Deployment", "api", "replicas: 4,", strings.Replace(at81, "81", "81, hostPort: 80", 1)), 0,
+	{"a host port", workload("Deployment", "api", "replicas: 4,", strings.Replace(at81, "81", "81, hostPort: 80", 1)),
+		0,
 		`(?m)^default/api-0 +- +✓$`},
+	{"Pods on their nodes' network", api + workload("DaemonSet", "a", "", "hostNetwork: true, "+
+		strings.Replace(at81, "81", "8080", 1)) + workload("DaemonSet", "b", "",
+		"hostNetwork: true, containers: [{name: c, image: x}]"), 0, `default/a-n1 +- +✓ +✓ +✓`},
 	{"a host port twice", workload("DaemonSet", "a", "", strings.Replace(at81, "81", "81, hostPort: 80", 1)) +
-		workload("DaemonSet", "b", "", strings.Replace(at81, "81", "81, hostPort: 80", 1)), 1, `change the hostPort of DaemonSet default/b`},
-	{"a headless Service of nobody", deployment("db") + service("api", "clusterIP: None,"), 1, `leads to nobody: selector app=api`},
-	{"no replicas", workload("Deployment", "api", "replicas: 0,", at81) + service("api", ""), 1, `spec.replicas of Deployment default/api is 0`},
+		workload("DaemonSet", "b", "", strings.Replace(at81, "81", "81, hostPort: 80", 1)), 1,
+		`change the hostPort of DaemonSet default/b`},
+	{"a headless Service of nobody", deployment("db") + service("api", "clusterIP: None,"), 1,
+		`leads to nobody: selector app=api`},
+	{"no replicas", workload("Deployment", "api", "replicas: 0,", at81) + service("api", ""), 1,
+		`spec.replicas of Deployment default/api is 0`},
 	{"endpoints of another port", object("Service", "db", "spec: {ports: [{name: sql, port: 5}]}") +
-		object("Endpoints", "db", "subsets: [{addresses: [{ip: 203.0.113.8}], ports: [{port: 5}]}]"), 1, `spec.ports\[0\].name is "sql"`},
+		object("Endpoints", "db", "subsets: [{addresses: [{ip: 203.0.113.8}], ports: [{port: 5}]}]"), 1,
+		`spec.ports\[0\].name is "sql"`},
 	{"no targetPort", strings.Replace(api, ", targetPort: 81", "", 1), 1, `Set spec.ports\[0\].targetPort`},
 	{"a wrong protocol", strings.Replace(api, "targetPort: 81", "targetPort: 81, protocol: UDP", 1), 1,
 		`Change spec.ports\[0\].protocol of Service default/api from UDP to TCP`},
-	{"an Ingress to no Service", api + object("Ingress", "in", "spec: {defaultBackend: {service: {name: apii, port: {number: 80}}}}"),
+	{"an Ingress to no Service", api + object("Ingress", "in",
+		"spec: {defaultBackend: {service: {name: apii, port: {number: 80}}}}"),
 		1, `Ingress default/in +- +✗(?s).*change spec.defaultBackend.service.name; there is "api"`},
-	{"a route to no port", api + object("HTTPRoute", "r", "spec: {rules: [{backendRefs: [{name: api, port: 80}, {name: api, port: 81}]}]}"),
+	{"a route to no port", api + object("HTTPRoute", "r", "spec: {rules: [{backendRefs: [{name: api, port: 80}, "+
+		"{name: api, port: 81}]}]}"),
 		1, `✗ 1 of 2 (?s).*port 81 .*change spec.rules\[0\].backendRefs\[1\].port`},
 	{"long names and labels", deployment(long) + service(long, "") + object("Pod",
 		strings.Repeat("p", 200)+", labels: {a: "+strings.Repeat("v", 63)+"}", "spec: {"+at81+"}"), 0, `x:80/tcp +✓`},
 
-	{"a line break in a label", object("Node", `a, labels: {k: "v\nnode-down a"}`, ""), 2, `stdin:2: Node a: metadata.labels: Invalid`},
-	{"a line break in a name", dumped("api", "", `"a\nnode-down a"`, ""), 2, `stdin:2: Pod default/api: spec.nodeName: found "a\\n`},
-	{"an escape sequence in a name", object("Service", `"a\e[2J"`, "spec: {ports: [{port: 1}]}"), 2, `Service default/a\\x1b\[2J: `},
-	{"an escape sequence in a kind", api + `--- {apiVersion: a.b/v1, kind: "A\e[2J\nsettle"}`, 0, `1 A\\x1b\[2J\\nsettle of a.b`},
+	{"a line break in a label", object("Node", `a, labels: {k: "v\nnode-down a"}`, ""), 2,
+		`stdin:2: Node a: metadata.labels: Invalid`},
+	{"a line break in a name", dumped("api", "", `"a\nnode-down a"`, ""), 2,
+		`stdin:2: Pod default/api: spec.nodeName: found "a\\n`},
+	{"an escape sequence in a name", object("Service", `"a\e[2J"`, "spec: {ports: [{port: 1}]}"), 2,
+		`Service default/a\\x1b\[2J: `},
+	{"an escape sequence in a kind", api + `--- {apiVersion: a.b/v1, kind: "A\e[2J\nsettle"}`, 0,
+		`1 A\\x1b\[2J\\nsettle of a.b`},
 	{"too many ports", object("Service", "a", "spec: {ports: [{port: 1}"+strings.Repeat(",{}", 20_000)+"]}"), 2,
 		`spec.ports: found 20001 ports, allowed: at most 20000\n$`},
 	{"too many Pods", workload("Deployment", "a", "replicas: 2000000000,", at81), 2, `allowed: 30000 in all`},
@@ -201,7 +259,8 @@ func TestTryTellsTheTruth(t *testing.T) {
 	for i, c := range truths {
 		t.Run(c.name, func(t *testing.T) {
 			code, out, errs := call(c.input, "try", "--seed", fmt.Sprint(i), "-")
-			if code != c.code || !regexp.MustCompile(c.want).MatchString(unwrapped(out)+errs) || strings.Contains(out+errs, "\x1b") {
+			if code != c.code || !regexp.MustCompile(c.want).MatchString(unwrapped(out)+errs) ||
+				strings.Contains(out+errs, "\x1b") {
 				t.Fatalf("status %d, want %d and %s:\n%s%s", code, c.code, c.want, out, errs)
 			}
 			for line := range strings.Lines(out) {
@@ -219,10 +278,18 @@ func TestTryTellsTheTruth(t *testing.T) {
 	}
 }
 
+// The agent's Pod declares ports that Pods may not send to.
+func TestTryOfTowtankItself(t *testing.T) {
+	if code, out, errs := call(api, "try", "-", "../../../deploy/towtank.yaml"); code != 0 {
+		t.Errorf("status %d, %s%s", code, out, errs)
+	}
+}
+
 func TestTryOfDirectories(t *testing.T) {
 	root := dir(t, map[string]string{
-		"plain/api.yaml": deployment("api"), "plain/a/b/service.yml": service("api", ""), "plain/values.yaml": "replicas: 3\n",
-		"plain/README.md": "", "plain/chart/Chart.yaml": "name: chart\n",
+		"plain/api.yaml": deployment("api"), "plain/a/b/service.yml": service("api", ""),
+		"plain/values.yaml": "replicas: 3\n",
+		"plain/README.md":   "", "plain/chart/Chart.yaml": "name: chart\n",
 		"kustomized/base/kustomization.yaml": "resources: [all.yaml]\n", "kustomized/base/all.yaml": api,
 		"kustomized/prod/kustomization.yaml": "resources: [../base]\nnamePrefix: prod-\n",
 		"remote/kustomization.yaml":          "resources: ['http://127.0.0.1:1/all.yaml']\n",
@@ -235,7 +302,8 @@ func TestTryOfDirectories(t *testing.T) {
 		code int
 		want []string
 	}{
-		{"plain", 0, []string{"Service default/api:80/tcp   ✓", "plain/values.yaml (not read: no Kubernetes object in it)",
+		{"plain", 0, []string{"Service default/api:80/tcp   ✓", "plain/values.yaml (not read: no Kubernetes object " +
+			"in it)",
 			"plain/README.md (not read: ", "helm template plain/chart | towtank try -"}},
 		{"plain/chart", 2, []string{"helm template plain/chart | towtank try -"}},
 		{"kustomized/prod", 0, []string{"Service default/prod-api:80/tcp   ✓"}},
@@ -278,14 +346,18 @@ func TestTryAgainst(t *testing.T) {
 		{"a Service less", before, clients + deployment("api"), 1, `was ✓, is -\n +Cause: Service default/api is gone`},
 		{"a Service more", clients + deployment("api"), before, 0, `^GAINED .*\n +Cause: Service default/api is new`},
 		{"what failed before", service("db", "") + before, service("db", "") + before, 0, `^Nobody loses`},
-		{"closed to the outside", open("type: NodePort,"), before, 1, `^LOST +ext -> Service default/api:80/tcp.*\n.*spec.type`},
+		{"closed to the outside", open("type: NodePort,"), before, 1,
+			`^LOST +ext -> Service default/api:80/tcp.*\n.*spec.type`},
 		{"another node port", nodePort("30001"), nodePort("30002"), 1, `^LOST +ext -> .* at node port 30001`},
-		{"a client's address", open("type: LoadBalancer, externalTrafficPolicy: Local,"), open("type: LoadBalancer,"), 0,
+		{"a client's address", open("type: LoadBalancer, externalTrafficPolicy: Local,"), open("type: LoadBalancer,"),
+			0,
 			`^ADDRESS +ext -> .*: was its own address, is a node's address`},
 		{"an Egress", before, before + egressOf("podSelector: {matchLabels: {app: b}}", "172.18.0.60"), 0,
-			`^ADDRESS +Deployment default/b -> outside the cluster: was its node's address, is 172.18.0.60(?s).*Egress out is new`},
+			`^ADDRESS +Deployment default/b -> outside the cluster: was its node's address, is ` +
+				`172.18.0.60(?s).*Egress out is new`},
 		{"another address of a pool", before + egressOf("podSelector: {}", "172.18.0.60"),
-			before + egressOf("podSelector: {}", "172.18.0.61"), 0, `^ADDRESS (?s).*172.18.0.60.*172.18.0.61.*ExternalIPPool out: `},
+			before + egressOf("podSelector: {}", "172.18.0.61"), 0,
+			`^ADDRESS (?s).*172.18.0.60.*172.18.0.61.*ExternalIPPool out: `},
 		{"a route", before + object("HTTPRoute", "r", "spec: {rules: [{backendRefs: [{name: api, port: 80}]}]}"),
 			before + object("HTTPRoute", "r", "spec: {rules: [{backendRefs: [{name: api, port: 81}]}]}"), 1,
 			`^LOST +ext -> HTTPRoute default/r(?s).*Cause: HTTPRoute default/r: spec.rules\[0\].backendRefs\[0\].port`},
@@ -313,7 +385,8 @@ func TestTryOptions(t *testing.T) {
 		}
 	}
 	if err := json.Unmarshal([]byte(out), &table); err != nil || code != 1 || table.OK ||
-		fmt.Sprint(table.Rows[:2]) != "[{Service data/db:80/tcp {unreached [1]}} {Service default/api:80/tcp {reached []}}]" {
+		fmt.Sprint(table.Rows[:2]) != "[{Service data/db:80/tcp {unreached [1]}} {Service default/api:80/tcp "+
+			"{reached []}}]" {
 		t.Errorf("status %d, %v: %s%s", code, err, out, errs)
 	}
 	html, err := os.ReadFile(page)
@@ -325,7 +398,8 @@ func TestTryOptions(t *testing.T) {
 		t.Errorf("status %d, %s", code, errs)
 	}
 	for _, c := range []struct{ args, want string }{
-		{"get - svc", "ClusterIP"}, {"trace - default/api-0 svc/default/api", "verdict: ok"}, {"dump - n1 switch", "table=33"},
+		{"get - svc", "ClusterIP"}, {"trace - default/api-0 svc/default/api", "verdict: ok"}, {"dump - n1 switch",
+			"table=33"},
 	} {
 		code, out, errs := call(api, strings.Fields(c.args)...)
 		if contains(t, c.args, out, c.want); code != 0 {
@@ -336,7 +410,8 @@ func TestTryOptions(t *testing.T) {
 
 // The line that repeats a run is one that a shell takes.
 func TestReplayQuotesItsFile(t *testing.T) {
-	path := write(t, "a b;c.scenario", "nodes n1\npod default/a node=n1\nsettle\nprobe default/a -> node/n1:9 expect ok\n")
+	path := write(t, "a b;c.scenario", "nodes n1\npod default/a node=n1\nsettle\nprobe default/a -> node/n1:9 "+
+		"expect ok\n")
 	_, out, _ := call("", "run", path)
 	contains(t, "stdout", out, "--seed 1 '"+path+"'")
 }

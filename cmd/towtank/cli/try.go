@@ -35,10 +35,10 @@ func newTry(t *terminal) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "try MANIFEST|DIRECTORY|SCENARIO|-...",
 		Short: "Apply manifests in a simulated cluster, and tell who reaches whom and why not",
-		Long: `Apply Kubernetes manifests, also all that kubectl get -o yaml prints, in a simulated cluster, and print who reaches
-whom, with the reason for each that is not reached. A ✓ holds for every Pod of the client and every endpoint of the
-target; a ? depends on what is not simulated. Nodes and Pods that were running stay as they were. Of a directory all
-manifests below it are applied; a kustomization or a Helm chart is rendered. A scenario is run to its end first.
+		Long: `Apply Kubernetes manifests, also all that kubectl get -o yaml prints, in a simulated cluster, and print
+who reaches whom, with the reason for each that is not reached. A ✓ holds for every Pod of the client and every endpoint
+of the target; a ? depends on what is not simulated. Nodes and Pods that were running stay as they were. Of a directory
+all manifests below it are applied; a kustomization or a Helm chart is rendered. A scenario is run to its end first.
 
 A process listens at each port that its Pod declares or a probe dials; if it declares none, where Services dial it.
 
@@ -52,11 +52,13 @@ Exit status: 0 everybody is reached; 1 somebody is not (with --against: a connec
 		RunE: func(_ *cobra.Command, args []string) error { return t.try(append(args, files...), &o) },
 	}
 	c.Flags().StringArrayVarP(&files, "filename", "f", nil, "a `file` or directory, as kubectl apply takes it")
-	c.Flags().StringArrayVar(&o.against, "against", nil, "print only what differs from this earlier `file` or directory")
+	c.Flags().StringArrayVar(&o.against, "against", nil,
+		"print only what differs from this earlier `file` or directory")
 	c.Flags().StringVarP(&o.namespace, "namespace", "n", "",
 		"try only this `namespace`, and put objects that name none into it")
 	c.Flags().BoolVar(&o.json, "json", false, "print the result as one JSON object")
-	c.Flags().StringVar(&o.report, "report", "", "also write a page for a browser, with the way of each packet, to this `file`")
+	c.Flags().StringVar(&o.report, "report", "", "also write a page for a browser, with the way of each packet, to "+
+		"this `file`")
 	c.Flags().BoolVar(&o.scenario, "scenario", false, "print the manifests as a scenario, with the table as probes")
 	c.Flags().Uint64Var(&o.seed, "seed", 1, "decides every order and every chance of the run; no verdict")
 	return c
@@ -131,11 +133,13 @@ func (t *terminal) table(args []string, o *tryOptions) (f *lang.File, table *rea
 			return nil, nil, err
 		}
 		last := &lastStep{}
-		_, err = scenarios.Run(f, scenarios.Options{Seed: o.seed, NoEnd: true, Live: func(l *scenarios.Live) { live = l }},
+		_, err = scenarios.Run(f, scenarios.Options{Seed: o.seed, NoEnd: true,
+			Live: func(l *scenarios.Live) { live = l }},
 			last)
 		last.tell(t.err, f.Name, o.seed)
 		if live == nil {
-			return nil, nil, &status{exitWrong, cmp.Or(err, fmt.Errorf("%s: there is no cluster: nodes NAME… is missing", f.Name))}
+			return nil, nil, &status{exitWrong, cmp.Or(err, fmt.Errorf("%s: there is no cluster: nodes NAME… is "+
+				"missing", f.Name))}
 		}
 	} else {
 		if p, err = t.plan(args, o.namespace); err != nil {
@@ -188,7 +192,8 @@ func writeTried(o *tryOptions, f *lang.File, table *reach.Table) error {
 		return wrongf("--report: %w", err)
 	}
 	r := record.New(written, string(text))
-	_, _ = scenarios.Run(written, r.Watch(scenarios.Options{Seed: o.seed, NoEnd: true, NoInvariants: true}), r) // it has the error
+	run := r.Watch(scenarios.Options{Seed: o.seed, NoEnd: true, NoInvariants: true})
+	_, _ = scenarios.Run(written, run, r) // the record has the error
 	if r.Run.Replay = ""; !table.OK {
 		r.Run.Result = scenarios.Fail
 	}
