@@ -30,6 +30,7 @@ check: lint tidy compat-source test fuzz
 
 tidy:
 	$(GO) mod tidy -diff
+	$(GO) -C deploy/crdtest mod tidy -diff
 
 # Nothing here is timed: the limit is for a test that hangs, also on a busy machine. A tank makes much garbage and keeps
 # little, so its memory is cheaper than the collector's time. Left out are test-nodes and, by -short, test-long. Some
@@ -44,7 +45,9 @@ test-long:
 	$(GO) test -count=1 -timeout 2h ./scenarios -run 'TestFiles|TestKillSweep' -all-options -seeds 2
 
 # Scenarios with Open vSwitch's code in the switches. OVS_SCENARIOS=scenarios/ for all.
-OVS_SCENARIOS ?= scenarios/tour scenarios/services scenarios/pods $(shell grep ^scenarios/egress e2e/core.txt)
+OVS_SCENARIOS ?= $(shell grep ^scenarios e2e/core.txt) scenarios/egress/E-029-bandwidth.scenario \
+	$(patsubst %,scenarios/services/%.scenario,S-060-affinity-and-policies S-073-direct-server-return SV-17-hairpin \
+	bug-061-udp-endpoint-removed fragments)
 test-ovs:
 	$(GO) run ./cmd/towtank run --backend ovsdummy $(OVS_SCENARIOS)
 

@@ -319,7 +319,7 @@ func TestGalleryHasMendedBugs(t *testing.T) {
 	p.wait("document.querySelectorAll('#examples .card').length === 15")
 	p.press("Examples")
 	p.press("Mended")
-	p.wait("towtankPage.packet?.to === 'nodeport/n1/default/web'")
+	p.wait("towtankPage.packet?.to === 'default/billing'")
 	if got := p.text("document.getElementById('answer').className"); got != "ok" {
 		t.Errorf("the packet's fate is %q", got)
 	}
