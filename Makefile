@@ -17,9 +17,9 @@ FRESH := $(shell echo $$(($$(date +%s) / 3600)))
 # docs/testing.md says when to run which. Each target uses all processors, so they run one after the other.
 .NOTPARALLEL:
 .PHONY: run build fmt site check lint lint-scripts tidy test test-long test-ovs test-nodes test-page readme race crds
-.PHONY: compat compat-source compat-programs seeds fuzz fuzz-real soak museum fidelity e2e e2e-core e2e-kernel behaviours
+.PHONY: compat compat-source compat-programs seeds fuzz fuzz-real soak museum fidelity e2e e2e-core e2e-kernel
 .PHONY: cluster cluster-down cluster-uninstall cluster-run conformance conformance-all bad-days
-.PHONY: bench bench-real bench-cluster
+.PHONY: behaviours bench bench-real bench-cluster
 
 # Run the shipped scenarios in the tank: make run SCENARIOS="-v scenarios/tour/first.scenario"
 run:
@@ -105,7 +105,8 @@ crds:
 # crashes now and then if the race detector watches their many goroutines (testing/synctest).
 race:
 	$(GO) test -race ./scenarios/fuzz -run SameHash
-	$(GO) test -race -skip ^TestGossip ./cmd/... ./agent/shell/... ./deploy ./e2e/apiserver ./e2e/faults ./sim/kube/clients ./sim/fabric ./scenarios/spec ./datapath/...
+	$(GO) test -race -skip ^TestGossip ./cmd/... ./agent/shell/... ./deploy \
+		./e2e/apiserver ./e2e/faults ./sim/kube/clients ./sim/fabric ./scenarios/spec ./datapath/...
 
 # The models and the real thing: the switch and Open vSwitch's code on random pipelines, PIPELINES of 100 packets; the
 # host and Linux on random rules, HOSTS of 60 packets (root); both from SEED on, a fresh one by default.
@@ -169,7 +170,8 @@ lint:
 	@out=$$($(GO) run ./cmd/towtank fmt --check scenarios/) || { echo "towtank fmt -w would change:"; echo "$$out"; exit 1; }
 
 # Scripts that are newer than the release. It needs shellcheck and npm.
-new = $(shell git ls-files --cached --others --exclude-standard $(1) | grep -vxF "$$(git ls-tree -r --name-only $(RELEASED))")
+new = $(shell git ls-files --cached --others --exclude-standard $(1) \
+	| grep -vxF "$$(git ls-tree -r --name-only $(RELEASED))")
 lint-scripts:
 	shellcheck .ci/run $(call new,'*.sh')
 	cd .ci/eslint && npm ci --no-audit --no-fund --silent
@@ -179,7 +181,7 @@ bench:
 	$(GO) test -run '^$$' -bench . -benchmem ./...
 
 # In network namespaces, as root: the agent's cold start next to kube-proxy's (built from its own module); Pod starts,
-# switch restarts and Egress failover next to a floor. It fails if a ratio is a quarter worse than in docs/benchmarks.md.
+# switch restarts and Egress failover next to a floor. It fails if a ratio is a quarter worse than in the docs.
 BENCH = $(GO) test -run '^$$' -timeout 1h -bench
 bench-real: build
 	$(GO) build -C e2e/cluster/kubernetes -o ../../../bin/kube-proxy k8s.io/kubernetes/cmd/kube-proxy

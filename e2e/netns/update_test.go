@@ -111,7 +111,8 @@ func rollOutAndBack(t *testing.T, release, current *programs, sameKeys bool) {
 		outside := peer.Flow{Proto: "tcp", To: c.external("ext").addr(false), Port: defaultPort, Token: "u"}
 		until(t, time.Minute, outside, pod)
 		awaitHolder(t, c, egressIPOf(i))
-		w.traffic(pod, peer.Flow{Proto: "tcp", To: netip.MustParseAddr("10.96.0.99"), Port: 80, Token: "u"}, netip.Addr{})
+		web := peer.Flow{Proto: "tcp", To: netip.MustParseAddr("10.96.0.99"), Port: 80, Token: "u"}
+		w.traffic(pod, web, netip.Addr{})
 		if sameKeys {
 			w.oneHolder(c, egressIPOf(i), 0)
 			w.traffic(pod, outside, egressIPOf(i))

@@ -343,8 +343,10 @@ func TestPodsOnRealOVS(t *testing.T) {
 	}
 
 	scrape(t, options.MetricsAddress,
-		`towtank_agent_ready 1`, `towtank_agent_pods 2`, `towtank_agent_services 1`, `towtank_agent_service_endpoints{family="IPv4",ip_family="IPv4"} 1`,
-		`towtank_agent_service_ports{family="IPv4",ip_family="IPv4"} 1`, `towtank_agent_cni_requests_total{code="0",verb="ADD"} 2`, `towtank_agent_units{kind="sandbox"} 2`,
+		`towtank_agent_ready 1`, `towtank_agent_pods 2`, `towtank_agent_services 1`,
+		`towtank_agent_service_endpoints{family="IPv4",ip_family="IPv4"} 1`,
+		`towtank_agent_service_ports{family="IPv4",ip_family="IPv4"} 1`,
+		`towtank_agent_cni_requests_total{code="0",verb="ADD"} 2`, `towtank_agent_units{kind="sandbox"} 2`,
 		`towtank_agent_api_objects{kind="Pod"} 2`, `towtank_agent_units_pending{kind="sandbox"} 0`, `towtank_agent_switch_connected 1`,
 		`towtank_agent_ops_total{class="link",outcome="done"} 3`)
 
