@@ -2,9 +2,11 @@ package sim
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent"
 	"towtank/agent/boundary"
@@ -109,6 +111,9 @@ func (p *proc) watch() {
 		return
 	}
 	p.stream = stream
+	if w.OwnPodsOnly && p.loop != nil && slices.Contains(p.kinds, kube.KindPod) {
+		stream.Select(kube.KindPod, func(o runtime.Object) bool { return p.mine(kube.Event{Object: o}) })
+	}
 	if !w.apiReachable(p.node.name) {
 		stream.Suspend()
 	}

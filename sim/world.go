@@ -130,6 +130,9 @@ type World struct {
 	traffic         *traffic
 	streams         []*Stream
 	inBeat          bool // the streams are sending: what they cause must not make them send again
+	// OwnPodsOnly, if set before there are nodes, spares agents' watches the events of other nodes' Pods, which they
+	// ignore. A run is faster then, and takes its events in another order.
+	OwnPodsOnly bool
 	// AfterEffect, if set, is called after every effect of any agent, to check what must hold at every moment.
 	AfterEffect func()
 	// OnFrame, if set, sees every frame that a machine sends on the fabric. It must neither keep nor

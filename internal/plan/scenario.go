@@ -167,10 +167,13 @@ func (p *Plan) stages() (nodes, addressed, workloads, rest []*object) {
 func (p *Plan) marshal(list []*object) []byte {
 	var out []byte
 	for i, o := range list {
-		data, err := yaml.Marshal(o.Fields)
-		if err != nil { // a character that YAML cannot have, which JSON can
-			data, _ = json.Marshal(o.Fields)
-			data = append(data, '\n')
+		data, _ := json.Marshal(o.Fields) // they came from JSON
+		data = append(data, '\n')
+		// YAML is for people, takes ten times as long, and cannot have every character.
+		if len(list) <= 10*few {
+			if text, err := yaml.JSONToYAML(data); err == nil {
+				data = text
+			}
 		}
 		if i > 0 {
 			out = append(out, "---\n"...)

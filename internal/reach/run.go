@@ -18,7 +18,7 @@ func Build(p *plan.Plan, seed uint64) (*scenarios.Live, error) {
 	// Nothing happens to this cluster that the invariants are there to watch.
 	_, err := scenarios.Run(p.File, scenarios.Options{
 		Seed: seed, NoEnd: true, NoInvariants: true, Live: func(l *scenarios.Live) { live = l },
-		Hook: func(w *sim.World) { w.BeforeTold = nil },
+		Hook: func(w *sim.World) { w.BeforeTold, w.OwnPodsOnly = nil, true },
 	}, &failed)
 	switch {
 	case errors.Is(err, scenarios.ErrCall):

@@ -52,6 +52,8 @@ type queue struct {
 	seen map[string]object
 	// synced is set once the Synced event was delivered.
 	synced bool
+	// selects, if set, says of which objects changes are queued.
+	selects func(runtime.Object) bool
 }
 
 // gate says what a fault does to a client's watch of a kind. It outlives the stream: an agent that restarts has the
@@ -102,6 +104,16 @@ func (c *Cluster) gate(client string, k Kind) *gate {
 // Kinds returns what the stream watches, in the order given to Watch.
 func (s *Stream) Kinds() []Kind { return slices.Clone(s.kinds) }
 
+// Select is a field selector for a kind that is watched: events of other objects are dropped, but for those of a later
+// list. An object that it selects has to stay selected.
+func (s *Stream) Select(k Kind, selects func(runtime.Object) bool) {
+	q := s.queues[k]
+	q.selects = selects
+	q.events = slices.Clone(slices.DeleteFunc(q.events[q.head:],
+		func(e Event) bool { return e.Object != nil && !selects(e.Object) }))
+	q.head = 0
+}
+
 // Stop ends the stream: nothing is delivered any more.
 func (s *Stream) Stop() {
 	s.stopped = true
@@ -112,10 +124,10 @@ func (s *Stream) Stop() {
 
 // push queues a change, unless the watch is closed.
 func (s *Stream) push(e Event) {
-	if s.c.gate(s.client, e.Kind).closed {
+	q := s.queues[e.Kind]
+	if q.selects != nil && !q.selects(e.Object) || s.c.gate(s.client, e.Kind).closed {
 		return
 	}
-	q := s.queues[e.Kind]
 	q.events = append(q.events, e)
 	s.c.queued = true
 }

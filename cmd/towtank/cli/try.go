@@ -77,7 +77,7 @@ func (o *tryOptions) check(args []string) error {
 }
 
 // softLimit is the memory from which on the collector works harder, unless the environment has a GOMEMLIMIT.
-const softLimit = 2 << 30
+const softLimit = 2400 << 20
 
 func (t *terminal) try(args []string, o *tryOptions) error {
 	if err := o.check(args); err != nil {
