@@ -19,6 +19,9 @@ import (
 
 // act has the tank do a step: once for each node, if it is for all.
 func (r *Runner) act(st lang.Step, s *Step) error {
+	if n, ok := st.(lang.Nodes); ok && r.opts.NewTank != nil && len(n.Names) > lang.MaxNodes {
+		return callErrorf("found %d nodes, allowed with backend %s: %d", len(n.Names), r.opts.Backend, lang.MaxNodes)
+	}
 	list, err := r.resolve(st)
 	if err != nil {
 		return err

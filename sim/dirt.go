@@ -16,7 +16,7 @@ func Dirt(k int, podCIDRs, serviceCIDRs []netip.Prefix) []string {
 		"ip link add flannel.1 type bridge", "ip link set flannel.1 up",
 		"ip link add tun0 type bridge", "ip link set tun0 up",
 		"ip link add link eth0 name eth0.99 type vlan id 99", "ip link set eth0.99 up",
-		fmt.Sprintf("ip addr add 192.0.2.%d/24 dev eth0.99", k),
+		fmt.Sprintf("ip addr add 192.0.2.%d/24 dev eth0.99", 1+(k-1)%254),
 	}
 	add := func(format string, args ...any) { out = append(out, fmt.Sprintf(format, args...)) }
 	for _, own := range podCIDRs {

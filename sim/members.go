@@ -19,10 +19,29 @@ func newMembers(w *World) *gossip.Members {
 		Runs: func(node string) bool { n := w.nodes[node]; return n != nil && n.AgentRuns() },
 		Tell: func(node string, e boundary.MembersEvent) {
 			if n := w.nodes[node]; n != nil && n.agent != nil {
-				p := n.agent
-				p.post("members", func() { p.hear(e) })
+				n.agent.tellMembers(e)
 			}
 		},
+	})
+}
+
+// tellMembers tells an agent who is alive. In a large cluster, joins that it has not heard of yet become one event:
+// there is one for each pair of nodes.
+func (p *proc) tellMembers(e boundary.MembersEvent) {
+	joins := len(e.Alive) > p.alive && len(p.node.world.nodeOrder) > fewNodes
+	if p.alive = len(e.Alive); joins && p.joins != nil {
+		e.Missed = e.Missed || p.joins.Missed
+		*p.joins = e
+		return
+	}
+	if p.joins = nil; joins {
+		p.joins = &e
+	}
+	p.post("members", func() {
+		if p.joins == &e {
+			p.joins = nil
+		}
+		p.hear(e)
 	})
 }
 

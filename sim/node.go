@@ -61,6 +61,8 @@ type Node struct {
 	refusals  int
 	downTimer interface{ Stop() }
 	hand      int // see HandVersion
+	// units are the names of units by their cookies, as of the last time that Owner missed one.
+	units map[uint64]string
 	// unanswered is how many effects wait for an answer that a fault has swallowed.
 	unanswered int
 	lives      int             // see Life
@@ -124,6 +126,21 @@ func addressOf(offset, k int, v6 bool) netip.Addr {
 	return netip.AddrFrom4([4]byte{172, 18, byte((offset + k) >> 8), byte(offset + k)})
 }
 
+// lowNodes is how many nodes have their addresses below those of the external hosts.
+const lowNodes = 89
+
+// nodeAddress returns the address of the k-th node, counted from 1. Beyond lowNodes it is the k-th after 172.18.96.0,
+// and fd00:18::96:k.
+func nodeAddress(k int, v6 bool) netip.Addr {
+	switch {
+	case k <= lowNodes:
+		return addressOf(10, k, v6)
+	case v6:
+		return netip.MustParseAddr(fmt.Sprintf("fd00:18::96:%d", k))
+	}
+	return addressOf(96<<8, k, false)
+}
+
 // AddNode adds the next node: its machine, its Node object, and its agent, which starts.
 // If the Node object is there already, the machine has the addresses and Pod networks that it names.
 func (w *World) AddNode(name string) (*Node, error) {
@@ -139,12 +156,12 @@ func (w *World) addNode(name string, v4, v6 netip.Addr) (*Node, error) {
 	n := &Node{world: w, name: name, index: k, up: true, ovsUp: true, about: map[string][]string{}}
 	if w.opts.V4 {
 		if n.v4 = v4; !v4.IsValid() {
-			n.v4 = addressOf(10, k, false)
+			n.v4 = nodeAddress(k, false)
 		}
 	}
 	if w.opts.V6 {
 		if n.v6 = v6; !v6.IsValid() {
-			n.v6 = addressOf(10, k, true)
+			n.v6 = nodeAddress(k, true)
 		}
 	}
 	given := w.givenNode(name)
@@ -204,7 +221,7 @@ func (n *Node) addresses() []netip.Addr {
 }
 
 // PodCIDR returns the network of the k-th node's Pods, counted from 1: 10.10.k.0 with the given length,
-// or fd00:10:k::/64.
+// or fd00:10:k::/64. From 256 on k carries into the second byte.
 func PodCIDR(k, bits int, v6 bool) (netip.Prefix, error) {
 	if v6 {
 		return netip.ParsePrefix(fmt.Sprintf("fd00:10:%d::/64", k))
@@ -212,7 +229,7 @@ func PodCIDR(k, bits int, v6 bool) (netip.Prefix, error) {
 	if bits < 24 || bits > 30 {
 		return netip.Prefix{}, fmt.Errorf("podCIDRSize %d: want 24 to 30", bits)
 	}
-	return netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 10, byte(k), 0}), bits), nil
+	return netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(10 + k>>8), byte(k), 0}), bits), nil
 }
 
 // build makes the machine.

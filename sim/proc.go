@@ -34,6 +34,9 @@ type proc struct {
 	calls  map[*boundary.CNIRequest]bool
 	ports  map[string]datapath.PortEvent // what it was told of the ports that have a number
 	told   *Told                         // what it was told of everything else
+	// alive is how many members it was told of last; joins is the newest such event while it waits, see tellMembers.
+	alive int
+	joins *boundary.MembersEvent
 }
 
 // agentKinds returns the kinds that an agent watches.

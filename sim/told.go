@@ -212,6 +212,9 @@ func (w *World) Exchange(p *packet.Packet) (Exchange, bool) {
 // name.
 func (w *World) RunningPods() []string { return w.kubelet.Running() }
 
+// PodRuns reports whether a Pod is one of RunningPods.
+func (w *World) PodRuns(key string) bool { return w.kubelet.Runs(key) }
+
 // SecondaryInterfaces returns those that Pods use.
 func (w *World) SecondaryInterfaces() []*kubelet.Sandbox[*host.Netns] { return w.kubelet.Secondary() }
 

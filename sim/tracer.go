@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"slices"
 	"strings"
 
 	"towtank/agent/pipeline"
@@ -73,13 +74,18 @@ func (n *Node) Owner(cookie uint64) string {
 	if cookie == pipeline.Cookie(pipeline.CookieHost, "host") {
 		return "host"
 	}
-	for _, u := range n.agent.loop.Env().Store.Units() {
-		if pipeline.CookieOf(u) == cookie {
-			return n.describe(u)
-		}
-	}
 	if cookie>>56 == pipeline.CookieAddress {
 		return "a Service address"
+	}
+	store := n.agent.loop.Env().Store
+	if u, ok := n.units[cookie]; !ok || len(store.Objects(u)) == 0 {
+		n.units = map[uint64]string{}
+		for _, u := range slices.Backward(store.Units()) { // the first of those that share a cookie counts
+			n.units[pipeline.CookieOf(u)] = u
+		}
+	}
+	if u, ok := n.units[cookie]; ok {
+		return n.describe(u)
 	}
 	return ""
 }

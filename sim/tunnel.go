@@ -56,13 +56,32 @@ func (t *tunnels) resolve(peer netip.Addr) bool {
 	n := t.n
 	hop := t.hop(peer)
 	if _, ok := n.ns.Neighbour(Uplink, hop); !ok {
+		n.world.resolving = hop
 		n.world.resolve(n.ns, hop)
+		n.world.resolving = netip.Addr{}
 	}
 	if _, ok := n.ns.Neighbour(Uplink, hop); !ok {
 		return false
 	}
 	t.use(peer)
 	return true
+}
+
+// fewNodes is up to how many nodes the simulator spells out what costs the cube of their number.
+const fewNodes = 32
+
+// tunnelPeer returns the only node that gets an ARP request or neighbour solicitation; "" if all machines do. Each
+// node asks for each other one, so in a large cluster these requests are not flooded.
+func (w *World) tunnelPeer(asked netip.Addr) string {
+	if asked != w.resolving || len(w.nodeOrder) <= fewNodes {
+		return ""
+	}
+	for _, n := range w.nodeOrder {
+		if n.transport(asked.Is6()) == asked {
+			return n.name
+		}
+	}
+	return ""
 }
 
 // send takes a frame that leaves by the tunnel port.

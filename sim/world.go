@@ -150,6 +150,8 @@ type World struct {
 	branched    uint64                   // the event before which Branches last had the machines tick
 	peekPort    int                      // the last source port of a probe within a Peek, counted from peekPortFirst
 	unused      []string                 // faults that EndFaults ended before they had hit
+	// resolving is the tunnel neighbour that a switch is asking for.
+	resolving netip.Addr
 }
 
 // New returns a world without nodes.
@@ -161,12 +163,12 @@ func New(opts Options) (*World, error) {
 		chance: schedule.NewChance(opts.Seed), agentLog: logr.Discard(),
 	}
 	w.queue = schedule.NewQueue(epoch, w.chance.Order)
-	w.queue.Limit = func() int { return eventsOfPod * w.kubelet.Len() }
+	w.queue.Limit = w.mostEvents
 	w.log = schedule.NewLog(epoch, opts.LogTo)
 	w.queue.OnEvent = func(lane, label string) { w.log.Add(w.queue.Now(), "event", lane, label) }
 	w.packets = &packet.Queue{OnLoop: func(err error) { w.problem(err.Error()) }}
 	w.fabric = fabric.New(fabric.Config{
-		Rand: w.chance.Network, Queue: w.packets, OnFrame: w.onFrame,
+		Rand: w.chance.Network, Queue: w.packets, OnFrame: w.onFrame, Owner: w.tunnelPeer,
 	})
 	w.members = newMembers(w)
 	w.kubelet = kubelet.New[*host.Netns](containers{w})
@@ -254,9 +256,17 @@ func (w *World) Settle(within time.Duration) error {
 	return w.unsettled()
 }
 
-// eventsOfPod is how many events there may be for each Pod in a settle before that is called a livelock. It is high
-// because every node hears of every change of a Pod's Services.
-const eventsOfPod = 2000
+// How many events there may be in a settle before that is called a livelock: for each Pod, and for each Pod, Service
+// and node on every node, which hears of all their changes.
+const (
+	eventsOfPod  = 2000
+	eventsOnNode = 100
+)
+
+func (w *World) mostEvents() int {
+	pods, nodes := w.kubelet.Len(), len(w.nodeOrder)
+	return eventsOfPod*pods + eventsOnNode*nodes*(pods+len(w.Kube.List(kube.KindService))+nodes)
+}
 
 // settleGrace is how much longer a world that did not settle in time may take.
 const settleGrace = 5 * time.Second

@@ -40,7 +40,9 @@ type Checker struct {
 	w        *sim.World
 	opts     *reference.Options
 	nodes    map[string]*seen
-	turn     int // rotates through what there is to try
+	turn     int      // rotates through what there is to try
+	pods     []string // that ran podsAge calls of anyPod ago
+	podsAge  int
 	dialled  int
 	restarts int    // how many agents may still be restarted dry in this check
 	last     moment // of the last AfterSettle

@@ -96,25 +96,38 @@ func (c *Checker) atEffect(n *sim.Node, e effects.Entry) []Result {
 	default:
 		return nil
 	}
-	all := c.w.RunningPods()
-	if len(all) == 0 {
-		return nil
-	}
 	var pods []string
 	for _, u := range e.Units {
-		if pod, ok := strings.CutPrefix(u, "podegress/"); ok && slices.Contains(all, pod) {
+		if pod, ok := strings.CutPrefix(u, "podegress/"); ok && c.w.PodRuns(pod) {
 			pods = append(pods, pod)
 		}
 	}
 	if len(pods) == 0 {
-		c.turn++
-		pods = []string{all[c.turn%len(all)]}
+		pods = c.anyPod()
 	}
 	list := c.leavings(pods)
 	if len(list) == 0 {
 		return nil
 	}
 	return c.tryLeaving(c.some(list, egressPerStep), nil)
+}
+
+// listedPerEffect is how many Pods anyPod lists for each call, on average.
+const listedPerEffect = 64
+
+// anyPod returns a running Pod, another one each time, or none. A long list of them serves for many calls.
+func (c *Checker) anyPod() []string {
+	if c.podsAge++; c.podsAge*listedPerEffect >= len(c.pods) {
+		c.pods, c.podsAge = c.w.RunningPods(), 0
+	}
+	if len(c.pods) == 0 {
+		return nil
+	}
+	c.turn++
+	if pod := c.pods[c.turn%len(c.pods)]; c.w.PodRuns(pod) {
+		return []string{pod}
+	}
+	return nil
 }
 
 // some returns at most k of a list, other ones each time.

@@ -34,8 +34,11 @@ func Command(s Step) string {
 	return name
 }
 
-// Limits of a scenario file. Nodes and external hosts are limited by the address plan: the k-th node
-// has 172.18.0.(10+k), the k-th external host 172.18.0.(100+k).
+// mostNodes is how many nodes a scenario may have.
+const mostNodes = 1_000
+
+// Limits of a scenario file. The k-th external host has 172.18.0.(100+k). MaxNodes is how many nodes have
+// 172.18.0.(10+k), below them; there may be 1,000 in all.
 const (
 	MaxSteps     = 100_000 // after loops are unrolled
 	MaxLoopDepth = 2

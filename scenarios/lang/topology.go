@@ -37,8 +37,7 @@ func (s Nodes) syntax(x *syntax) Step {
 			return checkHostName(w)
 		})
 	})
-	x.refuse(len(s.Names) > MaxNodes,
-		"found %d nodes, allowed: at most %d, the addresses that the plan has for nodes", len(s.Names), MaxNodes)
+	x.refuse(len(s.Names) > mostNodes, "found %d nodes, allowed: at most %d", len(s.Names), mostNodes)
 	return s
 }
 

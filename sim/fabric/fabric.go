@@ -23,6 +23,8 @@ type Config struct {
 	OnFrame func(from string, p *packet.Packet)
 	// MTU of the links that Attach makes, in bytes; 0 is 1500.
 	MTU int
+	// Owner, if set, may name the only port that gets an ARP request or neighbour solicitation for an address.
+	Owner func(asked netip.Addr) (port string)
 }
 
 // Fabric is the network. It is not safe for concurrent use.
@@ -264,9 +266,15 @@ func (f *Fabric) input(from *port, p *packet.Packet) {
 		}
 		return
 	}
-	flood := slices.All(f.ports)
+	ports := f.ports
+	if asked := askedFor(p); asked.IsValid() && f.cfg.Owner != nil {
+		if to := f.byName[f.cfg.Owner(asked)]; to != nil {
+			ports = []*port{to}
+		}
+	}
+	flood := slices.All(ports)
 	if f.lastFirst(p) {
-		flood = slices.Backward(f.ports)
+		flood = slices.Backward(ports)
 	}
 	for _, to := range flood {
 		if to != from && (to.vlan == 0 || to.vlan == vlan) {
@@ -275,14 +283,19 @@ func (f *Fabric) input(from *port, p *packet.Packet) {
 	}
 }
 
+// askedFor returns the target of an ARP or neighbour discovery packet; invalid of any other.
+func askedFor(p *packet.Packet) netip.Addr {
+	if p.EthType == packet.EthARP {
+		return p.ARPTPA
+	}
+	return p.NDTarget
+}
+
 // lastFirst reports whether the question who has an address reaches the last port first. If two machines have the
 // address, both answer, and the first answer counts: it may be that of either. The seed decides for each asker and
 // address, so that a probe that is taken back leaves no trace here.
 func (f *Fabric) lastFirst(p *packet.Packet) bool {
-	asked := p.NDTarget
-	if p.EthType == packet.EthARP {
-		asked = p.ARPTPA
-	}
+	asked := askedFor(p)
 	if !asked.IsValid() {
 		return false
 	}

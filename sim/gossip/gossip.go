@@ -139,7 +139,8 @@ func (m *Members) adopt(v *view) {
 		if o == v || !v.alive[o.node] {
 			continue
 		}
-		for _, name := range slices.Sorted(maps.Keys(o.alive)) {
+		//determinism:ignore it only fills a set
+		for name := range o.alive {
 			if _, known := v.peers[name]; known {
 				v.alive[name] = true
 			}
@@ -174,10 +175,7 @@ func (m *Members) answers(node string) bool { return m.views[node] != nil && m.R
 // answer any more, and stops that of each one that answers again.
 func (m *Members) Changed() {
 	for _, v := range m.sorted() {
-		for _, name := range slices.Sorted(maps.Keys(v.alive)) {
-			if name == v.node {
-				continue
-			}
+		for _, name := range m.doubtful(v) {
 			s := v.failing[name]
 			if m.connected(v.node, name) {
 				if s != nil {
@@ -204,6 +202,18 @@ func (m *Members) Changed() {
 				})}
 		}
 	}
+}
+
+// doubtful returns the members of a view that do not answer, or did not, sorted.
+func (m *Members) doubtful(v *view) (out []string) {
+	//determinism:ignore they are sorted below
+	for name := range v.alive {
+		if name != v.node && (v.failing[name] != nil || !m.connected(v.node, name)) {
+			out = append(out, name)
+		}
+	}
+	slices.Sort(out)
+	return out
 }
 
 // timeout returns how long a member may be silent, and whether this node is cut off: nobody answers its pings.

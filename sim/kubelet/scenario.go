@@ -281,9 +281,18 @@ func (k *Kubelet[N]) Sandboxes() []*Sandbox[N] {
 func (k *Kubelet[N]) Running() []string {
 	var out []string
 	for _, key := range slices.Sorted(maps.Keys(k.pods)) {
-		if s := k.SandboxOf(key); s != nil && s.Runs() && s.Ifname == boundary.FirstInterface {
+		if k.Runs(key) {
 			out = append(out, key)
 		}
 	}
 	return out
+}
+
+// Runs reports whether a Pod is one of Running.
+func (k *Kubelet[N]) Runs(key string) bool {
+	if k.pods[key] == nil {
+		return false
+	}
+	s := k.SandboxOf(key)
+	return s != nil && s.Runs() && s.Ifname == boundary.FirstInterface
 }

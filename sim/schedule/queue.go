@@ -222,11 +222,17 @@ const Livelock = 100_000
 // ErrLivelock says that events kept causing events.
 var ErrLivelock = errors.New("livelock")
 
+// endless reports whether so many events are more than times the limit. Limit may be costly: it is asked once in
+// Livelock events.
+func (q *Queue) endless(ran, times int) bool {
+	return ran%Livelock == 0 && ran >= Livelock*times && (q.Limit == nil || ran >= q.Limit()*times)
+}
+
 // drain runs everything that is due now. It counts the events in ran, of which times as many may run as follow each
 // other.
 func (q *Queue) drain(ran *int, times int) error {
 	for q.Step() {
-		if *ran++; *ran >= Livelock*times && (q.Limit == nil || *ran >= q.Limit()*times) {
+		if *ran++; q.endless(*ran, times) {
 			return fmt.Errorf("%w: too many events without an end", ErrLivelock)
 		}
 	}
@@ -255,7 +261,7 @@ func (q *Queue) Settle(within time.Duration) error {
 func (q *Queue) Until(within time.Duration, done func() bool) error {
 	deadline := q.now.Add(within)
 	for ran := 0; !done(); ran++ {
-		if ran >= Livelock {
+		if q.endless(ran, 1) {
 			return fmt.Errorf("%w: too many events without an end", ErrLivelock)
 		}
 		if q.Step() {
@@ -290,7 +296,7 @@ func (q *Queue) Advance(d time.Duration) error {
 // Await runs events until the condition holds, for at most limit.
 func (q *Queue) Await(cond func() bool, limit time.Duration) error {
 	deadline := q.now.Add(limit)
-	for budget := Livelock; budget > 0; budget-- {
+	for ran := 0; !q.endless(ran, 1); ran++ {
 		if cond() {
 			return nil
 		}

@@ -1,0 +1,81 @@
+package session_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+	"towtank/sim"
+)
+
+func nodesLine(n int) string {
+	line := "nodes"
+	for k := range n {
+		line += fmt.Sprintf(" n%d", k+1)
+	}
+	return line + "\n"
+}
+
+func mustPass(t testing.TB, text string, o scenarios.Options) {
+	t.Helper()
+	f, err := lang.Parse("x.scenario", []byte(text))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if end, err := scenarios.Run(f, o, quiet{}); err != nil || end.Outcome != scenarios.Pass {
+		t.Fatalf("%d steps failed: %v", end.Failed, err)
+	}
+}
+
+// The 91st node does not get the address of the first host outside, and the 89th keeps its own.
+func TestNodesBeyondTheLowAddresses(t *testing.T) {
+	mustPass(t, nodesLine(91)+`external ext
+pod default/a node=n89
+pod default/b node=n91
+settle
+probe default/a -> default/b expect ok
+probe default/a -> ext expect ok source=172.18.0.99
+probe default/b -> ext expect ok source=172.18.96.91
+`, scenarios.Options{Seed: 1, NoEnd: true, NoInvariants: true})
+	if cidr, err := sim.PodCIDR(1000, 24, false); err != nil || cidr.String() != "10.13.232.0/24" {
+		t.Errorf("the last node's Pod CIDR: found %s, %v", cidr, err)
+	}
+	if _, err := lang.Parse("x", []byte(nodesLine(1000))); err != nil {
+		t.Error(err)
+	}
+	_, err := lang.Parse("x", []byte(nodesLine(1001)))
+	if err == nil || !strings.Contains(err.Error(), "at most 1000") {
+		t.Errorf("1,001 nodes: found %v", err)
+	}
+}
+
+// BenchmarkLargeCluster starts a healthy cluster: one Deployment behind one Service. It must not end as a livelock.
+func BenchmarkLargeCluster(b *testing.B) {
+	for _, x := range []struct{ nodes, pods int }{{80, 1400}, {500, 5000}} {
+		b.Run(fmt.Sprintf("nodes=%d,pods=%d", x.nodes, x.pods), func(b *testing.B) {
+			text := nodesLine(x.nodes) + fmt.Sprintf(`external ext
+apply web.yaml
+settle
+probe default/web-0 -> svc/default/web expect ok
+-- web.yaml --
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web}
+spec:
+  replicas: %d
+  selector: {matchLabels: {app: web}}
+  template: {metadata: {labels: {app: web}}, spec: {containers: [{name: c, image: web}]}}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: web}
+spec: {selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}
+`, x.pods)
+			for b.Loop() {
+				mustPass(b, text, scenarios.Options{Seed: 1, NoEnd: true})
+			}
+		})
+	}
+}
