@@ -253,6 +253,7 @@ func served(t testing.TB, name, source string) page {
 	p.ok(err)
 	s := httptest.NewServer(h)
 	t.Cleanup(s.Close)
+	t.Cleanup(func() { p.ok(p.Open("about:blank")) }) // which ends the runs that the server would wait for
 	p.ok(p.Open(s.URL + "/"))
 	p.wait("globalThis.towtankPage?.run")
 	return p
@@ -331,10 +332,11 @@ func TestTimeStaysInSight(t *testing.T) {
 	for i := range 30 {
 		nodes += fmt.Sprintf(" n%d", i+1)
 	}
-	p := served(t, "x.scenario", nodes+"\n")
+	pods := "\nfor K in 1..30 {\n  pod default/a$K node=n$K\n  pod default/b$K node=n$K\n}\n"
+	p := served(t, "x.scenario", nodes+pods)
 	p.wait("towtankPage.things.has('node/n30')")
 	for _, width := range []int{1440, 390} {
-		p.ok(p.Size(width, 800, false))
+		p.ok(p.Size(width, 700, false))
 		p.wait("document.querySelector('#board [data-id=\"node/n30\"]').getBoundingClientRect().top > innerHeight")
 		p.wait("(({top, bottom}) => top > 0 && bottom <= innerHeight + 1)(document.getElementById('clock').getBoundingClientRect())")
 	}

@@ -51,7 +51,7 @@ func Handler(start *gallery.Example) (http.Handler, error) {
 		w.Header().Set("Content-Type", "application/json")
 		_, _ = w.Write(Commands())
 	})
-	// The end of a run is in a session of its own, so that a click does not wait for it.
+	// The end of a run and its table are in a session of their own, so that a click does not wait for them.
 	var clicks, ends struct {
 		sync.Mutex
 		session.Session
@@ -64,11 +64,11 @@ func Handler(start *gallery.Example) (http.Handler, error) {
 		}
 		s := &clicks
 		var q session.Request
-		if json.Unmarshal(data, &q) == nil && q.Do == "end" {
+		if json.Unmarshal(data, &q) == nil && (q.Do == "end" || q.Do == "reach") {
 			s = &ends
 		}
 		s.Lock()
-		answer := s.JSON(data)
+		answer := s.JSONContext(r.Context(), data)
 		s.Unlock()
 		w.Header().Set("Content-Type", "application/json")
 		_, _ = w.Write(answer)

@@ -55,7 +55,7 @@ func Commands() []byte {
 }
 
 // modules are the page's own, each after those that it needs.
-var modules = []string{"dom", "tank", "link", "frames", "way", "board", "hint", "editor", "details", "main"}
+var modules = []string{"dom", "tank", "link", "frames", "way", "board", "hint", "editor", "details", "table", "main"}
 
 var (
 	imports = regexp.MustCompile(`(?m)^import .*;\n`)

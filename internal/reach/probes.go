@@ -2,12 +2,23 @@ package reach
 
 import (
 	"cmp"
+	"slices"
 
 	"towtank/scenarios/lang"
 )
 
 // maxProbes is how many cells become probes at most.
 const maxProbes = 10_000
+
+// Scenario returns the text of the file that built the cluster, and after it what the probes of the cells need.
+func (t *Table) Scenario(f *lang.File) string {
+	g := *f
+	g.Lines = slices.Clone(f.Lines)
+	for _, s := range t.setup {
+		g.Lines = append(g.Lines, lang.Line{Step: s})
+	}
+	return string(g.Format())
+}
 
 // Lines returns the table as lines of a scenario: a probe for each cell, and in a large table for each that differs in
 // its row. They expect what was found or, with wish, to be answered.

@@ -3,6 +3,7 @@ package reach
 import (
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 
 	"towtank/internal/plan"
@@ -12,12 +13,15 @@ import (
 
 // Build builds the cluster of a plan. An error that wraps scenarios.ErrCall is a mistake in the manifests, with its
 // place there; any other is the simulator's.
-func Build(p *plan.Plan, seed uint64) (*scenarios.Live, error) {
+func Build(p *plan.Plan, seed uint64) (*scenarios.Live, error) { return BuildLogged(p, seed, nil) }
+
+// BuildLogged is Build with a writer for the event log.
+func BuildLogged(p *plan.Plan, seed uint64, log io.Writer) (*scenarios.Live, error) {
 	var live *scenarios.Live
 	var failed failures
 	// Nothing happens to this cluster that the invariants are there to watch.
 	_, err := scenarios.Run(p.File, scenarios.Options{
-		Seed: seed, NoEnd: true, NoInvariants: true, Live: func(l *scenarios.Live) { live = l },
+		Seed: seed, LogTo: log, NoEnd: true, NoInvariants: true, Live: func(l *scenarios.Live) { live = l },
 		Hook: func(w *sim.World) { w.BeforeTold, w.OwnPodsOnly = nil, true },
 	}, &failed)
 	switch {

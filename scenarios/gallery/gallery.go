@@ -23,6 +23,8 @@ type Example struct {
 	Bug int `json:"bug,omitempty"`
 	// Record is the file with a recorded run, of a bug with it.
 	Record string `json:"record,omitempty"`
+	// Table is what towtank try --json prints of the manifests that Source is made of, if it is.
+	Table string `json:"table,omitempty"`
 }
 
 // Examples returns them in the order in which they are shown.

@@ -36,6 +36,8 @@ type Run struct {
 	FaultsUnused []string    `json:"faultsUnused,omitempty"`
 	// EventsLeftOut is how many events there were beyond MaxEvents.
 	EventsLeftOut int `json:"eventsLeftOut,omitempty"`
+	// Table is what towtank try --json prints, in the report of that command.
+	Table json.RawMessage `json:"table,omitempty"`
 }
 
 // Brief removes all but the results, for a run that nobody needs to look into.

@@ -3,6 +3,8 @@
 package session
 
 import (
+	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -14,7 +16,7 @@ import (
 
 // Request is what the page asks for.
 type Request struct {
-	// Do is run, end, try, dump, paste or table.
+	// Do is run, end, try, dump, paste, table or reach.
 	Do string `json:"do"`
 	// File is the name of the scenario, and Source its text; for paste and table that of the manifests.
 	File   string `json:"file"`
@@ -34,7 +36,7 @@ type Response struct {
 	Packet *record.Packet `json:"packet,omitempty"`
 	Text   string         `json:"text,omitempty"`
 	Errors []record.Error `json:"errors,omitempty"`
-	// Table says who reaches whom, as towtank try --json does.
+	// Table says who reaches whom, as towtank try --json does: of manifests for table, of a scenario for reach.
 	Table json.RawMessage `json:"table,omitempty"`
 }
 
@@ -43,6 +45,18 @@ type Session struct {
 	live *scenarios.Live
 	// of is what live is.
 	of key
+	// leaving ends the run under way when nobody waits for it.
+	leaving leaving
+}
+
+// leaving takes the event log of a run, and panics once its context is done: a tank has no other way out.
+type leaving struct{ ctx context.Context }
+
+func (l *leaving) Write(line []byte) (int, error) {
+	if l.ctx != nil && l.ctx.Err() != nil {
+		panic(l.ctx.Err())
+	}
+	return len(line), nil
 }
 
 type key struct {
@@ -53,8 +67,15 @@ type key struct {
 
 // JSON answers a request in JSON. A panic of the tank is an error with its text.
 func (s *Session) JSON(request []byte) (response []byte) {
+	return s.JSONContext(context.Background(), request)
+}
+
+// JSONContext is JSON, but a run ends with an error at its next event once the context is done.
+func (s *Session) JSONContext(ctx context.Context, request []byte) (response []byte) {
 	var r Response
+	s.leaving.ctx = ctx
 	defer func() {
+		s.leaving.ctx = nil
 		if p := recover(); p != nil {
 			s.live = nil
 			r = Response{Errors: []record.Error{{Text: fmt.Sprint("the tank failed: ", p)}}}
@@ -89,9 +110,11 @@ func (s *Session) Do(q Request) Response {
 			r.Text = p.Text
 		}
 	case "table":
-		r.Text, r.Table, err = table(q)
+		r.Text, r.Table, err = s.table(q)
+	case "reach":
+		r.Table, err = s.reach(q)
 	default:
-		err = fmt.Errorf("found do %q, allowed: run, end, try, dump, paste, table", q.Do)
+		err = fmt.Errorf("found do %q, allowed: run, end, try, dump, paste, table, reach", q.Do)
 	}
 	if err != nil {
 		r.Errors = record.Errors(q.File, err)
@@ -105,7 +128,7 @@ func (s *Session) run(q Request, end bool) (*record.Run, error) {
 	if err != nil {
 		return nil, err
 	}
-	o := scenarios.Options{Seed: q.Seed, NoEnd: !end, NoInvariants: !end}
+	o := scenarios.Options{Seed: q.Seed, NoEnd: !end, NoInvariants: !end, LogTo: &s.leaving}
 	if !end {
 		o.Live = func(l *scenarios.Live) { s.live, s.of = l, key{q.Source, q.Seed, 0} }
 	}
@@ -137,17 +160,16 @@ func (s *Session) at(q Request) error {
 	}
 	s.live = nil
 	_, err = scenarios.Run(f, scenarios.Options{
-		Seed: q.Seed, NoEnd: true, NoInvariants: true, StopAfter: q.Step,
+		Seed: q.Seed, NoEnd: true, NoInvariants: true, StopAfter: q.Step, LogTo: &s.leaving,
 		Live: func(l *scenarios.Live) { s.live, s.of = l, of },
 	}, quiet{})
 	if s.live == nil {
-		if err == nil {
-			err = errors.New("there is no cluster yet: the scenario needs a line such as nodes n1 n2")
-		}
-		return err
+		return cmp.Or(err, errNoCluster)
 	}
 	return nil
 }
+
+var errNoCluster = errors.New("there is no cluster yet: the scenario needs a line such as nodes n1 n2")
 
 type quiet struct{}
 

@@ -9,12 +9,12 @@ import (
 )
 
 // table says who reaches whom in the cluster of some manifests, and returns that cluster as a scenario.
-func table(q Request) (scenario string, data json.RawMessage, err error) {
+func (s *Session) table(q Request) (scenario string, data json.RawMessage, err error) {
 	p, err := plan.New("", lang.Manifest{Name: "manifests", Data: []byte(q.Source)})
 	if err != nil {
 		return "", nil, err
 	}
-	live, err := reach.Build(p, q.Seed)
+	live, err := reach.BuildLogged(p, q.Seed, &s.leaving)
 	if err != nil {
 		return "", nil, err
 	}
@@ -22,9 +22,21 @@ func table(q Request) (scenario string, data json.RawMessage, err error) {
 	if err != nil {
 		return "", nil, err
 	}
-	for _, command := range t.Setup {
-		p.File.Lines = append(p.File.Lines, lang.Line{Step: lang.MustStep(command)})
-	}
 	data, err = json.Marshal(t)
-	return string(p.File.Format()), data, err
+	return t.Scenario(p.File), data, err
+}
+
+// reach says who reaches whom after the last step of a scenario.
+func (s *Session) reach(q Request) (json.RawMessage, error) {
+	q.Step = 0
+	if err := s.at(q); err != nil {
+		return nil, err
+	}
+	live := s.live
+	s.live = nil // it is not the scenario's any more: Find adds to it
+	t, err := reach.Find(live, reach.Options{})
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(t)
 }

@@ -197,5 +197,6 @@ func writeTried(o *tryOptions, f *lang.File, table *reach.Table) error {
 	if r.Run.Replay = ""; !table.OK {
 		r.Run.Result = scenarios.Fail
 	}
+	r.Run.Table, _ = json.Marshal(table) // it is made of plain data
 	return writePage(o.report, "Towtank: "+f.Name, r.Run)
 }

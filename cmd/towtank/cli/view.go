@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -15,6 +16,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"towtank/internal/plan"
+	"towtank/internal/reach"
 	"towtank/scenarios/gallery"
 	"towtank/web"
 )
@@ -38,16 +41,17 @@ The page is served to this machine only, until the command is ended.`,
 			var start *gallery.Example
 			if len(args) > 0 {
 				made, err := t.manifests(args[0])
-				name, text := nameOf(args[0]), []byte(nil)
+				start = &gallery.Example{Name: filepath.Base(nameOf(args[0]))}
 				if made != nil {
-					text = made.File.Format()
+					start.Source, start.Table, err = withTable(made)
 				} else if err == nil {
+					var text []byte
 					_, text, err = t.read(args[0])
+					start.Source = string(text)
 				}
 				if err != nil {
 					return &status{exitWrong, err}
 				}
-				start = &gallery.Example{Name: filepath.Base(name), Source: string(text)}
 			}
 			return t.view(start, port, !quiet)
 		},
@@ -55,6 +59,21 @@ The page is served to this machine only, until the command is ended.`,
 	c.Flags().IntVar(&port, "port", 0, "the port to listen on; 0: any that is free")
 	c.Flags().BoolVar(&quiet, "no-browser", false, "print the address, and open nothing")
 	return c
+}
+
+// withTable returns a plan as a scenario, and as JSON who reaches whom in it. A cluster that does not come up has no
+// table: the page shows the mistake where it stands.
+func withTable(p *plan.Plan) (scenario, table string, err error) {
+	live, err := reach.Build(p, 1)
+	if err != nil {
+		return string(p.File.Format()), "", nil
+	}
+	found, err := reach.Find(live, reach.Options{Plan: p})
+	if err != nil {
+		return "", "", err
+	}
+	data, err := json.Marshal(found)
+	return found.Scenario(p.File), string(data), err
 }
 
 func (t *terminal) view(start *gallery.Example, port int, browser bool) error {

@@ -5,6 +5,7 @@ const board = byId("board");
 const back = svg("svg", { "aria-hidden": "true" });
 const front = svg("svg", { class: "front", "aria-hidden": "true" });
 const dense = 15; // with more Pods than that on a node, a Pod is a square
+const many = 6; // with more nodes or Services than that, they are drawn without their addresses
 
 const short = (name) => name.replace(/^default\//, "");
 
@@ -59,12 +60,15 @@ export function drawBoard(things, pick, why) {
   const pods = Map.groupBy(of("pod"), (p) => p.node ?? "");
   const egresses = Map.groupBy(of("egress"), (e) => e.node ?? "");
   board.classList.toggle("dense", [...pods.values()].some((list) => list.length > dense));
+  board.classList.toggle("many-nodes", nodes.length > many);
+  board.classList.toggle("many-services", of("service").length > many);
   const boxes = nodes.map((n) => {
     const [here, leaving] = [pods.get(n.name) ?? [], egresses.get(n.name) ?? []];
     return part(n.id, JSON.stringify([look(n), here.map(look), leaving.map(look)]), () => el("div", { class: `node${n.wrong ? " wrong" : ""}${n.wrong === "off" ? " off" : ""}`, "data-box": n.id },
       el("button", { "data-id": n.id, "aria-label": labelOf(n), onclick: () => pick(n) }, n.name, el("span", {}, n.wrong || n.ips?.[0])),
       el("div", { class: "pods" }, here.map((t) => chip(t, pick))),
-      el("div", { class: "egresses" }, leaving.map((t) => chip(t, pick)))));
+      el("div", { class: "egresses" }, leaving.map((t) => chip(t, pick))),
+      el("i", { class: "switch", title: "Open vSwitch" })));
   });
   const frame = part("nodes", "", () => el("section", { class: "row nodes", "aria-label": "Nodes" }));
   if (boxes.length !== frame.children.length || boxes.some((b, i) => b !== frame.children[i])) frame.replaceChildren(...boxes);
@@ -153,7 +157,7 @@ function pathOf(stops) {
       if (Math.abs(busOf(before.id) - bus) > 2) { to(trunk, busOf(before.id)); to(trunk, bus); }
       to(plug.x, bus);
     }
-    to(plug.x, node ? plug.y - 9 : plug.y);
+    to(plug.x, node ? plug.y - 12 : plug.y);
     if (outside(next)) to(plug.x, bus);
   });
   return points.filter(([x, y], i) => i === 0 || Math.abs(x - points[i - 1][0]) + Math.abs(y - points[i - 1][1]) > 0.5);
@@ -167,6 +171,34 @@ export function clearWay() {
   running++;
   front.replaceChildren();
   mark([], "on-way");
+  mark([], "ends-here");
+}
+
+// arrows returns a head for each stretch of a line that has room for one, at a share of its length.
+function arrows(points, name, share) {
+  const heads = svg("g", { class: `arrows ${name}` });
+  points.slice(1).forEach(([x, y], i) => {
+    const [dx, dy] = [x - points[i][0], y - points[i][1]];
+    if (Math.hypot(dx, dy) < 26) return;
+    heads.append(svg("path", { class: "arrow", d: "M6 0l-11 5.5v-11z",
+      transform: `translate(${x - dx * (1 - share)} ${y - dy * (1 - share)}) rotate(${Math.atan2(dy, dx) * 180 / Math.PI})` }));
+  });
+  return heads;
+}
+
+// endMark is the sign of a packet that is refused or dropped there.
+function endMark([x, y], verdict) {
+  const sign = svg("g", { class: `ends ${verdict}`, transform: `translate(${x} ${y})` });
+  sign.append(svg("circle", { class: "end-disc", r: 11 }), svg("path", { class: "end", d: verdict === "reject" ? "M-5 0H5" : "M-4 -4l8 8m0 -8l-8 8" }));
+  return sign;
+}
+
+// reveal scrolls as little as it takes to see things; of those that do not fit together, the last.
+export function reveal(...ids) {
+  for (const id of ids) {
+    const e = elements.get("box " + id) ?? elements.get(id);
+    if (e && board.contains(e)) e.scrollIntoView({ block: "nearest" });
+  }
 }
 
 // showWay draws the way there and back, and has a dot travel it.
@@ -175,19 +207,22 @@ export function showWay(stops, packet, services) {
   const mine = running;
   const turn = stops.findIndex((s) => s.back);
   const there = pathOf(turn < 0 ? stops : stops.slice(0, turn));
-  const home = turn < 0 ? [] : pathOf(stops.slice(turn));
+  const refused = packet.verdict === "reject";
+  const home = turn < 0 ? [] : pathOf(stops.slice(refused ? turn - 1 : turn)).map(([x, y]) => [x + 6, y + 6]);
+  front.classList.toggle("refused", refused);
   const draw = (points, name) => {
     if (points.length < 2) return null;
     const path = svg("path", { class: `way ${name}`, d: "M" + points.map((p) => p.join(" ")).join("L") });
     front.append(path);
     return path;
   };
-  const legs = [draw(there, "there"), draw(home.map(([x, y]) => [x + 4, y + 4]), "back")].filter(Boolean);
+  const legs = [draw(there, "there"), draw(home, "back")].filter(Boolean);
   mark([...stops.map((s) => s.id).filter((id) => id && !id.startsWith("node/")), ...services], "on-way");
-  const finish = () => {
-    const [x, y] = (home.length > 0 ? home : there).at(-1) ?? [];
-    if (packet.verdict === "drop" && x !== undefined) front.append(svg("path", { class: "end", d: `M${x - 8} ${y - 8}l16 16m0 -16l-16 16` }));
-  };
+  const finish = () => front.prepend(arrows(there, "there", 0.5), arrows(home, "back", 0.7));
+  const bad = stops.find((s) => s.bad);
+  mark(bad?.id && !bad.id.startsWith("node/") ? bad.id : [], "ends-here");
+  const end = bad && (refused || home.length === 0 ? there : home).at(-1);
+  if (end) front.append(endMark(bad.id?.startsWith("pod/") ? [end[0] + 6, end[1]] : end, packet.verdict));
   if (!motion.checked || legs.length === 0) return finish();
   const dot = svg("circle", { class: "dot", r: 8 });
   front.append(dot);

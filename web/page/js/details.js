@@ -41,17 +41,17 @@ function deedsOf(t, things, act) {
 
 const kinds = { pod: "Pod", service: "Service", egress: "Egress", host: "Host outside", node: "Node" };
 
-export function showThing(t, things, { act, pick, dump, sending }) {
+export function showThing(t, things, { act, pick, dump, sending, close }) {
   const link = (id, text) => (things.has(id) ? el("button", { class: "owner", onclick: () => pick(things.get(id)) }, text) : text);
   const list = (items) => items.flatMap((x, i) => (i > 0 ? [", ", x] : [x]));
   const endpoints = (t.endpoints ?? []).slice(0, 50).map((e) => [link(`pod/${e.pod}`, e.pod || e.ip), e.ready ? "" : " (not ready)"]);
   fill(column,
-    el("h2", {}, `${kinds[t.kind]} ${t.name}`),
+    el("div", { class: "sheet" }, el("h2", {}, `${kinds[t.kind]} ${t.name}`), el("button", { onclick: close, "aria-label": "Close" }, "✕")),
     sending && el("p", {}, "Now click where a packet should go: a Service, a Pod, a host outside."),
+    act && el("div", { class: "deeds" }, deedsOf(t, things, act)),
     el("dl", {}, entry("State", t.wrong || "all is well"), entry(t.kind === "egress" ? "Address" : "Addresses", (t.ips ?? []).join(", ")), t.node && entry("Node", [link(`node/${t.node}`, t.node)]),
       entry("Ports", (t.ports ?? []).join(", ")), t.kind === "service" && entry("Endpoints", endpoints.length > 0 ? list(endpoints).flat() : "none"),
       entry("Labels", Object.entries(t.labels ?? {}).map(([k, v]) => `${k}=${v}`).join(", "))),
-    act && el("div", { class: "deeds" }, deedsOf(t, things, act)),
     objectOf(t, t.kind !== "node"),
     t.kind === "node" && dump && el("details", { ontoggle: (e) => { if (e.target.open) dump(t.name, e.target.lastChild); } },
       el("summary", {}, "Flows, routes and rules on it"), el("pre", { tabindex: 0 }, "…")),
@@ -69,7 +69,7 @@ export function showPacket(packet, stops, things, { pick, keep }) {
   fill(column,
     el("h2", {}, `${packet.from} → ${packet.to}`),
     el("p", {}, packet.reason, packet.count > 1 ? ` ${packet.count} connections fared like this one.` : ""),
-    el("ol", { class: "hops" }, stops.map((s) => el("li", { class: s.bad ? "bad" : s.back ? "back" : null },
+    el("ol", { class: "hops" }, stops.map((s) => el("li", { class: s.bad ? `bad ${packet.verdict}` : s.back ? "back" : null },
       el("p", {}, el("b", {}, s.name), /^[A-Z]/.test(s.words) ? ": " : " ", s.words),
       el("details", {}, el("summary", {}, "tables, flows, rules"), lines(s))))),
     keep && el("div", { class: "deeds" }, button("Keep it as a check", keep, "Writes a probe into the scenario")),

@@ -4,10 +4,11 @@ import { openTank, recorded } from "./tank.js";
 import { toLink, fromLink } from "./link.js";
 import { framesOf, thingsAt, sortOf } from "./frames.js";
 import { stopsOf } from "./way.js";
-import { drawBoard, showWay, clearWay, mark, onResize } from "./board.js";
+import { drawBoard, showWay, clearWay, mark, reveal, onResize } from "./board.js";
 import { Editor } from "./editor.js";
 import { learn } from "./hint.js";
 import { showThing, showPacket, showNothing } from "./details.js";
+import { showTable, shortfall } from "./table.js";
 
 const tank = openTank();
 const page = { name: "", source: "", seed: 1, run: null, frames: [], at: 0, things: new Map(), from: null, packet: null, shown: null };
@@ -45,13 +46,11 @@ async function run(then) {
       if (mine !== opened) continue;
       page.took = performance.now() - began;
       if (answer.run) show(answer.run, after);
-      else problems(answer.errors ?? []);
       if (answer.run) judge(asked);
-      else verdict("");
+      else notRun(answer.errors ?? []);
     } catch (e) {
       if (again) continue;
-      verdict("");
-      problems([{ line: 0, text: `The simulator failed: ${e.message}` }]);
+      notRun([{ line: 0, text: `The simulator failed: ${e.message}` }]);
     } finally {
       clearTimeout(slow);
     }
@@ -60,13 +59,38 @@ async function run(then) {
   history.replaceState(null, "", await toLink(page));
 }
 
+// notRun says why the text did not run, and that what is still shown is not of it.
+function notRun(errors) {
+  judging++;
+  pause();
+  verdict("");
+  problems(errors);
+  if (!page.table) table(null, [noTable]);
+  stale(page.run ? `Out of date: this is the last text that ran. ${errors[0]?.line ? `Line ${errors[0].line} has a mistake.` : "The present one does not."}` : "");
+}
+
+function stale(why) {
+  byId("stale").textContent = why;
+  document.body.classList.toggle("stale", why !== "");
+  for (const id of ["board", "send", "time", "happened", "details", "reach", "answer"]) byId(id).inert = why !== "";
+}
+
 // judge runs the scenario with its end, as towtank run does, and says what holds.
 let judging = 0;
 async function judge(asked) {
   const mine = ++judging;
   verdict("checking …");
+  const pasted = page.pasted?.source === asked.source;
+  const mistaken = page.run.errors.length > 0;
+  if (mistaken) table(null, [noTable]);
+  else if (!pasted || page.table !== page.pasted.table) table(pasted ? page.pasted.table : null);
   await new Promise((resolve) => setTimeout(resolve, 1000));
   if (mine !== judging) return;
+  if (!pasted && !mistaken && (page.pasted || !byId("reach").hidden)) {
+    const reply = await tank.end({ ...asked, do: "reach" }).catch((e) => ({ errors: [{ text: e.message }] }));
+    if (mine !== judging) return;
+    table(reply.table, reply.errors);
+  }
   const { run: ended } = await tank.end(asked).catch(() => ({}));
   if (mine !== judging) return;
   if (!ended) return verdict("");
@@ -78,15 +102,19 @@ async function judge(asked) {
 
 function verdict(run) {
   const place = byId("verdict");
-  place.classList.toggle("bad", run.result === "fail");
+  place.classList.toggle("bad", run.result === "fail" || (typeof run !== "string" && page.table?.ok === false));
   if (typeof run === "string") { place.textContent = run; return; }
   const failed = run.steps.filter((s) => s.result === "fail").length + run.invariants.length;
-  place.textContent = run.result === "fail" ? `${failed || "something"} failed` : "everything holds";
+  const short = page.table ? shortfall(page.table) : "";
+  // The steps of a report with a table are its cells.
+  const failures = run.result === "fail" && !(run.table && short) && `${failed || "something"} failed`;
+  place.textContent = [failures, short].filter(Boolean).join(", ") || "everything holds";
   place.title = `seed ${run.seed}, hash ${run.logHash}: the same wherever it runs`;
 }
 
 function show(run, then) {
   const atEnd = page.at >= page.frames.length - 1;
+  stale("");
   page.run = run;
   page.frames = framesOf(run);
   ticks();
@@ -94,6 +122,63 @@ function show(run, then) {
   if (then) return then();
   page.packet = null;
   goTo(atEnd ? page.frames.length - 1 : Math.min(page.at, page.frames.length - 1));
+}
+
+/* Who reaches whom */
+
+const noTable = { text: "There is no table while the scenario has a mistake." };
+
+// table shows one; without one it says that it is being made, or why there is none.
+function table(found, errors) {
+  page.table = found;
+  const place = byId("reach-note");
+  place.classList.toggle("bad", found ? !found.ok : Boolean(errors));
+  byId("cells").classList.toggle("old", !found);
+  if (errors) fill(byId("cells"));
+  if (!found) return fill(place, errors?.[0].text ?? "Dialling …");
+  const edited = page.pasted && page.pasted.table !== found;
+  fill(place, el("b", {}, `${shortfall(found) || (found.rows.length > 0 ? "All targets are reached" : "There is no target")}.`),
+    " Click a cell to follow its packet.", edited ? " This is of the changed scenario: Ingresses and routes are checked on pasting only." : "");
+  drawTable();
+}
+
+function drawTable() {
+  if (!page.table || !page.run || byId("reach").hidden) return;
+  const nodes = page.run.moments.flatMap((m) => m.set ?? []).filter((t) => t.kind === "node");
+  showTable(page.table, new Set(nodes.flatMap((n) => n.ips ?? [])), followCell);
+}
+
+function openTable(open) {
+  byId("reach").hidden = !open;
+  byId("open-reach").setAttribute("aria-pressed", String(open));
+  drawTable();
+}
+
+byId("open-reach").onclick = () => {
+  openTable(byId("reach").hidden);
+  if (!byId("reach").hidden && !page.table) run(() => {});
+};
+
+function followCell(from, { probe, text }) {
+  pause();
+  if (tank.runs) {
+    // Of a large table a report has one packet for all cells of a row that say the same.
+    const fits = (f, sender) => f.last && page.run.steps[f.step].text.includes(`${sender} -> ${probe.to} expect `) &&
+      f.packets.some((p) => p.verdict === probe.verdict);
+    const at = [`probe ${from}`, ""].map((sender) => page.frames.findIndex((f) => fits(f, sender))).find((i) => i >= 0);
+    return at === undefined ? answer(null, `${from} → ${probe.to}: ${text}. This report has no such packet.`) : goTo(at);
+  }
+  goTo(page.frames.length - 1, true);
+  byId("from").value = from;
+  byId("to").value = probe.to;
+  send();
+}
+
+for (const button of document.querySelectorAll(".widen")) {
+  button.onclick = () => {
+    const wide = document.body.classList.toggle("wide");
+    for (const b of document.querySelectorAll(".widen")) b.setAttribute("aria-pressed", String(wide));
+  };
 }
 
 /* Problems */
@@ -272,6 +357,7 @@ function pick(t) {
     byId("to").value = "";
   }
   showShown();
+  reveal(t.id);
 }
 
 function showShown() {
@@ -286,7 +372,7 @@ function showShown() {
     ]);
     return;
   }
-  showThing(t, page.things, { pick, act: tank.runs ? null : act, dump: tank.runs ? null : dump, sending: page.from?.id === t.id && !tank.runs });
+  showThing(t, page.things, { pick, act: tank.runs ? null : act, dump: tank.runs ? null : dump, close: putAway, sending: page.from?.id === t.id && !tank.runs });
 }
 
 function answer(packet, text) {
@@ -317,7 +403,7 @@ async function send() {
   const reply = await tank.ask(request({ do: "try", from, to })).catch((e) => ({ errors: [{ text: e.message }] }));
   clearTimeout(slow);
   page.from = null;
-  if (reply.packet) follow(reply.packet);
+  if (reply.packet) follow({ ...reply.packet, to }); // with its options, such as next=n2
   else answer({ verdict: "drop", from, to, reason: reply.errors.map((e) => e.text).join("; ") });
 }
 byId("send").onsubmit = (e) => { e.preventDefault(); pause(); send(); };
@@ -339,6 +425,8 @@ function follow(packet) {
   showPacket(packet, stops, page.things, {
     pick, keep: packet.step < 0 && !tank.runs ? () => act(`probe ${packet.from} -> ${packet.to} expect ${packet.verdict}`) : null,
   });
+  // Who types stays where they are.
+  if (!document.activeElement?.matches("#source, #seed")) reveal((stops.find((s) => s.bad) ?? stops.findLast((s) => !s.back))?.id, stops[0]?.id);
 }
 
 async function dump(node, into) {
@@ -400,12 +488,17 @@ function load(x) {
   run();
 }
 
-function start({ name, source, seed = 1 }) {
+function start({ name, source, seed = 1, table: found }) {
   pause();
+  stale("");
   judging++;
   opened++;
   run.then = null;
-  Object.assign(page, { name, source, seed, at: Infinity, frames: [], packet: null, from: null, shown: null, run: null });
+  Object.assign(page, { name, source, seed, at: Infinity, frames: [], packet: null, from: null, shown: null, run: null, table: null });
+  page.pasted = found && { source, table: typeof found === "string" ? JSON.parse(found) : found };
+  fill(byId("cells"));
+  table(null);
+  openTable(Boolean(found));
   earlier.length = 0;
   byId("undo").hidden = true;
   byId("seed").value = seed;
@@ -447,11 +540,14 @@ function toast(text) {
 
 byId("open-paste").onclick = () => byId("paste").showModal();
 byId("run-paste").onclick = async () => {
-  const reply = await tank.ask({ do: "paste", source: byId("manifests").value });
-  byId("paste-error").textContent = (reply.errors ?? []).map((e) => e.text).join("\n");
+  const button = byId("run-paste");
+  Object.assign(button, { disabled: true, textContent: "Dialling …" });
+  const reply = await tank.ask({ do: "table", source: byId("manifests").value, seed: 1 }).catch((e) => ({ errors: [{ text: e.message }] }));
+  Object.assign(button, { disabled: false, textContent: "Run it" });
+  byId("paste-error").textContent = (reply.errors ?? []).map((e) => (e.line ? `line ${e.line}: ` : "") + e.text).join("\n");
   if (!reply.text) return;
   byId("paste").close();
-  load({ name: "pasted.scenario", source: reply.text });
+  load({ name: "pasted.scenario", source: reply.text, table: reply.table });
 };
 
 // replay shows a recorded run of an agent with a bug. Typing, or a deed, runs the scenario with ours.
@@ -476,17 +572,21 @@ byId("open-gallery").onclick = () => byId("gallery").showModal();
 
 onResize(() => {
   if (!page.run) return;
+  drawTable();
   drawBoard(page.things, pick, page.empty);
   if (page.packet) follow(page.packet);
   else mark(page.things.has(page.shown) ? page.shown : [], "chosen");
 });
 
-addEventListener("keydown", (e) => {
-  if (e.key !== "Escape" || document.querySelector("dialog[open]") || e.target.matches("input, textarea")) return;
+function putAway() {
   page.shown = page.from = page.packet = null;
   clearWay();
   answer(null);
   showShown();
+}
+
+addEventListener("keydown", (e) => {
+  if (e.key === "Escape" && !document.querySelector("dialog[open]") && !e.target.matches("input, textarea")) putAway();
 });
 
 // openReport shows runs that are over, the one that failed first.
@@ -508,6 +608,8 @@ function openReport(runs) {
     for (const key of ["steps", "moments", "events", "packets", "invariants", "errors"]) r[key] ??= [];
     page.empty = r.moments.length === 0 && (r.result === "fail" ? "It did not run." : "It held. Only what failed is drawn here.");
     show(r, () => {
+      openTable(Boolean(r.table));
+      table(r.table);
       const bad = page.frames.findIndex((f) => sortOf(r, f) === "fail");
       goTo(bad < 0 ? page.frames.length - 1 : bad);
     });

@@ -55,22 +55,36 @@ function browserTank() {
   return {
     ask: first.ask,
     hurry: first.hurry,
-    // The whole run, with the end of the file, takes longer: it must not make a click wait.
+    // The whole run with the end of the file, or its table, takes longer: it must not make a click wait.
     async end(request) {
       second ??= renewableTank(await first.program);
       second.hurry();
-      return second.ask({ ...request, do: "end" });
+      return second.ask({ do: "end", ...request });
     },
   };
 }
 
 function serverTank() {
+  // The server ends a run whose request is aborted. Of each kind only the newest is waited for.
+  const newest = {};
   const ask = async (request) => {
-    const answer = await fetch("tank", { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(request) });
+    const { signal } = (newest[request.do] = new AbortController());
+    const answer = await fetch("tank", { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(request), signal });
     if (!answer.ok) throw new Error(await answer.text());
     return answer.json();
   };
-  return { ask, hurry() {}, end: (request) => ask({ ...request, do: "end" }) };
+  const giveUp = (...kinds) => {
+    const slow = kinds.map((kind) => newest[kind]);
+    setTimeout(() => slow.forEach((request) => request?.abort()), patience);
+  };
+  return {
+    ask,
+    hurry: () => giveUp("run"),
+    end(request) {
+      giveUp("end", "reach");
+      return ask({ do: "end", ...request });
+    },
+  };
 }
 
 export function openTank() {

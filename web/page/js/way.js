@@ -41,6 +41,7 @@ export function stopsOf(packet, things) {
   }
   stops.forEach((stop, i) => { stop.words = wordsOf(stop, stops[i + 1], i, packet, named); });
   const end = stops.at(-1);
+  if (end && packet.verdict === "reject") markRefusal(stops);
   if (end && packet.verdict === "drop") {
     // What the wire drops ends at the machine that it was for.
     const wire = end.lines.at(-1);
@@ -51,13 +52,29 @@ export function stopsOf(packet, things) {
   return stops;
 }
 
+// markRefusal marks the stop that refuses a connection. Those after it carry the reset or the ICMP error back.
+function markRefusal(stops) {
+  const first = (is) => stops.findIndex((s) => s.lines.some((l) => l.node !== "fabric" && is(l)));
+  const at = [(l) => l.where === "agent" || l.drop, (l) => /\[RST|icmp6? .* \{/.test(l.text)].map(first).find((i) => i >= 0) ?? stops.length - 1;
+  const refuser = stops[at];
+  const before = stops[at - 1];
+  if (before?.name === refuser.name) {
+    before.lines.push(...refuser.lines);
+    stops.splice(at, 1);
+  }
+  const end = before?.name === refuser.name ? before : refuser;
+  Object.assign(end, { bad: true, back: false, words: "refuses the connection" });
+  for (const stop of stops.slice(stops.indexOf(end) + 1)) {
+    Object.assign(stop, { back: true, words: stop === stops.at(-1) ? "is refused" : "passes the refusal on" });
+  }
+}
+
 function wordsOf(stop, next, i, packet, named) {
   const said = [];
   const say = (text) => { if (!said.includes(text)) said.push(text); };
   if (i === 0 || (stop.back && stop.lines[0].where === "route" && stop.id && !stop.id.startsWith("node/"))) {
     return stop.back ? "answers" : `sends to ${packet.to}`;
   }
-  if (packet.verdict === "reject" && !next) return "is refused";
   for (const line of stop.lines) {
     const [, after] = line.text.split("=> ");
     const [, from, to] = flow.exec(after ?? line.text) ?? [];
@@ -65,13 +82,12 @@ function wordsOf(stop, next, i, packet, named) {
     if (after && own?.startsWith("Service ")) say(`${own} picks ${named(to)}`);
     else if (own?.startsWith("Egress ")) say(own.replace(/ of Pod.*| \(.*/, "") + " applies");
     else if (after && line.where.startsWith("nat POSTROUTING") && !stop.back) say(`it leaves as ${hostOf(from)}`);
-    if (line.where === "agent") say("refuses the connection");
     if (line.text.startsWith("delivered: ") && !line.text.includes("{")) {
       const [, source] = flow.exec(line.text) ?? [];
       say(stop.back ? "gets the answer" : `gets it, from ${named(source)}`);
     }
   }
-  if (next && stop.id?.startsWith("node/") && !said.includes("refuses the connection") && !said.some((text) => text.endsWith(` ${next.name}`))) say(`${stop.lines.some((l) => l.where === "tunnel" && l.text.startsWith("to ")) ? "through the tunnel " : ""}to ${next.name}`);
+  if (next && stop.id?.startsWith("node/") && !said.some((text) => text.endsWith(` ${next.name}`))) say(`${stop.lines.some((l) => l.where === "tunnel" && l.text.startsWith("to ")) ? "through the tunnel " : ""}to ${next.name}`);
   return said.length > 0 ? said.join(", ") : "passes it on";
 }
 
