@@ -139,7 +139,6 @@ func (m *Members) adopt(v *view) {
 		if o == v || !v.alive[o.node] {
 			continue
 		}
-		//determinism:ignore it only fills a set
 		for name := range o.alive {
 			if _, known := v.peers[name]; known {
 				v.alive[name] = true
