@@ -4,6 +4,7 @@ package inputs
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -117,8 +118,23 @@ func (s *Set) pass(path, why string) {
 	s.passed[why] = append(s.passed[why], plain.Line(filepath.ToSlash(path)))
 }
 
-// header is what a Kubernetes object has somewhere, unlike the values of a chart or the settings of a tool.
-var header = regexp.MustCompile(`(?m)(^|[{,]\s*|^[\s-]*")(apiVersion|kind|items)"?\s*:`)
+// header is how most Kubernetes objects begin a line.
+var header = regexp.MustCompile(`(?m)^apiVersion:`)
+
+// hasObjects tells manifests from the values of a chart or the settings of a tool. What cannot be read may be one.
+func hasObjects(data []byte) bool {
+	text := reader.Text(data)
+	if header.Match(text) {
+		return true
+	}
+	f := reader.Read(text)
+	return len(f.Errors) > 0 && bytes.Contains(text, []byte("apiVersion")) ||
+		slices.ContainsFunc(f.Objects, func(o reader.Object) bool {
+			var has struct{ APIVersion, Kind, Metadata any }
+			_ = json.Unmarshal(o.JSON, &has) // what is no map has none of them
+			return has.APIVersion != nil || has.Kind != nil && has.Metadata != nil
+		})
+}
 
 // directory reads the manifests of a directory and of those below it. It leaves kustomizations for later.
 func (s *Set) directory(dir string, kustomized *[]string) error {
@@ -173,9 +189,7 @@ func (s *Set) file(path string) error {
 	if err != nil {
 		return err
 	}
-	if text := reader.Text(data); !bytes.Contains(text, []byte("apiVersion")) &&
-		!bytes.Contains(text, []byte("metadata")) ||
-		!header.Match(text) {
+	if !hasObjects(data) {
 		s.pass(path, "no Kubernetes object in it")
 		return nil
 	}

@@ -5,6 +5,8 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io/fs"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -35,7 +37,7 @@ func kustomizationIn(dir string) string {
 
 // kustomization renders one, as kubectl kustomize does. Nothing is fetched, and no plugin runs.
 func (s *Set) kustomization(dir string) error {
-	files := &local{FileSystem: filesys.MakeFsOnDisk()}
+	files := &local{FileSystem: filesys.MakeFsOnDisk(), read: map[string]bool{}}
 	made, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(files, dir)
 	var data []byte
 	if err = cmp.Or(files.refused, err); err == nil {
@@ -46,13 +48,37 @@ func (s *Set) kustomization(dir string) error {
 			err,
 			plain.Word(dir))
 	}
+	s.unlisted(files.read)
 	return s.add(dir+" (rendered)", data)
+}
+
+// unlisted names the manifests that are beside a kustomization, or below it, and that it did not read.
+func (s *Set) unlisted(read map[string]bool) {
+	here, _ := os.Getwd()
+	for _, file := range slices.Sorted(maps.Keys(read)) {
+		if !read[file] || !slices.Contains(kustomizations, filepath.Base(file)) {
+			continue
+		}
+		root := filepath.Dir(file)
+		_ = filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error { // it only looks
+			name, _ := filepath.Rel(here, path)
+			switch {
+			case err != nil || path == root:
+			case e.IsDir() && (strings.HasPrefix(e.Name(), ".") || read[kustomizationIn(path)]):
+				return fs.SkipDir
+			case !e.IsDir() && isManifestName(path) && !read[path]:
+				s.pass(cmp.Or(name, path), "its kustomization does not list it")
+			}
+			return nil
+		})
+	}
 }
 
 // local are the files of this machine, within the limits of the reader. They hide a kustomization that names others.
 type local struct {
 	filesys.FileSystem
 	refused error
+	read    map[string]bool // by their absolute paths
 }
 
 // remote is what kustomize would fetch.
@@ -60,6 +86,7 @@ var remote = regexp.MustCompile(`(?i)^(git::|[a-z][a-z0-9+]*://|[\w.-]+@[\w.-]+[
 
 func (l *local) ReadFile(path string) ([]byte, error) {
 	data, err := reader.ReadFile(path)
+	l.read[path] = err == nil
 	if errors.Is(err, reader.ErrTooLarge) {
 		l.refused = err
 	}

@@ -40,6 +40,8 @@ type Plan struct {
 	Workload map[string]string
 	// Undeclared has the Pods and workloads that declare no ports, and are taken to listen where Services dial them.
 	Undeclared map[string]bool
+	// NeverReady says of a Pod or a workload why its readiness probe cannot succeed.
+	NeverReady map[string]string
 	// Unknowable says of a Service why it may have endpoints of which the manifests show none.
 	Unknowable map[string]string
 	// Backends are the Services that Ingresses and routes lead to.
@@ -87,7 +89,8 @@ func group(apiVersion string) string { return apiVersion[:max(0, strings.IndexBy
 func New(namespace string, files ...lang.Manifest) (*Plan, error) {
 	p := &Plan{
 		Objects: map[string]Fields{}, Workload: map[string]string{}, Undeclared: map[string]bool{},
-		Unknowable: map[string]string{}, named: map[string]*object{}, left: map[string]int{},
+		Unknowable: map[string]string{}, NeverReady: map[string]string{},
+		named: map[string]*object{}, left: map[string]int{},
 	}
 	var verbatim func() []byte
 	for _, stage := range []func(){
@@ -165,7 +168,8 @@ func (p *Plan) add(m *kube.Manifest, namespace string) {
 		id += " " + o.group()
 	}
 	if before := p.named[id]; before != nil && o.name != "" {
-		if before.Fields = nil; o.is(acting...) {
+		if before.Fields = nil; o.is(acting...) || o.template() != nil || o.is("Ingress") ||
+			o.group() == gatewayAPI {
 			p.Warnings = append(p.Warnings, fmt.Sprintf("%s:%d: %s is in %s:%d, too: the last one counts", m.File,
 				m.Line(""), o.id(), before.from.File, before.from.Line("")))
 		}

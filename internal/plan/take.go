@@ -1,9 +1,9 @@
 package plan
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -13,6 +13,7 @@ import (
 
 	"towtank/agent/serviceip"
 	"towtank/internal/plain"
+	"towtank/internal/spelling"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 )
@@ -35,13 +36,20 @@ const (
 
 // take decides of each object whether it goes into the cluster.
 func (p *Plan) take() {
-	uids, running := map[string]bool{}, map[string]bool{}
+	uids, running, replaced := map[string]bool{}, map[string]bool{}, map[*object]bool{}
 	for _, o := range p.all {
 		if uid := o.Text("metadata", "uid"); uid != "" && (o.is(acting...) || o.template() != nil) {
 			uids[uid] = true
 		}
 		if o.is(kube.KindPod) {
 			for _, owner := range p.ownersOf(o) {
+				// A manifest that is applied to a cluster replaces the Pods that its workload has there.
+				if w := p.named[owner]; w != nil && w.template() != nil && !w.live &&
+					(o.live || w.from.File != o.from.File) {
+					replaced[o] = true
+					p.assume("the dumped Pods of %s are replaced by those of %s", owner, w.from.File)
+					continue
+				}
 				running[owner], p.Workload[o.id()] = true, owner
 			}
 		}
@@ -50,6 +58,9 @@ func (p *Plan) take() {
 		owned := slices.ContainsFunc(o.Maps("metadata", "ownerReferences"),
 			func(r Fields) bool { return uids[r.Text("uid")] })
 		switch {
+		case replaced[o]:
+			delete(p.Workload, o.id())
+			delete(p.named, o.id())
 		case o.is(kube.KindPod):
 			p.takePod(o)
 		case o.template() != nil && (running[o.id()] || owned):
@@ -138,13 +149,13 @@ func (p *Plan) derived(o *object) bool {
 
 // findUnknowable notes the Services whose endpoints may be missing from the input only.
 func (p *Plan) findUnknowable() {
-	pods, endpoints, operated := false, false, map[string]string{}
+	pods, endpoints, operated := false, false, map[string][]*object{}
 	for _, o := range p.all {
 		pods = pods || o.is(kube.KindPod) || o.template() != nil
 		endpoints = endpoints || o.is(kube.KindEndpoints, kube.KindEndpointSlice)
 		if o.template() == nil && kube.Kind(o.kind).APIVersion() == "" &&
 			o.Number("spec", "replicas")+o.Number("spec", "instances") > 0 {
-			operated[o.namespace] = cmp.Or(operated[o.namespace], o.id())
+			operated[o.namespace] = append(operated[o.namespace], o)
 		}
 	}
 	for _, o := range p.kept {
@@ -154,10 +165,42 @@ func (p *Plan) findUnknowable() {
 			p.Unknowable[o.key()] = "it has no selector, and the dump has no endpoints: kubectl get endpointslices, too"
 		case selects && o.live && !pods:
 			p.Unknowable[o.key()] = "the dump has no Pods: kubectl get pods, too"
-		case selects && !o.live && operated[o.namespace] != "":
-			p.Unknowable[o.key()] = "its Pods may be those of " + operated[o.namespace] + ", which an operator starts"
+		case selects && !o.live:
+			if i := slices.IndexFunc(operated[o.namespace], o.mentions); i >= 0 && !p.nearlySelects(o) {
+				p.Unknowable[o.key()] = "its Pods may be those of " + operated[o.namespace][i].id() +
+					", which an operator starts"
+			}
 		}
 	}
+}
+
+// mentions reports whether the selector of a Service has the name, the kind or the group of a resource in it.
+func (o *object) mentions(resource *object) bool {
+	selector := o.Map("spec", "selector")
+	for key := range selector {
+		for _, word := range []string{resource.name, strings.ToLower(resource.kind), resource.group()} {
+			whole := regexp.MustCompile(`(^|[-./=])` + regexp.QuoteMeta(word) + `($|[-./=])`)
+			if word != "" && whole.MatchString(key+"="+selector.Text(key)) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// nearlySelects reports whether a Service would select Pods of the input but for a slip of the keyboard.
+func (p *Plan) nearlySelects(svc *object) bool {
+	selector := svc.Map("spec", "selector")
+	return slices.ContainsFunc(p.kept, func(o *object) bool {
+		slips, labels := 0, o.pod().Map("metadata", "labels")
+		for key := range selector {
+			if labels[key] == nil || o.namespace != svc.namespace {
+				return false
+			}
+			slips += spelling.Distance(selector.Text(key), labels.Text(key))
+		}
+		return slips <= 2
+	})
 }
 
 // leave leaves an object out.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"towtank/sim/kube"
@@ -71,6 +72,11 @@ func (p *Plan) takeWorkload(o *object, dumped bool) {
 		return
 	}
 	given := o.id()
+	if name := o.Text("spec", "serviceName"); o.is(kube.KindStatefulSet) && name != "" && !o.live &&
+		p.named["Service "+o.namespace+"/"+name] == nil {
+		p.Warnings = append(p.Warnings, fmt.Sprintf("%s:%d: %s: spec.serviceName is %q, and the input has no such "+
+			"Service: its Pods have no DNS names", o.from.File, o.from.Line("spec.serviceName"), given, name))
+	}
 	if !o.is(native...) {
 		template, replicas := o.template(), o.replicas()
 		labels := template.make("metadata", "labels")
@@ -173,6 +179,7 @@ func (p *Plan) listen() {
 			for _, at := range probed(c) {
 				declare(c, at)
 			}
+			p.checkReadiness(o, c)
 		}
 		labels := o.pod().Map("metadata", "labels")
 		for _, key := range slices.Sorted(maps.Keys(labels)) {
@@ -187,6 +194,21 @@ func (p *Plan) listen() {
 				}
 			}
 		}
+	}
+}
+
+// checkReadiness notes a readiness probe that names a port which its container does not have.
+func (p *Plan) checkReadiness(o *object, container Fields) {
+	for _, how := range []string{"httpGet", "tcpSocket"} {
+		name := container.Text("readinessProbe", how, "port")
+		if _, err := strconv.Atoi(name); name == "" || err == nil || o.live && o.is(kube.KindPod) ||
+			slices.Contains(each(container.Maps("ports"), "name"), name) {
+			continue
+		}
+		p.NeverReady[o.id()] = fmt.Sprintf("readinessProbe.%s.port is %q, and container %q has no port of that name",
+			how, name, container.Text("name"))
+		p.Warnings = append(p.Warnings, fmt.Sprintf("%s:%d: %s: %s", o.from.File, o.from.Line(""), o.id(),
+			p.NeverReady[o.id()]))
 	}
 }
 

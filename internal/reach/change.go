@@ -23,6 +23,7 @@ type Changes struct {
 // What a change does to connections.
 const (
 	Lost    = "lost"
+	Broken  = "broken"  // a new target is not reached
 	Unsure  = "unknown" // it was reached, and now depends on what is not simulated
 	Address = "address" // the target sees the client with another address
 	Gained  = "gained"
@@ -110,7 +111,8 @@ func Compare(before, after *Table) *Changes {
 	for _, id := range keys(c.before.rows, c.after.rows) {
 		c.row(c.before.rows[id], c.after.rows[id])
 	}
-	order := []string{Lost, Unsure, Address, Gained}
+	c.routes()
+	order := []string{Lost, Broken, Unsure, Address, Gained}
 	slices.SortStableFunc(c.out, func(a, b Change) int {
 		return slices.Index(order, a.What) - slices.Index(order,
 			b.What)
@@ -147,6 +149,28 @@ func differences(path string, a, b any) (out []string) {
 	return out
 }
 
+// differs reports whether some client, other than the target itself, fares otherwise than most.
+func (r *Row) differs() bool {
+	_, itself := r.Except[r.To]
+	return len(r.Except) > 1 || len(r.Except) == 1 && !itself
+}
+
+// routes notes the Ingresses and routes that led somewhere and are gone, or are new and do.
+func (c *comparison) routes() {
+	for _, id := range keys(c.before.routes, c.after.routes) {
+		change := Change{To: id, From: []string{c.after.Outside}, Causes: []string{c.differs[id]}}
+		switch {
+		case !c.after.routes[id] && c.before.rows[id] == nil:
+			change.What, change.Before, change.After = Lost, signs[Reached], signs[None]
+		case !c.before.routes[id] && c.after.rows[id] == nil:
+			change.What, change.Before, change.After = Gained, signs[None], signs[Reached]
+		default:
+			continue
+		}
+		c.out = append(c.out, change)
+	}
+}
+
 // row compares the rows of a target; one of them may be nil.
 func (c *comparison) row(was, is *Row) {
 	absent := &Row{Inside: none, Outside: none}
@@ -157,10 +181,9 @@ func (c *comparison) row(was, is *Row) {
 	}
 	// A route has a row only while it leads nowhere.
 	if route := there.Object == there.To && !strings.HasPrefix(to, "Service "); route {
-		if c.before.given[there.Object] == nil && was == nil || c.after.given[there.Object] == nil && is == nil {
-			return
+		if was == nil && c.before.routes[to] || is == nil && c.after.routes[to] {
+			absent.Outside = Cell{Verdict: Reached}
 		}
-		absent.Outside = Cell{Verdict: Reached}
 	}
 	was, is = cmp.Or(was, absent), cmp.Or(is, absent)
 	related := slices.Concat(was.related, is.related)
@@ -178,8 +201,7 @@ func (c *comparison) row(was, is *Row) {
 		}
 		grouped[key].From = append(grouped[key].From, from...)
 	}
-	// Only if most clients fare otherwise than before does each have to be looked at.
-	if len(was.Except)+len(is.Except) > 2 || c.cell(was.Inside, is.Inside, to) != nil || len(c.both) <= manyRows {
+	if was.differs() || is.differs() || c.cell(was.Inside, is.Inside, to) != nil {
 		for _, id := range c.both {
 			a, b := c.before.clients[id], c.after.clients[id]
 			if a.Name != was.To && b.Name != is.To {
@@ -196,7 +218,7 @@ func (c *comparison) row(was, is *Row) {
 	clear(grouped)
 	outside := []string{cmp.Or(c.after.Outside, c.before.Outside)}
 	note(outside, was.Outside, is.Outside)
-	if was.Outside.Verdict == Reached && is.Outside.Verdict == Reached {
+	if was.Outside.open() && is.Outside.open() {
 		for _, moved := range []struct {
 			what string
 			a, b []string
@@ -229,6 +251,9 @@ func (c Cell) share() float64 {
 	return 0
 }
 
+// open reports whether some connection may be answered.
+func (c Cell) open() bool { return c.share() > 0 || c.Verdict == Unknown }
+
 // sign is a cell without the numbers of its reasons, which are those of its own table.
 func (c Cell) sign() string {
 	c.As = nil
@@ -243,9 +268,12 @@ func (c Cell) sign() string {
 func (c *comparison) cell(was, is Cell, to string) *Change {
 	change := &Change{To: to, Before: was.sign(), After: is.sign()}
 	switch {
-	case is.Verdict == Unknown && was.share() > 0:
+	case was.Verdict == None && was.share() == 0 && is.Verdict == Unreached:
+		change.What = Broken
+	case is.Verdict == Unknown && was.share() > 0 && !is.empty:
 		change.What = Unsure
-	case is.share() < was.share(), was.Verdict == Unknown && is.share() == 0 && is.Verdict != Unknown:
+	case is.share() < was.share(), was.Verdict == Unknown && !was.empty && is.share() == 0 &&
+		(is.Verdict != Unknown || is.empty):
 		change.What = Lost
 	case is.share() > was.share():
 		change.What = Gained
@@ -322,8 +350,9 @@ func (c *Changes) String() string {
 	}
 	(&Table{Left: c.Left, Warnings: c.Warnings}).notes(&out)
 	if len(c.Changes) > 0 {
-		fmt.Fprintf(&out, "\n%d lost, %d gained, %d with another address, %d not known any more.\n", count[Lost],
-			count[Gained], count[Address], count[Unsure])
+		fmt.Fprintf(&out, "\n%d lost, %d gained, %d with another address, %d not known any more, %d new and broken.\n",
+			count[Lost],
+			count[Gained], count[Address], count[Unsure], count[Broken])
 	}
 	return out.String()
 }

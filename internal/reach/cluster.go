@@ -46,12 +46,18 @@ type cluster struct {
 	clients   []*workload // those that have a Pod that can dial
 	pods      map[string]*pod
 	podAt     map[netip.Addr]*pod // but for those that use their node's network
+	onHost    map[hostPort]bool   // the ports that Pods on their nodes' networks declare
 	nodeAt    map[netip.Addr]*sim.Node
 	nodes     []*sim.Node       // those that can be dialled
 	unknown   map[string]string // by node: why nothing is known of it
 	witnesses [][]*pod          // of each kind two, on different nodes
 
 	reasons
+}
+
+type hostPort struct {
+	at       netip.AddrPort
+	protocol corev1.Protocol
 }
 
 // workload is Pods that have one row, and one column.
@@ -79,7 +85,7 @@ func Find(live *scenarios.Live, o Options) (*Table, error) {
 	c := &cluster{
 		Options: o, t: &Table{OK: true, Clients: []Client{}, Rows: []Row{}}, live: live, world: live.World(),
 		lists: map[kube.Kind][]runtime.Object{}, pods: map[string]*pod{}, podAt: map[netip.Addr]*pod{},
-		nodeAt: map[netip.Addr]*sim.Node{}, unknown: map[string]string{},
+		nodeAt: map[netip.Addr]*sim.Node{}, unknown: map[string]string{}, onHost: map[hostPort]bool{},
 	}
 	c.why = &reason.Cluster{Objects: c}
 	if hosts := c.world.Externals(); len(hosts) > 0 {
@@ -160,6 +166,10 @@ func (c *cluster) findPods() {
 				p.has(ip, c.world.Node(p.node))
 				if !o.Spec.HostNetwork {
 					c.podAt[ip] = p
+					continue
+				}
+				for _, q := range kube.ServedPorts(o) {
+					c.onHost[hostPort{netip.AddrPortFrom(ip, q.Port), q.Protocol}] = true
 				}
 			}
 		}
@@ -366,7 +376,7 @@ func (c *cluster) finish() {
 	}
 	c.t.objects = strings.Join(shown, "")
 	if p := c.Plan; p != nil {
-		c.t.Left, c.t.Assumed, c.t.Warnings = slices.Clone(p.Left), p.Assumed, p.Warnings
+		c.t.Left, c.t.Assumed, c.t.Warnings = slices.Clone(p.Left), p.Assumed, slices.Concat(p.Warnings, c.t.Warnings)
 		c.t.given = map[string]plan.Fields{}
 		for id, fields := range p.Objects {
 			if !strings.HasPrefix(id, "Pod ") {

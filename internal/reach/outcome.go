@@ -29,6 +29,7 @@ type cause struct {
 	// key is the same of all that one change would mend. The text of the first is told, and the subjects of the others.
 	key, subject string
 	text         func() string
+	empty        bool // see Cell
 }
 
 func because(v Verdict, format string, a ...any) *cause {
@@ -123,6 +124,7 @@ func (c *cluster) cell(o *outcome, client string, beside []int) Cell {
 	numbered := map[int]bool{}
 	for _, why := range o.causes {
 		if why.verdict == cell.Verdict {
+			cell.empty = cell.empty || why.empty
 			if n := c.tell(why); !numbered[n] {
 				numbered[n], cell.Reasons = true, append(cell.Reasons, n)
 			}

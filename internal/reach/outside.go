@@ -88,6 +88,9 @@ func (c *cluster) fromOutside(sp *servicePort, r *Row) *outcome {
 		at(ip, byAddress(ip))
 		r.doors = append(r.doors, ip.String())
 	}
+	if balanced {
+		r.doors = append(r.doors, "a load balancer")
+	}
 	if balanced && sp.Spec.LoadBalancerIP != "" {
 		r.doors = append(r.doors, sp.Spec.LoadBalancerIP)
 	}
@@ -195,6 +198,7 @@ func (c *cluster) routes() {
 	if c.Plan == nil {
 		return
 	}
+	c.t.routes = map[string]bool{}
 	var broken []string
 	wrong := map[string]*outcome{}
 	related := map[string][]string{}
@@ -205,12 +209,17 @@ func (c *cluster) routes() {
 		}
 		if wrong[b.Of] == nil {
 			wrong[b.Of], broken = &outcome{}, append(broken, b.Of)
+			c.t.routes[b.Of] = true
 		}
 		id := "Service " + b.Namespace + "/" + b.Service
 		related[b.Of] = append(related[b.Of], id)
 		o, _ := c.world.Kube.Get(kube.KindService, b.Namespace, b.Service)
 		svc, _ := o.(*corev1.Service)
 		var why *cause
+		protocol := corev1.ProtocolTCP
+		if strings.HasPrefix(b.Of, "UDPRoute ") {
+			protocol = corev1.ProtocolUDP
+		}
 		switch {
 		case id == "Service default/kubernetes":
 		case svc == nil:
@@ -225,14 +234,14 @@ func (c *cluster) routes() {
 					"?"))
 		case svc.Spec.Type != corev1.ServiceTypeExternalName && (b.Port != 0 || b.PortName != "") &&
 			!slices.ContainsFunc(svc.Spec.Ports, func(p corev1.ServicePort) bool {
-				return int(p.Port) == b.Port || b.PortName != "" && p.Name == b.PortName
+				return p.Protocol == protocol && (int(p.Port) == b.Port || b.PortName != "" && p.Name == b.PortName)
 			}):
 			port, has := b.PortName, []string(nil)
 			if port == "" {
-				port = fmt.Sprint(b.Port)
+				port = fmt.Sprint(b.Port, "/", protocol)
 			}
 			for _, p := range svc.Spec.Ports {
-				has = append(has, strings.TrimSuffix(fmt.Sprintf("%d (%s)", p.Port, p.Name), " ()"))
+				has = append(has, strings.TrimSuffix(fmt.Sprintf("%d/%s (%s)", p.Port, p.Protocol, p.Name), " ()"))
 			}
 			why = because(Unreached, "%s leads to port %s of %s, which has only %s: change %s.port", b.Of, port, id,
 				first(has, 8), b.Field)

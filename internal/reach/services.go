@@ -15,7 +15,6 @@ import (
 
 	"towtank/agent/serviceip"
 	"towtank/scenarios/lang"
-	"towtank/scenarios/reason"
 	"towtank/sim"
 	"towtank/sim/kube"
 )
@@ -36,10 +35,13 @@ type servicePort struct {
 	at      map[netip.AddrPort]*pod // nil if it is no Pod
 	on      map[string]bool         // nodes
 	hinted  bool
+	nested  bool   // an endpoint is no Pod, and may lead on
 	foreign *cause // set if an endpoint is beyond the simulation
 	within  int    // how many are not
 	// declared is a Pod that declares its port, where others are only taken to listen.
 	declared *pod
+	// unready is set if none of its Pods would be ready in a cluster, or may not be.
+	unready *cause
 }
 
 // endpointSet is the endpoints of a slice, at one of its ports.
@@ -86,6 +88,7 @@ func (c *cluster) services() {
 		for i := range o.Spec.Ports {
 			sp := &servicePort{service: svc, port: &o.Spec.Ports[i], index: i}
 			c.findEndpoints(sp, sets[portKey(sp.port.Name, sp.port.Protocol)], others)
+			sp.unready = c.neverReady(sp)
 			c.t.Rows = append(c.t.Rows, c.servicePort(sp, related))
 		}
 	}
@@ -146,6 +149,7 @@ func (c *cluster) withoutAddress(svc *service) *cause {
 	case slices.ContainsFunc(svc.slices, func(s *discoveryv1.EndpointSlice) bool {
 		return slices.ContainsFunc(s.Endpoints, usable)
 	}):
+		c.headlessPorts(svc)
 		return because(None, "%s is headless: its name leads to the Pods themselves", svc.id)
 	}
 	return c.withoutEndpoint(svc, &corev1.ServicePort{}, 0, "is headless, and leads to nobody")
@@ -154,7 +158,9 @@ func (c *cluster) withoutAddress(svc *service) *cause {
 // withoutEndpoint is the cause where a port of a Service leads to nobody.
 func (c *cluster) withoutEndpoint(svc *service, port *corev1.ServicePort, index int, how string) *cause {
 	if c.Plan != nil && c.Plan.Unknowable[key(svc)] != "" && !c.selectsAny(svc) {
-		return because(Unknown, "%s has no endpoint here; %s", svc.id, c.Plan.Unknowable[key(svc)])
+		why := because(Unknown, "%s has no endpoint here; %s", svc.id, c.Plan.Unknowable[key(svc)])
+		why.empty = true
+		return why
 	}
 	why := &cause{verdict: Unreached, key: svc.id + " without endpoint " + port.TargetPort.StrVal}
 	if len(svc.Spec.Selector) == 0 {
@@ -239,7 +245,7 @@ func (c *cluster) findEndpoints(sp *servicePort, sets []endpointSet, others map[
 				}
 			case others[ips[0]] || len(c.world.Holders(ips[0])) > 0 ||
 				c.Plan == nil && set.slice.Labels[discoveryv1.LabelManagedBy] == "towtank":
-				sp.within++
+				sp.within, sp.nested = sp.within+1, true
 			case sp.foreign == nil:
 				sp.foreign = because(Unknown, "%s leads to %s, which is outside the simulation: not tried", sp.id,
 					ips[0])
@@ -299,17 +305,26 @@ func (c *cluster) dialService(sp *servicePort, f sim.Flow, probe lang.Probe, nod
 	if sp.foreign != nil && sp.within == 0 {
 		return only(sp.foreign)
 	}
+	if sp.unready != nil {
+		return only(sp.unready)
+	}
 	f.Proto = kube.ProtocolNumber(sp.port.Protocol)
 	o, branches := &outcome{}, c.dial(f)
 	for _, b := range branches {
 		p, isEndpoint := sp.at[b.At]
 		p = cmp.Or(p, c.podAt[b.At.Addr()])
-		// Simulated nodes have a port of their own, for scenarios.
-		answered := b.Verdict == sim.OK && (c.Plan == nil || !strings.HasPrefix(b.Backend, "node/") ||
-			c.pods[b.Backend] != nil)
+		// Simulated nodes have a port of their own, for scenarios, as have Pods that declare none.
+		answered := b.Verdict == sim.OK &&
+			(c.Plan == nil || c.nodeAt[b.At.Addr()] == nil || c.onHost[hostPort{b.At, sp.port.Protocol}])
 		var why *cause
 		shown := probe
 		switch {
+		case c.Plan != nil && p != nil && !isEndpoint && !sp.nested:
+			why = because(Unreached, "%s of %s leads to %s: an older Service has the same address and port. Change "+
+				"spec.ports[%d].port, or the address", netip.AddrPortFrom(f.To, f.Port), sp.id, p.name, sp.index)
+			why.key = fmt.Sprint(sp.id, sp.index, " is taken")
+		case p != nil && c.unknown[p.node] != "":
+			why = c.onUnknownNode(p)
 		case answered && p != nil && isEndpoint && c.undeclared(p) && sp.declared != nil:
 			why = because(Unknown, "%s is selected by %s and declares no port, unlike %s: whether it listens on %d "+
 				"is not known",
@@ -328,12 +343,7 @@ func (c *cluster) dialService(sp *servicePort, f sim.Flow, probe lang.Probe, nod
 		case len(sp.at) == 0:
 			why = c.withoutEndpoint(sp.service, sp.port, sp.index, "has no ready endpoint")
 		case local && !sp.on[node]:
-			why = &cause{verdict: Unreached, key: fmt.Sprint(sp.id, " is Local ", f.From.Ext != nil), subject: node,
-				text: func() string {
-					return c.why.Why(reason.Connection{To: netip.AddrPortFrom(f.To, f.Port),
-						Addr:  f.From.Addr(f.To.Is6()),
-						Proto: sp.port.Protocol, Node: node})
-				}}
+			why = sp.notLocal(node, f.From.Ext != nil)
 		case sp.foreign != nil:
 			why = sp.foreign
 		default:

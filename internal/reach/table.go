@@ -32,6 +32,7 @@ type Table struct {
 
 	objects string // the Pods, Services and Egresses of a small cluster, as kubectl prints them
 	setup   []lang.Step
+	routes  map[string]bool        // the Ingresses and routes that were looked at
 	given   map[string]plan.Fields // the objects of the manifests
 }
 
@@ -94,7 +95,8 @@ type Cell struct {
 	// Probe is a connection that fares so, nil if none was made.
 	Probe *Probe `json:"probe,omitempty"`
 
-	seen string // how the target sees the client, in words that stay when addresses are given anew
+	empty bool   // nothing is known because the target has no endpoint here
+	seen  string // how the target sees the client, in words that stay when addresses are given anew
 }
 
 // Probe is a connection in the words of a scenario.

@@ -86,6 +86,9 @@ func (t *terminal) look(o *lookOptions, path, command string, show func(scenario
 	} else if shown := show(last.step); shown != nil {
 		return shown
 	}
+	if made != nil && strings.HasPrefix(last.step.Detail, "No resources") && len(made.Left) > 0 {
+		fmt.Fprintln(t.err, plain.Text("Left out of the cluster: "+strings.Join(made.Left, "; ")))
+	}
 	if err != nil {
 		return &status{code: exitWrong}
 	}

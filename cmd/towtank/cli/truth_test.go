@@ -145,8 +145,8 @@ var truths = []struct {
 		object("Endpoints", "api", "subsets: [{addresses: [{ip: 10.244.3.9}], ports: [{port: 81}]}]"), 0, apiReached},
 	{"a dump without Pods", strings.Replace(service("api", ""), "name: api", "name: api, uid: s", 1), 0,
 		`\? \(1\)(?s).*kubectl get pods`},
-	{"Pods of an operator", service("api", "") + object("Kafka", "k", "spec: {replicas: 3}"), 0,
-		`\? \(1\)(?s).*Kafka default/k`},
+	{"Pods of an operator", service("api", "") + object("Kafka", "api", "spec: {replicas: 3}"), 0,
+		`\? \(1\)(?s).*Kafka default/api`},
 	{"a terminating Pod", dumped("api", "deletionTimestamp: '2026-02-02T00:00:00Z',", "a", "") + dumped("db", "", "a",
 		"") +
 		service("api", ""), 0, `Terminating(?s).*` + apiReached},
@@ -220,6 +220,30 @@ var truths = []struct {
 	{"Pods on their nodes' network", api + workload("DaemonSet", "a", "", "hostNetwork: true, "+
 		strings.Replace(at81, "81", "8080", 1)) + workload("DaemonSet", "b", "",
 		"hostNetwork: true, containers: [{name: c, image: x}]"), 0, `default/a-n1 +- +✓ +✓ +✓`},
+	{"an operator of something else", service("api", "") + object("Kafka", "k", "spec: {replicas: 3}"), 1, `no Pod`},
+	{"a slip beside an operator", service("api", "") + deployment("apl") + object("Kafka", "api",
+		"spec: {replicas: 3}"),
+		1, `default/apl-0 has app=apl`},
+	{"a manifest over a dump", dumped("api", "ownerReferences: [{kind: Deployment, name: api}],", "a", "") +
+		strings.Replace(api, "containerPort: 81", "containerPort: 82", 1), 1, `it declares 82/TCP(?s).*are replaced`},
+	{"the port of a Pod that declares none", strings.Replace(service("api", ""), "81", "8080", 1) +
+		workload("DaemonSet", "api", "", "hostNetwork: true, "+at81) +
+		workload("DaemonSet", "z", "", "hostNetwork: true, containers: [{name: c, image: x}]"), 1, `on port 8080`},
+	{"an endpoint on Windows", object("Node", "a, labels: {kubernetes.io/os: windows}", "") + object("Node", "b", "") +
+		workload("DaemonSet", "api", "", at81) + service("api", ""), 0, `api:80/tcp +\? (?s).*runs Windows`},
+	{"an address and port twice", deployment("api") + deployment("db") + service("api", "externalIPs: [203.0.113.5],") +
+		service("db", "externalIPs: [203.0.113.5],"), 1, `db:80/tcp +✓ +✓ +✗(?s).*leads to default/api-0`},
+	{"a headless Service's port", workload("StatefulSet", "db", "serviceName: dbs,", at81) +
+		strings.Replace(service("db", "clusterIP: None,"), "81", "82", 1), 0,
+		`(?s)Warnings:.*serviceName is "dbs".*leads to port 82/TCP`},
+	{"a probe of no port", service("api", "") + workload("Deployment", "api", "",
+		strings.Replace(at81, "x,", "x, readinessProbe: {httpGet: {port: htp}},", 1)), 1, `never get ready: .*"htp"`},
+	{"a readiness gate", service("api", "") +
+		workload("Deployment", "api", "", "readinessGates: [{conditionType: a.b/c}], "+at81), 0, `api:80/tcp +\? `},
+	{"an Ingress to UDP", strings.Replace(api, "port: 80,", "port: 80, protocol: UDP,", 1) +
+		strings.Repeat(object("Ingress", "in", "spec: {defaultBackend: {service: {name: api, port: {number: 80}}}}"),
+			2),
+		1, `which has only 80/UDP(?s).*Ingress default/in is in stdin`},
 	{"a host port twice", workload("DaemonSet", "a", "", strings.Replace(at81, "81", "81, hostPort: 80", 1)) +
 		workload("DaemonSet", "b", "", strings.Replace(at81, "81", "81, hostPort: 80", 1)), 1,
 		`change the hostPort of DaemonSet default/b`},
@@ -238,7 +262,7 @@ var truths = []struct {
 		1, `Ingress default/in +- +✗(?s).*change spec.defaultBackend.service.name; there is "api"`},
 	{"a route to no port", api + object("HTTPRoute", "r", "spec: {rules: [{backendRefs: [{name: api, port: 80}, "+
 		"{name: api, port: 81}]}]}"),
-		1, `✗ 1 of 2 (?s).*port 81 .*change spec.rules\[0\].backendRefs\[1\].port`},
+		1, `✗ 1 of 2 (?s).*port 81/TCP .*change spec.rules\[0\].backendRefs\[1\].port`},
 	{"long names and labels", deployment(long) + service(long, "") + object("Pod",
 		strings.Repeat("p", 200)+", labels: {a: "+strings.Repeat("v", 63)+"}", "spec: {"+at81+"}"), 0, `x:80/tcp +✓`},
 
@@ -292,6 +316,8 @@ func TestTryOfDirectories(t *testing.T) {
 		"plain/README.md":   "", "plain/chart/Chart.yaml": "name: chart\n",
 		"kustomized/base/kustomization.yaml": "resources: [all.yaml]\n", "kustomized/base/all.yaml": api,
 		"kustomized/prod/kustomization.yaml": "resources: [../base]\nnamePrefix: prod-\n",
+		"kustomized/base/forgotten.yaml":     service("db", ""),
+		"plain/line.json":                    `{"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s"}}`,
 		"remote/kustomization.yaml":          "resources: ['http://127.0.0.1:1/all.yaml']\n",
 		"bin/helm":                           "#!/bin/sh\nprintf '%s' '" + service("db", "") + "'\n",
 	})
@@ -304,9 +330,10 @@ func TestTryOfDirectories(t *testing.T) {
 	}{
 		{"plain", 0, []string{"Service default/api:80/tcp   ✓", "plain/values.yaml (not read: no Kubernetes object " +
 			"in it)",
-			"plain/README.md (not read: ", "helm template plain/chart | towtank try -"}},
+			"plain/README.md (not read: ", "1 Secret", "helm template plain/chart | towtank try -"}},
 		{"plain/chart", 2, []string{"helm template plain/chart | towtank try -"}},
-		{"kustomized/prod", 0, []string{"Service default/prod-api:80/tcp   ✓"}},
+		{"kustomized/prod", 0, []string{"base/forgotten.yaml (not read: its kustomization does not list it)",
+			"Service default/prod-api:80/tcp   ✓"}},
 		{"kustomized", 0, []string{"Service default/prod-api:80/tcp   ✓                    -\ndefault/prod-api-0"}},
 		{"remote", 2, []string{"nothing is fetched here", "kubectl kustomize remote | towtank try -"}},
 	} {
@@ -330,6 +357,14 @@ func TestTryAgainst(t *testing.T) {
 		return strings.Replace(open("type: NodePort,"), "targetPort: 81", "targetPort: 81, nodePort: "+n, 1)
 	}
 	before := clients + api
+	many := func(node string) string {
+		text := dumped("api", "", "a", "") + service("api", "internalTrafficPolicy: Local,") + dumped("moves", "",
+			node, "")
+		for i := range 61 {
+			text += dumped(fmt.Sprint("p", i), "", "a", "")
+		}
+		return text
+	}
 	for _, c := range []struct {
 		name, before, after string
 		code                int
@@ -343,6 +378,16 @@ func TestTryAgainst(t *testing.T) {
 				`Cause: Service default/api: spec.selector.app.\n\n1 lost, 0 gained`},
 		{"a container's port", before, clients + strings.Replace(api, "containerPort: 81", "containerPort: 82", 1), 1,
 			`Cause: Deployment default/api: spec.template.spec.containers\[0\].ports\[0\].containerPort.\n\n1 lost`},
+		{"no load balancer", open("type: LoadBalancer,"), open("type: NodePort,"), 1,
+			`^LOST +ext .* at a load balancer`},
+		{"a route less", before + object("HTTPRoute", "r", "spec: {rules: [{backendRefs: [{name: api, port: 80}]}]}"),
+			before, 1, `^LOST +ext -> HTTPRoute default/r: was ✓, is -`},
+		{"a broken Service more", before, before + service("db", ""), 0, `^BROKEN .*Service default/db`},
+		{"Pods left to an operator", deployment("front") + api,
+			deployment("front") + service("api", "") + object("Kafka", "api",
+				"spec: {replicas: 3}"),
+			1, `LOST .*Service default/api:80/tcp: was ✓, is \?`},
+		{"one client of many moves", many("a"), many("b"), 1, `^LOST +Pod default/moves -> Service default/api`},
 		{"a Service less", before, clients + deployment("api"), 1, `was ✓, is -\n +Cause: Service default/api is gone`},
 		{"a Service more", clients + deployment("api"), before, 0, `^GAINED .*\n +Cause: Service default/api is new`},
 		{"what failed before", service("db", "") + before, service("db", "") + before, 0, `^Nobody loses`},
