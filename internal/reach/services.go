@@ -121,13 +121,14 @@ func (c *cluster) related(svc *service) []string {
 }
 
 func (c *cluster) podOf(e *discoveryv1.Endpoint) *pod {
-	for _, ip := range addresses(e.Addresses) {
-		if r := e.TargetRef; r != nil && c.pods[r.Namespace+"/"+r.Name] != nil && c.nodeAt[ip] != nil {
-			return c.pods[r.Namespace+"/"+r.Name]
-		}
-		return c.podAt[ip]
+	ips := addresses(e.Addresses) // Kubernetes uses the first alone
+	if len(ips) == 0 {
+		return nil
 	}
-	return nil
+	if r := e.TargetRef; r != nil && c.pods[r.Namespace+"/"+r.Name] != nil && c.nodeAt[ips[0]] != nil {
+		return c.pods[r.Namespace+"/"+r.Name]
+	}
+	return c.podAt[ips[0]]
 }
 
 func usable(e discoveryv1.Endpoint) bool {
