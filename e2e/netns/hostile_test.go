@@ -144,8 +144,10 @@ probe default/good -> ext expect ok
 			func() { n1.connect(t, 1<<16-1, netip.AddrPortFrom(ext, defaultPort)) }, []string{"outside"}},
 		{"the kernel's connections", func() { n1.connect(t, known, netip.MustParseAddrPort("198.18.0.1:9")) },
 			[]string{"outside", "elsewhere outside"}},
-		{"the connections of Open vSwitch", func() { n1.say(t, "conntrack -F; ovs-appctl dpctl/ct-set-maxconns 1") },
-			[]string{"to a Service", "in fragments", "outside", "elsewhere outside"}},
+		{"the connections of Open vSwitch", func() {
+			// Without the flush a try could draw the source port of an earlier one, and use its entry.
+			n1.say(t, "conntrack -F; ovs-appctl dpctl/ct-set-maxconns 0; ovs-appctl dpctl/flush-conntrack")
+		}, []string{"to a Service", "in fragments", "outside", "elsewhere outside"}},
 	} {
 		f.fill()
 		lost := good.suffer(victims, triesFull)
