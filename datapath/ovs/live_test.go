@@ -408,10 +408,11 @@ func TestFlushOfMany(t *testing.T) {
 			1000+port)); err != nil {
 			t.Fatal(err)
 		}
-	}
-	for end := time.Now().Add(10 * time.Second); count() != fmt.Sprint(many); {
-		if time.Now().After(end) {
-			t.Fatalf("there are %s connections, want %d", count(), many)
+		// One at a time: a dummy port drops what exceeds its queue of 100, and the switch takes commands faster.
+		for end := time.Now().Add(20 * time.Second); count() != fmt.Sprint(port+1); {
+			if time.Now().After(end) {
+				t.Fatalf("there are %s connections, want %d", count(), port+1)
+			}
 		}
 	}
 	done := false
