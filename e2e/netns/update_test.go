@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -61,6 +62,9 @@ spec: {appliedTo: {podSelector: {matchLabels: {egress: e%[1]d}}}, externalIPPool
 // agents are replaced one by one, and rolled back, while Pods talk to a Service and to the outside. With the flags of
 // the shipped manifests, or with the same key, no connection is lost or reset, and no Egress IP is ever on two nodes.
 // With another key the addresses have to move, and are on two nodes for no longer than a planned move takes.
+//
+// A release of format 1 cannot read the 13-bit marks of format 2. When it is rolled back to, it numbers the Egress IPs
+// of its node anew, and a connection that begins meanwhile may leave with another one of them.
 func TestRollingUpdate(t *testing.T) {
 	dir := os.Getenv("TOWTANK_RELEASE")
 	if dir == "" {
@@ -86,21 +90,22 @@ func TestRollingUpdate(t *testing.T) {
 		t.Fatal(err)
 	}
 	shipped, keyed := []string{"--gossip-keys", secret}, []string{"--gossip-keys", secret}
-	if !bytes.Contains(help, []byte("--gossip-keys")) {
+	format1 := !bytes.Contains(help, []byte("--gossip-keys"))
+	if format1 {
 		shipped, keyed = nil, []string{"--gossip-key", filepath.Join(secret, "1")}
 		t.Run("with --gossip-key", func(t *testing.T) {
-			rollOutAndBack(t, with(release, keyed...), with(current, keyed...), true)
+			rollOutAndBack(t, with(release, keyed...), with(current, keyed...), true, format1)
 		})
 	}
 	t.Run("as shipped", func(t *testing.T) {
-		rollOutAndBack(t, with(release, shipped...), with(current, "--gossip-keys", secret), true)
+		rollOutAndBack(t, with(release, shipped...), with(current, "--gossip-keys", secret), true, format1)
 	})
 	t.Run("with another key", func(t *testing.T) {
-		rollOutAndBack(t, with(release, keyed...), with(current, "--gossip-keys", keys(2)), false)
+		rollOutAndBack(t, with(release, keyed...), with(current, "--gossip-keys", keys(2)), false, format1)
 	})
 }
 
-func rollOutAndBack(t *testing.T, release, current *programs, sameKeys bool) {
+func rollOutAndBack(t *testing.T, release, current *programs, sameKeys, format1 bool) {
 	c := nodesWith(t, release, scenarios.Options{NoInvariants: true}, updateScenario())
 	ctx, stop := context.WithCancel(t.Context())
 	w := &updateWatch{t: t, ctx: ctx}
@@ -130,11 +135,15 @@ func rollOutAndBack(t *testing.T, release, current *programs, sameKeys bool) {
 			w.during(fmt.Sprintf("%s of %s", []string{"the update", "the rollback"}[round], name))
 			c.machine(name).killAgent()
 			time.Sleep(2 * time.Second) // sleep for as long as a kubelet takes to start the next one
+			if format1 && to == release {
+				w.renumbers(egressIPsOn(c, name))
+			}
 			if err := c.machine(name).startAgent(); err != nil {
 				t.Fatal(err)
 			}
 			// Sleep while agents of both kinds run: what must not happen takes timeouts to happen.
 			time.Sleep([]time.Duration{takeOverTime / 7, takeOverTime}[i%2])
+			w.renumbers(nil)
 		}
 		if to == current { // an earlier release may not watch all that settle asks for
 			if err := c.settle(lang.DefaultSettle); err != nil {
@@ -145,6 +154,16 @@ func rollOutAndBack(t *testing.T, release, current *programs, sameKeys bool) {
 			awaitHolder(t, c, egressIPOf(i))
 		}
 	}
+	time.Sleep(time.Second) // sleep while the watchers see the last node's sources, too
+}
+
+func egressIPsOn(c *cluster, node string) (ips []netip.Addr) {
+	for i := range updated {
+		if slices.Contains(c.Holders(egressIPOf(i)), node) {
+			ips = append(ips, egressIPOf(i))
+		}
+	}
+	return ips
 }
 
 // updateWatch fails a test for what happens until its context ends; each watcher says so once.
@@ -154,6 +173,21 @@ type updateWatch struct {
 	all  sync.WaitGroup
 	mu   sync.Mutex
 	step string
+	// renumbered are the Egress IPs whose marks an agent of format 1 gives out anew.
+	renumbered []netip.Addr
+}
+
+func (w *updateWatch) renumbers(ips []netip.Addr) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.renumbered = ips
+}
+
+// isRightSource reports whether a server may see a source. Any is right if none is wanted.
+func (w *updateWatch) isRightSource(got, want netip.Addr) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return !want.IsValid() || got == want || slices.Contains(w.renumbered, got) && slices.Contains(w.renumbered, want)
 }
 
 func (w *updateWatch) during(step string) {
@@ -194,7 +228,7 @@ func (w *updateWatch) oneHolder(c *cluster, ip netip.Addr, overlap time.Duration
 // traffic opens new connections, and sends on one that stays open. The server sees a source, if that is valid.
 func (w *updateWatch) traffic(from *source, f peer.Flow, source netip.Addr) {
 	judge := func(what string, r peer.Result, err error) error {
-		if err != nil || r.Verdict != peer.OK || source.IsValid() && r.Source != source {
+		if err != nil || r.Verdict != peer.OK || !w.isRightSource(r.Source, source) {
 			return fmt.Errorf("%s from %s to %s: %+v, error %v", what, from.addr(false), f.To, r, err)
 		}
 		return nil
