@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"towtank/agent/shell"
@@ -22,6 +23,9 @@ func TestGossipKeysAreReplaced(t *testing.T) {
 		understood := func(when string, want bool) {
 			t.Helper()
 			time.Sleep(30 * time.Second)
+			// The agent reads its keys at this very instant, and must not see half of the next change: kubelet
+			// changes all files of a Secret at once.
+			synctest.Wait()
 			if got := n2.NumMembers() == 2 && len(n1.last().Alive) == 2; got != want {
 				t.Errorf("%s: n2 has %d members, n1 counts %v", when, n2.NumMembers(), n1.last().Alive)
 			}
