@@ -183,11 +183,13 @@ func (w *network) listenAt(addr netip.Addr) *link {
 	return l
 }
 
-// linkTo returns what listens at "host:port", nil if nothing ever did.
+// linkTo returns what listens at "host:port", nil if nothing ever did. It may be no address: an agent without a key
+// takes an encrypted packet, now and then, for a request to probe "<nil>".
 func (w *network) linkTo(to string) *link {
+	addr, _ := netip.ParseAddrPort(to)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.at[netip.MustParseAddrPort(to).Addr()]
+	return w.at[addr.Addr()]
 }
 
 func (l *link) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
