@@ -2,7 +2,6 @@ package host
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -161,16 +160,17 @@ func CheckPlace(r *RuleSpec, table, chain string) error {
 // commentPrefix begins the comment of each rule of ours.
 const commentPrefix = "towtank-"
 
-var commentPattern = regexp.MustCompile(`^` + commentPrefix + `(0|[1-9][0-9]{0,4})$`)
-
 // PriorityOf returns the priority that a comment of ours carries; ok is false for other comments.
 func PriorityOf(comment string) (priority int, ok bool) {
-	m := commentPattern.FindStringSubmatch(comment)
-	if m == nil {
+	digits, ours := strings.CutPrefix(comment, commentPrefix)
+	if !ours || len(digits) > 1 && digits[0] == '0' {
 		return 0, false
 	}
-	n, err := strconv.Atoi(m[1])
-	return n, err == nil && n <= 65535
+	n, err := strconv.ParseUint(digits, 10, 16)
+	if err != nil {
+		return 0, false
+	}
+	return int(n), true
 }
 
 // Concerns reports whether a rule, as iptables-save prints it, may be ours, or stand before one of ours.
@@ -286,13 +286,21 @@ func (t IPTables) String() string {
 	if t.Rule == "" {
 		return cmd + " -t " + t.Table + " -N " + t.Chain
 	}
-	rule := t.Rule
-	if spec := t.Spec(); spec != nil {
-		rule = spec.String()
-	}
-	s := cmd + " -t " + t.Table + " -A " + t.Chain + " " + rule
+	s := cmd + " -t " + t.Table + " -A " + t.Chain + " " + t.commented()
 	if t.Behind != "" {
 		s += " # behind " + t.Behind
 	}
 	return s
+}
+
+// commented returns the text of Spec. Where the target is plain to see, the rule is not parsed for it.
+func (t IPTables) commented() string {
+	if at := strings.Index(t.Rule, "-j "); at >= 0 && t.Priority != Unmarked && strings.Count(t.Rule, "-j") == 1 &&
+		(at == 0 || t.Rule[at-1] == ' ') && !strings.Contains(t.Rule, `"`) {
+		return t.Rule[:at] + "-m comment --comment " + commentPrefix + strconv.Itoa(t.Priority) + " " + t.Rule[at:]
+	}
+	if spec := t.Spec(); spec != nil {
+		return spec.String()
+	}
+	return t.Rule
 }

@@ -8,6 +8,9 @@ import (
 // SplitWords splits a command line at spaces, with "…" and '…' and backslash as iptables-restore
 // and the shell read them.
 func SplitWords(s string) ([]string, error) {
+	if !strings.ContainsAny(s, `"'\`) {
+		return strings.FieldsFunc(s, func(r rune) bool { return r == ' ' || r == '\t' || r == '\n' }), nil
+	}
 	var out []string
 	var cur strings.Builder
 	in, quoted := false, rune(0)

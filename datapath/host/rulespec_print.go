@@ -9,7 +9,7 @@ import (
 
 // String returns the rule as iptables-save prints it, without "-A CHAIN".
 func (r *RuleSpec) String() string {
-	var a []string
+	a := make([]string, 0, 32)
 	not := func(n bool) {
 		if n {
 			a = append(a, "!")
@@ -262,6 +262,8 @@ func (t TargetConnmark) targetArgs() []string {
 	}
 }
 
+var natOptions = map[string]string{"SNAT": "--to-source", "DNAT": "--to-destination"}
+
 func (t TargetNAT) targetArgs() []string {
 	b := builder{"-j", t.Kind}
 	ports := strings.ReplaceAll(t.Ports.String(), ":", "-")
@@ -281,7 +283,7 @@ func (t TargetNAT) targetArgs() []string {
 			}
 			to += ":" + ports
 		}
-		b.opt(false, map[string]string{"SNAT": "--to-source", "DNAT": "--to-destination"}[t.Kind], to)
+		b.opt(false, natOptions[t.Kind], to)
 	}
 	if t.Random {
 		b.opt(false, "--random")
