@@ -54,6 +54,7 @@ test-ovs:
 # The tests of what real nodes are made of; as root. Those that compare the models with reality are make fidelity.
 test-nodes: build
 	TOWTANK_PROGRAMS=$(CURDIR)/bin $(GO) test -timeout 1h -skip 'OpenVSwitch|Linux' ./e2e/...
+	$(GO) test -timeout 1h ./datapath/linux ./agent/shell/daemon
 
 # The page, in Chromium.
 test-page:

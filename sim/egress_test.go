@@ -24,7 +24,11 @@ spec:
 // The example of the scenario language: an Egress IP from a pool, on another node than the Pod, moves
 // when its node dies; another Pod's traffic does not notice.
 func TestEgressFailover(t *testing.T) {
-	for seed := uint64(0); seed < 300; seed++ {
+	seeds := uint64(300)
+	if testing.Short() {
+		seeds = 30
+	}
+	for seed := range seeds {
 		w := newWorld(t, seed, "n1", "n2", "n3")
 		for _, n := range []string{"n2", "n3"} {
 			if err := w.Kube.ChangeLabels("Node", "", n, map[string]string{"egress": "yes"}, nil); err != nil {

@@ -48,6 +48,9 @@ func (n *node) told() []string {
 // need wants root and the tools. With TOWTANK_ROOT=1, as CI sets it, a machine without them fails.
 func need(t *testing.T) {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("part of make test-nodes")
+	}
 	missing := ""
 	if os.Geteuid() != 0 {
 		missing = "root"

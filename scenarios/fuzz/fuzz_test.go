@@ -37,8 +37,12 @@ func TestGeneratedFilesReadBack(t *testing.T) {
 
 // In every profile, the first seeds find no failure.
 func TestSeeds(t *testing.T) {
+	seeds := uint64(4)
+	if testing.Short() {
+		seeds = 1
+	}
 	for _, profile := range fuzz.Profiles() {
-		for seed := uint64(1); seed <= 4; seed++ {
+		for seed := uint64(1); seed <= seeds; seed++ {
 			r, _ := fuzz.Try(seed, small(profile), false, nil)
 			if r.Failed() {
 				t.Errorf("%s: %s\n%v\nreplay: towtank replay --seed %d%s", profile, r.Wrong, r.Findings, seed, r.Args)

@@ -198,6 +198,9 @@ type realNode struct {
 
 func newNode(t testing.TB, name string) *realNode {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("part of make test-nodes")
+	}
 	if err := available(); err != nil {
 		if os.Getenv("TOWTANK_ROOT") == "1" && os.Getenv("TOWTANK_OVS") == "1" {
 			t.Fatal(err)
