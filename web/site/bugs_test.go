@@ -9,6 +9,9 @@ import (
 
 // Each bug that the page shows breaks its scenario, and it is the bug that does.
 func TestBugsBreakTheirScenarios(t *testing.T) {
+	if testing.Short() {
+		t.Skip("part of make test-page: it compiles the product once for each bug")
+	}
 	bugs, err := gallery.Bugs()
 	if err != nil {
 		t.Fatal(err)
