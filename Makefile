@@ -19,6 +19,7 @@ FRESH := $(shell echo $$(($$(date +%s) / 3600)))
 .PHONY: run build fmt site check lint lint-scripts tidy test test-long test-ovs test-nodes test-page readme race crds
 .PHONY: compat compat-source compat-programs seeds fuzz fuzz-real soak museum fidelity e2e e2e-core e2e-kernel
 .PHONY: cluster cluster-down cluster-uninstall cluster-run conformance conformance-all bad-days
+.PHONY: kernel-tools test-kernel bench-kernel
 .PHONY: behaviours bench bench-real bench-cluster
 
 # Run the shipped scenarios in the tank: make run SCENARIOS="-v scenarios/tour/first.scenario"
@@ -131,9 +132,17 @@ behaviours:
 e2e-core:
 	@bash e2e/run.sh core
 
-# Scenarios with the kernel's part of Open vSwitch, which few machines for tests have: in a virtual machine.
-e2e-kernel:
-	@bash e2e/kernel.sh
+# Scenarios on the kernel's datapath, in virtual machines: the files of LIST, or SCENARIOS. Other flags of towtank run go
+# in KERNEL: make e2e-kernel LIST=e2e/kernel.txt KERNEL="--linux 5.10 --jobs 1"
+LIST ?= e2e/core.txt
+e2e-kernel: build kernel-tools
+	bin/towtank run --backend kernel $(KERNEL) \
+		$(if $(filter file,$(origin SCENARIOS)),$(shell grep ^scenarios $(LIST)),$(SCENARIOS))
+
+kernel-tools:
+	@for p in qemu-system-x86_64 mmdebstrap depmod xz; do PATH=$$PATH:/usr/sbin:/sbin command -v $$p >/dev/null || \
+		{ apt-get update -q && apt-get install -yq --no-install-recommends qemu-system-x86 mmdebstrap kmod xz-utils; \
+		exit; }; done
 
 # Kubernetes on this machine, with namespaces as nodes and Towtank as its CNI: NODES=2. The first run builds Kubernetes.
 cluster:

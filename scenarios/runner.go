@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"time"
 
@@ -155,8 +154,8 @@ func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 	}
 	end := End{File: file.Name, Backend: r.opts.Backend, Seed: opts.Seed,
 		Replay: fmt.Sprintf("towtank run %s--seed %d %s", where, opts.Seed, plain.Word(file.Name))}
-	if b := file.Backends(); len(b) > 0 && !slices.Contains(b, r.opts.Backend) {
-		end.Outcome, end.Why = Skip, "for "+strings.Join(b, " and ")+" only"
+	if !file.RunsOn(r.opts.Backend) {
+		end.Outcome, end.Why = Skip, "for "+strings.Join(file.Backends(), " and ")+" only"
 		obs.End(end)
 		return end, nil
 	}

@@ -31,7 +31,7 @@ const (
 )
 
 // forwarding is what forwards on the nodes: ovs-vswitchd itself (netdev), or the kernel (system), as in most
-// clusters. Few machines for tests have the module; e2e/kernel.sh brings a kernel that has it.
+// clusters. Few machines for tests have the module; the guests of internal/guest do.
 var forwarding = sync.OnceValues(func() (string, error) {
 	switch d := os.Getenv("TOWTANK_DATAPATH"); d {
 	case "", "netdev":
@@ -42,6 +42,12 @@ var forwarding = sync.OnceValues(func() (string, error) {
 		return "", fmt.Errorf("TOWTANK_DATAPATH: found %q, allowed: netdev, system", d)
 	}
 })
+
+// onKernel reports whether the kernel forwards.
+func onKernel() bool {
+	forwards, _ := forwarding()
+	return forwards == "system"
+}
 
 // machine is one node: a namespace, an Open vSwitch, a process that serves and dials, and an agent.
 type machine struct {

@@ -25,7 +25,7 @@ var swept sync.Once
 // Run runs a file as scenarios.Run does, on real nodes.
 func Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
 	swept.Do(sweep)
-	opts.Backend = "netns"
+	opts.Backend = backend()
 	opts.Cannot = cannot
 	why, err := Unable(f)
 	if err == nil && why == "" {
@@ -58,6 +58,14 @@ func Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenario
 	return scenarios.Run(f, opts, obs)
 }
 
+// backend is the name of this backend in scenarios and results.
+func backend() string {
+	if onKernel() {
+		return "kernel"
+	}
+	return "netns"
+}
+
 // cannot says why traffic to an address cannot be made.
 func cannot(_ lang.Address, f scenarios.Flow) string {
 	switch {
@@ -83,7 +91,7 @@ func Unable(f *lang.File) (string, error) {
 	var advance time.Duration
 	for i := range list {
 		in := &list[i]
-		if !in.RunsOn("netns") {
+		if !in.RunsOn(backend()) {
 			continue
 		}
 		why := steps.Cannot(in.Step)

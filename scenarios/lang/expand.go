@@ -136,9 +136,14 @@ func limit(on, only, except []string) []string {
 	}
 	out := []string{}
 	for _, b := range on {
-		if (len(only) == 0 || slices.Contains(only, b)) && !slices.Contains(except, b) {
+		if (len(only) == 0 || includes(only, b)) && !includes(except, b) {
 			out = append(out, b)
 		}
 	}
 	return out
+}
+
+// includes reports whether a list of backends names one. The backend kernel is netns in a guest, so netns names it, too.
+func includes(list []string, backend string) bool {
+	return slices.Contains(list, backend) || backend == "kernel" && slices.Contains(list, "netns")
 }

@@ -74,6 +74,12 @@ func (f *File) Backends() []string {
 	return nil
 }
 
+// RunsOn reports whether the file is for a backend.
+func (f *File) RunsOn(backend string) bool {
+	list := f.Backends()
+	return len(list) == 0 || includes(list, backend)
+}
+
 // Options returns the options of the file on a backend. Those that it does not set have their defaults.
 func (f *File) Options(backend string) Options {
 	o := DefaultOptions()

@@ -48,7 +48,7 @@ const (
 )
 
 // Backends are the names of the backends a file or a line can be limited to.
-var Backends = []string{"sim", "ovsdummy", "netns", "cluster"}
+var Backends = []string{"sim", "ovsdummy", "netns", "cluster", "kernel"}
 
 // ParseStep parses the text of one command, as a Go test writes it.
 func ParseStep(text string) (Step, error) {

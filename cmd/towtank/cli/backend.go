@@ -2,6 +2,7 @@ package cli
 
 import (
 	"fmt"
+	"os"
 	"strings"
 
 	"towtank/e2e/cleanup"
@@ -9,6 +10,7 @@ import (
 	"towtank/e2e/netns"
 	"towtank/e2e/ovsdummy"
 	"towtank/e2e/vswitchd"
+	"towtank/internal/guest"
 	"towtank/internal/spelling"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
@@ -31,7 +33,11 @@ var backends = map[string]backend{
 	"ovsdummy": {run: silentAtExit(ovsdummy.Run), unable: vswitchd.Available},
 	"netns":    {run: silentAtExit(netns.Run), unable: netnsUnable},
 	"cluster":  inCluster(incluster.Settings{}),
+	"kernel":   inGuests(&guest.Backend{System: guest.Default, Log: os.Stderr}),
 }
+
+// inGuests is the backend of the kernel's datapath.
+func inGuests(b *guest.Backend) backend { return backend{run: silentAtExit(b.Run), unable: b.Prepare} }
 
 // inCluster is the backend of a real cluster.
 func inCluster(s incluster.Settings) backend {

@@ -48,7 +48,7 @@ here, or the file is not for both.`,
 		},
 		RunE: func(_ *cobra.Command, args []string) error { return t.compare(args[0], backend, seed) },
 	}
-	c.Flags().StringVar(&backend, "backend", backend, "what to compare the simulator with: `ovsdummy|netns`")
+	c.Flags().StringVar(&backend, "backend", backend, "what to compare the simulator with: `ovsdummy|netns|kernel`")
 	c.Flags().Uint64Var(&seed, "seed", seed, "decides every order and every chance of the run")
 	return c
 }
@@ -80,7 +80,8 @@ func (t *terminal) compare(path, name string, seed uint64) error {
 		return err
 	}
 	watched := *f
-	if name != "netns" {
+	simulated := name != "netns" && name != "kernel"
+	if simulated {
 		watched.Lines = (&dumper{}).lines(f.Lines)
 	}
 	model, real := &side{name: "sim"}, &side{name: name}
@@ -91,7 +92,7 @@ func (t *terminal) compare(path, name string, seed uint64) error {
 		if a.Outcome == scenarios.Skip || b.Outcome == scenarios.Skip {
 			continue
 		}
-		if d := difference(a, b, name != "netns"); len(d) > 0 {
+		if d := difference(a, b, simulated); len(d) > 0 {
 			t.tell(f, seed, other, a, b, model, real, d)
 			return &status{code: exitFailed}
 		}

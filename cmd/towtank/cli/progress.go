@@ -15,6 +15,7 @@ import (
 type progress struct {
 	mu      sync.Mutex
 	w       io.Writer // nil: not a terminal
+	ends    io.Writer // if set, it gets a line for each file that ends: for backends on which one takes minutes
 	files   int
 	done    int
 	began   time.Time
@@ -51,10 +52,16 @@ func (p *progress) step(s scenarios.Step) {
 		report.Short(s.Time))
 }
 
-func (p *progress) finished() {
+func (p *progress) finished(e scenarios.End) {
+	if p.ends != nil {
+		p.clear()
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.done++
+	if p.ends != nil {
+		fmt.Fprintf(p.ends, "[%d/%d] %s %s (%s)\n", p.done, p.files, e.Outcome, e.File, report.Short(e.Wall))
+	}
 }
 
 func (p *progress) clear() {
@@ -104,5 +111,5 @@ func (w *watched) End(e scenarios.End) {
 	}
 	w.ended = true
 	w.Observer.End(e)
-	w.p.finished()
+	w.p.finished(e)
 }

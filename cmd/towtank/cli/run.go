@@ -20,6 +20,7 @@ import (
 
 	"towtank/e2e/incluster"
 	"towtank/e2e/remote"
+	"towtank/internal/guest"
 	"towtank/scenarios"
 	"towtank/scenarios/record"
 	"towtank/scenarios/report"
@@ -38,6 +39,7 @@ type runOptions struct {
 	report  string
 	pcap    string
 	cluster incluster.Settings
+	system  guest.System
 }
 
 // towtank run --seed 7 -v scenarios/tour/first.scenario
@@ -61,14 +63,20 @@ Exit status: 0 all expectations and invariants held; 1 one did not; 2 a file or 
   towtank run --junit results.xml scenarios/               for a CI server
   towtank run --report run.html scenarios/                 to look at in a browser, or to send
   towtank run --pcap run.pcapng scenarios/tour/first.scenario
+  towtank run --backend kernel --linux 5.10 scenarios/tour/   on the kernel's datapath, in a virtual machine
   towtank run --backend cluster scenarios/services/        in the cluster of kubectl, see docs/backends.md
   towtank run --events events.log scenarios/tour/first.scenario
   generate-a-scenario | towtank run -`,
 		Args: someFiles,
-		RunE: func(_ *cobra.Command, args []string) error { return t.run(&o, args) },
+		RunE: func(c *cobra.Command, args []string) error {
+			if o.backend == "kernel" && !c.Flags().Changed("jobs") {
+				o.jobs = min(o.jobs, defaultGuests)
+			}
+			return t.run(&o, args)
+		},
 	}
 	f := c.Flags()
-	f.StringVar(&o.backend, "backend", "sim", "where to run: sim, ovsdummy, netns or cluster")
+	f.StringVar(&o.backend, "backend", "sim", "where to run: sim, ovsdummy, netns, kernel or cluster")
 	f.Uint64Var(&o.seed, "seed", 1, "decides every order and every chance of the run")
 	f.BoolVar(&o.json, "json", false, "write one JSON object a line: steps, invariants, ends, broken files")
 	f.BoolVarP(&o.verbose, "verbose", "v", false, "show every step, not only what failed")
@@ -84,6 +92,10 @@ Exit status: 0 all expectations and invariants held; 1 one did not; 2 a file or 
 		": that of the agent")
 	f.StringVar(&o.cluster.Free, "free-addresses", "",
 		"`FIRST-LAST`: addresses of the nodes' network that nobody has, for Egresses in the cluster")
+	f.StringVar(&o.system.Linux, "linux", "", "the `version` of Linux for --backend kernel: "+
+		choices(guest.Linuxes(), guest.Default.Linux))
+	f.StringVar(&o.system.OpenVSwitch, "openvswitch", "", "the `version` of Open vSwitch for --backend kernel: "+
+		choices(guest.OpenVSwitches(), guest.Default.OpenVSwitch))
 	_ = c.RegisterFlagCompletionFunc("backend", cobra.FixedCompletions(slices.Sorted(maps.Keys(backends)),
 		cobra.ShellCompDirectiveNoFileComp))
 	f.BoolVar(&o.dirty, "dirty", false, "run on nodes on which others have left routes, rules, devices and a firewall")
@@ -123,9 +135,15 @@ func (t *terminal) run(o *runOptions, args []string) error {
 	} else if o.cluster != (incluster.Settings{}) {
 		return wrongf("--kubeconfig, --image and --free-addresses are for --backend cluster, found %s", o.backend)
 	}
-	b, err := backendOf(o.backend, b)
-	if err != nil {
-		return err
+	if o.backend == "kernel" {
+		guests, err := t.guests(o.system)
+		if err != nil {
+			return err
+		}
+		defer guests.Close()
+		b = inGuests(guests)
+	} else if o.system != (guest.System{}) {
+		return wrongf("--linux and --openvswitch are for --backend kernel, found %s", o.backend)
 	}
 	if o.jobs < 1 {
 		return wrongf("--jobs: found %d, allowed: 1 and more", o.jobs)
@@ -147,12 +165,18 @@ func (t *terminal) run(o *runOptions, args []string) error {
 	if err := cmp.Or(writable("--junit", o.junit), writable("--report", o.report)); err != nil {
 		return err
 	}
+	if b, err = backendOf(o.backend, b); err != nil {
+		return err
+	}
 	outcomes := make([]*outcome, len(paths))
 	for i := range outcomes {
 		outcomes[i] = &outcome{done: make(chan struct{})}
 	}
 	started := time.Now()
 	p := newProgress(t, len(paths))
+	if o.backend == "kernel" && len(paths) > 1 {
+		p.ends = t.err
+	}
 	work := make(chan int)
 	var wg sync.WaitGroup
 	for range min(max(o.jobs, 1), len(paths)) {

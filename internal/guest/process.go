@@ -1,0 +1,53 @@
+package guest
+
+import (
+	"os/exec"
+	"runtime"
+	"syscall"
+
+	"towtank/e2e/cleanup"
+)
+
+// process is a program that ends with this one, however that ends.
+type process struct {
+	pid   int
+	ended chan struct{}
+	err   error // once it has ended
+}
+
+func start(c *exec.Cmd) (*process, error) {
+	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true} // a Ctrl-C is for us alone
+	p, started := &process{ended: make(chan struct{})}, make(chan error)
+	go func() {
+		runtime.LockOSThread() // Pdeathsig follows the thread
+		defer close(p.ended)
+		if err := c.Start(); err != nil {
+			started <- err
+			return
+		}
+		p.pid = c.Process.Pid
+		forget, err := cleanup.OnSignal(p.kill)
+		if err != nil {
+			p.signal(syscall.SIGKILL)
+		} else {
+			defer forget()
+		}
+		started <- err
+		p.err = c.Wait()
+	}()
+	return p, <-started
+}
+
+// signal sends a signal to the process and to what it has started.
+func (p *process) signal(s syscall.Signal) {
+	select {
+	case <-p.ended:
+	default:
+		_ = syscall.Kill(-p.pid, s)
+	}
+}
+
+func (p *process) kill() {
+	p.signal(syscall.SIGKILL)
+	<-p.ended
+}

@@ -1,0 +1,173 @@
+package guest
+
+import (
+	"encoding/gob"
+	"errors"
+	"io"
+	"sync"
+
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+)
+
+// request asks a guest to run a file. Both ends are the same program, so that none of these types is a promise.
+type request struct {
+	Name    string
+	Text    []byte
+	Numbers []int // of the lines, which the canonical text does not keep; see eachLine
+
+	Seed                                    uint64
+	StopAfter                               int
+	Dirty, NoEnd, NoInvariants, CheckProbes bool
+}
+
+func newRequest(f *lang.File, o scenarios.Options) request {
+	r := request{Name: f.Name, Text: f.Format(), Seed: o.Seed, StopAfter: o.StopAfter, Dirty: o.Dirty, NoEnd: o.NoEnd,
+		NoInvariants: o.NoInvariants, CheckProbes: o.CheckProbes}
+	eachLine(f.Lines, func(l *lang.Line) { r.Numbers = append(r.Numbers, l.Number) })
+	return r
+}
+
+// eachLine visits the commands and loops.
+func eachLine(lines []lang.Line, visit func(*lang.Line)) {
+	for i := range lines {
+		if l := &lines[i]; l.Step != nil {
+			visit(l)
+		} else if l.Loop != nil {
+			visit(l)
+			eachLine(l.Loop.Body, visit)
+		}
+	}
+}
+
+// RunFunc runs a file as scenarios.Run does.
+type RunFunc func(*lang.File, scenarios.Options, scenarios.Observer) (scenarios.End, error)
+
+func (r request) run(run RunFunc, obs scenarios.Observer) (scenarios.End, error) {
+	f, err := lang.Parse(r.Name, r.Text)
+	if err != nil {
+		return scenarios.End{File: r.Name, Backend: name, Outcome: scenarios.Fail}, err
+	}
+	eachLine(f.Lines, func(l *lang.Line) { l.Number, r.Numbers = r.Numbers[0], r.Numbers[1:] })
+	return run(f, scenarios.Options{Seed: r.Seed, StopAfter: r.StopAfter, Dirty: r.Dirty, NoEnd: r.NoEnd,
+		NoInvariants: r.NoInvariants, CheckProbes: r.CheckProbes}, obs)
+}
+
+// result is one call of an observer, or at last what the run returns.
+type result struct {
+	Kind        int
+	Step        scenarios.Step
+	Invariant   scenarios.Invariant
+	End         scenarios.End
+	EndErr, Err *failure
+}
+
+// The kinds of result.
+const (
+	isStep = iota
+	isStopped
+	isInvariant
+	isEnd
+	isReturn
+)
+
+func ended(kind int, e scenarios.End, err error) result {
+	r := result{Kind: kind, End: e, EndErr: newFailure(e.Err), Err: newFailure(err)}
+	r.End.Err = nil
+	return r
+}
+
+func (r result) end() scenarios.End {
+	r.End.Err = r.EndErr.error()
+	return r.End
+}
+
+// failure is an error with what reports and exit statuses ask of it: whose fault it is, and its lines.
+type failure struct {
+	Text       string
+	Call, Tank bool
+	Lines      []failedLine
+}
+
+type failedLine struct {
+	File, Step, Text string
+	Line             int
+}
+
+func newFailure(err error) *failure {
+	if err == nil {
+		return nil
+	}
+	return &failure{err.Error(), errors.Is(err, scenarios.ErrCall), errors.Is(err, scenarios.ErrTank), linesOf(err)}
+}
+
+func linesOf(err error) (out []failedLine) {
+	switch e := err.(type) {
+	case *scenarios.LineError:
+		return []failedLine{{e.File, e.Step, e.Err.Error(), e.Line}}
+	case interface{ Unwrap() error }:
+		return linesOf(e.Unwrap())
+	case interface{ Unwrap() []error }:
+		for _, x := range e.Unwrap() {
+			out = append(out, linesOf(x)...)
+		}
+	}
+	return out
+}
+
+// error returns nil for no failure.
+func (f *failure) error() error {
+	if f == nil {
+		return nil
+	}
+	return f
+}
+
+func (f *failure) Error() string { return f.Text }
+
+func (f *failure) Is(target error) bool {
+	return f.Call && target == scenarios.ErrCall || f.Tank && target == scenarios.ErrTank
+}
+
+func (f *failure) Unwrap() (out []error) {
+	for _, l := range f.Lines {
+		out = append(out, &scenarios.LineError{File: l.File, Line: l.Line, Step: l.Step, Err: errors.New(l.Text)})
+	}
+	return out
+}
+
+// Serve is the guest's end of a Backend: it runs the files that come in, one by one, until the input ends.
+func Serve(in io.Reader, out io.Writer, run RunFunc) error {
+	requests, to := gob.NewDecoder(in), &sender{out: gob.NewEncoder(out)}
+	for to.err == nil {
+		var r request
+		if err := requests.Decode(&r); errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		end, err := r.run(run, to)
+		to.send(ended(isReturn, end, err))
+	}
+	return to.err
+}
+
+// sender is an observer in the guest.
+type sender struct {
+	mu  sync.Mutex
+	out *gob.Encoder
+	err error
+}
+
+func (s *sender) send(r result) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.err == nil {
+		s.err = s.out.Encode(r)
+	}
+}
+
+func (s *sender) Step(x scenarios.Step)           { s.send(result{Kind: isStep, Step: x}) }
+func (s *sender) Stopped(x scenarios.Step)        { s.send(result{Kind: isStopped, Step: x}) }
+func (s *sender) Invariant(x scenarios.Invariant) { s.send(result{Kind: isInvariant, Invariant: x}) }
+func (s *sender) End(e scenarios.End)             { s.send(ended(isEnd, e, nil)) }

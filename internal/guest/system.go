@@ -1,0 +1,246 @@
+package guest
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"towtank/e2e/cleanup"
+	"towtank/e2e/space"
+)
+
+// System is what a guest runs.
+type System struct{ Linux, OpenVSwitch string }
+
+// Default is the system of Debian 12.
+var Default = System{Linux: "6.1", OpenVSwitch: "3.1"}
+
+// part is some of a guest's files: those of Debian packages, unpacked but not installed, so that no root is needed.
+type part struct {
+	suite, packages string
+	// keep and drop match the names of files. What a guest has is in its memory, and is copied at each boot.
+	keep, drop string
+}
+
+// linuxes are the kernels with their modules, by version.
+var linuxes = map[string]part{
+	"5.10": {suite: "bullseye", packages: "linux-image-amd64", keep: modules},
+	"6.1":  {suite: "bookworm", packages: "linux-image-amd64", keep: modules},
+	"6.12": {suite: "bookworm", packages: "linux-image-6.12-amd64", keep: modules},
+}
+
+// roots are all other files, by their version of Open vSwitch. Debian 13 is what deploy/Dockerfile builds on.
+var roots = map[string]part{
+	"3.1": {suite: "bookworm", packages: tools, drop: unused},
+	"3.5": {suite: "trixie", packages: tools, drop: unused},
+}
+
+const (
+	modules = `/kernel/(lib|crypto|net/(802|8021q|bridge|core|ipv[46]|llc|netfilter|nsh|openvswitch|psample|sched|sctp|xfrm)|` +
+		`drivers/(virtio|char/virtio_console|net/(dummy|geneve|ifb|macvlan|tun|veth|vxlan)))[/.]`
+	tools = "base-files,bash,dash,coreutils,diffutils,findutils,grep,sed,mawk,util-linux,mount,kmod,procps,netbase," +
+		"openvswitch-switch,iproute2,iptables,ipset,nftables,conntrack,ethtool,containernetworking-plugins"
+	unused = `python|perl|/gconv/|/systemd/|^/usr/share/(doc|man|locale|info|zoneinfo)/|^/var/|` +
+		`^/usr/lib/cni/(dhcp|dummy|firewall|ipvlan|sbr|tap|vrf)`
+)
+
+// alternatives are the links that installing the packages would make.
+var alternatives = [][2]string{
+	{"awk", "/usr/bin/mawk"}, {"ovs-vswitchd", "/usr/lib/openvswitch-switch/ovs-vswitchd"},
+	{"iptables", nft}, {"iptables-save", nft}, {"iptables-restore", nft},
+	{"ip6tables", nft}, {"ip6tables-save", nft}, {"ip6tables-restore", nft},
+}
+
+const nft = "/usr/sbin/xtables-nft-multi"
+
+// Linuxes returns the versions of Linux that a guest can have.
+func Linuxes() []string { return slices.Sorted(maps.Keys(linuxes)) }
+
+// OpenVSwitches returns the versions of Open vSwitch that a guest can have.
+func OpenVSwitches() []string { return slices.Sorted(maps.Keys(roots)) }
+
+// Check refuses versions that are not offered, by the names of their flags.
+func (s System) Check() error {
+	if _, ok := linuxes[s.Linux]; !ok {
+		return fmt.Errorf("--linux: found %q, allowed: %s", s.Linux, strings.Join(Linuxes(), ", "))
+	}
+	if _, ok := roots[s.OpenVSwitch]; !ok {
+		return fmt.Errorf("--openvswitch: found %q, allowed: %s", s.OpenVSwitch, strings.Join(OpenVSwitches(), ", "))
+	}
+	return nil
+}
+
+// Files of a part in the cache.
+const (
+	archiveFile = "files.cpio"
+	kernelFile  = "vmlinuz"
+)
+
+// cacheDir returns where parts are kept.
+func cacheDir() (string, error) {
+	dir := os.Getenv("TOWTANK_CACHE")
+	if dir == "" && os.Geteuid() == 0 {
+		dir = "/var/cache/towtank"
+	} else if dir == "" {
+		own, err := os.UserCacheDir()
+		if err != nil {
+			return "", fmt.Errorf("%w: set TOWTANK_CACHE", err)
+		}
+		dir = filepath.Join(own, "towtank")
+	}
+	return filepath.Join(dir, "kernel"), nil
+}
+
+// cached returns the directory of a part, and makes it if it is not there. Its name has a hash of how it is made.
+func (p part) cached(name string, log io.Writer, pack func(p part, unpacked, to string) error) (string, error) {
+	cache, err := cacheDir()
+	if err != nil {
+		return "", err
+	}
+	dir := filepath.Join(cache, fmt.Sprintf("%s-%.4x", name, sha256.Sum256(fmt.Append(nil, p, alternatives))))
+	if _, err := os.Stat(dir); err == nil {
+		return dir, nil
+	}
+	for _, tool := range [][2]string{{"mmdebstrap", "mmdebstrap"}, {"depmod", "kmod"}, {"xz", "xz-utils"}} {
+		if _, err := program(tool[0], tool[1]); err != nil {
+			return "", err
+		}
+	}
+	work, remove, err := workDir(cache)
+	if err != nil {
+		return "", fmt.Errorf("the cache of guests (TOWTANK_CACHE): %w", err)
+	}
+	defer remove()
+	fmt.Fprintf(log, "fetching %s from Debian %s into %s, once\n", name, p.suite, dir)
+	unpacked, made := filepath.Join(work, "root"), filepath.Join(work, "made")
+	err = run("mmdebstrap", "--quiet", "--mode=chrootless", "--skip=check/chrootless", "--variant=extract",
+		"--architectures=amd64", "--include="+p.packages, p.suite, unpacked)
+	if err == nil {
+		err = os.Mkdir(made, 0o755)
+	}
+	if err == nil {
+		err = pack(p, unpacked, made)
+	}
+	if err == nil {
+		err = os.Rename(made, dir)
+	}
+	if err != nil && !errors.Is(err, fs.ErrExist) { // another run was faster
+		return "", fmt.Errorf("fetching %s: %w", name, err)
+	}
+	return dir, nil
+}
+
+// workDir makes a directory in the cache that goes when remove is called, or with a signal.
+func workDir(cache string) (dir string, remove func(), err error) {
+	if err := os.MkdirAll(cache, 0o755); err != nil {
+		return "", nil, err
+	}
+	if dir, err = os.MkdirTemp(cache, "unfinished-"); err != nil {
+		return "", nil, err
+	}
+	forget, err := cleanup.OnSignal(func() { os.RemoveAll(dir) })
+	if err != nil {
+		return "", nil, errors.Join(err, os.Remove(dir))
+	}
+	return dir, func() { os.RemoveAll(dir); forget() }, os.Chmod(dir, 0o755) // apt fetches as a user of its own
+}
+
+// run runs a program to its end. A signal ends it with all that it has started.
+func run(name string, args ...string) error {
+	path, err := program(name, name)
+	if err != nil {
+		return err
+	}
+	c, out := exec.Command(path, args...), &space.Tail{}
+	c.Stdout, c.Stderr = out, out
+	p, err := start(c)
+	if err != nil {
+		return err
+	}
+	if <-p.ended; p.err != nil {
+		return fmt.Errorf("%s: %w: %s", name, p.err, strings.TrimSpace(out.String()))
+	}
+	return nil
+}
+
+// program finds a program, in sbin too.
+func program(name, debian string) (string, error) {
+	for _, p := range []string{name, "/usr/sbin/" + name, "/sbin/" + name} {
+		if path, err := exec.LookPath(p); err == nil {
+			return path, nil
+		}
+	}
+	return "", fmt.Errorf("%s is not installed (Debian: %s)", name, debian)
+}
+
+// moduleDir is where the modules of all kernels are. Debian 12 has no link from /lib to /usr/lib until it is installed,
+// so that packRoot adds one for this directory.
+const moduleDir = "/usr/lib/modules"
+
+func packRoot(p part, unpacked, to string) error {
+	drop := regexp.MustCompile(p.drop)
+	return writeArchive(to, func(a *archive) {
+		a.tree("/", unpacked, func(name string) bool { return !drop.MatchString(name) })
+		for _, l := range alternatives {
+			a.link("/usr/sbin/"+l[0], l[1])
+		}
+		if info, err := os.Lstat(filepath.Join(unpacked, "lib")); err == nil && info.IsDir() {
+			a.link("/lib/modules", moduleDir)
+		}
+		a.text("/etc/passwd", unix.S_IFREG|0o644, "root:x:0:0::/root:/bin/sh\n")
+	})
+}
+
+// packLinux takes the kernel, and the modules uncompressed: that is cheaper here than in each guest.
+func packLinux(p part, unpacked, to string) error {
+	kernels, _ := filepath.Glob(filepath.Join(unpacked, "boot", "vmlinuz-*"))
+	if len(kernels) != 1 {
+		return fmt.Errorf("%s has %d kernels, want one", p.packages, len(kernels))
+	}
+	version := strings.TrimPrefix(filepath.Base(kernels[0]), "vmlinuz-")
+	dir, keep := filepath.Join(unpacked, "lib", "modules", version), regexp.MustCompile(p.keep)
+	var compressed []string
+	err := filepath.WalkDir(filepath.Join(dir, "kernel"), func(path string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil || d.IsDir():
+		case !keep.MatchString(strings.TrimPrefix(path, dir)):
+			return os.Remove(path)
+		case strings.HasSuffix(path, ".xz"):
+			compressed = append(compressed, path)
+		}
+		return err
+	})
+	if err == nil && len(compressed) > 0 {
+		err = run("xz", append([]string{"--decompress"}, compressed...)...)
+	}
+	if err == nil {
+		err = run("depmod", "-b", unpacked, version)
+	}
+	if err != nil {
+		return err
+	}
+	return errors.Join(os.Rename(kernels[0], filepath.Join(to, kernelFile)), writeArchive(to, func(a *archive) {
+		a.tree(moduleDir+"/"+version, dir, func(string) bool { return true })
+	}))
+}
+
+func writeArchive(dir string, fill func(*archive)) error {
+	f, err := os.Create(filepath.Join(dir, archiveFile))
+	if err != nil {
+		return err
+	}
+	a := newArchive(f)
+	fill(a)
+	return errors.Join(a.close(), f.Sync(), f.Close())
+}
