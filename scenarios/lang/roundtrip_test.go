@@ -272,17 +272,17 @@ func TestExpand(t *testing.T) {
 		}
 	}
 	want := []string{
-		"sonc backends sim netns", "sonc option memberTimeout=10s", "sonc nodes n1 n2 n3", "sonc external ext",
-		"sonc pod default/p-n1 node=n1 app=web",
+		"sonck backends sim netns", "sonc option memberTimeout=10s", "sonc nodes n1 n2 n3", "sonc external ext",
+		"sonck pod default/p-n1 node=n1 app=web",
 		"soc apply pod.yaml", `soc patch pod default/q-n1-1 {"metadata":{"labels":{"i":"1"}}}`,
 		"soc apply pod.yaml", `soc patch pod default/q-n1-2 {"metadata":{"labels":{"i":"2"}}}`,
 		"soc apply pod.yaml", `soc patch pod default/q-n1-3 {"metadata":{"labels":{"i":"3"}}}`,
-		"sonc settle",
-		"sonc pod default/p-n2 node=n2 app=web",
+		"sonck settle",
+		"sonck pod default/p-n2 node=n2 app=web",
 		"soc apply pod.yaml", `soc patch pod default/q-n2-1 {"metadata":{"labels":{"i":"1"}}}`,
 		"soc apply pod.yaml", `soc patch pod default/q-n2-2 {"metadata":{"labels":{"i":"2"}}}`,
 		"soc apply pod.yaml", `soc patch pod default/q-n2-3 {"metadata":{"labels":{"i":"3"}}}`,
-		"sonc settle", "so settle", "soc probe default/p-n1 -> ext expect ok",
+		"sonck settle", "so settle", "soc probe default/p-n1 -> ext expect ok",
 	}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Errorf("(-want +got)\n%s", d)
