@@ -35,9 +35,11 @@ tidy:
 
 # Nothing here is timed: the limit is for a test that hangs, also on a busy machine. A tank makes much garbage and keeps
 # little, so its memory is cheaper than the collector's time. Left out are test-nodes and, by -short, test-long. Some
-# packages only wait for timers: one more than there are processors run at a time.
+# packages only wait for timers: one more than there are processors run at a time. The tag halves the time
+# that it takes to link the command line's tests.
 test:
-	GOGC=400 $(GO) test -short -timeout 1h -p $$(($$(getconf _NPROCESSORS_ONLN) + 1)) $$($(GO) list ./... | grep -v /e2e/)
+	GOGC=400 $(GO) test -short -timeout 1h -tags kustomize_disable_go_plugin_support \
+		-p $$(($$(getconf _NPROCESSORS_ONLN) + 1)) $$($(GO) list ./... | grep -v /e2e/)
 
 # What repeats tests with other seeds and combinations: every scenario under each of its options, and an agent killed at
 # each of its effects.
@@ -52,10 +54,10 @@ OVS_SCENARIOS ?= $(shell grep ^scenarios e2e/core.txt) scenarios/egress/E-029-ba
 test-ovs:
 	$(GO) run ./cmd/towtank run --backend ovsdummy $(OVS_SCENARIOS)
 
-# The tests of what real nodes are made of; as root. Those that compare the models with reality are make fidelity.
+# The tests that need root, Open vSwitch or tshark. Those that compare the models with reality are make fidelity.
 test-nodes: build
 	TOWTANK_PROGRAMS=$(CURDIR)/bin $(GO) test -timeout 1h -skip 'OpenVSwitch|Linux' ./e2e/...
-	$(GO) test -timeout 1h ./datapath/linux ./agent/shell/daemon
+	$(GO) test -timeout 1h ./datapath/linux ./datapath/ovs ./agent/shell/daemon ./scenarios/capture ./cmd/towtank/cli
 
 # The page, in Chromium.
 test-page:

@@ -35,6 +35,9 @@ type live struct {
 // start needs Open vSwitch. With TOWTANK_OVS=1, as CI sets it, a machine without it fails.
 func start(t *testing.T) *live {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("part of make test-nodes")
+	}
 	if err := vswitchd.Available(); err != nil {
 		if os.Getenv("TOWTANK_OVS") == "1" {
 			t.Fatal(err)

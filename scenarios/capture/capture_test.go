@@ -22,6 +22,9 @@ func (quiet) End(scenarios.End)             {}
 // tshark reads what was on the links in the order in which it was there, with the names of nodes and Pods, and says for
 // which objects switches did what they did. The run is the one that nobody watches.
 func TestTsharkReadsACapture(t *testing.T) {
+	if testing.Short() {
+		t.Skip("part of make test-nodes")
+	}
 	if _, err := exec.LookPath("tshark"); err != nil {
 		if os.Getenv("TOWTANK_TSHARK") != "" {
 			t.Fatal("tshark is not installed: apt-get install tshark")

@@ -392,6 +392,9 @@ func TestRefusedChangeDoesNotEndTheScenario(t *testing.T) {
 
 // needOVS fails, or on a developer's machine skips, where Open vSwitch is not installed.
 func needOVS(t *testing.T) {
+	if testing.Short() {
+		t.Skip("part of make test-nodes")
+	}
 	if err := vswitchd.Available(); err != nil {
 		if os.Getenv("TOWTANK_OVS") == "1" {
 			t.Fatal(err)
