@@ -99,6 +99,7 @@ spec:
         command: [/bin/sh, -ec]
         args:
         - |
+          towtank-agent preflight # a node that lacks something keeps its network plugin
           install -m 0755 /usr/local/bin/towtank-cni /host/opt/cni/bin/towtank-cni.new
           mv /host/opt/cni/bin/towtank-cni.new /host/opt/cni/bin/towtank-cni
           # k3s and others have them elsewhere, or not at all. These need glibc on the node.
@@ -117,6 +118,7 @@ spec:
         - {name: settings, mountPath: /etc/towtank, readOnly: true}
         - {name: cni-bin, mountPath: /host/opt/cni/bin}
         - {name: cni-conf, mountPath: /host/etc/cni/net.d}
+        - {name: ovs-run, mountPath: /run/openvswitch}
       containers:
       - name: agent
         image: towtank:0.1

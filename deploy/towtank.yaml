@@ -419,7 +419,7 @@ spec:
 # Open vSwitch on every node, apart from the agent, so that a new agent leaves it running. Nodes with an Open vSwitch of
 # their own do without: its sockets have to be in /run/openvswitch, and the bridge has to be there (docs/install.md).
 #
-# A new Open vSwitch stops traffic for a moment, so it comes node by node: delete the Pod when it suits.
+# A new Open vSwitch holds up new connections for a moment, so it comes node by node: delete the Pod when it suits.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -591,6 +591,7 @@ spec:
         command: [/bin/sh, -ec]
         args:
         - |
+          towtank-agent preflight # a node that lacks something keeps its network plugin
           install -m 0755 /usr/local/bin/towtank-cni /host/opt/cni/bin/towtank-cni.new
           mv /host/opt/cni/bin/towtank-cni.new /host/opt/cni/bin/towtank-cni
           # k3s and others have them elsewhere, or not at all. These need glibc on the node.
@@ -609,6 +610,7 @@ spec:
         - {name: settings, mountPath: /etc/towtank, readOnly: true}
         - {name: cni-bin, mountPath: /host/opt/cni/bin}
         - {name: cni-conf, mountPath: /host/etc/cni/net.d}
+        - {name: ovs-run, mountPath: /run/openvswitch}
       containers:
       - name: agent
         image: towtank:0.1

@@ -80,7 +80,7 @@ func command() *cobra.Command {
 		panic(err) // never: the only error is that there is no such flag, and it was made two lines above
 	}
 	c.AddCommand(inspections()...)
-	c.AddCommand(uninstall())
+	c.AddCommand(uninstall(), preflight())
 	c.CompletionOptions.DisableDefaultCmd = true
 	return c
 }
@@ -111,6 +111,23 @@ func uninstall() *cobra.Command {
 		RunE: func(c *cobra.Command, _ []string) error { return daemon.Uninstall(c.Context(), f.options()) },
 	}
 	f.places(c.Flags())
+	return c
+}
+
+func preflight() *cobra.Command {
+	var f flags
+	var limit time.Duration
+	c := &cobra.Command{
+		Use: "preflight", Short: "Say what this node lacks for an agent: of its kernel, of Open vSwitch. It writes nothing",
+		Args: cobra.NoArgs, SilenceUsage: true, SilenceErrors: true,
+		RunE: func(c *cobra.Command, _ []string) error {
+			ctx, cancel := context.WithTimeout(c.Context(), limit)
+			defer cancel()
+			return daemon.Preflight(ctx, f.options())
+		},
+	}
+	f.places(c.Flags())
+	c.Flags().DurationVar(&limit, "timeout", 2*time.Minute, "how long to wait for Open vSwitch")
 	return c
 }
 

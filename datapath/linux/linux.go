@@ -72,6 +72,8 @@ type Host struct {
 	work    []func()
 	flushes flushes
 	stop    bool
+
+	tagsAddresses bool // the kernel was seen to keep the protocol of an address; only the worker uses it
 }
 
 // Open starts the worker in the namespace.
@@ -306,9 +308,9 @@ func (h *Host) one(op datapath.Op) error {
 		return h.putLink(o)
 	case host.Address:
 		if del {
-			return deleteAddress(o)
+			return h.deleteAddress(o)
 		}
-		return putAddress(o)
+		return h.putAddress(o)
 	case host.Route:
 		if del {
 			return deleteRoute(o)
@@ -377,7 +379,7 @@ func (h *Host) dump() ([]datapath.Object, error) {
 	}
 	for _, part := range []func(names map[int]string) ([]datapath.Object, error){
 		func(names map[int]string) ([]datapath.Object, error) { return h.dumpLinks(links, names) },
-		dumpAddresses, dumpNeighbours, dumpRoutes, dumpRules, dumpTables, h.dumpSets, h.dumpSysctls, h.dumpHealth,
+		h.dumpAddresses, dumpNeighbours, dumpRoutes, dumpRules, dumpTables, h.dumpSets, h.dumpSysctls, h.dumpHealth,
 		h.dumpLeftovers,
 	} {
 		o, err := part(names)

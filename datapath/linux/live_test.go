@@ -554,15 +554,30 @@ func TestReadWhileAddressesComeAndGo(t *testing.T) {
 	}
 }
 
-// An address that the agent could not know as its own later is not left on the node.
+// Linux 5.10 keeps no protocol of addresses. A later agent must still know its own, and leave those of others alone.
 func TestKernelWithoutProtocolOfAddresses(t *testing.T) {
-	n := start(t)
 	defer linux.Before518()()
-	r := n.apply(put(host.Address{Prefix: netip.MustParsePrefix("172.18.0.50/32"), Link: "eth0", Proto: 116}))
-	if r[0].Outcome != datapath.Refused || !strings.Contains(fmt.Sprint(r[0].Err), "Linux 5.18 or later is needed") {
-		t.Errorf("an address that nobody would remove is %v: %v", r[0].Outcome, r[0].Err)
+	n := start(t)
+	ours := host.Address{Prefix: netip.MustParsePrefix("172.18.0.50/32"), Link: "eth0", Proto: 116}
+	dumped := func() bool { return strings.Contains(strings.Join(n.dump(), "\n"), ours.String()) }
+	there := func() bool { return strings.Contains(n.run("ip", "addr"), "172.18.0.50") }
+	n.must(put(ours))
+	n.Close()
+	n.open()
+	if !dumped() {
+		t.Error("the next agent does not know the address as its own")
 	}
-	if s := n.run("ip", "addr"); strings.Contains(s, "172.18.0.50") {
-		t.Errorf("it is still there:\n%s", s)
+	if n.must(del(ours)); there() {
+		t.Error("it was not deleted")
+	}
+	n.must(put(ours))
+	n.run("ip", "addr", "del", "172.18.0.50/32", "dev", "eth0")
+	n.dump()
+	n.run("ip", "addr", "add", "172.18.0.50/32", "dev", "eth0")
+	if r := n.apply(put(ours)); r[0].Outcome != datapath.Refused || dumped() {
+		t.Errorf("somebody else's address is taken for ours: %v", r[0])
+	}
+	if n.must(del(ours)); !there() {
+		t.Error("somebody else's address was deleted")
 	}
 }

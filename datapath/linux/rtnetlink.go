@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"strings"
@@ -21,8 +22,8 @@ import (
 // attrNeighbourProto is NDA_PROTOCOL (linux/neighbour.h), which the library does not have: who made a neighbour.
 const attrNeighbourProto = 12
 
-// attrAddressProto is IFA_PROTO (linux/if_addr.h): who made an address. Linux before 5.18 ignores it; a test pretends
-// that.
+// attrAddressProto is IFA_PROTO (linux/if_addr.h): who made an address. Linux before 5.18 ignores it, and
+// state.Addresses stands in for it there; a test pretends that.
 var attrAddressProto uint16 = 11
 
 func index(link string) (int, error) {
@@ -90,7 +91,7 @@ func lifetimes(deprecated bool) []byte {
 }
 
 // addresses returns all addresses, whoever made them.
-func addresses(names map[int]string) ([]host.Address, error) {
+func (h *Host) addresses(names map[int]string) ([]host.Address, error) {
 	req := nl.NewNetlinkRequest(unix.RTM_GETADDR, unix.NLM_F_DUMP)
 	req.AddData(nl.NewIfAddrmsg(unix.AF_UNSPEC))
 	msgs, err := req.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWADDR)
@@ -115,6 +116,10 @@ func addresses(names map[int]string) ([]host.Address, error) {
 		o := host.Address{Prefix: netip.PrefixFrom(a, int(hdr.Prefixlen)), Link: names[int(hdr.Index)]}
 		if p := at[attrAddressProto]; len(p) > 0 {
 			o.Proto = p[0]
+			h.tagsAddresses = h.tagsAddresses || o.Proto == host.ProtoTowtank
+		}
+		if o.Proto == 0 {
+			o.Proto = h.state.Addresses[o.Key().Name]
 		}
 		if f := at[unix.IFA_FLAGS]; len(f) == 4 {
 			o.NoPrefixRoute = binary.NativeEndian.Uint32(f)&unix.IFA_F_NOPREFIXROUTE != 0
@@ -127,8 +132,8 @@ func addresses(names map[int]string) ([]host.Address, error) {
 	return out, nil
 }
 
-func findAddress(o host.Address, i int) (have host.Address, found bool, err error) {
-	all, err := addresses(map[int]string{i: o.Link})
+func (h *Host) findAddress(o host.Address, i int) (have host.Address, found bool, err error) {
+	all, err := h.addresses(map[int]string{i: o.Link})
 	if err != nil {
 		return have, false, err
 	}
@@ -140,13 +145,13 @@ func findAddress(o host.Address, i int) (have host.Address, found bool, err erro
 	return have, false, nil
 }
 
-func putAddress(o host.Address) error {
+func (h *Host) putAddress(o host.Address) error {
 	link, err := netlink.LinkByName(o.Link)
 	if err != nil {
 		return fmt.Errorf("link %s: %w", o.Link, err)
 	}
 	i := link.Attrs().Index
-	have, found, err := findAddress(o, i)
+	have, found, err := h.findAddress(o, i)
 	switch {
 	case err != nil:
 		return err
@@ -159,26 +164,33 @@ func putAddress(o host.Address) error {
 			return err
 		}
 	}
+	if h.tagsAddresses {
+		return changeAddress(unix.RTM_NEWADDR, unix.NLM_F_CREATE|unix.NLM_F_REPLACE, i, o)
+	}
+	// The version does not tell whether a kernel keeps the protocol: distributions port it back.
+	if err := h.state.noteAddress(o.Key().Name, o.Proto); err != nil {
+		return err
+	}
 	if err := changeAddress(unix.RTM_NEWADDR, unix.NLM_F_CREATE|unix.NLM_F_REPLACE, i, o); err != nil {
 		return err
 	}
-	if have, found, err = findAddress(o, i); err != nil || !found || have.Proto == o.Proto {
-		return err
-	}
-	return errors.Join(errors.New("the kernel keeps no protocol of addresses, by which the agent knows its own: "+
-		"Linux 5.18 or later is needed"), changeAddress(unix.RTM_DELADDR, 0, i, have))
+	_, _, err = h.findAddress(o, i) // it learns from this one
+	return err
 }
 
-func deleteAddress(o host.Address) error {
+func (h *Host) deleteAddress(o host.Address) error {
 	i, err := indexIfAny(o.Link)
 	if err != nil || i == 0 {
 		return err
 	}
-	have, found, err := findAddress(o, i)
+	have, found, err := h.findAddress(o, i)
 	if err != nil || !found || have.Proto != o.Proto {
 		return err
 	}
-	return changeAddress(unix.RTM_DELADDR, 0, i, have)
+	if err := changeAddress(unix.RTM_DELADDR, 0, i, have); err != nil {
+		return err
+	}
+	return h.state.noteAddress(o.Key().Name, 0)
 }
 
 func changeAddress(msg, flags, i int, o host.Address) error {
@@ -212,15 +224,22 @@ func changeAddress(msg, flags, i int, o host.Address) error {
 	return err
 }
 
-func dumpAddresses(names map[int]string) ([]datapath.Object, error) {
-	all, err := addresses(names)
+func (h *Host) dumpAddresses(names map[int]string) ([]datapath.Object, error) {
+	all, err := h.addresses(names)
 	if err != nil {
 		return nil, err
 	}
 	var out []datapath.Object
+	gone := maps.Clone(h.state.Addresses)
 	for _, a := range all {
+		delete(gone, a.Key().Name)
 		if a.Proto == host.ProtoTowtank {
 			out = append(out, a)
+		}
+	}
+	for key := range gone { // whoever adds it again is not us
+		if err := h.state.noteAddress(key, 0); err != nil {
+			return nil, err
 		}
 	}
 	return out, nil

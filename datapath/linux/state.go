@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 )
@@ -25,6 +26,8 @@ type state struct {
 	Moved map[string]moved `json:"moved,omitempty"`
 	// Raised holds the uplinks that were down until we took them.
 	Raised []string `json:"raised,omitempty"`
+	// Addresses holds the protocol of ours, by key, for kernels that do not keep it.
+	Addresses map[string]uint8 `json:"addresses,omitempty"`
 }
 
 // stateVersion is the format that is written. Keys are only added, and those that an agent does not know are left out
@@ -65,6 +68,24 @@ func openState(path string) (*state, error) {
 		s.Moved = map[string]moved{}
 	}
 	return s, nil
+}
+
+// noteAddress saves the protocol of an address; 0 forgets it.
+func (s *state) noteAddress(key string, proto uint8) error {
+	was := s.Addresses
+	if was[key] == proto {
+		return nil
+	}
+	s.Addresses = map[string]uint8{}
+	maps.Copy(s.Addresses, was)
+	if s.Addresses[key] = proto; proto == 0 {
+		delete(s.Addresses, key)
+	}
+	err := s.save()
+	if err != nil {
+		s.Addresses = was
+	}
+	return err
 }
 
 // save replaces the file: a process that is killed leaves the old one or the new one.

@@ -19,6 +19,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
+	"golang.org/x/sys/unix"
 
 	"towtank/agent"
 	"towtank/agent/apis/crd/v1beta1/clientset"
@@ -77,6 +78,9 @@ func Run(ctx context.Context, o Options) error {
 	lacks := shell.NewLacks(o.Recorder, o.Node)
 	if o.CNIConfDir != "" {
 		go tellOfRuntime(ctx, o, lacks)
+	}
+	if err := awaitKernel(ctx, o, lacks); err != nil {
+		return ifRunning(ctx, err)
 	}
 	cfg, err := nodeConfig(ctx, o, lacks)
 	if err != nil {
@@ -430,12 +434,12 @@ func (alone) Leave() {}
 
 func handle(ns string) (*netlink.Handle, error) {
 	if ns == "" {
-		return netlink.NewHandle()
+		return netlink.NewHandle(unix.NETLINK_ROUTE)
 	}
 	h, err := netns.GetFromName(ns)
 	if err != nil {
 		return nil, fmt.Errorf("network namespace %s: %w", ns, err)
 	}
 	defer func() { _ = h.Close() }()
-	return netlink.NewHandleAt(h)
+	return netlink.NewHandleAt(h, unix.NETLINK_ROUTE)
 }

@@ -1,0 +1,74 @@
+package daemon
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"towtank/agent/shell"
+	"towtank/datapath/ovs"
+)
+
+// Preflight says what the node lacks for an agent, and writes nothing. It waits for Open vSwitch until ctx ends.
+func Preflight(ctx context.Context, o Options) error {
+	if err := kernelLacks(); err != nil {
+		return err
+	}
+	var why error
+	for {
+		sw, err := ovs.ConnectContext(ctx, ovs.Config{Bridge: o.Bridge, Database: o.Database, OpenFlow: o.OpenFlow,
+			Control: o.Control, Post: func(func()) {}})
+		if err == nil {
+			sw.Close()
+			return nil
+		}
+		if why == nil || ctx.Err() == nil {
+			why = err
+		}
+		if !wait(ctx) {
+			return fmt.Errorf("bridge %s of Open vSwitch, which needs the module openvswitch: %w", o.Bridge, why)
+		}
+	}
+}
+
+// awaitKernel returns when the kernel has what the agent needs: somebody may load a module.
+func awaitKernel(ctx context.Context, o Options, lacks *shell.Lacks) error {
+	for said := false; ; said = true {
+		err := kernelLacks()
+		if err == nil {
+			return nil
+		}
+		if !said {
+			o.Log.Error(err, "This node cannot run the agent")
+		}
+		lacks.Say("KernelUnfit", "This node cannot run the agent: "+err.Error())
+		if !wait(ctx) {
+			return err
+		}
+	}
+}
+
+func kernelLacks() error {
+	var u unix.Utsname
+	if err := unix.Uname(&u); err != nil {
+		return fmt.Errorf("the version of Linux: %w", err)
+	}
+	if err := checkRelease(unix.ByteSliceToString(u.Release[:])); err != nil {
+		return err
+	}
+	if _, _, err := netlink.IpsetProtocol(); err != nil { // the kernel loads the module for the question
+		return fmt.Errorf("the module ip_set does not answer: %w", err)
+	}
+	return nil
+}
+
+// checkRelease refuses a release of Linux that is too old. One that cannot be read may try.
+func checkRelease(release string) error {
+	var major, minor int
+	if _, err := fmt.Sscanf(release, "%d.%d", &major, &minor); err == nil && (major < 5 || major == 5 && minor < 10) {
+		return fmt.Errorf("found Linux %s, need 5.10 or later", release)
+	}
+	return nil
+}
