@@ -97,6 +97,37 @@ func TestOVSScript(t *testing.T) {
 	}
 }
 
+// In a container the script is process 1, which no signal ends unless it has a handler. A stop must not be a crash.
+func TestOVSScriptAsProcess1(t *testing.T) {
+	if err := ovsAvailable(); err != nil {
+		t.Skip(err) // TestOVSScript fails where that must not be
+	}
+	dir, err := os.MkdirTemp("", "ovs")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+	var started []*exec.Cmd
+	for _, what := range []string{"db", "switch"} {
+		c := script(dir, what)
+		c.SysProcAttr.Cloneflags = syscall.CLONE_NEWPID
+		if err := c.Start(); err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = c.Process.Kill() }) // it may have ended
+		started = append(started, c)
+	}
+	within20s(t, "ovs-vswitchd answers", func() bool { return script(dir, "ready").Run() == nil })
+	for _, c := range []*exec.Cmd{started[1], started[0]} {
+		if err := errors.Join(c.Process.Signal(syscall.SIGTERM), c.Wait()); err != nil {
+			t.Errorf("%s: %v", c, err)
+		}
+	}
+	if left, _ := filepath.Glob(filepath.Join(dir, "*.pid")); len(left) > 0 {
+		t.Errorf("they did not end in order: %v", left)
+	}
+}
+
 func vsctl(dir string, args ...string) error {
 	return exec.Command("ovs-vsctl", append([]string{"--db=unix:" + dir + "/db.sock", "--no-wait"}, args...)...).Run()
 }

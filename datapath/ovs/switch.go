@@ -87,6 +87,8 @@ type Switch struct {
 	// underlay is set if there is a bridge for the tunnels to leave by.
 	underlay bool
 	closed   bool
+	// restored is the connection over which flow-restore-wait was cleared.
+	restored *database.Client
 }
 
 var errNotConnected = errors.New("not connected to Open vSwitch")
@@ -146,6 +148,9 @@ func (s *Switch) connect(ctx context.Context) (err error) {
 		return err
 	}
 	version, err := ctl.Version()
+	if err == nil && version.Before(3, 1) {
+		err = fmt.Errorf("found Open vSwitch %d.%d, need 3.1 or later", version.Major, version.Minor)
+	}
 	if err == nil && s.cfg.Offload {
 		err = turnOnOffload(db)
 	}
@@ -243,9 +248,7 @@ func (s *Switch) resume() error {
 	answer := make(chan error, 1)
 	of.dumpTables(func(t Tables, err error) {
 		if err == nil {
-			s.disconnected(datapath.DisconnectEvent{Connected: true,
-				Restarted: !slices.ContainsFunc(t.Flows,
-					func(f *openflow.Flow) bool { return openflow.OurCookie(f.Cookie()) })})
+			s.disconnected(datapath.DisconnectEvent{Connected: true, Restarted: !hasOurFlows(t)})
 		}
 		answer <- err
 	})
@@ -327,7 +330,13 @@ func (s *Switch) Apply(stage datapath.Stage, ops []datapath.Op, done func([]data
 	case datapath.StageMeterAdd, datapath.StageMeterDelete:
 		of.applyMeters(ops, answer)
 	case datapath.StageBundle:
-		of.applyBundle(ops, answer)
+		of.applyBundle(ops, func(r []datapath.OpResult) {
+			if slices.ContainsFunc(r, func(x datapath.OpResult) bool { return x.Outcome != datapath.Done }) {
+				answer(r)
+				return
+			}
+			s.endRestore(db, func() { answer(r) })
+		})
 	default:
 		answer(datapath.AllResults(len(ops), datapath.Refused, fmt.Errorf("stage %s is not one of the switch", stage)))
 	}
@@ -338,6 +347,10 @@ func (s *Switch) Dump(done func([]datapath.Object, error)) {
 		if err != nil {
 			done(nil, err)
 			return
+		}
+		// An agent may have ended between its bundle and what follows it: then there is nothing to write.
+		if _, db, _, err := s.conns(); err == nil && hasOurFlows(t) {
+			s.endRestore(db, func() {})
 		}
 		done(s.ours(t, ports), nil)
 	})

@@ -90,11 +90,26 @@ func (c *cluster) switchOp(t lang.OVS) error {
 		if m.ovs.Running() {
 			return nil
 		}
+		if onKernel() && m.agentRuns() { // as deploy/towtank-ovs does
+			if _, err := m.exec("ovs-vsctl --no-wait set open_vswitch . other_config:flow-restore-wait=true"); err != nil {
+				return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+			}
+			m.restoring.Store(true)
+		}
 		if err := m.space.Do(m.ovs.StartAgain); err != nil {
 			return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
 		}
 		return nil
 	})
+}
+
+// waitsForFlows reports whether flow-restore-wait is still set. Such a switch has no revalidators to answer.
+func (m *machine) waitsForFlows() bool {
+	if m.restoring.Load() {
+		out, _ := m.exec("ovs-vsctl get open_vswitch . other_config")
+		m.restoring.Store(strings.Contains(out, "flow-restore-wait"))
+	}
+	return m.restoring.Load()
 }
 
 // disconnectLimit is how long an agent may take to notice that its switch is gone.

@@ -184,7 +184,7 @@ func (c *cluster) onSwitches(command string) error {
 	errs := make([]error, len(c.machines))
 	var all sync.WaitGroup
 	for i, m := range c.machines {
-		if m.isUp() && m.ovs.Running() {
+		if m.isUp() && m.ovs.Running() && !m.waitsForFlows() {
 			all.Go(func() { _, errs[i] = m.ovs.Call(command) })
 		}
 	}

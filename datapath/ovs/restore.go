@@ -1,0 +1,36 @@
+package ovs
+
+import (
+	"slices"
+
+	"towtank/datapath/openflow"
+	"towtank/datapath/ovsdb/database"
+)
+
+func hasOurFlows(t Tables) bool {
+	return slices.ContainsFunc(t.Flows, func(f *openflow.Flow) bool { return openflow.OurCookie(f.Cookie()) })
+}
+
+// endRestore clears other_config:flow-restore-wait, once for each connection, and then calls next. An ovs-vswitchd that
+// starts with it leaves the kernel's cached flows alone, and forwards nothing else, until it is cleared. deploy/towtank-ovs
+// and Antrea's container set it before each start.
+//
+// If the write fails the connection is given up: the caller is then not ready, and the next connection tries again.
+func (s *Switch) endRestore(db *database.Client, next func()) {
+	s.mu.Lock()
+	done := s.restored == db
+	s.restored = db
+	s.mu.Unlock()
+	if done {
+		next()
+		return
+	}
+	go func() {
+		defer next()
+		err := db.Transact(map[string]any{"op": "mutate", "table": "Open_vSwitch", "where": []any{},
+			"mutations": []any{[]any{"other_config", "delete", []any{"set", []any{"flow-restore-wait"}}}}})
+		if err != nil {
+			db.Close()
+		}
+	}()
+}
