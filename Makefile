@@ -141,6 +141,16 @@ e2e-kernel: build kernel-tools
 	bin/towtank run --backend kernel $(KERNEL) \
 		$(if $(filter file,$(origin SCENARIOS)),$(shell grep ^scenarios $(LIST)),$(SCENARIOS))
 
+# Three files that only the kernel's datapath can show, in one guest.
+test-kernel:
+	$(MAKE) e2e-kernel KERNEL="--jobs 1" SCENARIOS="$(patsubst %,scenarios/%.scenario,\
+		restart/kernel-forwards-while-vswitchd-restarts services/SV-17-hairpin egress/E-063-vlan-subnet)"
+
+# A Service on the kernel's datapath, next to veth pairs with one DNAT rule.
+bench-kernel: build kernel-tools
+	$(GO) build -o bin/ ./internal/guest/exec
+	TOWTANK_PROGRAMS=$(CURDIR)/bin $(BENCH) Datapath -benchtime 3x -exec $(CURDIR)/bin/exec ./e2e/netns
+
 kernel-tools:
 	@for p in qemu-system-x86_64 mmdebstrap depmod xz; do PATH=$$PATH:/usr/sbin:/sbin command -v $$p >/dev/null || \
 		{ apt-get update -q && apt-get install -yq --no-install-recommends qemu-system-x86 mmdebstrap kmod xz-utils; \

@@ -57,6 +57,7 @@ type cluster struct {
 	// reads them from another one is started.
 	machines   []*machine
 	externals  []*external
+	networks   []*network
 	endpoints  *external // the machine behind Services without selector
 	given      int       // addresses of it
 	controller controller
@@ -141,6 +142,9 @@ func (c *cluster) takeDown() {
 		}
 		for _, x := range c.externals {
 			x.space.Close()
+		}
+		for _, n := range c.networks {
+			n.space.Close()
 		}
 		if c.endpoints != nil {
 			c.endpoints.space.Close()
@@ -270,7 +274,17 @@ func (c *cluster) addExternal(e sim.ExternalConfig) error {
 	if c.external(e.Name) != nil || c.machine(e.Name) != nil {
 		return fmt.Errorf("%s exists", e.Name)
 	}
-	addrs := e.Addrs
+	addrs, network := e.Addrs, c.network(e.Net)
+	if network == nil && e.Net != "" {
+		return fmt.Errorf("external %s: network %s does not exist", e.Name, e.Net)
+	}
+	if len(addrs) == 0 && network != nil {
+		addrs = []netip.Addr{network.address(len(c.externals) + 1)}
+		if !network.CIDR.Contains(addrs[0]) {
+			return fmt.Errorf("external %s: %s is too small for %s: give it an address with ip=", e.Name, network.CIDR,
+				addrs[0])
+		}
+	}
 	if len(addrs) == 0 {
 		for _, v6 := range c.families() {
 			addrs = append(addrs, addressOf(offsetExternals, len(c.externals)+1, v6))
@@ -286,7 +300,7 @@ func (c *cluster) addExternal(e sim.ExternalConfig) error {
 	if len(serve) == 0 {
 		serve = defaultServed
 	}
-	x, err := c.newExternal(e.Name, addrs, serve)
+	x, err := c.newExternal(e.Name, addrs, network, serve)
 	if err != nil {
 		return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
 	}

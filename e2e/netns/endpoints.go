@@ -52,7 +52,7 @@ func (c *cluster) startEndpoints() (err error) {
 		addrs = append(addrs, via)
 		routes = append(routes, fmt.Sprintf("route replace %s via %s dev %s", net.Masked(), via, uplink))
 	}
-	if c.endpoints, err = c.newExternal(endpointHost, addrs, nil); err != nil {
+	if c.endpoints, err = c.newExternal(endpointHost, addrs, nil, nil); err != nil {
 		return err
 	}
 	text := strings.Join(routes, "\n") + "\n"
@@ -107,7 +107,7 @@ func (c *cluster) setEndpoints(t lang.Endpoints) error {
 			port = uint16(p.Port)
 		}
 		proto := strings.ToLower(string(p.Protocol))
-		if proto == packet.ProtoName(packet.ProtoSCTP) {
+		if proto == packet.ProtoName(packet.ProtoSCTP) && !onKernel() {
 			continue
 		}
 		if err := c.endpoints.space.Peer.Serve(peer.Port{Proto: proto, Port: port, Name: endpointHost}); err != nil {

@@ -27,6 +27,8 @@ type external struct {
 	next  *machine // nil: the first node, or nobody if alone
 	alone bool
 
+	network *network // nil: the nodes' subnet
+
 	mu    sync.Mutex
 	near  map[netip.Addr]bool // addresses of other networks to which there is a route on the link
 	marks map[netip.Addr]int  // of packets by next hop
@@ -42,13 +44,14 @@ func (x *external) addr(v6 bool) netip.Addr {
 	return netip.Addr{}
 }
 
-func (c *cluster) newExternal(name string, addrs []netip.Addr, serve []sim.Port) (*external, error) {
+func (c *cluster) newExternal(name string, addrs []netip.Addr, in *network, serve []sim.Port) (*external, error) {
 	s, err := space.New(c.prefix + name)
 	if err != nil {
 		return nil, err
 	}
 	c.wire.client(addrs)
-	x := &external{c: c, name: name, space: s, addrs: addrs, near: map[netip.Addr]bool{}, marks: map[netip.Addr]int{}}
+	x := &external{c: c, name: name, space: s, addrs: addrs, network: in, near: map[netip.Addr]bool{},
+		marks: map[netip.Addr]int{}}
 	if err := x.start(serve); err != nil {
 		s.Close()
 		return nil, fmt.Errorf("external host %s: %w", name, err)
@@ -56,7 +59,23 @@ func (c *cluster) newExternal(name string, addrs []netip.Addr, serve []sim.Port)
 	return x, nil
 }
 
-func (x *external) start(serve []sim.Port) error {
+// plugIntoNetwork puts the host into its VLAN, from which everything goes by the router.
+func (x *external) plugIntoNetwork() error {
+	if err := x.c.fabric.Plug(x.name, x.space, physical, macOf(x.name)); err != nil {
+		return err
+	}
+	router := x.network.CIDR.Addr().Next()
+	return x.space.Do(func() error {
+		return errors.Join(space.Command("", "ip", "link", "set", physical, "addrgenmode", "none", "up"),
+			space.Sysctl("net/ipv4/conf/"+physical+"/arp_ignore", "8"), x.network.join(physical, uplink, x.addrs...),
+			space.Command("", ip(router, "route", "add", "default", "via", router.String())...))
+	})
+}
+
+func (x *external) plug() error {
+	if x.network != nil {
+		return x.plugIntoNetwork()
+	}
 	if err := x.c.fabric.Plug(x.name, x.space, uplink, macOf(x.name)); err != nil {
 		return err
 	}
@@ -70,14 +89,18 @@ func (x *external) start(serve []sim.Port) error {
 		}
 		return errors.Join(errs...)
 	})
-	if err != nil {
+	return errors.Join(err, x.c.routeToNetworks(x.space, nil))
+}
+
+func (x *external) start(serve []sim.Port) error {
+	if err := x.plug(); err != nil {
 		return err
 	}
 	if err := x.space.StartPeer(x.c.programs.peer); err != nil {
 		return err
 	}
 	for _, p := range serve {
-		if p.Proto == packet.ProtoSCTP {
+		if p.Proto == packet.ProtoSCTP && !onKernel() {
 			continue // the kernel has none: probes of it are skipped with that reason
 		}
 		if err := x.space.Peer.Serve(peer.Port{Proto: packet.ProtoName(p.Proto), Port: p.Port,
@@ -92,6 +115,9 @@ func (x *external) start(serve []sim.Port) error {
 // goes to a next hop: those packets have a mark, which prepare returns, and each next hop a routing table of its own,
 // so that connections by different ones do not disturb each other.
 func (x *external) prepare(dst netip.Addr, next *machine) (mark int, err error) {
+	if x.network != nil || x.c.routed(dst) {
+		return 0, nil
+	}
 	if x.c.answersFor(x, dst) {
 		return 0, x.reach(dst, !x.onLink(dst))
 	}

@@ -203,7 +203,7 @@ func serve(s *space.Space, pod string, ports []kube.PodPort) error {
 		port := peer.Port{Proto: packet.ProtoName(kube.ProtocolNumber(p.Protocol)), Port: p.Port, Name: pod}
 		do := s.Peer.Serve
 		switch {
-		case p.Protocol == corev1.ProtocolSCTP:
+		case p.Protocol == corev1.ProtocolSCTP && !onKernel():
 			continue // the kernel has none
 		case pod == "":
 			do = s.Peer.Stop

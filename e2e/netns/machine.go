@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"towtank/agent/config"
 	"towtank/e2e/peer"
@@ -58,6 +59,8 @@ type machine struct {
 	dir      string
 	last     chan struct{} // closed when the last that asked for an address is done
 	adding   sync.RWMutex  // written while an ADD asks for a certain address
+
+	restoring atomic.Bool // see waitsForFlows
 
 	mu     sync.Mutex // of what follows
 	v4, v6 netip.Addr
@@ -198,7 +201,7 @@ func (m *machine) boot() error {
 	if _, err := s.Run("ip", "link", "set", uplink, "up"); err != nil {
 		return err
 	}
-	if err := m.leaveDirt(s); err != nil {
+	if err := errors.Join(m.c.routeToNetworks(s, nil), m.leaveDirt(s)); err != nil {
 		return err
 	}
 	if err := s.StartPeer(m.c.programs.peer); err != nil {

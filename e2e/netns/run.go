@@ -17,8 +17,13 @@ import (
 	"towtank/sim/packet"
 )
 
-// maxAdvance is how much time a file may let pass: real nodes sleep.
-const maxAdvance = 60 * time.Second
+// maxAdvance is how much time a file may let pass: real nodes sleep. An emulated guest skips idle time.
+func maxAdvance() time.Duration {
+	if onKernel() {
+		return 30 * time.Minute
+	}
+	return time.Minute
+}
 
 var swept sync.Once
 
@@ -69,7 +74,7 @@ func backend() string {
 // cannot says why traffic to an address cannot be made.
 func cannot(_ lang.Address, f scenarios.Flow) string {
 	switch {
-	case f.Proto == packet.ProtoSCTP:
+	case f.Proto == packet.ProtoSCTP && !onKernel():
 		return "the kernel has no SCTP, and Open vSwitch's userspace datapath does not translate its ports"
 	case f.Bind.IsValid():
 		return "clients here bind to no address"
@@ -95,10 +100,13 @@ func Unable(f *lang.File) (string, error) {
 			continue
 		}
 		why := steps.Cannot(in.Step)
+		if _, ok := in.Step.(lang.Network); ok && !onKernel() {
+			why = "the kernel has no VLAN devices"
+		}
 		if s, ok := in.Step.(lang.Advance); ok {
-			if advance += s.Duration; advance > maxAdvance {
+			if advance += s.Duration; advance > maxAdvance() {
 				why = fmt.Sprintf("more than %s pass in all advances of the file together, and real nodes sleep",
-					maxAdvance)
+					maxAdvance())
 			}
 		}
 		if s, ok := in.Step.(lang.NodeUp); ok {

@@ -21,7 +21,7 @@ var steps = scenarios.NewSteps(
 		return nil
 	}),
 	scenarios.Does(func(c *cluster, t lang.External) error { return c.addExternal(scenarios.ExternalOf(t)) }),
-	scenarios.Cannot[*cluster, lang.Network]("the kernel has no VLAN devices"),
+	scenarios.Does((*cluster).addNetwork),
 	scenarios.Does((*cluster).setEndpoints),
 
 	scenarios.Does(func(c *cluster, t lang.Pod) error {

@@ -91,7 +91,7 @@ func (c *cluster) podSource(key string) (src *source, err error) {
 
 // protocols that a peer speaks.
 var protocols = map[uint8]string{packet.ProtoTCP: "tcp", packet.ProtoUDP: "udp", packet.ProtoICMP: "icmp",
-	packet.ProtoICMPv6: "icmp"}
+	packet.ProtoICMPv6: "icmp", packet.ProtoSCTP: "sctp"}
 
 // conn is scenarios.Conn; also that of a probe, which is not kept.
 type conn struct {

@@ -40,8 +40,8 @@ func dial(f *Flow) (c *conn, r Result, err error) {
 		r, err = echo(f)
 		return nil, r, err
 	}
-	if f.Proto != "tcp" && f.Proto != "udp" {
-		return nil, r, fmt.Errorf("protocol %q: allowed are tcp, udp, icmp", f.Proto)
+	if !stream(f.Proto) && f.Proto != "udp" {
+		return nil, r, fmt.Errorf("protocol %q: allowed are tcp, udp, sctp, icmp", f.Proto)
 	}
 	nc, err := connect(f)
 	if err != nil {
@@ -49,7 +49,7 @@ func dial(f *Flow) (c *conn, r Result, err error) {
 		return nil, r, err
 	}
 	c = &conn{flow: *f, net: nc}
-	if f.Proto == "tcp" {
+	if stream(f.Proto) {
 		c.lines = bufio.NewReader(nc)
 	}
 	if f.HTTP {
@@ -72,23 +72,29 @@ func connect(f *Flow) (net.Conn, error) {
 	if f.To.Is6() {
 		local = netip.IPv6Unspecified()
 	}
-	if at := netip.AddrPortFrom(local, f.SPort); f.Proto == "tcp" {
-		d.LocalAddr = net.TCPAddrFromAddrPort(at)
+	network := f.Proto
+	if at := netip.AddrPortFrom(local, f.SPort); stream(f.Proto) {
+		network, d.LocalAddr = "tcp", net.TCPAddrFromAddrPort(at)
 	} else {
 		d.LocalAddr = net.UDPAddrFromAddrPort(at)
 	}
-	return d.DialContext(ctx, f.Proto, netip.AddrPortFrom(f.To, f.Port).String())
+	return d.DialContext(ctx, network, netip.AddrPortFrom(f.To, f.Port).String())
 }
 
 // prepare sets the options of a client's socket. Without don't-fragment its packets are cut at the sender.
 func prepare(fd int, f *Flow) error {
+	if f.Proto == "sctp" {
+		if err := makeSCTP(fd); err != nil {
+			return err
+		}
+	}
 	if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1); err != nil {
 		return err
 	}
 	if err := mark(fd, f); err != nil {
 		return err
 	}
-	if f.Proto == "tcp" {
+	if stream(f.Proto) {
 		// The port can be used again at once, as those of the simulator.
 		return unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
 	}
@@ -185,7 +191,7 @@ func (c *conn) send(f *Flow) Result {
 		}
 	}
 	question := padded(&c.flow, QuestionMark+f.Token+" ")
-	if c.flow.Proto == "tcp" {
+	if stream(c.flow.Proto) {
 		question[len(question)-1] = '\n'
 	}
 	_ = c.net.SetDeadline(time.Now().Add(AnswerWithin))

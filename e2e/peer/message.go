@@ -33,14 +33,14 @@ const (
 
 // Port is a port that is served. Who asks is told the Name.
 type Port struct {
-	Proto string `json:"proto"` // tcp or udp
+	Proto string `json:"proto"` // tcp, udp or sctp
 	Port  uint16 `json:"port"`
 	Name  string `json:"name"`
 }
 
 // Flow is one connection, or one datagram and its answer.
 type Flow struct {
-	Proto string     `json:"proto"` // tcp, udp or icmp
+	Proto string     `json:"proto"` // tcp, udp, sctp or icmp
 	To    netip.Addr `json:"to"`
 	Port  uint16     `json:"port"`
 	SPort uint16     `json:"sport"` // the identifier of an echo request; 0: any

@@ -4,6 +4,7 @@ package peer
 
 import (
 	"bufio"
+	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
@@ -15,6 +16,7 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -40,11 +42,13 @@ func (p *peer) serve(at Port) error {
 	var err error
 	switch at.Proto {
 	case "tcp":
-		err = s.listenTCP()
+		err = s.listenStream("tcp", nil)
+	case "sctp":
+		err = errors.Join(s.listenStream("tcp4", makeSCTP), s.listenStream("tcp6", makeSCTP))
 	case "udp":
 		err = errors.Join(s.listenUDP("udp4"), s.listenUDP("udp6"))
 	default:
-		err = fmt.Errorf("protocol %q: allowed are tcp, udp", at.Proto)
+		err = fmt.Errorf("protocol %q: allowed are tcp, udp, sctp", at.Proto)
 	}
 	if err != nil {
 		s.end()
@@ -81,8 +85,16 @@ func (s *server) answer(question string, source, to netip.Addr) []byte {
 	return []byte(AnswerMark + token + " " + string(what) + "\n")
 }
 
-func (s *server) listenTCP() error {
-	l, err := net.Listen("tcp", fmt.Sprintf(":%d", s.port))
+// listenStream serves TCP, or what change makes of its socket.
+func (s *server) listenStream(network string, change func(fd int) error) error {
+	var config net.ListenConfig
+	if change != nil {
+		config.Control = func(_, _ string, rc syscall.RawConn) (err error) {
+			outer := rc.Control(func(fd uintptr) { err = change(int(fd)) })
+			return errors.Join(outer, err)
+		}
+	}
+	l, err := config.Listen(context.Background(), network, fmt.Sprintf(":%d", s.port))
 	if err != nil {
 		return err
 	}
@@ -104,6 +116,9 @@ func (s *server) talk(c *net.TCPConn) {
 	defer func() { _ = c.Close() }()
 	source := c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr()
 	to := c.LocalAddr().(*net.TCPAddr).AddrPort().Addr()
+	if a := localOfSCTP(c); a.IsValid() {
+		to = a
+	}
 	r := bufio.NewReader(c)
 	for {
 		line, err := r.ReadString('\n')

@@ -1,0 +1,46 @@
+package docs_test
+
+import (
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"towtank/scenarios/lang"
+)
+
+// TestKernelList holds e2e/kernel.txt to what it is for: each behaviour that a scenario shows, and each scenario that
+// kernel-datapath.md names, as far as those are for the backend kernel.
+func TestKernelList(t *testing.T) {
+	read := func(name string) string {
+		text, err := os.ReadFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(text)
+	}
+	forKernel := func(name string) bool {
+		f, err := lang.Parse(name, []byte(read("../scenarios/"+name+".scenario")))
+		return err == nil && f.RunsOn("kernel")
+	}
+	listed := map[string]bool{}
+	for _, m := range regexp.MustCompile(`(?m)^scenarios/(.*)\.scenario$`).FindAllStringSubmatch(read("../e2e/kernel.txt"), -1) {
+		if listed[m[1]] = true; !forKernel(m[1]) {
+			t.Errorf("e2e/kernel.txt: %s is not for the backend kernel", m[1])
+		}
+	}
+	files, passed := scenarioFiles(t), readPassed(t)
+	for _, b := range behaviours {
+		able := slices.DeleteFunc(showing(t, b, files, passed), func(s scenario) bool { return !forKernel(s.name) })
+		if len(able) > 0 && !slices.ContainsFunc(able, func(s scenario) bool { return listed[s.name] }) {
+			t.Errorf("e2e/kernel.txt has no file that shows %s, such as %s", b.id, able[0].name)
+		}
+	}
+	for _, word := range regexp.MustCompile(`\w+/[\w-]+`).FindAllString(strings.ReplaceAll(read("kernel-datapath.md"),
+		"scenarios/", ""), -1) {
+		if _, err := os.Stat("../scenarios/" + word + ".scenario"); err == nil && forKernel(word) && !listed[word] {
+			t.Errorf("e2e/kernel.txt lacks %s, which kernel-datapath.md names", word)
+		}
+	}
+}

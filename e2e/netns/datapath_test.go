@@ -1,0 +1,127 @@
+//go:build linux
+
+package netns
+
+import (
+	"errors"
+	"io"
+	"net"
+	"testing"
+	"time"
+
+	"towtank/e2e/space"
+)
+
+// BenchmarkDatapath sets a Service between two Pods of a node beside the least that does the same: veth pairs to a
+// namespace that routes, with one DNAT rule of nftables. It reports Towtank's figure divided by that one's. Both have the
+// same client and server, whose own work is in both figures. make bench-kernel runs it in a guest.
+func BenchmarkDatapath(b *testing.B) {
+	if !onKernel() {
+		b.Skip("for the kernel's datapath: make bench-kernel")
+	}
+	c := nodesOf(b, "nodes n1\npod default/a node=n1\npod default/b node=n1 app=b\napply s.yaml\nsettle\n"+`-- s.yaml --
+apiVersion: v1
+kind: Service
+metadata: {name: bench}
+spec: {clusterIP: 10.96.0.99, selector: {app: b}, ports: [{port: 80, targetPort: 9000}]}
+`)
+	client, server := plainRouter(b, c)
+	clients := [2]*space.Space{podOf(b, c, "default/a").space, client}
+	serveRequests(b, podOf(b, c, "default/b").space)
+	serveRequests(b, server)
+	loads := []struct {
+		unit                         string
+		connections, requests, bytes int
+	}{{"throughput/veth", 1, 256, 1 << 18}, {"round-trip/veth", 1, 2000, 1}, {"connection/veth", 300, 1, 1}}
+	took := make([][2]time.Duration, len(loads))
+	for b.Loop() {
+		for i, l := range loads {
+			for side, from := range clients {
+				err := request(from, 1, 1, 1) // neighbours are known, and flows cached
+				began := time.Now()
+				if err := errors.Join(err, request(from, l.connections, l.requests, l.bytes)); err != nil {
+					b.Fatal(err)
+				}
+				took[i][side] += time.Since(began)
+			}
+		}
+	}
+	b.ReportMetric(0, "ns/op")
+	b.ReportMetric(float64(took[0][1])/float64(took[0][0]), loads[0].unit) // a rate
+	for i := 1; i < len(loads); i++ {
+		b.ReportMetric(float64(took[i][0])/float64(took[i][1]), loads[i].unit)
+	}
+}
+
+// plainRouter makes a client and a server, and between them what translates the Service's address.
+func plainRouter(b *testing.B, c *cluster) (client, server *space.Space) {
+	var all [3]*space.Space
+	for i, name := range []string{"client", "server", "router"} {
+		s, err := space.New(c.prefix + "plain-" + name)
+		if err != nil {
+			b.Fatal(err)
+		}
+		b.Cleanup(s.Close)
+		all[i] = s
+	}
+	const script = `n=0
+for end in "$0" "$1"; do
+  n=$((n + 1))
+  ip link add v$n mtu 1450 up type veth peer name eth0 mtu 1450 netns $end
+  ip addr add 10.0.$n.1/24 dev v$n
+  ip -n $end link set eth0 up
+  ip -n $end addr add 10.0.$n.2/24 dev eth0
+  ip -n $end route add default via 10.0.$n.1
+done
+echo 1 >/proc/sys/net/ipv4/ip_forward
+nft 'add table ip t; add chain ip t c { type nat hook prerouting priority -100; }
+  add rule ip t c ip daddr 10.96.0.99 tcp dport 80 dnat to 10.0.2.2:9000'`
+	if _, err := all[2].Run("sh", "-ec", script, all[0].Name, all[1].Name); err != nil {
+		b.Fatal(err)
+	}
+	return all[0], all[1]
+}
+
+// serveRequests answers each request, which ends with a byte 1, with that byte.
+func serveRequests(b *testing.B, s *space.Space) {
+	var l net.Listener
+	if err := s.Do(func() (err error) { l, err = net.Listen("tcp4", ":9000"); return err }); err != nil {
+		b.Fatal(err)
+	}
+	b.Cleanup(func() { _ = l.Close() })
+	go func() {
+		buffer := make([]byte, 1<<18)
+		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
+			for n, err := c.Read(buffer); err == nil; n, err = c.Read(buffer) {
+				if buffer[n-1] == 1 {
+					_, _ = c.Write(buffer[n-1 : n]) // the client misses it
+				}
+			}
+			_ = c.Close()
+		}
+	}()
+}
+
+// request makes connections to the Service, one after the other, with requests of a size on each.
+func request(from *space.Space, connections, requests, bytes int) error {
+	text := make([]byte, bytes)
+	text[bytes-1] = 1
+	return from.Do(func() error {
+		for range connections {
+			c, err := net.DialTimeout("tcp4", "10.96.0.99:80", 10*time.Second)
+			if err != nil {
+				return err
+			}
+			err = c.SetDeadline(time.Now().Add(time.Minute))
+			for i := 0; i < requests && err == nil; i++ {
+				if _, err = c.Write(text); err == nil {
+					_, err = io.ReadFull(c, text[bytes-1:])
+				}
+			}
+			if err := errors.Join(err, c.Close()); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}

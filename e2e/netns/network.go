@@ -1,0 +1,135 @@
+//go:build linux
+
+package netns
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"towtank/e2e/space"
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+)
+
+// network is a VLAN on the nodes' uplinks. Its router has the first address there, and another in the nodes' subnet, by
+// which all machines of that subnet have a route to it.
+type network struct {
+	lang.Network
+	router netip.Addr // in the nodes' subnet
+	space  *space.Space
+}
+
+// offsetRouters is that of the routers' addresses in the nodes' subnet.
+const offsetRouters = 250
+
+func (c *cluster) network(name string) *network {
+	if i := slices.IndexFunc(c.networks, func(n *network) bool { return n.Name == name }); i >= 0 {
+		return c.networks[i]
+	}
+	return nil
+}
+
+// routed reports whether an address is in a network.
+func (c *cluster) routed(a netip.Addr) bool {
+	return slices.ContainsFunc(c.networks, func(n *network) bool { return n.CIDR.Contains(a) })
+}
+
+func (c *cluster) addNetwork(t lang.Network) error {
+	if c.network(t.Name) != nil {
+		return fmt.Errorf("network %s exists", t.Name)
+	}
+	t.CIDR = t.CIDR.Masked()
+	n := &network{Network: t, router: addressOf(offsetRouters, len(c.networks)+1, t.CIDR.Addr().Is6())}
+	var err error
+	if n.space, err = space.New(c.prefix + "network-" + t.Name); err == nil {
+		c.networks = append(c.networks, n)
+		err = c.startRouter(n)
+	}
+	if err != nil {
+		return fmt.Errorf("%w: network %s: %w", scenarios.ErrTank, t.Name, err)
+	}
+	return nil
+}
+
+func (c *cluster) startRouter(n *network) error {
+	// As a spare card, so that via names the node that a packet came from, and not its router.
+	const firstPort = 10_000
+	if err := c.fabric.PlugSpare(firstPort+len(c.networks), n.space, uplink, macOf("network/"+n.Name)); err != nil {
+		return err
+	}
+	errs := []error{n.space.Do(func() error {
+		return errors.Join(
+			space.Command("", "ip", "link", "set", uplink, "up"),
+			space.Command("", "ip", "addr", "add", netip.PrefixFrom(n.router, transportBits(n.router)).String(),
+				"dev", uplink),
+			n.join(uplink, "vlan", n.CIDR.Addr().Next()),
+			space.Sysctl("net/ipv4/ip_forward", "1"), space.Sysctl("net/ipv6/conf/all/forwarding", "1"),
+			space.Sysctl("net/ipv4/conf/"+uplink+"/proxy_arp", "1"))
+	}), c.routeToNetworks(n.space, n)}
+	for _, m := range c.machines {
+		if s := m.netns(); s != nil {
+			errs = append(errs, n.routeFrom(s))
+			m.forgetForeign()
+		}
+	}
+	for _, x := range c.externals {
+		if x.network == nil {
+			errs = append(errs, n.routeFrom(x.space))
+		}
+	}
+	if c.endpoints != nil {
+		errs = append(errs, n.routeFrom(c.endpoints.space))
+	}
+	for _, other := range c.networks {
+		if other != n {
+			errs = append(errs, n.routeFrom(other.space))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// join makes a device in the VLAN on top of another. It runs inside.
+func (n *network) join(parent, device string, addrs ...netip.Addr) error {
+	errs := []error{space.Command("", "ip", "link", "add", device, "up", "link", parent, "type", "vlan", "id",
+		fmt.Sprint(n.VLAN))}
+	for _, a := range addrs {
+		bits := transportBits(a)
+		if n.CIDR.Contains(a) {
+			bits = n.CIDR.Bits()
+		}
+		errs = append(errs, space.Command("", "ip", "addr", "add", netip.PrefixFrom(a, bits).String(), "dev", device))
+	}
+	return errors.Join(errs...)
+}
+
+// routeFrom gives a machine of the nodes' subnet its route. Of two networks with one prefix the first is used.
+func (n *network) routeFrom(s *space.Space) error {
+	_, err := s.Run(ip(n.router, "route", "append", n.CIDR.String(), "via", n.router.String(), "dev", uplink,
+		"onlink")...)
+	return err
+}
+
+// routeToNetworks gives a new machine of the nodes' subnet its routes, but for that to its own network.
+func (c *cluster) routeToNetworks(s *space.Space, own *network) error {
+	var errs []error
+	for _, n := range c.networks {
+		if n != own {
+			errs = append(errs, n.routeFrom(s))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// address returns the address of the k-th external host, as in the simulator.
+func (n *network) address(k int) netip.Addr {
+	a, number := n.CIDR.Addr(), offsetExternals+k
+	if a.Is6() { // its decimal digits
+		number = number/100<<8 | number/10%10<<4 | number%10
+	}
+	for range number {
+		a = a.Next()
+	}
+	return a
+}

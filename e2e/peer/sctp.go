@@ -1,0 +1,58 @@
+//go:build linux
+
+package peer
+
+import (
+	"encoding/binary"
+	"net"
+	"net/netip"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// stream reports whether a protocol has connections that are read and written as those of TCP.
+func stream(proto string) bool { return proto == "tcp" || proto == "sctp" }
+
+// makeSCTP puts a socket of SCTP in the place of a new one of TCP. Package net knows no SCTP, but makes the same calls
+// for both.
+func makeSCTP(fd int) error {
+	family, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DOMAIN)
+	if err != nil {
+		return err
+	}
+	s, err := unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, unix.IPPROTO_SCTP)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(s)
+	if family == unix.AF_INET6 { // else it would offer the other end its addresses of IPv4 as further paths
+		if err := unix.SetsockoptInt(s, unix.IPPROTO_IPV6, unix.IPV6_V6ONLY, 1); err != nil {
+			return err
+		}
+	}
+	if err := unix.SetsockoptInt(s, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1); err != nil {
+		return err
+	}
+	return unix.Dup3(s, fd, unix.O_CLOEXEC)
+}
+
+// localOfSCTP returns the first local address of an association: getsockname has only that of the listener.
+func localOfSCTP(c *net.TCPConn) (a netip.Addr) {
+	const getLocalAddrs = 109 // SCTP_GET_LOCAL_ADDRS (linux/sctp.h): the association, a count, then sockaddrs
+	b := make([]byte, 4096)
+	b[0] = 1 // any but 0, which is the listener
+	size := uint32(len(b))
+	_ = control(c, func(fd int) error {
+		_, _, errno := unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(fd), unix.IPPROTO_SCTP, getLocalAddrs,
+			uintptr(unsafe.Pointer(&b[0])), uintptr(unsafe.Pointer(&size)), 0)
+		switch family := binary.NativeEndian.Uint16(b[8:]); {
+		case errno == 0 && family == unix.AF_INET:
+			a = netip.AddrFrom4([4]byte(b[12:]))
+		case errno == 0 && family == unix.AF_INET6:
+			a = netip.AddrFrom16([16]byte(b[16:]))
+		}
+		return nil
+	})
+	return a
+}

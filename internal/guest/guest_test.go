@@ -1,0 +1,58 @@
+package guest
+
+import (
+	"bytes"
+	"encoding/gob"
+	"errors"
+	"net"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+	"towtank/scenarios/report"
+)
+
+// A file gives the same report through the port as without it. The simulator stands in for the guest's nodes. The file is
+// not in canonical form, fails at one line and cannot go on at another.
+func TestResultsCrossThePort(t *testing.T) {
+	f, err := lang.Parse("x.scenario", []byte("\n\nnodes n1\n\n\n\nfor I in 1..2 {\n\n\npod default/p$I node=n1\n}\nsettle\n"+
+		"probe default/p1 -> default/p2 expect drop\nhost n1 : no-such-program\n"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	ours, theirs := net.Pipe()
+	served := make(chan error)
+	go func() { served <- Serve(theirs, theirs, scenarios.Run) }()
+	s := &server{&Guest{Port: ours}, gob.NewEncoder(ours), gob.NewDecoder(ours)}
+
+	var want, got bytes.Buffer
+	opts := scenarios.Options{Seed: 7}
+	direct, wantErr := scenarios.Run(f, opts, &report.JSON{W: &want})
+	last, err := s.run(newRequest(f, opts), &report.JSON{W: &got}, func(e scenarios.End) scenarios.End {
+		e.Wall = direct.Wall
+		return e
+	})
+	if err := errors.Join(err, ours.Close(), <-served); err != nil {
+		t.Fatal(err)
+	}
+	if d := cmp.Diff(want.String(), got.String()); d != "" || !strings.Contains(got.String(), `"line":14`) {
+		t.Errorf("the report:\n%s\n%s", got.String(), d)
+	}
+	if err := last.Err.error(); !errors.Is(err, scenarios.ErrCall) || err.Error() != wantErr.Error() {
+		t.Errorf("the error is %v, want %v", err, wantErr)
+	}
+}
+
+func TestVersionsThatAreNotOffered(t *testing.T) {
+	for s, want := range map[System]string{
+		{"4.19", "3.1"}: `--linux: found "4.19", allowed: 5.10, 6.1, 6.12`,
+		{"6.1", "2.17"}: `--openvswitch: found "2.17", allowed: 3.1, 3.5`,
+	} {
+		if err := s.Check(); err == nil || err.Error() != want {
+			t.Errorf("%v: %v, want %s", s, err, want)
+		}
+	}
+}
