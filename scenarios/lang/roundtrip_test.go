@@ -272,7 +272,7 @@ func TestExpand(t *testing.T) {
 		}
 	}
 	want := []string{
-		"sonck backends sim netns", "sonc option memberTimeout=10s", "sonc nodes n1 n2 n3", "sonc external ext",
+		"sonck backends sim netns", "sonck option memberTimeout=10s", "sonck nodes n1 n2 n3", "sonck external ext",
 		"sonck pod default/p-n1 node=n1 app=web",
 		"soc apply pod.yaml", `soc patch pod default/q-n1-1 {"metadata":{"labels":{"i":"1"}}}`,
 		"soc apply pod.yaml", `soc patch pod default/q-n1-2 {"metadata":{"labels":{"i":"2"}}}`,
