@@ -25,14 +25,15 @@ func TestExamplesWork(t *testing.T) {
 	}
 	t.Chdir(clone)
 	ran := map[string]bool{}
-	// Some need a cluster.
+	// Some need a cluster, or guests.
 	var each func(c *cobra.Command)
 	each = func(c *cobra.Command) {
 		for line := range strings.Lines(c.Example) {
 			example, _, _ := strings.Cut(strings.TrimSpace(line), "   ") // then says what it is for
 			args, filter := words(example)
 			if len(args) == 0 || ran[example] || slices.Contains([]string{"check", "diff", "fuzz", "shrink", "view"}, args[0]) ||
-				strings.Contains(example, "failing/") || strings.Contains(example, "--backend cluster") {
+				strings.Contains(example, "failing/") || strings.Contains(example, "--backend cluster") ||
+				strings.Contains(example, "--backend kernel") {
 				continue
 			}
 			ran[example] = true
