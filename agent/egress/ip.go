@@ -189,14 +189,14 @@ func (e *Egress) membersChanged(alive []string, missed bool) {
 	back := missed
 	late := e.env.Clock.Now().Sub(e.since) > joinGrace
 	for _, n := range alive {
-		if e.lost[n] || late && !slices.Contains(e.alive, n) {
+		if _, was := slices.BinarySearch(e.alive, n); e.lost[n] || late && !was {
 			delete(e.lost, n)
 			back = true
 		}
 	}
 	for _, n := range e.alive {
 		// Nobody waits for a node that was deleted.
-		if !slices.Contains(alive, n) && e.env.Nodes[n] != nil {
+		if _, is := slices.BinarySearch(alive, n); !is && e.env.Nodes[n] != nil {
 			e.lost[n] = true
 		}
 	}

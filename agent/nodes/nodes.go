@@ -98,8 +98,10 @@ func (n *Nodes) membersChanged(alive []string) {
 		return
 	}
 	for _, name := range alive {
-		if node := n.env.Nodes[name]; node != nil && !slices.Contains(n.alive, name) && name != n.env.Cfg.NodeName &&
-			n.alive != nil {
+		if _, was := slices.BinarySearch(n.alive, name); was || n.alive == nil {
+			continue
+		}
+		if node := n.env.Nodes[name]; node != nil && name != n.env.Cfg.NodeName {
 			for _, a := range tables.NodeAddresses(node) {
 				n.neighbours.Forget(a)
 			}

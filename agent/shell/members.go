@@ -49,14 +49,19 @@ type Members struct {
 	keys      *keys
 	cleartext *memberlist.Memberlist
 
-	telling sync.Mutex // one tells at a time, so that the last one to post knows the newest
+	news    chan struct{} // there may be something to tell
+	pinging chan struct{} // has an element for each ping of tryPings that is under way
 
 	mu      sync.Mutex
 	peers   map[string]netip.Addr
-	joined  bool // the peers were tried
+	named   map[netip.Addr][]string // the peers by address: a Node and its replacement may have the same
+	joined  bool                    // the peers were tried
 	leaving bool
-	members map[string]bool // as memberlist has notified
-	earlier map[string]bool // members, also silent ones, whose agents have no level
+	// missed is for the next MembersEvent; owed is set if that is due even if it is like the last.
+	missed, owed bool
+	members      map[string]bool // as memberlist has notified
+	sharing      map[string]bool // members that take turns to ping, see turn
+	earlier      map[string]bool // members, also silent ones, whose agents have no level
 	// silences are the members and strangers that stopped answering.
 	silences  map[string]*silence
 	strangers map[string]stranger
@@ -66,13 +71,6 @@ type Members struct {
 	down      chan struct{}   // closed when its memberlists have ended
 	once      sync.Once
 }
-
-// joinPatience bounds how long the peers are tried before this node goes by what it knows: each that is off takes
-// memberlist 2 s, and one whose agent is being replaced, too, refuses at once and is there a moment later.
-const (
-	joinPatience = 3 * time.Second
-	joinRetry    = 100 * time.Millisecond
-)
 
 // leaveTimeout bounds how long the word that this node leaves may take.
 const leaveTimeout = 2 * time.Second
@@ -85,12 +83,13 @@ func NewMembers(q *Queue, cfg MembersConfig, handle func(any), log klog.Logger) 
 	m := &Members{
 		q: q, cfg: cfg, handle: handle, log: log, stop: make(chan struct{}), silences: map[string]*silence{},
 		pings: map[string]bool{}, members: map[string]bool{}, strangers: map[string]stranger{},
+		sharing: map[string]bool{}, news: make(chan struct{}, 1), pinging: make(chan struct{}, pingsAtOnce),
 		meeting: map[string]bool{}, earlier: map[string]bool{}, down: make(chan struct{}),
 	}
 	if err := m.start(); err != nil {
 		return nil, fmt.Errorf("membership on %s: %w", cfg.Bind, err)
 	}
-	m.tell(false)
+	go m.tellChanges()
 	go m.rejoin()
 	go m.watchStrangers()
 	if cfg.Keys != "" {
@@ -180,6 +179,11 @@ func (n notify) note(o *memberlist.Node, member bool) {
 	m := n.m
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if meta := string(o.Meta); member && meta != "" && meta != levelAlone && meta != leaving {
+		m.sharing[o.Name] = true
+	} else {
+		delete(m.sharing, o.Name)
+	}
 	if member {
 		m.members[o.Name] = true
 		delete(m.strangers, o.Name)
@@ -210,12 +214,14 @@ func (n notify) NotifyJoin(o *memberlist.Node) {
 }
 
 func (n notify) NotifyLeave(o *memberlist.Node) {
-	n.note(o, false)
 	if string(o.Meta) == leaving {
+		n.note(o, false)
 		n.m.tell(false)
 		return
 	}
-	n.m.silent(o.Name, addrOf(o))
+	n.m.silent(o.Name, addrOf(o)) // first, so that it counts all along
+	n.note(o, false)
+	n.m.tell(false)
 	n.m.meetSoon(o.Name) // its agent may run with another key now
 }
 
@@ -231,8 +237,10 @@ type metadata struct{ m *Members }
 
 const (
 	leaving = "leaving"
-	// level counts the changes of how agents place addresses. Earlier releases have no metadata.
-	level = "1"
+	// level counts the changes of what agents rely on in each other. Earlier releases have no metadata. From levelAlone
+	// on they place shared addresses alike, and after it they take turns to ping.
+	level      = "2"
+	levelAlone = "1"
 )
 
 func (w metadata) NodeMeta(int) []byte {
@@ -244,11 +252,21 @@ func (w metadata) NodeMeta(int) []byte {
 	return []byte(level)
 }
 
-func (metadata) NotifyMsg([]byte)                {}
+// NotifyMsg takes what warnAll sends.
+func (w metadata) NotifyMsg(b []byte) {
+	if name, ok := strings.CutPrefix(string(b), noAnswer); ok {
+		w.m.warned(name)
+	}
+}
+
 func (metadata) GetBroadcasts(int, int) [][]byte { return nil }
 
 // LocalState tells who joins which members are silent and still count: memberlist tells it only of the others.
-func (w metadata) LocalState(bool) []byte { return []byte(strings.Join(w.m.stillCount(), " ")) }
+func (w metadata) LocalState(bool) []byte {
+	w.m.mu.Lock()
+	defer w.m.mu.Unlock()
+	return []byte(strings.Join(w.m.stillCount(), " "))
+}
 
 // MergeRemoteState has an agent that starts wait for those, too. Later it hears itself who falls silent.
 func (w metadata) MergeRemoteState(names []byte, _ bool) {
@@ -263,82 +281,55 @@ func (w metadata) MergeRemoteState(names []byte, _ bool) {
 	}
 }
 
-// tell posts who is alive. It runs on a goroutine of its own: memberlist holds its lock while it notifies.
+// tell has the loop told who is alive, if that has changed. It does not wait: memberlist holds its lock while it
+// notifies.
 func (m *Members) tell(missed bool) {
-	go func() {
-		m.telling.Lock()
-		defer m.telling.Unlock()
-		m.mu.Lock()
-		list, joined := m.list, m.joined
-		m.mu.Unlock()
-		if list == nil {
-			return // memberlist is being made, and tells of this node itself; NewMembers tells after that
-		}
-		e := boundary.MembersEvent{Alive: m.strangersOf(deaf), Joined: joined, Missed: missed,
-			FirstRelease: len(m.strangersOf(cleartext)) > 0}
-		if len(e.Alive) == 0 {
-			// Who falls silent, is back or joins meanwhile is in one of these.
-			e.Alive = append(m.stillCount(), m.strangersOf(counting, cleartext)...)
-			for _, n := range list.Members() {
-				e.Alive = append(e.Alive, n.Name)
-			}
-			e.Alive = slices.Concat(e.Alive, m.stillCount(), m.strangersOf(counting, cleartext))
-		}
-		slices.Sort(e.Alive)
-		e.Alive = slices.Compact(e.Alive)
-		m.mu.Lock()
-		e.EarlierRelease = e.FirstRelease || slices.ContainsFunc(e.Alive, func(n string) bool { return m.earlier[n] })
-		m.mu.Unlock()
-		m.q.Post(func() { m.handle(e) })
-	}()
-}
-
-func (m *Members) SetPeers(peers map[string]netip.Addr) {
 	m.mu.Lock()
-	m.peers = maps.Clone(peers)
+	m.missed = m.missed || missed
 	m.mu.Unlock()
-	go m.tryPeers()
-}
-
-// tryPeers joins the peers, and tells who is alive.
-func (m *Members) tryPeers() {
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		// Sleep and try again: a peer whose agent starts at the same time refuses until it listens, and cannot say
-		// when.
-		for end := time.Now().Add(joinPatience); !m.join() && time.Now().Before(end); time.Sleep(joinRetry) {
-		}
-	}()
 	select {
-	case <-done:
-	case <-time.After(joinPatience):
-		m.meetMissing() // peers that are off may have kept join from getting to the strangers
-	case <-m.stop:
-		return
+	case m.news <- struct{}{}:
+	default:
 	}
-	m.awaitAbsent()
-	m.mu.Lock()
-	m.joined = true
-	m.mu.Unlock()
-	m.tell(false)
 }
 
-func (m *Members) rejoin() {
-	every := m.cfg.Rejoin
-	if every <= 0 {
-		every = time.Minute
-	}
-	t := time.NewTicker(every)
-	defer t.Stop()
+// tellGap is how long, for each member, the next event waits after one: 0.1 s among 5,000. An event costs the loop as
+// much as there are members, and thousands may join at once.
+const tellGap = 20 * time.Microsecond
+
+// tellChanges posts MembersEvents until the memberlists have ended.
+func (m *Members) tellChanges() {
+	var last boundary.MembersEvent
 	for {
 		select {
-		case <-t.C:
-			m.join()
-		case <-m.stop:
+		case <-m.news:
+		case <-m.down:
 			return
 		}
+		e, owed := m.takeEvent()
+		if owed || e.Missed || e.EarlierRelease != last.EarlierRelease || e.FirstRelease != last.FirstRelease ||
+			!slices.Equal(e.Alive, last.Alive) {
+			last = e
+			m.q.Post(func() { m.handle(e) })
+			time.Sleep(time.Duration(len(e.Alive)) * tellGap)
+		}
 	}
+}
+
+// takeEvent returns who is alive now.
+func (m *Members) takeEvent() (e boundary.MembersEvent, owed bool) {
+	m.mu.Lock()
+	e = boundary.MembersEvent{Alive: m.strangersOf(deaf), Joined: m.joined, Missed: m.missed,
+		FirstRelease: len(m.strangersOf(cleartext)) > 0}
+	if len(e.Alive) == 0 {
+		e.Alive = slices.AppendSeq(append(m.stillCount(), m.strangersOf(counting, cleartext)...), maps.Keys(m.members))
+	}
+	e.EarlierRelease = e.FirstRelease || slices.ContainsFunc(e.Alive, func(n string) bool { return m.earlier[n] })
+	owed, m.owed, m.missed = m.owed, false, false
+	m.mu.Unlock()
+	slices.Sort(e.Alive)
+	e.Alive = slices.Compact(e.Alive)
+	return e, owed
 }
 
 // renewKeys follows the keys of the gossip, and joins the others once it has theirs.
@@ -365,32 +356,6 @@ func (m *Members) renewKeys() {
 			return
 		}
 	}
-}
-
-// join tries the peers that are not members; it returns whether all are members or strangers now. That a peer answered
-// is not enough: one that has just begun to listen does not yet count itself as a member.
-func (m *Members) join() bool {
-	missing := m.missing()
-	if len(missing) == 0 {
-		return true
-	}
-	var addrs []string
-	for _, name := range slices.Sorted(maps.Keys(missing)) {
-		addrs = append(addrs, m.portOf(missing[name]))
-	}
-	if _, err := m.list.Join(addrs); err != nil {
-		m.log.V(2).Info("Some members could not be joined", "addresses", addrs, "err", err)
-	}
-	return m.meetMissing()
-}
-
-// missing returns the peers that are not members.
-func (m *Members) missing() map[string]netip.Addr {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	missing := maps.Clone(m.peers)
-	maps.DeleteFunc(missing, func(name string, _ netip.Addr) bool { return m.members[name] })
-	return missing
 }
 
 // portOf returns the gossip port of a peer as memberlist takes it.

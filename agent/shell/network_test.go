@@ -2,6 +2,7 @@ package shell_test
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"math/rand/v2"
 	"net"
@@ -34,6 +35,8 @@ type network struct {
 	at     map[netip.Addr]*link
 	off    map[netip.Addr]bool // nodes that answer no pings
 	ends   []func()
+	// pinged counts the pings to a node, dialled the connections from it.
+	pinged, dialled tally
 }
 
 const (
@@ -46,8 +49,9 @@ func onNetwork(t *testing.T, nodes int, test func(w *network)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &network{t: t, random: rand.New(rand.NewPCG(1, 2)), at: map[netip.Addr]*link{},
 			peers: map[string]netip.Addr{}, off: map[netip.Addr]bool{}}
+		w.pinged, w.dialled = tally{w, map[netip.Addr]int{}}, tally{w, map[netip.Addr]int{}}
 		for i := range byte(nodes) {
-			w.peers["n"+string('1'+i)] = netip.AddrFrom4([4]byte{10, 0, 0, i + 1})
+			w.peers[fmt.Sprint("n", i+1)] = netip.AddrFrom4([4]byte{10, 0, 0, i + 1})
 		}
 		defer func() {
 			for _, end := range w.ends {
@@ -67,6 +71,8 @@ type member struct {
 	name string
 	mu   sync.Mutex
 	told []boundary.MembersEvent
+	// events counts those before, too.
+	events int
 }
 
 // start starts the agent of a node.
@@ -82,6 +88,7 @@ func (w *network) start(name string, cfg shell.MembersConfig) *member {
 	m.Members, err = shell.NewMembers(q, cfg, func(ev any) {
 		m.mu.Lock()
 		defer m.mu.Unlock()
+		m.events++
 		if e := ev.(boundary.MembersEvent); e.Joined {
 			m.told = append(m.told, e)
 		}
@@ -149,6 +156,7 @@ func (w *network) chance(n int) int {
 }
 
 func (w *network) ping(addr netip.Addr) bool {
+	w.pinged.add(addr)
 	time.Sleep(time.Millisecond) // there and back
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -218,6 +226,7 @@ func (l *link) WriteTo(b []byte, to string) (time.Time, error) {
 func (l *link) PacketCh() <-chan *memberlist.Packet { return l.packets }
 
 func (l *link) DialTimeout(to string, timeout time.Duration) (net.Conn, error) {
+	l.w.dialled.add(l.addr)
 	dest := l.w.linkTo(to)
 	if dest == nil {
 		return nil, syscall.ECONNREFUSED

@@ -2,13 +2,8 @@ package shell
 
 import (
 	"math/rand/v2"
-	"net"
 	"net/netip"
 	"time"
-
-	"golang.org/x/net/icmp"
-	"golang.org/x/net/ipv4"
-	"golang.org/x/net/ipv6"
 
 	"github.com/hashicorp/memberlist"
 )
@@ -21,25 +16,32 @@ import (
 //
 // A node that never answered a ping, because of a firewall, has the whole timeout. memberlist forgets whom it gave up,
 // so a few agents at a time try to join a silent one.
+//
+// Every agent pings once, when the silence begins. From then on they take turns, about ten at a time. One that gets no
+// answer warns the others, and each of those pings for itself: nobody is dead by hearsay.
 
 // silence is a member that memberlist has given up.
 type silence struct {
 	back   chan struct{} // closed when it answers again
+	warned chan struct{} // has an element if another agent got no answer
 	dead   bool          // it does not count any more
 	cutOff bool          // nobody answered this node meanwhile
 }
 
 const (
-	pingEvery  = 10 * time.Millisecond // until there is an answer
-	pingWithin = 200 * time.Millisecond
-	lookEvery  = 200 * time.Millisecond // at a silent member
-	othersMost = 3                      // asked to find out whether this node is cut off
-	joinersAim = 2                      // agents that try to join a silent one each time
+	lookEvery   = 200 * time.Millisecond // at a silent member
+	othersMost  = 3                      // asked to find out whether this node is cut off
+	joinersAim  = 2                      // agents that try to join a silent one each time
+	pingersAim  = 10                     // agents that ping it each time
+	pingsAtOnce = 64                     // of tryPings: each has a socket
 )
+
+// noAnswer begins a warning; the name of the node follows.
+const noAnswer = "no answer "
 
 // silent keeps a member that memberlist gave up for as long as its node answers pings, at most for the timeout.
 func (m *Members) silent(name string, addr netip.Addr) {
-	s := &silence{back: make(chan struct{})}
+	s := &silence{back: make(chan struct{}), warned: make(chan struct{}, 1)}
 	m.mu.Lock()
 	pings, already := m.pings[name], m.silences[name] != nil
 	if !already {
@@ -52,8 +54,10 @@ func (m *Members) silent(name string, addr netip.Addr) {
 	go func() {
 		defer m.forget(name, s)
 		end := time.Now().Add(m.cfg.timeout())
-		for dead := false; ; {
-			if !dead && (time.Now().After(end) || pings && !m.cfg.Ping(addr) && !m.cutOff(s, name)) {
+		// asked is set while all agents ping, turn while it is this one's.
+		for dead, asked, turn := false, true, false; ; {
+			late := time.Now().After(end)
+			if !dead && (late || pings && (asked || turn) && !m.cfg.Ping(addr) && !m.cutOff(s, name)) {
 				dead = true
 				m.mu.Lock()
 				s.dead = true
@@ -62,9 +66,19 @@ func (m *Members) silent(name string, addr netip.Addr) {
 				}
 				m.mu.Unlock()
 				m.tell(false)
+				if !late && !asked {
+					go m.warnAll(name)
+				}
 			}
-			known := m.joinSome(name, addr)
+			m.mu.Lock()
+			_, known := m.peers[name]
+			// What an agent that was cut off has missed, nobody tells it again.
+			asked, turn = false, m.turn() || s.cutOff
+			m.mu.Unlock()
+			go m.joinSome(name, addr)
 			select {
+			case <-s.warned:
+				asked = true
 			case <-s.back:
 				return
 			case <-m.stop:
@@ -76,6 +90,38 @@ func (m *Members) silent(name string, addr netip.Addr) {
 			}
 		}
 	}()
+}
+
+// turn reports whether this agent is, this time, one of the few that do something for all. Only those count who would
+// do it for this one. The caller holds mu.
+func (m *Members) turn() bool { return rand.IntN(max(len(m.sharing), 1)) < pingersAim }
+
+// warnAll tells the agents that take turns that a node does not answer pings any more. Gossip would take longer, and
+// pass by agents of earlier releases, which drop it.
+func (m *Members) warnAll(name string) {
+	var to []memberlist.Address
+	m.mu.Lock()
+	for other := range m.sharing {
+		if addr, known := m.peers[other]; known && other != m.cfg.Node {
+			to = append(to, memberlist.Address{Addr: m.portOf(addr), Name: other})
+		}
+	}
+	m.mu.Unlock()
+	for _, a := range to {
+		_ = m.list.SendToAddress(a, []byte(noAnswer+name)) // the others whose turn it is send it, too
+	}
+}
+
+// warned has a silent member pinged now.
+func (m *Members) warned(name string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if s := m.silences[name]; s != nil && !s.dead {
+		select {
+		case s.warned <- struct{}{}:
+		default:
+		}
+	}
 }
 
 // forget ends a silence of which nothing more is to be heard: rejoin finds whom it was about, if anybody does.
@@ -91,24 +137,20 @@ func (m *Members) forget(name string, s *silence) {
 	}
 }
 
-// joinSome tries to join a silent member if it is this agent's turn: the others hear of it by gossip. It reports
-// whether there still is such a node.
-func (m *Members) joinSome(name string, addr netip.Addr) (known bool) {
+// joinSome tries to join a silent member if it is this agent's turn: the others hear of it by gossip.
+func (m *Members) joinSome(name string, addr netip.Addr) {
 	m.mu.Lock()
-	_, known = m.peers[name]
+	_, known := m.peers[name]
 	turn := rand.IntN(len(m.peers)+1) <= joinersAim
 	m.mu.Unlock()
 	if known && turn {
 		// It fails at once if no agent listens there; one that is only late is asked again.
 		_, _ = m.list.Join([]string{m.portOf(addr)})
 	}
-	return known
 }
 
-// stillCount returns the silent members that are not taken for dead.
+// stillCount returns the silent members that are not taken for dead. The caller holds mu.
 func (m *Members) stillCount() (names []string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
 	for name, s := range m.silences {
 		if !s.dead {
 			names = append(names, name)
@@ -123,8 +165,11 @@ func (m *Members) heard(name string, addr netip.Addr) (missed bool) {
 	s := m.silences[name]
 	delete(m.silences, name)
 	missed = s != nil && s.cutOff
+	answers := s != nil && !s.dead && m.pings[name] // as it did all along
 	m.mu.Unlock()
-	go m.tryPings(name, addr)
+	if !answers {
+		go m.tryPings(name, addr)
+	}
 	if s != nil {
 		close(s.back)
 	}
@@ -135,7 +180,9 @@ func (m *Members) heard(name string, addr netip.Addr) (missed bool) {
 // has let them in.
 func (m *Members) tryPings(name string, addr netip.Addr) {
 	for wait := time.Second; wait < time.Minute; wait *= 2 {
-		answers := m.cfg.Ping(addr)
+		m.pinging <- struct{}{}
+		answers := !m.stopped() && m.cfg.Ping(addr)
+		<-m.pinging
 		m.mu.Lock()
 		silent := m.silences[name] != nil
 		if !silent {
@@ -186,56 +233,4 @@ func (m *Members) cutOff(s *silence, name string) bool {
 func addrOf(n *memberlist.Node) netip.Addr {
 	a, _ := netip.AddrFromSlice(n.Addr)
 	return a.Unmap()
-}
-
-// Ping reports whether a node answers an echo request within 200 ms. It needs the right to open raw sockets.
-func Ping(to netip.Addr) bool {
-	network, proto, request, reply := "ip4:icmp", 1, icmp.Type(ipv4.ICMPTypeEcho), icmp.Type(ipv4.ICMPTypeEchoReply)
-	if to.Is6() {
-		network, proto, request, reply = "ip6:ipv6-icmp", 58, ipv6.ICMPTypeEchoRequest, ipv6.ICMPTypeEchoReply
-	}
-	c, err := icmp.ListenPacket(network, "")
-	if err != nil {
-		return false
-	}
-	defer func() { _ = c.Close() }()
-	id := rand.IntN(1 << 16)
-	message, err := (&icmp.Message{Type: request, Body: &icmp.Echo{ID: id}}).Marshal(nil)
-	if err != nil {
-		return false
-	}
-	b := make([]byte, 1500)
-	return answers(func() bool {
-		if _, err := c.WriteTo(message, &net.IPAddr{IP: to.AsSlice()}); err != nil {
-			// Sleep before the next ping: there is no route yet, or the link is down, and that may change.
-			time.Sleep(pingEvery)
-			return false
-		}
-		if err := c.SetReadDeadline(time.Now().Add(pingEvery)); err != nil {
-			return false
-		}
-		for {
-			n, from, err := c.ReadFrom(b)
-			if err != nil {
-				return false // nothing came in time
-			}
-			got, err := icmp.ParseMessage(proto, b[:n])
-			if err != nil || got.Type != reply || from.String() != to.String() {
-				continue
-			}
-			if echo, ok := got.Body.(*icmp.Echo); ok && echo.ID == id {
-				return true
-			}
-		}
-	})
-}
-
-// answers pings until there is an answer, or until all pings were in vain.
-func answers(ping func() bool) bool {
-	for range int(pingWithin / pingEvery) { // not by the clock: this process may have been paused
-		if ping() {
-			return true
-		}
-	}
-	return false
 }

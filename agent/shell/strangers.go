@@ -150,15 +150,12 @@ func (m *Members) absent() map[string]netip.Addr {
 // calledBy meets the peer from whose address a connection came, if this node does not know that its agent runs.
 func (m *Members) calledBy(from netip.Addr) {
 	m.mu.Lock()
-	caller := ""
-	for name, addr := range m.peers {
-		if addr == from && !m.members[name] && (m.strangers[name].kind == noStranger || m.silences[name] != nil) {
-			caller = name
-		}
-	}
+	callers := slices.DeleteFunc(slices.Clone(m.named[from]), func(name string) bool {
+		return m.members[name] || m.strangers[name].kind != noStranger && m.silences[name] == nil
+	})
 	m.mu.Unlock()
-	if caller != "" {
-		m.meetSoon(caller)
+	for _, name := range callers {
+		m.meetSoon(name)
 	}
 }
 
@@ -204,10 +201,8 @@ func (m *Members) awaitAbsent() {
 	pinged.Wait()
 }
 
-// strangersOf returns the strangers of some kinds.
+// strangersOf returns the strangers of some kinds. The caller holds mu.
 func (m *Members) strangersOf(kinds ...strangerKind) (names []string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
 	for name, s := range m.strangers {
 		if slices.Contains(kinds, s.kind) {
 			names = append(names, name)
@@ -220,10 +215,6 @@ func (m *Members) strangersOf(kinds ...strangerKind) (names []string) {
 func (m *Members) speaksCleartext(addr netip.Addr) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, s := range m.strangers {
-		if s == (stranger{addr, cleartext}) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(m.named[addr],
+		func(name string) bool { return m.strangers[name] == stranger{addr, cleartext} })
 }

@@ -1,0 +1,163 @@
+package shell
+
+import (
+	"maps"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"sync/atomic"
+	"time"
+)
+
+// To join a peer is to exchange the state of all members with it. So an agent that starts joins a few, and then only
+// those of whom these did not tell; and of the agents that run, only a few turn to a new Node.
+
+// joinPatience bounds how long the peers are tried before this node goes by what it knows: each that is off takes
+// memberlist 2 s, and one whose agent is being replaced, too, refuses at once and is there a moment later.
+const (
+	joinPatience = 3 * time.Second
+	joinRetry    = 100 * time.Millisecond // between two rounds, if few are missing
+	joinRetryGap = 2 * time.Millisecond   // for each one, if many are
+	joinNext     = 100 * time.Millisecond // until the next peer is tried beside one that takes long
+	// joinLeast peers are joined though they are members by then: the first may tell this node that it was declared dead,
+	// the others hear the refutation.
+	joinLeast = 3
+)
+
+func (m *Members) SetPeers(peers map[string]netip.Addr) {
+	named := make(map[netip.Addr][]string, len(peers))
+	for name, addr := range peers {
+		named[addr] = append(named[addr], name)
+	}
+	m.mu.Lock()
+	before, joined := m.peers, m.joined
+	m.peers, m.named, m.owed = maps.Clone(peers), named, m.owed || joined
+	m.mu.Unlock()
+	if before == nil {
+		go m.tryPeers()
+		return
+	}
+	for name, addr := range m.missing() {
+		if before[name] != addr {
+			go m.welcome(name, addr)
+		}
+	}
+	if joined {
+		m.tell(false)
+	}
+}
+
+// welcome tries a new peer. If its agent does not run yet, that will try this node.
+func (m *Members) welcome(name string, addr netip.Addr) {
+	m.mu.Lock()
+	turn := m.turn()
+	m.mu.Unlock()
+	m.meetSoon(name)
+	if turn {
+		m.joinPeer(addr)
+	}
+}
+
+// tryPeers joins the peers, and tells who is alive.
+func (m *Members) tryPeers() {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for end := time.Now().Add(joinPatience); time.Now().Before(end) && !m.join(); {
+			// Sleep and try again: a peer whose agent starts at the same time refuses until it listens, and cannot say
+			// when.
+			time.Sleep(max(joinRetry, time.Duration(len(m.missing()))*joinRetryGap))
+		}
+	}()
+	select {
+	case <-done:
+	case <-time.After(joinPatience):
+		m.meetMissing() // peers that are off may have kept join from getting to the strangers
+	case <-m.stop:
+		return
+	}
+	m.awaitAbsent()
+	m.mu.Lock()
+	m.joined, m.owed = true, true
+	m.mu.Unlock()
+	m.tell(false)
+}
+
+func (m *Members) rejoin() {
+	every := m.cfg.Rejoin
+	if every <= 0 {
+		every = time.Minute
+	}
+	t := time.NewTicker(every)
+	defer t.Stop()
+	for {
+		select {
+		case <-t.C:
+			m.join()
+		case <-m.stop:
+			return
+		}
+	}
+}
+
+// join tries the peers that are not members; it returns whether all are members or strangers now. That a peer answered
+// is not enough: one that has just begun to listen does not yet count itself as a member.
+func (m *Members) join() bool {
+	missing := m.missing()
+	if len(missing) == 0 {
+		return true
+	}
+	names := slices.Collect(maps.Keys(missing))
+	rand.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
+	var answered atomic.Int32
+	ended, running := make(chan struct{}, len(names)), 0
+	for _, name := range names {
+		if m.stopped() || answered.Load() >= joinLeast && m.isMember(name) {
+			continue
+		}
+		running++
+		go func() {
+			if m.joinPeer(missing[name]) {
+				answered.Add(1)
+			}
+			ended <- struct{}{}
+		}()
+		select {
+		case <-ended:
+			running--
+		case <-time.After(joinNext):
+		}
+	}
+	for range running {
+		<-ended
+	}
+	return m.meetMissing()
+}
+
+// joinPeer reports whether the agent at an address could be joined.
+func (m *Members) joinPeer(addr netip.Addr) bool {
+	_, err := m.list.Join([]string{m.portOf(addr)})
+	if err != nil {
+		m.log.V(2).Info("A member could not be joined", "address", addr, "err", err)
+	}
+	return err == nil
+}
+
+func (m *Members) isMember(name string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.members[name]
+}
+
+// missing returns the peers that are not members.
+func (m *Members) missing() map[string]netip.Addr {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	missing := map[string]netip.Addr{}
+	for name, addr := range m.peers {
+		if !m.members[name] {
+			missing[name] = addr
+		}
+	}
+	return missing
+}

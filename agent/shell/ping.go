@@ -1,0 +1,73 @@
+package shell
+
+import (
+	"net"
+	"net/netip"
+	"time"
+
+	"golang.org/x/net/icmp"
+	"golang.org/x/net/ipv4"
+	"golang.org/x/net/ipv6"
+)
+
+const (
+	pingEvery  = 10 * time.Millisecond // until there is an answer
+	pingWithin = 200 * time.Millisecond
+	// pingID is that of all echo requests: conntrack has an entry for each id between two nodes.
+	pingID = DefaultGossipPort
+)
+
+// Ping reports whether a node answers an echo request within 200 ms. It needs the right to open raw sockets.
+func Ping(to netip.Addr) bool {
+	network, proto, request, reply := "ip4:icmp", 1, icmp.Type(ipv4.ICMPTypeEcho), icmp.Type(ipv4.ICMPTypeEchoReply)
+	if to.Is6() {
+		network, proto, request, reply = "ip6:ipv6-icmp", 58, ipv6.ICMPTypeEchoRequest, ipv6.ICMPTypeEchoReply
+	}
+	message, err := (&icmp.Message{Type: request, Body: &icmp.Echo{ID: pingID}}).Marshal(nil)
+	if err != nil {
+		return false
+	}
+	// The socket is connected, or it would get a copy of the replies to all other pings.
+	var c *net.IPConn
+	defer func() {
+		if c != nil {
+			_ = c.Close()
+		}
+	}()
+	b := make([]byte, 1500)
+	return answers(func() bool {
+		var err error
+		next := time.Now().Add(pingEvery)
+		if c == nil {
+			c, err = net.DialIP(network, nil, &net.IPAddr{IP: to.AsSlice()})
+		}
+		if err == nil {
+			_, err = c.Write(message)
+		}
+		if err == nil {
+			err = c.SetReadDeadline(time.Now().Add(pingEvery))
+		}
+		for err == nil {
+			var n int
+			n, _, err = c.ReadFrom(b)
+			if got, bad := icmp.ParseMessage(proto, b[:n]); bad == nil && got.Type == reply {
+				if echo, ok := got.Body.(*icmp.Echo); ok && echo.ID == pingID {
+					return true
+				}
+			}
+		}
+		// Sleep if the error came at once: there is no route yet, or the link is down, and that may change.
+		time.Sleep(time.Until(next))
+		return false
+	})
+}
+
+// answers pings until there is an answer, or until all pings were in vain.
+func answers(ping func() bool) bool {
+	for range int(pingWithin / pingEvery) { // not by the clock: this process may have been paused
+		if ping() {
+			return true
+		}
+	}
+	return false
+}
