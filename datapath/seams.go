@@ -97,6 +97,10 @@ type AddressEvent struct {
 	Present bool
 }
 
+// LocalRoutesEvent says which destinations the node takes for its own though no link has such an address: those of the
+// routes of type local that somebody put into the table local.
+type LocalRoutesEvent struct{ Dsts []netip.Prefix }
+
 // LinkEvent says that a link appeared, changed state or went.
 type LinkEvent struct {
 	Name    string

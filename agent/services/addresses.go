@@ -73,7 +73,8 @@ func (s *Services) external(ip netip.Addr) external {
 	nodes := s.env.NodesAt(ip)
 	return external{
 		Addr: ip, shared: len(nodes) > 0,
-		perPort: len(s.env.Addresses[ip]) > 0 || s.held[ip] || slices.Contains(nodes, s.env.Cfg.NodeName),
+		perPort: len(s.env.Addresses[ip]) > 0 || s.held[ip] || slices.Contains(nodes, s.env.Cfg.NodeName) ||
+			slices.ContainsFunc(s.localRoutes, func(p netip.Prefix) bool { return p.Contains(ip) }),
 	}
 }
 

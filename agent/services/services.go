@@ -25,6 +25,9 @@ import (
 
 // Services is the concern.
 type Services struct {
+	// localRoutes make addresses the node's own: that is how Google Cloud gives it those of load balancers.
+	localRoutes []netip.Prefix
+
 	env *tables.Env
 	// units are the units that a Service was last given, so that those it no longer has are rendered
 	// once more, to nothing.
@@ -138,6 +141,9 @@ func (s *Services) Handle(ev any, old runtime.Object) {
 		}
 	case holding.Wanted:
 		s.wanted(e)
+	case datapath.LocalRoutesEvent:
+		s.withAddressIn(slices.Concat(s.localRoutes, e.Dsts))
+		s.localRoutes = e.Dsts
 	case datapath.AddressEvent:
 		s.withAddress(e.Addr)
 	case datapath.LinkEvent:

@@ -49,7 +49,15 @@ func (h *Host) watchGone() error {
 		routes.Close()
 		filter.Close()
 	}()
-	go h.hear(routes, h.goneByRoute)
+	if err := h.tellLocalRoutes(); err != nil {
+		return err
+	}
+	go h.hear(routes, func(m syscall.NetlinkMessage) (datapath.Key, bool) {
+		if isLocalRoute(m) {
+			h.localRoutesChanged()
+		}
+		return h.goneByRoute(m)
+	})
 	touched := false
 	go h.hear(filter, func(m syscall.NetlinkMessage) (datapath.Key, bool) { return h.goneByFilter(m, &touched) })
 	return nil
@@ -68,6 +76,7 @@ func (h *Host) hear(s *nl.NetlinkSocket, gone func(syscall.NetlinkMessage) (data
 			return
 		case errors.Is(err, unix.ENOBUFS):
 			h.postGone(datapath.Key{})
+			h.localRoutesChanged()
 		case err != nil:
 			select {
 			case <-h.quit:

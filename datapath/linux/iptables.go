@@ -26,18 +26,26 @@ func tool(f host.Family) string {
 type liveRule struct {
 	text string
 	spec *host.RuleSpec
+	// handle is set in a chain that iptables cannot read: it cannot delete the rule by its text, either.
+	handle uint64
 }
 
 // liveTable holds the chains of a table and their rules.
 type liveTable map[string][]liveRule
 
-// save reads all tables of a family, or the one that the arguments name.
-func save(f host.Family, args ...string) (map[string]liveTable, error) {
-	text, err := command("", tool(f)+"-save", args...)
+// save reads all tables of a family with a program, or the one that the arguments name.
+func save(f host.Family, program string, args ...string) (map[string]liveTable, error) {
+	text, handles, err := saveText(f, program, args...)
 	if err != nil {
 		return nil, err
 	}
-	return readTables(f, text), nil
+	tables := readTables(f, text)
+	for at, list := range handles {
+		for i, handle := range list {
+			tables[at.table][at.chain][i].handle = handle
+		}
+	}
+	return tables, nil
 }
 
 // readTables reads what iptables-save prints. A kube-proxy may have a hundred thousand rules: those are not taken
@@ -73,27 +81,40 @@ func readTables(f host.Family, text string) map[string]liveTable {
 func dumpTables(map[int]string) ([]datapath.Object, error) {
 	var out []datapath.Object
 	for _, f := range families() {
-		tables, err := save(f)
+		tables, err := save(f, tool(f))
 		if err != nil {
 			return nil, err
 		}
 		for _, name := range host.Tables {
-			t := tables[name]
-			for _, chain := range slices.Sorted(maps.Keys(t)) {
-				if strings.HasPrefix(chain, host.SetPrefix) {
-					out = append(out, host.IPTables{Family: f, Table: name, Chain: chain})
-				}
-				specs := make([]*host.RuleSpec, len(t[chain]))
-				for i, r := range t[chain] {
-					specs[i] = r.spec
-				}
-				for _, o := range host.DumpChain(name, chain, specs) {
-					out = append(out, o)
-				}
+			objects := tables[name].objects(f, name)
+			legacy, err := legacyTable(f, name)
+			if err != nil {
+				return nil, err
+			}
+			if legacy != nil {
+				objects = inBoth(objects, legacy.objects(f, name))
+			}
+			for _, o := range objects {
+				out = append(out, o)
 			}
 		}
 	}
 	return out, nil
+}
+
+// objects returns our chains and rules.
+func (t liveTable) objects(f host.Family, table string) (out []host.IPTables) {
+	for _, chain := range slices.Sorted(maps.Keys(t)) {
+		if strings.HasPrefix(chain, host.SetPrefix) {
+			out = append(out, host.IPTables{Family: f, Table: table, Chain: chain})
+		}
+		specs := make([]*host.RuleSpec, len(t[chain]))
+		for i, r := range t[chain] {
+			specs[i] = r.spec
+		}
+		out = append(out, host.DumpChain(table, chain, specs)...)
+	}
+	return out
 }
 
 // tableBatch is the ops on one table.
@@ -147,17 +168,44 @@ func turn(op datapath.Op) int {
 	return 1
 }
 
-// restore makes one transaction of the given ops. What can be told to be wrong without the kernel is
-// written to errs and left out.
+// restore applies the given ops, also to the table of iptables-legacy if that has a say.
 func (b *tableBatch) restore(ops []datapath.Op, errs []error, list []int) error {
-	tables, err := save(b.family, "-t", b.table)
+	tables, err := save(b.family, tool(b.family), "-t", b.table)
 	if err != nil {
 		return err
 	}
-	live := tables[b.table]
-	if live == nil {
-		live = liveTable{}
+	if err := b.write(tool(b.family), tables[b.table], ops, errs, list); err != nil {
+		return err
 	}
+	legacy, err := legacyTable(b.family, b.table)
+	if legacy == nil {
+		return err
+	}
+	// It may have come into use after our chains were made.
+	var done []datapath.Op
+	for _, o := range tables[b.table].objects(b.family, b.table) {
+		deletes := func(i int) bool { return ops[i].Delete() && ops[i].Key() == o.Key() }
+		if o.Rule == "" && !slices.ContainsFunc(list, deletes) {
+			done = append(done, datapath.Op{New: o})
+		}
+	}
+	for _, i := range list {
+		if errs[i] == nil {
+			done = append(done, ops[i])
+		}
+	}
+	all := make([]int, len(done))
+	for i := range all {
+		all[i] = i
+	}
+	wrong := make([]error, len(done))
+	err = b.write(legacyTool(b.family), legacy, done, wrong, all)
+	return errors.Join(err, errors.Join(wrong...))
+}
+
+// write makes one transaction of the given ops. What can be told to be wrong without the kernel is
+// written to errs and left out.
+func (b *tableBatch) write(program string, live liveTable, ops []datapath.Op, errs []error, list []int) error {
 	exists := map[string]bool{}
 	for _, c := range host.BuiltinChains(b.table) {
 		exists[c] = true
@@ -212,18 +260,20 @@ func (b *tableBatch) restore(ops []datapath.Op, errs []error, list []int) error 
 			c.add = append(c.add, o)
 		}
 	}
+	var removals [][]byte
 	for _, chain := range slices.Sorted(maps.Keys(changes)) {
 		c := changes[chain]
 		want := host.Arrange(b.table, chain, live[chain], func(r liveRule) *host.RuleSpec { return r.spec }, c.del,
 			c.add,
-			func(o host.IPTables) liveRule { return liveRule{o.Spec().String(), o.Spec()} })
-		lines = append(lines, rewrite(b.table, chain, live[chain], want)...)
+			func(o host.IPTables) liveRule { return liveRule{text: o.Spec().String(), spec: o.Spec()} })
+		more, handles := rewrite(b.table, chain, live[chain], want)
+		lines = append(lines, more...)
+		for _, handle := range handles {
+			removals = append(removals, deleteByHandle(b.family, chainOf{b.table, chain}, handle))
+		}
 	}
 	for _, c := range gone {
 		add("-X %s", c)
-	}
-	if len(lines) == 0 && len(chains) == 0 {
-		return nil
 	}
 	var text strings.Builder
 	text.WriteString("*" + b.table + "\n")
@@ -234,14 +284,21 @@ func (b *tableBatch) restore(ops []datapath.Op, errs []error, list []int) error 
 		text.WriteString(l + "\n")
 	}
 	text.WriteString("COMMIT\n")
-	_, err = command(text.String(), tool(b.family)+"-restore", "--noflush", "--wait")
-	return err
+	if len(lines) > 0 || len(chains) > 0 {
+		if _, err := command(text.String(), program+"-restore", "--noflush", "--wait"); err != nil {
+			return err
+		}
+	}
+	if len(removals) == 0 {
+		return nil
+	}
+	return nftCommit(removals...) // last: a jump that moves is never missing
 }
 
 // rewrite returns the lines that take a chain from one list of rules to another, of which ours come first and the
 // rest is old's. Others write to the chain, too, between our reading and our writing: what goes is named by its text,
-// so that it is never somebody else's, and indexes only say where ours are put.
-func rewrite(table, chain string, old, want []liveRule) []string {
+// so that it is never somebody else's, and indexes only say where ours are put. Rules with a handle go by that.
+func rewrite(table, chain string, old, want []liveRule) (lines []string, handles []uint64) {
 	// What stays must keep its order: rules that would have to pass others go and come again. Of two with one text
 	// the text cannot say which: both go.
 	gone := map[string]bool{}
@@ -261,13 +318,15 @@ func rewrite(table, chain string, old, want []liveRule) []string {
 		}
 		next += at + 1
 	}
-	var lines []string
 	var stay []liveRule
 	for _, r := range old {
-		if gone[r.text] {
-			lines = append(lines, fmt.Sprintf("-D %s %s", chain, r.text))
-		} else {
+		switch {
+		case !gone[r.text]:
 			stay = append(stay, r)
+		case r.handle != 0:
+			handles = append(handles, r.handle)
+		default:
+			lines = append(lines, fmt.Sprintf("-D %s %s", chain, r.text))
 		}
 	}
 	for i, r := range want {
@@ -277,7 +336,7 @@ func rewrite(table, chain string, old, want []liveRule) []string {
 		}
 		lines = append(lines, fmt.Sprintf("-I %s %d %s", chain, i+1, r.text))
 	}
-	return lines
+	return lines, handles
 }
 
 func ours(table, chain string, r liveRule) bool {

@@ -15,7 +15,15 @@ func (h *Host) dumpLeftovers(names map[int]string) ([]datapath.Object, error) {
 	if h.tidy {
 		return nil, nil
 	}
-	list, err := host.Leftovers(slices.Sorted(maps.Values(names)), families(), shell)
+	list, err := host.Leftovers(slices.Sorted(maps.Values(names)), families(), func(line string) (string, error) {
+		for _, f := range families() {
+			if line == tool(f)+"-save" {
+				text, _, err := saveText(f, tool(f))
+				return text, err
+			}
+		}
+		return shell(line)
+	})
 	if err != nil {
 		return nil, err
 	}

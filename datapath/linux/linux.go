@@ -43,6 +43,8 @@ type Config struct {
 	// Address and Link hear of changes, by Post; nil: nobody does.
 	Address func(datapath.AddressEvent)
 	Link    func(datapath.LinkEvent)
+	// LocalRoutes hears, by Post, of the local routes at the start and after each change; nil: nobody does.
+	LocalRoutes func(datapath.LocalRoutesEvent)
 	// Gone hears, by Post, of other objects that went, whoever removed them; nil: nobody does.
 	Gone func(datapath.GoneEvent)
 	// Foreign hears, from the worker, of ipsets and members that have a name of ours and are not what we make: they are
@@ -66,6 +68,7 @@ type Host struct {
 	ended   chan struct{}
 	// restored is until when iptables-restore ran last for us, or may run, as sinceStart.
 	restored atomic.Int64
+	localDue atomic.Bool // the worker is to read the local routes
 
 	mu      sync.Mutex
 	wake    *sync.Cond
@@ -96,7 +99,7 @@ func Open(cfg Config) (*Host, error) {
 		_ = ns.Close()
 		return nil, err
 	}
-	if err := errors.Join(h.watch(nil), h.watchGone()); err != nil {
+	if err := errors.Join(uninterrupted(func() error { return h.watch(nil) }), h.watchGone()); err != nil {
 		h.Close()
 		return nil, err
 	}

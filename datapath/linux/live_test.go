@@ -514,7 +514,7 @@ func TestLinkIsOursFromTheFirstMoment(t *testing.T) {
 }
 
 // Addresses come and go all the time. Linux then interrupts lists that are longer than one message, which is no reason
-// to refuse anything.
+// to refuse anything, or not to start.
 func TestReadWhileAddressesComeAndGo(t *testing.T) {
 	n := start(t)
 	var many strings.Builder
@@ -545,6 +545,12 @@ func TestReadWhileAddressesComeAndGo(t *testing.T) {
 		}
 	}()
 	for range 40 {
+		h, err := linux.Open(linux.Config{Netns: n.name, StateFile: n.state + ".second", Post: func(func()) {}})
+		if err != nil {
+			t.Error(err)
+			break
+		}
+		h.Close()
 		n.dump()
 		n.must(put(host.Address{Prefix: netip.MustParsePrefix("172.18.0.50/32"), Link: "eth0", Proto: 116}))
 	}

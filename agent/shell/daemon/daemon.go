@@ -200,7 +200,12 @@ func (n *node) open(ctx context.Context, uplink string) (err error) {
 	if err := n.openSwitch(ctx, uplink); err != nil {
 		return err
 	}
-	return n.openKernel()
+	// The kernel's lists may have gaps for as long as links come and go, as when many Pods start.
+	for {
+		if err := n.openKernel(); !errors.Is(err, netlink.ErrDumpInterrupted) || !wait(ctx) {
+			return err
+		}
+	}
 }
 
 func (n *node) openSwitch(ctx context.Context, uplink string) (err error) {
@@ -216,7 +221,7 @@ func (n *node) openKernel() (err error) {
 	n.kernel, err = linux.Open(linux.Config{
 		Netns: n.o.Netns, StateFile: filepath.Join(n.o.StateDir, "state.json"), Post: n.q.Post,
 		Address: func(e datapath.AddressEvent) { n.handle(e) }, Link: func(e datapath.LinkEvent) { n.handle(e) },
-		Gone: func(e datapath.GoneEvent) { n.handle(e) },
+		Gone: func(e datapath.GoneEvent) { n.handle(e) }, LocalRoutes: func(e datapath.LocalRoutesEvent) { n.handle(e) },
 		Foreign: func(what string) {
 			n.o.Log.Info("An ipset has a name of ours and is not ours: it is left alone", "ipset", what)
 		},

@@ -1,0 +1,67 @@
+//go:build linux
+
+package linux
+
+import (
+	"fmt"
+	"syscall"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"towtank/datapath"
+)
+
+// isLocalRoute reports whether a message is about a route of datapath.LocalRoutesEvent.
+func isLocalRoute(m syscall.NetlinkMessage) bool {
+	const table, protocol, kind = 4, 5, 7 // in struct rtmsg
+	return (m.Header.Type == unix.RTM_NEWROUTE || m.Header.Type == unix.RTM_DELROUTE) && len(m.Data) >= rtnlHeader &&
+		m.Data[table] == unix.RT_TABLE_LOCAL && m.Data[kind] == unix.RTN_LOCAL && m.Data[protocol] != unix.RTPROT_KERNEL
+}
+
+// localRoutesChanged has the worker read them again, until that works.
+func (h *Host) localRoutesChanged() {
+	if h.localDue.Swap(true) {
+		return
+	}
+	h.do(func() {
+		h.localDue.Store(false)
+		if h.tellLocalRoutes() != nil {
+			time.AfterFunc(time.Second, h.localRoutesChanged)
+		}
+	})
+}
+
+func (h *Host) tellLocalRoutes() error {
+	if h.cfg.LocalRoutes == nil {
+		return nil
+	}
+	ns, err := h.namespace()
+	if err != nil {
+		return err
+	}
+	defer ns.Close()
+	kernel, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)
+	if err != nil {
+		return fmt.Errorf("list local routes: %w", err)
+	}
+	defer kernel.Close()
+	var list []netlink.Route
+	err = uninterrupted(func() (err error) {
+		list, err = kernel.RouteListFiltered(netlink.FAMILY_ALL,
+			&netlink.Route{Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_LOCAL}, netlink.RT_FILTER_TABLE|netlink.RT_FILTER_TYPE)
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("list local routes: %w", err)
+	}
+	var e datapath.LocalRoutesEvent
+	for _, r := range list {
+		if r.Protocol != unix.RTPROT_KERNEL && r.Dst != nil {
+			e.Dsts = append(e.Dsts, prefixOf(r.Dst))
+		}
+	}
+	h.cfg.Post(func() { h.cfg.LocalRoutes(e) })
+	return nil
+}

@@ -1,0 +1,172 @@
+//go:build linux
+
+package linux
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
+
+	"towtank/datapath/host"
+)
+
+// Of a table with one native nftables rule, iptables-save prints a comment and nothing else. Such a table is read chain
+// by chain. Of a built-in chain that has such a rule itself, the kernel tells which rules are our jumps.
+
+var incompatible = regexp.MustCompile("(?m)^# Table `(\\w+)' is incompatible")
+
+// chainOf names a chain of a table.
+type chainOf struct{ table, chain string }
+
+// saveText returns what the -save of a program prints, and the tables that it leaves out, as far as they concern us.
+// handles are those of all rules of the chains that the program cannot read.
+func saveText(f host.Family, program string, args ...string) (text string, handles map[chainOf][]uint64, err error) {
+	if text, err = command("", program+"-save", args...); err != nil {
+		return "", nil, err
+	}
+	handles = map[chainOf][]uint64{}
+	for _, m := range incompatible.FindAllStringSubmatch(text, -1) {
+		if !slices.Contains(host.Tables, m[1]) {
+			continue
+		}
+		more, err := saveChains(f, program, m[1], handles)
+		if err != nil {
+			return "", nil, fmt.Errorf("table %s of %s has native nftables rules: %w", m[1], program, err)
+		}
+		text += more
+	}
+	return text, handles, nil
+}
+
+// saveChains returns the built-in chains of a table, ours and Antrea's, as iptables-save would print them.
+func saveChains(f host.Family, program, table string, handles map[chainOf][]uint64) (string, error) {
+	chains, err := nftList(f, unix.NFT_MSG_GETCHAIN)
+	if err != nil {
+		return "", err
+	}
+	var names, rules strings.Builder
+	for _, c := range chains {
+		at := chainOf{nftText(c[unix.NFTA_CHAIN_TABLE]), nftText(c[unix.NFTA_CHAIN_NAME])}
+		builtin := slices.Contains(host.BuiltinChains(table), at.chain)
+		if at.table != table ||
+			!builtin && !strings.HasPrefix(at.chain, host.SetPrefix) && !strings.HasPrefix(at.chain, host.AntreaPrefix) {
+			continue
+		}
+		text, err := command("", program, "-t", table, "-S", at.chain)
+		if err != nil && builtin {
+			text, handles[at], err = saveJumps(f, at)
+		}
+		if err != nil {
+			return "", err
+		}
+		names.WriteString(":" + at.chain + " - [0:0]\n")
+		rules.WriteString(text)
+	}
+	return "*" + table + "\n" + names.String() + rules.String() + "COMMIT\n", nil
+}
+
+// saveJumps returns a line and a handle for each rule of a chain. Rules of others are only named.
+func saveJumps(f host.Family, at chainOf) (text string, handles []uint64, err error) {
+	rules, err := nftList(f, unix.NFT_MSG_GETRULE, at.attributes()...)
+	if err != nil {
+		return "", nil, err
+	}
+	for _, r := range rules {
+		if len(r[unix.NFTA_RULE_HANDLE]) != 8 {
+			return "", nil, fmt.Errorf("chain %s: a rule has no handle", at.chain)
+		}
+		handle := binary.BigEndian.Uint64(r[unix.NFTA_RULE_HANDLE])
+		comment, to, more := readJump(r[unix.NFTA_RULE_EXPRESSIONS])
+		rule := fmt.Sprint("handle ", handle)
+		if _, ours := host.PriorityOf(comment); ours {
+			if more || to == "" {
+				return "", nil, fmt.Errorf("chain %s: the rule with handle %d cannot be read", at.chain, handle)
+			}
+			rule = "-m comment --comment " + comment + " -j " + to
+		}
+		text, handles = text+"-A "+at.chain+" "+rule+"\n", append(handles, handle)
+	}
+	return text, handles, nil
+}
+
+// readJump returns the comment of a rule, the chain that it jumps to, and whether there is more to it.
+func readJump(expressions []byte) (comment, to string, more bool) {
+	inside := func(b []byte, path ...uint16) []byte {
+		for _, attr := range path {
+			all, _ := attributes(b) // what cannot be read is not there
+			b = all[attr]
+		}
+		return b
+	}
+	list, err := nl.ParseRouteAttr(expressions)
+	for _, e := range list {
+		name, data := nftText(inside(e.Value, unix.NFTA_EXPR_NAME)), inside(e.Value, unix.NFTA_EXPR_DATA)
+		switch {
+		case name == "counter":
+		case name == "match" && nftText(inside(data, unix.NFTA_MATCH_NAME)) == "comment":
+			comment = nftText(inside(data, unix.NFTA_MATCH_INFO))
+		case name == "immediate":
+			to = nftText(inside(data, unix.NFTA_IMMEDIATE_DATA, unix.NFTA_DATA_VERDICT, unix.NFTA_VERDICT_CHAIN))
+		default:
+			more = true
+		}
+	}
+	return comment, to, more || err != nil
+}
+
+// deleteByHandle is the message that deletes a rule.
+func deleteByHandle(f host.Family, at chainOf, handle uint64) []byte {
+	m := nftMessage(unix.NFT_MSG_DELRULE,
+		append(at.attributes(), nl.NewRtAttr(unix.NFTA_RULE_HANDLE, binary.BigEndian.AppendUint64(nil, handle)))...)
+	m[unix.SizeofNlMsghdr] = nftFamily(f)
+	return m
+}
+
+// attributes name the chain in a message about rules.
+func (at chainOf) attributes() []*nl.RtAttr {
+	return []*nl.RtAttr{nl.NewRtAttr(unix.NFTA_RULE_TABLE, nl.ZeroTerminated(at.table)),
+		nl.NewRtAttr(unix.NFTA_RULE_CHAIN, nl.ZeroTerminated(at.chain))}
+}
+
+// nftList returns the attributes of each chain or rule of a family.
+func nftList(f host.Family, what int, narrow ...*nl.RtAttr) (list []map[uint16][]byte, err error) {
+	var messages [][]byte
+	err = uninterrupted(func() (err error) {
+		req := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_NFTABLES<<8|what, unix.NLM_F_DUMP)
+		req.AddData(&nl.Nfgenmsg{NfgenFamily: nftFamily(f), Version: unix.NFNETLINK_V0})
+		for _, a := range narrow {
+			req.AddData(a)
+		}
+		messages, err = req.Execute(unix.NETLINK_NETFILTER, 0)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	for _, m := range messages {
+		all, err := attributes(m[nl.SizeofNfgenmsg:])
+		if err != nil {
+			return nil, err
+		}
+		list = append(list, all)
+	}
+	return list, nil
+}
+
+func nftFamily(f host.Family) uint8 {
+	if f == host.V6 {
+		return unix.NFPROTO_IPV6
+	}
+	return unix.NFPROTO_IPV4
+}
+
+func nftText(b []byte) string {
+	b, _, _ = bytes.Cut(b, []byte{0})
+	return string(b)
+}
