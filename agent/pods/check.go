@@ -6,16 +6,26 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"towtank/agent/boundary"
 	"towtank/agent/tables"
 	"towtank/datapath"
 )
 
+// limitedConnectivity is the error of STATUS that says that running containers suffer, too (CNI 1.1.0, "STATUS"). It is
+// the only one that the plugin passes on while the node has Pods. switchPatience outlasts a restart of Open vSwitch.
+const (
+	limitedConnectivity = 51
+	switchPatience      = 10 * time.Second
+)
+
 // status answers STATUS: success means that an ADD would be worked on. That no address is left is the ADD's to say: of
 // a node whose STATUS fails Kubernetes thinks that it has no network, and evicts the Pods that have the addresses.
 func (p *Pods) status(req *boundary.CNIRequest) {
 	switch {
+	case p.noSwitch && len(p.env.Sandboxes) > 0 && p.env.Clock.Now().Sub(p.noSwitchSince) >= switchPatience:
+		req.Reply(failed(limitedConnectivity, "Open vSwitch has not answered for %s", switchPatience))
 	case p.noSwitch:
 		req.Reply(failed(boundary.CNIPluginNotAvailable, "Open vSwitch does not answer"))
 	case !p.networkReady():

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -51,6 +52,8 @@ const (
 // Pods is the concern.
 type Pods struct {
 	env *tables.Env
+	// noSwitchSince is when noSwitch was set.
+	noSwitchSince time.Time
 	// calls are the CNI calls of an attachment, in order; only the first one runs.
 	calls map[boundary.Attachment][]*call
 	// leaving are sandboxes that were taken out and still have objects.
@@ -235,6 +238,9 @@ func (p *Pods) Handle(ev any, _ runtime.Object) {
 			p.all()
 		}
 	case datapath.DisconnectEvent:
+		if !p.noSwitch {
+			p.noSwitchSince = p.env.Clock.Now()
+		}
 		p.noSwitch = !e.Connected
 	case boundary.SyncedEvent:
 		p.all()

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/containernetworking/cni/pkg/invoke"
@@ -35,10 +36,9 @@ type podArgs struct {
 // callTimeout is how long an answer is waited for; the agent answers an ADD within 30 s.
 const callTimeout = 60 * time.Second
 
-// statusPatience is how long a STATUS goes on asking an agent that is not there, or not ready. Kubelet asks every 5 s,
-// and makes the node NotReady when one STATUS fails: an agent that is replaced is back before this ends. Without an
-// answer kubelet waits for 30 s.
-const statusPatience = 10 * time.Second
+// statusPatience is how long a STATUS waits for an agent that listens, and does not answer or is not ready. The
+// runtime's own status waits for it, and kubeadm gives that 2 s.
+const statusPatience = time.Second
 
 // addPatience is how long an ADD waits for an agent that does not listen: after a boot kubelet makes Pods before the
 // agent is there, and those that failed again only 10 s later.
@@ -94,7 +94,13 @@ func send(c *netconf.Config, call *cnicall.Request, conf []byte) (made *boundary
 	agent := func(verb boundary.CNIVerb, g *boundary.Given, done func(boundary.CNIReply)) {
 		one := *call
 		one.Command, one.Given = string(verb), g
-		done(patiently(verb, func() *cnicall.Answer { return ask(c.Socket, one) }).Reply())
+		done(patiently(verb, func() *cnicall.Answer {
+			a := ask(c.Socket, one)
+			if verb == boundary.CNIStatus && notThere(a) && hasPods() {
+				return &cnicall.Answer{}
+			}
+			return a
+		}).Reply())
 	}
 	var ipam netconf.IPAM
 	if c.Delegates() {
@@ -121,7 +127,7 @@ func patiently(verb boundary.CNIVerb, ask func() *cnicall.Answer) *cnicall.Answe
 	began := time.Now()
 	a := ask()
 	for a.Unheard && verb == boundary.CNIAdd && time.Since(began) < addPatience ||
-		notThere(a) && verb == boundary.CNIStatus && time.Since(began) < statusPatience {
+		notThere(a) && !a.Unheard && verb == boundary.CNIStatus && time.Since(began) < statusPatience {
 		time.Sleep(retryAfter)
 		a = ask()
 	}
@@ -129,7 +135,11 @@ func patiently(verb boundary.CNIVerb, ask func() *cnicall.Answer) *cnicall.Answe
 }
 
 func ask(socket string, r cnicall.Request) *cnicall.Answer {
-	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
+	limit := callTimeout
+	if r.Command == string(boundary.CNIStatus) {
+		limit = statusPatience
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	return cnicall.Send(ctx, socket, r)
 }
@@ -138,6 +148,19 @@ func ask(socket string, r cnicall.Request) *cnicall.Answer {
 func notThere(a *cnicall.Answer) bool {
 	return a.Code == boundary.CNITryAgainLater || a.Code == boundary.CNIPluginNotAvailable
 }
+
+// hasPods reports whether an agent has wired Pods on this node. They need no agent for their traffic, and a STATUS that
+// fails would make the node NotReady: they would leave their Services at once, and be evicted.
+func hasPods() bool {
+	links, _ := netlink.LinkList() // of a list that was interrupted, what there is will do
+	return slices.ContainsFunc(links, func(l netlink.Link) bool {
+		owner, ours := strings.CutPrefix(l.Attrs().Alias, linkAlias)
+		return ours && strings.Contains(owner, "/")
+	})
+}
+
+// linkAlias begins the alias of the agent's links (host.AliasPrefix); that of a Pod goes on with CONTAINER/INTERFACE.
+const linkAlias = "towtank:"
 
 // delegate runs an IPAM plugin, as CNI says: found by CNI_PATH, with the configuration and the environment of the call.
 func delegate(verb boundary.CNIVerb, plugin string, conf []byte) (*current.Result, error) {

@@ -157,9 +157,9 @@ echo '{"cniVersion": "1.0.0", "ips": [{"address": "10.50.0.7/24", "gateway": "10
 	}
 }
 
-// While the agent is replaced, or not there yet after a boot, an ADD and a STATUS wait for it: kubelet tries a failed
-// Pod again only 10 s later, and makes a node NotReady as soon as one STATUS fails. A DEL is not kept waiting, and what
-// the agent refuses for another reason is said at once.
+// While the agent is replaced, or not there yet after a boot, an ADD waits for it: kubelet tries a failed Pod again only
+// 10 s later. A STATUS holds up the runtime's own, and waits only a moment for an agent that starts. A DEL is not kept
+// waiting, and what the agent refuses for another reason is said at once.
 func TestCallsWaitForAgent(t *testing.T) {
 	away := cnicall.Answer{Code: boundary.CNITryAgainLater, Unheard: true}
 	starting := cnicall.Answer{Code: boundary.CNIPluginNotAvailable}
@@ -172,9 +172,10 @@ func TestCallsWaitForAgent(t *testing.T) {
 		{boundary.CNIDel, []cnicall.Answer{away}, 0},
 		{boundary.CNIAdd, []cnicall.Answer{away, away, refused}, 2 * retryAfter},
 		{boundary.CNIAdd, []cnicall.Answer{away}, addPatience},
-		{boundary.CNIStatus, []cnicall.Answer{away, starting, {}}, 2 * retryAfter},
+		{boundary.CNIStatus, []cnicall.Answer{starting, starting, {}}, 2 * retryAfter},
 		{boundary.CNIStatus, []cnicall.Answer{refused}, 0},
-		{boundary.CNIStatus, []cnicall.Answer{away}, statusPatience},
+		{boundary.CNIStatus, []cnicall.Answer{away}, 0},
+		{boundary.CNIStatus, []cnicall.Answer{starting}, time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			began, asked := time.Now(), 0

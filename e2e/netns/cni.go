@@ -171,6 +171,9 @@ func (k *containers) plugin(m *machine, conf map[string]any, env ...string) ([]b
 		if conf["prevResult"] != nil && env[0] == "CNI_COMMAND="+string(boundary.CNIAdd) {
 			run = m.netns().Do // it looks for the device that the plugin before it made
 		}
+		if env[0] == "CNI_COMMAND="+string(boundary.CNIStatus) {
+			run = m.netns().Do // it looks for the links of Pods
+		}
 	}
 	if conf["name"] == nil {
 		conf["name"] = "towtank"
