@@ -504,6 +504,7 @@ func (l *Loop) loaded(sw, h, all []datapath.Object) {
 
 // countAudit counts an audit that found n objects which are not as they were known.
 func (l *Loop) countAudit(n int) {
+	l.unread = nil
 	l.stats.Audits++
 	if n > 0 {
 		l.stats.Repairs += uint64(n)

@@ -595,11 +595,28 @@ func (l *Loop) giveOrphans() (given int) {
 	return given
 }
 
-// Ready reports whether the agent has everything in place that Pods need to start on the node.
+// Ready reports whether the agent has everything in place that Pods need to start on the node, and can read and write
+// all else there.
 func (l *Loop) Ready() bool { return l.Unready() == "" }
 
-// Unready says what the agent waits for before Pods can start, "" if it is ready.
+// Unready says what the agent waits for, or cannot read or write; "" if it is ready.
 func (l *Loop) Unready() string {
+	if why := l.NotServing(); why != "" {
+		return why
+	}
+	if l.unread != nil {
+		return l.unread.Error()
+	}
+	if len(l.quarantined) > 0 {
+		u := slices.Min(slices.Collect(maps.Keys(l.quarantined))) //determinism:ignore the least of them
+		return u + " was refused: " + l.quarantined[u].err.Error()
+	}
+	return ""
+}
+
+// NotServing is Unready for what all Pods and Services of the node need. One unit that is refused is no reason to send
+// the traffic of the others elsewhere.
+func (l *Loop) NotServing() string {
 	switch q := l.quarantined[tables.HostUnit]; {
 	case !l.dumped && l.unread != nil:
 		return l.unread.Error()

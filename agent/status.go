@@ -9,7 +9,7 @@ import (
 // Status says what the loop is busy with: for probes, for operators, and for whoever waits until it has done
 // what it was told.
 type Status struct {
-	// Ready: Pods can start on the node. Else Waiting says what the agent waits for.
+	// Ready: Pods can start on the node, and nothing is refused. Else Waiting says what the agent waits for.
 	Ready   bool   `json:"ready"`
 	Waiting string `json:"waiting,omitempty"`
 	// Idle: every source was heard, and nothing is dirty, pending or in flight.

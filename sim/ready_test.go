@@ -47,3 +47,27 @@ func TestNotReadyWhileRefused(t *testing.T) {
 		t.Errorf("still not ready: %s", why)
 	}
 }
+
+// What no Pod needs is refused, too: the flows to another node. The node serves, and the agent is not ready.
+func TestNotReadyWhileAnythingIsRefused(t *testing.T) {
+	w := newWorld(t, 1)
+	n, err := w.AddNode("n1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.Advance(time.Minute)
+	w.AddFault(n, effects.Fault{Effect: effects.Switch, Count: 1000})
+	if _, err := w.AddNode("n2"); err != nil {
+		t.Fatal(err)
+	}
+	w.Advance(time.Minute)
+	loop := n.agent.loop
+	if why := loop.Unready(); !strings.HasPrefix(why, "node/n2 was refused: ") || loop.NotServing() != "" {
+		t.Errorf("unready: %q, not serving: %q", why, loop.NotServing())
+	}
+	w.ClearFaults(n)
+	w.Advance(5 * time.Minute)
+	if why := loop.Unready(); why != "" {
+		t.Errorf("still not ready: %s", why)
+	}
+}

@@ -86,7 +86,7 @@ func (n *Node) Idle() bool {
 // Heard reports whether the node's agent has heard every source: before that, what is on the node is
 // what an earlier life of it was told.
 func (n *Node) Heard() bool {
-	return n.agent != nil && !n.agent.dead && n.agent.loop != nil && n.agent.loop.Ready()
+	return n.agent != nil && !n.agent.dead && n.agent.loop != nil && n.agent.loop.NotServing() == ""
 }
 
 // AgentRuns reports whether the node's agent runs and is not paused.

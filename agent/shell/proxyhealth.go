@@ -23,17 +23,19 @@ const ProxyHealthAddress = ":10256"
 const removedTaint = "ToBeDeletedByClusterAutoscaler"
 
 // ServeProxyHealth answers GET /healthz on a TCP address in place of kube-proxy, until the context ends: 200 if the node
-// serves Services, else 503. While somebody else listens there, such as a kube-proxy that is still to be removed, it
-// tries again.
+// serves Services, else 503. /livez is the same, but for a node that is about to be removed. While somebody else listens
+// there, such as a kube-proxy that is still to be removed, it tries again.
 func (i *Inspector) ServeProxyHealth(ctx context.Context, address string, retry time.Duration, log klog.Logger) {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, r *http.Request) {
-		why, err := i.notServing(r.Context())
-		if err == nil && why != "" {
-			err = errors.New(why)
-		}
-		probe(w, err)
-	})
+	for path, draining := range map[string]bool{"/healthz": true, "/livez": false} {
+		mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) {
+			why, err := i.notServing(r.Context(), draining)
+			if err == nil && why != "" {
+				err = errors.New(why)
+			}
+			probe(w, err)
+		})
+	}
 	server := httplimit.Server(mux)
 	stop := context.AfterFunc(ctx, func() { _ = server.Close() })
 	defer stop()
@@ -54,10 +56,14 @@ func (i *Inspector) ServeProxyHealth(ctx context.Context, address string, retry 
 }
 
 // notServing says why new connections to Services should go to other nodes, "" if they may come.
-func (i *Inspector) notServing(ctx context.Context) (why string, err error) {
+func (i *Inspector) notServing(ctx context.Context, draining bool) (why string, err error) {
 	err = i.ask(ctx, func() {
 		loop, ok := i.Subject.(*agent.Loop)
-		if why = i.Subject.Unready(); why != "" || !ok {
+		if !ok {
+			why = i.Subject.Unready()
+			return
+		}
+		if why = loop.NotServing(); why != "" || !draining {
 			return
 		}
 		node := loop.Env().ThisNode()

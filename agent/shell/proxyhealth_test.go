@@ -41,11 +41,11 @@ func TestProxyHealth(t *testing.T) {
 	time.Sleep(10 * time.Millisecond) // some tries
 	_ = kubeProxy.Close()
 
-	answers := func(want int) {
+	answers := func(path string, want int) {
 		t.Helper()
 		got := 0
 		for end := time.Now().Add(10 * time.Second); got != want && time.Now().Before(end); time.Sleep(time.Millisecond) {
-			if resp, err := http.Get("http://" + address + "/healthz"); err == nil {
+			if resp, err := http.Get("http://" + address + path); err == nil {
 				got = resp.StatusCode
 				_ = resp.Body.Close()
 			}
@@ -54,9 +54,11 @@ func TestProxyHealth(t *testing.T) {
 			t.Errorf("the port answers %d, want %d", got, want)
 		}
 	}
-	answers(http.StatusServiceUnavailable)
+	answers("/healthz", http.StatusServiceUnavailable)
+	answers("/livez", http.StatusServiceUnavailable)
 	q.Do(ctx, func() { subject.why = "" })
-	answers(http.StatusOK)
+	answers("/healthz", http.StatusOK)
+	answers("/livez", http.StatusOK)
 	cancel()
 	<-ended
 	if l, err := net.Listen("tcp", address); err != nil {
