@@ -110,11 +110,7 @@ func addEndpoint(t *tables.Tables, all []Endpoint, in *discoveryv1.Endpoint, por
 		Ready:    c.Ready == nil || *c.Ready,
 		Node:     deref(in.NodeName),
 	}
-	// serving unset means the same as ready (Kubernetes, EndpointConditions).
-	e.Serving = e.Ready
-	if c.Serving != nil {
-		e.Serving = *c.Serving
-	}
+	e.Serving = c.Serving == nil || *c.Serving // unset means true (Kubernetes, EndpointConditions)
 	e.Terminating = c.Terminating != nil && *c.Terminating
 	e.Local = e.Node == t.Cfg.NodeName
 	e.hints = in.Hints

@@ -22,7 +22,7 @@ func (t *Tables) Balancing(service string, nodes []string) []string {
 			case e.NodeName == nil:
 			case ptr.Deref(c.Ready, true):
 				ready[*e.NodeName] = true
-			case ptr.Deref(c.Serving, false) && ptr.Deref(c.Terminating, false):
+			case ptr.Deref(c.Serving, true) && ptr.Deref(c.Terminating, false):
 				ending[*e.NodeName] = true
 			}
 		}

@@ -133,7 +133,7 @@ func (c *cluster) podOf(e *discoveryv1.Endpoint) *pod {
 
 func usable(e discoveryv1.Endpoint) bool {
 	return ptr.Deref(e.Conditions.Ready, true) ||
-		ptr.Deref(e.Conditions.Serving, false) && ptr.Deref(e.Conditions.Terminating, false)
+		ptr.Deref(e.Conditions.Serving, true) && ptr.Deref(e.Conditions.Terminating, false)
 }
 
 // withoutAddress says what becomes of a Service that has only a name; nil if it has an address that Towtank serves.

@@ -169,7 +169,8 @@ func (c *Cluster) ready(svc *corev1.Service, port *corev1.ServicePort, v6 bool) 
 			continue
 		}
 		for _, e := range s.Endpoints {
-			if e.Conditions.Ready == nil || *e.Conditions.Ready || deref(e.Conditions.Serving) {
+			if e.Conditions.Ready == nil || *e.Conditions.Ready || deref(e.Conditions.Serving) ||
+				e.Conditions.Serving == nil && deref(e.Conditions.Terminating) {
 				out = append(out, deref(e.NodeName))
 			}
 		}

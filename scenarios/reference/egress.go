@@ -227,7 +227,7 @@ func (v *View) with(c claim, nodes []string) []string {
 			case e.NodeName == nil || !slices.Contains(nodes, *e.NodeName):
 			case ptr.Deref(e.Conditions.Ready, true):
 				ready = append(ready, *e.NodeName)
-			case ptr.Deref(e.Conditions.Serving, false) && ptr.Deref(e.Conditions.Terminating, false):
+			case ptr.Deref(e.Conditions.Serving, true) && ptr.Deref(e.Conditions.Terminating, false):
 				ending = append(ending, *e.NodeName)
 			}
 		}

@@ -80,10 +80,7 @@ func read(in *discoveryv1.Endpoint, port uint16) (endpoint, bool) {
 	pod := in.TargetRef != nil && in.TargetRef.Kind == "Pod"
 	e := endpoint{at: netip.AddrPortFrom(ip, port), node: value(in.NodeName), pod: pod, ready: c.Ready == nil ||
 		*c.Ready}
-	serving := e.ready
-	if c.Serving != nil {
-		serving = *c.Serving
-	}
+	serving := c.Serving == nil || *c.Serving
 	e.draining = !e.ready && serving && value(c.Terminating)
 	if in.Hints != nil {
 		for _, z := range in.Hints.ForZones {
