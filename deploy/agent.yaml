@@ -16,6 +16,7 @@ rules:
 - {apiGroups: [""], resources: [services], verbs: [get, list, watch]}
 - {apiGroups: [""], resources: [services/status], verbs: [update]}
 - {apiGroups: [""], resources: [nodes, pods, namespaces], verbs: [get, list, watch]}
+- {apiGroups: [""], resources: [nodes/status], verbs: [patch]}
 - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
 - {apiGroups: [networking.k8s.io], resources: [networkpolicies], verbs: [list, watch]}
 - {apiGroups: [crd.antrea.io], resources: [egresses], verbs: [get, list, watch]}

@@ -126,7 +126,9 @@ apiVersion: v1
 kind: Node
 metadata: {name: n1}
 spec: {podCIDRs: [10.10.1.0/24]}
-status: {addresses: [{type: InternalIP, address: 192.0.2.11}], conditions: [{type: Ready, status: "True"}]}
+status:
+  addresses: [{type: InternalIP, address: 192.0.2.11}]
+  conditions: [{type: Ready, status: "True"}, {type: NetworkUnavailable, status: "True"}]
 ---
 apiVersion: v1
 kind: Pod

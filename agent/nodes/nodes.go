@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -22,6 +23,9 @@ type Nodes struct {
 	env        *tables.Env
 	neighbours *tables.Resolver
 	alive      []string // members at the last event
+	// clearing is set from a write of the Node's conditions until clearWait after its answer.
+	clearing  bool
+	clearWait time.Duration
 }
 
 // New returns the concern.

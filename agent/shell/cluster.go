@@ -63,6 +63,9 @@ func (c *Cluster) WatchAgent(ctx context.Context, node string, byGroup bool) err
 		if kind == boundary.KindPod {
 			o.FieldSelector = fields.OneTermEqualSelector("spec.nodeName", node).String()
 		}
+		if kind == boundary.KindEndpointSlice {
+			o.LabelSelector = "!" + corev1.IsHeadlessService // see tables.ServiceOfSlice
+		}
 	})
 }
 

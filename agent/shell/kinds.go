@@ -2,6 +2,7 @@ package shell
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"reflect"
 
@@ -11,6 +12,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/watch"
 	typedappsv1 "k8s.io/client-go/kubernetes/typed/apps/v1"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
@@ -32,8 +34,7 @@ var apiKinds = map[string]apiKind{
 	boundary.KindEndpointSlice: of(func(c *Cluster, ns string) typeddiscoveryv1.EndpointSliceInterface {
 		return c.kube.DiscoveryV1().EndpointSlices(ns)
 	}, &discoveryv1.EndpointSlice{}),
-	boundary.KindNode: of(func(c *Cluster, _ string) typedcorev1.NodeInterface { return c.kube.CoreV1().Nodes() },
-		&corev1.Node{}),
+	boundary.KindNode: nodeKind(),
 	boundary.KindPod: of(func(c *Cluster, ns string) typedcorev1.PodInterface { return c.kube.CoreV1().Pods(ns) },
 		&corev1.Pod{}),
 	boundary.KindNamespace: of(func(c *Cluster,
@@ -58,6 +59,22 @@ var apiKinds = map[string]apiKind{
 	boundary.KindStatefulSet: of(func(c *Cluster, ns string) typedappsv1.StatefulSetInterface {
 		return c.kube.AppsV1().StatefulSets(ns)
 	}, &appsv1.StatefulSet{}),
+}
+
+// nodeKind writes of a Node's status only the conditions: an update would drop the fields of newer versions.
+func nodeKind() apiKind {
+	k := of(func(c *Cluster, _ string) typedcorev1.NodeInterface { return c.kube.CoreV1().Nodes() }, &corev1.Node{})
+	k.updateStatus = func(ctx context.Context, c *Cluster, o runtime.Object) (runtime.Object, error) {
+		node := o.(*corev1.Node)
+		patch, err := json.Marshal(map[string]map[string]any{
+			"metadata": {"resourceVersion": node.ResourceVersion}, "status": {"conditions": node.Status.Conditions},
+		})
+		if err != nil {
+			return nil, err
+		}
+		return c.kube.CoreV1().Nodes().Patch(ctx, node.Name, types.MergePatchType, patch, metav1.PatchOptions{}, "status")
+	}
+	return k
 }
 
 // apiKind is how objects of a kind are read and written.

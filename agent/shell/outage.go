@@ -2,6 +2,7 @@ package shell
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -23,6 +24,7 @@ type outage struct {
 
 	mu   sync.Mutex
 	away map[string]Outage
+	back chan struct{} // closed when the outage of a kind ends
 }
 
 // now returns the oldest outage of any kind, nil if there is none.
@@ -38,11 +40,15 @@ func (o *outage) now() *Outage {
 	return first
 }
 
-func (o *outage) begins(kind string, err error) {
+// begins returns what is closed when any kind is answered again.
+func (o *outage) begins(kind string, err error) (back <-chan struct{}) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	if o.back == nil {
+		o.back = make(chan struct{})
+	}
 	if _, known := o.away[kind]; known {
-		return
+		return o.back
 	}
 	if len(o.away) == 0 {
 		o.log.Error(err, "The API server does not answer: working with what is known of the cluster")
@@ -51,12 +57,17 @@ func (o *outage) begins(kind string, err error) {
 		o.away = map[string]Outage{}
 	}
 	o.away[kind] = Outage{time.Now(), err.Error()}
+	return o.back
 }
 
 func (o *outage) ends(kind string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	was, known := o.away[kind]
+	if known && o.back != nil {
+		close(o.back)
+		o.back = nil
+	}
 	if delete(o.away, kind); known && len(o.away) == 0 {
 		o.log.Info("The API server answers again", "after", time.Since(was.Since).Round(time.Second))
 	}
@@ -67,9 +78,13 @@ func (o *outage) ends(kind string) {
 var untilAnswered = wait.Backoff{Duration: 200 * time.Millisecond, Factor: 2, Jitter: 0.5, Steps: 5,
 	Cap: 3 * time.Second}
 
+// untilWell is how often it is tried while the server says that it fails: each request adds to its trouble. The first
+// kind that is answered again wakes the others, so an agent is back long before the longest wait is over.
+var untilWell = wait.Backoff{Duration: 200 * time.Millisecond, Factor: 2, Jitter: 1, Steps: 10, Cap: 30 * time.Second}
+
 // answered repeats a call until the API server answers it, with an error or without.
 func answered[T any](ctx context.Context, o *outage, kind string, call func() (T, error)) (T, error) {
-	next := untilAnswered
+	unanswered, unwell := untilAnswered, untilWell
 	for {
 		v, err := call()
 		if err == nil || isAnswer(err) {
@@ -79,8 +94,12 @@ func answered[T any](ctx context.Context, o *outage, kind string, call func() (T
 		if ctx.Err() != nil {
 			return v, err
 		}
-		o.begins(kind, err)
+		next := &unanswered
+		if status := apierrors.APIStatus(nil); errors.As(err, &status) {
+			next = &unwell
+		}
 		select {
+		case <-o.begins(kind, err):
 		case <-ctx.Done():
 			return v, err
 		case <-time.After(next.Step()):

@@ -3,13 +3,17 @@ package shell
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/klog/v2"
+
+	"towtank/agent/boundary"
 )
 
 // A call without an answer is made again, soon however long the server has been away; meanwhile it is known since when.
@@ -60,5 +64,42 @@ func TestAnswered(t *testing.T) {
 		if d := b.Step(); d > 5*time.Second {
 			t.Fatalf("waits for %s", d)
 		}
+	}
+}
+
+// A server that answers 500, 503 or 504 is asked less and less. Once one kind is answered, all are asked at once.
+func TestFailingServerIsAskedLessAndLess(t *testing.T) {
+	for _, says := range []error{apierrors.NewInternalError(errors.New("etcd")),
+		apierrors.NewServiceUnavailable("busy"), apierrors.NewTimeoutError("slow", 0)} {
+		synctest.Test(t, func(t *testing.T) {
+			o := &outage{log: klog.Background()}
+			var calls atomic.Int32
+			var well atomic.Bool
+			kinds, back := boundary.AgentKinds(false), make(chan time.Time)
+			for _, kind := range kinds {
+				go func() {
+					_, _ = answered(t.Context(), o, kind, func() (int, error) {
+						if calls.Add(1); well.Load() {
+							return 0, nil
+						}
+						return 0, says
+					})
+					back <- time.Now()
+				}()
+			}
+			time.Sleep(2 * time.Minute) // on virtual time
+			calls.Store(0)
+			time.Sleep(10 * time.Minute)
+			if perSecond := float64(calls.Load()) / 600; perSecond > 0.3 {
+				t.Errorf("%v: asked %.2f times a second", says, perSecond)
+			}
+			well.Store(true)
+			first := <-back
+			for range len(kinds) - 1 {
+				if late := (<-back).Sub(first); late > 0 {
+					t.Errorf("%v: a kind is back %s after the first", says, late)
+				}
+			}
+		})
 	}
 }

@@ -531,3 +531,26 @@ func echo(t testing.TB, c net.Conn, text string) {
 		t.Fatalf("sent %q, got %q, %v", text, b, err)
 	}
 }
+
+// The API server does not send the agent the EndpointSlices of headless Services, of which it makes nothing.
+func TestHeadlessSlicesAreNotWatched(t *testing.T) {
+	node := newNode(t, "headless")
+	headless := benchSlice(1, 1)
+	headless.Labels["service.kubernetes.io/headless"] = ""
+	node.api.Do(func(c *kube.Cluster) {
+		for _, s := range []*discoveryv1.EndpointSlice{headless, benchSlice(2, 1)} {
+			if _, err := c.Create(s); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+	start(t, node.options)
+	all := 0
+	admin, _ := clients(t, node.api.RESTConfig("admin", node.url))
+	if list, err := admin.DiscoveryV1().EndpointSlices("").List(t.Context(), metav1.ListOptions{}); err == nil {
+		all = len(list.Items)
+	}
+	if got := settled(t, node.options.StatusSocket, node.api).Kinds["EndpointSlice"].Objects; got != all-1 {
+		t.Errorf("the agent was sent %d of %d EndpointSlices, want all but one", got, all)
+	}
+}

@@ -26,7 +26,7 @@ func nodeConfig(ctx context.Context, o Options, lacks *shell.Lacks) (*config.Con
 	if err := o.Settings.validate(); err != nil {
 		return nil, err
 	}
-	for {
+	for failures := 0; ; {
 		node, err := o.Kube.CoreV1().Nodes().Get(ctx, o.Node, metav1.GetOptions{})
 		if err == nil {
 			var c *config.Config
@@ -39,8 +39,15 @@ func nodeConfig(ctx context.Context, o Options, lacks *shell.Lacks) (*config.Con
 		}
 		o.Log.Error(err, "The node is not ready to be configured", "node", o.Node)
 		lacks.Say("NodeNotReady", "The node's network cannot be configured: "+err.Error())
-		if !wait(ctx) {
-			return nil, err
+		if status := apierrors.APIStatus(nil); errors.As(err, &status) && status.Status().Code >= 500 {
+			failures = min(failures+1, 5) // a server that fails is asked less and less, down to once in 32 s
+		} else {
+			failures = 0
+		}
+		for range 1 << failures {
+			if !wait(ctx) {
+				return nil, err
+			}
 		}
 	}
 }
