@@ -19,6 +19,7 @@ const (
 	joinRetry    = 100 * time.Millisecond // between two rounds, if few are missing
 	joinRetryGap = 2 * time.Millisecond   // for each one, if many are
 	joinNext     = 100 * time.Millisecond // until the next peer is tried beside one that takes long
+	joinNextGap  = 200 * time.Microsecond // for each peer, if there are many: their state takes time, too
 	// joinLeast peers are joined though they are members by then: the first may tell this node that it was declared dead,
 	// the others hear the refutation.
 	joinLeast = 3
@@ -109,6 +110,9 @@ func (m *Members) join() bool {
 	}
 	names := slices.Collect(maps.Keys(missing))
 	rand.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
+	m.mu.Lock()
+	peers := len(m.peers)
+	m.mu.Unlock()
 	var answered atomic.Int32
 	ended, running := make(chan struct{}, len(names)), 0
 	for _, name := range names {
@@ -125,7 +129,7 @@ func (m *Members) join() bool {
 		select {
 		case <-ended:
 			running--
-		case <-time.After(joinNext):
+		case <-time.After(max(joinNext, time.Duration(peers)*joinNextGap)):
 		}
 	}
 	for range running {

@@ -51,6 +51,7 @@ type Members struct {
 
 	news    chan struct{} // there may be something to tell
 	pinging chan struct{} // has an element for each ping of tryPings that is under way
+	asking  chan struct{} // likewise for the joins of identify
 
 	mu      sync.Mutex
 	peers   map[string]netip.Addr
@@ -84,6 +85,7 @@ func NewMembers(q *Queue, cfg MembersConfig, handle func(any), log klog.Logger) 
 		q: q, cfg: cfg, handle: handle, log: log, stop: make(chan struct{}), silences: map[string]*silence{},
 		pings: map[string]bool{}, members: map[string]bool{}, strangers: map[string]stranger{},
 		sharing: map[string]bool{}, news: make(chan struct{}, 1), pinging: make(chan struct{}, pingsAtOnce),
+		asking:  make(chan struct{}, askAtOnce),
 		meeting: map[string]bool{}, earlier: map[string]bool{}, down: make(chan struct{}),
 	}
 	if err := m.start(); err != nil {

@@ -47,6 +47,7 @@ const (
 	greetTimeout = 500 * time.Millisecond // to connect
 	greetEvery   = 500 * time.Millisecond // each stranger, if there are few
 	greetGap     = 20 * time.Millisecond  // between two greetings on average, if there are many
+	askAtOnce    = 2                      // agents of earlier releases that are asked for their key, which takes a join
 	// joinTime is how long a caller has to become a member before it is greeted.
 	joinTime = 100 * time.Millisecond
 )
@@ -59,6 +60,11 @@ func (m *Members) identify(name string, addr netip.Addr) strangerKind {
 	case err == nil && answer == greeting:
 		return counting
 	case err == nil && answer == encrypted:
+		m.asking <- struct{}{}
+		defer func() { <-m.asking }()
+		if m.isMember(name) { // one that was asked before has told of it
+			return noStranger
+		}
 		// memberlist has no types for its errors. A timeout must not count: the key may be the same.
 		if _, err := m.list.Join(to); err != nil && strings.Contains(err.Error(), "crypt") {
 			return deaf

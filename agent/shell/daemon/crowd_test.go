@@ -1,0 +1,262 @@
+//go:build linux
+
+package daemon_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	goruntime "runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+	"github.com/onsi/gomega"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/klog/v2"
+
+	"towtank/agent"
+	"towtank/agent/boundary"
+	"towtank/agent/shell"
+	"towtank/datapath"
+	"towtank/sim/kube"
+)
+
+// BenchmarkStartAmongNodes starts the agent, with a real Open vSwitch and kernel, among 500 and among 5,000 Nodes that
+// are all members. It fails if ten times the nodes cost more than 13 times the processor time, or if /healthz takes a
+// second. The time is that of this process, so it has the API server's and the other members' answers in it.
+func BenchmarkStartAmongNodes(b *testing.B) {
+	for b.Loop() {
+		few, many := startAmong(b, 500), startAmong(b, 5000)
+		ratio := many.cpu.Seconds() / few.cpu.Seconds()
+		b.ReportMetric(few.cpu.Seconds(), "500-cpu-s")
+		b.ReportMetric(many.cpu.Seconds(), "5000-cpu-s")
+		b.ReportMetric(ratio, "5000/500-cpu")
+		b.ReportMetric(many.wall.Seconds(), "5000-s")
+		b.ReportMetric(many.healthz.Seconds(), "5000-healthz-s")
+		b.ReportMetric(many.streams, "5000-connections")
+		b.ReportMetric(many.streamed/1e3, "5000-joined-kB")
+		b.ReportMetric(many.packets, "5000-packets/s")
+		b.ReportMetric(many.sent/1e3, "5000-kB/s")
+		if slowest := max(few.healthz, many.healthz); ratio > 13 || slowest > time.Second {
+			b.Errorf("%s for 500 nodes, %s for 5,000; /healthz took up to %s", few.cpu, many.cpu, slowest)
+		}
+	}
+}
+
+// startCost is what a start took. streams and streamed are the gossip's connections and their bytes; packets and sent
+// what the agent sends by UDP in a second after that.
+type startCost struct {
+	cpu, wall, healthz               time.Duration
+	streams, streamed, packets, sent float64
+}
+
+func startAmong(b *testing.B, nodes int) (cost startCost) {
+	node := newNode(b, fmt.Sprint("among", nodes))
+	others := map[string]netip.Addr{}
+	node.api.Do(func(c *kube.Cluster) {
+		for i := range nodes - 1 {
+			name, addr := fmt.Sprintf("worker-%04d", i), netip.AddrFrom4([4]byte{172, 18, byte(1 + i/250), byte(1 + i%250)})
+			others[name] = addr
+			if _, err := c.Create(&corev1.Node{
+				ObjectMeta: metav1.ObjectMeta{Name: name},
+				Spec:       corev1.NodeSpec{PodCIDRs: []string{fmt.Sprintf("10.%d.%d.0/24", 128+i/256, i%256)}},
+				Status: corev1.NodeStatus{
+					Addresses: []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: addr.String()}}},
+			}); err != nil {
+				b.Fatal(err)
+			}
+		}
+	})
+	c := newCrowd(b, others)
+	defer c.close()
+	own := c.listen(netip.MustParseAddr("172.18.0.11"))
+	var counted atomic.Bool
+	node.options.Wrap = func(ctx context.Context, q *shell.Queue, s agent.Seams, handle func(any)) (agent.Seams, func(any)) {
+		m, err := shell.NewMembers(q, shell.MembersConfig{
+			Node: "n1", Bind: own.addr, Key: crowdKey, Transport: own, Ping: func(netip.Addr) bool { return true },
+		}, func(ev any) {
+			e := ev.(boundary.MembersEvent)
+			counted.Store(e.Joined && len(e.Alive) == nodes)
+			handle(ev)
+		}, klog.Background())
+		if err != nil {
+			b.Error(err)
+			return s, handle
+		}
+		context.AfterFunc(ctx, m.Close)
+		s.Members, s.Switch = m, resolved{s.Switch}
+		return s, handle
+	}
+	goruntime.GC()
+	began, before := time.Now(), processorTime(b)
+	defer start(b, node.options)()
+	// Sleep and ask again, as kubelet does. The status costs as much as there are units: it is asked for last.
+	for r := (shell.Report{}); !r.Settled; time.Sleep(20 * time.Millisecond) {
+		asked := time.Now()
+		resp, err := http.Get("http://" + node.options.MetricsAddress + "/healthz")
+		if err != nil || resp.StatusCode != http.StatusOK || time.Since(began) > 2*time.Minute {
+			b.Fatalf("after %s: /healthz: %v, %v; all members are counted: %t", time.Since(began), resp, err, counted.Load())
+		}
+		_ = resp.Body.Close()
+		cost.healthz = max(cost.healthz, time.Since(asked))
+		if counted.Load() && node.flows(b) > nodes {
+			if err := shell.Ask(b.Context(), node.options.StatusSocket, "/status", &r); err != nil {
+				b.Fatal(err)
+			}
+			if !r.Settled {
+				time.Sleep(time.Since(began) / 10)
+			}
+		}
+	}
+	cost.wall, cost.cpu = time.Since(began), processorTime(b)-before
+	cost.streams, cost.streamed = float64(own.dialled.Load()), float64(own.streamed.Load())
+	packets, sent := own.packets.Load(), own.sent.Load()
+	time.Sleep(2 * time.Second) // to count for
+	cost.packets, cost.sent = float64(own.packets.Load()-packets)/2, float64(own.sent.Load()-sent)/2
+	return cost
+}
+
+func processorTime(b *testing.B) time.Duration {
+	var u syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
+		b.Fatal(err)
+	}
+	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
+}
+
+// resolved is a switch that need not ask for the neighbours of tunnels, as with the kernel's datapath.
+type resolved struct{ datapath.Switch }
+
+func (resolved) ResolveTunnel(_ []netip.Addr, done func(error)) { done(nil) }
+
+var crowdKey = bytes.Repeat([]byte{1}, 32)
+
+// crowd is the other members. Each is a memberlist that knows only itself and answers probes. One of them knows all,
+// and takes the connections to any.
+type crowd struct {
+	at    sync.Map // "host:port" to *port
+	first *port
+	lists []*memberlist.Memberlist
+}
+
+func newCrowd(b *testing.B, members map[string]netip.Addr) *crowd {
+	c, first := &crowd{}, ""
+	for name, addr := range members {
+		p, cfg := c.listen(addr), memberlist.DefaultLANConfig()
+		cfg.Name, cfg.Transport, cfg.SecretKey, cfg.LogOutput, cfg.Delegate = name, p, crowdKey, io.Discard, current{}
+		cfg.ProbeInterval, cfg.GossipInterval, cfg.PushPullInterval, cfg.ProbeTimeout = 0, 0, 0, time.Millisecond
+		if first == "" {
+			first, c.first = name, p
+			p.in, cfg.HandoffQueueDepth = make(chan *memberlist.Packet, len(members)), len(members)
+		} else {
+			cfg.Alive = only(name)
+		}
+		list, err := memberlist.Create(cfg)
+		if err != nil {
+			b.Fatal(err)
+		}
+		c.lists = append(c.lists, list)
+		// A probe carries the word that its sender is alive.
+		_, _ = list.Ping(first, net.UDPAddrFromAddrPort(c.first.addr))
+	}
+	gomega.NewWithT(b).Eventually(c.lists[0].NumMembers, "20s", "10ms").Should(gomega.Equal(len(members)))
+	return c
+}
+
+func (c *crowd) close() {
+	for _, list := range c.lists {
+		_ = list.Shutdown()
+	}
+}
+
+// only admits one member.
+type only string
+
+func (name only) NotifyAlive(n *memberlist.Node) error {
+	if n.Name != string(name) {
+		return errors.New("another member")
+	}
+	return nil
+}
+
+// current is what an agent of this release says of itself.
+type current struct{}
+
+func (current) NodeMeta(int) []byte             { return []byte("2") }
+func (current) NotifyMsg([]byte)                {}
+func (current) GetBroadcasts(int, int) [][]byte { return nil }
+func (current) LocalState(bool) []byte          { return nil }
+func (current) MergeRemoteState([]byte, bool)   {}
+
+// port is the memberlist.Transport of one member, which counts what that sends.
+type port struct {
+	c                                *crowd
+	addr                             netip.AddrPort
+	in                               chan *memberlist.Packet
+	streams                          chan net.Conn
+	packets, sent, dialled, streamed atomic.Int64
+}
+
+func (c *crowd) listen(addr netip.Addr) *port {
+	p := &port{c: c, addr: netip.AddrPortFrom(addr, shell.DefaultGossipPort), in: make(chan *memberlist.Packet, 16),
+		streams: make(chan net.Conn, 16)}
+	c.at.Store(p.addr.String(), p)
+	return p
+}
+
+func (p *port) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
+	return p.addr.Addr().AsSlice(), int(p.addr.Port()), nil
+}
+
+func (p *port) WriteTo(b []byte, to string) (time.Time, error) {
+	p.packets.Add(1)
+	p.sent.Add(int64(len(b)))
+	if dest, ok := p.c.at.Load(to); ok {
+		select {
+		case dest.(*port).in <- &memberlist.Packet{Buf: slices.Clone(b), From: net.UDPAddrFromAddrPort(p.addr),
+			Timestamp: time.Now()}:
+		default: // dropped, as by a full socket
+		}
+	}
+	return time.Now(), nil
+}
+
+func (p *port) DialTimeout(string, time.Duration) (net.Conn, error) {
+	p.dialled.Add(1)
+	here, there := net.Pipe()
+	p.c.first.streams <- there
+	return metered{here, &p.streamed}, nil
+}
+
+func (p *port) PacketCh() <-chan *memberlist.Packet { return p.in }
+func (p *port) StreamCh() <-chan net.Conn           { return p.streams }
+func (p *port) Shutdown() error                     { return nil }
+
+// metered counts the bytes of both directions.
+type metered struct {
+	net.Conn
+	bytes *atomic.Int64
+}
+
+func (c metered) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	c.bytes.Add(int64(n))
+	return n, err
+}
+
+func (c metered) Write(b []byte) (int, error) {
+	n, err := c.Conn.Write(b)
+	c.bytes.Add(int64(n))
+	return n, err
+}
