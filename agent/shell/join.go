@@ -20,8 +20,8 @@ const (
 	joinRetryGap = 2 * time.Millisecond   // for each one, if many are
 	joinNext     = 100 * time.Millisecond // until the next peer is tried beside one that takes long
 	joinNextGap  = 200 * time.Microsecond // for each peer, if there are many: their state takes time, too
-	// joinLeast peers are joined though they are members by then: the first may tell this node that it was declared dead,
-	// the others hear the refutation.
+	// joinLeast peers are joined though they are members by then: the first may tell this node that it was declared
+	// dead, the others hear the refutation.
 	joinLeast = 3
 )
 

@@ -72,7 +72,8 @@ func nodeKind() apiKind {
 		if err != nil {
 			return nil, err
 		}
-		return c.kube.CoreV1().Nodes().Patch(ctx, node.Name, types.MergePatchType, patch, metav1.PatchOptions{}, "status")
+		return c.kube.CoreV1().Nodes().Patch(ctx, node.Name, types.MergePatchType, patch, metav1.PatchOptions{},
+			"status")
 	}
 	return k
 }

@@ -109,7 +109,8 @@ func yes(b bool) int {
 
 // sample takes all metrics. It runs on the queue's goroutine.
 func (i *Inspector) sample(s *sample) {
-	s.gauge("ready", "1 if Pods can start and nothing is refused, of a controller if every source was heard.", yes(i.Subject.Ready()))
+	s.gauge("ready", "1 if Pods can start and nothing is refused, of a controller if every source was heard.",
+		yes(i.Subject.Ready()))
 	for kind, k := range i.Cluster.Known() {
 		s.gauge("api_objects", "Objects of the Kubernetes API that are known.", k.Objects, "kind", kind)
 	}

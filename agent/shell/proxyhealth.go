@@ -23,8 +23,8 @@ const ProxyHealthAddress = ":10256"
 const removedTaint = "ToBeDeletedByClusterAutoscaler"
 
 // ServeProxyHealth answers GET /healthz on a TCP address in place of kube-proxy, until the context ends: 200 if the node
-// serves Services, else 503. /livez is the same, but for a node that is about to be removed. While somebody else listens
-// there, such as a kube-proxy that is still to be removed, it tries again.
+// serves Services, else 503. /livez is the same, but for a node that is about to be removed. While somebody else
+// listens there, such as a kube-proxy that is still to be removed, it tries again.
 func (i *Inspector) ServeProxyHealth(ctx context.Context, address string, retry time.Duration, log klog.Logger) {
 	mux := http.NewServeMux()
 	for path, draining := range map[string]bool{"/healthz": true, "/livez": false} {

@@ -157,9 +157,9 @@ echo '{"cniVersion": "1.0.0", "ips": [{"address": "10.50.0.7/24", "gateway": "10
 	}
 }
 
-// While the agent is replaced, or not there yet after a boot, an ADD waits for it: kubelet tries a failed Pod again only
-// 10 s later. A STATUS holds up the runtime's own, and waits only a moment for an agent that starts. A DEL is not kept
-// waiting, and what the agent refuses for another reason is said at once.
+// While the agent is replaced, or not there yet after a boot, an ADD waits for it: kubelet tries a failed Pod again
+// only 10 s later. A STATUS holds up the runtime's own, and waits only a moment for an agent that starts. A DEL is not
+// kept waiting, and what the agent refuses for another reason is said at once.
 func TestCallsWaitForAgent(t *testing.T) {
 	away := cnicall.Answer{Code: boundary.CNITryAgainLater, Unheard: true}
 	starting := cnicall.Answer{Code: boundary.CNIPluginNotAvailable}

@@ -50,7 +50,8 @@ func (h *Host) tellLocalRoutes() error {
 	var list []netlink.Route
 	err = uninterrupted(func() (err error) {
 		list, err = kernel.RouteListFiltered(netlink.FAMILY_ALL,
-			&netlink.Route{Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_LOCAL}, netlink.RT_FILTER_TABLE|netlink.RT_FILTER_TYPE)
+			&netlink.Route{Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_LOCAL},
+			netlink.RT_FILTER_TABLE|netlink.RT_FILTER_TYPE)
 		return err
 	})
 	if err != nil {

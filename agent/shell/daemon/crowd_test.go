@@ -66,7 +66,8 @@ func startAmong(b *testing.B, nodes int) (cost startCost) {
 	others := map[string]netip.Addr{}
 	node.api.Do(func(c *kube.Cluster) {
 		for i := range nodes - 1 {
-			name, addr := fmt.Sprintf("worker-%04d", i), netip.AddrFrom4([4]byte{172, 18, byte(1 + i/250), byte(1 + i%250)})
+			name := fmt.Sprintf("worker-%04d", i)
+			addr := netip.AddrFrom4([4]byte{172, 18, byte(1 + i/250), byte(1 + i%250)})
 			others[name] = addr
 			if _, err := c.Create(&corev1.Node{
 				ObjectMeta: metav1.ObjectMeta{Name: name},
@@ -82,7 +83,8 @@ func startAmong(b *testing.B, nodes int) (cost startCost) {
 	defer c.close()
 	own := c.listen(netip.MustParseAddr("172.18.0.11"))
 	var counted atomic.Bool
-	node.options.Wrap = func(ctx context.Context, q *shell.Queue, s agent.Seams, handle func(any)) (agent.Seams, func(any)) {
+	node.options.Wrap = func(ctx context.Context, q *shell.Queue, s agent.Seams,
+		handle func(any)) (agent.Seams, func(any)) {
 		m, err := shell.NewMembers(q, shell.MembersConfig{
 			Node: "n1", Bind: own.addr, Key: crowdKey, Transport: own, Ping: func(netip.Addr) bool { return true },
 		}, func(ev any) {
@@ -106,7 +108,8 @@ func startAmong(b *testing.B, nodes int) (cost startCost) {
 		asked := time.Now()
 		resp, err := http.Get("http://" + node.options.MetricsAddress + "/healthz")
 		if err != nil || resp.StatusCode != http.StatusOK || time.Since(began) > 2*time.Minute {
-			b.Fatalf("after %s: /healthz: %v, %v; all members are counted: %t", time.Since(began), resp, err, counted.Load())
+			b.Fatalf("after %s: /healthz: %v, %v; all members are counted: %t", time.Since(began), resp, err,
+				counted.Load())
 		}
 		_ = resp.Body.Close()
 		cost.healthz = max(cost.healthz, time.Since(asked))
