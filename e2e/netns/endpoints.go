@@ -65,6 +65,9 @@ func (c *cluster) startEndpoints() (err error) {
 		}
 	}
 	for _, x := range c.externals {
+		if x.network != nil {
+			continue // all goes by its router
+		}
 		if err := x.space.Feed(text, "ip", "-batch", "-"); err != nil {
 			return err
 		}

@@ -117,6 +117,7 @@ func (j Job) pack(w io.Writer) error {
 	}
 	script += "exec env " + quoted(j.Env...) + " " + quoted(inside) + " " + quoted(j.Args...) + "\n"
 	a.text(home+"job", unix.S_IFREG|0o644, script)
+	a.text("/etc/hosts", unix.S_IFREG|0o644, "127.0.0.1 localhost towtank\n")
 	a.text("/init", unix.S_IFREG|0o755, initScript)
 	return errors.Join(append(errs, a.close())...)
 }
