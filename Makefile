@@ -141,10 +141,10 @@ e2e-kernel: build kernel-tools
 	bin/towtank run --backend kernel $(KERNEL) \
 		$(if $(filter file,$(origin SCENARIOS)),$(shell grep ^scenarios $(LIST)),$(SCENARIOS))
 
-# Three files that only the kernel's datapath can show, in one guest.
+# Three files on the kernel's datapath, in one guest: restarts of the switch, and Services with SCTP.
 test-kernel:
 	$(MAKE) e2e-kernel KERNEL="--jobs 1" SCENARIOS="$(patsubst %,scenarios/%.scenario,\
-		restart/kernel-forwards-while-vswitchd-restarts services/SV-17-hairpin egress/E-063-vlan-subnet)"
+		restart/kernel-forwards-while-vswitchd-restarts restart/switch-waits-for-flows services/S-001-clusterip)"
 
 # A Service on the kernel's datapath, next to veth pairs with one DNAT rule.
 bench-kernel: build kernel-tools
