@@ -117,6 +117,10 @@ func (c *corpus) check(t *testing.T) {
 		if !have[shape] {
 			t.Errorf("not in %s: %s", corpusFile, c.shapes[shape])
 		}
+		// The one prerequisite that Open vSwitch, and so the codec, lets a flow leave out: its value is zero.
+		if strings.Contains(shape, ",nd_") && !strings.Contains(c.shapes[shape], "icmp_code=0") {
+			t.Errorf("a match of neighbour discovery lacks icmp_code=0: %s", c.shapes[shape])
+		}
 	}
 }
 

@@ -1,6 +1,7 @@
 package egress
 
 import (
+	"cmp"
 	"maps"
 	"net/netip"
 	"slices"
@@ -101,17 +102,30 @@ func (e *Egress) bandwidth(ip netip.Addr) (rate, burst uint32, ok bool) {
 		if errRate != nil || errBurst != nil || r == 0 {
 			continue
 		}
-		if e.env.Features.Datapath == "system" {
-			b = max(b, largestPacket)
+		if least := e.leastBurst(r); cmp.Or(b, r) < least { // without a burst a meter holds one second
+			b = least
 		}
 		return r, b, true
 	}
 	return 0, 0, false
 }
 
-// largestPacket is how many kbit the kernel may hand to a meter as one TCP packet, which its network card cuts up
-// later. One that is larger than the burst would never pass.
-const largestPacket = 64*1024*8/1000 + 1
+// leastBurst returns the smallest bucket with which a meter passes its rate, in kbit. Meters fill in whole
+// milliseconds, and never if one of them overfills the bucket. A packet that is larger than the bucket never passes.
+func (e *Egress) leastBurst(rate uint32) uint32 {
+	tenMilliseconds := rate / 100
+	if e.env.Features.Datapath == "system" {
+		return max(tenMilliseconds, offloadedPackets*offloadedPacket)
+	}
+	return max(tenMilliseconds, uint32(e.env.Cfg.UplinkMTU)*8/1000+1)
+}
+
+// The kernel meters as one packet what TCP leaves to the network card to cut up. TCP needs several of them in flight
+// to recover from a drop without a timeout.
+const (
+	offloadedPacket  = 64*1024*8/1000 + 1 // kbit
+	offloadedPackets = 4
+)
 
 func (e *Egress) realisedIP(unit string, ip netip.Addr) {
 	if !e.isLocal(ip) && !e.env.Store.Has(unit) {

@@ -41,9 +41,9 @@ spec: {appliedTo: {podSelector: {}}, externalIPPool: p%[1]d, egressIP: 192.168.2
 	}
 }
 
-// The kernel hands whole TCP packets to a meter, of up to 64 KB: one of them has to fit into the burst, or none passes.
+// The kernel hands whole TCP packets to a meter, of up to 64 KB: four of them have to fit into the burst.
 func TestBurstFitsTheKernelsPackets(t *testing.T) {
-	for datapath, want := range map[string]string{"netdev": "burst_size=100", "system": "burst_size=525"} {
+	for datapath, want := range map[string]string{"netdev": "burst_size=100", "system": "burst_size=2100"} {
 		n := rendertest.New(t, func(env *tables.Env) []tables.Concern { return []tables.Concern{egress.New(env)} })
 		n.Features.Datapath = datapath
 		n.Apply(t, `kind: Egress

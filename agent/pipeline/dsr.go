@@ -21,6 +21,9 @@ import (
 // As with translation, an open connection of TCP keeps its endpoint as long as that flow is there, whatever becomes of
 // the Service's endpoints and policy. UDP goes on to another endpoint when its own does not serve any more.
 //
+// Linux calls a FIN or RST invalid if it has no entry for the connection. Such packets go the way of the others, as far
+// as the tunnel: they are never translated.
+//
 // Fragments, of which the switch does not know the ports, and endpoints that no tunnel leads to (on a node's own
 // network, outside the cluster, without encapsulation) are translated as ever.
 const dsrIdleSeconds = 300
@@ -56,6 +59,8 @@ func (s *Service) dsrFrontend(l *List, c uint64, base []of.Term, f *Frontend) {
 	if s.Proto == of.ProtoTCP {
 		specs = append(specs, of.LearnMatchValue(tcpSYN, 0))
 		lasting.Local, lasting.Sources = false, nil // these are for new connections
+		flow(l, c, TableState, 205, append(terms(invalid, regSource.Is(fromGateway), regFromLocal.Is(0)), base...),
+			of.Goto(TablePreRouting))
 	}
 	flow(l, c, TableDSR, 200, append(terms(regDSRKnown.Is(0)), base...),
 		of.Learn{
@@ -65,7 +70,10 @@ func (s *Service) dsrFrontend(l *List, c uint64, base []of.Term, f *Frontend) {
 		regDSRKnown.Set(1), of.Resubmit(TableDSR))
 }
 
-var tcpSYN = of.TCPFlags.Range(1, 1)
+var (
+	tcpSYN  = of.TCPFlags.Range(1, 1)
+	invalid = of.CTStateText("+inv+trk")
+)
 
 // dsrEntry adds the ways into an address for clients outside: from the gateway, the endpoint's node is
 // picked; from the tunnel, another node did that already, and one of our own endpoints is picked.
@@ -93,6 +101,7 @@ func (n *Node) dsrStatic(l *List, c uint64, v6 bool) {
 	if n.HasDSR() {
 		flow(l, c, TableEndpointDNAT, 206,
 			terms(of.L4(v6, of.ProtoTCP), regDSR.Is(1), regDSRKnown.Is(1), regOpener.Is(0)), of.Goto(TableDSR))
+		flow(l, c, TableEndpointDNAT, 202, terms(of.IPFamily(v6), invalid))
 		flow(l, c, TableDSR, 0, terms(of.IPFamily(v6)), regDSR.Set(0), of.Resubmit(TableEndpointDNAT))
 	}
 }

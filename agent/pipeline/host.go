@@ -9,6 +9,8 @@ import (
 
 // Chains and sets of ours on the host.
 const (
+	chainRawIn       = "TOWTANK-PREROUTING"  // raw
+	chainRawOut      = "TOWTANK-OUTPUT"      // raw
 	chainMark        = "TOWTANK-PREROUTING"  // mangle
 	chainPrerouting  = "TOWTANK-PREROUTING"  // nat
 	chainOutput      = "TOWTANK-OUTPUT"      // nat
@@ -23,6 +25,7 @@ const (
 
 // Bands of priority in the chains.
 const (
+	bandUntracked  = 100 // raw: tunnels
 	bandNodes      = 50  // filter, nat: what only nodes may reach
 	bandMarkMAC    = 100 // mangle: source MAC to mark
 	bandSave       = 200 // mangle: mark to and from the connection
@@ -53,6 +56,14 @@ func rule(l *List, v6 bool, table, chain string, priority int, format string, ar
 		Family: family(v6), Table: table, Chain: chain, Priority: priority, Rule: fmt.Sprintf(format, args...),
 	})
 	Add(l, r, err)
+}
+
+// hook adds a chain of ours, and the jump to it from a built-in one.
+func hook(l *List, f host.Family, table, builtin, name string) {
+	c, err := host.NewChain(f, table, name)
+	Add(l, c, err)
+	jump, err := host.NewJump(f, table, builtin, name, 0)
+	Add(l, jump, err)
 }
 
 func sysctl(l *List, name, value string) {
@@ -147,19 +158,12 @@ func (n *Node) Netfilter(l *List) {
 
 func (n *Node) netfilter(l *List, v6 bool) {
 	f := family(v6)
-	for _, c := range []struct{ table, builtin, chain string }{
-		{"mangle", "PREROUTING", chainMark},
-		{"nat", "PREROUTING", chainPrerouting},
-		{"nat", "OUTPUT", chainOutput},
-		{"nat", "POSTROUTING", chainPostrouting},
-		{"filter", "INPUT", chainInput},
-		{"filter", "FORWARD", chainForward},
-	} {
-		chain, err := host.NewChain(f, c.table, c.chain)
-		Add(l, chain, err)
-		jump, err := host.NewJump(f, c.table, c.builtin, c.chain, 0)
-		Add(l, jump, err)
-	}
+	hook(l, f, "mangle", "PREROUTING", chainMark)
+	hook(l, f, "nat", "PREROUTING", chainPrerouting)
+	hook(l, f, "nat", "OUTPUT", chainOutput)
+	hook(l, f, "nat", "POSTROUTING", chainPostrouting)
+	hook(l, f, "filter", "INPUT", chainInput)
+	hook(l, f, "filter", "FORWARD", chainForward)
 	for _, of := range []struct {
 		name string
 		typ  host.SetType
@@ -213,6 +217,7 @@ func (n *Node) netfilter(l *List, v6 bool) {
 	rule(l, v6, "nat", chainPostrouting, bandOurs, "%s -m set --match-set %s dst -j ACCEPT", unmarked,
 		setName(setPods, v6))
 	n.betweenNodes(l, v6)
+	n.untrackedTunnels(l, v6)
 	if n.Cfg.GossipPort != 0 {
 		ping := "-p icmp -m icmp --icmp-type 8 -j ACCEPT"
 		if v6 {
@@ -262,6 +267,20 @@ func (n *Node) betweenNodes(l *List, v6 bool) {
 		rule(l, v6, "nat", chainPrerouting, bandNodes, "%s -m addrtype --dst-type LOCAL -j ACCEPT", port)
 		rule(l, v6, "filter", chainInput, bandOurs, "%s -j ACCEPT", port)
 	}
+}
+
+// untrackedTunnels keeps the kernel's tunnel packets out of conntrack: each connection of a Pod has another source port,
+// and would take two more entries. What passes the gateway port is no tunnel's, and is tracked.
+func (n *Node) untrackedTunnels(l *List, v6 bool) {
+	if !n.Cfg.HasTunnel() || n.MarkInMAC {
+		return
+	}
+	gateway, port := n.Cfg.ToHost.Name, n.Cfg.TunnelPort()
+	hook(l, family(v6), "raw", "PREROUTING", chainRawIn)
+	rule(l, v6, "raw", chainRawIn, bandUntracked,
+		"! -i %s -p udp -m udp --dport %d -m addrtype --dst-type LOCAL -j CT --notrack", gateway, port)
+	hook(l, family(v6), "raw", "OUTPUT", chainRawOut)
+	rule(l, v6, "raw", chainRawOut, bandUntracked, "! -o %s -p udp -m udp --dport %d -j CT --notrack", gateway, port)
 }
 
 // masquerade adds the rules that give an address of the node to what has none that is known where it goes. By the

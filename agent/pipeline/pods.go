@@ -61,6 +61,19 @@ func (n *Node) Sandbox(l *List, unit string, ofport uint32, mac of.MAC, ips []ne
 	}
 }
 
+// ICMPv6 types of neighbour discovery.
+const (
+	solicitation  = 135
+	advertisement = 136
+)
+
+// discovery matches a message of neighbour discovery. Its code is a prerequisite of nd_target. Open vSwitch accepts a
+// flow without it, but 3.1 then leaves the target out of the kernel's megaflow, which takes every other target's
+// packets, too.
+func discovery(icmpType uint64, more ...of.Term) []of.Term {
+	return append(terms(of.ICMP6, of.ICMPv6Type.Is(icmpType), of.ICMPv6Code.Is(0)), more...)
+}
+
 // neighbour has questions for an address go to whom it belongs to, and nobody else. On a node with 100 Pods, a question
 // to everybody keeps Open vSwitch from forwarding for some 20 ms, and every Pod that starts has some.
 func (n *Node) neighbour(l *List, c uint64, ofport uint32, mac of.MAC, a netip.Addr) {
@@ -68,7 +81,7 @@ func (n *Node) neighbour(l *List, c uint64, ofport uint32, mac of.MAC, a netip.A
 		flow(l, c, TableNeighbours, 200, terms(of.ARP, of.ARPTPA.IsAddr(a)), of.Output(ofport))
 		return
 	}
-	flow(l, c, TableNeighbours, 200, terms(of.ICMP6, of.ICMPv6Type.Is(135), of.NDTarget.IsAddr(a)), of.Output(ofport))
+	flow(l, c, TableNeighbours, 200, discovery(solicitation, of.NDTarget.IsAddr(a)), of.Output(ofport))
 	// Answers, and questions whether a link-local address is still there.
 	flow(l, c, TableNeighbours, 190, terms(of.ICMP6, of.EthDst.IsMAC(mac)), of.Output(ofport))
 }
@@ -78,12 +91,10 @@ func (n *Node) neighbour(l *List, c uint64, ofport uint32, mac of.MAC, a netip.A
 func (n *Node) sandboxND(l *List, c uint64, in of.Term, mac of.MAC, a netip.Addr) {
 	src := of.EthSrc.IsMAC(mac)
 	for _, p := range []netip.Prefix{single(a), linkLocal6, netip.PrefixFrom(netip.IPv6Unspecified(), 128)} {
-		flow(l, c, TableNDGuard, 210, terms(of.ICMP6, in, src, of.ICMPv6Type.Is(135), of.Src(p)),
-			of.Goto(TableNeighbours))
+		flow(l, c, TableNDGuard, 210, discovery(solicitation, in, src, of.Src(p)), of.Goto(TableNeighbours))
 	}
 	for _, p := range []netip.Prefix{single(a), linkLocal6} {
-		flow(l, c, TableNDGuard, 210, terms(of.ICMP6, in, src, of.ICMPv6Type.Is(136), of.NDTarget.IsPrefix(p)),
-			of.Goto(TableNeighbours))
+		flow(l, c, TableNDGuard, 210, discovery(advertisement, in, src, of.NDTarget.IsPrefix(p)), of.Goto(TableNeighbours))
 	}
 }
 
@@ -104,7 +115,7 @@ func (n *Node) StandIn(l *List, unit string, ofport uint32, mac of.MAC, ips []ne
 		if hop.Is4() {
 			continue
 		}
-		flow(l, c, TableNeighbours, 180, terms(of.ICMP6, in, of.ICMPv6Type.Is(135), of.NDTarget.IsAddr(hop)),
+		flow(l, c, TableNeighbours, 180, discovery(solicitation, in, of.NDTarget.IsAddr(hop)),
 			of.EthDst.SetMAC(n.GWMAC), of.Output(n.GW)) // it answers its own MAC address at once
 		proxy, err := host.NewNeighbour(host.Neighbour{IP: hop, Link: n.Cfg.ToHost.Name, Proxy: true})
 		Add(l, proxy, err)

@@ -132,8 +132,8 @@ func (n *Node) staticFamily(l *List, c uint64, v6 bool) {
 
 	flow(l, c, TableRoot, 200, terms(ip), of.Goto(TableClassifier))
 	if v6 {
-		flow(l, c, TableRoot, 210, terms(of.ICMP6, of.ICMPv6Type.Is(135)), of.Goto(TableNDGuard))
-		flow(l, c, TableRoot, 210, terms(of.ICMP6, of.ICMPv6Type.Is(136)), of.Goto(TableNDGuard))
+		flow(l, c, TableRoot, 210, terms(of.ICMP6, of.ICMPv6Type.Is(solicitation)), of.Goto(TableNDGuard))
+		flow(l, c, TableRoot, 210, terms(of.ICMP6, of.ICMPv6Type.Is(advertisement)), of.Goto(TableNDGuard))
 		flow(l, c, TableRoot, 205, terms(of.IPv6, of.IPv6Dst.IsPrefix(netip.MustParsePrefix("ff00::/8"))), of.Goto(TableNDGuard))
 		flow(l, c, TableNDGuard, 200, terms(of.IPv6, of.InPortIs(n.GW)), of.Goto(TableNeighbours))
 	} else {
@@ -150,7 +150,7 @@ func (n *Node) staticFamily(l *List, c uint64, v6 bool) {
 		flow(l, c, TableUnSNAT, 200, terms(ip, of.DstAddr(a)), of.CT{Zone: snat, NAT: of.StoredNAT(), Table: of.ToTable(TableZone)})
 	}
 	flow(l, c, TableZone, 200, terms(ip), of.CT{Zone: main, NAT: of.StoredNAT(), Table: of.ToTable(TableState)})
-	flow(l, c, TableState, 200, terms(ip, of.CTStateText("+inv+trk")))
+	flow(l, c, TableState, 200, terms(ip, invalid))
 	flow(l, c, TableState, 190, terms(ip, of.CTStateText("-new+trk"), ctService.Is(1)), regRouted.Set(1), of.Goto(TableL3Forwarding))
 	// Nobody answered yet, but the endpoint is picked.
 	flow(l, c, TableState, 190, terms(ip, newConn, ctService.Is(1)), regRouted.Set(1), of.Goto(TableL3Forwarding))
