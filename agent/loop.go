@@ -607,11 +607,22 @@ func (l *Loop) Unready() string {
 	if l.unread != nil {
 		return l.unread.Error()
 	}
-	if len(l.quarantined) > 0 {
-		u := slices.Min(slices.Collect(maps.Keys(l.quarantined))) //determinism:ignore the least of them
-		return u + " was refused: " + l.quarantined[u].err.Error()
+	for _, u := range slices.Sorted(maps.Keys(l.quarantined)) {
+		if q := l.quarantined[u]; !q.lacksOnlyPorts() {
+			return u + " was refused: " + q.err.Error()
+		}
+	}
+	if len(l.stuck) > 0 {
+		return slices.SortedFunc(maps.Keys(l.stuck), datapath.Key.Compare)[0].String() + " could not be deleted"
 	}
 	return ""
+}
+
+// lacksOnlyPorts reports whether all that was refused are health check listeners. A Service names their port, which may
+// be taken on every node: its Event says so, and no rollout waits for it.
+func (q *quarantine) lacksOnlyPorts() bool {
+	keys := slices.SortedFunc(maps.Keys(q.refused), datapath.Key.Compare)
+	return len(keys) > 0 && !slices.ContainsFunc(keys, func(k datapath.Key) bool { return k.Kind != datapath.KindHealth })
 }
 
 // NotServing is Unready for what all Pods and Services of the node need. One unit that is refused is no reason to send

@@ -8,6 +8,7 @@ import (
 	"github.com/go-logr/logr/funcr"
 
 	"towtank/sim/effects"
+	"towtank/sim/packet"
 )
 
 // Open vSwitch refuses the flows that every Pod needs: the agent is not ready and says why, and the log has the
@@ -69,5 +70,47 @@ func TestNotReadyWhileAnythingIsRefused(t *testing.T) {
 	w.Advance(5 * time.Minute)
 	if why := loop.Unready(); why != "" {
 		t.Errorf("still not ready: %s", why)
+	}
+}
+
+// A set of ours that nobody wants cannot be deleted while a foreign rule uses it.
+func TestNotReadyWhileADeleteIsRefused(t *testing.T) {
+	w := newWorld(t, 1, "n1")
+	n := w.Nodes()[0]
+	settle(t, w)
+	exec := func(command string) {
+		if _, err := w.Exec(n, command); err != nil {
+			t.Fatal(err)
+		}
+	}
+	const rule = "INPUT -m set --match-set TOWTANK-OLD src -j ACCEPT"
+	exec("ipset create TOWTANK-OLD hash:ip")
+	exec("iptables -A " + rule)
+	w.Advance(5 * time.Minute)
+	if why := n.agent.loop.Unready(); !strings.HasSuffix(why, "TOWTANK-OLD could not be deleted") {
+		t.Errorf("unready: %q", why)
+	}
+	exec("iptables -D " + rule)
+	w.Advance(10 * time.Minute)
+	if why := n.agent.loop.Unready(); why != "" {
+		t.Errorf("still not ready: %s", why)
+	}
+}
+
+// One Service must not keep every agent unready, and a rollout from going on.
+func TestReadyThoughAHealthPortIsTaken(t *testing.T) {
+	w := newWorld(t, 1, "n1")
+	n := w.Nodes()[0]
+	n.ns.Listen(packet.ProtoTCP, 32000, func(*packet.Packet) *packet.Packet { return nil })
+	if _, err := w.Kube.Apply([]byte(`apiVersion: v1
+kind: Service
+metadata: {name: web}
+spec: {type: LoadBalancer, externalTrafficPolicy: Local, healthCheckNodePort: 32000, ports: [{port: 80}]}
+`), "web.yaml"); err != nil {
+		t.Fatal(err)
+	}
+	w.Advance(time.Minute)
+	if status := n.agent.loop.Status(); len(status.Quarantined) != 1 || !n.agent.loop.Ready() {
+		t.Errorf("quarantined: %v, unready: %q", status.Quarantined, n.agent.loop.Unready())
 	}
 }

@@ -16,6 +16,7 @@ const (
 	chainOutput      = "TOWTANK-OUTPUT"      // nat
 	chainPostrouting = "TOWTANK-POSTROUTING" // nat
 	chainInput       = "TOWTANK-INPUT"       // filter
+	chainLeaving     = "TOWTANK-OUTPUT"      // filter
 	chainForward     = "TOWTANK-FORWARD"     // filter
 	setPods          = "TOWTANK-POD-IP"
 	setNodePorts     = "TOWTANK-NODEPORT"
@@ -281,6 +282,10 @@ func (n *Node) untrackedTunnels(l *List, v6 bool) {
 		"! -i %s -p udp -m udp --dport %d -m addrtype --dst-type LOCAL -j CT --notrack", gateway, port)
 	hook(l, family(v6), "raw", "OUTPUT", chainRawOut)
 	rule(l, v6, "raw", chainRawOut, bandUntracked, "! -o %s -p udp -m udp --dport %d -j CT --notrack", gateway, port)
+	// A firewall that lets out new and established connections would drop them.
+	hook(l, family(v6), "filter", "OUTPUT", chainLeaving)
+	rule(l, v6, "filter", chainLeaving, bandOurs, "-p udp -m udp --dport %d -m conntrack --ctstate UNTRACKED -j ACCEPT",
+		port)
 }
 
 // masquerade adds the rules that give an address of the node to what has none that is known where it goes. By the
