@@ -26,16 +26,18 @@ const removedTaint = "ToBeDeletedByClusterAutoscaler"
 // serves Services, else 503. /livez is the same, but for a node that is about to be removed. While somebody else
 // listens there, such as a kube-proxy that is still to be removed, it tries again.
 func (i *Inspector) ServeProxyHealth(ctx context.Context, address string, retry time.Duration, log klog.Logger) {
-	mux := http.NewServeMux()
-	for path, draining := range map[string]bool{"/healthz": true, "/livez": false} {
-		mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) {
+	serves := func(draining bool) http.HandlerFunc {
+		return func(w http.ResponseWriter, r *http.Request) {
 			why, err := i.notServing(r.Context(), draining)
 			if err == nil && why != "" {
 				err = errors.New(why)
 			}
 			probe(w, err)
-		})
+		}
 	}
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /healthz", serves(true))
+	mux.HandleFunc("GET /livez", serves(false))
 	server := httplimit.Server(mux)
 	stop := context.AfterFunc(ctx, func() { _ = server.Close() })
 	defer stop()
