@@ -134,8 +134,8 @@ behaviours:
 e2e-core:
 	@bash e2e/run.sh core
 
-# Scenarios on the kernel's datapath, in virtual machines: the files of LIST, or SCENARIOS. Other flags of towtank run go
-# in KERNEL: make e2e-kernel LIST=e2e/kernel.txt KERNEL="--linux 5.10 --jobs 1"
+# Scenarios on the kernel's datapath, in virtual machines: the files of LIST, or SCENARIOS. Other flags of towtank run
+# go in KERNEL: make e2e-kernel LIST=e2e/kernel.txt KERNEL="--linux 5.10 --jobs 1"
 LIST ?= e2e/core.txt
 e2e-kernel: build kernel-tools
 	bin/towtank run --backend kernel $(KERNEL) \

@@ -622,7 +622,8 @@ func (l *Loop) Unready() string {
 // be taken on every node: its Event says so, and no rollout waits for it.
 func (q *quarantine) lacksOnlyPorts() bool {
 	keys := slices.SortedFunc(maps.Keys(q.refused), datapath.Key.Compare)
-	return len(keys) > 0 && !slices.ContainsFunc(keys, func(k datapath.Key) bool { return k.Kind != datapath.KindHealth })
+	other := func(k datapath.Key) bool { return k.Kind != datapath.KindHealth }
+	return len(keys) > 0 && !slices.ContainsFunc(keys, other)
 }
 
 // NotServing is Unready for what all Pods and Services of the node need. One unit that is refused is no reason to send

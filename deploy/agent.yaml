@@ -100,7 +100,8 @@ spec:
         command: [/bin/sh, -ec]
         args:
         - |
-          # A node that lacks something keeps its network plugin. If that is ours, the agent starts and says it in Events.
+          # A node that lacks something keeps its network plugin. If that is ours, the agent starts and says it in
+          # Events.
           [ -e /host/etc/cni/net.d/10-towtank.conflist ] || towtank-agent preflight
           install -m 0755 /usr/local/bin/towtank-cni /host/opt/cni/bin/towtank-cni.new
           mv /host/opt/cni/bin/towtank-cni.new /host/opt/cni/bin/towtank-cni

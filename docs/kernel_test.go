@@ -25,7 +25,8 @@ func TestKernelList(t *testing.T) {
 		return err == nil && f.RunsOn("kernel")
 	}
 	listed := map[string]bool{}
-	for _, m := range regexp.MustCompile(`(?m)^scenarios/(.*)\.scenario$`).FindAllStringSubmatch(read("../e2e/kernel.txt"), -1) {
+	line := regexp.MustCompile(`(?m)^scenarios/(.*)\.scenario$`)
+	for _, m := range line.FindAllStringSubmatch(read("../e2e/kernel.txt"), -1) {
 		if listed[m[1]] = true; !forKernel(m[1]) {
 			t.Errorf("e2e/kernel.txt: %s is not for the backend kernel", m[1])
 		}

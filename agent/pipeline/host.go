@@ -270,8 +270,8 @@ func (n *Node) betweenNodes(l *List, v6 bool) {
 	}
 }
 
-// untrackedTunnels keeps the kernel's tunnel packets out of conntrack: each connection of a Pod has another source port,
-// and would take two more entries. What passes the gateway port is no tunnel's, and is tracked.
+// untrackedTunnels keeps the kernel's tunnel packets out of conntrack: each connection of a Pod has another source
+// port, and would take two more entries. What passes the gateway port is no tunnel's, and is tracked.
 func (n *Node) untrackedTunnels(l *List, v6 bool) {
 	if !n.Cfg.HasTunnel() || n.MarkInMAC {
 		return

@@ -94,7 +94,8 @@ func (n *Node) sandboxND(l *List, c uint64, in of.Term, mac of.MAC, a netip.Addr
 		flow(l, c, TableNDGuard, 210, discovery(solicitation, in, src, of.Src(p)), of.Goto(TableNeighbours))
 	}
 	for _, p := range []netip.Prefix{single(a), linkLocal6} {
-		flow(l, c, TableNDGuard, 210, discovery(advertisement, in, src, of.NDTarget.IsPrefix(p)), of.Goto(TableNeighbours))
+		flow(l, c, TableNDGuard, 210, discovery(advertisement, in, src, of.NDTarget.IsPrefix(p)),
+			of.Goto(TableNeighbours))
 	}
 }
 

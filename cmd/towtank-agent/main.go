@@ -118,8 +118,9 @@ func preflight() *cobra.Command {
 	var f flags
 	var limit time.Duration
 	c := &cobra.Command{
-		Use: "preflight", Short: "Say what this node lacks for an agent: of its kernel, of Open vSwitch. It writes nothing",
-		Args: cobra.NoArgs, SilenceUsage: true, SilenceErrors: true,
+		Use:   "preflight",
+		Short: "Say what this node lacks for an agent: of its kernel, of Open vSwitch. It writes nothing",
+		Args:  cobra.NoArgs, SilenceUsage: true, SilenceErrors: true,
 		RunE: func(c *cobra.Command, _ []string) error {
 			ctx, cancel := context.WithTimeout(c.Context(), limit)
 			defer cancel()

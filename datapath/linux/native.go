@@ -55,7 +55,8 @@ func saveChains(f host.Family, program, table string, handles map[chainOf][]uint
 		at := chainOf{nftText(c[unix.NFTA_CHAIN_TABLE]), nftText(c[unix.NFTA_CHAIN_NAME])}
 		builtin := slices.Contains(host.BuiltinChains(table), at.chain)
 		if at.table != table ||
-			!builtin && !strings.HasPrefix(at.chain, host.SetPrefix) && !strings.HasPrefix(at.chain, host.AntreaPrefix) {
+			!builtin && !strings.HasPrefix(at.chain, host.SetPrefix) &&
+				!strings.HasPrefix(at.chain, host.AntreaPrefix) {
 			continue
 		}
 		text, err := command("", program, "-t", table, "-S", at.chain)

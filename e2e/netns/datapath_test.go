@@ -13,8 +13,8 @@ import (
 )
 
 // BenchmarkDatapath sets a Service between two Pods of a node beside the least that does the same: veth pairs to a
-// namespace that routes, with one DNAT rule of nftables. It reports Towtank's figure divided by that one's. Both have the
-// same client and server, whose own work is in both figures. make bench-kernel runs it in a guest.
+// namespace that routes, with one DNAT rule of nftables. It reports Towtank's figure divided by that one's. Both have
+// the same client and server, whose own work is in both figures. make bench-kernel runs it in a guest.
 func BenchmarkDatapath(b *testing.B) {
 	if !onKernel() {
 		b.Skip("for the kernel's datapath: make bench-kernel")

@@ -91,7 +91,8 @@ func (c *cluster) switchOp(t lang.OVS) error {
 			return nil
 		}
 		if onKernel() && m.agentRuns() { // as deploy/towtank-ovs does
-			if _, err := m.exec("ovs-vsctl --no-wait set open_vswitch . other_config:flow-restore-wait=true"); err != nil {
+			const wait = "ovs-vsctl --no-wait set open_vswitch . other_config:flow-restore-wait=true"
+			if _, err := m.exec(wait); err != nil {
 				return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
 			}
 			m.restoring.Store(true)

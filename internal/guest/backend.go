@@ -88,7 +88,8 @@ func (b *Backend) take() (*server, error) {
 	return &server{g, gob.NewEncoder(g.Port), gob.NewDecoder(g.Port)}, nil
 }
 
-// put keeps a guest for the next file. It is stopped meanwhile: one that skips idle time takes a whole processor for it.
+// put keeps a guest for the next file. It is stopped meanwhile: one that skips idle time takes a whole processor for
+// it.
 func (b *Backend) put(s *server) {
 	s.qemu.signal(syscall.SIGSTOP)
 	b.mu.Lock()

@@ -34,7 +34,8 @@ func (a *archive) add(name string, mode uint32, size int64, data io.Reader) {
 		return
 	}
 	const header = 110
-	fmt.Fprintf(a.w, "070701%08x%08x%016x%08x%08x%08x%032x%08x%08x%s\x00", 0, mode, 0, 1, 0, size, 0, len(name)+1, 0, name)
+	fmt.Fprintf(a.w, "070701%08x%08x%016x%08x%08x%08x%032x%08x%08x%s\x00",
+		0, mode, 0, 1, 0, size, 0, len(name)+1, 0, name)
 	a.pad(int64(header + len(name) + 1))
 	if _, err := io.CopyN(a.w, data, size); err != nil {
 		a.err = fmt.Errorf("%s: %w", name, err)

@@ -154,7 +154,8 @@ const bootArgs = "console=ttyS0 panic=-1 quiet loglevel=3 mitigations=off nokasl
 // hasKVM reports whether the processor can run guests and this user may have it do so.
 func hasKVM() bool {
 	cpu, _ := os.ReadFile("/proc/cpuinfo")
-	return regexp.MustCompile(`(?m)^flags.* (vmx|svm)\b`).Match(cpu) && unix.Access("/dev/kvm", unix.R_OK|unix.W_OK) == nil
+	return regexp.MustCompile(`(?m)^flags.* (vmx|svm)\b`).Match(cpu) &&
+		unix.Access("/dev/kvm", unix.R_OK|unix.W_OK) == nil
 }
 
 // Boot starts a guest. It ends with its job, or with Close.

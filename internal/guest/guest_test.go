@@ -15,10 +15,11 @@ import (
 	"towtank/scenarios/report"
 )
 
-// A file gives the same report through the port as without it. The simulator stands in for the guest's nodes. The file is
-// not in canonical form, fails at one line and cannot go on at another.
+// A file gives the same report through the port as without it. The simulator stands in for the guest's nodes. The file
+// is not in canonical form, fails at one line and cannot go on at another.
 func TestResultsCrossThePort(t *testing.T) {
-	f, err := lang.Parse("x.scenario", []byte("\n\nnodes n1\n\n\n\nfor I in 1..2 {\n\n\npod default/p$I node=n1\n}\nsettle\n"+
+	f, err := lang.Parse("x.scenario", []byte("\n\nnodes n1\n\n\n\n"+
+		"for I in 1..2 {\n\n\npod default/p$I node=n1\n}\nsettle\n"+
 		"probe default/p1 -> default/p2 expect drop\nhost n1 : no-such-program\n"))
 	if err != nil {
 		t.Fatal(err)

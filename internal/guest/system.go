@@ -47,7 +47,8 @@ var roots = map[string]part{
 }
 
 const (
-	modules = `/kernel/(lib|crypto|net/(802|8021q|bridge|core|ipv[46]|llc|netfilter|nsh|openvswitch|psample|sched|sctp|xfrm)|` +
+	modules = `/kernel/(lib|crypto|net/(802|8021q|bridge|core|ipv[46]|llc|netfilter|nsh|` +
+		`openvswitch|psample|sched|sctp|xfrm)|` +
 		`drivers/(virtio|char/virtio_console|net/(dummy|geneve|ifb|macvlan|tun|veth|vxlan)))[/.]`
 	tools = "base-files,bash,dash,coreutils,diffutils,findutils,grep,sed,mawk,util-linux,mount,kmod,procps,netbase," +
 		"openvswitch-switch,iproute2,iptables,ipset,nftables,conntrack,ethtool,containernetworking-plugins"

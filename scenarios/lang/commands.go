@@ -88,7 +88,8 @@ func Descriptions() []Description {
 func Usage() string {
 	var b strings.Builder
 	b.WriteString("A scenario is a txtar archive: commands, one a line, then files after -- NAME -- lines.\n" +
-		"# begins a comment. [sim], [ovsdummy], [netns], [kernel], [cluster] before a command limit it to that backend,\n" +
+		"# begins a comment. [sim], [ovsdummy], [netns], [kernel], [cluster] before a command " +
+		"limit it to that backend,\n" +
 		"[!NAME] to the others. netns includes kernel.\n" +
 		forUsage + " … } repeats lines with $VAR and ${VAR} replaced, also in the files they apply.\n" +
 		"ADDRESS: " + addressForms + ". N: a node or owner/IP.\n" +

@@ -143,7 +143,8 @@ func limit(on, only, except []string) []string {
 	return out
 }
 
-// includes reports whether a list of backends names one. The backend kernel is netns in a guest, so netns names it, too.
+// includes reports whether a list of backends names one. The backend kernel is netns in a guest, so netns names it,
+// too.
 func includes(list []string, backend string) bool {
 	return slices.Contains(list, backend) || backend == "kernel" && slices.Contains(list, "netns")
 }

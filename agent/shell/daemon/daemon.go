@@ -221,7 +221,8 @@ func (n *node) openKernel() (err error) {
 	n.kernel, err = linux.Open(linux.Config{
 		Netns: n.o.Netns, StateFile: filepath.Join(n.o.StateDir, "state.json"), Post: n.q.Post,
 		Address: func(e datapath.AddressEvent) { n.handle(e) }, Link: func(e datapath.LinkEvent) { n.handle(e) },
-		Gone: func(e datapath.GoneEvent) { n.handle(e) }, LocalRoutes: func(e datapath.LocalRoutesEvent) { n.handle(e) },
+		Gone:        func(e datapath.GoneEvent) { n.handle(e) },
+		LocalRoutes: func(e datapath.LocalRoutesEvent) { n.handle(e) },
 		Foreign: func(what string) {
 			n.o.Log.Info("An ipset has a name of ours and is not ours: it is left alone", "ipset", what)
 		},

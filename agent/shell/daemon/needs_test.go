@@ -24,7 +24,8 @@ func TestPreflightNamesTheBridge(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	err := Preflight(ctx, Options{Bridge: "br-int", Control: t.TempDir() + string(os.PathSeparator) + "ovs-vswitchd.pid"})
+	err := Preflight(ctx, Options{Bridge: "br-int",
+		Control: t.TempDir() + string(os.PathSeparator) + "ovs-vswitchd.pid"})
 	if err == nil || !strings.Contains(err.Error(), "bridge br-int") || !strings.Contains(err.Error(), "vswitchd.pid") {
 		t.Errorf("a node without Open vSwitch: %v", err)
 	}

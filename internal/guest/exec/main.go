@@ -53,7 +53,8 @@ func run() (int, error) {
 	}
 	job.Program = flag.Arg(0)
 	// go test names a file of this machine for the log of what the test reads.
-	job.Args = slices.DeleteFunc(flag.Args()[1:], func(a string) bool { return strings.HasPrefix(a, "-test.testlogfile") })
+	job.Args = slices.DeleteFunc(flag.Args()[1:],
+		func(a string) bool { return strings.HasPrefix(a, "-test.testlogfile") })
 	job.Env = slices.DeleteFunc(os.Environ(), func(v string) bool {
 		return !strings.HasPrefix(v, "TOWTANK_") || strings.HasPrefix(v, programs.Variable+"=")
 	})
