@@ -1,6 +1,7 @@
 package scenarios_test
 
 import (
+	"cmp"
 	"flag"
 	"maps"
 	"os"
@@ -76,20 +77,14 @@ func (c *collector) Step(s scenarios.Step) {
 	}
 }
 
-// kept returns the shapes in the file, or writes it anew.
-func (c *corpus) kept(t *testing.T) map[string]bool {
+// kept returns the lines of the file by their shapes.
+func (c *corpus) kept(t *testing.T) map[string]string {
 	t.Helper()
-	if *updateCorpus {
-		lines := slices.Sorted(maps.Values(c.shapes))
-		if err := os.WriteFile(corpusFile, []byte(strings.Join(lines, "\n")+"\n"), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
 	data, err := os.ReadFile(corpusFile)
 	if err != nil {
 		t.Fatal(err)
 	}
-	have := map[string]bool{}
+	have := map[string]string{}
 	for line := range strings.Lines(string(data)) {
 		kind, text, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "\t")
 		o, err := parseObject(datapath.Kind(kind), text)
@@ -103,9 +98,24 @@ func (c *corpus) kept(t *testing.T) map[string]bool {
 		if o.String() != text {
 			t.Errorf("%s: parses back to %s", line, o)
 		}
-		have[shapeOf(o)] = true
+		have[shapeOf(o)] = kind + "\t" + text
 	}
 	return have
+}
+
+// write writes the file anew. A shape that it has keeps its line: routes and addresses there fit its links, and which
+// object of a shape a run meets first is chance.
+func (c *corpus) write(t *testing.T, have map[string]string) map[string]string {
+	t.Helper()
+	all := map[string]string{}
+	for shape, line := range c.shapes {
+		all[shape] = cmp.Or(have[shape], line)
+	}
+	lines := slices.Sorted(maps.Values(all))
+	if err := os.WriteFile(corpusFile, []byte(strings.Join(lines, "\n")+"\n"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	return all
 }
 
 // check compares what agents wanted with the corpus, which every backend is held against: it must dump each object as it
@@ -113,8 +123,11 @@ func (c *corpus) kept(t *testing.T) map[string]bool {
 func (c *corpus) check(t *testing.T) {
 	t.Helper()
 	have := c.kept(t)
+	if *updateCorpus {
+		have = c.write(t, have)
+	}
 	for _, shape := range slices.Sorted(maps.Keys(c.shapes)) {
-		if !have[shape] {
+		if have[shape] == "" {
 			t.Errorf("not in %s: %s", corpusFile, c.shapes[shape])
 		}
 		// The one prerequisite that Open vSwitch, and so the codec, lets a flow leave out: its value is zero.
