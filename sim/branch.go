@@ -3,6 +3,7 @@ package sim
 import (
 	"net/netip"
 
+	"towtank/datapath/openflow"
 	"towtank/sim/host"
 	"towtank/sim/ovs"
 )
@@ -26,6 +27,8 @@ func (w *World) Branches(f Flow) (out []Branch, err error) {
 	type choice struct{ bucket, of int }
 	var choices []choice
 	made := 0
+	// An endpoint may have several buckets: a way is what its buckets do.
+	way, taken := "", map[string]bool{}
 	w.pickBuckets(func(_ uint32, n int, _ uint32) int {
 		if n == 1 || made == maxChoices {
 			return 0
@@ -35,8 +38,8 @@ func (w *World) Branches(f Flow) (out []Branch, err error) {
 		}
 		made++
 		return min(choices[made-1].bucket, n-1)
-	})
-	defer w.pickBuckets(nil)
+	}, func(b *openflow.Bucket) { way += openflow.ActionsText(b.Actions) + ";" })
+	defer w.pickBuckets(nil, nil)
 	spaces := w.machines()
 	if f.From.Pod != "" && f.From.NS != nil {
 		spaces = append(spaces, f.From.NS)
@@ -44,7 +47,7 @@ func (w *World) Branches(f Flow) (out []Branch, err error) {
 	for {
 		var c *Conn
 		var dialled error
-		made, f.SPort = 0, w.nextPeekPort()
+		way, made, f.SPort = "", 0, w.nextPeekPort()
 		tick := w.branched != w.Events()+1
 		w.branched = w.Events() + 1
 		if err := w.peekAt(spaces, tick, func() {
@@ -57,7 +60,9 @@ func (w *World) Branches(f Flow) (out []Branch, err error) {
 		if dialled != nil {
 			return nil, dialled
 		}
-		out = append(out, Branch{c.last, c.at})
+		if !taken[way] {
+			taken[way], out = true, append(out, Branch{c.last, c.at})
+		}
 		for choices = choices[:made]; made > 0 && choices[made-1].bucket+1 >= choices[made-1].of; made-- {
 			choices = choices[:made-1]
 		}
@@ -68,10 +73,11 @@ func (w *World) Branches(f Flow) (out []Branch, err error) {
 	}
 }
 
-func (w *World) pickBuckets(pick func(group uint32, n int, hash uint32) int) {
+func (w *World) pickBuckets(pick func(group uint32, n int, hash uint32) int, picked func(*openflow.Bucket)) {
 	for _, n := range w.nodeOrder {
 		if s, ok := n.sw.(*ovs.Switch); ok {
 			s.SetPickBucket(pick)
+			s.OnBucket(picked)
 		}
 	}
 }

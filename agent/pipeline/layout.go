@@ -14,6 +14,7 @@ import (
 //	10 Classifier: who sent it, and may it ──▶ 20 UnSNAT ──▶ 21 Zone (ct) ──▶ 22 State
 //	   22 new ──▶ 30 PreRouting: resubmit to 31 NodePortMark, 32 Affinity (learned only), 33 ServiceLB
 //	              33 ──group──▶ 35 EndpointDNAT ──▶ 40      (DSR: 35 ──▶ 36 DSR ──▶ tunnel)
+//	              33 ──group──▶ 34 ServicePart ──group──▶ 35   (over 25 endpoints)
 //	   22 known ─▶ 40 L3Forwarding ──▶ 41 EgressMark ──▶ 42 EgressQoS ─┐
 //	                        └──▶ 43 DecTTL ──▶ 50 SNATMark ──▶ 51 SNAT ─┴─▶ 60 L2Forwarding ──▶ 61 Commit ──▶ 70 Output
 //	 0 Root ──from a secondary interface of a Pod──▶ 80 Segment
@@ -30,6 +31,7 @@ const (
 	TableNodePortMark = 31
 	TableAffinity     = 32 // learned flows only
 	TableServiceLB    = 33
+	tableServicePart  = 34 // see spread
 	TableEndpointDNAT = 35
 	TableDSR          = 36
 	TableL3Forwarding = 40
@@ -49,6 +51,7 @@ var tableNames = map[uint8]string{
 	TableNeighbours: "Neighbours", TableClassifier: "Classifier",
 	TableUnSNAT: "UnSNAT", TableZone: "Zone", TableState: "State", TablePreRouting: "PreRouting",
 	TableNodePortMark: "NodePortMark", TableAffinity: "Affinity", TableServiceLB: "ServiceLB",
+	tableServicePart:  "ServicePart",
 	TableEndpointDNAT: "EndpointDNAT", TableDSR: "DSR", TableL3Forwarding: "L3Forwarding",
 	TableEgressMark: "EgressMark",
 	TableEgressQoS:  "EgressQoS", TableDecTTL: "DecTTL", TableSNATMark: "SNATMark", TableSNAT: "SNAT",
@@ -69,6 +72,7 @@ var (
 	regHandled    = openflow.Reg(0).Range(22, 22) // from the agent, which did what it can: see fragments
 	regOpener     = openflow.Reg(0).Range(23, 23) // begins a connection for fragments, and goes nowhere
 	regOut        = openflow.Reg(1).All()
+	regPart       = openflow.Reg(2).All() // see spread
 	regEndpoint4  = openflow.Reg(3).All()
 	regEndpoint6  = openflow.XXReg(3).All()
 	regPort       = openflow.Reg(4).Range(0, 15)

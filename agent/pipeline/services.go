@@ -41,7 +41,7 @@ type Service struct {
 	// ClusterGroup and LocalGroup are the groups of the two policies. NodeGroup has the endpoints on this node that
 	// answer clients for other nodes (direct server return), whatever ClusterGroup has. 0: not needed.
 	ClusterGroup, LocalGroup, NodeGroup uint32
-	// SubGroups gives the id of the i-th part of a group that is too large for one message.
+	// SubGroups gives the id of the i-th part of a group, see Parts.
 	SubGroups func(group uint32, i int) uint32
 	// AffinitySeconds is how long a client keeps its endpoint, 0 to 65535; 0: no affinity.
 	AffinitySeconds uint16
@@ -59,14 +59,6 @@ type Service struct {
 	LocalOnlyElsewhere bool
 }
 
-// maxBuckets is how many buckets go in one group: a bucket takes 88 bytes on the wire at the most,
-// and a message has at most 65,535 bytes.
-const maxBuckets = 600
-
-// dpHashBuckets is up to how many buckets OVS spreads by its own hash; above that it falls back and
-// stops spreading UDP (measured on OVS 3.1).
-const dpHashBuckets = 256
-
 // ServiceFlows adds the groups and flows of a Service port.
 func (n *Node) ServiceFlows(l *List, s *Service) {
 	c := Cookie(CookieService, s.Unit)
@@ -82,7 +74,7 @@ func (n *Node) ServiceFlows(l *List, s *Service) {
 			continue
 		}
 		first := len(s.Made.made)
-		n.group(l, s, g.id, g.backends)
+		s.group(l, c, g.id, g.backends)
 		for i, b := range g.backends {
 			s.Made.add(l, s, c, first+i, b)
 		}
@@ -237,73 +229,6 @@ func (s *Service) learn(f *Frontend) of.Action {
 // learnCookie returns the cookie of what is learned for a frontend.
 func (s *Service) learnCookie(what string, f *Frontend) uint64 {
 	return Cookie(CookieService, fmt.Sprintf("%s %s %s:%d %t %v", what, s.Unit, f.Addr, f.Port, f.Local, f.Sources))
-}
-
-// Parts returns how many groups a group over n endpoints is split into, 0 if one message holds it.
-func Parts(n int) int {
-	if n <= maxBuckets {
-		return 0
-	}
-	return (n + maxBuckets - 1) / maxBuckets
-}
-
-// group adds a select group over the endpoints, in two levels if one message cannot hold them.
-func (n *Node) group(l *List, s *Service, id uint32, backends []Backend) {
-	if len(backends) == 0 {
-		n.addGroup(l, id, []of.Bucket{{ID: 0, Weight: 100,
-			Actions: []of.Action{regNoEndpoint.Set(1), of.Resubmit(TableEndpointDNAT)}}}, s)
-		return
-	}
-	bucket := func(i int, b Backend) of.Bucket {
-		return of.Bucket{ID: uint32(i), Weight: 100, Actions: s.Made.bucket(s, id, b)}
-	}
-	var buckets []of.Bucket
-	if len(backends) <= maxBuckets {
-		buckets = make([]of.Bucket, 0, len(backends))
-		for i, b := range backends {
-			buckets = append(buckets, bucket(i, b))
-		}
-		n.addGroup(l, id, buckets, s)
-		return
-	}
-	for part := 0; part*maxBuckets < len(backends); part++ {
-		some := backends[part*maxBuckets : min((part+1)*maxBuckets, len(backends))]
-		var sub []of.Bucket
-		for i, b := range some {
-			// Other bucket ids than on the upper level: OVS hashes them with the packet, and the two
-			// choices must be independent.
-			sub = append(sub, bucket(10000+part*maxBuckets+i, b))
-		}
-		subID := s.SubGroups(id, part)
-		n.addGroup(l, subID, sub, s)
-		buckets = append(buckets, of.Bucket{ID: uint32(part), Weight: uint16(len(some)),
-			Actions: []of.Action{of.ToGroup(subID)}})
-	}
-	n.addGroupHashed(l, id, buckets, s)
-}
-
-func (n *Node) addGroup(l *List, id uint32, buckets []of.Bucket, s *Service) {
-	if len(buckets) > dpHashBuckets || s.ByClient {
-		n.addGroupHashed(l, id, buckets, s)
-		return
-	}
-	g, err := of.NewGroup(of.GroupSpec{ID: id, Type: of.GroupSelect, SelectionMethod: "dp_hash", Buckets: buckets})
-	Add(l, g, err)
-}
-
-func (n *Node) addGroupHashed(l *List, id uint32, buckets []of.Bucket, s *Service) {
-	src := of.IPSrc
-	if s.V6 {
-		src = of.IPv6Src
-	}
-	fields := []of.Field{src, of.UDPSrc, of.TCPSrc}
-	if s.ByClient {
-		fields = fields[:1]
-	}
-	g, err := of.NewGroup(of.GroupSpec{
-		ID: id, Type: of.GroupSelect, SelectionMethod: "hash", Buckets: buckets, HashFields: fields,
-	})
-	Add(l, g, err)
 }
 
 // ServiceAddress adds the flow that refuses the ports of a Service's address that no Service port

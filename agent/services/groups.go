@@ -17,7 +17,7 @@ const (
 	roleNode    = "node"
 )
 
-// partOf is the role of a part of a group that is too large for one message.
+// partOf is the role of a part of a group, see pipeline.Parts.
 func partOf(group uint32, i int) string { return fmt.Sprintf("%d/%d", group, i) }
 
 // Provide gives a Service port the ids of the groups that it may need. It keeps them until it is gone.

@@ -102,7 +102,7 @@ func keepGroups(g *tables.Groups, dump []datapath.Object) {
 	var ids []uint32
 	for _, o := range dump {
 		f, ok := o.(*openflow.Flow)
-		if !ok || f.Table() != pipeline.TableServiceLB {
+		if !ok || f.Cookie()>>56 != pipeline.CookieService {
 			continue
 		}
 		ids = f.Groups(ids[:0])

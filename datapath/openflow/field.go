@@ -97,6 +97,10 @@ const (
 	XXReg2
 	XXReg3
 
+	// DPHash is the datapath's hash of the connection: 0 until a select group has had it computed. Actions can read it,
+	// but OVS refuses a match on it.
+	DPHash
+
 	numFields
 )
 
@@ -175,6 +179,7 @@ type fieldInfo struct {
 
 var fields = [numFields]fieldInfo{
 	PktMark:    {name: "pkt_mark", nxm: "NXM_NX_PKT_MARK", bits: 32, format: fmtHex},
+	DPHash:     {name: "dp_hash", nxm: "NXM_NX_DP_HASH", bits: 32, format: fmtHex, fixed: true},
 	CTState:    {name: "ct_state", nxm: "NXM_NX_CT_STATE", bits: 32, format: fmtCTState, fixed: true},
 	CTZone:     {name: "ct_zone", nxm: "NXM_NX_CT_ZONE", bits: 16, fixed: true, exact: true},
 	CTMark:     {name: "ct_mark", nxm: "NXM_NX_CT_MARK", bits: 32, format: fmtHex, ctField: true},

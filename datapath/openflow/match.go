@@ -279,6 +279,8 @@ func (m *Match) add(t Term) error {
 		return nil
 	case t.m.Field == FieldNone || t.m.Field >= numFields:
 		return errors.New("match: no such field")
+	case t.m.Field == DPHash:
+		return errors.New("match dp_hash: the field can only be moved to another")
 	}
 	f := t.m
 	info := &fields[f.Field]

@@ -22,6 +22,7 @@ const (
 // a match: in_port with 32 bits, vlan_tci as VLAN_VID and VLAN_PCP.
 var wireHeaders = [numFields]uint32{
 	PktMark:    oxm(classNXM1, 33, 4),
+	DPHash:     oxm(classNXM1, 35, 4),
 	CTState:    oxm(classNXM1, 105, 4),
 	CTZone:     oxm(classNXM1, 106, 2),
 	CTMark:     oxm(classNXM1, 107, 4),

@@ -2,6 +2,7 @@ package ovs
 
 import (
 	"fmt"
+	"math/bits"
 
 	"towtank/datapath/openflow"
 	"towtank/sim/packet"
@@ -11,7 +12,7 @@ import (
 type group struct {
 	g     *openflow.Group
 	live  []uint32 // the buckets with a weight, by their index
-	total uint32   // sum of the weights
+	slots []uint32 // see hashSlots; nil until the first packet
 	picks []uint64 // how many packets each bucket got
 }
 
@@ -19,9 +20,8 @@ func newGroup(g *openflow.Group) *group {
 	n := len(g.Buckets())
 	x := &group{g: g, live: make([]uint32, 0, n), picks: make([]uint64, n)}
 	for i := range g.Buckets() {
-		if w := g.Buckets()[i].Weight; w > 0 {
+		if g.Buckets()[i].Weight > 0 {
 			x.live = append(x.live, uint32(i))
-			x.total += uint32(w)
 		}
 	}
 	return x
@@ -31,6 +31,9 @@ func newGroup(g *openflow.Group) *group {
 func (s *Switch) SetPickBucket(pick func(groupID uint32, n int, hash uint32) int) {
 	s.cfg.PickBucket = pick
 }
+
+// OnBucket has f called with each bucket that a packet takes; nil ends that.
+func (s *Switch) OnBucket(f func(*openflow.Bucket)) { s.picked = f }
 
 func (r *run) group(id uint32, rl *rule, table uint8) {
 	s := r.s
@@ -61,17 +64,23 @@ func (r *run) selectBucket(g *group, rl *rule, table uint8) {
 		r.drop(fmt.Sprintf("group %d", id), cookieOf(rl), "no bucket has a weight")
 		return
 	}
+	if g.slots == nil {
+		g.slots = g.hashSlots()
+	}
 	var hash uint32
-	if g.g.SelectionMethod() == "hash" && len(g.g.HashFields()) > 0 {
+	switch {
+	case len(g.g.HashFields()) > 0:
 		hash = r.hashFields(g.g.HashFields())
-	} else {
-		if g.g.SelectionMethod() != "hash" && !r.recirculate(table, rl) { // to have the datapath compute the hash
-			return
-		}
-		if g.g.SelectionMethod() != "hash" {
-			r.recircs++
-		}
-		hash = r.hashFlow(g.g.SelectionMethod() == "dp_hash")
+	case len(g.slots) == 0:
+		hash = r.hashFlow(false)
+	case r.k[wDPHash] != 0: // a group behind another one sees the same bits
+		hash = uint32(r.k[wDPHash])
+	case !r.recirculate(table, rl): // to have the datapath compute the hash
+		return
+	default:
+		r.recircs++
+		hash = max(r.hashFlow(g.g.SelectionMethod() == "dp_hash"), 1)
+		r.k[wDPHash] = uint64(hash)
 	}
 	var pick int
 	if s.cfg.PickBucket != nil {
@@ -87,19 +96,50 @@ func (r *run) selectBucket(g *group, rl *rule, table uint8) {
 	r.bucket(g, pick, rl, table, fmt.Sprintf(" of %d", len(g.live)))
 }
 
+// maxSlots is how many values of dp_hash OVS tells apart in a group.
+const maxSlots = 256
+
+// hashSlots returns the bucket for each value of the lowest bits of dp_hash, as OVS 3.1 deals them out: a power of two,
+// 16 or more, with which the lightest bucket gets one, by Webster's method. It is empty if the group hashes fields:
+// because it says so, or would need more than maxSlots.
+func (g *group) hashSlots() []uint32 {
+	buckets := g.g.Buckets()
+	total, least := 0, 1<<16
+	for _, i := range g.live {
+		total, least = total+int(buckets[i].Weight), min(least, int(buckets[i].Weight))
+	}
+	n := max(16, 1<<bits.Len(uint((total-1)/least)))
+	if g.g.SelectionMethod() == "hash" || n > maxSlots {
+		return []uint32{}
+	}
+	slots, hits := make([]uint32, n), make([]int, len(buckets))
+	for at := range slots {
+		best := g.live[0]
+		for _, i := range g.live {
+			if int(buckets[i].Weight)*(2*hits[best]+1) > int(buckets[best].Weight)*(2*hits[i]+1) {
+				best = i
+			}
+		}
+		slots[at] = best
+		hits[best]++
+	}
+	return slots
+}
+
+// read returns bits of a field. Those of dp_hash are a choice, as a bucket is.
+func (r *run) read(from openflow.Range) openflow.Value {
+	if pick := r.s.cfg.PickBucket; pick != nil && from.Field == openflow.DPHash {
+		return openflow.Num(uint64(pick(0, 1<<min(from.Bits(), 16), uint32(r.k[wDPHash]))))
+	}
+	return r.k.get(from)
+}
+
 // pick chooses a bucket by hash and weight. As in OVS, selection_method=hash mixes the ids of the buckets into the
 // hash: so a group behind another group chooses independently of it.
 func (g *group) pick(hash uint32) int {
 	buckets := g.g.Buckets()
-	if g.g.SelectionMethod() != "hash" {
-		at := hash % g.total
-		for _, i := range g.live {
-			w := uint32(buckets[i].Weight)
-			if at < w {
-				return int(i)
-			}
-			at -= w
-		}
+	if len(g.slots) > 0 {
+		return int(g.slots[int(hash)&(len(g.slots)-1)])
 	}
 	best, bestScore := g.live[0], uint64(0)
 	for _, i := range g.live {
@@ -115,6 +155,9 @@ func (g *group) pick(hash uint32) int {
 func (r *run) bucket(g *group, i int, rl *rule, table uint8, of string) {
 	b := &g.g.Buckets()[i]
 	g.picks[i]++
+	if r.s.picked != nil {
+		r.s.picked(b)
+	}
 	if r.s.tracer != nil {
 		r.s.step(fmt.Sprintf("group %d", g.g.ID()),
 			fmt.Sprintf("bucket %d%s: %s", b.ID, of, openflow.ActionsText(b.Actions)),

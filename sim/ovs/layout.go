@@ -32,7 +32,8 @@ const (
 	wCTIPv6Src = 33
 	wCTIPv6Dst = 35
 	wCTL4      = 37 // ct_tp_src 16, ct_tp_dst 16, ct_nw_proto 8
-	keyWords   = 38
+	wDPHash    = 38 // 32
+	keyWords   = 39
 )
 
 // place says where a field is in the key: in which word, and from which bit on. Fields of 128 bits take two words, the
@@ -71,7 +72,7 @@ var places = func() (p [256]place) {
 		openflow.TunIPv6Src: {wTunSrc6, 0}, openflow.TunIPv6Dst: {wTunDst6, 0},
 		openflow.ARPSHA: {wARPSHA, 0}, openflow.NDSLL: {wARPSHA, 0}, openflow.ARPTHA: {wARPTHA, 0},
 		openflow.NDTLL:    {wARPTHA, 0},
-		openflow.NDTarget: {wNDTarget, 0},
+		openflow.NDTarget: {wNDTarget, 0}, openflow.DPHash: {wDPHash, 0},
 	} {
 		p[f] = at
 	}

@@ -208,7 +208,7 @@ func (r *run) actions(list []openflow.Action, rl *rule, t uint8) (next int) {
 				r.k[wEthSrc] |= 0x1000
 			}
 		case openflow.MoveAction:
-			r.k.setRange(a.Dst, r.k.get(a.Src))
+			r.k.setRange(a.Dst, r.read(a.Src))
 		case openflow.GotoAction:
 			return int(a.Table)
 		case openflow.ResubmitAction:

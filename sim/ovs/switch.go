@@ -35,7 +35,8 @@ type Config struct {
 	Device func(name string) bool
 	// Late reports whether a new port gets no number before ReleaseLate, which is a fault; nil: none.
 	Late func(name string) bool
-	// PickBucket chooses among n live buckets of a select group; nil: by hash and weight.
+	// PickBucket chooses among n live buckets of a select group, and as group 0 among the values of dp_hash that an
+	// action reads; nil: by hash and weight.
 	PickBucket func(groupID uint32, n int, hash uint32) int
 	// HashSeed varies the hashes of select groups.
 	HashSeed uint64
@@ -86,6 +87,8 @@ type Counters struct {
 
 // Switch is one bridge. It has no goroutines and no clock of its own; calls must not overlap.
 type Switch struct {
+	picked func(*openflow.Bucket) // see OnBucket
+
 	cfg    Config
 	tables [openflow.MaxTable + 1]table
 	groups map[uint32]*group

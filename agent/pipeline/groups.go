@@ -1,0 +1,123 @@
+package pipeline
+
+import (
+	"math/bits"
+
+	of "towtank/datapath/openflow"
+)
+
+// An endpoint is picked by the lowest bits of the datapath's hash of the connection, dp_hash. Each value of them is a
+// slot, and one megaflow: none has a source port. Every endpoint gets as many slots as the others, or one more.
+//
+// Left alone, OVS takes the fewest slots with which each bucket gets one, so that one endpoint may get twice the share
+// of another. It takes n slots if the weights sum up to n and one of them is 1. So the weights count slots, and the
+// first slot of a group is a bucket of its own:
+//
+//	3 endpoints, 32 slots:    a:1  a:10  b:11  c:10
+//
+// A group has at most 256 slots, and one behind another sees the same bits. More slots are split into parts, among
+// which flows choose by the next bits of the hash:
+//
+//	group: next bits to reg2 ──▶ 34 ServicePart ──reg2=0──▶ part 0:  a:1  a:18  b:20 … m:20
+//	                                           └──reg2=1──▶ part 1:  n:1  n:18  o:20 … z:20
+const (
+	leastSlots = 10 // of an endpoint, if others have one more: their share is then at most a tenth larger
+	groupBits  = 8
+	groupSlots = 1 << groupBits
+)
+
+// maxBuckets is how many buckets go in one group: a bucket takes 88 bytes on the wire at the most, and a message has at
+// most 65,535 bytes.
+const maxBuckets = 600
+
+// slots returns the power of two that gives each of n endpoints leastSlots.
+func slots(n int) int { return 1 << bits.Len(uint(n*leastSlots-1)) }
+
+// Parts returns how many groups a group over up to n endpoints may be split into, 0 if it stays whole.
+func Parts(n int) int {
+	if n*leastSlots <= groupSlots {
+		return 0
+	}
+	return slots(n) / groupSlots
+}
+
+// group adds what picks one of the endpoints.
+func (s *Service) group(l *List, cookie uint64, id uint32, backends []Backend) {
+	buckets := make([]of.Bucket, len(backends))
+	for i, b := range backends {
+		buckets[i] = of.Bucket{ID: uint32(i), Weight: 100, Actions: s.Made.bucket(s, id, b)}
+	}
+	switch n := len(buckets); {
+	case n == 0:
+		s.addGroup(l, id, only(regNoEndpoint.Set(1), of.Resubmit(TableEndpointDNAT)))
+	case s.ByClient && n > maxBuckets:
+		s.splitByClient(l, id, buckets)
+	case s.ByClient, n <= groupSlots && n&(n-1) == 0: // a power of two divides the slots that OVS takes
+		s.addGroup(l, id, buckets)
+	default:
+		s.spread(l, cookie, id, buckets)
+	}
+}
+
+// only returns the one bucket of a group that has no choice.
+func only(actions ...of.Action) []of.Bucket { return []of.Bucket{{Weight: 100, Actions: actions}} }
+
+// spread deals the slots out to the endpoints.
+func (s *Service) spread(l *List, cookie uint64, id uint32, endpoints []of.Bucket) {
+	n := len(endpoints)
+	all := slots(n)
+	parts := make([][]of.Bucket, max(all/groupSlots, 1))
+	at := 0
+	for i, e := range endpoints {
+		for end := (i + 1) * all / n; at < end; {
+			weight := min(end-at, groupSlots-at%groupSlots)
+			part := &parts[at/groupSlots]
+			if len(*part) == 0 {
+				*part, weight = make([]of.Bucket, 0, n/len(parts)+3), 1
+			}
+			*part = append(*part, of.Bucket{ID: uint32(len(*part)), Weight: uint16(weight), Actions: e.Actions})
+			at += weight
+		}
+	}
+	if len(parts) == 1 {
+		s.addGroup(l, id, parts[0])
+		return
+	}
+	width := uint8(bits.Len(uint(len(parts) - 1)))
+	next := of.Move(of.DPHash.Range(groupBits, groupBits+width-1), regPart.Field.Range(0, width-1))
+	s.addGroup(l, id, only(regPart.Set(0), next, of.Resubmit(tableServicePart))) // the group has the hash computed
+	for i, part := range parts {
+		partID := s.SubGroups(id, i)
+		s.addGroup(l, partID, part)
+		flow(l, cookie, tableServicePart, 200, terms(regService.Is(uint64(id)), regPart.Is(uint64(i))),
+			of.ToGroup(partID))
+	}
+}
+
+// splitByClient adds a group in two levels, as one message cannot hold its buckets.
+func (s *Service) splitByClient(l *List, id uint32, endpoints []of.Bucket) {
+	var parts []of.Bucket
+	for part := 0; part*maxBuckets < len(endpoints); part++ {
+		some := endpoints[part*maxBuckets : min((part+1)*maxBuckets, len(endpoints))]
+		for i := range some {
+			some[i].ID += 10000 // OVS hashes the ids with the packet, and the two choices must be independent
+		}
+		partID := s.SubGroups(id, part)
+		s.addGroup(l, partID, some)
+		parts = append(parts, of.Bucket{ID: uint32(part), Weight: uint16(len(some)),
+			Actions: []of.Action{of.ToGroup(partID)}})
+	}
+	s.addGroup(l, id, parts)
+}
+
+func (s *Service) addGroup(l *List, id uint32, buckets []of.Bucket) {
+	spec := of.GroupSpec{ID: id, Type: of.GroupSelect, SelectionMethod: "dp_hash", Buckets: buckets}
+	if s.ByClient {
+		spec.SelectionMethod, spec.HashFields = "hash", []of.Field{of.IPSrc}
+		if s.V6 {
+			spec.HashFields[0] = of.IPv6Src
+		}
+	}
+	g, err := of.NewGroup(spec)
+	Add(l, g, err)
+}

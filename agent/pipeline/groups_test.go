@@ -1,0 +1,48 @@
+package pipeline
+
+import (
+	"slices"
+	"testing"
+
+	of "towtank/datapath/openflow"
+)
+
+// For any number of endpoints the weights count the slots that Open vSwitch takes, and the shares are within a tenth.
+// TestSharesOfEndpoints of datapath/ovs asks Open vSwitch itself.
+func TestSlotsAreDealtEvenly(t *testing.T) {
+	counts := []int{409, 410, 1000, 5000}
+	for n := 3; n <= 260; n++ {
+		counts = append(counts, n)
+	}
+	for _, n := range counts {
+		s := &Service{SubGroups: func(_ uint32, i int) uint32 {
+			if i >= Parts(n) {
+				t.Fatalf("%d endpoints: part %d has no id", n, i)
+			}
+			return 2 + uint32(i)
+		}}
+		var endpoints []of.Bucket
+		for i := range n {
+			endpoints = append(endpoints, of.Bucket{Actions: []of.Action{of.Output(uint32(i + 1))}})
+		}
+		l, shares := &List{}, make([]int, n)
+		s.spread(l, 1, 1, endpoints)
+		for _, o := range l.Objects() {
+			g, ok := o.(*of.Group)
+			if !ok || g.ID() == 1 && Parts(n) > 0 {
+				continue
+			}
+			sum := 0
+			for _, b := range g.Buckets() {
+				sum += int(b.Weight)
+				shares[b.Actions[0].(of.OutputAction).Port-1] += int(b.Weight)
+			}
+			if g.Buckets()[0].Weight != 1 || sum > groupSlots || sum&(sum-1) != 0 {
+				t.Fatalf("%d endpoints: the weights are no slots: %s", n, g)
+			}
+		}
+		if least, most := slices.Min(shares), slices.Max(shares); l.Err() != nil || 10*most > 11*least {
+			t.Errorf("%d endpoints get %d to %d slots (%v)", n, least, most, l.Err())
+		}
+	}
+}
