@@ -37,16 +37,21 @@ func (p *Pods) forgetAfter(ips []netip.Prefix, last time.Duration, done func()) 
 		done()
 		return
 	}
-	p.env.Switch.FlushConntrack(zones, func(ofSwitch error) {
-		p.env.Host.FlushConntrack(kernel, func(ofKernel error) {
-			if err := errors.Join(ofSwitch, ofKernel); err != nil {
-				delay := min(max(2*last, forgetRetryMin), forgetRetryMax)
-				p.env.Log.Error(err, "Connections of a removed Pod were not flushed", "retry", delay)
-				p.env.Clock.AfterFunc(delay, boundary.Work, func() { p.forgetAfter(p.unused(ips), delay, func() {}) })
-			}
-			done()
-		})
-	})
+	// Both at once: with the kernel's datapath they are one table, which is then read once.
+	var errs []error
+	flushed := func(err error) {
+		if errs = append(errs, err); len(errs) < 2 {
+			return
+		}
+		if err := errors.Join(errs...); err != nil {
+			delay := min(max(2*last, forgetRetryMin), forgetRetryMax)
+			p.env.Log.Error(err, "Connections of a removed Pod were not flushed", "retry", delay)
+			p.env.Clock.AfterFunc(delay, boundary.Work, func() { p.forgetAfter(p.unused(ips), delay, func() {}) })
+		}
+		done()
+	}
+	p.env.Switch.FlushConntrack(zones, flushed)
+	p.env.Host.FlushConntrack(kernel, flushed)
 }
 
 // unused returns the addresses that no Pod has, here or elsewhere: the connections of one that came back are those of

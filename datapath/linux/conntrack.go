@@ -7,8 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"runtime"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
 	"towtank/datapath"
@@ -44,32 +46,49 @@ func entryOf(f *netlink.ConntrackFlow) datapath.ConntrackEntry {
 	}
 }
 
-// flushes are the calls of FlushConntrack that wait for the worker.
+// flushes are the calls of FlushConntrack that wait.
 type flushes struct {
-	tuples []datapath.Tuple
-	done   []func(error)
+	tuples  []datapath.Tuple
+	done    []func(error)
+	reading bool // or about to
 }
 
-// FlushConntrack implements datapath.Host. A flush reads the kernel's whole table, and no Pod is wired meanwhile. So
-// calls that wait at the same time share one reading, and its error.
+// FlushConntrack implements datapath.Host, also for other zones than 0. A flush reads the kernel's whole table. So it
+// has a thread of its own, and the calls of one event of the caller's loop share a reading, and its error, with all
+// that wait for the last one to end.
 func (h *Host) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
 	h.mu.Lock()
-	h.flushes = flushes{append(h.flushes.tuples, tuples...), append(h.flushes.done, done)}
-	first := len(h.flushes.done) == 1
+	idle := !h.flushes.reading
+	h.flushes = flushes{append(h.flushes.tuples, tuples...), append(h.flushes.done, done), true}
 	h.mu.Unlock()
-	if !first {
-		return
+	if idle {
+		h.cfg.Post(func() { go h.flushAll() })
 	}
-	h.do(func() {
+}
+
+// flushAll flushes until no call waits. Its thread stays in the namespace, so it ends with the goroutine.
+func (h *Host) flushAll() {
+	runtime.LockOSThread()
+	ns, entered := h.namespace()
+	if entered == nil {
+		entered = errors.Join(netns.Set(ns), ns.Close())
+	}
+	for {
 		h.mu.Lock()
 		all := h.flushes
-		h.flushes = flushes{}
+		h.flushes = flushes{reading: len(all.done) > 0}
 		h.mu.Unlock()
-		err := flush(all.tuples)
+		if len(all.done) == 0 {
+			return
+		}
+		err := entered
+		if err == nil {
+			err = uninterrupted(func() error { return flush(all.tuples) })
+		}
 		for _, done := range all.done {
 			h.cfg.Post(func() { done(err) })
 		}
-	})
+	}
 }
 
 func flush(tuples []datapath.Tuple) error {

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"strings"
 	"testing"
 
 	"towtank/datapath"
@@ -97,6 +98,27 @@ func TestFlushesAtOnce(t *testing.T) {
 	n.until("all flushes are answered", func() bool { return answers == pods })
 	if got, want := n.conntrack(), []string{"udp 10.10.1.20 172.18.0.101"}; !slices.Equal(got, want) {
 		t.Errorf("left are %v, want %v", got, want)
+	}
+}
+
+// The zones of the kernel's datapath are in the same table, and are flushed each by itself.
+func TestFlushOfAZone(t *testing.T) {
+	n := withConntrack(t)
+	for _, zone := range []string{"0", "65520", "65521"} {
+		n.run("conntrack", "-I", "-t", "100", "-w", zone, "-p", "udp", "-s", "10.10.1.2", "-d", "10.96.0.10",
+			"--sport", "40000", "--dport", "53")
+	}
+	done := false
+	n.FlushConntrack([]datapath.Tuple{{Zone: 65520, Proto: 17, Source: netip.MustParseAddr("10.10.1.2")}},
+		func(err error) {
+			if done = true; err != nil {
+				t.Error(err)
+			}
+		})
+	n.until("the flush is answered", func() bool { return done })
+	left := n.run("conntrack", "-L")
+	if strings.Count(left, "dport=53") != 2 || strings.Contains(left, "zone=65520") {
+		t.Errorf("left are %s, want zones 0 and 65521", left)
 	}
 }
 
