@@ -62,7 +62,7 @@ func NewImage(s System, job Job, log io.Writer) (*Image, error) {
 	if err != nil {
 		return nil, err
 	}
-	linux, err := linuxes[s.Linux].cached("linux-"+s.Linux, log, packLinux)
+	linux, err := linuxes[s.Linux].cached("kernel-"+s.Linux, log, packLinux)
 	if err != nil {
 		return nil, err
 	}
@@ -149,7 +149,10 @@ var (
 // bootArgs turn off what costs instructions and protects nothing here. With the same addresses in each process, qemu
 // need not translate a program again.
 const bootArgs = "console=ttyS0 panic=-1 quiet loglevel=3 mitigations=off nokaslr norandmaps " +
-	"transparent_hugepage=never cryptomgr.notests init_on_alloc=0 random.trust_cpu=on"
+	"transparent_hugepage=never cryptomgr.notests init_on_alloc=0 random.trust_cpu=on rodata=off"
+
+// emulatedBootArgs leave out the calibration of timers: it spins on PAUSE, the slowest instruction of the emulation.
+const emulatedBootArgs = " nolapic_timer no_timer_check tsc=reliable"
 
 // hasKVM reports whether the processor can run guests and this user may have it do so.
 func hasKVM() bool {
@@ -172,13 +175,13 @@ func (im *Image) Boot() (*Guest, error) {
 		return nil, err
 	}
 	c := exec.Command(im.qemu, "-m", "4096", "-nodefaults", "-no-reboot", "-display", "none", "-serial", "stdio",
-		"-kernel", im.kernel, "-initrd", "/dev/fd/3", "-append", bootArgs,
+		"-kernel", im.kernel, "-initrd", "/dev/fd/3",
 		"-chardev", "socket,id=port,fd=4", "-device", "virtio-serial-pci,max_ports=2",
 		"-device", "virtserialport,chardev=port,nr=1")
 	if hasKVM() {
-		c.Args = append(c.Args, native...)
+		c.Args = append(append(c.Args, native...), "-append", bootArgs)
 	} else {
-		c.Args = append(c.Args, emulated...)
+		c.Args = append(append(c.Args, emulated...), "-append", bootArgs+emulatedBootArgs)
 	}
 	c.Stdout, c.Stderr, c.ExtraFiles = g.console, g.console, []*os.File{im.initrd, theirs}
 	if g.qemu, err = start(c); err != nil {

@@ -85,7 +85,7 @@ func (s System) Check() error {
 // Files of a part in the cache.
 const (
 	archiveFile = "files.cpio"
-	kernelFile  = "vmlinuz"
+	kernelFile  = "kernel"
 )
 
 // cacheDir returns where parts are kept.
@@ -203,7 +203,7 @@ func packRoot(p part, unpacked, to string) error {
 	})
 }
 
-// packLinux takes the kernel, and the modules uncompressed: that is cheaper here than in each guest.
+// packLinux takes the kernel and the modules uncompressed: that is cheaper here than in each guest.
 func packLinux(p part, unpacked, to string) error {
 	kernels, _ := filepath.Glob(filepath.Join(unpacked, "boot", "vmlinuz-*"))
 	if len(kernels) != 1 {
@@ -211,19 +211,26 @@ func packLinux(p part, unpacked, to string) error {
 	}
 	version := strings.TrimPrefix(filepath.Base(kernels[0]), "vmlinuz-")
 	dir, keep := filepath.Join(unpacked, "lib", "modules", version), regexp.MustCompile(p.keep)
-	var compressed []string
+	var kept, compressed []string
 	err := filepath.WalkDir(filepath.Join(dir, "kernel"), func(path string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil || d.IsDir():
 		case !keep.MatchString(strings.TrimPrefix(path, dir)):
 			return os.Remove(path)
 		case strings.HasSuffix(path, ".xz"):
-			compressed = append(compressed, path)
+			kept, compressed = append(kept, strings.TrimSuffix(path, ".xz")), append(compressed, path)
+		default:
+			kept = append(kept, path)
 		}
 		return err
 	})
 	if err == nil && len(compressed) > 0 {
 		err = run("xz", append([]string{"--decompress"}, compressed...)...)
+	}
+	for _, module := range kept {
+		if err == nil {
+			err = dropSignature(module)
+		}
 	}
 	if err == nil {
 		err = run("depmod", "-b", unpacked, version)
@@ -231,7 +238,7 @@ func packLinux(p part, unpacked, to string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(os.Rename(kernels[0], filepath.Join(to, kernelFile)), writeArchive(to, func(a *archive) {
+	return errors.Join(unpackKernel(kernels[0], filepath.Join(to, kernelFile)), writeArchive(to, func(a *archive) {
 		a.tree(moduleDir+"/"+version, dir, func(string) bool { return true })
 	}))
 }
