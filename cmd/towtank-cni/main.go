@@ -19,6 +19,7 @@ import (
 	"github.com/containernetworking/cni/pkg/version"
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
+	"golang.org/x/sys/unix"
 
 	"towtank/agent/boundary"
 	"towtank/agent/cnicall"
@@ -336,7 +337,7 @@ func pair(args *skel.CmdArgs) (inside, end *netlink.LinkAttrs, hops []netip.Addr
 		return nil, nil, nil, fmt.Errorf("%s: %w", args.Netns, err)
 	}
 	defer func() { _ = ns.Close() }()
-	h, err := netlink.NewHandleAt(ns)
+	h, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)
 	if err != nil {
 		return nil, nil, nil, fmt.Errorf("%s: %w", args.Netns, err)
 	}

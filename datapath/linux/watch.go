@@ -52,7 +52,7 @@ func (h *Host) tellAll() (*watched, error) {
 		return nil, err
 	}
 	defer ns.Close()
-	kernel, err := netlink.NewHandleAt(ns)
+	kernel, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)
 	if err != nil {
 		return nil, fmt.Errorf("list links: %w", err)
 	}
@@ -83,7 +83,7 @@ func (h *Host) nameOf(index int) (name string, there bool) {
 		return "", true
 	}
 	defer ns.Close()
-	kernel, err := netlink.NewHandleAt(ns)
+	kernel, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)
 	if err != nil {
 		return "", true
 	}
