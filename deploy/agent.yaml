@@ -102,7 +102,8 @@ spec:
         - |
           # A node that lacks something keeps its network plugin. If that is ours, the agent starts and says it in
           # Events.
-          [ -e /host/etc/cni/net.d/10-towtank.conflist ] || towtank-agent preflight
+          [ -e /host/etc/cni/net.d/10-towtank.conflist ] ||
+            towtank-agent preflight --settings=/etc/towtank/settings.yaml
           install -m 0755 /usr/local/bin/towtank-cni /host/opt/cni/bin/towtank-cni.new
           mv /host/opt/cni/bin/towtank-cni.new /host/opt/cni/bin/towtank-cni
           # k3s and others have them elsewhere, or not at all. These need glibc on the node.

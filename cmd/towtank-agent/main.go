@@ -124,10 +124,17 @@ func preflight() *cobra.Command {
 		RunE: func(c *cobra.Command, _ []string) error {
 			ctx, cancel := context.WithTimeout(c.Context(), limit)
 			defer cancel()
-			return daemon.Preflight(ctx, f.options())
+			settings, err := daemon.ReadSettings(f.settings)
+			if err != nil {
+				return err
+			}
+			o := f.options()
+			o.Settings = settings
+			return daemon.Preflight(ctx, o)
 		},
 	}
 	f.places(c.Flags())
+	c.Flags().StringVar(&f.settings, "settings", "", "the agent's YAML file of settings, which name the tunnel")
 	c.Flags().DurationVar(&limit, "timeout", 2*time.Minute, "how long to wait for Open vSwitch")
 	return c
 }

@@ -79,7 +79,7 @@ func Run(ctx context.Context, o Options) error {
 	if o.CNIConfDir != "" {
 		go tellOfRuntime(ctx, o, lacks)
 	}
-	if err := awaitKernel(ctx, o, lacks); err != nil {
+	if err := awaitKernel(ctx, o, lacks, kernelLacks); err != nil {
 		return ifRunning(ctx, err)
 	}
 	cfg, err := nodeConfig(ctx, o, lacks)
@@ -198,6 +198,10 @@ func (n *node) synced(facts ...string) {
 // open connects to Open vSwitch and the kernel.
 func (n *node) open(ctx context.Context, uplink string) (err error) {
 	if err := n.openSwitch(ctx, uplink); err != nil {
+		return err
+	}
+	err = awaitKernel(ctx, n.o, n.lacks, func() error { return datapathLacks(n.o.Settings, n.sw.Features()) })
+	if err != nil {
 		return err
 	}
 	// The kernel's lists may have gaps for as long as links come and go, as when many Pods start.

@@ -1,13 +1,16 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"towtank/agent/shell"
+	"towtank/datapath"
 	"towtank/datapath/ovs"
 )
 
@@ -21,8 +24,8 @@ func Preflight(ctx context.Context, o Options) error {
 		sw, err := ovs.ConnectContext(ctx, ovs.Config{Bridge: o.Bridge, Database: o.Database, OpenFlow: o.OpenFlow,
 			Control: o.Control, Post: func(func()) {}})
 		if err == nil {
-			sw.Close()
-			return nil
+			defer sw.Close()
+			return datapathLacks(o.Settings, sw.Features())
 		}
 		if why == nil || ctx.Err() == nil {
 			why = err
@@ -34,9 +37,9 @@ func Preflight(ctx context.Context, o Options) error {
 }
 
 // awaitKernel returns when the kernel has what the agent needs: somebody may load a module.
-func awaitKernel(ctx context.Context, o Options, lacks *shell.Lacks) error {
+func awaitKernel(ctx context.Context, o Options, lacks *shell.Lacks, check func() error) error {
 	for said := false; ; said = true {
-		err := kernelLacks()
+		err := check()
 		if err == nil {
 			return nil
 		}
@@ -61,7 +64,24 @@ func kernelLacks() error {
 	if _, _, err := netlink.IpsetProtocol(); err != nil { // the kernel loads the module for the question
 		return fmt.Errorf("the module ip_set does not answer: %w", err)
 	}
+	for _, e := range extensions {
+		if err := e.lacking(); err != nil {
+			return err
+		}
+	}
 	return nil
+}
+
+// datapathLacks says what the kernel lacks for the tunnels of its own datapath. Without settings, the defaults count.
+func datapathLacks(s *Settings, f datapath.Features) error {
+	c, err := cmp.Or(s, &Settings{}).config()
+	if err != nil {
+		return err
+	}
+	if c.Defaults(); f.Datapath != "system" || !c.HasTunnel() {
+		return nil
+	}
+	return errors.Join(notrack.lacking(), tunnelLacking(c.Tunnel))
 }
 
 // checkRelease refuses a release of Linux that is too old. One that cannot be read may try.

@@ -5,6 +5,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/vishvananda/netlink"
 )
 
 func TestReleasesOfLinux(t *testing.T) {
@@ -28,5 +30,23 @@ func TestPreflightNamesTheBridge(t *testing.T) {
 		Control: t.TempDir() + string(os.PathSeparator) + "ovs-vswitchd.pid"})
 	if err == nil || !strings.Contains(err.Error(), "bridge br-int") || !strings.Contains(err.Error(), "vswitchd.pid") {
 		t.Errorf("a node without Open vSwitch: %v", err)
+	}
+}
+
+func TestMissingModulesAreNamed(t *testing.T) {
+	if _, _, err := netlink.IpsetProtocol(); err != nil {
+		t.Skip(err) // without root
+	}
+	if err := kernelLacks(); err != nil {
+		t.Errorf("a kernel that runs agents: %v", err)
+	}
+	for module, err := range map[string]error{
+		"xt_nomatch":  extension{"xt_nomatch", "nomatch", false}.lacking(),
+		"xt_NOTARGET": extension{"xt_NOTARGET", "NOTARGET", true}.lacking(),
+		"notunnel":    tunnelLacking("notunnel"),
+	} {
+		if want := "the module " + module + " is missing"; err == nil || err.Error() != want {
+			t.Errorf("%v, want %s", err, want)
+		}
 	}
 }
