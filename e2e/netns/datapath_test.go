@@ -25,6 +25,7 @@ kind: Service
 metadata: {name: bench}
 spec: {clusterIP: 10.96.0.99, selector: {app: b}, ports: [{port: 80, targetPort: 9000}]}
 `)
+	const service = "10.96.0.99:80"
 	client, server := plainRouter(b, c)
 	clients := [2]*space.Space{podOf(b, c, "default/a").space, client}
 	serveRequests(b, podOf(b, c, "default/b").space)
@@ -37,9 +38,9 @@ spec: {clusterIP: 10.96.0.99, selector: {app: b}, ports: [{port: 80, targetPort:
 	for b.Loop() {
 		for i, l := range loads {
 			for side, from := range clients {
-				err := request(from, 1, 1, 1) // neighbours are known, and flows cached
+				err := request(from, service, 1, 1, 1) // neighbours are known, and flows cached
 				began := time.Now()
-				if err := errors.Join(err, request(from, l.connections, l.requests, l.bytes)); err != nil {
+				if err := errors.Join(err, request(from, service, l.connections, l.requests, l.bytes)); err != nil {
 					b.Fatal(err)
 				}
 				took[i][side] += time.Since(began)
@@ -51,6 +52,38 @@ spec: {clusterIP: 10.96.0.99, selector: {app: b}, ports: [{port: 80, targetPort:
 	for i := 1; i < len(loads); i++ {
 		b.ReportMetric(float64(took[i][0])/float64(took[i][1]), loads[i].unit)
 	}
+}
+
+// BenchmarkDatapathEgressRate sends TCP through an Egress with a small burst, and reports the payload's share of the
+// rate. The kernel meters an offloaded packet as a whole, so that a bucket of only that burst starves the sender.
+func BenchmarkDatapathEgressRate(b *testing.B) {
+	if !onKernel() {
+		b.Skip("for the kernel's datapath: make bench-kernel")
+	}
+	c := nodesOf(b, "nodes n1\nexternal ext\npod default/a node=n1 app=a\napply e.yaml\nsettle\n"+`-- e.yaml --
+apiVersion: crd.antrea.io/v1beta1
+kind: ExternalIPPool
+metadata: {name: pool}
+spec: {ipRanges: [{start: 172.18.0.50, end: 172.18.0.50}], nodeSelector: {}}
+---
+apiVersion: crd.antrea.io/v1beta1
+kind: Egress
+metadata: {name: a}
+spec:
+  appliedTo: {podSelector: {matchLabels: {app: a}}}
+  externalIPPool: pool
+  bandwidth: {rate: 10M, burst: 500k}
+`)
+	const rate, bytes = 10e6, 10 << 20
+	ext := c.external("ext")
+	serveRequests(b, ext.space)
+	for b.Loop() {
+		if err := request(podOf(b, c, "default/a").space, ext.addrs[0].String()+":9000", 1, 1, bytes); err != nil {
+			b.Fatal(err)
+		}
+	}
+	b.ReportMetric(0, "ns/op")
+	b.ReportMetric(float64(b.N)*bytes*8/b.Elapsed().Seconds()/rate, "throughput/rate")
 }
 
 // plainRouter makes a client and a server, and between them what translates the Service's address.
@@ -102,13 +135,13 @@ func serveRequests(b *testing.B, s *space.Space) {
 	}()
 }
 
-// request makes connections to the Service, one after the other, with requests of a size on each.
-func request(from *space.Space, connections, requests, bytes int) error {
+// request makes connections to an address, one after the other, with requests of a size on each.
+func request(from *space.Space, to string, connections, requests, bytes int) error {
 	text := make([]byte, bytes)
 	text[bytes-1] = 1
 	return from.Do(func() error {
 		for range connections {
-			c, err := net.DialTimeout("tcp4", "10.96.0.99:80", 10*time.Second)
+			c, err := net.DialTimeout("tcp4", to, 10*time.Second)
 			if err != nil {
 				return err
 			}
