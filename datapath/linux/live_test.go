@@ -587,3 +587,21 @@ func TestKernelWithoutProtocolOfAddresses(t *testing.T) {
 		t.Error("somebody else's address was deleted")
 	}
 }
+
+// The gateway's address is there when a node is taken over. Linux 6.1 keeps protocols, but gives none to an IPv4
+// address that it has: internal/guest/exec runs this test there.
+func TestAddressThatIsTakenOver(t *testing.T) {
+	n := start(t)
+	n.must(put(host.Address{Prefix: netip.MustParsePrefix("172.18.0.50/32"), Link: "eth0", Proto: 116}))
+	n.run("ip", "link", "add", "taken0", "type", "veth", "peer", "name", "taken1")
+	n.run("ip", "link", "set", "taken0", "alias", "towtank:x")
+	for _, prefix := range []string{"10.77.0.1/24", "fd00:77::1/64"} {
+		a := host.Address{Prefix: netip.MustParsePrefix(prefix), Link: "taken0", Proto: 116}
+		n.run("ip", "addr", "add", prefix, "dev", "taken0")
+		n.must(put(a))
+		n.Close()
+		if n.open(); !strings.Contains(strings.Join(n.dump(), "\n"), a.String()) {
+			t.Errorf("the next agent does not know %s as its own", prefix)
+		}
+	}
+}

@@ -164,7 +164,8 @@ func (h *Host) putAddress(o host.Address) error {
 			return err
 		}
 	}
-	if h.tagsAddresses {
+	// In Linux 6.1 an IPv4 address that is replaced keeps its protocol: the gateway's, in a takeover, stays without.
+	if h.tagsAddresses && (!found || have.Proto == o.Proto) {
 		return changeAddress(unix.RTM_NEWADDR, unix.NLM_F_CREATE|unix.NLM_F_REPLACE, i, o)
 	}
 	// The version does not tell whether a kernel keeps the protocol: distributions port it back.
