@@ -32,6 +32,9 @@ func (e *Endpoint) better(o *Endpoint) bool {
 	if e.Serving != o.Serving {
 		return e.Serving
 	}
+	if !e.Ready && e.Serving { // it is of use only if it terminates
+		return e.Terminating && !o.Terminating
+	}
 	return !e.Terminating && o.Terminating
 }
 
