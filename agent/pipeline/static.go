@@ -152,8 +152,7 @@ func (n *Node) staticFamily(l *List, c uint64, v6 bool) {
 	flow(l, c, TableZone, 200, terms(ip), of.CT{Zone: main, NAT: of.StoredNAT(), Table: of.ToTable(TableState)})
 	flow(l, c, TableState, 200, terms(ip, invalid))
 	flow(l, c, TableState, 190, terms(ip, of.CTStateText("-new+trk"), ctService.Is(1)), regRouted.Set(1), of.Goto(TableL3Forwarding))
-	// Nobody answered yet, but the endpoint is picked.
-	flow(l, c, TableState, 190, terms(ip, newConn, ctService.Is(1)), regRouted.Set(1), of.Goto(TableL3Forwarding))
+	n.translateLate(l, c, v6)
 	flow(l, c, TableState, 180, terms(ip, of.CTStateText("-new+trk")), of.Goto(TableL3Forwarding))
 
 	flow(l, c, TablePreRouting, 200, terms(ip), regLB.Set(lbSelect),
@@ -228,6 +227,24 @@ func (n *Node) staticFamily(l *List, c uint64, v6 bool) {
 
 	flow(l, c, TableCommit, 200, terms(ip, newConn, ctSNAT.Is(0)), n.track(v6, TableOutput))
 	flow(l, c, TableOutput, 210, terms(ip, regToPort.Is(1), ctHairpin.Is(1)), of.OutputInPort())
+}
+
+// translateLate adds the flows for what the kernel's ct(nat) leaves as it is, though its connection has a NAT: packets
+// before the first reply, whose endpoint is picked, and ICMP errors about replies. In userspace they are translated.
+func (n *Node) translateLate(l *List, c uint64, v6 bool) {
+	ip, forward := of.IPFamily(v6), of.ToTable(TableL3Forwarding)
+	unanswered := terms(ip, of.CTStateText("+new+trk"), ctService.Is(1))
+	if n.MarkInMAC {
+		flow(l, c, TableState, 190, unanswered, regRouted.Set(1), of.Goto(TableL3Forwarding))
+		return
+	}
+	flow(l, c, TableState, 190, unanswered, regRouted.Set(1),
+		of.CT{Commit: true, Zone: zoneMain(v6), Table: forward, NAT: &of.NAT{Kind: of.NATDst}})
+	report := of.CTStateText("-new+rel-rpl+trk")
+	flow(l, c, TableState, 195, terms(ip, report, ctService.Is(1)), regRouted.Set(1),
+		of.CT{Commit: true, Zone: zoneMain(v6), Table: forward, NAT: of.StoredNAT()})
+	flow(l, c, TableSNAT, 205, terms(ip, report, ctSNAT.Is(1)),
+		of.CT{Commit: true, Zone: zoneSNAT(v6), Table: of.ToTable(TableL2Forwarding), NAT: of.StoredNAT()})
 }
 
 // NodePortAddress adds the flow that knows an address of this node as one that serves NodePorts.
