@@ -53,6 +53,9 @@ func ofPod(mac of.MAC, pod netip.Addr) []of.Term {
 
 // PodEgressLocal has a Pod's traffic leave from this node with the mark of its Egress IP.
 func (n *Node) PodEgressLocal(l *List, unit string, mac of.MAC, pod netip.Addr, mark uint16) {
+	if !n.MarkInMAC {
+		n.dropUnknownMarks(l, pod.Is6())
+	}
 	flow(l, Cookie(CookiePodEgress, unit), TableEgressMark, 200, ofPod(mac, pod),
 		n.marked(mark)...)
 }

@@ -444,6 +444,10 @@ func (n *Node) EgressRules(l *List, ip netip.Addr, mark uint16) {
 			"-i %s -m mac --mac-source %s -m conntrack --ctstate NEW -j MARK --set-xmark %#x/%#x", n.Cfg.ToHost.Name,
 			MarkMAC(mark), mark, MarkMask)
 	}
+	if !n.MarkInMAC {
+		n.dropUnknownMarks(l, v6)
+		rule(l, v6, "mangle", chainMark, bandClosed+30, "-m mark --mark %#x/%#x -j RETURN", mark, MarkMask)
+	}
 	if from := n.fromTunnelPort(); from != "" {
 		rule(l, v6, "nat", chainPostrouting, bandEgress-10,
 			"! -o %s %s -m mark --mark %#x/%#x -j SNAT --to-source %s", n.Cfg.ToHost.Name, from, mark,
@@ -451,6 +455,15 @@ func (n *Node) EgressRules(l *List, ip netip.Addr, mark uint16) {
 	}
 	rule(l, v6, "nat", chainPostrouting, bandEgress, "! -o %s -m mark --mark %#x/%#x -j SNAT --to-source %s",
 		n.Cfg.ToHost.Name, mark, MarkMask, ip)
+}
+
+// dropUnknownMarks keeps a new connection from leaving with the node's address if the rules of its mark are missing:
+// they were refused, or the mark is Antrea's. It is for the kernel's datapath, and comes with each unit whose flows set
+// a mark. Among the node's own rules it would come before the Egresses are known, and cut them off in an update.
+func (n *Node) dropUnknownMarks(l *List, v6 bool) {
+	rule(l, v6, "mangle", chainMark, bandClosed+20, "-m conntrack ! --ctstate NEW -j RETURN")
+	rule(l, v6, "mangle", chainMark, bandClosed+40, "-i %s -m mark ! --mark 0x0/%#x -j DROP", n.Cfg.ToHost.Name,
+		MarkMask)
 }
 
 // EgressAddress adds the address itself, on the link that it is served on.
