@@ -19,7 +19,7 @@ FRESH := $(shell echo $$(($$(date +%s) / 3600)))
 .PHONY: run build fmt site check lint lint-scripts tidy test test-long test-ovs test-nodes test-page readme race crds
 .PHONY: compat compat-source compat-programs seeds fuzz fuzz-real soak museum fidelity e2e e2e-core e2e-kernel
 .PHONY: cluster cluster-down cluster-uninstall cluster-run conformance conformance-all bad-days
-.PHONY: kernel-tools test-kernel bench-kernel
+.PHONY: test-datapath kernel-tools test-kernel bench-kernel
 .PHONY: behaviours bench bench-real bench-cluster
 
 # Run the shipped scenarios in the tank: make run SCENARIOS="-v scenarios/tour/first.scenario"
@@ -27,7 +27,7 @@ run:
 	@$(GO) run ./cmd/towtank run $(SCENARIOS)
 
 # The inner loop, without root. It stops at the first failure.
-check: lint tidy compat-source test fuzz
+check: lint tidy compat-source test test-datapath fuzz
 
 tidy:
 	$(GO) mod tidy -diff
@@ -40,6 +40,10 @@ tidy:
 test:
 	GOGC=400 $(GO) test -short -timeout 1h -tags kustomize_disable_go_plugin_support \
 		-p $$(($$(getconf _NPROCESSORS_ONLN) + 1)) $$($(GO) list ./... | grep -v /e2e/)
+
+# Every scenario on the model of the kernel's datapath. make test runs them on that of the userspace one.
+test-datapath:
+	GOGC=400 $(GO) run ./cmd/towtank run --datapath kernel scenarios/
 
 # What repeats tests with other seeds and combinations: every scenario under each of its options, and an agent killed at
 # each of its effects.
@@ -113,7 +117,7 @@ race:
 		./e2e/apiserver ./e2e/faults ./sim/kube/clients ./sim/fabric ./scenarios/spec ./datapath/...
 
 # The models and the real thing: the switch and Open vSwitch's code on random pipelines, PIPELINES of 100 packets; the
-# host and Linux on random rules, HOSTS of 60 packets (root); both from SEED on, a fresh one by default.
+# host and conntrack against Linux, HOSTS of 60 packets and 10 connections (root); all from SEED on, a fresh one by default.
 PIPELINES ?= 2000
 SEED ?= $(FRESH)0000
 HOSTS ?= 500

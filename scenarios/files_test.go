@@ -18,8 +18,8 @@ import (
 var seeds = flag.Uint64("seeds", 1, "how many seeds each scenario file, and the kill sweep, is run with")
 
 // TestFiles runs every scenario file below this directory. Further runs are for make test-long and make seeds:
-// -all-options runs each on dirty nodes, under each of the options that it must hold under as well, and -seeds with
-// several seeds, twice with each.
+// -all-options runs each on dirty nodes, on both datapaths, under each of the options that it must hold under as
+// well, and -seeds with several seeds, twice with each.
 func TestFiles(t *testing.T) {
 	var files []string
 	err := filepath.WalkDir(".", func(path string, _ fs.DirEntry, err error) error {
@@ -43,7 +43,9 @@ func TestFiles(t *testing.T) {
 				run(t, f, scenarios.Options{Seed: 1}, wanted)
 				if *allOptions {
 					for _, variant := range variants(f) {
-						run(t, variant, scenarios.Options{Seed: 1, Dirty: true}, nil)
+						for _, datapath := range []string{lang.Userspace, lang.Kernel} {
+							run(t, variant, scenarios.Options{Seed: 1, Dirty: true, Datapath: datapath}, nil)
+						}
 					}
 				}
 				for seed := uint64(1); seed <= *seeds && *seeds > 1; seed++ {

@@ -25,6 +25,9 @@ type Options struct {
 	StopAfter int
 	// Dirty runs the file on nodes with leftovers of other software, see sim.Dirt, unless it says option dirty=false.
 	Dirty bool
+	// Datapath is lang.Kernel or lang.Userspace, for a file without the option datapath; "": that of the backend, and
+	// in the simulator userspace.
+	Datapath string
 	// NoEnd leaves the checks of the end of file out (trace and dump commands).
 	NoEnd bool
 	// NoInvariants leaves out the invariants, which are checked in every run without being in the file. They take a
@@ -64,6 +67,7 @@ type Runner struct {
 	opts   Options
 	obs    Observer
 	lopts  lang.Options
+	place  string            // what prefixes are compared with: the backend, or lang.SimKernel
 	tank   Tank              // nil until the first step that runs on this backend: options stand before it
 	keep   bool              // the file asks for what it made not to be deleted at its end
 	named  map[string]*named // by the name of a probe or connection: who answered it last
@@ -138,10 +142,16 @@ var ErrCall = errors.New("the scenario cannot be run as it is written")
 func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 	started := time.Now()
 	r := &Runner{
-		file: file, opts: opts, obs: obs, lopts: file.Options(cmp.Or(opts.Backend, "sim")), named: map[string]*named{},
+		file: file, opts: opts, obs: obs, place: cmp.Or(opts.Backend, "sim"), named: map[string]*named{},
 		conns: map[string]Conn{}, stream: map[string]Stream{},
 		cannot: map[string]string{},
 	}
+	datapath := cmp.Or(file.Options(r.place).Datapath, opts.Datapath)
+	if r.place == "sim" && datapath == lang.Kernel {
+		r.place = lang.SimKernel
+	}
+	r.lopts = file.Options(r.place)
+	r.lopts.Datapath = datapath
 	r.lopts.Dirty = r.lopts.Dirty || opts.Dirty && !file.Sets("dirty")
 	where := ""
 	if opts.Backend == "" {
@@ -152,10 +162,22 @@ func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 	if opts.Dirty {
 		where += "--dirty "
 	}
+	if opts.Datapath != "" {
+		where += "--datapath " + opts.Datapath + " "
+	}
 	end := End{File: file.Name, Backend: r.opts.Backend, Seed: opts.Seed,
 		Replay: fmt.Sprintf("towtank run %s--seed %d %s", where, opts.Seed, plain.Word(file.Name))}
-	if !file.RunsOn(r.opts.Backend) {
-		end.Outcome, end.Why = Skip, "for "+strings.Join(file.Backends(), " and ")+" only"
+	if d := opts.Datapath; d != "" && d != lang.Kernel && d != lang.Userspace {
+		end.Outcome = Fail
+		return end, fmt.Errorf("%w: datapath: found %q, allowed: %s, %s", ErrCall, d, lang.Kernel, lang.Userspace)
+	}
+	if !lang.HasDatapath(r.opts.Backend, datapath) {
+		end.Why = fmt.Sprintf("for the %s datapath, which the backend %s cannot give", datapath, r.opts.Backend)
+	} else if !file.RunsOn(r.opts.Backend) {
+		end.Why = "for " + strings.Join(file.Backends(), " and ") + " only"
+	}
+	if end.Why != "" {
+		end.Outcome = Skip
 		obs.End(end)
 		return end, nil
 	}
@@ -222,7 +244,7 @@ func (r *Runner) instance(index int, in *lang.Instance) error {
 		}
 		s.Iter[b.Var] = b.Value
 	}
-	if !in.RunsOn(r.opts.Backend) {
+	if !in.RunsOn(r.place) {
 		s.Outcome = Skip
 		r.obs.Step(s)
 		return nil

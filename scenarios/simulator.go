@@ -35,13 +35,17 @@ func worldOptions(o lang.Options, run Options) sim.Options {
 	if most == 0 {
 		most = -1
 	}
+	datapath := "netdev"
+	if o.Datapath == lang.Kernel {
+		datapath = "system"
+	}
 	return sim.Options{
 		Seed: run.Seed, V4: o.IPv4(), V6: o.IPv6(), Traffic: o.Traffic, Tunnel: o.Tunnel, NoProxyAll: !o.ProxyAll,
 		NoProxyLoadBalancers: !o.ProxyLoadBalancerIPs, MaxEgressIPsPerNode: most, SkipServices: o.SkipServices,
 		LoadBalancerMode: o.LoadBalancerMode, NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs,
 		PodCIDRSize: o.PodCIDRSize, SecondNIC: o.NICs > 1, Functions: o.Functions, ServiceCIDRs: o.ServiceCIDRs,
 		Membership: o.Membership, MemberTimeout: o.MemberTimeout, MemberRejoin: o.MemberRejoin,
-		AuditEvery: o.AuditEvery, Dirty: o.Dirty, NodePorts: o.NodePorts, OnLink: o.OnLink,
+		AuditEvery: o.AuditEvery, Dirty: o.Dirty, NodePorts: o.NodePorts, OnLink: o.OnLink, Datapath: datapath,
 		LogTo: run.LogTo, RestartAfterDeath: run.RestartAfterDeath, NewSwitch: run.NewSwitch,
 	}
 }

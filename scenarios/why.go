@@ -17,6 +17,9 @@ import (
 // why says in a sentence or two why a connection was not answered, or not by whom it should have been.
 func (r *Runner) why(from lang.Address, to lang.Target, e *lang.Expect, f Flow, res sim.Result,
 	trace []TraceLine) string {
+	if res.Verdict == sim.Unclosed {
+		return r.addUnsettled(res.Backend + " answered, but " + res.Note)
+	}
 	if !f.To.IsValid() {
 		return r.addUnsettled(r.withoutAddress(to.Address))
 	}

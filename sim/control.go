@@ -56,8 +56,8 @@ func (w *World) AgentOp(n *Node, op string) error {
 	return nil
 }
 
-// OVSOp restarts, kills or starts the vswitchd of a node. Flows, groups, meters and conntrack are lost;
-// the database stays.
+// OVSOp restarts, kills or starts the vswitchd of a node. Flows, groups and meters are lost, and in userspace
+// conntrack; the database stays.
 func (w *World) OVSOp(n *Node, op string) error {
 	switch op {
 	case "restart":
@@ -113,7 +113,7 @@ func (w *World) NodeDown(n *Node, silent bool) {
 	}
 	w.killAgent(n, "power off")
 	n.up, n.ovsUp = false, false
-	n.sw.Stop()
+	n.powerOff()
 	if err := w.fabric.SetDown(n.name, true); err != nil {
 		w.problem(err.Error())
 	}

@@ -237,7 +237,7 @@ func (n *Node) build() {
 	w := n.world
 	n.ns = host.New(host.Config{
 		Name: n.name, Now: w.queue.Now, Queue: w.packets, Events: n.hostEvent, Delivered: w.traffic.delivered,
-		Seen:  w.seen(n.name),
+		Seen: w.seen(n.name), KernelSwitch: w.kernel(),
 		Netns: func(name string) (*host.Netns, bool) { ns := w.namespaces[name]; return ns, ns != nil },
 	})
 	w.attach(n.name, n.ns, 0, n.addresses())
@@ -344,7 +344,7 @@ func (n *Node) applyPorts(ops []datapath.Op) []datapath.OpResult {
 // add it. Then conntrack calls a Pod's TCP and UDP packets invalid, and who receives the node's UDP over IPv6 drops
 // it. From Open vSwitch 3.5 on, the devices of internal ports have this offload, too.
 func (n *Node) hasChecksum(l *host.Link, p *packet.Packet) bool {
-	if n.world.opts.Datapath == "system" || l == nil || !l.TxOffload() {
+	if n.world.kernel() || l == nil || !l.TxOffload() {
 		return true
 	}
 	if p.Proto != packet.ProtoUDP && (p.Proto != packet.ProtoTCP || l.Peer() == nil) || l.Peer() == nil &&
@@ -376,6 +376,7 @@ func (n *Node) internalDevices() {
 					n.sw.Receive(st.OFPort, p)
 				}
 			})
+			n.ns.Link(name).KeepMark = n.world.kernel()
 		}
 	}
 	for _, name := range n.internal {

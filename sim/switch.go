@@ -71,3 +71,12 @@ func (w *World) newSwitch(n *Node, c ovs.Config) Switch {
 
 // CanPeek reports whether Peek works: only the model can undo what packets did to it.
 func (w *World) CanPeek() bool { return w.opts.NewSwitch == nil }
+
+// powerOff stops the node's switch with its machine.
+func (n *Node) powerOff() {
+	if model, ok := n.sw.(*ovs.Switch); ok {
+		model.PowerOff()
+		return
+	}
+	n.sw.Stop()
+}

@@ -24,6 +24,21 @@ func (t *tracer) Step(s packet.TraceStep) {
 	}
 }
 
+// length is how many steps there are; t may be nil.
+func (t *tracer) length() int {
+	if t == nil {
+		return 0
+	}
+	return len(t.steps)
+}
+
+// keep forgets all steps but those in a range; t may be nil.
+func (t *tracer) keep(from, to int) {
+	if t != nil {
+		t.steps = t.steps[from:to]
+	}
+}
+
 func (w *World) trace(s packet.TraceStep) {
 	if w.tracer != nil {
 		w.tracer.Step(s)

@@ -23,6 +23,8 @@ const (
 	OK     Verdict = "ok"     // answered end to end
 	Drop   Verdict = "drop"   // silence
 	Reject Verdict = "reject" // refused in the name of the address that was dialled
+	// Unclosed is a probe of TCP that was answered, but whose close was lost in one direction. The note says in which.
+	Unclosed Verdict = "unclosed"
 )
 
 // Source is where traffic comes from.
@@ -144,6 +146,7 @@ func (t *traffic) delivered(p *packet.Packet) {
 	f.delivered, f.seenSrc, f.seenDst = true, p.Src, p.Dst
 	if !refusal(p) {
 		f.at = netip.AddrPortFrom(p.Dst, p.DstPort)
+		f.reached = f.reached || p.TCPFlags&packet.FIN != 0 // the kernel answers it
 	}
 }
 
@@ -196,12 +199,13 @@ func (t *traffic) sport(f *Flow) uint16 {
 }
 
 // Probe makes a new connection (or sends a datagram or an echo request) and returns what it
-// experienced. It takes no virtual time.
+// experienced, also at its close. It takes no virtual time.
 func (w *World) Probe(f Flow) (Result, error) {
 	c, err := w.traffic.dial(&f)
 	if err != nil {
 		return Result{}, err
 	}
+	c.finish()
 	c.close()
 	return c.last, nil
 }
@@ -245,7 +249,7 @@ func (c *Conn) close() {
 }
 
 // reset ends a TCP connection for all who track it, so that its port can be used again at once. Clients on real nodes
-// do the same (SO_LINGER of 0 s).
+// do the same (SO_LINGER of 0 s) with streams and open connections.
 func (c *Conn) reset() {
 	p := c.packet()
 	p.TCPFlags, p.Size = packet.RST|packet.ACK, 0

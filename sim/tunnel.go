@@ -2,6 +2,7 @@ package sim
 
 import (
 	"cmp"
+	"fmt"
 	"net/netip"
 	"time"
 
@@ -18,8 +19,9 @@ const (
 // tunnelIdle is how long OVS keeps a tunnel neighbour that is not used (tnl-neigh-cache.c: 15 minutes).
 const tunnelIdle = 15 * time.Minute
 
-// tunnels sends and receives the tunnel packets of a node's switch. As in Open vSwitch, it has a neighbour cache of its
-// own. A packet to a neighbour that is not in the cache is lost, and the neighbour asked for.
+// tunnels sends and receives the tunnel packets of a node's switch. In userspace it has a neighbour cache of its
+// own: a packet to a neighbour that is not in the cache is lost, and the neighbour asked for. The kernel's tunnel
+// packets are the host's like any other.
 type tunnels struct {
 	n    *Node
 	used map[netip.Addr]time.Time // known neighbours, and when they were used last
@@ -85,7 +87,7 @@ func (w *World) tunnelPeer(asked netip.Addr) string {
 }
 
 // send takes a frame that leaves by the tunnel port.
-func (t *tunnels) send(_ *ovs.PortState, p *packet.Packet, dst, src netip.Addr, id uint64) {
+func (t *tunnels) send(port *ovs.PortState, p *packet.Packet, dst, src netip.Addr, id uint64) {
 	n := t.n
 	if !dst.IsValid() || dst.IsUnspecified() {
 		return // flooded to a port without a fixed end: it goes nowhere
@@ -96,6 +98,10 @@ func (t *tunnels) send(_ *ovs.PortState, p *packet.Packet, dst, src netip.Addr, 
 		return
 	}
 	n.world.traffic.leftSwitch(p)
+	if n.world.kernel() {
+		t.sendByKernel(port, p, dst, src, id)
+		return
+	}
 	now := n.world.queue.Now()
 	last, known := t.used[dst]
 	// The kernel's table does not matter: it gives an entry up that the switch goes on with.
@@ -110,29 +116,59 @@ func (t *tunnels) send(_ *ovs.PortState, p *packet.Packet, dst, src netip.Addr, 
 	if gateway := n.Gateway(dst.Is6()); !src.IsValid() && n.ns.SourceTo(dst) != gateway {
 		src = n.transport(dst.Is6()) // else the route leads into the bridge, and the host picks its gateway's address
 	}
-	// Open vSwitch sets DF (df_default), and says nothing to who sent a packet that does not fit.
+	t.transmit(t.around(p, dst, src, id)) // in userspace nobody tells the sender of a packet that does not fit
+}
+
+// around returns the tunnel packet that carries a frame. Open vSwitch sets DF (df_default).
+func (t *tunnels) around(p *packet.Packet, dst, src netip.Addr, id uint64) *packet.Packet {
 	outer := &packet.Packet{DF: true, Proto: packet.ProtoUDP, SrcPort: 49152 + uint16(id&0x3fff), DstPort: t.port(),
-		TTL: 64, Inner: p, TunnelID: id, Trace: p.Trace}
-	outer.Src, outer.Dst = src, dst
-	n.world.trace(packet.TraceStep{Node: n.name, Where: "tunnel", Text: "to " + dst.String()})
+		TTL: 64, Inner: p, TunnelID: id, Trace: p.Trace, Mark: p.Mark}
+	outer.SetIPs(src, dst)
+	p.Mark = 0
+	return outer
+}
+
+func (t *tunnels) transmit(outer *packet.Packet) {
+	n, to := t.n, "to "+outer.Dst.String()
+	n.world.trace(packet.TraceStep{Node: n.name, Where: "tunnel", Text: to})
 	if err := n.ns.Send(outer); err != nil {
-		n.world.trace(packet.TraceStep{Node: n.name, Where: "tunnel", Text: "to " + dst.String() + ": " + err.Error(),
-			Drop: true})
+		n.world.trace(packet.TraceStep{Node: n.name, Where: "tunnel", Text: to + ": " + err.Error(), Drop: true})
 	}
 }
 
-// nowhere reports whether tunnels lead nowhere: the userspace datapath sends by its own bridges only.
-func (t *tunnels) nowhere() bool {
-	o := &t.n.world.opts
-	return o.PlainUplinks && o.Datapath != "system"
+// sendByKernel is send on the kernel's datapath. The host's rules and routes decide, by the mark of the frame, and
+// choose the source address. The sender of what does not fit and may not be fragmented gets an ICMP error, out of the
+// tunnel and in the name of its destination (skb_tunnel_check_pmtu).
+func (t *tunnels) sendByKernel(port *ovs.PortState, p *packet.Packet, dst, src netip.Addr, id uint64) {
+	n := t.n
+	outer := t.around(p, dst, src, id)
+	over := outer.Length() - n.ns.Link(Uplink).MTU()
+	if over <= 0 || p.IsICMPError() || p.EthType != packet.EthIPv6 && !p.DF {
+		n.world.resolving = dst
+		t.transmit(outer)
+		return
+	}
+	e := &packet.Packet{
+		EthSrc: p.EthDst, EthDst: p.EthSrc, TTL: 64, Inner: p, PathMTU: p.Length() - over, Trace: p.Trace,
+		Proto: packet.ProtoICMP, ICMPType: packet.ICMPUnreachable, ICMPCode: packet.CodeFragmentationNeeded,
+	}
+	if e.SetIPs(p.Dst, p.Src); p.EthType == packet.EthIPv6 {
+		e.Proto, e.ICMPType, e.ICMPCode = packet.ProtoICMPv6, packet.ICMPv6PacketTooBig, 0
+	}
+	n.world.trace(packet.TraceStep{Node: n.name, Where: "tunnel", Drop: true,
+		Text: fmt.Sprintf("to %s: packet of %d bytes, %d fit", dst, p.Length(), e.PathMTU)})
+	n.world.packets.Add(func() { n.sw.ReceiveTunnel(port.OFPort, e, dst, n.transport(dst.Is6()), id) })
 }
+
+// nowhere reports whether tunnels lead nowhere: the userspace datapath sends by its own bridges only.
+func (t *tunnels) nowhere() bool { return t.n.world.opts.PlainUplinks && !t.n.world.kernel() }
 
 // take drops what comes to the tunnel port and is no tunnel packet. The userspace datapath ends tunnels in the bridge
 // on the uplink, by address and port alone, before the host sees the packet. With the kernel's datapath the host
 // comes first.
 func (t *tunnels) take(p *packet.Packet) bool {
 	n := t.n
-	if n.world.opts.Datapath == "system" || p.Proto != packet.ProtoUDP || p.DstPort != t.port() || p.Inner != nil ||
+	if n.world.kernel() || p.Proto != packet.ProtoUDP || p.DstPort != t.port() || p.Inner != nil ||
 		!n.ns.HasAddress(p.Dst) {
 		return false
 	}
@@ -147,7 +183,7 @@ func (t *tunnels) receive(in *packet.Packet) *packet.Packet {
 	if in.Inner == nil {
 		return nil
 	}
-	if !n.ovsUp {
+	if !n.ovsUp && !n.world.kernel() {
 		n.world.trace(packet.TraceStep{Node: n.name, Where: "tunnel", Text: "Open vSwitch is down", Drop: true})
 		return nil
 	}
@@ -159,6 +195,7 @@ func (t *tunnels) receive(in *packet.Packet) *packet.Packet {
 	n.world.trace(packet.TraceStep{Node: n.name, Where: "tunnel",
 		Text: "from " + in.Src.String() + " to " + in.Dst.String()})
 	inner := in.Inner
+	inner.Mark = in.Mark // only the kernel's datapath sees it
 	n.world.packets.Add(func() { n.sw.ReceiveTunnel(st.OFPort, inner, in.Src, in.Dst, in.TunnelID) })
 	return nil
 }

@@ -35,7 +35,7 @@ type Options struct {
 	V4, V6               bool   // families; neither: IPv4
 	Traffic              string // encap, noEncap, hybrid
 	Tunnel               string // geneve, vxlan
-	Datapath             string // netdev (default) or system
+	Datapath             string // netdev (default), in userspace; or system, the kernel's
 	KeepsPorts           bool   // see datapath.Features
 	PlainUplinks         bool   // uplinks are in no bridge of Open vSwitch: with netdev nothing leaves by tunnels
 	NoProxyAll           bool
@@ -206,6 +206,9 @@ func (w *World) Problems() []string {
 	w.problems = nil
 	return p
 }
+
+// kernel reports whether nodes have the kernel's datapath.
+func (w *World) kernel() bool { return w.opts.Datapath == "system" }
 
 // Options returns the options with defaults.
 func (w *World) Options() Options { return w.opts }

@@ -154,6 +154,13 @@ func (f *Fabric) SetLoss(a, b string, percent int) error {
 	return f.filter()
 }
 
+// Lossy reports whether frames are lost anywhere.
+func (f *Fabric) Lossy() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.ContainsFunc(slices.Collect(maps.Values(f.loss)), func(percent int) bool { return percent > 0 })
+}
+
 // Lossless ends all loss.
 func (f *Fabric) Lossless() error {
 	f.mu.Lock()

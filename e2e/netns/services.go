@@ -116,7 +116,7 @@ func (c *cluster) serves(at netip.AddrPort, proto uint8) bool {
 
 // redial dials anew what was silent and should not have been: first packets of a path may be lost.
 func (c *cluster) redial(f scenarios.Flow) *check.Result {
-	k, err := c.dial(f, false)
+	k, err := c.dial(f, finished)
 	if err != nil {
 		return &check.Result{ID: 5, Detail: err.Error()}
 	}

@@ -155,8 +155,18 @@ func (c *cluster) fresh(d dialTo) error {
 	return c.onSwitches("revalidator/purge")
 }
 
-// dial makes a connection and asks once; keep leaves it open.
-func (c *cluster) dial(f scenarios.Flow, keep bool) (*conn, error) {
+// ending is what becomes of a connection after its first answer.
+type ending int
+
+const (
+	aborted  ending = iota // by an RST
+	finished               // by FINs, which are judged
+	keptOpen
+)
+
+// dial makes a connection and asks once.
+func (c *cluster) dial(f scenarios.Flow, end ending) (*conn, error) {
+	keep := end == keptOpen
 	from, err := c.source(f.From)
 	if err != nil {
 		return nil, err
@@ -186,7 +196,7 @@ func (c *cluster) dial(f scenarios.Flow, keep bool) (*conn, error) {
 	}
 	k.to = peer.Flow{
 		Proto: protocols[f.Proto], To: f.To, Port: f.Port, SPort: sport, Size: f.Size, DF: f.DF, HTTP: f.HTTP,
-		Token: c.token(), Mark: mark,
+		Token: c.token(), Mark: mark, Finish: end == finished,
 	}
 	if k.to.Proto == "" {
 		return nil, fmt.Errorf("protocol %s: the kernel has none", packet.ProtoName(f.Proto))
@@ -227,7 +237,7 @@ func (c *cluster) judge(f scenarios.Flow, from *source, r peer.Result, w fabric.
 	if out.Via == "" && from.m != nil {
 		out.Via = from.m.name
 	}
-	if r.Verdict != peer.OK {
+	if r.Verdict != peer.OK && r.Verdict != peer.Unclosed {
 		return out
 	}
 	out.Arrived = true
@@ -282,7 +292,11 @@ func (c *cluster) Probe(f scenarios.Flow) (sim.Result, error) {
 	if err := c.fresh(dialTo{f.From.Name, netip.AddrPortFrom(f.To, f.Port)}); err != nil {
 		return sim.Result{}, fmt.Errorf("%w: %w", scenarios.ErrTank, err)
 	}
-	k, err := c.dial(f, false)
+	end := finished
+	if c.fabric.Lossy() {
+		end = aborted // a FIN may be lost by chance
+	}
+	k, err := c.dial(f, end)
 	if err != nil {
 		return sim.Result{}, err
 	}
@@ -292,7 +306,7 @@ func (c *cluster) Probe(f scenarios.Flow) (sim.Result, error) {
 }
 
 func (c *cluster) Open(f scenarios.Flow) (scenarios.Conn, error) {
-	k, err := c.dial(f, true)
+	k, err := c.dial(f, keptOpen)
 	if err != nil {
 		return nil, err
 	}
@@ -349,11 +363,15 @@ func (k *conn) Close() {
 // what is lost for good is lost again.
 func (c *cluster) Stream(_ string, f scenarios.Flow, every time.Duration, one bool) scenarios.Stream {
 	var kept *conn
+	end := aborted
+	if one {
+		end = keptOpen
+	}
 	ask := func() sim.Result {
 		if kept != nil {
 			return kept.Send(f.Size, f.DF)
 		}
-		k, err := c.dial(f, one)
+		k, err := c.dial(f, end)
 		if err != nil {
 			return sim.Result{Verdict: sim.Drop, Note: err.Error()}
 		}

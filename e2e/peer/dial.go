@@ -16,6 +16,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"os"
 	"strings"
 	"sync"
 	"syscall"
@@ -264,6 +265,32 @@ func (c *conn) get() Result {
 const maxBody = 1 << 12
 
 func (c *conn) close() { _ = c.net.Close() }
+
+// finish sends a FIN and waits for the server's. It returns which one was lost, "" if none was.
+func (c *conn) finish() string {
+	tcp := c.net.(*net.TCPConn)
+	_ = tcp.SetDeadline(time.Now().Add(AnswerWithin))
+	err := tcp.CloseWrite()
+	if err == nil {
+		_, err = io.Copy(io.Discard, c.lines)
+	}
+	switch {
+	case err == nil:
+		return ""
+	case !errors.Is(err, os.ErrDeadlineExceeded):
+		return "the client's FIN was refused"
+	}
+	var info *unix.TCPInfo
+	err = control(tcp, func(fd int) (err error) {
+		info, err = unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
+		return err
+	})
+	if err == nil && info.State == unix.BPF_TCP_FIN_WAIT2 {
+		return "the server's FIN did not reach the client"
+	}
+	// The server's FIN carries the ACK of ours, so from here the two losses may look alike.
+	return "the client's FIN was not acknowledged"
+}
 
 // transferLimit bounds a transfer.
 const transferLimit = 2 * time.Minute

@@ -29,6 +29,8 @@ const (
 	OK     Verdict = "ok"
 	Drop   Verdict = "drop"   // silence
 	Reject Verdict = "reject" // a reset, or a destination that says it is unreachable
+	// Unclosed is a connection that was answered, but whose close was lost in one direction: see Flow.Finish.
+	Unclosed Verdict = "unclosed"
 )
 
 // Port is a port that is served. Who asks is told the Name.
@@ -50,6 +52,8 @@ type Flow struct {
 	Path  string     `json:"path"`  // "": /healthz
 	Token string     `json:"token"` // of letters and digits
 	Mark  int        `json:"mark"`  // of its packets in their own network namespace; 0: none
+	// Finish has Dial close a connection of TCP by a FIN, and wait for the server's. Without it an RST ends it.
+	Finish bool `json:"finish,omitempty"`
 }
 
 // Result is what a flow experienced.

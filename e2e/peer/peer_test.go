@@ -109,3 +109,40 @@ func TestWrongRequests(t *testing.T) {
 		t.Error("to serve icmp: want an error")
 	}
 }
+
+// A server that answers and then does not close is told from one that does.
+func TestFinish(t *testing.T) {
+	p := pair(t)
+	port := Port{Proto: "tcp", Port: free(t, "tcp"), Name: "web"}
+	if err := p.Serve(port); err != nil {
+		t.Fatal(err)
+	}
+	flow := Flow{Proto: "tcp", To: loopback, Port: port.Port, SPort: free(t, "tcp"), Token: "1", Finish: true}
+	for range 2 { // the port can be used again at once
+		if got, err := p.Dial(flow); err != nil || got.Verdict != OK {
+			t.Errorf("got %+v, %v", got, err)
+		}
+	}
+
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	kept := make(chan net.Conn, 1)
+	go func() {
+		c, err := l.Accept()
+		if err == nil {
+			_, _ = io.WriteString(c, AnswerMark+"1 {}\n")
+		}
+		kept <- c
+	}()
+	flow.Port, flow.SPort = l.Addr().(*net.TCPAddr).AddrPort().Port(), 0
+	got, err := p.Dial(flow)
+	if err != nil || got.Verdict != Unclosed || got.Note != "the server's FIN did not reach the client" {
+		t.Errorf("a server that does not close: got %+v, %v", got, err)
+	}
+	if c := <-kept; c != nil {
+		c.Close()
+	}
+}

@@ -62,6 +62,11 @@ func (p *peer) do(r request, out *reply) (err error) {
 	case opDial:
 		c, res, err := dial(r.Flow)
 		if c != nil {
+			if r.Flow.Finish && r.Flow.Proto == "tcp" && res.Verdict == OK {
+				if lost := c.finish(); lost != "" {
+					res.Verdict, res.Note = Unclosed, lost
+				}
+			}
 			c.close()
 		}
 		out.Result = res

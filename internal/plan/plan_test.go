@@ -40,6 +40,7 @@ func TestScenario(t *testing.T) {
 	}
 	const want = `backends sim ovsdummy
 option ip=dual serviceCIDR=10.43.0.0/16 onLink=fd01::/120 nodePortRange=80-32767
+option datapath=kernel
 apply nodes.yaml
 nodes a
 external ext ip=10.0.0.101,fd00:18::101

@@ -81,6 +81,8 @@ func (d *Dial) wrong(r sim.Result) string {
 		if !a.Nested && !d.View.SourceAt(d.Client, at, r.Source, a.Local) {
 			return fmt.Sprintf("%s sees the source %s", at, r.Source)
 		}
+	case sim.Unclosed:
+		return "answered, but " + r.Note
 	case sim.Reject:
 		if !a.Allows(reference.Reject) && !slices.ContainsFunc(a.Backends, d.Refuses) {
 			return "refused"

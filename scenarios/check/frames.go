@@ -3,8 +3,11 @@ package check
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/datapath"
+	"towtank/datapath/host"
 	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -21,7 +24,7 @@ func (c *Checker) frame(from string, p *packet.Packet) {
 		}
 		return
 	}
-	has := func(a netip.Addr) bool { return a == n.Transport(a.Is6()) }
+	has := func(a netip.Addr) bool { return a == n.Transport(a.Is6()) || c.kernelMayPick(n, a) }
 	if p.EthType == packet.EthARP {
 		c.badFrame(n, BadSource(p, has, c.isTransport), p)
 		return
@@ -53,6 +56,16 @@ func (c *Checker) frame(from string, p *packet.Packet) {
 		why = c.inside(n, p.Inner)
 	}
 	c.badFrame(n, why, p)
+}
+
+// kernelMayPick reports whether a tunnel packet may have an address that somebody added to the node. On the kernel's
+// datapath the host chooses the source, in IPv6 by RFC 6724 (docs/limits.md). It never takes one of the agent's.
+func (c *Checker) kernelMayPick(n *sim.Node, a netip.Addr) bool {
+	return a.Is6() && c.w.Options().Datapath == "system" && n.Netns().HasAddress(a) &&
+		!slices.ContainsFunc(n.Netns().Dump(), func(o datapath.Object) bool {
+			ours, ok := o.(host.Address)
+			return ok && ours.Prefix.Addr() == a
+		})
 }
 
 // forwarded reports whether this node only passes on a packet that another machine has sent with the same source. That

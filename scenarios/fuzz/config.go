@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"towtank/internal/spelling"
+	"towtank/scenarios/lang"
 )
 
 // Config says what kind of scenarios are generated.
@@ -12,6 +13,8 @@ type Config struct {
 	Steps   int    // about how many steps a scenario has, from MinSteps to MaxSteps
 	Nodes   int    // from 1 to MaxNodes
 	Profile string // one of Profiles
+	// Datapath is what the simulator models: lang.Kernel or lang.Userspace. "": the kernel's for even seeds.
+	Datapath string
 }
 
 // Bounds of the fields of a Config.
@@ -38,6 +41,9 @@ func (c Config) check() error {
 		return fmt.Errorf("profile: found %q%s; known: %s", c.Profile, spelling.Hint(c.Profile, Profiles()),
 			strings.Join(Profiles(), ", "))
 	}
+	if d := c.Datapath; d != "" && d != lang.Kernel && d != lang.Userspace {
+		return fmt.Errorf("datapath: found %q, allowed: %s, %s", d, lang.Kernel, lang.Userspace)
+	}
 	return nil
 }
 
@@ -52,6 +58,9 @@ func (c Config) Args() string {
 	}
 	if c.Profile != d.Profile {
 		out += " --profile " + c.Profile
+	}
+	if c.Datapath != d.Datapath {
+		out += " --datapath " + c.Datapath
 	}
 	return out
 }

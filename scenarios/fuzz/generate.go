@@ -67,6 +67,11 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	if g.err != nil {
 		return nil, fmt.Errorf("seed %d: %w", seed, g.err)
 	}
+	// Last of all: the number of lines goes into every draw, and a seed has the same steps on both datapaths.
+	if cfg.Datapath == lang.Kernel || cfg.Datapath == "" && seed%2 == 0 {
+		option := lang.Option{Settings: []lang.Setting{{Key: "datapath", Value: lang.Kernel}}}
+		g.lines = slices.Insert(g.lines, 0, lang.Line{Only: []string{"sim"}, Step: option})
+	}
 	f := &lang.File{Name: fmt.Sprintf("seed-%d", seed), Lines: g.lines, Files: g.files}
 	for i := range f.Lines {
 		f.Lines[i].Number = i + 1

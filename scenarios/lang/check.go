@@ -44,7 +44,7 @@ func (c *checker) check() {
 	backends := []string{""}
 	for i := range instances {
 		if instances[i].backends != nil {
-			backends = Backends
+			backends = places
 			break
 		}
 	}

@@ -90,7 +90,7 @@ func Usage() string {
 	b.WriteString("A scenario is a txtar archive: commands, one a line, then files after -- NAME -- lines.\n" +
 		"# begins a comment. [sim], [ovsdummy], [netns], [kernel], [cluster] before a command " +
 		"limit it to that backend,\n" +
-		"[!NAME] to the others. netns includes kernel.\n" +
+		"[!NAME] to the others. netns includes kernel, and [kernel] holds on sim with datapath=kernel, too.\n" +
 		forUsage + " … } repeats lines with $VAR and ${VAR} replaced, also in the files they apply.\n" +
 		"ADDRESS: " + addressForms + ". N: a node or owner/IP.\n" +
 		"Expectations: KEY=A|B is one of, KEY!=A|B none of.\n")

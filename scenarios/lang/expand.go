@@ -132,7 +132,7 @@ func limit(on, only, except []string) []string {
 		return on
 	}
 	if on == nil {
-		on = Backends
+		on = places
 	}
 	out := []string{}
 	for _, b := range on {
@@ -146,5 +146,8 @@ func limit(on, only, except []string) []string {
 // includes reports whether a list of backends names one. The backend kernel is netns in a guest, so netns names it,
 // too.
 func includes(list []string, backend string) bool {
+	if backend == SimKernel {
+		return slices.Contains(list, "sim") || slices.Contains(list, Kernel)
+	}
 	return slices.Contains(list, backend) || backend == "kernel" && slices.Contains(list, "netns")
 }

@@ -74,10 +74,10 @@ func (f *File) Backends() []string {
 	return nil
 }
 
-// RunsOn reports whether the file is for a backend.
+// RunsOn reports whether the file is for a backend, and asks for no datapath that the backend lacks.
 func (f *File) RunsOn(backend string) bool {
 	list := f.Backends()
-	return len(list) == 0 || includes(list, backend)
+	return (len(list) == 0 || includes(list, backend)) && HasDatapath(backend, f.Options(backend).Datapath)
 }
 
 // Options returns the options of the file on a backend. Those that it does not set have their defaults.
@@ -86,7 +86,7 @@ func (f *File) Options(backend string) Options {
 	services := o.ServiceCIDRs
 	for i := range f.Lines {
 		l := &f.Lines[i]
-		if s, ok := l.Step.(Option); ok && slices.Contains(limit(Backends, l.Only, l.Except), backend) {
+		if s, ok := l.Step.(Option); ok && slices.Contains(limit(places, l.Only, l.Except), backend) {
 			for _, setting := range s.Settings {
 				// It cannot fail: Parse and Check refuse wrong settings.
 				_ = o.set(setting)

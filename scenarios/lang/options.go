@@ -49,6 +49,8 @@ type Options struct {
 	OpenVSwitch string
 	// Dirty: other software has left routes, rules, devices and a firewall on every node.
 	Dirty bool
+	// Datapath is kernel or userspace; empty stands for that of the backend. The simulator has both.
+	Datapath string
 }
 
 // DefaultOptions returns the options of a file that sets none.
@@ -104,6 +106,7 @@ func (o *Options) parts() []part {
 		length("memberRejoin", "60s", &o.MemberRejoin, time.Second),
 		length("auditEvery", "60s", &o.AuditEvery, time.Second),
 		either("dirty", &o.Dirty, true, "true", "false"),
+		choice("datapath", &o.Datapath, Kernel, Userspace),
 		field("openvswitch", "3.3", &o.OpenVSwitch, parseVersion, itself),
 	}
 }

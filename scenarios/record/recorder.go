@@ -150,7 +150,8 @@ func (r *Recorder) Step(s scenarios.Step) {
 		from, to, _ := strings.Cut(strings.TrimPrefix(s.Text, "trace "), " -> ")
 		to, _, _ = strings.Cut(to, " ")
 		r.Run.Packets = append(r.Run.Packets, Packet{
-			Step: r.step, From: from, To: to, Count: 1, Verdict: s.Got.Verdict, Source: s.Got.Source, Via: s.Got.Via,
+			Step: r.step, From: from, To: to, Count: 1, Verdict: drawn(s.Got.Verdict), Source: s.Got.Source,
+			Via:      s.Got.Via,
 			ReplyVia: s.Got.ReplyVia,
 			Way:      hops(s.Trace), Reason: reason(s.Got.Verdict, first(s.Got.Backends), s.Why),
 		})
@@ -197,14 +198,23 @@ func (r *Recorder) sent(s scenarios.Sent) {
 // Try returns a connection as a Packet of the record.
 func Try(s scenarios.Sent) Packet {
 	p := Packet{
-		Step: -1, From: s.From, To: s.To, Count: 1, Verdict: string(s.Result.Verdict), Backend: s.Result.Backend,
-		Via: s.Result.Via, ReplyVia: s.Result.ReplyVia,
+		Step: -1, From: s.From, To: s.To, Count: 1, Verdict: drawn(string(s.Result.Verdict)),
+		Backend: s.Result.Backend,
+		Via:     s.Result.Via, ReplyVia: s.Result.ReplyVia,
 		Way: hops(s.Way), Reason: reason(string(s.Result.Verdict), s.Result.Backend, s.Why),
 	}
 	if s.Result.Source.IsValid() {
 		p.Source = s.Result.Source.String()
 	}
 	return p
+}
+
+// drawn returns the verdict of a packet on the page. The way of an unclosed connection is that of its lost FIN.
+func drawn(verdict string) string {
+	if verdict == "unclosed" {
+		return "drop"
+	}
+	return verdict
 }
 
 // reason says in one sentence how a connection ended.

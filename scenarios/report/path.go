@@ -167,8 +167,11 @@ func Verdict(s scenarios.Step) string {
 		return "verdict: unknown"
 	}
 	text := "verdict: " + s.Got.String()
-	if l := scenarios.LastDrop(s.Trace); s.Got.Verdict == "drop" && l.Text != "" {
+	if l := scenarios.LastDrop(s.Trace); isLost(s.Got.Verdict) && l.Text != "" {
 		return fmt.Sprintf("%s, on %s, %s: %s", text, l.Node, l.Where, short(l))
 	}
 	return text
 }
+
+// isLost reports whether a verdict says that a packet went nowhere.
+func isLost(verdict string) bool { return verdict == "drop" || verdict == "unclosed" }

@@ -135,7 +135,7 @@ func unasked(s scenarios.Step) bool {
 func isTrace(s scenarios.Step) bool { return strings.HasPrefix(s.Text, "trace ") }
 
 func (t *Text) trace(s scenarios.Step) {
-	Path{Brief: true, Stages: !t.Verbose && !isTrace(s), Drop: s.Got.Verdict == "drop", Mark: t.mark}.Write(t.W,
+	Path{Brief: true, Stages: !t.Verbose && !isTrace(s), Drop: isLost(s.Got.Verdict), Mark: t.mark}.Write(t.W,
 		s.Trace)
 	if isTrace(s) && len(s.Trace) > 0 {
 		fmt.Fprintf(t.W, "  %s\n", Verdict(s))

@@ -10,6 +10,8 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/host"
+	"towtank/datapath/openflow"
+	"towtank/sim/internal/netfilter"
 	"towtank/sim/packet"
 )
 
@@ -63,39 +65,15 @@ func tupleOf(p *packet.Packet) tuple {
 	return t
 }
 
-type tcpState int
-
-const (
-	tcpNone tcpState = iota
-	tcpSynSent
-	tcpSynRecv
-	tcpEstablished
-	tcpTimeWait
-	tcpClose
-)
-
-var tcpNames = [...]string{"NONE", "SYN_SENT", "SYN_RECV", "ESTABLISHED", "TIME_WAIT", "CLOSE"}
-
-// tcpTimeouts has the sysctl with the timeout of each state.
-var tcpTimeouts = [...]string{
-	tcpNone:        "net.netfilter.nf_conntrack_tcp_timeout_syn_sent",
-	tcpSynSent:     "net.netfilter.nf_conntrack_tcp_timeout_syn_sent",
-	tcpSynRecv:     "net.netfilter.nf_conntrack_tcp_timeout_syn_recv",
-	tcpEstablished: "net.netfilter.nf_conntrack_tcp_timeout_established",
-	tcpTimeWait:    "net.netfilter.nf_conntrack_tcp_timeout_time_wait",
-	tcpClose:       "net.netfilter.nf_conntrack_tcp_timeout_close",
-}
-
 // conn is a conntrack entry.
 type conn struct {
 	orig, reply      tuple
 	mark             uint32
 	confirmed        bool
-	seenReply        bool
+	state            netfilter.State
 	srcDone, dstDone bool  // the nat table has decided whether to translate the source, the destination
 	srcNAT, dstNAT   bool  // it is translated
 	masquerade       *Link // by which it left when it was masqueraded, nil if it was not
-	tcp              tcpState
 	created, expires time.Time
 	serial           uint64 // order of creation
 	fi               int
@@ -177,113 +155,65 @@ func (n *Netns) track(c *pkt) bool {
 	now := n.now()
 	k := tupleOf(p)
 	e, reply := n.ct.find(k, now)
-	if e != nil && !reply && p.Proto == packet.ProtoTCP && p.TCPFlags&(packet.SYN|packet.ACK) == packet.SYN &&
-		e.tcp >= tcpTimeWait {
-		n.ct.remove(e) // the port is used again
-		e = nil
-	}
-	if e == nil {
-		if !n.mayOpen(p) {
-			c.state = ctInvalid
-			return true
+	verdict := netfilter.Reopens
+	if e != nil {
+		if verdict = n.refresh(e, p, reply); verdict == netfilter.Reopens || verdict == netfilter.Refuses {
+			n.ct.remove(e)
 		}
-		n.ct.serial++
-		e = &conn{orig: k, reply: k.invert(), created: now, serial: n.ct.serial, fi: c.fi}
 	}
-	c.ct, c.reply = e, reply
-	if reply && !e.seenReply && p.Proto == packet.ProtoTCP && p.TCPFlags&packet.RST != 0 {
-		// Refused: the entry goes at once, so that the next try is a new connection (nf_conntrack_proto_tcp.c).
-		n.ct.remove(e)
-		c.state = ctEstablished
-		return true
+	if verdict == netfilter.Reopens {
+		verdict = netfilter.Invalid
+		if netfilter.Opens(p, n.conf["net.netfilter.nf_conntrack_tcp_loose"] != 0) {
+			n.ct.serial++
+			e, reply = &conn{orig: k, reply: k.invert(), created: now, serial: n.ct.serial, fi: c.fi}, false
+			verdict = n.refresh(e, p, reply)
+		}
 	}
 	switch {
-	case reply:
-		c.state = ctEstablished
-		e.seenReply = true
-	case e.seenReply:
-		c.state = ctEstablished
+	case verdict == netfilter.Invalid:
+		c.state = ctInvalid
+	case reply || e.state.Replied:
+		c.ct, c.reply, c.state = e, reply, ctEstablished
 	default:
-		c.state = ctNew
-	}
-	n.refresh(e, p, reply)
-	return true
-}
-
-// mayOpen reports whether a packet without an entry begins a connection. If not, it is invalid.
-func (n *Netns) mayOpen(p *packet.Packet) bool {
-	switch p.Proto {
-	case packet.ProtoTCP:
-		switch {
-		case p.TCPFlags&packet.RST != 0, p.TCPFlags&(packet.SYN|packet.ACK) == packet.SYN|packet.ACK:
-			return false
-		case p.TCPFlags&packet.SYN != 0:
-			return true
-		}
-		return n.conf["net.netfilter.nf_conntrack_tcp_loose"] != 0
-	case packet.ProtoICMP:
-		return p.ICMPType == packet.ICMPEchoRequest
-	case packet.ProtoICMPv6:
-		return p.ICMPType == packet.ICMPv6EchoRequest
+		c.ct, c.state = e, ctNew
 	}
 	return true
 }
 
 // refresh updates the state of an entry, and when it expires, for another packet.
-func (n *Netns) refresh(e *conn, p *packet.Packet, reply bool) {
+func (n *Netns) refresh(e *conn, p *packet.Packet, reply bool) netfilter.Verdict {
 	now := n.now()
-	var key string
-	switch p.Proto {
-	case packet.ProtoTCP:
-		e.tcp = nextTCP(e.tcp, p.TCPFlags, reply)
-		key = tcpTimeouts[e.tcp]
-	case packet.ProtoUDP:
-		key = "net.netfilter.nf_conntrack_udp_timeout"
-		if e.seenReply && now.Sub(e.created) > 2*time.Second { // it became a stream (nf_conntrack_proto_udp.c)
-			key = "net.netfilter.nf_conntrack_udp_timeout_stream"
-		}
-	case packet.ProtoSCTP:
-		key = "net.netfilter.nf_conntrack_sctp_timeout_cookie_wait"
-		if e.seenReply {
-			key = "net.netfilter.nf_conntrack_sctp_timeout_established"
-		}
-	case packet.ProtoICMP:
-		key = "net.netfilter.nf_conntrack_icmp_timeout"
-	case packet.ProtoICMPv6:
-		key = "net.netfilter.nf_conntrack_icmpv6_timeout"
-	default:
-		key = "net.netfilter.nf_conntrack_generic_timeout"
+	verdict, lives := e.state.Update(p, reply, now.Sub(e.created))
+	if lives != "" {
+		e.expires = now.Add(time.Duration(n.conf[string(lives)]) * time.Second)
 	}
-	e.expires = now.Add(time.Duration(n.conf[key]) * time.Second)
+	return verdict
 }
 
-func nextTCP(s tcpState, flags uint8, reply bool) tcpState {
-	switch {
-	case flags&packet.RST != 0:
-		return tcpClose
-	case flags&packet.FIN != 0:
-		return tcpTimeWait
-	case flags&(packet.SYN|packet.ACK) == packet.SYN:
-		if s == tcpNone {
-			return tcpSynSent
-		}
-		return s
-	case flags&(packet.SYN|packet.ACK) == packet.SYN|packet.ACK:
-		if reply && s == tcpSynSent {
-			return tcpSynRecv
-		}
-		return s
-	case s == tcpNone, s == tcpSynRecv && !reply:
-		return tcpEstablished
+// forSwitch returns ct_state and ct_mark, as a switch in the kernel finds them on the packet.
+func (c *pkt) forSwitch() (state, mark uint32) {
+	if c.ct == nil {
+		return 0, 0
 	}
-	return s
+	switch state = openflow.CTTrk; c.state {
+	case ctNew:
+		state |= openflow.CTNew
+	case ctEstablished:
+		state |= openflow.CTEst
+	case ctRelated:
+		state |= openflow.CTRel
+	}
+	if c.reply {
+		state |= openflow.CTRpl
+	}
+	return state, c.ct.mark
 }
 
 // trackError finds the connection that an ICMP error is about, by the packet that the error carries. That packet went
 // the other way.
 func (n *Netns) trackError(c *pkt) {
 	in := c.p.Inner
-	if in == nil {
+	if !netfilter.Reports(c.p) {
 		c.state = ctInvalid
 		return
 	}
@@ -384,7 +314,7 @@ func (c *conn) text(now time.Time) string {
 	}
 	fmt.Fprintf(&b, "%-8s %d %d", name, c.orig.proto, int(c.expires.Sub(now)/time.Second))
 	if c.orig.proto == packet.ProtoTCP {
-		b.WriteString(" " + tcpNames[c.tcp])
+		b.WriteString(" " + c.state.TCP())
 	}
 	side := func(t tuple) {
 		fmt.Fprintf(&b, " src=%s dst=%s", t.src, t.dst)
@@ -396,11 +326,11 @@ func (c *conn) text(now time.Time) string {
 		}
 	}
 	side(c.orig)
-	if !c.seenReply {
+	if !c.state.Replied {
 		b.WriteString(" [UNREPLIED]")
 	}
 	side(c.reply)
-	if c.seenReply {
+	if c.state.Replied {
 		b.WriteString(" [ASSURED]")
 	}
 	fmt.Fprintf(&b, " mark=%d use=1", c.mark)

@@ -79,7 +79,7 @@ func (n *Netns) receive(link string, p *packet.Packet) {
 	if l.upper != nil {
 		up := l.upper
 		up(p.Clone())
-		if n.links[link] != l {
+		if n.links[link] != l || n.cfg.KernelSwitch {
 			return
 		}
 	}

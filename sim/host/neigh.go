@@ -228,6 +228,9 @@ func (n *Netns) resolve(c *pkt, hop netip.Addr) {
 func (n *Netns) sendTo(c *pkt, mac packet.MAC) {
 	p := c.p
 	p.EthSrc, p.EthDst, p.VLAN = c.out.mac, mac, 0
+	if c.out.KeepMark {
+		p.CTState, p.CTMark = c.forSwitch()
+	}
 	n.emit(c.out, p)
 }
 

@@ -28,6 +28,9 @@ type Config struct {
 	Events func(any)
 	// Netns returns a namespace by its name, to make the other side of a veth there; without it there are none.
 	Netns func(name string) (*Netns, bool)
+	// KernelSwitch is set where the switch is in the kernel: it takes the frames of its ports for itself. One in
+	// userspace reads copies.
+	KernelSwitch bool
 	// Delivered, if set, gets every packet for the namespace's sockets before they do.
 	Delivered func(*packet.Packet)
 	// Seen, if set, gets every frame that comes in or leaves by a link, as tcpdump does. It must neither keep nor

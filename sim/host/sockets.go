@@ -33,7 +33,8 @@ type client struct {
 type sockets struct {
 	listeners map[listenKey]Handler
 	clients   map[listenKey][]*client // in the order in which they were made
-	sessions  map[session]bool        // established TCP connections of listeners
+	// sessions are the TCP connections of listeners: true while established, false while the last ACK is missing.
+	sessions map[session]bool
 }
 
 func newSockets() sockets {
@@ -68,8 +69,8 @@ func (n *Netns) ListenOn(addr netip.Addr, proto uint8, port uint16, fn Handler) 
 
 // Bind opens a client socket on a local port; for ICMP, port is the identifier of echo requests. fn gets everything
 // that comes back to it: SYN+ACK, RST, data, echo replies, and ICMP errors about its packets. The namespace
-// acknowledges a SYN+ACK itself. closeSocket closes the socket, and reports whether there still was one: a reboot ends
-// all. It sends nothing.
+// acknowledges a SYN or FIN itself. closeSocket closes the socket, and reports whether there still was one: a reboot
+// ends all. It sends nothing.
 func (n *Netns) Bind(proto uint8, port uint16, fn func(in *packet.Packet)) (closeSocket func() bool, err error) {
 	return n.Connect(proto, port, netip.AddrPort{}, fn)
 }
@@ -202,7 +203,7 @@ func (n *Netns) tcpSocket(c *pkt) {
 	if fn := n.socks.client(p.Proto, p.DstPort, netip.AddrPortFrom(p.Src, p.SrcPort)); fn != nil &&
 		p.TCPFlags&(packet.SYN|packet.ACK) != packet.SYN {
 		fn(p)
-		if p.TCPFlags&packet.SYN != 0 {
+		if p.TCPFlags&(packet.SYN|packet.FIN) != 0 {
 			ack := &packet.Packet{
 				Src: p.Dst, Dst: p.Src, Proto: p.Proto, SrcPort: p.DstPort, DstPort: p.SrcPort, TCPFlags: packet.ACK,
 				Seq: p.Ack, Ack: p.Seq + 1, Trace: p.Trace,
@@ -212,8 +213,9 @@ func (n *Netns) tcpSocket(c *pkt) {
 		return
 	}
 	h := n.socks.listener(p.Proto, p.DstPort, p.Dst)
+	established, known := n.socks.sessions[s]
 	switch {
-	case p.TCPFlags&packet.RST != 0:
+	case p.TCPFlags&packet.RST != 0, known && !established && p.TCPFlags == packet.ACK:
 		delete(n.socks.sessions, s)
 	case p.TCPFlags&(packet.SYN|packet.ACK) == packet.SYN && h != nil:
 		a := h(p)
@@ -224,9 +226,9 @@ func (n *Netns) tcpSocket(c *pkt) {
 			n.socks.sessions[s] = true
 			n.reply(c, a, packet.SYN|packet.ACK)
 		}
-	case h != nil && n.socks.sessions[s]:
+	case h != nil && established:
 		if p.TCPFlags&packet.FIN != 0 {
-			delete(n.socks.sessions, s)
+			n.socks.sessions[s] = false
 			n.reply(c, &packet.Packet{}, packet.FIN|packet.ACK)
 		} else if p.TCPFlags&packet.PSH != 0 || p.Payload != "" {
 			n.reply(c, h(p), packet.ACK)

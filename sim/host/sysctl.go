@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"towtank/sim/internal/netfilter"
 )
 
 // The sysctls that exist here, with their defaults. Some of them change nothing in the model, and are there because
@@ -23,32 +25,23 @@ var (
 		{"forwarding": 0, "proxy_ndp": 0, "accept_dad": 1, "dad_transmits": 1, "accept_ra": 1, "autoconf": 1,
 			"accept_redirects": 1, "keep_addr_on_down": 0},
 	}
-	// globalSettings are all others.
+	// globalSettings are all others, but for the timeouts of conntrack.
 	globalSettings = map[string]int{
-		"net.ipv4.ip_forward":                                 0,
-		"net.ipv4.ip_nonlocal_bind":                           0,
-		"net.ipv6.ip_nonlocal_bind":                           0,
-		"net.netfilter.nf_conntrack_tcp_loose":                1,
-		"net.netfilter.nf_conntrack_tcp_be_liberal":           0,
-		"net.netfilter.nf_conntrack_max":                      262144,
-		"net.netfilter.nf_conntrack_udp_timeout":              30,
-		"net.netfilter.nf_conntrack_udp_timeout_stream":       120,
-		"net.netfilter.nf_conntrack_tcp_timeout_syn_sent":     120,
-		"net.netfilter.nf_conntrack_tcp_timeout_syn_recv":     60,
-		"net.netfilter.nf_conntrack_tcp_timeout_established":  432000,
-		"net.netfilter.nf_conntrack_tcp_timeout_close_wait":   60,
-		"net.netfilter.nf_conntrack_tcp_timeout_time_wait":    120,
-		"net.netfilter.nf_conntrack_tcp_timeout_close":        10,
-		"net.netfilter.nf_conntrack_icmp_timeout":             30,
-		"net.netfilter.nf_conntrack_icmpv6_timeout":           30,
-		"net.netfilter.nf_conntrack_sctp_timeout_cookie_wait": 3,
-		"net.netfilter.nf_conntrack_sctp_timeout_established": 210,
-		"net.netfilter.nf_conntrack_generic_timeout":          600,
+		"net.ipv4.ip_forward":                       0,
+		"net.ipv4.ip_nonlocal_bind":                 0,
+		"net.ipv6.ip_nonlocal_bind":                 0,
+		"net.netfilter.nf_conntrack_tcp_loose":      1,
+		"net.netfilter.nf_conntrack_tcp_be_liberal": 0,
+		"net.netfilter.nf_conntrack_max":            262144,
 	}
 )
 
 func (n *Netns) bootSysctls() {
 	n.conf = maps.Clone(globalSettings)
+	//determinism:ignore each is copied by itself
+	for name, seconds := range netfilter.Defaults {
+		n.conf[string(name)] = seconds
+	}
 	n.confOf = map[string]map[string]int{}
 	for i, f := range []string{"4", "6"} {
 		n.confOf[f+"/all"] = maps.Clone(linkSettings[i])

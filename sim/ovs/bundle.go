@@ -59,6 +59,7 @@ func (s *Switch) ApplyBundle(ops []datapath.Op) []datapath.OpResult {
 		return res
 	}
 	s.undo, s.bundling = nil, false
+	s.thaw()
 	return make([]datapath.OpResult, len(ops))
 }
 

@@ -1,6 +1,7 @@
 package ovs
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -8,11 +9,12 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/openflow"
+	"towtank/sim/internal/netfilter"
 	"towtank/sim/packet"
 )
 
 // Connection tracking follows OVS's userspace implementation (lib/conntrack.c), which the netdev
-// datapath uses:
+// datapath uses. kernelct.go says how the kernel's differs.
 //
 //   - A connection is stored by ct(commit) only. Until then each of its packets is +new.
 //   - A connection is found by its original tuple or by its reply tuple. With NAT, the one is not just the other
@@ -71,7 +73,9 @@ type conn struct {
 	snat, dnat  bool
 	mark        uint32
 	label       openflow.Value
-	state       connState
+	state       connState       // in userspace
+	linux       netfilter.State // on the kernel's datapath
+	created     int64           // the same
 	expires     int64
 	gone        bool
 	seq         uint64
@@ -88,7 +92,7 @@ type conntrack struct {
 	seq     uint64
 }
 
-func newConntrack() conntrack { return conntrack{byTuple: map[tuple]connRef{}} }
+func newConntrack() *conntrack { return &conntrack{byTuple: map[tuple]connRef{}} }
 
 func (c *conntrack) add(x *conn) {
 	c.seq++
@@ -174,7 +178,7 @@ func (r *run) track(a openflow.CT, rl *rule, t uint8) {
 	}
 	if !recirc { // the packet is tracked and translated, but the flows that follow do not see the ct fields
 		fields := r.k
-		r.process(a, zone, rl, t)
+		r.aborted = !r.process(a, zone, rl, t)
 		r.k[wCT], r.k[wCTLabel], r.k[wCTLabel+1] = fields[wCT], fields[wCTLabel], fields[wCTLabel+1]
 		r.k.setNum(openflow.CTZone, fields.num(openflow.CTZone))
 		copy(r.k[wCTIPv4:], fields[wCTIPv4:])
@@ -184,16 +188,17 @@ func (r *run) track(a openflow.CT, rl *rule, t uint8) {
 	sub := *r
 	sub.recircs++
 	sub.depth, sub.resubmits, sub.groupDepth = 0, 0, 0
-	sub.process(a, zone, rl, t) // even if it may not recirculate after it
-	if r.again(t, rl) {
+	// It is tracked even if it may not recirculate after that.
+	if sub.process(a, zone, rl, t) && r.again(t, rl) && sub.cached() {
 		sub.lookup(table)
 		sub.passed()
 	}
 	r.shared.metered, r.s.silent = false, false // a meter after the ct dropped the copy only
 }
 
-// process looks the packet up in a zone, commits and translates it, and sets the ct fields.
-func (r *run) process(a openflow.CT, zone uint16, rl *rule, t uint8) {
+// process looks the packet up in a zone, commits and translates it, and sets the ct fields. It reports whether the
+// packet goes on.
+func (r *run) process(a openflow.CT, zone uint16, rl *rule, t uint8) bool {
 	s := r.s
 	before := ""
 	if s.tracer != nil {
@@ -203,9 +208,14 @@ func (r *run) process(a openflow.CT, zone uint16, rl *rule, t uint8) {
 	if r.ct.zone == zone {
 		meta.state = r.ct.state & (openflow.CTSNAT | openflow.CTDNAT)
 	}
-	r.find(&meta, a, zone)
+	if !s.kernel() {
+		r.find(&meta, a, zone)
+	} else if !r.findInKernel(&meta, a, zone) {
+		r.drop(s.tableName(t), cookieOf(rl), "ct commit zone %d: another connection has the reply tuple", zone)
+		return false
+	}
 	meta.after = tuple{}
-	if meta.conn != nil && (a.NAT == nil || s.cfg.Datapath == "system") {
+	if meta.conn != nil && (a.NAT == nil || s.kernel()) {
 		meta.after, _, _ = r.tuple(zone)
 	}
 	setMark, setLabel := r.execCT(a.Exec)
@@ -216,7 +226,7 @@ func (r *run) process(a openflow.CT, zone uint16, rl *rule, t uint8) {
 	meta.state |= openflow.CTTrk
 	r.ct = meta
 	r.exposeCT(setMark, setLabel)
-	if s.cfg.Datapath == "system" {
+	if s.kernel() {
 		r.k[wIP] &^= 0xff << 16 // the kernel has put the fragments together
 	}
 	if s.tracer != nil {
@@ -233,6 +243,7 @@ func (r *run) process(a openflow.CT, zone uint16, rl *rule, t uint8) {
 		}
 		s.step(s.tableName(t), text, cookieOf(rl), false)
 	}
+	return true
 }
 
 // stateText writes ct_state as in a match: +est+trk.
@@ -370,15 +381,19 @@ func (r *run) unfound(meta *ctMeta, a openflow.CT, tp tuple, now int64) {
 		}
 	}
 	c.expires = now + c.state.timeout(tp.proto)
+	s.commit(c)
+	meta.conn = c
+	if c.snat || c.dnat {
+		r.translate(meta, false)
+	}
+}
+
+func (s *Switch) commit(c *conn) {
 	s.ct.add(c)
 	if s.peek != nil {
 		s.peek.conns = append(s.peek.conns, c)
 	}
 	s.watchConn(c)
-	meta.conn = c
-	if c.snat || c.dnat {
-		r.translate(meta, false)
-	}
 }
 
 // execCT returns which bits of ct_mark and ct_label the actions in exec(…) set, and to what.
@@ -562,7 +577,11 @@ func (s *Switch) ConntrackText() string {
 					"ct_label="))
 		}
 		if c.orig.proto == packet.ProtoTCP {
-			fmt.Fprintf(&b, ",protoinfo=(state=%s)", c.state.text())
+			state := c.state.text()
+			if s.kernel() {
+				state = cmp.Or(kernelStateNames[c.linux.TCP()], c.linux.TCP())
+			}
+			fmt.Fprintf(&b, ",protoinfo=(state=%s)", state)
 		}
 		b.WriteByte('\n')
 	}

@@ -16,6 +16,9 @@ type learned struct {
 // one that it replaces.
 func (r *run) learn(a openflow.Learn, rl *rule, t uint8) {
 	s := r.s
+	if s.frozen() {
+		return
+	}
 	b := openflow.NewFlow(a.Table, a.Priority, a.Cookie).Timeouts(a.IdleTimeout, a.HardTimeout)
 	for _, spec := range a.Specs {
 		v := spec.Value

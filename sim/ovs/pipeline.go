@@ -87,7 +87,7 @@ func (s *Switch) PacketOut(inPort uint32, p *packet.Packet, actions ...openflow.
 }
 
 func (s *Switch) begin(inPort uint32, p *packet.Packet) (*run, bool) {
-	if s.stopped {
+	if s = s.forwarder(); s.stopped {
 		s.counters.Stopped++
 		s.dropf("in_port "+openflow.PortName(inPort), 0, "the switch is not running")
 		return nil, false
@@ -108,14 +108,17 @@ func (s *Switch) newRun(inPort uint32, p *packet.Packet) *run {
 	r := &run{s: s, pkt: p, shared: &shared{}}
 	r.k.extract(p)
 	r.k.setInPort(inPort)
-	if s.cfg.Datapath == "system" {
+	if s.kernel() {
 		r.k.setNum(openflow.PktMark, uint64(p.Mark))
+		r.k[wCT] = uint64(p.CTState)<<32 | uint64(p.CTMark)
 	}
 	return r
 }
 
 func (r *run) start() {
-	r.lookup(0)
+	if r.cached() {
+		r.lookup(0)
+	}
 	r.end()
 }
 
@@ -370,8 +373,8 @@ func (r *run) packet() *packet.Packet {
 	if p.Inner != nil {
 		p.Inner = p.Inner.Clone()
 	}
-	p.Mark = 0
-	if r.s.cfg.Datapath == "system" {
+	p.Mark, p.CTState, p.CTMark = 0, 0, 0
+	if r.s.kernel() {
 		p.Mark = uint32(r.k.num(openflow.PktMark))
 	}
 	return &p
@@ -379,7 +382,7 @@ func (r *run) packet() *packet.Packet {
 
 func (r *run) controller(a openflow.Controller, rl *rule, t uint8) {
 	s := r.s
-	if r.shared.metered {
+	if r.shared.metered || s.frozen() {
 		return
 	}
 	if m := s.meters[a.MeterID]; a.MeterID != 0 && m != nil && !r.pass(m) {
@@ -394,6 +397,9 @@ func (r *run) controller(a openflow.Controller, rl *rule, t uint8) {
 		PktMark: uint32(r.k.num(openflow.PktMark)), CTState: uint32(r.k.num(openflow.CTState)),
 		CTMark: uint32(r.k.num(openflow.CTMark)),
 		CTZone: uint16(r.k.num(openflow.CTZone)), TunID: r.k[wTunID],
+	}
+	if s.kernel() && !r.k.fragment() {
+		in.Packet.MaxFragment = 0 // ct has put it together
 	}
 	if in.Reason == "" {
 		in.Reason = "action"
@@ -461,7 +467,6 @@ func (r *run) emit(port uint32, rl *rule, t uint8, how string) {
 			return
 		}
 		p := r.packet()
-		p.Mark = 0
 		r.shared.left++
 		if s.tracer != nil {
 			s.step(s.tableName(t), fmt.Sprintf("output %sto tunnel port %d %s to %s id %#x: %s", how, port, st.Name,

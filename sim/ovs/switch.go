@@ -17,7 +17,8 @@ type Config struct {
 	Name string
 	// Now is the (virtual) time. Required.
 	Now func() time.Time
-	// Datapath is "netdev" (the default: pkt_mark does not cross ports) or "system".
+	// Datapath is "netdev" (the default: pkt_mark does not cross ports) or "system", the kernel's: see kernelct.go and
+	// cache.go.
 	Datapath string
 	// Output gets a frame that leaves by an ordinary port, and may keep and change it.
 	Output func(port uint32, p *packet.Packet)
@@ -100,7 +101,8 @@ type Switch struct {
 	learned    map[learnKey]map[*rule]struct{} // flows that learn actions made
 	ports      map[string]*PortState
 	byNumber   map[uint32]*PortState
-	ct         conntrack
+	ct         *conntrack
+	cache      *cache // nil in userspace
 	macs       map[macKey]macEntry
 	timers     timers
 	stopped    bool
@@ -125,6 +127,9 @@ func New(cfg Config) *Switch {
 	local := &PortState{Name: cfg.Name, OFPort: openflow.PortLocal, Type: "internal", Up: true, MAC: cfg.LocalMAC}
 	s.ports[cfg.Name], s.byNumber[openflow.PortLocal] = local, local
 	s.forget()
+	if s.kernel() {
+		s.cache = &cache{used: map[cacheKey]int64{}}
+	}
 	return s
 }
 
@@ -141,16 +146,21 @@ func (s *Switch) forget() {
 	s.timers = timers{}
 }
 
-// Restart restarts vswitchd. Flows, groups, meters and connections are lost. Ports are in the database: they stay and
-// keep their numbers, and one that had none gets one.
+// Restart restarts vswitchd. Flows, groups, meters and, in userspace, connections are lost. Ports are in the
+// database: they stay and keep their numbers, and one that had none gets one.
 func (s *Switch) Restart() {
 	s.Stop()
 	s.Start()
 }
 
-// Stop kills vswitchd: every packet is dropped, and Apply answers Unknown, until Start.
+// Stop kills vswitchd: every packet is dropped, and Apply answers Unknown, until Start. The kernel's datapath keeps its
+// connections, and forwards by its cached flows until the first bundle after Start.
 func (s *Switch) Stop() {
 	s.stopped = true
+	if s.kernel() {
+		s.stopInKernel()
+		return
+	}
 	s.forget()
 }
 

@@ -133,6 +133,9 @@ type Packet struct {
 
 	// Mark is the kernel's skb mark (OVS: pkt_mark). It never leaves a host.
 	Mark uint32
+	// CTState and CTMark are what the host's conntrack has said of a packet that goes to a kernel's switch, as ct_state
+	// and ct_mark. Flows see them until their first ct.
+	CTState, CTMark uint32
 
 	// Trace identifies the probe that the packet belongs to; answers inherit it. 0: none.
 	Trace uint64

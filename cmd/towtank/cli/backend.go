@@ -115,3 +115,14 @@ func backendOf(name string, b backend) (backend, error) {
 	}
 	return b, nil
 }
+
+// checkDatapath refuses a --datapath that is none, or that the backend cannot give.
+func checkDatapath(backend, datapath string) error {
+	switch {
+	case datapath != "" && datapath != lang.Kernel && datapath != lang.Userspace:
+		return wrongf("--datapath: found %q, allowed: %s, %s", datapath, lang.Kernel, lang.Userspace)
+	case !lang.HasDatapath(backend, datapath):
+		return wrongf("--datapath %s: the backend %s cannot give it; sim has both", datapath, backend)
+	}
+	return nil
+}

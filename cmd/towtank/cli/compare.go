@@ -55,9 +55,10 @@ here, or the file is not for both.`,
 
 // side is a run of the scenario on one backend.
 type side struct {
-	name  string
-	steps []scenarios.Step
-	end   scenarios.End
+	datapath string // of the simulator
+	name     string
+	steps    []scenarios.Step
+	end      scenarios.End
 }
 
 func (s *side) Step(x scenarios.Step) { s.steps = append(s.steps, x) }
@@ -85,6 +86,9 @@ func (t *terminal) compare(path, name string, seed uint64) error {
 		watched.Lines = (&dumper{}).lines(f.Lines)
 	}
 	model, real := &side{name: "sim"}, &side{name: name}
+	if name == "kernel" {
+		model.datapath = lang.Kernel
+	}
 	// A run that could not end is compared as far as it came: why it could not may be the difference.
 	stopped := cmp.Or(model.run(backends["sim"], &watched, seed, false), real.run(other, &watched, seed, false))
 	for i := range min(len(model.steps), len(real.steps)) {
@@ -122,11 +126,11 @@ func others() []string {
 // run runs a file. A step that fails is no reason to stop: both sides should fail alike.
 func (s *side) run(b backend, f *lang.File, seed uint64, noEnd bool) error {
 	asInstalled := func(w *sim.World) {
-		if v, err := vswitchd.Version(); err == nil {
+		if v, err := vswitchd.Version(); err == nil && w.Options().Datapath != "system" {
 			w.KeepPorts(v.KeepsPorts())
 		}
 	}
-	_, err := b.run(f, scenarios.Options{Seed: seed, NoEnd: noEnd, Hook: asInstalled}, s)
+	_, err := b.run(f, scenarios.Options{Seed: seed, NoEnd: noEnd, Hook: asInstalled, Datapath: s.datapath}, s)
 	switch {
 	case errors.Is(err, scenarios.ErrCall):
 		return wrongCall(err)
@@ -248,12 +252,8 @@ func (t *terminal) tell(f *lang.File, seed uint64, other backend, a, b *scenario
 				strings.ReplaceAll(s.Detail, "\n", "\n    "))
 		}
 	}
-	for _, s := range []struct {
-		b    backend
-		name string
-	}{{backends["sim"], model.name}, {other, real.name}} {
-		t.way(f, seed, s.b, s.name, a)
-	}
+	t.way(f, seed, backends["sim"], model, a)
+	t.way(f, seed, other, real, a)
 }
 
 func orNone(s string) string {
@@ -267,7 +267,7 @@ func orNone(s string) string {
 var notInTraces = regexp.MustCompile(` (count|as)=\S+| expect .*`)
 
 // way shows where the packet of a probe goes on one side, by a trace after its line.
-func (t *terminal) way(f *lang.File, seed uint64, b backend, name string, s *scenarios.Step) {
+func (t *terminal) way(f *lang.File, seed uint64, b backend, on *side, s *scenarios.Step) {
 	rest, ok := strings.CutPrefix(s.Text, "probe ")
 	if !ok {
 		return
@@ -276,12 +276,12 @@ func (t *terminal) way(f *lang.File, seed uint64, b backend, name string, s *sce
 	if err != nil {
 		return // an option that only probes have; the verdicts are told
 	}
-	x := &side{name: name}
+	x := &side{name: on.name, datapath: on.datapath}
 	if err := x.run(b, traced, seed, true); err != nil || len(x.steps) == 0 {
 		return
 	}
 	last := x.steps[len(x.steps)-1]
-	fmt.Fprintf(t.out, "on %s:\n", name)
+	fmt.Fprintf(t.out, "on %s:\n", on.name)
 	report.Path{Drop: last.Got.Verdict == "drop", Mark: report.Mark(t.color)}.Write(t.out, last.Trace)
 	fmt.Fprintln(t.out, report.Verdict(last))
 }

@@ -88,6 +88,8 @@ func configFlags(c *cobra.Command, cfg *fuzz.Config) {
 		fuzz.MinSteps, fuzz.MaxSteps))
 	f.IntVar(&cfg.Nodes, "nodes", cfg.Nodes, fmt.Sprintf("how many nodes it has (1 to %d)", fuzz.MaxNodes))
 	f.StringVar(&cfg.Profile, "profile", cfg.Profile, "what comes often: "+strings.Join(fuzz.Profiles(), ", "))
+	f.StringVar(&cfg.Datapath, "datapath", cfg.Datapath,
+		"what the simulator models: kernel or userspace (default: the kernel's for even seeds)")
 }
 
 // seedRange reads A..B, or one seed.
@@ -106,6 +108,9 @@ func seedRange(text string) (from, to uint64, err error) {
 
 // campaign makes the campaign that the options ask for.
 func (o *fuzzOptions) campaign() (*fuzz.Campaign, error) {
+	if err := checkDatapath(o.on, o.cfg.Datapath); err != nil {
+		return nil, err
+	}
 	if err := o.cfg.Check(); err != nil {
 		return nil, wrongf("towtank fuzz: --%w", err)
 	}

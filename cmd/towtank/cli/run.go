@@ -28,18 +28,19 @@ import (
 
 // runOptions are the options of towtank run.
 type runOptions struct {
-	backend string
-	seed    uint64
-	json    bool
-	verbose bool
-	jobs    int
-	events  string
-	junit   string
-	dirty   bool
-	report  string
-	pcap    string
-	cluster incluster.Settings
-	system  guest.System
+	backend  string
+	seed     uint64
+	json     bool
+	verbose  bool
+	jobs     int
+	events   string
+	junit    string
+	dirty    bool
+	datapath string
+	report   string
+	pcap     string
+	cluster  incluster.Settings
+	system   guest.System
 }
 
 // towtank run --seed 7 -v scenarios/tour/first.scenario
@@ -59,6 +60,7 @@ Exit status: 0 all expectations and invariants held; 1 one did not; 2 a file or 
 3 the backend cannot run here, or every file was skipped.`,
 		Example: `  towtank run scenarios/
   towtank run -v --seed 7 scenarios/tour/first.scenario
+  towtank run --datapath kernel scenarios/                 with the flows and rules that the manifests lead to
   towtank run --json scenarios/ | grep '"kind":"end"'
   towtank run --junit results.xml scenarios/               for a CI server
   towtank run --report run.html scenarios/                 to look at in a browser, or to send
@@ -99,6 +101,8 @@ Exit status: 0 all expectations and invariants held; 1 one did not; 2 a file or 
 	_ = c.RegisterFlagCompletionFunc("backend", cobra.FixedCompletions(slices.Sorted(maps.Keys(backends)),
 		cobra.ShellCompDirectiveNoFileComp))
 	f.BoolVar(&o.dirty, "dirty", false, "run on nodes on which others have left routes, rules, devices and a firewall")
+	f.StringVar(&o.datapath, "datapath", "",
+		"what the simulator models for files without the option datapath: kernel or userspace (default)")
 	return c
 }
 
@@ -144,6 +148,9 @@ func (t *terminal) run(o *runOptions, args []string) error {
 		b = inGuests(guests)
 	} else if o.system != (guest.System{}) {
 		return wrongf("--linux and --openvswitch are for --backend kernel, found %s", o.backend)
+	}
+	if err := checkDatapath(o.backend, o.datapath); err != nil {
+		return err
 	}
 	if o.jobs < 1 {
 		return wrongf("--jobs: found %d, allowed: 1 and more", o.jobs)
@@ -273,7 +280,7 @@ func (t *terminal) runFile(b backend, o *runOptions, path string, x *outcome, p 
 	if o.junit != "" {
 		obs.Observer = both{obs.Observer, &report.Text{W: &x.told, Max: maxFailures}}
 	}
-	opts := scenarios.Options{Seed: o.seed, Dirty: o.dirty}
+	opts := scenarios.Options{Seed: o.seed, Dirty: o.dirty, Datapath: o.datapath}
 	if o.report != "" {
 		r := record.New(f, sourceOf(path))
 		x.run, opts = r.Run, r.Watch(opts)

@@ -1,0 +1,53 @@
+package sim
+
+import (
+	"slices"
+
+	"towtank/datapath"
+	"towtank/datapath/openflow"
+	"towtank/sim/packet"
+)
+
+// finish closes the TCP connection of a probe in order: FIN, FIN, ACK. If a FIN is lost, the verdict is Unclosed.
+//
+// The model sends nothing again, so it does not judge where TCP would have to: on links with a loss, and behind a
+// meter. Nor in a peek, whose connections are undone.
+func (c *Conn) finish() {
+	w := c.t.w
+	if !c.open || !c.established || w.peek != nil || w.fabric.Lossy() {
+		return
+	}
+	traced := w.tracer.length()
+	fin := c.packet()
+	fin.TCPFlags, fin.Size, fin.Ack = packet.FIN|packet.ACK, 0, c.answer.Seq+1
+	c.answer = nil
+	fl, _ := c.send(fin, &Result{}) // one that cannot be sent does not arrive
+	var lost string
+	switch a := c.answer; {
+	case a != nil && a.Src == c.flow.To && !a.IsICMPError() && a.TCPFlags&packet.FIN != 0:
+		c.established = false
+	case w.limitsRate(c.last.Via):
+	case a != nil && refusal(a):
+		lost = "the client's FIN was refused"
+	case fl.at != c.at:
+		lost = "the client's FIN did not reach the server"
+	default:
+		lost = "the server's FIN did not reach the client"
+	}
+	// A trace shows one way: that of the close if it failed.
+	if lost == "" {
+		w.tracer.keep(0, traced)
+		return
+	}
+	w.tracer.keep(traced, w.tracer.length())
+	c.last.Verdict, c.last.Note = Unclosed, lost
+}
+
+// limitsRate reports whether a node has the meter of an Egress.
+func (w *World) limitsRate(node string) bool {
+	n := w.nodes[node]
+	return n != nil && slices.ContainsFunc(n.sw.Dump(), func(o datapath.Object) bool {
+		m, ok := o.(*openflow.Meter)
+		return ok && !m.PktPS
+	})
+}

@@ -1,0 +1,170 @@
+package netfilter
+
+import "towtank/sim/packet"
+
+const (
+	tcpSynSent        Timeout = prefix + "tcp_timeout_syn_sent"
+	tcpSynRecv        Timeout = prefix + "tcp_timeout_syn_recv"
+	tcpEstablished    Timeout = prefix + "tcp_timeout_established"
+	tcpFinWait        Timeout = prefix + "tcp_timeout_fin_wait"
+	tcpCloseWait      Timeout = prefix + "tcp_timeout_close_wait"
+	tcpLastAck        Timeout = prefix + "tcp_timeout_last_ack"
+	tcpTimeWait       Timeout = prefix + "tcp_timeout_time_wait"
+	tcpClose          Timeout = prefix + "tcp_timeout_close"
+	tcpUnacknowledged Timeout = prefix + "tcp_timeout_unacknowledged"
+)
+
+// state is one for both ends, as they look from the middle.
+type state uint8
+
+const (
+	none state = iota
+	synSent
+	synSent2 // both ends have sent a SYN
+	synRecv
+	established
+	finWait   // the first FIN
+	closeWait // its ACK
+	lastAck   // the second FIN
+	timeWait  // its ACK
+	closed    // an RST
+
+	// What else a segment may lead to.
+	invalid
+	ignored // it passes, and changes nothing: perhaps conntrack has missed something
+)
+
+var states = [...]struct {
+	name  string
+	lives Timeout
+}{
+	none: {"NONE", tcpSynSent}, synSent: {"SYN_SENT", tcpSynSent}, synSent2: {"SYN_SENT2", tcpSynSent},
+	synRecv: {"SYN_RECV", tcpSynRecv}, established: {"ESTABLISHED", tcpEstablished}, finWait: {"FIN_WAIT", tcpFinWait},
+	closeWait: {"CLOSE_WAIT", tcpCloseWait}, lastAck: {"LAST_ACK", tcpLastAck}, timeWait: {"TIME_WAIT", tcpTimeWait},
+	closed: {"CLOSE", tcpClose},
+}
+
+// segment is what the flags of a packet amount to.
+type segment uint8
+
+const (
+	nonsense segment = iota
+	syn
+	synAck
+	ack
+	fin
+	rst
+)
+
+func segmentOf(flags uint8) segment {
+	switch flags &^ packet.PSH {
+	case packet.SYN:
+		return syn
+	case packet.SYN | packet.ACK:
+		return synAck
+	case packet.ACK:
+		return ack
+	case packet.FIN | packet.ACK:
+		return fin
+	case packet.RST, packet.RST | packet.ACK:
+		return rst
+	}
+	return nonsense
+}
+
+// next returns what a segment leads to.
+func (s state) next(g segment, reply bool) state {
+	opening := s == synSent || s == synSent2
+	switch {
+	case g == rst:
+		return closed
+	case g == syn:
+		switch {
+		case s == synSent2, s == synSent && reply:
+			return synSent2
+		case s == timeWait, !reply && (s == none || s == synSent || s == closed):
+			return synSent
+		case !reply:
+			return ignored
+		}
+	case g == synAck:
+		switch {
+		case s == synSent2, s == synSent && reply, s == synRecv && !reply:
+			return synRecv
+		case reply:
+			return ignored
+		}
+	case g == fin && !opening:
+		switch s {
+		case synRecv, established:
+			return finWait
+		case finWait, closeWait:
+			return lastAck
+		}
+		return s
+	case g == ack && opening && reply:
+		return ignored
+	case g == ack && !opening:
+		switch {
+		case s == none, s == synRecv && !reply:
+			return established
+		case s == finWait:
+			return closeWait
+		case s == lastAck:
+			return timeWait
+		}
+		return s
+	}
+	return invalid
+}
+
+type tcp struct {
+	state state
+	// last is the last segment that was not invalid.
+	last      segment
+	lastReply bool
+	closing   bool // there was a FIN
+	both      bool // both ends have sent a SYN
+	// challenged is set after a SYN in LAST_ACK: the ACK that answers it is not that of the FIN (RFC 5961).
+	challenged bool
+}
+
+func (t *tcp) update(g segment, reply, replied bool) (Verdict, Timeout) {
+	was, next := t.state, t.state.next(g, reply)
+	answersSyn := t.last == syn && t.lastReply != reply
+	if next == synSent && was >= timeWait {
+		if t.closing || t.last == rst && t.lastReply == reply {
+			return Reopens, ""
+		}
+		next = ignored
+	}
+	switch {
+	case next == invalid:
+		return Invalid, ""
+	case next == ignored && g == synAck && answersSyn: // the ends have begun anew
+		next, t.closing, t.challenged = synRecv, false, false
+	case next == ignored:
+		t.last, t.lastReply = g, reply
+		if g == syn && !reply {
+			t.challenged = was == lastAck
+		}
+		return Belongs, ""
+	case next == timeWait && was == lastAck && answersSyn && t.challenged:
+		t.challenged = false
+		return Belongs, ""
+	case next == synRecv && g == ack && t.both:
+		next = established
+	}
+	t.state, t.last, t.lastReply = next, g, reply
+	t.closing, t.both = t.closing || next == finWait, t.both || next == synSent2
+	switch {
+	case replied:
+	case g == rst:
+		return Refuses, ""
+	case g == syn && was == synSent: // sending it again does not keep the entry
+		return Belongs, ""
+	case next == established:
+		return Belongs, tcpUnacknowledged
+	}
+	return Belongs, states[next].lives
+}

@@ -1,0 +1,124 @@
+package ovs
+
+import (
+	"time"
+
+	"towtank/datapath/openflow"
+	"towtank/sim/internal/netfilter"
+)
+
+// On the kernel's datapath ct is Linux's conntrack (net/openvswitch/conntrack.c). It differs from that of conntrack.go:
+//
+//   - States, invalid packets and timeouts are those of package netfilter: a FIN or RST without an entry is +inv, and
+//     so is the client's ACK if the SYN+ACK was not seen.
+//   - A bare nat translates neither a +new packet, even if its connection is committed and waits for a reply, nor,
+//     without commit, an ICMP error in the original direction. nat(dst) and nat(src) apply what is stored.
+//   - A commit whose reply tuple another connection has drops the packet.
+//   - Fragments go on as one packet.
+
+// kernel reports whether the switch has the kernel's datapath.
+func (s *Switch) kernel() bool { return s.cfg.Datapath == "system" }
+
+// findInKernel is find on the kernel's datapath. It reports whether the packet goes on.
+func (r *run) findInKernel(meta *ctMeta, a openflow.CT, zone uint16) bool {
+	tp, related, ok := r.tuple(zone)
+	if r.ct.conn != nil && r.ct.zone == zone && r.ct.after == tp && !(a.Force && r.ct.reply) {
+		*meta = r.ct // the packet carries its entry
+	} else {
+		*meta = ctMeta{zone: zone, orig: tp, state: openflow.CTInv}
+		if !ok || related && !netfilter.Reports(r.packetForCT()) {
+			return true
+		}
+		if r.lookInKernel(meta, a, related) {
+			return r.openInKernel(meta, a)
+		}
+	}
+	if meta.conn != nil && a.NAT != nil && meta.translatedBy(a) {
+		r.translate(meta, related)
+	}
+	return true
+}
+
+// lookInKernel finds the entry of a packet and updates it. It reports whether the packet may begin a connection.
+func (r *run) lookInKernel(meta *ctMeta, a openflow.CT, related bool) (unknown bool) {
+	s := r.s
+	ref, found := s.ct.byTuple[meta.orig]
+	c := ref.c
+	switch {
+	case !found:
+		return !related
+	case a.Force && ref.reply:
+		s.ct.remove(c)
+		return !related
+	case related:
+		meta.state = openflow.CTRel
+	default:
+		switch s.updateInKernel(c, r, ref.reply) {
+		case netfilter.Invalid:
+			return false
+		case netfilter.Reopens:
+			s.ct.remove(c)
+			return true
+		case netfilter.Refuses:
+			s.ct.remove(c)
+		}
+		if meta.state = openflow.CTNew; ref.reply || c.linux.Replied {
+			meta.state = openflow.CTEst
+		}
+	}
+	if meta.conn, meta.reply, meta.orig = c, ref.reply, c.orig; ref.reply {
+		meta.state |= openflow.CTRpl
+	}
+	return false
+}
+
+func (s *Switch) updateInKernel(c *conn, r *run, reply bool) netfilter.Verdict {
+	now, was := s.now(), c.expires
+	verdict, lives := c.linux.Update(r.pkt, reply, time.Duration(now-c.created))
+	if lives != "" {
+		if c.expires = now + int64(netfilter.Defaults[lives])*second; c.expires < was {
+			s.watchConn(c) // the timer that it has would be too late
+		}
+	}
+	return verdict
+}
+
+// openInKernel handles a packet without an entry. It reports whether the packet goes on.
+func (r *run) openInKernel(meta *ctMeta, a openflow.CT) bool {
+	s := r.s
+	if !netfilter.Opens(r.pkt, true) {
+		return true
+	}
+	if meta.state = openflow.CTNew; !a.Commit {
+		return true
+	}
+	c := &conn{orig: meta.orig, reply: meta.orig.reversed(), created: s.now()}
+	if a.NAT != nil && (a.NAT.Kind == openflow.NATSrc || a.NAT.Addr.IsValid()) && !s.allocate(c, a.NAT) {
+		s.counters.NATExhausted++
+		return false
+	}
+	if !s.free(c.reply) {
+		return false
+	}
+	if c.reply == c.orig.reversed() { // Linux remembers a NAT only if it changes something
+		c.snat, c.dnat = false, false
+	}
+	s.updateInKernel(c, r, false)
+	s.commit(c)
+	meta.conn = c
+	r.translate(meta, false)
+	return true
+}
+
+// translatedBy reports whether a ct action with nat applies the NAT that the packet's entry has.
+func (m *ctMeta) translatedBy(a openflow.CT) bool {
+	c := m.conn
+	if m.state&openflow.CTNew == 0 && (m.state&openflow.CTRel == 0 || m.reply || a.Commit) {
+		return true
+	}
+	both := c.dnat && c.orig.src != c.reply.dst // the source port had to change, too
+	return a.NAT.Kind == openflow.NATDst && c.dnat || a.NAT.Kind == openflow.NATSrc && (c.snat || both)
+}
+
+// kernelStateNames are the states of TCP that dump-conntrack calls otherwise than Linux does.
+var kernelStateNames = map[string]string{"SYN_SENT2": "SYN_SENT", "FIN_WAIT": "FIN_WAIT_1", "CLOSE": "CLOSING"}
