@@ -1,0 +1,352 @@
+//go:build linux
+
+package fidelity
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"os"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"towtank/datapath"
+	"towtank/datapath/openflow"
+	"towtank/sim/ovs"
+	"towtank/sim/packet"
+)
+
+// Three routers get the same packets: Linux, the model of a host, and the model of a switch on the kernel's datapath,
+// whose ct is the same code in Linux. Each translates one address, and tells in the destination MAC what conntrack has
+// called the packet.
+//
+//	client ── r1 ── conntrack, DNAT ── r2 ── server
+//
+// Connections open and close in order, with packets lost, repeated and made up in between; with ICMP errors, and in
+// fragments. After each, Linux and the host have the same entries, with the same state and timeout.
+func TestConntrackIsAsLinux(t *testing.T) {
+	err := rooted()
+	if err == nil {
+		_, err = exec.LookPath("conntrack")
+	}
+	if err != nil {
+		if os.Getenv("TOWTANK_ROOT") == "1" {
+			t.Fatal(err)
+		}
+		t.Skip(err) // a developer's machine; CI fails above
+	}
+	linux, host, sw := newKernelRouter(t), newModelRouter(), newTrackingSwitch(t)
+	defer linux.close()
+	for _, c := range trackingCommands() {
+		if a, b := host.do(c), linux.do(c); a != nil || b != nil {
+			t.Fatalf("%s: the model says %v, Linux %v", c, a, b)
+		}
+	}
+	first, count := number("TOWTANK_SEED", 1), connectionsOfHost*number("TOWTANK_HOSTS", 8)
+	met := map[string]int{}
+	for i, differ := 0, 0; i < count && differ < 5; i++ {
+		c := newConversation(first+i/connectionsOfHost, i)
+		if why := c.compare(t, linux, host, sw, met); why != "" {
+			differ++
+			t.Errorf("TOWTANK_SEED=%d TOWTANK_HOSTS=1, connection %d: %s", first+i/connectionsOfHost,
+				i%connectionsOfHost, why)
+		}
+	}
+	t.Logf("%d connections: %v", count, met)
+	if count < 20*connectionsOfHost { // among fewer, something rare may be missing by chance
+		return
+	}
+	for _, what := range append(ctStates[1:], "fragments", "translated", "entry TIME_WAIT", "entry CLOSE") {
+		if met[what] == 0 {
+			t.Errorf("%d connections, and none met %s", count, what)
+		}
+	}
+}
+
+// connectionsOfHost is how many there are for each of TOWTANK_HOSTS.
+const connectionsOfHost = 10
+
+// ctStates are what a packet is called, by the last byte of the MAC that it is sent to.
+var ctStates = []string{1: "NEW", "ESTABLISHED", "RELATED", "INVALID"}
+
+func stateMAC(state int) packet.MAC { return packet.MAC{2, 0, 0, 0, 3, byte(state)} }
+
+// The client is on link 0, the server on link 1.
+func endOf(link int, v6 bool) netip.Addr { return netip.MustParseAddr(onLink(link, v6, 2)) }
+
+// serviceOf is the address that is translated to the server's.
+func serviceOf(v6 bool) netip.Addr { return netip.MustParseAddr(onLink(1, v6, 9)) }
+
+// trackingCommands set a router up: a mark for each state, and for each mark a next hop with the state's MAC.
+func trackingCommands() (list []string) {
+	add := func(format string, a ...any) { list = append(list, fmt.Sprintf(format, a...)) }
+	add("sysctl -w net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1")
+	add("sysctl -w net.netfilter.nf_conntrack_udp_timeout_stream=30") // however long a connection takes here
+	for _, v6 := range []bool{false, true} {
+		ip, iptables, bits, nodad := "ip", "iptables", 24, ""
+		if v6 {
+			ip, iptables, bits, nodad = "ip -6", "ip6tables", 64, " nodad"
+		}
+		add("%s -t nat -A PREROUTING -d %s -j DNAT --to-destination %s", iptables, serviceOf(v6), endOf(1, v6))
+		for link := range 2 {
+			add("%s addr add %s/%d dev %s%s", ip, onLink(link, v6, 1), bits, linkName(link), nodad)
+		}
+		for state := 1; state < len(ctStates); state++ {
+			add("%s -t mangle -A PREROUTING -m conntrack --ctstate %s -j MARK --set-xmark %#x/0xff", iptables,
+				ctStates[state], state)
+			add("%s rule add fwmark %#x/0xff lookup %d", ip, state, 100+state)
+			for link := range 2 {
+				hop := onLink(link, v6, 20+state)
+				add("%s neigh add %s lladdr %s dev %s nud permanent", ip, hop, stateMAC(state), linkName(link))
+				add("%s route add %s via %s table %d", ip, netip.PrefixFrom(endOf(link, v6), bits).Masked(), hop,
+					100+state)
+			}
+		}
+	}
+	return list
+}
+
+// trackingSwitch does with flows what trackingCommands do. Link i is port i+1.
+type trackingSwitch struct {
+	sw  *ovs.Switch
+	out []string
+}
+
+func newTrackingSwitch(t *testing.T) *trackingSwitch {
+	s := &trackingSwitch{}
+	now := time.Now()
+	s.sw = ovs.New(ovs.Config{Name: "br", Datapath: "system", Now: func() time.Time { return now },
+		Output: func(_ uint32, p *packet.Packet) { s.out = append(s.out, tracked(p)) }})
+	s.sw.ApplyPorts(portsOf(t))
+	flows := []string{"table=2, priority=1,in_port=1 actions=output:2", "table=2, priority=1,in_port=2 actions=output:1"}
+	for _, ip := range []struct {
+		match, dst string
+		v6         bool
+	}{{"ip", "nw_dst", false}, {"ipv6", "ipv6_dst", true}} {
+		on := func(priority int, state, match string, mac int, then string) {
+			flows = append(flows, fmt.Sprintf(
+				"table=1, priority=%d,ct_state=%s+trk,%s%s actions=set_field:%s->eth_dst,%s",
+				priority, state, ip.match, match, stateMAC(mac), then))
+		}
+		flows = append(flows, fmt.Sprintf("table=0, priority=1,%s actions=ct(zone=1,nat,table=1)", ip.match))
+		on(2, "+new", fmt.Sprintf(",%s=%s", ip.dst, serviceOf(ip.v6)), 1,
+			fmt.Sprintf("ct(commit,zone=1,nat(dst=%s),table=2)", endOf(1, ip.v6)))
+		on(1, "+new", "", 1, "ct(commit,zone=1,nat(src),table=2)")
+		on(3, "+est", "", 2, "goto_table:2")
+		on(4, "+rel", "", 3, "ct(commit,zone=1,nat,table=2)")
+		on(5, "+inv", "", 4, "goto_table:2")
+	}
+	var ops []datapath.Op
+	for _, text := range flows {
+		f, err := openflow.ParseFlow(text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ops = append(ops, datapath.Op{New: f})
+	}
+	for _, r := range s.sw.ApplyBundle(ops) {
+		if r.Err != nil {
+			t.Fatal(r.Err)
+		}
+	}
+	return s
+}
+
+// tracked says what a router has made of a packet.
+func tracked(p *packet.Packet) string {
+	state := p.EthDst.String()
+	if i := int(p.EthDst[5]); i < len(ctStates) && p.EthDst == stateMAC(i) {
+		state = ctStates[i]
+	}
+	return state + " " + p.String()
+}
+
+// trackedAll is tracked of frames. The first fragment stands for its packet.
+func trackedAll(frames []left) (out []string) {
+	for _, l := range frames {
+		if p, _, err := packet.Unmarshal(l.frame); err != nil {
+			out = append(out, err.Error())
+		} else if p.Frag != 3 && !p.EthDst.IsMulticast() {
+			out = append(out, tracked(p))
+		}
+	}
+	return out
+}
+
+// conversation is one connection, with a client port of its own.
+type conversation struct {
+	generator
+	v6      bool
+	proto   uint8
+	port    uint16
+	dialled netip.Addr
+}
+
+func newConversation(seed, i int) *conversation {
+	c := &conversation{generator: generator{Rand: rand.New(rand.NewPCG(uint64(seed), uint64(i%connectionsOfHost)))}}
+	c.v6, c.port = c.chance(35), uint16(2000+i%60000)
+	c.proto = []uint8{packet.ProtoTCP, packet.ProtoTCP, packet.ProtoTCP, packet.ProtoUDP, packet.ProtoICMP}[c.IntN(5)]
+	if c.dialled = endOf(1, c.v6); c.chance(50) {
+		c.dialled = serviceOf(c.v6)
+	}
+	return c
+}
+
+// turn is a packet of the client (link 0) or of the server.
+type turn struct {
+	link  int
+	flags uint8
+}
+
+// turns returns an orderly connection, of which some packets are lost or repeated, with others in between.
+func (c *conversation) turns() (list []turn) {
+	const syn, ack, fin, rst = packet.SYN, packet.ACK, packet.FIN, packet.RST
+	closer := c.IntN(2)
+	orderly := []turn{{0, syn}, {1, syn | ack}, {0, ack}, {1, ack | packet.PSH}, {closer, fin | ack}, {1 - closer, ack},
+		{1 - closer, fin | ack}, {closer, ack}, {0, syn}, {1, syn | ack}}
+	if c.chance(25) {
+		orderly = slices.Replace(orderly, 4, 8, turn{closer, rst | ack})
+	}
+	stray := []uint8{syn, syn | ack, ack, fin | ack, rst, rst | ack, fin, 0, syn | fin, syn | rst, packet.PSH,
+		syn | packet.PSH, fin | rst | ack}
+	disorder := c.IntN(3) * 15
+	for _, t := range orderly[:2+c.IntN(len(orderly)-1)] {
+		if c.chance(disorder) {
+			list = append(list, turn{c.IntN(2), stray[c.IntN(len(stray))]})
+		}
+		if !c.chance(disorder) {
+			list = append(list, t)
+		}
+		if c.chance(disorder / 2) {
+			list = append(list, t)
+		}
+	}
+	return list
+}
+
+// packet returns the packet of a turn as it is sent. Sequence numbers stay where a handshake leaves them.
+func (c *conversation) packet(t turn) *packet.Packet {
+	p := &packet.Packet{TTL: 64, Proto: c.proto, SrcPort: c.port, DstPort: 80}
+	if p.SetIPs(endOf(0, c.v6), c.dialled); t.link == 1 {
+		p.SetIPs(endOf(1, c.v6), endOf(0, c.v6))
+		p.SrcPort, p.DstPort = p.DstPort, p.SrcPort
+	}
+	switch c.proto {
+	case packet.ProtoTCP:
+		if p.TCPFlags, p.Seq, p.Ack = t.flags, sequence+1, sequence+1; t.flags&packet.SYN != 0 {
+			p.Seq = sequence
+		}
+	case packet.ProtoICMP:
+		p.SrcPort, p.DstPort, p.ICMPID = 0, 0, c.port
+		if p.ICMPType = []uint8{packet.ICMPEchoRequest, packet.ICMPEchoReply}[t.link]; c.v6 {
+			p.Proto, p.ICMPType = packet.ProtoICMPv6, packet.ICMPv6EchoRequest+uint8(t.link)
+		}
+	}
+	return p
+}
+
+// report returns the ICMP error with which the sender of a packet refuses the other end's, now and then to a stranger.
+func (c *conversation) report(link int, own *packet.Packet) *packet.Packet {
+	in := c.packet(turn{1 - link, packet.ACK})
+	in.SetIPs(own.Dst, own.Src)
+	e := &packet.Packet{TTL: 64, Proto: packet.ProtoICMP, ICMPType: packet.ICMPUnreachable, ICMPCode: 3, Inner: in}
+	if e.SetIPs(own.Src, own.Dst); c.v6 {
+		e.Proto, e.ICMPType, e.ICMPCode = packet.ProtoICMPv6, packet.ICMPv6Unreachable, 4
+	}
+	if c.chance(20) {
+		e.Dst = netip.MustParseAddr(onLink(1-link, c.v6, 7))
+	}
+	return e
+}
+
+// fragmented is the length of a packet that travels in two fragments, in bytes.
+const fragmented = 2000
+
+func (c *conversation) compare(t *testing.T, linux *kernelRouter, host *modelRouter, sw *trackingSwitch,
+	met map[string]int) string {
+	var way []string
+	for _, turn := range c.turns() {
+		p := c.packet(turn)
+		if c.chance(10) {
+			p = c.report(turn.link, p)
+		} else if c.proto != packet.ProtoTCP && c.chance(40) {
+			p.Size, p.MaxFragment = fragmented, 1400
+			met["fragments"]++
+		}
+		p.EthSrc, p.EthDst = peerMAC(turn.link), routerMAC(turn.link)
+		frame, err := packet.Marshal(p)
+		if err != nil {
+			t.Fatal(err)
+		}
+		frames := [][]byte{frame}
+		if p.Fragmented() {
+			if frames = packet.Fragments(frame, c.Uint32()); c.chance(50) {
+				slices.Reverse(frames)
+			}
+		}
+		var want []string
+		for i, f := range frames {
+			if want = trackedAll(linux.send(turn.link, f)); len(want) > 0 && i < len(frames)-1 {
+				return fmt.Sprintf("Linux has passed a fragment on before the other came: %v", want)
+			}
+		}
+		host.out, sw.out = nil, nil
+		host.n.Receive(linkName(turn.link), p)
+		sw.sw.Receive(uint32(turn.link+1), p)
+		way = append(way, fmt.Sprintf("%s, %d bytes: %v", p, p.Size, want))
+		if got := trackedAll(host.out); !slices.Equal(got, want) || !slices.Equal(sw.out, want) || len(want) != 1 {
+			return fmt.Sprintf("packets, and what Linux made of them:\n  %s\nthe host: %v\nthe switch: %v",
+				strings.Join(way, "\n  "), got, sw.out)
+		}
+		state, text, _ := strings.Cut(want[0], " ")
+		if met[state]++; text != p.String() {
+			met["translated"]++
+		}
+		if state == "NEW" && turn.link == 1 && c.dialled == serviceOf(c.v6) {
+			break // the client's packets would collide with this connection, and get a port of Linux's choice
+		}
+	}
+	if why := c.compareEntries(t, linux, host, met); why != "" {
+		return fmt.Sprintf("packets:\n  %s\n%s", strings.Join(way, "\n  "), why)
+	}
+	return ""
+}
+
+// entryLine takes from a line of conntrack -L the seconds that are left, and state and tuples.
+var entryLine = regexp.MustCompile(`(?m)^\w+ +\d+ (\d+) (.*?)(?: \[ASSURED\])? mark=`)
+
+// compareEntries compares the entries that the connection has left. Linux's clock runs: its entries may have less
+// time left, but not so little that it would be another timeout. The models do not know when data is unacknowledged,
+// which shortens the timeout of ESTABLISHED.
+func (c *conversation) compareEntries(t *testing.T, linux *kernelRouter, host *modelRouter, met map[string]int) string {
+	family := map[bool]string{false: "ipv4", true: "ipv6"}[c.v6]
+	text, err := exec.Command("ip", "netns", "exec", linux.name, "conntrack", "-L", "-f", family).Output()
+	if err != nil {
+		t.Fatalf("conntrack -L: %v", err)
+	}
+	own := regexp.MustCompile(fmt.Sprintf(`(port|id)=%d\b`, c.port))
+	entries := func(text string) (out [][]string) {
+		out = slices.DeleteFunc(entryLine.FindAllStringSubmatch(text, -1),
+			func(m []string) bool { return !own.MatchString(m[2]) })
+		slices.SortFunc(out, func(a, b []string) int { return strings.Compare(a[2], b[2]) })
+		return out
+	}
+	want, got := entries(string(text)), entries(host.n.ConntrackText())
+	if slices.EqualFunc(want, got, func(w, g []string) bool {
+		state, _, _ := strings.Cut(w[2], " ")
+		if c.proto == packet.ProtoTCP {
+			met["entry "+state]++
+		}
+		left, _ := strconv.Atoi(w[1]) // digits
+		full, _ := strconv.Atoi(g[1])
+		return w[2] == g[2] && left <= full && (left > full/2 || full <= 10 || state == "ESTABLISHED")
+	}) {
+		return ""
+	}
+	return fmt.Sprintf("entries of Linux: %q\nof the host: %q", want, got)
+}
