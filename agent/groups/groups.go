@@ -13,12 +13,12 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/klog/v2"
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
+	"towtank/agent/internal/selection"
 )
 
 // Kinds are the kinds that the controller has to be told of.
@@ -34,34 +34,26 @@ type Seams struct {
 
 // Controller computes and writes groups.
 type Controller struct {
-	s          Seams
-	egresses   map[string]*egress
-	pods       map[string]*corev1.Pod
-	namespaces map[string]*corev1.Namespace
-	groups     map[string]*v1beta1.EgressGroup
-	synced     map[string]bool
-	due        map[string]bool // Egresses whose group may differ from what it should be
-	flight     map[string]bool
-	delay      map[string]time.Duration // before the next try, of writes that failed
-	turns      *boundary.Turns
-}
-
-// egress is an Egress with its selectors, parsed, and the Pods that it applies to.
-type egress struct {
-	*v1beta1.Egress
-	podSelector, namespaceSelector labels.Selector // nil: not given
-	members                        map[string]bool
+	s        Seams
+	egresses map[string]*v1beta1.Egress
+	members  *selection.Index[string] // by Egress
+	groups   map[string]*v1beta1.EgressGroup
+	synced   map[string]bool
+	due      map[string]bool // Egresses whose group may differ from what it should be
+	flight   map[string]bool
+	delay    map[string]time.Duration // before the next try, of writes that failed
+	turns    *boundary.Turns
 }
 
 // New returns a controller.
 func New(s Seams) *Controller {
 	c := &Controller{
-		s: s, egresses: map[string]*egress{}, pods: map[string]*corev1.Pod{},
-		namespaces: map[string]*corev1.Namespace{},
-		groups:     map[string]*v1beta1.EgressGroup{}, synced: map[string]bool{}, due: map[string]bool{},
+		s: s, egresses: map[string]*v1beta1.Egress{},
+		groups: map[string]*v1beta1.EgressGroup{}, synced: map[string]bool{}, due: map[string]bool{},
 		flight: map[string]bool{},
 		delay:  map[string]time.Duration{},
 	}
+	c.members = selection.New(func(name, _ string, _ bool) { c.due[name] = true })
 	c.turns = boundary.NewTurns(s.Post, c.turn)
 	return c
 }
@@ -105,10 +97,11 @@ func (c *Controller) object(e boundary.ObjectEvent) {
 	switch e.Kind {
 	case boundary.KindEgress:
 		delete(c.egresses, e.Key)
+		var to v1beta1.AppliedTo
 		if eg, ok := e.Object.(*v1beta1.Egress); ok {
-			c.egresses[e.Key] = c.parsed(eg)
-			c.due[e.Key] = true
+			c.egresses[e.Key], c.due[e.Key], to = eg, true, eg.Spec.AppliedTo
 		}
+		c.members.SetSelector(e.Key, to.PodSelector, to.NamespaceSelector)
 	case boundary.KindEgressGroup:
 		delete(c.groups, e.Key)
 		if g, ok := e.Object.(*v1beta1.EgressGroup); ok {
@@ -116,78 +109,15 @@ func (c *Controller) object(e boundary.ObjectEvent) {
 		}
 		c.due[e.Key] = true
 	case boundary.KindPod:
-		delete(c.pods, e.Key)
-		if pod, ok := e.Object.(*corev1.Pod); ok {
-			c.pods[e.Key] = pod
+		pod, _ := e.Object.(*corev1.Pod)
+		if pod != nil && pod.Spec.NodeName == "" {
+			pod = nil // no agent has it yet
 		}
-		c.look(e.Key)
+		c.members.SetPod(e.Key, pod)
 	case boundary.KindNamespace:
-		delete(c.namespaces, e.Key)
-		if ns, ok := e.Object.(*corev1.Namespace); ok {
-			c.namespaces[e.Key] = ns
-		}
-		//determinism:ignore every Pod is looked at by itself
-		for key := range c.pods {
-			if strings.HasPrefix(key, e.Key+"/") {
-				c.look(key)
-			}
-		}
+		ns, _ := e.Object.(*corev1.Namespace)
+		c.members.SetNamespace(e.Key, ns)
 	}
-}
-
-// parsed reads an Egress and finds its Pods.
-func (c *Controller) parsed(eg *v1beta1.Egress) *egress {
-	e := &egress{Egress: eg, members: map[string]bool{}}
-	e.podSelector = parse(eg.Spec.AppliedTo.PodSelector)
-	e.namespaceSelector = parse(eg.Spec.AppliedTo.NamespaceSelector)
-	//determinism:ignore every Pod is looked at by itself
-	for key := range c.pods {
-		if c.selects(e, key) {
-			e.members[key] = true
-		}
-	}
-	return e
-}
-
-// parse returns nil for a selector that is not given, and one that picks nothing for one that cannot be read.
-func parse(in *metav1.LabelSelector) labels.Selector {
-	if in == nil {
-		return nil
-	}
-	s, err := metav1.LabelSelectorAsSelector(in)
-	if err != nil {
-		return labels.Nothing()
-	}
-	return s
-}
-
-// look finds out which Egresses apply to a Pod.
-func (c *Controller) look(key string) {
-	//determinism:ignore every Egress is looked at by itself
-	for name, e := range c.egresses {
-		if is := c.selects(e, key); is != e.members[key] {
-			c.due[name] = true
-			if is {
-				e.members[key] = true
-			} else {
-				delete(e.members, key)
-			}
-		}
-	}
-}
-
-// selects reports whether an Egress applies to a Pod: one that has a node, does not use its network, and did not end.
-func (c *Controller) selects(e *egress, key string) bool {
-	pod := c.pods[key]
-	if pod == nil || pod.Spec.NodeName == "" || pod.Spec.HostNetwork || pod.Status.Phase == corev1.PodSucceeded ||
-		pod.Status.Phase == corev1.PodFailed || e.podSelector == nil && e.namespaceSelector == nil {
-		return false
-	}
-	if e.podSelector != nil && !e.podSelector.Matches(labels.Set(pod.Labels)) {
-		return false
-	}
-	ns := c.namespaces[pod.Namespace]
-	return e.namespaceSelector == nil || ns != nil && e.namespaceSelector.Matches(labels.Set(ns.Labels))
 }
 
 // turn writes the groups that differ from what they should be. A group whose Egress went is left to the API server,
@@ -210,14 +140,14 @@ func (c *Controller) turn() {
 }
 
 // write brings the group of an Egress up to date.
-func (c *Controller) write(name string, e *egress) {
-	want := e.group()
+func (c *Controller) write(name string, e *v1beta1.Egress) {
+	want := groupOf(e, c.members.Pods(name))
 	old := c.groups[name]
 	if old == nil {
 		c.send(name, func(done func(runtime.Object, error)) { c.s.Cluster.Create(want, done) })
 		return
 	}
-	if old.Of(e.Egress) && slices.Equal(old.GroupMembers, want.GroupMembers) {
+	if old.Of(e) && slices.Equal(old.GroupMembers, want.GroupMembers) {
 		delete(c.delay, name)
 		return
 	}
@@ -226,13 +156,13 @@ func (c *Controller) write(name string, e *egress) {
 	c.send(name, func(done func(runtime.Object, error)) { c.s.Cluster.Update(next, done) })
 }
 
-// group returns the group as it should be.
-func (e *egress) group() *v1beta1.EgressGroup {
+// groupOf returns the group of an Egress as it should be.
+func groupOf(e *v1beta1.Egress, pods []string) *v1beta1.EgressGroup {
 	g := &v1beta1.EgressGroup{ObjectMeta: metav1.ObjectMeta{
 		Name:            e.Name,
-		OwnerReferences: []metav1.OwnerReference{*metav1.NewControllerRef(e.Egress, v1beta1.EgressKind)},
+		OwnerReferences: []metav1.OwnerReference{*metav1.NewControllerRef(e, v1beta1.EgressKind)},
 	}}
-	for _, key := range slices.Sorted(maps.Keys(e.members)) {
+	for _, key := range pods {
 		ns, name, _ := strings.Cut(key, "/")
 		g.GroupMembers = append(g.GroupMembers,
 			v1beta1.GroupMember{Pod: v1beta1.PodReference{Namespace: ns, Name: name}})

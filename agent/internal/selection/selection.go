@@ -1,0 +1,193 @@
+// Package selection keeps which label selectors pick which Pods. A change costs what the Pods and selectors cost that
+// have one of its labels in common, and the selectors that ask for no value of any label.
+package selection
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	operator "k8s.io/apimachinery/pkg/selection"
+)
+
+// Index has Pods by namespace/name, Namespaces, and selectors by an id of the caller's.
+type Index[ID comparable] struct {
+	changed    func(id ID, pod string, picked bool)
+	pods       map[string]labels.Set
+	namespaces map[string]labels.Set
+	selectors  map[ID]*selector
+
+	podsWith    sets[label, string]
+	podsIn      sets[string, string] // by Namespace
+	anchored    sets[label, ID]      // by their anchors
+	podsOf      sets[ID, string]
+	selectorsOf sets[string, ID]
+}
+
+// label is a key and its value. Every Pod has the zero label.
+type label struct{ key, value string }
+
+type selector struct {
+	pods, namespaces labels.Selector // nil: not given
+	anchors          []label         // a Pod that it picks has one of them
+}
+
+// New returns an empty index. It calls changed within each write, in any order, for each Pod that a selector begins or
+// ceases to pick.
+func New[ID comparable](changed func(id ID, pod string, picked bool)) *Index[ID] {
+	return &Index[ID]{
+		changed: changed, pods: map[string]labels.Set{}, namespaces: map[string]labels.Set{},
+		selectors: map[ID]*selector{}, podsWith: sets[label, string]{}, podsIn: sets[string, string]{},
+		anchored: sets[label, ID]{}, podsOf: sets[ID, string]{}, selectorsOf: sets[string, ID]{},
+	}
+}
+
+// Selectable reports whether a Pod is one that selectors apply to: it did not end, and does not use its node's network.
+func Selectable(pod *corev1.Pod) bool {
+	return pod != nil && !pod.Spec.HostNetwork && pod.Status.Phase != corev1.PodSucceeded &&
+		pod.Status.Phase != corev1.PodFailed
+}
+
+// SetPod records a Pod; nil, or one that is not Selectable, is none.
+func (x *Index[ID]) SetPod(key string, pod *corev1.Pod) {
+	was, had := x.pods[key]
+	has := Selectable(pod)
+	if had == has && (!has || maps.Equal(was, pod.Labels)) {
+		return
+	}
+	for _, l := range labelsOf(was) {
+		x.podsWith.put(l, key, false)
+	}
+	x.podsIn.put(namespaceOf(key), key, has)
+	if delete(x.pods, key); has {
+		x.pods[key] = pod.Labels
+		for _, l := range labelsOf(pod.Labels) {
+			x.podsWith.put(l, key, true)
+		}
+	}
+	x.lookAt(key)
+}
+
+// SetNamespace records a Namespace; nil is none.
+func (x *Index[ID]) SetNamespace(name string, ns *corev1.Namespace) {
+	was, had := x.namespaces[name]
+	if ns != nil && had && maps.Equal(was, ns.Labels) {
+		return
+	}
+	if delete(x.namespaces, name); ns != nil {
+		x.namespaces[name] = ns.Labels
+	}
+	x.podsIn.each(name, x.lookAt)
+}
+
+// SetSelector records a selector, which picks the Pods that match what is given of the two. With neither it is none.
+func (x *Index[ID]) SetSelector(id ID, pods, namespaces *metav1.LabelSelector) {
+	if was := x.selectors[id]; was != nil {
+		for _, l := range was.anchors {
+			x.anchored.put(l, id, false)
+		}
+	}
+	match := func(pod string) { x.match(id, pod) }
+	if delete(x.selectors, id); pods != nil || namespaces != nil {
+		s := &selector{pods: parse(pods), namespaces: parse(namespaces)}
+		s.anchors, x.selectors[id] = anchorsOf(s.pods), s
+		for _, l := range s.anchors {
+			x.anchored.put(l, id, true)
+			x.podsWith.each(l, match)
+		}
+	}
+	x.podsOf.each(id, match)
+}
+
+// Pods returns the Pods that a selector picks, sorted.
+func (x *Index[ID]) Pods(id ID) []string { return slices.Sorted(maps.Keys(x.podsOf[id])) }
+
+// lookAt matches a Pod with the selectors that pick it, and with those that may.
+func (x *Index[ID]) lookAt(pod string) {
+	match := func(id ID) { x.match(id, pod) }
+	x.selectorsOf.each(pod, match)
+	for _, l := range labelsOf(x.pods[pod]) {
+		x.anchored.each(l, match)
+	}
+}
+
+func (x *Index[ID]) match(id ID, pod string) {
+	s := x.selectors[id]
+	own, exists := x.pods[pod]
+	ns, known := x.namespaces[namespaceOf(pod)]
+	picked := s != nil && exists && (s.pods == nil || s.pods.Matches(own)) &&
+		(s.namespaces == nil || known && s.namespaces.Matches(ns))
+	if picked != x.podsOf[id][pod] {
+		x.podsOf.put(id, pod, picked)
+		x.selectorsOf.put(pod, id, picked)
+		x.changed(id, pod, picked)
+	}
+}
+
+func namespaceOf(pod string) string {
+	ns, _, _ := strings.Cut(pod, "/")
+	return ns
+}
+
+func labelsOf(set labels.Set) []label {
+	list := []label{{}}
+	for _, key := range slices.Sorted(maps.Keys(set)) {
+		list = append(list, label{key, set[key]})
+	}
+	return list
+}
+
+// parse returns nil for a selector that is not given, and one that picks nothing for one that cannot be read.
+func parse(in *metav1.LabelSelector) labels.Selector {
+	if in == nil {
+		return nil
+	}
+	s, err := metav1.LabelSelectorAsSelector(in)
+	if err != nil {
+		return labels.Nothing()
+	}
+	return s
+}
+
+// anchorsOf returns the values of the first label for which a selector names some, else the zero label.
+func anchorsOf(s labels.Selector) (list []label) {
+	var all labels.Requirements
+	if s != nil {
+		all, _ = s.Requirements()
+	}
+	for _, r := range all {
+		if r.Operator() == operator.Equals || r.Operator() == operator.In {
+			for _, value := range r.ValuesUnsorted() {
+				list = append(list, label{r.Key(), value})
+			}
+			return list
+		}
+	}
+	return []label{{}}
+}
+
+// sets has no empty set.
+type sets[K, V comparable] map[K]map[V]bool
+
+func (s sets[K, V]) put(k K, v V, there bool) {
+	switch {
+	case there && s[k] == nil:
+		s[k] = map[V]bool{v: true}
+	case there:
+		s[k][v] = true
+	default:
+		if delete(s[k], v); len(s[k]) == 0 {
+			delete(s, k)
+		}
+	}
+}
+
+func (s sets[K, V]) each(k K, f func(V)) {
+	//determinism:ignore each is matched by itself
+	for v := range s[k] {
+		f(v)
+	}
+}

@@ -1,0 +1,94 @@
+package selection
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+)
+
+// After each random write, the index and what it has told are what a match of every selector with every Pod gives.
+func TestAgainstMatchingAll(t *testing.T) {
+	random := rand.New(rand.NewPCG(3, 4))
+	pick := func(list ...string) string { return list[random.IntN(len(list))] }
+	meta := func() metav1.ObjectMeta {
+		set, _ := labels.ConvertSelectorToLabelsMap(pick("", "a=1", "a=2", "a=1,b=1", "b=2"))
+		return metav1.ObjectMeta{Labels: set}
+	}
+	draw := func() *metav1.LabelSelector {
+		if random.IntN(3) == 0 {
+			return nil
+		}
+		s, _ := metav1.ParseToLabelSelector(pick("", "a=1", "a in (1,2)", "!a", "b,a notin (1)", "a=1,b=1"))
+		return s
+	}
+	told := map[string]bool{}
+	x := New(func(id, pod string, picked bool) {
+		if told[id+pod] == picked {
+			t.Errorf("told again that %s picks %s: %t", id, pod, picked)
+		}
+		told[id+pod] = picked
+	})
+	keys := []string{"m/p", "m/q", "n/p", "n/q"}
+	pods, namespaces := map[string]*corev1.Pod{}, map[string]*corev1.Namespace{}
+	selectors := map[string][2]*metav1.LabelSelector{}
+	for range 3000 {
+		switch pod, ns, id := pick(keys...), pick("m", "n"), pick("x", "y"); random.IntN(5) {
+		case 0, 1:
+			pods[pod] = &corev1.Pod{ObjectMeta: meta(), Spec: corev1.PodSpec{HostNetwork: random.IntN(5) == 0}}
+			if random.IntN(5) == 0 {
+				pods[pod] = nil
+			}
+			x.SetPod(pod, pods[pod])
+		case 2:
+			if namespaces[ns] = (&corev1.Namespace{ObjectMeta: meta()}); random.IntN(5) == 0 {
+				namespaces[ns] = nil
+			}
+			x.SetNamespace(ns, namespaces[ns])
+		default:
+			selectors[id] = [2]*metav1.LabelSelector{draw(), draw()}
+			x.SetSelector(id, selectors[id][0], selectors[id][1])
+		}
+		for id, s := range selectors {
+			for _, key := range keys {
+				pod, ns := pods[key], namespaces[key[:1]]
+				want := pod != nil && !pod.Spec.HostNetwork && (s[0] != nil || s[1] != nil) &&
+					(s[0] == nil || parse(s[0]).Matches(labels.Set(pod.Labels))) &&
+					(s[1] == nil || ns != nil && parse(s[1]).Matches(labels.Set(ns.Labels)))
+				if told[id+key] != want || slices.Contains(x.Pods(id), key) != want {
+					t.Fatalf("%v picks %s: want %t; Pod %v, Namespace %v", s, key, want, pod, ns)
+				}
+			}
+		}
+	}
+}
+
+// A Pod is matched with the selectors that ask for one of its labels, however many others there are.
+func TestPodCostsNoMoreWithOtherSelectors(t *testing.T) {
+	x := New(func(int, string, bool) {})
+	for i := range 1000 {
+		x.SetSelector(i, &metav1.LabelSelector{MatchLabels: map[string]string{"app": fmt.Sprint(i)}}, nil)
+	}
+	matches := 0
+	for _, s := range x.selectors {
+		s.pods = counting{s.pods, &matches}
+	}
+	x.SetPod("n/p", &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{"app": "7"}}})
+	if matches != 1 || len(x.Pods(7)) != 1 {
+		t.Errorf("%d selectors were matched, and the one picks %v", matches, x.Pods(7))
+	}
+}
+
+type counting struct {
+	labels.Selector
+	matches *int
+}
+
+func (c counting) Matches(l labels.Labels) bool {
+	*c.matches++
+	return c.Selector.Matches(l)
+}
