@@ -1,0 +1,122 @@
+// Package unit has the kinds of units. A unit is what the agent renders, applies and retries as one. Its name is its
+// kind, a slash and its key: logs, the status and the tank's reports show it.
+package unit
+
+import (
+	"net/netip"
+	"strings"
+
+	"towtank/agent/boundary"
+)
+
+// Kind is all that is decided by the kind of a unit.
+type Kind struct {
+	Name string
+	// Owner is the kind of the Kubernetes object that a unit is there for, "" if there is none.
+	Owner string
+	// Cookie is the kind of the cookie that its flows have, 0 if it has none.
+	Cookie uint64
+	// Paced units are rendered in bursts of two Changes, then once a second.
+	Paced bool
+	// Awaited, if set, returns the key of the unit that the CNI ADD of an interface waits for, "" if there is none.
+	Awaited func(a boundary.Attachment, pod string) string
+	// Vital is set if no Pod and no Service works without the unit.
+	Vital bool
+	// Wired is set if its links go by the wiring lane, beside the Changes of other units.
+	Wired bool
+	// Host says what a refused object of the host holds up.
+	Host Refusal
+	// V6, if set, reports whether the unit with a key is for IPv6, and not for IPv4. Metrics tell them apart.
+	V6 func(key string) bool
+}
+
+// Refusal is what waits for a refused object of the host.
+type Refusal int
+
+// The refusals.
+const (
+	HoldsAll   Refusal = iota // the whole unit
+	HoldsFlows                // its flows, but not the host's other objects
+	HoldsNothing
+)
+
+// Kinds of cookies, see Cookie.
+const (
+	CookieHost = 1 + iota
+	CookieSandbox
+	CookieNode
+	CookieService
+	CookieAddress // of no unit: an address that several Services share
+	CookieEgressIP
+	CookiePodEgress
+)
+
+// The kinds.
+var (
+	// Host is what the node needs before any object of the API. Its one key is Only.
+	Host = keyed(text, Kind{Name: "host", Cookie: CookieHost, Vital: true, Host: HoldsFlows})
+	// Node is the way to another node, PodIP that to a Pod there whose address is from an IPPool.
+	Node  = keyed(text, Kind{Name: "node", Owner: boundary.KindNode, Cookie: CookieNode, Host: HoldsNothing})
+	PodIP = keyed(address, Kind{Name: "podip", Cookie: CookieNode, Host: HoldsNothing})
+	// Sandbox is one interface of one container.
+	Sandbox = keyed(attachment, Kind{Name: "sandbox", Owner: boundary.KindPod, Cookie: CookieSandbox, Wired: true,
+		Awaited: func(a boundary.Attachment, _ string) string { return attachment.format(a) }})
+	// ServicePort is one port of a Service, for one family.
+	ServicePort = keyed(port, Kind{Name: "svcport", Owner: boundary.KindService, Cookie: CookieService, Paced: true,
+		Host: HoldsNothing, V6: func(key string) bool { return port.parse(key).V6 }})
+	// ServiceSkip leaves a Service to somebody else, ServiceHealth is its health check listener.
+	ServiceSkip   = keyed(text, Kind{Name: "svcskip", Owner: boundary.KindService, Cookie: CookieService})
+	ServiceHealth = keyed(text, Kind{Name: "svchealth", Owner: boundary.KindService})
+	// ServiceRest flushes connections to addresses that are served no more. Its one key is Only.
+	ServiceRest = keyed(text, Kind{Name: "svcrest"})
+	// EgressIP is an address that this node holds or is to hold.
+	EgressIP = keyed(address, Kind{Name: "egressip", Owner: boundary.KindEgress, Cookie: CookieEgressIP})
+	// PodEgress is the source address of a Pod of this node.
+	PodEgress = keyed(text, Kind{Name: "podegress", Owner: boundary.KindPod, Cookie: CookiePodEgress,
+		Awaited: ofFirstInterface})
+)
+
+func ofFirstInterface(a boundary.Attachment, pod string) string {
+	if a.First() {
+		return pod
+	}
+	return ""
+}
+
+// Only is the key of a kind that has one unit.
+const Only = "node"
+
+// Port is the key of a ServicePort.
+type Port struct {
+	Service string // namespace/name
+	Name    string // of the port or, without one, its protocol in lower case
+	V6      bool
+}
+
+var (
+	text    = syntax[string]{func(s string) string { return s }, func(s string) string { return s }}
+	address = syntax[netip.Addr]{netip.Addr.String, func(s string) netip.Addr {
+		a, _ := netip.ParseAddr(s)
+		return a
+	}}
+	attachment = syntax[boundary.Attachment]{
+		func(a boundary.Attachment) string { return a.ContainerID + "/" + a.Ifname },
+		func(s string) boundary.Attachment {
+			i := strings.LastIndexByte(s, '/')
+			return boundary.Attachment{ContainerID: s[:max(i, 0)], Ifname: s[i+1:]}
+		},
+	}
+	port = syntax[Port]{
+		func(p Port) string {
+			if p.V6 {
+				return p.Service + ":" + p.Name + "/v6"
+			}
+			return p.Service + ":" + p.Name + "/v4"
+		},
+		func(s string) Port {
+			service, rest, _ := strings.Cut(s, ":")
+			name, family, _ := strings.Cut(rest, "/")
+			return Port{service, name, family == "v6"}
+		},
+	}
+)
