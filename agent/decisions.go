@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/boundary"
+	"towtank/internal/unit"
 )
 
 // decided tells of an event and the kinds of units that it has marked. Which events lead to what is what
@@ -58,7 +59,7 @@ func (l *Loop) moment() string {
 
 // outcome tells what rendering a unit came to: nothing, something, or that it waits for another unit that
 // wants one of its keys otherwise.
-func (l *Loop) outcome(unit string, objects int) {
+func (l *Loop) outcome(name string, objects int) {
 	if l.seams.Decision == nil {
 		return
 	}
@@ -66,10 +67,10 @@ func (l *Loop) outcome(unit string, objects int) {
 	switch {
 	case objects == 0:
 		what = "wants nothing"
-	case l.quarantined[unit] != nil:
+	case l.quarantined[name] != nil:
 		what = "wants, in quarantine"
-	case len(l.env.Store.Waiting(unit)) > 0:
+	case len(l.env.Store.Waiting(name)) > 0:
 		what = "waits"
 	}
-	l.seams.Decision("render/" + unitKind(unit) + "/" + what)
+	l.seams.Decision("render/" + unit.KindOf(name).Name + "/" + what)
 }

@@ -11,10 +11,15 @@ import (
 // effects begins the last stage of a Change, when everything else of it is done. The next Change does not wait for it.
 // If other effects are wanted meanwhile, the Store has the entries read again: some may have been made in between.
 func (l *Loop) effects(ops []datapath.Op) {
-	var ofSwitch, ofHost []datapath.Op
+	var ofSwitch, ofHost, notices []datapath.Op
 	var zones []uint16 // to be read
 	for _, op := range ops {
-		z := connections(op).Zone()
+		c, ok := object(op).(datapath.Connections)
+		if !ok {
+			notices = append(notices, op)
+			continue
+		}
+		z := c.Zone()
 		if z == 0 {
 			ofHost = append(ofHost, op)
 			continue
@@ -23,6 +28,10 @@ func (l *Loop) effects(ops []datapath.Op) {
 		if unread(op) && !slices.Contains(zones, z) {
 			zones = append(zones, z)
 		}
+	}
+	if len(notices) > 0 {
+		l.env.Store.Answered(notices, datapath.AllResults(len(notices), datapath.Done, nil))
+		l.notices.Put(notices)
 	}
 	slices.Sort(zones)
 	l.flush(ofSwitch, l.seams.Switch.FlushConntrack, func(done func([]datapath.ConntrackEntry, error)) {
@@ -34,11 +43,11 @@ func (l *Loop) effects(ops []datapath.Op) {
 // unread reports whether the entries must be read for an op.
 func unread(op datapath.Op) bool { return op.Unread && !op.Delete() }
 
-func connections(op datapath.Op) datapath.Connections {
+func object(op datapath.Op) datapath.Object {
 	if op.New != nil {
-		return op.New.(datapath.Connections)
+		return op.New
 	}
-	return op.Old.(datapath.Connections)
+	return op.Old
 }
 
 // flush has the switch or the kernel forget the connections that contradict what is wanted, with one call for all ops.
@@ -107,9 +116,9 @@ func (l *Loop) effectMayGo(op datapath.Op) bool {
 	if q := l.quarantined[effectName(op)]; q != nil && !q.released || !l.connected {
 		return false
 	}
-	if !op.Unread || len(op.Units) == 0 {
+	if !op.Unread || len(op.Units) == 0 || op.Kind() != datapath.KindConntrack {
 		return true
 	}
-	c := l.byKind[unitKind(op.Units[0])]
-	return !slices.ContainsFunc(c.Kinds(), func(k string) bool { return !c.Ready(k) || len(l.queues[k]) > 0 })
+	c := l.queueOf(op.Units[0]).concern
+	return !slices.ContainsFunc(l.kinds, func(q *queue) bool { return q.concern == c && (!q.ready() || len(q.dirty) > 0) })
 }

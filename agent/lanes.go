@@ -1,14 +1,13 @@
 package agent
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
-	"towtank/agent/boundary"
 	"towtank/datapath"
 	"towtank/datapath/host"
+	"towtank/internal/unit"
 )
 
 // change is one Change on the datapath lane. Its stages run one after the other; each prefix of them
@@ -22,6 +21,9 @@ type change struct {
 	back   []string // links that came back since it began, see linkChanged
 	began  time.Time
 }
+
+// wiringLimit is the number of links that are made or removed at once.
+const wiringLimit = 8
 
 // dispatch sends off what can go now on each lane.
 func (l *Loop) dispatch() {
@@ -46,7 +48,7 @@ func (l *Loop) mustReadBack() bool {
 
 // isWiring reports whether an op goes by the wiring lane: the link of a sandbox.
 func isWiring(op datapath.Op) bool {
-	return op.Kind() == datapath.KindLink && len(op.Units) > 0 && unitKind(op.Units[0]) == "sandbox"
+	return op.Kind() == datapath.KindLink && len(op.Units) > 0 && unit.KindOf(op.Units[0]).Wired
 }
 
 // dispatchWiring makes and removes links of sandboxes, several at once and one per sandbox. A link is
@@ -62,20 +64,20 @@ func (l *Loop) dispatchWiring() {
 		if len(l.wiring) >= wiringLimit {
 			return
 		}
-		unit := op.Units[0]
+		name := op.Units[0]
 		stage := datapath.StageHostAdd
 		if op.Delete() {
-			if l.env.Store.UnitPending(unit, datapath.KindFlow, datapath.KindPort) {
+			if l.env.Store.UnitPending(name, datapath.KindFlow, datapath.KindPort) {
 				continue
 			}
 			stage = datapath.StageHostDelete
 		}
-		l.wiring[unit] = true
+		l.wiring[name] = true
 		one := []datapath.Op{op}
 		l.env.Store.Sent(one)
 		l.stats.Ops++
 		l.seams.Host.Apply(stage, one, func(r []datapath.OpResult) {
-			delete(l.wiring, unit)
+			delete(l.wiring, name)
 			l.env.Store.Answered(one, r)
 			l.quarantineRefused(one, r)
 			l.turns.Wake()
@@ -93,16 +95,13 @@ func (l *Loop) held(op datapath.Op) bool {
 		units = units[:1]
 	}
 	for _, u := range units {
-		alone := datapath.OnHost(op.Kind()) && slices.Contains(hostParts, unitKind(u))
+		alone := datapath.OnHost(op.Kind()) && unit.KindOf(u).Host != unit.HoldsAll
 		if q := l.quarantined[u]; q != nil && !q.released && (!alone || q.refused[op.Key()]) {
 			return true
 		}
 	}
 	return false
 }
-
-// hostParts are the kinds of units whose host objects do not need each other.
-var hostParts = []string{"host", "node", "podip", "svcport"}
 
 // dispatchDatapath sends the next Change off, if none is in flight.
 func (l *Loop) dispatchDatapath() {
@@ -177,11 +176,7 @@ func needsGateway(op datapath.Op) bool {
 	if op.Kind() != datapath.KindRoute {
 		return false
 	}
-	o := op.New
-	if o == nil {
-		o = op.Old
-	}
-	r, ok := o.(host.Route)
+	r, ok := object(op).(host.Route)
 	return ok && r.Via.IsValid() && !r.Onlink
 }
 
@@ -230,7 +225,7 @@ func (c *change) takeFinished() []datapath.Op {
 	}
 	var now, later []datapath.Op
 	for _, op := range c.stages[datapath.StageEffects-1] {
-		if !connections(op).MadeByFlows() &&
+		if c, ok := object(op).(datapath.Connections); !(ok && c.MadeByFlows()) &&
 			slices.ContainsFunc(op.Units, func(u string) bool { return unfinished[u] }) {
 			later = append(later, op)
 		} else {
@@ -296,235 +291,6 @@ func (l *Loop) stageDone(stage datapath.Stage, ops []datapath.Op, r []datapath.O
 // optional reports whether traffic of Pods goes on without an object: the host's own way to the Pods of other nodes, to
 // Services, and of those from outside. The flows of its units are made also if it is refused.
 func optional(op datapath.Op) bool {
-	needed := func(unit string) bool { k := unitKind(unit); return k != "node" && k != "podip" && k != "svcport" }
+	needed := func(name string) bool { return unit.KindOf(name).Host != unit.HoldsNothing }
 	return datapath.OnHost(op.Kind()) && !slices.ContainsFunc(op.Units, needed)
-}
-
-// quarantineRefused quarantines the units whose ops were refused, and tells the concerns. An op without an
-// answer quarantines nobody: it is read back.
-func (l *Loop) quarantineRefused(ops []datapath.Op, r []datapath.OpResult) {
-	told := map[string]bool{}
-	for i := range r {
-		if r[i].Outcome != datapath.Refused {
-			if r[i].Outcome == datapath.Done && len(l.stuck) > 0 {
-				delete(l.stuck, ops[i].Key())
-			}
-			continue
-		}
-		err := fmt.Errorf("%s: %w", ops[i].Key(), r[i].Err)
-		units := ops[i].Units
-		defer l.logRefused(ops[i], r[i].Err)
-		if len(units) == 0 {
-			l.withhold(ops[i].Key())
-			l.env.Log.Error(err, "Could not delete an object that nobody wants")
-			continue
-		}
-		for _, u := range units {
-			if told[u] {
-				l.quarantined[u].refused[ops[i].Key()] = true
-				continue
-			}
-			told[u] = true
-			l.quarantine(u, err, backoffMin)
-			l.quarantined[u].refused[ops[i].Key()] = true
-			if c := l.byKind[unitKind(u)]; c != nil {
-				c.Refused(u, err)
-			}
-		}
-	}
-}
-
-// logRefused logs why something of a unit was refused, with the first object: once, until the unit is realised.
-func (l *Loop) logRefused(op datapath.Op, err error) {
-	if len(op.Units) == 0 {
-		return
-	}
-	q := l.quarantined[op.Units[0]]
-	if q == nil || q.logged[err.Error()] {
-		return
-	}
-	if q.logged == nil {
-		q.logged = map[string]bool{}
-	}
-	q.logged[err.Error()] = true
-	l.env.Log.Error(err, "The node refused an object: what it is for waits", "unit", op.Units[0],
-		"object", op.String(), "retryIn", q.delay)
-}
-
-// withhold has an object that nobody wants, and that could not be deleted, tried again after a back-off: there is no
-// unit that could be quarantined.
-func (l *Loop) withhold(k datapath.Key) {
-	l.env.Store.Withhold(k)
-	delay := min(max(2*l.stuck[k], backoffMin), backoffMax)
-	l.stuck[k] = delay
-	l.seams.Clock.AfterFunc(delay, boundary.Work, func() {
-		switch {
-		case l.turns.Stopped():
-		case l.env.Store.Reclaim(k):
-			l.turns.Wake()
-		default:
-			delete(l.stuck, k)
-		}
-	})
-}
-
-// quarantine keeps a unit, or an effect, out of Changes: for the time given at first, twice as long after each further
-// refusal.
-func (l *Loop) quarantine(unit string, err error, first time.Duration) {
-	l.env.Decide("quarantine/" + unitKind(unit))
-	l.stats.Refusals[unitKind(unit)]++
-	q := l.quarantined[unit]
-	if q == nil {
-		q = &quarantine{}
-		l.quarantined[unit] = q
-	}
-	if q.timer != nil {
-		q.timer.Stop()
-	}
-	if q.released || q.refused == nil { // what was refused before waits as well
-		q.refused = map[datapath.Key]bool{}
-	}
-	q.err, q.released = err, false
-	q.delay = min(max(2*q.delay, first), backoffMax)
-	q.until = l.seams.Clock.Now().Add(q.delay)
-	l.env.Log.V(2).Info("Unit refused", "unit", unit, "retryIn", q.delay, "err", err)
-	q.timer = l.seams.Clock.AfterFunc(q.delay, boundary.Work, func() {
-		if l.turns.Stopped() || l.quarantined[unit] != q {
-			return
-		}
-		q.released = true
-		if l.byKind[unitKind(unit)] == nil {
-			l.turns.Wake() // an effect
-			return
-		}
-		l.markDirty(unit)
-	})
-}
-
-// release lets a quarantined unit try again now; its back-off is kept until it is realised.
-func (l *Loop) release(unit string) {
-	if q := l.quarantined[unit]; q != nil && !q.released {
-		q.released = true
-		if q.timer != nil {
-			q.timer.Stop()
-		}
-	}
-}
-
-// endQuarantine ends the quarantine of a unit that was realised.
-func (l *Loop) endQuarantine(unit string) {
-	if q := l.quarantined[unit]; q != nil {
-		if q.timer != nil {
-			q.timer.Stop()
-		}
-		delete(l.quarantined, unit)
-	}
-}
-
-// errNotRead is what a dump that failed is retried for.
-var errNotRead = errors.New("the node could not be read")
-
-const readRetry = time.Second
-
-// readBack dumps switch and host and takes the dumps as known. It runs with no Change in flight.
-func (l *Loop) readBack() {
-	if l.dumping || l.change != nil || l.turns.Stopped() || !l.connected && !l.dumped {
-		return
-	}
-	// What is told from here on may be newer than the dump: it makes the next one due.
-	due := l.auditDue
-	l.dumping, l.auditDue, l.reread = true, false, false
-	var all []datapath.Object
-	fail := func(err error) {
-		l.auditDue = l.auditDue || due
-		l.unread = fmt.Errorf("%w: %w", errNotRead, err)
-		l.env.Log.Error(l.unread, "Reading the node failed")
-		l.seams.Clock.AfterFunc(readRetry, boundary.Work, func() {
-			l.dumping = false
-			l.turns.Wake()
-		})
-	}
-	if !l.connected {
-		// The switch is read when it is back; the node has its addresses and routes meanwhile.
-		l.seams.Host.Dump(func(h []datapath.Object, err error) {
-			if err != nil {
-				fail(err)
-				return
-			}
-			l.dumping = false
-			l.countAudit(l.env.Store.Load(h, datapath.OnHost))
-			l.turns.Wake()
-		})
-		return
-	}
-	switchOnly := l.dumped && !due && !l.env.Store.Unknown(datapath.OnHost)
-	l.seams.Switch.Dump(func(sw []datapath.Object, err error) {
-		if err != nil {
-			fail(err)
-			return
-		}
-		if switchOnly {
-			if l.dumping = false; !l.reread {
-				l.countAudit(l.env.Store.Load(sw, datapath.OnSwitch))
-			}
-			l.turns.Wake()
-			return
-		}
-		all = append(all, sw...)
-		l.seams.Host.Dump(func(h []datapath.Object, err error) {
-			if err != nil {
-				fail(err)
-				return
-			}
-			if l.reread {
-				l.dumping, l.auditDue = false, l.auditDue || due
-				l.turns.Wake()
-				return
-			}
-			all = append(all, h...)
-			l.loaded(sw, h, all)
-		})
-	})
-}
-
-func (l *Loop) loaded(sw, h, all []datapath.Object) {
-	l.dumping = false
-	l.inherited = slices.ContainsFunc(sw, func(o datapath.Object) bool { return o.Kind() == datapath.KindRound })
-	n := l.env.Store.Load(sw, datapath.OnSwitch) + l.env.Store.Load(h, datapath.OnHost)
-	if !l.dumped {
-		l.dumped = true
-		for _, c := range l.concerns {
-			c.Restore(all)
-		}
-		n = 0
-	}
-	l.countAudit(n)
-	l.turns.Wake()
-}
-
-// countAudit counts an audit that found n objects which are not as they were known.
-func (l *Loop) countAudit(n int) {
-	l.unread = nil
-	l.stats.Audits++
-	if n > 0 {
-		l.stats.Repairs += uint64(n)
-		l.env.Log.V(2).Info("The node differs from what was known", "objects", n)
-	}
-}
-
-func (l *Loop) armAudit() {
-	l.audit = l.seams.Clock.AfterFunc(l.env.Cfg.AuditEvery, boundary.Background, func() {
-		if l.turns.Stopped() {
-			return
-		}
-		l.extraAudits = 0
-		l.Audit()
-		l.armAudit()
-	})
-}
-
-// Audit has the node read back and repaired now.
-func (l *Loop) Audit() {
-	l.auditDue = true
-	l.turns.Wake()
 }

@@ -9,7 +9,6 @@ import (
 // Services are rendered in bursts of two, then at most once a second (SV-01): endpoint churn of a
 // large Deployment becomes few Changes. Sandboxes and Egress never wait.
 const (
-	pacedKind     = "svcport"
 	pacingBurst   = 2
 	pacingRefresh = time.Second
 )
@@ -17,17 +16,16 @@ const (
 // pacing is a token bucket of Changes that carry Services.
 type pacing struct {
 	tokens int
-	// urgent is set if the node has got or lost an address: until its Services are rendered, the node itself answers
-	// there. Also if an address waits for them, and if an agent that starts has rendered some of them.
+	// urgent is set if an agent that starts has rendered some of them.
 	urgent bool
 	timer  boundary.Timer
 }
 
 // admit takes a token for the paced units that wait. Without one they stay queued, and a timer takes the
 // next turn.
-func (p *pacing) admit(l *Loop) bool {
+func (p *pacing) admit(l *Loop, urgent bool) bool {
 	defer p.arm(l)
-	if p.urgent {
+	if urgent || p.urgent {
 		p.urgent = false
 		return true
 	}
@@ -53,7 +51,7 @@ func (p *pacing) arm(l *Loop) {
 		if p.tokens < pacingBurst {
 			p.arm(l)
 		}
-		if len(l.queues) > 0 {
+		if len(l.dirty) > 0 {
 			l.turns.Wake()
 		}
 	})

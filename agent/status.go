@@ -69,10 +69,7 @@ func (l *Loop) Status() Status {
 			}
 		}
 	}
-	for _, kind := range slices.Sorted(maps.Keys(l.queues)) {
-		s.Dirty = append(s.Dirty, l.queues[kind]...)
-	}
-	slices.Sort(s.Dirty)
+	s.Dirty = slices.Sorted(maps.Keys(l.dirty))
 	units := l.env.Store.Units()
 	s.Units = len(units)
 	for _, u := range units {

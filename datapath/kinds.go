@@ -31,6 +31,9 @@ var (
 	KindFlow       = kind("flow", StageBundle, StageBundle, ClassSwitch)            // OpenFlow flow
 	KindRound      = kind("round", StageBundle, StageBundle, ClassSwitch)           // flows that Antrea left
 	KindConntrack  = kind("conntrack", StageEffects, StageEffects, ClassFlush)      // where connections may lead
+
+	KindAnnouncement    = kind("announce", StageEffects, StageEffects, ClassAnnounce) // gratuitous ARP
+	KindTunnelNeighbour = kind("resolve", StageEffects, StageEffects, ClassResolve)   // MAC of a tunnel's far end
 )
 
 // kindInfo is the line of a kind.

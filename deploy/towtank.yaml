@@ -157,6 +157,8 @@ spec:
                     lastTransitionTime: {type: string, format: date-time, nullable: true}
                     reason: {type: string}
                     message: {type: string}
+                    node: {type: string, description: In IPAssigned the node that has the address or cannot hold it.}
+                    address: {type: string, description: The address that a node's own condition is about.}
   # What old manifests say. It has the same fields, so that the API server needs no help to convert objects.
   - name: v1alpha2
     served: true

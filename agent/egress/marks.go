@@ -1,11 +1,66 @@
 package egress
 
 import (
+	"net/netip"
 	"slices"
 
+	"towtank/agent/internal/reads"
 	"towtank/agent/pipeline"
+	"towtank/agent/tables"
 	"towtank/datapath"
+	"towtank/datapath/host"
+	"towtank/internal/unit"
 )
+
+// marks is the allocator of packet marks as a table.
+type marks struct {
+	all   *tables.Marks
+	watch *reads.Watch[netip.Addr]
+}
+
+// of returns the mark of an address, 0 if it has none.
+func (m marks) of(ip netip.Addr) uint16 {
+	m.watch.Read(ip)
+	return m.all.Lookup(ip)
+}
+
+func (m marks) allocate(ip netip.Addr) (err error) {
+	if m.of(ip) != 0 {
+		return nil
+	}
+	if _, err = m.all.Mark(ip); err == nil {
+		m.watch.Changed(ip)
+	}
+	return err
+}
+
+func (m marks) free(ip netip.Addr) {
+	if m.of(ip) != 0 {
+		m.all.Free(ip)
+		m.watch.Changed(ip)
+	}
+}
+
+// adoptMarks reads the marks from the rules that use them.
+func (e *Egress) adoptMarks(dump []datapath.Object) {
+	for _, o := range dump {
+		rule, ok := o.(host.IPTables)
+		if !ok {
+			continue
+		}
+		if ip, m, ok := pipeline.EgressMarkOf(rule); ok {
+			e.env.Marks.Adopt(ip, m.Value)
+			e.adopted.Set(ip, true)
+			if m.Mask != pipeline.MarkMask {
+				// The rule of an earlier agent takes them for its own, until it is gone.
+				e.env.Marks.Hold(func(mark uint16) bool { return mark > m.Mask })
+			}
+		}
+	}
+	if slices.ContainsFunc(dump, isLeftover) {
+		e.env.Marks.Hold(isAntreaMark)
+	}
+}
 
 // isLeftover reports whether an object is of Antrea's agent. Its rules give packets with a mark the address that had
 // the mark there, until they are gone.
@@ -35,10 +90,13 @@ func (e *Egress) settleMarks() {
 	look(e.env.Store.Unowned())
 	//determinism:ignore it only matters which there are
 	for key := range e.pods {
-		look(e.env.Store.OnNode("podegress/" + key))
+		look(e.env.Store.OnNode(unit.PodEgress.Of(key)))
 	}
 	e.env.Marks.Settled(func(mark uint16) bool {
 		return leftovers && isAntreaMark(mark) ||
 			slices.ContainsFunc(used, func(m pipeline.Mark) bool { return m.Matches(mark) })
 	})
+	for _, ip := range e.env.Marks.TakeRetry() {
+		e.view.marks.watch.Changed(ip) // one that got none may get one now
+	}
 }

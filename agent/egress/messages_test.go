@@ -44,3 +44,20 @@ func TestReadsTheConditionsOfReleasedAgents(t *testing.T) {
 		}
 	}
 }
+
+// Where a condition has the fields, its message may say anything.
+func TestReadsTheFieldsOfConditions(t *testing.T) {
+	c := v1beta1.EgressCondition{Type: "IPAssigned", Status: corev1.ConditionTrue, Message: "other words", Node: "n2"}
+	if got := holderOf(c); got != "n2" {
+		t.Errorf("the holder is %q, want n2", got)
+	}
+	c.Status = corev1.ConditionFalse
+	blocked := &v1beta1.Egress{Status: v1beta1.EgressStatus{Conditions: []v1beta1.EgressCondition{c}}}
+	if holder, node := holderOf(c), inTheWayOf(blocked); holder != "" || node != "n2" {
+		t.Errorf("the holder is %q and the problem that of %q, want none and n2", holder, node)
+	}
+	own := []v1beta1.EgressCondition{{Type: "Node/n1", Status: corev1.ConditionTrue, Address: "172.18.0.50"}}
+	if got, _ := standing(own, []netip.Addr{netip.MustParseAddr("172.18.0.50")}, "n1"); got != rankPresent {
+		t.Errorf("n1 has rank %d, want %d", got, rankPresent)
+	}
+}

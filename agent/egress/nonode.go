@@ -1,34 +1,33 @@
 package egress
 
 import (
-	"maps"
 	"slices"
 	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/internal/state"
 	"towtank/agent/serviceip"
-	"towtank/agent/tables"
 )
 
 // whyNoNode says why schedule finds no node for the addresses that an Egress has from pools: the first thing that
 // leaves none.
-func whyNoNode(t *tables.Tables, eg *v1beta1.Egress) string {
-	all := slices.Sorted(maps.Keys(t.Nodes))
+func whyNoNode(t *state.View, eg *v1beta1.Egress) string {
+	all := t.NodeTraits.Keys(strings.Compare)
 	var pools []string
 	for _, s := range sourcesOf(t, eg) {
 		if s.pool == "" || slices.Contains(pools, s.pool) {
 			continue
 		}
 		pools = append(pools, s.pool)
-		pool := t.Pools[s.pool]
+		pool := t.Pools.Get(s.pool)
 		if pool == nil {
 			return "pool " + s.pool + " does not exist"
 		}
 		one := &v1beta1.Egress{Spec: v1beta1.EgressSpec{EgressIP: s.ip.String(), ExternalIPPool: s.pool}}
 		if len(selectedOf(t, one, all)) == 0 {
-			return "the nodeSelector of pool " + s.pool + ", " + metav1.FormatLabelSelector(&pool.Spec.NodeSelector) +
+			return "the nodeSelector of pool " + s.pool + ", " + metav1.FormatLabelSelector(&pool.NodeSelector) +
 				", selects none"
 		}
 	}

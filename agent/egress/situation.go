@@ -7,6 +7,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/internal/concern"
+	"towtank/internal/unit"
 )
 
 // situation is where the address of an Egress is, as one node sees it. Every node sees one, and at most one node has
@@ -55,8 +57,8 @@ const (
 	silentNode
 )
 
-// view is what a node knows of the addresses of an Egress when it decides what to write into its status.
-type view struct {
+// sight is what a node knows of the addresses of an Egress when it decides what to write into its status.
+type sight struct {
 	eg, base *v1beta1.Egress
 	ips      []netip.Addr // that the Egress gives its Pods
 	// place is the node that is to have those from pools, "" if none can.
@@ -79,36 +81,35 @@ type view struct {
 	blockedElsewhere bool
 }
 
-// viewOf gathers what this node knows. eg is the Egress as the watch told it; base is the newest version known, which
+// sightOf gathers what this node knows. eg is the Egress as the watch told it; base is the newest version known, which
 // may be the answer to this node's own last write.
-func (w *statusWriter) viewOf(eg, base *v1beta1.Egress) view {
-	me := w.e.env.Cfg.NodeName
-	s := view{eg: eg, base: base, blockedNode: inTheWayOf(base)}
-	s.ips, s.notUsed = w.e.given[eg.Name], notUsed(w.e.env.Tables, eg)
-	for i, ip := range poolIPs(w.e.env.Tables, eg) {
-		if node := w.e.nodes[ip]; i == 0 {
+func (w *statuses) sightOf(eg, base *v1beta1.Egress) sight {
+	me := w.Cfg.NodeName
+	s := sight{eg: eg, base: base, blockedNode: inTheWayOf(base)}
+	s.ips, s.notUsed = w.given.Get(eg.Name), notUsed(w.View, eg)
+	for i, ip := range poolIPs(w.View, eg) {
+		if node := w.nodes.Get(ip); i == 0 {
 			s.place, s.pooled = node, true
 		} else if node != s.place {
 			s.place = "" // another Egress has one of them elsewhere
 		}
 	}
 	for _, ip := range s.ips {
-		if w.e.isOurs(ip) && s.problem == "" {
-			s.problem = w.problems[ip]
+		if w.isOurs(ip) && s.problem == "" {
+			s.problem = w.problems.Get(ip)
 		}
 	}
-	said := w.said[eg.Name]
-	s.spoken, s.said = said.epoch == w.epoch, said.where
+	s.spoken, s.said = w.spoken(eg.Name), w.memoryOf(eg.Name).said.where
 	s.contradicted = base.Status.EgressNode != "" && base.Status.EgressNode != me && s.spoken
 	s.blockedElsewhere = s.blockedNode != "" && s.blockedNode != me &&
-		(s.spoken || slices.Contains(w.e.env.Alive, s.blockedNode))
+		(s.spoken || w.IsAlive(s.blockedNode))
 	return s
 }
 
 // situation returns the first one in the order of the table that is true.
-func (w *statusWriter) situation(s *view) situation {
-	e, me, named := w.e, w.e.env.Cfg.NodeName, s.base.Status.EgressNode
-	elsewhereToo := func(ip netip.Addr) bool { return !e.isLocal(ip) }
+func (w *statuses) situation(s *sight) situation {
+	me, named := w.Cfg.NodeName, s.base.Status.EgressNode
+	elsewhereToo := func(ip netip.Addr) bool { return !w.isLocal(ip) }
 	// Of several addresses some may be here for another Egress, and the others nowhere.
 	together := !s.pooled || s.place == me
 	local := together && len(s.ips) > 0 && !slices.ContainsFunc(s.ips, elsewhereToo)
@@ -118,9 +119,9 @@ func (w *statusWriter) situation(s *view) situation {
 	if s.pooled {
 		mine = s.place == me
 	}
-	spokesman := func() bool { return e.env.Spokesman(s.eg.Name) == me }
+	spokesman := func() bool { return w.Spokesman(s.eg.Name) == me }
 	switch {
-	case together && e.holds(s.ips):
+	case together && w.holds(s.ips):
 		return heldHere
 	case blocked && mine:
 		return blockedHere
@@ -142,17 +143,16 @@ func (w *statusWriter) situation(s *view) situation {
 		return noAddress
 	case len(s.ips) > 0 && !s.pooled && named == "" && !s.blockedElsewhere && spokesman():
 		return nowhere
-	case !s.pooled && named != "" && !slices.Contains(e.env.Alive, named) && spokesman():
+	case !s.pooled && named != "" && !w.IsAlive(named) && spokesman():
 		return silentNode
 	}
 	return elsewhere
 }
 
 // holds reports whether this node has addresses, and all that belongs to them.
-func (e *Egress) holds(ips []netip.Addr) bool {
+func (w *statuses) holds(ips []netip.Addr) bool {
 	for _, ip := range ips {
-		unit := unitOfIP(ip)
-		if !e.isLocal(ip) || !e.env.Store.Realised(unit) || e.env.Marks.Lookup(ip) == 0 || !e.env.IsClean(unit) {
+		if !w.isLocal(ip) || w.marks.of(ip) == 0 || !concern.Settled(w.env, unit.EgressIP.Of(ip)) {
 			return false
 		}
 	}
@@ -160,7 +160,7 @@ func (e *Egress) holds(ips []netip.Addr) bool {
 }
 
 // silent reports whether the node leaves the status as it is, although the situation is its business.
-func (s *view) silent(where situation) bool {
+func (s *sight) silent(where situation) bool {
 	switch where {
 	case comingHere, refusedHere:
 		return true
@@ -174,7 +174,7 @@ func (s *view) silent(where situation) bool {
 
 // denied reports whether this node has said the same already, and some explanation stands: its own, or that of another
 // spokesman.
-func (s *view) denied(where situation) bool {
+func (s *sight) denied(where situation) bool {
 	return s.spoken && s.said == where && assigned(&s.base.Status).Status == corev1.ConditionFalse
 }
 

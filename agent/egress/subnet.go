@@ -1,22 +1,22 @@
 package egress
 
 import (
+	"cmp"
 	"errors"
 	"net/netip"
 
-	"k8s.io/apimachinery/pkg/runtime"
-
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
+	"towtank/agent/internal/reads"
 	"towtank/agent/pipeline"
 )
 
 // subnets gives every subnet of Egress IPs on this node a route table, the lowest free one.
 type subnets struct {
-	tables  map[subnet]uint32
+	tables  reads.Mutable[subnet, uint32]
+	used    map[uint32]bool
 	users   map[netip.Addr]subnet // subnet of an IP, as last rendered
 	adopted map[netip.Addr]uint32 // tables that an earlier process gave
-	waiting map[netip.Addr]bool   // IPs for whose subnet there was no table
 }
 
 // subnet is what has a route table of its own: on another VLAN, or with another gateway, the same addresses are another
@@ -30,17 +30,14 @@ func subnetOf(ip netip.Addr, info *v1beta1.SubnetInfo) subnet {
 	return subnet{netip.PrefixFrom(ip, int(info.PrefixLength)).Masked(), *info}
 }
 
-func newSubnets() *subnets {
-	return &subnets{tables: map[subnet]uint32{}, users: map[netip.Addr]subnet{},
-		adopted: map[netip.Addr]uint32{}, waiting: map[netip.Addr]bool{}}
+func newSubnets(g *reads.Graph) *subnets {
+	return &subnets{reads.NewTable[subnet, uint32](g), map[uint32]bool{}, map[netip.Addr]subnet{},
+		map[netip.Addr]uint32{}}
 }
 
-// adopt notes the table of an IP that was realised before.
-func (s *subnets) adopt(ip netip.Addr, table uint32) { s.adopted[ip] = table }
-
 // of returns the subnet of an address of this node, nil if its pool has none. It is not ok if it has no table.
-func (s *subnets) of(e *Egress, ip netip.Addr) (sub *pipeline.Subnet, ok bool) {
-	info := e.subnetInfo(ip)
+func (s *subnets) of(v *view, ip netip.Addr) (sub *pipeline.Subnet, ok bool) {
+	info := v.subnetInfo(ip)
 	if info == nil {
 		return nil, true
 	}
@@ -48,43 +45,33 @@ func (s *subnets) of(e *Egress, ip netip.Addr) (sub *pipeline.Subnet, ok bool) {
 	if err != nil || gw.Is6() != ip.Is6() {
 		return nil, true
 	}
-	table := s.tables[subnetOf(ip, info)]
+	table := s.tables.Get(subnetOf(ip, info))
 	return &pipeline.Subnet{Gateway: gw, Bits: int(info.PrefixLength), VLAN: uint16(info.VLAN),
 		Table: table}, table != 0
 }
 
-// provide gives the subnet of an address of this node a table, if it has none. It reports whether none is needed any
-// more: there are as many tables as addresses that a node may have, but those of addresses that are going away are used
-// until they are gone.
-func (s *subnets) provide(e *Egress, ip netip.Addr) bool {
-	delete(s.waiting, ip)
-	info := e.subnetInfo(ip)
-	if info == nil {
-		s.free(e, ip)
-		return true
+// allocate gives the subnet of an address of this node a table, if it has none. There are as many tables as addresses
+// that a node may have, but those of addresses that are going away are used until they are gone.
+func (s *subnets) allocate(v *view, ip netip.Addr) error {
+	if sub, _ := s.of(v, ip); sub == nil {
+		s.free(ip)
+		return nil
 	}
-	if sub, ok := s.of(e, ip); ok && sub == nil {
-		return true // the pool is not one for this address
-	}
-	own := subnetOf(ip, info)
+	own := subnetOf(ip, v.subnetInfo(ip))
 	if s.users[ip] != own {
-		s.free(e, ip)
+		s.free(ip)
 	}
-	if s.tables[own] == 0 {
-		want := s.adopted[ip]
-		if want == 0 {
-			want = s.before(e, own)
-		}
-		table := s.pick(want)
+	if !s.tables.Has(own) {
+		table := s.pick(cmp.Or(s.adopted[ip], s.before(v, own)))
 		if table == 0 {
-			e.status.problem(ip, errNoTable)
-			s.waiting[ip] = true
-			return false
+			s.tables.Len() // it tries again when one is given back
+			return errNoTable
 		}
-		s.tables[own] = table
+		s.tables.Set(own, table)
+		s.used[table] = true
 	}
 	s.users[ip] = own
-	return true
+	return nil
 }
 
 // errNoTable says that no route table is left for a subnet.
@@ -92,11 +79,11 @@ var errNoTable = errors.New("all route tables for Egress subnets are in use on t
 
 // before returns the table that addresses of a subnet had before this process, the lowest if they had several; 0 if
 // none had one.
-func (s *subnets) before(e *Egress, own subnet) uint32 {
+func (s *subnets) before(v *view, own subnet) uint32 {
 	table := uint32(0)
 	//determinism:ignore the lowest is the same in any order
 	for ip, t := range s.adopted {
-		if info := e.subnetInfo(ip); info != nil && subnetOf(ip, info) == own && (table == 0 || t < table) {
+		if info := v.subnetInfo(ip); info != nil && subnetOf(ip, info) == own && (table == 0 || t < table) {
 			table = t
 		}
 	}
@@ -106,10 +93,7 @@ func (s *subnets) before(e *Egress, own subnet) uint32 {
 // pick returns a table that no subnet has: the one wanted if it is free, else the lowest, of those that addresses had
 // before only if there is no other; 0 if there is none.
 func (s *subnets) pick(want uint32) uint32 {
-	used, had := map[uint32]bool{}, map[uint32]bool{}
-	for _, t := range s.tables {
-		used[t] = true
-	}
+	used, had := s.used, map[uint32]bool{}
 	if pipeline.IsSubnetTable(want) && !used[want] {
 		return want
 	}
@@ -129,9 +113,8 @@ func (s *subnets) pick(want uint32) uint32 {
 	return last
 }
 
-// free gives the table of an address's subnet back, with its last address. Who waits for one is looked at again.
-func (s *subnets) free(e *Egress, ip netip.Addr) {
-	delete(s.waiting, ip)
+// free gives the table of an address's subnet back, with its last address.
+func (s *subnets) free(ip netip.Addr) {
 	own, ok := s.users[ip]
 	if !ok {
 		return
@@ -143,18 +126,15 @@ func (s *subnets) free(e *Egress, ip netip.Addr) {
 			return
 		}
 	}
-	delete(s.tables, own)
-	//determinism:ignore units are rendered in the order of their names, whatever order they were marked in
-	for w := range s.waiting {
-		e.env.Dirty(unitOfIP(w))
-	}
+	delete(s.used, s.tables.Get(own))
+	s.tables.Delete(own)
 }
 
 // subnetInfo returns what the pool of an address says of its subnet.
-func (e *Egress) subnetInfo(ip netip.Addr) *v1beta1.SubnetInfo {
-	for _, name := range e.holders[ip] {
-		if pool := e.env.Pools[poolOf(e.env.Egresses[name], ip)]; pool != nil {
-			return pool.Spec.SubnetInfo
+func (v *view) subnetInfo(ip netip.Addr) *v1beta1.SubnetInfo {
+	for _, name := range v.holders.Get(ip) {
+		if pool := v.Pools.Get(poolOf(v.Egresses.Get(name), ip)); pool != nil {
+			return pool.SubnetInfo
 		}
 	}
 	return nil
@@ -171,26 +151,4 @@ func poolOf(eg *v1beta1.Egress, ip netip.Addr) string {
 		}
 	}
 	return ""
-}
-
-// subnetChanged marks the addresses of a pool whose subnet is another one now.
-func (e *Egress) subnetChanged(name string, old runtime.Object) {
-	var was, is *v1beta1.SubnetInfo
-	if o, ok := old.(*v1beta1.ExternalIPPool); ok {
-		was = o.Spec.SubnetInfo
-	}
-	if p := e.env.Pools[name]; p != nil {
-		is = p.Spec.SubnetInfo
-	}
-	if (was == nil) == (is == nil) && (was == nil || *was == *is) {
-		return
-	}
-	//determinism:ignore units are rendered in the order of their names, whatever order they were marked in
-	for ip, holders := range e.holders {
-		for _, h := range holders {
-			if poolOf(e.env.Egresses[h], ip) == name {
-				e.env.Dirty(unitOfIP(ip))
-			}
-		}
-	}
 }

@@ -1,10 +1,8 @@
 package pipeline
 
 import (
-	"hash/fnv"
-	"strings"
-
 	"towtank/datapath/openflow"
+	"towtank/internal/unit"
 )
 
 // The tables, in the order in which a packet meets them.
@@ -126,41 +124,20 @@ const ServiceMark = 0x10
 
 // Cookie kinds: the uppermost 8 bits of a cookie say which kind of unit made the flow.
 const (
-	CookieHost = 1 + iota
-	CookieSandbox
-	CookieNode
-	CookieService
-	CookieAddress // an address that several Services share
-	CookieEgressIP
-	CookiePodEgress // = openflow.MaxCookieKind
+	CookieHost      = unit.CookieHost
+	CookieSandbox   = unit.CookieSandbox
+	CookieNode      = unit.CookieNode
+	CookieService   = unit.CookieService
+	CookieAddress   = unit.CookieAddress // an address that several Services share
+	CookieEgressIP  = unit.CookieEgressIP
+	CookiePodEgress = unit.CookiePodEgress
 )
 
-// Cookie returns the cookie of flows of a unit: its kind, and 56 bits of the hash of its name.
-func Cookie(kind uint64, name string) uint64 {
-	h := fnv.New64a()
-	_, _ = h.Write([]byte(name))
-	return kind<<56 | h.Sum64()&(1<<56-1)
-}
-
-// cookieKinds are the kinds of cookies by the kinds of units whose flows have them.
-var cookieKinds = map[string]uint64{
-	"host": CookieHost, "sandbox": CookieSandbox, "node": CookieNode, "podip": CookieNode,
-	"svcport":  CookieService,
-	"svcskip":  CookieService,
-	"egressip": CookieEgressIP, "podegress": CookiePodEgress,
-}
+// Cookie returns the cookie of flows of a unit: its kind, and the hash of its name.
+func Cookie(kind uint64, name string) uint64 { return unit.Cookie(kind, name) }
 
 // CookieOf returns the cookie that the flows of a unit have, 0 if a unit of its kind has none.
-func CookieOf(unit string) uint64 {
-	kind, _, _ := strings.Cut(unit, "/")
-	if kind == "host" {
-		unit = kind // see Static
-	}
-	if c, ok := cookieKinds[kind]; ok {
-		return Cookie(c, unit)
-	}
-	return 0
-}
+func CookieOf(name string) uint64 { return unit.CookieOf(name) }
 
 // Meters that are not an Egress mark: of packets that go to the agent, see toAgent.
 const (

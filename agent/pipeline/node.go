@@ -8,6 +8,7 @@ import (
 	"net/netip"
 
 	"towtank/agent/config"
+	"towtank/agent/internal/state"
 	"towtank/agent/tables"
 	"towtank/datapath/host"
 	"towtank/datapath/openflow"
@@ -70,10 +71,11 @@ type Node struct {
 
 // Of returns the node that the tables describe.
 func Of(t *tables.Tables) *Node {
+	features := state.Of(t).View.Features()
 	return &Node{
 		Cfg: t.Cfg, GW: t.OFPort(t.Cfg.ToHost.Name), TUN: t.OFPort(t.Cfg.ToNodes.Name),
-		GWMAC: GatewayMAC(t.Cfg), MarkInMAC: t.Features.Datapath != "system",
-		KeepsPorts: t.Features.KeepsPorts,
+		GWMAC: GatewayMAC(t.Cfg), MarkInMAC: features.Datapath != "system",
+		KeepsPorts: features.KeepsPorts,
 	}
 }
 

@@ -14,9 +14,12 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/boundary"
+	"towtank/agent/internal/concern"
+	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/agent/tables"
 	"towtank/datapath"
+	"towtank/internal/unit"
 )
 
 // Limits of an ADD.
@@ -34,7 +37,6 @@ const (
 	address               // IPAM was asked
 	wiring                // the sandbox is wanted and not realised
 	removing              // the sandbox is being taken out
-	flushing              // its connections are being forgotten
 	freeing               // IPAM was told
 	answered
 )
@@ -49,8 +51,7 @@ type call struct {
 	failure *boundary.CNIError
 	asked   bool // the Pod object was asked for
 	nsAsked bool
-	ips     []netip.Prefix // of the sandbox that a DEL removes
-	number  int            // in the order in which they came
+	number  int // in the order in which they came
 }
 
 // HandleCNI takes a call of the runtime. Calls for one attachment run one after the other.
@@ -206,7 +207,7 @@ func (c *call) obstacle() string {
 	switch {
 	case !p.networkReady():
 		return "the node's network is not ready"
-	case c.sandbox() != nil && !p.uplinkReady(c.sandbox()):
+	case c.sandbox() != nil && !p.renderer.uplinkReady(c.sandbox()):
 		return "its uplink " + c.sandbox().Wire.Uplink + " has no OpenFlow port number"
 	case (c.phase == waiting || c.phase == getting) && c.p.env.Pods[c.req.PodNamespace+"/"+c.req.PodName] != nil:
 		return "the IPPools are not known"
@@ -275,8 +276,7 @@ func (c *call) add() {
 	unit := tables.SandboxUnit(c.req.Attachment)
 	if c.phase == wiring {
 		s := c.sandbox()
-		if p.env.OFPort(s.HostIf) == 0 || !p.env.Store.Has(unit) || !p.env.Store.Realised(unit) || !p.rendered(unit) ||
-			!p.uplinkReady(s) || s.First() && !p.leavesRight(s) {
+		if p.env.OFPort(s.HostIf) == 0 || !p.env.Store.Has(unit) || !p.renderer.uplinkReady(s) || !p.inForce(s) {
 			return
 		}
 		c.answer(boundary.CNIReply{Result: p.result(s)})
@@ -294,20 +294,11 @@ func (c *call) add() {
 	}
 }
 
-// leavesRight reports whether a Pod's source address is decided, and has the effect that it is to have.
-func (p *Pods) leavesRight(s *tables.Sandbox) bool {
-	unit := "podegress/" + s.PodKey()
-	return p.egressReady() && p.rendered(unit) && p.env.Store.Realised(unit)
+// inForce reports whether the units that the ADD of a sandbox waits for are rendered and realised.
+func (p *Pods) inForce(s *tables.Sandbox) bool {
+	return !state.Of(p.env).Graph.Due() && !slices.ContainsFunc(unit.Awaited(s.Attachment, s.PodKey()),
+		func(name string) bool { return !concern.Settled(p.env, name) })
 }
-
-// egressReady reports whether what decides a Pod's source address was heard.
-func (p *Pods) egressReady() bool {
-	return p.env.AllSynced(p.env.Cfg.EgressKinds()...) && p.env.AllSynced(boundary.KindNode, tables.FactAddresses) &&
-		p.env.MembersKnown
-}
-
-// rendered reports whether a unit is not waiting to be rendered.
-func (p *Pods) rendered(unit string) bool { return p.env.IsClean(unit) }
 
 // podKnown reports whether the Pod and its Namespace are known: from the watches, else by asking.
 func (c *call) podKnown() bool {
@@ -327,7 +318,7 @@ func (c *call) podKnown() bool {
 			case other(pod):
 				c.answer(failed(boundary.CNITryAgainLater, "%s: another Pod has the name now", key))
 			default:
-				p.env.Pods[key] = pod
+				state.Of(p.env).Pods.Set(key, pod)
 			}
 		})
 		return false
@@ -335,7 +326,7 @@ func (c *call) podKnown() bool {
 	if p.env.Namespaces[c.req.PodNamespace] == nil {
 		c.ask(&c.nsAsked, boundary.KindNamespace, "", c.req.PodNamespace, func(o runtime.Object) {
 			if ns, ok := o.(*corev1.Namespace); ok && p.env.Namespaces[c.req.PodNamespace] == nil {
-				p.env.Namespaces[c.req.PodNamespace] = ns
+				state.Of(p.env).Namespaces.Set(c.req.PodNamespace, ns)
 			}
 		})
 		return false
@@ -416,7 +407,6 @@ func (c *call) take(s *tables.Sandbox, err error) {
 			s.NextHops = p.gateways(s)
 		}
 		p.env.PutSandbox(s)
-		p.changed(s)
 	}
 }
 
@@ -459,17 +449,11 @@ func (c *call) del() {
 		} else if p.leaving[unit] != nil {
 			p.env.Retry(unit)
 		}
-		if s := p.leaving[unit]; s != nil && s.First() { // nobody tracks the connections of others
-			c.ips = s.IPs
-		}
 		c.phase = removing
 	}
 	if c.phase == removing && p.leaving[unit] == nil && !p.env.Store.Has(unit) {
-		c.phase = flushing
-		p.forget(p.unused(c.ips), func() {
-			c.phase = freeing
-			c.free()
-		})
+		c.phase = freeing
+		c.free()
 	}
 }
 

@@ -184,7 +184,8 @@ func (p *Pods) compare(s *tables.Sandbox, prev *boundary.CNIResult) error {
 	}
 	unit := s.Unit()
 	for _, o := range p.env.Store.Objects(unit) {
-		if known := p.env.Store.Known(o.Key()); known == nil || known.String() != o.String() {
+		known := p.env.Store.Known(o.Key())
+		if !datapath.IsEffect(o.Kind()) && (known == nil || known.String() != o.String()) {
 			errs = append(errs, fmt.Errorf("%s is not on the node as it should be", o.Key()))
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"towtank/agent/boundary"
+	"towtank/agent/tables"
 )
 
 // given checks what an IPAM plugin gave a Pod. Whatever gateway the plugin named, the Pod's is that of the node: see
@@ -62,4 +63,15 @@ func (p *Pods) taken(a netip.Addr, pod string) error {
 		}
 	}
 	return nil
+}
+
+// gateways returns the node's gateways of the families that an interface has.
+func (p *Pods) gateways(s *tables.Sandbox) []netip.Addr {
+	var out []netip.Addr
+	for _, ip := range s.IPs {
+		if gw, ok := p.env.Cfg.Gateway(ip.Addr().Is6()); ok {
+			out = append(out, gw)
+		}
+	}
+	return out
 }

@@ -3,7 +3,6 @@ package pods
 import (
 	"slices"
 
-	"towtank/agent/boundary"
 	"towtank/agent/pipeline"
 	"towtank/agent/tables"
 	"towtank/datapath"
@@ -15,24 +14,18 @@ import (
 // leave with its node's address until its Egress is heard of, which may take long. What an earlier process
 // wrote is whole, its source included: nothing guards it, so that a restart writes nothing.
 
-// sourceKnown reports whether what decides Pods' source addresses was heard, so that their units are
-// rendered.
-func (p *Pods) sourceKnown() bool {
-	return p.egressReady() && p.env.AllSynced(boundary.KindPod, tables.FactPorts)
-}
-
 // guard adds a sandbox's guard to its flows, if it needs one.
-func (p *Pods) guard(l *pipeline.List, s *tables.Sandbox, mac openflow.MAC) {
+func (r *renderer) guard(l *pipeline.List, s *tables.Sandbox, mac openflow.MAC) {
 	unit := s.Unit()
-	if p.sourceKnown() {
+	if r.Synced(r.EgressSources()...) {
 		return
 	}
-	there := p.known(l.Objects())
+	there := r.known(l.Objects())
 	g := &pipeline.List{}
 	for _, ip := range s.IPs {
-		pipeline.Of(p.env.Tables).PodEgressUnknown(g, unit, mac, ip.Addr())
+		r.pipeline().PodEgressUnknown(g, unit, mac, ip.Addr())
 	}
-	if there && !p.known(g.Objects()) {
+	if there && !r.known(g.Objects()) {
 		return
 	}
 	for _, o := range g.Objects() {
@@ -41,9 +34,9 @@ func (p *Pods) guard(l *pipeline.List, s *tables.Sandbox, mac openflow.MAC) {
 }
 
 // known reports whether a flow of a list is on the switch: all of a sandbox's come in one bundle.
-func (p *Pods) known(list []datapath.Object) bool {
+func (r *renderer) known(list []datapath.Object) bool {
 	return slices.ContainsFunc(list, func(o datapath.Object) bool {
 		f, ok := o.(*openflow.Flow)
-		return ok && p.env.Store.Known(f.Key()) != nil
+		return ok && r.onNode(f)
 	})
 }

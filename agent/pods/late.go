@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
+	"towtank/agent/internal/state"
 )
 
 // lateAfter is how long a port may be without a number before its Pod is reported as not ready
@@ -13,6 +14,20 @@ const lateAfter = 5 * time.Second
 // lateness is a port that has no number yet.
 type lateness struct {
 	timer boundary.Timer
+}
+
+// watchPort begins or ends the watch over a sandbox whose port may be late.
+func (p *Pods) watchPort(unit string) {
+	v := p.renderer.View
+	switch s := v.Sandboxes.Get(unit); {
+	case s == nil:
+		p.notLate(unit)
+	case !v.Synced(needs...):
+	case v.OFPorts.Has(s.HostIf) && v.Synced(state.OwnPorts):
+		p.arrived(unit)
+	default:
+		p.mayBeLate(unit)
+	}
 }
 
 // mayBeLate starts the watch over a sandbox without a port number.
@@ -33,7 +48,6 @@ func (p *Pods) mayBeLate(unit string) {
 		p.env.Cluster.Record(boundary.Ref{Kind: "Pod", Namespace: s.PodNamespace, Name: s.PodName}, "Warning",
 			"NetworkNotReady",
 			"port "+s.HostIf+" has no OpenFlow port number yet")
-		p.env.Dirty(unit)
 	})
 }
 

@@ -45,17 +45,13 @@ func (p *Pods) checkWire(w boundary.Wire) error {
 	return nil
 }
 
-// onSegment returns the interfaces that are plugged in at one segment, sorted by unit.
-func (p *Pods) onSegment(w boundary.Wire) []*tables.Sandbox {
-	return slices.DeleteFunc(p.sandboxes(), func(s *tables.Sandbox) bool {
-		return s.First() || s.Wire.VLAN != w.VLAN || s.Wire.Uplink != w.Uplink
-	})
-}
+// segmentOf returns what interfaces have in common that are plugged in at one segment.
+func segmentOf(w boundary.Wire) boundary.Wire { return boundary.Wire{VLAN: w.VLAN, Uplink: w.Uplink} }
 
-func (p *Pods) segment(w boundary.Wire) *pipeline.Segment {
-	seg := &pipeline.Segment{VLAN: w.VLAN, Uplink: p.env.OFPort(w.Uplink)}
-	for _, s := range p.onSegment(w) {
-		if of := p.env.OFPort(s.HostIf); of != 0 {
+func (r *renderer) segment(w boundary.Wire) *pipeline.Segment {
+	seg := &pipeline.Segment{VLAN: w.VLAN, Uplink: r.OFPorts.Get(w.Uplink)}
+	for _, port := range r.segments.Get(segmentOf(w)) {
+		if of := r.OFPorts.Get(port); of != 0 {
 			seg.Ports = append(seg.Ports, of)
 		}
 	}
@@ -64,12 +60,12 @@ func (p *Pods) segment(w boundary.Wire) *pipeline.Segment {
 }
 
 // uplink adds the device that leads to the rest of an interface's segment, and its port. All on the segment want them.
-func (p *Pods) uplink(l *pipeline.List, s *tables.Sandbox) {
+func (r *renderer) uplink(l *pipeline.List, s *tables.Sandbox) {
 	if s.Wire.Uplink == "" {
 		return
 	}
 	link, err := host.NewLink(host.Link{
-		Name: s.Wire.Uplink, Type: host.LinkDevice, Alias: host.AliasUplink, Guard: p.env.Features.Datapath != "system",
+		Name: s.Wire.Uplink, Type: host.LinkDevice, Alias: host.AliasUplink, Guard: !r.InKernel(),
 	})
 	pipeline.Add(l, link, err)
 	port, err := ovsdb.NewPort(ovsdb.PortSpec{
@@ -78,16 +74,16 @@ func (p *Pods) uplink(l *pipeline.List, s *tables.Sandbox) {
 	pipeline.Add(l, port, err)
 }
 
-func (p *Pods) uplinkReady(s *tables.Sandbox) bool {
-	return s.Wire.Uplink == "" || p.env.OFPort(s.Wire.Uplink) != 0
+func (r *renderer) uplinkReady(s *tables.Sandbox) bool {
+	return s.Wire.Uplink == "" || r.OFPorts.Get(s.Wire.Uplink) != 0
 }
 
 // mtu returns that of an interface, in bytes. Nothing is added to what stays on a segment.
-func (p *Pods) mtu(s *tables.Sandbox) int {
+func (r *renderer) mtu(s *tables.Sandbox) int {
 	if s.First() {
-		return p.env.Cfg.MTU
+		return r.Cfg.MTU
 	}
-	return cmp.Or(s.Wire.MTU, p.env.Cfg.UplinkMTU)
+	return cmp.Or(s.Wire.MTU, r.Cfg.UplinkMTU)
 }
 
 // givenOther checks what an IPAM plugin gave an interface that is not the first. It has no default route: that is the

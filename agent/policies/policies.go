@@ -10,29 +10,30 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/boundary"
+	"towtank/agent/internal/concern"
 	"towtank/agent/tables"
-	"towtank/datapath"
 )
 
 // Policies is the concern.
 type Policies struct {
+	*base
 	env *tables.Env
 	// due are those that were not told of yet: who speaks for them is known when the members are.
 	due   map[string]bool
 	timer boundary.Timer
 }
 
+type base = concern.Concern
+
 // New returns the concern.
-func New(env *tables.Env) *Policies { return &Policies{env: env, due: map[string]bool{}} }
+func New(env *tables.Env) *Policies {
+	p := &Policies{env: env, due: map[string]bool{}}
+	p.base = concern.New(env, concern.Hooks{Event: p.event})
+	return p
+}
 
-func (p *Policies) Kinds() []string { return nil }
-
-func (p *Policies) Restore([]datapath.Object) {}
-
-func (p *Policies) Ready(string) bool { return true }
-
-// Handle implements tables.Concern: one agent tells of each new NetworkPolicy.
-func (p *Policies) Handle(ev any, old runtime.Object) {
+// event has one agent tell of each new NetworkPolicy.
+func (p *Policies) event(ev any, old runtime.Object) {
 	switch e := ev.(type) {
 	case boundary.ObjectEvent:
 		if e.Kind != boundary.KindNetworkPolicy {
@@ -79,11 +80,3 @@ func (p *Policies) tell(key string) {
 		"NotEnforced",
 		"this network plugin does not enforce NetworkPolicies: every Pod can be reached as if there were none")
 }
-
-func (p *Policies) Render(string) tables.Rendering {
-	return tables.Rendering{}
-}
-
-func (p *Policies) Realised(string) {}
-
-func (p *Policies) Refused(string, error) {}

@@ -25,6 +25,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/agent/config"
+	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/agent/tables"
 	"towtank/datapath"
@@ -124,7 +125,8 @@ func (n *Node) Apply(tb testing.TB, text string) {
 // Text renders what is dirty, until nothing is, and returns each unit with what it wants.
 func (n *Node) Text() string {
 	units := map[string]string{}
-	for len(n.dirty) > 0 {
+	g := state.Of(n.Env).Graph
+	for g.Settle(); len(n.dirty) > 0; g.Settle() {
 		for _, c := range n.concerns {
 			if p, ok := c.(interface{ Prepare() }); ok {
 				p.Prepare()

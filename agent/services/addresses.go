@@ -9,50 +9,46 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
+	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/agent/serviceip"
-	"towtank/agent/tables"
-	"towtank/datapath"
 	"towtank/datapath/openflow"
 )
 
 // frontends lists every address of a Service port.
-func (s *Services) frontends(l *pipeline.List, sp *servicePort, svc *corev1.Service, port *corev1.ServicePort,
+func (r *renderer) frontends(l *pipeline.List, sp *servicePort, svc *corev1.Service, port *corev1.ServicePort,
 	internalLocal, externalLocal bool) {
 	n := uint16(port.Port)
 	cip := clusterIP(svc, sp.V6)
 	sp.Frontends = append(sp.Frontends, pipeline.Frontend{Addr: cip, Port: n, Local: internalLocal})
-	if hasNodePort(s.env.Cfg, svc, port) && s.nodePortFree(l, svc, port, sp.V6) {
+	if hasNodePort(r.Cfg, svc, port) && r.nodePortFree(l, svc, port, sp.V6) {
 		sp.nodePort = uint16(port.NodePort)
 		sp.Frontends = append(sp.Frontends, pipeline.Frontend{
 			Addr: pipeline.NodePortVIP(sp.V6), Port: sp.nodePort, NodePort: true, External: true, Local: externalLocal,
 		})
 	}
 	sp.port = n
-	for _, a := range servedAddresses(s.env.Cfg, svc) {
+	for _, a := range servedAddresses(r.Cfg, svc) {
 		if a.Is6() != sp.V6 || a.Addr == cip ||
-			!s.has(l, svc, claim{netip.AddrPortFrom(a.Addr, n), protoNumber(protocolOf(port))}) {
+			!r.has(l, svc, claim{netip.AddrPortFrom(a.Addr, n), protoNumber(protocolOf(port))}) {
 			continue
 		}
 		var sources []netip.Prefix
 		if !a.external {
-			sources = s.ownIncluded(sourceRanges(svc, sp.V6), sp.V6)
+			sources = r.ownIncluded(sourceRanges(svc, sp.V6), sp.V6)
 		}
-		dsr := pipeline.Of(s.env.Tables).HasDSR()
-		x := s.external(a.Addr)
+		dsr := r.pipeline().HasDSR()
+		x := r.external(a.Addr)
 		// Machines have such addresses, with other ports that nodes need: kube-vip and keepalived put a load balancer's
 		// on a node, of which the others know only that it is in their subnet.
 		foreign := !a.balancer || !serviceip.IsGiven(svc)
-		near := s.env.Cfg.TransportSubnet(sp.V6).Contains(a.Addr)
-		if foreign && (x.perPort || !dsr && (near || !a.balancer)) || s.isAPIServer(a.Addr) {
+		near := r.Cfg.TransportSubnet(sp.V6).Contains(a.Addr)
+		if foreign && (x.perPort || !dsr && (near || !a.balancer)) || r.APIServers.Has(a.Addr) {
 			x.perPort, x.shared = true, true
 		}
-		var standIn netip.Addr
-		if s.env.Cfg.ProxyAll {
-			// Also while the host does not use it: its rules come before the flows of their Change, and go after them.
-			standIn = s.virtualIPs.Of(a.Addr)
-		}
-		if s.env.Cfg.ProxyAll && x.perPort && !standIn.IsValid() {
+		// Also while the host does not use it: its rules come before the flows of their Change, and go after them.
+		standIn := r.standIn(a.Addr)
+		if r.Cfg.ProxyAll && x.perPort && !standIn.IsValid() {
 			l.Say(refOf(svc), "TooManyAddresses", "%s is not served: Services have %d external addresses already", a.Addr,
 				virtualIPsMost)
 			continue
@@ -69,26 +65,26 @@ func (s *Services) frontends(l *pipeline.List, sp *servicePort, svc *corev1.Serv
 }
 
 // external finds out whose an address is.
-func (s *Services) external(ip netip.Addr) external {
-	nodes := s.env.NodesAt(ip)
+func (r *renderer) external(ip netip.Addr) external {
+	nodes := r.NodesAt.Get(ip)
 	return external{
 		Addr: ip, shared: len(nodes) > 0,
-		perPort: len(s.env.Addresses[ip]) > 0 || s.held[ip] || slices.Contains(nodes, s.env.Cfg.NodeName) ||
-			slices.ContainsFunc(s.localRoutes, func(p netip.Prefix) bool { return p.Contains(ip) }),
+		perPort: r.Addresses.Has(ip) || r.Held.Has(ip) || slices.Contains(nodes, r.Cfg.NodeName) ||
+			r.HasLocalRoute(ip),
 	}
 }
 
 // ownIncluded adds the gateway's address to source ranges that one of the node's own addresses is in: what the node
 // itself sends to an external address goes by the Pod network, with the gateway's address.
-func (s *Services) ownIncluded(ranges []netip.Prefix, v6 bool) []netip.Prefix {
-	gateway, ok := s.env.Cfg.Gateway(v6)
+func (r *renderer) ownIncluded(ranges []netip.Prefix, v6 bool) []netip.Prefix {
+	gateway, ok := r.Cfg.Gateway(v6)
 	if !ok {
 		return ranges
 	}
 	in := func(a netip.Addr) bool {
 		return slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Contains(a) })
 	}
-	if !in(gateway) && slices.ContainsFunc(tables.NodeAddresses(s.env.ThisNode()), in) {
+	if !in(gateway) && slices.ContainsFunc(r.OwnAddresses(), in) {
 		ranges = append(ranges, netip.PrefixFrom(gateway, gateway.BitLen()))
 	}
 	return ranges
@@ -118,67 +114,63 @@ func sourceRanges(svc *corev1.Service, v6 bool) []netip.Prefix {
 
 // mayRoute reports whether an external address may be routed into the bridge. One that another node holds for an Egress
 // may not: tunnels to that node end there. Before it is known who does, what is there stays.
-func (s *Services) mayRoute(p *pipeline.Node, ip netip.Addr) bool {
-	known := s.env.AllSynced(boundary.KindEgress)
-	//determinism:ignore it is an and
-	for _, e := range s.env.Egresses {
-		holder := e.Status.EgressNode
-		if holder == "" || holder == s.env.Cfg.NodeName || serviceip.IsService(e) ||
-			!slices.Contains(e.Status.IPs(), ip.String()) {
+func (r *renderer) mayRoute(p *pipeline.Node, ip netip.Addr) bool {
+	known := r.Synced(boundary.KindEgress)
+	for _, e := range r.EgressesAt.Get(ip) {
+		if e.Holder == "" || e.Holder == r.Cfg.NodeName || e.OfService {
 			continue
 		}
 		// An address from a pool goes to another node, or the status says that none has it.
-		if e.Spec.FromPool(ip.String()) || slices.Contains(s.env.Alive, holder) {
+		if e.FromPool || r.IsAlive(e.Holder) {
 			return false
 		}
-		known = known && s.env.MembersKnown
+		known = known && r.Synced(state.Gossip)
 	}
 	if known {
 		return true
 	}
 	l := &pipeline.List{}
 	p.ExternalAddress(l, ip)
-	return slices.ContainsFunc(l.Objects(),
-		func(o datapath.Object) bool { return s.env.Store.Known(o.Key()) != nil })
+	return slices.ContainsFunc(l.Objects(), r.onNode)
 }
 
 // keepWay keeps the host's route to a stand-in, if there is one: connections that the host has translated need it for
 // as long as they are open.
-func (s *Services) keepWay(l *pipeline.List, p *pipeline.Node, standIn netip.Addr) {
+func (r *renderer) keepWay(l *pipeline.List, p *pipeline.Node, standIn netip.Addr) {
 	way := &pipeline.List{}
-	if p.StandInRoute(way, standIn); s.env.Store.Known(way.Objects()[0].Key()) != nil {
+	if p.StandInRoute(way, standIn); r.onNode(way.Objects()[0]) {
 		p.StandInRoute(l, standIn)
 	}
 }
 
 // nodePortsOn returns the addresses of a family at which this node sends node ports to the bridge.
-func (s *Services) nodePortsOn(v6 bool) []netip.Addr {
-	list := slices.DeleteFunc(tables.NodePortAddresses(s.env.Tables), func(a netip.Addr) bool { return a.Is6() != v6 })
-	if !v6 && s.env.Cfg.LoopbackNodePorts() {
+func (r *renderer) nodePortsOn(v6 bool) []netip.Addr {
+	list := slices.DeleteFunc(slices.Clone(r.NodePortAddresses()), func(a netip.Addr) bool { return a.Is6() != v6 })
+	if !v6 && r.Cfg.LoopbackNodePorts() {
 		list = append(list, config.Loopback)
 	}
 	return list
 }
 
-func (s *Services) inServiceNetwork(ip netip.Addr) bool {
-	return slices.ContainsFunc(s.env.Cfg.ServiceCIDRs, func(c netip.Prefix) bool { return c.Contains(ip) })
+func (r *renderer) inServiceNetwork(ip netip.Addr) bool {
+	return slices.ContainsFunc(r.Cfg.ServiceCIDRs, func(c netip.Prefix) bool { return c.Contains(ip) })
 }
 
 // addresses adds what the addresses need around the load balancer: the refusal of other ports, host
 // routes and NodePort set entries.
-func (s *Services) addresses(l *pipeline.List, p *pipeline.Node, sp *servicePort) {
+func (r *renderer) addresses(l *pipeline.List, p *pipeline.Node, sp *servicePort) {
 	p.ServiceAddress(l, sp.Frontends[0].Addr)
-	hostReady := s.env.Links[s.env.Cfg.ToHost.Name].Present
+	hostReady := r.HasGateway()
 	for _, x := range sp.external {
 		if !x.shared {
 			p.ServiceAddress(l, x.Addr)
 		} else if sp.Proto == openflow.ProtoUDP {
 			p.FragmentsTo(l, x.Addr)
 		}
-		if !s.env.Cfg.ProxyAll || !hostReady {
+		if !r.Cfg.ProxyAll || !hostReady {
 			continue
 		}
-		if !x.shared && s.mayRoute(p, x.Addr) {
+		if !x.shared && r.mayRoute(p, x.Addr) {
 			p.ExternalAddress(l, x.Addr)
 		}
 		if x.perPort {
@@ -186,18 +178,18 @@ func (s *Services) addresses(l *pipeline.List, p *pipeline.Node, sp *servicePort
 			p.OwnExternal(l, x.Addr, x.standIn, sp.Proto, sp.port)
 			p.RefuseOtherPorts(l, x.Addr)
 		} else if x.standIn.IsValid() {
-			s.keepWay(l, p, x.standIn)
+			r.keepWay(l, p, x.standIn)
 		}
 	}
 	if !hostReady {
 		return
 	}
-	if ip := sp.Frontends[0].Addr; !s.inServiceNetwork(ip) {
+	if ip := sp.Frontends[0].Addr; !r.inServiceNetwork(ip) {
 		// Of a network that the cluster got later (a ServiceCIDR object): the host has no route to all of it.
 		p.ExternalAddress(l, ip)
 	}
 	if sp.nodePort != 0 {
-		for _, a := range s.nodePortsOn(sp.V6) {
+		for _, a := range r.nodePortsOn(sp.V6) {
 			p.NodePort(l, a, sp.Proto, sp.nodePort)
 		}
 	}

@@ -3,11 +3,11 @@ package services
 import (
 	"cmp"
 	"net/netip"
-	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/config"
+	"towtank/agent/internal/reads"
 	"towtank/agent/pipeline"
 	"towtank/datapath/openflow"
 )
@@ -32,105 +32,47 @@ func (c claim) onNodes() claim {
 
 // claims knows which Services want what.
 type claims struct {
-	of map[string][]claim
-	by map[claim][]string
-	// ports are the Services that claim a port on any address, by the claim of a node port of that number.
-	ports map[claim]map[string]bool
-	// addresses are the external ones of a Service, at the Services that have one of them.
-	addresses map[string][]netip.Addr
-	at        map[netip.Addr][]string
+	// by has first the Service that gets it.
+	by *reads.Table[claim, []claimant]
+	// at has the Services that have an external address.
+	at *reads.Table[netip.Addr, []string]
 }
 
-func newClaims() *claims {
-	return &claims{
-		of: map[string][]claim{}, by: map[claim][]string{}, ports: map[claim]map[string]bool{},
-		addresses: map[string][]netip.Addr{}, at: map[netip.Addr][]string{},
-	}
+// claimant is a Service that claims something.
+type claimant struct {
+	foreign bool  // the address is not its ClusterIP
+	created int64 // in nanoseconds
+	key     string
 }
 
-// set replaces what a Service claims and returns the other Services that claim any of it, before or
-// now: what they have can change with it.
-func (c *claims) set(key string, next []claim) []string {
-	var others []string
-	note := func(cl claim) {
-		for _, o := range c.by[cl] {
-			if o != key && !slices.Contains(others, o) {
-				others = append(others, o)
+func (a claimant) compare(b claimant) int {
+	return cmp.Or(b2i(a.foreign)-b2i(b.foreign), cmp.Compare(a.created, b.created), cmp.Compare(a.key, b.key))
+}
+
+func newClaims(cfg *config.Config, services *reads.Table[string, *corev1.Service]) claims {
+	return claims{
+		by: reads.Index(services, claimant.compare, func(key string, svc *corev1.Service, add func(claim, claimant)) {
+			for _, cl := range claimsOf(cfg, svc) {
+				add(cl, claimant{clusterIP(svc, cl.Addr().Is6()) != cl.Addr(), svc.CreationTimestamp.UnixNano(), key})
 			}
-		}
-		if !cl.Addr().IsUnspecified() {
-			return
-		}
-		//determinism:ignore what is returned is only marked
-		for o := range c.ports[cl] {
-			if o != key && !slices.Contains(others, o) {
-				others = append(others, o)
+		}),
+		at: reads.Index(services, cmp.Compare, func(key string, svc *corev1.Service, add func(netip.Addr, string)) {
+			for _, a := range servedAddresses(cfg, svc) {
+				add(a.Addr, key)
 			}
-		}
+		}),
 	}
-	for _, cl := range c.of[key] {
-		c.by[cl] = slices.DeleteFunc(c.by[cl], func(o string) bool { return o == key })
-		if note(cl); len(c.by[cl]) == 0 {
-			delete(c.by, cl)
-		}
-		if port := cl.onNodes(); len(c.ports[port]) > 1 {
-			delete(c.ports[port], key)
-		} else if c.ports[port][key] {
-			delete(c.ports, port)
-		}
-	}
-	delete(c.of, key)
-	for _, cl := range next {
-		if slices.Contains(c.by[cl], key) {
-			continue
-		}
-		c.by[cl] = append(c.by[cl], key)
-		c.of[key] = append(c.of[key], cl)
-		if port := cl.onNodes(); c.ports[port] == nil {
-			c.ports[port] = map[string]bool{key: true}
-		} else {
-			c.ports[port][key] = true
-		}
-		note(cl)
-	}
-	return others
-}
-
-// setAddresses replaces the external addresses of a Service.
-func (c *claims) setAddresses(key string, next []netip.Addr) {
-	for _, a := range c.addresses[key] {
-		if c.at[a] = slices.DeleteFunc(c.at[a], func(o string) bool { return o == key }); len(c.at[a]) == 0 {
-			delete(c.at, a)
-		}
-	}
-	delete(c.addresses, key)
-	if len(next) == 0 {
-		return
-	}
-	c.addresses[key] = next
-	for _, a := range next {
-		c.at[a] = append(c.at[a], key)
-	}
-}
-
-// externalOf returns the external addresses of a Service, each once.
-func externalOf(cfg *config.Config, svc *corev1.Service) []netip.Addr {
-	if svc == nil {
-		return nil
-	}
-	var out []netip.Addr
-	for _, a := range servedAddresses(cfg, svc) {
-		out = append(out, a.Addr)
-	}
-	return out
 }
 
 // claimsOf returns what a Service claims: its ports on every address of it, and its node ports.
 func claimsOf(cfg *config.Config, svc *corev1.Service) []claim {
-	if svc == nil || !hasClusterIP(svc) || isSkipped(cfg, svc) {
+	if !hasClusterIP(svc) || isSkipped(cfg, svc) {
 		return nil
 	}
-	addrs := externalOf(cfg, svc)
+	var addrs []netip.Addr
+	for _, a := range servedAddresses(cfg, svc) {
+		addrs = append(addrs, a.Addr)
+	}
 	for _, v6 := range []bool{false, true} {
 		if ip := clusterIP(svc, v6); ip.IsValid() {
 			addrs = append(addrs, ip)
@@ -150,19 +92,19 @@ func claimsOf(cfg *config.Config, svc *corev1.Service) []claim {
 }
 
 // has reports whether a Service has what it claims on an external address.
-func (s *Services) has(l *pipeline.List, svc *corev1.Service, cl claim) bool {
-	winner, why := s.nodesOwn(cl), "is needed by %s"
-	if node := s.env.NodeOfPods(cl.Addr()); node != "" {
+func (r *renderer) has(l *pipeline.List, svc *corev1.Service, cl claim) bool {
+	winner, why := r.nodesOwn(cl), "is needed by %s"
+	if node := r.NodeOfPods(cl.Addr()); node != "" {
 		winner, why = node, "is an address for Pods of %s"
 	}
-	if node := s.env.NodeOfPooled(cl.Addr()); node != "" {
+	if node := r.NodeOfPooled(cl.Addr()); node != "" {
 		winner, why = node, "is the address of a Pod on %s"
 	}
-	if winner == "" && s.nodePortsAt(cl.Addr()) {
-		winner, why = s.winner(cl.onNodes()), "is the node port of Service %s"
+	if winner == "" && r.nodePortsAt(cl.Addr()) {
+		winner, why = r.winner(cl.onNodes()), "is the node port of Service %s"
 	}
 	if winner == "" {
-		winner, why = s.winner(cl), "is served for Service %s, which is older"
+		winner, why = r.winner(cl), "is served for Service %s, which is older"
 	}
 	return isFor(l, svc, cl, winner, why)
 }
@@ -178,23 +120,11 @@ func isFor(l *pipeline.List, svc *corev1.Service, cl claim, winner, why string) 
 }
 
 // winner returns the Service that has what several claim, "" if nobody claims it.
-func (s *Services) winner(cl claim) string {
-	list := s.claims.by[cl]
-	if len(list) == 0 {
-		return ""
+func (r *renderer) winner(cl claim) string {
+	if list := r.claims.by.Get(cl); len(list) > 0 {
+		return list[0].key
 	}
-	return slices.MinFunc(list, func(a, b string) int {
-		x, y := s.env.Services[a], s.env.Services[b]
-		if x == nil || y == nil {
-			return cmp.Compare(b2i(x == nil), b2i(y == nil))
-		}
-		own := func(svc *corev1.Service) int { return b2i(clusterIP(svc, cl.Addr().Is6()) != cl.Addr()) }
-		return cmp.Or(
-			cmp.Compare(own(x), own(y)),
-			x.CreationTimestamp.Compare(y.CreationTimestamp.Time),
-			cmp.Compare(a, b),
-		)
-	})
+	return ""
 }
 
 func protocolName(proto uint8) string {

@@ -4,17 +4,14 @@ import (
 	"net/netip"
 
 	"towtank/agent/pipeline"
+	"towtank/datapath"
 	"towtank/datapath/conntrack"
 	"towtank/datapath/openflow"
 )
 
-// kindRest is the kind of the one unit for what no Service port is about: connections to addresses that are served no
-// more.
-const kindRest = "svcrest"
-
 // connections adds where kept connections to a Service port may lead, on the switch and in the kernel. Those of TCP are
 // left to their ends.
-func (s *Services) connections(l *pipeline.List, sp *servicePort) {
+func (r *renderer) connections(l *pipeline.List, sp *servicePort) {
 	if sp.Proto == openflow.ProtoTCP {
 		return
 	}
@@ -31,7 +28,7 @@ func (s *Services) connections(l *pipeline.List, sp *servicePort) {
 		if !f.NodePort {
 			continue
 		}
-		for _, node := range s.nodePortsOn(sp.V6) {
+		for _, node := range r.nodePortsOn(sp.V6) {
 			to := netip.AddrPortFrom(node, f.Port)
 			if !node.IsLoopback() {
 				// Pods and the node itself dial the node's own address.
@@ -41,19 +38,20 @@ func (s *Services) connections(l *pipeline.List, sp *servicePort) {
 		}
 	}
 	for _, x := range sp.external {
-		if x.perPort {
-			add(0, netip.AddrPortFrom(x.Addr, sp.port), netip.AddrPortFrom(s.virtualIPs.Of(x.Addr), sp.port))
+		if x.perPort && x.standIn.IsValid() {
+			add(0, netip.AddrPortFrom(x.Addr, sp.port), netip.AddrPortFrom(x.standIn, sp.port))
 		}
 	}
 }
 
 // rest adds that nothing else is kept which was translated for a Service.
-func (s *Services) rest(l *pipeline.List) {
+func (r *renderer) rest(l *pipeline.List, _ string) (rank datapath.Precedence) {
 	ours := []netip.Prefix{virtualNet4, virtualNet6}
-	for _, v6 := range s.env.Cfg.Families() {
+	for _, v6 := range r.Cfg.Families() {
 		pipeline.Add(l, conntrack.NewRest(pipeline.ServiceZone(v6), pipeline.ServiceMark), nil)
 		vip := pipeline.NodePortVIP(v6)
 		ours = append(ours, netip.PrefixFrom(vip, vip.BitLen()))
 	}
 	pipeline.Add(l, conntrack.NewRest(0, 0, ours...), nil)
+	return rank
 }

@@ -14,19 +14,43 @@ import (
 	"towtank/datapath/openflow"
 )
 
+// rendering is the concern with all its units rendered after each event.
+type rendering struct {
+	*Services
+	dirty map[string]bool
+}
+
+func newRendering() rendering {
+	dirty := map[string]bool{}
+	r := rendering{New(&tables.Env{
+		Tables: testTables(), Store: datapath.NewStore(), Dirty: func(u string) { dirty[u] = true },
+	}), dirty}
+	r.take(nil)
+	return r
+}
+
+// take returns how many units an event has marked.
+func (r rendering) take(ev any) int {
+	r.Handle(ev, r.env.Apply(ev))
+	r.Prepare()
+	marked := len(r.dirty)
+	for u := range r.dirty {
+		delete(r.dirty, u)
+		r.Render(u)
+	}
+	return marked
+}
+
 // An address that comes to the node or goes costs what the Services with that address cost, however many others
 // have addresses of their own.
 func TestAddressEventIsForTheServicesThatHaveIt(t *testing.T) {
-	dirty := map[string]bool{}
-	env := &tables.Env{Tables: testTables(), Dirty: func(u string) { dirty[u] = true }}
-	s := New(env)
+	s := newRendering()
 	put := func(key string, svc *corev1.Service) {
 		ev := boundary.ObjectEvent{Kind: boundary.KindService, Key: key, Object: svc}
 		if svc == nil {
 			ev.Object = nil
 		}
-		old := env.Apply(ev)
-		s.Handle(ev, old)
+		s.take(ev)
 	}
 	svc := func(name string, i int, external ...string) *corev1.Service {
 		ip := fmt.Sprintf("10.96.%d.%d", 1+i/250, 1+i%250)
@@ -36,11 +60,11 @@ func TestAddressEventIsForTheServicesThatHaveIt(t *testing.T) {
 		}
 	}
 	event := func(ip string) datapath.AddressEvent {
-		return datapath.AddressEvent{Addr: netip.MustParseAddr(ip), Link: "eth0", Present: true}
+		return datapath.AddressEvent{Addr: netip.MustParseAddr(ip), Link: "eth0", Present: !s.view.Addresses.Has(netip.MustParseAddr(ip))}
 	}
 	put("default/one", svc("one", 0, "192.0.2.100"))
 	put("default/two", svc("two", 1, "192.0.2.100", "192.0.2.101", "192.0.2.100"))
-	cost := func() float64 { return testing.AllocsPerRun(20, func() { s.Handle(event("192.0.2.100"), nil) }) }
+	cost := func() float64 { return testing.AllocsPerRun(19, func() { s.take(event("192.0.2.100")) }) }
 	few := cost()
 	for i := range 2000 {
 		put(fmt.Sprintf("default/s%d", i), svc(fmt.Sprintf("s%d", i), 2+i, fmt.Sprintf("198.51.%d.%d", i/250, 1+i%250)))
@@ -48,21 +72,17 @@ func TestAddressEventIsForTheServicesThatHaveIt(t *testing.T) {
 	if many := cost(); many > few+1 {
 		t.Errorf("with 2000 other Services an event costs %.0f allocations, %.0f without", many, few)
 	}
-	marked := func(ip string) int {
-		clear(dirty)
-		s.Handle(event(ip), nil)
-		return len(dirty)
-	}
+	marked := func(ip string) int { return s.take(event(ip)) }
 	for ip, n := range map[string]int{"192.0.2.100": 2, "192.0.2.101": 1, "198.51.3.7": 1, "192.0.2.99": 0, "10.96.1.1": 0} {
 		if got := marked(ip); got != n {
-			t.Errorf("%s: %d units are marked, want %d: %v", ip, got, n, dirty)
+			t.Errorf("%s: %d units are marked, want %d", ip, got, n)
 		}
 	}
 	put("default/two", svc("two", 1, "192.0.2.101"))
 	put("default/one", nil)
 	for ip, n := range map[string]int{"192.0.2.100": 0, "192.0.2.101": 1} {
 		if got := marked(ip); got != n {
-			t.Errorf("after changes, %s: %d units are marked, want %d: %v", ip, got, n, dirty)
+			t.Errorf("after changes, %s: %d units are marked, want %d", ip, got, n)
 		}
 	}
 }
@@ -77,7 +97,9 @@ func TestClaimCostsNoMoreWithManyNodes(t *testing.T) {
 		n.Status.DaemonEndpoints.KubeletEndpoint.Port = kubelet
 		env.Apply(boundary.ObjectEvent{Kind: boundary.KindNode, Key: name, Object: n})
 	}
-	own := func(at string) string { return s.nodesOwn(claim{netip.MustParseAddrPort(at), openflow.ProtoTCP}) }
+	own := func(at string) string {
+		return s.renderer.nodesOwn(claim{netip.MustParseAddrPort(at), openflow.ProtoTCP})
+	}
 	put("one", "192.0.2.1", 10300)
 	cost := func() float64 { return testing.AllocsPerRun(20, func() { own("192.0.2.1:30080") }) }
 	few := cost()
@@ -103,13 +125,11 @@ func TestClaimCostsNoMoreWithManyNodes(t *testing.T) {
 // While the gateway is set up, the kernel and Open vSwitch tell of it a dozen times. Services are rendered anew only if
 // its link comes or goes.
 func TestGatewayCountsOnlyWhenItComesOrGoes(t *testing.T) {
-	marked := false
-	env := &tables.Env{Tables: testTables(), Dirty: func(string) { marked = true }}
-	s := New(env)
+	s := newRendering()
 	svc := &corev1.Service{Spec: corev1.ServiceSpec{
 		ClusterIP: "10.96.0.7", ClusterIPs: []string{"10.96.0.7"}, Ports: []corev1.ServicePort{{Port: 80}},
 	}}
-	gateway := env.Cfg.ToHost.Name
+	gateway := s.env.Cfg.ToHost.Name
 	for _, step := range []struct {
 		event any
 		marks bool
@@ -120,9 +140,27 @@ func TestGatewayCountsOnlyWhenItComesOrGoes(t *testing.T) {
 		{datapath.PortEvent{Name: gateway, OFPort: 7}, false},
 		{datapath.LinkEvent{Name: gateway}, true},
 	} {
-		marked = false
-		if s.Handle(step.event, env.Apply(step.event)); marked != step.marks {
+		if marked := s.take(step.event) > 0; marked != step.marks {
 			t.Errorf("%+v: the Service is marked: %t, want %t", step.event, marked, step.marks)
+		}
+	}
+}
+
+// A heartbeat, or a label that nobody reads, marks nothing. The zone marks every Service port.
+func TestNodeMarksWhoReadsIt(t *testing.T) {
+	s := newRendering()
+	for _, step := range []struct {
+		change func(*corev1.Node)
+		marks  int
+	}{
+		{func(n *corev1.Node) { n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady}} }, 0},
+		{func(n *corev1.Node) { n.Labels = map[string]string{"rack": "7"} }, 0},
+		{func(n *corev1.Node) { n.Labels[corev1.LabelTopologyZone] = "b" }, 4},
+	} {
+		node := s.env.ThisNode().DeepCopy()
+		step.change(node)
+		if got := s.take(boundary.ObjectEvent{Kind: boundary.KindNode, Key: "n1", Object: node}); got != step.marks {
+			t.Errorf("%v, %v: %d units are marked, want %d", node.Labels, node.Status.Conditions, got, step.marks)
 		}
 	}
 }

@@ -1,7 +1,6 @@
 package services
 
 import (
-	"maps"
 	"net/netip"
 	"slices"
 
@@ -9,7 +8,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"towtank/agent/boundary"
-	"towtank/agent/tables"
+	"towtank/agent/internal/state"
 )
 
 // Endpoint is one address and port behind a Service port.
@@ -54,15 +53,14 @@ type Selection struct {
 }
 
 // collect merges the slices of a Service for one port name and family.
-func collect(t *tables.Tables, svcKey, portName string, proto corev1.Protocol, v6 bool) []Endpoint {
+func collect(v *state.View, svcKey, portName string, proto corev1.Protocol, v6 bool) []Endpoint {
 	family := discoveryv1.AddressTypeIPv4
 	if v6 {
 		family = discoveryv1.AddressTypeIPv6
 	}
 	var all []Endpoint
 	// Sorted: of two equally good endpoints with one address, on two nodes, the first is kept.
-	for _, name := range slices.Sorted(maps.Keys(t.Slices[svcKey])) {
-		slice := t.Slices[svcKey][name]
+	for _, slice := range v.Slices.Get(svcKey) {
 		if slice.AddressType != family {
 			continue
 		}
@@ -73,7 +71,7 @@ func collect(t *tables.Tables, svcKey, portName string, proto corev1.Protocol, v
 			}
 			all = slices.Grow(all, len(slice.Endpoints))
 			for i := range slice.Endpoints {
-				all = addEndpoint(t, all, &slice.Endpoints[i], uint16(*p.Port))
+				all = addEndpoint(v.Cfg.NodeName, all, &slice.Endpoints[i], uint16(*p.Port))
 			}
 		}
 	}
@@ -98,7 +96,7 @@ func bestOf(all []Endpoint) []Endpoint {
 }
 
 // addEndpoint appends an endpoint, unless it has no address.
-func addEndpoint(t *tables.Tables, all []Endpoint, in *discoveryv1.Endpoint, port uint16) []Endpoint {
+func addEndpoint(node string, all []Endpoint, in *discoveryv1.Endpoint, port uint16) []Endpoint {
 	if len(in.Addresses) == 0 {
 		return all
 	}
@@ -115,7 +113,7 @@ func addEndpoint(t *tables.Tables, all []Endpoint, in *discoveryv1.Endpoint, por
 	}
 	e.Serving = c.Serving == nil || *c.Serving // unset means true (Kubernetes, EndpointConditions)
 	e.Terminating = c.Terminating != nil && *c.Terminating
-	e.Local = e.Node == t.Cfg.NodeName
+	e.Local = e.Node == node
 	e.hints = in.Hints
 	return append(all, e)
 }

@@ -2,11 +2,13 @@ package services
 
 import (
 	"fmt"
-	"strings"
-
-	corev1 "k8s.io/api/core/v1"
+	"slices"
 
 	"towtank/agent/pipeline"
+	"towtank/agent/tables"
+	"towtank/datapath"
+	"towtank/datapath/openflow"
+	"towtank/internal/unit"
 )
 
 // What a Service port has groups for: all endpoints, those of this node for a Local policy, and those that answer for
@@ -20,33 +22,58 @@ const (
 // partOf is the role of a part of a group, see pipeline.Parts.
 func partOf(group uint32, i int) string { return fmt.Sprintf("%d/%d", group, i) }
 
-// Provide gives a Service port the ids of the groups that it may need. It keeps them until it is gone.
-func (s *Services) Provide(unit string) {
-	if !strings.HasPrefix(unit, "svcport/") {
+// allocate gives a Service port the ids of the groups that it may need. It keeps them until it is gone.
+func (s *Services) allocate(key unit.Port) {
+	svc, _ := find(s.view, key)
+	if svc == nil {
+		delete(s.renderer.made, key)
 		return
 	}
-	svc, _, _ := s.parse(unit)
-	if svc == nil {
-		return
+	if s.renderer.made[key] == nil {
+		s.renderer.made[key] = &pipeline.Endpoints{}
 	}
 	roles := []string{roleCluster}
-	internal := svc.Spec.InternalTrafficPolicy
-	if svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal ||
-		internal != nil && *internal == corev1.ServiceInternalTrafficPolicyLocal {
+	if internal, external := onlyLocal(svc); internal || external {
 		roles = append(roles, roleLocal)
 	}
-	if pipeline.Of(s.env.Tables).HasDSR() {
+	if s.renderer.pipeline().HasDSR() {
 		roles = append(roles, roleNode)
 	}
 	endpoints := 0
-	for _, slice := range s.env.Slices[serviceOf(unit)] {
+	for _, slice := range s.view.Slices.Get(key.Service) {
 		endpoints += len(slice.Endpoints)
 	}
-	cookie := pipeline.Cookie(pipeline.CookieService, unit)
+	name := unit.ServicePort.Of(key)
+	cookie := unit.CookieOf(name)
 	for _, role := range roles {
-		group := s.env.Groups.ID(unit, role, cookie)
+		group := s.env.Groups.ID(name, role, cookie)
 		for i := range pipeline.Parts(endpoints) {
-			s.env.Groups.ID(unit, partOf(group, i), cookie)
+			s.env.Groups.ID(name, partOf(group, i), cookie)
+		}
+	}
+}
+
+// realised gives the ids of a port back that is gone.
+func (s *Services) realised(key unit.Port) {
+	name := unit.ServicePort.Of(key)
+	if !s.env.Store.Has(name) && s.renderer.made[key] == nil {
+		s.env.Groups.FreeUnit(name)
+	}
+	s.env.Groups.Settled(name)
+}
+
+// keepGroups reserves the group ids that flows in a dump use for the owners of those flows.
+func keepGroups(g *tables.Groups, dump []datapath.Object) {
+	var ids []uint32
+	for _, o := range dump {
+		f, ok := o.(*openflow.Flow)
+		if !ok || f.Cookie()>>56 != pipeline.CookieService {
+			continue
+		}
+		ids = f.Groups(ids[:0])
+		slices.Sort(ids)
+		for _, id := range ids {
+			g.Keep(id, f.Cookie())
 		}
 	}
 }

@@ -1,49 +1,30 @@
 package services
 
 import (
-	"maps"
 	"net/netip"
 	"slices"
 
-	"towtank/agent/internal/holding"
+	"towtank/agent/internal/state"
 	"towtank/datapath"
+	"towtank/internal/unit"
 )
 
-// wanted has the host's rules made for an address that this node is to hold, before it is there.
-func (s *Services) wanted(e holding.Wanted) {
-	if e.Here {
-		s.held[e.Addr], s.waiting[e.Addr] = true, true
-	} else {
-		delete(s.held, e.Addr)
-		delete(s.waiting, e.Addr)
-	}
-	s.withAddress(e.Addr)
-}
-
-// Advance says of which waiting addresses the host has the rules now, at the end of every turn. Flows are not waited
-// for: they are in the same Change, or the switch is away.
-func (s *Services) Advance() {
-	if len(s.waiting) == 0 {
+// markServed notes of which held addresses the host has the rules now, see state.View.Held. Flows are not waited for:
+// they are in the same Change, or the switch is away. Nor is a port that was refused: others need the address.
+func (s *Services) markServed() {
+	if s.view.Held.Len() == s.view.Served.Len() {
 		return
 	}
-	behind := func(unit string) bool {
-		return !s.env.IsClean(unit) ||
-			s.env.Store.UnitPending(unit, datapath.KindRoute, datapath.KindIPSetEntry, datapath.KindIPTables)
+	behind := func(port unit.Port) bool {
+		name := unit.ServicePort.Of(port)
+		return !s.env.IsClean(name) || !s.renderer.refusals.Has(name) &&
+			s.env.Store.UnitPending(name, datapath.KindRoute, datapath.KindIPSetEntry, datapath.KindIPTables)
 	}
-	for _, ip := range slices.SortedFunc(maps.Keys(s.waiting), netip.Addr.Compare) {
-		if !slices.ContainsFunc(s.claims.at[ip],
-			func(key string) bool { return slices.ContainsFunc(s.units[key], behind) }) {
-			s.release(ip)
-		}
-	}
-}
-
-// release lets those of some addresses come to the node that wait for that.
-func (s *Services) release(ips ...netip.Addr) {
-	for _, ip := range ips {
-		if s.waiting[ip] {
-			delete(s.waiting, ip)
-			s.env.Tell(holding.Served{Addr: ip})
+	for _, ip := range s.view.Held.Keys(netip.Addr.Compare) {
+		if !slices.ContainsFunc(s.renderer.claims.at.Get(ip), func(key string) bool {
+			return slices.ContainsFunc(portsOf(s.view.Cfg, key, s.view.Services.Get(key)), behind)
+		}) {
+			state.Of(s.env).Served.Set(ip, true)
 		}
 	}
 }

@@ -6,31 +6,28 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"towtank/agent/boundary"
 	"towtank/agent/config"
+	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
-	"towtank/agent/tables"
 	"towtank/datapath/openflow"
 )
 
 // kubeletPort is where a kubelet listens if its Node does not say.
 const kubeletPort = 10250
 
-// apiServer is the Service whose endpoints are the API server.
-const apiServer = "default/kubernetes"
-
 // nodesOwn returns what the cluster itself does at an address and port, "" if that is nothing. No Service may have it,
 // whoever writes the nodes' addresses into one: the nodes would lose each other, or their API server.
-func (s *Services) nodesOwn(cl claim) string {
-	if slices.Contains(s.apiServers(), cl.AddrPort) && cl.proto == openflow.ProtoTCP {
+func (r *renderer) nodesOwn(cl claim) string {
+	listens := func(a state.APIServer) bool { return a.Port == cl.Port() }
+	if cl.proto == openflow.ProtoTCP && slices.ContainsFunc(r.APIServers.Get(cl.Addr()), listens) {
 		return "the API server"
 	}
-	if x := s.external(cl.Addr()); !x.perPort && !x.shared {
+	if x := r.external(cl.Addr()); !x.perPort && !x.shared {
 		return ""
 	}
-	cfg, kubelet := s.env.Cfg, int32(kubeletPort)
-	for _, name := range s.env.NodesAt(cl.Addr()) {
-		if port := s.env.Nodes[name].Status.DaemonEndpoints.KubeletEndpoint.Port; port != 0 {
+	cfg, kubelet := r.Cfg, int32(kubeletPort)
+	for _, name := range r.NodesAt.Get(cl.Addr()) {
+		if port := r.Nodes.Get(name).KubeletPort; port != 0 {
 			kubelet = port
 		}
 	}
@@ -45,32 +42,11 @@ func (s *Services) nodesOwn(cl claim) string {
 	return ""
 }
 
-// apiServers returns where the API server listens.
-func (s *Services) apiServers() (list []netip.AddrPort) {
-	//determinism:ignore the list is only searched
-	for _, slice := range s.env.Slices[apiServer] {
-		for _, e := range slice.Endpoints {
-			for _, text := range e.Addresses {
-				for _, p := range slice.Ports {
-					if a, err := boundary.ParseAddr(text); err == nil && p.Port != nil {
-						list = append(list, netip.AddrPortFrom(a, uint16(*p.Port)))
-					}
-				}
-			}
-		}
-	}
-	return list
-}
-
-func (s *Services) isAPIServer(ip netip.Addr) bool {
-	return slices.ContainsFunc(s.apiServers(), func(a netip.AddrPort) bool { return a.Addr() == ip })
-}
-
 // nodePortFree reports whether a Service may have its node port: ranges of node ports can be set to anything.
-func (s *Services) nodePortFree(l *pipeline.List, svc *corev1.Service, port *corev1.ServicePort, v6 bool) bool {
-	return !slices.ContainsFunc(tables.NodePortAddresses(s.env.Tables), func(a netip.Addr) bool {
+func (r *renderer) nodePortFree(l *pipeline.List, svc *corev1.Service, port *corev1.ServicePort, v6 bool) bool {
+	return !slices.ContainsFunc(r.NodePortAddresses(), func(a netip.Addr) bool {
 		cl := claim{netip.AddrPortFrom(a, uint16(port.NodePort)), protoNumber(protocolOf(port))}
-		return a.Is6() == v6 && !isFor(l, svc, cl, s.nodesOwn(cl), "is needed by %s")
+		return a.Is6() == v6 && !isFor(l, svc, cl, r.nodesOwn(cl), "is needed by %s")
 	})
 }
 
@@ -80,8 +56,8 @@ func hasNodePort(cfg *config.Config, svc *corev1.Service, port *corev1.ServicePo
 }
 
 // nodePortsAt reports whether an address is one of a Node that node ports are served on.
-func (s *Services) nodePortsAt(a netip.Addr) bool {
-	nets := s.env.Cfg.NodePortAddresses
-	return len(s.env.NodesAt(a)) > 0 && (len(nets) == 0 ||
+func (r *renderer) nodePortsAt(a netip.Addr) bool {
+	nets := r.Cfg.NodePortAddresses
+	return len(r.NodesAt.Get(a)) > 0 && (len(nets) == 0 ||
 		slices.ContainsFunc(nets, func(p netip.Prefix) bool { return p.Contains(a) }))
 }

@@ -7,9 +7,13 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"towtank/agent/boundary"
+	"towtank/agent/internal/reads"
+	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/agent/tables"
 	"towtank/datapath"
+	"towtank/internal/unit"
 )
 
 // Port names a Service port.
@@ -21,21 +25,16 @@ type Port struct {
 // At returns the Service port that an address and port lead to on this node: a ClusterIP, an external
 // or load-balancer address, or a node address with a NodePort.
 func At(t *tables.Tables, dst netip.AddrPort, proto corev1.Protocol) (Port, bool) {
-	c := newClaims()
-	s := &Services{env: &tables.Env{Tables: t}, virtualIPs: newVirtualIPs(c), claims: c}
-	keys := make([]string, 0, len(t.Services))
-	for key := range t.Services {
-		keys = append(keys, key)
-	}
-	slices.Sort(keys)
-	for _, key := range keys {
-		s.claims.set(key, claimsOf(t.Cfg, t.Services[key]))
-	}
+	v := state.Of(t).View
+	// Claims of its own, which nothing follows when the query is over.
+	r := &renderer{View: v, claims: newClaims(t.Cfg, reads.Over(&reads.Graph{}, t.Services, reads.Identical).Table),
+		pipeline: func() *pipeline.Node { return pipeline.Of(t) },
+		standIn:  func(ip netip.Addr) netip.Addr { return nth(ip.Is6(), hashOf(ip)) }}
 	v6 := dst.Addr().Is6()
 	toNode := slices.Contains(tables.NodePortAddresses(t), dst.Addr())
-	for _, key := range keys {
+	for _, key := range v.Services.Keys(strings.Compare) {
 		svc := t.Services[key]
-		if !hasClusterIP(svc) || isSkipped(t.Cfg, svc) || !clusterIP(svc, v6).IsValid() {
+		if !isServed(t.Cfg, svc, v6) {
 			continue
 		}
 		for i := range svc.Spec.Ports {
@@ -45,7 +44,7 @@ func At(t *tables.Tables, dst netip.AddrPort, proto corev1.Protocol) (Port, bool
 			}
 			sp := &servicePort{}
 			sp.V6 = v6
-			s.frontends(&pipeline.List{}, sp, svc, p, false, false)
+			r.frontends(&pipeline.List{}, sp, svc, p, false, false)
 			for _, f := range sp.Frontends {
 				if f.Port == dst.Port() && (f.Addr == dst.Addr() || f.NodePort && toNode) {
 					return Port{key, p.Name}, true
@@ -92,7 +91,7 @@ func Choices(t *tables.Tables, of Port, one bool, client netip.Addr) []Choice {
 			if client.IsValid() && client.Is6() != v6 {
 				continue
 			}
-			all, sel := selection(t, svc, p, v6, func(netip.Addr) bool { return false })
+			all, sel := selection(state.Of(t).View, svc, p, v6, func(netip.Addr) bool { return false })
 			picked := sel.Cluster
 			if local {
 				picked = sel.Local
@@ -118,23 +117,23 @@ func Choices(t *tables.Tables, of Port, one bool, client netip.Addr) []Choice {
 	return out
 }
 
+// Affinity returns for how many seconds clients of a Service keep their endpoint.
+func Affinity(t *tables.Tables, key string) int32 {
+	if svc := t.Services[key]; svc != nil {
+		seconds, _ := affinity(svc)
+		return int32(seconds)
+	}
+	return 0
+}
+
 // Objects returns what the agent wants for a Service, of all its ports and families, sorted by key:
 // groups, flows, and what there is on the host. An object that several ports share is named once.
 func Objects(st *datapath.Store, service string) []datapath.Object {
 	seen := map[datapath.Key]bool{}
 	var out []datapath.Object
 	for _, u := range st.Units() {
-		kind, rest, _ := strings.Cut(u, "/")
-		switch kind {
-		case "svcport":
-			if serviceOf(u) != service {
-				continue
-			}
-		case "svcskip", kindHealth:
-			if rest != service {
-				continue
-			}
-		default:
+		if kind, key := unit.Split(u); kind.Owner != boundary.KindService ||
+			key != service && unit.ServicePort.Key(u).Service != service {
 			continue
 		}
 		for _, o := range st.Objects(u) {

@@ -1,27 +1,90 @@
 package services
 
 import (
-	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/equality"
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/agent/pipeline"
+	"towtank/agent/internal/state"
 	"towtank/agent/serviceip"
-	"towtank/agent/tables"
-	"towtank/datapath"
 	"towtank/datapath/openflow"
+	"towtank/internal/unit"
 )
 
-func mapEqual(a, b map[string]string) bool { return maps.Equal(a, b) }
+// portsOf returns the ports of a Service that are ours to serve, for each family.
+func portsOf(cfg *config.Config, key string, svc *corev1.Service) (list []unit.Port) {
+	for _, v6 := range cfg.Families() {
+		if isServed(cfg, svc, v6) {
+			for _, p := range svc.Spec.Ports {
+				list = append(list, unit.Port{Service: key, Name: portName(p.Name, p.Protocol), V6: v6})
+			}
+		}
+	}
+	return list
+}
 
-func sameSpec(a, b *corev1.Service) bool { return equality.Semantic.DeepEqual(&a.Spec, &b.Spec) }
+func isServed(cfg *config.Config, svc *corev1.Service, v6 bool) bool {
+	return svc != nil && hasClusterIP(svc) && !isSkipped(cfg, svc) && clusterIP(svc, v6).IsValid()
+}
 
-func sameIngress(a, b corev1.LoadBalancerIngress) bool { return equality.Semantic.DeepEqual(a, b) }
+// find returns what a key of portsOf names; svc is nil if there is no such port any more.
+func find(v *state.View, key unit.Port) (svc *corev1.Service, port *corev1.ServicePort) {
+	if svc = v.Services.Get(key.Service); isServed(v.Cfg, svc, key.V6) {
+		for i := range svc.Spec.Ports {
+			if p := &svc.Spec.Ports[i]; key.Name == portName(p.Name, p.Protocol) {
+				return svc, p
+			}
+		}
+	}
+	return nil, nil
+}
+
+// portName is what a unit is named after: the port's name or, without one, the protocol.
+func portName(port string, proto corev1.Protocol) string {
+	switch {
+	case port != "":
+		return port
+	case proto == corev1.ProtocolTCP:
+		return "tcp"
+	}
+	return strings.ToLower(string(proto))
+}
+
+// isSkipped reports whether a Service is left to somebody else: by a label of its own, as kube-proxy leaves it, or by
+// the configuration, which has its name or ClusterIP.
+func isSkipped(cfg *config.Config, svc *corev1.Service) bool {
+	_, proxied := svc.Labels["service.kubernetes.io/service-proxy-name"]
+	_, headless := svc.Labels[corev1.IsHeadlessService]
+	return proxied || headless || slices.ContainsFunc(cfg.SkipServices, func(skip string) bool {
+		return skip == svc.Namespace+"/"+svc.Name || slices.Contains(svc.Spec.ClusterIPs, skip) || skip == svc.Spec.ClusterIP
+	})
+}
+
+// hasClusterIP reports whether a Service has an address inside the cluster. Without one nothing of it is served.
+func hasClusterIP(svc *corev1.Service) bool {
+	return svc.Spec.Type != corev1.ServiceTypeExternalName && svc.Spec.ClusterIP != corev1.ClusterIPNone &&
+		svc.Spec.ClusterIP != ""
+}
+
+// maxAffinitySeconds is what a flow's hard timeout can hold (16 bits, OpenFlow 1.5, 7.3.4.2).
+const maxAffinitySeconds = 65535
+
+// affinity returns for how long the switch remembers the endpoint of a client, 0 if it does not, and whether it is to
+// pick the same one again after that.
+func affinity(svc *corev1.Service) (seconds uint16, again bool) {
+	if svc.Spec.SessionAffinity != corev1.ServiceAffinityClientIP {
+		return 0, false
+	}
+	want := int32(corev1.DefaultClientIPServiceAffinitySeconds)
+	if c := svc.Spec.SessionAffinityConfig; c != nil && c.ClientIP != nil && c.ClientIP.TimeoutSeconds != nil {
+		want = *c.ClientIP.TimeoutSeconds
+	}
+	return uint16(min(max(want, 1), maxAffinitySeconds)), want > maxAffinitySeconds
+}
 
 // clusterIP returns the ClusterIP of the family, invalid if the Service has none.
 func clusterIP(svc *corev1.Service, v6 bool) netip.Addr {
@@ -95,20 +158,4 @@ func protoNumber(p corev1.Protocol) uint8 {
 		return openflow.ProtoSCTP
 	}
 	return openflow.ProtoTCP
-}
-
-// keepGroups reserves the group ids that flows in a dump use for the owners of those flows.
-func keepGroups(g *tables.Groups, dump []datapath.Object) {
-	var ids []uint32
-	for _, o := range dump {
-		f, ok := o.(*openflow.Flow)
-		if !ok || f.Cookie()>>56 != pipeline.CookieService {
-			continue
-		}
-		ids = f.Groups(ids[:0])
-		slices.Sort(ids)
-		for _, id := range ids {
-			g.Keep(id, f.Cookie())
-		}
-	}
 }

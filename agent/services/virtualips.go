@@ -5,6 +5,7 @@ import (
 	"hash/fnv"
 	"net/netip"
 
+	"towtank/agent/internal/reads"
 	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/datapath/host"
@@ -13,13 +14,14 @@ import (
 // virtualIPs are the addresses that stand in, between host and bridge, for external addresses that machines have. They
 // are made from a hash of the address and kept over a restart, because the host's rules name them.
 type virtualIPs struct {
-	of     map[netip.Addr]netip.Addr
-	taken  map[netip.Addr]bool
-	claims *claims // what nobody claims any more makes room, once there is none
+	of    reads.Mutable[netip.Addr, netip.Addr]
+	taken map[netip.Addr]bool
+	// wanted are the external addresses. The others make room, once there is none.
+	wanted *reads.Table[netip.Addr, []string]
 }
 
-func newVirtualIPs(c *claims) *virtualIPs {
-	return &virtualIPs{of: map[netip.Addr]netip.Addr{}, taken: map[netip.Addr]bool{}, claims: c}
+func newVirtualIPs(g *reads.Graph, wanted *reads.Table[netip.Addr, []string]) *virtualIPs {
+	return &virtualIPs{reads.NewTable[netip.Addr, netip.Addr](g), map[netip.Addr]bool{}, wanted}
 }
 
 // Stand-ins are link-local (RFC 3927), in a part of it where no cloud has its metadata server, or in a
@@ -32,36 +34,44 @@ var (
 // virtualIPsMost is how many external addresses of a family can have one.
 const virtualIPsMost = 1 << 14
 
-// Of returns the stand-in of an address, none if there are too many.
-func (s *virtualIPs) Of(ip netip.Addr) netip.Addr {
-	if a, ok := s.of[ip]; ok {
-		return a
-	}
-	h := fnv.New64a()
-	_, _ = h.Write(ip.AsSlice())
-	for {
-		for n := range uint64(virtualIPsMost) {
-			if a := nth(ip.Is6(), h.Sum64()+n); !s.taken[a] {
-				s.of[ip], s.taken[a] = a, true
-				return a
+// allocate gives an external address a stand-in, unless there are too many.
+func (s *virtualIPs) allocate(ip netip.Addr) {
+	for !s.of.Has(ip) && s.wanted.Has(ip) {
+		for n, first := uint64(0), hashOf(ip); n < virtualIPsMost; n++ {
+			if a := nth(ip.Is6(), first+n); !s.taken[a] {
+				s.give(ip, a)
+				return
 			}
 		}
 		if !s.tidy() {
-			return netip.Addr{}
+			return
 		}
 	}
 }
 
+func (s *virtualIPs) give(ip, standIn netip.Addr) {
+	s.of.Set(ip, standIn)
+	s.taken[standIn] = true
+}
+
 // tidy forgets the stand-ins of addresses that no Service has any more, and reports whether there were some.
 func (s *virtualIPs) tidy() (some bool) {
-	for ip, a := range s.of {
-		if len(s.claims.at[ip]) == 0 {
-			delete(s.of, ip)
+	s.wanted.Len() // who finds no room tries again when an address goes
+	//determinism:ignore each is looked at by itself
+	for ip, a := range s.of.All() {
+		if !s.wanted.Holds(ip) {
+			s.of.Delete(ip)
 			delete(s.taken, a)
 			some = true
 		}
 	}
 	return some
+}
+
+func hashOf(ip netip.Addr) uint64 {
+	h := fnv.New64a()
+	_, _ = h.Write(ip.AsSlice())
+	return h.Sum64()
 }
 
 func nth(v6 bool, n uint64) netip.Addr {
@@ -84,7 +94,7 @@ func (s *virtualIPs) keep(dump []datapath.Object) {
 			continue
 		}
 		if ip, a, ok := pipeline.VirtualIPOf(r); ok && !s.taken[a] {
-			s.of[ip], s.taken[a] = a, true
+			s.give(ip, a)
 		}
 	}
 }

@@ -29,7 +29,7 @@ func TestLeadingZeros(t *testing.T) {
 	if r := sourceRanges(svc, false); len(r) != 1 || r[0] != netip.MustParsePrefix("10.0.0.0/8") {
 		t.Errorf("source ranges %v", r)
 	}
-	e := addEndpoint(testTables(), nil, &discoveryv1.Endpoint{Addresses: []string{"010.010.001.002"}}, 80)
+	e := addEndpoint("n1", nil, &discoveryv1.Endpoint{Addresses: []string{"010.010.001.002"}}, 80)
 	if len(e) != 1 || e[0].Addr().String() != "10.10.1.2" {
 		t.Errorf("endpoints %v", e)
 	}

@@ -131,13 +131,16 @@ func (t told) Delete(o any) error { return t.changed(o, true) }
 func (t told) Resync() error      { return nil }
 
 func (t told) changed(o any, gone bool) error {
-	t.c.changed(t.kind, o.(object), gone) // the reflector passes on nothing else
+	t.c.changed(t.kind, slim(o.(object)), gone) // the reflector passes on nothing else
 	return nil
 }
 
 // Replace takes all objects that there are: at the start, and after a watch that could not be resumed.
 func (t told) Replace(list []any, _ string) error {
 	c := t.c
+	for _, o := range list {
+		slim(o.(object))
+	}
 	c.q.Post(func() {
 		first := c.known[t.kind] == nil
 		if first {
@@ -164,6 +167,18 @@ func (t told) Replace(list []any, _ string) error {
 		}
 	})
 	return nil
+}
+
+// slim drops from an object of a watch what nobody reads and what is most of its size. An update without managedFields
+// leaves them as they are; of a Node only the conditions are written.
+func slim(o object) object {
+	o.SetManagedFields(nil)
+	if n, ok := o.(*corev1.Node); ok {
+		n.Status = corev1.NodeStatus{
+			Addresses: n.Status.Addresses, Conditions: n.Status.Conditions, DaemonEndpoints: n.Status.DaemonEndpoints,
+		}
+	}
+	return o
 }
 
 // knownObject is what is kept of an object that the loop was told of.

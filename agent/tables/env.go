@@ -5,18 +5,18 @@ import (
 	"k8s.io/klog/v2"
 
 	"towtank/agent/boundary"
+	"towtank/agent/internal/state"
 	"towtank/datapath"
 )
 
 // Kinds of facts in SyncedEvents: everything that existed at the start was reported.
 const (
-	FactPorts     = "ports"
-	FactLinks     = "links"
-	FactAddresses = "addresses"
+	FactPorts     = state.Ports
+	FactLinks     = state.Links
+	FactAddresses = state.Addresses
 )
 
-// Env is what the loop lends to the concerns: the tables, the Store, the seams, and the way to mark
-// a unit dirty.
+// Env is what the loop lends to the concerns: the tables, the Store and the seams.
 type Env struct {
 	*Tables
 	Store   *datapath.Store
@@ -28,9 +28,11 @@ type Env struct {
 	Host    datapath.Host
 	Log     klog.Logger
 
-	// Dirty marks a unit to be rendered again.
+	// Dirty is called for a unit when something has changed that it read.
 	Dirty func(unit string)
 	// Tell hands an event of one concern to all, at once. It is not to be called from Handle or Render.
+	//
+	// Deprecated: concerns meet in the tables.
 	Tell func(ev any)
 	// Wake has the loop take a turn: a concern changed something that the loop looks at.
 	Wake func()
@@ -61,11 +63,7 @@ type Rendering struct {
 	Err error
 }
 
-// Concern is one part of the agent's logic: it turns events into dirty units, and units into
-// objects. It is called by the loop only, never concurrently.
-//
-// A concern with a method Provide(unit string) is called before each rendering, to give the unit what it has for
-// itself: the ids of groups, a mark, a route table. Render only looks them up.
+// Concern is one part of the agent's logic: it turns the tables into objects. It is never called concurrently.
 type Concern interface {
 	// Kinds returns the unit kinds that the concern renders: the part of the name before the first /.
 	Kinds() []string

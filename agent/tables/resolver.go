@@ -11,6 +11,8 @@ import (
 
 // Resolver has tunnel neighbours known ahead of the first packet. An address that does not answer is
 // asked for a few times; after that, when somebody calls Want again with another reason.
+//
+// Deprecated: the agent renders tunnel neighbours as objects of the Store.
 type Resolver struct {
 	env   *Env
 	asks  map[netip.Addr]*ask

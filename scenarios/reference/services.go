@@ -66,6 +66,9 @@ type candidate struct {
 // Dial says what happens to a new connection of the client to an address, if this node decides it. The
 // port of a NodePort is dialled on an address of this node.
 func (v *View) Dial(c Client, to netip.AddrPort, proto uint8) Answer {
+	if who := v.needs(to, proto); who != "" {
+		return Answer{Why: to.String() + " is the port of " + who}
+	}
 	var found []candidate
 	known := false   // some Service has the address with all ports
 	machine := false // some Service leaves its other ports to a machine
@@ -95,6 +98,9 @@ func (v *View) Dial(c Client, to netip.AddrPort, proto uint8) Answer {
 			if number != to.Port() || number == 0 {
 				continue
 			}
+			if role == roleNode && v.needsNodePort(number, proto) {
+				return Answer{Why: "the cluster needs the node port of " + key + " on an address of this node"}
+			}
 			found = append(found, candidate{svc.CreationTimestamp.Unix(), v.decide(svc, key, p, role, c, to.Addr())})
 		}
 	}
@@ -120,6 +126,36 @@ func (v *View) hasAllPorts(svc *corev1.Service, r role, a netip.Addr) bool {
 	}
 	pooled, _ := BalancerOf(svc)
 	return r == roleCluster || pooled == a || !inPrefixes(v.Options.Machines, a)
+}
+
+// needs returns who of the cluster itself listens at an address and port, "" if nobody does. No Service gets it.
+func (v *View) needs(to netip.AddrPort, proto uint8) string {
+	if proto != protocolNumber(corev1.ProtocolTCP) {
+		return ""
+	}
+	for _, slice := range v.Slices["default/kubernetes"] { //determinism:ignore it is an or
+		at := func(e discoveryv1.Endpoint) bool { return contains(e.Addresses, to.Addr()) }
+		on := func(p discoveryv1.EndpointPort) bool { return p.Port != nil && *p.Port == int32(to.Port()) }
+		if slices.ContainsFunc(slice.Endpoints, at) && slices.ContainsFunc(slice.Ports, on) {
+			return "the API server"
+		}
+	}
+	for _, n := range v.Nodes { //determinism:ignore it is an or
+		has := func(a corev1.NodeAddress) bool { return contains([]string{a.Address}, to.Addr()) }
+		if n.Status.DaemonEndpoints.KubeletEndpoint.Port == int32(to.Port()) && slices.ContainsFunc(n.Status.Addresses, has) {
+			return "a kubelet"
+		}
+	}
+	return ""
+}
+
+// needsNodePort reports whether the cluster needs a port on one address of this node: it is then a node port on none.
+func (v *View) needsNodePort(port uint16, proto uint8) bool {
+	n := v.Nodes[v.Node]
+	return n != nil && slices.ContainsFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool {
+		ip, err := netip.ParseAddr(a.Address)
+		return err == nil && v.needs(netip.AddrPortFrom(ip, port), proto) != ""
+	})
 }
 
 func (v *View) isAPIServer(a netip.Addr) bool {

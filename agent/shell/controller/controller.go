@@ -226,5 +226,5 @@ func (c *controller) Unready() string {
 	if c.Ready() {
 		return ""
 	}
-	return "not every source was heard yet"
+	return "waiting for the watches of the API to sync"
 }

@@ -188,6 +188,10 @@ type EgressCondition struct {
 	LastTransitionTime metav1.Time            `json:"lastTransitionTime,omitempty"`
 	Reason             string                 `json:"reason,omitempty"`
 	Message            string                 `json:"message,omitempty"`
+	// Node is, in IPAssigned, the node that has the address or cannot hold it. Address is the one that a node's own
+	// condition is about. Earlier agents do not write them: the message says the same.
+	Node    string `json:"node,omitempty"`
+	Address string `json:"address,omitempty"`
 }
 
 // EgressList is a list of Egresses.

@@ -1,0 +1,73 @@
+package egress
+
+import (
+	"net/netip"
+	"strings"
+
+	"towtank/agent/boundary"
+)
+
+// The reasons of Events about who has an address, as Antrea names them.
+const (
+	eventAssigned   = "IPAssigned"
+	eventUnassigned = "IPUnassigned"
+)
+
+// topic is what an Event of an Egress is about. Each topic is told once for each change.
+type topic int
+
+const (
+	ofAssignment topic = iota
+	ofPresence
+	ofTunnel
+	topics
+)
+
+// tellOnce records a Kubernetes Event, unless the last one of its topic had the same gist.
+func (w *statuses) tellOnce(name string, of topic, gist, eventType, reason, message string) {
+	if m := w.memoryOf(name); m.told[of] != gist {
+		m.told[of] = gist
+		w.env.Cluster.Record(boundary.Ref{Kind: boundary.KindEgress, Name: name}, eventType, reason, message)
+	}
+}
+
+// tell tells where the address of an Egress is, or why it is nowhere.
+func (w *statuses) tell(name, eventType, reason, message string) {
+	w.tellOnce(name, ofAssignment, reason+message, eventType, reason, message)
+}
+
+// tellAssigned tells that addresses are on this node, and again when they are on other links.
+func (w *statuses) tellAssigned(name string, ips []netip.Addr, why string) {
+	message := "Assigned address " + join(ips) + " to Node " + w.Cfg.NodeName
+	gist := message
+	for _, ip := range ips {
+		gist += " " + w.linkOf(ip)
+	}
+	if m := w.memoryOf(name); m.told[ofAssignment] == "" && w.EgressNodes.Get(name) == w.Cfg.NodeName {
+		m.told[ofAssignment] = gist // by an earlier process of this node
+	}
+	w.tellOnce(name, ofAssignment, gist, "Normal", eventAssigned, message+why)
+}
+
+// What an Egress says where its address is on another node than a Pod, and no tunnel leads there.
+const (
+	reasonNoTunnel = "NoTunnel"
+	noTunnel       = "with trafficMode noEncap there are no tunnels"
+)
+
+// tellCutOff says so of the Pods of this node, once it is known that the address is elsewhere.
+func (w *statuses) tellCutOff(name string) {
+	if w.Cfg.HasTunnel() || !w.EgressNodes.Has(name) || w.EgressNodes.Get(name) == w.Cfg.NodeName {
+		return
+	}
+	for _, pod := range w.SandboxesOf.Keys(strings.Compare) {
+		for _, v6 := range []bool{false, true} {
+			if by, ip, _ := w.effective(pod, v6); by != nil && by.Name == name {
+				w.tellOnce(name, ofTunnel, ip.String(), "Warning", reasonNoTunnel,
+					"Pod "+pod+" on node "+w.Cfg.NodeName+" cannot leave with "+ip.String()+
+						", which is on another node, and is silent towards the outside: "+noTunnel)
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,64 @@
+package egress
+
+import (
+	"slices"
+	"time"
+
+	"towtank/agent/internal/reads"
+	"towtank/agent/internal/state"
+	"towtank/agent/tables"
+)
+
+// rivalry is what may have made other nodes claim the addresses of this one, see notice.Announcement.
+type rivalry struct {
+	round     int
+	contested bool
+}
+
+// rivals derives the rivalry from how members come and go.
+type rivals struct {
+	env     *tables.Env
+	rivalry *reads.Value[rivalry]
+	since   time.Time       // when the agent started
+	alive   []string        // members at the last event
+	lost    map[string]bool // members that went and did not come back
+}
+
+func newRivals(env *tables.Env, to *reads.Value[rivalry]) *rivals {
+	r := &rivals{env: env, rivalry: to, since: env.Clock.Now(), lost: map[string]bool{}}
+	state.Of(env).View.Nodes.OnKey(func(node string) {
+		if r.lost[node] { // nobody waits for a node that was deleted
+			delete(r.lost, node)
+			to.Set(rivalry{to.Get().round, len(r.lost) > 0})
+		}
+	})
+	return r
+}
+
+// joinGrace is how long after the start a join triggers no gratuitous ARP.
+const joinGrace = 5 * time.Second
+
+// membersChanged begins a new round if a member is back: a node that was cut off may have claimed the addresses of this
+// one meanwhile. So may one that comes late after a start: this node may have been cut off when its agent started. And
+// so may all, if they missed this node.
+func (r *rivals) membersChanged(alive []string, missed bool) {
+	back := missed
+	late := r.env.Clock.Now().Sub(r.since) > joinGrace
+	for _, n := range alive {
+		if _, was := slices.BinarySearch(r.alive, n); r.lost[n] || late && !was {
+			delete(r.lost, n)
+			back = true
+		}
+	}
+	for _, n := range r.alive {
+		if _, is := slices.BinarySearch(alive, n); !is && r.env.Nodes[n] != nil {
+			r.lost[n] = true
+		}
+	}
+	r.alive = alive
+	next := rivalry{r.rivalry.Get().round, len(r.lost) > 0}
+	if back {
+		next.round++
+	}
+	r.rivalry.Set(next)
+}

@@ -1,0 +1,73 @@
+package egress
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/boundary"
+	"towtank/agent/internal/state"
+)
+
+// source is an address of an Egress.
+type source struct {
+	ip   netip.Addr
+	pool string // "" if it is static
+}
+
+// sourcesOf returns the addresses that an Egress has: given by the user, or filled in from their pools. Those of a
+// family that Pods have no addresses of are on no node, and do not keep the others from being used.
+func sourcesOf(t *state.View, e *v1beta1.Egress) []source {
+	return slices.DeleteFunc(allSourcesOf(e), func(s source) bool {
+		_, family := t.Cfg.Gateway(s.ip.Is6())
+		return !family
+	})
+}
+
+func allSourcesOf(e *v1beta1.Egress) []source {
+	var out []source
+	for _, a := range e.Spec.Addresses() {
+		ip, err := boundary.ParseAddr(a.IP)
+		if err == nil && !slices.ContainsFunc(out, func(s source) bool { return s.ip == ip }) {
+			out = append(out, source{ip, a.Pool})
+		}
+	}
+	return out
+}
+
+// notUsed says which addresses of an Egress are of a family that Pods have no addresses of, "" if there are none.
+func notUsed(t *state.View, e *v1beta1.Egress) string {
+	var out []netip.Addr
+	for _, s := range allSourcesOf(e) {
+		if _, family := t.Cfg.Gateway(s.ip.Is6()); !family {
+			out = append(out, s.ip)
+		}
+	}
+	switch {
+	case len(out) == 0:
+		return ""
+	case out[0].Is6():
+		return join(out) + ": Pods have no IPv6 addresses"
+	}
+	return join(out) + ": Pods have no IPv4 addresses"
+}
+
+// poolIPs returns the addresses of an Egress that are placed by the schedule.
+func poolIPs(t *state.View, e *v1beta1.Egress) []netip.Addr {
+	var out []netip.Addr
+	for _, s := range sourcesOf(t, e) {
+		if s.pool != "" {
+			out = append(out, s.ip)
+		}
+	}
+	return out
+}
+
+func join(ips []netip.Addr) string {
+	var out []string
+	for _, ip := range ips {
+		out = append(out, ip.String())
+	}
+	return strings.Join(out, " and ")
+}

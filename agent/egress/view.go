@@ -1,0 +1,103 @@
+package egress
+
+import (
+	"net/netip"
+	"slices"
+
+	"towtank/agent/boundary"
+	"towtank/agent/internal/concern"
+	"towtank/agent/internal/reads"
+	"towtank/agent/internal/state"
+	"towtank/agent/pipeline"
+	"towtank/agent/tables"
+	"towtank/datapath"
+)
+
+// view is the agent's view with the tables of this concern. Its methods only read.
+type view struct {
+	*state.View
+	pipeline func() *pipeline.Node
+	// placeAfter are the sources of the placement.
+	placeAfter []string
+
+	// nodes has the node that is to hold an address from a pool, "" if none can.
+	nodes reads.Mutable[netip.Addr, string]
+	// given has the addresses that the Pods of an Egress may leave with.
+	given reads.Mutable[string, []netip.Addr]
+	// holders has the names of the Egresses that give an address, the oldest first.
+	holders reads.Mutable[netip.Addr, []string]
+	// put are the addresses that this agent, or one before it, put on the node, until they are gone.
+	put  reads.Mutable[netip.Addr, bool]
+	kept reads.Mutable[netip.Addr, keeping]
+	// found has the links of the addresses that were there at the start, until something says that another node had one.
+	found reads.Mutable[netip.Addr, string]
+	// unheard has the flows of Pods that had an Egress before the start, and that no list had since.
+	unheard reads.Mutable[string, []datapath.Object]
+	rivalry *reads.Value[rivalry]
+	marks   marks
+	subnets *subnets
+}
+
+func newView(env *tables.Env) *view {
+	g, v := state.Of(env).Graph, state.Of(env).View
+	return &view{
+		View: v, pipeline: concern.Pipeline(env),
+		placeAfter: append(slices.DeleteFunc(v.EgressSources(), func(s string) bool { return s == boundary.KindPod }),
+			state.Restored),
+		nodes: reads.NewTable[netip.Addr, string](g), given: reads.NewTable[string, []netip.Addr](g),
+		holders: reads.NewTable[netip.Addr, []string](g), put: reads.NewTable[netip.Addr, bool](g),
+		kept: reads.NewTable[netip.Addr, keeping](g), found: reads.NewTable[netip.Addr, string](g),
+		unheard: reads.NewTable[string, []datapath.Object](g), rivalry: reads.NewValue(g, &rivalry{}),
+		marks: marks{env.Marks, reads.NewWatch[netip.Addr](g)}, subnets: newSubnets(g),
+	}
+}
+
+// placedOn returns the node that is to hold an address from a pool now, "" if it is from none or none can.
+func (v *view) placedOn(ip netip.Addr) string {
+	if v.keeps(ip) {
+		return v.Cfg.NodeName
+	}
+	return v.nodes.Get(ip)
+}
+
+// keeps reports whether this node has an address until another one has taken it.
+func (v *view) keeps(ip netip.Addr) bool { return v.kept.Get(ip).on }
+
+// isLocal reports whether this node realises an address: it has it, and for an address from a pool it
+// is the one that is to have it.
+func (v *view) isLocal(ip netip.Addr) bool {
+	if !v.Addresses.Has(ip) || !v.holders.Has(ip) {
+		return false
+	}
+	node := v.placedOn(ip)
+	return node == "" && v.OwnAddress(ip, v.Cfg.NodeName) == "" || node == v.Cfg.NodeName
+}
+
+// isOurs reports whether this node is the one to realise an address: it does, or is to have it.
+func (v *view) isOurs(ip netip.Addr) bool { return v.placedOn(ip) == v.Cfg.NodeName || v.isLocal(ip) }
+
+// byHand reports whether an address is on the node and somebody else put it there: it is used as it is, and stays.
+func (v *view) byHand(ip netip.Addr) bool { return v.Addresses.Has(ip) && !v.put.Has(ip) }
+
+// puts reports whether the agent is to have an address on this node now. That of a Service waits for its rules.
+func (v *view) puts(ip netip.Addr) bool {
+	return v.placedOn(ip) == v.Cfg.NodeName && !v.byHand(ip) && (!v.Held.Has(ip) || v.Served.Has(ip) || v.put.Has(ip))
+}
+
+// linkOf returns the link that an address is on.
+func (v *view) linkOf(ip netip.Addr) string {
+	if on := v.Addresses.Get(ip); len(on) > 0 {
+		return on[0]
+	}
+	return v.Cfg.Uplink
+}
+
+// named returns the nodes that the statuses of an address's Egresses name.
+func (v *view) named(ip netip.Addr) (nodes []string) {
+	for _, name := range v.holders.Get(ip) {
+		if node := v.EgressNodes.Get(name); node != "" {
+			nodes = append(nodes, node)
+		}
+	}
+	return nodes
+}

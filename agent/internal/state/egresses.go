@@ -1,0 +1,103 @@
+package state
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/boundary"
+	"towtank/agent/internal/reads"
+	"towtank/agent/serviceip"
+)
+
+// EgressAt is an Egress that has an address, or is to have it.
+type EgressAt struct {
+	Name                string
+	FromPool, OfService bool
+	// Holder is the node that the status names with the address, "" if there is none.
+	Holder string
+}
+
+// Group is an EgressGroup, and the Egress that it was computed for.
+type Group struct {
+	Name  string
+	Owner types.UID
+}
+
+func (s *State) indexEgresses() {
+	type egress = *v1beta1.Egress
+	v := s.View
+	v.Egresses = reads.Project(s.Egresses.Table, func(_ string, e egress) (egress, bool) {
+		return &v1beta1.Egress{
+			ObjectMeta: metav1.ObjectMeta{
+				Name: e.Name, Namespace: e.Namespace, UID: e.UID, CreationTimestamp: e.CreationTimestamp,
+			},
+			Spec: e.Spec, Status: v1beta1.EgressStatus{Conditions: NodeConditions(e)},
+		}, true
+	})
+	v.EgressNodes = reads.Project(s.Egresses.Table,
+		func(_ string, e egress) (string, bool) { return e.Status.EgressNode, e.Status.EgressNode != "" })
+	v.EgressesAt = reads.Index(s.Egresses.Table, func(a, b EgressAt) int { return strings.Compare(a.Name, b.Name) },
+		func(name string, e egress, add func(netip.Addr, EgressAt)) {
+			for _, ip := range EgressAddresses(e) {
+				at := EgressAt{Name: name, FromPool: e.Spec.FromPool(ip.String()), OfService: serviceip.IsService(e)}
+				if slices.Contains(e.Status.IPs(), ip.String()) {
+					at.Holder = e.Status.EgressNode
+				}
+				add(ip, at)
+			}
+		})
+	v.Pools = reads.Project(s.Pools.Table,
+		func(_ string, p *v1beta1.ExternalIPPool) (*v1beta1.ExternalIPPoolSpec, bool) { return &p.Spec, true })
+	v.GroupsOf = reads.Index(s.EgressGroups.Table, func(a, b Group) int { return strings.Compare(a.Name, b.Name) },
+		func(name string, g *v1beta1.EgressGroup, add func(string, Group)) {
+			for _, m := range g.GroupMembers {
+				for _, owner := range g.OwnerReferences {
+					add(m.Pod.Namespace+"/"+m.Pod.Name, Group{name, owner.UID})
+				}
+			}
+		})
+	selectors := s.selectPods()
+	v.Egresses.Follow(func(name string, _, e egress, _, has bool) {
+		var to v1beta1.AppliedTo
+		if has {
+			to = e.Spec.AppliedTo
+		}
+		selectors.SetSelector(Selector{boundary.KindEgress, name}, to.PodSelector, to.NamespaceSelector)
+	})
+}
+
+// NodeConditions returns the conditions of an Egress in which nodes speak of themselves.
+func NodeConditions(e *v1beta1.Egress) (list []v1beta1.EgressCondition) {
+	for _, c := range e.Status.Conditions {
+		if strings.HasPrefix(string(c.Type), v1beta1.NodeCondition) {
+			list = append(list, c)
+		}
+	}
+	return list
+}
+
+// EgressAddresses returns the addresses that an Egress has or is to have; none of nil.
+func EgressAddresses(e *v1beta1.Egress) []netip.Addr {
+	var out []netip.Addr
+	if e == nil {
+		return nil
+	}
+	add := func(text string) {
+		if ip, err := boundary.ParseAddr(text); err == nil && !slices.Contains(out, ip) {
+			out = append(out, ip)
+		}
+	}
+	for _, a := range e.Spec.Addresses() {
+		add(a.IP)
+	}
+	add(e.Status.EgressIP)
+	for _, text := range e.Status.EgressIPs {
+		add(text)
+	}
+	return out
+}

@@ -1,0 +1,47 @@
+package state
+
+import (
+	"net/netip"
+	"slices"
+
+	"towtank/agent/boundary"
+	"towtank/agent/internal/reads"
+)
+
+// deriveNodePorts makes View.NodePortAddresses. Without nodePortAddresses in the configuration they are the addresses
+// of the Node object. With it they are all addresses of the node in the networks configured, whether or not the Node
+// object names them. An Egress IP is never one: it moves from node to node.
+func (s *State) deriveNodePorts() {
+	v := s.View
+	configured := func(a netip.Addr) bool {
+		return slices.ContainsFunc(v.Cfg.NodePortAddresses, func(p netip.Prefix) bool { return p.Contains(a) })
+	}
+	candidates := reads.Project(v.Addresses, func(a netip.Addr, _ []string) (bool, bool) {
+		gateway, family := v.Cfg.Gateway(a.Is6())
+		return true, family && a != gateway && configured(a) && !a.IsLoopback() && !a.IsLinkLocalUnicast()
+	})
+	// When an Egress gives the address of a pool up, the node still has it for a moment.
+	leaving := reads.NewTable[netip.Addr, bool](s.Graph)
+	candidates.OnKey(leaving.Delete)
+	pooled := reads.Project(v.EgressesAt, func(_ netip.Addr, list []EgressAt) (bool, bool) {
+		return true, slices.ContainsFunc(list, func(e EgressAt) bool { return e.FromPool })
+	})
+	pooled.OnKey(func(a netip.Addr) { leaving.Put(a, true, candidates.Has(a)) })
+
+	v.NodePortAddresses = reads.Derive(s.Graph, func() (out []netip.Addr) {
+		for _, a := range v.OwnAddresses() {
+			allowed := len(v.Cfg.NodePortAddresses) == 0 || configured(a)
+			if _, family := v.Cfg.Gateway(a.Is6()); allowed && family && !slices.Contains(out, a) {
+				out = append(out, a)
+			}
+		}
+		for _, a := range candidates.Keys(netip.Addr.Compare) {
+			// Until Egresses and Services are synced, any address may be one of theirs.
+			if v.Synced(boundary.KindEgress, boundary.KindService) && !v.EgressesAt.Has(a) && !leaving.Has(a) &&
+				!slices.Contains(out, a) {
+				out = append(out, a)
+			}
+		}
+		return out
+	})
+}

@@ -1,0 +1,186 @@
+package state
+
+import (
+	"cmp"
+	"hash/fnv"
+	"net/netip"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/agent/boundary"
+	"towtank/agent/internal/reads"
+)
+
+// Node is how a node and its Pods are reached.
+type Node struct {
+	Created     int64        // in seconds
+	Addresses   []netip.Addr // InternalIP and ExternalIP
+	PodCIDRs    []netip.Prefix
+	KubeletPort int32 // 0: the Node does not say
+	v4, v6      netip.Addr
+}
+
+// Traits are what Egress IPs are placed by.
+type Traits struct {
+	Labels       map[string]string
+	Cordoned     bool
+	MaxEgressIPs string // the text of MaxEgressIPsAnnotation
+}
+
+// MaxEgressIPsAnnotation overrides maxEgressIPsPerNode on one node; the name is Antrea's.
+const MaxEgressIPsAnnotation = "node.antrea.io/max-egress-ips"
+
+// NodeOf returns the projection of a Node; that of nil is empty.
+func NodeOf(n *corev1.Node) *Node {
+	if n == nil {
+		return &Node{}
+	}
+	out := &Node{Created: n.CreationTimestamp.Unix(), KubeletPort: n.Status.DaemonEndpoints.KubeletEndpoint.Port}
+	for _, a := range n.Status.Addresses {
+		ip, err := boundary.ParseAddr(a.Address)
+		if err != nil || a.Type != corev1.NodeInternalIP && a.Type != corev1.NodeExternalIP {
+			continue
+		}
+		out.Addresses = append(out.Addresses, ip)
+		if a.Type == corev1.NodeInternalIP && ip.Is6() {
+			out.v6 = cmp.Or(out.v6, ip)
+		} else if a.Type == corev1.NodeInternalIP {
+			out.v4 = cmp.Or(out.v4, ip)
+		}
+	}
+	cidrs := n.Spec.PodCIDRs
+	if len(cidrs) == 0 && n.Spec.PodCIDR != "" {
+		cidrs = []string{n.Spec.PodCIDR}
+	}
+	for _, c := range cidrs {
+		if p, err := boundary.ParsePrefix(c); err == nil {
+			out.PodCIDRs = append(out.PodCIDRs, p.Masked())
+		}
+	}
+	return out
+}
+
+// Transport returns the first InternalIP of a family.
+func (n *Node) Transport(v6 bool) (netip.Addr, bool) {
+	if v6 {
+		return n.v6, n.v6.IsValid()
+	}
+	return n.v4, n.v4.IsValid()
+}
+
+// Windows reports whether a node runs no agent.
+func (t *Traits) Windows() bool { return t.Labels[corev1.LabelOSStable] == "windows" }
+
+func (s *State) indexNodes() {
+	v, nodes := s.View, s.Nodes.Table
+	v.Nodes = reads.Project(nodes, func(_ string, n *corev1.Node) (*Node, bool) { return NodeOf(n), true })
+	v.NodeTraits = reads.Project(nodes, func(_ string, n *corev1.Node) (*Traits, bool) {
+		return &Traits{n.Labels, n.Spec.Unschedulable, n.Annotations[MaxEgressIPsAnnotation]}, true
+	})
+	v.zones = reads.Project(nodes, func(name string, n *corev1.Node) (string, bool) {
+		return n.Labels[corev1.LabelTopologyZone], name == v.Cfg.NodeName
+	})
+	v.NodesAt = reads.Index(v.Nodes, strings.Compare, func(name string, n *Node, add func(netip.Addr, string)) {
+		for _, a := range n.Addresses {
+			add(a, name)
+		}
+	})
+	v.podNets = reads.Index(v.Nodes, strings.Compare, func(name string, n *Node, add func(netip.Prefix, string)) {
+		for _, p := range n.PodCIDRs {
+			add(p, name)
+		}
+	})
+	v.podNetBits = reads.Index(v.Nodes, strings.Compare, func(name string, n *Node, add func(int, string)) {
+		for _, p := range n.PodCIDRs {
+			add(p.Bits(), name)
+		}
+	})
+	v.tunnelled = reads.Index(v.Nodes, strings.Compare, func(name string, n *Node, add func(bool, string)) {
+		for _, a := range []netip.Addr{n.v4, n.v6} {
+			if a.IsValid() && name != v.Cfg.NodeName && v.Cfg.NeedsTunnel(a) {
+				add(true, name)
+			}
+		}
+	})
+}
+
+// Zone returns the topology zone of this node, "" if it has none.
+func (v *View) Zone() string { return v.zones.Get(v.Cfg.NodeName) }
+
+// OwnAddresses returns the addresses that this node's object names.
+func (v *View) OwnAddresses() []netip.Addr {
+	if n := v.Nodes.Get(v.Cfg.NodeName); n != nil {
+		return n.Addresses
+	}
+	return nil
+}
+
+// NodeOfPods returns the Node in whose Pod network an address is, "" if it is in none.
+func (v *View) NodeOfPods(a netip.Addr) string {
+	for _, bits := range v.podNetBits.Keys(cmp.Compare) {
+		if p, err := a.Prefix(bits); err == nil && v.podNets.Has(p) {
+			return v.podNets.Get(p)[0]
+		}
+	}
+	return ""
+}
+
+// CutOff reports whether there are nodes to which only a tunnel leads, and nothing leaves by tunnels.
+func (v *View) CutOff() bool { return v.Features().NoTunnels != "" && v.tunnelled.Len() > 0 }
+
+// OwnAddress says whose address of the cluster one is: that by which a Node is reached, one of a Pod network or of the
+// Services. It is "" if the node with the name may hold the address for an Egress or a load balancer. The further
+// addresses that a Node names do not count: some cloud providers list there what the node holds for an Egress.
+func (v *View) OwnAddress(ip netip.Addr, node string) string {
+	other := ""
+	for _, n := range v.NodesAt.Get(ip) {
+		if a, _ := v.Nodes.Get(n).Transport(ip.Is6()); a != ip {
+			continue
+		}
+		if n == node {
+			return ""
+		}
+		other = n
+	}
+	if other != "" {
+		return "the address of Node " + other
+	}
+	if n := v.NodeOfPods(ip); n != "" {
+		return "in the Pod network of Node " + n
+	}
+	for _, p := range v.Cfg.ServiceCIDRs {
+		if p.Contains(ip) {
+			return "in the network of the ClusterIPs, " + p.String()
+		}
+	}
+	return ""
+}
+
+// Spokesman returns the alive node that speaks for something which belongs to no node.
+func (v *View) Spokesman(name string) string {
+	best, bw := "", uint64(0)
+	for _, n := range v.Members().Alive {
+		if w := Weight(name, n); best == "" || w > bw {
+			best, bw = n, w
+		}
+	}
+	return best
+}
+
+// Weight is a hash of a key and a node. The node with the highest is preferred for the key (rendezvous hashing, Thaler
+// and Ravishankar 1998).
+func Weight(key, node string) uint64 {
+	h := fnv.New64a()
+	_, _ = h.Write([]byte(key))
+	_, _ = h.Write([]byte{0})
+	_, _ = h.Write([]byte(node))
+	// FNV alone keeps nearby inputs close in the high bits; the finaliser of MurmurHash3 spreads them.
+	x := h.Sum64()
+	x ^= x >> 33
+	x *= 0xff51afd7ed558ccd
+	x ^= x >> 33
+	x *= 0xc4ceb9fe1a85ec53
+	x ^= x >> 33
+	return x
+}

@@ -1,0 +1,117 @@
+package state
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/boundary"
+	"towtank/agent/internal/reads"
+	"towtank/agent/internal/selection"
+	"towtank/internal/unit"
+)
+
+// Sandbox is one interface of one container: what was asked for and what was given.
+type Sandbox struct {
+	boundary.Attachment
+	Network               string // name of the network configuration
+	PodNamespace, PodName string
+	Netns                 string
+	HostIf                string // host's end of the interface, and name of the port
+	MAC                   string
+	IPs                   []netip.Prefix
+	Routes                []boundary.Route // others than the default routes
+	Wire                  boundary.Wire    // of an interface that is not the first
+	// Device is the virtual function that is the interface, "" if the agent has made it. HostIf is its representor.
+	Device string
+	// Chained is set if another plugin made the interface, with addresses and routes. It outlives the sandbox.
+	Chained bool
+	// NextHops are those of the interface's routes. If it is not Chained, they are the gateways at its ADD.
+	NextHops []netip.Addr
+	// Pooled is set if the addresses are from IPPools, by which all nodes know the way to them.
+	Pooled bool
+	Age    int64 // order of ADD on this node; the highest is the newest
+}
+
+// Unit returns the sandbox's unit.
+func (s *Sandbox) Unit() string { return unit.Sandbox.Of(s.Attachment) }
+
+// Gateways returns the next hops of the default routes that the agent has made.
+func (s *Sandbox) Gateways() []netip.Addr {
+	if s.Chained {
+		return nil
+	}
+	return s.NextHops
+}
+
+// PodKey returns the namespace/name of the Pod.
+func (s *Sandbox) PodKey() string { return s.PodNamespace + "/" + s.PodName }
+
+// Selector names the selector of an object.
+type Selector struct{ Kind, Name string }
+
+// PooledAt is the node of a Pod that has an address of an IPPool.
+type PooledAt struct{ Pool, Node string }
+
+func (s *State) indexPods() {
+	v := s.View
+	v.Pods = reads.Project(s.Pods.Table,
+		func(_ string, p *corev1.Pod) (bool, bool) { return selection.Selectable(p), true })
+	v.Sandboxes = s.Sandboxes.Table
+	newest := func(a, b *Sandbox) int { return cmp.Or(cmp.Compare(b.Age, a.Age), strings.Compare(a.Unit(), b.Unit())) }
+	v.SandboxesOf = reads.Index(v.Sandboxes, newest, func(_ string, b *Sandbox, add func(string, *Sandbox)) {
+		if b.First() {
+			add(b.PodKey(), b)
+		}
+	})
+	v.pooledHere = reads.Index(v.Sandboxes, strings.Compare, func(name string, b *Sandbox, add func(netip.Addr, string)) {
+		for _, ip := range b.IPs {
+			if b.Pooled {
+				add(ip.Addr(), name)
+			}
+		}
+	})
+	v.Pooled = reads.Index(s.IPPools.Table, func(a, b PooledAt) int { return strings.Compare(a.Pool, b.Pool) },
+		func(name string, p *v1beta1.IPPool, add func(netip.Addr, PooledAt)) {
+			for _, a := range p.Status.IPAddresses {
+				if ip, err := netip.ParseAddr(a.IPAddress); err == nil && a.Owner.Pod != nil && a.Owner.Pod.Node != "" {
+					add(ip, PooledAt{name, a.Owner.Pod.Node})
+				}
+			}
+		})
+}
+
+// selectPods keeps View.SelectedBy, and returns the index for those who have selectors.
+func (s *State) selectPods() *selection.Index[Selector] {
+	by := reads.NewTable[string, []Selector](s.Graph)
+	x := selection.New(func(id Selector, pod string, picked bool) {
+		list := slices.DeleteFunc(slices.Clone(by.Get(pod)), func(o Selector) bool { return o == id })
+		if picked {
+			list = append(list, id)
+		}
+		slices.SortFunc(list, func(a, b Selector) int {
+			return cmp.Or(strings.Compare(a.Kind, b.Kind), strings.Compare(a.Name, b.Name))
+		})
+		by.Put(pod, list, len(list) > 0)
+	})
+	s.Pods.Follow(func(key string, _, pod *corev1.Pod, _, _ bool) { x.SetPod(key, pod) })
+	s.Namespaces.Follow(func(name string, _, ns *corev1.Namespace, _, _ bool) { x.SetNamespace(name, ns) })
+	s.View.SelectedBy = by.Table
+	return x
+}
+
+// NodeOfPooled returns the node of the Pod that has an address from an IPPool, "" if there is none. Until the pools are
+// known, those of this node's Pods are known from their sandboxes.
+func (v *View) NodeOfPooled(a netip.Addr) string {
+	if !v.Synced(boundary.KindIPPool) && v.pooledHere.Has(a) {
+		return v.Cfg.NodeName
+	}
+	if at := v.Pooled.Get(a); len(at) > 0 {
+		return at[0].Node
+	}
+	return ""
+}

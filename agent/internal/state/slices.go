@@ -1,0 +1,84 @@
+package state
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/utils/ptr"
+
+	"towtank/agent/boundary"
+	"towtank/agent/internal/reads"
+)
+
+// apiServer is the Service whose endpoints are the API server.
+const apiServer = "default/kubernetes"
+
+// APIServer is a port of the API server, and the EndpointSlice that says so.
+type APIServer struct {
+	Port  uint16
+	slice string
+}
+
+// ServiceOfSlice returns the key of the Service that a slice belongs to, "" if none. Slices of headless Services are
+// for nobody who proxies, as for kube-proxy.
+func ServiceOfSlice(s *discoveryv1.EndpointSlice) string {
+	n := s.Labels[discoveryv1.LabelServiceName]
+	if _, headless := s.Labels[corev1.IsHeadlessService]; n == "" || headless {
+		return ""
+	}
+	return s.Namespace + "/" + n
+}
+
+func (s *State) indexSlices() {
+	type slice = *discoveryv1.EndpointSlice
+	s.View.Slices = reads.Index(s.Slices.Table, func(a, b slice) int { return strings.Compare(a.Name, b.Name) },
+		func(_ string, sl slice, add func(string, slice)) { add(ServiceOfSlice(sl), sl) })
+	s.View.APIServers = reads.Index(s.Slices.Table, func(a, b APIServer) int { return cmp.Compare(a.Port, b.Port) },
+		func(key string, sl slice, add func(netip.Addr, APIServer)) {
+			if ServiceOfSlice(sl) != apiServer {
+				return
+			}
+			for _, e := range sl.Endpoints {
+				for _, text := range e.Addresses {
+					for _, p := range sl.Ports {
+						if a, err := boundary.ParseAddr(text); err == nil && p.Port != nil {
+							add(a, APIServer{uint16(*p.Port), key})
+						}
+					}
+				}
+			}
+		})
+}
+
+// Balancing returns those of some nodes that may hold a load-balancer address of a Service: all, or with
+// externalTrafficPolicy Local those with an endpoint. One that is ending counts if there is no better one.
+func (v *View) Balancing(service string, nodes []string) []string {
+	svc := v.Services.Get(service)
+	if svc == nil || svc.Spec.ExternalTrafficPolicy != corev1.ServiceExternalTrafficPolicyLocal {
+		return nodes
+	}
+	ready, ending := map[string]bool{}, map[string]bool{}
+	for _, slice := range v.Slices.Get(service) {
+		for i := range slice.Endpoints {
+			e := &slice.Endpoints[i]
+			switch c := e.Conditions; {
+			case e.NodeName == nil:
+			case ptr.Deref(c.Ready, true):
+				ready[*e.NodeName] = true
+			case ptr.Deref(c.Serving, true) && ptr.Deref(c.Terminating, false):
+				ending[*e.NodeName] = true
+			}
+		}
+	}
+	in := func(set map[string]bool) []string {
+		return slices.DeleteFunc(slices.Clone(nodes), func(n string) bool { return !set[n] })
+	}
+	if with := in(ready); len(with) > 0 {
+		return with
+	}
+	return in(ending)
+}

@@ -1,0 +1,201 @@
+package state
+
+import (
+	"net/netip"
+	"reflect"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/boundary"
+	"towtank/agent/config"
+	"towtank/agent/internal/reads"
+	"towtank/datapath"
+)
+
+// State has the tables that are written, as they were told. All of the View follows from them.
+type State struct {
+	Graph *reads.Graph
+	View  *View
+
+	Services        reads.Mutable[string, *corev1.Service]
+	Slices          reads.Mutable[string, *discoveryv1.EndpointSlice]
+	Nodes           reads.Mutable[string, *corev1.Node]
+	Pods            reads.Mutable[string, *corev1.Pod] // of this node
+	Namespaces      reads.Mutable[string, *corev1.Namespace]
+	Egresses        reads.Mutable[string, *v1beta1.Egress]
+	EgressGroups    reads.Mutable[string, *v1beta1.EgressGroup]
+	Pools           reads.Mutable[string, *v1beta1.ExternalIPPool]
+	IPPools         reads.Mutable[string, *v1beta1.IPPool]
+	NetworkPolicies reads.Mutable[string, *networkingv1.NetworkPolicy]
+	Synced          reads.Mutable[string, bool]
+
+	Ports     reads.Mutable[string, datapath.PortEvent] // that have a number
+	Links     reads.Mutable[string, datapath.LinkEvent]
+	Addresses reads.Mutable[netip.Addr, []string]
+
+	// Concerns write these: pods the first, egress and services the others, see View.Held.
+	Sandboxes    reads.Mutable[string, *Sandbox]
+	Held, Served reads.Mutable[netip.Addr, bool]
+
+	// Refusals has why the node refused a unit, until it is realised. Units changes when one is realised or refused.
+	Refusals reads.Mutable[string, string]
+	Units    *reads.Watch[string]
+
+	alive, reached reads.Mutable[string, bool]
+}
+
+// New returns an empty state. It keeps the features of Open vSwitch in the variable given.
+func New(cfg *config.Config, features *datapath.Features) *State {
+	g := &reads.Graph{}
+	s := &State{
+		Graph: g, Services: reads.Over(g, map[string]*corev1.Service{}, sameService),
+		Slices: objects[discoveryv1.EndpointSlice](g), Nodes: objects[corev1.Node](g), Pods: objects[corev1.Pod](g),
+		Namespaces: objects[corev1.Namespace](g), Egresses: objects[v1beta1.Egress](g),
+		EgressGroups: objects[v1beta1.EgressGroup](g), Pools: objects[v1beta1.ExternalIPPool](g),
+		IPPools: objects[v1beta1.IPPool](g), NetworkPolicies: objects[networkingv1.NetworkPolicy](g),
+		Synced: reads.NewTable[string, bool](g), Sandboxes: objects[Sandbox](g),
+		Ports: reads.NewTable[string, datapath.PortEvent](g), Links: reads.NewTable[string, datapath.LinkEvent](g),
+		Addresses: reads.NewTable[netip.Addr, []string](g),
+		Held:      reads.NewTable[netip.Addr, bool](g), Served: reads.NewTable[netip.Addr, bool](g),
+		Refusals: reads.NewTable[string, string](g), Units: reads.NewWatch[string](g),
+		alive: reads.NewTable[string, bool](g), reached: reads.NewTable[string, bool](g),
+	}
+	s.View = &View{
+		Cfg: cfg, Services: s.Services.Table, Addresses: s.Addresses.Table, Held: s.Held.Table, Served: s.Served.Table,
+		OFPorts: reads.Project(s.Ports.Table,
+			func(_ string, p datapath.PortEvent) (uint32, bool) { return p.OFPort, true }),
+		Links:  reads.Project(s.Links.Table, func(string, datapath.LinkEvent) (bool, bool) { return true, true }),
+		synced: s.Synced.Table, reached: s.reached.Table, alive: s.alive.Table, features: reads.NewValue(g, features),
+		members: reads.NewValue(g, &Members{}), local: reads.NewValue(g, new([]netip.Prefix)),
+	}
+	s.Held.OnKey(s.Served.Delete)
+	s.indexSlices()
+	s.indexNodes()
+	s.indexPods()
+	s.indexEgresses()
+	s.deriveNodePorts()
+	return s
+}
+
+func objects[T any](g *reads.Graph) reads.Mutable[string, *T] {
+	return reads.Over(g, map[string]*T{}, reads.Identical)
+}
+
+// sameService reports whether two versions differ only in what every write changes.
+func sameService(a, b *corev1.Service) bool {
+	x := *a
+	x.ResourceVersion, x.ManagedFields = b.ResourceVersion, b.ManagedFields
+	return reflect.DeepEqual(&x, b)
+}
+
+// Apply records an event and returns, for an object that changed, its previous version.
+func (s *State) Apply(ev any) (old runtime.Object) {
+	switch e := ev.(type) {
+	case boundary.ObjectEvent:
+		return s.applyObject(e)
+	case boundary.SyncedEvent:
+		s.Synced.Set(e.Kind, true)
+	case boundary.MembersEvent:
+		s.applyMembers(e)
+	case datapath.PortEvent:
+		s.Ports.Put(e.Name, e, e.OFPort != 0)
+	case datapath.LinkEvent:
+		s.Links.Put(e.Name, e, e.Present)
+	case datapath.LocalRoutesEvent:
+		s.View.local.Set(e.Dsts)
+	case datapath.AddressEvent:
+		links := slices.DeleteFunc(slices.Clone(s.Addresses.Get(e.Addr)), func(l string) bool { return l == e.Link })
+		if e.Present {
+			links = append(links, e.Link)
+			slices.Sort(links)
+		}
+		s.Addresses.Put(e.Addr, links, len(links) > 0)
+	}
+	return nil
+}
+
+func (s *State) applyObject(e boundary.ObjectEvent) runtime.Object {
+	switch e.Kind {
+	case boundary.KindService:
+		return swap(s.Services, e)
+	case boundary.KindEndpointSlice:
+		if slice, _ := e.Object.(*discoveryv1.EndpointSlice); slice != nil && ServiceOfSlice(slice) == "" {
+			e.Object = nil
+		}
+		return swap(s.Slices, e)
+	case boundary.KindNode:
+		return swap(s.Nodes, e)
+	case boundary.KindPod:
+		if known := s.Pods.Get(e.Key); known != nil && e.Outdated(known) {
+			return known
+		}
+		return swap(s.Pods, e)
+	case boundary.KindNamespace:
+		return swap(s.Namespaces, e)
+	case boundary.KindEgress:
+		return swap(s.Egresses, e)
+	case boundary.KindEgressGroup:
+		return swap(s.EgressGroups, e)
+	case boundary.KindExternalIPPool:
+		return swap(s.Pools, e)
+	case boundary.KindIPPool:
+		return swap(s.IPPools, e)
+	case boundary.KindNetworkPolicy:
+		return swap(s.NetworkPolicies, e)
+	}
+	return nil
+}
+
+func swap[T any, P interface {
+	*T
+	runtime.Object
+}](t reads.Mutable[string, P], e boundary.ObjectEvent) runtime.Object {
+	old := t.Get(e.Key)
+	now, _ := e.Object.(P)
+	if t.Put(e.Key, now, now != nil); old == nil {
+		return nil
+	}
+	return old
+}
+
+func (s *State) applyMembers(e boundary.MembersEvent) {
+	was, is := s.View.Members().Alive, e.Alive
+	for len(was) > 0 || len(is) > 0 { // both are sorted
+		switch {
+		case len(is) == 0 || len(was) > 0 && was[0] < is[0]:
+			s.alive.Delete(was[0])
+			was = was[1:]
+		case len(was) == 0 || was[0] > is[0]:
+			s.alive.Set(is[0], true)
+			is = is[1:]
+		default:
+			was, is = was[1:], is[1:]
+		}
+	}
+	s.View.members.Set(Members{e.Alive, e.Joined && !s.alive.Get(s.View.Cfg.NodeName), e.EarlierRelease, e.FirstRelease})
+	if e.Joined {
+		s.reached.Set(Gossip, true)
+	}
+}
+
+// SetFeatures records what was found out of Open vSwitch.
+func (s *State) SetFeatures(f datapath.Features) { s.View.features.Set(f) }
+
+// SetRestored records that what was on the node at the start has been read.
+func (s *State) SetRestored() { s.reached.Set(Restored, true) }
+
+// Handle gives the packages of the agent the State of a public type that embeds it, and gives nobody else anything.
+type Handle struct{ s *State }
+
+// NewHandle returns the handle of a state.
+func NewHandle(s *State) Handle { return Handle{s} }
+
+func (h Handle) state() *State { return h.s }
+
+// Of returns the State of what embeds a Handle.
+func Of(holder interface{ state() *State }) *State { return holder.state() }

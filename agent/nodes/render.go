@@ -1,0 +1,104 @@
+package nodes
+
+import (
+	"net/netip"
+
+	"towtank/agent/boundary"
+	"towtank/agent/internal/notice"
+	"towtank/agent/internal/state"
+	"towtank/agent/pipeline"
+	"towtank/datapath"
+	"towtank/datapath/ovsdb"
+	"towtank/internal/unit"
+)
+
+type renderer struct {
+	*state.View
+	pipeline func() *pipeline.Node
+}
+
+func (r renderer) host(l *pipeline.List, _ string) (rank datapath.Precedence) {
+	p, cfg := r.pipeline(), r.Cfg
+	gw, err := ovsdb.NewPort(ovsdb.PortSpec{
+		Name: cfg.ToHost.Name, Type: "internal", OFPortRequest: cfg.ToHost.OFPort, MAC: p.GWMAC.String(),
+		MTURequest:  uint16(cfg.MTU),
+		ExternalIDs: map[string]string{"towtank-type": ovsdb.RoleGateway},
+	})
+	pipeline.Add(l, gw, err)
+	if cfg.HasTunnel() {
+		tun, err := ovsdb.NewPort(ovsdb.PortSpec{
+			Name: cfg.ToNodes.Name, Type: cfg.Tunnel, OFPortRequest: cfg.ToNodes.OFPort,
+			Options:     map[string]string{"key": "flow", "remote_ip": "flow"},
+			ExternalIDs: map[string]string{"towtank-type": ovsdb.RoleTunnel},
+		})
+		pipeline.Add(l, tun, err)
+	}
+	p.Netfilter(l)
+	if r.HasGateway() {
+		p.Gateway(l)
+	}
+	p.Static(l)
+	if cfg.ProxyAll && p.Ready() {
+		for _, a := range r.NodePortAddresses() {
+			p.NodePortAddress(l, a)
+		}
+	}
+	return rank
+}
+
+// other returns a node to which there is a way: not this one, and none before the tunnel has its port.
+func (r renderer) other(name string) *state.Node {
+	if name == r.Cfg.NodeName || !r.pipeline().Ready() {
+		return nil
+	}
+	return r.Nodes.Get(name)
+}
+
+func (r renderer) peer(l *pipeline.List, name string) (rank datapath.Precedence) {
+	node := r.other(name)
+	if node == nil {
+		return rank
+	}
+	if r.CutOff() {
+		l.Say(boundary.Ref{Kind: "Node", Name: r.Cfg.NodeName}, "NoTunnels",
+			"Pods of other nodes cannot be reached: %s", r.Features().NoTunnels)
+	}
+	for _, a := range node.Addresses {
+		if _, ok := r.Cfg.Gateway(a.Is6()); ok {
+			r.pipeline().PeerAddress(l, unit.Node.Of(name), a)
+		}
+	}
+	var last netip.Addr // both families may go by one tunnel
+	for _, cidr := range node.PodCIDRs {
+		peer := r.way(l, unit.Node.Of(name), cidr, node)
+		if peer.IsValid() && peer != last && r.Cfg.HasTunnel() && r.Cfg.NeedsTunnel(peer) && !r.InKernel() {
+			pipeline.Add(l, notice.TunnelNeighbour{IP: peer, Node: name, Away: !r.IsAlive(name)}, nil)
+		}
+		last = peer
+	}
+	return datapath.Precedence{Age: node.Created}
+}
+
+func (r renderer) podIP(l *pipeline.List, a netip.Addr) (rank datapath.Precedence) {
+	if node := r.other(r.NodeOfPooled(a)); node != nil {
+		r.way(l, unit.PodIP.Of(a), netip.PrefixFrom(a, a.BitLen()), node)
+	}
+	return rank
+}
+
+// way adds the way to Pods of another node, and returns its transport address: that of the Pods' family if both nodes
+// have one, else the other, as a tunnel carries both. It is invalid if there is no way.
+func (r renderer) way(l *pipeline.List, name string, to netip.Prefix, node *state.Node) netip.Addr {
+	v6 := to.Addr().Is6()
+	_, family := r.Cfg.Gateway(v6)
+	for _, f := range []bool{v6, !v6} {
+		_, own := r.Cfg.Transport(f)
+		if peer, ok := node.Transport(f); ok && own && family {
+			if r.pipeline().PeerFlows(l, name, to, peer); r.HasGateway() {
+				r.pipeline().PeerRoutes(l, to, peer)
+			}
+			return peer
+		}
+	}
+	return netip.Addr{}
+}

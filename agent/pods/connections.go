@@ -1,0 +1,72 @@
+package pods
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"towtank/agent/pipeline"
+	"towtank/agent/tables"
+	"towtank/datapath"
+	"towtank/datapath/openflow"
+)
+
+// connections says that a Pod of this node has an address. When none has, its conntrack entries are flushed: the next
+// Pod with the address must not be taken for the last.
+type connections struct {
+	from netip.Addr
+	zone uint16 // 0 for the kernel; that of Services stands for all of the switch
+	// elsewhere reports whether a Pod of another node has the address by now: the entries are that one's.
+	elsewhere func(netip.Addr) bool
+}
+
+// connections returns those of a sandbox. Nobody tracks the connections of secondary interfaces.
+func (r *renderer) connections(s *tables.Sandbox) (list []datapath.Object) {
+	elsewhere := func(a netip.Addr) bool {
+		node := r.NodeOfPooled(a)
+		return node != "" && node != r.Cfg.NodeName
+	}
+	for _, ip := range s.IPs {
+		if a := ip.Addr(); s.First() {
+			list = append(list, &connections{a, 0, elsewhere}, &connections{a, pipeline.ServiceZone(a.Is6()), elsewhere})
+		}
+	}
+	return list
+}
+
+// flushing reports whether the flush of a sandbox that has gone is not answered yet. One that failed is repeated, but
+// not waited for: the runtime has no use for an address that does not come back.
+func (p *Pods) flushing(s *tables.Sandbox) bool {
+	return slices.ContainsFunc(p.renderer.connections(s), func(o datapath.Object) bool {
+		return p.env.Store.Known(o.Key()) != nil && p.env.Store.Wanted(o.Key()) == nil
+	})
+}
+
+func (c *connections) Kind() datapath.Kind { return datapath.KindConntrack }
+
+func (c *connections) Key() datapath.Key { return datapath.Key{Kind: c.Kind(), Name: c.String()} }
+
+func (c *connections) String() string { return fmt.Sprintf("zone=%d pod=%s", c.zone, c.from) }
+
+func (c *connections) Zone() uint16 { return c.zone }
+
+func (c *connections) MadeByFlows() bool { return false }
+
+func (c *connections) Outdated(datapath.Object) []datapath.Tuple { return nil }
+
+func (c *connections) Allows(datapath.ConntrackEntry) bool { return true }
+
+func (c *connections) Ended() (tuples []datapath.Tuple) {
+	switch {
+	case c.elsewhere(c.from):
+		return nil
+	case c.zone == 0:
+		return []datapath.Tuple{{Source: c.from}}
+	}
+	for _, zone := range pipeline.Zones([]bool{c.from.Is6()}) {
+		for _, proto := range []uint8{openflow.ProtoTCP, openflow.ProtoUDP, openflow.ProtoSCTP} {
+			tuples = append(tuples, datapath.Tuple{Zone: zone, Proto: proto, Source: c.from})
+		}
+	}
+	return tuples
+}

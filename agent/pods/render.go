@@ -1,0 +1,124 @@
+package pods
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	"towtank/agent/boundary"
+	"towtank/agent/internal/concern"
+	"towtank/agent/internal/reads"
+	"towtank/agent/internal/state"
+	"towtank/agent/pipeline"
+	"towtank/agent/tables"
+	"towtank/datapath"
+	"towtank/datapath/host"
+	"towtank/datapath/openflow"
+	"towtank/internal/unit"
+)
+
+type renderer struct {
+	*state.View
+	pipeline func() *pipeline.Node
+	onNode   func(datapath.Object) bool
+	// segments has the ports of the secondary interfaces on a segment.
+	segments *reads.Table[boundary.Wire, []string]
+}
+
+func newRenderer(env *tables.Env) *renderer {
+	v := state.Of(env).View
+	segments := reads.Index(v.Sandboxes, strings.Compare,
+		func(_ string, s *tables.Sandbox, add func(boundary.Wire, string)) {
+			if !s.First() {
+				add(segmentOf(s.Wire), s.HostIf)
+			}
+		})
+	return &renderer{v, concern.Pipeline(env), concern.OnNode(env), segments}
+}
+
+func (r *renderer) sandbox(l *pipeline.List, a boundary.Attachment) (rank datapath.Precedence) {
+	name := unit.Sandbox.Of(a)
+	s := r.Sandboxes.Get(name)
+	if s == nil {
+		return rank
+	}
+	mac, err := openflow.ParseMAC(s.MAC)
+	if err != nil {
+		pipeline.Add(l, host.Link{}, err)
+		return rank
+	}
+	r.link(l, s, host.MAC(mac))
+	addPort(l, s)
+	switch n, of := r.pipeline(), r.OFPorts.Get(s.HostIf); {
+	case of == 0 || !n.Ready():
+	case !s.First():
+		r.uplink(l, s)
+		if r.uplinkReady(s) {
+			n.Interface(l, name, of, mac, r.segment(s.Wire))
+		}
+	default:
+		n.Sandbox(l, name, of, mac, s.IPs, s.Chained, s.Pooled)
+		if hops := r.otherHops(s); s.Chained || len(hops) > 0 {
+			n.StandIn(l, name, of, mac, s.IPs, hops)
+		}
+		r.guard(l, s, mac)
+	}
+	for _, o := range r.connections(s) {
+		pipeline.Add(l, o, nil)
+	}
+	return precedence(s)
+}
+
+// precedence says that of two sandboxes with one address the newer one is the Pod.
+func precedence(s *tables.Sandbox) datapath.Precedence { return datapath.Precedence{Age: -s.Age} }
+
+func (r *renderer) link(l *pipeline.List, s *tables.Sandbox, mac host.MAC) {
+	var inside string
+	if s.Netns != "" {
+		peer, err := r.peer(s, mac)
+		if err != nil {
+			pipeline.Add(l, host.Link{}, err)
+			return
+		}
+		inside = peer.String()
+	}
+	kind := host.LinkVeth
+	if s.Chained || s.Device != "" {
+		kind = host.LinkDevice
+	}
+	link, err := host.NewLink(host.Link{
+		Name: s.HostIf, Type: kind, MTU: r.mtu(s), Alias: host.AliasPrefix + s.ContainerID + "/" + s.Ifname,
+		Guard: !r.InKernel(), Peer: inside,
+	})
+	pipeline.Add(l, link, err)
+}
+
+// peer is the container's side of an interface.
+func (r *renderer) peer(s *tables.Sandbox, mac host.MAC) (host.Peer, error) {
+	var routes []host.PeerRoute
+	for _, r := range s.Routes {
+		routes = append(routes, host.PeerRoute(r))
+	}
+	return host.NewPeer(host.Peer{
+		Device: s.Device, Netns: s.Netns, Name: s.Ifname, MAC: mac, MTU: r.mtu(s), Addresses: s.IPs, Gateways: s.Gateways(),
+		Routes: routes, TxOffload: r.InKernel(),
+		Alone: slices.DeleteFunc(slices.Clone(s.IPs), func(ip netip.Prefix) bool {
+			return !s.First() || !r.Cfg.StandsAlone(ip)
+		}),
+	})
+}
+
+// otherHops returns the next hops of an interface other than the node's gateways. If the Node has got other Pod CIDRs,
+// the gateway was another one when the Pod was made.
+func (r *renderer) otherHops(s *tables.Sandbox) []netip.Addr {
+	hops := slices.Clone(s.NextHops)
+	for _, r := range s.Routes {
+		if r.Via.IsValid() && !slices.Contains(hops, r.Via) {
+			hops = append(hops, r.Via)
+		}
+	}
+	return slices.DeleteFunc(hops, func(hop netip.Addr) bool {
+		own, _ := r.Cfg.Gateway(hop.Is6())
+		return hop == own
+	})
+}

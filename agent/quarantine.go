@@ -1,0 +1,146 @@
+package agent
+
+import (
+	"fmt"
+	"time"
+
+	"towtank/agent/boundary"
+	"towtank/datapath"
+	"towtank/internal/unit"
+)
+
+// quarantine keeps a refused unit out of Changes until its back-off ends.
+type quarantine struct {
+	err      error
+	delay    time.Duration
+	until    time.Time
+	timer    boundary.Timer
+	released bool
+	refused  map[datapath.Key]bool
+	logged   map[string]bool // reasons
+}
+
+// Back-off of a refused unit (seed behaviour EG-01).
+const (
+	backoffMin = 5 * time.Second
+	backoffMax = 300 * time.Second
+)
+
+// quarantineRefused quarantines the units whose ops were refused, and tells the concerns. An op without an
+// answer quarantines nobody: it is read back.
+func (l *Loop) quarantineRefused(ops []datapath.Op, r []datapath.OpResult) {
+	told := map[string]bool{}
+	for i := range r {
+		if r[i].Outcome != datapath.Refused {
+			if r[i].Outcome == datapath.Done && len(l.stuck) > 0 {
+				delete(l.stuck, ops[i].Key())
+			}
+			continue
+		}
+		err := fmt.Errorf("%s: %w", ops[i].Key(), r[i].Err)
+		units := ops[i].Units
+		defer l.logRefused(ops[i], r[i].Err)
+		if len(units) == 0 {
+			l.withhold(ops[i].Key())
+			l.env.Log.Error(err, "Could not delete an object that nobody wants")
+			continue
+		}
+		for _, u := range units {
+			if told[u] {
+				l.quarantined[u].refused[ops[i].Key()] = true
+				continue
+			}
+			told[u] = true
+			l.quarantine(u, err, backoffMin)
+			l.quarantined[u].refused[ops[i].Key()] = true
+			if q := l.queueOf(u); q != nil {
+				q.concern.Refused(u, err)
+			}
+		}
+	}
+}
+
+// logRefused logs why something of a unit was refused, with the first object: once, until the unit is realised.
+func (l *Loop) logRefused(op datapath.Op, err error) {
+	if len(op.Units) == 0 {
+		return
+	}
+	q := l.quarantined[op.Units[0]]
+	if q == nil || q.logged[err.Error()] {
+		return
+	}
+	if q.logged == nil {
+		q.logged = map[string]bool{}
+	}
+	q.logged[err.Error()] = true
+	l.env.Log.Error(err, "The node refused an object: what it is for waits", "unit", op.Units[0],
+		"object", op.String(), "retryIn", q.delay)
+}
+
+// withhold has an object that nobody wants, and that could not be deleted, tried again after a back-off: there is no
+// unit that could be quarantined.
+func (l *Loop) withhold(k datapath.Key) {
+	l.env.Store.Withhold(k)
+	delay := min(max(2*l.stuck[k], backoffMin), backoffMax)
+	l.stuck[k] = delay
+	l.seams.Clock.AfterFunc(delay, boundary.Work, func() {
+		switch {
+		case l.turns.Stopped():
+		case l.env.Store.Reclaim(k):
+			l.turns.Wake()
+		default:
+			delete(l.stuck, k)
+		}
+	})
+}
+
+// quarantine keeps a unit, or an effect, out of Changes: for the time given at first, twice as long after each further
+// refusal.
+func (l *Loop) quarantine(name string, err error, first time.Duration) {
+	kind := unit.KindOf(name).Name
+	l.env.Decide("quarantine/" + kind)
+	l.stats.Refusals[kind]++
+	q := l.quarantined[name]
+	if q == nil {
+		q = &quarantine{}
+		l.quarantined[name] = q
+	}
+	if q.timer != nil {
+		q.timer.Stop()
+	}
+	if q.released || q.refused == nil { // what was refused before waits as well
+		q.refused = map[datapath.Key]bool{}
+	}
+	q.err, q.released = err, false
+	q.delay = min(max(2*q.delay, first), backoffMax)
+	q.until = l.seams.Clock.Now().Add(q.delay)
+	l.env.Log.V(2).Info("Unit refused", "unit", name, "retryIn", q.delay, "err", err)
+	q.timer = l.seams.Clock.AfterFunc(q.delay, boundary.Work, func() {
+		if l.turns.Stopped() || l.quarantined[name] != q {
+			return
+		}
+		q.released = true
+		l.markDirty(name)
+		l.turns.Wake()
+	})
+}
+
+// release lets a quarantined unit try again now; its back-off is kept until it is realised.
+func (l *Loop) release(unit string) {
+	if q := l.quarantined[unit]; q != nil && !q.released {
+		q.released = true
+		if q.timer != nil {
+			q.timer.Stop()
+		}
+	}
+}
+
+// endQuarantine ends the quarantine of a unit that was realised.
+func (l *Loop) endQuarantine(unit string) {
+	if q := l.quarantined[unit]; q != nil {
+		if q.timer != nil {
+			q.timer.Stop()
+		}
+		delete(l.quarantined, unit)
+	}
+}

@@ -1,0 +1,228 @@
+package agent
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"towtank/agent/boundary"
+	"towtank/agent/tables"
+	"towtank/datapath"
+	"towtank/datapath/host"
+)
+
+// errNotRead is what a dump that failed is retried for.
+var errNotRead = errors.New("the node could not be read")
+
+const readRetry = time.Second
+
+// readBack dumps switch and host and takes the dumps as known. It runs with no Change in flight.
+func (l *Loop) readBack() {
+	if l.dumping || l.change != nil || l.turns.Stopped() || !l.connected && !l.dumped {
+		return
+	}
+	// What is told from here on may be newer than the dump: it makes the next one due.
+	due := l.auditDue
+	l.dumping, l.auditDue, l.reread = true, false, false
+	var all []datapath.Object
+	fail := func(err error) {
+		l.auditDue = l.auditDue || due
+		l.unread = fmt.Errorf("%w: %w", errNotRead, err)
+		l.env.Log.Error(l.unread, "Reading the node failed")
+		l.seams.Clock.AfterFunc(readRetry, boundary.Work, func() {
+			l.dumping = false
+			l.turns.Wake()
+		})
+	}
+	if !l.connected {
+		// The switch is read when it is back; the node has its addresses and routes meanwhile.
+		l.seams.Host.Dump(func(h []datapath.Object, err error) {
+			if err != nil {
+				fail(err)
+				return
+			}
+			l.dumping = false
+			l.countAudit(l.env.Store.Load(h, datapath.OnHost))
+			l.turns.Wake()
+		})
+		return
+	}
+	switchOnly := l.dumped && !due && !l.env.Store.Unknown(datapath.OnHost)
+	l.seams.Switch.Dump(func(sw []datapath.Object, err error) {
+		if err != nil {
+			fail(err)
+			return
+		}
+		if switchOnly {
+			if l.dumping = false; !l.reread {
+				l.countAudit(l.env.Store.Load(sw, datapath.OnSwitch))
+			}
+			l.turns.Wake()
+			return
+		}
+		all = append(all, sw...)
+		l.seams.Host.Dump(func(h []datapath.Object, err error) {
+			if err != nil {
+				fail(err)
+				return
+			}
+			if l.reread {
+				l.dumping, l.auditDue = false, l.auditDue || due
+				l.turns.Wake()
+				return
+			}
+			all = append(all, h...)
+			l.loaded(sw, h, all)
+		})
+	})
+}
+
+func (l *Loop) loaded(sw, h, all []datapath.Object) {
+	l.dumping = false
+	l.inherited = slices.ContainsFunc(sw, func(o datapath.Object) bool { return o.Kind() == datapath.KindRound })
+	n := l.env.Store.Load(sw, datapath.OnSwitch) + l.env.Store.Load(h, datapath.OnHost)
+	if !l.dumped {
+		l.dumped = true
+		for _, c := range l.concerns {
+			c.Restore(all)
+		}
+		n = 0
+	}
+	l.countAudit(n)
+	l.turns.Wake()
+}
+
+// countAudit counts an audit that found n objects which are not as they were known.
+func (l *Loop) countAudit(n int) {
+	l.unread = nil
+	l.stats.Audits++
+	if n > 0 {
+		l.stats.Repairs += uint64(n)
+		l.env.Log.V(2).Info("The node differs from what was known", "objects", n)
+	}
+}
+
+func (l *Loop) armAudit() {
+	l.audit = l.seams.Clock.AfterFunc(l.env.Cfg.AuditEvery, boundary.Background, func() {
+		if l.turns.Stopped() {
+			return
+		}
+		l.extraAudits = 0
+		l.Audit()
+		l.armAudit()
+	})
+}
+
+// Audit has the node read back and repaired now.
+func (l *Loop) Audit() {
+	l.auditDue = true
+	l.turns.Wake()
+}
+
+// takenAway reports whether an event says that somebody else removed an object of ours, or set its link down: it is
+// gone though it is wanted and was there, or is being made. What the agent removes itself is not wanted any more by
+// then.
+func (l *Loop) takenAway(ev any) bool {
+	wanted := l.env.Store.Placed
+	switch t := ev.(type) {
+	case datapath.GoneEvent:
+		return t.Key.Name == "" || wanted(t.Key)
+	case datapath.AddressEvent:
+		// The event has no prefix length, the key has.
+		for bits := 0; !t.Present && bits <= t.Addr.BitLen(); bits++ {
+			if wanted(host.Address{Prefix: netip.PrefixFrom(t.Addr, bits), Link: t.Link}.Key()) {
+				return true
+			}
+		}
+	case datapath.LinkEvent:
+		// Routes go with a link that is set down, if only for a moment: Open vSwitch does that to set an address.
+		down := l.connected && !t.Up && l.env.Links[t.Name].Up
+		if l.env.AllSynced(tables.FactLinks) && t.Name == l.env.Cfg.Uplink && t.Up && !l.env.Links[t.Name].Up {
+			return true // the kernel tells of none of the routes that went, and takes them back only now
+		}
+		return (!t.Present || down) && wanted(host.Link{Name: t.Name}.Key())
+	case datapath.PortEvent:
+		return l.connected && t.OFPort == 0 && l.env.Ports[t.Name].OFPort != 0 &&
+			wanted(datapath.Key{Kind: datapath.KindPort, Name: t.Name})
+	}
+	return false
+}
+
+// An extra audit follows soon after somebody took something away. Between two regular audits there are at most
+// extraAuditsMost, so that somebody who removes a thing again and again does not keep the agent busy.
+const (
+	auditSoonAfter  = 50 * time.Millisecond
+	extraAuditsMost = 20
+)
+
+// auditSoon has the whole node read after a moment, not only the object that an event names: other things went with it,
+// as a route goes with its address, and what is removed in that moment is found as well.
+func (l *Loop) auditSoon() {
+	if l.auditPosted || l.extraAudits >= extraAuditsMost {
+		return
+	}
+	l.auditPosted = true
+	l.extraAudits++
+	l.seams.Clock.AfterFunc(auditSoonAfter, boundary.Work, func() {
+		l.auditPosted = false
+		if !l.turns.Stopped() {
+			l.Audit()
+		}
+	})
+}
+
+// connection handles that Open vSwitch has gone or come back. What it had may be lost: everything on it counts as not
+// known until it is read.
+func (l *Loop) connection(d datapath.DisconnectEvent) {
+	l.connected = d.Connected
+	if l.change != nil {
+		l.change.broken = true // its later stages were planned for what was on the switch before
+	}
+	if !d.Connected {
+		return
+	}
+	l.reread = true // a dump under way may show what was on the switch before
+	// The host is read, too: its routes went if Open vSwitch made the gateway port anew. That takes longer than to
+	// write all flows, and until those are there nothing is forwarded.
+	if d.Restarted {
+		l.restoring, l.hostLater = l.seams.Clock.Now(), true
+	} else {
+		l.auditDue = true
+	}
+	l.state.SetFeatures(l.seams.Switch.Features()) // another version may have come up
+	// The fresh dump leads to one bundle with everything that is missing, so that no half pipeline forwards.
+	l.env.Store.Forget(datapath.OnSwitch)
+	l.env.Store.Forget(datapath.IsEffect)
+	for _, u := range slices.Sorted(maps.Keys(l.quarantined)) {
+		l.release(u)
+	}
+	l.turns.Wake()
+}
+
+// restored says, once after each restart of Open vSwitch, that all that the node wants is on it again. What was refused
+// is not waited for.
+func (l *Loop) restored() {
+	if l.restoring.IsZero() || !l.connected || l.reread || l.dumping || l.change != nil || len(l.dirty) > 0 ||
+		!l.heard() {
+		return
+	}
+	if l.env.Store.PendingCount() > 0 {
+		for _, u := range l.env.Store.Units() {
+			if !l.env.Store.Realised(u) && l.quarantined[u] == nil {
+				return
+			}
+		}
+	}
+	if l.hostLater {
+		l.hostLater, l.auditDue = false, true
+		return
+	}
+	message := fmt.Sprintf("Open vSwitch was restarted: %d Pods and all else have their flows again, %s after it came back",
+		len(l.env.Sandboxes), l.seams.Clock.Now().Sub(l.restoring).Round(time.Millisecond))
+	l.restoring = time.Time{}
+	l.env.Log.Info(message)
+	l.env.Cluster.Record(boundary.Ref{Kind: "Node", Name: l.env.Cfg.NodeName}, "Normal", "FlowsRestored", message)
+}

@@ -1,0 +1,128 @@
+package agent
+
+import (
+	"slices"
+
+	"towtank/agent/boundary"
+	"towtank/agent/internal/concern"
+	"towtank/internal/unit"
+)
+
+// queue has the dirty units of a kind.
+type queue struct {
+	*unit.Kind
+	concern *concern.Concern
+	dirty   []string
+	whole   bool // its first units are all rendered: from then on, all go in one Change
+}
+
+func (q *queue) ready() bool { return q.concern.Ready(q.Name) }
+
+// queueOf returns the queue of a unit, nil for the name of an effect.
+func (l *Loop) queueOf(name string) *queue { return l.byKind[unit.KindOf(name).Name] }
+
+func (l *Loop) markDirty(name string) {
+	q := l.queueOf(name)
+	if q == nil {
+		return
+	}
+	if l.stats.DirtyTimes != nil {
+		l.stats.DirtyTimes[name]++
+	}
+	if l.seams.Decision != nil {
+		l.marked[q.Name] = true
+	}
+	if !l.dirty[name] {
+		l.dirty[name] = true
+		q.dirty = append(q.dirty, name)
+		if _, ok := l.since[name]; !ok {
+			l.since[name] = l.seams.Clock.Now()
+		}
+	}
+	l.turns.Wake()
+}
+
+// render renders the dirty units of every kind whose sources are synced. The others wait, untouched:
+// what arrives until then costs nothing. It returns whether it left some for the next turn.
+func (l *Loop) render() (more bool) {
+	for _, q := range l.kinds {
+		if len(q.dirty) == 0 || !q.ready() || q.Paced && !l.pacing.admit(l, concern.Urgent(q.concern, q.Name)) {
+			continue
+		}
+		// Sorted, so that the order in which units were marked does not matter.
+		due := q.dirty
+		slices.Sort(due)
+		if q.dirty = nil; !q.whole && len(due) > firstPortion {
+			q.dirty, due = due[firstPortion:], due[:firstPortion]
+			l.pacing.urgent = l.pacing.urgent || q.Paced
+			l.turns.Wake()
+			more = true
+		} else {
+			q.whole = true
+		}
+		for _, u := range due {
+			l.renderUnit(q.concern, u)
+		}
+	}
+	return more
+}
+
+// firstPortion is how many units of a kind a turn renders after the start: Open vSwitch takes what they want while the
+// next are rendered. Later all go in one Change, so that what one unit gives up and another takes over is never
+// missing.
+const firstPortion = 200
+
+func (l *Loop) renderUnit(c *concern.Concern, u string) {
+	delete(l.dirty, u)
+	r := c.Render(u)
+	l.stats.Renders++
+	if r.Err != nil {
+		l.env.Log.Error(r.Err, "A unit cannot be rendered whole", "unit", u)
+	}
+	l.say(u, r.Events)
+	if l.env.Store.Set(u, r.Precedence, r.Objects) {
+		// A unit that wants something else now is worth another try at once.
+		l.release(u)
+	}
+	l.outcome(u, len(r.Objects))
+}
+
+// say writes those Events of a unit that no other unit has already. When the last unit with an Event has lost it, and
+// one has it again later, it is written anew.
+func (l *Loop) say(unit string, events []boundary.Event) {
+	before := l.says[unit]
+	if len(events) == 0 && len(before) == 0 {
+		return
+	}
+	for _, e := range events {
+		if l.said[e]++; l.said[e] == 1 {
+			l.env.Log.Info(e.Message, "reason", e.Reason, "object", e.Ref)
+			l.env.Cluster.Record(e.Ref, e.Type, e.Reason, e.Message)
+		}
+	}
+	for _, e := range before {
+		if l.said[e]--; l.said[e] == 0 {
+			delete(l.said, e)
+		}
+	}
+	if l.says[unit] = events; len(events) == 0 {
+		delete(l.says, unit)
+	}
+}
+
+// tellRealised tells the concerns which units are realised now. That may make other units dirty or realised in turn.
+func (l *Loop) tellRealised() {
+	for {
+		units := l.env.Store.TakeRealised()
+		if len(units) == 0 {
+			return
+		}
+		for _, u := range units {
+			l.endQuarantine(u)
+			l.timed(u)
+			if q := l.queueOf(u); q != nil {
+				q.concern.Realised(u)
+			}
+		}
+	}
+}

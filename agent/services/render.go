@@ -1,0 +1,149 @@
+package services
+
+import (
+	"net/netip"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/agent/boundary"
+	"towtank/agent/internal/reads"
+	"towtank/agent/internal/state"
+	"towtank/agent/pipeline"
+	"towtank/datapath"
+	"towtank/datapath/openflow"
+	"towtank/internal/unit"
+)
+
+type renderer struct {
+	*state.View
+	pipeline  func() *pipeline.Node
+	onNode    func(datapath.Object) bool
+	claims    claims
+	standIn   func(netip.Addr) netip.Addr
+	group     func(unit, role string) uint32
+	listeners *reads.Table[string, listener]
+	refusals  *reads.Table[string, string]
+	// made is a cache of what was made of the endpoints of a port. It does not change the result.
+	made map[unit.Port]*pipeline.Endpoints
+}
+
+func oldestFirst(svc *corev1.Service) datapath.Precedence {
+	return datapath.Precedence{Age: svc.CreationTimestamp.Unix()}
+}
+
+func (r *renderer) skipped(l *pipeline.List, key string) (rank datapath.Precedence) {
+	svc := r.Services.Get(key)
+	if svc == nil || !hasClusterIP(svc) || !isSkipped(r.Cfg, svc) {
+		return rank
+	}
+	for _, v6 := range r.Cfg.Families() {
+		if ip := clusterIP(svc, v6); ip.IsValid() {
+			r.pipeline().SkippedAddress(l, unit.ServiceSkip.Of(key), ip)
+		}
+	}
+	return oldestFirst(svc)
+}
+
+func (r *renderer) port(l *pipeline.List, key unit.Port) (rank datapath.Precedence) {
+	svc, port := find(r.View, key)
+	if svc == nil {
+		return rank
+	}
+	sp := r.build(l, key, svc, port)
+	r.pipeline().ServiceFlows(l, &sp.Service)
+	r.addresses(l, r.pipeline(), sp)
+	r.connections(l, sp)
+	if err := l.Err(); err != nil {
+		l.Say(refOf(svc), "NotServed", "%s", err)
+	}
+	return oldestFirst(svc)
+}
+
+// servicePort is a Service port with what the host needs besides the pipeline.
+type servicePort struct {
+	pipeline.Service
+	nodePort uint16
+	port     uint16
+	external []external // load-balancer and external addresses
+}
+
+// external is a load-balancer or external address.
+type external struct {
+	netip.Addr
+	// perPort is set if the host sends only the Services' ports of this address to the bridge, because this node or
+	// another machine has the address.
+	perPort bool
+	// shared is set if a machine has the address, this node or another one: a route into the bridge would cut the nodes
+	// off from it, and its other ports are not ours to refuse.
+	shared bool
+	// standIn is what the host translates the address to if perPort is set. There is none without proxyAll.
+	standIn netip.Addr
+}
+
+func refOf(svc *corev1.Service) boundary.Ref {
+	return boundary.Ref{Kind: "Service", Namespace: svc.Namespace, Name: svc.Name}
+}
+
+func (r *renderer) build(l *pipeline.List, key unit.Port, svc *corev1.Service, port *corev1.ServicePort) *servicePort {
+	name, v6 := unit.ServicePort.Of(key), key.V6
+	_, sel := selection(r.View, svc, port, v6, r.answersHere)
+	sp := &servicePort{}
+	sp.Unit, sp.V6, sp.Proto = name, v6, protoNumber(protocolOf(port))
+	sp.AffinitySeconds, sp.ByClient = affinity(svc)
+	internalLocal, externalLocal := onlyLocal(svc)
+	r.frontends(l, sp, svc, port, internalLocal, externalLocal)
+
+	needLocal, needCluster, dsr := false, false, false
+	for _, f := range sp.Frontends {
+		needLocal = needLocal || f.Local
+		dsr = dsr || f.DSR && !f.Local
+		needCluster = needCluster || !f.Local || f.External
+	}
+	if needCluster {
+		sp.ClusterGroup = r.group(name, roleCluster)
+		sp.Cluster = backends(sel.Cluster)
+	}
+	sp.LocalOnlyElsewhere = len(sel.Local) == 0 && sel.Any
+	if needLocal && !sp.LocalOnlyElsewhere {
+		sp.LocalGroup = r.group(name, roleLocal)
+		sp.Local = backends(sel.Local)
+	}
+	if dsr && len(sel.OnNode) > 0 {
+		sp.NodeGroup = r.group(name, roleNode)
+		sp.Node = backends(sel.OnNode)
+	}
+	if sp.Proto != openflow.ProtoTCP {
+		sp.Serving = backends(sel.Serving)
+	}
+	sp.Made = r.made[key]
+	sp.SubGroups = func(group uint32, i int) uint32 { return r.group(name, partOf(group, i)) }
+	return sp
+}
+
+// selection returns the endpoints of a Service port of a family, and which of them this node uses.
+func selection(v *state.View, svc *corev1.Service, port *corev1.ServicePort, v6 bool,
+	onNode func(netip.Addr) bool) ([]Endpoint, Selection) {
+	all := collect(v, svc.Namespace+"/"+svc.Name, port.Name, protocolOf(port), v6)
+	return all, choose(all, v.Cfg.NodeName, v.Zone(), onNode)
+}
+
+// onlyLocal reports whether clients in the cluster, and those outside, are to get endpoints of their node only.
+func onlyLocal(svc *corev1.Service) (internal, external bool) {
+	p := svc.Spec.InternalTrafficPolicy
+	return p != nil && *p == corev1.ServiceInternalTrafficPolicyLocal,
+		svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
+}
+
+// answersHere reports whether an endpoint can answer for another node, by direct server return: it is a Pod of this
+// node. What has the node's own address answers by the node's network, with that address.
+func (r *renderer) answersHere(a netip.Addr) bool {
+	return r.Cfg.LoadBalancerMode == "dsr" && (r.Cfg.IsPodAddress(a) || r.NodeOfPooled(a) == r.Cfg.NodeName)
+}
+
+func backends(e []Endpoint) []pipeline.Backend {
+	out := make([]pipeline.Backend, 0, len(e))
+	for i := range e {
+		out = append(out, pipeline.Backend{AddrPort: e[i].AddrPort, Local: e[i].Local})
+	}
+	return out
+}
