@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"towtank/agent/internal/state"
 	"towtank/datapath"
 )
 
@@ -98,6 +99,7 @@ func (l *Loop) flushed(ops []datapath.Op, err error) {
 	}
 	l.env.Store.Answered(ops, datapath.AllResults(len(ops), outcome, err))
 	for _, op := range ops {
+		l.state.Refusals.Put(effectName(op), "the flush failed", err != nil)
 		if err != nil {
 			l.quarantine(effectName(op), err, effectBackoff)
 		} else {
@@ -108,7 +110,7 @@ func (l *Loop) flushed(ops []datapath.Op, err error) {
 }
 
 // effectName is what an effect is quarantined as: a unit goes on without it.
-func effectName(op datapath.Op) string { return string(op.Kind()) + "/" + op.Key().Name }
+func effectName(op datapath.Op) string { return state.EffectName(op.Key()) }
 
 // effectMayGo reports whether an effect can be sent off with the next Change. Which entries contradict it can be told
 // when all that its concern is about was heard and rendered.

@@ -462,6 +462,12 @@ func (s *Store) Placed(k Key) bool {
 	return e != nil && e.wanted() != nil && (e.flight || e.state == isKnown && e.known != nil)
 }
 
+// Leaving reports whether no object is wanted for a key, and the deletion of one is not acknowledged yet.
+func (s *Store) Leaving(k Key) bool {
+	e := s.entries.get(k)
+	return e != nil && e.pending && e.wanted() == nil
+}
+
 // Wanted returns the object that is wanted for a key, nil if none.
 func (s *Store) Wanted(k Key) Object {
 	if e := s.entries.get(k); e != nil {

@@ -15,12 +15,12 @@ import (
 // back, not all.
 func (w *statuses) outdated(eg *v1beta1.Egress, st *v1beta1.EgressStatus, c v1beta1.EgressCondition) bool {
 	me := w.Cfg.NodeName
-	speaks := w.Spokesman(eg.Name) == me
+	speaks := func() bool { return w.Spokesman(eg.Name) == me }
 	if c.Type == v1beta1.TunnelAvailable {
-		return st.EgressNode == "" && speaks || st.EgressNode == me && w.Cfg.HasTunnel()
+		return st.EgressNode == "" && speaks() || st.EgressNode == me && w.Cfg.HasTunnel()
 	}
 	node, ofNode := strings.CutPrefix(string(c.Type), nodeCondition)
-	return ofNode && speaks && !w.Nodes.Has(node) && !w.IsAlive(node)
+	return ofNode && !w.Nodes.Has(node) && !w.IsAlive(node) && speaks()
 }
 
 // assignment returns the status of base with what this node says of where the address is.

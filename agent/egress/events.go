@@ -2,7 +2,6 @@ package egress
 
 import (
 	"net/netip"
-	"strings"
 
 	"towtank/agent/boundary"
 )
@@ -55,19 +54,17 @@ const (
 	noTunnel       = "with trafficMode noEncap there are no tunnels"
 )
 
-// tellCutOff says so of the Pods of this node, once it is known that the address is elsewhere.
-func (w *statuses) tellCutOff(name string) {
-	if w.Cfg.HasTunnel() || !w.EgressNodes.Has(name) || w.EgressNodes.Get(name) == w.Cfg.NodeName {
+// tellCutOff says so of a Pod of this node, once it is known that its address is elsewhere. The first Pod stands for all.
+func (w *statuses) tellCutOff(pod string) {
+	if w.Cfg.HasTunnel() || !w.Synced(w.placeAfter...) || !w.SandboxesOf.Has(pod) {
 		return
 	}
-	for _, pod := range w.SandboxesOf.Keys(strings.Compare) {
-		for _, v6 := range []bool{false, true} {
-			if by, ip, _ := w.effective(pod, v6); by != nil && by.Name == name {
-				w.tellOnce(name, ofTunnel, ip.String(), "Warning", reasonNoTunnel,
-					"Pod "+pod+" on node "+w.Cfg.NodeName+" cannot leave with "+ip.String()+
-						", which is on another node, and is silent towards the outside: "+noTunnel)
-				return
-			}
+	for _, v6 := range []bool{false, true} {
+		by, ip, _ := w.effective(pod, v6)
+		if by != nil && w.EgressNodes.Has(by.Name) && w.EgressNodes.Get(by.Name) != w.Cfg.NodeName {
+			w.tellOnce(by.Name, ofTunnel, join(w.given.Get(by.Name)), "Warning", reasonNoTunnel,
+				"Pod "+pod+" on node "+w.Cfg.NodeName+" cannot leave with "+ip.String()+
+					", which is on another node, and is silent towards the outside: "+noTunnel)
 		}
 	}
 }

@@ -102,7 +102,9 @@ func (v *view) resolve(l *pipeline.List, ip netip.Addr) {
 	}
 	n := notice.TunnelNeighbour{IP: ip}
 	if nodes := v.named(ip); len(nodes) > 0 {
-		n.Node = nodes[0]
+		n.Node, n.Away = nodes[0], !v.IsAlive(nodes[0])
+	} else if v.NodesAt.Has(ip) {
+		return // the unit of that Node has it resolved
 	}
 	pipeline.Add(l, n, nil)
 }

@@ -3,6 +3,7 @@ package egress
 import (
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"towtank/agent/apis/crd/v1beta1"
@@ -60,6 +61,7 @@ func newStatuses(env *tables.Env, v *view) *statuses {
 	})
 	w.writer = status.NewWriter(env,
 		status.Statuses[*v1beta1.Egress]{Kind: boundary.KindEgress, Objects: s.Egresses.Table, Want: w.want})
+	reads.Each(v.SandboxesOf, strings.Compare, w.tellCutOff)
 	return w
 }
 
@@ -95,7 +97,6 @@ func (w *statuses) want(base *v1beta1.Egress) (next *v1beta1.Egress, written fun
 		return nil, nil
 	}
 	eg, m, now := w.Egresses.Get(base.Name), w.memoryOf(base.Name), statement{epoch: w.epoch}
-	w.tellCutOff(eg.Name)
 	next = base.DeepCopy()
 	next.Status, now.where = w.assignment(eg, base)
 	next.Status.Conditions = slices.DeleteFunc(w.ownCondition(eg, next.Status.Conditions),

@@ -71,7 +71,10 @@ type Node struct {
 
 // Of returns the node that the tables describe.
 func Of(t *tables.Tables) *Node {
-	features := state.Of(t).View.Features()
+	features := t.Features
+	if s := state.Of(t); s != nil {
+		features = s.View.Features() // the same, but the read is recorded
+	}
 	return &Node{
 		Cfg: t.Cfg, GW: t.OFPort(t.Cfg.ToHost.Name), TUN: t.OFPort(t.Cfg.ToNodes.Name),
 		GWMAC: GatewayMAC(t.Cfg), MarkInMAC: features.Datapath != "system",

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/agent/tables"
 	"towtank/datapath"
@@ -38,7 +39,7 @@ func (r *renderer) connections(s *tables.Sandbox) (list []datapath.Object) {
 // not waited for: the runtime has no use for an address that does not come back.
 func (p *Pods) flushing(s *tables.Sandbox) bool {
 	return slices.ContainsFunc(p.renderer.connections(s), func(o datapath.Object) bool {
-		return p.env.Store.Known(o.Key()) != nil && p.env.Store.Wanted(o.Key()) == nil
+		return p.env.Store.Leaving(o.Key()) && !state.Of(p.env).Refusals.Has(state.EffectName(o.Key()))
 	})
 }
 

@@ -1,12 +1,33 @@
 package tables
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
+
+	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/internal/state"
 )
+
+// filledByHand returns a view of tables that New has not made.
+func (t *Tables) filledByHand() *state.View {
+	s := state.New(t.Cfg, &t.Features)
+	s.Services.Replace(t.Services)
+	s.Nodes.Replace(t.Nodes)
+	s.Egresses.Replace(t.Egresses)
+	s.Synced.Replace(t.Synced)
+	s.Addresses.Replace(t.Addresses)
+	s.Sandboxes.Replace(t.Sandboxes)
+	all := map[string]*discoveryv1.EndpointSlice{}
+	//determinism:ignore a slice belongs to one Service
+	for _, of := range t.Slices {
+		maps.Copy(all, of)
+	}
+	s.Slices.Replace(all)
+	return s.View
+}
 
 // NodePortsChanged reports whether the last event changed the NodePortAddresses.
 //

@@ -15,7 +15,12 @@ import (
 func (t *Tables) AllSynced(kinds ...string) bool { return t.view().Synced(kinds...) }
 
 // OFPort returns the number of a port that is up, or 0.
-func (t *Tables) OFPort(name string) uint32 { return t.view().OFPorts.Get(name) }
+func (t *Tables) OFPort(name string) uint32 {
+	if s := state.Of(t); s != nil {
+		return s.Ports.Get(name).OFPort
+	}
+	return t.Ports[name].OFPort
+}
 
 // ThisNode returns this node's object, nil if it is not known.
 func (t *Tables) ThisNode() *corev1.Node { return t.Nodes[t.Cfg.NodeName] }
@@ -41,7 +46,7 @@ func (t *Tables) Balancing(service string, nodes []string) []string {
 }
 
 // Spokesman returns the alive node that speaks for something which belongs to no node.
-func (t *Tables) Spokesman(name string) string { return t.view().Spokesman(name) }
+func (t *Tables) Spokesman(name string) string { return state.Spokesman(name, t.Alive) }
 
 // Weight is a hash of a key and a node. The node with the highest is preferred for the key.
 func Weight(key, node string) uint64 { return state.Weight(key, node) }

@@ -78,7 +78,12 @@ func New(cfg *config.Config) *Tables {
 	return t
 }
 
-func (t *Tables) view() *state.View { return state.Of(t).View }
+func (t *Tables) view() *state.View {
+	if s := state.Of(t); s != nil {
+		return s.View
+	}
+	return t.filledByHand()
+}
 
 func (t *Tables) sliceChanged(key string, was, is *discoveryv1.EndpointSlice, had, has bool) {
 	svc := ""

@@ -158,9 +158,12 @@ func (v *View) OwnAddress(ip netip.Addr, node string) string {
 }
 
 // Spokesman returns the alive node that speaks for something which belongs to no node.
-func (v *View) Spokesman(name string) string {
+func (v *View) Spokesman(name string) string { return Spokesman(name, v.Members().Alive) }
+
+// Spokesman returns the one of some nodes that speaks for something.
+func Spokesman(name string, nodes []string) string {
 	best, bw := "", uint64(0)
-	for _, n := range v.Members().Alive {
+	for _, n := range nodes {
 		if w := Weight(name, n); best == "" || w > bw {
 			best, bw = n, w
 		}

@@ -34,6 +34,9 @@ func ServiceOfSlice(s *discoveryv1.EndpointSlice) string {
 }
 
 func (s *State) indexSlices() {
+	s.View.onlyLocal = reads.Project(s.Services.Table, func(_ string, svc *corev1.Service) (bool, bool) {
+		return true, svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
+	})
 	type slice = *discoveryv1.EndpointSlice
 	s.View.Slices = reads.Index(s.Slices.Table, func(a, b slice) int { return strings.Compare(a.Name, b.Name) },
 		func(_ string, sl slice, add func(string, slice)) { add(ServiceOfSlice(sl), sl) })
@@ -57,8 +60,7 @@ func (s *State) indexSlices() {
 // Balancing returns those of some nodes that may hold a load-balancer address of a Service: all, or with
 // externalTrafficPolicy Local those with an endpoint. One that is ending counts if there is no better one.
 func (v *View) Balancing(service string, nodes []string) []string {
-	svc := v.Services.Get(service)
-	if svc == nil || svc.Spec.ExternalTrafficPolicy != corev1.ServiceExternalTrafficPolicyLocal {
+	if !v.onlyLocal.Has(service) {
 		return nodes
 	}
 	ready, ending := map[string]bool{}, map[string]bool{}

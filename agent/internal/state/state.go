@@ -42,7 +42,8 @@ type State struct {
 	Sandboxes    reads.Mutable[string, *Sandbox]
 	Held, Served reads.Mutable[netip.Addr, bool]
 
-	// Refusals has why the node refused a unit, until it is realised. Units changes when one is realised or refused.
+	// Refusals has why the node refused a unit or an effect, until it is realised. Units changes when a unit is realised
+	// or refused.
 	Refusals reads.Mutable[string, string]
 	Units    *reads.Watch[string]
 
@@ -188,6 +189,9 @@ func (s *State) SetFeatures(f datapath.Features) { s.View.features.Set(f) }
 
 // SetRestored records that what was on the node at the start has been read.
 func (s *State) SetRestored() { s.reached.Set(Restored, true) }
+
+// EffectName returns the name under which an effect is refused.
+func EffectName(k datapath.Key) string { return string(k.Kind) + "/" + k.Name }
 
 // Handle gives the packages of the agent the State of a public type that embeds it, and gives nobody else anything.
 type Handle struct{ s *State }

@@ -63,6 +63,7 @@ type View struct {
 	// NodePortAddresses returns the addresses of this node on which NodePorts are served.
 	NodePortAddresses func() []netip.Addr
 
+	onlyLocal  *reads.Table[string, bool] // a Service's status must not move its address: nodes write it
 	zones      *reads.Table[string, string]
 	podNets    *reads.Table[netip.Prefix, []string]
 	podNetBits *reads.Table[int, []string]
