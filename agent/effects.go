@@ -122,5 +122,6 @@ func (l *Loop) effectMayGo(op datapath.Op) bool {
 		return true
 	}
 	c := l.queueOf(op.Units[0]).concern
-	return !slices.ContainsFunc(l.kinds, func(q *queue) bool { return q.concern == c && (!q.ready() || len(q.dirty) > 0) })
+	behind := func(q *queue) bool { return q.concern == c && (!q.ready() || len(q.dirty) > 0) }
+	return !slices.ContainsFunc(l.kinds, behind)
 }

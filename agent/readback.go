@@ -220,7 +220,8 @@ func (l *Loop) restored() {
 		l.hostLater, l.auditDue = false, true
 		return
 	}
-	message := fmt.Sprintf("Open vSwitch was restarted: %d Pods and all else have their flows again, %s after it came back",
+	message := fmt.Sprintf(
+		"Open vSwitch was restarted: %d Pods and all else have their flows again, %s after it came back",
 		len(l.env.Sandboxes), l.seams.Clock.Now().Sub(l.restoring).Round(time.Millisecond))
 	l.restoring = time.Time{}
 	l.env.Log.Info(message)

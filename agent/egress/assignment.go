@@ -63,8 +63,8 @@ func (w *statuses) assignment(eg, base *v1beta1.Egress) (v1beta1.EgressStatus, s
 		}
 		if !w.Cfg.HasTunnel() && !serviceip.IsService(eg) {
 			w.set(&st, v1beta1.EgressCondition{Type: v1beta1.TunnelAvailable, Status: corev1.ConditionFalse,
-				Reason: reasonNoTunnel, Message: "Pods of other nodes than " + me + " cannot leave with " + join(a.ips) +
-					", and are silent towards the outside: " + noTunnel})
+				Reason: reasonNoTunnel, Message: "Pods of other nodes than " + me + " cannot leave with " +
+					join(a.ips) + ", and are silent towards the outside: " + noTunnel})
 		}
 		w.tellAssigned(eg.Name, a.ips, why+rest)
 	case blockedHere:

@@ -31,7 +31,8 @@ func (w *statuses) assigned(st *v1beta1.EgressStatus, base *v1beta1.Egress, why,
 	w.set(st, v1beta1.EgressCondition{Type: v1beta1.IPAssigned, Status: corev1.ConditionTrue,
 		Reason: v1beta1.ReasonAssigned, Message: message + why + rest, Node: st.EgressNode})
 	if base.Status.EgressNode != st.EgressNode && holderOf(was) != st.EgressNode {
-		i := slices.IndexFunc(st.Conditions, func(c v1beta1.EgressCondition) bool { return c.Type == v1beta1.IPAssigned })
+		i := slices.IndexFunc(st.Conditions,
+			func(c v1beta1.EgressCondition) bool { return c.Type == v1beta1.IPAssigned })
 		st.Conditions[i].LastTransitionTime = metav1.NewTime(w.env.Clock.Now())
 	}
 }

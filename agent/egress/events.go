@@ -54,7 +54,8 @@ const (
 	noTunnel       = "with trafficMode noEncap there are no tunnels"
 )
 
-// tellCutOff says so of a Pod of this node, once it is known that its address is elsewhere. The first Pod stands for all.
+// tellCutOff says so of a Pod of this node, once it is known that its address is elsewhere.
+// The first Pod stands for all.
 func (w *statuses) tellCutOff(pod string) {
 	if w.Cfg.HasTunnel() || !w.Synced(w.placeAfter...) || !w.SandboxesOf.Has(pod) {
 		return

@@ -123,7 +123,8 @@ func selectedOf(t *state.View, e *v1beta1.Egress, names []string) []string {
 		if err != nil {
 			return nil
 		}
-		names = slices.DeleteFunc(names, func(n string) bool { return !sel.Matches(labels.Set(t.NodeTraits.Get(n).Labels)) })
+		names = slices.DeleteFunc(names,
+			func(n string) bool { return !sel.Matches(labels.Set(t.NodeTraits.Get(n).Labels)) })
 	}
 	return names
 }

@@ -92,7 +92,8 @@ func (w *statuses) ownCondition(eg *v1beta1.Egress, list []v1beta1.EgressConditi
 	no := slices.IndexFunc(ips, func(ip netip.Addr) bool {
 		return w.refusals.Get(ip) >= refusalsMost && w.problems.Get(ip) != ""
 	})
-	present := slices.IndexFunc(ips, func(ip netip.Addr) bool { return w.byHand(ip) && w.refusals.Get(ip) < refusalsMost })
+	present := slices.IndexFunc(ips,
+		func(ip netip.Addr) bool { return w.byHand(ip) && w.refusals.Get(ip) < refusalsMost })
 	switch {
 	case no >= 0:
 		own.Status, own.Reason, own.Message = corev1.ConditionFalse, v1beta1.ReasonAssignmentError, ips[no].String()+

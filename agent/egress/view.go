@@ -29,7 +29,7 @@ type view struct {
 	// put are the addresses that this agent, or one before it, put on the node, until they are gone.
 	put  reads.Mutable[netip.Addr, bool]
 	kept reads.Mutable[netip.Addr, keeping]
-	// found has the links of the addresses that were there at the start, until something says that another node had one.
+	// found has the links of the addresses that were there at the start, until another node may have had one.
 	found reads.Mutable[netip.Addr, string]
 	// unheard has the flows of Pods that had an Egress before the start, and that no list had since.
 	unheard reads.Mutable[string, []datapath.Object]

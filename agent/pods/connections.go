@@ -29,7 +29,8 @@ func (r *renderer) connections(s *tables.Sandbox) (list []datapath.Object) {
 	}
 	for _, ip := range s.IPs {
 		if a := ip.Addr(); s.First() {
-			list = append(list, &connections{a, 0, elsewhere}, &connections{a, pipeline.ServiceZone(a.Is6()), elsewhere})
+			list = append(list, &connections{a, 0, elsewhere},
+				&connections{a, pipeline.ServiceZone(a.Is6()), elsewhere})
 		}
 	}
 	return list

@@ -100,8 +100,8 @@ func (r *renderer) peer(s *tables.Sandbox, mac host.MAC) (host.Peer, error) {
 		routes = append(routes, host.PeerRoute(r))
 	}
 	return host.NewPeer(host.Peer{
-		Device: s.Device, Netns: s.Netns, Name: s.Ifname, MAC: mac, MTU: r.mtu(s), Addresses: s.IPs, Gateways: s.Gateways(),
-		Routes: routes, TxOffload: r.InKernel(),
+		Device: s.Device, Netns: s.Netns, Name: s.Ifname, MAC: mac, MTU: r.mtu(s), Addresses: s.IPs,
+		Gateways: s.Gateways(), Routes: routes, TxOffload: r.InKernel(),
 		Alone: slices.DeleteFunc(slices.Clone(s.IPs), func(ip netip.Prefix) bool {
 			return !s.First() || !r.Cfg.StandsAlone(ip)
 		}),

@@ -60,7 +60,8 @@ func TestAddressEventIsForTheServicesThatHaveIt(t *testing.T) {
 		}
 	}
 	event := func(ip string) datapath.AddressEvent {
-		return datapath.AddressEvent{Addr: netip.MustParseAddr(ip), Link: "eth0", Present: !s.view.Addresses.Has(netip.MustParseAddr(ip))}
+		return datapath.AddressEvent{Addr: netip.MustParseAddr(ip), Link: "eth0",
+			Present: !s.view.Addresses.Has(netip.MustParseAddr(ip))}
 	}
 	put("default/one", svc("one", 0, "192.0.2.100"))
 	put("default/two", svc("two", 1, "192.0.2.100", "192.0.2.101", "192.0.2.100"))

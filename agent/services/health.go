@@ -19,7 +19,7 @@ import (
 )
 
 // health derives what the health check listeners say. They are units apart from the Service ports, because a node must
-// not ask for traffic before it serves: a listener comes once every port of its Service is realised, or one was refused.
+// not ask for traffic before it serves: a listener comes once all ports of its Service are realised, or one is refused.
 type health struct {
 	env       *tables.Env
 	listeners reads.Mutable[string, listener]

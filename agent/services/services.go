@@ -64,11 +64,12 @@ func New(env *tables.Env) *Services {
 	v.Held.OnKey(func(netip.Addr) { s.urgent = true })
 
 	s.base = concern.New(env, concern.Hooks{Restore: s.restore, Event: s.health.event, Advance: s.markServed})
-	ports := reads.Index(v.Services, strings.Compare, func(key string, svc *corev1.Service, add func(unit.Port, string)) {
-		for _, port := range portsOf(v.Cfg, key, svc) {
-			add(port, key)
-		}
-	})
+	ports := reads.Index(v.Services, strings.Compare,
+		func(key string, svc *corev1.Service, add func(unit.Port, string)) {
+			for _, port := range portsOf(v.Cfg, key, svc) {
+				add(port, key)
+			}
+		})
 	concern.Bind(s.base, unit.ServicePort, concern.Units[unit.Port]{
 		Keys: concern.In(ports), Needs: needs, Allocate: s.allocate, Render: r.port, Realised: s.realised,
 		Urgent: func() (urgent bool) { urgent, s.urgent = s.urgent, false; return urgent },

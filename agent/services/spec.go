@@ -60,7 +60,8 @@ func isSkipped(cfg *config.Config, svc *corev1.Service) bool {
 	_, proxied := svc.Labels["service.kubernetes.io/service-proxy-name"]
 	_, headless := svc.Labels[corev1.IsHeadlessService]
 	return proxied || headless || slices.ContainsFunc(cfg.SkipServices, func(skip string) bool {
-		return skip == svc.Namespace+"/"+svc.Name || slices.Contains(svc.Spec.ClusterIPs, skip) || skip == svc.Spec.ClusterIP
+		return skip == svc.Namespace+"/"+svc.Name || slices.Contains(svc.Spec.ClusterIPs, skip) ||
+			skip == svc.Spec.ClusterIP
 	})
 }
 

@@ -19,8 +19,9 @@ func TestFilledByHand(t *testing.T) {
 	node := &corev1.Node{}
 	node.Status.Addresses = []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "172.18.0.11"}}
 	tb := &tables.Tables{
-		Cfg: cfg, Nodes: map[string]*corev1.Node{"n1": node}, Alive: []string{"n1"}, Synced: map[string]bool{"Node": true},
-		Ports: map[string]datapath.PortEvent{cfg.ToHost.Name: {OFPort: 7}},
+		Cfg: cfg, Nodes: map[string]*corev1.Node{"n1": node}, Alive: []string{"n1"},
+		Synced: map[string]bool{"Node": true},
+		Ports:  map[string]datapath.PortEvent{cfg.ToHost.Name: {OFPort: 7}},
 	}
 	if pipeline.Of(tb).GW != 7 || tb.Spokesman("a") != "n1" || !tb.AllSynced("Node") ||
 		len(tables.NodePortAddresses(tb)) != 1 {

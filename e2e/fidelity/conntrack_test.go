@@ -123,7 +123,8 @@ func newTrackingSwitch(t *testing.T) *trackingSwitch {
 	s.sw = ovs.New(ovs.Config{Name: "br", Datapath: "system", Now: func() time.Time { return now },
 		Output: func(_ uint32, p *packet.Packet) { s.out = append(s.out, tracked(p)) }})
 	s.sw.ApplyPorts(portsOf(t))
-	flows := []string{"table=2, priority=1,in_port=1 actions=output:2", "table=2, priority=1,in_port=2 actions=output:1"}
+	flows := []string{
+		"table=2, priority=1,in_port=1 actions=output:2", "table=2, priority=1,in_port=2 actions=output:1"}
 	for _, ip := range []struct {
 		match, dst string
 		v6         bool

@@ -142,7 +142,8 @@ func (v *View) needs(to netip.AddrPort, proto uint8) string {
 	}
 	for _, n := range v.Nodes { //determinism:ignore it is an or
 		has := func(a corev1.NodeAddress) bool { return contains([]string{a.Address}, to.Addr()) }
-		if n.Status.DaemonEndpoints.KubeletEndpoint.Port == int32(to.Port()) && slices.ContainsFunc(n.Status.Addresses, has) {
+		port := n.Status.DaemonEndpoints.KubeletEndpoint.Port
+		if port == int32(to.Port()) && slices.ContainsFunc(n.Status.Addresses, has) {
 			return "a kubelet"
 		}
 	}

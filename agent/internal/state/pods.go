@@ -68,13 +68,14 @@ func (s *State) indexPods() {
 			add(b.PodKey(), b)
 		}
 	})
-	v.pooledHere = reads.Index(v.Sandboxes, strings.Compare, func(name string, b *Sandbox, add func(netip.Addr, string)) {
-		for _, ip := range b.IPs {
-			if b.Pooled {
-				add(ip.Addr(), name)
+	v.pooledHere = reads.Index(v.Sandboxes, strings.Compare,
+		func(name string, b *Sandbox, add func(netip.Addr, string)) {
+			for _, ip := range b.IPs {
+				if b.Pooled {
+					add(ip.Addr(), name)
+				}
 			}
-		}
-	})
+		})
 	v.Pooled = reads.Index(s.IPPools.Table, func(a, b PooledAt) int { return strings.Compare(a.Pool, b.Pool) },
 		func(name string, p *v1beta1.IPPool, add func(netip.Addr, PooledAt)) {
 			for _, a := range p.Status.IPAddresses {

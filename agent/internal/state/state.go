@@ -42,8 +42,8 @@ type State struct {
 	Sandboxes    reads.Mutable[string, *Sandbox]
 	Held, Served reads.Mutable[netip.Addr, bool]
 
-	// Refusals has why the node refused a unit or an effect, until it is realised. Units changes when a unit is realised
-	// or refused.
+	// Refusals has why the node refused a unit or an effect, until it is realised. Units changes when a unit is
+	// realised or refused.
 	Refusals reads.Mutable[string, string]
 	Units    *reads.Watch[string]
 
@@ -178,7 +178,8 @@ func (s *State) applyMembers(e boundary.MembersEvent) {
 			was, is = was[1:], is[1:]
 		}
 	}
-	s.View.members.Set(Members{e.Alive, e.Joined && !s.alive.Get(s.View.Cfg.NodeName), e.EarlierRelease, e.FirstRelease})
+	keyless := e.Joined && !s.alive.Get(s.View.Cfg.NodeName)
+	s.View.members.Set(Members{e.Alive, keyless, e.EarlierRelease, e.FirstRelease})
 	if e.Joined {
 		s.reached.Set(Gossip, true)
 	}

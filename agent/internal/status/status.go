@@ -80,7 +80,8 @@ func (w *Writer[T]) look(key string) {
 		wr.again = true
 		return
 	}
-	if n := wr.newest; n != none && n.GetUID() == object.GetUID() && boundary.VersionOf(n) > boundary.VersionOf(object) {
+	n := wr.newest
+	if n != none && n.GetUID() == object.GetUID() && boundary.VersionOf(n) > boundary.VersionOf(object) {
 		object = n
 	} else {
 		wr.newest = none

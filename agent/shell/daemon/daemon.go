@@ -256,8 +256,8 @@ func (n *node) assemble(ctx context.Context, cfg *config.Config) (err error) {
 	n.cluster.Lacks = n.lacks
 	n.journal = shell.NewJournal(func(unit string) []string { return n.loop.About(unit) })
 	seams := agent.Seams{
-		Switch: kernelFlushes{n.sw, n.kernel}, Host: n.kernel, Cluster: n.cluster, IPAM: shell.NewIPAM(n.q, n.o.AddressDir,
-			cfg.PodCIDRs), Members: n.members, Clock: n.clock,
+		Switch: kernelFlushes{n.sw, n.kernel}, Host: n.kernel, Cluster: n.cluster,
+		IPAM: shell.NewIPAM(n.q, n.o.AddressDir, cfg.PodCIDRs), Members: n.members, Clock: n.clock,
 		Post: n.q.Post, Log: n.o.Log,
 	}
 	n.hear = func(ev any) { n.loop.Handle(ev) }
