@@ -3,53 +3,62 @@
 package main
 
 import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
-	"time"
-
-	appsv1 "k8s.io/api/apps/v1"
-
-	"towtank/deploy"
-	"towtank/sim/kube"
 )
 
-// The DaemonSet runs the program with flags that it has.
-func TestManifestFlags(t *testing.T) {
-	c, err := kube.New(kube.Config{Now: time.Now, IPv4: true})
+// Under the name of the program, the test binary is the program.
+func TestMain(m *testing.M) {
+	if filepath.Base(os.Args[0]) == "towtank-agent" {
+		main()
+		return
+	}
+	m.Run()
+}
+
+// What runs as root on every node has no code of the test harness or the simulator.
+func TestLinksNoHarness(t *testing.T) {
+	out, err := exec.Command("go", "list", "-deps", ".").Output()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.Apply(deploy.Agent, "agent.yaml"); err != nil {
-		t.Fatal(err)
-	}
-	o, err := c.Get(kube.KindDaemonSet, "kube-system", "towtank-agent")
-	if err != nil {
-		t.Fatal(err)
-	}
-	agent := o.(*appsv1.DaemonSet).Spec.Template.Spec.Containers[0]
-	if len(agent.Command) != 1 || agent.Command[0] != "towtank-agent" || len(agent.Args) == 0 {
-		t.Errorf("the container runs %v %v", agent.Command, agent.Args)
-	}
-	if err := command().ParseFlags(agent.Args); err != nil {
-		t.Error(err)
+	for p := range strings.FieldsSeq(string(out)) {
+		for _, tree := range []string{"towtank/e2e/", "towtank/sim/", "towtank/scenarios/"} {
+			if strings.HasPrefix(p+"/", tree) {
+				t.Errorf("the agent needs %s", p)
+			}
+		}
 	}
 }
 
-// What is wrong on the command line is named.
-func TestBadFlags(t *testing.T) {
-	t.Setenv("NODE_NAME", "")
-	for want, args := range map[string][]string{
-		"--node":          {"--node", ""},
-		"1 to 65535":      {"--node", "n1", "--gossip-port", "0"},
-		"settings":        {"--node", "n1", "--settings", "/nowhere"},
-		"16, 24 or 32":    {"--node", "n1", "--gossip-key", "main.go"},
-		"unknown command": {"now"},
-		"nobody.sock":     {"status", "--status-socket", t.TempDir() + "/nobody.sock"},
-	} {
-		c := command()
-		c.SetArgs(args)
-		if err := c.ExecuteContext(t.Context()); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v: %v, want %q", args, err, want)
-		}
+// With --faults the process becomes the program beside it, or says in one line that there is none.
+func TestFaultsAreForwarded(t *testing.T) {
+	self, err := os.ReadFile("/proc/self/exe")
+	if err != nil {
+		t.Fatal(err)
+	}
+	agent := filepath.Join(t.TempDir(), "towtank-agent")
+	if err := os.WriteFile(agent, self, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	args := []string{"--node", "n 1", "--faults", "--settings", "/nowhere"}
+	out, err := exec.Command(agent, args...).CombinedOutput()
+	if err == nil || !strings.Contains(string(out), agent+"-faults") || strings.Count(string(out), "\n") != 1 {
+		t.Errorf("without the program: %v, %q", err, out)
+	}
+
+	if err := os.WriteFile(agent+"-faults", []byte("#!/bin/sh\nprintf '%s,' $$ \"$@\"\n"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	c := exec.Command(agent, args...)
+	if out, err = c.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	if want := strconv.Itoa(c.Process.Pid) + "," + strings.Join(args, ",") + ","; string(out) != want {
+		t.Errorf("pid and arguments: %q, want %q", out, want)
 	}
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // Names are those of their files.
-var Names = []string{"towtank-agent", "towtank-controller", "towtank-cni", "towtank-peer"}
+var Names = []string{"towtank-agent", "towtank-agent-faults", "towtank-controller", "towtank-cni", "towtank-peer"}
 
 // Variable names their directory for what is not installed beside them, such as tests.
 const Variable = "TOWTANK_PROGRAMS"
@@ -23,7 +23,7 @@ const Variable = "TOWTANK_PROGRAMS"
 var Dir = sync.OnceValues(func() (string, error) {
 	if dir := os.Getenv(Variable); dir != "" {
 		if !allIn(dir) {
-			return "", fmt.Errorf("%s=%s: towtank-agent, -controller, -cni and -peer are not all there", Variable, dir)
+			return "", fmt.Errorf("%s=%s: %s are not all there", Variable, dir, strings.Join(Names, ", "))
 		}
 		return dir, nil
 	}
@@ -37,8 +37,8 @@ var Dir = sync.OnceValues(func() (string, error) {
 	out, err := exec.Command("go", "list", "-m", "-f", "{{.Path}} {{.Dir}}").Output()
 	module, source, _ := strings.Cut(strings.TrimSpace(string(out)), " ")
 	if err != nil || module != "towtank" {
-		return "", fmt.Errorf("towtank-agent, -controller, -cni and -peer are not beside %s, and cannot be built: "+
-			"this is not towtank's source tree (make build)", self)
+		return "", fmt.Errorf("%s are not all beside %s, and cannot be built: "+
+			"this is not towtank's source tree (make build)", strings.Join(Names, ", "), self)
 	}
 	return build(source)
 })

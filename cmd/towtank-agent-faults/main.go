@@ -1,0 +1,23 @@
+//go:build linux
+
+// Command towtank-agent-faults is the agent with the faults of scenarios linked in: towtank-agent --faults executes
+// it. It is for tests, and not in the image.
+package main
+
+import (
+	"k8s.io/client-go/rest"
+	"k8s.io/klog/v2"
+
+	"towtank/cmd/internal/agentcmd"
+	"towtank/e2e/faults"
+)
+
+func main() {
+	agentcmd.Main(func(config *rest.Config, log klog.Logger) (agentcmd.Wrap, error) {
+		i, err := faults.New(config, log)
+		if err != nil {
+			return nil, err
+		}
+		return i.Wrap, nil
+	})
+}
