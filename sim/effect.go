@@ -10,6 +10,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/datapath"
+	"towtank/internal/unit"
 	"towtank/sim/effects"
 )
 
@@ -146,8 +147,8 @@ func (n *Node) record(e *effect, mode effects.Mode) {
 func (n *Node) aboutUnits(units []string) []string {
 	var out []string
 	for _, u := range units {
-		switch kind, _, _ := cutUnit(u); kind {
-		case "sandbox", "egressip", "podegress":
+		switch unit.KindOf(u) {
+		case unit.Sandbox.Kind, unit.EgressIP.Kind, unit.PodEgress.Kind:
 		default:
 			continue
 		}

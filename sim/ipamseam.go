@@ -4,6 +4,7 @@ import (
 	"net/netip"
 
 	"towtank/agent/boundary"
+	"towtank/internal/unit"
 	"towtank/sim/effects"
 )
 
@@ -15,7 +16,7 @@ func (s ipamSeam) Add(a boundary.Attachment, done func([]netip.Prefix, error)) {
 	var ips []netip.Prefix
 	var err error
 	s.p.effect(effect{
-		class: effects.IPAM, units: []string{"sandbox/" + a.ContainerID + "/" + a.Ifname}, text: "add " + a.ContainerID,
+		class: effects.IPAM, units: []string{unit.Sandbox.Of(a)}, text: "add " + a.ContainerID,
 		lane:   "ipam " + a.ContainerID,
 		do:     func() { ips, err = n.ipam.Add(a, n.world.kubelet.Requested(a.ContainerID)) },
 		refuse: func(e error, _ bool) { done(nil, e) },
@@ -26,7 +27,7 @@ func (s ipamSeam) Add(a boundary.Attachment, done func([]netip.Prefix, error)) {
 func (s ipamSeam) Del(a boundary.Attachment, done func(error)) {
 	n := s.p.node
 	s.p.effect(effect{
-		class: effects.IPAM, units: []string{"sandbox/" + a.ContainerID + "/" + a.Ifname}, text: "del " + a.ContainerID,
+		class: effects.IPAM, units: []string{unit.Sandbox.Of(a)}, text: "del " + a.ContainerID,
 		lane:   "ipam " + a.ContainerID,
 		do:     func() { n.ipam.Del(a) },
 		refuse: func(e error, _ bool) { done(e) },

@@ -12,6 +12,7 @@ import (
 	"towtank/agent/inspect"
 	"towtank/datapath"
 	"towtank/internal/spelling"
+	"towtank/internal/unit"
 	"towtank/sim/dryrun"
 	"towtank/sim/effects"
 	"towtank/sim/kube"
@@ -124,18 +125,18 @@ func (n *Node) Service(of string, client netip.Addr) (inspect.Service, error) {
 
 // UnitBelongs reports whether a unit of an agent, or what it is about, is one of an object: pod, service,
 // egress or node. The flow that leaves a skipped Service to others is none of that Service (S-015).
-func UnitBelongs(unit, kind, namespace, name string) bool {
-	k, rest, _ := cutUnit(unit)
+func UnitBelongs(u, kind, namespace, name string) bool {
+	k, rest := unit.Split(u)
 	switch kind {
 	case "service":
-		return (k == "svcport" && strings.HasPrefix(rest, namespace+"/"+name+":")) ||
-			(k == "svchealth" && rest == namespace+"/"+name)
+		return (k == unit.ServicePort.Kind && strings.HasPrefix(rest, namespace+"/"+name+":")) ||
+			(k == unit.ServiceHealth.Kind && rest == namespace+"/"+name)
 	case "node":
-		return k == "node" && rest == name
+		return k == unit.Node.Kind && rest == name
 	case "pod":
-		return (k == "podegress" || k == "pod") && rest == namespace+"/"+name
+		return (k == unit.PodEgress.Kind || k.Name == "pod") && rest == namespace+"/"+name
 	case "egress":
-		return (k == "status" || k == "egress") && rest == name
+		return (k.Name == "status" || k.Name == "egress") && rest == name
 	}
 	return false
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"towtank/agent/pipeline"
+	"towtank/internal/unit"
 	"towtank/sim/packet"
 )
 
@@ -86,8 +87,8 @@ func (n *Node) Owner(cookie uint64) string {
 	if cookie == 0 || n.agent == nil || n.agent.loop == nil {
 		return ""
 	}
-	if cookie == pipeline.Cookie(pipeline.CookieHost, "host") {
-		return "host"
+	if cookie == unit.CookieOf(unit.Host.Name) {
+		return unit.Host.Name
 	}
 	if cookie>>56 == pipeline.CookieAddress {
 		return "a Service address"
@@ -105,32 +106,23 @@ func (n *Node) Owner(cookie uint64) string {
 	return ""
 }
 
-func cutUnit(u string) (kind, rest string, ok bool) {
-	for i := range u {
-		if u[i] == '/' {
-			return u[:i], u[i+1:], true
-		}
-	}
-	return u, "", false
-}
-
 // describe says a unit in Kubernetes' words.
-func (n *Node) describe(unit string) string {
-	kind, rest, _ := cutUnit(unit)
+func (n *Node) describe(u string) string {
+	kind, rest := unit.Split(u)
 	switch kind {
-	case "sandbox":
-		if s := n.agent.loop.Env().Sandboxes[unit]; s != nil {
+	case unit.Sandbox.Kind:
+		if s := n.agent.loop.Env().Sandboxes[u]; s != nil {
 			return "Pod " + s.PodKey()
 		}
 		return "container " + rest
-	case "svcport", "svcskip":
+	case unit.ServicePort.Kind, unit.ServiceSkip.Kind:
 		return "Service " + rest
-	case "node":
+	case unit.Node.Kind:
 		return "Node " + rest
-	case "podip":
+	case unit.PodIP.Kind:
 		return "the way to Pod address " + rest
-	case "egressip":
-		about := n.agent.loop.About(unit)
+	case unit.EgressIP.Kind:
+		about := n.agent.loop.About(u)
 		if of := namesOf("egress", about); of != "" {
 			return "Egress " + of + " (" + rest + ")"
 		}
@@ -138,20 +130,20 @@ func (n *Node) describe(unit string) string {
 			return "Service " + of + " (" + rest + ")"
 		}
 		return "Egress IP " + rest
-	case "podegress":
-		if of := namesOf("egress", n.agent.loop.About(unit)); of != "" {
+	case unit.PodEgress.Kind:
+		if of := namesOf("egress", n.agent.loop.About(u)); of != "" {
 			return "Egress " + of + " of Pod " + rest
 		}
 		return "Egress of Pod " + rest
 	}
-	return unit
+	return u
 }
 
 // namesOf returns the names of the objects of a kind in what a unit is about.
 func namesOf(want string, about []string) string {
 	var names []string
 	for _, a := range about {
-		if kind, name, _ := cutUnit(a); kind == want {
+		if kind, name, _ := strings.Cut(a, "/"); kind == want {
 			names = append(names, name)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"towtank/agent"
 	"towtank/agent/boundary"
 	"towtank/datapath"
+	"towtank/internal/unit"
 )
 
 // The seams that writes are counted for.
@@ -210,12 +211,12 @@ type journalIPAM struct {
 }
 
 func (i journalIPAM) Add(a boundary.Attachment, done func([]netip.Prefix, error)) {
-	i.j.write(SeamHost, ClassIPAM, []string{"sandbox/" + a.ContainerID + "/" + a.Ifname})
+	i.j.write(SeamHost, ClassIPAM, []string{unit.Sandbox.Of(a)})
 	i.IPAM.Add(a, done)
 }
 
 func (i journalIPAM) Del(a boundary.Attachment, done func(error)) {
-	i.j.write(SeamHost, ClassIPAM, []string{"sandbox/" + a.ContainerID + "/" + a.Ifname})
+	i.j.write(SeamHost, ClassIPAM, []string{unit.Sandbox.Of(a)})
 	i.IPAM.Del(a, done)
 }
 

@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/http"
 	"strconv"
-	"strings"
 	"time"
 
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -19,6 +18,7 @@ import (
 	"towtank/agent"
 	"towtank/agent/serviceip"
 	"towtank/internal/httplimit"
+	"towtank/internal/unit"
 )
 
 // The prefixes of the names of metrics.
@@ -189,8 +189,7 @@ func unitKinds(loop *agent.Loop, units []string) map[string]int {
 		n[k] = 0
 	}
 	for _, u := range units {
-		kind, _, _ := strings.Cut(u, "/")
-		n[kind]++
+		n[unit.KindOf(u).Name]++
 	}
 	return n
 }
@@ -202,8 +201,8 @@ func sampleTables(s *sample, loop *agent.Loop) {
 	s.gauge("services", "Services that are known.", len(env.Services))
 	ports := map[string]int{"IPv4": 0, "IPv6": 0}
 	for _, u := range env.Store.Units() {
-		if strings.HasPrefix(u, "svcport/") {
-			ports[familyOf(strings.HasSuffix(u, "/v6"))]++
+		if unit.KindOf(u) == unit.ServicePort.Kind {
+			ports[familyOf(unit.ServicePort.Key(u).V6)]++
 		}
 	}
 	// Users of the first release select these two by the label family.

@@ -19,6 +19,7 @@ import (
 	"towtank/agent/shell"
 	"towtank/datapath"
 	"towtank/e2e/units"
+	"towtank/internal/unit"
 	"towtank/scenarios"
 	"towtank/scenarios/check"
 	"towtank/scenarios/lang"
@@ -238,8 +239,8 @@ func (i invariants) Empty() []check.Result {
 			wrong = append(wrong, err.Error())
 		}
 		for _, u := range units {
-			kind, _, _ := strings.Cut(u.Name, "/")
-			if !slices.Contains([]string{"host", "node", "svcrest"}, kind) && len(u.Objects) > 0 {
+			stay := []*unit.Kind{unit.Host.Kind, unit.Node.Kind, unit.ServiceRest.Kind}
+			if !slices.Contains(stay, unit.KindOf(u.Name)) && len(u.Objects) > 0 {
 				wrong = append(wrong, fmt.Sprintf("%s still wants %d objects", u.Name, len(u.Objects)))
 			}
 		}

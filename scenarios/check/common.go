@@ -11,6 +11,7 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/tables"
+	"towtank/internal/unit"
 	"towtank/scenarios/reference"
 	"towtank/sim/kube"
 )
@@ -77,25 +78,25 @@ func (c *Common) get(kind kube.Kind, namespace, name string) (o runtime.Object) 
 
 // Orphaned says why a unit of an agent belongs to nothing that exists in Kubernetes, "" if it does. pod is that of a
 // sandbox, "" if the agent knows none.
-func (c *Common) Orphaned(unit, pod string) string {
-	kind, rest, _ := strings.Cut(unit, "/")
+func (c *Common) Orphaned(u, pod string) string {
+	kind, rest := unit.Split(u)
 	switch kind {
-	case "host", "svcrest":
+	case unit.Host.Kind, unit.ServiceRest.Kind:
 		return ""
-	case "sandbox":
+	case unit.Sandbox.Kind:
 		if pod == "" {
 			return "sandbox " + rest + " is known no more"
 		}
 		return c.absent(kube.KindPod, pod)
-	case "podegress":
+	case unit.PodEgress.Kind:
 		return c.absent(kube.KindPod, rest)
-	case "node":
+	case unit.Node.Kind:
 		return c.absent(kube.KindNode, rest)
-	case "svcskip", "svchealth":
+	case unit.ServiceSkip.Kind, unit.ServiceHealth.Kind:
 		return c.absent(kube.KindService, rest)
-	case "svcport":
-		return c.servicePort(rest)
-	case "podip":
+	case unit.ServicePort.Kind:
+		return c.servicePort(unit.ServicePort.Key(u))
+	case unit.PodIP.Kind:
 		for _, o := range c.list(kube.KindIPPool) {
 			for _, a := range o.(*v1beta1.IPPool).Status.IPAddresses {
 				if a.IPAddress == rest && a.Owner.Pod != nil {
@@ -104,10 +105,10 @@ func (c *Common) Orphaned(unit, pod string) string {
 			}
 		}
 		return "no Pod has " + rest + " from an IPPool"
-	case "egressip":
+	case unit.EgressIP.Kind:
 		ip, err := netip.ParseAddr(rest)
 		if err != nil {
-			return unit + ": " + err.Error()
+			return u + ": " + err.Error()
 		}
 		for _, o := range c.list(kube.KindEgress) {
 			if slices.Contains(tables.EgressAddresses(o.(*v1beta1.Egress)), ip) {
@@ -116,7 +117,7 @@ func (c *Common) Orphaned(unit, pod string) string {
 		}
 		return "no Egress has " + rest
 	}
-	return "unit " + unit + " is of no known kind"
+	return "unit " + u + " is of no known kind"
 }
 
 func (c *Common) absent(kind kube.Kind, key string) string {
@@ -130,11 +131,9 @@ func (c *Common) absent(kind kube.Kind, key string) string {
 	return ""
 }
 
-// servicePort looks for what a unit is named after: namespace/name:port/family. A port without a name
-// goes by its protocol.
-func (c *Common) servicePort(rest string) string {
-	key, port, _ := strings.Cut(rest, ":")
-	port, _, _ = strings.Cut(port, "/")
+// servicePort looks for what a unit is named after. A port without a name goes by its protocol.
+func (c *Common) servicePort(of unit.Port) string {
+	key, port := of.Service, of.Name
 	ns, name, _ := strings.Cut(key, "/")
 	svc, _ := c.get(kube.KindService, ns, name).(*corev1.Service)
 	if svc == nil {

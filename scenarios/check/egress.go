@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/unit"
 	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/effects"
@@ -98,7 +99,7 @@ func (c *Checker) atEffect(n *sim.Node, e effects.Entry) []Result {
 	}
 	var pods []string
 	for _, u := range e.Units {
-		if pod, ok := strings.CutPrefix(u, "podegress/"); ok && c.w.PodRuns(pod) {
+		if kind, pod := unit.Split(u); kind == unit.PodEgress.Kind && c.w.PodRuns(pod) {
 			pods = append(pods, pod)
 		}
 	}
