@@ -39,7 +39,8 @@ tidy:
 # that it takes to link the command line's tests.
 test:
 	GOGC=400 $(GO) test -short -timeout 1h -tags kustomize_disable_go_plugin_support \
-		-p $$(($$(getconf _NPROCESSORS_ONLN) + 1)) $$($(GO) list ./... | grep -v /e2e/)
+		-p $$(($$(getconf _NPROCESSORS_ONLN) + 1)) \
+		$$($(GO) list ./... | grep -v /e2e/ | grep -vxF "$$($(GO) list $(ON_NODES))")
 
 # Every scenario on the model of the kernel's datapath. make test runs them on that of the userspace one.
 test-datapath:
@@ -58,10 +59,13 @@ OVS_SCENARIOS ?= $(shell grep ^scenarios e2e/core.txt) scenarios/egress/E-029-ba
 test-ovs:
 	$(GO) run ./cmd/towtank run --backend ovsdummy $(OVS_SCENARIOS)
 
-# The tests that need root, Open vSwitch or tshark. Those that compare the models with reality are make fidelity.
+# The tests of the drivers and programs that run on nodes, and all that need root, Open vSwitch or tshark. Those that
+# compare the models with reality are make fidelity.
+ON_NODES = ./datapath/linux ./datapath/ovs ./agent/shell/daemon ./cmd/towtank-agent ./cmd/towtank-cni \
+	./cmd/towtank-controller ./cmd/internal/agentcmd
 test-nodes: build
 	TOWTANK_PROGRAMS=$(CURDIR)/bin $(GO) test -timeout 1h -skip 'OpenVSwitch|Linux' ./e2e/...
-	$(GO) test -timeout 1h ./datapath/linux ./datapath/ovs ./agent/shell/daemon ./scenarios/capture ./cmd/towtank/cli
+	$(GO) test -timeout 1h $(ON_NODES) ./scenarios/capture ./cmd/towtank/cli
 
 # The page, in Chromium.
 test-page:
