@@ -8,21 +8,20 @@ import (
 	"fmt"
 	"net/netip"
 	"runtime"
+	"slices"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
-	"golang.org/x/sys/unix"
 
 	"towtank/datapath"
 )
 
-// matcher selects entries by tuples, as netlink.CustomConntrackFilter.
+// matcher selects entries by tuples.
 type matcher []datapath.Tuple
 
-// MatchConntrackFlow reports whether a tuple selects an entry. What a tuple leaves out it selects whatever it is: its
-// frontend, its backend, the port of either.
-func (m matcher) MatchConntrackFlow(f *netlink.ConntrackFlow) bool {
-	e := entryOf(f)
+// selects reports whether a tuple selects an entry. What a tuple leaves out it selects whatever it is: its frontend,
+// its backend, the port of either.
+func (m matcher) selects(e datapath.ConntrackEntry) bool {
 	is := func(have, want netip.AddrPort) bool {
 		return !want.Addr().IsValid() || have.Addr() == want.Addr() && (want.Port() == 0 || have.Port() == want.Port())
 	}
@@ -34,16 +33,6 @@ func (m matcher) MatchConntrackFlow(f *netlink.ConntrackFlow) bool {
 		}
 	}
 	return false
-}
-
-func entryOf(f *netlink.ConntrackFlow) datapath.ConntrackEntry {
-	return datapath.ConntrackEntry{
-		Zone: f.Zone, Proto: f.Forward.Protocol, Mark: f.Mark,
-		OrigSrc: netip.AddrPortFrom(addrOf(f.Forward.SrcIP),
-			f.Forward.SrcPort), OrigDst: netip.AddrPortFrom(addrOf(f.Forward.DstIP), f.Forward.DstPort),
-		ReplySrc: netip.AddrPortFrom(addrOf(f.Reverse.SrcIP),
-			f.Reverse.SrcPort), ReplyDst: netip.AddrPortFrom(addrOf(f.Reverse.DstIP), f.Reverse.DstPort),
-	}
 }
 
 // flushes are the calls of FlushConntrack that wait.
@@ -102,8 +91,16 @@ func flush(tuples []datapath.Tuple) error {
 		if len(byFamily[fam]) == 0 {
 			continue
 		}
-		if _, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, netlink.InetFamily(fam),
-			byFamily[fam]); err != nil && !errors.Is(err, unix.ENOENT) {
+		var doomed [][]byte
+		err := eachEntry(fam, func(e datapath.ConntrackEntry, attrs []byte) {
+			if byFamily[fam].selects(e) {
+				doomed = append(doomed, slices.Clone(attrs))
+			}
+		})
+		for _, attrs := range doomed {
+			err = cmp.Or(err, deleteEntry(fam, attrs))
+		}
+		if err != nil {
 			errs = append(errs, fmt.Errorf("flush conntrack: %w", err))
 		}
 	}
@@ -115,16 +112,13 @@ func (h *Host) DumpConntrack(done func([]datapath.ConntrackEntry, error)) {
 		var out []datapath.ConntrackEntry
 		var errs []error
 		for _, fam := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
-			list, err := netlink.ConntrackTableList(netlink.ConntrackTable, netlink.InetFamily(fam))
+			err := eachEntry(fam, func(e datapath.ConntrackEntry, _ []byte) {
+				if e.Zone == 0 {
+					out = append(out, e)
+				}
+			})
 			if err != nil {
 				errs = append(errs, fmt.Errorf("dump conntrack: %w", err))
-			}
-			for _, f := range list {
-				// The library leaves out the ports of SCTP: without them none can be told from the others. They lead
-				// into the bridge, which picks the endpoint.
-				if f.Zone == 0 && f.Forward.Protocol != unix.IPPROTO_SCTP {
-					out = append(out, entryOf(f))
-				}
 			}
 		}
 		h.cfg.Post(func() { done(out, errors.Join(errs...)) })

@@ -79,6 +79,28 @@ func TestFlushConntrack(t *testing.T) {
 	}
 }
 
+// Associations of SCTP are told apart by their ports, in a dump and in a flush.
+func TestPortsOfSCTP(t *testing.T) {
+	n := withConntrack(t)
+	for _, port := range []string{"80", "81"} {
+		n.run("conntrack", "-I", "-t", "100", "-p", "sctp", "-s", "10.10.1.2", "-d", "10.96.0.9", "--sport", "40000",
+			"--dport", port, "--state", "ESTABLISHED", "--orig-vtag", "1", "--reply-vtag", "2")
+	}
+	var left []datapath.ConntrackEntry
+	done := false
+	n.FlushConntrack([]datapath.Tuple{{Proto: 132, Frontend: netip.MustParseAddrPort("10.96.0.9:80")}}, func(err error) {
+		n.DumpConntrack(func(list []datapath.ConntrackEntry, errDump error) {
+			if left, done = list, true; err != nil || errDump != nil {
+				t.Error(err, errDump)
+			}
+		})
+	})
+	n.until("the dump is answered", func() bool { return done })
+	if len(left) != 1 || left[0].OrigDst.String() != "10.96.0.9:81" {
+		t.Errorf("left are %v, want the one to port 81", left)
+	}
+}
+
 // Flushes that wait together share one reading of the table. Each still removes its entries, and is answered.
 func TestFlushesAtOnce(t *testing.T) {
 	n := withConntrack(t)

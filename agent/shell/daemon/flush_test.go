@@ -32,12 +32,12 @@ func (h *flushingHost) FlushConntrack(t []datapath.Tuple, done func(error)) {
 	done(nil)
 }
 
-// ovs-vswitchd is left with what the host cannot select: the userspace datapath's entries, and ports of SCTP.
+// ovs-vswitchd is left with what the host cannot select: the userspace datapath's entries.
 func TestWhoFlushesTheSwitch(t *testing.T) {
 	pod, service := netip.MustParseAddr("10.10.1.2"), netip.MustParseAddrPort("10.96.0.10:53")
 	tuples := []datapath.Tuple{{Zone: 1, Proto: 6, Source: pod}, {Zone: 1, Proto: 132, Source: pod},
 		{Zone: 1, Proto: 17, Frontend: service}, {Zone: 1, Proto: 132, Frontend: service}}
-	for kind, want := range map[string]int{"system": 1, "netdev": 4} {
+	for kind, want := range map[string]int{"system": 0, "netdev": 4} {
 		sw, host, answers := &flushingSwitch{kind: kind}, &flushingHost{}, 0
 		kernelFlushes{sw, host}.FlushConntrack(tuples, func(error) { answers++ })
 		if sw.tuples != want || host.tuples != len(tuples)-want || answers != 1 {
