@@ -69,7 +69,7 @@ Exit status: 0 all held; 1 something did not; 2 the file or the call is wrong.`,
 
 // onlyDrawn refuses the options of what a seed draws, if a file is given.
 func onlyDrawn(cmd *cobra.Command, args []string) error {
-	for _, name := range []string{"steps", "nodes", "profile"} {
+	for _, name := range []string{"steps", "nodes", "profile", "datapath"} {
 		if len(args) > 0 && cmd.Flags().Changed(name) {
 			return wrongf("--%s: is for the scenario that --seed draws, found the file %s", name, args[0])
 		}
