@@ -149,10 +149,10 @@ e2e-kernel: build kernel-tools
 	bin/towtank run --backend kernel $(KERNEL) \
 		$(if $(filter file,$(origin SCENARIOS)),$(shell grep ^scenarios $(LIST)),$(SCENARIOS))
 
-# Three files on the kernel's datapath, in one guest: restarts of the switch, and Services with SCTP.
+# Three files on the kernel's datapath, in one guest: restarts of the switch, and direct server return.
 test-kernel:
 	$(MAKE) e2e-kernel KERNEL="--jobs 1" SCENARIOS="$(patsubst %,scenarios/%.scenario,\
-		restart/kernel-forwards-while-vswitchd-restarts restart/switch-waits-for-flows services/S-001-clusterip)"
+		restart/kernel-forwards-while-vswitchd-restarts restart/switch-waits-for-flows services/dsr-close)"
 
 # A Service on the kernel's datapath, next to veth pairs with one DNAT rule.
 bench-kernel: build kernel-tools
