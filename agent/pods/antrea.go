@@ -4,19 +4,19 @@ import (
 	"net/netip"
 
 	"towtank/agent/boundary"
-	"towtank/agent/tables"
+	"towtank/agent/internal/state"
 	"towtank/datapath/ovsdb"
 )
 
 // ofAntrea returns the sandbox that Antrea's agent has made for a Pod, nil if the port is for none. It is as one of
 // another plugin before ours: the interface keeps its addresses and routes, and the runtime removes it with the Pod. As
 // soon as the port has our external ids, it is read as any other.
-func (p *Pods) ofAntrea(port *ovsdb.Port) *tables.Sandbox {
+func (p *Pods) ofAntrea(port *ovsdb.Port) *state.Sandbox {
 	pod, ok := port.AntreaPod()
 	if !ok || port.Role() == typeSandbox || !p.env.Links[port.Name()].Present {
 		return nil
 	}
-	s := &tables.Sandbox{
+	s := &state.Sandbox{
 		Attachment:   boundary.Attachment{ContainerID: pod.Container, Ifname: pod.Ifname},
 		PodNamespace: pod.Namespace, PodName: pod.Name, HostIf: port.Name(), MAC: pod.MAC, Chained: true,
 	}

@@ -110,7 +110,7 @@ func (p *Pods) HandleCNI(req *boundary.CNIRequest) {
 
 // has reports whether there is a sandbox, or what is on the node was not read yet.
 func (p *Pods) has(a boundary.Attachment) bool {
-	return !p.dumpSeen() || p.env.Sandboxes[tables.SandboxUnit(a)] != nil
+	return !p.dumpSeen() || p.wanted.Get(tables.SandboxUnit(a)) != nil
 }
 
 func failed(code int, format string, args ...any) boundary.CNIReply {
@@ -183,8 +183,8 @@ func (c *call) fail(code int, format string, args ...any) {
 	c.phase = removing
 }
 
-func (c *call) sandbox() *tables.Sandbox {
-	return c.p.env.Sandboxes[tables.SandboxUnit(c.req.Attachment)]
+func (c *call) sandbox() *state.Sandbox {
+	return c.p.wanted.Get(tables.SandboxUnit(c.req.Attachment))
 }
 
 // giveUp ends an ADD, or a CHECK, that is not done yet. What IPAM was asked for is rolled back when that has answered.
@@ -295,7 +295,7 @@ func (c *call) add() {
 }
 
 // inForce reports whether the units that the ADD of a sandbox waits for are rendered and realised.
-func (p *Pods) inForce(s *tables.Sandbox) bool {
+func (p *Pods) inForce(s *state.Sandbox) bool {
 	return !state.Of(p.env).Graph.Due() && !slices.ContainsFunc(unit.Awaited(s.Attachment, s.PodKey()),
 		func(name string) bool { return !concern.Settled(p.env, name) })
 }
@@ -377,8 +377,8 @@ func (c *call) ask(asked *bool, kind, namespace, name string, found func(runtime
 }
 
 // made is the sandbox of an interface that the agent makes.
-func (p *Pods) made(req *boundary.CNIRequest, ips []netip.Prefix, routes []boundary.Route) *tables.Sandbox {
-	s := &tables.Sandbox{
+func (p *Pods) made(req *boundary.CNIRequest, ips []netip.Prefix, routes []boundary.Route) *state.Sandbox {
+	s := &state.Sandbox{
 		HostIf: HostInterface(req.PodName, req.Attachment), MAC: pipeline.PodMAC(req.ContainerID, req.Ifname).String(),
 		IPs: ips, Routes: routes, Wire: req.Wire,
 	}
@@ -389,7 +389,7 @@ func (p *Pods) made(req *boundary.CNIRequest, ips []netip.Prefix, routes []bound
 }
 
 // take takes a sandbox whose addresses are known, or says why there are none.
-func (c *call) take(s *tables.Sandbox, err error) {
+func (c *call) take(s *state.Sandbox, err error) {
 	p := c.p
 	switch {
 	case err != nil:
@@ -406,14 +406,14 @@ func (c *call) take(s *tables.Sandbox, err error) {
 		if s.First() && !s.Chained {
 			s.NextHops = p.gateways(s)
 		}
-		p.env.PutSandbox(s)
+		p.wanted.Set(s.Unit(), s)
 	}
 }
 
 // nameTaken reports whether another container has an interface of the same name: its hash is short.
-func (p *Pods) nameTaken(s *tables.Sandbox, a boundary.Attachment) bool {
+func (p *Pods) nameTaken(s *state.Sandbox, a boundary.Attachment) bool {
 	return s.Device == "" && !s.Chained && slices.ContainsFunc(p.sandboxes(),
-		func(o *tables.Sandbox) bool { return o.HostIf == s.HostIf && o.Attachment != a })
+		func(o *state.Sandbox) bool { return o.HostIf == s.HostIf && o.Attachment != a })
 }
 
 // nextAge returns a number that is larger than that of every earlier ADD of this node.
@@ -433,7 +433,7 @@ func HostInterface(pod string, a boundary.Attachment) string {
 	return strings.ReplaceAll(name, ".", "-") + "-" + hex.EncodeToString(sum[:])[:6]
 }
 
-func (p *Pods) result(s *tables.Sandbox) *boundary.CNIResult {
+func (p *Pods) result(s *state.Sandbox) *boundary.CNIResult {
 	return &boundary.CNIResult{HostInterface: s.HostIf, Ifname: s.Ifname, Netns: s.Netns, MAC: s.MAC, IPs: s.IPs,
 		Gateways: s.Gateways(), Routes: s.Routes}
 }

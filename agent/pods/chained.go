@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"towtank/agent/boundary"
-	"towtank/agent/tables"
+	"towtank/agent/internal/state"
 	"towtank/datapath/openflow"
 )
 
@@ -14,9 +14,9 @@ import (
 // own routes: so all is as before when the sandbox goes.
 
 // chained returns the sandbox of an interface that another plugin has made.
-func (p *Pods) chained(req *boundary.CNIRequest) (*tables.Sandbox, error) {
+func (p *Pods) chained(req *boundary.CNIRequest) (*state.Sandbox, error) {
 	prev := req.PrevResult
-	bad := func(format string, args ...any) (*tables.Sandbox, error) {
+	bad := func(format string, args ...any) (*state.Sandbox, error) {
 		return nil, fmt.Errorf("prevResult: "+format, args...)
 	}
 	if !req.First() {
@@ -33,7 +33,7 @@ func (p *Pods) chained(req *boundary.CNIRequest) (*tables.Sandbox, error) {
 	if err != nil {
 		return bad("%v", err)
 	}
-	s := &tables.Sandbox{HostIf: prev.HostInterface, MAC: prev.MAC, IPs: ips, Chained: true}
+	s := &state.Sandbox{HostIf: prev.HostInterface, MAC: prev.MAC, IPs: ips, Chained: true}
 	for _, hop := range prev.Gateways {
 		if !slices.Contains(s.NextHops, hop) {
 			s.NextHops = append(s.NextHops, hop)

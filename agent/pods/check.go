@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/agent/tables"
+	"towtank/agent/internal/state"
 	"towtank/datapath"
 )
 
@@ -24,7 +24,7 @@ const (
 // a node whose STATUS fails Kubernetes thinks that it has no network, and evicts the Pods that have the addresses.
 func (p *Pods) status(req *boundary.CNIRequest) {
 	switch {
-	case p.noSwitch && len(p.env.Sandboxes) > 0 && p.env.Clock.Now().Sub(p.noSwitchSince) >= switchPatience:
+	case p.noSwitch && p.wanted.Len() > 0 && p.env.Clock.Now().Sub(p.noSwitchSince) >= switchPatience:
 		req.Reply(failed(limitedConnectivity, "Open vSwitch has not answered for %s", switchPatience))
 	case p.noSwitch:
 		req.Reply(failed(boundary.CNIPluginNotAvailable, "Open vSwitch does not answer"))
@@ -162,7 +162,7 @@ func (c *call) check() {
 	})
 }
 
-func (p *Pods) compare(s *tables.Sandbox, prev *boundary.CNIResult) error {
+func (p *Pods) compare(s *state.Sandbox, prev *boundary.CNIResult) error {
 	var errs []error
 	differ := func(what, got, want string) {
 		if got != want {

@@ -294,6 +294,6 @@ func unitOf(o *v1beta1.PodOwner) string {
 // gone reports whether a container that had an address of an IPPool was of this node, and has no use for it any more.
 func (p *Pods) gone(o *v1beta1.PodOwner) bool {
 	unit := unitOf(o)
-	return o.Node == p.env.Cfg.NodeName && p.env.Sandboxes[unit] == nil && p.leaving[unit] == nil && !p.resting[unit] &&
+	return o.Node == p.env.Cfg.NodeName && p.wanted.Get(unit) == nil && p.leaving[unit] == nil && !p.resting[unit] &&
 		len(p.calls[boundary.Attachment{ContainerID: o.ContainerID, Ifname: o.IFName}]) == 0
 }

@@ -7,7 +7,6 @@ import (
 
 	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
-	"towtank/agent/tables"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
 )
@@ -22,7 +21,7 @@ type connections struct {
 }
 
 // connections returns those of a sandbox. Nobody tracks the connections of secondary interfaces.
-func (r *renderer) connections(s *tables.Sandbox) (list []datapath.Object) {
+func (r *renderer) connections(s *state.Sandbox) (list []datapath.Object) {
 	elsewhere := func(a netip.Addr) bool {
 		node := r.NodeOfPooled(a)
 		return node != "" && node != r.Cfg.NodeName
@@ -38,7 +37,7 @@ func (r *renderer) connections(s *tables.Sandbox) (list []datapath.Object) {
 
 // flushing reports whether the flush of a sandbox that has gone is not answered yet. One that failed is repeated, but
 // not waited for: the runtime has no use for an address that does not come back.
-func (p *Pods) flushing(s *tables.Sandbox) bool {
+func (p *Pods) flushing(s *state.Sandbox) bool {
 	return slices.ContainsFunc(p.renderer.connections(s), func(o datapath.Object) bool {
 		return p.env.Store.Leaving(o.Key()) && !state.Of(p.env).Refusals.Has(state.EffectName(o.Key()))
 	})

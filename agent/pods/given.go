@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"towtank/agent/boundary"
-	"towtank/agent/tables"
+	"towtank/agent/internal/state"
 )
 
 // given checks what an IPAM plugin gave a Pod. Whatever gateway the plugin named, the Pod's is that of the node: see
@@ -66,7 +66,7 @@ func (p *Pods) taken(a netip.Addr, pod string) error {
 }
 
 // gateways returns the node's gateways of the families that an interface has.
-func (p *Pods) gateways(s *tables.Sandbox) []netip.Addr {
+func (p *Pods) gateways(s *state.Sandbox) []netip.Addr {
 	var out []netip.Addr
 	for _, ip := range s.IPs {
 		if gw, ok := p.env.Cfg.Gateway(ip.Addr().Is6()); ok {

@@ -3,8 +3,8 @@ package pods
 import (
 	"slices"
 
+	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
-	"towtank/agent/tables"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
 )
@@ -15,7 +15,7 @@ import (
 // wrote is whole, its source included: nothing guards it, so that a restart writes nothing.
 
 // guard adds a sandbox's guard to its flows, if it needs one.
-func (r *renderer) guard(l *pipeline.List, s *tables.Sandbox, mac openflow.MAC) {
+func (r *renderer) guard(l *pipeline.List, s *state.Sandbox, mac openflow.MAC) {
 	unit := s.Unit()
 	if r.Synced(r.EgressSources()...) {
 		return

@@ -38,7 +38,7 @@ func (p *Pods) mayBeLate(unit string) {
 	l := &lateness{}
 	p.late[unit] = l
 	l.timer = p.env.Clock.AfterFunc(lateAfter, boundary.Work, func() {
-		s := p.env.Sandboxes[unit]
+		s := p.wanted.Get(unit)
 		if p.late[unit] != l || s == nil || s.PodName == "" { // cnitool names no Pod
 			return
 		}
@@ -55,7 +55,7 @@ func (p *Pods) mayBeLate(unit string) {
 // with another sandbox: an ADD that takes too long is rolled back.
 func (p *Pods) arrived(unit string) {
 	p.notLate(unit)
-	s := p.env.Sandboxes[unit]
+	s := p.wanted.Get(unit)
 	if s == nil || !p.toldLate[s.PodKey()] {
 		return
 	}

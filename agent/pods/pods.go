@@ -25,12 +25,13 @@ type Pods struct {
 	*base
 	env      *tables.Env
 	renderer *renderer
+	wanted   reads.Mutable[string, *state.Sandbox] // by unit
 	// noSwitchSince is when noSwitch was set.
 	noSwitchSince time.Time
 	// calls are the CNI calls of an attachment, in order; only the first one runs.
 	calls map[boundary.Attachment][]*call
 	// leaving are sandboxes that were taken out and still have objects.
-	leaving  map[string]*tables.Sandbox
+	leaving  map[string]*state.Sandbox
 	resting  map[string]bool      // sandboxes that had addresses of IPPools and went a short time ago, see rest
 	rested   bool                 // those that went before the start are among them
 	late     map[string]*lateness // by unit
@@ -52,18 +53,18 @@ var needs = []string{boundary.KindPod, state.Ports, state.Links}
 
 // New returns the concern.
 func New(env *tables.Env) *Pods {
-	p := &Pods{env: env, calls: map[boundary.Attachment][]*call{}, leaving: map[string]*tables.Sandbox{},
+	p := &Pods{env: env, calls: map[boundary.Attachment][]*call{}, leaving: map[string]*state.Sandbox{},
 		resting: map[string]bool{},
 		late:    map[string]*lateness{}, toldLate: map[string]bool{}}
 	p.freeing = pools.Freeing{Cluster: env.Cluster, Clock: env.Clock, Log: env.Log, Again: func() {
 		p.poolsDirty = true
 		env.Wake()
 	}}
-	p.renderer = newRenderer(env)
+	p.renderer, p.wanted = newRenderer(env), state.Of(env).Sandboxes
 	p.base = concern.New(env, concern.Hooks{Restore: p.restore, Event: p.event, Advance: p.advance})
 	sandboxes := state.Of(env).View.Sandboxes
 	attachments := reads.Index(sandboxes, strings.Compare,
-		func(name string, s *tables.Sandbox, add func(boundary.Attachment, string)) { add(s.Attachment, name) })
+		func(name string, s *state.Sandbox, add func(boundary.Attachment, string)) { add(s.Attachment, name) })
 	concern.Bind(p.base, unit.Sandbox, concern.Units[boundary.Attachment]{
 		Keys: concern.In(attachments), Needs: needs, Render: p.renderer.sandbox, Refused: p.refused, About: p.about,
 	})
@@ -72,8 +73,8 @@ func New(env *tables.Env) *Pods {
 }
 
 // sandboxes returns every interface, sorted by unit.
-func (p *Pods) sandboxes() []*tables.Sandbox {
-	return slices.SortedFunc(maps.Values(p.env.Sandboxes), func(a, b *tables.Sandbox) int {
+func (p *Pods) sandboxes() []*state.Sandbox {
+	return slices.SortedFunc(maps.Values(p.wanted.All()), func(a, b *state.Sandbox) int {
 		return strings.Compare(a.Unit(), b.Unit())
 	})
 }
@@ -114,16 +115,16 @@ func (p *Pods) logError(msg, unit string) func(error) {
 }
 
 // takeOut makes a sandbox want nothing.
-func (p *Pods) takeOut(s *tables.Sandbox) {
+func (p *Pods) takeOut(s *state.Sandbox) {
 	p.leaving[s.Unit()] = s
-	p.env.DropSandbox(s.Unit())
+	p.wanted.Delete(s.Unit())
 }
 
 // seeOff forgets the sandboxes of which nothing is left. IPAM takes their addresses back, unless a call sees to that.
 func (p *Pods) seeOff() {
 	for _, name := range slices.Sorted(maps.Keys(p.leaving)) {
 		s := p.leaving[name]
-		if p.env.Sandboxes[name] != nil || !p.env.IsClean(name) || p.env.Store.Has(name) || p.flushing(s) {
+		if p.wanted.Get(name) != nil || !p.env.IsClean(name) || p.env.Store.Has(name) || p.flushing(s) {
 			continue
 		}
 		delete(p.leaving, name)
@@ -144,7 +145,7 @@ func (p *Pods) refused(a boundary.Attachment, err error) {
 }
 
 func (p *Pods) about(a boundary.Attachment) []string {
-	if s := p.env.Sandboxes[unit.Sandbox.Of(a)]; s != nil {
+	if s := p.wanted.Get(unit.Sandbox.Of(a)); s != nil {
 		return []string{"pod/" + s.PodKey()}
 	}
 	return nil

@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"towtank/agent/boundary"
+	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
-	"towtank/agent/tables"
 	"towtank/datapath/openflow"
 	"towtank/datapath/ovsdb"
 )
@@ -38,8 +38,8 @@ const (
 )
 
 // sandboxOf reads a sandbox from its port; nil if the port's external_ids are not whole.
-func sandboxOf(port *ovsdb.Port) *tables.Sandbox {
-	s := &tables.Sandbox{
+func sandboxOf(port *ovsdb.Port) *state.Sandbox {
+	s := &state.Sandbox{
 		Attachment:   boundary.Attachment{ContainerID: port.ExternalID(idContainer), Ifname: port.ExternalID(idIfname)},
 		PodNamespace: port.ExternalID(idNamespace), PodName: port.ExternalID(idPod),
 		Network: port.ExternalID(idNetwork), Netns: port.ExternalID(idNetns), HostIf: port.Name(),
@@ -94,7 +94,7 @@ func sandboxOf(port *ovsdb.Port) *tables.Sandbox {
 }
 
 // addPort adds the port of a sandbox.
-func addPort(l *pipeline.List, s *tables.Sandbox) {
+func addPort(l *pipeline.List, s *state.Sandbox) {
 	ids := map[string]string{
 		idType: typeSandbox, idContainer: s.ContainerID, idIfname: s.Ifname, idPod: s.PodName,
 		idNamespace: s.PodNamespace,

@@ -28,7 +28,7 @@ type renderer struct {
 func newRenderer(env *tables.Env) *renderer {
 	v := state.Of(env).View
 	segments := reads.Index(v.Sandboxes, strings.Compare,
-		func(_ string, s *tables.Sandbox, add func(boundary.Wire, string)) {
+		func(_ string, s *state.Sandbox, add func(boundary.Wire, string)) {
 			if !s.First() {
 				add(segmentOf(s.Wire), s.HostIf)
 			}
@@ -70,9 +70,9 @@ func (r *renderer) sandbox(l *pipeline.List, a boundary.Attachment) (rank datapa
 }
 
 // precedence says that of two sandboxes with one address the newer one is the Pod.
-func precedence(s *tables.Sandbox) datapath.Precedence { return datapath.Precedence{Age: -s.Age} }
+func precedence(s *state.Sandbox) datapath.Precedence { return datapath.Precedence{Age: -s.Age} }
 
-func (r *renderer) link(l *pipeline.List, s *tables.Sandbox, mac host.MAC) {
+func (r *renderer) link(l *pipeline.List, s *state.Sandbox, mac host.MAC) {
 	var inside string
 	if s.Netns != "" {
 		peer, err := r.peer(s, mac)
@@ -94,7 +94,7 @@ func (r *renderer) link(l *pipeline.List, s *tables.Sandbox, mac host.MAC) {
 }
 
 // peer is the container's side of an interface.
-func (r *renderer) peer(s *tables.Sandbox, mac host.MAC) (host.Peer, error) {
+func (r *renderer) peer(s *state.Sandbox, mac host.MAC) (host.Peer, error) {
 	var routes []host.PeerRoute
 	for _, r := range s.Routes {
 		routes = append(routes, host.PeerRoute(r))
@@ -110,7 +110,7 @@ func (r *renderer) peer(s *tables.Sandbox, mac host.MAC) (host.Peer, error) {
 
 // otherHops returns the next hops of an interface other than the node's gateways. If the Node has got other Pod CIDRs,
 // the gateway was another one when the Pod was made.
-func (r *renderer) otherHops(s *tables.Sandbox) []netip.Addr {
+func (r *renderer) otherHops(s *state.Sandbox) []netip.Addr {
 	hops := slices.Clone(s.NextHops)
 	for _, r := range s.Routes {
 		if r.Via.IsValid() && !slices.Contains(hops, r.Via) {

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/boundary"
+	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/agent/tables"
 	"towtank/datapath"
@@ -39,7 +40,7 @@ func (p *Pods) restore(dump []datapath.Object) {
 			continue
 		}
 		if s := p.ofAntrea(port); s != nil {
-			p.env.PutSandbox(s)
+			p.wanted.Set(s.Unit(), s)
 			p.env.Store.Set(s.Unit(), precedence(s), append(p.renderer.connections(s), port))
 			continue
 		}
@@ -60,7 +61,7 @@ func (p *Pods) restore(dump []datapath.Object) {
 			s.NextHops = p.gateways(s)
 		}
 		p.lastAge = max(p.lastAge, s.Age)
-		p.env.PutSandbox(s)
+		p.wanted.Set(s.Unit(), s)
 		// What is there is the sandbox's from the start: if its DEL comes before it is rendered, that is
 		// what has to go.
 		p.env.Store.Set(s.Unit(), precedence(s), append(there, p.renderer.connections(s)...))
@@ -69,7 +70,7 @@ func (p *Pods) restore(dump []datapath.Object) {
 
 // lostAlias reports whether the link of a sandbox is there although the dump lacks it: a device that somebody else made
 // is ours by its alias alone. A virtual function that is back on the node has no container any more.
-func (p *Pods) lostAlias(s *tables.Sandbox) bool {
+func (p *Pods) lostAlias(s *state.Sandbox) bool {
 	return p.env.Links[s.HostIf].Present && (s.Chained || s.Device != "") && !p.env.Links[s.Device].Present
 }
 
@@ -99,11 +100,11 @@ func (p *Pods) tidy() {
 
 // takeOutIfGone takes a sandbox out if its Pod is not on this node as the API server knows it now. The first list of
 // Pods may be old: an API server that does not hear the others answers it, too. While none answers, the sandbox stays.
-func (p *Pods) takeOutIfGone(s *tables.Sandbox) {
+func (p *Pods) takeOutIfGone(s *state.Sandbox) {
 	p.env.Cluster.Get(boundary.KindPod, s.PodNamespace, s.PodName, func(o runtime.Object, err error) {
 		pod, _ := o.(*corev1.Pod)
 		switch {
-		case p.env.Sandboxes[s.Unit()] != s: // its DEL came
+		case p.wanted.Get(s.Unit()) != s: // its DEL came
 		case err == nil && pod != nil && pod.Spec.NodeName == p.env.Cfg.NodeName:
 		case err == nil || apierrors.IsNotFound(err):
 			p.takeOut(s)

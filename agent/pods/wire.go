@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"towtank/agent/boundary"
+	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
-	"towtank/agent/tables"
 	"towtank/datapath/host"
 	"towtank/datapath/ovsdb"
 )
@@ -35,7 +35,7 @@ func (p *Pods) checkWire(w boundary.Wire) error {
 		return fmt.Errorf("uplink: found %q, allowed: a device of the node", w.Uplink)
 	}
 	used := w.Uplink == p.env.Cfg.Uplink || p.env.OFPort(w.Uplink) != 0 &&
-		!slices.ContainsFunc(p.sandboxes(), func(s *tables.Sandbox) bool { return s.Wire.Uplink == w.Uplink })
+		!slices.ContainsFunc(p.sandboxes(), func(s *state.Sandbox) bool { return s.Wire.Uplink == w.Uplink })
 	for ip, links := range p.env.Addresses {
 		used = used || !ip.IsLinkLocalUnicast() && slices.Contains(links, w.Uplink)
 	}
@@ -60,7 +60,7 @@ func (r *renderer) segment(w boundary.Wire) *pipeline.Segment {
 }
 
 // uplink adds the device that leads to the rest of an interface's segment, and its port. All on the segment want them.
-func (r *renderer) uplink(l *pipeline.List, s *tables.Sandbox) {
+func (r *renderer) uplink(l *pipeline.List, s *state.Sandbox) {
 	if s.Wire.Uplink == "" {
 		return
 	}
@@ -74,12 +74,12 @@ func (r *renderer) uplink(l *pipeline.List, s *tables.Sandbox) {
 	pipeline.Add(l, port, err)
 }
 
-func (r *renderer) uplinkReady(s *tables.Sandbox) bool {
+func (r *renderer) uplinkReady(s *state.Sandbox) bool {
 	return s.Wire.Uplink == "" || r.OFPorts.Get(s.Wire.Uplink) != 0
 }
 
 // mtu returns that of an interface, in bytes. Nothing is added to what stays on a segment.
-func (r *renderer) mtu(s *tables.Sandbox) int {
+func (r *renderer) mtu(s *state.Sandbox) int {
 	if s.First() {
 		return r.Cfg.MTU
 	}

@@ -19,7 +19,10 @@ func (t *Tables) filledByHand() *state.View {
 	s.Egresses.Replace(t.Egresses)
 	s.Synced.Replace(t.Synced)
 	s.Addresses.Replace(t.Addresses)
-	s.Sandboxes.Replace(t.Sandboxes)
+	//determinism:ignore each has a row of its own
+	for name, sandbox := range t.Sandboxes {
+		s.Sandboxes.Set(name, (*state.Sandbox)(sandbox))
+	}
 	all := map[string]*discoveryv1.EndpointSlice{}
 	//determinism:ignore a slice belongs to one Service
 	for _, of := range t.Slices {

@@ -73,9 +73,14 @@ func New(cfg *config.Config) *Tables {
 	t.Services, t.Nodes, t.Pods, t.Namespaces = s.Services.All(), s.Nodes.All(), s.Pods.All(), s.Namespaces.All()
 	t.Egresses, t.EgressGroups = s.Egresses.All(), s.EgressGroups.All()
 	t.Pools, t.IPPools = s.Pools.All(), s.IPPools.All()
-	t.NetworkPolicies, t.Synced, t.Sandboxes = s.NetworkPolicies.All(), s.Synced.All(), s.Sandboxes.All()
+	t.NetworkPolicies, t.Synced, t.Sandboxes = s.NetworkPolicies.All(), s.Synced.All(), map[string]*Sandbox{}
 	t.Ports, t.Links, t.Addresses = s.Ports.All(), s.Links.All(), s.Addresses.All()
 	s.Slices.Follow(t.sliceChanged)
+	s.Sandboxes.Follow(func(name string, _, is *state.Sandbox, _, has bool) {
+		if delete(t.Sandboxes, name); has {
+			t.Sandboxes[name] = (*Sandbox)(is)
+		}
+	})
 	return t
 }
 
@@ -117,7 +122,16 @@ func (t *Tables) Apply(ev any) (old runtime.Object) {
 }
 
 // Sandbox is one interface of one container: what was asked for and what was given.
-type Sandbox = state.Sandbox
+type Sandbox state.Sandbox
+
+// Unit returns the sandbox's unit.
+func (s *Sandbox) Unit() string { return (*state.Sandbox)(s).Unit() }
+
+// Gateways returns the next hops of the default routes that the agent has made.
+func (s *Sandbox) Gateways() []netip.Addr { return (*state.Sandbox)(s).Gateways() }
+
+// PodKey returns the namespace/name of the Pod.
+func (s *Sandbox) PodKey() string { return (*state.Sandbox)(s).PodKey() }
 
 // SandboxUnit returns the unit of an attachment.
 func SandboxUnit(a boundary.Attachment) string { return unit.Sandbox.Of(a) }
@@ -126,14 +140,17 @@ func SandboxUnit(a boundary.Attachment) string { return unit.Sandbox.Of(a) }
 const HostUnit = "host/" + unit.Only
 
 // PutSandbox records a sandbox.
-func (t *Tables) PutSandbox(s *Sandbox) { state.Of(t).Sandboxes.Set(s.Unit(), s) }
+func (t *Tables) PutSandbox(s *Sandbox) { state.Of(t).Sandboxes.Set(s.Unit(), (*state.Sandbox)(s)) }
 
 // DropSandbox forgets a sandbox.
 func (t *Tables) DropSandbox(unit string) { state.Of(t).Sandboxes.Delete(unit) }
 
 // SandboxesOf returns the first interfaces of a Pod's sandboxes, the newest first.
-func (t *Tables) SandboxesOf(pod string) []*Sandbox {
-	return slices.Clone(t.view().SandboxesOf.Get(pod))
+func (t *Tables) SandboxesOf(pod string) (list []*Sandbox) {
+	for _, s := range t.view().SandboxesOf.Get(pod) {
+		list = append(list, (*Sandbox)(s))
+	}
+	return list
 }
 
 // PodsWithSandbox returns the keys of all Pods that have a sandbox, sorted.
