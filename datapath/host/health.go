@@ -2,7 +2,6 @@ package host
 
 import (
 	"fmt"
-	"net/http"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -109,9 +108,9 @@ func (h Health) String() string {
 // Answer returns what the listener answers: the status, the header fields and the body, as kube-proxy's does
 // (pkg/proxy/healthcheck).
 func (h Health) Answer() (status int, header map[string]string, body string) {
-	status = http.StatusOK
+	status = 200 // net/http would bring TLS into the web page
 	if h.LocalEndpoints == 0 || h.Unhealthy {
-		status = http.StatusServiceUnavailable
+		status = 503
 	}
 	ns, name, _ := strings.Cut(h.Service, "/")
 	header = map[string]string{

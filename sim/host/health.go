@@ -3,7 +3,6 @@ package host
 import (
 	"fmt"
 	"maps"
-	"net/http"
 	"net/netip"
 	"slices"
 	"strings"
@@ -39,7 +38,7 @@ func (h *healthListener) answer(*packet.Packet) *packet.Packet {
 	}
 	status, header, body := h.Answer()
 	var b strings.Builder
-	fmt.Fprintf(&b, "HTTP/1.1 %d %s\r\n", status, http.StatusText(status))
+	fmt.Fprintf(&b, "HTTP/1.1 %d %s\r\n", status, map[int]string{200: "OK", 503: "Service Unavailable"}[status])
 	for _, k := range slices.Sorted(maps.Keys(header)) {
 		fmt.Fprintf(&b, "%s: %s\r\n", k, header[k])
 	}

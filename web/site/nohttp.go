@@ -1,0 +1,107 @@
+package main
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+)
+
+// noHTTP is what the simulator needs of the file whose variables bring HTTP and TLS along: a tenth of the download.
+const noHTTP = `package net
+
+import (
+	"errors"
+	"io"
+	"net"
+)
+
+func IsTimeout(err error) bool {
+	var n net.Error
+	return errors.As(err, &n) && n.Timeout()
+}
+
+func IsProbableEOF(err error) bool { return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) }
+`
+
+// withoutHTTP writes a go.mod below dir with which k8s.io/apimachinery comes without its HTTP client, and returns its
+// name.
+func withoutHTTP(dir string) (string, error) {
+	const module = "k8s.io/apimachinery"
+	where := func(args ...string) (string, error) {
+		out, err := exec.Command("go", args...).Output()
+		return strings.TrimSpace(string(out)), err
+	}
+	from, err := where("list", "-m", "-f", "{{.Dir}}", module)
+	if err != nil {
+		return "", fmt.Errorf("go list -m %s: %w", module, err)
+	}
+	root, err := where("list", "-m", "-f", "{{.Dir}}")
+	if err != nil {
+		return "", fmt.Errorf("go list -m: %w", err)
+	}
+	to := filepath.Join(dir, "apimachinery")
+	if err := os.CopyFS(to, os.DirFS(from)); err != nil {
+		return "", err
+	}
+	file := filepath.Join(to, "pkg/util/net/http.go")
+	if err := os.Remove(file); err != nil {
+		return "", err // it was renamed: look what brings HTTP now
+	}
+	if err := os.WriteFile(file, []byte(noHTTP), 0o644); err != nil {
+		return "", err
+	}
+	goroot, err := where("env", "GOROOT")
+	if err != nil {
+		return "", fmt.Errorf("go env GOROOT: %w", err)
+	}
+	if err := onlyConstants(module, to, goroot); err != nil {
+		return "", err
+	}
+	for _, name := range []string{"go.mod", "go.sum"} {
+		data, err := os.ReadFile(filepath.Join(root, name))
+		if err != nil {
+			return "", err
+		}
+		if name == "go.mod" {
+			data = fmt.Appendf(data, "\nreplace %s => %s\n", module, to)
+		}
+		if err := os.WriteFile(filepath.Join(dir, name), data, 0o644); err != nil {
+			return "", err
+		}
+	}
+	return filepath.Join(dir, "go.mod"), nil
+}
+
+// onlyConstants has two packages of a copy of apimachinery import, in the place of net/http, a package with the little
+// that they need of it. To initialise net/http takes Go's cryptography and the tables of IDNA.
+func onlyConstants(module, dir, goroot string) error {
+	files := map[string][]byte{
+		"http/abort.go": []byte("package http\n\nimport \"errors\"\n\nvar ErrAbortHandler = errors.New(\"abort\")\n"),
+	}
+	for _, name := range []string{"status.go", "method.go"} {
+		text, err := os.ReadFile(filepath.Join(goroot, "src/net/http", name))
+		if err != nil {
+			return err
+		}
+		files["http/"+name] = text
+	}
+	for _, name := range []string{"pkg/api/errors/errors.go", "pkg/util/runtime/runtime.go"} {
+		text, err := os.ReadFile(filepath.Join(dir, name))
+		if err != nil {
+			return err
+		}
+		files[name] = bytes.Replace(text, []byte(`"net/http"`), []byte(`"`+module+`/http"`), 1)
+	}
+	if err := os.Mkdir(filepath.Join(dir, "http"), 0o755); err != nil {
+		return err
+	}
+	for name, text := range files {
+		if err := os.WriteFile(filepath.Join(dir, name), text, 0o644); err != nil {
+			return err
+		}
+	}
+	return nil
+}
