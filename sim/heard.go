@@ -6,7 +6,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
@@ -22,7 +24,8 @@ func newTold() *Told {
 		Egresses: map[string]*v1beta1.Egress{},
 		IPPools:  map[string]*v1beta1.IPPool{},
 		Pools:    map[string]*v1beta1.ExternalIPPool{}, Groups: map[string]*v1beta1.EgressGroup{},
-		Addresses: map[netip.Addr][]string{},
+		Addresses: map[netip.Addr][]string{}, Policies: map[string]*networkingv1.NetworkPolicy{},
+		ClusterPolicies: map[string]*policyv1beta1.ClusterNetworkPolicy{},
 	}
 }
 
@@ -82,6 +85,12 @@ func (t *Told) noteObject(e boundary.ObjectEvent) {
 		keep(t.IPPools, e)
 	case boundary.KindEgressGroup:
 		keep(t.Groups, e)
+	case boundary.KindNetworkPolicy:
+		keep(t.Policies, e)
+	case boundary.KindClusterNetworkPolicy:
+		keep(t.ClusterPolicies, e)
+	case boundary.KindPeerPod:
+		keep(t.Peers, e)
 	case boundary.KindEndpointSlice:
 		// Found by its key: an agent that starts is told of thousands.
 		if was, ok := t.serviceOf[e.Key]; ok {

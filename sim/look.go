@@ -195,7 +195,9 @@ func (w *World) SetEndpoints(namespace, service string, count int, on []*Node) e
 }
 
 // Kinds returns every kind that an agent may watch, with whatever options.
-func Kinds() []kube.Kind { return kindsOf(boundary.AgentKinds(true)) }
+func Kinds() []kube.Kind {
+	return append(kindsOf(boundary.AgentKinds(true)), kube.KindClusterNetworkPolicy)
+}
 
 // DryRestart returns the ops that a restart of the node's agent would apply, if it heard of the same objects and
 // members.
@@ -205,7 +207,8 @@ func (n *Node) DryRestart() ([]datapath.Op, error) {
 	}
 	return dryrun.Restart(dryrun.Node{
 		Config: n.config(), Features: n.features(), Now: n.world.queue.Now, Switch: n.sw.Dump(), Host: n.ns.Dump(),
-		Facts: n.factsTo, Tables: n.agent.loop.Env().Tables,
+		Facts: n.factsTo, Tables: n.agent.loop.Env().Tables, ClusterPolicies: n.agent.told.ClusterPolicies,
+		Peers: n.agent.told.Peers,
 	})
 }
 

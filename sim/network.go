@@ -296,11 +296,14 @@ func (w *World) networkChanged() {
 	w.lastNetwork = w.queue.Now()
 	w.members.Changed()
 	for _, n := range w.nodeOrder {
-		if p := n.agent; p != nil && !p.dead && p.stream != nil {
+		if n.agent == nil || n.agent.dead {
+			continue
+		}
+		for _, s := range n.agent.streams() {
 			if w.apiReachable(n.name) {
-				p.stream.Resume(false)
+				s.Resume(false)
 			} else {
-				p.stream.Suspend()
+				s.Suspend()
 			}
 		}
 	}

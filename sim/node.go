@@ -440,7 +440,7 @@ func (n *Node) config() *config.Config {
 		ProxyAll: !o.NoProxyAll, ProxyLoadBalancerIPs: !o.NoProxyLoadBalancers, SkipServices: o.SkipServices,
 		NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs, LoadBalancerMode: o.LoadBalancerMode,
 		MaxEgressIPsPerNode: max(o.MaxEgressIPsPerNode, 0),
-		Membership:          o.Membership, AuditEvery: o.AuditEvery, GossipPort: gossipPort,
+		Membership:          o.Membership, AuditEvery: o.AuditEvery, GossipPort: gossipPort, NetworkPolicy: o.NetworkPolicy,
 	}
 	c.UsePorts(n.ports())
 	if n.v4.IsValid() {

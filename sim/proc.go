@@ -10,6 +10,7 @@ import (
 
 	"towtank/agent"
 	"towtank/agent/boundary"
+	"towtank/agent/config"
 	"towtank/agent/tables"
 	"towtank/datapath"
 	"towtank/sim/effects"
@@ -27,6 +28,7 @@ type proc struct {
 	stop   func()
 	kinds  []kube.Kind
 	stream *kube.Stream
+	peers  *kube.Stream // of all Pods, while the agent asks for them
 	lane   string
 	dead   bool
 	paused bool
@@ -40,7 +42,13 @@ type proc struct {
 }
 
 // agentKinds returns the kinds that an agent watches.
-func (w *World) agentKinds() []kube.Kind { return kindsOf(boundary.AgentKinds(w.byGroup())) }
+func (w *World) agentKinds() []kube.Kind {
+	kinds := kindsOf(boundary.AgentKinds(w.byGroup()))
+	if w.opts.NetworkPolicy != config.PolicyOff {
+		kinds = append(kinds, kube.KindClusterNetworkPolicy)
+	}
+	return kinds
+}
 
 func kindsOf(names []string) []kube.Kind {
 	kinds := make([]kube.Kind, len(names))
@@ -61,8 +69,8 @@ func (w *World) startAgent(n *Node) {
 	p := newProc(n, w.agentKinds())
 	loop, err := agent.New(n.config(), agent.Seams{
 		Switch: switchSeam{p}, Host: hostSeam{p}, Cluster: clusterSeam{p}, IPAM: ipamSeam{p}, Members: membersSeam{p},
-		Clock: clockSeam{p},
-		Post:  func(f func()) { p.post("turn", f) }, Log: w.agentLog, Decision: w.decision(),
+		Clock: clockSeam{p}, WatchPeers: p.watchPeers,
+		Post: func(f func()) { p.post("turn", f) }, Log: w.agentLog, Decision: w.decision(),
 	})
 	if err != nil {
 		w.problem(fmt.Sprintf("agent of %s: %v", n.name, err))
@@ -91,7 +99,7 @@ func (w *World) startAgent(n *Node) {
 func (p *proc) resumeLanes() {
 	q := p.node.world.queue
 	q.Hold(p.lane, false)
-	for _, k := range p.kinds {
+	for _, k := range p.watched() {
 		q.Hold(p.watchLane(k), false)
 	}
 }
@@ -201,28 +209,34 @@ func (p *proc) pump() {
 	if p.stream == nil || p.dead {
 		return
 	}
-	w := p.node.world
 	for _, k := range p.stream.Pending() {
-		if p.pumped[k] {
-			continue
-		}
-		p.pumped[k] = true
-		w.queue.Post(p.watchLane(k), "watch", func() {
-			p.pumped[k] = false
-			if p.dead {
-				return
-			}
-			p.deliver(k)
-			p.pump()
-		})
+		p.pumpKind(k)
 	}
+	if p.peers != nil && len(p.peers.Pending()) > 0 {
+		p.pumpKind(boundary.KindPeerPod)
+	}
+}
+
+func (p *proc) pumpKind(k kube.Kind) {
+	if p.pumped[k] {
+		return
+	}
+	p.pumped[k] = true
+	p.node.world.queue.Post(p.watchLane(k), "watch", func() {
+		p.pumped[k] = false
+		if p.dead {
+			return
+		}
+		p.deliver(k)
+		p.pump()
+	})
 }
 
 func (p *proc) watchLane(k kube.Kind) string { return p.node.name + "/watch/" + string(k) }
 
 // deliver hands the next event of a kind to the agent.
 func (p *proc) deliver(k kube.Kind) {
-	e, ok := p.stream.Next(k)
+	e, ok := p.next(k)
 	if !ok {
 		return
 	}
@@ -301,11 +315,11 @@ func (w *World) endAgent(p *proc) {
 	p.dead = true
 	w.disturbed()
 	w.queue.Drop(p.lane)
-	for _, k := range p.kinds {
+	for _, k := range p.watched() {
 		w.queue.Drop(p.watchLane(k))
 	}
-	if p.stream != nil {
-		p.stream.Stop()
+	for _, s := range p.streams() {
+		s.Stop()
 	}
 	if p.node.ns != nil {
 		p.node.ns.CloseHealth()
@@ -324,7 +338,7 @@ func (w *World) pauseAgent(n *Node, paused bool) {
 		n.ns.PauseHealth(paused)
 	}
 	w.queue.Hold(p.lane, paused)
-	for _, k := range p.kinds {
+	for _, k := range p.watched() {
 		w.queue.Hold(p.watchLane(k), paused)
 	}
 	w.disturbed()

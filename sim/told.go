@@ -8,6 +8,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/datapath"
@@ -30,8 +32,13 @@ type Told struct {
 	Pools      map[string]*v1beta1.ExternalIPPool
 	IPPools    map[string]*v1beta1.IPPool
 	Groups     map[string]*v1beta1.EgressGroup // by Egress
-	Alive      []string
-	Addresses  map[netip.Addr][]string
+	// Policies and ClusterPolicies are the NetworkPolicies and ClusterNetworkPolicies. Peers are the Pods of all nodes,
+	// as far as they were told: nil while the agent does not watch them.
+	Policies        map[string]*networkingv1.NetworkPolicy
+	ClusterPolicies map[string]*policyv1beta1.ClusterNetworkPolicy
+	Peers           map[string]*corev1.Pod
+	Alive           []string
+	Addresses       map[netip.Addr][]string
 }
 
 // Told returns what the node's agent was told; a dead one keeps what it was told last. The zero Told if

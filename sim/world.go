@@ -52,6 +52,7 @@ type Options struct {
 	ServiceCIDRs         []netip.Prefix
 	NodePorts            [2]uint16 // the first and the last that a Service may ask for
 	Membership           string
+	NetworkPolicy        string // default enforce
 	MemberTimeout        time.Duration
 	MemberRejoin         time.Duration
 	AuditEvery           time.Duration
@@ -74,6 +75,7 @@ func (o *Options) defaults() {
 	set(&o.Datapath, "netdev")
 	set(&o.LoadBalancerMode, "nat")
 	set(&o.Membership, "local")
+	set(&o.NetworkPolicy, "enforce")
 	set(&o.MaxEgressIPsPerNode, 255)
 	set(&o.PodCIDRSize, 24)
 	set(&o.MemberTimeout, 15*time.Second)

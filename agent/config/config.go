@@ -42,6 +42,7 @@ type Config struct {
 	MaxEgressIPsPerNode  int            // 0..MaxMarks
 	ExceptCIDRs          []netip.Prefix // destinations that Egress never applies to
 	Membership           string         // local or egressgroup
+	NetworkPolicy        string         // enforce, audit or off
 	MTU                  int            // of Pods; bytes
 	AuditEvery           time.Duration
 	GossipPort           uint16 // of the membership, TCP and UDP; 0: none
@@ -62,6 +63,9 @@ func (c *Config) Defaults() {
 	}
 	if c.Membership == "" {
 		c.Membership = MembershipLocal
+	}
+	if c.NetworkPolicy == "" {
+		c.NetworkPolicy = PolicyOff
 	}
 	if c.Uplink == "" {
 		c.Uplink = "eth0"
@@ -126,6 +130,18 @@ const (
 // ByGroup reports whether the Pods of an Egress are those of its EgressGroup, and not those that its selectors pick.
 func (c *Config) ByGroup() bool { return c.Membership == MembershipGroups }
 
+// What the agent does with NetworkPolicies and ClusterNetworkPolicies.
+const (
+	PolicyEnforce = "enforce"
+	PolicyAudit   = "audit" // it counts and reports what it would drop
+	PolicyOff     = "off"
+)
+
+// HasPolicies reports whether policies are enforced or audited.
+func (c *Config) HasPolicies() bool {
+	return c.NetworkPolicy == PolicyEnforce || c.NetworkPolicy == PolicyAudit
+}
+
 // ValidateSettings names the first setting that has a value which is not allowed: what all nodes have in common.
 func (c *Config) ValidateSettings() error {
 	if !slices.Contains([]Traffic{Encap, NoEncap, Hybrid}, c.Traffic) {
@@ -139,6 +155,9 @@ func (c *Config) ValidateSettings() error {
 	}
 	if c.Membership != MembershipLocal && c.Membership != MembershipGroups {
 		return fmt.Errorf("config: membership %q: allowed are local, egressgroup", c.Membership)
+	}
+	if !c.HasPolicies() && c.NetworkPolicy != PolicyOff && c.NetworkPolicy != "" {
+		return fmt.Errorf("config: networkPolicy %q: allowed are enforce, audit, off", c.NetworkPolicy)
 	}
 	if c.MaxEgressIPsPerNode < 0 || c.MaxEgressIPsPerNode > MaxMarks {
 		return fmt.Errorf("config: maxEgressIPsPerNode %d: allowed are 0 to %d", c.MaxEgressIPsPerNode, MaxMarks)

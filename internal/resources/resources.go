@@ -60,6 +60,8 @@ var All = []Resource{
 	clusterWide("networking.k8s.io/v1", "IngressClass", "ingressclasses"),
 	clusterWide("networking.k8s.io/v1", "ServiceCIDR", "servicecidrs"),
 	watched(namespaced("networking.k8s.io/v1", "NetworkPolicy", "networkpolicies", "netpol")),
+	watched(clusterWide("policy.networking.k8s.io/v1beta1,v1alpha2", "ClusterNetworkPolicy", "clusternetworkpolicies",
+		"cnp")),
 	namespaced("autoscaling/v2,v1", "HorizontalPodAutoscaler", "horizontalpodautoscalers", "hpa"),
 	namespaced("policy/v1", "PodDisruptionBudget", "poddisruptionbudgets", "pdb"),
 	namespaced("rbac.authorization.k8s.io/v1", "Role", "roles"),

@@ -41,6 +41,8 @@ type Options struct {
 	NodePorts [2]uint16
 	// Membership is local or egressgroup.
 	Membership string
+	// NetworkPolicy is enforce, audit or off.
+	NetworkPolicy string
 	// MemberTimeout is how long an agent may be away before its node is taken for dead, MemberRejoin how often dead ones
 	// are tried again, and AuditEvery how often agents compare the whole node with what they want.
 	MemberTimeout, MemberRejoin, AuditEvery time.Duration
@@ -60,6 +62,7 @@ func DefaultOptions() Options {
 		MaxEgressIPsPerNode: 255, LoadBalancerMode: "nat", PodCIDRSize: 24, NICs: 1, Membership: "local",
 		ServiceCIDRs:  []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16"), netip.MustParsePrefix("fd00:96::/112")},
 		MemberTimeout: 15 * time.Second, MemberRejoin: 60 * time.Second, AuditEvery: 60 * time.Second,
+		NetworkPolicy: "enforce",
 	}
 }
 
@@ -102,6 +105,7 @@ func (o *Options) parts() []part {
 		number("nics", &o.NICs, 1, 2),
 		number("functions", &o.Functions, 0, 7),
 		choice("membership", &o.Membership, "local", "egressgroup"),
+		choice("networkPolicy", &o.NetworkPolicy, "enforce", "audit", "off"),
 		length("memberTimeout", "15s", &o.MemberTimeout, time.Second),
 		length("memberRejoin", "60s", &o.MemberRejoin, time.Second),
 		length("auditEvery", "60s", &o.AuditEvery, time.Second),

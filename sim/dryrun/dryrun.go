@@ -9,7 +9,9 @@ import (
 	"time"
 
 	"github.com/go-logr/logr"
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
 	"towtank/agent"
 	"towtank/agent/boundary"
@@ -30,15 +32,24 @@ type Node struct {
 	Facts func(handle func(any))
 	// Tables has the Kubernetes objects and members that the present agent was told of.
 	Tables *tables.Tables
+	// ClusterPolicies and Peers are what it was told besides, by key: see boundary.KindPeerPod.
+	ClusterPolicies map[string]*policyv1beta1.ClusterNetworkPolicy
+	Peers           map[string]*corev1.Pod
 }
 
 // Restart returns the ops that an agent would apply that starts on the node now. After a clean run there are none.
 func Restart(n Node) ([]datapath.Op, error) {
 	d := &dry{Node: n}
+	var loop *agent.Loop
+	peers := func(on bool) {
+		if on {
+			d.later(func() { tell(n.Peers, boundary.KindPeerPod, loop.Handle) })
+		}
+	}
 	loop, err := agent.New(n.Config, agent.Seams{
 		Switch: d, Host: dryHost{d}, Cluster: dryCluster{}, IPAM: dryIPAM{}, Members: dryMembers{},
-		Clock: dryClock{n.Now},
-		Post:  d.later, Log: logr.Discard(),
+		Clock: dryClock{n.Now}, WatchPeers: peers,
+		Post: d.later, Log: logr.Discard(),
 	})
 	if err != nil {
 		return nil, err
@@ -46,6 +57,7 @@ func Restart(n Node) ([]datapath.Op, error) {
 	loop.Start()
 	n.Facts(loop.Handle)
 	feed(n.Tables, loop.Handle)
+	tell(n.ClusterPolicies, boundary.KindClusterNetworkPolicy, loop.Handle)
 	for i := 0; i < len(d.queue); i++ {
 		if i == schedule.Livelock {
 			return nil, schedule.ErrLivelock
@@ -72,6 +84,7 @@ func feed(t *tables.Tables, handle func(any)) {
 	tell(t.Egresses, boundary.KindEgress, handle)
 	tell(t.Pools, boundary.KindExternalIPPool, handle)
 	tell(t.IPPools, boundary.KindIPPool, handle)
+	tell(t.NetworkPolicies, boundary.KindNetworkPolicy, handle)
 	if t.Cfg.ByGroup() {
 		tell(t.EgressGroups, boundary.KindEgressGroup, handle)
 	}

@@ -35,8 +35,10 @@ const (
 	KindEgressGroup    Kind = "EgressGroup"
 	KindIPPool         Kind = "IPPool"
 	KindServiceCIDR    Kind = "ServiceCIDR"
-	KindEvent          Kind = "Event"         // what components report is kept apart: AllEvents
-	KindNetworkPolicy  Kind = "NetworkPolicy" // its effect is an Event that says it has none
+	KindEvent          Kind = "Event" // what components report is kept apart: AllEvents
+	KindNetworkPolicy  Kind = "NetworkPolicy"
+
+	KindClusterNetworkPolicy Kind = "ClusterNetworkPolicy"
 )
 
 // object is what the store holds.

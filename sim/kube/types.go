@@ -8,6 +8,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
 	"towtank/agent/apis/crd/v1beta1"
 )
@@ -40,7 +41,9 @@ var goTypes = map[Kind]goType{
 		func(to, from *v1beta1.IPPool) { from.Status.DeepCopyInto(&to.Status) }),
 	KindEgressGroup:   typed(func(o *v1beta1.EgressGroup) any { return o.GroupMembers }, nil),
 	KindServiceCIDR:   typed[networkingv1.ServiceCIDR](nil, nil),
-	KindNetworkPolicy: typed[networkingv1.NetworkPolicy](nil, nil),
+	KindNetworkPolicy: typed(func(o *networkingv1.NetworkPolicy) any { return &o.Spec }, nil),
+	KindClusterNetworkPolicy: typed(func(o *policyv1beta1.ClusterNetworkPolicy) any { return &o.Spec },
+		func(to, from *policyv1beta1.ClusterNetworkPolicy) { from.Status.DeepCopyInto(&to.Status) }),
 }
 
 // sliceSpec is what an EndpointSlice has in place of a spec. Its fields are exported because DeepEqual compares no

@@ -1,0 +1,52 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/agent/boundary"
+	"towtank/sim/kube"
+)
+
+// watchPeers begins or ends an agent's second watch of Pods, that of all nodes. What a scenario does to the watches of
+// Pods hits both.
+func (p *proc) watchPeers(on bool) {
+	if p.peers != nil {
+		p.peers.Stop()
+	}
+	if p.peers, p.told.Peers = nil, nil; !on || p.dead {
+		return
+	}
+	w := p.node.world
+	stream, err := w.Kube.Watch(p.node.name, []kube.Kind{kube.KindPod})
+	if err != nil {
+		w.problem(fmt.Sprintf("agent of %s: %v", p.node.name, err))
+		return
+	}
+	p.peers, p.told.Peers = stream, map[string]*corev1.Pod{}
+	if !w.apiReachable(p.node.name) {
+		stream.Suspend()
+	}
+	p.pump()
+}
+
+// watched returns the kinds that have a lane.
+func (p *proc) watched() []kube.Kind { return append(slices.Clip(p.kinds), boundary.KindPeerPod) }
+
+// streams returns the watches that are open.
+func (p *proc) streams() []*kube.Stream {
+	return slices.DeleteFunc([]*kube.Stream{p.stream, p.peers}, func(s *kube.Stream) bool { return s == nil })
+}
+
+// next takes the next event of a kind.
+func (p *proc) next(k kube.Kind) (kube.Event, bool) {
+	switch {
+	case k != boundary.KindPeerPod:
+		return p.stream.Next(k)
+	case p.peers == nil:
+		return kube.Event{}, false
+	}
+	return p.peers.Next(kube.KindPod)
+}
