@@ -91,6 +91,8 @@ func (r *reader) niciraAction(subtype uint16, depth int) Action {
 		return a
 	case nxController2:
 		return r.controller2()
+	case nxConjunction:
+		return Conjunction{Clause: r.u8() + 1, Clauses: r.u8(), ID: r.u32()}
 	case nxCTClear:
 		return CTClearAction{}
 	case nxLearn:

@@ -16,6 +16,7 @@ const (
 	nxOutputReg     = 15
 	nxLearn         = 16
 	nxController    = 20
+	nxConjunction   = 34
 	nxCT            = 35
 	nxNAT           = 36
 	nxController2   = 37

@@ -28,7 +28,7 @@ func appendOXM(b []byte, h uint32, v, mask Value, exact bool) []byte {
 
 // matchOrder is the order in which OVS sends the fields of a match. Registers are sent in pairs, at Reg0.
 var matchOrder = []Field{
-	InPort, EthSrc, EthDst, EthType, VLANTCI, IPSrc, IPDst, IPv6Src, IPv6Dst, IPFrag, IPTOS, IPTTL, IPProto,
+	ConjID, InPort, EthSrc, EthDst, EthType, VLANTCI, IPSrc, IPDst, IPv6Src, IPv6Dst, IPFrag, IPTOS, IPTTL, IPProto,
 	TCPSrc, TCPDst, TCPFlags, UDPSrc, UDPDst, SCTPSrc, SCTPDst, ICMPType, ICMPCode, ICMPv6Type, ICMPv6Code, NDTarget,
 	NDSLL, NDTLL,
 	ARPOp, ARPSPA, ARPTPA, ARPSHA, ARPTHA, TunID, TunSrc, TunDst, TunIPv6Src, TunIPv6Dst, Reg0, PktMark,

@@ -101,6 +101,10 @@ const (
 	// but OVS refuses a match on it.
 	DPHash
 
+	// ConjID is the ID of the Conjunction that the packet has matched, during the second lookup, and else 0. It is
+	// printed after PktMark.
+	ConjID
+
 	numFields
 )
 
@@ -180,6 +184,7 @@ type fieldInfo struct {
 var fields = [numFields]fieldInfo{
 	PktMark:    {name: "pkt_mark", nxm: "NXM_NX_PKT_MARK", bits: 32, format: fmtHex},
 	DPHash:     {name: "dp_hash", nxm: "NXM_NX_DP_HASH", bits: 32, format: fmtHex, fixed: true},
+	ConjID:     {name: "conj_id", nxm: "NXM_NX_CONJ_ID", bits: 32, fixed: true, exact: true},
 	CTState:    {name: "ct_state", nxm: "NXM_NX_CT_STATE", bits: 32, format: fmtCTState, fixed: true},
 	CTZone:     {name: "ct_zone", nxm: "NXM_NX_CT_ZONE", bits: 16, fixed: true, exact: true},
 	CTMark:     {name: "ct_mark", nxm: "NXM_NX_CT_MARK", bits: 32, format: fmtHex, ctField: true},

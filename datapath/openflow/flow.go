@@ -136,7 +136,7 @@ func (b *Builder) Timeouts(idle, hard uint16) *Builder {
 }
 
 // Build returns the flow, or an error that names it if it has no canonical form or if OVS would
-// refuse it whatever else is on the switch.
+// refuse it whatever else is on the switch, or could not dump it.
 func (b *Builder) Build() (*Flow, error) {
 	f := b.f
 	if f == nil {
@@ -149,7 +149,13 @@ func (b *Builder) Build() (*Flow, error) {
 	if b.err == nil {
 		b.err = f.check()
 	}
+	if b.err == nil && len(text) > shortText {
+		b.err = f.checkLen()
+	}
 	if b.err != nil {
+		if len(text) > shortText {
+			return nil, fmt.Errorf("flow %s…: %w", text[:shortText], b.err)
+		}
 		return nil, fmt.Errorf("flow %s: %w", text, b.err)
 	}
 	// Behind the text comes the key, in one string with it. match is a part of the text.
@@ -163,6 +169,9 @@ func (b *Builder) Build() (*Flow, error) {
 	f.text, f.key = both[:len(text)], both[len(text):]
 	return f, nil
 }
+
+// shortText is how many bytes of a flow's text an error quotes. A flow with no more is far from filling a message.
+const shortText = 2048
 
 // scratches are buffers in which texts are put together: what is kept is a copy of the right size.
 var scratches = sync.Pool{New: func() any { return new([]byte) }}
@@ -215,6 +224,11 @@ func (f *Flow) check() error {
 		}
 		if err := a.check(&c); err != nil {
 			return err
+		}
+		_, first := f.actions[0].(Conjunction)
+		if _, this := a.(Conjunction); this != first {
+			return fmt.Errorf("%s: conjunction cannot be mixed with other actions (NXBAC_BAD_CONJUNCTION)",
+				ActionText(a))
 		}
 		switch a := a.(type) {
 		case MeterAction:

@@ -57,7 +57,15 @@ func (m Match) appendText(b []byte) []byte {
 	start := len(b)
 	name, withProto := m.shorthand()
 	ethType := "" // dl_type of a type without shorthand, printed after the Ethernet addresses
-	for _, f := range m.fields {
+	rest := m.fields
+	if n := len(rest) - 1; n >= 0 && rest[n].Field == ConjID { // sorted last, printed after pkt_mark
+		conj := rest[n]
+		if rest = rest[:n]; n > 0 && rest[0].Field == PktMark {
+			b, rest = append(rest[0].appendText(b), ','), rest[1:]
+		}
+		b = append(conj.appendText(b), ',')
+	}
+	for _, f := range rest {
 		if f.Field > EthDst && ethType != "" {
 			b = append(append(b, ethType...), ',')
 			ethType = ""

@@ -85,6 +85,8 @@ func parseAction(s string, c *context, table uint8) (Action, error) {
 		return MoveAction{a, b}, err
 	case "ct":
 		return parseCT(args, c, table)
+	case "conjunction":
+		return parseConjunction(args)
 	case "ct_clear":
 		return CTClear(), nil
 	case "learn":

@@ -1,5 +1,7 @@
 package openflow
 
+import "fmt"
+
 // MaxMessage is the largest OpenFlow message in bytes: its length field has 16 bits.
 const MaxMessage = 65535
 
@@ -21,6 +23,19 @@ func (f *Flow) WireLen() int {
 		n += 8 + apply
 	}
 	return n
+}
+
+// dumpExtra is how much longer a dump of one flow is than the message that adds it. It has ofp_multipart_reply (16
+// bytes), ofp_flow_desc (24) and statistics (56) in place of ofp_bundle_add_msg and ofp_flow_mod (48).
+const dumpExtra = 16 + 24 + 56 - bundleHeader - 48
+
+// checkLen refuses a flow that fits no dump. OVS accepts some of them, and then its flows cannot be read back.
+func (f *Flow) checkLen() error {
+	if n := f.WireLen() + dumpExtra; n > MaxMessage {
+		return fmt.Errorf("with its %d actions a dump of it would have %d bytes, OpenFlow allows %d", len(f.actions), n,
+			MaxMessage)
+	}
+	return nil
 }
 
 // WireLen returns the length of the group's OpenFlow 1.5 group_mod inside a bundle_add message, in bytes.

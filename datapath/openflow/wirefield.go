@@ -23,6 +23,7 @@ const (
 var wireHeaders = [numFields]uint32{
 	PktMark:    oxm(classNXM1, 33, 4),
 	DPHash:     oxm(classNXM1, 35, 4),
+	ConjID:     oxm(classNXM1, 37, 4),
 	CTState:    oxm(classNXM1, 105, 4),
 	CTZone:     oxm(classNXM1, 106, 2),
 	CTMark:     oxm(classNXM1, 107, 4),
