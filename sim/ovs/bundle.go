@@ -167,9 +167,6 @@ func (s *Switch) deleteGroup(id uint32) {
 // checkFlow refuses a flow with a group or meter that does not exist, as OVS does, and one that uses something which is
 // not modelled.
 func (s *Switch) checkFlow(f *openflow.Flow) error {
-	if f.WireLen() > openflow.MaxMessage {
-		return errTooLong
-	}
 	var ids [4]uint32
 	for _, id := range f.Groups(ids[:0]) {
 		if s.groups[id] == nil {
@@ -185,6 +182,9 @@ func (s *Switch) checkFlow(f *openflow.Flow) error {
 		if places[m.Field].word == unmodelled {
 			return fmt.Errorf("match %s is not modelled", m)
 		}
+	}
+	if isClause(f) {
+		return nil
 	}
 	return s.checkActions(f.Actions(), false)
 }
@@ -283,7 +283,7 @@ func (s *Switch) putFlow(f *openflow.Flow, learned bool) error {
 		return fmt.Errorf("match on %s is not modelled", bad)
 	}
 	now := s.now()
-	r := &rule{flow: f, learned: learned, created: now, used: now}
+	r := &rule{flow: f, clause: isClause(f), learned: learned, created: now, used: now}
 	r.values = append(r.few[:0], values...)
 	old := s.tables[f.Table()].find(mask, values, f.Priority())
 	s.count(r, 1)

@@ -12,8 +12,9 @@
 // (table.go), and actions change words (pipeline.go). When the packet leaves, it is made from the key again.
 //
 // Files: switch.go (Config, New, Stop, Start, Restart), ports.go, bundle.go (atomic bundles), meter.go,
-// table.go (lookup), pipeline.go (actions), group.go, learn.go, normal.go, conntrack.go, connstate.go
-// (protocol states and timeouts), nat.go, dump.go, timers.go; of the kernel's datapath, kernelct.go and cache.go.
+// table.go and conjunction.go (lookup), pipeline.go (actions), group.go, learn.go, normal.go, conntrack.go,
+// connstate.go (protocol states and timeouts), nat.go, dump.go, timers.go; of the kernel's datapath, kernelct.go and
+// cache.go.
 //
 // A flow, group or port that uses something which is not modelled is refused, with an error that names it. What OVS
 // refuses is refused with OVS's name of the error. What OVS accepts is accepted, even a flow to a port that does not

@@ -32,7 +32,7 @@ const (
 	wCTIPv6Src = 33
 	wCTIPv6Dst = 35
 	wCTL4      = 37 // ct_tp_src 16, ct_tp_dst 16, ct_nw_proto 8
-	wDPHash    = 38 // 32
+	wDPHash    = 38 // conj_id 32, which is 0 outside a lookup, dp_hash 32
 	keyWords   = 39
 )
 
@@ -72,7 +72,7 @@ var places = func() (p [256]place) {
 		openflow.TunIPv6Src: {wTunSrc6, 0}, openflow.TunIPv6Dst: {wTunDst6, 0},
 		openflow.ARPSHA: {wARPSHA, 0}, openflow.NDSLL: {wARPSHA, 0}, openflow.ARPTHA: {wARPTHA, 0},
 		openflow.NDTLL:    {wARPTHA, 0},
-		openflow.NDTarget: {wNDTarget, 0}, openflow.DPHash: {wDPHash, 0},
+		openflow.NDTarget: {wNDTarget, 0}, openflow.DPHash: {wDPHash, 0}, openflow.ConjID: {wDPHash, 32},
 	} {
 		p[f] = at
 	}

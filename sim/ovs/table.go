@@ -21,6 +21,7 @@ type rule struct {
 	hash    uint64
 	next    *rule // the next rule with the same hash
 	sub     *subtable
+	clause  bool // its actions are conjunctions
 	learned bool
 	gone    bool
 	packets uint64
@@ -40,11 +41,18 @@ type table struct {
 	subs   []*subtable // sorted by max priority (falling), then id
 	byMask map[string]*subtable
 	n      int
+	// clauses is the number of rules that are clauses. matched has, during a lookup, a bit for each clause of a
+	// conjunction that the packet matches.
+	clauses int
+	matched map[uint32]uint64
 }
 
 // lookup returns the matching rule of the highest priority, nil if none matches. If there are several, which OpenFlow
 // leaves open, it is always the same one.
 func (t *table) lookup(k *key) *rule {
+	if t.clauses > 0 {
+		return t.lookupConjunctive(k)
+	}
 	var best *rule
 	for _, s := range t.subs {
 		if best != nil && best.flow.Priority() >= s.max {
@@ -113,7 +121,7 @@ func (t *table) insert(r *rule, mask []maskWord) {
 	if s == nil {
 		s = &subtable{mask: slices.Clone(mask), id: string(id), rules: map[uint64]*rule{}, prios: map[uint16]int{}}
 		if t.byMask == nil {
-			t.byMask = map[string]*subtable{}
+			t.byMask, t.matched = map[string]*subtable{}, map[uint32]uint64{}
 		}
 		t.byMask[s.id] = s
 		t.subs = append(t.subs, s)
@@ -131,6 +139,9 @@ func (t *table) insert(r *rule, mask []maskWord) {
 		r.next, at.next = at.next, r
 	}
 	t.n++
+	if r.clause {
+		t.clauses++
+	}
 	s.prios[r.flow.Priority()]++
 	if s.max < r.flow.Priority() || len(s.prios) == 1 {
 		s.max = r.flow.Priority()
@@ -155,6 +166,9 @@ func (t *table) remove(r *rule) {
 	}
 	r.next, r.sub = nil, nil
 	t.n--
+	if r.clause {
+		t.clauses--
+	}
 	p := r.flow.Priority()
 	if s.prios[p]--; s.prios[p] > 0 {
 		return
