@@ -13,6 +13,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime"
 	kjson "sigs.k8s.io/json"
+	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/internal/plain"
@@ -169,6 +170,12 @@ func notes(o object) []string {
 		template = &o.Spec.Template.Spec
 	case *appsv1.DaemonSet:
 		template = &o.Spec.Template.Spec
+	case *policyv1beta1.ClusterNetworkPolicy:
+		var out []string
+		for _, p := range checkClusterPolicy(&o.Spec).selectors.list {
+			out = append(out, p.Field+": "+p.Text+" (the API server takes it, but it is no valid selector)")
+		}
+		return out
 	case *discoveryv1.EndpointSlice:
 		if o.Labels[discoveryv1.LabelServiceName] == "" {
 			return []string{"it has no label " + discoveryv1.LabelServiceName + ", so it belongs to no Service"}

@@ -291,7 +291,8 @@ func typeName(t reflect.Type) string {
 // because in the decoded object a missing field is the same as an empty one.
 func requiredFields(info *kindInfo, data []byte, doc reader.Object) []Problem {
 	required := map[Kind][]string{KindEgress: {"appliedTo"},
-		KindExternalIPPool: {"ipRanges", "nodeSelector"}, KindIPPool: {"ipRanges"}}[info.kind]
+		KindExternalIPPool: {"ipRanges", "nodeSelector"}, KindIPPool: {"ipRanges"},
+		KindClusterNetworkPolicy: {"tier", "priority", "subject"}}[info.kind]
 	if len(required) == 0 {
 		return nil
 	}
@@ -305,6 +306,9 @@ func requiredFields(info *kindInfo, data []byte, doc reader.Object) []Problem {
 		if _, ok := o.Spec[f]; !ok {
 			out = append(out, Problem{Field: "spec." + f, Text: "is required", Line: lineOf(doc, "spec")})
 		}
+	}
+	if info.kind == KindClusterNetworkPolicy {
+		out = append(out, missingPodSelectors(data, doc)...)
 	}
 	return out
 }

@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
+	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
 	"towtank/agent/apis/crd/v1beta1"
 )
@@ -84,6 +85,10 @@ func (c *Cluster) admit(info *kindInfo, old, o object) []Problem {
 		if o.Status.Phase == "" {
 			o.Status.Phase = corev1.NamespaceActive
 		}
+	case *networkingv1.NetworkPolicy:
+		admitPolicy(&o.Spec, p)
+	case *policyv1beta1.ClusterNetworkPolicy:
+		return checkClusterPolicy(&o.Spec).refused.list
 	case *networkingv1.ServiceCIDR:
 		was, _ := old.(*networkingv1.ServiceCIDR)
 		c.admitServiceCIDR(was, o, p)
