@@ -50,8 +50,12 @@ func groups() metav1.APIGroupList {
 			continue
 		}
 		v := metav1.GroupVersionForDiscovery{GroupVersion: gv.String(), Version: gv.Version}
-		out.Groups = append(out.Groups,
-			metav1.APIGroup{Name: gv.Group, Versions: []metav1.GroupVersionForDiscovery{v}, PreferredVersion: v})
+		versions := []metav1.GroupVersionForDiscovery{v}
+		if serves(k, olderPolicies) {
+			versions = append(versions,
+				metav1.GroupVersionForDiscovery{GroupVersion: olderPolicies.String(), Version: olderPolicies.Version})
+		}
+		out.Groups = append(out.Groups, metav1.APIGroup{Name: gv.Group, Versions: versions, PreferredVersion: v})
 	}
 	return out
 }
@@ -64,7 +68,7 @@ func resources(gv schema.GroupVersion) metav1.APIResourceList {
 			metav1.APIResource{Name: name, Namespaced: k.Namespaced(), Kind: string(k), Verbs: verbs})
 	}
 	for _, k := range kube.AllKinds() {
-		if k == kube.KindEvent || k.APIVersion() != gv.String() {
+		if k == kube.KindEvent || !serves(k, gv) {
 			continue
 		}
 		name := k.Resource().Resource

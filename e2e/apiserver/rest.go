@@ -49,7 +49,7 @@ func (s *Server) single(r *request) {
 		fail(r.w, err)
 		return
 	}
-	answer(r.w, code, out)
+	answer(r.w, code, r.converted(out))
 }
 
 // perform does what a request asks for. It needs the lock.
@@ -109,7 +109,7 @@ func (s *Server) update(r *request, body []byte) (runtime.Object, error) {
 		return nil, err
 	}
 	m, _ := meta.Accessor(o) // decode has looked
-	if m.GetResourceVersion() == "" && r.custom() {
+	if m.GetResourceVersion() == "" && (r.custom() || r.kind == kube.KindClusterNetworkPolicy) {
 		return nil, apierrors.NewInvalid(schema.GroupKind{Group: r.version.Group, Kind: string(r.kind)}, r.name,
 			field.ErrorList{
 				field.Invalid(field.NewPath("metadata", "resourceVersion"), "", "must be specified for an update"),

@@ -143,7 +143,7 @@ func (r *request) known(left int) error {
 	switch {
 	case isEvent && r.sub == "":
 		r.kind = "" // see Server.event
-	case !ok || kind.APIVersion() != r.version.String() || left > 0:
+	case !ok || !serves(kind, r.version) || left > 0:
 		return noSuchPath(r.http)
 	case r.sub != "" && (r.sub != "status" || !kind.HasStatus()):
 		return noSuchPath(r.http)

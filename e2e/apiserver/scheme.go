@@ -1,15 +1,20 @@
 package apiserver
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/runtime/serializer"
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 	"k8s.io/client-go/kubernetes/scheme"
+	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/sim/kube"
 )
 
 // wire has what may come and go over the wire.
@@ -17,8 +22,28 @@ var wire = func() *runtime.Scheme {
 	s := runtime.NewScheme()
 	utilruntime.Must(scheme.AddToScheme(s))
 	utilruntime.Must(v1beta1.AddToScheme(s))
+	utilruntime.Must(policyv1beta1.Install(s))
+	s.AddKnownTypes(olderPolicies, &policyv1beta1.ClusterNetworkPolicy{}, &policyv1beta1.ClusterNetworkPolicyList{})
+	metav1.AddToGroupVersion(s, olderPolicies)
 	return s
 }()
+
+// olderPolicies is the second version in which ClusterNetworkPolicies are served. Both have one schema.
+var olderPolicies = schema.GroupVersion{Group: policyv1beta1.GroupName, Version: "v1alpha2"}
+
+// serves reports whether a kind is served in a version.
+func serves(k kube.Kind, gv schema.GroupVersion) bool {
+	return k.APIVersion() == gv.String() || k == kube.KindClusterNetworkPolicy && gv == olderPolicies
+}
+
+// converted returns JSON with one object in the version that was asked for. apiVersion precedes all that a user wrote.
+func (r *request) converted(data []byte) []byte {
+	if r.version != olderPolicies {
+		return data
+	}
+	return bytes.Replace(data, []byte(`"apiVersion":"`+r.kind.APIVersion()), []byte(`"apiVersion":"`+r.version.String()),
+		1)
+}
 
 // decoder reads what clients send: JSON, YAML, and the protobuf that client-go prefers.
 var decoder = serializer.NewCodecFactory(wire).UniversalDeserializer()

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"towtank/agent/boundary"
 	"towtank/agent/shell"
 	"towtank/sim/kube"
 )
@@ -20,14 +21,32 @@ type view struct {
 	counted bool
 }
 
-// view returns the view of a client of a kind. It needs the lock.
-func (c *client) view(k kube.Kind) *view {
+// view returns the view of a client of a kind. An agent has two of Pods: those of its node, and all. It needs the lock.
+func (c *client) view(k kube.Kind, sel kube.Selection) *view {
+	if k == kube.KindPod && (sel.Fields == nil || sel.Fields.Empty()) {
+		k = boundary.KindPeerPod
+	}
 	v := c.views[k]
 	if v == nil {
 		v = &view{}
 		c.views[k] = v
 	}
 	return v
+}
+
+// named returns what a view is called. For a client with one view of Pods, that is Pod.
+func (c *client) named(view kube.Kind) kube.Kind {
+	if c.views[kube.KindPod] == nil {
+		return kindOfView(view)
+	}
+	return view
+}
+
+func kindOfView(view kube.Kind) kube.Kind {
+	if view == boundary.KindPeerPod {
+		return kube.KindPod
+	}
+	return view
 }
 
 func (v *view) saw(sel kube.Selection, version uint64) {
@@ -60,9 +79,10 @@ func (s *Server) Wanted(client string) map[string]shell.Known {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	out := map[string]shell.Known{}
-	for k, v := range s.client(client).views {
+	c := s.client(client)
+	for k, v := range c.views {
 		if v.watched {
-			out[string(k)] = v.want(s.histories[k])
+			out[string(c.named(k))] = v.want(s.histories[kindOfView(k)])
 		}
 	}
 	return out
@@ -74,8 +94,9 @@ func (s *Server) Delivered(client string) map[kube.Kind]uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	out := map[kube.Kind]uint64{}
-	for k, v := range s.client(client).views {
-		out[k] = v.delivered
+	c := s.client(client)
+	for k, v := range c.views {
+		out[c.named(k)] = v.delivered
 	}
 	return out
 }
@@ -92,7 +113,11 @@ func (s *Server) Behind(client string, applied map[string]shell.Known) []string 
 	wanted := s.Wanted(client)
 	var out []string
 	for _, k := range slices.Sorted(maps.Keys(wanted)) {
-		if got := applied[k]; got != wanted[k] && !s.gated(client, kube.Kind(k)) {
+		got, says := applied[k]
+		if k == boundary.KindPeerPod && !says {
+			continue // it has ended that watch
+		}
+		if got != wanted[k] && !s.gated(client, kindOfView(kube.Kind(k))) {
 			out = append(out, fmt.Sprintf("%s: it has applied %s, written are %s", k, got, wanted[k]))
 		}
 	}

@@ -101,7 +101,7 @@ func (s *Server) list(r *request) {
 		g.passed(n)
 		items, version = h.selected(q.selection), now
 		if err = q.listable(version); err == nil {
-			r.client.view(r.kind).saw(q.selection, version)
+			r.client.view(r.kind, q.selection).saw(q.selection, version)
 		}
 		return true
 	})
@@ -126,7 +126,7 @@ func (s *Server) list(r *request) {
 			fail(r.w, err)
 			return
 		}
-		out.Items = append(out.Items, data)
+		out.Items = append(out.Items, r.converted(data))
 	}
 	answer(r.w, http.StatusOK, jsonOf(out))
 }
@@ -230,7 +230,7 @@ func (s *Server) watch(r *request) {
 	for {
 		lines, changed, over := s.take(wt)
 		for _, l := range lines {
-			if _, err := r.w.Write(l); err != nil {
+			if _, err := r.w.Write(r.converted(l)); err != nil {
 				return
 			}
 		}
@@ -244,7 +244,7 @@ func (s *Server) watch(r *request) {
 		case <-changed:
 		case <-bookmark.C:
 			if l, ok := s.bookmark(wt); ok {
-				if _, err := r.w.Write(l); err != nil || out.Flush() != nil {
+				if _, err := r.w.Write(r.converted(l)); err != nil || out.Flush() != nil {
 					return
 				}
 			}
@@ -280,7 +280,7 @@ func (s *Server) begin(wt *watcher) bool {
 			err = expired(wt.q.version)
 		}
 		if err == nil {
-			r.client.view(r.kind).watching(wt.q.selection)
+			r.client.view(r.kind, wt.q.selection).watching(wt.q.selection)
 		}
 		return true
 	})
@@ -326,7 +326,7 @@ func (s *Server) take(wt *watcher) (lines [][]byte, changed <-chan struct{}, ove
 			lines = append(lines, l)
 		}
 	}
-	v := r.client.view(r.kind)
+	v := r.client.view(r.kind, wt.q.selection)
 	v.delivered = max(v.delivered, wt.at)
 	if n > 0 && len(lines) == 0 {
 		return nil, closedChannel, false // nothing that it selects, but there may be more
@@ -370,7 +370,7 @@ func (s *Server) takeInitial(wt *watcher, g *gate) [][]byte {
 	}
 	g.passed(1)
 	wt.marked = true
-	v := wt.r.client.view(wt.r.kind)
+	v := wt.r.client.view(wt.r.kind, wt.q.selection)
 	v.delivered = max(v.delivered, wt.at)
 	if wt.q.initial {
 		lines = append(lines, bookmarkLine(wt, true))

@@ -15,6 +15,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -24,6 +25,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/utils/ptr"
+	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/serviceip"
@@ -35,7 +37,7 @@ import (
 // the opposite one. Workloads are not: the simulated Kubernetes makes Pods of them, and those are written.
 var pushedKinds = []kube.Kind{
 	kube.KindNamespace, kube.KindExternalIPPool, kube.KindIPPool, kube.KindEgress, kube.KindService, kube.KindEndpoints,
-	kube.KindEndpointSlice, kube.KindNetworkPolicy, kube.KindPod,
+	kube.KindEndpointSlice, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy, kube.KindPod,
 }
 
 // object is one that was written to the cluster.
@@ -291,6 +293,12 @@ func (t *tank) wish(kind kube.Kind, x runtime.Object) (*object, error) {
 		}
 		for i := range x.Spec.ExternalIPPools {
 			x.Spec.ExternalIPPools[i] = t.run + "-" + x.Spec.ExternalIPPools[i]
+		}
+	case *networkingv1.NetworkPolicy:
+		t.policyOfRun(&x.Spec)
+	case *policyv1beta1.ClusterNetworkPolicy:
+		if err := t.clusterPolicyOfRun(&x.Spec); err != nil {
+			return nil, err
 		}
 	case *v1beta1.ExternalIPPool:
 		selector, err := t.nodesMatching(&x.Spec.NodeSelector)

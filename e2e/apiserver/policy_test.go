@@ -1,0 +1,73 @@
+package apiserver_test
+
+import (
+	"strings"
+	"testing"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/client-go/dynamic"
+
+	"towtank/agent/boundary"
+	"towtank/agent/shell"
+	"towtank/e2e/apiserver"
+)
+
+// What is written in one version is listed and watched in both.
+func TestClusterPoliciesHaveTwoVersions(t *testing.T) {
+	s, ctx := serve(t, apiserver.Config{}), limit(t)
+	k, _ := s.clients(t, "n1")
+	d := dynamic.NewForConfigOrDie(s.RESTConfig("n1", s.url))
+	for i, version := range []string{"v1alpha2", "v1beta1"} {
+		gv := schema.GroupVersion{Group: "policy.networking.k8s.io", Version: version}
+		if r, err := k.Discovery().ServerResourcesForGroupVersion(gv.String()); err != nil || len(r.APIResources) != 2 {
+			t.Fatalf("discovery of %s: got %v, %v", gv, r, err)
+		}
+		c := d.Resource(gv.WithResource("clusternetworkpolicies"))
+		made, err := c.Create(ctx, &unstructured.Unstructured{Object: map[string]any{
+			"apiVersion": gv.String(), "kind": "ClusterNetworkPolicy", "metadata": map[string]any{"name": version},
+			"spec": map[string]any{"tier": "Admin", "priority": int64(1),
+				"subject": map[string]any{"namespaces": map[string]any{}}},
+		}}, metav1.CreateOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		list, err := c.List(ctx, metav1.ListOptions{})
+		if err != nil || len(list.Items) != i+1 {
+			t.Fatalf("list of %s: got %v, %v", gv, list, err)
+		}
+		w, err := c.Watch(ctx, metav1.ListOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		watched, _ := (<-w.ResultChan()).Object.(*unstructured.Unstructured)
+		w.Stop()
+		for _, o := range []*unstructured.Unstructured{made, &list.Items[0], watched} {
+			if o == nil || o.GetAPIVersion() != gv.String() {
+				t.Errorf("asked for %s, got %v", gv, o)
+			}
+		}
+	}
+}
+
+// An agent's watch of all Pods is counted apart from that of its own, and only while the agent says that it has it.
+func TestBehindWithPeers(t *testing.T) {
+	s, ctx := serve(t, apiserver.Config{}), limit(t)
+	s.apply(t, "apiVersion: v1\nkind: Pod\nmetadata: {name: p}\nspec: {containers: [{name: c, image: i}]}\n")
+	k, _ := s.clients(t, "n1")
+	for _, fields := range []string{"spec.nodeName=n1", ""} {
+		w, err := k.CoreV1().Pods("").Watch(ctx, metav1.ListOptions{FieldSelector: fields})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer w.Stop()
+	}
+	if got := s.Behind("n1", nil); got != nil {
+		t.Errorf("without the watch of all Pods: got %v", got)
+	}
+	got := s.Behind("n1", map[string]shell.Known{boundary.KindPeerPod: {}})
+	if len(got) != 1 || !strings.HasPrefix(got[0], "PeerPod: it has applied 0 objects") {
+		t.Errorf("with it: got %v", got)
+	}
+}
