@@ -198,7 +198,7 @@ func checkMet(t *testing.T, pipelines int, met map[string]int) {
 		return
 	}
 	for _, what := range []string{"out", "tunnel", "choice", "metered", "tracked", "translated", "given another port",
-		"in fragments", "learned", "refused"} {
+		"in fragments", "learned", "refused", "conjoined"} {
 		if met[what] == 0 {
 			t.Errorf("%d pipelines, and no packet or object was %s", pipelines, what)
 		}
@@ -211,6 +211,9 @@ func note(met map[string]int, real *side) {
 	for _, r := range real.out {
 		if r.p.Fragmented() {
 			met["in fragments"]++
+		}
+		if r.p.EthDst == conjoined(int(r.p.EthDst[5])) {
+			met["conjoined"]++
 		}
 		switch {
 		case r.tun != "":

@@ -68,9 +68,13 @@ func (g generator) pipeline() (objs []datapath.Object) {
 		if g.groups = firstChoice - 1 + choices; table > lastGroupTable {
 			g.groups = 0
 		}
-		// Of two flows with one priority that both match, either may be taken: each has its own.
-		for _, priority := range g.Perm(5)[:1+g.IntN(4)] {
-			objs = g.flow(objs, table, 1+priority)
+		if g.chance(20) {
+			objs = g.conjunctive(objs, table)
+		} else {
+			// Of two flows with one priority that both match, either may be taken: each has its own.
+			for _, priority := range g.Perm(5)[:1+g.IntN(4)] {
+				objs = g.flow(objs, table, 1+priority)
+			}
 		}
 		if table <= lastGroupTable {
 			objs = g.fallback(objs, table)

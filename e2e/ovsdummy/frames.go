@@ -90,7 +90,7 @@ func (s *Switch) joined(way string, p *packet.Packet) (*packet.Packet, error) {
 	}
 	first := list[0]
 	if s.halves[way] = list[1:]; header(first) != header(p) {
-		return nil, fmt.Errorf("%w: by %s they left as %s and as %s", ErrParted, way, first, p)
+		return nil, fmt.Errorf("%w: by %s they left as %v and as %v", ErrParted, way, header(first), header(p))
 	}
 	first.Frag = 0
 	return first, nil
