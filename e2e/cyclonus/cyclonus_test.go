@@ -1,0 +1,125 @@
+package cyclonus
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"slices"
+	"sync/atomic"
+	"testing"
+
+	"github.com/mattfenwick/cyclonus/pkg/connectivity"
+	"github.com/mattfenwick/cyclonus/pkg/connectivity/probe"
+	"github.com/mattfenwick/cyclonus/pkg/generator"
+	"github.com/sirupsen/logrus"
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/sim"
+)
+
+var (
+	all      = flag.Bool("all", false, "run the cases that Cyclonus leaves out by default, too")
+	ipv6     = flag.Bool("ipv6", false, "make the cluster IPv6 only")
+	datapath = flag.String("datapath", "netdev", "the datapath of the switches: netdev, or system for the kernel's")
+)
+
+// unusual are the tags of the cases that "cyclonus generate" leaves out by default.
+var unusual = []string{
+	generator.TagMultiPeer, generator.TagUpstreamE2E, generator.TagExample, generator.TagEndPort,
+	generator.TagNamespacesByDefaultLabel,
+}
+
+// A Pod always reaches itself here, whatever Cyclonus predicts.
+const ignoreLoopback = true
+
+func TestMain(m *testing.M) {
+	logrus.SetLevel(logrus.ErrorLevel)
+	os.Exit(m.Run())
+}
+
+// setUp makes a cluster with the Pods and Services of "cyclonus generate", and the cases for it.
+func setUp(t *testing.T, o sim.Options, without []string) (*tank, *connectivity.Interpreter, []*generator.TestCase) {
+	o.V6, o.Datapath = *ipv6, *datapath
+	k, err := newTank(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	namespaces := []string{"x", "y", "z"}
+	resources, err := probe.NewDefaultResources(k, namespaces, []string{"a", "b", "c"}, []int{80, 81},
+		[]corev1.Protocol{corev1.ProtocolTCP, corev1.ProtocolUDP, corev1.ProtocolSCTP}, nil, 1, false, "images")
+	if err != nil {
+		t.Fatal(err)
+	}
+	inBlocks, err := resources.GetPod("z", "c")
+	if err != nil {
+		t.Fatal(err)
+	}
+	interpreter := connectivity.NewInterpreter(k, resources, &connectivity.InterpreterConfig{
+		ResetClusterBeforeTestCase: true, VerifyClusterStateBeforeTestCase: true, IgnoreLoopback: ignoreLoopback,
+		JobTimeoutSeconds: 1,
+	})
+	return k, interpreter, generator.NewTestCaseGenerator(true, inBlocks.IP, namespaces, nil, without).GenerateTestCases()
+}
+
+// The cases are dealt out to a few clusters, which run at once. No probe is retried.
+func TestGeneratedCases(t *testing.T) {
+	const clusters = 4
+	without, want := unusual, 112
+	if *all {
+		without, want = nil, 230
+	}
+	var passed, probes atomic.Int64
+	t.Cleanup(func() { t.Logf("%d of %d cases passed, with %d probes", passed.Load(), want, probes.Load()) })
+	for n := range clusters {
+		t.Run(fmt.Sprint("cluster ", n+1), func(t *testing.T) {
+			t.Parallel()
+			k, interpreter, cases := setUp(t, sim.Options{Seed: uint64(n + 1)}, without)
+			if len(cases) != want {
+				t.Fatalf("Cyclonus has %d cases, want %d", len(cases), want)
+			}
+			for i := n; i < len(cases); i += clusters {
+				t.Run(fmt.Sprint(i+1, " ", cases[i].Description), func(t *testing.T) {
+					result := interpreter.ExecuteTestCase(cases[i])
+					if result.Err != nil {
+						t.Fatal(result.Err)
+					}
+					if !result.Passed(ignoreLoopback) {
+						t.Fatal(explain(result))
+					}
+					passed.Add(1)
+				})
+			}
+			if err := k.settle(); err != nil {
+				t.Error(err)
+			}
+			probes.Add(int64(k.probes))
+		})
+	}
+}
+
+// explain returns the policies and the verdicts of the steps that failed.
+func explain(result *connectivity.Result) (text string) {
+	for i, step := range result.Steps {
+		if step.Passed(ignoreLoopback) {
+			continue
+		}
+		text += fmt.Sprintf("\nstep %d:\n", i+1)
+		for _, p := range step.KubePolicies {
+			text += connectivity.PrintNetworkPolicy(p) + "---\n"
+		}
+		text += "want:\n" + step.SimulatedProbe.RenderTable() + "got:\n" + step.LastKubeProbe().RenderTable()
+	}
+	return text
+}
+
+// The harness can fail: agents that do not enforce policies get a case wrong that denies everything.
+func TestCaseFailsWithoutEnforcement(t *testing.T) {
+	_, interpreter, cases := setUp(t, sim.Options{Seed: 1, NetworkPolicy: "off"}, nil)
+	i := slices.IndexFunc(cases, func(c *generator.TestCase) bool { return c.Tags[generator.TagDenyAll] })
+	if i < 0 {
+		t.Fatal("no case denies everything")
+	}
+	if result := interpreter.ExecuteTestCase(cases[i]); result.Err != nil || result.Passed(ignoreLoopback) {
+		t.Errorf("%s: error %v, want a verdict that differs", cases[i].Description, result.Err)
+	}
+}
