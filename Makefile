@@ -11,6 +11,9 @@ STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
 # The last release. Scripts that it has are left out of lint-scripts.
 RELEASED = 3c1e34c
 
+# Modules of their own, which run others' tests of policies.
+SUITES = e2e/cyclonus e2e/cluster/policyapi
+
 # Fresh seeds, for the targets that search: others each hour, and printed.
 FRESH := $(shell echo $$(($$(date +%s) / 3600)))
 
@@ -19,6 +22,7 @@ FRESH := $(shell echo $$(($$(date +%s) / 3600)))
 .PHONY: run build fmt site check lint lint-scripts tidy test test-long test-ovs test-nodes test-page readme race crds
 .PHONY: compat compat-source compat-programs seeds fuzz fuzz-real soak museum fidelity e2e e2e-core e2e-kernel
 .PHONY: cluster cluster-down cluster-uninstall cluster-run conformance conformance-all bad-days
+.PHONY: cyclonus cyclonus-core conformance-policies conformance-policy-api
 .PHONY: test-datapath kernel-tools test-kernel bench-kernel
 .PHONY: behaviours bench bench-real bench-cluster
 
@@ -31,7 +35,7 @@ check: lint tidy compat-source test test-datapath fuzz
 
 tidy:
 	$(GO) mod tidy -diff
-	$(GO) -C deploy/crdtest mod tidy -diff
+	for m in deploy/crdtest $(SUITES); do $(GO) -C $$m mod tidy -diff || exit; done
 
 # Nothing here is timed: the limit is for a test that hangs, also on a busy machine. A tank makes much garbage and keeps
 # little, so its memory is cheaper than the collector's time. Left out are test-nodes and, by -short, test-long. Some
@@ -113,6 +117,14 @@ museum:
 crds:
 	cd deploy/crdtest && $(GO) vet ./... && $(GO) test ./...
 
+# Cyclonus' 230 generated cases of NetworkPolicy against the tank, and the 112 that it runs by default.
+# Other clusters: CYCLONUS="-ipv6 -datapath system".
+cyclonus:
+	GOGC=400 $(GO) test -C e2e/cyclonus -count=1 -timeout 1h . -all $(CYCLONUS)
+
+cyclonus-core:
+	GOGC=400 $(GO) test -C e2e/cyclonus -count=1 -timeout 1h . $(CYCLONUS)
+
 # The packages in which goroutines meet. The tests of the gossip on virtual time are left out: Go's runtime (1.26)
 # crashes now and then if the race detector watches their many goroutines (testing/synctest).
 race:
@@ -192,10 +204,18 @@ conformance:
 conformance-all:
 	@bash e2e/cluster/conformance.sh sig-network
 
+# Kubernetes' specs of NetworkPolicy, and network-policy-api's tests of ClusterNetworkPolicy.
+conformance-policies:
+	@bash e2e/cluster/conformance.sh Netpol
+
+conformance-policy-api:
+	@bash e2e/cluster/policy-api.sh
+
 lint:
 	@out=$$(gofmt -l $$(git ls-files '*.go')); test -z "$$out" || { echo "gofmt would change:"; echo "$$out"; exit 1; }
 	$(GO) vet ./...
 	$(GO) run $(STATICCHECK) ./...
+	for m in $(SUITES); do (cd $$m && $(GO) vet ./... && $(GO) run $(STATICCHECK) ./...) || exit; done
 	$(GO) run ./tools/determinism/cmd/determinism ./...
 	@out=$$($(GO) run ./cmd/towtank fmt --check scenarios/) || { echo "towtank fmt -w would change:"; echo "$$out"; exit 1; }
 

@@ -11,7 +11,7 @@ cache=${TOWTANK_CACHE:-/var/cache/towtank}
 out=/var/lib/towtank-cluster/conformance
 focus=${1:-sig-network.*Conformance}
 # Left out is what needs more than this cluster has: results/specs.tsv says why, for each spec.
-labels='!Disruptive && Feature: isSubsetOf {LocalhostNodePorts}'
+labels='!Disruptive && Feature: isSubsetOf {LocalhostNodePorts, NetworkPolicy}'
 
 . ../go.sh
 ./kubectl get --raw=/readyz >/dev/null || {

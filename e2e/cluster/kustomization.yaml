@@ -26,3 +26,4 @@ patches:
       settings.yaml: |
         serviceCIDRs: [10.96.0.0/16]
         proxyAll: true
+        networkPolicy: enforce

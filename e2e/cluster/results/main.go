@@ -2,10 +2,13 @@
 // a spec fails that is not known to. A spec that was not run this time keeps its result.
 //
 //	go run ./e2e/cluster/results report.json e2e/cluster/results/specs.tsv docs/conformance.md
+//
+// A report whose name does not end in .json is the output of network-policy-api's tests.
 package main
 
 import (
 	"cmp"
+	_ "embed"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -56,8 +59,7 @@ var knownFailures = reasons{
 
 // leftOut are the specs that are not run.
 var leftOut = reasons{
-	{regexp.MustCompile(`Netpol|NetworkPolicy`), "NetworkPolicies are not enforced"},
-	{regexp.MustCompile(`SCTP`), "the test machine's kernel has no SCTP"},
+	{regexp.MustCompile(`SCTPConnectivity`), "the test machine's kernel has no SCTP"},
 	{regexp.MustCompile(`(?i)LoadBalancer|GCE|CloudProvider|Firewall`), "needs a cloud"},
 	{regexp.MustCompile(`DualStack|IPv6`), "the test cluster is IPv4 only"},
 	{regexp.MustCompile(`Feature:Networking-`), "needs the internet"},
@@ -65,6 +67,7 @@ var leftOut = reasons{
 	{regexp.MustCompile(`restarting apiserver`), "needs the API server in a Pod"},
 	{regexp.MustCompile(`pull an image`), "the test registry has no images"},
 	{regexp.MustCompile(`PerformanceDNS`), "measures the DNS server"},
+	{regexp.MustCompile(`Feature:NetworkPolicy`), "not selected"},
 	{regexp.MustCompile(`\[Feature`), "needs a feature that the cluster does not have"},
 }
 
@@ -79,7 +82,9 @@ func main() {
 		log.Fatal(err)
 	}
 	var suites []types.Report
-	if err := json.Unmarshal(data, &suites); err != nil {
+	if !strings.HasSuffix(os.Args[1], ".json") {
+		suites = readTestLog(string(data))
+	} else if err := json.Unmarshal(data, &suites); err != nil {
 		log.Fatalf("%s: %v", os.Args[1], err)
 	}
 	old, err := os.ReadFile(os.Args[2])
@@ -186,7 +191,12 @@ func page(list map[string]spec) string {
 	var b strings.Builder
 	b.WriteString(head)
 	fmt.Fprintf(&b, "| conformance | %d | %d |\n", len(named(list, conforms)), len(named(list, violates)))
-	fmt.Fprintf(&b, "| others | %d | %d |\n", len(named(list, passes)), len(named(list, fails)))
+	passed, failed := bySuite(named(list, passes)), bySuite(named(list, fails))
+	for _, suite := range []string{"NetworkPolicy", "ClusterNetworkPolicy", "others"} {
+		if passed[suite]+failed[suite] > 0 {
+			fmt.Fprintf(&b, "| %s | %d | %d |\n", suite, passed[suite], failed[suite])
+		}
+	}
 	if failed := slices.Concat(named(list, violates), named(list, fails)); len(failed) > 0 {
 		b.WriteString("\n## Failures\n\n")
 		for _, name := range failed {
@@ -206,9 +216,23 @@ func page(list map[string]spec) string {
 	return b.String()
 }
 
-const head = "# Conformance\n\n" +
-	"Kubernetes' sig-network tests run in the [test cluster](backends.md#a-cluster-on-one-machine), without\n" +
-	"kube-proxy. `make conformance` runs those marked `[Conformance]`, `make conformance-all` also the others;\n" +
-	"tests of zones need `NODES=6`. Both fail if a test fails that is not known to, and rewrite this page and\n" +
-	"[the list of all results](../e2e/cluster/results/specs.tsv).\n\n" +
-	"| tests | passed | failed |\n|---|---|---|\n"
+// bySuite counts specs by the rows of the page.
+func bySuite(names []string) map[string]int {
+	counts := map[string]int{}
+	for _, name := range names {
+		switch {
+		case strings.HasPrefix(name, "Netpol "):
+			counts["NetworkPolicy"]++
+		case strings.HasPrefix(name, policyAPI):
+			counts["ClusterNetworkPolicy"]++
+		default:
+			counts["others"]++
+		}
+	}
+	return counts
+}
+
+// head is the page up to the rows of the results.
+//
+//go:embed head.txt
+var head string

@@ -21,19 +21,19 @@ func ran(name string, state types.SpecState) types.SpecReport {
 func TestListKeepsWhatWasNotRun(t *testing.T) {
 	whole := []types.Report{{SpecReports: types.SpecReports{
 		ran("serves [Conformance]", types.SpecStatePassed), ran("balances", types.SpecStatePassed),
-		ran("works with NetworkPolicy", types.SpecStateSkipped),
+		ran("works with IPv6", types.SpecStateSkipped),
 	}}}
 	list, worse := merge(map[string]spec{}, whole)
 	if len(worse) > 0 {
 		t.Errorf("worse than nothing: %v", worse)
 	}
 	text := write(list)
-	if !strings.Contains(text, "\nnot-run\tServices works with NetworkPolicy\tNetworkPolicies are not enforced\n") {
+	if !strings.Contains(text, "\nnot-run\tServices works with IPv6\tthe test cluster is IPv4 only\n") {
 		t.Errorf("the list is\n%s", text)
 	}
 	part := []types.Report{{SpecReports: types.SpecReports{
 		ran("serves [Conformance]", types.SpecStateSkipped), ran("balances", types.SpecStateFailed),
-		ran("works with NetworkPolicy", types.SpecStateSkipped),
+		ran("works with IPv6", types.SpecStateSkipped),
 	}}}
 	list, err := read(text)
 	if err != nil {
@@ -49,7 +49,7 @@ func TestListKeepsWhatWasNotRun(t *testing.T) {
 	for _, want := range []string{
 		"| conformance | 1 | 0 |\n| others | 0 | 1 |\n",
 		"## Failures\n\n- Services balances:\n",
-		"| NetworkPolicies are not enforced | 1 |\n",
+		"| the test cluster is IPv4 only | 1 |\n",
 	} {
 		if got := page(list); !strings.Contains(got, want) {
 			t.Errorf("the page lacks\n%s\nit is\n%s", want, got)
@@ -100,5 +100,25 @@ func TestOnlyKnownFailuresAreAccepted(t *testing.T) {
 	setup := types.SpecReport{LeafNodeType: types.NodeTypeSynchronizedBeforeSuite, State: types.SpecStateFailed}
 	if _, worse := merge(list, []types.Report{{SpecReports: types.SpecReports{setup}}}); len(worse) == 0 {
 		t.Error("a suite that could not begin is accepted")
+	}
+}
+
+func TestLogOfPolicyAPIIsRecorded(t *testing.T) {
+	list, worse := merge(map[string]spec{}, readTestLog(`=== RUN   TestConformance
+--- FAIL: TestConformance (9.00s)
+    --- PASS: TestConformance/One (4.00s)
+        --- PASS: TestConformance/One/Should_pass (4.00s)
+    --- FAIL: TestConformance/Two (5.00s)
+`))
+	if got := page(list); !strings.Contains(got, "| ClusterNetworkPolicy | 1 | 1 |\n") {
+		t.Errorf("the page is\n%s", got)
+	}
+	if !slices.Contains(worse, "ClusterNetworkPolicy Two") {
+		t.Errorf("worse: %v", worse)
+	}
+	for _, log := range []string{"panic: test timed out\n", "=== RUN\n--- PASS: TestConformance (1.00s)\n"} {
+		if _, worse := merge(list, readTestLog(log)); len(worse) == 0 {
+			t.Errorf("accepted: %q", log)
+		}
 	}
 }
