@@ -108,8 +108,9 @@ func (l *Loop) dispatchDatapath() {
 	if l.change != nil || l.dumping || l.inherited {
 		return
 	}
+	guarded := l.heldByGuards()
 	ops := l.env.Store.Pending(func(op datapath.Op) bool {
-		if isWiring(op) || l.held(op) {
+		if isWiring(op) || l.held(op) || guarded(op) {
 			return false
 		}
 		switch {

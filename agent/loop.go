@@ -7,6 +7,7 @@
 package agent
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -51,6 +52,7 @@ type Loop struct {
 	concerns []*concern.Concern
 	kinds    []*queue // of all concerns, by name
 	byKind   map[string]*queue
+	guards   guards
 	notices  *notice.Sender
 
 	dirty  map[string]bool
@@ -91,8 +93,11 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
+	if cfg.HasPolicies() && seams.WatchPeers == nil {
+		return nil, fmt.Errorf("networkPolicy %s needs the seam WatchPeers", cfg.NetworkPolicy)
+	}
 	l := &Loop{
-		seams: seams, connected: true, byKind: map[string]*queue{},
+		seams: seams, connected: true, byKind: map[string]*queue{}, guards: guards{unknown: map[string]bool{}},
 		dirty: map[string]bool{}, marked: map[string]bool{}, wiring: map[string]bool{},
 		says: map[string][]boundary.Event{}, said: map[boundary.Event]int{}, since: map[string]time.Time{},
 		quarantined: map[string]*quarantine{}, stuck: map[datapath.Key]time.Duration{},
@@ -114,6 +119,7 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 	}
 	l.pacing.tokens = pacingBurst
 	l.state, l.notices = state.Of(l.env), notice.NewSender(l.env)
+	l.state.WatchPeers = seams.WatchPeers
 	for _, c := range newConcerns(l.env) {
 		l.concerns = append(l.concerns, concern.Of(c))
 		for _, k := range c.Kinds() {
@@ -121,7 +127,9 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 		}
 	}
 	for _, k := range l.Kinds() {
-		l.kinds = append(l.kinds, l.byKind[k])
+		if l.kinds = append(l.kinds, l.byKind[k]); l.byKind[k].Guard {
+			l.guards.kinds = append(l.guards.kinds, l.byKind[k])
+		}
 	}
 	return l, nil
 }

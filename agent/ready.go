@@ -22,6 +22,9 @@ func (l *Loop) Unready() string {
 	if l.unread != nil {
 		return l.unread.Error()
 	}
+	if source := l.guards.missing(); source != "" {
+		return state.Waiting(source)
+	}
 	for _, u := range slices.Sorted(maps.Keys(l.quarantined)) {
 		if q := l.quarantined[u]; !q.lacksOnlyPorts() {
 			return u + " was refused: " + q.err.Error()
@@ -80,6 +83,9 @@ func (l *Loop) missing() string {
 		if source := concern.Missing(q.concern, q.Name); source != "" {
 			return source
 		}
+	}
+	if !l.guards.rendered {
+		return l.guards.missing()
 	}
 	return ""
 }

@@ -45,14 +45,16 @@ func (l *Loop) markDirty(name string) {
 // render renders the dirty units of every kind whose sources are synced. The others wait, untouched:
 // what arrives until then costs nothing. It returns whether it left some for the next turn.
 func (l *Loop) render() (more bool) {
+	guardsWait := l.guards.missing() != ""
 	for _, q := range l.kinds {
-		if len(q.dirty) == 0 || !q.ready() || q.Paced && !l.pacing.admit(l, concern.Urgent(q.concern, q.Name)) {
+		if len(q.dirty) == 0 || !q.ready() || q.Guard && guardsWait ||
+			q.Paced && !l.pacing.admit(l, concern.Urgent(q.concern, q.Name)) {
 			continue
 		}
 		// Sorted, so that the order in which units were marked does not matter.
 		due := q.dirty
 		slices.Sort(due)
-		if q.dirty = nil; !q.whole && len(due) > firstPortion {
+		if q.dirty = nil; !q.whole && !q.Guard && len(due) > firstPortion {
 			q.dirty, due = due[firstPortion:], due[:firstPortion]
 			l.pacing.urgent = l.pacing.urgent || q.Paced
 			l.turns.Wake()
@@ -64,6 +66,9 @@ func (l *Loop) render() (more bool) {
 			l.renderUnit(q.concern, u)
 		}
 	}
+	if !guardsWait {
+		l.guards.caughtUp()
+	}
 	return more
 }
 
@@ -74,6 +79,7 @@ const firstPortion = 200
 
 func (l *Loop) renderUnit(c *concern.Concern, u string) {
 	delete(l.dirty, u)
+	l.guards.admit(u, l.env.Store)
 	r := c.Render(u)
 	l.stats.Renders++
 	if r.Err != nil {

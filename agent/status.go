@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"towtank/agent/internal/concern"
 )
 
 // Status says what the loop is busy with: for probes, for operators, and for whoever waits until it has done
@@ -64,7 +66,7 @@ func (l *Loop) Status() Status {
 	}
 	for _, c := range l.concerns {
 		for _, k := range c.Kinds() {
-			if !c.Ready(k) {
+			if !c.Ready(k) || concern.Waits(c, k) != "" {
 				s.Unheard = append(s.Unheard, k)
 			}
 		}

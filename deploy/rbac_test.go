@@ -12,6 +12,7 @@ import (
 
 	"github.com/onsi/gomega"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/kubernetes/scheme"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
@@ -177,7 +178,7 @@ func TestAgentRights(t *testing.T) {
 
 	// After a conflict it reads the object again.
 	s.AddFault("n1", conflictAlways)
-	a := startAgent(t, k, crd, recorder)
+	a := startAgent(t, k, crd, dynamic.NewForConfigOrDie(s.RESTConfig("n1", s.url)), recorder)
 	a.ready(t)
 	s.did(t, "n1", "get", "egresses")
 	s.did(t, "n1", "get", "services")
@@ -232,7 +233,8 @@ func (a *running) ready(t *testing.T) {
 	}, "20s", "10ms").Should(gomega.BeTrue(), func() string { return fmt.Sprintf("the agent is not ready: %+v", s) })
 }
 
-func startAgent(t *testing.T, k kubernetes.Interface, crd clientset.Interface, recorder record.EventRecorder) *running {
+func startAgent(t *testing.T, k kubernetes.Interface, crd clientset.Interface, policies dynamic.Interface,
+	recorder record.EventRecorder) *running {
 	t.Helper()
 	q := shell.NewQueue()
 	a := &running{q: q}
@@ -242,7 +244,9 @@ func startAgent(t *testing.T, k kubernetes.Interface, crd clientset.Interface, r
 	a.loop, err = agent.New(&config.Config{
 		NodeName: "n1", Uplink: "eth0", TransportV4: netip.MustParsePrefix("192.0.2.11/24"), PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.10.1.0/24")},
 		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")}, MaxEgressIPsPerNode: 255,
-	}, agent.Seams{Switch: node, Host: hostOf{node}, Cluster: a.cluster, IPAM: node, Members: node, Clock: shell.NewClock(q), Post: q.Post, Log: klog.Background()})
+		NetworkPolicy: config.PolicyEnforce,
+	}, agent.Seams{WatchPeers: a.cluster.WatchPolicies(t.Context(), policies),
+		Switch: node, Host: hostOf{node}, Cluster: a.cluster, IPAM: node, Members: node, Clock: shell.NewClock(q), Post: q.Post, Log: klog.Background()})
 	if err != nil {
 		t.Fatal(err)
 	}

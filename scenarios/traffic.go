@@ -481,6 +481,10 @@ func (r *Runner) streamEnd(c lang.StreamStop, beats []sim.Result, s *Step) {
 				first.Round(time.Millisecond), last.Round(time.Millisecond))
 		}
 	}
+	arrived := slices.DeleteFunc(slices.Clone(beats), func(b sim.Result) bool { return !b.Arrived })
+	if e.Arrived != nil && !e.Arrived.Holds(len(arrived)) {
+		s.fail("want %s, got arrived=%d of %d", bound("arrived", e.Arrived), len(arrived), len(beats))
+	}
 	for i, b := range beats {
 		if !b.Arrived {
 			continue

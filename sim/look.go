@@ -134,7 +134,7 @@ func UnitBelongs(u, kind, namespace, name string) bool {
 	case "node":
 		return k == unit.Node.Kind && rest == name
 	case "pod":
-		return (k == unit.PodEgress.Kind || k.Name == "pod") && rest == namespace+"/"+name
+		return (k == unit.PodEgress.Kind || k == unit.PodPolicy.Kind || k.Name == "pod") && rest == namespace+"/"+name
 	case "egress":
 		return (k.Name == "status" || k.Name == "egress") && rest == name
 	}

@@ -130,6 +130,13 @@ func (n *Node) describe(u string) string {
 			return "Service " + of + " (" + rest + ")"
 		}
 		return "Egress IP " + rest
+	case unit.PolicyTables.Kind:
+		return "policies"
+	case unit.PodPolicy.Kind:
+		return "the policies of Pod " + rest
+	case unit.PolicyRule.Kind:
+		at := strings.LastIndexByte(rest, '/')
+		return strings.Replace(rest[:at], "/", " ", 1) + ", " + rest[at+1:]
 	case unit.PodEgress.Kind:
 		if of := namesOf("egress", n.agent.loop.About(u)); of != "" {
 			return "Egress " + of + " of Pod " + rest

@@ -16,6 +16,7 @@ import (
 //	   22 known ─▶ 40 L3Forwarding ──▶ 41 EgressMark ──▶ 42 EgressQoS ─┐
 //	                        └──▶ 43 DecTTL ──▶ 50 SNATMark ──▶ 51 SNAT ─┴─▶ 60 L2Forwarding ──▶ 61 Commit ──▶ 70 Output
 //	 0 Root ──from a secondary interface of a Pod──▶ 80 Segment
+//	35, 40 ──new, if policies apply──▶ 90 to 98: see policy.go
 const (
 	TableRoot         = 0
 	TableARPGuard     = 1
@@ -42,6 +43,11 @@ const (
 	TableCommit       = 61
 	TableOutput       = 70
 	TableSegment      = 80 // secondary interfaces of Pods
+
+	tablePolicyStart   = 90
+	tableEgressAdmin   = 91 // the first of six, see tableOf
+	tablePolicyAllowed = 97
+	tablePolicyDenied  = 98
 )
 
 var tableNames = map[uint8]string{
@@ -54,6 +60,10 @@ var tableNames = map[uint8]string{
 	TableEgressMark: "EgressMark",
 	TableEgressQoS:  "EgressQoS", TableDecTTL: "DecTTL", TableSNATMark: "SNATMark", TableSNAT: "SNAT",
 	TableL2Forwarding: "L2Forwarding", TableCommit: "Commit", TableOutput: "Output", TableSegment: "Segment",
+	tablePolicyStart: "PolicyStart", tablePolicyAllowed: "PolicyAllowed", tablePolicyDenied: "PolicyDenied",
+	tableEgressAdmin: "EgressAdmin", tableEgressAdmin + 1: "EgressNetworkPolicy", tableEgressAdmin + 2: "EgressBaseline",
+	tableEgressAdmin + 3: "IngressAdmin", tableEgressAdmin + 4: "IngressNetworkPolicy",
+	tableEgressAdmin + 5: "IngressBaseline",
 }
 
 // TableName returns the name of a table, "" if it is not ours.
@@ -69,6 +79,9 @@ var (
 	regToPort     = openflow.Reg(0).Range(21, 21) // reg1 is where it goes
 	regHandled    = openflow.Reg(0).Range(22, 22) // from the agent, which did what it can: see fragments
 	regOpener     = openflow.Reg(0).Range(23, 23) // begins a connection for fragments, and goes nowhere
+	regJudged     = openflow.Reg(0).Range(24, 24) // by the policies
+	regRemembered = openflow.Reg(0).Range(25, 25) // the endpoint is that of a learned flow
+	regDirection  = openflow.Reg(0).Range(26, 26) // in which policies have denied it
 	regOut        = openflow.Reg(1).All()
 	regPart       = openflow.Reg(2).All() // see spread
 	regEndpoint4  = openflow.Reg(3).All()
@@ -84,6 +97,9 @@ var (
 	regMark       = openflow.Reg(5).All()         // Egress mark
 	regSegment    = openflow.Reg(6).All()         // see Segment
 	regService    = openflow.Reg(7).All()         // the group that the endpoint was picked from
+	regDeniedBy   = openflow.Reg(8).All()         // see rule.Drop
+	regZero       = openflow.Reg(9)               // is never written, see PolicyClause
+	regProto      = openflow.Reg(10).Range(0, 7)  // for policies
 )
 
 // Values of regSource and of the same bits of ct_mark.
@@ -144,7 +160,11 @@ const (
 	MeterRefuse   = 256     // from the host and other nodes
 	meterPods     = 1 << 16 // the first of those from Pods
 	metersForPods = 16      // a power of two
+	meterDenied   = meterPods + metersForPods
 )
 
 // UserdataRefuse marks packet-ins of connections that are to be refused, or to begin if they are fragments.
 const UserdataRefuse = 1
+
+// userdataDenied marks packet-ins of connections that policies deny.
+const userdataDenied = 2

@@ -91,6 +91,7 @@ func (n *Node) Static(l *List) {
 	}
 	c := Cookie(CookieHost, "host")
 	n.toAgent(l, c)
+	n.reportMeter(l)
 	if n.TUN != 0 {
 		flow(l, c, TableClassifier, 200, terms(of.InPortIs(n.TUN)), regSource.Set(fromTunnel), regRouted.Set(1), of.Goto(TableUnSNAT))
 		flow(l, c, TableL2Forwarding, 200, terms(of.EthDst.IsMAC(VirtualMAC)), regOut.Set(uint64(n.TUN)), regToPort.Set(1), of.Goto(TableCommit))

@@ -221,9 +221,13 @@ func (c *call) obstacle() string {
 		return "its port is not there"
 	case c.sandbox() != nil && c.p.env.OFPort(c.sandbox().HostIf) == 0:
 		return "its port has no OpenFlow port number"
+	case c.sandbox() != nil && !concern.Settled(p.env, podPolicy(c.sandbox())):
+		return "its policies are not in force"
 	}
 	return "its flows are not there"
 }
+
+func podPolicy(s *state.Sandbox) string { return unit.PodPolicy.Of(s.PodKey()) }
 
 func (c *call) refused(err error) {
 	switch {

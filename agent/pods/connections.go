@@ -18,6 +18,8 @@ type connections struct {
 	zone uint16 // 0 for the kernel; that of Services stands for all of the switch
 	// elsewhere reports whether a Pod of another node has the address by now: the entries are that one's.
 	elsewhere func(netip.Addr) bool
+	// toIt is set if the connections to the Pod go, too: policies do not judge those that are known.
+	toIt bool
 }
 
 // connections returns those of a sandbox. Nobody tracks the connections of secondary interfaces.
@@ -28,8 +30,8 @@ func (r *renderer) connections(s *state.Sandbox) (list []datapath.Object) {
 	}
 	for _, ip := range s.IPs {
 		if a := ip.Addr(); s.First() {
-			list = append(list, &connections{a, 0, elsewhere},
-				&connections{a, pipeline.ServiceZone(a.Is6()), elsewhere})
+			list = append(list, &connections{a, 0, elsewhere, false},
+				&connections{a, pipeline.ServiceZone(a.Is6()), elsewhere, r.Cfg.HasPolicies()})
 		}
 	}
 	return list
@@ -67,6 +69,9 @@ func (c *connections) Ended() (tuples []datapath.Tuple) {
 	for _, zone := range pipeline.Zones([]bool{c.from.Is6()}) {
 		for _, proto := range []uint8{openflow.ProtoTCP, openflow.ProtoUDP, openflow.ProtoSCTP} {
 			tuples = append(tuples, datapath.Tuple{Zone: zone, Proto: proto, Source: c.from})
+			if c.toIt && zone == c.zone {
+				tuples = append(tuples, datapath.Tuple{Zone: zone, Proto: proto, Backend: netip.AddrPortFrom(c.from, 0)})
+			}
 		}
 	}
 	return tuples

@@ -1,4 +1,5 @@
-// Package policies says of each NetworkPolicy that it is not enforced. It renders nothing.
+// Package policies is the concern of NetworkPolicies and ClusterNetworkPolicies. It tells by Events what of them has no
+// effect; agent/internal/policy has the rest.
 package policies
 
 import (
@@ -8,10 +9,14 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/runtime"
+	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
 	"towtank/agent/boundary"
 	"towtank/agent/internal/concern"
+	"towtank/agent/internal/policy"
+	"towtank/agent/internal/rule"
 	"towtank/agent/tables"
+	"towtank/datapath"
 )
 
 // Policies is the concern.
@@ -19,7 +24,7 @@ type Policies struct {
 	*base
 	env *tables.Env
 	// due are those that were not told of yet: who speaks for them is known when the members are.
-	due   map[string]bool
+	due   map[string]*boundary.Event
 	timer boundary.Timer
 }
 
@@ -27,26 +32,52 @@ type base = concern.Concern
 
 // New returns the concern.
 func New(env *tables.Env) *Policies {
-	p := &Policies{env: env, due: map[string]bool{}}
-	p.base = concern.New(env, concern.Hooks{Event: p.event})
+	p := &Policies{env: env, due: map[string]*boundary.Event{}}
+	p.base = concern.New(env, concern.Hooks{Restore: p.restore, Event: p.event})
+	if env.Cfg.HasPolicies() {
+		policy.Bind(p.base, env)
+	}
 	return p
 }
 
-// event has one agent tell of each new NetworkPolicy.
+func (p *Policies) restore(dump []datapath.Object) {
+	if p.env.Cfg.HasPolicies() {
+		policy.Restore(p.env, dump)
+	}
+}
+
+// warning returns what is to be said of a policy, nil if nothing is or the object is none.
+func (p *Policies) warning(kind, key string, o runtime.Object) *boundary.Event {
+	if cnp, is := o.(*policyv1beta1.ClusterNetworkPolicy); is {
+		if faults := rule.Cluster(cnp).Faults; len(faults) > 0 {
+			return &boundary.Event{Ref: boundary.Ref{Kind: kind, Name: key}, Reason: "NotSupported",
+				Message: strings.Join(faults, "; ")}
+		}
+	}
+	if o == nil || kind != boundary.KindNetworkPolicy || p.env.Cfg.HasPolicies() {
+		return nil
+	}
+	ns, name, _ := strings.Cut(key, "/")
+	return &boundary.Event{Ref: boundary.Ref{Kind: kind, Namespace: ns, Name: name}, Reason: "NotEnforced",
+		Message: "this network plugin does not enforce NetworkPolicies: every Pod can be reached as if there were none"}
+}
+
+// event has one agent tell of each warning that is new.
 func (p *Policies) event(ev any, old runtime.Object) {
 	switch e := ev.(type) {
 	case boundary.ObjectEvent:
-		if e.Kind != boundary.KindNetworkPolicy {
+		if e.Kind != boundary.KindNetworkPolicy && e.Kind != boundary.KindClusterNetworkPolicy {
 			return
 		}
+		now, before := p.warning(e.Kind, e.Key, e.Object), p.warning(e.Kind, e.Key, old)
 		switch {
-		case e.Object == nil:
+		case now == nil:
 			delete(p.due, e.Key)
 			return
-		case old != nil:
+		case before != nil && *before == *now:
 			return
 		}
-		p.due[e.Key] = true
+		p.due[e.Key] = now
 	case boundary.MembersEvent:
 	default:
 		return
@@ -74,9 +105,7 @@ func (p *Policies) tell(key string) {
 	if p.env.Spokesman(key) != p.env.Cfg.NodeName {
 		return
 	}
-	ns, name, _ := strings.Cut(key, "/")
-	p.env.Log.Info("A NetworkPolicy is not enforced", "networkPolicy", key)
-	p.env.Cluster.Record(boundary.Ref{Kind: boundary.KindNetworkPolicy, Namespace: ns, Name: name}, "Warning",
-		"NotEnforced",
-		"this network plugin does not enforce NetworkPolicies: every Pod can be reached as if there were none")
+	e := p.due[key]
+	p.env.Log.Info(e.Message, "reason", e.Reason, "object", e.Ref)
+	p.env.Cluster.Record(e.Ref, "Warning", e.Reason, e.Message)
 }

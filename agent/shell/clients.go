@@ -11,6 +11,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes/scheme"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
@@ -75,6 +76,7 @@ type Clients struct {
 	Config   *rest.Config
 	Kube     kubernetes.Interface
 	CRD      clientset.Interface
+	Dynamic  dynamic.Interface    // for ClusterNetworkPolicies
 	Recorder record.EventRecorder // of Kubernetes Events
 	events   record.EventBroadcaster
 }
@@ -97,6 +99,9 @@ func Connect(kubeconfig, component, host string) (*Clients, error) {
 		return nil, fmt.Errorf("API server: %w", err)
 	}
 	if c.CRD, err = clientset.NewForConfig(c.Config); err != nil {
+		return nil, fmt.Errorf("API server: %w", err)
+	}
+	if c.Dynamic, err = dynamic.NewForConfig(c.Config); err != nil {
 		return nil, fmt.Errorf("API server: %w", err)
 	}
 	if err := v1beta1.AddToScheme(scheme.Scheme); err != nil {

@@ -12,6 +12,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
@@ -19,6 +20,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/record"
 	"k8s.io/klog/v2"
+	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/apis/crd/v1beta1/clientset"
@@ -81,8 +83,7 @@ func (c *Cluster) WatchController(ctx context.Context, groups bool) error {
 }
 
 // source lists and watches a kind; narrow limits what it asks for.
-func (c *Cluster) source(kind string, narrow func(kind string, o *metav1.ListOptions)) cache.ListerWatcher {
-	k := apiKinds[kind]
+func (c *Cluster) source(kind string, k apiKind, narrow func(string, *metav1.ListOptions)) cache.ListerWatcher {
 	lw := &cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
 			narrow(kind, &o)
@@ -112,10 +113,18 @@ func (c *Cluster) run(ctx context.Context, kinds []string, narrow func(kind stri
 		if !ok {
 			return fmt.Errorf("watch %s: no client is known for the kind", kind)
 		}
-		r := cache.NewReflectorWithOptions(c.source(kind, narrow), k.example, told{c, kind}, cache.ReflectorOptions{})
-		go r.RunWithContext(ctx)
+		c.reflect(ctx, kind, c.source(kind, k, narrow), k.example)
 	}
 	return nil
+}
+
+// reflect starts a reflector. The loop hears nothing of it once ctx has ended.
+func (c *Cluster) reflect(ctx context.Context, kind string, source cache.ListerWatcher, example runtime.Object) {
+	r := cache.NewReflectorWithOptions(source, example, told{c, kind, ctx}, cache.ReflectorOptions{})
+	go func() {
+		r.RunWithContext(ctx)
+		c.outage.ends(kind)
+	}()
 }
 
 // told is a cache.ReflectorStore that tells the loop what a reflector hears of a kind. It stores nothing: the loop's
@@ -123,6 +132,7 @@ func (c *Cluster) run(ctx context.Context, kinds []string, narrow func(kind stri
 type told struct {
 	c    *Cluster
 	kind string
+	ctx  context.Context
 }
 
 func (t told) Add(o any) error    { return t.changed(o, false) }
@@ -130,18 +140,35 @@ func (t told) Update(o any) error { return t.changed(o, false) }
 func (t told) Delete(o any) error { return t.changed(o, true) }
 func (t told) Resync() error      { return nil }
 
+// Transformer keeps a reflector from holding whole objects while it streams its first list.
+func (t told) Transformer() cache.TransformFunc {
+	if t.kind != boundary.KindPeerPod {
+		return nil
+	}
+	return func(o any) (any, error) { return t.slim(o), nil }
+}
+
 func (t told) changed(o any, gone bool) error {
-	t.c.changed(t.kind, slim(o.(object)), gone) // the reflector passes on nothing else
+	slimmed := t.slim(o)
+	t.post(func() { t.c.tell(t.kind, slimmed, gone) })
 	return nil
+}
+
+func (t told) post(f func()) {
+	t.c.q.Post(func() {
+		if t.ctx.Err() == nil {
+			f()
+		}
+	})
 }
 
 // Replace takes all objects that there are: at the start, and after a watch that could not be resumed.
 func (t told) Replace(list []any, _ string) error {
 	c := t.c
-	for _, o := range list {
-		slim(o.(object))
+	for i, o := range list {
+		list[i] = t.slim(o)
 	}
-	c.q.Post(func() {
+	t.post(func() {
 		first := c.known[t.kind] == nil
 		if first {
 			c.known[t.kind] = make(map[string]knownObject, len(list))
@@ -171,13 +198,23 @@ func (t told) Replace(list []any, _ string) error {
 
 // slim drops from an object of a watch what nobody reads and what is most of its size. An update without managedFields
 // leaves them as they are; of a Node only the conditions are written.
-func slim(o object) object {
-	o.SetManagedFields(nil)
-	if n, ok := o.(*corev1.Node); ok {
-		n.Status = corev1.NodeStatus{
-			Addresses: n.Status.Addresses, Conditions: n.Status.Conditions, DaemonEndpoints: n.Status.DaemonEndpoints,
+func (t told) slim(whole any) object {
+	o := whole.(object) // the reflector passes on nothing else
+	switch x := o.(type) {
+	case *corev1.Node:
+		x.Status = corev1.NodeStatus{
+			Addresses: x.Status.Addresses, Conditions: x.Status.Conditions, DaemonEndpoints: x.Status.DaemonEndpoints,
 		}
+	case *corev1.Pod:
+		if t.kind == boundary.KindPeerPod {
+			return peer(x)
+		}
+	case *networkingv1.NetworkPolicy:
+		x.Annotations = nil // kubectl apply keeps a copy there
+	case *unstructured.Unstructured:
+		o = clusterPolicy(x)
 	}
+	o.SetManagedFields(nil)
 	return o
 }
 
@@ -196,11 +233,6 @@ type object interface {
 func knownAs(o object) knownObject { return knownObject{boundary.VersionOf(o), o.GetUID()} }
 
 func keyOf(o object) string { return cache.NewObjectName(o.GetNamespace(), o.GetName()).String() }
-
-// changed posts an event.
-func (c *Cluster) changed(kind string, o object, gone bool) {
-	c.q.Post(func() { c.tell(kind, o, gone) })
-}
 
 func (c *Cluster) tell(kind string, o object, gone bool) {
 	e := boundary.ObjectEvent{Kind: kind, Key: keyOf(o), Object: o, Version: boundary.VersionOf(o)}
@@ -306,6 +338,8 @@ func (c *Cluster) reference(ref boundary.Ref) *corev1.ObjectReference {
 		version = corev1.SchemeGroupVersion.String()
 	case boundary.KindNetworkPolicy:
 		version = networkingv1.SchemeGroupVersion.String()
+	case boundary.KindClusterNetworkPolicy:
+		version = policyv1beta1.GroupVersion.String()
 	}
 	uid := c.known[ref.Kind][cache.NewObjectName(ref.Namespace, ref.Name).String()].uid
 	if ref.Kind == boundary.KindNode {

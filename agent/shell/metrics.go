@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"towtank/agent"
+	"towtank/agent/config"
 	"towtank/agent/serviceip"
 	"towtank/internal/httplimit"
 	"towtank/internal/unit"
@@ -162,6 +163,9 @@ func (i *Inspector) sampleLoop(s *sample, loop *agent.Loop) {
 	if i.Refused != nil {
 		s.counter("packets_refused_total", "Packets that were answered for the pipeline, by RST or ICMP.", i.Refused())
 	}
+	if i.Drops != nil {
+		i.Drops.sample(s, loop.Env().Cfg.NetworkPolicy)
+	}
 	byKind := func(name, help string, units []string) {
 		for kind, n := range unitKinds(loop, units) {
 			s.gauge(name, help, n, "kind", kind)
@@ -218,8 +222,11 @@ func sampleTables(s *sample, loop *agent.Loop) {
 	for family, n := range endpoints {
 		s.gauge("service_endpoints", "Endpoints of Services that are known.", n, "ip_family", family, "family", family)
 	}
-	s.gauge("network_policies_not_enforced", "NetworkPolicies that are known; none is enforced.",
-		len(env.NetworkPolicies))
+	ignored := len(env.NetworkPolicies)
+	if env.Cfg.NetworkPolicy == config.PolicyEnforce {
+		ignored = 0
+	}
+	s.gauge("network_policies_not_enforced", "NetworkPolicies that are known, unless they are enforced.", ignored)
 	balancers := 0
 	for _, eg := range env.Egresses {
 		if serviceip.IsService(eg) {

@@ -1,6 +1,7 @@
 package shell
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -80,6 +81,8 @@ type Inspector struct {
 	Refused func() uint64
 	// Offloaded returns Report.Offload; nil: it is not asked for.
 	Offloaded func() string
+	// Drops are those of policies; nil: there are none.
+	Drops *Drops
 }
 
 // queryLimit bounds how long a question waits for the loop: one that takes longer is not alive.
@@ -125,7 +128,7 @@ func (i *Inspector) Unready(ctx context.Context) (why string, err error) {
 }
 
 // Handler answers GET /status and /writes?after=NUMBER in JSON, /healthz and /readyz; of an agent also /store,
-// /service?of=…, and POST /audit, which has the node read and repaired now.
+// /service?of=…, /drops, and POST /audit, which has the node read and repaired now.
 func (i *Inspector) Handler() http.Handler {
 	mux := http.NewServeMux()
 	i.Probes(mux)
@@ -171,6 +174,11 @@ func (i *Inspector) ofLoop(mux *http.ServeMux, loop *agent.Loop) {
 		}
 		var v inspect.Service
 		err = i.ask(r.Context(), func() { v = question.Ask(loop, client) })
+		reply(w, v, err)
+	})
+	mux.HandleFunc("GET /drops", func(w http.ResponseWriter, r *http.Request) {
+		var v []Drop
+		err := i.ask(r.Context(), func() { v = cmp.Or(i.Drops, &Drops{}).list() })
 		reply(w, v, err)
 	})
 	mux.HandleFunc("POST /audit", func(w http.ResponseWriter, r *http.Request) {

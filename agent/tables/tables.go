@@ -36,7 +36,7 @@ type Tables struct {
 	// EgressGroups are by Egress; there are some with membership=egressgroup only.
 	EgressGroups map[string]*v1beta1.EgressGroup
 	Synced       map[string]bool // by kind
-	// NetworkPolicies are counted only: nobody enforces them.
+	// NetworkPolicies are there whether they are enforced or not.
 	NetworkPolicies map[string]*networkingv1.NetworkPolicy
 
 	// Facts.

@@ -30,7 +30,8 @@ func settings(o lang.Options) ([]byte, error) {
 		LoadBalancerMode:    o.LoadBalancerMode,
 		MaxEgressIPsPerNode: &most, AuditEvery: o.AuditEvery.String(), Membership: o.Membership,
 		MemberTimeout: o.MemberTimeout.String(), MemberRejoin: o.MemberRejoin.String(),
-		LeaveOnStop: true, // agent N stop; agent N restart kills
+		NetworkPolicy: daemon.Mode(o.NetworkPolicy),
+		LeaveOnStop:   true, // agent N stop; agent N restart kills
 	})
 }
 

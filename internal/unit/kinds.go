@@ -22,6 +22,9 @@ type Kind struct {
 	Awaited func(a boundary.Attachment, pod string) string
 	// Vital is set if no Pod and no Service works without the unit.
 	Vital bool
+	// Guard is set if the flows of all units of such kinds are written together or not at all. A Guarded unit gets its
+	// first flows with them or after them.
+	Guard, Guarded bool
 	// Wired is set if its links go by the wiring lane, beside the Changes of other units.
 	Wired bool
 	// Host says what a refused object of the host holds up.
@@ -49,6 +52,7 @@ const (
 	CookieAddress // of no unit: an address that several Services share
 	CookieEgressIP
 	CookiePodEgress
+	cookiePolicy // of all guards
 )
 
 // The kinds.
@@ -60,7 +64,7 @@ var (
 	PodIP = keyed(address, Kind{Name: "podip", Cookie: CookieNode, Host: HoldsNothing})
 	// Sandbox is one interface of one container.
 	Sandbox = keyed(attachment, Kind{Name: "sandbox", Owner: boundary.KindPod, Cookie: CookieSandbox, Wired: true,
-		Awaited: func(a boundary.Attachment, _ string) string { return attachment.format(a) }})
+		Guarded: true, Awaited: func(a boundary.Attachment, _ string) string { return attachment.format(a) }})
 	// ServicePort is one port of a Service, for one family.
 	ServicePort = keyed(port, Kind{Name: "svcport", Owner: boundary.KindService, Cookie: CookieService, Paced: true,
 		Host: HoldsNothing, V6: func(key string) bool { return port.parse(key).V6 }})
@@ -74,6 +78,18 @@ var (
 	// PodEgress is the source address of a Pod of this node.
 	PodEgress = keyed(text, Kind{Name: "podegress", Owner: boundary.KindPod, Cookie: CookiePodEgress,
 		Awaited: ofFirstInterface})
+
+	// PolicyTables is what a node needs if policies apply to any of its Pods. Its one key is Only.
+	PolicyTables = keyed(text, Kind{Name: "policytables", Cookie: cookiePolicy, Guard: true})
+	// PodPolicy has the connections of a Pod of this node judged, and isolates it.
+	PodPolicy = keyed(text, Kind{Name: "podpolicy", Owner: boundary.KindPod, Cookie: cookiePolicy, Guard: true,
+		Awaited: ofFirstInterface})
+	// PolicyRule is the verdict of a rule. PolicyAddress and PolicyPorts are matches, for all rules that have them.
+	PolicyRule    = keyed(text, Kind{Name: "policyrule", Cookie: cookiePolicy, Guard: true})
+	PolicyAddress = keyed(network, Kind{Name: "policyaddress", Cookie: cookiePolicy, Guard: true})
+	PolicyPorts   = keyed(text, Kind{Name: "policyports", Cookie: cookiePolicy, Guard: true})
+	// PeerPod flushes the connections of a Pod of another node that rules have named.
+	PeerPod = keyed(text, Kind{Name: "peerpod", Owner: boundary.KindPod})
 )
 
 func ofFirstInterface(a boundary.Attachment, pod string) string {
@@ -98,6 +114,10 @@ var (
 	address = syntax[netip.Addr]{netip.Addr.String, func(s string) netip.Addr {
 		a, _ := netip.ParseAddr(s)
 		return a
+	}}
+	network = syntax[netip.Prefix]{netip.Prefix.String, func(s string) netip.Prefix {
+		p, _ := netip.ParsePrefix(s)
+		return p
 	}}
 	attachment = syntax[boundary.Attachment]{
 		func(a boundary.Attachment) string { return a.ContainerID + "/" + a.Ifname },

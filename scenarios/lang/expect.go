@@ -263,6 +263,8 @@ type StreamExpect struct {
 	Lost    *Bound
 	Source  *Match[Address]
 	Backend *Match[Endpoint]
+	// Arrived bounds the packets that reached the other end, answered or not.
+	Arrived *Bound
 }
 
 // maxCount bounds every count.

@@ -179,7 +179,9 @@ func (s StreamStop) syntax(x *syntax) Step {
 	x.command("stream-stop", "ends a stream; the expectations hold for every packet")
 	x.arg(opened("stream", &s.Name, (*nameVisitor).closeOpen))
 	expect(x, &s.Expect, func(e *StreamExpect) []part {
-		return []part{bound("lost", &e.Lost), seen("source", &e.Source), answeredBy(&e.Backend)}
+		return []part{
+			bound("lost", &e.Lost), bound("arrived", &e.Arrived), seen("source", &e.Source), answeredBy(&e.Backend),
+		}
 	})
 	return s
 }

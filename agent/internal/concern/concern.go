@@ -42,6 +42,8 @@ type Units[K comparable] struct {
 	Keys []reads.Keyed[K]
 	// Needs are the sources without which no unit is rendered, and nothing of the kind is deleted: see state.Missing.
 	Needs []string
+	// Waits, of a guard, returns a source that is needed only now and then, if it is needed and missing.
+	Waits func() string
 	// Allocate gives a unit the identifiers that it has for itself, before each rendering.
 	Allocate func(K)
 	// Render adds what a unit wants. It is pure: it reads tables, and panics if it writes one. It is also called for a
@@ -60,6 +62,7 @@ type Units[K comparable] struct {
 type binding struct {
 	kind     *unit.Kind
 	needs    []string
+	waits    func() string
 	urgent   func() bool
 	exists   func(name string) bool
 	allocate func(name string)
@@ -89,7 +92,7 @@ func Bind[K comparable](c *Concern, kind unit.Keyed[K], u Units[K]) {
 		}
 	}
 	c.kinds = append(c.kinds, &binding{
-		kind: kind.Kind, needs: u.Needs, urgent: u.Urgent,
+		kind: kind.Kind, needs: u.Needs, waits: u.Waits, urgent: u.Urgent,
 		allocate: optional(u.Allocate), realised: optional(u.Realised),
 		render: func(l *pipeline.List, name string) datapath.Precedence { return u.Render(l, kind.Key(name)) },
 		exists: func(name string) bool {
@@ -174,6 +177,14 @@ func Missing(c *Concern, kind string) string {
 		return ""
 	}
 	return c.state.View.Missing(b.needs...)
+}
+
+// Waits returns what the units of a kind wait for besides, see Units.Waits.
+func Waits(c *Concern, kind string) string {
+	if b := c.binding(kind); b.waits != nil {
+		return b.waits()
+	}
+	return ""
 }
 
 // Urgent reports whether the dirty units of a paced kind cannot wait, see Units.Urgent.

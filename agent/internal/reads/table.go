@@ -57,6 +57,9 @@ func (t *Table[K, V]) Holds(k K) bool {
 	return ok
 }
 
+// Peek is Get for who follows the table: it is not recorded.
+func (t *Table[K, V]) Peek(k K) V { return t.rows[k] }
+
 // Follow calls f with each row that there is, in any order, and then within each write that changes one.
 func (t *Table[K, V]) Follow(f func(k K, was, is V, had, has bool)) {
 	t.followers = append(t.followers, f)

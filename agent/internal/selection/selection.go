@@ -22,7 +22,7 @@ type Index[ID comparable] struct {
 
 	podsWith    sets[label, string]
 	podsIn      sets[string, string] // by Namespace
-	anchored    sets[label, ID]      // by their anchors
+	anchored    sets[anchor, ID]
 	podsOf      sets[ID, string]
 	selectorsOf sets[string, ID]
 }
@@ -30,7 +30,14 @@ type Index[ID comparable] struct {
 // label is a key and its value. Every Pod has the zero label.
 type label struct{ key, value string }
 
+// anchor is a label that a Pod has, and its Namespace or "".
+type anchor struct {
+	label
+	namespace string
+}
+
 type selector struct {
+	namespace        string          // "": any
 	pods, namespaces labels.Selector // nil: not given
 	anchors          []label         // a Pod that it picks has one of them
 }
@@ -41,7 +48,7 @@ func New[ID comparable](changed func(id ID, pod string, picked bool)) *Index[ID]
 	return &Index[ID]{
 		changed: changed, pods: map[string]labels.Set{}, namespaces: map[string]labels.Set{},
 		selectors: map[ID]*selector{}, podsWith: sets[label, string]{}, podsIn: sets[string, string]{},
-		anchored: sets[label, ID]{}, podsOf: sets[ID, string]{}, selectorsOf: sets[string, ID]{},
+		anchored: sets[anchor, ID]{}, podsOf: sets[ID, string]{}, selectorsOf: sets[string, ID]{},
 	}
 }
 
@@ -53,9 +60,17 @@ func Selectable(pod *corev1.Pod) bool {
 
 // SetPod records a Pod; nil, or one that is not Selectable, is none.
 func (x *Index[ID]) SetPod(key string, pod *corev1.Pod) {
+	if Selectable(pod) {
+		x.SetLabels(key, pod.Labels, true)
+	} else {
+		x.SetLabels(key, nil, false)
+	}
+}
+
+// SetLabels records a Pod by its labels, or that there is none. The key begins with its Namespace and a slash.
+func (x *Index[ID]) SetLabels(key string, set labels.Set, has bool) {
 	was, had := x.pods[key]
-	has := Selectable(pod)
-	if had == has && (!has || maps.Equal(was, pod.Labels)) {
+	if had == has && maps.Equal(was, set) {
 		return
 	}
 	for _, l := range labelsOf(was) {
@@ -63,8 +78,8 @@ func (x *Index[ID]) SetPod(key string, pod *corev1.Pod) {
 	}
 	x.podsIn.put(namespaceOf(key), key, has)
 	if delete(x.pods, key); has {
-		x.pods[key] = pod.Labels
-		for _, l := range labelsOf(pod.Labels) {
+		x.pods[key] = set
+		for _, l := range labelsOf(set) {
 			x.podsWith.put(l, key, true)
 		}
 	}
@@ -83,20 +98,34 @@ func (x *Index[ID]) SetNamespace(name string, ns *corev1.Namespace) {
 	x.podsIn.each(name, x.lookAt)
 }
 
+// FollowNamespace is SetNamespace for a table's Follow.
+func (x *Index[ID]) FollowNamespace(name string, _, ns *corev1.Namespace, _, _ bool) {
+	x.SetNamespace(name, ns)
+}
+
 // SetSelector records a selector, which picks the Pods that match what is given of the two. With neither it is none.
 func (x *Index[ID]) SetSelector(id ID, pods, namespaces *metav1.LabelSelector) {
+	x.SetSelectorIn(id, "", pods, namespaces)
+}
+
+// SetSelectorIn is SetSelector for the Pods of one Namespace; "" stands for all.
+func (x *Index[ID]) SetSelectorIn(id ID, namespace string, pods, namespaces *metav1.LabelSelector) {
 	if was := x.selectors[id]; was != nil {
 		for _, l := range was.anchors {
-			x.anchored.put(l, id, false)
+			x.anchored.put(anchor{l, was.namespace}, id, false)
 		}
 	}
 	match := func(pod string) { x.match(id, pod) }
 	if delete(x.selectors, id); pods != nil || namespaces != nil {
-		s := &selector{pods: parse(pods), namespaces: parse(namespaces)}
+		s := &selector{namespace: namespace, pods: parse(pods), namespaces: parse(namespaces)}
 		s.anchors, x.selectors[id] = anchorsOf(s.pods), s
 		for _, l := range s.anchors {
-			x.anchored.put(l, id, true)
-			x.podsWith.each(l, match)
+			x.anchored.put(anchor{l, namespace}, id, true)
+			if namespace != "" && len(x.podsIn[namespace]) < len(x.podsWith[l]) {
+				x.podsIn.each(namespace, match)
+			} else {
+				x.podsWith.each(l, match)
+			}
 		}
 	}
 	x.podsOf.each(id, match)
@@ -110,7 +139,8 @@ func (x *Index[ID]) lookAt(pod string) {
 	match := func(id ID) { x.match(id, pod) }
 	x.selectorsOf.each(pod, match)
 	for _, l := range labelsOf(x.pods[pod]) {
-		x.anchored.each(l, match)
+		x.anchored.each(anchor{label: l}, match)
+		x.anchored.each(anchor{l, namespaceOf(pod)}, match)
 	}
 }
 
@@ -118,8 +148,8 @@ func (x *Index[ID]) match(id ID, pod string) {
 	s := x.selectors[id]
 	own, exists := x.pods[pod]
 	ns, known := x.namespaces[namespaceOf(pod)]
-	picked := s != nil && exists && (s.pods == nil || s.pods.Matches(own)) &&
-		(s.namespaces == nil || known && s.namespaces.Matches(ns))
+	picked := s != nil && exists && (s.namespace == "" || s.namespace == namespaceOf(pod)) &&
+		(s.pods == nil || s.pods.Matches(own)) && (s.namespaces == nil || known && s.namespaces.Matches(ns))
 	if picked != x.podsOf[id][pod] {
 		x.podsOf.put(id, pod, picked)
 		x.selectorsOf.put(pod, id, picked)

@@ -100,7 +100,7 @@ func (s *State) selectPods() *selection.Index[Selector] {
 		by.Put(pod, list, len(list) > 0)
 	})
 	s.Pods.Follow(func(key string, _, pod *corev1.Pod, _, _ bool) { x.SetPod(key, pod) })
-	s.Namespaces.Follow(func(name string, _, ns *corev1.Namespace, _, _ bool) { x.SetNamespace(name, ns) })
+	s.Namespaces.Follow(x.FollowNamespace)
 	s.View.SelectedBy = by.Table
 	return x
 }

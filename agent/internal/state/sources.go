@@ -61,6 +61,8 @@ func Waiting(source string) string {
 		return "waiting for OpenFlow port numbers of the gateway and the tunnel"
 	case Restored:
 		return "waiting for the dump of the node's flows, routes and rules"
+	case boundary.KindPeerPod:
+		return "waiting for the Pods of all nodes to sync"
 	case boundary.KindEgress:
 		return "waiting for Egresses to sync"
 	}

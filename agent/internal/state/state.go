@@ -9,11 +9,13 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/agent/config"
 	"towtank/agent/internal/reads"
+	"towtank/agent/internal/rule"
 	"towtank/datapath"
 )
 
@@ -32,6 +34,8 @@ type State struct {
 	Pools           reads.Mutable[string, *v1beta1.ExternalIPPool]
 	IPPools         reads.Mutable[string, *v1beta1.IPPool]
 	NetworkPolicies reads.Mutable[string, *networkingv1.NetworkPolicy]
+	ClusterPolicies reads.Mutable[string, *policyv1beta1.ClusterNetworkPolicy]
+	Peers           reads.Mutable[string, *Peer] // of other nodes, while they are watched
 	Synced          reads.Mutable[string, bool]
 
 	Ports     reads.Mutable[string, datapath.PortEvent] // that have a number
@@ -47,6 +51,10 @@ type State struct {
 	Refusals reads.Mutable[string, string]
 	Units    *reads.Watch[string]
 
+	// WatchPeers is the seam of that name. ExplainDrop is nil unless policies are enforced or audited.
+	WatchPeers  func(on bool)
+	ExplainDrop func(rule.Drop) rule.Reason
+
 	alive, reached reads.Mutable[string, bool]
 }
 
@@ -59,6 +67,7 @@ func New(cfg *config.Config, features *datapath.Features) *State {
 		Namespaces: objects[corev1.Namespace](g), Egresses: objects[v1beta1.Egress](g),
 		EgressGroups: objects[v1beta1.EgressGroup](g), Pools: objects[v1beta1.ExternalIPPool](g),
 		IPPools: objects[v1beta1.IPPool](g), NetworkPolicies: objects[networkingv1.NetworkPolicy](g),
+		ClusterPolicies: objects[policyv1beta1.ClusterNetworkPolicy](g), Peers: reads.NewTable[string, *Peer](g),
 		Synced: reads.NewTable[string, bool](g), Sandboxes: objects[Sandbox](g),
 		Ports: reads.NewTable[string, datapath.PortEvent](g), Links: reads.NewTable[string, datapath.LinkEvent](g),
 		Addresses: reads.NewTable[netip.Addr, []string](g),
@@ -148,6 +157,10 @@ func (s *State) applyObject(e boundary.ObjectEvent) runtime.Object {
 		return swap(s.IPPools, e)
 	case boundary.KindNetworkPolicy:
 		return swap(s.NetworkPolicies, e)
+	case boundary.KindClusterNetworkPolicy:
+		return swap(s.ClusterPolicies, e)
+	case boundary.KindPeerPod:
+		s.applyPeer(e)
 	}
 	return nil
 }

@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/tools/record"
 	"k8s.io/klog/v2"
 
@@ -60,6 +61,7 @@ type Options struct {
 
 	Kube     kubernetes.Interface
 	CRD      clientset.Interface
+	Dynamic  dynamic.Interface // nil: there are no ClusterNetworkPolicies
 	Recorder record.EventRecorder
 	Log      klog.Logger
 	// Wrap, if set, puts something between the loop and its seams, and between events and the loop: tests have effects
@@ -92,6 +94,7 @@ func Run(ctx context.Context, o Options) error {
 
 	n := &node{o: o, q: shell.NewQueue(), mostLearned: pipeline.MostLearned, lacks: lacks, stop: cancel,
 		refuser: &refuser{log: o.Log}, runs: make(chan struct{})}
+	n.refuser.drops = shell.NewDrops(n.q, func() *agent.Loop { return n.loop })
 	defer n.close()
 	defer context.AfterFunc(told, func() {
 		n.leave()
@@ -260,6 +263,9 @@ func (n *node) assemble(ctx context.Context, cfg *config.Config) (err error) {
 		IPAM: shell.NewIPAM(n.q, n.o.AddressDir, cfg.PodCIDRs), Members: n.members, Clock: n.clock,
 		Post: n.q.Post, Log: n.o.Log,
 	}
+	if cfg.HasPolicies() {
+		seams.WatchPeers = n.cluster.WatchPolicies(ctx, n.o.Dynamic)
+	}
 	n.hear = func(ev any) { n.loop.Handle(ev) }
 	if n.o.Wrap != nil {
 		seams, n.hear = n.o.Wrap(ctx, n.q, seams, n.hear)
@@ -285,7 +291,7 @@ func (n *node) assemble(ctx context.Context, cfg *config.Config) (err error) {
 func (n *node) serve(ctx context.Context) (closeServers func() error, err error) {
 	inspector := &shell.Inspector{
 		Node: n.o.Node, Queue: n.q, Subject: n.loop, Cluster: n.cluster, Clock: n.clock, Journal: n.journal,
-		Refused: n.refuser.refused.Load,
+		Refused: n.refuser.refused.Load, Drops: n.refuser.drops,
 	}
 	if sw := n.refuser.sw.Load(); sw != nil && n.o.Settings.HardwareOffload {
 		inspector.Offloaded = sw.Offloaded
@@ -367,11 +373,12 @@ type refuser struct {
 	sw      atomic.Pointer[ovs.Switch] // nil until the connection stands
 	log     klog.Logger
 	refused atomic.Uint64 // how many packets were answered
+	drops   *shell.Drops
 }
 
 func (r *refuser) packetIn(in *openflow.PacketIn) {
 	sw := r.sw.Load()
-	if sw == nil || len(in.Userdata) == 0 || in.Userdata[0] != pipeline.UserdataRefuse {
+	if r.drops.PacketIn(in) || sw == nil || len(in.Userdata) == 0 || in.Userdata[0] != pipeline.UserdataRefuse {
 		return
 	}
 	port := uint32(in.Get(openflow.InPort).Lo)

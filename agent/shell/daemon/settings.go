@@ -33,6 +33,8 @@ type Settings struct {
 	AuditEvery           string         `json:"auditEvery,omitempty"`
 	// local or egressgroup: who finds the Pods of an Egress
 	Membership string `json:"membership,omitempty"`
+	// NetworkPolicy is enforce, audit or off; off if left out.
+	NetworkPolicy Mode `json:"networkPolicy,omitempty"`
 	// MemberTimeout is how long an agent may be away before its node is taken for dead, if that answers pings. MemberRejoin
 	// is how often nodes that are missing are tried again.
 	MemberTimeout string `json:"memberTimeout,omitempty"`
@@ -42,6 +44,19 @@ type Settings struct {
 	// LeaveOnStop has an agent that is told to end (SIGTERM) leave the membership: its Egress IPs move at once. Without
 	// it an agent that is back within MemberTimeout, as in a rolling update, keeps them.
 	LeaveOnStop bool `json:"leaveOnStop,omitempty"`
+}
+
+// Mode is a setting of which one value is off. Without quotes, YAML reads that word as false.
+type Mode string
+
+// UnmarshalJSON reads a text, or false.
+func (m *Mode) UnmarshalJSON(data []byte) error {
+	if *m = Mode(strings.Trim(string(data), `"`)); *m == "false" {
+		*m = config.PolicyOff
+	} else if *m == "null" {
+		*m = ""
+	}
+	return nil
 }
 
 // ReadSettings reads the file; a field that it does not know is an error. "" is an empty file.
@@ -96,7 +111,7 @@ func (s *Settings) config() (*config.Config, error) {
 		ProxyAll:             s.ProxyAll,
 		ProxyLoadBalancerIPs: s.ProxyLoadBalancerIPs == nil || *s.ProxyLoadBalancerIPs, SkipServices: s.SkipServices,
 		NodePortAddresses: s.NodePortAddresses, LoadBalancerMode: s.LoadBalancerMode, MaxEgressIPsPerNode: 255,
-		ExceptCIDRs: s.ExceptCIDRs, MTU: s.MTU, Membership: s.Membership,
+		ExceptCIDRs: s.ExceptCIDRs, MTU: s.MTU, Membership: s.Membership, NetworkPolicy: string(s.NetworkPolicy),
 	}
 	if s.MaxEgressIPsPerNode != nil {
 		c.MaxEgressIPsPerNode = *s.MaxEgressIPsPerNode

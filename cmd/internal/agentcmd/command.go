@@ -205,7 +205,7 @@ func run(ctx context.Context, f flags, inject Injector) error {
 	o.Node, o.Settings, o.Socket, o.StatusSocket, o.MetricsAddress = f.node, settings, f.socket, f.statusSocket,
 		f.metrics
 	o.Wrap, o.GossipPort, o.GossipKeys, o.CNIConfDir = wrap, f.gossipPort, f.keys, f.cniConfDir
-	o.GossipKey, o.Kube, o.CRD, o.Recorder = key, api.Kube, api.CRD, api.Recorder
+	o.GossipKey, o.Kube, o.CRD, o.Dynamic, o.Recorder = key, api.Kube, api.CRD, api.Dynamic, api.Recorder
 	o.Ready = func() { log.Info("Ready for calls", "node", f.node, "socket", f.socket) }
 	return daemon.Run(ctx, o)
 }

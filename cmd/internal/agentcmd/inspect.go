@@ -80,7 +80,25 @@ func inspections() []*cobra.Command {
 	})
 	service.Args = cobra.ExactArgs(1)
 	service.Flags().StringVar(&from, "from", "", "address of a client; none: a Pod of this node")
-	return []*cobra.Command{status, store, service}
+	drops := on(&cobra.Command{
+		Use: "drops", Short: "Print the latest connections that policies have dropped on this node, and why",
+		RunE: func(c *cobra.Command, _ []string) error {
+			var list []shell.Drop
+			if err := ask(c.Context(), socket, "/drops", &list); err != nil {
+				return err
+			}
+			return show(c.OutOrStdout(), asJSON, list, func(w io.Writer) error {
+				if len(list) == 0 {
+					fmt.Fprintln(w, "policies have dropped nothing since the agent started")
+				}
+				for i := range list {
+					list[i].Print(w)
+				}
+				return nil
+			})
+		},
+	})
+	return []*cobra.Command{status, store, service, drops}
 }
 
 // askLimit bounds how long an answer may take.

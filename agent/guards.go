@@ -1,0 +1,62 @@
+package agent
+
+import (
+	"slices"
+
+	"towtank/agent/internal/concern"
+	"towtank/datapath"
+	"towtank/internal/unit"
+)
+
+// guards are the units whose flows make sense only together: with half of a change of policies, a switch may allow what
+// is forbidden before and after it. So all that are dirty are rendered in one turn, and go in one bundle. If one flow is
+// refused they all wait, and so do new flows of the units that they guard.
+type guards struct {
+	kinds    []*queue
+	rendered bool // they all were, once
+	// unknown are the guarded units that have got their first flows since the guards were last rendered.
+	unknown map[string]bool
+}
+
+// missing returns a source that the guards wait for, "" if there is none.
+func (g *guards) missing() string {
+	for _, q := range g.kinds {
+		if source := concern.Missing(q.concern, q.Name); source != "" {
+			return source
+		}
+		if source := concern.Waits(q.concern, q.Name); source != "" {
+			return source
+		}
+	}
+	return ""
+}
+
+// admit notes a unit that is about to be rendered.
+func (g *guards) admit(name string, store *datapath.Store) {
+	isFlow := func(o datapath.Object) bool { return o.Kind() == datapath.KindFlow }
+	if len(g.kinds) > 0 && unit.KindOf(name).Guarded && !slices.ContainsFunc(store.Objects(name), isFlow) {
+		g.unknown[name] = true
+	}
+}
+
+// caughtUp is called at the end of a turn in which the guards were rendered.
+func (g *guards) caughtUp() {
+	g.rendered = true
+	clear(g.unknown)
+}
+
+// heldByGuards returns the function that reports whether an op has to wait for the guards now.
+func (l *Loop) heldByGuards() func(datapath.Op) bool {
+	refused := false
+	//determinism:ignore it is any of them
+	for name, q := range l.quarantined {
+		refused = refused || !q.released && unit.KindOf(name).Guard
+	}
+	return func(op datapath.Op) bool {
+		if !refused && len(l.guards.unknown) == 0 || op.Kind() != datapath.KindFlow || len(op.Units) == 0 {
+			return false
+		}
+		kind := unit.KindOf(op.Units[0])
+		return kind.Guard && refused || kind.Guarded && !op.Delete() && (refused || l.guards.unknown[op.Units[0]])
+	}
+}

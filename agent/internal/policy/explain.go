@@ -1,0 +1,63 @@
+package policy
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+
+	"towtank/agent/internal/rule"
+)
+
+// explain says why the switch has dropped a connection a moment ago.
+func (e *enforcer) explain(d rule.Drop) rule.Reason {
+	r := rule.Reason{From: e.podAt(d.From), To: e.podAt(d.To), Why: "the policies have changed since"}
+	subject := [...]string{r.From, r.To}[d.Direction]
+	switch d.By {
+	case rule.Closed:
+		r.Why = "the labels of the Pod or of its Namespace are not known, so that no policy can allow it"
+	case rule.Isolated:
+		var rules []string
+		for _, name := range e.picked.Get(memberHere(subject)) {
+			if p := e.compiled.Get(name); p != nil && p.Isolates[d.Direction] {
+				r.Policies, rules = append(r.Policies, forPeople(name)), append(rules, rulesOf(name, p, d.Direction)...)
+			}
+		}
+		const most = 8
+		if len(rules) > most {
+			rules = append(rules[:most], fmt.Sprintf("%d more rules", len(rules)-most))
+		}
+		if len(rules) > 0 {
+			r.Why = subject + " is isolated, and it matches none of: " + strings.Join(rules, "; ")
+		} else if len(r.Policies) > 0 {
+			r.Why = fmt.Sprintf("%s is isolated, and no rule allows any %s", subject, d.Direction)
+		}
+	default:
+		for _, by := range e.byID.Get(d.By) {
+			r.Policies, r.Why = []string{forPeople(by.policy)}, "it is denied by "+by.String()
+		}
+	}
+	return r
+}
+
+func forPeople(policy string) string { return strings.Replace(policy, "/", " ", 1) }
+
+func rulesOf(name string, p *rule.Policy, d rule.Direction) (texts []string) {
+	for _, r := range p.Rules {
+		if r.Direction == d {
+			texts = append(texts, strings.TrimPrefix(name, namespaced)+" "+r.String())
+		}
+	}
+	return texts
+}
+
+// podAt returns the Pod that has an address, "" if none is known to.
+func (e *enforcer) podAt(a netip.Addr) string {
+	holders := e.holdersOf(a)
+	switch {
+	case len(holders) == 0:
+		return ""
+	case isHere(holders[0].name):
+		return strings.TrimSuffix(holders[0].name, here)
+	}
+	return holders[0].name
+}

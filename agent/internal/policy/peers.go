@@ -1,0 +1,71 @@
+package policy
+
+import (
+	"net/netip"
+	"strings"
+	"time"
+
+	"towtank/agent/boundary"
+	"towtank/agent/internal/reads"
+)
+
+// linger is how long the Pods of other nodes are still watched when no rule needs them: a list of all is costly, and
+// the Pod that needed them may be replaced in a moment.
+const linger = 5 * time.Minute
+
+// derivePeers keeps which members the rules' peers are. It returns the addresses of all members that something picks.
+func (e *enforcer) derivePeers() reads.Keyed[netip.Prefix] {
+	x := e.newIndex(func(string) bool { return true }, func(string, bool) {})
+	e.selectors.OnKey(func(text string) {
+		if list := e.selectors.Peek(text); len(list) > 0 {
+			x.SetSelectorIn(text, list[0].Namespace, list[0].Labels, list[0].Namespaces)
+		} else {
+			x.SetSelector(text, nil, nil)
+		}
+	})
+	e.watchPeers()
+
+	picked := reads.Over(e.Graph, map[string]*member{}, reads.Identical)
+	update := func(name string) {
+		m := e.members.Peek(name)
+		picked.Put(name, m, m != nil && e.picked.Holds(name))
+	}
+	e.picked.OnKey(update)
+	e.members.Follow(func(name string, _, _ *member, _, _ bool) { update(name) })
+	return reads.Index(picked.Table, strings.Compare, func(name string, m *member, add func(netip.Prefix, string)) {
+		for _, a := range m.Addresses {
+			add(single(a), name)
+		}
+	})
+}
+
+// watchPeers has the Pods of all nodes watched while a rule needs them.
+func (e *enforcer) watchPeers() {
+	watching := false
+	var end boundary.Timer
+	e.Graph.Rule(func() {
+		switch needed := e.selectors.Len() > 0; {
+		case needed && !watching:
+			watching = true
+			e.WatchPeers(true)
+		case needed && end != nil:
+			end.Stop()
+			end = nil
+		case !needed && watching && end == nil:
+			end = e.env.Clock.AfterFunc(linger, boundary.Background, func() {
+				watching, end = false, nil
+				e.WatchPeers(false)
+				e.Synced.Delete(boundary.KindPeerPod)
+				e.Peers.Replace(nil)
+			})
+		}
+	})
+}
+
+// waits returns the source without which rules would lack peers, "" if there is none.
+func (e *enforcer) waits() string {
+	if e.selectors.Len() == 0 {
+		return ""
+	}
+	return e.View.Missing(boundary.KindPeerPod)
+}

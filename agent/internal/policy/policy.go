@@ -1,0 +1,101 @@
+// Package policy enforces NetworkPolicies and ClusterNetworkPolicies. All that it renders follows from these tables, of
+// which only the first row grows with the cluster:
+//
+//	policies of the API                      members: sandboxes, and Pods of other nodes
+//	   │ subjects.go: with a Pod here           │ members.go
+//	   ▼                                        ├──▶ holders: who has an address
+//	compiled ──▶ numbered ──▶ selectors ──▶ picked: the selectors of a member
+//	                │ rules.go                  │
+//	                ▼                           ▼
+//	   uses: the rules of a selector, a network, a port ──▶ render.go: one flow for each match
+//
+// Its units are guards: see unit.Kind.
+package policy
+
+import (
+	"net/netip"
+	"slices"
+
+	"towtank/agent/boundary"
+	"towtank/agent/internal/concern"
+	"towtank/agent/internal/reads"
+	"towtank/agent/internal/rule"
+	"towtank/agent/internal/state"
+	"towtank/agent/pipeline"
+	"towtank/agent/tables"
+	"towtank/datapath"
+	"towtank/datapath/openflow"
+	"towtank/internal/unit"
+)
+
+type enforcer struct {
+	*state.State
+	env      *tables.Env
+	pipeline func() *pipeline.Node
+
+	// members are by the namespace/name of a Pod of another node, and by memberHere of a Pod with a sandbox here.
+	members reads.Mutable[string, *member]
+	holders *reads.Table[netip.Addr, []holder]
+	// picked has the selectors that pick a member, sorted: the names of the policies whose subject it is, and the texts
+	// of peers.
+	picked reads.Mutable[string, []string]
+	// closed are the Pods here that policies may apply to, and whose labels are not known.
+	closed reads.Mutable[string, bool]
+
+	// Policies are by their kind, a slash and their key. applied has those with a subject here, and the others are
+	// in none of these tables.
+	applied  reads.Mutable[string, bool]
+	compiled reads.Mutable[string, *rule.Policy]
+	scopes   *reads.Table[string, *scope]
+	rules    *reads.Table[string, []*numbered] // one each
+	byID     *reads.Table[uint32, []*numbered] // one each
+
+	selectors  *reads.Table[string, []selectorOf] // of peers, by their text
+	bySelector *reads.Table[string, []use]
+	byNetwork  *reads.Table[netip.Prefix, []use]
+	byPorts    *reads.Table[string, []use]
+}
+
+// sources are all that decides which policies apply to the Pods of this node.
+var sources = []string{boundary.KindPod, boundary.KindNamespace, boundary.KindNode, boundary.KindNetworkPolicy,
+	boundary.KindClusterNetworkPolicy, state.Restored}
+
+// Restore has the flows of policies wanted that an earlier agent left, until all is known. If the switch starts anew
+// before, they come back with those of the Pods; and the first rendering replaces them in one bundle.
+func Restore(env *tables.Env, dump []datapath.Object) {
+	env.Store.Set(unit.PolicyTables.Of(unit.Only), datapath.Precedence{},
+		slices.DeleteFunc(slices.Clone(dump), func(o datapath.Object) bool {
+			f, is := o.(*openflow.Flow)
+			return !is || !unit.IsGuard(f.Cookie())
+		}))
+}
+
+// Bind gives a concern the units of policies.
+func Bind(c *concern.Concern, env *tables.Env) {
+	s := state.Of(env)
+	e := &enforcer{
+		State: s, env: env, pipeline: concern.Pipeline(env), members: reads.NewTable[string, *member](s.Graph),
+		picked: reads.Over(s.Graph, map[string][]string{}, func(_, _ []string) bool { return false }),
+		closed: reads.NewTable[string, bool](s.Graph), applied: reads.NewTable[string, bool](s.Graph),
+		compiled: reads.NewTable[string, *rule.Policy](s.Graph),
+	}
+	// In this order: each rule reads what those before it derive.
+	e.deriveMembers()
+	e.deriveSubjects()
+	e.deriveRules()
+	addresses := e.derivePeers()
+	s.ExplainDrop = e.explain
+
+	concern.Bind(c, unit.PolicyTables, concern.Units[string]{
+		Keys: concern.Only(env), Needs: sources, Waits: e.waits, Render: e.renderTables})
+	concern.Bind(c, unit.PodPolicy, concern.Units[string]{
+		Keys: concern.In(s.View.SandboxesOf), Needs: sources, Waits: e.waits, Render: e.renderPod})
+	concern.Bind(c, unit.PolicyRule, concern.Units[string]{
+		Keys: concern.In(e.rules), Needs: sources, Waits: e.waits, Render: e.renderRule, About: aboutRule})
+	concern.Bind(c, unit.PolicyPorts, concern.Units[string]{
+		Keys: concern.In(e.byPorts), Needs: sources, Waits: e.waits, Render: e.renderPorts})
+	concern.Bind(c, unit.PolicyAddress, concern.Units[netip.Prefix]{
+		Keys: concern.In(e.byNetwork, addresses), Needs: sources, Waits: e.waits, Render: e.renderAddress})
+	d := newDepartures(e)
+	concern.Bind(c, unit.PeerPod, concern.Units[string]{Keys: concern.In(d.peers), Needs: sources, Render: d.render})
+}

@@ -1,0 +1,125 @@
+package policy
+
+import (
+	"net/netip"
+	"slices"
+
+	"towtank/agent/config"
+	"towtank/agent/internal/rule"
+	"towtank/agent/pipeline"
+	"towtank/datapath"
+	"towtank/datapath/openflow"
+	"towtank/internal/unit"
+)
+
+func (e *enforcer) renderTables(l *pipeline.List, key string) (rank datapath.Precedence) {
+	if e.applied.Len()+e.closed.Len() > 0 {
+		audit := e.View.Cfg.NetworkPolicy == config.PolicyAudit
+		e.pipeline().PolicyTables(l, unit.CookieOf(unit.PolicyTables.Of(key)), audit)
+	}
+	return rank
+}
+
+// renderPod has the connections of a Pod judged, in the directions in which a policy has to say something.
+func (e *enforcer) renderPod(l *pipeline.List, pod string) (rank datapath.Precedence) {
+	name, closed := memberHere(pod), e.closed.Has(pod)
+	all := scope{judges: [2]bool{closed, closed}}
+	for _, selector := range e.picked.Get(name) {
+		if !isPolicy(selector) {
+			continue
+		}
+		for d, s := 0, e.scopes.Get(selector); d < len(s.judges); d++ {
+			all.judges[d], all.isolates[d] = all.judges[d] || s.judges[d], all.isolates[d] || s.isolates[d]
+		}
+	}
+	for d, judged := range all.judges {
+		if !judged {
+			continue
+		}
+		for _, a := range e.members.Get(name).Addresses {
+			if e.holdersOf(a)[0].name == name {
+				e.pipeline().PolicySubject(l, unit.CookieOf(unit.PodPolicy.Of(pod)), a, rule.Direction(d),
+					all.isolates[d], closed)
+			}
+		}
+	}
+	return rank
+}
+
+func (e *enforcer) renderRule(l *pipeline.List, name string) (rank datapath.Precedence) {
+	for _, r := range e.rules.Get(name) {
+		e.pipeline().PolicyRule(l, unit.CookieOf(unit.PolicyRule.Of(name)), r.Place, r.id)
+	}
+	return rank
+}
+
+func (e *enforcer) renderPorts(l *pipeline.List, key string) (rank datapath.Precedence) {
+	e.clauses(l, unit.PolicyPorts.Of(key), netip.Prefix{}, e.byPorts.Get(key))
+	return rank
+}
+
+// renderAddress renders all that matches a network. That of one address is also the Pod's that has it.
+func (e *enforcer) renderAddress(l *pipeline.List, p netip.Prefix) (rank datapath.Precedence) {
+	if _, has := e.View.Cfg.Gateway(p.Addr().Is6()); !has {
+		return rank
+	}
+	uses := slices.Clone(e.byNetwork.Get(p))
+	if p.IsSingleIP() {
+		uses = append(uses, e.usesOfAddress(p.Addr())...)
+	}
+	slices.SortFunc(uses, compareUses)
+	e.clauses(l, unit.PolicyAddress.Of(p), p, slices.Compact(uses))
+	return rank
+}
+
+// usesOfAddress returns the uses of the Pod that has an address. While several may have it, it is denied what any of
+// them is, and is allowed what all are.
+func (e *enforcer) usesOfAddress(a netip.Addr) (sure []use) {
+	holders := e.holdersOf(a)
+	if len(holders) == 1 {
+		return e.usesOfMember(holders[0].name)
+	}
+	count := map[use]int{}
+	for _, h := range holders {
+		uses := e.usesOfMember(h.name)
+		slices.SortFunc(uses, compareUses)
+		for _, u := range slices.Compact(uses) {
+			if count[u]++; u.place.Verdict == rule.Deny || count[u] == len(holders) {
+				sure = append(sure, u)
+			}
+		}
+	}
+	return sure
+}
+
+// usesOfMember returns the uses of all selectors that pick a member, with its numbers for the names of ports.
+func (e *enforcer) usesOfMember(name string) (uses []use) {
+	for _, selector := range e.picked.Get(name) {
+		for _, u := range e.bySelector.Get(selector) {
+			wanted := u.name
+			if u.name = (rule.PortName{}); wanted.Name == "" {
+				uses = append(uses, u)
+				continue
+			}
+			for _, port := range e.members.Get(name).Ports {
+				if port.Name == wanted.Name && (wanted.Proto == 0 || wanted.Proto == port.Proto) {
+					u.ports = rule.Ports{Proto: port.Proto, First: port.Number, Last: port.Number}
+					uses = append(uses, u)
+				}
+			}
+		}
+	}
+	return uses
+}
+
+// clauses adds one flow for each match of some sorted uses.
+func (e *enforcer) clauses(l *pipeline.List, name string, network netip.Prefix, uses []use) {
+	var rules []openflow.Action
+	for i, u := range uses {
+		rules = append(rules, openflow.Conjunction{ID: u.id, Clause: u.clause, Clauses: u.clauses})
+		if i+1 == len(uses) || compareMatches(u, uses[i+1]) != 0 {
+			e.pipeline().PolicyClause(l, unit.CookieOf(name), u.place, network, u.destination, u.ports, rules)
+			rules = nil
+		}
+	}
+}

@@ -1,0 +1,224 @@
+package policy
+
+import (
+	"cmp"
+	"hash/fnv"
+	"net/netip"
+	"slices"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"towtank/agent/internal/reads"
+	"towtank/agent/internal/rule"
+)
+
+// scope is what a policy means for its subjects, by direction, whatever its rules match.
+type scope struct{ judges, isolates [2]bool }
+
+// numbered is a rule with the identifier of its conjunction.
+type numbered struct {
+	*rule.Rule
+	policy string
+	id     uint32
+}
+
+// use is a match as a clause of a rule.
+type use struct {
+	place rule.Place
+	// destination says which end of a connection has the address. If the port has a name, it needs that port, too.
+	destination bool
+	name        rule.PortName
+	ports       rule.Ports
+
+	id              uint32
+	clause, clauses uint8
+}
+
+// compareUses brings the uses together that share a flow.
+func compareUses(a, b use) int {
+	return cmp.Or(compareMatches(a, b), cmp.Compare(a.id, b.id), cmp.Compare(a.clause, b.clause))
+}
+
+func compareMatches(a, b use) int {
+	number := func(u use) (n uint64) {
+		if u.destination {
+			n = 1 << 40
+		}
+		return n | uint64(u.ports.Proto)<<32 | uint64(u.ports.First)<<16 | uint64(u.ports.Last)
+	}
+	return cmp.Or(a.place.Compare(b.place), cmp.Compare(number(a), number(b)))
+}
+
+// anyPort is the key in byPorts of the match that every connection has.
+const anyPort = "any"
+
+func (e *enforcer) deriveRules() {
+	reads.Each(e.applied.Table, strings.Compare, func(name string) {
+		var p *rule.Policy
+		if e.applied.Has(name) {
+			p = e.compile(name)
+		}
+		e.compiled.Put(name, p, p != nil)
+	})
+	e.scopes = reads.Project(e.compiled.Table, func(_ string, p *rule.Policy) (*scope, bool) {
+		s := &scope{p.Isolates, p.Isolates}
+		for _, r := range p.Rules {
+			s.judges[r.Direction] = true
+		}
+		return s, true
+	})
+
+	// An identifier is 24 bits of a hash of the rule's name, and its place among the rules that have the same. So a
+	// restarted agent finds the same ones.
+	alike := reads.Index(e.compiled.Table, strings.Compare, func(name string, p *rule.Policy, add func(uint32, string)) {
+		for _, r := range p.Rules {
+			add(hashOf(name+"/"+r.Name), name+"/"+r.Name)
+		}
+	})
+	policies := reads.NewTable[string, []*numbered](e.Graph)
+	reads.Each(e.compiled.Table, strings.Compare, func(name string) {
+		var list []*numbered
+		for i := range cmp.Or(e.compiled.Get(name), &rule.Policy{}).Rules {
+			r := &e.compiled.Get(name).Rules[i]
+			hash := hashOf(name + "/" + r.Name)
+			if at := slices.Index(alike.Get(hash), name+"/"+r.Name); at+rule.FirstID <= 0xff {
+				list = append(list, &numbered{r, name, hash<<8 | uint32(at+rule.FirstID)})
+			}
+		}
+		policies.Put(name, list, len(list) > 0)
+	})
+	e.indexRules(policies.Table)
+}
+
+func hashOf(name string) uint32 {
+	h := fnv.New32a()
+	_, _ = h.Write([]byte(name))
+	return h.Sum32()>>24 ^ h.Sum32()&0xffffff
+}
+
+// compile returns a policy, with the addresses of the Nodes that it selects among its networks.
+func (e *enforcer) compile(name string) *rule.Policy {
+	if key, is := strings.CutPrefix(name, namespaced); is {
+		return rule.Namespace(e.NetworkPolicies.Get(key))
+	}
+	p := rule.Cluster(e.ClusterPolicies.Get(strings.TrimPrefix(name, clusterWide)))
+	for i := range p.Rules {
+		for _, s := range p.Rules[i].Nodes {
+			p.Rules[i].Networks = append(p.Rules[i].Networks, e.addressesOfNodes(s)...)
+		}
+	}
+	return p
+}
+
+func (e *enforcer) addressesOfNodes(s rule.Selector) (list []netip.Prefix) {
+	selector, _ := metav1.LabelSelectorAsSelector(s.Labels) // the rule has read it
+	for _, name := range e.View.NodeTraits.Keys(strings.Compare) {
+		if selector.Matches(labels.Set(e.View.NodeTraits.Get(name).Labels)) {
+			for _, a := range e.View.Nodes.Get(name).Addresses {
+				list = append(list, single(a))
+			}
+		}
+	}
+	return list
+}
+
+func single(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
+
+func (e *enforcer) indexRules(policies *reads.Table[string, []*numbered]) {
+	e.rules = index(policies, func(_, _ *numbered) int { return 0 },
+		func(r *numbered, add func(string, *numbered)) { add(r.policy+"/"+r.Name, r) })
+	e.byID = index(policies, func(_, _ *numbered) int { return 0 },
+		func(r *numbered, add func(uint32, *numbered)) { add(r.id, r) })
+	e.selectors = index(policies, func(a, b selectorOf) int { return cmp.Compare(a.id, b.id) },
+		func(r *numbered, add func(string, selectorOf)) {
+			for _, s := range slices.Concat(r.Pods, r.called()) {
+				add(s.Text, selectorOf{s, r.id})
+			}
+		})
+	e.bySelector = index(policies, compareUses, func(r *numbered, add func(string, use)) {
+		add(r.policy, r.subjects())
+		for _, s := range r.Pods {
+			add(s.Text, r.peers())
+		}
+		for _, name := range r.Names {
+			u := r.ports()
+			if u.destination, u.name = true, name; r.Direction == rule.Ingress {
+				add(r.policy, u)
+			}
+			for _, s := range r.called() {
+				add(s.Text, u)
+			}
+		}
+	})
+	e.byNetwork = index(policies, compareUses, func(r *numbered, add func(netip.Prefix, use)) {
+		for _, p := range r.Networks {
+			add(p, r.peers())
+		}
+	})
+	e.byPorts = index(policies, compareUses, func(r *numbered, add func(string, use)) {
+		u := r.ports()
+		if r.AnyPeer() && r.AnyPort() {
+			add(anyPort, u) // a conjunction needs two clauses
+		}
+		for _, ports := range r.Ports {
+			for _, u.ports = range ports.Masked() {
+				add(strings.ToLower(strings.ReplaceAll(u.ports.String(), " ", ":")), u)
+			}
+		}
+	})
+}
+
+// selectorOf is a selector of the peers of a rule.
+type selectorOf struct {
+	rule.Selector
+	id uint32
+}
+
+// index is reads.Index over the rules of the policies.
+func index[I, E comparable](policies *reads.Table[string, []*numbered], order func(a, b E) int,
+	entries func(*numbered, func(I, E)),
+) *reads.Table[I, []E] {
+	return reads.Index(policies, order, func(_ string, rules []*numbered, add func(I, E)) {
+		for _, r := range rules {
+			entries(r, add)
+		}
+	})
+}
+
+// called returns the Pods in which an egress rule looks up the names of its ports.
+func (r *numbered) called() []rule.Selector {
+	switch {
+	case r.Direction == rule.Ingress || len(r.Names) == 0:
+		return nil
+	case r.AnyPeer() || len(r.Networks) > 0:
+		return []rule.Selector{rule.AllPods}
+	}
+	return r.Pods
+}
+
+// The clauses of a rule. It lacks the one of peers or of ports if that would match everything.
+
+func (r *numbered) subjects() use { return r.clause(1, r.Direction == rule.Ingress) }
+
+func (r *numbered) peers() use { return r.clause(2, r.Direction == rule.Egress) }
+
+func (r *numbered) ports() use { return r.clause(r.clauses(), false) }
+
+func (r *numbered) clause(k uint8, destination bool) use {
+	return use{place: r.Place, destination: destination, id: r.id, clause: k, clauses: r.clauses()}
+}
+
+func (r *numbered) clauses() uint8 {
+	if r.AnyPeer() || r.AnyPort() {
+		return 2
+	}
+	return 3
+}
+
+// aboutRule returns the policy of a rule, as concern.Units.About does.
+func aboutRule(name string) []string {
+	kind, rest, _ := strings.Cut(name, "/")
+	return []string{strings.ToLower(kind) + "/" + rest[:max(strings.LastIndexByte(rest, '/'), 0)]}
+}

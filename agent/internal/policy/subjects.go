@@ -1,0 +1,77 @@
+package policy
+
+import (
+	"strings"
+
+	networkingv1 "k8s.io/api/networking/v1"
+	api "sigs.k8s.io/network-policy-api/apis/v1beta1"
+
+	"towtank/agent/boundary"
+	"towtank/agent/internal/reads"
+	"towtank/agent/internal/rule"
+)
+
+// The beginnings of the names of policies.
+const (
+	namespaced  = boundary.KindNetworkPolicy + "/"
+	clusterWide = boundary.KindClusterNetworkPolicy + "/"
+)
+
+// deriveSubjects keeps which policies apply to which Pods here. A NetworkPolicy is not even looked at while its
+// namespace has no Pod here.
+func (e *enforcer) deriveSubjects() {
+	counts := map[string]int{}
+	x := e.newIndex(isHere, func(policy string, is bool) {
+		if is {
+			counts[policy]++
+		} else if counts[policy]--; counts[policy] == 0 {
+			delete(counts, policy)
+		}
+		e.applied.Put(policy, true, counts[policy] > 0)
+	})
+	e.ClusterPolicies.Follow(func(name string, _, cnp *api.ClusterNetworkPolicy, _, has bool) {
+		var s rule.Selector
+		if has {
+			if subject, err := rule.Subject(cnp); err == nil {
+				s = subject
+			}
+		}
+		x.SetSelector(clusterWide+name, s.Labels, s.Namespaces)
+	})
+
+	policiesIn := reads.Index(e.NetworkPolicies.Table, strings.Compare,
+		func(key string, _ *networkingv1.NetworkPolicy, add func(string, string)) { add(namespaceOf(key), key) })
+	podsIn := reads.Index(e.members.Table, strings.Compare, func(name string, _ *member, add func(string, string)) {
+		if isHere(name) {
+			add(namespaceOf(name), name)
+		}
+	})
+	update := func(key string) {
+		if np := e.NetworkPolicies.Peek(key); np != nil && podsIn.Holds(np.Namespace) {
+			x.SetSelectorIn(namespaced+key, np.Namespace, &np.Spec.PodSelector, nil)
+		} else {
+			x.SetSelector(namespaced+key, nil, nil)
+		}
+	}
+	e.NetworkPolicies.Follow(func(key string, _, _ *networkingv1.NetworkPolicy, _, _ bool) {
+		if podsIn.Holds(namespaceOf(key)) {
+			update(key)
+		}
+	})
+	podsIn.OnKey(func(namespace string) {
+		for _, key := range policiesIn.Peek(namespace) {
+			update(key)
+		}
+	})
+
+	reads.Each(e.View.SandboxesOf, strings.Compare, func(pod string) {
+		m, ns := e.members.Get(memberHere(pod)), namespaceOf(pod)
+		e.closed.Put(pod, true, m != nil && (m.unknown && policiesIn.Has(ns) ||
+			(m.unknown || !e.Namespaces.Has(ns)) && e.ClusterPolicies.Len() > 0))
+	})
+}
+
+// isPolicy reports whether a selector in picked is the subject of a policy.
+func isPolicy(selector string) bool {
+	return strings.HasPrefix(selector, namespaced) || strings.HasPrefix(selector, clusterWide)
+}

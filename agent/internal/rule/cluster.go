@@ -1,0 +1,160 @@
+package rule
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+
+	api "sigs.k8s.io/network-policy-api/apis/v1beta1"
+
+	"towtank/agent/boundary"
+	"towtank/datapath/openflow"
+)
+
+// Each of the 1,001 priorities has its own ranks, whose verdicts are Deny, Pass, Allow, Deny and so on. A rule takes the
+// first rank with its verdict that is not before the rule above it: at most two further, and 25 rules need 51. So no
+// rank depends on another policy.
+const (
+	ranksOfPriority = 63
+	lastPriority    = 1000
+	LastRank        = (lastPriority+1)*ranksOfPriority - 1
+)
+
+var errUnknown = errors.New("it has no field that this version knows")
+
+// Subject returns the selector of the Pods that a ClusterNetworkPolicy applies to.
+func Subject(cnp *api.ClusterNetworkPolicy) (Selector, error) {
+	return clusterPods(api.ClusterNetworkPolicyEgressPeer{
+		Namespaces: cnp.Spec.Subject.Namespaces, Pods: cnp.Spec.Subject.Pods})
+}
+
+// Cluster returns the rules of a ClusterNetworkPolicy. One that it cannot read fails closed, as the API demands: an
+// Accept matches nothing, and any other denies everything.
+func Cluster(cnp *api.ClusterNetworkPolicy) *Policy {
+	p, tier := &Policy{}, Admin
+	if cnp.Spec.Tier == api.BaselineTier {
+		tier = Baseline
+	}
+	if _, err := Subject(cnp); err != nil {
+		p.Faults = append(p.Faults, fmt.Sprintf("spec.subject selects no Pod: %v", err))
+	}
+	first := uint16(min(max(cnp.Spec.Priority, 0), lastPriority)) * ranksOfPriority
+	var ranks [2]uint16
+	add := func(r Rule, matches bool) {
+		if !matches {
+			return
+		}
+		rank := &ranks[r.Direction]
+		if *rank += (uint16(r.Verdict) + 3 - *rank%3) % 3; *rank >= ranksOfPriority {
+			*rank -= 3 // more rules than the API allows
+		}
+		r.Tier, r.Rank = tier, first+*rank
+		p.Rules = append(p.Rules, r)
+	}
+	for i, r := range cnp.Spec.Egress {
+		add(p.read(Egress, i, r.Action, r.To, r.Protocols))
+	}
+	for i, r := range cnp.Spec.Ingress {
+		var peers []api.ClusterNetworkPolicyEgressPeer
+		for _, from := range r.From {
+			peers = append(peers, api.ClusterNetworkPolicyEgressPeer{Namespaces: from.Namespaces, Pods: from.Pods})
+		}
+		add(p.read(Ingress, i, r.Action, peers, r.Protocols))
+	}
+	return p
+}
+
+// read returns a rule without its rank, and whether it can match.
+func (p *Policy) read(d Direction, i int, action api.ClusterNetworkPolicyRuleAction,
+	peers []api.ClusterNetworkPolicyEgressPeer, protocols []api.ClusterNetworkPolicyProtocol,
+) (Rule, bool) {
+	empty := Rule{Place: Place{Direction: d, Verdict: Deny}, Name: path(d, i)}
+	r := empty
+	switch action {
+	case api.ClusterNetworkPolicyRuleActionAccept:
+		r.Verdict = Allow
+	case api.ClusterNetworkPolicyRuleActionPass:
+		r.Verdict = Pass
+	}
+	var fault error
+	for j, peer := range peers {
+		if len(peer.DomainNames) > 0 && r.Verdict == Allow {
+			p.Faults = append(p.Faults,
+				fmt.Sprintf("spec.%s.to[%d]: domainNames are not supported: this peer matches nothing", r.Name, j))
+		} else if err := r.addClusterPeer(peer); err != nil {
+			fault = cmp.Or(fault, fmt.Errorf("%s[%d]: %w", [...]string{"to", "from"}[d], j, err))
+		}
+	}
+	for j, protocol := range protocols {
+		if !r.addProtocol(protocol) {
+			fault = cmp.Or(fault, fmt.Errorf("protocols[%d]: it names no port that this version knows", j))
+		}
+	}
+	switch {
+	case fault == nil:
+		return r, !r.AnyPeer()
+	case r.Verdict == Allow:
+		p.Faults = append(p.Faults, fmt.Sprintf("spec.%s.%v: the rule matches nothing", r.Name, fault))
+		return r, false
+	}
+	p.Faults = append(p.Faults, fmt.Sprintf("spec.%s.%v: the rule denies all %s", r.Name, fault, d))
+	return empty, true
+}
+
+func clusterPods(peer api.ClusterNetworkPolicyEgressPeer) (Selector, error) {
+	switch {
+	case peer.Pods != nil:
+		return pods("", &peer.Pods.PodSelector, &peer.Pods.NamespaceSelector)
+	case peer.Namespaces != nil:
+		return pods("", nil, peer.Namespaces)
+	}
+	return Selector{}, errUnknown
+}
+
+func (r *Rule) addClusterPeer(peer api.ClusterNetworkPolicyEgressPeer) error {
+	switch {
+	case len(peer.DomainNames) > 0:
+		return errors.New("domainNames are not supported")
+	case peer.Nodes != nil:
+		s, err := labelled("Nodes", peer.Nodes)
+		r.Nodes = append(r.Nodes, s)
+		return err
+	case len(peer.Networks) == 0:
+		s, err := clusterPods(peer)
+		r.Pods = append(r.Pods, s)
+		return err
+	}
+	for _, text := range peer.Networks {
+		network, err := boundary.ParsePrefix(string(text))
+		if err != nil {
+			return err
+		}
+		r.Networks = append(r.Networks, network.Masked())
+	}
+	return nil
+}
+
+// addProtocol reports whether it could read it.
+func (r *Rule) addProtocol(p api.ClusterNetworkPolicyProtocol) bool {
+	add := func(proto uint8, port *api.Port) bool {
+		switch {
+		case port == nil:
+			return r.addRange(proto, 0, 0xffff)
+		case port.Range != nil:
+			return r.addRange(proto, port.Range.Start, port.Range.End)
+		}
+		return port.Number != 0 && r.addRange(proto, port.Number, port.Number)
+	}
+	switch {
+	case p.TCP != nil:
+		return add(openflow.ProtoTCP, p.TCP.DestinationPort)
+	case p.UDP != nil:
+		return add(openflow.ProtoUDP, p.UDP.DestinationPort)
+	case p.SCTP != nil:
+		return add(openflow.ProtoSCTP, p.SCTP.DestinationPort)
+	case p.DestinationNamedPort != "":
+		r.Names = append(r.Names, PortName{Name: p.DestinationNamedPort})
+		return true
+	}
+	return false
+}

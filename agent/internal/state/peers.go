@@ -1,0 +1,67 @@
+package state
+
+import (
+	"net/netip"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/agent/boundary"
+	"towtank/agent/internal/rule"
+	"towtank/agent/internal/selection"
+)
+
+// Peer is what policies need of a Pod.
+type Peer struct {
+	Labels      map[string]string
+	Addresses   []netip.Addr
+	Ports       []NamedPort
+	Terminating bool
+}
+
+// NamedPort is a port of a container.
+type NamedPort struct {
+	Name   string
+	Proto  uint8
+	Number uint16
+}
+
+// applyPeer records a Pod of another node, if selectors apply to it and it has an address.
+func (s *State) applyPeer(e boundary.ObjectEvent) {
+	pod, _ := e.Object.(*corev1.Pod)
+	if !selection.Selectable(pod) || pod.Spec.NodeName == s.View.Cfg.NodeName {
+		s.Peers.Delete(e.Key)
+		return
+	}
+	p := &Peer{Labels: pod.Labels, Ports: NamedPorts(pod), Terminating: pod.DeletionTimestamp != nil}
+	ips := pod.Status.PodIPs
+	if len(ips) == 0 {
+		ips = []corev1.PodIP{{IP: pod.Status.PodIP}}
+	}
+	for _, ip := range ips {
+		if a, err := boundary.ParseAddr(ip.IP); err == nil {
+			p.Addresses = append(p.Addresses, a)
+		}
+	}
+	s.Peers.Put(e.Key, p, len(p.Addresses) > 0)
+}
+
+// NamedPorts returns the ports with a name of a Pod's containers and sidecars.
+func NamedPorts(pod *corev1.Pod) (list []NamedPort) {
+	add := func(c *corev1.Container) {
+		for _, p := range c.Ports {
+			if proto := rule.Protocol(p.Protocol); p.Name != "" && proto != 0 {
+				list = append(list, NamedPort{p.Name, proto, uint16(p.ContainerPort)})
+			}
+		}
+	}
+	for i := range pod.Spec.Containers {
+		add(&pod.Spec.Containers[i])
+	}
+	for i := range pod.Spec.InitContainers {
+		if c := &pod.Spec.InitContainers[i]; c.RestartPolicy != nil &&
+			*c.RestartPolicy == corev1.ContainerRestartPolicyAlways {
+			add(c)
+		}
+	}
+	return list
+}

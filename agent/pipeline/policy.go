@@ -1,0 +1,227 @@
+package pipeline
+
+import (
+	"net/netip"
+	"slices"
+
+	policy "towtank/agent/internal/rule"
+	of "towtank/datapath/openflow"
+)
+
+// Policies judge a connection until it is answered, and before conntrack knows it: a denied one leaves no entry that a
+// second SYN, or a packet from the other end, could use. The endpoint of a Service is only in registers then, so rules
+// find every destination there. A node on which no policy has a subject has none of these flows.
+//
+//	35 EndpointDNAT ─┐                      egress            ingress
+//	                 ├─▶ 90 PolicyStart ──▶ 91 Admin      ┌─▶ 94 Admin      ┌─▶ 97 PolicyAllowed ──▶ 35 or 40 again
+//	40 L3Forwarding ─┘                      92 Namespaced │   95 Namespaced │
+//	                                        93 Baseline ──┘   96 Baseline ──┘   98 PolicyDenied: reported and dropped
+//
+// A rule is a conjunction of subjects, peers and ports. A match has one flow in a table and priority, which lists all
+// rules that use it.
+
+// Priorities in the tables of the tiers. Below the last come the ranks of rules.
+const (
+	priorityToItself  = 65500
+	priorityNotJudged = 65400
+	priorityClosed    = 65300
+	priorityIsolated  = 100
+	priorityLastRank  = 200
+)
+
+// mostConjunctions is how many actions a flow gets: Open vSwitch cannot dump one with more than 4,085.
+const mostConjunctions = 4000
+
+func tableOf(d policy.Direction, t policy.Tier) uint8 {
+	return tableEgressAdmin + 3*uint8(d) + uint8(t)
+}
+
+func priorityOf(p policy.Place) uint16 { return priorityLastRank + policy.LastRank - p.Rank }
+
+// allowed is where a connection goes that a direction allows.
+func allowed(d policy.Direction) of.Action { return of.Goto(tableOf(d+1, policy.Admin)) }
+
+func denied(d policy.Direction, by uint32) []of.Action {
+	return []of.Action{regDeniedBy.Set(uint64(by)), regDirection.Set(uint64(d)), of.Goto(tablePolicyDenied)}
+}
+
+func regDestination(v6 bool) of.Field {
+	if v6 {
+		return regEndpoint6.Field
+	}
+	return regEndpoint4.Field
+}
+
+// between matches the source of a connection, or its destination.
+func between(p netip.Prefix, destination bool) []of.Term {
+	if v6 := p.Addr().Is6(); destination {
+		return terms(of.IPFamily(v6), regDestination(v6).IsPrefix(p))
+	}
+	return terms(of.IPFamily(p.Addr().Is6()), of.Src(p))
+}
+
+// reportMeter adds the meter of what policies report to the agent, 1,000 packets a second.
+func (n *Node) reportMeter(l *List) {
+	if n.Cfg.HasPolicies() {
+		m, err := of.NewMeter(of.Meter{ID: meterDenied, PktPS: true, Burst: true, Rate: 1000, BurstSize: 2000})
+		Add(l, m, err)
+	}
+}
+
+// ownMark is the bit of the packet mark that the node's own packets have on their way to the bridge. They all have the
+// gateway's address, but so have clients from outside that kube-proxy masquerades. It is 0 where no mark gets there.
+func (n *Node) ownMark() uint32 {
+	if n.MarkInMAC || !n.Cfg.HasPolicies() {
+		return 0
+	}
+	return 1 << 31
+}
+
+func (n *Node) markOwn(l *List, v6 bool) {
+	if mark := n.ownMark(); mark != 0 {
+		hook(l, family(v6), "mangle", "POSTROUTING", chainPostrouting)
+		rule(l, v6, "mangle", chainPostrouting, bandOurs,
+			"-o %s -m addrtype --src-type LOCAL -j MARK --set-xmark %#x/%#[2]x", n.Cfg.ToHost.Name, mark)
+	}
+}
+
+func (n *Node) ownConnections(v6 bool) []of.Term {
+	gw, _ := n.Cfg.Gateway(v6)
+	own := terms(of.IPFamily(v6), regSource.Is(fromGateway), of.SrcAddr(gw))
+	if mark := of.Num(uint64(n.ownMark())); !mark.IsZero() {
+		own = append(own, of.PktMark.IsMasked(mark, mark))
+	}
+	return own
+}
+
+// PolicyTables adds the flows that a node has if policies judge any of its Pods. With audit nothing is dropped.
+func (n *Node) PolicyTables(l *List, c uint64, audit bool) {
+	again := []of.Action{regJudged.Set(0), regRemembered.Set(0), regLB.Set(lbSelect), of.Resubmit(TableServiceLB)}
+	flow(l, c, TableServiceLB, 2, terms(regLB.Is(lbSelected)), regRemembered.Set(1), of.Goto(TableEndpointDNAT))
+	flow(l, c, TableEndpointDNAT, 201, terms(regLB.Is(lbSelected), regJudged.Is(0)), regJudged.Set(1),
+		of.Goto(tablePolicyStart))
+	flow(l, c, TableEndpointDNAT, 191, terms(regLB.Is(lbSelected)), again...)
+	for _, v6 := range n.Cfg.Families() {
+		policyStart(l, c, v6)
+		flow(l, c, tableOf(policy.Ingress, policy.Admin), priorityNotJudged, n.ownConnections(v6), allowed(policy.Ingress))
+	}
+	for _, source := range []uint64{fromTunnel, fromGateway} {
+		flow(l, c, tableEgressAdmin, priorityNotJudged, terms(regSource.Is(source)), allowed(policy.Egress))
+	}
+	for table := uint8(tableEgressAdmin); table < tablePolicyAllowed; table++ {
+		flow(l, c, table, 0, nil, of.Goto(table+1))
+	}
+	flow(l, c, tablePolicyAllowed, 200, terms(regLB.Is(lbSelected)), of.Resubmit(TableEndpointDNAT))
+	flow(l, c, tablePolicyAllowed, 0, nil, of.Resubmit(TableL3Forwarding))
+
+	report := of.Controller{Userdata: []byte{userdataDenied}, MeterID: meterDenied}
+	if audit {
+		for _, d := range []policy.Direction{policy.Egress, policy.Ingress} {
+			flow(l, c, tablePolicyDenied, 200, terms(regDirection.Is(uint64(d))), report,
+				of.Resubmit(tableOf(d+1, policy.Admin)))
+		}
+		return
+	}
+	// The endpoint that a client had may be gone, and so no peer any more. It would be denied for hours.
+	flow(l, c, tablePolicyDenied, 200, terms(regRemembered.Is(1), regLB.Is(lbSelected)), again...)
+	flow(l, c, tablePolicyDenied, 0, nil, report)
+}
+
+// policyStart adds the flows that put destination, protocol and port into registers.
+func policyStart(l *List, c uint64, v6 bool) {
+	ip, dst, next := of.IPFamily(v6), of.IPDst, of.Goto(tableEgressAdmin)
+	if v6 {
+		dst = of.IPv6Dst
+	}
+	address := of.Move(dst.All(), regDestination(v6).All())
+	for _, proto := range []uint8{of.ProtoTCP, of.ProtoUDP, of.ProtoSCTP} {
+		protocol := regProto.Set(uint64(proto))
+		flow(l, c, tablePolicyStart, 230, terms(of.L4(v6, proto), regLB.Is(lbSelected)), protocol, next)
+		flow(l, c, tablePolicyStart, 200, terms(of.L4(v6, proto)), address, protocol,
+			of.Move(of.DstPortField(proto).All(), regPort), next)
+	}
+	flow(l, c, tablePolicyStart, 190, terms(ip), address, next)
+	// No match sees the ports of a fragment, but a move reads those of the first. The others wait for it in the ct that
+	// commits them.
+	later := of.Num(of.FragAny | of.FragLater)
+	flow(l, c, tablePolicyStart, 210, terms(ip, of.IPFrag.IsMasked(later, later)), of.Goto(tablePolicyAllowed))
+}
+
+// PolicySubject adds the flows that have the connections of a Pod's address judged in a direction. What no rule decides
+// is dropped if it is isolated; if it is closed, no rule counts.
+func (n *Node) PolicySubject(l *List, c uint64, a netip.Addr, d policy.Direction, isolated, closed bool) {
+	unjudged := terms(of.IPFamily(a.Is6()), of.CTStateText("+new+trk"), regJudged.Is(0), of.DstAddr(a))
+	if d == policy.Egress {
+		unjudged = append(unjudged[:3], regSource.Is(fromPod), of.SrcAddr(a))
+	}
+	flow(l, c, TableL3Forwarding, 230+uint16(d), unjudged, regJudged.Set(1), of.Goto(tablePolicyStart))
+	flow(l, c, tableOf(d, policy.Admin), priorityToItself,
+		append(between(single(a), true), regSource.Is(fromPod), of.SrcAddr(a)), allowed(d))
+	switch subject := between(single(a), d == policy.Ingress); {
+	case closed:
+		flow(l, c, tableOf(d, policy.Admin), priorityClosed, subject, denied(d, policy.Closed)...)
+	case isolated:
+		flow(l, c, tableOf(d, policy.Namespaced), priorityIsolated, subject, denied(d, policy.Isolated)...)
+	}
+}
+
+// PolicyRule adds the flow with the verdict of a rule.
+func (n *Node) PolicyRule(l *List, c uint64, p policy.Place, id uint32) {
+	table := tableOf(p.Direction, p.Tier)
+	actions := [...][]of.Action{
+		policy.Deny: denied(p.Direction, id), policy.Pass: {of.Goto(table + 1)}, policy.Allow: {allowed(p.Direction)},
+	}[p.Verdict]
+	flow(l, c, table, priorityOf(p), terms(of.ConjID.Is(uint64(id))), actions...)
+}
+
+// PolicyClause adds the flow by which a match is a clause of rules. It has a source or a destination unless network is
+// invalid, and ports unless their protocol is 0: they are a value and a mask.
+func (n *Node) PolicyClause(l *List, c uint64, p policy.Place, network netip.Prefix, destination bool, ports policy.Ports,
+	rules []of.Action,
+) {
+	var match []of.Term
+	if network.IsValid() {
+		match = between(network, destination)
+	}
+	if ports.Proto != 0 {
+		match = append(match, regProto.Is(uint64(ports.Proto)))
+		if mask := ^(ports.Last - ports.First); mask != 0 {
+			match = append(match, regPort.Field.IsMasked(of.Num(uint64(ports.First)), of.Num(uint64(mask))))
+		}
+	}
+	// Open vSwitch takes the clauses of all flows of a priority that match. Further ones differ in a way that is none.
+	part := uint64(0)
+	for some := range slices.Chunk(rules, mostConjunctions) {
+		differs := slices.Clip(match)
+		if part > 0 {
+			differs = append(differs, regZero.IsMasked(of.Num(0), of.Num(part)))
+		}
+		flow(l, c, tableOf(p.Direction, p.Tier), priorityOf(p), differs, some...)
+		part++
+	}
+}
+
+// Denied returns the connection that a packet-in reports, if it is one of policies.
+func Denied(in *of.PacketIn) (d policy.Drop, ok bool) {
+	const ethType, ip = 12, 14 // offsets in a frame
+	frame := in.Packet
+	if len(in.Userdata) == 0 || in.Userdata[0] != userdataDenied || len(frame) < ip+20 {
+		return d, false
+	}
+	bitsOf := func(r of.Range) uint64 { return in.Get(r.Field).Shr(uint(r.Lo)).And(of.Ones(uint(r.Hi - r.Lo + 1))).Lo }
+	d = policy.Drop{
+		Direction: policy.Direction(bitsOf(regDirection)), By: uint32(bitsOf(regDeniedBy)), Proto: uint8(bitsOf(regProto)),
+		From: netip.AddrFrom4([4]byte(frame[ip+12:])), To: in.Get(regEndpoint4.Field).Addr4(),
+	}
+	if v6 := uint16(frame[ethType])<<8|uint16(frame[ethType+1]) == of.EthTypeIPv6; v6 && len(frame) >= ip+40 {
+		reg := func(n int) uint64 { return in.Get(of.Reg(n)).Lo }
+		d.From = netip.AddrFrom16([16]byte(frame[ip+8:]))
+		d.To = of.Value{Hi: reg(12)<<32 | reg(13), Lo: reg(14)<<32 | reg(15)}.Addr6()
+	}
+	if policy.ProtocolName(d.Proto) == "" {
+		d.Proto = 0
+	} else {
+		d.Port = uint16(bitsOf(regPort))
+	}
+	return d, true
+}

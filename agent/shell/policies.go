@@ -1,0 +1,114 @@
+package shell
+
+import (
+	"context"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/tools/cache"
+	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
+
+	"towtank/agent/boundary"
+)
+
+// WatchPolicies starts the reflector of ClusterNetworkPolicies; without a client there are none. It returns
+// agent.Seams.WatchPeers.
+func (c *Cluster) WatchPolicies(ctx context.Context, client dynamic.Interface) (watchPeers func(on bool)) {
+	c.reflect(ctx, boundary.KindClusterNetworkPolicy, &clusterPolicies{c: c, ctx: ctx, client: client},
+		&unstructured.Unstructured{})
+	stop := func() {}
+	return func(on bool) {
+		stop()
+		if delete(c.known, boundary.KindPeerPod); !on {
+			return
+		}
+		var watching context.Context
+		watching, stop = context.WithCancel(ctx)
+		all := c.source(boundary.KindPeerPod, apiKinds[boundary.KindPod], func(string, *metav1.ListOptions) {})
+		c.reflect(watching, boundary.KindPeerPod, all, &corev1.Pod{})
+	}
+}
+
+// lookForKindEvery is how often an API server that lacks ClusterNetworkPolicies is asked for them again.
+const lookForKindEvery = 30 * time.Second
+
+// clusterPolicies lists and watches ClusterNetworkPolicies in the newest version that the API server has. Their
+// definition is installed apart from Kubernetes and from us, at any time or never.
+type clusterPolicies struct {
+	c      *Cluster
+	ctx    context.Context
+	client dynamic.Interface
+	served dynamic.ResourceInterface // as of the last list; nil: no version is
+}
+
+func (p *clusterPolicies) List(o metav1.ListOptions) (runtime.Object, error) {
+	p.served = nil
+	for _, version := range []string{"v1beta1", "v1alpha2"} {
+		if p.client == nil {
+			break
+		}
+		r := p.client.Resource(schema.GroupVersionResource{
+			Group: policyv1beta1.GroupName, Version: version, Resource: "clusternetworkpolicies"})
+		list, err := answered(p.ctx, p.c.outage, boundary.KindClusterNetworkPolicy,
+			func() (runtime.Object, error) { return r.List(p.ctx, o) })
+		if apierrors.IsForbidden(err) {
+			p.c.Lacks.Say("RightsMissing", err.Error())
+		}
+		if !apierrors.IsNotFound(err) {
+			p.served = r
+			return list, err
+		}
+	}
+	return &unstructured.UnstructuredList{}, nil
+}
+
+func (p *clusterPolicies) Watch(o metav1.ListOptions) (watch.Interface, error) {
+	if p.served != nil {
+		return answered(p.ctx, p.c.outage, boundary.KindClusterNetworkPolicy,
+			func() (watch.Interface, error) { return p.served.Watch(p.ctx, o) })
+	}
+	select {
+	case <-p.ctx.Done():
+	case <-time.After(lookForKindEvery):
+	}
+	return nil, apierrors.NewResourceExpired("the kind may be installed by now") // a reflector lists anew, silently
+}
+
+// IsWatchListSemanticsUnSupported has the reflector begin with a list, which finds the version.
+func (*clusterPolicies) IsWatchListSemanticsUnSupported() bool { return true }
+
+var _ cache.ListerWatcher = (*clusterPolicies)(nil)
+
+// clusterPolicy returns a ClusterNetworkPolicy of either version: they have one schema. What does not fit it is left
+// empty, and its rule fails closed.
+func clusterPolicy(u *unstructured.Unstructured) object {
+	cnp := &policyv1beta1.ClusterNetworkPolicy{}
+	_ = runtime.DefaultUnstructuredConverter.FromUnstructured(u.Object, cnp)
+	return cnp
+}
+
+// peer returns what policies need of a Pod.
+func peer(pod *corev1.Pod) object {
+	withPorts := func(all []corev1.Container) (some []corev1.Container) {
+		for i := range all {
+			if c := &all[i]; len(c.Ports) > 0 {
+				some = append(some, corev1.Container{Ports: c.Ports, RestartPolicy: c.RestartPolicy})
+			}
+		}
+		return some
+	}
+	return &corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Name: pod.Name, Namespace: pod.Namespace, UID: pod.UID,
+			ResourceVersion: pod.ResourceVersion, Labels: pod.Labels, DeletionTimestamp: pod.DeletionTimestamp},
+		Spec: corev1.PodSpec{NodeName: pod.Spec.NodeName, HostNetwork: pod.Spec.HostNetwork,
+			Containers: withPorts(pod.Spec.Containers), InitContainers: withPorts(pod.Spec.InitContainers)},
+		Status: corev1.PodStatus{Phase: pod.Status.Phase, PodIP: pod.Status.PodIP, PodIPs: pod.Status.PodIPs},
+	}
+}
