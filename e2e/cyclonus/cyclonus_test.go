@@ -58,7 +58,8 @@ func setUp(t *testing.T, o sim.Options, without []string) (*tank, *connectivity.
 		ResetClusterBeforeTestCase: true, VerifyClusterStateBeforeTestCase: true, IgnoreLoopback: ignoreLoopback,
 		JobTimeoutSeconds: 1,
 	})
-	return k, interpreter, generator.NewTestCaseGenerator(true, inBlocks.IP, namespaces, nil, without).GenerateTestCases()
+	cases := generator.NewTestCaseGenerator(true, inBlocks.IP, namespaces, nil, without).GenerateTestCases()
+	return k, interpreter, cases
 }
 
 // The cases are dealt out to a few clusters, which run at once. No probe is retried.

@@ -148,7 +148,8 @@ func TestVerdictOnFragmentsIsAsOpenVSwitch(t *testing.T) {
 						"move:nw_proto->reg0[24..31],move:"+c[1]+"->reg0[0..15],goto_table:2",
 					"table=3,priority=1,"+f[0]+" actions=ct(commit,table=4,zone=1)")
 			}
-			flows = append(flows, fmt.Sprintf("table=2,priority=1,reg0=0x%02x%02x0035 actions=goto_table:3", proto, proto),
+			flows = append(flows,
+				fmt.Sprintf("table=2,priority=1,reg0=0x%02x%02x0035 actions=goto_table:3", proto, proto),
 				"table=4,priority=1 actions=output:2")
 			real, model := pair(t)
 			for _, s := range []*side{real, model} {

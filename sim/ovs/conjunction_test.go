@@ -77,7 +77,8 @@ func BenchmarkLookupConjunctive(b *testing.B) {
 	}
 	for id := 1; id <= 100; id++ {
 		for peer := range 298 {
-			clause(id, 1, openflow.IP, openflow.SrcAddr(netip.AddrFrom4([4]byte{10, byte(id), byte(peer >> 8), byte(peer)})))
+			addr := netip.AddrFrom4([4]byte{10, byte(id), byte(peer >> 8), byte(peer)})
+			clause(id, 1, openflow.IP, openflow.SrcAddr(addr))
 		}
 		clause(id, 2, openflow.IP, openflow.DstAddr(netip.AddrFrom4([4]byte{10, 0, 0, byte(id)})))
 		clause(id, 3, openflow.TCP, openflow.TCPDst.Is(uint64(id)))
