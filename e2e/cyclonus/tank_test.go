@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -13,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/sim"
@@ -176,10 +178,11 @@ func (k *tank) GetPodsInNamespace(namespace string) ([]corev1.Pod, error) {
 	return list[corev1.Pod](k, kube.KindPod, namespace), nil
 }
 
-var errTimeout = errors.New("TIMEOUT")
+var errTimeout, errRefused = errors.New("TIMEOUT"), errors.New("REFUSED")
 
 // ExecuteRemoteCommand runs "/agnhost connect HOST:PORT --timeout=… --protocol=…". To Cyclonus any failure of the
-// command means blocked. Here only silence does: all else, such as a refusal, is an error that fails the case.
+// command means blocked. Here only silence does, and the refusal of a Service that selects no Pod, as after one case
+// has replaced a Pod's labels. All else is an error that fails the case.
 func (k *tank) ExecuteRemoteCommand(namespace, pod, _ string, command []string) (_, _ string, blocked, err error) {
 	k.probing.Lock()
 	defer k.probing.Unlock()
@@ -197,8 +200,22 @@ func (k *tank) ExecuteRemoteCommand(namespace, pod, _ string, command []string) 
 		return "", "", nil, err
 	case r.Verdict == sim.Drop && !r.Arrived:
 		return "", errTimeout.Error(), errTimeout, nil
+	case r.Verdict == sim.Reject && k.selectsNothing(flow.To):
+		return "", errRefused.Error(), errRefused, nil
 	}
 	return "", "", nil, fmt.Errorf("neither answered nor dropped on its way there: %+v", r)
+}
+
+// selectsNothing reports whether an address is that of a Service without Pods.
+func (k *tank) selectsNothing(a netip.Addr) bool {
+	for _, o := range k.w.Kube.List(kube.KindService) {
+		if s := o.(*corev1.Service); s.Spec.ClusterIP == a.String() {
+			return !slices.ContainsFunc(list[corev1.Pod](k, kube.KindPod, s.Namespace), func(p corev1.Pod) bool {
+				return labels.SelectorFromSet(s.Spec.Selector).Matches(labels.Set(p.Labels))
+			})
+		}
+	}
+	return false
 }
 
 // flow returns where a command connects to.
