@@ -241,7 +241,7 @@ func (p *proc) deliver(k kube.Kind) {
 		return
 	}
 	if e.Type == kube.Synced {
-		p.handle(boundary.SyncedEvent{Kind: string(k)})
+		p.hear(boundary.SyncedEvent{Kind: string(k)})
 		return
 	}
 	ev := boundary.ObjectEvent{Kind: string(k), Key: e.Key, Object: e.Object}
@@ -263,11 +263,15 @@ func (p *proc) deliver(k kube.Kind) {
 
 // hear hands an event to the process.
 func (p *proc) hear(ev any) {
+	p.beforeTold(ev)
+	p.told.note(ev)
+	p.handle(ev)
+}
+
+func (p *proc) beforeTold(ev any) {
 	if w := p.node.world; w.BeforeTold != nil {
 		w.BeforeTold(p.node, ev)
 	}
-	p.told.note(ev)
-	p.handle(ev)
 }
 
 // killAgent ends an agent at once: what it has in flight and did not do is not done.

@@ -182,7 +182,11 @@ func (c containers) send(n *Node, req *boundary.CNIRequest, done func(boundary.C
 			what = r.Err.Error()
 		}
 		c.w.log.Add(c.w.queue.Now(), "cni", n.name, string(req.Verb)+" "+req.ContainerID+" "+what)
-		c.w.queue.Post("kubelet/"+n.name, "cni "+string(req.Verb), func() { done(r) })
+		c.w.queue.Post("kubelet/"+n.name, "cni "+string(req.Verb), func() {
+			if done(r); req.Verb == boundary.CNIAdd && c.w.AfterEffect != nil {
+				c.w.AfterEffect()
+			}
+		})
 	}
 	p := n.agent
 	if p == nil || p.dead {
@@ -199,7 +203,7 @@ func (c containers) send(n *Node, req *boundary.CNIRequest, done func(boundary.C
 		late := &boundary.CNIError{Code: boundary.CNITryAgainLater, Msg: "no answer after " + cniLimit.String()}
 		answer(boundary.CNIReply{Err: late})
 	})
-	p.post("cni "+string(req.Verb), func() { p.loop.Handle(req) })
+	p.post("cni "+string(req.Verb), func() { p.hear(req) })
 }
 
 // connectionLost answers the calls that an agent had when it ended.

@@ -303,7 +303,12 @@ func (t *traffic) dial(f *Flow) (*Conn, error) {
 	if f.Proto == packet.ProtoTCP {
 		first.TCPFlags = packet.SYN
 	}
-	c.exchange(first)
+	fl := c.exchange(first)
+	// A peek gives its probes ports that no connection has.
+	if w := t.w; w.OnArrival != nil && fl.at.IsValid() &&
+		(f.SPort == 0 || w.peek != nil && f.SPort-peekPortFirst < peekPorts) {
+		w.OnArrival(*f, fl.seenSrc, fl.at)
+	}
 	return c, nil
 }
 
@@ -341,7 +346,7 @@ func (c *Conn) Send() Result {
 }
 
 // exchange sends a packet and waits for what comes back at once.
-func (c *Conn) exchange(p *packet.Packet) {
+func (c *Conn) exchange(p *packet.Packet) *flight {
 	t := c.t
 	if c.flow.HTTP {
 		p.Payload = "GET /healthz"
@@ -356,6 +361,7 @@ func (c *Conn) exchange(p *packet.Packet) {
 		fmt.Sprintf("%s %s:%d %s backend=%s source=%s", packet.ProtoName(c.flow.Proto), c.flow.To, c.flow.Port,
 			r.Verdict,
 			r.Backend, r.Source))
+	return fl
 }
 
 // send sends a packet, and notes in r where it came.

@@ -135,14 +135,19 @@ type World struct {
 	// OwnPodsOnly, if set before there are nodes, spares agents' watches the events of other nodes' Pods, which they
 	// ignore. A run is faster then, and takes its events in another order.
 	OwnPodsOnly bool
-	// AfterEffect, if set, is called after every effect of any agent, to check what must hold at every moment.
+	// AfterEffect, if set, is called after every effect of any agent and every answer to an ADD, to check what must hold
+	// at every moment.
 	AfterEffect func()
 	// OnFrame, if set, sees every frame that a machine sends on the fabric. It must neither keep nor
 	// change it.
 	OnFrame func(from string, p *packet.Packet)
 	// OnDecision, if set, is told of the decisions that agents take, by stable names.
 	OnDecision func(name string)
-	// BeforeTold, if set, is called before the agent of a node hears of an event.
+	// OnArrival, if set, is told of each new connection whose first packet came to a Pod or a machine, whether it is
+	// answered or not: of its source and destination there. One with a port of the client's choice may not be new.
+	OnArrival func(f Flow, source netip.Addr, at netip.AddrPort)
+	// BeforeTold, if set, is called before the agent of a node hears of an event, a CNI request, or an object that it
+	// has asked for.
 	BeforeTold  func(n *Node, ev any)
 	problems    []string                 // what went wrong inside the model itself
 	changedPods []string                 // Pods that the kubelet is to look at, in the order in which they changed

@@ -36,6 +36,7 @@ import (
 //	4  no frame leaves a node with a source that it may not have: see wire.go
 //	5  connections to Services experience what the reference model says: see services.go
 //	6  after everything is deleted, only what the nodes themselves need is wanted, and an audit writes nothing
+//	8  no probe arrives that policies forbid: see policies.go
 type invariants struct {
 	check.Common
 	c *cluster

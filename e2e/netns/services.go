@@ -84,18 +84,26 @@ func (c *cluster) probed(f scenarios.Flow, r sim.Result) *check.Result {
 	c.api.Do(func(k *kube.Cluster) { v = withServices(k, viewOf(k, decider.name, c.opts, alive)) })
 	at := netip.AddrPortFrom(f.To, f.Port)
 	a := v.Dial(client, at, f.Proto)
+	policies := c.policies()
 	if !a.Known {
-		return nil
+		if r.To != f.To || from.m == nil || !c.calm() {
+			return nil
+		}
+		return leaked(policies, c.wayOf(f, from, nil), from.name, r)
 	}
 	if from.x != nil && (v.Serves(client.Addr) || c.external(c.owner(f.To)) != nil) {
 		return nil // the host is the Service's load balancer: whose its address is on the nodes is the Service
 	}
 	// Endpoints outside the Pod networks may be behind an Egress whose address no node has.
 	unserved := func(b netip.AddrPort) bool { return !c.serves(b, f.Proto) }
+	way := c.wayOf(f, from, decider)
+	if wrong := leaked(policies, way, from.name, r); wrong != nil && !a.Nested && c.calm() {
+		return wrong
+	}
 	d := check.Dial{
 		From: from.name, At: at, Proto: f.Proto, Client: client, View: v, Answer: &a,
 		Itself:  true, // the kernel of the node, or with loadBalancerMode=dsr who has the address
-		Refuses: unserved, Silent: unserved,
+		Refuses: unserved, Silent: unserved, Lossy: mayDeny(policies, way, &a),
 	}
 	if wrong := d.Judge(r); wrong != nil && c.calm() {
 		return wrong

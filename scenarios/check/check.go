@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"strings"
 
+	"towtank/agent/config"
 	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -14,7 +15,7 @@ import (
 
 // Result is what became of one check. Only failures are returned.
 type Result struct {
-	ID     int    // of the invariant, 1 to 7
+	ID     int    // of the invariant, 1 to 8
 	Node   string // "" if it is about no single node
 	OK     bool
 	Detail string
@@ -55,6 +56,8 @@ type Checker struct {
 	departed  map[podFamily]*departed
 	ways      map[way]*sim.Node // by which node exchanges without an end of their own left since nodes were quiet last
 	balancers map[string]bool   // external hosts that were load balancers as of the last settle
+
+	policing
 }
 
 // seen is what the checker remembers of a node.
@@ -93,7 +96,9 @@ func New(w *sim.World) *Checker {
 		departed: map[podFamily]*departed{}, ways: map[way]*sim.Node{}, balancers: map[string]bool{},
 	}
 	c.Cluster = simulated{c}
-	w.OnFrame, w.BeforeTold = c.frame, c.beforeTold
+	c.policing = policing{enforced: w.Options().NetworkPolicy == config.PolicyEnforce,
+		states: map[*sim.Node]*policyStates{}, leaked: map[string]bool{}}
+	w.OnFrame, w.BeforeTold, w.OnArrival = c.frame, c.beforeTold, c.arrived
 	return c
 }
 
@@ -109,7 +114,7 @@ func (c *Checker) of(n *sim.Node) *seen {
 	return s
 }
 
-// AfterSettle checks invariants 1, 2, 3 and 5 on quiet nodes. Where nothing happened since the last call,
+// AfterSettle checks invariants 1, 2, 3, 5 and 8 on quiet nodes. Where nothing happened since the last call,
 // nothing is checked again.
 func (c *Checker) AfterSettle() []Result {
 	out := c.noticed()
@@ -139,6 +144,7 @@ func (c *Checker) AfterSettle() []Result {
 	out = append(out, c.Common.AfterSettle()...)
 	out = append(out, c.egress()...)
 	out = append(out, c.services()...)
+	c.tryPolicies(trialsPerSettle, nil)
 	return append(out, c.noticed()...)
 }
 

@@ -71,7 +71,7 @@ func (l *leaving) flow() sim.Flow {
 }
 
 // AtStep checks what must hold after every effect of any agent: what was seen of frames meanwhile, and
-// with which address those Pods leave that the effect could matter to (invariant 4).
+// with which address those Pods leave that the effect could matter to (invariant 4), and what policies do (8).
 func (c *Checker) AtStep() []Result {
 	out := c.noticed()
 	for _, n := range c.w.Nodes() {
@@ -82,8 +82,10 @@ func (c *Checker) AtStep() []Result {
 		s.effects = n.Effects()
 		if e, ok := n.LastEffect(); ok {
 			out = append(out, c.atEffect(n, e)...)
+			c.policiesAtEffect(n, e)
 		}
 	}
+	c.policiesAtStart()
 	return append(out, c.noticed()...)
 }
 
@@ -195,7 +197,7 @@ func (c *Checker) judgeLeaving(l leaving, r sim.Result, holders map[netip.Addr][
 	}
 	a := c.view(n).LeavesFor(l.pod, l.to())
 	if !r.Arrived {
-		if c.mayVanish(a, holders) {
+		if c.mayVanish(a, holders) || c.denied(l.flow()) {
 			return nil
 		}
 		return &Result{ID: 3, Node: n.Name(), Detail: fmt.Sprintf("%s does not arrive (%s); %s", what, r.Note,

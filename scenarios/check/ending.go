@@ -50,8 +50,7 @@ func (c *Common) End(e Ender, keep bool) []Result {
 var deletable = []kube.Kind{
 	kube.KindDeployment, kube.KindReplicaSet, kube.KindStatefulSet, kube.KindDaemonSet, kube.KindPod, kube.KindService,
 	kube.KindEndpoints, kube.KindEndpointSlice, kube.KindEgress, kube.KindExternalIPPool, kube.KindIPPool,
-	kube.KindNetworkPolicy,
-	kube.KindServiceCIDR, kube.KindNamespace,
+	kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy, kube.KindServiceCIDR, kube.KindNamespace,
 }
 
 // lasting are the Namespaces that every cluster has.

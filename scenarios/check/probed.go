@@ -222,6 +222,9 @@ func (c *Checker) judgePod(f sim.Flow, r sim.Result, key string, dst *sim.Source
 		!dst.NS.Listens(netip.AddrPortFrom(f.To, f.Port), f.Proto) {
 		want = sim.Reject
 	}
+	if r.Verdict == sim.Drop && c.denied(f) {
+		return nil
+	}
 	if r.Verdict == sim.Drop {
 		r = c.again(f, r, firstPackets)
 	}

@@ -264,7 +264,7 @@ func (c *Checker) judged(d *dial, v *reference.View, a *reference.Answer) *Dial 
 		From: d.src.Name, At: d.At, Proto: d.Proto, Client: d.client, View: v, Answer: a, Itself: c.opts.DSR,
 		Refuses: func(b netip.AddrPort) bool { return !c.listens(b, d.Proto) },
 		Silent:  func(b netip.AddrPort) bool { return c.silent(b, d) },
-		Lossy:   !c.w.NetworkSettled() || c.w.Lossy(),
+		Lossy:   !c.w.NetworkSettled() || c.w.Lossy() || c.dialDenied(d, a),
 	}
 }
 

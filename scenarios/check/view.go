@@ -79,6 +79,11 @@ type change struct {
 
 // beforeTold notes what an event is about to replace.
 func (c *Checker) beforeTold(n *sim.Node, ev any) {
+	c.notePolicies(n, ev)
+	switch ev.(type) {
+	case boundary.SyncedEvent, *boundary.CNIRequest, runtime.Object:
+		return
+	}
 	h := c.historyOf(n)
 	if n.Idle() {
 		h.undo, h.lives, h.lost, h.hand = nil, nil, nil, n.HandVersion()

@@ -176,6 +176,7 @@ var InvariantTitles = map[int]string{
 	5: "a Service answers with an eligible endpoint, or refuses as it should",
 	6: "after everything is deleted, nothing is left",
 	7: "Pods and nodes reach every Pod",
+	8: "nothing passes that policies forbid, and they drop nothing that they allow",
 }
 
 func (t *Text) End(e scenarios.End) {

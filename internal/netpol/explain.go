@@ -1,0 +1,248 @@
+package netpol
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// Reason says why a connection is denied or allowed in one direction.
+type Reason struct {
+	Direction Direction
+	// Policies are those that decide, with their kind: "NetworkPolicy shop/db".
+	Policies []string
+	// Text is a sentence without its full stop.
+	Text string
+}
+
+// maxNamed is how many policies, rules, peers or ports a sentence names.
+const maxNamed = 3
+
+// Denial returns why a direction may deny a connection, nil if it cannot.
+func (s *State) Denial(d Direction, c Connection) *Reason {
+	j := s.judge(d, &c)
+	if !j.Deny {
+		return nil
+	}
+	r := &Reason{Direction: d}
+	subject, _ := c.ends(d)
+	switch g := j.denied; g.kind {
+	case closed:
+		r.Text = fmt.Sprintf("policies deny %s: Pod %s has ended, or its node does not know it", j.what(), subject.Pod)
+	case byClusterRule:
+		rule := clusterRulesOf(s.ClusterPolicies[g.policy], d)[g.rule]
+		r.Policies = []string{"ClusterNetworkPolicy " + g.policy}
+		r.Text = fmt.Sprintf("%s denies %s: %s is a Deny for %s; an Accept or a Pass before it would have to match",
+			s.clusterPolicy(g.policy), j.what(), rulePath(d, g.rule, rule.name), rule.text(true, true))
+	default:
+		keys := j.isolating()
+		for _, key := range keys {
+			r.Policies = append(r.Policies, "NetworkPolicy "+key)
+		}
+		who := r.Policies[0] + " denies"
+		if len(keys) > 1 {
+			who = "NetworkPolicies " + some(keys, ", ") + " deny"
+		}
+		r.Text = fmt.Sprintf("%s %s: %s", who, j.what(), j.missed(keys))
+	}
+	return r
+}
+
+// Permit returns why a direction may allow a connection, nil if it cannot.
+func (s *State) Permit(d Direction, c Connection) *Reason {
+	j := s.judge(d, &c)
+	if !j.Allow {
+		return nil
+	}
+	r := &Reason{Direction: d}
+	subject, _ := c.ends(d)
+	switch g := j.allowed; g.kind {
+	case itself:
+		r.Text = "a Pod always reaches itself"
+	case ownNode:
+		r.Text = "a Pod's own node always reaches it"
+	case byRule:
+		r.Policies = []string{"NetworkPolicy " + g.policy}
+		r.Text = fmt.Sprintf("%s allows %s: %s is for %s", r.Policies[0], j.what(), rulePath(d, g.rule, ""),
+			rulesOf(s.Policies[g.policy], d)[g.rule].text(true, true))
+	case byClusterRule:
+		rule := clusterRulesOf(s.ClusterPolicies[g.policy], d)[g.rule]
+		r.Policies = []string{"ClusterNetworkPolicy " + g.policy}
+		r.Text = fmt.Sprintf("%s allows %s: %s is an Accept for %s", s.clusterPolicy(g.policy), j.what(),
+			rulePath(d, g.rule, rule.name), rule.text(true, true))
+	default:
+		if subject.Pod != "" {
+			r.Text = fmt.Sprintf("no policy isolates Pod %s for %s", subject.Pod, d)
+		}
+	}
+	return r
+}
+
+func (s *State) clusterPolicy(name string) string {
+	p := s.ClusterPolicies[name]
+	return fmt.Sprintf("ClusterNetworkPolicy %s (%s, priority %d)", name, p.Spec.Tier, p.Spec.Priority)
+}
+
+func rulePath(d Direction, i int, name string) string {
+	if name != "" {
+		return fmt.Sprintf("spec.%s[%d] (%q)", d, i, name)
+	}
+	return fmt.Sprintf("spec.%s[%d]", d, i)
+}
+
+// what names the direction and the connection.
+func (j *judging) what() string {
+	on := "by ICMP"
+	if j.c.Proto != "" {
+		on = fmt.Sprintf("on %d/%s", j.c.Port, j.c.Proto)
+	}
+	return fmt.Sprintf("%s from %s to %s %s", j.d, j.s.name(j.c.From), j.s.name(j.c.To), on)
+}
+
+// name says who is at an end.
+func (s *State) name(e End) string {
+	if e.Pod == "" {
+		e = s.EndAt(e.Addr)
+	}
+	if e.Pod != "" {
+		return "Pod " + e.Pod
+	}
+	node := ""
+	for name, n := range s.Nodes {
+		for _, a := range n.Status.Addresses {
+			if a.Address == e.Addr.String() {
+				node = max(node, name)
+			}
+		}
+		if Gateway(n, e.Addr.Is6()) == e.Addr {
+			node = max(node, name)
+		}
+	}
+	if node != "" {
+		return fmt.Sprintf("%s (node %s)", e.Addr, node)
+	}
+	return e.Addr.String()
+}
+
+// missed says what would have to match in the rules of the policies that isolate the subject. Rules that miss by their
+// ports alone come first, then those that miss by their peers alone.
+func (j *judging) missed(keys []string) string {
+	var pod *corev1.Pod
+	for _, p := range j.peerPods() {
+		if pod == nil || keyOf(p) < keyOf(pod) {
+			pod = p
+		}
+	}
+	var byMiss [3][]string
+	for _, key := range keys {
+		for i, r := range rulesOf(j.s.Policies[key], j.d) {
+			path := rulePath(j.d, i, "")
+			if len(keys) > 1 {
+				path += " of " + key
+			}
+			peers, ports := j.peerMatches(&r, pod) != yes, j.portMatches(&r, j.server(pod)) != yes
+			rank := 2
+			if !peers {
+				rank = 0
+			} else if !ports {
+				rank = 1
+			}
+			byMiss[rank] = append(byMiss[rank], path+" allows only "+r.text(peers || !ports, ports))
+		}
+	}
+	all := append(append(byMiss[0], byMiss[1]...), byMiss[2]...)
+	if len(all) == 0 {
+		return fmt.Sprintf("there is no %s rule", j.d)
+	}
+	return some(all, "; ")
+}
+
+// text says what a rule is for: its peers, its ports, or both.
+func (r rule) text(peers, ports bool) string {
+	var who, where []string
+	for i := range r.peers {
+		who = append(who, r.peers[i].String())
+	}
+	for _, p := range r.ports {
+		where = append(where, p.String())
+	}
+	if len(who) == 0 {
+		who = []string{"everybody"}
+	}
+	switch {
+	case !ports || len(where) == 0:
+		return some(who, " or ")
+	case !peers:
+		return some(where, " or ")
+	}
+	return some(who, " or ") + " on " + some(where, " or ")
+}
+
+func (p *peer) String() string {
+	switch {
+	case p.namespace != "":
+		return withLabels("Pods", p.pods) + " in namespace " + p.namespace
+	case p.namespaces != nil:
+		if name := p.namespaces.MatchLabels[corev1.LabelMetadataName]; name != "" &&
+			len(p.namespaces.MatchLabels)+len(p.namespaces.MatchExpressions) == 1 {
+			return withLabels("Pods", p.pods) + " in namespace " + name
+		}
+		return withLabels("Pods", p.pods) + " in " + withLabels("namespaces", p.namespaces)
+	case p.nodes != nil:
+		return withLabels("nodes", p.nodes)
+	case p.domains != nil:
+		return some(p.domains, " or ") + " (domainNames are not supported, and match nothing)"
+	case len(p.except) > 0:
+		return p.networks[0] + " except " + some(p.except, ", ")
+	}
+	return some(p.networks, " or ")
+}
+
+// withLabels names what a selector takes, in kubectl's syntax.
+func withLabels(what string, s *metav1.LabelSelector) string {
+	if s == nil || len(s.MatchLabels)+len(s.MatchExpressions) == 0 {
+		return "all " + what
+	}
+	var terms []string
+	for key, value := range s.MatchLabels {
+		terms = append(terms, key+"="+value)
+	}
+	slices.Sort(terms)
+	for _, e := range s.MatchExpressions {
+		switch e.Operator {
+		case metav1.LabelSelectorOpExists:
+			terms = append(terms, e.Key)
+		case metav1.LabelSelectorOpDoesNotExist:
+			terms = append(terms, "!"+e.Key)
+		default:
+			terms = append(terms,
+				fmt.Sprintf("%s %s (%s)", e.Key, strings.ToLower(string(e.Operator)), strings.Join(e.Values, ",")))
+		}
+	}
+	return what + " with " + strings.Join(terms, ",")
+}
+
+func (p port) String() string {
+	switch {
+	case p.name != "" && p.proto == "":
+		return "the port named " + p.name
+	case p.name != "":
+		return fmt.Sprintf("the %s port named %s", p.proto, p.name)
+	case p.first == 0:
+		return "all ports of " + string(p.proto)
+	case p.first == p.last:
+		return fmt.Sprintf("%d/%s", p.first, p.proto)
+	}
+	return fmt.Sprintf("%d-%d/%s", p.first, p.last, p.proto)
+}
+
+// some joins the first of a list.
+func some(list []string, sep string) string {
+	if len(list) <= maxNamed {
+		return strings.Join(list, sep)
+	}
+	return fmt.Sprintf("%s%s%d more", strings.Join(list[:maxNamed], sep), sep, len(list)-maxNamed)
+}

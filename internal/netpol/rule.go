@@ -1,0 +1,341 @@
+package netpol
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
+)
+
+// rule is a rule of either kind of policy: any of its peers, and any of its ports. An empty list matches everything.
+type rule struct {
+	name   string
+	action policyv1beta1.ClusterNetworkPolicyRuleAction
+	peers  []peer
+	ports  []port
+}
+
+const (
+	accept = policyv1beta1.ClusterNetworkPolicyRuleActionAccept
+	deny   = policyv1beta1.ClusterNetworkPolicyRuleActionDeny
+)
+
+// peer is Pods, nodes, networks or domain names.
+type peer struct {
+	// Pods are those of namespace, or else of namespaces.
+	namespace        string
+	namespaces, pods *metav1.LabelSelector
+	nodes            *metav1.LabelSelector
+	networks, except []string
+	domains          []string
+}
+
+func (p *peer) isPods() bool { return p.namespace != "" || p.namespaces != nil }
+
+// port is a range or a name. A name without a protocol has that of the container's port.
+type port struct {
+	proto       corev1.Protocol
+	first, last int32
+	name        string
+}
+
+func isFor(p *networkingv1.NetworkPolicy, d Direction) bool {
+	for _, t := range p.Spec.PolicyTypes {
+		if strings.EqualFold(string(t), string(d)) {
+			return true
+		}
+	}
+	return false
+}
+
+func rulesOf(p *networkingv1.NetworkPolicy, d Direction) (out []rule) {
+	if d == Ingress {
+		for _, r := range p.Spec.Ingress {
+			out = append(out, ruleOf(p.Namespace, r.From, r.Ports))
+		}
+		return out
+	}
+	for _, r := range p.Spec.Egress {
+		out = append(out, ruleOf(p.Namespace, r.To, r.Ports))
+	}
+	return out
+}
+
+func ruleOf(namespace string, peers []networkingv1.NetworkPolicyPeer, ports []networkingv1.NetworkPolicyPort) rule {
+	r := rule{action: accept}
+	for _, p := range peers {
+		switch {
+		case p.IPBlock != nil:
+			r.peers = append(r.peers, peer{networks: []string{p.IPBlock.CIDR}, except: p.IPBlock.Except})
+		case p.NamespaceSelector != nil:
+			r.peers = append(r.peers, peer{namespaces: p.NamespaceSelector, pods: p.PodSelector})
+		default:
+			r.peers = append(r.peers, peer{namespace: namespace, pods: p.PodSelector})
+		}
+	}
+	for _, p := range ports {
+		q := port{proto: *p.Protocol}
+		switch {
+		case p.Port == nil:
+			q.last = 65535
+		case p.Port.Type == intstr.String:
+			q.name = p.Port.StrVal
+		case p.EndPort != nil:
+			q.first, q.last = p.Port.IntVal, *p.EndPort
+		default:
+			q.first, q.last = p.Port.IntVal, p.Port.IntVal
+		}
+		r.ports = append(r.ports, q)
+	}
+	return r
+}
+
+func subjectOf(p *policyv1beta1.ClusterNetworkPolicy) *peer {
+	subject := podsOf(p.Spec.Subject.Namespaces, p.Spec.Subject.Pods)
+	return &subject
+}
+
+func podsOf(namespaces *metav1.LabelSelector, pods *policyv1beta1.NamespacedPod) peer {
+	if pods != nil {
+		return peer{namespaces: &pods.NamespaceSelector, pods: &pods.PodSelector}
+	}
+	return peer{namespaces: namespaces}
+}
+
+func clusterRulesOf(p *policyv1beta1.ClusterNetworkPolicy, d Direction) (out []rule) {
+	if d == Ingress {
+		for _, r := range p.Spec.Ingress {
+			x := rule{name: r.Name, action: r.Action, ports: portsOf(r.Protocols)}
+			for _, from := range r.From {
+				x.peers = append(x.peers, podsOf(from.Namespaces, from.Pods))
+			}
+			out = append(out, x)
+		}
+		return out
+	}
+	for _, r := range p.Spec.Egress {
+		x := rule{name: r.Name, action: r.Action, ports: portsOf(r.Protocols)}
+		for _, to := range r.To {
+			q := podsOf(to.Namespaces, to.Pods)
+			q.nodes = to.Nodes
+			for _, n := range to.Networks {
+				q.networks = append(q.networks, string(n))
+			}
+			for _, n := range to.DomainNames {
+				q.domains = append(q.domains, string(n))
+			}
+			x.peers = append(x.peers, q)
+		}
+		out = append(out, x)
+	}
+	return out
+}
+
+func portsOf(protocols []policyv1beta1.ClusterNetworkPolicyProtocol) (out []port) {
+	for _, p := range protocols {
+		q := port{name: p.DestinationNamedPort}
+		var at *policyv1beta1.Port
+		switch {
+		case p.TCP != nil:
+			q.proto, at = corev1.ProtocolTCP, p.TCP.DestinationPort
+		case p.UDP != nil:
+			q.proto, at = corev1.ProtocolUDP, p.UDP.DestinationPort
+		case p.SCTP != nil:
+			q.proto, at = corev1.ProtocolSCTP, p.SCTP.DestinationPort
+		}
+		if at != nil && at.Range != nil {
+			q.first, q.last = at.Range.Start, at.Range.End
+		} else if at != nil {
+			q.first, q.last = at.Number, at.Number
+		}
+		out = append(out, q)
+	}
+	return out
+}
+
+// match has three values: min is "and", max is "or". It is maybe for a selector that is not valid, and for the labels of
+// a Namespace that is not known.
+type match int
+
+const (
+	no match = iota
+	maybe
+	yes
+)
+
+func is(b bool) match {
+	if b {
+		return yes
+	}
+	return no
+}
+
+// matches says whether a rule matches the connection. Of several Pods with the peer's address, a Deny needs any, the
+// others need all.
+func (j *judging) matches(r *rule) match {
+	if j.d == Ingress && j.portMatches(r, j.subject) == no {
+		return no
+	}
+	// What matches an address without a Pod matches it with any.
+	m := j.matchesAs(r, nil)
+	if m == yes || !r.needsPods(j.d) {
+		return m
+	}
+	for i, pod := range j.peerPods() {
+		switch each := j.matchesAs(r, pod); {
+		case i == 0:
+			m = each
+		case r.action == deny:
+			m = max(m, each)
+		default:
+			m = min(m, each)
+		}
+	}
+	return m
+}
+
+func (r *rule) needsPods(d Direction) bool {
+	for i := range r.peers {
+		if r.peers[i].isPods() {
+			return true
+		}
+	}
+	for _, p := range r.ports {
+		if p.name != "" && d == Egress {
+			return true
+		}
+	}
+	return false
+}
+
+// matchesAs says whether a rule matches if the peer is this Pod, or none.
+func (j *judging) matchesAs(r *rule, pod *corev1.Pod) match {
+	return min(j.peerMatches(r, pod), j.portMatches(r, j.server(pod)))
+}
+
+// server returns the Pod that is called.
+func (j *judging) server(peer *corev1.Pod) *corev1.Pod {
+	if j.d == Ingress {
+		return j.subject
+	}
+	return peer
+}
+
+func (j *judging) peerMatches(r *rule, pod *corev1.Pod) match {
+	m := is(len(r.peers) == 0)
+	for i := range r.peers {
+		switch p := &r.peers[i]; {
+		case p.isPods():
+			m = max(m, j.s.has(p, pod))
+		case p.nodes != nil:
+			for _, n := range j.s.Nodes {
+				for _, a := range n.Status.Addresses {
+					if ip, err := netip.ParseAddr(a.Address); err == nil && ip == j.peer.Addr {
+						m = max(m, selects(p.nodes, n.Labels))
+					}
+				}
+			}
+		default:
+			m = max(m, is(within(p.networks, j.peer.Addr) && !within(p.except, j.peer.Addr)))
+		}
+	}
+	return m
+}
+
+func within(networks []string, a netip.Addr) bool {
+	for _, text := range networks {
+		if n, err := netip.ParsePrefix(text); err == nil && n.Contains(a) {
+			return true
+		}
+	}
+	return false
+}
+
+func (j *judging) portMatches(r *rule, server *corev1.Pod) match {
+	for _, p := range r.ports {
+		if p.has(j.c.Proto, int32(j.c.Port), server) {
+			return yes
+		}
+	}
+	return is(len(r.ports) == 0)
+}
+
+func (p port) has(proto corev1.Protocol, number int32, server *corev1.Pod) bool {
+	if proto == "" || p.proto != "" && p.proto != proto {
+		return false
+	}
+	if p.name == "" {
+		return p.first <= number && number <= p.last
+	}
+	for _, q := range containerPorts(server) {
+		if q.Name == p.name && q.Protocol == proto && q.ContainerPort == number {
+			return true
+		}
+	}
+	return false
+}
+
+// containerPorts returns the ports of a Pod's containers and sidecars.
+func containerPorts(pod *corev1.Pod) (out []corev1.ContainerPort) {
+	if pod == nil {
+		return nil
+	}
+	for i := range pod.Spec.Containers {
+		out = append(out, pod.Spec.Containers[i].Ports...)
+	}
+	for i := range pod.Spec.InitContainers {
+		c := &pod.Spec.InitContainers[i]
+		if c.RestartPolicy != nil && *c.RestartPolicy == corev1.ContainerRestartPolicyAlways {
+			out = append(out, c.Ports...)
+		}
+	}
+	return out
+}
+
+// has says whether a Pod is one of a peer's.
+func (s *State) has(p *peer, pod *corev1.Pod) match {
+	if pod == nil || !p.isPods() {
+		return no
+	}
+	in := maybe
+	if p.namespace != "" {
+		in = is(pod.Namespace == p.namespace)
+	} else if ns := s.Namespaces[pod.Namespace]; ns != nil {
+		in = selects(p.namespaces, ns.Labels)
+	}
+	return min(in, selects(p.pods, pod.Labels))
+}
+
+// selects says whether a selector takes labels. A nil one takes all.
+func selects(s *metav1.LabelSelector, labels map[string]string) match {
+	if s == nil {
+		return yes
+	}
+	all := true
+	for key, want := range s.MatchLabels {
+		value, has := labels[key]
+		all = all && has && value == want
+	}
+	for _, e := range s.MatchExpressions {
+		value, has := labels[e.Key]
+		in, lists := has && slices.Contains(e.Values, value), len(e.Values) > 0
+		switch {
+		case e.Operator == metav1.LabelSelectorOpIn && lists:
+			all = all && in
+		case e.Operator == metav1.LabelSelectorOpNotIn && lists:
+			all = all && !in
+		case e.Operator == metav1.LabelSelectorOpExists && !lists:
+			all = all && has
+		case e.Operator == metav1.LabelSelectorOpDoesNotExist && !lists:
+			all = all && !has
+		default:
+			return maybe
+		}
+	}
+	return is(all)
+}

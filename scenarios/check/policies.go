@@ -1,0 +1,230 @@
+package check
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+
+	"towtank/internal/netpol"
+	"towtank/scenarios/reference"
+	"towtank/sim"
+	"towtank/sim/kube"
+	"towtank/sim/packet"
+)
+
+// Invariant 8: what a node does with a new connection is the verdict of one of its policyStates. Every connection that
+// arrives anywhere is looked at, whoever made it. policytrials.go makes more, and looks at those that are dropped.
+
+// policing is what the Checker keeps for that.
+type policing struct {
+	enforced bool // by the agents' settings
+	policed  bool // and a node was told of a policy once
+	nesting  bool // a Service may have led on to another
+	states   map[*sim.Node]*policyStates
+	starting []string // Pods whose ADD is not answered yet
+	drawn    uint64   // see draw
+	leaked   map[string]bool
+
+	addresses   map[netip.Addr]podFamily
+	addressesAt uint64 // the number of the world's events when they were listed
+}
+
+// podAt returns the running Pod that has an address on its first interface, "" if none has.
+func (c *Checker) podAt(a netip.Addr) string {
+	has := func() bool {
+		pod := c.addresses[a].pod
+		if !c.w.PodRuns(pod) {
+			return false
+		}
+		src, err := c.w.PodSource(pod)
+		return err == nil && src.Addr(a.Is6()) == a
+	}
+	if !has() {
+		if c.addresses != nil && c.addressesAt == c.w.Events() {
+			return ""
+		}
+		if c.addresses, c.addressesAt = c.podAddresses(), c.w.Events(); !has() {
+			return ""
+		}
+	}
+	return c.addresses[a].pod
+}
+
+// nodeOfPodAt returns the node of that Pod, nil if there is none.
+func (c *Checker) nodeOfPodAt(a netip.Addr) *sim.Node {
+	if pod := c.podAt(a); pod != "" {
+		if src, err := c.w.PodSource(pod); err == nil {
+			return src.Node
+		}
+	}
+	return nil
+}
+
+func connectionOf(from netip.Addr, to netip.AddrPort, proto uint8) netpol.Connection {
+	return netpol.Connection{From: netpol.End{Addr: from}, To: netpol.End{Addr: to.Addr()}, Port: to.Port(),
+		Proto: netpol.Protocol(proto)}
+}
+
+// arrived judges a new connection that came to a socket's address, from the source that is seen there.
+func (c *Checker) arrived(f sim.Flow, seen netip.Addr, at netip.AddrPort) {
+	if !c.policed || c.w.AfterEffect == nil || f.Bind.IsValid() {
+		return
+	}
+	own := f.From.AddrTo(f.To)
+	if f.From.Pod != "" && (c.podAt(own) != f.From.Pod || own == at.Addr()) {
+		return // it has ended, uses a secondary interface, or calls itself
+	}
+	if f.From.Pod != "" {
+		c.leak(f, f.From.Node, netpol.Egress, c.leavesAs(f, own, at))
+	}
+	if n := c.nodeOfPodAt(at.Addr()); n != nil && (f.From.Pod != "" || f.From.Node != n) {
+		c.leak(f, n, netpol.Ingress, c.entersAs(f, n, seen, at))
+	}
+}
+
+// leavesAs returns the connections of which the client's node has judged one; none if that cannot be told.
+func (c *Checker) leavesAs(f sim.Flow, own netip.Addr, at netip.AddrPort) []netpol.Connection {
+	n, dialled := f.From.Node, netip.AddrPortFrom(f.To, f.Port)
+	if machine, _ := c.w.Answers(at, f.Proto); machine == n.Name() && c.podAt(at.Addr()) == "" &&
+		!n.Netns().HasAddress(at.Addr()) {
+		return nil // a sandbox that is being made or taken down may be a peer, or not
+	}
+	endpoint, asDialled := connectionOf(own, at, f.Proto), connectionOf(own, dialled, f.Proto)
+	if at == dialled || endpoint.Proto == "" {
+		return []netpol.Connection{asDialled}
+	}
+	if c.isTransport(f.To) && !n.Netns().HasAddress(f.To) {
+		return []netpol.Connection{asDialled}
+	}
+	a := c.view(n).Dial(reference.Client{Addr: own, Kind: reference.LocalPod}, dialled, f.Proto)
+	switch {
+	case a.Nested, (!a.Known || !n.Idle()) && c.nesting:
+		return nil
+	case inCIDRs(c.opts.ServiceCIDRs, f.To) || a.Known && n.Idle():
+		return []netpol.Connection{endpoint}
+	}
+	return []netpol.Connection{endpoint, asDialled} // another node may have served the address
+}
+
+// noteNesting notes whether a slice may lead to another Service: somebody wrote an endpoint that is no Pod.
+func (c *Checker) noteNesting(s *discoveryv1.EndpointSlice) {
+	if by := s.Labels[discoveryv1.LabelManagedBy]; by == "towtank" || by == "endpointslice-controller.k8s.io" {
+		return
+	}
+	for _, e := range s.Endpoints {
+		for _, text := range e.Addresses {
+			ip, _ := netip.ParseAddr(text)
+			c.nesting = c.nesting || c.podNetwork(ip) == nil
+		}
+	}
+}
+
+// entersAs returns the connections of which the server's node has judged one.
+func (c *Checker) entersAs(f sim.Flow, n *sim.Node, seen netip.Addr, at netip.AddrPort) []netpol.Connection {
+	if !n.Netns().HasAddress(seen) && !Unroutable(seen) {
+		return []netpol.Connection{connectionOf(seen, at, f.Proto)}
+	}
+	// The node has translated the source, after its verdict.
+	out := []netpol.Connection{connectionOf(f.From.AddrTo(f.To), at, f.Proto)}
+	if from := f.From.Node; from != nil && from != n {
+		out = append(out, connectionOf(from.Transport(seen.Is6()), at, f.Proto))
+	}
+	if at.Addr() != f.To && c.nesting {
+		return nil // where one Service leads on to another, the node is the client
+	}
+	return out
+}
+
+// leak notes a failure unless the node may allow one of the connections.
+func (c *Checker) leak(f sim.Flow, n *sim.Node, d netpol.Direction, one []netpol.Connection) {
+	if len(one) == 0 {
+		return
+	}
+	c.count++
+	why := ""
+	for _, x := range slices.Backward(one) {
+		may, s, x := c.may(true, n, d, x)
+		if may {
+			return
+		}
+		why = "the node has not synced its policies"
+		if r := s.Denial(d, x); r != nil {
+			why = r.Text
+		}
+	}
+	c.policyFailure(n, f, "expect drop", "passes, though no state that the node was told of allows it: "+why)
+}
+
+// policyFailure notes a failure of invariant 8, once for each client and node.
+func (c *Checker) policyFailure(n *sim.Node, f sim.Flow, want, what string) {
+	key := n.Name() + " " + f.From.Name + " " + want
+	if c.leaked[key] {
+		return
+	}
+	c.leaked[key], f.SPort = true, 0
+	c.pending = append(c.pending, Result{ID: 8, Node: n.Name(), Flow: &f, Detail: fmt.Sprintf("%s -> %s/%s %s",
+		f.From.Name, netip.AddrPortFrom(f.To, f.Port), packet.ProtoName(f.Proto), what)})
+}
+
+// wayFrom returns the way of a client to an address, without an endpoint.
+func wayFrom(src *sim.Source, to netip.AddrPort, proto uint8) netpol.Way {
+	w := netpol.Way{Client: netpol.End{Addr: src.AddrTo(to.Addr()), Pod: src.Pod}, Dialled: to,
+		Proto: netpol.Protocol(proto)}
+	if src.Node != nil {
+		w.ClientNode = src.Node.Name()
+	}
+	return w
+}
+
+// denier returns a node whose policies may drop a connection to an endpoint, nil if none may. The endpoint may be
+// invalid.
+func (c *Checker) denier(w netpol.Way, endpoint netip.AddrPort) *sim.Node {
+	if !c.policed {
+		return nil
+	}
+	w.Server.Addr, w.Port = endpoint.Addr(), endpoint.Port()
+	if x := w.Egress(); w.Client.Pod != "" && x.To.Addr.IsValid() {
+		if may, _, _ := c.may(false, c.w.Node(w.ClientNode), netpol.Egress, x); may {
+			return c.w.Node(w.ClientNode)
+		}
+	}
+	n := c.nodeOfPodAt(endpoint.Addr())
+	if n == nil {
+		return nil
+	}
+	w.ServerNode = n.Name()
+	nodes := map[string]*corev1.Node{}
+	for _, name := range []string{w.ClientNode, w.Entry} {
+		nodes[name], _ = c.get(kube.KindNode, "", name).(*corev1.Node)
+	}
+	for _, x := range w.Ingress(nodes) {
+		if may, _, _ := c.may(false, n, netpol.Ingress, x); may {
+			return n
+		}
+	}
+	return nil
+}
+
+// denied reports whether policies may drop a connection that goes straight to its address.
+func (c *Checker) denied(f sim.Flow) bool {
+	to := netip.AddrPortFrom(f.To, f.Port)
+	return c.policed && c.denier(wayFrom(f.From, to, f.Proto), to) != nil
+}
+
+// dialDenied reports whether policies may drop a connection to a Service.
+func (c *Checker) dialDenied(d *dial, a *reference.Answer) bool {
+	if !c.policed {
+		return false
+	}
+	w := wayFrom(d.src, d.At, d.Proto)
+	w.Entry, w.Kept = d.decider.Name(), a.Local || c.opts.DSR
+	if d.src.Pod == "" && d.src.Node != nil && d.src.Node != d.decider {
+		w.Client.Addr = d.client.Addr
+	}
+	// Where one Service leads on to another, neither the first endpoint is known nor the source.
+	return a.Nested || c.denier(w, netip.AddrPort{}) != nil ||
+		slices.ContainsFunc(a.Backends, func(b netip.AddrPort) bool { return c.denier(w, b) != nil })
+}

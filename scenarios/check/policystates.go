@@ -1,0 +1,258 @@
+package check
+
+import (
+	"maps"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
+
+	"towtank/agent/boundary"
+	"towtank/internal/netpol"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+// policyStates are the states whose policies may be in force on a node: those that it was told of since its agent was
+// last done. What an agent knows before its lists are complete is no state, or a restart could open everything.
+//
+//	life 1: ── S1 ── S2 ── S3 ─┤killed     life 2: ├─ (listing) ─ S4 ── S5 now
+//	                     ▲ ADD of a Pod: for that Pod, S1 does not count
+type policyStates struct {
+	lives []*policyLife // the present one last
+	life  int
+	ended int // how many states have ended
+	added map[string]sandbox
+	// unknown is set until the agent is first done, if the node's flows may be another program's.
+	unknown bool
+}
+
+// sandbox is what the ADD of a Pod said, and how many states had ended then.
+type sandbox struct {
+	uid   string
+	after int
+}
+
+// policyLife is what one agent was told.
+type policyLife struct {
+	told    func() sim.Told
+	waiting []string               // kinds that have not synced
+	peers   map[string]*corev1.Pod // nil unless they have synced
+	undo    []policyChange         // the newest last
+	end     int                    // the number of its last state, 0 while it lives
+}
+
+// policyChange is how things were in the state that an event has ended.
+type policyChange struct {
+	kind, key string         // no kind: the watch of peers has synced or ended
+	before    runtime.Object // nil: there was none
+	peers     map[string]*corev1.Pod
+	end       int // the number of that state
+}
+
+// policyKinds are the kinds that a verdict depends on, but for the Pods of other nodes.
+var policyKinds = []string{boundary.KindNetworkPolicy, boundary.KindClusterNetworkPolicy, boundary.KindPod,
+	boundary.KindNamespace, boundary.KindNode}
+
+// statesOf returns the states of a node, brought in line with its agent.
+func (c *Checker) statesOf(n *sim.Node) *policyStates {
+	h := c.states[n]
+	if h == nil {
+		h = &policyStates{life: -1, added: map[string]sandbox{}}
+		c.states[n] = h
+	}
+	if h.life != n.Life() {
+		if h.ended++; len(h.lives) > 0 {
+			h.lives[len(h.lives)-1].end = h.ended
+		}
+		h.life, h.lives = n.Life(), append(h.lives, &policyLife{told: n.Hearing(), waiting: slices.Clone(policyKinds)})
+		h.unknown = h.unknown || n.TakenOver()
+	}
+	l := h.lives[len(h.lives)-1]
+	if l.peers != nil && l.told().Peers == nil {
+		h.note(policyChange{peers: l.peers})
+		l.peers = nil
+	}
+	if (len(h.lives) > 1 || len(l.undo) > 0 || h.unknown) && n.Idle() && len(l.waiting) == 0 && !blind(l) {
+		h.lives, l.undo, h.unknown = append(h.lives[:0], l), nil, false
+	}
+	return h
+}
+
+// blind reports whether an agent waits for its first list of all Pods.
+func blind(l *policyLife) bool { return l.peers == nil && l.told().Peers != nil }
+
+// note ends the present state. Without policies all states are alike, and none is kept.
+func (h *policyStates) note(u policyChange) {
+	l := h.lives[len(h.lives)-1]
+	if len(l.waiting) > 0 {
+		return
+	}
+	if t := l.told(); len(l.undo)+len(t.Policies)+len(t.ClusterPolicies) > 0 || isPolicy(u.kind) {
+		h.ended++
+		u.end = h.ended
+		l.undo = append(l.undo, u)
+	}
+}
+
+func isPolicy(kind string) bool {
+	return kind == boundary.KindNetworkPolicy || kind == boundary.KindClusterNetworkPolicy
+}
+
+// notePolicies notes what an event is about to replace.
+func (c *Checker) notePolicies(n *sim.Node, ev any) {
+	if !c.enforced || n == c.w.Controller() {
+		return
+	}
+	h := c.statesOf(n)
+	l := h.lives[len(h.lives)-1]
+	switch e := ev.(type) {
+	case boundary.SyncedEvent:
+		if e.Kind == boundary.KindPeerPod && l.peers == nil {
+			h.note(policyChange{})
+			l.peers = l.told().Peers
+		}
+		l.waiting = slices.DeleteFunc(l.waiting, func(kind string) bool { return kind == e.Kind })
+	case *boundary.CNIRequest:
+		if pod := e.PodNamespace + "/" + e.PodName; e.Verb == boundary.CNIAdd && e.First() && !c.w.PodRuns(pod) {
+			h.added[pod] = sandbox{e.PodUID, h.ended}
+			if c.policed && !slices.Contains(c.starting, pod) {
+				c.starting = append(c.starting, pod)
+			}
+		}
+	case *corev1.Pod: // the answer to a question
+		c.noteObject(h, boundary.KindPod, e.Namespace+"/"+e.Name)
+	case *corev1.Namespace:
+		c.noteObject(h, boundary.KindNamespace, e.Name)
+	case boundary.ObjectEvent:
+		c.policed = c.policed || isPolicy(e.Kind)
+		c.noteObject(h, e.Kind, e.Key)
+		if s, ok := e.Object.(*discoveryv1.EndpointSlice); ok && s != nil && !c.nesting {
+			c.noteNesting(s)
+		}
+	}
+}
+
+func (c *Checker) noteObject(h *policyStates, kind, key string) {
+	if !c.policed {
+		return
+	}
+	l := h.lives[len(h.lives)-1]
+	t, u := l.told(), policyChange{kind: kind, key: key}
+	switch kind {
+	case boundary.KindNetworkPolicy:
+		u.before = lookup(t.Policies, key)
+	case boundary.KindClusterNetworkPolicy:
+		u.before = lookup(t.ClusterPolicies, key)
+	case boundary.KindPod, boundary.KindNamespace, boundary.KindNode:
+		u.before, _ = current(t, boundary.ObjectEvent{Kind: kind, Key: key})
+	case boundary.KindPeerPod:
+		if l.peers == nil {
+			return
+		}
+		u.before = lookup(l.peers, key)
+	default:
+		return
+	}
+	h.note(u)
+}
+
+// state returns the last state of a life.
+func (l *policyLife) state(node string) *netpol.State {
+	t := l.told()
+	return &netpol.State{Node: node, Policies: t.Policies, ClusterPolicies: t.ClusterPolicies, Namespaces: t.Namespaces,
+		Nodes: t.Nodes, Pods: t.Pods, Peers: l.peers}
+}
+
+// rewind calls visit with the earlier states of a life that ended after a number, the newest first, until it returns
+// true. The State is changed between the calls.
+func (l *policyLife) rewind(node string, after int, visit func(s *netpol.State, oldest bool) bool) bool {
+	first := slices.IndexFunc(l.undo, func(u policyChange) bool { return u.end > after })
+	if first < 0 {
+		return false
+	}
+	s := l.state(node)
+	s.Policies, s.ClusterPolicies, s.Nodes = maps.Clone(s.Policies), maps.Clone(s.ClusterPolicies), maps.Clone(s.Nodes)
+	s.Namespaces, s.Pods, s.Peers = maps.Clone(s.Namespaces), maps.Clone(s.Pods), maps.Clone(s.Peers)
+	for i := len(l.undo) - 1; i >= first; i-- {
+		u := change{key: l.undo[i].key, before: l.undo[i].before}
+		pod := func(o runtime.Object) *corev1.Pod { return o.(*corev1.Pod) }
+		switch l.undo[i].kind {
+		case "":
+			s.Peers = maps.Clone(l.undo[i].peers)
+		case boundary.KindNetworkPolicy:
+			restore(s.Policies, u,
+				func(o runtime.Object) *networkingv1.NetworkPolicy { return o.(*networkingv1.NetworkPolicy) })
+		case boundary.KindClusterNetworkPolicy:
+			restore(s.ClusterPolicies, u, func(o runtime.Object) *policyv1beta1.ClusterNetworkPolicy {
+				return o.(*policyv1beta1.ClusterNetworkPolicy)
+			})
+		case boundary.KindPod:
+			restore(s.Pods, u, pod)
+		case boundary.KindPeerPod:
+			restore(s.Peers, u, pod)
+		case boundary.KindNamespace:
+			restore(s.Namespaces, u, func(o runtime.Object) *corev1.Namespace { return o.(*corev1.Namespace) })
+		case boundary.KindNode:
+			restore(s.Nodes, u, func(o runtime.Object) *corev1.Node { return o.(*corev1.Node) })
+		}
+		if visit(s, i == first) {
+			return true
+		}
+	}
+	return false
+}
+
+// may reports whether a node may allow a connection in a direction, or else deny it: whether one of its states does.
+// If not, it returns the newest, and the connection as that sees it.
+func (c *Checker) may(allow bool, n *sim.Node, d netpol.Direction, x netpol.Connection) (bool, *netpol.State,
+	netpol.Connection,
+) {
+	if !c.policed {
+		return allow, nil, x
+	}
+	h, after := c.statesOf(n), 0
+	for _, e := range []*netpol.End{&x.From, &x.To} {
+		if *e = (netpol.End{Addr: e.Addr}); c.nodeOfPodAt(e.Addr) == n {
+			e.Pod = c.podAt(e.Addr)
+			e.UID, after = h.added[e.Pod].uid, max(after, h.added[e.Pod].after)
+		}
+	}
+	var newest *netpol.State
+	seen := false
+	agrees := func(s *netpol.State) bool {
+		v := s.Judge(d, x)
+		seen = seen || !v.Blind
+		return !v.Blind && (allow && v.Allow || !allow && v.Deny)
+	}
+	for i, l := range slices.Backward(h.lives) {
+		if len(l.waiting) > 0 || l.end != 0 && l.end <= after {
+			continue
+		}
+		s := l.state(n.Name())
+		if i == len(h.lives)-1 && l.told().Peers == nil && n.Idle() && s.Judge(d, x).Blind {
+			s.Peers = c.allPods() // the agent holds that they don't matter
+		}
+		if newest == nil {
+			newest = s
+		}
+		// What is in force is mostly the newest state or the oldest, and there may be thousands between.
+		if agrees(s) || l.rewind(n.Name(), after, func(s *netpol.State, oldest bool) bool { return oldest && agrees(s) }) ||
+			l.rewind(n.Name(), after, func(s *netpol.State, oldest bool) bool { return !oldest && agrees(s) }) {
+			return true, nil, x
+		}
+	}
+	return h.unknown || !seen && !allow, newest, x
+}
+
+func (c *Checker) allPods() map[string]*corev1.Pod {
+	all := map[string]*corev1.Pod{}
+	for _, o := range c.w.Kube.List(kube.KindPod) {
+		pod := o.(*corev1.Pod)
+		all[pod.Namespace+"/"+pod.Name] = pod
+	}
+	return all
+}
