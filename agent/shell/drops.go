@@ -66,6 +66,7 @@ type Drops struct {
 	// When recent is full it becomes older, whose drops are forgotten.
 	recent, older map[rule.Drop]*Drop
 	counts        map[dropCount]uint64
+	total         uint64
 }
 
 type dropCount struct {
@@ -119,6 +120,7 @@ func (d *Drops) note(key rule.Drop, now time.Time) {
 		count.policy = ""
 	}
 	d.counts[count]++
+	d.total++
 }
 
 // list returns the drops that are kept, the latest last.

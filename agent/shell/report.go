@@ -47,6 +47,8 @@ type Report struct {
 	LastWrite uint64            `json:"lastWrite"`
 	// Refused are the packets that were answered for the pipeline.
 	Refused uint64 `json:"refused"`
+	// Denied are the packets that policies have dropped, or would have with audit.
+	Denied uint64 `json:"denied"`
 	// Offload says whether network cards take flows, "" if they are not to.
 	Offload string `json:"offload,omitempty"`
 	// Outdated is since when the API server does not answer: the agent works with what it knew then.
@@ -111,6 +113,9 @@ func (i *Inspector) Report(ctx context.Context) (r Report, err error) {
 		}
 		if i.Refused != nil {
 			r.Refused = i.Refused()
+		}
+		if i.Drops != nil {
+			r.Denied = i.Drops.total
 		}
 		r.Outdated = i.Cluster.outage.now()
 		r.Settled = r.Idle && r.Calls == 0 && r.Requests == 0

@@ -53,7 +53,9 @@ func (c *cluster) Inject(from scenarios.Machine, fields []sim.Field) (sim.Inject
 	// Each pass through conntrack has actions of its own: the last ones say where the packet goes. A trace says drop where
 	// the packet goes into a tunnel, too.
 	last := text[strings.LastIndex(text, "bridge("):]
-	out.Left = !strings.Contains(last, "Datapath actions: drop") || strings.Contains(last, "output port is ")
+	_, actions, _ := strings.Cut(last, "Datapath actions: ")
+	toAgent := strings.Contains(actions, "controller(")
+	out.Left = !strings.HasPrefix(actions, "drop") && !toAgent || strings.Contains(last, "output port is ")
 	before := c.neighbours()
 	if err := src.space.Peer.Transmit(uplink, frame); err != nil {
 		return out, fmt.Errorf("%w: %w", scenarios.ErrTank, err)

@@ -61,8 +61,8 @@ func (m *machine) harvest() error {
 	if n := len(list.Writes); n > 0 {
 		l.since = list.Writes[n-1].Number
 	}
-	l.packets += r.Refused - l.refused
-	l.refused = r.Refused
+	l.packets += r.Refused + r.Denied - l.refused
+	l.refused = r.Refused + r.Denied
 	m.mu.Lock()
 	m.ledger = l
 	m.mu.Unlock()

@@ -18,7 +18,7 @@ import (
 
 // directories of scenarios, by area: where a bug is most likely to be noticed.
 var directories = map[string]string{"Egress": "egress", "Services": "services", "Pods": "pods", "OVS": "restart",
-	"Restart": "restart"}
+	"Restart": "restart", "Policies": "policies"}
 
 // scenarioLimit bounds the run of all scenarios with one mutant: a bug can make them hang.
 const scenarioLimit = 5 * time.Minute
