@@ -45,12 +45,19 @@ func (g *guards) caughtUp() {
 	clear(g.unknown)
 }
 
+// outlivesGuards reports whether a unit is to go and its flows could not be deleted: those of the guards stay with them.
+func (l *Loop) outlivesGuards(name string) bool {
+	store := l.env.Store
+	return len(l.guards.kinds) > 0 && unit.KindOf(name).Guarded && len(store.Objects(name)) == 0 &&
+		store.UnitPending(name, datapath.KindFlow)
+}
+
 // heldByGuards returns the function that reports whether an op has to wait for the guards now.
 func (l *Loop) heldByGuards() func(datapath.Op) bool {
 	refused := false
 	//determinism:ignore it is any of them
 	for name, q := range l.quarantined {
-		refused = refused || !q.released && unit.KindOf(name).Guard
+		refused = refused || !q.released && (unit.KindOf(name).Guard || l.outlivesGuards(name))
 	}
 	return func(op datapath.Op) bool {
 		if !refused && len(l.guards.unknown) == 0 || op.Kind() != datapath.KindFlow || len(op.Units) == 0 {

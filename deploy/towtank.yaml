@@ -513,6 +513,7 @@ rules:
 - {apiGroups: [""], resources: [nodes/status], verbs: [patch]}
 - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
 - {apiGroups: [networking.k8s.io], resources: [networkpolicies], verbs: [list, watch]}
+- {apiGroups: [policy.networking.k8s.io], resources: [clusternetworkpolicies], verbs: [list, watch]}
 - {apiGroups: [crd.antrea.io], resources: [egresses], verbs: [get, list, watch]}
 - {apiGroups: [crd.antrea.io], resources: [egresses/status], verbs: [update]}
 - {apiGroups: [crd.antrea.io], resources: [externalippools, egressgroups], verbs: [list, watch]}
@@ -543,6 +544,7 @@ data:
     tunnelType: geneve
     proxyAll: false
     membership: local
+    networkPolicy: enforce
   10-towtank.conflist: |
     {
       "cniVersion": "1.0.0",

@@ -105,8 +105,11 @@ func (n *Node) PolicyTables(l *List, c uint64, audit bool) {
 		policyStart(l, c, v6)
 		flow(l, c, tableOf(policy.Ingress, policy.Admin), priorityNotJudged, n.ownConnections(v6), allowed(policy.Ingress))
 	}
-	for _, source := range []uint64{fromTunnel, fromGateway} {
-		flow(l, c, tableEgressAdmin, priorityNotJudged, terms(regSource.Is(source)), allowed(policy.Egress))
+	// Egress is of what Pods send. The host brings that a second time if an endpoint is another Service.
+	flow(l, c, tableEgressAdmin, priorityNotJudged, terms(regSource.Is(fromTunnel)), allowed(policy.Egress))
+	for _, noEndpoint := range []uint64{0, lbSelect} {
+		flow(l, c, tableEgressAdmin, priorityNotJudged, terms(regSource.Is(fromGateway), regLB.Is(noEndpoint)),
+			allowed(policy.Egress))
 	}
 	for table := uint8(tableEgressAdmin); table < tablePolicyAllowed; table++ {
 		flow(l, c, table, 0, nil, of.Goto(table+1))
@@ -163,6 +166,12 @@ func (n *Node) PolicySubject(l *List, c uint64, a netip.Addr, d policy.Direction
 	case isolated:
 		flow(l, c, tableOf(d, policy.Namespaced), priorityIsolated, subject, denied(d, policy.Isolated)...)
 	}
+}
+
+// OnlyItsAddresses adds the flow that drops what has a Pod's MAC address and another destination. Policies know the Pod
+// by its IP addresses, and Linux takes broadcasts and multicasts, too.
+func (n *Node) OnlyItsAddresses(l *List, c uint64, mac of.MAC) {
+	flow(l, c, TableL2Forwarding, 205, terms(regDest.Is(toGateway), of.EthDst.IsMAC(mac)))
 }
 
 // PolicyRule adds the flow with the verdict of a rule.

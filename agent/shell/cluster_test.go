@@ -31,7 +31,7 @@ func TestSecondList(t *testing.T) {
 		}}
 	}
 	go q.Run(t.Context())
-	services := told{c, boundary.KindService}
+	services := told{c, boundary.KindService, t.Context()}
 	for _, x := range []struct {
 		list []any
 		want []string

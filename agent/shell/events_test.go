@@ -36,7 +36,7 @@ func TestEventsAreFoundByTheirObject(t *testing.T) {
 		boundary.KindExternalIPPool: &v1beta1.ExternalIPPool{ObjectMeta: global},
 		boundary.KindIPPool:         &v1beta1.IPPool{ObjectMeta: global},
 	} {
-		c.changed(kind, o, false)
+		q.Post(func() { c.tell(kind, o, false) })
 		told := make(chan *corev1.ObjectReference)
 		q.Post(func() { told <- c.reference(boundary.Ref{Kind: kind, Namespace: o.GetNamespace(), Name: o.GetName()}) })
 		got := <-told

@@ -88,8 +88,8 @@ var (
 	PolicyRule    = keyed(text, Kind{Name: "policyrule", Cookie: cookiePolicy, Guard: true})
 	PolicyAddress = keyed(network, Kind{Name: "policyaddress", Cookie: cookiePolicy, Guard: true})
 	PolicyPorts   = keyed(text, Kind{Name: "policyports", Cookie: cookiePolicy, Guard: true})
-	// PeerPod flushes the connections of a Pod of another node that rules have named.
-	PeerPod = keyed(text, Kind{Name: "peerpod", Owner: boundary.KindPod})
+	// PeerPod flushes the connections of the address of a Pod of another node that rules have named.
+	PeerPod = keyed(address, Kind{Name: "peerpod"})
 )
 
 func ofFirstInterface(a boundary.Attachment, pod string) string {

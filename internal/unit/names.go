@@ -72,7 +72,7 @@ const LastCookie = 0x76
 //	further kinds:     1 (8 bits) │ kind (8) │ hash of the name (48)
 //
 // Released agents take only flows whose first 8 bits are 1 to 7 for ours. So after a rollback they delete the flows of
-// further kinds too, as orphans.
+// further kinds too, as orphans: those that they can decode, which conjunctive flows are not.
 func Cookie(kind uint64, name string) uint64 {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(name))

@@ -13,85 +13,115 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// departures flushes the conntrack entries of a Pod of another node when it has lost its address, if it ever was a peer
-// here. Known connections are not judged, and the next Pod with the address must not inherit them.
+// departures flushes the conntrack entries of an address that was a peer's on another node, when it has no Pod any more
+// or a new one. Known connections are not judged, and the next Pod must not inherit them.
 type departures struct {
 	*enforcer
-	peers reads.Mutable[string, []netip.Addr]
-	// A flush reads all of conntrack, so those of a second go together: due wait while paused is set.
-	due    []string
+	lives reads.Mutable[netip.Addr, int] // another number for each Pod
+	last  int
+	// A flush reads all of conntrack, so those of a second go together: free addresses wait while paused is set.
+	free   []netip.Addr
 	paused bool
 }
 
 const flushEvery = time.Second
 
 func newDepartures(e *enforcer) *departures {
-	d := &departures{enforcer: e, peers: reads.NewTable[string, []netip.Addr](e.Graph)}
-	e.picked.OnKey(func(name string) {
-		if m := e.members.Peek(name); m != nil && !isHere(name) && !d.peers.Holds(name) {
-			d.peers.Set(name, m.Addresses)
-		}
+	d := &departures{enforcer: e, lives: reads.NewTable[netip.Addr, int](e.Graph)}
+	e.members.Follow(func(name string, was, is *member, _, _ bool) {
+		d.moved(was.addresses(), is.addresses())
+		d.track(name)
 	})
-	e.members.Follow(func(name string, _, m *member, _, has bool) {
-		if d.peers.Holds(name) && (!has || !slices.Equal(m.Addresses, d.peers.Peek(name))) {
-			d.due = append(d.due, name)
-			d.release()
-		}
-	})
+	e.picked.OnKey(d.track)
 	return d
 }
 
-func (d *departures) release() {
-	if d.paused || len(d.due) == 0 {
-		return
-	}
-	for _, name := range d.due {
-		if m := d.members.Peek(name); m != nil {
-			d.peers.Set(name, m.Addresses)
-		} else {
-			d.peers.Delete(name)
+// track has the addresses of a member flushed later, if it is a peer.
+func (d *departures) track(name string) {
+	for _, a := range d.members.Peek(name).addresses() {
+		if !isHere(name) && d.picked.Holds(name) && !d.lives.Holds(a) {
+			d.begin(a)
 		}
 	}
-	d.due, d.paused = nil, true
+}
+
+func (d *departures) begin(a netip.Addr) {
+	d.last++
+	d.lives.Set(a, d.last)
+}
+
+func (d *departures) moved(from, to []netip.Addr) {
+	for _, a := range to {
+		if d.lives.Holds(a) && !slices.Contains(from, a) {
+			d.begin(a)
+		}
+	}
+	for _, a := range from {
+		switch {
+		case !d.lives.Holds(a) || d.holders.Holds(a):
+		case !d.Synced.Holds(boundary.KindPeerPod):
+			d.lives.Delete(a)
+		default:
+			d.free = append(d.free, a)
+		}
+	}
+	d.release()
+}
+
+func (d *departures) release() {
+	if d.paused || len(d.free) == 0 {
+		return
+	}
+	for _, a := range d.free {
+		if !d.holders.Holds(a) {
+			d.lives.Delete(a)
+		}
+	}
+	d.free, d.paused = nil, true
 	d.env.Clock.AfterFunc(flushEvery, boundary.Work, func() {
 		d.paused = false
 		d.release()
 	})
 }
 
-func (d *departures) render(l *pipeline.List, name string) (rank datapath.Precedence) {
-	for _, a := range d.peers.Get(name) {
-		pipeline.Add(l, &connections{a, name, d.enforcer}, nil)
+func (d *departures) render(l *pipeline.List, a netip.Addr) (rank datapath.Precedence) {
+	if life, has := d.lives.Lookup(a); has {
+		pipeline.Add(l, &connections{a, life, d.enforcer}, nil)
 	}
 	return rank
 }
 
-// connections says that a peer has an address.
+// connections says that all entries of an address are of one Pod.
 type connections struct {
 	address netip.Addr
-	pod     string
+	life    int
 	e       *enforcer
 }
 
 func (c *connections) Kind() datapath.Kind { return datapath.KindConntrack }
 
-func (c *connections) Key() datapath.Key { return datapath.Key{Kind: c.Kind(), Name: c.String()} }
-
-func (c *connections) String() string {
-	return fmt.Sprintf("zone=%d peer=%s of=%s", c.Zone(), c.address, c.pod)
+func (c *connections) Key() datapath.Key {
+	return datapath.Key{Kind: c.Kind(), Name: "peer=" + c.address.String()}
 }
+
+func (c *connections) String() string { return fmt.Sprintf("%s life=%d", c.Key().Name, c.life) }
 
 func (c *connections) Zone() uint16 { return pipeline.ServiceZone(c.address.Is6()) }
 
 func (c *connections) MadeByFlows() bool { return true }
 
-func (c *connections) Outdated(datapath.Object) []datapath.Tuple { return nil }
+func (c *connections) Outdated(old datapath.Object) []datapath.Tuple {
+	if old == nil || old.(*connections).life == c.life {
+		return nil
+	}
+	return c.Ended()
+}
 
 func (c *connections) Allows(datapath.ConntrackEntry) bool { return true }
 
-// Ended selects nothing if the entries may be those of another Pod by now, or if the Pod is only watched no more.
+// Ended selects nothing if the Pod is only watched no more.
 func (c *connections) Ended() (tuples []datapath.Tuple) {
-	if c.e.holders.Holds(c.address) || !c.e.Synced.Holds(boundary.KindPeerPod) {
+	if !c.e.Synced.Holds(boundary.KindPeerPod) {
 		return nil
 	}
 	for _, proto := range []uint8{openflow.ProtoTCP, openflow.ProtoUDP, openflow.ProtoSCTP} {

@@ -20,6 +20,14 @@ type member struct {
 	unknown bool
 }
 
+// addresses are none of nil.
+func (m *member) addresses() []netip.Addr {
+	if m == nil {
+		return nil
+	}
+	return m.Addresses
+}
+
 // here ends the name of a member on this node: a Pod's name may be another node's while its sandbox is still here.
 const here = "/here"
 

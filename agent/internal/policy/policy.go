@@ -81,6 +81,7 @@ func Bind(c *concern.Concern, env *tables.Env) {
 	}
 	// In this order: each rule reads what those before it derive.
 	e.deriveMembers()
+	d := newDepartures(e) // it hears of a new member before a selector picks it
 	e.deriveSubjects()
 	e.deriveRules()
 	addresses := e.derivePeers()
@@ -96,6 +97,5 @@ func Bind(c *concern.Concern, env *tables.Env) {
 		Keys: concern.In(e.byPorts), Needs: sources, Waits: e.waits, Render: e.renderPorts})
 	concern.Bind(c, unit.PolicyAddress, concern.Units[netip.Prefix]{
 		Keys: concern.In(e.byNetwork, addresses), Needs: sources, Waits: e.waits, Render: e.renderAddress})
-	d := newDepartures(e)
-	concern.Bind(c, unit.PeerPod, concern.Units[string]{Keys: concern.In(d.peers), Needs: sources, Render: d.render})
+	concern.Bind(c, unit.PeerPod, concern.Units[netip.Addr]{Keys: concern.In(d.lives), Needs: sources, Render: d.render})
 }

@@ -22,7 +22,7 @@ func (e *enforcer) renderTables(l *pipeline.List, key string) (rank datapath.Pre
 
 // renderPod has the connections of a Pod judged, in the directions in which a policy has to say something.
 func (e *enforcer) renderPod(l *pipeline.List, pod string) (rank datapath.Precedence) {
-	name, closed := memberHere(pod), e.closed.Has(pod)
+	name, closed, cookie := memberHere(pod), e.closed.Has(pod), unit.CookieOf(unit.PodPolicy.Of(pod))
 	all := scope{judges: [2]bool{closed, closed}}
 	for _, selector := range e.picked.Get(name) {
 		if !isPolicy(selector) {
@@ -38,8 +38,14 @@ func (e *enforcer) renderPod(l *pipeline.List, pod string) (rank datapath.Preced
 		}
 		for _, a := range e.members.Get(name).Addresses {
 			if e.holdersOf(a)[0].name == name {
-				e.pipeline().PolicySubject(l, unit.CookieOf(unit.PodPolicy.Of(pod)), a, rule.Direction(d),
-					all.isolates[d], closed)
+				e.pipeline().PolicySubject(l, cookie, a, rule.Direction(d), all.isolates[d], closed)
+			}
+		}
+	}
+	if all.judges[rule.Ingress] && e.View.Cfg.NetworkPolicy == config.PolicyEnforce {
+		for _, s := range e.View.SandboxesOf.Get(pod) {
+			if mac, err := openflow.ParseMAC(s.MAC); err == nil {
+				e.pipeline().OnlyItsAddresses(l, cookie, mac)
 			}
 		}
 	}

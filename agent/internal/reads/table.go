@@ -89,14 +89,21 @@ type Keyed[K comparable] interface {
 type Mutable[K comparable, V any] struct {
 	*Table[K, V]
 	same func(a, b V) bool
+	// keeps is set if a row stays when an equal one is written. Followers know it, and may have kept its pointers.
+	keeps bool
 }
 
 // NewTable returns an empty table, whose rows are compared by all that they hold.
-func NewTable[K comparable, V any](g *Graph) Mutable[K, V] { return Over(g, map[K]V{}, equal[V]) }
+func NewTable[K comparable, V any](g *Graph) Mutable[K, V] {
+	t := Over(g, map[K]V{}, equal[V])
+	t.keeps = true
+	return t
+}
 
-// Over returns a table that keeps its rows in a map. A row that is the same as the one before changes nothing.
+// Over returns a table that keeps its rows in a map. A row that is the same as the one before takes its place, and nobody is
+// told.
 func Over[K comparable, V any](g *Graph, rows map[K]V, same func(a, b V) bool) Mutable[K, V] {
-	return Mutable[K, V]{&Table[K, V]{rows: rows, watch: NewWatch[K](g)}, same}
+	return Mutable[K, V]{&Table[K, V]{rows: rows, watch: NewWatch[K](g)}, same, false}
 }
 
 func equal[V any](a, b V) bool { return reflect.DeepEqual(a, b) }
@@ -108,9 +115,11 @@ func Identical[V comparable](a, b V) bool { return a == b }
 func (t Mutable[K, V]) Set(k K, v V) {
 	t.watch.g.writes()
 	was, had := t.rows[k]
-	t.rows[k] = v
 	if !had || !t.same(was, v) {
+		t.rows[k] = v
 		t.changed(k, was, v, had, true)
+	} else if !t.keeps {
+		t.rows[k] = v
 	}
 }
 

@@ -1,5 +1,6 @@
 // Package selection keeps which label selectors pick which Pods. A change costs what the Pods and selectors cost that
-// have one of its labels in common, and the selectors that ask for no value of any label.
+// have one of its labels in common, and the selectors that ask for no value of any label of a Pod or
+// Namespace.
 package selection
 
 import (
@@ -20,26 +21,28 @@ type Index[ID comparable] struct {
 	namespaces map[string]labels.Set
 	selectors  map[ID]*selector
 
-	podsWith    sets[label, string]
-	podsIn      sets[string, string] // by Namespace
-	anchored    sets[anchor, ID]
-	podsOf      sets[ID, string]
-	selectorsOf sets[string, ID]
+	podsWith       sets[label, string]
+	podsIn         sets[string, string] // by Namespace
+	namespacesWith sets[label, string]
+	anchored       sets[anchor, ID]
+	podsOf         sets[ID, string]
+	selectorsOf    sets[string, ID]
 }
 
 // label is a key and its value. Every Pod has the zero label.
 type label struct{ key, value string }
 
-// anchor is a label that a Pod has, and its Namespace or "".
+// anchor is a label that a Pod has, with its Namespace or ""; or one that its Namespace has.
 type anchor struct {
 	label
-	namespace string
+	namespace   string
+	ofNamespace bool
 }
 
 type selector struct {
 	namespace        string          // "": any
 	pods, namespaces labels.Selector // nil: not given
-	anchors          []label         // a Pod that it picks has one of them
+	anchors          []anchor        // a Pod that it picks has one of them
 }
 
 // New returns an empty index. It calls changed within each write, in any order, for each Pod that a selector begins or
@@ -48,7 +51,8 @@ func New[ID comparable](changed func(id ID, pod string, picked bool)) *Index[ID]
 	return &Index[ID]{
 		changed: changed, pods: map[string]labels.Set{}, namespaces: map[string]labels.Set{},
 		selectors: map[ID]*selector{}, podsWith: sets[label, string]{}, podsIn: sets[string, string]{},
-		anchored: sets[anchor, ID]{}, podsOf: sets[ID, string]{}, selectorsOf: sets[string, ID]{},
+		anchored: sets[anchor, ID]{}, namespacesWith: sets[label, string]{},
+		podsOf: sets[ID, string]{}, selectorsOf: sets[string, ID]{},
 	}
 }
 
@@ -92,8 +96,14 @@ func (x *Index[ID]) SetNamespace(name string, ns *corev1.Namespace) {
 	if ns != nil && had && maps.Equal(was, ns.Labels) {
 		return
 	}
+	for _, l := range labelsOf(was) {
+		x.namespacesWith.put(l, name, false)
+	}
 	if delete(x.namespaces, name); ns != nil {
 		x.namespaces[name] = ns.Labels
+		for _, l := range labelsOf(ns.Labels) {
+			x.namespacesWith.put(l, name, true)
+		}
 	}
 	x.podsIn.each(name, x.lookAt)
 }
@@ -111,20 +121,22 @@ func (x *Index[ID]) SetSelector(id ID, pods, namespaces *metav1.LabelSelector) {
 // SetSelectorIn is SetSelector for the Pods of one Namespace; "" stands for all.
 func (x *Index[ID]) SetSelectorIn(id ID, namespace string, pods, namespaces *metav1.LabelSelector) {
 	if was := x.selectors[id]; was != nil {
-		for _, l := range was.anchors {
-			x.anchored.put(anchor{l, was.namespace}, id, false)
+		for _, a := range was.anchors {
+			x.anchored.put(a, id, false)
 		}
 	}
 	match := func(pod string) { x.match(id, pod) }
 	if delete(x.selectors, id); pods != nil || namespaces != nil {
 		s := &selector{namespace: namespace, pods: parse(pods), namespaces: parse(namespaces)}
-		s.anchors, x.selectors[id] = anchorsOf(s.pods), s
-		for _, l := range s.anchors {
-			x.anchored.put(anchor{l, namespace}, id, true)
-			if namespace != "" && len(x.podsIn[namespace]) < len(x.podsWith[l]) {
+		s.anchors, x.selectors[id] = s.anchorsOf(), s
+		for _, a := range s.anchors {
+			switch x.anchored.put(a, id, true); {
+			case a.ofNamespace:
+				x.namespacesWith.each(a.label, func(name string) { x.podsIn.each(name, match) })
+			case namespace != "" && len(x.podsIn[namespace]) < len(x.podsWith[a.label]):
 				x.podsIn.each(namespace, match)
-			} else {
-				x.podsWith.each(l, match)
+			default:
+				x.podsWith.each(a.label, match)
 			}
 		}
 	}
@@ -140,7 +152,10 @@ func (x *Index[ID]) lookAt(pod string) {
 	x.selectorsOf.each(pod, match)
 	for _, l := range labelsOf(x.pods[pod]) {
 		x.anchored.each(anchor{label: l}, match)
-		x.anchored.each(anchor{l, namespaceOf(pod)}, match)
+		x.anchored.each(anchor{label: l, namespace: namespaceOf(pod)}, match)
+	}
+	for _, l := range labelsOf(x.namespaces[namespaceOf(pod)])[1:] {
+		x.anchored.each(anchor{label: l, ofNamespace: true}, match)
 	}
 }
 
@@ -182,8 +197,24 @@ func parse(in *metav1.LabelSelector) labels.Selector {
 	return s
 }
 
-// anchorsOf returns the values of the first label for which a selector names some, else the zero label.
-func anchorsOf(s labels.Selector) (list []label) {
+// anchorsOf returns labels that it asks of Pods, else of their Namespaces, else the zero label.
+func (s *selector) anchorsOf() (list []anchor) {
+	for _, l := range valuesOf(s.pods) {
+		list = append(list, anchor{label: l, namespace: s.namespace})
+	}
+	if list == nil {
+		for _, l := range valuesOf(s.namespaces) {
+			list = append(list, anchor{label: l, ofNamespace: true})
+		}
+	}
+	if list == nil {
+		return []anchor{{namespace: s.namespace}}
+	}
+	return list
+}
+
+// valuesOf returns the values of the first label for which a selector names some.
+func valuesOf(s labels.Selector) (list []label) {
 	var all labels.Requirements
 	if s != nil {
 		all, _ = s.Requirements()
@@ -196,7 +227,7 @@ func anchorsOf(s labels.Selector) (list []label) {
 			return list
 		}
 	}
-	return []label{{}}
+	return nil
 }
 
 // sets has no empty set.

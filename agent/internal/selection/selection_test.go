@@ -36,6 +36,7 @@ func TestAgainstMatchingAll(t *testing.T) {
 	keys := []string{"m/p", "m/q", "n/p", "n/q"}
 	pods, namespaces := map[string]*corev1.Pod{}, map[string]*corev1.Namespace{}
 	selectors := map[string][2]*metav1.LabelSelector{}
+	scopes := map[string]string{}
 	for range 3000 {
 		switch pod, ns, id := pick(keys...), pick("m", "n"), pick("x", "y"); random.IntN(5) {
 		case 0, 1:
@@ -51,12 +52,14 @@ func TestAgainstMatchingAll(t *testing.T) {
 			x.SetNamespace(ns, namespaces[ns])
 		default:
 			selectors[id] = [2]*metav1.LabelSelector{draw(), draw()}
-			x.SetSelector(id, selectors[id][0], selectors[id][1])
+			scopes[id] = pick("", "", "m")
+			x.SetSelectorIn(id, scopes[id], selectors[id][0], selectors[id][1])
 		}
 		for id, s := range selectors {
 			for _, key := range keys {
 				pod, ns := pods[key], namespaces[key[:1]]
 				want := pod != nil && !pod.Spec.HostNetwork && (s[0] != nil || s[1] != nil) &&
+					(scopes[id] == "" || scopes[id] == key[:1]) &&
 					(s[0] == nil || parse(s[0]).Matches(labels.Set(pod.Labels))) &&
 					(s[1] == nil || ns != nil && parse(s[1]).Matches(labels.Set(ns.Labels)))
 				if told[id+key] != want || slices.Contains(x.Pods(id), key) != want {
