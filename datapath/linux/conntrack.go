@@ -84,7 +84,7 @@ func flush(tuples []datapath.Tuple) error {
 	var errs []error
 	byFamily := map[int]matcher{}
 	for _, t := range tuples {
-		fam := family(cmp.Or(t.Frontend.Addr(), t.Source, t.As))
+		fam := family(cmp.Or(t.Frontend.Addr(), t.Backend.Addr(), t.Source, t.As))
 		byFamily[fam] = append(byFamily[fam], t)
 	}
 	for _, fam := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {

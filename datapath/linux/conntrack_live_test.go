@@ -44,6 +44,8 @@ func TestFlushConntrack(t *testing.T) {
 		{"frontend of any port", []int{0, 2}, []datapath.Tuple{{Proto: udp, Frontend: to("172.18.0.101:0")}}},
 		{"frontend and source", []int{0}, []datapath.Tuple{{Proto: udp, Frontend: to("172.18.0.101:8080"), Source: source("10.10.1.2")}}},
 		{"frontend and backend", []int{1}, []datapath.Tuple{{Proto: udp, Frontend: to("172.18.0.102:53"), Backend: to("172.18.0.102:53")}}},
+		{"backend", []int{0, 2}, []datapath.Tuple{{Proto: udp, Backend: to("172.18.0.101:0")}}},
+		{"backend, IPv6", []int{5}, []datapath.Tuple{{Proto: udp, Backend: to("[fd00:18::101]:0")}}},
 		{"another backend", nil, []datapath.Tuple{{Proto: udp, Frontend: to("172.18.0.102:53"), Backend: to("172.18.0.103:53")}}},
 		{"another source", nil, []datapath.Tuple{{Proto: udp, Source: source("10.10.1.9")}}},
 		{"as an Egress IP", []int{0}, []datapath.Tuple{{Proto: udp, As: source("172.18.0.50")}}},
