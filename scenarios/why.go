@@ -33,6 +33,9 @@ func (r *Runner) why(from lang.Address, to lang.Target, e *lang.Expect, f Flow, 
 	}
 	if e != nil && x.Answered && e.Want() != "" && e.Want() != lang.OK {
 		x.Backend = res.Backend
+		if e.Want().Allows(lang.Drop) {
+			x.At, x.Seen = netip.AddrPortFrom(res.To, res.Port), res.Source
+		}
 	}
 	if to.IsService() {
 		if _, proto, err := r.servicePort(to); err == nil {
@@ -58,7 +61,10 @@ func (r *Runner) why(from lang.Address, to lang.Target, e *lang.Expect, f Flow, 
 		}
 	}
 	var why string
-	r.tank.API(func(k *kube.Cluster) { why = (&reason.Cluster{Objects: k, ServiceCIDRs: r.lopts.ServiceCIDRs}).Why(x) })
+	r.tank.API(func(k *kube.Cluster) {
+		c := reason.Cluster{Objects: k, ServiceCIDRs: r.lopts.ServiceCIDRs, NetworkPolicy: r.lopts.NetworkPolicy}
+		why = c.Why(x)
+	})
 	return r.addUnsettled(why)
 }
 

@@ -37,7 +37,7 @@ probe default/c -> svc/default/inside # Service default/inside has internalTraff
 probe default/c -> 10.96.0.200:80 # no Service has the address 10.96.0.200
 probe default/c -> 10.10.2.99:80 # no Pod has the address 10.10.2.99
 probe default/c -> default/far:81 # default/far was reached, and no process listens on port 81 there
-probe default/c -> default/far expect drop # NetworkPolicy default/deny is not enforced by Towtank
+probe default/c -> default/web # NetworkPolicy default/deny denies ingress from Pod default/c to Pod default/web on 8080/TCP: there is no ingress rule
 probe default/web -> default/c expect drop
 probe default/c -> default/far:8080/udp size=1500 df # a packet of 1500 bytes does not fit: eth0 of default/c takes 1450
 probe default/slow -> ext # default/slow leaves the cluster by Egress out, and no node has its address 172.18.0.77
@@ -119,7 +119,7 @@ status: {loadBalancer: {ingress: [{ip: 172.18.0.240}, {ip: "2001:db8::1"}]}}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {name: deny, namespace: default}
-spec: {podSelector: {matchLabels: {app: far}}}
+spec: {podSelector: {matchLabels: {app: webb}}}
 ---
 apiVersion: crd.antrea.io/v1beta1
 kind: Egress

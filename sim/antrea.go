@@ -11,6 +11,7 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/openflow"
 	"towtank/datapath/ovsdb"
+	"towtank/internal/unit"
 	"towtank/sim/hostlocal"
 )
 
@@ -156,6 +157,9 @@ func (a *antrea) bridge(objs []datapath.Object) {
 	}
 	for kind, command := range slices.All([]string{"add-group", "add-flow"}) {
 		for _, o := range objs {
+			if f, ok := o.(*openflow.Flow); ok && unit.IsGuard(f.Cookie()) {
+				continue // Antrea's flows of policies are not modelled: until the takeover everything passes
+			}
 			if o.Kind() == []datapath.Kind{datapath.KindGroup, datapath.KindFlow}[kind] {
 				a.add("ovs-ofctl -O OpenFlow15 %s %s '%s'", command, Bridge, a.layout(o.String()))
 			}

@@ -505,8 +505,11 @@ func (n *Node) faulted() bool {
 // does so beside its loop.
 func (n *Node) packetIn(in ovs.PacketIn) {
 	n.packetIns++
-	if n.agent == nil || n.agent.dead || n.agent.paused || len(in.Userdata) == 0 ||
-		in.Userdata[0] != pipeline.UserdataRefuse {
+	if len(in.Userdata) == 0 || in.Userdata[0] != pipeline.UserdataRefuse {
+		n.noteDenied(in)
+		return
+	}
+	if n.agent == nil || n.agent.dead || n.agent.paused {
 		return
 	}
 	if in.Packet.Fragmented() {

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"towtank/agent/boundary"
+	"towtank/agent/config"
 	"towtank/sim/kube"
 )
 
@@ -19,6 +20,7 @@ func TestPodsStartBeforeThereIsAKey(t *testing.T) {
 func startWithoutKey(t *testing.T, room bool, pool ...string) {
 	t.Helper()
 	w := newWorld(t, 1)
+	w.opts.NetworkPolicy = config.PolicyOff
 	all := []string{"n1", "n2"}
 	tell := w.members.Tell
 	w.members.Tell = func(node string, e boundary.MembersEvent) {

@@ -12,8 +12,6 @@ import (
 // Reason says why a connection is denied or allowed in one direction.
 type Reason struct {
 	Direction Direction
-	// Policies are those that decide, with their kind: "NetworkPolicy shop/db".
-	Policies []string
 	// Text is a sentence without its full stop.
 	Text string
 }
@@ -34,21 +32,70 @@ func (s *State) Denial(d Direction, c Connection) *Reason {
 		r.Text = fmt.Sprintf("policies deny %s: Pod %s has ended, or its node does not know it", j.what(), subject.Pod)
 	case byClusterRule:
 		rule := clusterRulesOf(s.ClusterPolicies[g.policy], d)[g.rule]
-		r.Policies = []string{"ClusterNetworkPolicy " + g.policy}
 		r.Text = fmt.Sprintf("%s denies %s: %s is a Deny for %s; an Accept or a Pass before it would have to match",
 			s.clusterPolicy(g.policy), j.what(), rulePath(d, g.rule, rule.name), rule.text(true, true))
 	default:
 		keys := j.isolating()
-		for _, key := range keys {
-			r.Policies = append(r.Policies, "NetworkPolicy "+key)
-		}
-		who := r.Policies[0] + " denies"
-		if len(keys) > 1 {
-			who = "NetworkPolicies " + some(keys, ", ") + " deny"
-		}
-		r.Text = fmt.Sprintf("%s %s: %s", who, j.what(), j.missed(keys))
+		r.Text = fmt.Sprintf("%s %s: %s", denying(keys), j.what(), j.missed(keys))
 	}
 	return r
+}
+
+func denying(keys []string) string {
+	if len(keys) == 1 {
+		return "NetworkPolicy " + keys[0] + " denies"
+	}
+	return "NetworkPolicies " + some(keys, ", ") + " deny"
+}
+
+// Block says why connections are denied, in words that hold for all which the same rules deny. A State of the API has
+// one Block for all of those.
+type Block struct {
+	Number   int      // from 1
+	Policies []string // with their kind: "NetworkPolicy shop/db"
+	Text     string
+}
+
+// Block returns why a direction may deny a connection, nil if it cannot.
+func (s *State) Block(d Direction, c Connection) *Block { return s.block(s.judge(d, &c)) }
+
+func (s *State) block(j *judging) *Block {
+	if !j.Deny {
+		return nil
+	}
+	g, keys := j.denied, []string(nil)
+	if g.kind == isolated {
+		keys = j.isolating()
+	}
+	key := string(j.d) + g.policy + " " + string(rune(g.rule)) + strings.Join(keys, " ")
+	if b := s.blocks[key]; b != nil {
+		return b
+	}
+	b := &Block{Number: len(s.blocks) + 1}
+	s.blocks[key] = b
+	switch g.kind {
+	case closed:
+		b.Text = fmt.Sprintf("policies deny %s of a Pod that has ended", j.d)
+	case byClusterRule:
+		rule := clusterRulesOf(s.ClusterPolicies[g.policy], j.d)[g.rule]
+		b.Policies = []string{"ClusterNetworkPolicy " + g.policy}
+		b.Text = fmt.Sprintf("%s denies %s: %s is a Deny for %s", s.clusterPolicy(g.policy), j.d,
+			rulePath(j.d, g.rule, rule.name), rule.text(true, true))
+	default:
+		var allowed []string
+		for _, key := range keys {
+			b.Policies = append(b.Policies, "NetworkPolicy "+key)
+			for _, r := range rulesOf(s.Policies[key], j.d) {
+				allowed = append(allowed, r.text(true, true))
+			}
+		}
+		b.Text = fmt.Sprintf("%s all %s", denying(keys), j.d)
+		if len(allowed) > 0 {
+			word := map[Direction]string{Ingress: "from ", Egress: "to "}[j.d]
+			b.Text += " but " + word + some(allowed, "; ")
+		}
+	}
+	return b
 }
 
 // Permit returns why a direction may allow a connection, nil if it cannot.
@@ -65,12 +112,10 @@ func (s *State) Permit(d Direction, c Connection) *Reason {
 	case ownNode:
 		r.Text = "a Pod's own node always reaches it"
 	case byRule:
-		r.Policies = []string{"NetworkPolicy " + g.policy}
-		r.Text = fmt.Sprintf("%s allows %s: %s is for %s", r.Policies[0], j.what(), rulePath(d, g.rule, ""),
+		r.Text = fmt.Sprintf("NetworkPolicy %s allows %s: %s is for %s", g.policy, j.what(), rulePath(d, g.rule, ""),
 			rulesOf(s.Policies[g.policy], d)[g.rule].text(true, true))
 	case byClusterRule:
 		rule := clusterRulesOf(s.ClusterPolicies[g.policy], d)[g.rule]
-		r.Policies = []string{"ClusterNetworkPolicy " + g.policy}
 		r.Text = fmt.Sprintf("%s allows %s: %s is an Accept for %s", s.clusterPolicy(g.policy), j.what(),
 			rulePath(d, g.rule, rule.name), rule.text(true, true))
 	default:
@@ -162,6 +207,9 @@ func (j *judging) missed(keys []string) string {
 
 // text says what a rule is for: its peers, its ports, or both.
 func (r rule) text(peers, ports bool) string {
+	if r.failsClosed {
+		return "everybody, as it has domainNames, which are not supported"
+	}
 	var who, where []string
 	for i := range r.peers {
 		who = append(who, r.peers[i].String())

@@ -30,6 +30,7 @@ type State struct {
 	// A State of the API does not change, and has indexes.
 	byNamespace map[string][]string
 	byAddress   map[netip.Addr][]*corev1.Pod
+	blocks      map[string]*Block
 }
 
 // Lister is the Kubernetes API, as far as it is read.
@@ -49,7 +50,7 @@ func Read(api Lister) *State {
 		Namespaces:      map[string]*corev1.Namespace{}, Nodes: map[string]*corev1.Node{},
 		Pods: map[string]*corev1.Pod{}, byNamespace: map[string][]string{}, byAddress: map[netip.Addr][]*corev1.Pod{},
 	}
-	s.Peers = s.Pods
+	s.Peers, s.blocks = s.Pods, map[string]*Block{}
 	for _, list := range [][]runtime.Object{policies, clusterPolicies, api.List(kube.KindNamespace),
 		api.List(kube.KindNode), api.List(kube.KindPod)} {
 		for _, o := range list {
@@ -174,9 +175,12 @@ type judging struct {
 // Judge returns the verdict of one direction. A nil State allows everything.
 func (s *State) Judge(d Direction, c Connection) Verdict { return s.judge(d, &c).Verdict }
 
-func (s *State) judge(d Direction, c *Connection) *judging {
+func (s *State) judge(d Direction, c *Connection) *judging { return s.judgeWith(d, c, nil) }
+
+// judgeWith judges as if these Pods had the peer's address, unless there are none.
+func (s *State) judgeWith(d Direction, c *Connection, peers []*corev1.Pod) *judging {
 	subject, peer := c.ends(d)
-	j := &judging{s: s, c: c, d: d, peer: peer}
+	j := &judging{s: s, c: c, d: d, peer: peer, peers: peers, found: peers != nil}
 	if s == nil || subject.Pod == "" {
 		j.Allow, j.Open = true, true
 		return j

@@ -18,6 +18,8 @@ type rule struct {
 	action policyv1beta1.ClusterNetworkPolicyRuleAction
 	peers  []peer
 	ports  []port
+	// failsClosed is set for a Deny or Pass with domainNames: as they are not supported, it denies everything.
+	failsClosed bool
 }
 
 const (
@@ -130,6 +132,10 @@ func clusterRulesOf(p *policyv1beta1.ClusterNetworkPolicy, d Direction) (out []r
 				q.domains = append(q.domains, string(n))
 			}
 			x.peers = append(x.peers, q)
+			x.failsClosed = x.failsClosed || len(q.domains) > 0 && r.Action != accept
+		}
+		if x.failsClosed {
+			x = rule{name: r.Name, action: deny, failsClosed: true}
 		}
 		out = append(out, x)
 	}

@@ -2,7 +2,6 @@ package netpol
 
 import (
 	"net/netip"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 )
@@ -31,8 +30,8 @@ func (w Way) Egress() Connection {
 	return c
 }
 
-// Ingress returns the connections of which the server's node judges one, the likeliest first. Nodes have two addresses
-// with which they may come.
+// Ingress returns the connections of which the server's node judges one, the likeliest first. A node comes with the
+// address of its gateway, or without a tunnel with its own.
 func (w Way) Ingress(nodes map[string]*corev1.Node) []Connection {
 	v6, entry := w.Server.Addr.Is6(), w.Entry
 	if entry == "" {
@@ -63,6 +62,7 @@ func (w Way) Ingress(nodes map[string]*corev1.Node) []Connection {
 			from(client)
 		}
 		from(End{Addr: Gateway(nodes[entry], v6)})
+		from(End{Addr: transport(nodes[entry], v6)})
 	}
 	return out
 }
@@ -81,6 +81,17 @@ func (s *State) Denials(w Way) *Reason {
 		if r := s.Denial(Ingress, c); r != nil {
 			return r
 		}
+	}
+	return nil
+}
+
+// Blocks is Denials in general terms, for the likeliest source.
+func (s *State) Blocks(w Way) *Block {
+	if b := s.Block(Egress, w.Egress()); b != nil {
+		return b
+	}
+	if all := w.Ingress(s.Nodes); len(all) > 0 {
+		return s.Block(Ingress, all[0])
 	}
 	return nil
 }
@@ -136,6 +147,3 @@ func transport(n *corev1.Node, v6 bool) netip.Addr {
 	}
 	return netip.Addr{}
 }
-
-// Drops reports whether a step of a trace is in the table in which a switch drops what policies deny.
-func Drops(where string) bool { return strings.HasSuffix(where, " PolicyDenied") }

@@ -24,11 +24,12 @@ const (
 
 // leaving is a new connection from a Pod to an external host.
 type leaving struct {
-	pod string
-	src *sim.Source
-	ext *sim.External
-	v6  bool
-	at  uint16
+	pod   string
+	src   *sim.Source
+	ext   *sim.External
+	v6    bool
+	at    uint16
+	proto uint8
 }
 
 // to is the address that is dialled.
@@ -58,7 +59,7 @@ func (c *Checker) leavings(pods []string) []leaving {
 			for _, v6 := range []bool{false, true} {
 				to, own := x.Addr(v6), src.Addr(v6)
 				if port != 0 && to.IsValid() && own.IsValid() && src.AddrTo(to) == own { // not by a secondary interface
-					out = append(out, leaving{key, src, x, v6, port})
+					out = append(out, leaving{key, src, x, v6, port, packet.ProtoTCP})
 				}
 			}
 		}
@@ -67,7 +68,7 @@ func (c *Checker) leavings(pods []string) []leaving {
 }
 
 func (l *leaving) flow() sim.Flow {
-	return sim.Flow{From: l.src, To: l.ext.Addr(l.v6), Port: l.at, Proto: packet.ProtoTCP}
+	return sim.Flow{From: l.src, To: l.ext.Addr(l.v6), Port: l.at, Proto: l.proto}
 }
 
 // AtStep checks what must hold after every effect of any agent: what was seen of frames meanwhile, and

@@ -28,39 +28,40 @@ type policing struct {
 	drawn    uint64   // see draw
 	leaked   map[string]bool
 
-	addresses   map[netip.Addr]podFamily
-	addressesAt uint64 // the number of the world's events when they were listed
+	running   []*sim.Source
+	runningAt map[netip.Addr]*sim.Source
+	listedAt  uint64 // the number of the world's events when those were listed
+}
+
+// listRunning lists the running Pods, if one may have started since the last time.
+func (c *Checker) listRunning() {
+	if c.runningAt != nil && c.listedAt == c.w.Events() {
+		return
+	}
+	c.running, c.runningAt, c.listedAt = nil, map[netip.Addr]*sim.Source{}, c.w.Events()
+	for _, key := range c.w.RunningPods() {
+		if src, err := c.w.PodSource(key); err == nil && src.NS != nil && src.Pod != "" {
+			c.running = append(c.running, src)
+			c.runningAt[src.Addr(false)], c.runningAt[src.Addr(true)] = src, src
+		}
+	}
+	delete(c.runningAt, netip.Addr{})
 }
 
 // podAt returns the running Pod that has an address on its first interface, "" if none has.
 func (c *Checker) podAt(a netip.Addr) string {
-	has := func() bool {
-		pod := c.addresses[a].pod
-		if !c.w.PodRuns(pod) {
-			return false
-		}
-		src, err := c.w.PodSource(pod)
-		return err == nil && src.Addr(a.Is6()) == a
+	if c.listRunning(); c.runningAt[a] != nil && c.w.PodRuns(c.runningAt[a].Pod) {
+		return c.runningAt[a].Pod
 	}
-	if !has() {
-		if c.addresses != nil && c.addressesAt == c.w.Events() {
-			return ""
-		}
-		if c.addresses, c.addressesAt = c.podAddresses(), c.w.Events(); !has() {
-			return ""
-		}
-	}
-	return c.addresses[a].pod
+	return ""
 }
 
 // nodeOfPodAt returns the node of that Pod, nil if there is none.
 func (c *Checker) nodeOfPodAt(a netip.Addr) *sim.Node {
-	if pod := c.podAt(a); pod != "" {
-		if src, err := c.w.PodSource(pod); err == nil {
-			return src.Node
-		}
+	if c.podAt(a) == "" {
+		return nil
 	}
-	return nil
+	return c.runningAt[a].Node
 }
 
 func connectionOf(from netip.Addr, to netip.AddrPort, proto uint8) netpol.Connection {
@@ -85,12 +86,21 @@ func (c *Checker) arrived(f sim.Flow, seen netip.Addr, at netip.AddrPort) {
 	}
 }
 
+// inTransit reports whether an address is that of a sandbox of the node that is being made or taken down, or that
+// its Pod has replaced. It may be a subject and a peer, or not.
+func (c *Checker) inTransit(n *sim.Node, a netip.Addr) bool {
+	if c.podAt(a) != "" || n.Netns().HasAddress(a) {
+		return false
+	}
+	machine, _ := c.w.Answers(netip.AddrPortFrom(a, 0), 0)
+	return machine == n.Name()
+}
+
 // leavesAs returns the connections of which the client's node has judged one; none if that cannot be told.
 func (c *Checker) leavesAs(f sim.Flow, own netip.Addr, at netip.AddrPort) []netpol.Connection {
 	n, dialled := f.From.Node, netip.AddrPortFrom(f.To, f.Port)
-	if machine, _ := c.w.Answers(at, f.Proto); machine == n.Name() && c.podAt(at.Addr()) == "" &&
-		!n.Netns().HasAddress(at.Addr()) {
-		return nil // a sandbox that is being made or taken down may be a peer, or not
+	if c.inTransit(n, at.Addr()) {
+		return nil
 	}
 	endpoint, asDialled := connectionOf(own, at, f.Proto), connectionOf(own, dialled, f.Proto)
 	if at == dialled || endpoint.Proto == "" {
@@ -155,12 +165,12 @@ func (c *Checker) leak(f sim.Flow, n *sim.Node, d netpol.Direction, one []netpol
 			why = r.Text
 		}
 	}
-	c.policyFailure(n, f, "expect drop", "passes, though no state that the node was told of allows it: "+why)
+	c.policyFailure(n, f, "leak", "passes, though no state that the node was told of allows it: "+why)
 }
 
-// policyFailure notes a failure of invariant 8, once for each client and node.
-func (c *Checker) policyFailure(n *sim.Node, f sim.Flow, want, what string) {
-	key := n.Name() + " " + f.From.Name + " " + want
+// policyFailure notes a failure of invariant 8, once for each client, node and sort.
+func (c *Checker) policyFailure(n *sim.Node, f sim.Flow, sort, what string) {
+	key := n.Name() + " " + f.From.Name + " " + sort
 	if c.leaked[key] {
 		return
 	}
@@ -186,6 +196,9 @@ func (c *Checker) denier(w netpol.Way, endpoint netip.AddrPort) *sim.Node {
 		return nil
 	}
 	w.Server.Addr, w.Port = endpoint.Addr(), endpoint.Port()
+	if n := c.podNetwork(endpoint.Addr()); n != nil && c.inTransit(n, endpoint.Addr()) {
+		return n
+	}
 	if x := w.Egress(); w.Client.Pod != "" && x.To.Addr.IsValid() {
 		if may, _, _ := c.may(false, c.w.Node(w.ClientNode), netpol.Egress, x); may {
 			return c.w.Node(w.ClientNode)

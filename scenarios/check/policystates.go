@@ -245,7 +245,7 @@ func (c *Checker) may(allow bool, n *sim.Node, d netpol.Direction, x netpol.Conn
 			return true, nil, x
 		}
 	}
-	return h.unknown || !seen && !allow, newest, x
+	return h.unknown || n.TakenOver() && !n.AgentRuns() || !seen && !allow, newest, x
 }
 
 func (c *Checker) allPods() map[string]*corev1.Pod {

@@ -57,8 +57,9 @@ func (c *Checker) tryPolicies(count int, wanted func(*sim.Source) bool) {
 		return
 	}
 	var all, subjects []*sim.Source
-	for _, key := range c.w.RunningPods() {
-		if src, err := c.w.PodSource(key); err == nil && src.NS != nil && src.Pod != "" {
+	c.listRunning()
+	for _, src := range c.running {
+		if c.w.PodRuns(src.Pod) {
 			if all = append(all, src); wanted == nil || wanted(src) {
 				subjects = append(subjects, src)
 			}
@@ -67,7 +68,7 @@ func (c *Checker) tryPolicies(count int, wanted func(*sim.Source) bool) {
 	if len(subjects) == 0 {
 		return
 	}
-	var flows, lost []sim.Flow
+	var flows []sim.Flow
 	for range count {
 		for range drawsPerTrial {
 			if f := c.drawFlow(subjects[c.draw(len(subjects))], all); f.To.IsValid() && c.matters(f) {
@@ -87,38 +88,37 @@ func (c *Checker) tryPolicies(count int, wanted func(*sim.Source) bool) {
 				continue
 			}
 			f.SPort = r.SPort
-			if r, err = probe(f); err == nil && r.Verdict == sim.Drop && c.isPlain(f) && !c.denied(f) {
-				lost = append(lost, f)
+			if r, err = probe(f); err == nil && r.Verdict == sim.Drop {
+				c.blame(f, r)
 			}
 		}
 	})
 	if err != nil {
 		c.pending = append(c.pending, Result{ID: 8, Detail: err.Error()})
 	}
-	for _, f := range lost {
-		c.blame(f)
+}
+
+// blame notes a failure if it is policies that have dropped a connection which all states allow. While things change,
+// much else may drop it.
+func (c *Checker) blame(f sim.Flow, r sim.Result) {
+	d, ok := netpol.ParseDrop(r.Note)
+	if !ok {
+		return
 	}
-}
-
-// isPlain reports whether a flow goes straight to a Pod, or to a host that no node takes for a Service.
-func (c *Checker) isPlain(f sim.Flow) bool {
-	x := c.externalAt(f.To)
-	return c.podAt(f.To) != "" || x != nil && !c.isBalancer(x)
-}
-
-// blame notes a failure if it is policies that drop a connection which all states allow. While things change, much else
-// may.
-func (c *Checker) blame(f sim.Flow) {
-	f.SPort = 0
-	steps := c.w.Traced(func() {
-		_ = c.w.Peek(func(probe func(sim.Flow) (sim.Result, error)) { _, _ = probe(f) }) // it has just worked
-	})
-	for _, s := range steps {
-		if n := c.w.Node(s.Node); n != nil && netpol.Drops(s.Where) {
-			c.policyFailure(n, f, "expect ok", "is dropped by policies, though every state that the node was told of "+
-				"allows it")
-			return
-		}
+	// The node says what it has judged, and is believed where a Service has a say.
+	n, x := c.w.Node(d.Node), connectionOf(d.From, d.To, f.Proto)
+	subject := x.To.Addr
+	if d.Direction == netpol.Egress {
+		subject = x.From.Addr
+	}
+	if c.nodeOfPodAt(subject) != n || c.inTransit(n, x.To.Addr) {
+		return
+	}
+	x.FromNode = f.From.Pod == "" && f.From.Node == n && f.To == x.To.Addr
+	if may, _, _ := c.may(false, n, d.Direction, x); !may ||
+		f.From.Node != nil && c.podAt(f.To) != "" && !c.denied(f) {
+		c.policyFailure(n, f, "drop", fmt.Sprintf("is dropped, though every state that the node was told of allows "+
+			"it: %s", d))
 	}
 }
 

@@ -180,7 +180,7 @@ func (c *Checker) probedOutside(x *sim.External, f sim.Flow, r sim.Result, quiet
 	if all && !r.Arrived {
 		r = c.again(f, r, firstPackets)
 	}
-	l := leaving{pod: f.From.Pod, src: f.From, ext: x, v6: f.To.Is6(), at: f.Port}
+	l := leaving{pod: f.From.Pod, src: f.From, ext: x, v6: f.To.Is6(), at: f.Port, proto: f.Proto}
 	res := c.judgeLeaving(l, r, c.knownHolders(all))
 	if res == nil || c.isBalancer(x) {
 		return nil

@@ -2,40 +2,120 @@ package reason
 
 import (
 	"fmt"
-	"slices"
+	"net/netip"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	networkingv1 "k8s.io/api/networking/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 
+	"towtank/agent/config"
+	"towtank/internal/netpol"
 	"towtank/sim/kube"
 )
 
-// policy explains a connection that was answered though it should not have been: a NetworkPolicy applies to one of its
-// ends, and agents do not enforce it.
-func (c *Cluster) policy(x Connection) string {
-	pods := list[corev1.Pod](c.Objects, kube.KindPod)
-	for _, end := range []struct {
-		pod string
-		way networkingv1.PolicyType
-	}{{x.Backend, networkingv1.PolicyTypeIngress}, {x.From, networkingv1.PolicyTypeEgress}} {
-		i := slices.IndexFunc(pods, func(p *corev1.Pod) bool { return name(p) == end.pod })
-		if i < 0 {
-			continue
+func (c *Cluster) enforces() bool {
+	return c.NetworkPolicy == "" || c.NetworkPolicy == config.PolicyEnforce
+}
+
+// denied explains what the policies of a node have dropped.
+func (c *Cluster) denied(x Connection, d netpol.Drop) string {
+	s := netpol.Read(c.Objects)
+	seen := s.Connection(d)
+	r := s.Denial(d.Direction, seen)
+	if r == nil {
+		return d.String() + ", and those in the API do not: the node lags behind"
+	}
+	why := r.Text
+	if d.Direction == netpol.Ingress && d.From != x.Addr && x.Addr.IsValid() {
+		why += fmt.Sprintf(". On its way to %s the source %s became %s", d.Node, x.Addr, d.From)
+	}
+	if seen.Port = x.To.Port(); seen.Port != d.To.Port() && !s.Judge(d.Direction, seen).Deny {
+		why += fmt.Sprintf(". Policies see the Pod's port %d, not the Service's %d", d.To.Port(), x.To.Port())
+	}
+	return why
+}
+
+// wayOf returns the way of a connection, without its endpoint.
+func (c *Cluster) wayOf(s *netpol.State, x Connection) netpol.Way {
+	w := netpol.Way{Client: netpol.End{Addr: x.Addr}, Dialled: x.To, Proto: x.Proto, Entry: x.Node}
+	if pod := s.Pods[x.From]; pod != nil {
+		if w.ClientNode = pod.Spec.NodeName; !pod.Spec.HostNetwork {
+			w.Client.Pod = x.From
 		}
-		for _, p := range list[networkingv1.NetworkPolicy](c.Objects, kube.KindNetworkPolicy) {
-			if p.Namespace == pods[i].Namespace && matches(&p.Spec.PodSelector, pods[i].Labels) && isFor(p, end.way) {
-				return fmt.Sprintf("NetworkPolicy %s is not enforced by Towtank", name(p))
+	}
+	for _, n := range list[corev1.Node](c.Objects, kube.KindNode) {
+		for _, a := range n.Status.Addresses {
+			if same(a.Address, x.Addr) {
+				w.ClientNode = n.Name
 			}
+			if same(a.Address, x.To.Addr()) {
+				w.Entry = n.Name
+			}
+		}
+	}
+	return w
+}
+
+// mayBeDenied explains silence where no trace says which node has dropped what: by the first endpoint that is denied.
+func (c *Cluster) mayBeDenied(x Connection) string {
+	s := netpol.Read(c.Objects)
+	if s == nil || !c.enforces() {
+		return ""
+	}
+	w, endpoints := c.wayOf(s, x), []netip.AddrPort{x.To}
+	if svc, port := c.serviceAt(x); port != nil {
+		endpoints = c.endpoints(svc, port, x.To.Addr().Is6())
+		w.Kept = svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
+	}
+	for _, at := range endpoints {
+		if r := s.Denials(s.To(w, at)); r != nil {
+			return r.Text
 		}
 	}
 	return ""
 }
 
-// isFor reports whether a policy restricts a direction. Without policyTypes it is for Ingress, and for Egress if it has
-// rules for that.
-func isFor(p *networkingv1.NetworkPolicy, way networkingv1.PolicyType) bool {
-	if len(p.Spec.PolicyTypes) == 0 {
-		return way == networkingv1.PolicyTypeIngress || len(p.Spec.Egress) > 0
+// endpoints returns the ready endpoints of a Service port.
+func (c *Cluster) endpoints(svc *corev1.Service, port *corev1.ServicePort, v6 bool) (out []netip.AddrPort) {
+	for _, s := range list[discoveryv1.EndpointSlice](c.Objects, kube.KindEndpointSlice) {
+		for _, p := range s.Ports {
+			if s.Namespace != svc.Namespace || s.Labels[discoveryv1.LabelServiceName] != svc.Name ||
+				deref(p.Name) != port.Name {
+				continue
+			}
+			for _, e := range s.Endpoints {
+				if ip, err := netip.ParseAddr(e.Addresses[0]); err == nil && ip.Is6() == v6 &&
+					(e.Conditions.Ready == nil || *e.Conditions.Ready) {
+					out = append(out, netip.AddrPortFrom(ip, uint16(deref(p.Port))))
+				}
+			}
+		}
 	}
-	return slices.Contains(p.Spec.PolicyTypes, way)
+	return out
+}
+
+// permitted explains a connection that was answered though it should have been dropped: which rule has let it through.
+func (c *Cluster) permitted(x Connection) string {
+	s := netpol.Read(c.Objects)
+	if s == nil || !x.At.IsValid() {
+		return ""
+	}
+	w := s.To(c.wayOf(s, x), x.At)
+	w.Kept = x.Seen == x.Addr
+	if r := s.Forbids(w); r != nil && !c.enforces() {
+		return fmt.Sprintf("networkPolicy is %s, or else: %s", c.NetworkPolicy, r.Text)
+	} else if r != nil {
+		return "it should not have passed: " + r.Text
+	}
+	var why []string
+	if r := s.Permit(netpol.Egress, w.Egress()); r != nil && r.Text != "" && w.Client.Addr != w.Server.Addr {
+		why = append(why, r.Text)
+	}
+	for _, seen := range w.Ingress(s.Nodes) {
+		if r := s.Permit(netpol.Ingress, seen); r != nil && r.Text != "" {
+			why = append(why, r.Text)
+			break
+		}
+	}
+	return strings.Join(why, "; and ")
 }

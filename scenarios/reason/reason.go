@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"towtank/internal/netpol"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 )
@@ -36,6 +37,9 @@ type Connection struct {
 	Answered bool
 	// Backend is the Pod that answered although nobody should have; else "".
 	Backend string
+	// At is where it was answered then, and Seen the source that it had there.
+	At   netip.AddrPort
+	Seen netip.Addr
 	// Wanted are the Pods of which one should have answered.
 	Wanted []string
 	// End is where the packet ended; zero if it is not known.
@@ -49,12 +53,17 @@ type End struct{ Node, Where, Text string }
 type Cluster struct {
 	Objects      Objects
 	ServiceCIDRs []netip.Prefix
+	// NetworkPolicy is the agents' setting; "" is enforce.
+	NetworkPolicy string
 }
 
 // Why returns a sentence without its full stop, or "" if nothing explains what happened.
 func (c *Cluster) Why(x Connection) string {
 	if x.Backend != "" {
-		return c.policy(x)
+		return c.permitted(x)
+	}
+	if d, ok := netpol.ParseDrop(x.End.Text); ok && !x.Answered {
+		return c.denied(x, d)
 	}
 	if svc, port := c.serviceAt(x); svc != nil {
 		if why := c.service(svc, port, x); why != "" {
@@ -68,6 +77,12 @@ func (c *Cluster) Why(x Connection) string {
 	}
 	if why := c.whereItEnded(x); why != "" {
 		return why
+	}
+	// A trace of real nodes ends at the first switch, and a switch does not report more than its meter lets pass.
+	if w := x.End.Where; w == "" || w == "ofproto/trace" || strings.HasSuffix(w, " PolicyDenied") {
+		if why := c.mayBeDenied(x); why != "" {
+			return why
+		}
 	}
 	if why := c.missingPod(x.To.Addr()); why != "" {
 		return why

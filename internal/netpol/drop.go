@@ -1,0 +1,66 @@
+package netpol
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+// Drop is a connection that the policies of a simulated node have denied, as they saw it. Its text is in the trace, and
+// in the note of the probe.
+type Drop struct {
+	Node      string
+	Direction Direction
+	From      netip.Addr
+	To        netip.AddrPort
+	Proto     corev1.Protocol
+}
+
+const dropFormat = "policies of %s deny %s %s -> %s"
+
+func (d Drop) String() string {
+	return strings.TrimSuffix(fmt.Sprintf(dropFormat, d.Node, d.Direction, d.From, d.To)+"/"+string(d.Proto), "/")
+}
+
+// ParseDrop reads what String returned.
+func ParseDrop(text string) (d Drop, ok bool) {
+	w := strings.Fields(text)
+	if len(w) != 8 || w[0] != "policies" || w[3] != "deny" {
+		return d, false
+	}
+	to, proto, _ := strings.Cut(w[7], "/")
+	d = Drop{Node: w[2], Direction: Direction(w[4]), Proto: corev1.Protocol(proto)}
+	d.From, _ = netip.ParseAddr(w[5])
+	d.To, _ = netip.ParseAddrPort(to)
+	return d, d.From.IsValid() && d.To.IsValid()
+}
+
+// Connection returns the connection of a Drop, with the Pods that have its addresses on the node.
+func (s *State) Connection(d Drop) Connection {
+	c := Connection{From: End{Addr: d.From}, To: End{Addr: d.To.Addr()}, Proto: d.Proto, Port: d.To.Port()}
+	if s == nil {
+		return c
+	}
+	subject := &c.To
+	if d.Direction == Egress {
+		subject = &c.From
+	}
+	for _, p := range s.podsAt(*subject) {
+		if p.Spec.NodeName == d.Node {
+			subject.Pod = keyOf(p)
+		}
+	}
+	if subject.Pod != "" {
+		return c
+	}
+	for key, p := range s.Pods { // one that has ended
+		for _, ip := range p.Status.PodIPs {
+			if p.Spec.NodeName == d.Node && ip.IP == subject.Addr.String() {
+				subject.Pod = max(subject.Pod, key)
+			}
+		}
+	}
+	return c
+}

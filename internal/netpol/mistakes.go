@@ -1,0 +1,202 @@
+package netpol
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// Mistake is a field of a policy that hardly means what it says.
+type Mistake struct {
+	Policy      string // with its kind
+	Field, Text string
+}
+
+// ServicePort is a port of a Service, with one of its endpoints.
+type ServicePort struct {
+	Service string
+	Port    *corev1.ServicePort
+	Pod     *corev1.Pod
+	Target  uint16
+}
+
+// written is a policy of either kind.
+type written struct {
+	id, subjectField string
+	subject          *peer
+	rules            map[Direction][]rule
+	ports            string // the field of a rule's ports
+}
+
+func (s *State) written(namespace string) (out []written) {
+	var keys []string
+	for key, p := range s.Policies {
+		if namespace == "" || p.Namespace == namespace {
+			keys = append(keys, key)
+		}
+	}
+	slices.Sort(keys)
+	for _, key := range keys {
+		p := s.Policies[key]
+		w := written{"NetworkPolicy " + key, "spec.podSelector", &peer{namespace: p.Namespace, pods: &p.Spec.PodSelector},
+			map[Direction][]rule{}, "ports"}
+		for _, d := range []Direction{Ingress, Egress} {
+			if isFor(p, d) {
+				w.rules[d] = rulesOf(p, d)
+			}
+		}
+		out = append(out, w)
+	}
+	for _, name := range s.clusterNames() {
+		p := s.ClusterPolicies[name]
+		out = append(out, written{"ClusterNetworkPolicy " + name, "spec.subject", subjectOf(p),
+			map[Direction][]rule{Ingress: clusterRulesOf(p, Ingress), Egress: clusterRulesOf(p, Egress)}, "protocols"})
+	}
+	return out
+}
+
+// Mistakes returns the selectors that match nothing, and the ports that are a Service's and not its Pods'. Of
+// NetworkPolicies it looks at those of a namespace, at all for "".
+func (s *State) Mistakes(namespace string, services []ServicePort) (out []Mistake) {
+	for _, w := range s.written(namespace) {
+		note := func(field, text string) {
+			if text != "" {
+				out = append(out, Mistake{w.id, field, text})
+			}
+		}
+		note(w.subjectField, s.nobody(w.subject))
+		for _, d := range []Direction{Ingress, Egress} {
+			for i, r := range w.rules[d] {
+				if r.failsClosed {
+					note(fmt.Sprintf("spec.%s[%d]", d, i), "domainNames are not supported: the rule denies all egress")
+				}
+				for k := range r.peers {
+					list := map[Direction]string{Ingress: "from", Egress: "to"}[d]
+					note(fmt.Sprintf("spec.%s[%d].%s[%d]", d, i, list, k), s.nobody(&r.peers[k]))
+				}
+				for k, p := range r.ports {
+					note(fmt.Sprintf("spec.%s[%d].%s[%d]", d, i, w.ports, k), s.servicePort(w.subject, d, &r, p, services))
+				}
+			}
+		}
+	}
+	return out
+}
+
+// nobody says that a peer matches nothing, "" if it may.
+func (s *State) nobody(p *peer) string {
+	switch {
+	case p.domains != nil:
+		return "domainNames are not supported, and match nothing"
+	case p.nodes != nil:
+		for _, n := range s.Nodes {
+			if selects(p.nodes, n.Labels) == yes {
+				return ""
+			}
+		}
+		return "matches nothing: there are no " + p.String()
+	case !p.isPods() || s.has(p, assumedDNS()) == yes && p.pods != nil && len(p.pods.MatchLabels) > 0,
+		p.namespaces != nil && p.pods == nil && s.has(p, assumedDNS()) == yes:
+		return ""
+	}
+	hint := ""
+	for key, pod := range s.Pods {
+		switch {
+		case ended(pod):
+		case s.has(p, pod) == yes && !pod.Spec.HostNetwork:
+			return ""
+		case s.has(p, pod) == yes:
+			hint = max(hint, "; policies take "+key+" for its node, as it has hostNetwork")
+		case p.namespace != "" && p.pods != nil && len(p.pods.MatchLabels) > 0 && selects(p.pods, pod.Labels) == yes:
+			hint = max(hint, "; "+key+" has the labels, in another namespace")
+		}
+	}
+	return "matches nothing: there are no " + strings.TrimPrefix(p.String(), "all ") + hint
+}
+
+// servicePort says that a port of a rule is that of a Service, whose Pods the rule is about and listen on another.
+func (s *State) servicePort(subject *peer, d Direction, r *rule, p port, services []ServicePort) string {
+	for _, sp := range services {
+		if p.name == "" && (p.first != sp.Port.Port || p.last != p.first) || p.name != "" && p.name != sp.Port.Name ||
+			p.proto != "" && p.proto != sp.Port.Protocol {
+			continue
+		}
+		j := judging{s: s, c: &Connection{Proto: sp.Port.Protocol, Port: sp.Target}}
+		about := s.has(subject, sp.Pod)
+		if d == Egress {
+			about = j.peerMatches(r, sp.Pod)
+		}
+		if about == yes && j.portMatches(r, sp.Pod) == no && !slices.ContainsFunc(containerPorts(sp.Pod),
+			func(q corev1.ContainerPort) bool { return p.has(q.Protocol, q.ContainerPort, sp.Pod) }) {
+			return fmt.Sprintf("%s is a port of %s; policies see that of its Pods, %d", p, sp.Service, sp.Target)
+		}
+	}
+	return ""
+}
+
+// The Pods of the cluster's DNS, as all common installations have them.
+const (
+	dnsNamespace = "kube-system"
+	dnsLabel     = "k8s-app"
+	dnsApp       = "kube-dns"
+)
+
+// assumedDNS returns a Pod that stands for the cluster's DNS in manifests that lack it.
+func assumedDNS() *corev1.Pod {
+	return &corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Namespace: dnsNamespace, Name: dnsApp, Labels: map[string]string{dnsLabel: dnsApp}},
+		Spec: corev1.PodSpec{Containers: []corev1.Container{{Ports: []corev1.ContainerPort{
+			{Name: "dns", ContainerPort: 53, Protocol: corev1.ProtocolUDP},
+		}}}},
+	}
+}
+
+// WithoutDNS returns a function that says why a Pod reaches no DNS server of the cluster by UDP, nil if it may. Where
+// the State has none, one is assumed in the Pod's own network.
+func (s *State) WithoutDNS() func(pod *corev1.Pod) *Block {
+	var servers []*corev1.Pod
+	for _, p := range s.Pods {
+		if p.Namespace == dnsNamespace && p.Labels[dnsLabel] == dnsApp && len(Addresses(p)) > 0 {
+			servers = append(servers, p)
+		}
+	}
+	slices.SortFunc(servers, func(a, b *corev1.Pod) int { return strings.Compare(a.Name, b.Name) })
+	return func(pod *corev1.Pod) (why *Block) {
+		own := Addresses(pod)
+		if len(own) == 0 {
+			return nil
+		}
+		c := Connection{From: End{Addr: own[0], Pod: keyOf(pod)}, Proto: corev1.ProtocolUDP, Port: 53}
+		if len(servers) == 0 {
+			c.To.Addr = neighbour(own[0])
+			return s.block(s.judgeWith(Egress, &c, []*corev1.Pod{assumedDNS()}))
+		}
+		for _, server := range servers {
+			c.To = End{Addr: Addresses(server)[0], Pod: keyOf(server)}
+			for _, p := range containerPorts(server) {
+				if p.Name == "dns" {
+					c.Port = uint16(p.ContainerPort)
+				}
+			}
+			if why = s.Block(Egress, c); why == nil {
+				why = s.Block(Ingress, c)
+			}
+			if why == nil {
+				break
+			}
+		}
+		return why
+	}
+}
+
+// neighbour returns another address of the smallest network that an address is in.
+func neighbour(a netip.Addr) netip.Addr {
+	b := a.AsSlice()
+	b[len(b)-1] ^= 1
+	other, _ := netip.AddrFromSlice(b)
+	return other
+}

@@ -1,0 +1,82 @@
+package netpol_test
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/netpol"
+	"towtank/sim/kube"
+)
+
+// pods are web at .2 and db at .3 of default, and api at .4 of shop. The port sql is 5432 in db, and 3306 in api.
+var pods = "{apiVersion: v1, kind: Namespace, metadata: {name: shop, labels: {team: x}}}\n" + pod("default", "web", 2, 1) +
+	pod("default", "db", 3, 5432) + pod("shop", "api", 4, 3306)
+
+func pod(namespace, name string, address, sql int) string {
+	return fmt.Sprintf("---\n{apiVersion: v1, kind: Pod, metadata: {namespace: %s, name: %s, labels: {app: %[2]s}}, spec: "+
+		"{containers: [{name: c, image: c, ports: [{name: sql, containerPort: %[4]d}]}]}, status: {podIPs: [{ip: 10.0.0.%[3]d}]}}\n",
+		namespace, name, address, sql)
+}
+
+func policy(name, spec string) string {
+	return fmt.Sprintf("---\n{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: %s}, spec: {%s}}\n",
+		name, spec)
+}
+
+// cluster has one rule for all egress.
+func cluster(tier string, priority int, action string) string {
+	return fmt.Sprintf("---\n{apiVersion: policy.networking.k8s.io/v1beta1, kind: ClusterNetworkPolicy, metadata: {name: %s}, "+
+		"spec: {tier: %s, priority: %d, subject: {namespaces: {}}, egress: [{action: %s, to: [{networks: [0.0.0.0/0]}]}]}}\n",
+		strings.ToLower(fmt.Sprint(tier, priority, action)), tier, priority, action)
+}
+
+// Each case has the verdicts on web's egress to db:5432, to api:3306, and to 10.0.0.9:5432, where no Pod is: + is
+// allowed, - denied, ? either.
+func TestEgressVerdicts(t *testing.T) {
+	egress := func(rule string) string { return policy("p", "egress: [{"+rule+"}]") }
+	const outside = "to: [{ipBlock: {cidr: 10.0.0.0/24, except: [10.0.0.0/29]}}]"
+	for _, c := range [][2]string{
+		{policy("p", "podSelector: {}"), "+++"},
+		{policy("p", "policyTypes: [Ingress], egress: [{ports: [{port: 1}]}]"), "+++"},
+		{policy("p", "policyTypes: [Egress]"), "---"},
+		{egress("to: [{podSelector: {}}]"), "+--"},
+		{egress("to: [{namespaceSelector: {}}]"), "++-"},
+		{egress("to: [{namespaceSelector: {matchLabels: {team: x}}, podSelector: {matchLabels: {app: db}}}]"), "---"},
+		{egress("to: [{namespaceSelector: {matchExpressions: [{key: team, operator: NotIn, values: [x]}]}}]"), "+--"},
+		{egress("ports: [{port: sql}]"), "++-"},
+		{egress("ports: [{port: sql, protocol: UDP}]"), "---"},
+		{egress("ports: [{port: 3307, endPort: 5432}]"), "+-+"},
+		{egress(outside), "--+"},
+		{egress(outside) + policy("q", "egress: [{to: [{podSelector: {}}]}]"), "+-+"},
+		{egress("to: [{podSelector: {}}]") + pod("shop", "twin", 3, 5432), "---"},
+		{egress(outside) + cluster("Admin", 1, "Accept"), "+++"},
+		{egress(outside) + cluster("Baseline", 1, "Deny"), "--+"},
+		{egress(outside) + cluster("Admin", 255, "Pass") + cluster("Admin", 256, "Deny"), "--+"},
+		{cluster("Admin", 1, "Pass") + cluster("Baseline", 1, "Deny"), "---"},
+		{cluster("Baseline", 1, "Pass") + cluster("Baseline", 2, "Deny"), "+++"},
+		{cluster("Admin", 1, "Accept") + cluster("Admin", 1, "Deny"), "???"},
+	} {
+		k, err := kube.New(kube.Config{Now: func() time.Time { return time.Time{} }, IPv4: true})
+		if err == nil {
+			_, err = k.Apply([]byte(pods+c[0]), "in.yaml")
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		s, got := netpol.Read(k), ""
+		for _, to := range []string{"10.0.0.3:5432", "10.0.0.4:3306", "10.0.0.9:5432"} {
+			at := netip.MustParseAddrPort(to)
+			v := s.Judge(netpol.Egress, netpol.Connection{From: s.EndAt(netip.MustParseAddr("10.0.0.2")),
+				To: netpol.End{Addr: at.Addr()}, Proto: corev1.ProtocolTCP, Port: at.Port()})
+			got += map[[2]bool]string{{true, false}: "+", {false, true}: "-", {true, true}: "?"}[[2]bool{v.Allow, v.Deny}]
+		}
+		if got != c[1] {
+			t.Errorf("found %s, want %s, with\n%s", got, c[1], c[0])
+		}
+	}
+}

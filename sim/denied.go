@@ -1,0 +1,38 @@
+package sim
+
+import (
+	"net/netip"
+
+	"towtank/agent/config"
+	"towtank/agent/pipeline"
+	"towtank/datapath/openflow"
+	"towtank/internal/netpol"
+	"towtank/sim/ovs"
+	"towtank/sim/packet"
+)
+
+// noteDenied tells the trace and the sender's Result of a packet that policies have reported. It reads the report as a
+// real agent does.
+func (n *Node) noteDenied(in ovs.PacketIn) {
+	frame, err := packet.Marshal(in.Packet)
+	if err != nil {
+		return // it could not have been on a wire
+	}
+	wire := openflow.PacketIn{Packet: frame, Userdata: in.Userdata}
+	for i, v := range in.Regs {
+		wire.Metadata = append(wire.Metadata, openflow.FieldMatch{Field: openflow.Reg(i), Value: openflow.Num(uint64(v))})
+	}
+	d, ok := pipeline.Denied(&wire)
+	if !ok {
+		return
+	}
+	text := netpol.Drop{Node: n.name, Direction: netpol.Direction(d.Direction.String()), From: d.From,
+		To: netip.AddrPortFrom(d.To, d.Port), Proto: netpol.Protocol(d.Proto)}.String()
+	enforced := n.world.opts.NetworkPolicy == config.PolicyEnforce
+	if f := n.world.traffic.cur; enforced && f != nil && f.id == in.Packet.Trace {
+		f.result.Note = text
+	} else if !enforced {
+		text = "audit: " + text
+	}
+	n.world.trace(packet.TraceStep{Node: n.name, Where: "policy", Text: text, Drop: enforced})
+}
