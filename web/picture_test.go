@@ -304,3 +304,22 @@ func TestRunEndsWhenItsClientLeaves(t *testing.T) {
 		t.Errorf("the next run: found %.200s", got)
 	}
 }
+
+// What a policy blocks is no failure, and its packet ends with the policy's name.
+func TestBlockedCells(t *testing.T) {
+	p := served(t, "x.scenario", "nodes n1\n")
+	p.paste(strings.NewReplacer("mialer", "mailer", "8081", "8080").Replace(shop(1, 0)) + `
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: mailer}
+spec: {podSelector: {matchLabels: {app: mailer}}, ingress: [{from: [{podSelector: {matchLabels: {app: shipping}}}]}]}
+`)
+	p.wait("towtankPage.table.ok && " + verdict + " === 'everything holds'")
+	p.do("towtankPage.packet = null, document.querySelector('#cells td.blocked button').click()")
+	p.wait("towtankPage.packet")
+	p.want(`document.querySelector('.hops .bad p').textContent.includes('NetworkPolicy default/mailer denies ingress')`,
+		"true")
+	p.shot("blocked")
+	newAxe(t).check(p, "a table with policies")
+}

@@ -203,6 +203,14 @@ func wrongType(o *object, field string) string {
 	return ""
 }
 
+// Where returns "FILE:LINE: " of a field of an object, "" if the manifests do not have the object.
+func (p *Plan) Where(id, field string) string {
+	if o := p.named[id]; o != nil {
+		return fmt.Sprintf("%s:%d: ", o.from.File, o.from.Line(field))
+	}
+	return ""
+}
+
 // refuse notes what is wrong with a field.
 func (p *Plan) refuse(o *object, field, format string, a ...any) {
 	problem := kube.Problem{Field: field, Text: fmt.Sprintf(format, a...), Line: o.from.Line(field)}

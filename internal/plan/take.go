@@ -3,6 +3,7 @@ package plan
 import (
 	"fmt"
 	"maps"
+	"net/netip"
 	"regexp"
 	"slices"
 	"strings"
@@ -23,7 +24,7 @@ import (
 var acting = []kube.Kind{
 	kube.KindNode, kube.KindNamespace, kube.KindExternalIPPool, kube.KindIPPool, kube.KindPod, kube.KindStatefulSet,
 	kube.KindDaemonSet, kube.KindDeployment, kube.KindReplicaSet, kube.KindService, kube.KindEndpoints,
-	kube.KindEndpointSlice, kube.KindEgress,
+	kube.KindEndpointSlice, kube.KindEgress, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy,
 }
 
 // What is left out, besides whole kinds.
@@ -206,7 +207,8 @@ func (p *Plan) nearlySelects(svc *object) bool {
 // leave leaves an object out.
 func (p *Plan) leave(o *object) {
 	what := o.kind
-	if o.group() != group(kube.Kind(o.kind).APIVersion()) && !strings.HasSuffix(what, "NetworkPolicy") {
+	if o.group() != group(kube.Kind(o.kind).APIVersion()) &&
+		(!strings.HasSuffix(what, "NetworkPolicy") || kube.Kind(what).APIVersion() != "") {
 		what += " of " + o.group()
 	}
 	p.left[plain.Line(what)]++
@@ -216,7 +218,7 @@ func (p *Plan) leave(o *object) {
 // meaning says what follows from leaving something out.
 func meaning(what string) string {
 	switch {
-	case strings.HasSuffix(what, "NetworkPolicy"):
+	case strings.Contains(what+" ", "NetworkPolicy "):
 		return "not enforced here; in your cluster it may block connections"
 	case what == "Ingress", strings.HasSuffix(what, "Route of "+gatewayAPI):
 		return "nobody is reached by way of it here"
@@ -292,6 +294,9 @@ func (p *Plan) clean() {
 		case !o.is(kube.KindNode):
 			o.without("status")
 		}
+		if o.live && o.is(kube.KindNetworkPolicy) {
+			maskNetworks(o)
+		}
 		if template := o.template(); template != nil {
 			p.cleanMeta(o, template.Map("metadata"))
 			o.Map("spec").without("volumeClaimTemplates")
@@ -309,6 +314,28 @@ func (p *Plan) clean() {
 		p.Objects[o.id()] = o.Fields
 	}
 	p.sayLeft()
+}
+
+// maskNetworks clears the host bits in the ipBlocks of a NetworkPolicy. Clusters have such policies from the time when
+// their API servers took them.
+func maskNetworks(o *object) {
+	masked := func(v any) any {
+		text, _ := v.(string)
+		if n, err := netip.ParsePrefix(text); err == nil {
+			return n.Masked().String()
+		}
+		return v
+	}
+	for _, rule := range slices.Concat(o.Maps("spec", "ingress"), o.Maps("spec", "egress")) {
+		for _, peer := range slices.Concat(rule.Maps("from"), rule.Maps("to")) {
+			if block := peer.Map("ipBlock"); block != nil {
+				block["cidr"] = masked(block["cidr"])
+				for i, except := range block.List("except") {
+					block.List("except")[i] = masked(except)
+				}
+			}
+		}
+	}
 }
 
 const ipPools = "ipam.antrea.io/ippools"

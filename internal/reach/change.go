@@ -194,7 +194,12 @@ func (c *comparison) row(was, is *Row) {
 		if change == nil {
 			return
 		}
-		change.Causes = c.causes(related, slices.Concat(ofClient...))
+		if policies := slices.Concat(before.policies, after.policies); len(policies) > 0 {
+			change.Causes = c.causesOfBlock(policies, slices.Concat(related, slices.Concat(ofClient...)))
+		}
+		if len(change.Causes) == 0 {
+			change.Causes = c.causes(related, slices.Concat(ofClient...))
+		}
 		key := fmt.Sprint(*change)
 		if grouped[key] == nil {
 			grouped[key], found = change, append(found, change)
@@ -272,6 +277,12 @@ func (c *comparison) cell(was, is Cell, to string) *Change {
 		change.What = Broken
 	case is.Verdict == Unknown && was.share() > 0 && !is.empty:
 		change.What = Unsure
+	case is.Verdict == Blocked && was.Verdict == Blocked && shared(was.doors.open, is.doors.shut) &&
+		!slices.Equal(was.doors.shut, is.doors.shut):
+		change.What = Lost
+	case is.Verdict == Blocked && was.Verdict == Blocked && !shared(was.doors.shut, is.doors.open) &&
+		is.share() > 0 && was.share() > 0:
+		return nil // there are other numbers of Pods
 	case is.share() < was.share(), was.Verdict == Unknown && !was.empty && is.share() == 0 &&
 		(is.Verdict != Unknown || is.empty):
 		change.What = Lost
@@ -288,6 +299,10 @@ func (c *comparison) cell(was, is Cell, to string) *Change {
 		change.Reasons = append(change.Reasons, c.after.Reasons[n-1])
 	}
 	return change
+}
+
+func shared(a, b []string) bool {
+	return slices.ContainsFunc(a, func(s string) bool { return slices.Contains(b, s) })
 }
 
 // address says how a client is seen.

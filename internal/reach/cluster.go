@@ -53,6 +53,7 @@ type cluster struct {
 	witnesses [][]*pod          // of each kind two, on different nodes
 
 	reasons
+	policing
 }
 
 type hostPort struct {
@@ -94,6 +95,7 @@ func Find(live *scenarios.Live, o Options) (*Table, error) {
 	if _, err := c.world.Kube.Get(kube.KindNamespace, "", o.Namespace); o.Namespace != "" && err != nil {
 		return nil, fmt.Errorf("--namespace: found %q, in which there is nothing", o.Namespace)
 	}
+	c.findPolicies()
 	c.findNodes()
 	c.findPods()
 	c.findClients()
@@ -105,6 +107,7 @@ func Find(live *scenarios.Live, o Options) (*Table, error) {
 		c.workload(w)
 	}
 	c.egress()
+	c.warnOfPolicies()
 	c.finish()
 	return c.t, c.err
 }
@@ -289,25 +292,35 @@ const eachPod = 50
 // byNode is set if the nodes may lead them to different ones.
 //
 // A few witnesses dial: one that is near, and one of each kind on another node. If they agree, so do all others.
-// Otherwise one Pod dials for each node and kind.
-func (c *cluster) fromInside(r *Row, near []*pod, byNode bool, dial func(*pod) *outcome) {
+// Otherwise one Pod dials for each node and kind. Where policies deny somebody one of the destinations, Pods with other
+// rights are of another kind, and two on different nodes are the witnesses of each.
+func (c *cluster) fromInside(r *Row, near []*pod, byNode bool, to []destination, dial func(*pod) *outcome) {
 	type class struct {
 		kind
-		node, pod string
-		near      bool
+		node, pod, rights string
+		near              bool
 	}
+	rights, witnessed := c.rights(to), map[class][]*outcome{}
 	isNear := map[*pod]bool{}
 	for _, p := range near {
 		isNear[p] = true
 	}
 	known := map[class]*outcome{}
 	of := func(p *pod) *outcome {
-		k := class{kind: p.kind, node: p.node, near: isNear[p]}
+		k := class{kind: p.kind, node: p.node, near: isNear[p], rights: rights[p]}
 		if c.Plan == nil && len(c.pods) <= eachPod {
 			k.pod = p.name
 		}
-		if known[k] == nil {
-			known[k] = dial(p)
+		if known[k] != nil {
+			return known[k]
+		}
+		anywhere := k
+		anywhere.node = ""
+		if two := witnessed[anywhere]; len(two) == 2 && two[0].same(two[1]) {
+			return two[0]
+		}
+		if known[k] = dial(p); rights != nil && !byNode && c.Plan != nil {
+			witnessed[anywhere] = append(witnessed[anywhere], known[k])
 		}
 		return known[k]
 	}
@@ -322,7 +335,7 @@ func (c *cluster) fromInside(r *Row, near []*pod, byNode bool, dial func(*pod) *
 	if len(witnesses) == 0 {
 		return
 	}
-	if !byNode && c.Plan != nil &&
+	if !byNode && c.Plan != nil && rights == nil &&
 		!slices.ContainsFunc(witnesses, func(p *pod) bool { return !of(p).same(of(witnesses[0])) }) {
 		r.Inside = c.cell(of(witnesses[0]), "", nil)
 		if r.Inside.Probe != nil {
@@ -354,7 +367,8 @@ func (c Cell) key() string {
 	if c.Probe == nil {
 		return c.Text
 	}
-	return c.Text + " " + c.Probe.From + " " + c.Probe.To + " " + c.Probe.Verdict
+	return c.Text + " " + c.Probe.From + " " + c.Probe.To + " " + c.Probe.Verdict + " " +
+		strings.Join(c.doors.shut, " ")
 }
 
 // smallCluster is up to how many Pods and Services are listed.

@@ -21,6 +21,8 @@ type outcome struct {
 	got   sim.Verdict
 	// as and seen are as in Cell.
 	as, seen []string
+	doors    doors
+	broken   bool // a connection failed that was not blocked
 }
 
 // cause is why a connection failed, why nothing is known of it, or what is worth knowing besides.
@@ -29,7 +31,8 @@ type cause struct {
 	// key is the same of all that one change would mend. The text of the first is told, and the subjects of the others.
 	key, subject string
 	text         func() string
-	empty        bool // see Cell
+	empty        bool     // see Cell
+	policies     []string // that block
 }
 
 func because(v Verdict, format string, a ...any) *cause {
@@ -47,15 +50,27 @@ func only(why *cause) *outcome {
 // add counts a connection; why is nil if it was answered.
 func (o *outcome) add(why *cause, probe lang.Probe, got sim.Verdict) {
 	o.tried++
-	failed := why != nil && why.verdict == Unreached
-	if failed && o.failed == 0 || o.tried == 1 {
+	broken := why != nil && why.verdict == Unreached
+	failed := broken || why != nil && why.verdict == Blocked
+	if failed && o.failed == 0 || broken && !o.broken || o.tried == 1 {
 		o.probe, o.got = probe, got
 	}
-	if failed {
+	if o.broken = o.broken || broken; failed {
 		o.failed++
 	}
 	if why != nil {
 		o.causes = append(o.causes, why)
+	}
+}
+
+// through notes where a connection came to under policies; why is its cause.
+func (c *cluster) through(o *outcome, b sim.Branch, why *cause) {
+	switch {
+	case c.policies == nil:
+	case why == nil:
+		o.doors.open = union(o.doors.open, c.door(b))
+	case why.verdict == Blocked:
+		o.doors.shut = union(o.doors.shut, c.door(b))
 	}
 }
 
@@ -82,13 +97,16 @@ func merge(list []*outcome) *outcome {
 	alike, told := true, map[*cause]bool{}
 	for _, o := range list {
 		if o.failed > 0 {
-			if sum.failed++; sum.failed == 1 {
-				sum.probe, sum.got = o.probe, o.got
+			if sum.failed++; sum.failed == 1 || o.broken && !sum.broken {
+				sum.probe, sum.got, sum.broken = o.probe, o.got, o.broken
 			}
 		}
+		sum.doors = doors{union(sum.doors.open, o.doors.open...), union(sum.doors.shut, o.doors.shut...)}
 		alike = alike && o.tried == list[0].tried && o.failed == list[0].failed
-		if len(o.causes) > 0 && !told[o.causes[0]] {
-			told[o.causes[0]], sum.causes = true, append(sum.causes, o.causes...)
+		for _, why := range o.causes {
+			if !told[why] {
+				told[why], sum.causes = true, append(sum.causes, why)
+			}
 		}
 		sum.as, sum.seen = union(sum.as, o.as...), union(sum.seen, o.seen...)
 	}
@@ -112,8 +130,9 @@ func (c *cluster) cell(o *outcome, client string, beside []int) Cell {
 	if o.tried == 0 {
 		return none
 	}
-	cell := Cell{Verdict: Reached, As: o.as, seen: strings.Join(slices.Sorted(slices.Values(o.seen)), " or ")}
-	for _, v := range []Verdict{None, Unknown, Unreached} {
+	cell := Cell{Verdict: Reached, As: o.as, seen: strings.Join(slices.Sorted(slices.Values(o.seen)), " or "),
+		doors: o.doors}
+	for _, v := range []Verdict{None, Unknown, Blocked, Unreached} {
 		if slices.ContainsFunc(o.causes, func(why *cause) bool { return why.verdict == v }) {
 			cell.Verdict = v
 		}
@@ -124,7 +143,7 @@ func (c *cluster) cell(o *outcome, client string, beside []int) Cell {
 	numbered := map[int]bool{}
 	for _, why := range o.causes {
 		if why.verdict == cell.Verdict {
-			cell.empty = cell.empty || why.empty
+			cell.empty, cell.policies = cell.empty || why.empty, union(cell.policies, why.policies...)
 			if n := c.tell(why); !numbered[n] {
 				numbered[n], cell.Reasons = true, append(cell.Reasons, n)
 			}

@@ -63,8 +63,12 @@ func (c *cluster) workload(w *workload) {
 		for _, p := range w.pods {
 			if known[p] != nil {
 				o.add(known[p], lang.Probe{}, "")
-			} else if ports[p] != nil {
-				o.add(c.dialPod(from, p, ports[p]))
+			} else if ports[p] != nil && c.policies == nil {
+				c.dialPod(o, from, p, ports[p])
+			} else { // policies tell the ports apart
+				for i := range ports[p] {
+					c.dialPod(o, from, p, ports[p][i:i+1])
+				}
 			}
 		}
 		return o
@@ -72,7 +76,15 @@ func (c *cluster) workload(w *workload) {
 	if len(ports) == 0 {
 		r.Inside = c.cell(dial(nil), "", nil)
 	} else {
-		c.fromInside(&r, w.clients, false, dial)
+		var to []destination
+		for _, p := range w.pods {
+			for _, port := range ports[p] {
+				for _, ip := range p.addresses {
+					to = append(to, destination{netip.AddrPortFrom(ip, port.Port), port.Protocol})
+				}
+			}
+		}
+		c.fromInside(&r, w.clients, false, to, dial)
 	}
 	if len(w.clients) > 0 && r.From(r.To).Verdict == Reached { // the Pods themselves
 		if r.Except == nil {
@@ -84,8 +96,11 @@ func (c *cluster) workload(w *workload) {
 	c.t.Rows = append(c.t.Rows, r)
 }
 
-// dialPod dials all ports of a Pod, and returns the first connection that fails, or else the first.
-func (c *cluster) dialPod(from, to *pod, ports []kube.PodPort) (why *cause, shown lang.Probe, got sim.Verdict) {
+// dialPod dials all ports of a Pod, and adds the first connection that fails, or else the first.
+func (c *cluster) dialPod(o *outcome, from, to *pod, ports []kube.PodPort) {
+	var why *cause
+	var shown lang.Probe
+	var got sim.Verdict
 	for _, ip := range to.addresses {
 		for _, port := range ports {
 			if !from.hasFamily(ip) {
@@ -99,7 +114,11 @@ func (c *cluster) dialPod(from, to *pod, ports []kube.PodPort) (why *cause, show
 						Flow: lang.FlowOptions{Family: family(ip, to.addresses)}}, b.Verdict
 				}
 				if b.Verdict != sim.OK {
-					return c.byTrace("from "+from.node+" to "+to.name, shown, got), shown, got
+					why = cmp.Or(c.blocked(b), c.byTrace("from "+from.node+" to "+to.name, shown, got))
+				}
+				if c.through(o, b, why); why != nil {
+					o.add(why, shown, got)
+					return
 				}
 			}
 		}
@@ -107,7 +126,7 @@ func (c *cluster) dialPod(from, to *pod, ports []kube.PodPort) (why *cause, show
 	if got == "" {
 		why = because(Unreached, "%s and %s have no addresses of the same family", from.of.id, to.of.id)
 	}
-	return why, shown, got
+	o.add(why, shown, got)
 }
 
 // hostPorts returns the ports at which a running Pod is reached on its node.
@@ -204,7 +223,7 @@ func (c *cluster) dialHostPort(o *outcome, p *pod, q corev1.ContainerPort, door 
 		var why *cause
 		switch {
 		case b.Verdict != sim.OK:
-			why = c.byTrace(door+" of "+p.of.id, probe, b.Verdict)
+			why = cmp.Or(c.blocked(b), c.byTrace(door+" of "+p.of.id, probe, b.Verdict))
 		case p.Spec.HostNetwork && c.pods[b.Backend] != nil && c.pods[b.Backend].Spec.HostNetwork:
 		case b.Backend != p.name:
 			why = because(Unreached, "%s of node %s leads to %s, not to %s: change the hostPort of %s", door, p.node,
@@ -308,7 +327,8 @@ func (c *cluster) leave(p *pod, exits []exit) (o *outcome, related []string) {
 		}
 		for _, b := range c.dial(sim.Flow{From: p.source, To: to, Port: 8080, Proto: packet.ProtoTCP}) {
 			if b.Verdict != sim.OK {
-				o.add(cmp.Or(c.byGateway(applied), c.byTrace(p.of.id+" leaves", probe, b.Verdict)), probe, b.Verdict)
+				why := cmp.Or(c.blocked(b), c.byGateway(applied), c.byTrace(p.of.id+" leaves", probe, b.Verdict))
+				o.add(why, probe, b.Verdict)
 				continue
 			}
 			o.add(nil, probe, b.Verdict)

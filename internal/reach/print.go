@@ -160,7 +160,7 @@ func (t *Table) matrix() [][]string {
 }
 
 // gravity orders verdicts, the worst last.
-var gravity = []Verdict{None, Reached, Unknown, Unreached}
+var gravity = []Verdict{None, Reached, Blocked, Unknown, Unreached}
 
 // worst returns the gravest verdict of a row.
 func (t *Table) worst(r *Row) Verdict {
@@ -186,7 +186,7 @@ func (c Cell) short() string {
 // own.
 func (t *Table) compact() [][]string {
 	rows := [][]string{t.withOutside([]string{`TO \ FROM`, "the cluster"}, t.Outside)}
-	for _, verdicts := range [][]Verdict{{Unreached}, {Unknown}, {Reached, None}} {
+	for _, verdicts := range [][]Verdict{{Unreached}, {Unknown}, {Blocked}, {Reached, None}} {
 		for i := range t.Rows {
 			r := &t.Rows[i]
 			if !slices.Contains(verdicts, t.worst(r)) {
@@ -235,6 +235,9 @@ func (t *Table) summary() string {
 	}
 	text := fmt.Sprintf("%d targets, from %d Pods of %d workloads: %d reached, %d not reached, %d not known.",
 		len(t.Rows)-count[None], pods, len(t.Clients), count[Reached], count[Unreached], count[Unknown])
+	if n := count[Blocked]; n > 0 {
+		text = fmt.Sprintf("%s, %d blocked for some clients or all.", strings.TrimSuffix(text, "."), n)
+	}
 	if len(t.Rows) > mostRows {
 		text += " Those that all reach are not listed: -n NAMESPACE or --json has them."
 	}

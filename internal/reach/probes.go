@@ -21,7 +21,7 @@ func (t *Table) Scenario(f *lang.File) string {
 }
 
 // Lines returns the table as lines of a scenario: a probe for each cell, and in a large table for each that differs in
-// its row. They expect what was found or, with wish, to be answered.
+// its row. They expect what was found or, with wish, to be answered unless they are blocked.
 func (t *Table) Lines(wish bool) (out []lang.Line) {
 	for _, s := range t.setup {
 		out = append(out, lang.Line{Step: s})
@@ -39,10 +39,10 @@ func (t *Table) Lines(wish bool) (out []lang.Line) {
 				return // a Pod whose namespace is a word of the language
 			}
 			probe, line := step.(lang.Probe), lang.Line{}
-			if probe.Expect = (&lang.Expect{Verdict: lang.Verdict(c.Probe.Verdict)}); wish {
+			if probe.Expect = (&lang.Expect{Verdict: lang.Verdict(c.Probe.Verdict)}); wish && c.Verdict != Blocked {
 				probe.Expect.Verdict = lang.OK
 			}
-			if c.Verdict == Unreached {
+			if c.Verdict == Unreached || c.Verdict == Blocked {
 				line.Comment = "# " + t.Reasons[c.Reasons[0]-1]
 			}
 			line.Step = probe

@@ -282,7 +282,7 @@ func (c *cluster) servicePort(sp *servicePort, related []string) Row {
 	r := Row{To: fmt.Sprintf("%s:%d/%s", sp.id, to.Port, to.Proto), Object: sp.id, Inside: none, related: related}
 	local := ptr.Deref(sp.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal
 	ips := addresses(sp.Spec.ClusterIPs)
-	c.fromInside(&r, sp.pods, local || sp.hinted, func(p *pod) *outcome {
+	c.fromInside(&r, sp.pods, local || sp.hinted, c.destinations(sp), func(p *pod) *outcome {
 		var ways []*outcome
 		for _, ip := range ips {
 			if p.hasFamily(ip) {
@@ -317,9 +317,9 @@ func (c *cluster) dialService(sp *servicePort, f sim.Flow, probe lang.Probe, nod
 		// Simulated nodes have a port of their own, for scenarios, as have Pods that declare none.
 		answered := b.Verdict == sim.OK &&
 			(c.Plan == nil || c.nodeAt[b.At.Addr()] == nil || c.onHost[hostPort{b.At, sp.port.Protocol}])
-		var why *cause
-		shown := probe
+		why, shown := c.blocked(b), probe
 		switch {
+		case why != nil:
 		case c.Plan != nil && p != nil && !isEndpoint && !sp.nested:
 			why = because(Unreached, "%s of %s leads to %s: an older Service has the same address and port. Change "+
 				"spec.ports[%d].port, or the address", netip.AddrPortFrom(f.To, f.Port), sp.id, p.name, sp.index)
@@ -351,6 +351,7 @@ func (c *cluster) dialService(sp *servicePort, f sim.Flow, probe lang.Probe, nod
 			why = c.byTrace(probe.To.String(), probe, b.Verdict)
 		}
 		o.add(why, shown, b.Verdict)
+		c.through(o, b, why)
 		if answered && f.From.Ext != nil && !local {
 			o.seen = []string{"a node's address"}
 		} else if answered && f.From.Ext != nil {

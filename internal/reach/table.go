@@ -75,11 +75,12 @@ type Verdict string
 const (
 	Reached   Verdict = "reached"   // by every connection
 	Unreached Verdict = "unreached" // by at least one
+	Blocked   Verdict = "blocked"   // policies drop at least one, as they are meant to; the others are answered
 	Unknown   Verdict = "unknown"   // it depends on what is not simulated
 	None      Verdict = "none"      // the target is not meant for the client
 )
 
-var signs = map[Verdict]string{Reached: "✓", Unreached: "✗", Unknown: "?", None: "-"}
+var signs = map[Verdict]string{Reached: "✓", Unreached: "✗", Blocked: "blocked", Unknown: "?", None: "-"}
 
 // Cell is what becomes of the connections of a client to a target.
 type Cell struct {
@@ -97,7 +98,13 @@ type Cell struct {
 
 	empty bool   // nothing is known because the target has no endpoint here
 	seen  string // how the target sees the client, in words that stay when addresses are given anew
+
+	policies []string // that block it
+	doors    doors
 }
+
+// doors are where connections were answered under policies, and where they were blocked: see cluster.door.
+type doors struct{ open, shut []string }
 
 // Probe is a connection in the words of a scenario.
 type Probe struct {

@@ -37,12 +37,14 @@ func newTry(t *terminal) *cobra.Command {
 		Short: "Apply manifests in a simulated cluster, and tell who reaches whom and why not",
 		Long: `Apply Kubernetes manifests, also all that kubectl get -o yaml prints, in a simulated cluster, and print
 who reaches whom, with the reason for each that is not reached. A ✓ holds for every Pod of the client and every endpoint
-of the target; a ? depends on what is not simulated. Nodes and Pods that were running stay as they were. Of a directory
-all manifests below it are applied; a kustomization or a Helm chart is rendered. A scenario is run to its end first.
+of the target; a ? depends on what is not simulated; "blocked" is what a NetworkPolicy or ClusterNetworkPolicy drops.
+Nodes and Pods that were running stay as they were. Of a directory all manifests below it are applied; a kustomization
+or a Helm chart is rendered. A scenario is run to its end first.
 
 A process listens at each port that its Pod declares or a probe dials; if it declares none, where Services dial it.
 
-Exit status: 0 everybody is reached; 1 somebody is not (with --against: a connection is lost); 2 a file is wrong.`,
+Exit status: 0 everybody is reached or blocked; 1 somebody is not (with --against: a connection is lost); 2 a file is
+wrong.`,
 		Example: `  towtank try web.yaml
   kubectl get nodes,ns,pods,svc,endpointslices -A -o yaml | towtank try -
   towtank try scenarios/tour/shop.yaml --json

@@ -181,8 +181,8 @@ metadata: {name: a, namespace: shop}
 spec: {selector: {app: a}, ports: [{port: 80}]}
 `, []string{"selector app=a matches no Pod of Namespace shop; it would match default/a, and a Service leads to " +
 			"Pods of its own Namespace only.\n"}},
-		{"what is left out", pod + `apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy
+		{"what is left out", pod + `apiVersion: cilium.io/v2
+kind: CiliumNetworkPolicy
 metadata: {name: deny}
 spec: {podSelector: {}}
 ---
@@ -195,7 +195,7 @@ kind: Service
 metadata: {name: k}
 `, []string{
 			"\nLeft out:\n  1 ConfigMap (no packet notices them)\n" +
-				"  1 NetworkPolicy (not enforced here; in your cluster it may block connections)\n",
+				"  1 CiliumNetworkPolicy (not enforced here; in your cluster it may block connections)\n",
 			"  1 Service of serving.knative.dev (unknown here;",
 		}},
 	} {

@@ -10,7 +10,7 @@ import { el, byId, fill } from "./dom.js";
  * @typedef {{heading: string, cells: [string, Cell][]}} Line A line of the table: each cell with its sender.
  */
 
-const verdictsByGravity = ["unreached", "unknown", "reached", "none"];
+const verdictsByGravity = ["unreached", "unknown", "blocked", "reached", "none"];
 
 // Of more rows the rest is only counted; of more clients there is no column for each.
 const mostRows = 500;
