@@ -65,7 +65,7 @@ var (
 	v6      = regexp.MustCompile(`\[?\b[0-9a-f]{1,4}:[0-9a-f:]*:[0-9a-f]*\b\]?(/\d+)?(:\d+)?|::\b`)
 	v4      = regexp.MustCompile(`\b\d+\.\d+\.\d+\.\d+(/\d+)?(:\d+)?\b`)
 	keys    = regexp.MustCompile(`\b(default|shop|canary)/[a-z0-9-]+`)
-	names   = regexp.MustCompile(`\b(n|e|s|p|c|cni|pool-|kubelet-|vext|ext|node/n)[a-z]?\d*\b`)
+	names   = regexp.MustCompile(`\b(n|e|s|p|c|cni|cnp|pool-|kubelet-|vext|ext|node/n)[a-z]?\d*\b`)
 	objects = regexp.MustCompile(
 		`\b(flow|group|meter|port|link|address|route|rule|neighbour|iptables|ipset|ipset-entry|sysctl|health) `)
 	numbers = regexp.MustCompile(`\d+`)
@@ -76,6 +76,10 @@ var (
 func class(detail string) string {
 	lines := strings.Split(strings.TrimSpace(detail), "\n")
 	text := lines[0]
+	// Which connection and rule it is changes with every step that is left out.
+	if _, sort, ok := strings.Cut(text, ", though "); ok {
+		text, _, _ = strings.Cut(sort, ":")
+	}
 	for _, l := range lines[1:] {
 		if m := objects.FindString(l); m != "" {
 			text += " [" + strings.TrimSpace(m) + "]"

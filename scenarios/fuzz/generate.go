@@ -2,7 +2,7 @@
 //
 //	config.go, profile.go   which steps are generated, and how often
 //	generate.go             seed → scenario: phases, steps
-//	objects.go, pods.go, faults.go, traffic.go   the steps of one topic each
+//	objects.go, pods.go, policies.go, faults.go, traffic.go   the steps of one topic each
 //	run.go, finding.go      a run, and what it has found
 //	shrink.go, simplify.go  the smallest scenario that fails in the same way
 //	campaign.go, result.go  many seeds, and their summary
@@ -33,6 +33,7 @@ const (
 	networkStream // network configurations
 	antreaStream  // nodes that Antrea's agent has left
 	crowdStream   // hundreds of Egress IPs
+	policyStream  // whether there are policies, and the first ones
 )
 
 // generator makes one scenario.
@@ -217,6 +218,7 @@ func (g *generator) setup() {
 	g.drawOptions()
 	g.drawNetworks()
 	g.drawAntrea()
+	g.drawPolicies()
 	for i := range g.cfg.Nodes {
 		g.nodes = append(g.nodes, fmt.Sprintf("n%d", i+1))
 	}
@@ -261,6 +263,7 @@ func (g *generator) setup() {
 			g.egressApply()
 		}
 	}
+	g.firstPolicies()
 	g.add("settle")
 }
 

@@ -15,6 +15,8 @@ type cluster struct {
 	services                     []*service
 	egresses                     []*egress
 	pools                        []string
+	policies                     []string          // KIND NS/NAME, or KIND NAME
+	clusterPolicies              bool              // some of them may be ClusterNetworkPolicies
 	pooled                       bool              // Pods of shop have addresses of an IPPool
 	networks                     bool              // CNI calls ask for other networks than the node's own
 	antrea                       bool              // Antrea's agent has left nodes
@@ -98,6 +100,10 @@ func (g *generator) podNew(key string) {
 	g.pods[key] = p
 	if !slices.Contains(g.podOrder, key) {
 		g.podOrder = append(g.podOrder, key)
+	}
+	if g.policed() && !p.host && g.chance(50) {
+		g.namedPod(key, p)
+		return
 	}
 	g.add("%s", text)
 }

@@ -25,6 +25,7 @@ const (
 	topicHands      topic = "hands" // commands that somebody types on a node
 	topicController topic = "controller"
 	topicCNI        topic = "cni"
+	topicPolicies   topic = "policies" // see drawPolicies
 )
 
 // faulty are the topics whose actions are faults. Each seed leaves out some of them.
@@ -46,8 +47,9 @@ var profiles = map[string]map[topic]float64{
 	"services": {topicServices: 4, topicPods: 2, topicEgress: 0},
 	"faults": {topicAgents: 3, topicOVS: 3, topicPower: 3, topicNetwork: 3, topicWatches: 3, topicEffects: 3,
 		topicHands: 3, topicController: 3},
-	"calm":      calm,
-	realProfile: calm,
+	policyProfile: {topicPods: 1.5},
+	"calm":        calm,
+	realProfile:   calm,
 }
 
 // realProfile has only steps that real nodes can do, and that take them little time.
@@ -98,7 +100,8 @@ type action struct {
 var actions []action
 
 func init() {
-	actions = slices.Concat(timeActions, podActions, serviceActions, egressActions, trafficActions, faultActions)
+	actions = slices.Concat(timeActions, podActions, serviceActions, egressActions, trafficActions, faultActions,
+		policyActions)
 }
 
 // timeActions let time pass.

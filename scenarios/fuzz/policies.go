@@ -1,0 +1,266 @@
+package fuzz
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// policyProfile has policies in every seed. Of the other profiles' seeds, policyShare in 100 have them.
+const (
+	policyProfile = "policies"
+	policyShare   = 30
+)
+
+// maxPolicies is how many policies there are at once, of both kinds.
+const maxPolicies = 6
+
+var policyActions = []action{
+	{topicPolicies, 4, workStream, func(g *generator) bool { return len(g.policies) < maxPolicies },
+		(*generator).policyApply},
+	{topicPolicies, 4, workStream, (*generator).hasPolicy, func(g *generator) { g.policyWrite(pick(g, g.policies...)) }},
+	{topicPolicies, 3, workStream, (*generator).hasPolicy, (*generator).policyDelete},
+	{topicPolicies, 3, workStream, (*generator).hasPod, func(g *generator) {
+		g.add(`patch pod %s {"metadata":{"labels":{"%s":%s}}}`, g.anyPod(), pick(g, "app", "tier"),
+			pick(g, `"web"`, `"db"`, "null"))
+	}},
+	{topicPolicies, 1.5, workStream, nil, func(g *generator) {
+		g.add("namespace %s team=%s", pick(g, "default", "shop"), pick(g, "x", "y"))
+	}},
+	{topicPolicies, 1, faultStream, func(g *generator) bool { return g.weights[topicWatches] > 0 }, func(g *generator) {
+		if n := g.node(); !g.watches[n] {
+			g.add("watch %s %s %s", n, pick(g, "hold", "close", "lag"), pick(g, "networkpolicy", "clusternetworkpolicy"))
+			g.watches[n] = true
+		}
+	}},
+}
+
+func (g *generator) hasPolicy() bool { return len(g.policies) > 0 }
+
+// drawPolicies decides whether a scenario has policies, and what agents do with them.
+func (g *generator) drawPolicies() {
+	was := g.rng
+	defer func() { g.rng = was }()
+	g.begin(policyStream)
+	if g.cfg.Profile != policyProfile && !g.chance(policyShare) {
+		return
+	}
+	g.weights[topicPolicies] = pick(g, 0.5, 1, 2)
+	g.clusterPolicies = g.chance(65)
+	if g.cfg.Profile != policyProfile && g.chance(10) {
+		g.add("option networkPolicy=%s", pick(g, "audit", "audit", "off"))
+	}
+}
+
+func (g *generator) policed() bool { return g.weights[topicPolicies] > 0 }
+
+// firstPolicies adds those of the setup. That of the canaries allows all that they send, by peers that come and go with
+// an agent's watches.
+func (g *generator) firstPolicies() {
+	if !g.policed() {
+		return
+	}
+	if g.begin(policyStream); g.canary && g.chance(70) {
+		g.apply("canary-policy", `apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: canary, namespace: canary}
+spec:
+  podSelector: {}
+  ingress: [{from: [{podSelector: {}}]}, {ports: [{port: 8080}]}]
+  egress: [{to: [{podSelector: {}}, {ipBlock: {cidr: 172.18.0.0/16}}, {ipBlock: {cidr: "fd00:18::/64"}}]}]
+`)
+	}
+	for range g.between(0, 3) {
+		g.begin(policyStream)
+		g.policyApply()
+	}
+}
+
+// namedPod makes a Pod whose ports have names. One name has other numbers and protocols in other Pods.
+func (g *generator) namedPod(key string, p *pod) {
+	namespace, name, _ := strings.Cut(key, "/")
+	names := []string{"http", "dns", "alt"}
+	if g.chance(40) {
+		g.rng.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
+	}
+	sidecar := ""
+	if g.chance(25) {
+		sidecar = "  initContainers: [{name: s, image: s, restartPolicy: Always, ports: [{name: side, containerPort: 7070}]}]\n"
+	}
+	g.apply("pod", fmt.Sprintf("apiVersion: v1\nkind: Pod\nmetadata: {name: %s, namespace: %s, labels: {app: %s}}\nspec:\n"+
+		"  nodeName: %s\n%s  containers:\n  - name: c\n    image: c\n    ports:\n    - {name: %s, containerPort: 8080}\n"+
+		"    - {name: %s, containerPort: 8080, protocol: UDP}\n    - {name: %s, containerPort: %d, protocol: %s}\n",
+		name, namespace, p.app, p.node, sidecar, names[0], names[1], names[2], pick(g, 8081, 9090),
+		pick(g, "TCP", "TCP", "SCTP")))
+	g.add("advance 1ms") // steps can name it once its kubelet knows it
+}
+
+// policyApply makes a policy. There are few names, so that they are used again.
+func (g *generator) policyApply() {
+	var policy string
+	for policy == "" || slices.Contains(g.policies, policy) {
+		policy = fmt.Sprintf("networkpolicy %s/np%d", pick(g, "default", "default", "shop"), g.rng.IntN(maxPolicies))
+		if g.clusterPolicies && g.chance(45) {
+			policy = fmt.Sprintf("clusternetworkpolicy cnp%d", g.rng.IntN(maxPolicies))
+		}
+	}
+	g.policies = append(g.policies, policy)
+	g.policyWrite(policy)
+}
+
+func (g *generator) policyDelete() {
+	policy := pick(g, g.policies...)
+	g.add("delete %s", policy)
+	g.policies = remove(g.policies, policy)
+}
+
+// list returns a field with between least and most items, "" if there is none.
+func (g *generator) list(field string, least, most int, item func() string) string {
+	var items []string
+	for range g.between(least, most) {
+		items = append(items, "{"+item()+"}")
+	}
+	if len(items) == 0 {
+		return ""
+	}
+	return field + ": [" + strings.Join(items, ", ") + "]"
+}
+
+// fields joins those that there are.
+func fields(separator string, all ...string) string {
+	return strings.Join(remove(all, ""), separator)
+}
+
+// policyWrite applies a policy with a random spec.
+func (g *generator) policyWrite(policy string) {
+	_, key, _ := strings.Cut(policy, " ")
+	namespace, name, namespaced := strings.Cut(key, "/")
+	if !namespaced {
+		g.clusterPolicyWrite(key)
+		return
+	}
+	rules := func(direction, peers string) string {
+		return g.list(direction, 0, 2, func() string {
+			return fields(", ", g.list(peers, pick(g, 0, 1, 1), 2, g.peer), g.list("ports", 0, pick(g, 0, 2), g.policyPort))
+		})
+	}
+	types := pick(g, "", "policyTypes: [Ingress]", "policyTypes: [Egress]", "policyTypes: [Ingress, Egress]")
+	g.apply(name, fmt.Sprintf("apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: %s, namespace: %s}\n"+
+		"spec:\n  %s\n", name, namespace,
+		fields("\n  ", "podSelector: "+g.podSelector(), types, rules("ingress", "from"), rules("egress", "to"))))
+}
+
+func (g *generator) podSelector() string {
+	return pick(g, "{}", "{}", "{matchLabels: {app: web}}", "{matchLabels: {app: api}}", "{matchLabels: {app: db}}",
+		"{matchLabels: {app: web, tier: db}}", "{matchExpressions: [{key: app, operator: In, values: [web, db]}]}",
+		"{matchExpressions: [{key: app, operator: NotIn, values: [db]}]}",
+		"{matchExpressions: [{key: tier, operator: Exists}]}", "{matchExpressions: [{key: tier, operator: DoesNotExist}]}")
+}
+
+// namespaceSelector returns one that may take all namespaces, or one that never takes that of the canaries.
+func (g *generator) namespaceSelector(all bool) string {
+	if all && g.chance(35) {
+		return pick(g, "{}", "{}", "{matchExpressions: [{key: team, operator: NotIn, values: [x]}]}")
+	}
+	return pick(g, "{matchLabels: {team: x}}", "{matchExpressions: [{key: team, operator: Exists}]}",
+		"{matchLabels: {kubernetes.io/metadata.name: default}}",
+		"{matchExpressions: [{key: kubernetes.io/metadata.name, operator: NotIn, values: [canary]}]}")
+}
+
+// block returns a network, and smaller ones in it: of Pods, of an IPPool, of nodes and hosts, or everything.
+func (g *generator) block() (network string, inside []string) {
+	blocks := [][]string{
+		{"0.0.0.0/0", "10.10.0.0/16", "172.18.0.101/32", "10.10.2.0/24"}, {"10.10.0.0/16", "10.10.1.0/24", "10.10.2.2/31"},
+		{"10.10.1.2/32"}, {"10.10.2.1/32"}, {"10.10.0.0/26", "10.10.0.16/28"}, {"10.50.0.0/24", "10.50.0.2/32"},
+		{"172.18.0.0/16", "172.18.0.12/32", "172.18.0.96/27"}, {"172.18.0.101/32"}, {"10.96.0.0/16"},
+	}
+	if g.opts.IP == "v6" && g.chance(90) || g.opts.IP != "v6" && g.chance(pick(g, 5, 40)) {
+		blocks = [][]string{
+			{"::/0", "fd00:10::/32", "fd00:18::/64"}, {"fd00:10::/32", "fd00:10:1::/64", "fd00:10:2::2/127"},
+			{"fd00:10:1::2/128"}, {"fd00:50::/64", "fd00:50::2/128"}, {"fd00:18::/64", "fd00:18::c/128"},
+		}
+	}
+	all := pick(g, blocks...)
+	for _, n := range all[1:] {
+		if g.chance(35) {
+			inside = append(inside, `"`+n+`"`)
+		}
+	}
+	return `"` + all[0] + `"`, inside
+}
+
+func (g *generator) peer() string {
+	switch g.rng.IntN(7) {
+	case 0, 1:
+		network, except := g.block()
+		return fmt.Sprintf("ipBlock: {cidr: %s, except: [%s]}", network, strings.Join(except, ", "))
+	case 2:
+		return "namespaceSelector: " + g.namespaceSelector(true)
+	case 3:
+		return "namespaceSelector: " + g.namespaceSelector(true) + ", podSelector: " + g.podSelector()
+	}
+	return "podSelector: " + g.podSelector()
+}
+
+var (
+	portNames  = []string{"http", "http", "dns", "alt", "side"}
+	portRanges = [][2]int{{8080, 8081}, {8081, 9090}, {80, 8079}, {1, 65535}, {1000, 8080}}
+)
+
+func (g *generator) policyPort() string {
+	protocol := pick(g, "", "protocol: TCP", "protocol: UDP", "protocol: UDP", "protocol: SCTP")
+	switch r := pick(g, portRanges...); g.rng.IntN(7) {
+	case 0:
+		return protocol
+	case 1, 2:
+		return fields(", ", protocol, "port: "+pick(g, portNames...))
+	case 3:
+		return fields(", ", protocol, fmt.Sprintf("port: %d, endPort: %d", r[0], r[1]))
+	}
+	return fields(", ", protocol, fmt.Sprint("port: ", pick(g, 8080, 8080, 8080, 80, 9090)))
+}
+
+func (g *generator) clusterPolicyWrite(name string) {
+	pods := func(all bool) string {
+		if g.chance(40) {
+			return "namespaces: " + g.namespaceSelector(all)
+		}
+		return fmt.Sprintf("pods: {namespaceSelector: %s, podSelector: %s}", g.namespaceSelector(all), g.podSelector())
+	}
+	rule := func(egress bool) string {
+		field, named := "from", true
+		if egress {
+			field = "to"
+		}
+		peers := g.list(field, 1, 2, func() string {
+			if !egress || g.chance(55) {
+				return pods(true)
+			}
+			named = false
+			network, _ := g.block()
+			if g.chance(4) {
+				return "domainNames: [example.com]"
+			}
+			return pick(g, "networks: ["+network+"]", "networks: ["+network+"]", "networks: ["+network+"]", "nodes: {}",
+				`nodes: {matchLabels: {egress: "yes"}}`)
+		})
+		return fields(", ", "action: "+pick(g, "Accept", "Deny", "Deny", "Pass"), peers,
+			g.list("protocols", 0, pick(g, 0, 2), func() string { return g.protocol(named) }))
+	}
+	g.apply(name, fmt.Sprintf("apiVersion: policy.networking.k8s.io/%s\nkind: ClusterNetworkPolicy\nmetadata: {name: %s}\n"+
+		"spec:\n  tier: %s\n  priority: %d\n  %s\n", pick(g, "v1beta1", "v1alpha2"), name, pick(g, "Admin", "Baseline"),
+		pick(g, 0, 1, 1, 255, 256, 1000), fields("\n  ", "subject: {"+pods(!g.canary)+"}",
+			g.list("ingress", 0, 3, func() string { return rule(false) }),
+			g.list("egress", 0, 3, func() string { return rule(true) }))))
+}
+
+func (g *generator) protocol(named bool) string {
+	if named && g.chance(30) {
+		return "destinationNamedPort: " + pick(g, portNames...)
+	}
+	port := fmt.Sprint("number: ", pick(g, 8080, 8080, 80, 9090))
+	if r := pick(g, portRanges...); g.chance(35) {
+		port = fmt.Sprintf("range: {start: %d, end: %d}", r[0], r[1])
+	}
+	return fmt.Sprintf("%s: {destinationPort: {%s}}", pick(g, "tcp", "tcp", "udp", "sctp"), port)
+}
