@@ -18,8 +18,8 @@ pod default/db node=n2 app=db serve=8080/tcp,9090/tcp
 apply policies.yaml
 settle
 probe default/job -> default/db
-# NetworkPolicy default/db denies ingress from Pod default/job to Pod default/db on 8080/TCP: spec.ingress[1] allows only
-# 80/TCP; spec.ingress[0] allows only Pods with app=web in namespace default
+# NetworkPolicy default/db denies ingress from Pod default/job to Pod default/db on 8080/TCP: spec.ingress[1] allows
+# only 80/TCP; spec.ingress[0] allows only Pods with app=web in namespace default
 probe default/web -> default/db/icmp
 # NetworkPolicy default/db denies ingress from Pod default/web to Pod default/db by ICMP: spec.ingress[0] allows only
 # 8080/TCP; spec.ingress[1] allows only Pods with app=job in namespace default on 80/TCP
@@ -32,8 +32,8 @@ probe default/web -> svc/default/db expect drop
 patch networkpolicy default/db {"spec":{"ingress":[{"ports":[{"port":80}]}]}}
 settle
 probe default/web -> svc/default/db
-# NetworkPolicy default/db denies ingress from Pod default/web to Pod default/db on 8080/TCP: spec.ingress[0] allows only
-# 80/TCP. Policies see the Pod's port 8080, not the Service's 80
+# NetworkPolicy default/db denies ingress from Pod default/web to Pod default/db on 8080/TCP: spec.ingress[0] allows
+# only 80/TCP. Policies see the Pod's port 8080, not the Service's 80
 patch networkpolicy default/db {"spec":{"ingress":null}}
 settle
 probe ext -> nodeport/n1/default/db

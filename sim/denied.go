@@ -20,7 +20,8 @@ func (n *Node) noteDenied(in ovs.PacketIn) {
 	}
 	wire := openflow.PacketIn{Packet: frame, Userdata: in.Userdata}
 	for i, v := range in.Regs {
-		wire.Metadata = append(wire.Metadata, openflow.FieldMatch{Field: openflow.Reg(i), Value: openflow.Num(uint64(v))})
+		wire.Metadata = append(wire.Metadata,
+			openflow.FieldMatch{Field: openflow.Reg(i), Value: openflow.Num(uint64(v))})
 	}
 	d, ok := pipeline.Denied(&wire)
 	if !ok {

@@ -135,8 +135,8 @@ type World struct {
 	// OwnPodsOnly, if set before there are nodes, spares agents' watches the events of other nodes' Pods, which they
 	// ignore. A run is faster then, and takes its events in another order.
 	OwnPodsOnly bool
-	// AfterEffect, if set, is called after every effect of any agent and every answer to an ADD, to check what must hold
-	// at every moment.
+	// AfterEffect, if set, is called after every effect of any agent and every answer to an ADD, to check what must
+	// hold at every moment.
 	AfterEffect func()
 	// OnFrame, if set, sees every frame that a machine sends on the fabric. It must neither keep nor
 	// change it.

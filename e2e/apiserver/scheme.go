@@ -41,7 +41,8 @@ func (r *request) converted(data []byte) []byte {
 	if r.version != olderPolicies {
 		return data
 	}
-	return bytes.Replace(data, []byte(`"apiVersion":"`+r.kind.APIVersion()), []byte(`"apiVersion":"`+r.version.String()),
+	return bytes.Replace(data, []byte(`"apiVersion":"`+r.kind.APIVersion()),
+		[]byte(`"apiVersion":"`+r.version.String()),
 		1)
 }
 

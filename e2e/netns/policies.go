@@ -57,5 +57,6 @@ func leaked(s *netpol.State, w netpol.Way, from string, r sim.Result) *check.Res
 	if why.Direction == netpol.Egress {
 		node = w.ClientNode
 	}
-	return &check.Result{ID: 8, Node: node, Detail: fmt.Sprintf("%s -> %s passes, though %s", from, w.Dialled, why.Text)}
+	return &check.Result{ID: 8, Node: node,
+		Detail: fmt.Sprintf("%s -> %s passes, though %s", from, w.Dialled, why.Text)}
 }

@@ -42,7 +42,8 @@ func (s *State) written(namespace string) (out []written) {
 	slices.Sort(keys)
 	for _, key := range keys {
 		p := s.Policies[key]
-		w := written{"NetworkPolicy " + key, "spec.podSelector", &peer{namespace: p.Namespace, pods: &p.Spec.PodSelector},
+		w := written{"NetworkPolicy " + key, "spec.podSelector",
+			&peer{namespace: p.Namespace, pods: &p.Spec.PodSelector},
 			map[Direction][]rule{}, "ports"}
 		for _, d := range []Direction{Ingress, Egress} {
 			if isFor(p, d) {
@@ -79,7 +80,8 @@ func (s *State) Mistakes(namespace string, services []ServicePort) (out []Mistak
 					note(fmt.Sprintf("spec.%s[%d].%s[%d]", d, i, list, k), s.nobody(&r.peers[k]))
 				}
 				for k, p := range r.ports {
-					note(fmt.Sprintf("spec.%s[%d].%s[%d]", d, i, w.ports, k), s.servicePort(w.subject, d, &r, p, services))
+					note(fmt.Sprintf("spec.%s[%d].%s[%d]", d, i, w.ports, k),
+						s.servicePort(w.subject, d, &r, p, services))
 				}
 			}
 		}
@@ -148,7 +150,8 @@ const (
 // assumedDNS returns a Pod that stands for the cluster's DNS in manifests that lack it.
 func assumedDNS() *corev1.Pod {
 	return &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: dnsNamespace, Name: dnsApp, Labels: map[string]string{dnsLabel: dnsApp}},
+		ObjectMeta: metav1.ObjectMeta{Namespace: dnsNamespace, Name: dnsApp,
+			Labels: map[string]string{dnsLabel: dnsApp}},
 		Spec: corev1.PodSpec{Containers: []corev1.Container{{Ports: []corev1.ContainerPort{
 			{Name: "dns", ContainerPort: 53, Protocol: corev1.ProtocolUDP},
 		}}}},

@@ -14,24 +14,30 @@ import (
 )
 
 // pods are web at .2 and db at .3 of default, and api at .4 of shop. The port sql is 5432 in db, and 3306 in api.
-var pods = "{apiVersion: v1, kind: Namespace, metadata: {name: shop, labels: {team: x}}}\n" + pod("default", "web", 2, 1) +
+var pods = "{apiVersion: v1, kind: Namespace, metadata: {name: shop, labels: {team: x}}}\n" +
+	pod("default", "web", 2, 1) +
 	pod("default", "db", 3, 5432) + pod("shop", "api", 4, 3306)
 
 func pod(namespace, name string, address, sql int) string {
-	return fmt.Sprintf("---\n{apiVersion: v1, kind: Pod, metadata: {namespace: %s, name: %s, labels: {app: %[2]s}}, spec: "+
-		"{containers: [{name: c, image: c, ports: [{name: sql, containerPort: %[4]d}]}]}, status: {podIPs: [{ip: 10.0.0.%[3]d}]}}\n",
+	return fmt.Sprintf("---\n{apiVersion: v1, kind: Pod, metadata: {namespace: %s, name: %s, labels: {app: %[2]s}}, "+
+		"spec: "+
+		"{containers: [{name: c, image: c, ports: [{name: sql, containerPort: %[4]d}]}]}, status: {podIPs: [{ip: "+
+		"10.0.0.%[3]d}]}}\n",
 		namespace, name, address, sql)
 }
 
 func policy(name, spec string) string {
-	return fmt.Sprintf("---\n{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: %s}, spec: {%s}}\n",
+	return fmt.Sprintf("---\n{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: %s}, spec: "+
+		"{%s}}\n",
 		name, spec)
 }
 
 // cluster has one rule for all egress.
 func cluster(tier string, priority int, action string) string {
-	return fmt.Sprintf("---\n{apiVersion: policy.networking.k8s.io/v1beta1, kind: ClusterNetworkPolicy, metadata: {name: %s}, "+
-		"spec: {tier: %s, priority: %d, subject: {namespaces: {}}, egress: [{action: %s, to: [{networks: [0.0.0.0/0]}]}]}}\n",
+	return fmt.Sprintf("---\n{apiVersion: policy.networking.k8s.io/v1beta1, kind: ClusterNetworkPolicy, metadata: "+
+		"{name: %s}, "+
+		"spec: {tier: %s, priority: %d, subject: {namespaces: {}}, egress: [{action: %s, to: [{networks: "+
+		"[0.0.0.0/0]}]}]}}\n",
 		strings.ToLower(fmt.Sprint(tier, priority, action)), tier, priority, action)
 }
 
@@ -73,7 +79,8 @@ func TestEgressVerdicts(t *testing.T) {
 			at := netip.MustParseAddrPort(to)
 			v := s.Judge(netpol.Egress, netpol.Connection{From: s.EndAt(netip.MustParseAddr("10.0.0.2")),
 				To: netpol.End{Addr: at.Addr()}, Proto: corev1.ProtocolTCP, Port: at.Port()})
-			got += map[[2]bool]string{{true, false}: "+", {false, true}: "-", {true, true}: "?"}[[2]bool{v.Allow, v.Deny}]
+			got += map[[2]bool]string{{true, false}: "+", {false, true}: "-",
+				{true, true}: "?"}[[2]bool{v.Allow, v.Deny}]
 		}
 		if got != c[1] {
 			t.Errorf("found %s, want %s, with\n%s", got, c[1], c[0])

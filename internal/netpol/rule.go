@@ -164,8 +164,8 @@ func portsOf(protocols []policyv1beta1.ClusterNetworkPolicyProtocol) (out []port
 	return out
 }
 
-// match has three values: min is "and", max is "or". It is maybe for a selector that is not valid, and for the labels of
-// a Namespace that is not known.
+// match has three values: min is "and", max is "or". It is maybe for a selector that is not valid, and for the labels
+// of a Namespace that is not known.
 type match int
 
 const (

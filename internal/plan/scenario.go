@@ -37,7 +37,8 @@ func (p *Plan) unchanged(files []lang.Manifest) func() []byte {
 	before := text(p.all)
 	return func() []byte {
 		if !bytes.Equal(before, text(p.kept)) || slices.ContainsFunc(p.kept, func(o *object) bool {
-			return o.first() || o.pod() == nil && !o.is(kube.KindService, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy)
+			return o.first() || o.pod() == nil &&
+				!o.is(kube.KindService, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy)
 		}) || len(reader.Read(files[0].Data).Objects) != len(p.all) {
 			return nil
 		}

@@ -106,7 +106,8 @@ func (c *cluster) destinations(sp *servicePort) (out []destination) {
 		out = append(out, destination{at, sp.port.Protocol})
 		if p := sp.at[at]; p != nil && !seen[p.of] && !p.kind.hostNetwork {
 			seen[p.of] = true
-			c.served = append(c.served, netpol.ServicePort{Service: sp.id, Port: sp.port, Pod: p.Pod, Target: at.Port()})
+			c.served = append(c.served,
+				netpol.ServicePort{Service: sp.id, Port: sp.port, Pod: p.Pod, Target: at.Port()})
 		}
 	}
 	return out
@@ -127,8 +128,9 @@ func (c *cluster) warnOfPolicies() {
 		}
 	}
 	for _, block := range blocks {
-		c.t.Warnings = append(c.t.Warnings, fmt.Sprintf("DNS is cut off for %s: %s. Allow port 53, UDP and TCP, of the "+
-			"Pods with k8s-app=kube-dns in namespace kube-system", some(cutOff[block]), block.Text))
+		c.t.Warnings = append(c.t.Warnings,
+			fmt.Sprintf("DNS is cut off for %s: %s. Allow port 53, UDP and TCP, of the "+
+				"Pods with k8s-app=kube-dns in namespace kube-system", some(cutOff[block]), block.Text))
 	}
 	for _, m := range c.policies.Mistakes(c.Namespace, c.served) {
 		where := ""

@@ -46,7 +46,8 @@ func tryAll(c *Checker) []Result {
 func TestLeak(t *testing.T) {
 	w, c, _ := policed(t)
 	without(w.Node("n2"), ingressNetworkPolicy, func(f *openflow.Flow) bool { return f.Priority() == 0 })
-	fails(t, tryAll(c), 8, "n2", "passes, though no state that the node was told of allows it: NetworkPolicy default/web")
+	fails(t, tryAll(c), 8, "n2",
+		"passes, though no state that the node was told of allows it: NetworkPolicy default/web")
 }
 
 func TestAllowedIsDropped(t *testing.T) {

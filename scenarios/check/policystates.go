@@ -240,7 +240,10 @@ func (c *Checker) may(allow bool, n *sim.Node, d netpol.Direction, x netpol.Conn
 			newest = s
 		}
 		// What is in force is mostly the newest state or the oldest, and there may be thousands between.
-		if agrees(s) || l.rewind(n.Name(), after, func(s *netpol.State, oldest bool) bool { return oldest && agrees(s) }) ||
+		if agrees(s) || l.rewind(n.Name(), after, func(s *netpol.State, oldest bool) bool {
+			return oldest &&
+				agrees(s)
+		}) ||
 			l.rewind(n.Name(), after, func(s *netpol.State, oldest bool) bool { return !oldest && agrees(s) }) {
 			return true, nil, x
 		}

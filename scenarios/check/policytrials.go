@@ -72,8 +72,11 @@ func (c *Checker) tryPolicies(count int, wanted func(*sim.Source) bool) {
 	for range count {
 		for range drawsPerTrial {
 			if f := c.drawFlow(subjects[c.draw(len(subjects))], all); f.To.IsValid() && c.matters(f) {
-				flows = append(flows, c.maybeByService(f))
-				break
+				// The network does not lead from outside to Pods.
+				if way := c.maybeByService(f); f.From.Ext == nil || way.To != f.To {
+					flows = append(flows, way)
+					break
+				}
 			}
 		}
 	}
@@ -172,7 +175,8 @@ func (c *Checker) matters(f sim.Flow) bool {
 		}
 		lives := c.statesOf(n).lives
 		for _, l := range lives {
-			if v := l.state(n.Name()).Judge([]netpol.Direction{netpol.Egress, netpol.Ingress}[i], x); !v.Open || v.Blind {
+			if v := l.state(n.Name()).Judge([]netpol.Direction{netpol.Egress, netpol.Ingress}[i], x); !v.Open ||
+				v.Blind {
 				return true
 			}
 		}
@@ -204,7 +208,8 @@ func (c *Checker) maybeByService(f sim.Flow) sim.Flow {
 				}
 			}
 			if nodes := c.w.Nodes(); p.NodePort != 0 {
-				ways = append(ways, netip.AddrPortFrom(nodes[c.draw(len(nodes))].Transport(f.To.Is6()), uint16(p.NodePort)))
+				ways = append(ways,
+					netip.AddrPortFrom(nodes[c.draw(len(nodes))].Transport(f.To.Is6()), uint16(p.NodePort)))
 			}
 		}
 	}

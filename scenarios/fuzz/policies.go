@@ -18,7 +18,8 @@ const maxPolicies = 6
 var policyActions = []action{
 	{topicPolicies, 4, workStream, func(g *generator) bool { return len(g.policies) < maxPolicies },
 		(*generator).policyApply},
-	{topicPolicies, 4, workStream, (*generator).hasPolicy, func(g *generator) { g.policyWrite(pick(g, g.policies...)) }},
+	{topicPolicies, 4, workStream, (*generator).hasPolicy,
+		func(g *generator) { g.policyWrite(pick(g, g.policies...)) }},
 	{topicPolicies, 3, workStream, (*generator).hasPolicy, (*generator).policyDelete},
 	{topicPolicies, 3, workStream, (*generator).hasPod, func(g *generator) {
 		g.add(`patch pod %s {"metadata":{"labels":{"%s":%s}}}`, g.anyPod(), pick(g, "app", "tier"),
@@ -29,7 +30,8 @@ var policyActions = []action{
 	}},
 	{topicPolicies, 1, faultStream, func(g *generator) bool { return g.weights[topicWatches] > 0 }, func(g *generator) {
 		if n := g.node(); !g.watches[n] {
-			g.add("watch %s %s %s", n, pick(g, "hold", "close", "lag"), pick(g, "networkpolicy", "clusternetworkpolicy"))
+			g.add("watch %s %s %s", n, pick(g, "hold", "close", "lag"),
+				pick(g, "networkpolicy", "clusternetworkpolicy"))
 			g.watches[n] = true
 		}
 	}},
@@ -85,10 +87,13 @@ func (g *generator) namedPod(key string, p *pod) {
 	}
 	sidecar := ""
 	if g.chance(25) {
-		sidecar = "  initContainers: [{name: s, image: s, restartPolicy: Always, ports: [{name: side, containerPort: 7070}]}]\n"
+		sidecar = "  initContainers: [{name: s, image: s, restartPolicy: Always, ports: [{name: side, containerPort: " +
+			"7070}]}]\n"
 	}
-	g.apply("pod", fmt.Sprintf("apiVersion: v1\nkind: Pod\nmetadata: {name: %s, namespace: %s, labels: {app: %s}}\nspec:\n"+
-		"  nodeName: %s\n%s  containers:\n  - name: c\n    image: c\n    ports:\n    - {name: %s, containerPort: 8080}\n"+
+	g.apply("pod", fmt.Sprintf("apiVersion: v1\nkind: Pod\nmetadata: {name: %s, namespace: %s, labels: {app: "+
+		"%s}}\nspec:\n"+
+		"  nodeName: %s\n%s  containers:\n  - name: c\n    image: c\n    ports:\n    - {name: %s, containerPort: "+
+		"8080}\n"+
 		"    - {name: %s, containerPort: 8080, protocol: UDP}\n    - {name: %s, containerPort: %d, protocol: %s}\n",
 		name, namespace, p.app, p.node, sidecar, names[0], names[1], names[2], pick(g, 8081, 9090),
 		pick(g, "TCP", "TCP", "SCTP")))
@@ -141,11 +146,13 @@ func (g *generator) policyWrite(policy string) {
 	}
 	rules := func(direction, peers string) string {
 		return g.list(direction, 0, 2, func() string {
-			return fields(", ", g.list(peers, pick(g, 0, 1, 1), 2, g.peer), g.list("ports", 0, pick(g, 0, 2), g.policyPort))
+			return fields(", ", g.list(peers, pick(g, 0, 1, 1), 2, g.peer),
+				g.list("ports", 0, pick(g, 0, 2), g.policyPort))
 		})
 	}
 	types := pick(g, "", "policyTypes: [Ingress]", "policyTypes: [Egress]", "policyTypes: [Ingress, Egress]")
-	g.apply(name, fmt.Sprintf("apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: %s, namespace: %s}\n"+
+	g.apply(name, fmt.Sprintf("apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: %s, "+
+		"namespace: %s}\n"+
 		"spec:\n  %s\n", name, namespace,
 		fields("\n  ", "podSelector: "+g.podSelector(), types, rules("ingress", "from"), rules("egress", "to"))))
 }
@@ -154,7 +161,8 @@ func (g *generator) podSelector() string {
 	return pick(g, "{}", "{}", "{matchLabels: {app: web}}", "{matchLabels: {app: api}}", "{matchLabels: {app: db}}",
 		"{matchLabels: {app: web, tier: db}}", "{matchExpressions: [{key: app, operator: In, values: [web, db]}]}",
 		"{matchExpressions: [{key: app, operator: NotIn, values: [db]}]}",
-		"{matchExpressions: [{key: tier, operator: Exists}]}", "{matchExpressions: [{key: tier, operator: DoesNotExist}]}")
+		"{matchExpressions: [{key: tier, operator: Exists}]}",
+		"{matchExpressions: [{key: tier, operator: DoesNotExist}]}")
 }
 
 // namespaceSelector returns one that may take all namespaces, or one that never takes that of the canaries.
@@ -170,7 +178,8 @@ func (g *generator) namespaceSelector(all bool) string {
 // block returns a network, and smaller ones in it: of Pods, of an IPPool, of nodes and hosts, or everything.
 func (g *generator) block() (network string, inside []string) {
 	blocks := [][]string{
-		{"0.0.0.0/0", "10.10.0.0/16", "172.18.0.101/32", "10.10.2.0/24"}, {"10.10.0.0/16", "10.10.1.0/24", "10.10.2.2/31"},
+		{"0.0.0.0/0", "10.10.0.0/16", "172.18.0.101/32", "10.10.2.0/24"},
+		{"10.10.0.0/16", "10.10.1.0/24", "10.10.2.2/31"},
 		{"10.10.1.2/32"}, {"10.10.2.1/32"}, {"10.10.0.0/26", "10.10.0.16/28"}, {"10.50.0.0/24", "10.50.0.2/32"},
 		{"172.18.0.0/16", "172.18.0.12/32", "172.18.0.96/27"}, {"172.18.0.101/32"}, {"10.96.0.0/16"},
 	}
@@ -247,7 +256,8 @@ func (g *generator) clusterPolicyWrite(name string) {
 		return fields(", ", "action: "+pick(g, "Accept", "Deny", "Deny", "Pass"), peers,
 			g.list("protocols", 0, pick(g, 0, 2), func() string { return g.protocol(named) }))
 	}
-	g.apply(name, fmt.Sprintf("apiVersion: policy.networking.k8s.io/%s\nkind: ClusterNetworkPolicy\nmetadata: {name: %s}\n"+
+	g.apply(name, fmt.Sprintf("apiVersion: policy.networking.k8s.io/%s\nkind: ClusterNetworkPolicy\nmetadata: {name: "+
+		"%s}\n"+
 		"spec:\n  tier: %s\n  priority: %d\n  %s\n", pick(g, "v1beta1", "v1alpha2"), name, pick(g, "Admin", "Baseline"),
 		pick(g, 0, 1, 1, 255, 256, 1000), fields("\n  ", "subject: {"+pods(!g.canary)+"}",
 			g.list("ingress", 0, 3, func() string { return rule(false) }),

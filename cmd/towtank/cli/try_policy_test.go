@@ -33,8 +33,9 @@ func policyOf(app, rest string) string {
 }
 
 func fromWeb(port int) string {
-	return policyOf("db", fmt.Sprintf("ingress: [{from: [{podSelector: {matchLabels: {app: web}}}], ports: [{port: %d}]}]",
-		port))
+	return policyOf("db",
+		fmt.Sprintf("ingress: [{from: [{podSelector: {matchLabels: {app: web}}}], ports: [{port: %d}]}]",
+			port))
 }
 
 // cellsOf returns the cells of a row, by the columns' headings and without the numbers of their reasons.
@@ -71,8 +72,9 @@ func TestTryShowsWhatPoliciesBlock(t *testing.T) {
 			t.Errorf("%s: found %s, want %s\n%s", row, got, want, out)
 		}
 	}
-	contains(t, "stdout", unwrapped(out), "(1) NetworkPolicy default/db denies all ingress but from Pods with app=web in "+
-		"namespace default on 8080/TCP.\n")
+	contains(t, "stdout", unwrapped(out),
+		"(1) NetworkPolicy default/db denies all ingress but from Pods with app=web in "+
+			"namespace default on 8080/TCP.\n")
 
 	_, scenario, _ := call(twoTiers+fromWeb(8080), "try", "--scenario", "-")
 	if code, out, errs := call("", "run", write(t, "tried.scenario", scenario)); code != 0 {
@@ -88,7 +90,8 @@ func TestAgainstShowsWhatAPolicyCutsOff(t *testing.T) {
 	}{
 		{"", fromWeb(8080), 1, "Deployment default/job -> Service default/db:80/tcp: was ✓, is blocked"},
 		{"", fromWeb(8080), 1, "Cause: NetworkPolicy default/db is new."},
-		{fromWeb(9090), fromWeb(8080), 1, "LOST      Deployment default/web -> Pods of Deployment default/db: was blocked"},
+		{fromWeb(9090), fromWeb(8080), 1,
+			"LOST      Deployment default/web -> Pods of Deployment default/db: was blocked"},
 		{fromWeb(8080), "", 0, "Cause: NetworkPolicy default/db is gone."},
 	} {
 		code, out, errs := call(twoTiers+c.after, "try", "-", "--against", write(t, "old.yaml", twoTiers+c.before))
@@ -104,14 +107,14 @@ func TestTryWarnsOfTheUsualMistakes(t *testing.T) {
 	out := tried(t, twoTiers+fromWeb(80)+policyOf("web", "policyTypes: [Egress]")+policyOf("job", dns)+
 		policyOf("wbe", "ingress: [{from: [{namespaceSelector: {matchLabels: {team: x}}}]}]"))
 	_, warnings, _ := strings.Cut(out, "Warnings:\n")
-	want := `  DNS is cut off for Deployment default/web: NetworkPolicy default/web denies all egress. Allow port 53, UDP ` +
-		`and TCP, of the Pods with k8s-app=kube-dns in namespace kube-system
+	want := `  DNS is cut off for Deployment default/web: NetworkPolicy default/web denies all egress. Allow ` +
+		`port 53, UDP and TCP, of the Pods with k8s-app=kube-dns in namespace kube-system
   stdin:41: NetworkPolicy default/db: spec.ingress[0].ports[0]: 80/TCP is a port of Service default/db; policies see ` +
 		`that of its Pods, 8080
-  stdin:61: NetworkPolicy default/wbe: spec.podSelector: matches nothing: there are no Pods with app=wbe in namespace ` +
-		`default
-  stdin:62: NetworkPolicy default/wbe: spec.ingress[0].from[0]: matches nothing: there are no Pods in namespaces with ` +
-		"team=x\n"
+  stdin:61: NetworkPolicy default/wbe: spec.podSelector: matches nothing: there are no Pods with app=wbe ` +
+		`in namespace default
+  stdin:62: NetworkPolicy default/wbe: spec.ingress[0].from[0]: matches nothing: there are no Pods in ` +
+		"namespaces with team=x\n"
 	if warnings != want {
 		t.Errorf("found\n%s\nwant\n%s", warnings, want)
 	}
@@ -122,7 +125,8 @@ func TestTryTakesClusterPoliciesAndLeavesOthersOut(t *testing.T) {
 apiVersion: policy.networking.k8s.io/v1alpha2
 kind: ClusterNetworkPolicy
 metadata: {name: inside}
-spec: {tier: Baseline, priority: 3, subject: {namespaces: {}}, egress: [{action: Deny, to: [{networks: [172.16.0.0/12]}]}]}
+spec:
+  {tier: Baseline, priority: 3, subject: {namespaces: {}}, egress: [{action: Deny, to: [{networks: [172.16.0.0/12]}]}]}
 ---
 {apiVersion: policy.networking.k8s.io/v1alpha1, kind: AdminNetworkPolicy, metadata: {name: a}}
 ---
@@ -136,9 +140,11 @@ metadata: {name: old, uid: "1"}
 spec: {podSelector: {}, ingress: [{from: [{ipBlock: {cidr: 10.10.0.1/16}}]}]}
 `)
 	contains(t, "stdout", out, "ClusterNetworkPolicy inside (Baseline, priority 3) denies egress: spec.egress[0] is a "+
-		"Deny for 172.16.0.0/12.", "1 AdminNetworkPolicy, 1 CiliumNetworkPolicy, 1 NetworkPolicy of projectcalico.org (not "+
-		"enforced here; in your cluster it may block connections)")
-	if got, want := cellsOf(out, "outside the cluster"), "db-0: blocked, ext: -, job-0: blocked, web-0: blocked"; got != want {
+		"Deny for 172.16.0.0/12.",
+		"1 AdminNetworkPolicy, 1 CiliumNetworkPolicy, 1 NetworkPolicy of projectcalico.org (not "+
+			"enforced here; in your cluster it may block connections)")
+	if got, want := cellsOf(out, "outside the cluster"),
+		"db-0: blocked, ext: -, job-0: blocked, web-0: blocked"; got != want {
 		t.Errorf("found %s, want %s", got, want)
 	}
 }
