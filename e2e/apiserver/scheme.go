@@ -42,8 +42,7 @@ func (r *request) converted(data []byte) []byte {
 		return data
 	}
 	return bytes.Replace(data, []byte(`"apiVersion":"`+r.kind.APIVersion()),
-		[]byte(`"apiVersion":"`+r.version.String()),
-		1)
+		[]byte(`"apiVersion":"`+r.version.String()), 1)
 }
 
 // decoder reads what clients send: JSON, YAML, and the protobuf that client-go prefers.

@@ -101,8 +101,9 @@ func (s *State) nobody(p *peer) string {
 			}
 		}
 		return "matches nothing: there are no " + p.String()
-	case !p.isPods() || s.has(p, assumedDNS()) == yes && p.pods != nil && len(p.pods.MatchLabels) > 0,
-		p.namespaces != nil && p.pods == nil && s.has(p, assumedDNS()) == yes:
+	case !p.isPods():
+		return ""
+	case s.has(p, assumedDNS()) == yes: // every cluster has it, if not every input
 		return ""
 	}
 	hint := ""

@@ -19,26 +19,28 @@ var pods = "{apiVersion: v1, kind: Namespace, metadata: {name: shop, labels: {te
 	pod("default", "db", 3, 5432) + pod("shop", "api", 4, 3306)
 
 func pod(namespace, name string, address, sql int) string {
-	return fmt.Sprintf("---\n{apiVersion: v1, kind: Pod, metadata: {namespace: %s, name: %s, labels: {app: %[2]s}}, "+
-		"spec: "+
-		"{containers: [{name: c, image: c, ports: [{name: sql, containerPort: %[4]d}]}]}, status: {podIPs: [{ip: "+
-		"10.0.0.%[3]d}]}}\n",
-		namespace, name, address, sql)
+	return fmt.Sprintf(`---
+apiVersion: v1
+kind: Pod
+metadata: {namespace: %s, name: %s, labels: {app: %[2]s}}
+spec: {containers: [{name: c, image: c, ports: [{name: sql, containerPort: %[4]d}]}]}
+status: {podIPs: [{ip: 10.0.0.%[3]d}]}
+`, namespace, name, address, sql)
 }
 
 func policy(name, spec string) string {
-	return fmt.Sprintf("---\n{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: %s}, spec: "+
-		"{%s}}\n",
+	return fmt.Sprintf("---\napiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: %s}\nspec: {%s}\n",
 		name, spec)
 }
 
 // cluster has one rule for all egress.
 func cluster(tier string, priority int, action string) string {
-	return fmt.Sprintf("---\n{apiVersion: policy.networking.k8s.io/v1beta1, kind: ClusterNetworkPolicy, metadata: "+
-		"{name: %s}, "+
-		"spec: {tier: %s, priority: %d, subject: {namespaces: {}}, egress: [{action: %s, to: [{networks: "+
-		"[0.0.0.0/0]}]}]}}\n",
-		strings.ToLower(fmt.Sprint(tier, priority, action)), tier, priority, action)
+	return fmt.Sprintf(`---
+apiVersion: policy.networking.k8s.io/v1beta1
+kind: ClusterNetworkPolicy
+metadata: {name: %s}
+spec: {tier: %s, priority: %d, subject: {namespaces: {}}, egress: [{action: %s, to: [{networks: [0.0.0.0/0]}]}]}
+`, strings.ToLower(fmt.Sprint(tier, priority, action)), tier, priority, action)
 }
 
 // Each case has the verdicts on web's egress to db:5432, to api:3306, and to 10.0.0.9:5432, where no Pod is: + is

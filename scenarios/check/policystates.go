@@ -240,11 +240,9 @@ func (c *Checker) may(allow bool, n *sim.Node, d netpol.Direction, x netpol.Conn
 			newest = s
 		}
 		// What is in force is mostly the newest state or the oldest, and there may be thousands between.
-		if agrees(s) || l.rewind(n.Name(), after, func(s *netpol.State, oldest bool) bool {
-			return oldest &&
-				agrees(s)
-		}) ||
-			l.rewind(n.Name(), after, func(s *netpol.State, oldest bool) bool { return !oldest && agrees(s) }) {
+		oldest := func(s *netpol.State, is bool) bool { return is && agrees(s) }
+		others := func(s *netpol.State, isOldest bool) bool { return !isOldest && agrees(s) }
+		if agrees(s) || l.rewind(n.Name(), after, oldest) || l.rewind(n.Name(), after, others) {
 			return true, nil, x
 		}
 	}

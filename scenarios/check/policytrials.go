@@ -173,10 +173,9 @@ func (c *Checker) matters(f sim.Flow) bool {
 		if n == nil {
 			continue
 		}
-		lives := c.statesOf(n).lives
-		for _, l := range lives {
-			if v := l.state(n.Name()).Judge([]netpol.Direction{netpol.Egress, netpol.Ingress}[i], x); !v.Open ||
-				v.Blind {
+		d := []netpol.Direction{netpol.Egress, netpol.Ingress}[i]
+		for _, l := range c.statesOf(n).lives {
+			if v := l.state(n.Name()).Judge(d, x); !v.Open || v.Blind {
 				return true
 			}
 		}

@@ -87,15 +87,22 @@ func (g *generator) namedPod(key string, p *pod) {
 	}
 	sidecar := ""
 	if g.chance(25) {
-		sidecar = "  initContainers: [{name: s, image: s, restartPolicy: Always, ports: [{name: side, containerPort: " +
-			"7070}]}]\n"
+		sidecar = "{name: s, image: s, restartPolicy: Always, ports: [{name: side, containerPort: 7070}]}"
 	}
-	g.apply("pod", fmt.Sprintf("apiVersion: v1\nkind: Pod\nmetadata: {name: %s, namespace: %s, labels: {app: "+
-		"%s}}\nspec:\n"+
-		"  nodeName: %s\n%s  containers:\n  - name: c\n    image: c\n    ports:\n    - {name: %s, containerPort: "+
-		"8080}\n"+
-		"    - {name: %s, containerPort: 8080, protocol: UDP}\n    - {name: %s, containerPort: %d, protocol: %s}\n",
-		name, namespace, p.app, p.node, sidecar, names[0], names[1], names[2], pick(g, 8081, 9090),
+	g.apply("pod", fmt.Sprintf(`apiVersion: v1
+kind: Pod
+metadata: {name: %s, namespace: %s, labels: {app: %s}}
+spec:
+  nodeName: %s
+  initContainers: [%s]
+  containers:
+  - name: c
+    image: c
+    ports:
+    - {name: %s, containerPort: 8080}
+    - {name: %s, containerPort: 8080, protocol: UDP}
+    - {name: %s, containerPort: %d, protocol: %s}
+`, name, namespace, p.app, p.node, sidecar, names[0], names[1], names[2], pick(g, 8081, 9090),
 		pick(g, "TCP", "TCP", "SCTP")))
 	g.add("advance 1ms") // steps can name it once its kubelet knows it
 }
@@ -151,9 +158,8 @@ func (g *generator) policyWrite(policy string) {
 		})
 	}
 	types := pick(g, "", "policyTypes: [Ingress]", "policyTypes: [Egress]", "policyTypes: [Ingress, Egress]")
-	g.apply(name, fmt.Sprintf("apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: %s, "+
-		"namespace: %s}\n"+
-		"spec:\n  %s\n", name, namespace,
+	g.apply(name, fmt.Sprintf("apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\n"+
+		"metadata: {name: %s, namespace: %s}\nspec:\n  %s\n", name, namespace,
 		fields("\n  ", "podSelector: "+g.podSelector(), types, rules("ingress", "from"), rules("egress", "to"))))
 }
 
@@ -256,9 +262,9 @@ func (g *generator) clusterPolicyWrite(name string) {
 		return fields(", ", "action: "+pick(g, "Accept", "Deny", "Deny", "Pass"), peers,
 			g.list("protocols", 0, pick(g, 0, 2), func() string { return g.protocol(named) }))
 	}
-	g.apply(name, fmt.Sprintf("apiVersion: policy.networking.k8s.io/%s\nkind: ClusterNetworkPolicy\nmetadata: {name: "+
-		"%s}\n"+
-		"spec:\n  tier: %s\n  priority: %d\n  %s\n", pick(g, "v1beta1", "v1alpha2"), name, pick(g, "Admin", "Baseline"),
+	g.apply(name, fmt.Sprintf("apiVersion: policy.networking.k8s.io/%s\nkind: ClusterNetworkPolicy\n"+
+		"metadata: {name: %s}\nspec:\n  tier: %s\n  priority: %d\n  %s\n",
+		pick(g, "v1beta1", "v1alpha2"), name, pick(g, "Admin", "Baseline"),
 		pick(g, 0, 1, 1, 255, 256, 1000), fields("\n  ", "subject: {"+pods(!g.canary)+"}",
 			g.list("ingress", 0, 3, func() string { return rule(false) }),
 			g.list("egress", 0, 3, func() string { return rule(true) }))))
