@@ -26,8 +26,20 @@ func IsTimeout(err error) bool {
 func IsProbableEOF(err error) bool { return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) }
 `
 
-// withoutHTTP writes a go.mod below dir with which k8s.io/apimachinery comes without its HTTP client, and returns its
-// name.
+// noCBOR takes the place of the package by which Kubernetes' types link a CBOR codec. The simulator reads only JSON.
+const noCBOR = `package direct
+
+import "errors"
+
+func Marshal(any) ([]byte, error) { return nil, errors.ErrUnsupported }
+
+func Unmarshal([]byte, any) error { return errors.ErrUnsupported }
+
+func Diagnose([]byte) (string, error) { return "", errors.ErrUnsupported }
+`
+
+// withoutHTTP writes a go.mod below dir with which k8s.io/apimachinery comes without its HTTP client and CBOR, and
+// returns its name.
 func withoutHTTP(dir string) (string, error) {
 	const module = "k8s.io/apimachinery"
 	where := func(args ...string) (string, error) {
@@ -46,12 +58,15 @@ func withoutHTTP(dir string) (string, error) {
 	if err := os.CopyFS(to, os.DirFS(from)); err != nil {
 		return "", err
 	}
-	file := filepath.Join(to, "pkg/util/net/http.go")
-	if err := os.Remove(file); err != nil {
-		return "", err // it was renamed: look what brings HTTP now
-	}
-	if err := os.WriteFile(file, []byte(noHTTP), 0o644); err != nil {
-		return "", err
+	for name, text := range map[string]string{
+		"pkg/util/net/http.go": noHTTP, "pkg/runtime/serializer/cbor/direct/direct.go": noCBOR,
+	} {
+		if err := os.Remove(filepath.Join(to, name)); err != nil {
+			return "", err // it was renamed: look what brings it now
+		}
+		if err := os.WriteFile(filepath.Join(to, name), []byte(text), 0o644); err != nil {
+			return "", err
+		}
 	}
 	goroot, err := where("env", "GOROOT")
 	if err != nil {
