@@ -320,6 +320,7 @@ spec: {podSelector: {matchLabels: {app: mailer}}, ingress: [{from: [{podSelector
 	p.wait("towtankPage.packet")
 	p.want(`document.querySelector('.hops .bad p').textContent.includes('NetworkPolicy default/mailer denies ingress')`,
 		"true")
+	p.want(`document.getElementById('reach').textContent.includes('All targets are reached, or blocked by')`, "true")
 	p.shot("blocked")
 	newAxe(t).check(p, "a table with policies")
 }

@@ -8,7 +8,7 @@ import { drawBoard, showWay, clearWay, mark, reveal, onResize } from "./board.js
 import { Editor } from "./editor.js";
 import { learn } from "./hint.js";
 import { showThing, showPacket, showNothing } from "./details.js";
-import { showTable, shortfall } from "./table.js";
+import { hasBlocks, showTable, shortfall } from "./table.js";
 
 const tank = openTank();
 const page = { name: "", source: "", seed: 1, run: null, frames: [], at: 0, things: new Map(), from: null, packet: null, shown: null };
@@ -137,7 +137,8 @@ function table(found, errors) {
   if (errors) fill(byId("cells"));
   if (!found) return fill(place, errors?.[0].text ?? "Dialling …");
   const edited = page.pasted && page.pasted.table !== found;
-  fill(place, el("b", {}, `${shortfall(found) || (found.rows.length > 0 ? "All targets are reached" : "There is no target")}.`),
+  const well = `All targets are reached${hasBlocks(found) ? ", or blocked by policies" : ""}`;
+  fill(place, el("b", {}, `${shortfall(found) || (found.rows.length > 0 ? well : "There is no target")}.`),
     " Click a cell to follow its packet.", edited ? " This is of the changed scenario: Ingresses and routes are checked on pasting only." : "");
   drawTable();
 }

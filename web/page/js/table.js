@@ -38,6 +38,10 @@ export function shortfall(table) {
     .map(([n, what]) => `${n} ${n === 1 ? "target" : "targets"} ${what}`).join(", ");
 }
 
+/** @type {(table: Table) => boolean} whether policies block somebody */
+export const hasBlocks = (table) =>
+  table.rows.some((row) => verdictsByGravity[gravityOf(table, row)] === "blocked");
+
 /**
  * Returns a row with one column for all clients. Those that fare otherwise than most get lines of their own.
  * @param {Table} table
