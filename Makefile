@@ -11,8 +11,8 @@ STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
 # The last release. Scripts that it has are left out of lint-scripts.
 RELEASED = 3c1e34c
 
-# Modules of their own, which run others' tests of policies.
-SUITES = e2e/cyclonus e2e/cluster/policyapi
+# Modules of their own, which run others' tests of policies, and the examples.
+SUITES = e2e/cyclonus e2e/cluster/policyapi examples
 
 # Fresh seeds, for the targets that search: others each hour, and printed.
 FRESH := $(shell echo $$(($$(date +%s) / 3600)))
@@ -22,7 +22,7 @@ FRESH := $(shell echo $$(($$(date +%s) / 3600)))
 .PHONY: run build fmt site check lint lint-scripts tidy test test-long test-ovs test-nodes test-page readme race crds
 .PHONY: compat compat-source compat-programs seeds fuzz fuzz-real soak museum fidelity e2e e2e-core e2e-kernel
 .PHONY: cluster cluster-down cluster-uninstall cluster-run conformance conformance-all bad-days
-.PHONY: cyclonus cyclonus-core conformance-policies conformance-policy-api
+.PHONY: test-serve conformance-serve cyclonus cyclonus-core conformance-policies conformance-policy-api
 .PHONY: test-datapath kernel-tools test-kernel bench-kernel
 .PHONY: behaviours bench bench-real bench-cluster
 
@@ -74,6 +74,22 @@ test-nodes: build
 # The page, in Chromium.
 test-page:
 	TOWTANK_CHROMIUM=1 $(GO) test -timeout 1h ./web/...
+
+# towtank serve and examples/, without root. They need etcd, kube-apiserver, kube-controller-manager, kubectl and helm in
+# the PATH.
+test-serve:
+	$(GO) build -o bin/ ./cmd/towtank
+	TOWTANK_SERVE=$(CURDIR)/bin $(GO) test -count=1 -timeout 1h ./e2e/serve
+	TEST_ASSET_ETCD=$$(command -v etcd) TEST_ASSET_KUBE_APISERVER=$$(command -v kube-apiserver) \
+		$(GO) test -C examples -count=1 -timeout 1h ./...
+
+# Upstream's tests of both kinds of policies against towtank serve, likewise. Kubernetes' take long to compile, once.
+conformance-serve:
+	$(GO) build -o bin/ ./cmd/towtank
+	CGO_ENABLED=0 $(GO) test -C e2e/cluster/kubernetes -c -vet=off -trimpath -ldflags='-s -w' -o bin/ ./conformance
+	CGO_ENABLED=0 $(GO) build -C e2e/cluster/kubernetes -trimpath -o ../../../bin/ github.com/onsi/ginkgo/v2/ginkgo
+	$(GO) test -C e2e/cluster/policyapi -c -vet=off -o ../../../bin/policyapi.test
+	bin/towtank serve --nodes 3 -- bash e2e/serve/conformance.sh
 
 # The README's commands, as they stand there.
 readme:

@@ -19,7 +19,13 @@ const maxRequest = 64 << 20
 
 // Handler serves the page with the simulator of this process behind it. start is the scenario that it opens with; nil:
 // the first of the gallery.
-func Handler(start *gallery.Example) (http.Handler, error) {
+func Handler(start *gallery.Example) (http.Handler, error) { return handler(start, nil) }
+
+// Following is Handler for a cluster that changes. The page asks cluster for /cluster.json?after=TAG again and again:
+// a gallery.Example with a tag. cluster gets /manifests.json, too.
+func Following(cluster http.Handler) (http.Handler, error) { return handler(nil, cluster) }
+
+func handler(start *gallery.Example, cluster http.Handler) (http.Handler, error) {
 	examples, err := Examples()
 	if err != nil {
 		return nil, err
@@ -36,8 +42,13 @@ func Handler(start *gallery.Example) (http.Handler, error) {
 		}
 		head += "<script>towtankFile = " + string(data) + "</script>"
 	}
-	index := strings.Replace(string(page), "<title>", head+"\n<title>", 1)
 	mux := http.NewServeMux()
+	if cluster != nil {
+		head += "<script>towtankFollows = true</script>"
+		mux.Handle("GET /cluster.json", cluster)
+		mux.Handle("GET /manifests.json", cluster)
+	}
+	index := strings.Replace(string(page), "<title>", head+"\n<title>", 1)
 	mux.Handle("GET /", http.FileServerFS(Page()))
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")

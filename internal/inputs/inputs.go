@@ -66,6 +66,9 @@ func (s *Set) argument(path string, stdin io.Reader) error {
 		}
 		return s.add(StdinName, data)
 	}
+	if IsServed(path) {
+		return s.served(path)
+	}
 	info, err := os.Stat(path)
 	switch base := filepath.Base(path); {
 	case err == nil && !info.IsDir() && (base == chartFile || slices.Contains(kustomizations, base)):

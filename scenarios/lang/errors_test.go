@@ -96,7 +96,7 @@ func TestErrors(t *testing.T) {
 		{"partition n1 | n1", "n1 is in two groups"},
 		{"partition n1 | n7", `unknown node "n7"`},
 		{"loss n1 ext 101", "allowed: 0 to 100"},
-		{"watch n1 hold servics", `unknown kind "servics"; did you mean "service"? allowed: egress`},
+		{"watch n1 hold servics", `unknown kind "servics"; did you mean "service"? allowed: clusternetworkpolicy, egress`},
 		{"watch n1 hold count=1", `unknown option "count=1"; allowed: KIND…`},
 		{"fail n1 swich", `found "swich"; did you mean "switch"?`},
 		{"fail n1 switch mode=late", "mode=late is for ports"},

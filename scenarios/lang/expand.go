@@ -34,6 +34,9 @@ func (in *Instance) Data(name string) ([]byte, bool) {
 	return []byte(substitute(string(data), in.Iter)), true
 }
 
+// Instance returns the step of the i-th line, which is in no loop and for all backends.
+func (f *File) Instance(i int) Instance { return Instance{Line: &f.Lines[i], Step: f.Lines[i].Step, file: f} }
+
 // Expand unrolls the loops. The error, if any, is of type Errors.
 func (f *File) Expand() ([]Instance, error) {
 	e := &expander{file: f}

@@ -3,6 +3,7 @@ package spec
 import (
 	"bytes"
 
+	"towtank/internal/backend"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
@@ -11,17 +12,14 @@ import (
 // Runner runs a file somewhere else than in the simulator.
 type Runner func(*lang.File, scenarios.Options, scenarios.Observer) (scenarios.End, error)
 
-var (
-	elsewhere Runner
-	simulated bool
-)
+var simulated bool
 
 // On has the scenarios of this process run on a backend, once each: where it is real, no two runs are the same.
 // inside says whether its nodes are those of a simulated world, which a test may inspect.
-func On(r Runner, inside bool) { elsewhere, simulated = r, inside }
+func On(r Runner, inside bool) { backend.Run, simulated = r, inside }
 
 // Elsewhere reports whether scenarios run on another backend than the simulator, where each takes its time.
-func Elsewhere() bool { return elsewhere != nil }
+func Elsewhere() bool { return backend.Run != nil }
 
 // skipper is a T that can say that a test did not run.
 type skipper interface {
@@ -39,7 +37,7 @@ func (s *Scenario) skip(why string) {
 func (s *Scenario) runElsewhere(f *lang.File, text []byte) {
 	s.t.Helper()
 	var b bytes.Buffer
-	end, err := elsewhere(f, scenarios.Options{Seed: s.seeds[0]}, &report.Text{W: &b, Max: maxReported})
+	end, err := backend.Run(f, scenarios.Options{Seed: s.seeds[0]}, &report.Text{W: &b, Max: maxReported})
 	switch {
 	case err != nil:
 		s.t.Fatalf("%s%v\n%s", b.String(), err, numbered(text))

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"towtank/internal/backend"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
@@ -34,7 +35,12 @@ func (s *Scenario) Run() {
 		s.t.Fatalf("the scenario is not right:\n%v\n%s", err, numbered(text))
 		return
 	}
-	if elsewhere != nil {
+	s.run(f, text)
+}
+
+func (s *Scenario) run(f *lang.File, text []byte) {
+	s.t.Helper()
+	if Elsewhere() {
 		s.runElsewhere(f, text)
 		return
 	}
@@ -46,7 +52,7 @@ func (s *Scenario) Run() {
 	}
 }
 
-// File reads a scenario file; the test ends if it is not right.
+// File reads a scenario file; the test ends if it is not right. It runs nothing: see RunFile.
 func File(t T, name string) *lang.File {
 	t.Helper()
 	data, err := os.ReadFile(name)
@@ -112,8 +118,8 @@ func (s *Scenario) Inspect(seed uint64, look func(w *sim.World)) {
 	s.t.Helper()
 	s.ran = true
 	var run Runner = scenarios.Run
-	if elsewhere != nil {
-		run = elsewhere
+	if Elsewhere() {
+		run = backend.Run
 		if !simulated {
 			s.skip("it looks into a simulated world")
 			return

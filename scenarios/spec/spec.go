@@ -9,7 +9,10 @@
 //	s.Run()
 //
 // Nothing happens before Run: it prints the scenario, reads it back, and runs it once for every seed.
-// So what failed can be kept as a file, word for word: the report ends with its text.
+// So what failed can be kept as a file, word for word: the report ends with its text. Package tank acts
+// step by step instead.
+//
+// Two traps: [File] only parses, and [RunFile] runs files. A Probe without a verdict such as [OK] asserts nothing.
 package spec
 
 import (
@@ -20,6 +23,7 @@ import (
 	"strings"
 	"time"
 
+	"towtank/internal/dedent"
 	"towtank/scenarios/lang"
 )
 
@@ -223,7 +227,7 @@ func (s *Scenario) DeleteManifest(yaml string) *Scenario {
 
 // manifest keeps a manifest in the archive, each text once, and returns its name.
 func (s *Scenario) manifest(data []byte) string {
-	data = append(bytes.TrimSpace(dedent(data)), '\n')
+	data = append(bytes.TrimSpace(dedent.Tabs(data)), '\n')
 	for _, m := range s.file.Files {
 		if bytes.Equal(m.Data, data) {
 			return m.Name
@@ -232,32 +236,6 @@ func (s *Scenario) manifest(data []byte) string {
 	name := fmt.Sprintf("%d.yaml", len(s.file.Files)+1)
 	s.file.Files = append(s.file.Files, lang.Manifest{Name: name, Data: data})
 	return name
-}
-
-// dedent takes away the indentation that all lines have, so that manifests can be indented like the
-// code around them.
-func dedent(data []byte) []byte {
-	lines := strings.Split(string(data), "\n")
-	common := -1
-	for i, l := range lines {
-		l = strings.TrimRight(l, " \t")
-		lines[i] = l
-		if l == "" {
-			continue
-		}
-		if n := len(l) - len(strings.TrimLeft(l, "\t")); common < 0 || n < common {
-			common = n
-		}
-	}
-	for i, l := range lines {
-		if common > 0 && len(l) >= common {
-			l = l[common:]
-		}
-		// YAML does not take tabs: what is indented further in Go was indented by tabs.
-		n := len(l) - len(strings.TrimLeft(l, "\t"))
-		lines[i] = strings.Repeat("  ", n) + l[n:]
-	}
-	return []byte(strings.Join(lines, "\n"))
 }
 
 // Delete deletes an object: kind and NS/NAME or NAME.

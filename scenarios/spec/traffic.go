@@ -103,7 +103,8 @@ func words(head []string, options []Option) []string {
 }
 
 // Probe makes new connections: from NS/POD, node/N or an external host, to an address expression with
-// a port, as "svc/default/web:80", "nodeport/n1/default/web", "lb/default/web:dns".
+// a port, as "svc/default/web:80", "nodeport/n1/default/web", "lb/default/web:dns". Without an expectation among
+// the options it asserts nothing.
 func (s *Scenario) Probe(from, to string, options ...Option) *Scenario {
 	return s.step(words([]string{"probe", from, "->", to}, options)...)
 }

@@ -23,6 +23,9 @@ func (c *Cluster) runControllers() {
 // round runs every controller once, in a fixed order, and each on its dirty keys in their order: the outcome is the
 // same in every run.
 func (c *Cluster) round() (worked bool) {
+	if c.following != nil {
+		c.leaveToOthers()
+	}
 	d := &c.dirty
 	for _, k := range takeOwned(&d.orphans) {
 		worked = true

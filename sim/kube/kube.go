@@ -60,7 +60,8 @@ type Cluster struct {
 	gates     map[string]map[Kind]*gate // by client
 	events    []RecordedEvent
 	eventAt   map[recordedKey]int
-	queued    bool // a stream has a new event since the last Wake
+	following *Following // nil unless it is the copy of a real cluster
+	queued    bool       // a stream has a new event since the last Wake
 }
 
 // New returns a cluster that has the Namespaces default and kube-system and nothing else.

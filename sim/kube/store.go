@@ -160,7 +160,9 @@ func (c *Cluster) remove(t *table, o object) {
 		t.forgotten = t.deleted[n-1].version
 		t.deleted = slices.Clone(t.deleted[n:])
 	}
-	c.release(o)
+	if c.following == nil {
+		c.release(o)
+	}
 	c.notify(t, Deleted, key, o, last)
 }
 
@@ -274,6 +276,9 @@ func (c *Cluster) Update(o runtime.Object) (runtime.Object, error) {
 
 // update replaces an object, status included. The caller may not change o any more.
 func (c *Cluster) update(t *table, old, o object) (object, error) {
+	if c.following != nil {
+		return c.replace(t, old, o), nil
+	}
 	if p := validateMeta(t.info, o); len(p) > 0 {
 		return nil, &InvalidError{Object: describe(t.info, o), Problems: p}
 	}

@@ -198,11 +198,20 @@ func (k *Kubelet[N]) replaced(old *pod[N]) *pod[N] {
 	return r
 }
 
-// Served returns the ports that a Pod serves: those its containers declare, else 8080/tcp and 8080/udp.
+// Served returns the ports that a Pod serves: those its containers declare or tell agnhost to open, else 8080/tcp
+// and 8080/udp.
 func Served(object *corev1.Pod) []kube.PodPort {
 	if object != nil {
-		if p := kube.ServedPorts(object); len(p) > 0 {
-			return p
+		ports := kube.ServedPorts(object)
+		for i := range object.Spec.Containers {
+			for _, p := range agnhostPorts(&object.Spec.Containers[i]) {
+				if !slices.ContainsFunc(ports, func(o kube.PodPort) bool { return o.Port == p.Port && o.Protocol == p.Protocol }) {
+					ports = append(ports, p)
+				}
+			}
+		}
+		if len(ports) > 0 {
+			return ports
 		}
 	}
 	return []kube.PodPort{{Port: 8080, Protocol: corev1.ProtocolTCP}, {Port: 8080, Protocol: corev1.ProtocolUDP}}

@@ -160,7 +160,7 @@ A result is repeated by its seed: the same file and seed give the same run, even
 		return wrongf("%s: %s; see %s --help", cmd.CommandPath(), flagError(cmd, err), cmd.CommandPath())
 	})
 	root.AddCommand(newRun(t), newTry(t), newTrace(t), newDump(t), newGet(t), newFmt(t), newLanguage(t), newFuzz(t),
-		newReplay(t), newShrink(t), newCompare(t), newView(t), newCheck(t), newGuest(t))
+		newReplay(t), newShrink(t), newCompare(t), newView(t), newServe(t), newCheck(t), newGuest(t))
 	for _, c := range root.Commands() {
 		c.ValidArgsFunction = scenarioFiles
 	}

@@ -139,7 +139,7 @@ func (t *terminal) manifests(path string) (*plan.Plan, error) {
 		if found, _ := below(path); len(found) > 0 {
 			return nil, nil
 		}
-	case slices.Contains([]string{".yaml", ".yml", ".json", ".tgz"}, filepath.Ext(path)):
+	case inputs.IsServed(path), slices.Contains([]string{".yaml", ".yml", ".json", ".tgz"}, filepath.Ext(path)):
 	default:
 		_, data, err := t.read(path)
 		if err != nil {

@@ -621,6 +621,24 @@ function openReport(runs) {
   open(runs[0], buttons[0]);
 }
 
+// follow shows the cluster of towtank serve whenever it changes, but not over what somebody has edited or chosen.
+async function follow() {
+  for (let shown = null, tag = ""; ; await new Promise((again) => setTimeout(again, 1000))) {
+    if (shown !== null && page.source !== shown) continue;
+    try {
+      const answer = await fetch(`cluster.json?after=${tag}`);
+      if (!answer.ok) throw new Error(await answer.text());
+      const cluster = await answer.json();
+      if (shown !== null && page.source !== shown) continue;
+      tag = cluster.tag;
+      if (cluster.source !== shown) load(cluster);
+      shown = cluster.source;
+    } catch (e) {
+      toast(`towtank serve does not show its cluster: ${e.message}`);
+    }
+  }
+}
+
 async function open() {
   if (tank.runs) return openReport(tank.runs);
   fetch("commands.json").then((file) => file.json()).then(learn);
@@ -634,6 +652,7 @@ async function open() {
   showShown();
   if (bug) return bug.record ? replay(bug) : load(bug);
   if (location.hash && !linked) toast(`${refusal}: this is an example instead.`);
+  if (!linked && globalThis.towtankFollows) return open.following ??= follow();
   const first = linked ?? globalThis.towtankFile ?? (await examples)[0];
   if (!first.record) return load(first);
   // Its run is there before the simulator is, which then makes the same one.

@@ -1,0 +1,40 @@
+package agent
+
+import (
+	"testing"
+
+	"towtank/agent/tables"
+	"towtank/datapath"
+	"towtank/datapath/openflow"
+	"towtank/internal/unit"
+)
+
+// Open vSwitch refuses one flow of a bundle, and the rest is sent again. No flow of policies may be in that, nor a new one
+// of a sandbox. The tank cannot show it: its fault refuses all of a bundle.
+func TestOneRefusedFlowHoldsAllPolicies(t *testing.T) {
+	const sandbox, rule = "sandbox/c/eth0", "policyrule/NetworkPolicy/default/db/ingress[0]"
+	flow := openflow.NewFlow(1, 1, 1).Must()
+	for refused, held := range map[string]bool{rule: true, sandbox: true, "svcport/default/web:tcp/v4": false} {
+		store := datapath.NewStore()
+		store.Set(sandbox, datapath.Precedence{}, []datapath.Object{flow})
+		ops := store.Pending(nil)
+		store.Answered(ops, datapath.AllResults(1, datapath.Done, nil))
+		store.Remove(sandbox) // its Pod is to stay isolated until that is done
+		l := &Loop{env: &tables.Env{Store: store}, quarantined: map[string]*quarantine{refused: {}},
+			guards: guards{kinds: []*queue{{Kind: unit.PolicyRule.Kind}}}}
+		for _, c := range []struct {
+			op   datapath.Op
+			want bool
+		}{
+			{datapath.Op{New: flow, Units: []string{"policyaddress/10.10.2.2/32"}}, held},
+			{datapath.Op{Old: flow, Units: []string{"podpolicy/default/db"}}, held},
+			{datapath.Op{New: flow, Units: []string{"sandbox/d/eth0"}}, held},
+			{datapath.Op{Old: flow, Units: []string{"sandbox/d/eth0"}}, false},
+			{datapath.Op{New: flow, Units: []string{"node/n2"}}, false},
+		} {
+			if got := l.heldByGuards()(c.op); got != c.want {
+				t.Errorf("while %s is refused, %s of %s waits: %t", refused, c.op, c.op.Units, got)
+			}
+		}
+	}
+}

@@ -1,0 +1,196 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"os/signal"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/clientcmd"
+
+	"towtank/internal/controlplane"
+	"towtank/internal/join"
+	"towtank/internal/plain"
+	"towtank/scenarios/lang"
+)
+
+type serveOptions struct {
+	kubeconfig, context string
+	nodes, port         int
+	settings            []string
+	beside, standIn     bool
+}
+
+// towtank serve --nodes 3
+func newServe(t *terminal) *cobra.Command {
+	var o serveOptions
+	c := &cobra.Command{
+		Use:   "serve [-- COMMAND…]",
+		Short: "Run simulated nodes under a real API server, for kubectl, Helm and controllers",
+		Long: `Start etcd and kube-apiserver on loopback, or take the API server of --kubeconfig, and let simulated nodes join it.
+Pods get addresses and are ready at once, and no container runs. kubectl exec sends simulated packets for
+agnhost connect, curl, wget, nc and ping. It needs no root.
+
+The programs come from KUBEBUILDER_ASSETS or the PATH. kube-controller-manager runs too if it is there; else the
+tank's own controllers stand in. All ends with Ctrl-C, or with COMMAND, which gets KUBECONFIG and TOWTANK_URL.
+
+Exit status: that of COMMAND, else 0; 2 the call is wrong; 3 it cannot run here.`,
+		Example: `  towtank serve
+  towtank serve --nodes 5 --option ip=dual -- go test ./e2e
+  towtank serve --kubeconfig envtest.kubeconfig`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			switch {
+			case len(args) > 0 && cmd.ArgsLenAtDash() != 0:
+				return wrongf("towtank serve: found %q, allowed: a command after --", args[0])
+			case o.nodes < 1 || o.nodes > mostServed:
+				return wrongf("--nodes: found %d, allowed: 1 to %d", o.nodes, mostServed)
+			case o.kubeconfig == "" && (o.context != "" || o.beside):
+				return wrongf("--context and --beside-real-nodes need --kubeconfig")
+			}
+			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
+			defer stop()
+			if err := t.serve(ctx, o, args); ctx.Err() == nil || !errors.Is(err, context.Canceled) {
+				return err
+			}
+			return nil
+		},
+	}
+	f := c.Flags()
+	f.StringVar(&o.kubeconfig, "kubeconfig", "", "join the API server of this `file`, and start none")
+	f.StringVar(&o.context, "context", "", "the kubeconfig's context; default: its current one")
+	f.IntVar(&o.nodes, "nodes", 2, "how many nodes there are: n1, n2, …")
+	f.StringArrayVar(&o.settings, "option", nil, "an option of the scenario language, as `KEY=VALUE`")
+	f.IntVar(&o.port, "port", 0, "the port of the page; 0: any that is free")
+	f.BoolVar(&o.beside, "beside-real-nodes", false, "join a cluster that has real nodes")
+	f.BoolVar(&o.standIn, "no-controller-manager", false, "start no kube-controller-manager, even if there is one")
+	return c
+}
+
+// mostServed is how many nodes a scenario may have.
+const mostServed = 1000
+
+// serviceCIDRs returns the Service networks that the options of a scenario come to.
+func serviceCIDRs(settings []string) (string, error) {
+	text := "nodes n1\n"
+	for _, s := range settings {
+		if _, err := lang.ParseStep("option " + s); err != nil {
+			return "", wrongf("--option: %s", strings.TrimPrefix(err.Error(), "step:1: "))
+		}
+		text = "option " + s + "\n" + text
+	}
+	f, err := lang.Parse("--option", []byte(text))
+	if err != nil {
+		return "", &status{exitWrong, err}
+	}
+	var networks []string
+	o := f.Options("sim")
+	for _, p := range o.ServiceCIDRs {
+		if p.Addr().Is4() && o.IPv4() || p.Addr().Is6() && o.IPv6() {
+			networks = append(networks, p.String())
+		}
+	}
+	return strings.Join(networks, ","), nil
+}
+
+func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) (err error) {
+	networks, err := serviceCIDRs(o.settings)
+	if err != nil {
+		return err
+	}
+	page, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", o.port))
+	if err != nil {
+		return &status{exitCannot, err}
+	}
+	defer page.Close() //nolint:errcheck // nobody listens then
+	var config *rest.Config
+	own := o.kubeconfig == ""
+	if own {
+		plane, failed := controlplane.Start(ctx, networks, !o.standIn)
+		if failed != nil {
+			return cannot(ctx, failed)
+		}
+		defer func() { err = errors.Join(err, plane.Stop()) }()
+		config, o.kubeconfig = plane.Config, plane.Kubeconfig
+	} else if config, err = clientcmd.NewNonInteractiveDeferredLoadingClientConfig(
+		&clientcmd.ClientConfigLoadingRules{ExplicitPath: o.kubeconfig},
+		&clientcmd.ConfigOverrides{CurrentContext: o.context}).ClientConfig(); err != nil {
+		return wrongf("--kubeconfig: %w", err)
+	}
+	joining := join.Options{Settings: o.settings, Seed: 1, Beside: o.beside,
+		Warn: func(text string) { fmt.Fprintln(t.err, plain.Text(text)) }}
+	for i := range o.nodes {
+		joining.Nodes = append(joining.Nodes, fmt.Sprint("n", i+1))
+	}
+	nodes, err := join.Start(ctx, config, joining)
+	if errors.Is(err, join.ErrRealNodes) {
+		return wrongf("%w; --beside-real-nodes joins it anyway", err)
+	} else if err != nil {
+		return cannot(ctx, err)
+	}
+	defer func() {
+		if own {
+			nodes.Stop()
+		} else {
+			err = errors.Join(err, nodes.Leave())
+		}
+	}()
+	handler, err := servedPage(nodes)
+	if err != nil {
+		return err
+	}
+	server := &http.Server{Handler: handler, ReadHeaderTimeout: 10 * time.Second}
+	go func() { _ = server.Serve(page) }() // ends with Close
+	defer server.Close()                   //nolint:errcheck // nothing is under way that anybody waits for
+
+	address := "http://" + page.Addr().String() + "/"
+	if len(command) > 0 {
+		return t.runWith(ctx, command, "KUBECONFIG="+o.kubeconfig, "TOWTANK_URL="+address)
+	}
+	fmt.Fprintf(t.out, "export KUBECONFIG=%s\nexport TOWTANK_URL=%s\n# %d nodes are Ready%s. Ctrl-C ends it.\n",
+		plain.Word(o.kubeconfig), address, o.nodes, standsIn(nodes))
+	<-ctx.Done()
+	return nil
+}
+
+func cannot(ctx context.Context, err error) error {
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	return &status{exitCannot, err}
+}
+
+func standsIn(nodes *join.Nodes) string {
+	switch s := nodes.StandsIn; {
+	case s.Controllers && s.Scheduler:
+		return "; the tank is scheduler and controller manager"
+	case s.Controllers:
+		return "; the tank is the controller manager"
+	case s.Scheduler:
+		return "; the tank is the scheduler"
+	}
+	return ""
+}
+
+// runWith runs a command with more variables, and ends as that does.
+func (t *terminal) runWith(ctx context.Context, command []string, variables ...string) error {
+	c := exec.CommandContext(ctx, command[0], command[1:]...)
+	c.Cancel = func() error { return c.Process.Signal(syscall.SIGTERM) }
+	c.Env, c.Stdin, c.Stdout, c.Stderr = append(os.Environ(), variables...), t.in, t.out, t.err
+	var exited *exec.ExitError
+	switch err := c.Run(); {
+	case errors.As(err, &exited):
+		return &status{max(exited.ExitCode(), exitFailed), nil}
+	case err != nil:
+		return &status{exitWrong, err}
+	}
+	return nil
+}

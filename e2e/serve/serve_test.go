@@ -1,0 +1,137 @@
+//go:build linux
+
+package serve
+
+import (
+	"bufio"
+	"crypto/tls"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	. "github.com/onsi/gomega"
+)
+
+// served is a towtank serve that runs.
+type served struct {
+	*WithT
+	process         *exec.Cmd
+	kubeconfig, url string
+}
+
+func towtank(t *testing.T) string {
+	dir := os.Getenv("TOWTANK_SERVE")
+	if dir == "" {
+		t.Skip("part of make test-serve")
+	}
+	return filepath.Join(dir, "towtank")
+}
+
+func start(t *testing.T, args ...string) *served {
+	s := &served{WithT: NewWithT(t), process: exec.Command(towtank(t), append([]string{"serve"}, args...)...)}
+	s.process.Stderr = os.Stderr
+	out, err := s.process.StdoutPipe()
+	s.Expect(err).NotTo(HaveOccurred())
+	s.Expect(s.process.Start()).To(Succeed())
+	t.Cleanup(func() { _ = s.interrupt() }) // the test may have done it
+	_, err = fmt.Fscanf(bufio.NewReader(out), "export KUBECONFIG=%s\nexport TOWTANK_URL=%s\n", &s.kubeconfig, &s.url)
+	s.Expect(err).NotTo(HaveOccurred())
+	return s
+}
+
+func (s *served) interrupt() error {
+	_ = s.process.Process.Signal(syscall.SIGINT)
+	return s.process.Wait()
+}
+
+func (s *served) try(line string) (string, error) {
+	words := strings.Fields(line)
+	c := exec.Command(words[0], words[1:]...)
+	c.Env = append(os.Environ(), "KUBECONFIG="+s.kubeconfig, "HOME="+filepath.Dir(s.kubeconfig))
+	out, err := c.CombinedOutput()
+	return string(out), err
+}
+
+func (s *served) run(line string) string {
+	out, err := s.try(line)
+	s.ExpectWithOffset(1, err).NotTo(HaveOccurred(), "%s: %s", line, out)
+	return out
+}
+
+func (s *served) eventually(line string) AsyncAssertion {
+	return s.EventuallyWithOffset(1, func() string { out, _ := s.try(line); return out }, "3m", "200ms")
+}
+
+// children returns the process ids of what it has started, by name.
+func (s *served) children() map[string]int {
+	found := map[string]int{}
+	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", s.process.Process.Pid))
+	for _, list := range lists {
+		pids, _ := os.ReadFile(list)
+		for _, pid := range strings.Fields(string(pids)) {
+			name, _ := os.ReadFile("/proc/" + pid + "/comm")
+			found[strings.TrimSpace(string(name))], _ = strconv.Atoi(pid)
+		}
+	}
+	return found
+}
+
+func TestServe(t *testing.T) {
+	s := start(t)
+	s.Expect(os.Stat(s.kubeconfig)).To(HaveField("Mode()", os.FileMode(0o600)))
+	s.run("helm install shop ../../examples/chart/shop")
+	s.run("kubectl rollout status deployment/web --timeout=3m")
+	s.run("kubectl run other --image=other")
+	s.eventually("kubectl exec deployment/web -- curl db:5432").Should(HavePrefix("db-"))
+	s.eventually("kubectl exec other -- curl db:5432").Should(ContainSubstring("exit code 28"))
+	s.Expect(s.run(towtank(t) + " trace " + s.url + " default/other svc/default/db")).
+		To(ContainSubstring("NetworkPolicy default/db"))
+
+	// Only the API server gets in at the kubelet's port.
+	port := s.run("kubectl get node n1 -o jsonpath={.status.daemonEndpoints.kubeletEndpoint.Port}")
+	anybody := http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
+	s.Expect(anybody.Get("https://127.0.0.1:" + port + "/exec/default/other/other?command=ping&output=1")).
+		To(HaveHTTPStatus(http.StatusForbidden))
+
+	s.Expect(s.children()).To(HaveKey("kube-apiserver"))
+	s.Expect(syscall.Kill(s.children()["kube-apiserver"], syscall.SIGKILL)).To(Succeed())
+	s.eventually("kubectl scale deployment/web --replicas=4").Should(ContainSubstring("scaled"))
+	s.eventually("kubectl get deployment/web -o jsonpath={.status.readyReplicas}").Should(Equal("4"))
+
+	children := s.children()
+	s.Expect(children).To(HaveLen(3))
+	s.Expect(s.interrupt()).To(Succeed())
+	s.Expect(filepath.Dir(s.kubeconfig)).NotTo(BeAnExistingFile())
+	for name, pid := range children {
+		s.Expect(syscall.Kill(pid, 0)).To(MatchError(syscall.ESRCH), name)
+	}
+}
+
+// A tank joins the API server of another, whose own node is then made a real one.
+func TestJoin(t *testing.T) {
+	host := start(t, "--no-controller-manager", "--nodes", "1")
+	host.Expect(host.process.Process.Signal(syscall.SIGSTOP)).To(Succeed()) // its API server goes on
+	defer host.process.Process.Signal(syscall.SIGCONT)                      //nolint:errcheck // it is there
+	host.run("kubectl delete node n1")
+	manifest := filepath.Join(t.TempDir(), "node.yaml")
+	host.Expect(os.WriteFile(manifest, []byte("{apiVersion: v1, kind: Node, metadata: {name: real}}"), 0o600)).To(Succeed())
+	host.run("kubectl create -f " + manifest)
+	refusal, err := host.try(towtank(t) + " serve --kubeconfig " + host.kubeconfig)
+	host.Expect(err).To(MatchError("exit status 2"))
+	host.Expect(refusal).To(ContainSubstring("it has real nodes"))
+
+	s := start(t, "--kubeconfig", host.kubeconfig, "--beside-real-nodes")
+	s.run("helm install shop ../../examples/chart/shop")
+	s.run("kubectl rollout status deployment/web --timeout=3m")
+	s.eventually("kubectl exec web-0 -- wget -qO- db:5432").Should(Equal("db-0\n"))
+	s.run("kubectl delete pod db-0")
+	s.eventually("kubectl get pod db-0 -o jsonpath={.status.phase}").Should(Equal("Running"))
+	s.Expect(s.interrupt()).To(Succeed())
+	s.Expect(s.run("kubectl get nodes,pods,endpointslices -o name")).To(Equal("node/real\n"))
+}

@@ -1,0 +1,33 @@
+// Package chart tests a Helm chart in the tank: no cluster, no container, and under a second.
+package chart
+
+import (
+	"os/exec"
+	"testing"
+
+	. "github.com/onsi/gomega"
+
+	"towtank/tank"
+)
+
+// install starts a tank with the chart in it, and a Pod that is not the chart's.
+func install(t *testing.T, values ...string) *tank.Tank {
+	manifests, err := exec.Command("helm", append([]string{"template", "shop"}, values...)...).Output()
+	if err != nil {
+		t.Fatalf("helm template: %v", err)
+	}
+	return tank.Start(t).Apply(manifests).Do("pod default/stranger node=n1").Settle()
+}
+
+func TestOnlyWebReachesTheDatabase(t *testing.T) {
+	g, k := NewWithT(t), install(t)
+	g.Expect(k.Connection("default/stranger", "svc/default/web")).To(tank.BeAnswered())
+	g.Expect(k.Connection("default/web-0", "svc/default/db")).To(tank.BeAnsweredBy("default/db-0:5432"))
+	g.Expect(k.Connection("default/stranger", "svc/default/db")).To(tank.BeDropped())
+}
+
+func TestValues(t *testing.T) {
+	g, k := NewWithT(t), install(t, "--set", "replicas=3,networkPolicy=false")
+	g.Expect(k.Connection("default/stranger", "svc/default/web", "count=50").Try().Backends).To(HaveLen(3))
+	g.Expect(k.Connection("default/stranger", "svc/default/db")).To(tank.BeAnswered())
+}

@@ -1,0 +1,227 @@
+// Package controlplane runs etcd, kube-apiserver and kube-controller-manager on loopback, in a temporary directory.
+package controlplane
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/util/yaml"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/clientcmd"
+
+	"towtank/agent/apis/kubernetes"
+	"towtank/deploy"
+)
+
+// ErrMissing is returned if a program is not installed.
+var ErrMissing = errors.New("is neither in KUBEBUILDER_ASSETS nor in the PATH: " +
+	"conda install -c conda-forge kubernetes-server etcd, or setup-envtest use")
+
+// Plane is a control plane that runs.
+type Plane struct {
+	// Kubeconfig is the path of an administrator's, which only this user can read.
+	Kubeconfig string
+	Config     *rest.Config
+
+	dir     string
+	life    context.Context
+	stop    context.CancelFunc
+	running sync.WaitGroup
+	failed  chan error
+}
+
+func find(program string) (string, error) {
+	if dir := os.Getenv("KUBEBUILDER_ASSETS"); dir != "" {
+		if path, err := exec.LookPath(filepath.Join(dir, program)); err == nil {
+			return path, nil
+		}
+	}
+	path, err := exec.LookPath(program)
+	if err != nil {
+		return "", fmt.Errorf("%s %w", program, ErrMissing)
+	}
+	return path, nil
+}
+
+// Start returns when the API server is ready, and has Towtank's custom resources. With controllers it runs the controller
+// manager too, if that is installed. The context ends only the start.
+func Start(ctx context.Context, serviceCIDRs string, controllers bool) (_ *Plane, err error) {
+	etcd, err := find("etcd")
+	if err != nil {
+		return nil, err
+	}
+	server, err := find("kube-apiserver")
+	if err != nil {
+		return nil, err
+	}
+	manager, missing := find("kube-controller-manager")
+	controllers = controllers && missing == nil
+	p := &Plane{failed: make(chan error, 3)}
+	if p.dir, err = os.MkdirTemp("", "towtank-serve-"); err != nil {
+		return nil, err
+	}
+	p.life, p.stop = context.WithCancel(context.Background())
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, p.Stop())
+		}
+	}()
+	ports, err := freePorts(3)
+	if err != nil {
+		return nil, err
+	}
+	store, peers := "https://127.0.0.1:"+ports[0], "https://127.0.0.1:"+ports[1]
+	if err := p.writeCredentials("https://127.0.0.1:" + ports[2]); err != nil {
+		return nil, err
+	}
+	if p.Config, err = clientcmd.BuildConfigFromFlags("", p.Kubeconfig); err != nil {
+		return nil, err
+	}
+	client, err := kubernetes.NewForConfig(p.Config)
+	if err != nil {
+		return nil, err
+	}
+	// Other users of the machine reach loopback, too: etcd wants a certificate as the API server does.
+	p.keep(etcd, "--data-dir=etcd", "--unsafe-no-fsync", "--heartbeat-interval=10", "--election-timeout=100",
+		"--listen-client-urls="+store, "--advertise-client-urls="+store, "--listen-peer-urls="+peers,
+		"--initial-advertise-peer-urls="+peers, "--initial-cluster=default="+peers,
+		"--client-cert-auth", "--trusted-ca-file=etcd-ca.crt", "--cert-file=etcd.crt", "--key-file=etcd.key",
+		"--peer-client-cert-auth", "--peer-trusted-ca-file=etcd-ca.crt", "--peer-cert-file=etcd.crt",
+		"--peer-key-file=etcd.key")
+	flags := []string{"--etcd-servers=" + store, "--etcd-cafile=etcd-ca.crt", "--etcd-certfile=etcd.crt",
+		"--etcd-keyfile=etcd.key", "--bind-address=127.0.0.1", "--secure-port=" + ports[2],
+		"--advertise-address=" + advertised(serviceCIDRs), "--endpoint-reconciler-type=none",
+		"--tls-cert-file=admin.crt", "--tls-private-key-file=admin.key", "--client-ca-file=ca.crt",
+		"--kubelet-client-certificate=admin.crt", "--kubelet-client-key=admin.key",
+		"--kubelet-preferred-address-types=Hostname", "--authorization-mode=RBAC", "--allow-privileged",
+		"--service-cluster-ip-range=" + serviceCIDRs, "--service-account-issuer=https://kubernetes.default.svc",
+		"--service-account-key-file=accounts.key", "--service-account-signing-key-file=accounts.key"}
+	if !controllers { // nobody makes the accounts that Pods would need
+		flags = append(flags, "--disable-admission-plugins=ServiceAccount")
+	}
+	p.keep(server, flags...)
+	err = p.await(ctx, "kube-apiserver", func() error {
+		_, err := client.CoreV1().Services(metav1.NamespaceDefault).Get(ctx, "kubernetes", metav1.GetOptions{})
+		return errors.Join(err, client.CoreV1().RESTClient().Get().AbsPath("/readyz").Do(ctx).Error())
+	})
+	if err == nil {
+		err = p.define(ctx)
+	}
+	if err != nil || !controllers {
+		return p, err
+	}
+	p.keep(manager, "--kubeconfig="+p.Kubeconfig, "--leader-elect=false", "--secure-port=0", "--root-ca-file=ca.crt",
+		"--service-account-private-key-file=accounts.key", "--kube-api-qps=1000", "--kube-api-burst=2000")
+	return p, p.await(ctx, "kube-controller-manager", func() error {
+		_, err := client.CoreV1().ServiceAccounts(metav1.NamespaceSystem).Get(ctx, "default", metav1.GetOptions{})
+		return err
+	})
+}
+
+// advertised is an address for documentation: the API server wants one of its Services' family, and nobody uses it.
+func advertised(serviceCIDRs string) string {
+	if first, _, _ := strings.Cut(serviceCIDRs, ","); strings.Contains(first, ":") {
+		return "2001:db8::1"
+	}
+	return "192.0.2.1"
+}
+
+func freePorts(n int) (ports []string, err error) {
+	for range n {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			return nil, err
+		}
+		defer l.Close() //nolint:errcheck // nobody has used it
+		ports = append(ports, fmt.Sprint(l.Addr().(*net.TCPAddr).Port))
+	}
+	return ports, nil
+}
+
+// keep runs a program until Stop, and starts it again whenever it ends.
+func (p *Plane) keep(program string, args ...string) {
+	p.running.Go(func() {
+		for p.life.Err() == nil {
+			c := exec.CommandContext(p.life, program, args...)
+			said := &lastLines{}
+			c.Dir, c.Stdout, c.Stderr = p.dir, said, said
+			err := runTied(c)
+			select {
+			case p.failed <- fmt.Errorf("%s ended (%v): %s", filepath.Base(program), err, bytes.TrimSpace(said.text)):
+			default: // only the start listens
+			}
+			select {
+			case <-p.life.Done():
+			case <-time.After(time.Second):
+			}
+		}
+	})
+}
+
+// lastLines keeps the end of what a program says.
+type lastLines struct{ text []byte }
+
+func (l *lastLines) Write(b []byte) (int, error) {
+	const most = 600
+	l.text = append(l.text, b...)
+	l.text = l.text[max(len(l.text)-most, 0):]
+	return len(b), nil
+}
+
+func (p *Plane) await(ctx context.Context, what string, ready func() error) error {
+	limit := time.After(3 * time.Minute)
+	for {
+		err := ready()
+		if err == nil {
+			return nil
+		}
+		select {
+		case err := <-p.failed:
+			return err
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-limit:
+			return fmt.Errorf("%s is not ready after 3 minutes: %w", what, err)
+		case <-time.After(100 * time.Millisecond):
+		}
+	}
+}
+
+// define creates the definitions of Egresses and pools.
+func (p *Plane) define(ctx context.Context) error {
+	client, err := dynamic.NewForConfig(p.Config)
+	if err != nil {
+		return err
+	}
+	definitions := client.Resource(schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1",
+		Resource: "customresourcedefinitions"})
+	for d := yaml.NewYAMLToJSONDecoder(bytes.NewReader(deploy.CRDs)); ; {
+		u := &unstructured.Unstructured{}
+		if d.Decode(&u.Object) != nil {
+			return nil
+		}
+		if _, err := definitions.Create(ctx, u, metav1.CreateOptions{}); err != nil {
+			return fmt.Errorf("creating %s: %w", u.GetName(), err)
+		}
+	}
+}
+
+// Stop kills the programs, and removes their files.
+func (p *Plane) Stop() error {
+	p.stop()
+	p.running.Wait()
+	return os.RemoveAll(p.dir)
+}

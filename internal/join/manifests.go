@@ -1,0 +1,34 @@
+package join
+
+import (
+	"encoding/json"
+
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"towtank/sim/kube"
+)
+
+// Manifests returns the objects that decide what packets experience, as kubectl get -o json prints them, and a channel
+// that is closed when one changes.
+func (n *Nodes) Manifests() (list []byte, changed <-chan struct{}, err error) {
+	n.Lock()
+	var all []runtime.Object
+	for _, kind := range ofNetwork {
+		if kind == kube.KindStatefulSet || kind == kube.KindEgressGroup {
+			continue
+		}
+		for _, o := range n.world.Kube.List(kind) {
+			o = o.DeepCopyObject()
+			o.GetObjectKind().SetGroupVersionKind(schema.FromAPIVersionAndKind(kind.APIVersion(), string(kind)))
+			all = append(all, o)
+		}
+	}
+	if n.changed == nil {
+		n.changed = make(chan struct{})
+	}
+	changed = n.changed
+	n.Unlock()
+	list, err = json.MarshalIndent(map[string]any{"apiVersion": "v1", "kind": "List", "items": all}, "", " ")
+	return list, changed, err
+}

@@ -1,0 +1,216 @@
+package join
+
+import (
+	"encoding/json"
+	"slices"
+	"strconv"
+	"strings"
+
+	jsonpatch "gopkg.in/evanphx/json-patch.v4"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
+
+	"towtank/sim/kube"
+)
+
+type object interface {
+	runtime.Object
+	metav1.Object
+}
+
+type name struct {
+	kind kube.Kind
+	key  string
+}
+
+func nameOf(kind kube.Kind, o metav1.Object) name {
+	return name{kind, kube.Key(kind, o.GetNamespace(), o.GetName())}
+}
+
+// pair is an object of the API server and the tank's copy. The copy is the real one with those changes of the tank that
+// are not written yet: their difference is what is to be pushed.
+type pair struct {
+	real object    // as the API server had it last; nil: it has none
+	copy types.UID // of the tank's object that stands for real. One that the tank has made keeps its own.
+	made bool      // by the tank
+	// dirty is set when the tank has written its object. While that is pushed, busy is, and news wait.
+	dirty, busy bool
+	waiting     []news
+	deleted     types.UID // by the tank: news of it are old
+}
+
+// news is a version of an object of the API server, or its last.
+type news struct {
+	object
+	gone bool
+}
+
+func number(version string) uint64 {
+	n, _ := strconv.ParseUint(version, 10, 64)
+	return n
+}
+
+func versionOf(o metav1.Object) uint64 { return number(o.GetResourceVersion()) }
+
+func (n *Nodes) pair(at name) *pair {
+	if n.pairs[at] == nil {
+		n.pairs[at] = &pair{}
+	}
+	return n.pairs[at]
+}
+
+// local returns the tank's object, nil if it has none.
+func (n *Nodes) local(at name) object {
+	namespace, objectName, namespaced := strings.Cut(at.key, "/")
+	if !namespaced {
+		namespace, objectName = "", at.key
+	}
+	o, _ := n.world.Kube.Get(at.kind, namespace, objectName)
+	found, _ := o.(object)
+	return found
+}
+
+// own has all pushed that the tank writes from now on, and its Nodes.
+func (n *Nodes) own() {
+	kinds := n.kinds()
+	n.world.Kube.AddObserver(func(e kube.Event) {
+		if !n.putting && slices.Contains(kinds, e.Kind) {
+			n.written(name{e.Kind, e.Key})
+		}
+		select {
+		case n.wake <- struct{}{}:
+		default:
+		}
+		if n.changed != nil {
+			close(n.changed)
+			n.changed = nil
+		}
+	})
+	for _, node := range n.o.Nodes {
+		n.written(name{kube.KindNode, node})
+		n.pair(name{kube.KindNode, node}).made = true // also if a tank that was killed has left it
+	}
+}
+
+func (n *Nodes) written(at name) {
+	n.pair(at).dirty = true
+	n.pushes.Add(at)
+}
+
+// takes reports whether an object is any of the tank's business.
+func (n *Nodes) takes(o object) bool {
+	switch o := o.(type) {
+	case *corev1.Node:
+		return n.world.Node(o.Name) != nil
+	case *corev1.Pod:
+		return o.Spec.NodeName == "" || n.world.Node(o.Spec.NodeName) != nil
+	}
+	return true
+}
+
+// heard takes what a watch has brought.
+func (n *Nodes) heard(at name, x news) {
+	p := n.pair(at)
+	defer n.tidy(at)
+	same := p.real != nil && p.real.GetUID() == x.GetUID()
+	switch local := n.local(at); {
+	case p.busy:
+		p.waiting = append(p.waiting, x)
+	case x.GetUID() == p.deleted:
+		if x.gone {
+			p.deleted = ""
+		}
+	case x.gone && same:
+		if p.real = nil; local != nil && local.GetUID() == p.copy {
+			p.dirty = false
+			n.put(at, nil)
+		}
+	case x.gone, p.real != nil && versionOf(x) <= versionOf(p.real):
+	case same && (local == nil || local.GetUID() != p.copy):
+		p.real = x.object // the tank has deleted it
+	case same:
+		n.take(at, p.real, x.object)
+	case p.real == nil && local != nil && !at.kind.Namespaced():
+		p.copy = local.GetUID() // both have had it from the start
+		n.take(at, local, x.object)
+	default:
+		p.copy, p.dirty, p.made = x.GetUID(), false, false
+		n.take(at, nil, x.object)
+	}
+}
+
+// take makes an object the real one of its pair. What the tank's differs in from base stays in the copy.
+func (n *Nodes) take(at name, base, real object) {
+	p := n.pair(at)
+	merged := real.DeepCopyObject().(object)
+	if p.real = real; p.dirty {
+		var err error
+		if merged, err = rebase(at.kind, base, n.local(at), real); err != nil {
+			n.warn("%s %s: %v", at.kind, at.key, err)
+			return
+		}
+	}
+	merged.SetUID(p.copy)
+	// Admission gives it to each new Node, and the controller manager would take it away.
+	if node, is := merged.(*corev1.Node); is && slices.ContainsFunc(node.Spec.Taints, notReady) &&
+		n.world.Node(node.Name).Up() {
+		node.Spec.Taints = slices.DeleteFunc(node.Spec.Taints, notReady)
+		n.written(at)
+	}
+	n.put(at, merged)
+	if at.kind == kube.KindPod && real.GetDeletionTimestamp() != nil {
+		n.world.Kube.Put(at.kind, at.key, nil) // its containers end at once, and its kubelet deletes it
+	}
+}
+
+func notReady(t corev1.Taint) bool { return t.Key == corev1.TaintNodeNotReady }
+
+func (n *Nodes) put(at name, o object) {
+	n.putting = true
+	defer func() { n.putting = false }()
+	n.world.Kube.Put(at.kind, at.key, o)
+}
+
+// tidy forgets a pair of which nothing is left.
+func (n *Nodes) tidy(at name) {
+	if p := n.pairs[at]; p.real == nil && !p.dirty && !p.busy && p.deleted == "" {
+		delete(n.pairs, at)
+	}
+}
+
+// difference returns the JSON merge patch from one version of an object to another, without what an API server sets.
+func difference(from, to object) ([]byte, error) {
+	to = to.DeepCopyObject().(object)
+	to.SetUID(from.GetUID())
+	to.SetResourceVersion(from.GetResourceVersion())
+	to.SetGeneration(from.GetGeneration())
+	to.SetCreationTimestamp(from.GetCreationTimestamp())
+	a, err := json.Marshal(from)
+	if err != nil {
+		return nil, err
+	}
+	b, err := json.Marshal(to)
+	if err != nil {
+		return nil, err
+	}
+	return jsonpatch.CreateMergePatch(a, b)
+}
+
+// rebase returns onto with what was changed from base to local.
+func rebase(kind kube.Kind, base, local, onto object) (object, error) {
+	patch, err := difference(base, local)
+	if err != nil {
+		return nil, err
+	}
+	data, err := json.Marshal(onto)
+	if err == nil {
+		data, err = jsonpatch.MergePatch(data, patch)
+	}
+	if err != nil {
+		return nil, err
+	}
+	merged := kind.New().(object)
+	return merged, json.Unmarshal(data, merged)
+}

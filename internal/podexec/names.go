@@ -1,0 +1,72 @@
+package podexec
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/utils/ptr"
+
+	"towtank/sim"
+	"towtank/sim/kube"
+	"towtank/sim/packet"
+)
+
+const domain = ".svc.cluster.local"
+
+// resolve looks a name up as the cluster's DNS would, with a Pod's search list. If there is a Service kube-dns, the Pod
+// has to reach it: policies often cut that off.
+func (p *process) resolve(host string) (netip.Addr, error) {
+	if host == "localhost" {
+		host = "127.0.0.1"
+	}
+	if a, err := netip.ParseAddr(host); err == nil {
+		return a, nil
+	}
+	if dns, found := p.lookUp("kube-dns.kube-system" + domain); found {
+		r, err := p.w.Probe(sim.Flow{From: p.from, To: dns, Port: 53, Proto: packet.ProtoUDP})
+		if err != nil || r.Verdict != sim.OK {
+			return netip.Addr{}, errName
+		}
+	}
+	host = strings.ToLower(host)
+	for _, search := range []string{"." + p.namespace + domain, domain, ".cluster.local", ""} {
+		if a, found := p.lookUp(strings.TrimSuffix(host+search, ".")); found {
+			return a, nil
+		}
+	}
+	if x := p.w.External(host); x != nil {
+		return x.Addr(!p.from.Addr(false).IsValid()), nil
+	}
+	return netip.Addr{}, errName
+}
+
+// lookUp finds [HOSTNAME.]SERVICE.NAMESPACE.svc.cluster.local.
+func (p *process) lookUp(name string) (netip.Addr, bool) {
+	name, inCluster := strings.CutSuffix(name, domain)
+	labels := strings.Split(name, ".")
+	if !inCluster || len(labels) < 2 || len(labels) > 3 {
+		return netip.Addr{}, false
+	}
+	hostname, service, namespace := strings.Join(labels[:len(labels)-2], ""), labels[len(labels)-2], labels[len(labels)-1]
+	o, err := p.w.Kube.Get(kube.KindService, namespace, service)
+	if err != nil {
+		return netip.Addr{}, false
+	}
+	if a, err := netip.ParseAddr(o.(*corev1.Service).Spec.ClusterIP); err == nil && hostname == "" {
+		return a, true
+	}
+	for _, o := range p.w.Kube.List(kube.KindEndpointSlice) {
+		s := o.(*discoveryv1.EndpointSlice)
+		i := slices.IndexFunc(s.Endpoints, func(e discoveryv1.Endpoint) bool {
+			return ptr.Deref(e.Conditions.Ready, true) && (hostname == "" || hostname == ptr.Deref(e.Hostname, ""))
+		})
+		if i >= 0 && s.Namespace == namespace && s.Labels[discoveryv1.LabelServiceName] == service {
+			a, err := netip.ParseAddr(s.Endpoints[i].Addresses[0])
+			return a, err == nil
+		}
+	}
+	return netip.Addr{}, false
+}

@@ -1,0 +1,270 @@
+// Package podexec runs commands in simulated Pods. No process starts: the few programs that people test a network with
+// send simulated packets, and print and exit as the real ones do. A time-out takes no time.
+package podexec
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"net/url"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+
+	"towtank/sim"
+	"towtank/sim/packet"
+)
+
+// Result is what a command leaves.
+type Result struct {
+	Stdout, Stderr string
+	Status         int
+}
+
+func failed(status int, format string, args ...any) Result {
+	return Result{Stderr: fmt.Sprintf(format, args...) + "\n", Status: status}
+}
+
+// notSimulated is the exit status of a shell for a command that it cannot run.
+const notSimulated = 127
+
+// Run runs a command in a Pod, which is given by namespace/name.
+func Run(w *sim.World, pod string, command []string) Result {
+	from, err := w.PodSource(pod)
+	if err != nil || from.NS == nil {
+		return failed(1, "Pod %s does not run", pod)
+	}
+	namespace, _, _ := strings.Cut(pod, "/")
+	p := &process{w, from, namespace}
+	if len(command) == 3 && slices.Contains([]string{"sh", "bash"}, path.Base(command[0])) && command[1] == "-c" &&
+		!strings.ContainsAny(command[2], "|&;<>$`\\\"'\n") {
+		command = strings.Fields(command[2])
+	}
+	if len(command) == 0 {
+		return failed(notSimulated, "no command")
+	}
+	switch program, args := path.Base(command[0]), command[1:]; {
+	case program == "agnhost" && len(args) > 0 && args[0] == "connect":
+		return p.connect(args[1:])
+	case program == "curl":
+		return p.curl(args)
+	case program == "wget":
+		return p.wget(args)
+	case program == "nc":
+		return p.nc(args)
+	case program == "ping":
+		return p.ping(args)
+	}
+	return failed(notSimulated, "%s: not simulated. In a Pod of the tank run agnhost connect, curl, wget, nc or ping, "+
+		"one at a time", strings.Join(command, " "))
+}
+
+// process is a command in a Pod.
+type process struct {
+	w         *sim.World
+	from      *sim.Source
+	namespace string
+}
+
+// Why a connection fails.
+var (
+	errName    = errors.New("no such host")
+	errTimeout = errors.New("timed out")
+	errRefused = errors.New("refused")
+)
+
+// dial makes a connection, and returns the address of the host and who has answered.
+func (p *process) dial(host, port string, proto uint8) (netip.Addr, string, error) {
+	number, err := strconv.ParseUint(port, 10, 16)
+	if err != nil {
+		return netip.Addr{}, "", fmt.Errorf("bad port %q", port)
+	}
+	to, err := p.resolve(host)
+	if err != nil {
+		return to, "", err
+	}
+	if proto == packet.ProtoICMP && to.Is6() {
+		proto = packet.ProtoICMPv6
+	}
+	r, err := p.w.Probe(sim.Flow{From: p.from, To: to, Port: uint16(number), Proto: proto})
+	switch {
+	case err != nil:
+		return to, "", err
+	case r.Verdict == sim.Reject:
+		return to, "", errRefused
+	case r.Verdict == sim.Drop:
+		return to, "", errTimeout
+	}
+	return to, path.Base(r.Backend), nil
+}
+
+// flags splits arguments into operands and flags by name. valued are the flags that take a value, short or long.
+func flags(args []string, valued ...string) (operands []string, set map[string]string) {
+	set = map[string]string{}
+	for len(args) > 0 {
+		arg := args[0]
+		args = args[1:]
+		value := func(name, attached string) {
+			if set[name] = attached; attached == "" && slices.Contains(valued, name) && len(args) > 0 {
+				set[name], args = args[0], args[1:]
+			}
+		}
+		switch {
+		case strings.HasPrefix(arg, "--"):
+			name, attached, _ := strings.Cut(arg[2:], "=")
+			value(name, attached)
+		case len(arg) > 1 && arg[0] == '-':
+			for i := 1; i < len(arg); i++ {
+				if name := arg[i : i+1]; slices.Contains(valued, name) {
+					value(name, arg[i+1:])
+					break
+				}
+				set[arg[i:i+1]] = ""
+			}
+		default:
+			operands = append(operands, arg)
+		}
+	}
+	return operands, set
+}
+
+func has(set map[string]string, names ...string) bool {
+	return slices.ContainsFunc(names, func(name string) bool { _, is := set[name]; return is })
+}
+
+// connect is agnhost connect HOST:PORT [--protocol=tcp|udp|sctp].
+func (p *process) connect(args []string) Result {
+	operands, set := flags(args, "timeout", "protocol", "udp-data", "sctp-data")
+	proto := map[string]uint8{"tcp": packet.ProtoTCP, "udp": packet.ProtoUDP, "sctp": packet.ProtoSCTP}[strings.ToLower(
+		cmp.Or(set["protocol"], "tcp"))]
+	if len(operands) != 1 || proto == 0 {
+		return failed(1, "usage: agnhost connect HOST:PORT [--protocol=tcp|udp|sctp]")
+	}
+	host, port, err := net.SplitHostPort(operands[0])
+	if err == nil {
+		_, _, err = p.dial(host, port, proto)
+	}
+	switch err {
+	case nil:
+		return Result{}
+	case errTimeout:
+		return failed(1, "TIMEOUT")
+	case errRefused:
+		return failed(1, "REFUSED")
+	case errName:
+		return failed(1, "DNS: lookup %s: %v", host, err)
+	}
+	return failed(1, "OTHER: %v", err)
+}
+
+// fetch connects to the one URL among the operands. Each server answers with its Pod's name.
+func (p *process) fetch(operands []string) (host, port, body string, err error) {
+	if len(operands) != 1 {
+		return "", "", "", errors.New("want one URL")
+	}
+	text := operands[0]
+	if !strings.Contains(text, "://") {
+		text = "http://" + text
+	}
+	u, err := url.Parse(text)
+	if err != nil {
+		return "", "", "", err
+	}
+	host, port = u.Hostname(), cmp.Or(u.Port(), map[string]string{"http": "80", "https": "443"}[u.Scheme])
+	_, body, err = p.dial(host, port, packet.ProtoTCP)
+	return host, port, body + "\n", err
+}
+
+func (p *process) curl(args []string) (r Result) {
+	operands, set := flags(args, "m", "max-time", "connect-timeout", "o", "output", "w", "write-out", "H", "header",
+		"X", "request", "d", "data", "u", "user", "A", "user-agent", "retry", "cacert")
+	host, port, body, err := p.fetch(operands)
+	code := "000"
+	switch err {
+	case nil:
+		if code = "200"; has(set, "I", "head") {
+			body = "HTTP/1.1 200 OK\n"
+		}
+		if cmp.Or(set["o"], set["output"], "-") == "-" {
+			r.Stdout = body
+		}
+	case errName:
+		r = failed(6, "curl: (6) Could not resolve host: %s", host)
+	case errRefused:
+		r = failed(7, "curl: (7) Failed to connect to %s port %s: Connection refused", host, port)
+	case errTimeout:
+		r = failed(28, "curl: (28) Failed to connect to %s port %s: Timeout was reached", host, port)
+	default:
+		return failed(2, "curl: %v", err)
+	}
+	if has(set, "s", "silent") && !has(set, "S", "show-error") {
+		r.Stderr = ""
+	}
+	r.Stdout += strings.NewReplacer("%{http_code}", code, `\n`, "\n").Replace(cmp.Or(set["w"], set["write-out"]))
+	return r
+}
+
+func (p *process) wget(args []string) Result {
+	operands, set := flags(args, "O", "output-document", "T", "timeout", "t", "tries", "header")
+	host, _, body, err := p.fetch(operands)
+	switch {
+	case err == errName:
+		return failed(1, "wget: bad address '%s'", host)
+	case err == errRefused:
+		return failed(1, "wget: can't connect to remote host (%s): Connection refused", host)
+	case err == errTimeout:
+		return failed(1, "wget: download timed out")
+	case err != nil:
+		return failed(1, "wget: %v", err)
+	case cmp.Or(set["O"], set["output-document"]) == "-":
+		return Result{Stdout: body}
+	}
+	return Result{}
+}
+
+func (p *process) nc(args []string) Result {
+	operands, set := flags(args, "w", "p", "s", "i", "q")
+	if len(operands) != 2 || has(set, "l") {
+		return failed(1, "usage: nc [-uvz] [-w SECONDS] HOST PORT; listening is not simulated")
+	}
+	proto, name := uint8(packet.ProtoTCP), "tcp"
+	if has(set, "u") {
+		proto, name = packet.ProtoUDP, "udp"
+	}
+	switch _, _, err := p.dial(operands[0], operands[1], proto); {
+	case err != nil:
+		return failed(1, "nc: connect to %s port %s (%s) failed: %v", operands[0], operands[1], name, err)
+	case has(set, "v"):
+		return failed(0, "Connection to %s %s port [%s] succeeded!", operands[0], operands[1], name)
+	}
+	return Result{}
+}
+
+// mostPings are sent, also without -c.
+const mostPings = 100
+
+func (p *process) ping(args []string) Result {
+	operands, set := flags(args, "c", "W", "w", "i", "s")
+	count, err := strconv.Atoi(cmp.Or(set["c"], "1"))
+	if len(operands) != 1 || err != nil || count < 1 || count > mostPings {
+		return failed(2, "usage: ping [-c 1..%d] HOST", mostPings)
+	}
+	var out strings.Builder
+	replies := 0
+	for i := range count {
+		switch to, _, err := p.dial(operands[0], "0", packet.ProtoICMP); err {
+		case nil:
+			replies++
+			fmt.Fprintf(&out, "64 bytes from %s: icmp_seq=%d\n", to, i+1)
+		case errTimeout, errRefused:
+		default:
+			return failed(2, "ping: %s: %v", operands[0], err)
+		}
+	}
+	fmt.Fprintf(&out, "%d packets transmitted, %d received, %d%% packet loss\n", count, replies,
+		100*(count-replies)/count)
+	return Result{Stdout: out.String(), Status: 1 - min(replies, 1)}
+}

@@ -1,0 +1,81 @@
+package podexec
+
+import (
+	"strings"
+	"testing"
+
+	"towtank/scenarios/spec"
+	"towtank/sim"
+)
+
+const objects = `
+	apiVersion: v1
+	kind: Service
+	metadata: {name: web}
+	spec: {selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}
+	---
+	apiVersion: v1
+	kind: Service
+	metadata: {name: all}
+	spec: {clusterIP: None, selector: {app: web}}
+	---
+	apiVersion: v1
+	kind: Service
+	metadata: {name: kube-dns, namespace: kube-system}
+	spec: {selector: {app: dns}, ports: [{port: 53, protocol: UDP}]}
+	---
+	apiVersion: networking.k8s.io/v1
+	kind: NetworkPolicy
+	metadata: {name: mute}
+	spec: {podSelector: {matchLabels: {app: mute}}, policyTypes: [Egress]}
+	---
+	apiVersion: v1
+	kind: Pod
+	metadata: {name: agnhost, labels: {app: agnhost}}
+	spec:
+	  nodeName: n2
+	  containers:
+	  - {name: a, image: agnhost, command: [/bin/bash, -c, /agnhost serve-hostname --udp --http=false --port 53]}
+	  - {name: b, image: agnhost, args: [porter], env: [{name: SERVE_SCTP_PORT_9003, value: x}]}
+`
+
+func TestCommands(t *testing.T) {
+	s := spec.New(t).Nodes("n1", "n2").Pod("default/web", "n1", "app=web", "ip=10.10.1.9").Pod("default/a", "n1")
+	s.Pod("default/mute", "n1", "app=mute").Pod("kube-system/dns", "n1", "app=dns", "serve=53/udp")
+	s.Apply(objects).Settle().Inspect(1, func(w *sim.World) {
+		for command, want := range map[string]Result{
+			"a /agnhost connect web:80 --timeout=3s --protocol=tcp": {},
+			"a /agnhost connect --timeout 1s web.default:81":        {Stderr: "REFUSED", Status: 1},
+			"mute /agnhost connect 10.10.1.9:8080":                  {Stderr: "TIMEOUT", Status: 1},
+			"mute /agnhost connect web:80":                          {Stderr: "DNS: ", Status: 1},
+			"a agnhost connect 10.10.2.2:53 --protocol=udp":         {},
+			"a agnhost connect 10.10.2.2:9003 --protocol=sctp":      {},
+			"a agnhost connect 10.10.2.2:53":                        {Stderr: "REFUSED", Status: 1},
+			"a curl -sm 2 http://web.default.svc.cluster.local./x":  {Stdout: "web\n"},
+			"a curl all:8080":                        {Stdout: "web\n"},
+			"a curl -o/dev/null -w %{http_code} web": {Stdout: "200"},
+			"a curl none":                            {Stderr: "curl: (6)", Status: 6},
+			"mute curl -s -w %{http_code} 10.10.1.9": {Stdout: "000", Status: 28},
+			"a wget -qO- web":                        {Stdout: "web\n"},
+			"a nc -zvw 1 web 80":                     {Stderr: "Connection to web 80"},
+			"a nc -u 10.10.1.9 1":                    {Stderr: "nc: connect to", Status: 1},
+			"mute ping -c2 10.10.1.9":                {Stdout: "2 packets transmitted, 0 received, 100% packet loss\n", Status: 1},
+			"a ping -c 1000 10.10.1.9":               {Stderr: "usage", Status: 2},
+			"a agnhost":                              {Stderr: "agnhost: not simulated", Status: 127},
+			"a":                                      {Stderr: "no command", Status: 127},
+			"nobody ping 10.10.1.9":                  {Stderr: "Pod default/nobody does not run", Status: 1},
+		} {
+			words := strings.Fields(command)
+			got := Run(w, "default/"+words[0], words[1:])
+			if got.Status != want.Status || got.Stdout != want.Stdout || !strings.HasPrefix(got.Stderr, want.Stderr) ||
+				want.Stderr == "" && got.Stderr != "" {
+				t.Errorf("%s: want %+v, got %+v", command, want, got)
+			}
+		}
+		for script, status := range map[string]int{"curl web": 0, "curl web || true": notSimulated} {
+			if got := Run(w, "default/a", []string{"/bin/sh", "-c", script}); got.Status != status {
+				t.Errorf("%s: %+v", script, got)
+			}
+		}
+	})
+}

@@ -1,0 +1,65 @@
+package kube
+
+import (
+	"strconv"
+	"time"
+
+	"k8s.io/apimachinery/pkg/runtime"
+)
+
+// Following says what a Cluster still does itself when it is the copy of a real one.
+type Following struct {
+	Now func() time.Time
+	// Controllers are those of workloads and EndpointSlices, and the garbage collector.
+	Controllers, Scheduler bool
+}
+
+// Follow makes the Cluster the copy of a real one, whose objects Put brings. The real API server allocates and
+// validates: updates are taken as they are.
+func (c *Cluster) Follow(f Following) { c.following, c.cfg.Now = &f, f.Now }
+
+// Put stores an object as it is but for its resource version, and removes the one with the key if o is nil. The caller
+// may not change o any more. Controllers and watches learn of it with the next Sync.
+func (c *Cluster) Put(kind Kind, key string, o runtime.Object) {
+	t := c.tables[kind]
+	old := t.objects[key]
+	now, _ := o.(object)
+	if old != nil && (now == nil || now.GetUID() != old.GetUID()) {
+		c.remove(t, old)
+		old = nil
+	}
+	if now == nil {
+		return
+	}
+	if clearType(t, now); old != nil {
+		c.store(t, old, now)
+		return
+	}
+	c.version++
+	now.SetResourceVersion(strconv.FormatUint(c.version, 10))
+	t.objects[key] = now
+	c.notify(t, Added, key, nil, now)
+}
+
+// Sync runs the controllers, and wakes the watches.
+func (c *Cluster) Sync() { c.done() }
+
+// New returns an empty object of a kind that has an effect, nil of another.
+func (k Kind) New() runtime.Object {
+	if info := kindByName[k]; info != nil && info.effect {
+		return info.empty()
+	}
+	return nil
+}
+
+// leaveToOthers forgets the work of controllers that the real cluster has.
+func (c *Cluster) leaveToOthers() {
+	d := &c.dirty
+	if !c.following.Controllers {
+		clear(d.orphans)
+		clear(d.workloads)
+		clear(d.services)
+		clear(d.endpoints)
+	}
+	d.schedule = d.schedule && c.following.Scheduler
+}

@@ -1,0 +1,50 @@
+package kubelet
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/sim/kube"
+)
+
+// agnhostPorts returns the ports that a container opens if it runs one of the servers of agnhost, the image of
+// Kubernetes' own tests. Their Pods declare few of them.
+func agnhostPorts(c *corev1.Container) (ports []kube.PodPort) {
+	words := strings.Fields(strings.ReplaceAll(strings.Join(slices.Concat(c.Command, c.Args), " "), "=", " "))
+	add := func(protocol corev1.Protocol, text string) {
+		if n, err := strconv.ParseUint(text, 10, 16); err == nil && n > 0 {
+			ports = append(ports, kube.PodPort{Port: uint16(n), Protocol: protocol})
+		}
+	}
+	flag := func(name, otherwise string) string {
+		if i := slices.Index(words, name); i >= 0 && i+1 < len(words) {
+			return words[i+1]
+		}
+		return otherwise
+	}
+	switch {
+	case slices.Contains(words, "serve-hostname") && slices.Contains(words, "--udp"):
+		add(corev1.ProtocolUDP, flag("--port", "9376"))
+	case slices.Contains(words, "serve-hostname"):
+		add(corev1.ProtocolTCP, flag("--port", "9376"))
+	case slices.Contains(words, "netexec"):
+		add(corev1.ProtocolTCP, flag("--http-port", "8080"))
+		add(corev1.ProtocolUDP, flag("--udp-port", "8081"))
+		add(corev1.ProtocolSCTP, flag("--sctp-port", ""))
+	case slices.Contains(words, "porter"):
+		for _, v := range c.Env {
+			switch kind, port, _ := strings.Cut(v.Name, "_PORT_"); kind {
+			case "SERVE", "SERVE_TCP", "SERVE_TLS":
+				add(corev1.ProtocolTCP, port)
+			case "SERVE_UDP":
+				add(corev1.ProtocolUDP, port)
+			case "SERVE_SCTP":
+				add(corev1.ProtocolSCTP, port)
+			}
+		}
+	}
+	return ports
+}

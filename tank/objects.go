@@ -1,0 +1,179 @@
+package tank
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/api/meta"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/kubernetes/fake"
+	"k8s.io/client-go/testing"
+	"sigs.k8s.io/yaml"
+
+	"towtank/internal/dedent"
+	"towtank/scenarios/lang"
+	"towtank/sim/kube"
+	"towtank/sim/kube/clients"
+)
+
+// Apply creates or updates objects, as kubectl apply does. Each is a typed object such as *corev1.Service, or the text
+// of manifests as a string or []byte. What the API server would refuse ends the test.
+func (k *Tank) Apply(objects ...any) *Tank {
+	k.t.Helper()
+	return k.withManifest("apply", objects)
+}
+
+// Delete deletes objects, which are as for Apply.
+func (k *Tank) Delete(objects ...any) *Tank {
+	k.t.Helper()
+	return k.withManifest("delete", objects)
+}
+
+func (k *Tank) withManifest(verb string, objects []any) *Tank {
+	k.t.Helper()
+	if k.joined {
+		k.t.Fatalf("%s: a tank that has joined an API server takes its objects from there: use a client", verb)
+	}
+	for _, o := range objects {
+		data, err := manifest(o)
+		if err != nil {
+			k.t.Fatalf("%s: %v", verb, err)
+		}
+		k.lock.Lock()
+		name := k.keep(data)
+		k.lock.Unlock()
+		k.must(verb + " " + name)
+	}
+	return k
+}
+
+// keep adds a manifest to the file, and returns its name.
+func (k *Tank) keep(data []byte) string {
+	for _, m := range k.file.Files {
+		if bytes.Equal(m.Data, data) {
+			return m.Name
+		}
+	}
+	name := fmt.Sprintf("%d.yaml", len(k.file.Files)+1)
+	k.file.Files = append(k.file.Files, lang.Manifest{Name: name, Data: data})
+	return name
+}
+
+func manifest(o any) ([]byte, error) {
+	switch o := o.(type) {
+	case string:
+		if strings.HasPrefix(strings.TrimLeft(o, "\r\n"), "\t") { // as in Go's source
+			return manifest(dedent.Tabs([]byte(o)))
+		}
+		return manifest([]byte(o))
+	case []byte:
+		return append(bytes.Clone(bytes.Trim(o, "\r\n")), '\n'), nil
+	case runtime.Object:
+		fields, err := fieldsOf(o)
+		if err != nil {
+			return nil, err
+		}
+		return yaml.Marshal(fields)
+	}
+	return nil, fmt.Errorf("found %T, allowed: a pointer to a Kubernetes object, or YAML as a string or []byte", o)
+}
+
+// fieldsOf returns an object as a manifest has it: with its kind, and without what the API server sets.
+func fieldsOf(o runtime.Object) (map[string]any, error) {
+	fields, err := runtime.DefaultUnstructuredConverter.ToUnstructured(o.DeepCopyObject())
+	if err != nil {
+		return nil, err
+	}
+	if fields["kind"] == nil {
+		kind, err := kube.KindNamed(reflect.TypeOf(o).Elem().Name())
+		if err != nil {
+			return nil, err
+		}
+		fields["apiVersion"], fields["kind"] = kind.APIVersion(), string(kind)
+	}
+	metadata, _ := fields["metadata"].(map[string]any)
+	for _, set := range []string{"uid", "resourceVersion", "generation", "creationTimestamp", "managedFields"} {
+		delete(metadata, set)
+	}
+	return fields, nil
+}
+
+// Client returns client-go's way to the cluster. Its writes are steps of the scenario, too. It has informers' lists and
+// watches, conflicts and the status subresource; of patches, JSON merge patches only.
+func (k *Tank) Client() kubernetes.Interface { return k.client }
+
+func (k *Tank) newClient() kubernetes.Interface {
+	var inner *fake.Clientset
+	k.live.API(func(c *kube.Cluster) { inner = clients.New(c).Kubernetes.(*fake.Clientset) })
+	alone := func(f func()) {
+		k.lock.Lock()
+		defer k.lock.Unlock()
+		k.live.API(func(*kube.Cluster) { f() })
+		inner.ClearActions()
+	}
+	generated := 0
+	outer := &fake.Clientset{}
+	outer.AddReactor("*", "*", func(a testing.Action) (_ bool, o runtime.Object, err error) {
+		alone(func() {
+			if create, is := a.(testing.CreateActionImpl); is {
+				if m, err := meta.Accessor(create.Object); err == nil && m.GetName() == "" && m.GetGenerateName() != "" {
+					generated++
+					m.SetName(fmt.Sprintf("%s%05d", m.GetGenerateName(), generated))
+				}
+			}
+			if o, err = inner.Invokes(a, nil); err == nil {
+				err = k.noteWrite(a, o)
+			}
+		})
+		return true, o, err
+	})
+	outer.AddWatchReactor("*", func(a testing.Action) (_ bool, w watch.Interface, err error) {
+		alone(func() { w, err = inner.InvokesWatch(a) })
+		return true, w, err
+	})
+	return outer
+}
+
+// noteWrite adds the step that does what a call of the client has done. stored is what that has returned.
+func (k *Tank) noteWrite(a testing.Action, stored runtime.Object) error {
+	kind, _ := kube.KindOfResource(a.GetResource().GroupResource())
+	named := func(name string) string {
+		return strings.ToLower(string(kind)) + " " + kube.Key(kind, a.GetNamespace(), name)
+	}
+	var text string
+	switch a := a.(type) {
+	case testing.DeleteActionImpl:
+		text = "delete " + named(a.Name)
+	case testing.PatchActionImpl:
+		var patch bytes.Buffer
+		if err := json.Compact(&patch, a.Patch); err != nil {
+			return err
+		}
+		text = "patch " + named(a.Name) + " " + patch.String()
+	case testing.CreateActionImpl, testing.UpdateActionImpl:
+		fields, err := fieldsOf(stored)
+		if err != nil {
+			return err
+		}
+		if a.GetSubresource() == "" {
+			delete(fields, "status")
+		}
+		data, err := yaml.Marshal(fields)
+		if err != nil {
+			return err
+		}
+		text = "apply " + k.keep(data)
+	default:
+		return nil
+	}
+	step, err := lang.ParseStep(text)
+	if err == nil {
+		k.note(step)
+	}
+	return err
+}

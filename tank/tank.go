@@ -1,0 +1,248 @@
+// Package tank gives a Go test a simulated Kubernetes cluster with a network: it applies objects, breaks things, and
+// asks what a packet experiences. It runs on virtual time, needs no root, and does the same every time.
+//
+//	k := tank.Start(t)
+//	k.Apply(deployment, service).Do("pod default/client node=n1").Settle()
+//	g.Expect(k.Connection("default/client", "svc/default/web")).To(tank.BeAnswered())
+//
+// Each call is a step of the scenario language (docs/scenarios.md), so a test that fails prints a file that replays it.
+// [Join] puts the same nodes under a real API server, such as envtest's. docs/go.md is the guide.
+package tank
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"k8s.io/client-go/kubernetes"
+
+	"towtank/internal/backend"
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+	"towtank/scenarios/report"
+)
+
+// T is what a test has to be: *testing.T, or GinkgoT().
+type T interface {
+	Helper()
+	Cleanup(func())
+	Failed() bool
+	Logf(format string, args ...any)
+	Errorf(format string, args ...any)
+	Fatalf(format string, args ...any)
+	Skipf(format string, args ...any)
+}
+
+// Option changes how a tank starts.
+type Option func(*setup)
+
+type setup struct {
+	nodes    []string
+	settings []string
+	seed     uint64
+	beside   bool
+}
+
+// Nodes names the nodes. Without it they are n1 and n2.
+func Nodes(names ...string) Option { return func(s *setup) { s.nodes = names } }
+
+// With sets options of the scenario language: "ip=dual", "networkPolicy=audit".
+func With(settings ...string) Option {
+	return func(s *setup) { s.settings = append(s.settings, settings...) }
+}
+
+// Seed picks the order of what happens at the same time. Without it, it is 1.
+func Seed(seed uint64) Option { return func(s *setup) { s.seed = seed } }
+
+func setupOf(options []Option) setup {
+	s := setup{nodes: []string{"n1", "n2"}, seed: 1}
+	for _, o := range options {
+		o(&s)
+	}
+	return s
+}
+
+// Tank is a running cluster. Its methods are for the test's goroutine, and end the test if a step fails. Its Client is
+// for any goroutine.
+type Tank struct {
+	t      T
+	lock   sync.Locker
+	live   *scenarios.Live
+	heard  *results
+	file   lang.File // all steps so far
+	client kubernetes.Interface
+	joined bool
+}
+
+// fileName is the name of the scenario in reports.
+const fileName = "test.scenario"
+
+// Start starts a cluster that ends with the test. Then all is deleted, and the test fails if something is left on a node.
+// After spec.On it runs on that backend.
+func Start(t T, options ...Option) *Tank {
+	t.Helper()
+	s := setupOf(options)
+	text := "nodes " + strings.Join(s.nodes, " ") + "\nsettle\n"
+	if len(s.settings) > 0 {
+		text = "option " + strings.Join(s.settings, " ") + "\n" + text
+	}
+	f, err := lang.Parse(fileName, []byte(text))
+	if err != nil {
+		t.Fatalf("%v", err)
+	}
+	k := &Tank{t: t, lock: &sync.Mutex{}, heard: &results{}, file: *f}
+	run := backend.Run
+	if run == nil {
+		run = scenarios.Run
+	}
+	// A backend takes its nodes down when its run returns, so that waits for the end of the test.
+	started, over, ended := make(chan *scenarios.Live), make(chan struct{}), make(chan error, 1)
+	go func() {
+		defer close(started)
+		_, err := run(f, scenarios.Options{Seed: s.seed, NoEnd: true, Live: func(l *scenarios.Live) {
+			started <- l
+			<-over
+		}}, k.heard)
+		ended <- err
+	}()
+	if k.live = <-started; k.live == nil {
+		if err := <-ended; err != nil {
+			t.Fatalf("%v", err)
+		}
+		t.Skipf("%s", k.heard.end.Why)
+	}
+	t.Cleanup(func() {
+		defer func() { close(over); <-ended }()
+		k.end(s.seed)
+	})
+	if failed := k.heard.take(); failed != "" || k.heard.end.Err != nil {
+		t.Fatalf("%s%v", failed, k.heard.end.Err)
+	}
+	k.client = k.newClient()
+	return k
+}
+
+func (k *Tank) end(seed uint64) {
+	k.t.Helper()
+	k.lock.Lock()
+	defer k.lock.Unlock()
+	if !k.t.Failed() {
+		if err := k.live.End(); err != nil {
+			k.t.Errorf("%v", err)
+		} else if left := k.heard.take(); left != "" {
+			k.t.Errorf("at the end of the test:\n%s", left)
+		}
+	}
+	if k.t.Failed() {
+		k.t.Logf("Keep this as %s, and replay it by towtank run --seed %d %[1]s\n\n%[3]s", fileName, seed,
+			k.file.Format())
+	}
+}
+
+// Do does steps of the scenario language, one a line: "agent n1 kill", "pod default/a node=n1 app=web". There are no
+// loops: Go has them.
+func (k *Tank) Do(lines ...string) *Tank {
+	k.t.Helper()
+	for line := range strings.Lines(strings.Join(lines, "\n")) {
+		if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
+			k.must(line)
+		}
+	}
+	return k
+}
+
+// Settle lets the agents do all that is to be done, and checks the invariants. Nothing happens between two calls but
+// what they do.
+func (k *Tank) Settle() *Tank {
+	k.t.Helper()
+	return k.Do("settle")
+}
+
+// Advance lets virtual time pass.
+func (k *Tank) Advance(d time.Duration) *Tank {
+	k.t.Helper()
+	return k.Do("advance " + d.String())
+}
+
+// Read does a step that shows something, and returns the text: "get service", "dump n1 switch".
+func (k *Tank) Read(line string) string {
+	k.t.Helper()
+	return k.must(line).Detail
+}
+
+// Scenario returns all that was done so far, as a scenario file.
+func (k *Tank) Scenario() string {
+	k.lock.Lock()
+	defer k.lock.Unlock()
+	return string(k.file.Format())
+}
+
+// must does a step, and ends the test if that fails.
+func (k *Tank) must(line string) scenarios.Step {
+	k.t.Helper()
+	done, err := k.step(line)
+	if err != nil {
+		k.t.Fatalf("%v", err)
+	} else if done.report != "" {
+		k.t.Fatalf("%s", done.report)
+	}
+	return done.Step
+}
+
+// done is a step that was done. report says what has failed, "" if nothing has.
+type done struct {
+	scenarios.Step
+	report string
+	at     int // its index in the file's lines
+}
+
+func (k *Tank) step(text string) (done, error) {
+	step, err := lang.ParseStep(text)
+	if err != nil {
+		return done{}, fmt.Errorf("%s: %s", text, strings.TrimPrefix(err.Error(), "step:1: "))
+	}
+	k.lock.Lock()
+	defer k.lock.Unlock()
+	line := k.note(step)
+	if err := k.live.Do(line, k.file.Files...); err != nil {
+		return done{}, fmt.Errorf("%s: %w", text, err)
+	}
+	return done{k.heard.last, k.heard.take(), line.Number - 1}, nil
+}
+
+// note adds a step to the file.
+func (k *Tank) note(step lang.Step) lang.Line {
+	line := lang.Line{Number: len(k.file.Lines) + 1, Step: step}
+	k.file.Lines = append(k.file.Lines, line)
+	return line
+}
+
+// results hears of the steps of a tank.
+type results struct {
+	last   scenarios.Step
+	end    scenarios.End
+	failed bytes.Buffer
+}
+
+func (r *results) Step(s scenarios.Step) {
+	if r.last = s; s.Outcome == scenarios.Fail {
+		(&report.Text{W: &r.failed}).Step(s)
+	}
+}
+
+func (r *results) Invariant(i scenarios.Invariant) {
+	if !i.OK {
+		fmt.Fprint(&r.failed, fileName)
+		(&report.Text{W: &r.failed}).Invariant(i)
+	}
+}
+
+func (r *results) End(e scenarios.End) { r.end = e }
+
+// take returns the report of what has failed since it was called last.
+func (r *results) take() string {
+	defer r.failed.Reset()
+	return r.failed.String()
+}
