@@ -75,8 +75,8 @@ test-nodes: build
 test-page:
 	TOWTANK_CHROMIUM=1 $(GO) test -timeout 1h ./web/...
 
-# towtank serve and examples/, without root. They need etcd, kube-apiserver, kube-controller-manager, kubectl and helm in
-# the PATH.
+# towtank serve and examples/, without root. They need etcd, kube-apiserver, kube-controller-manager, kubectl and helm
+# in the PATH.
 test-serve:
 	$(GO) build -o bin/ ./cmd/towtank
 	TOWTANK_SERVE=$(CURDIR)/bin $(GO) test -count=1 -timeout 1h ./e2e/serve

@@ -9,8 +9,8 @@ import (
 )
 
 // guards are the units whose flows make sense only together: with half of a change of policies, a switch may allow what
-// is forbidden before and after it. So all that are dirty are rendered in one turn, and go in one bundle. If one flow is
-// refused they all wait, and so do new flows of the units that they guard.
+// is forbidden before and after it. So all that are dirty are rendered in one turn, and go in one bundle. If one flow
+// is refused they all wait, and so do new flows of the units that they guard.
 type guards struct {
 	kinds    []*queue
 	rendered bool // they all were, once
@@ -45,7 +45,8 @@ func (g *guards) caughtUp() {
 	clear(g.unknown)
 }
 
-// outlivesGuards reports whether a unit is to go and its flows could not be deleted: those of the guards stay with them.
+// outlivesGuards reports whether a unit is to go and its flows could not be deleted: those of the guards stay with
+// them.
 func (l *Loop) outlivesGuards(name string) bool {
 	store := l.env.Store
 	return len(l.guards.kinds) > 0 && unit.KindOf(name).Guarded && len(store.Objects(name)) == 0 &&

@@ -9,8 +9,8 @@ import (
 	"towtank/internal/unit"
 )
 
-// Open vSwitch refuses one flow of a bundle, and the rest is sent again. No flow of policies may be in that, nor a new one
-// of a sandbox. The tank cannot show it: its fault refuses all of a bundle.
+// Open vSwitch refuses one flow of a bundle, and the rest is sent again. No flow of policies may be in that, nor a new
+// one of a sandbox. The tank cannot show it: its fault refuses all of a bundle.
 func TestOneRefusedFlowHoldsAllPolicies(t *testing.T) {
 	const sandbox, rule = "sandbox/c/eth0", "policyrule/NetworkPolicy/default/db/ingress[0]"
 	flow := openflow.NewFlow(1, 1, 1).Must()

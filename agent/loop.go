@@ -39,8 +39,8 @@ type Seams struct {
 	Log  klog.Logger
 	// Decision, if set, is told of the decisions the agent takes, by a stable name.
 	Decision func(name string)
-	// WatchPeers begins or ends the events of boundary.KindPeerPod. Each beginning brings all Pods and a SyncedEvent; after
-	// the end nothing comes. It is needed if the configuration HasPolicies.
+	// WatchPeers begins or ends the events of boundary.KindPeerPod. Each beginning brings all Pods and a SyncedEvent;
+	// after the end nothing comes. It is needed if the configuration HasPolicies.
 	WatchPeers func(on bool)
 }
 

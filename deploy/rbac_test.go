@@ -246,7 +246,8 @@ func startAgent(t *testing.T, k kubernetes.Interface, crd clientset.Interface, p
 		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")}, MaxEgressIPsPerNode: 255,
 		NetworkPolicy: config.PolicyEnforce,
 	}, agent.Seams{WatchPeers: a.cluster.WatchPolicies(t.Context(), policies),
-		Switch: node, Host: hostOf{node}, Cluster: a.cluster, IPAM: node, Members: node, Clock: shell.NewClock(q), Post: q.Post, Log: klog.Background()})
+		Switch: node, Host: hostOf{node}, Cluster: a.cluster, IPAM: node, Members: node, Clock: shell.NewClock(q),
+		Post: q.Post, Log: klog.Background()})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -121,7 +121,8 @@ func (k *Tank) newClient() kubernetes.Interface {
 	outer.AddReactor("*", "*", func(a testing.Action) (_ bool, o runtime.Object, err error) {
 		alone(func() {
 			if create, is := a.(testing.CreateActionImpl); is {
-				if m, err := meta.Accessor(create.Object); err == nil && m.GetName() == "" && m.GetGenerateName() != "" {
+				if m, err := meta.Accessor(create.Object); err == nil && m.GetName() == "" &&
+					m.GetGenerateName() != "" {
 					generated++
 					m.SetName(fmt.Sprintf("%s%05d", m.GetGenerateName(), generated))
 				}

@@ -79,8 +79,8 @@ type Tank struct {
 // fileName is the name of the scenario in reports.
 const fileName = "test.scenario"
 
-// Start starts a cluster that ends with the test. Then all is deleted, and the test fails if something is left on a node.
-// After spec.On it runs on that backend.
+// Start starts a cluster that ends with the test. Then all is deleted, and the test fails if something is left on a
+// node. After spec.On it runs on that backend.
 func Start(t T, options ...Option) *Tank {
 	t.Helper()
 	s := setupOf(options)

@@ -49,8 +49,8 @@ const (
 	KindIPPool         = "IPPool"
 	KindStatefulSet    = "StatefulSet"
 	KindNetworkPolicy  = "NetworkPolicy"
-	// KindClusterNetworkPolicy is watched by agents that enforce or audit policies. Its objects are of v1beta1, whatever
-	// version the API server has, and there are none if it lacks the kind.
+	// KindClusterNetworkPolicy is watched by agents that enforce or audit policies. Its objects are of v1beta1,
+	// whatever version the API server has, and there are none if it lacks the kind.
 	KindClusterNetworkPolicy = "ClusterNetworkPolicy"
 	// KindPeerPod is no kind of the API. Its objects are the Pods of all nodes, which an agent asks for while a policy
 	// needs them.

@@ -61,7 +61,8 @@ var tableNames = map[uint8]string{
 	TableEgressQoS:  "EgressQoS", TableDecTTL: "DecTTL", TableSNATMark: "SNATMark", TableSNAT: "SNAT",
 	TableL2Forwarding: "L2Forwarding", TableCommit: "Commit", TableOutput: "Output", TableSegment: "Segment",
 	tablePolicyStart: "PolicyStart", tablePolicyAllowed: "PolicyAllowed", tablePolicyDenied: "PolicyDenied",
-	tableEgressAdmin: "EgressAdmin", tableEgressAdmin + 1: "EgressNetworkPolicy", tableEgressAdmin + 2: "EgressBaseline",
+	tableEgressAdmin: "EgressAdmin", tableEgressAdmin + 1: "EgressNetworkPolicy",
+	tableEgressAdmin + 2: "EgressBaseline",
 	tableEgressAdmin + 3: "IngressAdmin", tableEgressAdmin + 4: "IngressNetworkPolicy",
 	tableEgressAdmin + 5: "IngressBaseline",
 }

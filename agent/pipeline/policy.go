@@ -103,7 +103,8 @@ func (n *Node) PolicyTables(l *List, c uint64, audit bool) {
 	flow(l, c, TableEndpointDNAT, 191, terms(regLB.Is(lbSelected)), again...)
 	for _, v6 := range n.Cfg.Families() {
 		policyStart(l, c, v6)
-		flow(l, c, tableOf(policy.Ingress, policy.Admin), priorityNotJudged, n.ownConnections(v6), allowed(policy.Ingress))
+		flow(l, c, tableOf(policy.Ingress, policy.Admin), priorityNotJudged, n.ownConnections(v6),
+			allowed(policy.Ingress))
 	}
 	// Egress is of what Pods send. The host brings that a second time if an endpoint is another Service.
 	flow(l, c, tableEgressAdmin, priorityNotJudged, terms(regSource.Is(fromTunnel)), allowed(policy.Egress))
@@ -185,7 +186,8 @@ func (n *Node) PolicyRule(l *List, c uint64, p policy.Place, id uint32) {
 
 // PolicyClause adds the flow by which a match is a clause of rules. It has a source or a destination unless network is
 // invalid, and ports unless their protocol is 0: they are a value and a mask.
-func (n *Node) PolicyClause(l *List, c uint64, p policy.Place, network netip.Prefix, destination bool, ports policy.Ports,
+func (n *Node) PolicyClause(l *List, c uint64, p policy.Place, network netip.Prefix, destination bool,
+	ports policy.Ports,
 	rules []of.Action,
 ) {
 	var match []of.Term
@@ -219,8 +221,9 @@ func Denied(in *of.PacketIn) (d policy.Drop, ok bool) {
 	}
 	bitsOf := func(r of.Range) uint64 { return in.Get(r.Field).Shr(uint(r.Lo)).And(of.Ones(uint(r.Hi - r.Lo + 1))).Lo }
 	d = policy.Drop{
-		Direction: policy.Direction(bitsOf(regDirection)), By: uint32(bitsOf(regDeniedBy)), Proto: uint8(bitsOf(regProto)),
-		From: netip.AddrFrom4([4]byte(frame[ip+12:])), To: in.Get(regEndpoint4.Field).Addr4(),
+		Direction: policy.Direction(bitsOf(regDirection)), By: uint32(bitsOf(regDeniedBy)),
+		Proto: uint8(bitsOf(regProto)),
+		From:  netip.AddrFrom4([4]byte(frame[ip+12:])), To: in.Get(regEndpoint4.Field).Addr4(),
 	}
 	if v6 := uint16(frame[ethType])<<8|uint16(frame[ethType+1]) == of.EthTypeIPv6; v6 && len(frame) >= ip+40 {
 		reg := func(n int) uint64 { return in.Get(of.Reg(n)).Lo }

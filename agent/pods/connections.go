@@ -70,7 +70,8 @@ func (c *connections) Ended() (tuples []datapath.Tuple) {
 		for _, proto := range []uint8{openflow.ProtoTCP, openflow.ProtoUDP, openflow.ProtoSCTP} {
 			tuples = append(tuples, datapath.Tuple{Zone: zone, Proto: proto, Source: c.from})
 			if c.toIt && zone == c.zone {
-				tuples = append(tuples, datapath.Tuple{Zone: zone, Proto: proto, Backend: netip.AddrPortFrom(c.from, 0)})
+				tuples = append(tuples, datapath.Tuple{Zone: zone, Proto: proto,
+					Backend: netip.AddrPortFrom(c.from, 0)})
 			}
 		}
 	}

@@ -48,7 +48,8 @@ func TestCache(t *testing.T) {
 	}
 	cache := NewCache("default", "sessions", "shop")
 	g.Expect(c.Create(ctx, cache)).To(Succeed())
-	shop, blog := k.Connection("default/shop", "svc/default/sessions"), k.Connection("default/blog", "svc/default/sessions")
+	shop, blog := k.Connection("default/shop", "svc/default/sessions"),
+		k.Connection("default/blog", "svc/default/sessions")
 	g.Eventually(shop).Should(tank.BeAnsweredBy("default/sessions-0:11211"))
 	g.Eventually(blog).Should(tank.BeDropped())
 

@@ -56,8 +56,8 @@ func find(program string) (string, error) {
 	return path, nil
 }
 
-// Start returns when the API server is ready, and has Towtank's custom resources. With controllers it runs the controller
-// manager too, if that is installed. The context ends only the start.
+// Start returns when the API server is ready, and has Towtank's custom resources. With controllers it runs the
+// controller manager too, if that is installed. The context ends only the start.
 func Start(ctx context.Context, serviceCIDRs string, controllers bool) (_ *Plane, err error) {
 	etcd, err := find("etcd")
 	if err != nil {

@@ -43,7 +43,8 @@ func (p *Plane) writeCredentials(server string) error {
 	return err
 }
 
-// issue makes an authority, and the one certificate that it ever signs: of an administrator, and of a server on loopback.
+// issue makes an authority, and the one certificate that it ever signs: of an administrator, and of a server on
+// loopback.
 func issue() (authority, certificate, key []byte, err error) {
 	signer, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

@@ -6,7 +6,8 @@ import (
 	"syscall"
 )
 
-// runTied runs a program that ends with this one, even if that is killed. Ctrl-C does not reach it: it is ended in turn.
+// runTied runs a program that ends with this one, even if that is killed. Ctrl-C does not reach it: it is ended in
+// turn.
 func runTied(c *exec.Cmd) error {
 	runtime.LockOSThread() // the signal comes when the thread ends that has started it
 	defer runtime.UnlockOSThread()

@@ -67,8 +67,8 @@ func (n *Nodes) leads(ctx context.Context, program string) bool {
 	return err == nil
 }
 
-// serviceNetworks are those of the first ServiceCIDR. Before Kubernetes 1.33 there is none, and the 256 addresses around
-// the API server's have to do: Services outside them work as well.
+// serviceNetworks are those of the first ServiceCIDR. Before Kubernetes 1.33 there is none, and the 256 addresses
+// around the API server's have to do: Services outside them work as well.
 func (n *Nodes) serviceNetworks(ctx context.Context) ([]string, error) {
 	first, err := n.typed.NetworkingV1().ServiceCIDRs().Get(ctx, "kubernetes", metav1.GetOptions{})
 	if err == nil {
@@ -85,16 +85,17 @@ func (n *Nodes) serviceNetworks(ctx context.Context) ([]string, error) {
 // registered waits until the API server has all nodes, and they take Pods.
 func (n *Nodes) registered(ctx context.Context) error {
 	missing := ""
-	err := wait.PollUntilContextTimeout(ctx, 10*time.Millisecond, time.Minute, true, func(context.Context) (bool, error) {
-		n.mu.Lock()
-		defer n.mu.Unlock()
-		for _, missing = range n.o.Nodes {
-			if p := n.pairs[name{kube.KindNode, missing}]; p == nil || p.real == nil || p.dirty || p.busy {
-				return false, nil
+	err := wait.PollUntilContextTimeout(ctx, 10*time.Millisecond, time.Minute, true,
+		func(context.Context) (bool, error) {
+			n.mu.Lock()
+			defer n.mu.Unlock()
+			for _, missing = range n.o.Nodes {
+				if p := n.pairs[name{kube.KindNode, missing}]; p == nil || p.real == nil || p.dirty || p.busy {
+					return false, nil
+				}
 			}
-		}
-		return true, nil
-	})
+			return true, nil
+		})
 	if err != nil {
 		return fmt.Errorf("node %s was not registered: %w", missing, err)
 	}
@@ -135,7 +136,8 @@ func (n *Nodes) renew(ctx context.Context, node string) {
 	defer cancel()
 	leases, now := n.typed.CoordinationV1().Leases(corev1.NamespaceNodeLease), metav1.NowMicro()
 	patch := fmt.Appendf(nil, `{"spec":{"renewTime":%q}}`, now.Format(metav1.RFC3339Micro))
-	if _, err := leases.Patch(ctx, node, types.MergePatchType, patch, metav1.PatchOptions{}); apierrors.IsNotFound(err) {
+	_, err := leases.Patch(ctx, node, types.MergePatchType, patch, metav1.PatchOptions{})
+	if apierrors.IsNotFound(err) {
 		_, _ = leases.Create(ctx, &coordinationv1.Lease{ // or the next time
 			ObjectMeta: metav1.ObjectMeta{Name: node},
 			Spec: coordinationv1.LeaseSpec{HolderIdentity: &node, LeaseDurationSeconds: ptr.To[int32](40),
@@ -160,7 +162,8 @@ func (n *Nodes) report(ctx context.Context, e *kube.RecordedEvent) {
 		namespace = metav1.NamespaceDefault
 	}
 	_, _ = n.typed.CoreV1().Events(namespace).Create(ctx, &corev1.Event{
-		ObjectMeta: metav1.ObjectMeta{GenerateName: e.Name + "."}, InvolvedObject: about, Type: e.Type, Reason: e.Reason,
+		ObjectMeta: metav1.ObjectMeta{GenerateName: e.Name + "."}, InvolvedObject: about, Type: e.Type,
+		Reason:  e.Reason,
 		Message: e.Message, Source: corev1.EventSource{Component: e.Source}, Count: 1,
 		FirstTimestamp: metav1.NewTime(e.First), LastTimestamp: metav1.NewTime(e.First),
 	}, metav1.CreateOptions{})
@@ -189,7 +192,8 @@ func (n *Nodes) Leave() error {
 		all.Go(func() {
 			defer func() { <-slots }()
 			if at.kind == kube.KindNode { // it has one only beside a controller manager
-				_ = n.typed.CoordinationV1().Leases(corev1.NamespaceNodeLease).Delete(ctx, at.key, metav1.DeleteOptions{})
+				_ = n.typed.CoordinationV1().Leases(corev1.NamespaceNodeLease).Delete(ctx, at.key,
+					metav1.DeleteOptions{})
 			}
 			if err := remove(ctx, n.served[at.kind], p.real); err != nil {
 				select {

@@ -73,11 +73,12 @@ func (n *Nodes) admit(r *http.Request) error {
 		return err
 	}
 	who := chain[0].Subject
-	review, err := n.objects.Resource(accessReviews).Create(r.Context(), &unstructured.Unstructured{Object: map[string]any{
-		"apiVersion": accessReviews.GroupVersion().String(), "kind": "SubjectAccessReview",
-		"spec": map[string]any{"user": who.CommonName, "groups": who.Organization,
-			"resourceAttributes": map[string]any{"verb": "create", "resource": "nodes", "subresource": "proxy"}},
-	}}, metav1.CreateOptions{})
+	review, err := n.objects.Resource(accessReviews).Create(r.Context(),
+		&unstructured.Unstructured{Object: map[string]any{
+			"apiVersion": accessReviews.GroupVersion().String(), "kind": "SubjectAccessReview",
+			"spec": map[string]any{"user": who.CommonName, "groups": who.Organization,
+				"resourceAttributes": map[string]any{"verb": "create", "resource": "nodes", "subresource": "proxy"}},
+		}}, metav1.CreateOptions{})
 	if err != nil {
 		return err
 	}

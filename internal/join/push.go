@@ -162,7 +162,8 @@ func (w *write) bind(ctx context.Context, pod *corev1.Pod) error {
 }
 
 // patch names the UID, so that it is refused for a later object of the name.
-func (w *write) patch(ctx context.Context, client dynamic.ResourceInterface, patch map[string]any, sub ...string) error {
+func (w *write) patch(ctx context.Context, client dynamic.ResourceInterface, patch map[string]any,
+	sub ...string) error {
 	if err := unstructured.SetNestedField(patch, string(w.real.GetUID()), "metadata", "uid"); err != nil {
 		return err
 	}

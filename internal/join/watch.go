@@ -85,7 +85,8 @@ func (s *source) List(o metav1.ListOptions) (list runtime.Object, err error) {
 	r := resources.Named(string(s.kind))
 	o.ResourceVersion = "" // not from a cache that may lack what the tank has written
 	for _, version := range r.Versions {
-		s.client = s.n.objects.Resource(schema.GroupVersionResource{Group: r.Group, Version: version, Resource: r.Plural})
+		s.client = s.n.objects.Resource(schema.GroupVersionResource{Group: r.Group, Version: version,
+			Resource: r.Plural})
 		if list, err = s.client.List(s.ctx, o); !apierrors.IsNotFound(err) {
 			break
 		}

@@ -50,7 +50,8 @@ func (p *process) lookUp(name string) (netip.Addr, bool) {
 	if !inCluster || len(labels) < 2 || len(labels) > 3 {
 		return netip.Addr{}, false
 	}
-	hostname, service, namespace := strings.Join(labels[:len(labels)-2], ""), labels[len(labels)-2], labels[len(labels)-1]
+	hostname, service, namespace := strings.Join(labels[:len(labels)-2], ""), labels[len(labels)-2],
+		labels[len(labels)-1]
 	o, err := p.w.Kube.Get(kube.KindService, namespace, service)
 	if err != nil {
 		return netip.Addr{}, false

@@ -59,11 +59,12 @@ func TestCommands(t *testing.T) {
 			"a wget -qO- web":                        {Stdout: "web\n"},
 			"a nc -zvw 1 web 80":                     {Stderr: "Connection to web 80"},
 			"a nc -u 10.10.1.9 1":                    {Stderr: "nc: connect to", Status: 1},
-			"mute ping -c2 10.10.1.9":                {Stdout: "2 packets transmitted, 0 received, 100% packet loss\n", Status: 1},
-			"a ping -c 1000 10.10.1.9":               {Stderr: "usage", Status: 2},
-			"a agnhost":                              {Stderr: "agnhost: not simulated", Status: 127},
-			"a":                                      {Stderr: "no command", Status: 127},
-			"nobody ping 10.10.1.9":                  {Stderr: "Pod default/nobody does not run", Status: 1},
+			"mute ping -c2 10.10.1.9": {Stdout: "2 packets transmitted, 0 received, 100% packet loss\n",
+				Status: 1},
+			"a ping -c 1000 10.10.1.9": {Stderr: "usage", Status: 2},
+			"a agnhost":                {Stderr: "agnhost: not simulated", Status: 127},
+			"a":                        {Stderr: "no command", Status: 127},
+			"nobody ping 10.10.1.9":    {Stderr: "Pod default/nobody does not run", Status: 1},
 		} {
 			words := strings.Fields(command)
 			got := Run(w, "default/"+words[0], words[1:])

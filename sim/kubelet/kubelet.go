@@ -205,7 +205,9 @@ func Served(object *corev1.Pod) []kube.PodPort {
 		ports := kube.ServedPorts(object)
 		for i := range object.Spec.Containers {
 			for _, p := range agnhostPorts(&object.Spec.Containers[i]) {
-				if !slices.ContainsFunc(ports, func(o kube.PodPort) bool { return o.Port == p.Port && o.Protocol == p.Protocol }) {
+				if !slices.ContainsFunc(ports, func(o kube.PodPort) bool {
+					return o.Port == p.Port && o.Protocol == p.Protocol
+				}) {
 					ports = append(ports, p)
 				}
 			}

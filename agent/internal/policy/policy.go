@@ -97,5 +97,6 @@ func Bind(c *concern.Concern, env *tables.Env) {
 		Keys: concern.In(e.byPorts), Needs: sources, Waits: e.waits, Render: e.renderPorts})
 	concern.Bind(c, unit.PolicyAddress, concern.Units[netip.Prefix]{
 		Keys: concern.In(e.byNetwork, addresses), Needs: sources, Waits: e.waits, Render: e.renderAddress})
-	concern.Bind(c, unit.PeerPod, concern.Units[netip.Addr]{Keys: concern.In(d.lives), Needs: sources, Render: d.render})
+	concern.Bind(c, unit.PeerPod, concern.Units[netip.Addr]{Keys: concern.In(d.lives), Needs: sources,
+		Render: d.render})
 }

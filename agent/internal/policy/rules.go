@@ -72,11 +72,12 @@ func (e *enforcer) deriveRules() {
 
 	// An identifier is 24 bits of a hash of the rule's name, and its place among the rules that have the same. So a
 	// restarted agent finds the same ones.
-	alike := reads.Index(e.compiled.Table, strings.Compare, func(name string, p *rule.Policy, add func(uint32, string)) {
-		for _, r := range p.Rules {
-			add(hashOf(name+"/"+r.Name), name+"/"+r.Name)
-		}
-	})
+	alike := reads.Index(e.compiled.Table, strings.Compare,
+		func(name string, p *rule.Policy, add func(uint32, string)) {
+			for _, r := range p.Rules {
+				add(hashOf(name+"/"+r.Name), name+"/"+r.Name)
+			}
+		})
 	policies := reads.NewTable[string, []*numbered](e.Graph)
 	reads.Each(e.compiled.Table, strings.Compare, func(name string) {
 		var list []*numbered

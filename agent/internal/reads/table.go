@@ -100,8 +100,8 @@ func NewTable[K comparable, V any](g *Graph) Mutable[K, V] {
 	return t
 }
 
-// Over returns a table that keeps its rows in a map. A row that is the same as the one before takes its place, and nobody is
-// told.
+// Over returns a table that keeps its rows in a map. A row that is the same as the one before takes its place, and
+// nobody is told.
 func Over[K comparable, V any](g *Graph, rows map[K]V, same func(a, b V) bool) Mutable[K, V] {
 	return Mutable[K, V]{&Table[K, V]{rows: rows, watch: NewWatch[K](g)}, same, false}
 }

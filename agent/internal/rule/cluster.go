@@ -11,9 +11,9 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Each of the 1,001 priorities has its own ranks, whose verdicts are Deny, Pass, Allow, Deny and so on. A rule takes the
-// first rank with its verdict that is not before the rule above it: at most two further, and 25 rules need 51. So no
-// rank depends on another policy.
+// Each of the 1,001 priorities has its own ranks, whose verdicts are Deny, Pass, Allow, Deny and so on. A rule takes
+// the first rank with its verdict that is not before the rule above it: at most two further, and 25 rules need 51. So
+// no rank depends on another policy.
 const (
 	ranksOfPriority = 63
 	lastPriority    = 1000

@@ -1,5 +1,5 @@
-// Package rule turns NetworkPolicies and ClusterNetworkPolicies into one form. A rule matches a connection if one of its
-// subjects, one of its peers and one of its ports do.
+// Package rule turns NetworkPolicies and ClusterNetworkPolicies into one form. A rule matches a connection if one of
+// its subjects, one of its peers and one of its ports do.
 package rule
 
 import (

@@ -74,7 +74,8 @@ func TestWhatCannotBeReadFailsClosed(t *testing.T) {
 				Protocols: []api.ClusterNetworkPolicyProtocol{{DestinationNamedPort: "http"}}})
 		}
 		p := Cluster(cnp)
-		if len(p.Rules) != 1 || p.Rules[0].Verdict != Deny || p.Rules[0].String() != "egress[1]: to anywhere, any port" {
+		if len(p.Rules) != 1 || p.Rules[0].Verdict != Deny ||
+			p.Rules[0].String() != "egress[1]: to anywhere, any port" {
 			t.Errorf("%+v: want only a rule that denies all, got %+v", peer, p.Rules)
 		}
 		if len(p.Faults) != 2 || !strings.HasPrefix(p.Faults[0], "spec.egress[0].to[1]: ") {

@@ -36,8 +36,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// The cluster of the benchmarks has Namespaces of 100 Pods, ten of each of ten apps. Each policy of a Namespace lets one
-// app reach the next on a port of its own. The first Pod of each of the first 110 Namespaces is on the node.
+// The cluster of the benchmarks has Namespaces of 100 Pods, ten of each of ten apps. Each policy of a Namespace lets
+// one app reach the next on a port of its own. The first Pod of each of the first 110 Namespaces is on the node.
 const (
 	podsOfNamespace = 100
 	podsOnNode      = 110
@@ -68,7 +68,8 @@ func (node *realNode) createPolicies(tb testing.TB, pods, policies int) {
 			ns := fmt.Sprint("ns", n)
 			must(nil, c.CreateNamespace(ns, nil))
 			for i := range podsOfNamespace {
-				pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: ns, Name: fmt.Sprint("p", i), Labels: app(i)},
+				pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: ns, Name: fmt.Sprint("p", i),
+					Labels: app(i)},
 					Spec: corev1.PodSpec{NodeName: "n2", Containers: []corev1.Container{{Name: "c", Image: "c"}}}}
 				if i == 0 && n < podsOnNode {
 					pod.Spec.NodeName = "n1"
@@ -90,7 +91,8 @@ func (node *realNode) addPods(tb testing.TB) (pods []*thread, ips []string) {
 	for n := range podsOnNode {
 		pod := namespace(tb, fmt.Sprint(node.name, "-", n))
 		a := cnicall.Send(tb.Context(), node.options.Socket, cnicall.Request{Command: "ADD", Ifname: "eth0",
-			ContainerID: fmt.Sprint("c", n), Netns: "/run/netns/" + pod.name, PodNamespace: fmt.Sprint("ns", n), PodName: "p0"})
+			ContainerID: fmt.Sprint("c", n), Netns: "/run/netns/" + pod.name, PodNamespace: fmt.Sprint("ns", n),
+			PodName: "p0"})
 		if a.Code != 0 {
 			tb.Fatalf("ADD: %+v", a)
 		}
@@ -101,8 +103,8 @@ func (node *realNode) addPods(tb testing.TB) (pods []*thread, ips []string) {
 
 // BenchmarkPolicyChange measures, on a real Open vSwitch among 30,000 Pods and policies, the time from when the agent
 // hears of a peer's new label, or of a policy's new port, until the switch has committed the bundle. The floor is the
-// same bundle from a client that does nothing else. Then it counts the megaflows of 50 established connections, with the
-// policies and without. Run it with -benchtime 200x.
+// same bundle from a client that does nothing else. Then it counts the megaflows of 50 established connections, with
+// the policies and without. Run it with -benchtime 200x.
 func BenchmarkPolicyChange(b *testing.B) {
 	node := newNode(b, "policies")
 	node.createPolicies(b, 30000, 30000)
@@ -149,7 +151,9 @@ func BenchmarkPolicyChange(b *testing.B) {
 		took[what+"-floor"] = append(took[what+"-floor"], commit(b, bare, ops))
 	}
 	for i := 0; b.Loop(); i++ {
-		measure("label", func(c *kube.Cluster) error { return c.ChangeLabels(kube.KindPod, "ns7", "p1", app(2-i%2), nil) })
+		measure("label", func(c *kube.Cluster) error {
+			return c.ChangeLabels(kube.KindPod, "ns7", "p1", app(2-i%2), nil)
+		})
 		measure("policy", func(c *kube.Cluster) error {
 			_, err := c.Update(benchPolicy("ns7", 0, 7000+i))
 			return err
@@ -205,8 +209,8 @@ func (node *realNode) megaflows(tb testing.TB, open []net.Conn) float64 {
 	return float64(strings.Count(text, "eth_type(0x0800)"))
 }
 
-// BenchmarkPolicyColdStart starts the program TOWTANK_AGENT on a node with 110 Pods and an empty switch, until all is in
-// force, and reads the most memory that it had. The floor is a client that only receives the same objects.
+// BenchmarkPolicyColdStart starts the program TOWTANK_AGENT on a node with 110 Pods and an empty switch, until all is
+// in force, and reads the most memory that it had. The floor is a client that only receives the same objects.
 func BenchmarkPolicyColdStart(b *testing.B) {
 	program := os.Getenv("TOWTANK_AGENT")
 	if program == "" {

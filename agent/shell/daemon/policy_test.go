@@ -88,7 +88,8 @@ spec:
 		"-> 172.18.0.11, TCP 9090: would drop 1 on egress, by ClusterNetworkPolicy no-node\n"+
 			"  it is denied by egress[0]: to 172.18.0.0/16, any port\n")
 	scrape(t, node.options.MetricsAddress, "towtank_agent_network_policies_not_enforced 1",
-		`towtank_agent_policy_denied_packets_total{direction="ingress",mode="audit",policy="NetworkPolicy default/web"} 1`)
+		`towtank_agent_policy_denied_packets_total`+
+			`{direction="ingress",mode="audit",policy="NetworkPolicy default/web"} 1`)
 
 	stop()
 	node.withPolicies("enforce")

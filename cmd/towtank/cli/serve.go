@@ -36,8 +36,8 @@ func newServe(t *terminal) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "serve [-- COMMAND…]",
 		Short: "Run simulated nodes under a real API server, for kubectl, Helm and controllers",
-		Long: `Start etcd and kube-apiserver on loopback, or take the API server of --kubeconfig, and let simulated nodes join it.
-Pods get addresses and are ready at once, and no container runs. kubectl exec sends simulated packets for
+		Long: `Start etcd and kube-apiserver on loopback, or take the API server of --kubeconfig, and let simulated nodes
+join it. Pods get addresses and are ready at once, and no container runs. kubectl exec sends simulated packets for
 agnhost connect, curl, wget, nc and ping. It needs no root.
 
 The programs come from KUBEBUILDER_ASSETS or the PATH. kube-controller-manager runs too if it is there; else the
