@@ -20,6 +20,7 @@ import (
 	"towtank/agent/serviceip"
 	"towtank/internal/httplimit"
 	"towtank/internal/unit"
+	"towtank/internal/version"
 )
 
 // The prefixes of the names of metrics.
@@ -110,6 +111,7 @@ func yes(b bool) int {
 
 // sample takes all metrics. It runs on the queue's goroutine.
 func (i *Inspector) sample(s *sample) {
+	s.gauge("build_info", "Always 1, with the version of the program.", 1, "version", version.Source())
 	s.gauge("ready", "1 if Pods can start and nothing is refused, of a controller if every source was heard.",
 		yes(i.Subject.Ready()))
 	for kind, k := range i.Cluster.Known() {

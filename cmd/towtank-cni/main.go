@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -24,6 +25,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/cnicall"
 	"towtank/agent/netconf"
+	ours "towtank/internal/version"
 )
 
 // podArgs is what kubelet passes in CNI_ARGS.
@@ -49,10 +51,15 @@ const addPatience = 30 * time.Second
 const retryAfter = 200 * time.Millisecond
 
 func main() {
+	about := "towtank-cni version " + ours.String()
+	if len(os.Args) == 2 && os.Args[1] == "--version" {
+		fmt.Println(about)
+		return
+	}
 	skel.PluginMainFuncs(skel.CNIFuncs{
 		Add: add, Del: func(a *skel.CmdArgs) error { return simple(boundary.CNIDel, a) }, Check: check,
 		GC: func(a *skel.CmdArgs) error { return simple(boundary.CNIGC, a) }, Status: status,
-	}, version.All, "towtank")
+	}, version.All, about)
 }
 
 // prepare reads configuration and arguments of a call.

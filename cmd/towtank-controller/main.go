@@ -16,6 +16,8 @@ import (
 	"towtank/agent/config"
 	"towtank/agent/shell"
 	"towtank/agent/shell/controller"
+	"towtank/cmd/internal/logflag"
+	"towtank/internal/version"
 )
 
 // flags are what the command line says.
@@ -42,10 +44,12 @@ func command() *cobra.Command {
 		Short: "Give Egresses their addresses from ExternalIPPools",
 		Long: "Give Egresses their addresses from ExternalIPPools. Several may run: one leads, the others wait. One that does not\n" +
 			"lead any more ends with exit status 1, to be started anew.",
-		Args: cobra.NoArgs, SilenceUsage: true, SilenceErrors: true,
+		Version: version.String(),
+		Args:    cobra.NoArgs, SilenceUsage: true, SilenceErrors: true,
 		RunE: func(c *cobra.Command, _ []string) error { return run(c.Context(), f) },
 	}
 	p := c.Flags()
+	logflag.Add(p)
 	p.StringVar(&f.metrics, "metrics-address", "",
 		"TCP address of /metrics, /healthz and /readyz, such as 127.0.0.1:10353; none: nowhere")
 	p.StringVar(&f.kubeconfig, "kubeconfig", "", "kubeconfig file; none: the Pod's service account")

@@ -9,9 +9,14 @@ import (
 	"os"
 
 	"towtank/e2e/peer"
+	"towtank/internal/version"
 )
 
 func main() {
+	if len(os.Args) == 2 && os.Args[1] == "--version" {
+		fmt.Println("towtank-peer version", version.String())
+		return
+	}
 	if err := peer.Run(os.Stdin, os.Stdout); err != nil {
 		fmt.Fprintln(os.Stderr, "towtank-peer:", err)
 		os.Exit(1)

@@ -76,7 +76,7 @@ func (s *Set) argument(path string, stdin io.Reader) error {
 	case err == nil && !info.IsDir() && strings.HasSuffix(base, ".tgz"):
 		return s.chart(path)
 	case err != nil || !info.IsDir():
-		data, err := reader.ReadFile(path)
+		data, err := ReadFile(path)
 		if err != nil {
 			return err
 		}

@@ -21,6 +21,8 @@ import (
 	"towtank/agent/cnicall"
 	"towtank/agent/shell"
 	"towtank/agent/shell/daemon"
+	"towtank/cmd/internal/logflag"
+	"towtank/internal/version"
 )
 
 // flags are what the command line says.
@@ -52,7 +54,8 @@ func command(inject Injector) *cobra.Command {
 		Short: "Wire the Pods, Services and Egresses of one node with Open vSwitch",
 		Long: "The agent of one node. It needs the bridge to exist (ovs-vsctl --may-exist add-br br-int) and iptables,\n" +
 			"ip6tables, ipset and nft in its PATH. When it ends, what is on the node stays and goes on working.",
-		Args: cobra.NoArgs, SilenceUsage: true, SilenceErrors: true,
+		Version: version.String(),
+		Args:    cobra.NoArgs, SilenceUsage: true, SilenceErrors: true,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if f.faults && inject == nil {
 				return execFaults(c.Context())
@@ -67,6 +70,7 @@ func command(inject Injector) *cobra.Command {
 		"TCP address of /metrics, /healthz and /readyz, such as 127.0.0.1:10352; none: nowhere")
 	p.StringVar(&f.kubeconfig, "kubeconfig", "", "kubeconfig file; none: the Pod's service account")
 	f.places(p)
+	logflag.Add(p)
 	p.StringVar(&f.socket, "cni-socket", cnicall.DefaultSocket, "socket that the CNI plugin calls")
 	p.StringVar(&f.cniConfDir, "cni-conf-dir", "",
 		"directory of the container runtime's network configurations: an Event of the Node tells if another plugin is used")

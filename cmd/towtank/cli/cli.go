@@ -16,6 +16,7 @@ import (
 
 	"towtank/internal/plain"
 	"towtank/internal/spelling"
+	"towtank/internal/version"
 	"towtank/scenarios"
 )
 
@@ -140,6 +141,8 @@ packet must then experience.
 A result is repeated by its seed: the same file and seed give the same run, event by event.`,
 		Example: `  towtank try web.yaml                                     manifests: who reaches whom, and why not
   towtank run scenarios/                                   every scenario below a directory
+  towtank run builtin:                                     the shipped ones, without a checkout
+  towtank init                                             write a first one
   towtank run -v --seed 7 scenarios/tour/first.scenario    one, with every step
   towtank trace scenarios/tour/first.scenario default/client ext:8080
   towtank dump scenarios/tour/first.scenario n1 switch
@@ -155,31 +158,16 @@ A result is repeated by its seed: the same file and seed give the same run, even
 		return wrongf("towtank: unknown command %q%s; known: %s", args[0], spelling.Hint(args[0], names(root)),
 			strings.Join(names(root), ", "))
 	}
-	root.Version = version()
+	root.Version = version.String()
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		return wrongf("%s: %s; see %s --help", cmd.CommandPath(), flagError(cmd, err), cmd.CommandPath())
 	})
 	root.AddCommand(newRun(t), newTry(t), newTrace(t), newDump(t), newGet(t), newFmt(t), newLanguage(t), newFuzz(t),
-		newReplay(t), newShrink(t), newCompare(t), newView(t), newServe(t), newCheck(t), newGuest(t))
+		newReplay(t), newShrink(t), newCompare(t), newView(t), newServe(t), newInit(t), newCheck(t), newGuest(t))
 	for _, c := range root.Commands() {
 		c.ValidArgsFunction = scenarioFiles
 	}
 	return root
-}
-
-// version is what Go noted when it built the program: the release, or the commit and whether files were changed.
-func version() string {
-	info, ok := debug.ReadBuildInfo()
-	if !ok {
-		return "of unknown version"
-	}
-	out := info.Main.Version
-	for _, s := range info.Settings {
-		if s.Key == "vcs.revision" && !strings.Contains(out, s.Value[:min(len(s.Value), 12)]) {
-			out += " " + s.Value
-		}
-	}
-	return out + " " + info.GoVersion
 }
 
 // badValue is how cobra tells of a value that it cannot read, with what strconv says behind it.

@@ -34,6 +34,14 @@ func findFiles(args []string) ([]string, error) {
 			out = append(out, a)
 			continue
 		}
+		if strings.HasPrefix(a, inputs.Builtin) {
+			found, err := inputs.BuiltinScenarios(a)
+			if err != nil {
+				return nil, &status{exitWrong, err}
+			}
+			out = append(out, found...)
+			continue
+		}
 		info, err := os.Stat(a)
 		if err != nil {
 			return nil, &status{exitWrong, err}
@@ -78,7 +86,7 @@ func (t *terminal) read(path string) (name string, data []byte, err error) {
 	} else if path == stdin {
 		data, err = reader.All(t.in)
 	} else {
-		data, err = reader.ReadFile(path)
+		data, err = inputs.ReadFile(path)
 	}
 	return nameOf(path), data, err
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"towtank/internal/inputs"
 	"towtank/scenarios"
 	"towtank/scenarios/fuzz"
 	"towtank/scenarios/lang"
@@ -28,7 +29,7 @@ func writePage(file, title string, runs ...*record.Run) error {
 
 // sourceOf returns the text of a file as it stands there; "" of the standard input, which was read.
 func sourceOf(path string) string {
-	data, err := os.ReadFile(path)
+	data, err := inputs.ReadFile(path)
 	if path == stdin || err != nil {
 		return ""
 	}

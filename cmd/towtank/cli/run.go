@@ -21,6 +21,7 @@ import (
 	"towtank/e2e/incluster"
 	"towtank/e2e/remote"
 	"towtank/internal/guest"
+	"towtank/internal/inputs"
 	"towtank/scenarios"
 	"towtank/scenarios/record"
 	"towtank/scenarios/report"
@@ -50,7 +51,7 @@ func newRun(t *terminal) *cobra.Command {
 		Use:   "run FILE|DIR|-...",
 		Short: "Run scenarios and tell what did not hold",
 		Long: `Run scenarios: files, all *.scenario below a directory (but not below one named testdata), or the
-standard input (-).
+standard input (-). builtin: stands for the shipped ones, builtin:egress for a directory of them.
 
 Without -v only failures (ten of each file) and what a file asks to be shown are printed. Under a failure stand why it
 failed, what was wanted, what was seen, and the way of the packet. The last line of a file is its result, and for a
@@ -59,6 +60,7 @@ failure the command that repeats it. Of several files only those that fail have 
 Exit status: 0 all expectations and invariants held; 1 one did not; 2 a file or the call is wrong;
 3 the backend cannot run here, or every file was skipped.`,
 		Example: `  towtank run scenarios/
+  towtank run builtin:
   towtank run -v --seed 7 scenarios/tour/first.scenario
   towtank run --datapath kernel scenarios/                 with the flows and rules that the manifests lead to
   towtank run --json scenarios/ | grep '"kind":"end"'
@@ -69,7 +71,12 @@ Exit status: 0 all expectations and invariants held; 1 one did not; 2 a file or 
   towtank run --backend cluster scenarios/services/        in the cluster of kubectl, see docs/backends.md
   towtank run --events events.log scenarios/tour/first.scenario
   generate-a-scenario | towtank run -`,
-		Args: someFiles,
+		Args: func(c *cobra.Command, args []string) error {
+			if err := someFiles(c, args); err != nil {
+				return wrongf("%w. The shipped scenarios: towtank run %s", err, inputs.Builtin)
+			}
+			return nil
+		},
 		RunE: func(c *cobra.Command, args []string) error {
 			if o.backend == "kernel" && !c.Flags().Changed("jobs") {
 				o.jobs = min(o.jobs, defaultGuests)

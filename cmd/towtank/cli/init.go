@@ -1,0 +1,48 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"towtank"
+)
+
+// towtank init
+func newInit(t *terminal) *cobra.Command {
+	return &cobra.Command{
+		Use:   "init [FILE]",
+		Short: "Write a first scenario, to run and to change",
+		Long:  "Write a first scenario to FILE, by default first.scenario. A file that exists is left alone.",
+		Args:  cobra.MaximumNArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			file := append(args, "first.scenario")[0]
+			if err := writeFirst(file); errors.Is(err, fs.ErrExist) {
+				return wrongf("%s exists already; give another name", nameOf(file))
+			} else if err != nil {
+				return &status{exitWrong, err}
+			}
+			fmt.Fprintf(t.out, "Wrote %s. Next:\n  towtank run -v %[1]s\n  towtank view %[1]s\n  towtank language\n",
+				nameOf(file))
+			return nil
+		},
+	}
+}
+
+func writeFirst(file string) error {
+	const first = "scenarios/tour/first.scenario"
+	text, err := towtank.Scenarios.ReadFile(first)
+	if err != nil {
+		return err
+	}
+	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteString(strings.ReplaceAll(string(text), first, nameOf(file)))
+	return errors.Join(err, f.Close())
+}
