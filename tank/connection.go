@@ -1,9 +1,11 @@
 package tank
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -79,6 +81,9 @@ type matcher struct {
 	probe  lang.Step // with the expectation
 }
 
+// unsent is the note of a probe with an end that is not there yet. That must not pass for a policy that works.
+var unsent = regexp.MustCompile(`has no address|does not run`)
+
 func (m *matcher) Match(actual any) (bool, error) {
 	c, is := actual.(Connection)
 	if !is {
@@ -87,6 +92,10 @@ func (m *matcher) Match(actual any) (bool, error) {
 	var err error
 	if m.last, err = c.k.step("probe " + c.text + " expect " + m.expect); err != nil {
 		return false, err
+	}
+	if m.last.Got.Verdict == "drop" && unsent.MatchString(m.last.Got.Note) {
+		c.k.rewrite(m.last.at, nil)
+		return false, fmt.Errorf("%s: no packet was sent: %s", c, cmp.Or(m.last.Why, m.last.Got.Note))
 	}
 	switch m.last.Outcome {
 	case scenarios.Skip:

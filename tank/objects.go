@@ -117,8 +117,11 @@ func (k *Tank) newClient() kubernetes.Interface {
 		inner.ClearActions()
 	}
 	generated := 0
-	outer := &fake.Clientset{}
-	outer.AddReactor("*", "*", func(a testing.Action) (_ bool, o runtime.Object, err error) {
+	outer := fake.NewSimpleClientset() // for its Discovery
+	outer.PrependReactor("*", "*", func(a testing.Action) (_ bool, o runtime.Object, err error) {
+		if a.GetResource().Version == "" { // Discovery asks
+			return true, nil, nil
+		}
 		alone(func() {
 			if create, is := a.(testing.CreateActionImpl); is {
 				if m, err := meta.Accessor(create.Object); err == nil && m.GetName() == "" &&
@@ -133,7 +136,7 @@ func (k *Tank) newClient() kubernetes.Interface {
 		})
 		return true, o, err
 	})
-	outer.AddWatchReactor("*", func(a testing.Action) (_ bool, w watch.Interface, err error) {
+	outer.PrependWatchReactor("*", func(a testing.Action) (_ bool, w watch.Interface, err error) {
 		alone(func() { w, err = inner.InvokesWatch(a) })
 		return true, w, err
 	})

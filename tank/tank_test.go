@@ -105,6 +105,17 @@ func TestFailure(t *testing.T) {
 	}
 }
 
+func TestNothingSentIsNoDrop(t *testing.T) {
+	g := NewWithT(t)
+	k := tank.Start(t).Do("pod default/old node=n1").Settle().Do("pod default/new node=n2")
+	for _, c := range []tank.Connection{k.Connection("default/old", "default/new"),
+		k.Connection("default/new", "default/old")} {
+		g.Expect(tank.BeDropped().Match(c)).Error().To(MatchError(ContainSubstring("no packet was sent")))
+		g.Expect(tank.BeAnswered().Match(c)).Error().To(HaveOccurred())
+	}
+	g.Expect(k.Client().Discovery().ServerVersion()).To(HaveField("GitVersion", HavePrefix("v")))
+}
+
 // ended is a test that is failed on purpose.
 type ended struct {
 	*testing.T

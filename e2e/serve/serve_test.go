@@ -93,6 +93,14 @@ func TestServe(t *testing.T) {
 	s.Expect(s.run(towtank(t) + " trace " + s.url + " default/other svc/default/db")).
 		To(ContainSubstring("NetworkPolicy default/db"))
 
+	withoutKey, _, _ := strings.Cut(s.url, "?")
+	s.Expect(http.Get(withoutKey + "manifests.json")).To(HaveHTTPStatus(http.StatusForbidden))
+
+	// That is what the controller manager writes when it has not heard of a node.
+	s.run(`kubectl patch pod other --subresource=status -p ` +
+		`{"status":{"conditions":[{"type":"Ready","status":"False"}]}}`)
+	s.run("kubectl wait --for=condition=Ready pod/other --timeout=3m")
+
 	// Only the API server gets in at the kubelet's port.
 	port := s.run("kubectl get node n1 -o jsonpath={.status.daemonEndpoints.kubeletEndpoint.Port}")
 	anybody := http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
@@ -127,12 +135,30 @@ func TestJoin(t *testing.T) {
 	host.Expect(err).To(MatchError("exit status 2"))
 	host.Expect(refusal).To(ContainSubstring("it has real nodes"))
 
-	s := start(t, "--kubeconfig", host.kubeconfig, "--beside-real-nodes")
+	refusal, _ = host.try(towtank(t) + " serve --beside-real-nodes --kubeconfig " + host.kubeconfig)
+	host.Expect(refusal).To(ContainSubstring("another tank has joined it"))
+	host.run("kubectl -n kube-system delete lease towtank-tank")
+
+	context := strings.TrimSpace(host.run("kubectl config current-context"))
+	host.run("kubectl config set-context elsewhere --cluster=none")
+	host.run("kubectl config use-context elsewhere")
+	s := start(t, "--kubeconfig", host.kubeconfig, "--context", context, "--beside-real-nodes")
+	host.run("kubectl config use-context " + context)
+
+	// What the API server refuses does not run.
+	s.run("kubectl create namespace strict")
+	s.run("kubectl label namespace strict pod-security.kubernetes.io/enforce=restricted")
+	s.run("kubectl -n strict create deployment refused --image=refused")
+	s.eventually("kubectl -n strict get deployment/refused -o jsonpath={.status.replicas}").Should(Equal("1"))
+
 	s.run("helm install shop ../../examples/chart/shop")
 	s.run("kubectl rollout status deployment/web --timeout=3m")
 	s.eventually("kubectl exec web-0 -- wget -qO- db:5432").Should(Equal("db-0\n"))
 	s.run("kubectl delete pod db-0")
 	s.eventually("kubectl get pod db-0 -o jsonpath={.status.phase}").Should(Equal("Running"))
+	s.Expect(s.run("kubectl -n strict get deployment/refused -o jsonpath={.status.readyReplicas}")).To(BeEmpty())
 	s.Expect(s.interrupt()).To(Succeed())
-	s.Expect(s.run("kubectl get nodes,pods,endpointslices -o name")).To(Equal("node/real\n"))
+	s.Expect(s.kubeconfig).NotTo(BeAnExistingFile())
+	s.Expect(host.run("kubectl get nodes,pods,endpointslices -o name")).To(Equal("node/real\n"))
+	s.Expect(host.run("kubectl -n kube-system get leases -o name")).NotTo(ContainSubstring("towtank"))
 }

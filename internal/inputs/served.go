@@ -24,13 +24,13 @@ func (s *Set) served(address string) error {
 	}
 	client := &http.Client{Timeout: time.Minute,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
-	answer, err := client.Get("http://" + u.Host + ServedPath)
+	answer, err := client.Get("http://" + u.Host + ServedPath + "?" + u.RawQuery)
 	if err != nil {
 		return fmt.Errorf("does towtank serve run? %w", err)
 	}
 	defer answer.Body.Close() //nolint:errcheck // it was read
 	if answer.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s: is that towtank serve? It answers %s", address, answer.Status)
+		return fmt.Errorf("%s: is that all of TOWTANK_URL, with its key? It answers %s", address, answer.Status)
 	}
 	data, err := reader.All(answer.Body)
 	if err != nil {

@@ -1,6 +1,7 @@
 package join
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,18 +11,14 @@ import (
 	"sync"
 	"time"
 
-	coordinationv1 "k8s.io/api/coordination/v1"
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/wait"
-	"k8s.io/utils/ptr"
 
 	"towtank/sim/kube"
 )
 
-// simulatedLabel marks the Nodes of a tank.
+// simulatedLabel marks the Nodes of a tank, and is the key of their taint in a cluster that does real work.
 const simulatedLabel = "towtank.io/simulated"
 
 // ErrRealNodes is returned for a cluster that has nodes of its own.
@@ -45,9 +42,16 @@ func (n *Nodes) look(ctx context.Context) ([]string, error) {
 		}
 	}
 	// The controller manager makes this account. Each of the two has a Lease, unless it runs without an election.
-	_, noAccount := core.ServiceAccounts(metav1.NamespaceSystem).Get(ctx, "default", metav1.GetOptions{})
-	n.StandsIn = kube.Following{Now: time.Now, Scheduler: !n.leads(ctx, "kube-scheduler"),
-		Controllers: noAccount != nil && !n.leads(ctx, "kube-controller-manager")}
+	_, err = core.ServiceAccounts(metav1.NamespaceSystem).Get(ctx, "default", metav1.GetOptions{})
+	account, errAccount := exists(err)
+	manager, errManager := n.leads(ctx, "kube-controller-manager")
+	scheduler, errScheduler := n.leads(ctx, "kube-scheduler")
+	if err := cmp.Or(errAccount, errManager, errScheduler); err != nil {
+		return nil, err
+	}
+	n.StandsIn = kube.Following{Now: time.Now, Scheduler: !scheduler, Controllers: !account && !manager,
+		Schedules: n.schedules}
+	n.guest = len(others.Items) > 0 && !n.StandsIn.Controllers
 
 	networks, err := n.serviceNetworks(ctx)
 	if err != nil {
@@ -60,11 +64,6 @@ func (n *Nodes) look(ctx context.Context) ([]string, error) {
 		ip = "v6"
 	}
 	return []string{"ip=" + ip, "serviceCIDR=" + strings.Join(networks, ",")}, nil
-}
-
-func (n *Nodes) leads(ctx context.Context, program string) bool {
-	_, err := n.typed.CoordinationV1().Leases(metav1.NamespaceSystem).Get(ctx, program, metav1.GetOptions{})
-	return err == nil
 }
 
 // serviceNetworks are those of the first ServiceCIDR. Before Kubernetes 1.33 there is none, and the 256 addresses
@@ -104,7 +103,6 @@ func (n *Nodes) registered(ctx context.Context) error {
 
 // heartbeats does what kubelets do from time to time: it renews their Leases, and reports Events.
 func (n *Nodes) heartbeats(ctx context.Context) {
-	const leaseEvery = 10 // seconds
 	reported := 0
 	for second := 0; ; second++ {
 		n.mu.Lock()
@@ -116,9 +114,15 @@ func (n *Nodes) heartbeats(ctx context.Context) {
 				_ = n.world.Kube.SetNodeReady(node.Name(), true) // it was taken for dead while the API server was away
 			}
 		}
+		if len(up) > 0 {
+			n.readyAgain(up)
+		}
 		n.mu.Unlock()
 		for _, node := range up {
-			n.renew(ctx, node)
+			n.renew(ctx, corev1.NamespaceNodeLease, node)
+		}
+		if second%leaseEvery == 0 {
+			n.renew(ctx, metav1.NamespaceSystem, tankLease)
 		}
 		for reported = min(reported, len(events)); reported < len(events); reported++ {
 			n.report(ctx, &events[reported])
@@ -131,18 +135,18 @@ func (n *Nodes) heartbeats(ctx context.Context) {
 	}
 }
 
-func (n *Nodes) renew(ctx context.Context, node string) {
-	ctx, cancel := context.WithTimeout(ctx, requestLimit)
-	defer cancel()
-	leases, now := n.typed.CoordinationV1().Leases(corev1.NamespaceNodeLease), metav1.NowMicro()
-	patch := fmt.Appendf(nil, `{"spec":{"renewTime":%q}}`, now.Format(metav1.RFC3339Micro))
-	_, err := leases.Patch(ctx, node, types.MergePatchType, patch, metav1.PatchOptions{})
-	if apierrors.IsNotFound(err) {
-		_, _ = leases.Create(ctx, &coordinationv1.Lease{ // or the next time
-			ObjectMeta: metav1.ObjectMeta{Name: node},
-			Spec: coordinationv1.LeaseSpec{HolderIdentity: &node, LeaseDurationSeconds: ptr.To[int32](40),
-				RenewTime: &now},
-		}, metav1.CreateOptions{})
+// readyAgain takes back what the controller manager says of the Pods of nodes that it has taken for dead.
+func (n *Nodes) readyAgain(nodes []string) {
+	for _, o := range n.world.Kube.List(kube.KindPod) {
+		pod := o.(*corev1.Pod)
+		holds := func(condition corev1.PodConditionType) bool {
+			return slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
+				return c.Type == condition && c.Status == corev1.ConditionTrue
+			})
+		}
+		if holds(corev1.ContainersReady) && !holds(corev1.PodReady) && slices.Contains(nodes, pod.Spec.NodeName) {
+			_ = n.world.Kube.SetPodReady(pod.Namespace, pod.Name, true) // it was just read
+		}
 	}
 }
 
@@ -184,6 +188,11 @@ func (n *Nodes) Leave() error {
 	defer cancel()
 	var all sync.WaitGroup
 	slots, failed := make(chan struct{}, writers), make(chan error, 1)
+	if n.claimed {
+		defer n.release(ctx, metav1.NamespaceSystem, tankLease)
+	}
+	n.mu.Lock() // an exec may still be under way
+	defer n.mu.Unlock()
 	for at, p := range n.pairs {
 		if !p.made || p.real == nil {
 			continue
@@ -192,8 +201,7 @@ func (n *Nodes) Leave() error {
 		all.Go(func() {
 			defer func() { <-slots }()
 			if at.kind == kube.KindNode { // it has one only beside a controller manager
-				_ = n.typed.CoordinationV1().Leases(corev1.NamespaceNodeLease).Delete(ctx, at.key,
-					metav1.DeleteOptions{})
+				n.release(ctx, corev1.NamespaceNodeLease, at.key)
 			}
 			if err := remove(ctx, n.served[at.kind], p.real); err != nil {
 				select {

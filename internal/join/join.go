@@ -53,6 +53,8 @@ type Nodes struct {
 	StandsIn kube.Following
 
 	o       Options
+	guest   bool // the cluster has real nodes and controllers: only Pods that ask for it come here
+	claimed bool // the tank's Lease
 	objects dynamic.Interface
 	typed   kubernetes.Interface
 	kubelet net.Listener
@@ -107,6 +109,9 @@ func Start(ctx context.Context, config *rest.Config, o Options) (_ *Nodes, err e
 			err = errors.Join(err, n.Leave())
 		}
 	}()
+	if err := n.claim(ctx); err != nil {
+		return nil, fmt.Errorf("the API server at %s: %w", config.Host, err)
+	}
 	if err := n.serveKubelet(life); err != nil {
 		return nil, err
 	}

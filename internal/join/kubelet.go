@@ -103,12 +103,16 @@ func (n *Nodes) exec(w http.ResponseWriter, r *http.Request) {
 
 type executor struct{ n *Nodes }
 
+func (e executor) run(pod string, command []string) podexec.Result {
+	e.n.Lock()
+	defer e.n.Unlock()
+	return podexec.Run(e.n.world, pod, command)
+}
+
 func (e executor) ExecInContainer(_ context.Context, pod, _, _ string, command []string, _ io.Reader,
 	stdout, stderr io.WriteCloser, _ bool, _ <-chan remotecommand.TerminalSize, _ time.Duration,
 ) error {
-	e.n.Lock()
-	r := podexec.Run(e.n.world, pod, command)
-	e.n.Unlock()
+	r := e.run(pod, command)
 	if stderr == nil {
 		stderr = stdout // a terminal has one
 	}

@@ -1,12 +1,10 @@
 package join
 
 import (
-	"encoding/json"
 	"slices"
 	"strconv"
 	"strings"
 
-	jsonpatch "gopkg.in/evanphx/json-patch.v4"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -110,6 +108,17 @@ func (n *Nodes) takes(o object) bool {
 	return true
 }
 
+// schedules reports whether the tank's scheduler places a Pod: none that the API server has not admitted.
+func (n *Nodes) schedules(pod *corev1.Pod) bool {
+	p := n.pairs[nameOf(kube.KindPod, pod)]
+	if p == nil || p.real == nil || p.copy != pod.UID || pod.Spec.SchedulerName != corev1.DefaultSchedulerName {
+		return false
+	}
+	return !n.guest || slices.ContainsFunc(pod.Spec.Tolerations, func(t corev1.Toleration) bool {
+		return t.Key == simulatedLabel
+	})
+}
+
 // heard takes what a watch has brought.
 func (n *Nodes) heard(at name, x news) {
 	p := n.pair(at)
@@ -152,6 +161,12 @@ func (n *Nodes) take(at name, base, real object) {
 			return
 		}
 	}
+	if pod, is := real.(*corev1.Pod); is && pod.Spec.NodeName != "" &&
+		pod.Spec.NodeName != merged.(*corev1.Pod).Spec.NodeName { // another scheduler was first
+		merged, p.dirty = pod.DeepCopy(), false
+		n.put(at, nil)
+		n.world.Kube.Sync()
+	}
 	merged.SetUID(p.copy)
 	// Admission gives it to each new Node, and the controller manager would take it away.
 	if node, is := merged.(*corev1.Node); is && slices.ContainsFunc(node.Spec.Taints, notReady) &&
@@ -178,39 +193,4 @@ func (n *Nodes) tidy(at name) {
 	if p := n.pairs[at]; p.real == nil && !p.dirty && !p.busy && p.deleted == "" {
 		delete(n.pairs, at)
 	}
-}
-
-// difference returns the JSON merge patch from one version of an object to another, without what an API server sets.
-func difference(from, to object) ([]byte, error) {
-	to = to.DeepCopyObject().(object)
-	to.SetUID(from.GetUID())
-	to.SetResourceVersion(from.GetResourceVersion())
-	to.SetGeneration(from.GetGeneration())
-	to.SetCreationTimestamp(from.GetCreationTimestamp())
-	a, err := json.Marshal(from)
-	if err != nil {
-		return nil, err
-	}
-	b, err := json.Marshal(to)
-	if err != nil {
-		return nil, err
-	}
-	return jsonpatch.CreateMergePatch(a, b)
-}
-
-// rebase returns onto with what was changed from base to local.
-func rebase(kind kube.Kind, base, local, onto object) (object, error) {
-	patch, err := difference(base, local)
-	if err != nil {
-		return nil, err
-	}
-	data, err := json.Marshal(onto)
-	if err == nil {
-		data, err = jsonpatch.MergePatch(data, patch)
-	}
-	if err != nil {
-		return nil, err
-	}
-	merged := kind.New().(object)
-	return merged, json.Unmarshal(data, merged)
 }

@@ -13,6 +13,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/utils/ptr"
+
+	"towtank/sim/kube"
 )
 
 // push writes to the API server what the tank has written, until the queue ends.
@@ -69,14 +71,24 @@ func (n *Nodes) pushOne(ctx context.Context, at name) error {
 
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	before := p.real
 	if p.real, p.busy, p.dirty = w.real, false, p.dirty || err != nil; w.deleted != "" {
 		p.deleted = w.deleted
 	}
 	if w.made {
 		p.copy, p.made = w.local.GetUID(), true
 	}
-	if now := n.local(at); err == nil && w.real != nil && now != nil && now.GetUID() == p.copy {
-		n.take(at, w.local, w.real)
+	if now := n.local(at); w.real != nil && now != nil && now.GetUID() == p.copy {
+		switch {
+		case err == nil:
+			n.take(at, w.local, w.real)
+		case w.made: // but for its status
+			if base, err := withStatusOf(at.kind, w.local, w.real); err == nil {
+				n.take(at, base, w.real)
+			}
+		case w.real != before: // a part was written
+			n.take(at, before, w.real)
+		}
 	}
 	waiting := p.waiting
 	p.waiting = nil
@@ -117,7 +129,7 @@ func (w *write) do(ctx context.Context) error {
 		patch = nil // what differs is the API server's defaults
 	}
 	if pod, is := wanted.(*corev1.Pod); is {
-		if delete(patch, "spec"); pod.Spec.NodeName != w.real.(*corev1.Pod).Spec.NodeName {
+		if delete(patch, "spec"); pod.Spec.NodeName != "" && w.real.(*corev1.Pod).Spec.NodeName == "" {
 			if err := w.bind(ctx, pod); err != nil {
 				return err
 			}
@@ -161,17 +173,21 @@ func (w *write) bind(ctx context.Context, pod *corev1.Pod) error {
 	}, metav1.CreateOptions{})
 }
 
-// patch names the UID, so that it is refused for a later object of the name.
+// patch is refused for a later object of the name. One that replaces whole lists is for a later version, too.
 func (w *write) patch(ctx context.Context, client dynamic.ResourceInterface, patch map[string]any,
 	sub ...string) error {
-	if err := unstructured.SetNestedField(patch, string(w.real.GetUID()), "metadata", "uid"); err != nil {
+	how, field, value := types.MergePatchType, "resourceVersion", w.real.GetResourceVersion()
+	if w.at.kind == kube.KindPod {
+		how, field, value = types.StrategicMergePatchType, "uid", string(w.real.GetUID())
+	}
+	if err := unstructured.SetNestedField(patch, value, "metadata", field); err != nil {
 		return err
 	}
 	data, err := json.Marshal(patch)
 	if err != nil {
 		return err
 	}
-	return w.answer(client.Patch(ctx, w.real.GetName(), types.MergePatchType, data, metav1.PatchOptions{}, sub...))
+	return w.answer(client.Patch(ctx, w.real.GetName(), how, data, metav1.PatchOptions{}, sub...))
 }
 
 func (w *write) answer(u *unstructured.Unstructured, err error) error {

@@ -2,6 +2,7 @@ package join
 
 import (
 	"net"
+	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -15,10 +16,14 @@ func (n *Nodes) inFull(o object) object {
 	switch o := o.(type) {
 	case *corev1.Node:
 		metav1.SetMetaDataLabel(&o.ObjectMeta, simulatedLabel, "true")
+		taint := corev1.Taint{Key: simulatedLabel, Effect: corev1.TaintEffectNoSchedule}
+		if n.guest && !slices.ContainsFunc(o.Spec.Taints, func(t corev1.Taint) bool { return t.MatchTaint(&taint) }) {
+			o.Spec.Taints = append(o.Spec.Taints, taint)
+		}
 		// An API server asks a kubelet at its host name, if it has one. The other addresses are simulated.
 		for i := range o.Status.Addresses {
 			if a := &o.Status.Addresses[i]; a.Type == corev1.NodeHostName {
-				a.Address = "localhost"
+				a.Address = "127.0.0.1"
 			}
 		}
 		o.Status.DaemonEndpoints.KubeletEndpoint.Port = int32(n.kubelet.Addr().(*net.TCPAddr).Port)

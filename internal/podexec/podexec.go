@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"net/url"
@@ -31,6 +32,21 @@ func failed(status int, format string, args ...any) Result {
 // notSimulated is the exit status of a shell for a command that it cannot run.
 const notSimulated = 127
 
+// options are those that are simulated, or change no packet. valued ones take a value.
+var options = map[string]struct{ valued, plain []string }{
+	"curl": {
+		strings.Fields("m max-time connect-timeout o output w write-out H header X request d data u user A " +
+			"user-agent retry cacert"),
+		strings.Fields("s silent S show-error I head i include f fail k insecure L location v verbose g globoff q"),
+	},
+	"wget": {
+		strings.Fields("O output-document T timeout t tries header"),
+		strings.Fields("q quiet S server-response spider no-check-certificate"),
+	},
+	"nc":   {strings.Fields("w i q"), strings.Fields("u udp v z n N l")},
+	"ping": {strings.Fields("c W w i"), strings.Fields("n q")},
+}
+
 // Run runs a command in a Pod, which is given by namespace/name.
 func Run(w *sim.World, pod string, command []string) Result {
 	from, err := w.PodSource(pod)
@@ -46,7 +62,16 @@ func Run(w *sim.World, pod string, command []string) Result {
 	if len(command) == 0 {
 		return failed(notSimulated, "no command")
 	}
-	switch program, args := path.Base(command[0]), command[1:]; {
+	program, args := path.Base(command[0]), command[1:]
+	if known, is := options[program]; is {
+		_, set := flags(args, known.valued...)
+		for _, name := range slices.Sorted(maps.Keys(set)) {
+			if !slices.Contains(known.valued, name) && !slices.Contains(known.plain, name) {
+				return failed(notSimulated, "%s: the option %q is not simulated", program, name)
+			}
+		}
+	}
+	switch {
 	case program == "agnhost" && len(args) > 0 && args[0] == "connect":
 		return p.connect(args[1:])
 	case program == "curl":
@@ -179,8 +204,7 @@ func (p *process) fetch(operands []string) (host, port, body string, err error) 
 }
 
 func (p *process) curl(args []string) (r Result) {
-	operands, set := flags(args, "m", "max-time", "connect-timeout", "o", "output", "w", "write-out", "H", "header",
-		"X", "request", "d", "data", "u", "user", "A", "user-agent", "retry", "cacert")
+	operands, set := flags(args, options["curl"].valued...)
 	host, port, body, err := p.fetch(operands)
 	code := "000"
 	switch err {
@@ -208,7 +232,7 @@ func (p *process) curl(args []string) (r Result) {
 }
 
 func (p *process) wget(args []string) Result {
-	operands, set := flags(args, "O", "output-document", "T", "timeout", "t", "tries", "header")
+	operands, set := flags(args, options["wget"].valued...)
 	host, _, body, err := p.fetch(operands)
 	switch {
 	case err == errName:
@@ -226,12 +250,12 @@ func (p *process) wget(args []string) Result {
 }
 
 func (p *process) nc(args []string) Result {
-	operands, set := flags(args, "w", "p", "s", "i", "q")
+	operands, set := flags(args, options["nc"].valued...)
 	if len(operands) != 2 || has(set, "l") {
 		return failed(1, "usage: nc [-uvz] [-w SECONDS] HOST PORT; listening is not simulated")
 	}
 	proto, name := uint8(packet.ProtoTCP), "tcp"
-	if has(set, "u") {
+	if has(set, "u", "udp") {
 		proto, name = packet.ProtoUDP, "udp"
 	}
 	switch _, _, err := p.dial(operands[0], operands[1], proto); {
@@ -247,7 +271,7 @@ func (p *process) nc(args []string) Result {
 const mostPings = 100
 
 func (p *process) ping(args []string) Result {
-	operands, set := flags(args, "c", "W", "w", "i", "s")
+	operands, set := flags(args, options["ping"].valued...)
 	count, err := strconv.Atoi(cmp.Or(set["c"], "1"))
 	if len(operands) != 1 || err != nil || count < 1 || count > mostPings {
 		return failed(2, "usage: ping [-c 1..%d] HOST", mostPings)

@@ -62,6 +62,8 @@ func TestCommands(t *testing.T) {
 			"mute ping -c2 10.10.1.9": {Stdout: "2 packets transmitted, 0 received, 100% packet loss\n",
 				Status: 1},
 			"a ping -c 1000 10.10.1.9": {Stderr: "usage", Status: 2},
+			"a curl -6 web":            {Stderr: `curl: the option "6" is not simulated`, Status: 127},
+			"a nc --sctp web 80":       {Stderr: `nc: the option "sctp" is not simulated`, Status: 127},
 			"a agnhost":                {Stderr: "agnhost: not simulated", Status: 127},
 			"a":                        {Stderr: "no command", Status: 127},
 			"nobody ping 10.10.1.9":    {Stderr: "Pod default/nobody does not run", Status: 1},

@@ -4,6 +4,7 @@ import (
 	"strconv"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 )
 
@@ -12,6 +13,8 @@ type Following struct {
 	Now func() time.Time
 	// Controllers are those of workloads and EndpointSlices, and the garbage collector.
 	Controllers, Scheduler bool
+	// Schedules reports whether the scheduler places a Pod.
+	Schedules func(*corev1.Pod) bool
 }
 
 // Follow makes the Cluster the copy of a real one, whose objects Put brings. The real API server allocates and

@@ -20,7 +20,7 @@ func (c *Cluster) schedulePods() {
 	var waiting []*corev1.Pod
 	for _, key := range c.index.unbound.sorted() {
 		if pod, ok := get[*corev1.Pod](c, KindPod, key); ok && pod.DeletionTimestamp == nil &&
-			len(pod.Spec.SchedulingGates) == 0 {
+			len(pod.Spec.SchedulingGates) == 0 && (c.following == nil || c.following.Schedules(pod)) {
 			waiting = append(waiting, pod)
 		}
 	}

@@ -1,7 +1,9 @@
 package cli
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"net"
@@ -9,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"time"
@@ -16,6 +19,7 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
+	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
 	"towtank/internal/controlplane"
 	"towtank/internal/join"
@@ -120,10 +124,17 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 		}
 		defer func() { err = errors.Join(err, plane.Stop()) }()
 		config, o.kubeconfig = plane.Config, plane.Kubeconfig
-	} else if config, err = clientcmd.NewNonInteractiveDeferredLoadingClientConfig(
-		&clientcmd.ClientConfigLoadingRules{ExplicitPath: o.kubeconfig},
-		&clientcmd.ConfigOverrides{CurrentContext: o.context}).ClientConfig(); err != nil {
-		return wrongf("--kubeconfig: %w", err)
+	} else {
+		dir, failed := os.MkdirTemp("", "towtank-serve-")
+		if failed != nil {
+			return &status{exitCannot, failed}
+		}
+		defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+		file := filepath.Join(dir, "kubeconfig")
+		if config, err = copyContext(o.kubeconfig, o.context, file); err != nil {
+			return wrongf("--kubeconfig: %w", err)
+		}
+		o.kubeconfig = file
 	}
 	joining := join.Options{Settings: o.settings, Seed: 1, Beside: o.beside,
 		Warn: func(text string) { fmt.Fprintln(t.err, plain.Text(text)) }}
@@ -143,7 +154,8 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 			err = errors.Join(err, nodes.Leave())
 		}
 	}()
-	handler, err := servedPage(nodes)
+	key := rand.Text()
+	handler, err := servedPage(nodes, key)
 	if err != nil {
 		return err
 	}
@@ -151,7 +163,7 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 	go func() { _ = server.Serve(page) }() // ends with Close
 	defer server.Close()                   //nolint:errcheck // nothing is under way that anybody waits for
 
-	address := "http://" + page.Addr().String() + "/"
+	address := "http://" + page.Addr().String() + "/?key=" + key
 	if len(command) > 0 {
 		return t.runWith(ctx, command, "KUBECONFIG="+o.kubeconfig, "TOWTANK_URL="+address)
 	}
@@ -159,6 +171,22 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 		plain.Word(o.kubeconfig), address, o.nodes, standsIn(nodes))
 	<-ctx.Done()
 	return nil
+}
+
+// copyContext writes a kubeconfig with one context of another. Commands get that: their cluster is the tank's.
+func copyContext(from, name, to string) (*rest.Config, error) {
+	all, err := (&clientcmd.ClientConfigLoadingRules{ExplicitPath: from}).Load()
+	if err != nil {
+		return nil, err
+	}
+	all.CurrentContext = cmp.Or(name, all.CurrentContext)
+	if err := clientcmdapi.MinifyConfig(all); err != nil {
+		return nil, err
+	}
+	if err := clientcmd.WriteToFile(*all, to); err != nil {
+		return nil, err
+	}
+	return clientcmd.NewDefaultClientConfig(*all, nil).ClientConfig()
 }
 
 func cannot(ctx context.Context, err error) error {
@@ -185,11 +213,15 @@ func (t *terminal) runWith(ctx context.Context, command []string, variables ...s
 	c := exec.CommandContext(ctx, command[0], command[1:]...)
 	c.Cancel = func() error { return c.Process.Signal(syscall.SIGTERM) }
 	c.Env, c.Stdin, c.Stdout, c.Stderr = append(os.Environ(), variables...), t.in, t.out, t.err
+	if o, is := t.out.(*output); is {
+		c.Stdout = o.w // a terminal stays one
+	}
+	c.WaitDelay = 10 * time.Second // for one that ignores SIGTERM, or leaves children behind
 	var exited *exec.ExitError
 	switch err := c.Run(); {
 	case errors.As(err, &exited):
 		return &status{max(exited.ExitCode(), exitFailed), nil}
-	case err != nil:
+	case err != nil && !errors.Is(err, exec.ErrWaitDelay):
 		return &status{exitWrong, err}
 	}
 	return nil

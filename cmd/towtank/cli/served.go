@@ -2,6 +2,7 @@ package cli
 
 import (
 	"crypto/sha256"
+	"crypto/subtle"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -15,8 +16,8 @@ import (
 )
 
 // servedPage is the page of towtank serve. It, try and trace get the objects of the cluster, and make a tank of their
-// own of them: what they do there does not touch the cluster.
-func servedPage(nodes *join.Nodes) (http.Handler, error) {
+// own of them: what they do there does not touch the cluster. The key keeps the machine's other users out.
+func servedPage(nodes *join.Nodes, key string) (http.Handler, error) {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+inputs.ServedPath, func(w http.ResponseWriter, _ *http.Request) {
 		list, _, err := nodes.Manifests()
@@ -59,5 +60,11 @@ func servedPage(nodes *join.Nodes) (http.Handler, error) {
 			return
 		}
 	})
-	return web.Following(mux)
+	return web.Following(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if subtle.ConstantTimeCompare([]byte(r.FormValue("key")), []byte(key)) != 1 {
+			http.Error(w, "the address lacks its key: take all of TOWTANK_URL", http.StatusForbidden)
+			return
+		}
+		mux.ServeHTTP(w, r)
+	}))
 }

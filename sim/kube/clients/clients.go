@@ -5,6 +5,7 @@ package clients
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"sync"
 
@@ -206,7 +207,7 @@ func (cl *Clients) reactWatch(action testing.Action) (handled bool, ret watch.In
 			w.push(kube.Event{Type: kube.Added, Kind: kind, Key: key, Object: o})
 		}
 	}
-	cl.watchers = append(cl.watchers, w)
+	cl.watchers = append(slices.DeleteFunc(cl.watchers, (*watcher).isClosed), w)
 	return true, w, nil
 }
 
@@ -219,6 +220,12 @@ type watcher struct {
 	mu     sync.Mutex // push may run while Stop does
 	ch     chan watch.Event
 	closed bool
+}
+
+func (w *watcher) isClosed() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.closed
 }
 
 // push sends an event to the client, as its selectors see it: an object that they no longer match is deleted for the

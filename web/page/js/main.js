@@ -623,10 +623,11 @@ function openReport(runs) {
 
 // follow shows the cluster of towtank serve whenever it changes, but not over what somebody has edited or chosen.
 async function follow() {
+  const key = new URLSearchParams(location.search).get("key");
   for (let shown = null, tag = ""; ; await new Promise((again) => setTimeout(again, 1000))) {
     if (shown !== null && page.source !== shown) continue;
     try {
-      const answer = await fetch(`cluster.json?after=${tag}`);
+      const answer = await fetch(`cluster.json?after=${tag}&key=${key}`);
       if (!answer.ok) throw new Error(await answer.text());
       const cluster = await answer.json();
       if (shown !== null && page.source !== shown) continue;

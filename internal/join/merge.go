@@ -1,0 +1,71 @@
+package join
+
+import (
+	"encoding/json"
+
+	jsonpatch "gopkg.in/evanphx/json-patch.v4"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/strategicpatch"
+
+	"towtank/sim/kube"
+)
+
+// difference returns the patch from one version of an object to another, without what an API server sets. That of a
+// Pod is a strategic merge patch, which leaves others' conditions alone; any other is a JSON merge patch.
+func difference(from, to object) ([]byte, error) {
+	to = to.DeepCopyObject().(object)
+	to.SetUID(from.GetUID())
+	to.SetResourceVersion(from.GetResourceVersion())
+	to.SetGeneration(from.GetGeneration())
+	to.SetCreationTimestamp(from.GetCreationTimestamp())
+	a, err := json.Marshal(from)
+	if err != nil {
+		return nil, err
+	}
+	b, err := json.Marshal(to)
+	if err != nil {
+		return nil, err
+	}
+	if pod, is := to.(*corev1.Pod); is {
+		return strategicpatch.CreateTwoWayMergePatch(a, b, pod)
+	}
+	return jsonpatch.CreateMergePatch(a, b)
+}
+
+// rebase returns onto with what was changed from base to local.
+func rebase(kind kube.Kind, base, local, onto object) (object, error) {
+	patch, err := difference(base, local)
+	if err != nil {
+		return nil, err
+	}
+	data, err := json.Marshal(onto)
+	if err != nil {
+		return nil, err
+	}
+	merged := kind.New().(object)
+	if kind == kube.KindPod {
+		data, err = strategicpatch.StrategicMergePatch(data, patch, merged)
+	} else {
+		data, err = jsonpatch.MergePatch(data, patch)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return merged, json.Unmarshal(data, merged)
+}
+
+// withStatusOf returns o with the status of another object.
+func withStatusOf(kind kube.Kind, o, other object) (object, error) {
+	fields, err := runtime.DefaultUnstructuredConverter.ToUnstructured(o)
+	if err != nil {
+		return nil, err
+	}
+	others, err := runtime.DefaultUnstructuredConverter.ToUnstructured(other)
+	if err != nil {
+		return nil, err
+	}
+	fields["status"] = others["status"]
+	mixed := kind.New().(object)
+	return mixed, runtime.DefaultUnstructuredConverter.FromUnstructured(fields, mixed)
+}
