@@ -46,7 +46,7 @@ test:
 		-p $$(($$(getconf _NPROCESSORS_ONLN) + 1)) \
 		$$($(GO) list ./... | grep -v /e2e/ | grep -vxF "$$($(GO) list $(ON_NODES))")
 
-# Every scenario on the model of the kernel's datapath. make test runs them on that of the userspace one.
+# Every scenario on the model of the kernel's datapath. make test runs most on that of the userspace one.
 test-datapath:
 	GOGC=400 $(GO) run ./cmd/towtank run --datapath kernel scenarios/
 

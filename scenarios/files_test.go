@@ -5,6 +5,7 @@ import (
 	"flag"
 	"io/fs"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -16,6 +17,13 @@ import (
 )
 
 var seeds = flag.Uint64("seeds", 1, "how many seeds each scenario file, and the kill sweep, is run with")
+
+// largest are the files with hundreds of objects, which take seconds each.
+var largest = []string{
+	"egress/EG-02-more-than-255-on-a-node.scenario", "egress/bug-015-three-hundred.scenario",
+	"egress/subnets-of-other-nodes.scenario", "egress/twenty-addresses-move.scenario",
+	"policies/many-rules.scenario", "services/S-091-thousand-endpoints.scenario",
+}
 
 // TestFiles runs every scenario file below this directory. Further runs are for make test-long and make seeds:
 // -all-options runs each on dirty nodes, on both datapaths, under each of the options that it must hold under as
@@ -40,6 +48,9 @@ func TestFiles(t *testing.T) {
 			t.Run(strings.TrimSuffix(name, ".scenario"), func(t *testing.T) {
 				t.Parallel()
 				f := spec.File(t, name)
+				if testing.Short() && slices.Contains(largest, name) {
+					t.Skip("make run, make test-datapath and make test-long have it")
+				}
 				run(t, f, scenarios.Options{Seed: 1}, wanted)
 				if *allOptions {
 					for _, variant := range variants(f) {
