@@ -154,8 +154,10 @@ func TestJoin(t *testing.T) {
 	s.run("helm install shop ../../examples/chart/shop")
 	s.run("kubectl rollout status deployment/web --timeout=3m")
 	s.eventually("kubectl exec web-0 -- wget -qO- db:5432").Should(Equal("db-0\n"))
-	s.run("kubectl delete pod db-0")
-	s.eventually("kubectl get pod db-0 -o jsonpath={.status.phase}").Should(Equal("Running"))
+	first := s.run("kubectl get pod db-0 -o jsonpath={.metadata.uid}")
+	s.run("kubectl delete pod db-0 --wait=false") // it may wait for the next Pod of the name instead
+	s.eventually("kubectl get pod db-0 -o jsonpath={.status.phase},{.metadata.uid}").
+		Should(And(HavePrefix("Running,"), Not(HaveSuffix(first))))
 	s.Expect(s.run("kubectl -n strict get deployment/refused -o jsonpath={.status.readyReplicas}")).To(BeEmpty())
 	s.Expect(s.interrupt()).To(Succeed())
 	s.Expect(s.kubeconfig).NotTo(BeAnExistingFile())
