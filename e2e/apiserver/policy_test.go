@@ -1,6 +1,7 @@
 package apiserver_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -12,6 +13,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/shell"
 	"towtank/e2e/apiserver"
+	"towtank/sim/kube"
 )
 
 // What is written in one version is listed and watched in both.
@@ -69,5 +71,26 @@ func TestBehindWithPeers(t *testing.T) {
 	got := s.Behind("n1", map[string]shell.Known{boundary.KindPeerPod: {}})
 	if len(got) != 1 || !strings.HasPrefix(got[0], "PeerPod: it has applied 0 objects") {
 		t.Errorf("with it: got %v", got)
+	}
+}
+
+// The objects of a watch's start are looked at 500 at a time, and it may select none of the first.
+func TestWatchOfFewAmongMany(t *testing.T) {
+	s, ctx := serve(t, apiserver.Config{}), limit(t)
+	s.Do(func(c *kube.Cluster) {
+		for i := range 1100 {
+			if err := c.CreateNamespace(fmt.Sprintf("n%04d", i), map[string]string{"n": fmt.Sprint(i)}); err != nil {
+				t.Fatal(err)
+			}
+		}
+	})
+	k, _ := s.clients(t, "n1")
+	w, err := k.CoreV1().Namespaces().Watch(ctx, metav1.ListOptions{LabelSelector: "n=1099"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer w.Stop()
+	if got, is := (<-w.ResultChan()).Object.(metav1.Object); !is || got.GetName() != "n1099" {
+		t.Errorf("got %v, want n1099", got)
 	}
 }

@@ -310,7 +310,9 @@ func (s *Server) take(wt *watcher) (lines [][]byte, changed <-chan struct{}, ove
 	if r.client.cut {
 		return nil, s.changed, false
 	}
-	if lines = s.takeInitial(wt, g); len(lines) > 0 || !wt.marked {
+	if lines = s.takeInitial(wt, g); len(wt.initial) > 0 && g.open(1) > 0 {
+		return lines, closedChannel, false // there are more, also if it selects none of these
+	} else if len(lines) > 0 || !wt.marked {
 		return lines, s.changed, false
 	}
 	h, _ := s.told(r)
