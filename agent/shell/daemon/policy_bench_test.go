@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-logr/logr"
 	"github.com/onsi/gomega"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -24,6 +25,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/tools/record"
 	"k8s.io/utils/ptr"
 
 	"towtank/agent"
@@ -183,6 +185,7 @@ func BenchmarkPolicyChange(b *testing.B) {
 	with := node.megaflows(b, open)
 	stop()
 	node.withPolicies("off")
+	node.options.Recorder, node.options.Log = &record.FakeRecorder{}, logr.Discard()
 	start(b, node.options)
 	settled(b, node.options.StatusSocket, node.api)
 	b.ReportMetric(with, "megaflows")
@@ -220,6 +223,7 @@ func BenchmarkPolicyColdStart(b *testing.B) {
 		b.Run(fmt.Sprintf("pods=%d", size[0]), func(b *testing.B) {
 			node := newNode(b, "cold")
 			node.withPolicies("off")
+			node.options.Recorder, node.options.Log = &record.FakeRecorder{}, logr.Discard()
 			node.createPolicies(b, size[0], size[1])
 			stop := start(b, node.options)
 			node.addPods(b)
