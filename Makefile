@@ -24,6 +24,7 @@ FRESH := $(shell echo $$(($$(date +%s) / 3600)))
 .PHONY: cluster cluster-down cluster-uninstall cluster-run conformance conformance-all bad-days
 .PHONY: test-serve conformance-serve cyclonus cyclonus-core conformance-policies conformance-policy-api
 .PHONY: test-datapath kernel-tools test-kernel bench-kernel
+.PHONY: test-chart manifests
 .PHONY: behaviours bench bench-real bench-cluster
 
 # Run the shipped scenarios in the tank: make run SCENARIOS="-v scenarios/tour/first.scenario"
@@ -82,6 +83,14 @@ test-serve:
 	TOWTANK_SERVE=$(CURDIR)/bin $(GO) test -count=1 -timeout 1h ./e2e/serve
 	TEST_ASSET_ETCD=$$(command -v etcd) TEST_ASSET_KUBE_APISERVER=$$(command -v kube-apiserver) \
 		$(GO) test -C examples -count=1 -timeout 1h ./...
+
+# The chart, with helm and promtool. The manifests in deploy/ are made of it.
+test-chart:
+	TOWTANK_CHART=1 $(GO) test -count=1 ./deploy -run Chart
+
+manifests:
+	TOWTANK_CHART=1 $(GO) test -count=1 ./deploy -run ChartMakes -update
+	$(GO) test -count=1 ./deploy -run AllIs -update
 
 # Upstream's tests of both kinds of policies against towtank serve, likewise. Kubernetes' take long to compile, once.
 conformance-serve:

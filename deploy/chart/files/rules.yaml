@@ -1,0 +1,37 @@
+groups:
+- name: towtank
+  rules:
+  - alert: TowtankAgentDown
+    expr: up{job="towtank-agent"} == 0
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: No Pod starts on {{ $labels.node }}, and its Services and policies do not change.
+      description: Read the log of its Pod of the DaemonSet towtank-agent. If that runs, open port 10352 to Prometheus.
+  - alert: TowtankSwitchDisconnected
+    expr: towtank_agent_switch_connected == 0
+    for: 2m
+    labels: {severity: critical}
+    annotations:
+      summary: The agent on {{ $labels.node }} does not reach Open vSwitch.
+      description: Read the log of that node's Pod of the DaemonSet towtank-ovs, or of its own ovs-vswitchd.
+  - alert: TowtankUnitsRefused
+    expr: towtank_agent_units_quarantined > 0
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: Open vSwitch or Linux on {{ $labels.node }} refuses what a unit of the kind {{ $labels.kind }} needs.
+      description: Run towtank-agent status in that node's agent. It names the unit and the error.
+  - alert: TowtankAPIOutdated
+    expr: towtank_agent_api_outdated_seconds > 300
+    labels: {severity: warning}
+    annotations:
+      summary: The agent on {{ $labels.node }} has not reached the API server for five minutes.
+      description: Check the way from that node to the API server. With proxyAll, check the value apiServer.host.
+  - alert: TowtankNoLeader
+    expr: absent(towtank_controller_leading == 1)
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: No controller leads, so new Egresses and Services get no address from a pool.
+      description: Read the logs of the Deployment towtank-controller, and look at its Lease in kube-system.

@@ -1,0 +1,201 @@
+{{- if and .Values.settings.proxyAll (not .Values.apiServer.host) }}
+{{- fail "apiServer.host: is required with settings.proxyAll, as no kube-proxy leads agents to the API server" }}
+{{- end }}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: towtank-agent
+  namespace: kube-system
+  labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: towtank-agent
+  labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
+rules:
+- {apiGroups: [""], resources: [services], verbs: [get, list, watch]}
+- {apiGroups: [""], resources: [services/status], verbs: [update]}
+- {apiGroups: [""], resources: [nodes, pods, namespaces], verbs: [get, list, watch]}
+- {apiGroups: [""], resources: [nodes/status], verbs: [patch]}
+- {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
+- {apiGroups: [networking.k8s.io], resources: [networkpolicies], verbs: [list, watch]}
+- {apiGroups: [policy.networking.k8s.io], resources: [clusternetworkpolicies], verbs: [list, watch]}
+- {apiGroups: [crd.antrea.io], resources: [egresses], verbs: [get, list, watch]}
+- {apiGroups: [crd.antrea.io], resources: [egresses/status], verbs: [update]}
+- {apiGroups: [crd.antrea.io], resources: [externalippools, egressgroups], verbs: [list, watch]}
+- {apiGroups: [crd.antrea.io], resources: [ippools], verbs: [get, list, watch]}
+- {apiGroups: [crd.antrea.io], resources: [ippools/status], verbs: [update]}
+- {apiGroups: [""], resources: [events], verbs: [create, patch]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: towtank-agent
+  labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: towtank-agent}
+subjects:
+- {kind: ServiceAccount, name: towtank-agent, namespace: kube-system}
+---
+# Set serviceCIDRs to the cluster's. docs/configuration.md has every field.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: towtank-agent
+  namespace: kube-system
+  labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
+data:
+  settings.yaml: |
+    {{- include "towtank.settings" . | nindent 4 }}
+  10-towtank.conflist: |
+    {
+      "cniVersion": "1.0.0",
+      "cniVersions": ["1.0.0", "1.1.0"],
+      "name": "towtank",
+      "plugins": [
+        {"type": "towtank-cni"},
+        {"type": "portmap", "capabilities": {"portMappings": true}}
+        {{- range .Values.cni.plugins }},
+        {{ toJson . }}
+        {{- end }}
+      ]
+    }
+---
+# The keys with which the agents talk to each other. The controller puts the first one in.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: towtank-gossip
+  namespace: kube-system
+  labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
+---
+# The agent of every node. It needs crds.yaml, and ovs.yaml unless the nodes run an Open vSwitch of their own.
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: towtank-agent
+  namespace: kube-system
+  labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
+spec:
+  selector:
+    matchLabels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate: {maxUnavailable: 10%}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
+      annotations: # agents read their settings when they start
+        towtank.io/settings: {{ list (include "towtank.settings" .) .Values.cni.plugins | toJson | sha1sum | quote }}
+    spec:
+      serviceAccountName: towtank-agent
+      priorityClassName: system-node-critical
+      hostNetwork: true
+      dnsPolicy: Default # the cluster's DNS may not work before the agent does
+      # What is on the node goes on working without the agent: there is nothing to wait for.
+      terminationGracePeriodSeconds: 10
+      nodeSelector: {kubernetes.io/os: linux}
+      {{- include "towtank.pullSecrets" . }}
+      tolerations:
+      - {operator: Exists}
+      initContainers:
+      - name: install-cni
+        image: {{ include "towtank.image" (list . "towtank") }}
+        imagePullPolicy: {{ .Values.image.pullPolicy }}
+        command: [/bin/sh, -ec]
+        args:
+        - |
+          # A node that lacks something keeps its network plugin. If that is ours, the agent starts and says it in
+          # Events.
+          [ -e /host/etc/cni/net.d/10-towtank.conflist ] ||
+            towtank-agent preflight --settings=/etc/towtank/settings.yaml
+          install -m 0755 /usr/local/bin/towtank-cni /host/opt/cni/bin/towtank-cni.new
+          mv /host/opt/cni/bin/towtank-cni.new /host/opt/cni/bin/towtank-cni
+          # k3s and others have them elsewhere, or not at all. These need glibc on the node.
+          for plugin in loopback portmap; do
+            [ -e /host/opt/cni/bin/$plugin ] || install -m 0755 /usr/lib/cni/$plugin /host/opt/cni/bin/$plugin
+          done
+          install -m 0644 /etc/towtank/10-towtank.conflist /host/etc/cni/net.d/10-towtank.conflist.new
+          # The runtime takes the newest version that it knows itself; an older portmap would then refuse every Pod.
+          echo '{"cniVersion":"1.0.0"}' | CNI_COMMAND=VERSION /host/opt/cni/bin/portmap | grep -q '"1.1.0"' ||
+            sed -i 's/, "1.1.0"//' /host/etc/cni/net.d/10-towtank.conflist.new
+          mv /host/etc/cni/net.d/10-towtank.conflist.new /host/etc/cni/net.d/10-towtank.conflist
+          rm -f /host/etc/cni/net.d/10-antrea.conflist # the runtime would take it first
+        securityContext:
+          privileged: true # SELinux lets nobody else write there
+        volumeMounts:
+        - {name: settings, mountPath: /etc/towtank, readOnly: true}
+        - {name: cni-bin, mountPath: /host/opt/cni/bin}
+        - {name: cni-conf, mountPath: /host/etc/cni/net.d}
+        - {name: ovs-run, mountPath: /run/openvswitch}
+      containers:
+      - name: agent
+        image: {{ include "towtank.image" (list . "towtank") }}
+        imagePullPolicy: {{ .Values.image.pullPolicy }}
+        command: [towtank-agent]
+        args:
+        - --settings=/etc/towtank/settings.yaml
+        - --metrics-address={{ ternary "" "127.0.0.1" .Values.monitoring.enabled }}:10352
+        - --gossip-keys=/etc/towtank-gossip
+        - --cni-conf-dir=/etc/cni/net.d
+        {{- include "towtank.logLevel" . }}
+        env:
+        - name: NODE_NAME
+          valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+        {{- with .Values.apiServer.host }}
+        - {name: KUBERNETES_SERVICE_HOST, value: {{ quote . }}}
+        - {name: KUBERNETES_SERVICE_PORT, value: {{ quote $.Values.apiServer.port }}}
+        {{- end }}
+        ports: # no Pod with one of these as a host port is scheduled here
+        - {name: geneve, containerPort: 6081, protocol: UDP}
+        - {name: gossip-tcp, containerPort: 10351, protocol: TCP}
+        - {name: gossip-udp, containerPort: 10351, protocol: UDP}
+        - {name: metrics, containerPort: 10352, protocol: TCP}
+        # It may have to wait for the API server, for an hour if need be, and for the Node's Pod networks.
+        startupProbe:
+          httpGet: {host: 127.0.0.1, port: 10352, path: /healthz}
+          periodSeconds: 2
+          failureThreshold: 1800
+        livenessProbe:
+          httpGet: {host: 127.0.0.1, port: 10352, path: /healthz}
+          periodSeconds: 10
+          timeoutSeconds: 6
+          failureThreshold: 3
+        readinessProbe:
+          httpGet: {host: 127.0.0.1, port: 10352, path: /readyz}
+          periodSeconds: 5
+          timeoutSeconds: 6
+        resources: {{- toYaml .Values.agent.resources | nindent 10 }}
+        securityContext:
+          privileged: true # sysctls, netfilter, and the namespaces of Pods
+        volumeMounts:
+        - {name: settings, mountPath: /etc/towtank, readOnly: true}
+        - {name: gossip, mountPath: /etc/towtank-gossip, readOnly: true}
+        - {name: cni-conf, mountPath: /etc/cni/net.d, readOnly: true}
+        - {name: ovs-run, mountPath: /run/openvswitch}
+        - {name: run, mountPath: /run/towtank}
+        - {name: lib, mountPath: /var/lib/towtank}
+        - {name: netns, mountPath: /run/netns, mountPropagation: HostToContainer}
+        - {name: xtables-lock, mountPath: /run/xtables.lock}
+        - {name: modules, mountPath: /lib/modules, readOnly: true}
+      volumes:
+      - name: settings
+        configMap: {name: towtank-agent}
+      - name: gossip
+        secret: {secretName: towtank-gossip, defaultMode: 0400}
+      - name: cni-bin
+        hostPath: {path: {{ quote .Values.cni.binDir }}, type: DirectoryOrCreate}
+      - name: cni-conf
+        hostPath: {path: {{ quote .Values.cni.confDir }}, type: DirectoryOrCreate}
+      - name: ovs-run
+        hostPath: {path: /run/openvswitch, type: DirectoryOrCreate}
+      - name: run
+        hostPath: {path: /run/towtank, type: DirectoryOrCreate}
+      - name: lib
+        hostPath: {path: /var/lib/towtank, type: DirectoryOrCreate}
+      - name: netns
+        hostPath: {path: /run/netns, type: DirectoryOrCreate}
+      - name: xtables-lock
+        hostPath: {path: /run/xtables.lock, type: FileOrCreate}
+      - name: modules
+        hostPath: {path: /lib/modules}

@@ -1,0 +1,140 @@
+package deploy_test
+
+import (
+	"encoding/json"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	. "github.com/onsi/gomega"
+	corev1 "k8s.io/api/core/v1"
+	"sigs.k8s.io/yaml"
+
+	"towtank/agent/shell/daemon"
+)
+
+// program runs helm or promtool, and returns all that it prints.
+func program(t *testing.T, name string, args ...string) (string, error) {
+	if os.Getenv("TOWTANK_CHART") == "" {
+		t.Skip("part of make test-chart")
+	}
+	out, err := exec.Command(name, args...).CombinedOutput()
+	return string(out), err
+}
+
+func template(t *testing.T, args ...string) (string, error) {
+	return program(t, "helm", append([]string{"template", "towtank", "chart", "--kube-version=1.31.0"}, args...)...)
+}
+
+func read(t *testing.T, file string) string {
+	data, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(data)
+}
+
+func TestChartMakesTheManifests(t *testing.T) {
+	source := regexp.MustCompile(`(?m)^# Source: .*\n`)
+	made := map[string]string{"crds.yaml": read(t, "chart/files/crds.yaml")}
+	for _, file := range []string{"ovs.yaml", "agent.yaml", "controller.yaml"} {
+		text, err := template(t, "--show-only=templates/"+file)
+		if err != nil {
+			t.Fatal(text, err)
+		}
+		made[file] = strings.TrimSpace(strings.TrimPrefix(source.ReplaceAllString(text, ""), "---\n")) + "\n"
+	}
+	for file, text := range made {
+		if text = "# Made of deploy/chart by make manifests.\n" + text; *update {
+			NewWithT(t).Expect(os.WriteFile(file, []byte(text), 0o644)).To(Succeed())
+		} else if read(t, file) != text {
+			t.Errorf("%s is not what the chart makes: make manifests", file)
+		}
+	}
+}
+
+func TestChartValues(t *testing.T) {
+	g := NewWithT(t)
+	text, err := template(t, "--values=testdata/values.yaml")
+	g.Expect(err).NotTo(HaveOccurred(), text)
+	for _, want := range []string{"image: registry.example/net/towtank:7", `- name: "pull"`, "--log-level=2",
+		"--metrics-address=:10352", "--membership=egressgroup", `value: "fd00::1"`, `path: "/var/lib/cni/bin"`,
+		"kind: PodMonitor", "alert: TowtankNoLeader", `"grafana_dashboard":"1"`, `"release":"metrics"`} {
+		g.Expect(text).To(ContainSubstring(want))
+	}
+	g.Expect(text).NotTo(Or(ContainSubstring("name: towtank-ovs"), ContainSubstring("CustomResourceDefinition")))
+
+	var files corev1.ConfigMap
+	for document := range strings.SplitSeq(text, "\n---\n") {
+		if strings.Contains(document, "settings.yaml: |") {
+			g.Expect(yaml.UnmarshalStrict([]byte(document), &files)).To(Succeed())
+		}
+	}
+	file := filepath.Join(t.TempDir(), "settings.yaml")
+	g.Expect(os.WriteFile(file, []byte(files.Data["settings.yaml"]), 0o600)).To(Succeed())
+	g.Expect(daemon.ReadSettings(file)).To(And(HaveField("ServiceCIDRs", HaveLen(2)), HaveField("MTU", 9000),
+		HaveField("NetworkPolicy", daemon.Mode("off"))))
+	var chain struct{ Plugins []struct{ Type string } }
+	g.Expect(json.Unmarshal([]byte(files.Data["10-towtank.conflist"]), &chain)).To(Succeed())
+	g.Expect(chain.Plugins).To(HaveExactElements(HaveField("Type", "towtank-cni"), HaveField("Type", "portmap"),
+		HaveField("Type", "bandwidth")))
+}
+
+func TestChartRefuses(t *testing.T) {
+	for value, want := range map[string]string{
+		"settings.trafficmode=encap":   "trafficmode",
+		"settings.mtu=3":               "mtu",
+		"settings.serviceCIDRs={10.9}": "serviceCIDRs",
+		"settings.proxyAll=true":       "apiServer.host: is required",
+		"ovs.datapath=kernel":          "datapath",
+	} {
+		if text, err := template(t, "--set="+value); err == nil || !strings.Contains(text, want) {
+			t.Errorf("%s: want an error with %q, got %v: %.200s", value, want, err, text)
+		}
+	}
+}
+
+func TestChartAlerts(t *testing.T) {
+	if text, err := program(t, "promtool", "test", "rules", "testdata/rules_test.yaml"); err != nil {
+		t.Error(text, err)
+	}
+}
+
+func TestChartKnowsEachSetting(t *testing.T) {
+	type object struct{ Properties map[string]object }
+	var schema object
+	g := NewWithT(t)
+	g.Expect(json.Unmarshal([]byte(read(t, "chart/values.schema.json")), &schema)).To(Succeed())
+	var want []string
+	for field := range reflect.TypeFor[daemon.Settings]().Fields() {
+		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+		want = append(want, name)
+	}
+	g.Expect(slices.Collect(maps.Keys(schema.Properties["settings"].Properties))).To(ConsistOf(want))
+}
+
+func TestChartAsksForMetricsThatExist(t *testing.T) {
+	source := read(t, "../agent/shell/metrics.go") + read(t, "../agent/shell/drops.go")
+	metric := regexp.MustCompile(`towtank_(?:agent|controller)_(\w+)`)
+	for _, file := range []string{"chart/files/rules.yaml", "chart/files/dashboard.json"} {
+		found := metric.FindAllStringSubmatch(read(t, file), -1)
+		if len(found) == 0 {
+			t.Errorf("%s has no query", file)
+		}
+		for _, m := range found {
+			made := `(gauge|counter|byKind)\("` + m[1] + `"`
+			if name, is := strings.CutSuffix(m[1], "_bucket"); is {
+				made = `histogram\("` + name + `"`
+			}
+			if !regexp.MustCompile(made).MatchString(source) {
+				t.Errorf("%s: there is no metric %s", file, m[0])
+			}
+		}
+	}
+}
