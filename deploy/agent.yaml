@@ -1,11 +1,44 @@
-# The agent of every node. Apply crds.yaml and, unless the nodes run an Open vSwitch of their own, ovs.yaml before.
-# The image is built of the Dockerfile here.
+# Made of deploy/chart by make manifests.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: towtank-agent
   namespace: kube-system
   labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
+---
+# The keys with which the agents talk to each other. The controller puts the first one in.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: towtank-gossip
+  namespace: kube-system
+  labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
+---
+# Set serviceCIDRs to the cluster's. docs/configuration.md has every field.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: towtank-agent
+  namespace: kube-system
+  labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
+data:
+  settings.yaml: |
+    serviceCIDRs: [10.96.0.0/16]
+    membership: local
+    networkPolicy: enforce
+    proxyAll: false
+    trafficMode: encap
+    tunnelType: geneve
+  10-towtank.conflist: |
+    {
+      "cniVersion": "1.0.0",
+      "cniVersions": ["1.0.0", "1.1.0"],
+      "name": "towtank",
+      "plugins": [
+        {"type": "towtank-cni"},
+        {"type": "portmap", "capabilities": {"portMappings": true}}
+      ]
+    }
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -36,40 +69,7 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: towtank-
 subjects:
 - {kind: ServiceAccount, name: towtank-agent, namespace: kube-system}
 ---
-# Set serviceCIDRs to the cluster's. docs/configuration.md has every field.
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: towtank-agent
-  namespace: kube-system
-  labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
-data:
-  settings.yaml: |
-    serviceCIDRs: [10.96.0.0/16]
-    trafficMode: encap
-    tunnelType: geneve
-    proxyAll: false
-    membership: local
-    networkPolicy: enforce
-  10-towtank.conflist: |
-    {
-      "cniVersion": "1.0.0",
-      "cniVersions": ["1.0.0", "1.1.0"],
-      "name": "towtank",
-      "plugins": [
-        {"type": "towtank-cni"},
-        {"type": "portmap", "capabilities": {"portMappings": true}}
-      ]
-    }
----
-# The keys with which the agents talk to each other. The controller puts the first one in.
-apiVersion: v1
-kind: Secret
-metadata:
-  name: towtank-gossip
-  namespace: kube-system
-  labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
----
+# The agent of every node. It needs crds.yaml, and ovs.yaml unless the nodes run an Open vSwitch of their own.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -85,6 +85,8 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
+      annotations: # agents read their settings when they start
+        towtank.io/settings: "1eb9d901dbe906a0aac8a13133e15d5b3aab1f35"
     spec:
       serviceAccountName: towtank-agent
       priorityClassName: system-node-critical
@@ -98,7 +100,7 @@ spec:
       initContainers:
       - name: install-cni
         image: towtank:0.1
-        imagePullPolicy: IfNotPresent # it may be loaded by hand
+        imagePullPolicy: IfNotPresent
         command: [/bin/sh, -ec]
         args:
         - |
@@ -128,7 +130,7 @@ spec:
       containers:
       - name: agent
         image: towtank:0.1
-        imagePullPolicy: IfNotPresent # it may be loaded by hand
+        imagePullPolicy: IfNotPresent
         command: [towtank-agent]
         args:
         - --settings=/etc/towtank/settings.yaml
@@ -158,7 +160,9 @@ spec:
           periodSeconds: 5
           timeoutSeconds: 6
         resources:
-          requests: {cpu: 100m, memory: 128Mi}
+          requests:
+            cpu: 100m
+            memory: 128Mi
         securityContext:
           privileged: true # sysctls, netfilter, and the namespaces of Pods
         volumeMounts:
@@ -177,9 +181,9 @@ spec:
       - name: gossip
         secret: {secretName: towtank-gossip, defaultMode: 0400}
       - name: cni-bin
-        hostPath: {path: /opt/cni/bin, type: DirectoryOrCreate}
+        hostPath: {path: "/opt/cni/bin", type: DirectoryOrCreate}
       - name: cni-conf
-        hostPath: {path: /etc/cni/net.d, type: DirectoryOrCreate}
+        hostPath: {path: "/etc/cni/net.d", type: DirectoryOrCreate}
       - name: ovs-run
         hostPath: {path: /run/openvswitch, type: DirectoryOrCreate}
       - name: run

@@ -1,4 +1,16 @@
-# The controller: it gives Egresses their addresses from ExternalIPPools. Apply crds.yaml before. Of the two one leads.
+# Made of deploy/chart by make manifests.
+# Without it the cluster autoscaler removes no node that has one of them.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: towtank-controller
+  namespace: kube-system
+  labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}
+spec:
+  maxUnavailable: 100%
+  selector:
+    matchLabels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}
+---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -56,6 +68,7 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: towtank-control
 subjects:
 - {kind: ServiceAccount, name: towtank-controller, namespace: kube-system}
 ---
+# The controller gives Egresses their addresses from ExternalIPPools. It needs crds.yaml. One of its Pods leads.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -86,7 +99,7 @@ spec:
       containers:
       - name: controller
         image: towtank:0.1
-        imagePullPolicy: IfNotPresent # it may be loaded by hand
+        imagePullPolicy: IfNotPresent
         command: [towtank-controller]
         args:
         - --membership=local
@@ -106,7 +119,9 @@ spec:
           periodSeconds: 5
           timeoutSeconds: 6
         resources:
-          requests: {cpu: 10m, memory: 32Mi}
+          requests:
+            cpu: 10m
+            memory: 32Mi
         securityContext:
           allowPrivilegeEscalation: false
           readOnlyRootFilesystem: true
@@ -114,15 +129,3 @@ spec:
           runAsUser: 65532
           capabilities: {drop: [ALL]}
           seccompProfile: {type: RuntimeDefault}
----
-# Without it the cluster autoscaler removes no node that has one of them.
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: towtank-controller
-  namespace: kube-system
-  labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}
-spec:
-  maxUnavailable: 100%
-  selector:
-    matchLabels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}

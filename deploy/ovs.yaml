@@ -1,3 +1,4 @@
+# Made of deploy/chart by make manifests.
 # Open vSwitch on every node, apart from the agent, so that a new agent leaves it running. Nodes with an Open vSwitch of
 # their own do without: its sockets have to be in /run/openvswitch, and the bridge has to be there (docs/install.md).
 #
@@ -25,7 +26,7 @@ spec:
       containers:
       - name: ovsdb
         image: towtank-ovs:0.1
-        imagePullPolicy: IfNotPresent # it may be loaded by hand
+        imagePullPolicy: IfNotPresent
         args: [db]
         livenessProbe:
           exec: {command: [ovs-vsctl, --timeout=5, --no-wait, show]}
@@ -41,7 +42,7 @@ spec:
         - {name: db, mountPath: /var/lib/openvswitch}
       - name: ovs-vswitchd
         image: towtank-ovs:0.1
-        imagePullPolicy: IfNotPresent # it may be loaded by hand
+        imagePullPolicy: IfNotPresent
         args: [switch]
         env:
         # system: the kernel's datapath (module openvswitch); netdev: in userspace.
@@ -58,7 +59,9 @@ spec:
           failureThreshold: 3
         # Without a request it would get next to nothing on a busy node, and new connections would wait for it.
         resources:
-          requests: {cpu: 200m, memory: 128Mi}
+          requests:
+            cpu: 200m
+            memory: 128Mi
         securityContext:
           privileged: true # it loads the kernel module and makes network devices
         volumeMounts:

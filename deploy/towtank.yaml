@@ -1,4 +1,5 @@
 # Towtank, whole: made of the other files here by go test ./deploy -update. docs/install.md says how to install it.
+# Made of deploy/chart by make manifests.
 # The custom resources of Towtank, under the names of Antrea's, so that its manifests work unchanged.
 # What a schema cannot say (an ExternalIPPool that is not there, ranges that overlap, an end before its start) the
 # controller reports in the conditions of the Egresses.
@@ -418,6 +419,7 @@ spec:
                     namespace: {type: string}
                     name: {type: string}
 ---
+# Made of deploy/chart by make manifests.
 # Open vSwitch on every node, apart from the agent, so that a new agent leaves it running. Nodes with an Open vSwitch of
 # their own do without: its sockets have to be in /run/openvswitch, and the bridge has to be there (docs/install.md).
 #
@@ -445,7 +447,7 @@ spec:
       containers:
       - name: ovsdb
         image: towtank-ovs:0.1
-        imagePullPolicy: IfNotPresent # it may be loaded by hand
+        imagePullPolicy: IfNotPresent
         args: [db]
         livenessProbe:
           exec: {command: [ovs-vsctl, --timeout=5, --no-wait, show]}
@@ -461,7 +463,7 @@ spec:
         - {name: db, mountPath: /var/lib/openvswitch}
       - name: ovs-vswitchd
         image: towtank-ovs:0.1
-        imagePullPolicy: IfNotPresent # it may be loaded by hand
+        imagePullPolicy: IfNotPresent
         args: [switch]
         env:
         # system: the kernel's datapath (module openvswitch); netdev: in userspace.
@@ -478,7 +480,9 @@ spec:
           failureThreshold: 3
         # Without a request it would get next to nothing on a busy node, and new connections would wait for it.
         resources:
-          requests: {cpu: 200m, memory: 128Mi}
+          requests:
+            cpu: 200m
+            memory: 128Mi
         securityContext:
           privileged: true # it loads the kernel module and makes network devices
         volumeMounts:
@@ -492,14 +496,47 @@ spec:
       - name: modules
         hostPath: {path: /lib/modules}
 ---
-# The agent of every node. Apply crds.yaml and, unless the nodes run an Open vSwitch of their own, ovs.yaml before.
-# The image is built of the Dockerfile here.
+# Made of deploy/chart by make manifests.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: towtank-agent
   namespace: kube-system
   labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
+---
+# The keys with which the agents talk to each other. The controller puts the first one in.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: towtank-gossip
+  namespace: kube-system
+  labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
+---
+# Set serviceCIDRs to the cluster's. docs/configuration.md has every field.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: towtank-agent
+  namespace: kube-system
+  labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
+data:
+  settings.yaml: |
+    serviceCIDRs: [10.96.0.0/16]
+    membership: local
+    networkPolicy: enforce
+    proxyAll: false
+    trafficMode: encap
+    tunnelType: geneve
+  10-towtank.conflist: |
+    {
+      "cniVersion": "1.0.0",
+      "cniVersions": ["1.0.0", "1.1.0"],
+      "name": "towtank",
+      "plugins": [
+        {"type": "towtank-cni"},
+        {"type": "portmap", "capabilities": {"portMappings": true}}
+      ]
+    }
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -530,40 +567,7 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: towtank-
 subjects:
 - {kind: ServiceAccount, name: towtank-agent, namespace: kube-system}
 ---
-# Set serviceCIDRs to the cluster's. docs/configuration.md has every field.
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: towtank-agent
-  namespace: kube-system
-  labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
-data:
-  settings.yaml: |
-    serviceCIDRs: [10.96.0.0/16]
-    trafficMode: encap
-    tunnelType: geneve
-    proxyAll: false
-    membership: local
-    networkPolicy: enforce
-  10-towtank.conflist: |
-    {
-      "cniVersion": "1.0.0",
-      "cniVersions": ["1.0.0", "1.1.0"],
-      "name": "towtank",
-      "plugins": [
-        {"type": "towtank-cni"},
-        {"type": "portmap", "capabilities": {"portMappings": true}}
-      ]
-    }
----
-# The keys with which the agents talk to each other. The controller puts the first one in.
-apiVersion: v1
-kind: Secret
-metadata:
-  name: towtank-gossip
-  namespace: kube-system
-  labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
----
+# The agent of every node. It needs crds.yaml, and ovs.yaml unless the nodes run an Open vSwitch of their own.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -579,6 +583,8 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
+      annotations: # agents read their settings when they start
+        towtank.io/settings: "1eb9d901dbe906a0aac8a13133e15d5b3aab1f35"
     spec:
       serviceAccountName: towtank-agent
       priorityClassName: system-node-critical
@@ -592,7 +598,7 @@ spec:
       initContainers:
       - name: install-cni
         image: towtank:0.1
-        imagePullPolicy: IfNotPresent # it may be loaded by hand
+        imagePullPolicy: IfNotPresent
         command: [/bin/sh, -ec]
         args:
         - |
@@ -622,7 +628,7 @@ spec:
       containers:
       - name: agent
         image: towtank:0.1
-        imagePullPolicy: IfNotPresent # it may be loaded by hand
+        imagePullPolicy: IfNotPresent
         command: [towtank-agent]
         args:
         - --settings=/etc/towtank/settings.yaml
@@ -652,7 +658,9 @@ spec:
           periodSeconds: 5
           timeoutSeconds: 6
         resources:
-          requests: {cpu: 100m, memory: 128Mi}
+          requests:
+            cpu: 100m
+            memory: 128Mi
         securityContext:
           privileged: true # sysctls, netfilter, and the namespaces of Pods
         volumeMounts:
@@ -671,9 +679,9 @@ spec:
       - name: gossip
         secret: {secretName: towtank-gossip, defaultMode: 0400}
       - name: cni-bin
-        hostPath: {path: /opt/cni/bin, type: DirectoryOrCreate}
+        hostPath: {path: "/opt/cni/bin", type: DirectoryOrCreate}
       - name: cni-conf
-        hostPath: {path: /etc/cni/net.d, type: DirectoryOrCreate}
+        hostPath: {path: "/etc/cni/net.d", type: DirectoryOrCreate}
       - name: ovs-run
         hostPath: {path: /run/openvswitch, type: DirectoryOrCreate}
       - name: run
@@ -687,7 +695,19 @@ spec:
       - name: modules
         hostPath: {path: /lib/modules}
 ---
-# The controller: it gives Egresses their addresses from ExternalIPPools. Apply crds.yaml before. Of the two one leads.
+# Made of deploy/chart by make manifests.
+# Without it the cluster autoscaler removes no node that has one of them.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: towtank-controller
+  namespace: kube-system
+  labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}
+spec:
+  maxUnavailable: 100%
+  selector:
+    matchLabels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}
+---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -745,6 +765,7 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: towtank-control
 subjects:
 - {kind: ServiceAccount, name: towtank-controller, namespace: kube-system}
 ---
+# The controller gives Egresses their addresses from ExternalIPPools. It needs crds.yaml. One of its Pods leads.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -775,7 +796,7 @@ spec:
       containers:
       - name: controller
         image: towtank:0.1
-        imagePullPolicy: IfNotPresent # it may be loaded by hand
+        imagePullPolicy: IfNotPresent
         command: [towtank-controller]
         args:
         - --membership=local
@@ -795,7 +816,9 @@ spec:
           periodSeconds: 5
           timeoutSeconds: 6
         resources:
-          requests: {cpu: 10m, memory: 32Mi}
+          requests:
+            cpu: 10m
+            memory: 32Mi
         securityContext:
           allowPrivilegeEscalation: false
           readOnlyRootFilesystem: true
@@ -803,15 +826,3 @@ spec:
           runAsUser: 65532
           capabilities: {drop: [ALL]}
           seccompProfile: {type: RuntimeDefault}
----
-# Without it the cluster autoscaler removes no node that has one of them.
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: towtank-controller
-  namespace: kube-system
-  labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}
-spec:
-  maxUnavailable: 100%
-  selector:
-    matchLabels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}

@@ -27,3 +27,18 @@ func Tabs(data []byte) []byte {
 	}
 	return []byte(strings.Join(lines, "\n"))
 }
+
+// Spaces takes away the spaces that the first line begins with, if all lines do: go test indents what a test prints.
+func Spaces(data []byte) []byte {
+	text := strings.TrimLeft(string(data), "\r\n")
+	indent := text[:len(text)-len(strings.TrimLeft(text, " "))]
+	var out strings.Builder
+	for line := range strings.Lines(string(data)) {
+		rest, has := strings.CutPrefix(line, indent)
+		if !has && strings.TrimSpace(line) != "" {
+			return data
+		}
+		out.WriteString(rest)
+	}
+	return []byte(out.String())
+}

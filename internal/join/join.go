@@ -35,7 +35,7 @@ import (
 // Options say what joins.
 type Options struct {
 	Nodes []string
-	// Settings are options of the scenario language. Families and Service networks are the cluster's.
+	// Settings are options of the scenario language. Families and Service networks are the cluster's by default.
 	Settings []string
 	Seed     uint64
 	// Beside allows a cluster that has real nodes.
@@ -129,6 +129,10 @@ func Start(ctx context.Context, config *rest.Config, o Options) (_ *Nodes, err e
 
 // simulate makes the world, with its nodes.
 func (n *Nodes) simulate(settings []string) error {
+	settings = slices.DeleteFunc(settings, func(found string) bool {
+		key, _, _ := strings.Cut(found, "=")
+		return slices.ContainsFunc(n.o.Settings, func(given string) bool { return strings.HasPrefix(given, key+"=") })
+	})
 	// Virtual time runs fast while there is work: audits by it would be most of that.
 	text := fmt.Sprintf("option auditEvery=1h\noption %s\nnodes %s\n",
 		strings.Join(slices.Concat(settings, n.o.Settings), "\noption "), strings.Join(n.o.Nodes, " "))

@@ -167,7 +167,8 @@ func Verdict(s scenarios.Step) string {
 		return "verdict: unknown"
 	}
 	text := "verdict: " + s.Got.String()
-	if l := scenarios.LastDrop(s.Trace); isLost(s.Got.Verdict) && l.Text != "" && l.Text != s.Got.Note {
+	if l := scenarios.LastDrop(s.Trace); isLost(s.Got.Verdict) && l.Text != "" && l.Text != s.Got.Note &&
+		short(l) != s.Got.Note {
 		return fmt.Sprintf("%s, on %s, %s: %s", text, l.Node, l.Where, short(l))
 	}
 	return text

@@ -23,6 +23,19 @@ func TestEveryScenarioIsBuiltIn(t *testing.T) {
 	}
 }
 
+// A failed Go test prints its scenario so.
+func TestIndentedScenario(t *testing.T) {
+	text, err := os.ReadFile("../../../scenarios/tour/first.scenario")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var out bytes.Buffer
+	indented := strings.NewReader(strings.ReplaceAll("\n"+string(text), "\n", "\n        "))
+	if status := Main([]string{"run", "-"}, indented, &out, &out); status != exitOK {
+		t.Errorf("status %d:\n%s", status, &out)
+	}
+}
+
 func TestWithoutACheckout(t *testing.T) {
 	t.Chdir(t.TempDir())
 	for _, c := range []struct {

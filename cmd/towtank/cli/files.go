@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"towtank/internal/dedent"
 	"towtank/internal/inputs"
 	"towtank/internal/plain"
 	"towtank/internal/plan"
@@ -119,7 +120,7 @@ func (t *terminal) parse(path string) (*lang.File, error) {
 	if isManifest(data) {
 		return nil, notAScenario(name)
 	}
-	f, err := lang.ParseBeside(name, data, lang.FilesIn(dirOf(path)))
+	f, err := lang.ParseBeside(name, dedent.Spaces(data), lang.FilesIn(dirOf(path)))
 	if err != nil {
 		return nil, &status{exitWrong, err}
 	}

@@ -118,6 +118,9 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 	var config *rest.Config
 	own := o.kubeconfig == ""
 	if own {
+		if t.live {
+			fmt.Fprintln(t.err, "Starting etcd and the API server …")
+		}
 		plane, failed := controlplane.Start(ctx, networks, !o.standIn)
 		if failed != nil {
 			return cannot(ctx, failed)
