@@ -35,7 +35,9 @@ func (in *Instance) Data(name string) ([]byte, bool) {
 }
 
 // Instance returns the step of the i-th line, which is in no loop and for all backends.
-func (f *File) Instance(i int) Instance { return Instance{Line: &f.Lines[i], Step: f.Lines[i].Step, file: f} }
+func (f *File) Instance(i int) Instance {
+	return Instance{Line: &f.Lines[i], Step: f.Lines[i].Step, file: f}
+}
 
 // Expand unrolls the loops. The error, if any, is of type Errors.
 func (f *File) Expand() ([]Instance, error) {
