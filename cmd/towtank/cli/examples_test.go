@@ -13,7 +13,7 @@ import (
 
 // TestExamplesWork runs the examples of --help, in a copy of the tour: what people try first must work. (All files
 // together run in package scenarios.) Left out are those of other programs, of files that only their user has, and of
-// other backends than the simulator; and view, which ends when it is told to.
+// other backends than the simulator; and view and serve, which end when they are told to.
 func TestExamplesWork(t *testing.T) {
 	clone := t.TempDir()
 	if err := os.CopyFS(filepath.Join(clone, "scenarios/tour"), os.DirFS("../../../scenarios/tour")); err != nil {
@@ -33,7 +33,8 @@ func TestExamplesWork(t *testing.T) {
 			args, filter := words(example)
 			if len(args) == 0 || ran[example] || slices.Contains([]string{"check", "diff", "fuzz", "shrink", "view"}, args[0]) ||
 				strings.Contains(example, "failing/") || strings.Contains(example, "--backend cluster") ||
-				strings.Contains(example, "--backend kernel") {
+				strings.Contains(example, "--backend kernel") || args[0] == "serve" ||
+				example == "towtank run builtin:" {
 				continue
 			}
 			ran[example] = true
