@@ -65,6 +65,7 @@ type Loop struct {
 	// inherited is set while flows of Antrea's agent forward. They do until everything that is to take their place is
 	// rendered: then the ones go and the others come in one Change.
 	inherited bool
+	swept     bool // the orphans of the last dump were released
 	reread    bool // Open vSwitch connected anew during the dump, which has to be made again
 	connected bool // to Open vSwitch
 	// restoring is since when Open vSwitch is back after a restart; zero: what it lost is there again. hostLater is set

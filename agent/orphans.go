@@ -11,11 +11,11 @@ func (l *Loop) releaseOrphans() {
 	if !l.dumped || len(l.dirty) > 0 {
 		return
 	}
-	if !l.heard() {
+	if l.swept && len(l.env.Store.Orphans()) == 0 || !l.heard() {
 		return
 	}
 	l.env.Store.AllRendered()
-	l.inherited = false
+	l.inherited, l.swept = false, true
 	if n := l.giveOrphans() + l.env.Store.ReleaseOrphans(nil); n > 0 {
 		l.stats.Orphans += uint64(n)
 		l.env.Log.V(2).Info("Deleting objects that nobody wants", "count", n)

@@ -82,6 +82,7 @@ func (l *Loop) readBack() {
 
 func (l *Loop) loaded(sw, h, all []datapath.Object) {
 	l.dumping = false
+	l.swept = false
 	l.inherited = slices.ContainsFunc(sw, func(o datapath.Object) bool { return o.Kind() == datapath.KindRound })
 	n := l.env.Store.Load(sw, datapath.OnSwitch) + l.env.Store.Load(h, datapath.OnHost)
 	if !l.dumped {
