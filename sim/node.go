@@ -179,6 +179,7 @@ func (w *World) addNode(name string, v4, v6 netip.Addr) (*Node, error) {
 		return nil, err
 	}
 	w.nodes[name] = n
+	w.packets.Hosts = len(w.nodes)
 	w.nodeOrder = append(w.nodeOrder, n)
 	for _, f := range w.onNode[name] {
 		f(n)

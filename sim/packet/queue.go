@@ -15,6 +15,8 @@ type Queue struct {
 	err     error
 	// OnLoop, if set, is told of a packet loop; the deliveries that were left are dropped.
 	OnLoop func(error)
+	// Hosts is how many hear a broadcast. Each may send a few at one instant, which is no loop.
+	Hosts int
 }
 
 // Add appends a delivery; if no drain is running, it runs it and all that follows from it.
@@ -44,7 +46,7 @@ func (q *Queue) drain() {
 		q.todo, q.head, q.running = nil, 0, false
 	}()
 	for ; q.head < len(q.todo); q.head++ {
-		if q.head == MaxDeliveries {
+		if q.head >= max(MaxDeliveries, 4*q.Hosts*q.Hosts) {
 			err := fmt.Errorf("packet loop: %d deliveries at one instant, %d more waiting", q.head, len(q.todo)-q.head)
 			if q.err == nil {
 				q.err = err
