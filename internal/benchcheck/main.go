@@ -20,17 +20,26 @@ const tolerance = 1.25
 // ratios say for each row of the page which results make its ratio: one, or two to be divided. A result is named by its
 // benchmark and unit.
 var ratios = map[string][]string{
-	"Cold start, 10,000 Services":                {"ColdStart/agent s-median", "ColdStart/kube-proxy s-median"},
-	"Endpoint change, from the watch event":      {"ServiceUpdate heard/floor-median"},
-	"Endpoint change, from the watch event, p99": {"ServiceUpdate heard/floor-p99"},
-	"Endpoint change, from the API write":        {"ServiceUpdate written/floor-median"},
-	"Endpoint change, from the API write, p99":   {"ServiceUpdate written/floor-p99"},
-	"CNI ADD, 100 Pods at once":                  {"PodsAtOnce add/bare-p50"},
-	"CNI ADD, 100 Pods at once, p99":             {"PodsAtOnce add/bare-p99"},
-	"Outage at an ovs-vswitchd restart":          {"SwitchRestart service/bare"},
-	"Egress failover":                            {"EgressDeath ms-median", "EgressDeath detected-ms-median"},
-	"Egress failover, worst of 30":               {"EgressDeath ms-worst", "EgressDeath detected-ms-median"},
-	"Egress failover, when agents are told":      {"EgressDeath told-ms-median", "EgressDeath detected-ms-median"},
+	"Cold start, 10,000 Services":                  {"ColdStart/agent s-median", "ColdStart/kube-proxy s-median"},
+	"Endpoint change, from the watch event":        {"ServiceUpdate heard/floor-median"},
+	"Endpoint change, from the watch event, p99":   {"ServiceUpdate heard/floor-p99"},
+	"Endpoint change, from the API write":          {"ServiceUpdate written/floor-median"},
+	"Endpoint change, from the API write, p99":     {"ServiceUpdate written/floor-p99"},
+	"A peer's new label, 30,000 Pods and policies": {"PolicyChange label/floor-median"},
+	"A policy's new port, among the same":          {"PolicyChange policy/floor-median"},
+	"A peer's new label, p99":                      {"PolicyChange label/floor-p99"},
+	"A policy's new port, p99":                     {"PolicyChange policy/floor-p99"},
+	"Megaflows of 50 established connections":      {"PolicyChange megaflows/without"},
+	"Cold start, 30,000 Pods and policies": {"PolicyColdStart/pods=30000 s",
+		"PolicyColdStart/pods=30000 floor-s"},
+	"Cold start, 100,000 Pods, 75,000 policies": {"PolicyColdStart/pods=100000 s",
+		"PolicyColdStart/pods=100000 floor-s"},
+	"CNI ADD, 100 Pods at once":             {"PodsAtOnce add/bare-p50"},
+	"CNI ADD, 100 Pods at once, p99":        {"PodsAtOnce add/bare-p99"},
+	"Outage at an ovs-vswitchd restart":     {"SwitchRestart service/bare"},
+	"Egress failover":                       {"EgressDeath ms-median", "EgressDeath detected-ms-median"},
+	"Egress failover, worst of 30":          {"EgressDeath ms-worst", "EgressDeath detected-ms-median"},
+	"Egress failover, when agents are told": {"EgressDeath told-ms-median", "EgressDeath detected-ms-median"},
 }
 
 func main() {
