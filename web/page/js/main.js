@@ -621,8 +621,8 @@ function openReport(runs) {
   open(runs[0], buttons[0]);
 }
 
-// follow shows the cluster of towtank serve whenever it changes, but not over what somebody has edited or chosen.
-async function follow() {
+// followCluster shows that of towtank serve whenever it changes, but not over what somebody has edited or chosen.
+async function followCluster() {
   const key = new URLSearchParams(location.search).get("key");
   for (let shown = null, tag = ""; ; await new Promise((again) => setTimeout(again, 1000))) {
     if (shown !== null && page.source !== shown) continue;
@@ -653,7 +653,7 @@ async function open() {
   showShown();
   if (bug) return bug.record ? replay(bug) : load(bug);
   if (location.hash && !linked) toast(`${refusal}: this is an example instead.`);
-  if (!linked && globalThis.towtankFollows) return open.following ??= follow();
+  if (!linked && globalThis.towtankFollows) return open.following ??= followCluster();
   const first = linked ?? globalThis.towtankFile ?? (await examples)[0];
   if (!first.record) return load(first);
   // Its run is there before the simulator is, which then makes the same one.
