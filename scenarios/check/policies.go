@@ -43,6 +43,9 @@ func (c *Checker) listRunning() {
 		if src, err := c.w.PodSource(key); err == nil && src.NS != nil && src.Pod != "" {
 			c.running = append(c.running, src)
 			c.runningAt[src.Addr(false)], c.runningAt[src.Addr(true)] = src, src
+			if h := c.states[src.Node]; h != nil {
+				h.had[src.Addr(false)], h.had[src.Addr(true)] = src.Pod, src.Pod
+			}
 		}
 	}
 	delete(c.runningAt, netip.Addr{})

@@ -2,6 +2,7 @@ package check
 
 import (
 	"maps"
+	"net/netip"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -26,6 +27,8 @@ type policyStates struct {
 	life  int
 	ended int // how many states have ended
 	added map[string]sandbox
+	// had is the last Pod of the node that had each address.
+	had map[netip.Addr]string
 	// unknown is set until the agent is first done, if the node's flows may be another program's.
 	unknown bool
 }
@@ -61,7 +64,7 @@ var policyKinds = []string{boundary.KindNetworkPolicy, boundary.KindClusterNetwo
 func (c *Checker) statesOf(n *sim.Node) *policyStates {
 	h := c.states[n]
 	if h == nil {
-		h = &policyStates{life: -1, added: map[string]sandbox{}}
+		h = &policyStates{life: -1, added: map[string]sandbox{}, had: map[netip.Addr]string{}}
 		c.states[n] = h
 	}
 	if h.life != n.Life() {
@@ -221,6 +224,21 @@ func (c *Checker) may(allow bool, n *sim.Node, d netpol.Direction, x netpol.Conn
 			e.UID, after = h.added[e.Pod].uid, max(after, h.added[e.Pod].after)
 		}
 	}
+	may, newest := c.inSomeState(allow, n, d, x, after)
+	// An address of a pool may have moved on while the agent was away: its flows still take it for the last Pod's.
+	if last := h.had[x.From.Addr]; !may && last != "" && x.From.Pod == "" && !n.AgentRuns() {
+		as := x
+		as.From.Pod, as.From.UID = last, h.added[last].uid
+		may, _ = c.inSomeState(allow, n, d, as, after)
+	}
+	return may, newest, x
+}
+
+// inSomeState is may for a connection whose ends are known, and the states that ended after a number.
+func (c *Checker) inSomeState(allow bool, n *sim.Node, d netpol.Direction, x netpol.Connection, after int) (bool,
+	*netpol.State,
+) {
+	h := c.statesOf(n)
 	var newest *netpol.State
 	seen := false
 	agrees := func(s *netpol.State) bool {
@@ -243,10 +261,10 @@ func (c *Checker) may(allow bool, n *sim.Node, d netpol.Direction, x netpol.Conn
 		oldest := func(s *netpol.State, is bool) bool { return is && agrees(s) }
 		others := func(s *netpol.State, isOldest bool) bool { return !isOldest && agrees(s) }
 		if agrees(s) || l.rewind(n.Name(), after, oldest) || l.rewind(n.Name(), after, others) {
-			return true, nil, x
+			return true, nil
 		}
 	}
-	return h.unknown || n.TakenOver() && !n.AgentRuns() || !seen && !allow, newest, x
+	return h.unknown || n.TakenOver() && !n.AgentRuns() || !seen && !allow, newest
 }
 
 func (c *Checker) allPods() map[string]*corev1.Pod {
