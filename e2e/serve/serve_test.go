@@ -128,7 +128,7 @@ func TestJoin(t *testing.T) {
 	defer host.process.Process.Signal(syscall.SIGCONT)                      //nolint:errcheck // it is there
 	host.run("kubectl delete node n1")
 	manifest := filepath.Join(t.TempDir(), "node.yaml")
-	host.Expect(os.WriteFile(manifest, []byte("{apiVersion: v1, kind: Node, metadata: {name: real}}"),
+	host.Expect(os.WriteFile(manifest, []byte("apiVersion: v1\nkind: Node\nmetadata: {name: real}\n"),
 		0o600)).To(Succeed())
 	host.run("kubectl create -f " + manifest)
 	refusal, err := host.try(towtank(t) + " serve --kubeconfig " + host.kubeconfig)
