@@ -22,7 +22,7 @@ import (
 // program runs helm or promtool, and returns all that it prints.
 func program(t *testing.T, name string, args ...string) (string, error) {
 	if os.Getenv("TOWTANK_CHART") == "" {
-		t.Skip("part of make test-chart")
+		t.Skip("part of make test-chart") // make test needs only Go; CI runs that target, with helm and promtool
 	}
 	out, err := exec.Command(name, args...).CombinedOutput()
 	return string(out), err

@@ -49,7 +49,7 @@ func TestFiles(t *testing.T) {
 				t.Parallel()
 				f := spec.File(t, name)
 				if testing.Short() && slices.Contains(largest, name) {
-					t.Skip("make run, make test-datapath and make test-long have it")
+					t.Skip("make run, make test-datapath and make test-long have it") // it takes seconds
 				}
 				run(t, f, scenarios.Options{Seed: 1}, wanted)
 				if *allOptions {

@@ -99,7 +99,7 @@ func (m *matcher) Match(actual any) (bool, error) {
 	}
 	switch m.last.Outcome {
 	case scenarios.Skip:
-		c.k.t.Skipf("%s: %s", c, m.last.Detail)
+		c.k.t.Skipf("%s: %s", c, m.last.Detail) // the backend cannot make this connection
 	case scenarios.Fail:
 		// That may be what the test wants, or it may try again: the scenario expects it only if it is reported.
 		m.probe = c.k.rewrite(m.last.at, nil)

@@ -47,7 +47,7 @@ func TestClusterPoliciesAreInstalledLater(t *testing.T) {
 			if ev := <-heard; ev != (boundary.SyncedEvent{Kind: boundary.KindClusterNetworkPolicy}) {
 				t.Fatalf("without the kind the agent hears %+v", ev)
 			}
-			time.Sleep(time.Hour)
+			time.Sleep(time.Hour) // virtual: the retries are at their slowest by then
 			installed.Store(true)
 			began := time.Now()
 			cnp, _ := (<-heard).(boundary.ObjectEvent).Object.(*policyv1beta1.ClusterNetworkPolicy)

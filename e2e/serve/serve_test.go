@@ -28,7 +28,7 @@ type served struct {
 func towtank(t *testing.T) string {
 	dir := os.Getenv("TOWTANK_SERVE")
 	if dir == "" {
-		t.Skip("part of make test-serve")
+		t.Skip("part of make test-serve") // it needs a built towtank and Kubernetes' programs; CI runs that target
 	}
 	return filepath.Join(dir, "towtank")
 }

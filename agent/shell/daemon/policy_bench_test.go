@@ -149,7 +149,7 @@ func BenchmarkPolicyChange(b *testing.B) {
 		took[what] = append(took[what], watched.last.Sub(watched.heard))
 		watched.mu.Unlock()
 		commit(b, bare, inverse(ops))
-		time.Sleep(20 * time.Millisecond)
+		time.Sleep(20 * time.Millisecond) // the floor finds the switch as idle as the agent did
 		took[what+"-floor"] = append(took[what+"-floor"], commit(b, bare, ops))
 	}
 	for i := 0; b.Loop(); i++ {
