@@ -1,18 +1,19 @@
 # Most targets need only Go and the module proxy. Those with real Open vSwitch or a cluster need root, Debian, and Go in
 # root's PATH or in /usr/local/go: sudo env "PATH=$PATH" make cluster
-export PATH := $(PATH):/usr/local/go/bin
+export PATH := $(PATH):/usr/local/go/bin:$(CURDIR)/bin/tools
 
 SCENARIOS ?= scenarios/
 GO ?= go
 
 # Pinned, so that a new release cannot fail an old commit.
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
+HELM = helm.sh/helm/v4/cmd/helm@v4.3.2
 
 # The last release. Scripts that it has are left out of lint-scripts.
 RELEASED = 3c1e34c
 
-# Modules of their own, which run others' tests of policies, and the examples.
-SUITES = e2e/cyclonus e2e/cluster/policyapi examples
+# Modules of their own, which run others' tests of policies, the examples, and what makes the packages.
+SUITES = e2e/cyclonus e2e/cluster/policyapi examples tools/dist
 
 # Fresh seeds, for the targets that search: others each hour, and printed.
 FRESH := $(shell echo $$(($$(date +%s) / 3600)))
@@ -24,12 +25,38 @@ FRESH := $(shell echo $$(($$(date +%s) / 3600)))
 .PHONY: cluster cluster-down cluster-uninstall cluster-run conformance conformance-all bad-days
 .PHONY: test-serve conformance-serve cyclonus cyclonus-core conformance-policies conformance-policy-api
 .PHONY: test-datapath kernel-tools test-kernel bench-kernel
-.PHONY: test-chart manifests
+.PHONY: test-chart manifests dist test-dist install push helm cluster-upgrade cluster-diagnose
 .PHONY: behaviours bench bench-real bench-cluster
 
 # Run the shipped scenarios in the tank: make run SCENARIOS="-v scenarios/tour/first.scenario"
 run:
 	@$(GO) run ./cmd/towtank run $(SCENARIOS)
+
+# towtank and kubectl-towtank, into BINDIR.
+BINDIR ?= $(if $(filter 0,$(shell id -u)),/usr/local/bin,$(HOME)/.local/bin)
+install:
+	GOBIN="$(abspath $(BINDIR))" $(GO) install ./cmd/towtank
+	ln -sf towtank "$(BINDIR)/kubectl-towtank"
+	@case ":$$PATH:" in *":$(abspath $(BINDIR)):"*) ;; *) echo "Add $(abspath $(BINDIR)) to your PATH.";; esac
+
+# Archives, Debian packages, images, the chart and the manifests, into dist/. The images need mmdebstrap.
+# Less of it: DIST="-parts cli -platforms linux/amd64".
+DIST_TOOL = $(GO) build -C tools/dist -o ../../bin/tools/ . && bin/tools/dist
+dist: helm
+	rm -rf dist
+	$(DIST_TOOL) $(DIST)
+
+# The images and the chart of dist/, into a registry: make push REGISTRY=registry.example/network
+push: helm
+	$(DIST_TOOL) -push "$(or $(REGISTRY),$(error REGISTRY is not set: make push REGISTRY=registry.example/network))"
+
+# The command line from its archive, outside the checkout. DIST_TESTS=. also has the .deb, a clone, images and push.
+DIST_TESTS ?= Archive|Refuses
+test-dist:
+	$(GO) test -C tools/dist -count=1 -timeout 1h -run '$(DIST_TESTS)' .
+
+helm:
+	@command -v helm >/dev/null || GOBIN=$(CURDIR)/bin/tools $(GO) install $(HELM)
 
 # The inner loop, without root. It stops at the first failure.
 check: lint tidy compat-source test test-datapath fuzz
@@ -201,19 +228,30 @@ kernel-tools:
 		{ apt-get update -q && apt-get install -yq --no-install-recommends qemu-system-x86 mmdebstrap kmod xz-utils; \
 		exit; }; done
 
-# Kubernetes on this machine, with namespaces as nodes and Towtank as its CNI: NODES=2. The first run builds Kubernetes.
-cluster:
+# Kubernetes on this machine, with namespaces as nodes and Towtank as its CNI: NODES=2. The first run builds Kubernetes,
+# unless KUBERNETES names a directory with its programs.
+cluster: helm
 	@bash e2e/cluster/cluster.sh up
 
 cluster-down:
 	@bash e2e/cluster/cluster.sh down
+
+# Makes that cluster with the manifests of the last release, and has the chart take it over under traffic.
+OPERATOR = TOWTANK_CLUSTER=1 $(GO) test -count=1 -timeout 1h -v -exec "ip netns exec towtank-control" ./e2e/cluster/operator
+cluster-upgrade: helm
+	@RELEASE=$(RELEASED) bash e2e/cluster/cluster.sh up
+	$(OPERATOR) -run Upgrade
+
+# Breaks things in that cluster, which towtank trace and a bundle have to name.
+cluster-diagnose:
+	$(OPERATOR) -run Diagnose
 
 # Uninstalls Towtank in that cluster as docs/install.md says, and looks for what is left on the nodes.
 cluster-uninstall:
 	@bash e2e/cluster/uninstall.sh
 
 # What traffic loses on bad days, such as a rebooted node, with kube-proxy and with Towtank: docs/bad-days.md.
-bad-days:
+bad-days: helm
 	@bash e2e/cluster/bad-days.sh
 
 # Scenarios in that cluster: make cluster-run SCENARIOS=scenarios/egress/
@@ -271,7 +309,7 @@ bench-real: build
 	$(GO) run ./internal/benchcheck docs/benchmarks.md bin/bench-real.txt
 
 # 180 Pods at once in a real cluster, next to kube-proxy and the CNI plugin ptp.
-bench-cluster:
+bench-cluster: helm
 	@bash e2e/cluster/many-pods.sh
 
 # The page with the simulator in it, for any file server.

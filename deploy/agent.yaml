@@ -14,7 +14,7 @@ metadata:
   namespace: kube-system
   labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
 ---
-# Set serviceCIDRs to the cluster's. docs/configuration.md has every field.
+# docs/configuration.md has every field.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -23,10 +23,10 @@ metadata:
   labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
 data:
   settings.yaml: |
-    serviceCIDRs: [10.96.0.0/16]
     membership: local
     networkPolicy: enforce
     proxyAll: false
+    serviceCIDRs: []
     trafficMode: encap
     tunnelType: geneve
   10-towtank.conflist: |
@@ -52,6 +52,7 @@ rules:
 - {apiGroups: [""], resources: [nodes/status], verbs: [patch]}
 - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
 - {apiGroups: [networking.k8s.io], resources: [networkpolicies], verbs: [list, watch]}
+- {apiGroups: [networking.k8s.io], resources: [servicecidrs], verbs: [list]}
 - {apiGroups: [policy.networking.k8s.io], resources: [clusternetworkpolicies], verbs: [list, watch]}
 - {apiGroups: [crd.antrea.io], resources: [egresses], verbs: [get, list, watch]}
 - {apiGroups: [crd.antrea.io], resources: [egresses/status], verbs: [update]}
@@ -86,7 +87,7 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
       annotations: # agents read their settings when they start
-        towtank.io/settings: "1eb9d901dbe906a0aac8a13133e15d5b3aab1f35"
+        towtank.io/settings: "b806bcbc9df20d3381a7d63290ea5f4b229156c2"
     spec:
       serviceAccountName: towtank-agent
       priorityClassName: system-node-critical
@@ -99,7 +100,7 @@ spec:
       - {operator: Exists}
       initContainers:
       - name: install-cni
-        image: towtank:0.1
+        image: towtank:0.2.0
         imagePullPolicy: IfNotPresent
         command: [/bin/sh, -ec]
         args:
@@ -129,7 +130,7 @@ spec:
         - {name: ovs-run, mountPath: /run/openvswitch}
       containers:
       - name: agent
-        image: towtank:0.1
+        image: towtank:0.2.0
         imagePullPolicy: IfNotPresent
         command: [towtank-agent]
         args:

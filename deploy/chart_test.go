@@ -17,6 +17,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"towtank/agent/shell/daemon"
+	"towtank/internal/version"
 )
 
 // program runs helm or promtool, and returns all that it prints.
@@ -103,6 +104,16 @@ func TestChartRefuses(t *testing.T) {
 func TestChartAlerts(t *testing.T) {
 	if text, err := program(t, "promtool", "test", "rules", "testdata/rules_test.yaml"); err != nil {
 		t.Error(text, err)
+	}
+}
+
+// It needs no helm.
+func TestOneVersion(t *testing.T) {
+	g := NewWithT(t)
+	g.Expect(read(t, "chart/Chart.yaml")).To(ContainSubstring("\nversion: %s\nappVersion: %[1]q\n", version.Release))
+	for _, file := range []string{"towtank.yaml", "uninstall.yaml", "Dockerfile", "../docs/install.md"} {
+		tags := regexp.MustCompile(`towtank(?:-ovs)?[:_-](\d+(?:\.\d+)+)`).FindAllStringSubmatch(read(t, file), -1)
+		g.Expect(tags).To(HaveEach(ContainElement(version.Release)), file)
 	}
 }
 

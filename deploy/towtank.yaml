@@ -446,7 +446,7 @@ spec:
       - {operator: Exists}
       containers:
       - name: ovsdb
-        image: towtank-ovs:0.1
+        image: towtank-ovs:0.2.0
         imagePullPolicy: IfNotPresent
         args: [db]
         livenessProbe:
@@ -462,7 +462,7 @@ spec:
         - {name: run, mountPath: /run/openvswitch}
         - {name: db, mountPath: /var/lib/openvswitch}
       - name: ovs-vswitchd
-        image: towtank-ovs:0.1
+        image: towtank-ovs:0.2.0
         imagePullPolicy: IfNotPresent
         args: [switch]
         env:
@@ -512,7 +512,7 @@ metadata:
   namespace: kube-system
   labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
 ---
-# Set serviceCIDRs to the cluster's. docs/configuration.md has every field.
+# docs/configuration.md has every field.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -521,10 +521,10 @@ metadata:
   labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
 data:
   settings.yaml: |
-    serviceCIDRs: [10.96.0.0/16]
     membership: local
     networkPolicy: enforce
     proxyAll: false
+    serviceCIDRs: []
     trafficMode: encap
     tunnelType: geneve
   10-towtank.conflist: |
@@ -550,6 +550,7 @@ rules:
 - {apiGroups: [""], resources: [nodes/status], verbs: [patch]}
 - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
 - {apiGroups: [networking.k8s.io], resources: [networkpolicies], verbs: [list, watch]}
+- {apiGroups: [networking.k8s.io], resources: [servicecidrs], verbs: [list]}
 - {apiGroups: [policy.networking.k8s.io], resources: [clusternetworkpolicies], verbs: [list, watch]}
 - {apiGroups: [crd.antrea.io], resources: [egresses], verbs: [get, list, watch]}
 - {apiGroups: [crd.antrea.io], resources: [egresses/status], verbs: [update]}
@@ -584,7 +585,7 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
       annotations: # agents read their settings when they start
-        towtank.io/settings: "1eb9d901dbe906a0aac8a13133e15d5b3aab1f35"
+        towtank.io/settings: "b806bcbc9df20d3381a7d63290ea5f4b229156c2"
     spec:
       serviceAccountName: towtank-agent
       priorityClassName: system-node-critical
@@ -597,7 +598,7 @@ spec:
       - {operator: Exists}
       initContainers:
       - name: install-cni
-        image: towtank:0.1
+        image: towtank:0.2.0
         imagePullPolicy: IfNotPresent
         command: [/bin/sh, -ec]
         args:
@@ -627,7 +628,7 @@ spec:
         - {name: ovs-run, mountPath: /run/openvswitch}
       containers:
       - name: agent
-        image: towtank:0.1
+        image: towtank:0.2.0
         imagePullPolicy: IfNotPresent
         command: [towtank-agent]
         args:
@@ -795,7 +796,7 @@ spec:
                 matchLabels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}
       containers:
       - name: controller
-        image: towtank:0.1
+        image: towtank:0.2.0
         imagePullPolicy: IfNotPresent
         command: [towtank-controller]
         args:

@@ -20,7 +20,7 @@ spec:
       - {operator: Exists}
       initContainers:
       - name: uninstall
-        image: towtank:0.1
+        image: towtank:0.2.0
         imagePullPolicy: IfNotPresent # it may be loaded by hand
         command: [/bin/sh, -ec]
         args:
@@ -40,7 +40,7 @@ spec:
       # It is ready when the node is clean.
       containers:
       - name: done
-        image: towtank:0.1
+        image: towtank:0.2.0
         imagePullPolicy: IfNotPresent
         command: [sleep, infinity]
       terminationGracePeriodSeconds: 0

@@ -5,6 +5,8 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strconv"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -37,6 +39,20 @@ func givenNetwork(node *corev1.Node, v6 bool) netip.Prefix {
 		}
 	}
 	return netip.Prefix{}
+}
+
+// PortsAnnotation of a Node has the numbers that ports of its bridge are to get: NAME=NUMBER, separated by commas.
+const PortsAnnotation = "towtank/ports"
+
+func givenPorts(node *corev1.Node) map[string]uint32 {
+	numbers := map[string]uint32{}
+	for item := range strings.SplitSeq(cmp.Or(node, &corev1.Node{}).Annotations[PortsAnnotation], ",") {
+		name, text, _ := strings.Cut(item, "=")
+		if n, err := strconv.ParseUint(text, 10, 15); err == nil {
+			numbers[name] = uint32(n)
+		}
+	}
+	return numbers
 }
 
 // register makes the Node object of a new machine. One that was there keeps what it says, and gets what it lacks.

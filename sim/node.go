@@ -257,7 +257,7 @@ func (n *Node) build() {
 		PacketIn:    n.packetIn,
 		PortChanged: n.portChanged, Device: func(name string) bool { return n.ns.Link(name) != nil },
 		Late: func(string) bool { return n.withholdPorts }, HashSeed: w.opts.Seed<<8 | uint64(n.index),
-		TableName:    pipeline.TableName,
+		TableName: pipeline.TableName, Numbers: givenPorts(w.givenNode(n.name)),
 		Disconnected: func(reason string) { w.problem(n.name + ": the OpenFlow connection died: " + reason) },
 	})
 	n.ns.SetTracer(w.tracerFor(), n.name)

@@ -85,6 +85,8 @@ type Inspector struct {
 	Offloaded func() string
 	// Drops are those of policies; nil: there are none.
 	Drops *Drops
+	// Snapshot answers GET /node; nil: nobody does.
+	Snapshot http.Handler
 }
 
 // queryLimit bounds how long a question waits for the loop: one that takes longer is not alive.
@@ -151,6 +153,9 @@ func (i *Inspector) Handler() http.Handler {
 		err = i.ask(r.Context(), func() { list.Writes, list.Complete = i.Journal.After(after) })
 		reply(w, list, err)
 	})
+	if i.Snapshot != nil {
+		mux.Handle("GET /node", i.Snapshot)
+	}
 	if loop, ok := i.Subject.(*agent.Loop); ok {
 		i.ofLoop(mux, loop)
 	}

@@ -9,8 +9,7 @@ image:
 
 # The agents' settings. docs/configuration.md has them all. A change restarts the agents, node by node.
 settings:
-  # Empty: those of the cluster's ServiceCIDR objects. Without any (before Kubernetes 1.33, or in helm template),
-  # 10.96.0.0/16.
+  # Empty: agents take those of the cluster's ServiceCIDR objects, which Kubernetes has from 1.33 on.
   serviceCIDRs: []
   trafficMode: encap
   tunnelType: geneve

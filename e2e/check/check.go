@@ -14,16 +14,26 @@ import (
 	"slices"
 	"time"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
 	"towtank/e2e/remote"
 )
 
 // ErrNoCluster is wrapped if nothing could be asked: there is no API server, or it does not let us in.
 var ErrNoCluster = errors.New("no cluster")
 
+// missingRights is an ErrNoCluster that says what the API server has refused.
+type missingRights struct{ error }
+
+func (m missingRights) Error() string { return "missing rights: " + m.error.Error() }
+
+func (m missingRights) Unwrap() []error { return []error{ErrNoCluster, m.error} }
+
 // Options are what an operator may say.
 type Options struct {
 	Kubeconfig string         // "": as kubectl finds it
-	Image      string         // that has towtank-peer
+	Context    string         // of that file; "": its current one
+	Image      string         // that has towtank-peer; "": that of each node's agent
 	Outside    netip.AddrPort // a server of HTTP outside the cluster; invalid: none is asked
 	Say        func(Check)    // is called with each Check that has no client, when it is known
 }
@@ -67,7 +77,7 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, runWithin)
 	defer cancel()
-	way, err := remote.Connect(o.Kubeconfig)
+	way, err := remote.ConnectTo(o.Kubeconfig, o.Context)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNoCluster, err)
 	}
@@ -82,13 +92,21 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	first, done := context.WithTimeout(ctx, answerWithin)
 	facts, err := c.facts(first)
 	done()
-	if err != nil {
+	switch {
+	case apierrors.IsForbidden(err):
+		return nil, missingRights{err}
+	case err != nil:
 		return nil, fmt.Errorf("%w: %w", ErrNoCluster, err)
+	case facts.noAgent != nil && o.Image == "": // with an image it may find out more
+		return nil, facts.noAgent
 	}
 	say(facts.agentsReady()...)
+	say(facts.versions())
 
 	s, err := c.newSpace(ctx)
-	if err != nil {
+	if apierrors.IsForbidden(err) {
+		return nil, missingRights{err}
+	} else if err != nil {
 		return nil, err
 	}
 	defer s.remove()

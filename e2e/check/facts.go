@@ -3,7 +3,9 @@ package check
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -18,12 +20,14 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/e2e/remote"
+	"towtank/internal/version"
 )
 
 // facts are what the API says, with which a failure is explained.
 type facts struct {
 	nodes    []corev1.Node
 	agents   map[string]*corev1.Pod // by node
+	noAgent  error                  // if there is none at all
 	events   []corev1.Event         // warnings about Nodes, of the last two minutes
 	settings struct {
 		TrafficMode string `json:"trafficMode"`
@@ -41,24 +45,19 @@ const dns = "kube-system/kube-dns"
 const recent = 2 * time.Minute
 
 func (c *cluster) facts(ctx context.Context) (*facts, error) {
-	f := &facts{agents: map[string]*corev1.Pod{}, endpoints: map[string][]string{}}
+	f := &facts{endpoints: map[string][]string{}}
 	core := c.Kube.CoreV1()
 	nodes, err := core.Nodes().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return nil, err
 	}
 	f.nodes = nodes.Items
-	pods, err := core.Pods("").List(ctx, metav1.ListOptions{LabelSelector: remote.AgentPods})
-	if err != nil {
-		return nil, err
+	if f.agents, f.noAgent = c.Agents(ctx); f.noAgent != nil && !errors.Is(f.noAgent, remote.ErrNoAgent) {
+		return nil, f.noAgent
 	}
-	for i := range pods.Items {
-		p := &pods.Items[i]
-		if old := f.agents[p.Spec.NodeName]; old == nil || old.CreationTimestamp.Before(&p.CreationTimestamp) {
-			f.agents[p.Spec.NodeName] = p
-		}
-		// What else has no settings is one that we don't know: its tunnel is not named then.
-		if m, err := core.ConfigMaps(p.Namespace).Get(ctx, "towtank-agent", metav1.GetOptions{}); i == 0 && err == nil {
+	// What else has no settings is one that we don't know: its tunnel is not named then.
+	if f.noAgent == nil {
+		if m, err := core.ConfigMaps(f.anAgent("").Namespace).Get(ctx, "towtank-agent", metav1.GetOptions{}); err == nil {
 			_ = yaml.Unmarshal([]byte(m.Data["settings.yaml"]), &f.settings)
 		}
 	}
@@ -177,6 +176,24 @@ func (f *facts) agentsReady() (out []Check) {
 		out = append(out, Check{What: "Agents", OK: true, To: fmt.Sprintf("ready on %d nodes", len(f.nodes))})
 	}
 	return out
+}
+
+// anAgent returns that of a node or, if it has none, of another.
+func (f *facts) anAgent(node string) *corev1.Pod {
+	return cmp.Or(f.agents[node], f.agents[slices.Min(slices.Collect(maps.Keys(f.agents)))])
+}
+
+// versions tells that of this program, and the images that the agents run.
+func (f *facts) versions() Check {
+	count := map[string]int{}
+	for _, p := range f.agents {
+		count[p.Spec.Containers[0].Image]++
+	}
+	text := "towtank " + version.Source()
+	for _, image := range slices.Sorted(maps.Keys(count)) {
+		text += fmt.Sprintf("; %s on %d of %d nodes", image, count[image], len(f.nodes))
+	}
+	return Check{What: "Version", OK: true, To: text}
 }
 
 // egresses tells of each Egress whether a node has its address.

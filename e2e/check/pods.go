@@ -54,6 +54,10 @@ func (s *space) start(ctx context.Context, f *facts, image string) (clients []*c
 	errs := make([]error, len(all))
 	var wait sync.WaitGroup
 	for i := range all {
+		image := image
+		if image == "" {
+			image = f.anAgent(nodes[i/2]).Spec.Containers[0].Image
+		}
 		wait.Go(func() { all[i], errs[i] = s.startOn(ctx, podOn(nodes[i/2], image, i%2 == 1)) })
 	}
 	wait.Wait()

@@ -18,6 +18,7 @@ egress=$network.150
 all="quiet agents update clock api switch certificates reboot disk crowd churn"
 days=${DAYS:-$all}
 crowd=180
+version=$(sed -n 's/^version: //p' ../../deploy/chart/Chart.yaml)
 here=1 # the node with the Pod that asks
 there=2
 
@@ -148,7 +149,7 @@ answers() {
 
 # agent NODE prints the process that serves Services there.
 agent() {
-  local of=(-f 'kubernetes kube-proxy')
+  local of=(-x kube-proxy)
   [ "$NETWORK" = reference ] || of=(-x towtank-agent)
   ./node "$1" pgrep "${of[@]}"
 }
@@ -181,7 +182,7 @@ release() {
 
 update() {
   release before
-  release 0.1
+  release "$version"
 }
 
 # All namespaces share the machine's clock, which is not ours to set. So this day has programs with a clock of their
@@ -193,7 +194,7 @@ clock() {
   took=$(within 60 "Pods that were made with the clocks set back" scale 10)
   measured "$took s until 10 new Pods are ready"
   scale 0
-  release 0.1
+  release "$version"
 }
 
 certificates() {
@@ -393,7 +394,7 @@ for NETWORK in ${NETWORKS:-reference towtank}; do
     trap './cluster.sh down' EXIT
   else
     for tag in "${tags[@]}"; do
-      for i in $here $there; do ./node "$i" ctr -n k8s.io images import "$cache/images/towtank$tag.image" >/dev/null; done
+      for i in $here $there; do ./node "$i" ctr -n k8s.io images import "$cache/images/towtank_$tag.image" >/dev/null; done
     done
   fi
   servers

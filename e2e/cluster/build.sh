@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # What a cluster needs, built once into the cache: Kubernetes' own programs, Debian's part of the images, and the images.
-# Towtank itself is built each time, of this source.
+# Towtank itself is built each time, of this source, as make dist does.
 set -euo pipefail
 cd "$(dirname "$0")"
 cache=${TOWTANK_CACHE:-/var/cache/towtank}
 programs=$cache/kubernetes
 layers=$cache/layers
 images=$cache/images
-mkdir -p "$programs" "$layers" "$images"
+mkdir -p "$programs/bin" "$layers" "$images"
 export CGO_ENABLED=0
 
 say() { printf '%s %s\n' "$(date +%T)" "$*"; }
@@ -44,19 +44,26 @@ image() {
   mv "$images/new" "$images/$name.image"
 }
 
-# packages TARGET prints the packages that a target of deploy/Dockerfile installs.
-packages() { sed -n "/ AS $1\$/,/^\$/ s/.*--no-install-recommends \(.*\) && rm .*/\1/p" ../../deploy/Dockerfile; }
-
 version=$(sed -n 's|^\tk8s.io/kubernetes \(v[0-9.]*\)$|\1|p' kubernetes/go.mod)
 minor=${version#v1.}
 v=k8s.io/component-base/version
 release="-X $v.gitVersion=$version -X $v.gitMajor=1 -X $v.gitMinor=${minor%%.*} -X $v.gitTreeState=clean"
-package=. program kubernetes go build
+names=(kube-apiserver kube-controller-manager kube-proxy kube-scheduler kubectl kubelet)
+if [ -e /var/lib/towtank-cluster ]; then
+  : # a cluster keeps the programs that it runs
+elif [ -n "${KUBERNETES:-}" ]; then
+  for name in "${names[@]}"; do
+    [ -x "$KUBERNETES/$name" ] || { echo "cluster: KUBERNETES: $KUBERNETES has no program $name" >&2; exit 1; }
+    cp --remove-destination "$KUBERNETES/$name" "$programs/bin/" # nodes see the cache, and not every mount
+  done
+else
+  package=. program kubernetes go build
+  for name in "${names[@]}"; do ln -sf ../kubernetes "$programs/bin/$name"; done
+fi
 package=./coredns program coredns go build
 package=./image program image go build
 package=k8s.io/kubernetes/test/images/agnhost program agnhost go build
 
-debian towtank "$(packages towtank)"
 debian agnhost bind9-dnsutils conntrack curl iproute2 iputils-ping netcat-openbsd procps socat wget
 [ -e "$images/pause.image" ] || image pause pause "/pause -P" "/pause=$(command -v catatonit)"
 [ "$images/coredns.image" -nt "$programs/coredns" ] || image coredns coredns:1 /coredns "/coredns=$programs/coredns"
@@ -82,15 +89,20 @@ if [ -n "${CONFORMANCE:-}" ]; then # the specs, and the images that they name: a
     "$(grep /regression-issue-74839: "$images/list")" /regression "/regression=$programs/regression"
 fi
 
+# dist ARGUMENTS… makes packages of Towtank for this machine, and has new nodes load the images among them.
+dist() {
+  local f
+  "$programs/dist" -root ../.. -o "$cache/dist" -cache "$layers" -platforms "linux/$(go env GOARCH)" "$@"
+  for f in "$cache"/dist/*.oci.tar; do ln -sf "$f" "$images/$(basename "$f" .oci.tar).image"; done
+}
+
 say "Towtank${TAG:+ of $SOURCE}" # another one for updates
-mkdir -p "$programs/towtank"
-(cd "${SOURCE:-../..}" && go build -ldflags='-s -w' -o "$programs/towtank/" ./cmd/towtank-{agent,controller,cni,peer})
-b=/usr/local/bin
-if [ "${OVS:-}" = pod ]; then
-  debian ovs "$(packages towtank-ovs)"
-  image ovs towtank-ovs:0.1 $b/towtank-ovs "$layers"/ovs.*.tar $b/towtank-ovs=../../deploy/towtank-ovs
+env -u GOROOT go build -C ../../tools/dist -o "$programs/dist" .
+if [ -n "${TAG:-}" ]; then
+  dist -parts towtank -source "$SOURCE" -tag "$TAG"
+elif [ -z "${CONFORMANCE:-}" ]; then
+  rm -f "$cache"/dist/towtank-*.tgz "$images"/towtank{,-ovs}.image
+  dist -parts "cli,chart,towtank$([ "${OVS:-}" != pod ] || echo ,towtank-ovs)"
+  tar -xf "$cache/dist/towtank_$(sed -n 's/^version: //p' ../../deploy/chart/Chart.yaml)_linux_$(go env GOARCH).tar.gz" \
+    -C "$programs/bin" towtank kubectl-towtank
 fi
-image "towtank${TAG:-}" "towtank:${TAG:-0.1}" "" "$layers"/towtank.*.tar \
-  $b/towtank-agent="$programs/towtank/towtank-agent" \
-  $b/towtank-controller="$programs/towtank/towtank-controller" $b/towtank-cni="$programs/towtank/towtank-cni" \
-  $b/towtank-peer="$programs/towtank/towtank-peer"

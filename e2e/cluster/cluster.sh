@@ -5,6 +5,8 @@
 #   sudo make cluster-down     nothing stays but the programs and images in the cache
 #   sudo OVS=pod make cluster  with Open vSwitch in Pods, as deploy/ovs.yaml has it; else each node has one of its own
 #   sudo NETWORK=reference make cluster     with kube-proxy and Debian's CNI plugins instead of Towtank
+#   sudo make cluster KUBERNETES=/opt/kubernetes/bin     with these programs, and not with compiled ones
+#   sudo make cluster RELEASE=3c1e34c       by the manifests of that commit, and not by the chart
 #
 #   ┌ towtank-control ──────────────────────────────┐     ┌ towtank-outside ──────────────────────┐
 #   │ etcd, API server, controllers, scheduler      ├─────┤ 192.168.77.200: a host that tells who │
@@ -25,7 +27,7 @@ export NETWORK=${NETWORK:-towtank} OVS=${OVS:-node}
 nodes=${NODES:-2}
 control=$network.254
 programs=$cache/kubernetes
-kubectl=(ip netns exec towtank-control "$programs/kubernetes" kubectl "--kubeconfig=$state/admin.kubeconfig")
+kubectl=(ip netns exec towtank-control "$programs/bin/kubectl" "--kubeconfig=$state/admin.kubeconfig")
 
 say() { printf '%s %s\n' "$(date +%T)" "$*"; }
 
@@ -55,6 +57,8 @@ check() {
   [[ $nodes =~ ^[1-9]$ ]] || fail "NODES: found $nodes, allowed: 1 to 9"
   [[ $NETWORK =~ ^(towtank|reference)$ ]] || fail "NETWORK: found $NETWORK, allowed: towtank, reference"
   . ../go.sh
+  command -v helm >/dev/null || fail "helm is not installed: make cluster fetches it"
+  [[ ${KUBERNETES:-/} = /* ]] || fail "KUBERNETES: found $KUBERNETES, allowed: an absolute path"
   [[ $OVS =~ ^(node|pod)$ ]] || fail "OVS: found $OVS, allowed: node, pod"
   local missing=() p
   declare -A package=(
@@ -148,7 +152,7 @@ control_plane() {
   local where=towtank-control name s=$state
   name=etcd background etcd --data-dir "$s/etcd" --unsafe-no-fsync --listen-client-urls http://127.0.0.1:2379 \
     --advertise-client-urls http://127.0.0.1:2379
-  name=apiserver background "$programs/kubernetes" kube-apiserver --etcd-servers=http://127.0.0.1:2379 --secure-port=6443 \
+  name=apiserver background "$programs/bin/kube-apiserver" --etcd-servers=http://127.0.0.1:2379 --secure-port=6443 \
     --advertise-address="$control" --tls-cert-file="$s/apiserver.crt" --tls-private-key-file="$s/apiserver.key" \
     --client-ca-file="$s/ca.crt" --service-account-issuer=https://kubernetes.default.svc \
     --service-account-key-file="$s/accounts.pub" --service-account-signing-key-file="$s/accounts.key" \
@@ -159,12 +163,12 @@ control_plane() {
     --proxy-client-cert-file="$s/aggregator.crt" --proxy-client-key-file="$s/aggregator.key" --enable-aggregator-routing=true \
     --kubelet-client-certificate="$s/admin.crt" --kubelet-client-key="$s/admin.key"
   until_true 120 "the API server" "${kubectl[@]}" get --raw=/readyz
-  name=controllers background "$programs/kubernetes" kube-controller-manager --kubeconfig="$s/controllers.kubeconfig" \
+  name=controllers background "$programs/bin/kube-controller-manager" --kubeconfig="$s/controllers.kubeconfig" \
     --authentication-kubeconfig="$s/controllers.kubeconfig" --authorization-kubeconfig="$s/controllers.kubeconfig" \
     --leader-elect=false --bind-address=127.0.0.1 --allocate-node-cidrs=true --cluster-cidr=10.10.0.0/16 \
     --service-cluster-ip-range=10.96.0.0/16 --service-account-private-key-file="$s/accounts.key" --root-ca-file="$s/ca.crt" \
     --use-service-account-credentials=true --cluster-signing-cert-file="$s/ca.crt" --cluster-signing-key-file="$s/ca.key"
-  name=scheduler background "$programs/kubernetes" kube-scheduler --kubeconfig="$s/scheduler.kubeconfig" \
+  name=scheduler background "$programs/bin/kube-scheduler" --kubeconfig="$s/scheduler.kubeconfig" \
     --authentication-kubeconfig="$s/scheduler.kubeconfig" --authorization-kubeconfig="$s/scheduler.kubeconfig" \
     --leader-elect=false --bind-address=127.0.0.1
 }
@@ -232,17 +236,24 @@ renew() {
 }
 
 install_network() {
-  case $NETWORK-$OVS in
+  local helm=(ip netns exec towtank-control helm "--kubeconfig=$state/admin.kubeconfig" install towtank
+    "$cache"/dist/towtank-*.tgz -n kube-system -f "$here/values.yaml")
+  case $NETWORK-$OVS-${RELEASE:+release} in
   reference-*) ;;
-  *-node) "${kubectl[@]}" apply -k "$here" >/dev/null ;;
-  *-pod)
-    # In userspace it makes no tunnels over a link of the kernel's.
-    "${kubectl[@]}" kustomize "$here" | sed 's/^\( *\)proxyAll: true$/&\n\1trafficMode: noEncap/' |
-      "${kubectl[@]}" apply -f - >/dev/null
-    sed '/OVS_DATAPATH/s/system/netdev/' ../../deploy/ovs.yaml | "${kubectl[@]}" apply -f - >/dev/null
-    ;;
-  esac
+  *-release) "${kubectl[@]}" apply -k "$cache/release/e2e/cluster" ;;
+  *-node-) "${helm[@]}" ;;
+  # In userspace it makes no tunnels over a link of the kernel's.
+  *-pod-) "${helm[@]}" --set ovs.enabled=true,ovs.datapath=netdev,settings.trafficMode=noEncap ;;
+  esac >/dev/null
   "${kubectl[@]}" apply -f "$here/coredns.yaml" >/dev/null
+}
+
+# build_release makes the image of an earlier commit, with the tag that its manifests name.
+build_release() {
+  rm -rf "$cache/release"
+  mkdir "$cache/release"
+  git -C ../.. archive "$RELEASE" | tar -x -C "$cache/release"
+  SOURCE=$cache/release TAG=$(sed -n 's/^ *image: towtank://p' "$cache/release/deploy/controller.yaml") "$here/build.sh"
 }
 
 nodes_ready() {
@@ -273,6 +284,7 @@ up() {
   check
   [ ! -e "$state" ] || fail "there is a cluster already: make cluster-down removes it"
   "$here/build.sh"
+  [ -z "${RELEASE:-}" ] || build_release
   trap 'code=$?; trap - EXIT; [ $code = 0 ] || { [ -n "${KEEP:-}" ] || { say "removing what was made"; down; }; }; exit $code' EXIT
   trap 'exit 130' INT TERM
   mkdir -p "$state"
@@ -318,7 +330,7 @@ down) down ;;
 reboot) reboot "$2" ;;
 renew) renew ;;
 *)
-  sed -n '2,6p' "$0"
+  sed -n '2,9p' "$0"
   exit 2
   ;;
 esac

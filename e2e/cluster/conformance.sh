@@ -26,7 +26,7 @@ for i in $(ip netns list | sed -n 's/^towtank-node\([0-9]\).*/\1/p'); do
   for f in conformance nginx pause regression; do ./node "$i" ctr -n k8s.io images import "$cache/images/$f.image" >/dev/null; done
   ./kubectl label node "node$i" --overwrite "topology.kubernetes.io/zone=zone-$((i % 3))" >/dev/null
 done
-ln -sf "$cache/kubernetes/kubernetes" "$out/bin/kubectl"
+ln -sf "$cache/kubernetes/bin/kubectl" "$out/bin/kubectl"
 PATH=$out/bin:$PATH ip netns exec towtank-control "$cache/kubernetes/ginkgo" --procs="${PROCS:-4}" --focus="$focus" \
   --label-filter="$labels" --skip='pull an image' \
   --no-color --timeout=2h --output-dir="$out" --json-report=report.json \

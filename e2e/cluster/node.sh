@@ -118,10 +118,10 @@ open_vswitch() {
 # kube_proxy serves Services where Towtank does not, beside Debian's CNI plugins. It needs the node's Pod network, which
 # comes when the kubelet has made the Node; cluster.sh makes the routes.
 kube_proxy() {
-  local pods k=$cache/kubernetes/kubernetes
+  local pods k=$cache/kubernetes/bin
   nft 'add table ip outside; add chain ip outside pods { type nat hook postrouting priority srcnat; }
     add rule ip outside pods ip saddr 10.10.0.0/16 ip daddr != 10.10.0.0/16 masquerade'
-  until pods=$("$k" kubectl "--kubeconfig=$state/$name.kubeconfig" get node "$name" -o 'jsonpath={.spec.podCIDR}') &&
+  until pods=$("$k/kubectl" "--kubeconfig=$state/$name.kubeconfig" get node "$name" -o 'jsonpath={.spec.podCIDR}') &&
     [ "$pods" ]; do sleep 0.5; done
   cat >/etc/cni/net.d/10-ptp.conflist <<C
 {"cniVersion": "1.0.0", "name": "reference", "plugins": [
@@ -129,7 +129,7 @@ kube_proxy() {
   {"type": "portmap", "capabilities": {"portMappings": true}}]}
 C
   while true; do # it is killed on bad days
-    "$k" kube-proxy --proxy-mode=nftables --cluster-cidr=10.10.0.0/16 "--kubeconfig=$state/proxy.kubeconfig" \
+    "$k/kube-proxy" --proxy-mode=nftables --cluster-cidr=10.10.0.0/16 "--kubeconfig=$state/proxy.kubeconfig" \
       --hostname-override="$name" --conntrack-max-per-core=0 --conntrack-tcp-timeout-established=0 \
       --conntrack-tcp-timeout-close-wait=0 || true
   done
@@ -170,6 +170,6 @@ evictionHard: {memory.available: "0%", nodefs.available: "0%", nodefs.inodesFree
 imageGCHighThresholdPercent: 100
 makeIPTablesUtilChains: false
 K
-(share system/kubelet && exec "$cache/kubernetes/kubernetes" kubelet --config=/run/kubelet.yaml \
+(share system/kubelet && exec "$cache/kubernetes/bin/kubelet" --config=/run/kubelet.yaml \
   --kubeconfig="$state/$name.kubeconfig" --hostname-override="$name" --node-ip="$address") >"$node/kubelet.log" 2>&1 &
 wait

@@ -41,7 +41,7 @@ import (
 // Settings say which cluster it is, and what of it scenarios may use.
 type Settings struct {
 	Kubeconfig string // "": as kubectl finds it
-	Image      string // that has towtank-peer; "": remote.Image
+	Image      string // that has towtank-peer; "": that of an agent
 	// Free are addresses of the nodes' network that nobody has, FIRST-LAST: Egresses get them. "": there are none.
 	Free string
 }
@@ -134,9 +134,6 @@ const answering = `while read -r command; do towtank-agent $command --json | tr 
 func Open(s Settings, c *remote.Cluster, r Reach) (*Site, error) {
 	t := &Site{Cluster: c, reach: r, image: s.Image, run: fmt.Sprintf("tt%d-0", os.Getpid())}
 	var err error
-	if t.image == "" {
-		t.image = remote.Image
-	}
 	if err := t.setFree(s.Free); err != nil {
 		return nil, err
 	}
@@ -232,6 +229,9 @@ func (t *Site) find(ctx context.Context) error {
 			continue
 		}
 		p := &agents.Items[at]
+		if t.image == "" {
+			t.image = p.Spec.Containers[0].Image
+		}
 		in, out, err := t.reach.Exec(p.Namespace, p.Name, "sh", "-c", answering)
 		if err != nil {
 			return err
@@ -249,6 +249,11 @@ func (t *Site) find(ctx context.Context) error {
 	if len(t.nodes) == 0 {
 		return fmt.Errorf("none of %d nodes is ready and has an agent of Towtank that is: towtank check says why",
 			len(nodes.Items))
+	}
+	if len(t.agents.ServiceCIDRs) == 0 { // as the agents find them
+		if c, err := t.Kube.NetworkingV1().ServiceCIDRs().Get(ctx, "kubernetes", metav1.GetOptions{}); err == nil {
+			t.agents.ServiceCIDRs = c.Spec.CIDRs
+		}
 	}
 	for _, text := range t.agents.ServiceCIDRs {
 		if p, err := netip.ParsePrefix(text); err == nil && p.Addr().Is4() {

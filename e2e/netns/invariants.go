@@ -30,7 +30,8 @@ import (
 
 // invariants are those that real nodes show:
 //
-//	1  an audit, in which the agent reads its node anew, writes nothing; nor does an agent that starts anew
+//	1  an audit, in which the agent reads its node anew, writes nothing; nor does an agent that starts anew, and a
+//	   bundle shows no difference
 //	2  nothing of ours dangles or is unwanted, nothing of others has changed: see foreign.go
 //	3  an address of a pool is on at most one node
 //	4  no frame leaves a node with a source that it may not have: see wire.go
@@ -74,6 +75,9 @@ func (i invariants) restarted() []check.Result {
 	}
 	m := i.c.machines[int(runs.Load())%len(i.c.machines)]
 	fail := func(why string) []check.Result { return []check.Result{{ID: 1, Node: m.name, Detail: why}} }
+	if why := m.asInBundle(); why != "" {
+		return fail(why)
+	}
 	err := i.c.agentOp(m.name, "restart")
 	if err == nil {
 		err = i.c.settle(endSettle)

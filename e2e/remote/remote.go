@@ -1,5 +1,3 @@
-//go:build linux
-
 // Package remote leads into a real cluster: by its API server, and by that to peers in its Pods (e2e/peer).
 package remote
 
@@ -11,8 +9,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net"
-	"net/netip"
 	"os"
 	"strconv"
 	"strings"
@@ -36,7 +32,9 @@ import (
 // AgentPods selects the agents (deploy/agent.yaml).
 const AgentPods = "app.kubernetes.io/name=towtank,app.kubernetes.io/component=agent"
 
-// Image is that of the agent in the manifests; the peer is in it.
+// Image is that of the agent of the first releases; the peer is in it.
+//
+// Deprecated: take the image of one of Agents.
 const Image = "towtank:0.1"
 
 // Cluster is the way to a cluster.
@@ -50,10 +48,14 @@ type Cluster struct {
 }
 
 // Connect finds a cluster as kubectl does; kubeconfig names another file. Nothing is asked yet.
-func Connect(kubeconfig string) (*Cluster, error) {
+func Connect(kubeconfig string) (*Cluster, error) { return ConnectTo(kubeconfig, "") }
+
+// ConnectTo is Connect to the cluster of a context; "" is the current one.
+func ConnectTo(kubeconfig, context string) (*Cluster, error) {
 	rules := clientcmd.NewDefaultClientConfigLoadingRules()
 	rules.ExplicitPath = kubeconfig
-	config, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, nil).ClientConfig()
+	config, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules,
+		&clientcmd.ConfigOverrides{CurrentContext: context}).ClientConfig()
 	if clientcmd.IsEmptyConfig(err) {
 		err = errors.New("no kubeconfig is where kubectl looks for one; --kubeconfig names it")
 		if files := os.Getenv(clientcmd.RecommendedConfigPathEnvVar); files != "" {
@@ -156,17 +158,4 @@ func (c *Cluster) NewNamespace(ctx context.Context, name string, labels map[stri
 	account := &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: Account}}
 	_, err := c.Kube.CoreV1().ServiceAccounts(name).Create(ctx, account, metav1.CreateOptions{})
 	return err
-}
-
-// Here starts a peer in this process, and returns the address of this machine that a node sees.
-func (c *Cluster) Here(node netip.Addr) (*peer.Client, netip.Addr, error) {
-	to, err := net.Dial("udp", netip.AddrPortFrom(node, 9).String()) // sends nothing
-	if err != nil {
-		return nil, netip.Addr{}, err
-	}
-	defer func() { _ = to.Close() }()
-	in, toPeer := io.Pipe()
-	fromPeer, out := io.Pipe()
-	go func() { _ = out.CloseWithError(peer.Run(in, out)) }()
-	return peer.NewClient(toPeer, fromPeer), to.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap(), nil
 }

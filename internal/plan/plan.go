@@ -46,6 +46,8 @@ type Plan struct {
 	Unknowable map[string]string
 	// Backends are the Services that Ingresses and routes lead to.
 	Backends []Backend
+	// Real is set of a cluster that a bundle has.
+	Real Real
 
 	all      []*object
 	named    map[string]*object
@@ -87,7 +89,13 @@ func group(apiVersion string) string { return apiVersion[:max(0, strings.IndexBy
 
 // New plans the cluster of some files. Objects that name no namespace are in the one given; "" is default.
 func New(namespace string, files ...lang.Manifest) (*Plan, error) {
+	return OfReal(Real{}, namespace, files...)
+}
+
+// OfReal is New for the objects of a real cluster.
+func OfReal(real Real, namespace string, files ...lang.Manifest) (*Plan, error) {
 	p := &Plan{
+		Real: real, options: slices.Clone(real.Settings), Warnings: slices.Clone(real.Doubts),
 		Objects: map[string]Fields{}, Workload: map[string]string{}, Undeclared: map[string]bool{},
 		Unknowable: map[string]string{}, NeverReady: map[string]string{},
 		named: map[string]*object{}, left: map[string]int{},

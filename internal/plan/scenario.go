@@ -91,7 +91,7 @@ func (p *Plan) write(name string, verbatim []byte) {
 		do(lang.Option{Settings: p.options})
 	}
 	// The manifests of Towtank have the kernel's datapath. Other backends run the file on their own.
-	do(lang.Option{Settings: []lang.Setting{{Key: "datapath", Value: lang.Kernel}}})
+	do(lang.Option{Settings: []lang.Setting{{Key: "datapath", Value: cmp.Or(p.Real.Datapath, lang.Kernel)}}})
 	f.Lines[len(f.Lines)-1].Only = []string{"sim"}
 	apply("nodes.yaml", nodes)
 	var names []string

@@ -52,6 +52,8 @@ type cluster struct {
 	unknown   map[string]string // by node: why nothing is known of it
 	witnesses [][]*pod          // of each kind two, on different nodes
 
+	differences []*plan.Difference // of real nodes, that the simulated ones have
+
 	reasons
 	policing
 }
@@ -88,7 +90,7 @@ func Find(live *scenarios.Live, o Options) (*Table, error) {
 		lists: map[kube.Kind][]runtime.Object{}, pods: map[string]*pod{}, podAt: map[netip.Addr]*pod{},
 		nodeAt: map[netip.Addr]*sim.Node{}, unknown: map[string]string{}, onHost: map[hostPort]bool{},
 	}
-	c.why = &reason.Cluster{Objects: c}
+	c.why, c.differences = &reason.Cluster{Objects: c}, simulated(o.Plan)
 	if hosts := c.world.Externals(); len(hosts) > 0 {
 		c.outside, c.t.Outside = hosts[0], hosts[0].Name()
 	}
@@ -308,7 +310,7 @@ func (c *cluster) fromInside(r *Row, near []*pod, byNode bool, to []destination,
 	known := map[class]*outcome{}
 	of := func(p *pod) *outcome {
 		k := class{kind: p.kind, node: p.node, near: isNear[p], rights: rights[p]}
-		if c.Plan == nil && len(c.pods) <= eachPod {
+		if !c.alike() && len(c.pods) <= eachPod || c.differs(p.node) {
 			k.pod = p.name
 		}
 		if known[k] != nil {
@@ -319,7 +321,7 @@ func (c *cluster) fromInside(r *Row, near []*pod, byNode bool, to []destination,
 		if two := witnessed[anywhere]; len(two) == 2 && two[0].same(two[1]) {
 			return two[0]
 		}
-		if known[k] = dial(p); rights != nil && !byNode && c.Plan != nil {
+		if known[k] = dial(p); rights != nil && !byNode && c.alike() {
 			witnessed[anywhere] = append(witnessed[anywhere], known[k])
 		}
 		return known[k]
@@ -335,7 +337,7 @@ func (c *cluster) fromInside(r *Row, near []*pod, byNode bool, to []destination,
 	if len(witnesses) == 0 {
 		return
 	}
-	if !byNode && c.Plan != nil && rights == nil &&
+	if !byNode && c.alike() && rights == nil &&
 		!slices.ContainsFunc(witnesses, func(p *pod) bool { return !of(p).same(of(witnesses[0])) }) {
 		r.Inside = c.cell(of(witnesses[0]), "", nil)
 		if r.Inside.Probe != nil {
@@ -391,6 +393,7 @@ func (c *cluster) finish() {
 	c.t.objects = strings.Join(shown, "")
 	if p := c.Plan; p != nil {
 		c.t.Left, c.t.Assumed, c.t.Warnings = slices.Clone(p.Left), p.Assumed, slices.Concat(p.Warnings, c.t.Warnings)
+		c.t.RealNodes = Differences(p)
 		c.t.given = map[string]plan.Fields{}
 		for id, fields := range p.Objects {
 			if !strings.HasPrefix(id, "Pod ") {

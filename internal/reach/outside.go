@@ -165,7 +165,7 @@ func (c *cluster) enterEach(sp *servicePort, checked bool, enter func(*sim.Node)
 	if sp.local() && checked && len(with) > 0 {
 		return merge(all(with))
 	}
-	if !sp.local() && !sp.hinted && c.Plan != nil && c.policies == nil {
+	if !sp.local() && !sp.hinted && c.alike() && c.policies == nil {
 		two := slices.Concat(with[:min(1, len(with))], without[:min(1, len(without))])
 		slices.SortFunc(two, func(a, b *sim.Node) int { return slices.Index(c.nodes, a) - slices.Index(c.nodes, b) })
 		if found := all(two); found[0].same(found[len(found)-1]) {

@@ -114,7 +114,7 @@ func (c *cluster) dialPod(o *outcome, from, to *pod, ports []kube.PodPort) {
 						Flow: lang.FlowOptions{Family: family(ip, to.addresses)}}, b.Verdict
 				}
 				if b.Verdict != sim.OK {
-					why = cmp.Or(c.blocked(b), c.byTrace("from "+from.node+" to "+to.name, shown, got))
+					why = cmp.Or(c.stopped(f, b), c.byTrace("from "+from.node+" to "+to.name, shown, got))
 				}
 				if c.through(o, b, why); why != nil {
 					o.add(why, shown, got)
@@ -223,7 +223,7 @@ func (c *cluster) dialHostPort(o *outcome, p *pod, q corev1.ContainerPort, door 
 		var why *cause
 		switch {
 		case b.Verdict != sim.OK:
-			why = cmp.Or(c.blocked(b), c.byTrace(door+" of "+p.of.id, probe, b.Verdict))
+			why = cmp.Or(c.stopped(f, b), c.byTrace(door+" of "+p.of.id, probe, b.Verdict))
 		case p.Spec.HostNetwork && c.pods[b.Backend] != nil && c.pods[b.Backend].Spec.HostNetwork:
 		case b.Backend != p.name:
 			why = because(Unreached, "%s of node %s leads to %s, not to %s: change the hostPort of %s", door, p.node,
@@ -325,9 +325,10 @@ func (c *cluster) leave(p *pod, exits []exit) (o *outcome, related []string) {
 		if ip.Is6() && c.outside.Addr(false).IsValid() {
 			probe.Flow.Family = "v6"
 		}
-		for _, b := range c.dial(sim.Flow{From: p.source, To: to, Port: 8080, Proto: packet.ProtoTCP}) {
+		f := sim.Flow{From: p.source, To: to, Port: 8080, Proto: packet.ProtoTCP}
+		for _, b := range c.dial(f) {
 			if b.Verdict != sim.OK {
-				why := cmp.Or(c.blocked(b), c.byGateway(applied), c.byTrace(p.of.id+" leaves", probe, b.Verdict))
+				why := cmp.Or(c.stopped(f, b), c.byGateway(applied), c.byTrace(p.of.id+" leaves", probe, b.Verdict))
 				o.add(why, probe, b.Verdict)
 				continue
 			}

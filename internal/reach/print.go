@@ -123,6 +123,7 @@ func (t *Table) String() string {
 }
 
 func (t *Table) notes(out *text) {
+	out.section("Real nodes", t.RealNodes)
 	out.section("Warnings", t.Warnings)
 	out.section("Assumed", t.Assumed)
 	out.section("Left out", t.Left)

@@ -317,7 +317,7 @@ func (c *cluster) dialService(sp *servicePort, f sim.Flow, probe lang.Probe, nod
 		// Simulated nodes have a port of their own, for scenarios, as have Pods that declare none.
 		answered := b.Verdict == sim.OK &&
 			(c.Plan == nil || c.nodeAt[b.At.Addr()] == nil || c.onHost[hostPort{b.At, sp.port.Protocol}])
-		why, shown := c.blocked(b), probe
+		why, shown := c.stopped(f, b), probe
 		switch {
 		case why != nil:
 		case c.Plan != nil && p != nil && !isEndpoint && !sp.nested:

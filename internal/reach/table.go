@@ -27,6 +27,8 @@ type Table struct {
 	Left     []string `json:"leftOut,omitempty"`
 	Assumed  []string `json:"assumed,omitempty"`
 	Warnings []string `json:"warnings,omitempty"`
+	// RealNodes says of the nodes of a bundle where they differ from what their agents should have written.
+	RealNodes []string `json:"realNodes,omitempty"`
 	// Setup are the commands that a scenario needs before it can send the probes of the cells: the rules of host ports.
 	Setup []string `json:"setup,omitempty"`
 

@@ -4,22 +4,30 @@ package version
 import (
 	"runtime"
 	"runtime/debug"
-	"strings"
 )
 
-// Source is what Go noted when it built the program: the release, or the commit and whether files were changed.
+// Release is the version of the programs, the tag of the images and the version of the chart. A test holds deploy/ to
+// it.
+const Release = "0.2.0"
+
+// Image is the agent's image in the manifests.
+const Image = "towtank:" + Release
+
+// Source is Release with the commit that Go noted when it built the program, and whether files were changed:
+// 0.2.0+3c1e34c01234.dirty.
 func Source() string {
-	info, ok := debug.ReadBuildInfo()
-	if !ok || info.Main.Version == "" {
-		return "(devel)"
-	}
-	out := info.Main.Version
-	for _, s := range info.Settings {
-		if s.Key == "vcs.revision" && !strings.Contains(out, s.Value[:min(len(s.Value), 12)]) {
-			out += " " + s.Value
+	commit, dirty := "", ""
+	if info, ok := debug.ReadBuildInfo(); ok {
+		for _, s := range info.Settings {
+			switch {
+			case s.Key == "vcs.revision":
+				commit = "+" + s.Value[:min(len(s.Value), 12)]
+			case s.Key == "vcs.modified" && s.Value == "true":
+				dirty = ".dirty"
+			}
 		}
 	}
-	return out
+	return Release + commit + dirty
 }
 
 // String is Source with the version of Go.

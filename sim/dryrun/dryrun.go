@@ -88,7 +88,8 @@ func feed(t *tables.Tables, handle func(any)) {
 	if t.Cfg.ByGroup() {
 		tell(t.EgressGroups, boundary.KindEgressGroup, handle)
 	}
-	handle(boundary.MembersEvent{Alive: t.Alive, Joined: t.MembersKnown})
+	handle(boundary.MembersEvent{Alive: t.Alive, Joined: t.MembersKnown, EarlierRelease: t.EarlierRelease,
+		FirstRelease: t.FirstRelease})
 }
 
 func tell[T runtime.Object](m map[string]T, kind string, handle func(any)) {

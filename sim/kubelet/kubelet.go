@@ -81,6 +81,7 @@ type Sandbox[N comparable] struct {
 	Conf          string              // network configuration as JSON, less what the shell adds; "": the node's own
 	Net           N                   // zero: lost with its node
 	Result        *boundary.CNIResult // nil until an ADD was answered
+	own           bool                // the kubelet has started it, and no step of a scenario
 	deleting      bool
 	ended         bool // a step of the scenario made a DEL or a GC: the processes have ended before
 	order         int  // in which they were made
@@ -271,8 +272,14 @@ const ownPrefix = "kubelet-"
 func (k *Kubelet[N]) start(r *pod[N]) {
 	r.starting = true
 	k.next++
-	s := k.newSandbox(fmt.Sprint(ownPrefix, k.next), r.key, r.node, boundary.FirstInterface)
-	r.sandbox = s
+	id := fmt.Sprint(ownPrefix, k.next)
+	if pod := k.Pod(r.key); pod != nil && r.sandbox == nil {
+		if given := pod.Annotations[ContainerAnnotation]; given != "" && k.byID[given] == nil {
+			id = given
+		}
+	}
+	s := k.newSandbox(id, r.key, r.node, boundary.FirstInterface)
+	r.sandbox, s.own = s, true
 	k.shell.Call(boundary.CNIAdd, s, func(reply boundary.CNIReply) {
 		if k.byID[s.ID] != s || s.Lost() {
 			return // the node went away meanwhile

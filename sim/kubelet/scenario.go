@@ -23,6 +23,10 @@ func (k *Kubelet[N]) Prepare(key string, o Options) {
 // AddressesAnnotation has the addresses that a Pod is to get of its node's Pod networks, separated by commas.
 const AddressesAnnotation = "towtank/addresses"
 
+// ContainerAnnotation has the id of the first container that the kubelet starts for a Pod. Its port, MAC address and
+// cookie follow from it.
+const ContainerAnnotation = "towtank/container"
+
 // Requested returns the addresses that a container was asked to get.
 func (k *Kubelet[N]) Requested(id string) (ips []netip.Addr) {
 	if s := k.byID[id]; s != nil {
@@ -199,7 +203,7 @@ func (k *Kubelet[N]) Collect(node, conf string, ids []string) []boundary.Attachm
 	}
 	for _, id := range slices.Sorted(maps.Keys(k.byID)) {
 		s := k.byID[id]
-		stays := slices.Contains(ids, id) || slices.Contains(ids, "-") && strings.HasPrefix(id, ownPrefix)
+		stays := slices.Contains(ids, id) || slices.Contains(ids, "-") && s.own
 		for _, i := range s.interfaces() {
 			if stays {
 				valid = append(valid, boundary.Attachment{ContainerID: id, Ifname: i.Ifname})

@@ -1,6 +1,7 @@
 package ovs
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -95,9 +96,10 @@ func (s *Switch) number(st *PortState) {
 	if st.OFPort != 0 || st.late || st.absent || s.stopped {
 		return
 	}
-	n := uint32(st.Port.OFPortRequest())
+	n := cmp.Or(uint32(st.Port.OFPortRequest()), s.cfg.Numbers[st.Name])
 	if n == 0 || s.byNumber[n] != nil {
-		for n = 1; n <= maxAutoPort && s.byNumber[n] != nil; n++ {
+		kept := slices.Sorted(maps.Values(s.cfg.Numbers))
+		for n = 1; n <= maxAutoPort && (s.byNumber[n] != nil || slices.Contains(kept, n)); n++ {
 		}
 		if n > maxAutoPort {
 			return

@@ -36,6 +36,8 @@ type Config struct {
 	Device func(name string) bool
 	// Late reports whether a new port gets no number before ReleaseLate, which is a fault; nil: none.
 	Late func(name string) bool
+	// Numbers are those that ports of these names get, unless they request one. No other port gets them.
+	Numbers map[string]uint32
 	// PickBucket chooses among n live buckets of a select group, and as group 0 among the values of dp_hash that an
 	// action reads; nil: by hash and weight.
 	PickBucket func(groupID uint32, n int, hash uint32) int

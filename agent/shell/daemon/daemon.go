@@ -8,6 +8,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/netip"
 	"path/filepath"
 	"slices"
@@ -147,6 +148,7 @@ type node struct {
 
 	mostLearned int // see ovs.Config
 	kernel      *linux.Host
+	localRoutes []netip.Prefix // as the loop was told last
 	members     boundary.Members
 	cluster     *shell.Cluster
 	clock       *shell.Clock
@@ -229,7 +231,7 @@ func (n *node) openKernel() (err error) {
 		Netns: n.o.Netns, StateFile: filepath.Join(n.o.StateDir, "state.json"), Post: n.q.Post,
 		Address: func(e datapath.AddressEvent) { n.handle(e) }, Link: func(e datapath.LinkEvent) { n.handle(e) },
 		Gone:        func(e datapath.GoneEvent) { n.handle(e) },
-		LocalRoutes: func(e datapath.LocalRoutesEvent) { n.handle(e) },
+		LocalRoutes: func(e datapath.LocalRoutesEvent) { n.localRoutes = e.Dsts; n.handle(e) },
 		Foreign: func(what string) {
 			n.o.Log.Info("An ipset has a name of ours and is not ours: it is left alone", "ipset", what)
 		},
@@ -291,7 +293,7 @@ func (n *node) assemble(ctx context.Context, cfg *config.Config) (err error) {
 func (n *node) serve(ctx context.Context) (closeServers func() error, err error) {
 	inspector := &shell.Inspector{
 		Node: n.o.Node, Queue: n.q, Subject: n.loop, Cluster: n.cluster, Clock: n.clock, Journal: n.journal,
-		Refused: n.refuser.refused.Load, Drops: n.refuser.drops,
+		Refused: n.refuser.refused.Load, Drops: n.refuser.drops, Snapshot: http.HandlerFunc(n.serveSnapshot),
 	}
 	if sw := n.refuser.sw.Load(); sw != nil && n.o.Settings.HardwareOffload {
 		inspector.Offloaded = sw.Offloaded

@@ -15,6 +15,7 @@ import (
 
 	"towtank/agent/inspect"
 	"towtank/agent/shell"
+	"towtank/internal/snapshot"
 )
 
 // inspections are the commands that ask the agent of this node.
@@ -98,7 +99,17 @@ func inspections() []*cobra.Command {
 			})
 		},
 	})
-	return []*cobra.Command{status, store, service, drops}
+	node := on(&cobra.Command{
+		Use: "node", Short: "Print what is on this node now: all of the bridge, and Towtank's routes and rules",
+		RunE: func(c *cobra.Command, _ []string) error {
+			var n snapshot.Node
+			if err := ask(c.Context(), socket, "/node", &n); err != nil {
+				return err
+			}
+			return show(c.OutOrStdout(), asJSON, &n, n.Print)
+		},
+	})
+	return []*cobra.Command{status, store, service, drops, node}
 }
 
 // askLimit bounds how long an answer may take.

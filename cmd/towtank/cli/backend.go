@@ -2,15 +2,9 @@ package cli
 
 import (
 	"fmt"
-	"os"
 	"strings"
 
 	"towtank/e2e/cleanup"
-	"towtank/e2e/incluster"
-	"towtank/e2e/netns"
-	"towtank/e2e/ovsdummy"
-	"towtank/e2e/vswitchd"
-	"towtank/internal/guest"
 	"towtank/internal/spelling"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
@@ -27,22 +21,8 @@ type backend struct {
 	unable func() error
 }
 
-// backends are the backends by name.
-var backends = map[string]backend{
-	"sim":      {run: scenarios.Run},
-	"ovsdummy": {run: silentAtExit(ovsdummy.Run), unable: vswitchd.Available},
-	"netns":    {run: silentAtExit(netns.Run), unable: netnsUnable},
-	"cluster":  inCluster(incluster.Settings{}),
-	"kernel":   inGuests(&guest.Backend{System: guest.Default, Log: os.Stderr}),
-}
-
-// inGuests is the backend of the kernel's datapath.
-func inGuests(b *guest.Backend) backend { return backend{run: silentAtExit(b.Run), unable: b.Prepare} }
-
-// inCluster is the backend of a real cluster.
-func inCluster(s incluster.Settings) backend {
-	return backend{run: silentAtExit(s.Run), unable: s.Available}
-}
+// backends are the backends by name. backend_linux.go adds the others.
+var backends = map[string]backend{"sim": {run: scenarios.Run}}
 
 // silentAtExit keeps a backend from reporting results once a signal ends the process. Steps then fail because
 // everything is being taken down.
@@ -82,14 +62,6 @@ func (u unlessEnding) Invariant(i scenarios.Invariant) {
 func (u unlessEnding) End(e scenarios.End) {
 	u.wait()
 	u.Observer.End(e)
-}
-
-// netnsUnable says why scenarios cannot run in network namespaces here: the tools or our own programs are missing.
-func netnsUnable() error {
-	if err := netns.Available(); err != nil {
-		return err
-	}
-	return netns.Programs()
 }
 
 // backendNamed returns a backend that can run here.

@@ -12,12 +12,11 @@ import (
 
 	"towtank/e2e/check"
 	"towtank/e2e/cleanup"
-	"towtank/e2e/remote"
 )
 
 // towtank check --outside 192.0.2.10:80
 func newCheck(t *terminal) *cobra.Command {
-	o, outside, asJSON := check.Options{}, "", false
+	o, cluster, outside, asJSON := check.Options{}, clusterOptions{}, "", false
 	c := &cobra.Command{
 		Use:   "check",
 		Short: "Tell who reaches what in a real cluster, and why not",
@@ -41,12 +40,12 @@ Exit status: 0 everything is reached; 1 something is not; 2 the call is wrong; 3
 				ip, _ := netip.AddrFromSlice(at.IP)
 				o.Outside = netip.AddrPortFrom(ip.Unmap(), uint16(at.Port))
 			}
+			o.Kubeconfig, o.Context = cluster.kubeconfig, cluster.context
 			return t.check(cmd.Context(), o, asJSON)
 		},
 	}
-	c.Flags().StringVar(&o.Kubeconfig, "kubeconfig", "",
-		"the `file` that leads to the cluster, if not the one of kubectl")
-	c.Flags().StringVar(&o.Image, "image", remote.Image, "the `image` of the Pods: that of the agent")
+	cluster.flags(c)
+	c.Flags().StringVar(&o.Image, "image", "", "the `image` of the Pods, if not that of each node's agent")
 	c.Flags().StringVar(&outside, "outside", "", "a server of HTTP outside the cluster, `HOST:PORT`")
 	c.Flags().BoolVar(&asJSON, "json", false, "write everything that was tried as one JSON object")
 	return c

@@ -7,6 +7,7 @@ import (
 	"io"
 	"math"
 	"os"
+	"path/filepath"
 	"regexp"
 	"runtime/debug"
 	"slices"
@@ -130,6 +131,9 @@ func withoutArrow(args []string) []string {
 	return slices.DeleteFunc(slices.Clone(args), func(a string) bool { return a == "->" })
 }
 
+// asPlugin reports whether kubectl has called this program: the packages link its name here.
+func asPlugin() bool { return filepath.Base(os.Args[0]) == "kubectl-towtank" }
+
 func newRoot(t *terminal) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "towtank",
@@ -159,11 +163,15 @@ A result is repeated by its seed: the same file and seed give the same run, even
 			strings.Join(names(root), ", "))
 	}
 	root.Version = version.String()
+	if asPlugin() {
+		root.Annotations = map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl towtank"}
+	}
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		return wrongf("%s: %s; see %s --help", cmd.CommandPath(), flagError(cmd, err), cmd.CommandPath())
 	})
 	root.AddCommand(newRun(t), newTry(t), newTrace(t), newDump(t), newGet(t), newFmt(t), newLanguage(t), newFuzz(t),
-		newReplay(t), newShrink(t), newCompare(t), newView(t), newServe(t), newInit(t), newCheck(t), newGuest(t))
+		newReplay(t), newShrink(t), newCompare(t), newView(t), newServe(t), newInit(t), newCheck(t), newBundle(t))
+	root.AddCommand(hiddenCommands(t)...)
 	for _, c := range root.Commands() {
 		c.ValidArgsFunction = scenarioFiles
 	}

@@ -12,11 +12,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"towtank/agent/pipeline"
-	"towtank/e2e/vswitchd"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
-	"towtank/sim"
 )
 
 // towtank diff --backend ovsdummy scenarios/tour/first.scenario
@@ -125,11 +123,6 @@ func others() []string {
 
 // run runs a file. A step that fails is no reason to stop: both sides should fail alike.
 func (s *side) run(b backend, f *lang.File, seed uint64, noEnd bool) error {
-	asInstalled := func(w *sim.World) {
-		if v, err := vswitchd.Version(); err == nil && w.Options().Datapath != "system" {
-			w.KeepPorts(v.KeepsPorts())
-		}
-	}
 	_, err := b.run(f, scenarios.Options{Seed: seed, NoEnd: noEnd, Hook: asInstalled, Datapath: s.datapath}, s)
 	switch {
 	case errors.Is(err, scenarios.ErrCall):

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"towtank/internal/bundle"
 	"towtank/internal/dedent"
 	"towtank/internal/inputs"
 	"towtank/internal/plain"
@@ -144,6 +145,7 @@ func (t *terminal) manifests(path string) (*plan.Plan, error) {
 	switch {
 	case strings.HasSuffix(path, suffix):
 		return nil, nil
+	case bundle.Is(path):
 	case path != stdin && err == nil && info.IsDir():
 		if found, _ := below(path); len(found) > 0 {
 			return nil, nil

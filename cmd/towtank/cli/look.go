@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"towtank/internal/plain"
+	"towtank/internal/plan"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
@@ -42,6 +43,15 @@ func (o *lookOptions) checkLine(c *cobra.Command) error {
 // refused, as the run goes on after it, but then the exit status is that of towtank run.
 func (t *terminal) look(o *lookOptions, path, command string, show func(scenarios.Step) error) error {
 	made, err := t.manifests(path)
+	if err != nil {
+		return err
+	}
+	return t.lookAt(o, path, made, command, func(s scenarios.Step, _ *scenarios.Live) error { return show(s) })
+}
+
+// lookAt is look at a plan or, if there is none, at the scenario of the path.
+func (t *terminal) lookAt(o *lookOptions, path string, made *plan.Plan, command string,
+	show func(scenarios.Step, *scenarios.Live) error) (err error) {
 	var f *lang.File
 	switch {
 	case made != nil && o.line > 0:
@@ -49,7 +59,7 @@ func (t *terminal) look(o *lookOptions, path, command string, show func(scenario
 			plain.Word(path))
 	case made != nil:
 		f = made.File
-	case err == nil:
+	default:
 		f, err = t.parse(path)
 	}
 	if err != nil {
@@ -64,7 +74,9 @@ func (t *terminal) look(o *lookOptions, path, command string, show func(scenario
 		return &status{exitWrong, err}
 	}
 	last := &lastStep{index: -1}
-	_, err = scenarios.Run(f, scenarios.Options{Seed: o.seed, NoEnd: true, NoInvariants: made != nil}, last)
+	var live *scenarios.Live
+	_, err = scenarios.Run(f, scenarios.Options{Seed: o.seed, NoEnd: true, NoInvariants: made != nil,
+		Live: func(l *scenarios.Live) { live = l }}, last)
 	var invalid *kube.InvalidError
 	if made != nil && errors.As(err, &invalid) {
 		return &status{exitWrong, made.Locate(err)}
@@ -83,7 +95,7 @@ func (t *terminal) look(o *lookOptions, path, command string, show func(scenario
 	}
 	if o.json {
 		(&report.JSON{W: t.out}).Step(last.step)
-	} else if shown := show(last.step); shown != nil {
+	} else if shown := show(last.step, live); shown != nil {
 		return shown
 	}
 	if made != nil && strings.HasPrefix(last.step.Detail, "No resources") && len(made.Left) > 0 {

@@ -18,9 +18,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"towtank/e2e/incluster"
-	"towtank/e2e/remote"
-	"towtank/internal/guest"
 	"towtank/internal/inputs"
 	"towtank/scenarios"
 	"towtank/scenarios/record"
@@ -40,9 +37,11 @@ type runOptions struct {
 	datapath string
 	report   string
 	pcap     string
-	cluster  incluster.Settings
-	system   guest.System
+	others   backendOptions
 }
+
+// defaultGuests bounds --jobs on the backend kernel if it is not given: a guest takes up to 4 GB.
+const defaultGuests = 4
 
 // towtank run --seed 7 -v scenarios/tour/first.scenario
 func newRun(t *terminal) *cobra.Command {
@@ -95,16 +94,7 @@ Exit status: 0 all expectations and invariants held; 1 one did not; 2 a file or 
 	f.StringVar(&o.pcap, "pcap", "",
 		"write every frame of every link to this `file`, for Wireshark (one scenario only, in the simulator)")
 	f.StringVar(&o.events, "events", "", "write the event log of the run to this `file` (one scenario only)")
-	f.StringVar(&o.cluster.Kubeconfig, "kubeconfig", "",
-		"the `file` that leads to the cluster, if not the one of kubectl")
-	f.StringVar(&o.cluster.Image, "image", "", "the `image` of Pods in the cluster, if not "+remote.Image+
-		": that of the agent")
-	f.StringVar(&o.cluster.Free, "free-addresses", "",
-		"`FIRST-LAST`: addresses of the nodes' network that nobody has, for Egresses in the cluster")
-	f.StringVar(&o.system.Linux, "linux", "", "the `version` of Linux for --backend kernel: "+
-		choices(guest.Linuxes(), guest.Default.Linux))
-	f.StringVar(&o.system.OpenVSwitch, "openvswitch", "", "the `version` of Open vSwitch for --backend kernel: "+
-		choices(guest.OpenVSwitches(), guest.Default.OpenVSwitch))
+	o.others.flags(f)
 	_ = c.RegisterFlagCompletionFunc("backend", cobra.FixedCompletions(slices.Sorted(maps.Keys(backends)),
 		cobra.ShellCompDirectiveNoFileComp))
 	f.BoolVar(&o.dirty, "dirty", false, "run on nodes on which others have left routes, rules, devices and a firewall")
@@ -140,22 +130,11 @@ type outcome struct {
 }
 
 func (t *terminal) run(o *runOptions, args []string) error {
-	b := backends[o.backend]
-	if o.backend == "cluster" {
-		b = inCluster(o.cluster)
-	} else if o.cluster != (incluster.Settings{}) {
-		return wrongf("--kubeconfig, --image and --free-addresses are for --backend cluster, found %s", o.backend)
+	b, end, err := o.others.backend(t, o.backend)
+	if err != nil {
+		return err
 	}
-	if o.backend == "kernel" {
-		guests, err := t.guests(o.system)
-		if err != nil {
-			return err
-		}
-		defer guests.Close()
-		b = inGuests(guests)
-	} else if o.system != (guest.System{}) {
-		return wrongf("--linux and --openvswitch are for --backend kernel, found %s", o.backend)
-	}
+	defer end()
 	if err := checkDatapath(o.backend, o.datapath); err != nil {
 		return err
 	}

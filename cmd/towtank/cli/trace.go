@@ -1,45 +1,75 @@
 package cli
 
 import (
+	"cmp"
+	"context"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"towtank/internal/bundle"
+	"towtank/internal/plan"
+	"towtank/internal/reach"
 	"towtank/scenarios"
 	"towtank/scenarios/report"
 )
 
 // towtank trace scenarios/tour/first.scenario default/client svc/default/web:80
 func newTrace(t *terminal) *cobra.Command {
-	o, all := lookOptions{}, false
+	o, cluster, all := lookOptions{}, clusterOptions{}, false
+	// real reports whether a real cluster stands in place of the file.
+	real := func() bool { return cluster != clusterOptions{} || asPlugin() }
+	words := func(args []string) []string {
+		if real() {
+			args = append([]string{"the cluster"}, args...)
+		}
+		return traceWords(args)
+	}
 	c := &cobra.Command{
 		Use:   "trace FILE FROM TO[:PORT[/PROTO]] [sport=N] [size=N] [df] [family=v4|v6] [next=N]",
 		Short: "Run a scenario, then explain where one packet goes",
 		Long: `Run a scenario and then send one packet: every table, flow, rule and route that it meets, node by
 node, with what was changed and the Kubernetes object that each flow is there for. The last line is the
-verdict; of a drop it says where and why. FILE may be manifests, as towtank try takes them.
+verdict; of a drop it says where and why. FILE may be manifests or a bundle, as towtank try takes them.
+
+With --kubeconfig or --context, and as kubectl towtank, there is no FILE. The packet is then followed through the flows
+that the real switches on its way have now, in the simulator: none is sent. It says where these nodes differ from what
+their agents should have written, and whether that decides the verdict.
 
 FROM and TO are written as in the file's probes: default/client, svc/default/web:80, ext, node/n1,
 lb/default/web, [fd00::1]:80, ext/icmp. The arrow of a probe may stand between them if it is quoted
 ('->'): the shell would take > for a redirection.
 
 Exit status: 0 whatever became of the packet; 2 the file or the call is wrong, also if the packet is explained but the API
-refused a change of the file.`,
+refused a change of the file; 3 there is no cluster or no agent, or rights are missing.`,
 		Example: `  towtank trace scenarios/tour/first.scenario default/client ext
   towtank trace scenarios/tour/first.scenario default/client svc/default/web sport=40001
   towtank trace --line 16 scenarios/tour/first.scenario default/client svc/default/web:80/tcp
-  towtank trace scenarios/tour/first.scenario 'default/client -> ext:53/udp'`,
-		Args: func(cmd *cobra.Command, args []string) error { return wantWords(cmd, traceWords(args), 3) },
+  towtank trace scenarios/tour/first.scenario 'default/client -> ext:53/udp'
+  towtank trace --context staging shop/web-0 svc/shop/db`,
+		Args: func(cmd *cobra.Command, args []string) error { return wantWords(cmd, words(args), 3) },
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := o.checkLine(cmd); err != nil {
 				return err
 			}
-			return t.trace(&o, all, traceWords(args))
+			if !real() {
+				return t.trace(cmd.Context(), &o, nil, all, words(args))
+			}
+			if _, err := os.Stat(args[0]); err == nil && len(words(args)) > 3 || o.line > 0 {
+				return wrongf("%s: found FILE or --line beside a real cluster, allowed: FROM TO", cmd.CommandPath())
+			}
+			s, err := cluster.open(cmd.Context())
+			if err != nil {
+				return err
+			}
+			return t.trace(cmd.Context(), &o, s, all, words(args))
 		},
 	}
 	o.flags(c)
+	cluster.flags(c)
 	c.Flags().BoolVar(&all, "all", false, "show the rest of the exchange after the reply, too")
 	return c
 }
@@ -68,17 +98,36 @@ func wantWords(cmd *cobra.Command, args []string, n int) error {
 	return nil
 }
 
-func (t *terminal) trace(o *lookOptions, all bool, words []string) error {
+// trace explains a packet in a file or, if cluster is set, in a real cluster. The first of the words is the file.
+func (t *terminal) trace(ctx context.Context, o *lookOptions, cluster *bundle.Source, all bool,
+	words []string) (err error) {
 	command := fmt.Sprintf("trace %s -> %s", words[1], strings.Join(words[2:], " "))
-	return t.look(o, words[0], command, func(s scenarios.Step) error {
+	var made *plan.Plan
+	if cluster != nil {
+		made, err = t.planOfCluster(ctx, o, cluster, command)
+	} else {
+		made, err = t.manifests(words[0])
+	}
+	if err != nil {
+		return err
+	}
+	return t.lookAt(o, words[0], made, command, func(s scenarios.Step, live *scenarios.Live) error {
 		if s.Outcome == scenarios.Fail { // an address that is not there
 			return wrongf("%s: %s", command, s.Detail)
 		}
 		fmt.Fprintln(t.out, s.Text)
+		if made != nil {
+			s.Why = cmp.Or(byDifference(made, s, live), s.Why)
+		}
 		if s.Why != "" {
 			fmt.Fprintf(t.out, "  %s\n", report.Sentence(s.Why))
 		}
 		report.Path{All: all, Drop: s.Got.Verdict == "drop", Mark: report.Mark(t.color)}.Write(t.out, s.Trace)
+		if made != nil {
+			for _, line := range slices.Concat(reach.Differences(made, nodesOn(s.Trace, live)...), made.Real.Doubts) {
+				fmt.Fprintln(t.out, line)
+			}
+		}
 		fmt.Fprintln(t.out, report.Verdict(s))
 		return nil
 	})

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"towtank/internal/bundle"
 	"towtank/internal/inputs"
 	"towtank/internal/plan"
 	"towtank/internal/reach"
@@ -33,13 +34,14 @@ type tryOptions struct {
 func newTry(t *terminal) *cobra.Command {
 	o, files := tryOptions{}, []string(nil)
 	c := &cobra.Command{
-		Use:   "try MANIFEST|DIRECTORY|SCENARIO|-...",
+		Use:   "try MANIFEST|DIRECTORY|BUNDLE|SCENARIO|-...",
 		Short: "Apply manifests in a simulated cluster, and tell who reaches whom and why not",
 		Long: `Apply Kubernetes manifests, also all that kubectl get -o yaml prints, in a simulated cluster, and print
 who reaches whom, with the reason for each that is not reached. A ✓ holds for every Pod of the client and every endpoint
 of the target; a ? depends on what is not simulated; "blocked" is what a NetworkPolicy or ClusterNetworkPolicy drops.
 Nodes and Pods that were running stay as they were. Of a directory all manifests below it are applied; a kustomization
-or a Helm chart is rendered. A scenario is run to its end first.
+or a Helm chart is rendered. A scenario is run to its end first. Of what towtank bundle wrote, the cluster is rebuilt with
+the flows of its real switches.
 
 A process listens at each port that its Pod declares or a probe dials; if it declares none, where Services dial it.
 
@@ -172,11 +174,21 @@ func (t *terminal) plan(args []string, namespace string) (*plan.Plan, error) {
 			return nil, wrongf("%s: found a scenario among %d files, allowed: one scenario, or manifests", a, len(args))
 		}
 	}
-	found, err := inputs.Find(args, t.in, namespace)
+	lay, others := plan.New, slices.DeleteFunc(slices.Clone(args), bundle.Is)
+	if n := len(args) - len(others); n > 1 {
+		return nil, wrongf("found %d bundles, allowed: one, and manifests to apply to it", n)
+	} else if n == 1 {
+		b, err := bundle.Read(args[slices.IndexFunc(args, bundle.Is)])
+		if err != nil {
+			return nil, &status{exitWrong, err}
+		}
+		lay = b.Plan
+	}
+	found, err := inputs.Find(others, t.in, namespace)
 	if err != nil {
 		return nil, &status{exitWrong, err}
 	}
-	p, err := plan.New(namespace, found.Files...)
+	p, err := lay(namespace, found.Files...)
 	if err != nil {
 		return nil, &status{exitWrong, err}
 	}

@@ -30,7 +30,7 @@ func newView(t *terminal) *cobra.Command {
 		Short: "See a scenario in a browser, and try things in it",
 		Long: `Open a page on which one sees the cluster of a scenario: its nodes, Pods and Services, the way of each packet, and
 what happened when. What one does there becomes lines of the scenario; the file itself is not changed. Manifests, also
-all that kubectl get -o yaml prints, run as towtank try has them.
+all that kubectl get -o yaml prints, and bundles run as towtank try has them.
 
 The page is served to this machine only, until the command is ended.`,
 		Example: `  towtank view

@@ -19,14 +19,3 @@
         - --log-level={{ . }}
 {{- end }}
 {{- end -}}
-
-{{- define "towtank.settings" -}}
-{{- $cidrs := .Values.settings.serviceCIDRs | default list -}}
-{{- if and (not $cidrs) (.Capabilities.APIVersions.Has "networking.k8s.io/v1/ServiceCIDR") -}}
-  {{- range (lookup "networking.k8s.io/v1" "ServiceCIDR" "" "").items -}}
-    {{- $cidrs = concat $cidrs .spec.cidrs -}}
-  {{- end -}}
-{{- end -}}
-serviceCIDRs: [{{ $cidrs | uniq | default (list "10.96.0.0/16") | join ", " }}]
-{{ omit .Values.settings "serviceCIDRs" | toYaml }}
-{{- end -}}

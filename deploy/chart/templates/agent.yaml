@@ -20,6 +20,7 @@ rules:
 - {apiGroups: [""], resources: [nodes/status], verbs: [patch]}
 - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
 - {apiGroups: [networking.k8s.io], resources: [networkpolicies], verbs: [list, watch]}
+- {apiGroups: [networking.k8s.io], resources: [servicecidrs], verbs: [list]}
 - {apiGroups: [policy.networking.k8s.io], resources: [clusternetworkpolicies], verbs: [list, watch]}
 - {apiGroups: [crd.antrea.io], resources: [egresses], verbs: [get, list, watch]}
 - {apiGroups: [crd.antrea.io], resources: [egresses/status], verbs: [update]}
@@ -37,7 +38,7 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: towtank-
 subjects:
 - {kind: ServiceAccount, name: towtank-agent, namespace: kube-system}
 ---
-# Set serviceCIDRs to the cluster's. docs/configuration.md has every field.
+# docs/configuration.md has every field.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -46,7 +47,7 @@ metadata:
   labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
 data:
   settings.yaml: |
-    {{- include "towtank.settings" . | nindent 4 }}
+    {{- toYaml .Values.settings | nindent 4 }}
   10-towtank.conflist: |
     {
       "cniVersion": "1.0.0",
@@ -86,7 +87,7 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
       annotations: # agents read their settings when they start
-        towtank.io/settings: {{ list (include "towtank.settings" .) .Values.cni.plugins | toJson | sha1sum | quote }}
+        towtank.io/settings: {{ list .Values.settings .Values.cni.plugins | toJson | sha1sum | quote }}
     spec:
       serviceAccountName: towtank-agent
       priorityClassName: system-node-critical

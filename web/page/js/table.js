@@ -6,7 +6,7 @@ import { el, byId, fill } from "./dom.js";
  * @typedef {{verdict: string, text: string, as?: string[], reasons?: number[], probe?: Probe}} Cell
  * @typedef {{to: string, inside: Cell, except?: Object<string, Cell>, outside: Cell}} Row
  * @typedef {{ok: boolean, clients: {name: string}[], outside?: string, rows: Row[], reasons: string[],
- *   warnings?: string[], assumed?: string[], leftOut?: string[]}} Table
+ *   realNodes?: string[], warnings?: string[], assumed?: string[], leftOut?: string[]}} Table
  * @typedef {{heading: string, cells: [string, Cell][]}} Line A line of the table: each cell with its sender.
  */
 
@@ -99,7 +99,8 @@ function tableElements(table, columns, linesOf, follow) {
   const notes = [
     rows.length > mostRows && `${rows.length - mostRows} more targets are not listed: towtank try --json has them.`,
     ...untold.values(),
-    ...[["Warning", table.warnings], ["Assumed", table.assumed], ["Left out", table.leftOut]]
+    ...[["Real nodes", table.realNodes], ["Warning", table.warnings],
+      ["Assumed", table.assumed], ["Left out", table.leftOut]]
       .flatMap(([title, list]) => (list ?? []).map((text) => `${title}: ${text}`)),
   ];
   return [

@@ -1,0 +1,40 @@
+//go:build linux
+
+package daemon
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"towtank/agent/boundary"
+)
+
+// serviceCIDRs returns those of the settings or, without any, of the cluster's ServiceCIDR objects. Kubernetes before
+// 1.33 has none, and the role of an earlier release may not read them: Services work without.
+func serviceCIDRs(ctx context.Context, o Options) ([]netip.Prefix, error) {
+	if len(o.Settings.ServiceCIDRs) > 0 {
+		return o.Settings.ServiceCIDRs, nil
+	}
+	list, err := o.Kube.NetworkingV1().ServiceCIDRs().List(ctx, metav1.ListOptions{})
+	if apierrors.IsNotFound(err) || apierrors.IsForbidden(err) {
+		o.Log.Info("No Service CIDRs are known: set serviceCIDRs", "reason", err.Error())
+		return nil, nil
+	} else if err != nil {
+		return nil, fmt.Errorf("listing ServiceCIDRs: %w", err)
+	}
+	var found []netip.Prefix
+	for _, item := range list.Items {
+		for _, text := range item.Spec.CIDRs {
+			if p, err := boundary.ParsePrefix(text); err == nil && !slices.Contains(found, p.Masked()) {
+				found = append(found, p.Masked())
+			}
+		}
+	}
+	o.Log.Info("Found the Service CIDRs", "cidrs", found)
+	return found, nil
+}

@@ -1,0 +1,51 @@
+//go:build linux
+
+package daemon
+
+import (
+	"encoding/json"
+	"errors"
+	"net/http"
+
+	"towtank/datapath"
+	"towtank/datapath/ovs"
+	"towtank/datapath/ovsdb"
+	"towtank/internal/snapshot"
+)
+
+// serveSnapshot answers GET /node. It reads the bridge and the host anew, and the loop does not hear of it: nothing is
+// repaired by looking.
+func (n *node) serveSnapshot(w http.ResponseWriter, r *http.Request) {
+	var taken *snapshot.Node
+	done := make(chan error, 1)
+	n.q.Post(func() {
+		n.sw.DumpAll(func(t ovs.Tables, ports []*ovsdb.Port, ofSwitch error) {
+			n.kernel.Dump(func(onHost []datapath.Object, ofHost error) {
+				objects := appendAll(appendAll(appendAll(appendAll(nil, t.Flows), t.Groups), t.Meters), ports)
+				taken = snapshot.Of(n.loop.Env().Tables, append(objects, onHost...))
+				taken.LocalRoutes = n.localRoutes
+				for _, err := range t.Strange {
+					taken.Unreadable = append(taken.Unreadable, err.Error())
+				}
+				done <- errors.Join(ofSwitch, ofHost)
+			})
+		})
+	})
+	select {
+	case <-r.Context().Done():
+	case err := <-done:
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+		w.Header().Set("Content-Type", "application/json")
+		_ = json.NewEncoder(w).Encode(taken) // who asked is gone if this fails
+	}
+}
+
+func appendAll[T datapath.Object](list []datapath.Object, more []T) []datapath.Object {
+	for _, o := range more {
+		list = append(list, o)
+	}
+	return list
+}

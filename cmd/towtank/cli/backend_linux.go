@@ -1,0 +1,101 @@
+package cli
+
+import (
+	"cmp"
+	"maps"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"towtank/e2e/incluster"
+	"towtank/e2e/netns"
+	"towtank/e2e/ovsdummy"
+	"towtank/e2e/vswitchd"
+	"towtank/internal/guest"
+	"towtank/sim"
+)
+
+// The backends with real Open vSwitch need Linux.
+func init() {
+	maps.Copy(backends, map[string]backend{
+		"ovsdummy": {run: silentAtExit(ovsdummy.Run), unable: vswitchd.Available},
+		"netns":    {run: silentAtExit(netns.Run), unable: netnsUnable},
+		"cluster":  inCluster(incluster.Settings{}),
+		"kernel":   inGuests(&guest.Backend{System: guest.Default, Log: os.Stderr}),
+	})
+}
+
+// inGuests is the backend of the kernel's datapath.
+func inGuests(b *guest.Backend) backend { return backend{run: silentAtExit(b.Run), unable: b.Prepare} }
+
+// inCluster is the backend of a real cluster.
+func inCluster(s incluster.Settings) backend {
+	return backend{run: silentAtExit(s.Run), unable: s.Available}
+}
+
+// netnsUnable says why scenarios cannot run in network namespaces here: the tools or our own programs are missing.
+func netnsUnable() error {
+	if err := netns.Available(); err != nil {
+		return err
+	}
+	return netns.Programs()
+}
+
+// backendOptions are the options of towtank run that only some backends have.
+type backendOptions struct {
+	cluster incluster.Settings
+	system  guest.System
+}
+
+func (o *backendOptions) flags(f *pflag.FlagSet) {
+	f.StringVar(&o.cluster.Kubeconfig, "kubeconfig", "",
+		"the `file` that leads to the cluster, if not the one of kubectl")
+	f.StringVar(&o.cluster.Image, "image", "", "the `image` of Pods in the cluster, if not that of the agents")
+	f.StringVar(&o.cluster.Free, "free-addresses", "",
+		"`FIRST-LAST`: addresses of the nodes' network that nobody has, for Egresses in the cluster")
+	f.StringVar(&o.system.Linux, "linux", "", "the `version` of Linux for --backend kernel: "+
+		choices(guest.Linuxes(), guest.Default.Linux))
+	f.StringVar(&o.system.OpenVSwitch, "openvswitch", "", "the `version` of Open vSwitch for --backend kernel: "+
+		choices(guest.OpenVSwitches(), guest.Default.OpenVSwitch))
+}
+
+func choices(all []string, usual string) string {
+	return strings.Join(all, ", ") + " (default " + usual + ")"
+}
+
+// backend returns the backend of a name as the options set it, and what ends it.
+func (o *backendOptions) backend(t *terminal, name string) (b backend, end func(), err error) {
+	switch s := o.system; {
+	case name != "cluster" && o.cluster != (incluster.Settings{}):
+		return b, nil, wrongf("--kubeconfig, --image and --free-addresses are for --backend cluster, found %s", name)
+	case name != "kernel" && s != (guest.System{}):
+		return b, nil, wrongf("--linux and --openvswitch are for --backend kernel, found %s", name)
+	case name == "cluster":
+		return inCluster(o.cluster), func() {}, nil
+	case name == "kernel":
+		s.Linux, s.OpenVSwitch = cmp.Or(s.Linux, guest.Default.Linux), cmp.Or(s.OpenVSwitch, guest.Default.OpenVSwitch)
+		if err := s.Check(); err != nil {
+			return b, nil, wrongf("%v", err)
+		}
+		guests := &guest.Backend{System: s, Log: t.err}
+		return inGuests(guests), guests.Close, nil
+	}
+	return backends[name], func() {}, nil
+}
+
+// asInstalled has the model do what the version of this machine's Open vSwitch does.
+func asInstalled(w *sim.World) {
+	if v, err := vswitchd.Version(); err == nil && w.Options().Datapath != "system" {
+		w.KeepPorts(v.KeepsPorts())
+	}
+}
+
+// hiddenCommands has towtank guest, which the backend kernel runs inside its virtual machines.
+func hiddenCommands(t *terminal) []*cobra.Command {
+	return []*cobra.Command{{
+		Use: guest.Command, Hidden: true, Args: cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error { return guest.Serve(t.in, t.out, netns.Run) },
+	}}
+}

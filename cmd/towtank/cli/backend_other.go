@@ -1,0 +1,23 @@
+//go:build !linux
+
+package cli
+
+import (
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"towtank/sim"
+)
+
+// backendOptions has none where the simulator is the only backend.
+type backendOptions struct{}
+
+func (*backendOptions) flags(*pflag.FlagSet) {}
+
+func (*backendOptions) backend(_ *terminal, name string) (b backend, end func(), err error) {
+	return backends[name], func() {}, nil
+}
+
+func asInstalled(*sim.World) {}
+
+func hiddenCommands(*terminal) []*cobra.Command { return nil }

@@ -1,0 +1,111 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"towtank/e2e/remote"
+	"towtank/internal/bundle"
+	"towtank/internal/plain"
+	"towtank/internal/spelling"
+)
+
+// clusterOptions say which real cluster a command is about.
+type clusterOptions struct{ kubeconfig, context string }
+
+func (o *clusterOptions) flags(c *cobra.Command) {
+	c.Flags().StringVar(&o.kubeconfig, "kubeconfig", "",
+		"the `file` that leads to the cluster, if not the one of kubectl")
+	c.Flags().StringVar(&o.context, "context", "", "the `context` of that file, if not its current one")
+}
+
+func (o *clusterOptions) open(ctx context.Context) (*bundle.Source, error) {
+	c, err := remote.ConnectTo(o.kubeconfig, o.context)
+	if err != nil {
+		return nil, &status{exitCannot, fmt.Errorf("no cluster: %w", err)}
+	}
+	s, err := bundle.Open(ctx, c)
+	if err != nil {
+		return nil, &status{exitCannot, err}
+	}
+	return s, nil
+}
+
+// towtank bundle -o report.tar.gz
+func newBundle(t *terminal) *cobra.Command {
+	o, file, nodes := clusterOptions{}, "", []string(nil)
+	c := &cobra.Command{
+		Use:   "bundle",
+		Short: "Collect from a real cluster what a bug report needs",
+		Long: `Write one file with the objects that decide a cluster's network, Towtank's logs and Events, and of each node its
+agent's status, its flows, routes and rules. It has no Secrets, no environment or arguments of containers, and no
+ConfigMap but the agents'. It does have names, labels and addresses. Nothing in the cluster is changed.
+
+towtank try, trace and view take the file in place of manifests: they rebuild the cluster in the simulator, and say
+where a real node differs from what its agent should have written.
+
+Exit status: 0 it was written, also if a node did not answer; 2 the call is wrong; 3 there is no cluster or no agent, or
+rights are missing.`,
+		Example: `  towtank bundle
+  towtank bundle --context staging --nodes worker-1,worker-7 -o report.tar.gz`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
+			defer stop()
+			return t.bundle(ctx, &o, file, nodes)
+		},
+	}
+	o.flags(c)
+	c.Flags().StringVarP(&file, "output", "o", "", "the `file` to write (default towtank-bundle-TIME.tar.gz)")
+	c.Flags().StringSliceVar(&nodes, "nodes", nil, "read only these `nodes`; the objects are always all")
+	return c
+}
+
+func (t *terminal) bundle(ctx context.Context, o *clusterOptions, file string, nodes []string) error {
+	s, err := o.open(ctx)
+	if err != nil {
+		return err
+	}
+	all := s.Nodes()
+	for _, name := range nodes {
+		if !slices.Contains(all, name) {
+			return wrongf("--nodes: found %q, allowed: a node with an agent%s", name, spelling.Hint(name, all))
+		}
+	}
+	if nodes = slices.Compact(slices.Sorted(slices.Values(nodes))); nodes == nil {
+		nodes = all
+	}
+	now := time.Now()
+	file = cmp.Or(file, now.UTC().Format("towtank-bundle-20060102-150405.tar.gz"))
+	if info, err := os.Lstat(file); err == nil && !info.Mode().IsRegular() {
+		return wrongf("--output: found %s, allowed: a regular file", plain.Word(file))
+	}
+	// Half a bundle never has the name of one.
+	f, err := os.CreateTemp(filepath.Dir(file), ".towtank-bundle-")
+	if err != nil {
+		return wrongf("--output %s: %w", plain.Word(file), err)
+	}
+	defer os.Remove(f.Name()) //nolint:errcheck // it is gone if all went well
+	problems, err := s.Write(ctx, f, nodes, now)
+	if err = cmp.Or(err, f.Close()); err == nil {
+		err = os.Rename(f.Name(), file)
+	}
+	if err != nil {
+		return &status{exitCannot, err}
+	}
+	for _, line := range problems {
+		fmt.Fprintln(t.err, line)
+	}
+	fmt.Fprintf(t.out, "wrote %s, with %d of %d nodes; towtank try %[1]s opens it\n", plain.Word(file), len(nodes),
+		len(all))
+	return nil
+}

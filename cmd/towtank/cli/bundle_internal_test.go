@@ -1,0 +1,283 @@
+package cli
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	. "github.com/onsi/gomega"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"towtank/agent/boundary"
+	"towtank/agent/config"
+	"towtank/datapath"
+	"towtank/internal/bundle"
+	"towtank/internal/snapshot"
+	"towtank/internal/version"
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+// A tank stands in for the real cluster. Its Pods came in such an order that a rebuilt one would give them other
+// containers and port numbers by itself.
+const shopScenario = `option datapath=kernel tunnel=vxlan
+nodes n1 n2 n3
+pod default/web node=n2 app=web
+settle
+pod default/db node=n2 app=db
+pod default/client node=n1 app=client
+apply shop.yaml
+settle
+%s
+-- shop.yaml --
+apiVersion: v1
+kind: Service
+metadata: {name: web}
+spec: {selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: db}
+spec: {selector: {app: db}, ports: [{port: 80, targetPort: 8080}]}
+---
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: towtank-agent
+  namespace: kube-system
+  labels: {app.kubernetes.io/name: towtank}
+  annotations: {kubectl.kubernetes.io/last-applied-configuration: sesame}
+spec:
+  selector: {matchLabels: &labels {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}}
+  template:
+    metadata: {labels: *labels, annotations: {note: sesame}}
+    spec:
+      hostNetwork: true
+      containers:
+      - name: agent
+        image: towtank
+        args: [--password=sesame]
+        env: [{name: PASSWORD, value: sesame}]
+        livenessProbe: {httpGet: {port: 10352, httpHeaders: [{name: Authorization, value: sesame}]}}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: other, namespace: kube-system, labels: {app.kubernetes.io/name: towtank}}
+data: {password: sesame}
+`
+
+// kubeconfigOf returns a file whose context real leads to a server.
+func kubeconfigOf(t *testing.T, h http.HandlerFunc) string {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		h(w, r)
+	}))
+	t.Cleanup(server.Close)
+	file := filepath.Join(t.TempDir(), "kubeconfig")
+	text := fmt.Sprintf("clusters: [{name: c, cluster: {server: %q}}]\ncontexts: [{name: real, context: {cluster: c}}]\n",
+		server.URL)
+	NewWithT(t).Expect(os.WriteFile(file, []byte(text), 0o600)).To(Succeed())
+	return file
+}
+
+// realShop returns the way to the shop after some commands, and the nodes that have been read. The agent of n3 is old.
+func realShop(t *testing.T, commands string) (*bundle.Source, *[]string) {
+	g := NewWithT(t)
+	f, err := lang.Parse("shop", fmt.Appendf(nil, shopScenario, commands))
+	g.Expect(err).NotTo(HaveOccurred())
+	var w *sim.World
+	_, err = scenarios.Run(f, scenarios.Options{NoEnd: true, Live: func(l *scenarios.Live) { w = l.World() }}, &lastStep{})
+	g.Expect(err).NotTo(HaveOccurred())
+	var mu sync.Mutex
+	o := clusterOptions{context: "real", kubeconfig: kubeconfigOf(t, func(answer http.ResponseWriter, r *http.Request) {
+		mu.Lock()
+		defer mu.Unlock()
+		kind, err := kube.KindNamed(path.Base(r.URL.Path))
+		if err != nil {
+			http.NotFound(answer, r)
+			return
+		}
+		selector, _ := labels.Parse(r.FormValue("labelSelector"))
+		items := slices.DeleteFunc(w.Kube.List(kind), func(o runtime.Object) bool {
+			return !selector.Matches(labels.Set(o.(interface{ GetLabels() map[string]string }).GetLabels()))
+		})
+		_ = json.NewEncoder(answer).Encode(map[string]any{"apiVersion": kind.APIVersion(), "kind": kind + "List",
+			"items": items})
+	})}
+	s, err := o.open(t.Context())
+	g.Expect(err).NotTo(HaveOccurred())
+	var read []string
+	s.Exec = func(_ context.Context, agent *corev1.Pod, command ...string) ([]byte, error) {
+		mu.Lock()
+		defer mu.Unlock()
+		if command[1] != "node" {
+			return []byte("for people\n"), nil
+		}
+		if read = append(read, agent.Spec.NodeName); agent.Spec.NodeName == "n3" {
+			return nil, errors.New(`towtank-agent: unknown command "node" for "towtank-agent"`)
+		}
+		return json.Marshal(snapshotOf(w.Node(agent.Spec.NodeName)))
+	}
+	return s, &read
+}
+
+func snapshotOf(n *sim.Node) *snapshot.Node {
+	s := &snapshot.Node{
+		Version: version.Source(), Features: datapath.Features{Datapath: "system"},
+		Members: boundary.MembersEvent{Alive: []string{"n1", "n2", "n3"}, Joined: true},
+		Config: config.Config{
+			NodeName: n.Name(), TransportV4: netip.PrefixFrom(n.Transport(false), 16), PodCIDRs: n.PodCIDRs(),
+			ServiceCIDRs: lang.DefaultOptions().ServiceCIDRs[:1], Tunnel: "vxlan", ProxyAll: true, GossipPort: 10351,
+			ProxyLoadBalancerIPs: true, MaxEgressIPsPerNode: 255, NetworkPolicy: config.PolicyEnforce,
+		},
+	}
+	s.Config.Defaults()
+	for _, p := range n.Switch().Ports() {
+		s.Ports = append(s.Ports, datapath.PortEvent{Name: p.Name, OFPort: p.OFPort, Up: p.Up})
+	}
+	for _, l := range n.Netns().Links() {
+		s.Links = append(s.Links, datapath.LinkEvent{Name: l.Name(), Up: l.Up(), Present: true})
+		for _, a := range l.Addresses() {
+			s.Addresses = append(s.Addresses, datapath.AddressEvent{Addr: a.Addr(), Link: l.Name(), Present: true})
+		}
+	}
+	for _, o := range append(n.Switch().DumpAll(), n.Netns().Dump()...) {
+		s.Objects = append(s.Objects, snapshot.Object{Kind: o.Kind(), Text: o.String()})
+	}
+	return s
+}
+
+func bundleOf(t *testing.T, s *bundle.Source) string {
+	var data bytes.Buffer
+	_, err := s.Write(t.Context(), &data, s.Nodes(), time.Unix(1, 0))
+	file := filepath.Join(t.TempDir(), "report.tar.gz")
+	NewWithT(t).Expect(errors.Join(err, os.WriteFile(file, data.Bytes(), 0o600))).To(Succeed())
+	return file
+}
+
+// says runs the command line, and returns all that it prints as words.
+func says(t *testing.T, want int, args ...string) string {
+	t.Helper()
+	var out bytes.Buffer
+	if code := Main(args, strings.NewReader(""), &out, &out); code != want {
+		t.Fatalf("%s: exit status %d, want %d\n%s", args, code, want, &out)
+	}
+	if want >= exitWrong && strings.Count(out.String(), "\n") != 1 {
+		t.Errorf("%s: want one line, got\n%s", args, &out)
+	}
+	return strings.Join(strings.Fields(out.String()), " ")
+}
+
+// What somebody typed on a real node is named as the reason for the connections that it breaks, and for no other.
+func TestBundleNamesWhatDiffers(t *testing.T) {
+	for name, c := range map[string]struct{ typed, says string }{
+		"a flow of somebody's, by a port number": {"host n2 : ovs-ofctl add-flow br-int priority=999,in_port=1,actions=drop",
+			"has a flow that Towtank did not write: cookie=0x0, table=0, priority=999,in_port=1 actions=drop"},
+		"a deleted flow": {"host n2 : ovs-ofctl del-flows br-int table=40,ip,nw_dst=10.10.2.2",
+			"lacks a flow of Pod default/web: "},
+		"a deleted flow of a Service": {"host n1 : ovs-ofctl del-flows br-int table=33,tcp,nw_dst=10.96.0.2",
+			"lacks a flow of Service default/web: "},
+	} {
+		t.Run(name, func(t *testing.T) {
+			g := NewWithT(t)
+			s, read := realShop(t, c.typed+"\nhost n1 : ovs-ofctl add-flow br-int priority=9,udp,tp_dst=9,actions=drop")
+			for to, broken := range map[string]bool{"web": true, "db": false} {
+				var out bytes.Buffer
+				*read = nil
+				g.Expect((&terminal{out: &out, err: &out}).trace(t.Context(), &lookOptions{seed: 1}, s, false,
+					[]string{"the cluster", "default/client", "svc/default/" + to})).To(Succeed())
+				g.Expect(*read).To(ConsistOf("n1", "n2"), "only the nodes on the way are read")
+				reason := strings.Split(out.String(), "\n")[1]
+				g.Expect(strings.Contains(reason, c.says)).To(Equal(broken), out.String())
+				g.Expect(reason).NotTo(ContainSubstring("tp_dst=9"))
+			}
+			file := bundleOf(t, s)
+			g.Expect(says(t, exitFailed, "try", file)).To(And(MatchRegexp(`\(1\) .. `+c.says),
+				MatchRegexp(`Service default/db:80/tcp[^S]*✓`), ContainSubstring("Real nodes: ")))
+			g.Expect(says(t, exitOK, "trace", file, "default/client", "svc/default/web")).
+				To(ContainSubstring("Otherwise the verdict would be ok"))
+		})
+	}
+}
+
+func TestBundleOfASoundCluster(t *testing.T) {
+	g := NewWithT(t)
+	s, _ := realShop(t, "host n2 : ip route del 10.10.1.0/24 table 11600")
+	file := bundleOf(t, s)
+	sound := And(ContainSubstring("n1: no difference"), MatchRegexp(`n2 lacks a route of Node n1: .* \(not simulated\)`),
+		ContainSubstring("Node n3 was not read: its agent is of release 0.1"))
+	g.Expect(says(t, exitOK, "try", file)).To(sound)
+	g.Expect(says(t, exitOK, "try", file, "--scenario")).To(ContainSubstring("tunnel=vxlan"))
+
+	dir := t.TempDir()
+	g.Expect(exec.Command("tar", "-xzf", file, "-C", dir).Run()).To(Succeed())
+	g.Expect(says(t, exitOK, "try", filepath.Join(dir, "towtank-bundle"))).To(sound)
+
+	policy := filepath.Join(dir, "policy.yaml")
+	g.Expect(os.WriteFile(policy, []byte("apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: shut}\n"+
+		"spec: {podSelector: {matchLabels: {app: db}}}\n"), 0o600)).To(Succeed())
+	g.Expect(says(t, exitFailed, "try", file, policy, "--against", file)).
+		To(And(ContainSubstring("LOST"), ContainSubstring("NetworkPolicy default/shut")))
+
+	packed, _ := os.ReadFile(file)
+	unpacked, err := gzip.NewReader(bytes.NewReader(packed))
+	g.Expect(err).NotTo(HaveOccurred())
+	all, _ := io.ReadAll(unpacked)
+	g.Expect(string(all)).To(And(ContainSubstring(`"kind":"DaemonSet"`), ContainSubstring("nodes/n3/host.txt")))
+	g.Expect(bytes.Contains(all, []byte("sesame"))).To(BeFalse(), "it has a password")
+
+	for _, size := range []int{0, 5, 30, len(packed) / 2, len(packed) - 1} {
+		g.Expect(os.WriteFile(file, packed[:size], 0o600)).To(Succeed())
+		for _, command := range []string{"try", "view"} {
+			g.Expect(says(t, exitWrong, command, file)).To(Equal(file + ": the bundle is cut off: copy or collect it again"))
+		}
+	}
+	packed[len(packed)-6]++
+	g.Expect(os.WriteFile(file, packed, 0o600)).To(Succeed())
+	g.Expect(says(t, exitWrong, "try", file)).To(ContainSubstring("the bundle is damaged"))
+}
+
+func TestClustersThatCannotBeRead(t *testing.T) {
+	t.Chdir(t.TempDir())
+	empty := kubeconfigOf(t, func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprint(w, `{"items": [], "spec": {"ports": [{"port": 443}]}}`)
+	})
+	closed := kubeconfigOf(t, func(w http.ResponseWriter, r *http.Request) {
+		w.WriteHeader(http.StatusForbidden)
+		fmt.Fprint(w, `{"apiVersion": "v1", "kind": "Status", "status": "Failure", "reason": "Forbidden", "code": 403,
+			"message": "User \"guest\" cannot list"}`)
+	})
+	for _, command := range [][]string{{"bundle"}, {"trace", "default/a", "ext"}, {"check"}} {
+		g, withoutAgent := NewWithT(t), exitCannot
+		if command[0] == "check" {
+			withoutAgent = exitFailed
+		}
+		at := func(file, context string) []string {
+			return slices.Concat(command, []string{"--kubeconfig", file, "--context", context})
+		}
+		g.Expect(says(t, withoutAgent, at(empty, "real")...)).To(HavePrefix("no agent of Towtank runs in the cluster at "))
+		g.Expect(says(t, exitCannot, at(closed, "real")...)).To(Equal(`missing rights: User "guest" cannot list`))
+		g.Expect(says(t, exitCannot, at(empty, "other")...)).To(ContainSubstring(`context "other" does not exist`))
+		g.Expect(os.ReadDir(".")).To(BeEmpty())
+	}
+}

@@ -1,0 +1,75 @@
+//go:build linux
+
+package operator
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	. "github.com/onsi/gomega"
+
+	"towtank/e2e/peer"
+	"towtank/e2e/remote"
+)
+
+// Of four Services three are broken: by a selector, by a flow that somebody typed, and by a policy. Real packets show
+// that. A trace names each cause, and so does try on a bundle, where there is no cluster.
+func TestDiagnose(t *testing.T) {
+	c := shop(t, "sound", "selector", "flow", "policy")
+	way, err := remote.Connect("")
+	c.Expect(err).NotTo(HaveOccurred())
+	client, _, err := way.Peer("shop", "client")
+	c.Expect(err).NotTo(HaveOccurred())
+	verdict := func(service string) (peer.Verdict, error) {
+		r, err := client.Dial(peer.Flow{Proto: "tcp", To: c.address("service/"+service, ".spec.clusterIP"), Port: 80})
+		return r.Verdict, err
+	}
+	typed := fmt.Sprintf("table=0,priority=500,ip,nw_dst=%s", c.address("pod/flow", ".status.podIP"))
+	cases := []struct {
+		name    string
+		verdict peer.Verdict
+		says    string
+	}{
+		{"sound", peer.OK, ""},
+		{"selector", peer.Reject, "selector app=selectro matches no Pod"},
+		{"flow", peer.Drop, "node2 has a flow that Towtank did not write: cookie=0x0, " +
+			strings.Replace(typed, ",", ", ", 1) + " actions=drop"},
+		{"policy", peer.Drop, "NetworkPolicy shop/closed denies all ingress"},
+	}
+	for _, x := range cases {
+		server, _, err := way.Peer("shop", x.name)
+		c.Expect(err).NotTo(HaveOccurred())
+		c.Expect(server.Serve(peer.Port{Proto: "tcp", Port: 8080, Name: x.name})).To(Succeed())
+		c.Eventually(verdict, time.Minute, time.Second).WithArguments(x.name).Should(Equal(peer.OK))
+	}
+
+	c.run(`kubectl -n shop patch service selector -p '{"spec": {"selector": {"app": "selectro"}}}'`)
+	c.run("../node 2 ovs-ofctl -O OpenFlow15 add-flow br-int " + typed + ",actions=drop")
+	t.Cleanup(func() { c.run("../node 2 ovs-ofctl -O OpenFlow15 --strict del-flows br-int " + typed) })
+	c.apply(`{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: closed, namespace: shop},
+  spec: {podSelector: {matchLabels: {app: policy}}, policyTypes: [Ingress]}}`)
+	for _, x := range cases {
+		c.Eventually(verdict, time.Minute, time.Second).WithArguments(x.name).Should(Equal(x.verdict), x.name)
+	}
+
+	for _, x := range cases {
+		out := c.run("kubectl towtank trace shop/client svc/shop/" + x.name)
+		t.Log(out)
+		c.Expect(out).To(And(ContainSubstring(x.says), MatchRegexp(`\n%s\b[^\n]*$`, x.verdict)))
+	}
+	file := filepath.Join(t.TempDir(), "bundle.tar.gz")
+	c.Expect(c.run("towtank bundle --context towtank -o " + file)).To(HavePrefix("wrote "))
+	c.Expect(c.run("tar -xzOf " + file + " | grep -c -e " + password + " -e '\"kind\":\"Secret\"' || true")).
+		To(Equal("0"))
+	out, err := c.try("unshare --net towtank try " + file)
+	t.Log(out)
+	c.Expect(err).To(MatchError("exit status 1"))
+	out = strings.Join(strings.Fields(out), " ")
+	for _, x := range cases {
+		c.Expect(out).To(ContainSubstring(x.says))
+	}
+	c.Expect(out).To(ContainSubstring("Real nodes: " + cases[2].says + " node1: no difference"))
+}

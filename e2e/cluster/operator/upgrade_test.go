@@ -1,0 +1,120 @@
+//go:build linux
+
+package operator
+
+import (
+	"fmt"
+	"net/netip"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	. "github.com/onsi/gomega"
+
+	"towtank/e2e/peer"
+	"towtank/e2e/remote"
+	"towtank/internal/version"
+)
+
+// The chart takes over what the manifests of the last release made. Meanwhile a Pod dials a Pod, a Service and, by an
+// Egress, the outside, and the outside dials a node port. No new connection is lost, and no open one.
+func TestUpgrade(t *testing.T) {
+	c := shop(t, "web")
+	images := "kubectl -n kube-system get pods -l app.kubernetes.io/name=towtank -o jsonpath={..containers[*].image}"
+	c.Expect(c.run(images)).NotTo(ContainSubstring(version.Image), "make cluster RELEASE=… installs a release")
+	egress := netip.MustParseAddr("192.168.77.151")
+	c.apply(fmt.Sprintf(`{apiVersion: crd.antrea.io/v1beta1, kind: ExternalIPPool, metadata: {name: shop},
+  spec: {ipRanges: [{start: %s, end: %[1]s}], nodeSelector: {}}}
+---
+{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: shop},
+  spec: {appliedTo: {podSelector: {matchLabels: {app: client}}}, externalIPPool: shop, egressIP: %[1]s}}`, egress))
+	t.Cleanup(func() { c.run("kubectl delete egress/shop externalippool/shop") })
+
+	way, err := remote.Connect("")
+	c.Expect(err).NotTo(HaveOccurred())
+	client, _, err := way.Peer("shop", "client")
+	c.Expect(err).NotTo(HaveOccurred())
+	web, _, err := way.Peer("shop", "web")
+	c.Expect(err).NotTo(HaveOccurred())
+	node1 := netip.MustParseAddr("192.168.77.1")
+	outside, here, err := way.Here(node1)
+	c.Expect(err).NotTo(HaveOccurred())
+	for _, p := range []*peer.Client{web, outside} {
+		c.Expect(p.Serve(peer.Port{Proto: "tcp", Port: 8080, Name: "server"})).To(Succeed())
+	}
+	nodePort, _ := strconv.Atoi(c.run("kubectl -n shop get service web -o jsonpath={.spec.ports[0].nodePort}"))
+	streams := []*stream{
+		{name: "Pod", from: client, to: c.address("pod/web", ".status.podIP"), port: 8080},
+		{name: "Service", from: client, to: c.address("service/web", ".spec.clusterIP"), port: 80},
+		{name: "Egress", from: client, to: here, port: 8080, seen: egress},
+		{name: "node port", from: outside, to: node1, port: uint16(nodePort)},
+	}
+	for _, s := range streams {
+		// Kubelet may take two minutes to bring the agents the key of their gossip.
+		c.Eventually(s.dial, 3*time.Minute, time.Second).Should(Succeed(), s.name)
+	}
+	stop := make(chan struct{})
+	var all sync.WaitGroup
+	for _, s := range streams {
+		all.Go(func() { s.run(stop) })
+	}
+	end := sync.OnceFunc(func() { close(stop); all.Wait() })
+	defer end()
+
+	c.run("helm upgrade --install towtank " + cache + "/dist/towtank-" + version.Release + ".tgz -n kube-system " +
+		"-f ../values.yaml --take-ownership $(helm version --short | grep -q ^v3 || echo --force-conflicts)")
+	c.run("kubectl -n kube-system rollout status --timeout=5m daemonset/towtank-agent deployment/towtank-controller")
+	c.Eventually(c.run, 2*time.Minute, time.Second).WithArguments(images).
+		Should(MatchRegexp(`^(%s ?)+$`, version.Image))
+	c.Expect(c.run("towtank check")).To(ContainSubstring(version.Image + " on 2 of 2 nodes"))
+
+	end()
+	for _, s := range streams {
+		t.Logf("%s: %d new connections, and as many questions on an open one", s.name, s.rounds)
+		c.Expect(s.rounds).To(BeNumerically(">", 0))
+		c.Expect(s.lost).To(BeEmpty(), s.name)
+	}
+}
+
+type stream struct {
+	name     string
+	from     *peer.Client
+	to, seen netip.Addr
+	port     uint16
+
+	rounds int
+	lost   []error
+}
+
+func (s *stream) flow() peer.Flow {
+	return peer.Flow{Proto: "tcp", To: s.to, Port: s.port, Token: fmt.Sprint("t", s.rounds)}
+}
+
+func (s *stream) judge(r peer.Result, err error) error {
+	if err == nil && (r.Verdict != peer.OK || s.seen.IsValid() && r.Source != s.seen) {
+		err = fmt.Errorf("%s: %s, seen as %s %s", time.Now().Format(time.TimeOnly), r.Verdict, r.Source, r.Note)
+	}
+	return err
+}
+
+func (s *stream) dial() error { return s.judge(s.from.Dial(s.flow())) }
+
+func (s *stream) run(stop <-chan struct{}) {
+	note := func(what string, err error) {
+		if err != nil {
+			s.lost = append(s.lost, fmt.Errorf("%s connection: %w", what, err))
+		}
+	}
+	open, first, err := s.from.Open(s.flow())
+	note("the open", s.judge(first, err))
+	for tick := time.Tick(50 * time.Millisecond); ; s.rounds++ {
+		select {
+		case <-stop:
+			return
+		case <-tick:
+			note("a new", s.dial())
+			note("the open", s.judge(s.from.Send(open, s.flow())))
+		}
+	}
+}

@@ -1,0 +1,49 @@
+//go:build linux
+
+package netns
+
+import (
+	"encoding/json"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"towtank/datapath/openflow"
+	"towtank/internal/bundle"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+// asInBundle says where a bundle would show the node to differ from what its agent should have written, but for the
+// flows of others. It notices if an agent reads what a bundle does not keep.
+func (m *machine) asInBundle() string {
+	var snapshot json.RawMessage
+	if err := m.ask("/node", &snapshot); err != nil {
+		return err.Error()
+	}
+	var objects []*unstructured.Unstructured
+	m.c.api.Do(func(k *kube.Cluster) {
+		for _, kind := range sim.Kinds() {
+			for _, x := range k.List(kind) {
+				fields, _ := runtime.DefaultUnstructuredConverter.ToUnstructured(x) // it is an object of the API
+				fields["kind"] = string(kind)
+				objects = append(objects, &unstructured.Unstructured{Object: fields})
+			}
+		}
+	})
+	differences, err := bundle.Compare(objects, snapshot)
+	if err != nil {
+		return "comparing as a bundle does: " + err.Error()
+	}
+	var wrong []string
+	for _, d := range differences {
+		if f, ok := d.Is.(*openflow.Flow); !ok || openflow.OurCookie(f.Cookie()) {
+			wrong = append(wrong, d.String())
+		}
+	}
+	if len(wrong) == 0 {
+		return ""
+	}
+	return "a bundle would say:\n  " + strings.Join(wrong[:min(len(wrong), maxTold)], "\n  ")
+}

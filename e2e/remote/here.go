@@ -1,0 +1,24 @@
+//go:build linux
+
+package remote
+
+import (
+	"io"
+	"net"
+	"net/netip"
+
+	"towtank/e2e/peer"
+)
+
+// Here starts a peer in this process, and returns the address of this machine that a node sees.
+func (c *Cluster) Here(node netip.Addr) (*peer.Client, netip.Addr, error) {
+	to, err := net.Dial("udp", netip.AddrPortFrom(node, 9).String()) // sends nothing
+	if err != nil {
+		return nil, netip.Addr{}, err
+	}
+	defer func() { _ = to.Close() }()
+	in, toPeer := io.Pipe()
+	fromPeer, out := io.Pipe()
+	go func() { _ = out.CloseWithError(peer.Run(in, out)) }()
+	return peer.NewClient(toPeer, fromPeer), to.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap(), nil
+}

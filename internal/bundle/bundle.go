@@ -1,0 +1,43 @@
+// Package bundle collects from a real cluster what a bug report needs, and rebuilds that cluster in the tank.
+//
+//	cluster ─▶ collect.go, objects.go: what is read, and what of it is kept ─▶ write.go ─▶ FILE.tar.gz ─▶ read.go
+//	   └─▶ Source.Read, for towtank trace ─▶ Bundle ◀───────────────────────────────────────────────────────┘
+//	Bundle ─▶ compare.go: each node against a dry run of its agent ─▶ plan.go: a scenario with the real identities
+//
+// docs/bundle.md has the format.
+package bundle
+
+import (
+	"path"
+	"time"
+)
+
+// format is the version of the layout. Files and keys may be added without a new one.
+const format = 1
+
+// The files that are read again; the others are for people.
+const (
+	headFile     = "bundle.json"
+	objectsFile  = "objects.json"
+	problemsFile = "problems.txt"
+	snapshotName = "node.json"
+)
+
+func nodeFile(node, name string) string { return path.Join("nodes", node, name) }
+
+// head is the first file.
+type head struct {
+	Format  int       `json:"format"`
+	Towtank string    `json:"towtank"` // the version that wrote it
+	Taken   time.Time `json:"taken"`
+}
+
+// Bundle is what the tank needs of a cluster.
+type Bundle struct {
+	// Name is the file, or the address of the cluster.
+	Name string
+
+	objects  []byte            // a List
+	nodes    map[string][]byte // snapshots, by node
+	problems []string          // what could not be read
+}

@@ -1,0 +1,57 @@
+package main
+
+import (
+	"archive/tar"
+	"cmp"
+	"compress/gzip"
+	"io"
+	"os"
+	"strings"
+)
+
+// entry is a file of an archive: a copy of one here, a text, or a symbolic link.
+type entry struct {
+	name, from, text, link string
+	mode                   int64
+}
+
+// writeArchive writes a tar file, compressed if its name says so. Half of one never has that name.
+func writeArchive(path string, fill func(*tar.Writer) error) error {
+	f, err := os.Create(path + ".new")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(f.Name())
+	var to io.Writer = f
+	end := func() error { return nil }
+	if strings.HasSuffix(path, ".gz") {
+		packed := gzip.NewWriter(f)
+		to, end = packed, packed.Close
+	}
+	w := tar.NewWriter(to)
+	if err := cmp.Or(fill(w), w.Close(), end(), f.Close()); err != nil {
+		return err
+	}
+	return os.Rename(f.Name(), path)
+}
+
+func (r *release) add(w *tar.Writer, entries ...entry) (err error) {
+	for _, e := range entries {
+		h, data := &tar.Header{Name: e.name, Mode: cmp.Or(e.mode, 0o644), ModTime: r.time}, []byte(e.text)
+		if e.link != "" {
+			h.Typeflag, h.Linkname, h.Mode = tar.TypeSymlink, e.link, 0o777
+		} else if e.from != "" {
+			if data, err = os.ReadFile(e.from); err != nil {
+				return err
+			}
+		}
+		h.Size = int64(len(data))
+		if err := w.WriteHeader(h); err != nil {
+			return err
+		}
+		if _, err := w.Write(data); err != nil {
+			return err
+		}
+	}
+	return nil
+}

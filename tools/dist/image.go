@@ -1,0 +1,117 @@
+package main
+
+import (
+	"archive/tar"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/empty"
+	"github.com/google/go-containerregistry/pkg/v1/layout"
+	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
+	"github.com/google/go-containerregistry/pkg/v1/types"
+)
+
+// programs are those of the image towtank.
+var programs = []string{"towtank-agent", "towtank-controller", "towtank-cni", "towtank-peer"}
+
+const bin = "usr/local/bin/"
+
+// unqualified is how container runtimes spell the name of an image that names no registry.
+const unqualified = "docker.io/library/"
+
+func (r *release) imageName(target string) string { return target + "_" + r.tag + ".oci.tar" }
+
+// image writes a target of deploy/Dockerfile as one OCI archive, with all architectures of Linux.
+func (r *release) image(target string) error {
+	path := r.file("%s", r.imageName(target))
+	var all []mutate.IndexAddendum
+	for _, p := range r.platforms {
+		if p.os != "linux" {
+			continue
+		}
+		img, err := r.imageFor(target, p)
+		if err != nil {
+			return err
+		}
+		all = append(all,
+			mutate.IndexAddendum{Add: img, Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: p.os, Architecture: p.arch}}})
+	}
+	if len(all) == 0 {
+		return errors.New("-platforms has none of Linux")
+	}
+	dir := filepath.Join(r.work, target)
+	l, err := layout.Write(dir, empty.Index)
+	if err != nil {
+		return err
+	}
+	if err := l.AppendIndex(mutate.AppendManifests(empty.Index, all...), layout.WithAnnotations(map[string]string{
+		"io.containerd.image.name":          unqualified + target + ":" + r.tag,
+		"org.opencontainers.image.ref.name": unqualified + target + ":" + r.tag,
+	})); err != nil {
+		return err
+	}
+	return writeArchive(path, func(w *tar.Writer) error {
+		return fs.WalkDir(os.DirFS(dir), ".", func(name string, d fs.DirEntry, err error) error {
+			if err != nil || d.IsDir() {
+				return err
+			}
+			return r.add(w, entry{name: name, from: filepath.Join(dir, name)})
+		})
+	})
+}
+
+func (r *release) imageFor(target string, p platform) (v1.Image, error) {
+	config := v1.Config{
+		Env: []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"},
+		Labels: map[string]string{
+			"org.opencontainers.image.title": target, "org.opencontainers.image.version": r.tag,
+			"org.opencontainers.image.authors": "The Towtank Authors",
+		},
+	}
+	var own []entry
+	for _, name := range licences {
+		own = append(own, entry{name: "usr/share/doc/towtank/" + name, from: filepath.Join(r.root, name)})
+	}
+	if target == "towtank-ovs" {
+		config.Entrypoint = []string{target}
+		own = append(own, entry{name: bin + target, from: filepath.Join(r.source, "deploy", target), mode: 0o755})
+	} else {
+		dir, err := r.build(p, programs...)
+		if err != nil {
+			return nil, err
+		}
+		for _, name := range programs {
+			own = append(own, entry{name: bin + name, from: filepath.Join(dir, name), mode: 0o755})
+		}
+	}
+	lower, err := r.debianLayer(target, p.arch)
+	if err != nil {
+		return nil, err
+	}
+	upper := filepath.Join(r.work, target+"-"+p.arch+".tar.gz")
+	if err := writeArchive(upper, func(w *tar.Writer) error { return r.add(w, own...) }); err != nil {
+		return nil, err
+	}
+	img, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{
+		OS: p.os, Architecture: p.arch, Created: v1.Time{Time: r.time.UTC()}, RootFS: v1.RootFS{Type: "layers"},
+		Config: config,
+	})
+	if err != nil {
+		return nil, err
+	}
+	img = mutate.ConfigMediaType(mutate.MediaType(img, types.OCIManifestSchema1), types.OCIConfigJSON)
+	for _, file := range []string{lower, upper} {
+		layer, err := tarball.LayerFromFile(file, tarball.WithMediaType(types.OCILayer))
+		if err != nil {
+			return nil, err
+		}
+		if img, err = mutate.AppendLayers(img, layer); err != nil {
+			return nil, err
+		}
+	}
+	return img, nil
+}

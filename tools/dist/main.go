@@ -1,0 +1,223 @@
+// Command dist makes what is installed: the command line as archives and Debian packages, the images, the chart and
+// the manifests, with their checksums. It needs no container engine. It is a module of its own, so that users of the
+// tank do not inherit its dependencies.
+//
+//	make dist
+//	make dist DIST="-parts cli -platforms linux/amd64"
+//	make push REGISTRY=registry.example/network
+package main
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"flag"
+	"fmt"
+	"log"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+)
+
+var (
+	allParts     = []string{"cli", "towtank", "towtank-ovs", "chart"}
+	allPlatforms = []string{"linux/amd64", "linux/arm64", "darwin/amd64", "darwin/arm64"}
+)
+
+// release is one run.
+type release struct {
+	ctx       context.Context
+	root      string // of the checkout
+	source    string // of the programs
+	out, work string
+	cache     string // of Debian's layers
+	version   string
+	tag       string    // of the images
+	time      time.Time // of all files: that of the commit
+	platforms []platform
+}
+
+type platform struct{ os, arch string }
+
+func main() {
+	log.SetFlags(0)
+	log.SetPrefix("dist: ")
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	err := run(ctx, os.Args[1:])
+	if stop(); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func run(ctx context.Context, args []string) error {
+	r := &release{ctx: ctx}
+	f := flag.NewFlagSet("dist", flag.ExitOnError)
+	f.StringVar(&r.root, "root", ".", "the `directory` of the checkout")
+	f.StringVar(&r.out, "o", "dist", "the `directory` to write to")
+	f.StringVar(&r.source, "source", "", "the `directory` whose programs are built, if not the checkout")
+	f.StringVar(&r.tag, "tag", "", "the images' tag, if not the version")
+	f.StringVar(&r.cache, "cache", "", "a `directory` that keeps Debian's layers; without one they are fetched anew")
+	parts := f.String("parts", strings.Join(allParts, ","), "what to make; towtank and towtank-ovs are the images")
+	platforms := f.String("platforms", strings.Join(allPlatforms, ","), "for what")
+	registry := f.String("push", "", "make nothing, and push the images and the chart to this `registry`")
+	_ = f.Parse(args) // it exits
+	wanted, err := among("-parts", *parts, allParts)
+	if err != nil {
+		return err
+	}
+	names, err := among("-platforms", *platforms, allPlatforms)
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		system, arch, _ := strings.Cut(name, "/")
+		r.platforms = append(r.platforms, platform{system, arch})
+	}
+	if r.work, err = os.MkdirTemp("", "towtank-dist-"); err != nil {
+		return err
+	}
+	defer os.RemoveAll(r.work)
+	if err := r.prepare(); err != nil {
+		return err
+	}
+	if *registry != "" {
+		return r.push(*registry)
+	}
+	return r.make(wanted)
+}
+
+func among(flag, list string, allowed []string) ([]string, error) {
+	names := strings.Split(list, ",")
+	for _, name := range names {
+		if !slices.Contains(allowed, name) {
+			return nil, fmt.Errorf("%s: found %q, allowed: %s", flag, name, strings.Join(allowed, ", "))
+		}
+	}
+	return names, nil
+}
+
+// prepare finds the version and the time.
+func (r *release) prepare() error {
+	chart, err := os.ReadFile(filepath.Join(r.root, "deploy/chart/Chart.yaml"))
+	if err != nil {
+		return err
+	}
+	m := regexp.MustCompile(`(?m)^version: (\S+)`).FindSubmatch(chart)
+	if m == nil {
+		return errors.New("deploy/chart/Chart.yaml: version: is required")
+	}
+	r.version, r.time = string(m[1]), time.Now()
+	r.tag, r.source, r.cache = cmp.Or(r.tag, r.version), cmp.Or(r.source, r.root), cmp.Or(r.cache, r.work)
+	committed, _ := exec.Command("git", "-C", r.root, "log", "-1", "--format=%ct").Output() // there may be no git
+	if seconds, err := strconv.ParseInt(strings.TrimSpace(string(committed)), 10, 64); err == nil {
+		r.time = time.Unix(seconds, 0)
+	}
+	return nil
+}
+
+func (r *release) make(parts []string) error {
+	// What is missing is said before minutes of compiling.
+	for _, part := range parts {
+		if tool := map[string]string{"chart": "helm", "towtank": "mmdebstrap", "towtank-ovs": "mmdebstrap"}[part]; tool != "" {
+			if _, err := exec.LookPath(tool); err != nil {
+				return fmt.Errorf("%s needs %s, which is not installed; -parts leaves it out", part, tool)
+			}
+		}
+	}
+	if err := os.MkdirAll(r.out, 0o755); err != nil {
+		return err
+	}
+	for _, part := range parts {
+		do := func() error { return r.image(part) }
+		switch part {
+		case "cli":
+			do = r.commandLine
+		case "chart":
+			do = r.chart
+		}
+		if err := do(); err != nil {
+			return fmt.Errorf("%s: %w", part, err)
+		}
+	}
+	return r.checksums()
+}
+
+// file returns the path of a result, and says that it is made.
+func (r *release) file(format string, a ...any) string {
+	path := filepath.Join(r.out, fmt.Sprintf(format, a...))
+	log.Print(path)
+	return path
+}
+
+// command runs a program to its end, and returns its output.
+func (r *release) command(env []string, name string, args ...string) ([]byte, error) {
+	c := exec.CommandContext(r.ctx, name, args...)
+	c.Cancel = func() error { return c.Process.Signal(syscall.SIGTERM) } // so that it removes what it made
+	var said strings.Builder
+	c.Env, c.Stderr = append(os.Environ(), env...), &said
+	out, err := c.Output()
+	if err != nil {
+		err = fmt.Errorf("%s: %w: %s", name, err, strings.TrimSpace(said.String()))
+	}
+	return out, err
+}
+
+// build compiles programs of cmd/, and returns their directory.
+func (r *release) build(p platform, programs ...string) (string, error) {
+	dir := filepath.Join(r.work, p.os+"_"+p.arch)
+	args := []string{"build", "-C", r.source, "-trimpath", "-ldflags=-s -w", "-o", dir + "/"}
+	for _, name := range programs {
+		args = append(args, "./cmd/"+name)
+	}
+	_, err := r.command([]string{"CGO_ENABLED=0", "GOOS=" + p.os, "GOARCH=" + p.arch}, "go", args...)
+	return dir, err
+}
+
+func (r *release) chartName() string { return "towtank-" + r.version + ".tgz" }
+
+// chart packs the chart, and copies the manifests that are made of it.
+func (r *release) chart() error {
+	r.file("%s", r.chartName())
+	if _, err := r.command(nil, "helm", "package", filepath.Join(r.root, "deploy/chart"), "-d", r.out); err != nil {
+		return err
+	}
+	for _, name := range []string{"towtank.yaml", "uninstall.yaml"} {
+		data, err := os.ReadFile(filepath.Join(r.root, "deploy", name))
+		if err == nil {
+			err = os.WriteFile(r.file("%s", name), data, 0o644)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checksums lists all files of the directory, for sha256sum -c.
+func (r *release) checksums() error {
+	const name = "checksums.txt"
+	entries, err := os.ReadDir(r.out)
+	if err != nil {
+		return err
+	}
+	var list []byte
+	for _, e := range entries {
+		if e.Name() == name || !e.Type().IsRegular() {
+			continue
+		}
+		data, err := os.ReadFile(filepath.Join(r.out, e.Name()))
+		if err != nil {
+			return err
+		}
+		list = fmt.Appendf(list, "%x  %s\n", sha256.Sum256(data), e.Name())
+	}
+	return os.WriteFile(r.file(name), list, 0o644)
+}
