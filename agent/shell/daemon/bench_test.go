@@ -340,7 +340,7 @@ func coldStart(b *testing.B, program string, args func(node *realNode, kubeconfi
 	if path == "" {
 		b.Skipf("%s does not say which program to measure", program)
 	}
-	var took []time.Duration
+	var took, floor []time.Duration
 	for i := 0; b.Loop(); i++ {
 		b.StopTimer()
 		node := newNode(b, fmt.Sprint("cold", i))
@@ -373,10 +373,51 @@ func coldStart(b *testing.B, program string, args func(node *realNode, kubeconfi
 		}
 		_ = c.Process.Signal(syscall.SIGTERM)
 		_ = c.Wait() // how it ends is not what is measured
+		if node.flows(b) > benchServices {
+			floor = append(floor, sameBundle(b, node, newNode(b, fmt.Sprint("floor", i))))
+		}
 		b.StartTimer()
 	}
 	slices.Sort(took)
 	b.ReportMetric(took[len(took)/2].Seconds(), "s-median")
+	if slices.Sort(floor); len(floor) > 0 {
+		b.ReportMetric(floor[len(floor)/2].Seconds(), "floor-s")
+		b.ReportMetric(took[len(took)/2].Seconds()/floor[len(floor)/2].Seconds(), "cold/floor")
+	}
+}
+
+// sameBundle returns how long the empty switch of a node takes for the flows and groups of another, as one bundle.
+func sameBundle(tb testing.TB, of, to *realNode) time.Duration {
+	connect := func(node *realNode) *ovs.Switch {
+		o := node.options
+		sw, err := ovs.Connect(ovs.Config{Bridge: o.Bridge, Database: o.Database, OpenFlow: o.OpenFlow,
+			Control: o.Control, Post: func(f func()) { f() }})
+		if err != nil {
+			tb.Fatal(err)
+		}
+		tb.Cleanup(sw.Close)
+		return sw
+	}
+	read, sw := make(chan ovs.Tables), connect(to)
+	connect(of).DumpTables(func(t ovs.Tables, _ error) { read <- t })
+	tables := <-read
+	var ops []datapath.Op
+	for _, m := range tables.Meters {
+		done := make(chan []datapath.OpResult, 1)
+		sw.Apply(datapath.StageMeterAdd, []datapath.Op{{New: m}}, func(r []datapath.OpResult) { done <- r })
+		<-done
+	}
+	for _, g := range tables.Groups {
+		ops = append(ops, datapath.Op{New: g})
+	}
+	for _, f := range tables.Flows {
+		ops = append(ops, datapath.Op{New: f})
+	}
+	if len(ops) < benchServices {
+		tb.Fatalf("found %d flows and groups", len(ops))
+	}
+	goruntime.GC()
+	return commit(tb, sw, ops)
 }
 
 // pause is how long to wait before a program is asked again whether it is ready. Asking costs time, too: so the result
