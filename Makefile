@@ -52,7 +52,7 @@ push: helm
 
 # The command line from its archive, outside the checkout. DIST_TESTS=. also has the .deb, a clone, images and push.
 DIST_TESTS ?= Archive|Refuses
-test-dist:
+test-dist: helm
 	$(GO) test -C tools/dist -count=1 -timeout 1h -run '$(DIST_TESTS)' .
 
 helm:
@@ -237,7 +237,8 @@ cluster-down:
 	@bash e2e/cluster/cluster.sh down
 
 # Makes that cluster with the manifests of the last release, and has the chart take it over under traffic.
-OPERATOR = TOWTANK_CLUSTER=1 $(GO) test -count=1 -timeout 1h -v -exec "ip netns exec towtank-control" ./e2e/cluster/operator
+OPERATOR = TOWTANK_CLUSTER=1 $(GO) test -count=1 -timeout 1h -v -exec "ip netns exec towtank-control" \
+	./e2e/cluster/operator
 cluster-upgrade: helm
 	@RELEASE=$(RELEASED) bash e2e/cluster/cluster.sh up
 	$(OPERATOR) -run Upgrade
@@ -247,7 +248,7 @@ cluster-diagnose:
 	$(OPERATOR) -run Diagnose
 
 # Uninstalls Towtank in that cluster as docs/install.md says, and looks for what is left on the nodes.
-cluster-uninstall:
+cluster-uninstall: helm
 	@bash e2e/cluster/uninstall.sh
 
 # What traffic loses on bad days, such as a rebooted node, with kube-proxy and with Towtank: docs/bad-days.md.

@@ -171,6 +171,7 @@ func TestAgentRights(t *testing.T) {
 		started <- daemon.Run(ctx, daemon.Options{Node: "n1", Settings: &daemon.Settings{}, Kube: k, CRD: crd, Recorder: recorder, Log: klog.Background(), Database: "/nowhere"})
 	}()
 	s.did(t, "n1", "get", "nodes")
+	s.did(t, "n1", "list", "servicecidrs")
 	cancel()
 	if err := <-started; err != nil {
 		t.Error(err)

@@ -57,7 +57,8 @@ func (c *cluster) facts(ctx context.Context) (*facts, error) {
 	}
 	// What else has no settings is one that we don't know: its tunnel is not named then.
 	if f.noAgent == nil {
-		if m, err := core.ConfigMaps(f.anAgent("").Namespace).Get(ctx, "towtank-agent", metav1.GetOptions{}); err == nil {
+		m, err := core.ConfigMaps(f.anAgent("").Namespace).Get(ctx, "towtank-agent", metav1.GetOptions{})
+		if err == nil {
 			_ = yaml.Unmarshal([]byte(m.Data["settings.yaml"]), &f.settings)
 		}
 	}

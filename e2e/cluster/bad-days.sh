@@ -394,7 +394,9 @@ for NETWORK in ${NETWORKS:-reference towtank}; do
     trap './cluster.sh down' EXIT
   else
     for tag in "${tags[@]}"; do
-      for i in $here $there; do ./node "$i" ctr -n k8s.io images import "$cache/images/towtank_$tag.image" >/dev/null; done
+      for i in $here $there; do
+        ./node "$i" ctr -n k8s.io images import "$cache/images/towtank_$tag.image" >/dev/null
+      done
     done
   fi
   servers

@@ -101,8 +101,7 @@ env -u GOROOT go build -C ../../tools/dist -o "$programs/dist" .
 if [ -n "${TAG:-}" ]; then
   dist -parts towtank -source "$SOURCE" -tag "$TAG"
 elif [ -z "${CONFORMANCE:-}" ]; then
-  rm -f "$cache"/dist/towtank-*.tgz "$images"/towtank{,-ovs}.image
+  rm -f "$cache"/dist/*.{tgz,tar.gz,deb} "$images"/towtank{,-ovs}.image
   dist -parts "cli,chart,towtank$([ "${OVS:-}" != pod ] || echo ,towtank-ovs)"
-  tar -xf "$cache/dist/towtank_$(sed -n 's/^version: //p' ../../deploy/chart/Chart.yaml)_linux_$(go env GOARCH).tar.gz" \
-    -C "$programs/bin" towtank kubectl-towtank
+  tar -xf "$cache"/dist/towtank_*.tar.gz -C "$programs/bin" towtank kubectl-towtank
 fi

@@ -8,7 +8,8 @@ commands=$(sed -n '/^## Uninstall$/,/^## /s/^    //p' ../../docs/install.md)
 [ "$commands" ] || { echo "uninstall: no commands in docs/install.md" >&2; exit 1; }
 export here=$PWD
 kubectl() { "$here/kubectl" "$@"; }
-export -f kubectl
+helm() { ip netns exec towtank-control helm --kubeconfig=/var/lib/towtank-cluster/admin.kubeconfig "$@"; }
+export -f kubectl helm
 (cd ../.. && bash -euxc "$commands")
 
 # What names Towtank, its gateway or its route tables, a file in its directories, a flow.

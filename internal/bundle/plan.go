@@ -147,7 +147,8 @@ func settings(n *node) (options []lang.Setting, datapath string, assumed []strin
 		assumed = append(assumed, "kube-proxy serves node ports and external IPs as the agent does with proxyAll")
 	}
 	if len(c.SkipServices) > 0 {
-		assumed = append(assumed, plain.Line("kube-proxy serves "+strings.Join(c.SkipServices, ", ")+" as the agent would"))
+		assumed = append(assumed,
+			plain.Line("kube-proxy serves "+strings.Join(c.SkipServices, ", ")+" as the agent would"))
 	}
 	if datapath = lang.Userspace; n.Features.Datapath == "system" {
 		datapath = lang.Kernel

@@ -81,7 +81,8 @@ func (r *release) debianLayer(target, arch string) (string, error) {
 	whole := filepath.Join(r.work, "debian.tar")
 	args := append([]string{"--quiet", "--mode=chrootless", "--variant=extract", "--architectures=" + arch,
 		"--include=" + strings.Join(packages, ","), "--extract-hook=" + listPackages, suite, whole}, mirrors()...)
-	if _, err := r.command([]string{fmt.Sprint("SOURCE_DATE_EPOCH=", r.time.Unix())}, "mmdebstrap", args...); err != nil {
+	env := []string{fmt.Sprint("SOURCE_DATE_EPOCH=", r.time.Unix())}
+	if _, err := r.command(env, "mmdebstrap", args...); err != nil {
 		return "", err
 	}
 	f, err := os.Open(whole)

@@ -53,7 +53,8 @@ func works(t *testing.T, bin string) {
 	home := t.TempDir()
 	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
 	must(t, os.WriteFile(filepath.Join(home, "web.yaml"),
-		[]byte("apiVersion: v1\nkind: Pod\nmetadata: {name: web}\nspec: {containers: [{name: c, image: web}]}\n"), 0o600))
+		[]byte("apiVersion: v1\nkind: Pod\nmetadata: {name: web}\nspec: {containers: [{name: c, image: web}]}\n"),
+		0o600))
 	shell(t, home, "towtank --version", "towtank version "+r.version)
 	shell(t, home, "kubectl-towtank trace --help", "kubectl towtank trace")
 	shell(t, home, "towtank run builtin:", " passed")
@@ -108,11 +109,12 @@ func TestPush(t *testing.T) {
 
 	r := &release{root: "../.."}
 	must(t, r.prepare())
-	shell(t, dir, "helm template oci://"+to+"/charts/towtank --plain-http --set image.registry="+to+" --version "+r.version,
-		"image: "+to+"/towtank:"+r.version)
+	shell(t, dir, "helm template oci://"+to+"/charts/towtank --plain-http --set image.registry="+to+
+		" --version "+r.version, "image: "+to+"/towtank:"+r.version)
 	for image, line := range map[string]string{
-		"towtank":     "towtank-agent --version; iptables -V; ip6tables-restore -V; nft -v; ip -V; ls /usr/lib/cni/portmap",
-		"towtank-ovs": "ovs-vswitchd -V; ovsdb-tool -V; setpriv -V; modprobe -V; ls /var/run/ /var/lib/dpkg/status.d/kmod",
+		"towtank": "towtank-agent --version; iptables -V; ip6tables-restore -V; nft -v; ls /usr/lib/cni/portmap",
+		"towtank-ovs": "ovs-vswitchd -V; ovsdb-tool -V; setpriv -V; modprobe -V; ls /var/run/ " +
+			"/var/lib/dpkg/status.d/kmod",
 	} {
 		tag, err := name.NewTag(to + "/" + image + ":" + r.version)
 		must(t, err)

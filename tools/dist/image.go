@@ -37,8 +37,8 @@ func (r *release) image(target string) error {
 		if err != nil {
 			return err
 		}
-		all = append(all,
-			mutate.IndexAddendum{Add: img, Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: p.os, Architecture: p.arch}}})
+		of := v1.Descriptor{Platform: &v1.Platform{OS: p.os, Architecture: p.arch}}
+		all = append(all, mutate.IndexAddendum{Add: img, Descriptor: of})
 	}
 	if len(all) == 0 {
 		return errors.New("-platforms has none of Linux")

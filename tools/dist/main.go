@@ -125,8 +125,9 @@ func (r *release) prepare() error {
 
 func (r *release) make(parts []string) error {
 	// What is missing is said before minutes of compiling.
+	needs := map[string]string{"chart": "helm", "towtank": "mmdebstrap", "towtank-ovs": "mmdebstrap"}
 	for _, part := range parts {
-		if tool := map[string]string{"chart": "helm", "towtank": "mmdebstrap", "towtank-ovs": "mmdebstrap"}[part]; tool != "" {
+		if tool := needs[part]; tool != "" {
 			if _, err := exec.LookPath(tool); err != nil {
 				return fmt.Errorf("%s needs %s, which is not installed; -parts leaves it out", part, tool)
 			}

@@ -21,7 +21,7 @@ func (r *release) push(registry string) error {
 	registry = strings.TrimSuffix(registry, "/")
 	// Without a host the library would take a public registry's.
 	to, err := name.NewRepository(registry+"/charts", name.StrictValidation)
-	if host, _, _ := strings.Cut(registry, "/"); err != nil || to.RegistryStr() == "" || !strings.ContainsAny(host, ".:") {
+	if host, _, _ := strings.Cut(registry, "/"); err != nil || !strings.ContainsAny(host, ".:") {
 		return fmt.Errorf("REGISTRY: found %q, allowed: HOST[:PORT][/PATH], such as registry.example/network", registry)
 	}
 	for _, file := range []string{r.imageName(images[0]), r.imageName(images[1]), r.chartName()} {
@@ -39,7 +39,8 @@ func (r *release) push(registry string) error {
 			return fmt.Errorf("%s: %w", r.imageName(image), err)
 		}
 		log.Print(tag)
-		err = remote.WriteIndex(tag, index, remote.WithContext(r.ctx), remote.WithAuthFromKeychain(authn.DefaultKeychain))
+		err = remote.WriteIndex(tag, index, remote.WithContext(r.ctx),
+			remote.WithAuthFromKeychain(authn.DefaultKeychain))
 		if err != nil {
 			return err
 		}

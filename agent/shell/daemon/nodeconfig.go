@@ -26,15 +26,18 @@ func nodeConfig(ctx context.Context, o Options, lacks *shell.Lacks) (*config.Con
 	if err := o.Settings.validate(); err != nil {
 		return nil, err
 	}
-	for failures := 0; ; {
+	var cidrs []netip.Prefix
+	for failures, asked := 0, false; ; {
 		node, err := o.Kube.CoreV1().Nodes().Get(ctx, o.Node, metav1.GetOptions{})
+		if err == nil && !asked {
+			cidrs, err = serviceCIDRs(ctx, o)
+			asked = err == nil
+		}
 		if err == nil {
 			var c *config.Config
 			if c, err = configOf(o.Settings, node,
 				func(ip netip.Addr) (place, error) { return find(o.Netns, ip) }); err == nil {
-				c.ServiceCIDRs, err = serviceCIDRs(ctx, o)
-			}
-			if err == nil {
+				c.ServiceCIDRs = cidrs
 				return c, nil
 			}
 		} else if apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err) {

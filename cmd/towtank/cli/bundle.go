@@ -46,9 +46,9 @@ func newBundle(t *terminal) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "bundle",
 		Short: "Collect from a real cluster what a bug report needs",
-		Long: `Write one file with the objects that decide a cluster's network, Towtank's logs and Events, and of each node its
-agent's status, its flows, routes and rules. It has no Secrets, no environment or arguments of containers, and no
-ConfigMap but the agents'. It does have names, labels and addresses. Nothing in the cluster is changed.
+		Long: `Write one file with the objects that decide a cluster's network, Towtank's logs and Events, and of each
+node its agent's status, its flows, routes and rules. It has no Secrets, no environment or arguments of containers, and
+no ConfigMap but the agents'. It does have names, labels and addresses. Nothing in the cluster is changed.
 
 towtank try, trace and view take the file in place of manifests: they rebuild the cluster in the simulator, and say
 where a real node differs from what its agent should have written.

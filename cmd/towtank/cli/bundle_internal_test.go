@@ -94,8 +94,8 @@ func kubeconfigOf(t *testing.T, h http.HandlerFunc) string {
 	}))
 	t.Cleanup(server.Close)
 	file := filepath.Join(t.TempDir(), "kubeconfig")
-	text := fmt.Sprintf("clusters: [{name: c, cluster: {server: %q}}]\ncontexts: [{name: real, context: {cluster: c}}]\n",
-		server.URL)
+	text := fmt.Sprintf("clusters: [{name: c, cluster: {server: %q}}]\n"+
+		"contexts: [{name: real, context: {cluster: c}}]\n", server.URL)
 	NewWithT(t).Expect(os.WriteFile(file, []byte(text), 0o600)).To(Succeed())
 	return file
 }
@@ -106,7 +106,8 @@ func realShop(t *testing.T, commands string) (*bundle.Source, *[]string) {
 	f, err := lang.Parse("shop", fmt.Appendf(nil, shopScenario, commands))
 	g.Expect(err).NotTo(HaveOccurred())
 	var w *sim.World
-	_, err = scenarios.Run(f, scenarios.Options{NoEnd: true, Live: func(l *scenarios.Live) { w = l.World() }}, &lastStep{})
+	_, err = scenarios.Run(f, scenarios.Options{NoEnd: true, Live: func(l *scenarios.Live) { w = l.World() }},
+		&lastStep{})
 	g.Expect(err).NotTo(HaveOccurred())
 	var mu sync.Mutex
 	o := clusterOptions{context: "real", kubeconfig: kubeconfigOf(t, func(answer http.ResponseWriter, r *http.Request) {
@@ -191,7 +192,7 @@ func says(t *testing.T, want int, args ...string) string {
 // What somebody typed on a real node is named as the reason for the connections that it breaks, and for no other.
 func TestBundleNamesWhatDiffers(t *testing.T) {
 	for name, c := range map[string]struct{ typed, says string }{
-		"a flow of somebody's, by a port number": {"host n2 : ovs-ofctl add-flow br-int priority=999,in_port=1,actions=drop",
+		"a flow by a port number": {"host n2 : ovs-ofctl add-flow br-int priority=999,in_port=1,actions=drop",
 			"has a flow that Towtank did not write: cookie=0x0, table=0, priority=999,in_port=1 actions=drop"},
 		"a deleted flow": {"host n2 : ovs-ofctl del-flows br-int table=40,ip,nw_dst=10.10.2.2",
 			"lacks a flow of Pod default/web: "},
@@ -234,8 +235,8 @@ func TestBundleOfASoundCluster(t *testing.T) {
 	g.Expect(says(t, exitOK, "try", filepath.Join(dir, "towtank-bundle"))).To(sound)
 
 	policy := filepath.Join(dir, "policy.yaml")
-	g.Expect(os.WriteFile(policy, []byte("apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: shut}\n"+
-		"spec: {podSelector: {matchLabels: {app: db}}}\n"), 0o600)).To(Succeed())
+	g.Expect(os.WriteFile(policy, []byte("apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\n"+
+		"metadata: {name: shut}\nspec: {podSelector: {matchLabels: {app: db}}}\n"), 0o600)).To(Succeed())
 	g.Expect(says(t, exitFailed, "try", file, policy, "--against", file)).
 		To(And(ContainSubstring("LOST"), ContainSubstring("NetworkPolicy default/shut")))
 
@@ -249,7 +250,8 @@ func TestBundleOfASoundCluster(t *testing.T) {
 	for _, size := range []int{0, 5, 30, len(packed) / 2, len(packed) - 1} {
 		g.Expect(os.WriteFile(file, packed[:size], 0o600)).To(Succeed())
 		for _, command := range []string{"try", "view"} {
-			g.Expect(says(t, exitWrong, command, file)).To(Equal(file + ": the bundle is cut off: copy or collect it again"))
+			g.Expect(says(t, exitWrong, command, file)).
+				To(Equal(file + ": the bundle is cut off: copy or collect it again"))
 		}
 	}
 	packed[len(packed)-6]++
@@ -275,7 +277,8 @@ func TestClustersThatCannotBeRead(t *testing.T) {
 		at := func(file, context string) []string {
 			return slices.Concat(command, []string{"--kubeconfig", file, "--context", context})
 		}
-		g.Expect(says(t, withoutAgent, at(empty, "real")...)).To(HavePrefix("no agent of Towtank runs in the cluster at "))
+		g.Expect(says(t, withoutAgent, at(empty, "real")...)).
+			To(HavePrefix("no agent of Towtank runs in the cluster at "))
 		g.Expect(says(t, exitCannot, at(closed, "real")...)).To(Equal(`missing rights: User "guest" cannot list`))
 		g.Expect(says(t, exitCannot, at(empty, "other")...)).To(ContainSubstring(`context "other" does not exist`))
 		g.Expect(os.ReadDir(".")).To(BeEmpty())

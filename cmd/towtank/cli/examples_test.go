@@ -31,7 +31,8 @@ func TestExamplesWork(t *testing.T) {
 		for line := range strings.Lines(c.Example) {
 			example, _, _ := strings.Cut(strings.TrimSpace(line), "   ") // then says what it is for
 			args, filter := words(example)
-			if len(args) == 0 || ran[example] || slices.Contains([]string{"bundle", "check", "diff", "fuzz", "shrink", "view"}, args[0]) ||
+			if len(args) == 0 || ran[example] ||
+				slices.Contains([]string{"bundle", "check", "diff", "fuzz", "shrink", "view"}, args[0]) ||
 				strings.Contains(example, "failing/") || strings.Contains(example, "--context") ||
 				strings.Contains(example, "--backend cluster") ||
 				strings.Contains(example, "--backend kernel") || args[0] == "serve" ||

@@ -40,8 +40,8 @@ func newTry(t *terminal) *cobra.Command {
 who reaches whom, with the reason for each that is not reached. A ✓ holds for every Pod of the client and every endpoint
 of the target; a ? depends on what is not simulated; "blocked" is what a NetworkPolicy or ClusterNetworkPolicy drops.
 Nodes and Pods that were running stay as they were. Of a directory all manifests below it are applied; a kustomization
-or a Helm chart is rendered. A scenario is run to its end first. Of what towtank bundle wrote, the cluster is rebuilt with
-the flows of its real switches.
+or a Helm chart is rendered. A scenario is run to its end first. Of what towtank bundle wrote, the cluster is rebuilt
+with the flows of its real switches.
 
 A process listens at each port that its Pod declares or a probe dials; if it declares none, where Services dial it.
 
