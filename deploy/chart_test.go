@@ -89,11 +89,14 @@ func TestChartValues(t *testing.T) {
 
 func TestChartRefuses(t *testing.T) {
 	for value, want := range map[string]string{
-		"settings.trafficmode=encap":   "trafficmode",
-		"settings.mtu=3":               "mtu",
-		"settings.serviceCIDRs={10.9}": "serviceCIDRs",
-		"settings.proxyAll=true":       "apiServer.host: is required",
-		"ovs.datapath=kernel":          "datapath",
+		"settings.trafficmode=encap":               "trafficmode",
+		"settings.mtu=3":                           "mtu",
+		"settings.serviceCIDRs={10.9}":             "serviceCIDRs",
+		"settings.exceptCIDRs={::/0,10.96.0.0/99}": `settings.exceptCIDRs[1]: found "10.96.0.0/99", allowed: a network`,
+		"settings.auditEvery=1.2.3s":               `settings.auditEvery: found "1.2.3s"`,
+		"settings.memberTimeout=500ms":             "allowed: 1s and more",
+		"settings.proxyAll=true":                   "apiServer.host: is required",
+		"ovs.datapath=kernel":                      "datapath",
 	} {
 		if text, err := template(t, "--set="+value); err == nil || !strings.Contains(text, want) {
 			t.Errorf("%s: want an error with %q, got %v: %.200s", value, want, err, text)

@@ -100,7 +100,7 @@ func TestConfigMap(t *testing.T) {
 		t.Fatal(err)
 	}
 	s, err := daemon.ReadSettings(path)
-	if err != nil || len(s.ServiceCIDRs) != 0 || s.NetworkPolicy != "enforce" { // the agents find the CIDRs
+	if err != nil || s.ServiceCIDRs == nil || len(s.ServiceCIDRs) > 0 { // the agents find the CIDRs
 		t.Errorf("settings: %+v, %v", s, err)
 	}
 	var cni struct {

@@ -168,7 +168,8 @@ func TestAgentRights(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	started := make(chan error, 1)
 	go func() {
-		started <- daemon.Run(ctx, daemon.Options{Node: "n1", Settings: &daemon.Settings{}, Kube: k, CRD: crd, Recorder: recorder, Log: klog.Background(), Database: "/nowhere"})
+		started <- daemon.Run(ctx, daemon.Options{Node: "n1", Settings: &daemon.Settings{ServiceCIDRs: []netip.Prefix{}},
+			Kube: k, CRD: crd, Recorder: recorder, Log: klog.Background(), Database: "/nowhere"})
 	}()
 	s.did(t, "n1", "get", "nodes")
 	s.did(t, "n1", "list", "servicecidrs")

@@ -19,6 +19,7 @@ const format = 1
 const (
 	headFile     = "bundle.json"
 	objectsFile  = "objects.json"
+	settingsFile = "settings.yaml"
 	problemsFile = "problems.txt"
 	snapshotName = "node.json"
 )
@@ -38,6 +39,7 @@ type Bundle struct {
 	Name string
 
 	objects  []byte            // a List
+	settings []byte            // of the ConfigMap; nil if it was not read
 	nodes    map[string][]byte // snapshots, by node
 	problems []string          // what could not be read
 }

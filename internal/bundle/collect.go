@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -27,6 +28,7 @@ import (
 const (
 	answerWithin  = 10 * time.Second // for the first request, or there is no cluster
 	requestWithin = time.Minute      // for any other
+	nodeWithin    = 30 * time.Second // for a command or a log of a node
 	pageSize      = 500
 	nodesAtOnce   = 8
 )
@@ -38,6 +40,7 @@ type Source struct {
 	Exec func(ctx context.Context, agent *corev1.Pod, command ...string) ([]byte, error)
 
 	agents map[string]*corev1.Pod
+	silent sync.Map // by node
 }
 
 // Open finds the agents of a cluster.
@@ -56,10 +59,14 @@ func Open(ctx context.Context, c *remote.Cluster) (*Source, error) {
 // Nodes returns those that have an agent, sorted.
 func (s *Source) Nodes() []string { return slices.Sorted(maps.Keys(s.agents)) }
 
-// lacksRights reports whether the API server has refused who asks. Of a refused exec only the text is left.
+// lacksRights reports whether the API server has refused who asks.
 func lacksRights(err error) bool {
-	return apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err) ||
-		err != nil && strings.Contains(err.Error(), ` is forbidden: User "`)
+	return apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err) || mayNotExec(err)
+}
+
+// mayNotExec goes by the text: a kubelet that refuses the API server gives the same status.
+func mayNotExec(err error) bool {
+	return err != nil && strings.Contains(err.Error(), ` is forbidden: User "`)
 }
 
 func explained(err error) error {
@@ -92,16 +99,32 @@ func (s *Source) ask(ctx context.Context, node string, command ...string) ([]byt
 	if s.agents[node] == nil {
 		return nil, errors.New("it has no agent")
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestWithin)
+	if s.isSilent(node) {
+		return nil, errSilent
+	}
+	ctx, cancel := context.WithTimeout(ctx, nodeWithin)
 	defer cancel()
-	return s.Exec(ctx, s.agents[node], command...)
+	out, err := s.Exec(ctx, s.agents[node], command...)
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		s.silent.Store(node, true)
+		return nil, errSilent
+	}
+	return out, err
+}
+
+var errSilent = fmt.Errorf("the node has not answered within %s", nodeWithin)
+
+// isSilent reports whether a node has let a request time out: it is not asked again.
+func (s *Source) isSilent(node string) bool {
+	_, is := s.silent.Load(node)
+	return is
 }
 
 // snapshot reads a node.
 func (s *Source) snapshot(ctx context.Context, node string) ([]byte, error) {
 	data, err := s.ask(ctx, node, "towtank-agent", "node", "--json")
 	switch {
-	case err != nil && strings.Contains(err.Error(), "unknown command"):
+	case err != nil && strings.Contains(err.Error(), "unknown flag: --json"):
 		err = errors.New("its agent is of release 0.1, which cannot tell what is on a node")
 	case err == nil && !json.Valid(data):
 		err = errors.New("the answer of its agent is cut off")
@@ -150,7 +173,18 @@ func asList(items [][]byte) []byte {
 // Read returns the objects of the cluster, as a bundle without nodes.
 func (s *Source) Read(ctx context.Context) (*Bundle, error) {
 	objects, err := s.list(ctx, networkKinds, metav1.ListOptions{}, nil)
-	return &Bundle{Name: s.Config.Host, objects: objects, nodes: map[string][]byte{}}, err
+	if err != nil {
+		return nil, err
+	}
+	b := &Bundle{Name: s.Config.Host, objects: objects, nodes: map[string][]byte{}}
+	ctx, cancel := context.WithTimeout(ctx, requestWithin)
+	defer cancel()
+	// They are needed only if no node can be read, and Plan tells if they are missing then.
+	m, err := s.Kube.CoreV1().ConfigMaps(s.agents[s.Nodes()[0]].Namespace).Get(ctx, configMap, metav1.GetOptions{})
+	if err == nil {
+		b.settings = []byte(m.Data[settingsFile])
+	}
+	return b, nil
 }
 
 // ReadNodes adds nodes to a bundle. One that cannot be read is a problem of the bundle; only missing rights are an
@@ -162,7 +196,7 @@ func (s *Source) ReadNodes(ctx context.Context, b *Bundle, nodes []string) error
 		mu.Lock()
 		defer mu.Unlock()
 		switch {
-		case lacksRights(err):
+		case mayNotExec(err):
 			return explained(err)
 		case err != nil:
 			b.problems = append(b.problems, notRead("Node "+node, err))
@@ -175,16 +209,23 @@ func (s *Source) ReadNodes(ctx context.Context, b *Bundle, nodes []string) error
 
 // each does something for a few nodes at a time, until it fails for one.
 func each(nodes []string, do func(node string) error) error {
-	for some := range slices.Chunk(nodes, nodesAtOnce) {
-		errs := make([]error, len(some))
-		var all sync.WaitGroup
-		for i, node := range some {
-			all.Go(func() { errs[i] = do(node) })
-		}
-		all.Wait()
-		if i := slices.IndexFunc(errs, func(err error) bool { return err != nil }); i >= 0 {
-			return errs[i]
-		}
+	var first atomic.Pointer[error]
+	var all sync.WaitGroup
+	turns := make(chan struct{}, nodesAtOnce)
+	for _, node := range nodes {
+		turns <- struct{}{}
+		all.Go(func() {
+			defer func() { <-turns }()
+			if first.Load() != nil {
+				return
+			}
+			if err := do(node); err != nil {
+				first.CompareAndSwap(nil, &err)
+			}
+		})
+	}
+	if all.Wait(); first.Load() != nil {
+		return *first.Load()
 	}
 	return nil
 }

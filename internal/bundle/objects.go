@@ -24,8 +24,9 @@ var networkKinds = []resource{
 var ownKinds = []resource{{"apps", "daemonsets", v1}, {"apps", "deployments", v1}, {"", "configmaps", v1}}
 
 const (
-	crds     = "crd.antrea.io"
-	ownLabel = "app.kubernetes.io/name=towtank"
+	crds      = "crd.antrea.io"
+	configMap = "towtank-agent"
+	ownLabel  = "app.kubernetes.io/name=towtank"
 )
 
 var v1, v1beta1s = []string{"v1"}, []string{"v1beta1"}

@@ -4,14 +4,12 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"towtank/agent/boundary"
-	"towtank/agent/config"
 	"towtank/internal/plain"
 	"towtank/internal/plan"
 	"towtank/internal/reach"
@@ -29,9 +27,11 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 	if err != nil {
 		return nil, fmt.Errorf("%s: %s: %w", b.Name, objectsFile, err)
 	}
-	var real plan.Real
-	var assumed []string
-	warnings := slices.Sorted(slices.Values(b.problems))
+	real := plan.Real{Doubts: slices.Sorted(slices.Values(b.problems))}
+	doubt := func(format string, a ...any) {
+		real.Doubts = append(real.Doubts, plain.Line(fmt.Sprintf(format, a...)))
+	}
+	settings := b.configured()
 	notes := map[string]map[string]string{} // annotations, by kind and key
 	versions := map[string][]string{}
 	for _, name := range slices.Sorted(maps.Keys(b.nodes)) {
@@ -41,15 +41,17 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 			found, err = n.compare(cluster)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("%s: %s: %w", b.Name, nodeFile(name, snapshotName), err)
+			doubt("Node %s was not compared: %s: %v", name, nodeFile(name, snapshotName), err)
+			continue
 		}
 		if real.Compared == nil {
-			real.Settings, real.Datapath, assumed = settings(n)
-			warnings = append(warnings, hiddenNodes(cluster, &n.Config)...)
+			if settings, real.Datapath = &n.Config, lang.Userspace; n.Features.Datapath == "system" {
+				real.Datapath = lang.Kernel
+			}
 		}
 		real.Compared, real.Differences = append(real.Compared, name), append(real.Differences, found...)
 		for _, text := range n.Unreadable {
-			warnings = append(warnings, plain.Line(name+" has what is neither understood nor simulated: "+text))
+			doubt("%s has what is neither understood nor simulated: %s", name, text)
 		}
 		if release, _, _ := strings.Cut(n.Version, "+"); release != version.Release {
 			versions[release] = append(versions[release], name)
@@ -57,11 +59,19 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 		n.identify(notes)
 	}
 	for _, release := range slices.Sorted(maps.Keys(versions)) {
-		warnings = append(warnings, plain.Line(fmt.Sprintf("%s runs release %s, and is compared with what %s writes",
-			strings.Join(versions[release], ", "), release, version.Release)))
+		doubt("%s runs release %s, and is compared with what %s writes", strings.Join(versions[release], ", "), release,
+			version.Release)
 	}
-	file := lang.Manifest{Name: b.Name, Data: annotated(objects, notes)}
-	real.Doubts = warnings
+	var assumed []string
+	if settings == nil {
+		doubt("the agents' settings were not read: they are taken to be those of the manifests")
+	} else {
+		real.Settings, assumed = options(settings)
+		real.Doubts = append(real.Doubts, hiddenNodes(cluster, settings)...)
+	}
+	stale := cluster.staleSlices()
+	real.Doubts = append(real.Doubts, slices.Sorted(maps.Values(stale))...)
+	file := lang.Manifest{Name: b.Name, Data: forTheTank(objects, notes, stale)}
 	p, err := plan.OfReal(real, namespace, append([]lang.Manifest{file}, more...)...)
 	if err != nil {
 		return nil, err
@@ -109,12 +119,17 @@ func (n *node) identify(notes map[string]map[string]string) {
 	notes["Node "+n.Config.NodeName] = map[string]string{sim.PortsAnnotation: strings.Join(numbers, ",")}
 }
 
-func annotated(objects []unstructured.Unstructured, notes map[string]map[string]string) []byte {
+// forTheTank returns the objects with more annotations, and Services with stale slices without their selectors.
+func forTheTank(objects []unstructured.Unstructured, notes map[string]map[string]string,
+	stale map[string]string) []byte {
 	var items [][]byte
 	for i := range objects {
 		o := &objects[i]
 		if o.GetKind() == boundary.KindEgressGroup { // the simulated controller makes them anew
 			continue
+		}
+		if key, isService := strings.CutPrefix(idOf(o), "Service "); isService && stale[key] != "" {
+			unstructured.RemoveNestedField(o.Object, "spec", "selector")
 		}
 		if more := notes[idOf(o)]; more != nil {
 			maps.Copy(more, o.GetAnnotations())
@@ -124,56 +139,4 @@ func annotated(objects []unstructured.Unstructured, notes map[string]map[string]
 		items = append(items, data)
 	}
 	return asList(items)
-}
-
-// settings returns those of a node as options, and what the tank cannot have of them.
-func settings(n *node) (options []lang.Setting, datapath string, assumed []string) {
-	c := &n.Config
-	set := func(key, value, usual string) {
-		if value != usual && value != "" {
-			options = append(options, lang.Setting{Key: key, Value: value})
-		}
-	}
-	set("traffic", string(c.Traffic), string(config.Encap))
-	set("tunnel", c.Tunnel, "geneve")
-	set("networkPolicy", c.NetworkPolicy, config.PolicyEnforce)
-	set("membership", c.Membership, config.MembershipLocal)
-	set("loadBalancerMode", c.LoadBalancerMode, "nat")
-	set("proxyLoadBalancerIPs", fmt.Sprint(c.ProxyLoadBalancerIPs), "true")
-	set("maxEgressIPsPerNode", fmt.Sprint(c.MaxEgressIPsPerNode), "255")
-	set("exceptCIDRs", joined(c.ExceptCIDRs), "")
-	set("nodePortAddresses", joined(c.NodePortAddresses), "")
-	if !c.ProxyAll {
-		assumed = append(assumed, "kube-proxy serves node ports and external IPs as the agent does with proxyAll")
-	}
-	if len(c.SkipServices) > 0 {
-		assumed = append(assumed,
-			plain.Line("kube-proxy serves "+strings.Join(c.SkipServices, ", ")+" as the agent would"))
-	}
-	if datapath = lang.Userspace; n.Features.Datapath == "system" {
-		datapath = lang.Kernel
-	}
-	return options, datapath, assumed
-}
-
-func joined(list []netip.Prefix) string {
-	var texts []string
-	for _, p := range list {
-		texts = append(texts, p.String())
-	}
-	return strings.Join(texts, ",")
-}
-
-// hiddenNodes warns of machines that the setting serviceCIDRs hides: the tank chooses a network of its own.
-func hiddenNodes(cluster *api, c *config.Config) (out []string) {
-	for _, name := range slices.Sorted(maps.Keys(cluster.Nodes)) {
-		for _, a := range cluster.Nodes[name].Status.Addresses {
-			ip, _ := netip.ParseAddr(a.Address)
-			if i := slices.IndexFunc(c.ServiceCIDRs, func(p netip.Prefix) bool { return p.Contains(ip) }); i >= 0 {
-				return []string{plain.Line(fmt.Sprintf("the agents' serviceCIDRs have %s, in which Node %s is: Pods do "+
-					"not reach it (not simulated)", c.ServiceCIDRs[i], name))}
-			}
-		}
-	}
-	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"towtank/internal/plain"
@@ -128,7 +129,7 @@ func (r *reading) directory(name string) error {
 // file keeps one of the files that the tank needs, in whichever directory somebody has packed them again.
 func (r *reading) file(name string, size int64, from io.Reader) error {
 	base := path.Base(name)
-	if base != headFile && base != objectsFile && base != problemsFile && base != snapshotName {
+	if !slices.Contains([]string{headFile, objectsFile, settingsFile, problemsFile, snapshotName}, base) {
 		return nil
 	}
 	if r.size += size; r.size > maxBytes {
@@ -140,6 +141,8 @@ func (r *reading) file(name string, size int64, from io.Reader) error {
 		r.head = data
 	case objectsFile:
 		r.objects = reader.Text(data)
+	case settingsFile:
+		r.settings = reader.Text(data)
 	case snapshotName:
 		r.nodes[path.Base(path.Dir(name))] = reader.Text(data)
 	case problemsFile:

@@ -56,13 +56,13 @@ type archive struct {
 	problems []string
 }
 
-// add writes a file, or notes why there is none. Only missing rights, and that it cannot write, end a bundle.
+// add writes a file, or notes why there is none. Only a signal, and that it cannot write, end a bundle.
 func (a *archive) add(name, what string, data []byte, err error) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	switch {
-	case lacksRights(err), errors.Is(err, context.Canceled):
-		return explained(err)
+	case errors.Is(err, context.Canceled):
+		return err
 	case err != nil:
 		a.problems = append(a.problems, notRead(what, err))
 		return nil
@@ -77,14 +77,18 @@ func (a *archive) add(name, what string, data []byte, err error) error {
 
 // Write writes the bundle of the cluster with some of its nodes, and returns what could not be read.
 func (s *Source) Write(ctx context.Context, w io.Writer, nodes []string, now time.Time) (problems []string, err error) {
-	objects, err := s.list(ctx, networkKinds, metav1.ListOptions{}, nil)
+	b, err := s.Read(ctx)
 	if err != nil {
 		return nil, err
 	}
 	packed := gzip.NewWriter(w)
 	a := &archive{now: now, tar: tar.NewWriter(packed)}
 	first, _ := json.Marshal(head{format, version.Source(), now.UTC().Truncate(time.Second)}) // plain data
-	if err := cmp.Or(a.add(headFile, "", append(first, '\n'), nil), a.add(objectsFile, "", objects, nil)); err != nil {
+	err = cmp.Or(a.add(headFile, "", append(first, '\n'), nil), a.add(objectsFile, "", b.objects, nil))
+	if err == nil && b.settings != nil {
+		err = a.add(settingsFile, "", b.settings, nil)
+	}
+	if err != nil {
 		return nil, err
 	}
 	// The nodes come right after the objects: what changes in between shows as a difference.
@@ -104,6 +108,9 @@ func (s *Source) Write(ctx context.Context, w io.Writer, nodes []string, now tim
 
 func (s *Source) writeSnapshot(ctx context.Context, a *archive, node string) error {
 	data, unread := s.snapshot(ctx, node)
+	if mayNotExec(unread) {
+		return explained(unread)
+	}
 	if err := a.add(nodeFile(node, snapshotName), "Node "+node, data, unread); err != nil || unread != nil {
 		return err
 	}
@@ -116,6 +123,9 @@ func (s *Source) writeSnapshot(ctx context.Context, a *archive, node string) err
 
 func (s *Source) writeTexts(ctx context.Context, a *archive, node string) error {
 	for _, f := range forPeople {
+		if s.isSilent(node) {
+			break
+		}
 		data, err := s.ask(ctx, node, f.command...)
 		if err := a.add(nodeFile(node, f.file), nodeFile(node, f.file), data, err); err != nil {
 			return err
@@ -128,7 +138,7 @@ func (s *Source) writeTexts(ctx context.Context, a *archive, node string) error 
 func (s *Source) writeInstallation(ctx context.Context, a *archive, nodes []string) error {
 	ours := metav1.ListOptions{LabelSelector: ownLabel}
 	own, err := s.list(ctx, ownKinds, ours, func(o *unstructured.Unstructured) bool {
-		return o.GetKind() != "ConfigMap" || o.GetName() == "towtank-agent"
+		return o.GetKind() != "ConfigMap" || o.GetName() == configMap
 	})
 	if err := a.add("installation.json", "The installation", own, err); err != nil {
 		return err
@@ -144,7 +154,9 @@ func (s *Source) writeInstallation(ctx context.Context, a *archive, nodes []stri
 	byNode := map[string][]*corev1.Pod{}
 	for i := range pods.Items {
 		p := &pods.Items[i]
-		if node := p.Spec.NodeName; slices.Contains(nodes, node) {
+		if node := p.Spec.NodeName; s.isSilent(node) {
+			continue
+		} else if slices.Contains(nodes, node) {
 			byNode[node] = append(byNode[node], p)
 		} else if p.Labels["app.kubernetes.io/component"] == "controller" {
 			byNode[""] = append(byNode[""], p)
@@ -165,7 +177,7 @@ func (s *Source) writeLogs(ctx context.Context, a *archive, pods []*corev1.Pod) 
 		for _, c := range slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses) {
 			for _, previous := range slices.Compact([]bool{false, c.RestartCount > 0}) {
 				name := path.Join("logs", p.Name, c.Name+map[bool]string{false: ".log", true: ".previous.log"}[previous])
-				within, cancel := context.WithTimeout(ctx, requestWithin)
+				within, cancel := context.WithTimeout(ctx, nodeWithin)
 				answer := s.Kube.CoreV1().Pods(p.Namespace).GetLogs(p.Name, &corev1.PodLogOptions{
 					Container: c.Name, Previous: previous, TailLines: ptr.To[int64](logLines),
 				}).Do(within)

@@ -176,6 +176,7 @@ func (p *Plan) add(m *kube.Manifest, namespace string) {
 		id += " " + o.group()
 	}
 	if before := p.named[id]; before != nil && o.name != "" {
+		p.replaces(o, before)
 		if before.Fields = nil; o.is(acting...) || o.template() != nil || o.is("Ingress") ||
 			o.group() == gatewayAPI {
 			p.Warnings = append(p.Warnings, fmt.Sprintf("%s:%d: %s is in %s:%d, too: the last one counts", m.File,
@@ -183,6 +184,19 @@ func (p *Plan) add(m *kube.Manifest, namespace string) {
 		}
 	}
 	p.all, p.named[id] = append(p.all, o), o
+}
+
+// replaces gives a manifest that is applied to a cluster what kubectl apply would leave of the object there. The agents
+// write its flows anew then, whatever they were.
+func (p *Plan) replaces(o, before *object) {
+	if o.live || !before.live {
+		return
+	}
+	p.Real.Differences = slices.DeleteFunc(p.Real.Differences, func(d Difference) bool { return d.For == o.id() })
+	if spec := o.Map("spec"); spec != nil && len(clusterIPs(before)) > 0 && spec["clusterIP"] == nil &&
+		spec["clusterIPs"] == nil && spec.Text("type") != "ExternalName" {
+		spec["clusterIP"] = clusterIPs(before)[0].String()
+	}
 }
 
 // wrongType says what is wrong with the apiVersion or the kind of an object, "" if it may be one that somebody defined.

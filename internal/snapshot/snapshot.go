@@ -32,7 +32,8 @@ type Node struct {
 	LocalRoutes []netip.Prefix          `json:"localRoutes,omitempty"`
 	Members     boundary.MembersEvent   `json:"members"`
 
-	// Objects are all of the bridge, whoever made them, and those of the host that carry Towtank's mark.
+	// Objects are all flows, groups and meters, whoever made them, and the ports and the host's objects that carry
+	// Towtank's mark.
 	Objects []Object `json:"objects"`
 	// Unreadable says what else the bridge has: flows and groups with parts that Towtank does not know.
 	Unreadable []string `json:"unreadable,omitempty"`
@@ -62,7 +63,10 @@ func Of(t *tables.Tables, objects []datapath.Object) *Node {
 		}
 	}
 	for _, o := range objects {
-		n.Objects = append(n.Objects, Object{o.Kind(), o.String()})
+		// The options of a port may have a key of IPsec.
+		if p, isPort := o.(*ovsdb.Port); !isPort || p.Ours() && p.Option("psk") == "" {
+			n.Objects = append(n.Objects, Object{o.Kind(), o.String()})
+		}
 	}
 	return n
 }

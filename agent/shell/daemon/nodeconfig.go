@@ -30,7 +30,7 @@ func nodeConfig(ctx context.Context, o Options, lacks *shell.Lacks) (*config.Con
 	for failures, asked := 0, false; ; {
 		node, err := o.Kube.CoreV1().Nodes().Get(ctx, o.Node, metav1.GetOptions{})
 		if err == nil && !asked {
-			cidrs, err = serviceCIDRs(ctx, o)
+			cidrs, err = serviceCIDRs(ctx, o, internalIPs(node))
 			asked = err == nil
 		}
 		if err == nil {

@@ -14,11 +14,12 @@ import (
 	"towtank/agent/boundary"
 )
 
-// serviceCIDRs returns those of the settings or, without any, of the cluster's ServiceCIDR objects. Kubernetes before
-// 1.33 has none, and the role of an earlier release may not read them: Services work without.
-func serviceCIDRs(ctx context.Context, o Options) ([]netip.Prefix, error) {
-	if len(o.Settings.ServiceCIDRs) > 0 {
-		return o.Settings.ServiceCIDRs, nil
+// serviceCIDRs returns those of the settings or, for an empty list, of the cluster's ServiceCIDR objects. Kubernetes
+// before 1.33 has none, and the role of an earlier release may not read them: Services work without. One that has an
+// address of the node is left out, as the machines in it could not be reached.
+func serviceCIDRs(ctx context.Context, o Options, own []netip.Addr) ([]netip.Prefix, error) {
+	if set := o.Settings.ServiceCIDRs; set == nil || len(set) > 0 {
+		return set, nil
 	}
 	list, err := o.Kube.NetworkingV1().ServiceCIDRs().List(ctx, metav1.ListOptions{})
 	if apierrors.IsNotFound(err) || apierrors.IsForbidden(err) {
@@ -30,7 +31,11 @@ func serviceCIDRs(ctx context.Context, o Options) ([]netip.Prefix, error) {
 	var found []netip.Prefix
 	for _, item := range list.Items {
 		for _, text := range item.Spec.CIDRs {
-			if p, err := boundary.ParsePrefix(text); err == nil && !slices.Contains(found, p.Masked()) {
+			switch p, err := boundary.ParsePrefix(text); {
+			case err != nil || slices.Contains(found, p.Masked()):
+			case slices.ContainsFunc(own, p.Contains):
+				o.Log.Info("A Service CIDR has this node's address, and is left out", "cidr", p)
+			default:
 				found = append(found, p.Masked())
 			}
 		}

@@ -3,6 +3,7 @@
 package daemon
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -13,17 +14,19 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes/fake"
 	clienttesting "k8s.io/client-go/testing"
+	"sigs.k8s.io/yaml"
 )
 
 func TestServiceCIDRs(t *testing.T) {
 	resource := networkingv1.Resource("servicecidrs")
 	for name, c := range map[string]struct {
-		set    []netip.Prefix
+		set    string
 		answer error
 		want   string
 	}{
 		"of the cluster":      {want: "[10.96.0.0/12 fd00:96::/112 10.200.0.0/24] <nil>"},
-		"the setting":         {set: []netip.Prefix{netip.MustParsePrefix("10.1.0.0/16")}, want: "[10.1.0.0/16] <nil>"},
+		"the setting":         {set: "[10.1.0.0/16]", want: "[10.1.0.0/16] <nil>"},
+		"no setting":          {set: "null", want: "[] <nil>"},
 		"an old Kubernetes":   {answer: apierrors.NewNotFound(resource, ""), want: "[] <nil>"},
 		"an old role":         {answer: apierrors.NewForbidden(resource, "", errors.New("no")), want: "[] <nil>"},
 		"a server that fails": {answer: errors.New("down"), want: "[] listing ServiceCIDRs: down"},
@@ -33,9 +36,14 @@ func TestServiceCIDRs(t *testing.T) {
 			return true, &networkingv1.ServiceCIDRList{Items: []networkingv1.ServiceCIDR{
 				{Spec: networkingv1.ServiceCIDRSpec{CIDRs: []string{"10.96.0.0/12", "fd00:96::/112"}}},
 				{Spec: networkingv1.ServiceCIDRSpec{CIDRs: []string{"10.200.0.0/24", "fd00:96::/112"}}},
+				{Spec: networkingv1.ServiceCIDRSpec{CIDRs: []string{"192.0.2.0/24"}}},
 			}}, c.answer
 		})
-		found, err := serviceCIDRs(t.Context(), Options{Settings: &Settings{ServiceCIDRs: c.set}, Kube: api})
+		o := Options{Settings: &Settings{}, Kube: api}
+		if err := yaml.UnmarshalStrict([]byte("serviceCIDRs: "+cmp.Or(c.set, "[]")), o.Settings); err != nil {
+			t.Fatal(err)
+		}
+		found, err := serviceCIDRs(t.Context(), o, []netip.Addr{netip.MustParseAddr("192.0.2.11")})
 		if got := fmt.Sprint(found, " ", err); got != c.want {
 			t.Errorf("%s: got %s, want %s", name, got, c.want)
 		}

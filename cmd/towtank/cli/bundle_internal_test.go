@@ -135,7 +135,7 @@ func realShop(t *testing.T, commands string) (*bundle.Source, *[]string) {
 			return []byte("for people\n"), nil
 		}
 		if read = append(read, agent.Spec.NodeName); agent.Spec.NodeName == "n3" {
-			return nil, errors.New(`towtank-agent: unknown command "node" for "towtank-agent"`)
+			return nil, errors.New("towtank-agent: unknown flag: --json")
 		}
 		return json.Marshal(snapshotOf(w.Node(agent.Spec.NodeName)))
 	}
@@ -217,8 +217,57 @@ func TestBundleNamesWhatDiffers(t *testing.T) {
 				MatchRegexp(`Service default/db:80/tcp[^S]*✓`), ContainSubstring("Real nodes: ")))
 			g.Expect(says(t, exitOK, "trace", file, "default/client", "svc/default/web")).
 				To(ContainSubstring("Otherwise the verdict would be ok"))
+			g.Expect(says(t, exitOK, "trace", "--json", file, "default/client", "svc/default/web")).
+				To(And(MatchRegexp(`"why":".. `+c.says), ContainSubstring("Node n3 was not read")))
 		})
 	}
+}
+
+func TestBundleNamesAFlowForOneSourcePort(t *testing.T) {
+	s, _ := realShop(t, "host n2 : ovs-ofctl add-flow br-int priority=999,tcp,tp_src=40001,actions=drop")
+	NewWithT(t).Expect(says(t, exitOK, "trace", bundleOf(t, s), "default/client", "svc/default/web", "sport=40001")).
+		To(ContainSubstring("tp_src=40001 actions=drop. Otherwise the verdict would be ok"))
+}
+
+// edited returns an unpacked bundle in whose files a text is replaced.
+func edited(t *testing.T, file string, edits map[string][2]string) string {
+	g, dir := NewWithT(t), t.TempDir()
+	g.Expect(exec.Command("tar", "-xzf", file, "-C", dir, "--strip-components=1").Run()).To(Succeed())
+	for name, e := range edits {
+		text, _ := os.ReadFile(filepath.Join(dir, name))
+		g.Expect(string(text)).To(ContainSubstring(e[0]))
+		text = []byte(strings.Replace(string(text), e[0], e[1], 1))
+		g.Expect(os.WriteFile(filepath.Join(dir, name), text, 0o600)).To(Succeed())
+	}
+	return dir
+}
+
+func TestBundleWithWhatIsStaleOrUnreadable(t *testing.T) {
+	g := NewWithT(t)
+	s, _ := realShop(t, "")
+	file := bundleOf(t, s)
+
+	// The selector was changed, and no controller has followed: connections go where they went.
+	stale := edited(t, file, map[string][2]string{"objects.json": {`"selector":{"app":"web"}`, `"selector":{"app":"db"}`}})
+	g.Expect(says(t, exitOK, "trace", stale, "default/client", "svc/default/web")).To(And(
+		ContainSubstring("has web in its EndpointSlices, and its selector picks db"),
+		ContainSubstring("backends=default/web:")))
+
+	// Without a node the ConfigMap has the settings.
+	broken := edited(t, file, map[string][2]string{"nodes/n1/node.json": {"{", "["},
+		"nodes/n2/node.json": {"vxlan", "later"}, "settings.yaml": {"", "{tunnelType: vxlan, auditEvery: 9s}"}})
+	g.Expect(says(t, exitOK, "try", broken)).To(ContainSubstring("Node n2 was not compared"))
+	g.Expect(says(t, exitOK, "try", "--scenario", broken)).To(ContainSubstring("option tunnel=vxlan networkPolicy=off"))
+}
+
+// A Service that is applied again keeps its address, and so the flow that drops it.
+func TestManifestBesideABundle(t *testing.T) {
+	g := NewWithT(t)
+	s, _ := realShop(t, "host n1 : ovs-ofctl add-flow br-int priority=999,ip,nw_dst=10.96.0.2,actions=drop")
+	fix := filepath.Join(t.TempDir(), "web.yaml")
+	g.Expect(os.WriteFile(fix, []byte("apiVersion: v1\nkind: Service\nmetadata: {name: web}\n"+
+		"spec: {selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}\n"), 0o600)).To(Succeed())
+	g.Expect(says(t, exitFailed, "try", bundleOf(t, s), fix)).To(ContainSubstring("(1) n1 has a flow that Towtank"))
 }
 
 func TestBundleOfASoundCluster(t *testing.T) {

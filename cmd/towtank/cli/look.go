@@ -93,6 +93,9 @@ func (t *terminal) lookAt(o *lookOptions, path string, made *plan.Plan, command 
 	case last.index < 0:
 		return &status{exitCannot, fmt.Errorf("%s is not for the backend sim: nothing ran", f.Name)}
 	}
+	if made != nil {
+		withRealNodes(made, o.seed, &last.step, live)
+	}
 	if o.json {
 		(&report.JSON{W: t.out}).Step(last.step)
 	} else if shown := show(last.step, live); shown != nil {

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -12,7 +11,6 @@ import (
 
 	"towtank/internal/bundle"
 	"towtank/internal/plan"
-	"towtank/internal/reach"
 	"towtank/scenarios"
 	"towtank/scenarios/report"
 )
@@ -111,22 +109,17 @@ func (t *terminal) trace(ctx context.Context, o *lookOptions, cluster *bundle.So
 	if err != nil {
 		return err
 	}
-	return t.lookAt(o, words[0], made, command, func(s scenarios.Step, live *scenarios.Live) error {
+	return t.lookAt(o, words[0], made, command, func(s scenarios.Step, _ *scenarios.Live) error {
 		if s.Outcome == scenarios.Fail { // an address that is not there
 			return wrongf("%s: %s", command, s.Detail)
 		}
 		fmt.Fprintln(t.out, s.Text)
-		if made != nil {
-			s.Why = cmp.Or(byDifference(made, s, live), s.Why)
-		}
 		if s.Why != "" {
 			fmt.Fprintf(t.out, "  %s\n", report.Sentence(s.Why))
 		}
 		report.Path{All: all, Drop: s.Got.Verdict == "drop", Mark: report.Mark(t.color)}.Write(t.out, s.Trace)
-		if made != nil {
-			for _, line := range slices.Concat(reach.Differences(made, nodesOn(s.Trace, live)...), made.Real.Doubts) {
-				fmt.Fprintln(t.out, line)
-			}
+		if s.Detail != "" {
+			fmt.Fprintln(t.out, s.Detail)
 		}
 		fmt.Fprintln(t.out, report.Verdict(s))
 		return nil

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -54,34 +55,39 @@ func nodesOn(way []scenarios.TraceLine, live *scenarios.Live) (out []string) {
 	return out
 }
 
-// portsTried is how many connections are made to find one that fares as the traced one did: each may get another
-// endpoint.
-const portsTried = 32
+// firstPort is the source port of a trace that names none, in a cluster in which nothing has dialled yet.
+const firstPort = 40000
 
-// byDifference names the differences of real nodes that decide the verdict of a trace, "" if none do.
-func byDifference(p *plan.Plan, s scenarios.Step, live *scenarios.Live) string {
+// withRealNodes adds to a trace how the real nodes on its way differ, and makes that its reason if it decides the
+// verdict.
+func withRealNodes(p *plan.Plan, seed uint64, s *scenarios.Step, live *scenarios.Live) {
 	step, _ := lang.ParseStep(s.Text) // it has run
 	traced, ok := step.(lang.Trace)
-	if !ok || len(p.Real.Differences) == 0 {
-		return ""
+	if !ok || s.Outcome == scenarios.Fail {
+		return
+	}
+	s.Detail = strings.Join(slices.Concat(reach.Differences(p, nodesOn(s.Trace, live)...), p.Real.Doubts), "\n")
+	if !slices.ContainsFunc(p.Real.Differences, func(d plan.Difference) bool { return d.Simulated }) {
+		return
+	}
+	// The traced connection has left entries in conntrack: it is tried again where it has not been.
+	fresh, err := reach.Build(p, seed)
+	if err != nil {
+		return
 	}
 	probe := lang.Probe{From: traced.From, To: traced.To, Flow: traced.Flow}
-	verdict := ""
-	same := func() bool {
-		sent, err := live.Try(probe)
-		if got := string(sent.Result.Verdict); err == nil && got != s.Got.Verdict {
-			verdict = got
-			return false
+	probe.Flow.SPort = cmp.Or(probe.Flow.SPort, firstPort)
+	otherwise := ""
+	why := reach.Decisive(fresh.World(), p, func() bool {
+		sent, err := fresh.Try(probe)
+		got := string(sent.Result.Verdict)
+		if err != nil || got == s.Got.Verdict {
+			return true
 		}
-		return true
+		otherwise = cmp.Or(otherwise, got)
+		return false
+	})
+	if why != "" {
+		s.Why = fmt.Sprintf("%s. Otherwise the verdict would be %s", why, otherwise)
 	}
-	for i := range uint16(portsTried) {
-		if probe.Flow.SPort = 50000 + i; same() {
-			if why := reach.Decisive(live.World(), p, same); why != "" {
-				return fmt.Sprintf("%s. Otherwise the verdict would be %s", why, verdict)
-			}
-			break
-		}
-	}
-	return ""
 }

@@ -1,6 +1,4 @@
-{{- if and .Values.settings.proxyAll (not .Values.apiServer.host) }}
-{{- fail "apiServer.host: is required with settings.proxyAll, as no kube-proxy leads agents to the API server" }}
-{{- end }}
+{{- include "towtank.check" . }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:

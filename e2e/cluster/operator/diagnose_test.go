@@ -58,7 +58,7 @@ func TestDiagnose(t *testing.T) {
 	for _, x := range cases {
 		out := c.run("kubectl towtank trace shop/client svc/shop/" + x.name)
 		t.Log(out)
-		c.Expect(out).To(And(ContainSubstring(x.says), MatchRegexp(`\n%s\b[^\n]*$`, x.verdict)))
+		c.Expect(out).To(And(ContainSubstring(x.says), MatchRegexp(`\nverdict: %s\b[^\n]*$`, x.verdict)))
 	}
 	file := filepath.Join(t.TempDir(), "bundle.tar.gz")
 	c.Expect(c.run("towtank bundle --context towtank -o " + file)).To(HavePrefix("wrote "))

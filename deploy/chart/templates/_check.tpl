@@ -1,0 +1,24 @@
+{{- /* What agents would refuse. As patterns of the schema, these would give errors that nobody can read. */ -}}
+{{- define "towtank.check" -}}
+{{- if and .Values.settings.proxyAll (not .Values.apiServer.host) -}}
+  {{- fail "apiServer.host: is required with settings.proxyAll, as no kube-proxy leads agents to the API server" -}}
+{{- end -}}
+{{- $byte := `(25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)` -}}
+{{- $v4 := printf `(%s\.){3}%s/(3[0-2]|[12]?\d)` $byte $byte -}}
+{{- $groups := `([0-9a-fA-F]{1,4}(:[0-9a-fA-F]{1,4}){0,6})?` -}}
+{{- $v6 := printf `(%s::%s|([0-9a-fA-F]{1,4}:){7}[0-9a-fA-F]{1,4})/(12[0-8]|1[01]\d|[1-9]?\d)` $groups $groups -}}
+{{- range $key := list "serviceCIDRs" "nodePortAddresses" "exceptCIDRs" -}}
+  {{- range $i, $cidr := get $.Values.settings $key | default list -}}
+    {{- if not (regexMatch (printf "^(%s|%s)$" $v4 $v6) $cidr) -}}
+      {{- fail (printf "settings.%s[%d]: found %q, allowed: a network, such as 10.96.0.0/12" $key $i $cidr) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- range $key := list "auditEvery" "memberTimeout" "memberRejoin" -}}
+  {{- with get $.Values.settings $key -}}
+    {{- if not (regexMatch `^([1-9]\d*(\.\d+)?[hms]|[1-9]\d{3,}ms)(\d+(\.\d+)?(ms|m|s))*$` .) -}}
+      {{- fail (printf "settings.%s: found %q, allowed: 1s and more, such as 90s or 1m30s" $key .) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
