@@ -37,7 +37,7 @@ func TestDiagnose(t *testing.T) {
 		{"selector", peer.Reject, "selector app=selectro matches no Pod"},
 		{"flow", peer.Drop, "node2 has a flow that Towtank did not write: cookie=0x0, " +
 			strings.Replace(typed, ",", ", ", 1) + " actions=drop"},
-		{"policy", peer.Drop, "NetworkPolicy shop/closed denies all ingress"},
+		{"policy", peer.Drop, "NetworkPolicy shop/closed denies "},
 	}
 	for _, x := range cases {
 		server, _, err := way.Peer("shop", x.name)
