@@ -96,6 +96,7 @@ func TestChartRefuses(t *testing.T) {
 		"settings.auditEvery=1.2.3s":               `settings.auditEvery: found "1.2.3s"`,
 		"settings.memberTimeout=500ms":             "allowed: 1s and more",
 		"settings.proxyAll=true":                   "apiServer.host: is required",
+		"apiServer.host=https://api:6443":          "without a port",
 		"ovs.datapath=kernel":                      "datapath",
 	} {
 		if text, err := template(t, "--set="+value); err == nil || !strings.Contains(text, want) {

@@ -97,7 +97,7 @@ func (s *Source) exec(ctx context.Context, agent *corev1.Pod, command ...string)
 // ask runs a command on a node.
 func (s *Source) ask(ctx context.Context, node string, command ...string) ([]byte, error) {
 	if s.agents[node] == nil {
-		return nil, errors.New("it has no agent")
+		return nil, errNoAgent
 	}
 	if s.isSilent(node) {
 		return nil, errSilent
@@ -112,7 +112,10 @@ func (s *Source) ask(ctx context.Context, node string, command ...string) ([]byt
 	return out, err
 }
 
-var errSilent = fmt.Errorf("the node has not answered within %s", nodeWithin)
+var (
+	errNoAgent = errors.New("it has no agent")
+	errSilent  = fmt.Errorf("the node has not answered within %s", nodeWithin)
+)
 
 // isSilent reports whether a node has let a request time out: it is not asked again.
 func (s *Source) isSilent(node string) bool {

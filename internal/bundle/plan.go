@@ -62,6 +62,8 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 		doubt("%s runs release %s, and is compared with what %s writes", strings.Join(versions[release], ", "), release,
 			version.Release)
 	}
+	real.Unread = slices.DeleteFunc(slices.Sorted(maps.Keys(cluster.Nodes)),
+		func(n string) bool { return slices.Contains(real.Compared, n) })
 	var assumed []string
 	if settings == nil {
 		doubt("the agents' settings were not read: they are taken to be those of the manifests")

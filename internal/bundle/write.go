@@ -83,6 +83,13 @@ func (s *Source) Write(ctx context.Context, w io.Writer, nodes []string, now tim
 	}
 	packed := gzip.NewWriter(w)
 	a := &archive{now: now, tar: tar.NewWriter(packed)}
+	if _, cluster, err := b.parse(); err == nil {
+		for name := range cluster.Nodes {
+			if s.agents[name] == nil {
+				a.problems = append(a.problems, notRead("Node "+name, errNoAgent))
+			}
+		}
+	}
 	first, _ := json.Marshal(head{format, version.Source(), now.UTC().Truncate(time.Second)}) // plain data
 	err = cmp.Or(a.add(headFile, "", append(first, '\n'), nil), a.add(objectsFile, "", b.objects, nil))
 	if err == nil && b.settings != nil {

@@ -225,6 +225,13 @@ func wrongType(o *object, field string) string {
 	return ""
 }
 
+// IsAPIServer reports whether an address, as a scenario writes it, is that of the API server's Service, which the
+// manifests have and the cluster has not.
+func (p *Plan) IsAPIServer(a lang.Address) bool {
+	o := p.named["Service default/kubernetes"]
+	return o != nil && (a.String() == "svc/default/kubernetes" || slices.Contains(clusterIPs(o), a.IP))
+}
+
 // Where returns "FILE:LINE: " of a field of an object, "" if the manifests do not have the object.
 func (p *Plan) Where(id, field string) string {
 	if o := p.named[id]; o != nil {

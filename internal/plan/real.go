@@ -16,8 +16,9 @@ type Real struct {
 	// Settings are those of its agents, as options of a scenario; Datapath is lang.Kernel or lang.Userspace.
 	Settings []lang.Setting
 	Datapath string
-	// Compared are the nodes that were read, Differences where they are not as their agents should have written them.
-	Compared    []string
+	// Compared are the nodes that were read, and Unread the others.
+	Compared, Unread []string
+	// Differences are where nodes are not as their agents should have written them.
 	Differences []Difference
 	// Doubts say what was not read, or not understood.
 	Doubts []string

@@ -159,5 +159,18 @@ func Differences(p *plan.Plan, nodes ...string) (out []string) {
 	if len(same) > 0 {
 		out = append(out, some(same)+": no difference from what the agent should have written")
 	}
+	if unread := Unread(p, nodes...); unread != "" {
+		out = append(out, unread)
+	}
 	return out
+}
+
+// Unread says which of these real nodes, or else of all, are not known; "" if all are.
+func Unread(p *plan.Plan, nodes ...string) string {
+	unread := slices.DeleteFunc(slices.Clone(p.Real.Unread),
+		func(n string) bool { return nodes != nil && !slices.Contains(nodes, n) })
+	if len(unread) == 0 {
+		return ""
+	}
+	return some(unread) + ": not read, and taken to be as the agent should have written it; the verdict may be wrong"
 }

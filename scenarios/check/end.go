@@ -9,6 +9,7 @@ import (
 
 	"towtank/datapath"
 	"towtank/sim"
+	"towtank/sim/kube"
 )
 
 // Times of the end of a file: what gossip takes to settle with the defaults, and what a settle takes at
@@ -87,8 +88,8 @@ func (c *Checker) fresh() ([][]item, error) {
 	o.LogTo, o.Seed = nil, 0
 	key := fmt.Sprintf("%+v", o)
 	for _, n := range c.w.Nodes() {
-		key += fmt.Sprintf(" %s %s %s %v %t", n.Name(), n.Transport(false), n.Transport(true), c.served(n),
-			n.TakenOver())
+		key += fmt.Sprintf(" %s %s %s %v %t %v", n.Name(), n.Transport(false), n.Transport(true), c.served(n),
+			n.TakenOver(), n.PodCIDRs())
 	}
 	freshDumps.Lock()
 	defer freshDumps.Unlock()
@@ -100,6 +101,10 @@ func (c *Checker) fresh() ([][]item, error) {
 		return nil, err
 	}
 	for _, n := range c.w.Nodes() {
+		// A Node that was applied before its machine has Pod networks of its own.
+		if err := w.Kube.CreateNode(kube.NodeConfig{Name: n.Name(), PodCIDRs: n.PodCIDRs()}); err != nil {
+			return nil, err
+		}
 		made, err := w.AddNodeAt(n.Name(), n.Transport(false), n.Transport(true))
 		if err != nil {
 			return nil, err

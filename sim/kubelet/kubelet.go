@@ -272,6 +272,9 @@ const ownPrefix = "kubelet-"
 func (k *Kubelet[N]) start(r *pod[N]) {
 	r.starting = true
 	k.next++
+	for k.byID[fmt.Sprint(ownPrefix, k.next)] != nil { // by an annotation
+		k.next++
+	}
 	id := fmt.Sprint(ownPrefix, k.next)
 	if pod := k.Pod(r.key); pod != nil && r.sandbox == nil {
 		if given := pod.Annotations[ContainerAnnotation]; given != "" && k.byID[given] == nil {

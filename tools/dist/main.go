@@ -174,7 +174,7 @@ func (r *release) command(env []string, name string, args ...string) ([]byte, er
 // build compiles programs of cmd/, and returns their directory.
 func (r *release) build(p platform, programs ...string) (string, error) {
 	dir := filepath.Join(r.work, p.os+"_"+p.arch)
-	args := []string{"build", "-C", r.source, "-trimpath", "-ldflags=-s -w", "-o", dir + "/"}
+	args := []string{"build", "-C", r.source, "-trimpath", "-buildvcs=auto", "-ldflags=-s -w", "-o", dir + "/"}
 	for _, name := range programs {
 		args = append(args, "./cmd/"+name)
 	}

@@ -20,8 +20,9 @@ var images = []string{"towtank", "towtank-ovs"}
 func (r *release) push(registry string) error {
 	registry = strings.TrimSuffix(registry, "/")
 	// Without a host the library would take a public registry's.
-	to, err := name.NewRepository(registry+"/charts", name.StrictValidation)
-	if host, _, _ := strings.Cut(registry, "/"); err != nil || !strings.ContainsAny(host, ".:") {
+	_, err := name.NewRepository(registry+"/charts", name.StrictValidation)
+	host, _, _ := strings.Cut(registry, "/")
+	if err != nil || !strings.ContainsAny(host, ".:") || strings.Contains(registry, "://") {
 		return fmt.Errorf("REGISTRY: found %q, allowed: HOST[:PORT][/PATH], such as registry.example/network", registry)
 	}
 	for _, file := range []string{r.imageName(images[0]), r.imageName(images[1]), r.chartName()} {
@@ -47,7 +48,7 @@ func (r *release) push(registry string) error {
 	}
 	log.Printf("oci://%s/charts/towtank", registry)
 	args := []string{"push", filepath.Join(r.out, r.chartName()), "oci://" + registry + "/charts"}
-	if host := to.RegistryStr(); strings.HasPrefix(host, "localhost:") || strings.HasPrefix(host, "127.0.0.1:") {
+	if strings.HasPrefix(host, "localhost:") || strings.HasPrefix(host, "127.0.0.1:") {
 		args = append(args, "--plain-http")
 	}
 	_, err = r.command(nil, "helm", args...)

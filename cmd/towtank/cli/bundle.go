@@ -57,7 +57,12 @@ Exit status: 0 it was written, also if a node did not answer; 2 the call is wron
 rights are missing.`,
 		Example: `  towtank bundle
   towtank bundle --context staging --nodes worker-1,worker-7 -o report.tar.gz`,
-		Args: cobra.NoArgs,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				return wrongf("%s: found %q, allowed: only options; -o names the file", cmd.CommandPath(), args[0])
+			}
+			return nil
+		},
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 			defer stop()
@@ -86,8 +91,8 @@ func (t *terminal) bundle(ctx context.Context, o *clusterOptions, file string, n
 	}
 	now := time.Now()
 	file = cmp.Or(file, now.UTC().Format("towtank-bundle-20060102-150405.tar.gz"))
-	if info, err := os.Lstat(file); err == nil && !info.Mode().IsRegular() {
-		return wrongf("--output: found %s, allowed: a regular file", plain.Word(file))
+	if info, err := os.Lstat(file); file == stdin || err == nil && (!info.Mode().IsRegular() || !isBundle(file)) {
+		return wrongf("--output: found %s, allowed: a new file, or a bundle to replace", plain.Word(file))
 	}
 	// Half a bundle never has the name of one.
 	f, err := os.CreateTemp(filepath.Dir(file), ".towtank-bundle-")
@@ -105,7 +110,11 @@ func (t *terminal) bundle(ctx context.Context, o *clusterOptions, file string, n
 	for _, line := range problems {
 		fmt.Fprintln(t.err, line)
 	}
-	fmt.Fprintf(t.out, "wrote %s, with %d of %d nodes; towtank try %[1]s opens it\n", plain.Word(file), len(nodes),
-		len(all))
+	fmt.Fprintf(t.out, "wrote %s; towtank try %[1]s opens it\n", plain.Word(file))
 	return nil
+}
+
+func isBundle(file string) bool {
+	_, err := bundle.Read(file)
+	return err == nil
 }

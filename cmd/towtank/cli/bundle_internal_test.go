@@ -248,7 +248,8 @@ func TestBundleWithWhatIsStaleOrUnreadable(t *testing.T) {
 	file := bundleOf(t, s)
 
 	// The selector was changed, and no controller has followed: connections go where they went.
-	stale := edited(t, file, map[string][2]string{"objects.json": {`"selector":{"app":"web"}`, `"selector":{"app":"db"}`}})
+	stale := edited(t, file, map[string][2]string{
+		"objects.json": {`"selector":{"app":"web"}`, `"selector":{"app":"db"}`}})
 	g.Expect(says(t, exitOK, "trace", stale, "default/client", "svc/default/web")).To(And(
 		ContainSubstring("has web in its EndpointSlices, and its selector picks db"),
 		ContainSubstring("backends=default/web:")))
@@ -258,6 +259,39 @@ func TestBundleWithWhatIsStaleOrUnreadable(t *testing.T) {
 		"nodes/n2/node.json": {"vxlan", "later"}, "settings.yaml": {"", "{tunnelType: vxlan, auditEvery: 9s}"}})
 	g.Expect(says(t, exitOK, "try", broken)).To(ContainSubstring("Node n2 was not compared"))
 	g.Expect(says(t, exitOK, "try", "--scenario", broken)).To(ContainSubstring("option tunnel=vxlan networkPolicy=off"))
+}
+
+// What a trace cannot know it says.
+func TestBundleSaysWhatItLacks(t *testing.T) {
+	g := NewWithT(t)
+	s, _ := realShop(t, "pod-ready default/db false\nsettle\n"+
+		"host n2 : ovs-ofctl add-flow br-int priority=9,ip,actions=drop")
+	var out bytes.Buffer
+	g.Expect((&terminal{out: &out, err: &out}).trace(t.Context(), &lookOptions{seed: 1}, s, false,
+		[]string{"the cluster", "default/client", "svc/default/db"})).To(Succeed())
+	g.Expect(out.String()).To(And(ContainSubstring("default/db is not ready"), ContainSubstring("n2 has a flow")))
+
+	api := `{"apiVersion":"v1","kind":"Service","metadata":{"name":"kubernetes","uid":"1"},` +
+		`"spec":{"clusterIP":"10.96.0.1"}},`
+	file := edited(t, bundleOf(t, s), map[string][2]string{"objects.json": {"[\n", "[" + api},
+		"nodes/n2/node.json": {"{", "["}})
+	g.Expect(says(t, exitOK, "trace", file, "default/client", "svc/default/web")).
+		To(MatchRegexp(`^trace \S+ -> \S+ n2: not read, .* the verdict may be wrong`))
+	for _, to := range []string{"10.96.0.1:443", "svc/default/kubernetes"} {
+		g.Expect(says(t, exitWrong, "trace", file, "default/client", to)).To(ContainSubstring("is not simulated"))
+	}
+}
+
+// The Nodes of a real cluster have other Pod networks than those of a scenario.
+func TestScenarioOfGivenNodesPasses(t *testing.T) {
+	var scenario bytes.Buffer
+	nodes := "apiVersion: v1\nkind: Node\nmetadata: {name: a}\nspec: {podCIDR: 10.244.7.0/24}\n"
+	NewWithT(t).Expect(Main([]string{"try", "--scenario", "-"}, strings.NewReader(nodes), &scenario, io.Discard)).
+		To(BeZero())
+	var out bytes.Buffer
+	if Main([]string{"run", "-"}, &scenario, &out, &out) != exitOK {
+		t.Error(&out)
+	}
 }
 
 // A Service that is applied again keeps its address, and so the flow that drops it.

@@ -176,7 +176,7 @@ func notAScenario(name string) error {
 func withLast(f *lang.File, upTo int, command string) (*lang.File, error) {
 	step, err := lang.ParseStep(command)
 	if err != nil {
-		return nil, wrongf("%s", strings.TrimPrefix(err.Error(), "step:1: "))
+		return nil, wrongf("%s", strings.ReplaceAll(err.Error(), "step:1: ", ""))
 	}
 	g := *f
 	g.Lines = slices.Clone(f.Lines)

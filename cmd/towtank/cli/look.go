@@ -69,6 +69,9 @@ func (t *terminal) lookAt(o *lookOptions, path string, made *plan.Plan, command 
 	if err != nil {
 		return err
 	}
+	if s, ok := f.Lines[len(f.Lines)-1].Step.(lang.Trace); ok && made != nil && made.IsAPIServer(s.To.Address) {
+		return wrongf("%s: the Service of the API server is not simulated; towtank check tries it", command)
+	}
 	list, err := f.Expand()
 	if err != nil {
 		return &status{exitWrong, err}

@@ -19,9 +19,9 @@ import (
 func newTrace(t *terminal) *cobra.Command {
 	o, cluster, all := lookOptions{}, clusterOptions{}, false
 	// real reports whether a real cluster stands in place of the file.
-	real := func() bool { return cluster != clusterOptions{} || asPlugin() }
+	real := func(args []string) bool { return cluster != clusterOptions{} || asPlugin() && !beginsWithFile(args) }
 	words := func(args []string) []string {
-		if real() {
+		if real(args) {
 			args = append([]string{"the cluster"}, args...)
 		}
 		return traceWords(args)
@@ -33,7 +33,7 @@ func newTrace(t *terminal) *cobra.Command {
 node, with what was changed and the Kubernetes object that each flow is there for. The last line is the
 verdict; of a drop it says where and why. FILE may be manifests or a bundle, as towtank try takes them.
 
-With --kubeconfig or --context, and as kubectl towtank, there is no FILE. The packet is then followed through the flows
+With --kubeconfig or --context, or as kubectl towtank, leave FILE out. The packet is then followed through the flows
 that the real switches on its way have now, in the simulator: none is sent. It says where these nodes differ from what
 their agents should have written, and whether that decides the verdict.
 
@@ -48,15 +48,21 @@ refused a change of the file; 3 there is no cluster or no agent, or rights are m
   towtank trace --line 16 scenarios/tour/first.scenario default/client svc/default/web:80/tcp
   towtank trace scenarios/tour/first.scenario 'default/client -> ext:53/udp'
   towtank trace --context staging shop/web-0 svc/shop/db`,
-		Args: func(cmd *cobra.Command, args []string) error { return wantWords(cmd, words(args), 3) },
+		Args: func(cmd *cobra.Command, args []string) error {
+			if err := wantWords(cmd, words(args), 3); err != nil {
+				return wrongf("%w; in a real cluster: towtank trace --context NAME FROM TO, or kubectl towtank trace "+
+					"FROM TO", err)
+			}
+			return nil
+		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := o.checkLine(cmd); err != nil {
 				return err
 			}
-			if !real() {
+			if !real(args) {
 				return t.trace(cmd.Context(), &o, nil, all, words(args))
 			}
-			if _, err := os.Stat(args[0]); err == nil && len(words(args)) > 3 || o.line > 0 {
+			if beginsWithFile(args) || o.line > 0 {
 				return wrongf("%s: found FILE or --line beside a real cluster, allowed: FROM TO", cmd.CommandPath())
 			}
 			s, err := cluster.open(cmd.Context())
@@ -70,6 +76,15 @@ refused a change of the file; 3 there is no cluster or no agent, or rights are m
 	cluster.flags(c)
 	c.Flags().BoolVar(&all, "all", false, "show the rest of the exchange after the reply, too")
 	return c
+}
+
+// beginsWithFile reports whether the arguments are FILE FROM TO, and not FROM TO.
+func beginsWithFile(args []string) bool {
+	if len(traceWords(args)) < 3 {
+		return false
+	}
+	_, err := os.Stat(args[0])
+	return err == nil || args[0] == stdin
 }
 
 // traceWords splits the words of arguments such as 'FROM -> TO', and drops the arrow.

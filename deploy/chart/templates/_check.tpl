@@ -3,6 +3,9 @@
 {{- if and .Values.settings.proxyAll (not .Values.apiServer.host) -}}
   {{- fail "apiServer.host: is required with settings.proxyAll, as no kube-proxy leads agents to the API server" -}}
 {{- end -}}
+{{- if not (regexMatch `^([-.0-9a-zA-Z]*|[0-9a-fA-F]*:[0-9a-fA-F]*:[0-9a-fA-F:.]*)$` .Values.apiServer.host) -}}
+  {{- fail (printf "apiServer.host: found %q, allowed: a name or an address, without a port" .Values.apiServer.host) -}}
+{{- end -}}
 {{- $byte := `(25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)` -}}
 {{- $v4 := printf `(%s\.){3}%s/(3[0-2]|[12]?\d)` $byte $byte -}}
 {{- $groups := `([0-9a-fA-F]{1,4}(:[0-9a-fA-F]{1,4}){0,6})?` -}}

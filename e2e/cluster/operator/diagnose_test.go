@@ -4,7 +4,10 @@ package operator
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -60,8 +63,9 @@ func TestDiagnose(t *testing.T) {
 		t.Log(out)
 		c.Expect(out).To(And(ContainSubstring(x.says), MatchRegexp(`\nverdict: %s\b[^\n]*$`, x.verdict)))
 	}
+	c.onlyWithRightsOfTheDocs()
 	file := filepath.Join(t.TempDir(), "bundle.tar.gz")
-	c.Expect(c.run("towtank bundle --context towtank -o " + file)).To(HavePrefix("wrote "))
+	c.Expect(c.run("towtank bundle --context reporter -o " + file)).To(HavePrefix("wrote "))
 	c.Expect(c.run("tar -xzOf " + file + " | grep -c -e " + password + " -e '\"kind\":\"Secret\"' || true")).
 		To(Equal("0"))
 	out, err := c.try("unshare --net towtank try " + file)
@@ -72,4 +76,31 @@ func TestDiagnose(t *testing.T) {
 		c.Expect(out).To(ContainSubstring(x.says))
 	}
 	c.Expect(out).To(ContainSubstring("Real nodes: " + cases[2].says + " node1: no difference"))
+}
+
+// onlyWithRightsOfTheDocs adds the context reporter. It is refused at first, and then has the rules of docs/bundle.md.
+func (c *cluster) onlyWithRightsOfTheDocs() {
+	file := filepath.Join(c.t.TempDir(), "kubeconfig")
+	c.run("cp " + kubeconfig + " " + file)
+	c.t.Setenv("KUBECONFIG", file)
+	c.run(`kubectl -n shop create serviceaccount reporter &&
+		kubectl config set-credentials reporter --token "$(kubectl -n shop create token reporter)" &&
+		kubectl config set-context reporter --cluster towtank --user reporter &&
+		kubectl create clusterrolebinding reporter --clusterrole reporter --serviceaccount shop:reporter`)
+	c.t.Cleanup(func() { c.run("kubectl delete clusterrolebinding/reporter clusterrole/reporter") })
+	page, err := os.ReadFile("../../../docs/bundle.md")
+	c.Expect(err).NotTo(HaveOccurred())
+	rules := regexp.MustCompile(`(?m)^- \{apiGroups.*$`).FindAllString(string(page), -1)
+	give := func(rules ...string) {
+		c.apply("apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRole\nmetadata: {name: reporter}\nrules:\n" +
+			strings.Join(rules, "\n"))
+	}
+	trace := func() string {
+		out, _ := c.try("towtank trace --context reporter shop/client svc/shop/sound")
+		return out
+	}
+	give(slices.Delete(slices.Clone(rules), 1, 2)...)
+	c.Eventually(trace, time.Minute).Should(MatchRegexp(`^missing rights: [^\n]*pods/exec[^\n]*$`))
+	give(rules...)
+	c.Eventually(trace, time.Minute).Should(ContainSubstring("node1: no difference"))
 }
