@@ -367,3 +367,10 @@ func TestClustersThatCannotBeRead(t *testing.T) {
 		g.Expect(os.ReadDir(".")).To(BeEmpty())
 	}
 }
+
+// The file is of a real cluster, less what is only for people. It has to open in every later release.
+func TestBundleOfFormat1(t *testing.T) {
+	NewWithT(t).Expect(says(t, exitOK, "trace", "testdata/format-1.tar.gz", "shop/o2", "svc/shop/db")).To(
+		ContainSubstring("node1 has a flow that Towtank did not write: cookie=0x77, table=0, priority=500,ip," +
+			"nw_dst=10.10.1.48 actions=drop. Otherwise the verdict would be ok. node2: not read"))
+}
