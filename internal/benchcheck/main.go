@@ -21,6 +21,7 @@ const tolerance = 1.25
 // benchmark and unit.
 var ratios = map[string][]string{
 	"Cold start, 10,000 Services":                  {"ColdStart/agent s-median", "ColdStart/kube-proxy s-median"},
+	"That start, next to OVS alone":                {"ColdStart/agent cold/floor"},
 	"Endpoint change, from the watch event":        {"ServiceUpdate heard/floor-median"},
 	"Endpoint change, from the watch event, p99":   {"ServiceUpdate heard/floor-p99"},
 	"Endpoint change, from the API write":          {"ServiceUpdate written/floor-median"},
