@@ -168,8 +168,8 @@ func TestAgentRights(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	started := make(chan error, 1)
 	go func() {
-		started <- daemon.Run(ctx, daemon.Options{Node: "n1", Settings: &daemon.Settings{ServiceCIDRs: []netip.Prefix{}},
-			Kube: k, CRD: crd, Recorder: recorder, Log: klog.Background(), Database: "/nowhere"})
+		started <- daemon.Run(ctx, daemon.Options{Node: "n1", Kube: k, CRD: crd, Recorder: recorder,
+			Settings: &daemon.Settings{ServiceCIDRs: []netip.Prefix{}}, Log: klog.Background(), Database: "/nowhere"})
 	}()
 	s.did(t, "n1", "get", "nodes")
 	s.did(t, "n1", "list", "servicecidrs")

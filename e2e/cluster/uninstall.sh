@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")"
 
-commands=$(sed -n '/^## Uninstall$/,/^## /s/^    //p' ../../docs/install.md)
+commands=$(sed -n '/^## Uninstall$/,/^Without Helm/s/^    //p' ../../docs/install.md)
 [ "$commands" ] || { echo "uninstall: no commands in docs/install.md" >&2; exit 1; }
 export here=$PWD
 kubectl() { "$here/kubectl" "$@"; }

@@ -91,7 +91,7 @@ var (
 
 	// kept has the kinds of which not all is kept.
 	kept = map[string]fields{
-		"Pod": {"spec": podSpec, "status": keys("phase", "podIP", "podIPs", "hostIP", "hostIPs", "startTime").and(fields{
+		"Pod": {"spec": podSpec, "status": keys("phase", "podIP", "podIPs", "hostIP", "hostIPs").and(fields{
 			"conditions":        keys("type", "status", "reason", "lastTransitionTime"),
 			"containerStatuses": containerState, "initContainerStatuses": containerState,
 		})},

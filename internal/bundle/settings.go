@@ -76,8 +76,8 @@ func hiddenNodes(cluster *api, c *config.Config) (out []string) {
 		for _, a := range cluster.Nodes[name].Status.Addresses {
 			ip, _ := netip.ParseAddr(a.Address)
 			if i := slices.IndexFunc(c.ServiceCIDRs, func(p netip.Prefix) bool { return p.Contains(ip) }); i >= 0 {
-				return []string{plain.Line(fmt.Sprintf("the agents' serviceCIDRs have %s, in which Node %s is: Pods do "+
-					"not reach it (not simulated)", c.ServiceCIDRs[i], name))}
+				return []string{plain.Line(fmt.Sprintf("the agents' serviceCIDRs have %s, in which Node %s is: "+
+					"Pods do not reach it (not simulated)", c.ServiceCIDRs[i], name))}
 			}
 		}
 	}

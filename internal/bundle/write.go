@@ -183,7 +183,10 @@ func (s *Source) writeLogs(ctx context.Context, a *archive, pods []*corev1.Pod) 
 	for _, p := range pods {
 		for _, c := range slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses) {
 			for _, previous := range slices.Compact([]bool{false, c.RestartCount > 0}) {
-				name := path.Join("logs", p.Name, c.Name+map[bool]string{false: ".log", true: ".previous.log"}[previous])
+				name := path.Join("logs", p.Name, c.Name) + ".log"
+				if previous {
+					name = path.Join("logs", p.Name, c.Name) + ".previous.log"
+				}
 				within, cancel := context.WithTimeout(ctx, nodeWithin)
 				answer := s.Kube.CoreV1().Pods(p.Namespace).GetLogs(p.Name, &corev1.PodLogOptions{
 					Container: c.Name, Previous: previous, TailLines: ptr.To[int64](logLines),

@@ -72,7 +72,7 @@ func repair(w *sim.World, all []*plan.Difference, repaired map[*plan.Difference]
 				op.New = d.Should
 			}
 			if op.Kind() == kind {
-				w.Node(d.Node).Switch().ApplyBundle([]datapath.Op{op}) // refused if its group is missing, as it is to be
+				w.Node(d.Node).Switch().ApplyBundle([]datapath.Op{op}) // a flow without its group is refused
 			}
 		}
 	}

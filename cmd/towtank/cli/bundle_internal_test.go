@@ -308,7 +308,8 @@ func TestBundleOfASoundCluster(t *testing.T) {
 	g := NewWithT(t)
 	s, _ := realShop(t, "host n2 : ip route del 10.10.1.0/24 table 11600")
 	file := bundleOf(t, s)
-	sound := And(ContainSubstring("n1: no difference"), MatchRegexp(`n2 lacks a route of Node n1: .* \(not simulated\)`),
+	sound := And(ContainSubstring("n1: no difference"),
+		MatchRegexp(`n2 lacks a route of Node n1: .* \(not simulated\)`),
 		ContainSubstring("Node n3 was not read: its agent is of release 0.1"))
 	g.Expect(says(t, exitOK, "try", file)).To(sound)
 	g.Expect(says(t, exitOK, "try", file, "--scenario")).To(ContainSubstring("tunnel=vxlan"))
