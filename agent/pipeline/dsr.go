@@ -2,6 +2,7 @@ package pipeline
 
 import (
 	"net/netip"
+	"slices"
 
 	of "towtank/datapath/openflow"
 )
@@ -79,8 +80,14 @@ var (
 // picked; from the tunnel, another node did that already, and one of our own endpoints is picked.
 func (s *Service) dsrEntry(l *List, c uint64, match []of.Term, to func(group uint32) []of.Action) {
 	with := func(t ...of.Term) []of.Term { return append(match[:len(match):len(match)], t...) }
-	flow(l, c, TableServiceLB, 205, with(regSource.Is(fromGateway), regFromLocal.Is(0)),
-		append([]of.Action{regDSR.Set(1), regDSRKnown.Set(0)}, to(s.ClusterGroup)...)...)
+	outside := with(regSource.Is(fromGateway), regFromLocal.Is(0))
+	pick := append([]of.Action{regDSR.Set(1), regDSRKnown.Set(0)}, to(s.ClusterGroup)...)
+	flow(l, c, TableServiceLB, 205, outside, pick...)
+	if s.Proto == of.ProtoTCP {
+		// The same for a SYN, so that the datapath caches this way for SYNs alone. If the next packets took it, too,
+		// Open vSwitch would run the learn action again when it counts them, with the endpoint that is picked by then.
+		flow(l, c, TableServiceLB, 206, append(slices.Clip(outside), tcpSYN.Is(1)), pick...)
+	}
 	if s.NodeGroup == 0 {
 		// The other node was not told yet that the last endpoint here is gone.
 		flow(l, c, TableServiceLB, 210, with(regSource.Is(fromTunnel)))
