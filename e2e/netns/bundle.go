@@ -11,9 +11,23 @@ import (
 
 	"towtank/datapath/openflow"
 	"towtank/internal/bundle"
+	"towtank/scenarios/check"
 	"towtank/sim"
 	"towtank/sim/kube"
 )
+
+// bundled compares each node as a bundle does, where a restart is expected to write nothing.
+func (i invariants) bundled() (out []check.Result) {
+	if _, retries := i.c.containers.idle(); retries || !i.c.calm() {
+		return nil
+	}
+	for _, m := range i.c.machines {
+		if why := m.asInBundle(); why != "" {
+			out = append(out, check.Result{ID: 1, Node: m.name, Detail: why})
+		}
+	}
+	return out
+}
 
 // asInBundle says where a bundle would show the node to differ from what its agent should have written, but for the
 // flows of others. It notices if an agent reads what a bundle does not keep.

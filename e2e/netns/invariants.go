@@ -75,9 +75,6 @@ func (i invariants) restarted() []check.Result {
 	}
 	m := i.c.machines[int(runs.Load())%len(i.c.machines)]
 	fail := func(why string) []check.Result { return []check.Result{{ID: 1, Node: m.name, Detail: why}} }
-	if why := m.asInBundle(); why != "" {
-		return fail(why)
-	}
 	err := i.c.agentOp(m.name, "restart")
 	if err == nil {
 		err = i.c.settle(endSettle)
@@ -206,7 +203,7 @@ func (i invariants) Settle() error { return i.c.settle(endSettle) }
 
 // Last checks, when the scenario is over, what would have disturbed it.
 func (i invariants) Last() []check.Result {
-	return append(append(i.AfterSettle(), i.c.tryServices()...), i.restarted()...)
+	return slices.Concat(i.AfterSettle(), i.c.tryServices(), i.bundled(), i.restarted())
 }
 
 func (i invariants) EndFaults() error { return i.c.endFaults() }

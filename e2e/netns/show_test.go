@@ -318,6 +318,10 @@ func TestShowInvariantsFail(t *testing.T) {
 			do: func() { run("n1", "ovs-ofctl del-flows "+bridge+" table=41") },
 		},
 		{
+			id: 1, what: "a flow is deleted, and a bundle is taken", node: "n1", with: "n1 lacks a flow",
+			do: func() { run("n1", "ovs-ofctl del-flows "+bridge+" table=41") }, check: i.bundled,
+		},
+		{
 			id: 1, what: "a flow is deleted, and the agent starts anew", with: "a restart wrote",
 			do: func() {
 				for _, m := range c.machines {
