@@ -111,6 +111,11 @@ func (p *specParser) parse() error {
 	if p.not {
 		return fmt.Errorf("! at the end")
 	}
+	for _, m := range p.r.Matches { // -p may come after -m
+		if ports, ok := m.(MatchPorts); ok && p.r.Proto != (ProtoMatch{Num: ports.Proto}) {
+			return fmt.Errorf("-m %[1]s needs -p %[1]s", protoName(ports.Proto))
+		}
+	}
 	return nil
 }
 
@@ -239,9 +244,6 @@ func (p *specParser) matchModule(name string) error {
 		if err != nil {
 			return err
 		}
-		if p.r.Proto != (ProtoMatch{Num: num}) {
-			return fmt.Errorf("-m %s needs -p %s", name, name)
-		}
 		p.add(MatchPorts{Proto: num})
 	case "icmp", "icmp6":
 		num, six := uint8(1), name == "icmp6"
@@ -257,9 +259,16 @@ func (p *specParser) matchModule(name string) error {
 		p.add(MatchConntrack{Legacy: true})
 	case "addrtype":
 		p.add(MatchAddrType{})
+	case "statistic":
+		return p.statistic()
+	case "recent":
+		return p.recent()
+	case "nfacct":
+		return p.nfacct()
 	case "comment", "set", "mark", "connmark", "mac", "multiport":
 	default:
-		return fmt.Errorf("-m %s: not modelled (known: addrtype, comment, connmark, conntrack, icmp, icmp6, mac, mark, multiport, sctp, set, state, tcp, udp)", name)
+		return fmt.Errorf("-m %s: not modelled (known: addrtype, comment, connmark, conntrack, icmp, icmp6, "+
+			"mac, mark, multiport, nfacct, recent, sctp, set, state, statistic, tcp, udp)", name)
 	}
 	return nil
 }

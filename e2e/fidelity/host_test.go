@@ -359,6 +359,8 @@ func (g hostGenerator) matches(chain string, v6 bool) string {
 		add(10, "-m mac --mac-source "+peerMAC(g.link()).String())
 	}
 	add(8, "-m addrtype --dst-type LOCAL")
+	add(5, "-m statistic --mode random --probability "+g.of("0", "1"))
+	add(15, "-m recent --name "+g.of("a", "a", "b")+" "+g.of("--set", "--rcheck", "--rcheck --seconds 600 --reap"))
 	if len(m) == 0 {
 		return ""
 	}

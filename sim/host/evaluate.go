@@ -176,8 +176,12 @@ func linkName(l *Link) string {
 func (n *Netns) match(m host.Match, set *ipset, c *pkt) bool {
 	p := c.p
 	switch m := m.(type) {
-	case host.MatchComment:
+	case host.MatchComment, host.MatchNFAcct:
 		return true
+	case host.MatchStatistic:
+		return n.chance().Uint32N(host.Certain) < m.Probability
+	case host.MatchRecent:
+		return n.matchRecent(m, p.Src)
 	case host.MatchPorts:
 		return p.Frag != 3 && portOK(m.Src, p.SrcPort) && portOK(m.Dst, p.DstPort) &&
 			(m.FlagsMask == 0 || (p.TCPFlags&m.FlagsMask == m.Flags) != m.FlagsNot)

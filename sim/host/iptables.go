@@ -71,6 +71,9 @@ func (n *Netns) nf(f host.Family, table string) (*nfTable, error) {
 func (n *Netns) bind(t *nfTable, spec *host.RuleSpec) (*rule, error) {
 	r := &rule{spec: spec, text: spec.String(), sets: make([]*ipset, len(spec.Matches))}
 	for i, m := range spec.Matches {
+		if acct, ok := m.(host.MatchNFAcct); ok && !n.counters[acct.Name] {
+			return nil, fmt.Errorf("nfacct counter %s: No such file or directory", acct.Name)
+		}
 		ms, ok := m.(host.MatchSet)
 		if !ok {
 			continue
@@ -203,6 +206,7 @@ func (e *chainEdit) commit() error {
 		}
 	}
 	e.replace()
+	e.n.dropUnusedLists()
 	return nil
 }
 

@@ -138,7 +138,7 @@ func (n *Netns) uniquePort(e *conn, want tuple, m manip, r natRange) tuple {
 	}
 	count := int(last) - int(first) + 1
 	if r.random {
-		*port = first + uint16(n.rand.IntN(count))
+		*port = first + uint16(n.chance().IntN(count))
 	}
 	for range count {
 		if free(want) {

@@ -59,6 +59,9 @@ type Netns struct {
 	ours   map[string]string         // the sysctls that the agent has set by Apply, with their values before that
 
 	sets         map[string]*ipset
+	recent       recentLists
+	counters     map[string]bool // of nfacct
+	peekRand     *rand.Rand      // see chance
 	ct           conntrack
 	socks        sockets
 	paths        paths
@@ -106,6 +109,7 @@ func (n *Netns) boot(keep []*Link) {
 	n.neigh = newNeighbours()
 	n.ct = newConntrack()
 	n.sets = map[string]*ipset{}
+	n.recent, n.counters = recentLists{}, map[string]bool{}
 	n.ours = map[string]string{}
 	n.bootSysctls()
 	for i, f := range []host.Family{host.V4, host.V6} {

@@ -5,6 +5,7 @@ type peek struct {
 	conns    []*conn
 	neigh    map[neighKey]*neighbour // the entries as they were before; nil: there was none
 	sessions []session
+	recent   recentLists // as they were before; nil: unchanged
 }
 
 // BeginPeek begins to record what packets change: connections, neighbours, and TCP sessions of listeners.
@@ -18,6 +19,9 @@ func (n *Netns) Peeking() bool { return n.peek != nil }
 func (n *Netns) EndPeek() {
 	p := n.peek
 	n.peek = nil
+	if p.recent != nil {
+		n.recent = p.recent
+	}
 	for _, c := range p.conns {
 		n.ct.remove(c)
 	}
