@@ -20,6 +20,9 @@ const notReadyAfter = 40 * time.Second
 
 // AgentOp starts, stops, kills, restarts, pauses or resumes the agent of a node.
 func (w *World) AgentOp(n *Node, op string) error {
+	if w.alone() && n != w.control {
+		return w.programOp(n, op)
+	}
 	start := func() {
 		if n == w.control {
 			w.startController()
@@ -112,6 +115,7 @@ func (w *World) NodeDown(n *Node, silent bool) {
 		return
 	}
 	w.killAgent(n, "power off")
+	n.process.end()
 	n.up, n.ovsUp = false, false
 	n.powerOff()
 	if err := w.fabric.SetDown(n.name, true); err != nil {

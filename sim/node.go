@@ -47,6 +47,7 @@ type Node struct {
 	// networks are the files of the plugin host-local, by the network for which it was called.
 	networks map[string]*hostlocal.Store
 	agent    *proc
+	process  *Process // see World.SetProgram
 
 	up, ovsUp     bool
 	skew          int64 // nanoseconds that the agent's clock is ahead

@@ -64,6 +64,11 @@ func (w *World) byGroup() bool { return w.opts.Membership == "egressgroup" }
 
 // startAgent starts the agent of a node, if it does not run.
 func (w *World) startAgent(n *Node) {
+	w.startProgram(n)
+	if w.alone() {
+		w.routePlainly()
+		return
+	}
 	if (n.agent != nil && !n.agent.dead) || !n.up {
 		return
 	}

@@ -100,7 +100,11 @@ func (c containers) After(d time.Duration, what string, f func()) boundary.Timer
 
 // Call calls the plugins of a sandbox's network. done is called as an event of the kubelet.
 func (c containers) Call(verb boundary.CNIVerb, s *sandbox, done func(boundary.CNIReply)) {
-	plugins, err := netconf.Plugins(s.Conf)
+	conf := s.Conf
+	if conf == "" && c.w.alone() {
+		conf = c.w.nodes[s.Node].plainNetwork()
+	}
+	plugins, err := netconf.Plugins(conf)
 	if err != nil {
 		c.answer(verb, s, boundary.CNIReply{Err: &boundary.CNIError{Code: boundary.CNIInvalidNetworkConfig, Msg: err.Error()}},
 			done)

@@ -124,6 +124,8 @@ type World struct {
 	namespaces map[string]*host.Netns // by name: those of containers
 	control    *Node                  // the machine of the pool allocation
 
+	program *Program // see SetProgram
+
 	lastDisturbance time.Time
 	lastNetwork     time.Time // when a partition, or its end, last changed who reaches whom
 	partition       *partition
@@ -335,6 +337,7 @@ func (w *World) pump() {
 		if n.agent != nil && !n.agent.dead {
 			n.agent.pump()
 		}
+		n.process.pump()
 	}
 	if w.control != nil && w.control.agent != nil {
 		w.control.agent.pump()

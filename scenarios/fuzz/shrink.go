@@ -11,6 +11,8 @@ import (
 // ShrinkOptions says what Shrink has to keep, and how long it may take.
 type ShrinkOptions struct {
 	Seed uint64
+	// On runs the candidates; nil: the simulator.
+	On Backend
 	// Target is a finding of the sort to keep; nil stands for the first one of the scenario.
 	Target *Finding
 	// Within is how long it may take; 0 stands for DefaultShrink.
@@ -47,7 +49,7 @@ func Shrink(f *lang.File, o ShrinkOptions) (*Shrunk, error) {
 	}
 	s.best = flat
 	run := Do(flat,
-		RunOptions{Seed: o.Seed, Until: func(x *Finding) bool { return o.Target == nil || x.Same(o.Target) }})
+		RunOptions{On: o.On, Seed: o.Seed, Until: func(x *Finding) bool { return o.Target == nil || x.Same(o.Target) }})
 	if len(run.Findings) == 0 {
 		if run.Wrong != nil {
 			return nil, run.Wrong
@@ -173,7 +175,8 @@ func (s *shrinker) try(f *lang.File) bool {
 			return false
 		}
 		s.runs++
-		run := Do(f, RunOptions{Seed: s.opts.Seed, Until: func(x *Finding) bool { return x.Same(&s.finding) }})
+		run := Do(f,
+			RunOptions{On: s.opts.On, Seed: s.opts.Seed, Until: func(x *Finding) bool { return x.Same(&s.finding) }})
 		if s.opts.Progress != nil {
 			s.opts.Progress(s.runs, len(s.best.Lines))
 		}
@@ -263,7 +266,7 @@ func (s *shrinker) expectation() {
 	}
 	f := s.with(s.best.Lines)
 	f.Lines[last].Step = step
-	run := Do(f, RunOptions{Seed: s.opts.Seed})
+	run := Do(f, RunOptions{On: s.opts.On, Seed: s.opts.Seed})
 	for _, x := range run.Findings {
 		if x.Line == last+1 && x.What == "expectation of probe" {
 			s.best, s.finding = f, x
@@ -279,7 +282,8 @@ const commonSeeds = 8
 // with.
 func (s *shrinker) commonSeed() {
 	for seed := uint64(1); seed <= commonSeeds && seed < s.opts.Seed; seed++ {
-		run := Do(s.best, RunOptions{Seed: seed, Until: func(x *Finding) bool { return x.Same(&s.finding) }})
+		run := Do(s.best,
+			RunOptions{On: s.opts.On, Seed: seed, Until: func(x *Finding) bool { return x.Same(&s.finding) }})
 		if n := len(run.Findings); n > 0 && run.Findings[n-1].Same(&s.finding) {
 			s.opts.Seed = seed
 			return

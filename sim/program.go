@@ -1,0 +1,199 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"towtank/agent/boundary"
+	"towtank/sim/effects"
+	"towtank/sim/kube"
+)
+
+// Program is a program that runs on every node, such as kube-proxy. docs/development/kube-proxy.md describes how to
+// write one.
+type Program struct {
+	Name string
+	// Kinds are the kinds of objects that it watches.
+	Kinds []kube.Kind
+	// Start is called whenever the program starts on a node. It returns the function that gets the watch events.
+	Start func(*Process) (func(kube.Event), error)
+	// Alone runs the program instead of the agent, on nodes with plain routes. The steps "agent" and "fail" then act on
+	// the program.
+	Alone bool
+}
+
+// SetProgram makes every node run a program. Call it before the first node is added.
+func (w *World) SetProgram(p Program) { w.program = &p }
+
+func (w *World) alone() bool { return w.program != nil && w.program.Alone }
+
+// Process is a Program on one node, from its start to its end.
+type Process struct {
+	Node *Node
+
+	handle       func(kube.Event)
+	stream       *kube.Stream
+	lane         string
+	pumped       map[kube.Kind]bool
+	dead, paused bool
+}
+
+// Process returns the process of the world's Program on the node, or nil if it is not running or is paused.
+func (n *Node) Process() *Process {
+	if p := n.process; p != nil && !p.dead && !p.paused {
+		return p
+	}
+	return nil
+}
+
+// Options returns the options of the cluster.
+func (p *Process) Options() Options { return p.Node.world.opts }
+
+// Now returns the virtual time since the world began.
+func (p *Process) Now() time.Duration { return p.Node.world.Now() }
+
+// After calls f after d, if the process is still running. A settle waits for timers of the class boundary.Work.
+func (p *Process) After(d time.Duration, class boundary.TimerClass, f func()) boundary.Timer {
+	return p.Node.world.queue.After(d, class, p.lane, "timer", func() {
+		if !p.dead {
+			f()
+		}
+	})
+}
+
+// Write changes the node by calling do, and adds text to the event log. The class is one of package effects. A fault of
+// that class can make the write fail, or end the process; every later write of that process then fails.
+func (p *Process) Write(class, text string, do func() error) error {
+	if p.dead {
+		return errFault
+	}
+	n, w := p.Node, p.Node.world
+	var mode effects.Mode
+	if w.alone() {
+		mode = n.faults.Hit(class)
+	}
+	w.log.Add(w.queue.Now(), w.program.Name, n.name, class, " ", string(mode), " ", text)
+	if mode == "" || mode == effects.LostReply || mode == effects.DieAfter {
+		n.ByHand()
+		if err := do(); err != nil {
+			return err
+		}
+	}
+	if mode == effects.Die || mode == effects.DieAfter {
+		p.end()
+	}
+	if mode != "" {
+		return errFault
+	}
+	return nil
+}
+
+// Fail fails the run. A program calls it if the model of Linux rejects a write that should work.
+func (p *Process) Fail(err error) {
+	w := p.Node.world
+	w.problem(fmt.Sprintf("%s on %s: %v", w.program.Name, p.Node.name, err))
+}
+
+// startProgram starts the world's Program on a node, unless it is running.
+func (w *World) startProgram(n *Node) {
+	if w.program == nil || !n.up || n.process != nil && !n.process.dead {
+		return
+	}
+	if n.process == nil {
+		n.ns.Reseed(w.opts.Seed<<8 | uint64(n.index))
+	}
+	p := &Process{Node: n, lane: n.name + "/" + w.program.Name, pumped: map[kube.Kind]bool{}}
+	n.process = p
+	p.pause(false)
+	var err error
+	if p.stream, err = w.Kube.Watch(n.name, w.program.Kinds); err == nil {
+		p.handle, err = w.program.Start(p)
+	}
+	if err != nil {
+		p.Fail(err)
+		p.end()
+	}
+	p.pump()
+}
+
+// pump delivers the next event of each kind. Each kind has its own lane, so the seed decides which comes first.
+func (p *Process) pump() {
+	if p == nil || p.dead || p.handle == nil || !p.Node.world.apiReachable(p.Node.name) {
+		return
+	}
+	for _, k := range p.stream.Pending() {
+		if p.pumped[k] {
+			continue
+		}
+		p.pumped[k] = true
+		p.Node.world.queue.Post(p.lane+"/"+string(k), "watch", func() {
+			p.pumped[k] = false
+			if p.dead {
+				return
+			}
+			if e, ok := p.stream.Next(k); ok {
+				p.handle(e)
+			}
+			p.pump()
+		})
+	}
+}
+
+func (p *Process) pause(paused bool) {
+	if p == nil || p.dead {
+		return
+	}
+	w := p.Node.world
+	p.paused = paused
+	w.queue.Hold(p.lane, paused)
+	for _, k := range w.program.Kinds {
+		w.queue.Hold(p.lane+"/"+string(k), paused)
+	}
+}
+
+func (p *Process) end() {
+	if p == nil || p.dead {
+		return
+	}
+	p.pause(false)
+	p.dead = true
+	if p.stream != nil {
+		p.stream.Stop()
+	}
+}
+
+// Quiet reports whether the process gets all watch events, and no fault waits for its writes.
+func (p *Process) Quiet() bool {
+	w, name := p.Node.world, p.Node.name
+	return w.apiReachable(name) && !w.Kube.Faulted(name) && !p.Node.faulted() && len(p.stream.Pending()) == 0
+}
+
+// programOp is AgentOp for a program that runs instead of the agent.
+func (w *World) programOp(n *Node, op string) error {
+	switch op {
+	case "pause", "resume":
+		n.process.pause(op == "pause")
+	case "stop", "kill":
+		n.process.end()
+	case "restart":
+		n.process.end()
+		w.startProgram(n)
+	case "start":
+		w.startProgram(n)
+	default:
+		return fmt.Errorf("agent %s: want start, stop, kill, restart, pause or resume", op)
+	}
+	return nil
+}
+
+// Streams returns the streams that are sending.
+func (w *World) Streams() []*Stream { return slices.Clone(w.streams) }
+
+// Socket returns the flow and the source port of a stream that keeps one connection, and false for other streams.
+func (s *Stream) Socket() (Flow, uint16, bool) {
+	if s.conn == nil || !s.conn.open {
+		return Flow{}, 0, false
+	}
+	return s.conn.flow, s.conn.sport, true
+}
