@@ -21,7 +21,7 @@ var layers = [][]string{
 	{"agent", "internal/plugin"},
 	{"cmd/internal", "cmd/towtank-agent", "cmd/towtank-cni", "cmd/towtank-controller"},
 	{"sim/kube", "sim/packet"},
-	{"internal/netpol"},
+	{"internal/belief", "internal/netpol"},
 	{"sim"},
 	{"scenarios", "internal/backend"},
 	{"internal/try", "internal/serve", "internal/real", "e2e", "scenarios/session", "tank", "web"},

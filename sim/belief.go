@@ -1,89 +1,72 @@
 package sim
 
 import (
-	"maps"
-	"slices"
-	"strconv"
-
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/boundary"
+	"towtank/internal/belief"
+	"towtank/sim/kube"
 )
 
-// belief decides what a node has to believe about Pods and Namespaces, which it hears of from watches and from live
-// reads: of all that it has heard about a name, the statement about the latest moment of the API server's history. It
-// is the judge's rule, and shares no code with the agent.
-type belief struct {
-	// asOf has the moment, as a resource version, that the belief about a name is from.
-	asOf map[subject]uint64
-	// listed has the moment of the latest list of a kind, which is a statement about every name.
-	listed map[string]uint64
-	// onlyRead has the names whose belief comes from a live read.
-	onlyRead map[subject]bool
-}
+// beliefs orders what a process receives about the kinds that come from live reads as well as from a watch.
+type beliefs struct{ pods, namespaces belief.Record }
 
-type subject struct{ kind, key string }
-
-func newBelief() *belief {
-	return &belief{asOf: map[subject]uint64{}, listed: map[string]uint64{}, onlyRead: map[subject]bool{}}
-}
-
-func momentOf(o metav1.Object) uint64 {
-	moment, _ := strconv.ParseUint(o.GetResourceVersion(), 10, 64) // the simulated API server counts
-	return moment
-}
-
-// fromWatch reports whether an event of a watch changes the belief.
-func (b *belief) fromWatch(e boundary.ObjectEvent) bool {
-	if e.Kind != boundary.KindPod && e.Kind != boundary.KindNamespace {
-		return true
+// of returns the record of a kind, or nil for a kind that comes from one watch alone, and therefore in order.
+func (b *beliefs) of(k kube.Kind) *belief.Record {
+	switch k {
+	case kube.KindPod:
+		return &b.pods
+	case kube.KindNamespace:
+		return &b.namespaces
 	}
-	s := subject{e.Kind, e.Key}
-	if b.onlyRead[s] && e.Version < b.asOf[s] {
-		return false
-	}
-	delete(b.onlyRead, s)
-	b.asOf[s] = e.Version
-	return true
+	return nil
 }
 
-// fromRead returns the change of the belief that the answer to a live read causes on a node, if there is one.
-func (b *belief) fromRead(node string, o runtime.Object) (e boundary.ObjectEvent, changed bool) {
+// believeWatch records an event of a watch, which the process gets next.
+func (p *proc) believeWatch(k kube.Kind, e kube.Event) {
+	if r := p.beliefs.of(k); r != nil && !r.Watched(e) {
+		return
+	}
+	if e.Type == kube.Deleted {
+		e.Object = nil
+	}
+	p.record(boundary.ObjectEvent{Kind: string(k), Key: e.Key, Object: e.Object})
+}
+
+// believeList records the end of a list, which the process gets next.
+func (p *proc) believeList(k kube.Kind, version uint64) {
+	for _, key := range p.beliefs.of(k).Listed(version) {
+		p.record(boundary.ObjectEvent{Kind: string(k), Key: key})
+	}
+}
+
+// believeAnswer records the answer to a live read, which the process gets next.
+func (p *proc) believeAnswer(o runtime.Object) {
+	p.beforeTold(o)
+	if p.loop == nil {
+		return
+	}
 	switch o := o.(type) {
 	case *corev1.Pod:
-		if o.Spec.NodeName != node {
-			return e, false
+		if key := o.Namespace + "/" + o.Name; o.Spec.NodeName == p.node.name && p.beliefs.pods.Read(key, o) {
+			p.record(boundary.ObjectEvent{Kind: boundary.KindPod, Key: key, Object: o})
 		}
-		e = boundary.ObjectEvent{Kind: boundary.KindPod, Key: o.Namespace + "/" + o.Name, Version: momentOf(o)}
 	case *corev1.Namespace:
-		e = boundary.ObjectEvent{Kind: boundary.KindNamespace, Key: o.Name, Version: momentOf(o)}
-	default:
-		return e, false
+		if p.beliefs.namespaces.Read(o.Name, o) {
+			p.record(boundary.ObjectEvent{Kind: boundary.KindNamespace, Key: o.Name, Object: o})
+		}
 	}
-	s := subject{e.Kind, e.Key}
-	if e.Version <= max(b.asOf[s], b.listed[e.Kind]) {
-		return e, false
-	}
-	e.Object, b.asOf[s], b.onlyRead[s] = o, e.Version, true
-	return e, true
 }
 
-// fromList returns the deletions that follow from a list: it lacks objects that were read before it was taken.
-func (b *belief) fromList(e boundary.ListedEvent) (gone []boundary.ObjectEvent) {
-	b.listed[e.Kind] = e.Version
-	var keys []string
-	for s := range b.onlyRead {
-		if s.kind == e.Kind && b.asOf[s] <= e.Version {
-			keys = append(keys, s.key)
-		}
+// record notes what the process has to believe from now on.
+func (p *proc) record(ev any) {
+	p.beforeTold(ev)
+	p.told.note(ev)
+}
+
+func (p *proc) beforeTold(ev any) {
+	if w := p.node.world; w.BeforeTold != nil {
+		w.BeforeTold(p.node, ev)
 	}
-	slices.Sort(keys)
-	for _, key := range keys {
-		delete(b.onlyRead, subject{e.Kind, key})
-		gone = append(gone, boundary.ObjectEvent{Kind: e.Kind, Key: key})
-	}
-	maps.DeleteFunc(b.asOf, func(s subject, moment uint64) bool { return s.kind == e.Kind && moment <= e.Version })
-	return gone
 }

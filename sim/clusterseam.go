@@ -77,7 +77,7 @@ func (c clusterSeam) Get(kind, namespace, name string, done func(runtime.Object,
 		refuse: func(e error, _ bool) { done(nil, e) },
 		answer: func() {
 			if err == nil {
-				p.hearAnswer(out)
+				p.believeAnswer(out)
 			}
 			done(out, err)
 		},

@@ -36,7 +36,8 @@ func (t *Told) note(ev any) {
 	case boundary.ObjectEvent:
 		t.noteObject(e)
 	case boundary.MembersEvent:
-		t.Alive = e.Alive
+		e.Joined = e.Joined || t.members.Joined
+		t.Alive, t.members = e.Alive, e
 	case datapath.AddressEvent:
 		links := slices.DeleteFunc(slices.Clone(t.Addresses[e.Addr]), func(l string) bool { return l == e.Link })
 		if e.Present {

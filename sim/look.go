@@ -10,6 +10,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/inspect"
+	"towtank/agent/tables"
 	"towtank/datapath"
 	"towtank/internal/ground/spelling"
 	"towtank/internal/plugin/unit"
@@ -200,15 +201,21 @@ func Kinds() []kube.Kind {
 }
 
 // DryRestart returns the ops that a restart of the node's agent would apply, if it heard of the same objects and
-// members.
+// members. It is fed the simulator's record of those, so that it shows what the running agent has lost or mixed up.
 func (n *Node) DryRestart() ([]datapath.Op, error) {
 	if n.agent == nil || n.agent.loop == nil {
 		return nil, nil
 	}
+	cfg, t := n.config(), n.agent.told
 	return dryrun.Restart(dryrun.Node{
-		Config: n.config(), Features: n.features(), Now: n.world.queue.Now, Switch: n.sw.Dump(), Host: n.ns.Dump(),
-		Facts: n.factsTo, Tables: n.agent.loop.Env().Tables, ClusterPolicies: n.agent.told.ClusterPolicies,
-		Peers: n.agent.told.Peers,
+		Config: cfg, Features: n.features(), Now: n.world.queue.Now, Switch: n.sw.Dump(), Host: n.ns.Dump(),
+		Facts: n.factsTo, ClusterPolicies: t.ClusterPolicies, Peers: t.Peers,
+		Tables: &tables.Tables{
+			Cfg: cfg, Services: t.Services, Slices: t.Slices, Nodes: t.Nodes, Pods: t.Pods, Namespaces: t.Namespaces,
+			Egresses: t.Egresses, Pools: t.Pools, IPPools: t.IPPools, EgressGroups: t.Groups,
+			NetworkPolicies: t.Policies, Alive: t.Alive, MembersKnown: t.members.Joined,
+			EarlierRelease: t.members.EarlierRelease, FirstRelease: t.members.FirstRelease,
+		},
 	})
 }
 

@@ -36,7 +36,8 @@ type proc struct {
 	calls  map[*boundary.CNIRequest]bool
 	ports  map[string]datapath.PortEvent // what it was told of the ports that have a number
 	told   *Told                         // what it was told of everything else
-	belief *belief
+	// beliefs decides what of that enters told.
+	beliefs beliefs
 	// alive is how many members it was told of last; joins is the newest such event while it waits, see tellMembers.
 	alive int
 	joins *boundary.MembersEvent
@@ -115,7 +116,7 @@ func newProc(n *Node, kinds []kube.Kind) *proc {
 	return &proc{
 		node: n, kinds: kinds, lane: n.name +
 			"/agent", pumped: map[kube.Kind]bool{}, calls: map[*boundary.CNIRequest]bool{},
-		ports: map[string]datapath.PortEvent{}, told: newTold(), belief: newBelief(),
+		ports: map[string]datapath.PortEvent{}, told: newTold(),
 	}
 }
 
@@ -255,8 +256,16 @@ func (p *proc) deliver(k kube.Kind) {
 		return
 	}
 	if e.Type == kube.Listed {
-		p.hear(boundary.ListedEvent{Kind: string(k), Version: e.Version})
+		p.believeList(k, e.Version)
+		p.handle(boundary.ListedEvent{Kind: string(k), Version: e.Version})
 		return
+	}
+	if k == kube.KindPod && p.loop != nil && !p.mine(e) {
+		// The agent's watch selects by node: a Pod that is bound elsewhere is not in it.
+		if !p.beliefs.pods.InWatch(e.Key) {
+			return
+		}
+		e.Type = kube.Deleted
 	}
 	ev := boundary.ObjectEvent{Kind: string(k), Key: e.Key, Object: e.Object}
 	if o, ok := e.Object.(metav1.Object); ok && !e.Tombstone {
@@ -265,54 +274,14 @@ func (p *proc) deliver(k kube.Kind) {
 	if e.Type == kube.Deleted {
 		ev.Object = nil
 	}
-	if k == kube.KindPod && p.loop != nil && !p.mine(e) {
-		// The agent's watch selects by node: a Pod that is bound elsewhere is not in it.
-		if p.told.Pods[e.Key] == nil {
-			return
-		}
-		ev.Object = nil
-	}
-	p.hear(ev)
-}
-
-// hear hands an event to the process.
-func (p *proc) hear(ev any) {
-	switch e := ev.(type) {
-	case boundary.ListedEvent:
-		for _, gone := range p.belief.fromList(e) {
-			p.record(gone)
-		}
-	case boundary.ObjectEvent:
-		if p.belief.fromWatch(e) {
-			p.record(e)
-		}
-	default:
-		p.record(ev)
-	}
+	p.believeWatch(k, e)
 	p.handle(ev)
 }
 
-// hearAnswer records the answer to a live read, which the process gets next.
-func (p *proc) hearAnswer(o runtime.Object) {
-	p.beforeTold(o)
-	if p.loop == nil {
-		return
-	}
-	if e, changed := p.belief.fromRead(p.node.name, o); changed {
-		p.record(e)
-	}
-}
-
-// record notes what the process has to believe from now on.
-func (p *proc) record(ev any) {
-	p.beforeTold(ev)
-	p.told.note(ev)
-}
-
-func (p *proc) beforeTold(ev any) {
-	if w := p.node.world; w.BeforeTold != nil {
-		w.BeforeTold(p.node, ev)
-	}
+// hear hands the process an event that is not about an object of the API.
+func (p *proc) hear(ev any) {
+	p.record(ev)
+	p.handle(ev)
 }
 
 // killAgent ends an agent at once: what it has in flight and did not do is not done.

@@ -12,6 +12,7 @@ import (
 	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/boundary"
 	"towtank/datapath"
 	"towtank/sim/effects"
 	"towtank/sim/host"
@@ -39,6 +40,7 @@ type Told struct {
 	Peers           map[string]*corev1.Pod
 	Alive           []string
 	Addresses       map[netip.Addr][]string
+	members         boundary.MembersEvent // the last one, with Joined set if any had it
 }
 
 // Told returns what the node's agent was told; a dead one keeps what it was told last. The zero Told if
@@ -94,6 +96,11 @@ func (n *Node) Idle() bool {
 // what an earlier life of it was told.
 func (n *Node) Heard() bool {
 	return n.agent != nil && !n.agent.dead && n.agent.loop != nil && n.agent.loop.NotServing() == ""
+}
+
+// CaughtUp reports whether the watches of the node's agent have no event that they could deliver now.
+func (n *Node) CaughtUp() bool {
+	return n.agent != nil && n.agent.stream != nil && len(n.agent.stream.Pending()) == 0
 }
 
 // AgentRuns reports whether the node's agent runs and is not paused.

@@ -28,7 +28,7 @@ func oneLabel(s *metav1.LabelSelector) (one label) {
 	return one
 }
 
-// maySelect returns the sorted keys of some NetworkPolicies, among which are all that select a Pod.
+// maySelect returns the keys of some NetworkPolicies, in no order, among which are all that select a Pod.
 func (s *State) maySelect(pod *corev1.Pod) []string {
 	if s.byNamespace == nil {
 		return s.policiesOf(pod.Namespace)
@@ -45,7 +45,6 @@ func (s *State) maySelect(pod *corev1.Pod) []string {
 	for key, value := range pod.Labels {
 		keys = append(keys, s.policiesByLabel[label{pod.Namespace, key, value}]...)
 	}
-	slices.Sort(keys)
 	return keys
 }
 

@@ -187,7 +187,7 @@ func (s *State) judgeWith(d Direction, c *Connection, peers []*corev1.Pod) *judg
 		return j
 	}
 	j.subject = s.pod(subject)
-	namespace, _, _ := strings.Cut(subject.Pod, "/")
+	namespace := namespaceOf(subject.Pod)
 	switch unknown := j.subject == nil || ended(j.subject); {
 	case c.From.Addr == c.To.Addr:
 		j.allow(ground{kind: itself})
@@ -205,7 +205,7 @@ func (s *State) judgeWith(d Direction, c *Connection, peers []*corev1.Pod) *judg
 	return j
 }
 
-// policiesOf returns the keys of the NetworkPolicies of a namespace, sorted.
+// policiesOf returns the keys of the NetworkPolicies of a namespace. They are sorted only in a State of the API.
 func (s *State) policiesOf(namespace string) []string {
 	if s.byNamespace != nil {
 		return s.byNamespace[namespace]
@@ -216,40 +216,52 @@ func (s *State) policiesOf(namespace string) []string {
 			keys = append(keys, key)
 		}
 	}
+	return keys
+}
+
+// isolating returns the sorted keys of the NetworkPolicies that isolate the subject.
+func (j *judging) isolating() (keys []string) {
+	for _, key := range j.s.maySelect(j.subject) {
+		if j.isolates(j.s.Policies[key]) {
+			keys = append(keys, key)
+		}
+	}
 	slices.Sort(keys)
 	return keys
 }
 
-// isolating returns the keys of the NetworkPolicies that isolate the subject.
-func (j *judging) isolating() (keys []string) {
-	for _, key := range j.s.maySelect(j.subject) {
-		if p := j.s.Policies[key]; isFor(p, j.d) && selects(&p.Spec.PodSelector, j.subject.Labels) == yes {
-			keys = append(keys, key)
-		}
-	}
-	return keys
+func (j *judging) isolates(p *networkingv1.NetworkPolicy) bool {
+	return isFor(p, j.d) && selects(&p.Spec.PodSelector, j.subject.Labels) == yes
 }
 
 // networkPolicies judges by NetworkPolicies, and reports whether they leave the verdict to the next tier.
 func (j *judging) networkPolicies() (next bool) {
 	keys, blindBefore := j.isolating(), j.Blind
 	for _, key := range keys {
-		for i, r := range rulesOf(j.s.Policies[key], j.d) {
-			m := j.matches(&r)
-			if m != no {
-				j.allow(ground{byRule, key, i})
-			}
-			if m == yes {
-				// If this rule allows it without looking at a Pod, the rules before it do not matter.
-				j.Blind = blindBefore || j.Blind && r.needsPods(j.d)
-				return false
-			}
+		if j.allowedBy(key, j.s.Policies[key]) {
+			// A rule that matches while the peers are unknown needs none, and the other rules do not matter.
+			j.Blind = blindBefore
+			return false
 		}
 	}
 	if len(keys) > 0 {
 		j.deny(ground{kind: isolated})
 	}
 	return len(keys) == 0
+}
+
+// allowedBy judges by the rules of a NetworkPolicy, and reports whether one of them certainly matches.
+func (j *judging) allowedBy(key string, p *networkingv1.NetworkPolicy) bool {
+	for i, r := range rulesOf(p, j.d) {
+		m := j.matches(&r)
+		if m != no {
+			j.allow(ground{byRule, key, i})
+		}
+		if m == yes {
+			return true
+		}
+	}
+	return false
 }
 
 // clusterNames returns the names of the ClusterNetworkPolicies, sorted.
@@ -278,31 +290,40 @@ func (j *judging) tier(t policyv1beta1.Tier) (next bool) {
 		if decided != "" && decided != priority {
 			break
 		}
-		p := j.s.ClusterPolicies[name]
-		applies := j.s.has(subjectOf(p), j.subject)
-		if applies == no {
-			continue
-		}
-		for i, r := range clusterRulesOf(p, j.d) {
-			m := min(applies, j.matches(&r))
-			if m == no {
-				continue
-			}
-			switch r.action {
-			case accept:
-				j.allow(ground{byClusterRule, name, i})
-			case deny:
-				j.deny(ground{byClusterRule, name, i})
-			default:
-				next = true
-			}
-			if m == yes {
-				decided = priority
-				break
-			}
+		passes, decides := j.byClusterPolicy(name, j.s.ClusterPolicies[name])
+		next = next || passes
+		if decides {
+			decided = priority
 		}
 	}
 	return next || decided == ""
+}
+
+// byClusterPolicy judges by the rules of a ClusterNetworkPolicy. It reports whether a Pass may match, and whether any
+// rule certainly does.
+func (j *judging) byClusterPolicy(name string, p *policyv1beta1.ClusterNetworkPolicy) (passes, decides bool) {
+	applies := j.s.has(subjectOf(p), j.subject)
+	if applies == no {
+		return false, false
+	}
+	for i, r := range clusterRulesOf(p, j.d) {
+		m := min(applies, j.matches(&r))
+		if m == no {
+			continue
+		}
+		switch r.action {
+		case accept:
+			j.allow(ground{byClusterRule, name, i})
+		case deny:
+			j.deny(ground{byClusterRule, name, i})
+		default:
+			passes = true
+		}
+		if m == yes {
+			return passes, true
+		}
+	}
+	return passes, false
 }
 
 // peerPods returns the Pods that count as the peer.
@@ -370,6 +391,11 @@ func ended(p *corev1.Pod) bool {
 }
 
 func keyOf(p *corev1.Pod) string { return p.Namespace + "/" + p.Name }
+
+func namespaceOf(key string) string {
+	namespace, _, _ := strings.Cut(key, "/")
+	return namespace
+}
 
 // Protocol returns an IP protocol as Kubernetes writes it, "" if it has no ports.
 func Protocol(number uint8) corev1.Protocol {

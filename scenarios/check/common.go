@@ -10,7 +10,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/agent/tables"
 	"towtank/internal/plugin/unit"
 	"towtank/scenarios/reference"
 	"towtank/sim/kube"
@@ -113,7 +112,7 @@ func (c *Common) Orphaned(u, pod string) string {
 			return u + ": " + err.Error()
 		}
 		for _, o := range c.list(kube.KindEgress) {
-			if slices.Contains(tables.EgressAddresses(o.(*v1beta1.Egress)), ip) {
+			if reference.Names(o.(*v1beta1.Egress), ip) {
 				return ""
 			}
 		}

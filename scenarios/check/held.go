@@ -23,7 +23,7 @@ func (c *Common) holders() map[netip.Addr][]string {
 		eg := o.(*v1beta1.Egress)
 		for _, ip := range told.AddressesOf(eg) {
 			h := slices.DeleteFunc(c.Holders(ip), func(node string) bool {
-				if eg.Spec.FromPool(ip.String()) {
+				if reference.HasFromPool(eg, ip) {
 					return told.HasItself(node, ip) && !slices.Contains(told.Schedule()[ip].Nodes, node)
 				}
 				return told.Belongs(ip, node)

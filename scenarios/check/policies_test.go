@@ -1,12 +1,18 @@
 package check
 
 import (
+	"fmt"
+	"net/netip"
+	"strings"
 	"testing"
 
 	"towtank/datapath"
 	"towtank/datapath/openflow"
+	"towtank/internal/netpol"
 	"towtank/sim"
+	"towtank/sim/effects"
 	"towtank/sim/kube"
+	"towtank/sim/packet"
 )
 
 const isolation = `apiVersion: networking.k8s.io/v1
@@ -91,4 +97,56 @@ func TestStatesSinceIdle(t *testing.T) {
 	}
 	n.Switch().ApplyBundle(ops)
 	fails(t, tryAll(c), 8, "n2", "is dropped")
+}
+
+// Many policies select one Pod and arrive at once, so a connection has as many states to be judged in as there are
+// policies. Each look at a rule allocates, which makes allocations a count of the judge's work.
+func TestCostIsLinearInPolicies(t *testing.T) {
+	cost := func(policies int) float64 {
+		w, c, _ := policed(t)
+		var manifests strings.Builder
+		for i := range policies {
+			fmt.Fprintf(&manifests, `---
+{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: p%d},
+ spec: {podSelector: {}, ingress: [{ports: [{port: %d}]}]}}
+`, i, 10000+i)
+		}
+		n := w.Node("n2")
+		w.AddFault(n, effects.Fault{Effect: effects.Switch, Count: 1000, Mode: effects.Refuse})
+		w.AfterEffect = nil
+		apply(t, w, manifests.String())
+		settle(t, w)
+		if states := len(c.statesOf(n).lives[0].undo); states < policies {
+			t.Fatalf("the node has %d earlier states, want %d", states, policies)
+		}
+		from, _ := w.PodSource("default/x")
+		to, _ := w.PodSource("default/b")
+		x := connectionOf(from.Addr(false), netip.AddrPortFrom(to.Addr(false), 8080), packet.ProtoTCP)
+		return testing.AllocsPerRun(1, func() {
+			if may, _, _ := c.may(true, n, netpol.Ingress, x); may {
+				t.Error("a state allows what none of the policies does")
+			}
+		})
+	}
+	if few, many := cost(40), cost(160); many > 5*few {
+		t.Errorf("one verdict takes %.0f allocations with 40 policies, and %.0f with 160", few, many)
+	}
+}
+
+// The running agent has lost an event. Its tables agree with its flows, so only a restart with what it was sent differs.
+func TestRestartIsFedWhatWasSent(t *testing.T) {
+	w, c := quiet(t)
+	told := w.Node("n1").Told()
+	lost := told.Services["default/plain"].DeepCopy()
+	lost.Spec.Ports[0].Port = 81
+	told.Services["default/plain"] = lost
+	c.restarts, c.last, c.of(w.Node("n1")).dry = 3, moment{}, cause{}
+	fails(t, c.state(w.Node("n1")), 1, "n1", "a restart would write")
+}
+
+func TestBeliefIsComparedWithAPI(t *testing.T) {
+	w, c := quiet(t)
+	delete(w.Node("n1").Told().Pods, "default/x")
+	c.restarts, c.of(w.Node("n1")).dry = 1, cause{}
+	fails(t, c.state(w.Node("n1")), 1, "n1", "is not what the API server has")
 }

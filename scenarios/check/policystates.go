@@ -4,12 +4,12 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strconv"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
 	"towtank/agent/boundary"
 	"towtank/internal/netpol"
@@ -122,7 +122,8 @@ func (c *Checker) notePolicies(n *sim.Node, ev any) {
 		}
 		l.waiting = slices.DeleteFunc(l.waiting, func(kind string) bool { return kind == e.Kind })
 	case *boundary.CNIRequest:
-		if pod := e.PodNamespace + "/" + e.PodName; e.Verb == boundary.CNIAdd && e.First() && !c.w.PodRuns(pod) {
+		pod := e.PodNamespace + "/" + e.PodName
+		if e.Verb == boundary.CNIAdd && e.Ifname == boundary.FirstInterface && !c.w.PodRuns(pod) {
 			h.added[pod] = sandbox{e.PodUID, h.ended}
 			if c.policed && !slices.Contains(c.starting, pod) {
 				c.starting = append(c.starting, pod)
@@ -168,43 +169,67 @@ func (l *policyLife) state(node string) *netpol.State {
 		Nodes: t.Nodes, Pods: t.Pods, Peers: l.peers}
 }
 
-// rewind calls visit with the earlier states of a life that ended after a number, the newest first, until it returns
-// true. The State is changed between the calls.
-func (l *policyLife) rewind(node string, after int, visit func(s *netpol.State, oldest bool) bool) bool {
-	first := slices.IndexFunc(l.undo, func(u policyChange) bool { return u.end > after })
-	if first < 0 {
-		return false
-	}
-	s := l.state(node)
-	s.Policies, s.ClusterPolicies, s.Nodes = maps.Clone(s.Policies), maps.Clone(s.ClusterPolicies), maps.Clone(s.Nodes)
-	s.Namespaces, s.Pods, s.Peers = maps.Clone(s.Namespaces), maps.Clone(s.Pods), maps.Clone(s.Peers)
-	for i := len(l.undo) - 1; i >= first; i-- {
-		u := change{key: l.undo[i].key, before: l.undo[i].before}
-		pod := func(o runtime.Object) *corev1.Pod { return o.(*corev1.Pod) }
-		switch l.undo[i].kind {
+// since returns the changes of a life that ended a state after a number, the newest last.
+func (l *policyLife) since(after int) []policyChange {
+	first, _ := slices.BinarySearchFunc(l.undo, after+1, func(u policyChange, end int) int { return u.end - end })
+	return l.undo[first:]
+}
+
+// rewind reports whether the verdict on a connection satisfies a condition in one of the states that some changes have
+// ended. It begins with the newest of those.
+func rewind(past *netpol.Past, undo []policyChange, agrees func(netpol.Verdict) bool) bool {
+	for _, u := range slices.Backward(undo) {
+		switch u.kind {
 		case "":
-			s.Peers = maps.Clone(l.undo[i].peers)
+			past.SetPeers(u.peers)
 		case boundary.KindNetworkPolicy:
-			restore(s.Policies, u,
-				func(o runtime.Object) *networkingv1.NetworkPolicy { return o.(*networkingv1.NetworkPolicy) })
+			undoWith(past.SetPolicy, u)
 		case boundary.KindClusterNetworkPolicy:
-			restore(s.ClusterPolicies, u, func(o runtime.Object) *policyv1beta1.ClusterNetworkPolicy {
-				return o.(*policyv1beta1.ClusterNetworkPolicy)
-			})
+			undoWith(past.SetClusterPolicy, u)
 		case boundary.KindPod:
-			restore(s.Pods, u, pod)
+			undoWith(past.SetPod, u)
 		case boundary.KindPeerPod:
-			restore(s.Peers, u, pod)
+			undoWith(past.SetPeer, u)
 		case boundary.KindNamespace:
-			restore(s.Namespaces, u, func(o runtime.Object) *corev1.Namespace { return o.(*corev1.Namespace) })
+			undoWith(past.SetNamespace, u)
 		case boundary.KindNode:
-			restore(s.Nodes, u, func(o runtime.Object) *corev1.Node { return o.(*corev1.Node) })
+			undoWith(past.SetNode, u)
 		}
-		if visit(s, i == first) {
+		if agrees(past.Verdict()) {
 			return true
 		}
 	}
 	return false
+}
+
+func undoWith[T any](set func(key string, o T), u policyChange) {
+	before, _ := u.before.(T)
+	set(u.key, before)
+}
+
+// largest returns a State that has the NetworkPolicies and Pods of a State, and those that some changes have replaced.
+// None of the states in between needs more of a budget.
+func largest(s *netpol.State, undo []policyChange) *netpol.State {
+	if len(undo) == 0 {
+		return s
+	}
+	all := &netpol.State{Node: s.Node, Policies: maps.Clone(s.Policies), Pods: maps.Clone(s.Pods),
+		Peers: map[string]*corev1.Pod{}}
+	maps.Copy(all.Peers, s.Peers)
+	for i, u := range undo {
+		maps.Copy(all.Peers, u.peers)
+		switch before := u.before.(type) {
+		case *networkingv1.NetworkPolicy:
+			all.Policies[u.key+"/"+strconv.Itoa(i)] = before
+		case *corev1.Pod:
+			if u.kind == boundary.KindPod {
+				all.Pods[u.key] = before
+			} else {
+				all.Peers[u.key] = before
+			}
+		}
+	}
+	return all
 }
 
 // may reports whether a node may allow a connection in a direction, or else deny it: whether one of its states does.
@@ -246,11 +271,10 @@ func (c *Checker) inSomeState(allow bool, n *sim.Node, d netpol.Direction, x net
 ) {
 	h := c.statesOf(n)
 	var newest *netpol.State
-	seen := false
-	agrees := func(s *netpol.State) bool {
-		v := s.Judge(d, x)
-		seen = seen || !v.Blind
-		return !v.Blind && (allow && v.Allow || !allow && (v.Deny || !v.Open && s.MayExceedBudget(d, x)))
+	seen, isolated := false, false
+	agrees := func(v netpol.Verdict) bool {
+		seen, isolated = seen || !v.Blind, isolated || !v.Blind && !v.Open
+		return !v.Blind && (allow && v.Allow || !allow && v.Deny)
 	}
 	for i, l := range slices.Backward(h.lives) {
 		if len(l.waiting) > 0 || l.end != 0 && l.end <= after {
@@ -263,10 +287,15 @@ func (c *Checker) inSomeState(allow bool, n *sim.Node, d netpol.Direction, x net
 		if newest == nil {
 			newest = s
 		}
-		// What is in force is mostly the newest state or the oldest, and there may be thousands between.
-		oldest := func(s *netpol.State, is bool) bool { return is && agrees(s) }
-		others := func(s *netpol.State, isOldest bool) bool { return !isOldest && agrees(s) }
-		if agrees(s) || l.rewind(n.Name(), after, oldest) || l.rewind(n.Name(), after, others) {
+		isolated = false
+		undo := l.since(after)
+		if agrees(s.Judge(d, x)) {
+			return true, nil
+		}
+		if len(undo) > 0 && rewind(l.state(n.Name()).Past(d, x), undo, agrees) {
+			return true, nil
+		}
+		if !allow && isolated && largest(s, undo).MayExceedBudget(d, x) {
 			return true, nil
 		}
 	}

@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/agent/tables"
 	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -148,7 +147,7 @@ func (c *Checker) dialOf(src *sim.Source, t Target, quiet map[string]bool, turn 
 func (c *Checker) isEgressIP(ip netip.Addr) bool {
 	for _, o := range c.w.Kube.List(kube.KindEgress) {
 		e, ok := o.(*v1beta1.Egress)
-		if ok && e.Status.EgressNode != "" && slices.Contains(tables.EgressAddresses(e), ip) {
+		if ok && e.Status.EgressNode != "" && reference.Names(e, ip) {
 			return true
 		}
 	}

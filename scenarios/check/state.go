@@ -2,11 +2,16 @@ package check
 
 import (
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"towtank/datapath"
 	"towtank/sim"
+	"towtank/sim/kube"
 )
 
 // item is an object with its key, which some kinds have to build.
@@ -142,6 +147,9 @@ func (c *Checker) restart(n *sim.Node, state nodeVersion) string {
 	c.restarts--
 	c.count++
 	s.dry = now
+	if wrong := c.misbelief(n); len(wrong) > 0 {
+		return "what the node has received is not what the API server has:\n  " + listed(wrong)
+	}
 	ops, err := n.DryRestart()
 	if err != nil {
 		return "a restart would fail: " + err.Error()
@@ -154,4 +162,36 @@ func (c *Checker) restart(n *sim.Node, state nodeVersion) string {
 		lines[i] = op.String()
 	}
 	return "a restart would write:\n  " + listed(lines)
+}
+
+// misbelief compares the Pods and Namespaces that a quiet node has to believe in with those of the API. The other
+// invariants judge by that belief, and would pass an agent that shares a mistake with the rule for it.
+func (c *Checker) misbelief(n *sim.Node) []string {
+	if !n.CaughtUp() {
+		return nil
+	}
+	var want, have []string
+	text := func(o metav1.Object) string {
+		return path.Join(o.GetNamespace(), o.GetName()) + " " + string(o.GetUID()) + " at " + o.GetResourceVersion()
+	}
+	for _, o := range c.w.Kube.List(kube.KindPod) {
+		if pod := o.(*corev1.Pod); pod.Spec.NodeName == n.Name() {
+			want = append(want, text(pod))
+		}
+	}
+	for _, o := range c.w.Kube.List(kube.KindNamespace) {
+		want = append(want, text(o.(*corev1.Namespace)))
+	}
+	for _, pod := range n.Told().Pods { //determinism:ignore they are sorted below
+		have = append(have, text(pod))
+	}
+	for _, namespace := range n.Told().Namespaces { //determinism:ignore they are sorted below
+		have = append(have, text(namespace))
+	}
+	slices.Sort(want)
+	slices.Sort(have)
+	if slices.Equal(want, have) {
+		return nil
+	}
+	return Changes(want, have)
 }

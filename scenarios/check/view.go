@@ -138,7 +138,7 @@ func (c *Checker) mayHave(n *sim.Node, a netip.Addr) bool {
 	h := c.historyOf(n)
 	if h.hand == n.HandVersion() {
 		for _, o := range c.w.Kube.List(kube.KindEgress) {
-			if eg := o.(*v1beta1.Egress); eg.Spec.FromPool(a.String()) {
+			if reference.HasFromPool(o.(*v1beta1.Egress), a) {
 				return false
 			}
 		}

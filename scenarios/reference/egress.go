@@ -56,7 +56,7 @@ func (v *View) Leaves(pod string, v6 bool) Leaving {
 		sure := false
 		for _, ip := range ips {
 			fate := Placed
-			if e.Spec.FromPool(ip.String()) {
+			if HasFromPool(e, ip) {
 				if fates == nil {
 					fates = v.Schedule()
 				}
@@ -90,8 +90,8 @@ func (v *View) byAge() []*v1beta1.Egress {
 // that Pods do not have is for nobody.
 func (v *View) AddressesOf(e *v1beta1.Egress) []netip.Addr {
 	var out []netip.Addr
-	for _, a := range e.Spec.Addresses() {
-		if ip, err := netip.ParseAddr(a.IP); err == nil && v.podsHave(ip.Is6()) {
+	for _, a := range wishesOf(e) {
+		if ip, err := netip.ParseAddr(a.ip); err == nil && v.podsHave(ip.Is6()) {
 			out = append(out, ip)
 		}
 	}
@@ -182,9 +182,9 @@ func (v *View) claims() []claim {
 	//determinism:ignore they are sorted below
 	for _, e := range v.Egresses {
 		c := claim{created: e.CreationTimestamp, name: e.Name}
-		for _, a := range e.Spec.Addresses() {
-			if ip, err := netip.ParseAddr(a.IP); err == nil && a.Pool != "" && v.podsHave(ip.Is6()) {
-				c.ips, c.pools = append(c.ips, ip), append(c.pools, a.Pool)
+		for _, a := range wishesOf(e) {
+			if ip, err := netip.ParseAddr(a.ip); err == nil && a.pool != "" && v.podsHave(ip.Is6()) {
+				c.ips, c.pools = append(c.ips, ip), append(c.pools, a.pool)
 			}
 		}
 		out = append(out, c)

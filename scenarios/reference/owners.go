@@ -25,11 +25,7 @@ func isGivenTo(svc *corev1.Service, a netip.Addr) bool {
 // egressesWith returns the Egresses that name an address, in their spec or their status.
 func (v *View) egressesWith(a netip.Addr) (list []*v1beta1.Egress) {
 	for _, e := range v.Egresses { //determinism:ignore callers ask whether any is so
-		texts := append([]string{e.Status.EgressIP}, e.Status.EgressIPs...)
-		for _, wanted := range e.Spec.Addresses() {
-			texts = append(texts, wanted.IP)
-		}
-		if contains(texts, a) {
+		if Names(e, a) {
 			list = append(list, e)
 		}
 	}

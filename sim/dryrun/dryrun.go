@@ -30,7 +30,7 @@ type Node struct {
 	Switch, Host []datapath.Object
 	// Facts tells an agent the ports, links and addresses of the node.
 	Facts func(handle func(any))
-	// Tables has the Kubernetes objects and members that the present agent was told of.
+	// Tables has the Kubernetes objects and members to tell the agent of. Only its exported fields are read.
 	Tables *tables.Tables
 	// ClusterPolicies and Peers are what it was told besides, by key: see boundary.KindPeerPod.
 	ClusterPolicies map[string]*policyv1beta1.ClusterNetworkPolicy

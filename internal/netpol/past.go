@@ -1,0 +1,225 @@
+package netpol
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
+)
+
+// Past judges one connection in a series of States, each of which differs from the one before in one object. The cost
+// of a step does not grow with the number of policies, unless it changes one of the connection's own ends.
+//
+// Policies that say the same about the connection are interchangeable, and there are only a few things to say. So Past
+// groups the policies by what they say, and judges a State that has one policy of each group.
+type Past struct {
+	d Direction
+	c Connection
+	// ends has the Pods and Nodes that matter to the connection, all Namespaces, and one policy of each group.
+	ends State
+
+	policies        map[string]*networkingv1.NetworkPolicy
+	clusterPolicies map[string]*policyv1beta1.ClusterNetworkPolicy
+	groups          map[say]int // the number of policies in each
+	// regroup is set if an end has changed, and rejudge if the set of groups has.
+	regroup, rejudge bool
+	verdict          Verdict
+}
+
+// say is all that one policy contributes to the verdict on a connection.
+type say struct {
+	tier                                policyv1beta1.Tier // empty for a NetworkPolicy
+	priority                            int32
+	allow, deny, blind, passes, decided bool
+}
+
+// key is the name under which a policy stands for its group.
+func (y say) key() string {
+	key := []byte{byte(y.priority >> 8), byte(y.priority), 0}
+	for i, set := range [...]bool{y.allow, y.deny, y.blind, y.passes, y.decided} {
+		if set {
+			key[2] |= 1 << i
+		}
+	}
+	return string(y.tier) + string(key)
+}
+
+// Past begins with a State of a node, which it does not change.
+func (s *State) Past(d Direction, c Connection) *Past {
+	p := &Past{d: d, c: c, regroup: true, groups: map[say]int{},
+		policies:        map[string]*networkingv1.NetworkPolicy{},
+		clusterPolicies: map[string]*policyv1beta1.ClusterNetworkPolicy{}}
+	p.ends = State{Node: s.Node, Pods: map[string]*corev1.Pod{}, Nodes: map[string]*corev1.Node{},
+		Namespaces:      map[string]*corev1.Namespace{},
+		Policies:        map[string]*networkingv1.NetworkPolicy{},
+		ClusterPolicies: map[string]*policyv1beta1.ClusterNetworkPolicy{}}
+	maps.Copy(p.ends.Namespaces, s.Namespaces)
+	maps.Copy(p.clusterPolicies, s.ClusterPolicies)
+	for key, policy := range s.Policies {
+		p.SetPolicy(key, policy)
+	}
+	for name, node := range s.Nodes {
+		p.SetNode(name, node)
+	}
+	p.SetPod(c.From.Pod, s.Pods[c.From.Pod])
+	p.SetPod(c.To.Pod, s.Pods[c.To.Pod])
+	p.SetPeers(s.Peers)
+	return p
+}
+
+// put stores an object, or deletes it if it is nil, and reports whether that is a change.
+func put[T any](m map[string]*T, key string, o *T) bool {
+	if m[key] == o {
+		return false
+	}
+	delete(m, key)
+	if o != nil {
+		m[key] = o
+	}
+	return true
+}
+
+// SetPolicy replaces a NetworkPolicy. Here and in the other setters, nil deletes the object.
+func (p *Past) SetPolicy(key string, policy *networkingv1.NetworkPolicy) {
+	if subject, _ := p.c.ends(p.d); namespaceOf(key) != namespaceOf(subject.Pod) {
+		return
+	}
+	if !p.regroup {
+		p.count(p.policies[key], -1)
+		p.count(policy, 1)
+	}
+	put(p.policies, key, policy)
+}
+
+// SetClusterPolicy replaces a ClusterNetworkPolicy.
+func (p *Past) SetClusterPolicy(name string, policy *policyv1beta1.ClusterNetworkPolicy) {
+	if !p.regroup {
+		p.countCluster(p.clusterPolicies[name], -1)
+		p.countCluster(policy, 1)
+	}
+	put(p.clusterPolicies, name, policy)
+}
+
+// SetPod replaces a Pod of the node.
+func (p *Past) SetPod(key string, pod *corev1.Pod) {
+	if key == p.c.From.Pod || key == p.c.To.Pod {
+		p.regroup = put(p.ends.Pods, key, pod) || p.regroup
+	}
+}
+
+// SetPeers replaces the Pods of all nodes; nil means that they are not known.
+func (p *Past) SetPeers(peers map[string]*corev1.Pod) {
+	p.ends.Peers, p.regroup = nil, true
+	if peers != nil {
+		p.ends.Peers = map[string]*corev1.Pod{}
+	}
+	for key, pod := range peers {
+		p.SetPeer(key, pod)
+	}
+}
+
+// SetPeer replaces one of the Pods of all nodes, which must be known.
+func (p *Past) SetPeer(key string, pod *corev1.Pod) {
+	_, peer := p.c.ends(p.d)
+	has := func(ip corev1.PodIP) bool {
+		a, _ := netip.ParseAddr(ip.IP)
+		return a == peer.Addr
+	}
+	if pod != nil && !slices.ContainsFunc(pod.Status.PodIPs, has) {
+		pod = nil
+	}
+	p.regroup = put(p.ends.Peers, key, pod) || p.regroup
+}
+
+// SetNode replaces a Node.
+func (p *Past) SetNode(name string, node *corev1.Node) {
+	if _, peer := p.c.ends(p.d); node != nil && !isAddressOf(node, peer.Addr) {
+		node = nil
+	}
+	p.regroup = put(p.ends.Nodes, name, node) || p.regroup
+}
+
+// SetNamespace replaces a Namespace.
+func (p *Past) SetNamespace(name string, namespace *corev1.Namespace) {
+	put(p.ends.Namespaces, name, namespace)
+	p.regroup = p.regroup || name == namespaceOf(p.c.From.Pod) || name == namespaceOf(p.c.To.Pod)
+	for key := range p.ends.Peers {
+		p.regroup = p.regroup || name == namespaceOf(key)
+	}
+}
+
+// Verdict is State.Judge of the present State.
+func (p *Past) Verdict() Verdict {
+	if p.regroup {
+		p.regroup, p.rejudge = false, true
+		clear(p.groups)
+		clear(p.ends.Policies)
+		clear(p.ends.ClusterPolicies)
+		for _, policy := range p.policies {
+			p.count(policy, 1)
+		}
+		for _, policy := range p.clusterPolicies {
+			p.countCluster(policy, 1)
+		}
+	}
+	if p.rejudge {
+		p.rejudge, p.verdict = false, p.ends.Judge(p.d, p.c)
+	}
+	return p.verdict
+}
+
+// alone returns a judging of the connection that no policy has had a say in, or nil if the subject is not known.
+func (p *Past) alone() *judging {
+	subject, peer := p.c.ends(p.d)
+	pod := p.ends.pod(subject)
+	if pod == nil {
+		return nil
+	}
+	return &judging{s: &p.ends, c: &p.c, d: p.d, subject: pod, peer: peer}
+}
+
+// count adds a NetworkPolicy to its group, or with -1 removes it.
+func (p *Past) count(policy *networkingv1.NetworkPolicy, delta int) {
+	if policy == nil {
+		return
+	}
+	var y say
+	if j := p.alone(); j != nil && j.isolates(policy) {
+		y.deny = true
+		y.decided = j.allowedBy("", policy)
+		y.allow, y.blind = j.Allow, j.Blind
+	}
+	join(p, p.ends.Policies, y, policy, delta)
+}
+
+// countCluster is count for a ClusterNetworkPolicy.
+func (p *Past) countCluster(policy *policyv1beta1.ClusterNetworkPolicy, delta int) {
+	if policy == nil {
+		return
+	}
+	y := say{tier: policy.Spec.Tier}
+	if j := p.alone(); j != nil {
+		y.passes, y.decided = j.byClusterPolicy("", policy)
+		y.allow, y.deny, y.blind = j.Allow, j.Deny, j.Blind
+	}
+	if y != (say{tier: y.tier}) {
+		y.priority = policy.Spec.Priority
+	}
+	join(p, p.ends.ClusterPolicies, y, policy, delta)
+}
+
+// join changes the size of a group. The first policy of a group stands for it as long as the group has any.
+func join[T any](p *Past, standing map[string]*T, y say, policy *T, delta int) {
+	p.groups[y] += delta
+	switch {
+	case p.groups[y] == 0:
+		delete(standing, y.key())
+		p.rejudge = true
+	case p.groups[y] == delta:
+		standing[y.key()] = policy
+		p.rejudge = true
+	}
+}

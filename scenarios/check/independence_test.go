@@ -1,0 +1,109 @@
+package check
+
+import (
+	"fmt"
+	"go/ast"
+	"go/importer"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"io"
+	"os"
+	osexec "os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// judges are the packages that decide what is right, each with the files that do so; none stands for all.
+var judges = map[string][]string{
+	"internal/belief": nil, "internal/netpol": nil, "scenarios/check": nil, "scenarios/reference": nil,
+	"sim": {"belief.go", "heard.go"},
+}
+
+// vocabulary are the packages of the agent from which a judge may take types and constants: the API's objects, the
+// events that the agent receives, and the values of its settings.
+var vocabulary = []string{"towtank/agent/apis/crd/v1beta1", "towtank/agent/boundary", "towtank/agent/config"}
+
+func ofAgent(path string) bool { return strings.HasPrefix(path+"/", "towtank/agent/") }
+
+// borrowed type-checks a package, and returns where the files that are wanted import the agent or use its functions.
+func borrowed(fset *token.FileSet, imports types.Importer, files []*ast.File, wanted func(string) bool) ([]string,
+	error,
+) {
+	info := &types.Info{Uses: map[*ast.Ident]types.Object{}}
+	if _, err := (&types.Config{Importer: imports}).Check("judge", fset, files, info); err != nil {
+		return nil, err
+	}
+	var found []string
+	note := func(at token.Pos, what string) {
+		if p := fset.Position(at); wanted(filepath.Base(p.Filename)) {
+			found = append(found, fmt.Sprintf("%s: %s", p, what))
+		}
+	}
+	for _, f := range files {
+		for _, spec := range f.Imports {
+			if path, _ := strconv.Unquote(spec.Path.Value); ofAgent(path) && !slices.Contains(vocabulary, path) {
+				note(spec.Pos(), "imports "+path)
+			}
+		}
+	}
+	for name, o := range info.Uses {
+		if f, ok := o.(*types.Func); ok && f.Pkg() != nil && ofAgent(f.Pkg().Path()) {
+			note(name.Pos(), "uses "+f.FullName())
+		}
+	}
+	slices.Sort(found)
+	return found, nil
+}
+
+// A judge that calls the agent's code makes the agent's mistakes, and passes them.
+func TestJudgeSharesNoCodeWithAgent(t *testing.T) {
+	const format = "{{.ImportPath}} {{.Export}} {{range .GoFiles}} {{.}}{{end}}"
+	listing, err := osexec.Command("go", "list", "-export", "-deps", "-f", format, ".").Output()
+	if err != nil {
+		t.Fatalf("go list: %v", err)
+	}
+	listed := map[string][]string{}
+	for line := range strings.Lines(string(listing)) {
+		words := strings.Fields(line)
+		listed[words[0]] = words[1:]
+	}
+	fset := token.NewFileSet()
+	imports := importer.ForCompiler(fset, "gc", func(path string) (io.ReadCloser, error) {
+		return os.Open(listed[path][0])
+	})
+	parse := func(name string, source any) *ast.File {
+		f, err := parser.ParseFile(fset, name, source, parser.SkipObjectResolution)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return f
+	}
+	for dir, only := range judges {
+		var files []*ast.File
+		names := listed["towtank/"+dir][1:]
+		for _, name := range names {
+			files = append(files, parse(filepath.Join("../..", dir, name), nil))
+		}
+		if slices.ContainsFunc(only, func(name string) bool { return !slices.Contains(names, name) }) {
+			t.Errorf("%s lacks one of %v", dir, only)
+		}
+		wanted := func(name string) bool { return only == nil || slices.Contains(only, name) }
+		found, err := borrowed(fset, imports, files, wanted)
+		if err != nil || len(found) > 0 {
+			t.Errorf("%s: %v\n%s", dir, err, strings.Join(found, "\n"))
+		}
+	}
+
+	planted := parse("planted.go", `package judge
+import ("towtank/agent/tables"; "towtank/sim")
+var _ tables.Tables
+func _(t sim.Told) bool { return t.Egresses["e"].Spec.FromPool("") }`)
+	found, err := borrowed(fset, imports, []*ast.File{planted}, func(string) bool { return true })
+	if err != nil || len(found) != 2 {
+		t.Errorf("of a planted import and a planted call, found %q: %v", found, err)
+	}
+}

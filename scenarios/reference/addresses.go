@@ -1,0 +1,39 @@
+package reference
+
+import (
+	"net/netip"
+	"slices"
+
+	"towtank/agent/apis/crd/v1beta1"
+)
+
+// wish is an address in the spec of an Egress. The pool is empty if the address is static.
+type wish struct{ ip, pool string }
+
+// wishesOf returns the addresses in the spec of an Egress. The lists take the place of the single fields, and pair up
+// by position.
+func wishesOf(e *v1beta1.Egress) []wish {
+	ips, pools := e.Spec.EgressIPs, e.Spec.ExternalIPPools
+	if len(ips)+len(pools) == 0 {
+		return []wish{{e.Spec.EgressIP, e.Spec.ExternalIPPool}}
+	}
+	out := make([]wish, len(ips))
+	for i, ip := range ips {
+		out[i].ip = ip
+		if i < len(pools) {
+			out[i].pool = pools[i]
+		}
+	}
+	return out
+}
+
+// HasFromPool reports whether an Egress has an address from one of its pools.
+func HasFromPool(e *v1beta1.Egress, a netip.Addr) bool {
+	return slices.ContainsFunc(wishesOf(e), func(w wish) bool { return w.pool != "" && contains([]string{w.ip}, a) })
+}
+
+// Names reports whether an Egress names an address, in its spec or its status.
+func Names(e *v1beta1.Egress, a netip.Addr) bool {
+	return contains([]string{e.Status.EgressIP}, a) || contains(e.Status.EgressIPs, a) ||
+		slices.ContainsFunc(wishesOf(e), func(w wish) bool { return contains([]string{w.ip}, a) })
+}
