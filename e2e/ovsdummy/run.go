@@ -2,13 +2,13 @@ package ovsdummy
 
 import (
 	"fmt"
+	"net/netip"
 
 	"towtank/e2e/vswitchd"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 	simovs "towtank/sim/ovs"
-	"towtank/sim/packet"
 )
 
 // Run runs a file as scenarios.Run does, with Open vSwitch's code in the nodes' switches.
@@ -38,15 +38,19 @@ func Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenario
 		all = append(all, s)
 		return s, nil
 	}
-	opts.Cannot = cannot
-	return scenarios.Run(f, opts, obs)
-}
-
-// cannot says what the userspace datapath does not do: it tracks SCTP by addresses alone and translates no
-// SCTP port, so that a Service whose port is not its endpoints' does not work.
-func cannot(to lang.Address, f scenarios.Flow) string {
-	if f.Proto == packet.ProtoSCTP && to.IsService() {
-		return "OVS's userspace datapath does not translate SCTP ports"
+	version, err := vswitchd.Version()
+	if err != nil {
+		return scenarios.End{File: f.Name, Backend: "ovsdummy", Outcome: scenarios.Fail}, fmt.Errorf("%w: %w",
+			scenarios.ErrTank, err)
 	}
-	return ""
+	limits := &sctpLimits{byAddresses: version.Before(3, 2), last: map[[2]netip.Addr]association{}}
+	hook := opts.Hook
+	opts.Hook = func(w *sim.World) {
+		limits.api = w.Kube
+		if hook != nil {
+			hook(w)
+		}
+	}
+	opts.Cannot = limits.cannot
+	return scenarios.Run(f, opts, obs)
 }
