@@ -124,7 +124,7 @@ cyclonus-core: ## Run the 112 default cases of Cyclonus
 race: ## Run the race detector on packages that use goroutines
 	$(GO) test -race ./scenarios/fuzz -run SameHash
 	$(GO) test -race -skip ^TestGossip ./cmd/... ./agent/shell/... ./deploy \
-		./e2e/apiserver ./e2e/faults ./sim/kube/clients ./sim/fabric ./scenarios/spec ./datapath/...
+		./e2e/apiserver ./e2e/faults ./internal/serve/join ./sim/kube/clients ./sim/fabric ./scenarios/spec ./datapath/...
 
 ##@ Test tools, docs and compatibility
 

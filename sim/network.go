@@ -137,6 +137,9 @@ func (w *World) AddExternal(c ExternalConfig) (*External, error) {
 		return nil, fmt.Errorf("external %s exists", c.Name)
 	}
 	k := len(w.extOrder) + 1
+	if w.externals[apiServer] != nil {
+		k--
+	}
 	x := &External{world: w, name: c.Name, index: k, addrs: c.Addrs, net: c.Net, via: map[netip.Addr]netip.Addr{}}
 	if len(x.addrs) == 0 {
 		if c.Net != "" {
@@ -265,15 +268,17 @@ func (w *World) SetPartition(groups [][]string) error {
 					members = append(members, x.name)
 				}
 			}
-			if !named[apiServer] {
+			if !named[apiServer] && w.externals[apiServer] == nil {
 				members = append(members, apiServer)
 			}
 		}
 		p.groups = append(p.groups, members)
 	}
-	var machines [][]string // the API server has no port on the fabric
+	var machines [][]string // the API server has no port on the fabric, except after AddAPIServer
 	for _, g := range p.groups {
-		machines = append(machines, slices.DeleteFunc(slices.Clone(g), func(m string) bool { return m == apiServer }))
+		machines = append(machines, slices.DeleteFunc(slices.Clone(g), func(m string) bool {
+			return m == apiServer && w.externals[m] == nil
+		}))
 	}
 	if err := w.fabric.Partition(machines); err != nil {
 		return err

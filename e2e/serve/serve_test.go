@@ -16,6 +16,8 @@ import (
 	"testing"
 
 	. "github.com/onsi/gomega"
+
+	"towtank/internal/serve/controlplane"
 )
 
 // served is a towtank serve that runs.
@@ -123,12 +125,20 @@ func TestServe(t *testing.T) {
 	}
 }
 
-// A tank joins the API server of another, whose own node is then made a real one.
+// bare starts an API server without nodes.
+func bare(t *testing.T) *served {
+	towtank(t)
+	s := &served{WithT: NewWithT(t)}
+	plane, err := controlplane.Start(t.Context(), "10.96.0.0/16", false)
+	s.Expect(err).NotTo(HaveOccurred())
+	t.Cleanup(func() { s.Expect(plane.Stop()).To(Succeed()) })
+	s.kubeconfig = plane.Kubeconfig
+	return s
+}
+
+// A tank joins an API server that has a real node.
 func TestJoin(t *testing.T) {
-	host := start(t, "--no-controller-manager", "--nodes", "1")
-	host.Expect(host.process.Process.Signal(syscall.SIGSTOP)).To(Succeed()) // its API server goes on
-	defer host.process.Process.Signal(syscall.SIGCONT)                      //nolint:errcheck // it is there
-	host.run("kubectl delete node n1")
+	host := bare(t)
 	manifest := filepath.Join(t.TempDir(), "node.yaml")
 	host.Expect(os.WriteFile(manifest, []byte("apiVersion: v1\nkind: Node\nmetadata: {name: real}\n"),
 		0o600)).To(Succeed())
@@ -137,15 +147,18 @@ func TestJoin(t *testing.T) {
 	host.Expect(err).To(MatchError("exit status 2"))
 	host.Expect(refusal).To(ContainSubstring("it has real nodes"))
 
-	refusal, _ = host.try(towtank(t) + " serve --beside-real-nodes --kubeconfig " + host.kubeconfig)
-	host.Expect(refusal).To(ContainSubstring("another tank has joined it"))
-	host.run("kubectl -n kube-system delete lease towtank-tank")
-
 	context := strings.TrimSpace(host.run("kubectl config current-context"))
 	host.run("kubectl config set-context elsewhere --cluster=none")
 	host.run("kubectl config use-context elsewhere")
 	s := start(t, "--kubeconfig", host.kubeconfig, "--context", context, "--beside-real-nodes")
 	host.run("kubectl config use-context " + context)
+
+	refusal, _ = host.try(towtank(t) + " serve --beside-real-nodes --kubeconfig " + host.kubeconfig)
+	host.Expect(refusal).To(ContainSubstring("another tank has joined it"))
+
+	// A real controller manager would exit at these networks, and a real API server would dial these addresses.
+	s.Expect(s.run("kubectl get node n1 -o jsonpath={.spec.podCIDRs}{.status.addresses[*].address}")).
+		To(Equal("127.0.0.1"))
 
 	// What the API server refuses does not run.
 	s.run("kubectl create namespace strict")

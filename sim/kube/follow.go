@@ -66,3 +66,21 @@ func (c *Cluster) leaveToOthers() {
 	}
 	d.schedule = d.schedule && c.following.Scheduler
 }
+
+// Forget drops what is remembered of deleted objects: their last versions and their Events.
+func (c *Cluster) Forget() {
+	for _, info := range kinds {
+		if t := c.tables[info.kind]; len(t.deleted) > 0 {
+			t.forgotten, t.deleted = t.deleted[len(t.deleted)-1].version, nil
+		}
+	}
+	events := c.events
+	c.events = nil
+	clear(c.eventAt)
+	for _, e := range events {
+		if _, err := c.Get(e.Kind, e.Namespace, e.Name); err == nil {
+			c.record(e)
+			c.events[len(c.events)-1] = e // record has reset the count and the times
+		}
+	}
+}

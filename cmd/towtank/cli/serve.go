@@ -32,6 +32,7 @@ type serveOptions struct {
 	nodes, port         int
 	settings            []string
 	beside, standIn     bool
+	volumes, balancers  bool
 }
 
 // towtank serve --nodes 3
@@ -41,8 +42,8 @@ func newServe(t *terminal) *cobra.Command {
 		Use:   "serve [-- COMMAND…]",
 		Short: "Run a simulated cluster for kubectl, Helm and controllers",
 		Long: `Start etcd and kube-apiserver on loopback, or use the API server of --kubeconfig, and add simulated
-nodes. Pods get addresses and become ready at once, but no container runs. kubectl exec simulates
-agnhost connect, curl, wget, nc and ping. You do not need root.
+nodes. Pods get addresses and become ready, but no container runs. kubectl exec simulates
+agnhost connect, curl, wget, nc, nslookup and ping. You do not need root.
 
 serve looks for the Kubernetes programs in KUBEBUILDER_ASSETS and the PATH. It starts
 kube-controller-manager if it finds one, and otherwise uses built-in controllers. It runs until you
@@ -61,6 +62,10 @@ Exit status: the status of COMMAND, or 0 without one; 2 invalid arguments; 3 ser
 			case o.kubeconfig == "" && (o.context != "" || o.beside):
 				return wrongf("--context and --beside-real-nodes need --kubeconfig")
 			}
+			if o.kubeconfig != "" { // that cluster may have controllers for them
+				o.volumes = o.volumes && cmd.Flags().Changed("volumes")
+				o.balancers = o.balancers && cmd.Flags().Changed("load-balancers")
+			}
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 			defer stop()
 			if err := t.serve(ctx, o, args); ctx.Err() == nil || !errors.Is(err, context.Canceled) {
@@ -77,6 +82,9 @@ Exit status: the status of COMMAND, or 0 without one; 2 invalid arguments; 3 ser
 	f.IntVar(&o.port, "port", 0, "port of the web page (default: any free port)")
 	f.BoolVar(&o.beside, "beside-real-nodes", false, "allow joining a cluster that has real nodes")
 	f.BoolVar(&o.standIn, "no-controller-manager", false, "use built-in controllers, not kube-controller-manager")
+	f.BoolVar(&o.volumes, "volumes", true, "bind PersistentVolumeClaims; with --kubeconfig only if given")
+	f.BoolVar(&o.balancers, "load-balancers", true,
+		"give LoadBalancer Services an address; with --kubeconfig only if given")
 	return c
 }
 
@@ -140,7 +148,8 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 		}
 		o.kubeconfig = file
 	}
-	joining := join.Options{Settings: o.settings, Seed: 1, Beside: o.beside,
+	joining := join.Options{Settings: o.settings, Seed: 1, Beside: o.beside, Own: own, Forget: true,
+		Volumes: o.volumes, LoadBalancers: o.balancers,
 		Warn: func(text string) { fmt.Fprintln(t.err, plain.Text(text)) }}
 	for i := range o.nodes {
 		joining.Nodes = append(joining.Nodes, fmt.Sprint("n", i+1))

@@ -4,7 +4,9 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
+	"strings"
 
 	"towtank/internal/serve/join"
 	"towtank/internal/try/inputs"
@@ -14,8 +16,23 @@ import (
 	"towtank/web"
 )
 
+const maxFaultBytes = 64 << 10
+
+// withSteps adds lines to the commands of a scenario, which end where its first file begins.
+func withSteps(scenario string, lines []string) string {
+	if len(lines) == 0 {
+		return scenario
+	}
+	commands, files, found := strings.Cut(scenario, "\n-- ")
+	if found {
+		files = "-- " + files
+	}
+	return commands + "\n" + strings.Join(lines, "\n") + "\n" + files
+}
+
 // servedPage is the page of towtank serve. It, try and trace get the objects of the cluster, and make a tank of their
-// own of them: what they do there does not touch the cluster. The key keeps the machine's other users out.
+// own of them. Only the steps that are sent to faultPath act on the cluster. The key keeps out the machine's
+// other users.
 func servedPage(nodes *join.Nodes, key string) (http.Handler, error) {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+inputs.ServedPath, func(w http.ResponseWriter, _ *http.Request) {
@@ -27,11 +44,25 @@ func servedPage(nodes *join.Nodes, key string) (http.Handler, error) {
 		w.Header().Set("Content-Type", "application/json")
 		_, _ = w.Write(list) // who went away needs no answer
 	})
+	mux.HandleFunc("POST "+faultPath, func(w http.ResponseWriter, r *http.Request) {
+		steps, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxFaultBytes))
+		var output string
+		if err == nil {
+			output, err = nodes.Do(string(steps))
+		}
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusBadRequest)
+			return
+		}
+		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+		_, _ = io.WriteString(w, output) // a client that went away needs no answer
+	})
 	// It answers when the cluster is another than the one with the tag "after".
 	mux.HandleFunc("GET /cluster.json", func(w http.ResponseWriter, r *http.Request) {
 		for {
 			list, changed, err := nodes.Manifests()
-			tag := fmt.Sprintf("%x", sha256.Sum256(list))
+			faults := nodes.Faults()
+			tag := fmt.Sprintf("%x", sha256.Sum256(fmt.Append(list, faults)))
 			if err == nil && tag == r.FormValue("after") {
 				select {
 				case <-changed:
@@ -43,7 +74,9 @@ func servedPage(nodes *join.Nodes, key string) (http.Handler, error) {
 			answer := struct {
 				gallery.Example
 				Tag string `json:"tag"`
-			}{gallery.Example{Name: "the cluster"}, tag}
+				// Faults are at the end of the scenario. The table does not include their effects.
+				Faults []string `json:"faults,omitempty"`
+			}{gallery.Example{Name: "the cluster"}, tag, faults}
 			var made *plan.Plan
 			if err == nil {
 				made, err = plan.New("", lang.Manifest{Name: "cluster.json", Data: list})
@@ -55,6 +88,7 @@ func servedPage(nodes *join.Nodes, key string) (http.Handler, error) {
 				http.Error(w, err.Error(), http.StatusInternalServerError)
 				return
 			}
+			answer.Source = withSteps(answer.Source, faults)
 			_ = json.NewEncoder(w).Encode(answer) // who went away needs no answer
 			return
 		}

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -87,6 +88,9 @@ func Start(ctx context.Context, serviceCIDRs string, controllers bool) (_ *Plane
 	if err := p.writeCredentials("https://127.0.0.1:" + ports[2]); err != nil {
 		return nil, err
 	}
+	if err := p.serveEgress(); err != nil {
+		return nil, err
+	}
 	if p.Config, err = clientcmd.BuildConfigFromFlags("", p.Kubeconfig); err != nil {
 		return nil, err
 	}
@@ -108,11 +112,14 @@ func Start(ctx context.Context, serviceCIDRs string, controllers bool) (_ *Plane
 		"--kubelet-client-certificate=admin.crt", "--kubelet-client-key=admin.key",
 		"--kubelet-preferred-address-types=Hostname", "--authorization-mode=RBAC", "--allow-privileged",
 		"--service-cluster-ip-range=" + serviceCIDRs, "--service-account-issuer=https://kubernetes.default.svc",
-		"--service-account-key-file=accounts.key", "--service-account-signing-key-file=accounts.key"}
+		"--service-account-key-file=accounts.key", "--service-account-signing-key-file=accounts.key",
+		"--egress-selector-config-file=egress.yaml"}
+	// Simulated nodes are ready at once, so the taint of a new Node would only cost a second write.
+	disabled := "--disable-admission-plugins=TaintNodesByCondition"
 	if !controllers { // nobody makes the accounts that Pods would need
-		flags = append(flags, "--disable-admission-plugins=ServiceAccount")
+		disabled += ",ServiceAccount"
 	}
-	p.keep(server, flags...)
+	p.keep(server, slices.Concat(flags, []string{disabled}, policyFlags(ctx, server))...)
 	err = p.await(ctx, "kube-apiserver", func() error {
 		_, err := client.CoreV1().Services(metav1.NamespaceDefault).Get(ctx, "kubernetes", metav1.GetOptions{})
 		return errors.Join(err, client.CoreV1().RESTClient().Get().AbsPath("/readyz").Do(ctx).Error())
@@ -129,6 +136,16 @@ func Start(ctx context.Context, serviceCIDRs string, controllers bool) (_ *Plane
 		_, err := client.CoreV1().ServiceAccounts(metav1.NamespaceSystem).Get(ctx, "default", metav1.GetOptions{})
 		return err
 	})
+}
+
+// policyFlags turn on MutatingAdmissionPolicy in the versions that have it as a beta feature. Package addons uses it.
+func policyFlags(ctx context.Context, server string) []string {
+	version, _ := exec.CommandContext(ctx, server, "--version").Output() // the start reports a broken program
+	if bytes.Contains(version, []byte(" v1.34.")) || bytes.Contains(version, []byte(" v1.35.")) {
+		return []string{"--feature-gates=MutatingAdmissionPolicy=true",
+			"--runtime-config=admissionregistration.k8s.io/v1beta1=true"}
+	}
+	return nil
 }
 
 // advertised is an address for documentation: the API server wants one of its Services' family, and nobody uses it.

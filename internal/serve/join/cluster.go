@@ -13,7 +13,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/wait"
 
 	"towtank/sim/kube"
 )
@@ -51,7 +50,15 @@ func (n *Nodes) look(ctx context.Context) ([]string, error) {
 	}
 	n.StandsIn = kube.Following{Now: time.Now, Scheduler: !scheduler, Controllers: !account && !manager,
 		Schedules: n.schedules}
-	n.guest = len(others.Items) > 0 && !n.StandsIn.Controllers
+	switch {
+	case len(others.Items) > 0:
+		n.cluster = shared
+	case !n.o.Own:
+		n.cluster = borrowed
+	}
+	if n.cluster == shared && (n.o.Volumes || n.o.LoadBalancers) {
+		return nil, errors.New("it has real nodes, whose workloads must not get simulated volumes or load balancers")
+	}
 
 	networks, err := n.serviceNetworks(ctx)
 	if err != nil {
@@ -83,94 +90,18 @@ func (n *Nodes) serviceNetworks(ctx context.Context) ([]string, error) {
 
 // registered waits until the API server has all nodes, and they take Pods.
 func (n *Nodes) registered(ctx context.Context) error {
-	missing := ""
-	err := wait.PollUntilContextTimeout(ctx, 10*time.Millisecond, time.Minute, true,
-		func(context.Context) (bool, error) {
-			n.mu.Lock()
-			defer n.mu.Unlock()
-			for _, missing = range n.o.Nodes {
-				if p := n.pairs[name{kube.KindNode, missing}]; p == nil || p.real == nil || p.dirty || p.busy {
-					return false, nil
-				}
-			}
-			return true, nil
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	for _, node := range n.o.Nodes {
+		err := n.await(ctx, func() bool {
+			p := n.pairs[name{kube.KindNode, node}]
+			return p != nil && p.real != nil && p.state == inSync
 		})
-	if err != nil {
-		return fmt.Errorf("node %s was not registered: %w", missing, err)
+		if err != nil {
+			return fmt.Errorf("node %s was not registered: %w", node, err)
+		}
 	}
 	return nil
-}
-
-// heartbeats does what kubelets do from time to time: it renews their Leases, and reports Events.
-func (n *Nodes) heartbeats(ctx context.Context) {
-	reported := 0
-	for second := 0; ; second++ {
-		n.mu.Lock()
-		events := n.world.Kube.AllEvents()
-		var up []string
-		for _, node := range n.world.Nodes() {
-			if second%leaseEvery == 0 && node.Up() && !n.StandsIn.Controllers {
-				up = append(up, node.Name())
-				_ = n.world.Kube.SetNodeReady(node.Name(), true) // it was taken for dead while the API server was away
-			}
-		}
-		if len(up) > 0 {
-			n.readyAgain(up)
-		}
-		n.mu.Unlock()
-		for _, node := range up {
-			n.renew(ctx, corev1.NamespaceNodeLease, node)
-		}
-		if second%leaseEvery == 0 {
-			n.renew(ctx, metav1.NamespaceSystem, tankLease)
-		}
-		for reported = min(reported, len(events)); reported < len(events); reported++ {
-			n.report(ctx, &events[reported])
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(time.Second):
-		}
-	}
-}
-
-// readyAgain takes back what the controller manager says of the Pods of nodes that it has taken for dead.
-func (n *Nodes) readyAgain(nodes []string) {
-	for _, o := range n.world.Kube.List(kube.KindPod) {
-		pod := o.(*corev1.Pod)
-		holds := func(condition corev1.PodConditionType) bool {
-			return slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
-				return c.Type == condition && c.Status == corev1.ConditionTrue
-			})
-		}
-		if holds(corev1.ContainersReady) && !holds(corev1.PodReady) && slices.Contains(nodes, pod.Spec.NodeName) {
-			_ = n.world.Kube.SetPodReady(pod.Namespace, pod.Name, true) // it was just read
-		}
-	}
-}
-
-// report writes an Event, or loses it, as Kubernetes' own recorder would.
-func (n *Nodes) report(ctx context.Context, e *kube.RecordedEvent) {
-	ctx, cancel := context.WithTimeout(ctx, requestLimit)
-	defer cancel()
-	about := corev1.ObjectReference{APIVersion: e.Kind.APIVersion(), Kind: string(e.Kind), Namespace: e.Namespace,
-		Name: e.Name}
-	n.mu.Lock()
-	if p := n.pairs[name{e.Kind, kube.Key(e.Kind, e.Namespace, e.Name)}]; p != nil && p.real != nil {
-		about.UID = p.real.GetUID()
-	}
-	n.mu.Unlock()
-	namespace := e.Namespace
-	if namespace == "" {
-		namespace = metav1.NamespaceDefault
-	}
-	_, _ = n.typed.CoreV1().Events(namespace).Create(ctx, &corev1.Event{
-		ObjectMeta: metav1.ObjectMeta{GenerateName: e.Name + "."}, InvolvedObject: about, Type: e.Type,
-		Reason:  e.Reason,
-		Message: e.Message, Source: corev1.EventSource{Component: e.Source}, Count: 1,
-		FirstTimestamp: metav1.NewTime(e.First), LastTimestamp: metav1.NewTime(e.First),
-	}, metav1.CreateOptions{})
 }
 
 // Stop ends the tank, and leaves its objects in the cluster: that is about to end, too.
@@ -179,6 +110,7 @@ func (n *Nodes) Stop() {
 	n.pushes.ShutDown()
 	_ = n.kubelet.Close() // nobody listens then, whatever it says
 	n.running.Wait()
+	n.addons.Wait()
 }
 
 // Leave ends the tank, and deletes what it has made: its Nodes, and the Pods and EndpointSlices of its controllers.
@@ -188,13 +120,12 @@ func (n *Nodes) Leave() error {
 	defer cancel()
 	var all sync.WaitGroup
 	slots, failed := make(chan struct{}, writers), make(chan error, 1)
-	if n.claimed {
-		defer n.release(ctx, metav1.NamespaceSystem, tankLease)
-	}
+	defer n.release(ctx, metav1.NamespaceSystem, tankLease)
+	restored := n.addons.Undo(ctx)
 	n.mu.Lock() // an exec may still be under way
 	defer n.mu.Unlock()
 	for at, p := range n.pairs {
-		if !p.made || p.real == nil {
+		if p.creator != simulator || p.real == nil {
 			continue
 		}
 		slots <- struct{}{}
@@ -213,5 +144,5 @@ func (n *Nodes) Leave() error {
 	}
 	all.Wait()
 	close(failed)
-	return <-failed
+	return errors.Join(restored, <-failed)
 }

@@ -26,6 +26,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"towtank/agent/apis/kubernetes"
+	"towtank/internal/serve/addons"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -40,6 +41,12 @@ type Options struct {
 	Seed     uint64
 	// Beside allows a cluster that has real nodes.
 	Beside bool
+	// Own says that package controlplane runs the API server.
+	Own bool
+	// Volumes binds claims to simulated volumes, and LoadBalancers gives such Services an address.
+	Volumes, LoadBalancers bool
+	// Forget drops the history that only the assertions of a test read, so that memory does not grow over time.
+	Forget bool
 	// Observer hears of the steps of Live; nil: nobody does.
 	Observer scenarios.Observer
 	// Warn is told what goes wrong, each text once.
@@ -52,24 +59,36 @@ type Nodes struct {
 	// StandsIn says for which of the cluster's programs the tank does.
 	StandsIn kube.Following
 
+	// These fields do not change after Start.
 	o       Options
-	guest   bool // the cluster has real nodes and controllers: only Pods that ask for it come here
-	claimed bool // the tank's Lease
+	cluster ownership
+	view    nodeView
 	objects dynamic.Interface
 	typed   kubernetes.Interface
 	kubelet net.Listener
+	addons  *addons.Addons
 	stop    context.CancelFunc
-	running sync.WaitGroup
 	wake    chan struct{}
 	pushes  workqueue.TypedRateLimitingInterface[name]
 
-	mu      sync.Mutex
-	world   *sim.World
-	pairs   map[name]*pair
-	served  map[kube.Kind]dynamic.NamespaceableResourceInterface
-	putting bool // what the tank's API is written now comes from the real one
-	warned  sync.Map
-	changed chan struct{} // closed at the next change of an object
+	running sync.WaitGroup
+	warned  warnings
+
+	// mu guards the remaining fields, and everything in the simulator.
+	mu         sync.Mutex
+	world      *sim.World
+	api        *sim.External
+	observer   lastStep
+	pairs      map[name]*pair
+	served     map[kube.Kind]dynamic.NamespaceableResourceInterface
+	seen       map[kube.Kind]uint64 // the resource version up to which the watch has delivered
+	writer     party                // whose change the simulated API is storing
+	writes     uint64               // how many changes the simulator has made
+	unassigned int                  // changes of Services that need a load balancer, since the last assignment
+	missed     map[string]int       // for how many seconds a node has been offline
+	started    map[string]bool      // Pods whose command is about to run
+	outputs    map[string]output    // of the commands of Pods
+	changed    chan struct{}        // closed at the next change of an object or fault
 }
 
 // How many requests write at once, and how long one may take.
@@ -83,7 +102,8 @@ func Start(ctx context.Context, config *rest.Config, o Options) (_ *Nodes, err e
 	config = rest.CopyConfig(config)
 	config.QPS, config.WarningHandler = -1, rest.NoWarnings{}
 	n := &Nodes{o: o, wake: make(chan struct{}, 1), pairs: map[name]*pair{}, changed: make(chan struct{}),
-		served: map[kube.Kind]dynamic.NamespaceableResourceInterface{}}
+		served: map[kube.Kind]dynamic.NamespaceableResourceInterface{}, seen: map[kube.Kind]uint64{},
+		missed: map[string]int{}, started: map[string]bool{}, outputs: map[string]output{}, writer: simulator}
 	if n.objects, err = dynamic.NewForConfig(config); err != nil {
 		return nil, err
 	}
@@ -100,31 +120,47 @@ func Start(ctx context.Context, config *rest.Config, o Options) (_ *Nodes, err e
 	if n.kubelet, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
 		return nil, err
 	}
+	if err := n.claim(ctx); err != nil {
+		return nil, errors.Join(fmt.Errorf("the API server at %s: %w", config.Host, err), n.kubelet.Close())
+	}
 	life, stop := context.WithCancel(klog.NewContext(context.Background(), logr.Discard()))
 	n.stop = stop
 	n.pushes = workqueue.NewTypedRateLimitingQueue(
 		workqueue.NewTypedItemExponentialFailureRateLimiter[name](50*time.Millisecond, 2*time.Second))
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, n.Leave())
-		}
-	}()
-	if err := n.claim(ctx); err != nil {
-		return nil, fmt.Errorf("the API server at %s: %w", config.Host, err)
+	n.addons = addons.New(n.objects, addons.Options{Webhooks: n.cluster != shared, Volumes: o.Volumes,
+		ControllerManager: !n.StandsIn.Controllers, Warn: n.warn})
+	if err := n.start(ctx, life); err != nil {
+		return nil, errors.Join(err, n.Leave())
 	}
+	return n, nil
+}
+
+// start starts the goroutines, which run until life ends.
+func (n *Nodes) start(ctx, life context.Context) (err error) {
+	n.running.Go(func() { every(life, leaseEvery*time.Second, func() { n.heartbeat(life) }) })
 	if err := n.serveKubelet(life); err != nil {
-		return nil, err
+		return err
+	}
+	if err := n.addons.Start(ctx, life); err != nil {
+		return err
+	}
+	if n.view, err = n.chooseView(ctx); err != nil {
+		return err
 	}
 	n.own()
 	if err := n.watch(ctx, life); err != nil {
-		return nil, err
+		return err
 	}
+	n.serveAPI()
 	for range writers {
 		n.running.Go(func() { n.push(life) })
 	}
+	n.running.Go(func() { n.reportEvents(life) })
+	if err := n.registered(ctx); err != nil {
+		return err
+	}
 	n.running.Go(func() { n.run(life) })
-	n.running.Go(func() { n.heartbeats(life) })
-	return n, n.registered(ctx)
+	return n.addons.Ready(ctx)
 }
 
 // simulate makes the world, with its nodes.
@@ -142,7 +178,7 @@ func (n *Nodes) simulate(settings []string) error {
 	}
 	observer := n.o.Observer
 	if observer == nil {
-		observer = deaf{}
+		observer = &n.observer
 	}
 	_, err = scenarios.Run(f, scenarios.Options{Seed: n.o.Seed, NoEnd: true, NoInvariants: true,
 		Hook: func(w *sim.World) {
@@ -151,14 +187,11 @@ func (n *Nodes) simulate(settings []string) error {
 		},
 		Live: func(l *scenarios.Live) { n.Live = l },
 	}, observer)
+	if err == nil {
+		n.api, err = n.world.AddAPIServer(apiPort)
+	}
 	return err
 }
-
-type deaf struct{}
-
-func (deaf) Step(scenarios.Step)           {}
-func (deaf) Invariant(scenarios.Invariant) {}
-func (deaf) End(scenarios.End)             {}
 
 // Lock takes the simulator, with all done that it has heard of.
 func (n *Nodes) Lock() {
@@ -171,7 +204,12 @@ func (n *Nodes) Unlock() { n.mu.Unlock() }
 
 func (n *Nodes) settle() {
 	n.world.Kube.Sync()
+	if n.unassigned > 0 {
+		n.unassigned = 0
+		n.assignLoadBalancers()
+	}
 	_ = n.world.Settle(2 * time.Second) // what is refused is tried again later, as on a real node
+	n.runCommands()
 	for _, p := range n.world.Problems() {
 		n.warn("in the simulator: %s", p)
 	}
@@ -188,6 +226,7 @@ func (n *Nodes) run(ctx context.Context) {
 			n.Lock()
 		case <-second.C:
 			n.Lock()
+			n.monitor()
 			_ = n.world.Advance(time.Second) // a livelock ends, and the next second goes on
 		}
 		n.Unlock()
@@ -195,9 +234,26 @@ func (n *Nodes) run(ctx context.Context) {
 	}
 }
 
+// warnings are the texts that were printed lately.
+type warnings struct {
+	sync.Mutex
+	known map[string]bool
+}
+
+// maxWarnings bounds the memory for warnings, many of which name a Pod.
+const maxWarnings = 1000
+
 func (n *Nodes) warn(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
-	if _, known := n.warned.LoadOrStore(text, true); !known && n.o.Warn != nil {
-		n.o.Warn(text)
+	w := &n.warned
+	w.Lock()
+	defer w.Unlock()
+	if w.known[text] || n.o.Warn == nil {
+		return
 	}
+	if w.known == nil || len(w.known) == maxWarnings {
+		w.known = map[string]bool{}
+	}
+	w.known[text] = true
+	n.o.Warn(text)
 }

@@ -9,16 +9,11 @@ import (
 	"io"
 	"log"
 	"net/http"
-	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/util/cert"
-	"k8s.io/cri-streaming/pkg/streaming/remotecommand"
-	"k8s.io/utils/exec"
-
-	"towtank/internal/serve/podexec"
 )
 
 // serveKubelet answers what the API server asks of the kubelets.
@@ -32,7 +27,9 @@ func (n *Nodes) serveKubelet(ctx context.Context) error {
 		return err
 	}
 	mux := http.NewServeMux()
-	mux.HandleFunc("/exec/{namespace}/{pod}/{container}", n.exec)
+	mux.HandleFunc("/exec/{namespace}/{pod}/{container}", n.stream)
+	mux.HandleFunc("/attach/{namespace}/{pod}/{container}", n.stream)
+	mux.HandleFunc("/containerLogs/{namespace}/{pod}/{container}", n.logs)
 	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, "this is not simulated: simulated nodes run no containers", http.StatusBadRequest)
 	})
@@ -90,41 +87,3 @@ func (n *Nodes) admit(r *http.Request) error {
 
 var accessReviews = schema.GroupVersionResource{Group: "authorization.k8s.io", Version: "v1",
 	Resource: "subjectaccessreviews"}
-
-func (n *Nodes) exec(w http.ResponseWriter, r *http.Request) {
-	streams, err := remotecommand.NewOptions(r)
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
-		return
-	}
-	remotecommand.ServeExec(w, r, executor{n}, r.PathValue("namespace")+"/"+r.PathValue("pod"), "", "",
-		r.URL.Query()["command"], streams, time.Minute, requestLimit, remotecommand.SupportedStreamingProtocols)
-}
-
-type executor struct{ n *Nodes }
-
-func (e executor) run(pod string, command []string) podexec.Result {
-	e.n.Lock()
-	defer e.n.Unlock()
-	return podexec.Run(e.n.world, pod, command)
-}
-
-func (e executor) ExecInContainer(_ context.Context, pod, _, _ string, command []string, _ io.Reader,
-	stdout, stderr io.WriteCloser, _ bool, _ <-chan remotecommand.TerminalSize, _ time.Duration,
-) error {
-	r := e.run(pod, command)
-	if stderr == nil {
-		stderr = stdout // a terminal has one
-	}
-	for stream, text := range map[*io.WriteCloser]string{&stdout: r.Stdout, &stderr: r.Stderr} {
-		if *stream != nil && text != "" {
-			if _, err := io.WriteString(*stream, text); err != nil {
-				return err
-			}
-		}
-	}
-	if r.Status != 0 {
-		return exec.CodeExitError{Err: fmt.Errorf("exit status %d", r.Status), Code: r.Status}
-	}
-	return nil
-}

@@ -48,7 +48,6 @@ func (n *Nodes) claim(ctx context.Context) error {
 	if apierrors.IsAlreadyExists(err) || apierrors.IsConflict(err) {
 		return errors.Join(errTaken, err)
 	}
-	n.claimed = err == nil
 	return err
 }
 

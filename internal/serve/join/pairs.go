@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
@@ -32,11 +33,11 @@ func nameOf(kind kube.Kind, o metav1.Object) name {
 type pair struct {
 	real object    // as the API server had it last; nil: it has none
 	copy types.UID // of the tank's object that stands for real. One that the tank has made keeps its own.
-	made bool      // by the tank
-	// dirty is set when the tank has written its object. While that is pushed, busy is, and news wait.
-	dirty, busy bool
-	waiting     []news
-	deleted     types.UID // by the tank: news of it are old
+	// creator has created real. Leave deletes what the simulator has created.
+	creator party
+	state   state
+	waiting []news    // watch events that arrived during a write
+	deleted types.UID // by the tank: news of it are old
 }
 
 // news is a version of an object of the API server, or its last.
@@ -74,26 +75,39 @@ func (n *Nodes) local(at name) object {
 func (n *Nodes) own() {
 	kinds := n.kinds()
 	n.world.Kube.AddObserver(func(e kube.Event) {
-		if !n.putting && slices.Contains(kinds, e.Kind) {
+		if n.writer == simulator && slices.Contains(kinds, e.Kind) {
 			n.written(name{e.Kind, e.Key})
+		}
+		if service, is := e.Object.(*corev1.Service); is && n.o.LoadBalancers && needsAddress(service) {
+			n.unassigned++
+		}
+		if pod, is := e.Object.(*corev1.Pod); is && runsOnce(pod) {
+			n.started[e.Key] = true
 		}
 		select {
 		case n.wake <- struct{}{}:
 		default:
 		}
-		if n.changed != nil {
-			close(n.changed)
-			n.changed = nil
-		}
+		n.announce()
 	})
 	for _, node := range n.o.Nodes {
 		n.written(name{kube.KindNode, node})
-		n.pair(name{kube.KindNode, node}).made = true // also if a tank that was killed has left it
+		n.pair(name{kube.KindNode, node}).creator = simulator // also if a tank that was killed has left it
+	}
+}
+
+// announce wakes the callers of Manifests that wait for a change.
+func (n *Nodes) announce() {
+	if n.changed != nil {
+		close(n.changed)
+		n.changed = nil
 	}
 }
 
 func (n *Nodes) written(at name) {
-	n.pair(at).dirty = true
+	p := n.pair(at)
+	p.state = p.state.changed()
+	n.writes++
 	n.pushes.Add(at)
 }
 
@@ -114,7 +128,7 @@ func (n *Nodes) schedules(pod *corev1.Pod) bool {
 	if p == nil || p.real == nil || p.copy != pod.UID || pod.Spec.SchedulerName != corev1.DefaultSchedulerName {
 		return false
 	}
-	return !n.guest || slices.ContainsFunc(pod.Spec.Tolerations, func(t corev1.Toleration) bool {
+	return !n.guest() || slices.ContainsFunc(pod.Spec.Tolerations, func(t corev1.Toleration) bool {
 		return t.Key == simulatedLabel
 	})
 }
@@ -125,15 +139,16 @@ func (n *Nodes) heard(at name, x news) {
 	defer n.tidy(at)
 	same := p.real != nil && p.real.GetUID() == x.GetUID()
 	switch local := n.local(at); {
-	case p.busy:
+	case p.state.inFlight():
 		p.waiting = append(p.waiting, x)
 	case x.GetUID() == p.deleted:
 		if x.gone {
 			p.deleted = ""
 		}
 	case x.gone && same:
-		if p.real = nil; local != nil && local.GetUID() == p.copy {
-			p.dirty = false
+		p.real = nil
+		if local != nil && local.GetUID() == p.copy {
+			p.state = inSync
 			n.put(at, nil)
 		}
 	case x.gone, p.real != nil && versionOf(x) <= versionOf(p.real):
@@ -145,7 +160,7 @@ func (n *Nodes) heard(at name, x news) {
 		p.copy = local.GetUID() // both have had it from the start
 		n.take(at, local, x.object)
 	default:
-		p.copy, p.dirty, p.made = x.GetUID(), false, false
+		p.copy, p.state, p.creator = x.GetUID(), inSync, apiServer
 		n.take(at, nil, x.object)
 	}
 }
@@ -154,7 +169,8 @@ func (n *Nodes) heard(at name, x news) {
 func (n *Nodes) take(at name, base, real object) {
 	p := n.pair(at)
 	merged := real.DeepCopyObject().(object)
-	if p.real = real; p.dirty {
+	p.real = real
+	if p.state == unwritten {
 		var err error
 		if merged, err = rebase(at.kind, base, n.local(at), real); err != nil {
 			n.warn("%s %s: %v", at.kind, at.key, err)
@@ -163,16 +179,23 @@ func (n *Nodes) take(at name, base, real object) {
 	}
 	if pod, is := real.(*corev1.Pod); is && pod.Spec.NodeName != "" &&
 		pod.Spec.NodeName != merged.(*corev1.Pod).Spec.NodeName { // another scheduler was first
-		merged, p.dirty = pod.DeepCopy(), false
+		merged, p.state = pod.DeepCopy(), inSync
 		n.put(at, nil)
 		n.world.Kube.Sync()
 	}
 	merged.SetUID(p.copy)
-	// Admission gives it to each new Node, and the controller manager would take it away.
-	if node, is := merged.(*corev1.Node); is && slices.ContainsFunc(node.Spec.Taints, notReady) &&
-		n.world.Node(node.Name).Up() {
-		node.Spec.Taints = slices.DeleteFunc(node.Spec.Taints, notReady)
-		n.written(at)
+	switch o := merged.(type) {
+	case *corev1.Node:
+		n.adopt(o)
+		// Admission gives this taint to each new Node, and the controller manager would take it away.
+		if slices.ContainsFunc(o.Spec.Taints, notReady) && n.world.Node(o.Name).Online() {
+			o.Spec.Taints = slices.DeleteFunc(o.Spec.Taints, notReady)
+			n.written(at)
+		}
+	case *discoveryv1.EndpointSlice:
+		if at == apiSlice {
+			n.leadToAPIServer(o)
+		}
 	}
 	n.put(at, merged)
 	if at.kind == kube.KindPod && real.GetDeletionTimestamp() != nil {
@@ -183,14 +206,14 @@ func (n *Nodes) take(at name, base, real object) {
 func notReady(t corev1.Taint) bool { return t.Key == corev1.TaintNodeNotReady }
 
 func (n *Nodes) put(at name, o object) {
-	n.putting = true
-	defer func() { n.putting = false }()
+	n.writer = apiServer
+	defer func() { n.writer = simulator }()
 	n.world.Kube.Put(at.kind, at.key, o)
 }
 
 // tidy forgets a pair of which nothing is left.
 func (n *Nodes) tidy(at name) {
-	if p := n.pairs[at]; p.real == nil && !p.dirty && !p.busy && p.deleted == "" {
+	if p := n.pairs[at]; p.real == nil && p.state == inSync && p.deleted == "" {
 		delete(n.pairs, at)
 	}
 }

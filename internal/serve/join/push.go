@@ -46,22 +46,23 @@ type write struct {
 	n      *Nodes
 	at     name
 	client dynamic.NamespaceableResourceInterface
-	// real follows the answers. replace is set if that is not the object which local stands for.
-	local, real   object
-	replace, made bool
-	deleted       types.UID
+	// local is the simulator's object, nil if it was deleted. real follows the API server's answers.
+	local, real object
+	// copy is the UID of the simulator's object that stands for real. With another UID, local replaces real.
+	copy types.UID
+	// created and deleted are the UIDs of the objects that this write has created and deleted.
+	created, deleted types.UID
 }
 
 func (n *Nodes) pushOne(ctx context.Context, at name) error {
 	n.mu.Lock()
 	p := n.pairs[at]
-	if p == nil || !p.dirty || ctx.Err() != nil {
+	if p == nil || p.state != unwritten || ctx.Err() != nil {
 		n.mu.Unlock()
 		return nil
 	}
-	w := &write{n: n, at: at, client: n.served[at.kind], local: n.local(at), real: p.real}
-	w.replace = w.local == nil || w.local.GetUID() != p.copy
-	p.dirty, p.busy = false, true
+	w := &write{n: n, at: at, client: n.served[at.kind], local: n.local(at), real: p.real, copy: p.copy}
+	p.state = writing
 	n.mu.Unlock()
 
 	// It is not cut short when the tank ends: what it makes has to be known, to be deleted.
@@ -72,17 +73,18 @@ func (n *Nodes) pushOne(ctx context.Context, at name) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	before := p.real
-	if p.real, p.busy, p.dirty = w.real, false, p.dirty || err != nil; w.deleted != "" {
+	p.real, p.state = w.real, p.state.ended(err)
+	if w.deleted != "" {
 		p.deleted = w.deleted
 	}
-	if w.made {
-		p.copy, p.made = w.local.GetUID(), true
+	if w.created != "" {
+		p.copy, p.creator = w.local.GetUID(), simulator
 	}
 	if now := n.local(at); w.real != nil && now != nil && now.GetUID() == p.copy {
 		switch {
 		case err == nil:
 			n.take(at, w.local, w.real)
-		case w.made: // but for its status
+		case w.created != "": // but for its status
 			if base, err := withStatusOf(at.kind, w.local, w.real); err == nil {
 				n.take(at, base, w.real)
 			}
@@ -100,7 +102,7 @@ func (n *Nodes) pushOne(ctx context.Context, at name) error {
 }
 
 func (w *write) do(ctx context.Context) error {
-	if w.real != nil && w.replace {
+	if w.real != nil && (w.local == nil || w.local.GetUID() != w.copy) {
 		if err := remove(ctx, w.client, w.real); err != nil {
 			return err
 		}
@@ -109,7 +111,7 @@ func (w *write) do(ctx context.Context) error {
 	if w.local == nil {
 		return nil
 	}
-	wanted := w.n.inFull(w.local.DeepCopyObject().(object))
+	wanted := w.n.inFull(w.local.DeepCopyObject().(object), w.real)
 	client := w.client.Namespace(wanted.GetNamespace())
 	if w.real == nil {
 		if err := w.create(ctx, client, wanted); err != nil {
@@ -125,7 +127,8 @@ func (w *write) do(ctx context.Context) error {
 		return err
 	}
 	status := patch["status"]
-	if delete(patch, "status"); w.made {
+	delete(patch, "status")
+	if w.created != "" {
 		patch = nil // what differs is the API server's defaults
 	}
 	if pod, is := wanted.(*corev1.Pod); is {
@@ -159,7 +162,7 @@ func (w *write) create(ctx context.Context, client dynamic.ResourceInterface, o 
 	if err = w.answer(client.Create(ctx, u, metav1.CreateOptions{})); err != nil {
 		return err
 	}
-	w.made = true
+	w.created = w.real.GetUID()
 	if pod, is := o.(*corev1.Pod); is {
 		pod.Status.QOSClass = w.real.(*corev1.Pod).Status.QOSClass // it cannot be changed
 	}

@@ -1,35 +1,17 @@
 package join
 
 import (
-	"net"
-	"slices"
-
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 )
 
 // inFull adds to a status what real kubelets and controllers report, and the simulated ones do not.
-func (n *Nodes) inFull(o object) object {
+func (n *Nodes) inFull(o, real object) object {
 	switch o := o.(type) {
 	case *corev1.Node:
-		metav1.SetMetaDataLabel(&o.ObjectMeta, simulatedLabel, "true")
-		taint := corev1.Taint{Key: simulatedLabel, Effect: corev1.TaintEffectNoSchedule}
-		if n.guest && !slices.ContainsFunc(o.Spec.Taints, func(t corev1.Taint) bool { return t.MatchTaint(&taint) }) {
-			o.Spec.Taints = append(o.Spec.Taints, taint)
-		}
-		// An API server asks a kubelet at its host name, if it has one. The other addresses are simulated.
-		for i := range o.Status.Addresses {
-			if a := &o.Status.Addresses[i]; a.Type == corev1.NodeHostName {
-				a.Address = "127.0.0.1"
-			}
-		}
-		o.Status.DaemonEndpoints.KubeletEndpoint.Port = int32(n.kubelet.Addr().(*net.TCPAddr).Port)
-		o.Status.Capacity = corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("64"),
-			corev1.ResourceMemory: resource.MustParse("256Gi"), corev1.ResourcePods: resource.MustParse("250")}
-		o.Status.Allocatable = o.Status.Capacity
+		there, _ := real.(*corev1.Node)
+		n.publish(o, there)
 	case *appsv1.Deployment:
 		o.Status.Conditions = conditionsOf(o)
 	case *appsv1.StatefulSet:

@@ -76,21 +76,25 @@ type source struct {
 	ctx    context.Context
 	client dynamic.NamespaceableResourceInterface
 	listed func(error)
-	// version is that of the last list.
-	version uint64
 }
 
-// List finds the version in which the kind is served.
-func (s *source) List(o metav1.ListOptions) (list runtime.Object, err error) {
-	r := resources.Named(string(s.kind))
+// list lists a kind, and returns the client of the version in which it is served.
+func (n *Nodes) list(ctx context.Context, kind kube.Kind, o metav1.ListOptions) (
+	list *unstructured.UnstructuredList, client dynamic.NamespaceableResourceInterface, err error,
+) {
+	r := resources.Named(string(kind))
 	o.ResourceVersion = "" // not from a cache that may lack what the tank has written
 	for _, version := range r.Versions {
-		s.client = s.n.objects.Resource(schema.GroupVersionResource{Group: r.Group, Version: version,
-			Resource: r.Plural})
-		if list, err = s.client.List(s.ctx, o); !apierrors.IsNotFound(err) {
+		client = n.objects.Resource(schema.GroupVersionResource{Group: r.Group, Version: version, Resource: r.Plural})
+		if list, err = client.List(ctx, o); !apierrors.IsNotFound(err) {
 			break
 		}
 	}
+	return list, client, err
+}
+
+func (s *source) List(o metav1.ListOptions) (list runtime.Object, err error) {
+	list, s.client, err = s.n.list(s.ctx, s.kind, o)
 	return list, err
 }
 
@@ -106,34 +110,41 @@ func (s *source) Watch(o metav1.ListOptions) (watch.Interface, error) {
 // IsWatchListSemanticsUnSupported has the reflector begin with List.
 func (*source) IsWatchListSemanticsUnSupported() bool { return true }
 
-func (s *source) Add(o any) error    { return s.tell(o, false) }
-func (s *source) Update(o any) error { return s.tell(o, false) }
-func (s *source) Delete(o any) error { return s.tell(o, true) }
+func (s *source) Add(o any) error    { return s.event(o, false) }
+func (s *source) Update(o any) error { return s.event(o, false) }
+func (s *source) Delete(o any) error { return s.event(o, true) }
 func (s *source) Resync() error      { return nil }
 
-func (s *source) tell(raw any, gone bool) error {
+func (s *source) event(raw any, gone bool) error {
+	s.tell(raw, gone)
+	s.n.mu.Lock()
+	defer s.n.mu.Unlock()
+	s.n.seen[s.kind] = versionOf(raw.(object))
+	return nil
+}
+
+func (s *source) tell(raw any, gone bool) {
 	o, err := typed(s.kind, raw.(*unstructured.Unstructured))
 	if err != nil {
 		s.n.warn("%v", err)
-		return nil
+		return
 	}
 	s.n.mu.Lock()
 	defer s.n.mu.Unlock()
 	s.n.heard(nameOf(s.kind, o), news{o, gone || !s.n.takes(o)})
-	return nil
 }
 
 func (s *source) Replace(list []any, version string) error {
 	there := map[name]bool{}
 	for _, raw := range list {
 		there[nameOf(s.kind, raw.(object))] = true
-		_ = s.tell(raw, false)
+		s.tell(raw, false)
 	}
 	s.n.mu.Lock()
 	defer s.n.mu.Unlock()
-	s.n.served[s.kind], s.version = s.client, number(version)
+	s.n.served[s.kind], s.n.seen[s.kind] = s.client, number(version)
 	for at, p := range s.n.pairs {
-		if at.kind == s.kind && !there[at] && p.real != nil && (version == "" || versionOf(p.real) <= s.version) {
+		if at.kind == s.kind && !there[at] && p.real != nil && (version == "" || versionOf(p.real) <= number(version)) {
 			s.n.heard(at, news{p.real, true})
 		}
 	}

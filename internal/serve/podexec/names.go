@@ -25,22 +25,36 @@ func (p *process) resolve(host string) (netip.Addr, error) {
 	if a, err := netip.ParseAddr(host); err == nil {
 		return a, nil
 	}
-	if dns, found := p.lookUp("kube-dns.kube-system" + domain); found {
-		r, err := p.w.Probe(sim.Flow{From: p.from, To: dns, Port: 53, Proto: packet.ProtoUDP})
-		if err != nil || r.Verdict != sim.OK {
-			return netip.Addr{}, errName
-		}
-	}
-	host = strings.ToLower(host)
-	for _, search := range []string{"." + p.namespace + domain, domain, ".cluster.local", ""} {
-		if a, found := p.lookUp(strings.TrimSuffix(host+search, ".")); found {
+	if p.reachesDNS() {
+		if _, a, found := p.search(host); found {
 			return a, nil
 		}
 	}
-	if x := p.w.External(host); x != nil {
-		return x.Addr(!p.from.Addr(false).IsValid()), nil
-	}
 	return netip.Addr{}, errName
+}
+
+func (p *process) reachesDNS() bool {
+	dns, found := p.lookUp("kube-dns.kube-system" + domain)
+	if !found {
+		return true
+	}
+	r, err := p.w.Probe(sim.Flow{From: p.from, To: dns, Port: 53, Proto: packet.ProtoUDP})
+	return err == nil && r.Verdict == sim.OK
+}
+
+// search returns the full name and the address of a host.
+func (p *process) search(host string) (name string, a netip.Addr, found bool) {
+	host = strings.ToLower(host)
+	for _, search := range []string{"." + p.namespace + domain, domain, ".cluster.local", ""} {
+		name = strings.TrimSuffix(host+search, ".")
+		if a, found = p.lookUp(name); found {
+			return name, a, true
+		}
+	}
+	if x := p.w.External(host); x != nil && host != "api" {
+		return host, x.Addr(!p.from.Addr(false).IsValid()), true
+	}
+	return "", netip.Addr{}, false
 }
 
 // lookUp finds [HOSTNAME.]SERVICE.NAMESPACE.svc.cluster.local.

@@ -29,8 +29,8 @@ func failed(status int, format string, args ...any) Result {
 	return Result{Stderr: fmt.Sprintf(format, args...) + "\n", Status: status}
 }
 
-// notSimulated is the exit status of a shell for a command that it cannot run.
-const notSimulated = 127
+// NotSimulated is the exit status of a shell for a command that it cannot run.
+const NotSimulated = 127
 
 // options are those that are simulated, or change no packet. valued ones take a value.
 var options = map[string]struct{ valued, plain []string }{
@@ -47,6 +47,32 @@ var options = map[string]struct{ valued, plain []string }{
 	"ping": {strings.Fields("c W w i"), strings.Fields("n q")},
 }
 
+// unwrapped returns the command of sh -c if that is a single one, and any other command as it is.
+func unwrapped(command []string) []string {
+	if len(command) == 3 && slices.Contains([]string{"sh", "bash"}, path.Base(command[0])) && command[1] == "-c" &&
+		!strings.ContainsAny(command[2], "|&;<>$`\\\"'\n") {
+		return strings.Fields(command[2])
+	}
+	return command
+}
+
+// Simulates reports whether Run knows the program of a command.
+func Simulates(command []string) bool {
+	command = unwrapped(command)
+	if len(command) == 0 {
+		return false
+	}
+	program := path.Base(command[0])
+	_, known := options[program]
+	return known && (program != "nc" || !listens(command[1:])) || program == "nslookup" ||
+		program == "agnhost" && len(command) > 1 && command[1] == "connect"
+}
+
+func listens(args []string) bool {
+	_, set := flags(args, options["nc"].valued...)
+	return has(set, "l")
+}
+
 // Run runs a command in a Pod, which is given by namespace/name.
 func Run(w *sim.World, pod string, command []string) Result {
 	from, err := w.PodSource(pod)
@@ -55,19 +81,16 @@ func Run(w *sim.World, pod string, command []string) Result {
 	}
 	namespace, _, _ := strings.Cut(pod, "/")
 	p := &process{w, from, namespace}
-	if len(command) == 3 && slices.Contains([]string{"sh", "bash"}, path.Base(command[0])) && command[1] == "-c" &&
-		!strings.ContainsAny(command[2], "|&;<>$`\\\"'\n") {
-		command = strings.Fields(command[2])
-	}
+	command = unwrapped(command)
 	if len(command) == 0 {
-		return failed(notSimulated, "no command")
+		return failed(NotSimulated, "no command")
 	}
 	program, args := path.Base(command[0]), command[1:]
 	if known, is := options[program]; is {
 		_, set := flags(args, known.valued...)
 		for _, name := range slices.Sorted(maps.Keys(set)) {
 			if !slices.Contains(known.valued, name) && !slices.Contains(known.plain, name) {
-				return failed(notSimulated, "%s: the option %q is not simulated", program, name)
+				return failed(NotSimulated, "%s: the option %q is not simulated", program, name)
 			}
 		}
 	}
@@ -80,11 +103,13 @@ func Run(w *sim.World, pod string, command []string) Result {
 		return p.wget(args)
 	case program == "nc":
 		return p.nc(args)
+	case program == "nslookup":
+		return p.nslookup(args)
 	case program == "ping":
 		return p.ping(args)
 	}
-	return failed(notSimulated, "%s: not simulated. In a Pod of the tank run agnhost connect, curl, wget, nc or ping, "+
-		"one at a time", strings.Join(command, " "))
+	return failed(NotSimulated, "%s: not simulated. In a Pod of the tank run agnhost connect, curl, wget, nc, "+
+		"nslookup or ping, one at a time", strings.Join(command, " "))
 }
 
 // process is a command in a Pod.

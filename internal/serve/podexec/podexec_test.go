@@ -52,6 +52,10 @@ func TestCommands(t *testing.T) {
 			"a agnhost connect 10.10.2.2:9003 --protocol=sctp":      {},
 			"a agnhost connect 10.10.2.2:53":                        {Stderr: "REFUSED", Status: 1},
 			"a curl -sm 2 http://web.default.svc.cluster.local./x":  {Stdout: "web\n"},
+			"a nslookup all": {
+				Stdout: "Name:\tall.default.svc.cluster.local\nAddress: 10.10.1.9\n"},
+			"a nslookup none":                        {Stderr: "** server can't find none", Status: 1},
+			"mute nslookup web":                      {Stderr: ";; connection timed out", Status: 1},
 			"a curl all:8080":                        {Stdout: "web\n"},
 			"a curl -o/dev/null -w %{http_code} web": {Stdout: "200"},
 			"a curl none":                            {Stderr: "curl: (6)", Status: 6},
@@ -75,7 +79,7 @@ func TestCommands(t *testing.T) {
 				t.Errorf("%s: want %+v, got %+v", command, want, got)
 			}
 		}
-		for script, status := range map[string]int{"curl web": 0, "curl web || true": notSimulated} {
+		for script, status := range map[string]int{"curl web": 0, "curl web || true": NotSimulated} {
 			if got := Run(w, "default/a", []string{"/bin/sh", "-c", script}); got.Status != status {
 				t.Errorf("%s: %+v", script, got)
 			}

@@ -28,6 +28,7 @@ let opened = 0; // how many scenarios were; an answer about an earlier one comes
 // run has the scenario run. While one run is under way only the newest text waits.
 async function run(then) {
   if (tank.runs) return;
+  showLive();
   if (then) run.then = then;
   if (busy) {
     again = true;
@@ -58,7 +59,8 @@ async function run(then) {
     }
   } while (again);
   busy = false;
-  history.replaceState(null, "", await toLink(page));
+  // Without a link in its address, a live page is still live after a reload.
+  history.replaceState(null, "", isLive() ? location.pathname + location.search : await toLink(page));
 }
 
 // notRun says why the text did not run, and that what is still shown is not of it.
@@ -450,6 +452,7 @@ byId("undo").onclick = () => {
 };
 
 function act(...lines) {
+  if (isLive() && !lines[0].startsWith("probe ")) return actLive(lines);
   pause();
   reach.open("cluster");
   earlier.push(page.source);
@@ -498,6 +501,7 @@ function start({ name, source, seed = 1, table: found }) {
   clearWay();
   answer(null);
   editor.set(source);
+  showLive();
   tell();
   problems([]);
   verdict("");
@@ -607,22 +611,54 @@ function openReport(runs) {
   open(runs[0], buttons[0]);
 }
 
-// followCluster shows that of towtank serve whenever it changes, but not over what somebody has edited or chosen.
+/* The cluster of towtank serve */
+
+// served has the last version of the cluster that was shown, and why the server does not answer.
+const served = { source: null, faults: [], failure: "" };
+const isLive = () => served.source !== null && page.source === served.source;
+
+function showLive() {
+  if (!globalThis.towtankFollows) return;
+  const [text, back] = byId("live").children;
+  const faults = served.faults.length > 0 ? ` Faults: ${served.faults.join("; ")}. Map and Table do not include them.` : "";
+  byId("live").hidden = false;
+  byId("live").classList.toggle("off", !isLive() || served.failure !== "");
+  back.hidden = isLive() || served.source === null;
+  back.onclick = () => { load(served); showLive(); };
+  if (served.failure) text.textContent = `Not live: towtank serve does not answer (${served.failure}).`;
+  else if (isLive()) text.textContent = `Live: the page follows the cluster, and its buttons act on the cluster.${faults}`;
+  else text.textContent = served.source === null ? "Connecting to the cluster …" : "Not live: this is a copy, and nothing here changes the cluster.";
+}
+
+// actLive has the cluster do steps. Time passes there by itself.
+async function actLive(lines) {
+  const body = lines.filter((line) => !/^(settle|advance)\b/.test(line)).join("\n");
+  const answer = await fetch(`fault${location.search}`, { method: "POST", body }).catch((e) => new Response(e.message, { status: 503 }));
+  toast(answer.ok ? `Done in the cluster: ${body}` : await answer.text());
+}
+
+// followCluster shows the cluster whenever it changes, but not over what the user has edited or chosen.
 async function followCluster() {
   const key = new URLSearchParams(location.search).get("key");
-  for (let shown = null, tag = ""; ; await new Promise((again) => setTimeout(again, 1000))) {
-    if (shown !== null && page.source !== shown) continue;
+  for (let tag = ""; ; await new Promise((again) => setTimeout(again, 1000))) {
+    showLive();
     try {
       const answer = await fetch(`cluster.json?after=${tag}&key=${key}`);
       if (!answer.ok) throw new Error(await answer.text());
       const cluster = await answer.json();
-      if (shown !== null && page.source !== shown) continue;
+      const follows = isLive() || page.source === "";
+      const [view, shown, first] = [reach.view, page.shown, served.source === null];
       tag = cluster.tag;
-      if (cluster.source !== shown) load(cluster);
-      shown = cluster.source;
+      Object.assign(served, { faults: [], failure: "" }, cluster);
+      if (follows && cluster.source !== page.source) {
+        load(cluster);
+        if (!first) reach.open(view);
+        page.shown = shown;
+      }
     } catch (e) {
-      toast(`towtank serve does not show its cluster: ${e.message}`);
+      [tag, served.failure] = ["", e.message];
     }
+    showLive();
   }
 }
 
@@ -639,7 +675,8 @@ async function open() {
   showShown();
   if (bug) return bug.record ? replay(bug) : load(bug);
   if (location.hash && !linked) toast(`${refusal}: this is an example instead.`);
-  if (!linked && globalThis.towtankFollows) return open.following ??= followCluster();
+  if (globalThis.towtankFollows) open.following ??= followCluster();
+  if (!linked && globalThis.towtankFollows) return;
   const first = linked ?? globalThis.towtankFile ?? (await examples)[0];
   if (!first.record) return load(first);
   // Its run is there before the simulator is, which then makes the same one.

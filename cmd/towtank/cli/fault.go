@@ -1,0 +1,68 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"towtank/internal/ground/plain"
+)
+
+// faultPath is where towtank serve accepts steps, one in each line of the request's body.
+const faultPath = "/fault"
+
+// towtank fault node-down n1
+func newFault(t *terminal) *cobra.Command {
+	var address string
+	c := &cobra.Command{
+		Use:   "fault COMMAND…",
+		Short: "Break or repair a node or link of towtank serve",
+		Long: `Run one fault command of the scenario language in the cluster of towtank serve: node-down, node-up,
+partition, heal, loss, ovs, agent, watch, fail, clock, host or address. towtank language describes them.
+
+Exit status: 0 done; 2 invalid command; 3 towtank serve does not answer.`,
+		Example: `  towtank fault node-down n1
+  towtank fault 'partition n2 | *'
+  towtank fault ovs n1 restart`,
+		RunE: func(_ *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return wrongf("towtank fault: found no command, allowed: one such as node-down n1")
+			}
+			return t.fault(cmp.Or(address, os.Getenv("TOWTANK_URL")), strings.Join(args, " "))
+		},
+	}
+	c.Flags().StringVar(&address, "url", "", "the `URL` that towtank serve printed (default: $TOWTANK_URL)")
+	c.Flags().SetInterspersed(false) // the command of host has flags
+	return c
+}
+
+func (t *terminal) fault(address, step string) error {
+	u, err := url.Parse(address)
+	if err != nil || u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback() {
+		return wrongf("--url or TOWTANK_URL: found %q, allowed: the URL that towtank serve printed", address)
+	}
+	client := &http.Client{Timeout: time.Minute,
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	answer, err := client.Post("http://"+u.Host+faultPath+"?"+u.RawQuery, "text/plain", strings.NewReader(step))
+	if err != nil {
+		return &status{exitCannot, fmt.Errorf("does towtank serve run? %w", err)}
+	}
+	defer answer.Body.Close() //nolint:errcheck // it was read
+	text, err := io.ReadAll(answer.Body)
+	switch {
+	case err != nil:
+		return &status{exitCannot, err}
+	case answer.StatusCode != http.StatusOK:
+		return wrongf("%s", strings.TrimSpace(string(text)))
+	}
+	fmt.Fprint(t.out, plain.Text(string(text)))
+	return nil
+}

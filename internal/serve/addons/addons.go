@@ -1,0 +1,202 @@
+// Package addons stands in for the programs that a chart expects in a cluster, and that cannot run on simulated nodes:
+// the servers behind webhooks and APIServices, and a provisioner of volumes. It works on the real API server only.
+package addons
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/client-go/util/workqueue"
+)
+
+// Options choose the add-ons.
+type Options struct {
+	// Webhooks makes the API server pass over webhooks and APIServices that are behind Services.
+	Webhooks bool
+	// Volumes adds a default StorageClass, and binds claims.
+	Volumes bool
+	// ControllerManager says whether kube-controller-manager runs.
+	ControllerManager bool
+	Warn              func(format string, args ...any)
+}
+
+// Addons are the controllers of one cluster.
+type Addons struct {
+	client  dynamic.Interface
+	o       Options
+	running sync.WaitGroup
+	// created are the objects that Start has created, and policy the one among them that Ready waits for.
+	created []reference
+	policy  *reference
+}
+
+type reference struct {
+	resource schema.GroupVersionResource
+	name     string
+}
+
+type object = *unstructured.Unstructured
+
+// manager is the field manager of all writes.
+const manager = "towtank-serve"
+
+// New returns add-ons that do nothing until Start.
+func New(client dynamic.Interface, o Options) *Addons { return &Addons{client: client, o: o} }
+
+// Start starts the controllers, which run until life ends.
+func (a *Addons) Start(ctx, life context.Context) error {
+	if a.o.Webhooks {
+		if err := a.startWebhooks(ctx, life); err != nil {
+			return fmt.Errorf("passing over webhooks: %w", err)
+		}
+	}
+	if a.o.Volumes {
+		if err := a.startVolumes(ctx, life); err != nil {
+			return fmt.Errorf("creating the default StorageClass: %w", err)
+		}
+	}
+	return nil
+}
+
+// Wait returns when the controllers have stopped.
+func (a *Addons) Wait() { a.running.Wait() }
+
+// Undo deletes what Start has created, and restores the webhooks and APIServices. Call it after Wait.
+func (a *Addons) Undo(ctx context.Context) error {
+	var errs []error
+	for _, r := range a.created {
+		errs = append(errs, a.remove(ctx, r))
+	}
+	if a.o.Webhooks {
+		errs = append(errs, a.restoreCallers(ctx))
+	}
+	return errors.Join(errs...)
+}
+
+// create creates an object without a namespace, unless it exists.
+func (a *Addons) create(ctx context.Context, resource schema.GroupVersionResource, o object) error {
+	_, err := a.client.Resource(resource).Create(ctx, o, metav1.CreateOptions{FieldManager: manager})
+	if apierrors.IsAlreadyExists(err) {
+		return nil
+	}
+	return err
+}
+
+func (a *Addons) remove(ctx context.Context, r reference) error {
+	return ignoreNotFound(a.client.Resource(r.resource).Delete(ctx, r.name, metav1.DeleteOptions{}))
+}
+
+func (a *Addons) update(ctx context.Context, resource schema.GroupVersionResource, o object, sub ...string) (
+	object, error,
+) {
+	return a.client.Resource(resource).Namespace(o.GetNamespace()).
+		Update(ctx, o, metav1.UpdateOptions{FieldManager: manager}, sub...)
+}
+
+func ignoreNotFound(err error) error {
+	if apierrors.IsNotFound(err) {
+		return nil
+	}
+	return err
+}
+
+// errLater is returned by a controller that waits for another object. It is retried without a warning.
+var errLater = errors.New("waiting for another object")
+
+// control calls reconcile with a copy of each object of a resource whenever the object changes, and again after an
+// error. For a deleted object it calls deleted, if that is not nil.
+func (a *Addons) control(life context.Context, resource schema.GroupVersionResource,
+	reconcile func(context.Context, object) error, deleted func(ctx context.Context, key string) error,
+) {
+	const patience = 5 // conflicts are normal, so the first errors are not printed
+	queue := workqueue.NewTypedRateLimitingQueue(
+		workqueue.NewTypedItemExponentialFailureRateLimiter[string](20*time.Millisecond, 2*time.Second))
+	enqueue := func(o any) {
+		if key, err := cache.DeletionHandlingMetaNamespaceKeyFunc(o); err == nil {
+			queue.Add(key)
+		}
+	}
+	client := a.client.Resource(resource)
+	store, informer := cache.NewInformerWithOptions(cache.InformerOptions{
+		ObjectType: &unstructured.Unstructured{},
+		ListerWatcher: &cache.ListWatch{
+			ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+				return client.List(ctx, o)
+			},
+			WatchFuncWithContext: client.Watch,
+		},
+		Handler: cache.ResourceEventHandlerFuncs{AddFunc: enqueue, DeleteFunc: enqueue,
+			UpdateFunc: func(_, o any) { enqueue(o) }},
+	})
+	work := func(key string) error {
+		ctx, cancel := context.WithTimeout(life, 10*time.Second)
+		defer cancel()
+		if o, exists, _ := store.GetByKey(key); exists { // a store in memory returns no errors
+			return ignoreNotFound(reconcile(ctx, o.(object).DeepCopy()))
+		}
+		if deleted == nil {
+			return nil
+		}
+		return deleted(ctx, key)
+	}
+	context.AfterFunc(life, queue.ShutDown)
+	a.running.Go(func() { informer.RunWithContext(life) })
+	a.running.Go(func() {
+		for key, ended := queue.Get(); !ended; key, ended = queue.Get() {
+			if err := work(key); err == nil || life.Err() != nil {
+				queue.Forget(key)
+			} else {
+				if queue.NumRequeues(key) == patience && !errors.Is(err, errLater) {
+					a.o.Warn("%s %s: %v", resource.Resource, key, err)
+				}
+				queue.AddRateLimited(key)
+			}
+			queue.Done(key)
+		}
+	})
+}
+
+// fields is a part of an object.
+type fields = map[string]any
+
+func newObject(resource schema.GroupVersionResource, kind, name string, content fields) object {
+	o := &unstructured.Unstructured{Object: content}
+	o.SetGroupVersionKind(resource.GroupVersion().WithKind(kind))
+	o.SetName(name)
+	return o
+}
+
+// part returns nested fields without copying them, nil if they are absent.
+func part(f fields, path ...string) fields {
+	value, _, _ := unstructured.NestedFieldNoCopy(f, path...)
+	found, _ := value.(fields)
+	return found
+}
+
+func text(f fields, path ...string) string {
+	value, _, _ := unstructured.NestedString(f, path...)
+	return value
+}
+
+// annotate sets an annotation, or removes it if the value is empty.
+func annotate(o object, key, value string) {
+	annotations := o.GetAnnotations()
+	if annotations == nil {
+		annotations = map[string]string{}
+	}
+	annotations[key] = value
+	if value == "" {
+		delete(annotations, key)
+	}
+	o.SetAnnotations(annotations)
+}

@@ -1,0 +1,84 @@
+package addons
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/util/wait"
+)
+
+const policyName = "towtank-pass-over-webhooks"
+
+// markWebhooks is CEL that adds the match condition of adjustWebhooks to each webhook that names a Service.
+const markWebhooks = `object.webhooks.transformList(i, w,
+	has(w.clientConfig.service) && !w.?matchConditions.orValue([]).exists(c, c.name == "` + passedOver + `"),
+	has(w.matchConditions) && size(w.matchConditions) > 0
+		? JSONPatch{op: "add", path: "/webhooks/" + string(i) + "/matchConditions/-", value: ` + condition + `}
+		: JSONPatch{op: "add", path: "/webhooks/" + string(i) + "/matchConditions", value: [` + condition + `]})`
+
+// fromUser lets the controller take the condition away again.
+const fromUser = `has(object.webhooks) && request.?options.?fieldManager.orValue("") != "` + manager + `"`
+
+const condition = `{"name": "` + passedOver + `", "expression": "false"}`
+
+// createPolicy has the API server itself turn webhooks off before it stores them, if it serves MutatingAdmissionPolicy.
+// The controller alone is too late for a request that directly follows the creation of a webhook.
+func (a *Addons) createPolicy(ctx context.Context) error {
+	for _, version := range []string{"v1", "v1beta1"} {
+		served := schema.GroupVersion{Group: admission.Group, Version: version}
+		policies := served.WithResource("mutatingadmissionpolicies")
+		bindings := served.WithResource("mutatingadmissionpolicybindings")
+		err := a.create(ctx, policies, newObject(policies, "MutatingAdmissionPolicy", policyName, fields{"spec": fields{
+			"failurePolicy": "Ignore", "reinvocationPolicy": "Never",
+			"matchConstraints": fields{"resourceRules": []any{fields{
+				"apiGroups": []any{admission.Group}, "apiVersions": []any{"v1"},
+				"operations": []any{"CREATE", "UPDATE"}, "resources": []any{validating.Resource, mutating.Resource},
+			}}},
+			"matchConditions": []any{fields{"name": "not-from-the-controller", "expression": fromUser}},
+			"mutations":       []any{fields{"patchType": "JSONPatch", "jsonPatch": fields{"expression": markWebhooks}}},
+		}}))
+		if apierrors.IsNotFound(err) {
+			continue
+		} else if err != nil {
+			return err
+		}
+		a.policy = &reference{policies, policyName}
+		a.created = append(a.created, reference{bindings, policyName}, *a.policy)
+		return a.create(ctx, bindings, newObject(bindings, "MutatingAdmissionPolicyBinding", policyName,
+			fields{"spec": fields{"policyName": policyName}}))
+	}
+	return nil
+}
+
+// Ready returns when the API server applies the policy, which takes it up to a second.
+func (a *Addons) Ready(ctx context.Context) error {
+	if a.policy == nil {
+		return nil
+	}
+	sample := newObject(validating, "ValidatingWebhookConfiguration", policyName, fields{"webhooks": []any{fields{
+		"name": "sample.towtank.io", "sideEffects": "None", "admissionReviewVersions": []any{"v1"},
+		"clientConfig": fields{"service": fields{"namespace": "default", "name": "sample"}},
+	}}})
+	err := wait.PollUntilContextTimeout(ctx, 50*time.Millisecond, 20*time.Second, true,
+		func(ctx context.Context) (bool, error) {
+			o, err := a.client.Resource(validating).
+				Create(ctx, sample, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+			if err != nil {
+				return false, nil
+			}
+			return o.Object["webhooks"].([]any)[0].(fields)["matchConditions"] != nil, nil
+		})
+	if err != nil && ctx.Err() == nil {
+		a.o.Warn("The API server does not apply MutatingAdmissionPolicy %s. A request may fail if it directly follows "+
+			"the creation of a webhook.", policyName)
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("waiting for MutatingAdmissionPolicy %s: %w", policyName, err)
+	}
+	return nil
+}

@@ -1,0 +1,141 @@
+package addons
+
+import (
+	"context"
+	"slices"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+)
+
+const (
+	className     = "standard" // as in kind and minikube
+	provisioner   = "towtank.io/simulated"
+	isDefault     = "storageclass.kubernetes.io/is-default-class"
+	provisionedBy = "pv.kubernetes.io/provisioned-by"
+)
+
+var (
+	claims  = schema.GroupVersionResource{Version: "v1", Resource: "persistentvolumeclaims"}
+	volumes = schema.GroupVersionResource{Version: "v1", Resource: "persistentvolumes"}
+	classes = schema.GroupVersionResource{Group: "storage.k8s.io", Version: "v1", Resource: "storageclasses"}
+)
+
+func (a *Addons) startVolumes(ctx, life context.Context) error {
+	a.control(life, claims, a.provision, a.reclaim)
+	a.control(life, volumes, func(ctx context.Context, volume object) error {
+		return a.unprotect(ctx, volumes, volume, "kubernetes.io/pv-protection")
+	}, nil)
+	existing, err := a.client.Resource(classes).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return err
+	}
+	for _, class := range existing.Items {
+		if class.GetAnnotations()[isDefault] == "true" || class.GetName() == className {
+			return nil
+		}
+	}
+	class := newObject(classes, "StorageClass", className, fields{"provisioner": provisioner})
+	annotate(class, isDefault, "true")
+	a.created = append(a.created, reference{classes, className})
+	return a.create(ctx, classes, class)
+}
+
+// provision creates a volume for a claim. It does so for the provisioner of any class, because none of them can run.
+func (a *Addons) provision(ctx context.Context, claim object) error {
+	if claim.GetDeletionTimestamp() != nil {
+		return a.unprotect(ctx, claims, claim, "kubernetes.io/pvc-protection")
+	}
+	spec, name := part(claim.Object, "spec"), "pvc-"+string(claim.GetUID())
+	named := text(spec, "volumeName")
+	if text(claim.Object, "status", "phase") != "Pending" || text(spec, "storageClassName") == "" ||
+		named != "" && named != name {
+		return nil
+	}
+	class, err := a.client.Resource(classes).Get(ctx, text(spec, "storageClassName"), metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		a.o.Warn("PersistentVolumeClaim %s/%s stays Pending: there is no StorageClass %s.", claim.GetNamespace(),
+			claim.GetName(), text(spec, "storageClassName"))
+		return errLater
+	} else if err != nil {
+		return err
+	}
+	// The controller manager sets this annotation when it has found no existing volume for the claim.
+	searching := a.o.ControllerManager && text(class.Object, "volumeBindingMode") == "Immediate" &&
+		claim.GetAnnotations()["volume.kubernetes.io/storage-provisioner"] == ""
+	if searching || text(class.Object, "provisioner") == "kubernetes.io/no-provisioner" {
+		return nil
+	}
+	capacity := fields{"storage": text(spec, "resources", "requests", "storage")}
+	volume := newObject(volumes, "PersistentVolume", name, fields{"spec": fields{
+		"capacity": capacity, "accessModes": spec["accessModes"], "volumeMode": spec["volumeMode"],
+		"storageClassName": class.GetName(), "persistentVolumeReclaimPolicy": class.Object["reclaimPolicy"],
+		// The controller manager would try to delete the directory of a hostPath volume on the user's machine.
+		"csi": fields{"driver": "simulated.towtank.io", "volumeHandle": name},
+		"claimRef": fields{"apiVersion": "v1", "kind": claim.GetKind(), "namespace": claim.GetNamespace(),
+			"name": claim.GetName(), "uid": string(claim.GetUID())},
+	}})
+	annotate(volume, provisionedBy, provisioner)
+	if err := a.create(ctx, volumes, volume); err != nil {
+		return err
+	}
+	return a.bind(ctx, claim, name, capacity)
+}
+
+// bind binds a claim at once. The controller manager would do so only at its next resync, if it runs.
+func (a *Addons) bind(ctx context.Context, claim object, name string, capacity fields) error {
+	volume, err := a.client.Resource(volumes).Get(ctx, name, metav1.GetOptions{})
+	if err != nil {
+		return err
+	}
+	volume.Object["status"] = fields{"phase": "Bound"}
+	if _, err := a.update(ctx, volumes, volume, "status"); err != nil {
+		return err
+	}
+	spec := part(claim.Object, "spec")
+	spec["volumeName"] = name
+	if claim, err = a.update(ctx, claims, claim); err != nil || a.o.ControllerManager {
+		return err
+	}
+	claim.Object["status"] = fields{"phase": "Bound", "accessModes": spec["accessModes"], "capacity": capacity}
+	_, err = a.update(ctx, claims, claim, "status")
+	return err
+}
+
+// reclaim deletes the volumes of a deleted claim.
+func (a *Addons) reclaim(ctx context.Context, key string) error {
+	list, err := a.client.Resource(volumes).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return err
+	}
+	for _, volume := range list.Items {
+		owner := part(volume.Object, "spec", "claimRef")
+		if volume.GetAnnotations()[provisionedBy] != provisioner ||
+			text(owner, "namespace")+"/"+text(owner, "name") != key ||
+			text(volume.Object, "spec", "persistentVolumeReclaimPolicy") != "Delete" {
+			continue
+		}
+		claim, err := a.client.Resource(claims).Namespace(text(owner, "namespace")).
+			Get(ctx, text(owner, "name"), metav1.GetOptions{})
+		if apierrors.IsNotFound(err) || err == nil && string(claim.GetUID()) != text(owner, "uid") {
+			err = a.remove(ctx, reference{volumes, volume.GetName()})
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// unprotect removes a finalizer of a deleted object in place of the controller manager.
+func (a *Addons) unprotect(ctx context.Context, resource schema.GroupVersionResource, o object,
+	finalizer string,
+) error {
+	if a.o.ControllerManager || o.GetDeletionTimestamp() == nil || !slices.Contains(o.GetFinalizers(), finalizer) {
+		return nil
+	}
+	o.SetFinalizers(slices.DeleteFunc(o.GetFinalizers(), func(f string) bool { return f == finalizer }))
+	_, err := a.update(ctx, resource, o)
+	return err
+}

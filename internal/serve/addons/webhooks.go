@@ -1,0 +1,217 @@
+package addons
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+)
+
+// passedOver names the match condition that turns a webhook off, and the annotation that keeps the fields which were
+// removed from a CustomResourceDefinition or an APIService.
+const passedOver = "towtank.io/passed-over"
+
+var (
+	admission   = schema.GroupVersion{Group: "admissionregistration.k8s.io", Version: "v1"}
+	validating  = admission.WithResource("validatingwebhookconfigurations")
+	mutating    = admission.WithResource("mutatingwebhookconfigurations")
+	services    = schema.GroupVersionResource{Version: "v1", Resource: "services"}
+	definitions = schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1",
+		Resource: "customresourcedefinitions"}
+	apiServices = schema.GroupVersionResource{Group: "apiregistration.k8s.io", Version: "v1", Resource: "apiservices"}
+)
+
+// caller is a resource whose objects make the API server call a Service.
+type caller struct {
+	resource schema.GroupVersionResource
+	// adjust changes an object so that exactly the Services for which skip returns true are not called.
+	adjust func(o object, skip func(service fields) bool)
+	// effect is printed for an object that is passed over.
+	effect string
+}
+
+var callers = []caller{
+	{validating, adjustWebhooks, "Requests are admitted without it."},
+	{mutating, adjustWebhooks, "Requests are admitted unchanged."},
+	{definitions, withoutFields([]string{"conversion", "webhook", "clientConfig", "service"}, "conversion"),
+		"A conversion changes only the apiVersion."},
+	{apiServices, withoutFields([]string{"service"}, "service", "caBundle", "insecureSkipTLSVerify"),
+		"Its resources do not exist."},
+}
+
+func adjustWebhooks(o object, skip func(service fields) bool) {
+	webhooks, _ := o.Object["webhooks"].([]any)
+	for _, w := range webhooks {
+		webhook := w.(fields)
+		conditions, _ := webhook["matchConditions"].([]any)
+		at := slices.IndexFunc(conditions, func(c any) bool { return c.(fields)["name"] == passedOver })
+		service := part(webhook, "clientConfig", "service")
+		switch skipped := service != nil && skip(service); {
+		case skipped && at < 0:
+			webhook["matchConditions"] = append(conditions, fields{"name": passedOver, "expression": "false"})
+		case !skipped && at >= 0:
+			webhook["matchConditions"] = slices.Delete(conditions, at, at+1)
+		}
+	}
+}
+
+// withoutFields returns an adjust function that moves fields of the spec into an annotation, and back. servicePath is
+// where the spec names the Service.
+func withoutFields(servicePath []string, names ...string) func(object, func(fields) bool) {
+	return func(o object, skip func(service fields) bool) {
+		spec := part(o.Object, "spec")
+		if spec == nil {
+			return
+		}
+		saved := fields{}
+		if service := part(spec, servicePath...); service != nil {
+			if !skip(service) {
+				annotate(o, passedOver, "")
+				return
+			}
+			for _, name := range names {
+				if value, set := spec[name]; set {
+					saved[name] = value
+					delete(spec, name)
+				}
+			}
+			data, _ := json.Marshal(saved) // it was decoded from JSON
+			annotate(o, passedOver, string(data))
+			return
+		}
+		if json.Unmarshal([]byte(o.GetAnnotations()[passedOver]), &saved) != nil {
+			return
+		}
+		// The user may have replaced the Service with a URL.
+		if part(spec, names[0], "webhook") != nil {
+			annotate(o, passedOver, "")
+		} else if !skip(part(saved, servicePath...)) {
+			maps.Copy(spec, saved)
+			annotate(o, passedOver, "")
+		}
+	}
+}
+
+func (a *Addons) startWebhooks(ctx, life context.Context) error {
+	for _, c := range callers {
+		var deleted func(context.Context, string) error
+		if c.resource == apiServices {
+			deleted = a.removePlaceholder
+		}
+		a.control(life, c.resource, func(ctx context.Context, o object) error { return a.passOver(ctx, c, o) }, deleted)
+	}
+	return a.createPolicy(ctx)
+}
+
+// simulated reports whether a Service leads into the simulator. An ExternalName Service names a real host, as a URL
+// does, and the API server answers its own Service itself.
+func (a *Addons) simulated(ctx context.Context, service fields) (bool, error) {
+	namespace, name := text(service, "namespace"), text(service, "name")
+	if namespace == metav1.NamespaceDefault && name == "kubernetes" {
+		return false, nil
+	}
+	o, err := a.client.Resource(services).Namespace(namespace).Get(ctx, name, metav1.GetOptions{})
+	if err != nil {
+		return true, ignoreNotFound(err)
+	}
+	return text(o.Object, "spec", "type") != "ExternalName", nil
+}
+
+func (a *Addons) passOver(ctx context.Context, c caller, o object) (err error) {
+	adjusted, skipped := o.DeepCopy(), ""
+	c.adjust(adjusted, func(service fields) bool {
+		simulated, failed := a.simulated(ctx, service)
+		err = errors.Join(err, failed)
+		if simulated {
+			skipped = text(service, "namespace") + "/" + text(service, "name")
+		}
+		return simulated
+	})
+	if err == nil {
+		err = a.save(ctx, c, o, adjusted)
+	}
+	if err != nil || skipped == "" {
+		return err
+	}
+	a.o.Warn("Passing over %s %s: no server runs behind Service %s. %s", o.GetKind(), o.GetName(), skipped, c.effect)
+	if c.resource == apiServices {
+		return a.addPlaceholder(ctx, o)
+	}
+	return nil
+}
+
+// save writes an object if it was adjusted, and gives up the ownership of its fields. Otherwise the next server-side
+// apply, such as a helm upgrade, would end in a conflict.
+func (a *Addons) save(ctx context.Context, c caller, o, adjusted object) (err error) {
+	if !reflect.DeepEqual(o.Object, adjusted.Object) {
+		if o, err = a.update(ctx, c.resource, adjusted); err != nil {
+			return err
+		}
+	}
+	owners := o.GetManagedFields()
+	others := slices.DeleteFunc(slices.Clone(owners), func(e metav1.ManagedFieldsEntry) bool {
+		return e.Manager == manager
+	})
+	if len(others) > 0 && len(others) < len(owners) && o.GetLabels()[passedOver] == "" {
+		o.SetManagedFields(others)
+		_, err = a.update(ctx, c.resource, o)
+	}
+	return err
+}
+
+func (a *Addons) restoreCallers(ctx context.Context) error {
+	var errs []error
+	for _, c := range callers {
+		list, err := a.client.Resource(c.resource).List(ctx, metav1.ListOptions{})
+		if err != nil {
+			errs = append(errs, ignoreNotFound(err))
+			continue
+		}
+		for i := range list.Items {
+			o := &list.Items[i]
+			restored := o.DeepCopy()
+			c.adjust(restored, func(fields) bool { return false })
+			err := a.save(ctx, c, o, restored)
+			if err == nil && c.resource == apiServices && o.GetAnnotations()[passedOver] != "" {
+				err = a.removePlaceholder(ctx, o.GetName())
+			}
+			if ignoreNotFound(err) != nil {
+				errs = append(errs, fmt.Errorf("restoring %s %s: %w", o.GetKind(), o.GetName(), err))
+			}
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// addPlaceholder defines a resource in the group and version of an APIService. Without any resource there, discovery
+// fails, which makes kubectl print errors and keeps Namespaces from being deleted.
+func (a *Addons) addPlaceholder(ctx context.Context, apiService object) error {
+	version, group, _ := strings.Cut(apiService.GetName(), ".")
+	o := newObject(definitions, "CustomResourceDefinition", placeholderOf(apiService.GetName()), fields{"spec": fields{
+		"group": group, "scope": "Cluster",
+		"names": fields{"plural": "placeholders-" + version, "kind": "Placeholder" + version},
+		"versions": []any{fields{"name": version, "served": true, "storage": true,
+			"schema": fields{"openAPIV3Schema": fields{"type": "object"}}}},
+	}})
+	o.SetLabels(map[string]string{passedOver: "placeholder"})
+	annotate(o, "api-approved.kubernetes.io", "unapproved, a placeholder of the simulator")
+	return a.create(ctx, definitions, o)
+}
+
+func (a *Addons) removePlaceholder(ctx context.Context, apiService string) error {
+	err := a.remove(ctx, reference{definitions, placeholderOf(apiService)})
+	if apierrors.IsBadRequest(err) { // the name is not that of a group and version
+		return nil
+	}
+	return err
+}
+
+func placeholderOf(apiService string) string { return "placeholders-" + apiService }

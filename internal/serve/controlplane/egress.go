@@ -1,0 +1,102 @@
+package controlplane
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+)
+
+// egressConfig sends every connection of the API server "into the cluster" to a proxy: those to webhooks and
+// APIServices behind Services, to kubelets, and those of the proxy subresources. A webhook's URL is dialled directly.
+const egressConfig = `apiVersion: apiserver.k8s.io/v1beta1
+kind: EgressSelectorConfiguration
+egressSelections:
+- name: cluster
+  connection:
+    proxyProtocol: HTTPConnect
+    transport:
+      tcp:
+        url: https://%s
+        tlsConfig: {caBundle: egress-ca.crt, clientCert: egress.crt, clientKey: egress.key}
+`
+
+// serveEgress runs the proxy that keeps the API server from dialling simulated addresses on the real network.
+func (p *Plane) serveEgress() error {
+	authority, certificate, key, err := issue()
+	if err != nil {
+		return err
+	}
+	own, err := tls.X509KeyPair(certificate, key)
+	if err != nil {
+		return err
+	}
+	clients := x509.NewCertPool()
+	clients.AppendCertsFromPEM(authority)
+	l, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{own}, ClientCAs: clients,
+		ClientAuth: tls.RequireAndVerifyClientCert, MinVersion: tls.VersionTLS12})
+	if err != nil {
+		return err
+	}
+	server := &http.Server{Handler: http.HandlerFunc(tunnel), ReadHeaderTimeout: 10 * time.Second,
+		ErrorLog: log.New(io.Discard, "", 0)}
+	context.AfterFunc(p.life, func() { _ = server.Close() })
+	p.running.Go(func() { _ = server.Serve(l) }) // ends with Close
+	for file, data := range map[string][]byte{"egress-ca.crt": authority, "egress.crt": certificate, "egress.key": key,
+		"egress.yaml": fmt.Appendf(nil, egressConfig, l.Addr())} {
+		if err := os.WriteFile(filepath.Join(p.dir, file), data, 0o600); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// isReal reports whether a host is outside the simulator. That is true of the simulated kubelet, which listens on
+// loopback, and of the name in an ExternalName Service unless it is a name in the cluster.
+func isReal(host string) bool {
+	if a, err := netip.ParseAddr(host); err == nil {
+		return a == netip.AddrFrom4([4]byte{127, 0, 0, 1}) || a == netip.IPv6Loopback()
+	}
+	host = strings.ToLower(strings.TrimSuffix(host, "."))
+	last := host[strings.LastIndexByte(host, '.')+1:]
+	numeric := last == "" || '0' <= last[0] && last[0] <= '9' // a resolver may read it as an address
+	return !numeric && last != "svc" && !strings.HasSuffix(host, ".cluster.local")
+}
+
+// tunnel answers a CONNECT request. The API server passes the reason phrase of a refusal on to its client.
+func tunnel(w http.ResponseWriter, r *http.Request) {
+	client, _, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		return
+	}
+	defer client.Close() //nolint:errcheck // the tunnel has ended
+	host, _, err := net.SplitHostPort(r.RequestURI)
+	if err != nil || r.Method != http.MethodConnect || !isReal(host) {
+		fmt.Fprint(client, "HTTP/1.1 502 this address is simulated, and no server runs there\r\n\r\n")
+		return
+	}
+	target, err := net.DialTimeout("tcp", r.RequestURI, 10*time.Second)
+	if err != nil {
+		fmt.Fprintf(client, "HTTP/1.1 502 %q\r\n\r\n", err)
+		return
+	}
+	defer target.Close() //nolint:errcheck // the tunnel has ended
+	fmt.Fprint(client, "HTTP/1.1 200 OK\r\n\r\n")
+	ended := make(chan struct{}, 2)
+	pipe := func(to, from net.Conn) {
+		_, _ = io.Copy(to, from) // the two ends see the error themselves
+		ended <- struct{}{}
+	}
+	go pipe(target, client)
+	go pipe(client, target)
+	<-ended
+}

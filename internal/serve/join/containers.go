@@ -1,0 +1,190 @@
+package join
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/cri-streaming/pkg/streaming/remotecommand"
+	"k8s.io/utils/exec"
+
+	"towtank/internal/serve/podexec"
+	"towtank/sim/kube"
+)
+
+// commandOf returns the command of a Pod's first container. The image curlimages/curl has curl as its entry point.
+func commandOf(pod *corev1.Pod) []string {
+	c := &pod.Spec.Containers[0]
+	command := slices.Concat(c.Command, c.Args)
+	if len(c.Command) == 0 && len(c.Args) > 0 && strings.HasPrefix(path.Base(c.Image), "curl") &&
+		!podexec.Simulates(command) && !isShell(command[:1]) {
+		return append([]string{"curl"}, command...)
+	}
+	return command
+}
+
+func isShell(command []string) bool {
+	return len(command) == 1 && slices.Contains([]string{"sh", "bash", "ash"}, path.Base(command[0]))
+}
+
+// runsOnce reports whether a Pod is like those of kubectl run --restart=Never and helm test, and has a command that
+// can be simulated. The outcome of that command is then the outcome of the Pod.
+func runsOnce(pod *corev1.Pod) bool {
+	return pod.Spec.RestartPolicy == corev1.RestartPolicyNever && len(pod.OwnerReferences) == 0 &&
+		len(pod.Spec.Containers) == 1 && pod.Status.Phase == corev1.PodRunning && podexec.Simulates(commandOf(pod))
+}
+
+// runCommands runs the commands of the Pods that have started, and forgets the output of deleted Pods.
+func (n *Nodes) runCommands() {
+	for key := range n.started {
+		delete(n.started, key)
+		if pod := n.pod(key); pod != nil && runsOnce(pod) && n.world.PodNetns(key) != "" {
+			n.exited(key, podexec.Run(n.world, key, commandOf(pod)))
+		}
+	}
+	maps.DeleteFunc(n.outputs, func(key string, o output) bool {
+		pod := n.pod(key)
+		return pod == nil || pod.UID != o.pod
+	})
+}
+
+// output is what the command of a Pod has left.
+type output struct {
+	podexec.Result
+	pod types.UID
+}
+
+func (n *Nodes) pod(key string) *corev1.Pod {
+	pod, _ := n.local(name{kube.KindPod, key}).(*corev1.Pod)
+	return pod
+}
+
+// exited keeps the result of a Pod's command, and ends the Pod unless it would be restarted.
+func (n *Nodes) exited(key string, result podexec.Result) {
+	pod := n.pod(key).DeepCopy()
+	if pod == nil {
+		return
+	}
+	n.outputs[key] = output{result, pod.UID}
+	policy := pod.Spec.RestartPolicy
+	if policy == corev1.RestartPolicyAlways || policy == corev1.RestartPolicyOnFailure && result.Status != 0 {
+		return
+	}
+	finish(pod, int32(result.Status), metav1.Now().Rfc3339Copy())
+	if _, err := n.world.Kube.UpdateStatus(pod); err != nil {
+		n.warn("ending Pod %s: %v", key, err)
+	}
+}
+
+// finish sets the status of a Pod whose containers have exited.
+func finish(pod *corev1.Pod, code int32, now metav1.Time) {
+	ended := corev1.ContainerStateTerminated{ExitCode: code, Reason: "Completed", FinishedAt: now}
+	pod.Status.Phase = corev1.PodSucceeded
+	if code != 0 {
+		pod.Status.Phase, ended.Reason = corev1.PodFailed, "Error"
+	}
+	for i := range pod.Status.Conditions {
+		if c := &pod.Status.Conditions[i]; c.Type == corev1.PodReady || c.Type == corev1.ContainersReady {
+			c.Status, c.Reason, c.LastTransitionTime = corev1.ConditionFalse, "PodCompleted", now
+		}
+	}
+	pod.Status.ContainerStatuses = nil
+	for _, c := range pod.Spec.Containers {
+		pod.Status.ContainerStatuses = append(pod.Status.ContainerStatuses, corev1.ContainerStatus{Name: c.Name,
+			Image: c.Image, State: corev1.ContainerState{Terminated: &ended}})
+	}
+}
+
+func podOf(r *http.Request) string { return r.PathValue("namespace") + "/" + r.PathValue("pod") }
+
+// logs returns the output of a Pod's simulated command. Other Pods have none.
+func (n *Nodes) logs(w http.ResponseWriter, r *http.Request) {
+	n.Lock()
+	o := n.outputs[podOf(r)]
+	n.Unlock()
+	w.Header().Set("Content-Type", "text/plain")
+	fmt.Fprint(w, o.Stdout, o.Stderr)
+}
+
+// stream serves exec and attach.
+func (n *Nodes) stream(w http.ResponseWriter, r *http.Request) {
+	streams, err := remotecommand.NewOptions(r)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	protocols := remotecommand.SupportedStreamingProtocols
+	if strings.HasPrefix(r.URL.Path, "/attach/") {
+		remotecommand.ServeAttach(w, r, executor{n}, podOf(r), "", "", streams, time.Hour, requestLimit, protocols)
+		return
+	}
+	remotecommand.ServeExec(w, r, executor{n}, podOf(r), "", "", r.URL.Query()["command"], streams, time.Hour,
+		requestLimit, protocols)
+}
+
+type executor struct{ n *Nodes }
+
+// run runs a command and prints its output. A shell without a terminal runs each line of its input.
+func (e executor) run(pod string, command []string, stdin io.Reader, stdout, stderr io.Writer,
+	tty bool,
+) podexec.Result {
+	var r podexec.Result
+	if isShell(command) && stdin != nil && !tty {
+		lines := bufio.NewScanner(stdin)
+		for r.Status != podexec.NotSimulated && lines.Scan() && lines.Text() != "exit" {
+			if strings.TrimSpace(lines.Text()) != "" {
+				r = e.run(pod, []string{"sh", "-c", lines.Text()}, nil, stdout, stderr, tty)
+			}
+		}
+		return r
+	}
+	e.n.Lock()
+	r = podexec.Run(e.n.world, pod, command)
+	e.n.Unlock()
+	if stderr == nil {
+		stderr = stdout // a terminal has one stream
+	}
+	if stdout != nil {
+		fmt.Fprint(stdout, r.Stdout)
+	}
+	if stderr != nil {
+		fmt.Fprint(stderr, r.Stderr)
+	}
+	return r
+}
+
+func (e executor) ExecInContainer(_ context.Context, pod, _, _ string, command []string, stdin io.Reader,
+	stdout, stderr io.WriteCloser, tty bool, _ <-chan remotecommand.TerminalSize, _ time.Duration,
+) error {
+	if r := e.run(pod, command, stdin, stdout, stderr, tty); r.Status != 0 {
+		return exec.CodeExitError{Err: fmt.Errorf("exit status %d", r.Status), Code: r.Status}
+	}
+	return nil
+}
+
+// AttachContainer runs the Pod's own command for the client that attaches.
+func (e executor) AttachContainer(_ context.Context, key, _, _ string, stdin io.Reader, stdout, stderr io.WriteCloser,
+	tty bool, _ <-chan remotecommand.TerminalSize,
+) error {
+	e.n.Lock()
+	pod := e.n.pod(key)
+	e.n.Unlock()
+	if pod == nil || len(pod.OwnerReferences) > 0 {
+		return fmt.Errorf("attaching to Pod %s is not simulated: only to a Pod without an owner", key)
+	}
+	r := e.run(key, commandOf(pod), stdin, stdout, stderr, tty)
+	e.n.Lock()
+	defer e.n.Unlock()
+	e.n.exited(key, r)
+	return nil
+}

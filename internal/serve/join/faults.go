@@ -1,0 +1,98 @@
+package join
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+	"towtank/sim"
+)
+
+// Do runs steps of the scenario language, one in each line, that inject or repair a fault or change a Pod. It returns
+// what they print. No step runs if one of them is invalid.
+func (n *Nodes) Do(text string) (output string, err error) {
+	var steps []lang.Step
+	for line := range strings.Lines(text) {
+		if line = strings.TrimSpace(line); line == "" {
+			continue
+		}
+		step, err := lang.ParseStep(line)
+		if err != nil {
+			return "", fmt.Errorf("%s: %s", line, strings.TrimPrefix(err.Error(), "step:1: "))
+		}
+		switch step.(type) {
+		case lang.Agent, lang.OVS, lang.NodeDown, lang.NodeUp, lang.Partition, lang.Heal, lang.Loss, lang.Clock,
+			lang.Watch, lang.Fail, lang.Host, lang.HostAddress, lang.Pod, lang.PodReady, lang.PodDelete, lang.Delete:
+			steps = append(steps, step)
+		default:
+			return "", fmt.Errorf("found %s, allowed: agent, ovs, node-down, node-up, partition, heal, loss, clock, "+
+				"watch, fail, host, address, pod, pod-ready, pod-delete, delete", lang.Command(step))
+		}
+	}
+	if len(steps) == 0 {
+		return "", errors.New("found no command")
+	}
+	n.Lock()
+	defer n.Unlock()
+	defer n.announce()
+	for _, step := range steps {
+		if err := n.Live.Do(lang.Line{Number: 1, Step: step}); err != nil {
+			return output, fmt.Errorf("%s: %w", step, err)
+		}
+		switch done := n.observer.last; done.Outcome {
+		case scenarios.Fail:
+			return output, fmt.Errorf("%s: %s", step, done.Detail)
+		case scenarios.Info:
+			output += done.Detail + "\n"
+		}
+		n.settle()
+	}
+	return output, nil
+}
+
+// Faults returns scenario lines that give a copy of the cluster the faults that its nodes and links have now.
+func (n *Nodes) Faults() (lines []string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	add := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
+	for _, node := range n.world.Nodes() {
+		if !node.Up() {
+			add("node-down %s", node.Name())
+			continue
+		}
+		switch node.AgentState() {
+		case sim.AgentGone:
+			add("agent %s kill", node.Name())
+		case sim.AgentPaused:
+			add("agent %s pause", node.Name())
+		}
+		if !node.SwitchUp() {
+			add("ovs %s kill", node.Name())
+		}
+		if node.WatchHeld() {
+			add("watch %s hold", node.Name())
+		}
+	}
+	var groups []string
+	for _, group := range n.world.Partition() {
+		if len(group) > 0 {
+			groups = append(groups, strings.Join(group, ","))
+		}
+	}
+	if len(groups) > 1 {
+		add("partition %s", strings.Join(groups, " | "))
+	}
+	for _, link := range n.world.Losses() {
+		add("loss %s %s %d", link.A, link.B, link.Percent)
+	}
+	return lines
+}
+
+// lastStep is the observer of a simulator that nobody else observes.
+type lastStep struct{ last scenarios.Step }
+
+func (l *lastStep) Step(s scenarios.Step)       { l.last = s }
+func (*lastStep) Invariant(scenarios.Invariant) {}
+func (*lastStep) End(scenarios.End)             {}

@@ -1,0 +1,137 @@
+package join
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"towtank/sim/kube"
+)
+
+// missedLimit is after how many seconds a node that is off or cut off from the API server becomes NotReady.
+const missedLimit = 2
+
+// every calls f at an interval until the context ends.
+func every(ctx context.Context, interval time.Duration, f func()) {
+	ticker := time.NewTicker(interval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+			f()
+		}
+	}
+}
+
+// monitor does the job of the node controller, once a second. The caller holds the lock.
+func (n *Nodes) monitor() {
+	var back []string
+	for _, node := range n.world.Nodes() {
+		name := node.Name()
+		if node.Online() {
+			if n.missed[name] >= missedLimit {
+				back = append(back, name)
+			}
+			delete(n.missed, name)
+			continue
+		}
+		n.missed[name]++
+		if n.missed[name] == missedLimit {
+			_ = n.world.Kube.SetNodeReady(name, false) // a deleted Node needs no status
+		}
+	}
+	n.readyAgain(back)
+}
+
+// heartbeat renews the simulator's Lease, and those of the nodes if a controller manager reads them.
+func (n *Nodes) heartbeat(ctx context.Context) {
+	n.renew(ctx, metav1.NamespaceSystem, tankLease)
+	if n.StandsIn.Controllers {
+		return
+	}
+	var online []string
+	n.mu.Lock()
+	for _, node := range n.world.Nodes() {
+		if node.Online() {
+			online = append(online, node.Name())
+		}
+	}
+	n.readyAgain(online) // the controller manager treats them as dead after the API server was down
+	n.mu.Unlock()
+	for _, node := range online {
+		n.renew(ctx, corev1.NamespaceNodeLease, node)
+	}
+}
+
+// readyAgain reports nodes as ready, and those of their Pods whose containers are ready.
+func (n *Nodes) readyAgain(nodes []string) {
+	if len(nodes) == 0 {
+		return
+	}
+	for _, node := range nodes {
+		_ = n.world.Kube.SetNodeReady(node, true) // a deleted Node needs no status
+	}
+	for _, o := range n.world.Kube.List(kube.KindPod) {
+		pod := o.(*corev1.Pod)
+		markedDead := hasCondition(pod, corev1.ContainersReady) && !hasCondition(pod, corev1.PodReady)
+		if markedDead && slices.Contains(nodes, pod.Spec.NodeName) {
+			_ = n.world.Kube.SetPodReady(pod.Namespace, pod.Name, true) // it was just read
+		}
+	}
+}
+
+func hasCondition(pod *corev1.Pod, condition corev1.PodConditionType) bool {
+	return slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == condition && c.Status == corev1.ConditionTrue
+	})
+}
+
+// reportEvents writes each of the simulator's Events once.
+func (n *Nodes) reportEvents(ctx context.Context) {
+	var reported map[kube.RecordedEvent]bool
+	every(ctx, time.Second, func() {
+		n.mu.Lock()
+		events := n.world.Kube.AllEvents()
+		if n.o.Forget {
+			n.world.Forget()
+		}
+		n.mu.Unlock()
+		current := make(map[kube.RecordedEvent]bool, len(events))
+		for _, e := range events {
+			e.Count, e.Last = 1, e.First
+			current[e] = true
+			if !reported[e] {
+				n.report(ctx, &e)
+			}
+		}
+		reported = current
+	})
+}
+
+// report writes an Event, or loses it, as Kubernetes' own recorder would.
+func (n *Nodes) report(ctx context.Context, e *kube.RecordedEvent) {
+	ctx, cancel := context.WithTimeout(ctx, requestLimit)
+	defer cancel()
+	about := corev1.ObjectReference{APIVersion: e.Kind.APIVersion(), Kind: string(e.Kind), Namespace: e.Namespace,
+		Name: e.Name}
+	n.mu.Lock()
+	if p := n.pairs[name{e.Kind, kube.Key(e.Kind, e.Namespace, e.Name)}]; p != nil && p.real != nil {
+		about.UID = p.real.GetUID()
+	}
+	n.mu.Unlock()
+	namespace := e.Namespace
+	if namespace == "" {
+		namespace = metav1.NamespaceDefault
+	}
+	_, _ = n.typed.CoreV1().Events(namespace).Create(ctx, &corev1.Event{
+		ObjectMeta: metav1.ObjectMeta{GenerateName: e.Name + "."}, InvolvedObject: about, Type: e.Type,
+		Reason:  e.Reason,
+		Message: e.Message, Source: corev1.EventSource{Component: e.Source}, Count: 1,
+		FirstTimestamp: metav1.NewTime(e.First), LastTimestamp: metav1.NewTime(e.First),
+	}, metav1.CreateOptions{})
+}

@@ -1,0 +1,159 @@
+package join
+
+import (
+	"fmt"
+	"net/http"
+	"runtime"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	. "github.com/onsi/gomega"
+	"k8s.io/client-go/rest"
+)
+
+const pods = "/api/v1/namespaces/default/pods"
+
+type joined struct {
+	*WithT
+	*fakeAPI
+	nodes *Nodes
+	t     *testing.T
+}
+
+func joinFake(t *testing.T) *joined {
+	j := &joined{WithT: NewWithT(t), fakeAPI: newFakeAPI(t), t: t}
+	j.SetDefaultEventuallyTimeout(time.Minute)
+	config := &rest.Config{Host: j.URL, ContentConfig: rest.ContentConfig{ContentType: "application/json"}}
+	var err error
+	j.nodes, err = Start(t.Context(), config, Options{Nodes: []string{"n1", "n2"}, Seed: 1, Own: true, Forget: true})
+	j.Expect(err).NotTo(HaveOccurred())
+	t.Cleanup(j.nodes.Stop)
+	return j
+}
+
+func (j *joined) create(name string) {
+	j.must(j.t, "POST", pods, `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"`+name+`"},
+		"spec":{"nodeName":"n1","containers":[{"name":"c","image":"c"}]}}`)
+}
+
+func (j *joined) sync() { j.ExpectWithOffset(1, j.nodes.Sync(j.t.Context())).To(Succeed()) }
+
+func (j *joined) phase(name string) string { return j.field(pods+"/"+name, "status", "phase") }
+
+// holdStatus stops the next write of a Pod's status until release is called. It returns when the request has arrived.
+func (j *joined) holdStatus(cause func()) (release func()) {
+	arrived, released := make(chan struct{}), make(chan struct{})
+	hold := sync.OnceFunc(func() {
+		close(arrived)
+		<-released
+	})
+	j.intercept(func(r *http.Request) int {
+		if strings.HasPrefix(r.URL.Path, pods) && strings.HasSuffix(r.URL.Path, "/status") {
+			hold()
+		}
+		return 0
+	})
+	cause()
+	j.Eventually(arrived).Should(BeClosed())
+	return func() { close(released) }
+}
+
+func (j *joined) queued(key string) func() int {
+	return func() int {
+		j.nodes.mu.Lock()
+		defer j.nodes.mu.Unlock()
+		return len(j.nodes.pairs[name{"Pod", key}].waiting)
+	}
+}
+
+func TestBothSidesChangeAPodDuringAWrite(t *testing.T) {
+	j := joinFake(t)
+	release := j.holdStatus(func() { j.create("a") })
+	j.must(t, "PATCH", pods+"/a", `{"metadata":{"labels":{"new":"label"}}}`)
+	j.Eventually(j.queued("default/a")).Should(Equal(1))
+	j.Expect(j.nodes.Do("pod-ready default/a false")).To(BeEmpty())
+	release()
+	j.sync()
+	j.Expect(j.field(pods+"/a", "status", "conditions")).To(ContainSubstring("status:False type:Ready"))
+	list, _, err := j.nodes.Manifests()
+	j.Expect(string(list), err).To(ContainSubstring(`"new": "label"`))
+}
+
+func TestAPodIsReplacedDuringAWrite(t *testing.T) {
+	j := joinFake(t)
+	release := j.holdStatus(func() { j.create("a") })
+	j.must(t, "DELETE", pods+"/a", "")
+	j.create("a")
+	j.Eventually(j.queued("default/a")).Should(Equal(2))
+	release()
+	j.sync()
+	j.Expect(j.field(pods+"/a", "status", "podIP")).To(Equal("10.10.1.3"), "the first Pod had 10.10.1.2")
+}
+
+func TestConcurrentClientsAndFailingWrites(t *testing.T) {
+	j := joinFake(t)
+	var requests atomic.Int32
+	j.intercept(func(r *http.Request) int {
+		if r.Method == "PATCH" && requests.Add(1)%3 == 0 {
+			return http.StatusInternalServerError
+		}
+		return 0
+	})
+	var clients sync.WaitGroup
+	for i := range 8 {
+		clients.Go(func() {
+			name := fmt.Sprint("p", i)
+			j.create(name)
+			_, _, err := j.nodes.Manifests()
+			_, failed := j.nodes.Do("agent n2 restart")
+			if err != nil || failed != nil {
+				t.Error(err, failed)
+			}
+			j.must(t, "DELETE", pods+"/"+name, "")
+			j.create(name)
+		})
+	}
+	clients.Wait()
+	for i := range 8 {
+		j.Eventually(j.phase).WithArguments(fmt.Sprint("p", i)).Should(Equal("Running"))
+	}
+	j.intercept(nil)
+	j.Expect(j.nodes.Leave()).To(Succeed())
+	j.Expect(j.field("/api/v1/nodes", "items")).To(Equal("[]"))
+}
+
+// A Pod once left 17 kB behind. The limit per Pod is far below that, and above the noise of buffers.
+func TestDeletedPodsAreForgotten(t *testing.T) {
+	j := joinFake(t)
+	const batch, batches, limitBytes = 25, 12, 1000
+	made := 0
+	heapAfter := func(batches int) int64 {
+		for range batches {
+			for i := range batch {
+				j.create(fmt.Sprint("p", made+i))
+			}
+			j.sync()
+			for range batch {
+				j.must(t, "DELETE", fmt.Sprint(pods, "/p", made), "")
+				made++
+			}
+		}
+		j.sync()
+		// The simulator forgets once a second.
+		j.Eventually(func() int {
+			j.nodes.Lock()
+			defer j.nodes.Unlock()
+			return len(j.nodes.world.Node("n1").MarkedJournal())
+		}).Should(BeZero())
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.GC() // the first collection only moves what pools hold
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	before := heapAfter(batches) // by then each address of the node was used once
+	j.Expect((heapAfter(batches) - before) / (batch * batches)).To(BeNumerically("<", limitBytes))
+}

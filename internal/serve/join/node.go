@@ -1,0 +1,121 @@
+package join
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/version"
+)
+
+// nodeView says how the simulated Nodes appear in the API server.
+type nodeView struct {
+	version string // of the kubelets
+	// podCIDRs is false where a controller manager may allocate them: it exits if it finds one outside its range.
+	podCIDRs bool
+	// internalIPs is false where the API server would dial them to reach a kubelet.
+	internalIPs bool
+}
+
+func (n *Nodes) chooseView(ctx context.Context) (nodeView, error) {
+	data, err := n.typed.CoreV1().RESTClient().Get().AbsPath("/version").DoRaw(ctx)
+	var info version.Info
+	if err == nil {
+		err = json.Unmarshal(data, &info)
+	}
+	if err != nil {
+		return nodeView{}, fmt.Errorf("reading its version: %w", err)
+	}
+	view := nodeView{version: info.GitVersion}
+	switch {
+	case n.cluster == ours:
+		view.podCIDRs, view.internalIPs = true, true
+	case n.cluster == borrowed && !n.o.Beside:
+		view.podCIDRs, view.internalIPs = n.StandsIn.Controllers, n.prefersHostname(ctx)
+	}
+	return view, nil
+}
+
+// prefersHostname reports whether the API server reaches a kubelet at its Hostname even if it has an InternalIP. No API
+// shows that setting, so this requests the proxy of a temporary Node, and reads from the error which address was
+// chosen. Neither address leaves the machine: the name is invalid, so no resolver looks it up.
+func (n *Nodes) prefersHostname(ctx context.Context) bool {
+	const invalidName = "towtank..invalid"
+	nodes := n.typed.CoreV1().Nodes()
+	node, err := nodes.Create(ctx, &corev1.Node{
+		ObjectMeta: metav1.ObjectMeta{GenerateName: "towtank-", Labels: map[string]string{simulatedLabel: "true"}},
+		Spec:       corev1.NodeSpec{Unschedulable: true},
+		Status: corev1.NodeStatus{DaemonEndpoints: n.kubeletEndpoint(), Addresses: []corev1.NodeAddress{
+			{Type: corev1.NodeInternalIP, Address: "127.0.0.1"}, {Type: corev1.NodeHostName, Address: invalidName},
+		}},
+	}, metav1.CreateOptions{})
+	if err != nil {
+		return false
+	}
+	answer := n.typed.CoreV1().RESTClient().Get().Resource("nodes").Name(node.Name).SubResource("proxy").Do(ctx).Error()
+	if err := nodes.Delete(context.WithoutCancel(ctx), node.Name, metav1.DeleteOptions{}); err != nil {
+		n.warn("deleting Node %s: %v", node.Name, err)
+	}
+	return answer != nil && strings.Contains(answer.Error(), invalidName)
+}
+
+func (n *Nodes) kubeletEndpoint() corev1.NodeDaemonEndpoints {
+	port := n.kubelet.Addr().(*net.TCPAddr).Port
+	return corev1.NodeDaemonEndpoints{KubeletEndpoint: corev1.DaemonEndpoint{Port: int32(port)}}
+}
+
+// guest reports whether the cluster does real work, so that only Pods that ask for it come to the simulated nodes.
+func (n *Nodes) guest() bool { return n.cluster == shared && !n.StandsIn.Controllers }
+
+// publish turns the simulator's Node into the one for the API server. real is the one that is there, or nil.
+func (n *Nodes) publish(node, real *corev1.Node) {
+	metav1.SetMetaDataLabel(&node.ObjectMeta, simulatedLabel, "true")
+	taint := corev1.Taint{Key: simulatedLabel, Effect: corev1.TaintEffectNoSchedule}
+	if n.guest() && !slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.MatchTaint(&taint) }) {
+		node.Spec.Taints = append(node.Spec.Taints, taint)
+	}
+	switch {
+	case real != nil: // they cannot be changed
+		node.Spec.PodCIDR, node.Spec.PodCIDRs = real.Spec.PodCIDR, real.Spec.PodCIDRs
+	case !n.view.podCIDRs:
+		node.Spec.PodCIDR, node.Spec.PodCIDRs = "", nil
+	}
+	status := &node.Status
+	if !n.view.internalIPs {
+		status.Addresses = slices.DeleteFunc(status.Addresses, isInternalIP)
+	}
+	for i := range status.Addresses {
+		if a := &status.Addresses[i]; a.Type == corev1.NodeHostName {
+			a.Address = "127.0.0.1" // where the simulated kubelet listens
+		}
+	}
+	status.DaemonEndpoints = n.kubeletEndpoint()
+	status.NodeInfo = corev1.NodeSystemInfo{KubeletVersion: n.view.version, OSImage: "Towtank (simulated)",
+		OperatingSystem: "linux", Architecture: "amd64"}
+	status.Capacity = corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("64"),
+		corev1.ResourceMemory: resource.MustParse("256Gi"), corev1.ResourcePods: resource.MustParse("250")}
+	status.Allocatable = status.Capacity
+}
+
+// adopt gives a Node from the API server the networks and addresses that its simulated machine has.
+func (n *Nodes) adopt(node *corev1.Node) {
+	machine := n.world.Node(node.Name)
+	node.Spec.PodCIDRs = nil
+	for _, network := range machine.PodCIDRs() {
+		node.Spec.PodCIDRs = append(node.Spec.PodCIDRs, network.String())
+	}
+	node.Spec.PodCIDR = node.Spec.PodCIDRs[0]
+	var addresses []corev1.NodeAddress
+	for _, a := range machine.Addresses() {
+		addresses = append(addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: a})
+	}
+	node.Status.Addresses = append(addresses, slices.DeleteFunc(node.Status.Addresses, isInternalIP)...)
+}
+
+func isInternalIP(a corev1.NodeAddress) bool { return a.Type == corev1.NodeInternalIP }

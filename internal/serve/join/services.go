@@ -1,0 +1,93 @@
+package join
+
+import (
+	"net/netip"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
+
+	"towtank/agent/serviceip"
+	"towtank/sim/kube"
+)
+
+// apiPort is the port of the simulated host that answers for the Service default/kubernetes.
+const apiPort = 6443
+
+var apiSlice = name{kube.KindEndpointSlice, "default/kubernetes"}
+
+// leadToAPIServer makes the simulated API server the only endpoint of a slice. The real one is not on this network.
+func (n *Nodes) leadToAPIServer(slice *discoveryv1.EndpointSlice) {
+	address := n.api.Addr(slice.AddressType == discoveryv1.AddressTypeIPv6)
+	if !address.IsValid() {
+		return
+	}
+	slice.Endpoints = []discoveryv1.Endpoint{{Addresses: []string{address.String()},
+		Conditions: discoveryv1.EndpointConditions{Ready: ptr.To(true)}}}
+	slice.Ports = []discoveryv1.EndpointPort{{Name: ptr.To("https"), Port: ptr.To[int32](apiPort),
+		Protocol: ptr.To(corev1.ProtocolTCP)}}
+}
+
+// serveAPI gives the Service default/kubernetes an endpoint if the API server has published none.
+func (n *Nodes) serveAPI() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	service, found := n.local(name{kube.KindService, apiSlice.key}).(*corev1.Service)
+	if !found || len(service.Spec.IPFamilies) == 0 || n.local(apiSlice) != nil {
+		return
+	}
+	slice := &discoveryv1.EndpointSlice{AddressType: discoveryv1.AddressType(service.Spec.IPFamilies[0]),
+		ObjectMeta: metav1.ObjectMeta{Namespace: service.Namespace, Name: service.Name, UID: "simulated",
+			Labels: map[string]string{discoveryv1.LabelServiceName: service.Name}}}
+	n.leadToAPIServer(slice)
+	n.put(apiSlice, slice)
+	if n.cluster == ours {
+		n.written(apiSlice)
+	}
+}
+
+// loadBalancerNetworks are reserved for benchmarks (RFC 2544, RFC 5180), so manifests are unlikely to use them.
+var loadBalancerNetworks = map[corev1.IPFamily]netip.Prefix{
+	corev1.IPv4Protocol: netip.MustParsePrefix("198.18.0.0/15"),
+	corev1.IPv6Protocol: netip.MustParsePrefix("2001:2::/48"),
+}
+
+// needsAddress reports whether a Service waits for a cloud provider, and not for a class or one of Towtank's pools.
+func needsAddress(s *corev1.Service) bool {
+	return s.Spec.Type == corev1.ServiceTypeLoadBalancer && len(s.Status.LoadBalancer.Ingress) == 0 &&
+		s.Spec.LoadBalancerClass == nil && s.Annotations[serviceip.PoolAnnotation] == "" && s.DeletionTimestamp == nil
+}
+
+// assignLoadBalancers gives each Service that waits for a load balancer one address of each of its families.
+func (n *Nodes) assignLoadBalancers() {
+	var waiting []*corev1.Service
+	used := map[string]bool{}
+	for _, o := range n.world.Kube.List(kube.KindService) {
+		service := o.(*corev1.Service)
+		used[service.Spec.LoadBalancerIP] = true
+		for _, ingress := range service.Status.LoadBalancer.Ingress {
+			used[ingress.IP] = true
+		}
+		if needsAddress(service) {
+			waiting = append(waiting, service.DeepCopy())
+		}
+	}
+	for _, service := range waiting {
+		for _, family := range service.Spec.IPFamilies {
+			address, err := netip.ParseAddr(service.Spec.LoadBalancerIP)
+			if err != nil || address.Is6() != (family == corev1.IPv6Protocol) {
+				address = loadBalancerNetworks[family].Addr().Next()
+				for used[address.String()] {
+					address = address.Next()
+				}
+			}
+			used[address.String()] = true
+			service.Status.LoadBalancer.Ingress = append(service.Status.LoadBalancer.Ingress,
+				corev1.LoadBalancerIngress{IP: address.String(), IPMode: ptr.To(corev1.LoadBalancerIPModeVIP)})
+		}
+		if _, err := n.world.Kube.UpdateStatus(service); err != nil {
+			n.warn("assigning an address to Service %s/%s: %v", service.Namespace, service.Name, err)
+		}
+	}
+}

@@ -1,0 +1,85 @@
+package join
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/wait"
+
+	"towtank/sim/kube"
+)
+
+// syncRounds limits Sync in a cluster where another program reacts to each of the simulator's writes.
+const syncRounds = 20
+
+// Sync returns when the simulator has seen what the API server had at the call, and has written what follows from it.
+// It does not wait for writes that the API server keeps rejecting. The caller must not hold the lock.
+func (n *Nodes) Sync(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	for range syncRounds {
+		n.mu.Lock()
+		before := n.writes
+		n.mu.Unlock()
+		if err := n.await(ctx, n.allWritten); err != nil {
+			return fmt.Errorf("writing to the API server: %w", err)
+		}
+		for _, kind := range n.kinds() {
+			if err := n.catchUp(ctx, kind); err != nil {
+				return fmt.Errorf("reading %s from the API server: %w", kind, err)
+			}
+		}
+		n.Lock()
+		quiet := n.writes == before && n.allWritten()
+		n.Unlock()
+		if quiet {
+			break
+		}
+	}
+	return nil
+}
+
+func (n *Nodes) allWritten() bool {
+	for at, p := range n.pairs {
+		if p.state != inSync && n.pushes.NumRequeues(at) <= patience {
+			return false
+		}
+	}
+	return true
+}
+
+// catchUp waits until the watch of a kind has delivered what a list shows now.
+func (n *Nodes) catchUp(ctx context.Context, kind kube.Kind) error {
+	list, _, err := n.list(ctx, kind, metav1.ListOptions{})
+	if apierrors.IsNotFound(err) {
+		return nil // the kind is not installed
+	} else if err != nil {
+		return err
+	}
+	version := number(list.GetResourceVersion())
+	newest, listed := uint64(0), map[name]bool{}
+	for i := range list.Items {
+		newest = max(newest, versionOf(&list.Items[i]))
+		listed[nameOf(kind, &list.Items[i])] = true
+	}
+	return n.await(ctx, func() bool {
+		for at, p := range n.pairs {
+			if at.kind == kind && !listed[at] && p.real != nil && versionOf(p.real) <= version {
+				return false // its deletion has not arrived
+			}
+		}
+		return n.seen[kind] >= newest
+	})
+}
+
+// await polls a condition under the lock.
+func (n *Nodes) await(ctx context.Context, condition func() bool) error {
+	return wait.PollUntilContextCancel(ctx, 5*time.Millisecond, true, func(context.Context) (bool, error) {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		return condition(), nil
+	})
+}

@@ -1,0 +1,42 @@
+package sim
+
+import (
+	"maps"
+	"strings"
+
+	"towtank/sim/packet"
+)
+
+// AddAPIServer adds a host that answers for the API server on a TCP port. It has the second address of the nodes'
+// subnet, and does not count in the address plan of external hosts.
+func (w *World) AddAPIServer(port uint16) (*External, error) {
+	c := ExternalConfig{Name: apiServer, Serve: []Port{{packet.ProtoTCP, port}}}
+	if w.opts.V4 {
+		c.Addrs = append(c.Addrs, addressOf(0, 2, false))
+	}
+	if w.opts.V6 {
+		c.Addrs = append(c.Addrs, addressOf(0, 2, true))
+	}
+	return w.AddExternal(c)
+}
+
+// Online reports whether the node is powered on and reaches the API server.
+func (n *Node) Online() bool { return n.up && n.world.apiReachable(n.name) }
+
+// Forget drops the history that only the assertions of a scenario read: the nodes' journals, and what is remembered of
+// deleted objects. A world that runs without end calls it regularly, between events.
+func (w *World) Forget() {
+	w.Kube.Forget()
+	forget := func(n *Node) {
+		n.journal, n.marked, n.units = nil, 0, nil
+		clear(n.about)
+	}
+	for _, n := range w.nodeOrder {
+		forget(n)
+	}
+	forget(w.Controller())
+	//determinism:ignore the order of deletions has no effect
+	maps.DeleteFunc(w.traffic.ports, func(source string, _ uint16) bool {
+		return strings.Contains(source, "/") && !strings.HasPrefix(source, "node/") && w.kubelet.Pod(source) == nil
+	})
+}
