@@ -7,22 +7,26 @@ import (
 	"reflect"
 	"strings"
 
+	autoscalingv1 "k8s.io/api/autoscaling/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/kubernetes/fake"
 	"k8s.io/client-go/testing"
 	"sigs.k8s.io/yaml"
 
+	crdfake "towtank/agent/apis/crd/v1beta1/clientset/fake"
 	"towtank/internal/ground/dedent"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 	"towtank/sim/kube/clients"
 )
 
-// Apply creates or updates objects, as kubectl apply does. Each is a typed object such as *corev1.Service, or the text
-// of manifests as a string or []byte. What the API server would refuse ends the test.
+// Apply creates or updates objects, as kubectl apply does. Each is a typed object such as *corev1.Service, the text of
+// manifests as a string or []byte, or the path of a file or directory.
+// What the API server would refuse ends the test.
 func (k *Tank) Apply(objects ...any) *Tank {
 	k.t.Helper()
 	return k.withManifest("apply", objects)
@@ -36,9 +40,6 @@ func (k *Tank) Delete(objects ...any) *Tank {
 
 func (k *Tank) withManifest(verb string, objects []any) *Tank {
 	k.t.Helper()
-	if k.joined {
-		k.t.Fatalf("%s: a tank that has joined an API server takes its objects from there: use a client", verb)
-	}
 	for _, o := range objects {
 		data, err := manifest(o)
 		if err != nil {
@@ -47,7 +48,11 @@ func (k *Tank) withManifest(verb string, objects []any) *Tank {
 		k.lock.Lock()
 		name := k.keep(data)
 		k.lock.Unlock()
-		k.must(verb + " " + name)
+		if k.remote == nil {
+			k.must(verb + " " + name)
+		} else if err := k.remote.change(verb, lang.Manifest{Name: name, Data: data}); err != nil {
+			k.t.Fatalf("%s: %v", verb, err)
+		}
 	}
 	return k
 }
@@ -67,6 +72,13 @@ func (k *Tank) keep(data []byte) string {
 func manifest(o any) ([]byte, error) {
 	switch o := o.(type) {
 	case string:
+		if isPath(o) {
+			data, err := readManifests(o)
+			if err != nil {
+				return nil, err
+			}
+			return manifest(data)
+		}
 		if strings.HasPrefix(strings.TrimLeft(o, "\r\n"), "\t") { // as in Go's source
 			return manifest(dedent.Tabs([]byte(o)))
 		}
@@ -140,7 +152,8 @@ func (k *Tank) newClient() kubernetes.Interface {
 		alone(func() { w, err = inner.InvokesWatch(a) })
 		return true, w, err
 	})
-	return outer
+	k.crds = &crdfake.Clientset{Fake: &outer.Fake}
+	return newSafeClient(outer)
 }
 
 // noteWrite adds the step that does what a call of the client has done. stored is what that has returned.
@@ -150,6 +163,10 @@ func (k *Tank) noteWrite(a testing.Action, stored runtime.Object) error {
 		return strings.ToLower(string(kind)) + " " + kube.Key(kind, a.GetNamespace(), name)
 	}
 	var text string
+	if scale, is := stored.(*autoscalingv1.Scale); is && a.GetVerb() == "update" {
+		patch := fmt.Appendf(nil, `{"spec":{"replicas":%d}}`, scale.Spec.Replicas)
+		a = testing.NewPatchAction(a.GetResource(), a.GetNamespace(), scale.Name, types.MergePatchType, patch)
+	}
 	switch a := a.(type) {
 	case testing.DeleteActionImpl:
 		text = "delete " + named(a.Name)

@@ -12,6 +12,7 @@ package tank
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"strings"
 	"sync"
@@ -19,6 +20,7 @@ import (
 
 	"k8s.io/client-go/kubernetes"
 
+	"towtank/agent/apis/crd/v1beta1/clientset"
 	"towtank/internal/backend"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
@@ -40,10 +42,11 @@ type T interface {
 type Option func(*setup)
 
 type setup struct {
-	nodes    []string
-	settings []string
-	seed     uint64
-	beside   bool
+	nodes              []string
+	settings           []string
+	seed               uint64
+	beside             bool
+	volumes, balancers bool
 }
 
 // Nodes names the nodes. Without it they are n1 and n2.
@@ -74,7 +77,8 @@ type Tank struct {
 	heard  *results
 	file   lang.File // all steps so far
 	client kubernetes.Interface
-	joined bool
+	crds   clientset.Interface
+	remote *remote // nil unless the tank has joined an API server
 }
 
 // fileName is the name of the scenario in reports.
@@ -115,6 +119,7 @@ func Start(t T, options ...Option) *Tank {
 		t.Skipf("%s", k.heard.end.Why)
 	}
 	t.Cleanup(func() {
+		t.Helper()
 		defer func() { close(over); <-ended }()
 		k.end(s.seed)
 	})
@@ -146,12 +151,45 @@ func (k *Tank) end(seed uint64) {
 // loops: Go has them.
 func (k *Tank) Do(lines ...string) *Tank {
 	k.t.Helper()
-	for line := range strings.Lines(strings.Join(lines, "\n")) {
+	// The body of a loop over an iterator would be a function that is no test helper, and failures would point at it.
+	split := strings.Split(strings.Join(lines, "\n"), "\n")
+	for _, line := range split {
 		if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
-			k.must(line)
+			k.do(line)
 		}
 	}
 	return k
+}
+
+func (k *Tank) do(line string) {
+	k.t.Helper()
+	step, _ := lang.ParseStep(line) // must reports the error
+	switch s := step.(type) {
+	case lang.Apply:
+		if s.Expect == nil && k.onDisk(s.File) {
+			k.Apply(s.File)
+			return
+		}
+	case lang.Delete:
+		if s.File != "" && k.onDisk(s.File) {
+			k.Delete(s.File)
+			return
+		}
+	}
+	k.must(line)
+	if k.remote != nil {
+		if err := k.remote.nodes.Sync(context.Background()); err != nil {
+			k.t.Fatalf("%s: %v", line, err)
+		}
+	}
+}
+
+// onDisk reports whether a step names a file that is not one of the scenario's own.
+func (k *Tank) onDisk(name string) bool {
+	k.lock.Lock()
+	defer k.lock.Unlock()
+	_, embedded := k.file.Manifest(name)
+	return !embedded
 }
 
 // Settle lets the agents do all that is to be done, and checks the invariants. Nothing happens between two calls but

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"sync"
 
+	autoscalingv1 "k8s.io/api/autoscaling/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -61,8 +62,15 @@ func (cl *Clients) react(action testing.Action) (handled bool, ret runtime.Objec
 	if err != nil {
 		return true, nil, err
 	}
+	if err := unsupported(action); err != nil {
+		return true, nil, err
+	}
 	switch a := action.(type) {
 	case testing.GetActionImpl:
+		if a.Subresource == "scale" {
+			ret, err = cl.scale(kind, a.Namespace, a.Name, nil)
+			break
+		}
 		ret, err = cl.c.Get(kind, a.Namespace, a.Name)
 	case testing.ListActionImpl:
 		ret, err = cl.list(kind, a)
@@ -74,6 +82,10 @@ func (cl *Clients) react(action testing.Action) (handled bool, ret runtime.Objec
 		}
 		ret, err = cl.c.Create(inNamespace(a.GetObject(), a.Namespace))
 	case testing.UpdateActionImpl:
+		if wanted, is := a.Object.(*autoscalingv1.Scale); is {
+			ret, err = cl.scale(kind, a.Namespace, wanted.Name, wanted)
+			break
+		}
 		switch a.GetSubresource() {
 		case "":
 			ret, err = cl.c.Update(inNamespace(a.GetObject(), a.Namespace))
@@ -156,6 +168,8 @@ func newList(gvk schema.GroupVersionKind) (runtime.Object, error) {
 		return &v1beta1.EgressList{}, nil
 	case v1beta1.SchemeGroupVersion.WithKind("ExternalIPPoolList"):
 		return &v1beta1.ExternalIPPoolList{}, nil
+	case v1beta1.SchemeGroupVersion.WithKind("EgressGroupList"):
+		return &v1beta1.EgressGroupList{}, nil
 	case v1beta1.SchemeGroupVersion.WithKind("IPPoolList"):
 		return &v1beta1.IPPoolList{}, nil
 	}

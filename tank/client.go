@@ -1,0 +1,82 @@
+package tank
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/kubernetes/fake"
+	typedapps "k8s.io/client-go/kubernetes/typed/apps/v1"
+	typedcore "k8s.io/client-go/kubernetes/typed/core/v1"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/testing"
+
+	"towtank/agent/apis/crd/v1beta1/clientset"
+)
+
+// CRDClient returns a client for Egresses, ExternalIPPools, EgressGroups and IPPools. It works as [Tank.Client] does.
+func (k *Tank) CRDClient() clientset.Interface { return k.crds }
+
+var errUnsupported = errors.New("the simulated API server does not support this call; tank.Join has a real one")
+
+// refusing is a transport that sends nothing.
+type refusing struct{}
+
+func (refusing) RoundTrip(*http.Request) (*http.Response, error) { return nil, errUnsupported }
+
+// safeClient replaces the calls of client-go's fake that bypass its reactors, and would panic or invent an answer, with
+// those of a real client whose every request fails.
+type safeClient struct {
+	*fake.Clientset
+	refuser kubernetes.Interface
+}
+
+func newSafeClient(simulated *fake.Clientset) kubernetes.Interface {
+	simulated.PrependProxyReactor("*", func(testing.Action) (bool, rest.ResponseWrapper, error) {
+		return true, noProxy{}, nil
+	})
+	return safeClient{simulated, kubernetes.NewForConfigOrDie(&rest.Config{Host: "tank", Transport: refusing{}})}
+}
+
+func (c safeClient) CoreV1() typedcore.CoreV1Interface {
+	return safeCore{c.Clientset.CoreV1(), c.refuser.CoreV1()}
+}
+
+func (c safeClient) AppsV1() typedapps.AppsV1Interface {
+	return safeApps{c.Clientset.AppsV1(), c.refuser.AppsV1().RESTClient()}
+}
+
+type safeApps struct {
+	typedapps.AppsV1Interface
+	refuser rest.Interface
+}
+
+func (a safeApps) RESTClient() rest.Interface { return a.refuser }
+
+type safeCore struct {
+	typedcore.CoreV1Interface
+	refuser typedcore.CoreV1Interface
+}
+
+func (c safeCore) RESTClient() rest.Interface { return c.refuser.RESTClient() }
+
+func (c safeCore) Pods(namespace string) typedcore.PodInterface {
+	return safePods{c.CoreV1Interface.Pods(namespace), c.refuser.Pods(namespace)}
+}
+
+type safePods struct {
+	typedcore.PodInterface
+	refuser typedcore.PodInterface
+}
+
+func (p safePods) GetLogs(name string, o *corev1.PodLogOptions) *rest.Request {
+	return p.refuser.GetLogs(name, o)
+}
+
+type noProxy struct{}
+
+func (noProxy) DoRaw(context.Context) ([]byte, error)         { return nil, errUnsupported }
+func (noProxy) Stream(context.Context) (io.ReadCloser, error) { return nil, errUnsupported }

@@ -1,0 +1,98 @@
+package tank_test
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"testing"
+
+	. "github.com/onsi/gomega"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"towtank/agent/apis/crd/v1beta1"
+	"towtank/tank"
+)
+
+func TestScaleAndEgresses(t *testing.T) {
+	g, ctx := NewWithT(t), t.Context()
+	k := tank.Start(t).Apply(deployment(1)).Settle()
+	deployments := k.Client().AppsV1().Deployments("default")
+	scale, err := deployments.GetScale(ctx, "web", metav1.GetOptions{})
+	g.Expect(err).NotTo(HaveOccurred())
+	scale.Spec.Replicas += 2
+	g.Expect(deployments.UpdateScale(ctx, "web", scale, metav1.UpdateOptions{})).
+		To(HaveField("Spec.Replicas", BeEquivalentTo(3)))
+	_, err = deployments.UpdateScale(ctx, "web", scale, metav1.UpdateOptions{})
+	g.Expect(err).To(Satisfy(apierrors.IsConflict))
+
+	g.Expect(k.CRDClient().Egresses().Create(ctx, &v1beta1.Egress{ObjectMeta: metav1.ObjectMeta{Name: "out"},
+		Spec: v1beta1.EgressSpec{EgressIP: "172.18.0.12",
+			AppliedTo: v1beta1.AppliedTo{PodSelector: &metav1.LabelSelector{MatchLabels: web}}},
+	}, metav1.CreateOptions{})).Error().NotTo(HaveOccurred())
+	g.Expect(k.Do("external ext").Settle().Connection("default/web-2", "ext")).To(tank.ArriveFrom("node/n2"))
+	g.Expect(replay(t, k.Scenario())).To(BeEmpty())
+
+	pods := k.Client().CoreV1().Pods("default")
+	g.Expect(pods.GetLogs("web-0", &corev1.PodLogOptions{}).DoRaw(ctx)).Error().To(HaveOccurred())
+	g.Expect(pods.ProxyGet("http", "web-0", "80", "/", nil).DoRaw(ctx)).Error().To(HaveOccurred())
+	g.Expect(k.Client().CoreV1().RESTClient().Get().Do(ctx).Error()).To(HaveOccurred())
+	g.Expect(pods.Delete(ctx, "web-0", metav1.DeleteOptions{DryRun: []string{"All"}})).NotTo(Succeed())
+}
+
+func TestManifestsByPath(t *testing.T) {
+	g, dir := NewWithT(t), t.TempDir()
+	file := filepath.Join(dir, "closed.yaml")
+	g.Expect(os.WriteFile(file, []byte(closed), 0o600)).To(Succeed())
+	k := tank.Start(t).Do("pod default/a node=n1", "pod default/b node=n2 app=web")
+	c := k.Connection("default/a", "default/b")
+	k.Apply(dir).Settle()
+	g.Expect(c).To(tank.BeDropped())
+	k.Do("delete " + file).Settle()
+	g.Expect(c).To(tank.BeAnswered())
+	g.Expect(replay(t, k.Scenario())).To(BeEmpty())
+}
+
+// located finds the file of each message as package testing does: the first caller that is no helper.
+type located struct {
+	ended
+	helpers map[string]bool
+	files   []string
+}
+
+func (l *located) Helper() {
+	pc, _, _, _ := runtime.Caller(1)
+	l.helpers[runtime.FuncForPC(pc).Name()] = true
+}
+
+func (l *located) Logf(format string, args ...any) {
+	l.said += fmt.Sprintf(format, args...)
+	for up := 1; ; up++ {
+		if pc, file, _, _ := runtime.Caller(up); !l.helpers[runtime.FuncForPC(pc).Name()] {
+			l.files = append(l.files, filepath.Base(file))
+			return
+		}
+	}
+}
+
+func (l *located) Fatalf(format string, args ...any) {
+	l.Helper()
+	l.Logf(format, args...)
+	panic(l)
+}
+
+func TestFailuresAreAtTheCallersLine(t *testing.T) {
+	for _, do := range []func(*tank.Tank){
+		func(k *tank.Tank) { k.Apply("missing.yaml") },
+		func(k *tank.Tank) { k.Do("apply missing.yaml") },
+		func(k *tank.Tank) { k.Delete(closed) },
+		func(k *tank.Tank) { k.Read("get nothing") },
+	} {
+		l, g := &located{ended: ended{T: t}, helpers: map[string]bool{}}, NewWithT(t)
+		g.Expect(func() { do(tank.Start(l)) }).To(PanicWith(l))
+		l.cleanup()
+		g.Expect(l.files).To(HaveExactElements("client_test.go", "client_test.go"))
+	}
+}

@@ -1,0 +1,103 @@
+package tank
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/restmapper"
+
+	"towtank/internal/serve/join"
+	"towtank/scenarios/lang"
+	"towtank/sim/kube"
+)
+
+// remote is the real API server that a tank has joined.
+type remote struct {
+	nodes   *join.Nodes
+	objects dynamic.Interface
+	mapper  *restmapper.DeferredDiscoveryRESTMapper
+}
+
+// change applies or deletes the objects of a manifest, and waits until the simulated nodes have seen that.
+func (r *remote) change(verb string, m lang.Manifest) error {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	list, err := kube.ReadManifests(m.Data, m.Name)
+	do := r.apply
+	if verb == "delete" {
+		do = r.delete
+		slices.Reverse(list)
+	}
+	for _, item := range list {
+		o := &unstructured.Unstructured{Object: item.Fields}
+		client, failed := r.clientOf(ctx, o)
+		if failed == nil {
+			failed = do(ctx, client, o)
+		}
+		if failed != nil {
+			failed = fmt.Errorf("%s:%d: %s %s: %w", m.Name, item.Line(""), o.GetKind(), o.GetName(), failed)
+			err = errors.Join(err, failed)
+		}
+	}
+	return errors.Join(err, r.nodes.Sync(ctx))
+}
+
+func (r *remote) clientOf(ctx context.Context, o *unstructured.Unstructured) (dynamic.ResourceInterface, error) {
+	var mapping *meta.RESTMapping
+	var err error
+	// The definition of the kind may have been created just now. If the wait runs out, err has the reason.
+	const interval, limit = 100 * time.Millisecond, 5 * time.Second
+	_ = wait.PollUntilContextTimeout(ctx, interval, limit, true, func(context.Context) (bool, error) {
+		kind := o.GroupVersionKind()
+		if mapping, err = r.mapper.RESTMapping(kind.GroupKind(), kind.Version); err != nil {
+			r.mapper.Reset()
+		}
+		return err == nil, nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	if mapping.Scope.Name() == meta.RESTScopeNameRoot {
+		o.SetNamespace("")
+	} else if o.GetNamespace() == "" {
+		o.SetNamespace(metav1.NamespaceDefault)
+	}
+	return r.objects.Resource(mapping.Resource).Namespace(o.GetNamespace()), nil
+}
+
+func (r *remote) apply(ctx context.Context, client dynamic.ResourceInterface, o *unstructured.Unstructured) error {
+	options := metav1.ApplyOptions{FieldManager: "tank", Force: true}
+	if _, err := client.Apply(ctx, o.GetName(), o, options); err != nil {
+		return err
+	}
+	if isEmpty(o.Object["status"]) || !kube.Kind(o.GetKind()).HasStatus() {
+		return nil
+	}
+	_, err := client.ApplyStatus(ctx, o.GetName(), o, options)
+	return err
+}
+
+// isEmpty reports whether a value has only zeros, like the status of a typed object that the test did not fill in.
+func isEmpty(value any) bool {
+	fields, isMap := value.(map[string]any)
+	for _, field := range fields {
+		if !isEmpty(field) {
+			return false
+		}
+	}
+	return isMap || value == nil || strings.Trim(fmt.Sprint(value), "0") == ""
+}
+
+func (r *remote) delete(ctx context.Context, client dynamic.ResourceInterface, o *unstructured.Unstructured) error {
+	background := metav1.DeletePropagationBackground // the default of a Job is to keep its Pods
+	return client.Delete(ctx, o.GetName(), metav1.DeleteOptions{PropagationPolicy: &background})
+}
