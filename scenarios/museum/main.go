@@ -1,57 +1,64 @@
-// Command museum brings bugs that others have had into our code, one at a time, and shows which scenario
-// or seed notices: a bug that nothing notices is a hole in the tests.
+// Command museum plants known bugs in the agent, one at a time, and shows which scenario or seed catches each. A bug
+// that nothing catches is a gap in the tests.
 //
-//	go run ./scenarios/museum              all of them
-//	go run ./scenarios/museum -only 45,61  some
+//	go run ./scenarios/museum                  all of them
+//	go run ./scenarios/museum -only 45,61..99  some
 //
-// Each mutant is built with go build -overlay: no file of the tree is changed, and no binary that people
-// get has it.
+// It builds itself once more with all mutants in it, and runs that program as a worker for each bug.
 package main
 
 import (
 	"context"
-	"encoding/json"
 	"flag"
 	"fmt"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
+
+	"towtank/internal/ground/mutant"
 )
 
 // options are those of the command line.
 type options struct {
-	root    string
-	only    string
-	seeds   int
-	period  time.Duration
-	within  time.Duration
-	jobs    int
-	noSeeds bool
-	noFiles bool
-	out     string
+	root, only, out  string
+	seeds, few, jobs int
+	period, within   time.Duration
+	noSeeds, noFiles bool
+	update           bool
 }
 
 func main() {
 	var o options
 	flag.StringVar(&o.root, "root", ".", "the module's `directory`")
-	flag.StringVar(&o.only, "only", "", "only these `bugs`, by number, with commas")
-	flag.IntVar(&o.seeds, "seeds", 300, "how many seeds are tried at the most")
-	flag.DurationVar(&o.period, "for", 2*time.Minute, "how long seeds are tried at the most")
-	flag.DurationVar(&o.within, "within", time.Minute, "how long the seed is shrunk at the most")
-	flag.IntVar(&o.jobs, "jobs", 2, "how many scenarios and seeds run at once")
+	flag.StringVar(&o.only, "only", "", "only these `bugs`: numbers and ranges A..B, with commas")
+	flag.IntVar(&o.seeds, "seeds", 300, "how many seeds are tried for a mutant that seeds have to catch")
+	flag.IntVar(&o.few, "few", 10, "how many seeds are tried for the other mutants")
+	flag.DurationVar(&o.period, "for", 10*time.Minute, "how long seeds are tried for one mutant at the most")
+	flag.DurationVar(&o.within, "within", time.Minute, "how long a seed is shrunk at the most")
+	flag.IntVar(&o.jobs, "jobs", runtime.GOMAXPROCS(0), "how many mutants are tried at once")
 	flag.BoolVar(&o.noSeeds, "no-seeds", false, "try the scenarios only")
 	flag.BoolVar(&o.noFiles, "no-scenarios", false, "try the seeds only")
-	flag.StringVar(&o.out, "out", "", "keep shrunk scenarios in this `directory`")
+	flag.StringVar(&o.out, "out", "", "shrink the seeds that catch mutants, into this `directory`")
+	flag.BoolVar(&o.update, "update", false, "write what has caught each mutant to "+hintsFile)
+	isWorker := flag.Bool("worker", false, "run the trials on the standard input (used by the museum itself)")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	ok, err := o.run(ctx)
+	var err error
+	ok := true
+	if *isWorker {
+		stop()
+		err = work(os.Stdin, os.Stdout)
+	} else {
+		ok, err = o.run(ctx)
+		stop()
+	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(2)
@@ -61,142 +68,123 @@ func main() {
 	}
 }
 
-// row is what became of a mutant.
-type row struct {
-	m *mutant
-	// scenario is the first that failed, seed the first that found something; from and steps are the
-	// length of its scenario before and after shrinking.
-	scenario    string
-	seed        string
-	from, steps int
-	took        time.Duration // of shrinking
-	found       string
+// chosen returns the mutants that -only names.
+func chosen(all []*mutant.Mutant, only string) ([]*mutant.Mutant, error) {
+	if only == "" {
+		return all, nil
+	}
+	var out []*mutant.Mutant
+	for item := range strings.SplitSeq(only, ",") {
+		a, b, isRange := strings.Cut(item, "..")
+		if !isRange {
+			b = a
+		}
+		first, err1 := strconv.Atoi(a)
+		last, err2 := strconv.Atoi(b)
+		some := slices.DeleteFunc(slices.Clone(all), func(m *mutant.Mutant) bool { return m.Bug < first || m.Bug > last })
+		if err1 != nil || err2 != nil || len(some) == 0 {
+			return nil, fmt.Errorf("-only: found %q, allowed: the number of a mutant, or a range A..B with some", item)
+		}
+		out = append(out, some...)
+	}
+	return out, nil
 }
-
-func (r *row) caught() bool { return r.scenario != "" || r.seed != "" }
 
 func (o *options) run(ctx context.Context) (bool, error) {
-	all, err := load(filepath.Join(o.root, "scenarios", "museum", "mutants"))
+	all, err := mutant.Load(filepath.Join(o.root, "scenarios", "museum", "mutants"))
 	if err != nil {
 		return false, err
 	}
-	if o.only != "" {
-		want := strings.Split(o.only, ",")
-		all = slices.DeleteFunc(all, func(m *mutant) bool { return !slices.Contains(want, strconv.Itoa(m.bug)) })
-	}
-	// Every one must apply, before any is tried.
-	for _, m := range all {
-		if _, err := m.mutate(o.root); err != nil {
-			return false, err
-		}
-	}
-	dir, err := os.MkdirTemp("", "towtank-museum-")
+	some, err := chosen(all, o.only)
 	if err != nil {
 		return false, err
 	}
-	defer os.RemoveAll(dir)
-	fmt.Println("| bug | area | cause | scenario | seed | steps | found |\n|---|---|---|---|---|---|---|")
+	s, err := newSearch(o)
+	if err != nil {
+		return false, err
+	}
+	// The program always has all mutants, so that Go's cache serves every choice of them.
+	if err := mutant.Build(o.root, all, "./scenarios/museum", s.program); err != nil {
+		return false, err
+	}
+	fmt.Println("| bug | area | cause | scenario | seed | found |\n|---|---|---|---|---|---|")
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
 	var rows []*row
-	for _, m := range all {
-		if ctx.Err() != nil {
-			break
-		}
-		r, err := o.try(ctx, m, dir)
-		if err != nil {
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	slots := make(chan struct{}, max(o.jobs, 1))
+	for _, m := range some {
+		slots <- struct{}{}
+		wg.Go(func() {
+			defer func() { <-slots }()
+			r, err := s.try(ctx, m)
+			if err != nil {
+				cancel(fmt.Errorf("bug %d: %w", m.Bug, err))
+				return
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			rows = append(rows, r)
+			fmt.Println(r)
+		})
+	}
+	wg.Wait()
+	if o.update {
+		if err := s.hints.with(rows).write(o.root); err != nil {
 			return false, err
 		}
-		rows = append(rows, r)
-		r.print()
 	}
-	return summary(rows), ctx.Err()
+	return o.summary(rows), context.Cause(ctx)
 }
 
-func (r *row) print() {
-	steps := ""
-	if r.steps > 0 {
-		steps = fmt.Sprintf("%d → %d (%s)", r.from, r.steps, r.took.Round(time.Second))
+// row is what has caught a mutant.
+type row struct {
+	m *mutant.Mutant
+	hint
+	found string // what the seed, or else the scenario, has found
+}
+
+func (r *row) caught() bool { return r.scenario != "" || r.seed != 0 }
+
+func (r *row) String() string {
+	scenario, seed := strings.TrimSuffix(filepath.Base(r.scenario), ".scenario"), ""
+	if r.scenario == "" {
+		scenario = ""
 	}
-	scenario, seed := r.scenario, r.seed
+	if r.seed != 0 {
+		seed = fmt.Sprint(r.seed)
+	}
 	if !r.caught() {
-		scenario = "**survives** " + r.m.survives
+		scenario = "**survives** " + r.m.Survives
 	}
-	fmt.Printf("| %d | %s | %s | %s | %s | %s | %s |\n", r.m.bug, r.m.area, r.m.cause, scenario, seed, steps, r.found)
+	const most = 110
+	found := []rune(strings.ReplaceAll(r.found, "|", "¦"))
+	return fmt.Sprintf("| %d | %s | %s | %s | %s | %s |", r.m.Bug, r.m.Area, r.m.Cause, scenario, seed,
+		string(found[:min(len(found), most)]))
 }
 
-// summary prints what was caught, and reports whether everything was that has to be.
-func summary(rows []*row) bool {
-	caught, byScenario, bySeed, ok := 0, 0, 0, true
-	var steps []int
+// summary prints what was caught, and reports whether every mutant was caught that has to be.
+func (o *options) summary(rows []*row) bool {
+	caught, byScenario, bySeed := 0, 0, 0
+	var missed []int
 	for _, r := range rows {
 		if r.caught() {
 			caught++
-		} else if r.m.survives == "" {
-			ok = false
 		}
 		if r.scenario != "" {
 			byScenario++
 		}
-		if r.seed != "" {
+		if r.seed != 0 {
 			bySeed++
 		}
-		if r.steps > 0 {
-			steps = append(steps, r.steps)
+		if !r.caught() && r.m.Survives == "" || r.m.BySeeds && r.seed == 0 && !o.noSeeds {
+			missed = append(missed, r.m.Bug)
 		}
 	}
-	fmt.Printf("\n%d mutants, %d caught: %d by scenarios, %d by seeds", len(rows), caught, byScenario, bySeed)
-	if len(steps) > 0 {
-		slices.Sort(steps)
-		fmt.Printf("; shrunk to %d steps in the median, %d at the most", steps[len(steps)/2], steps[len(steps)-1])
+	fmt.Printf("\n%d mutants, %d caught: %d by scenarios, %d by seeds\n", len(rows), caught, byScenario, bySeed)
+	if len(missed) > 0 {
+		fmt.Println("FAIL: not caught, or not by the seeds that have to catch them:", missed)
 	}
-	fmt.Println()
-	return ok
-}
-
-// try builds a mutant and runs scenarios and seeds against it.
-func (o *options) try(ctx context.Context, m *mutant, dir string) (*row, error) {
-	r := &row{m: m}
-	bin, err := o.build(ctx, m, dir)
-	if err != nil {
-		return nil, err
-	}
-	defer os.Remove(bin)
-	if !o.noFiles {
-		if r.scenario, err = o.scenarios(ctx, m, bin); err != nil {
-			return nil, err
-		}
-	}
-	if o.noSeeds {
-		return r, nil
-	}
-	return r, o.fuzz(ctx, r, bin, dir)
-}
-
-// build builds towtank with the bug in it.
-func (o *options) build(ctx context.Context, m *mutant, dir string) (string, error) {
-	data, err := m.mutate(o.root)
-	if err != nil {
-		return "", err
-	}
-	file, bin := filepath.Join(dir, "mutant.go"), filepath.Join(dir, fmt.Sprintf("towtank-bug-%d", m.bug))
-	if err := os.WriteFile(file, data, 0o600); err != nil {
-		return "", err
-	}
-	root, err := filepath.Abs(o.root)
-	if err != nil {
-		return "", err
-	}
-	overlay, err := json.Marshal(map[string]any{"Replace": map[string]string{filepath.Join(root, m.file): file}})
-	if err != nil {
-		return "", err
-	}
-	list := filepath.Join(dir, "overlay.json")
-	if err := os.WriteFile(list, overlay, 0o600); err != nil {
-		return "", err
-	}
-	c := exec.CommandContext(ctx, "go", "build", "-overlay", list, "-o", bin, "./cmd/towtank")
-	c.Dir = o.root
-	if text, err := c.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("%s: the mutant does not build: %w\n%s", m.path, err, text)
-	}
-	return bin, nil
+	return len(missed) == 0
 }

@@ -1,23 +1,28 @@
 package main
 
 import (
-	"os"
-	"path/filepath"
-	"strings"
+	"slices"
 	"testing"
+
+	"towtank/internal/ground/mutant"
+	"towtank/scenarios/fuzz"
 )
 
 // Every mutant applies to the code as it is, and there are enough of them, of all areas.
 func TestMutantsApply(t *testing.T) {
-	all, err := load("mutants")
+	all, err := mutant.Load("mutants")
 	if err != nil {
 		t.Fatal(err)
 	}
 	areas := map[string]int{}
 	for _, m := range all {
-		areas[m.area]++
-		if _, err := m.mutate(filepath.Join("..", "..")); err != nil {
+		areas[m.Area]++
+		if _, err := mutant.Plant("../..", []*mutant.Mutant{m}); err != nil {
 			t.Error(err)
+		}
+		if !slices.Contains(fuzz.Profiles(), m.Profile) || m.BySeeds && m.Profile != "all" {
+			t.Errorf("%s: found the profile %q, allowed: %v, and only all if seeds are required", m.Path, m.Profile,
+				fuzz.Profiles())
 		}
 	}
 	if len(all) < 30 {
@@ -28,32 +33,25 @@ func TestMutantsApply(t *testing.T) {
 			t.Errorf("no mutant of area %s", area)
 		}
 	}
+	if _, err := readHints("../.."); err != nil {
+		t.Error(err)
+	}
 }
 
-// A mutant whose text is not in the code any more is told by its name, and so is a mistake in a file.
-func TestMistakes(t *testing.T) {
-	dir := t.TempDir()
-	write := func(name, text string) string {
-		path := filepath.Join(dir, name)
-		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		return path
-	}
-	write("a.go", "package a\n")
-	for text, want := range map[string]string{
-		"bug: 1\ncause: x\nfile: a.go\n-- old --\nfunc gone() {}\n-- new --\n":       "0 times, not once",
-		"bug: 1\ncause: x\nfile: a.go\n-- old --\npackage a\n-- new --\npackage {\n": "with the bug in it",
-		"bug: one\n":        "bug:",
-		"colour: blue\n":    "allowed",
-		"bug: 1\nfile: a\n": "are needed",
+// A run fails if a mutant survives without a reason, or if only a scenario catches one that seeds have to catch.
+func TestSummary(t *testing.T) {
+	for _, c := range []struct {
+		row  row
+		want bool
+	}{
+		{row{m: &mutant.Mutant{}}, false},
+		{row{m: &mutant.Mutant{Survives: "no packet meets it"}}, true},
+		{row{m: &mutant.Mutant{}, hint: hint{scenario: "a"}}, true},
+		{row{m: &mutant.Mutant{BySeeds: true}, hint: hint{scenario: "a"}}, false},
+		{row{m: &mutant.Mutant{BySeeds: true}, hint: hint{seed: 7}}, true},
 	} {
-		m, err := read(write("m.txtar", text))
-		if err == nil {
-			_, err = m.mutate(dir)
-		}
-		if err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "m.txtar") {
-			t.Errorf("%q: %v, want something with %q", text, err, want)
+		if got := new(options).summary([]*row{&c.row}); got != c.want {
+			t.Errorf("%+v %+v: got %t", c.row.m, c.row.hint, got)
 		}
 	}
 }

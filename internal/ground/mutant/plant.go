@@ -1,0 +1,142 @@
+package mutant
+
+import (
+	"encoding/json"
+	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// Variable is the environment variable that switches one bug on, by its number.
+const Variable = "TOWTANK_BUG"
+
+// switchFile is added to each package that has a mutant.
+const switchFile = `package %s
+
+import "os"
+
+var plantedBug = os.Getenv(%q)
+
+func plantedValue[T any](bug string, mutated, original T) T {
+	if plantedBug == bug {
+		return mutated
+	}
+	return original
+}
+`
+
+// insertion is a text to insert at an offset of a file.
+type insertion struct {
+	at   int
+	text string
+}
+
+// Plant returns the files that contain the mutants, by their paths below root.
+func Plant(root string, all []*Mutant) (map[string]string, error) {
+	files, insertions := map[string]string{}, map[string][]insertion{}
+	for _, m := range all {
+		data, err := os.ReadFile(filepath.Join(root, m.File))
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", m.Path, err)
+		}
+		pkg, some, err := m.insertions(string(data))
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", m.Path, err)
+		}
+		files[m.File], insertions[m.File] = string(data), append(insertions[m.File], some...)
+		files[filepath.Join(filepath.Dir(m.File), "planted.go")] = fmt.Sprintf(switchFile, pkg, Variable)
+	}
+	for name, list := range insertions {
+		slices.SortStableFunc(list, func(a, b insertion) int { return b.at - a.at })
+		for _, i := range list {
+			files[name] = files[name][:i.at] + i.text + files[name][i.at:]
+		}
+	}
+	return files, nil
+}
+
+// insertions returns what puts the mutant into a file, and the file's package. A function begins with a mutated copy of
+// its body, which runs in its place. A variable gets one of two values, both of which are computed.
+func (m *Mutant) insertions(text string) (pkg string, list []insertion, err error) {
+	if n := strings.Count(text, m.Old); n != 1 {
+		return "", nil, fmt.Errorf("the old text is in %s %d times, not once: adapt the mutant", m.File, n)
+	}
+	set := token.NewFileSet()
+	if _, err := parser.ParseFile(set, m.File, strings.Replace(text, m.Old, m.New, 1), 0); err != nil {
+		return "", nil, fmt.Errorf("with the bug in it: %w", err)
+	}
+	file, err := parser.ParseFile(set, m.File, text, parser.SkipObjectResolution)
+	if err != nil {
+		return "", nil, err
+	}
+	offset := func(p token.Pos) int { return set.Position(p).Offset }
+	source := func(n ast.Node) string { return text[offset(n.Pos()):offset(n.End())] }
+	mutated := func(n ast.Node) string { return strings.Replace(source(n), m.Old, m.New, 1) }
+	for _, d := range file.Decls {
+		switch d := d.(type) {
+		case *ast.FuncDecl:
+			if d.Body == nil || !strings.Contains(source(d.Body), m.Old) {
+				continue
+			}
+			call := "func() " + mutated(d.Body) + "(); return"
+			if d.Type.Results != nil {
+				call = "return func() " + source(d.Type.Results) + " " + mutated(d.Body) + "()"
+			}
+			switched := fmt.Sprintf("\nif plantedBug == \"%d\" { %s }\n", m.Bug, call)
+			return file.Name.Name, []insertion{{offset(d.Body.Lbrace) + 1, switched}}, nil
+		case *ast.GenDecl:
+			for _, s := range d.Specs {
+				v, ok := s.(*ast.ValueSpec)
+				if ok && d.Tok == token.VAR && len(v.Values) == 1 && strings.Contains(source(v.Values[0]), m.Old) {
+					call := fmt.Sprintf("plantedValue(\"%d\", %s, ", m.Bug, mutated(v.Values[0]))
+					return file.Name.Name, []insertion{{offset(v.Values[0].Pos()), call}, {offset(v.End()), ")"}}, nil
+				}
+			}
+		}
+	}
+	return "", nil, fmt.Errorf("want the old text inside one function's body or one variable's value in %s", m.File)
+}
+
+// Build builds a package of the module at root with the mutants, and writes the program to an absolute path.
+func Build(root string, all []*Mutant, pkg, program string) error {
+	files, err := Plant(root, all)
+	if err != nil {
+		return err
+	}
+	if root, err = filepath.Abs(root); err != nil {
+		return err
+	}
+	dir, err := os.MkdirTemp("", "towtank-mutants-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	replace := map[string]string{}
+	for name, text := range files {
+		path := filepath.Join(dir, strings.ReplaceAll(filepath.ToSlash(name), "/", "-"))
+		replace[filepath.Join(root, name)] = path
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			return err
+		}
+	}
+	list, err := json.Marshal(map[string]any{"Replace": replace})
+	if err != nil {
+		return err
+	}
+	overlay := filepath.Join(dir, "overlay.json")
+	if err := os.WriteFile(overlay, list, 0o600); err != nil {
+		return err
+	}
+	build := exec.Command("go", "build", "-ldflags=-s -w", "-overlay", overlay, "-o", program, pkg)
+	build.Dir = root
+	if text, err := build.CombinedOutput(); err != nil {
+		return fmt.Errorf("building %s with the mutants: %w\n%s", pkg, err, text)
+	}
+	return nil
+}

@@ -1,0 +1,84 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"time"
+
+	"towtank/scenarios"
+	"towtank/scenarios/fuzz"
+	"towtank/scenarios/lang"
+)
+
+// trial is a scenario file, or a seed of a profile.
+type trial struct {
+	Scenario string
+	Seed     uint64
+	Profile  string
+	// ShrinkTo is the file for the shrunk seed, and Within how long shrinking may take.
+	ShrinkTo string
+	Within   time.Duration
+}
+
+// work reads a list of trials, and writes for each what it has found, "" for nothing. It ends at the first finding.
+func work(in io.Reader, out io.Writer) error {
+	var trials []trial
+	if err := json.NewDecoder(in).Decode(&trials); err != nil {
+		return err
+	}
+	for _, t := range trials {
+		found, err := t.run()
+		if err != nil {
+			return err
+		}
+		if err := json.NewEncoder(out).Encode(found); err != nil || found != "" {
+			return err
+		}
+	}
+	return nil
+}
+
+func (t *trial) run() (found string, err error) {
+	o := fuzz.RunOptions{Seed: t.Seed, Until: func(*fuzz.Finding) bool { return true }}
+	cfg := fuzz.DefaultConfig()
+	cfg.Profile = t.Profile
+	var f *lang.File
+	if t.Scenario == "" {
+		f, err = fuzz.Generate(t.Seed, cfg)
+	} else {
+		f, err = read(t.Scenario)
+		o.Seed = 1
+		o.With = func(o scenarios.Options) scenarios.Options {
+			o.CheckProbes = false // as towtank run does it
+			return o
+		}
+	}
+	if err != nil {
+		return "", err
+	}
+	run := fuzz.Do(f, o)
+	if len(run.Findings) == 0 {
+		return "", nil
+	}
+	first := &run.Findings[0]
+	if t.ShrinkTo == "" {
+		return first.String(), nil
+	}
+	small, err := fuzz.Shrink(f, fuzz.ShrinkOptions{Seed: t.Seed, Target: first, Within: t.Within})
+	if err != nil {
+		return "", fmt.Errorf("shrinking seed %d: %w", t.Seed, err)
+	}
+	text := fuzz.Text(small.File, small.Seed, &small.Finding, t.Seed, cfg.Args())
+	return first.String(), os.WriteFile(t.ShrinkTo, text, 0o644)
+}
+
+func read(name string) (*lang.File, error) {
+	data, err := os.ReadFile(name)
+	if err != nil {
+		return nil, err
+	}
+	return lang.ParseBeside(name, data, lang.FilesIn(filepath.Dir(name)))
+}
