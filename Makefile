@@ -105,10 +105,10 @@ fuzz: ## Run generated scenarios (FUZZ=A..B selects the seeds)
 	$(GO) run ./cmd/towtank fuzz --seeds $(FUZZ)
 
 SOAK ?= $(FRESH)0000..$(FRESH)4999
-soak: ## Run 5,000 fresh seeds, and save shrunk failures in soak/
-	$(GO) run ./cmd/towtank fuzz --seeds $(SOAK) --steps 300 --nodes 3 --out soak/ --shrink --json soak.jsonl
+soak: ## Run 5,000 fresh seeds, save shrunk failures in soak/, and list unreached code
+	$(GO) run ./scenarios/soak -- --seeds $(SOAK) --steps 300 --nodes 3 --out soak/ --shrink --json soak.jsonl
 
-# For some of them only: MUSEUM="-only 45,61"
+# For some of them only: MUSEUM="-only 45,61..99"
 museum: ## Plant known bugs one at a time, and check that tests catch them
 	$(GO) run ./scenarios/museum $(MUSEUM)
 
