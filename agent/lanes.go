@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -54,14 +55,15 @@ func isWiring(op datapath.Op) bool {
 // dispatchWiring makes and removes links of sandboxes, several at once and one per sandbox. A link is
 // removed only when the port and the flows are known to be gone, because OVS reuses port numbers.
 func (l *Loop) dispatchWiring() {
-	if len(l.wiring) >= wiringLimit || l.dumping {
+	limit := cmp.Or(l.env.Cfg.Thresholds.Wirings, wiringLimit)
+	if len(l.wiring) >= limit || l.dumping {
 		return
 	}
 	ops := l.env.Store.Pending(func(op datapath.Op) bool {
 		return isWiring(op) && !l.held(op) && !l.wiring[op.Units[0]]
 	})
 	for _, op := range order(ops) {
-		if len(l.wiring) >= wiringLimit {
+		if len(l.wiring) >= limit {
 			return
 		}
 		name := op.Units[0]

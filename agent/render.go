@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"slices"
 
 	"towtank/agent/boundary"
@@ -54,8 +55,9 @@ func (l *Loop) render() (more bool) {
 		// Sorted, so that the order in which units were marked does not matter.
 		due := q.dirty
 		slices.Sort(due)
-		if q.dirty = nil; !q.whole && !q.Guard && len(due) > firstPortion {
-			q.dirty, due = due[firstPortion:], due[:firstPortion]
+		portion := cmp.Or(l.env.Cfg.Thresholds.FirstPortion, firstPortion)
+		if q.dirty = nil; !q.whole && !q.Guard && len(due) > portion {
+			q.dirty, due = due[portion:], due[:portion]
 			l.pacing.urgent = l.pacing.urgent || q.Paced
 			l.turns.Wake()
 			more = true

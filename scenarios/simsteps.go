@@ -58,7 +58,12 @@ var simulated = NewSteps(
 		s.Heal()
 		return nil
 	}),
-	Does(func(s simulator, t lang.Loss) error { return s.SetLoss(t.A.Name, t.B.Name, t.Percent) }),
+	Does(func(s simulator, t lang.Loss) error {
+		if t.OneWay {
+			return s.SetOneWayLoss(t.A.Name, t.B.Name, t.Percent)
+		}
+		return s.SetLoss(t.A.Name, t.B.Name, t.Percent)
+	}),
 	Does(func(s simulator, t lang.Clock) error {
 		s.SetSkew(s.node(t.Node.Name), t.Skew)
 		return nil

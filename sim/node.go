@@ -32,6 +32,8 @@ const (
 
 // Node is one machine of the cluster: its kernel (ns), its switch (sw), and the agent that runs on it.
 type Node struct {
+	mappings []mapping // of host ports
+
 	world *World
 	name  string
 	index int // from 1
@@ -444,6 +446,7 @@ func (n *Node) config() *config.Config {
 		MaxEgressIPsPerNode: max(o.MaxEgressIPsPerNode, 0),
 		Membership:          o.Membership, AuditEvery: o.AuditEvery, GossipPort: gossipPort, NetworkPolicy: o.NetworkPolicy,
 	}
+	c.Thresholds = o.Thresholds
 	c.UsePorts(n.ports())
 	if n.v4.IsValid() {
 		c.TransportV4 = netip.PrefixFrom(n.v4, Subnet(n.v4).Bits())

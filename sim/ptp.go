@@ -7,21 +7,17 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
-
-	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/boundary"
 	"towtank/agent/netconf"
 	"towtank/sim/host"
-	"towtank/sim/kube"
 )
 
 // referencePlugins are those that come after one that makes the interface.
 var referencePlugins = []string{"bandwidth", "firewall", "portmap", "sbr", "tuning", "vrf"}
 
-// otherPlugin calls a plugin that is not the agent's; false if the configuration names the agent's. Only the reference
-// plugin ptp has a model. Portmap does nothing for a Pod without host ports but hand on prev, the result of the plugin
+// otherPlugin calls a plugin that is not the agent's; false if the configuration names the agent's. The reference
+// plugins ptp and portmap have a model. Portmap hands on prev, the result of the plugin
 // before it. The other reference plugins made nothing here, so that there is nothing to take back by a DEL.
 func (n *Node) otherPlugin(conf string, verb boundary.CNIVerb, s *sandbox, prev *boundary.CNIResult) (
 	boundary.CNIReply, bool) {
@@ -37,15 +33,17 @@ func (n *Node) otherPlugin(conf string, verb boundary.CNIVerb, s *sandbox, prev 
 		return boundary.CNIReply{Err: &boundary.CNIError{Code: boundary.CNIConfigInterface, Msg: c.Type + ": " + err.Error()}},
 			true
 	}
-	switch port := n.world.hostPort(s.Pod); {
+	switch {
 	case c.Type == "ptp":
-	case verb == boundary.CNIDel && slices.Contains(referencePlugins, c.Type), c.Type == "portmap" && port == 0:
-		return boundary.CNIReply{Result: prev}, true
 	case c.Type == "portmap":
-		return refused(fmt.Errorf(
-			"found hostPort %d, allowed: none, as the simulator has no model of this plugin", port))
+		if err := n.portmap(verb, s, prev); err != nil {
+			return refused(err)
+		}
+		return boundary.CNIReply{Result: prev}, true
+	case verb == boundary.CNIDel && slices.Contains(referencePlugins, c.Type):
+		return boundary.CNIReply{Result: prev}, true
 	default:
-		return refused(errors.New("the simulator has no model of this plugin, only of ptp"))
+		return refused(errors.New("the simulator has no model of this plugin, only of ptp and portmap"))
 	}
 	req := &boundary.CNIRequest{Attachment: boundary.Attachment{ContainerID: s.ID, Ifname: s.Ifname}}
 	given, err := n.delegate(conf, c, req)(verb)
@@ -66,22 +64,6 @@ func (n *Node) otherPlugin(conf string, verb boundary.CNIVerb, s *sandbox, prev 
 		return refused(err)
 	}
 	return boundary.CNIReply{Result: made}, true
-}
-
-// hostPort returns the first port of the node that a Pod asks for, 0 if there is none.
-func (w *World) hostPort(pod string) int32 {
-	namespace, name, _ := strings.Cut(pod, "/")
-	o, err := w.Kube.Get(kube.KindPod, namespace, name)
-	if p, ok := o.(*corev1.Pod); ok && err == nil {
-		for _, c := range p.Spec.Containers {
-			for _, port := range c.Ports {
-				if port.HostPort != 0 {
-					return port.HostPort
-				}
-			}
-		}
-	}
-	return 0
 }
 
 // ptp makes a pair of links. The host's end has the addresses of the container's next hops, and the host a route to each

@@ -117,6 +117,9 @@ func (c containers) Call(verb boundary.CNIVerb, s *sandbox, done func(boundary.C
 	case boundary.CNIDel:
 		slices.Reverse(plugins)
 	}
+	if s.Conf == "" {
+		done = c.w.nodes[s.Node].withPortmap(verb, s, done)
+	}
 	c.chain(verb, s, plugins, prev, done)
 }
 

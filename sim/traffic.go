@@ -120,6 +120,8 @@ type flight struct {
 	src, dialled netip.Addr
 	sport        uint16
 	from         *Source
+	// told is set once the receiver got an ICMP error about its answer.
+	told bool
 	// switched is set once it left a switch.
 	switched bool
 }
@@ -144,6 +146,9 @@ func (t *traffic) server(name string, proto uint8, port uint16) host.Handler {
 // delivered hears of a packet that comes to sockets.
 func (t *traffic) delivered(p *packet.Packet) {
 	f := t.cur
+	if f != nil && p.Trace == f.id {
+		f.noteError(p)
+	}
 	// What a tunnel carries is not there yet when the packet around it is.
 	if f == nil || p.Trace != f.id || f.delivered || p.Inner != nil {
 		return

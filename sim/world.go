@@ -19,6 +19,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
+	"towtank/agent/config"
 	"towtank/sim/fabric"
 	"towtank/sim/gossip"
 	"towtank/sim/host"
@@ -56,6 +57,7 @@ type Options struct {
 	MemberTimeout        time.Duration
 	MemberRejoin         time.Duration
 	AuditEvery           time.Duration
+	Thresholds           config.Thresholds
 	// Dirty has every node boot with what other software has left on it, see Dirt.
 	Dirty bool
 	// LogTo, if set, gets every line of the event log.

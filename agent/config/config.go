@@ -50,6 +50,8 @@ type Config struct {
 	DropAntreaProtection bool `json:",omitempty"`
 	// ToHost is the gateway port, and ToNodes the tunnel port; see UsePorts.
 	ToHost, ToNodes BridgePort
+	// Thresholds are for tests. No setting leads to them.
+	Thresholds Thresholds `json:"-"`
 }
 
 // Defaults fills what is not set.

@@ -1,8 +1,10 @@
 package pipeline
 
 import (
+	"cmp"
 	"math/bits"
 
+	"towtank/agent/config"
 	of "towtank/datapath/openflow"
 )
 
@@ -23,7 +25,6 @@ import (
 const (
 	leastSlots = 10 // of an endpoint, if others have one more: their share is then at most a tenth larger
 	groupBits  = 8
-	groupSlots = 1 << groupBits
 )
 
 // maxBuckets is how many buckets go in one group: a bucket takes 88 bytes on the wire at the most, and a message has at
@@ -34,11 +35,32 @@ const maxBuckets = 600
 func slots(n int) int { return 1 << bits.Len(uint(n*leastSlots-1)) }
 
 // Parts returns how many groups a group over up to n endpoints may be split into, 0 if it stays whole.
-func Parts(n int) int {
-	if n*leastSlots <= groupSlots {
+func Parts(n int) int { return limitsOf(nil).parts(n) }
+
+// Parts is the function Parts with the thresholds of this node.
+func (n *Node) Parts(endpoints int) int { return limitsOf(n.Cfg).parts(endpoints) }
+
+// groupLimits are groupBits and maxBuckets, or what a test has lowered them to.
+type groupLimits struct {
+	bits    uint8
+	buckets int
+}
+
+func limitsOf(cfg *config.Config) groupLimits {
+	var t config.Thresholds
+	if cfg != nil {
+		t = cfg.Thresholds
+	}
+	return groupLimits{uint8(cmp.Or(t.GroupBits, groupBits)), cmp.Or(t.Buckets, maxBuckets)}
+}
+
+func (g groupLimits) slots() int { return 1 << g.bits }
+
+func (g groupLimits) parts(n int) int {
+	if n*leastSlots <= g.slots() && n <= g.buckets {
 		return 0
 	}
-	return slots(n) / groupSlots
+	return max(slots(n)/g.slots(), (n+g.buckets-1)/g.buckets)
 }
 
 // group adds what picks one of the endpoints.
@@ -52,7 +74,7 @@ func (s *Service) group(l *List, cookie uint64, id uint32, backends []Backend) {
 		addGroup(l, id, noEndpoint())
 	case s.ByClient:
 		s.hashed(l, id, buckets, []of.Field{s.clientField()})
-	case n <= groupSlots && n&(n-1) == 0: // a power of two divides the slots that OVS takes
+	case n <= s.limits.slots() && n&(n-1) == 0: // a power of two divides the slots that OVS takes
 		addGroup(l, id, buckets)
 	default:
 		s.spread(l, cookie, id, buckets)
@@ -68,13 +90,13 @@ func noEndpoint() []of.Bucket { return only(regNoEndpoint.Set(1), of.Resubmit(Ta
 // spread deals the slots out to the endpoints.
 func (s *Service) spread(l *List, cookie uint64, id uint32, endpoints []of.Bucket) {
 	n := len(endpoints)
-	all := slots(n)
-	parts := make([][]of.Bucket, max(all/groupSlots, 1))
+	all, each := slots(n), s.limits.slots()
+	parts := make([][]of.Bucket, max(all/each, 1))
 	at := 0
 	for i, e := range endpoints {
 		for end := (i + 1) * all / n; at < end; {
-			weight := min(end-at, groupSlots-at%groupSlots)
-			part := &parts[at/groupSlots]
+			weight := min(end-at, each-at%each)
+			part := &parts[at/each]
 			if len(*part) == 0 {
 				*part, weight = make([]of.Bucket, 0, n/len(parts)+3), 1
 			}
@@ -87,7 +109,7 @@ func (s *Service) spread(l *List, cookie uint64, id uint32, endpoints []of.Bucke
 		return
 	}
 	width := uint8(bits.Len(uint(len(parts) - 1)))
-	next := of.Move(of.DPHash.Range(groupBits, groupBits+width-1), regPart.Field.Range(0, width-1))
+	next := of.Move(of.DPHash.Range(s.limits.bits, s.limits.bits+width-1), regPart.Field.Range(0, width-1))
 	addGroup(l, id, only(regPart.Set(0), next, of.Resubmit(tableServicePart))) // the group has the hash computed
 	for i, part := range parts {
 		partID := s.SubGroups(id, i)
@@ -99,14 +121,14 @@ func (s *Service) spread(l *List, cookie uint64, id uint32, endpoints []of.Bucke
 
 // hashed adds a group that picks by a hash of header fields. It has two levels if one message cannot hold its buckets.
 func (s *Service) hashed(l *List, id uint32, endpoints []of.Bucket, fields []of.Field) {
-	if len(endpoints) <= maxBuckets {
+	if len(endpoints) <= s.limits.buckets {
 		addGroup(l, id, endpoints, fields...)
 		return
 	}
 	var parts []of.Bucket
 	firstID := endpoints[0].ID
 	// The parts have equal sizes, because with this method a bucket's share is not proportional to its weight.
-	count := (len(endpoints) + maxBuckets - 1) / maxBuckets
+	count := (len(endpoints) + s.limits.buckets - 1) / s.limits.buckets
 	for part := range count {
 		some := endpoints[part*len(endpoints)/count : (part+1)*len(endpoints)/count]
 		for i := range some {

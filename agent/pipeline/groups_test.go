@@ -20,7 +20,7 @@ func TestSlotsAreDealtEvenly(t *testing.T) {
 				t.Fatalf("%d endpoints: part %d has no id", n, i)
 			}
 			return 2 + uint32(i)
-		}}
+		}, limits: limitsOf(nil)}
 		var endpoints []of.Bucket
 		for i := range n {
 			endpoints = append(endpoints, of.Bucket{Actions: []of.Action{of.Output(uint32(i + 1))}})
@@ -37,7 +37,7 @@ func TestSlotsAreDealtEvenly(t *testing.T) {
 				sum += int(b.Weight)
 				shares[b.Actions[0].(of.OutputAction).Port-1] += int(b.Weight)
 			}
-			if g.Buckets()[0].Weight != 1 || sum > groupSlots || sum&(sum-1) != 0 {
+			if g.Buckets()[0].Weight != 1 || sum > 1<<groupBits || sum&(sum-1) != 0 {
 				t.Fatalf("%d endpoints: the weights are no slots: %s", n, g)
 			}
 		}

@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 
@@ -196,7 +197,7 @@ func (n *Node) PolicyClause(l *List, c uint64, p policy.Place, network netip.Pre
 	}
 	// Open vSwitch takes the clauses of all flows of a priority that match. Further ones differ in a way that is none.
 	part := uint64(0)
-	for some := range slices.Chunk(rules, mostConjunctions) {
+	for some := range slices.Chunk(rules, cmp.Or(n.Cfg.Thresholds.Conjunctions, mostConjunctions)) {
 		differs := slices.Clip(match)
 		if part > 0 {
 			differs = append(differs, regZero.IsMasked(of.Num(0), of.Num(part)))

@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 
@@ -62,8 +63,8 @@ func relayStatic(l *List, c uint64, v6 bool) {
 
 // RelayErrors adds the flows that copy ICMP errors for a load-balancer or external address to the tunnels of peers.
 func (n *Node) RelayErrors(l *List, unit string, a netip.Addr, peers []netip.Addr) {
-	part := uint64(0)
-	for some := range slices.Chunk(peers, peersPerFlow) {
+	part, perFlow := uint64(0), cmp.Or(n.Cfg.Thresholds.RelayPeers, peersPerFlow)
+	for some := range slices.Chunk(peers, perFlow) {
 		actions := []of.Action{of.EthSrc.SetMAC(n.GWMAC), of.EthDst.SetMAC(VirtualMAC)}
 		for _, peer := range some {
 			if peer.Is6() { // OVS would prefer the IPv4 address of an earlier peer
@@ -71,7 +72,7 @@ func (n *Node) RelayErrors(l *List, unit string, a netip.Addr, peers []netip.Add
 			}
 			actions = append(actions, tunDst(peer).SetAddr(peer), of.Output(n.TUN))
 		}
-		if int(part+1)*peersPerFlow < len(peers) {
+		if int(part+1)*perFlow < len(peers) {
 			actions = append(actions, regPart.Set(part+1), of.Resubmit(TableDSR))
 		}
 		flow(l, CookieOf(unit), TableDSR, 225, terms(icmp(a.Is6()), of.DstAddr(a), regPart.Is(part)), actions...)

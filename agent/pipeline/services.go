@@ -54,6 +54,7 @@ type Service struct {
 	// applies, or after AffinitySeconds are over, get the same endpoint as long as the endpoints are the same.
 	ByClient  bool
 	Frontends []Frontend
+	limits    groupLimits
 	// Cluster, Local and Node are the endpoints of the groups.
 	Cluster, Local, Node []Backend
 	// Serving are the endpoints that may keep their connections, picked or not. TCP keeps them anyway.
@@ -67,6 +68,7 @@ type Service struct {
 // ServiceFlows adds the groups and flows of a Service port.
 func (n *Node) ServiceFlows(l *List, s *Service) {
 	c := Cookie(CookieService, s.Unit)
+	s.limits = limitsOf(n.Cfg)
 	if s.Made == nil {
 		s.Made = &Endpoints{}
 	}

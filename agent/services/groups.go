@@ -48,7 +48,7 @@ func (s *Services) allocate(key unit.Port) {
 	cookie := unit.CookieOf(name)
 	for _, role := range roles {
 		group := s.env.Groups.ID(name, role, cookie)
-		for i := range pipeline.Parts(endpoints) {
+		for i := range s.renderer.pipeline().Parts(endpoints) {
 			s.env.Groups.ID(name, partOf(group, i), cookie)
 		}
 	}

@@ -3,6 +3,7 @@
 package services
 
 import (
+	"cmp"
 	"net/netip"
 	"strings"
 
@@ -41,6 +42,7 @@ func New(env *tables.Env) *Services {
 	g, v := state.Of(env).Graph, state.Of(env).View
 	claims := newClaims(v.Cfg, v.Services)
 	s := &Services{env: env, view: v, virtualIPs: newVirtualIPs(g, claims.at)}
+	s.virtualIPs.most = cmp.Or(v.Cfg.Thresholds.StandIns, virtualIPsMost)
 	s.health = newHealth(env)
 	r := &renderer{
 		View: v, claims: claims, standIn: s.virtualIPs.of.Get, group: env.Groups.Of, onNode: concern.OnNode(env),

@@ -24,12 +24,13 @@ type virtualIPs struct {
 	wanted *reads.Table[netip.Addr, []string]
 	// beyond are the wanted addresses that exceed the share of their namespace, see share.
 	beyond reads.Mutable[netip.Addr, bool]
+	most   int // virtualIPsMost, unless a test has lowered it
 }
 
 func newVirtualIPs(g *reads.Graph, wanted *reads.Table[netip.Addr, []string]) *virtualIPs {
 	return &virtualIPs{
 		of: reads.NewTable[netip.Addr, netip.Addr](g), taken: map[netip.Addr]bool{}, wanted: wanted,
-		beyond: reads.NewTable[netip.Addr, bool](g),
+		beyond: reads.NewTable[netip.Addr, bool](g), most: virtualIPsMost,
 	}
 }
 
@@ -47,7 +48,7 @@ const virtualIPsMost = 1 << 14
 // namespaces get one in turn, each for its oldest Services first. So a namespace goes short only if no other one has
 // more than it does, and all nodes agree on which addresses they serve.
 func (s *virtualIPs) share(services *reads.Table[string, *corev1.Service]) {
-	if s.wanted.Len() <= virtualIPsMost {
+	if s.wanted.Len() <= s.most {
 		s.beyond.Replace(nil)
 		return
 	}
@@ -77,7 +78,7 @@ func (s *virtualIPs) share(services *reads.Table[string, *corev1.Service]) {
 		turns[namespace]++
 	}
 	slices.SortStableFunc(wants, func(a, b want) int { return cmp.Compare(a.turn, b.turn) })
-	excess := len(beyond) - virtualIPsMost
+	excess := len(beyond) - s.most
 	for _, w := range wants {
 		if len(beyond) > excess {
 			delete(beyond, w.ip)

@@ -21,6 +21,8 @@ type Groups struct {
 	// realised.
 	cooling map[uint32]groupOwner
 	freed   map[string][]uint32
+	// unitBits is to how many bits a test cuts the names of units, so that the groups of different units collide.
+	unitBits int
 }
 
 // groupOwner is a unit and what it has a group for.
@@ -54,9 +56,11 @@ func (g *Groups) ID(unit, role string, cookie uint64) uint32 {
 	if id, ok := g.byOwner[owner]; ok {
 		return id
 	}
-	h := fnv.New32a()
-	_, _ = h.Write([]byte(owner.String()))
-	first := h.Sum32() & groupIDMask
+	hashed := owner
+	if g.unitBits > 0 {
+		hashed.unit = fmt.Sprint(hashOf(unit) % (1 << g.unitBits))
+	}
+	first := hashOf(hashed.String()) & groupIDMask
 	id := first
 	for range keptWithin {
 		if c, ok := g.kept[id]; ok && c == cookie && g.byID[id] == (groupOwner{}) {
@@ -73,6 +77,12 @@ func (g *Groups) ID(unit, role string, cookie uint64) uint32 {
 		}
 		return g.give(id, owner)
 	}
+}
+
+func hashOf(text string) uint32 {
+	h := fnv.New32a()
+	_, _ = h.Write([]byte(text))
+	return h.Sum32()
 }
 
 // Of returns the id of a unit's group in a role, 0 if none was given out.

@@ -65,6 +65,9 @@ type handle = state.Handle
 // New returns empty tables.
 func New(cfg *config.Config) *Tables {
 	t := &Tables{Cfg: cfg, Groups: NewGroups(), Marks: NewMarks(config.MaxMarks)}
+	if cfg != nil {
+		t.Groups.unitBits = cfg.Thresholds.GroupIDBits
+	}
 	t.show(state.New(cfg, &t.Features))
 	return t
 }

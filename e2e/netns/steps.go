@@ -3,6 +3,7 @@
 package netns
 
 import (
+	"errors"
 	"time"
 
 	"towtank/scenarios"
@@ -65,7 +66,12 @@ var steps = scenarios.NewSteps(
 	scenarios.Does((*cluster).nodeUp),
 	scenarios.Does(func(c *cluster, t lang.Partition) error { return c.setPartition(scenarios.GroupsOf(t)) }),
 	scenarios.Does(func(c *cluster, _ lang.Heal) error { return c.partition(nil) }),
-	scenarios.Does(func(c *cluster, t lang.Loss) error { return c.setLoss(t.A.Name, t.B.Name, t.Percent) }),
+	scenarios.Does(func(c *cluster, t lang.Loss) error {
+		if t.OneWay {
+			return errors.New("one-way loss exists only in the simulator")
+		}
+		return c.setLoss(t.A.Name, t.B.Name, t.Percent)
+	}),
 	scenarios.Cannot[*cluster, lang.Clock]("all nodes have the clock of this machine"),
 	scenarios.Does(func(c *cluster, t lang.Watch) error {
 		return c.api.Watch(t.Node.Name, t.Op, scenarios.KindsOf(t), t.Count)

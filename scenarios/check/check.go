@@ -57,6 +57,8 @@ type Checker struct {
 	ways      map[way]*sim.Node // by which node exchanges without an end of their own left since nodes were quiet last
 	balancers map[string]bool   // external hosts that were load balancers as of the last settle
 
+	exchanges map[exchangeKey]exchange
+
 	policing
 }
 
@@ -191,7 +193,7 @@ func (s simulated) Holders(ip netip.Addr) []string { return s.c.w.Holders(ip) }
 func (s simulated) State() []NodeState {
 	var out []NodeState
 	for _, n := range s.c.w.Nodes() {
-		out = append(out, NodeState{n.Name(), n.Unquiet(), n.UnquietHost()})
+		out = append(out, NodeState{Name: n.Name(), Unquiet: n.Unquiet(), UnquietHost: n.UnquietHost(), Off: !n.Up()})
 	}
 	return out
 }

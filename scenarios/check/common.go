@@ -40,6 +40,7 @@ type NodeState struct {
 	// Unquiet is the reason why the node may lag behind what it was told, "" if it must not. UnquietHost is the same
 	// for what needs no switch, such as addresses.
 	Unquiet, UnquietHost string
+	Off                  bool // it has no power
 }
 
 // Common checks what holds on every backend.

@@ -56,6 +56,8 @@ func (c *Common) egressHolders() []Result {
 		return nil
 	}
 	allQuiet := c.Quiet()
+	survivorsQuiet := !nodes[0].Off &&
+		!slices.ContainsFunc(nodes, func(n NodeState) bool { return n.Unquiet != "" && !n.Off })
 	told := c.Told(nodes[0].Name)
 	places := told.Schedule()
 	holders := c.holders()
@@ -74,6 +76,9 @@ func (c *Common) egressHolders() []Result {
 			continue
 		}
 		if !allQuiet {
+			if survivorsQuiet && places[ip].Fate == reference.Placed && len(held) == 0 {
+				fail("Egress IP %s is on no node, though only nodes that are off are not quiet", ip)
+			}
 			continue
 		}
 		switch p := places[ip]; {

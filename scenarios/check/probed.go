@@ -1,6 +1,7 @@
 package check
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -32,12 +33,18 @@ func (c *Checker) Probed(f sim.Flow, r sim.Result) []Result {
 	icmp := f.Proto == packet.ProtoICMP || f.Proto == packet.ProtoICMPv6
 	if d, ok := c.serviceDial(f, quiet); ok && !icmp {
 		res = c.probedService(&d, f, r)
+		if res == nil {
+			res = c.beyondOneConnection(&d, f, r, quiet)
+		}
 	} else if x := c.externalAt(f.To); x != nil && f.From.Pod != "" {
 		res = c.probedOutside(x, f, r, quiet)
 	} else if to := c.secondaryAt(f.To); to != nil {
 		res = c.probedSecondary(to, f, r, quiet)
 	} else {
-		res = c.probedPod(f, r, quiet)
+		res = cmp.Or(c.probedHostPort(f, r, quiet), c.probedPod(f, r, quiet))
+	}
+	if orphan := c.orphans(f.From, quiet); orphan != nil {
+		return []Result{*orphan}
 	}
 	if res == nil {
 		return nil
@@ -199,7 +206,7 @@ func (c *Checker) probedOutside(x *sim.External, f sim.Flow, r sim.Result, quiet
 
 // probedPod judges a probe of a Pod or a node straight to a Pod (invariant 7).
 func (c *Checker) probedPod(f sim.Flow, r sim.Result, quiet map[string]bool) *Result {
-	if f.From.Node == nil || c.w.Lossy() || !c.w.NetworkSettled() {
+	if f.From.Node == nil || !c.w.NetworkSettled() {
 		return nil
 	}
 	for _, key := range c.w.RunningPods() {
@@ -207,7 +214,8 @@ func (c *Checker) probedPod(f sim.Flow, r sim.Result, quiet map[string]bool) *Re
 		if err != nil || dst.NS == nil || dst.Addr(f.To.Is6()) != f.To {
 			continue
 		}
-		if dst.Node == nil || !quiet[dst.Node.Name()] || !c.w.Reachable(f.From.Node.Name(), dst.Node.Name()) {
+		if dst.Node == nil || !quiet[dst.Node.Name()] || !c.w.Reachable(f.From.Node.Name(), dst.Node.Name()) ||
+			c.lossy(f.From.Node.Name(), dst.Node.Name()) {
 			return nil
 		}
 		c.count++

@@ -21,6 +21,8 @@ type Campaign struct {
 	// Steer runs variations of a seed that has reached something new before further seeds: a scenario that leads to one
 	// rare case often leads to others.
 	Steer bool
+	// Sweep, if positive, runs each seed with the function Sweep, for every so many writes. It needs SweepProfile.
+	Sweep int
 	// On runs the scenarios; nil: the simulator.
 	On Backend
 	// Each is called with the result of every seed when it has ended, never with two at once.
@@ -39,6 +41,8 @@ type Seed struct {
 	Hash     string    `json:"hash"`
 	Findings []Finding `json:"findings,omitempty"`
 	Wrong    string    `json:"wrong,omitempty"` // why the scenario could not be run as it is written
+	// Kill is the Config.Kill of the run, which a sweep chooses.
+	Kill string `json:"kill,omitempty"`
 	// Reached is what no earlier seed of the campaign has reached.
 	Reached []string `json:"reached,omitempty"`
 }
@@ -51,14 +55,19 @@ const resultVersion = 1
 
 // Try runs one seed on a backend, nil for the simulator.
 func Try(seed uint64, cfg Config, coverage bool, on Backend) (*Seed, []string) {
+	return try(seed, cfg, RunOptions{Coverage: coverage, On: on})
+}
+
+func try(seed uint64, cfg Config, o RunOptions) (*Seed, []string) {
 	began := time.Now()
-	out := &Seed{Version: resultVersion, Kind: "seed", Seed: seed, Args: cfg.Args()}
+	out := &Seed{Version: resultVersion, Kind: "seed", Seed: seed, Args: cfg.Args(), Kill: cfg.Kill}
 	f, err := Generate(seed, cfg)
 	if err != nil {
 		out.Wrong = err.Error()
 		return out, nil
 	}
-	run := Do(f, RunOptions{Seed: seed, Coverage: coverage, On: on})
+	o.Seed = seed
+	run := Do(f, o)
 	out.Steps, out.Virtual, out.Hash, out.Findings = run.Steps, int64(run.Virtual), run.Hash, run.Findings
 	if run.Wrong != nil {
 		out.Wrong = run.Wrong.Error()
@@ -74,6 +83,9 @@ func (c *Campaign) Run(ctx context.Context) (*Summary, error) {
 	}
 	if c.To != 0 && c.To < c.From {
 		return nil, fmt.Errorf("seeds: found %d..%d, allowed: A..B with A not above B", c.From, c.To)
+	}
+	if c.Sweep > 0 && (c.Profile != SweepProfile || c.Kill != "") {
+		return nil, fmt.Errorf("sweep: allowed with the profile %s only, and without kill", SweepProfile)
 	}
 	if c.For > 0 {
 		var cancel context.CancelFunc
@@ -101,6 +113,11 @@ func (c *Campaign) Run(ctx context.Context) (*Summary, error) {
 	for range max(c.Jobs, 1) {
 		wg.Go(func() {
 			for s := range seeds {
+				if c.Sweep > 0 {
+					seed, _ := Sweep(s, c.Config, c.Sweep)
+					results <- tried{seed: seed}
+					continue
+				}
 				seed, reached := Try(s, c.Config, c.Coverage, c.On)
 				results <- tried{seed, reached}
 			}

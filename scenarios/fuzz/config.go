@@ -15,6 +15,8 @@ type Config struct {
 	Profile string // one of Profiles
 	// Datapath is what the simulator models: lang.Kernel or lang.Userspace. "": the kernel's for even seeds.
 	Datapath string
+	// Kill, as NODE:WRITES:die or NODE:WRITES:die-after, kills an agent after so many writes. It needs SweepProfile.
+	Kill string
 }
 
 // Bounds of the fields of a Config.
@@ -44,7 +46,14 @@ func (c Config) check() error {
 	if d := c.Datapath; d != "" && d != lang.Kernel && d != lang.Userspace {
 		return fmt.Errorf("datapath: found %q, allowed: %s, %s", d, lang.Kernel, lang.Userspace)
 	}
-	return nil
+	if c.Kill == "" {
+		return nil
+	}
+	if c.Profile != SweepProfile {
+		return fmt.Errorf("kill: allowed with the profile %s only", SweepProfile)
+	}
+	_, _, err := killSteps(c.Kill)
+	return err
 }
 
 // Args returns the configuration as options of the command line, "" for the default one.
@@ -61,6 +70,9 @@ func (c Config) Args() string {
 	}
 	if c.Datapath != d.Datapath {
 		out += " --datapath " + c.Datapath
+	}
+	if c.Kill != "" {
+		out += " --kill " + c.Kill
 	}
 	return out
 }

@@ -167,7 +167,10 @@ func (g *generator) loss() {
 	if a == b {
 		b = g.externals[0]
 	}
-	g.add("loss %s %s %d", a, b, pick(g, 10, 50, 100))
+	if g.chance(50) {
+		a, b = b, a
+	}
+	g.add("loss %s %s %d%s", a, b, pick(g, 10, 50, 100), pick(g, "", " one-way"))
 	g.lossy[a+" "+b] = true
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"towtank/scenarios/fuzz"
 	"towtank/scenarios/lang"
+	"towtank/sim"
 )
 
 // small is a configuration whose seeds take little time.
@@ -48,6 +49,38 @@ func TestSeeds(t *testing.T) {
 				t.Errorf("%s: %s\n%v\nreplay: towtank replay --seed %d%s", profile, r.Wrong, r.Findings, seed, r.Args)
 			}
 		}
+	}
+}
+
+// An agent of a generated scenario with policies dies at some of its writes. make test-long tries more of them.
+func TestSweep(t *testing.T) {
+	seeds, every := uint64(3), 7
+	if testing.Short() {
+		seeds, every = 1, 41
+	}
+	for seed := uint64(1); seed <= seeds; seed++ {
+		r, runs := fuzz.Sweep(seed, small(fuzz.SweepProfile), every)
+		if r.Failed() {
+			t.Errorf("%s\n%v\nreplay: towtank replay --seed %d%s", r.Wrong, r.Findings, seed, r.Args)
+		} else if runs < 6 {
+			t.Errorf("seed %d: only %d runs had a death", seed, runs)
+		}
+	}
+}
+
+// The death that Config.Kill asks for happens, and the agent comes back.
+func TestKill(t *testing.T) {
+	cfg := small(fuzz.SweepProfile)
+	cfg.Kill = "n2:20:die-after"
+	f, err := fuzz.Generate(1, cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var world *sim.World
+	run := fuzz.Do(f, fuzz.RunOptions{Seed: 1, Stop: len(f.Lines), Hook: func(w *sim.World) { world = w }})
+	killed, other := world.Node("n2"), world.Node("n1")
+	if len(run.Findings) > 0 || !killed.AgentRuns() || killed.Life() <= other.Life() {
+		t.Errorf("n2 is in life %d and n1 in life %d; found %v", killed.Life(), other.Life(), run.Findings)
 	}
 }
 

@@ -3,6 +3,8 @@
 //	config.go, profile.go   which steps are generated, and how often
 //	generate.go             seed → scenario: phases, steps
 //	objects.go, pods.go, policies.go, faults.go, traffic.go   the steps of one topic each
+//	episodes.go, races.go, hostile.go, contention.go, lasting.go   sequences of steps that aim at one kind of bug
+//	thresholds.go, sweep.go  lower thresholds for the agent, and its death at each write
 //	run.go, finding.go      a run, and what it has found
 //	shrink.go, simplify.go  the smallest scenario that fails in the same way
 //	campaign.go, result.go  many seeds, and their summary
@@ -34,6 +36,9 @@ const (
 	antreaStream  // nodes that Antrea's agent has left
 	crowdStream   // hundreds of Egress IPs
 	policyStream  // whether there are policies, and the first ones
+	thresholdStream
+	episodeStream
+	lastingStream // a fault that never ends
 )
 
 // generator makes one scenario.
@@ -63,7 +68,9 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	for len(g.lines) < cfg.Steps {
 		g.safetyPhase()
 		g.heal()
+		g.lastingFault()
 		g.livenessPhase()
+		g.episode()
 	}
 	if g.err != nil {
 		return nil, fmt.Errorf("seed %d: %w", seed, g.err)
@@ -72,6 +79,12 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	if cfg.Datapath == lang.Kernel || cfg.Datapath == "" && seed%2 == 0 {
 		option := lang.Option{Settings: []lang.Setting{{Key: "datapath", Value: lang.Kernel}}}
 		g.lines = slices.Insert(g.lines, 0, lang.Line{Only: []string{"sim"}, Step: option})
+	}
+	if cfg.Kill != "" {
+		var err error
+		if g.lines, err = withKill(g.lines, cfg.Kill); err != nil {
+			return nil, err
+		}
 	}
 	f := &lang.File{Name: fmt.Sprintf("seed-%d", seed), Lines: g.lines, Files: g.files}
 	for i := range f.Lines {
@@ -201,6 +214,7 @@ func (g *generator) livenessPhase() {
 		g.probe()
 	}
 	g.secondaryProbes()
+	g.newPodStarts()
 }
 
 // settle adds a settle that is long enough for objects that were refused several times to be tried again.
@@ -219,6 +233,7 @@ func (g *generator) setup() {
 	g.drawNetworks()
 	g.drawAntrea()
 	g.drawPolicies()
+	g.drawThresholds()
 	for i := range g.cfg.Nodes {
 		g.nodes = append(g.nodes, fmt.Sprintf("n%d", i+1))
 	}
@@ -241,6 +256,7 @@ func (g *generator) setup() {
 	g.crowd()
 	g.shop()
 	g.namespaces = []string{"default", "shop"}
+	g.opening()
 	g.canaries()
 	for range g.between(2, 4) {
 		g.begin(workStream)
@@ -287,8 +303,15 @@ func (g *generator) shop() {
 	g.apply("ips", fmt.Sprintf(
 		"apiVersion: crd.antrea.io/v1beta1\nkind: IPPool\nmetadata: {name: ips}\nspec: {ipRanges: [%s]}\n",
 		strings.Join(ranges, ", ")))
+	pools := "ips"
+	if g.chance(40) {
+		pools += ",more"
+		g.apply("more", "apiVersion: crd.antrea.io/v1beta1\nkind: IPPool\nmetadata: {name: more}\n"+
+			"spec: {ipRanges: ["+strings.NewReplacer("10.50.0", "10.50.1", "50::", "50:1::").Replace(
+			strings.Join(ranges, ", "))+"]}\n")
+	}
 	g.apply("shop", "apiVersion: v1\nkind: Namespace\n"+
-		"metadata: {name: shop, labels: {team: x}, annotations: {ipam.antrea.io/ippools: ips}}\n")
+		"metadata: {name: shop, labels: {team: x}, annotations: {ipam.antrea.io/ippools: \""+pools+"\"}}\n")
 }
 
 // drawOptions picks the options of the cluster. Most stay at their defaults.
@@ -313,6 +336,7 @@ func (g *generator) drawOptions() {
 	}
 	if g.chance(20) {
 		set("tunnel", "vxlan")
+		g.opts.Tunnel = "vxlan"
 	}
 	if g.chance(10) {
 		set("proxyAll", "false")
@@ -325,8 +349,9 @@ func (g *generator) drawOptions() {
 	if g.chance(15) {
 		set("maxEgressIPsPerNode", fmt.Sprint(g.between(1, 2)))
 	}
-	if g.chance(10) {
+	if g.chance(25) {
 		set("loadBalancerMode", "dsr")
+		g.opts.LoadBalancerMode = "dsr"
 	}
 	if g.chance(20) && g.opts.IPv4() {
 		set("podCIDRSize", "28") // few addresses, so that they are soon used again

@@ -108,7 +108,7 @@ func (g *generator) secondaryProbes() {
 // call at the same time, so this is the first step of a phase.
 func (g *generator) cniGC() {
 	g.begin(networkStream)
-	if len(g.containers) == 0 || len(g.agents) > 0 || !g.chance(30) {
+	if len(g.containers) == 0 || len(g.agents) > 0 || g.lost != "" || g.cfg.Profile == SweepProfile || !g.chance(30) {
 		return
 	}
 	lost := pick(g, g.containers...)

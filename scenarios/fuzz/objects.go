@@ -434,7 +434,7 @@ func (g *generator) static() {
 	}
 	ip := strings.Trim(g.address("172.18.0.6%d", "fd00:18::6%d", 4), `"`)
 	if n := g.statics[ip]; n != "" {
-		if g.off[n] {
+		if g.off[n] || n == g.lost {
 			return
 		}
 		g.add("host %s : ip addr del %s dev eth0", n, single(ip))

@@ -23,10 +23,16 @@ type cluster struct {
 	dirty                        bool              // nodes have what other software has left
 	statics                      map[string]string // addresses that an operator has put on a node, with the node
 	moved                        map[string]string // nodes that booted with another address, with the address
+	lost                         string            // a node whose fault never ends
+	undo                         []string          // the steps that end the present episode, the first one last
+	fewStandIns                  bool              // see drawThresholds
+	intruding                    bool              // the intruder has a Pod
+	keepsAntrea                  bool              // see antreaKeepsProtection
 	conns, streams               []string
 	counter                      int
 	workloads                    []string // KIND NS/NAME of Deployments and StatefulSets
 	containers                   []string // containers made by cni steps: ID NS/NAME node
+	hostPorts                    []string // nodes that have had a Pod with a host port
 	secondaries                  []secondary
 	canary, canariesUnready      bool
 	canaryStreams                []string
@@ -61,12 +67,14 @@ var podActions = []action{
 	}},
 	{topicPods, 1, workStream, nil, (*generator).workload},
 	{topicCNI, 0.7, workStream, nil, (*generator).cniCall},
+	{topicCNI, 0.3, workStream, nil, func(g *generator) { g.add("cni status node=%s", g.node()) }},
 	{topicCNI, 0.7, workStream, func(g *generator) bool { return g.networks }, (*generator).secondaryAdd},
 }
 
 func (g *generator) hasPod() bool { return len(g.podOrder) > 0 }
 
-func (g *generator) node() string { return pick(g, g.nodes...) }
+// node picks a node, but not the one whose fault never ends.
+func (g *generator) node() string { return pick(g, remove(slices.Clone(g.nodes), g.lost)...) }
 
 func (g *generator) anyPod() string { return pick(g, g.podOrder...) }
 
@@ -100,6 +108,14 @@ func (g *generator) podNew(key string) {
 	g.pods[key] = p
 	if !slices.Contains(g.podOrder, key) {
 		g.podOrder = append(g.podOrder, key)
+	}
+	if !p.host && g.cfg.Profile != realProfile && g.chance(10) {
+		namespace, name, _ := strings.Cut(key, "/")
+		g.apply("pod", fmt.Sprintf("apiVersion: v1\nkind: Pod\nmetadata: {name: %s, namespace: %s, labels: {app: %s}}\n"+
+			"spec: {nodeName: %s, containers: %s}\n", name, namespace, p.app, p.node, hostPorts(4317)))
+		g.add("advance 1ms") // steps can name it once its kubelet knows it
+		g.hostPorts = append(remove(g.hostPorts, p.node), p.node)
+		return
 	}
 	if g.policed() && !p.host && g.chance(50) {
 		g.namedPod(key, p)

@@ -9,7 +9,7 @@ import (
 // policyProfile has policies in every seed. Of the other profiles' seeds, policyShare in 100 have them.
 const (
 	policyProfile = "policies"
-	policyShare   = 30
+	policyShare   = 40
 )
 
 // maxPolicies is how many policies there are at once, of both kinds.
@@ -44,14 +44,18 @@ func (g *generator) drawPolicies() {
 	was := g.rng
 	defer func() { g.rng = was }()
 	g.begin(policyStream)
-	if g.cfg.Profile != policyProfile && !g.chance(policyShare) {
+	always := g.cfg.Profile == policyProfile || g.cfg.Profile == SweepProfile
+	if !always && !g.chance(policyShare) {
+		if g.keepsAntrea = g.antrea && g.chance(60); g.keepsAntrea {
+			g.add("option networkPolicy=%s", pick(g, "audit", "off"))
+		}
 		return
 	}
 	g.weights[topicPolicies] = pick(g, 0.5, 1, 2)
 	g.clusterPolicies = g.chance(65)
 	// An agent that does not enforce policies refuses to take a node over from Antrea.
-	if g.cfg.Profile != policyProfile && g.chance(10) && !g.antrea {
-		g.add("option networkPolicy=%s", pick(g, "audit", "audit", "off"))
+	if !always && g.chance(10) && !g.antrea {
+		g.add("option networkPolicy=%s", pick(g, "audit", "off"))
 	}
 }
 

@@ -50,6 +50,7 @@ var profiles = map[string]map[topic]float64{
 	policyProfile: {topicPods: 1.5},
 	"calm":        calm,
 	realProfile:   calm,
+	SweepProfile:  calm,
 }
 
 // realProfile has only steps that real nodes can do, and that take them little time.
@@ -101,7 +102,7 @@ var actions []action
 
 func init() {
 	actions = slices.Concat(timeActions, podActions, serviceActions, egressActions, trafficActions, faultActions,
-		policyActions, raceActions)
+		policyActions, raceActions, hostileActions)
 }
 
 // timeActions let time pass.

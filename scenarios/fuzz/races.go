@@ -1,17 +1,13 @@
 package fuzz
 
-import (
-	"fmt"
-	"slices"
-)
+import "fmt"
 
-// raceActions go after the edges of policies: what a node learns out of order, and the ways around its pipeline.
+// raceActions have a node learn of Pods out of order, while other faults go on. The episodes in this file do the same
+// with a policy that shows the difference.
 var raceActions = []action{
 	{topicPolicies, 1, workStream, func(g *generator) bool { return g.weights[topicWatches] > 0 },
 		(*generator).startAheadOfWatch},
-	{topicPolicies, 0.7, workStream, (*generator).hasPod, (*generator).replaceByForce},
-	{topicPolicies, 1, workStream, func(g *generator) bool { return g.opts.IPv4() && !g.pooled && g.hasPod() },
-		(*generator).hostPort},
+	{topicPods, 0.7, workStream, (*generator).hasPod, (*generator).replaceByForce},
 }
 
 // startAheadOfWatch starts a Pod that its node has to read live, and then lets the watch deliver older versions.
@@ -41,31 +37,99 @@ func (g *generator) replaceByForce() {
 	g.podNew(key)
 }
 
-// hostPort gives a new Pod a host port with the rules that portmap writes, and has clients dial it.
-func (g *generator) hostPort() {
+// isolateVault creates a client on a node, and a policy that isolates the Pods with the label app=vault.
+func (g *generator) isolateVault(node string) (client string) {
+	client = g.stagePod(stage, node, "")
+	g.stageObject("NetworkPolicy", stage+"/vault", "",
+		"spec: {podSelector: {matchLabels: {app: vault}}, policyTypes: [Ingress]}")
+	g.add("settle")
+	return client
+}
+
+// releaseSlowly delivers the first event of a held watch, and then the others, with a probe after each.
+func (g *generator) releaseSlowly(node, kind, from, to string) {
+	for _, count := range []string{" count=1", ""} {
+		g.add("settle")
+		g.add("watch %s release %s%s", node, kind, count)
+		g.add("settle")
+		g.add("probe %s -> %s", from, to)
+	}
+}
+
+// podGoesBack has a CNI ADD read a Pod with its label, before the watch delivers the Pod without it.
+func (g *generator) podGoesBack() {
 	n := g.node()
-	if g.off[n] || g.ovsDown[n] || g.silent[n] {
-		return
-	}
+	client := g.isolateVault(n)
+	g.add("watch %s hold pod", n)
+	key := g.stagePod(stage, n, "add=no")
+	g.add(`patch pod %s {"metadata":{"labels":{"app":"vault"}}}`, key)
+	g.add("pod-start %s", key)
+	g.releaseSlowly(n, "pod", client, key)
+}
+
+// namespaceGoesBack is podGoesBack for the label of a Namespace.
+func (g *generator) namespaceGoesBack() {
+	n := g.node()
+	client := g.stagePod(stage, n, "")
+	g.stageObject("ClusterNetworkPolicy", "vaults", "", `spec:
+  tier: Admin
+  priority: 0
+  subject: {namespaces: {matchLabels: {app: vault}}}
+  ingress: [{action: Deny, from: [{namespaces: {}}]}]`)
+	g.add("settle")
+	g.add("watch %s hold namespace", n)
 	g.counter++
-	subnet := fmt.Sprintf("10.10.%d", slices.Index(g.nodes, n)+1)
-	key, ip := fmt.Sprintf("default/host%d", g.counter), fmt.Sprintf("%s.%d", subnet, 200+g.counter%50)
-	g.add("pod %s node=%s app=%s ip=%s", key, n, pick(g, apps...), ip)
+	namespace := fmt.Sprintf("vault%d", g.counter)
+	g.add("namespace %s", namespace)
+	g.atEnd("delete namespace %s", namespace)
+	g.add("namespace %s app=vault", namespace)
+	g.releaseSlowly(n, "namespace", client, g.stagePod(namespace, n, ""))
+}
+
+// containerOutlivesPod deletes a Pod by force while its container runs on. The node's watch may never see the Pod, and
+// another Pod may take the name.
+func (g *generator) containerOutlivesPod() {
+	n := g.node()
+	client := g.isolateVault(n)
+	unseen := g.chance(50)
+	if unseen {
+		g.add("watch %s close pod", n)
+	}
+	key := g.podKey(stage)
+	container := fmt.Sprintf("c%d %s node=%s", g.counter, key, n)
+	g.add("pod %s node=%s app=%s add=no", key, n, pick(g, "vault", "web", "web"))
+	g.add("cni add %s", container)
+	g.atEnd("cni del %s", container)
+	g.add("settle")
+	g.add("delete pod %s", key)
+	if unseen {
+		g.add("watch %s release pod", n)
+	}
+	if !unseen || g.chance(25) {
+		g.add("step %d", pick(g, 1, 30))
+		g.add("pod %s node=%s app=web", key, n)
+		g.atEnd("pod-delete %s", key)
+	}
+	if g.weights[topicAgents] > 0 && g.chance(30) {
+		g.add("agent %s restart", n)
+	}
+	g.add("settle")
+	g.add("probe %s -> ext", client)
+}
+
+// startBesideAnotherPolicy starts a Pod that no policy selects while its node waits for the list of all Pods, which a
+// policy of another namespace needs. It comes before all other policies, so that the node has no such list yet.
+func (g *generator) startBesideAnotherPolicy() {
+	n := g.node()
+	g.useNamespace(stage)
+	g.stagePod(stage, n, "")
+	key := g.stagePod("default", n, "add=no")
+	container := fmt.Sprintf("c%d %s node=%s", g.counter, key, n)
+	g.add("settle")
+	g.add("watch %s hold pod", n)
+	g.stageObject("NetworkPolicy", stage+"/own", "", "spec: {podSelector: {}, ingress: [{from: [{podSelector: {}}]}]}")
 	g.add("advance 1s")
-	const port = "-p tcp -m addrtype --dst-type LOCAL -m tcp --dport 4317"
-	rules := []string{
-		fmt.Sprintf("PREROUTING -s %s.0/24 %s -j MARK --set-xmark 0x2000/0x2000", subnet, port),
-		fmt.Sprintf("PREROUTING %s -j DNAT --to-destination %s:8080", port, ip),
-		"POSTROUTING -m mark --mark 0x2000/0x2000 -j MASQUERADE",
-	}
-	for _, rule := range rules {
-		g.add("host %s : iptables -t nat -A %s", n, rule)
-	}
-	for _, from := range []string{g.anyPod(), g.anyPod(), key, "ext"} {
-		g.add("probe %s -> node/%s:4317 family=v4", from, n)
-	}
-	for _, rule := range rules {
-		g.add("host %s : iptables -t nat -D %s", n, rule)
-	}
-	g.add("pod-delete %s", key)
+	g.add("cni add %s expect ok", container)
+	g.add("watch %s release pod", n)
+	g.atEnd("cni del %s", container)
 }

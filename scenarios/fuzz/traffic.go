@@ -44,6 +44,9 @@ func (g *generator) probe() {
 
 // destination picks where traffic goes: to a Service by any of its addresses, a Pod, a node or an external host.
 func (g *generator) destination(from string) string {
+	if len(g.hostPorts) > 0 && g.chance(15) {
+		return "node/" + pick(g, g.hostPorts...) + pick(g, ":4317", ":4317/udp")
+	}
 	for range 4 {
 		switch g.rng.IntN(8) {
 		case 0, 1, 2, 3:

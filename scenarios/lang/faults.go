@@ -116,6 +116,8 @@ type Loss struct {
 	A, B NodeRef
 	// Percent of the packets, 0 to 100.
 	Percent int
+	// OneWay limits the loss to the packets from A to B.
+	OneWay bool
 }
 
 func (s Loss) String() string { return text(s) }
@@ -126,6 +128,7 @@ func (s Loss) syntax(x *syntax) Step {
 	read := percent.read
 	percent.read = func(op, w string) error { return read(op, strings.TrimSuffix(w, "%")) }
 	x.arg(machine("A", &s.A), machine("B", &s.B), percent)
+	x.options(flag("one-way", &s.OneWay))
 	return s
 }
 

@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"towtank/agent/config"
 )
 
 // Options are the settings of the cluster and its agents.
@@ -53,6 +55,8 @@ type Options struct {
 	Dirty bool
 	// Datapath is kernel or userspace; empty stands for that of the backend. The simulator has both.
 	Datapath string
+	// Thresholds lower the sizes at which agents change their method. Only the simulator has them.
+	Thresholds config.Thresholds
 }
 
 // DefaultOptions returns the options of a file that sets none.
@@ -111,6 +115,7 @@ func (o *Options) parts() []part {
 		length("auditEvery", "60s", &o.AuditEvery, time.Second),
 		either("dirty", &o.Dirty, true, "true", "false"),
 		choice("datapath", &o.Datapath, Kernel, Userspace),
+		thresholds(&o.Thresholds),
 		field("openvswitch", "3.3", &o.OpenVSwitch, parseVersion, itself),
 	}
 }

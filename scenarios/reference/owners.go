@@ -70,7 +70,7 @@ func (v *View) isHostPortOfOthers(namespace string, port uint16) bool {
 	return false
 }
 
-// mayBeOfNodes reports whether nodes may need a port on the Egress IPs that they hold: that of Geneve, VXLAN, the
+// mayBeOfNodes reports whether nodes may need a port on the addresses that they hold: that of Geneve, VXLAN, the
 // kubelet or the agents' gossip.
 func mayBeOfNodes(port uint16) bool {
 	return slices.Contains([]uint16{genevePort, vxlanPort, 10250, 10351}, port)
@@ -88,4 +88,19 @@ func (v *View) strength(svc *corev1.Service, r role, a netip.Addr) int {
 		return 1
 	}
 	return 0
+}
+
+// exceedsShare reports whether a namespace names more external addresses than it is sure to be served: an equal part of
+// the limit for each namespace that names any.
+func (v *View) exceedsShare(namespace string) bool {
+	if v.Options.MostAddresses == 0 {
+		return false
+	}
+	named := map[string]int{}
+	for _, svc := range v.Services { //determinism:ignore it is a sum
+		if n := len(svc.Spec.ExternalIPs) + len(svc.Status.LoadBalancer.Ingress); n > 0 {
+			named[svc.Namespace] += n
+		}
+	}
+	return named[namespace]*len(named) > v.Options.MostAddresses
 }

@@ -82,6 +82,9 @@ func (v *View) Dial(c Client, to netip.AddrPort, proto uint8) Answer {
 		if role == roleForeign {
 			return Answer{Why: "Service " + key + " is somebody else's to serve"}
 		}
+		if (role == roleExternal || role == roleBalancer) && v.exceedsShare(svc.Namespace) {
+			return Answer{Why: "the namespace of " + key + " has more than its share of external addresses"}
+		}
 		if !v.Options.ProxyAll && role == roleBalancer && c.Kind != LocalPod {
 			return Answer{Why: "the host does not lead to " + to.Addr().String()}
 		}
@@ -138,8 +141,9 @@ func (v *View) hasAllPorts(svc *corev1.Service, r role, a netip.Addr) bool {
 
 // needs returns who of the cluster itself listens at an address and port, "" if nobody does. No Service gets it.
 func (v *View) needs(to netip.AddrPort, proto uint8) string {
-	if mayBeOfNodes(to.Port()) && len(v.egressesWith(to.Addr())) > 0 {
-		return "the node of an Egress IP"
+	mayBeHeld := func(a netip.Addr) bool { return len(v.egressesWith(a)) > 0 || inPrefixes(v.Options.Machines, a) }
+	if mayBeOfNodes(to.Port()) && mayBeHeld(to.Addr()) {
+		return "a node that may have the address"
 	}
 	if proto != protocolNumber(corev1.ProtocolTCP) {
 		return ""

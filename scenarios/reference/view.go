@@ -38,6 +38,8 @@ type Options struct {
 	DSR       bool
 	// Machines are where machines have addresses: the nodes' subnets, and what else the nodes have.
 	Machines []netip.Prefix
+	// MostAddresses is how many external IPv4 addresses nodes serve, if a test has lowered that limit; 0: enough.
+	MostAddresses int
 }
 
 // View is what one node was told. The maps are by namespace/name, or name.

@@ -201,15 +201,16 @@ func (f *Fabric) cut(a, b string) bool {
 	return ok1 && ok2 && i != j
 }
 
-func pair(a, b string) [2]string {
-	if cmp.Less(b, a) {
-		a, b = b, a
-	}
-	return [2]string{a, b}
-}
-
 // Loss loses that share of the frames between two ports, in both directions; 0 ends it.
 func (f *Fabric) Loss(a, b string, percent int) error {
+	if err := f.OneWayLoss(a, b, percent); err != nil {
+		return err
+	}
+	return f.OneWayLoss(b, a, percent)
+}
+
+// OneWayLoss loses that share of the frames from port a to port b; 0 ends it.
+func (f *Fabric) OneWayLoss(a, b string, percent int) error {
 	if _, err := f.port(a); err != nil {
 		return err
 	}
@@ -220,9 +221,9 @@ func (f *Fabric) Loss(a, b string, percent int) error {
 		return fmt.Errorf("fabric: loss between %s and %s: %d%%: want 0 to 100", a, b, percent)
 	}
 	if percent == 0 {
-		delete(f.loss, pair(a, b))
+		delete(f.loss, [2]string{a, b})
 	} else {
-		f.loss[pair(a, b)] = percent
+		f.loss[[2]string{a, b}] = percent
 	}
 	return nil
 }
@@ -322,7 +323,7 @@ func (f *Fabric) output(from, to *port, vlan uint16, p *packet.Packet) {
 		f.end(from, to, packet.Partitioned{From: from.name, To: to.name})
 		return
 	}
-	if percent := f.loss[pair(from.name, to.name)]; percent > 0 && f.rand.IntN(100) < percent {
+	if percent := f.loss[[2]string{from.name, to.name}]; percent > 0 && f.rand.IntN(100) < percent {
 		f.drop(from, to, "lost")
 		return
 	}
@@ -386,10 +387,13 @@ type LossyLink struct {
 	Percent int
 }
 
-// Losses returns the links that lose frames, sorted.
+// Losses returns the links that lose frames, sorted. A link that loses as much in both directions is listed once.
 func (f *Fabric) Losses() []LossyLink {
 	var out []LossyLink
 	for pair, percent := range f.loss {
+		if pair[0] > pair[1] && f.loss[[2]string{pair[1], pair[0]}] == percent {
+			continue // it is listed in the other direction
+		}
 		out = append(out, LossyLink{pair[0], pair[1], percent})
 	}
 	slices.SortFunc(out, func(a, b LossyLink) int { return cmp.Or(cmp.Compare(a.A, b.A), cmp.Compare(a.B, b.B)) })

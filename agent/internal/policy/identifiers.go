@@ -1,10 +1,12 @@
 package policy
 
 import (
+	"cmp"
 	"hash/fnv"
 	"slices"
 	"strings"
 
+	"towtank/agent/config"
 	"towtank/agent/internal/reads"
 	"towtank/agent/internal/rule"
 )
@@ -18,24 +20,32 @@ import (
 type identifiers struct {
 	alike    *reads.Table[uint32, []string] // the names with a hash, sorted
 	overflow reads.Mutable[string, uint32]
+	// bits and perHash are hashBits and rulesPerHash, unless a test has lowered them.
+	bits, perHash int
 }
 
-const rulesPerHash = 0x100 - rule.FirstID
+const (
+	hashBits     = 24
+	rulesPerHash = 0x100 - rule.FirstID
+)
 
-func newIdentifiers(g *reads.Graph, policies *reads.Table[string, *rule.Policy]) *identifiers {
-	ids := &identifiers{overflow: reads.NewTable[string, uint32](g)}
+func newIdentifiers(g *reads.Graph, policies *reads.Table[string, *rule.Policy], t config.Thresholds) *identifiers {
+	ids := &identifiers{
+		overflow: reads.NewTable[string, uint32](g),
+		bits:     cmp.Or(t.RuleHashBits, hashBits), perHash: cmp.Or(t.RulesPerHash, rulesPerHash),
+	}
 	ids.alike = reads.Index(policies, strings.Compare, func(name string, p *rule.Policy, add func(uint32, string)) {
 		for _, r := range p.Rules {
-			add(hashOf(name+"/"+r.Name), name+"/"+r.Name)
+			add(ids.hashOf(name+"/"+r.Name), name+"/"+r.Name)
 		}
 	})
 	crowded := reads.Project(ids.alike, func(_ uint32, names []string) (bool, bool) {
-		return true, len(names) > rulesPerHash
+		return true, len(names) > ids.perHash
 	})
 	g.Rule(func() {
 		rows := map[string]uint32{}
 		for _, hash := range crowded.Keys(func(a, b uint32) int { return int(a) - int(b) }) {
-			for _, name := range ids.alike.Get(hash)[rulesPerHash:] {
+			for _, name := range ids.alike.Get(hash)[ids.perHash:] {
 				n := uint32(len(rows))
 				rows[name] = (n/rule.FirstID+1)<<8 | n%rule.FirstID
 			}
@@ -47,15 +57,15 @@ func newIdentifiers(g *reads.Graph, policies *reads.Table[string, *rule.Policy])
 
 // of returns the number of a rule, which is named by its policy, a slash and its path.
 func (ids *identifiers) of(name string) uint32 {
-	hash := hashOf(name)
-	if at, _ := slices.BinarySearch(ids.alike.Get(hash), name); at < rulesPerHash {
+	hash := ids.hashOf(name)
+	if at, _ := slices.BinarySearch(ids.alike.Get(hash), name); at < ids.perHash {
 		return hash<<8 | uint32(at+rule.FirstID)
 	}
 	return ids.overflow.Get(name)
 }
 
-func hashOf(name string) uint32 {
+func (ids *identifiers) hashOf(name string) uint32 {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(name))
-	return h.Sum32()>>24 ^ h.Sum32()&0xffffff
+	return (h.Sum32()>>hashBits ^ h.Sum32()) & (1<<ids.bits - 1)
 }

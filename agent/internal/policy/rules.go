@@ -54,7 +54,7 @@ const anyPort = "any"
 
 // deriveRules numbers the compiled rules, and indexes their matches.
 func (e *enforcer) deriveRules() {
-	ids := newIdentifiers(e.Graph, e.compiled.Table)
+	ids := newIdentifiers(e.Graph, e.compiled.Table, e.View.Cfg.Thresholds)
 	policies := reads.NewTable[string, []*numbered](e.Graph)
 	reads.Each(e.compiled.Table, strings.Compare, func(name string) {
 		var list []*numbered

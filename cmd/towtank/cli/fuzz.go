@@ -34,6 +34,7 @@ type fuzzOptions struct {
 	corpus string
 	stop   bool
 	steer  bool
+	sweep  int
 	on     string
 }
 
@@ -78,6 +79,7 @@ Exit status: 0 no failures; 1 a seed failed, or a signal interrupted the run; 2 
 	f.BoolVar(&o.shrink, "shrink", false, "shrink the first seed of each kind of failure (needs --out)")
 	f.BoolVar(&o.stop, "stop", false, "stop at the first failing seed")
 	f.BoolVar(&o.steer, "steer", false, "prefer variations of seeds that added coverage")
+	f.IntVar(&o.sweep, "sweep", 0, "rerun each seed with an agent killed at every `N`th write (needs --profile sweep)")
 	f.StringVar(&o.corpus, "corpus", "", "write the seeds that added coverage to this `file`")
 	c.AddCommand(newMerge(t))
 	return c
@@ -91,6 +93,7 @@ func configFlags(c *cobra.Command, cfg *fuzz.Config) {
 	f.StringVar(&cfg.Profile, "profile", cfg.Profile, "which steps to favour: "+strings.Join(fuzz.Profiles(), ", "))
 	f.StringVar(&cfg.Datapath, "datapath", cfg.Datapath,
 		"datapath to simulate: kernel or userspace (default: kernel for even seeds, userspace for odd)")
+	f.StringVar(&cfg.Kill, "kill", "", "kill one agent at `NODE:WRITES:die[-after]` (needs --profile sweep)")
 }
 
 // seedRange reads A..B, or one seed.
@@ -129,6 +132,10 @@ func (o *fuzzOptions) campaign() (*fuzz.Campaign, error) {
 		return nil, err
 	}
 	c := &fuzz.Campaign{Config: o.cfg, From: 1, For: o.period, Jobs: o.jobs, Steer: o.steer, On: b.run}
+	c.Sweep = o.sweep
+	if o.sweep < 0 || o.sweep > 0 && o.on != "sim" {
+		return nil, wrongf("--sweep: allowed: 1 and more, with --backend sim only")
+	}
 	c.Coverage = o.on == "sim" // it is read from the simulator
 	if !c.Coverage && (o.steer || o.corpus != "" || o.shrink) {
 		return nil, wrongf("--steer, --corpus and --shrink: allowed with --backend sim only")
@@ -199,7 +206,7 @@ func (t *terminal) failing(o *fuzzOptions, s *fuzz.Seed, shrunk map[string]bool)
 		fmt.Fprintf(t.out, "  step %d: %s\n", s.Findings[i].Line, s.Findings[i].String())
 	}
 	if o.on == "sim" {
-		fmt.Fprintf(t.out, "  replay: towtank replay --seed %d%s\n", s.Seed, o.cfg.Args())
+		fmt.Fprintf(t.out, "  replay: towtank replay --seed %d%s\n", s.Seed, s.Args)
 	}
 	if o.out == "" || len(s.Findings) == 0 {
 		return
@@ -210,7 +217,9 @@ func (t *terminal) failing(o *fuzzOptions, s *fuzz.Seed, shrunk map[string]bool)
 }
 
 func (t *terminal) keep(o *fuzzOptions, s *fuzz.Seed, shrunk map[string]bool) error {
-	f, err := fuzz.Generate(s.Seed, o.cfg)
+	cfg := o.cfg
+	cfg.Kill = s.Kill
+	f, err := fuzz.Generate(s.Seed, cfg)
 	if err != nil {
 		return err
 	}
@@ -219,7 +228,7 @@ func (t *terminal) keep(o *fuzzOptions, s *fuzz.Seed, shrunk map[string]bool) er
 	}
 	first := s.Findings[0]
 	path := filepath.Join(o.out, fmt.Sprintf("seed-%d.scenario", s.Seed))
-	text := fuzz.Text(f, s.Seed, &first, s.Seed, o.cfg.Args())
+	text := fuzz.Text(f, s.Seed, &first, s.Seed, s.Args)
 	if err := os.WriteFile(path, text, 0o644); err != nil {
 		return err
 	}
@@ -239,7 +248,7 @@ func (t *terminal) keep(o *fuzzOptions, s *fuzz.Seed, shrunk map[string]bool) er
 	}
 	path = filepath.Join(o.out, fmt.Sprintf("seed-%d-shrunk.scenario", s.Seed))
 	fmt.Fprintf(t.out, "  shrunk from %d to %d steps: %s\n", small.From, small.Steps, path)
-	text = fuzz.Text(small.File, small.Seed, &small.Finding, s.Seed, o.cfg.Args())
+	text = fuzz.Text(small.File, small.Seed, &small.Finding, s.Seed, s.Args)
 	if err := os.WriteFile(path, text, 0o644); err != nil {
 		return err
 	}

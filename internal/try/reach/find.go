@@ -194,7 +194,6 @@ func (c *cluster) ask(q *asked) {
 // findFacts dials every target.
 func (c *cluster) findFacts() {
 	c.findClients()
-	c.mapHostPorts()
 	c.meetOutside()
 	c.services()
 	services := slices.Clone(c.lines)

@@ -8,7 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"towtank/internal/try/portmap"
+	"towtank/internal/plugin/portmap"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -30,19 +30,6 @@ func (c *cluster) hostPorts(p *pod) (out []corev1.ContainerPort) {
 		ip, _ := netip.ParseAddr(q.HostIP)
 		return ip.IsLoopback()
 	})
-}
-
-// mapHostPorts does what the plugin portmap does: it has nodes translate host ports to their Pods.
-func (c *cluster) mapHostPorts() {
-	for _, p := range c.everyPod {
-		if len(c.hostPorts(p)) == 0 {
-			continue
-		}
-		for _, step := range portmap.Steps(c.world, p.Pod) {
-			step.Node = ref(c.world.Node(p.node))
-			c.do(step)
-		}
-	}
 }
 
 // mappedAt reports whether a host port is on an address of its node.

@@ -13,8 +13,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"towtank/internal/plugin/portmap"
 	"towtank/internal/try/plan"
-	"towtank/internal/try/portmap"
 	"towtank/internal/try/reach"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
@@ -92,7 +92,8 @@ func Prepare(live *scenarios.Live, p *plan.Plan, r Request) (Prepared, error) {
 		if from := trace.From; p.Real.IsSet() && from.Kind == lang.AddrExternal && f.From.Ext != nil {
 			x.note("%s has a made-up address. If a rule names networks, give the client's IP address.", from)
 		}
-		if err := cmp.Or(x.mapHostPorts(f), x.checkService(f)); err != nil {
+		x.doubtHostPorts(f)
+		if err := x.checkService(f); err != nil {
 			return x.Prepared, fmt.Errorf("%s: %w", r.Command(), err)
 		}
 		if !p.Real.IsSet() && x.Unknown == "" {
@@ -121,8 +122,8 @@ func (x *preparation) note(format string, a ...any) {
 	x.Notes = append(x.Notes, fmt.Sprintf(format, a...))
 }
 
-// mapHostPorts maps the host ports of the Pods that have the dialled one.
-func (x *preparation) mapHostPorts(f sim.Flow) error {
+// doubtHostPorts notes that the result is unknown if a host port is dialled on the loopback address.
+func (x *preparation) doubtHostPorts(f sim.Flow) {
 	dialled := func(p corev1.ContainerPort) bool { return uint16(p.HostPort) == f.Port }
 	for _, pod := range list[*corev1.Pod](x.world, kube.KindPod) {
 		n := x.world.Node(pod.Spec.NodeName)
@@ -132,16 +133,7 @@ func (x *preparation) mapHostPorts(f sim.Flow) error {
 		if f.To.IsLoopback() && n == f.From.Node && f.From.Pod == "" {
 			x.Unknown = "host ports are not simulated on the loopback address"
 		}
-		if !n.Netns().HasAddress(f.To) {
-			continue
-		}
-		for _, step := range portmap.Steps(x.world, pod) {
-			if err := x.do(step); err != nil {
-				return err
-			}
-		}
 	}
-	return nil
 }
 
 // maxUnready is how many nodes are read at most because a Pod on them is not ready.

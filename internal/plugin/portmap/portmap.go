@@ -1,5 +1,4 @@
-// Package portmap writes the rules by which the CNI plugin portmap gives a Pod its host ports. The simulator runs no
-// CNI plugin but Towtank's.
+// Package portmap writes the rules by which the CNI plugin portmap gives a Pod its host ports.
 package portmap
 
 import (
@@ -10,9 +9,6 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-
-	"towtank/scenarios/lang"
-	"towtank/sim"
 )
 
 // mark is the bit with which portmap marks the connections that it masquerades.
@@ -36,39 +32,39 @@ func Ports(pod *corev1.Pod) (out []corev1.ContainerPort) {
 	return out
 }
 
-// Steps returns the commands that map the host ports of a Pod, or none if the Pod does not run. Run each one with
-// World.Exec, or add it to a scenario. Connections from the node's loopback address are not mapped.
-func Steps(w *sim.World, pod *corev1.Pod) (out []lang.Host) {
-	ports := Ports(pod)
-	source, err := w.PodSource(pod.Namespace + "/" + pod.Name)
-	if len(ports) == 0 || err != nil || source.NS == nil {
-		return nil
+// Rule is a rule of the nat table.
+type Rule struct {
+	tool  string // iptables or ip6tables
+	place string // -A or -I
+	text  string // the chain, matches and target
+}
+
+// Add returns the command that adds the rule.
+func (r Rule) Add() string { return r.tool + " -t nat " + r.place + " " + r.text }
+
+// Delete returns the command that deletes the rule.
+func (r Rule) Delete() string { return r.tool + " -t nat -D " + r.text }
+
+// Rules returns the rules that map host ports to one address of a Pod. Clients in the subnet of that address are
+// masqueraded. Connections from the node's loopback address are not mapped.
+func Rules(ports []corev1.ContainerPort, ip netip.Prefix) (out []Rule) {
+	tool := "iptables"
+	if ip.Addr().Is6() {
+		tool = "ip6tables"
 	}
-	for _, subnet := range source.Node.PodCIDRs() {
-		ip, tool := source.Addr(subnet.Addr().Is6()), "iptables"
-		if !ip.IsValid() {
+	add := func(place, format string, a ...any) { out = append(out, Rule{tool, place, fmt.Sprintf(format, a...)}) }
+	for _, p := range ports {
+		match, ok := matchOf(p, ip.Addr().Is6())
+		if !ok {
 			continue
 		}
-		if ip.Is6() {
-			tool = "ip6tables"
+		to := netip.AddrPortFrom(ip.Addr(), uint16(p.ContainerPort))
+		for _, chain := range []string{"PREROUTING", "OUTPUT"} {
+			add("-A", "%s -s %s %s -j MARK --set-xmark %s", chain, ip.Masked(), match, mark)
+			add("-A", "%s %s -j DNAT --to-destination %s", chain, match, to)
 		}
-		add := func(format string, a ...any) {
-			text := tool + " -t nat " + fmt.Sprintf(format, a...)
-			out = append(out, lang.Host{Node: lang.NodeRef{Name: source.Node.Name()}, Text: text})
-		}
-		for _, p := range ports {
-			match, ok := matchOf(p, ip.Is6())
-			if !ok {
-				continue
-			}
-			to := netip.AddrPortFrom(ip, uint16(p.ContainerPort))
-			for _, chain := range []string{"PREROUTING", "OUTPUT"} {
-				add("-A %s -s %s %s -j MARK --set-xmark %s", chain, subnet.Masked(), match, mark)
-				add("-A %s %s -j DNAT --to-destination %s", chain, match, to)
-			}
-		}
-		add("-I POSTROUTING -m mark --mark %s -j MASQUERADE", mark)
 	}
+	add("-I", "POSTROUTING -m mark --mark %s -j MASQUERADE", mark)
 	return out
 }
 

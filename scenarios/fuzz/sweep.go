@@ -1,0 +1,92 @@
+package fuzz
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+	"towtank/sim"
+)
+
+// SweepProfile has policies and no faults, so that the death of an agent is the only fault of a run.
+const SweepProfile = "sweep"
+
+// killSteps returns the step that kills an agent where Config.Kill says, and the step that starts the agent again.
+func killSteps(kill string) (fail, start lang.Step, err error) {
+	parts := strings.Split(kill, ":")
+	if len(parts) == 3 && (parts[2] == "die" || parts[2] == "die-after") {
+		fail, err = lang.ParseStep(fmt.Sprintf("fail %s any skip=%s mode=%s", parts[0], parts[1], parts[2]))
+		if err == nil {
+			start, err = lang.ParseStep("agent " + parts[0] + " start")
+		}
+	}
+	if start == nil || err != nil {
+		return nil, nil, fmt.Errorf("kill: found %q, allowed: NODE:WRITES:die or NODE:WRITES:die-after", kill)
+	}
+	return fail, start, nil
+}
+
+// withKill returns the steps with the death of an agent. The agent is started again at the next settle, which then
+// runs twice; starting an agent that runs does nothing.
+func withKill(lines []lang.Line, kill string) ([]lang.Line, error) {
+	fail, start, err := killSteps(kill)
+	if err != nil {
+		return nil, err
+	}
+	var out []lang.Line
+	for _, l := range lines {
+		out = append(out, l)
+		switch l.Step.(type) {
+		case lang.Nodes:
+			out = append(out, lang.Line{Step: fail})
+		case lang.Settle:
+			out = append(out, lang.Line{Step: start}, l)
+		}
+	}
+	return out, nil
+}
+
+// Sweep runs a seed of SweepProfile, and then runs it again for every n-th write of every agent, with that agent killed
+// before or after the write. The seed decides which write is the first. It returns the first run that fails, or else
+// the run without a death, and how many runs had one.
+func Sweep(seed uint64, cfg Config, n int) (result *Seed, runs int) {
+	var world *sim.World
+	writes := map[string]int{}
+	count := stepFunc(func() {
+		if world == nil { // options come before it
+			return
+		}
+		for _, node := range world.Nodes() {
+			writes[node.Name()] = node.Effects()
+		}
+	})
+	result, _ = try(seed, cfg, RunOptions{Hook: func(w *sim.World) { world = w }, Observer: count})
+	if result.Failed() {
+		return result, 0
+	}
+	for _, node := range slices.Sorted(maps.Keys(writes)) {
+		for at := int(seed % uint64(n)); at < writes[node]; at += n {
+			for _, mode := range []string{"die", "die-after"} {
+				cfg.Kill = node + ":" + strconv.Itoa(at) + ":" + mode
+				runs++
+				if killed, _ := try(seed, cfg, RunOptions{}); killed.Failed() {
+					return killed, runs
+				}
+			}
+		}
+	}
+	return result, runs
+}
+
+// stepFunc is an observer that is called after each step.
+type stepFunc func()
+
+func (f stepFunc) Step(scenarios.Step) { f() }
+
+func (stepFunc) Invariant(scenarios.Invariant) {}
+
+func (stepFunc) End(scenarios.End) {}

@@ -1,0 +1,45 @@
+package fuzz
+
+import (
+	"fmt"
+	"strings"
+)
+
+// standIns is how many external addresses the agents serve if that threshold is lowered. Only floodAddresses exceeds
+// the share of a namespace.
+const standIns = 48
+
+// drawThresholds lowers some of the agent's thresholds in half of the seeds, so that a few nodes and Pods reach the
+// code for large clusters.
+func (g *generator) drawThresholds() {
+	was := g.rng
+	defer func() { g.rng = was }()
+	g.begin(thresholdStream)
+	if g.cfg.Profile == realProfile || g.chance(50) {
+		return
+	}
+	var set []string
+	lower := func(name string, values ...int) bool {
+		if g.chance(40) {
+			return false
+		}
+		set = append(set, fmt.Sprintf("%s:%d", name, pick(g, values...)))
+		return true
+	}
+	if !g.antrea { // the model of Antrea is made from our flows, and has no split groups
+		lower("groupBits", 4, 5)
+	}
+	lower("buckets", 2)
+	lower("groupIDBits", 2, 3)
+	lower("firstPortion", 1, 2)
+	lower("wirings", 1, 2)
+	lower("conjunctions", 1, 2)
+	lower("relayPeers", 1)
+	if lower("ruleHashBits", 1, 2) {
+		set = append(set, "rulesPerHash:1")
+	}
+	g.fewStandIns = lower("standIns", standIns)
+	if len(set) > 0 {
+		g.add("option thresholds=%s", strings.Join(set, ","))
+	}
+}

@@ -1,0 +1,107 @@
+package sim
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/agent/boundary"
+	"towtank/internal/plugin/portmap"
+)
+
+// mapping is what the CNI plugin portmap has done for one container.
+type mapping struct {
+	sandbox *sandbox
+	ports   []corev1.ContainerPort
+	rules   []portmap.Rule
+}
+
+// portmap does what the plugin portmap does after a successful ADD, or before a DEL.
+func (n *Node) portmap(verb boundary.CNIVerb, s *sandbox, prev *boundary.CNIResult) error {
+	if s.Ifname != boundary.FirstInterface {
+		return nil
+	}
+	// The rules of containers from before a reboot were lost with the node.
+	n.mappings = slices.DeleteFunc(n.mappings, func(m mapping) bool { return m.sandbox.Lost() })
+	i := slices.IndexFunc(n.mappings, func(m mapping) bool { return m.sandbox == s })
+	if verb == boundary.CNIDel && i >= 0 {
+		m := n.mappings[i]
+		n.mappings = slices.Delete(n.mappings, i, i+1)
+		for _, r := range m.rules {
+			_, _ = n.ns.Exec(r.Delete()) // like portmap, it accepts that somebody else has deleted the rule
+		}
+		return n.remapped(m)
+	}
+	pod := n.world.kubelet.Pod(s.Pod)
+	if verb != boundary.CNIAdd || i >= 0 || pod == nil || prev == nil || s.Lost() {
+		return nil
+	}
+	m := mapping{sandbox: s, ports: portmap.Ports(pod)}
+	if len(m.ports) == 0 {
+		return nil
+	}
+	for _, ip := range prev.IPs {
+		m.rules = append(m.rules, portmap.Rules(m.ports, ip)...)
+	}
+	n.mappings = append(n.mappings, m)
+	for _, r := range m.rules {
+		if _, err := n.ns.Exec(r.Add()); err != nil {
+			return err
+		}
+	}
+	return n.remapped(m)
+}
+
+// remapped deletes the conntrack entries of the UDP host ports, which would keep their clients on the old way.
+func (n *Node) remapped(m mapping) error {
+	n.ByHand()
+	for _, p := range m.ports {
+		if p.Protocol != corev1.ProtocolUDP {
+			continue
+		}
+		if _, err := n.ns.Exec(fmt.Sprintf("conntrack -D -p udp --dport %d", p.HostPort)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// withPortmap has portmap follow the agent's plugin, as in the default network configuration. It returns the function
+// to call with the agent's reply.
+func (n *Node) withPortmap(verb boundary.CNIVerb, s *sandbox, done func(boundary.CNIReply)) func(boundary.CNIReply) {
+	var err error
+	if verb == boundary.CNIDel {
+		err = n.portmap(verb, s, nil)
+	}
+	return func(r boundary.CNIReply) {
+		if verb == boundary.CNIAdd && r.Err == nil {
+			err = n.portmap(verb, s, r.Result)
+		}
+		if err != nil {
+			r = boundary.CNIReply{Err: &boundary.CNIError{Code: boundary.CNIConfigInterface, Msg: "portmap: " + err.Error()}}
+		}
+		done(r)
+	}
+}
+
+// HostPort returns the Pod and the address that a host port on all addresses of the node leads to. It returns false
+// unless exactly one container has the port, and that container runs.
+func (n *Node) HostPort(port uint16, protocol corev1.Protocol, v6 bool) (pod string, to netip.AddrPort, ok bool) {
+	found := 0
+	for _, m := range n.mappings {
+		for _, p := range m.ports {
+			if uint16(p.HostPort) != port || p.Protocol != protocol || m.sandbox.Lost() {
+				continue
+			}
+			found++
+			for _, a := range m.sandbox.Addresses() {
+				if a.Is6() == v6 && p.HostIP == "" && m.sandbox.Runs() {
+					pod, to = m.sandbox.Pod, netip.AddrPortFrom(a, uint16(p.ContainerPort))
+				}
+			}
+		}
+	}
+	return pod, to, found == 1 && to.IsValid()
+}
