@@ -8,6 +8,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/sim/effects"
 	"towtank/sim/kube"
+	"towtank/sim/packet"
 )
 
 // Program is a program that runs on every node, such as kube-proxy. docs/development/kube-proxy.md describes how to
@@ -196,4 +197,9 @@ func (s *Stream) Socket() (Flow, uint16, bool) {
 		return Flow{}, 0, false
 	}
 	return s.conn.flow, s.conn.sport, true
+}
+
+func portUnreachable(p *packet.Packet) bool {
+	return p.Proto == packet.ProtoICMP && p.ICMPType == packet.ICMPUnreachable && p.ICMPCode == 3 ||
+		p.Proto == packet.ProtoICMPv6 && p.ICMPType == packet.ICMPv6Unreachable && p.ICMPCode == 4
 }

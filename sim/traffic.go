@@ -419,6 +419,8 @@ func (c *Conn) judge(r *Result, fl *flight, err error) {
 		return
 	case a.TooBig():
 		r.explain(CauseTooBig, TooBig)
+	case c.t.w.program != nil && portUnreachable(a):
+		r.Verdict = Reject // iptables' REJECT, which kube-proxy uses, answers from an address of the node
 	case a.Src != f.To:
 		r.explain(CauseWrongSource, "an answer came from "+a.Src.String()+", not from "+f.To.String())
 		return
