@@ -14,8 +14,8 @@ HELM = helm.sh/helm/v4/cmd/helm@v4.3.2
 # The last release. Scripts that it has are left out of lint-scripts.
 RELEASED = 3c1e34c
 
-# Separate Go modules: upstream's policy tests, the examples, and the packaging tool.
-SUITES = e2e/cyclonus e2e/cluster/policyapi examples tools/dist
+# Separate Go modules: upstream's policy tests, kube-proxy, the examples, and the packaging tool.
+SUITES = e2e/cyclonus e2e/kubeproxy e2e/cluster/policyapi examples tools/dist
 
 # Targets that search for bugs start from this number, which changes every hour. They print their seeds.
 FRESH := $(shell echo $$(($$(date +%s) / 3600)))
@@ -25,6 +25,7 @@ FRESH := $(shell echo $$(($$(date +%s) / 3600)))
 .PHONY: run build install site test check fmt lint lint-scripts tidy test-datapath test-long seeds fuzz soak museum
 .PHONY: cyclonus cyclonus-core race readme test-page test-serve conformance-serve test-chart crds compat compat-source
 .PHONY: compat-programs test-ovs test-nodes e2e e2e-core e2e-kernel test-kernel fidelity fuzz-real behaviours
+.PHONY: kube-proxy soak-kube-proxy
 .PHONY: kernel-tools bench bench-real bench-kernel dist push test-dist manifests helm
 
 ##@ Build and run
@@ -111,6 +112,13 @@ soak: ## Run 5,000 fresh seeds, save shrunk failures in soak/, and list unreache
 # For some of them only: MUSEUM="-only 45,61..99"
 museum: ## Plant known bugs one at a time, and check that tests catch them
 	$(GO) run ./scenarios/museum $(MUSEUM)
+
+kube-proxy: ## Run scenarios and fixed seeds with Kubernetes' own kube-proxy code
+	$(GO) test -C e2e/kubeproxy -count=1 .
+
+BESIDE ?= $(FRESH)0000..$(FRESH)0499
+soak-kube-proxy: ## Run 500 fresh seeds beside kube-proxy (BESIDE=A..B selects the seeds)
+	$(GO) run -C e2e/kubeproxy . -seeds $(BESIDE) -out $(CURDIR)/soak
 
 # For another kind of cluster: CYCLONUS="-ipv6 -datapath system"
 cyclonus: ## Run all 230 NetworkPolicy cases of Cyclonus

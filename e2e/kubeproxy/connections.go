@@ -1,0 +1,307 @@
+package main
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+
+	"towtank/scenarios/check"
+	"towtank/scenarios/reference"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+// connectionsPerSettle is how many pairs of client and frontend are tried after a settle.
+const connectionsPerSettle = 48
+
+// frontend is an address and port of a Service.
+type frontend struct {
+	at      netip.AddrPort
+	proto   uint8
+	service *corev1.Service
+	port    string
+	node    string // for a node port, the node that has the address
+	inner   bool   // a cluster IP
+}
+
+func (j *judge) frontends() []frontend {
+	var out []frontend
+	for _, o := range j.world.Kube.List(kube.KindService) {
+		s := o.(*corev1.Service)
+		if !proxied(s) {
+			continue
+		}
+		addresses := slices.Concat(s.Spec.ClusterIPs, s.Spec.ExternalIPs)
+		for _, in := range s.Status.LoadBalancer.Ingress {
+			addresses = append(addresses, in.IP)
+		}
+		for _, p := range s.Spec.Ports {
+			add := func(a netip.Addr, port int32, node string, inner bool) {
+				family := corev1.IPv4Protocol
+				if a.Is6() {
+					family = corev1.IPv6Protocol
+				}
+				if a.IsValid() && port != 0 && slices.Contains(s.Spec.IPFamilies, family) {
+					at := netip.AddrPortFrom(a, uint16(port))
+					out = append(out, frontend{at, kube.ProtocolNumber(p.Protocol), s, p.Name, node, inner})
+				}
+			}
+			for i, text := range addresses {
+				a, _ := netip.ParseAddr(text)
+				add(a, p.Port, "", i < len(s.Spec.ClusterIPs))
+			}
+			for _, n := range j.world.Nodes() {
+				add(n.Transport(false), p.NodePort, n.Name(), false)
+				add(n.Transport(true), p.NodePort, n.Name(), false)
+			}
+		}
+	}
+	return out
+}
+
+// claims returns the frontends with an address and port. Two Services may claim the same external address.
+func claims(all []frontend, at netip.AddrPort, proto uint8) []frontend {
+	return slices.DeleteFunc(slices.Clone(all), func(f frontend) bool { return f.at != at || f.proto != proto })
+}
+
+// view returns the objects of the API for the reference model.
+func (j *judge) view(node string) *reference.View {
+	o := j.world.Options()
+	v := &reference.View{
+		Node: node, Services: map[string]*corev1.Service{}, Nodes: map[string]*corev1.Node{},
+		Slices: map[string]map[string]*discoveryv1.EndpointSlice{},
+		Options: &reference.Options{ProxyAll: true, ProxyLoadBalancerIPs: true, ServiceCIDRs: o.ServiceCIDRs,
+			NodePortAddresses: o.NodePortAddresses},
+	}
+	for _, o := range j.world.Kube.List(kube.KindService) {
+		s := o.(*corev1.Service)
+		v.Services[s.Namespace+"/"+s.Name] = s
+	}
+	for _, o := range j.world.Kube.List(kube.KindNode) {
+		v.Nodes[o.(*corev1.Node).Name] = o.(*corev1.Node)
+	}
+	for _, o := range j.world.Kube.List(kube.KindEndpointSlice) {
+		s := o.(*discoveryv1.EndpointSlice)
+		service := s.Namespace + "/" + s.Labels[discoveryv1.LabelServiceName]
+		if v.Slices[service] == nil {
+			v.Slices[service] = map[string]*discoveryv1.EndpointSlice{}
+		}
+		v.Slices[service][s.Name] = s
+	}
+	return v
+}
+
+func (j *judge) clients() []*sim.Source {
+	w := j.world
+	var out []*sim.Source
+	for _, key := range w.RunningPods() {
+		if src, err := w.PodSource(key); err == nil && src.NS != nil {
+			out = append(out, src)
+		}
+	}
+	for _, n := range w.Nodes() {
+		out = append(out, w.NodeSource(n))
+	}
+	for _, x := range w.Externals() {
+		if x.Net() == "" {
+			out = append(out, w.ExternalSource(x))
+		}
+	}
+	return out
+}
+
+// dial returns what the reference model expects of a new connection. An external client sends it to the node next.
+func (j *judge) dial(src *sim.Source, f frontend, next *sim.Node) *check.Dial {
+	v6 := f.at.Addr().Is6()
+	caller := check.Caller{Addr: src.Addr(v6), Pod: src.Pod != ""}
+	if src.Node != nil {
+		caller.Node, caller.NodeAddr = src.Node.Name(), src.Node.Transport(v6)
+	}
+	node, client := caller.Decider(f.node, next.Name())
+	v := j.view(node)
+	answer := v.Dial(client, f.at, f.proto)
+	absent := func(at netip.AddrPort) bool {
+		_, ok := j.world.Answers(at, f.proto)
+		return !ok
+	}
+	return &check.Dial{From: src.Name, At: f.at, Proto: f.proto, Client: client, View: v, Answer: &answer,
+		Refuses: absent, Silent: absent}
+}
+
+// judgeable reports whether kube-proxy decides a connection, and Kubernetes says how.
+func (j *judge) judgeable(src *sim.Source, f frontend, all []frontend) bool {
+	v6 := f.at.Addr().Is6()
+	switch {
+	case !src.Addr(v6).IsValid(), src.Ext != nil && f.inner, len(claims(all, f.at, f.proto)) > 1:
+		return false
+	case slices.ContainsFunc(all, func(o frontend) bool { return borrows(f, o) }):
+		return false
+	case j.alone:
+		return true
+	case src.Pod != "":
+		// The usual invariants judge what the agent serves for Pods. Egresses and IPPools change a Pod's source address.
+		return f.node != "" && sim.ClusterCIDR(v6).Contains(src.Addr(v6)) &&
+			(f.node == src.Node.Name() || len(j.world.Kube.List(kube.KindEgress)) == 0)
+	}
+	return f.node != "" || !sim.InFirstSubnet(f.at.Addr()) // otherwise it depends on which node holds the address
+}
+
+// borrows reports whether the address of f is an external IP that is also the load balancer's address of the Service
+// of o. kube-proxy serves such an external IP, and the agent does not.
+func borrows(f, o frontend) bool {
+	address := f.at.Addr().String()
+	return o.service != f.service && slices.Contains(f.service.Spec.ExternalIPs, address) &&
+		slices.ContainsFunc(o.service.Status.LoadBalancer.Ingress,
+			func(in corev1.LoadBalancerIngress) bool { return in.IP == address })
+}
+
+// checkConnections compares new connections with the reference model.
+func (j *judge) checkConnections() {
+	w := j.world
+	clients, all := j.clients(), j.frontends()
+	// The reference model of Services knows no policies, so with policies any connection may be dropped.
+	policed := len(w.Kube.List(kube.KindNetworkPolicy))+len(w.Kube.List(kube.KindClusterNetworkPolicy)) > 0
+	var reports []func()
+	err := w.Peek(func(probe func(sim.Flow) (sim.Result, error)) {
+		for range min(len(clients)*len(all), connectionsPerSettle) {
+			j.dialled++
+			i := j.dialled % (len(clients) * len(all))
+			src, f := clients[i%len(clients)], all[(i/len(clients)+i%len(clients))%len(all)]
+			if !j.judgeable(src, f, all) {
+				continue
+			}
+			next := w.Nodes()[j.dialled%len(w.Nodes())]
+			d := j.dial(src, f, next)
+			if !d.Answer.Known || d.Answer.Nested || differs(d, f) {
+				continue
+			}
+			j.judged++
+			d.Lossy = policed && !j.alone
+			flow := sim.Flow{From: src, To: f.at.Addr(), Port: f.at.Port(), Proto: f.proto, Next: next}
+			if wrong := connect(d, src.Ext != nil, func() (sim.Result, error) { return probe(flow) }); wrong != "" {
+				n := w.Node(d.View.Node)
+				reports = append(reports, func() { j.report(j.explain(d, f), n, wrong) })
+			}
+		}
+	})
+	if err != nil {
+		j.report(unknown, w.Nodes()[0], err.Error())
+	}
+	for _, report := range reports { // not during the peek: an observer may end the run
+		report()
+	}
+}
+
+// differs reports whether a connection meets one of the listed differences between kube-proxy and the reference model.
+func differs(d *check.Dial, f frontend) bool {
+	if d.Client.Kind == reference.ThisNode && !f.inner && f.node == "" && d.Answer.Allows(reference.Reject) {
+		return true // no rule rejects the node's own connections to an external address
+	}
+	elsewhere := func(at netip.AddrPort) bool {
+		return !sim.ClusterCIDR(at.Addr().Is6()).Contains(at.Addr()) && !d.View.HasItself(d.View.Node, at.Addr())
+	}
+	if f.service.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal && !f.inner &&
+		d.Client.Kind == reference.Outside && slices.ContainsFunc(d.Answer.Backends, elsewhere) {
+		return true // without masquerading, an endpoint that only claims to be on the node answers the client directly
+	}
+	ranges := f.service.Spec.LoadBalancerSourceRanges
+	if f.inner || f.node != "" || len(ranges) == 0 {
+		return false
+	}
+	ofFamily := slices.ContainsFunc(ranges, func(text string) bool {
+		p, err := netip.ParsePrefix(text)
+		return err == nil && p.Addr().Is6() == f.at.Addr().Is6()
+	})
+	return !ofFamily || !slices.ContainsFunc(endpoints(d.View, f), usable)
+}
+
+// connect makes a connection, and says what is wrong with it, or "".
+func connect(d *check.Dial, external bool, probe func() (sim.Result, error)) string {
+	r, err := probe()
+	// The first packet in each direction may be lost while a tunnel's neighbour is resolved.
+	for try := 0; try < 2 && err == nil && r.Verdict == sim.Drop && !d.Answer.Allows(reference.Drop); try++ {
+		r, err = probe()
+	}
+	if err != nil {
+		return err.Error()
+	}
+	// kube-proxy masquerades more often than the agent. Kubernetes promises the source only for the policy Local.
+	anySource := *d.Answer
+	anySource.Nested = true
+	relaxed := *d
+	relaxed.Answer = &anySource
+	if wrong := relaxed.Judge(r); wrong != nil {
+		return wrong.Detail
+	}
+	if r.Verdict != sim.OK {
+		return ""
+	}
+	toPod := sim.ClusterCIDR(r.To.Is6()).Contains(r.To)
+	if d.Answer.Local && toPod && external && r.Source != d.Client.Addr {
+		return fmt.Sprintf("%s -> %s: the policy is Local, but %s sees the source %s", d.From, d.At, r.To, r.Source)
+	}
+	if !d.Answer.Sticky {
+		return ""
+	}
+	if again, err := probe(); err == nil && again.Verdict == sim.OK && again.To != r.To {
+		return fmt.Sprintf("%s -> %s: answered by %s and then by %s, in spite of session affinity", d.From, d.At, r.To,
+			again.To)
+	}
+	return ""
+}
+
+// explain returns the known bug that explains a wrong connection.
+func (j *judge) explain(d *check.Dial, f frontend) bug {
+	for _, x := range j.proxies[j.world.Node(d.View.Node)].proxiers {
+		if x.kernel.v6 == f.at.Addr().Is6() && !x.kernel.restored && x.kernel.failures > 0 {
+			return failedFirstSync
+		}
+	}
+	seen := map[netip.AddrPort]bool{}
+	for _, e := range endpoints(d.View, f) {
+		if seen[e.at] {
+			return hiddenEndpoint
+		}
+		seen[e.at] = true
+	}
+	return unknown
+}
+
+// checkHooks checks that kube-proxy has restored a nat table that somebody has flushed.
+func (j *judge) checkHooks() {
+	for _, n := range j.world.Nodes() {
+		if k := j.proxies[n].proxiers[0].kernel; k.restored && !k.hooked() && j.world.Now() > j.flushedAt+2*syncPeriod {
+			j.report(natFlush, n, "the nat table does not jump to KUBE-SERVICES")
+		}
+	}
+}
+
+// endpoint is an entry of an EndpointSlice.
+type endpoint struct {
+	at                          netip.AddrPort
+	ready, serving, terminating bool
+}
+
+func usable(e endpoint) bool { return e.ready || e.serving && e.terminating }
+
+func endpoints(v *reference.View, f frontend) []endpoint {
+	var out []endpoint
+	for _, s := range v.Slices[f.service.Namespace+"/"+f.service.Name] {
+		for _, p := range s.Ports {
+			if *p.Name != f.port || kube.ProtocolNumber(*p.Protocol) != f.proto {
+				continue
+			}
+			for _, e := range s.Endpoints {
+				c := e.Conditions
+				if a := netip.MustParseAddr(e.Addresses[0]); a.Is6() == f.at.Addr().Is6() {
+					out = append(out, endpoint{netip.AddrPortFrom(a, uint16(*p.Port)), c.Ready == nil || *c.Ready,
+						c.Serving == nil || *c.Serving, c.Terminating != nil && *c.Terminating})
+				}
+			}
+		}
+	}
+	return out
+}

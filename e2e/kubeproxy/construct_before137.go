@@ -1,0 +1,19 @@
+//go:build before137
+
+package main
+
+import (
+	"context"
+
+	"k8s.io/kubernetes/pkg/proxy/iptables"
+)
+
+// fixed are the known bugs that this version of kube-proxy must not show.
+var fixed []bug
+
+func construct(s settings, k *kernel) (*iptables.Proxier, error) {
+	return iptables.NewProxier(context.Background(), s.family, k, k, syncPeriod, minSyncPeriod, false, !k.v6,
+		masqueradeBit, s.local, s.node, s.ip, nil, nil, s.nodePortAddresses, false)
+}
+
+func (k *kernel) HasRandomFully() bool { return true }

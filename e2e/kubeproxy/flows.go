@@ -1,0 +1,141 @@
+package main
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"towtank/datapath"
+	"towtank/scenarios/reference"
+	"towtank/sim"
+	"towtank/sim/packet"
+)
+
+// history is what has happened since a UDP flow was last found to be right. It tells the known bugs apart.
+type history struct {
+	owner      types.UID // the Service that had the flow's destination
+	otherOwner bool
+	proxy      *kubeProxy
+	failures   int
+	reported   netip.AddrPort // where the flow went when it was reported
+}
+
+// udpFlow is a stream that sends UDP from one socket.
+type udpFlow struct {
+	sim.Flow
+	stream *sim.Stream
+	sport  uint16
+	node   *sim.Node // whose kube-proxy translates it
+	claims []frontend
+}
+
+// udpFlows returns the flows that only kube-proxy handles. An external client sends to the first node.
+func (j *judge) udpFlows() []udpFlow {
+	var out []udpFlow
+	var all []frontend
+	for _, s := range j.world.Streams() {
+		f, sport, ok := s.Socket()
+		if !ok || f.Proto != packet.ProtoUDP || !j.alone {
+			continue
+		}
+		if all == nil {
+			all = j.frontends()
+		}
+		u := udpFlow{f, s, sport, f.From.Node, claims(all, netip.AddrPortFrom(f.To, f.Port), f.Proto)}
+		if u.node == nil {
+			u.node = j.world.Nodes()[0]
+		}
+		out = append(out, u)
+	}
+	return out
+}
+
+func (u udpFlow) owner() types.UID {
+	if len(u.claims) != 1 {
+		return ""
+	}
+	return u.claims[0].service.UID
+}
+
+func (k *kubeProxy) failures() int {
+	sum := 0
+	for _, x := range k.proxiers {
+		sum += x.kernel.failures
+	}
+	return sum
+}
+
+// followFlows notes after each step whether the destination of a flow has changed its Service.
+func (j *judge) followFlows() {
+	for _, u := range j.udpFlows() {
+		h := j.flows[u.stream]
+		if h == nil {
+			// The node may still have the rules of another Service.
+			h = &history{otherOwner: true}
+			j.flows[u.stream] = h
+		}
+		h.otherOwner = h.otherOwner || h.owner != u.owner()
+	}
+}
+
+// checkFlows checks that a UDP flow that keeps sending goes to a serving endpoint of its Service, and that it is
+// translated if a new flow would be.
+func (j *judge) checkFlows() {
+	for _, u := range j.udpFlows() {
+		if len(u.claims) > 1 {
+			continue
+		}
+		j.judged++
+		h, k := j.flows[u.stream], j.proxies[u.node]
+		to := netip.AddrPortFrom(u.To, u.Port)
+		entries := u.node.Netns().DumpConntrack()
+		i := slices.IndexFunc(entries, func(e datapath.ConntrackEntry) bool {
+			return e.Proto == u.Proto && e.OrigDst == to && e.OrigSrc.Port() == u.sport
+		})
+		b, stale := unknown, false
+		if i >= 0 {
+			b, stale = j.stale(u, entries[i].ReplySrc)
+		}
+		if !stale {
+			*h = history{owner: u.owner(), proxy: k, failures: k.failures()}
+		} else if h.reported != entries[i].ReplySrc {
+			h.reported = entries[i].ReplySrc
+			j.report(b, u.node, fmt.Sprintf("the UDP flow %s -> %s still goes to %s", u.From.Name, to, h.reported))
+		}
+	}
+}
+
+// stale reports whether a flow must not go to an address any more, and which known bug explains that it does.
+func (j *judge) stale(u udpFlow, goes netip.AddrPort) (bug, bool) {
+	h, k := j.flows[u.stream], j.proxies[u.node]
+	translated := goes != netip.AddrPortFrom(u.To, u.Port)
+	if len(u.claims) == 0 {
+		return deletedService, translated
+	}
+	f := u.claims[0]
+	d := j.dial(u.From, f, u.node)
+	serving := slices.DeleteFunc(endpoints(d.View, f), func(e endpoint) bool { return !e.serving })
+	switch {
+	case translated && slices.ContainsFunc(serving, func(e endpoint) bool { return e.at == goes }):
+		return unknown, false
+	case !translated && !slices.Equal(d.Answer.Verdicts, []reference.Verdict{reference.OK}):
+		return unknown, false
+	case j.explain(d, f) != unknown:
+		return j.explain(d, f), true
+	case h.otherOwner && translated:
+		return deletedService, true
+	case k == h.proxy && k.failures() > h.failures, k != h.proxy && k.failures() > 0:
+		return failedSync, true
+	case h.otherOwner:
+		return lateAddress, true
+	case len(serving) > 0:
+		return unknown, true
+	case f.node != "":
+		return emptyNodePort, true
+	case k != h.proxy:
+		return emptyAtStart, true
+	}
+	return scaledToZero, true
+}

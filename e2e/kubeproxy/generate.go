@@ -1,0 +1,152 @@
+package main
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/yaml"
+
+	"towtank/scenarios/fuzz"
+	"towtank/scenarios/lang"
+)
+
+const flushNAT = "iptables -t nat -F"
+
+// generate returns the fuzzer's scenario for a seed, adapted to kube-proxy.
+func generate(seed uint64, alone bool) (*lang.File, error) {
+	cfg := fuzz.DefaultConfig()
+	if alone {
+		cfg.Profile = "services"
+	}
+	f, err := fuzz.Generate(seed, cfg)
+	if err != nil {
+		return nil, err
+	}
+	a := &adapter{file: f, rand: rand.New(rand.NewPCG(seed, 0))}
+	lines := f.Lines
+	f.Lines = nil
+	if !alone {
+		a.add("option proxyAll=false")
+	}
+	for _, l := range lines {
+		option, isOption := l.Step.(lang.Option)
+		switch {
+		case isOption && slices.Contains([]string{"proxyAll", "dirty"}, option.Settings[0].Key):
+			// A dirty node has the rules of a kube-proxy that is gone.
+		case alone:
+			a.withoutAgent(l)
+		default:
+			f.Lines = append(f.Lines, l)
+		}
+	}
+	for i := range f.Lines {
+		f.Lines[i].Number = i + 1
+	}
+	return f, a.err
+}
+
+// adapter rewrites a scenario.
+type adapter struct {
+	file    *lang.File
+	rand    *rand.Rand
+	streams []string
+	started int // streams
+	err     error
+}
+
+func (a *adapter) add(format string, args ...any) {
+	step, err := lang.ParseStep(fmt.Sprintf(format, args...))
+	if err != nil {
+		a.err = err
+		return
+	}
+	a.file.Lines = append(a.file.Lines, lang.Line{Step: step})
+}
+
+func (a *adapter) pick(list ...string) string { return list[a.rand.IntN(len(list))] }
+
+// withoutAgent leaves out a step that needs the agent, directs faults at kube-proxy, and adds UDP flows.
+func (a *adapter) withoutAgent(l lang.Line) {
+	switch s := l.Step.(type) {
+	case lang.CNI, lang.OVS, lang.Probe, lang.Stream, lang.StreamStop, lang.Open, lang.Send, lang.Close, lang.Inject,
+		lang.Clock:
+		return
+	case lang.Patch:
+		if strings.HasPrefix(s.Object.Name, "cni") { // a cni step has created this Pod
+			return
+		}
+	case lang.Agent:
+		if s.Op == "antrea" {
+			s.Op = "kill"
+		}
+		l.Step = s
+	case lang.Fail:
+		if !s.Clear {
+			if s.Node.Name != lang.Controller {
+				a.add("fail %s iptables skip=%d mode=%s", s.Node.Name, s.Skip, a.pick("refuse", "refuse", "die-after"))
+			}
+			return
+		}
+	case lang.Host:
+		if s.Pod.IsZero() && strings.HasPrefix(s.Text, "iptables") {
+			a.add("host %s : %s", s.Node.Name, flushNAT)
+		}
+		return
+	case lang.External:
+		if s.Name == "ext" {
+			defer a.earlyClients()
+		}
+	case lang.Apply:
+		defer a.clientsOf(s.File)
+	}
+	a.file.Lines = append(a.file.Lines, l)
+}
+
+// earlyClients send to addresses that Services may get later.
+func (a *adapter) earlyClients() {
+	a.add("pod default/udp node=n1")
+	a.add("settle")
+	if !a.file.Options("sim").IPv4() {
+		return
+	}
+	for range 6 {
+		a.stream("ext", fmt.Sprintf("192.0.2.%s:%s/udp", a.pick("10", "11", "12", "13", "20", "21"), a.pick("53", "80")))
+	}
+	a.streams = nil // they never stop
+}
+
+// clientsOf adds a client for each UDP port, if a manifest is a Service.
+func (a *adapter) clientsOf(name string) {
+	i := slices.IndexFunc(a.file.Files, func(m lang.Manifest) bool { return m.Name == name })
+	var s corev1.Service
+	if yaml.Unmarshal(a.file.Files[i].Data, &s) != nil || s.TypeMeta != (metav1.TypeMeta{APIVersion: "v1", Kind: "Service"}) {
+		return
+	}
+	for _, p := range s.Spec.Ports {
+		switch {
+		case p.Protocol != corev1.ProtocolUDP:
+		case s.Spec.Type == corev1.ServiceTypeNodePort && a.rand.IntN(2) == 0:
+			a.stream("ext", fmt.Sprintf("nodeport/n1/%s/%s:%s", s.Namespace, s.Name, p.Name))
+		default:
+			a.stream(a.pick("default/udp", "node/n1", "node/n2"), fmt.Sprintf("svc/%s/%s:%d/udp", s.Namespace, s.Name, p.Port))
+		}
+	}
+}
+
+// maxStreams is how many clients of Services send at once.
+const maxStreams = 8
+
+func (a *adapter) stream(from, to string) {
+	if len(a.streams) == maxStreams {
+		a.add("stream-stop %s", a.streams[0])
+		a.streams = a.streams[1:]
+	}
+	a.started++
+	name := fmt.Sprint("udp", a.started)
+	a.streams = append(a.streams, name)
+	a.add("stream %s %s -> %s sport=%d every=10s flow=one", name, from, to, 5000+a.started)
+}

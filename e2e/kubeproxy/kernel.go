@@ -1,0 +1,209 @@
+package main
+
+import (
+	"bytes"
+	"fmt"
+	"net"
+	"net/netip"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/kubernetes/pkg/proxy"
+	"k8s.io/kubernetes/pkg/proxy/util/nfacct"
+	ipt "k8s.io/kubernetes/pkg/util/iptables"
+
+	"towtank/datapath"
+	"towtank/sim"
+	"towtank/sim/effects"
+	"towtank/sim/packet"
+)
+
+// kernel gives a proxier the iptables, sysctls, conntrack table and addresses of a simulated node.
+type kernel struct {
+	ipt.Interface // nil: a method that the proxier did not call before panics
+
+	process  *sim.Process
+	v6       bool
+	services *proxy.ServicePortMap // of the proxier
+	reload   chan func()           // gets the argument of Monitor
+	// failures counts the iptables writes that have failed.
+	failures int
+	restored bool // iptables-restore has succeeded once
+}
+
+func (k *kernel) IsIPv6() bool { return k.v6 }
+
+func (k *kernel) tool() string {
+	if k.v6 {
+		return "ip6tables"
+	}
+	return "iptables"
+}
+
+func (k *kernel) iptables(args ...string) (string, error) {
+	command := k.tool()
+	for _, a := range args {
+		command += " " + strconv.Quote(a)
+	}
+	return k.process.Node.Netns().Exec(command)
+}
+
+// hooked reports whether the nat table jumps to kube-proxy's rules.
+func (k *kernel) hooked() bool {
+	rules, err := k.iptables("-t", "nat", "-S", "PREROUTING")
+	return err == nil && strings.Contains(rules, "-j KUBE-SERVICES")
+}
+
+func (k *kernel) write(text string, do func() (string, error)) error {
+	err := k.process.Write(effects.IPTables, text, func() error {
+		_, err := do()
+		// After somebody has flushed the nat table, Linux rejects a partial sync too.
+		if err != nil && (k.hooked() || !k.restored) {
+			k.process.Fail(err)
+		}
+		return err
+	})
+	if err != nil {
+		k.failures++
+	}
+	return err
+}
+
+// ensure runs the command add unless the command check succeeds, and reports whether check did.
+func (k *kernel) ensure(table ipt.Table, chain ipt.Chain, check, add string, args ...string) (bool, error) {
+	run := func(op string) (string, error) {
+		return k.iptables(append([]string{"-t", string(table), op, string(chain)}, args...)...)
+	}
+	if _, err := run(check); err == nil {
+		return true, nil
+	}
+	return false, k.write(fmt.Sprint(table, " ", add, " ", chain, args), func() (string, error) { return run(add) })
+}
+
+func (k *kernel) EnsureChain(table ipt.Table, chain ipt.Chain) (bool, error) {
+	return k.ensure(table, chain, "-S", "-N")
+}
+
+func (k *kernel) EnsureRule(at ipt.RulePosition, table ipt.Table, chain ipt.Chain, args ...string) (bool, error) {
+	return k.ensure(table, chain, "-C", string(at), args...)
+}
+
+func (k *kernel) SaveInto(table ipt.Table, buffer *bytes.Buffer) error {
+	all, err := k.process.Node.Netns().Exec(k.tool() + "-save")
+	for section := range strings.SplitAfterSeq(all, "COMMIT\n") {
+		if strings.HasPrefix(section, "*"+string(table)+"\n") {
+			buffer.WriteString(section)
+		}
+	}
+	return err
+}
+
+func (k *kernel) RestoreAll(data []byte, flush ipt.FlushFlag, _ ipt.RestoreCountersFlag) error {
+	command := k.tool() + "-restore"
+	if flush == ipt.NoFlushTables {
+		command += " --noflush"
+	}
+	command += "\n" + ordered(string(data), k.process.Options().Seed)
+	err := k.write(command, func() (string, error) { return k.process.Node.Netns().Exec(command) })
+	k.restored = k.restored || err == nil
+	return err
+}
+
+// Monitor is called in a goroutine of its own, so it only hands over its argument.
+func (k *kernel) Monitor(_ ipt.Chain, _ []ipt.Table, reload func(), _ time.Duration, _ <-chan struct{}) {
+	k.reload <- reload
+}
+
+func (k *kernel) GetSysctl(path string) (int, error) {
+	v, err := k.process.Node.Netns().Sysctl(strings.ReplaceAll(path, "/", "."))
+	if err != nil {
+		return 0, err
+	}
+	return strconv.Atoi(v)
+}
+
+func (k *kernel) SetSysctl(path string, v int) error {
+	return k.process.Node.Netns().SetSysctl(strings.ReplaceAll(path, "/", "."), strconv.Itoa(v))
+}
+
+func (k *kernel) InterfaceAddrs() ([]net.Addr, error) {
+	var out []net.Addr
+	for _, l := range k.process.Node.Netns().Links() {
+		for _, p := range l.Addresses() {
+			out = append(out, &net.IPAddr{IP: p.Addr().AsSlice()})
+		}
+	}
+	return out, nil
+}
+
+func (k *kernel) ListEntries(uint8) ([]*netlink.ConntrackFlow, error) {
+	tuple := func(proto uint8, src, dst netip.AddrPort) netlink.IPTuple {
+		return netlink.IPTuple{Protocol: proto, SrcIP: src.Addr().AsSlice(), SrcPort: src.Port(),
+			DstIP: dst.Addr().AsSlice(), DstPort: dst.Port()}
+	}
+	var out []*netlink.ConntrackFlow
+	for _, e := range k.process.Node.Netns().DumpConntrack() {
+		if e.OrigSrc.Addr().Is6() == k.v6 {
+			out = append(out, &netlink.ConntrackFlow{Forward: tuple(e.Proto, e.OrigSrc, e.OrigDst),
+				Reverse: tuple(e.Proto, e.ReplySrc, e.ReplyDst)})
+		}
+	}
+	return out, nil
+}
+
+// deleteFlows deletes the conntrack entries that match.
+func (k *kernel) deleteFlows(matches func(*netlink.ConntrackFlow) bool) (int, error) {
+	at := func(ip net.IP, port uint16) netip.AddrPort {
+		a, _ := netip.AddrFromSlice(ip)
+		return netip.AddrPortFrom(a, port)
+	}
+	flows, _ := k.ListEntries(0)
+	var entries []datapath.ConntrackEntry
+	for _, f := range flows {
+		if t := f.Forward; matches(f) {
+			entries = append(entries, datapath.ConntrackEntry{Proto: t.Protocol, OrigSrc: at(t.SrcIP, t.SrcPort),
+				OrigDst: at(t.DstIP, t.DstPort)})
+		}
+	}
+	if len(entries) == 0 {
+		return 0, nil
+	}
+	count := 0
+	err := k.process.Write(effects.Flush, fmt.Sprint(entries), func() error {
+		count = k.process.Node.Netns().DeleteConntrack(entries)
+		return nil
+	})
+	return count, err
+}
+
+func (k *kernel) DeleteEntries(_ uint8, flows []*netlink.ConntrackFlow) (int, error) {
+	doomed := map[string]bool{}
+	for _, f := range flows {
+		doomed[fmt.Sprint(f.Forward)] = true
+	}
+	shared := sharedFrontends(*k.services)
+	return k.deleteFlows(func(f *netlink.ConntrackFlow) bool {
+		t := f.Forward
+		return doomed[fmt.Sprint(t)] || t.Protocol == packet.ProtoUDP && shared[fmt.Sprint(t.DstIP, " ", t.DstPort)]
+	})
+}
+
+// counters are the nfacct counters of a node. Only metrics, which are not simulated, read them.
+type counters struct {
+	nfacct.Interface
+	process *sim.Process
+}
+
+func (c counters) Ensure(name string) error {
+	c.process.Node.Netns().AddCounter(name)
+	return nil
+}
+
+// noHealthServer replaces the server for health check node ports, which would listen on the real host.
+type noHealthServer struct{}
+
+func (noHealthServer) SyncServices(map[types.NamespacedName]uint16) error { return nil }
+func (noHealthServer) SyncEndpoints(map[types.NamespacedName]int) error   { return nil }

@@ -1,0 +1,120 @@
+// Command kubeproxy runs the iptables proxier of Kubernetes in the simulator, beside the agent or alone. See
+// docs/development/kube-proxy.md.
+package main
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime/debug"
+	"slices"
+
+	"github.com/go-logr/logr"
+	"k8s.io/klog/v2"
+
+	"towtank/scenarios/fuzz"
+	"towtank/scenarios/lang"
+)
+
+func init() {
+	klog.SetLogger(logr.Discard())
+	debug.SetGCPercent(400) // simulations keep little memory
+}
+
+func main() {
+	t := &tank{}
+	flag.BoolVar(&t.alone, "alone", false, "run kube-proxy instead of the agent, on nodes with plain routes")
+	seeds := flag.String("seeds", "1..20", "the seeds to run, `A..B`, if no scenario files are given")
+	find := flag.String("find", "", "fail on this known `bug` of kube-proxy, and stop")
+	out := flag.String("out", "", "shrink failing seeds, and save them in this `directory`")
+	events := flag.Bool("events", false, "print the event log")
+	flag.Parse()
+	if *events {
+		t.events = os.Stdout
+	}
+	t.wanted = bug(*find)
+	passed, err := t.runAll(*seeds, flag.Args(), *out)
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "kubeproxy:", err)
+		os.Exit(2)
+	}
+	if !passed {
+		os.Exit(1)
+	}
+}
+
+func (t *tank) runAll(seeds string, files []string, out string) (bool, error) {
+	if t.wanted != unknown && !slices.Contains(allBugs, t.wanted) {
+		return false, fmt.Errorf("-find: found %q, allowed: %v", t.wanted, allBugs)
+	}
+	passed := true
+	for _, name := range files {
+		f, seed, err := load(name)
+		if err != nil {
+			return false, err
+		}
+		passed = t.print(name, t.do(f, seed)) && passed
+	}
+	if len(files) > 0 {
+		return passed, nil
+	}
+	var first, last uint64
+	if _, err := fmt.Sscanf(seeds, "%d..%d", &first, &last); err != nil || first > last {
+		return false, fmt.Errorf("-seeds: found %q, allowed: A..B with A not above B", seeds)
+	}
+	for seed := first; seed <= last && (passed || t.wanted == unknown); seed++ {
+		f, err := generate(seed, t.alone)
+		if err != nil {
+			return false, err
+		}
+		run := t.do(f, seed)
+		passed = t.print(f.Name, run) && passed
+		if out != "" && len(run.Findings) > 0 {
+			if err := t.save(f, seed, out); err != nil {
+				return false, err
+			}
+		}
+	}
+	return passed, nil
+}
+
+func load(name string) (*lang.File, uint64, error) {
+	data, err := os.ReadFile(name)
+	if err != nil {
+		return nil, 0, err
+	}
+	f, err := lang.Parse(name, data)
+	if err != nil {
+		return nil, 0, err
+	}
+	seed, _, err := fuzz.SeedOf(f)
+	return f, seed, err
+}
+
+func (t *tank) do(f *lang.File, seed uint64) *fuzz.Run {
+	return fuzz.Do(f, fuzz.RunOptions{Seed: seed, On: t.run})
+}
+
+// print prints the result of a run with its first finding, and reports whether the run passed.
+func (t *tank) print(name string, run *fuzz.Run) bool {
+	fmt.Printf("%s: hash %s, %d checks, known bugs %v\n", name, run.Hash, t.judged, t.bugs())
+	if run.Wrong != nil {
+		fmt.Printf("FAIL %s: %v\n", name, run.Wrong)
+	}
+	if len(run.Findings) > 0 {
+		f := run.Findings[0]
+		fmt.Printf("FAIL %s, line %d, %s %s: %s\n", name, f.Line, f.What, f.Node, f.Detail)
+	}
+	return run.Wrong == nil && len(run.Findings) == 0
+}
+
+func (t *tank) save(f *lang.File, seed uint64, dir string) error {
+	small, err := fuzz.Shrink(f, fuzz.ShrinkOptions{Seed: seed, On: t.run})
+	if err != nil {
+		return err
+	}
+	text := fuzz.Text(small.File, small.Seed, &small.Finding, 0, "")
+	return errors.Join(os.MkdirAll(dir, 0o755), os.WriteFile(filepath.Join(dir, f.Name+".scenario"), text, 0o644))
+}

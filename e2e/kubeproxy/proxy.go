@@ -1,0 +1,236 @@
+package main
+
+import (
+	"errors"
+	"maps"
+	"net"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/kubernetes/pkg/proxy"
+	"k8s.io/kubernetes/pkg/proxy/conntrack"
+	"k8s.io/kubernetes/pkg/proxy/healthcheck"
+	"k8s.io/kubernetes/pkg/proxy/iptables"
+	proxyutil "k8s.io/kubernetes/pkg/proxy/util"
+	"k8s.io/kubernetes/pkg/proxy/util/nfacct"
+
+	"towtank/agent/boundary"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+// These are kube-proxy's defaults.
+const (
+	minSyncPeriod = time.Second
+	syncPeriod    = 30 * time.Second
+	masqueradeBit = 14
+)
+
+// kubeProxy is kube-proxy on one node. It replaces the informers, and has one proxier for each IP family.
+type kubeProxy struct {
+	node     string
+	proxiers []*proxier
+	services map[string]*corev1.Service
+	slices   sliceMerger
+	topology map[string]string
+}
+
+func start(p *sim.Process) (*kubeProxy, error) {
+	k := &kubeProxy{node: p.Node.Name(), services: map[string]*corev1.Service{}, slices: sliceMerger{}}
+	for _, v6 := range []bool{false, true} {
+		if !p.Node.Transport(v6).IsValid() {
+			continue
+		}
+		x, err := newProxier(p, v6)
+		if err != nil {
+			return nil, err
+		}
+		k.proxiers = append(k.proxiers, x)
+	}
+	return k, nil
+}
+
+// each calls f with each proxier, and schedules the syncs that the proxiers then ask for.
+func (k *kubeProxy) each(f func(*proxier)) {
+	for _, x := range k.proxiers {
+		x.onVirtualTime(func() { f(x) })
+		x.schedule()
+	}
+}
+
+// handle passes on a watch event, if kube-proxy's selectors select its object.
+func (k *kubeProxy) handle(e kube.Event) {
+	switch o := e.Object.(type) {
+	case *corev1.Service:
+		old := k.services[e.Key]
+		if e.Type == kube.Deleted || !proxied(o) {
+			o = nil
+		}
+		k.services[e.Key] = o
+		k.each(func(x *proxier) { x.OnServiceUpdate(old, o) })
+	case *discoveryv1.EndpointSlice:
+		if _, headless := o.Labels[corev1.IsHeadlessService]; headless || e.Type == kube.Deleted {
+			o = nil
+		}
+		for _, c := range k.slices.set(e.Key, o) {
+			if c.deleted {
+				k.each(func(x *proxier) { x.OnEndpointSliceDelete(c.slice) })
+			} else {
+				k.each(func(x *proxier) { x.OnEndpointSliceUpdate(nil, c.slice) })
+			}
+		}
+	case *corev1.Node:
+		topology := map[string]string{}
+		if zone, ok := o.Labels[corev1.LabelTopologyZone]; ok {
+			topology[corev1.LabelTopologyZone] = zone
+		}
+		if o.Name == k.node && !maps.Equal(topology, k.topology) {
+			k.topology = topology
+			k.each(func(x *proxier) { x.OnTopologyChange(topology) })
+		}
+	}
+	if e.Type == kube.Synced && e.Kind == kube.KindService {
+		k.each((*proxier).OnServiceSynced)
+	}
+	if e.Type == kube.Synced && e.Kind == kube.KindEndpointSlice {
+		k.each((*proxier).OnEndpointSlicesSynced)
+	}
+}
+
+func proxied(s *corev1.Service) bool {
+	_, other := s.Labels["service.kubernetes.io/service-proxy-name"]
+	return !other && s.Spec.ClusterIP != corev1.ClusterIPNone
+}
+
+// proxier is Kubernetes' proxier. Timers of the simulator replace its goroutines.
+type proxier struct {
+	*iptables.Proxier
+	process *sim.Process
+	kernel  *kernel
+
+	sync      func() error  // syncProxyRules
+	requested chan struct{} // has a value after Proxier.Sync
+	stamps    []stamp
+	notBefore time.Duration
+	soon      bool           // a sync is scheduled
+	retrying  bool           // the last scheduled sync has failed
+	later     boundary.Timer // the retry, or the hourly sync
+}
+
+// stamp is a time that the proxier has stored in a field, with the virtual time at which it did so.
+type stamp struct {
+	field *time.Time
+	at    time.Duration
+}
+
+func newProxier(p *sim.Process, v6 bool) (*proxier, error) {
+	k := &kernel{process: p, v6: v6, reload: make(chan func())}
+	c := settings{family: corev1.IPv4Protocol, node: p.Node.Name(), ip: p.Node.Transport(v6).AsSlice(),
+		local: proxyutil.NewDetectLocalByCIDR(sim.ClusterCIDR(v6).String())}
+	if v6 {
+		c.family = corev1.IPv6Protocol
+	}
+	for _, cidr := range p.Options().NodePortAddresses {
+		c.nodePortAddresses = append(c.nodePortAddresses, cidr.String())
+	}
+	x := &proxier{process: p, kernel: k}
+	var err error
+	if failed := withoutSockets(func() { x.Proxier, err = construct(c, k) }); failed != nil || err != nil {
+		return nil, errors.Join(failed, err)
+	}
+	if *private[nfacct.Interface](x.Proxier, "nfacct") != nil {
+		return nil, errors.New("the constructor has opened a netlink socket of the real host")
+	}
+	*private[nfacct.Interface](x.Proxier, "nfacct") = counters{process: p}
+	*private[conntrack.Interface](x.Proxier, "conntrack") = k
+	*private[proxyutil.NetworkInterfacer](x.Proxier, "networkInterfacer") = k
+	*private[healthcheck.ServiceHealthServer](x.Proxier, "serviceHealthServer") = noHealthServer{}
+	k.services = private[proxy.ServicePortMap](x.Proxier, "svcPortMap")
+	x.sync = *private[func() error](x.Proxier, "syncRunner", "fn")
+	x.requested = *private[chan struct{}](x.Proxier, "syncRunner", "run")
+	for _, name := range []string{"lastFullSync", "lastIPTablesCleanup"} {
+		x.stamps = append(x.stamps, stamp{field: private[time.Time](x.Proxier, name)})
+	}
+	x.later = p.After(proxyutil.FullSyncPeriod, boundary.Background, x.run)
+	x.monitor(<-k.reload)
+	return x, nil
+}
+
+// settings are the arguments of the constructor that differ between nodes.
+type settings struct {
+	family            corev1.IPFamily
+	node              string
+	ip                net.IP
+	local             proxyutil.LocalTrafficDetector
+	nodePortAddresses []string
+}
+
+// onVirtualTime calls f. The proxier compares the real clock with times that it has stored, so those are first moved
+// back by the virtual time that has passed.
+func (x *proxier) onVirtualTime(f func()) {
+	now := x.process.Now()
+	var before []time.Time
+	for _, s := range x.stamps {
+		if !s.field.IsZero() {
+			// With whole minutes, half a minute away from the limit of an hour, the real time of a sync cannot matter.
+			age := (now - s.at).Truncate(time.Minute)
+			if age > 0 {
+				age += time.Minute / 2
+			}
+			*s.field = time.Now().Add(-age - time.Second)
+		}
+		before = append(before, *s.field)
+	}
+	f()
+	for i, s := range x.stamps {
+		if !s.field.Equal(before[i]) {
+			x.stamps[i].at = now
+		}
+	}
+}
+
+// schedule and run do what Kubernetes' BoundedFrequencyRunner does.
+func (x *proxier) schedule() {
+	if len(x.requested) > 0 && !x.soon {
+		x.soon = true
+		x.process.After(max(x.notBefore-x.process.Now(), 0), boundary.Work, func() {
+			x.soon = false
+			<-x.requested
+			x.run()
+		})
+	}
+}
+
+func (x *proxier) run() {
+	x.later.Stop()
+	x.onVirtualTime(func() { x.retrying = x.sync() != nil })
+	x.notBefore = x.process.Now() + minSyncPeriod
+	next := proxyutil.FullSyncPeriod
+	if x.retrying {
+		next = syncPeriod
+	}
+	x.later = x.process.After(next, boundary.Background, x.run)
+}
+
+// monitor does what the Monitor of Kubernetes' iptables package does: it creates a canary chain in each table, and
+// reloads all rules if the canary in the mangle table is gone.
+func (x *proxier) monitor(reload func()) {
+	const canary = "KUBE-PROXY-CANARY"
+	create := func() {
+		for _, table := range []string{"mangle", "nat", "filter"} {
+			x.process.Node.ByHand()
+			_, _ = x.kernel.iptables("-t", table, "-N", canary) // it may exist already
+		}
+	}
+	var poll func()
+	poll = func() {
+		if _, err := x.kernel.iptables("-t", "mangle", "-S", canary); err != nil {
+			x.onVirtualTime(reload)
+			create()
+		}
+		x.process.After(syncPeriod, boundary.Background, poll)
+	}
+	create()
+	x.process.After(syncPeriod, boundary.Background, poll)
+}

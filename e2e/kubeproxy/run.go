@@ -1,0 +1,167 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+// tank runs scenarios with kube-proxy on every node, and counts what they show.
+type tank struct {
+	alone bool
+	// wanted is a known bug that fails the run. Other known bugs are only recorded in seen.
+	wanted bug
+	seen   map[bug]bool
+	judged int       // connections and UDP flows
+	events io.Writer // gets the event log, if set
+}
+
+// run is a fuzz.Backend.
+func (t *tank) run(f *lang.File, o scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
+	t.seen, t.judged = map[bug]bool{}, 0
+	j := &judge{Observer: obs, tank: t, proxies: map[*sim.Node]*kubeProxy{}, flows: map[*sim.Stream]*history{}}
+	o.LogTo = t.events
+	hook := o.Hook
+	o.Hook = func(w *sim.World) {
+		j.world = w
+		w.SetProgram(sim.Program{
+			Name: "kube-proxy", Alone: t.alone, Start: j.start,
+			Kinds: []kube.Kind{kube.KindService, kube.KindEndpointSlice, kube.KindNode},
+		})
+		if t.alone { // these hooks check the agent
+			w.OnFrame, w.BeforeTold, w.OnArrival = nil, nil, nil
+		}
+		if hook != nil {
+			hook(w)
+		}
+	}
+	if t.alone {
+		o.NoInvariants, o.NoEnd, o.CheckProbes = true, true, false
+	}
+	return scenarios.Run(f, o, j)
+}
+
+// judge watches a run, and checks kube-proxy's work after each settle.
+type judge struct {
+	scenarios.Observer
+	*tank
+	world     *sim.World
+	proxies   map[*sim.Node]*kubeProxy
+	flows     map[*sim.Stream]*history
+	line      int
+	dialled   int
+	flushed   bool // the scenario has flushed a nat table
+	flushedAt time.Duration
+}
+
+func (j *judge) start(p *sim.Process) (func(kube.Event), error) {
+	// kube-proxy needs a default route, which simulated nodes lack. This one leads to a router that drops everything.
+	for _, router := range []string{"172.18.0.1", "fd00:18::1"} {
+		ip, v6 := "ip", strings.Contains(router, ":")
+		if v6 {
+			ip = "ip -6"
+		}
+		if !p.Node.Transport(v6).IsValid() {
+			continue
+		}
+		for _, format := range []string{"%s neigh replace %s lladdr 02:00:00:00:00:01 dev eth0 nud permanent",
+			"%s route replace default via %s dev eth0"} {
+			if _, err := p.Node.Netns().Exec(fmt.Sprintf(format, ip, router)); err != nil {
+				return nil, err
+			}
+		}
+	}
+	k, err := start(p)
+	if err != nil {
+		return nil, err
+	}
+	j.proxies[p.Node] = k
+	return k.handle, nil
+}
+
+func (j *judge) Step(s scenarios.Step) {
+	j.Observer.Step(s)
+	if j.world == nil || s.Outcome != scenarios.Pass {
+		return
+	}
+	j.line = s.Line
+	j.followFlows()
+	step, _ := lang.ParseStep(s.Text)
+	if host, ok := step.(lang.Host); ok && host.Text == flushNAT {
+		j.flushed, j.flushedAt = true, j.world.Now()
+	}
+	if _, settled := step.(lang.Settle); !settled || !j.quiet() {
+		return
+	}
+	if j.flushed { // the node's masquerade rule is gone too, so nothing else can be judged
+		j.checkHooks()
+		return
+	}
+	j.checkConnections()
+	j.checkFlows()
+}
+
+// quiet reports whether every kube-proxy and agent has applied the current objects, and the network works.
+func (j *judge) quiet() bool {
+	w := j.world
+	for _, n := range w.Nodes() {
+		if p := n.Process(); p == nil || !p.Quiet() || !j.alone && (n.Unquiet() != "" || !n.Idle()) {
+			return false
+		}
+		if slices.ContainsFunc(j.proxies[n].proxiers, func(x *proxier) bool { return x.soon || x.retrying }) {
+			return false
+		}
+		for _, other := range w.Nodes() {
+			if !w.Reachable(n.Name(), other.Name()) {
+				return false
+			}
+		}
+		for _, x := range w.Externals() {
+			if !w.Reachable(n.Name(), x.Name()) {
+				return false
+			}
+		}
+	}
+	return w.NetworkSettled() && !w.Lossy()
+}
+
+// report records a known bug. Anything else, and the bug that is wanted, fails the run.
+func (j *judge) report(b bug, n *sim.Node, detail string) {
+	if b != unknown {
+		j.seen[b] = true
+		if b != j.wanted && !slices.Contains(fixed, b) {
+			return
+		}
+		detail = string(b) + "\n" + detail
+	}
+	j.Observer.Invariant(scenarios.Invariant{ID: 5, Node: n.Name(), After: j.line, Detail: detail})
+}
+
+func (t *tank) bugs() []bug { return slices.Sorted(maps.Keys(t.seen)) }
+
+// bug is a known bug of kube-proxy. docs/development/kube-proxy.md describes each.
+type bug string
+
+const (
+	unknown         bug = ""
+	deletedService  bug = "udp-deleted-service"
+	failedSync      bug = "udp-failed-sync"
+	scaledToZero    bug = "udp-scaled-to-zero"
+	emptyNodePort   bug = "udp-empty-node-port"
+	lateAddress     bug = "udp-late-address"
+	emptyAtStart    bug = "udp-empty-at-start"
+	natFlush        bug = "nat-flush"
+	failedFirstSync bug = "failed-first-sync"
+	hiddenEndpoint  bug = "duplicate-endpoint"
+)
+
+var allBugs = []bug{deletedService, failedSync, scaledToZero, emptyNodePort, lateAddress, emptyAtStart, natFlush,
+	failedFirstSync, hiddenEndpoint}
