@@ -142,7 +142,7 @@ func (j *judge) judgeable(src *sim.Source, f frontend, all []frontend) bool {
 	case j.alone:
 		return true
 	case src.Pod != "":
-		// The usual invariants judge what the agent serves for Pods. Egresses and IPPools change a Pod's source address.
+		// The usual invariants judge what the agent serves. Egresses and IPPools change a Pod's source address.
 		return f.node != "" && sim.ClusterCIDR(v6).Contains(src.Addr(v6)) &&
 			(f.node == src.Node.Name() || len(j.world.Kube.List(kube.KindEgress)) == 0)
 	}

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
 	"towtank/scenarios/fuzz"
@@ -114,7 +113,8 @@ func (a *adapter) earlyClients() {
 		return
 	}
 	for range 6 {
-		a.stream("ext", fmt.Sprintf("192.0.2.%s:%s/udp", a.pick("10", "11", "12", "13", "20", "21"), a.pick("53", "80")))
+		host := a.pick("10", "11", "12", "13", "20", "21")
+		a.stream("ext", fmt.Sprintf("192.0.2.%s:%s/udp", host, a.pick("53", "80")))
 	}
 	a.streams = nil // they never stop
 }
@@ -123,7 +123,7 @@ func (a *adapter) earlyClients() {
 func (a *adapter) clientsOf(name string) {
 	i := slices.IndexFunc(a.file.Files, func(m lang.Manifest) bool { return m.Name == name })
 	var s corev1.Service
-	if yaml.Unmarshal(a.file.Files[i].Data, &s) != nil || s.TypeMeta != (metav1.TypeMeta{APIVersion: "v1", Kind: "Service"}) {
+	if yaml.Unmarshal(a.file.Files[i].Data, &s) != nil || s.Kind != "Service" {
 		return
 	}
 	for _, p := range s.Spec.Ports {
@@ -132,7 +132,8 @@ func (a *adapter) clientsOf(name string) {
 		case s.Spec.Type == corev1.ServiceTypeNodePort && a.rand.IntN(2) == 0:
 			a.stream("ext", fmt.Sprintf("nodeport/n1/%s/%s:%s", s.Namespace, s.Name, p.Name))
 		default:
-			a.stream(a.pick("default/udp", "node/n1", "node/n2"), fmt.Sprintf("svc/%s/%s:%d/udp", s.Namespace, s.Name, p.Port))
+			from := a.pick("default/udp", "node/n1", "node/n2")
+			a.stream(from, fmt.Sprintf("svc/%s/%s:%d/udp", s.Namespace, s.Name, p.Port))
 		}
 	}
 }

@@ -1,4 +1,4 @@
-// Kubernetes' iptables proxier in the simulator. This is a module of its own, so that towtank does not link Kubernetes.
+// Kubernetes 1.36.1, for comparison: go run -modfile go.136.mod -tags before137 .
 module towtank/e2e/kubeproxy
 
 go 1.26.8

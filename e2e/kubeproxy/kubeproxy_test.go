@@ -66,7 +66,8 @@ func TestJudgeNoticesADrop(t *testing.T) {
 		},
 		Hook: func(w *sim.World) {
 			w.OnNode("n1", func(n *sim.Node) {
-				if _, err := n.Netns().Exec("iptables -t mangle -A FORWARD -m mark --mark 0x4000/0x4000 -j DROP"); err != nil {
+				const drop = "iptables -t mangle -A FORWARD -m mark --mark 0x4000/0x4000 -j DROP"
+				if _, err := n.Netns().Exec(drop); err != nil {
 					t.Error(err)
 				}
 			})
