@@ -174,6 +174,9 @@ func (r *Runner) pods(st lang.Step, s *Step) error {
 		c := kube.PodConfig{
 			Namespace: t.Namespace, Name: t.Name, Node: n.Name, Labels: keyValues(t.Labels), HostNetwork: t.HostNetwork,
 		}
+		if len(t.Serve) == 0 && !t.HostNetwork {
+			c.Ports = kube.DefaultPorts() // declared, so that it does not listen wherever a Service points
+		}
 		for _, p := range t.Serve {
 			c.Ports = append(c.Ports, kube.PodPort{Port: p.Port, Protocol: corev1.Protocol(strings.ToUpper(p.Proto))})
 		}
@@ -181,7 +184,7 @@ func (r *Runner) pods(st lang.Step, s *Step) error {
 			return errRefused{err}
 		}
 	case lang.PodDelete:
-		return r.onPod(t.Pod, func(k *kube.Cluster, ns, name string) error { return k.Delete(kube.KindPod, ns, name) })
+		return r.onPod(t.Pod, func(k *kube.Cluster, ns, name string) error { return k.RemovePod(ns, name) })
 	case lang.PodReady:
 		if err := r.act(t, s); err != nil {
 			return err

@@ -41,6 +41,8 @@ type Step struct {
 	Trace   []TraceLine
 	// ModelFailed is set if the step failed because a model met something that it does not implement.
 	ModelFailed bool
+	// Partly is set if a probe failed at some of the endpoints that its connection can be sent to, but not at all.
+	Partly bool
 }
 
 // Got is what was observed, as --json shows it.
@@ -59,6 +61,8 @@ type Got struct {
 	Note     string         `json:"note,omitempty"`
 	// Cause is the typed form of Note.
 	Cause sim.Cause `json:"-"`
+	// Verdicts counts the connections by their verdicts.
+	Verdicts map[string]int `json:"-"`
 }
 
 // MarshalJSON shows how many were lost wherever some were sent, none too.

@@ -18,7 +18,8 @@ func (r *Runner) probe(st lang.Step, s *Step) error {
 	count := max(p.Count, 1)
 	var results []sim.Result
 	var last Flow
-	for range count {
+	var ways branches
+	for i := range count {
 		f, err := r.flow(p.From, p.To, p.Flow)
 		// To a Pod that was never wired there is nothing to send: silence, as to an address that nobody has.
 		if err != nil && !errors.Is(err, errNoAddress) {
@@ -27,7 +28,18 @@ func (r *Runner) probe(st lang.Step, s *Step) error {
 		if r.skips(s, p.As, p.To.Address, f) {
 			return nil
 		}
-		res, err := r.sent(p.From, p.To, f, func() (sim.Result, error) { return r.tank.Probe(f) })
+		if i == 0 && p.Expect != nil {
+			if ways, err = r.branchesOf(p.To, f); err != nil {
+				return asCall(err)
+			}
+		}
+		res, err := r.sent(p.From, p.To, f, func() (sim.Result, error) {
+			// In a Go test, one matcher must not decide which endpoints the next one sees.
+			if r.opts.Live != nil && len(ways.all) > 0 && count == 1 && p.As == "" && r.pins(p.To) {
+				return ways.all[0].Result, nil
+			}
+			return r.tank.Probe(f)
+		})
 		if err != nil {
 			return asCall(err)
 		}
@@ -42,6 +54,13 @@ func (r *Runner) probe(st lang.Step, s *Step) error {
 		r.named[p.As] = &named{final.Backend, final.Port}
 	}
 	bad := r.judge(s, p.Expect, results)
+	s.Got.Verdicts = map[string]int{}
+	for _, res := range results {
+		s.Got.Verdicts[string(res.Verdict)]++
+	}
+	if len(ways.all) > 0 && r.judgeBranches(s, p, last, ways) {
+		return nil
+	}
 	if s.Outcome == Fail || p.Expect == nil && results[bad].Verdict != sim.OK && !r.opts.CheckProbes {
 		r.explain(s, last, results[bad])
 		s.Why = r.why(p.From, p.To, p.Expect, last, results[bad], s.Trace)
@@ -416,16 +435,12 @@ func (r *Runner) streams(st lang.Step, s *Step) error {
 		if r.skips(s, c.Name, c.To.Address, f) {
 			return nil
 		}
+		f.EveryEndpoint = r.mayBalance(c.To)
 		x := &explained{Stream: r.tank.Stream(c.Name, f, c.Every, c.OneFlow)}
 		r.stream[c.Name] = x
 		if s, ok := x.Stream.(simStream); ok {
-			s.OnLost(func() {
-				// A single packet may be lost by chance: then there is nothing to explain.
-				sent, err := (&Live{r}).Try(lang.Probe{From: c.From, To: c.To, Flow: c.Flow})
-				if err == nil && sent.Result.Verdict != sim.OK {
-					x.loss = sent
-				}
-			})
+			// A single packet may be lost by chance: then there is nothing to explain.
+			s.OnLost(func() { x.loss = r.lostNow(lang.Probe{From: c.From, To: c.To, Flow: c.Flow}) })
 		}
 	case lang.StreamStop:
 		x := r.stream[c.Name]
@@ -467,6 +482,9 @@ func (r *Runner) streamEnd(c lang.StreamStop, beats []sim.Result, s *Step) {
 		}
 	}
 	s.Got.Lost = lost
+	if len(beats) > 0 && !slices.ContainsFunc(beats, func(b sim.Result) bool { return !b.Cause.Unsent() }) {
+		s.Got.Cause, s.Got.Note = beats[0].Cause, beats[0].Note
+	}
 	if len(beats) == 0 {
 		s.fail("the stream sent nothing")
 		return

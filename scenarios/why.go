@@ -21,6 +21,9 @@ func (r *Runner) why(from lang.Address, to lang.Target, e *lang.Expect, f Flow, 
 	if res.Verdict == sim.Unclosed {
 		return r.addUnsettled(res.Backend + " answered, but " + res.Note)
 	}
+	if res.Gap != nil {
+		return res.Gap.String()
+	}
 	if !f.To.IsValid() {
 		return r.addUnsettled(r.withoutAddress(to.Address))
 	}

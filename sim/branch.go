@@ -14,6 +14,10 @@ type Branch struct {
 	// At is the socket that its first packet came to, whether or not a process listens there; invalid if it came to
 	// none.
 	At netip.AddrPort
+	// Endpoint is the address that a Service has translated the connection to, also if it never arrived there.
+	Endpoint netip.AddrPort
+
+	buckets []int // the choices of the switches
 }
 
 // maxChoices is how many choices of one connection Branches varies: Services that lead to each other have no end of
@@ -61,7 +65,11 @@ func (w *World) Branches(f Flow) (out []Branch, err error) {
 			return nil, dialled
 		}
 		if !taken[way] {
-			taken[way], out = true, append(out, Branch{c.last, c.at})
+			b := Branch{Result: c.last, At: c.at, Endpoint: c.endpoint}
+			for _, chosen := range choices[:made] {
+				b.buckets = append(b.buckets, chosen.bucket)
+			}
+			taken[way], out = true, append(out, b)
 		}
 		for choices = choices[:made]; made > 0 && choices[made-1].bucket+1 >= choices[made-1].of; made-- {
 			choices = choices[:made-1]
@@ -71,6 +79,25 @@ func (w *World) Branches(f Flow) (out []Branch, err error) {
 		}
 		choices[made-1].bucket++
 	}
+}
+
+// Retrace makes the connection of a branch again, with the same port and the same choices. It leaves no trace.
+func (w *World) Retrace(f Flow, b Branch) (res Result, err error) {
+	left := b.buckets
+	w.pickBuckets(func(_ uint32, n int, _ uint32) int {
+		if n == 1 || len(left) == 0 {
+			return 0
+		}
+		bucket := min(left[0], n-1)
+		left = left[1:]
+		return bucket
+	}, nil)
+	defer w.pickBuckets(nil, nil)
+	f.SPort = b.SPort
+	if peek := w.Peek(func(probe func(Flow) (Result, error)) { res, err = probe(f) }); peek != nil {
+		return res, peek
+	}
+	return res, err
 }
 
 func (w *World) pickBuckets(pick func(group uint32, n int, hash uint32) int, picked func(*openflow.Bucket)) {

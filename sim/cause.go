@@ -14,6 +14,7 @@ const (
 	CauseTooBig      Cause = "too-big"      // the client was told that the packet is too big for the path
 	CauseWrongSource Cause = "wrong-source" // the reply came from an address that was not dialled
 	CauseNoResponse  Cause = "no-response"  // the connection was accepted, but its HTTP request got no response
+	CausePortClosed  Cause = "port-closed"  // the Pod is starting or has stopped; see Result.Gap
 	CauseLostFIN     Cause = "lost-fin"     // the verdict is Unclosed
 )
 
@@ -21,4 +22,6 @@ const (
 func (c Cause) Unsent() bool { return c == CauseNoAddress || c == CauseNotRunning }
 
 // explain replaces the cause of a result.
-func (r *Result) explain(cause Cause, note string) { r.Cause, r.Note, r.Denied = cause, note, nil }
+func (r *Result) explain(cause Cause, note string) {
+	r.Cause, r.Note, r.Denied, r.Gap = cause, note, nil, nil
+}

@@ -17,7 +17,6 @@ import (
 	"towtank/sim/dryrun"
 	"towtank/sim/effects"
 	"towtank/sim/kube"
-	"towtank/sim/kubelet"
 	"towtank/sim/ovs/cli"
 )
 
@@ -182,9 +181,7 @@ func (w *World) SetPodReady(key string, ready bool) error {
 
 // EndServers ends the processes of a Pod, whose network stays until it is deleted: its ports are refused.
 func (w *World) EndServers(key string) {
-	for _, s := range w.kubelet.EndServers(key) {
-		containers{w}.serve(s.Net, "", kubelet.Served(w.kubelet.Pod(key)))
-	}
+	w.kubelet.EndServers(key)
 }
 
 // SetEndpoints gives a Service without selector endpoints that answer, spread over nodes.

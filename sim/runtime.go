@@ -67,6 +67,7 @@ func (c containers) Serve(node, pod string, ports []kube.PodPort) {
 		return
 	}
 	c.serve(n.ns, pod, ports)
+	n.ns.SetGate(c.w.portsOfNode(n))
 	if pod == "" {
 		n.listen()
 	}
@@ -86,6 +87,7 @@ func (c containers) Make(s *sandbox, ports []kube.PodPort) {
 	s.Net = ns
 	s.Net.SetTracer(c.w.tracerFor(), s.Pod)
 	c.serve(s.Net, s.Pod, ports)
+	s.Net.SetGate(c.w.portsOfPod(s))
 	c.w.namespaces[s.ID] = s.Net
 }
 

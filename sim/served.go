@@ -20,6 +20,12 @@ func (w *World) AddAPIServer(port uint16) (*External, error) {
 	return w.AddExternal(c)
 }
 
+// PodsInRealTime keeps Settle from waiting for Pods to start or terminate. Their time passes only with Advance.
+func (w *World) PodsInRealTime() { w.kubelet.RealTime = true }
+
+// ExitPod ends the processes of a running Pod for good, with an exit code.
+func (w *World) ExitPod(key string, code int32) error { return w.kubelet.Exit(key, code) }
+
 // Online reports whether the node is powered on and reaches the API server.
 func (n *Node) Online() bool { return n.up && n.world.apiReachable(n.name) }
 

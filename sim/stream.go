@@ -24,12 +24,54 @@ type Stream struct {
 	began  time.Duration
 	lost   bool   // a packet was
 	onLost func() // is called when the first one is
+
+	arrived bool            // a packet has
+	gaps    map[string]bool // the fields that would have prevented the losses so far
+	// everyEndpoint is set if Flow.EveryEndpoint applies, and tried is World.changes when they were tried last.
+	everyEndpoint bool
+	tried         uint64
+}
+
+// branches returns the ways that a connection of the stream can take now.
+func (s *Stream) branches() []Branch {
+	if s.tried = s.w.changes; s.w.peek != nil {
+		return nil
+	}
+	f := s.flow
+	var err error
+	if f.From, err = s.from(); err != nil {
+		return nil // the next beat reports it
+	}
+	branches, _ := s.w.Branches(f) // and this error too
+	return branches
+}
+
+// addNew makes a branch a beat if it is the first that is lost, the first that arrives, or the first with its kind of
+// Gap.
+func (s *Stream) addNew(branches []Branch) {
+	for _, b := range branches {
+		if !s.lost && b.Verdict != OK || !s.arrived && b.Arrived || b.Gap != nil && !s.gaps[b.Gap.Field()] {
+			s.add(b.Result)
+		}
+	}
+}
+
+// lookForLoss is called when a change may have begun a loss that ends before the next beat.
+func (w *World) lookForLoss() {
+	w.changes++
+	for _, s := range w.streams {
+		if s.everyEndpoint && !w.inBeat {
+			s.addNew(s.branches())
+		}
+	}
 }
 
 // StartStream starts a stream. from is asked before every new connection.
 func (w *World) StartStream(name string, flow Flow, from func() (*Source, error), every time.Duration,
 	one bool) *Stream {
 	s := &Stream{w: w, name: name, flow: flow, from: from, every: every, one: one, began: w.Now()}
+	s.gaps = map[string]bool{}
+	s.everyEndpoint = flow.EveryEndpoint && !one && flow.SPort == 0 && w.CanPeek()
 	w.streams = append(w.streams, s)
 	s.beat()
 	s.arm()
@@ -72,10 +114,21 @@ func (s *Stream) Stop() {
 }
 
 func (s *Stream) beat() {
-	at := s.w.Now() - s.began
-	r := s.send()
-	r.At = at
+	var branches []Branch
+	if s.everyEndpoint && (s.tried != s.w.changes || len(s.Beats) == 0) {
+		branches = s.branches() // before the connection, which session affinity would bind to one endpoint
+	}
+	s.add(s.send())
+	s.addNew(branches)
+}
+
+func (s *Stream) add(r Result) {
+	r.At = s.w.Now() - s.began
 	s.Beats = append(s.Beats, r)
+	s.arrived = s.arrived || r.Arrived
+	if r.Gap != nil {
+		s.gaps[r.Gap.Field()] = true
+	}
 	if r.Verdict != OK && !s.lost {
 		s.lost = true
 		if s.onLost != nil {
@@ -112,6 +165,7 @@ func (w *World) afterEffect(*Node) {
 		return
 	}
 	w.inBeat = true
+	w.changes++
 	for _, s := range append([]*Stream(nil), w.streams...) {
 		s.beat()
 	}

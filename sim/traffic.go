@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"towtank/sim/fabric"
 	"towtank/sim/host"
 	"towtank/sim/kube"
+	"towtank/sim/kubelet"
 	"towtank/sim/packet"
 )
 
@@ -71,6 +73,9 @@ type Flow struct {
 	Next  *Node // next hop of an external
 	// HTTP asks a health port for its status.
 	HTTP bool
+	// EveryEndpoint makes a stream try, after each change, every endpoint that a connection could be sent to. Whether
+	// it loses any connection, and whether any arrives, then does not depend on chance.
+	EveryEndpoint bool
 }
 
 // Result is what a flow experienced.
@@ -89,6 +94,8 @@ type Result struct {
 	Cause Cause
 	// Denied is the connection as the node saw it whose policies dropped it, or nil. Note has its text.
 	Denied *netpol.Drop
+	// Gap says why the Pod that the packet reached did not listen at that moment, or is nil. Note has its text.
+	Gap *kubelet.Gap
 	// At is when a stream sent it, since the stream began.
 	At time.Duration
 }
@@ -124,6 +131,8 @@ type flight struct {
 	told bool
 	// switched is set once it left a switch.
 	switched bool
+	// endpoint is the last destination, other than the dialled one, with which the request left a switch.
+	endpoint netip.AddrPort
 }
 
 func newTraffic(w *World) *traffic {
@@ -191,6 +200,9 @@ func (t *traffic) left(from string, p *packet.Packet) {
 func (t *traffic) leftSwitch(p *packet.Packet) {
 	if f := t.cur; f != nil && p.Trace == f.id {
 		f.switched = true
+		if !f.delivered && !refusal(p) && p.Inner == nil && p.Dst != f.dialled && p.Src != f.dialled {
+			f.endpoint = netip.AddrPortFrom(p.Dst, p.DstPort)
+		}
 	}
 }
 
@@ -222,16 +234,17 @@ func (w *World) Probe(f Flow) (Result, error) {
 
 // Conn is a connection that stays open: its packets have one 5-tuple.
 type Conn struct {
-	t       *traffic
-	flow    Flow
-	src     netip.Addr
-	sport   uint16
-	open    bool
-	closeFn func() bool // closes the socket, false if it is gone already
-	last    Result
-	at      netip.AddrPort // where the last packet came to
-	answer  *packet.Packet
-	seq     uint32
+	t        *traffic
+	flow     Flow
+	src      netip.Addr
+	sport    uint16
+	open     bool
+	closeFn  func() bool // closes the socket, false if it is gone already
+	last     Result
+	at       netip.AddrPort // where the last packet came to
+	endpoint netip.AddrPort // where it was sent to
+	answer   *packet.Packet
+	seq      uint32
 	// established is set once the other end has accepted a TCP connection.
 	established bool
 	// Reset is set once the connection was refused or reset.
@@ -368,7 +381,10 @@ func (c *Conn) exchange(p *packet.Packet) *flight {
 	fl, err := c.send(p, &r)
 	r.SPort = c.sport
 	c.judge(&r, fl, err)
-	c.last, c.at = r, fl.at
+	c.last, c.at, c.endpoint = r, fl.at, cmp.Or(fl.at, fl.endpoint)
+	if r.Denied != nil && !fl.at.IsValid() {
+		c.endpoint = r.Denied.To
+	}
 	t.w.log.Add(t.w.queue.Now(), "packet", c.flow.From.Name,
 		fmt.Sprintf("%s %s:%d %s backend=%s source=%s", packet.ProtoName(c.flow.Proto), c.flow.To, c.flow.Port,
 			r.Verdict,

@@ -135,7 +135,8 @@ type World struct {
 	capture         *capture
 	traffic         *traffic
 	streams         []*Stream
-	inBeat          bool // the streams are sending: what they cause must not make them send again
+	changes         uint64 // counts effects, steps and closed ports: what may change the fate of a packet
+	inBeat          bool   // the streams are sending: what they cause must not make them send again
 	// OwnPodsOnly, if set before there are nodes, spares agents' watches the events of other nodes' Pods, which they
 	// ignore. A run is faster then, and takes its events in another order.
 	OwnPodsOnly bool
@@ -237,7 +238,10 @@ func (w *World) Note(who, what string) { w.log.Add(w.queue.Now(), "step", who, w
 func (w *World) Events() uint64 { return w.queue.Ran() }
 
 // BeginStep begins the random streams anew for a step of a scenario; see schedule.Chance.
-func (w *World) BeginStep(text string) { w.chance.BeginStep(text) }
+func (w *World) BeginStep(text string) {
+	w.changes++
+	w.chance.BeginStep(text)
+}
 
 // Step runs n events; it returns how many there were to run.
 func (w *World) Step(n int) int {
@@ -257,7 +261,7 @@ func (w *World) Settle(within time.Duration) error {
 			n.agent.loop.CountDirty()
 		}
 	}
-	if err := w.queue.Settle(within); err != nil {
+	if err := w.settleQueue(within); err != nil {
 		return fmt.Errorf("%w; most often dirty: %s", err, w.busiest())
 	}
 	if w.unsettled() == nil {

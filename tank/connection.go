@@ -44,13 +44,18 @@ type Result struct {
 	Source string
 	// Why says why there was no answer, in Kubernetes' words.
 	Why string
+	// Verdicts counts all connections by their verdicts.
+	Verdicts map[string]int
 }
 
-// Try makes the connection.
+// Try makes the connection. Unlike a matcher, it sees only the endpoints that its connections happen to be sent to.
 func (c Connection) Try() Result {
 	c.k.t.Helper()
 	s := c.k.must("probe " + c.text)
-	return Result{s.Got.Verdict, slices.Sorted(maps.Keys(s.Got.Backends)), s.Got.Source, s.Why}
+	return Result{
+		Verdict: s.Got.Verdict, Verdicts: s.Got.Verdicts, Backends: slices.Sorted(maps.Keys(s.Got.Backends)),
+		Source: s.Got.Source, Why: s.Why,
+	}
 }
 
 // BeAnswered succeeds for a [Connection] that gets a reply.
@@ -72,6 +77,9 @@ func BeDropped() types.GomegaMatcher { return Experience("drop") }
 func BeRejected() types.GomegaMatcher { return Experience("reject") }
 
 // Experience succeeds for a [Connection] that meets an expectation of the step probe: "ok via=n2 sticky".
+//
+// This matcher and those above try every endpoint that the connection can be sent to. If the endpoints differ, both To
+// and NotTo fail.
 func Experience(expectation string) types.GomegaMatcher { return &matcher{expect: expectation} }
 
 type matcher struct {
@@ -97,6 +105,9 @@ func (m *matcher) Match(actual any) (bool, error) {
 	case scenarios.Skip:
 		c.k.t.Skipf("%s: %s", c, m.last.Detail) // the backend cannot make this connection
 	case scenarios.Fail:
+		if m.last.Partly { // neither the matcher nor its negation is true of all endpoints
+			return false, errors.New(m.last.report)
+		}
 		// That may be what the test wants, or it may try again: the scenario expects it only if it is reported.
 		m.probe = c.k.rewrite(m.last.at, nil)
 		if m.last.Got.Verdict == "" { // nothing was sent, which must not pass for "not answered"

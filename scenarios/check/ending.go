@@ -48,9 +48,9 @@ func (c *Common) End(e Ender, keep bool) []Result {
 
 // deletable are the kinds that End deletes, owners before what they own.
 var deletable = []kube.Kind{
-	kube.KindDeployment, kube.KindReplicaSet, kube.KindStatefulSet, kube.KindDaemonSet, kube.KindPod, kube.KindService,
-	kube.KindEndpoints, kube.KindEndpointSlice, kube.KindEgress, kube.KindExternalIPPool, kube.KindIPPool,
-	kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy, kube.KindServiceCIDR, kube.KindNamespace,
+	kube.KindDeployment, kube.KindReplicaSet, kube.KindStatefulSet, kube.KindDaemonSet, kube.KindJob, kube.KindPod,
+	kube.KindService, kube.KindEndpoints, kube.KindEndpointSlice, kube.KindEgress, kube.KindExternalIPPool,
+	kube.KindIPPool, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy, kube.KindServiceCIDR, kube.KindNamespace,
 }
 
 // lasting are the Namespaces that every cluster has.

@@ -28,6 +28,7 @@ var episodes = []episode{
 	{3, (*generator).policed, (*generator).containerOutlivesPod},
 	{2, func(g *generator) bool { return g.clusterPolicies }, (*generator).denyNodes},
 	{1, nil, (*generator).shareAddress},
+	{1, nil, (*generator).podsLive},
 	{1, (*generator).mayFailWrites, (*generator).allNodesRefuse},
 	{1, func(g *generator) bool { return g.mayFailWrites() && g.weights[topicAgents] > 0 }, (*generator).deleteBehindAgent},
 }
@@ -97,6 +98,7 @@ func (g *generator) stagePod(namespace, node, options string) string {
 func (g *generator) stageObject(kind, key, metadata, rest string) {
 	versions := map[string]string{
 		"Service": "v1", "Pod": "v1", "NetworkPolicy": "networking.k8s.io/v1", "Egress": "crd.antrea.io/v1beta1",
+		"Deployment": "apps/v1", "Job": "batch/v1",
 		"ExternalIPPool": "crd.antrea.io/v1beta1", "ClusterNetworkPolicy": "policy.networking.k8s.io/v1beta1",
 	}
 	names := "name: " + key

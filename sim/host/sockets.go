@@ -35,10 +35,17 @@ type sockets struct {
 	clients   map[listenKey][]*client // in the order in which they were made
 	// sessions are the TCP connections of listeners: true while established, false while the last ACK is missing.
 	sessions map[session]bool
+	gate     Gate
 }
 
+// Gate decides which handler serves a port, given the listener there, which may be nil. A nil result closes the port.
+type Gate func(proto uint8, port uint16, listener Handler) Handler
+
+// SetGate sets the gate that is asked about every port.
+func (n *Netns) SetGate(g Gate) { n.socks.gate = g }
+
 func newSockets() sockets {
-	return sockets{map[listenKey]Handler{}, map[listenKey][]*client{}, map[session]bool{}}
+	return sockets{map[listenKey]Handler{}, map[listenKey][]*client{}, map[session]bool{}, nil}
 }
 
 // reboot ends all connections and client sockets. Listeners stay: their processes start again.
@@ -120,7 +127,11 @@ func (s *sockets) listener(proto uint8, port uint16, addr netip.Addr) Handler {
 	if h := s.listeners[listenKey{proto, port, addr}]; h != nil {
 		return h
 	}
-	return s.listeners[listenKey{proto: proto, port: port}]
+	h := s.listeners[listenKey{proto: proto, port: port}]
+	if s.gate != nil {
+		return s.gate(proto, port, h)
+	}
+	return h
 }
 
 // socket passes a packet to the client or listener that it is for, or refuses it.
@@ -284,6 +295,9 @@ func (n *Netns) Listening() []string {
 	var out []string
 	//determinism:ignore the text depends on the listener alone, and the list is sorted
 	for k := range n.socks.listeners {
+		if n.socks.listener(k.proto, k.port, k.addr) == nil {
+			continue
+		}
 		s := fmt.Sprintf("%s %d", packet.ProtoName(k.proto), k.port)
 		if k.addr.IsValid() {
 			s += " on " + k.addr.String()

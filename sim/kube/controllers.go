@@ -30,7 +30,7 @@ func (c *Cluster) round() (worked bool) {
 	for _, k := range takeOwned(&d.orphans) {
 		worked = true
 		if o, ok := c.tables[k.kind].objects[k.key]; ok {
-			c.remove(c.tables[k.kind], o)
+			c.removeGracefully(c.tables[k.kind], o)
 		}
 	}
 	for _, k := range takeOwned(&d.workloads) {

@@ -49,6 +49,10 @@ type index struct {
 	daemonSets, unbound, affine set
 	// resting has the workloads that have all their Pods and no others, by UID.
 	resting map[types.UID]*rest
+	// rolledOut has the template that a workload's Pods are created from while its newest one is held back.
+	rolledOut map[types.UID]*corev1.PodTemplateSpec
+	// terminating has the Pods that were deleted with a grace period.
+	terminating map[types.UID]bool
 }
 
 type ownedKey struct {
@@ -62,6 +66,7 @@ func newIndex() index {
 		owned: make(map[types.UID]map[ownedKey]struct{}), siblings: make(map[types.UID]map[string]int),
 		daemonSets: make(set),
 		unbound:    make(set), affine: make(set), resting: make(map[types.UID]*rest),
+		rolledOut: make(map[types.UID]*corev1.PodTemplateSpec), terminating: make(map[types.UID]bool),
 	}
 }
 
@@ -128,12 +133,13 @@ func (c *Cluster) indexed(kind Kind, typ EventType, key string, old, o object) {
 	case KindNode:
 		oldNode, _ := old.(*corev1.Node)
 		c.indexNode(oldNode, o.(*corev1.Node), gone)
-	case KindDeployment, KindReplicaSet, KindStatefulSet, KindDaemonSet:
+	case KindDeployment, KindReplicaSet, KindStatefulSet, KindDaemonSet, KindJob:
 		if !gone {
 			c.dirty.workloads[ownedKey{kind, key}] = struct{}{}
 		}
 		if gone {
 			delete(c.index.resting, o.GetUID())
+			delete(c.index.rolledOut, o.GetUID())
 		}
 		if kind == KindDaemonSet {
 			c.index.daemonSets[key] = struct{}{}
@@ -193,7 +199,7 @@ func (c *Cluster) workloadOf(o object, uid types.UID) (ownedKey, bool) {
 }
 
 func isWorkload(k Kind) bool {
-	return k == KindDeployment || k == KindReplicaSet || k == KindStatefulSet || k == KindDaemonSet
+	return k == KindDeployment || k == KindReplicaSet || k == KindStatefulSet || k == KindDaemonSet || k == KindJob
 }
 
 func (c *Cluster) indexPod(key string, old, pod *corev1.Pod, gone bool) {
@@ -217,6 +223,7 @@ func (c *Cluster) indexPod(key string, old, pod *corev1.Pod, gone bool) {
 		c.dirty.schedule = true // one that waits may fit now
 	}
 	if gone {
+		delete(c.index.terminating, pod.UID)
 		return
 	}
 	if near, far := requiredTerms(&pod.Spec); len(near)+len(far) > 0 {

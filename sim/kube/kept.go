@@ -20,7 +20,6 @@ import (
 // kept makes an empty object of each kind that is stored but has no effect here. The types serve to find misspelled
 // fields in manifests.
 var kept = map[Kind]func() object{
-	"Job":                          func() object { return &batchv1.Job{} },
 	"CronJob":                      func() object { return &batchv1.CronJob{} },
 	"ConfigMap":                    func() object { return &corev1.ConfigMap{} },
 	"Secret":                       func() object { return &corev1.Secret{} },

@@ -28,6 +28,7 @@ const (
 	KindReplicaSet     Kind = "ReplicaSet"
 	KindStatefulSet    Kind = "StatefulSet"
 	KindDaemonSet      Kind = "DaemonSet"
+	KindJob            Kind = "Job"
 	KindNamespace      Kind = "Namespace"
 	KindNode           Kind = "Node"
 	KindEgress         Kind = "Egress"

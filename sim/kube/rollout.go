@@ -1,6 +1,7 @@
 package kube
 
 import (
+	"slices"
 	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -15,12 +16,19 @@ import (
 // few ready ones: with the defaults a new Pod is made first, and an old one is deleted when the new one is ready.
 func (s *workload) deployment(d *appsv1.Deployment) {
 	want := len(s.names)
+	if d.Spec.Paused {
+		s.paused(d)
+		return
+	}
+	s.c.index.rolledOut[d.UID] = s.template
 	fresh, old := s.split()
 	if d.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType {
 		for _, pod := range old {
 			s.delete(pod)
 		}
-		s.replicas(fresh, want)
+		if !slices.ContainsFunc(s.pods, func(p *corev1.Pod) bool { return !s.current(p) && !ended(p) }) {
+			s.replicas(fresh, want)
+		}
 		return
 	}
 	surge, unavailable := rolling(d.Spec.Strategy.RollingUpdate, want)
@@ -31,21 +39,45 @@ func (s *workload) deployment(d *appsv1.Deployment) {
 		s.createNumbered(min(want-len(fresh), room))
 	}
 	fresh, old = s.split()
-	ready := countReady(fresh)
+	ready := s.countAvailable(fresh)
 	spare := len(fresh) + len(old) - (want - unavailable) - (len(fresh) - ready)
 	// Old ones that are not ready go first: they serve nobody.
 	for _, pod := range old {
-		if spare > 0 && !isReady(pod) {
+		if spare > 0 && !s.available(pod) {
 			s.delete(pod)
 			spare--
 		}
 	}
 	_, old = s.split()
-	spare = min(spare, ready+countReady(old)-(want-unavailable))
+	spare = min(spare, ready+s.countAvailable(old)-(want-unavailable))
 	for i := len(old) - 1; i >= 0 && spare > 0; i-- {
 		s.delete(old[i])
 		spare--
 	}
+}
+
+// paused scales a paused Deployment without replacing Pods. One that was created paused has no Pods yet.
+func (s *workload) paused(d *appsv1.Deployment) {
+	template := s.c.index.rolledOut[d.UID]
+	if template == nil {
+		return
+	}
+	s.withTemplate(template, func() {
+		want := len(s.names)
+		// A rollout that was paused halfway keeps its surge.
+		if fresh, old := s.split(); len(fresh) > 0 && len(old) > 0 && d.Spec.Strategy.RollingUpdate != nil {
+			surge, _ := rolling(d.Spec.Strategy.RollingUpdate, want)
+			want = min(max(want, len(fresh)+len(old)), want+surge)
+		}
+		s.replicas(s.active(), want)
+	})
+}
+
+func (s *workload) countAvailable(pods []*corev1.Pod) (n int) {
+	for _, pod := range pods {
+		n += truth(s.available(pod))
+	}
+	return n
 }
 
 // split returns the active Pods: fresh ones of the present template, and old ones of an earlier template.
@@ -79,32 +111,76 @@ func rolling(r *appsv1.RollingUpdateDeployment, want int) (surge, unavailable in
 	return surge, min(unavailable, want)
 }
 
-// statefulSet makes the missing Pods and deletes those with too high a number. Then it replaces Pods of an older
-// template one by one, from the highest number down, each only when all others are ready.
-func (s *workload) statefulSet(set *appsv1.StatefulSet) {
-	s.named()
-	if set.Spec.UpdateStrategy.Type == appsv1.OnDeleteStatefulSetStrategyType {
-		return
+// firstOrdinal returns the number of a StatefulSet's first Pod.
+func firstOrdinal(set *appsv1.StatefulSet) int {
+	if set.Spec.Ordinals == nil {
+		return 0
 	}
-	first := int(*set.Spec.UpdateStrategy.RollingUpdate.Partition)
+	return int(set.Spec.Ordinals.Start)
+}
+
+// statefulSet creates the missing Pods and deletes those with other numbers. Then it replaces Pods of an older template
+// one by one, from the highest number down. With OrderedReady, each of these steps waits until the other Pods are
+// available.
+func (s *workload) statefulSet(set *appsv1.StatefulSet) {
+	ordered := set.Spec.PodManagementPolicy != appsv1.ParallelPodManagement
+	start, partition := firstOrdinal(set), 0
+	if r := set.Spec.UpdateStrategy.RollingUpdate; r != nil {
+		partition = int(ptr.Deref(r.Partition, 0))
+	}
+	if _, old := s.split(); s.c.index.rolledOut[set.UID] == nil || partition == 0 && len(old) == 0 {
+		s.c.index.rolledOut[set.UID] = s.template
+	}
+	life := LifeOf(&corev1.Pod{ObjectMeta: s.template.ObjectMeta, Spec: s.template.Spec})
+	slow, waiting := life.ReadyAfter+s.minReady > 0, false
 	byName := s.byName()
-	if set.Spec.PodManagementPolicy != appsv1.ParallelPodManagement {
-		for _, name := range s.names {
-			if pod := byName[name]; pod == nil || pod.DeletionTimestamp != nil || !isReady(pod) {
-				return
-			}
+	for i, name := range s.names {
+		pod := byName[name]
+		delete(byName, name)
+		if pod != nil && ended(pod) {
+			s.delete(pod)
+			pod = nil
+		}
+		switch {
+		case pod == nil && i < partition:
+			s.withTemplate(s.c.index.rolledOut[set.UID], func() { s.create(name, start+i, "") })
+		case pod == nil:
+			s.create(name, start+i, "")
+		}
+		// Pods that will be ready at once are created together, so that their nodes do not depend on the seed.
+		pending := pod == nil || pod.DeletionTimestamp == nil && pod.Status.Phase == corev1.PodPending
+		if ordered && !s.available(pod) && (slow || !pending) {
+			return
+		}
+		waiting = waiting || !s.available(pod)
+	}
+	for _, pod := range slices.Backward(slices.Clone(s.pods)) {
+		if byName[pod.Name] == nil {
+			continue
+		}
+		if pod.DeletionTimestamp == nil {
+			s.delete(pod)
+		}
+		if ordered && slices.ContainsFunc(s.pods, func(p *corev1.Pod) bool { return p.Name == pod.Name }) {
+			return
 		}
 	}
-	for i := len(s.names) - 1; i >= first; i-- {
+	if ordered && waiting || set.Spec.UpdateStrategy.Type == appsv1.OnDeleteStatefulSetStrategyType {
+		return
+	}
+	limit := 1
+	if most := set.Spec.UpdateStrategy.RollingUpdate.MaxUnavailable; most != nil && !ordered {
+		limit, _ = intstr.GetScaledValueFromIntOrPercent(most, len(s.names), false) // it was validated
+	}
+	byName = s.byName()
+	for i, left := len(s.names)-1, max(limit, 1); i >= partition && left > 0; i-- {
 		switch pod := byName[s.names[i]]; {
-		case pod == nil || pod.DeletionTimestamp != nil:
-			return
-		case !s.current(pod):
+		case pod != nil && pod.DeletionTimestamp == nil && !s.current(pod):
 			s.delete(pod)
-			s.create(s.names[i], i, "")
-			return
-		case !isReady(pod):
-			return
+			s.create(s.names[i], start+i, "")
+			left--
+		case !s.available(pod):
+			left--
 		}
 	}
 }
@@ -123,15 +199,14 @@ func (s *workload) daemonSet(set *appsv1.DaemonSet) {
 	byName := s.byName()
 	unavailable := 0
 	for _, name := range s.names {
-		pod := byName[name]
-		unavailable += truth(pod == nil || pod.DeletionTimestamp != nil || !isReady(pod))
+		unavailable += truth(!s.available(byName[name]))
 	}
 	for i, name := range s.names {
 		pod := byName[name]
 		if pod == nil || pod.DeletionTimestamp != nil || s.current(pod) {
 			continue
 		}
-		if isReady(pod) {
+		if s.available(pod) {
 			if unavailable >= max(limit, 1) {
 				continue
 			}
@@ -155,12 +230,8 @@ func (s *workload) named() {
 		}
 	}
 	for i, name := range s.names {
-		node := ""
-		if s.nodes != nil {
-			node = s.nodes[i]
-		}
 		if byName[name] == nil {
-			s.create(name, i, node)
+			s.create(name, i, s.nodes[i])
 		}
 	}
 }
@@ -206,6 +277,9 @@ func admitStatefulSetStrategy(p *problems, s *appsv1.StatefulSetSpec) {
 	}
 	oneOf(p, "spec.podManagementPolicy", s.PodManagementPolicy, appsv1.OrderedReadyPodManagement,
 		appsv1.ParallelPodManagement)
+	if s.Ordinals != nil && s.Ordinals.Start < 0 {
+		p.bad("spec.ordinals.start", s.Ordinals.Start, "0 and more")
+	}
 	u := &s.UpdateStrategy
 	if u.Type == "" {
 		u.Type = appsv1.RollingUpdateStatefulSetStrategyType
@@ -220,6 +294,9 @@ func admitStatefulSetStrategy(p *problems, s *appsv1.StatefulSetSpec) {
 	}
 	if u.RollingUpdate == nil {
 		u.RollingUpdate = &appsv1.RollingUpdateStatefulSetStrategy{}
+	}
+	if most := u.RollingUpdate.MaxUnavailable; most != nil {
+		validShare(p, "spec.updateStrategy.rollingUpdate.maxUnavailable", most, true)
 	}
 	u.RollingUpdate.Partition = ptr.To(ptr.Deref(u.RollingUpdate.Partition, 0))
 	if n := *u.RollingUpdate.Partition; n < 0 {

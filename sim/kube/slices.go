@@ -63,11 +63,7 @@ func (c *Cluster) selectedPods(svc *corev1.Service) []*corev1.Pod {
 			pod.Annotations[AssumedAnnotation] != "" {
 			continue
 		}
-		matches := true
-		for k, v := range svc.Spec.Selector {
-			matches = matches && hasLabel(pod.Labels, k, v)
-		}
-		if matches {
+		if selects(svc, pod) {
 			out = append(out, pod)
 		}
 	}

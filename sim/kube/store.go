@@ -306,8 +306,9 @@ func (c *Cluster) UpdateStatus(o runtime.Object) (runtime.Object, error) {
 	return c.replace(t, old, n), nil
 }
 
-// Delete deletes an object at once, with what it owns, and a Namespace with everything in it. The error is a
-// StatusError: NotFound, or Forbidden for the Namespaces that a cluster always has.
+// Delete deletes an object with what it owns, and a Namespace with everything in it. That happens at once, except that
+// a Pod outside a deleted Namespace terminates first, see Lingers. The error is a StatusError: NotFound, or Forbidden
+// for the Namespaces that a cluster always has.
 func (c *Cluster) Delete(kind Kind, namespace, name string) error {
 	defer c.done()
 	t, err := c.table(kind)
@@ -337,7 +338,7 @@ func (c *Cluster) delete(t *table, o object) error {
 			}
 		}
 	}
-	c.remove(t, o)
+	c.removeGracefully(t, o)
 	return nil
 }
 

@@ -4,6 +4,7 @@ import (
 	"reflect"
 
 	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -30,6 +31,8 @@ var goTypes = map[Kind]goType{
 		func(to, from *appsv1.StatefulSet) { from.Status.DeepCopyInto(&to.Status) }),
 	KindDaemonSet: typed(func(o *appsv1.DaemonSet) any { return &o.Spec },
 		func(to, from *appsv1.DaemonSet) { from.Status.DeepCopyInto(&to.Status) }),
+	KindJob: typed(func(o *batchv1.Job) any { return &o.Spec },
+		func(to, from *batchv1.Job) { from.Status.DeepCopyInto(&to.Status) }),
 	KindNamespace: typed(nil, func(to, from *corev1.Namespace) { from.Status.DeepCopyInto(&to.Status) }),
 	KindNode: typed(func(o *corev1.Node) any { return &o.Spec },
 		func(to, from *corev1.Node) { from.Status.DeepCopyInto(&to.Status) }),

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -123,6 +124,8 @@ func (c *Cluster) admit(info *kindInfo, old, o object) []Problem {
 			immutable(p, "spec.selector", was.Spec.Selector, o.Spec.Selector)
 			immutable(p, "spec.serviceName", was.Spec.ServiceName, o.Spec.ServiceName)
 		}
+	case *batchv1.Job:
+		admitJob(p, &o.Spec)
 	case *appsv1.DaemonSet:
 		admitWorkload(p, nil, o.Spec.Selector, &o.Spec.Template)
 		admitDaemonSetStrategy(p, &o.Spec.UpdateStrategy)
@@ -185,6 +188,7 @@ func (c *Cluster) admitPod(old, pod *corev1.Pod, p *problems) {
 	}
 	defaultPod(pod)
 	validatePodSpec(p, "spec", &pod.Spec)
+	p.list = append(p.list, LifeProblems("metadata", pod.Annotations)...)
 	p.list = append(p.list, validateStatus(pod)...)
 	if old == nil || len(p.list) > 0 {
 		return
@@ -288,6 +292,7 @@ func admitWorkload(p *problems, replicas *int32, selector *metav1.LabelSelector,
 	}
 	defaultPodSpec(&template.Spec)
 	validatePodSpec(p, "spec.template.spec", &template.Spec)
+	p.list = append(p.list, LifeProblems("spec.template.metadata", template.Annotations)...)
 	p.fields(metav1validation.ValidateLabels(template.Labels, field.NewPath("spec", "template", "metadata", "labels")))
 	if selector == nil || len(selector.MatchLabels)+len(selector.MatchExpressions) == 0 {
 		p.textf("spec.selector", "is required, and may not be empty")

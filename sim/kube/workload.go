@@ -8,8 +8,10 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
+	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
@@ -18,8 +20,8 @@ import (
 // labelTemplate is the label of a Pod with the hash of the template that it was made from.
 const labelTemplate = "pod-template-hash"
 
-// syncWorkload makes and deletes Pods of a Deployment, ReplicaSet, StatefulSet or DaemonSet, as its spec says. How Pods
-// of an older template are replaced is in rollout.go.
+// syncWorkload makes and deletes Pods of a Deployment, ReplicaSet, StatefulSet, DaemonSet or Job, as its spec says. How
+// Pods of an older template are replaced is in rollout.go.
 //
 // Unlike in Kubernetes, a Deployment owns its Pods itself, without a ReplicaSet in between, and Pods have names that a
 // scenario can know in advance: NAME-0, NAME-1, …, and for a DaemonSet NAME-NODE. A new Pod gets the first free number.
@@ -30,18 +32,13 @@ func (c *Cluster) syncWorkload(k ownedKey) {
 		return
 	}
 	if r := c.index.resting[w.GetUID()]; r != nil && r.generation == w.GetGeneration() {
-		c.writeReplicas(t, w, r.pods, r.pods, r.ready, r.pods)
+		c.writeReplicas(t, w, counts{r.pods, r.pods, r.ready, r.ready, r.pods})
 		return
 	}
-	s := &workload{c: c, kind: k.kind, object: w}
+	s := &workload{c: c, kind: k.kind, object: w, minReady: minReady(w)}
 	s.template, s.names, s.nodes = c.wantedPods(w)
 	s.hash = templateHash(s.template)
-	for owned := range c.index.owned[w.GetUID()] {
-		if pod, ok := get[*corev1.Pod](c, KindPod, owned.key); ok && owned.kind == KindPod {
-			s.pods = append(s.pods, pod)
-		}
-	}
-	slices.SortFunc(s.pods, byNumber)
+	s.pods = c.podsOf(w)
 	switch w := w.(type) {
 	case *appsv1.Deployment:
 		s.deployment(w)
@@ -51,8 +48,21 @@ func (c *Cluster) syncWorkload(k ownedKey) {
 		s.statefulSet(w)
 	case *appsv1.DaemonSet:
 		s.daemonSet(w)
+	case *batchv1.Job:
+		s.job(w)
+		return
 	}
 	c.countReplicas(t, w, len(s.names), s.hash)
+}
+
+func (c *Cluster) podsOf(w object) (pods []*corev1.Pod) {
+	for owned := range c.index.owned[w.GetUID()] {
+		if pod, ok := get[*corev1.Pod](c, KindPod, owned.key); ok && owned.kind == KindPod {
+			pods = append(pods, pod)
+		}
+	}
+	slices.SortFunc(pods, byNumber)
+	return pods
 }
 
 // rest is what is known of a workload that has nothing to do but count: a Pod that gets ready then costs the same
@@ -88,6 +98,7 @@ type workload struct {
 	object   object
 	template *corev1.PodTemplateSpec
 	hash     string
+	minReady time.Duration
 	names    []string      // of the Pods that it should have; for a Deployment or ReplicaSet only their number counts
 	nodes    []string      // for a DaemonSet: the node of each name
 	pods     []*corev1.Pod // the Pods that it has
@@ -108,10 +119,25 @@ func (s *workload) active() []*corev1.Pod {
 	return out
 }
 
-// delete removes a Pod.
+// available reports whether a Pod counts as a working replica during a rollout.
+func (s *workload) available(pod *corev1.Pod) bool {
+	return pod != nil && pod.DeletionTimestamp == nil && s.c.available(pod, s.minReady)
+}
+
+// delete deletes a Pod. It stays in s.pods while it terminates.
 func (s *workload) delete(pod *corev1.Pod) {
-	s.c.remove(s.c.tables[KindPod], pod)
-	s.pods = slices.DeleteFunc(s.pods, func(p *corev1.Pod) bool { return p.Name == pod.Name })
+	i := slices.IndexFunc(s.pods, func(p *corev1.Pod) bool { return p.Name == pod.Name })
+	if s.pods[i] = s.c.removeGracefully(s.c.tables[KindPod], pod); s.pods[i] == nil {
+		s.pods = slices.Delete(s.pods, i, i+1)
+	}
+}
+
+// withTemplate runs f, which creates its Pods from another template than the workload's newest.
+func (s *workload) withTemplate(template *corev1.PodTemplateSpec, f func()) {
+	newest, hash := s.template, s.hash
+	s.template, s.hash = template, templateHash(template)
+	f()
+	s.template, s.hash = newest, hash
 }
 
 // create makes a Pod with this name. If a Pod of somebody else has the name, an Event says so.
@@ -139,6 +165,9 @@ func (s *workload) create(name string, index int, node string) {
 		pod.Labels[appsv1.PodIndexLabel] = strconv.Itoa(index)
 		pod.Spec.Hostname = name
 		pod.Spec.Subdomain = set.Spec.ServiceName
+	}
+	if job, ok := w.(*batchv1.Job); ok {
+		s.ofJob(job, pod)
 	}
 	if node != "" {
 		pod.Spec.NodeName = node
@@ -196,7 +225,7 @@ func truth(b bool) int {
 // wantedPods returns the template and the names of the Pods that a workload should have; for a DaemonSet also their
 // nodes.
 func (c *Cluster) wantedPods(w object) (template *corev1.PodTemplateSpec, names, nodes []string) {
-	replicas := int32(0)
+	var first, replicas int32
 	switch w := w.(type) {
 	case *appsv1.Deployment:
 		template, replicas = &w.Spec.Template, ptr.Deref(w.Spec.Replicas, 1)
@@ -204,6 +233,9 @@ func (c *Cluster) wantedPods(w object) (template *corev1.PodTemplateSpec, names,
 		template, replicas = &w.Spec.Template, ptr.Deref(w.Spec.Replicas, 1)
 	case *appsv1.StatefulSet:
 		template, replicas = &w.Spec.Template, ptr.Deref(w.Spec.Replicas, 1)
+		first = int32(firstOrdinal(w))
+	case *batchv1.Job:
+		template = &w.Spec.Template
 	case *appsv1.DaemonSet:
 		template = &w.Spec.Template
 		tolerations := slices.Concat(template.Spec.Tolerations, ofDaemons)
@@ -218,7 +250,7 @@ func (c *Cluster) wantedPods(w object) (template *corev1.PodTemplateSpec, names,
 		return template, names, nodes
 	}
 	for i := range replicas {
-		names = append(names, fmt.Sprintf("%s-%d", w.GetName(), i))
+		names = append(names, fmt.Sprintf("%s-%d", w.GetName(), int64(first)+int64(i)))
 	}
 	return template, names, nil
 }
@@ -229,49 +261,52 @@ func templateHash(template *corev1.PodTemplateSpec) string {
 	return suffix(string(data))
 }
 
+// counts are the numbers of Pods in the status of a workload.
+type counts struct{ want, pods, ready, available, updated int32 }
+
 // countReplicas writes the status of a workload: how many Pods it has, how many are ready, and how many are up to date.
 func (c *Cluster) countReplicas(t *table, w object, want int, hash string) {
-	var n, ready, updated int32
+	n, wait := counts{want: int32(want)}, minReady(w)
 	_, daemons := w.(*appsv1.DaemonSet) // what it wants changes with the nodes
-	rests := !daemons && len(c.index.owned[w.GetUID()]) == want
+	rests := !daemons && wait == 0 && len(c.index.owned[w.GetUID()]) == want
 	for k := range c.index.owned[w.GetUID()] {
 		pod, ok := get[*corev1.Pod](c, KindPod, k.key)
 		if !ok || k.kind != KindPod || pod.DeletionTimestamp != nil {
 			continue
 		}
-		n++
+		n.pods++
 		rests = rests && !ended(pod)
-		ready += int32(truth(isReady(pod)))
-		updated += int32(truth(pod.Labels[labelTemplate] == hash))
+		n.ready += int32(truth(isReady(pod)))
+		n.available += int32(truth(c.available(pod, wait)))
+		n.updated += int32(truth(pod.Labels[labelTemplate] == hash))
 	}
-	if delete(c.index.resting, w.GetUID()); rests && int(updated) == want {
-		c.index.resting[w.GetUID()] = &rest{w.GetGeneration(), n, ready}
+	if delete(c.index.resting, w.GetUID()); rests && int(n.updated) == want {
+		c.index.resting[w.GetUID()] = &rest{w.GetGeneration(), n.pods, n.ready}
 	}
-	c.writeReplicas(t, w, int32(want), n, ready, updated)
+	c.writeReplicas(t, w, n)
 }
 
-func (c *Cluster) writeReplicas(t *table, w object, want, n, ready, updated int32) {
+func (c *Cluster) writeReplicas(t *table, w object, n counts) {
 	o := w.DeepCopyObject().(object)
 	switch o := o.(type) {
 	case *appsv1.Deployment:
-		o.Status.ObservedGeneration, o.Status.Replicas, o.Status.UpdatedReplicas = o.Generation, n, updated
-		o.Status.ReadyReplicas, o.Status.AvailableReplicas, o.Status.UnavailableReplicas = ready, ready,
-			max(max(n, want)-ready, 0)
+		s := &o.Status
+		s.ObservedGeneration, s.Replicas, s.UpdatedReplicas = o.Generation, n.pods, n.updated
+		s.ReadyReplicas, s.AvailableReplicas = n.ready, n.available
+		s.UnavailableReplicas = max(max(n.pods, n.want)-n.available, 0)
 	case *appsv1.ReplicaSet:
-		o.Status.ObservedGeneration, o.Status.Replicas, o.Status.ReadyReplicas,
-			o.Status.AvailableReplicas = o.Generation, n,
-			ready, ready
+		s := &o.Status
+		s.ObservedGeneration, s.Replicas = o.Generation, n.pods
+		s.ReadyReplicas, s.AvailableReplicas = n.ready, n.available
 	case *appsv1.StatefulSet:
-		o.Status.ObservedGeneration, o.Status.Replicas, o.Status.ReadyReplicas,
-			o.Status.AvailableReplicas = o.Generation, n,
-			ready, ready
-		o.Status.UpdatedReplicas = updated
+		s := &o.Status
+		s.ObservedGeneration, s.Replicas, s.UpdatedReplicas = o.Generation, n.pods, n.updated
+		s.ReadyReplicas, s.AvailableReplicas = n.ready, n.available
 	case *appsv1.DaemonSet:
-		o.Status.ObservedGeneration, o.Status.DesiredNumberScheduled, o.Status.CurrentNumberScheduled = o.Generation,
-			want, n
-		o.Status.UpdatedNumberScheduled = updated
-		o.Status.NumberReady, o.Status.NumberAvailable, o.Status.NumberUnavailable = ready, ready,
-			max(want-ready, 0)
+		s := &o.Status
+		s.ObservedGeneration, s.DesiredNumberScheduled, s.CurrentNumberScheduled = o.Generation, n.want, n.pods
+		s.UpdatedNumberScheduled, s.NumberReady, s.NumberAvailable = n.updated, n.ready, n.available
+		s.NumberUnavailable = max(n.want-n.available, 0)
 	}
 	status := func(o object) any { return reflect.ValueOf(o).Elem().FieldByName("Status").Interface() }
 	if !reflect.DeepEqual(status(w), status(o)) {

@@ -48,6 +48,12 @@ type Kubelet[N comparable] struct {
 	byID  map[string]*Sandbox[N]
 	next  int // of the ids
 	made  int // how many sandboxes there were
+	// onHost has the running Pods with hostNetwork, by node.
+	onHost map[string][]*pod[N]
+	// RealTime makes no timer of a Pod's life count as work, so that settling does not skip ahead to it.
+	RealTime bool
+	// awaited counts the timers that Busy reports.
+	awaited int
 }
 
 // Options is what a scenario says of a Pod beyond its object.
@@ -71,6 +77,9 @@ type pod[N comparable] struct {
 	starting  bool
 	// open are the ports that it serves on its node's network.
 	open []kube.PodPort
+	// ports is nil unless its processes were started.
+	ports *ports
+	life  life
 }
 
 // Sandbox is a container: its network namespace, and what CNI returned for it.
@@ -88,6 +97,7 @@ type Sandbox[N comparable] struct {
 	// others are secondary interfaces of the container, in the order in which they were added.
 	others  []*Sandbox[N]
 	removed bool // by a DEL, while others are left
+	ports   *ports
 }
 
 // Addresses are those that CNI gave.
@@ -123,7 +133,9 @@ const (
 
 // New returns a Kubelet that knows no Pod.
 func New[N comparable](shell Shell[N]) *Kubelet[N] {
-	return &Kubelet[N]{shell: shell, pods: map[string]*pod[N]{}, byID: map[string]*Sandbox[N]{}}
+	return &Kubelet[N]{
+		shell: shell, pods: map[string]*pod[N]{}, byID: map[string]*Sandbox[N]{}, onHost: map[string][]*pod[N]{},
+	}
 }
 
 // Len returns how many Pods there are.
@@ -166,6 +178,10 @@ func (k *Kubelet[N]) Look(key string) {
 	}
 	node := object.Spec.NodeName
 	there, up, _ := k.shell.Node(node)
+	terminates := false
+	if object.DeletionTimestamp != nil {
+		k.shell.API(func(c *kube.Cluster) { terminates = c.Terminates(object) })
+	}
 	if !there {
 		if node != "" {
 			k.record("pod-garbage-collector", key, "NodeNotFound", "There is no node "+node+" to run it")
@@ -176,13 +192,20 @@ func (k *Kubelet[N]) Look(key string) {
 		r = k.of(key)
 	}
 	r.uid, r.node, r.prepared = object.UID, node, false
+	if terminates {
+		if up {
+			k.terminate(r, object)
+		}
+		return
+	}
+	k.awaitAvailable(r, object)
 	if !up || r.manual || r.options.NoAdd || r.sandbox != nil || r.starting || r.timer != nil {
 		return
 	}
 	switch {
+	case object.Status.Phase == corev1.PodSucceeded, object.Status.Phase == corev1.PodFailed:
 	case object.Spec.HostNetwork:
 		k.startOnHost(r, object)
-	case object.Status.Phase == corev1.PodSucceeded, object.Status.Phase == corev1.PodFailed:
 	default:
 		k.start(r)
 	}
@@ -199,35 +222,15 @@ func (k *Kubelet[N]) replaced(old *pod[N]) *pod[N] {
 	return r
 }
 
-// Served returns the ports that a Pod serves: those its containers declare or tell agnhost to open, else 8080/tcp
-// and 8080/udp.
-func Served(object *corev1.Pod) []kube.PodPort {
-	if object != nil {
-		ports := kube.ServedPorts(object)
-		for i := range object.Spec.Containers {
-			for _, p := range agnhostPorts(&object.Spec.Containers[i]) {
-				if !slices.ContainsFunc(ports, func(o kube.PodPort) bool {
-					return o.Port == p.Port && o.Protocol == p.Protocol
-				}) {
-					ports = append(ports, p)
-				}
-			}
-		}
-		if len(ports) > 0 {
-			return ports
-		}
-	}
-	return []kube.PodPort{{Port: 8080, Protocol: corev1.ProtocolTCP}, {Port: 8080, Protocol: corev1.ProtocolUDP}}
-}
-
 // startOnHost starts a Pod that uses the network of its node.
 func (k *Kubelet[N]) startOnHost(r *pod[N], object *corev1.Pod) {
 	if r.hostNet {
 		return
 	}
-	r.hostNet, r.open = true, Served(object)
+	r.hostNet, r.open, r.ports = true, Served(object), portsOf(r.key, object)
+	k.onHost[r.node] = append(k.onHost[r.node], r)
 	k.shell.Serve(r.node, r.key, r.open)
-	k.report(r.key, k.shell.Addresses(r.node), true)
+	k.run(r, k.shell.Addresses(r.node), func() bool { return true })
 }
 
 // closeOnHost ends the servers of a Pod on its node's network. What else serves one of their ports there, serves it
@@ -238,11 +241,16 @@ func (k *Kubelet[N]) closeOnHost(r *pod[N]) {
 	}
 	k.shell.Serve(r.node, "", r.open)
 	r.open = nil
+	k.leaveHost(r)
 	for _, key := range slices.Sorted(maps.Keys(k.pods)) {
 		if o := k.pods[key]; o.node == r.node && len(o.open) > 0 {
 			k.shell.Serve(o.node, o.key, o.open)
 		}
 	}
+}
+
+func (k *Kubelet[N]) leaveHost(r *pod[N]) {
+	k.onHost[r.node] = slices.DeleteFunc(k.onHost[r.node], func(o *pod[N]) bool { return o == r })
 }
 
 // uidOf returns the UID by which kubelet knows a Pod. A static Pod has it from its file; the API server shows a mirror
@@ -262,7 +270,8 @@ func (k *Kubelet[N]) newSandbox(id, key, node, ifname string) *Sandbox[N] {
 	if pod != nil {
 		s.UID = uidOf(pod)
 	}
-	k.shell.Make(s, Served(pod))
+	s.ports = portsOf(key, pod)
+	k.shell.Make(s, k.toOpen(s.ports, pod))
 	return s
 }
 
@@ -297,8 +306,8 @@ func (k *Kubelet[N]) start(r *pod[N]) {
 			return
 		}
 		s.Result = reply.Result
-		r.backoff = 0
-		k.report(r.key, s.Addresses(), !r.options.NotReady)
+		r.backoff, r.ports = 0, s.ports
+		k.run(r, s.Addresses(), func() bool { return !r.options.NotReady })
 	})
 }
 
@@ -350,6 +359,7 @@ func (k *Kubelet[N]) failed(r *pod[N], s *Sandbox[N]) {
 func (k *Kubelet[N]) stop(r *pod[N]) {
 	k.stopTimer(r)
 	r.starting = false
+	k.endLife(r)
 	k.closeOnHost(r)
 	r.hostNet = false
 	if s := r.sandbox; s != nil {
@@ -441,6 +451,9 @@ func (k *Kubelet[N]) NodeDown(node string) {
 	for _, key := range slices.Sorted(maps.Keys(k.pods)) {
 		if r := k.pods[key]; r.node == node {
 			k.stopTimer(r)
+			k.cancel(r)
+			k.leaveHost(r)
+			r.life, r.ports = life{}, nil
 			r.hostNet, r.starting = false, false
 			r.sandbox = nil // its DEL comes when the node is up
 		}

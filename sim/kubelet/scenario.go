@@ -90,6 +90,7 @@ func (k *Kubelet[N]) EndServers(key string) (in []*Sandbox[N]) {
 	}
 	for _, s := range k.Sandboxes() {
 		if s.Pod == key {
+			s.ports.refusing = true
 			in = append(in, s)
 		}
 	}
@@ -299,4 +300,16 @@ func (k *Kubelet[N]) Runs(key string) bool {
 	}
 	s := k.SandboxOf(key)
 	return s != nil && s.Runs() && s.Ifname == boundary.FirstInterface
+}
+
+// Exit ends the processes of a Pod for good, so that it succeeds or fails.
+func (k *Kubelet[N]) Exit(key string, code int32) error {
+	r, err := k.known(key)
+	if err != nil {
+		return err
+	}
+	k.stop(r)
+	namespace, name, _ := strings.Cut(key, "/")
+	k.shell.API(func(c *kube.Cluster) { err = c.SetPodExited(namespace, name, kube.Exit{Code: code}) })
+	return err
 }

@@ -1,4 +1,4 @@
-package kubelet
+package kube
 
 import (
 	"slices"
@@ -6,17 +6,18 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-
-	"towtank/sim/kube"
 )
 
 // agnhostPorts returns the ports that a container opens if it runs one of the servers of agnhost, the image of
 // Kubernetes' own tests. Their Pods declare few of them.
-func agnhostPorts(c *corev1.Container) (ports []kube.PodPort) {
+func agnhostPorts(c *corev1.Container) (ports []PodPort) {
+	if len(c.Command)+len(c.Args) == 0 {
+		return nil
+	}
 	words := strings.Fields(strings.ReplaceAll(strings.Join(slices.Concat(c.Command, c.Args), " "), "=", " "))
 	add := func(protocol corev1.Protocol, text string) {
 		if n, err := strconv.ParseUint(text, 10, 16); err == nil && n > 0 {
-			ports = append(ports, kube.PodPort{Port: uint16(n), Protocol: protocol})
+			ports = append(ports, PodPort{Port: uint16(n), Protocol: protocol})
 		}
 	}
 	flag := func(name, otherwise string) string {

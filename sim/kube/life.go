@@ -1,0 +1,219 @@
+package kube
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
+)
+
+// These annotations of a Pod say what its processes would do if they ran.
+const (
+	// StartAfterAnnotation is how long the processes need before they listen, as in "20s".
+	StartAfterAnnotation = "towtank/start-after"
+	// StopAfterAnnotation is how long the processes keep serving after SIGTERM.
+	StopAfterAnnotation = "towtank/stop-after"
+	// RunForAnnotation is how long the processes run before they exit, or "forever".
+	RunForAnnotation = "towtank/run-for"
+	// ExitCodeAnnotation is the status with which they exit.
+	ExitCodeAnnotation = "towtank/exit-code"
+)
+
+const (
+	// DefaultRunFor is how long the Pod of a Job or of a Helm hook runs.
+	DefaultRunFor = 5 * time.Second
+	// Forever is the value of RunForAnnotation for processes that never exit.
+	Forever = "forever"
+
+	// maxDelay bounds each delay in a Pod's life. Waiting costs the simulator the periodic work of all nodes.
+	maxDelay = time.Hour
+	helmHook = "helm.sh/hook"
+	// defaultProbePeriod is the default of periodSeconds.
+	defaultProbePeriod = 10 * time.Second
+)
+
+// Life is what a Pod's containers do. The times count from their start.
+type Life struct {
+	ListensAfter, ReadyAfter time.Duration
+	// Exits is set if the processes exit by themselves, after RunsFor and with ExitCode.
+	Exits    bool
+	RunsFor  time.Duration
+	ExitCode int32
+	// Overdue is set if it is activeDeadlineSeconds that ends them.
+	Overdue bool
+}
+
+// LifeOf returns the life of a Pod. It ignores annotations that are not valid; LifeProblems returns those.
+func LifeOf(pod *corev1.Pod) Life {
+	var l Life
+	l.ListensAfter, _ = delay(pod.Annotations[StartAfterAnnotation])
+	for _, c := range Running(&pod.Spec) {
+		started := firstSuccess(c.StartupProbe, 0, l.ListensAfter)
+		l.ReadyAfter = max(l.ReadyAfter, firstSuccess(c.ReadinessProbe, started, l.ListensAfter))
+	}
+	owner := metav1.GetControllerOfNoCopy(pod)
+	batch := owner != nil && owner.Kind == string(KindJob) || pod.Annotations[helmHook] != ""
+	code, failing := exitCode(pod.Annotations[ExitCodeAnnotation])
+	runsFor, stated := delay(pod.Annotations[RunForAnnotation])
+	if !stated {
+		runsFor = DefaultRunFor
+	}
+	if pod.Annotations[RunForAnnotation] != Forever &&
+		(stated || failing || batch && pod.Spec.RestartPolicy != corev1.RestartPolicyAlways) {
+		l.Exits, l.RunsFor, l.ExitCode = true, runsFor, code
+	}
+	if limit := pod.Spec.ActiveDeadlineSeconds; limit != nil && l.Exits && seconds(*limit) < l.RunsFor {
+		l.RunsFor, l.ExitCode, l.Overdue = seconds(*limit), 137, true
+	}
+	return l
+}
+
+// firstSuccess returns when a probe that may not run before from first succeeds. Without a probe that is from.
+func firstSuccess(p *corev1.Probe, from, listens time.Duration) time.Duration {
+	if p == nil {
+		return from
+	}
+	period := defaultProbePeriod
+	if p.PeriodSeconds > 0 {
+		period = seconds(int64(p.PeriodSeconds))
+	}
+	at := max(from, seconds(int64(p.InitialDelaySeconds)))
+	if at < listens {
+		at += (listens - at + period - 1) / period * period
+	}
+	return min(maxDelay, at+time.Duration(min(max(p.SuccessThreshold, 1)-1, 100))*period)
+}
+
+func seconds(n int64) time.Duration {
+	return time.Duration(min(max(n, 0), int64(maxDelay/time.Second))) * time.Second
+}
+
+func delay(text string) (d time.Duration, valid bool) {
+	d, err := time.ParseDuration(text)
+	if err != nil || d < 0 || d > maxDelay {
+		return 0, false
+	}
+	return d, true
+}
+
+func exitCode(text string) (code int32, valid bool) {
+	n, err := strconv.ParseUint(text, 10, 8)
+	if err != nil {
+		return 0, false
+	}
+	return int32(n), true
+}
+
+// LifeProblems checks the annotations of this file. The fields of the problems begin with path.
+func LifeProblems(path string, annotations map[string]string) []Problem {
+	p := &problems{}
+	for _, key := range []string{StartAfterAnnotation, StopAfterAnnotation, RunForAnnotation, ExitCodeAnnotation} {
+		text, given := annotations[key]
+		_, isDelay := delay(text)
+		_, isCode := exitCode(text)
+		switch field := path + ".annotations[" + key + "]"; {
+		case !given:
+		case key == ExitCodeAnnotation && !isCode:
+			p.bad(field, text, "0 to 255")
+		case key == RunForAnnotation && !isDelay && text != Forever:
+			p.bad(field, text, "a duration from 0s to 1h, or %s", Forever)
+		case key != ExitCodeAnnotation && key != RunForAnnotation && !isDelay:
+			p.bad(field, text, "a duration from 0s to 1h")
+		}
+	}
+	return p.list
+}
+
+// Hook is the kind of a container's preStop hook.
+type Hook int
+
+// The kinds of hooks.
+const (
+	NoHook      Hook = iota
+	SleepHook        // it sleeps for a known time
+	UnknownHook      // it runs a program or sends a request, which is assumed to take no time
+)
+
+// Stop says when a container of a deleted Pod stops serving.
+type Stop struct {
+	Container *corev1.Container
+	// Field is the container in the Pod's spec, as in "containers[0]".
+	Field string
+	// After counts from the deletion.
+	After time.Duration
+	Hook  Hook
+	// Killed is set if the grace period ends before the container would stop by itself.
+	Killed bool
+}
+
+// StopsOf returns when the containers of a deleted Pod stop, in the order of Running. Each runs its own preStop hook,
+// and then gets SIGTERM. A sidecar gets SIGTERM only when the regular containers have stopped.
+func StopsOf(pod *corev1.Pod) []Stop {
+	grace := ptr.Deref(pod.Spec.TerminationGracePeriodSeconds, corev1.DefaultTerminationGracePeriodSeconds)
+	limit := seconds(ptr.Deref(pod.DeletionGracePeriodSeconds, grace))
+	drains, _ := delay(pod.Annotations[StopAfterAnnotation])
+	var stops []Stop
+	var regular time.Duration
+	for i, c := range Running(&pod.Spec) {
+		s := Stop{Container: c, Field: fmt.Sprintf("containers[%d]", i)}
+		s.After, s.Hook = preStop(c)
+		if i < len(pod.Spec.Containers) {
+			s.After += drains
+			regular = max(regular, s.After)
+		} else {
+			at := slices.IndexFunc(pod.Spec.InitContainers, func(o corev1.Container) bool { return o.Name == c.Name })
+			s.Field, s.After = fmt.Sprintf("initContainers[%d]", at), max(s.After, regular)
+		}
+		s.After, s.Killed = min(s.After, limit), s.After > limit
+		stops = append(stops, s)
+	}
+	return stops
+}
+
+// Lingers returns how long a Pod exists after its deletion.
+func Lingers(pod *corev1.Pod) time.Duration {
+	var longest time.Duration
+	for _, s := range StopsOf(pod) {
+		longest = max(longest, s.After)
+	}
+	return longest
+}
+
+func preStop(c *corev1.Container) (time.Duration, Hook) {
+	if c.Lifecycle == nil || c.Lifecycle.PreStop == nil {
+		return 0, NoHook
+	}
+	switch hook := c.Lifecycle.PreStop; {
+	case hook.Sleep != nil:
+		return seconds(hook.Sleep.Seconds), SleepHook
+	case hook.Exec != nil:
+		if d, ok := leadingSleep(hook.Exec.Command); ok {
+			return d, SleepHook
+		}
+	}
+	return 0, UnknownHook
+}
+
+// leadingSleep returns how long a command sleeps before it does anything else. A later sleep does not count, because
+// the command before it may already have stopped the server.
+func leadingSleep(command []string) (time.Duration, bool) {
+	if len(command) >= 3 && slices.Contains([]string{"sh", "bash", "ash", "dash"}, path.Base(command[0])) &&
+		strings.HasPrefix(command[1], "-") && strings.Contains(command[1], "c") {
+		first, _, _ := strings.Cut(strings.NewReplacer("&&", ";", "\n", ";").Replace(strings.TrimSpace(command[2])), ";")
+		command = strings.Fields(strings.TrimPrefix(first, "exec "))
+	}
+	if len(command) != 2 || path.Base(command[0]) != "sleep" {
+		return 0, false
+	}
+	d, err := time.ParseDuration(command[1])
+	if err != nil {
+		d, err = time.ParseDuration(command[1] + "s")
+	}
+	return min(d, maxDelay), err == nil && d >= 0
+}

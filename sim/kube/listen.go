@@ -1,0 +1,110 @@
+package kube
+
+import (
+	"maps"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/utils/ptr"
+)
+
+// This file has the one rule for where a Pod listens. No container runs, so the rule reads it from the manifests:
+//
+//   - A container listens on the ports that it declares, and on those that its probes use.
+//   - A Pod that declares no port also listens on the target ports of its Services, and on DefaultPorts.
+
+// DefaultPorts are open in every Pod that declares no port.
+func DefaultPorts() []PodPort {
+	return []PodPort{{Port: 8080, Protocol: corev1.ProtocolTCP}, {Port: 8080, Protocol: corev1.ProtocolUDP}}
+}
+
+// meshes are containers that are injected into Pods. Their ports say nothing about those of the application.
+var meshes = []string{"istio-proxy", "linkerd-proxy"}
+
+// Running returns the containers of a Pod that keep running: the regular ones, and then the sidecars.
+func Running(spec *corev1.PodSpec) []*corev1.Container {
+	var out []*corev1.Container
+	for i := range spec.Containers {
+		out = append(out, &spec.Containers[i])
+	}
+	for i := range spec.InitContainers {
+		if c := &spec.InitContainers[i]; ptr.Deref(c.RestartPolicy, "") == corev1.ContainerRestartPolicyAlways {
+			out = append(out, c)
+		}
+	}
+	return out
+}
+
+// ContainerPorts returns the ports on which a container is known to listen.
+func ContainerPorts(c *corev1.Container) []PodPort {
+	ports := agnhostPorts(c)
+	for _, p := range c.Ports {
+		protocol := p.Protocol
+		if protocol == "" {
+			protocol = corev1.ProtocolTCP
+		}
+		ports = append(ports, PodPort{Port: uint16(p.ContainerPort), Protocol: protocol})
+	}
+	probed := func(host string, port intstr.IntOrString) {
+		if host == "" && port.Type == intstr.Int && port.IntVal > 0 && port.IntVal <= 65535 {
+			ports = append(ports, PodPort{Port: uint16(port.IntVal), Protocol: corev1.ProtocolTCP})
+		}
+	}
+	for _, probe := range []*corev1.Probe{c.ReadinessProbe, c.LivenessProbe, c.StartupProbe} {
+		switch {
+		case probe == nil:
+		case probe.HTTPGet != nil:
+			probed(probe.HTTPGet.Host, probe.HTTPGet.Port)
+		case probe.TCPSocket != nil:
+			probed(probe.TCPSocket.Host, probe.TCPSocket.Port)
+		case probe.GRPC != nil:
+			probed("", intstr.FromInt32(probe.GRPC.Port))
+		}
+	}
+	return ports
+}
+
+// DeclaresPorts reports whether a Pod says where its application listens.
+func DeclaresPorts(spec *corev1.PodSpec) bool {
+	return slices.ContainsFunc(Running(spec), func(c *corev1.Container) bool {
+		return len(c.Ports)+len(agnhostPorts(c)) > 0 && !slices.Contains(meshes, c.Name)
+	})
+}
+
+// TargetPorts returns the ports that a Service targets by number.
+func TargetPorts(spec *corev1.ServiceSpec) []PodPort {
+	var ports []PodPort
+	for i := range spec.Ports {
+		sp := &spec.Ports[i]
+		if number, ok := targetPort(sp, func() map[PodPort]uint16 { return nil }); ok && number > 0 && number <= 65535 {
+			protocol := sp.Protocol
+			if protocol == "" {
+				protocol = corev1.ProtocolTCP
+			}
+			ports = append(ports, PodPort{Port: uint16(number), Protocol: protocol})
+		}
+	}
+	return ports
+}
+
+// TargetedPorts returns the ports that the Services which select a Pod target by number.
+func (c *Cluster) TargetedPorts(pod *corev1.Pod) []PodPort {
+	var ports []PodPort
+	for _, label := range slices.Sorted(maps.Keys(pod.Labels)) {
+		for _, key := range c.index.servicesByLabel[pod.Namespace+"/"+label+"="+pod.Labels[label]].sorted() {
+			if svc, ok := get[*corev1.Service](c, KindService, key); ok && selects(svc, pod) {
+				ports = append(ports, TargetPorts(&svc.Spec)...)
+			}
+		}
+	}
+	return ports
+}
+
+func selects(svc *corev1.Service, pod *corev1.Pod) bool {
+	matches := true
+	for k, v := range svc.Spec.Selector {
+		matches = matches && hasLabel(pod.Labels, k, v)
+	}
+	return matches
+}

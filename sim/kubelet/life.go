@@ -1,0 +1,216 @@
+package kubelet
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/agent/boundary"
+	"towtank/sim/kube"
+)
+
+// This file runs the processes of a Pod, as kube.LifeOf and kube.StopsOf describe them:
+//
+//	starting ──▶ listening ──▶ exited ──▶ the Pod has succeeded or failed
+//	    ▲            │            │
+//	    └────────────│── backoff ─┘
+//	                 └── deleted: each container stops after its preStop hook ──▶ the Pod is removed
+
+// Watcher is a Shell that also follows the processes of Pods. A Shell need not be one.
+type Watcher interface {
+	// Later is After for a timer that nobody should wait for, because it may be followed by others without end.
+	Later(d time.Duration, what string, f func()) boundary.Timer
+	// PortsClosed is called when a Pod has stopped listening on some ports.
+	PortsClosed()
+}
+
+// The backoff of containers that keep exiting, as in Kubernetes.
+const (
+	firstRestart = 10 * time.Second
+	lastRestart  = 5 * time.Minute
+)
+
+// life is the state of a Pod's processes since its network came up.
+type life struct {
+	timers      []*lifeTimer
+	restartWait time.Duration
+	terminating bool
+	counting    bool // a timer waits for minReadySeconds
+}
+
+type lifeTimer struct {
+	boundary.Timer
+	awaited bool
+}
+
+// Busy reports whether a Pod is waiting to start listening, to become ready or available, or to terminate.
+func (k *Kubelet[N]) Busy() bool { return k.awaited > 0 }
+
+// after calls f after d, unless the Pod's processes end before. Awaited timers count for Busy.
+func (k *Kubelet[N]) after(r *pod[N], d time.Duration, awaited bool, what string, f func()) {
+	awaited = awaited && !k.RealTime
+	t, start := &lifeTimer{awaited: awaited}, k.shell.After
+	if w, ok := k.shell.(Watcher); ok && !awaited {
+		start = w.Later
+	}
+	if awaited {
+		k.awaited++
+	}
+	r.life.timers = append(r.life.timers, t)
+	t.Timer = start(d, what+" "+r.key, func() {
+		if i := slices.Index(r.life.timers, t); i >= 0 {
+			r.life.timers = slices.Delete(r.life.timers, i, i+1)
+			k.release(t)
+			f()
+		}
+	})
+}
+
+func (k *Kubelet[N]) release(t *lifeTimer) {
+	if t.awaited {
+		k.awaited--
+	}
+}
+
+// cancel stops the timers of a Pod's processes.
+func (k *Kubelet[N]) cancel(r *pod[N]) {
+	for _, t := range r.life.timers {
+		t.Stop()
+		k.release(t)
+	}
+	r.life.timers, r.life.counting = nil, false
+}
+
+// run starts the processes of a Pod that has its addresses. Only the first start is waited for.
+func (k *Kubelet[N]) run(r *pod[N], ips []netip.Addr, mayBeReady func() bool) {
+	object := k.Pod(r.key)
+	if object == nil {
+		return
+	}
+	l, first, ports := kube.LifeOf(object), r.life.restartWait == 0, r.ports
+	for _, p := range kube.LifeProblems("metadata", object.Annotations) {
+		k.event(r.node, r.key, "InvalidAnnotation", p.Field+": "+p.Text)
+	}
+	if l.ListensAfter > 0 {
+		ports.gap = &Gap{Kind: Starting, Pod: r.key, After: l.ListensAfter, Stop: firstStop(object)}
+		k.after(r, l.ListensAfter, first, "listen", func() { ports.gap = nil })
+	} else {
+		ports.gap = nil
+	}
+	k.report(r.key, ips, mayBeReady() && l.ReadyAfter == 0)
+	if l.ReadyAfter > 0 {
+		k.after(r, l.ReadyAfter, first, "ready", func() { k.report(r.key, ips, mayBeReady()) })
+	}
+	if l.Exits {
+		k.after(r, l.RunsFor, false, "exit", func() {
+			k.exit(r, object, l, func() { k.run(r, ips, mayBeReady) })
+		})
+	}
+}
+
+// exit ends the processes of a Pod. They are started again if its restartPolicy says so.
+func (k *Kubelet[N]) exit(r *pod[N], object *corev1.Pod, l kube.Life, again func()) {
+	now := k.Pod(r.key)
+	if now == nil || now.Status.Phase == corev1.PodSucceeded || now.Status.Phase == corev1.PodFailed {
+		k.stop(r) // somebody else has given it its result, which must stay
+		return
+	}
+	policy := object.Spec.RestartPolicy
+	exit := kube.Exit{Code: l.ExitCode, Overdue: l.Overdue}
+	exit.Restarts = !l.Overdue &&
+		(policy == corev1.RestartPolicyAlways || policy == corev1.RestartPolicyOnFailure && l.ExitCode != 0)
+	k.cancel(r)
+	k.closePorts(r.ports, &Gap{Kind: Exited, Pod: r.key, After: l.RunsFor})
+	if exit.Restarts {
+		r.life.restartWait = min(max(2*r.life.restartWait, firstRestart), lastRestart)
+		k.after(r, r.life.restartWait, false, "restart", func() {
+			k.shell.API(func(c *kube.Cluster) { _ = c.SetPodRestarted(object.Namespace, object.Name) })
+			again()
+		})
+	} else {
+		k.stop(r)
+	}
+	// An error means that the Pod was deleted meanwhile.
+	k.shell.API(func(c *kube.Cluster) { _ = c.SetPodExited(object.Namespace, object.Name, exit) })
+}
+
+// terminate stops the containers of a deleted Pod, each in its time, and then removes the Pod.
+func (k *Kubelet[N]) terminate(r *pod[N], object *corev1.Pod) {
+	if r.life.terminating {
+		return
+	}
+	remove := func() {
+		if now := k.Pod(r.key); now != nil && now.UID == object.UID {
+			k.shell.API(func(c *kube.Cluster) { _ = c.RemovePod(object.Namespace, object.Name) })
+		}
+	}
+	ports := r.ports
+	if ports == nil || r.starting || ports.gap != nil && ports.gap.Kind == Exited {
+		remove()
+		return
+	}
+	k.cancel(r)
+	r.life.terminating = true
+	for _, s := range kube.StopsOf(object) {
+		k.after(r, s.After, true, "stop "+s.Container.Name+" of", func() {
+			ports.stop(&Gap{Kind: Stopped, Pod: r.key, After: s.After, Stop: s})
+			k.portsClosed()
+		})
+	}
+	k.after(r, kube.Lingers(object), true, "remove", remove)
+}
+
+// awaitAvailable tells the controllers when a ready Pod has been ready for minReadySeconds.
+func (k *Kubelet[N]) awaitAvailable(r *pod[N], object *corev1.Pod) {
+	if r.life.counting || len(object.OwnerReferences) == 0 {
+		return
+	}
+	var wait time.Duration
+	k.shell.API(func(c *kube.Cluster) { wait = c.AvailableAfter(object) })
+	if wait == 0 {
+		return
+	}
+	r.life.counting = true
+	k.after(r, wait, r.life.restartWait == 0, "available", func() {
+		r.life.counting = false
+		k.shell.API(func(c *kube.Cluster) { c.Recount(object) })
+		k.Look(r.key) // it may have been unready in between
+	})
+}
+
+// endLife ends the processes of a Pod at once.
+func (k *Kubelet[N]) endLife(r *pod[N]) {
+	k.cancel(r)
+	r.life = life{}
+	if p := r.ports; p != nil {
+		// A node that is cut off from the API server does not learn of a deletion, so its processes go on.
+		if _, _, online := k.shell.Node(r.node); online && (p.gap == nil || p.gap.Kind != Exited) {
+			for _, s := range p.stops {
+				s.After = 0
+				p.stop(&Gap{Kind: Stopped, Pod: r.key, Stop: s})
+			}
+			k.portsClosed()
+		}
+		r.ports = nil
+	}
+}
+
+func (k *Kubelet[N]) closePorts(p *ports, gap *Gap) {
+	p.gap = gap
+	k.portsClosed()
+}
+
+func (k *Kubelet[N]) portsClosed() {
+	if w, ok := k.shell.(Watcher); ok {
+		w.PortsClosed()
+	}
+}
+
+func firstStop(object *corev1.Pod) kube.Stop {
+	if stops := kube.StopsOf(object); len(stops) > 0 {
+		return stops[0]
+	}
+	return kube.Stop{}
+}

@@ -1,0 +1,103 @@
+package sim
+
+import (
+	"errors"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/agent/boundary"
+	"towtank/sim/host"
+	"towtank/sim/kube"
+	"towtank/sim/kubelet"
+	"towtank/sim/packet"
+)
+
+// The kubelet decides at each packet whether a Pod listens, because that depends on the moment of the Pod's life and on
+// its Services.
+
+func podPort(proto uint8, port uint16) kube.PodPort {
+	switch proto {
+	case packet.ProtoUDP:
+		return kube.PodPort{Port: port, Protocol: corev1.ProtocolUDP}
+	case packet.ProtoSCTP:
+		return kube.PodPort{Port: port, Protocol: corev1.ProtocolSCTP}
+	}
+	return kube.PodPort{Port: port, Protocol: corev1.ProtocolTCP}
+}
+
+// portsOfPod returns the host.Gate of a sandbox.
+func (w *World) portsOfPod(s *sandbox) host.Gate {
+	return func(proto uint8, port uint16, listener host.Handler) host.Handler {
+		open, gap := w.kubelet.Listens(s, podPort(proto, port), listener != nil)
+		switch {
+		case !open:
+			w.traffic.closedBy(gap)
+			return nil
+		case listener == nil:
+			return w.traffic.server(s.Pod, proto, port)
+		}
+		return listener
+	}
+}
+
+// portsOfNode returns the host.Gate of a node that has Pods with hostNetwork.
+func (w *World) portsOfNode(n *Node) host.Gate {
+	return func(proto uint8, port uint16, listener host.Handler) host.Handler {
+		if proto == packet.ProtoUDP && port == n.tunnels.port() {
+			return listener
+		}
+		switch pod, gap := w.kubelet.ListensOnHost(n.name, podPort(proto, port)); {
+		case gap != nil:
+			w.traffic.closedBy(gap)
+			return nil
+		case listener == nil && pod != "":
+			return w.traffic.server(pod, proto, port)
+		}
+		return listener
+	}
+}
+
+// closedBy notes why the packet that is under way found its port closed.
+func (t *traffic) closedBy(gap *kubelet.Gap) {
+	if f := t.cur; f != nil && gap != nil && !f.reached {
+		f.result.explain(CausePortClosed, gap.String())
+		f.result.Gap = gap
+	}
+}
+
+// Later implements kubelet.Watcher.
+func (c containers) Later(d time.Duration, what string, f func()) boundary.Timer {
+	return c.w.queue.After(d, boundary.Background, "kubelet", what, f)
+}
+
+// PortsClosed implements kubelet.Watcher.
+func (c containers) PortsClosed() { c.w.lookForLoss() }
+
+// maxPodWait bounds how long Settle waits for Pods to start and to terminate.
+const maxPodWait = 6 * time.Hour
+
+var errPodsBusy = errors.New("some Pods are still starting or terminating after " + maxPodWait.String())
+
+// settleQueue is Queue.Settle, except that the time in which Pods start or terminate does not count towards within.
+// A within that is shorter than settleGrace asks for a look at an unfinished state, and is kept.
+func (w *World) settleQueue(within time.Duration) error {
+	for limit := w.Now() + maxPodWait; ; {
+		waited := w.kubelet.Busy()
+		if err := w.queue.Settle(within); err != nil {
+			return err
+		}
+		if !waited && !w.kubelet.Busy() || within < settleGrace {
+			return nil
+		}
+		if w.Now() > limit {
+			return errPodsBusy
+		}
+		if w.kubelet.Busy() {
+			// The next timer of a Pod is further away than within.
+			if err := w.queue.Advance(time.Second); err != nil {
+				return err
+			}
+		}
+	}
+}
