@@ -148,7 +148,7 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 		}
 		o.kubeconfig = file
 	}
-	joining := join.Options{Settings: o.settings, Seed: 1, Beside: o.beside, Own: own, Forget: true,
+	joining := join.Options{Settings: o.settings, Seed: 1, Beside: o.beside, Own: own, Endless: true,
 		Volumes: o.volumes, LoadBalancers: o.balancers,
 		Warn: func(text string) { fmt.Fprintln(t.err, plain.Text(text)) }}
 	for i := range o.nodes {

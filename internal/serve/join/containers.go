@@ -13,7 +13,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/cri-streaming/pkg/streaming/remotecommand"
 	"k8s.io/utils/exec"
@@ -71,7 +70,7 @@ func (n *Nodes) pod(key string) *corev1.Pod {
 
 // exited keeps the result of a Pod's command, and ends the Pod unless it would be restarted.
 func (n *Nodes) exited(key string, result podexec.Result) {
-	pod := n.pod(key).DeepCopy()
+	pod := n.pod(key)
 	if pod == nil {
 		return
 	}
@@ -80,28 +79,8 @@ func (n *Nodes) exited(key string, result podexec.Result) {
 	if policy == corev1.RestartPolicyAlways || policy == corev1.RestartPolicyOnFailure && result.Status != 0 {
 		return
 	}
-	finish(pod, int32(result.Status), metav1.Now().Rfc3339Copy())
-	if _, err := n.world.Kube.UpdateStatus(pod); err != nil {
+	if err := n.world.ExitPod(key, int32(result.Status)); err != nil {
 		n.warn("ending Pod %s: %v", key, err)
-	}
-}
-
-// finish sets the status of a Pod whose containers have exited.
-func finish(pod *corev1.Pod, code int32, now metav1.Time) {
-	ended := corev1.ContainerStateTerminated{ExitCode: code, Reason: "Completed", FinishedAt: now}
-	pod.Status.Phase = corev1.PodSucceeded
-	if code != 0 {
-		pod.Status.Phase, ended.Reason = corev1.PodFailed, "Error"
-	}
-	for i := range pod.Status.Conditions {
-		if c := &pod.Status.Conditions[i]; c.Type == corev1.PodReady || c.Type == corev1.ContainersReady {
-			c.Status, c.Reason, c.LastTransitionTime = corev1.ConditionFalse, "PodCompleted", now
-		}
-	}
-	pod.Status.ContainerStatuses = nil
-	for _, c := range pod.Spec.Containers {
-		pod.Status.ContainerStatuses = append(pod.Status.ContainerStatuses, corev1.ContainerStatus{Name: c.Name,
-			Image: c.Image, State: corev1.ContainerState{Terminated: &ended}})
 	}
 }
 

@@ -41,7 +41,7 @@ func (n *Nodes) monitor() {
 			continue
 		}
 		n.missed[name]++
-		if n.missed[name] == missedLimit {
+		if n.missed[name] >= missedLimit {
 			_ = n.world.Kube.SetNodeReady(name, false) // a deleted Node needs no status
 		}
 	}
@@ -97,7 +97,7 @@ func (n *Nodes) reportEvents(ctx context.Context) {
 	every(ctx, time.Second, func() {
 		n.mu.Lock()
 		events := n.world.Kube.AllEvents()
-		if n.o.Forget {
+		if n.o.Endless {
 			n.world.Forget()
 		}
 		n.mu.Unlock()

@@ -45,8 +45,9 @@ type Options struct {
 	Own bool
 	// Volumes binds claims to simulated volumes, and LoadBalancers gives such Services an address.
 	Volumes, LoadBalancers bool
-	// Forget drops the history that only the assertions of a test read, so that memory does not grow over time.
-	Forget bool
+	// Endless is for a cluster that people use, and not a test. Pods start and terminate in real time, and the history
+	// that only assertions read is dropped, so that memory does not grow.
+	Endless bool
 	// Observer hears of the steps of Live; nil: nobody does.
 	Observer scenarios.Observer
 	// Warn is told what goes wrong, each text once.
@@ -184,6 +185,9 @@ func (n *Nodes) simulate(settings []string) error {
 		Hook: func(w *sim.World) {
 			n.world, w.BeforeTold, w.OwnPodsOnly = w, nil, true
 			w.Kube.Follow(n.StandsIn)
+			if n.o.Endless {
+				w.PodsInRealTime()
+			}
 		},
 		Live: func(l *scenarios.Live) { n.Live = l },
 	}, observer)

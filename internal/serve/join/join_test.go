@@ -28,7 +28,7 @@ func joinFake(t *testing.T) *joined {
 	j.SetDefaultEventuallyTimeout(time.Minute)
 	config := &rest.Config{Host: j.URL, ContentConfig: rest.ContentConfig{ContentType: "application/json"}}
 	var err error
-	j.nodes, err = Start(t.Context(), config, Options{Nodes: []string{"n1", "n2"}, Seed: 1, Own: true, Forget: true})
+	j.nodes, err = Start(t.Context(), config, Options{Nodes: []string{"n1", "n2"}, Seed: 1, Own: true, Endless: true})
 	j.Expect(err).NotTo(HaveOccurred())
 	t.Cleanup(j.nodes.Stop)
 	return j

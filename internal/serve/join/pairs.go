@@ -81,8 +81,12 @@ func (n *Nodes) own() {
 		if service, is := e.Object.(*corev1.Service); is && n.o.LoadBalancers && needsAddress(service) {
 			n.unassigned++
 		}
-		if pod, is := e.Object.(*corev1.Pod); is && runsOnce(pod) {
-			n.started[e.Key] = true
+		if pod, is := e.Object.(*corev1.Pod); is && pod.Status.Phase == corev1.PodRunning {
+			if runsOnce(pod) {
+				n.started[e.Key] = true
+			} else if strings.Contains(pod.Annotations["helm.sh/hook"], "test") {
+				n.warn("Test Pod %s tests nothing: its command is not simulated.", e.Key)
+			}
 		}
 		select {
 		case n.wake <- struct{}{}:
@@ -184,6 +188,11 @@ func (n *Nodes) take(at name, base, real object) {
 		n.world.Kube.Sync()
 	}
 	merged.SetUID(p.copy)
+	if local := n.local(at); local != nil && local.GetUID() == p.copy && merged.GetDeletionTimestamp() == nil {
+		// The API server's version with the deletion is still to come.
+		merged.SetDeletionTimestamp(local.GetDeletionTimestamp())
+		merged.SetDeletionGracePeriodSeconds(local.GetDeletionGracePeriodSeconds())
+	}
 	switch o := merged.(type) {
 	case *corev1.Node:
 		n.adopt(o)
@@ -198,9 +207,6 @@ func (n *Nodes) take(at name, base, real object) {
 		}
 	}
 	n.put(at, merged)
-	if at.kind == kube.KindPod && real.GetDeletionTimestamp() != nil {
-		n.world.Kube.Put(at.kind, at.key, nil) // its containers end at once, and its kubelet deletes it
-	}
 }
 
 func notReady(t corev1.Taint) bool { return t.Key == corev1.TaintNodeNotReady }

@@ -118,6 +118,13 @@ func (w *write) do(ctx context.Context) error {
 			return err
 		}
 	}
+	if wanted.GetDeletionTimestamp() != nil && w.real.GetDeletionTimestamp() == nil {
+		if err := w.terminate(ctx, client, wanted); err != nil {
+			return err
+		}
+	}
+	wanted.SetDeletionTimestamp(w.real.GetDeletionTimestamp()) // only the API server writes them
+	wanted.SetDeletionGracePeriodSeconds(w.real.GetDeletionGracePeriodSeconds())
 	data, err := difference(w.real, wanted)
 	if err != nil {
 		return err
@@ -167,6 +174,12 @@ func (w *write) create(ctx context.Context, client dynamic.ResourceInterface, o 
 		pod.Status.QOSClass = w.real.(*corev1.Pod).Status.QOSClass // it cannot be changed
 	}
 	return nil
+}
+
+// terminate begins the graceful deletion of a Pod that the simulator has deleted.
+func (w *write) terminate(ctx context.Context, client dynamic.ResourceInterface, o object) error {
+	return client.Delete(ctx, o.GetName(), metav1.DeleteOptions{GracePeriodSeconds: o.GetDeletionGracePeriodSeconds(),
+		Preconditions: metav1.NewUIDPreconditions(string(w.real.GetUID()))})
 }
 
 func (w *write) bind(ctx context.Context, pod *corev1.Pod) error {

@@ -1,6 +1,8 @@
 package join
 
 import (
+	"slices"
+
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
@@ -19,7 +21,7 @@ func (n *Nodes) inFull(o, real object) object {
 			s.CurrentReplicas = s.Replicas
 		}
 	case *corev1.Pod:
-		if o.Status.Phase == corev1.PodRunning {
+		if o.Status.Phase != corev1.PodPending && o.Status.StartTime != nil {
 			runContainers(o)
 		}
 	}
@@ -57,13 +59,19 @@ func runContainers(pod *corev1.Pod) {
 		return corev1.ContainerStatus{Name: c.Name, Image: c.Image, Ready: ready, Started: ptr.To(state.Running != nil),
 			State: state}
 	}
+	known := pod.Status.ContainerStatuses // the simulated kubelet reports exits and restarts
 	pod.Status.ContainerStatuses, pod.Status.InitContainerStatuses = nil, nil
 	for _, c := range pod.Spec.Containers {
-		pod.Status.ContainerStatuses = append(pod.Status.ContainerStatuses, status(c, running))
+		s := status(c, running)
+		if i := slices.IndexFunc(known, func(s corev1.ContainerStatus) bool { return s.Name == c.Name }); i >= 0 {
+			s = status(c, known[i].State)
+			s.RestartCount, s.LastTerminationState = known[i].RestartCount, known[i].LastTerminationState
+		}
+		pod.Status.ContainerStatuses = append(pod.Status.ContainerStatuses, s)
 	}
 	for _, c := range pod.Spec.InitContainers {
 		state := running
-		if c.RestartPolicy == nil {
+		if c.RestartPolicy == nil || pod.Status.Phase != corev1.PodRunning {
 			state = corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{Reason: "Completed",
 				StartedAt: began, FinishedAt: began}}
 		}

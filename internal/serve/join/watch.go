@@ -25,7 +25,8 @@ var (
 	ofNetwork = []kube.Kind{kube.KindNamespace, kube.KindNode, kube.KindPod, kube.KindService, kube.KindEndpointSlice,
 		kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy, kube.KindExternalIPPool, kube.KindEgress,
 		kube.KindEgressGroup, kube.KindIPPool, kube.KindStatefulSet}
-	ofControllers = []kube.Kind{kube.KindDeployment, kube.KindReplicaSet, kube.KindDaemonSet, kube.KindEndpoints}
+	ofControllers = []kube.Kind{kube.KindDeployment, kube.KindReplicaSet, kube.KindDaemonSet, kube.KindJob,
+		kube.KindEndpoints}
 )
 
 func (n *Nodes) kinds() []kube.Kind {
