@@ -22,6 +22,7 @@ import (
 type tryOptions struct {
 	seed              uint64
 	scenario, json    bool
+	rollout           bool
 	report, namespace string
 	against           []string
 	format, expect    string
@@ -56,6 +57,7 @@ Exit status: 0 every connection works or is blocked by a policy; 1 a connection 
   towtank try --context staging                                read a running cluster
   towtank try deploy/ --against origin/main                    show what a change breaks
   towtank try deploy/ --context staging --against cluster:     show what applying it would break
+  towtank try chart/ --rollout                                 find what a rollout or a drain loses
   towtank try --scenario web.yaml > web.scenario               convert manifests to a scenario`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
@@ -77,6 +79,8 @@ Exit status: 0 every connection works or is blocked by a policy; 1 a connection 
 		"check the connections that this `file` allows and denies; --format expect writes one")
 	c.Flags().StringVar(&o.report, "report", "", "also write an HTML report with each packet's path to this `file`")
 	c.Flags().BoolVar(&o.scenario, "scenario", false, "print the manifests as a scenario, with the table as probes")
+	c.Flags().BoolVar(&o.rollout, "rollout", false,
+		"restart each workload and drain each node under traffic, and print which Services lose connections")
 	c.Flags().Uint64Var(&o.seed, "seed", 1, "random seed; it does not affect the verdicts")
 	return c
 }
@@ -116,6 +120,9 @@ func (t *terminal) try(args []string, o *tryOptions) error {
 	}
 	if os.Getenv("GOMEMLIMIT") == "" {
 		defer debug.SetMemoryLimit(debug.SetMemoryLimit(softLimit))
+	}
+	if o.rollout {
+		return t.tryRollout(args, o)
 	}
 	expect, err := o.expectations()
 	if err != nil {

@@ -3,4 +3,4 @@ package plan
 import "towtank/scenarios/lang"
 
 // FoldedAlways is Folded for inputs of any size.
-func FoldedAlways(files ...lang.Manifest) (*Plan, error) { return lay(Real{}, 0, "", files) }
+func FoldedAlways(files ...lang.Manifest) (*Plan, error) { return lay(Real{}, 0, false, "", files) }

@@ -127,6 +127,9 @@ func (p *Plan) makeUpNodes(unplaced []*object, add func(name string) *node) {
 		} else if asked == "" {
 			count -= named
 		}
+		if p.rollout {
+			count = min(MaxNodes, max(count, n.apart+1, 3)) // a surge or an evicted Pod needs somewhere to go
+		}
 		var names []string
 		for range count {
 			made := add(n.labels[corev1.LabelHostname])

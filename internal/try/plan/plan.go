@@ -49,6 +49,8 @@ type Plan struct {
 	Unknowable map[string]string
 	// Backends are the Services that Ingresses and routes lead to.
 	Backends []Backend
+	// Budgets are the PodDisruptionBudgets. Only ForRollout keeps them.
+	Budgets []Fields
 	// Real is set of a cluster that a bundle has.
 	Real Real
 	World
@@ -72,6 +74,7 @@ type Plan struct {
 	used       spans        // all addresses that something has
 	outsideIPs []netip.Addr // of the host outside, also if the scenario need not name them
 
+	rollout       bool // see ForRollout
 	folded        bool
 	hostEndpoints bool // the input has a HostEndpoint of Calico
 }
@@ -106,18 +109,19 @@ func New(namespace string, files ...lang.Manifest) (*Plan, error) {
 
 // OfReal is New for the objects of a real cluster.
 func OfReal(real Real, namespace string, files ...lang.Manifest) (*Plan, error) {
-	return lay(real, math.MaxInt, namespace, files)
+	return lay(real, math.MaxInt, false, namespace, files)
 }
 
 // FoldedOfReal is Folded for the objects of a real cluster.
 func FoldedOfReal(real Real, namespace string, files ...lang.Manifest) (*Plan, error) {
-	return lay(real, few, namespace, files)
+	return lay(real, few, false, namespace, files)
 }
 
 // lay plans a cluster, and folds it if it has more Pods than foldAbove.
-func lay(real Real, foldAbove int, namespace string, files []lang.Manifest) (*Plan, error) {
+func lay(real Real, foldAbove int, rollout bool, namespace string, files []lang.Manifest) (*Plan, error) {
 	p := &Plan{
-		Real: real, options: slices.Clone(real.Settings), Warnings: slices.Clone(real.Doubts),
+		rollout: rollout,
+		Real:    real, options: slices.Clone(real.Settings), Warnings: slices.Clone(real.Doubts),
 		Objects: map[string]Fields{}, Workload: map[string]string{}, Undeclared: map[string]bool{},
 		Unknowable: map[string]string{}, NeverReady: map[string]string{},
 		named: map[string]*object{}, sources: map[string]*object{}, left: map[string]int{},
@@ -131,6 +135,7 @@ func lay(real Real, foldAbove int, namespace string, files []lang.Manifest) (*Pl
 		func() { p.read(cmp.Or(namespace, "default"), files) },
 		p.assumeNoPolicies,
 		func() { verbatim = p.unchanged(files) },
+		p.keepForRollout,
 		p.borrowTemplates, p.take, p.listen, p.findNodes, p.observe, p.address, p.clean,
 		func() { p.fold(foldAbove) },
 		func() { p.write(files[0].Name, verbatim()) },

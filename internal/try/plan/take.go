@@ -308,17 +308,13 @@ func (p *Plan) clean() {
 		}
 		if template := o.template(); template != nil {
 			p.cleanMeta(o, template.Map("metadata"))
-			o.Map("spec").without("volumeClaimTemplates")
+			o.Map("spec").without("volumeClaimTemplates", "paused") // a paused Deployment has its Pods in a cluster
+			if !p.rollout {
+				o.Map("spec").without("minReadySeconds")
+			}
 		}
 		if pod := o.pod().Map("spec"); pod != nil {
-			if pod.without(noPod...); o.live {
-				pod.only(ofPod...)
-			}
-			for _, c := range slices.Concat(pod.Maps("containers"), pod.Maps("initContainers")) {
-				if c.without(noContainer...); o.live {
-					c.only(ofContainer...)
-				}
-			}
+			p.cleanPod(pod, o.live)
 		}
 		p.Objects[o.id()] = o.Fields
 	}

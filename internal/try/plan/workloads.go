@@ -1,13 +1,13 @@
 package plan
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
 	"strconv"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/sim/kube"
@@ -144,17 +144,8 @@ func (p *Plan) nameTaken(o *object, given string) bool {
 	return false
 }
 
-// port is a port of a container.
-type port struct {
-	number   int
-	protocol string
-}
-
-// meshes are containers that are put into Pods with their own ports, and tell nothing of the others.
-var meshes = []string{"istio-proxy", "linkerd-proxy"}
-
-// listen declares the ports at which processes listen without saying so: those that probes dial and, in a Pod that
-// declares none, those that Services dial.
+// listen declares the ports on which processes listen without saying so, by the rule in sim/kube/listen.go. The fields
+// that the rule reads do not all go into the cluster.
 func (p *Plan) listen() {
 	label := func(o *object, key string, value any) string { return fmt.Sprint(o.namespace, "/", key, "=", value) }
 	services := map[string][]*object{} // by one label of their selectors
@@ -174,35 +165,37 @@ func (p *Plan) listen() {
 				containers = append(containers, c)
 			}
 		}
-		open, declares := map[port]bool{}, false
-		for _, c := range containers {
-			for _, declared := range c.Maps("ports") {
-				open[port{declared.Number("containerPort"), cmp.Or(declared.Text("protocol"), "TCP")}] = true
-				declares = declares || !slices.Contains(meshes, c.Text("name"))
-			}
+		spec, open := forListening(containers), map[kube.PodPort]bool{}
+		for _, declared := range kube.ServedPorts(&corev1.Pod{Spec: *spec}) {
+			declared.Name = ""
+			open[declared] = true
 		}
-		declare := func(c Fields, at port) bool {
-			if open[at] || at.number < 1 || at.number > 65535 || !slices.Contains(protocols, at.protocol) {
+		declare := func(c Fields, at kube.PodPort) bool {
+			if open[at] || at.Port == 0 || !slices.Contains(protocols, string(at.Protocol)) {
 				return false
 			}
 			open[at] = true
-			c["ports"] = append(c.List("ports"), map[string]any{"containerPort": float64(at.number),
-				"protocol": at.protocol})
+			c["ports"] = append(c.List("ports"), map[string]any{
+				"containerPort": float64(at.Port), "protocol": string(at.Protocol),
+			})
 			return true
 		}
-		for _, c := range containers {
-			for _, at := range probed(c) {
+		for i, c := range containers {
+			for _, at := range kube.ContainerPorts(&spec.Containers[i]) {
 				declare(c, at)
 			}
 			p.checkReadiness(o, c)
 		}
+		if kube.DeclaresPorts(spec) {
+			continue
+		}
 		labels := o.pod().Map("metadata", "labels")
 		for _, key := range slices.Sorted(maps.Keys(labels)) {
 			for _, svc := range services[label(o, key, labels[key])] {
-				if declares || !selects(svc.Map("spec", "selector"), labels) {
+				if !selects(svc.Map("spec", "selector"), labels) {
 					continue
 				}
-				for _, at := range dialled(svc) {
+				for _, at := range kube.TargetPorts(converted[corev1.ServiceSpec](svc.Map("spec"), "ports")) {
 					if declare(containers[0], at) {
 						p.Undeclared[o.id()] = true
 					}
@@ -210,6 +203,31 @@ func (p *Plan) listen() {
 			}
 		}
 	}
+}
+
+// forListening returns a Pod's spec with what the rule for listening reads of its containers.
+func forListening(containers []Fields) *corev1.PodSpec {
+	spec := &corev1.PodSpec{}
+	for _, c := range containers {
+		spec.Containers = append(spec.Containers, *converted[corev1.Container](c,
+			"name", "ports", "command", "args", "env", "readinessProbe", "livenessProbe", "startupProbe"))
+	}
+	return spec
+}
+
+// converted returns some fields as a Go type. It skips a field that is malformed, which the API server reports later.
+func converted[T any](from Fields, names ...string) *T {
+	out, fields := new(T), map[string]any{}
+	for _, name := range names {
+		if from[name] == nil {
+			continue
+		}
+		if runtime.DefaultUnstructuredConverter.FromUnstructured(map[string]any{name: from[name]}, new(T)) == nil {
+			fields[name] = from[name]
+		}
+	}
+	_ = runtime.DefaultUnstructuredConverter.FromUnstructured(fields, out) // each field has converted before
+	return out
 }
 
 // checkReadiness notes a readiness probe that names a port which its container does not have.
@@ -228,28 +246,6 @@ func (p *Plan) checkReadiness(o *object, container Fields) {
 }
 
 var protocols = []string{"TCP", "UDP", "SCTP"}
-
-// probed returns the ports that the probes of a container dial by their numbers.
-func probed(container Fields) (out []port) {
-	for _, probe := range []string{"readinessProbe", "livenessProbe", "startupProbe"} {
-		for _, how := range []string{"httpGet", "tcpSocket", "grpc"} {
-			if to := container.Map(probe, how); to.Text("host") == "" {
-				out = append(out, port{to.Number("port"), "TCP"})
-			}
-		}
-	}
-	return out
-}
-
-// dialled returns the ports of Pods that a Service leads to by their numbers.
-func dialled(svc *object) (out []port) {
-	for _, p := range svc.Maps("spec", "ports") {
-		if p.Text("targetPort") == "" {
-			out = append(out, port{cmp.Or(p.Number("targetPort"), p.Number("port")), cmp.Or(p.Text("protocol"), "TCP")})
-		}
-	}
-	return out
-}
 
 func selects(selector, labels Fields) bool {
 	for key := range selector {

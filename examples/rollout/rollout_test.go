@@ -1,0 +1,35 @@
+// Package rollout tests whether a restart loses connections. The two charts differ only in a preStop hook.
+package rollout
+
+import (
+	"os/exec"
+	"testing"
+
+	. "github.com/onsi/gomega"
+
+	"towtank/tank"
+)
+
+// restart installs a chart, and restarts its Deployment while a client keeps connecting.
+func restart(t *testing.T, chart string) tank.Stream {
+	manifests, err := exec.Command("helm", "template", chart).Output()
+	if err != nil {
+		t.Fatalf("helm template: %v", err)
+	}
+	k := tank.Start(t).Apply(manifests).Do("pod default/client node=n1").Settle()
+	stream := k.Connection("default/client", "svc/default/web").Stream()
+	k.Restart("deployment", "default/web").Settle()
+	return stream
+}
+
+func TestGracefulChartLosesNothing(t *testing.T) {
+	NewWithT(t).Expect(restart(t, "graceful")).To(tank.LoseNothing())
+}
+
+// This is the failure that the test above reports for the other chart.
+func TestAbruptChartFailsWithTheReason(t *testing.T) {
+	stream, matcher := restart(t, "abrupt"), tank.LoseNothing()
+	g := NewWithT(t)
+	g.Expect(matcher.Match(stream)).To(BeFalse())
+	g.Expect(matcher.FailureMessage(stream)).To(ContainSubstring("containers[0].lifecycle.preStop"))
+}

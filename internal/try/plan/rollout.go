@@ -1,0 +1,66 @@
+package plan
+
+import (
+	"errors"
+	"math"
+	"slices"
+
+	"towtank/scenarios/lang"
+	"towtank/sim/kube"
+)
+
+// Fields that decide how Pods start and stop. Only a plan for a rollout keeps them.
+var (
+	lifeOfPod       = []string{"terminationGracePeriodSeconds"}
+	lifeOfContainer = []string{"readinessProbe", "startupProbe", "lifecycle"}
+)
+
+// ForRollout is OfReal for a cluster whose workloads are going to be restarted and moved. Their Pods start and stop as
+// the manifests say, and made-up nodes have room for more Pods. Policies, Egresses and Pods that run to completion are
+// left out, and dumped Pods are created anew by their workloads.
+func ForRollout(real Real, namespace string, files ...lang.Manifest) (*Plan, error) {
+	return lay(real, math.MaxInt, true, namespace, files)
+}
+
+// keepForRollout removes the objects that a plan for a rollout does not have.
+func (p *Plan) keepForRollout() {
+	if !p.rollout {
+		return
+	}
+	p.all = slices.DeleteFunc(p.all, func(o *object) bool {
+		switch {
+		case o.is("PodDisruptionBudget"):
+			o.make("metadata")["namespace"] = o.namespace
+			p.Budgets = append(p.Budgets, o.Fields)
+			return true
+		case o.is(kube.KindPod):
+			recreated := slices.ContainsFunc(p.ownersOf(o), func(id string) bool {
+				return p.named[id] != nil && p.named[id].template() != nil
+			})
+			return recreated || o.Text("metadata", "annotations", "helm.sh/hook") != ""
+		}
+		return o.is(kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy, kube.KindEgress, kindJob, kindCronJob) ||
+			o.isAdmin()
+	})
+	if len(p.all) == 0 {
+		p.errs = append(p.errs, errors.New("found no workload and no Service, so there is no rollout to try"))
+	}
+}
+
+// cleanPod removes the fields of a Pod's spec that are not to go into the cluster.
+func (p *Plan) cleanPod(pod Fields, live bool) {
+	keep := func(f Fields, fields, never, ofLive []string) {
+		if p.rollout {
+			kept := func(name string) bool { return slices.Contains(fields, name) }
+			never = slices.DeleteFunc(slices.Clone(never), kept)
+			ofLive = slices.Concat(ofLive, fields)
+		}
+		if f.without(never...); live {
+			f.only(ofLive...)
+		}
+	}
+	keep(pod, lifeOfPod, noPod, ofPod)
+	for _, c := range slices.Concat(pod.Maps("containers"), pod.Maps("initContainers")) {
+		keep(c, lifeOfContainer, noContainer, ofContainer)
+	}
+}

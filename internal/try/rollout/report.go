@@ -1,0 +1,130 @@
+package rollout
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"towtank/internal/ground/plain"
+)
+
+// Kind is what goes wrong.
+type Kind string
+
+// The kinds of findings.
+const (
+	LosesConnections Kind = "loses-connections"
+	LosesEndpoints   Kind = "loses-endpoints"
+	Stuck            Kind = "stuck"
+	NotTested        Kind = "not-tested"
+)
+
+// Phase is when it goes wrong.
+type Phase string
+
+// The phases.
+const (
+	Start   Phase = "start"
+	Restart Phase = "restart"
+	Drain   Phase = "drain"
+)
+
+// Finding is one cause of trouble for one Service.
+type Finding struct {
+	Service string `json:"service"`
+	Kind    Kind   `json:"kind"`
+	// During is the first phase in which it was seen.
+	During Phase `json:"during"`
+	// Object and Field are what to change, and File and Line are their place in the input.
+	Object string `json:"object"`
+	Field  string `json:"field,omitempty"`
+	File   string `json:"file,omitempty"`
+	Line   int    `json:"line,omitempty"`
+	Reason string `json:"reason"`
+}
+
+// Report is the result of Run.
+type Report struct {
+	OK bool `json:"ok"`
+	// Services are those that select Pods, and WithoutPods the others, which are not tested.
+	Services    []string  `json:"services"`
+	WithoutPods []string  `json:"withoutPods,omitempty"`
+	Restarted   []string  `json:"restarted"`
+	Drained     []string  `json:"drained"`
+	Connections int       `json:"connections"`
+	Findings    []Finding `json:"findings"`
+	Warnings    []string  `json:"warnings,omitempty"`
+	Assumed     []string  `json:"assumed,omitempty"`
+	Left        []string  `json:"left,omitempty"`
+}
+
+// add keeps one finding for each cause.
+func (r *Report) add(f Finding) {
+	if !slices.ContainsFunc(r.Findings, func(o Finding) bool {
+		return o.Service == f.Service && o.Kind == f.Kind && o.Object == f.Object && o.Field == f.Field
+	}) {
+		r.Findings = append(r.Findings, f)
+	}
+}
+
+func (r *Report) finish() {
+	r.OK = len(r.Findings) == 0
+	r.Findings, r.Restarted = append([]Finding{}, r.Findings...), append([]string{}, r.Restarted...)
+	slices.SortStableFunc(r.Findings, func(a, b Finding) int { return strings.Compare(a.Service, b.Service) })
+}
+
+// headline says what happens, without the Service.
+func (f Finding) headline() string {
+	switch {
+	case f.Kind == LosesConnections:
+		return "loses connections during a " + string(f.During)
+	case f.Kind == LosesEndpoints:
+		return "has no ready endpoint during a " + string(f.During)
+	case f.Kind == Stuck:
+		return "the " + string(f.During) + " never finishes"
+	case f.During == Restart:
+		return "its restart was not tested"
+	}
+	return "was not tested"
+}
+
+// String returns the report as text.
+func (r *Report) String() string {
+	var b strings.Builder
+	line := func(format string, a ...any) { b.WriteString(plain.Line(fmt.Sprintf(format, a...)) + "\n") }
+	failed := 0
+	for _, svc := range r.Services {
+		findings := slices.DeleteFunc(slices.Clone(r.Findings), func(f Finding) bool { return f.Service != svc })
+		if len(findings) == 0 {
+			line("✓ Service %s", svc)
+			continue
+		}
+		failed++
+		line("✗ Service %s", svc)
+		for _, f := range findings {
+			place := f.Object
+			if f.File != "" {
+				place = fmt.Sprintf("%s:%d: %s", f.File, f.Line, place)
+			}
+			line("    %s", f.headline())
+			line("      %s", strings.TrimSuffix(place+": "+f.Field, ": "))
+			line("      %s.", strings.ToUpper(f.Reason[:1])+f.Reason[1:])
+		}
+	}
+	line("")
+	if len(r.WithoutPods) > 0 {
+		line("Not tested, because they select no Pod of the input: %s.", strings.Join(r.WithoutPods, ", "))
+	}
+	for _, text := range r.Warnings {
+		line("Warning: %s", text)
+	}
+	for _, text := range r.Assumed {
+		line("Assumed: %s.", text)
+	}
+	for _, text := range r.Left {
+		line("Left out: %s.", text)
+	}
+	line("%d of %d Services pass. Workloads restarted: %d. Nodes drained: %d. Connections made: %d.",
+		len(r.Services)-failed, len(r.Services), len(r.Restarted), len(r.Drained), r.Connections)
+	return b.String()
+}

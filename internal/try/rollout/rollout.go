@@ -1,0 +1,271 @@
+// Package rollout is towtank try --rollout. It restarts each workload under traffic, then drains each node, and reports
+// the Services that lose connections or all their ready endpoints.
+package rollout
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"towtank/internal/try/plan"
+	"towtank/scenarios/lang"
+	"towtank/scenarios/reason"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+// assumedStart is how long a new Pod needs before it listens, unless its annotation says otherwise. No real server
+// listens in the instant in which it starts, so a Pod without a readiness probe must not pass.
+const assumedStart = 2 * time.Second
+
+// workload is a Deployment, StatefulSet, DaemonSet or ReplicaSet, or a Pod without a controller.
+type workload struct {
+	kind            kube.Kind
+	namespace, name string
+	services        []*service
+}
+
+func (w *workload) id() string { return fmt.Sprintf("%s %s/%s", w.kind, w.namespace, w.name) }
+
+// field returns the path of a field of the Pod's spec in the workload.
+func (w *workload) field(inPod string) string {
+	if w.kind == kube.KindPod {
+		return "spec." + inPod
+	}
+	return "spec.template.spec." + inPod
+}
+
+type run struct {
+	world     *sim.World
+	plan      *plan.Plan
+	workloads []*workload
+	budgets   []budget
+	report    *Report
+}
+
+// Run tries the rollouts in the cluster of a plan from plan.ForRollout. If namespace is set, it tests only the Services
+// there. The cluster is of no use afterwards.
+func Run(w *sim.World, p *plan.Plan, namespace string) (*Report, error) {
+	r := &run{world: w, plan: p, report: &Report{Warnings: p.Warnings, Assumed: p.Assumed, Left: p.Left}}
+	if err := r.readBudgets(); err != nil {
+		return nil, err
+	}
+	r.findWorkloads(namespace)
+	if len(r.workloads) == 0 {
+		return nil, fmt.Errorf("%s: found no Service that selects a Pod, so there is no rollout to try", p.File.Name)
+	}
+	r.workloads = slices.DeleteFunc(r.workloads, func(w *workload) bool { return !r.isUp(w) })
+	for _, w := range r.workloads {
+		if err := r.restart(w); err != nil {
+			return nil, err
+		}
+	}
+	if err := r.drainAll(); err != nil {
+		return nil, err
+	}
+	r.report.finish()
+	return r.report, nil
+}
+
+// findWorkloads finds the workloads whose Pods are behind a Service.
+func (r *run) findWorkloads(namespace string) {
+	byID, byNamespace := map[string]*workload{}, map[string][]*corev1.Pod{}
+	for _, o := range r.world.Kube.List(kube.KindPod) {
+		pod := o.(*corev1.Pod)
+		byNamespace[pod.Namespace] = append(byNamespace[pod.Namespace], pod)
+	}
+	for _, o := range r.world.Kube.List(kube.KindService) {
+		svc := &service{Service: o.(*corev1.Service)}
+		if namespace != "" && svc.Namespace != namespace || svc.Spec.Type == corev1.ServiceTypeExternalName {
+			continue
+		}
+		selector := labels.SelectorFromValidatedSet(svc.Spec.Selector)
+		for _, pod := range byNamespace[svc.Namespace] {
+			if selector.Empty() || !selector.Matches(labels.Set(pod.Labels)) ||
+				pod.Annotations[kube.AssumedAnnotation] != "" {
+				continue
+			}
+			w := ownerOf(pod)
+			if byID[w.id()] == nil {
+				byID[w.id()] = w
+				r.workloads = append(r.workloads, w)
+			}
+			if w = byID[w.id()]; !slices.Contains(w.services, svc) {
+				w.services, svc.workloads = append(w.services, svc), append(svc.workloads, w)
+			}
+		}
+		if len(svc.workloads) == 0 {
+			r.report.WithoutPods = append(r.report.WithoutPods, svc.key())
+		} else {
+			r.report.Services = append(r.report.Services, svc.key())
+		}
+	}
+}
+
+func ownerOf(pod *corev1.Pod) *workload {
+	if ref := metav1.GetControllerOf(pod); ref != nil {
+		return &workload{kind: kube.Kind(ref.Kind), namespace: pod.Namespace, name: ref.Name}
+	}
+	return &workload{kind: kube.KindPod, namespace: pod.Namespace, name: pod.Name}
+}
+
+func (r *run) podsOf(w *workload) []*corev1.Pod {
+	if w.kind != kube.KindPod {
+		return r.world.Kube.PodsOf(w.kind, w.namespace, w.name)
+	}
+	if pod, ok := r.object(w).(*corev1.Pod); ok {
+		return []*corev1.Pod{pod}
+	}
+	return nil
+}
+
+func (r *run) object(w *workload) any {
+	o, _ := r.world.Kube.Get(w.kind, w.namespace, w.name) // only a Pod can be gone
+	return o
+}
+
+// unready says why one of a workload's Pods is not ready, "" if all are.
+func (r *run) unready(w *workload) string {
+	for _, pod := range r.podsOf(w) {
+		if !isReady(pod) {
+			why := (&reason.Cluster{Objects: r.world.Kube}).Unready(pod)
+			return fmt.Sprintf("Pod %s/%s %s", pod.Namespace, pod.Name, cmp.Or(why, "is not ready"))
+		}
+	}
+	return ""
+}
+
+// isUp reports a workload that does not work even before its rollout.
+func (r *run) isUp(w *workload) bool {
+	why := cmp.Or(r.plan.NeverReady[w.id()], r.unready(w))
+	if why != "" {
+		r.foundForAll(w, Finding{Kind: NotTested, During: Start, Reason: why})
+	}
+	return why == ""
+}
+
+func isReady(pod *corev1.Pod) bool {
+	return pod.DeletionTimestamp == nil && slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
+	})
+}
+
+// restart replaces the Pods of a workload, as kubectl rollout restart does.
+func (r *run) restart(w *workload) error {
+	if w.kind == kube.KindPod {
+		return nil // a drain shows what becomes of it
+	}
+	template, skipped := r.restartable(w)
+	annotations := map[string]string{"kubectl.kubernetes.io/restartedAt": "now"}
+	if template.Annotations[kube.StartAfterAnnotation] == "" {
+		annotations[kube.StartAfterAnnotation] = assumedStart.String()
+	}
+	if skipped != nil {
+		r.foundForAll(w, *skipped)
+		return nil
+	}
+	patch, err := json.Marshal(map[string]any{
+		"spec": map[string]any{"template": map[string]any{"metadata": map[string]any{"annotations": annotations}}},
+	})
+	if err != nil {
+		return err
+	}
+	t := r.startTraffic(w.services, Restart, "")
+	if _, err := r.world.Kube.Patch(w.kind, w.namespace, w.name, patch); err != nil {
+		return fmt.Errorf("restarting %s: %w", w.id(), err)
+	}
+	if err := t.settle(); err != nil {
+		return err
+	}
+	t.stop(func(*service) Finding { return r.restartAdvice(w) })
+	if why := r.unready(w); why != "" {
+		r.foundForAll(w, Finding{Kind: Stuck, During: Restart, Reason: why})
+	}
+	r.report.Restarted = append(r.report.Restarted, r.given(w))
+	return nil
+}
+
+// restartable returns the template of a workload, and a finding if a new template would not replace all its Pods.
+func (r *run) restartable(w *workload) (*corev1.PodTemplateSpec, *Finding) {
+	skip := func(field, why string) *Finding {
+		return &Finding{Kind: NotTested, During: Restart, Field: field, Reason: why}
+	}
+	const byHand = "with OnDelete, the Pods are replaced only when somebody deletes them"
+	switch o := r.object(w).(type) {
+	case *appsv1.Deployment:
+		return &o.Spec.Template, nil
+	case *appsv1.StatefulSet:
+		switch u := o.Spec.UpdateStrategy; {
+		case u.Type == appsv1.OnDeleteStatefulSetStrategyType:
+			return &o.Spec.Template, skip("spec.updateStrategy.type", byHand)
+		case *u.RollingUpdate.Partition > 0:
+			return &o.Spec.Template, skip("spec.updateStrategy.rollingUpdate.partition",
+				"the Pods below the partition are not replaced")
+		}
+		return &o.Spec.Template, nil
+	case *appsv1.DaemonSet:
+		switch u := o.Spec.UpdateStrategy; {
+		case u.Type == appsv1.OnDeleteDaemonSetStrategyType:
+			return &o.Spec.Template, skip("spec.updateStrategy.type", byHand)
+		case scaled(u.RollingUpdate.MaxSurge, 100, true) > 0:
+			return &o.Spec.Template, skip("spec.updateStrategy.rollingUpdate.maxSurge",
+				"the simulator has no model of a DaemonSet's surge")
+		}
+		return &o.Spec.Template, nil
+	}
+	return &corev1.PodTemplateSpec{}, skip("", "the simulator has no model of how this kind replaces its Pods")
+}
+
+// restartAdvice says why a restart left a Service without endpoints.
+func (r *run) restartAdvice(w *workload) Finding {
+	f := Finding{Object: w.id()}
+	d, isDeployment := r.object(w).(*appsv1.Deployment)
+	switch {
+	case isDeployment && d.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType:
+		f.Field, f.Reason = "spec.strategy.type", "Recreate stops all Pods first. Use RollingUpdate"
+	case isDeployment:
+		f.Field = "spec.strategy.rollingUpdate.maxUnavailable"
+		f.Reason = "it lets all Pods of the Service be replaced at once. Set it to 0"
+	case len(r.podsOf(w)) == 1 && w.kind == kube.KindStatefulSet:
+		f.Field, f.Reason = "spec.replicas", "the only Pod stops before its successor starts. Run at least 2"
+	default:
+		f.Field = "spec.updateStrategy.rollingUpdate"
+		f.Reason = "each Pod stops before its successor starts, and the Service has no other Pod at that time"
+	}
+	return f
+}
+
+// scaled returns a number of Pods that may be given as a percentage. Its value has been validated.
+func scaled(v *intstr.IntOrString, total int, roundUp bool) int {
+	n, _ := intstr.GetScaledValueFromIntOrPercent(v, total, roundUp)
+	return n
+}
+
+// given returns the name that the input has for a workload.
+func (r *run) given(w *workload) string { return cmp.Or(r.plan.Workload[w.id()], w.id()) }
+
+func (r *run) foundForAll(w *workload, f Finding) {
+	for _, svc := range w.services {
+		f.Service, f.Object = svc.key(), cmp.Or(f.Object, w.id())
+		r.found(f)
+	}
+}
+
+// found adds a finding, with the place of its field in the input.
+func (r *run) found(f Finding) {
+	f.File, f.Line = r.plan.Place(f.Object, f.Field)
+	f.Object = cmp.Or(r.plan.Workload[f.Object], f.Object)
+	f.Reason = strings.TrimSuffix(f.Reason, ".")
+	r.report.add(f)
+}
+
+func (r *run) settle() error { return r.world.Settle(lang.DefaultSettle) }

@@ -1,0 +1,76 @@
+package rollout_test
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"towtank/internal/try/plan"
+	"towtank/internal/try/reach"
+	"towtank/internal/try/rollout"
+	"towtank/scenarios/lang"
+)
+
+// Each case changes the good example chart in one place, and expects exactly the fields that would undo the change.
+func TestFindings(t *testing.T) {
+	chart, err := os.ReadFile("../../../examples/rollout/graceful/templates/web.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	const (
+		container = "spec.template.spec.containers[0]"
+		preStop   = "loses-connections " + container + ".lifecycle.preStop"
+		sleep     = "sleep: {seconds: 5}"
+	)
+	for _, c := range []struct{ name, old, new, want string }{
+		{"good", "", "", ""},
+		{"sleep in a shell", sleep, "exec: {command: [sh, -c, 'sleep 5; quit']}", ""},
+		{"no preStop", "preStop:", "postStart:", preStop},
+		{"unknown hook", sleep, "exec: {command: [sh, -c, 'quit; sleep 5']}", preStop},
+		{"hook of another container", "        lifecycle:",
+			"      - name: other\n        image: other\n        lifecycle:", preStop},
+		{"no grace", "      containers:", "      terminationGracePeriodSeconds: 0\n      containers:",
+			"loses-connections spec.template.spec.terminationGracePeriodSeconds"},
+		{"no readiness probe", "readinessProbe", "livenessProbe", "loses-connections " + container + ".readinessProbe"},
+		{"recreate", "rollingUpdate: {maxUnavailable: 0}", "type: Recreate", "loses-endpoints spec.strategy.type"},
+		{"one replica", "replicas: 2", "replicas: 1", "loses-endpoints spec.replicas"},
+		{"no budget", "maxUnavailable: 1\n  selector:\n    matchLabels: {app: web}", "maxUnavailable: 1",
+			"loses-endpoints spec.selector"},
+		{"lax budget", "maxUnavailable: 1", "maxUnavailable: 2", "loses-endpoints spec.maxUnavailable"},
+		{"strict budget", "maxUnavailable: 1", "minAvailable: 100%", "stuck spec.minAvailable"},
+		{"wrong port", "targetPort: 8080", "targetPort: 81", "not-tested spec.ports[0]"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			text := strings.Replace(string(chart), "{{ .Values.image }}", "web", 1)
+			text = strings.Replace(text, c.old, c.new, 1)
+			for seed := range uint64(2) {
+				p, err := plan.ForRollout(plan.Real{}, "", lang.Manifest{Name: "web.yaml", Data: []byte(text)})
+				if err != nil {
+					t.Fatal(err)
+				}
+				live, err := reach.Build(p, seed)
+				if err != nil {
+					t.Fatal(err)
+				}
+				report, err := rollout.Run(live.World(), p, "")
+				if err != nil {
+					t.Fatal(err)
+				}
+				var got []string
+				for _, f := range report.Findings {
+					if got = append(got, fmt.Sprint(f.Kind, " ", f.Field)); f.Line == 0 {
+						t.Errorf("%+v has no line", f)
+					}
+				}
+				slices.Sort(got)
+				passed := report.OK && report.Connections > 0
+				if strings.Join(got, "; ") != c.want || passed != (c.want == "") {
+					t.Errorf("seed %d: got %q, want %q\n%s", seed, got, c.want, report)
+				}
+			}
+		})
+	}
+}

@@ -1,0 +1,189 @@
+package rollout
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/utils/ptr"
+
+	"towtank/sim"
+	"towtank/sim/kube"
+	"towtank/sim/kubelet"
+)
+
+const (
+	// every is the interval between two connections of a client.
+	every = 250 * time.Millisecond
+	// clients is how many nodes dial each Service.
+	clients = 3
+)
+
+type service struct {
+	*corev1.Service
+	workloads []*workload
+}
+
+func (s *service) key() string { return s.Namespace + "/" + s.Name }
+
+func (s *service) local() bool {
+	return ptr.Deref(s.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal
+}
+
+// traffic watches some Services during one restart, or while their Pods leave one node.
+type traffic struct {
+	r        *run
+	during   Phase
+	services []*service
+	streams  map[*service][]*sim.Stream
+	// emptied has the Services that were without a ready endpoint at some moment.
+	emptied map[*service]bool
+	// owners has the workload of each Pod that was seen, because a finding may be about a Pod that is gone.
+	owners map[string]*workload
+}
+
+// startTraffic lets nodes dial every port of some Services. The node that is drained is no client.
+func (r *run) startTraffic(services []*service, during Phase, drained string) *traffic {
+	t := &traffic{
+		r: r, during: during, streams: map[*service][]*sim.Stream{}, emptied: map[*service]bool{},
+		owners: map[string]*workload{},
+	}
+	for _, svc := range services {
+		// One that a drain has already left without Pods was reported then.
+		if t.hasEndpoint(svc) {
+			t.services = append(t.services, svc)
+			t.dial(svc, drained)
+		}
+	}
+	r.world.AfterEffect = t.look
+	return t
+}
+
+func (t *traffic) dial(svc *service, drained string) {
+	ip, err := netip.ParseAddr(svc.Spec.ClusterIP)
+	if err != nil {
+		return // a headless Service has only its endpoints
+	}
+	w := t.r.world
+	var nodes []*sim.Node
+	for _, n := range w.Nodes() {
+		if n.Name() != drained && len(nodes) < clients && (!svc.local() || t.runsOn(svc, n.Name())) {
+			nodes = append(nodes, n)
+		}
+	}
+	for i, port := range svc.Spec.Ports {
+		for _, n := range nodes {
+			from, proto := w.NodeSource(n), kube.ProtocolNumber(port.Protocol)
+			flow := sim.Flow{From: from, To: ip, Port: uint16(port.Port), Proto: proto, EveryEndpoint: true}
+			branches, err := w.Branches(flow)
+			if err != nil || slices.ContainsFunc(branches, func(b sim.Branch) bool { return b.Verdict != sim.OK }) {
+				t.r.found(Finding{
+					Service: svc.key(), Kind: NotTested, During: Start, Object: "Service " + svc.key(),
+					Field:  fmt.Sprintf("spec.ports[%d]", i),
+					Reason: fmt.Sprintf("port %d fails without a rollout. Run towtank try to see why", port.Port),
+				})
+				break
+			}
+			s := w.StartStream(svc.key(), flow, func() (*sim.Source, error) { return from, nil }, every, false)
+			t.streams[svc] = append(t.streams[svc], s)
+		}
+	}
+}
+
+// endpoints returns the ready Pods of a Service.
+func (t *traffic) endpoints(svc *service) (ready []*corev1.Pod) {
+	selector := labels.SelectorFromValidatedSet(svc.Spec.Selector)
+	for _, w := range svc.workloads {
+		for _, pod := range t.r.podsOf(w) {
+			t.owners[pod.Namespace+"/"+pod.Name] = w
+			if isReady(pod) && selector.Matches(labels.Set(pod.Labels)) {
+				ready = append(ready, pod)
+			}
+		}
+	}
+	return ready
+}
+
+func (t *traffic) hasEndpoint(svc *service) bool { return len(t.endpoints(svc)) > 0 }
+
+func (t *traffic) runsOn(svc *service, node string) bool {
+	return slices.ContainsFunc(t.endpoints(svc), func(pod *corev1.Pod) bool { return pod.Spec.NodeName == node })
+}
+
+// look is called after each write of an agent. A Pod cannot become ready without one, so no empty moment is missed.
+func (t *traffic) look() {
+	for _, svc := range t.services {
+		// A Service for one Pod of a StatefulSet exists to follow that Pod, and is empty whenever the Pod is replaced.
+		if !t.hasEndpoint(svc) && svc.Spec.Selector[podNameLabel] == "" {
+			t.emptied[svc] = true
+		}
+	}
+}
+
+const podNameLabel = "statefulset.kubernetes.io/pod-name"
+
+func (t *traffic) settle() error {
+	t.look()
+	err := t.r.settle()
+	t.look()
+	return err
+}
+
+// stop ends the traffic and reports what it has found. advice explains why a Service had no endpoint.
+func (t *traffic) stop(advice func(*service) Finding) {
+	t.r.world.AfterEffect = nil
+	for _, svc := range t.services {
+		var gaps []*kubelet.Gap
+		lost := false
+		for _, s := range t.streams[svc] {
+			s.Stop()
+			t.r.report.Connections += len(s.Beats)
+			for _, b := range s.Beats {
+				if lost = lost || b.Verdict != sim.OK; b.Gap != nil {
+					gaps = append(gaps, b.Gap)
+				}
+			}
+		}
+		add := func(f Finding, kind Kind) {
+			f.Service, f.Kind, f.During = svc.key(), kind, t.during
+			t.r.found(f)
+		}
+		for _, gap := range gaps {
+			// Without a ready endpoint, nodes use a terminating one to its end, however long its hook sleeps.
+			if gap.Kind != kubelet.Stopped || gap.After == 0 || !t.emptied[svc] {
+				add(t.explain(gap, svc), LosesConnections)
+			}
+		}
+		switch {
+		case t.emptied[svc]:
+			add(advice(svc), LosesEndpoints)
+		case lost && svc.local():
+			add(Finding{
+				Object: "Service " + svc.key(), Field: "spec.internalTrafficPolicy",
+				Reason: "with Local, a node's clients have no endpoint while that node has no ready Pod",
+			}, LosesConnections)
+		case lost && len(gaps) == 0:
+			add(advice(svc), LosesConnections)
+		}
+	}
+}
+
+// explain turns a closed port into advice about a workload.
+func (t *traffic) explain(gap *kubelet.Gap, svc *service) Finding {
+	w := t.owners[gap.Pod]
+	if w == nil {
+		w = svc.workloads[0]
+	}
+	f := Finding{Object: w.id(), Reason: gap.Advice()}
+	switch {
+	case svc.Spec.PublishNotReadyAddresses:
+		f.Object, f.Field = "Service "+svc.key(), "spec.publishNotReadyAddresses"
+		f.Reason = "it sends connections to Pods that are starting or terminating"
+	case gap.Field() != "":
+		f.Field = w.field(gap.Field())
+	}
+	return f
+}
