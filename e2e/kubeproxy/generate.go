@@ -1,8 +1,10 @@
 package main
 
 import (
+	"bytes"
 	"fmt"
 	"math/rand/v2"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -15,6 +17,10 @@ import (
 
 const flushNAT = "iptables -t nat -F"
 
+// externalIPs are removed from the hostile tenant's Services. kube-proxy lets them take over any address, which
+// Kubernetes knows as CVE-2020-8554.
+var externalIPs = regexp.MustCompile(`externalIPs: \[[^\]]*\]`)
+
 // generate returns the fuzzer's scenario for a seed, adapted to kube-proxy.
 func generate(seed uint64, alone bool) (*lang.File, error) {
 	cfg := fuzz.DefaultConfig()
@@ -24,6 +30,11 @@ func generate(seed uint64, alone bool) (*lang.File, error) {
 	f, err := fuzz.Generate(seed, cfg)
 	if err != nil {
 		return nil, err
+	}
+	for i, m := range f.Files {
+		if bytes.Contains(m.Data, []byte("namespace: intruder")) {
+			f.Files[i].Data = externalIPs.ReplaceAll(m.Data, []byte("externalIPs: []"))
+		}
 	}
 	a := &adapter{file: f, rand: rand.New(rand.NewPCG(seed, 0))}
 	lines := f.Lines
@@ -53,7 +64,8 @@ type adapter struct {
 	file    *lang.File
 	rand    *rand.Rand
 	streams []string
-	started int // streams
+	started int      // streams
+	skipped []string // the Pods of cni steps, which are left out
 	err     error
 }
 
@@ -71,11 +83,19 @@ func (a *adapter) pick(list ...string) string { return list[a.rand.IntN(len(list
 // withoutAgent leaves out a step that needs the agent, directs faults at kube-proxy, and adds UDP flows.
 func (a *adapter) withoutAgent(l lang.Line) {
 	switch s := l.Step.(type) {
-	case lang.CNI, lang.OVS, lang.Probe, lang.Stream, lang.StreamStop, lang.Open, lang.Send, lang.Close, lang.Inject,
-		lang.Clock:
+	case lang.CNI:
+		a.skipped = append(a.skipped, s.Pod.Name)
+		return
+	case lang.Delete:
+		if a.neverCreated(s.Object.Name) {
+			return
+		}
+	case lang.OVS, lang.Probe, lang.Stream, lang.StreamStop, lang.Open, lang.Send, lang.Close, lang.Inject,
+		lang.Clock, lang.ExpectOwner, lang.ExpectStatus, lang.ExpectEvent, lang.ExpectWrites, lang.ExpectClean,
+		lang.ExpectObjects, lang.ExpectDump:
 		return
 	case lang.Patch:
-		if strings.HasPrefix(s.Object.Name, "cni") { // a cni step has created this Pod
+		if a.neverCreated(s.Object.Name) {
 			return
 		}
 	case lang.Agent:
@@ -103,6 +123,10 @@ func (a *adapter) withoutAgent(l lang.Line) {
 		defer a.clientsOf(s.File)
 	}
 	a.file.Lines = append(a.file.Lines, l)
+}
+
+func (a *adapter) neverCreated(name string) bool {
+	return name != "" && slices.Contains(a.skipped, name)
 }
 
 // earlyClients send to addresses that Services may get later.

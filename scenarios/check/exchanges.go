@@ -131,6 +131,9 @@ func (c *Checker) parallel(t Target, quiet map[string]bool) *Result {
 	if !ok || !quiet[d.decider.Name()] {
 		return nil
 	}
+	if d.src.Pod == "" && d.decider.Process() != nil {
+		return nil // kube-proxy serves this client, and chooses at random until it has recorded a connection
+	}
 	if a := c.view(d.decider).Dial(d.client, d.At, d.Proto); !a.Sticky || a.Nested || c.pickedAgain(&d, &a) {
 		return nil
 	}
