@@ -136,7 +136,7 @@ func (s simulator) flow(f Flow) (sim.Flow, error) {
 	from, err := s.source(f.From)
 	return sim.Flow{
 		From: from, Bind: f.Bind, To: f.To, Port: f.Port, Proto: f.Proto, SPort: f.SPort, Size: f.Size, DF: f.DF,
-		Next: s.World.Node(f.Next), HTTP: f.HTTP, EveryEndpoint: f.EveryEndpoint,
+		Next: s.World.Node(f.Next), HTTP: f.HTTP, EveryEndpoint: f.EveryEndpoint, Unbound: f.Unbound,
 	}, err
 }
 

@@ -114,8 +114,8 @@ type Flow struct {
 	DF    bool
 	Next  string // the node that is the next hop of an external host, "" for its own
 	HTTP  bool   // asks a health port for its status
-	// EveryEndpoint is as in sim.Flow. Other backends ignore it.
-	EveryEndpoint bool
+	// EveryEndpoint and Unbound are as in sim.Flow. Other backends ignore them.
+	EveryEndpoint, Unbound bool
 }
 
 // Conn is a connection that stays open.

@@ -435,7 +435,7 @@ func (r *Runner) streams(st lang.Step, s *Step) error {
 		if r.skips(s, c.Name, c.To.Address, f) {
 			return nil
 		}
-		f.EveryEndpoint = r.mayBalance(c.To)
+		f.EveryEndpoint, f.Unbound = r.mayBalance(c.To), r.opts.Live != nil && r.pins(c.To)
 		x := &explained{Stream: r.tank.Stream(c.Name, f, c.Every, c.OneFlow)}
 		r.stream[c.Name] = x
 		if s, ok := x.Stream.(simStream); ok {

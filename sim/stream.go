@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"net/netip"
 	"time"
 
 	"towtank/agent/boundary"
@@ -25,12 +26,21 @@ type Stream struct {
 	lost   bool   // a packet was
 	onLost func() // is called when the first one is
 
-	arrived bool            // a packet has
+	arrived map[arrival]bool
 	gaps    map[string]bool // the fields that would have prevented the losses so far
 	// everyEndpoint is set if Flow.EveryEndpoint applies, and tried is World.changes when they were tried last.
 	everyEndpoint bool
 	tried         uint64
 }
+
+// arrival is what the expectations of a stream can say about a packet that arrived.
+type arrival struct {
+	backend string
+	port    uint16
+	source  netip.Addr
+}
+
+func arrivalOf(r Result) arrival { return arrival{r.Backend, r.Port, r.Source} }
 
 // branches returns the ways that a connection of the stream can take now.
 func (s *Stream) branches() []Branch {
@@ -46,11 +56,12 @@ func (s *Stream) branches() []Branch {
 	return branches
 }
 
-// addNew makes a branch a beat if it is the first that is lost, the first that arrives, or the first with its kind of
-// Gap.
+// addNew makes a branch a beat if it is the first that is lost, the first with its kind of Gap, or the first that
+// arrives at its endpoint.
 func (s *Stream) addNew(branches []Branch) {
 	for _, b := range branches {
-		if !s.lost && b.Verdict != OK || !s.arrived && b.Arrived || b.Gap != nil && !s.gaps[b.Gap.Field()] {
+		lost := b.Verdict != OK && (!s.lost || b.Gap != nil && !s.gaps[b.Gap.Field()])
+		if lost || b.Arrived && !s.arrived[arrivalOf(b.Result)] {
 			s.add(b.Result)
 		}
 	}
@@ -70,7 +81,7 @@ func (w *World) lookForLoss() {
 func (w *World) StartStream(name string, flow Flow, from func() (*Source, error), every time.Duration,
 	one bool) *Stream {
 	s := &Stream{w: w, name: name, flow: flow, from: from, every: every, one: one, began: w.Now()}
-	s.gaps = map[string]bool{}
+	s.gaps, s.arrived = map[string]bool{}, map[arrival]bool{}
 	s.everyEndpoint = flow.EveryEndpoint && !one && flow.SPort == 0 && w.CanPeek()
 	w.streams = append(w.streams, s)
 	s.beat()
@@ -125,7 +136,9 @@ func (s *Stream) beat() {
 func (s *Stream) add(r Result) {
 	r.At = s.w.Now() - s.began
 	s.Beats = append(s.Beats, r)
-	s.arrived = s.arrived || r.Arrived
+	if r.Arrived {
+		s.arrived[arrivalOf(r)] = true
+	}
 	if r.Gap != nil {
 		s.gaps[r.Gap.Field()] = true
 	}
@@ -147,6 +160,11 @@ func (s *Stream) send() Result {
 	}
 	f := s.flow
 	f.From = src
+	if s.everyEndpoint && f.Unbound {
+		if all, err := s.w.Branches(f); err == nil {
+			return all[len(s.Beats)%len(all)].Result
+		}
+	}
 	c, err := s.w.traffic.dial(&f)
 	if err != nil {
 		return Result{Verdict: Drop, Cause: CauseSendFailed, Note: err.Error()}

@@ -76,6 +76,8 @@ type Flow struct {
 	// EveryEndpoint makes a stream try, after each change, every endpoint that a connection could be sent to. Whether
 	// it loses any connection, and whether any arrives, then does not depend on chance.
 	EveryEndpoint bool
+	// Unbound makes the connections of such a stream leave no trace, so that session affinity does not bind its client.
+	Unbound bool
 }
 
 // Result is what a flow experienced.

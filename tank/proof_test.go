@@ -37,7 +37,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata: {name: %[1]s}
-spec: {selector: {app: %[1]s}, ports: [{port: 80}]}
+spec: {selector: {app: %[1]s}, ports: [{port: 80}], sessionAffinity: ClientIP}
 `
 
 // A matcher that sampled one endpoint would pass for some of these seeds.

@@ -68,8 +68,9 @@ func LifeOf(pod *corev1.Pod) Life {
 		(stated || failing || batch && pod.Spec.RestartPolicy != corev1.RestartPolicyAlways) {
 		l.Exits, l.RunsFor, l.ExitCode = true, runsFor, code
 	}
-	if limit := pod.Spec.ActiveDeadlineSeconds; limit != nil && l.Exits && seconds(*limit) < l.RunsFor {
-		l.RunsFor, l.ExitCode, l.Overdue = seconds(*limit), 137, true
+	limit := seconds(ptr.Deref(pod.Spec.ActiveDeadlineSeconds, 0))
+	if limit > 0 && limit < maxDelay && (!l.Exits || limit < l.RunsFor) {
+		l.Exits, l.RunsFor, l.ExitCode, l.Overdue = true, limit, 137, true
 	}
 	return l
 }

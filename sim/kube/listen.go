@@ -65,6 +65,20 @@ func ContainerPorts(c *corev1.Container) []PodPort {
 	return ports
 }
 
+// ContainerOf returns the container that listens on a port: the one that declares it, or else one that probes it.
+func ContainerOf(containers []Stop, port PodPort) (owner Stop, known bool) {
+	for _, s := range containers {
+		declared := corev1.Container{Ports: s.Container.Ports}
+		if slices.Contains(ContainerPorts(&declared), port) {
+			return s, true
+		}
+		if !known && slices.Contains(ContainerPorts(s.Container), port) {
+			owner, known = s, true
+		}
+	}
+	return owner, known
+}
+
 // DeclaresPorts reports whether a Pod says where its application listens.
 func DeclaresPorts(spec *corev1.PodSpec) bool {
 	return slices.ContainsFunc(Running(spec), func(c *corev1.Container) bool {

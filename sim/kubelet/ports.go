@@ -63,22 +63,12 @@ func portsOf(key string, object *corev1.Pod) *ports {
 
 func (p *ports) stop(g *Gap) { p.stopped = append(p.stopped, g) }
 
-// containerOf returns the container that has a port. A port that none declares may be any regular container's.
-func (p *ports) containerOf(port kube.PodPort) (stop kube.Stop, known bool) {
-	for _, s := range p.stops {
-		if slices.Contains(kube.ContainerPorts(s.Container), port) {
-			return s, true
-		}
-	}
-	return kube.Stop{}, false
-}
-
 // gapAt returns why a port of the Pod is closed, nil if it is open.
 func (p *ports) gapAt(port kube.PodPort) *Gap {
 	if p.gap == nil && len(p.stopped) == 0 {
 		return nil
 	}
-	owner, known := p.containerOf(port)
+	owner, known := kube.ContainerOf(p.stops, port) // a port that none has may be that of the first to stop
 	for _, g := range p.stopped {
 		if !known || g.Stop.Field == owner.Field {
 			return g

@@ -12,7 +12,7 @@ import (
 // Fields that decide how Pods start and stop. Only a plan for a rollout keeps them.
 var (
 	lifeOfPod       = []string{"terminationGracePeriodSeconds"}
-	lifeOfContainer = []string{"readinessProbe", "startupProbe", "lifecycle"}
+	lifeOfContainer = []string{"readinessProbe", "livenessProbe", "startupProbe", "lifecycle"}
 )
 
 // ForRollout is OfReal for a cluster whose workloads are going to be restarted and moved. Their Pods start and stop as

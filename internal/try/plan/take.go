@@ -264,7 +264,7 @@ var (
 	noPod = []string{
 		"volumes", "serviceAccount", "serviceAccountName", "imagePullSecrets", "securityContext", "priority",
 		"priorityClassName", "preemptionPolicy", "schedulerName", "terminationGracePeriodSeconds", "enableServiceLinks",
-		"dnsPolicy", "restartPolicy", "ephemeralContainers",
+		"dnsPolicy", "restartPolicy", "ephemeralContainers", "activeDeadlineSeconds",
 	}
 	noContainer = []string{
 		"env", "envFrom", "command", "args", "volumeMounts", "volumeDevices", "resources", "livenessProbe",

@@ -181,12 +181,15 @@ func (p *Plan) listen() {
 			return true
 		}
 		for i, c := range containers {
+			// In a rollout it matters which container has a port, so the kubelet applies the rule itself.
 			for _, at := range kube.ContainerPorts(&spec.Containers[i]) {
-				declare(c, at)
+				if !p.rollout {
+					declare(c, at)
+				}
 			}
 			p.checkReadiness(o, c)
 		}
-		if kube.DeclaresPorts(spec) {
+		if p.rollout || kube.DeclaresPorts(spec) {
 			continue
 		}
 		labels := o.pod().Map("metadata", "labels")

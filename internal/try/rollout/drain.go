@@ -24,7 +24,7 @@ type budget struct {
 func (b budget) id() string { return "PodDisruptionBudget " + b.Namespace + "/" + b.Name }
 
 func (b budget) field() string {
-	if b.Spec.MaxUnavailable != nil {
+	if b.Spec.MinAvailable == nil {
 		return "spec.maxUnavailable"
 	}
 	return "spec.minAvailable"
@@ -88,7 +88,7 @@ func (r *run) allows(b budget) bool {
 	case b.Spec.MinAvailable != nil:
 		return healthy > scaled(b.Spec.MinAvailable, expected, true)
 	}
-	return true
+	return false // Kubernetes expects no Pods for such a budget, and then allows no disruption
 }
 
 func (r *run) replicas(w *workload) int {
@@ -129,17 +129,21 @@ func (r *run) groups() (groups [][]*workload) {
 	return groups
 }
 
-// drainAll drains one node after the other. A real scheduler may put all replicas on one node, so the evicted Pods are
-// sent to the node that is drained next whenever they fit there.
+// drainAll drains one node after the other. A real scheduler may put all replicas on one node, so an evicted Pod is
+// sent to the first of the nodes still to be drained on which it fits.
 func (r *run) drainAll() error {
-	nodes, groups := r.world.Nodes(), r.groups()
-	for i, n := range nodes {
+	var nodes []string
+	for _, n := range r.world.Nodes() {
+		nodes = append(nodes, n.Name())
+	}
+	groups := r.groups()
+	for i, node := range nodes {
 		for _, group := range groups {
-			if err := r.drain(group, n.Name(), nodes[(i+1)%len(nodes)].Name()); err != nil {
+			if err := r.drain(group, node, slices.Concat(nodes[i+1:], nodes[:i])); err != nil {
 				return err
 			}
 		}
-		r.report.Drained = append(r.report.Drained, n.Name())
+		r.report.Drained = append(r.report.Drained, node)
 	}
 	return nil
 }
@@ -157,7 +161,7 @@ func (r *run) cordon(closed func(node string) bool) error {
 }
 
 // drain evicts the Pods of a group from a node, as kubectl drain does: all at once, as far as their budgets allow.
-func (r *run) drain(group []*workload, node, next string) error {
+func (r *run) drain(group []*workload, node string, others []string) error {
 	var pods []*corev1.Pod
 	var services []*service
 	for _, w := range group {
@@ -179,19 +183,20 @@ func (r *run) drain(group []*workload, node, next string) error {
 	t := r.startTraffic(services, Drain, node)
 	for before := 0; before != len(pods) && len(pods) > 0; {
 		before = len(pods)
-		if err := r.cordon(func(n string) bool { return n != next || n == node }); err != nil {
-			return err
-		}
-		pods = slices.DeleteFunc(pods, r.evict)
-		err := t.settle()
-		if err == nil {
-			err = r.cordon(func(n string) bool { return n == node })
-		}
-		if err == nil {
-			err = t.settle()
-		}
-		if err != nil {
-			return err
+		// The other nodes are opened one by one, for as long as a Pod waits.
+		for open := min(1, len(others)); open <= len(others); open++ {
+			if err := r.cordon(func(n string) bool { return !slices.Contains(others[:open], n) }); err != nil {
+				return err
+			}
+			if open <= 1 {
+				pods = slices.DeleteFunc(pods, r.evict)
+			}
+			if err := t.settle(); err != nil {
+				return err
+			}
+			if !slices.ContainsFunc(group, r.waitsForNode) {
+				break
+			}
 		}
 	}
 	t.stop(func(svc *service) Finding { return r.drainAdvice(svc, evicted) })
@@ -202,6 +207,10 @@ func (r *run) drain(group []*workload, node, next string) error {
 		return err
 	}
 	return r.settle()
+}
+
+func (r *run) waitsForNode(w *workload) bool {
+	return slices.ContainsFunc(r.podsOf(w), func(pod *corev1.Pod) bool { return pod.Spec.NodeName == "" })
 }
 
 // evict deletes a Pod if its budget allows that.
@@ -229,8 +238,8 @@ func (r *run) blocked(pod *corev1.Pod, group []*workload) {
 		f.Reason = "it waits for a replacement, but " + why
 	default:
 		f.Reason = "it allows no eviction at all. Lower it, or run more replicas"
-		if budgets[0].Spec.MaxUnavailable != nil {
-			f.Reason = "it allows no eviction at all. Raise it to 1"
+		if budgets[0].Spec.MinAvailable == nil {
+			f.Reason = "it allows no eviction at all. Set it to 1"
 		}
 	}
 	r.foundForAll(group[i], f)

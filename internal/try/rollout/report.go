@@ -47,8 +47,10 @@ type Finding struct {
 type Report struct {
 	OK bool `json:"ok"`
 	// Services are those that select Pods, and WithoutPods the others, which are not tested.
-	Services    []string  `json:"services"`
-	WithoutPods []string  `json:"withoutPods,omitempty"`
+	Services    []string `json:"services"`
+	WithoutPods []string `json:"withoutPods,omitempty"`
+	// OfOnePod are the Services for one Pod of a StatefulSet. They are empty whenever that Pod is replaced.
+	OfOnePod    []string  `json:"ofOnePod,omitempty"`
 	Restarted   []string  `json:"restarted"`
 	Drained     []string  `json:"drained"`
 	Connections int       `json:"connections"`
@@ -114,6 +116,9 @@ func (r *Report) String() string {
 	line("")
 	if len(r.WithoutPods) > 0 {
 		line("Not tested, because they select no Pod of the input: %s.", strings.Join(r.WithoutPods, ", "))
+	}
+	if len(r.OfOnePod) > 0 {
+		line("Not tested, because each is for one Pod of a StatefulSet: %s.", strings.Join(r.OfOnePod, ", "))
 	}
 	for _, text := range r.Warnings {
 		line("Warning: %s", text)

@@ -88,6 +88,10 @@ func (r *run) findWorkloads(namespace string) {
 		if namespace != "" && svc.Namespace != namespace || svc.Spec.Type == corev1.ServiceTypeExternalName {
 			continue
 		}
+		if svc.Spec.Selector[appsv1.StatefulSetPodNameLabel] != "" {
+			r.report.OfOnePod = append(r.report.OfOnePod, svc.key())
+			continue
+		}
 		selector := labels.SelectorFromValidatedSet(svc.Spec.Selector)
 		for _, pod := range byNamespace[svc.Namespace] {
 			if selector.Empty() || !selector.Matches(labels.Set(pod.Labels)) ||
@@ -187,6 +191,7 @@ func (r *run) restart(w *workload) error {
 		return err
 	}
 	t.stop(func(*service) Finding { return r.restartAdvice(w) })
+	r.checkProbes(w, template)
 	if why := r.unready(w); why != "" {
 		r.foundForAll(w, Finding{Kind: Stuck, During: Restart, Reason: why})
 	}

@@ -29,6 +29,9 @@ type service struct {
 
 func (s *service) key() string { return s.Namespace + "/" + s.Name }
 
+// dialled is false for a headless Service.
+func (s *service) dialled() bool { return s.Spec.ClusterIP != corev1.ClusterIPNone }
+
 func (s *service) local() bool {
 	return ptr.Deref(s.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal
 }
@@ -116,14 +119,11 @@ func (t *traffic) runsOn(svc *service, node string) bool {
 // look is called after each write of an agent. A Pod cannot become ready without one, so no empty moment is missed.
 func (t *traffic) look() {
 	for _, svc := range t.services {
-		// A Service for one Pod of a StatefulSet exists to follow that Pod, and is empty whenever the Pod is replaced.
-		if !t.hasEndpoint(svc) && svc.Spec.Selector[podNameLabel] == "" {
+		if !t.hasEndpoint(svc) {
 			t.emptied[svc] = true
 		}
 	}
 }
-
-const podNameLabel = "statefulset.kubernetes.io/pod-name"
 
 func (t *traffic) settle() error {
 	t.look()

@@ -1,0 +1,62 @@
+package rollout
+
+import (
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"towtank/sim/kube"
+)
+
+// checkProbes reports a serving container whose start no probe waits for. Traffic cannot show this if another container
+// has a probe, because all simulated containers of a Pod start equally fast, and real ones do not.
+func (r *run) checkProbes(w *workload, template *corev1.PodTemplateSpec) {
+	if d, err := time.ParseDuration(template.Annotations[kube.StartAfterAnnotation]); err == nil && d == 0 {
+		return
+	}
+	pod := &corev1.Pod{Spec: template.Spec}
+	containers := kube.StopsOf(pod)
+	for _, svc := range w.services {
+		if !svc.dialled() {
+			continue
+		}
+		for _, port := range targetsOf(svc, pod) {
+			serving := containers[:len(pod.Spec.Containers)]
+			if owner, known := kube.ContainerOf(containers, port); known {
+				serving = []kube.Stop{owner}
+			}
+			i := slices.IndexFunc(serving, func(s kube.Stop) bool {
+				return s.Container.ReadinessProbe == nil && s.Container.StartupProbe == nil
+			})
+			if i >= 0 && !slices.ContainsFunc(containers, func(s kube.Stop) bool { return probes(s.Container, port) }) {
+				r.found(Finding{
+					Service: svc.key(), Kind: LosesConnections, During: Restart, Object: w.id(),
+					Field: w.field(serving[i].Field + ".readinessProbe"),
+					Reason: "container " + serving[i].Container.Name + " can count as ready before it listens. " +
+						"Add a readiness probe",
+				})
+			}
+		}
+	}
+}
+
+// targetsOf returns the ports of a Pod that a Service targets, by number or by name.
+func targetsOf(svc *service, pod *corev1.Pod) []kube.PodPort {
+	ports := kube.TargetPorts(&svc.Spec)
+	for _, p := range kube.ServedPorts(pod) {
+		if p.Name != "" && slices.ContainsFunc(svc.Spec.Ports, func(sp corev1.ServicePort) bool {
+			return sp.TargetPort == intstr.FromString(p.Name) && sp.Protocol == p.Protocol
+		}) {
+			ports = append(ports, kube.PodPort{Port: p.Port, Protocol: p.Protocol})
+		}
+	}
+	return ports
+}
+
+// probes reports whether the readiness of a container depends on a port.
+func probes(c *corev1.Container, port kube.PodPort) bool {
+	only := corev1.Container{ReadinessProbe: c.ReadinessProbe, StartupProbe: c.StartupProbe}
+	return slices.Contains(kube.ContainerPorts(&only), port)
+}
