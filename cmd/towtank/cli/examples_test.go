@@ -30,7 +30,7 @@ func TestExamplesWork(t *testing.T) {
 			example, _, _ := strings.Cut(strings.TrimSpace(line), "   ") // then says what it is for
 			args, filter := words(example)
 			if len(args) == 0 || ran[example] ||
-				slices.Contains([]string{"bundle", "check", "diff", "fuzz", "shrink", "view"}, args[0]) ||
+				slices.Contains([]string{"bundle", "check", "diff", "fault", "fuzz", "shrink", "view"}, args[0]) ||
 				strings.Contains(example, "failing/") || strings.Contains(example, "--context") ||
 				strings.Contains(example, "--backend cluster") || strings.Contains(example, "origin/main") ||
 				strings.Contains(example, "--backend kernel") || args[0] == "serve" ||

@@ -129,6 +129,9 @@ func (p *Plan) makeUpNodes(unplaced []*object, add func(name string) *node) {
 		}
 		if p.rollout {
 			count = min(MaxNodes, max(count, n.apart+1, 3)) // a surge or an evicted Pod needs somewhere to go
+			if n.apart > 1 {
+				p.assume("the input has no Nodes: the cluster has at least %d, one more than its Pods need", n.apart+1)
+			}
 		}
 		var names []string
 		for range count {

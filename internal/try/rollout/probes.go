@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -38,6 +39,20 @@ func (r *run) checkProbes(w *workload, template *corev1.PodTemplateSpec) {
 						"Add a readiness probe",
 				})
 			}
+		}
+	}
+}
+
+// safeStop is how long a deleted Pod should keep serving in a real cluster.
+const safeStop = 5 * time.Second
+
+// warnOfShortStops warns about containers that serve just long enough for simulated nodes.
+func (r *run) warnOfShortStops(w *workload, template *corev1.PodTemplateSpec) {
+	for _, s := range kube.StopsOf(&corev1.Pod{ObjectMeta: template.ObjectMeta, Spec: template.Spec}) {
+		if s.After > 0 && s.After < safeStop {
+			r.report.Warnings = append(r.report.Warnings, fmt.Sprintf(
+				"%s: container %s stops %s after its Pod is deleted. A real cluster can need %s to stop using the Pod.",
+				r.given(w), s.Container.Name, s.After, safeStop))
 		}
 	}
 }

@@ -49,6 +49,8 @@ type Report struct {
 	// Services are those that select Pods, and WithoutPods the others, which are not tested.
 	Services    []string `json:"services"`
 	WithoutPods []string `json:"withoutPods,omitempty"`
+	// Headless are those of Services that are checked only for ready endpoints.
+	Headless []string `json:"headless,omitempty"`
 	// OfOnePod are the Services for one Pod of a StatefulSet. They are empty whenever that Pod is replaced.
 	OfOnePod    []string  `json:"ofOnePod,omitempty"`
 	Restarted   []string  `json:"restarted"`
@@ -116,6 +118,9 @@ func (r *Report) String() string {
 	line("")
 	if len(r.WithoutPods) > 0 {
 		line("Not tested, because they select no Pod of the input: %s.", strings.Join(r.WithoutPods, ", "))
+	}
+	if len(r.Headless) > 0 {
+		line("Checked only for ready endpoints, because they are headless: %s.", strings.Join(r.Headless, ", "))
 	}
 	if len(r.OfOnePod) > 0 {
 		line("Not tested, because each is for one Pod of a StatefulSet: %s.", strings.Join(r.OfOnePod, ", "))

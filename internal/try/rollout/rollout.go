@@ -111,6 +111,9 @@ func (r *run) findWorkloads(namespace string) {
 			r.report.WithoutPods = append(r.report.WithoutPods, svc.key())
 		} else {
 			r.report.Services = append(r.report.Services, svc.key())
+			if !svc.dialled() {
+				r.report.Headless = append(r.report.Headless, svc.key())
+			}
 		}
 	}
 }
@@ -192,6 +195,7 @@ func (r *run) restart(w *workload) error {
 	}
 	t.stop(func(*service) Finding { return r.restartAdvice(w) })
 	r.checkProbes(w, template)
+	r.warnOfShortStops(w, template)
 	if why := r.unready(w); why != "" {
 		r.foundForAll(w, Finding{Kind: Stuck, During: Restart, Reason: why})
 	}

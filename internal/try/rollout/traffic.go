@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// every is the interval between two connections of a client.
-	every = 250 * time.Millisecond
+	// every is the interval between two connections of a client. Clients also connect after every change.
+	every = time.Second
 	// clients is how many nodes dial each Service.
 	clients = 3
 )
@@ -153,7 +153,7 @@ func (t *traffic) stop(advice func(*service) Finding) {
 		}
 		for _, gap := range gaps {
 			// Without a ready endpoint, nodes use a terminating one to its end, however long its hook sleeps.
-			if gap.Kind != kubelet.Stopped || gap.After == 0 || !t.emptied[svc] {
+			if gap.Kind != kubelet.Stopped || gap.After == 0 || !t.emptied[svc] && !svc.local() {
 				add(t.explain(gap, svc), LosesConnections)
 			}
 		}
