@@ -3,22 +3,26 @@ package datapath
 import (
 	"cmp"
 	"slices"
+	"strings"
 )
 
 // SortObjects sorts objects by their keys, each of which is made once; objects of one key stay in order.
 func SortObjects(list []Object) {
-	type keyed struct {
-		key Key
-		obj Object
-		at  int
-	}
-	all := make([]keyed, len(list))
+	// Positions are sorted instead of the objects: they are cheaper to move.
+	keys, order := make([]Key, len(list)), make([]int32, len(list))
 	for i, o := range list {
-		all[i] = keyed{o.Key(), o, i}
+		keys[i], order[i] = o.Key(), int32(i)
 	}
-	slices.SortFunc(all, func(a, b keyed) int { return cmp.Or(a.key.Compare(b.key), a.at-b.at) })
-	for i := range all {
-		list[i] = all[i].obj
+	slices.SortFunc(order, func(a, b int32) int {
+		x, y := &keys[a], &keys[b]
+		if x.Kind != y.Kind {
+			return cmp.Compare(x.Kind, y.Kind)
+		}
+		return cmp.Or(strings.Compare(x.Name, y.Name), int(a-b))
+	})
+	unsorted := slices.Clone(list)
+	for i, from := range order {
+		list[i] = unsorted[from]
 	}
 }
 

@@ -492,10 +492,13 @@ func (s *Store) Count() map[Kind]int {
 }
 
 // Desired returns everything wanted, sorted by key.
-func (s *Store) Desired() []Object {
+func (s *Store) Desired() []Object { return s.DesiredWhere(func(Key) bool { return true }) }
+
+// DesiredWhere returns the wanted objects whose keys satisfy a condition, sorted by key.
+func (s *Store) DesiredWhere(take func(Key) bool) []Object {
 	var objs []Object
 	for e := range s.entries.all() {
-		if w := e.wanted(); w != nil {
+		if w := e.wanted(); w != nil && take(e.key) {
 			objs = append(objs, w)
 		}
 	}

@@ -88,10 +88,9 @@ func compare(s *datapath.Store, have []item) (differences, unowned []string) {
 		for _, h := range have {
 			there[h.key] = true
 		}
-		for _, o := range s.Desired() {
-			if !there[o.Key()] && !datapath.IsEffect(o.Kind()) {
-				differences = append(differences, "missing: "+text(o))
-			}
+		lacks := func(k datapath.Key) bool { return !datapath.IsEffect(k.Kind) && !there[k] }
+		for _, o := range s.DesiredWhere(lacks) {
+			differences = append(differences, "missing: "+text(o))
 		}
 	}
 	if n := s.PendingCount(); n > 0 && len(differences) == 0 {

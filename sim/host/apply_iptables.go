@@ -155,11 +155,14 @@ func (t *nfTable) dump() []host.IPTables {
 		if strings.HasPrefix(c.name, host.SetPrefix) {
 			out = append(out, host.IPTables{Family: t.fam, Table: t.name, Chain: c.name})
 		}
-		specs := make([]*host.RuleSpec, len(c.rules))
-		for i, r := range c.rules {
-			specs[i] = r.spec
+		if !slices.Equal(c.dumpedFrom, c.rules) {
+			specs := make([]*host.RuleSpec, len(c.rules))
+			for i, r := range c.rules {
+				specs[i] = r.spec
+			}
+			c.dumped, c.dumpedFrom = host.DumpChain(t.name, c.name, specs), slices.Clone(c.rules)
 		}
-		out = append(out, host.DumpChain(t.name, c.name, specs)...)
+		out = append(out, c.dumped...)
 	}
 	return out
 }

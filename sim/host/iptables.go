@@ -24,6 +24,9 @@ type chain struct {
 	builtin bool
 	policy  string // of a built-in chain
 	rules   []*rule
+	// dumped is the last dump of the chain, and dumpedFrom has the rules at that time.
+	dumped     []host.IPTables
+	dumpedFrom []*rule
 }
 
 // rule is a rule, with the ipsets and the chain that its names stand for.
