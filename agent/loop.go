@@ -77,6 +77,7 @@ type Loop struct {
 	// until its flows are: then the host is read, too.
 	restoring time.Time
 	hostLater bool
+	firstSync firstSync
 
 	wiring      map[string]bool             // sandbox units with a link op in flight
 	change      *change                     // the Change in flight on the datapath lane
@@ -174,10 +175,7 @@ func (l *Loop) Handle(ev any) {
 		return
 	}
 	if req, ok := ev.(*boundary.CNIRequest); ok {
-		for _, c := range l.concerns {
-			c.Handle(req, nil)
-		}
-		l.turns.Wake()
+		l.call(req)
 		return
 	}
 	if d, ok := ev.(datapath.DisconnectEvent); ok {
@@ -201,6 +199,22 @@ func (l *Loop) Handle(ev any) {
 	l.turns.Wake()
 }
 
+// call takes a call of the container runtime.
+func (l *Loop) call(req *boundary.CNIRequest) {
+	status := req.Verb == boundary.CNIStatus
+	if status && l.NotServing() == "" {
+		// An ADD may still have to wait for a write, but one failed STATUS makes the Node NotReady.
+		req.Reply(boundary.CNIReply{})
+		return
+	}
+	for _, c := range l.concerns {
+		c.Handle(req, nil)
+	}
+	if !status { // STATUS changes nothing
+		l.turns.Wake()
+	}
+}
+
 // apply records an event in the tables, and tells the concerns of it.
 func (l *Loop) apply(ev any) {
 	clear(l.marked)
@@ -222,6 +236,7 @@ func (l *Loop) turn() {
 		l.readBack()
 		return
 	}
+	l.advanceFirstSync() // before units are rendered again
 	if more := l.render(); more && l.change != nil {
 		return // Open vSwitch is busy: the next units first
 	}
@@ -229,6 +244,7 @@ func (l *Loop) turn() {
 	l.state.Graph.Settle() // what follows from that may want what looks like an orphan
 	l.releaseOrphans()
 	l.restored()
+	l.advanceFirstSync()
 	l.dispatch()
 	for _, c := range l.concerns {
 		c.Advance()

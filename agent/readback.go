@@ -194,6 +194,7 @@ func (l *Loop) connection(d datapath.DisconnectEvent) {
 	// write all flows, and until those are there nothing is forwarded.
 	if d.Restarted {
 		l.restoring, l.hostLater = l.seams.Clock.Now(), true
+		l.firstSync = firstSync{}
 	} else {
 		l.auditDue = true
 	}

@@ -58,6 +58,8 @@ func (l *Loop) NotServing() string {
 		return "what every Pod needs was refused: " + l.vitalRefusal().Error()
 	case l.env.CutOff():
 		return "Pods of other nodes cannot be reached: " + l.env.Features.NoTunnels
+	case !l.firstSync.done:
+		return "waiting for the node's flows and rules to be written"
 	}
 	return ""
 }
@@ -93,8 +95,8 @@ func (l *Loop) missing() string {
 // Idle reports whether there is nothing left to do for what was heard: every source has spoken, and
 // nothing is dirty, pending or in flight.
 func (l *Loop) Idle() bool {
-	return l.heard() && !l.turns.Stopped() && !l.turns.Due() && !l.dumping && !l.auditDue && !l.auditPosted &&
-		len(l.dirty) == 0 && l.change == nil && len(l.wiring) == 0 && l.env.Store.PendingCount() == 0
+	return !l.turns.Stopped() && !l.turns.Due() && !l.dumping && !l.auditDue && !l.auditPosted &&
+		len(l.dirty) == 0 && l.change == nil && len(l.wiring) == 0 && l.env.Store.PendingCount() == 0 && l.heard()
 }
 
 // Unsettled names the units that are dirty, pending or quarantined, with the reason, sorted.

@@ -83,6 +83,7 @@ const firstPortion = 200
 
 func (l *Loop) renderUnit(c *concern.Concern, u string) {
 	delete(l.dirty, u)
+	l.firstSync.rendered(u)
 	l.guards.admit(u, l.env.Store)
 	r := c.Render(u)
 	l.stats.Renders++

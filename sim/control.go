@@ -298,13 +298,7 @@ func (w *World) CNIGC(n *Node, conf string, keep []string, done func(boundary.CN
 // CNIStatus makes a STATUS call. As with the plugin, a node that has Pods passes without an agent that is ready.
 func (w *World) CNIStatus(n *Node, done func(boundary.CNIReply)) {
 	containers{w}.send(n, &boundary.CNIRequest{Verb: boundary.CNIStatus}, func(r boundary.CNIReply) {
-		if r.Err != nil && (r.Err.Code == boundary.CNITryAgainLater || r.Err.Code == boundary.CNIPluginNotAvailable) {
-			for _, port := range n.sw.Ports() {
-				if port.Port != nil && port.Port.ExternalID("towtank-container-id") != "" {
-					r.Err = nil
-				}
-			}
-		}
+		r.Err = n.pluginStatus(r.Err)
 		done(r)
 	})
 }

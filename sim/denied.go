@@ -35,6 +35,7 @@ func (n *Node) noteDenied(in ovs.PacketIn) {
 	}
 	if f := n.world.traffic.cur; f != nil && f.id == in.Packet.Trace {
 		f.result.Cause, f.result.Note, f.result.Denied = CauseDenied, drop.String(), &drop
+		f.result.report = &wire
 	}
 	n.world.trace(packet.StepOf(n.name, "policy", drop, true))
 }

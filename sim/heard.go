@@ -38,6 +38,8 @@ func (t *Told) note(ev any) {
 	case boundary.MembersEvent:
 		e.Joined = e.Joined || t.members.Joined
 		t.Alive, t.members = e.Alive, e
+	case datapath.DisconnectEvent:
+		t.SwitchDown = !e.Connected
 	case datapath.AddressEvent:
 		links := slices.DeleteFunc(slices.Clone(t.Addresses[e.Addr]), func(l string) bool { return l == e.Link })
 		if e.Present {

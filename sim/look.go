@@ -44,6 +44,7 @@ func (w *World) Exec(n *Node, command string) (string, error) {
 		return "", fmt.Errorf("node %s is off", n.name)
 	}
 	n.ByHand()
+	n.commands++
 	if n.agent != nil && !n.agent.dead && n.agent.loop != nil {
 		defer n.noteUnannounced(n.Dump())
 	}
@@ -85,6 +86,7 @@ func (w *World) ExecPod(key, command string) (string, error) {
 	if s == nil || s.Lost() {
 		return "", fmt.Errorf("pod %s does not run", key)
 	}
+	w.tampered = append(w.tampered, key)
 	return s.Net.Exec(command)
 }
 

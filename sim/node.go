@@ -64,6 +64,7 @@ type Node struct {
 	refusals  int
 	downTimer interface{ Stop() }
 	hand      int // see HandVersion
+	commands  int // see Commands
 	// units are the names of units by their cookies, as of the last time that Owner missed one.
 	units map[uint64]string
 	// unanswered is how many effects wait for an answer that a fault has swallowed.
@@ -429,7 +430,11 @@ func (n *Node) tell(label string, ev any) {
 		if e, ok := ev.(datapath.PortEvent); ok && !p.isNews(e) {
 			return
 		}
-		p.post(label, func() { p.hear(ev) })
+		p.untold++
+		p.post(label, func() {
+			p.untold--
+			p.hear(ev)
+		})
 	}
 }
 

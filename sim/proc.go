@@ -38,6 +38,7 @@ type proc struct {
 	told   *Told                         // what it was told of everything else
 	// beliefs decides what of that enters told.
 	beliefs beliefs
+	untold  int // events of the switch and the kernel that wait in its lane
 	// alive is how many members it was told of last; joins is the newest such event while it waits, see tellMembers.
 	alive int
 	joins *boundary.MembersEvent

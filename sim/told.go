@@ -40,6 +40,7 @@ type Told struct {
 	Peers           map[string]*corev1.Pod
 	Alive           []string
 	Addresses       map[netip.Addr][]string
+	SwitchDown      bool                  // the connection to Open vSwitch is lost
 	members         boundary.MembersEvent // the last one, with Joined set if any had it
 }
 

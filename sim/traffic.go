@@ -10,6 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"towtank/datapath/openflow"
 	"towtank/internal/netpol"
 	"towtank/sim/fabric"
 	"towtank/sim/host"
@@ -97,7 +98,8 @@ type Result struct {
 	// Denied is the connection as the node saw it whose policies dropped it, or nil. Note has its text.
 	Denied *netpol.Drop
 	// Gap says why the Pod that the packet reached did not listen at that moment, or is nil. Note has its text.
-	Gap *kubelet.Gap
+	Gap    *kubelet.Gap
+	report *openflow.PacketIn // what the switch has told its agent of that drop
 	// At is when a stream sent it, since the stream began.
 	At time.Duration
 }

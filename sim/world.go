@@ -161,6 +161,7 @@ type World struct {
 	peek        *peeking                 // of the Peek in progress
 	branched    uint64                   // the event before which Branches last had the machines tick
 	peekPort    int                      // the last source port of a probe within a Peek, counted from peekPortFirst
+	tampered    []string                 // see Tampered
 	unused      []string                 // faults that EndFaults ended before they had hit
 	// resolving is the tunnel neighbour that a switch is asking for.
 	resolving netip.Addr

@@ -145,11 +145,13 @@ func (s *State) clusterPolicy(name string) string {
 	return fmt.Sprintf("ClusterNetworkPolicy %s (%s, priority %d)", name, p.Spec.Tier, p.Spec.Priority)
 }
 
+func ruleName(d Direction, i int) string { return fmt.Sprintf("%s[%d]", d, i) }
+
 func rulePath(d Direction, i int, name string) string {
 	if name != "" {
-		return fmt.Sprintf("spec.%s[%d] (%q)", d, i, name)
+		return fmt.Sprintf("spec.%s (%q)", ruleName(d, i), name)
 	}
-	return fmt.Sprintf("spec.%s[%d]", d, i)
+	return "spec." + ruleName(d, i)
 }
 
 // what names the direction and the connection.

@@ -155,10 +155,11 @@ func (v *Verdict) allow(g ground) {
 	}
 }
 
-func (v *Verdict) deny(g ground) {
-	if !v.Deny {
-		v.Deny, v.denied = true, g
+func (j *judging) deny(g ground) {
+	if !j.Deny {
+		j.Deny, j.denied = true, g
 	}
+	j.denials = append(j.denials, g)
 }
 
 // judging is one direction of a connection while it is judged.
@@ -171,6 +172,7 @@ type judging struct {
 	peer    End
 	peers   []*corev1.Pod // that have the peer's address, once found is set
 	found   bool
+	denials []ground // all of them
 }
 
 // Judge returns the verdict of one direction. A nil State allows everything.

@@ -15,7 +15,7 @@ import (
 
 // Result is what became of one check. Only failures are returned.
 type Result struct {
-	ID     int    // of the invariant, 1 to 8
+	ID     int    // of the invariant, 1 to 12
 	Node   string // "" if it is about no single node
 	OK     bool
 	Detail string
@@ -64,13 +64,15 @@ type Checker struct {
 
 // seen is what the checker remembers of a node.
 type seen struct {
-	state   nodeVersion // as of the last comparison
-	dry     cause       // as of the last dry restart
-	foreign []string
-	hand    int
-	known   bool // state, foreign and hand are set
-	effects int  // as of the last step
-	facts   int  // events of links, addresses and ports that the agent heard of
+	state    nodeVersion // as of the last comparison
+	dry      cause       // as of the last dry restart
+	foreign  []string
+	hand     int
+	known    bool // state, foreign and hand are set
+	effects  int  // as of the last step
+	facts    int  // events of links, addresses and ports that the agent heard of
+	health   health
+	commands int // typed on the node when it was last seen to forward
 }
 
 // nodeVersion changes whenever something happens that could change what is on a node, or what its agent knows of that.
@@ -116,8 +118,8 @@ func (c *Checker) of(n *sim.Node) *seen {
 	return s
 }
 
-// AfterSettle checks invariants 1, 2, 3, 5 and 8 on quiet nodes. Where nothing happened since the last call,
-// nothing is checked again.
+// AfterSettle checks invariants 9 and 10 on all nodes, and 1, 2, 3, 5, 8, 11 and 12 on quiet ones. Where nothing
+// happened since the last call, nothing is checked again.
 func (c *Checker) AfterSettle() []Result {
 	out := c.noticed()
 	now := c.moment()
@@ -134,6 +136,7 @@ func (c *Checker) AfterSettle() []Result {
 	for i := range nodes {
 		// Another node is the first each time: it is the one whose agent is restarted dry.
 		n := nodes[(i+c.turn)%len(nodes)]
+		c.healthy(n, true)
 		if n.Unquiet() != "" {
 			continue
 		}
@@ -146,6 +149,7 @@ func (c *Checker) AfterSettle() []Result {
 	out = append(out, c.Common.AfterSettle()...)
 	out = append(out, c.egress()...)
 	out = append(out, c.services()...)
+	out = append(out, c.tenants()...)
 	c.tryPolicies(trialsPerSettle, nil)
 	return append(out, c.noticed()...)
 }

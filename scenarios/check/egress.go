@@ -84,6 +84,7 @@ func (c *Checker) AtStep() []Result {
 		if e, ok := n.LastEffect(); ok {
 			out = append(out, c.atEffect(n, e)...)
 			c.policiesAtEffect(n, e)
+			c.healthy(n, false)
 		}
 	}
 	c.policiesAtStart()

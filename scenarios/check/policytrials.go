@@ -118,8 +118,9 @@ func (c *Checker) blame(f sim.Flow, r sim.Result) {
 		return
 	}
 	x.FromNode = f.From.Pod == "" && f.From.Node == n && f.To == x.To.Addr
-	if may, _, _ := c.may(false, n, d.Direction, x); !may ||
-		f.From.Node != nil && c.podAt(f.To) != "" && !c.denied(f) {
+	may, _, x := c.may(false, n, d.Direction, x)
+	c.explained(n, f, r, x)
+	if !may || f.From.Node != nil && c.podAt(f.To) != "" && !c.denied(f) {
 		c.policyFailure(n, f, "drop", fmt.Sprintf("is dropped, though every state that the node was told of allows "+
 			"it: %s", d))
 	}

@@ -80,6 +80,7 @@ type change struct {
 // beforeTold notes what an event is about to replace.
 func (c *Checker) beforeTold(n *sim.Node, ev any) {
 	c.notePolicies(n, ev)
+	c.noteHealth(n, ev)
 	switch ev.(type) {
 	case boundary.SyncedEvent, *boundary.CNIRequest, runtime.Object:
 		return

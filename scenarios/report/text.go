@@ -169,14 +169,18 @@ func (t *Text) Invariant(i scenarios.Invariant) {
 
 // InvariantTitles say in a few words what each invariant demands.
 var InvariantTitles = map[int]string{
-	1: "what the agent wants is what the node has",
-	2: "nothing of ours dangles or is without an owner, nothing of others is changed",
-	3: "an Egress IP is held once, and where it should be",
-	4: "a packet that leaves carries a source address that it may have",
-	5: "a Service answers with an eligible endpoint, or refuses as it should",
-	6: "after everything is deleted, nothing is left",
-	7: "Pods and nodes reach every Pod",
-	8: "nothing passes that policies forbid, and they drop nothing that they allow",
+	1:  "what the agent wants is what the node has",
+	2:  "nothing of ours dangles or is without an owner, nothing of others is changed",
+	3:  "an Egress IP is held once, and where it should be",
+	4:  "a packet that leaves carries a source address that it may have",
+	5:  "a Service answers with an eligible endpoint, or refuses as it should",
+	6:  "after everything is deleted, nothing is left",
+	7:  "Pods and nodes reach every Pod",
+	8:  "nothing passes that policies forbid, and they drop nothing that they allow",
+	9:  "a node that says that it is ready forwards as it should",
+	10: "CNI STATUS fails when the manual says so, and only then",
+	11: "the stated reason of a drop is the true one",
+	12: "no namespace changes a connection between two others",
 }
 
 func (t *Text) End(e scenarios.End) {

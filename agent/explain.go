@@ -1,0 +1,14 @@
+package agent
+
+import (
+	"towtank/agent/internal/rule"
+)
+
+// ExplainDrop says why policies have dropped a connection that the switch has reported. It returns false if the agent
+// neither enforces nor audits policies.
+func (l *Loop) ExplainDrop(d rule.Drop) (rule.Reason, bool) {
+	if l.state.ExplainDrop == nil {
+		return rule.Reason{}, false
+	}
+	return l.state.ExplainDrop(d), true
+}

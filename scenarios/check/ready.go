@@ -1,0 +1,251 @@
+package check
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"towtank/agent/boundary"
+	"towtank/datapath"
+	"towtank/scenarios/reference"
+	"towtank/sim"
+	"towtank/sim/packet"
+)
+
+// Invariants 9 and 10: what a node says about its health is true. They hold on nodes that are not quiet, too.
+
+const (
+	// readyTrials is how many Pods, and how many addresses of Services, are tried on a node that says it is ready.
+	readyTrials = 2
+	// statusPatience is how long CNI STATUS on a node with Pods outlasts Open vSwitch (docs/plugin/operations.md).
+	statusPatience = 10 * time.Second
+)
+
+// forwardingKinds are the kinds without which an agent cannot know how to forward.
+var forwardingKinds = []string{boundary.KindService, boundary.KindEndpointSlice, boundary.KindNode, boundary.KindPod}
+
+// health is what the checker remembers about one life of a node's agent.
+type health struct {
+	life    int
+	waiting []string // the forwardingKinds that have not synced
+	// news is set if the agent may still be working on a change of Services or Nodes that came after its lists.
+	news bool
+	// ready and status are the agent's last answers, and served is set once it has been ready.
+	ready, status, served bool
+	downSince             time.Duration // when it heard that Open vSwitch is down, by the node's clock
+	tried                 int           // the number of the node's effects at the last trials
+	failed                map[int]bool  // the invariants that have failed: each is reported once
+}
+
+func (c *Checker) healthOf(n *sim.Node) *health {
+	h := &c.of(n).health
+	if h.life != n.Life() {
+		*h = health{life: n.Life(), waiting: slices.Clone(forwardingKinds), failed: map[int]bool{}}
+	}
+	return h
+}
+
+// noteHealth notes an event that an agent is about to receive.
+func (c *Checker) noteHealth(n *sim.Node, ev any) {
+	switch e := ev.(type) {
+	case boundary.SyncedEvent:
+		h := c.healthOf(n)
+		h.waiting = slices.DeleteFunc(h.waiting, func(kind string) bool { return kind == e.Kind })
+	case boundary.ObjectEvent:
+		if e.Kind != boundary.KindPod && slices.Contains(forwardingKinds, e.Kind) {
+			h := c.healthOf(n)
+			h.news = h.news || !slices.Contains(h.waiting, e.Kind)
+		}
+	case datapath.DisconnectEvent:
+		if !n.Told().SwitchDown {
+			c.healthOf(n).downSince = n.Clock()
+		}
+	}
+}
+
+// healthy asks a node for its readiness and CNI STATUS. It checks them after a settle, and whenever they have changed.
+func (c *Checker) healthy(n *sim.Node, settled bool) {
+	if n.Life() == 0 || !n.Up() {
+		return
+	}
+	h := c.healthOf(n)
+	unready, status := n.Unready(), n.Status()
+	turnedReady, statusChanged := unready == "" && !h.ready, h.status != (status == nil)
+	h.ready, h.status, h.served = unready == "", status == nil, h.served || unready == ""
+	h.news = h.news && !n.Idle()
+	if settled || turnedReady {
+		c.unhealthy(n, 9, c.wrongReadiness(n, unready, turnedReady))
+	}
+	if settled || statusChanged {
+		c.unhealthy(n, 10, c.wrongStatus(n, status))
+	}
+}
+
+func (c *Checker) unhealthy(n *sim.Node, id int, why string) {
+	c.count++
+	if h := c.healthOf(n); why != "" && !h.failed[id] {
+		h.failed[id] = true
+		c.pending = append(c.pending, Result{ID: id, Node: n.Name(), Detail: why})
+	}
+}
+
+// wrongReadiness says what is wrong with the answer of /readyz, or returns "".
+func (c *Checker) wrongReadiness(n *sim.Node, unready string, turnedReady bool) string {
+	h, s, quiet := c.healthOf(n), c.of(n), n.Unquiet() == "" && n.Idle()
+	switch {
+	case unready != "" && quiet && !c.w.Options().PlainUplinks:
+		return "the agent has nothing left to do, and says that it is not ready: " + unready
+	case unready != "":
+		return ""
+	case len(h.waiting) > 0:
+		return "the agent says that it is ready, and has not received its list of kind " + h.waiting[0]
+	case n.Told().SwitchDown:
+		return "the agent says that it is ready, and has heard that Open vSwitch is down"
+	case !n.Informed() || !c.w.CanPeek():
+		return ""
+	case !c.trusted(n):
+		// What was typed may be meant to break traffic. The node is judged again once it has been seen to work.
+		if quiet && c.misforwards(n) == "" {
+			s.commands = n.Commands()
+		}
+		return ""
+	case quiet && !turnedReady && h.tried == n.Effects():
+		return ""
+	}
+	h.tried = n.Effects()
+	if why := c.misforwards(n); why != "" {
+		return "the agent says that it is ready, but " + why
+	}
+	return ""
+}
+
+// trusted reports whether a node has been seen to forward since the last command was typed on it.
+func (c *Checker) trusted(n *sim.Node) bool { return c.of(n).commands == n.Commands() }
+
+// intact reports whether a Pod runs with the network that it was given, and its node knows it.
+func (c *Checker) intact(pod *sim.Source) bool {
+	return c.w.PodRuns(pod.Pod) && !c.w.Tampered(pod.Pod) && pod.Node.Told().Pods[pod.Pod] != nil
+}
+
+// misforwards tries connections of some Pods of a node. It describes one that fares wrongly, or returns "".
+func (c *Checker) misforwards(n *sim.Node) (why string) {
+	c.listRunning()
+	pods := slices.DeleteFunc(slices.Clone(c.running), func(p *sim.Source) bool { return p.Node != n || !c.intact(p) })
+	if len(pods) == 0 {
+		return ""
+	}
+	var targets []Target
+	if n.Unquiet() != "" || !n.Idle() { // on a quiet node, invariant 5 tries Services
+		targets = slices.DeleteFunc(c.targets(), func(t Target) bool { return !t.Inner || c.healthOf(n).news })
+	}
+	err := c.w.Peek(func(probe func(sim.Flow) (sim.Result, error)) {
+		for i := 0; i < readyTrials && why == ""; i++ {
+			pod := pods[c.draw(len(pods))]
+			why = c.unreachable(pod, probe)
+			if why == "" && len(targets) > 0 {
+				why = c.misserved(pod, targets[c.draw(len(targets))], probe)
+			}
+		}
+	})
+	if err != nil {
+		return err.Error()
+	}
+	return why
+}
+
+// insist probes again while nothing answers, since the first packets on a path may be lost.
+func insist(probe func(sim.Flow) (sim.Result, error), f sim.Flow) (sim.Result, error) {
+	r, err := probe(f)
+	for i := 0; i < firstPackets && err == nil && r.Verdict == sim.Drop; i++ {
+		r, err = probe(f)
+	}
+	return r, err
+}
+
+// unreachable pings a Pod from its own node, which no policy can forbid.
+func (c *Checker) unreachable(pod *sim.Source, probe func(sim.Flow) (sim.Result, error)) string {
+	f := sim.Flow{From: c.w.NodeSource(pod.Node), To: pod.Addr(false), Proto: packet.ProtoICMP}
+	if !f.To.IsValid() {
+		f.To, f.Proto = pod.Addr(true), packet.ProtoICMPv6
+	}
+	if c.podNetwork(f.To) == nil {
+		return "" // its address is from another IPAM plugin, and the node need not have a route to it
+	}
+	r, err := insist(probe, f)
+	if err != nil {
+		return err.Error()
+	}
+	if r.Verdict != sim.OK {
+		return fmt.Sprintf("the node does not reach its Pod %s (%s)", pod.Pod, r.Note)
+	}
+	return ""
+}
+
+// misserved dials a ClusterIP from a Pod whose node is not quiet.
+func (c *Checker) misserved(pod *sim.Source, t Target, probe func(sim.Flow) (sim.Result, error)) string {
+	d, ok := c.dialOf(pod, t, nil, 0)
+	if !ok {
+		return ""
+	}
+	v := c.view(pod.Node)
+	answer := v.Dial(d.client, t.At, t.Proto)
+	judged := c.judged(&d, v, &answer)
+	judged.Silent = func(at netip.AddrPort) bool {
+		n := c.nodeOfPodAt(at.Addr())
+		if n == nil || !c.listens(at, t.Proto) || !c.intact(c.runningAt[at.Addr()]) {
+			return true
+		}
+		return n != pod.Node && (c.silent(at, &d) || !n.Idle() || !c.trusted(n))
+	}
+	return c.misdialled(&d, judged, probe)
+}
+
+// misdialled makes a connection to a Service, and describes how it differs from the reference model, or returns "".
+func (c *Checker) misdialled(d *dial, judged *Dial, probe func(sim.Flow) (sim.Result, error)) string {
+	answer := judged.Answer
+	if !answer.Known || answer.Nested || c.pickedAgain(d, answer) || c.meetsBalancer(d, answer) ||
+		d.src.AddrTo(d.At.Addr()) != d.client.Addr {
+		return ""
+	}
+	metered := d.decider.Switch().Counters().Metered
+	r, err := insist(probe, sim.Flow{From: d.src, To: d.At.Addr(), Port: d.At.Port(), Proto: d.Proto})
+	if err != nil {
+		return err.Error()
+	}
+	limited := answer.Allows(reference.Reject) && d.decider.Switch().Counters().Metered != metered
+	if wrong := judged.Judge(r); wrong != nil && !limited {
+		return wrong.Detail
+	}
+	return ""
+}
+
+// wrongStatus says how the result of CNI STATUS differs from the table in docs/plugin/operations.md, or returns "".
+func (c *Checker) wrongStatus(n *sim.Node, status *boundary.CNIError) string {
+	h := c.healthOf(n)
+	down := n.AgentRuns() && n.Told().SwitchDown
+	overdue := down && n.Clock()-h.downSince >= statusPatience
+	c.listRunning()
+	hasPods := slices.ContainsFunc(c.running, func(p *sim.Source) bool { return p.Node == n && c.intact(p) })
+	switch {
+	case status != nil && h.ready:
+		return "CNI STATUS fails, though the agent says that it is ready: " + status.Msg
+	case hasPods && !c.trusted(n):
+		return "" // the ports of its Pods may have been removed by hand, or be Antrea's
+	case hasPods && status != nil && !overdue:
+		return "CNI STATUS fails on a node with Pods, which would be evicted: " + status.Msg
+	case hasPods && status == nil && overdue && h.served:
+		return fmt.Sprintf("CNI STATUS succeeds, though Open vSwitch has been down for %s", statusPatience)
+	case hasPods || status != nil || n.HasPodPorts():
+		return "" // while the first Pod starts or the last one stops, either row of the table may apply
+	case !n.AgentRuns():
+		return "CNI STATUS succeeds on a node without Pods, though the agent is down"
+	case down:
+		return "CNI STATUS succeeds on a node without Pods, though Open vSwitch is down"
+	case !n.Idle() && n.Informed() && c.trusted(n) && !slices.ContainsFunc(n.Switch().Dump(), isFlow):
+		return "CNI STATUS succeeds on a node without Pods, though its switch has no flows"
+	}
+	return ""
+}
+
+func isFlow(o datapath.Object) bool { return o.Kind() == datapath.KindFlow }

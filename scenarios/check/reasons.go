@@ -1,0 +1,51 @@
+package check
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"towtank/internal/netpol"
+	"towtank/sim"
+)
+
+// explained checks invariant 11: the reason that an agent states for a drop is the reference model's. While the agent
+// works on a change, the flow that dropped the packet and the explanation may belong to different states.
+func (c *Checker) explained(n *sim.Node, f sim.Flow, r sim.Result, x netpol.Connection) {
+	h, d := c.statesOf(n), r.Denied.Direction
+	l := h.lives[len(h.lives)-1]
+	if !n.AgentRuns() || !n.Idle() || n.Unquiet() != "" || len(h.lives) > 1 || len(l.undo) > 0 || blind(l) {
+		return
+	}
+	s := l.state(n.Name())
+	causes := s.Causes(d, x)
+	if len(causes) == 0 || s.Judge(d, x).Blind || s.MayExceedBudget(d, x) {
+		return // whether it may be dropped at all is for invariant 8 to say
+	}
+	c.count++
+	stated, ok := n.Explain(r)
+	subject, named := x.To.Pod, stated.ToPod
+	if d == netpol.Egress {
+		subject, named = x.From.Pod, stated.FromPod
+	}
+	agrees := func(cause netpol.Cause) bool {
+		if !slices.Equal(slices.Sorted(slices.Values(stated.Policies)), cause.Policies) {
+			return false
+		}
+		switch {
+		case cause.Policies == nil:
+			return strings.Contains(stated.Why, "are not known")
+		case cause.Rule != "":
+			return named == subject && strings.Contains(stated.Why, "denied by "+cause.Rule)
+		}
+		return named == subject && strings.HasPrefix(stated.Why, subject+" is isolated")
+	}
+	key := n.Name() + " reason"
+	if ok && slices.ContainsFunc(causes, agrees) || c.leaked[key] {
+		return
+	}
+	c.leaked[key], f.SPort = true, 0
+	c.pending = append(c.pending, Result{ID: 11, Node: n.Name(), Flow: &f, Detail: fmt.Sprintf(
+		"%s; the agent names Pod %q and %q, and says %q; want: %s", r.Denied, named, stated.Policies, stated.Why,
+		s.Denial(d, x).Text)})
+}

@@ -1,0 +1,75 @@
+package sim
+
+import (
+	"slices"
+	"time"
+
+	"towtank/agent/boundary"
+	"towtank/agent/pipeline"
+	"towtank/sim/ovs"
+)
+
+// This file has what an agent says about its node. Asking leaves no trace in the run.
+
+// Unready returns the reason with which /readyz of the node's agent fails, or "" if it succeeds.
+func (n *Node) Unready() string {
+	if !n.AgentRuns() || n.agent.loop == nil {
+		return "the agent does not run"
+	}
+	return n.agent.loop.Unready()
+}
+
+// Status returns the error with which CNI STATUS would fail now, or nil.
+func (n *Node) Status() *boundary.CNIError {
+	err := &boundary.CNIError{Code: boundary.CNITryAgainLater, Msg: "the agent does not answer"}
+	if n.AgentRuns() && n.agent.loop != nil {
+		reply := func(r boundary.CNIReply) { err = r.Err }
+		n.agent.loop.Handle(&boundary.CNIRequest{Verb: boundary.CNIStatus, Reply: reply})
+	}
+	return n.pluginStatus(err)
+}
+
+// pluginStatus returns what the CNI plugin makes of the agent's answer to STATUS.
+func (n *Node) pluginStatus(err *boundary.CNIError) *boundary.CNIError {
+	away := err != nil && (err.Code == boundary.CNITryAgainLater || err.Code == boundary.CNIPluginNotAvailable)
+	if away && n.HasPodPorts() {
+		return nil
+	}
+	return err
+}
+
+// HasPodPorts reports whether the node's bridge has a port that an agent has added for a container.
+func (n *Node) HasPodPorts() bool {
+	return slices.ContainsFunc(n.sw.Ports(), func(p *ovs.PortState) bool {
+		return p.Port != nil && p.Port.ExternalID("towtank-container-id") != ""
+	})
+}
+
+// Explanation is what an agent states about a connection that its policies have dropped, as in GET /drops.
+type Explanation struct {
+	FromPod, ToPod string
+	Policies       []string // each with its kind: "NetworkPolicy shop/db"
+	Why            string
+}
+
+// Explain asks the node's agent why it has dropped a probe. It returns false if the agent gives no explanation.
+func (n *Node) Explain(r Result) (Explanation, bool) {
+	if r.report == nil || !n.AgentRuns() || n.agent.loop == nil {
+		return Explanation{}, false
+	}
+	drop, _ := pipeline.Denied(r.report)
+	reason, ok := n.agent.loop.ExplainDrop(drop)
+	return Explanation{FromPod: reason.From, ToPod: reason.To, Policies: reason.Policies, Why: reason.Why}, ok
+}
+
+// Informed reports whether the node's agent has received every event of its switch and its kernel.
+func (n *Node) Informed() bool { return n.agent != nil && n.agent.untold == 0 }
+
+// Clock returns the time of the node's own clock, counted from the beginning of the world.
+func (n *Node) Clock() time.Duration { return n.world.Now() + time.Duration(n.skew) }
+
+// Commands returns how many commands have been typed on the node.
+func (n *Node) Commands() int { return n.commands }
+
+// Tampered reports whether a command has been typed in a Pod of this name.
+func (w *World) Tampered(pod string) bool { return slices.Contains(w.tampered, pod) }
