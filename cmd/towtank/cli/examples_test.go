@@ -31,7 +31,8 @@ func TestExamplesWork(t *testing.T) {
 			args, filter := words(example)
 			if len(args) == 0 || ran[example] ||
 				slices.Contains([]string{"bundle", "check", "diff", "fault", "fuzz", "shrink", "view"}, args[0]) ||
-				strings.Contains(example, "failing/") || strings.Contains(example, "--context") ||
+				strings.Contains(example, "failing/") || strings.Contains(example, "chart/") ||
+				strings.Contains(example, "--context") ||
 				strings.Contains(example, "--backend cluster") || strings.Contains(example, "origin/main") ||
 				strings.Contains(example, "--backend kernel") || args[0] == "serve" ||
 				example == "towtank run builtin:" || example == "towtank init" {

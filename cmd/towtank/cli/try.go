@@ -57,7 +57,7 @@ Exit status: 0 every connection works or is blocked by a policy; 1 a connection 
   towtank try --context staging                                read a running cluster
   towtank try deploy/ --against origin/main                    show what a change breaks
   towtank try deploy/ --context staging --against cluster:     show what applying it would break
-  towtank try builtin:tour/shop.yaml --rollout                 find what a rollout or a drain loses
+  towtank try chart/ --rollout                                 find what a rollout or a drain loses
   towtank try --scenario web.yaml > web.scenario               convert manifests to a scenario`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
