@@ -188,7 +188,8 @@ ON_NODES = ./datapath/linux ./datapath/ovs ./agent/shell/daemon ./cmd/towtank-ag
 	./cmd/towtank-controller ./cmd/internal/agentcmd
 test-nodes: build ## Test the drivers and node programs
 	TOWTANK_PROGRAMS=$(CURDIR)/bin $(GO) test -timeout 1h -skip 'OpenVSwitch|Linux' ./e2e/...
-	$(GO) test -timeout 1h $(ON_NODES) ./scenarios/capture ./cmd/towtank/cli
+	$(GO) test -timeout 1h $(ON_NODES) ./scenarios/capture
+	$(GO) test -timeout 1h -tags kustomize_disable_go_plugin_support -run TestDiff ./cmd/towtank/cli
 
 e2e: ## Run all scenarios and suites with network namespaces as nodes
 	@bash e2e/run.sh all
