@@ -48,6 +48,9 @@ func (c *Checker) healthOf(n *sim.Node) *health {
 
 // noteHealth notes an event that an agent is about to receive.
 func (c *Checker) noteHealth(n *sim.Node, ev any) {
+	if c.w.Node(n.Name()) != n {
+		return // it is the machine of the pool controller, and a node may have the same name
+	}
 	switch e := ev.(type) {
 	case boundary.SyncedEvent:
 		h := c.healthOf(n)
@@ -189,6 +192,13 @@ func (c *Checker) misserved(pod *sim.Source, t Target, probe func(sim.Flow) (sim
 		return ""
 	}
 	v := c.view(pod.Node)
+	exists := false
+	for _, svc := range v.Services { //determinism:ignore it is an or
+		exists = exists || slices.Contains(svc.Spec.ClusterIPs, t.At.Addr().String())
+	}
+	if !exists {
+		return "" // a restarted agent may be ready before it has removed the flows of a deleted Service
+	}
 	answer := v.Dial(d.client, t.At, t.Proto)
 	judged := c.judged(&d, v, &answer)
 	judged.Silent = func(at netip.AddrPort) bool {
