@@ -87,7 +87,7 @@ func TestPlatform(t *testing.T) {
 		s.Expect(s.run("kubectl run -i --rm --image=busybox d -- wget -qO- web")).To(ContainSubstring("web-"))
 		s.Expect(s.run("kubectl get node n1 -o jsonpath={.status.nodeInfo.kubeletVersion}")).To(HavePrefix("v1."))
 		s.run("kubectl create deployment nginx --image=nginx")
-		s.run("kubectl expose deployment nginx --port 80")
+		s.run("kubectl expose deployment nginx --port 80 --cluster-ip 10.96.0.80") // not in the trap's range
 		s.eventually("kubectl exec deployment/web -- curl nginx").Should(HavePrefix("nginx-"))
 	})
 

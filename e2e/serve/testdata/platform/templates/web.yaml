@@ -17,4 +17,5 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
 apiVersion: v1
 kind: Service
 metadata: {name: web}
-spec: {type: LoadBalancer, selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}
+# Without a fixed address it could get one from the loopback range that the test adds for the webhooks.
+spec: {type: LoadBalancer, clusterIP: 10.96.0.81, selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}
