@@ -173,7 +173,8 @@ func (c *Cluster) declared(key string, dialled uint16) string {
 		for _, p := range kube.ServedPorts(pod) {
 			out = append(out, fmt.Sprintf("%d/%s", p.Port, p.Protocol))
 		}
-		if len(out) > 0 {
+		// The command pod declares the default ports by itself.
+		if len(out) > 0 && !slices.Equal(kube.ServedPorts(pod), kube.DefaultPorts()) {
 			return fmt.Sprintf("; it declares %s (if a process does listen on %d, declare that, too)",
 				strings.Join(out, ", "), dialled)
 		}

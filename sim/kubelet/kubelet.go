@@ -421,6 +421,7 @@ func (k *Kubelet[N]) removeEach(s *Sandbox[N], left []*Sandbox[N], done func()) 
 		}
 		switch {
 		case reply.Err != nil:
+			s.ports.outlive()
 			k.event(s.Node, s.Pod, "FailedKillPod", "The sandbox could not be taken down: "+reply.Err.Error())
 		case i == s:
 			s.removed = true

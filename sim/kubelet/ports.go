@@ -63,6 +63,14 @@ func portsOf(key string, object *corev1.Pod) *ports {
 
 func (p *ports) stop(g *Gap) { p.stopped = append(p.stopped, g) }
 
+// outlive keeps a Pod without a controller answering when its sandbox cannot be taken down. Scenarios use such Pods to
+// test containers that are left behind.
+func (p *ports) outlive() {
+	if p.object != nil && len(p.object.OwnerReferences) == 0 {
+		p.stopped = nil
+	}
+}
+
 // gapAt returns why a port of the Pod is closed, nil if it is open.
 func (p *ports) gapAt(port kube.PodPort) *Gap {
 	if p.gap == nil && len(p.stopped) == 0 {
