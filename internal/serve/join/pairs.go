@@ -207,6 +207,9 @@ func (n *Nodes) take(at name, base, real object) {
 		}
 	}
 	n.put(at, merged)
+	if pod, is := merged.(*corev1.Pod); is && pod.DeletionTimestamp != nil && kube.Lingers(pod) == 0 {
+		n.world.Kube.Put(at.kind, at.key, nil) // its containers end at once, so its successor can have its name
+	}
 }
 
 func notReady(t corev1.Taint) bool { return t.Key == corev1.TaintNodeNotReady }
