@@ -41,7 +41,6 @@ func (w *World) Forget() {
 		forget(n)
 	}
 	forget(w.Controller())
-	//determinism:ignore the order of deletions has no effect
 	maps.DeleteFunc(w.traffic.ports, func(source string, _ uint16) bool {
 		return strings.Contains(source, "/") && !strings.HasPrefix(source, "node/") && w.kubelet.Pod(source) == nil
 	})

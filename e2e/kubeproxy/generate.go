@@ -66,6 +66,7 @@ type adapter struct {
 	streams []string
 	started int      // streams
 	skipped []string // the Pods of cni steps, which are left out
+	created []string // the Pods of pod steps
 	err     error
 }
 
@@ -86,6 +87,8 @@ func (a *adapter) withoutAgent(l lang.Line) {
 	case lang.CNI:
 		a.skipped = append(a.skipped, s.Pod.Name)
 		return
+	case lang.Pod:
+		a.created = append(a.created, s.Name)
 	case lang.Delete:
 		if a.neverCreated(s.Object.Name) {
 			return
@@ -126,7 +129,7 @@ func (a *adapter) withoutAgent(l lang.Line) {
 }
 
 func (a *adapter) neverCreated(name string) bool {
-	return name != "" && slices.Contains(a.skipped, name)
+	return name != "" && slices.Contains(a.skipped, name) && !slices.Contains(a.created, name)
 }
 
 // earlyClients send to addresses that Services may get later.

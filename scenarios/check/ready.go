@@ -193,7 +193,7 @@ func (c *Checker) misserved(pod *sim.Source, t Target, probe func(sim.Flow) (sim
 	}
 	v := c.view(pod.Node)
 	exists := false
-	for _, svc := range v.Services { //determinism:ignore it is an or
+	for _, svc := range v.Services {
 		exists = exists || slices.Contains(svc.Spec.ClusterIPs, t.At.Addr().String())
 	}
 	if !exists {

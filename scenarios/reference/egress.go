@@ -179,7 +179,6 @@ type claim struct {
 // claims returns the addresses from pools, those of the oldest objects first.
 func (v *View) claims() []claim {
 	var out []claim
-	//determinism:ignore they are sorted below
 	for _, e := range v.Egresses {
 		c := claim{created: e.CreationTimestamp, name: e.Name}
 		for _, a := range wishesOf(e) {

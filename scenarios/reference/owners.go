@@ -97,7 +97,7 @@ func (v *View) exceedsShare(namespace string) bool {
 		return false
 	}
 	named := map[string]int{}
-	for _, svc := range v.Services { //determinism:ignore it is a sum
+	for _, svc := range v.Services {
 		if n := len(svc.Spec.ExternalIPs) + len(svc.Status.LoadBalancer.Ingress); n > 0 {
 			named[svc.Namespace] += n
 		}

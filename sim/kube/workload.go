@@ -269,6 +269,7 @@ func (c *Cluster) countReplicas(t *table, w object, want int, hash string) {
 	n, wait := counts{want: int32(want)}, minReady(w)
 	_, daemons := w.(*appsv1.DaemonSet) // what it wants changes with the nodes
 	rests := !daemons && wait == 0 && len(c.index.owned[w.GetUID()]) == want
+	//determinism:ignore it only counts
 	for k := range c.index.owned[w.GetUID()] {
 		pod, ok := get[*corev1.Pod](c, KindPod, k.key)
 		if !ok || k.kind != KindPod || pod.DeletionTimestamp != nil {
