@@ -22,7 +22,8 @@ func (n *Node) plainNetwork() string {
 		routes = append(routes, fmt.Sprintf(`{"dst":%q}`, netip.PrefixFrom(cidr.Addr(), 0).Masked()))
 	}
 	return fmt.Sprintf(`{"cniVersion":"1.0.0","name":"plain","type":"ptp",`+
-		`"ipam":{"type":"host-local","ranges":[%s],"routes":[%s]}}`, strings.Join(ranges, ","), strings.Join(routes, ","))
+		`"ipam":{"type":"host-local","ranges":[%s],"routes":[%s]}}`, strings.Join(ranges, ","),
+		strings.Join(routes, ","))
 }
 
 // routePlainly connects the Pods of nodes without an agent, as kind's network does. Each node has a route to the Pods

@@ -80,7 +80,8 @@ func (n *Node) withPortmap(verb boundary.CNIVerb, s *sandbox, done func(boundary
 			err = n.portmap(verb, s, r.Result)
 		}
 		if err != nil {
-			r = boundary.CNIReply{Err: &boundary.CNIError{Code: boundary.CNIConfigInterface, Msg: "portmap: " + err.Error()}}
+			r = boundary.CNIReply{Err: &boundary.CNIError{Code: boundary.CNIConfigInterface,
+				Msg: "portmap: " + err.Error()}}
 		}
 		done(r)
 	}

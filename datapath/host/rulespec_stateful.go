@@ -53,7 +53,8 @@ func fullMask(f Family) string {
 	return "255.255.255.255"
 }
 
-// moduleOptions reads the options that follow -m, up to the first word that is in neither list. A flag has the value "".
+// moduleOptions reads the options that follow -m, up to the first word that is in neither list.
+// A flag has the value "".
 func (p *specParser) moduleOptions(flags, withValue map[string]bool) (map[string]string, error) {
 	found := map[string]string{}
 	for len(p.w) > 0 && (flags[p.w[0]] || withValue[p.w[0]]) {

@@ -36,7 +36,8 @@ func TestStatefulMatchesAreAsLinux(t *testing.T) {
 	do(true, "sysctl -w net.ipv4.ip_forward=1")
 	for i := range 2 {
 		do(true, fmt.Sprintf("ip addr add %s/24 dev %s", onLink(i, false, 1), linkName(i)))
-		do(true, fmt.Sprintf("ip neigh add %s lladdr %s dev %s nud permanent", onLink(i, false, 2), peerMAC(i), linkName(i)))
+		do(true, fmt.Sprintf("ip neigh add %s lladdr %s dev %s nud permanent", onLink(i, false, 2), peerMAC(i),
+			linkName(i)))
 	}
 	forwarded := func(count int, port uint16) (byModel, byLinux int) {
 		p := &packet.Packet{EthSrc: peerMAC(0), EthDst: routerMAC(0), TTL: 64, SrcPort: 2000, DstPort: port}

@@ -12,8 +12,8 @@ import (
 // sctpLimits knows what the userspace datapath cannot do with SCTP.
 type sctpLimits struct {
 	api *kube.Cluster
-	// byAddresses is set if conntrack ignores SCTP ports. All traffic between the two ends of an association then counts
-	// as established, and policies never see it.
+	// byAddresses is set if conntrack ignores SCTP ports. All traffic between the two ends of an association then
+	// counts as established, and policies never see it.
 	byAddresses bool
 	last        map[[2]netip.Addr]association // by its ends, the lower one first
 }

@@ -2,8 +2,8 @@ package netpol
 
 // Cause is one ground on which a connection may be denied.
 type Cause struct {
-	// Policies are sorted, and have their kind: "NetworkPolicy shop/db". There are none if the subject is closed because
-	// its labels are not known.
+	// Policies are sorted, and have their kind: "NetworkPolicy shop/db". There are none if the subject is closed
+	// because its labels are not known.
 	Policies []string
 	// Rule is the path of the Deny of a ClusterNetworkPolicy, as in "egress[0]". It is empty if NetworkPolicies isolate
 	// the subject.
@@ -40,7 +40,8 @@ func (j *judging) denyingFrom(g ground) (causes []Cause) {
 			break
 		}
 		if m != no && rules[i].action == deny {
-			causes = append(causes, Cause{Policies: []string{"ClusterNetworkPolicy " + g.policy}, Rule: ruleName(j.d, i)})
+			causes = append(causes, Cause{Policies: []string{"ClusterNetworkPolicy " + g.policy},
+				Rule: ruleName(j.d, i)})
 		}
 	}
 	return causes

@@ -39,7 +39,8 @@ func (d dice) policy(namespace string) *networkingv1.NetworkPolicy {
 	for range d.IntN(3) {
 		peers := []networkingv1.NetworkPolicyPeer{{NamespaceSelector: d.selector(), PodSelector: d.selector()},
 			{IPBlock: &networkingv1.IPBlock{CIDR: oneOf(d, "10.0.1.2/32", "10.0.9.0/24", "10.0.8.0/24")}}}
-		p.Spec.Egress = append(p.Spec.Egress, networkingv1.NetworkPolicyEgressRule{To: oneOf(d, peers, peers[:1], peers[1:])})
+		p.Spec.Egress = append(p.Spec.Egress, networkingv1.NetworkPolicyEgressRule{To: oneOf(d, peers, peers[:1],
+			peers[1:])})
 	}
 	return p
 }

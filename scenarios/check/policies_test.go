@@ -133,7 +133,8 @@ func TestCostIsLinearInPolicies(t *testing.T) {
 	}
 }
 
-// The running agent has lost an event. Its tables agree with its flows, so only a restart with what it was sent differs.
+// The running agent has lost an event. Its tables agree with its flows, so only a restart with what it was sent
+// differs.
 func TestRestartIsFedWhatWasSent(t *testing.T) {
 	w, c := quiet(t)
 	told := w.Node("n1").Told()

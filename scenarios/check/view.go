@@ -23,7 +23,8 @@ func optionsOf(w *sim.World) *reference.Options {
 		ProxyAll: !o.NoProxyAll, ProxyLoadBalancerIPs: !o.NoProxyLoadBalancers, SkipServices: o.SkipServices,
 		NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs,
 		MaxEgressIPsPerNode: max(o.MaxEgressIPsPerNode, 0),
-		Tunnelled:           o.Traffic == "encap", DSR: o.LoadBalancerMode == "dsr", MostAddresses: o.Thresholds.StandIns,
+		Tunnelled:           o.Traffic == "encap", DSR: o.LoadBalancerMode == "dsr",
+		MostAddresses: o.Thresholds.StandIns,
 	}
 	for _, p := range o.ServiceCIDRs {
 		if p.Addr().Is6() && o.V6 || !p.Addr().Is6() && o.V4 {

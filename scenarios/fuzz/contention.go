@@ -18,7 +18,8 @@ func (g *generator) stagePool() {
 // stageEgress creates an Egress from stagePool for the Pods with the label app=victim.
 func (g *generator) stageEgress(more string) {
 	g.stageObject("Egress", "stage", "",
-		"spec: {appliedTo: {podSelector: {matchLabels: {app: victim}}}, "+fields(", ", "externalIPPool: stage", more)+"}")
+		"spec: {appliedTo: {podSelector: {matchLabels: {app: victim}}}, "+fields(", ", "externalIPPool: stage", more)+
+			"}")
 }
 
 // shareAddress has two Services and an Egress ask a pool for one address. The Services may agree to share it.
@@ -30,7 +31,8 @@ func (g *generator) shareAddress() {
 		annotations := fmt.Sprintf(`annotations: {service.antrea.io/external-ip-pool: stage, `+
 			`service.antrea.io/allow-shared-load-balancer-ip: "%t"}`, g.chance(75))
 		g.stageObject("Service", fmt.Sprintf("%s/shared%d", stage, port), annotations, fmt.Sprintf(
-			"spec: {type: LoadBalancer, loadBalancerIP: %q, selector: {app: victim}, ports: [{port: %d, targetPort: 8080}]}",
+			"spec: {type: LoadBalancer, loadBalancerIP: %q, selector: {app: victim}, ports: [{port: %d, targetPort: "+
+				"8080}]}",
 			address, port))
 	}
 	g.stageEgress(pick(g, "", fmt.Sprintf("egressIP: %q", address)))

@@ -30,7 +30,8 @@ var episodes = []episode{
 	{1, nil, (*generator).shareAddress},
 	{1, nil, (*generator).podsLive},
 	{1, (*generator).mayFailWrites, (*generator).allNodesRefuse},
-	{1, func(g *generator) bool { return g.mayFailWrites() && g.weights[topicAgents] > 0 }, (*generator).deleteBehindAgent},
+	{1, func(g *generator) bool { return g.mayFailWrites() && g.weights[topicAgents] > 0 },
+		(*generator).deleteBehindAgent},
 }
 
 func (g *generator) mayFailWrites() bool { return g.weights[topicEffects] > 0 && g.lost == "" }
@@ -166,7 +167,8 @@ func (g *generator) hostPort() {
 	clients := []string{g.stagePod(stage, n, "app=web"), g.stagePod(stage, g.node(), ""), key, "ext", "node/" + n}
 	if g.policed() {
 		g.stageObject("NetworkPolicy", stage+"/agent", "", "spec: {podSelector: {matchLabels: {app: agent}}, ingress: "+
-			pick(g, "[]", "[{from: [{namespaceSelector: {}}]}]", "[{from: [{podSelector: {matchLabels: {app: web}}}]}]")+"}")
+			pick(g, "[]", "[{from: [{namespaceSelector: {}}]}]",
+				"[{from: [{podSelector: {matchLabels: {app: web}}}]}]")+"}")
 	}
 	g.add("settle")
 	for _, from := range clients {

@@ -24,7 +24,8 @@ func (g *generator) claimAddresses() {
 			g.address("172.18.0.1%d", "fd00:18::1%d", 4), g.address("10.10.1.%d", "fd00:10:1::%d", 5))
 		addresses = append(remove(addresses, a), a)
 	}
-	g.apply("claim", fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: claim, namespace: %s}\n%s\n", intruder,
+	g.apply("claim", fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: claim, namespace: %s}\n%s\n",
+		intruder,
 		listenerSpec(addresses, pick(g, 80, 81, 4317, 10250, 10256, 30000), pick(g, 53, 80, 4317, g.tunnelPort()))))
 }
 
@@ -57,7 +58,8 @@ func (g *generator) stealAddresses() {
 	}
 	g.stagePool()
 	g.stageObject("Service", stage+"/victim", "annotations: {service.antrea.io/external-ip-pool: stage}", fmt.Sprintf(
-		"spec: {type: LoadBalancer, loadBalancerIP: %q, selector: {app: victim}, ports: [{port: 80, targetPort: 8080}]}",
+		"spec: {type: LoadBalancer, loadBalancerIP: %q, selector: {app: victim}, ports: [{port: 80, targetPort: "+
+			"8080}]}",
 		first))
 	// Without a namespace selector the Egress applies to the intruder too, who may then use its address.
 	to := pick(g, "{podSelector: {matchLabels: {app: victim}}}",

@@ -111,7 +111,8 @@ func (g *generator) podNew(key string) {
 	}
 	if !p.host && g.cfg.Profile != realProfile && g.chance(10) {
 		namespace, name, _ := strings.Cut(key, "/")
-		g.apply("pod", fmt.Sprintf("apiVersion: v1\nkind: Pod\nmetadata: {name: %s, namespace: %s, labels: {app: %s}}\n"+
+		g.apply("pod", fmt.Sprintf("apiVersion: v1\nkind: Pod\nmetadata: {name: %s, namespace: %s, labels: {app: "+
+			"%s}}\n"+
 			"spec: {nodeName: %s, containers: %s}\n", name, namespace, p.app, p.node, hostPorts(4317)))
 		g.add("advance 1ms") // steps can name it once its kubelet knows it
 		g.hostPorts = append(remove(g.hostPorts, p.node), p.node)

@@ -13,7 +13,8 @@ import (
 // hintsFile lists what caught each mutant last time. It only decides the order of the trials.
 const hintsFile = "scenarios/museum/caught.txt"
 
-const hintsHead = "# The seed and the scenario that the museum tries first for each bug. make museum MUSEUM=-update writes them.\n"
+const hintsHead = "# The seed and the scenario that the museum tries first for each bug. make museum MUSEUM=-update " +
+	"writes them.\n"
 
 // hint is a seed and a scenario that catch a mutant; 0 and "" for none.
 type hint struct {

@@ -81,7 +81,8 @@ func chosen(all []*mutant.Mutant, only string) ([]*mutant.Mutant, error) {
 		}
 		first, err1 := strconv.Atoi(a)
 		last, err2 := strconv.Atoi(b)
-		some := slices.DeleteFunc(slices.Clone(all), func(m *mutant.Mutant) bool { return m.Bug < first || m.Bug > last })
+		some := slices.DeleteFunc(slices.Clone(all),
+			func(m *mutant.Mutant) bool { return m.Bug < first || m.Bug > last })
 		if err1 != nil || err2 != nil || len(some) == 0 {
 			return nil, fmt.Errorf("-only: found %q, allowed: the number of a mutant, or a range A..B with some", item)
 		}

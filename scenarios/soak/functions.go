@@ -36,7 +36,8 @@ func functionsIn(root, file string) ([]function, error) {
 			receiver, _, _ := strings.Cut(types.ExprString(f.Recv.List[0].Type), "[")
 			name = strings.TrimPrefix(receiver, "*") + "." + name
 		}
-		out = append(out, function{file: file, name: name, from: set.Position(f.Pos()).Line, to: set.Position(f.End()).Line})
+		out = append(out, function{file: file, name: name, from: set.Position(f.Pos()).Line,
+			to: set.Position(f.End()).Line})
 	}
 	return out, nil
 }

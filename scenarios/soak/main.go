@@ -1,5 +1,5 @@
-// Command soak runs towtank fuzz with Go's coverage of the agent, and then lists the functions that no seed has reached.
-// Each of them needs a reason in scenarios/soak/unreached.txt, or the run fails.
+// Command soak runs towtank fuzz with Go's coverage of the agent, and then lists the functions that no seed has
+// reached. Each of them needs a reason in scenarios/soak/unreached.txt, or the run fails.
 //
 //	go run ./scenarios/soak -- --seeds 1..1000
 //

@@ -43,7 +43,8 @@ func readReasons(name string) ([]reason, error) {
 		default:
 			r := reason{n + 1, words[0], words[1:], why}
 			if why == "" || r.isDirectory() != (len(r.names) == 0) {
-				return nil, fmt.Errorf("%s:%d: want FILE FUNCTION… or DIRECTORY/, below a comment with the reason", name, n+1)
+				return nil, fmt.Errorf("%s:%d: want FILE FUNCTION… or DIRECTORY/, below a comment with the reason",
+					name, n+1)
 			}
 			out = append(out, r)
 		}

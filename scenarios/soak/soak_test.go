@@ -53,7 +53,8 @@ func TestReport(t *testing.T) {
 	}
 	out.Reset()
 	err = report(&out, all, []reason{{path: "a.go", names: []string{"T.unused"}, why: "It is for users."}})
-	const want = "not reached: a.go T.unused: It is for users.\nThe seeds reached 1 of the agent's 4 statements (25.0%).\n"
+	const want = "not reached: a.go T.unused: It is for users.\nThe seeds reached 1 of the agent's 4 statements " +
+		"(25.0%).\n"
 	if err != nil || out.String() != want {
 		t.Errorf("with a reason: %v\n%s", err, out.String())
 	}

@@ -206,7 +206,8 @@ func preStop(c *corev1.Container) (time.Duration, Hook) {
 func leadingSleep(command []string) (time.Duration, bool) {
 	if len(command) >= 3 && slices.Contains([]string{"sh", "bash", "ash", "dash"}, path.Base(command[0])) &&
 		strings.HasPrefix(command[1], "-") && strings.Contains(command[1], "c") {
-		first, _, _ := strings.Cut(strings.NewReplacer("&&", ";", "\n", ";").Replace(strings.TrimSpace(command[2])), ";")
+		script := strings.NewReplacer("&&", ";", "\n", ";").Replace(strings.TrimSpace(command[2]))
+		first, _, _ := strings.Cut(script, ";")
 		command = strings.Fields(strings.TrimPrefix(first, "exec "))
 	}
 	if len(command) != 2 || path.Base(command[0]) != "sleep" {

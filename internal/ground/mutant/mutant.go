@@ -76,8 +76,8 @@ func Read(path string) (*Mutant, error) {
 		case texts[key] != nil:
 			*texts[key] = value
 		default:
-			return nil, fmt.Errorf("%s:%d: found %q, allowed: bug, area, cause, file, profile, survives, seeds: required",
-				path, n+1, line)
+			return nil, fmt.Errorf("%s:%d: found %q, allowed: bug, area, cause, file, profile, survives, "+
+				"seeds: required", path, n+1, line)
 		}
 	}
 	for _, f := range a.Files {

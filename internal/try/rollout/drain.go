@@ -262,6 +262,7 @@ func (r *run) drainAdvice(svc *service, evicted []*corev1.Pod) Finding {
 		b := r.budgetsOf(evicted[i])[0]
 		return Finding{Object: b.id(), Field: b.field(), Reason: "it lets all Pods of the Service be evicted at once"}
 	}
-	return Finding{Object: w.id(), Field: "spec.selector", Reason: "no PodDisruptionBudget selects these Pods, so all " +
-		"that share a node are evicted at once. Add one with maxUnavailable: 1"}
+	return Finding{Object: w.id(), Field: "spec.selector",
+		Reason: "no PodDisruptionBudget selects these Pods, so all that share a node are evicted at once. " +
+			"Add one with maxUnavailable: 1"}
 }
