@@ -17,7 +17,7 @@ type Branch struct {
 	// Endpoint is the address that a Service has translated the connection to, also if it never arrived there.
 	Endpoint netip.AddrPort
 
-	buckets []int // the choices of the switches
+	buckets [maxChoices]int // the choices of the switches
 }
 
 // maxChoices is how many choices of one connection Branches varies: Services that lead to each other have no end of
@@ -66,8 +66,8 @@ func (w *World) Branches(f Flow) (out []Branch, err error) {
 		}
 		if !taken[way] {
 			b := Branch{Result: c.last, At: c.at, Endpoint: c.endpoint}
-			for _, chosen := range choices[:made] {
-				b.buckets = append(b.buckets, chosen.bucket)
+			for i, chosen := range choices[:made] {
+				b.buckets[i] = chosen.bucket
 			}
 			taken[way], out = true, append(out, b)
 		}
@@ -83,7 +83,7 @@ func (w *World) Branches(f Flow) (out []Branch, err error) {
 
 // Retrace makes the connection of a branch again, with the same port and the same choices. It leaves no trace.
 func (w *World) Retrace(f Flow, b Branch) (res Result, err error) {
-	left := b.buckets
+	left := b.buckets[:]
 	w.pickBuckets(func(_ uint32, n int, _ uint32) int {
 		if n == 1 || len(left) == 0 {
 			return 0
