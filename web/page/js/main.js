@@ -36,8 +36,10 @@ async function run(then) {
     return;
   }
   busy = true;
+  let hash;
   do {
     again = false;
+    hash = location.hash;
     const asked = { file: page.name, source: page.source, seed: page.seed };
     const after = run.then;
     run.then = null;
@@ -60,7 +62,9 @@ async function run(then) {
   } while (again);
   busy = false;
   // Without a link in its address, a live page is still live after a reload.
-  history.replaceState(null, "", isLive() ? location.pathname + location.search : await toLink(page));
+  const address = isLive() ? location.pathname + location.search : await toLink(page);
+  // A link that was entered meanwhile must stay until it has been opened.
+  if (location.hash === hash) history.replaceState(null, "", address);
 }
 
 // notRun says why the text did not run, and that what is still shown is not of it.
