@@ -1,0 +1,140 @@
+package seen
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+)
+
+// Namer returns the Pod or the node that had an address at some time. It returns the zero End if it does not know.
+type Namer func(address netip.Addr, at time.Time) End
+
+// skew is how far the clocks of two nodes may differ.
+const skew = time.Minute
+
+func overlap(a, b *Count) bool { return a.First.Sub(b.Last) <= skew && b.First.Sub(a.Last) <= skew }
+
+// Join merges the counts of all nodes into one count for each client workload, server workload, port and verdict.
+//
+// A connection between two nodes is counted on both. The server's node has the last word on the verdict and names the
+// server, while the client's node names the client and the Service. An end that no node has named in a matching count
+// is passed to the namer, which may be nil. The result is sorted.
+func Join(counts []Count, namer Namer) []Count {
+	type pair struct {
+		client, server netip.Addr
+		protocol       string
+		port           uint16
+	}
+	atServer := map[pair][]*Count{}
+	var fromServers, others []*Count
+	pairOf := func(c *Count) pair { return pair{c.Client.Address, c.Server.Address, c.Protocol, c.Port} }
+	for i := range counts {
+		c := &counts[i]
+		if c.Server.IsPod() && c.Server.Node == c.Node && c.Client.Node != c.Node {
+			atServer[pairOf(c)] = append(atServer[pairOf(c)], c)
+			fromServers = append(fromServers, c)
+		} else {
+			others = append(others, c)
+		}
+	}
+	sum := totals{namer: namer, index: map[Count]int{}}
+	halves := map[*Count][]*Count{}
+	for _, c := range others {
+		matched := false
+		for _, s := range atServer[pairOf(c)] {
+			if c.Verdict.Delivered() && c.Node != s.Node && overlap(c, s) {
+				halves[s], matched = append(halves[s], c), true
+			}
+		}
+		if !matched {
+			sum.add(*c)
+		}
+	}
+	for _, s := range fromServers {
+		if len(halves[s]) == 0 {
+			sum.add(*s)
+		}
+		for _, c := range halves[s] {
+			sum.add(joined(c, s, len(halves[s]) == 1))
+		}
+	}
+	slices.SortFunc(sum.list, compare)
+	return sum.list
+}
+
+// joined combines a count of the client's node with one of the server's node. If several counts of clients match the
+// server's count, the share of each is not known, and the smaller number is used.
+func joined(client, server *Count, only bool) Count {
+	both := *server
+	if client.Client.Node != "" || client.Client.IsPod() {
+		both.Client = client.Client
+	}
+	if client.Service != "" {
+		both.Service, both.ServicePort = client.Service, client.ServicePort
+	}
+	if client.Verdict == Audited && server.Verdict == Allowed {
+		both.Verdict = Audited
+	}
+	if !only {
+		both.Count = min(client.Count, server.Count)
+	}
+	return both
+}
+
+// totals adds up counts by workload.
+type totals struct {
+	namer Namer
+	list  []Count
+	index map[Count]int // by a Count that has only Edge and Local
+}
+
+func (t *totals) add(c Count) {
+	key := Count{Edge: c.Edge}
+	key.Client, key.Server = t.named(c.Client, c.First), t.named(c.Server, c.First)
+	key.Local = c.Local || key.Client.IsNode() && key.Server.IsPod() && key.Client.Node == key.Server.Node
+	key.Client, key.Server = key.Client.workload(), key.Server.workload()
+	i, known := t.index[key]
+	if !known {
+		i = len(t.list)
+		t.index[key] = i
+		t.list = append(t.list, key)
+	}
+	t.list[i].Add(c.Count, c.First, c.Last)
+}
+
+func (t *totals) named(e End, at time.Time) End {
+	if e.IsPod() || e.IsNode() || !e.Address.IsValid() || t.namer == nil {
+		return e
+	}
+	found := t.namer(e.Address, at)
+	found.Address = e.Address
+	return found
+}
+
+// workload removes from a Pod what tells it from the other Pods of its workload.
+func (e End) workload() End {
+	switch {
+	case !e.IsPod():
+		return e
+	case e.Workload == "":
+		return End{Namespace: e.Namespace, Kind: "Pod", Workload: e.Pod}
+	}
+	return End{Namespace: e.Namespace, Kind: e.Kind, Workload: e.Workload}
+}
+
+func compare(a, b Count) int {
+	ends := func(a, b End) int {
+		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Workload, b.Workload),
+			cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Node, b.Node), a.Address.Compare(b.Address))
+	}
+	remote := func(c Count) int {
+		if c.Local {
+			return 0
+		}
+		return 1
+	}
+	return cmp.Or(ends(a.Client, b.Client), ends(a.Server, b.Server), cmp.Compare(a.Protocol, b.Protocol),
+		cmp.Compare(a.Port, b.Port), cmp.Compare(a.Service, b.Service), cmp.Compare(a.ServicePort, b.ServicePort),
+		cmp.Compare(a.Verdict, b.Verdict), remote(a)-remote(b))
+}
