@@ -56,6 +56,15 @@ type Workload struct {
 	// Labels are the labels that all its Pods have in common.
 	Labels          map[string]string `json:"labels,omitempty"`
 	NamespaceLabels map[string]string `json:"namespaceLabels,omitempty"`
+	// Ports are the ports that its containers declare. The list is nil if they are not known. A connection to any other
+	// port shows that the Pods listen there without declaring it.
+	Ports []Port `json:"ports,omitzero"`
+}
+
+// Port is a port of a container.
+type Port struct {
+	Protocol string `json:"protocol"`
+	Port     uint16 `json:"port"`
 }
 
 // Encode returns the JSON of the file, with its Kind and Format set.

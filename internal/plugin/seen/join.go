@@ -92,7 +92,8 @@ type totals struct {
 func (t *totals) add(c Count) {
 	key := Count{Edge: c.Edge}
 	key.Client, key.Server = t.named(c.Client, c.First), t.named(c.Server, c.First)
-	key.Local = c.Local || key.Client.IsNode() && key.Server.IsPod() && key.Client.Node == key.Server.Node
+	// Only the agent can tell its node from a client that kube-proxy has masqueraded, so the namer has no say here.
+	key.Local = c.Local || c.Client.IsNode() && key.Server.IsPod() && c.Client.Node == key.Server.Node
 	key.Client, key.Server = key.Client.workload(), key.Server.workload()
 	i, known := t.index[key]
 	if !known {
