@@ -168,7 +168,8 @@ program.`,
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		return wrongf("%s: %s; see %s --help", cmd.CommandPath(), flagError(cmd, err), cmd.CommandPath())
 	})
-	addGroup(root, "Test manifests and charts:", newTry(t), newTrace(t), newView(t), newServe(t), newFault(t))
+	addGroup(root, "Test manifests and charts:", newTry(t), newSuggest(t), newTrace(t), newView(t), newServe(t),
+		newFault(t))
 	addGroup(root, "Write and run scenarios:", newRun(t), newInit(t), newGet(t), newDump(t), newLanguage(t), newFmt(t))
 	addGroup(root, "Debug a real cluster (trace works there too):", newCheck(t), newBundle(t))
 	addGroup(root, "Find bugs in Towtank:", newFuzz(t), newReplay(t), newShrink(t), newCompare(t))

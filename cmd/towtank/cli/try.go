@@ -24,7 +24,8 @@ type tryOptions struct {
 	scenario, json    bool
 	rollout           bool
 	report, namespace string
-	against           []string
+	against, seen     []string
+	allowGaps         bool
 	format, expect    string
 }
 
@@ -50,13 +51,15 @@ No container runs. A Pod listens on the ports that it declares or that its probe
 declares none, it listens on the target ports of its Services.
 
 Exit status: 0 every connection works or is blocked by a policy; 1 a connection fails (with
---against: a connection is lost); 2 invalid input; 3 the cluster cannot be read.`,
+--against: a connection is lost; with --seen: a connection that was used is lost, or is not certain
+to work); 2 invalid input; 3 the cluster cannot be read.`,
 		Example: `  towtank try builtin:tour/shop.yaml
   towtank try web.yaml --json
   kubectl get nodes,ns,pods,svc,endpointslices,ingress,netpol -A -o yaml | towtank try -
   towtank try --context staging                                read a running cluster
   towtank try deploy/ --against origin/main                    show what a change breaks
   towtank try deploy/ --context staging --against cluster:     show what applying it would break
+  towtank try deploy/ --context staging --seen seen.json       show which used connections would break
   towtank try chart/ --rollout                                 find what a rollout or a drain loses
   towtank try --scenario web.yaml > web.scenario               convert manifests to a scenario`,
 		Args: cobra.ArbitraryArgs,
@@ -71,6 +74,9 @@ Exit status: 0 every connection works or is blocked by a policy; 1 a connection 
 	c.Flags().StringArrayVarP(&files, "filename", "f", nil, "a `file` or directory, as for kubectl apply -f")
 	c.Flags().StringArrayVar(&o.against, "against", nil,
 		"print only what differs from this earlier `file`, directory or git revision, or from cluster:")
+	c.Flags().StringArrayVar(&o.seen, "seen", nil,
+		"test only the connections that this `file` of towtank observe, bundle or Hubble shows in use")
+	c.Flags().BoolVar(&o.allowGaps, "allow-gaps", false, "with --seen: accept a recording that is incomplete")
 	c.Flags().StringVarP(&o.namespace, "namespace", "n", "",
 		"test only this `namespace`, and use it for objects that have none")
 	c.Flags().BoolVar(&o.json, "json", false, "print the result as one JSON object, as --format json does")
@@ -95,6 +101,8 @@ func (o *tryOptions) check(args []string) error {
 		return wrongf("--format: found it beside --json or --scenario, allowed: one of them")
 	case o.format == "expect" && (len(o.against) > 0 || o.expect != ""):
 		return wrongf("--format expect: found it beside --against or --expect, allowed: one of them")
+	case o.allowGaps && len(o.seen) == 0:
+		return wrongf("--allow-gaps: found it without --seen, allowed: only beside it")
 	case o.namespace != "" && len(validation.IsDNS1123Label(o.namespace)) > 0:
 		return wrongf("--namespace: found %q, allowed: the name of a Namespace", o.namespace)
 	case slices.Contains(all[slices.Index(all, stdin)+1:], stdin):
@@ -120,6 +128,9 @@ func (t *terminal) try(args []string, o *tryOptions) error {
 	}
 	if os.Getenv("GOMEMLIMIT") == "" {
 		defer debug.SetMemoryLimit(debug.SetMemoryLimit(softLimit))
+	}
+	if len(o.seen) > 0 {
+		return t.trySeen(args, o)
 	}
 	if o.rollout {
 		return t.tryRollout(args, o)

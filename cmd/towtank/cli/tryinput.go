@@ -22,7 +22,9 @@ type tryInput struct {
 	// warnings are about the earlier version, and belong in the result.
 	warnings []string
 	clusterOptions
-	listed *inputs.Set // the cluster, which is read once for both sides of a comparison
+	// enforce is set if policies are tested even for a bundle whose cluster only audits or ignores them.
+	enforce bool
+	listed  *inputs.Set // the cluster, which is read once for both sides of a comparison
 
 	// revision is the argument of --against that names one, and paths are the arguments that are read at it.
 	revision string
@@ -91,6 +93,15 @@ type layout func(plan.Real, string, ...lang.Manifest) (*plan.Plan, error)
 
 // plan lays out the cluster of the manifests that the arguments name. A bundle keeps all its Pods.
 func (t *terminal) plan(args []string, namespace string, lay layout) (*plan.Plan, error) {
+	with, err := t.planner(args, namespace, lay)
+	if err != nil {
+		return nil, err
+	}
+	return with()
+}
+
+// planner reads the input once, and returns a function that plans it together with more manifests.
+func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Planner, error) {
 	for _, a := range args {
 		if strings.HasSuffix(a, suffix) {
 			return nil, wrongf("%s: found a scenario among %d inputs, allowed: one scenario, or manifests", a,
@@ -123,19 +134,25 @@ func (t *terminal) plan(args []string, namespace string, lay layout) (*plan.Plan
 		found = &inputs.Set{Files: slices.Concat(cluster.Files, found.Files),
 			Left: slices.Concat(cluster.Left, found.Left), AllPolicies: true}
 	}
-	var p *plan.Plan
-	if len(bundles) == 0 {
-		p, err = lay(plan.Real{AllPolicies: found.AllPolicies}, namespace, found.Files...)
-	} else if b, unread := bundle.Read(bundles[0]); unread != nil {
-		err = unread
-	} else {
-		p, err = b.Plan(namespace, found.Files...)
+	build := func(files ...lang.Manifest) (*plan.Plan, error) {
+		return lay(plan.Real{AllPolicies: found.AllPolicies}, namespace, files...)
 	}
-	if err != nil {
-		return nil, &status{exitWrong, err}
+	if len(bundles) > 0 {
+		b, err := bundle.Read(bundles[0])
+		if err != nil {
+			return nil, &status{exitWrong, err}
+		}
+		b.Enforce = t.input.enforce
+		build = func(files ...lang.Manifest) (*plan.Plan, error) { return b.Plan(namespace, files...) }
 	}
-	p.Left = append(p.Left, found.Left...)
-	return p, nil
+	return func(more ...lang.Manifest) (*plan.Plan, error) {
+		p, err := build(slices.Concat(found.Files, more)...)
+		if err != nil {
+			return nil, &status{exitWrong, err}
+		}
+		p.Left = append(p.Left, found.Left...)
+		return p, nil
+	}, nil
 }
 
 // find reads files, directories and a git revision.

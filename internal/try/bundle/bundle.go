@@ -35,11 +35,15 @@ type head struct {
 
 // Bundle is what the tank needs of a cluster.
 type Bundle struct {
+	// Enforce makes Plan enforce policies whatever the agents' settings are, and leave out the real switches' flows.
+	Enforce bool
+
 	// Name is the file, or the address of the cluster.
 	Name string
 
 	objects  []byte            // a List
 	settings []byte            // of the ConfigMap; nil if it was not read
 	nodes    map[string][]byte // snapshots, by node
+	seen     []byte            // the counts of connections; nil if it has none
 	problems []string          // what could not be read
 }

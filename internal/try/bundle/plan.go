@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"towtank/agent/boundary"
+	"towtank/agent/config"
 	"towtank/datapath"
 	"towtank/internal/ground/plain"
 	"towtank/internal/ground/reader"
@@ -68,10 +69,16 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 	real.Unread = slices.DeleteFunc(slices.Sorted(maps.Keys(cluster.Nodes)),
 		func(n string) bool { return slices.Contains(real.Compared, n) })
 	var assumed []string
+	if b.Enforce {
+		real.Differences = nil
+	}
 	if settings == nil {
 		doubt("the agents' settings were not read: they are taken to be those of the manifests")
 		real.KubeProxy = true
 	} else {
+		if b.Enforce {
+			settings.NetworkPolicy = config.PolicyEnforce
+		}
 		real.Settings, assumed = options(settings)
 		real.KubeProxy, real.SkipServices = !settings.ProxyAll, settings.SkipServices
 		real.Doubts = append(real.Doubts, hiddenNodes(cluster, settings)...)

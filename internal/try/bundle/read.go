@@ -17,6 +17,7 @@ import (
 
 	"towtank/internal/ground/plain"
 	"towtank/internal/ground/reader"
+	"towtank/internal/plugin/seen"
 )
 
 // maxBytes is how much of a bundle is read again: its objects and nodes together.
@@ -81,6 +82,18 @@ func Read(name string) (*Bundle, error) {
 			h.Format, format, plain.Line(h.Towtank))
 	}
 	return &r.Bundle, nil
+}
+
+// Seen returns the counts of connections that a bundle carries.
+func Seen(name string) ([]byte, error) {
+	b, err := Read(name)
+	if err != nil {
+		return nil, err
+	}
+	if b.seen == nil {
+		return nil, fmt.Errorf("%s: the bundle has no %s, so it says nothing about connections", name, seen.BundleFile)
+	}
+	return b.seen, nil
 }
 
 type reading struct {
@@ -152,7 +165,8 @@ func (r *reading) directory(name string) error {
 // file keeps one of the files that the tank needs, in whichever directory somebody has packed them again.
 func (r *reading) file(name string, size int64, from io.Reader) error {
 	base := path.Base(name)
-	if !slices.Contains([]string{headFile, objectsFile, settingsFile, problemsFile, snapshotName}, base) {
+	if !slices.Contains([]string{headFile, objectsFile, settingsFile, problemsFile, snapshotName, seen.BundleFile},
+		base) {
 		return nil
 	}
 	if base != snapshotName && size > reader.MaxBytes {
@@ -169,6 +183,8 @@ func (r *reading) file(name string, size int64, from io.Reader) error {
 		r.objects = reader.Text(data)
 	case settingsFile:
 		r.settings = reader.Text(data)
+	case seen.BundleFile:
+		r.seen = data
 	case snapshotName:
 		r.nodes[path.Base(path.Dir(name))] = reader.Text(data)
 	case problemsFile:

@@ -177,6 +177,18 @@ var renderers = map[string]string{
 	"Template template.openshift.io":            "render it with oc process",
 }
 
+// HasPolicies reports whether the input has a policy that the simulator enforces.
+func (p *Plan) HasPolicies() bool {
+	return slices.ContainsFunc(p.kept,
+		func(o *object) bool { return o.is(kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy) })
+}
+
+// IsFromCluster reports whether an object of the input was read from a cluster, and not from a manifest.
+func (p *Plan) IsFromCluster(id string) bool {
+	o := cmp.Or(p.named[id], p.sources[id])
+	return o != nil && o.live
+}
+
 // Untriable returns an error if no Pod and no Service come of the input. The error says what to render.
 func (p *Plan) Untriable() error {
 	if p.pods > 0 || slices.ContainsFunc(p.kept, func(o *object) bool { return o.is(kube.KindService) }) {

@@ -102,6 +102,9 @@ func (o *object) group() string { return group(o.Text("apiVersion")) }
 // group is the part of an apiVersion before the version, "" for Kubernetes' core.
 func group(apiVersion string) string { return apiVersion[:max(0, strings.IndexByte(apiVersion, '/'))] }
 
+// Planner plans one input, with more manifests applied after it.
+type Planner func(more ...lang.Manifest) (*Plan, error)
+
 // New plans the cluster of some files. Objects that name no namespace are in the one given; "" is default.
 func New(namespace string, files ...lang.Manifest) (*Plan, error) {
 	return OfReal(Real{}, namespace, files...)

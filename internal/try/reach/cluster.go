@@ -44,6 +44,8 @@ type cluster struct {
 	across bool
 	// serviceAt has the Services by namespace and name.
 	serviceAt map[string]*service
+	// listening has the ports on which Pods are known to listen, even if they do not declare them.
+	listening map[listener]bool
 
 	census
 	facts

@@ -49,6 +49,10 @@ type expectation struct {
 	number   int
 	verb     verb
 	from, to pattern
+	// matchesSeen is set if it accepts the loss of a connection of a recording, whose ends the input need not have.
+	matchesSeen bool
+	// unmet is the result of the last check.
+	unmet bool
 }
 
 func (e *expectation) String() string { return fmt.Sprint(e.verb, " ", e.from, " -> ", e.to) }
@@ -123,7 +127,7 @@ func (x *Expectations) parseLine(number int, text string) error {
 	}
 	for _, from := range sides[0] {
 		for _, to := range sides[1] {
-			x.lines = append(x.lines, &expectation{number, verb(word), from, to})
+			x.lines = append(x.lines, &expectation{number: number, verb: verb(word), from: from, to: to})
 		}
 	}
 	return nil

@@ -256,6 +256,7 @@ func (c *cluster) check(earlier *cluster) {
 			hasTarget[e] = hasTarget[e] || slices.ContainsFunc(earlier.lines, e.touches)
 		}
 		switch {
+		case e.matchesSeen:
 		case !hasClient:
 			unmet[e] = []string{fmt.Sprintf("the input has no client %s%s", e.from, c.hint(e.from))}
 		case !hasTarget[e]:
@@ -263,6 +264,7 @@ func (c *cluster) check(earlier *cluster) {
 		case e.verb == allow && !hasFact[e]:
 			unmet[e] = []string{"nothing leads from that client to that target."}
 		}
+		e.unmet = len(unmet[e]) > 0
 		for _, text := range unmet[e] {
 			text = e.String() + ": " + text
 			c.t.OK, c.t.Unmet = false, append(c.t.Unmet,

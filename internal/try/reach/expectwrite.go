@@ -118,7 +118,7 @@ func (w *writing) add(v verb, clients set, l *line, all set) {
 	for _, to := range targets {
 		w.written++
 		for _, p := range from {
-			added = append(added, &expectation{w.written, v, p, to})
+			added = append(added, &expectation{number: w.written, verb: v, from: p, to: to})
 		}
 	}
 	w.rules = append(added, w.rules...)

@@ -29,6 +29,8 @@ type neighbour struct {
 	server bool
 	// twin is set if the other one of two inputs has real Pods in its place. Then they are compared, and it is not.
 	twin bool
+	// standsFor names the workload of a recording that the Pod is there for.
+	standsFor string
 }
 
 func (n *neighbour) key() string { return n.namespace + "/" + n.name }
@@ -37,6 +39,9 @@ func (w *workload) isTwin() bool { return w != nil && w.assumed != nil && w.assu
 
 // id names an assumed Pod in a file of expectations.
 func (n *neighbour) id() string {
+	if n.standsFor != "" {
+		return n.standsFor
+	}
 	switch n.name {
 	case dnsName:
 		return dnsID
@@ -306,7 +311,7 @@ func (n *neighbour) manifest(node string) any {
 	for i, p := range n.portNames {
 		declare(p.name, firstNamedPort+i, cmp.Or(p.protocol, corev1.ProtocolTCP))
 	}
-	if n.name == dnsName {
+	if n.name == dnsName || n.standsFor != "" && n.labels["k8s-app"] == dnsLabels["k8s-app"] {
 		declare("dns", 53, corev1.ProtocolUDP)
 		declare("dns-tcp", 53, corev1.ProtocolTCP)
 	}

@@ -391,6 +391,8 @@ func (c *cluster) dialService(sp *servicePort, from *pod, f sim.Flow, probe lang
 			why.key = fmt.Sprint(sp.id, sp.index, " is taken")
 		case p != nil && c.unknown[p.node] != "":
 			why = c.onUnknownNode(p)
+		case p != nil && isEndpoint && b.Verdict != sim.Drop &&
+			c.listening[listener{p.of.name, single(b.At.Port(), sp.port.Protocol)}]:
 		case answered && p != nil && isEndpoint && c.undeclared(p) && sp.declared != nil:
 			why = because(Unknown, "%s is selected by %s and declares no port, unlike %s: whether it listens on %d "+
 				"is not known",

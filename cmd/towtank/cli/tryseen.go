@@ -1,0 +1,102 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"towtank/internal/ground/reader"
+	"towtank/internal/try/bundle"
+	"towtank/internal/try/inputs"
+	"towtank/internal/try/reach"
+	"towtank/internal/try/recording"
+)
+
+// towtank try new/ --seen seen.json
+func (t *terminal) trySeen(args []string, o *tryOptions) error {
+	if o.scenario || o.rollout || len(o.against) > 0 || o.report != "" ||
+		!slices.Contains([]string{"", "text", "json"}, o.format) {
+		return wrongf("--seen: found it beside --scenario, --against, --rollout, --report or --format, " +
+			"allowed: --expect, --json, --namespace and --seed")
+	}
+	if err := onlyManifests(args, "--seen"); err != nil {
+		return err
+	}
+	expect, err := o.expectations()
+	if err != nil {
+		return err
+	}
+	rec, err := t.recording(o.seen, args)
+	if err != nil {
+		return err
+	}
+	t.input.enforce = true
+	now, err := t.build(args, o)
+	if err != nil {
+		return err
+	}
+	// Policies alone are enough, because the recording says which workloads there are.
+	if err := now.plan.Untriable(); err != nil && !now.plan.HasPolicies() {
+		return &status{exitWrong, err}
+	}
+	options := reach.Options{Plan: now.plan, Namespace: o.namespace, Expect: expect}
+	result, err := reach.Replay(now.live, options, rec, o.allowGaps)
+	if err != nil {
+		return &status{exitWrong, err}
+	}
+	// Main reports what could not be written.
+	if o.json || o.format == "json" {
+		encoder := json.NewEncoder(t.out)
+		encoder.SetEscapeHTML(false)
+		_ = encoder.Encode(result)
+	} else {
+		fmt.Fprint(t.out, result)
+	}
+	if !result.OK {
+		return &status{code: exitFailed}
+	}
+	return nil
+}
+
+func onlyManifests(args []string, with string) error {
+	if i := slices.IndexFunc(args, func(arg string) bool { return strings.HasSuffix(arg, suffix) }); i >= 0 {
+		return wrongf("%s: found a scenario, allowed with %s: manifests, a bundle or a cluster", args[i], with)
+	}
+	return nil
+}
+
+// recording reads the files of --seen. It returns nil if there are none. args are the command's other inputs.
+func (t *terminal) recording(names, args []string) (*recording.Recording, error) {
+	if all := slices.Concat(names, args); slices.Contains(all[slices.Index(all, stdin)+1:], stdin) {
+		return nil, wrongf("found - twice, allowed: once, as there is one standard input")
+	}
+	var files []recording.File
+	for _, name := range names {
+		f := recording.File{Name: name}
+		var err error
+		switch {
+		case name == "":
+			return nil, wrongf("--seen: found an empty value")
+		case name == stdin:
+			f.Name = inputs.StdinName
+			f.Data, err = reader.All(t.in)
+		case bundle.Is(name):
+			f.Data, err = bundle.Seen(name)
+		default:
+			f.Data, err = inputs.ReadFile(name)
+		}
+		if err != nil {
+			return nil, wrongf("--seen: %w", err)
+		}
+		files = append(files, f)
+	}
+	if files == nil {
+		return nil, nil
+	}
+	rec, err := recording.Read(files...)
+	if err != nil {
+		return nil, &status{exitWrong, err}
+	}
+	return rec, nil
+}

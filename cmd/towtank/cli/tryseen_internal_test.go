@@ -1,0 +1,58 @@
+package cli
+
+import (
+	"bytes"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	. "github.com/onsi/gomega"
+
+	"towtank/internal/plugin/seen"
+)
+
+// The bundle is of a cluster that only audits policies. They must be tested all the same, or every change would pass.
+func TestSuggestAndTrySeenOnABundle(t *testing.T) {
+	g, dir := NewWithT(t), t.TempDir()
+	s, _ := realShop(t, "")
+	g.Expect(exec.Command("tar", "-xzf", bundleOf(t, s), "-C", dir).Run()).To(Succeed())
+	unpacked := filepath.Join(dir, "towtank-bundle")
+	write := func(name string, data []byte) string {
+		g.Expect(os.WriteFile(filepath.Join(dir, name), data, 0o600)).To(Succeed())
+		return filepath.Join(dir, name)
+	}
+	for _, node := range []string{"n1", "n2"} {
+		name := filepath.Join("towtank-bundle/nodes", node, "node.json")
+		data, err := os.ReadFile(filepath.Join(dir, name))
+		g.Expect(string(data), err).To(ContainSubstring(`"enforce"`))
+		write(name, bytes.ReplaceAll(data, []byte(`"enforce"`), []byte(`"audit"`)))
+	}
+	pod := func(name string) seen.End { return seen.End{Namespace: "default", Kind: "Pod", Workload: name} }
+	file := seen.File{
+		Nodes: []seen.Node{{Name: "n1", Seconds: 90}, {Name: "n2", Seconds: 80}, {Name: "n3", Seconds: 9}},
+		Connections: []seen.Count{{Count: 2, Edge: seen.Edge{Client: pod("client"), Server: pod("web"), Protocol: "TCP",
+			Port: 8080, Service: "default/web", ServicePort: 80, Verdict: seen.Allowed}}}}
+	write("towtank-bundle/"+seen.BundleFile, file.Encode())
+
+	var out, report bytes.Buffer
+	code := Main([]string{"suggest", unpacked, "--seen", unpacked}, strings.NewReader(""), &out, &report)
+	g.Expect(code).To(Equal(exitOK), report.String())
+	g.Expect(report.String()).To(ContainSubstring("Connections from Pods that no rule names."))
+	policies := write("policies.yaml", out.Bytes())
+	g.Expect(says(t, exitOK, "try", unpacked, policies, "--seen", unpacked)).To(And(
+		ContainSubstring("n2: recorded for 1m20s; no record lost"), ContainSubstring("1 kept, 0 lost")))
+	wrong := write("wrong.yaml", bytes.ReplaceAll(out.Bytes(), []byte("8080"), []byte("80")))
+	g.Expect(says(t, exitFailed, "try", unpacked, wrong, "--seen", unpacked, "--json")).To(
+		HavePrefix(`{"ok":false,"connections":[{"what":"lost","from":"default/client"`))
+
+	file.Nodes[2].Unread = "timeout"
+	partial := write("partial.json", file.Encode())
+	g.Expect(says(t, exitFailed, "try", unpacked, "--seen", partial)).To(ContainSubstring("n3 was not read"))
+	says(t, exitOK, "try", unpacked, "--seen", partial, "--allow-gaps")
+	says(t, exitWrong, "try", unpacked, "--seen", "testdata/format-1.tar.gz")
+	says(t, exitWrong, "try", unpacked, "--seen", "")
+	says(t, exitWrong, "try", unpacked, "--seen", partial, "--against", unpacked)
+	says(t, exitWrong, "suggest", unpacked, "--expect", "")
+}

@@ -1,0 +1,411 @@
+package reach
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"towtank/internal/plugin/seen"
+	"towtank/internal/try/recording"
+	"towtank/scenarios"
+)
+
+// Sources say which connections are needed.
+type Sources struct {
+	// Seen may be nil. Connections that Expect denies or ignores are not needed, even if they were seen.
+	Seen   *recording.Recording
+	Expect *Expectations
+	// Manifests adds the Services that containers are configured to use, and the ways in from outside.
+	Manifests bool
+}
+
+// Needs are the connections that policies must allow, as policies see them: between Pods, on the ports of Pods.
+type Needs struct {
+	// Namespaces are those that get policies.
+	Namespaces []string
+	// Workloads are those of all namespaces that are known, other than the ones on the network of their nodes.
+	Workloads []*Workload
+	List      []Need
+
+	before  *replay
+	sources Sources
+	byName  map[string]*Workload
+	listed  map[string]bool
+	// unnamed are the used connections with an end that no policy can name.
+	unnamed []*use
+	notes   []string
+}
+
+// Workload is Pods that policies treat alike.
+type Workload struct {
+	Namespace, Name string
+	// Labels are those that all its Pods have, and keep from one release to the next.
+	Labels labels.Set
+	// Pods has all labels of each Pod. It is nil if the input lacks the Pods, and Labels is a selector for them.
+	Pods []labels.Set
+}
+
+func (w *Workload) String() string { return w.Namespace + "/" + w.Name }
+
+// Peer is an end of a connection. The zero value is anyone.
+type Peer struct {
+	Workload *Workload
+	// Namespace stands for every Pod in it.
+	Namespace string
+	Network   netip.Prefix
+	Except    []netip.Prefix
+}
+
+// IsAnyone reports whether the peer is every Pod and every address.
+func (p Peer) IsAnyone() bool { return p.Workload == nil && p.Namespace == "" && !p.Network.IsValid() }
+
+func (p Peer) String() string {
+	switch {
+	case p.Workload != nil:
+		return p.Workload.String()
+	case p.Namespace != "":
+		return "every Pod in " + p.Namespace
+	case p.Network.IsValid():
+		return p.Network.String()
+	}
+	return "anyone"
+}
+
+// Port is a range of ports, or the name of a port. The zero value is all ports of all protocols.
+type Port struct {
+	Protocol    corev1.Protocol
+	First, Last uint16
+	Name        string
+}
+
+func (p Port) String() string {
+	return cmp.Or(p.Name, ports{protocol: p.Protocol, first: p.First, last: p.Last}.short(), "all ports")
+}
+
+// Need is a connection that must be allowed.
+type Need struct {
+	From, To Peer
+	Port     Port
+	// Why is set if the need is wider than what was asked for, and gives the reason.
+	Why string
+}
+
+// FindNeeds finds what is needed in a cluster. With o.Namespace only that namespace gets policies. Otherwise those of
+// the input's manifests do or, if it has only a cluster, all that do not belong to Kubernetes itself.
+func FindNeeds(live *scenarios.Live, o Options, sources Sources) (*Needs, error) {
+	o.Expect = sources.Expect
+	r, err := newReplay(live, o, sources.Seen, true)
+	if err != nil {
+		return nil, err
+	}
+	n := &Needs{before: r, sources: sources, byName: map[string]*Workload{}, listed: map[string]bool{}}
+	if err := n.findWorkloads(); err != nil {
+		return nil, err
+	}
+	if sources.Seen != nil {
+		if err := r.hasUses(); err != nil {
+			return nil, err
+		}
+	}
+	n.addDNS()
+	n.addAPIServer()
+	for _, u := range n.wanted(r) {
+		n.addUse(u)
+	}
+	for _, p := range n.promises(r) {
+		n.addPromise(p)
+	}
+	n.addExpectedExits()
+	return n, r.err
+}
+
+func (n *Needs) covers(namespace string) bool { return slices.Contains(n.Namespaces, namespace) }
+
+// isCovered reports whether a workload gets policies.
+func (n *Needs) isCovered(w *workload) bool {
+	return w != nil && n.byName[w.name] != nil && n.covers(w.pods[0].Namespace)
+}
+
+func (n *Needs) findWorkloads() error {
+	r := n.before
+	var all, written []string
+	for _, w := range r.workloads {
+		p := w.pods[0]
+		if p.kind.hostNetwork || w.assumed != nil && w.assumed.standsFor == "" {
+			continue
+		}
+		out := &Workload{Namespace: p.Namespace, Name: strings.TrimPrefix(w.name, p.Namespace+"/"),
+			Labels: stableLabels(w.labels())}
+		if len(out.Labels) == 0 && strings.HasPrefix(w.id, "Job ") {
+			out.Labels["job-name"] = p.Labels["job-name"]
+		}
+		for _, p := range w.pods {
+			out.Pods = append(out.Pods, p.Labels)
+		}
+		n.Workloads, n.byName[w.name] = append(n.Workloads, out), out
+		switch {
+		case w.assumed != nil, r.only != "" && p.Namespace != r.only:
+		case r.only != "" || !r.isRunning(w):
+			written = union(written, p.Namespace)
+		case !strings.HasPrefix(p.Namespace, "kube-"):
+			all = union(all, p.Namespace)
+		}
+	}
+	if n.Namespaces = written; written == nil {
+		n.Namespaces = all
+	}
+	slices.Sort(n.Namespaces)
+	if n.Namespaces == nil {
+		return fmt.Errorf("%s: found no workload for which to write policies in %s", r.Plan.File.Name,
+			cmp.Or(r.only, "any namespace other than those of Kubernetes"))
+	}
+	return nil
+}
+
+// add notes a need, unless no policy of the covered namespaces has a say in it.
+func (n *Needs) add(from, to Peer, port ports, why string) {
+	covered := func(p Peer) bool { return n.covers(p.Namespace) || p.Workload != nil && n.covers(p.Workload.Namespace) }
+	key := fmt.Sprintf("%p %s %p %s %v %s %s", from.Workload, from, to.Workload, to, to.Except, port, port.name)
+	if n.listed[key] || !covered(from) && !covered(to) {
+		return
+	}
+	n.listed[key] = true
+	n.List = append(n.List, Need{from, to, Port{port.protocol, port.first, port.last, port.name}, why})
+}
+
+var dnsPorts = []ports{single(53, corev1.ProtocolUDP), single(53, corev1.ProtocolTCP)}
+
+func (w *workload) isDNS() bool { return w != nil && pattern{name: dnsID}.isWorkload(w) }
+
+func (n *Needs) addDNS() {
+	r := n.before
+	dns := Peer{Workload: &Workload{Namespace: dnsNamespace, Name: "kube-dns", Labels: dnsLabels}}
+	for _, port := range dnsPorts {
+		for _, namespace := range n.Namespaces {
+			n.add(Peer{Namespace: namespace}, dns, port, "this is the cluster's DNS")
+		}
+		n.add(Peer{}, dns, port, "this is the cluster's DNS")
+		for _, w := range r.dialling {
+			servers, own := r.ownResolver(w)
+			if !own || !n.isCovered(w) {
+				continue
+			}
+			from := Peer{Workload: n.byName[w.name]}
+			if len(servers) == 0 || slices.ContainsFunc(servers,
+				func(a netip.Addr) bool { return r.isServiceNetwork(alone(a)) }) {
+				n.add(from, Peer{}, port, "it has its own dnsPolicy, and its name servers are not known")
+			}
+			for _, a := range servers {
+				n.add(from, Peer{Network: alone(a)}, port, "this is a name server in its dnsConfig")
+			}
+		}
+	}
+}
+
+// isOtherDNS reports whether a use goes to a DNS server for the whole cluster that is not the usual one: a cache on the
+// node, or the DNS of OpenShift.
+func (u *use) isOtherDNS() bool {
+	return u.Port == 53 && u.Server.Address.IsLinkLocalUnicast() ||
+		u.ServicePort == 53 && (u.Service == "kube-system/kube-dns" || u.Service == "openshift-dns/dns-default")
+}
+
+// usingAPIServer returns the covered workloads that the expectations do not keep from the API server, and reports
+// whether these are all.
+func (n *Needs) usingAPIServer(r *replay) (out []*workload, all bool) {
+	all = true
+	rules := about(r.Expect.lines, part{line: &line{kind: toAPIServer}})
+	for _, w := range r.dialling {
+		if !n.isCovered(w) {
+			continue
+		}
+		i := slices.IndexFunc(rules, func(e *expectation) bool { return e.from.isClient(w.client) })
+		if i >= 0 && rules[i].verb == deny {
+			all = false
+		} else {
+			out = append(out, w)
+		}
+	}
+	return out, all
+}
+
+func (n *Needs) addAPIServer() {
+	var clients []Peer
+	workloads, all := n.usingAPIServer(n.before)
+	for _, w := range workloads {
+		clients = append(clients, Peer{Workload: n.byName[w.name]})
+	}
+	if all {
+		clients = nil
+		for _, namespace := range n.Namespaces {
+			clients = append(clients, Peer{Namespace: namespace})
+		}
+	}
+	for _, from := range clients {
+		for _, at := range n.before.Plan.APIServer {
+			port := single(at.Port(), corev1.ProtocolTCP)
+			n.add(from, Peer{Network: alone(at.Addr())}, port, "this is the API server")
+		}
+		for _, port := range []uint16{443, 6443} {
+			if len(n.before.Plan.APIServer) == 0 {
+				n.add(from, Peer{}, single(port, corev1.ProtocolTCP), "the address of the API server is not known. To "+
+					"narrow this, add to the input: kubectl -n default get endpointslices kubernetes -o yaml")
+			}
+		}
+	}
+}
+
+// wanted returns the used connections that the expectations do not deny or ignore.
+func (n *Needs) wanted(r *replay) []*use {
+	return slices.DeleteFunc(slices.Clone(r.uses), func(u *use) bool {
+		namespace, _, _ := strings.Cut(u.Service, "/")
+		return r.excused(u) || !n.covers(u.Client.Namespace) && !n.covers(u.Server.Namespace) && !n.covers(namespace)
+	})
+}
+
+const (
+	whyNoPod = "its clients include nodes or machines outside the cluster, whose addresses change or are masqueraded"
+	whyHost  = "its target uses the network of a node, and the addresses of the nodes are many or not known"
+)
+
+// asClient returns the peer for a workload that connects, and the reason if that is wider than the workload.
+func (n *Needs) asClient(w *workload) (Peer, string) {
+	switch {
+	case n.byName[w.name] != nil:
+		return Peer{Workload: n.byName[w.name]}, ""
+	case w.assumed == nil:
+		return Peer{}, whyNoPod
+	case len(w.assumed.labels) == 0 || w.assumed.namespaceLabels != nil &&
+		w.assumed.namespaceLabels[corev1.LabelMetadataName] == "":
+		return Peer{}, "an expectation allows Pods of any namespace"
+	}
+	return n.bySelector(w.assumed.namespace, w.assumed.name, w.assumed.labels), ""
+}
+
+// bySelector returns the peer for Pods that the input lacks.
+func (n *Needs) bySelector(namespace, name string, selector labels.Set) Peer {
+	key := namespace + " " + selector.String()
+	if n.byName[key] == nil {
+		n.byName[key] = &Workload{Namespace: namespace, Name: name, Labels: selector}
+	}
+	return Peer{Workload: n.byName[key]}
+}
+
+// manyAddresses is up to how many single addresses a workload's rule for one port lists.
+const manyAddresses = 16
+
+func (n *Needs) toWorkload(from Peer, w *workload, port ports, why string) {
+	switch {
+	case w.isDNS() && slices.Contains(dnsPorts, port):
+		return // addDNS has allowed it
+	case port.protocol == "" && why == "":
+		why = "no port is known for this connection"
+	}
+	if !w.pods[0].kind.hostNetwork {
+		to, wider := n.asClient(w)
+		n.add(from, to, port, cmp.Or(wider, why))
+		return
+	}
+	var nodes []netip.Addr
+	for _, id := range sorted(n.before.Plan.Addresses) {
+		if strings.HasPrefix(id, "Node ") {
+			nodes = union(nodes, n.before.Plan.Addresses[id]...)
+		}
+	}
+	if len(nodes) == 0 || len(nodes) > manyAddresses {
+		n.add(from, Peer{}, port, whyHost)
+		return
+	}
+	for _, a := range nodes {
+		n.add(from, Peer{Network: alone(a)}, port, "its target uses the network of a node. Add new nodes to this rule")
+	}
+}
+
+// toService needs every endpoint of a Service port, because the next connection may be led to any of them.
+func (n *Needs) toService(from Peer, sp *servicePort, why string) {
+	for _, b := range sp.backends() {
+		n.toWorkload(from, b.of, b.port, why)
+	}
+	for _, d := range sp.destinations() {
+		if sp.at[d.at] == nil {
+			n.add(from, Peer{Network: alone(d.at.Addr())}, single(d.at.Port(), d.protocol), "")
+		}
+	}
+	if len(sp.at) > 0 || len(sp.Spec.Selector) == 0 {
+		return
+	}
+	port := ports{protocol: sp.port.Protocol, name: sp.port.TargetPort.StrVal}
+	if port.name == "" {
+		port = single(uint16(cmp.Or(sp.port.TargetPort.IntVal, sp.port.Port)), port.protocol)
+	}
+	n.add(from, n.bySelector(sp.Namespace, sp.Name, sp.Spec.Selector), port,
+		cmp.Or(why, sp.id+" has no ready Pod in the input, so the rule uses its selector"))
+}
+
+func (n *Needs) addUse(u *use) {
+	r := n.before
+	from, why := Peer{}, whyNoPod
+	isNameless := func(e seen.End, m *match) bool {
+		return m != nil && r.byName[m.name] == nil || m == nil && !e.IsNode() && r.isPodAddress(e.Address)
+	}
+	switch {
+	case u.Service == seen.APIService, u.Local && u.Service == "":
+		return
+	case isNameless(u.Client, u.from):
+		n.unnamed = append(n.unnamed, u)
+		return
+	case u.from != nil:
+		from, why = n.asClient(r.byName[u.from.name])
+	}
+	port := u.port()
+	if !recording.HasPorts(u.Protocol) {
+		port, why = ports{}, "it uses "+u.Protocol+", which only a rule without ports allows"
+	}
+	if u.isOtherDNS() && n.covers(u.Client.Namespace) {
+		from, why = Peer{Namespace: u.Client.Namespace}, "this is the cluster's DNS"
+	}
+	var sp *servicePort
+	if svc := r.serviceAt[u.Service]; svc != nil {
+		sp = svc.portFor(u)
+	}
+	if sp != nil {
+		n.toService(from, sp, why)
+	}
+	switch {
+	case u.Server == seen.End{} || isNameless(u.Server, u.to):
+		if sp == nil {
+			n.unnamed = append(n.unnamed, u)
+		}
+	case u.to != nil:
+		n.toWorkload(from, r.byName[u.to.name], port, why)
+	case r.addressesUsed(u) > manyAddresses:
+		n.add(from, Peer{}, port, fmt.Sprintf("it has used more than %d addresses on this port", manyAddresses))
+	default:
+		n.add(from, Peer{Network: alone(u.Server.Address)}, port, why)
+		if u.Server.Address.IsGlobalUnicast() && !u.Server.Address.IsPrivate() && n.covers(u.Client.Namespace) {
+			n.notes = union(n.notes, fmt.Sprintf("%s may reach only the public addresses that it has used on port %s. "+
+				"If they change, add the expectation: allow %[1]s -> outside:%[2]s", u.Client, u.port().short()))
+		}
+	}
+}
+
+// addressesUsed returns how many addresses that are no Pods the client of a use has dialled on the same port.
+func (r *replay) addressesUsed(u *use) int {
+	key := func(u *use) seen.Edge { return seen.Edge{Client: u.Client, Protocol: u.Protocol, Port: u.Port} }
+	if r.addresses == nil {
+		r.addresses = map[seen.Edge]map[netip.Addr]bool{}
+		for _, other := range r.uses {
+			if r.addresses[key(other)] == nil {
+				r.addresses[key(other)] = map[netip.Addr]bool{}
+			}
+			if other.to == nil && other.Service != seen.APIService {
+				r.addresses[key(other)][other.Server.Address] = true
+			}
+		}
+	}
+	return len(r.addresses[key(u)])
+}

@@ -1,0 +1,277 @@
+package reach
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"towtank/internal/plugin/seen"
+	"towtank/internal/try/recording"
+	"towtank/scenarios"
+)
+
+// Replayed says what becomes of the connections of a recording. Its JSON is what towtank try --seen --json prints.
+type Replayed struct {
+	// OK is set if no connection is lost or unknown, the expectations are met, and the recording has no gaps.
+	OK          bool        `json:"ok"`
+	Connections []Used      `json:"connections"`
+	Nodes       []seen.Node `json:"nodes"`
+	// Gaps say why the recording may lack connections.
+	Gaps []string `json:"gaps,omitempty"`
+	// Unseen are the workloads of the input that the recording has no connection of.
+	Unseen   []string `json:"unseen,omitempty"`
+	Unmet    []string `json:"unmet,omitempty"`
+	Warnings []string `json:"warnings,omitempty"`
+	Assumed  []string `json:"assumed,omitempty"`
+	Left     []string `json:"leftOut,omitempty"`
+}
+
+// What else becomes of a used connection, besides Lost and Unsure.
+const (
+	Kept     = "kept"
+	Expected = "expected" // it is lost or unknown, and an expectation accepts that
+)
+
+// Used is the connections of one client to one port of a target.
+type Used struct {
+	What    string   `json:"what"`
+	From    string   `json:"from"`
+	To      string   `json:"to"`
+	Count   uint64   `json:"count"`
+	Reasons []string `json:"reasons,omitempty"`
+
+	blocked bool // a policy drops it in the simulation
+}
+
+func (u Used) fails() bool { return u.What == Lost || u.What == Unsure }
+
+// Replay dials each connection that a recording shows as delivered. With allowGaps, an incomplete recording can pass.
+func Replay(live *scenarios.Live, o Options, rec *recording.Recording, allowGaps bool) (*Replayed, error) {
+	r, err := newReplay(live, o, rec, false)
+	if err != nil {
+		return nil, err
+	}
+	if err := r.hasUses(); err != nil {
+		return nil, err
+	}
+	out := &Replayed{Connections: r.judge(r.uses), Nodes: rec.Nodes, Gaps: r.gaps(r.changed()), Unseen: r.unseen}
+	r.check(nil)
+	out.Unmet, out.Warnings, out.Assumed = r.t.Unmet, r.t.Warnings, slices.Concat(r.assumptions(), r.t.Assumed)
+	out.Left = slices.Concat(r.leftOut(), r.t.Left)
+	out.OK = len(out.Unmet) == 0 && (allowGaps || len(out.Gaps) == 0) &&
+		!slices.ContainsFunc(out.Connections, Used.fails)
+	return out, r.err
+}
+
+// hasUses returns an error if the recording and the input are about different things, so that nothing could fail.
+func (r *replay) hasUses() error {
+	if len(r.uses) > 0 {
+		return nil
+	}
+	return fmt.Errorf("--seen: no connection of the recording concerns the input; the recording has connections in "+
+		"%s. If your manifests name no namespace, give it with -n", first(sorted(r.skipped), 8))
+}
+
+// judge dials some uses. The result has those that fail first.
+func (r *replay) judge(uses []*use) []Used {
+	out, at := []Used{}, map[[3]string]int{}
+	for _, u := range uses {
+		o, from := r.dialUse(u)
+		result := r.used(u.Client.String(), u.target(), o, from)
+		if r.excused(u) && result.fails() {
+			result.What = Expected
+		}
+		key := [3]string{result.What, result.From, result.To}
+		if _, known := at[key]; !known {
+			at[key], out = len(out), append(out, result)
+		}
+		out[at[key]].Count += u.Count.Count
+	}
+	sortUsed(out)
+	return out
+}
+
+func sortUsed(list []Used) {
+	order := []string{Lost, Unsure, Expected, Kept}
+	slices.SortStableFunc(list, func(a, b Used) int {
+		return slices.Index(order, a.What) - slices.Index(order, b.What)
+	})
+}
+
+// used words the outcome of a connection that must work.
+func (r *replay) used(from, to string, o *outcome, c *client) Used {
+	result := Used{What: Kept, From: from, To: to}
+	switch {
+	case o == nil || o.tried == 0:
+		result.What, result.Reasons = Unsure, []string{"The simulation has no way from this client to this target."}
+	case o.meets(allow):
+	case o.stopped && o.verdict() != Unknown:
+		result.What, result.Reasons = Lost, r.explain(o.why(c))
+	default:
+		result.What, result.Reasons = Unsure, r.explain(o.why(c))
+	}
+	result.blocked = o != nil && slices.ContainsFunc(o.causes, func(why *cause) bool { return why.verdict == Blocked })
+	return result
+}
+
+// gaps adds to those of the recording the nodes and namespaces of the input that it does not mention.
+func (r *replay) gaps(namespaces []string) []string {
+	if len(r.rec.Connections) == 0 {
+		return nil
+	}
+	out := slices.Clone(r.rec.Gaps)
+	var silent []string
+	for _, p := range r.everyPod {
+		if len(p.given) > 0 && !p.kind.hostNetwork && (r.only == "" || p.Namespace == r.only) &&
+			!slices.ContainsFunc(r.rec.Nodes, func(n seen.Node) bool { return n.Name == p.node }) {
+			silent = union(silent, p.node)
+		}
+	}
+	if silent != nil {
+		out = append(out, "it has no record from "+some(silent)+", where Pods of the input run")
+	}
+	heard := map[string]bool{}
+	for _, c := range r.rec.Connections {
+		heard[c.Client.Namespace], heard[c.Server.Namespace] = true, true
+	}
+	silent = slices.DeleteFunc(slices.Clone(namespaces), func(name string) bool { return heard[name] })
+	if len(silent) > 0 {
+		out = append(out, "it has no connection in the namespace "+first(silent, 8)+"; -n selects one namespace")
+	}
+	return out
+}
+
+// changed returns the namespaces in which manifests, as opposed to objects from a cluster, have workloads or policies.
+func (r *replay) changed() (out []string) {
+	if r.only != "" {
+		return []string{r.only}
+	}
+	for _, w := range r.workloads {
+		if w.assumed == nil && !w.pods[0].kind.hostNetwork && !r.isRunning(w) {
+			out = union(out, w.pods[0].Namespace)
+		}
+	}
+	for _, p := range r.index.all {
+		if !p.cluster && !r.Plan.IsFromCluster(p.id) {
+			out = union(out, p.subject.namespace)
+		}
+	}
+	slices.Sort(out)
+	return out
+}
+
+func (r *replay) assumptions() []string {
+	out := slices.Clone(r.notes)
+	var guests []string
+	for _, m := range r.order {
+		if m.guest {
+			guests = append(guests, m.name)
+		}
+	}
+	if guests != nil {
+		out = append(out, "these workloads are not in the input, and keep the labels that they had: "+first(guests, 8))
+	}
+	if !r.rec.AllNodes && len(r.rec.Nodes) > 0 {
+		out = append(out, "the records are from all nodes, and each node recorded from its first record to its last")
+	}
+	return out
+}
+
+func (r *replay) leftOut() []string {
+	out := slices.Clone(r.rec.Notes)
+	if len(r.skipped) > 0 {
+		out = append(out, "the connections in "+first(sorted(r.skipped), 8)+" (not tested)")
+	}
+	return out
+}
+
+// manyNodes is up to how many nodes are listed one by one.
+const manyNodes = 10
+
+func recorded(n seen.Node) time.Duration {
+	return time.Duration(min(n.Seconds, 1e9) * float64(time.Second)).Round(time.Second)
+}
+
+// describeNodes says how long each node has recorded, and what it has lost. Of many nodes, it lists only those that
+// have lost something or were not read, and the one with the shortest time.
+func describeNodes(nodes []seen.Node) (out []string) {
+	var rest []seen.Node
+	for _, n := range nodes {
+		switch {
+		case n.Unread != "":
+			out = append(out, n.Name+": not read")
+		case n.Lost > 0:
+			out = append(out, fmt.Sprintf("%s: recorded for %s; records lost: %d", n.Name, recorded(n), n.Lost))
+		case len(nodes) <= manyNodes:
+			out = append(out, fmt.Sprintf("%s: recorded for %s; no record lost", n.Name, recorded(n)))
+		default:
+			rest = append(rest, n)
+		}
+	}
+	if len(rest) > 0 {
+		byTime := func(a, b seen.Node) int { return int(recorded(a).Seconds() - recorded(b).Seconds()) }
+		least, most := slices.MinFunc(rest, byTime), slices.MaxFunc(rest, byTime)
+		out = append(out, fmt.Sprintf("%d nodes: recorded for %s (%s) to %s; no record lost", len(rest),
+			recorded(least), least.Name, recorded(most)))
+	}
+	return out
+}
+
+// Summary counts the connections.
+func (r *Replayed) Summary() string {
+	count := map[string]int{}
+	for _, u := range r.Connections {
+		count[u.What]++
+	}
+	text := fmt.Sprintf("Used connections: %d kept, %d lost, %d not known", count[Kept], count[Lost], count[Unsure])
+	if count[Expected] > 0 {
+		text += fmt.Sprintf(", %d lost as expected", count[Expected])
+	}
+	text += "."
+	if len(r.Unmet) > 0 {
+		text += " Some expectations are not met."
+	}
+	if len(r.Gaps) > 0 && !r.OK && count[Lost]+count[Unsure]+len(r.Unmet) == 0 {
+		text += " The check fails because the recording is incomplete; --allow-gaps accepts that."
+	}
+	return text
+}
+
+// connections writes those that are not kept, which come first in the list.
+func (t *text) connections(list []Used) {
+	const indent = "          "
+	for i, u := range list {
+		if u.What == Kept {
+			break
+		}
+		line := fmt.Sprintf("%-9s %s -> %s", strings.ToUpper(u.What), u.From, u.To)
+		if u.Count == 1 {
+			line += ", used once"
+		} else if u.Count > 1 {
+			line += fmt.Sprintf(", used %d times", u.Count)
+		}
+		t.paragraph(indent, line)
+		if i+1 < len(list) && slices.Equal(u.Reasons, list[i+1].Reasons) {
+			continue
+		}
+		for _, why := range u.Reasons[:min(len(u.Reasons), maxCited)] {
+			t.paragraph(indent, indent+why)
+		}
+	}
+}
+
+// String returns the result for people, in lines of at most 120 columns.
+func (r *Replayed) String() string {
+	var out text
+	out.connections(r.Connections)
+	out.section("Recording", describeNodes(r.Nodes))
+	out.section("The recording is incomplete", r.Gaps)
+	if len(r.Unseen) > 0 {
+		out.section("Workloads without a seen connection", []string{first(r.Unseen, mostExplained)})
+	}
+	(&Table{Unmet: r.Unmet, Warnings: r.Warnings, Assumed: r.Assumed, Left: r.Left}).notes(&out)
+	out.WriteString("\n")
+	out.paragraph("", r.Summary())
+	return strings.TrimPrefix(out.String(), "\n")
+}

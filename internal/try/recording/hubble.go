@@ -1,0 +1,335 @@
+package recording
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"towtank/internal/plugin/seen"
+)
+
+// Hubble reports packets, not connections: each in both directions, at several points of the datapath, and on both
+// nodes. A packet may be FORWARDED on the client's node and DROPPED on the server's. So all flows between two sockets
+// are collected first. The field names are those of api/v1/flow/flow.proto in Cilium.
+
+type flow struct {
+	Time    time.Time
+	Verdict string
+	IP      struct{ Source, Destination string }
+	L4      struct {
+		TCP, UDP, SCTP *transport
+		ICMPv4, ICMPv6 *struct{ Type int }
+	}
+	Source, Destination endpoint
+	Type                string
+	Node                string             `json:"node_name"`
+	Event               struct{ Type int } `json:"event_type"`
+	IsReply             *bool              `json:"is_reply"`
+	Reply               bool
+	SourceService       service     `json:"source_service"`
+	DestinationService  service     `json:"destination_service"`
+	Point               string      `json:"trace_observation_point"`
+	Translation         string      `json:"sock_xlate_point"`
+	Socket              json.Number `json:"socket_cookie"`
+}
+
+type transport struct {
+	Source      uint16 `json:"source_port"`
+	Destination uint16 `json:"destination_port"`
+	Flags       struct{ SYN, ACK bool }
+}
+
+type service struct{ Namespace, Name string }
+
+func (s service) String() string { return strings.TrimPrefix(s.Namespace+"/"+s.Name, "/") }
+
+// policyVerdict is the type of the event that Cilium sends for the first packet of a connection.
+const policyVerdict = 5
+
+// socket is one end of a connection. The port is 0 for ICMP.
+type socket struct {
+	at       netip.AddrPort
+	protocol string
+}
+
+// side is what the flows of a connection say about one of its ends.
+type side struct {
+	endpoint
+	at      netip.AddrPort
+	service string
+	// asClient is how certain it is that this end has opened the connection.
+	asClient certainty
+	// sent is set if one of its packets was forwarded, arrived if one was delivered, and dropped if one was dropped.
+	sent, arrived, dropped bool
+}
+
+type certainty int
+
+const (
+	notAReply certainty = iota + 1 // Cilium also says so at points where it does not know
+	byConntrack
+	byHandshake
+)
+
+// conversation is all flows between two sockets, the lower one first.
+type conversation struct {
+	sides       [2]side
+	protocol    string
+	audited     bool
+	first, last time.Time
+}
+
+// dialled is the port of a Service.
+type dialled struct {
+	service string
+	port    uint16
+}
+
+// translation is a client's address, and the endpoint to which one of its sockets was led.
+type translation struct {
+	client   netip.Addr
+	endpoint socket
+}
+
+type hubble struct {
+	conversations map[[2]socket]*conversation
+	order         []*conversation
+	// With load balancing at the socket, two events of one socket name the Service and then the endpoint.
+	pending      map[[2]string]dialled
+	translations map[translation]dialled
+	pods         map[[2]string]endpoint // the fullest description, by namespace and name
+	skipped      int
+}
+
+// response reads a line of hubble observe -o jsonpb, or of Cilium's export file.
+func (r *reading) response(data []byte) error {
+	var line struct {
+		Flow *flow
+		Node string `json:"node_name"`
+		Lost struct {
+			Count json.Number `json:"num_events_lost"`
+		} `json:"lost_events"`
+		Status struct {
+			Change string   `json:"state_change"`
+			Nodes  []string `json:"node_names"`
+		} `json:"node_status"`
+	}
+	if err := json.Unmarshal(data, &line); err != nil {
+		return err
+	}
+	if lost, _ := line.Lost.Count.Int64(); lost > 0 {
+		r.node(nodeName(line.Node)).Lost += uint64(lost)
+	}
+	if change := line.Status.Change; change == "NODE_UNAVAILABLE" || change == "NODE_ERROR" {
+		for _, name := range line.Status.Nodes {
+			r.node(nodeName(name)).Unread = "Hubble reports " + change
+		}
+	}
+	if line.Flow == nil {
+		return nil
+	}
+	line.Flow.Node = cmp.Or(line.Flow.Node, line.Node)
+	return r.flow(line.Flow)
+}
+
+// bareFlow reads a line of older versions of hubble observe -o json.
+func (r *reading) bareFlow(data []byte) error {
+	var f flow
+	if err := json.Unmarshal(data, &f); err != nil {
+		return err
+	}
+	return r.flow(&f)
+}
+
+// nodeName removes the name of the cluster, which Cilium puts before that of a node.
+func nodeName(name string) string {
+	return cmp.Or(name[strings.LastIndexByte(name, '/')+1:], "unknown")
+}
+
+var verdicts = []string{"FORWARDED", "DROPPED", "ERROR", "AUDIT", "REDIRECTED", "TRACED", "TRANSLATED",
+	"VERDICT_UNKNOWN", ""}
+
+func (r *reading) flow(f *flow) error {
+	h := &r.hubble
+	if h.conversations == nil {
+		h.conversations, h.pods = map[[2]socket]*conversation{}, map[[2]string]endpoint{}
+		h.pending, h.translations = map[[2]string]dialled{}, map[translation]dialled{}
+	}
+	switch {
+	case !slices.Contains(verdicts, f.Verdict):
+		return fmt.Errorf("verdict: found %.40q, allowed: a verdict of Hubble, such as FORWARDED", f.Verdict)
+	case f.Time.IsZero():
+		return errors.New("time: is required")
+	}
+	r.heard(nodeName(f.Node), f.Time)
+	protocol, ports, known := f.transport()
+	if !known || f.IP.Source == "" && f.Type == "SOCK" {
+		h.skipped++
+		return nil
+	}
+	from, err := netip.ParseAddr(f.IP.Source)
+	to, otherErr := netip.ParseAddr(f.IP.Destination)
+	if err != nil || otherErr != nil {
+		return fmt.Errorf("IP: found the source %.60q and the destination %.60q, allowed: two addresses", f.IP.Source,
+			f.IP.Destination)
+	}
+	source := socket{netip.AddrPortFrom(from.Unmap().WithZone(""), ports.Source), protocol}
+	destination := socket{netip.AddrPortFrom(to.Unmap().WithZone(""), ports.Destination), protocol}
+	for _, e := range []endpoint{f.Source, f.Destination} {
+		if err := h.describe(e); err != nil {
+			return err
+		}
+	}
+	if f.Type == "SOCK" {
+		h.translate(f, source, destination)
+	} else {
+		h.packet(f, ports, source, destination)
+	}
+	return nil
+}
+
+// transport returns the protocol and the ports of a flow. Of ICMP, only echo requests and replies are connections.
+func (f *flow) transport() (protocol string, ports transport, known bool) {
+	echo := func(protocol string, kind, request, reply int) (string, transport, bool) {
+		ports.Flags.SYN, ports.Flags.ACK = true, kind == reply
+		return protocol, ports, kind == request || kind == reply
+	}
+	switch l4 := f.L4; {
+	case l4.TCP != nil:
+		return "TCP", *l4.TCP, l4.TCP.Destination != 0
+	case l4.UDP != nil:
+		return "UDP", *l4.UDP, l4.UDP.Destination != 0
+	case l4.SCTP != nil:
+		return "SCTP", *l4.SCTP, l4.SCTP.Destination != 0
+	case l4.ICMPv4 != nil:
+		return echo("ICMP", l4.ICMPv4.Type, 8, 0)
+	case l4.ICMPv6 != nil:
+		return echo("ICMPv6", l4.ICMPv6.Type, 128, 129)
+	}
+	return "", ports, false
+}
+
+func (h *hubble) translate(f *flow, source, destination socket) {
+	key := [2]string{f.Node, string(f.Socket)}
+	switch f.Translation {
+	case "SOCK_XLATE_POINT_PRE_DIRECTION_FWD":
+		h.pending[key] = dialled{f.DestinationService.String(), destination.at.Port()}
+	case "SOCK_XLATE_POINT_POST_DIRECTION_FWD":
+		if d := h.pending[key]; d.service != "" {
+			h.translations[translation{source.at.Addr(), destination}] = d
+		}
+		delete(h.pending, key)
+	}
+}
+
+func (h *hubble) packet(f *flow, ports transport, source, destination socket) {
+	key, from := [2]socket{source, destination}, 0
+	if source.at.Compare(destination.at) > 0 {
+		key, from = [2]socket{destination, source}, 1
+	}
+	c := h.conversations[key]
+	if c == nil {
+		c = &conversation{protocol: source.protocol, first: f.Time, last: f.Time}
+		h.conversations[key], h.order = c, append(h.order, c)
+	}
+	if f.Time.Before(c.first) {
+		c.first = f.Time
+	} else if f.Time.After(c.last) {
+		c.last = f.Time
+	}
+	sender, receiver := &c.sides[from], &c.sides[1-from]
+	sender.learn(source.at, f.Source, f.SourceService)
+	receiver.learn(destination.at, f.Destination, f.DestinationService)
+	switch {
+	case ports.Flags.SYN && ports.Flags.ACK:
+		receiver.asClient = byHandshake
+	case ports.Flags.SYN:
+		sender.asClient = byHandshake
+	case f.Reply || f.IsReply != nil && *f.IsReply:
+		receiver.asClient = max(receiver.asClient, byConntrack)
+	case f.Event.Type == policyVerdict && f.Verdict != "DROPPED":
+		sender.asClient = max(sender.asClient, byConntrack)
+	case f.IsReply != nil && f.Verdict != "DROPPED":
+		sender.asClient = max(sender.asClient, notAReply)
+	}
+	switch {
+	case f.Verdict == "DROPPED" && f.Type != "L7": // a proxy that refuses a request has accepted the connection
+		sender.dropped = true
+	case f.Verdict == "ERROR":
+	default:
+		sender.sent = true
+		established := ports.Flags.ACK && !ports.Flags.SYN
+		sender.arrived = sender.arrived || established || f.Point == "TO_ENDPOINT" || f.Type == "L7"
+		c.audited = c.audited || f.Verdict == "AUDIT"
+	}
+}
+
+func (s *side) learn(at netip.AddrPort, e endpoint, svc service) {
+	s.at, s.service = at, cmp.Or(s.service, svc.String())
+	if e.rank() > s.rank() {
+		s.endpoint = e
+	}
+}
+
+// ends returns the client and the server. If nothing tells them apart, the server is the end with the lower port.
+func (c *conversation) ends() (client, server *side) {
+	a, b := &c.sides[0], &c.sides[1]
+	if cmp.Or(cmp.Compare(a.asClient, b.asClient), cmp.Compare(a.at.Port(), b.at.Port())) < 0 {
+		return b, a
+	}
+	return a, b
+}
+
+func (c *conversation) verdict() seen.Verdict {
+	switch client, server := c.ends(); {
+	case !server.sent && !client.arrived && (client.dropped || !client.sent):
+		return seen.Dropped
+	case c.audited:
+		return seen.Audited
+	}
+	return seen.Allowed
+}
+
+// joinFlows turns the conversations into counts.
+func (r *reading) joinFlows() {
+	h := &r.hubble
+	if h.skipped > 0 {
+		r.Notes = append(r.Notes, fmt.Sprintf("Hubble's flows that belong to no connection: %d", h.skipped))
+	}
+	// Without load balancing at the socket, a client's packets appear with the Service's address and the endpoint's.
+	toService, translated := map[socket]dialled{}, map[socket]bool{}
+	for _, c := range h.order {
+		if client, server := c.ends(); server.service != "" && server.namespace() == "" {
+			toService[socket{client.at, c.protocol}] = dialled{server.service, server.at.Port()}
+		} else {
+			translated[socket{client.at, c.protocol}] = true
+		}
+	}
+	for _, c := range h.order {
+		client, server := c.ends()
+		from := socket{client.at, c.protocol}
+		isService := server.service != "" && server.namespace() == ""
+		if isService && translated[from] || client.has("health") || server.has("health") {
+			continue
+		}
+		count := seen.Count{Count: 1, First: c.first, Last: c.last, Edge: seen.Edge{Client: r.end(client),
+			Server: r.end(server), Protocol: c.protocol, Port: server.at.Port(), Verdict: c.verdict()}}
+		d := cmp.Or(toService[from], h.translations[translation{client.at.Addr(), socket{server.at, c.protocol}}])
+		count.Service, count.ServicePort = d.service, d.port
+		if isService {
+			count.Server, count.Port = seen.End{}, 0
+		} else if port := server.at.Port(); server.has("kube-apiserver") && (port == 443 || port == 6443) {
+			count.Service = seen.APIService
+		}
+		if count.Service == seen.APIService && !isService {
+			r.APIServer = append(r.APIServer, server.at)
+		}
+		count.Local = client.has("host") && server.ID != 0 && client.rank() == rankOwnHost
+		r.Connections, r.HidesServices = append(r.Connections, count), true
+	}
+}

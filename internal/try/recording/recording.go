@@ -1,0 +1,254 @@
+// Package recording reads the connections that were seen in a cluster, for towtank try --seen and towtank suggest.
+//
+//	a saved file (saved.go), JSON lines of flowLog (records.go), or Hubble's JSON (hubble.go) ─▶ Recording
+//
+// A file may mix these, with other log lines between them.
+package recording
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"towtank/internal/ground/plain"
+	"towtank/internal/ground/reader"
+	"towtank/internal/plugin/seen"
+)
+
+// Recording is the connections of one or more files, by workload.
+type Recording struct {
+	Nodes       []seen.Node
+	APIServer   []netip.AddrPort
+	Workloads   []seen.Workload
+	Connections []seen.Count
+	// PodNetworks are the networks in which a bare address belongs to a Pod.
+	PodNetworks []netip.Prefix
+	// Gaps say why connections may be missing.
+	Gaps []string
+	// Notes say what was skipped while reading.
+	Notes []string
+	// AllNodes is set if Nodes also has the nodes that recorded nothing.
+	AllNodes bool
+	// HidesServices is set if a connection without a Service may still have used one.
+	HidesServices bool
+}
+
+// File is the name and the contents of a file.
+type File struct {
+	Name string
+	Data []byte
+}
+
+// reading is a Recording while its files are read.
+type reading struct {
+	Recording
+	nodes     map[string]*seen.Node
+	workloads map[[3]string]seen.Workload
+	records   map[recordKey]*seen.Count
+	order     []*seen.Count
+	hubble    hubble
+}
+
+// Read reads files. It returns an error if a file has no connection that was delivered, because every change would
+// pass a test against such a file.
+func Read(files ...File) (*Recording, error) {
+	r := &reading{nodes: map[string]*seen.Node{}, workloads: map[[3]string]seen.Workload{},
+		records: map[recordKey]*seen.Count{}}
+	var names []string
+	for _, f := range files {
+		if err := r.file(f.Name, reader.Text(f.Data)); err != nil {
+			return nil, err
+		}
+		names = append(names, f.Name)
+	}
+	r.joinRecords()
+	r.joinFlows()
+	r.Connections = seen.Join(r.Connections, nil)
+	if !slices.ContainsFunc(r.Connections, func(c seen.Count) bool { return c.Verdict.Delivered() }) {
+		return nil, fmt.Errorf("%s: found no connection that was allowed, so there is nothing to test; agents record "+
+			"them with the setting flowLog: all, or while towtank observe runs", strings.Join(names, ", "))
+	}
+	r.finish()
+	return &r.Recording, nil
+}
+
+// file reads each JSON object that starts on a line, even after a prefix such as the one of kubectl logs --prefix.
+func (r *reading) file(name string, text []byte) error {
+	known, other, line := 0, 0, 1
+	for len(text) > 0 {
+		first, _, _ := bytes.Cut(text, []byte("\n"))
+		start, size := bytes.IndexByte(first, '{'), min(len(first)+1, len(text))
+		var object json.RawMessage
+		var err error
+		if start >= 0 {
+			decoder := json.NewDecoder(bytes.NewReader(text[start:]))
+			err = decoder.Decode(&object)
+		}
+		switch {
+		case start < 0:
+			other += min(1, len(bytes.Trim(first, " \t[],")))
+		case err != nil && !looksLikeJSON(first, start):
+			other++
+		case err != nil:
+			return syntaxError(name, line, text[start:], err)
+		default:
+			size = start + len(object)
+			isKnown, err := r.object(object)
+			if err != nil {
+				return located(name, line, object, err)
+			}
+			if isKnown {
+				known++
+			} else {
+				other++
+			}
+		}
+		line += bytes.Count(text[:size], []byte("\n"))
+		text = text[size:]
+	}
+	if known == 0 {
+		return fmt.Errorf("%s: found no connections, allowed: a file of towtank observe --save, a bundle, the lines "+
+			"of flowLog or towtank observe --json, or the output of hubble observe -o jsonpb", name)
+	}
+	if other > 0 {
+		r.Notes = append(r.Notes, plain.Line(fmt.Sprintf("%s: lines that are no records: %d", name, other)))
+	}
+	return nil
+}
+
+// looksLikeJSON tells a damaged record from a log line that has a brace in it.
+func looksLikeJSON(line []byte, start int) bool {
+	return len(bytes.Trim(line[:start], " \t[,")) == 0 || bytes.HasPrefix(line[start:], []byte(`{"time"`)) ||
+		bytes.HasPrefix(line[start:], []byte(`{"flow"`))
+}
+
+func syntaxError(name string, line int, text []byte, err error) error {
+	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
+		line += bytes.Count(text[:max(0, min(int(syntax.Offset)-1, len(text)))], []byte("\n"))
+		return fmt.Errorf("%s:%d: not JSON: %w", name, line, err)
+	}
+	return fmt.Errorf("%s:%d: the JSON that starts here is cut off", name, line)
+}
+
+// partError is a mistake at some offset in an object.
+type partError struct {
+	offset int
+	error
+}
+
+// located puts the file and the line before an error in an object.
+func located(name string, line int, object []byte, err error) error {
+	offset := 0
+	if part, ok := errors.AsType[partError](err); ok {
+		offset, err = part.offset, part.error
+	}
+	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		offset += int(wrong.Offset)
+		err = fmt.Errorf("%s: found %s, allowed: %s", strings.TrimPrefix(wrong.Field, "Edge."), wrong.Value,
+			jsonType(wrong))
+	}
+	return fmt.Errorf("%s:%d: %w", name, line+bytes.Count(object[:min(offset, len(object))], []byte("\n")), err)
+}
+
+func jsonType(wrong *json.UnmarshalTypeError) string {
+	switch kind := wrong.Type.Kind().String(); kind {
+	case "uint16":
+		return "a number up to 65535"
+	case "uint64", "int", "float64":
+		return "a number that is not negative"
+	case "slice":
+		return "a list"
+	case "bool":
+		return "true or false"
+	case "string":
+		return "a string"
+	}
+	return "an object, or a string for an address or a time"
+}
+
+// object reads one JSON object, and reports whether it is of a known kind.
+func (r *reading) object(data []byte) (known bool, err error) {
+	var keys map[string]json.RawMessage
+	if err := json.Unmarshal(data, &keys); err != nil {
+		return false, err
+	}
+	has := func(names ...string) bool {
+		return slices.ContainsFunc(names, func(name string) bool { return keys[name] != nil })
+	}
+	switch {
+	case string(keys["kind"]) == `"`+seen.FileKind+`"`:
+		return true, r.saved(data)
+	case has("flow", "lost_events", "node_status"):
+		return true, r.response(data)
+	case has("verdict") && has("IP", "l4", "Type", "event_type"):
+		return true, r.bareFlow(data)
+	case has("verdict") && has("client", "server"), has("client") && has("server"):
+		return true, r.record(data)
+	case has("lost") && has("node"):
+		return true, r.loss(data)
+	}
+	return false, nil
+}
+
+func (r *reading) node(name string) *seen.Node {
+	if r.nodes[name] == nil {
+		r.nodes[name] = &seen.Node{Name: name}
+	}
+	return r.nodes[name]
+}
+
+// heard notes that a node was recording at some time.
+func (r *reading) heard(name string, at time.Time) {
+	n := r.node(cmp.Or(name, "unknown"))
+	if n.Since.IsZero() || at.Before(n.Since) {
+		n.Since = at
+	}
+	if at.After(n.Until) {
+		n.Until = at
+	}
+	n.Seconds = n.Until.Sub(n.Since).Seconds()
+}
+
+func (r *reading) finish() {
+	for _, name := range slices.Sorted(maps.Keys(r.nodes)) {
+		n := r.nodes[name]
+		r.Nodes, r.PodNetworks = append(r.Nodes, *n), append(r.PodNetworks, n.PodCIDRs...)
+		if n.Unread != "" {
+			r.Gaps = append(r.Gaps, fmt.Sprintf("node %s was not read: %s", name, n.Unread))
+		} else if r.AllNodes && n.Seconds == 0 {
+			r.Gaps = append(r.Gaps, fmt.Sprintf("node %s has not recorded allowed connections", name))
+		} else if n.Lost > 0 {
+			r.Gaps = append(r.Gaps, fmt.Sprintf("node %s has lost records, so a rare connection may be missing", name))
+		}
+	}
+	// Without -f or --all, hubble observe prints only the last 20 flows.
+	isLong := func(n seen.Node) bool { return n.Seconds >= time.Minute.Seconds() }
+	if !r.AllNodes && !slices.ContainsFunc(r.Nodes, isLong) {
+		r.Gaps = append(r.Gaps, "its records span less than a minute")
+	}
+	if !slices.ContainsFunc(r.Connections, func(c seen.Count) bool { return c.Verdict == seen.Allowed }) {
+		r.Gaps = append(r.Gaps, "it has only connections that policies deny, as with the setting flowLog: dropped")
+	}
+	for _, key := range slices.SortedFunc(maps.Keys(r.workloads),
+		func(a, b [3]string) int { return slices.Compare(a[:], b[:]) }) {
+		r.Workloads = append(r.Workloads, r.workloads[key])
+	}
+	slices.SortFunc(r.APIServer, netip.AddrPort.Compare)
+	r.APIServer = slices.Compact(r.APIServer)
+}
+
+// describe adds a workload. Of the labels in several descriptions, it keeps those that all of them have.
+func (r *reading) describe(w seen.Workload) {
+	key := [3]string{w.Namespace, w.Name, w.Kind}
+	if old, known := r.workloads[key]; known {
+		maps.DeleteFunc(w.Labels, func(k, v string) bool { return old.Labels[k] != v })
+	}
+	r.workloads[key] = w
+}

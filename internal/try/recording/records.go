@@ -1,0 +1,94 @@
+package recording
+
+import (
+	"encoding/json"
+	"errors"
+	"net/netip"
+	"slices"
+	"time"
+
+	"towtank/internal/plugin/seen"
+)
+
+// recordKey is what the records of one count have in common.
+type recordKey struct {
+	seen.Edge
+	node string
+}
+
+// record reads a line of flowLog or of towtank observe --json.
+func (r *reading) record(data []byte) error {
+	var line seen.Record
+	if err := json.Unmarshal(data, &line); err != nil {
+		return err
+	}
+	if line.Time.IsZero() {
+		return errors.New("time: is required")
+	}
+	key := recordKey{line.Edge, line.Node}
+	if r.records[key] == nil {
+		if err := checkEdge(line.Edge); err != nil {
+			return err
+		}
+		r.records[key] = &seen.Count{Edge: line.Edge, Node: line.Node}
+		r.order = append(r.order, r.records[key])
+	}
+	r.records[key].Add(1, line.Time, line.Time)
+	r.heard(line.Node, line.Time)
+	for _, e := range []seen.End{line.Client, line.Server} {
+		if e.IsPod() && e.Node != "" { // towtank observe prints one line for both nodes
+			r.heard(e.Node, line.Time)
+		}
+	}
+	return nil
+}
+
+func (r *reading) loss(data []byte) error {
+	var line seen.Loss
+	if err := json.Unmarshal(data, &line); err != nil {
+		return err
+	}
+	r.node(line.Node).Lost += line.Lost
+	return nil
+}
+
+// joinRecords merges the records of all nodes. Records do not say which networks belong to Pods, so it assumes that
+// the addresses near those of named Pods do. Otherwise a Pod on a node without records would pass for an outside host.
+func (r *reading) joinRecords() {
+	type holder struct {
+		seen.End
+		first, last time.Time
+	}
+	holders := map[netip.Addr][]holder{}
+	var counts []seen.Count
+	for _, c := range r.order {
+		counts = append(counts, *c)
+		if c.Service == seen.APIService && c.Server.Address.IsValid() {
+			r.APIServer = append(r.APIServer, netip.AddrPortFrom(c.Server.Address, c.Port))
+		}
+		for _, e := range []seen.End{c.Client, c.Server} {
+			if e.IsPod() || e.IsNode() {
+				holders[e.Address] = append(holders[e.Address], holder{e, c.First, c.Last})
+			}
+			if near := surrounding(e.Address); e.IsPod() && near.IsValid() && !slices.Contains(r.PodNetworks, near) {
+				r.PodNetworks = append(r.PodNetworks, near)
+			}
+		}
+	}
+	r.Connections = append(r.Connections, seen.Join(counts, func(a netip.Addr, at time.Time) seen.End {
+		for _, h := range holders[a] {
+			if h.IsNode() || !at.Before(h.first) && !at.After(h.last) {
+				return h.End
+			}
+		}
+		return seen.End{}
+	})...)
+}
+
+// surrounding returns the network of the usual size for all Pods of a cluster that has an address.
+func surrounding(a netip.Addr) netip.Prefix {
+	if a.Is6() {
+		return netip.PrefixFrom(a, 48).Masked()
+	}
+	return netip.PrefixFrom(a, 16).Masked()
+}

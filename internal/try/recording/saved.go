@@ -1,0 +1,165 @@
+package recording
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"towtank/internal/plugin/seen"
+)
+
+// saved reads what towtank observe --save has written.
+func (r *reading) saved(data []byte) error {
+	var head struct{ Format int }
+	if err := json.Unmarshal(data, &head); err != nil {
+		return err
+	}
+	if head.Format < 1 || head.Format > seen.Format {
+		return fmt.Errorf("format: found %d, allowed: 1 to %d; a later format needs a later towtank", head.Format,
+			seen.Format)
+	}
+	var f struct {
+		seen.File
+		Nodes       []json.RawMessage `json:"nodes"`
+		Workloads   []json.RawMessage `json:"workloads"`
+		Connections []json.RawMessage `json:"connections"`
+	}
+	if err := json.Unmarshal(data, &f); err != nil {
+		return err
+	}
+	if len(f.Nodes) == 0 {
+		return errors.New("nodes: found none, allowed: every node of the cluster, with how long it has recorded")
+	}
+	if f.Filter != "" {
+		r.Gaps = append(r.Gaps, "it was saved with a filter: "+f.Filter)
+	}
+	r.AllNodes, r.APIServer = true, append(r.APIServer, f.APIServer...)
+	if err := each(data, "nodes", f.Nodes, r.savedNode); err != nil {
+		return err
+	}
+	if err := each(data, "workloads", f.Workloads, r.savedWorkload); err != nil {
+		return err
+	}
+	return each(data, "connections", f.Connections, func(c seen.Count) error {
+		r.Connections = append(r.Connections, c)
+		return checkEdge(c.Edge)
+	})
+}
+
+// each decodes and takes the entries of a list. An error has the offset of its entry in the whole object.
+func each[T any](whole []byte, field string, entries []json.RawMessage, take func(T) error) error {
+	offset := 0
+	for i, entry := range entries {
+		offset += max(0, bytes.Index(whole[offset:], entry))
+		var value T
+		if err := json.Unmarshal(entry, &value); err != nil {
+			return partError{offset, fmt.Errorf("%s[%d]: %w", field, i, err)}
+		}
+		if err := take(value); err != nil {
+			return partError{offset, fmt.Errorf("%s[%d].%w", field, i, err)}
+		}
+	}
+	return nil
+}
+
+// savedNode adds a node to what other files say of it. It counts as unread only if no file has read it.
+func (r *reading) savedNode(n seen.Node) error {
+	if n.Name == "" {
+		return errors.New("name: is required")
+	}
+	if n.Seconds < 0 {
+		return fmt.Errorf("seconds: found %v, allowed: a number that is not negative", n.Seconds)
+	}
+	if old := r.nodes[n.Name]; old != nil && old.Unread == "" {
+		// The files may cover the same time, so the longer one counts.
+		if n.Unread != "" || n.Seconds < old.Seconds {
+			n, *old = *old, n
+		}
+		n.Lost = max(n.Lost, old.Lost)
+	}
+	r.nodes[n.Name] = &n
+	return nil
+}
+
+func (r *reading) savedWorkload(w seen.Workload) error {
+	if err := checkWorkload(w); err != nil {
+		return err
+	}
+	r.describe(w)
+	return nil
+}
+
+// checkWorkload checks what goes into manifests and policies.
+func checkWorkload(w seen.Workload) error {
+	if err := checkEnd(seen.End{Namespace: w.Namespace, Workload: w.Name}); err != nil || w.Namespace == "" {
+		return fmt.Errorf("name: found %.80q in the namespace %.80q, allowed: Kubernetes names", w.Name, w.Namespace)
+	}
+	for _, labels := range []map[string]string{w.Labels, w.NamespaceLabels} {
+		for _, key := range slices.Sorted(maps.Keys(labels)) {
+			if !isLabel(key, labels[key]) {
+				return fmt.Errorf("labels: found %.80q, allowed: a Kubernetes label", key+"="+labels[key])
+			}
+		}
+	}
+	return nil
+}
+
+func isLabel(key, value string) bool {
+	return len(validation.IsQualifiedName(key))+len(validation.IsValidLabelValue(value)) == 0
+}
+
+// HasPorts reports whether a protocol is one whose ports a policy can name.
+func HasPorts(protocol string) bool {
+	return protocol == "TCP" || protocol == "UDP" || protocol == "SCTP"
+}
+
+func checkEdge(e seen.Edge) error {
+	if !slices.Contains([]seen.Verdict{seen.Allowed, seen.Audited, seen.Dropped, seen.Rejected}, e.Verdict) {
+		return fmt.Errorf("verdict: found %.40q, allowed: allowed, audited, dropped or rejected", e.Verdict)
+	}
+	if _, err := strconv.ParseUint(e.Protocol, 10, 8); err != nil && !HasPorts(e.Protocol) &&
+		e.Protocol != "ICMP" && e.Protocol != "ICMPv6" {
+		return fmt.Errorf("protocol: found %.40q, allowed: TCP, UDP, SCTP, ICMP, ICMPv6 or a number", e.Protocol)
+	}
+	if err := checkEnd(e.Client); err != nil {
+		return fmt.Errorf("client: %w", err)
+	}
+	if !e.Verdict.Delivered() {
+		return nil
+	}
+	if err := checkEnd(e.Server); err != nil {
+		return fmt.Errorf("server: %w", err)
+	}
+	if HasPorts(e.Protocol) && e.Port == 0 {
+		return fmt.Errorf("port: is required for %s", e.Protocol)
+	}
+	namespace, name, _ := strings.Cut(e.Service, "/")
+	if e.Service != "" && len(validation.IsDNS1123Label(namespace))+len(validation.IsDNS1123Label(name)) > 0 {
+		return fmt.Errorf("service: found %.80q, allowed: NAMESPACE/NAME", e.Service)
+	}
+	return nil
+}
+
+func checkEnd(e seen.End) error {
+	name := e.Workload
+	if name == "" {
+		name = e.Pod
+	}
+	switch {
+	case !e.IsPod() && (!e.Address.IsValid() || e.Address.Zone() != "" || name != ""):
+		return errors.New("needs a namespace and a workload, or an address")
+	case !e.IsPod():
+	case len(validation.IsDNS1123Label(e.Namespace)) > 0:
+		return fmt.Errorf("found the namespace %.80q, allowed: the name of a Namespace", e.Namespace)
+	case len(validation.IsDNS1123Subdomain(name)) > 0:
+		return fmt.Errorf("found the workload %.80q, allowed: the name of a Kubernetes object", name)
+	}
+	return nil
+}

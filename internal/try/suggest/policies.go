@@ -1,0 +1,177 @@
+package suggest
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"towtank/internal/try/reach"
+)
+
+// policy is a NetworkPolicy that isolates its Pods in both directions.
+type policy struct {
+	name    string
+	subject selector
+	rules   [2][]rule // ingress and egress
+}
+
+// rule allows each of its peers on each of its ports. Without peers it allows anyone, and without ports all ports.
+type rule struct {
+	pods     []selector
+	networks []reach.Peer
+	ports    []reach.Port
+}
+
+// String is the same for rules that allow the same connections.
+func (r rule) String() string { return strings.Join(r.yaml("", "peers"), " ") }
+
+// entry is one peer on one port.
+type entry struct {
+	peer reach.Peer
+	port reach.Port
+}
+
+const (
+	ingress = iota
+	egress
+)
+
+const namePrefix = "towtank-"
+
+// policiesFor returns for each namespace a policy that selects all its Pods, and one for each workload that needs more.
+func policiesFor(needs *reach.Needs, s *selectors) (out []policy) {
+	for _, namespace := range needs.Namespaces {
+		var common []entry
+		var subjects []*reach.Workload
+		own := map[*reach.Workload]*[2][]entry{}
+		note := func(w *reach.Workload, direction int, e entry) {
+			if w == nil || w.Namespace != namespace {
+				return
+			}
+			if own[w] == nil {
+				own[w], subjects = &[2][]entry{}, append(subjects, w)
+			}
+			own[w][direction] = append(own[w][direction], e)
+		}
+		for _, need := range needs.List {
+			if need.From.Namespace == namespace {
+				common = append(common, entry{need.To, need.Port})
+			}
+			note(need.To.Workload, ingress, entry{need.From, need.Port})
+			note(need.From.Workload, egress, entry{need.To, need.Port})
+		}
+		base := policy{name: namePrefix + "default-deny", subject: selector{namespace: namespace}}
+		base.rules[egress] = s.rules(common, nil)
+		rules := map[*reach.Workload][2][]rule{}
+		for _, w := range subjects {
+			rules[w] = [2][]rule{s.rules(own[w][ingress], nil), s.rules(own[w][egress], common)}
+		}
+		slices.SortStableFunc(subjects, func(a, b *reach.Workload) int { return cmp.Compare(a.Name, b.Name) })
+		out = append(out, s.policies(base, subjects, rules)...)
+	}
+	return out
+}
+
+// policies returns those of a namespace. Workloads with the same rules and the same identifying labels share one.
+func (s *selectors) policies(base policy, subjects []*reach.Workload, rules map[*reach.Workload][2][]rule) []policy {
+	out := []policy{base}
+	alike := map[string][]*reach.Workload{}
+	for _, w := range subjects {
+		key := fmt.Sprint(rules[w])
+		alike[key] = append(alike[key], w)
+	}
+	names, written := map[string]bool{base.name: true}, map[string]bool{}
+	for _, w := range subjects {
+		key := fmt.Sprint(rules[w])
+		p := policy{rules: rules[w]}
+		p.subject, _ = s.of(w, alike[key])
+		if key += p.subject.String(); written[key] || len(p.rules[ingress])+len(p.rules[egress]) == 0 {
+			continue
+		}
+		const longest = 200 // of 253 characters in a name
+		name := namePrefix + strings.TrimRight(w.Name[:min(len(w.Name), longest)], "-.")
+		p.name = name
+		for i := 2; names[p.name]; i++ {
+			p.name = fmt.Sprint(name, "-", i)
+		}
+		names[p.name], written[key], out = true, true, append(out, p)
+	}
+	return out
+}
+
+// covers reports whether an entry allows all that another one does.
+func (e entry) covers(other entry) bool {
+	a, b := e.peer, other.peer
+	peer := a.IsAnyone() || a.Workload != nil && a.Workload == b.Workload ||
+		a.Namespace != "" && a.Namespace == b.Namespace ||
+		a.Network.IsValid() && b.Network.IsValid() && a.Network.Bits() <= b.Network.Bits() &&
+			a.Network.Contains(b.Network.Addr()) && !slices.ContainsFunc(a.Except, b.Network.Overlaps)
+	p, q := e.port, other.port
+	return peer && (p.Protocol == "" || p.Protocol == q.Protocol && p.Name == q.Name && p.First <= q.First &&
+		q.Last <= p.Last)
+}
+
+// rules returns few rules that allow exactly some entries, as far as the given ones do not allow them already. Peers
+// share a rule only if they have the same ports.
+func (s *selectors) rules(entries, given []entry) (out []rule) {
+	var kept []entry
+	for _, e := range entries {
+		covers := func(other entry) bool { return other.covers(e) }
+		if !slices.ContainsFunc(given, covers) && !slices.ContainsFunc(kept, covers) {
+			kept = append(slices.DeleteFunc(kept, e.covers), e)
+		}
+	}
+	slices.SortStableFunc(kept, func(a, b entry) int {
+		return cmp.Or(cmp.Compare(a.port.First, b.port.First), cmp.Compare(a.port.Name, b.port.Name),
+			cmp.Compare(a.port.Protocol, b.port.Protocol), a.peer.Network.Addr().Compare(b.peer.Network.Addr()),
+			cmp.Compare(a.peer.String(), b.peer.String()))
+	})
+	id := func(p reach.Peer) string { return fmt.Sprintf("%p %s %v", p.Workload, p, p.Except) }
+	var peers []reach.Peer
+	portsOf := map[string][]reach.Port{}
+	for _, e := range kept {
+		if portsOf[id(e.peer)] == nil {
+			peers = append(peers, e.peer)
+		}
+		portsOf[id(e.peer)] = append(portsOf[id(e.peer)], e.port)
+	}
+	for len(peers) > 0 {
+		var together, rest []reach.Peer
+		ports := portsOf[id(peers[0])]
+		for _, p := range peers {
+			if slices.Equal(portsOf[id(p)], ports) {
+				together = append(together, p)
+			} else {
+				rest = append(rest, p)
+			}
+		}
+		out, peers = append(out, s.rule(together, ports)), rest
+	}
+	return out
+}
+
+// rule returns the rule for some peers. Anyone is never among others, because it would cover them.
+func (s *selectors) rule(peers []reach.Peer, ports []reach.Port) (out rule) {
+	if ports[0].Protocol != "" {
+		out.ports = ports
+	}
+	var group []*reach.Workload
+	for _, p := range peers {
+		group = append(group, p.Workload)
+	}
+	for _, p := range peers {
+		pods := selector{namespace: p.Namespace}
+		if p.Workload != nil {
+			pods, _ = s.of(p.Workload, group)
+		}
+		switch {
+		case p.Network.IsValid():
+			out.networks = append(out.networks, p)
+		case p.IsAnyone():
+		case !slices.ContainsFunc(out.pods, func(other selector) bool { return other.String() == pods.String() }):
+			out.pods = append(out.pods, pods)
+		}
+	}
+	return out
+}

@@ -1,0 +1,128 @@
+package suggest
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/labels"
+
+	"towtank/internal/try/reach"
+)
+
+// identifying are the keys of the labels that usually say what a workload is.
+var identifying = []string{"app.kubernetes.io/name", "app.kubernetes.io/instance", "app.kubernetes.io/component", "app",
+	"k8s-app", "name", "component"}
+
+// selector takes the Pods of a namespace that have some labels, and none of some others.
+type selector struct {
+	namespace string
+	has       labels.Set
+	not       map[string][]string
+}
+
+func (s selector) String() string { return fmt.Sprint(s.namespace, " ", s.has, " ", s.not) }
+
+// takes reports whether the selector matches any Pod of a workload.
+func (s selector) takes(w *reach.Workload) bool {
+	return w.Namespace == s.namespace && slices.ContainsFunc(w.Pods, func(pod labels.Set) bool {
+		for key, values := range s.not {
+			if pod.Has(key) && slices.Contains(values, pod[key]) {
+				return false
+			}
+		}
+		for key, value := range s.has {
+			if !pod.Has(key) || pod[key] != value {
+				return false
+			}
+		}
+		return true
+	})
+}
+
+// selectors chooses the labels by which policies name workloads.
+type selectors struct {
+	inNamespace map[string][]*reach.Workload
+}
+
+func newSelectors(needs *reach.Needs) *selectors {
+	s := &selectors{inNamespace: map[string][]*reach.Workload{}}
+	for _, w := range needs.Workloads {
+		s.inNamespace[w.Namespace] = append(s.inNamespace[w.Namespace], w)
+	}
+	return s
+}
+
+// of returns a short selector for a workload. It may also take the other workloads of a group, such as the other
+// versions of one application. It also returns the workloads outside the group that no label tells from this one.
+func (s *selectors) of(w *reach.Workload, group []*reach.Workload) (out selector, others []*reach.Workload) {
+	out = selector{namespace: w.Namespace, has: labels.Set{}, not: map[string][]string{}}
+	for _, key := range identifying {
+		if w.Labels.Has(key) {
+			out.has[key] = w.Labels[key]
+		}
+	}
+	if len(out.has) == 0 || w.Pods == nil {
+		maps.Copy(out.has, w.Labels)
+	}
+	for _, other := range s.inNamespace[w.Namespace] {
+		if w.Pods != nil && other != w && !slices.Contains(group, other) && out.takes(other) && !out.exclude(other, w) {
+			others = append(others, other)
+		}
+	}
+	return out, slices.DeleteFunc(others, func(other *reach.Workload) bool { return !out.takes(other) })
+}
+
+// exclude narrows the selector of a workload so that it no longer takes another one, and reports whether it could.
+func (s selector) exclude(other, w *reach.Workload) bool {
+	someHave := func(of *reach.Workload, key, value string) bool {
+		return slices.ContainsFunc(of.Pods, func(pod labels.Set) bool { return pod.Has(key) && pod[key] == value })
+	}
+	for _, key := range slices.Sorted(maps.Keys(w.Labels)) {
+		if !someHave(other, key, w.Labels[key]) {
+			s.has[key] = w.Labels[key]
+			return true
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(other.Labels)) {
+		if !someHave(w, key, other.Labels[key]) {
+			s.not[key] = append(s.not[key], other.Labels[key])
+			return true
+		}
+	}
+	return false
+}
+
+// Overlap says that the rules for a workload also apply to other Pods, because no label tells them apart.
+type Overlap struct {
+	Workload *reach.Workload
+	With     []*reach.Workload
+	// Unlabelled is set if the workload has no label of its own, so that its rules also apply to any new Pod.
+	Unlabelled bool
+}
+
+func (o Overlap) String() string {
+	var names []string
+	for _, w := range o.With {
+		names = append(names, w.String())
+	}
+	if o.Unlabelled {
+		names = append(names, "new Pods in "+o.Workload.Namespace)
+	}
+	return fmt.Sprintf("The rules for %s also apply to %s: no label tells them apart.", o.Workload,
+		strings.Join(names, ", "))
+}
+
+func (s *selectors) overlaps(needs *reach.Needs) (out []Overlap) {
+	named := map[*reach.Workload]bool{}
+	for _, need := range needs.List {
+		named[need.From.Workload], named[need.To.Workload] = true, true
+	}
+	for _, w := range needs.Workloads {
+		if _, others := s.of(w, nil); named[w] && (len(others) > 0 || len(w.Labels) == 0) {
+			out = append(out, Overlap{w, others, len(w.Labels) == 0})
+		}
+	}
+	return out
+}

@@ -1,0 +1,70 @@
+// Package suggest writes least-privilege NetworkPolicies for the connections that are needed, and tests them.
+//
+//	reach.FindNeeds ─▶ policies.go, selectors.go ─▶ yaml.go ─▶ Needs.Try, on the input with that YAML
+package suggest
+
+import (
+	"towtank/internal/try/plan"
+	"towtank/internal/try/reach"
+	"towtank/scenarios/lang"
+)
+
+// Options say what the policies are for.
+type Options struct {
+	reach.Sources
+	// Namespace, if set, is the only one that gets policies.
+	Namespace string
+	// AllowGaps accepts a recording that is incomplete.
+	AllowGaps bool
+}
+
+// Suggestion is policies, and what they did in the simulation.
+type Suggestion struct {
+	// YAML is nil if the trial has a Refusal.
+	YAML []byte
+	// Needs are the connections that the policies allow. Overlaps are the only reason why they may allow more.
+	Needs    []reach.Need
+	Overlaps []Overlap
+	*reach.Trial
+}
+
+// The seed does not affect any verdict.
+const seed = 1
+
+// Policies suggests policies for an input.
+func Policies(input plan.Planner, o Options) (*Suggestion, error) {
+	p, err := input()
+	if err != nil {
+		return nil, err
+	}
+	if err := p.Untriable(); err != nil {
+		return nil, err
+	}
+	live, err := reach.Build(p, seed)
+	if err != nil {
+		return nil, err
+	}
+	needs, err := reach.FindNeeds(live, reach.Options{Plan: p, Namespace: o.Namespace}, o.Sources)
+	if err != nil {
+		return nil, err
+	}
+	selectors := newSelectors(needs)
+	s := &Suggestion{YAML: format(policiesFor(needs, selectors)), Needs: needs.List}
+	s.Overlaps = selectors.overlaps(needs)
+	if p, err = input(lang.Manifest{Name: reach.SuggestedFile, Data: s.YAML}); err != nil {
+		return nil, err
+	}
+	if live, err = reach.Build(p, seed); err != nil {
+		return nil, err
+	}
+	if s.Trial, err = needs.Try(live, p, o.AllowGaps); err != nil {
+		return nil, err
+	}
+	for _, overlap := range s.Overlaps {
+		s.Also = append(s.Also, overlap.String())
+	}
+	if s.Refusal != "" {
+		s.YAML = nil
+	}
+	return s, nil
+}
