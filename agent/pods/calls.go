@@ -49,6 +49,8 @@ type call struct {
 	asked   bool // the Pod object was asked for
 	nsAsked bool
 	number  int // in the order in which they came
+	// age is that of an ADD's sandbox. It is taken before IPAM is asked, whose answers may come in any order.
+	age int64
 }
 
 // HandleCNI takes a call of the runtime. Calls for one attachment run one after the other.
@@ -252,7 +254,7 @@ func (c *call) add() {
 		}
 	}
 	if c.phase == waiting && p.networkReady() && (!c.req.First() || c.podKnown() && c.poolsKnown()) {
-		c.phase = address
+		c.phase, c.age = address, p.nextAge()
 		if c.req.PrevResult != nil {
 			if s, err := p.chained(c.req); err != nil {
 				c.fail(boundary.CNIInvalidNetworkConfig, "%v", err)
@@ -330,7 +332,7 @@ func (c *call) take(s *state.Sandbox, err error) {
 	default:
 		c.phase = wiring
 		s.Attachment, s.PodNamespace, s.PodName = c.req.Attachment, c.req.PodNamespace, c.req.PodName
-		s.Netns, s.Network, s.Age, s.PodUID = c.req.Netns, c.req.Network, p.nextAge(), c.req.PodUID
+		s.Netns, s.Network, s.Age, s.PodUID = c.req.Netns, c.req.Network, c.age, c.req.PodUID
 		if s.First() && !s.Chained {
 			s.NextHops = p.gateways(s)
 		}
