@@ -270,10 +270,10 @@ func (IPTables) Kind() datapath.Kind { return datapath.KindIPTables }
 // Key is family, table and chain, and for a rule its priority and text: a changed rule is another
 // rule.
 func (t IPTables) Key() datapath.Key {
-	name := t.Family.String() + " " + t.Table + " " + t.Chain
-	if t.Rule != "" {
-		name += " " + strconv.Itoa(t.Priority) + " " + t.Rule
+	if t.Rule == "" {
+		return datapath.Key{Kind: datapath.KindIPTables, Name: t.Family.String() + " " + t.Table + " " + t.Chain}
 	}
+	name := t.Family.String() + " " + t.Table + " " + t.Chain + " " + strconv.Itoa(t.Priority) + " " + t.Rule
 	return datapath.Key{Kind: datapath.KindIPTables, Name: name}
 }
 

@@ -13,13 +13,15 @@ import (
 
 // coverage collects what a run reaches: decisions of agents, shapes of objects, and effects that faults hit.
 type coverage struct {
-	seen map[string]bool
-	told map[string]int  // by node: how many effects in its journal were looked at
-	memo map[string]bool // texts of objects whose shape was computed
+	seen   map[string]bool
+	told   map[string]int  // by node: how many effects in its journal were looked at
+	shaped map[string]int  // by node: how many effects it had when its objects were looked at
+	memo   map[string]bool // texts of objects whose shape was computed
 }
 
 func newCoverage() *coverage {
-	return &coverage{seen: map[string]bool{}, told: map[string]int{}, memo: map[string]bool{}}
+	return &coverage{seen: map[string]bool{}, told: map[string]int{}, shaped: map[string]int{},
+		memo: map[string]bool{}}
 }
 
 func (c *coverage) hook(w *sim.World) {
@@ -39,15 +41,27 @@ func (c *coverage) step(w *sim.World, s scenarios.Step) {
 				c.seen[fmt.Sprintf("fault %s %s %s", e.Class, e.Fault, unitKinds(e.Units))] = true
 			}
 		}
-		if strings.HasPrefix(s.Text, "settle") && n.Store() != nil {
-			for _, o := range n.Store().Desired() {
-				if text := o.String(); !c.memo[text] {
-					c.memo[text] = true
-					c.seen["shape "+shape(o)] = true
-				}
-			}
+		if strings.HasPrefix(s.Text, "settle") && n.Store() != nil && c.shaped[n.Name()] != n.Effects() {
+			c.shaped[n.Name()] = n.Effects()
+			c.shapes(n.Store())
 		}
 	}
+}
+
+// shapes notes the shapes of the wanted objects. It takes none of them from the Store, which would sort them.
+func (c *coverage) shapes(s *datapath.Store) {
+	s.DesiredWhere(func(k datapath.Key) bool {
+		o := s.Wanted(k)
+		text := k.Name // it has the whole text of a rule, which takes long to print
+		if k.Kind != datapath.KindIPTables {
+			text = o.String()
+		}
+		if !c.memo[text] {
+			c.memo[text] = true
+			c.seen["shape "+shape(o)] = true
+		}
+		return false
+	})
 }
 
 func unitKinds(units []string) string {

@@ -147,10 +147,9 @@ func rebuild(t *nfTable, chain string, old []*rule, del map[string]bool, add []h
 	return out, nil
 }
 
-// dump returns the agent's chains and rules in a table. If a rule is not where it belongs, its object says behind which
+// dump appends the agent's chains and rules in a table. If a rule is not where it belongs, its object says behind which
 // rule it is, so that it differs from the one that is wanted.
-func (t *nfTable) dump() []host.IPTables {
-	var out []host.IPTables
+func (t *nfTable) dump(out []datapath.Object) []datapath.Object {
 	for _, c := range t.ordered() {
 		if strings.HasPrefix(c.name, host.SetPrefix) {
 			out = append(out, host.IPTables{Family: t.fam, Table: t.name, Chain: c.name})
@@ -160,7 +159,10 @@ func (t *nfTable) dump() []host.IPTables {
 			for i, r := range c.rules {
 				specs[i] = r.spec
 			}
-			c.dumped, c.dumpedFrom = host.DumpChain(t.name, c.name, specs), slices.Clone(c.rules)
+			c.dumped, c.dumpedFrom = nil, slices.Clone(c.rules)
+			for _, o := range host.DumpChain(t.name, c.name, specs) {
+				c.dumped = append(c.dumped, o)
+			}
 		}
 		out = append(out, c.dumped...)
 	}

@@ -59,9 +59,7 @@ func (n *Netns) marked() []datapath.Object {
 			}
 		}
 		for _, name := range slices.Sorted(maps.Keys(st.nf)) {
-			for _, o := range st.nf[name].dump() {
-				out = append(out, o)
-			}
+			out = st.nf[name].dump(out)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(n.ours)) {

@@ -15,7 +15,6 @@ import (
 func (n *Netns) Exec(command string) (out string, err error) {
 	n.q.Run(func() {
 		before := n.marked()
-		datapath.SortObjects(before)
 		out, err = n.exec(command)
 		n.tellGone(before)
 	})
@@ -28,8 +27,13 @@ func (n *Netns) Exec(command string) (out string, err error) {
 // tellGone sends an event for each of the agent's objects that a command has removed or changed. As with the real
 // kernel, there is none for ipsets and for most sysctls. Links and addresses have events of their own.
 func (n *Netns) tellGone(before []datapath.Object) {
+	after := n.marked()
+	if slices.EqualFunc(before, after, func(a, b datapath.Object) bool { return a == b || datapath.Equal(a, b) }) {
+		return
+	}
+	datapath.SortObjects(before)
 	now := map[datapath.Key]datapath.Object{}
-	for _, o := range n.marked() {
+	for _, o := range after {
 		now[o.Key()] = o
 	}
 	for _, o := range before {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"towtank/datapath"
 	"towtank/datapath/host"
 )
 
@@ -25,7 +26,7 @@ type chain struct {
 	policy  string // of a built-in chain
 	rules   []*rule
 	// dumped is the last dump of the chain, and dumpedFrom has the rules at that time.
-	dumped     []host.IPTables
+	dumped     []datapath.Object
 	dumpedFrom []*rule
 }
 

@@ -262,8 +262,8 @@ func (k *Kubelet[N]) SandboxOf(key string) *Sandbox[N] {
 		return r.sandbox
 	}
 	var best *Sandbox[N]
-	for _, id := range slices.Sorted(maps.Keys(k.byID)) {
-		s := k.byID[id]
+	//determinism:ignore no two of them have the same order
+	for _, s := range k.byID {
 		if s.Pod == key && !s.deleting && s.Result != nil && (best == nil || s.order > best.order) {
 			best = s
 		}
