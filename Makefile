@@ -25,7 +25,7 @@ FRESH := $(shell echo $$(($$(date +%s) / 3600)))
 .PHONY: run build install site test check fmt lint lint-scripts tidy test-datapath test-long seeds fuzz soak museum
 .PHONY: cyclonus cyclonus-core race readme test-page test-serve conformance-serve test-chart crds compat compat-source
 .PHONY: compat-programs test-ovs test-nodes e2e e2e-core e2e-kernel test-kernel fidelity fuzz-real behaviours
-.PHONY: kube-proxy soak-kube-proxy
+.PHONY: kube-proxy kube-proxy-old soak-kube-proxy
 .PHONY: kernel-tools bench bench-real bench-kernel dist push test-dist manifests helm
 
 ##@ Build and run
@@ -115,6 +115,9 @@ museum: ## Plant known bugs one at a time, and check that tests catch them
 
 kube-proxy: ## Run scenarios and fixed seeds with Kubernetes' own kube-proxy code
 	$(GO) test -C e2e/kubeproxy -count=1 .
+
+kube-proxy-old: ## Check that a seed finds a bug of kube-proxy 1.36.1 that is fixed in the current version
+	$(GO) test -C e2e/kubeproxy -count=1 -modfile go.136.mod -tags before137 -run TestSeedsFindKnownBugs .
 
 BESIDE ?= $(FRESH)0000..$(FRESH)0499
 soak-kube-proxy: ## Run 500 fresh seeds beside kube-proxy (BESIDE=A..B selects the seeds)

@@ -32,10 +32,12 @@ type proc struct {
 	lane   string
 	dead   bool
 	paused bool
-	pumped map[kube.Kind]bool // kinds whose next event is on its way
-	calls  map[*boundary.CNIRequest]bool
-	ports  map[string]datapath.PortEvent // what it was told of the ports that have a number
-	told   *Told                         // what it was told of everything else
+	// sawSwitch is set once it has read the switch. Before that, an agent changes nothing on the host either.
+	sawSwitch bool
+	pumped    map[kube.Kind]bool // kinds whose next event is on its way
+	calls     map[*boundary.CNIRequest]bool
+	ports     map[string]datapath.PortEvent // what it was told of the ports that have a number
+	told      *Told                         // what it was told of everything else
 	// beliefs decides what of that enters told.
 	beliefs beliefs
 	untold  int // events of the switch and the kernel that wait in its lane

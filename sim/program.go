@@ -76,8 +76,11 @@ func (p *Process) Write(class, text string, do func() error) error {
 	}
 	w.log.Add(w.queue.Now(), w.program.Name, n.name, class, " ", string(mode), " ", text)
 	if mode == "" || mode == effects.LostReply || mode == effects.DieAfter {
-		n.ByHand()
-		if err := do(); err != nil {
+		write := do
+		if w.OnProgramWrite != nil {
+			write = func() error { return w.OnProgramWrite(n, do) }
+		}
+		if err := write(); err != nil {
 			return err
 		}
 	}

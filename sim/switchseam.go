@@ -76,6 +76,7 @@ func (s switchSeam) Dump(done func([]datapath.Object, error)) {
 			return func() { done(nil, errOVSDown) }
 		}
 		objs := n.sw.Dump()
+		s.p.sawSwitch = true
 		return func() { done(objs, nil) }
 	})
 }

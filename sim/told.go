@@ -131,6 +131,8 @@ func (n *Node) UnquietHost() string {
 		return "it is off"
 	case !n.AgentRuns():
 		return "its agent does not run"
+	case !n.ovsUp && !n.agent.sawSwitch:
+		return "its agent has never reached Open vSwitch"
 	case !w.apiReachable(n.name):
 		return "it does not reach the API"
 	case w.Kube.Faulted(n.name):

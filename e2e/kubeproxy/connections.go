@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -122,6 +123,7 @@ func (j *judge) dial(src *sim.Source, f frontend, next *sim.Node) *check.Dial {
 	}
 	node, client := caller.Decider(f.node, next.Name())
 	v := j.view(node)
+	dropDuplicates(v, f)
 	answer := v.Dial(client, f.at, f.proto)
 	absent := func(at netip.AddrPort) bool {
 		_, ok := j.world.Answers(at, f.proto)
@@ -158,12 +160,19 @@ func borrows(f, o frontend) bool {
 			func(in corev1.LoadBalancerIngress) bool { return in.IP == address })
 }
 
-// checkConnections compares new connections with the reference model.
-func (j *judge) checkConnections() {
+// passes reports whether a connection may pass a node.
+func (j *judge) passes(src *sim.Source, d *check.Dial, n *sim.Node) bool {
+	onNode := func(at netip.AddrPort) bool {
+		machine, _ := j.world.Answers(at, d.Proto)
+		return machine == n.Name()
+	}
+	return src.Node == n || d.View.Node == n.Name() || slices.ContainsFunc(d.Answer.Backends, onNode)
+}
+
+// checkConnections compares new connections with the reference model, unless they may pass a node that is not quiet.
+func (j *judge) checkConnections(unquiet []*sim.Node) {
 	w := j.world
 	clients, all := j.clients(), j.frontends()
-	// The reference model of Services knows no policies, so with policies any connection may be dropped.
-	policed := len(w.Kube.List(kube.KindNetworkPolicy))+len(w.Kube.List(kube.KindClusterNetworkPolicy)) > 0
 	var reports []func()
 	err := w.Peek(func(probe func(sim.Flow) (sim.Result, error)) {
 		for range min(len(clients)*len(all), connectionsPerSettle) {
@@ -175,13 +184,13 @@ func (j *judge) checkConnections() {
 			}
 			next := w.Nodes()[j.dialled%len(w.Nodes())]
 			d := j.dial(src, f, next)
-			if !d.Answer.Known || d.Answer.Nested || differs(d, f) {
+			if !d.Answer.Known || d.Answer.Nested || differs(d, f) ||
+				slices.ContainsFunc(unquiet, func(n *sim.Node) bool { return j.passes(src, d, n) }) {
 				continue
 			}
 			j.judged++
-			d.Lossy = policed && !j.alone
 			flow := sim.Flow{From: src, To: f.at.Addr(), Port: f.at.Port(), Proto: f.proto, Next: next}
-			if wrong := connect(d, src.Ext != nil, func() (sim.Result, error) { return probe(flow) }); wrong != "" {
+			if wrong := j.connect(src, d, func() (sim.Result, error) { return probe(flow) }); wrong != "" {
 				n := w.Node(d.View.Node)
 				reports = append(reports, func() { j.report(j.explain(d, f), n, wrong) })
 			}
@@ -219,7 +228,7 @@ func differs(d *check.Dial, f frontend) bool {
 }
 
 // connect makes a connection, and says what is wrong with it, or "".
-func connect(d *check.Dial, external bool, probe func() (sim.Result, error)) string {
+func (j *judge) connect(src *sim.Source, d *check.Dial, probe func() (sim.Result, error)) string {
 	r, err := probe()
 	// The first packet in each direction may be lost while a tunnel's neighbour is resolved.
 	for try := 0; try < 2 && err == nil && r.Verdict == sim.Drop && !d.Answer.Allows(reference.Drop); try++ {
@@ -233,6 +242,7 @@ func connect(d *check.Dial, external bool, probe func() (sim.Result, error)) str
 	anySource.Nested = true
 	relaxed := *d
 	relaxed.Answer = &anySource
+	relaxed.Lossy = r.Denied != nil && j.mayDeny(src, d, *r.Denied)
 	if wrong := relaxed.Judge(r); wrong != nil {
 		return wrong.Detail
 	}
@@ -240,7 +250,7 @@ func connect(d *check.Dial, external bool, probe func() (sim.Result, error)) str
 		return ""
 	}
 	toPod := sim.ClusterCIDR(r.To.Is6()).Contains(r.To)
-	if d.Answer.Local && toPod && external && r.Source != d.Client.Addr {
+	if d.Answer.Local && toPod && src.Ext != nil && r.Source != d.Client.Addr {
 		return fmt.Sprintf("%s -> %s: the policy is Local, but %s sees the source %s", d.From, d.At, r.To, r.Source)
 	}
 	if !d.Answer.Sticky {
@@ -259,13 +269,6 @@ func (j *judge) explain(d *check.Dial, f frontend) bug {
 		if x.kernel.v6 == f.at.Addr().Is6() && !x.kernel.restored && x.kernel.failures > 0 {
 			return failedFirstSync
 		}
-	}
-	seen := map[netip.AddrPort]bool{}
-	for _, e := range endpoints(d.View, f) {
-		if seen[e.at] {
-			return hiddenEndpoint
-		}
-		seen[e.at] = true
 	}
 	return unknown
 }
@@ -287,6 +290,38 @@ type endpoint struct {
 
 func usable(e endpoint) bool { return e.ready || e.serving && e.terminating }
 
+// dropDuplicates leaves one entry for each endpoint of a frontend in a view. Kubernetes does not define which entry
+// counts, except that a running Pod goes before a terminating one. This takes the last entry that is not terminating,
+// or else the first.
+func dropDuplicates(v *reference.View, f frontend) {
+	type place struct {
+		slice string
+		index int
+	}
+	all := v.Slices[f.service.Namespace+"/"+f.service.Name]
+	counts := map[netip.AddrPort]place{}
+	var dropped []place
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		one := &reference.View{Slices: map[string]map[string]*discoveryv1.EndpointSlice{
+			f.service.Namespace + "/" + f.service.Name: {name: all[name]}}}
+		for i, e := range endpoints(one, f) {
+			earlier, twice := counts[e.at]
+			if twice && e.terminating {
+				dropped = append(dropped, place{name, i})
+				continue
+			}
+			if twice {
+				dropped = append(dropped, earlier)
+			}
+			counts[e.at] = place{name, i}
+		}
+	}
+	for _, p := range dropped {
+		all[p.slice] = all[p.slice].DeepCopy()
+		all[p.slice].Endpoints[p.index].Addresses = nil
+	}
+}
+
 func endpoints(v *reference.View, f frontend) []endpoint {
 	var out []endpoint
 	for _, s := range v.Slices[f.service.Namespace+"/"+f.service.Name] {
@@ -295,6 +330,9 @@ func endpoints(v *reference.View, f frontend) []endpoint {
 				continue
 			}
 			for _, e := range s.Endpoints {
+				if len(e.Addresses) == 0 {
+					continue // see dropDuplicates
+				}
 				c := e.Conditions
 				if a := netip.MustParseAddr(e.Addresses[0]); a.Is6() == f.at.Addr().Is6() {
 					out = append(out, endpoint{netip.AddrPortFrom(a, uint16(*p.Port)), c.Ready == nil || *c.Ready,

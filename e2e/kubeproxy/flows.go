@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -15,11 +16,20 @@ import (
 
 // history is what has happened since a UDP flow was last found to be right. It tells the known bugs apart.
 type history struct {
-	owner      types.UID // the Service that had the flow's destination
-	otherOwner bool
-	proxy      *kubeProxy
-	failures   int
-	reported   netip.AddrPort // where the flow went when it was reported
+	formerOwner bool // another Service has had the flow's destination
+	late        bool // its present Service has not had it all the time
+	proxy       *kubeProxy
+	failures    int
+	reported    netip.AddrPort // where the flow went when it was reported
+}
+
+// socket is a UDP address and port that Services may have.
+type socket = netip.AddrPort
+
+// owners are the Services of a socket, for which nodes may still have rules.
+type owners struct {
+	settled types.UID   // at the last quiet settle
+	since   []types.UID // then or at any time since
 }
 
 // udpFlow is a stream that sends UDP from one socket.
@@ -67,16 +77,34 @@ func (k *kubeProxy) failures() int {
 	return sum
 }
 
+func (j *judge) noteOwners() {
+	for _, f := range j.frontends() {
+		if f.proto != packet.ProtoUDP {
+			continue
+		}
+		if j.owners[f.at] == nil {
+			j.owners[f.at] = &owners{}
+		}
+		if o := j.owners[f.at]; !slices.Contains(o.since, f.service.UID) {
+			o.since = append(o.since, f.service.UID)
+		}
+	}
+}
+
 // followFlows notes after each step whether the destination of a flow has changed its Service.
 func (j *judge) followFlows() {
+	if !j.alone {
+		return
+	}
+	j.noteOwners()
 	for _, u := range j.udpFlows() {
-		h := j.flows[u.stream]
-		if h == nil {
-			// The node may still have the rules of another Service.
-			h = &history{otherOwner: true}
-			j.flows[u.stream] = h
+		if j.flows[u.stream] == nil {
+			j.flows[u.stream] = &history{proxy: j.proxies[u.node], failures: j.failuresAtSettle[j.proxies[u.node]]}
 		}
-		h.otherOwner = h.otherOwner || h.owner != u.owner()
+		h, o := j.flows[u.stream], cmp.Or(j.owners[netip.AddrPortFrom(u.To, u.Port)], &owners{})
+		other := func(uid types.UID) bool { return uid != u.owner() }
+		h.formerOwner = h.formerOwner || slices.ContainsFunc(o.since, other)
+		h.late = h.late || h.formerOwner || o.settled != u.owner()
 	}
 }
 
@@ -99,10 +127,20 @@ func (j *judge) checkFlows() {
 			b, stale = j.stale(u, entries[i].ReplySrc)
 		}
 		if !stale {
-			*h = history{owner: u.owner(), proxy: k, failures: k.failures()}
+			*h = history{proxy: k, failures: k.failures()}
 		} else if h.reported != entries[i].ReplySrc {
 			h.reported = entries[i].ReplySrc
 			j.report(b, u.node, fmt.Sprintf("the UDP flow %s -> %s still goes to %s", u.From.Name, to, h.reported))
+		}
+	}
+	for _, k := range j.proxies {
+		j.failuresAtSettle[k] = k.failures()
+	}
+	clear(j.owners)
+	j.noteOwners()
+	for _, o := range j.owners {
+		if len(o.since) == 1 {
+			o.settled = o.since[0]
 		}
 	}
 }
@@ -112,6 +150,9 @@ func (j *judge) stale(u udpFlow, goes netip.AddrPort) (bug, bool) {
 	h, k := j.flows[u.stream], j.proxies[u.node]
 	translated := goes != netip.AddrPortFrom(u.To, u.Port)
 	if len(u.claims) == 0 {
+		if !h.formerOwner {
+			return unknown, translated
+		}
 		return deletedService, translated
 	}
 	f := u.claims[0]
@@ -124,11 +165,11 @@ func (j *judge) stale(u udpFlow, goes netip.AddrPort) (bug, bool) {
 		return unknown, false
 	case j.explain(d, f) != unknown:
 		return j.explain(d, f), true
-	case h.otherOwner && translated:
+	case h.formerOwner && translated:
 		return deletedService, true
 	case k == h.proxy && k.failures() > h.failures, k != h.proxy && k.failures() > 0:
 		return failedSync, true
-	case h.otherOwner:
+	case h.late && !translated:
 		return lateAddress, true
 	case len(serving) > 0:
 		return unknown, true

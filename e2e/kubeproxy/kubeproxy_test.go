@@ -9,6 +9,7 @@ import (
 	"towtank/scenarios/fuzz"
 	"towtank/scenarios/lang"
 	"towtank/sim"
+	"towtank/sim/kube"
 )
 
 func passes(t *testing.T, k *tank, f *lang.File, seed uint64) *fuzz.Run {
@@ -40,6 +41,45 @@ func TestKnownBugs(t *testing.T) {
 		}
 		if got := k.bugs(); !slices.Equal(got, want) || k.judged == 0 {
 			t.Errorf("%s: found %v in %d checks, want %v", b, got, k.judged, want)
+		}
+	}
+}
+
+// kube-proxy uses the last of two entries for one address. That is a listed difference, and no bug.
+func TestDuplicateEndpoint(t *testing.T) {
+	k := &tank{alone: true}
+	passes(t, k, scenario(t, "duplicate-endpoint"), 1)
+	if len(k.seen) > 0 || k.judged == 0 {
+		t.Errorf("found %v in %d checks", k.bugs(), k.judged)
+	}
+}
+
+// A flow that stays with its endpoint because the deletion of conntrack entries has failed is none of the known bugs,
+// however young the flow and its Service are.
+func TestStaleFlowOfAnotherCause(t *testing.T) {
+	k := &tank{alone: true}
+	if run := k.do(scenario(t, "cleanup-fails"), 1); len(run.Findings) == 0 || len(k.seen) > 0 {
+		t.Errorf("found %v and the known bugs %v, want only a finding", run.Findings, k.bugs())
+	}
+}
+
+// Beside kube-proxy, a change to its rules is noticed also if kube-proxy writes before the next settle.
+func TestDamagedRulesOfKubeProxy(t *testing.T) {
+	for _, damage := range []string{"iptables -t mangle -N DAMAGE", "iptables -t filter -F KUBE-FORWARD"} {
+		run := fuzz.Do(scenario(t, "damage"), fuzz.RunOptions{On: (&tank{}).run, Hook: func(w *sim.World) {
+			checked, done := w.OnProgramWrite, false
+			w.OnProgramWrite = func(n *sim.Node, write func() error) error {
+				if _, err := w.Kube.Get(kube.KindService, "default", "web"); err == nil && !done {
+					done = true
+					if _, err := n.Netns().Exec(damage); err != nil {
+						t.Error(err)
+					}
+				}
+				return checked(n, write)
+			}
+		}})
+		if len(run.Findings) == 0 || run.Findings[0].What != "invariant 2" {
+			t.Errorf("%s: found %v, want invariant 2", damage, run.Findings)
 		}
 	}
 }
@@ -77,22 +117,37 @@ func TestJudgeNoticesADrop(t *testing.T) {
 	}
 }
 
-// Seeds pass, and give the same log hash again, although the proxier ranges over maps.
-func TestSeeds(t *testing.T) {
-	for _, alone := range []bool{false, true} {
-		k, judged := &tank{alone: alone}, 0
-		for seed := uint64(1); seed <= 3; seed++ {
-			f, err := generate(seed, alone)
-			if err != nil {
-				t.Fatal(err)
+// twice runs a seed, which has to pass and to give the same log hash again, although the proxier ranges over maps.
+func twice(t *testing.T, k *tank, seed uint64) {
+	t.Helper()
+	f, err := generate(seed, k.alone)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if a, b := passes(t, k, f, seed), k.do(f, seed); a.Hash != b.Hash {
+		t.Errorf("seed %d: the log hash is %s, and then %s", seed, a.Hash, b.Hash)
+	}
+	if k.judged == 0 {
+		t.Errorf("seed %d: nothing was judged", seed)
+	}
+}
+
+func TestSeedsBesideTheAgent(t *testing.T) {
+	for seed := uint64(1); seed <= 3; seed++ {
+		twice(t, &tank{}, seed)
+	}
+}
+
+// Generated seeds find known bugs in the versions that have them, and in no other. After a change to the generator,
+// -alone -find BUG prints a new seed.
+func TestSeedsFindKnownBugs(t *testing.T) {
+	for seed, bugs := range map[uint64][]bug{2: {deletedService, lateAddress, scaledToZero}, 35: {natFlush}} {
+		k := &tank{alone: true}
+		twice(t, k, seed)
+		for _, b := range bugs {
+			if want := !slices.Contains(fixed, b); k.seen[b] != want {
+				t.Errorf("seed %d has found %v; want %s: %t", seed, k.bugs(), b, want)
 			}
-			if a, b := passes(t, k, f, seed), k.do(f, seed); a.Hash != b.Hash {
-				t.Errorf("seed %d, alone=%t: the log hash is %s, and then %s", seed, alone, a.Hash, b.Hash)
-			}
-			judged += k.judged
-		}
-		if judged == 0 {
-			t.Errorf("alone=%t: nothing was judged", alone)
 		}
 	}
 }

@@ -64,6 +64,7 @@ func (t *tank) runAll(seeds string, files []string, out string) (bool, error) {
 	if _, err := fmt.Sscanf(seeds, "%d..%d", &first, &last); err != nil || first > last {
 		return false, fmt.Errorf("-seeds: found %q, allowed: A..B with A not above B", seeds)
 	}
+	ran, unjudged := 0, 0
 	for seed := first; seed <= last && (passed || t.wanted == unknown); seed++ {
 		f, err := generate(seed, t.alone)
 		if err != nil {
@@ -71,12 +72,17 @@ func (t *tank) runAll(seeds string, files []string, out string) (bool, error) {
 		}
 		run := t.do(f, seed)
 		passed = t.print(f.Name, run) && passed
+		ran++
+		if t.judged == 0 {
+			unjudged++
+		}
 		if out != "" && len(run.Findings) > 0 {
 			if err := t.save(f, seed, out); err != nil {
 				return false, err
 			}
 		}
 	}
+	fmt.Printf("%d seeds; in %d of them no connection of kube-proxy was judged\n", ran, unjudged)
 	return passed, nil
 }
 

@@ -79,7 +79,7 @@ func TestRealKubeProxy(t *testing.T) {
 		r.await("the retry works", func() bool { return r.works(old) && !r.works(r.socket(clusterIP)) })
 		r.stays(old, true)
 	})
-	run(hiddenEndpoint, func(t *testing.T) {
+	run("duplicate-endpoint", func(t *testing.T) {
 		r.apply("", ready+", {addresses: [10.2.0.2], conditions: {ready: false, serving: false}}")
 		refused()
 	})

@@ -27,7 +27,8 @@ type tank struct {
 // run is a fuzz.Backend.
 func (t *tank) run(f *lang.File, o scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
 	t.seen, t.judged = map[bug]bool{}, 0
-	j := &judge{Observer: obs, tank: t, proxies: map[*sim.Node]*kubeProxy{}, flows: map[*sim.Stream]*history{}}
+	j := &judge{Observer: obs, tank: t, proxies: map[*sim.Node]*kubeProxy{}, flows: map[*sim.Stream]*history{},
+		owners: map[socket]*owners{}, failuresAtSettle: map[*kubeProxy]int{}}
 	o.LogTo = t.events
 	hook := o.Hook
 	o.Hook = func(w *sim.World) {
@@ -37,7 +38,7 @@ func (t *tank) run(f *lang.File, o scenarios.Options, obs scenarios.Observer) (s
 			Kinds: []kube.Kind{kube.KindService, kube.KindEndpointSlice, kube.KindNode},
 		})
 		if t.alone { // these hooks check the agent
-			w.OnFrame, w.BeforeTold, w.OnArrival = nil, nil, nil
+			w.OnFrame, w.BeforeTold, w.OnArrival, w.OnProgramWrite = nil, nil, nil, nil
 		}
 		if hook != nil {
 			hook(w)
@@ -56,10 +57,13 @@ type judge struct {
 	world     *sim.World
 	proxies   map[*sim.Node]*kubeProxy
 	flows     map[*sim.Stream]*history
+	owners    map[socket]*owners
 	line      int
 	dialled   int
 	flushed   bool // the scenario has flushed a nat table
 	flushedAt time.Duration
+	// failuresAtSettle has the failed writes of each kube-proxy up to the last quiet settle.
+	failuresAtSettle map[*kubeProxy]int
 }
 
 func (j *judge) start(p *sim.Process) (func(kube.Event), error) {
@@ -98,39 +102,39 @@ func (j *judge) Step(s scenarios.Step) {
 	if host, ok := step.(lang.Host); ok && host.Text == flushNAT {
 		j.flushed, j.flushedAt = true, j.world.Now()
 	}
-	if _, settled := step.(lang.Settle); !settled || !j.quiet() {
+	if _, settled := step.(lang.Settle); !settled || !j.world.NetworkSettled() || j.world.Lossy() {
 		return
 	}
-	if j.flushed { // the node's masquerade rule is gone too, so nothing else can be judged
+	unquiet := slices.DeleteFunc(slices.Clone(j.world.Nodes()), j.quiet)
+	switch {
+	case j.flushed && len(unquiet) == 0: // the node's masquerade rule is gone too, so nothing else can be judged
 		j.checkHooks()
-		return
+	case !j.flushed:
+		j.checkConnections(unquiet)
+		if len(unquiet) == 0 {
+			j.checkFlows()
+		}
 	}
-	j.checkConnections()
-	j.checkFlows()
 }
 
-// quiet reports whether every kube-proxy and agent has applied the current objects, and the network works.
-func (j *judge) quiet() bool {
+// quiet reports whether a node's kube-proxy and agent have applied the current objects, and the node reaches all
+// machines that are up.
+func (j *judge) quiet(n *sim.Node) bool {
 	w := j.world
-	for _, n := range w.Nodes() {
-		if p := n.Process(); p == nil || !p.Quiet() || !j.alone && (n.Unquiet() != "" || !n.Idle()) {
+	if p := n.Process(); p == nil || !p.Quiet() || !j.alone && (n.Unquiet() != "" || !n.Idle()) {
+		return false
+	}
+	for _, other := range w.Nodes() {
+		if other.Up() && !w.Reachable(n.Name(), other.Name()) {
 			return false
-		}
-		if slices.ContainsFunc(j.proxies[n].proxiers, func(x *proxier) bool { return x.soon || x.retrying }) {
-			return false
-		}
-		for _, other := range w.Nodes() {
-			if !w.Reachable(n.Name(), other.Name()) {
-				return false
-			}
-		}
-		for _, x := range w.Externals() {
-			if !w.Reachable(n.Name(), x.Name()) {
-				return false
-			}
 		}
 	}
-	return w.NetworkSettled() && !w.Lossy()
+	for _, x := range w.Externals() {
+		if !w.Reachable(n.Name(), x.Name()) {
+			return false
+		}
+	}
+	return !slices.ContainsFunc(j.proxies[n].proxiers, func(x *proxier) bool { return x.soon || x.retrying })
 }
 
 // report records a known bug. Anything else, and the bug that is wanted, fails the run.
@@ -160,8 +164,7 @@ const (
 	emptyAtStart    bug = "udp-empty-at-start"
 	natFlush        bug = "nat-flush"
 	failedFirstSync bug = "failed-first-sync"
-	hiddenEndpoint  bug = "duplicate-endpoint"
 )
 
 var allBugs = []bug{deletedService, failedSync, scaledToZero, emptyNodePort, lateAddress, emptyAtStart, natFlush,
-	failedFirstSync, hiddenEndpoint}
+	failedFirstSync}

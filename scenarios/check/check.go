@@ -70,8 +70,9 @@ type seen struct {
 	hand     int
 	known    bool // state, foreign and hand are set
 	effects  int  // as of the last step
-	facts    int  // events of links, addresses and ports that the agent heard of
+	facts    int  // events of links, addresses and ports that the agent heard of, and writes of a sim.Program
 	health   health
+	program  programs
 	commands int // typed on the node when it was last seen to forward
 }
 
@@ -103,6 +104,7 @@ func New(w *sim.World) *Checker {
 	c.policing = policing{enforced: w.Options().NetworkPolicy == config.PolicyEnforce,
 		states: map[*sim.Node]*policyStates{}, leaked: map[string]bool{}}
 	w.OnFrame, w.BeforeTold, w.OnArrival = c.frame, c.beforeTold, c.arrived
+	w.OnProgramWrite = c.programWrites
 	return c
 }
 

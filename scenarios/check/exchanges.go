@@ -93,13 +93,13 @@ func (c *Checker) shortestAffinity() time.Duration {
 }
 
 // factsOf returns a text that changes with everything that may move a client away from a Pod. It is empty if the Pod
-// is not ready, or if a node is not quiet.
+// is not ready, or if a node on the way is not quiet.
 func (c *Checker) factsOf(d *dial, backend string) string {
 	namespace, name, _ := strings.Cut(backend, "/")
 	pod, _ := c.get(kube.KindPod, namespace, name).(*corev1.Pod)
 	isReady := func(x corev1.PodCondition) bool { return x.Type == corev1.PodReady && x.Status == corev1.ConditionTrue }
 	if pod == nil || pod.DeletionTimestamp != nil || !slices.ContainsFunc(pod.Status.Conditions, isReady) ||
-		!c.Quiet() || c.w.Lossy() {
+		!c.quietFor(d, pod.Spec.NodeName) || c.w.Lossy() {
 		return ""
 	}
 	facts := []any{d.decider.Name(), pod.ResourceVersion}
@@ -114,9 +114,19 @@ func (c *Checker) factsOf(d *dial, backend string) string {
 		}
 	}
 	for _, n := range c.w.Nodes() {
-		facts = append(facts, n.Life(), n.HandVersion())
+		facts = append(facts, n.Life(), n.HandVersion(), n.Unquiet())
 	}
 	return fmt.Sprintln(facts...)
+}
+
+// quietFor reports whether the nodes are quiet that a connection passes on its way to a Pod of a node. With an Egress
+// or direct server return, that may be any node.
+func (c *Checker) quietFor(d *dial, server string) bool {
+	if c.mayLeave(d) || c.opts.DSR {
+		return c.Quiet()
+	}
+	unquiet := func(n *sim.Node) bool { return n != nil && n.Unquiet() != "" }
+	return c.MembersSettled() && !slices.ContainsFunc([]*sim.Node{d.src.Node, d.decider, c.w.Node(server)}, unquiet)
 }
 
 // burst is how many connections a browser opens at once.
@@ -161,7 +171,7 @@ func (c *Checker) parallel(t Target, quiet map[string]bool) *Result {
 // errorArrives checks that an ICMP error from the client reaches the Pod whose reply it is about. Path MTU discovery
 // depends on that.
 func (c *Checker) errorArrives(d *dial, f sim.Flow) *Result {
-	if f.Proto != packet.ProtoUDP || c.w.Lossy() || !c.w.NetworkSettled() || !c.Quiet() {
+	if f.Proto != packet.ProtoUDP || c.w.Lossy() || !c.w.NetworkSettled() {
 		return nil
 	}
 	f.Size, f.DF = 0, false
@@ -176,7 +186,7 @@ func (c *Checker) errorArrives(d *dial, f sim.Flow) *Result {
 	if err = errors.Join(err, sendErr); err != nil {
 		return d.failure("%v", err)
 	}
-	if r.Verdict != sim.OK || c.podAt(r.To) == "" {
+	if r.Verdict != sim.OK || c.podAt(r.To) == "" || !c.quietFor(d, c.nodeOfPodAt(r.To).Name()) {
 		return nil
 	}
 	c.count++

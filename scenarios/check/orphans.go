@@ -23,7 +23,8 @@ func (c *Checker) orphans(client *sim.Source, quiet map[string]bool) *Result {
 		return nil
 	}
 	for _, s := range c.w.Containers() {
-		if !s.Runs() || s.UID == "" || s.Net == client.NS || !quiet[s.Node] {
+		// The deletion of a Pod may still be on its way to the node, since no time has passed.
+		if !s.Runs() || s.UID == "" || s.Net == client.NS || !quiet[s.Node] || !c.w.Node(s.Node).CaughtUp() {
 			continue
 		}
 		namespace, name, _ := strings.Cut(s.Pod, "/")

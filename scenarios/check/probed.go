@@ -62,8 +62,8 @@ func (c *Checker) arrives(f sim.Flow) bool {
 	} else if o.Traffic != "noEncap" {
 		longest = wire - 50
 	}
-	// A datagram without DF is fragmented by who sends it.
-	return f.Size <= longest || !f.DF && f.Proto == packet.ProtoUDP && f.From.Node != nil
+	// A datagram without DF is fragmented by who sends it, and in IPv4 again by the node at which it enters.
+	return f.Size <= longest || !f.DF && f.Proto == packet.ProtoUDP && (f.From.Node != nil || f.To.Is4())
 }
 
 // wire is the length of the longest packet between the nodes, in bytes.

@@ -78,7 +78,7 @@ func (c *Checker) healthy(n *sim.Node, settled bool) {
 	h.ready, h.status, h.served = unready == "", status == nil, h.served || unready == ""
 	h.news = h.news && !n.Idle()
 	if settled || turnedReady {
-		c.unhealthy(n, 9, c.wrongReadiness(n, unready, turnedReady))
+		c.unhealthy(n, 9, c.wrongReadiness(n, unready, settled, turnedReady))
 	}
 	if settled || statusChanged {
 		c.unhealthy(n, 10, c.wrongStatus(n, status))
@@ -94,10 +94,10 @@ func (c *Checker) unhealthy(n *sim.Node, id int, why string) {
 }
 
 // wrongReadiness says what is wrong with the answer of /readyz, or returns "".
-func (c *Checker) wrongReadiness(n *sim.Node, unready string, turnedReady bool) string {
+func (c *Checker) wrongReadiness(n *sim.Node, unready string, settled, turnedReady bool) string {
 	h, s, quiet := c.healthOf(n), c.of(n), n.Unquiet() == "" && n.Idle()
 	switch {
-	case unready != "" && quiet && !c.w.Options().PlainUplinks:
+	case unready != "" && (quiet || settled && c.hasHadAll(n)) && !c.w.Options().PlainUplinks:
 		return "the agent has nothing left to do, and says that it is not ready: " + unready
 	case unready != "":
 		return ""
@@ -121,6 +121,14 @@ func (c *Checker) wrongReadiness(n *sim.Node, unready string, turnedReady bool) 
 		return "the agent says that it is ready, but " + why
 	}
 	return ""
+}
+
+// hasHadAll reports whether a node without faults has received all that its agent needs. Unlike Idle, it does not ask
+// the agent. An agent that finds Antrea's flows may wait for an operator.
+func (c *Checker) hasHadAll(n *sim.Node) bool {
+	ofAntrea := func(o datapath.Object) bool { return o.Kind() == datapath.KindRound }
+	return n.Unquiet() == "" && len(c.healthOf(n).waiting) == 0 && n.CaughtUp() && n.Informed() && c.trusted(n) &&
+		c.MembersSettled() && !slices.ContainsFunc(n.Switch().Dump(), ofAntrea)
 }
 
 // trusted reports whether a node has been seen to forward since the last command was typed on it.
@@ -240,6 +248,8 @@ func (c *Checker) wrongStatus(n *sim.Node, status *boundary.CNIError) string {
 	switch {
 	case status != nil && h.ready:
 		return "CNI STATUS fails, though the agent says that it is ready: " + status.Msg
+	case status != nil && n.AgentRuns() && n.Heard():
+		return "CNI STATUS fails, though /livez succeeds: " + status.Msg
 	case hasPods && !c.trusted(n):
 		return "" // the ports of its Pods may have been removed by hand, or be Antrea's
 	case hasPods && status != nil && !overdue:
@@ -252,6 +262,8 @@ func (c *Checker) wrongStatus(n *sim.Node, status *boundary.CNIError) string {
 		return "CNI STATUS succeeds on a node without Pods, though the agent is down"
 	case down:
 		return "CNI STATUS succeeds on a node without Pods, though Open vSwitch is down"
+	case slices.Contains(h.waiting, boundary.KindNode):
+		return "CNI STATUS succeeds on a node without Pods, though the agent has not received its list of Nodes"
 	case !n.Idle() && n.Informed() && c.trusted(n) && !slices.ContainsFunc(n.Switch().Dump(), isFlow):
 		return "CNI STATUS succeeds on a node without Pods, though its switch has no flows"
 	}

@@ -89,6 +89,9 @@ func (c *Checker) dialOf(src *sim.Source, t Target, quiet map[string]bool, turn 
 		t.At.Addr().IsLoopback() && (src.Node == nil || src.Pod != "") {
 		return d, false
 	}
+	if src.Pod == "" && src.Node != nil && src.Node.Process() != nil && !c.opts.ProxyAll {
+		return d, false // kube-proxy serves the node, and e2e/kubeproxy judges that by kube-proxy's rules
+	}
 	at, next := t.Node, ""
 	if src.Ext != nil {
 		if t.Inner || !c.opts.ProxyAll {

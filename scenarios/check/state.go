@@ -124,7 +124,7 @@ func dangling(n *sim.Node, have []item) []string {
 // foreign compares what is foreign on a node with what was there when somebody last changed it by hand.
 func (c *Checker) foreign(n *sim.Node) []string {
 	s := c.of(n)
-	now := n.Foreign()
+	now := c.withoutProgram(n, n.Foreign())
 	defer func() { s.foreign, s.hand, s.known = now, n.HandVersion(), true }()
 	if !s.known || s.hand != n.HandVersion() || slices.Equal(s.foreign, now) {
 		return nil

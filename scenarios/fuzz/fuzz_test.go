@@ -52,6 +52,29 @@ func TestSeeds(t *testing.T) {
 	}
 }
 
+// A probe right after the deletion of a Pod does not expect the node to know of it yet.
+func TestProbeBeforeTheNodeHearsOfADeletion(t *testing.T) {
+	f, err := lang.Parse("test", []byte(`nodes n1
+pod default/a node=n1
+pod default/b node=n1
+apply policy.yaml
+settle
+delete pod default/b
+probe default/a -> node/n1
+-- policy.yaml --
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: other}
+spec: {podSelector: {matchLabels: {app: other}}}
+`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if run := fuzz.Do(f, fuzz.RunOptions{Seed: 1}); run.Wrong != nil || len(run.Findings) > 0 {
+		t.Errorf("%v %v", run.Wrong, run.Findings)
+	}
+}
+
 // An agent of a generated scenario with policies dies at some of its writes. make test-long tries more of them.
 func TestSweep(t *testing.T) {
 	seeds, every := uint64(3), 7

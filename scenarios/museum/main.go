@@ -40,7 +40,7 @@ func main() {
 	flag.StringVar(&o.only, "only", "", "only these `bugs`: numbers and ranges A..B, with commas")
 	flag.IntVar(&o.seeds, "seeds", 300, "how many seeds are tried for a mutant that seeds have to catch")
 	flag.IntVar(&o.few, "few", 10, "how many seeds are tried for the other mutants")
-	flag.DurationVar(&o.period, "for", 10*time.Minute, "how long seeds are tried for one mutant at the most")
+	flag.DurationVar(&o.period, "for", 10*time.Minute, "how long seeds are tried for a mutant, unless required")
 	flag.DurationVar(&o.within, "within", time.Minute, "how long a seed is shrunk at the most")
 	flag.IntVar(&o.jobs, "jobs", runtime.GOMAXPROCS(0), "how many mutants are tried at once")
 	flag.BoolVar(&o.noSeeds, "no-seeds", false, "try the scenarios only")
@@ -143,7 +143,8 @@ func (o *options) run(ctx context.Context) (bool, error) {
 type row struct {
 	m *mutant.Mutant
 	hint
-	found string // what the seed, or else the scenario, has found
+	found      string // what the seed, or else the scenario, has found
+	seedsTried int
 }
 
 func (r *row) caught() bool { return r.scenario != "" || r.seed != 0 }
@@ -155,6 +156,8 @@ func (r *row) String() string {
 	}
 	if r.seed != 0 {
 		seed = fmt.Sprint(r.seed)
+	} else if r.seedsTried > 0 {
+		seed = fmt.Sprint("none of ", r.seedsTried)
 	}
 	if !r.caught() {
 		scenario = "**survives** " + r.m.Survives

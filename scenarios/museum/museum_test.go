@@ -24,6 +24,9 @@ func TestMutantsApply(t *testing.T) {
 			t.Errorf("%s: found the profile %q, allowed: %v, and only all if seeds are required", m.Path, m.Profile,
 				fuzz.Profiles())
 		}
+		if m.BySeeds != (m.Found != "") {
+			t.Errorf("%s: the lines found: and seeds: required belong together", m.Path)
+		}
 	}
 	if len(all) < 30 {
 		t.Errorf("%d mutants, want 30 and more", len(all))
@@ -35,6 +38,21 @@ func TestMutantsApply(t *testing.T) {
 	}
 	if _, err := readHints("../.."); err != nil {
 		t.Error(err)
+	}
+}
+
+// A stall or a panic is no catch for a mutant that seeds have to catch.
+func TestCatches(t *testing.T) {
+	required, seed := &mutant.Mutant{BySeeds: true, Found: "invariant 8"}, trial{Seed: 1}
+	for f, want := range map[failure]bool{
+		{found: "invariant 8 on n1"}:                          true,
+		{found: "panic: nil map"}:                             false,
+		{found: "the worker ended: invariant 8", ended: true}: false,
+		{}: false,
+	} {
+		if got := f.catches(required, seed); got != want {
+			t.Errorf("%+v: got %t", f, got)
+		}
 	}
 }
 

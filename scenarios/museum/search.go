@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io/fs"
+	"math"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -67,7 +68,7 @@ func (s *search) try(ctx context.Context, m *mutant.Mutant) (*row, error) {
 		if len(stage.trials) == 0 || stage.wanted != nil && !stage.wanted() {
 			continue
 		}
-		t, found, err := s.firstFailure(ctx, m.Bug, stage.trials)
+		t, found, err := s.firstCatch(ctx, r, stage.trials)
 		if err != nil {
 			return nil, err
 		}
@@ -82,15 +83,62 @@ func (s *search) try(ctx context.Context, m *mutant.Mutant) (*row, error) {
 	return r, s.shrink(ctx, r)
 }
 
+// firstCatch returns the first trial that catches a mutant, and what it has found; "" if none does. A busy machine can
+// also stall or kill a worker, so that counts only if it happens twice.
+func (s *search) firstCatch(ctx context.Context, r *row, trials []trial) (trial, string, error) {
+	period := s.period
+	if r.m.BySeeds {
+		period = math.MaxInt64 // the result must not depend on the speed of the machine
+	}
+	for len(trials) > 0 {
+		f, err := s.firstFailure(ctx, r.m.Bug, trials, period)
+		if err != nil {
+			return trial{}, "", err
+		}
+		t := trials[f.tried-1]
+		if t.Seed != 0 {
+			r.seedsTried += f.tried
+		}
+		if f.found == "" {
+			break
+		}
+		trials = trials[f.tried:]
+		if f.ended {
+			if f, err = s.firstFailure(ctx, r.m.Bug, []trial{t}, period); err != nil {
+				return trial{}, "", err
+			}
+		}
+		if f.catches(r.m, t) {
+			return t, f.found, nil
+		}
+	}
+	return trial{}, "", nil
+}
+
+// failure is the result of a worker.
+type failure struct {
+	tried int    // how many trials it has begun
+	found string // what the last of them has found; "" if all have passed
+	ended bool   // the worker has hung or died
+}
+
+// catches reports whether the failure of a trial counts. A seed that is required must show the mutant's own symptom.
+func (f failure) catches(m *mutant.Mutant, t trial) bool {
+	if t.Seed != 0 && m.BySeeds {
+		return f.found != "" && !f.ended && strings.Contains(f.found, m.Found)
+	}
+	return f.found != ""
+}
+
 // control makes sure that a trial passes without a mutant. Otherwise it would seem to catch them all.
 func (s *search) control(ctx context.Context, t trial) error {
 	if _, known := s.clean.Load(t); known {
 		return nil
 	}
-	_, found, err := s.firstFailure(ctx, 0, []trial{t})
-	if found != "" {
+	f, err := s.firstFailure(ctx, 0, []trial{t}, s.period)
+	if f.found != "" {
 		return fmt.Errorf("%s also fails without a mutant: %s",
-			cmp.Or(t.Scenario, fmt.Sprintf("seed %d of the profile %s", t.Seed, t.Profile)), found)
+			cmp.Or(t.Scenario, fmt.Sprintf("seed %d of the profile %s", t.Seed, t.Profile)), f.found)
 	}
 	s.clean.Store(t, true)
 	return err
@@ -108,7 +156,7 @@ func (s *search) shrink(ctx context.Context, r *row) error {
 		return err
 	}
 	t := trial{Seed: r.seed, Profile: r.m.Profile, ShrinkTo: to, Within: s.within}
-	_, _, err = s.firstFailure(ctx, r.m.Bug, []trial{t})
+	_, err = s.firstFailure(ctx, r.m.Bug, []trial{t}, s.period)
 	return err
 }
 
@@ -153,12 +201,12 @@ func (s *search) seedsFor(m *mutant.Mutant) (first, others []trial) {
 	return first, others
 }
 
-// firstFailure runs trials in a worker that has one bug, or none for 0. It returns the first trial that fails, and what
-// that has found; "" if none fails.
-func (s *search) firstFailure(ctx context.Context, bug int, trials []trial) (trial, string, error) {
+// firstFailure runs trials in a worker that has one bug, or none for 0, until one fails. It begins no further seed
+// after the period.
+func (s *search) firstFailure(ctx context.Context, bug int, trials []trial, period time.Duration) (failure, error) {
 	list, err := json.Marshal(trials)
 	if err != nil {
-		return trial{}, "", err
+		return failure{}, err
 	}
 	running, stop := context.WithCancel(ctx)
 	defer stop()
@@ -168,22 +216,22 @@ func (s *search) firstFailure(ctx context.Context, bug int, trials []trial) (tri
 	worker.Env = append(os.Environ(), "GOMAXPROCS=1", "GOGC=400", fmt.Sprintf("%s=%d", mutant.Variable, bug))
 	out, err := worker.StdoutPipe()
 	if err != nil {
-		return trial{}, "", err
+		return failure{}, err
 	}
 	if err := worker.Start(); err != nil {
-		return trial{}, "", err
+		return failure{}, err
 	}
 	end := func() {
 		stop()
 		_ = worker.Wait() // its answers, or their absence, have told the result
 	}
 	answers, began := json.NewDecoder(out), time.Now()
-	for _, t := range trials {
+	for i, t := range trials {
 		var found string
 		limit := time.AfterFunc(trialLimit+t.Within, stop)
 		err := answers.Decode(&found)
 		inTime := limit.Stop()
-		if err == nil && found == "" && (t.Seed == 0 || time.Since(began) < s.period) {
+		if err == nil && found == "" && (t.Seed == 0 || time.Since(began) < period) {
 			continue
 		}
 		end()
@@ -194,8 +242,8 @@ func (s *search) firstFailure(ctx context.Context, bug int, trials []trial) (tri
 			reason, _, _ := strings.Cut(complaints.String(), "\n")
 			found = "the worker ended: " + reason
 		}
-		return t, found, ctx.Err()
+		return failure{i + 1, found, !inTime || err != nil}, ctx.Err()
 	}
 	end()
-	return trial{}, "", ctx.Err()
+	return failure{tried: len(trials)}, ctx.Err()
 }

@@ -23,6 +23,8 @@ type Mutant struct {
 	// Profile names the seeds that are likely to catch it. BySeeds is set if generated seeds must catch it.
 	Profile string
 	BySeeds bool
+	// Found is a text that the finding of such a seed must contain, so that an accident does not count.
+	Found string
 	// Survives says why no test can catch it; "": one has to.
 	Survives string
 	Old, New string
@@ -61,7 +63,7 @@ func Read(path string) (*Mutant, error) {
 	a := txtar.Parse(data)
 	m := &Mutant{Path: path, Profile: "all"}
 	texts := map[string]*string{"area": &m.Area, "cause": &m.Cause, "file": &m.File, "profile": &m.Profile,
-		"survives": &m.Survives}
+		"survives": &m.Survives, "found": &m.Found}
 	for n, line := range strings.Split(strings.TrimSpace(string(a.Comment)), "\n") {
 		key, value, ok := strings.Cut(line, ": ")
 		switch {
@@ -76,7 +78,7 @@ func Read(path string) (*Mutant, error) {
 		case texts[key] != nil:
 			*texts[key] = value
 		default:
-			return nil, fmt.Errorf("%s:%d: found %q, allowed: bug, area, cause, file, profile, survives, "+
+			return nil, fmt.Errorf("%s:%d: found %q, allowed: bug, area, cause, file, profile, survives, found, "+
 				"seeds: required", path, n+1, line)
 		}
 	}

@@ -1,0 +1,70 @@
+package check
+
+import (
+	"maps"
+	"slices"
+
+	"towtank/sim"
+)
+
+// This file has the part of invariant 2 that is about a sim.Program such as kube-proxy: the agent leaves its objects
+// alone. They are compared apart from the other foreign objects, so that the program's writes excuse no other change.
+
+// programs is what the program of a node has written there.
+type programs struct {
+	objects map[string]bool // lines of Node.Foreign
+	hand    int             // the node's HandVersion when they were last seen
+}
+
+func setOf(lines []string) map[string]bool {
+	set := make(map[string]bool, len(lines))
+	for _, line := range lines {
+		set[line] = true
+	}
+	return set
+}
+
+// programWrites makes a write of the program, and notes what it changes.
+func (c *Checker) programWrites(n *sim.Node, write func() error) error {
+	s, before := c.of(n), setOf(n.Foreign())
+	c.keptForProgram(n, before)
+	err := write()
+	after := setOf(n.Foreign())
+	if s.program.objects == nil {
+		s.program.objects = map[string]bool{}
+	}
+	maps.DeleteFunc(s.program.objects, func(line string, _ bool) bool { return !after[line] })
+	s.foreign = slices.DeleteFunc(s.foreign, func(line string) bool { return before[line] && !after[line] })
+	maps.DeleteFunc(after, func(line string, _ bool) bool { return before[line] })
+	maps.Copy(s.program.objects, after)
+	s.facts++
+	return err
+}
+
+// keptForProgram notes a failure if objects of the program are gone, and nobody has changed the node by hand.
+func (c *Checker) keptForProgram(n *sim.Node, now map[string]bool) {
+	p := &c.of(n).program
+	var gone []string
+	maps.DeleteFunc(p.objects, func(line string, _ bool) bool {
+		if !now[line] {
+			gone = append(gone, "gone: "+line)
+		}
+		return !now[line]
+	})
+	if len(gone) > 0 && p.hand == n.HandVersion() {
+		slices.Sort(gone)
+		c.pending = append(c.pending, Result{ID: 2, Node: n.Name(),
+			Detail: "foreign objects changed:\n  " + listed(gone)})
+	}
+	p.hand = n.HandVersion()
+}
+
+// withoutProgram checks the objects of the program among the foreign objects of a node, and returns the others.
+func (c *Checker) withoutProgram(n *sim.Node, foreign []string) []string {
+	own := c.of(n).program.objects
+	if len(own) == 0 {
+		return foreign
+	}
+	c.keptForProgram(n, setOf(foreign))
+	return slices.DeleteFunc(foreign, func(line string) bool { return own[line] })
+}
