@@ -31,11 +31,15 @@ type neighbour struct {
 	twin bool
 	// standsFor names the workload of a recording that the Pod is there for.
 	standsFor string
+	// isReplica is set if it is there as a second Pod of such a workload.
+	isReplica bool
 }
 
 func (n *neighbour) key() string { return n.namespace + "/" + n.name }
 
 func (w *workload) isTwin() bool { return w != nil && w.assumed != nil && w.assumed.twin }
+
+func (w *workload) isReplica() bool { return w != nil && w.assumed != nil && w.assumed.isReplica }
 
 // id names an assumed Pod in a file of expectations.
 func (n *neighbour) id() string {

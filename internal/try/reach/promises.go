@@ -30,7 +30,7 @@ func (n *Needs) promises(r *replay) []promise {
 				clients := clientsOf(e.from).and(left)
 				left = left.without(clients)
 				for i := range clients.all() {
-					if e.verb == allow {
+					if e.verb == allow && !r.clients[i].workload.isReplica() {
 						out = append(out, promise{from: r.clients[i], part: p, expected: true})
 					}
 				}

@@ -27,6 +27,9 @@ func (r *replay) dialUse(u *use) (*outcome, *client) {
 	var from *client
 	if u.from != nil {
 		w := r.byName[u.from.name]
+		if u.from == u.to && u.from.replica != nil {
+			w = r.byName[u.from.replica.id()]
+		}
 		switch {
 		case len(u.from.suspects) > 0:
 			return unsure("%s is not in the input, and may have been renamed to %s", u.Client,
@@ -84,6 +87,11 @@ func (svc *service) isNameOnly() bool { return len(svc.lines) == 1 && svc.lines[
 // throughService dials every endpoint of a Service, because the next connection may be led to any of them.
 func (r *replay) throughService(u *use, from *client, svc *service) *outcome {
 	sp := svc.portFor(u)
+	if sp != nil && u.to != nil && len(sp.pods) > 0 && u.to.name != "" &&
+		!slices.ContainsFunc(sp.pods, func(p *pod) bool { return p.of.name == u.to.name }) {
+		r.warnings = union(r.warnings, fmt.Sprintf("%s no longer leads to %s. It leads to %s.", svc.id, u.Server,
+			sp.pods[0].of.id))
+	}
 	switch {
 	case sp == nil:
 		return lost("%s has no port %s", svc.id, single(u.ServicePort, corev1.Protocol(u.Protocol)))
@@ -153,21 +161,10 @@ func (r *replay) direct(u *use, from *client) *outcome {
 		for _, p := range r.running(w) {
 			each = append(each, r.ping(from.workload, p.addresses...))
 		}
-	case from.workload == w && len(w.pods) == 1 && w.pods[0].weight == 1:
-		each = append(each, r.toOwnReplicas(w, u.port()))
 	default:
 		each = append(each, r.podLineFor(w, u.port()).of(from), r.hiddenService(u, from))
 	}
 	return sum(each)
-}
-
-// toOwnReplicas is the outcome for a workload that dials its own Pods, and has only one in the simulation.
-func (r *replay) toOwnReplicas(w *workload, port ports) *outcome {
-	if w.assumed != nil && (len(w.pods[0].guards) > 0 || r.index.restricted.has(w.pods[0].index)) && !r.asIs {
-		return unsure("%s is not in the input, so the connections between its replicas on %s are not tested", w.name,
-			port)
-	}
-	return only(nil)
 }
 
 func (r *replay) running(w *workload) []*pod {

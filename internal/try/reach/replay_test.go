@@ -42,6 +42,10 @@ func TestReplay(t *testing.T) {
 	audited, remote := dropped, probe
 	audited.Verdict, remote.Local = seen.Audited, false
 	metrics := used(seenPod("watch/metrics"), seenPod("db"), 8080, "")
+	// An autoscaler decides how many Pods this one has.
+	scaled := strings.Replace(db, "replicas: 2", "", 1)
+	gossip := used(seenPod("db"), seenPod("db"), 8080, "")
+	hairpin := used(seenPod("db"), seenPod("db"), 8080, "default/db")
 	with := func(more ...seen.Count) []seen.Count { return append(more, webToDB) }
 	for _, c := range []struct {
 		name, manifests string
@@ -78,6 +82,17 @@ func TestReplay(t *testing.T) {
 			false, "UNKNOWN x/gone"},
 		{"a Pod without a name", shop, with(used(seenAt("10.99.0.7"), seenPod("db"), 8080, "")), "", false,
 			"does not say which Pod had it"},
+		{"the Service leads to another workload", web + db + service("db", "web", "", forward), with(), "", true,
+			"Service default/db no longer leads to default/db"},
+		{"replicas that the manifests do not show", web + scaled + dbService + only(app("web")), with(gossip), "", false,
+			"LOST default/db -> default/db:8080"},
+		{"they use their Service", web + scaled + dbService + only(app("web")), with(hairpin), "", false,
+			"LOST default/db -> svc/default/db:80"},
+		{"they are allowed", web + scaled + dbService + only(app("web")+", "+app("db")), with(gossip, hairpin), "", true,
+			"3 kept"},
+		{"a single replica uses its Service", web + deployment("db", 1, "", port) + dbService + only(app("web")),
+			with(hairpin), "", true, "2 kept"},
+		{"replicas of a workload that the input lacks", only(app("web")), with(gossip), "", false, "1 kept, 1 lost"},
 		{"a probe of the kubelet", shop + only(app("web")), with(probe), "", true, "2 kept"},
 		{"another node", shop + only(app("web")), with(remote), "", false, "LOST node/n1"},
 		{"an address outside", shop + exit("{to: ["+app("db")+", {ipBlock: {cidr: 198.51.100.0/24}}]}"),

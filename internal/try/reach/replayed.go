@@ -57,7 +57,8 @@ func Replay(live *scenarios.Live, o Options, rec *recording.Recording, allowGaps
 	}
 	out := &Replayed{Connections: r.judge(r.uses), Nodes: rec.Nodes, Gaps: r.gaps(r.changed()), Unseen: r.unseen}
 	r.check(nil)
-	out.Unmet, out.Warnings, out.Assumed = r.t.Unmet, r.t.Warnings, slices.Concat(r.assumptions(), r.t.Assumed)
+	out.Unmet, out.Warnings = r.t.Unmet, slices.Concat(r.warnings, r.t.Warnings)
+	out.Assumed = slices.Concat(r.assumptions(), r.t.Assumed)
 	out.Left = slices.Concat(r.leftOut(), r.t.Left)
 	out.OK = len(out.Unmet) == 0 && (allowGaps || len(out.Gaps) == 0) &&
 		!slices.ContainsFunc(out.Connections, Used.fails)

@@ -128,7 +128,10 @@ func (n *Needs) basics(r *replay, t *Trial) (out []promise) {
 
 // also describes the needs that are wider than what was asked for.
 func (n *Needs) also() (out []string) {
-	type group struct{ from, to, ports []string }
+	type group struct {
+		from      string
+		to, ports []string
+	}
 	groups := map[[2]string]*group{}
 	var order [][2]string
 	for _, need := range n.List {
@@ -140,16 +143,19 @@ func (n *Needs) also() (out []string) {
 			key[1] = need.To.String()
 		}
 		if groups[key] == nil {
-			groups[key], order = &group{}, append(order, key)
+			groups[key], order = &group{from: need.From.String()}, append(order, key)
 		}
 		g := groups[key]
-		g.from, g.to = union(g.from, need.From.String()), union(g.to, need.To.String())
-		g.ports = union(g.ports, need.Port.String())
+		g.to, g.ports = union(g.to, need.To.String()), union(g.ports, need.Port.String())
 	}
+	clients := map[string][]string{} // by the rest of their line
 	for _, key := range order {
 		g := groups[key]
-		out = append(out, fmt.Sprintf("%s -> %s on %s: %s.", g.from[0], strings.Join(g.to, ", "),
-			strings.Join(g.ports, ", "), key[0]))
+		rest := fmt.Sprintf("%s on %s: %s.", strings.Join(g.to, ", "), strings.Join(g.ports, ", "), key[0])
+		out, clients[rest] = union(out, rest), append(clients[rest], g.from)
+	}
+	for i, rest := range out {
+		out[i] = first(clients[rest], 8) + " -> " + rest
 	}
 	return out
 }

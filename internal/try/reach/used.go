@@ -38,6 +38,8 @@ type match struct {
 	guest bool
 	// suspects are workloads of its namespace that were never seen, so that one of them may be it under a new name.
 	suspects []string
+	// replica is a second Pod, if the workload has used its own replicas and has only one in the simulation.
+	replica *neighbour
 }
 
 // replay is a cluster with a recording.
@@ -59,6 +61,7 @@ type replay struct {
 	byName    map[string]*workload
 	unseen    []string
 	notes     []string
+	warnings  []string
 	extra     map[string]*line // the lines that only a use asks for
 	// addresses has the servers that are no Pods, by client and port.
 	addresses map[seen.Edge]map[netip.Addr]bool
@@ -84,6 +87,7 @@ func newReplay(live *scenarios.Live, o Options, rec *recording.Recording, asIs b
 	r.matchAll()
 	r.labelNamespaces()
 	r.invite()
+	r.addReplicas()
 	r.findListeners()
 	if err := survey(r.cluster); err != nil {
 		return nil, err
@@ -298,6 +302,37 @@ func (r *replay) invite() {
 			n.standsFor += "." + strings.ToLower(m.end.Kind)
 		}
 		m.name, m.guest, h.list = n.id(), true, append(h.list, n)
+	}
+	if len(h.list) > 0 {
+		r.moveIn(h)
+	}
+}
+
+// addReplicas starts a second Pod for each workload that dials itself and has only one, because policies never block a
+// Pod from itself. A workload that uses its own Service gets none if it is known to have just one Pod.
+func (r *replay) addReplicas() {
+	h := &neighbourhood{}
+	for _, u := range r.uses {
+		m := u.from
+		if m == nil || m != u.to || m.replica != nil {
+			continue
+		}
+		i := slices.IndexFunc(r.workloads, func(w *workload) bool { return w.name == m.name })
+		if i < 0 {
+			continue
+		}
+		w := r.workloads[i]
+		p := w.pods[0]
+		isFixed := strings.HasPrefix(w.id, "Pod ") || r.isRunning(w) ||
+			r.Plan.Objects[p.object()].Map("spec")["replicas"] != nil
+		if len(w.pods) > 1 || p.weight > 1 || p.kind.hostNetwork || u.Service != "" && isFixed {
+			continue
+		}
+		m.replica = &neighbour{namespace: p.Namespace, name: fmt.Sprint("seen-replica-", len(h.list)),
+			title: "another Pod of " + w.name, labels: w.labels(), isReplica: true}
+		delete(m.replica.labels, podNameLabel)
+		delete(m.replica.labels, podIndexLabel)
+		h.list = append(h.list, m.replica)
 	}
 	if len(h.list) > 0 {
 		r.moveIn(h)

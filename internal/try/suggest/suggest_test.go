@@ -121,7 +121,8 @@ func address(text string) seen.End { return seen.End{Address: netip.MustParseAdd
 func saved(seconds float64, more ...seen.Edge) []byte {
 	f := seen.File{Nodes: []seen.Node{{Name: "n1", Seconds: 60}, {Name: "n2", Seconds: seconds,
 		PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.99.0.0/24")}}}}
-	for _, e := range append(slices.Clip(more), seen.Edge{Client: pod("web"), Server: pod("db"), Protocol: "TCP", Port: 8080}) {
+	webToDB := seen.Edge{Client: pod("web"), Server: pod("db"), Protocol: "TCP", Port: 8080}
+	for _, e := range append(slices.Clip(more), webToDB) {
 		e.Verdict = seen.Allowed
 		f.Connections = append(f.Connections, seen.Count{Edge: e, Count: 1})
 	}
@@ -197,6 +198,10 @@ func TestSuggestions(t *testing.T) {
 			want:      []string{"shop/backup is configured to dial db", "!app: backup"}},
 		{name: "a ping", manifests: shop, result: passes, want: []string{"shop/db -> shop/web on all ports"},
 			file: saved(9, seen.Edge{Client: pod("db"), Server: pod("web"), Protocol: "ICMP"})},
+		{name: "replicas that the manifests do not show", manifests: strings.ReplaceAll(shop, "replicas: 2, ", ""),
+			file:   saved(9, seen.Edge{Client: pod("db"), Server: pod("db"), Protocol: "TCP", Port: 8080}),
+			expect: "allow * -> shop/web", result: passes, want: []string{"!tells them apart", "!replica",
+				"from: - podSelector: {matchLabels: {app: db}} - podSelector: {matchLabels: {app: web}}"}},
 		{name: "few addresses", manifests: shop, file: saved(9, many[:2]...), result: passes,
 			want: []string{"198.51.100.2/32", "allow shop/web -> outside:8443", "!anyone on 8443"}},
 		{name: "many addresses", manifests: shop, file: saved(9, many...), result: passes,
