@@ -141,7 +141,7 @@ func TestSeedsBesideTheAgent(t *testing.T) {
 // Generated seeds find known bugs in the versions that have them, and in no other. After a change to the generator,
 // -alone -find BUG prints a new seed.
 func TestSeedsFindKnownBugs(t *testing.T) {
-	for seed, bugs := range map[uint64][]bug{2: {deletedService, lateAddress, scaledToZero}, 35: {natFlush}} {
+	for seed, bugs := range map[uint64][]bug{6: {deletedService, lateAddress, scaledToZero}, 35: {natFlush}} {
 		k := &tank{alone: true}
 		twice(t, k, seed)
 		for _, b := range bugs {
