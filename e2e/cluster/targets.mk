@@ -1,7 +1,7 @@
 # The Makefile at the top of the repository includes this file, so paths are relative to the top.
 .PHONY: cluster cluster-down cluster-run cluster-upgrade cluster-diagnose cluster-uninstall conformance
 .PHONY: conformance-all conformance-policies conformance-policy-api bad-days bench-cluster
-.PHONY: cluster-kubeadm cluster-kubeadm-shell kubeadm-parts
+.PHONY: cluster-kubeadm cluster-kubeadm-shell kubeadm-parts cluster-rollout
 
 ##@ A real Kubernetes cluster on this machine (root)
 
@@ -18,6 +18,9 @@ cluster-run: ## Run SCENARIOS in the cluster
 
 OPERATOR = TOWTANK_CLUSTER=1 $(GO) test -count=1 -timeout 1h -v -exec "ip netns exec towtank-control" \
 	./e2e/cluster/operator
+cluster-rollout: helm ## Check that the example charts lose connections in a rollout as the tank predicts
+	$(OPERATOR) -run Rollout
+
 cluster-upgrade: helm ## Create the cluster with the release RELEASED, and upgrade it under traffic
 	@RELEASE=$(RELEASED) bash e2e/cluster/cluster.sh up
 	$(OPERATOR) -run Upgrade
