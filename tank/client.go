@@ -7,10 +7,13 @@ import (
 	"net/http"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/discovery"
+	fakediscovery "k8s.io/client-go/discovery/fake"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/kubernetes/fake"
 	typedapps "k8s.io/client-go/kubernetes/typed/apps/v1"
 	typedcore "k8s.io/client-go/kubernetes/typed/core/v1"
+	"k8s.io/client-go/openapi"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/testing"
 
@@ -47,6 +50,27 @@ func (c safeClient) CoreV1() typedcore.CoreV1Interface {
 
 func (c safeClient) AppsV1() typedapps.AppsV1Interface {
 	return safeApps{c.Clientset.AppsV1(), c.refuser.AppsV1().RESTClient()}
+}
+
+func (c safeClient) Discovery() discovery.DiscoveryInterfaces {
+	return safeDiscovery{c.Clientset.Discovery().(*fakediscovery.FakeDiscovery), c.refuser.Discovery()}
+}
+
+type safeDiscovery struct {
+	*fakediscovery.FakeDiscovery
+	refuser discovery.DiscoveryInterfaces
+}
+
+func (d safeDiscovery) OpenAPIV3() openapi.Client                { return d.refuser.OpenAPIV3() }
+func (d safeDiscovery) RESTClient() rest.Interface               { return d.refuser.RESTClient() }
+func (d safeDiscovery) WithLegacy() discovery.DiscoveryInterface { return d }
+
+func (d safeDiscovery) OpenAPIV3WithContext(ctx context.Context) openapi.ClientWithContext {
+	return d.refuser.OpenAPIV3WithContext(ctx)
+}
+
+func (d safeDiscovery) WithLegacyWithContext(context.Context) discovery.DiscoveryInterfaceWithContext {
+	return d
 }
 
 type safeApps struct {

@@ -96,3 +96,36 @@ func TestFailuresAreAtTheCallersLine(t *testing.T) {
 		g.Expect(l.files).To(HaveExactElements("client_test.go", "client_test.go"))
 	}
 }
+
+// errorOf drops the empty object that client-go returns with an error.
+func errorOf(_ any, err error) error { return err }
+
+func TestClientIgnoresNoOption(t *testing.T) {
+	g, ctx := NewWithT(t), t.Context()
+	k := tank.Start(t).Apply(deployment(2)).Settle()
+	pods, deployments := k.Client().CoreV1().Pods("default"), k.Client().AppsV1().Deployments("default")
+	g.Expect(pods.List(ctx, metav1.ListOptions{FieldSelector: "status.phase=Running"})).
+		To(HaveField("Items", HaveLen(2)))
+	unknown := metav1.ListOptions{FieldSelector: "spec.restartPolicy=Always"}
+	g.Expect(errorOf(pods.List(ctx, unknown))).To(Satisfy(apierrors.IsBadRequest))
+	g.Expect(pods.Watch(ctx, unknown)).Error().To(Satisfy(apierrors.IsBadRequest))
+
+	g.Expect(pods.Delete(ctx, "web-0", *metav1.NewPreconditionDeleteOptions("other"))).To(Satisfy(apierrors.IsConflict))
+	orphan := metav1.DeletePropagationOrphan
+	g.Expect(deployments.Delete(ctx, "web", metav1.DeleteOptions{PropagationPolicy: &orphan})).NotTo(Succeed())
+
+	k.Apply(`{apiVersion: v1, kind: Pod, metadata: {name: slow},
+		spec: {containers: [{name: c, image: c, lifecycle: {preStop: {sleep: {seconds: 5}}}}]}}`).Settle()
+	g.Expect(pods.Delete(ctx, "slow", *metav1.NewDeleteOptions(1))).NotTo(Succeed())
+	g.Expect(pods.Delete(ctx, "slow", *metav1.NewDeleteOptions(0))).To(Succeed())
+	g.Expect(errorOf(pods.Get(ctx, "slow", metav1.GetOptions{}))).To(Satisfy(apierrors.IsNotFound))
+	g.Expect(replay(t, k.Settle().Scenario())).To(BeEmpty())
+
+	k.Apply(`{apiVersion: autoscaling/v2, kind: HorizontalPodAutoscaler, metadata: {name: web},
+		spec: {maxReplicas: 3, scaleTargetRef: {kind: Deployment, name: web}}}`)
+	older := k.Client().AutoscalingV1().HorizontalPodAutoscalers("default")
+	g.Expect(errorOf(older.Get(ctx, "web", metav1.GetOptions{}))).To(HaveOccurred())
+	g.Expect(errorOf(k.Client().AppsV1beta2().Deployments("default").Get(ctx, "web", metav1.GetOptions{}))).
+		To(Satisfy(apierrors.IsNotFound))
+	g.Expect(errorOf(k.Client().Discovery().WithLegacy().OpenAPIV3().Paths())).To(HaveOccurred())
+}

@@ -170,6 +170,9 @@ func (k *Tank) noteWrite(a testing.Action, stored runtime.Object) error {
 	switch a := a.(type) {
 	case testing.DeleteActionImpl:
 		text = "delete " + named(a.Name)
+		if grace := a.DeleteOptions.GracePeriodSeconds; kind == kube.KindPod && grace != nil && *grace == 0 {
+			text = "pod-delete " + kube.Key(kind, a.Namespace, a.Name)
+		}
 	case testing.PatchActionImpl:
 		var patch bytes.Buffer
 		if err := json.Compact(&patch, a.Patch); err != nil {

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/restmapper"
@@ -32,6 +33,9 @@ func (r *remote) change(verb string, m lang.Manifest) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	list, err := kube.ReadManifests(m.Data, m.Name)
+	if len(list) == 0 && err == nil {
+		return fmt.Errorf("%s has no objects", m.Name)
+	}
 	do := r.apply
 	if verb == "delete" {
 		do = r.delete
@@ -100,4 +104,28 @@ func isEmpty(value any) bool {
 func (r *remote) delete(ctx context.Context, client dynamic.ResourceInterface, o *unstructured.Unstructured) error {
 	background := metav1.DeletePropagationBackground // the default of a Job is to keep its Pods
 	return client.Delete(ctx, o.GetName(), metav1.DeleteOptions{PropagationPolicy: &background})
+}
+
+// patch changes an object in the API server. Beside a controller manager the simulator has no copy of a Deployment.
+func (r *remote) patch(kindName, key, patch string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	kind, err := kube.KindNamed(kindName)
+	if err != nil {
+		return err
+	}
+	namespace, name, named := strings.Cut(key, "/")
+	if !named {
+		namespace, name = metav1.NamespaceDefault, key
+	}
+	o := &unstructured.Unstructured{}
+	o.SetAPIVersion(kind.APIVersion())
+	o.SetKind(string(kind))
+	o.SetNamespace(namespace)
+	client, err := r.clientOf(ctx, o)
+	if err != nil {
+		return err
+	}
+	_, err = client.Patch(ctx, name, types.MergePatchType, []byte(patch), metav1.PatchOptions{})
+	return errors.Join(err, r.nodes.Sync(ctx))
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/onsi/gomega/types"
 
@@ -44,7 +45,13 @@ func (k *Tank) Restart(kind, name string) *Tank {
 	count := len(k.file.Lines)
 	k.lock.Unlock()
 	const patch = `{"spec":{"template":{"metadata":{"annotations":{"kubectl.kubernetes.io/restartedAt":"%d"}}}}}`
-	return k.Do(fmt.Sprintf("patch %s %s "+patch, kind, name, count))
+	if k.remote == nil {
+		return k.Do(fmt.Sprintf("patch %s %s "+patch, kind, name, count))
+	}
+	if err := k.remote.patch(kind, name, fmt.Sprintf(patch, time.Now().UnixNano())); err != nil {
+		k.t.Fatalf("restarting %s %s: %v", kind, name, err)
+	}
+	return k
 }
 
 // LoseNothing stops a [Stream], and succeeds if all of its connections were answered.

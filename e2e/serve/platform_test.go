@@ -16,6 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"towtank/deploy"
 	"towtank/tank"
 )
 
@@ -57,7 +58,7 @@ func TestPlatform(t *testing.T) {
 		address := s.run("kubectl get service web -o jsonpath={.status.loadBalancer.ingress[0].ip}")
 		s.eventually("kubectl exec deployment/web -- curl " + address).Should(HavePrefix("web-"))
 		s.apply(t, "{apiVersion: example.com/v2, kind: Widget, metadata: {name: converted}}")
-		s.eventually("kubectl api-resources").ShouldNot(ContainSubstring("metrics.example.com/v1:"))
+		s.Eventually(s.try, soon).WithArguments("kubectl api-resources").Should(ContainSubstring("placeholders-v1"))
 		s.run("helm test platform --timeout=2m")
 
 		s.run(helm + ",testPort=81")
@@ -75,6 +76,8 @@ func TestPlatform(t *testing.T) {
 		s.run("kubectl create -f " + file)
 		s.eventually("kubectl create secret generic refused --dry-run=server").
 			Should(ContainSubstring("this address is simulated"))
+		s.run("kubectl delete service alias")
+		s.eventually("kubectl create secret generic admitted --dry-run=server").Should(ContainSubstring("created"))
 		s.run("kubectl delete validatingwebhookconfiguration alias")
 		s.Expect(connections.Load()).To(BeZero())
 	})
@@ -107,7 +110,7 @@ func TestPlatform(t *testing.T) {
 
 	run("uninstall", func(*testing.T) {
 		s.run("helm uninstall platform --wait --timeout=2m")
-		s.eventually("kubectl get pv,crd -o name").
+		s.Eventually(s.try, soon).WithArguments("kubectl get pv,crd -o name").
 			ShouldNot(Or(ContainSubstring("pvc-"), ContainSubstring("placeholder")))
 		s.Expect(connections.Load()).To(BeZero())
 	})
@@ -130,6 +133,17 @@ webhooks:
   rules: [{apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [secrets]}]
 `
 
+const guard = `apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingWebhookConfiguration
+metadata: {name: guard}
+webhooks:
+- name: guard.example.com
+  sideEffects: None
+  admissionReviewVersions: [v1]
+  clientConfig: {service: {namespace: default, name: absent}}
+  rules: [{apiGroups: [""], apiVersions: [v1], operations: [DELETE], resources: [nodes]}]
+`
+
 // The same steps work under Start and under Join, without Eventually.
 func TestStepsCarryOver(t *testing.T) {
 	host := bare(t)
@@ -140,13 +154,26 @@ func TestStepsCarryOver(t *testing.T) {
 	file := t.TempDir() + "/shop.yaml"
 	host.Expect(os.WriteFile(file, manifests, 0o600)).To(Succeed())
 
+	// This webhook would reject the deletion of the Nodes if it were restored too early.
+	host.apply(t, guard)
+	t.Cleanup(func() {
+		host.Expect(host.run("kubectl get nodes,mutatingadmissionpolicies -o name")).To(BeEmpty())
+		host.Expect(host.run("kubectl get validatingwebhookconfiguration guard -o yaml")).
+			NotTo(ContainSubstring("passed-over"))
+	})
 	joined := tank.Join(t, config)
+	host.eventually("kubectl get validatingwebhookconfiguration guard -o yaml").Should(ContainSubstring("passed-over"))
 	for _, k := range []*tank.Tank{tank.Start(t), joined} {
 		k.Apply(file).Do("pod default/other node=n2").Settle()
 		host.Expect(k.Connection("default/web-0", "svc/default/db")).To(tank.BeAnswered())
 		host.Expect(k.Connection("default/other", "svc/default/db")).To(tank.BeDropped())
 		k.Delete("{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: db}}").Settle()
 		host.Expect(k.Connection("default/other", "svc/default/db")).To(tank.BeAnswered())
+		before, err := k.Client().CoreV1().Pods("default").Get(t.Context(), "db-0", metav1.GetOptions{})
+		host.Expect(err).NotTo(HaveOccurred())
+		k.Apply(deploy.CRDs).Restart("deployment", "default/db").Settle()
+		host.Expect(k.Client().CoreV1().Pods("default").List(t.Context(), metav1.ListOptions{LabelSelector: "app=db"})).
+			To(HaveField("Items", ConsistOf(HaveField("UID", Not(Equal(before.UID))))))
 		host.Expect(k.CRDClient().Egresses().List(t.Context(), metav1.ListOptions{})).To(HaveField("Items", BeEmpty()))
 	}
 	// This API server reaches kubelets by their Hostname, so the Nodes keep their addresses.

@@ -21,7 +21,10 @@ type Selection struct {
 
 // selectable has the fields of each kind that a field selector may name, besides the name and the namespace. Kubernetes
 // has more of them: these are the ones that are used here.
-var selectable = map[Kind][]string{KindPod: {"spec.nodeName"}, KindService: {"spec.clusterIP", "spec.type"}}
+var selectable = map[Kind][]string{
+	KindPod:     {"spec.nodeName", "status.phase"},
+	KindService: {"spec.clusterIP", "spec.type"},
+}
 
 // Check returns an error if the field selector names a field that is not selectable.
 func (s Selection) Check(kind Kind) error {
@@ -54,7 +57,7 @@ func fieldsOf(o metav1.Object) fields.Set {
 	f := fields.Set{"metadata.name": o.GetName(), "metadata.namespace": o.GetNamespace()}
 	switch o := o.(type) {
 	case *corev1.Pod:
-		f["spec.nodeName"] = o.Spec.NodeName
+		f["spec.nodeName"], f["status.phase"] = o.Spec.NodeName, string(o.Status.Phase)
 	case *corev1.Service:
 		f["spec.clusterIP"], f["spec.type"] = o.Spec.ClusterIP, string(o.Spec.Type)
 	}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/util/workqueue"
@@ -38,6 +40,9 @@ type Addons struct {
 	// created are the objects that Start has created, and policy the one among them that Ready waits for.
 	created []reference
 	policy  *reference
+	// converting are the CustomResourceDefinitions that had a conversion webhook before Start. They may have objects,
+	// which would be stored unconverted if the webhook were removed.
+	converting map[types.UID]bool
 }
 
 type reference struct {
@@ -55,6 +60,7 @@ func New(client dynamic.Interface, o Options) *Addons { return &Addons{client: c
 
 // Start starts the controllers, which run until life ends.
 func (a *Addons) Start(ctx, life context.Context) error {
+	a.control(life, jobs, a.warnOfTest, nil)
 	if a.o.Webhooks {
 		if err := a.startWebhooks(ctx, life); err != nil {
 			return fmt.Errorf("passing over webhooks: %w", err)
@@ -64,6 +70,17 @@ func (a *Addons) Start(ctx, life context.Context) error {
 		if err := a.startVolumes(ctx, life); err != nil {
 			return fmt.Errorf("creating the default StorageClass: %w", err)
 		}
+	}
+	return nil
+}
+
+var jobs = schema.GroupVersionResource{Group: "batch", Version: "v1", Resource: "jobs"}
+
+// warnOfTest reports a Job of helm test. Its Pod does not have the annotation, and succeeds without running.
+func (a *Addons) warnOfTest(_ context.Context, job object) error {
+	if strings.Contains(job.GetAnnotations()["helm.sh/hook"], "test") {
+		a.o.Warn("Test Job %s/%s tests nothing on a simulated node: its command is not simulated.", job.GetNamespace(),
+			job.GetName())
 	}
 	return nil
 }
@@ -114,10 +131,10 @@ func ignoreNotFound(err error) error {
 var errLater = errors.New("waiting for another object")
 
 // control calls reconcile with a copy of each object of a resource whenever the object changes, and again after an
-// error. For a deleted object it calls deleted, if that is not nil.
+// error. For a deleted object it calls deleted, if that is not nil. The result reconciles all objects again.
 func (a *Addons) control(life context.Context, resource schema.GroupVersionResource,
 	reconcile func(context.Context, object) error, deleted func(ctx context.Context, key string) error,
-) {
+) (again func()) {
 	const patience = 5 // conflicts are normal, so the first errors are not printed
 	queue := workqueue.NewTypedRateLimitingQueue(
 		workqueue.NewTypedItemExponentialFailureRateLimiter[string](20*time.Millisecond, 2*time.Second))
@@ -164,6 +181,11 @@ func (a *Addons) control(life context.Context, resource schema.GroupVersionResou
 			queue.Done(key)
 		}
 	})
+	return func() {
+		for _, key := range store.ListKeys() {
+			queue.Add(key)
+		}
+	}
 }
 
 // fields is a part of an object.

@@ -32,6 +32,11 @@ func (a *Addons) startVolumes(ctx, life context.Context) error {
 		return err
 	}
 	for _, class := range existing.Items {
+		if class.GetName() == className && text(class.Object, "provisioner") == provisioner {
+			a.created = append(a.created, reference{classes, className}) // a simulator that was killed has left it
+		}
+	}
+	for _, class := range existing.Items {
 		if class.GetAnnotations()[isDefault] == "true" || class.GetName() == className {
 			return nil
 		}

@@ -13,6 +13,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
 )
 
 // passedOver names the match condition that turns a webhook off, and the annotation that keeps the fields which were
@@ -101,14 +102,50 @@ func withoutFields(servicePath []string, names ...string) func(object, func(fiel
 }
 
 func (a *Addons) startWebhooks(ctx, life context.Context) error {
+	existing, err := a.client.Resource(definitions).List(ctx, metav1.ListOptions{})
+	if ignoreNotFound(err) != nil {
+		return err
+	}
+	a.converting = map[types.UID]bool{}
+	for i := 0; err == nil && i < len(existing.Items); i++ {
+		if o := &existing.Items[i]; part(o.Object, "spec", "conversion", "webhook", "clientConfig", "service") != nil {
+			a.converting[o.GetUID()] = true
+			a.o.Warn("CustomResourceDefinition %s keeps its conversion webhook, because it may have objects. The API "+
+				"server dials the webhook's Service.", o.GetName())
+		}
+	}
+	var again []func()
 	for _, c := range callers {
 		var deleted func(context.Context, string) error
 		if c.resource == apiServices {
 			deleted = a.removePlaceholder
 		}
-		a.control(life, c.resource, func(ctx context.Context, o object) error { return a.passOver(ctx, c, o) }, deleted)
+		reconcile := func(ctx context.Context, o object) error { return a.passOver(ctx, c, o) }
+		again = append(again, a.control(life, c.resource, reconcile, deleted))
 	}
+	a.followServices(life, again)
 	return a.createPolicy(ctx)
+}
+
+// followServices calls each function of again when a Service begins or ceases to be of type ExternalName.
+func (a *Addons) followServices(life context.Context, again []func()) {
+	external := map[string]bool{}
+	set := func(key string, is bool) error {
+		if external[key] == is {
+			return nil
+		}
+		delete(external, key)
+		if is {
+			external[key] = true
+		}
+		for _, reconcile := range again {
+			reconcile()
+		}
+		return nil
+	}
+	a.control(life, services, func(_ context.Context, o object) error {
+		return set(o.GetNamespace()+"/"+o.GetName(), text(o.Object, "spec", "type") == "ExternalName")
+	}, func(_ context.Context, key string) error { return set(key, false) })
 }
 
 // simulated reports whether a Service leads into the simulator. An ExternalName Service names a real host, as a URL
@@ -126,6 +163,9 @@ func (a *Addons) simulated(ctx context.Context, service fields) (bool, error) {
 }
 
 func (a *Addons) passOver(ctx context.Context, c caller, o object) (err error) {
+	if a.converting[o.GetUID()] {
+		return nil
+	}
 	adjusted, skipped := o.DeepCopy(), ""
 	c.adjust(adjusted, func(service fields) bool {
 		simulated, failed := a.simulated(ctx, service)

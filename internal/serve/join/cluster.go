@@ -51,7 +51,7 @@ func (n *Nodes) look(ctx context.Context) ([]string, error) {
 	n.StandsIn = kube.Following{Now: time.Now, Scheduler: !scheduler, Controllers: !account && !manager,
 		Schedules: n.schedules}
 	switch {
-	case len(others.Items) > 0:
+	case n.o.Beside && !n.o.Own: // a cluster that was scaled to zero will have real nodes again
 		n.cluster = shared
 	case !n.o.Own:
 		n.cluster = borrowed
@@ -121,7 +121,6 @@ func (n *Nodes) Leave() error {
 	var all sync.WaitGroup
 	slots, failed := make(chan struct{}, writers), make(chan error, 1)
 	defer n.release(ctx, metav1.NamespaceSystem, tankLease)
-	restored := n.addons.Undo(ctx)
 	n.mu.Lock() // an exec may still be under way
 	defer n.mu.Unlock()
 	for at, p := range n.pairs {
@@ -144,5 +143,8 @@ func (n *Nodes) Leave() error {
 	}
 	all.Wait()
 	close(failed)
-	return errors.Join(restored, <-failed)
+	// A restored webhook would reject the deletions above, because its server does not run.
+	restoring, cancel := context.WithTimeout(context.Background(), 3*requestLimit)
+	defer cancel()
+	return errors.Join(<-failed, n.addons.Undo(restoring))
 }

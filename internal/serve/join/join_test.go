@@ -23,12 +23,15 @@ type joined struct {
 	t     *testing.T
 }
 
-func joinFake(t *testing.T) *joined {
+func joinFake(t *testing.T) *joined { return joinWith(t, Options{Own: true, Endless: true}) }
+
+func joinWith(t *testing.T, o Options) *joined {
+	o.Nodes, o.Seed = []string{"n1", "n2"}, 1
 	j := &joined{WithT: NewWithT(t), fakeAPI: newFakeAPI(t), t: t}
 	j.SetDefaultEventuallyTimeout(time.Minute)
 	config := &rest.Config{Host: j.URL, ContentConfig: rest.ContentConfig{ContentType: "application/json"}}
 	var err error
-	j.nodes, err = Start(t.Context(), config, Options{Nodes: []string{"n1", "n2"}, Seed: 1, Own: true, Endless: true})
+	j.nodes, err = Start(t.Context(), config, o)
 	j.Expect(err).NotTo(HaveOccurred())
 	t.Cleanup(j.nodes.Stop)
 	return j
@@ -125,7 +128,32 @@ func TestConcurrentClientsAndFailingWrites(t *testing.T) {
 	j.Expect(j.field("/api/v1/nodes", "items")).To(Equal("[]"))
 }
 
-// A Pod once left 17 kB behind. The limit per Pod is far below that, and above the noise of buffers.
+func TestSyncReportsARejectedWrite(t *testing.T) {
+	t.Parallel() // it waits for the retries
+	j := joinFake(t)
+	j.intercept(func(r *http.Request) int {
+		if r.Method == "POST" && r.URL.Path == pods {
+			return http.StatusForbidden
+		}
+		return 0
+	})
+	j.Expect(j.nodes.Do("pod default/a node=n1")).To(BeEmpty())
+	j.Expect(j.nodes.Sync(t.Context())).To(MatchError(ContainSubstring("writing Pod default/a to the API server")))
+}
+
+// The flag counts even while the cluster has no real node.
+func TestThePluginWritesNothingBesideRealNodes(t *testing.T) {
+	const pools = "/apis/crd.antrea.io/v1beta1/externalippools"
+	for beside, status := range map[bool]string{false: "map[total:2]", true: "<nil>"} {
+		j := joinWith(t, Options{Own: !beside, Beside: beside})
+		j.must(t, "POST", pools, `{"apiVersion":"crd.antrea.io/v1beta1","kind":"ExternalIPPool","metadata":{"name":"p"},
+			"spec":{"nodeSelector":{},"ipRanges":[{"start":"172.18.0.50","end":"172.18.0.51"}]}}`)
+		j.sync()
+		j.Expect(j.field(pools+"/p", "status", "usage")).To(Equal(status))
+	}
+}
+
+// The limit per Pod is far below the size of a Pod, and above the noise of buffers.
 func TestDeletedPodsAreForgotten(t *testing.T) {
 	j := joinFake(t)
 	const batch, batches, limitBytes = 25, 12, 1000

@@ -38,6 +38,7 @@ type pair struct {
 	state   state
 	waiting []news    // watch events that arrived during a write
 	deleted types.UID // by the tank: news of it are old
+	failure error     // of the last write
 }
 
 // news is a version of an object of the API server, or its last.
@@ -73,7 +74,12 @@ func (n *Nodes) local(at name) object {
 
 // own has all pushed that the tank writes from now on, and its Nodes.
 func (n *Nodes) own() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
 	kinds := n.kinds()
+	if n.cluster == shared {
+		kinds = slices.DeleteFunc(slices.Clone(kinds), func(k kube.Kind) bool { return slices.Contains(ofPlugin, k) })
+	}
 	n.world.Kube.AddObserver(func(e kube.Event) {
 		if n.writer == simulator && slices.Contains(kinds, e.Kind) {
 			n.written(name{e.Kind, e.Key})
@@ -82,7 +88,7 @@ func (n *Nodes) own() {
 			n.unassigned++
 		}
 		if pod, is := e.Object.(*corev1.Pod); is && pod.Status.Phase == corev1.PodRunning {
-			if runsOnce(pod) {
+			if runsOnce(pod) && !pod.Spec.HostNetwork {
 				n.started[e.Key] = true
 			} else if strings.Contains(pod.Annotations["helm.sh/hook"], "test") {
 				n.warn("Test Pod %s tests nothing: its command is not simulated.", e.Key)

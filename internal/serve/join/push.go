@@ -73,7 +73,7 @@ func (n *Nodes) pushOne(ctx context.Context, at name) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	before := p.real
-	p.real, p.state = w.real, p.state.ended(err)
+	p.real, p.state, p.failure = w.real, p.state.ended(err), err
 	if w.deleted != "" {
 		p.deleted = w.deleted
 	}

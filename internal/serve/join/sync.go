@@ -2,6 +2,7 @@ package join
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -16,7 +17,8 @@ import (
 const syncRounds = 20
 
 // Sync returns when the simulator has seen what the API server had at the call, and has written what follows from it.
-// It does not wait for writes that the API server keeps rejecting. The caller must not hold the lock.
+// If the API server keeps rejecting a write, that is an error, unless a controller owns the object: a real controller
+// would also keep trying. The caller must not hold the lock.
 func (n *Nodes) Sync(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -39,7 +41,27 @@ func (n *Nodes) Sync(ctx context.Context) error {
 			break
 		}
 	}
-	return nil
+	return n.rejected()
+}
+
+// rejected returns the errors of the writes that Sync does not wait for.
+func (n *Nodes) rejected() error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	var errs []error
+	for at, p := range n.pairs {
+		if p.state == inSync || p.failure == nil || n.pushes.NumRequeues(at) <= patience {
+			continue
+		}
+		o := n.local(at)
+		if o == nil {
+			o = p.real
+		}
+		if o != nil && metav1.GetControllerOfNoCopy(o) == nil && !apierrors.IsConflict(p.failure) {
+			errs = append(errs, fmt.Errorf("writing %s %s to the API server: %w", at.kind, at.key, p.failure))
+		}
+	}
+	return errors.Join(errs...)
 }
 
 func (n *Nodes) allWritten() bool {

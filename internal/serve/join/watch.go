@@ -27,6 +27,10 @@ var (
 		kube.KindEgressGroup, kube.KindIPPool, kube.KindStatefulSet}
 	ofControllers = []kube.Kind{kube.KindDeployment, kube.KindReplicaSet, kube.KindDaemonSet, kube.KindJob,
 		kube.KindEndpoints}
+	// ofPlugin are the kinds that the simulated network plugin writes. It does not see real nodes and their Pods, so it
+	// would free their addresses. Beside real nodes, its writes therefore stay in the simulator.
+	ofPlugin = []kube.Kind{kube.KindService, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy,
+		kube.KindExternalIPPool, kube.KindEgress, kube.KindEgressGroup, kube.KindIPPool}
 )
 
 func (n *Nodes) kinds() []kube.Kind {
@@ -145,7 +149,12 @@ func (s *source) Replace(list []any, version string) error {
 	defer s.n.mu.Unlock()
 	s.n.served[s.kind], s.n.seen[s.kind] = s.client, number(version)
 	for at, p := range s.n.pairs {
-		if at.kind == s.kind && !there[at] && p.real != nil && (version == "" || versionOf(p.real) <= number(version)) {
+		switch {
+		case at.kind != s.kind || there[at]:
+		case p.real == nil: // the event of a deletion may have been lost with the previous watch
+			p.deleted = ""
+			s.n.tidy(at)
+		case version == "" || versionOf(p.real) <= number(version):
 			s.n.heard(at, news{p.real, true})
 		}
 	}

@@ -24,6 +24,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/apis/crd/v1beta1/clientset"
 	crdfake "towtank/agent/apis/crd/v1beta1/clientset/fake"
+	"towtank/internal/ground/resources"
 	"towtank/sim/kube"
 )
 
@@ -96,7 +97,7 @@ func (cl *Clients) react(action testing.Action) (handled bool, ret runtime.Objec
 				a.GetSubresource())
 		}
 	case testing.DeleteActionImpl:
-		return true, nil, cl.c.Delete(kind, a.Namespace, a.Name)
+		return true, nil, cl.delete(kind, a)
 	case testing.PatchActionImpl:
 		ret, err = cl.patch(kind, a)
 	default:
@@ -104,6 +105,10 @@ func (cl *Clients) react(action testing.Action) (handled bool, ret runtime.Objec
 	}
 	if err != nil {
 		return true, nil, err
+	}
+	kinds, _, err := scheme.Scheme.ObjectKinds(ret)
+	if version := action.GetResource().Version; err == nil && kinds[0].Version != version {
+		return true, nil, fmt.Errorf("converting %s from %s to %s is not modelled", kind, kinds[0].Version, version)
 	}
 	return true, ret.DeepCopyObject(), nil
 }
@@ -130,7 +135,8 @@ func inNamespace(o runtime.Object, ns string) runtime.Object {
 }
 
 func kindOf(r schema.GroupVersionResource) (kube.Kind, error) {
-	if k, ok := kube.KindOfResource(r.GroupResource()); ok {
+	k, ok := kube.KindOfResource(r.GroupResource())
+	if ok && slices.Contains(resources.Named(string(k)).Versions, r.Version) {
 		return k, nil
 	}
 	return "", apierrors.NewNotFound(r.GroupResource(), "")
@@ -145,6 +151,9 @@ func (cl *Clients) list(kind kube.Kind, a testing.ListActionImpl) (runtime.Objec
 	}
 	r := a.GetListRestrictions()
 	selection := kube.Selection{Namespace: a.Namespace, Labels: r.Labels, Fields: r.Fields}
+	if err := selection.Check(kind); err != nil {
+		return nil, apierrors.NewBadRequest(err.Error())
+	}
 	var items []runtime.Object
 	for _, o := range cl.c.List(kind) {
 		if m, err := meta.Accessor(o); err == nil && selection.Takes(m) {
@@ -192,6 +201,9 @@ func (cl *Clients) reactWatch(action testing.Action) (handled bool, ret watch.In
 		kind: kind, selection: kube.Selection{Namespace: a.Namespace, Labels: r.Labels, Fields: r.Fields},
 		//determinism:ignore the interface of client-go; nobody waits on it in the simulator
 		seen: make(map[string]bool), ch: make(chan watch.Event, watchBuffer),
+	}
+	if err := w.selection.Check(kind); err != nil {
+		return true, nil, apierrors.NewBadRequest(err.Error())
 	}
 	var after uint64
 	if v := r.ResourceVersion; v != "" && v != "0" {
