@@ -44,6 +44,7 @@ type Checker struct {
 	turn     int      // rotates through what there is to try
 	pods     []string // that ran podsAge calls of anyPod ago
 	podsAge  int
+	credit   int // see affordsTrial
 	dialled  int
 	restarts int    // how many agents may still be restarted dry in this check
 	last     moment // of the last AfterSettle

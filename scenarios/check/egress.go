@@ -107,7 +107,7 @@ func (c *Checker) atEffect(n *sim.Node, e effects.Entry) []Result {
 			pods = append(pods, pod)
 		}
 	}
-	if len(pods) == 0 {
+	if len(pods) == 0 && c.affordsTrial() {
 		pods = c.anyPod()
 	}
 	list := c.leavings(pods)
@@ -115,6 +115,17 @@ func (c *Checker) atEffect(n *sim.Node, e effects.Entry) []Result {
 		return nil
 	}
 	return c.tryLeaving(c.some(list, egressPerStep), nil)
+}
+
+// affordsTrial reports whether an effect that concerns no Pod's Egress gets a trial connection. A trial costs as much as
+// the cluster is large, so a cluster with more than spacesPerTrial nodes and Pods gets fewer trials.
+func (c *Checker) affordsTrial() bool {
+	const spacesPerTrial = 100
+	if c.credit += spacesPerTrial; c.credit < len(c.w.Nodes())+len(c.pods) {
+		return false
+	}
+	c.credit = 0
+	return true
 }
 
 // listedPerEffect is how many Pods anyPod lists for each call, on average.

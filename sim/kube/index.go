@@ -53,6 +53,8 @@ type index struct {
 	rolledOut map[types.UID]*corev1.PodTemplateSpec
 	// terminating has the Pods that were deleted with a grace period.
 	terminating map[types.UID]bool
+	// packed has the large Services, as the EndpointSlice controller has left them.
+	packed map[string]*packed
 }
 
 type ownedKey struct {
@@ -67,6 +69,7 @@ func newIndex() index {
 		daemonSets: make(set),
 		unbound:    make(set), affine: make(set), resting: make(map[types.UID]*rest),
 		rolledOut: make(map[types.UID]*corev1.PodTemplateSpec), terminating: make(map[types.UID]bool),
+		packed: make(map[string]*packed),
 	}
 }
 
@@ -115,6 +118,7 @@ func (c *Cluster) indexed(kind Kind, typ EventType, key string, old, o object) {
 		if s := o.(*corev1.Service); !gone && len(s.Spec.Selector) > 0 {
 			c.index.servicesByLabel.add(firstLabel(s.Namespace, s.Spec.Selector), key)
 		}
+		delete(c.index.packed, key)
 		c.dirty.services[key] = struct{}{}
 		c.dirty.endpoints[key] = struct{}{}
 	case KindEndpoints:
@@ -275,6 +279,9 @@ func (c *Cluster) dirtyServicesOf(pod *corev1.Pod) {
 	eachLabel(pod.Namespace, pod.Labels, func(p string) {
 		for key := range c.index.servicesByLabel[p] {
 			c.dirty.services[key] = struct{}{}
+			if large := c.index.packed[key]; large != nil {
+				large.changed[pod.Name] = struct{}{}
+			}
 		}
 	})
 }

@@ -40,14 +40,24 @@ func (c *Cluster) syncEndpointSlices(key string) {
 	if len(svc.Spec.Selector) == 0 {
 		return // as in Kubernetes: slices that it has stay, and somebody else writes new ones
 	}
-	pods := c.selectedPods(svc)
-	for _, family := range svc.Spec.IPFamilies {
+	if !p.repackOnePod(c.index.packed[key]) {
+		p.addPods(c.selectedPods(svc))
+		p.pack(svc.Spec.IPFamilies)
+	}
+	delete(c.index.packed, key)
+	if len(c.index.slicesByService[key]) > len(svc.Spec.IPFamilies) {
+		c.index.packed[key] = &packed{slices: p.existing(), changed: make(set)}
+	}
+}
+
+// addPods adds the endpoints of Pods, with their hints.
+func (p *packer) addPods(pods []*corev1.Pod) {
+	for _, family := range p.svc.Spec.IPFamilies {
 		for _, pod := range pods {
 			p.addPod(family, pod)
 		}
 	}
 	p.hints()
-	p.pack(svc.Spec.IPFamilies)
 }
 
 // AssumedAnnotation marks a Pod that towtank try adds because a policy names it. Such a Pod is no endpoint of any
@@ -58,17 +68,16 @@ const AssumedAnnotation = "towtank/assumed"
 func (c *Cluster) selectedPods(svc *corev1.Service) []*corev1.Pod {
 	var out []*corev1.Pod
 	for key := range c.index.podsByLabel[firstLabel(svc.Namespace, svc.Spec.Selector)] {
-		pod, ok := get[*corev1.Pod](c, KindPod, key)
-		if !ok || pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed ||
-			pod.Annotations[AssumedAnnotation] != "" {
-			continue
-		}
-		if selects(svc, pod) {
+		if pod, ok := get[*corev1.Pod](c, KindPod, key); ok && isEndpointOf(svc, pod) {
 			out = append(out, pod)
 		}
 	}
 	slices.SortFunc(out, func(a, b *corev1.Pod) int { return strings.Compare(a.Name, b.Name) })
 	return out
+}
+
+func isEndpointOf(svc *corev1.Service, pod *corev1.Pod) bool {
+	return !ended(pod) && pod.Annotations[AssumedAnnotation] == "" && selects(svc, pod)
 }
 
 func hasLabel(labels map[string]string, key, value string) bool {
@@ -204,9 +213,8 @@ func (p *packer) hints() {
 	}
 }
 
-// pack writes the slices of the families given, and deletes those of other families. Each family has at least one
-// slice, which is empty if there are no endpoints.
-func (p *packer) pack(families []corev1.IPFamily) {
+// existing returns the slices that the packer manages, sorted by name.
+func (p *packer) existing() []*discoveryv1.EndpointSlice {
 	var existing []*discoveryv1.EndpointSlice
 	for _, key := range p.c.index.slicesByService[p.svc.Namespace+"/"+p.svc.Name].sorted() {
 		if s, ok := get[*discoveryv1.EndpointSlice](p.c, KindEndpointSlice, key); ok &&
@@ -214,6 +222,13 @@ func (p *packer) pack(families []corev1.IPFamily) {
 			existing = append(existing, s)
 		}
 	}
+	return existing
+}
+
+// pack writes the slices of the families given, and deletes those of other families. Each family has at least one
+// slice, which is empty if there are no endpoints.
+func (p *packer) pack(families []corev1.IPFamily) {
+	existing := p.existing()
 	for _, family := range families {
 		existing = p.packFamily(family, existing)
 	}

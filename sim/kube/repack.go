@@ -1,0 +1,86 @@
+package kube
+
+import (
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	apiequality "k8s.io/apimachinery/pkg/api/equality"
+)
+
+// packed is a Service with several EndpointSlices that were in line with its Pods.
+type packed struct {
+	slices []*discoveryv1.EndpointSlice
+	// changed are the names of the Pods that have changed since then.
+	changed set
+}
+
+// repackOnePod writes what pack would write if a single Pod has changed, without looking at the other Pods. It returns
+// false, and writes nothing, if the change is not that simple.
+func (p *packer) repackOnePod(last *packed) bool {
+	hintsDependOnAll := p.svc.Annotations[corev1.AnnotationTopologyMode] != ""
+	if last == nil || len(last.changed) != 1 || hintsDependOnAll || !slices.Equal(last.slices, p.existing()) {
+		return false
+	}
+	name, one := last.changed.sorted()[0], *p
+	if pod, ok := get[*corev1.Pod](p.c, KindPod, p.svc.Namespace+"/"+name); ok && isEndpointOf(p.svc, pod) {
+		one.addPods([]*corev1.Pod{pod})
+	}
+	var edits []sliceEdit
+	for _, family := range p.svc.Spec.IPFamilies {
+		var wanted *sliceGroup
+		if i := slices.IndexFunc(one.groups, func(g *sliceGroup) bool { return g.family == family }); i >= 0 {
+			wanted = one.groups[i]
+		}
+		edit, simple := editFor(last.slices, family, name, wanted)
+		if !simple {
+			return false
+		}
+		if edit.slice != nil {
+			edits = append(edits, edit)
+		}
+	}
+	for _, e := range edits {
+		p.write(e.slice, &sliceGroup{family: corev1.IPFamily(e.slice.AddressType), ports: e.slice.Ports}, e.endpoints)
+	}
+	return true
+}
+
+// sliceEdit has the new endpoints of a slice. The zero value changes nothing.
+type sliceEdit struct {
+	slice     *discoveryv1.EndpointSlice
+	endpoints []discoveryv1.Endpoint
+}
+
+// editFor returns the edit that gives a Pod the one endpoint in wanted, or none if wanted is nil. A change is simple
+// if it does not create, delete or fill an empty slice, and does not move an endpoint.
+func editFor(all []*discoveryv1.EndpointSlice, family corev1.IPFamily, pod string, wanted *sliceGroup) (
+	_ sliceEdit, simple bool,
+) {
+	var withRoom *discoveryv1.EndpointSlice
+	fits := func(s *discoveryv1.EndpointSlice) bool { return apiequality.Semantic.DeepEqual(s.Ports, wanted.ports) }
+	for _, s := range all {
+		if s.AddressType != discoveryv1.AddressType(family) {
+			continue
+		}
+		at := slices.IndexFunc(s.Endpoints, func(e discoveryv1.Endpoint) bool { return e.TargetRef.Name == pod })
+		switch {
+		case at < 0:
+			if withRoom == nil && wanted != nil && len(s.Endpoints) < MaxEndpointsPerSlice && fits(s) {
+				withRoom = s
+			}
+		case wanted == nil:
+			return sliceEdit{s, slices.Delete(slices.Clone(s.Endpoints), at, at+1)}, len(s.Endpoints) > 1
+		case !fits(s) || endpointID(s.Endpoints[at]) != endpointID(wanted.endpoints[0]):
+			return sliceEdit{}, false
+		case sameEndpoint(&s.Endpoints[at], &wanted.endpoints[0]):
+			return sliceEdit{}, true
+		default:
+			return sliceEdit{s, slices.Concat(s.Endpoints[:at], wanted.endpoints, s.Endpoints[at+1:])}, true
+		}
+	}
+	if withRoom == nil {
+		return sliceEdit{}, wanted == nil
+	}
+	return sliceEdit{withRoom, slices.Concat(withRoom.Endpoints, wanted.endpoints)}, len(withRoom.Endpoints) > 0
+}

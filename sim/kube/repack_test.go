@@ -1,0 +1,52 @@
+package kube
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"reflect"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+// Two clusters get the same random changes. One of them always packs all Pods.
+func TestRepackingOnePodEqualsPackingAll(t *testing.T) {
+	fast, slow := newWorld(t, "dual"), newWorld(t, "dual")
+	random, shortcuts := rand.New(rand.NewPCG(1, 1)), 0
+	slow.AddObserver(func(Event) { clear(slow.index.packed) })
+	for _, w := range []*world{fast, slow} {
+		w.apply(`{apiVersion: v1, kind: Service, metadata: {name: app}, spec: {selector: {app: web},
+  ipFamilyPolicy: RequireDualStack, trafficDistribution: PreferSameNode, ports: [{port: 80, targetPort: web}]}}`)
+	}
+	for step := range 1000 {
+		pod, change := random.IntN(160), random.IntN(8)
+		if step < 160 {
+			pod, change = step, 0
+		}
+		name, n := fmt.Sprint("p", pod), random.IntN(250)
+		addresses := []netip.Addr{netip.MustParseAddr(fmt.Sprint("10.10.1.", n)),
+			netip.MustParseAddr(fmt.Sprint("fd00::", n))}[:1+n%2]
+		shortcuts += len(fast.index.packed)
+		for _, w := range []*world{fast, slow} { // a change of a Pod that is missing fails in both
+			switch change {
+			case 0, 1, 2:
+				_ = w.CreatePod(PodConfig{Namespace: "default", Name: name, Node: "n1", Labels: map[string]string{"app": "web"},
+					Ports: []PodPort{{Name: "web", Port: 8080 + uint16(n/245), Protocol: corev1.ProtocolTCP}}})
+				_ = w.SetPodIPs("default", name, addresses)
+			case 3, 4:
+				_ = w.SetPodReady("default", name, n%3 > 0)
+			case 5:
+				_ = w.SetPodTerminating("default", name, n%2 > 0)
+			case 6:
+				_ = w.ChangeLabels(KindPod, "default", name, map[string]string{"app": []string{"web", "db"}[n%2]}, nil)
+			case 7:
+				_ = w.RemovePod("default", name)
+			}
+		}
+		if !reflect.DeepEqual(fast.slices("app"), slow.slices("app")) {
+			t.Fatalf("step %d, change %d of %s: the slices differ", step, change, name)
+		}
+	}
+	fast.equal("most steps could take the shortcut", shortcuts > 500, true)
+}
