@@ -136,7 +136,8 @@ func (p *proc) watch() {
 		stream.ReportLists(kube.KindPod)
 		stream.ReportLists(kube.KindNamespace)
 	}
-	if w.OwnPodsOnly && p.loop != nil && slices.Contains(p.kinds, kube.KindPod) {
+	const manyNodes = 16 // in a larger cluster, nearly all events would be about other nodes' Pods
+	if (w.OwnPodsOnly || len(w.nodeOrder) > manyNodes) && p.loop != nil && slices.Contains(p.kinds, kube.KindPod) {
 		stream.Select(kube.KindPod, func(o runtime.Object) bool { return p.mine(kube.Event{Object: o}) })
 	}
 	if !w.apiReachable(p.node.name) {
