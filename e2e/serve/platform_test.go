@@ -58,7 +58,7 @@ func TestPlatform(t *testing.T) {
 		address := s.run("kubectl get service web -o jsonpath={.status.loadBalancer.ingress[0].ip}")
 		s.eventually("kubectl exec deployment/web -- curl " + address).Should(HavePrefix("web-"))
 		s.apply(t, "{apiVersion: example.com/v2, kind: Widget, metadata: {name: converted}}")
-		s.Eventually(s.try, soon).WithArguments("kubectl api-resources").Should(ContainSubstring("placeholders-v1"))
+		s.Eventually(s.try, soon).WithArguments("kubectl api-resources").Should(ContainSubstring("widgets"))
 		s.run("helm test platform --timeout=2m")
 
 		s.run(helm + ",testPort=81")
