@@ -72,6 +72,7 @@ type Node struct {
 	lives      int             // see Life
 	antrea     bool            // see TakenOver
 	ofAntrea   map[string]bool // ports that Antrea's agent left
+	ofPTP      map[string]bool // links that the plugin ptp made
 }
 
 // Name returns the node's name.
@@ -157,7 +158,8 @@ func (w *World) addNode(name string, v4, v6 netip.Addr) (*Node, error) {
 		return nil, fmt.Errorf("node %s exists", name)
 	}
 	k := len(w.nodeOrder) + 1
-	n := &Node{world: w, name: name, index: k, up: true, ovsUp: true, about: map[string][]string{}}
+	n := &Node{world: w, name: name, index: k, up: true, ovsUp: true, about: map[string][]string{},
+		ofPTP: map[string]bool{}}
 	if w.opts.V4 {
 		if n.v4 = v4; !v4.IsValid() {
 			n.v4 = nodeAddress(k, false)

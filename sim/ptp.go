@@ -78,6 +78,7 @@ func (n *Node) ptp(s *sandbox, g *boundary.Given) (*boundary.CNIResult, error) {
 	if err != nil {
 		return nil, err
 	}
+	n.ofPTP[name] = true
 	type command struct {
 		in   *host.Netns
 		text string

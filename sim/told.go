@@ -169,12 +169,13 @@ func (n *Node) ByHand() { n.hand++ }
 func (n *Node) HandVersion() int { return n.hand }
 
 // Foreign returns what is on the node and is neither the agent's nor the kernel's, one object a line. A Pod's link that
-// Antrea's agent made goes with the Pod, also if that is gone before our agent takes the link over.
+// Antrea's agent made goes with the Pod, also if that is gone before our agent takes the link over. The agent
+// marks a link of ptp as its own while it is a Pod's, so only the addresses and routes of such a link are listed.
 func (n *Node) Foreign() []string {
 	links := slices.DeleteFunc(n.ns.Foreign(), func(line string) bool {
 		rest, link := strings.CutPrefix(line, "link dev ")
 		name, _, _ := strings.Cut(rest, " ")
-		return link && n.ofAntrea[name]
+		return link && (n.ofAntrea[name] || n.ofPTP[name])
 	})
 	return append(links, n.sw.Foreign()...)
 }
