@@ -33,9 +33,14 @@ func (n *Node) Online() bool { return n.up && n.world.apiReachable(n.name) }
 // deleted objects. A world that runs without end calls it regularly, between events.
 func (w *World) Forget() {
 	w.Kube.Forget()
+	w.queue.ForgetIdle()
 	forget := func(n *Node) {
 		n.journal, n.marked, n.units = nil, 0, nil
 		clear(n.about)
+		if n.agent != nil {
+			n.agent.beliefs.pods.ForgetDeleted()
+			n.agent.beliefs.namespaces.ForgetDeleted()
+		}
 	}
 	for _, n := range w.nodeOrder {
 		forget(n)

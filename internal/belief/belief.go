@@ -92,6 +92,12 @@ func (r *Record) Listed(version uint64) (gone []string) {
 	return gone
 }
 
+// ForgetDeleted frees the statements about deleted objects. A late answer to a live read is believed afterwards, so
+// only a simulator that checks no invariants may call it.
+func (r *Record) ForgetDeleted() {
+	maps.DeleteFunc(r.latest, func(_ string, s statement) bool { return !s.exists })
+}
+
 // InWatch reports whether the watch has reported an object, and not its deletion.
 func (r *Record) InWatch(key string) bool { return r.watched[key] }
 

@@ -7,6 +7,7 @@ import (
 	"container/heap"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"time"
 
@@ -139,6 +140,11 @@ func (q *Queue) Drop(laneName string) {
 			}
 		}
 	}
+}
+
+// ForgetIdle frees the lanes that have no events and are not held. A lane is created again when it is needed.
+func (q *Queue) ForgetIdle() {
+	maps.DeleteFunc(q.lanes, func(_ string, l *lane) bool { return l.head == len(l.events) && !l.held })
 }
 
 // Empty reports whether a lane has no events.

@@ -1,6 +1,7 @@
 package join
 
 import (
+	"flag"
 	"fmt"
 	"net/http"
 	"runtime"
@@ -38,7 +39,7 @@ func joinWith(t *testing.T, o Options) *joined {
 }
 
 func (j *joined) create(name string) {
-	j.must(j.t, "POST", pods, `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"`+name+`"},
+	j.must(j.t, "POST", pods, `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"`+name+`","labels":{"app":"a"}},
 		"spec":{"nodeName":"n1","containers":[{"name":"c","image":"c"}]}}`)
 }
 
@@ -153,10 +154,15 @@ func TestThePluginWritesNothingBesideRealNodes(t *testing.T) {
 	}
 }
 
-// The limit per Pod is far below the size of a Pod, and above the noise of buffers.
+var churn = flag.Int("churn", 300, "how many Pods come and go in TestDeletedPodsAreForgotten")
+
+// The limit is far below the size of the Pods, and above the noise of buffers.
 func TestDeletedPodsAreForgotten(t *testing.T) {
 	j := joinFake(t)
-	const batch, batches, limitBytes = 25, 12, 1000
+	j.must(t, "POST", "/api/v1/namespaces/default/services", `{"apiVersion":"v1","kind":"Service","metadata":{"name":"s"},
+		"spec":{"clusterIP":"10.96.0.2","clusterIPs":["10.96.0.2"],"ipFamilies":["IPv4"],"type":"ClusterIP",
+		"selector":{"app":"a"},"ports":[{"port":80,"targetPort":80,"protocol":"TCP"}]}}`)
+	const batch, limitBytes = 25, 300_000
 	made := 0
 	heapAfter := func(batches int) int64 {
 		for range batches {
@@ -182,6 +188,8 @@ func TestDeletedPodsAreForgotten(t *testing.T) {
 		runtime.ReadMemStats(&m)
 		return int64(m.HeapAlloc)
 	}
-	before := heapAfter(batches) // by then each address of the node was used once
-	j.Expect((heapAfter(batches) - before) / (batch * batches)).To(BeNumerically("<", limitBytes))
+	before := heapAfter(12) // by then each address of the node was used once
+	after := heapAfter(*churn / batch)
+	t.Logf("the heap had %d kB before %d Pods, and %d kB after them", before/1000, *churn, after/1000)
+	j.Expect(after - before).To(BeNumerically("<", limitBytes))
 }
