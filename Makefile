@@ -207,9 +207,10 @@ e2e-kernel: build kernel-tools ## Run scenarios on the kernel datapath, in virtu
 	bin/towtank run --backend kernel $(KERNEL) \
 		$(if $(filter file,$(origin SCENARIOS)),$(shell grep ^scenarios $(LIST)),$(SCENARIOS))
 
-test-kernel: ## Run three scenarios that way: switch restarts and direct server return
+test-kernel: ## Run four scenarios that way: switch restarts, direct server return and records
 	$(MAKE) e2e-kernel KERNEL="--jobs 1" SCENARIOS="$(patsubst %,scenarios/%.scenario,\
-		restart/kernel-forwards-while-vswitchd-restarts restart/switch-waits-for-flows services/dsr-close)"
+		restart/kernel-forwards-while-vswitchd-restarts restart/switch-waits-for-flows services/dsr-close \
+		observe/conntrack)"
 
 # It tests PIPELINES random pipelines with 100 packets each, and HOSTS random hosts with 60 packets and 10 connections
 # each. Seeds start at SEED, which is fresh by default.

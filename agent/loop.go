@@ -19,6 +19,7 @@ import (
 	"towtank/agent/config"
 	"towtank/agent/internal/concern"
 	"towtank/agent/internal/notice"
+	"towtank/agent/internal/observe"
 	"towtank/agent/internal/state"
 	"towtank/agent/serviceip"
 	"towtank/agent/tables"
@@ -57,6 +58,7 @@ type Loop struct {
 	byKind   map[string]*queue
 	guards   guards
 	notices  *notice.Sender
+	observer *observe.Observer
 
 	dirty  map[string]bool
 	marked map[string]bool // kinds of units that the event being handled has marked, for coverage
@@ -127,7 +129,8 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 	l.pacing.tokens = pacingBurst
 	l.state, l.notices = state.Of(l.env), notice.NewSender(l.env)
 	l.state.WatchPeers = seams.WatchPeers
-	for _, c := range newConcerns(l.env) {
+	l.observer = observe.New(l.env)
+	for _, c := range append(newConcerns(l.env), l.observer) {
 		l.concerns = append(l.concerns, concern.Of(c))
 		for _, k := range c.Kinds() {
 			l.byKind[k] = &queue{Kind: unit.KindOf(k), concern: concern.Of(c)}

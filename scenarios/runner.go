@@ -376,6 +376,8 @@ func (r *Runner) do(in *lang.Instance, s *Step) error {
 		lang.ExpectDump,
 		lang.Trace, lang.Get, lang.Dump:
 		return r.look(st, s)
+	case lang.Observe, lang.ExpectRecords:
+		return r.records(st, s)
 	default:
 		return r.act(st, s)
 	}

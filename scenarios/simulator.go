@@ -47,7 +47,7 @@ func worldOptions(o lang.Options, run Options) sim.Options {
 		Membership: o.Membership, MemberTimeout: o.MemberTimeout, MemberRejoin: o.MemberRejoin,
 		AuditEvery: o.AuditEvery, Dirty: o.Dirty, NodePorts: o.NodePorts, OnLink: o.OnLink, Datapath: datapath,
 		LogTo: run.LogTo, RestartAfterDeath: run.RestartAfterDeath, NewSwitch: run.NewSwitch,
-		NetworkPolicy: o.NetworkPolicy, Thresholds: o.Thresholds,
+		NetworkPolicy: o.NetworkPolicy, Thresholds: o.Thresholds, FlowLog: o.FlowLog,
 	}
 }
 
@@ -145,7 +145,10 @@ func (s simulator) Probe(f Flow) (sim.Result, error) {
 	if err != nil {
 		return sim.Result{}, err
 	}
-	return s.World.Probe(flow)
+	recorded := s.check.Recording(flow)
+	r, err := s.World.Probe(flow)
+	recorded(r)
+	return r, err
 }
 
 // simConn is a sim.Conn as a Conn.
@@ -163,10 +166,12 @@ func (s simulator) Open(f Flow) (Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	recorded := s.check.Recording(flow)
 	c, err := s.World.Open(flow)
 	if err != nil {
 		return nil, err
 	}
+	recorded(c.Last())
 	return simConn{c}, nil
 }
 

@@ -241,11 +241,11 @@ func (r *Runner) compare(e *lang.Expect, res sim.Result) string {
 		return why
 	}
 	if why := match(e.Source, res.Arrived, "source", func(a lang.Address) bool { return r.isAddress(a, res.Source) },
-		seen(res.Source)); why != "" {
+		seenAddress(res.Source)); why != "" {
 		return why
 	}
 	if why := match(e.To, res.Arrived, "to", func(a lang.Address) bool { return r.isAddress(a, res.To) },
-		seen(res.To)); why != "" {
+		seenAddress(res.To)); why != "" {
 		return why
 	}
 	if why := match(e.Via, res.Via != "", "via", func(n lang.NodeRef) bool { return r.isNode(n, res.Via) },
@@ -323,8 +323,8 @@ func (r *Runner) isBackend(w lang.Endpoint, res sim.Result) bool {
 	return r.isAddress(w.Address, res.To)
 }
 
-// seen is an address that a receiver saw, where the backend can tell.
-func seen(a netip.Addr) string {
+// seenAddress is an address that a receiver saw, where the backend can tell.
+func seenAddress(a netip.Addr) string {
 	if !a.IsValid() {
 		return "an address that is not known"
 	}

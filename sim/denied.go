@@ -5,7 +5,6 @@ import (
 
 	"towtank/agent/config"
 	"towtank/agent/pipeline"
-	"towtank/datapath/openflow"
 	"towtank/internal/netpol"
 	"towtank/sim/ovs"
 	"towtank/sim/packet"
@@ -14,15 +13,7 @@ import (
 // noteDenied tells the trace and the sender's Result of a packet that policies have reported. It reads the report as a
 // real agent does.
 func (n *Node) noteDenied(in ovs.PacketIn) {
-	frame, err := packet.Marshal(in.Packet)
-	if err != nil {
-		return // it could not have been on a wire
-	}
-	wire := openflow.PacketIn{Packet: frame, Userdata: in.Userdata}
-	for i, v := range in.Regs {
-		wire.Metadata = append(wire.Metadata,
-			openflow.FieldMatch{Field: openflow.Reg(i), Value: openflow.Num(uint64(v))})
-	}
+	wire := onWire(in)
 	d, ok := pipeline.Denied(&wire)
 	if !ok {
 		return

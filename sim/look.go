@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
+	"towtank/agent/config"
 	"towtank/agent/inspect"
 	"towtank/agent/tables"
 	"towtank/datapath"
@@ -206,6 +207,9 @@ func (n *Node) DryRestart() ([]datapath.Op, error) {
 		return nil, nil
 	}
 	cfg, t := n.config(), n.agent.told
+	if n.agent.loop.Observed() { // whoever observes the node asks the new agent, too
+		cfg.FlowLog = config.FlowLogAll
+	}
 	return dryrun.Restart(dryrun.Node{
 		Config: cfg, Features: n.features(), Now: n.world.queue.Now, Switch: n.sw.Dump(), Host: n.ns.Dump(),
 		Facts: n.factsTo, ClusterPolicies: t.ClusterPolicies, Peers: t.Peers,

@@ -453,7 +453,7 @@ func (n *Node) config() *config.Config {
 		MaxEgressIPsPerNode: max(o.MaxEgressIPsPerNode, 0),
 		Membership:          o.Membership, AuditEvery: o.AuditEvery, GossipPort: gossipPort, NetworkPolicy: o.NetworkPolicy,
 	}
-	c.Thresholds = o.Thresholds
+	c.Thresholds, c.FlowLog = o.Thresholds, o.FlowLog
 	c.UsePorts(n.ports())
 	if n.v4.IsValid() {
 		c.TransportV4 = netip.PrefixFrom(n.v4, Subnet(n.v4).Bits())
@@ -516,6 +516,9 @@ func (n *Node) faulted() bool {
 // packetIn takes a packet that the switch sent to the agent, which answers that the connection is refused. The agent
 // does so beside its loop.
 func (n *Node) packetIn(in ovs.PacketIn) {
+	if n.recordConnection(in) {
+		return
+	}
 	n.packetIns++
 	if len(in.Userdata) == 0 || in.Userdata[0] != pipeline.UserdataRefuse {
 		n.noteDenied(in)

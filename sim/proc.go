@@ -89,6 +89,7 @@ func (w *World) startAgent(n *Node) {
 	p.loop, p.handle, p.stop = loop, loop.Handle, loop.Stop
 	n.agent = p
 	n.lives++
+	n.countLosses()
 	p.resumeLanes()
 	w.disturbed()
 	p.post("start", func() {

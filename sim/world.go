@@ -54,6 +54,7 @@ type Options struct {
 	NodePorts            [2]uint16 // the first and the last that a Service may ask for
 	Membership           string
 	NetworkPolicy        string // default enforce
+	FlowLog              string // with all, the nodes always record allowed connections
 	MemberTimeout        time.Duration
 	MemberRejoin         time.Duration
 	AuditEvery           time.Duration

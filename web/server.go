@@ -22,8 +22,8 @@ const maxRequest = 64 << 20
 func Handler(start *gallery.Example) (http.Handler, error) { return handler(start, nil) }
 
 // Following is Handler for a cluster that changes. The page asks cluster for /cluster.json?after=TAG again and again:
-// a gallery.Example with a tag. cluster also gets /manifests.json, and POST /fault with the steps of the
-// page's buttons.
+// a gallery.Example with a tag. cluster also gets /manifests.json, /connections/, and POST /fault with the steps of
+// the page's buttons.
 func Following(cluster http.Handler) (http.Handler, error) { return handler(nil, cluster) }
 
 func handler(start *gallery.Example, cluster http.Handler) (http.Handler, error) {
@@ -48,6 +48,7 @@ func handler(start *gallery.Example, cluster http.Handler) (http.Handler, error)
 		head += "<script>towtankFollows = true</script>"
 		mux.Handle("GET /cluster.json", cluster)
 		mux.Handle("GET /manifests.json", cluster)
+		mux.Handle("GET /connections/", cluster)
 		mux.Handle("POST /fault", cluster)
 	}
 	index := strings.Replace(string(page), "<title>", head+"\n<title>", 1)

@@ -48,6 +48,8 @@ type Config struct {
 	GossipPort           uint16 // of the membership, TCP and UDP; 0: none
 	// DropAntreaProtection lets the agent replace Antrea's flows even if policies or encryption end with them.
 	DropAntreaProtection bool `json:",omitempty"`
+	// FlowLog says which connections are logged: dropped or all. Any other allowed value means none.
+	FlowLog string `json:",omitempty"`
 	// ToHost is the gateway port, and ToNodes the tunnel port; see UsePorts.
 	ToHost, ToNodes BridgePort
 	// Thresholds are for tests. No setting leads to them.
@@ -146,6 +148,13 @@ func (c *Config) HasPolicies() bool {
 	return c.NetworkPolicy == PolicyEnforce || c.NetworkPolicy == PolicyAudit
 }
 
+// Which connections the agent logs.
+const (
+	FlowLogOff     = "off"
+	FlowLogDropped = "dropped" // those that policies deny, or that a Service without endpoints refuses
+	FlowLogAll     = "all"
+)
+
 // ValidateSettings names the first setting that has a value which is not allowed: what all nodes have in common.
 func (c *Config) ValidateSettings() error {
 	if !slices.Contains([]Traffic{Encap, NoEncap, Hybrid}, c.Traffic) {
@@ -162,6 +171,9 @@ func (c *Config) ValidateSettings() error {
 	}
 	if !c.HasPolicies() && c.NetworkPolicy != PolicyOff && c.NetworkPolicy != "" {
 		return fmt.Errorf("config: networkPolicy %q: allowed are enforce, audit, off", c.NetworkPolicy)
+	}
+	if !slices.Contains([]string{"", FlowLogOff, FlowLogDropped, FlowLogAll}, c.FlowLog) {
+		return fmt.Errorf("config: flowLog %q: allowed are off, dropped, all", c.FlowLog)
 	}
 	if c.MaxEgressIPsPerNode < 0 || c.MaxEgressIPsPerNode > MaxMarks {
 		return fmt.Errorf("config: maxEgressIPsPerNode %d: allowed are 0 to %d", c.MaxEgressIPsPerNode, MaxMarks)

@@ -83,6 +83,9 @@ var (
 	regJudged     = openflow.Reg(0).Range(24, 24) // by the policies
 	regRemembered = openflow.Reg(0).Range(25, 25) // the endpoint is that of a learned flow
 	regDirection  = openflow.Reg(0).Range(26, 26) // in which policies have denied it
+	regFirst      = openflow.Reg(0).Range(27, 27) // the first packet of its connection, see Observe
+	regReported   = openflow.Reg(0).Range(28, 28) // the agent has got a copy
+	regAudited    = openflow.Reg(0).Range(29, 29) // policies would have dropped it
 	regOut        = openflow.Reg(1).All()
 	regPart       = openflow.Reg(2).All() // see spread
 	regEndpoint4  = openflow.Reg(3).All()
@@ -102,6 +105,7 @@ var (
 	regDeniedBy   = openflow.Reg(8).All()         // see rule.Drop
 	regZero       = openflow.Reg(9)               // is never written, see PolicyClause
 	regProto      = openflow.Reg(10).Range(0, 7)  // for policies
+	regAllowedBy  = openflow.Reg(11).All()        // see ObservedRule
 )
 
 // Values of regSource and of the same bits of ct_mark.
@@ -163,7 +167,8 @@ const (
 	meterPods     = 1 << 16 // the first of those from Pods
 	metersForPods = 16      // a power of two
 	meterDenied   = meterPods + metersForPods
-	meterRelay    = meterPods - 1 // ICMP errors for other nodes, see RelayErrors
+	MeterObserved = meterDenied + 1 // copies of allowed connections, see Observe
+	meterRelay    = meterPods - 1   // ICMP errors for other nodes, see RelayErrors
 )
 
 // UserdataRefuse marks packet-ins of connections that are to be refused, or to begin if they are fragments.
@@ -171,6 +176,9 @@ const UserdataRefuse = 1
 
 // userdataDenied marks packet-ins of connections that policies deny.
 const userdataDenied = 2
+
+// userdataObserved marks the copies of allowed connections.
+const userdataObserved = 3
 
 // TablePolicyDenied is the table that reports and drops what policies deny.
 const TablePolicyDenied = tablePolicyDenied

@@ -214,16 +214,15 @@ func Denied(in *of.PacketIn) (d policy.Drop, ok bool) {
 	if len(in.Userdata) == 0 || in.Userdata[0] != userdataDenied || len(frame) < ip+20 {
 		return d, false
 	}
-	bitsOf := func(r of.Range) uint64 { return in.Get(r.Field).Shr(uint(r.Lo)).And(of.Ones(uint(r.Hi - r.Lo + 1))).Lo }
+	bitsOf := func(r of.Range) uint64 { return bitsIn(in, r) }
 	d = policy.Drop{
 		Direction: policy.Direction(bitsOf(regDirection)), By: uint32(bitsOf(regDeniedBy)),
 		Proto: uint8(bitsOf(regProto)),
 		From:  netip.AddrFrom4([4]byte(frame[ip+12:])), To: in.Get(regEndpoint4.Field).Addr4(),
 	}
 	if v6 := uint16(frame[ethType])<<8|uint16(frame[ethType+1]) == of.EthTypeIPv6; v6 && len(frame) >= ip+40 {
-		reg := func(n int) uint64 { return in.Get(of.Reg(n)).Lo }
 		d.From = netip.AddrFrom16([16]byte(frame[ip+8:]))
-		d.To = of.Value{Hi: reg(12)<<32 | reg(13), Lo: reg(14)<<32 | reg(15)}.Addr6()
+		d.To = destinationIn(in, true)
 	}
 	if policy.ProtocolName(d.Proto) == "" {
 		d.Proto = 0

@@ -54,6 +54,31 @@ func At(t *tables.Tables, dst netip.AddrPort, proto corev1.Protocol) (Port, bool
 	return Port{}, false
 }
 
+// dialled implements state.State.Dialled. The host replaces the address of a node port before the bridge sees it, so
+// the node's first address stands for the one that was dialled.
+func (s *Services) dialled(group uint32, entered netip.Addr) (service string, port uint16, dialled netip.Addr) {
+	name := s.env.Groups.Unit(group)
+	if name == "" {
+		return "", 0, entered
+	}
+	key := unit.ServicePort.Key(name)
+	svc, p := find(s.view, key)
+	if svc == nil {
+		return "", 0, entered
+	}
+	dialled = entered
+	if own, ok := s.view.Cfg.Transport(key.V6); ok && entered == pipeline.NodePortVIP(key.V6) {
+		dialled = own
+	} else if pipeline.IsVirtual(entered) {
+		for _, a := range servedAddresses(s.view.Cfg, svc) {
+			if s.virtualIPs.of.Peek(a.Addr) == entered {
+				dialled = a.Addr
+			}
+		}
+	}
+	return key.Service, uint16(p.Port), dialled
+}
+
 // Choice is an endpoint of a Service port.
 type Choice struct {
 	Port     string          `json:"port"` // name of the Service port, "" if it has none

@@ -58,6 +58,7 @@ func New(env *tables.Env) *Services {
 		}),
 	}
 	s.renderer = r
+	state.Of(env).Dialled = s.dialled
 	allocates := func() bool { return v.Cfg.ProxyAll && v.Synced(state.Restored, boundary.KindService) }
 	g.Rule(func() {
 		if allocates() {

@@ -165,6 +165,9 @@ func (i *Inspector) sampleLoop(s *sample, loop *agent.Loop) {
 	if i.Refused != nil {
 		s.counter("packets_refused_total", "Packets that were answered for the pipeline, by RST or ICMP.", i.Refused())
 	}
+	if i.Connections != nil {
+		i.Connections.sample(s)
+	}
 	if i.Drops != nil {
 		i.Drops.sample(s, loop.Env().Cfg.NetworkPolicy)
 	}

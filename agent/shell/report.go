@@ -85,6 +85,8 @@ type Inspector struct {
 	Offloaded func() string
 	// Drops are those of policies; nil: there are none.
 	Drops *Drops
+	// Connections answers /connections; nil: nobody does.
+	Connections *Connections
 	// Snapshot answers GET /node; nil: nobody does.
 	Snapshot http.Handler
 }
@@ -135,7 +137,7 @@ func (i *Inspector) Unready(ctx context.Context) (why string, err error) {
 }
 
 // Handler answers GET /status and /writes?after=NUMBER in JSON, /healthz and /readyz; of an agent also /store,
-// /service?of=…, /drops, and POST /audit, which has the node read and repaired now.
+// /service?of=…, /drops, /connections, and POST /audit, which has the node read and repaired now.
 func (i *Inspector) Handler() http.Handler {
 	mux := http.NewServeMux()
 	i.Probes(mux)
@@ -155,6 +157,9 @@ func (i *Inspector) Handler() http.Handler {
 	})
 	if i.Snapshot != nil {
 		mux.Handle("GET /node", i.Snapshot)
+	}
+	if i.Connections != nil {
+		mux.HandleFunc("GET /connections", i.serveConnections)
 	}
 	if loop, ok := i.Subject.(*agent.Loop); ok {
 		i.ofLoop(mux, loop)

@@ -88,6 +88,9 @@ func hashOf(text string) uint32 {
 // Of returns the id of a unit's group in a role, 0 if none was given out.
 func (g *Groups) Of(unit, role string) uint32 { return g.byOwner[groupOwner{unit, role}] }
 
+// Unit returns the unit that has an id, "" if none has it.
+func (g *Groups) Unit(id uint32) string { return g.byID[id].unit }
+
 // keptWithin is how far from its hash an owner looks for an id that it had before.
 const keptWithin = 16
 

@@ -64,6 +64,11 @@ type (
 		More   bool
 		Meters []*Meter
 	}
+	// MeterStats is a part of the answer to a request for the counters of meters.
+	MeterStats struct {
+		More   bool
+		Meters []MeterCount
+	}
 	// PortDesc is a part of the answer to a port dump.
 	PortDesc struct {
 		More  bool
@@ -186,6 +191,12 @@ func (r *reader) multipartReply() Message {
 		m := MeterConfig{More: more}
 		for len(r.b) > 0 && r.err == nil {
 			m.Meters = append(m.Meters, r.meterEntry())
+		}
+		return m
+	case multipartMeterStats:
+		m := MeterStats{More: more}
+		for len(r.b) > 0 && r.err == nil {
+			m.Meters = append(m.Meters, r.meterCount())
 		}
 		return m
 	case multipartPortDesc:
@@ -368,6 +379,30 @@ func (r *reader) meterEntry() *Meter {
 		r.fail("%w", e.err)
 	}
 	return m
+}
+
+// MeterCount has the packets that came to a meter, and those of them that it dropped.
+type MeterCount struct {
+	ID               uint32
+	Packets, Dropped uint64
+}
+
+// meterCount reads an ofp_meter_stats (OpenFlow 1.5, 7.3.5.12).
+func (r *reader) meterCount() MeterCount {
+	const head, band = 40, 16
+	c := MeterCount{ID: r.u32()}
+	length := int(r.u16())
+	r.take(6 + 4) // padding, and the number of flows
+	c.Packets = r.u64()
+	r.take(8 + 8) // bytes, and the duration
+	if length < head || (length-head)%band != 0 {
+		r.fail("counters of meter %d: length %d", c.ID, length)
+	}
+	for ; length > head && r.err == nil; length -= band {
+		c.Dropped += r.u64()
+		r.take(8)
+	}
+	return c
 }
 
 func (r *reader) port() PortInfo {

@@ -40,6 +40,7 @@ const (
 const (
 	multipartFlow        = 1
 	multipartGroupDesc   = 7
+	multipartMeterStats  = 9
 	multipartMeterConfig = 10
 	multipartPortDesc    = 13
 )
@@ -350,6 +351,12 @@ func AppendFlowDumpRequest(b []byte, xid uint32) []byte {
 func AppendGroupDescRequest(b []byte, xid uint32) []byte {
 	start := len(b)
 	return short(append(be.AppendUint32(multipart(b, xid, multipartGroupDesc), allGroups), 0, 0, 0, 0), start)
+}
+
+// AppendMeterStatsRequest asks for the counters of all meters.
+func AppendMeterStatsRequest(b []byte, xid uint32) []byte {
+	start := len(b)
+	return short(append(be.AppendUint32(multipart(b, xid, multipartMeterStats), anyMeter), 0, 0, 0, 0), start)
 }
 
 // AppendMeterConfigRequest asks for all meters.

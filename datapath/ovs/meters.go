@@ -72,3 +72,25 @@ func appendMeter(b []byte, xid uint32, op datapath.Op, c openflow.Command) []byt
 	}
 	return b
 }
+
+// MeterCounts reads the counters of all meters.
+func (s *Switch) MeterCounts(done func([]openflow.MeterCount, error)) {
+	ch, _, _, err := s.conns()
+	if err != nil {
+		s.cfg.Post(func() { done(nil, err) })
+		return
+	}
+	var all []openflow.MeterCount
+	xid := ch.newXIDs(1)
+	ch.wait(xid, func(m openflow.Message, err error) {
+		stats, _ := m.(openflow.MeterStats)
+		if e, refused := m.(*openflow.Error); refused {
+			err = e
+		}
+		if all = append(all, stats.Meters...); !stats.More {
+			ch.forget(xid)
+			s.cfg.Post(func() { done(all, err) })
+		}
+	})
+	_ = ch.send(func(b []byte) ([]byte, error) { return openflow.AppendMeterStatsRequest(b, xid), nil })
+}

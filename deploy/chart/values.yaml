@@ -17,6 +17,7 @@ settings:
   proxyAll: false
   membership: local
   networkPolicy: enforce
+  # Add flowLog: dropped or flowLog: all to have the agents log connections as JSON lines.
 
 # The API server's own address, which agents can reach without a Service. Required with settings.proxyAll.
 apiServer:

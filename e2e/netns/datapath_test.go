@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"towtank/e2e/space"
+	record "towtank/internal/plugin/seen"
 )
 
 // BenchmarkDatapath sets a Service between two Pods of a node beside the least that does the same: veth pairs to a
@@ -157,4 +158,50 @@ func request(from *space.Space, to string, connections, requests, bytes int) err
 		}
 		return nil
 	})
+}
+
+// BenchmarkDatapathFlowLog makes connections through a Service on two nodes in turn, of which one has flowLog: all. It
+// reports that node's connections per second divided by the other's, and the share of connections that have a record.
+func BenchmarkDatapathFlowLog(b *testing.B) {
+	if !onKernel() {
+		b.Skip("for the kernel's datapath: make bench-kernel")
+	}
+	const service, connections = "10.96.0.99:80", 3000
+	var clusters [2]*cluster
+	for i, mode := range []string{"off", "all"} {
+		clusters[i] = nodesOf(b, "option flowLog="+mode+`
+nodes n1
+pod default/a node=n1
+pod default/b node=n1 app=b
+apply s.yaml
+settle
+-- s.yaml --
+apiVersion: v1
+kind: Service
+metadata: {name: bench}
+spec: {clusterIP: 10.96.0.99, selector: {app: b}, ports: [{port: 80, targetPort: 9000}]}
+`)
+		serveRequests(b, podOf(b, clusters[i], "default/b").space)
+	}
+	var took [2]time.Duration
+	var page record.Page
+	for b.Loop() {
+		for side, c := range clusters {
+			from := podOf(b, c, "default/a").space
+			err := request(from, service, 1, 1, 1) // neighbours are known, and flows cached
+			began := time.Now()
+			err = errors.Join(err, request(from, service, connections, 1, 1))
+			took[side] += time.Since(began)
+			if err == nil { // this waits for the last reports, whose work would else slow the other side
+				page, err = c.Connections("n1", record.Query{Last: -1})
+			}
+			if err != nil {
+				b.Fatal(err)
+			}
+		}
+	}
+	b.ReportMetric(0, "ns/op")
+	b.ReportMetric(float64(took[0])/float64(took[1]), "logged/plain")
+	b.ReportMetric(float64(b.N*connections)/took[0].Seconds(), "plain-connections/s")
+	b.ReportMetric(float64(page.Next)/float64(b.N*(connections+1)), "records/connection")
 }

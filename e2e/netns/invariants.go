@@ -75,6 +75,9 @@ func (i invariants) restarted() []check.Result {
 	}
 	m := i.c.machines[int(runs.Load())%len(i.c.machines)]
 	fail := func(why string) []check.Result { return []check.Result{{ID: 1, Node: m.name, Detail: why}} }
+	if m.isWatched() { // the next agent has no lease, and removes the flows that copy connections
+		return nil
+	}
 	err := i.c.agentOp(m.name, "restart")
 	if err == nil {
 		err = i.c.settle(endSettle)
@@ -241,7 +244,7 @@ func (i invariants) Empty() []check.Result {
 			wrong = append(wrong, err.Error())
 		}
 		for _, u := range units {
-			stay := []*unit.Kind{unit.Host.Kind, unit.Node.Kind, unit.ServiceRest.Kind}
+			stay := []*unit.Kind{unit.Host.Kind, unit.Node.Kind, unit.ServiceRest.Kind, unit.Observe.Kind}
 			if !slices.Contains(stay, unit.KindOf(u.Name)) && len(u.Objects) > 0 {
 				wrong = append(wrong, fmt.Sprintf("%s still wants %d objects", u.Name, len(u.Objects)))
 			}

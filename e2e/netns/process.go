@@ -32,6 +32,7 @@ func settings(o lang.Options) ([]byte, error) {
 		MaxEgressIPsPerNode: &most, AuditEvery: o.AuditEvery.String(), Membership: o.Membership,
 		MemberTimeout: o.MemberTimeout.String(), MemberRejoin: o.MemberRejoin.String(),
 		NetworkPolicy: policyMode(o.NetworkPolicy),
+		FlowLog:       policyMode(o.FlowLog),
 		LeaveOnStop:   true, // agent N stop; agent N restart kills
 	})
 }

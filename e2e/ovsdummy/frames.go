@@ -184,6 +184,15 @@ func (s *Switch) packetIn(in *openflow.PacketIn) error {
 			CTState: uint32(in.Get(openflow.CTState).Lo), CTMark: uint32(in.Get(openflow.CTMark).Lo),
 			CTZone: uint16(in.Get(openflow.CTZone).Lo), TunSrc: in.TunnelPeer(),
 		}
+		src, dst := in.Get(openflow.CTNwSrc).Addr4(), in.Get(openflow.CTNwDst).Addr4()
+		if p.Src.Is6() {
+			src, dst = in.Get(openflow.CTIPv6Src).Addr6(), in.Get(openflow.CTIPv6Dst).Addr6()
+		}
+		x.CTSrc = netip.AddrPortFrom(src, uint16(in.Get(openflow.CTTpSrc).Lo))
+		x.CTDst = netip.AddrPortFrom(dst, uint16(in.Get(openflow.CTTpDst).Lo))
+		if x.TunDst = in.Get(openflow.TunDst).Addr4(); x.TunDst.IsUnspecified() {
+			x.TunDst = in.Get(openflow.TunIPv6Dst).Addr6()
+		}
 		for i := range 16 {
 			x.Regs[i] = uint32(in.Get(openflow.Reg(i)).Lo)
 		}

@@ -15,7 +15,7 @@ import (
 
 // Result is what became of one check. Only failures are returned.
 type Result struct {
-	ID     int    // of the invariant, 1 to 12
+	ID     int    // of the invariant, 1 to 13
 	Node   string // "" if it is about no single node
 	OK     bool
 	Detail string
@@ -61,6 +61,7 @@ type Checker struct {
 	exchanges map[exchangeKey]exchange
 
 	policing
+	recording
 }
 
 // seen is what the checker remembers of a node.

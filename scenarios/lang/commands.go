@@ -36,7 +36,7 @@ var groups = []struct {
 	}},
 	{"Looking and asserting", []Step{
 		ExpectOwner{}, ExpectStatus{}, ExpectEvent{}, Mark{}, ExpectWrites{}, ExpectClean{}, ExpectObjects{},
-		ExpectDump{},
+		ExpectDump{}, Observe{}, ExpectRecords{},
 		Trace{}, Dump{}, Get{}, Keep{},
 	}},
 }

@@ -53,23 +53,28 @@ func (s ExpectStatus) syntax(x *syntax) Step {
 	x.command("expect-status",
 		"checks fields of an object, such as condition.T=True; an empty VALUE matches an absent field")
 	x.arg(object(&s.Object, "*")...)
-	x.options(part{
+	x.options(fieldMatches(&s.Fields), count("count", &s.Count))
+	x.require(len(s.Fields) > 0 || s.Count != nil, "PATH=VALUE or count=N")
+	return s
+}
+
+// fieldMatches are options PATH=VALUE with any path that is no other option's name.
+func fieldMatches(v *[]FieldMatch) part {
+	return part{
 		value: "PATH=VALUE…", ops: "= !=",
 		other: func(_ []part, path, op, value string) error {
-			s.Fields = append(s.Fields, FieldMatch{path, op == "!=", strings.Split(value, "|")})
+			*v = append(*v, FieldMatch{path, op == "!=", strings.Split(value, "|")})
 			if path == "" {
 				return fmt.Errorf("found %q, allowed: PATH=VALUE, PATH!=VALUE, count=N", op+value)
 			}
 			return nil
 		},
 		write: func(p *printer, _ []part) {
-			for _, f := range s.Fields {
+			for _, f := range *v {
 				p.raw(quoteOption(f.Path, equalOrNot(f.Not), strings.Join(f.Of, "|")))
 			}
 		},
-	}, count("count", &s.Count))
-	x.require(len(s.Fields) > 0 || s.Count != nil, "PATH=VALUE or count=N")
-	return s
+	}
 }
 
 // ExpectEvent checks that a Kubernetes Event was recorded.

@@ -84,6 +84,7 @@ var canonicalSteps = []string{
 	"expect-clean n1", "expect-clean *", "expect-objects n1 unit=egress/web count=3",
 	`expect-dump n1 host has "-A INPUT -j ACCEPT"`, "expect-dump n1 switch lacks word",
 	`expect-dump n1 host has "a \"quoted\" \\ = b"`,
+	"observe *", "expect-records n1", `expect-records * client.pod=a|b verdict!=allowed count=1 lost<=2 conntrack`,
 	"trace default/client -> svc/default/web:80 sport=4000",
 	"dump n1", "dump n1 store", "get pod", "get service default/web yaml",
 	"get service default/web on=n1", "get service 10.96.0.2:80/tcp on=n1 from=192.0.2.7", "get node n1", "keep",

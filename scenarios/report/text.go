@@ -181,6 +181,7 @@ var InvariantTitles = map[int]string{
 	10: "CNI STATUS fails when the manual says so, and only then",
 	11: "the stated reason of a drop is the true one",
 	12: "no namespace changes a connection between two others",
+	13: "the records of a connection say what it experienced",
 }
 
 func (t *Text) End(e scenarios.End) {

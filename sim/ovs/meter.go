@@ -3,6 +3,8 @@ package ovs
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 
 	"towtank/datapath"
 	"towtank/datapath/openflow"
@@ -81,4 +83,13 @@ func (s *Switch) ApplyMeters(ops []datapath.Op) []datapath.OpResult {
 		}
 	}
 	return res
+}
+
+// MeterCounts returns the counters of all meters, by rising id.
+func (s *Switch) MeterCounts() (list []openflow.MeterCount) {
+	for _, id := range slices.Sorted(maps.Keys(s.meters)) {
+		m := s.meters[id]
+		list = append(list, openflow.MeterCount{ID: id, Packets: m.passed + m.drops, Dropped: m.drops})
+	}
+	return list
 }

@@ -413,6 +413,12 @@ func (r *run) controller(a openflow.Controller, rl *rule, t uint8) {
 	}
 	in.TunSrc = optionAddr("", uint32(r.k[wTunIPv4]>>32), r.k.val(openflow.TunIPv6Src))
 	in.TunDst = optionAddr("", uint32(r.k[wTunIPv4]), r.k.val(openflow.TunIPv6Dst))
+	src, dst := r.k.val(openflow.CTNwSrc).Addr4(), r.k.val(openflow.CTNwDst).Addr4()
+	if in.Packet.EthType == packet.EthIPv6 {
+		src, dst = r.k.val(openflow.CTIPv6Src).Addr6(), r.k.val(openflow.CTIPv6Dst).Addr6()
+	}
+	in.CTSrc = netip.AddrPortFrom(src, uint16(r.k.num(openflow.CTTpSrc)))
+	in.CTDst = netip.AddrPortFrom(dst, uint16(r.k.num(openflow.CTTpDst)))
 	for i := range in.Regs {
 		in.Regs[i] = uint32(r.k.num(openflow.Reg(i)))
 	}

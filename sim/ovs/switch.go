@@ -72,6 +72,8 @@ type PacketIn struct {
 	TunID    uint64
 	TunSrc   netip.Addr // zero if the packet did not come through a tunnel
 	TunDst   netip.Addr
+	// CTSrc and CTDst are the original direction of the connection, if the packet is tracked.
+	CTSrc, CTDst netip.AddrPort
 }
 
 // Counters count what a good pipeline never does. Invariants check that.

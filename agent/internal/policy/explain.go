@@ -3,9 +3,11 @@ package policy
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"towtank/agent/internal/rule"
+	"towtank/internal/plugin/unit"
 )
 
 // explain says why the switch has dropped a connection a moment ago.
@@ -43,6 +45,30 @@ func (e *enforcer) explain(d rule.Drop) rule.Reason {
 		}
 	}
 	return r
+}
+
+// decider returns the policies that have decided about a connection a moment ago. The identifier of a rule may have
+// passed to another rule since, so a policy is named only if it applies to the Pod in that direction.
+func (e *enforcer) decider(by uint32, d rule.Direction, subject netip.Addr) (policies []string) {
+	holders := e.holdersOf(subject)
+	if len(holders) == 0 {
+		return nil
+	}
+	picked := e.picked.Get(holders[0].name)
+	if by == rule.Isolated {
+		for _, name := range picked {
+			if e.scopes.Get(name).isolates[d] {
+				policies = append(policies, forPeople(name))
+			}
+		}
+	}
+	for _, r := range e.byID.Get(by) {
+		name := unit.PolicyRule.Of(r.policy + "/" + r.Name)
+		if r.Direction == d && slices.Contains(picked, r.policy) && e.env.IsClean(name) && e.env.Store.Realised(name) {
+			policies = append(policies, forPeople(r.policy))
+		}
+	}
+	return policies
 }
 
 func forPeople(policy string) string { return strings.Replace(policy, "/", " ", 1) }

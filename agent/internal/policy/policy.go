@@ -106,6 +106,7 @@ func Bind(c *concern.Concern, env *tables.Env) {
 	e.deriveRules()
 	addresses := e.derivePeers()
 	s.ExplainDrop = e.explain
+	s.Decider = e.decider
 
 	concern.Bind(c, unit.PolicyTables, concern.Units[string]{
 		Keys: concern.Only(env), Needs: sources, Waits: e.waits, Spares: e.spares, Render: e.renderTables})

@@ -69,6 +69,10 @@ func (e *enforcer) renderMember(l *pipeline.List, cookie uint64, name string) {
 
 func (e *enforcer) renderRule(l *pipeline.List, name string) (rank datapath.Precedence) {
 	for _, r := range e.rules.Get(name) {
+		if e.Observed.Has(unit.Only) {
+			e.pipeline().ObservedRule(l, unit.CookieOf(unit.PolicyRule.Of(name)), r.Place, r.id)
+			continue
+		}
 		e.pipeline().PolicyRule(l, unit.CookieOf(unit.PolicyRule.Of(name)), r.Place, r.id)
 	}
 	return rank

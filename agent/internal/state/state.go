@@ -57,6 +57,15 @@ type State struct {
 	WatchPeers  func(on bool)
 	ExplainDrop func(rule.Drop) rule.Reason
 
+	// Observed has the key unit.Only while new connections are copied to the agent.
+	Observed reads.Mutable[string, bool]
+	// Decider returns the policies that have decided about a Pod's address, given a rule's identifier or what else
+	// drops a connection. It is nil unless policies are enforced or audited.
+	Decider func(by uint32, d rule.Direction, subject netip.Addr) []string
+	// Dialled returns the Service whose group has picked an endpoint, and the port in its spec. It also translates the
+	// address with which the packet entered the bridge back to the one that the client dialled.
+	Dialled func(group uint32, entered netip.Addr) (service string, port uint16, dialled netip.Addr)
+
 	alive, reached reads.Mutable[string, bool]
 	livePods       live[*corev1.Pod]
 	liveNamespaces live[*corev1.Namespace]
@@ -80,7 +89,8 @@ func New(cfg *config.Config, features *datapath.Features) *State {
 		Addresses: reads.NewTable[netip.Addr, []string](g),
 		Held:      reads.NewTable[netip.Addr, bool](g), Served: reads.NewTable[netip.Addr, bool](g),
 		Refusals: reads.NewTable[string, string](g), Units: reads.NewWatch[string](g),
-		alive: reads.NewTable[string, bool](g), reached: reads.NewTable[string, bool](g),
+		Observed: reads.NewTable[string, bool](g),
+		alive:    reads.NewTable[string, bool](g), reached: reads.NewTable[string, bool](g),
 	}
 	s.View = &View{
 		Cfg: cfg, Services: s.Services.Table, Addresses: s.Addresses.Table, Held: s.Held.Table, Served: s.Served.Table,

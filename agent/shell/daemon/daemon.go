@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"slices"
 	"sync/atomic"
@@ -96,6 +97,7 @@ func Run(ctx context.Context, o Options) error {
 	n := &node{o: o, q: shell.NewQueue(), mostLearned: pipeline.MostLearned, lacks: lacks, stop: cancel,
 		refuser: &refuser{log: o.Log}, runs: make(chan struct{})}
 	n.refuser.drops = shell.NewDrops(n.q, func() *agent.Loop { return n.loop })
+	n.refuser.connections = shell.NewConnections(n.q, func() *agent.Loop { return n.loop })
 	defer n.close()
 	defer context.AfterFunc(told, func() {
 		n.leave()
@@ -123,6 +125,10 @@ func Run(ctx context.Context, o Options) error {
 		case <-ctx.Done():
 		}
 	}()
+	go n.refuser.connections.CountLosses(ctx, n.sw.MeterCounts)
+	if cfg.FlowLog == config.FlowLogAll || cfg.FlowLog == config.FlowLogDropped {
+		go n.refuser.connections.Log(ctx, os.Stdout, cfg.FlowLog == config.FlowLogAll)
+	}
 	if o.Ready != nil {
 		n.q.Post(o.Ready)
 	}
@@ -299,6 +305,7 @@ func (n *node) serve(ctx context.Context) (closeServers func() error, err error)
 	inspector := &shell.Inspector{
 		Node: n.o.Node, Queue: n.q, Subject: n.loop, Cluster: n.cluster, Clock: n.clock, Journal: n.journal,
 		Refused: n.refuser.refused.Load, Drops: n.refuser.drops, Snapshot: http.HandlerFunc(n.serveSnapshot),
+		Connections: n.refuser.connections,
 	}
 	if sw := n.refuser.sw.Load(); sw != nil && n.o.Settings.HardwareOffload {
 		inspector.Offloaded = sw.Offloaded
@@ -385,10 +392,13 @@ type refuser struct {
 	log     klog.Logger
 	refused atomic.Uint64 // how many packets were answered
 	drops   *shell.Drops
+
+	connections *shell.Connections
 }
 
 func (r *refuser) packetIn(in *openflow.PacketIn) {
 	sw := r.sw.Load()
+	r.connections.PacketIn(in)
 	if r.drops.PacketIn(in) || sw == nil || len(in.Userdata) == 0 || in.Userdata[0] != pipeline.UserdataRefuse {
 		return
 	}

@@ -35,6 +35,8 @@ type Settings struct {
 	Membership string `json:"membership,omitempty"`
 	// NetworkPolicy is enforce, audit or off; off if left out.
 	NetworkPolicy Mode `json:"networkPolicy,omitempty"`
+	// FlowLog is off, dropped or all: the connections that are written to the standard output. It is off if left out.
+	FlowLog Mode `json:"flowLog,omitempty"`
 	// MemberTimeout is how long an agent may be away before its node is taken for dead, if that answers pings. MemberRejoin
 	// is how often nodes that are missing are tried again.
 	MemberTimeout string `json:"memberTimeout,omitempty"`
@@ -114,7 +116,7 @@ func (s *Settings) config() (*config.Config, error) {
 		ProxyLoadBalancerIPs: s.ProxyLoadBalancerIPs == nil || *s.ProxyLoadBalancerIPs, SkipServices: s.SkipServices,
 		NodePortAddresses: s.NodePortAddresses, LoadBalancerMode: s.LoadBalancerMode, MaxEgressIPsPerNode: 255,
 		ExceptCIDRs: s.ExceptCIDRs, MTU: s.MTU, Membership: s.Membership, NetworkPolicy: string(s.NetworkPolicy),
-		DropAntreaProtection: s.DropAntreaProtection,
+		DropAntreaProtection: s.DropAntreaProtection, FlowLog: string(s.FlowLog),
 	}
 	if s.MaxEgressIPsPerNode != nil {
 		c.MaxEgressIPsPerNode = *s.MaxEgressIPsPerNode

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"net/http"
 
+	"towtank/agent/config"
 	"towtank/datapath"
 	"towtank/datapath/ovs"
 	"towtank/datapath/ovsdb"
@@ -23,6 +24,9 @@ func (n *node) serveSnapshot(w http.ResponseWriter, r *http.Request) {
 			n.kernel.Dump(func(onHost []datapath.Object, ofHost error) {
 				objects := appendAll(appendAll(appendAll(appendAll(nil, t.Flows), t.Groups), t.Meters), ports)
 				taken = snapshot.Of(n.loop.Env().Tables, append(objects, onHost...))
+				if n.loop.Observed() { // a dry run of the agent then wants the same flows
+					taken.Config.FlowLog = config.FlowLogAll
+				}
 				taken.LocalRoutes = n.localRoutes
 				for _, err := range t.Strange {
 					taken.Unreadable = append(taken.Unreadable, err.Error())

@@ -110,7 +110,7 @@ func inspections() []*cobra.Command {
 			return show(c.OutOrStdout(), asJSON, &n, n.Print)
 		},
 	})
-	return []*cobra.Command{status, store, service, drops, node}
+	return []*cobra.Command{status, store, service, drops, on(observe(&socket, &asJSON)), node}
 }
 
 // askLimit bounds how long an answer may take.

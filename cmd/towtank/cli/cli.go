@@ -171,7 +171,7 @@ program.`,
 	addGroup(root, "Test manifests and charts:", newTry(t), newSuggest(t), newTrace(t), newView(t), newServe(t),
 		newFault(t))
 	addGroup(root, "Write and run scenarios:", newRun(t), newInit(t), newGet(t), newDump(t), newLanguage(t), newFmt(t))
-	addGroup(root, "Debug a real cluster (trace works there too):", newCheck(t), newBundle(t))
+	addGroup(root, "Debug a real cluster (trace works there too):", newCheck(t), newObserve(t), newBundle(t))
 	addGroup(root, "Find bugs in Towtank:", newFuzz(t), newReplay(t), newShrink(t), newCompare(t))
 	root.AddCommand(newVersion(t))
 	root.AddCommand(hiddenCommands(t)...)

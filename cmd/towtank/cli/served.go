@@ -57,6 +57,7 @@ func servedPage(nodes *join.Nodes, key string) (http.Handler, error) {
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 		_, _ = io.WriteString(w, output) // a client that went away needs no answer
 	})
+	serveConnections(mux, nodes)
 	// It answers when the cluster is another than the one with the tag "after".
 	mux.HandleFunc("GET /cluster.json", func(w http.ResponseWriter, r *http.Request) {
 		for {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -132,13 +131,26 @@ func (t *terminal) view(start *gallery.Example, port int, browser bool) error {
 	if err != nil {
 		return err
 	}
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	defer stop()
+	address, closePage, err := listenLocally(handler, port, browser)
+	if err != nil {
+		return err
+	}
+	defer closePage()
+	fmt.Fprintf(t.out, "%s  (Press Ctrl-C to stop)\n", address)
+	<-ctx.Done()
+	return nil
+}
+
+// listenLocally serves a page to this machine's user until closePage is called, and returns its address.
+func listenLocally(page http.Handler, port int, browser bool) (address string, closePage func(), err error) {
 	l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 	if err != nil {
-		return &status{exitCannot, err}
+		return "", nil, &status{exitCannot, err}
 	}
 	key := rand.Text()
-	address := "http://" + l.Addr().String() + "/?key=" + key
-	fmt.Fprintf(t.out, "%s  (Press Ctrl-C to stop)\n", address)
+	address = "http://" + l.Addr().String() + "/?key=" + key
 	if browser {
 		open := map[string]string{"darwin": "open", "windows": "explorer"}[runtime.GOOS]
 		if open == "" {
@@ -146,15 +158,7 @@ func (t *terminal) view(start *gallery.Example, port int, browser bool) error {
 		}
 		_ = exec.Command(open, address).Start() // without a browser there is the address
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
-	defer stop()
-	server := &http.Server{Handler: web.RequireKey(key, handler), ReadHeaderTimeout: 10 * time.Second}
-	go func() {
-		<-ctx.Done()
-		_ = server.Close() // nothing is under way that anybody waits for
-	}()
-	if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
-		return err
-	}
-	return nil
+	server := &http.Server{Handler: web.RequireKey(key, page), ReadHeaderTimeout: 10 * time.Second}
+	go func() { _ = server.Serve(l) }() // it ends with Close
+	return address, func() { _ = server.Close() }, nil
 }

@@ -121,6 +121,17 @@ type Record struct {
 	Policy    string     `json:"policy,omitempty"`
 	Direction string     `json:"direction,omitempty"`
 	EgressIP  netip.Addr `json:"egressIP,omitzero"`
+	// Masqueraded is the source that the server's node sees, if this node has given the client its gateway's address.
+	Masqueraded netip.AddrPort `json:"masqueraded,omitzero"`
+}
+
+// Counted returns the edge under which the record is counted. Its client is the one that the server's policies see.
+func (r *Record) Counted() Edge {
+	e := r.Edge
+	if a := r.Masqueraded.Addr(); a.IsValid() && a != e.Client.Address && !r.EgressIP.IsValid() {
+		e.Client = End{Address: a, Node: r.Node}
+	}
+	return e
 }
 
 // Loss is a line between records, which says that a node has lost some since its previous Loss.

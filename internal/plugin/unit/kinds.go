@@ -53,6 +53,7 @@ const (
 	CookieEgressIP
 	CookiePodEgress
 	cookiePolicy // of all guards
+	cookieObserve
 )
 
 // The kinds.
@@ -93,6 +94,9 @@ var (
 	PolicyPorts   = keyed(text, Kind{Name: "policyports", Cookie: cookiePolicy, Guard: true})
 	// PeerPod flushes the connections of the address of a Pod of another node that rules have named.
 	PeerPod = keyed(address, Kind{Name: "peerpod"})
+
+	// Observe copies new connections to the agent. Its one key is Only, while the node is observed.
+	Observe = keyed(text, Kind{Name: "observe", Cookie: cookieObserve})
 )
 
 func ofFirstInterface(a boundary.Attachment, pod string) string {

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"strings"
@@ -83,21 +84,28 @@ func explained(err error) error {
 }
 
 func (s *Source) exec(ctx context.Context, agent *corev1.Pod, command ...string) ([]byte, error) {
+	var out lockedBuffer
+	err := s.stream(ctx, agent, &out, command...)
+	return out.Bytes(), err
+}
+
+// stream runs a command in an agent's container, and writes its output as it comes.
+func (s *Source) stream(ctx context.Context, agent *corev1.Pod, out io.Writer, command ...string) error {
 	how := &corev1.PodExecOptions{Container: "agent", Command: command, Stdout: true, Stderr: true}
 	url := s.Kube.CoreV1().RESTClient().Post().Resource("pods").Namespace(agent.Namespace).Name(agent.Name).
 		SubResource("exec").VersionedParams(how, scheme.ParameterCodec).URL()
 	e, err := remotecommand.NewWebSocketExecutor(s.Config, "GET", url.String())
 	if err != nil {
-		return nil, err
+		return err
 	}
-	var out, said lockedBuffer
-	if err = e.StreamWithContext(ctx, remotecommand.StreamOptions{Stdout: &out, Stderr: &said}); ctx.Err() != nil {
-		return out.Bytes(), ctx.Err()
+	var said lockedBuffer
+	if err = e.StreamWithContext(ctx, remotecommand.StreamOptions{Stdout: out, Stderr: &said}); ctx.Err() != nil {
+		return ctx.Err()
 	}
 	if text := strings.TrimSpace(string(said.Bytes())); err != nil && text != "" {
 		err = errors.New(text)
 	}
-	return out.Bytes(), err
+	return err
 }
 
 // lockedBuffer can be read while a stream that has timed out still writes to it.

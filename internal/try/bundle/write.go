@@ -113,6 +113,9 @@ func (s *Source) Write(ctx context.Context, w io.Writer, nodes []string, now tim
 	if err := s.stage("status", nodes, func(node string) error { return s.writeTexts(ctx, a, node) }); err != nil {
 		return nil, err
 	}
+	if err := s.writeSeen(ctx, a, b, nodes); err != nil {
+		return nil, err
+	}
 	if err := s.writeInstallation(ctx, a, nodes); err != nil {
 		return nil, err
 	}

@@ -25,6 +25,9 @@ export const isClient = (edge, node) => edge.from === node.id ||
 /** How edges are drawn, the most important first. Each look has a sign, so that colour is never the only difference. */
 export const looks = {
   lost: { sign: "−", word: "lost" },
+  dropped: { sign: "✗", word: "dropped" },
+  audited: { sign: "!", word: "denied, but only audited" },
+  rejected: { sign: "∅", word: "no endpoint" },
   unreached: { sign: "✗", word: "fails" },
   unknown: { sign: "?", word: "unknown" },
   gained: { sign: "+", word: "gained" },
@@ -34,6 +37,7 @@ export const looks = {
 /** @type {(edge: Edge) => keyof looks} A gained connection that does not work is never shown as a success. */
 export function lookOf(edge) {
   if (edge.change === "lost") return "lost";
+  if (["dropped", "audited", "rejected"].includes(edge.verdict)) return edge.verdict; // of towtank observe
   if (edge.verdict === "reached") return edge.change === "gained" ? "gained" : "reached";
   return edge.verdict === "unreached" ? "unreached" : "unknown";
 }

@@ -76,6 +76,20 @@ export class ConnectionMap {
     this.refresh();
   }
 
+  /**
+   * Replaces the graph with one that has grown, and keeps the filter and the selected workload.
+   * @param {import("./graph.js").Graph} graph
+   */
+  update(graph) {
+    const filter = [byId("map-namespace").value, byId("map-name").value, byId("map-notable").checked];
+    const selected = this.#selected?.id;
+    this.set(graph);
+    [byId("map-namespace").value, byId("map-name").value, byId("map-notable").checked] = filter;
+    this.#selected = this.connections.byID.get(selected) ?? null;
+    if (filter.some(Boolean)) this.#draw();
+    else this.#highlight();
+  }
+
   /** Lays out the map if it is visible and its width has changed by more than a scroll bar's. */
   refresh() {
     const { width } = this.#viewport.room;

@@ -1,0 +1,168 @@
+// Package observe makes a record of each new connection that the switch reports.
+//
+//	switch ─▶ pipeline.Report ─▶ record.go: no repeats, names ─┬─▶ ring: the latest records ─┬─▶ seen.Page
+//	                                                           └─▶ counts, by edge ──────────┘
+//
+// Denied and refused connections are always reported. Allowed connections are reported only while the one unit of this
+// concern exists: with the setting flowLog: all, or while somebody watches. A report never writes a table.
+package observe
+
+import (
+	"cmp"
+	"net/netip"
+	"strings"
+	"time"
+
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"towtank/agent/boundary"
+	"towtank/agent/config"
+	"towtank/agent/internal/concern"
+	"towtank/agent/internal/reads"
+	"towtank/agent/internal/state"
+	"towtank/agent/pipeline"
+	"towtank/agent/tables"
+	"towtank/datapath"
+	"towtank/internal/plugin/seen"
+	"towtank/internal/plugin/unit"
+)
+
+// Observer is the concern.
+type Observer struct {
+	*base
+	env      *tables.Env
+	state    *state.State
+	pipeline func() *pipeline.Node
+	// sandboxes has the first interfaces that have an address, the newest first.
+	sandboxes *reads.Table[netip.Addr, []*state.Sandbox]
+
+	started    time.Time
+	leased     *reads.Value[bool]
+	leaseEnds  time.Time
+	switchDown bool
+	// recordingSince is zero unless the switch copies allowed connections now. recorded is for how long it did before,
+	// and first when it began.
+	recordingSince, first time.Time
+	recorded              time.Duration
+
+	recent memory
+	ring   ring
+	// A scan of closed ports must not displace the counts of the connections that work.
+	delivered, denied counts
+	losses            losses
+}
+
+type base = concern.Concern
+
+var onlyUnit = unit.Observe.Of(unit.Only)
+
+// New returns the concern.
+func New(env *tables.Env) *Observer {
+	s := state.Of(env)
+	o := &Observer{
+		env: env, state: s, pipeline: concern.Pipeline(env), started: env.Clock.Now(),
+		leased: reads.NewValue(s.Graph, new(bool)), delivered: counts{most: mostDelivered}, denied: counts{most: mostDenied},
+	}
+	o.base = concern.New(env, concern.Hooks{Event: o.event, Advance: o.noteRecording})
+	o.sandboxes = reads.Index(s.View.Sandboxes, newestFirst,
+		func(_ string, b *state.Sandbox, add func(netip.Addr, *state.Sandbox)) {
+			for _, ip := range b.IPs {
+				if b.First() {
+					add(ip.Addr(), b)
+				}
+			}
+		})
+	s.Graph.Rule(func() {
+		wanted := env.Cfg.FlowLog == config.FlowLogAll || o.leased.Get()
+		s.Observed.Put(unit.Only, true, wanted && s.View.Synced(state.Restored))
+	})
+	concern.Bind(o.base, unit.Observe, concern.Units[string]{Keys: concern.In(s.Observed), Render: o.render})
+	return o
+}
+
+func newestFirst(a, b *state.Sandbox) int {
+	return cmp.Or(cmp.Compare(b.Age, a.Age), strings.Compare(a.Unit(), b.Unit()))
+}
+
+func (o *Observer) render(l *pipeline.List, key string) (rank datapath.Precedence) {
+	if o.state.Observed.Has(key) {
+		n := &pipeline.Node{Cfg: o.env.Cfg}
+		n.Observe(l, unit.CookieOf(onlyUnit), o.env.Cfg.NetworkPolicy == config.PolicyAudit)
+	}
+	return rank
+}
+
+// Observed reports whether the agent wants the switch to copy allowed connections.
+func (o *Observer) Observed() bool { return o.state.Observed.Holds(unit.Only) }
+
+func (o *Observer) event(ev any, _ runtime.Object) {
+	if e, ok := ev.(datapath.DisconnectEvent); ok {
+		o.switchDown = !e.Connected
+		if o.switchDown {
+			o.noteRecording()
+		}
+	}
+}
+
+// noteRecording keeps track of the time during which the switch has the flows and can reach the agent.
+func (o *Observer) noteRecording() {
+	is := o.Observed() && !o.switchDown && o.env.IsClean(onlyUnit) && o.env.Store.Realised(onlyUnit)
+	switch was := !o.recordingSince.IsZero(); {
+	case is && !was:
+		o.recordingSince = o.env.Clock.Now()
+		if o.first.IsZero() {
+			o.first = o.recordingSince
+		}
+	case was && !is:
+		o.recorded += max(0, o.env.Clock.Now().Sub(o.recordingSince))
+		o.recordingSince = time.Time{}
+	}
+}
+
+// watch begins or renews the lease.
+func (o *Observer) watch() {
+	o.leaseEnds = o.env.Clock.Now().Add(seen.Lease)
+	if !o.leased.Get() {
+		o.leased.Set(true)
+		o.env.Wake()
+		o.awaitLease(seen.Lease)
+	}
+}
+
+func (o *Observer) awaitLease(d time.Duration) {
+	o.env.Clock.AfterFunc(d, boundary.Background, func() {
+		if left := o.leaseEnds.Sub(o.env.Clock.Now()); left > 0 {
+			o.awaitLease(min(left, seen.Lease))
+			return
+		}
+		o.leased.Set(false)
+		o.env.Wake()
+	})
+}
+
+// Answer returns what the node has recorded.
+func (o *Observer) Answer(q seen.Query) seen.Page {
+	if q.Watch {
+		o.watch()
+	}
+	now := o.env.Clock.Now()
+	p := seen.Page{
+		Node: o.env.Cfg.NodeName, Started: o.started.UTC(), Now: now.UTC(), Next: o.ring.total, Since: o.first.UTC(),
+		Recording: !o.recordingSince.IsZero(), Seconds: o.recorded.Seconds(),
+		Lost: o.losses.allowed, LostDenied: o.losses.denied, Forgotten: o.delivered.forgotten,
+	}
+	if p.Recording {
+		p.Seconds += max(0, now.Sub(o.recordingSince)).Seconds()
+	}
+	if !q.Started.IsZero() && !q.Started.Equal(o.started) {
+		q.After = 0
+	}
+	if q.Last != 0 {
+		q.After = max(q.After, p.Next-min(p.Next, uint64(max(q.Last, 0))))
+	}
+	p.Records, p.Overwritten = o.ring.after(q.After)
+	if q.Counts {
+		p.Counts = append(o.delivered.all(), o.denied.all()...)
+	}
+	return p
+}

@@ -1,0 +1,153 @@
+package observe
+
+import (
+	"net/netip"
+	"strconv"
+	"strings"
+	"time"
+
+	"towtank/agent/config"
+	"towtank/agent/internal/rule"
+	"towtank/agent/pipeline"
+	"towtank/datapath/openflow"
+	"towtank/internal/plugin/seen"
+)
+
+// firstEphemeral is the lowest port that Linux gives to clients (net.ipv4.ip_local_port_range).
+const firstEphemeral = 32768
+
+// Record records the connection of a report, unless it has a record already or is no new connection.
+func (o *Observer) Record(r *pipeline.Report) {
+	if r.Copied {
+		o.losses.received++
+	}
+	if !r.Opens {
+		return
+	}
+	now := o.env.Clock.Now()
+	x := seen.Record{Time: now.UTC(), Node: o.env.Cfg.NodeName, ClientPort: r.Client.Port(), Masqueraded: r.Masqueraded}
+	x.Verdict, x.Protocol, x.Port = o.verdict(r), protocolName(r.Proto), r.Server.Port()
+	x.Client, x.Server = o.end(r.Client.Addr()), o.end(r.Server.Addr())
+	if o.isOld(r, &x, now) {
+		return
+	}
+	if x.Client.IsNode() && x.Client.Node == x.Node && x.Server.IsPod() && !o.pipeline().IsOwn(r) {
+		x.Client.Node = "" // it only has an address of the node, and policies apply to it
+	}
+	dialled := r.Dialled.Addr()
+	if r.Group != 0 {
+		x.Service, x.ServicePort, dialled = o.state.Dialled(r.Group, dialled)
+	}
+	if r.Dialled != r.Server {
+		x.Dialled = netip.AddrPortFrom(dialled, r.Dialled.Port())
+	}
+	x.Policy, x.Direction = o.decider(r)
+	x.EgressIP = o.egressIP(r)
+
+	o.ring.add(x)
+	switch {
+	case r.Mark != 0 && x.Client.Node != x.Node: // it only leaves here, and the client's node counts it
+	case x.Verdict.Delivered():
+		o.delivered.add(&x)
+	default:
+		o.denied.add(&x)
+	}
+}
+
+func (o *Observer) verdict(r *pipeline.Report) seen.Verdict {
+	switch {
+	case r.Refused:
+		return seen.Rejected
+	case !r.Denied:
+		return seen.Allowed
+	case r.Copied || o.env.Cfg.NetworkPolicy == config.PolicyAudit:
+		return seen.Audited
+	}
+	return seen.Dropped
+}
+
+// isOld reports whether a packet belongs to a connection that has a record. The switch copies only the first packet of
+// an allowed connection, but it reports each packet that it does not forward. And a reply of UDP that comes after
+// conntrack has forgotten the request looks like a new connection to the client's port.
+func (o *Observer) isOld(r *pipeline.Report, x *seen.Record, now time.Time) bool {
+	if r.Proto == openflow.ProtoUDP && !r.Refused {
+		if o.recent.has(connection{proto: r.Proto, from: r.Server, to: r.Client, pod: x.Server.Pod}, now) {
+			return true
+		}
+		if r.Copied && r.Client.Port() >= firstEphemeral && r.Server.Port() < firstEphemeral {
+			o.recent.add(connection{proto: r.Proto, from: r.Client, to: r.Server, pod: x.Client.Pod}, now)
+		}
+	}
+	if r.Copied {
+		return false
+	}
+	key := connection{r.Proto, r.Client, r.Dialled, r.Sequence, x.Client.Pod, x.Verdict}
+	old := o.recent.has(key, now)
+	o.recent.add(key, now)
+	return old
+}
+
+// end names the Pod of this node, or the node, that has an address now.
+func (o *Observer) end(a netip.Addr) seen.End {
+	e, v := seen.End{Address: a}, o.state.View
+	if list := o.sandboxes.Peek(a); len(list) > 0 {
+		s := list[0]
+		e.Namespace, e.Pod, e.Node = s.PodNamespace, s.PodName, o.env.Cfg.NodeName
+		if v.IsOfItsPod(s) {
+			e.Kind, e.Workload = seen.WorkloadOf(o.state.Pods.Peek(s.PodKey()))
+		}
+		return e
+	}
+	if !a.IsValid() {
+		return e
+	}
+	if nodes := v.NodesAt.Peek(a); len(nodes) > 0 {
+		e.Node = nodes[0]
+	} else if node := v.NodeOfPods(a); node != "" {
+		for _, cidr := range v.Nodes.Peek(node).PodCIDRs {
+			if config.GatewayOf(cidr) == a {
+				e.Node = node
+			}
+		}
+	}
+	return e
+}
+
+// decider returns the policies that have denied a connection, or else the one that was the last to allow it.
+func (o *Observer) decider(r *pipeline.Report) (policies, direction string) {
+	if o.state.Decider == nil || r.Refused {
+		return "", ""
+	}
+	subjects := [...]netip.Addr{rule.Egress: r.Client.Addr(), rule.Ingress: r.Server.Addr()}
+	if r.Denied {
+		return strings.Join(o.state.Decider(r.DeniedBy, r.Direction, subjects[r.Direction]), ", "), r.Direction.String()
+	}
+	for d := rule.Egress; d <= rule.Ingress && r.AllowedBy != 0; d++ {
+		if names := o.state.Decider(r.AllowedBy, d, subjects[d]); len(names) > 0 {
+			return strings.Join(names, ", "), d.String()
+		}
+	}
+	return "", ""
+}
+
+// egressIP returns the Egress IP with which a connection leaves the cluster, from this node or from another one.
+func (o *Observer) egressIP(r *pipeline.Report) netip.Addr {
+	v, server := o.state.View, r.Server.Addr()
+	if r.Tunnel.IsValid() && v.NodeOfPods(server) == "" && v.NodeOfPooled(server) == "" && v.EgressesAt.Holds(r.Tunnel) {
+		return r.Tunnel
+	}
+	ip, _ := o.env.Marks.IP(r.Mark)
+	return ip
+}
+
+func protocolName(proto uint8) string {
+	switch name := rule.ProtocolName(proto); {
+	case name != "":
+		return name
+	case proto == openflow.ProtoICMP:
+		return "ICMP"
+	case proto == openflow.ProtoICMPv6:
+		return "ICMPv6"
+	}
+	return strconv.Itoa(int(proto))
+}

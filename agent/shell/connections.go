@@ -1,0 +1,189 @@
+package shell
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+	"os"
+	"os/signal"
+	"sync"
+	"syscall"
+	"time"
+
+	"towtank/agent"
+	"towtank/agent/pipeline"
+	"towtank/datapath/openflow"
+	"towtank/internal/plugin/seen"
+)
+
+const (
+	// mostWaiting is how many reports of allowed connections, and how many others, may wait for the loop.
+	mostWaiting = 4000
+	// logEvery and countEvery are how often the flow log is written, and how often the meters are read.
+	logEvery   = 250 * time.Millisecond
+	countEvery = time.Second
+)
+
+// Connections brings the switch's reports of new connections to the loop, and the loop's records to their readers.
+type Connections struct {
+	q    *Queue
+	loop func() *agent.Loop
+
+	mu      sync.Mutex
+	waiting []pipeline.Report
+	copies  int    // how many of those are of allowed connections
+	missed  uint64 // the other reports that were discarded since the meters were read
+	// reported is set if the meters may have changed since they were read.
+	reported bool
+}
+
+// NewConnections returns a Connections without reports. loop is called on the queue's goroutine.
+func NewConnections(q *Queue, loop func() *agent.Loop) *Connections {
+	return &Connections{q: q, loop: loop}
+}
+
+// PacketIn takes a packet of the switch, on any goroutine. All reports that wait are one event for the loop.
+func (c *Connections) PacketIn(in *openflow.PacketIn) {
+	r, ok := pipeline.Reported(in)
+	if !ok {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.reported = true
+	switch {
+	case r.Copied && c.copies == mostWaiting:
+		return // the meter has counted it
+	case r.Copied:
+		c.copies++
+	case len(c.waiting)-c.copies == mostWaiting:
+		c.missed++
+		return
+	}
+	if c.waiting = append(c.waiting, r); len(c.waiting) == 1 {
+		c.q.Post(c.record)
+	}
+}
+
+func (c *Connections) record() {
+	c.mu.Lock()
+	batch := c.waiting
+	c.waiting, c.copies = nil, 0
+	c.mu.Unlock()
+	for i := range batch {
+		c.loop().Record(&batch[i])
+	}
+}
+
+// CountLosses reads the meters once a second until ctx ends, unless the node is not observed and nothing is reported.
+// read calls its argument on the queue's goroutine.
+func (c *Connections) CountLosses(ctx context.Context, read func(done func([]openflow.MeterCount, error))) {
+	var reading, known bool // the queue's goroutine has them
+	done := func(meters []openflow.MeterCount, err error) {
+		if reading = false; err != nil {
+			return // the switch is down, and the next reading shows the same losses
+		}
+		c.record()
+		c.mu.Lock()
+		missed := c.missed
+		c.missed = 0
+		c.mu.Unlock()
+		c.loop().CountLosses(meters, missed)
+		known = true
+	}
+	start := func() {
+		c.mu.Lock()
+		reported := c.reported
+		c.reported = c.loop().Observed() // one more reading shows that the meter is gone
+		c.mu.Unlock()
+		if !reading && (!known || reported || c.loop().Observed()) {
+			reading = true
+			read(done)
+		}
+	}
+	for c.q.Do(ctx, start) && pause(ctx, countEvery) {
+	}
+}
+
+// pause returns false if ctx ends before the time has passed.
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
+}
+
+// Log writes records as JSON lines until ctx ends: all of them, or those of connections that are not allowed. It reads
+// the ring as any client does, so a slow writer delays nothing else. A line of type seen.Loss says what it has missed.
+func (c *Connections) Log(ctx context.Context, w io.Writer, all bool) {
+	// Without a handler, a closed standard output would stop the agent.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
+	writeLog(w, all, func(q seen.Query) (seen.Page, bool) {
+		page := make(chan seen.Page, 1)
+		if !pause(ctx, logEvery) || !c.q.Do(ctx, func() { page <- c.loop().Connections(q) }) {
+			return seen.Page{}, false
+		}
+		return <-page, true
+	})
+}
+
+// writeLog writes the pages that next returns, until it returns false.
+func writeLog(w io.Writer, all bool, next func(seen.Query) (seen.Page, bool)) {
+	var last seen.Page
+	var lost uint64
+	out := bufio.NewWriterSize(w, 64<<10)
+	lines := json.NewEncoder(out)
+	for {
+		p, ok := next(seen.Query{}.Following(&last))
+		if !ok {
+			return
+		}
+		if !all {
+			p.Lost = 0
+		}
+		if lost += p.LostSince(&last); lost > 0 {
+			_ = lines.Encode(seen.Loss{Time: p.Now, Node: p.Node, Lost: lost}) // Flush returns the error
+		}
+		for i := range p.Records {
+			if all || p.Records[i].Verdict != seen.Allowed {
+				_ = lines.Encode(&p.Records[i])
+				lost++
+			}
+		}
+		if out.Flush() == nil {
+			lost = 0
+		} else { // an Encoder and a Writer keep their first error
+			out.Reset(w)
+			lines = json.NewEncoder(out)
+		}
+		last = p
+	}
+}
+
+// serveConnections answers GET /connections, whose parameters are those of a seen.Query.
+func (i *Inspector) serveConnections(w http.ResponseWriter, r *http.Request) {
+	q, err := seen.ParseQuery(r.URL.RawQuery)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	page := make(chan seen.Page, 1)
+	if err := i.ask(r.Context(), func() { page <- i.Connections.loop().Connections(q) }); err != nil {
+		reply(w, nil, err)
+		return
+	}
+	reply(w, <-page, nil)
+}
+
+func (c *Connections) sample(s *sample) {
+	p := c.loop().Connections(seen.Query{Last: -1})
+	s.gauge("connections_observed", "1 while allowed connections are recorded.", yes(p.Recording))
+	s.counter("connection_records_total", "Records of new connections.", p.Next)
+	const help = "Reports of new connections that did not reach the agent."
+	s.counter("connection_reports_lost_total", help, p.Lost, "verdict", "allowed")
+	s.counter("connection_reports_lost_total", help, p.LostDenied, "verdict", "denied")
+}

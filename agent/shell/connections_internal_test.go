@@ -1,0 +1,59 @@
+package shell
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"towtank/internal/plugin/seen"
+)
+
+// failing is a standard output whose second write fails.
+type failing struct {
+	strings.Builder
+	writes int
+}
+
+func (f *failing) Write(b []byte) (int, error) {
+	if f.writes++; f.writes == 2 {
+		return 0, errors.New("no space left on device")
+	}
+	return f.Builder.Write(b)
+}
+
+// The log goes on after a write has failed, and after its reader was so slow that the ring was overwritten.
+func TestFlowLogResumes(t *testing.T) {
+	record := func(port uint16, v seen.Verdict) seen.Record {
+		return seen.Record{Edge: seen.Edge{Port: port, Verdict: v}}
+	}
+	for _, c := range []struct {
+		all  bool
+		want []string
+	}{
+		{true, []string{`"port":1,`, `"port":2,`, `"lost":48}`, `"port":4,`}},
+		{false, []string{`"port":2,`, `"lost":43}`, `"port":4,`}},
+	} {
+		pages := []seen.Page{
+			{Next: 2, Records: []seen.Record{record(1, seen.Allowed), record(2, seen.Audited)}},
+			{Next: 3, Records: []seen.Record{record(3, seen.Dropped)}},
+			{Next: 44, Records: []seen.Record{record(4, seen.Dropped)}, Overwritten: 40, Lost: 5, LostDenied: 2},
+			{Next: 44, Lost: 5, LostDenied: 2},
+		}
+		out, after := &failing{}, uint64(0)
+		writeLog(out, c.all, func(q seen.Query) (p seen.Page, more bool) {
+			if q.After != after {
+				t.Errorf("the log asks for the records after %d, want %d", q.After, after)
+			}
+			if more = len(pages) > 0; more {
+				p, pages, after = pages[0], pages[1:], pages[0].Next
+			}
+			return p, more
+		})
+		lines := strings.Split(strings.TrimSpace(out.String()), "\n")
+		for i, want := range c.want {
+			if len(lines) != len(c.want) || !strings.Contains(lines[i], want) {
+				t.Fatalf("all=%t: want lines with %q, got:\n%s", c.all, c.want, out)
+			}
+		}
+	}
+}

@@ -1,0 +1,65 @@
+//go:build linux
+
+package agentcmd
+
+import (
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"towtank/internal/plugin/seen"
+)
+
+// askEvery is how often towtank-agent observe asks for new records.
+const askEvery = 250 * time.Millisecond
+
+// towtank-agent observe --for 30s
+func observe(socket *string, asJSON *bool) *cobra.Command {
+	var length time.Duration
+	var query string
+	c := &cobra.Command{
+		Use: "observe", Short: "Print the connections that this node has recorded",
+		Long: "Print the connections that this node has recorded. With --for, the node also records allowed\n" +
+			"connections, and they are printed as they happen. towtank observe does the same for all nodes.",
+		RunE: func(c *cobra.Command, _ []string) error {
+			q, err := seen.ParseQuery(query)
+			if err != nil {
+				return fmt.Errorf("--query: %w", err)
+			}
+			q.Watch = q.Watch || length > 0
+			var last seen.Page
+			for end := time.Now().Add(length); ; time.Sleep(askEvery) {
+				var p seen.Page
+				if err := ask(c.Context(), *socket, "/connections?"+q.Encode(), &p); err != nil {
+					return err
+				}
+				if *asJSON {
+					err = json.NewEncoder(c.OutOrStdout()).Encode(&p)
+				} else {
+					err = printPage(c, &p, &last)
+				}
+				if err != nil || !time.Now().Before(end) {
+					return err
+				}
+				q, last = q.Following(&p), p
+			}
+		},
+	}
+	c.Flags().DurationVar(&length, "for", 0, "keep printing new connections for this long")
+	c.Flags().StringVar(&query, "query", "", "the parameters of GET /connections, such as last=20")
+	return c
+}
+
+func printPage(c *cobra.Command, p, earlier *seen.Page) error {
+	if lost := p.LostSince(earlier); lost > 0 {
+		fmt.Fprintf(c.ErrOrStderr(), "%d records were lost\n", lost)
+	}
+	for i := range p.Records {
+		if _, err := fmt.Fprintln(c.OutOrStdout(), p.Records[i].Line()); err != nil {
+			return err
+		}
+	}
+	return nil
+}

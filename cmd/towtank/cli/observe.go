@@ -1,0 +1,144 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"towtank/e2e/remote"
+	"towtank/internal/ground/plain"
+	"towtank/internal/plugin/seen"
+	"towtank/internal/try/observe"
+)
+
+type observeOptions struct {
+	clusterOptions
+	url      string
+	filter   observe.Filter
+	verdicts []string
+	dropped  bool
+
+	last            int
+	follow, json    bool
+	length          time.Duration
+	save            string
+	view, noBrowser bool
+	port            int
+}
+
+// watches reports whether the command keeps running, and has the nodes record allowed connections.
+func (o *observeOptions) watches() bool { return o.follow || o.view || o.length > 0 }
+
+// towtank observe -n shop -f
+func newObserve(t *terminal) *cobra.Command {
+	var o observeOptions
+	c := &cobra.Command{
+		Use:   "observe [POD|svc/SERVICE]",
+		Short: "Show the connections that happen in a cluster",
+		Long: `Print one line for each new connection in a real cluster, or in that of towtank serve: the client, the
+server, the Service, the verdict and the policy that decided. POD is the name of a Pod or of its
+workload. Names may have a namespace, as in shop/web and svc/shop/web.
+
+Nodes always record denied connections. They record allowed ones while this command watches them
+(-f, --for, --view) and for a minute after that, or always with the setting flowLog: all. A connection
+that was already open is not seen.
+
+Exit status: 0 at least one node was read; 2 invalid arguments; 3 no cluster, no agent, or missing
+permissions.`,
+		Example: `  towtank observe -f -n shop
+  towtank observe --dropped svc/shop/db
+  towtank observe --for 10m --save seen.json
+  towtank observe --view`,
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := o.check(args); err != nil {
+				return err
+			}
+			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
+			defer stop()
+			cluster, err := o.cluster(ctx)
+			if err != nil {
+				return err
+			}
+			return t.observe(ctx, stop, &o, cluster)
+		},
+	}
+	f := c.Flags()
+	f.StringVarP(&o.filter.Namespace, "namespace", "n", "", "only connections from or to this `namespace` (default: all)")
+	f.StringSliceVar(&o.verdicts, "verdict", nil, "only these `verdicts`: allowed, audited, dropped, rejected")
+	f.BoolVar(&o.dropped, "dropped", false, "the same as --verdict audited,dropped,rejected")
+	f.BoolVarP(&o.follow, "follow", "f", false, "print new connections until you press Ctrl-C")
+	f.DurationVar(&o.length, "for", 0, "like --follow, but stop after this `duration`")
+	f.IntVar(&o.last, "last", 50, "print this many earlier connections first; -1 prints all that the nodes have")
+	f.BoolVar(&o.json, "json", false, "print JSON lines")
+	f.StringVar(&o.save, "save", "", "write the counts of connections to this `file`, for try --seen and suggest")
+	f.BoolVar(&o.view, "view", false, "show a live map in a browser")
+	f.IntVar(&o.port, "port", 0, "port of the map (default: any free port)")
+	f.BoolVar(&o.noBrowser, "no-browser", false, "print the map's address without opening a browser")
+	f.StringVar(&o.url, "url", "", "the `URL` that towtank serve printed (default: $TOWTANK_URL, if no agent runs)")
+	o.flags(c)
+	return c
+}
+
+// check checks the options, and completes the filter.
+func (o *observeOptions) check(args []string) error {
+	all := []seen.Verdict{seen.Allowed, seen.Audited, seen.Dropped, seen.Rejected}
+	for _, v := range o.verdicts {
+		if !slices.Contains(all, seen.Verdict(v)) {
+			return wrongf("--verdict: found %q, allowed: allowed, audited, dropped, rejected", v)
+		}
+		o.filter.Verdicts = append(o.filter.Verdicts, seen.Verdict(v))
+	}
+	if o.dropped {
+		o.filter.Verdicts = append(o.filter.Verdicts, all[1:]...)
+	}
+	if o.length < 0 {
+		return wrongf("--for: found %s, allowed: a positive duration", o.length)
+	}
+	if o.save == stdin {
+		return wrongf("--save: found %s, allowed: the name of a file", plain.Word(o.save))
+	}
+	if len(args) == 0 {
+		return nil
+	}
+	parts, name := strings.Split(args[0], "/"), &o.filter.Pod
+	if len(parts) > 1 && (parts[0] == "svc" || parts[0] == "service") {
+		parts, name = parts[1:], &o.filter.Service
+	} else if len(parts) > 1 && parts[0] == "pod" {
+		parts = parts[1:]
+	}
+	if len(parts) > 2 || slices.Contains(parts, "") {
+		return wrongf("found %q, allowed: POD, NAMESPACE/POD, svc/SERVICE, svc/NAMESPACE/SERVICE", args[0])
+	}
+	if len(parts) == 2 {
+		if o.filter.Namespace != "" && o.filter.Namespace != parts[0] {
+			return wrongf("%s is not in the namespace of -n, %s", plain.Word(args[0]), plain.Word(o.filter.Namespace))
+		}
+		o.filter.Namespace = parts[0]
+	}
+	*name = parts[len(parts)-1]
+	return nil
+}
+
+// cluster opens the cluster of kubectl. That of towtank serve has no agents' Pods, and is read at its URL instead.
+func (o *observeOptions) cluster(ctx context.Context) (observe.Cluster, error) {
+	address := o.url
+	if address == "" {
+		s, err := o.open(ctx)
+		if err == nil {
+			return s.Observed(), nil
+		}
+		if address = os.Getenv("TOWTANK_URL"); address == "" || !errors.Is(err, remote.ErrNoAgent) ||
+			o.clusterOptions != (clusterOptions{}) {
+			return nil, err
+		}
+	}
+	return openServed(ctx, address)
+}

@@ -1,0 +1,194 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"towtank/internal/plugin/seen"
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+// observedWorld is a simulated cluster for towtank observe. The agents of the nodes in down do not answer.
+type observedWorld struct {
+	sync.Mutex
+	*sim.World
+	down string
+}
+
+func (w *observedWorld) Nodes() []string { return []string{"n1", "n2"} }
+
+func (w *observedWorld) Objects(context.Context) ([]byte, error) {
+	var items []any
+	for _, kind := range []kube.Kind{kube.KindNode, kube.KindNamespace, kube.KindPod} {
+		for _, o := range w.Kube.List(kind) {
+			o = o.DeepCopyObject()
+			o.GetObjectKind().SetGroupVersionKind(schema.FromAPIVersionAndKind("v1", string(kind)))
+			items = append(items, o)
+		}
+	}
+	return json.Marshal(map[string]any{"items": items})
+}
+
+func (w *observedWorld) Pages(ctx context.Context, node string, q seen.Query, length time.Duration,
+	each func(*seen.Page)) error {
+	if strings.Contains(w.down, node) {
+		return errors.New("no answer")
+	}
+	w.Lock()
+	p, err := w.Node(node).Connections(q)
+	w.Unlock()
+	if each(&p); length > 0 {
+		<-ctx.Done()
+	}
+	return err
+}
+
+const observedShop = `option flowLog=all
+nodes n1 n2
+external ext
+namespace shop
+pod shop/web node=n1 app=web
+pod shop/db node=n2 app=db
+pod default/stranger node=n1
+pod shop/job node=n1 app=web ip=10.10.1.9
+address n2 add 172.18.0.60/16
+apply shop.yaml
+settle
+probe shop/job -> svc/shop/db
+pod-delete shop/job
+settle
+advance 5s
+pod default/next node=n1 ip=10.10.1.9
+settle
+probe shop/web -> svc/shop/db
+advance 1s
+probe default/stranger -> shop/db sport=41000 count=3 expect drop
+advance 1s
+probe ext -> node/n1:30080 expect drop
+advance 1s
+probe shop/web -> ext
+-- shop.yaml --
+apiVersion: v1
+kind: Service
+metadata: {name: db, namespace: shop}
+spec: {type: NodePort, selector: {app: db}, ports: [{port: 80, targetPort: 8080, nodePort: 30080}]}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: db, namespace: shop}
+spec:
+  podSelector: {matchLabels: {app: db}}
+  ingress: [{from: [{podSelector: {}}]}]
+---
+apiVersion: crd.antrea.io/v1beta1
+kind: Egress
+metadata: {name: web}
+spec: {appliedTo: {podSelector: {matchLabels: {app: web}}}, egressIP: 172.18.0.60}
+`
+
+type silentObserver struct{}
+
+func (silentObserver) Step(scenarios.Step)           {}
+func (silentObserver) Invariant(scenarios.Invariant) {}
+func (silentObserver) End(scenarios.End)             {}
+
+// Real agents in the tank record the connections, and the command makes one line of each. The first client is gone by
+// then, and another Pod has its address. The stranger sends its SYN three times.
+func TestObserve(t *testing.T) {
+	f, err := lang.Parse("shop", []byte(observedShop))
+	if err != nil {
+		t.Fatal(err)
+	}
+	w := &observedWorld{}
+	options := scenarios.Options{Seed: 1, NoEnd: true, Hook: func(world *sim.World) { w.World = world }}
+	if end, err := scenarios.Run(f, options, silentObserver{}); err != nil || end.Outcome != scenarios.Pass {
+		t.Fatal(end.Outcome, err)
+	}
+	run := func(o observeOptions, args ...string) (lines []string, said string, err error) {
+		var out, errw bytes.Buffer
+		if err = o.check(args); err == nil {
+			err = (&terminal{out: &out, err: &errw}).observe(t.Context(), func() {}, &o, w)
+		}
+		for line := range strings.Lines(out.String()) {
+			lines = append(lines, regexp.MustCompile(`^[\d:.]+  |\n`).ReplaceAllString(line, ""))
+		}
+		return lines, errw.String(), err
+	}
+	all := []string{
+		"allowed   shop/job -> shop/db:8080/TCP via svc/shop/db:80, by NetworkPolicy shop/db (ingress)",
+		"allowed   shop/web -> shop/db:8080/TCP via svc/shop/db:80, by NetworkPolicy shop/db (ingress)",
+		"dropped   default/stranger -> shop/db:8080/TCP, by NetworkPolicy shop/db (ingress)",
+		"dropped   172.18.0.101 -> shop/db:8080/TCP via svc/shop/db:80, by NetworkPolicy shop/db (ingress)",
+		"allowed   shop/web -> 172.18.0.101:8080/TCP as 172.18.0.60",
+	}
+	for _, c := range []struct {
+		o    observeOptions
+		args []string
+		want []string
+	}{
+		{observeOptions{last: 50}, nil, all},
+		{observeOptions{last: -1, length: time.Millisecond}, nil, all},
+		{observeOptions{last: 2}, nil, all[3:]},
+		{observeOptions{last: 50, dropped: true}, nil, all[2:4]},
+		{observeOptions{last: 50}, []string{"shop/web"}, []string{all[1], all[4]}},
+		{observeOptions{last: 50}, []string{"default/web"}, nil},
+		{observeOptions{last: 50, verdicts: []string{"allowed"}}, []string{"svc/db"}, all[:2]},
+	} {
+		got, said, err := run(c.o, c.args...)
+		if diff := cmp.Diff(c.want, got); diff != "" || said != "" || err != nil {
+			t.Errorf("%+v %q: %v %s (-want +got):\n%s", c.o, c.args, err, said, diff)
+		}
+	}
+
+	save := observeOptions{save: filepath.Join(t.TempDir(), "seen.json")}
+	saved := func() (file seen.File, edges []string) {
+		_, _, err := run(save)
+		data, _ := os.ReadFile(save.save)
+		if err = errors.Join(err, json.Unmarshal(data, &file)); err != nil {
+			t.Fatal(err)
+		}
+		for _, c := range file.Connections {
+			edges = append(edges, fmt.Sprint(c.Client, " ", c.Server, " ", c.Verdict, " ", c.Count))
+		}
+		return file, edges
+	}
+	file, edges := saved()
+	// Policies on n2 see the client outside as n1, so that is what a policy has to allow.
+	want := []string{"node/n1 shop/db dropped 1", "default/stranger shop/db dropped 1", "shop/job shop/db allowed 1",
+		"shop/web 172.18.0.101 allowed 1", "shop/web shop/db allowed 1"}
+	if diff := cmp.Diff(want, edges); diff != "" || file.Nodes[1].Seconds < 8 || len(file.Workloads) != 3 {
+		t.Errorf("saved %+v and %+v (-want +got):\n%s", file.Nodes, file.Workloads, diff)
+	}
+
+	// Without the client's node, the API must not give the job's connection to the Pod that has its address now.
+	w.down = "n1"
+	got, said, _ := run(observeOptions{last: 50, verdicts: []string{"allowed"}}, "shop/db")
+	if len(got) != 2 || !strings.Contains(got[0], "10.10.1.9 -> ") || !strings.Contains(got[1], "shop/web -> ") ||
+		said != "node n1 is not read: no answer\n" {
+		t.Errorf("without n1: %q, %q", got, said)
+	}
+	if file, _ := saved(); file.Nodes[0].Unread != "no answer" || file.Nodes[0].Seconds != 0 {
+		t.Errorf("without n1 the file has %+v", file.Nodes[0])
+	}
+	w.down = "n1 n2"
+	var s *status
+	if _, _, err := run(save); !errors.As(err, &s) || s.code != exitCannot {
+		t.Errorf("without any node: %v", err)
+	}
+}

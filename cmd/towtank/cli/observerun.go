@@ -1,0 +1,248 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"towtank/internal/ground/plain"
+	"towtank/internal/plugin/seen"
+	"towtank/internal/try/observe"
+	"towtank/web"
+)
+
+// objectsLast is how long the objects of the API are used before an unknown Pod address has them read again.
+const objectsLast = 30 * time.Second
+
+// observation is one run of towtank observe.
+type observation struct {
+	*terminal
+	o      *observeOptions
+	reader observe.Reader
+	merger observe.Merger
+	graph  observe.Graph
+
+	objects *observe.Objects
+	read    time.Time
+}
+
+// observe runs the command. stop restores the default handling of signals, so that a second Ctrl-C ends it at once.
+func (t *terminal) observe(ctx context.Context, stop func(), o *observeOptions, c observe.Cluster) error {
+	x := &observation{terminal: t, o: o, reader: observe.Reader{Cluster: c}}
+	if o.save != "" { // fail now, and not after an hour of watching
+		f, err := os.CreateTemp(filepath.Dir(o.save), ".towtank-seen-")
+		if err != nil {
+			return wrongf("--save %s: %w", plain.Word(o.save), errors.Unwrap(err))
+		}
+		_, _ = f.Close(), os.Remove(f.Name()) // it is empty
+	}
+	if err := x.readObjects(ctx); err != nil {
+		return err
+	}
+	answers, err := x.begin(ctx)
+	if err != nil {
+		return err
+	}
+	if o.watches() {
+		if err := x.watch(ctx); err != nil {
+			return err
+		}
+		stop()
+		ctx = context.WithoutCancel(ctx)
+	}
+	if o.save == "" {
+		return nil
+	}
+	if o.watches() {
+		answers = x.reader.Ask(ctx, c.Nodes(), seen.Query{Last: -1, Counts: true})
+		if err := x.readObjects(ctx); err != nil {
+			fmt.Fprintln(t.err, "the objects of the cluster are outdated:", plain.Line(err.Error()))
+		}
+	}
+	return x.write(answers)
+}
+
+func (x *observation) readObjects(ctx context.Context) error {
+	x.read = time.Now()
+	list, err := x.reader.Cluster.Objects(ctx)
+	var objects *observe.Objects
+	if err == nil {
+		objects, err = observe.ParseObjects(list)
+	}
+	if err != nil {
+		return &status{exitCannot, err}
+	}
+	x.objects = objects
+	return nil
+}
+
+// prints reports whether the connections are printed. With a file or a map they are only if that is asked for.
+func (x *observation) prints() bool { return x.o.follow || x.o.json || x.o.save == "" && !x.o.view }
+
+// begin asks all nodes for what they have, and prints the last connections.
+func (x *observation) begin(ctx context.Context) ([]observe.Answer, error) {
+	o := x.o
+	q := seen.Query{Watch: o.watches(), Counts: o.view || o.save != "" && !o.watches()}
+	if o.last == 0 || !x.prints() {
+		q.Last = -1
+	}
+	answers := x.reader.Ask(ctx, x.reader.Cluster.Nodes(), q)
+	if err := anyAnswer(answers); err != nil {
+		return nil, err
+	}
+	now, idle := time.Now(), 0
+	for _, a := range answers {
+		if a.Err == nil && o.last >= 0 {
+			a.Lost -= a.Page.Overwritten // only the last ones are wanted
+		}
+		x.take(a, now)
+		if a.Err == nil && !a.Page.Recording {
+			idle++
+		}
+	}
+	records := x.selected(ctx, now)
+	if o.last >= 0 {
+		records = records[max(0, len(records)-o.last):]
+	}
+	if o.view {
+		for _, c := range observe.File(x.objects, answers, &o.filter).Connections {
+			x.graph.Add(c, "")
+		}
+	}
+	wantsAllowed := len(o.filter.Verdicts) == 0 || slices.Contains(o.filter.Verdicts, seen.Allowed)
+	if idle > 0 && wantsAllowed && !o.watches() {
+		fmt.Fprintf(x.err, "%d of %d nodes record only denied connections now: use -f or --for to see allowed ones\n",
+			idle, len(answers))
+	}
+	return answers, x.print(records)
+}
+
+// anyAnswer returns an error if no node has answered.
+func anyAnswer(answers []observe.Answer) error {
+	switch {
+	case slices.ContainsFunc(answers, func(a observe.Answer) bool { return a.Err == nil }):
+		return nil
+	case len(answers) == 0:
+		return &status{exitCannot, errors.New("the cluster has no node")}
+	case errors.Is(answers[0].Err, observe.ErrRights):
+		return &status{exitCannot, answers[0].Err}
+	}
+	return &status{exitCannot, fmt.Errorf("no node was read; node %s: %w", answers[0].Node, answers[0].Err)}
+}
+
+// take takes the records of a node, and reports what is missing.
+func (x *observation) take(a observe.Answer, now time.Time) {
+	x.graph.Note(a)
+	switch {
+	case a.Err != nil:
+		fmt.Fprintln(x.err, plain.Line(fmt.Sprintf("node %s is not read: %v", a.Node, a.Err)))
+		return
+	case a.Lost > 0 && x.o.json:
+		_ = json.NewEncoder(x.out).Encode(seen.Loss{Time: a.Page.Now, Node: a.Node, Lost: a.Lost}) // Main reports it
+	case a.Lost > 0:
+		fmt.Fprintf(x.err, "node %s has lost %d records\n", a.Node, a.Lost)
+	}
+	for _, r := range a.Page.Records {
+		x.merger.Add(r, now)
+	}
+}
+
+// selected returns the connections that arrived no later than a time and that the filter selects.
+func (x *observation) selected(ctx context.Context, until time.Time) []seen.Record {
+	records := x.merger.Take(until)
+	for i := range records {
+		if !x.objects.Complete(&records[i]) && time.Since(x.read) > objectsLast && x.readObjects(ctx) == nil {
+			x.objects.Complete(&records[i])
+		}
+	}
+	return slices.DeleteFunc(records, func(r seen.Record) bool { return !x.o.filter.Selects(&r.Edge) })
+}
+
+func (x *observation) print(records []seen.Record) (err error) {
+	for i := 0; i < len(records) && err == nil && x.prints(); i++ {
+		if x.o.json {
+			err = json.NewEncoder(x.out).Encode(&records[i])
+		} else {
+			_, err = fmt.Fprintln(x.out, plain.Line(records[i].Line()))
+		}
+	}
+	return err
+}
+
+// watch follows the nodes until the time is over, or the command is interrupted.
+func (x *observation) watch(ctx context.Context) (err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if x.o.length > 0 {
+		defer time.AfterFunc(x.o.length, cancel).Stop()
+	}
+	if x.o.view {
+		address, closePage, err := listenLocally(web.Seen(x.graph.JSON), x.o.port, !x.o.noBrowser)
+		if err != nil {
+			return err
+		}
+		defer closePage()
+		fmt.Fprintf(x.err, "%s  (Press Ctrl-C to stop)\n", address)
+	} else if x.o.save != "" {
+		fmt.Fprintf(x.err, "recording; %s is written at the end, or when you press Ctrl-C\n", plain.Word(x.o.save))
+	}
+	show := func(until time.Time) {
+		records := x.selected(ctx, until)
+		for i := range records {
+			x.graph.AddRecord(&records[i])
+		}
+		if err == nil {
+			if err = x.print(records); err != nil {
+				cancel()
+			}
+		}
+	}
+	tick := time.NewTicker(observe.Hold / 4)
+	defer tick.Stop()
+	for answers := x.reader.Follow(ctx); ; {
+		select {
+		case <-tick.C:
+			show(time.Now().Add(-observe.Hold))
+		case a, more := <-answers:
+			if !more {
+				show(time.Now())
+				return err
+			}
+			x.take(a, time.Now())
+		}
+	}
+}
+
+// write writes the file of --save.
+func (x *observation) write(answers []observe.Answer) error {
+	if err := anyAnswer(answers); err != nil {
+		return err
+	}
+	file := observe.File(x.objects, answers, &x.o.filter)
+	if err := os.WriteFile(x.o.save, file.Encode(), 0o600); err != nil {
+		return wrongf("--save: %w", err)
+	}
+	var connections, lost uint64
+	for _, c := range file.Connections {
+		connections += c.Count
+	}
+	shortest, read := time.Duration(0), 0
+	for _, n := range file.Nodes {
+		if n.Unread != "" {
+			continue
+		}
+		if d := time.Duration(n.Seconds * float64(time.Second)); read == 0 || d < shortest {
+			shortest = d
+		}
+		read, lost = read+1, lost+n.Lost
+	}
+	fmt.Fprintf(x.err, "wrote %s: %d connections of %d kinds, %d lost; %d of %d nodes recorded for at least %s\n",
+		plain.Word(x.o.save), connections, len(file.Connections), lost, read, len(file.Nodes),
+		shortest.Truncate(time.Second))
+	return nil
+}

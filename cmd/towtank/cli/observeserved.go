@@ -1,0 +1,106 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"towtank/internal/plugin/seen"
+	"towtank/internal/serve/join"
+	"towtank/internal/try/inputs"
+)
+
+// connectionsPath is where towtank serve lists its nodes. Below it, each node answers as GET /connections of an agent.
+const connectionsPath = "/connections/"
+
+func serveConnections(mux *http.ServeMux, nodes *join.Nodes) {
+	mux.HandleFunc("GET "+connectionsPath+"{$}", func(w http.ResponseWriter, _ *http.Request) {
+		_ = json.NewEncoder(w).Encode(nodes.Names()) // a client that went away needs no answer
+	})
+	mux.HandleFunc("GET "+connectionsPath+"{node}", func(w http.ResponseWriter, r *http.Request) {
+		q, err := seen.ParseQuery(r.URL.RawQuery)
+		var page seen.Page
+		if err == nil {
+			page, err = nodes.Connections(r.PathValue("node"), q)
+		}
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusBadRequest)
+			return
+		}
+		_ = json.NewEncoder(w).Encode(page) // a client that went away needs no answer
+	})
+}
+
+// servedCluster is the cluster of towtank serve as an observe.Cluster.
+type servedCluster struct {
+	url   *url.URL
+	nodes []string
+}
+
+func openServed(ctx context.Context, address string) (*servedCluster, error) {
+	u, err := url.Parse(address)
+	if err != nil || u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback() {
+		return nil, wrongf("--url or TOWTANK_URL: found %q, allowed: the URL that towtank serve printed", address)
+	}
+	s := &servedCluster{url: u}
+	data, err := s.get(ctx, connectionsPath, "")
+	if err == nil {
+		err = json.Unmarshal(data, &s.nodes)
+	}
+	if err != nil {
+		return nil, &status{exitCannot, fmt.Errorf("does towtank serve run? %w", err)}
+	}
+	return s, nil
+}
+
+func (s *servedCluster) get(ctx context.Context, path, query string) ([]byte, error) {
+	address := "http://" + s.url.Host + path + "?" + s.url.RawQuery + "&" + query
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
+	if err != nil {
+		return nil, err
+	}
+	client := &http.Client{Timeout: time.Minute,
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	answer, err := client.Do(request)
+	if err != nil {
+		return nil, errors.Unwrap(err) // without the URL, which has the key
+	}
+	defer answer.Body.Close() //nolint:errcheck // it was read
+	data, err := io.ReadAll(answer.Body)
+	if err == nil && answer.StatusCode != http.StatusOK {
+		err = errors.New(strings.TrimSpace(string(data)))
+	}
+	return data, err
+}
+
+func (s *servedCluster) Nodes() []string { return s.nodes }
+
+func (s *servedCluster) Objects(ctx context.Context) ([]byte, error) {
+	return s.get(ctx, inputs.ServedPath, "")
+}
+
+func (s *servedCluster) Pages(ctx context.Context, node string, q seen.Query, length time.Duration,
+	each func(*seen.Page)) error {
+	const askEvery = 250 * time.Millisecond
+	for end := time.Now().Add(length); ; time.Sleep(askEvery) {
+		p := &seen.Page{}
+		data, err := s.get(ctx, connectionsPath+node, q.Encode())
+		if err == nil {
+			err = json.Unmarshal(data, p)
+		}
+		if err != nil {
+			return err
+		}
+		each(p)
+		if q = q.Following(p); !time.Now().Before(end) {
+			return nil
+		}
+	}
+}

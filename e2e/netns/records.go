@@ -1,0 +1,53 @@
+//go:build linux
+
+package netns
+
+import (
+	"fmt"
+	"time"
+
+	"towtank/agent/config"
+	"towtank/datapath"
+	"towtank/datapath/unixctl"
+	record "towtank/internal/plugin/seen"
+)
+
+// reportsArrive is how long a node must make no record before all reports are taken to have reached its agent. The
+// kernel and ovs-vswitchd queue them, and no request waits for those queues.
+const reportsArrive = 100 * time.Millisecond
+
+func (c *cluster) Connections(node string, q record.Query) (p record.Page, err error) {
+	err = c.onMachine(node, "records", func(m *machine) error {
+		for before := ^uint64(0); ; time.Sleep(reportsArrive) {
+			p = record.Page{}
+			if err := m.ask("/connections?"+q.Encode(), &p); err != nil || q.Watch || p.Next == before {
+				return err
+			}
+			before = p.Next
+		}
+	})
+	return p, err
+}
+
+// isWatched reports whether a node records allowed connections only because of a step observe.
+func (m *machine) isWatched() bool {
+	var p record.Page
+	return m.c.opts.FlowLog != config.FlowLogAll && m.ask("/connections?last=-1", &p) == nil && p.Recording
+}
+
+func (c *cluster) Conntrack(node string, zones []uint16) (all []datapath.ConntrackEntry, err error) {
+	err = c.onMachine(node, "conntrack", func(m *machine) error {
+		for _, zone := range zones {
+			text, err := m.exec(fmt.Sprintf("ovs-appctl dpctl/dump-conntrack zone=%d", zone))
+			if err != nil {
+				return err
+			}
+			entries, strange := unixctl.ParseConntrack(text)
+			if all = append(all, entries...); strange != nil {
+				return strange
+			}
+		}
+		return nil
+	})
+	return all, err
+}

@@ -1,0 +1,110 @@
+package bundle
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"towtank/internal/plugin/seen"
+	"towtank/internal/try/observe"
+)
+
+// agents is a real cluster as an observe.Cluster.
+type agents struct {
+	*Source
+	// pods starts as Source.agents. It is read again after an error, because an update replaces the Pods.
+	mu   sync.Mutex
+	pods map[string]*corev1.Pod
+	read time.Time
+}
+
+// Observed returns the cluster for package observe.
+func (s *Source) Observed() observe.Cluster {
+	return &agents{Source: s, pods: s.agents, read: time.Now()}
+}
+
+func (a *agents) Objects(ctx context.Context) ([]byte, error) {
+	kinds := slices.DeleteFunc(slices.Clone(networkKinds), func(r resource) bool {
+		return !slices.Contains([]string{"nodes", "namespaces", "pods", "endpointslices"}, r.name)
+	})
+	return a.list(ctx, kinds, metav1.ListOptions{}, nil)
+}
+
+func (a *agents) Pages(ctx context.Context, node string, q seen.Query, length time.Duration,
+	each func(*seen.Page)) error {
+	a.mu.Lock()
+	pod := a.pods[node]
+	a.mu.Unlock()
+	err := errNoAgent
+	if pod != nil {
+		err = a.pages(ctx, pod, q, length, each)
+	}
+	switch {
+	case err == nil || ctx.Err() != nil:
+		return err
+	case mayNotExec(err):
+		return fmt.Errorf("%w: %w", observe.ErrRights, err)
+	case errors.Is(err, context.DeadlineExceeded):
+		err = slowError{a.NodeWithin}
+	case strings.Contains(err.Error(), "unknown flag"), strings.Contains(err.Error(), "unknown command"):
+		err = errors.New("its agent is of release 0.2 or earlier, which records no connections")
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if time.Since(a.read) > answerWithin {
+		ctx, cancel := context.WithTimeout(ctx, answerWithin)
+		defer cancel()
+		if pods, err := a.Agents(ctx); err == nil {
+			a.pods = pods
+		}
+		a.read = time.Now()
+	}
+	return err
+}
+
+func (a *agents) pages(ctx context.Context, pod *corev1.Pod, q seen.Query, length time.Duration,
+	each func(*seen.Page)) error {
+	ctx, cancel := context.WithTimeout(ctx, length+a.NodeWithin)
+	defer cancel()
+	command := []string{"towtank-agent", "observe", "--json", "--query", q.Encode(), "--for", length.String()}
+	r, w := io.Pipe()
+	defer r.Close() //nolint:errcheck // it cannot fail
+	go func() {
+		if length > 0 {
+			_ = w.CloseWithError(a.stream(ctx, pod, w, command...))
+			return
+		}
+		out, err := a.Exec(ctx, pod, command...)
+		_, _ = w.Write(out) // if the reader is gone, it has an error of its own
+		_ = w.CloseWithError(err)
+	}()
+	for pages := json.NewDecoder(r); ; {
+		p := &seen.Page{}
+		if err := pages.Decode(p); err == io.EOF {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		each(p)
+	}
+}
+
+// writeSeen adds the counts of the connections that some nodes have seen.
+func (s *Source) writeSeen(ctx context.Context, a *archive, b *Bundle, nodes []string) error {
+	objects, err := observe.ParseObjects(b.objects)
+	if err != nil {
+		return a.add(seen.BundleFile, seen.BundleFile, nil, err)
+	}
+	reader := observe.Reader{Cluster: s.Observed()}
+	answers := reader.Ask(ctx, nodes, seen.Query{Last: -1, Counts: true})
+	return a.add(seen.BundleFile, seen.BundleFile, observe.File(objects, answers, &observe.Filter{}).Encode(), ctx.Err())
+}

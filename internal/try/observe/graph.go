@@ -1,0 +1,140 @@
+package observe
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"towtank/internal/plugin/seen"
+)
+
+// Limits of a Graph. A port scan must not make the page unusable.
+const (
+	mostEdges = 2000
+	mostPorts = 32 // and reasons, of one edge
+)
+
+// Graph is the seen connections as the page's map draws them: see web/page/js/graph.js. Its methods may overlap.
+type Graph struct {
+	mu    sync.Mutex
+	drawn drawn
+	has   map[string]bool
+	edges map[edgeKey]*edge
+}
+
+type drawn struct {
+	Nodes []vertex `json:"nodes"`
+	Edges []*edge  `json:"edges"`
+	// Lost counts the connections that nodes did not record, or that the map has no room for.
+	Lost   uint64   `json:"lost"`
+	Unread []string `json:"unread"`
+}
+
+type vertex struct {
+	ID        string `json:"id"`
+	Name      string `json:"name"`
+	Namespace string `json:"namespace,omitempty"`
+	Kind      string `json:"kind"`
+}
+
+type edgeKey struct {
+	From    string `json:"from"`
+	To      string `json:"to"`
+	Verdict string `json:"verdict"`
+}
+
+type edge struct {
+	edgeKey
+	Ports   []string `json:"ports"`
+	Reasons []string `json:"reasons,omitempty"`
+	Count   uint64   `json:"count"`
+}
+
+// AddRecord counts a connection.
+func (g *Graph) AddRecord(r *seen.Record) {
+	why := ""
+	if r.Policy != "" {
+		why = fmt.Sprintf("%s (%s)", r.Policy, r.Direction)
+	}
+	g.Add(seen.Count{Edge: r.Edge, Count: 1}, why)
+}
+
+// Add counts the connections of an edge. policy may be empty.
+func (g *Graph) Add(c seen.Count, policy string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.edges == nil {
+		g.edges, g.has = map[edgeKey]*edge{}, map[string]bool{}
+	}
+	from, to, port := vertexOf(c.Client), vertexOf(c.Server), c.Port
+	if namespace, name, _ := strings.Cut(c.Service, "/"); c.Service == seen.APIService {
+		to = vertex{ID: "api-server", Name: "API server", Kind: "api-server"}
+	} else if c.Verdict == seen.Rejected && name != "" {
+		to, port = vertex{"Service " + c.Service, "Service " + name, namespace, "workload"}, c.ServicePort
+	}
+	label := strings.ToLower(c.Protocol)
+	if port != 0 {
+		label = fmt.Sprintf("%d/%s", port, label)
+	}
+	if to.Kind == "outside" && c.Server.Address.IsValid() {
+		label = c.Server.Address.String() + " on " + label
+	}
+	key := edgeKey{from.ID, to.ID, string(c.Verdict)}
+	if c.Verdict == seen.Allowed {
+		key.Verdict = "reached"
+	}
+	e := g.edges[key]
+	if e == nil && len(g.edges) == mostEdges {
+		g.drawn.Lost += c.Count
+		return
+	} else if e == nil {
+		e = &edge{edgeKey: key}
+		g.edges[key], g.drawn.Edges = e, append(g.drawn.Edges, e)
+	}
+	for _, v := range []vertex{from, to} {
+		if !g.has[v.ID] {
+			g.has[v.ID], g.drawn.Nodes = true, append(g.drawn.Nodes, v)
+		}
+	}
+	e.Count, e.Ports, e.Reasons = e.Count+c.Count, with(e.Ports, label), with(e.Reasons, policy)
+}
+
+func with(list []string, text string) []string {
+	if text == "" || len(list) == mostPorts || slices.Contains(list, text) {
+		return list
+	}
+	return append(list, text)
+}
+
+// vertexOf returns the box of an end: its workload, the nodes, or all other addresses.
+func vertexOf(e seen.End) vertex {
+	switch name := cmp.Or(e.Workload, e.Pod); {
+	case e.IsPod():
+		return vertex{e.Namespace + "/" + name, name, e.Namespace, "workload"}
+	case e.IsNode():
+		return vertex{ID: "nodes", Name: "nodes", Kind: "nodes"}
+	}
+	return vertex{ID: "outside", Name: "outside", Kind: "outside"}
+}
+
+// Note takes from a node's answer whether it was read, and what it has lost.
+func (g *Graph) Note(a Answer) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.drawn.Lost += a.Lost
+	g.drawn.Unread = slices.DeleteFunc(g.drawn.Unread, func(node string) bool { return node == a.Node })
+	if a.Err != nil {
+		g.drawn.Unread = append(g.drawn.Unread, a.Node)
+	}
+}
+
+// JSON returns the graph as it is now.
+func (g *Graph) JSON() []byte {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	data, _ := json.Marshal(g.drawn) // it is plain data
+	return data
+}

@@ -1,0 +1,34 @@
+package observe
+
+import (
+	"net/netip"
+	"testing"
+	"time"
+
+	"towtank/internal/plugin/seen"
+)
+
+// The server's node may report after the line was printed. Its record is dropped, unless it changes the verdict.
+func TestLateHalf(t *testing.T) {
+	client, server := seen.End{Address: netip.MustParseAddr("10.0.1.2")}, seen.End{Address: netip.MustParseAddr("10.0.2.2")}
+	leaves := seen.Record{Node: "n1", Edge: seen.Edge{Client: client, Server: server, Verdict: seen.Allowed}}
+	arrives := leaves
+	leaves.Client.Node, arrives.Node, arrives.Server.Node = "n1", "n2", "n2"
+	for verdict, more := range map[seen.Verdict]int{seen.Allowed: 0, seen.Dropped: 1} {
+		var m Merger
+		now := time.Now()
+		m.Add(leaves, now)
+		if early, due := m.Take(now.Add(-Hold)), m.Take(now); len(early) != 0 || len(due) != 1 {
+			t.Fatalf("took %d records early, and %d when they were due", len(early), len(due))
+		}
+		arrives.Verdict = verdict
+		m.Add(arrives, now.Add(3*Hold))
+		got := m.Take(now.Add(3 * Hold))
+		if len(got) != more || more > 0 && (got[0].Verdict != verdict || got[0].Client.Node != "n1") {
+			t.Errorf("%s: got %+v", verdict, got)
+		}
+		if m.Take(now.Add(2 * skew)); len(m.queue)+len(m.open) > 0 {
+			t.Errorf("%s: %d records are kept for good", verdict, len(m.queue)+len(m.open))
+		}
+	}
+}

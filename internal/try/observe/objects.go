@@ -1,0 +1,183 @@
+package observe
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"towtank/agent/config"
+	"towtank/agent/tables"
+	"towtank/internal/plugin/seen"
+)
+
+// Objects is what the API knows about addresses and workloads.
+type Objects struct {
+	nodes      []*corev1.Node
+	namespaces map[string]map[string]string // their labels
+	pods       []*corev1.Pod
+	apiServer  []netip.AddrPort
+	podsAt     map[netip.Addr][]*corev1.Pod
+	nodeAt     map[netip.Addr]string
+}
+
+// ParseObjects reads the result of Cluster.Objects.
+func ParseObjects(list []byte) (*Objects, error) {
+	var all struct{ Items []json.RawMessage }
+	if err := json.Unmarshal(list, &all); err != nil {
+		return nil, fmt.Errorf("the cluster's objects: %w", err)
+	}
+	o := &Objects{namespaces: map[string]map[string]string{}, podsAt: map[netip.Addr][]*corev1.Pod{},
+		nodeAt: map[netip.Addr]string{}}
+	for _, item := range all.Items {
+		var meta metav1.PartialObjectMetadata
+		err := json.Unmarshal(item, &meta)
+		switch {
+		case meta.Kind == "Namespace":
+			o.namespaces[meta.Name] = meta.Labels
+		case meta.Kind == "Node":
+			err = add(item, o.addNode)
+		case meta.Kind == "Pod":
+			err = add(item, o.addPod)
+		case meta.Kind == "EndpointSlice" && meta.Namespace+"/"+meta.Labels[discoveryv1.LabelServiceName] == seen.APIService:
+			err = add(item, o.addAPIServer)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%s %s: %w", meta.Kind, meta.Name, err)
+		}
+	}
+	return o, nil
+}
+
+func add[T any](data []byte, to func(*T)) error {
+	object := new(T)
+	err := json.Unmarshal(data, object)
+	to(object)
+	return err
+}
+
+func (o *Objects) addNode(n *corev1.Node) {
+	o.nodes = append(o.nodes, n)
+	for _, a := range tables.NodeAddresses(n) {
+		o.nodeAt[a] = n.Name
+	}
+	for _, cidr := range tables.NodePodCIDRs(n) {
+		o.nodeAt[config.GatewayOf(cidr)] = n.Name
+	}
+}
+
+func (o *Objects) addPod(p *corev1.Pod) {
+	if p.Spec.HostNetwork {
+		return
+	}
+	o.pods = append(o.pods, p)
+	if p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed {
+		return // it still shows an address that it has given back
+	}
+	for _, ip := range p.Status.PodIPs {
+		if a, err := netip.ParseAddr(ip.IP); err == nil {
+			o.podsAt[a] = append(o.podsAt[a], p)
+		}
+	}
+}
+
+func (o *Objects) addAPIServer(s *discoveryv1.EndpointSlice) {
+	for _, e := range s.Endpoints {
+		for _, text := range e.Addresses {
+			a, err := netip.ParseAddr(text)
+			for _, p := range s.Ports {
+				if err == nil && p.Port != nil {
+					o.apiServer = append(o.apiServer, netip.AddrPortFrom(a, uint16(*p.Port)))
+				}
+			}
+		}
+	}
+}
+
+// Name is a seen.Namer. It names a Pod only if that had its network by then, because another Pod may have had the
+// address before.
+func (o *Objects) Name(a netip.Addr, at time.Time) seen.End {
+	e := seen.End{Address: a, Node: o.nodeAt[a]}
+	if pods := o.podsAt[a]; len(pods) == 1 && !networkedAt(pods[0]).After(at) {
+		e.Namespace, e.Pod, e.Node = pods[0].Namespace, pods[0].Name, pods[0].Spec.NodeName
+		e.Kind, e.Workload = seen.WorkloadOf(pods[0])
+	}
+	return e
+}
+
+func networkedAt(p *corev1.Pod) time.Time {
+	for _, c := range p.Status.Conditions {
+		if c.Type == corev1.PodReadyToStartContainers && c.LastTransitionTime.After(p.CreationTimestamp.Time) {
+			return c.LastTransitionTime.Time
+		}
+	}
+	return p.CreationTimestamp.Time
+}
+
+// Complete names the ends of a record that no agent has named. It returns false if an address in a Pod network stays
+// without a name: newer objects may have it.
+func (o *Objects) Complete(r *seen.Record) bool {
+	named := true
+	for _, e := range []*seen.End{&r.Client, &r.Server} {
+		if e.Node != "" || !e.Address.IsValid() {
+			continue
+		}
+		// A bare client with an address of the server's node is one that the node has masqueraded.
+		if found := o.Name(e.Address, r.Time); found.IsPod() || e == &r.Server || found.Node != r.Server.Node {
+			*e = found
+		}
+		named = named && (e.Node != "" || o.nodeAt[e.Address] != "" || !o.inPodNetwork(e.Address))
+	}
+	return named
+}
+
+func (o *Objects) inPodNetwork(a netip.Addr) bool {
+	return slices.ContainsFunc(o.nodes, func(n *corev1.Node) bool {
+		return slices.ContainsFunc(tables.NodePodCIDRs(n), func(p netip.Prefix) bool { return p.Contains(a) })
+	})
+}
+
+// workloads describes the workloads that some counts name.
+func (o *Objects) workloads(counts []seen.Count) (list []seen.Workload) {
+	named := map[seen.End]bool{}
+	for i := range counts {
+		named[counts[i].Client], named[counts[i].Server] = true, true
+	}
+	index := map[seen.End]int{}
+	for _, p := range o.pods {
+		key := seen.End{Namespace: p.Namespace}
+		if key.Kind, key.Workload = seen.WorkloadOf(p); !named[key] {
+			continue
+		}
+		i, known := index[key]
+		if !known {
+			i = len(list)
+			index[key] = i
+			list = append(list, seen.Workload{Namespace: p.Namespace, Kind: key.Kind, Name: key.Workload,
+				Labels: maps.Clone(p.Labels), NamespaceLabels: o.namespaces[p.Namespace], Ports: []seen.Port{}})
+		}
+		w := &list[i]
+		maps.DeleteFunc(w.Labels, func(name, value string) bool {
+			own, has := p.Labels[name]
+			return !has || own != value
+		})
+		for _, c := range slices.Concat(p.Spec.InitContainers, p.Spec.Containers) {
+			for _, declared := range c.Ports {
+				port := seen.Port{Protocol: string(declared.Protocol), Port: uint16(declared.ContainerPort)}
+				if port.Protocol == "" {
+					port.Protocol = string(corev1.ProtocolTCP)
+				}
+				if !slices.Contains(w.Ports, port) {
+					w.Ports = append(w.Ports, port)
+				}
+			}
+		}
+	}
+	return list
+}

@@ -1,0 +1,295 @@
+package check
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/agent/config"
+	"towtank/datapath"
+	record "towtank/internal/plugin/seen"
+	"towtank/sim"
+	"towtank/sim/kube"
+	"towtank/sim/packet"
+)
+
+// This file has invariant 13: the nodes' records say what a probe experienced. It uses only the agents' answers, and
+// what the simulated client and server saw.
+
+// recording is what the checker remembers for invariant 13.
+type recording struct {
+	// ports has when a client port was last used with a protocol. A node may treat another connection from that port as
+	// the same one, also if a new Pod has the address. By its translation it may meet those of other clients.
+	ports map[clientPort]time.Duration
+}
+
+type clientPort struct {
+	proto uint8
+	at    netip.AddrPort
+}
+
+// Recording is called before a probe is sent, and returns the function to call with its result.
+func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
+	before := map[string]record.Page{}
+	for _, n := range c.w.Nodes() {
+		if p, err := n.Connections(record.Query{Last: -1}); err == nil {
+			before[n.Name()] = p
+		}
+	}
+	return func(r sim.Result) {
+		if r.SPort == 0 || r.Cause.Unsent() {
+			return
+		}
+		x := &recorded{c: c, f: f, r: r, made: map[string][]record.Record{}, complete: map[string]bool{}}
+		x.client = cmp.Or(f.Bind, f.From.AddrTo(f.To))
+		x.fresh = c.freshPort(clientPort{f.Proto, netip.AddrPortFrom(x.client, r.SPort)}) && f.SPort == 0
+		for _, n := range c.w.Nodes() {
+			first, known := before[n.Name()]
+			if !known {
+				continue
+			}
+			p, err := n.Connections(record.Query{}.Following(&first))
+			x.made[n.Name()] = ofPort(p.Records, r.SPort)
+			// A node that must record has to do so, whatever its agent says about that.
+			records := first.Recording || c.w.Options().FlowLog == config.FlowLogAll
+			x.complete[n.Name()] = err == nil && records && p.LostSince(&first) == 0 && n.Unquiet() == "" && n.Idle()
+		}
+		c.count++
+		if node, why := x.judge(); why != "" {
+			f.SPort = 0
+			c.pending = append(c.pending, Result{ID: 13, Node: node, Flow: &f, Detail: fmt.Sprintf(
+				"%s -> %s/%s, %s: %s%s", f.From.Name, netip.AddrPortFrom(f.To, f.Port), packet.ProtoName(f.Proto),
+				r.Verdict, why, recordLines(x.made[node]))})
+		}
+	}
+}
+
+// ofPort returns the records with a client port, or all if a translation has changed it. A probe can release the packets
+// of earlier ones that have waited for a neighbour.
+func ofPort(all []record.Record, port uint16) []record.Record {
+	same := slices.DeleteFunc(slices.Clone(all), func(r record.Record) bool { return r.ClientPort != port })
+	if len(same) == 0 {
+		return all
+	}
+	return same
+}
+
+func (c *Checker) freshPort(p clientPort) bool {
+	const longerThanAnyEntry = 25 * time.Hour
+	if c.ports == nil {
+		c.ports = map[clientPort]time.Duration{}
+	}
+	at, used := c.ports[p]
+	c.ports[p] = c.w.Now()
+	return !used || c.w.Now()-at > longerThanAnyEntry
+}
+
+func recordLines(list []record.Record) (text string) {
+	for _, r := range list {
+		line, _ := json.Marshal(r) // it is plain data
+		text += "\n  " + string(line)
+	}
+	return text
+}
+
+// recorded is a probe, with the records that each node has made while it was sent.
+type recorded struct {
+	c      *Checker
+	f      sim.Flow
+	r      sim.Result
+	client netip.Addr
+	fresh  bool
+	made   map[string][]record.Record
+	// complete has the nodes that record all connections, are quiet, and have lost no report.
+	complete map[string]bool
+}
+
+func (x *recorded) judge() (node, why string) {
+	for _, n := range x.c.w.Nodes() {
+		if why := cmp.Or(x.invented(n), x.atClient(n), x.atServer(n), x.atDropper(n)); why != "" {
+			return n.Name(), why
+		}
+	}
+	return "", ""
+}
+
+// invented checks what holds for any node: it has no record twice, and none that contradicts the probe.
+func (x *recorded) invented(n *sim.Node) string {
+	list := x.made[n.Name()]
+	for i, r := range list {
+		switch {
+		case slices.Contains(list[:i], r):
+			return "it has the same record twice"
+		case r.ClientPort != x.r.SPort:
+		case !strings.HasPrefix(strings.ToLower(r.Protocol), strings.TrimSuffix(packet.ProtoName(x.f.Proto), "6")):
+			return "it has a record of another protocol"
+		case x.r.Verdict == sim.OK && !r.Verdict.Delivered():
+			return "a connection that works is recorded as " + string(r.Verdict)
+		case r.Verdict == record.Audited && x.c.w.Options().NetworkPolicy != config.PolicyAudit:
+			return "it is recorded as audited, but policies are not audited"
+		}
+	}
+	return ""
+}
+
+// one returns the only record of a node that matches.
+func (x *recorded) one(n *sim.Node, match func(*record.Record) bool) (found *record.Record, why string) {
+	count := 0
+	for i := range x.made[n.Name()] {
+		if r := &x.made[n.Name()][i]; match(r) {
+			found, count = r, count+1
+		}
+	}
+	if count != 1 {
+		return nil, fmt.Sprintf("want one record of it, got %d", count)
+	}
+	return found, ""
+}
+
+// atClient checks the node of a Pod whose connection has arrived.
+func (x *recorded) atClient(n *sim.Node) string {
+	f := x.f
+	if f.From.Node != n || f.From.Pod == "" || !x.complete[n.Name()] || !x.fresh || !x.r.Arrived ||
+		f.To == x.client || !x.isFirstAddress(f.From.Pod, x.client) {
+		return ""
+	}
+	r, why := x.one(n, func(r *record.Record) bool {
+		dialled := cmp.Or(r.Dialled, netip.AddrPortFrom(r.Server.Address, r.Port))
+		return r.Client.Address == x.client && dialled.Addr() == f.To && (dialled.Port() == f.Port || dialled.Port() == 0)
+	})
+	if why != "" {
+		return why
+	}
+	if name := r.Client.Namespace + "/" + r.Client.Pod; name != f.From.Pod {
+		return "the client is named " + name
+	}
+	if r.ClientPort != x.r.SPort && x.r.Source == x.client {
+		return fmt.Sprintf("the client's port is %d", x.r.SPort)
+	}
+	if service := x.c.serviceWith(f.To); service != "" && service != r.Service && r.Server.Address != f.To {
+		return "the address belongs to the Service " + service
+	}
+	// Another node, or the host, may translate the destination again.
+	again := x.c.isMachineOrService(r.Server.Address)
+	if !again && (r.Server.Address != x.r.To || x.r.Port != 0 && r.Port != x.r.Port) {
+		return fmt.Sprintf("it arrived at %s", netip.AddrPortFrom(x.r.To, x.r.Port))
+	}
+	if x.c.externalAt(x.r.To) != nil && r.Server.Address == x.r.To {
+		if r.EgressIP.IsValid() && r.EgressIP != x.r.Source ||
+			!r.EgressIP.IsValid() && !n.Netns().HasAddress(x.r.Source) && x.r.Source != x.client {
+			return "it arrived from " + x.r.Source.String()
+		}
+	}
+	return ""
+}
+
+// atServer checks the node of a Pod that a connection has arrived at.
+func (x *recorded) atServer(n *sim.Node) string {
+	if !x.complete[n.Name()] || !x.fresh || !x.r.Arrived || !x.isFirstAddress(x.r.Backend, x.r.To) ||
+		x.r.Backend == x.f.From.Pod && x.f.To == x.client {
+		return ""
+	}
+	if server, _ := x.c.w.PodSource(x.r.Backend); server.Node != n {
+		return ""
+	}
+	if x.f.From.Node != n && x.r.Source != x.client && !x.c.freshPort(clientPort{x.f.Proto,
+		netip.AddrPortFrom(x.r.Source, x.r.SPort)}) {
+		return "" // two clients have the same port after their translation
+	}
+	r, why := x.one(n, func(r *record.Record) bool { return r.Server.Address == x.r.To })
+	switch {
+	case why != "":
+		return why
+	case r.Server.Namespace+"/"+r.Server.Pod != x.r.Backend || x.r.Port != 0 && r.Port != x.r.Port:
+		return fmt.Sprintf("it arrived at %s:%d", x.r.Backend, x.r.Port)
+	case x.f.From.Node != n && r.Client.Address != x.r.Source && r.Client.Address != x.client &&
+		!n.Netns().HasAddress(x.r.Source):
+		return "it arrived from " + x.r.Source.String()
+	}
+	return ""
+}
+
+// atDropper checks the node whose policies have dropped a connection. It records that even if it is not observed.
+func (x *recorded) atDropper(n *sim.Node) string {
+	d := x.r.Denied
+	if d == nil || d.Node != n.Name() || x.r.Arrived || !x.fresh || !n.AgentRuns() || n.Unquiet() != "" {
+		return ""
+	}
+	if d.From != x.client && !x.c.freshPort(clientPort{x.f.Proto, netip.AddrPortFrom(d.From, x.r.SPort)}) {
+		return ""
+	}
+	r, why := x.one(n, func(r *record.Record) bool { return r.Verdict == record.Dropped })
+	if why == "" && (r.Client.Address != d.From || netip.AddrPortFrom(r.Server.Address, r.Port) != d.To ||
+		r.Direction != string(d.Direction)) {
+		return d.String()
+	}
+	return why
+}
+
+// isFirstAddress reports whether an address is that of a running Pod's first interface, and of no other Pod.
+func (x *recorded) isFirstAddress(pod string, a netip.Addr) bool {
+	if !slices.Contains(x.c.w.RunningPods(), pod) {
+		return false
+	}
+	s, err := x.c.w.PodSource(pod)
+	return err == nil && s.Pod == pod && s.Addr(a.Is6()) == a && !x.c.w.Tampered(pod)
+}
+
+// isMachineOrService reports whether an address is a node's or a Service's.
+func (c *Checker) isMachineOrService(a netip.Addr) bool {
+	return len(c.w.Holders(a)) > 0 || inCIDRs(c.opts.ServiceCIDRs, a) ||
+		slices.ContainsFunc(c.targets(), func(t Target) bool { return t.At.Addr() == a })
+}
+
+// serviceWith returns the Service with a ClusterIP, or "" if there is none.
+func (c *Checker) serviceWith(a netip.Addr) string {
+	for _, o := range c.w.Kube.List(kube.KindService) {
+		if s := o.(*corev1.Service); slices.Contains(s.Spec.ClusterIPs, a.String()) {
+			return s.Namespace + "/" + s.Name
+		}
+	}
+	return ""
+}
+
+// AgainstConntrack compares a node's records with the entries of the zones in which its switch translates Services.
+// Each entry needs exactly one record, and each record of a delivered connection that is newer than a time needs an
+// entry. The dialled addresses are not compared where the host has replaced them before the switch.
+func AgainstConntrack(records []record.Record, entries []datapath.ConntrackEntry, newer time.Time) (wrong []string) {
+	matches := func(r *record.Record, e *datapath.ConntrackEntry) bool {
+		server := netip.AddrPortFrom(r.Server.Address, r.Port)
+		dialled := cmp.Or(r.Dialled, server)
+		standIn := e.OrigDst.Addr().IsLinkLocalUnicast() || netip.MustParsePrefix("fc01::/16").Contains(e.OrigDst.Addr())
+		same := r.Verdict.Delivered() && r.Client.Address == e.OrigSrc.Addr() && server.Addr() == e.ReplySrc.Addr() &&
+			(standIn || dialled.Addr() == e.OrigDst.Addr())
+		if e.Proto == packet.ProtoICMP || e.Proto == packet.ProtoICMPv6 {
+			return same && strings.HasPrefix(r.Protocol, "ICMP")
+		}
+		return same && strings.EqualFold(r.Protocol, packet.ProtoName(e.Proto)) && r.ClientPort == e.OrigSrc.Port() &&
+			dialled.Port() == e.OrigDst.Port() && server.Port() == e.ReplySrc.Port()
+	}
+	found := make([]bool, len(records))
+	for i := range entries {
+		count := 0
+		for j := range records {
+			if matches(&records[j], &entries[i]) {
+				found[j], count = true, count+1
+			}
+		}
+		if e := entries[i]; count != 1 {
+			wrong = append(wrong, fmt.Sprintf("%d records have conntrack's entry %s %s -> %s, answered by %s", count,
+				packet.ProtoName(e.Proto), e.OrigSrc, e.OrigDst, e.ReplySrc))
+		}
+	}
+	for j, r := range records {
+		if !found[j] && r.Verdict.Delivered() && r.Time.After(newer) {
+			wrong = append(wrong, "conntrack has no entry for the record"+recordLines(records[j:j+1]))
+		}
+	}
+	return wrong
+}

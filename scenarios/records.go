@@ -1,0 +1,135 @@
+package scenarios
+
+import (
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"towtank/agent/pipeline"
+	"towtank/datapath"
+	"towtank/internal/plugin/seen"
+	"towtank/scenarios/check"
+	"towtank/scenarios/lang"
+)
+
+// recorder is a Tank that can read what its agents have recorded.
+type recorder interface {
+	// Connections asks the agent of a node. A real node has first handled the reports that are on their way.
+	Connections(node string, q seen.Query) (seen.Page, error)
+	// Conntrack returns the entries of some zones of a node's switch.
+	Conntrack(node string, zones []uint16) ([]datapath.ConntrackEntry, error)
+}
+
+func (s simulator) Connections(node string, q seen.Query) (seen.Page, error) {
+	return s.node(node).Connections(q)
+}
+
+func (s simulator) Conntrack(node string, zones []uint16) ([]datapath.ConntrackEntry, error) {
+	return s.node(node).Switch().DumpConntrack(zones), nil
+}
+
+// records runs the steps observe and expect-records.
+func (r *Runner) records(st lang.Step, s *Step) error {
+	tank, can := r.tank.(recorder)
+	if !can {
+		s.skip("this backend does not read the agents' records")
+		return nil
+	}
+	if t, is := st.(lang.Observe); is {
+		return r.each(t.Node, func(node string) error {
+			_, _ = tank.Connections(node, seen.Query{Watch: true, Last: -1}) // an agent that is down is not observed
+			return nil
+		})
+	}
+	t := st.(lang.ExpectRecords)
+	for _, f := range t.Fields {
+		if !slices.Contains(recordPaths, f.Path) {
+			return callErrorf("found the field %q, allowed: %s", f.Path, strings.Join(recordPaths, ", "))
+		}
+	}
+	var all []seen.Record
+	lost := 0
+	err := r.each(t.Node, func(node string) error {
+		p, err := tank.Connections(node, seen.Query{})
+		all, lost = append(all, p.Records...), lost+int(p.Lost+p.LostDenied+p.Overwritten)
+		if err != nil || !t.Conntrack {
+			return err
+		}
+		entries, err := tank.Conntrack(node, []uint16{pipeline.ServiceZone(false), pipeline.ServiceZone(true)})
+		for _, why := range check.AgainstConntrack(p.Records, entries, p.Now.Add(-entriesLast)) {
+			s.fail("%s: %s", node, why)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	matching := 0
+	for i := range all {
+		if hasFields(&all[i], t.Fields) {
+			matching++
+		}
+	}
+	s.Got.Value = fmt.Sprintf("%d of %d", matching, len(all))
+	switch {
+	case t.Count != nil && matching != *t.Count:
+		s.fail("want %d matching records, got %d%s", *t.Count, matching, lastRecords(all))
+	case t.Count == nil && matching == 0:
+		s.fail("no record matches%s", lastRecords(all))
+	}
+	if want := t.Lost; want == nil && lost > 0 {
+		s.fail("want lost=0, got %d", lost)
+	} else if want != nil && !want.Holds(lost) {
+		s.fail("want %s, got %d", bound("lost", want), lost)
+	}
+	return nil
+}
+
+// entriesLast is how long conntrack keeps any entry: Linux removes that of a reset connection after 10 s.
+const entriesLast = 8 * time.Second
+
+func lastRecords(all []seen.Record) (text string) {
+	const most = 10
+	for _, r := range all[max(0, len(all)-most):] {
+		line, _ := json.Marshal(r) // it is plain data
+		text += "\n  " + string(line)
+	}
+	return text
+}
+
+// recordPaths are the fields in the JSON of a record.
+var recordPaths = pathsOf(reflect.TypeFor[seen.Record](), "")
+
+func pathsOf(t reflect.Type, prefix string) (paths []string) {
+	for _, f := range reflect.VisibleFields(t) {
+		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+		if f.Type == reflect.TypeFor[seen.End]() {
+			paths = append(paths, pathsOf(f.Type, name+".")...)
+		} else if name != "" {
+			paths = append(paths, prefix+name)
+		}
+	}
+	return paths
+}
+
+// hasFields reports whether a record matches. An empty value matches a field that is absent.
+func hasFields(r *seen.Record, fields []lang.FieldMatch) bool {
+	var object map[string]any
+	data, _ := json.Marshal(r) // it is plain data
+	_ = json.Unmarshal(data, &object)
+	return !slices.ContainsFunc(fields, func(f lang.FieldMatch) bool {
+		key, inner, nested := strings.Cut(f.Path, ".")
+		value := object[key]
+		if end, _ := value.(map[string]any); nested {
+			value = end[inner]
+		}
+		text := ""
+		if value != nil {
+			text = fmt.Sprint(value)
+		}
+		return slices.Contains(f.Of, text) == f.Not
+	})
+}

@@ -1,0 +1,79 @@
+package sim
+
+import (
+	"fmt"
+	"net/netip"
+
+	"towtank/agent/pipeline"
+	"towtank/datapath/openflow"
+	"towtank/internal/plugin/seen"
+	"towtank/sim/ovs"
+	"towtank/sim/packet"
+)
+
+// onWire returns a packet-in as a real agent gets it. A packet that cannot be on a wire has no frame.
+func onWire(in ovs.PacketIn) openflow.PacketIn {
+	p := *in.Packet
+	if p.Fragmented() { // it stands for all its fragments
+		p.Frag = 1
+	}
+	frame, _ := packet.Marshal(&p)
+	wire := openflow.PacketIn{Packet: frame, Userdata: in.Userdata}
+	number := func(f openflow.Field, v uint32) {
+		if v != 0 {
+			wire.Metadata = append(wire.Metadata, openflow.FieldMatch{Field: f, Value: openflow.Num(uint64(v))})
+		}
+	}
+	address := func(f, f6 openflow.Field, a netip.Addr) {
+		if a.Is6() {
+			f = f6
+		}
+		if a.IsValid() {
+			wire.Metadata = append(wire.Metadata, openflow.FieldMatch{Field: f, Value: openflow.AddrValue(a)})
+		}
+	}
+	for i, v := range in.Regs {
+		number(openflow.Reg(i), v)
+	}
+	number(openflow.PktMark, in.PktMark)
+	number(openflow.CTTpSrc, uint32(in.CTSrc.Port()))
+	number(openflow.CTTpDst, uint32(in.CTDst.Port()))
+	address(openflow.CTNwSrc, openflow.CTIPv6Src, in.CTSrc.Addr())
+	address(openflow.CTNwDst, openflow.CTIPv6Dst, in.CTDst.Addr())
+	address(openflow.TunDst, openflow.TunIPv6Dst, in.TunDst)
+	return wire
+}
+
+// recordConnection has the agent record the connection of a packet-in, unless that is a trial. It reports whether it
+// is only the copy of an allowed connection.
+func (n *Node) recordConnection(in ovs.PacketIn) (copied bool) {
+	if n.world.peek != nil {
+		return pipeline.IsCopy(in.Userdata)
+	}
+	wire := onWire(in)
+	if r, ok := pipeline.Reported(&wire); ok && n.answers() {
+		n.agent.loop.Record(&r)
+	}
+	return pipeline.IsCopy(in.Userdata)
+}
+
+// answers reports whether the node's agent runs and is not paused.
+func (n *Node) answers() bool {
+	return n.up && n.agent != nil && n.agent.loop != nil && !n.agent.dead && !n.agent.paused
+}
+
+// countLosses shows the meters to the agent. A real agent reads them once a second.
+func (n *Node) countLosses() {
+	if model, ok := n.sw.(*ovs.Switch); ok && n.ovsUp {
+		n.agent.loop.CountLosses(model.MeterCounts(), 0)
+	}
+}
+
+// Connections returns what the node's agent has recorded. Unless the query watches, it leaves no trace in the run.
+func (n *Node) Connections(q seen.Query) (seen.Page, error) {
+	if !n.answers() {
+		return seen.Page{}, fmt.Errorf("the agent of %s does not run", n.name)
+	}
+	n.countLosses()
+	return n.agent.loop.Connections(q), nil
+}
