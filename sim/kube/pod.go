@@ -131,7 +131,17 @@ func (c *Cluster) SetPodReady(namespace, name string, ready bool) error {
 	defer c.done()
 	return c.changePodStatus(namespace, name, func(p *corev1.Pod) {
 		setPodCondition(p, corev1.ContainersReady, ready, c.now())
-		setPodCondition(p, corev1.PodReady, ready, c.now())
+		setPodCondition(p, corev1.PodReady, ready && (c.following == nil || gatesOpen(p)), c.now())
+	})
+}
+
+// gatesOpen reports whether the conditions of all readiness gates are true. Only under a real API server can a
+// controller set them, so other clusters treat all gates as open.
+func gatesOpen(pod *corev1.Pod) bool {
+	return !slices.ContainsFunc(pod.Spec.ReadinessGates, func(gate corev1.PodReadinessGate) bool {
+		return !slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
+			return c.Type == gate.ConditionType && c.Status == corev1.ConditionTrue
+		})
 	})
 }
 

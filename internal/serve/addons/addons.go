@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -29,7 +30,9 @@ type Options struct {
 	Volumes bool
 	// ControllerManager says whether kube-controller-manager runs.
 	ControllerManager bool
-	Warn              func(format string, args ...any)
+	// Simulates reports whether the command of a Pod with these annotations is run.
+	Simulates func(pod *corev1.PodSpec, annotations map[string]string) bool
+	Warn      func(format string, args ...any)
 }
 
 // Addons are the controllers of one cluster.
@@ -76,9 +79,17 @@ func (a *Addons) Start(ctx, life context.Context) error {
 
 var jobs = schema.GroupVersionResource{Group: "batch", Version: "v1", Resource: "jobs"}
 
-// warnOfTest reports a Job of helm test. Its Pod does not have the annotation, and succeeds without running.
+// warnOfTest reports a Job of helm test whose Pod succeeds without running. That Pod does not have the annotation.
 func (a *Addons) warnOfTest(_ context.Context, job object) error {
-	if strings.Contains(job.GetAnnotations()["helm.sh/hook"], "test") {
+	if !strings.Contains(job.GetAnnotations()["helm.sh/hook"], "test") {
+		return nil
+	}
+	var pod corev1.PodTemplateSpec
+	template := part(job.Object, "spec", "template")
+	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(template, &pod); err != nil {
+		return err
+	}
+	if !a.o.Simulates(&pod.Spec, pod.Annotations) {
 		a.o.Warn("Test Job %s/%s tests nothing on a simulated node: its command is not simulated.", job.GetNamespace(),
 			job.GetName())
 	}

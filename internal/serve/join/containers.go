@@ -13,6 +13,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/cri-streaming/pkg/streaming/remotecommand"
 	"k8s.io/utils/exec"
@@ -22,8 +23,8 @@ import (
 )
 
 // commandOf returns the command of a Pod's first container. The image curlimages/curl has curl as its entry point.
-func commandOf(pod *corev1.Pod) []string {
-	c := &pod.Spec.Containers[0]
+func commandOf(pod *corev1.PodSpec) []string {
+	c := &pod.Containers[0]
 	command := slices.Concat(c.Command, c.Args)
 	if len(c.Command) == 0 && len(c.Args) > 0 && strings.HasPrefix(path.Base(c.Image), "curl") &&
 		!podexec.Simulates(command) && !isShell(command[:1]) {
@@ -36,11 +37,22 @@ func isShell(command []string) bool {
 	return len(command) == 1 && slices.Contains([]string{"sh", "bash", "ash"}, path.Base(command[0]))
 }
 
-// runsOnce reports whether a Pod is like those of kubectl run --restart=Never and helm test, and has a command that
-// can be simulated. The outcome of that command is then the outcome of the Pod.
+// runsOnce reports whether a Pod belongs to a Job or is like those of kubectl run --restart=Never and helm test, and
+// has a command that can be simulated. The outcome of that command is then the outcome of the Pod.
 func runsOnce(pod *corev1.Pod) bool {
-	return pod.Spec.RestartPolicy == corev1.RestartPolicyNever && len(pod.OwnerReferences) == 0 &&
-		len(pod.Spec.Containers) == 1 && pod.Status.Phase == corev1.PodRunning && podexec.Simulates(commandOf(pod))
+	once := ofJob(pod) || pod.Spec.RestartPolicy == corev1.RestartPolicyNever && len(pod.OwnerReferences) == 0
+	return once && pod.Status.Phase == corev1.PodRunning && simulates(&pod.Spec, pod.Annotations)
+}
+
+// simulates reports whether the command of a Pod can be run. An annotation with an exit code takes its place.
+func simulates(pod *corev1.PodSpec, annotations map[string]string) bool {
+	return len(pod.Containers) == 1 && !pod.HostNetwork && annotations[kube.ExitCodeAnnotation] == "" &&
+		podexec.Simulates(commandOf(pod))
+}
+
+func ofJob(pod *corev1.Pod) bool {
+	owner := metav1.GetControllerOfNoCopy(pod)
+	return owner != nil && owner.Kind == string(kube.KindJob)
 }
 
 // runCommands runs the commands of the Pods that have started, and forgets the output of deleted Pods.
@@ -48,7 +60,7 @@ func (n *Nodes) runCommands() {
 	for key := range n.started {
 		delete(n.started, key)
 		if pod := n.pod(key); pod != nil && runsOnce(pod) && n.world.PodNetns(key) != "" {
-			n.exited(key, podexec.Run(n.world, key, commandOf(pod)))
+			n.exited(key, podexec.Run(n.world, key, commandOf(&pod.Spec)))
 		}
 	}
 	maps.DeleteFunc(n.outputs, func(key string, o output) bool {
@@ -76,7 +88,8 @@ func (n *Nodes) exited(key string, result podexec.Result) {
 	}
 	n.outputs[key] = output{result, pod.UID}
 	policy := pod.Spec.RestartPolicy
-	if policy == corev1.RestartPolicyAlways || policy == corev1.RestartPolicyOnFailure && result.Status != 0 {
+	restarts := policy == corev1.RestartPolicyAlways || policy == corev1.RestartPolicyOnFailure && result.Status != 0
+	if restarts && !ofJob(pod) { // a Job retries with another Pod, which counts as a restart would
 		return
 	}
 	if err := n.world.ExitPod(key, int32(result.Status)); err != nil {
@@ -161,7 +174,7 @@ func (e executor) AttachContainer(_ context.Context, key, _, _ string, stdin io.
 	if pod == nil || len(pod.OwnerReferences) > 0 {
 		return fmt.Errorf("attaching to Pod %s is not simulated: only to a Pod without an owner", key)
 	}
-	r := e.run(key, commandOf(pod), stdin, stdout, stderr, tty)
+	r := e.run(key, commandOf(&pod.Spec), stdin, stdout, stderr, tty)
 	e.n.Lock()
 	defer e.n.Unlock()
 	e.n.exited(key, r)

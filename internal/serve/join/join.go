@@ -129,7 +129,7 @@ func Start(ctx context.Context, config *rest.Config, o Options) (_ *Nodes, err e
 	n.pushes = workqueue.NewTypedRateLimitingQueue(
 		workqueue.NewTypedItemExponentialFailureRateLimiter[name](50*time.Millisecond, 2*time.Second))
 	n.addons = addons.New(n.objects, addons.Options{Webhooks: n.cluster != shared, Volumes: o.Volumes,
-		ControllerManager: !n.StandsIn.Controllers, Warn: n.warn})
+		ControllerManager: !n.StandsIn.Controllers, Simulates: simulates, Warn: n.warn})
 	if err := n.start(ctx, life); err != nil {
 		return nil, errors.Join(err, n.Leave())
 	}

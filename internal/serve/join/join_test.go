@@ -129,6 +129,29 @@ func TestConcurrentClientsAndFailingWrites(t *testing.T) {
 	j.Expect(j.field("/api/v1/nodes", "items")).To(Equal("[]"))
 }
 
+func TestReadinessGates(t *testing.T) {
+	j := joinFake(t)
+	j.must(t, "POST", pods, `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"a"},"spec":{"nodeName":"n1",
+		"readinessGates":[{"conditionType":"example.com/gate"}],"containers":[{"name":"c","image":"c"}]}}`)
+	j.sync()
+	j.Expect(j.phase("a")).To(Equal("Running"))
+	j.Expect(j.field(pods+"/a", "status", "conditions")).To(ContainSubstring("status:False type:Ready"))
+	for _, status := range []string{"True", "False"} {
+		j.must(t, "PATCH", pods+"/a", `{"status":{"conditions":[{"type":"example.com/gate","status":"`+status+`"}]}}`)
+		j.sync()
+		j.Expect(j.field(pods+"/a", "status", "conditions")).To(ContainSubstring("status:" + status + " type:Ready"))
+	}
+}
+
+func TestThePodOfAJobRunsItsCommand(t *testing.T) {
+	j := joinFake(t)
+	j.must(t, "POST", pods, `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"a",
+		"ownerReferences":[{"apiVersion":"batch/v1","kind":"Job","name":"j","uid":"j","controller":true}]},
+		"spec":{"nodeName":"n1","restartPolicy":"OnFailure","containers":[{"name":"c","command":["curl","absent"]}]}}`)
+	j.sync()
+	j.Expect(j.phase("a")).To(Equal("Failed"))
+}
+
 func TestSyncReportsARejectedWrite(t *testing.T) {
 	t.Parallel() // it waits for the retries
 	j := joinFake(t)

@@ -88,7 +88,7 @@ func (n *Nodes) own() {
 			n.unassigned++
 		}
 		if pod, is := e.Object.(*corev1.Pod); is && pod.Status.Phase == corev1.PodRunning {
-			if runsOnce(pod) && !pod.Spec.HostNetwork {
+			if runsOnce(pod) {
 				n.started[e.Key] = true
 			} else if strings.Contains(pod.Annotations["helm.sh/hook"], "test") {
 				n.warn("Test Pod %s tests nothing: its command is not simulated.", e.Key)
@@ -213,6 +213,10 @@ func (n *Nodes) take(at name, base, real object) {
 		}
 	}
 	n.put(at, merged)
+	if pod, is := merged.(*corev1.Pod); is && len(pod.Spec.ReadinessGates) > 0 && pod.Spec.NodeName != "" &&
+		hasCondition(pod, corev1.ContainersReady) && n.world.Node(pod.Spec.NodeName).Online() {
+		_ = n.world.Kube.SetPodReady(pod.Namespace, pod.Name, true) // a gate may have changed; the Pod was just stored
+	}
 	if pod, is := merged.(*corev1.Pod); is && pod.DeletionTimestamp != nil && kube.Lingers(pod) == 0 {
 		n.world.Kube.Put(at.kind, at.key, nil) // its containers end at once, so its successor can have its name
 	}

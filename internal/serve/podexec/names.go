@@ -9,6 +9,8 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/utils/ptr"
 
+	"towtank/agent/config"
+	"towtank/internal/netpol"
 	"towtank/sim"
 	"towtank/sim/kube"
 	"towtank/sim/packet"
@@ -16,8 +18,8 @@ import (
 
 const domain = ".svc.cluster.local"
 
-// resolve looks a name up as the cluster's DNS would, with a Pod's search list. If there is a Service kube-dns, the Pod
-// has to reach it: policies often cut that off.
+// resolve looks a name up as the cluster's DNS would, with a Pod's search list. The Pod has to reach the Service
+// kube-dns: policies often cut that off. Without that Service, the policies must allow a query to a usual CoreDNS.
 func (p *process) resolve(host string) (netip.Addr, error) {
 	if host == "localhost" {
 		host = "127.0.0.1"
@@ -36,7 +38,10 @@ func (p *process) resolve(host string) (netip.Addr, error) {
 func (p *process) reachesDNS() bool {
 	dns, found := p.lookUp("kube-dns.kube-system" + domain)
 	if !found {
-		return true
+		o, err := p.w.Kube.Get(kube.KindPod, p.namespace, p.name)
+		policies := netpol.Read(p.w.Kube)
+		return err != nil || policies == nil || p.w.Options().NetworkPolicy != config.PolicyEnforce ||
+			policies.WithoutDNS()(o.(*corev1.Pod)) == nil
 	}
 	r, err := p.w.Probe(sim.Flow{From: p.from, To: dns, Port: 53, Proto: packet.ProtoUDP})
 	return err == nil && r.Verdict == sim.OK

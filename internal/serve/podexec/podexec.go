@@ -79,8 +79,8 @@ func Run(w *sim.World, pod string, command []string) Result {
 	if err != nil || from.NS == nil {
 		return failed(1, "Pod %s does not run", pod)
 	}
-	namespace, _, _ := strings.Cut(pod, "/")
-	p := &process{w, from, namespace}
+	namespace, name, _ := strings.Cut(pod, "/")
+	p := &process{w, from, namespace, name}
 	command = unwrapped(command)
 	if len(command) == 0 {
 		return failed(NotSimulated, "no command")
@@ -117,6 +117,7 @@ type process struct {
 	w         *sim.World
 	from      *sim.Source
 	namespace string
+	name      string
 }
 
 // Why a connection fails.

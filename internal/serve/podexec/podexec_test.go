@@ -86,3 +86,25 @@ func TestCommands(t *testing.T) {
 		}
 	})
 }
+
+func TestPoliciesCutOffNamesWithoutADNSService(t *testing.T) {
+	const objects = `
+	{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {ports: [{port: 80}]}}
+	---
+	{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: closed},
+	  spec: {podSelector: {}, policyTypes: [Egress]}}
+	---
+	{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: dns},
+	  spec: {podSelector: {matchLabels: {app: open}}, policyTypes: [Egress],
+	    egress: [{ports: [{port: 53, protocol: UDP}],
+	      to: [{namespaceSelector: {}, podSelector: {matchLabels: {k8s-app: kube-dns}}}]}]}}
+`
+	s := spec.New(t).Nodes("n1").Pod("default/open", "n1", "app=open").Pod("default/mute", "n1")
+	s.Apply(objects).Settle().Inspect(1, func(w *sim.World) {
+		for pod, status := range map[string]int{"default/open": 0, "default/mute": 1} {
+			if got := Run(w, pod, []string{"nslookup", "web"}); got.Status != status {
+				t.Errorf("%s: want status %d, got %+v", pod, status, got)
+			}
+		}
+	})
+}

@@ -51,6 +51,9 @@ type Plan struct {
 	Backends []Backend
 	// Budgets are the PodDisruptionBudgets. Only ForRollout keeps them.
 	Budgets []Fields
+	// Autoscaler has the HorizontalPodAutoscaler of a workload, and Exclusive a claim of its Pods that two nodes cannot
+	// mount at once. Only ForRollout sets them.
+	Autoscaler, Exclusive map[string]string
 	// Real is set of a cluster that a bundle has.
 	Real Real
 	World

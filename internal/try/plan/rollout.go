@@ -27,9 +27,17 @@ func (p *Plan) keepForRollout() {
 	if !p.rollout {
 		return
 	}
+	p.Autoscaler, p.Exclusive = map[string]string{}, map[string]string{}
+	for _, o := range p.all {
+		p.scaleDown(o)
+		p.noteLimitsOfRollout(o)
+	}
 	p.all = slices.DeleteFunc(p.all, func(o *object) bool {
 		switch {
 		case o.is("PodDisruptionBudget"):
+			if version := o.Text("apiVersion"); version != "policy/v1" {
+				p.refuse(o, "apiVersion", "found %q, allowed: policy/v1", version)
+			}
 			o.make("metadata")["namespace"] = o.namespace
 			p.Budgets = append(p.Budgets, o.Fields)
 			return true
@@ -44,6 +52,43 @@ func (p *Plan) keepForRollout() {
 	})
 	if len(p.all) == 0 {
 		p.errs = append(p.errs, errors.New("found no workload and no Service, so there is no rollout to try"))
+	}
+}
+
+// scaleDown gives the workload of a HorizontalPodAutoscaler the fewest replicas that it can have.
+func (p *Plan) scaleDown(o *object) {
+	target := o.Map("spec", "scaleTargetRef")
+	w := p.named[target.Text("kind")+" "+o.namespace+"/"+target.Text("name")]
+	if !o.is("HorizontalPodAutoscaler") || w == nil {
+		return
+	}
+	fewest := max(1, o.Number("spec", "minReplicas"))
+	w.make("spec")["replicas"] = float64(fewest)
+	p.Autoscaler[w.id()] = o.id()
+	p.assume("%s has the fewest replicas that %s allows: %d", w.id(), o.id(), fewest)
+}
+
+// noteLimitsOfRollout notes the fields of a workload that hold up a real rollout, and not a simulated one.
+func (p *Plan) noteLimitsOfRollout(o *object) {
+	pod := o.template().Map("spec")
+	if pod == nil {
+		return
+	}
+	if o.Map("spec")["paused"] == true {
+		p.assume("%s is resumed, because a paused Deployment cannot be restarted", o.id())
+	}
+	if len(pod.List("readinessGates")) > 0 {
+		p.assume("the readiness gates of %s open at once", o.id())
+	}
+	for _, volume := range pod.Maps("volumes") {
+		claim := p.named["PersistentVolumeClaim "+o.namespace+"/"+volume.Text("persistentVolumeClaim", "claimName")]
+		if claim == nil {
+			continue
+		}
+		modes := claim.Texts("spec", "accessModes")
+		if !slices.Contains(modes, "ReadWriteMany") && !slices.Contains(modes, "ReadOnlyMany") {
+			p.Exclusive[o.id()] = claim.id()
+		}
 	}
 }
 

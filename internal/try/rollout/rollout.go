@@ -195,12 +195,25 @@ func (r *run) restart(w *workload) error {
 	}
 	t.stop(func(*service) Finding { return r.restartAdvice(w) })
 	r.checkProbes(w, template)
+	r.checkClaim(w)
 	r.warnOfShortStops(w, template)
 	if why := r.unready(w); why != "" {
 		r.foundForAll(w, Finding{Kind: Stuck, During: Restart, Reason: why})
 	}
 	r.report.Restarted = append(r.report.Restarted, r.given(w))
 	return nil
+}
+
+// checkClaim reports a workload that runs two Pods at once with a claim that only one node can mount.
+func (r *run) checkClaim(w *workload) {
+	d, isDeployment := r.object(w).(*appsv1.Deployment)
+	surges := isDeployment && d.Spec.Strategy.RollingUpdate != nil &&
+		scaled(d.Spec.Strategy.RollingUpdate.MaxSurge, 100, true) > 0
+	if claim := r.plan.Exclusive[r.given(w)]; claim != "" && (surges || r.replicas(w) > 1) {
+		r.foundForAll(w, Finding{Kind: Stuck, During: Restart, Field: w.field("volumes"),
+			Reason: "two of its Pods run at once, but only one node or Pod can mount " + claim + ", so the second may " +
+				"never start. Give each Pod its own claim in a StatefulSet, or use one replica and Recreate"})
+	}
 }
 
 // restartable returns the template of a workload, and a finding if a new template would not replace all its Pods.
@@ -271,6 +284,14 @@ func (r *run) foundForAll(w *workload, f Finding) {
 
 // found adds a finding, with the place of its field in the input.
 func (r *run) found(f Finding) {
+	given := cmp.Or(r.plan.Workload[f.Object], f.Object)
+	if claim := r.plan.Exclusive[given]; claim != "" && f.Kind == LosesEndpoints {
+		f.Field = "spec.template.spec.volumes"
+		f.Reason = "only one node can mount " + claim + ", so a Pod must stop before its successor starts. " +
+			"To avoid the outage, give each of several Pods its own claim in a StatefulSet"
+	} else if autoscaler := r.plan.Autoscaler[given]; autoscaler != "" && f.Field == "spec.replicas" {
+		f.Object, f.Field = autoscaler, "spec.minReplicas"
+	}
 	f.File, f.Line = r.plan.Place(f.Object, f.Field)
 	f.Object = cmp.Or(r.plan.Workload[f.Object], f.Object)
 	f.Reason = strings.TrimSuffix(f.Reason, ".")

@@ -20,9 +20,13 @@ func TestFindings(t *testing.T) {
 		t.Fatal(err)
 	}
 	const (
-		container = "spec.template.spec.containers[0]"
-		preStop   = "loses-connections " + container + ".lifecycle.preStop"
-		sleep     = "sleep: {seconds: 5}"
+		container  = "spec.template.spec.containers[0]"
+		preStop    = "loses-connections " + container + ".lifecycle.preStop"
+		sleep      = "sleep: {seconds: 5}"
+		autoscaler = "---\n{apiVersion: autoscaling/v2, kind: HorizontalPodAutoscaler, metadata: {name: web}, " +
+			"spec: {minReplicas: %d, maxReplicas: 5, scaleTargetRef: {kind: Deployment, name: web}}}\n---"
+		claim = "      volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]\n---\n" +
+			"{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data}, spec: {accessModes: [%s]}}\n---"
 	)
 	for _, c := range []struct{ name, old, new, want string }{
 		{"good", "", "", ""},
@@ -48,6 +52,10 @@ func TestFindings(t *testing.T) {
 			"loses-endpoints spec.selector"},
 		{"lax budget", "maxUnavailable: 1", "maxUnavailable: 2", "loses-endpoints spec.maxUnavailable"},
 		{"strict budget", "maxUnavailable: 1", "minAvailable: 100%", "stuck spec.minAvailable"},
+		{"autoscaler", "---", fmt.Sprintf(autoscaler, 1), "loses-endpoints spec.minReplicas"},
+		{"autoscaler with three", "---", fmt.Sprintf(autoscaler, 3), ""},
+		{"claim for one node", "---", fmt.Sprintf(claim, "ReadWriteOnce"), "stuck spec.template.spec.volumes"},
+		{"claim for all nodes", "---", fmt.Sprintf(claim, "ReadWriteMany"), ""},
 		{"wrong port", "targetPort: 8080", "targetPort: 81", "not-tested spec.ports[0]"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
