@@ -1,6 +1,6 @@
 # The Makefile at the top of the repository includes this file, so paths are relative to the top.
 .PHONY: cluster cluster-down cluster-run cluster-upgrade cluster-diagnose cluster-uninstall conformance
-.PHONY: conformance-all conformance-policies conformance-policy-api bad-days bench-cluster
+.PHONY: conformance-all conformance-policies conformance-policy-api bad-days bench-cluster cluster-default-deny
 .PHONY: cluster-kubeadm cluster-kubeadm-shell kubeadm-parts cluster-rollout
 
 ##@ A real Kubernetes cluster on this machine (root)
@@ -27,6 +27,9 @@ cluster-upgrade: helm ## Create the cluster with the release RELEASED, and upgra
 
 cluster-diagnose: ## Break the cluster, and check that trace and bundle find the cause
 	$(OPERATOR) -run Diagnose
+
+cluster-default-deny: helm ## Observe an application, suggest and apply policies, and check what they block
+	$(OPERATOR) -run DefaultDeny
 
 cluster-uninstall: helm ## Uninstall Towtank as documented, and check that the nodes are clean
 	@bash e2e/cluster/uninstall.sh
