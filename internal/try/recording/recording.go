@@ -71,6 +71,7 @@ func Read(files ...File) (*Recording, error) {
 	r.joinRecords()
 	r.joinFlows()
 	r.Connections = seen.Join(r.Connections, nil)
+	r.adoptOrphans()
 	if !slices.ContainsFunc(r.Connections, func(c seen.Count) bool { return c.Verdict.Delivered() }) {
 		return nil, fmt.Errorf("%s: found no connection that was allowed, so there is nothing to test; agents record "+
 			"them with the setting flowLog: all, or while towtank observe runs", strings.Join(names, ", "))
@@ -242,6 +243,29 @@ func (r *reading) finish() {
 	}
 	slices.SortFunc(r.APIServer, netip.AddrPort.Compare)
 	r.APIServer = slices.Compact(r.APIServer)
+}
+
+// adoptOrphans puts Pods back into their workloads, by their names. An agent no longer knows the owner of a Pod that
+// was deleted while its container still runs.
+func (r *reading) adoptOrphans() {
+	owners := map[[2]string]seen.End{}
+	for _, c := range r.Connections {
+		for _, e := range []seen.End{c.Client, c.Server} {
+			if e.IsPod() && e.Kind != "Pod" {
+				owners[[2]string{e.Namespace, e.Workload}] = e
+			}
+		}
+	}
+	for i := range r.Connections {
+		for _, e := range []*seen.End{&r.Connections[i].Client, &r.Connections[i].Server} {
+			_, isDescribed := r.workloads[[3]string{e.Namespace, e.Workload, e.Kind}]
+			_, name := ownerByName(e.Workload)
+			if owner, known := owners[[2]string{e.Namespace, name}]; known && e.Kind == "Pod" && !isDescribed {
+				*e = owner
+			}
+		}
+	}
+	r.Connections = seen.Join(r.Connections, nil)
 }
 
 // describe adds a workload. Of the labels in several descriptions, it keeps those that all of them have.

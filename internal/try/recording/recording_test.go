@@ -61,6 +61,21 @@ func TestFlowLog(t *testing.T) {
 	}
 }
 
+// These records do not have the client as policies see it.
+func TestRecordsOfOtherClients(t *testing.T) {
+	const start = `{"time":"2026-01-01T10:00:01Z","node":"n1","protocol":"TCP","port":80,"verdict":"allowed",`
+	const toHost, leaving = `"server":{"address":"198.51.100.1"}`, `,"egressIP":"172.18.0.60"`
+	g := NewWithT(t)
+	r, err := read(flowLog +
+		start + `"client":{"address":"10.10.2.9"},` + toHost + leaving + "}\n" +
+		start + `"client":{"address":"203.0.113.5"},"server":{"address":"10.10.2.3"},` +
+		`"masqueraded":"10.10.1.1:9"}` + "\n" +
+		start + `"client":{"namespace":"shop","pod":"web-7848d6c4d5-th9v2","node":"n1"},` + toHost + leaving + "}\n")
+	g.Expect(err).NotTo(HaveOccurred())
+	g.Expect(connections(r)).To(ConsistOf(HavePrefix("dropped"), HaveSuffix("by shop/db:80"),
+		"allowed node/n1 -> 10.10.2.3 TCP/80 x1", "allowed shop/web -> 198.51.100.1 TCP/80 x1"))
+}
+
 func saved(change func(*seen.File)) string {
 	f := seen.File{Nodes: []seen.Node{{Name: "n1", Seconds: 9}, {Name: "n2", Seconds: 9}},
 		Connections: []seen.Count{{Count: 1, Edge: seen.Edge{Protocol: "TCP", Port: 80, Verdict: seen.Allowed,

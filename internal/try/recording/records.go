@@ -25,16 +25,19 @@ func (r *reading) record(data []byte) error {
 	if line.Time.IsZero() {
 		return errors.New("time: is required")
 	}
-	key := recordKey{line.Edge, line.Node}
+	r.heard(line.Node, line.Time)
+	if line.EgressIP.IsValid() && !line.Client.IsPod() {
+		return nil // the connection only leaves through this node, and the client's node has its own record
+	}
+	key := recordKey{line.Counted(), line.Node}
 	if r.records[key] == nil {
-		if err := checkEdge(line.Edge); err != nil {
+		if err := checkEdge(key.Edge); err != nil {
 			return err
 		}
-		r.records[key] = &seen.Count{Edge: line.Edge, Node: line.Node}
+		r.records[key] = &seen.Count{Edge: key.Edge, Node: line.Node}
 		r.order = append(r.order, r.records[key])
 	}
 	r.records[key].Add(1, line.Time, line.Time)
-	r.heard(line.Node, line.Time)
 	for _, e := range []seen.End{line.Client, line.Server} {
 		if e.IsPod() && e.Node != "" { // towtank observe prints one line for both nodes
 			r.heard(e.Node, line.Time)
