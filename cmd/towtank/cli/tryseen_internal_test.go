@@ -31,7 +31,7 @@ func TestSuggestAndTrySeenOnABundle(t *testing.T) {
 	}
 	pod := func(name string) seen.End { return seen.End{Namespace: "default", Kind: "Pod", Workload: name} }
 	file := seen.File{
-		Nodes: []seen.Node{{Name: "n1", Seconds: 90}, {Name: "n2", Seconds: 80}, {Name: "n3", Seconds: 9}},
+		Nodes: []seen.Node{{Name: "n1", Seconds: 90}, {Name: "n2", Seconds: 80}, {Name: "n3", Seconds: 70}},
 		Connections: []seen.Count{{Count: 2, Edge: seen.Edge{Client: pod("client"), Server: pod("web"), Protocol: "TCP",
 			Port: 8080, Service: "default/web", ServicePort: 80, Verdict: seen.Allowed}}}}
 	write("towtank-bundle/"+seen.BundleFile, file.Encode())

@@ -31,14 +31,21 @@ func TestDefaultDeny(t *testing.T) {
 	c.Expect(commands).To(HaveLen(4))
 	c.settings("flowLog=all", "networkPolicy=audit")
 	t.Cleanup(func() { c.settings() })
+	longEnough := time.After(time.Minute) // a shorter recording counts as incomplete
 	a := newApplication(c)
 	a.works()
+	<-longEnough
 
 	dir := t.TempDir()
 	for _, command := range commands {
 		t.Log("$ " + command[1] + "\n" + c.run("cd "+dir+" && "+command[1]))
 	}
 	t.Log(c.run("cat " + dir + "/policies.yaml"))
+	// Closing the node port loses the outside's connections, also those that a node has masqueraded.
+	closed, err := c.try("cd " + dir + " && kubectl -n shop create service clusterip web --tcp=80:8080 " +
+		"--dry-run=client -o yaml | towtank try cluster: - -n shop --seen seen.json")
+	c.Expect(err).To(MatchError("exit status 1"), closed)
+	c.Expect(closed).To(And(ContainSubstring("LOST      node/"), ContainSubstring("has no node port")))
 	forbidden := [][2]string{{"stranger", "api"}, {"stranger", "db"}, {"web", "db"}, {"db", "api"}, {"client", "db"}}
 	for _, pair := range forbidden {
 		c.Expect(a.dial(pair[0], pair[1])).To(Equal(peer.OK), "in audit mode: %v", pair)
@@ -88,7 +95,8 @@ func newApplication(c *cluster) *application {
 			name, tiers[name], version.Image))
 	}
 	c.run("kubectl -n shop expose deployment web --port=80 --target-port=8080 --type=NodePort")
-	c.run("kubectl -n shop expose deployment api db --port=80 --target-port=8080")
+	c.run("kubectl -n shop expose deployment api --port=80 --target-port=8080")
+	c.run("kubectl -n shop expose deployment db --port=80 --target-port=8080")
 	c.run("kubectl -n shop rollout status --timeout=3m deployment")
 	a := &application{cluster: c}
 	a.connect()
@@ -139,7 +147,7 @@ func (a *application) works() {
 			answered := map[string]bool{}
 			a.Eventually(func() (map[string]bool, error) {
 				r, err := dialName(p, pair[1]+".shop.svc.cluster.local", 80)
-				if r.Verdict == peer.OK {
+				if r.Verdict == peer.OK && strings.HasPrefix(r.Name, pair[1]+"-") {
 					answered[r.Name] = true
 				}
 				return answered, err

@@ -71,7 +71,7 @@ func joined(client, server *Count, only bool) Count {
 		both.Client = client.Client
 	}
 	if client.Service != "" {
-		both.Service, both.ServicePort = client.Service, client.ServicePort
+		both.Service, both.ServicePort, both.Entry = client.Service, client.ServicePort, client.Entry
 	}
 	if client.Verdict == Audited && server.Verdict == Allowed {
 		both.Verdict = Audited
@@ -137,5 +137,5 @@ func compare(a, b Count) int {
 	}
 	return cmp.Or(ends(a.Client, b.Client), ends(a.Server, b.Server), cmp.Compare(a.Protocol, b.Protocol),
 		cmp.Compare(a.Port, b.Port), cmp.Compare(a.Service, b.Service), cmp.Compare(a.ServicePort, b.ServicePort),
-		cmp.Compare(a.Verdict, b.Verdict), remote(a)-remote(b))
+		cmp.Compare(a.Verdict, b.Verdict), a.Entry.Compare(b.Entry), remote(a)-remote(b))
 }

@@ -106,6 +106,8 @@ type Edge struct {
 	Service     string  `json:"service,omitempty"`
 	ServicePort uint16  `json:"servicePort,omitempty"`
 	Verdict     Verdict `json:"verdict"`
+	// Entry is the node port, load balancer or external IP that an outside client dialled. Counted sets it.
+	Entry netip.AddrPort `json:"entry,omitzero"`
 }
 
 // Record is one new connection. Its JSON is a line of the setting flowLog, and of towtank observe --json.
@@ -128,6 +130,9 @@ type Record struct {
 // Counted returns the edge under which the record is counted. Its client is the one that the server's policies see.
 func (r *Record) Counted() Edge {
 	e := r.Edge
+	if e.Service != "" && !e.Client.IsPod() && !e.Client.IsNode() {
+		e.Entry = r.Dialled
+	}
 	if a := r.Masqueraded.Addr(); a.IsValid() && a != e.Client.Address && !r.EgressIP.IsValid() {
 		e.Client = End{Address: a, Node: r.Node}
 	}

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -24,6 +25,7 @@ func (p *Plan) observe() {
 		if spec == nil {
 			continue
 		}
+		p.observeWorkload(o, spec)
 		if servers, own := resolvers(spec); own {
 			p.Resolvers[o.id()] = servers
 		}
@@ -36,6 +38,38 @@ func (p *Plan) observe() {
 		}
 	}
 	p.observeNodes()
+}
+
+// observeWorkload notes what try --seen and suggest need to know of a Pod or a workload.
+func (p *Plan) observeWorkload(o *object, spec Fields) {
+	for _, c := range slices.Concat(spec.Maps("containers"), spec.Maps("initContainers")) {
+		for _, action := range []Fields{c.Map("readinessProbe"), c.Map("livenessProbe"), c.Map("startupProbe"),
+			c.Map("lifecycle", "postStart"), c.Map("lifecycle", "preStop")} {
+			for _, how := range []string{"httpGet", "tcpSocket", "grpc"} {
+				port, name := action.Number(how, "port"), action.Text(how, "port")
+				for _, declared := range c.Maps("ports") {
+					if name != "" && declared.Text("name") == name {
+						port = declared.Number("containerPort")
+					}
+				}
+				if port > 0 {
+					p.Probed[o.id()] = append(p.Probed[o.id()], port)
+				}
+			}
+		}
+	}
+	owners := []string{cmp.Or(p.Workload[o.id()], o.id())}
+	if o.is(kube.KindPod) {
+		owners = p.ownersOf(o)
+		if created, err := time.Parse(time.RFC3339, o.Text("metadata", "creationTimestamp")); err == nil {
+			p.Started[o.id()] = created
+		}
+	}
+	for _, id := range owners {
+		if owner := cmp.Or(p.named[id], p.sources[id]); owner != nil && p.Selected[o.id()] == nil {
+			p.Selected[o.id()] = owner.Map("spec", "selector", "matchLabels")
+		}
+	}
 }
 
 // resolvers reports whether a Pod bypasses the cluster's DNS, and returns its name servers unless they are its node's.

@@ -13,6 +13,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 	"unicode"
 
 	"towtank/internal/ground/plain"
@@ -133,7 +134,8 @@ func lay(real Real, foldAbove int, rollout bool, namespace string, files []lang.
 		named: map[string]*object{}, sources: map[string]*object{}, left: map[string]int{},
 		World: World{
 			Resolvers: map[string][]netip.Addr{}, Placed: map[string]bool{}, Addresses: map[string][]netip.Addr{},
-			Folded: map[string]int{},
+			Folded: map[string]int{}, Probed: map[string][]int{}, Selected: map[string]Fields{},
+			Started: map[string]time.Time{},
 		},
 	}
 	var verbatim func() []byte

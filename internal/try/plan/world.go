@@ -1,6 +1,9 @@
 package plan
 
-import "net/netip"
+import (
+	"net/netip"
+	"time"
+)
 
 // World is what the manifests say about connections, besides the objects that go into the cluster.
 //
@@ -20,6 +23,13 @@ type World struct {
 	// Resolvers has the Pods and workloads that do not use the cluster's DNS, with the name servers that they name. The
 	// list is empty if they use those of their node.
 	Resolvers map[string][]netip.Addr
+
+	// Probed has the ports to which the kubelet connects for probes and lifecycle hooks.
+	Probed map[string][]int
+	// Selected has the labels in the selector of a Pod's controller, which no release can change.
+	Selected map[string]Fields
+	// Started says when a Pod of a real cluster was created.
+	Started map[string]time.Time
 
 	// Placed has the Pods and workloads whose node the input names.
 	Placed map[string]bool

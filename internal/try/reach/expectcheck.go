@@ -245,6 +245,9 @@ func (c *cluster) check(earlier *cluster) {
 							strings.Join(c.names(wrong, l), ", "), l.target, l.detail(), g.sign())}, why...), " "))
 					}
 				}
+				if e.verb == allow && l.kind == toService && strings.HasPrefix(e.to.name, servicePrefix) {
+					unmet[e] = union(unmet[e], c.cannotLookUp(clients.and(left))...)
+				}
 				left = left.without(clients)
 			}
 		}
@@ -273,6 +276,41 @@ func (c *cluster) check(earlier *cluster) {
 				Finding{Kind: BrokenPromise, Text: plain.Line(text), File: c.Expect.file, Line: e.number})
 		}
 	}
+}
+
+// blockedDNS returns the outcome of a client's name lookups if policies block them, and the first expectation about
+// them does not have one of some verbs. Otherwise it returns nil.
+func (c *cluster) blockedDNS(from *client, accepting ...verb) *outcome {
+	if from == nil || from.workload == nil || from.kind == fromAssumed && from.workload.assumed.standsFor == "" {
+		return nil
+	}
+	if _, own := c.ownResolver(from.workload); own {
+		return nil
+	}
+	var blocked *outcome
+	for _, w := range c.workloads {
+		i := slices.IndexFunc(w.lines, func(l *line) bool { return l.port == dnsPorts[0] && w.isDNS() })
+		if i < 0 {
+			continue
+		}
+		rules := about(c.Expect.lines, part{line: w.lines[i]})
+		k := slices.IndexFunc(rules, func(e *expectation) bool { return e.from.isClient(from) })
+		if o := w.lines[i].of(from); o.verdict() == Blocked && (k < 0 || !slices.Contains(accepting, rules[k].verb)) {
+			blocked = o
+		}
+	}
+	return blocked
+}
+
+// cannotLookUp describes the clients that DNS is closed to, although no expectation says anything about that.
+func (c *cluster) cannotLookUp(clients set) (out []string) {
+	for i := range clients.all() {
+		if c.blockedDNS(c.clients[i], allow, deny, ignore) != nil {
+			out = append(out, fmt.Sprintf("%s cannot look up the Service, because policies block DNS. If it needs no "+
+				"DNS, add: ignore %[1]s -> dns", c.clients[i].id))
+		}
+	}
+	return out
 }
 
 // hint suggests a name for a pattern that matches nothing.

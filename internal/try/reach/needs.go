@@ -46,6 +46,8 @@ type Workload struct {
 	Namespace, Name string
 	// Labels are those that all its Pods have, and keep from one release to the next.
 	Labels labels.Set
+	// Fixed are the labels in the selector of its controller, if that is known.
+	Fixed labels.Set
 	// Pods has all labels of each Pod. It is nil if the input lacks the Pods, and Labels is a selector for them.
 	Pods []labels.Set
 }
@@ -141,8 +143,15 @@ func (n *Needs) findWorkloads() error {
 		}
 		out := &Workload{Namespace: p.Namespace, Name: strings.TrimPrefix(w.name, p.Namespace+"/"),
 			Labels: stableLabels(w.labels())}
-		if len(out.Labels) == 0 && strings.HasPrefix(w.id, "Job ") {
-			out.Labels["job-name"] = p.Labels["job-name"]
+		out.Fixed = labels.Set{}
+		for key, value := range out.Labels {
+			if r.Plan.Selected[p.object()][key] != nil || r.Plan.Selected["Pod "+p.name][key] != nil {
+				out.Fixed[key] = value
+			}
+		}
+		kind, name, _ := strings.Cut(w.id, " ")
+		if kind, _ = seen.Owner(kind, name, ""); len(out.Labels) == 0 && kind == "Job" {
+			out.Labels["job-name"], out.Fixed["job-name"] = p.Labels["job-name"], p.Labels["job-name"]
 		}
 		for _, p := range w.pods {
 			out.Pods = append(out.Pods, p.Labels)
@@ -178,6 +187,8 @@ func (n *Needs) add(from, to Peer, port ports, why string) {
 	n.List = append(n.List, Need{from, to, Port{port.protocol, port.first, port.last, port.name}, why})
 }
 
+const dnsService = "kube-system/kube-dns"
+
 var dnsPorts = []ports{single(53, corev1.ProtocolUDP), single(53, corev1.ProtocolTCP)}
 
 func (w *workload) isDNS() bool { return w != nil && pattern{name: dnsID}.isWorkload(w) }
@@ -211,7 +222,7 @@ func (n *Needs) addDNS() {
 // node, or the DNS of OpenShift.
 func (u *use) isOtherDNS() bool {
 	return u.Port == 53 && u.Server.Address.IsLinkLocalUnicast() ||
-		u.ServicePort == 53 && (u.Service == "kube-system/kube-dns" || u.Service == "openshift-dns/dns-default")
+		u.ServicePort == 53 && (u.Service == dnsService || u.Service == "openshift-dns/dns-default")
 }
 
 // usingAPIServer returns the covered workloads that the expectations do not keep from the API server, and reports
@@ -262,9 +273,13 @@ func (n *Needs) addAPIServer() {
 // wanted returns the used connections that the expectations do not deny or ignore.
 func (n *Needs) wanted(r *replay) []*use {
 	return slices.DeleteFunc(slices.Clone(r.uses), func(u *use) bool {
-		namespace, _, _ := strings.Cut(u.Service, "/")
-		return r.excused(u) || !n.covers(u.Client.Namespace) && !n.covers(u.Server.Namespace) && !n.covers(namespace)
+		return !n.concerns(u) || r.verbFor(u) != allow
 	})
+}
+
+func (n *Needs) concerns(u *use) bool {
+	namespace, _, _ := strings.Cut(u.Service, "/")
+	return n.covers(u.Client.Namespace) || n.covers(u.Server.Namespace) || n.covers(namespace)
 }
 
 const (
@@ -310,7 +325,15 @@ func (n *Needs) toWorkload(from Peer, w *workload, port ports, why string) {
 		n.add(from, to, port, cmp.Or(wider, why))
 		return
 	}
+	n.toNodes(from, port)
+}
+
+// toNodes needs a port on all nodes, because a client or a server on the network of a node may move to any of them.
+func (n *Needs) toNodes(from Peer, port ports, used ...netip.Addr) {
 	var nodes []netip.Addr
+	for _, node := range n.before.rec.Nodes {
+		nodes = union(nodes, node.Addresses...)
+	}
 	for _, id := range sorted(n.before.Plan.Addresses) {
 		if strings.HasPrefix(id, "Node ") {
 			nodes = union(nodes, n.before.Plan.Addresses[id]...)
@@ -320,7 +343,7 @@ func (n *Needs) toWorkload(from Peer, w *workload, port ports, why string) {
 		n.add(from, Peer{}, port, whyHost)
 		return
 	}
-	for _, a := range nodes {
+	for _, a := range union(nodes, used...) {
 		n.add(from, Peer{Network: alone(a)}, port, "its target uses the network of a node. Add new nodes to this rule")
 	}
 }
@@ -347,13 +370,18 @@ func (n *Needs) toService(from Peer, sp *servicePort, why string) {
 }
 
 func (n *Needs) addUse(u *use) {
+	if u.isOtherDNS() && u.Protocol == "UDP" { // a reply that is too long is repeated over TCP
+		again := *u
+		again.Protocol = "TCP"
+		n.addUse(&again)
+	}
 	r := n.before
 	from, why := Peer{}, whyNoPod
 	isNameless := func(e seen.End, m *match) bool {
 		return m != nil && r.byName[m.name] == nil || m == nil && !e.IsNode() && r.isPodAddress(e.Address)
 	}
 	switch {
-	case u.Service == seen.APIService, u.Local && u.Service == "":
+	case u.Service == seen.APIService, u.isProbe:
 		return
 	case isNameless(u.Client, u.from):
 		n.unnamed = append(n.unnamed, u)
@@ -382,6 +410,8 @@ func (n *Needs) addUse(u *use) {
 		}
 	case u.to != nil:
 		n.toWorkload(from, r.byName[u.to.name], port, why)
+	case u.Server.IsNode() && !u.isOtherDNS():
+		n.toNodes(from, port, u.Server.Address)
 	case r.addressesUsed(u) > manyAddresses:
 		n.add(from, Peer{}, port, fmt.Sprintf("it has used more than %d addresses on this port", manyAddresses))
 	default:

@@ -87,11 +87,6 @@ func (svc *service) isNameOnly() bool { return len(svc.lines) == 1 && svc.lines[
 // throughService dials every endpoint of a Service, because the next connection may be led to any of them.
 func (r *replay) throughService(u *use, from *client, svc *service) *outcome {
 	sp := svc.portFor(u)
-	if sp != nil && u.to != nil && len(sp.pods) > 0 && u.to.name != "" &&
-		!slices.ContainsFunc(sp.pods, func(p *pod) bool { return p.of.name == u.to.name }) {
-		r.warnings = union(r.warnings, fmt.Sprintf("%s no longer leads to %s. It leads to %s.", svc.id, u.Server,
-			sp.pods[0].of.id))
-	}
 	switch {
 	case sp == nil:
 		return lost("%s has no port %s", svc.id, single(u.ServicePort, corev1.Protocol(u.Protocol)))
@@ -99,6 +94,14 @@ func (r *replay) throughService(u *use, from *client, svc *service) *outcome {
 		return r.direct(u, from)
 	case svc.isNameOnly():
 		return unsure("%s has no ClusterIP that Towtank serves, so its name leads to other addresses", svc.id)
+	}
+	if doubt := r.redirected(u, sp); doubt != nil {
+		return doubt
+	}
+	if closed := r.closedEntry(u, sp); closed != nil {
+		return closed
+	}
+	switch {
 	case from != nil:
 		return svc.lines[sp.index].of(from)
 	case u.Client.IsNode() || r.isGateway(u.Client.Address):
@@ -128,6 +131,38 @@ func (r *replay) throughService(u *use, from *client, svc *service) *outcome {
 	return lost("%s has no node port, load balancer or external IP for clients outside the cluster", svc.id)
 }
 
+// redirected returns a doubt if a Service port may no longer lead to the process that answered a use, or else nil.
+func (r *replay) redirected(u *use, sp *servicePort) *outcome {
+	backends := sp.backends()
+	if r.asIs || u.to == nil || u.to.name == "" || len(backends) == 0 {
+		return nil
+	}
+	i := slices.IndexFunc(backends, func(b backend) bool { return b.of.name == u.to.name })
+	switch {
+	case i < 0:
+		return unsure("%s no longer leads to %s. It leads to %s", sp.id, u.Server, backends[0].of.id)
+	case backends[i].port != u.port() && r.undeclared(backends[i].of.pods[0]):
+		return unsure("%s answered on port %d, and declares no port. If it now listens on %d, declare that port",
+			u.Server, u.Port, backends[i].port.first)
+	}
+	return nil
+}
+
+// closedEntry returns the loss of the way by which an outside client entered a Service, or nil if it is still there.
+func (r *replay) closedEntry(u *use, sp *servicePort) *outcome {
+	switch number := int32(u.Entry.Port()); {
+	case !u.Entry.IsValid(), slices.Contains(addresses(sp.Spec.ClusterIPs), u.Entry.Addr()):
+	case number != sp.port.Port:
+		if sp.port.NodePort == 0 || r.givesNodePort(sp) && sp.port.NodePort != number {
+			return lost("%s has no node port %d", sp.id, number)
+		}
+	case sp.port.NodePort == number, slices.Contains(addresses(sp.Spec.ExternalIPs), u.Entry.Addr()):
+	case sp.Spec.Type != corev1.ServiceTypeLoadBalancer:
+		return lost("%s has no load balancer, and no external IP %s", sp.id, u.Entry.Addr())
+	}
+	return nil
+}
+
 // direct dials the server of a use without a Service.
 func (r *replay) direct(u *use, from *client) *outcome {
 	if u.to == nil {
@@ -144,7 +179,7 @@ func (r *replay) direct(u *use, from *client) *outcome {
 	case !r.asIs && r.inhabited[u.Server.Namespace] && (w == nil || u.to.guest):
 		return lost("%s is not in the input. If it is deployed separately, add its manifest, or the cluster with "+
 			"--context", u.Server)
-	case w == nil && u.Local:
+	case w == nil && u.isProbe:
 		return only(nil)
 	case w == nil:
 		return r.absent(u.Server)
@@ -153,7 +188,7 @@ func (r *replay) direct(u *use, from *client) *outcome {
 	}
 	each := []*outcome{r.notListening(w, u.port())}
 	switch {
-	case u.Local && u.Service == "":
+	case u.isProbe:
 		each = append(each, only(nil))
 	case from == nil:
 		each = append(each, r.fromAddress(u.Client, w, u.port()))

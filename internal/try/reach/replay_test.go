@@ -33,6 +33,7 @@ func TestReplay(t *testing.T) {
 	const port, forward = "{containerPort: 8080}", "{port: 80, targetPort: 8080}"
 	web, job := deployment("web", 2, "", port), deployment("job", 1, "", "")
 	db, dbService := deployment("db", 2, "", port), service("db", "db", "", forward)
+	db = strings.Replace(db, "image: x,", "image: x, readinessProbe: {tcpSocket: {port: 8080}},", 1)
 	shop := web + job + db + dbService
 	only := func(peer string) string { return policy("db", "ingress: [{from: ["+peer+"]}]") }
 	exit := func(rules string) string { return policy("web", "policyTypes: [Egress], egress: ["+rules+"]") }
@@ -46,6 +47,13 @@ func TestReplay(t *testing.T) {
 	scaled := strings.Replace(db, "replicas: 2", "", 1)
 	gossip := used(seenPod("db"), seenPod("db"), 8080, "")
 	hairpin := used(seenPod("db"), seenPod("db"), 8080, "default/db")
+	exposed := func(kind, more string) string {
+		return web + db + service("db", "db", kind, "{port: 80, targetPort: 8080"+more+"}")
+	}
+	// The entry node has masqueraded these clients.
+	balanced := used(remote.Client, seenPod("db"), 8080, "default/db")
+	nodePort := balanced
+	balanced.Entry, nodePort.Entry = netip.MustParseAddrPort("192.0.2.1:80"), netip.MustParseAddrPort("192.0.2.2:30080")
 	with := func(more ...seen.Count) []seen.Count { return append(more, webToDB) }
 	for _, c := range []struct {
 		name, manifests string
@@ -59,7 +67,7 @@ func TestReplay(t *testing.T) {
 		{"an audited one was delivered", shop + only(app("web")), with(audited), "", false, "LOST default/job"},
 		{"a used one is closed", shop + only(app("job")), with(), "", false,
 			"LOST default/web -> svc/default/db:80 (default/db:8080), used 3 times NetworkPolicy default/db denies"},
-		{"that is expected", shop + only(app("job")), with(), "deny default/web -> default/db", true,
+		{"that is expected", shop + only(app("job")), with(audited), "deny default/web -> default/db", true,
 			"1 lost as expected"},
 		{"policies alone", only(app("job")), with(), "", false, "LOST default/web"},
 		{"policies alone that keep it", only(app("web")), with(), "", true, "1 kept"},
@@ -82,20 +90,41 @@ func TestReplay(t *testing.T) {
 			false, "UNKNOWN x/gone"},
 		{"a Pod without a name", shop, with(used(seenAt("10.99.0.7"), seenPod("db"), 8080, "")), "", false,
 			"does not say which Pod had it"},
-		{"the Service leads to another workload", web + db + service("db", "web", "", forward), with(), "", true,
+		{"the Service leads to another workload", web + db + service("db", "web", "", forward), with(), "", false,
 			"Service default/db no longer leads to default/db"},
-		{"replicas that the manifests do not show", web + scaled + dbService + only(app("web")), with(gossip), "", false,
-			"LOST default/db -> default/db:8080"},
+		{"it leads to another port that the Pods do not declare", web + deployment("db", 1, "", "") +
+			service("db", "db", "", "{port: 80, targetPort: 8081}"), with(), "", false, "listens on 8081"},
+		{"a deny does not accept a broken Service", web + db + service("db", "none", "", forward),
+			with(used(seenPod("db"), seenPod("web"), 8080, "")), "deny default/web -> default/db", false, "1 lost,"},
+		{"every loss is expected", shop + only(app("job")), with(), "ignore * -> *", false, "loss of every connection"},
+		{"a load balancer stays", exposed("type: LoadBalancer,", ""), with(balanced), "", true, "2 kept"},
+		{"it becomes a node port", exposed("type: NodePort,", ""), with(balanced), "", false, "has no load balancer"},
+		{"a node port stays", exposed("type: NodePort,", ", nodePort: 30080"), with(nodePort), "", true, "2 kept"},
+		{"it gets another number", exposed("type: NodePort,", ", nodePort: 30081"), with(nodePort), "", false,
+			"has no node port 30080"},
+		{"it is removed", shop, with(nodePort), "", false, "has no node port 30080"},
+		{"only probes were seen", shop + only(app("job")), []seen.Count{probe}, "", false, "concerns the input"},
+		{"a workload had only probes", shop, []seen.Count{probe, used(seenPod("job"), seenPod("web"), 8080, "")}, "",
+			true, "Workloads without a seen connection: default/db"},
+		{"its node uses a port that is not probed", web + deployment("db", 1, "", port) + dbService + only(app("web")),
+			with(probe), "", false, "LOST node/n1"},
+		{"DNS was not seen, and is cut off", shop + exit("{to: ["+app("db")+"]}"), with(), "", false,
+			"LOST default/web -> dns"},
+		{"the client needs no DNS", shop + exit("{to: ["+app("db")+"]}"), with(), "ignore default/web -> dns", true,
+			"1 kept"},
+		{"replicas that the manifests do not show", web + scaled + dbService + only(app("web")), with(gossip), "",
+			false, "LOST default/db -> default/db:8080"},
 		{"they use their Service", web + scaled + dbService + only(app("web")), with(hairpin), "", false,
 			"LOST default/db -> svc/default/db:80"},
-		{"they are allowed", web + scaled + dbService + only(app("web")+", "+app("db")), with(gossip, hairpin), "", true,
-			"3 kept"},
+		{"they are allowed", web + scaled + dbService + only(app("web")+", "+app("db")), with(gossip, hairpin), "",
+			true, "3 kept"},
 		{"a single replica uses its Service", web + deployment("db", 1, "", port) + dbService + only(app("web")),
 			with(hairpin), "", true, "2 kept"},
 		{"replicas of a workload that the input lacks", only(app("web")), with(gossip), "", false, "1 kept, 1 lost"},
 		{"a probe of the kubelet", shop + only(app("web")), with(probe), "", true, "2 kept"},
 		{"another node", shop + only(app("web")), with(remote), "", false, "LOST node/n1"},
-		{"an address outside", shop + exit("{to: ["+app("db")+", {ipBlock: {cidr: 198.51.100.0/24}}]}"),
+		{"an address outside",
+			shop + exit("{to: ["+app("db")+", {ipBlock: {cidr: 198.51.100.0/24}}]}, "+toDNS),
 			with(used(seenPod("web"), seenAt("198.51.100.7"), 443, ""),
 				used(seenPod("web"), seenAt("192.0.2.7"), 443, "")), "", false, "2 kept, 1 lost"},
 		{"the API server", shop + exit("{to: ["+app("db")+"]}"),
@@ -131,5 +160,18 @@ func TestReplay(t *testing.T) {
 				t.Errorf("found ok=%t, want %t and %q:\n%s", ok, c.ok, c.want, text)
 			}
 		})
+	}
+}
+
+// A client finds a Service by its name, so an allow line for a Service also needs DNS.
+func TestAllowNeedsDNS(t *testing.T) {
+	const allowed = "allow default/web -> svc/default/db\n"
+	manifests := deployment("web", 1, "", "") + deployment("db", 1, "", "") + service("db", "db", "", "{port: 80}") +
+		policy("web", "policyTypes: [Egress], egress: [{to: ["+app("db")+"]}]")
+	if unmet := expecting(t, manifests, allowed).Unmet; len(unmet) != 1 || !strings.Contains(unmet[0], "DNS") {
+		t.Errorf("found %q", unmet)
+	}
+	if unmet := expecting(t, manifests, allowed+"ignore * -> dns").Unmet; len(unmet) > 0 {
+		t.Errorf("found %q", unmet)
 	}
 }

@@ -1,6 +1,7 @@
 package reach
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -55,9 +56,14 @@ func Replay(live *scenarios.Live, o Options, rec *recording.Recording, allowGaps
 	if err := r.hasUses(); err != nil {
 		return nil, err
 	}
-	out := &Replayed{Connections: r.judge(r.uses), Nodes: rec.Nodes, Gaps: r.gaps(r.changed()), Unseen: r.unseen}
+	out := &Replayed{Connections: append(r.judge(r.uses), r.withoutDNS()...), Nodes: rec.Nodes}
+	out.Gaps = r.gaps(r.changed())
+	sortUsed(out.Connections)
+	if !slices.ContainsFunc(out.Connections, func(u Used) bool { return u.What != Expected }) {
+		out.Gaps = append(out.Gaps, "the expectations accept the loss of every connection in it")
+	}
 	r.check(nil)
-	out.Unmet, out.Warnings = r.t.Unmet, slices.Concat(r.warnings, r.t.Warnings)
+	out.Unseen, out.Unmet, out.Warnings = r.unseen(), r.t.Unmet, slices.Concat(r.olderPods(), r.t.Warnings)
 	out.Assumed = slices.Concat(r.assumptions(), r.t.Assumed)
 	out.Left = slices.Concat(r.leftOut(), r.t.Left)
 	out.OK = len(out.Unmet) == 0 && (allowGaps || len(out.Gaps) == 0) &&
@@ -67,8 +73,11 @@ func Replay(live *scenarios.Live, o Options, rec *recording.Recording, allowGaps
 
 // hasUses returns an error if the recording and the input are about different things, so that nothing could fail.
 func (r *replay) hasUses() error {
-	if len(r.uses) > 0 {
+	if slices.ContainsFunc(r.uses, func(u *use) bool { return !u.isProbe }) {
 		return nil
+	}
+	if len(r.uses) > 0 {
+		return errors.New("--seen: no connection of the recording concerns the input, other than probes of the kubelet")
 	}
 	return fmt.Errorf("--seen: no connection of the recording concerns the input; the recording has connections in "+
 		"%s. If your manifests name no namespace, give it with -n", first(sorted(r.skipped), 8))
@@ -80,7 +89,7 @@ func (r *replay) judge(uses []*use) []Used {
 	for _, u := range uses {
 		o, from := r.dialUse(u)
 		result := r.used(u.Client.String(), u.target(), o, from)
-		if r.excused(u) && result.fails() {
+		if v := r.verbFor(u); v == ignore && result.fails() || v == deny && result.blocked {
 			result.What = Expected
 		}
 		key := [3]string{result.What, result.From, result.To}
@@ -133,12 +142,77 @@ func (r *replay) gaps(namespaces []string) []string {
 		out = append(out, "it has no record from "+some(silent)+", where Pods of the input run")
 	}
 	heard := map[string]bool{}
-	for _, c := range r.rec.Connections {
-		heard[c.Client.Namespace], heard[c.Server.Namespace] = true, true
+	for _, u := range r.uses {
+		if !u.isProbe {
+			heard[u.Client.Namespace], heard[u.Server.Namespace] = true, true
+		}
 	}
 	silent = slices.DeleteFunc(slices.Clone(namespaces), func(name string) bool { return heard[name] })
 	if len(silent) > 0 {
 		out = append(out, "it has no connection in the namespace "+first(silent, 8)+"; -n selects one namespace")
+	}
+	return out
+}
+
+// unseen returns the workloads that have no connection in the recording, other than probes and name lookups.
+func (r *replay) unseen() (out []string) {
+	active := map[string]bool{}
+	for _, u := range r.uses {
+		if u.from != nil && !u.isDNS() {
+			active[u.from.name] = true
+		}
+		if u.to != nil && !u.isProbe {
+			active[u.to.name] = true
+		}
+	}
+	for _, w := range r.workloads {
+		if p := w.pods[0]; len(r.uses) > 0 && !active[w.name] && w.assumed == nil && !p.kind.hostNetwork &&
+			(r.only == "" || p.Namespace == r.only) {
+			out = append(out, w.name)
+		}
+	}
+	return out
+}
+
+// olderPods warns of workloads that may have opened a connection before the recording began.
+func (r *replay) olderPods() []string {
+	since := map[string]time.Time{}
+	for _, n := range r.rec.Nodes {
+		since[n.Name] = n.Since
+	}
+	var old []string
+	for _, p := range r.everyPod {
+		started, known := r.Plan.Started["Pod "+p.name]
+		if known && started.Before(since[p.node]) && !p.kind.hostNetwork && (r.only == "" || p.Namespace == r.only) {
+			old = union(old, p.of.name)
+		}
+	}
+	if old == nil || r.rec.HidesServices { // Hubble also shows the packets of old connections
+		return nil
+	}
+	return []string{"Connections that were open before the recording began are missing, and these workloads have " +
+		"older Pods: " + first(old, 8) + ". Restart them while the agents record."}
+}
+
+// withoutDNS returns the clients of Services that cannot reach DNS. They need it even if the recording has no lookup.
+func (r *replay) withoutDNS() (out []Used) {
+	done := map[*match]bool{nil: true}
+	for _, u := range r.uses {
+		if u.isOtherDNS() && u.Service != dnsService {
+			return nil
+		}
+		done[u.from] = done[u.from] || u.isDNS()
+	}
+	for _, u := range r.uses {
+		if done[u.from] || u.Service == seen.APIService || u.Service == "" && !r.rec.HidesServices ||
+			r.verbFor(u) != allow || r.byName[u.from.name] == nil {
+			continue
+		}
+		done[u.from] = true
+		from := r.byName[u.from.name].client
+		if o := r.blockedDNS(from, ignore); o != nil {
+			out = append(out, r.used(u.Client.String(), dnsID, o, from))
+		}
 	}
 	return out
 }
@@ -172,6 +246,15 @@ func (r *replay) assumptions() []string {
 	}
 	if guests != nil {
 		out = append(out, "these workloads are not in the input, and keep the labels that they had: "+first(guests, 8))
+	}
+	if slices.ContainsFunc(r.uses, func(u *use) bool { return u.isProbe }) {
+		out = append(out, "a connection from a Pod's own node is a probe, unless it goes to a declared port that no "+
+			"probe uses")
+	}
+	isDirect := func(u *use) bool { return u.to != nil && u.Service == "" && !u.isProbe }
+	if !r.asIs && slices.ContainsFunc(r.uses, isDirect) {
+		out = append(out, "a client that connected straight to a Pod still finds it; the headless Service or route "+
+			"that it may have used is not tested")
 	}
 	if !r.rec.AllNodes && len(r.rec.Nodes) > 0 {
 		out = append(out, "the records are from all nodes, and each node recorded from its first record to its last")
@@ -239,6 +322,13 @@ func (r *Replayed) Summary() string {
 	return text
 }
 
+// list writes a section that has the first of some names.
+func (t *text) list(title string, names []string) {
+	if len(names) > 0 {
+		t.section(title, []string{first(names, mostExplained)})
+	}
+}
+
 // connections writes those that are not kept, which come first in the list.
 func (t *text) connections(list []Used) {
 	const indent = "          "
@@ -268,9 +358,7 @@ func (r *Replayed) String() string {
 	out.connections(r.Connections)
 	out.section("Recording", describeNodes(r.Nodes))
 	out.section("The recording is incomplete", r.Gaps)
-	if len(r.Unseen) > 0 {
-		out.section("Workloads without a seen connection", []string{first(r.Unseen, mostExplained)})
-	}
+	out.list("Workloads without a seen connection", r.Unseen)
 	(&Table{Unmet: r.Unmet, Warnings: r.Warnings, Assumed: r.Assumed, Left: r.Left}).notes(&out)
 	out.WriteString("\n")
 	out.paragraph("", r.Summary())

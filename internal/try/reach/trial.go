@@ -15,16 +15,17 @@ const SuggestedFile = "suggested"
 
 // Trial says what suggested policies do in the simulation.
 type Trial struct {
-	// Connections are the needed ones, with those that fail first.
+	// Connections are the needed ones, with those that fail first. Those to DNS and the API server are listed only if
+	// they fail.
 	Connections []Used
 	// Refusal says why the policies must not be used. It is "" if they block nothing that is needed.
 	Refusal string
 	// Also lists what the policies allow although nothing asked for exactly that, and Closed what they no longer allow.
-	Also, Closed []string
-	Gaps, Unmet  []string
+	Also, Closed          []string
+	Gaps, Unmet, Warnings []string
 
-	nodes                   []seen.Node
-	warnings, assumed, left []string
+	nodes                           []seen.Node
+	unseen, rejected, assumed, left []string
 }
 
 // OK reports whether each needed connection is certain to work, and each expectation is met.
@@ -43,24 +44,40 @@ func (n *Needs) Try(live *scenarios.Live, p *plan.Plan, allowGaps bool) (*Trial,
 	t := &Trial{Connections: r.judge(n.wanted(r)), Gaps: r.gaps(n.Namespaces), nodes: r.rec.Nodes, Also: n.also()}
 	told := map[[2]string]bool{}
 	promises := n.promises(r)
-	for _, p := range slices.Concat(promises, n.basics(r, t)) {
+	for _, p := range n.basics(r, t) {
+		if u := r.used(p.from.id, p.target+p.detail(), p.outcome(), p.from); u.fails() {
+			t.Connections = append(t.Connections, u)
+		}
+	}
+	onlyManifests := n.sources.Seen == nil && n.sources.Expect == nil
+	var closedServices []Used
+	if onlyManifests {
+		closedServices = n.withoutClient()
+	}
+	for _, p := range promises {
 		u := r.used(p.from.id, p.target+p.detail(), p.outcome(), p.from)
 		if key := [2]string{u.From, u.To}; !told[key] && !(p.expected && u.fails()) {
 			told[key], t.Connections = true, append(t.Connections, u)
 		}
 	}
+	t.Connections = append(t.Connections, closedServices...)
 	sortUsed(t.Connections)
+	for _, u := range r.uses {
+		if n.concerns(u) && !u.isProbe && r.verbFor(u) != allow {
+			t.rejected = union(t.rejected, u.Client.String()+" -> "+u.target())
+		}
+	}
+	t.unseen = slices.DeleteFunc(r.unseen(), func(name string) bool { return !n.isCovered(r.byName[name]) })
 	r.check(nil)
 	t.Unmet, t.Closed = r.t.Unmet, n.closed(r)
-	t.warnings = slices.Concat(n.notes, n.existing())
-	onlyManifests := n.sources.Seen == nil && n.sources.Expect == nil
+	t.Warnings = slices.Concat(n.notes, n.existing(), r.olderPods())
 	if onlyManifests {
-		t.warnings = append(t.warnings, "Manifests do not show the hosts that are named in a Secret or a program, or "+
+		t.Warnings = append(t.Warnings, "Manifests do not show the hosts that are named in a Secret or a program, or "+
 			"that are outside the cluster. Add those with --from-manifests --expect, or use --seen.")
 	}
 	for _, f := range r.t.Findings {
 		if f.Kind == Warning && f.File != SuggestedFile {
-			t.warnings = append(t.warnings, f.warning)
+			t.Warnings = append(t.Warnings, f.warning)
 		}
 	}
 	t.assumed, t.left = slices.Concat(r.assumptions(), r.t.Assumed), slices.Concat(r.leftOut(), r.t.Left)
@@ -74,8 +91,8 @@ func (n *Needs) Try(live *scenarios.Live, p *plan.Plan, allowGaps bool) (*Trial,
 		t.Refusal = "a needed connection is blocked"
 	case slices.ContainsFunc(r.Expect.lines, isAllow):
 		t.Refusal = "an allow line of the expectations is not met"
-	case onlyManifests && len(promises) == 0:
-		t.Refusal = "the manifests name no connection; use --seen or --expect"
+	case onlyManifests && (len(promises) == 0 || closedServices != nil && len(n.configured(r)) == 0):
+		t.Refusal = "the manifests name no connection between workloads; use --seen or --expect"
 	case len(t.Gaps) > 0 && !allowGaps:
 		t.Refusal = "the recording is incomplete; --allow-gaps accepts that"
 	}
@@ -128,34 +145,50 @@ func (n *Needs) basics(r *replay, t *Trial) (out []promise) {
 
 // also describes the needs that are wider than what was asked for.
 func (n *Needs) also() (out []string) {
-	type group struct {
-		from      string
-		to, ports []string
-	}
-	groups := map[[2]string]*group{}
-	var order [][2]string
+	type statement struct{ from, to, ports, why string }
+	var list []statement
 	for _, need := range n.List {
-		if need.Why == "" {
-			continue
+		if need.Why != "" {
+			list = append(list, statement{need.From.String(), need.To.String(), need.Port.String(), need.Why})
 		}
-		key := [2]string{need.Why, need.From.String()}
-		if need.From.IsAnyone() {
-			key[1] = need.To.String()
-		}
-		if groups[key] == nil {
-			groups[key], order = &group{from: need.From.String()}, append(order, key)
-		}
-		g := groups[key]
-		g.to, g.ports = union(g.to, need.To.String()), union(g.ports, need.Port.String())
 	}
-	clients := map[string][]string{} // by the rest of their line
-	for _, key := range order {
-		g := groups[key]
-		rest := fmt.Sprintf("%s on %s: %s.", strings.Join(g.to, ", "), strings.Join(g.ports, ", "), key[0])
-		out, clients[rest] = union(out, rest), append(clients[rest], g.from)
+	// Statements that differ in one field become one: first in their ports, then their targets, then their clients.
+	for _, field := range []func(*statement) *string{func(s *statement) *string { return &s.ports },
+		func(s *statement) *string { return &s.to }, func(s *statement) *string { return &s.from }} {
+		var merged []statement
+		values := map[statement][]string{}
+		for _, s := range list {
+			value := *field(&s)
+			*field(&s) = ""
+			if values[s] == nil {
+				merged = append(merged, s)
+			}
+			values[s] = union(values[s], value)
+		}
+		for i := range merged {
+			*field(&merged[i]) = strings.Join(values[merged[i]], ", ")
+		}
+		list = merged
 	}
-	for i, rest := range out {
-		out[i] = first(clients[rest], 8) + " -> " + rest
+	for _, s := range list {
+		out = append(out, fmt.Sprintf("%s -> %s on %s: %s.", s.from, s.to, s.ports, s.why))
+	}
+	return out
+}
+
+// withoutClient returns the Services to which nothing is allowed although they have Pods. Somebody probably uses them.
+func (n *Needs) withoutClient() (out []Used) {
+	reached := map[*Workload]bool{}
+	for _, need := range n.List {
+		reached[need.To.Workload] = reached[need.To.Workload] || need.From.Workload != need.To.Workload
+	}
+	for _, l := range n.before.lines {
+		isOpen := func(b backend) bool { return !n.isCovered(b.of) || reached[n.byName[b.of.name]] }
+		if l.kind == toService && len(l.backends) > 0 && !slices.ContainsFunc(l.backends, isOpen) &&
+			(out == nil || out[len(out)-1].To != l.object) {
+			out = append(out, Used{What: Unsure, From: "no client", To: l.object,
+				Reasons: []string{"The manifests do not say who uses this Service, so the policies close it."}})
+		}
 	}
 	return out
 }
@@ -254,13 +287,15 @@ func (t *Trial) String() string {
 	}
 	out.section("Recording", describeNodes(t.nodes))
 	out.section("The recording is incomplete", t.Gaps)
-	(&Table{Unmet: t.Unmet, Warnings: t.warnings, Assumed: t.assumed, Left: t.left}).notes(&out)
+	out.list("Workloads without a seen connection", t.unseen)
+	out.list("Connections that were seen, and get no rule because the expectations deny or ignore them", t.rejected)
+	(&Table{Unmet: t.Unmet, Warnings: t.Warnings, Assumed: t.assumed, Left: t.left}).notes(&out)
 	count := map[string]int{}
 	for _, u := range t.Connections {
 		count[u.What]++
 	}
-	summary := fmt.Sprintf("Needed connections in the simulation: %d work, %d fail, %d not known.", count[Kept],
-		count[Lost], count[Unsure])
+	summary := fmt.Sprintf("Needed connections, besides DNS and the API server: %d work, %d fail, %d not known.",
+		count[Kept], count[Lost], count[Unsure])
 	if t.Refusal != "" {
 		summary += " No policies were printed, because " + t.Refusal + "."
 	} else if len(t.Unmet) > 0 {

@@ -23,12 +23,6 @@ import (
 // other names. This file finds each of them in the input, or starts a Pod with its labels in its place: a guest.
 // replay.go then dials the connections, and needs.go lists them for towtank suggest.
 
-// use is a connection that was used.
-type use struct {
-	seen.Count
-	from, to *match // nil for an end that is no Pod
-}
-
 // match is what the simulation has for a workload of the recording.
 type match struct {
 	end  seen.End
@@ -59,9 +53,7 @@ type replay struct {
 	// inhabited are the namespaces in which the input has workloads.
 	inhabited map[string]bool
 	byName    map[string]*workload
-	unseen    []string
 	notes     []string
-	warnings  []string
 	extra     map[string]*line // the lines that only a use asks for
 	// addresses has the servers that are no Pods, by client and port.
 	addresses map[seen.Edge]map[netip.Addr]bool
@@ -96,6 +88,7 @@ func newReplay(live *scenarios.Live, o Options, rec *recording.Recording, asIs b
 	for _, w := range r.workloads {
 		r.byName[w.name] = w
 	}
+	r.findProbes()
 	return r, nil
 }
 
@@ -181,10 +174,7 @@ func (r *replay) matchAll() {
 	suspects := map[string][]string{}
 	for _, w := range r.workloads {
 		p := w.pods[0]
-		if taken[w.name] || p.kind.hostNetwork || r.only != "" && p.Namespace != r.only {
-			continue
-		}
-		if r.unseen = append(r.unseen, w.name); !r.isRunning(w) {
+		if !taken[w.name] && !p.kind.hostNetwork && !r.isRunning(w) {
 			suspects[p.Namespace] = append(suspects[p.Namespace], w.name)
 		}
 	}
@@ -355,13 +345,26 @@ func (r *replay) findListeners() {
 	}
 }
 
+// findProbes marks the connections from the node of a Pod, unless they go to a port that the Pod declares and does not
+// probe. Then the client may be a Pod on the node's network, which shares the node only by chance.
+func (r *replay) findProbes() {
+	for _, u := range r.uses {
+		if u.isProbe = u.Local && u.Service == ""; !u.isProbe || u.to == nil || u.to.guest {
+			continue
+		}
+		if w := r.byName[u.to.name]; w != nil {
+			p := w.pods[0]
+			probed := slices.Concat(r.Plan.Probed[p.object()], r.Plan.Probed["Pod "+p.name])
+			u.isProbe = slices.Contains(probed, int(u.Port)) || !serves(p, u.Port, corev1.Protocol(u.Protocol))
+		}
+	}
+}
+
 // listener is a port of a workload.
 type listener struct {
 	workload string
 	port     ports
 }
-
-func (u *use) port() ports { return single(u.Port, corev1.Protocol(u.Protocol)) }
 
 // isPodAddress reports whether a bare address belongs to a Pod. The first address of a node's network is the node's.
 func (r *replay) isPodAddress(a netip.Addr) bool {
@@ -374,61 +377,4 @@ func (r *replay) isGateway(a netip.Addr) bool {
 	is := func(p netip.Prefix) bool { return p.Addr().Next() == a }
 	return slices.ContainsFunc(r.Plan.PodNetworks, is) ||
 		slices.ContainsFunc(r.rec.Nodes, func(n seen.Node) bool { return slices.ContainsFunc(n.PodCIDRs, is) })
-}
-
-// target names the server of a use for people.
-func (u *use) target() string {
-	port := u.port().short()
-	if !recording.HasPorts(u.Protocol) {
-		return u.Server.String() + " (" + u.Protocol + ")"
-	}
-	server := u.Server.String() + ":" + port
-	if !u.Server.IsPod() && !u.Server.IsNode() && u.Server.Address.Is6() {
-		server = "[" + u.Server.String() + "]:" + port
-	}
-	service := "svc/" + u.Service
-	if u.ServicePort != 0 {
-		service += ":" + single(u.ServicePort, corev1.Protocol(u.Protocol)).short()
-	}
-	switch {
-	case u.Service == "":
-		return server
-	case u.Service == seen.APIService:
-		return apiServerID
-	case u.Server == seen.End{}:
-		return service
-	}
-	return service + " (" + server + ")"
-}
-
-// excused reports whether the first expectation that is about a use is a deny or an ignore.
-func (r *replay) excused(u *use) bool {
-	isEnd := func(p pattern, e seen.End, m *match) bool {
-		switch {
-		case p.name == anything:
-			return true
-		case m != nil:
-			w := r.byName[m.name]
-			return p.names(e.String()) || w != nil && p.isWorkload(w)
-		case p.network.IsValid():
-			return p.network.Contains(e.Address)
-		case e.IsNode() && strings.HasPrefix(p.name, "node/"):
-			return p.names(e.String())
-		}
-		return p.name == outsideID && e.Address.IsValid() && !r.isPodAddress(e.Address)
-	}
-	for _, e := range r.Expect.lines {
-		isTarget := isEnd(e.to, u.Server, u.to) && e.to.hasPort(u.port())
-		if u.Service == seen.APIService {
-			isTarget = e.to.name == apiServerID || e.to.name == anything
-		} else if strings.HasPrefix(e.to.name, servicePrefix) {
-			isTarget = u.Service != "" && e.to.names(servicePrefix+u.Service) &&
-				e.to.hasPort(single(u.ServicePort, corev1.Protocol(u.Protocol)))
-		}
-		if isTarget && isEnd(e.from, u.Client, u.from) {
-			e.matchesSeen = e.verb != allow
-			return e.matchesSeen
-		}
-	}
-	return false
 }

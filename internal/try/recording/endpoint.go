@@ -58,7 +58,7 @@ const (
 // rank says how much a description is worth, if flows describe the same end in different ways.
 func (e *endpoint) rank() int {
 	switch {
-	case e.Pod != "" && e.ID != 0, len(e.Workloads) > 0:
+	case e.Pod != "" && e.ID != 0:
 		return rankLocalPod
 	case e.Pod != "":
 		return rankPod

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -301,25 +302,21 @@ func (r *reading) joinFlows() {
 	if h.skipped > 0 {
 		r.Notes = append(r.Notes, fmt.Sprintf("Hubble's flows that belong to no connection: %d", h.skipped))
 	}
-	// Without load balancing at the socket, a client's packets appear with the Service's address and the endpoint's.
-	toService, translated := map[socket]dialled{}, map[socket]bool{}
-	for _, c := range h.order {
-		if client, server := c.ends(); server.service != "" && server.namespace() == "" {
-			toService[socket{client.at, c.protocol}] = dialled{server.service, server.at.Port()}
-		} else {
-			translated[socket{client.at, c.protocol}] = true
-		}
-	}
+	r.findSilentNodes()
+	through := h.pairWithServices()
 	for _, c := range h.order {
 		client, server := c.ends()
-		from := socket{client.at, c.protocol}
-		isService := server.service != "" && server.namespace() == ""
-		if isService && translated[from] || client.has("health") || server.has("health") {
+		isService := c.isToService()
+		if isService && through[c] != c || client.has("health") || server.has("health") {
 			continue
 		}
 		count := seen.Count{Count: 1, First: c.first, Last: c.last, Edge: seen.Edge{Client: r.end(client),
 			Server: r.end(server), Protocol: c.protocol, Port: server.at.Port(), Verdict: c.verdict()}}
-		d := cmp.Or(toService[from], h.translations[translation{client.at.Addr(), socket{server.at, c.protocol}}])
+		d := h.translations[translation{client.at.Addr(), socket{server.at, c.protocol}}]
+		if through[c] != nil {
+			_, service := through[c].ends()
+			d = dialled{service.service, service.at.Port()}
+		}
 		count.Service, count.ServicePort = d.service, d.port
 		if isService {
 			count.Server, count.Port = seen.End{}, 0
@@ -331,5 +328,51 @@ func (r *reading) joinFlows() {
 		}
 		count.Local = client.has("host") && server.ID != 0 && client.rank() == rankOwnHost
 		r.Connections, r.HidesServices = append(r.Connections, count), true
+	}
+}
+
+func (c *conversation) isToService() bool {
+	_, server := c.ends()
+	return server.service != "" && server.namespace() == ""
+}
+
+// pairWithServices returns the conversation with a Service that belongs to a conversation with an endpoint. Without
+// load balancing at the socket, a client's packets appear with both addresses at the same time. A conversation with a
+// Service belongs to itself if its endpoint was not seen.
+func (h *hubble) pairWithServices() map[*conversation]*conversation {
+	through, open := map[*conversation]*conversation{}, map[socket][]*conversation{}
+	for _, c := range h.order {
+		if client, _ := c.ends(); c.isToService() {
+			from := socket{client.at, c.protocol}
+			through[c], open[from] = c, append(open[from], c)
+		}
+	}
+	for _, c := range h.order {
+		client, _ := c.ends()
+		for _, s := range open[socket{client.at, c.protocol}] {
+			if through[c] == nil && through[s] == s && c.first.Sub(s.first).Abs() <= time.Second {
+				through[c], through[s] = s, nil
+			}
+		}
+	}
+	return through
+}
+
+// findSilentNodes reports a gap if only other nodes have seen a Pod's packets. A Pod has an ID only on its node.
+func (r *reading) findSilentNodes() {
+	atHome, hasIDs := map[string]bool{}, false
+	for _, c := range r.hubble.order {
+		for _, s := range c.sides {
+			hasIDs = hasIDs || s.ID != 0
+			if name := s.namespace() + "/" + s.Pod; s.Pod != "" && s.hasLabels() && s.sent {
+				atHome[name] = atHome[name] || s.ID != 0
+			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(atHome)) {
+		if hasIDs && !atHome[name] {
+			r.Gaps = append(r.Gaps, "it has no flow from the node of "+name+"; record through Hubble Relay")
+			return
+		}
 	}
 }

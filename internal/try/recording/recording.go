@@ -225,6 +225,8 @@ func (r *reading) finish() {
 			r.Gaps = append(r.Gaps, fmt.Sprintf("node %s was not read: %s", name, n.Unread))
 		} else if r.AllNodes && n.Seconds == 0 {
 			r.Gaps = append(r.Gaps, fmt.Sprintf("node %s has not recorded allowed connections", name))
+		} else if r.AllNodes && n.Seconds < time.Minute.Seconds() {
+			r.Gaps = append(r.Gaps, fmt.Sprintf("node %s has recorded for less than a minute", name))
 		} else if n.Lost > 0 {
 			r.Gaps = append(r.Gaps, fmt.Sprintf("node %s has lost records, so a rare connection may be missing", name))
 		}

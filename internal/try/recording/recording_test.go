@@ -77,7 +77,7 @@ func TestRecordsOfOtherClients(t *testing.T) {
 }
 
 func saved(change func(*seen.File)) string {
-	f := seen.File{Nodes: []seen.Node{{Name: "n1", Seconds: 9}, {Name: "n2", Seconds: 9}},
+	f := seen.File{Nodes: []seen.Node{{Name: "n1", Seconds: 90}, {Name: "n2", Seconds: 90}},
 		Connections: []seen.Count{{Count: 1, Edge: seen.Edge{Protocol: "TCP", Port: 80, Verdict: seen.Allowed,
 			Client: seen.End{Namespace: "shop", Workload: "web"},
 			Server: seen.End{Namespace: "shop", Workload: "db"}}}}}
@@ -87,16 +87,17 @@ func saved(change func(*seen.File)) string {
 
 func TestGaps(t *testing.T) {
 	for want, text := range map[string]string{
-		"":                             saved(func(*seen.File) {}),
-		"node n2 was not read":         saved(func(f *seen.File) { f.Nodes[1].Unread = "timeout" }),
-		"node n2 has not recorded":     saved(func(f *seen.File) { f.Nodes[1].Seconds = 0 }),
-		"node n2 has lost records":     saved(func(f *seen.File) { f.Nodes[1].Lost = 1 }),
-		"it was saved with a filter":   saved(func(f *seen.File) { f.Filter = "-n shop" }),
-		"it has only connections that": strings.ReplaceAll(flowLog, "allowed", "audited"),
-		"its records span less than":   strings.ReplaceAll(flowLog, "10:05:00", "10:00:05"),
-		"node n1 has lost records":     flowLog + `{"time":"2026-01-01T10:06:00Z","node":"n1","lost":3}`,
-		"node w1 has lost records":     flowLog + `{"lost_events":{"num_events_lost":"3"},"node_name":"kind/w1"}`,
-		"node w2 was not read":         flowLog + `{"node_status":{"state_change":"NODE_ERROR","node_names":["w2"]}}`,
+		"":                              saved(func(*seen.File) {}),
+		"node n2 was not read":          saved(func(f *seen.File) { f.Nodes[1].Unread = "timeout" }),
+		"node n2 has not recorded":      saved(func(f *seen.File) { f.Nodes[1].Seconds = 0 }),
+		"node n2 has recorded for less": saved(func(f *seen.File) { f.Nodes[1].Seconds = 1 }),
+		"node n2 has lost records":      saved(func(f *seen.File) { f.Nodes[1].Lost = 1 }),
+		"it was saved with a filter":    saved(func(f *seen.File) { f.Filter = "-n shop" }),
+		"it has only connections that":  strings.ReplaceAll(flowLog, "allowed", "audited"),
+		"its records span less than":    strings.ReplaceAll(flowLog, "10:05:00", "10:00:05"),
+		"node n1 has lost records":      flowLog + `{"time":"2026-01-01T10:06:00Z","node":"n1","lost":3}`,
+		"node w1 has lost records":      flowLog + `{"lost_events":{"num_events_lost":"3"},"node_name":"kind/w1"}`,
+		"node w2 was not read":          flowLog + `{"node_status":{"state_change":"NODE_ERROR","node_names":["w2"]}}`,
 	} {
 		g := NewWithT(t)
 		r, err := read(text)
@@ -185,6 +186,10 @@ func TestHubble(t *testing.T) {
 			[]string{"allowed shop/web -> shop/db TCP/8080 x1 by shop/db:80"}},
 		{"a Service at the socket", socket("PRE", service, toDB) + socket("POST", db, "") + works,
 			[]string{"allowed shop/web -> shop/db TCP/8080 x1 by shop/db:80"}},
+		{"the client's port is used again, hours later", flow("FORWARDED", web, service, syn, toDB) + works +
+			strings.ReplaceAll(flow("FORWARDED", web, high, syn, ""), "T10:", "T14:"),
+			[]string{"allowed shop/web -> shop/db TCP/8080 x1 by shop/db:80",
+				"allowed shop/web -> shop/db TCP/50051 x1"}},
 		{"a probe of the kubelet", flow("FORWARDED", host, onHost, syn, ""),
 			[]string{"allowed node/10.0.0.254 -> shop/db TCP/8080 x1 local"}},
 	} {
@@ -199,6 +204,7 @@ func TestHubble(t *testing.T) {
 	unmanaged.json = `{"ID":7,"identity":3,"namespace":"shop","pod_name":"db","labels":["reserved:unmanaged"]}`
 	r, err := read(flow("FORWARDED", web, unmanaged, syn, ""))
 	g.Expect(err).NotTo(HaveOccurred())
+	g.Expect(r.Gaps).To(ContainElement(HavePrefix("it has no flow from the node of shop/web-")))
 	g.Expect(r.Workloads).To(Equal([]seen.Workload{{Namespace: "shop", Kind: "Deployment", Name: "web",
 		Labels: map[string]string{"app": "web"}, NamespaceLabels: map[string]string{"team": "a"}}}))
 	r, err = read(flow("FORWARDED", web, unmanaged, syn, "") + works)

@@ -63,6 +63,9 @@ func (s *selectors) of(w *reach.Workload, group []*reach.Workload) (out selector
 			out.has[key] = w.Labels[key]
 		}
 	}
+	if len(out.has) == 0 {
+		maps.Copy(out.has, w.Fixed)
+	}
 	if len(out.has) == 0 || w.Pods == nil {
 		maps.Copy(out.has, w.Labels)
 	}
@@ -79,16 +82,20 @@ func (s selector) exclude(other, w *reach.Workload) bool {
 	someHave := func(of *reach.Workload, key, value string) bool {
 		return slices.ContainsFunc(of.Pods, func(pod labels.Set) bool { return pod.Has(key) && pod[key] == value })
 	}
-	for _, key := range slices.Sorted(maps.Keys(w.Labels)) {
-		if !someHave(other, key, w.Labels[key]) {
-			s.has[key] = w.Labels[key]
-			return true
+	// Labels that no release can change come first.
+	for _, pair := range [][2]labels.Set{{w.Fixed, other.Fixed}, {w.Labels, other.Labels}} {
+		own, others := pair[0], pair[1]
+		for _, key := range slices.Sorted(maps.Keys(own)) {
+			if !someHave(other, key, own[key]) {
+				s.has[key] = own[key]
+				return true
+			}
 		}
-	}
-	for _, key := range slices.Sorted(maps.Keys(other.Labels)) {
-		if !someHave(w, key, other.Labels[key]) {
-			s.not[key] = append(s.not[key], other.Labels[key])
-			return true
+		for _, key := range slices.Sorted(maps.Keys(others)) {
+			if !someHave(w, key, others[key]) {
+				s.not[key] = append(s.not[key], others[key])
+				return true
+			}
 		}
 	}
 	return false
@@ -114,15 +121,26 @@ func (o Overlap) String() string {
 		strings.Join(names, ", "))
 }
 
-func (s *selectors) overlaps(needs *reach.Needs) (out []Overlap) {
+// review returns the overlaps of the workloads that the policies name, and warns of labels that a release may change.
+func (s *selectors) review(needs *reach.Needs) (overlaps []Overlap, warnings []string) {
 	named := map[*reach.Workload]bool{}
 	for _, need := range needs.List {
 		named[need.From.Workload], named[need.To.Workload] = true, true
 	}
 	for _, w := range needs.Workloads {
-		if _, others := s.of(w, nil); named[w] && (len(others) > 0 || len(w.Labels) == 0) {
-			out = append(out, Overlap{w, others, len(w.Labels) == 0})
+		if !named[w] {
+			continue
+		}
+		chosen, others := s.of(w, nil)
+		if len(others) > 0 || len(w.Labels) == 0 {
+			overlaps = append(overlaps, Overlap{w, others, len(w.Labels) == 0})
+		}
+		for _, key := range slices.Sorted(maps.Keys(chosen.has)) {
+			if !w.Fixed.Has(key) && !slices.Contains(identifying, key) {
+				warnings = append(warnings, fmt.Sprintf("The selector for %s uses the label %s. Make sure that its "+
+					"value stays the same in each release.", w, key))
+			}
 		}
 	}
-	return out
+	return overlaps, warnings
 }

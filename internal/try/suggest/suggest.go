@@ -50,7 +50,6 @@ func Policies(input plan.Planner, o Options) (*Suggestion, error) {
 	}
 	selectors := newSelectors(needs)
 	s := &Suggestion{YAML: format(policiesFor(needs, selectors)), Needs: needs.List}
-	s.Overlaps = selectors.overlaps(needs)
 	if p, err = input(lang.Manifest{Name: reach.SuggestedFile, Data: s.YAML}); err != nil {
 		return nil, err
 	}
@@ -60,6 +59,8 @@ func Policies(input plan.Planner, o Options) (*Suggestion, error) {
 	if s.Trial, err = needs.Try(live, p, o.AllowGaps); err != nil {
 		return nil, err
 	}
+	overlaps, warnings := selectors.review(needs)
+	s.Overlaps, s.Warnings = overlaps, append(warnings, s.Warnings...)
 	for _, overlap := range s.Overlaps {
 		s.Also = append(s.Also, overlap.String())
 	}

@@ -120,7 +120,8 @@ func address(text string) seen.End { return seen.End{Address: netip.MustParseAdd
 // saved is a recording of web's connection to db, and of some more.
 func saved(seconds float64, more ...seen.Edge) []byte {
 	f := seen.File{Nodes: []seen.Node{{Name: "n1", Seconds: 60}, {Name: "n2", Seconds: seconds,
-		PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.99.0.0/24")}}}}
+		Addresses: []netip.Addr{netip.MustParseAddr("192.168.7.12")},
+		PodCIDRs:  []netip.Prefix{netip.MustParsePrefix("10.99.0.0/24")}}}}
 	webToDB := seen.Edge{Client: pod("web"), Server: pod("db"), Protocol: "TCP", Port: 8080}
 	for _, e := range append(slices.Clip(more), webToDB) {
 		e.Verdict = seen.Allowed
@@ -135,6 +136,9 @@ func TestSuggestions(t *testing.T) {
 		many = append(many, seen.Edge{Client: pod("web"), Server: address(fmt.Sprint("198.51.100.", i+1)),
 			Protocol: "TCP", Port: 8443})
 	}
+	labelled := func(selector, more string) string {
+		return strings.NewReplacer("{app: web}", "{"+selector+"}", "app: web,", selector+", "+more).Replace(web)
+	}
 	const passes, printed, refused = "passes", "fails, and is printed", "is refused"
 	for _, c := range []struct {
 		name, manifests, expect string
@@ -148,6 +152,19 @@ func TestSuggestions(t *testing.T) {
 			"Connections out of the cluster that no rule names.",
 			"anyone on 443, 6443: the address of the API server"}},
 		{name: "no connection in the manifests", manifests: db, result: refused, want: []string{"name no connection"}},
+		{name: "only a node port in the manifests", result: refused, want: []string{"name no connection"},
+			manifests: db + workload("Deployment", "web", "", "") + service("web", "type: NodePort,")},
+		{name: "a Service without a client", result: printed, want: []string{"UNKNOWN no client -> Service shop/cache"},
+			manifests: shop + workload("Deployment", "cache", "", "") + service("cache", "")},
+		{name: "labels that change with each release", result: passes, want: []string{"{run: web}", "!commit"},
+			manifests: db + labelled("run: web", "commit: a,")},
+		{name: "they would tell two workloads apart", result: passes, want: []string{"{app: db, role: web}", "!commit"},
+			manifests: db + labelled("role: web", "app: db, commit: a,")},
+		{name: "no other label does", result: passes, want: []string{"uses the label commit"},
+			manifests: db + labelled("app: db", "commit: a,")},
+		{name: "an agent on the client's node", manifests: shop, result: passes, want: []string{"192.168.7.12/32"},
+			file: saved(90, seen.Edge{Client: pod("web"), Protocol: "UDP", Port: 8125,
+				Server: seen.End{Node: "n1", Address: netip.MustParseAddr("192.168.7.11")}})},
 		{name: "a node port", manifests: shop + service("web", "type: NodePort,"), result: passes,
 			want: []string{"anyone -> shop/web on 8080"}},
 		{name: "a load balancer with source ranges", result: passes, want: []string{"anyone -> shop/web on 8080"},
@@ -159,7 +176,7 @@ func TestSuggestions(t *testing.T) {
 			manifests: shop + object("apiregistration.k8s.io/v1", "APIService", "name: v1.x",
 				"spec: {service: {namespace: shop, name: db, port: 80}}")},
 		{name: "replicas behind a headless Service", result: passes, want: []string{"shop/db -> shop/db on 8080"},
-			manifests: workload("StatefulSet", "db", "", "") + service("db", "clusterIP: None,")},
+			manifests: web + workload("StatefulSet", "db", "", "") + service("db", "clusterIP: None,")},
 		{name: "a client on the node's network", result: passes, want: []string{"anyone -> shop/db on 8080"},
 			manifests: db + workload("Deployment", "web", "hostNetwork: true,", usesDB)},
 		{name: "a server on the node's network", result: passes, want: []string{"shop/web -> anyone on 8080"},
@@ -190,25 +207,27 @@ func TestSuggestions(t *testing.T) {
 		{name: "a node that did not record", manifests: shop, file: saved(0), result: refused,
 			want: []string{"node n2 has not recorded"}},
 		{name: "a Pod without a name", manifests: shop, result: refused, want: []string{"both ends of 10.99.0.7"},
-			file: saved(9, seen.Edge{Client: address("10.99.0.7"), Server: pod("db"), Protocol: "TCP", Port: 8080})},
+			file: saved(90, seen.Edge{Client: address("10.99.0.7"), Server: pod("db"), Protocol: "TCP", Port: 8080})},
 		{name: "a seen connection that is ignored", manifests: shop, expect: "ignore 10.99.0.7 -> *", result: passes,
-			file: saved(9, seen.Edge{Client: address("10.99.0.7"), Server: pod("db"), Protocol: "TCP", Port: 8080})},
-		{name: "a configured Service that was not seen", result: passes, file: saved(9),
+			want: []string{"the expectations deny or ignore them: 10.99.0.7 -> shop/db:8080"},
+			file: saved(90, seen.Edge{Client: address("10.99.0.7"), Server: pod("db"), Protocol: "TCP", Port: 8080})},
+		{name: "a configured Service that was not seen", result: passes, file: saved(90),
 			manifests: shop + workload("Deployment", "backup", "", usesDB),
-			want:      []string{"shop/backup is configured to dial db", "!app: backup"}},
+			want: []string{"shop/backup is configured to dial db",
+				"!app: backup", "without a seen connection: shop/backup"}},
 		{name: "a ping", manifests: shop, result: passes, want: []string{"shop/db -> shop/web on all ports"},
-			file: saved(9, seen.Edge{Client: pod("db"), Server: pod("web"), Protocol: "ICMP"})},
+			file: saved(90, seen.Edge{Client: pod("db"), Server: pod("web"), Protocol: "ICMP"})},
 		{name: "replicas that the manifests do not show", manifests: strings.ReplaceAll(shop, "replicas: 2, ", ""),
-			file:   saved(9, seen.Edge{Client: pod("db"), Server: pod("db"), Protocol: "TCP", Port: 8080}),
+			file:   saved(90, seen.Edge{Client: pod("db"), Server: pod("db"), Protocol: "TCP", Port: 8080}),
 			expect: "allow * -> shop/web", result: passes, want: []string{"!tells them apart", "!replica",
 				"from: - podSelector: {matchLabels: {app: db}} - podSelector: {matchLabels: {app: web}}"}},
-		{name: "few addresses", manifests: shop, file: saved(9, many[:2]...), result: passes,
+		{name: "few addresses", manifests: shop, file: saved(90, many[:2]...), result: passes,
 			want: []string{"198.51.100.2/32", "allow shop/web -> outside:8443", "!anyone on 8443"}},
-		{name: "many addresses", manifests: shop, file: saved(9, many...), result: passes,
+		{name: "many addresses", manifests: shop, file: saved(90, many...), result: passes,
 			want: []string{"shop/web -> anyone on 8443", "!198.51.100"}},
 		{name: "a DNS cache on the node", manifests: shop, result: passes,
-			file: saved(9, seen.Edge{Client: pod("db"), Server: address("169.254.20.10"), Protocol: "UDP", Port: 53}),
-			want: []string{"every Pod in shop -> kube-system/kube-dns, 169.254.20.10/32"}},
+			file: saved(90, seen.Edge{Client: pod("db"), Server: address("169.254.20.10"), Protocol: "UDP", Port: 53}),
+			want: []string{"{cidr: 169.254.20.10/32} ports: [{port: 53}, {port: 53, protocol: UDP}]"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s, result := run(t, c.manifests, c.file, c.expect), printed

@@ -1,0 +1,80 @@
+package reach
+
+import (
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/plugin/seen"
+	"towtank/internal/try/recording"
+)
+
+// use is a connection that was used.
+type use struct {
+	seen.Count
+	from, to *match // nil for an end that is no Pod
+	// isProbe is set if it is taken to come from the kubelet, which no policy can block wherever the Pod runs.
+	isProbe bool
+}
+
+// isDNS reports whether a use is a name lookup.
+func (u *use) isDNS() bool { return u.Port == 53 || u.ServicePort == 53 }
+
+func (u *use) port() ports { return single(u.Port, corev1.Protocol(u.Protocol)) }
+
+// target names the server of a use for people.
+func (u *use) target() string {
+	port := u.port().short()
+	if !recording.HasPorts(u.Protocol) {
+		return u.Server.String() + " (" + u.Protocol + ")"
+	}
+	server := u.Server.String() + ":" + port
+	if !u.Server.IsPod() && !u.Server.IsNode() && u.Server.Address.Is6() {
+		server = "[" + u.Server.String() + "]:" + port
+	}
+	service := "svc/" + u.Service
+	if u.ServicePort != 0 {
+		service += ":" + single(u.ServicePort, corev1.Protocol(u.Protocol)).short()
+	}
+	switch {
+	case u.Service == "":
+		return server
+	case u.Service == seen.APIService:
+		return apiServerID
+	case u.Server == seen.End{}:
+		return service
+	}
+	return service + " (" + server + ")"
+}
+
+// verbFor returns the verb of the first expectation that is about a use, or allow if there is none.
+func (r *replay) verbFor(u *use) verb {
+	isEnd := func(p pattern, e seen.End, m *match) bool {
+		switch {
+		case p.name == anything:
+			return true
+		case m != nil:
+			w := r.byName[m.name]
+			return p.names(e.String()) || w != nil && p.isWorkload(w)
+		case p.network.IsValid():
+			return p.network.Contains(e.Address)
+		case e.IsNode() && strings.HasPrefix(p.name, "node/"):
+			return p.names(e.String())
+		}
+		return p.name == outsideID && e.Address.IsValid() && !r.isPodAddress(e.Address)
+	}
+	for _, e := range r.Expect.lines {
+		isTarget := isEnd(e.to, u.Server, u.to) && e.to.hasPort(u.port())
+		if u.Service == seen.APIService {
+			isTarget = e.to.name == apiServerID || e.to.name == anything
+		} else if strings.HasPrefix(e.to.name, servicePrefix) {
+			isTarget = u.Service != "" && e.to.names(servicePrefix+u.Service) &&
+				e.to.hasPort(single(u.ServicePort, corev1.Protocol(u.Protocol)))
+		}
+		if isTarget && isEnd(e.from, u.Client, u.from) {
+			e.matchesSeen = e.verb != allow
+			return e.verb
+		}
+	}
+	return allow
+}
