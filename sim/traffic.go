@@ -119,6 +119,7 @@ type traffic struct {
 type flight struct {
 	id      uint64
 	result  *Result
+	size    int  // Flow.Size
 	reached bool // a process got it, and the result says who
 	// delivered is set once it came to the sockets of a machine or Pod; it had the addresses seenSrc and seenDst there.
 	// What leaves from then on is the answer.
@@ -147,6 +148,9 @@ func newTraffic(w *World) *traffic {
 func (t *traffic) server(name string, proto uint8, port uint16) host.Handler {
 	return func(in *packet.Packet) *packet.Packet {
 		if f := t.cur; f != nil && in.Trace == f.id && !f.reached {
+			if proto == packet.ProtoUDP && f.size > 0 && in.Size == 0 {
+				return nil // it is the empty datagram of sendAgain, and the data has not arrived
+			}
 			f.reached = true
 			f.result.Arrived = true
 			f.result.Backend, f.result.Port = name, port
@@ -410,7 +414,8 @@ func (c *Conn) send(p *packet.Packet, r *Result) (*flight, error) {
 		c.seq += uint32(max(0, p.Size-empty.Length()))
 	}
 	prev := t.cur
-	fl := &flight{id: p.Trace, result: r, from: c.flow.From, src: c.src, sport: c.sport, dialled: c.flow.To}
+	fl := &flight{id: p.Trace, result: r, from: c.flow.From, src: c.src, sport: c.sport, dialled: c.flow.To,
+		size: p.Size}
 	t.cur = fl
 	err := c.flow.From.NS.Send(p)
 	t.cur = prev

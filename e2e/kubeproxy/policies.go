@@ -36,11 +36,11 @@ func (j *judge) sources(src *sim.Source, d *check.Dial, drop netpol.Drop) []neti
 	return []netip.Addr{d.Client.Addr, entry.Gateway(v6), entry.Transport(v6)}
 }
 
-// endAt returns an end of a connection, with its Pod if that runs on the node.
+// endAt returns an end of a connection, with its Pod if a container of the node has the address.
 func (j *judge) endAt(n *sim.Node, a netip.Addr) netpol.End {
-	for _, src := range j.clients() {
-		if src.Node == n && src.Pod != "" && src.Addr(a.Is6()) == a {
-			return netpol.End{Addr: a, Pod: src.Pod}
+	for _, s := range j.world.Containers() {
+		if s.Node == n.Name() && s.Net.HasAddress(a) {
+			return netpol.End{Addr: a, Pod: s.Pod, UID: s.UID}
 		}
 	}
 	return netpol.End{Addr: a}

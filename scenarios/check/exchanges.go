@@ -1,6 +1,7 @@
 package check
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -196,6 +197,16 @@ func (c *Checker) errorArrives(d *dial, f sim.Flow) *Result {
 	return d.failure("the client's ICMP error is lost, though %s has sent the reply that it quotes", r.Backend)
 }
 
+// keepsSource checks that with direct server return a Pod sees the address of a client outside. The reference model
+// also allows NAT, which some addresses need; a load balancer's address that no machine can have does not.
+func (c *Checker) keepsSource(d *dial, r sim.Result) *Result {
+	direct := c.opts.DSR && c.opts.Tunnelled && d.src.Ext != nil && d.Node == "" && !d.Each
+	if !direct || c.podAt(r.To) == "" || c.isEgressIP(d.At.Addr()) || r.Source == d.client.Addr {
+		return nil
+	}
+	return d.failure("%s sees the source %s, in spite of direct server return", r.Backend, r.Source)
+}
+
 // beyondOneConnection makes the checks of this file for a probe to a Service.
 func (c *Checker) beyondOneConnection(d *dial, f sim.Flow, r sim.Result, quiet map[string]bool) *Result {
 	a := c.view(d.decider).Dial(d.client, d.At, d.Proto)
@@ -205,7 +216,7 @@ func (c *Checker) beyondOneConnection(d *dial, f sim.Flow, r sim.Result, quiet m
 	if wrong := c.keepsEndpoint(d, &a, f, r); wrong != nil || r.Verdict != sim.OK || a.Nested {
 		return wrong
 	}
-	if wrong := c.errorArrives(d, f); wrong != nil || !a.Sticky {
+	if wrong := cmp.Or(c.keepsSource(d, r), c.errorArrives(d, f)); wrong != nil || !a.Sticky {
 		return wrong
 	}
 	return c.parallel(d.Target, quiet)

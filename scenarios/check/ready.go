@@ -262,8 +262,8 @@ func (c *Checker) wrongStatus(n *sim.Node, status *boundary.CNIError) string {
 		return "CNI STATUS succeeds on a node without Pods, though the agent is down"
 	case down:
 		return "CNI STATUS succeeds on a node without Pods, though Open vSwitch is down"
-	case slices.Contains(h.waiting, boundary.KindNode):
-		return "CNI STATUS succeeds on a node without Pods, though the agent has not received its list of Nodes"
+	case slices.Contains(h.waiting, boundary.KindPod):
+		return "CNI STATUS succeeds on a node without Pods, though the agent has not received its list of Pods"
 	case !n.Idle() && n.Informed() && c.trusted(n) && !slices.ContainsFunc(n.Switch().Dump(), isFlow):
 		return "CNI STATUS succeeds on a node without Pods, though its switch has no flows"
 	}

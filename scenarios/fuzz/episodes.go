@@ -147,9 +147,8 @@ status: {loadBalancer: {ingress: [{ip: %q}]}}`, pick(g, "None", "ClientIP"), g.i
 	}
 	probeAll()
 	if g.chance(60) {
-		// Under session affinity, no node was picked for the second exchange, so its fragments take another way.
 		g.add("%s size=2500", probes[0])
-		g.add("%s size=2500", probes[1])
+		g.add("%sudp sport=3007 size=2500 next=%s", balancer, entry) // this exchange begins with fragments
 	}
 	for range g.between(2, 4) {
 		g.stagePod(stage, g.node(), "app=calls")
