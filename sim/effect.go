@@ -79,6 +79,9 @@ func (p *proc) happen(e *effect) {
 	switch mode {
 	case "", effects.Late, effects.LostReply, effects.DieAfter:
 		performed = true
+		if w.BeforeEffect != nil {
+			w.BeforeEffect(n)
+		}
 		n.withholdPorts = mode == effects.Late
 		e.do()
 		n.withholdPorts = false

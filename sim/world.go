@@ -152,6 +152,8 @@ type World struct {
 	// OnArrival, if set, is told of each new connection whose first packet came to a Pod or a machine, whether it is
 	// answered or not: of its source and destination there. One with a port of the client's choice may not be new.
 	OnArrival func(f Flow, source netip.Addr, at netip.AddrPort)
+	// BeforeEffect, if set, is called before a write of an agent takes effect.
+	BeforeEffect func(n *Node)
 	// OnProgramWrite, if set, gets each write of a Program to a node, and has to call it.
 	OnProgramWrite func(n *Node, write func() error) error
 	// BeforeTold, if set, is called before the agent of a node hears of an event, a CNI request, or an object that it

@@ -106,7 +106,7 @@ func New(w *sim.World) *Checker {
 	c.policing = policing{enforced: w.Options().NetworkPolicy == config.PolicyEnforce,
 		states: map[*sim.Node]*policyStates{}, leaked: map[string]bool{}}
 	w.OnFrame, w.BeforeTold, w.OnArrival = c.frame, c.beforeTold, c.arrived
-	w.OnProgramWrite = c.programWrites
+	w.OnProgramWrite, w.BeforeEffect = c.programWrites, c.beforeEffect
 	return c
 }
 

@@ -64,6 +64,14 @@ func (c *Checker) noteHealth(n *sim.Node, ev any) {
 		if !n.Told().SwitchDown {
 			c.healthOf(n).downSince = n.Clock()
 		}
+		c.healthOf(n).ready = false // it has to be shown again
+	}
+}
+
+// beforeEffect asks an agent that was not ready again. If it has turned ready too early, this write may hide that.
+func (c *Checker) beforeEffect(n *sim.Node) {
+	if c.w.AfterEffect != nil && c.w.Node(n.Name()) == n && !c.healthOf(n).ready && n.Unready() == "" {
+		c.healthy(n, false)
 	}
 }
 
