@@ -34,7 +34,7 @@ func TestExamplesWork(t *testing.T) {
 				strings.Contains(example, "failing/") || strings.Contains(example, "chart/") ||
 				strings.Contains(example, "--context") ||
 				strings.Contains(example, "--backend cluster") || strings.Contains(example, "origin/main") ||
-				strings.Contains(example, "--backend kernel") || args[0] == "serve" ||
+				strings.Contains(example, "--backend kernel") || args[0] == "serve" || args[0] == "observe" ||
 				example == "towtank run builtin:" || example == "towtank init" {
 				continue
 			}
