@@ -40,7 +40,7 @@ func (j *judge) sources(src *sim.Source, d *check.Dial, drop netpol.Drop) []neti
 func (j *judge) endAt(n *sim.Node, a netip.Addr) netpol.End {
 	for _, s := range j.world.Containers() {
 		if s.Node == n.Name() && s.Net.HasAddress(a) {
-			return netpol.End{Addr: a, Pod: s.Pod, UID: s.UID}
+			return netpol.End{Addr: a, Pod: s.Pod, UID: string(s.UID)}
 		}
 	}
 	return netpol.End{Addr: a}
