@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"towtank/sim"
 )
 
 // Campaign is a run of many seeds.
@@ -55,7 +57,12 @@ const resultVersion = 1
 
 // Try runs one seed on a backend, nil for the simulator.
 func Try(seed uint64, cfg Config, coverage bool, on Backend) (*Seed, []string) {
-	return try(seed, cfg, RunOptions{Coverage: coverage, On: on})
+	var world *sim.World
+	out, reached := try(seed, cfg, RunOptions{Coverage: coverage, On: on, Hook: func(w *sim.World) { world = w }})
+	if cfg.Kill != "" && world != nil && !out.Failed() && !killed(world) {
+		out.Wrong = fmt.Sprintf("kill %s: the agent makes fewer writes, so it was never killed", cfg.Kill)
+	}
+	return out, reached
 }
 
 func try(seed uint64, cfg Config, o RunOptions) (*Seed, []string) {

@@ -91,6 +91,17 @@ func TestSweep(t *testing.T) {
 	}
 }
 
+// A seed does not pass if the write at which its agent was to die never comes.
+func TestKillThatNeverHappens(t *testing.T) {
+	cfg := fuzz.Config{Steps: 30, Nodes: 2, Profile: fuzz.SweepProfile}
+	for kill, want := range map[string]bool{"n1:5:die": false, "n1:99999:die": true} {
+		cfg.Kill = kill
+		if r, _ := fuzz.Try(1, cfg, false, nil); r.Failed() != want {
+			t.Errorf("%s: found %q and %v, want a failure: %t", kill, r.Wrong, r.Findings, want)
+		}
+	}
+}
+
 // The death that Config.Kill asks for happens, and the agent comes back.
 func TestKill(t *testing.T) {
 	cfg := small(fuzz.SweepProfile)

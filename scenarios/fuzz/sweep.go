@@ -10,6 +10,7 @@ import (
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/sim"
+	"towtank/sim/effects"
 )
 
 // SweepProfile has policies and no faults, so that the death of an agent is the only fault of a run.
@@ -50,6 +51,13 @@ func withKill(lines []lang.Line, kill string) ([]lang.Line, error) {
 	return out, nil
 }
 
+// killed reports whether a fault has hit a write. In SweepProfile, only Config.Kill does that.
+func killed(w *sim.World) bool {
+	return slices.ContainsFunc(w.Nodes(), func(n *sim.Node) bool {
+		return slices.ContainsFunc(n.JournalSince(0), func(e effects.Entry) bool { return e.Fault != "" })
+	})
+}
+
 // Sweep runs a seed of SweepProfile, and then runs it again for every n-th write of every agent, with that agent killed
 // before or after the write. The seed decides which write is the first. It returns the first run that fails, or else
 // the run without a death, and how many runs had one.
@@ -73,8 +81,8 @@ func Sweep(seed uint64, cfg Config, n int) (result *Seed, runs int) {
 			for _, mode := range []string{"die", "die-after"} {
 				cfg.Kill = node + ":" + strconv.Itoa(at) + ":" + mode
 				runs++
-				if killed, _ := try(seed, cfg, RunOptions{}); killed.Failed() {
-					return killed, runs
+				if r, _ := try(seed, cfg, RunOptions{}); r.Failed() {
+					return r, runs
 				}
 			}
 		}

@@ -188,6 +188,8 @@ func (t *terminal) fuzz(o *fuzzOptions) error {
 		return &status{code: exitFailed}
 	case ctx.Err() != nil:
 		return &status{exitFailed, errors.New("ended early by a signal: not all seeds ran")}
+	case sum.Seeds == 0:
+		return wrongf("--for: no seed began within %s", o.period)
 	}
 	return nil
 }
@@ -364,7 +366,7 @@ func newMerge(t *terminal) *cobra.Command {
 		Long: `Combine files written by towtank fuzz --json. Print how many seeds ran, each kind of failure once,
 and the total coverage. A seed that is in several files counts once.
 
-Exit status: 0 no failures; 1 a seed failed; 2 invalid file.`,
+Exit status: 0 no failures; 1 a seed failed; 2 invalid file, or no seeds.`,
 		Example: "  towtank fuzz merge results/*.jsonl",
 		Args:    someFiles,
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -373,6 +375,9 @@ Exit status: 0 no failures; 1 a seed failed; 2 invalid file.`,
 				if err := mergeFile(sum, name); err != nil {
 					return &status{exitWrong, err}
 				}
+			}
+			if sum.Seeds == 0 {
+				return wrongf("%s: found no results of seeds", strings.Join(args, ", "))
 			}
 			sum.Write(t.out, 0)
 			if sum.Failed > 0 {

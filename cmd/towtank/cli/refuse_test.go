@@ -32,6 +32,7 @@ func TestRefused(t *testing.T) {
 		{[]string{"diff", at("x.scenario"), at("x.scenario")}, "towtank diff: found 2 arguments, allowed: one FILE"},
 		{[]string{"dump", d, "n1"}, "found a directory, allowed: one scenario file"},
 		{[]string{"shrink", "--within", "-1s", at("x.scenario")}, "--within: found -1s"},
+		{[]string{"fuzz", "merge", os.DevNull}, "found no results of seeds"},
 		{[]string{"fuzz", "--for", "0s"}, "--for: found 0s"},
 		{[]string{"fuzz", "--seeds", "1..1", "--out", at("x.scenario")}, "--out: found the file"},
 		{[]string{"fuzz", "merge", at("r.jsonl")}, "r.jsonl:1: kind: found none"},
