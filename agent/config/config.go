@@ -50,6 +50,8 @@ type Config struct {
 	DropAntreaProtection bool `json:",omitempty"`
 	// FlowLog says which connections are logged: dropped or all. Any other allowed value means none.
 	FlowLog string `json:",omitempty"`
+	// RecordsPerSecond limits the allowed connections that are recorded. 0 stands for the default.
+	RecordsPerSecond int `json:",omitempty"`
 	// ToHost is the gateway port, and ToNodes the tunnel port; see UsePorts.
 	ToHost, ToNodes BridgePort
 	// Thresholds are for tests. No setting leads to them.
@@ -155,6 +157,9 @@ const (
 	FlowLogAll     = "all"
 )
 
+// mostRecordsPerSecond is what an agent's ring of records holds with room to spare between two of its readings.
+const mostRecordsPerSecond = 10_000
+
 // ValidateSettings names the first setting that has a value which is not allowed: what all nodes have in common.
 func (c *Config) ValidateSettings() error {
 	if !slices.Contains([]Traffic{Encap, NoEncap, Hybrid}, c.Traffic) {
@@ -174,6 +179,9 @@ func (c *Config) ValidateSettings() error {
 	}
 	if !slices.Contains([]string{"", FlowLogOff, FlowLogDropped, FlowLogAll}, c.FlowLog) {
 		return fmt.Errorf("config: flowLog %q: allowed are off, dropped, all", c.FlowLog)
+	}
+	if c.RecordsPerSecond < 0 || c.RecordsPerSecond > mostRecordsPerSecond {
+		return fmt.Errorf("config: recordsPerSecond %d: allowed are 1 to %d", c.RecordsPerSecond, mostRecordsPerSecond)
 	}
 	if c.MaxEgressIPsPerNode < 0 || c.MaxEgressIPsPerNode > MaxMarks {
 		return fmt.Errorf("config: maxEgressIPsPerNode %d: allowed are 0 to %d", c.MaxEgressIPsPerNode, MaxMarks)

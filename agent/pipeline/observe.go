@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"cmp"
 	"net/netip"
 
 	policy "towtank/agent/internal/rule"
@@ -16,17 +17,21 @@ import (
 // A packet is the first of its connection if ct_mark does not name a source yet. So a repeated SYN is not copied, and
 // neither is a stream of datagrams that get no reply. With direct server return, the endpoint's node makes the copy.
 
-// Reports of allowed connections are limited to this many a second.
-const observedPerSecond = 1000
+// The limits of the copies. A copy costs about half as much CPU as its connection, and the default rate keeps that
+// below a tenth of a slow core. All packet-ins share a queue of 1,024 in ovs-vswitchd, so a burst has to leave room
+// there for the packets that the agent must answer.
+const (
+	observedPerSecond = 200
+	observedBurst     = 750
+)
 
 // headerBytes is enough of a frame for Ethernet, IP with options, and the beginning of TCP.
 const headerBytes = 128
 
 // Observe adds the flows and the meter that copy new connections to the agent.
 func (n *Node) Observe(l *List, c uint64, audit bool) {
-	m, err := of.NewMeter(of.Meter{
-		ID: MeterObserved, PktPS: true, Burst: true, Rate: observedPerSecond, BurstSize: 2 * observedPerSecond,
-	})
+	rate := uint32(cmp.Or(n.Cfg.RecordsPerSecond, observedPerSecond))
+	m, err := of.NewMeter(of.Meter{ID: MeterObserved, PktPS: true, Burst: true, Rate: rate, BurstSize: observedBurst})
 	Add(l, m, err)
 	report := []of.Action{
 		of.Controller{MaxLen: headerBytes, Userdata: []byte{userdataObserved}, MeterID: MeterObserved},

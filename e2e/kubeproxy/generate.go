@@ -95,7 +95,7 @@ func (a *adapter) withoutAgent(l lang.Line) {
 		}
 	case lang.OVS, lang.Probe, lang.Stream, lang.StreamStop, lang.Open, lang.Send, lang.Close, lang.Inject,
 		lang.Clock, lang.ExpectOwner, lang.ExpectStatus, lang.ExpectEvent, lang.ExpectWrites, lang.ExpectClean,
-		lang.ExpectObjects, lang.ExpectDump:
+		lang.ExpectObjects, lang.ExpectDump, lang.Observe:
 		return
 	case lang.Patch:
 		if a.neverCreated(s.Object.Name) {

@@ -161,12 +161,13 @@ func request(from *space.Space, to string, connections, requests, bytes int) err
 }
 
 // BenchmarkDatapathFlowLog makes connections through a Service on two nodes in turn, of which one has flowLog: all. It
-// reports that node's connections per second divided by the other's, and the share of connections that have a record.
+// reports that node's connections per second divided by the other's: during the burst, in which each connection is
+// recorded, and after it, when the meter limits the records.
 func BenchmarkDatapathFlowLog(b *testing.B) {
 	if !onKernel() {
 		b.Skip("for the kernel's datapath: make bench-kernel")
 	}
-	const service, connections = "10.96.0.99:80", 3000
+	const service = "10.96.0.99:80"
 	var clusters [2]*cluster
 	for i, mode := range []string{"off", "all"} {
 		clusters[i] = nodesOf(b, "option flowLog="+mode+`
@@ -183,16 +184,21 @@ spec: {clusterIP: 10.96.0.99, selector: {app: b}, ports: [{port: 80, targetPort:
 `)
 		serveRequests(b, podOf(b, clusters[i], "default/b").space)
 	}
-	var took [2]time.Duration
+	phases := [...]int{700, 3000} // connections
+	var took [len(phases)][2]time.Duration
 	var page record.Page
 	for b.Loop() {
 		for side, c := range clusters {
 			from := podOf(b, c, "default/a").space
-			err := request(from, service, 1, 1, 1) // neighbours are known, and flows cached
-			began := time.Now()
-			err = errors.Join(err, request(from, service, connections, 1, 1))
-			took[side] += time.Since(began)
-			if err == nil { // this waits for the last reports, whose work would else slow the other side
+			var err error
+			for i, connections := range phases {
+				// At first this fills the caches. Later it uses up the rest of the burst.
+				err = errors.Join(err, request(from, service, 1+300*i, 1, 1))
+				began := time.Now()
+				err = errors.Join(err, request(from, service, connections, 1, 1))
+				took[i][side] += time.Since(began)
+			}
+			if err == nil { // this waits for the last reports, whose work would otherwise slow the other side
 				page, err = c.Connections("n1", record.Query{Last: -1})
 			}
 			if err != nil {
@@ -200,8 +206,14 @@ spec: {clusterIP: 10.96.0.99, selector: {app: b}, ports: [{port: 80, targetPort:
 			}
 		}
 	}
+	ratio := func(phase int) float64 { return float64(took[phase][0]) / float64(took[phase][1]) }
 	b.ReportMetric(0, "ns/op")
-	b.ReportMetric(float64(took[0])/float64(took[1]), "logged/plain")
-	b.ReportMetric(float64(b.N*connections)/took[0].Seconds(), "plain-connections/s")
-	b.ReportMetric(float64(page.Next)/float64(b.N*(connections+1)), "records/connection")
+	b.ReportMetric(ratio(0), "burst/plain")
+	b.ReportMetric(ratio(1), "logged/plain")
+	b.ReportMetric(float64(b.N*phases[1])/took[1][0].Seconds(), "plain-connections/s")
+	b.ReportMetric(float64(page.Next), "records")
+	b.ReportMetric(float64(page.Lost), "lost")
+	if page.Next == 0 || ratio(1) < 0.9 {
+		b.Errorf("with %d records the node makes %.2f of the other's connections, want 0.9", page.Next, ratio(1))
+	}
 }

@@ -76,6 +76,7 @@ type machine struct {
 	// ofAntrea are the links that Antrea's agent left, as foreign has them. Each goes with its Pod's namespace.
 	ofAntrea []string
 	ledger   ledger
+	flowLog  space.Tail // the end of the agents' standard output
 }
 
 func (m *machine) isUp() bool {

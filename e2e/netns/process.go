@@ -88,10 +88,10 @@ func (m *machine) launchAgent() (started bool, err error) {
 			return false, fmt.Errorf("agent of %s: %w", m.name, err)
 		}
 	}
-	p, err := m.space.Start(nil, nil, nil, append([]string{m.c.programs.agent, "--node", m.name, "--settings", conf,
-		"--kubeconfig", kubeconfig, "--ovs-run-dir", m.ovs.Dir(), "--bridge", bridge, "--cni-socket", m.socket(),
-		"--status-socket", m.statusSocket(), "--state-dir", m.stateDir(), "--address-dir", m.addressDir()},
-		m.c.programs.agentFlags...)...)
+	p, err := m.space.Start(nil, nil, &m.flowLog, append([]string{m.c.programs.agent, "--node", m.name,
+		"--settings", conf, "--kubeconfig", kubeconfig, "--ovs-run-dir", m.ovs.Dir(), "--bridge", bridge,
+		"--cni-socket", m.socket(), "--status-socket", m.statusSocket(), "--state-dir", m.stateDir(),
+		"--address-dir", m.addressDir()}, m.c.programs.agentFlags...)...)
 	if err != nil {
 		return false, err
 	}

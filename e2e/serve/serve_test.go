@@ -95,8 +95,17 @@ func TestServe(t *testing.T) {
 	s.Expect(s.run(towtank(t) + " trace " + s.url + " default/other svc/default/db")).
 		To(ContainSubstring("NetworkPolicy default/db"))
 
+	// Drops are always recorded. The first command also has the nodes record allowed connections for a minute.
+	observe := towtank(t) + " observe --url " + s.url
+	s.Expect(s.run(observe + " --for 1ms other")).
+		To(MatchRegexp(`dropped +default/other -> default/db-\S+:5432/TCP.* by NetworkPolicy default/db`))
+	s.run("kubectl exec deployment/web -- curl db:5432")
+	s.Expect(s.run(observe + " --verdict allowed web")).
+		To(MatchRegexp(`^\S+ +allowed +default/web-\S+ -> default/db-\S+:5432/TCP via svc/default/db:5432.*\n$`))
+
 	withoutKey, _, _ := strings.Cut(s.url, "?")
 	s.Expect(http.Get(withoutKey + "manifests.json")).To(HaveHTTPStatus(http.StatusForbidden))
+	s.Expect(http.Get(withoutKey + "connections/n1")).To(HaveHTTPStatus(http.StatusForbidden))
 	s.Expect(http.Post(withoutKey+"tank", "application/json", strings.NewReader("{}"))).
 		To(HaveHTTPStatus(http.StatusForbidden))
 

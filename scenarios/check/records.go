@@ -10,6 +10,9 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 
 	"towtank/agent/config"
 	"towtank/datapath"
@@ -25,7 +28,7 @@ import (
 // recording is what the checker remembers for invariant 13.
 type recording struct {
 	// ports has when a client port was last used with a protocol. A node may treat another connection from that port as
-	// the same one, also if a new Pod has the address. By its translation it may meet those of other clients.
+	// the same one, also if a new Pod has the address.
 	ports map[clientPort]time.Duration
 }
 
@@ -36,17 +39,18 @@ type clientPort struct {
 
 // Recording is called before a probe is sent, and returns the function to call with its result.
 func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
-	before := map[string]record.Page{}
+	before, metered := map[string]record.Page{}, map[string]uint64{}
 	for _, n := range c.w.Nodes() {
 		if p, err := n.Connections(record.Query{Last: -1}); err == nil {
-			before[n.Name()] = p
+			before[n.Name()], metered[n.Name()] = p, n.Switch().Counters().Metered
 		}
 	}
 	return func(r sim.Result) {
 		if r.SPort == 0 || r.Cause.Unsent() {
 			return
 		}
-		x := &recorded{c: c, f: f, r: r, made: map[string][]record.Record{}, complete: map[string]bool{}}
+		x := &recorded{c: c, f: f, r: r, made: map[string][]record.Record{}, complete: map[string]bool{},
+			reports: map[string]bool{}}
 		x.client = cmp.Or(f.Bind, f.From.AddrTo(f.To))
 		x.fresh = c.freshPort(clientPort{f.Proto, netip.AddrPortFrom(x.client, r.SPort)}) && f.SPort == 0
 		for _, n := range c.w.Nodes() {
@@ -55,12 +59,12 @@ func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
 				continue
 			}
 			p, err := n.Connections(record.Query{}.Following(&first))
-			x.made[n.Name()] = ofPort(p.Records, r.SPort)
+			x.made[n.Name()] = p.Records
 			// A node that must record has to do so, whatever its agent says about that.
 			records := first.Recording || c.w.Options().FlowLog == config.FlowLogAll
-			x.complete[n.Name()] = err == nil && records && p.LostSince(&first) == 0 && n.Unquiet() == "" && n.Idle()
+			x.reports[n.Name()] = err == nil && n.Switch().Counters().Metered == metered[n.Name()] && n.Unquiet() == ""
+			x.complete[n.Name()] = x.reports[n.Name()] && records && n.Idle()
 		}
-		c.count++
 		if node, why := x.judge(); why != "" {
 			f.SPort = 0
 			c.pending = append(c.pending, Result{ID: 13, Node: node, Flow: &f, Detail: fmt.Sprintf(
@@ -68,16 +72,6 @@ func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
 				r.Verdict, why, recordLines(x.made[node]))})
 		}
 	}
-}
-
-// ofPort returns the records with a client port, or all if a translation has changed it. A probe can release the packets
-// of earlier ones that have waited for a neighbour.
-func ofPort(all []record.Record, port uint16) []record.Record {
-	same := slices.DeleteFunc(slices.Clone(all), func(r record.Record) bool { return r.ClientPort != port })
-	if len(same) == 0 {
-		return all
-	}
-	return same
 }
 
 func (c *Checker) freshPort(p clientPort) bool {
@@ -106,8 +100,8 @@ type recorded struct {
 	client netip.Addr
 	fresh  bool
 	made   map[string][]record.Record
-	// complete has the nodes that record all connections, are quiet, and have lost no report.
-	complete map[string]bool
+	// reports has the quiet nodes whose meters have dropped nothing. Those in complete also record allowed connections.
+	reports, complete map[string]bool
 }
 
 func (x *recorded) judge() (node, why string) {
@@ -133,35 +127,80 @@ func (x *recorded) invented(n *sim.Node) string {
 			return "a connection that works is recorded as " + string(r.Verdict)
 		case r.Verdict == record.Audited && x.c.w.Options().NetworkPolicy != config.PolicyAudit:
 			return "it is recorded as audited, but policies are not audited"
+		case x.complete[n.Name()] && n.CaughtUp():
+			if why := x.wrongNames(&r); why != "" {
+				return why
+			}
 		}
 	}
 	return ""
 }
 
-// one returns the only record of a node that matches.
-func (x *recorded) one(n *sim.Node, match func(*record.Record) bool) (found *record.Record, why string) {
-	count := 0
-	for i := range x.made[n.Name()] {
-		if r := &x.made[n.Name()][i]; match(r) {
-			found, count = r, count+1
+// wrongNames checks a record against the objects of the API. A NetworkPolicy that it names must select the Pod at that
+// end.
+func (x *recorded) wrongNames(r *record.Record) string {
+	end := r.Server
+	if r.Direction == "egress" {
+		end = r.Client
+	}
+	o, err := x.c.w.Kube.Get(kube.KindPod, end.Namespace, end.Pod)
+	if err != nil || end.Workload == "" {
+		return "" // its container has outlived the Pod
+	}
+	pod := o.(*corev1.Pod)
+	if len(pod.OwnerReferences) == 0 && (end.Kind != "Pod" || end.Workload != pod.Name) {
+		return "the Pod " + pod.Name + " has no owner"
+	}
+	for policy := range strings.SplitSeq(r.Policy, ", ") {
+		kind, name, _ := strings.Cut(policy, " ")
+		namespace, name, namespaced := strings.Cut(name, "/")
+		if !namespaced {
+			namespace, name = "", namespace
+		}
+		if kind == "" {
+			continue
+		}
+		o, err := x.c.w.Kube.Get(kube.Kind(kind), namespace, name)
+		if err != nil {
+			return "there is no " + policy
+		}
+		if np, is := o.(*networkingv1.NetworkPolicy); is {
+			selector, _ := metav1.LabelSelectorAsSelector(&np.Spec.PodSelector) // the API server has checked it
+			if np.Namespace != pod.Namespace || !selector.Matches(labels.Set(pod.Labels)) {
+				return policy + " does not select " + end.String()
+			}
 		}
 	}
-	if count != 1 {
-		return nil, fmt.Sprintf("want one record of it, got %d", count)
-	}
-	return found, ""
+	return ""
 }
 
-// atClient checks the node of a Pod whose connection has arrived.
+// one returns the only record of a node that matches. A probe can release the packets of earlier ones that have waited
+// for a neighbour, so records with another client port count only if a translation may have changed the port.
+func (x *recorded) one(n *sim.Node, match func(*record.Record) bool) (found *record.Record, why string) {
+	x.c.count++
+	list := slices.DeleteFunc(slices.Clone(x.made[n.Name()]), func(r record.Record) bool { return !match(&r) })
+	otherPort := func(r record.Record) bool { return r.ClientPort != x.r.SPort }
+	if same := slices.DeleteFunc(slices.Clone(list), otherPort); len(same) > 0 {
+		list = same
+	}
+	if len(list) != 1 {
+		return nil, fmt.Sprintf("want one record of it, got %d", len(list))
+	}
+	return &list[0], ""
+}
+
+// atClient checks the node of a Pod whose connection has arrived, or was dropped by another node's policies.
 func (x *recorded) atClient(n *sim.Node) string {
 	f := x.f
-	if f.From.Node != n || f.From.Pod == "" || !x.complete[n.Name()] || !x.fresh || !x.r.Arrived ||
+	left := x.r.Arrived || x.r.Denied != nil && x.r.Denied.Node != n.Name()
+	if f.From.Node != n || f.From.Pod == "" || !x.complete[n.Name()] || !x.fresh || !left ||
 		f.To == x.client || !x.isFirstAddress(f.From.Pod, x.client) {
 		return ""
 	}
 	r, why := x.one(n, func(r *record.Record) bool {
 		dialled := cmp.Or(r.Dialled, netip.AddrPortFrom(r.Server.Address, r.Port))
-		return r.Client.Address == x.client && dialled.Addr() == f.To && (dialled.Port() == f.Port || dialled.Port() == 0)
+		return r.Client.Address == x.client && dialled.Addr() == f.To &&
+			(dialled.Port() == f.Port || dialled.Port() == 0)
 	})
 	if why != "" {
 		return why
@@ -172,8 +211,12 @@ func (x *recorded) atClient(n *sim.Node) string {
 	if r.ClientPort != x.r.SPort && x.r.Source == x.client {
 		return fmt.Sprintf("the client's port is %d", x.r.SPort)
 	}
-	if service := x.c.serviceWith(f.To); service != "" && service != r.Service && r.Server.Address != f.To {
+	if service := x.c.serviceWith(f.To); service != "" && r.Server.Address != f.To &&
+		(service != r.Service || r.ServicePort != f.Port) {
 		return "the address belongs to the Service " + service
+	}
+	if !x.r.Arrived {
+		return ""
 	}
 	// Another node, or the host, may translate the destination again.
 	again := x.c.isMachineOrService(r.Server.Address)
@@ -198,6 +241,11 @@ func (x *recorded) atServer(n *sim.Node) string {
 	if server, _ := x.c.w.PodSource(x.r.Backend); server.Node != n {
 		return ""
 	}
+	// An address of an IPPool may also belong to a container that was left on a node which is not quiet.
+	unquiet := func(other *sim.Node) bool { return other.Unquiet() != "" }
+	if !inCIDRs(n.PodCIDRs(), x.r.To) && slices.ContainsFunc(x.c.w.Nodes(), unquiet) {
+		return ""
+	}
 	if x.f.From.Node != n && x.r.Source != x.client && !x.c.freshPort(clientPort{x.f.Proto,
 		netip.AddrPortFrom(x.r.Source, x.r.SPort)}) {
 		return "" // two clients have the same port after their translation
@@ -218,7 +266,7 @@ func (x *recorded) atServer(n *sim.Node) string {
 // atDropper checks the node whose policies have dropped a connection. It records that even if it is not observed.
 func (x *recorded) atDropper(n *sim.Node) string {
 	d := x.r.Denied
-	if d == nil || d.Node != n.Name() || x.r.Arrived || !x.fresh || !n.AgentRuns() || n.Unquiet() != "" {
+	if d == nil || d.Node != n.Name() || x.r.Arrived || !x.fresh || !x.reports[n.Name()] {
 		return ""
 	}
 	if d.From != x.client && !x.c.freshPort(clientPort{x.f.Proto, netip.AddrPortFrom(d.From, x.r.SPort)}) {

@@ -39,6 +39,7 @@ const (
 	thresholdStream
 	episodeStream
 	lastingStream // a fault that never ends
+	observeStream // whether the nodes record allowed connections
 )
 
 // generator makes one scenario.
@@ -75,6 +76,7 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	if g.err != nil {
 		return nil, fmt.Errorf("seed %d: %w", seed, g.err)
 	}
+	g.observe()
 	// Last of all: the number of lines goes into every draw, and a seed has the same steps on both datapaths.
 	if cfg.Datapath == lang.Kernel || cfg.Datapath == "" && seed%2 == 0 {
 		option := lang.Option{Settings: []lang.Setting{{Key: "datapath", Value: lang.Kernel}}}

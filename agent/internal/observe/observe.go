@@ -61,7 +61,8 @@ func New(env *tables.Env) *Observer {
 	s := state.Of(env)
 	o := &Observer{
 		env: env, state: s, pipeline: concern.Pipeline(env), started: env.Clock.Now(),
-		leased: reads.NewValue(s.Graph, new(bool)), delivered: counts{most: mostDelivered}, denied: counts{most: mostDenied},
+		leased:    reads.NewValue(s.Graph, new(bool)),
+		delivered: counts{most: mostDelivered}, denied: counts{most: mostDenied},
 	}
 	o.base = concern.New(env, concern.Hooks{Event: o.event, Advance: o.noteRecording})
 	o.sandboxes = reads.Index(s.View.Sandboxes, newestFirst,

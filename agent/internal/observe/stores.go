@@ -17,8 +17,8 @@ const (
 	mostRemembered = 8192
 )
 
-// rememberFor is longer than the 64 s between the last two SYNs that Linux sends, and than the 120 s for which conntrack
-// knows a stream of UDP.
+// rememberFor is longer than the 64 s between the last two SYNs that Linux sends, and than the 120 s for which
+// conntrack knows a stream of UDP.
 const rememberFor = 3 * time.Minute
 
 // ring has the latest records.

@@ -50,7 +50,7 @@ func TestPortScanStaysBounded(t *testing.T) {
 		counted[n.Port], total = n.Count, total+n.Count
 	}
 	if len(all) > 2*mostDelivered || len(counted) != len(all) || total != ports+regular+1 {
-		t.Errorf("%d counts of %d edges; with the forgotten ones they have %d connections", len(all), len(counted), total)
+		t.Errorf("%d counts of %d edges have, or have forgotten, %d connections", len(all), len(counted), total)
 	}
 	if counted[0] != regular || counted[1] != 1 {
 		t.Errorf("the regular edge has %d of %d connections, and the returning edge %d of 1", counted[0], regular,

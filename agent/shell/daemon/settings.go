@@ -37,6 +37,8 @@ type Settings struct {
 	NetworkPolicy Mode `json:"networkPolicy,omitempty"`
 	// FlowLog is off, dropped or all: the connections that are written to the standard output. It is off if left out.
 	FlowLog Mode `json:"flowLog,omitempty"`
+	// RecordsPerSecond limits the allowed connections that a node records.
+	RecordsPerSecond int `json:"recordsPerSecond,omitempty"`
 	// MemberTimeout is how long an agent may be away before its node is taken for dead, if that answers pings. MemberRejoin
 	// is how often nodes that are missing are tried again.
 	MemberTimeout string `json:"memberTimeout,omitempty"`
@@ -116,7 +118,7 @@ func (s *Settings) config() (*config.Config, error) {
 		ProxyLoadBalancerIPs: s.ProxyLoadBalancerIPs == nil || *s.ProxyLoadBalancerIPs, SkipServices: s.SkipServices,
 		NodePortAddresses: s.NodePortAddresses, LoadBalancerMode: s.LoadBalancerMode, MaxEgressIPsPerNode: 255,
 		ExceptCIDRs: s.ExceptCIDRs, MTU: s.MTU, Membership: s.Membership, NetworkPolicy: string(s.NetworkPolicy),
-		DropAntreaProtection: s.DropAntreaProtection, FlowLog: string(s.FlowLog),
+		DropAntreaProtection: s.DropAntreaProtection, FlowLog: string(s.FlowLog), RecordsPerSecond: s.RecordsPerSecond,
 	}
 	if s.MaxEgressIPsPerNode != nil {
 		c.MaxEgressIPsPerNode = *s.MaxEgressIPsPerNode

@@ -58,6 +58,9 @@ permissions.`,
   towtank observe --view`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if o.json && o.watches() && !cmd.Flags().Changed("last") {
+				o.last = 0 // a few old records would make the recording look longer than it is
+			}
 			if err := o.check(args); err != nil {
 				return err
 			}
@@ -71,7 +74,7 @@ permissions.`,
 		},
 	}
 	f := c.Flags()
-	f.StringVarP(&o.filter.Namespace, "namespace", "n", "", "only connections from or to this `namespace` (default: all)")
+	f.StringVarP(&o.filter.Namespace, "namespace", "n", "", "only connections of this `namespace` (default: all)")
 	f.StringSliceVar(&o.verdicts, "verdict", nil, "only these `verdicts`: allowed, audited, dropped, rejected")
 	f.BoolVar(&o.dropped, "dropped", false, "the same as --verdict audited,dropped,rejected")
 	f.BoolVarP(&o.follow, "follow", "f", false, "print new connections until you press Ctrl-C")

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -18,6 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"towtank/internal/plugin/seen"
+	"towtank/internal/try/recording"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -35,10 +37,10 @@ func (w *observedWorld) Nodes() []string { return []string{"n1", "n2"} }
 
 func (w *observedWorld) Objects(context.Context) ([]byte, error) {
 	var items []any
-	for _, kind := range []kube.Kind{kube.KindNode, kube.KindNamespace, kube.KindPod} {
+	for _, kind := range []kube.Kind{kube.KindNode, kube.KindNamespace, kube.KindPod, kube.KindEndpointSlice} {
 		for _, o := range w.Kube.List(kind) {
 			o = o.DeepCopyObject()
-			o.GetObjectKind().SetGroupVersionKind(schema.FromAPIVersionAndKind("v1", string(kind)))
+			o.GetObjectKind().SetGroupVersionKind(schema.FromAPIVersionAndKind(kind.APIVersion(), string(kind)))
 			items = append(items, o)
 		}
 	}
@@ -147,12 +149,17 @@ func TestObserve(t *testing.T) {
 		{observeOptions{last: 2}, nil, all[3:]},
 		{observeOptions{last: 50, dropped: true}, nil, all[2:4]},
 		{observeOptions{last: 50}, []string{"shop/web"}, []string{all[1], all[4]}},
-		{observeOptions{last: 50}, []string{"default/web"}, nil},
 		{observeOptions{last: 50, verdicts: []string{"allowed"}}, []string{"svc/db"}, all[:2]},
 	} {
 		got, said, err := run(c.o, c.args...)
 		if diff := cmp.Diff(c.want, got); diff != "" || said != "" || err != nil {
 			t.Errorf("%+v %q: %v %s (-want +got):\n%s", c.o, c.args, err, said, diff)
+		}
+	}
+
+	for _, absent := range []string{"default/web", "svc/shop/dbb"} {
+		if got, said, _ := run(observeOptions{last: 50}, absent); got != nil || !strings.HasPrefix(said, "warning") {
+			t.Errorf("%s: printed %q, and said %q", absent, got, said)
 		}
 	}
 
@@ -176,6 +183,19 @@ func TestObserve(t *testing.T) {
 		t.Errorf("saved %+v and %+v (-want +got):\n%s", file.Nodes, file.Workloads, diff)
 	}
 
+	file.Nodes[1].Until = file.Nodes[1].Until.Add(time.Hour)
+	paused, err := recording.Read(recording.File{Name: "paused", Data: file.Encode()})
+	if err != nil || !slices.Contains(paused.Gaps, "node n2 has paused its recording for 1h0m0s") {
+		t.Errorf("try --seen does not learn of a pause: %v %+v", err, paused)
+	}
+
+	// A watch saves only its own connections.
+	save.length = time.Millisecond
+	if _, edges := saved(); len(edges) > 0 {
+		t.Errorf("a watch has saved the earlier connections %q", edges)
+	}
+	save.length = 0
+
 	// Without the client's node, the API must not give the job's connection to the Pod that has its address now.
 	w.down = "n1"
 	got, said, _ := run(observeOptions{last: 50, verdicts: []string{"allowed"}}, "shop/db")
@@ -185,6 +205,13 @@ func TestObserve(t *testing.T) {
 	}
 	if file, _ := saved(); file.Nodes[0].Unread != "no answer" || file.Nodes[0].Seconds != 0 {
 		t.Errorf("without n1 the file has %+v", file.Nodes[0])
+	}
+	got, _, _ = run(observeOptions{last: 50, json: true}, "shop/db")
+	lines, err := recording.Read(recording.File{Name: "lines", Data: []byte(strings.Join(got, "\n"))})
+	for _, gap := range []string{"filtered with -n shop db", "only the last 50", "node n1: it was not read"} {
+		if err != nil || !strings.Contains(strings.Join(lines.Gaps, "\n"), gap) {
+			t.Errorf("try --seen does not learn from the JSON lines %q: %v %+v", gap, err, lines)
+		}
 	}
 	w.down = "n1 n2"
 	var s *status

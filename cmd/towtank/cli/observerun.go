@@ -16,8 +16,12 @@ import (
 	"towtank/web"
 )
 
-// objectsLast is how long the objects of the API are used before an unknown Pod address has them read again.
-const objectsLast = 30 * time.Second
+const (
+	// objectsLast is how long the objects of the API are used to name the Pods that no agent has named.
+	objectsLast = 10 * time.Second
+	// mostSearched is how many earlier records of all nodes together a filter is applied to.
+	mostSearched = 100_000
+)
 
 // observation is one run of towtank observe.
 type observation struct {
@@ -28,7 +32,8 @@ type observation struct {
 	graph  observe.Graph
 
 	objects *observe.Objects
-	read    time.Time
+	// read is when the objects were read, and tried when that was last attempted.
+	read, tried time.Time
 }
 
 // observe runs the command. stop restores the default handling of signals, so that a second Ctrl-C ends it at once.
@@ -48,6 +53,7 @@ func (t *terminal) observe(ctx context.Context, stop func(), o *observeOptions, 
 	if err != nil {
 		return err
 	}
+	began := time.Now().Round(0) // the wall clock goes on while a laptop sleeps
 	if o.watches() {
 		if err := x.watch(ctx); err != nil {
 			return err
@@ -59,7 +65,8 @@ func (t *terminal) observe(ctx context.Context, stop func(), o *observeOptions, 
 		return nil
 	}
 	if o.watches() {
-		answers = x.reader.Ask(ctx, c.Nodes(), seen.Query{Last: -1, Counts: true})
+		length := time.Since(began)
+		answers = observe.During(answers, x.reader.Ask(ctx, c.Nodes(), seen.Query{Last: -1, Counts: true}), length)
 		if err := x.readObjects(ctx); err != nil {
 			fmt.Fprintln(t.err, "the objects of the cluster are outdated:", plain.Line(err.Error()))
 		}
@@ -68,7 +75,7 @@ func (t *terminal) observe(ctx context.Context, stop func(), o *observeOptions, 
 }
 
 func (x *observation) readObjects(ctx context.Context) error {
-	x.read = time.Now()
+	x.tried = time.Now()
 	list, err := x.reader.Cluster.Objects(ctx)
 	var objects *observe.Objects
 	if err == nil {
@@ -77,7 +84,7 @@ func (x *observation) readObjects(ctx context.Context) error {
 	if err != nil {
 		return &status{exitCannot, err}
 	}
-	x.objects = objects
+	x.objects, x.read = objects, x.tried
 	return nil
 }
 
@@ -87,22 +94,44 @@ func (x *observation) prints() bool { return x.o.follow || x.o.json || x.o.save 
 // begin asks all nodes for what they have, and prints the last connections.
 func (x *observation) begin(ctx context.Context) ([]observe.Answer, error) {
 	o := x.o
-	q := seen.Query{Watch: o.watches(), Counts: o.view || o.save != "" && !o.watches()}
+	nodes, filter := x.reader.Cluster.Nodes(), o.filter.String()
+	q := seen.Query{Watch: o.watches(), Counts: o.view || o.save != "", Last: max(o.last, 0)}
 	if o.last == 0 || !x.prints() {
 		q.Last = -1
+	} else if o.last > 0 && filter != "" {
+		q.Last = max(o.last, mostSearched/max(len(nodes), 1))
 	}
-	answers := x.reader.Ask(ctx, x.reader.Cluster.Nodes(), q)
+	answers := x.reader.Ask(ctx, nodes, q)
 	if err := anyAnswer(answers); err != nil {
 		return nil, err
 	}
+	if !x.objects.Has(o.filter) {
+		fmt.Fprintf(x.err, "warning: nothing in the cluster matches %s now\n", plain.Line(filter))
+	}
+	if filter != "" {
+		x.partial("", "it was filtered with "+filter)
+	}
+	if !o.watches() && o.last >= 0 {
+		x.partial("", fmt.Sprintf("it has only the last %d connections", o.last))
+	}
+	for _, node := range x.objects.Nodes() {
+		if !slices.Contains(nodes, node) {
+			x.partial(node, "it has no agent")
+		}
+	}
 	now, idle := time.Now(), 0
 	for _, a := range answers {
-		if a.Err == nil && o.last >= 0 {
-			a.Lost -= a.Page.Overwritten // only the last ones are wanted
+		if o.watches() && o.last >= 0 {
+			a.Lost = 0 // these losses are older than the watch
+		} else if a.Err == nil && o.last >= 0 {
+			a.Lost -= a.Page.Overwritten // only the last records are wanted
 		}
 		x.take(a, now)
 		if a.Err == nil && !a.Page.Recording {
 			idle++
+			if !o.watches() {
+				x.partial(a.Node, "it does not record allowed connections")
+			}
 		}
 	}
 	records := x.selected(ctx, now)
@@ -135,12 +164,24 @@ func anyAnswer(answers []observe.Answer) error {
 	return &status{exitCannot, fmt.Errorf("no node was read; node %s: %w", answers[0].Node, answers[0].Err)}
 }
 
+// partial says in the JSON lines that they lack records, so that try --seen does not take them for all.
+func (x *observation) partial(node, why string) {
+	if x.o.json {
+		_ = json.NewEncoder(x.out).Encode(seen.Loss{Time: time.Now().UTC(), Node: node, Partial: why}) // Main reports it
+	}
+}
+
 // take takes the records of a node, and reports what is missing.
 func (x *observation) take(a observe.Answer, now time.Time) {
 	x.graph.Note(a)
+	if a.Interrupted {
+		fmt.Fprintf(x.err, "node %s has stopped recording for some time\n", a.Node)
+		x.partial(a.Node, "it has stopped recording for some time")
+	}
 	switch {
 	case a.Err != nil:
 		fmt.Fprintln(x.err, plain.Line(fmt.Sprintf("node %s is not read: %v", a.Node, a.Err)))
+		x.partial(a.Node, "it was not read")
 		return
 	case a.Lost > 0 && x.o.json:
 		_ = json.NewEncoder(x.out).Encode(seen.Loss{Time: a.Page.Now, Node: a.Node, Lost: a.Lost}) // Main reports it
@@ -156,7 +197,11 @@ func (x *observation) take(a observe.Answer, now time.Time) {
 func (x *observation) selected(ctx context.Context, until time.Time) []seen.Record {
 	records := x.merger.Take(until)
 	for i := range records {
-		if !x.objects.Complete(&records[i]) && time.Since(x.read) > objectsLast && x.readObjects(ctx) == nil {
+		needsPods := x.objects.NeedsPods(&records[i])
+		if needsPods && time.Since(x.tried) > objectsLast {
+			_ = x.readObjects(ctx) // without them the record keeps its addresses
+		}
+		if !needsPods || x.read.Equal(x.tried) {
 			x.objects.Complete(&records[i])
 		}
 	}
@@ -227,6 +272,9 @@ func (x *observation) write(answers []observe.Answer) error {
 	if err := os.WriteFile(x.o.save, file.Encode(), 0o600); err != nil {
 		return wrongf("--save: %w", err)
 	}
+	if file.Filter != "" {
+		fmt.Fprintln(x.err, "warning: try --seen and suggest treat a file that was saved with a filter as incomplete")
+	}
 	var connections, lost uint64
 	for _, c := range file.Connections {
 		connections += c.Count
@@ -238,6 +286,9 @@ func (x *observation) write(answers []observe.Answer) error {
 		}
 		if d := time.Duration(n.Seconds * float64(time.Second)); read == 0 || d < shortest {
 			shortest = d
+		}
+		if d := n.Paused(); d > 0 {
+			fmt.Fprintf(x.err, "node %s has paused its recording for %s\n", n.Name, d.Truncate(time.Second))
 		}
 		read, lost = read+1, lost+n.Lost
 	}

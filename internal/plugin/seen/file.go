@@ -75,3 +75,13 @@ func (f File) Encode() []byte {
 	data, _ := json.MarshalIndent(f, "", " ") // it is plain data
 	return append(data, '\n')
 }
+
+// Paused returns for how long the node has not recorded between Since and Until. It is 0 for the moment that a node
+// needs to begin.
+func (n *Node) Paused() time.Duration {
+	const toBegin = 5 * time.Second
+	if d := n.Until.Sub(n.Since) - time.Duration(n.Seconds*float64(time.Second)); d > toBegin {
+		return d
+	}
+	return 0
+}

@@ -144,6 +144,8 @@ type Loss struct {
 	Time time.Time `json:"time"`
 	Node string    `json:"node"`
 	Lost uint64    `json:"lost"`
+	// Partial says why an unknown number of records is missing. Node is empty if that concerns all nodes.
+	Partial string `json:"partial,omitempty"`
 }
 
 // Count says how many connections of an Edge there were.

@@ -22,6 +22,7 @@ func (b *Bundle) configured() *config.Config {
 		TrafficMode   config.Traffic
 		TunnelType    string
 		NetworkPolicy any // YAML reads off as false
+		FlowLog       any
 		AuditEvery    string
 	}{Config: config.Config{ProxyLoadBalancerIPs: true, MaxEgressIPsPerNode: 255}}
 	if b.settings == nil || yaml.Unmarshal(b.settings, &s) != nil {

@@ -2,6 +2,7 @@ package observe
 
 import (
 	"slices"
+	"time"
 
 	"towtank/agent/tables"
 	"towtank/internal/ground/plain"
@@ -32,7 +33,42 @@ func File(o *Objects, answers []Answer, f *Filter) seen.File {
 		}
 		counts = append(counts, p.Counts...)
 	}
-	file.Connections = slices.DeleteFunc(seen.Join(counts, o.Name), func(c seen.Count) bool { return !f.Selects(&c.Edge) })
+	unwanted := func(c seen.Count) bool { return !f.Selects(&c.Edge) }
+	file.Connections = slices.DeleteFunc(seen.Join(counts, o.Name), unwanted)
 	file.Workloads = o.workloads(file.Connections)
 	return file
+}
+
+// During reduces the last answers of a watch to what has happened since the first ones, a length of time earlier. An
+// agent that has restarted or paused meanwhile has then recorded for less than that time.
+func During(first, last []Answer, length time.Duration) []Answer {
+	last = slices.Clone(last)
+	for i, a := range last {
+		if a.Err != nil {
+			continue
+		}
+		p := *a.Page
+		p.Since, last[i].Page = p.Now.Add(-length), &p
+		j := slices.IndexFunc(first, func(f Answer) bool {
+			return f.Node == a.Node && f.Err == nil && f.Page.Started.Equal(p.Started)
+		})
+		if j < 0 {
+			continue
+		}
+		before, counted := first[j].Page, map[seen.Edge]uint64{}
+		p.Seconds, p.Lost, p.Forgotten = p.Seconds-before.Seconds, p.Lost-before.Lost, p.Forgotten-before.Forgotten
+		for _, c := range before.Counts {
+			counted[c.Edge] = c.Count
+		}
+		p.Counts = nil
+		for _, c := range a.Page.Counts {
+			if p.Forgotten == 0 { // otherwise the count may have begun anew
+				c.Count -= counted[c.Edge]
+			}
+			if c.Count > 0 {
+				p.Counts = append(p.Counts, c)
+			}
+		}
+	}
+	return last
 }

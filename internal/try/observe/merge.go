@@ -98,7 +98,7 @@ func inOrder(a, b *seen.Record) (first, second *seen.Record) {
 	return a, b
 }
 
-// merged completes the record of the first node. The second node names the server, and has the last word on the verdict.
+// merged completes the record of the first node. The second node names the server, and may change the verdict.
 func merged(first, second *seen.Record) seen.Record {
 	r := *first
 	if second.Server.Node != "" {

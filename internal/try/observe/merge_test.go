@@ -10,7 +10,8 @@ import (
 
 // The server's node may report after the line was printed. Its record is dropped, unless it changes the verdict.
 func TestLateHalf(t *testing.T) {
-	client, server := seen.End{Address: netip.MustParseAddr("10.0.1.2")}, seen.End{Address: netip.MustParseAddr("10.0.2.2")}
+	client := seen.End{Address: netip.MustParseAddr("10.0.1.2")}
+	server := seen.End{Address: netip.MustParseAddr("10.0.2.2")}
 	leaves := seen.Record{Node: "n1", Edge: seen.Edge{Client: client, Server: server, Verdict: seen.Allowed}}
 	arrives := leaves
 	leaves.Client.Node, arrives.Node, arrives.Server.Node = "n1", "n2", "n2"
@@ -29,6 +30,28 @@ func TestLateHalf(t *testing.T) {
 		}
 		if m.Take(now.Add(2 * skew)); len(m.queue)+len(m.open) > 0 {
 			t.Errorf("%s: %d records are kept for good", verdict, len(m.queue)+len(m.open))
+		}
+	}
+}
+
+// Of an hour's watch, one agent has recorded all, one has restarted shortly before the end, and one has lost its lease.
+// The losses from before the watch do not count.
+func TestDuring(t *testing.T) {
+	start := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	end := start.Add(time.Hour)
+	var first []Answer
+	for _, node := range []string{"whole", "restarted", "paused"} {
+		first = append(first, Answer{Node: node, Page: &seen.Page{Started: start, Now: start, Seconds: 500, Lost: 7}})
+	}
+	last := []Answer{
+		{Node: "whole", Page: &seen.Page{Started: start, Now: end, Seconds: 4099, Lost: 7}},
+		{Node: "restarted", Page: &seen.Page{Started: end.Add(-time.Minute), Now: end, Seconds: 60}},
+		{Node: "paused", Page: &seen.Page{Started: start, Now: end, Seconds: 2300, Lost: 7}},
+	}
+	nodes := File(&Objects{}, During(first, last, time.Hour), &Filter{}).Nodes
+	for i, want := range []time.Duration{0, 59 * time.Minute, 30 * time.Minute} {
+		if n := nodes[i]; n.Paused() != want || n.Lost > 0 {
+			t.Errorf("%s has paused for %s, want %s; it has lost %d", n.Name, n.Paused(), want, n.Lost)
 		}
 	}
 }

@@ -22,6 +22,7 @@ type Objects struct {
 	nodes      []*corev1.Node
 	namespaces map[string]map[string]string // their labels
 	pods       []*corev1.Pod
+	services   []string // those that have an EndpointSlice
 	apiServer  []netip.AddrPort
 	podsAt     map[netip.Addr][]*corev1.Pod
 	nodeAt     map[netip.Addr]string
@@ -38,6 +39,7 @@ func ParseObjects(list []byte) (*Objects, error) {
 	for _, item := range all.Items {
 		var meta metav1.PartialObjectMetadata
 		err := json.Unmarshal(item, &meta)
+		service := meta.Namespace + "/" + meta.Labels[discoveryv1.LabelServiceName]
 		switch {
 		case meta.Kind == "Namespace":
 			o.namespaces[meta.Name] = meta.Labels
@@ -45,8 +47,11 @@ func ParseObjects(list []byte) (*Objects, error) {
 			err = add(item, o.addNode)
 		case meta.Kind == "Pod":
 			err = add(item, o.addPod)
-		case meta.Kind == "EndpointSlice" && meta.Namespace+"/"+meta.Labels[discoveryv1.LabelServiceName] == seen.APIService:
-			err = add(item, o.addAPIServer)
+		case meta.Kind == "EndpointSlice":
+			o.services = append(o.services, service)
+			if service == seen.APIService {
+				err = add(item, o.addAPIServer)
+			}
 		}
 		if err != nil {
 			return nil, fmt.Errorf("%s %s: %w", meta.Kind, meta.Name, err)
@@ -120,10 +125,15 @@ func networkedAt(p *corev1.Pod) time.Time {
 	return p.CreationTimestamp.Time
 }
 
-// Complete names the ends of a record that no agent has named. It returns false if an address in a Pod network stays
-// without a name: newer objects may have it.
-func (o *Objects) Complete(r *seen.Record) bool {
-	named := true
+// NeedsPods reports whether a record has an address of a Pod that no agent has named. Old objects may be wrong about it.
+func (o *Objects) NeedsPods(r *seen.Record) bool {
+	return slices.ContainsFunc([]seen.End{r.Client, r.Server}, func(e seen.End) bool {
+		return e.Node == "" && o.nodeAt[e.Address] == "" && (len(o.podsAt[e.Address]) > 0 || o.inPodNetwork(e.Address))
+	})
+}
+
+// Complete names the ends of a record that no agent has named.
+func (o *Objects) Complete(r *seen.Record) {
 	for _, e := range []*seen.End{&r.Client, &r.Server} {
 		if e.Node != "" || !e.Address.IsValid() {
 			continue
@@ -132,9 +142,31 @@ func (o *Objects) Complete(r *seen.Record) bool {
 		if found := o.Name(e.Address, r.Time); found.IsPod() || e == &r.Server || found.Node != r.Server.Node {
 			*e = found
 		}
-		named = named && (e.Node != "" || o.nodeAt[e.Address] != "" || !o.inPodNetwork(e.Address))
 	}
-	return named
+}
+
+// Has reports whether the cluster has the namespace, and the Pod or Service, that a filter names.
+func (o *Objects) Has(f Filter) bool {
+	f.Verdicts = nil
+	if f.Service != "" {
+		return slices.ContainsFunc(o.services, func(name string) bool { return f.Selects(&seen.Edge{Service: name}) })
+	}
+	if f.Pod == "" {
+		_, has := o.namespaces[f.Namespace]
+		return has || f.Namespace == ""
+	}
+	return slices.ContainsFunc(o.pods, func(p *corev1.Pod) bool {
+		_, workload := seen.WorkloadOf(p)
+		return f.Selects(&seen.Edge{Client: seen.End{Namespace: p.Namespace, Pod: p.Name, Workload: workload}})
+	})
+}
+
+// Nodes returns the names of all Nodes.
+func (o *Objects) Nodes() (names []string) {
+	for _, n := range o.nodes {
+		names = append(names, n.Name)
+	}
+	return names
 }
 
 func (o *Objects) inPodNetwork(a netip.Addr) bool {

@@ -42,6 +42,8 @@ type Answer struct {
 	Err  error
 	// Lost is how many records the node has lost since its previous page.
 	Lost uint64
+	// Interrupted is set if the node has not recorded all the time since its previous page.
+	Interrupted bool
 }
 
 // Reader reads each record of a cluster once. Its methods must not overlap.
@@ -61,6 +63,9 @@ func (r *Reader) read(ctx context.Context, node string, q seen.Query, length tim
 	}
 	return r.Cluster.Pages(ctx, node, q, length, func(p *seen.Page) {
 		a := Answer{Node: node, Page: p, Lost: p.LostSince(&last)}
+		since := seen.Node{Since: last.Now, Until: p.Now, Seconds: p.Seconds - last.Seconds}
+		a.Interrupted = !last.Now.IsZero() && (!last.Started.Equal(p.Started) || last.Recording && !p.Recording ||
+			since.Paused() > 0)
 		last = *p
 		last.Records, last.Counts = nil, nil
 		r.mu.Lock()

@@ -3,10 +3,12 @@ package recording
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net/netip"
 	"slices"
 	"time"
 
+	"towtank/internal/ground/plain"
 	"towtank/internal/plugin/seen"
 )
 
@@ -50,6 +52,16 @@ func (r *reading) loss(data []byte) error {
 	var line seen.Loss
 	if err := json.Unmarshal(data, &line); err != nil {
 		return err
+	}
+	if line.Partial != "" {
+		gap := fmt.Sprintf("%.200s", plain.Line(line.Partial))
+		if line.Node != "" {
+			gap = "node " + plain.Word(line.Node) + ": " + gap
+		}
+		if !slices.Contains(r.Gaps, gap) {
+			r.Gaps = append(r.Gaps, gap)
+		}
+		return nil
 	}
 	r.node(line.Node).Lost += line.Lost
 	return nil

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
@@ -76,6 +77,9 @@ func (r *reading) savedNode(n seen.Node) error {
 	}
 	if n.Seconds < 0 {
 		return fmt.Errorf("seconds: found %v, allowed: a number that is not negative", n.Seconds)
+	}
+	if d := n.Paused(); d > 0 && n.Seconds > 0 {
+		r.Gaps = append(r.Gaps, fmt.Sprintf("node %s has paused its recording for %s", n.Name, d.Truncate(time.Second)))
 	}
 	if old := r.nodes[n.Name]; old != nil && old.Unread == "" {
 		// The files may cover the same time, so the longer one counts.

@@ -1,0 +1,26 @@
+package fuzz
+
+import (
+	"slices"
+
+	"towtank/scenarios/lang"
+)
+
+// observe has the nodes of some scenarios record allowed connections: always, or for a minute from a few steps on. It
+// is called when all other steps are there, so a seed has the same steps with it as without it.
+func (g *generator) observe() {
+	g.begin(observeStream)
+	switch {
+	case g.cfg.Profile == SweepProfile: // it counts the agents' writes
+	case g.chance(25):
+		option := lang.Option{Settings: []lang.Setting{{Key: "flowLog", Value: "all"}}}
+		g.lines = slices.Insert(g.lines, 0, lang.Line{Step: option})
+	case g.chance(15):
+		watch := lang.Line{Step: lang.Observe{Node: lang.NodeRef{Name: lang.AllNodes}}}
+		for i := len(g.lines) - 1; i >= 0; i-- {
+			if _, settles := g.lines[i].Step.(lang.Settle); settles && g.chance(30) {
+				g.lines = slices.Insert(g.lines, i, watch)
+			}
+		}
+	}
+}

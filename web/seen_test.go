@@ -1,0 +1,46 @@
+package web_test
+
+import (
+	"net/http/httptest"
+	"net/netip"
+	"testing"
+
+	"towtank/internal/plugin/seen"
+	"towtank/internal/try/observe"
+	"towtank/web"
+)
+
+// The map of towtank observe --view grows while it is open, and keeps the user's filter.
+func TestMapOfSeenConnections(t *testing.T) {
+	p := open(t)
+	pod := func(namespace, name string) seen.End { return seen.End{Namespace: namespace, Workload: name} }
+	front, db := pod("shop", "web"), pod("shop", "db")
+	var graph observe.Graph
+	add := func(client, server seen.End, port uint16, verdict seen.Verdict, policy string) {
+		graph.AddRecord(&seen.Record{Policy: policy, Direction: "ingress",
+			Edge: seen.Edge{Client: client, Server: server, Protocol: "TCP", Port: port, Verdict: verdict}})
+	}
+	add(seen.End{Node: "n1"}, front, 8080, seen.Allowed, "")
+	add(front, db, 5432, seen.Allowed, "")
+	add(front, pod("shop", "cache"), 6379, seen.Audited, "NetworkPolicy shop/cache")
+	add(front, seen.End{Address: netip.MustParseAddr("203.0.113.7")}, 443, seen.Allowed, "")
+	server := httptest.NewServer(web.RequireKey("k", web.Seen(graph.JSON)))
+	defer server.Close()
+	defer func() { p.ok(p.Open("about:blank")) }() // the page would report that the server is gone
+	p.ok(p.Open(server.URL + "/?key=k"))
+	p.wait(`document.querySelectorAll("#map .link").length == 4`)
+
+	p.do(`document.getElementById("map-notable").click()`)
+	add(pod("default", "stranger"), db, 5432, seen.Dropped, "NetworkPolicy shop/db")
+	add(pod("default", "stranger"), db, 5432, seen.Dropped, "NetworkPolicy shop/db")
+	p.wait(`document.getElementById("reach-note").textContent == "6 connections, 3 of them denied."`)
+	p.wantTitles("#map .link", "default/stranger → shop/db on 5432: dropped",
+		"shop/web → shop/cache on 6379: denied, but only audited")
+	p.want(`getComputedStyle(document.querySelector("#map .link.dropped .line")).stroke`, "rgb(171, 43, 29)")
+
+	p.do(`document.getElementById("map-notable").click()`)
+	p.mouse("#map .ports.dropped")
+	p.want(`document.getElementById("map-choice").textContent`,
+		"default/stranger → shop/db on 5432: dropped. 2 connections, by NetworkPolicy shop/db (ingress). ")
+	p.shot("seen")
+}
