@@ -312,7 +312,8 @@ func AgainstConntrack(records []record.Record, entries []datapath.ConntrackEntry
 	matches := func(r *record.Record, e *datapath.ConntrackEntry) bool {
 		server := netip.AddrPortFrom(r.Server.Address, r.Port)
 		dialled := cmp.Or(r.Dialled, server)
-		standIn := e.OrigDst.Addr().IsLinkLocalUnicast() || netip.MustParsePrefix("fc01::/16").Contains(e.OrigDst.Addr())
+		standIn := e.OrigDst.Addr().IsLinkLocalUnicast() ||
+			netip.MustParsePrefix("fc01::/16").Contains(e.OrigDst.Addr())
 		same := r.Verdict.Delivered() && r.Client.Address == e.OrigSrc.Addr() && server.Addr() == e.ReplySrc.Addr() &&
 			(standIn || dialled.Addr() == e.OrigDst.Addr())
 		if e.Proto == packet.ProtoICMP || e.Proto == packet.ProtoICMPv6 {

@@ -133,7 +133,8 @@ func (o *Observer) decider(r *pipeline.Report) (policies, direction string) {
 // egressIP returns the Egress IP with which a connection leaves the cluster, from this node or from another one.
 func (o *Observer) egressIP(r *pipeline.Report) netip.Addr {
 	v, server := o.state.View, r.Server.Addr()
-	if r.Tunnel.IsValid() && v.NodeOfPods(server) == "" && v.NodeOfPooled(server) == "" && v.EgressesAt.Holds(r.Tunnel) {
+	if r.Tunnel.IsValid() && v.NodeOfPods(server) == "" && v.NodeOfPooled(server) == "" &&
+		v.EgressesAt.Holds(r.Tunnel) {
 		return r.Tunnel
 	}
 	ip, _ := o.env.Marks.IP(r.Mark)

@@ -83,7 +83,8 @@ func (c *counts) add(x *seen.Record) {
 }
 
 func (c *counts) all() []seen.Count {
-	return slices.DeleteFunc(slices.Concat(c.older.list, c.recent.list), func(n seen.Count) bool { return n.Count == 0 })
+	moved := func(n seen.Count) bool { return n.Count == 0 }
+	return slices.DeleteFunc(slices.Concat(c.older.list, c.recent.list), moved)
 }
 
 // connection tells a connection from others with the same addresses and ports.

@@ -167,7 +167,8 @@ func anyAnswer(answers []observe.Answer) error {
 // partial says in the JSON lines that they lack records, so that try --seen does not take them for all.
 func (x *observation) partial(node, why string) {
 	if x.o.json {
-		_ = json.NewEncoder(x.out).Encode(seen.Loss{Time: time.Now().UTC(), Node: node, Partial: why}) // Main reports it
+		line := seen.Loss{Time: time.Now().UTC(), Node: node, Partial: why}
+		_ = json.NewEncoder(x.out).Encode(line) // Main reports it
 	}
 }
 

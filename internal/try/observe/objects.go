@@ -125,7 +125,7 @@ func networkedAt(p *corev1.Pod) time.Time {
 	return p.CreationTimestamp.Time
 }
 
-// NeedsPods reports whether a record has an address of a Pod that no agent has named. Old objects may be wrong about it.
+// NeedsPods reports whether a record has an address of a Pod that no agent has named. Old objects may misname it.
 func (o *Objects) NeedsPods(r *seen.Record) bool {
 	return slices.ContainsFunc([]seen.End{r.Client, r.Server}, func(e seen.End) bool {
 		return e.Node == "" && o.nodeAt[e.Address] == "" && (len(o.podsAt[e.Address]) > 0 || o.inPodNetwork(e.Address))

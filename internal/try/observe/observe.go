@@ -21,7 +21,7 @@ type Cluster interface {
 	Nodes() []string
 	// Objects returns a List with at least the Nodes, Namespaces, Pods and EndpointSlices.
 	Objects(ctx context.Context) ([]byte, error)
-	// Pages calls each with a node's answer to a query. For a length of time it then goes on with the pages that follow.
+	// Pages calls each with a node's answer to a query. For a length of time it goes on with the next pages.
 	Pages(ctx context.Context, node string, q seen.Query, length time.Duration, each func(*seen.Page)) error
 }
 
