@@ -151,3 +151,7 @@ func TestSeedsFindKnownBugs(t *testing.T) {
 		}
 	}
 }
+
+func TestEndpointIsAnExternalIP(t *testing.T) {
+	passes(t, &tank{}, scenario(t, "endpoint-is-external-ip"), 1)
+}

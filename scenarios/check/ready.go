@@ -29,7 +29,7 @@ var forwardingKinds = []string{boundary.KindService, boundary.KindEndpointSlice,
 type health struct {
 	life    int
 	waiting []string // the forwardingKinds that have not synced
-	// news is set if the agent may still be working on a change of Services or Nodes that came after its lists.
+	// news is set if the agent may still be working on a change of Services, Nodes or IPPools since its lists.
 	news bool
 	// ready and status are the agent's last answers, and served is set once it has been ready.
 	ready, status, served bool
@@ -56,8 +56,10 @@ func (c *Checker) noteHealth(n *sim.Node, ev any) {
 		h := c.healthOf(n)
 		h.waiting = slices.DeleteFunc(h.waiting, func(kind string) bool { return kind == e.Kind })
 	case boundary.ObjectEvent:
-		if e.Kind != boundary.KindPod && slices.Contains(forwardingKinds, e.Kind) {
-			h := c.healthOf(n)
+		switch h := c.healthOf(n); {
+		case e.Kind == boundary.KindIPPool:
+			h.news = h.news || h.served
+		case e.Kind != boundary.KindPod && slices.Contains(forwardingKinds, e.Kind):
 			h.news = h.news || !slices.Contains(h.waiting, e.Kind)
 		}
 	case datapath.DisconnectEvent:
@@ -222,7 +224,8 @@ func (c *Checker) misserved(pod *sim.Source, t Target, probe func(sim.Flow) (sim
 		if n == nil || !c.listens(at, t.Proto) || !c.intact(c.runningAt[at.Addr()]) {
 			return true
 		}
-		return n != pod.Node && (c.silent(at, &d) || !n.Idle() || !c.trusted(n))
+		moved := v.NodeOf(at.Addr()) != n.Name() // an address of an IPPool, and the client's node has not heard that
+		return n != pod.Node && (moved || c.silent(at, &d) || !n.Idle() || !c.trusted(n))
 	}
 	return c.misdialled(&d, judged, probe)
 }

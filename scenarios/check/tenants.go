@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/kube"
 	"towtank/sim/packet"
@@ -168,7 +169,7 @@ func (c *Checker) disturbed(from *sim.Source, to asset, own []string, probe func
 	maps.DeleteFunc(v.Services, func(_ string, s *corev1.Service) bool { return !slices.Contains(own, s.Namespace) })
 	answer := v.Dial(d.client, to.At, to.Proto)
 	if to.pod == nil {
-		if answer.Known && whole.Dial(d.client, to.At, to.Proto).Nested {
+		if answer.Known && (whole.Dial(d.client, to.At, to.Proto).Nested || leadsOutside(whole, answer.Backends, own)) {
 			return ""
 		}
 		return c.misdialled(&d, c.judged(&d, &v, &answer), probe)
@@ -188,4 +189,17 @@ func (c *Checker) disturbed(from *sim.Source, to asset, own []string, probe func
 	}
 	return fmt.Sprintf("%s -> Pod %s, %s/tcp: got %s, answered by %q (%s)", from.Pod, to.pod.Pod, to.At, r.Verdict,
 		r.Backend, r.Note)
+}
+
+// leadsOutside reports whether an endpoint is an external address of a Service in a namespace other than own. The
+// reference model does not call that nested if kube-proxy serves the address.
+func leadsOutside(v *reference.View, endpoints []netip.AddrPort, own []string) bool {
+	for _, key := range slices.Sorted(maps.Keys(v.Services)) {
+		svc := v.Services[key]
+		has := func(e netip.AddrPort) bool { return reference.HasExternal(svc, e.Addr()) }
+		if !slices.Contains(own, svc.Namespace) && slices.ContainsFunc(endpoints, has) {
+			return true
+		}
+	}
+	return false
 }

@@ -75,6 +75,39 @@ spec: {podSelector: {matchLabels: {app: other}}}
 	}
 }
 
+// A node whose watches are held cannot know that an address of an IPPool has moved. It is ready all the same.
+func TestPooledAddressMovesBehindAHeldWatch(t *testing.T) {
+	f, err := lang.Parse("test", []byte(`nodes n1 n2 n3
+apply pool.yaml
+pod shop/web node=n2 app=web
+pod default/client node=n3
+settle
+watch n3 hold
+pod-delete shop/web
+settle
+pod shop/web node=n1 app=web
+settle
+probe default/client -> svc/shop/web expect drop
+settle
+advance 1s
+settle
+-- pool.yaml --
+{apiVersion: crd.antrea.io/v1beta1, kind: IPPool, metadata: {name: ips},
+  spec: {ipRanges: [{start: 10.50.0.1, end: 10.50.0.1}]}}
+---
+{apiVersion: v1, kind: Namespace, metadata: {name: shop, annotations: {ipam.antrea.io/ippools: ips}}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: web, namespace: shop},
+  spec: {selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}}
+`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if run := fuzz.Do(f, fuzz.RunOptions{Seed: 1}); run.Wrong != nil || len(run.Findings) > 0 {
+		t.Errorf("%v %v", run.Wrong, run.Findings)
+	}
+}
+
 // An agent of a generated scenario with policies dies at some of its writes. make test-long tries more of them.
 func TestSweep(t *testing.T) {
 	seeds, every := uint64(3), 7

@@ -4,6 +4,7 @@
 package reference
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 
@@ -121,6 +122,9 @@ func (v *View) nodeOfPodAddress(a netip.Addr) string {
 
 // IsPooled reports whether a Pod has an address from an IPPool.
 func (v *View) IsPooled(a netip.Addr) bool { return v.nodeOfPooled(a) != "" }
+
+// NodeOf returns the node to which a Pod's address is sent, "" if the view does not say.
+func (v *View) NodeOf(a netip.Addr) string { return cmp.Or(v.nodeOfPodAddress(a), v.nodeOfPooled(a)) }
 
 // nodeOfPooled returns the node with the Pod that has an address from an IPPool, "" if none has it.
 func (v *View) nodeOfPooled(a netip.Addr) string {
