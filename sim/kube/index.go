@@ -277,6 +277,7 @@ func endpointChanged(old, pod *corev1.Pod, gone bool) bool {
 // dirtyServicesOf marks the Services as dirty that may select a Pod.
 func (c *Cluster) dirtyServicesOf(pod *corev1.Pod) {
 	eachLabel(pod.Namespace, pod.Labels, func(p string) {
+		//determinism:ignore each Service is marked by itself
 		for key := range c.index.servicesByLabel[p] {
 			c.dirty.services[key] = struct{}{}
 			if large := c.index.packed[key]; large != nil {
