@@ -164,7 +164,7 @@ func anyAnswer(answers []observe.Answer) error {
 	return &status{exitCannot, fmt.Errorf("no node was read; node %s: %w", answers[0].Node, answers[0].Err)}
 }
 
-// partial says in the JSON lines that they lack records, so that try --seen does not take them for all.
+// partial writes a JSON line about missing records, so that try --seen does not treat the output as complete.
 func (x *observation) partial(node, why string) {
 	if x.o.json {
 		line := seen.Loss{Time: time.Now().UTC(), Node: node, Partial: why}
