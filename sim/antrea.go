@@ -160,6 +160,9 @@ func (a *antrea) bridge(objs []datapath.Object) {
 			if f, ok := o.(*openflow.Flow); ok && unit.IsGuard(f.Cookie()) {
 				continue // Antrea's flows of policies are not modelled: until the takeover everything passes
 			}
+			if f, ok := o.(*openflow.Flow); ok && f.Cookie() == unit.CookieOf(unit.Observe.Of(unit.Only)) {
+				continue // Antrea copies no connections to its agent
+			}
 			if o.Kind() == []datapath.Kind{datapath.KindGroup, datapath.KindFlow}[kind] {
 				a.add("ovs-ofctl -O OpenFlow15 %s %s '%s'", command, Bridge, a.layout(o.String()))
 			}

@@ -108,6 +108,27 @@ settle
 	}
 }
 
+// The generator may leave an observed node to Antrea, which has no flows for observing.
+func TestAntreaOnAnObservedNode(t *testing.T) {
+	f, err := lang.Parse("test", []byte(`option networkPolicy=audit
+nodes n1
+pod default/a node=n1
+settle
+observe n1
+settle
+agent n1 antrea
+agent n1 start
+settle
+probe default/a -> node/n1 expect ok
+`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if run := fuzz.Do(f, fuzz.RunOptions{Seed: 1}); run.Wrong != nil || len(run.Findings) > 0 {
+		t.Errorf("%v %v", run.Wrong, run.Findings)
+	}
+}
+
 // An agent of a generated scenario with policies dies at some of its writes. make test-long tries more of them.
 func TestSweep(t *testing.T) {
 	seeds, every := uint64(3), 7
