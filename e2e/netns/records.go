@@ -18,6 +18,7 @@ const reportsArrive = 100 * time.Millisecond
 
 func (c *cluster) Connections(node string, q record.Query) (p record.Page, err error) {
 	err = c.onMachine(node, "records", func(m *machine) error {
+		// No request waits for queued reports, so this polls until the records stop growing.
 		for before := ^uint64(0); ; time.Sleep(reportsArrive) {
 			p = record.Page{}
 			if err := m.ask("/connections?"+q.Encode(), &p); err != nil || q.Watch || p.Next == before {

@@ -30,6 +30,7 @@ func observe(socket *string, asJSON *bool) *cobra.Command {
 			}
 			q.Watch = q.Watch || length > 0
 			var last seen.Page
+			// The route does not stream, so new records are polled.
 			for end := time.Now().Add(length); ; time.Sleep(askEvery) {
 				var p seen.Page
 				if err := ask(c.Context(), *socket, "/connections?"+q.Encode(), &p); err != nil {

@@ -89,6 +89,7 @@ func (s *servedCluster) Objects(ctx context.Context) ([]byte, error) {
 func (s *servedCluster) Pages(ctx context.Context, node string, q seen.Query, length time.Duration,
 	each func(*seen.Page)) error {
 	const askEvery = 250 * time.Millisecond
+	// The route does not stream, so new records are polled.
 	for end := time.Now().Add(length); ; time.Sleep(askEvery) {
 		p := &seen.Page{}
 		data, err := s.get(ctx, connectionsPath+node, q.Encode())
