@@ -318,6 +318,7 @@ func (n *Node) listen() {
 	n.ns.Listen(packet.ProtoUDP, n.tunnels.port(), n.tunnels.receive)
 	if up := n.ns.Link(Uplink); up != nil && n.world.opts.Traffic != "noEncap" {
 		up.Take = n.tunnels.take
+		up.Unfiltered = n.tunnels.endsInBridge
 	}
 }
 

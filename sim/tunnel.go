@@ -131,7 +131,11 @@ func (t *tunnels) around(p *packet.Packet, dst, src netip.Addr, id uint64) *pack
 func (t *tunnels) transmit(outer *packet.Packet) {
 	n, to := t.n, packet.Tunnelled(outer.Dst.String())
 	n.world.trace(packet.StepOf(n.name, "tunnel", to, false))
-	if err := n.ns.Send(outer); err != nil {
+	send := n.ns.SendUnfiltered
+	if n.world.kernel() {
+		send = n.ns.Send
+	}
+	if err := send(outer); err != nil {
 		n.world.trace(packet.TraceStep{Node: n.name, Where: "tunnel", Text: fmt.Sprintf("%s: %v", to, err), Drop: true})
 	}
 }
@@ -163,13 +167,16 @@ func (t *tunnels) sendByKernel(port *ovs.PortState, p *packet.Packet, dst, src n
 // nowhere reports whether tunnels lead nowhere: the userspace datapath sends by its own bridges only.
 func (t *tunnels) nowhere() bool { return t.n.world.opts.PlainUplinks && !t.n.world.kernel() }
 
-// take drops what comes to the tunnel port and is no tunnel packet. The userspace datapath ends tunnels in the bridge
-// on the uplink, by address and port alone, before the host sees the packet. With the kernel's datapath the host
-// comes first.
+// endsInBridge reports whether the switch gets a packet from the uplink before the host sees it. The userspace datapath
+// ends tunnels in the bridge on the uplink, by address and port alone. With the kernel's datapath the host comes first.
+func (t *tunnels) endsInBridge(p *packet.Packet) bool {
+	return !t.n.world.kernel() && p.Proto == packet.ProtoUDP && p.DstPort == t.port() && t.n.ns.HasAddress(p.Dst)
+}
+
+// take drops what comes to the tunnel port and is no tunnel packet.
 func (t *tunnels) take(p *packet.Packet) bool {
 	n := t.n
-	if n.world.kernel() || p.Proto != packet.ProtoUDP || p.DstPort != t.port() || p.Inner != nil ||
-		!n.ns.HasAddress(p.Dst) {
+	if p.Inner != nil || !t.endsInBridge(p) {
 		return false
 	}
 	n.world.trace(packet.TraceStep{Node: n.name, Where: "tunnel", Text: "no packet of a tunnel: " + p.String(),

@@ -22,6 +22,8 @@ type pkt struct {
 	local bool
 	// anySource is set for answers sent in the name of somebody else, such as the RST of a REJECT.
 	anySource bool
+	// unfiltered is set for packets that netfilter does not see.
+	unfiltered bool
 	// delivered is set when the packet has reached the sockets, whether or not one takes it.
 	delivered bool
 }
@@ -126,6 +128,7 @@ func (n *Netns) frame(l *Link, p *packet.Packet) {
 		}
 		c := n.newPkt(p)
 		c.in = l
+		c.unfiltered = l.Unfiltered != nil && l.Unfiltered(p)
 		n.input(c)
 	}
 }
@@ -361,11 +364,19 @@ func (n *Netns) deliver(c *pkt) {
 
 // Send sends a packet from the namespace: OUTPUT, routing, POSTROUTING. Without Src, the route decides the source
 // address. The error is the one that the system call returns; a packet can be lost later without one.
-func (n *Netns) Send(p *packet.Packet) error {
+func (n *Netns) Send(p *packet.Packet) error { return n.sendCopy(p, false) }
+
+// SendUnfiltered is Send without netfilter and conntrack. Open vSwitch in userspace sends its tunnel packets that way:
+// it follows the routes of the namespace, but writes to the device itself.
+func (n *Netns) SendUnfiltered(p *packet.Packet) error { return n.sendCopy(p, true) }
+
+func (n *Netns) sendCopy(p *packet.Packet, unfiltered bool) error {
 	var err error
 	n.q.Run(func() {
 		n.catchUp()
-		err = n.send(n.newPkt(p.Clone()))
+		c := n.newPkt(p.Clone())
+		c.unfiltered = unfiltered
+		err = n.send(c)
 	})
 	return err
 }
@@ -455,6 +466,9 @@ func (n *Netns) reroute(c *pkt) bool {
 // hook runs the tables of a hook, and conntrack between them, in the order of the kernel. It reports whether the packet
 // goes on.
 func (n *Netns) hook(c *pkt, hook string) bool {
+	if c.unfiltered {
+		return true
+	}
 	st := n.ip[c.fi]
 	first := hook == "PREROUTING" || hook == "OUTPUT"
 	if first && !(n.table(st.nf["raw"], c, hook) && n.track(c)) {

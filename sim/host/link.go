@@ -56,6 +56,8 @@ type Link struct {
 	// Take, if set, gets every arriving frame before the namespace does. If it returns true, the namespace does not get
 	// the frame: so Open vSwitch takes tunnel packets off the device where they arrive.
 	Take func(*packet.Packet) bool
+	// Unfiltered, if set, reports whether an arriving IP packet bypasses netfilter and conntrack.
+	Unfiltered func(*packet.Packet) bool
 }
 
 // Name returns the link's name.
