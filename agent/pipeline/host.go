@@ -21,6 +21,7 @@ const (
 	chainLeaving     = "TOWTANK-OUTPUT"      // filter
 	chainForward     = "TOWTANK-FORWARD"     // filter
 	setPods          = "TOWTANK-POD-IP"
+	setNodes         = "TOWTANK-NODE-IP" // transport addresses of the other nodes
 	setNodePorts     = "TOWTANK-NODEPORT"
 	setExternals     = "TOWTANK-EXTERNAL" // ports of external addresses that the node itself has
 	setServices      = "TOWTANK-SERVICE"  // addresses that the bridge serves
@@ -183,7 +184,7 @@ func (n *Node) netfilter(l *List, v6 bool) {
 		name string
 		typ  host.SetType
 	}{{setPods, host.SetNet}, {setNodePorts, host.SetIPPort}, {setExternals, host.SetIPPort},
-		{setServices, host.SetNet}} {
+		{setServices, host.SetNet}, {setNodes, host.SetNet}} {
 		s, err := host.NewIPSet(host.IPSet{Name: setName(of.name, v6), Type: of.typ, Family: f})
 		Add(l, s, err)
 	}
@@ -268,7 +269,9 @@ func fromPods(v6 bool) []string {
 
 // betweenNodes keeps the ports of tunnels and gossip to the nodes. The switch drops what Pods send there
 // (forNodesOnly). Here come fragments, whose ports it does not see, and what the host has translated since. And
-// whatever translates ports of the node, such as a host port of a Pod, gets none of these.
+// whatever translates ports of the node, such as a host port of a Pod, gets none of these. Neither does kube-proxy
+// for a Service's external IP: not on the sending node, and not on a node that no longer has the Egress IP to which
+// another node still tunnels.
 func (n *Node) betweenNodes(l *List, v6 bool) {
 	var ports []string
 	if n.Cfg.HasTunnel() {
@@ -278,6 +281,7 @@ func (n *Node) betweenNodes(l *List, v6 bool) {
 		ports = append(ports, toPort("tcp", port), toPort("udp", port))
 	}
 	fromBridge := "-i " + n.Cfg.ToHost.Name + " -m conntrack --ctstate NEW"
+	nodes := setName(setNodes, v6)
 	for _, port := range ports {
 		rule(l, v6, "filter", chainInput, bandNodes, "%s %s -j DROP", fromBridge, port)
 		for _, src := range fromPods(v6) {
@@ -285,6 +289,8 @@ func (n *Node) betweenNodes(l *List, v6 bool) {
 				port, src, setName(setPods, v6))
 		}
 		rule(l, v6, "nat", chainPrerouting, bandNodes, "%s -m addrtype --dst-type LOCAL -j ACCEPT", port)
+		rule(l, v6, "nat", chainPrerouting, bandNodes, "%s -m set --match-set %s src -j ACCEPT", port, nodes)
+		rule(l, v6, "nat", chainOutput, bandNodes, "%s -m set --match-set %s dst -j ACCEPT", port, nodes)
 		rule(l, v6, "filter", chainInput, bandOurs, "%s -j ACCEPT", port)
 	}
 }
@@ -369,6 +375,10 @@ func (n *Node) PeerRoutes(l *List, cidr netip.Prefix, peer netip.Addr) {
 	v6 := cidr.Addr().Is6()
 	pods, err := host.NetEntry(setName(setPods, v6), cidr)
 	Add(l, pods, err)
+	if _, ok := n.Cfg.Gateway(peer.Is6()); ok {
+		node, err := host.NetEntry(setName(setNodes, peer.Is6()), single(peer))
+		Add(l, node, err)
+	}
 	if n.Cfg.NeedsTunnel(peer) {
 		n.viaBridge(l, cidr)
 		return

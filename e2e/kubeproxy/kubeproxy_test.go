@@ -155,3 +155,16 @@ func TestSeedsFindKnownBugs(t *testing.T) {
 func TestEndpointIsAnExternalIP(t *testing.T) {
 	passes(t, &tank{}, scenario(t, "endpoint-is-external-ip"), 1)
 }
+
+func TestExternalIPsGetNoPacketsBetweenNodes(t *testing.T) {
+	for _, datapath := range []string{lang.Userspace, lang.Kernel} {
+		run := fuzz.Do(scenario(t, "ports-between-nodes"), fuzz.RunOptions{On: (&tank{}).run,
+			With: func(o scenarios.Options) scenarios.Options {
+				o.Datapath = datapath
+				return o
+			}})
+		if run.Wrong != nil || len(run.Findings) > 0 {
+			t.Errorf("%s: %v %v", datapath, run.Wrong, run.Findings)
+		}
+	}
+}
