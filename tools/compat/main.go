@@ -16,10 +16,13 @@ import (
 
 // releases are the released commits, the oldest first.
 var releases = []release{
-	{commit: "4fbce76", goAPILost: true},
-	{commit: "3c1e34c"},
+	{commit: "4fbce76", goAPILost: true, upgrade: gnostic},
+	{commit: "3c1e34c", upgrade: gnostic},
 	{commit: "72f57327"},
 }
+
+// gnostic is imported by most of client-go. The first releases have version 0.7.0.
+const gnostic = "github.com/google/gnostic-models@v0.7.1"
 
 // accepted has the differences that are no break, each below a comment that says why.
 //

@@ -17,6 +17,9 @@ type release struct {
 	commit string
 	// goAPILost is set if a later release has removed Go names of it, so that its API is not compared.
 	goAPILost bool
+	// upgrade is an indirect dependency, as MODULE@VERSION, that the release gets in the version of the working tree.
+	// The packages that import it are then not compiled a second time.
+	upgrade string
 }
 
 // programNames are the programs that have a command line.
@@ -46,6 +49,11 @@ func (r release) source() (string, error) {
 	defer os.RemoveAll(partial)
 	if err := unpack(archive, partial); err != nil {
 		return "", err
+	}
+	if r.upgrade != "" {
+		if _, err := run(partial, "go", "get", r.upgrade); err != nil {
+			return "", err
+		}
 	}
 	return dir, os.Rename(partial, dir)
 }
