@@ -83,9 +83,12 @@ func TestNothingIsLeftBehind(t *testing.T) {
 		}
 		t.Skip(err) // a developer's machine without root or Open vSwitch; CI fails above
 	}
-	dir := t.TempDir()
-	if out, err := exec.Command("go", "build", "-o", dir, "towtank/cmd/...").CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
+	dir, bin := t.TempDir(), os.Getenv("TOWTANK_PROGRAMS")
+	if bin == "" {
+		bin = dir
+		if out, err := exec.Command("go", "build", "-o", bin, "towtank/cmd/...").CombinedOutput(); err != nil {
+			t.Fatalf("%v\n%s", err, out)
+		}
 	}
 	for _, name := range []string{"a", "b", "c", "d"} {
 		if err := os.WriteFile(filepath.Join(dir, name+".scenario"), []byte(twoNodes), 0o644); err != nil {
@@ -105,7 +108,7 @@ func TestNothingIsLeftBehind(t *testing.T) {
 				signal.Notify(heeded, c.sig)
 				defer signal.Stop(heeded)
 			}
-			cmd := exec.Command(filepath.Join(dir, "towtank"), "run", "--backend", "netns", "--jobs", "2", dir)
+			cmd := exec.Command(filepath.Join(bin, "towtank"), "run", "--backend", "netns", "--jobs", "2", dir)
 			var said strings.Builder
 			cmd.Stdout = &said
 			cmd.Stderr = cmd.Stdout
