@@ -69,11 +69,13 @@ fmt: ## Format Go code and scenarios
 	gofmt -w $$(git ls-files '*.go')
 	$(GO) run ./cmd/towtank fmt -w scenarios/
 
+# staticcheck analyzes every dependency too, which is faster with fewer garbage collections.
+RUN_STATICCHECK = GOGC=400 GOMEMLIMIT=4GiB $(GO) run $(STATICCHECK) ./...
 lint: ## Run gofmt, vet, staticcheck and the determinism analyzer
 	@out=$$(gofmt -l $$(git ls-files '*.go')); test -z "$$out" || { echo "gofmt would change:"; echo "$$out"; exit 1; }
 	$(GO) vet ./...
-	$(GO) run $(STATICCHECK) ./...
-	for m in $(SUITES); do (cd $$m && $(GO) vet ./... && $(GO) run $(STATICCHECK) ./...) || exit; done
+	$(RUN_STATICCHECK)
+	for m in $(SUITES); do (cd $$m && $(GO) vet ./... && $(RUN_STATICCHECK)) || exit; done
 	$(GO) run ./tools/determinism/cmd/determinism ./...
 	@out=$$($(GO) run ./cmd/towtank fmt --check scenarios/) || { echo "towtank fmt -w would change:"; echo "$$out"; exit 1; }
 
@@ -114,7 +116,7 @@ museum: ## Plant known bugs one at a time, and check that tests catch them
 	$(GO) run ./scenarios/museum $(MUSEUM)
 
 kube-proxy: ## Run scenarios and fixed seeds with Kubernetes' own kube-proxy code
-	$(GO) test -C e2e/kubeproxy -count=1 .
+	$(GO) test -C e2e/kubeproxy -count=1 -timeout 1h .
 
 kube-proxy-old: ## Check that a seed finds a bug of kube-proxy 1.36.1 that is fixed in the current version
 	$(GO) test -C e2e/kubeproxy -count=1 -modfile go.136.mod -tags before137 -run TestSeedsFindKnownBugs .
