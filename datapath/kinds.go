@@ -14,10 +14,15 @@ type Kind string
 //
 // Flow, group and meter texts are in ovs-ofctl syntax, host texts in the syntax of ip, ipset, iptables-save and sysctl.
 var (
-	KindLink       = kind("link", StageHostAdd, StageHostDelete, ClassLink)         // network device
-	KindSysctl     = kind("sysctl", StageHostAdd, StageHostDelete, ClassSysctl)     // net.* setting
-	KindAddress    = kind("address", StageHostAdd, StageHostDelete, ClassAddress)   // IP address on a link
-	KindNeighbour  = kind("neigh", StageHostAdd, StageHostDelete, ClassRoute)       // permanent neighbour entry
+	KindLink      = kind("link", StageHostAdd, StageHostDelete, ClassLink)       // network device
+	KindSysctl    = kind("sysctl", StageHostAdd, StageHostDelete, ClassSysctl)   // net.* setting
+	KindAddress   = kind("address", StageHostAdd, StageHostDelete, ClassAddress) // IP address on a link
+	KindNeighbour = kind("neigh", StageHostAdd, StageHostDelete, ClassRoute)     // permanent neighbour entry
+
+	// A peer comes before its addresses, and those before the routes that lead packets to them.
+	KindWireGuardPeer = kind("wgpeer", StageHostAdd, StageHostDelete, ClassRoute)
+	KindAllowedIP     = kind("allowedip", StageHostAdd, StageHostDelete, ClassRoute)
+
 	KindRoute      = kind("route", StageHostAdd, StageHostDelete, ClassRoute)       // route
 	KindRule       = kind("rule", StageHostAdd, StageHostDelete, ClassRoute)        // policy routing rule
 	KindIPSet      = kind("ipset", StageHostAdd, StageHostDelete, ClassIPSet)       // ipset

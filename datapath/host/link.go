@@ -27,6 +27,8 @@ const (
 	LinkBridge LinkType = "bridge" // without ports: holds Egress IPs where dummy is missing
 	LinkDummy  LinkType = "dummy"  // holds Egress IPs
 	LinkVLAN   LinkType = "vlan"   // VLANID on Parent
+	// LinkWireGuard gets a private key when it is created. The key stays in the kernel, and is no part of the object.
+	LinkWireGuard LinkType = "wireguard"
 	// LinkDevice is a link that somebody else makes (an uplink, the gateway port of OVS): applying it
 	// sets MTU, alias, state and guard; it is refused while the device is missing. Deleting it takes
 	// alias and guard away and leaves the device. It may lead to a container (Peer), to which a device of
@@ -58,6 +60,8 @@ type Link struct {
 	TxOff bool
 	// Peer is the text of the container's side of a veth or device, see Peer.String; "" if it is not known.
 	Peer string
+	// Port is the UDP port of a WireGuard link. A dump shows 0 if the link has no private key.
+	Port uint16
 }
 
 // NewLink normalises and checks l. A Peer, if any, must be a text that Peer.String returned.
@@ -67,7 +71,7 @@ func NewLink(l Link) (Link, error) {
 		return bad(err)
 	}
 	switch l.Type {
-	case LinkVeth, LinkBridge, LinkDummy, LinkDevice:
+	case LinkVeth, LinkBridge, LinkDummy, LinkDevice, LinkWireGuard:
 		if l.VLANID != 0 || l.Parent != "" {
 			return bad(fmt.Errorf("VLAN id and parent belong to type vlan, found type %s", l.Type))
 		}
@@ -79,7 +83,10 @@ func NewLink(l Link) (Link, error) {
 			return bad(err)
 		}
 	default:
-		return bad(fmt.Errorf("type %q: want veth, bridge, dummy, vlan or device", l.Type))
+		return bad(fmt.Errorf("type %q: want veth, bridge, dummy, vlan, wireguard or device", l.Type))
+	}
+	if l.Port != 0 && l.Type != LinkWireGuard {
+		return bad(fmt.Errorf("a port belongs to type wireguard, found type %s", l.Type))
 	}
 	if l.TxOff && l.Type != LinkDevice {
 		return bad(fmt.Errorf("type %s: checksum offload is turned off of a device only", l.Type))
@@ -136,6 +143,9 @@ func ParseLink(text string) (Link, error) {
 		case "id":
 			n, err = w.number(s, 16)
 			l.VLANID = uint16(n)
+		case "listen-port":
+			n, err = w.number(s, 16)
+			l.Port = uint16(n)
 		case "link":
 			l.Parent, err = w.value(s)
 		case "up":
@@ -174,6 +184,9 @@ func (l Link) String() string {
 	if l.Type == LinkVLAN {
 		b.WriteString(" id " + strconv.Itoa(int(l.VLANID)) + " link " + l.Parent)
 	}
+	if l.Port != 0 {
+		b.WriteString(" listen-port " + strconv.Itoa(int(l.Port)))
+	}
 	if l.MTU != 0 {
 		b.WriteString(" mtu " + strconv.Itoa(l.MTU))
 	}
@@ -208,6 +221,10 @@ func OnLink(o datapath.Object, link string) bool {
 	case Route:
 		return o.Dev == link
 	case Neighbour:
+		return o.Link == link
+	case WireGuardPeer:
+		return o.Link == link
+	case AllowedIP:
 		return o.Link == link
 	case Sysctl:
 		return strings.Contains(o.Name, "."+strings.ReplaceAll(link, ".", "/")+".")

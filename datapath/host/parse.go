@@ -19,6 +19,9 @@ var parsers = map[datapath.Kind]func(string) (datapath.Object, error){
 	datapath.KindIPTables:   parser(ParseIPTables),
 	datapath.KindHealth:     parser(ParseHealth),
 	datapath.KindLeftover:   parser(ParseLeftover),
+
+	datapath.KindWireGuardPeer: parser(ParseWireGuardPeer),
+	datapath.KindAllowedIP:     parser(ParseAllowedIP),
 }
 
 func init() {

@@ -27,6 +27,8 @@ type Peer struct {
 	// TxOffload leaves transmit checksum offload on. It must be off towards a userspace OVS: packets
 	// without a checksum are +inv there.
 	TxOffload bool
+	// RouteMTU, unless 0, is the MTU of the default routes in bytes. It is set when a route is created, and not checked.
+	RouteMTU int
 }
 
 // PeerRoute is a route of a container. Without Via the destination is on the link.
@@ -73,6 +75,9 @@ func NewPeer(p Peer) (Peer, error) {
 	}
 	if p.MTU < 68 || p.MTU > 65535 {
 		return bad(fmt.Errorf("MTU %d: want 68 to 65535", p.MTU))
+	}
+	if p.RouteMTU != 0 && (p.RouteMTU < 68 || p.RouteMTU > p.MTU) {
+		return bad(fmt.Errorf("MTU of routes %d: want 68 to %d", p.RouteMTU, p.MTU))
 	}
 	if p.MAC[0]&1 == 1 {
 		return bad(fmt.Errorf("MAC %s: a group address", p.MAC))
@@ -141,6 +146,9 @@ func (p Peer) String() string {
 		b.WriteString(" address " + p.MAC.String())
 	}
 	b.WriteString(" mtu " + strconv.Itoa(p.MTU))
+	if p.RouteMTU != 0 {
+		b.WriteString(" route-mtu " + strconv.Itoa(p.RouteMTU))
+	}
 	for _, a := range p.Addresses {
 		b.WriteString(" addr " + a.String())
 		if slices.Contains(p.Alone, a) {
@@ -186,6 +194,10 @@ func ParsePeer(text string) (Peer, error) {
 			var n uint64
 			n, err = w.number(s, 31)
 			p.MTU = int(n)
+		case "route-mtu":
+			var n uint64
+			n, err = w.number(s, 31)
+			p.RouteMTU = int(n)
 		case "addr":
 			var v string
 			if v, err = w.value(s); err == nil {

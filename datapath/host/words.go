@@ -16,10 +16,13 @@ const ProtoTowtank = 116
 const (
 	FirstTable = 11600
 	LastTable  = 11856
+	// WireGuardTable has the routes into WireGuard, and BlackholeTable only a blackhole.
+	WireGuardTable = LastTable + 1
+	BlackholeTable = LastTable + 2
 )
 
 // IsOurTable reports whether a route table is one of ours.
-func IsOurTable(t uint32) bool { return t >= FirstTable && t <= LastTable }
+func IsOurTable(t uint32) bool { return t >= FirstTable && t <= BlackholeTable }
 
 // words reads a text word by word.
 type words struct {

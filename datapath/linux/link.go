@@ -21,7 +21,7 @@ import (
 // typeOf is the type of a link as the kernel has it. What we do not make is a device.
 func typeOf(l netlink.Link) host.LinkType {
 	switch t := host.LinkType(l.Type()); t {
-	case host.LinkVeth, host.LinkBridge, host.LinkDummy, host.LinkVLAN:
+	case host.LinkVeth, host.LinkBridge, host.LinkDummy, host.LinkVLAN, host.LinkWireGuard:
 		return t
 	}
 	return host.LinkDevice
@@ -62,7 +62,15 @@ func (h *Host) dumpLinks(links []netlink.Link, names map[int]string) ([]datapath
 		if _, set := h.state.MACs[a.Name]; set && len(a.HardwareAddr) == 6 {
 			o.MAC = host.MAC(a.HardwareAddr)
 		}
-		out = append(out, o)
+		if o.Type != host.LinkWireGuard {
+			out = append(out, o)
+			continue
+		}
+		withPeers, err := h.wireGuard.dump(o)
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, withPeers...)
 	}
 	return out, nil
 }
@@ -130,6 +138,11 @@ func (h *Host) putLink(o host.Link) error {
 			err = h.within(peer.Netns, func() error { return configurePeer(peer) })
 		}
 		if err != nil {
+			return err
+		}
+	}
+	if o.Type == host.LinkWireGuard {
+		if err := h.wireGuard.putLink(o); err != nil {
 			return err
 		}
 	}
@@ -245,6 +258,8 @@ func addLink(o host.Link, peer host.Peer) error {
 		l = &netlink.Vlan{LinkAttrs: attrs, VlanId: int(o.VLANID), VlanProtocol: netlink.VLAN_PROTOCOL_8021Q}
 	case host.LinkBridge:
 		l = &netlink.Bridge{LinkAttrs: attrs}
+	case host.LinkWireGuard:
+		l = &netlink.Wireguard{LinkAttrs: attrs}
 	case host.LinkDummy:
 		l = &netlink.Dummy{LinkAttrs: attrs}
 	}

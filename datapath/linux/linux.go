@@ -47,6 +47,8 @@ type Config struct {
 	LocalRoutes func(datapath.LocalRoutesEvent)
 	// Gone hears, by Post, of other objects that went, whoever removed them; nil: nobody does.
 	Gone func(datapath.GoneEvent)
+	// WireGuard hears, by Post, of the WireGuard link's public key and handshakes; nil: nobody does.
+	WireGuard func(datapath.WireGuardEvent)
 	// Foreign hears, from the worker, of ipsets and members that have a name of ours and are not what we make: they are
 	// left alone, see applySets. Each text once. nil: nobody does.
 	Foreign func(what string)
@@ -76,6 +78,8 @@ type Host struct {
 	flushes flushes
 	stop    bool
 
+	wireGuard wireGuard
+
 	tagsAddresses bool // the kernel was seen to keep the protocol of an address; only the worker uses it
 }
 
@@ -93,13 +97,15 @@ func Open(cfg Config) (*Host, error) {
 	h := &Host{cfg: cfg, ns: ns, state: st, health: map[uint16]*healthServer{}, told: map[string]bool{},
 		quit: make(chan struct{}), ended: make(chan struct{})}
 	h.wake = sync.NewCond(&h.mu)
+	h.wireGuard.h = h
 	entered := make(chan error)
 	go h.run(entered)
 	if err := <-entered; err != nil {
 		_ = ns.Close()
 		return nil, err
 	}
-	if err := errors.Join(uninterrupted(func() error { return h.watch(nil) }), h.watchGone()); err != nil {
+	h.do(func() { entered <- uninterrupted(h.wireGuard.start) })
+	if err := errors.Join(<-entered, uninterrupted(func() error { return h.watch(nil) }), h.watchGone()); err != nil {
 		h.Close()
 		return nil, err
 	}
@@ -151,6 +157,7 @@ func (h *Host) Close() {
 	h.wake.Signal()
 	<-h.ended
 	close(h.quit)
+	h.wireGuard.close()
 	for _, s := range h.health {
 		s.close()
 	}
@@ -329,6 +336,10 @@ func (h *Host) one(op datapath.Op) error {
 			return deleteNeighbour(o)
 		}
 		return putNeighbour(o)
+	case host.WireGuardPeer:
+		return h.wireGuard.applyPeer(o, del)
+	case host.AllowedIP:
+		return h.wireGuard.applyAllowedIP(o, del)
 	case host.Sysctl:
 		if del {
 			return h.restoreSysctl(o)

@@ -93,6 +93,9 @@ func configurePeer(p host.Peer) error {
 		} else {
 			r.Scope = netlink.SCOPE_LINK
 		}
+		if want.Dst.Bits() == 0 {
+			r.MTU = p.RouteMTU
+		}
 		if p.Onlink(want.Via) {
 			r.Flags = int(netlink.FLAG_ONLINK)
 		}

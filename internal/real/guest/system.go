@@ -47,9 +47,9 @@ var roots = map[string]part{
 }
 
 const (
-	modules = `/kernel/(lib|crypto|net/(802|8021q|bridge|core|ipv[46]|llc|netfilter|nsh|` +
+	modules = `/kernel/(arch/x86/crypto|lib|crypto|net/(802|8021q|bridge|core|ipv[46]|llc|netfilter|nsh|` +
 		`openvswitch|psample|sched|sctp|xfrm)|` +
-		`drivers/(virtio|char/virtio_console|net/(dummy|geneve|ifb|macvlan|tun|veth|vxlan)))[/.]`
+		`drivers/(virtio|char/virtio_console|net/(dummy|geneve|ifb|macvlan|tun|veth|vxlan|wireguard)))[/.]`
 	tools = "base-files,bash,dash,coreutils,diffutils,findutils,grep,sed,mawk,util-linux,mount,kmod,procps,netbase," +
 		"openvswitch-switch,iproute2,iptables,ipset,nftables,conntrack,ethtool,containernetworking-plugins"
 	unused = `python|perl|/gconv/|/systemd/|^/usr/share/(doc|man|locale|info|zoneinfo)/|^/var/|` +

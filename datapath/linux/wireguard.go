@@ -1,0 +1,238 @@
+//go:build linux
+
+package linux
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.zx2c4.com/wireguard/wgctrl"
+	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
+
+	"towtank/datapath"
+	"towtank/datapath/host"
+)
+
+// The kernel reports no handshakes, so the link is polled: soon after a write, and then less and less often.
+const (
+	pollSoonest = 20 * time.Millisecond
+	pollLatest  = 5 * time.Second
+)
+
+// wireGuard configures the WireGuard link and reports its facts. Only the worker uses it. The private key is generated
+// here and handed to the kernel; it is never stored, returned or printed.
+type wireGuard struct {
+	h      *Host
+	client *wgctrl.Client // nil until it is needed
+	link   string         // that is polled, "" if there is none
+	told   datapath.WireGuardEvent
+	delay  time.Duration
+	timer  *time.Timer
+}
+
+func (w *wireGuard) open() (err error) {
+	if w.client == nil {
+		w.client, err = wgctrl.New()
+	}
+	return err
+}
+
+// close is called after the worker has ended.
+func (w *wireGuard) close() {
+	if w.timer != nil {
+		w.timer.Stop()
+	}
+	if w.client != nil {
+		_ = w.client.Close()
+	}
+}
+
+func (w *wireGuard) device(link string) (*wgtypes.Device, error) {
+	if err := w.open(); err != nil {
+		return nil, fmt.Errorf("WireGuard link %s: %w", link, err)
+	}
+	d, err := w.client.Device(link)
+	if err != nil {
+		return nil, fmt.Errorf("WireGuard link %s: %w", link, err)
+	}
+	return d, nil
+}
+
+func (w *wireGuard) configure(link string, c wgtypes.Config) error {
+	err := w.open()
+	if err == nil {
+		err = w.client.ConfigureDevice(link, c)
+	}
+	if err != nil {
+		return fmt.Errorf("WireGuard link %s: %w", link, err)
+	}
+	w.link = link
+	w.pollAfter(pollSoonest)
+	return nil
+}
+
+// putLink sets the port of a link, and gives it a private key unless it has one.
+func (w *wireGuard) putLink(o host.Link) error {
+	d, err := w.device(o.Name)
+	if err != nil {
+		return err
+	}
+	port := int(o.Port)
+	c := wgtypes.Config{ListenPort: &port}
+	if d.PrivateKey == (wgtypes.Key{}) {
+		key, err := wgtypes.GeneratePrivateKey()
+		if err != nil {
+			return err
+		}
+		c.PrivateKey = &key
+	}
+	if err := w.configure(o.Name, c); err != nil {
+		return err
+	}
+	return w.read() // the new key is reported before the result, so that an earlier one is not published
+}
+
+func (w *wireGuard) applyPeer(o host.WireGuardPeer, del bool) error {
+	key, err := wgtypes.ParseKey(o.PublicKey)
+	if err != nil {
+		return err
+	}
+	p := wgtypes.PeerConfig{PublicKey: key, Remove: del}
+	if !del {
+		keepalive := time.Duration(o.KeepaliveSeconds) * time.Second
+		p.PersistentKeepaliveInterval = &keepalive
+		if o.Endpoint.IsValid() {
+			p.Endpoint = net.UDPAddrFromAddrPort(o.Endpoint)
+		}
+	}
+	return w.write(o.Link, del, p)
+}
+
+func (w *wireGuard) applyAllowedIP(o host.AllowedIP, del bool) error {
+	addresses := []net.IPNet{*ipNet(o.Prefix)}
+	if del {
+		// Linux before 6.16 cannot remove one address, and replacing the list leaves the peer without any for a moment.
+		// So the address moves to a peer with the zero key, which is then removed.
+		return w.write(o.Link, del, wgtypes.PeerConfig{AllowedIPs: addresses}, wgtypes.PeerConfig{Remove: true})
+	}
+	key, err := wgtypes.ParseKey(o.PublicKey)
+	if err != nil {
+		return err
+	}
+	return w.write(o.Link, del, wgtypes.PeerConfig{PublicKey: key, AllowedIPs: addresses})
+}
+
+// write changes peers. What is to be deleted may have gone with its link.
+func (w *wireGuard) write(link string, del bool, peers ...wgtypes.PeerConfig) error {
+	err := w.configure(link, wgtypes.Config{Peers: peers})
+	if del && errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
+// dump completes the object of a link, and returns it with the link's peers and their addresses.
+func (w *wireGuard) dump(o host.Link) ([]datapath.Object, error) {
+	d, err := w.device(o.Name)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil, nil // it was deleted after the links were listed
+	}
+	if err != nil {
+		return nil, err
+	}
+	if d.PrivateKey != (wgtypes.Key{}) { // a link without a key differs from the wanted one, and is put again
+		o.Port = uint16(d.ListenPort)
+	}
+	out := []datapath.Object{o}
+	for _, p := range d.Peers {
+		peer := host.WireGuardPeer{
+			PublicKey: p.PublicKey.String(), Link: o.Name,
+			KeepaliveSeconds: uint16(p.PersistentKeepaliveInterval / time.Second),
+		}
+		if p.Endpoint != nil {
+			peer.Endpoint = netip.AddrPortFrom(addrOf(p.Endpoint.IP), uint16(p.Endpoint.Port))
+		}
+		out = append(out, peer)
+		for _, a := range p.AllowedIPs {
+			out = append(out, host.AllowedIP{Prefix: prefixOf(&a), Link: o.Name, PublicKey: peer.PublicKey})
+		}
+	}
+	return out, nil
+}
+
+// start reports the link that an earlier process has left, if there is one.
+func (w *wireGuard) start() error {
+	links, _, err := linkList()
+	if err != nil {
+		return err
+	}
+	i := slices.IndexFunc(links, func(l netlink.Link) bool {
+		return typeOf(l) == host.LinkWireGuard && ourAlias(aliasOf(l))
+	})
+	if i < 0 {
+		return nil
+	}
+	w.link = links[i].Attrs().Name
+	w.pollAfter(pollSoonest)
+	return w.read()
+}
+
+func (w *wireGuard) pollAfter(delay time.Duration) {
+	w.delay = delay
+	if w.timer == nil {
+		w.timer = time.AfterFunc(delay, func() { w.h.do(w.poll) })
+	} else {
+		w.timer.Reset(delay)
+	}
+}
+
+func (w *wireGuard) poll() {
+	_ = w.read() // the next poll tries again, and a dump reports the error
+	if w.link != "" {
+		w.pollAfter(min(2*w.delay, pollLatest))
+	}
+}
+
+// read posts the facts of the link if they have changed.
+func (w *wireGuard) read() error {
+	if w.link == "" {
+		return nil
+	}
+	var now datapath.WireGuardEvent
+	switch d, err := w.device(w.link); {
+	case errors.Is(err, os.ErrNotExist):
+		w.link = ""
+	case err != nil:
+		return err
+	case d.PrivateKey != wgtypes.Key{}:
+		now = factsOf(d)
+	}
+	if now.PublicKey == w.told.PublicKey && slices.Equal(now.Handshakes, w.told.Handshakes) {
+		return nil
+	}
+	w.told = now
+	if hear := w.h.cfg.WireGuard; hear != nil {
+		w.h.cfg.Post(func() { hear(now) })
+	}
+	return nil
+}
+
+func factsOf(d *wgtypes.Device) datapath.WireGuardEvent {
+	e := datapath.WireGuardEvent{PublicKey: d.PublicKey.String()}
+	for _, p := range d.Peers {
+		if at := p.LastHandshakeTime; !at.IsZero() {
+			e.Handshakes = append(e.Handshakes, datapath.Handshake{
+				PublicKey: p.PublicKey.String(), At: at, Live: time.Since(at) < datapath.SessionLife,
+			})
+		}
+	}
+	slices.SortFunc(e.Handshakes, func(a, b datapath.Handshake) int { return strings.Compare(a.PublicKey, b.PublicKey) })
+	return e
+}

@@ -1,0 +1,22 @@
+package datapath
+
+import "time"
+
+// WireGuardEvent has the facts about the node's WireGuard link. It is sent at the start if there is such a link, and
+// after each change. The zero value says that the link is gone.
+type WireGuardEvent struct {
+	PublicKey string `json:"publicKey,omitempty"`
+	// Handshakes has the peers that have completed a handshake, sorted by key.
+	Handshakes []Handshake `json:"handshakes,omitempty"`
+}
+
+// Handshake is the last handshake with a peer.
+type Handshake struct {
+	PublicKey string    `json:"publicKey"`
+	At        time.Time `json:"at"`
+	// Live is set until the session is SessionLife old. Peers that have each other's key renew it before then.
+	Live bool `json:"live"`
+}
+
+// SessionLife is how long WireGuard uses the keys of one handshake (REJECT_AFTER_TIME in its protocol).
+const SessionLife = 180 * time.Second
