@@ -24,7 +24,7 @@ FRESH := $(shell echo $$(($$(date +%s) / 3600)))
 .NOTPARALLEL:
 .PHONY: run build install site test check fmt lint lint-scripts tidy test-datapath test-long seeds fuzz soak museum
 .PHONY: cyclonus cyclonus-core race readme test-page test-serve conformance-serve test-chart crds compat compat-source
-.PHONY: compat-programs test-ovs test-nodes e2e e2e-core e2e-kernel test-kernel fidelity fuzz-real behaviours
+.PHONY: compat-programs test-ovs test-nodes e2e e2e-core e2e-kernel test-kernel test-encryption fidelity fuzz-real behaviours
 .PHONY: kube-proxy kube-proxy-old soak-kube-proxy
 .PHONY: kernel-tools bench bench-real bench-kernel dist push test-dist manifests helm
 
@@ -213,6 +213,12 @@ test-kernel: ## Run four scenarios that way: switch restarts, direct server retu
 	$(MAKE) e2e-kernel KERNEL="--jobs 1" SCENARIOS="$(patsubst %,scenarios/%.scenario,\
 		restart/kernel-forwards-while-vswitchd-restarts restart/switch-waits-for-flows services/dsr-close \
 		observe/conntrack)"
+
+test-encryption: build kernel-tools ## Test WireGuard that way: the driver, a capture of the wire, and the rollout
+	$(GO) build -o bin/ ./internal/real/guest/exec
+	TOWTANK_PROGRAMS=$(CURDIR)/bin $(GO) test -count=1 -p 1 -timeout 1h -run 'Corpus|AllowedIPs|EncryptionOnTheWire' \
+		-exec "$(CURDIR)/bin/exec -with $(CURDIR)/scenarios/testdata" ./datapath/linux ./e2e/netns
+	$(MAKE) e2e-kernel KERNEL="--jobs 1" SCENARIOS="$(shell grep ^scenarios/encryption e2e/kernel.txt)"
 
 # It tests PIPELINES random pipelines with 100 packets each, and HOSTS random hosts with 60 packets and 10 connections
 # each. Seeds start at SEED, which is fresh by default.

@@ -35,6 +35,8 @@ type Status struct {
 	Objects int `json:"objects"`
 	// Alive are the nodes taken for alive; this one is missing while it has no gossip key.
 	Alive []string `json:"alive"`
+	// Encryption is nil if encryption is off and the node has no WireGuard link.
+	Encryption *Encryption `json:"encryption,omitempty"`
 }
 
 // Quarantined is a unit that was refused.
@@ -62,7 +64,7 @@ func (l *Loop) Status() Status {
 		Ready: l.Ready(), Waiting: l.Unready(), Idle: l.Idle(), Connected: l.connected,
 		Restoring: !l.restoring.IsZero(),
 		InFlight:  InFlight{Change: l.change != nil, Links: len(l.wiring), Reading: l.dumping},
-		Objects:   l.env.Store.Len(), Alive: slices.Clone(l.env.Alive),
+		Objects:   l.env.Store.Len(), Alive: slices.Clone(l.env.Alive), Encryption: l.encryption(),
 	}
 	for _, c := range l.concerns {
 		for _, k := range c.Kinds() {

@@ -98,6 +98,11 @@ func TestChartRefuses(t *testing.T) {
 		"settings.proxyAll=true":                   "apiServer.host: is required",
 		"apiServer.host=https://api:6443":          "without a port",
 		"ovs.datapath=kernel":                      "datapath",
+
+		"settings.encryption=yes":                                    "encryption",
+		"settings.encryption=required,settings.trafficMode=hybrid":   "needs settings.trafficMode encap",
+		"settings.encryption=preferred,ovs.datapath=netdev":          "needs ovs.datapath system",
+		"settings.encryption=required,settings.hardwareOffload=true": "settings.hardwareOffload",
 	} {
 		if text, err := template(t, "--set="+value); err == nil || !strings.Contains(text, want) {
 			t.Errorf("%s: want an error with %q, got %v: %.200s", value, want, err, text)

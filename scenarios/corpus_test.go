@@ -41,11 +41,13 @@ type collector struct {
 var (
 	varying = regexp.MustCompile(
 		`0x[0-9a-f]+|[0-9a-f]{2}(:[0-9a-f]{2}){5}|[0-9a-f]*:[0-9a-f:]*:[0-9a-f:]*|\d+(\.\d+){3}|\d+`)
+	keys  = regexp.MustCompile(`peer \S{43}=`)
 	lists = regexp.MustCompile(`(,bucket=[^,]*(,[^,]*)*)+$`)
 )
 
 func shapeOf(o datapath.Object) string {
 	text := lists.ReplaceAllString(strings.ReplaceAll(o.String(), "antrea-", ""), ",buckets")
+	text = keys.ReplaceAllString(text, "peer KEY")
 	if o.Kind() == datapath.KindPort || o.Kind() == datapath.KindLink {
 		text = regexp.MustCompile(`(dev |external_ids:towtank-[a-z-]+=|^|alias )\S+`).ReplaceAllString(text, "$1_")
 	}

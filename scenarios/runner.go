@@ -361,6 +361,8 @@ func (r *Runner) do(in *lang.Instance, s *Step) error {
 		return r.connection(st, s)
 	case lang.Stream, lang.StreamStop:
 		return r.streams(st, s)
+	case lang.Forge:
+		return r.forge(st, s)
 	case lang.Inject:
 		return r.inject(st, s)
 	case lang.Endpoints:

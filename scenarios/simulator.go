@@ -47,7 +47,7 @@ func worldOptions(o lang.Options, run Options) sim.Options {
 		Membership: o.Membership, MemberTimeout: o.MemberTimeout, MemberRejoin: o.MemberRejoin,
 		AuditEvery: o.AuditEvery, Dirty: o.Dirty, NodePorts: o.NodePorts, OnLink: o.OnLink, Datapath: datapath,
 		LogTo: run.LogTo, RestartAfterDeath: run.RestartAfterDeath, NewSwitch: run.NewSwitch,
-		NetworkPolicy: o.NetworkPolicy, Thresholds: o.Thresholds, FlowLog: o.FlowLog,
+		NetworkPolicy: o.NetworkPolicy, Thresholds: o.Thresholds, FlowLog: o.FlowLog, Encryption: o.Encryption,
 	}
 }
 

@@ -18,7 +18,7 @@ var ForTank = []lang.Step{
 	lang.Pod{}, lang.PodStart{}, lang.PodStop{}, lang.PodReady{}, lang.PodTerminate{}, lang.CNI{},
 	lang.Settle{}, lang.Advance{}, lang.StepEvents{}, lang.Mark{},
 	lang.Agent{}, lang.OVS{}, lang.NodeDown{}, lang.NodeUp{}, lang.Partition{}, lang.Heal{}, lang.Loss{}, lang.Clock{},
-	lang.Watch{}, lang.Fail{}, lang.Host{},
+	lang.Watch{}, lang.Fail{}, lang.Host{}, lang.Encryption{},
 }
 
 // Steps has what a backend does for each kind of step, or why it cannot. T is its Tank.

@@ -144,6 +144,7 @@ func (w *World) NodeUp(n *Node, ips []netip.Addr) error {
 		n.downTimer.Stop()
 	}
 	n.ns.Reboot()
+	n.takeEncryption(true)
 	if n.world.opts.SecondNIC {
 		n.spareDown()
 	}

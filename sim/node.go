@@ -73,6 +73,7 @@ type Node struct {
 	antrea     bool            // see TakenOver
 	ofAntrea   map[string]bool // ports that Antrea's agent left
 	ofPTP      map[string]bool // links that the plugin ptp made
+	encryption encryption
 }
 
 // Name returns the node's name.
@@ -180,6 +181,8 @@ func (w *World) addNode(name string, v4, v6 netip.Addr) (*Node, error) {
 	}
 	n.ipam, n.networks = hostlocal.New(n.podCIDRs), map[string]*hostlocal.Store{}
 	n.tunnels = newTunnels(n)
+	n.encryption.next = w.opts.Encryption
+	n.takeEncryption(true)
 	n.build()
 	if err := n.leaveDirt(); err != nil {
 		return nil, err
@@ -329,7 +332,7 @@ func (n *Node) output(port uint32, p *packet.Packet) {
 	if st == nil {
 		return
 	}
-	n.world.traffic.leftSwitch(p)
+	n.leftSwitch(p)
 	if st.Type == "internal" {
 		n.ns.Receive(st.Name, p)
 		return
@@ -424,6 +427,9 @@ func (n *Node) hostEvent(ev any) {
 	if l, ok := ev.(datapath.LinkEvent); ok && n.sw != nil {
 		n.sw.DeviceChanged(l.Name)
 	}
+	if _, ok := ev.(datapath.WireGuardEvent); ok {
+		n.tickWireGuard()
+	}
 	n.tell("host", ev)
 }
 
@@ -455,6 +461,7 @@ func (n *Node) config() *config.Config {
 		Membership:          o.Membership, AuditEvery: o.AuditEvery, GossipPort: gossipPort, NetworkPolicy: o.NetworkPolicy,
 	}
 	c.Thresholds, c.FlowLog = o.Thresholds, o.FlowLog
+	c.Encryption = n.encryption.running
 	c.UsePorts(n.ports())
 	if n.v4.IsValid() {
 		c.TransportV4 = netip.PrefixFrom(n.v4, Subnet(n.v4).Bits())
@@ -540,7 +547,8 @@ func (n *Node) packetIn(in ovs.PacketIn) {
 	out.EthSrc, out.EthDst = packet.MAC(pipeline.VirtualMAC), in.Packet.EthSrc
 	n.world.trace(packet.TraceStep{Node: n.name, Where: "agent", Text: "refused with " + out.String()})
 	n.world.packets.Add(func() {
-		if err := n.sw.PacketOut(in.InPort, out, pipeline.Refuse(in.TunSrc)...); err != nil {
+		actions := pipeline.RefuseOn(&config.Config{Encryption: n.encryption.running}, in.TunSrc)
+		if err := n.sw.PacketOut(in.InPort, out, actions...); err != nil {
 			n.world.problem(n.name + ": " + err.Error())
 		}
 	})

@@ -76,6 +76,7 @@ func (w *World) startAgent(n *Node) {
 	if (n.agent != nil && !n.agent.dead) || !n.up {
 		return
 	}
+	n.takeEncryption(false)
 	p := newProc(n, w.agentKinds())
 	loop, err := agent.New(n.config(), agent.Seams{
 		Switch: switchSeam{p}, Host: hostSeam{p}, Cluster: clusterSeam{p}, IPAM: ipamSeam{p}, Members: membersSeam{p},
@@ -175,6 +176,9 @@ func (n *Node) factsTo(handle func(any)) {
 		for _, a := range l.Addresses() {
 			handle(datapath.AddressEvent{Addr: a.Addr(), Link: l.Name(), Present: true})
 		}
+	}
+	if e := n.ns.WireGuard(); e.PublicKey != "" {
+		handle(e)
 	}
 	handle(boundary.SyncedEvent{Kind: tables.FactLinks})
 	handle(boundary.SyncedEvent{Kind: tables.FactAddresses})
@@ -331,6 +335,7 @@ func (w *World) stopAgent(n *Node) {
 }
 
 func (w *World) endAgent(p *proc) {
+	p.node.EnforcesEncryption() // it can tell only while the agent runs
 	p.dead = true
 	w.disturbed()
 	w.queue.Drop(p.lane)

@@ -37,6 +37,9 @@ func (w *World) EndFaults() error {
 			return fmt.Errorf("node %s: %w", n.name, err)
 		}
 		w.pauseAgent(n, false)
+		if n.encryption.next = w.opts.Encryption; n.encryption.running != n.encryption.next {
+			w.stopAgent(n)
+		}
 		w.startAgent(n)
 	}
 	return nil

@@ -167,7 +167,7 @@ func (t *traffic) delivered(p *packet.Packet) {
 		f.noteError(p)
 	}
 	// What a tunnel carries is not there yet when the packet around it is.
-	if f == nil || p.Trace != f.id || f.delivered || p.Inner != nil {
+	if f == nil || p.Trace != f.id || f.delivered || p.Inner != nil || p.Sealed != nil {
 		return
 	}
 	f.delivered, f.seenSrc, f.seenDst = true, p.Src, p.Dst
@@ -192,7 +192,7 @@ func (t *traffic) left(from string, p *packet.Packet) {
 	if t.w.nets[strings.TrimSuffix(from, fabric.VLANPort)] != nil {
 		return
 	}
-	inner := p
+	inner := p.Unsealed()
 	for inner.Inner != nil && !inner.IsICMPError() {
 		inner = inner.Inner
 	}

@@ -97,7 +97,7 @@ func (t *tunnels) send(port *ovs.PortState, p *packet.Packet, dst, src netip.Add
 			Text: "no bridge of Open vSwitch leads to " + dst.String(), Drop: true})
 		return
 	}
-	n.world.traffic.leftSwitch(p)
+	n.leftSwitch(p)
 	if n.world.kernel() {
 		t.sendByKernel(port, p, dst, src, id)
 		return
@@ -159,6 +159,7 @@ func (t *tunnels) sendByKernel(port *ovs.PortState, p *packet.Packet, dst, src n
 	if e.SetIPs(p.Dst, p.Src); p.EthType == packet.EthIPv6 {
 		e.Proto, e.ICMPType, e.ICMPCode = packet.ProtoICMPv6, packet.ICMPv6PacketTooBig, 0
 	}
+	e.Mark = outer.Mark // Linux turns the packet itself into the error
 	n.world.trace(packet.TraceStep{Node: n.name, Where: "tunnel", Drop: true,
 		Text: fmt.Sprintf("to %s: packet of %d bytes, %d fit", dst, p.Length(), e.PathMTU)})
 	n.world.packets.Add(func() { n.sw.ReceiveTunnel(port.OFPort, e, dst, n.transport(dst.Is6()), id) })
@@ -197,12 +198,13 @@ func (t *tunnels) receive(in *packet.Packet) *packet.Packet {
 	st := cmp.Or(n.sw.PortByName("tun0"), n.sw.PortByName(antreaTunnel))
 	if st == nil || st.OFPort == 0 {
 		n.world.trace(packet.TraceStep{Node: n.name, Where: "tunnel", Text: "no tunnel port", Drop: true})
-		return nil
+		return closedPort(in)
 	}
 	n.world.trace(packet.TraceStep{Node: n.name, Where: "tunnel",
 		Text: "from " + in.Src.String() + " to " + in.Dst.String()})
 	inner := in.Inner
 	inner.Mark = in.Mark // only the kernel's datapath sees it
+	inner.Unauthenticated = n.world.kernel() && !in.Decrypted
 	n.world.packets.Add(func() { n.sw.ReceiveTunnel(st.OFPort, inner, in.Src, in.Dst, in.TunnelID) })
 	return nil
 }

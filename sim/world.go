@@ -55,6 +55,7 @@ type Options struct {
 	Membership           string
 	NetworkPolicy        string // default enforce
 	FlowLog              string // with all, the nodes always record allowed connections
+	Encryption           string // the setting with which nodes begin; it needs the datapath system
 	MemberTimeout        time.Duration
 	MemberRejoin         time.Duration
 	AuditEvery           time.Duration
@@ -147,6 +148,8 @@ type World struct {
 	// OnFrame, if set, sees every frame that a machine sends on the fabric. It must neither keep nor
 	// change it.
 	OnFrame func(from string, p *packet.Packet)
+	// OnUnauthenticated, if set, sees every packet that came in an unencrypted tunnel packet as it leaves the switch.
+	OnUnauthenticated func(n *Node, p *packet.Packet)
 	// OnDecision, if set, is told of the decisions that agents take, by stable names.
 	OnDecision func(name string)
 	// OnArrival, if set, is told of each new connection whose first packet came to a Pod or a machine, whether it is
@@ -175,6 +178,11 @@ type World struct {
 // New returns a world without nodes.
 func New(opts Options) (*World, error) {
 	opts.defaults()
+	if opts.Encryption != "" {
+		if err := opts.checkEncryption(opts.Encryption); err != nil {
+			return nil, err
+		}
+	}
 	w := &World{
 		opts: opts, nodes: map[string]*Node{}, externals: map[string]*External{}, nets: map[string]*network{},
 		namespaces: map[string]*host.Netns{}, onNode: map[string][]func(*Node){}, isChanged: map[string]bool{},

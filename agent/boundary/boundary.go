@@ -119,6 +119,9 @@ type ListedEvent struct {
 	Version uint64
 }
 
+// PublicKeyAnnotation has a Node's WireGuard public key. Cluster.UpdateStatus of a Node also writes this annotation.
+const PublicKeyAnnotation = "towtank.io/wireguard-public-key"
+
 // Ref names the object of a Kubernetes Event.
 type Ref struct{ Kind, Namespace, Name string }
 

@@ -52,6 +52,8 @@ type Config struct {
 	FlowLog string `json:",omitempty"`
 	// RecordsPerSecond limits the allowed connections that are recorded. 0 stands for the default.
 	RecordsPerSecond int `json:",omitempty"`
+	// Encryption is off, preferred or required. The empty value means off.
+	Encryption string `json:",omitempty"`
 	// ToHost is the gateway port, and ToNodes the tunnel port; see UsePorts.
 	ToHost, ToNodes BridgePort
 	// Thresholds are for tests. No setting leads to them.
@@ -186,7 +188,7 @@ func (c *Config) ValidateSettings() error {
 	if c.MaxEgressIPsPerNode < 0 || c.MaxEgressIPsPerNode > MaxMarks {
 		return fmt.Errorf("config: maxEgressIPsPerNode %d: allowed are 0 to %d", c.MaxEgressIPsPerNode, MaxMarks)
 	}
-	return nil
+	return c.validateEncryption()
 }
 
 // Validate names the first field that has a value which is not allowed.

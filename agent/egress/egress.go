@@ -60,6 +60,12 @@ func New(env *tables.Env) *Egress {
 		Realised: e.realisedPod,
 		About:    func(pod string) []string { return append([]string{"pod/" + pod}, objectsOf(v.deciders(pod))...) },
 	})
+	if env.Cfg.Encrypts() {
+		concern.Bind(e.base, unit.EgressHop, concern.Units[netip.Addr]{
+			Keys: concern.In(v.holders), Needs: v.EgressSources(), Render: v.renderHop,
+			About: func(ip netip.Addr) []string { return objectsOf(v.holders.Get(ip)) },
+		})
+	}
 	return e
 }
 

@@ -20,10 +20,8 @@ const noRoute = "NoRouteCreated"
 // clearUnavailable clears the condition NetworkUnavailable of this Node once its network is there. Clouds set it on new
 // Nodes, and Calico when it ends; no Pod is scheduled while it is true. Without tunnels the cloud's routes are needed,
 // so that is left to the cloud.
-func clearUnavailable(env *tables.Env) {
+func clearUnavailable(env *tables.Env, own *reads.Table[string, *corev1.Node]) {
 	s := state.Of(env)
-	own := reads.Project(s.Nodes.Table,
-		func(name string, n *corev1.Node) (*corev1.Node, bool) { return n, name == env.Cfg.NodeName })
 	want := func(node *corev1.Node) (*corev1.Node, func()) {
 		i := slices.IndexFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
 			return c.Type == corev1.NodeNetworkUnavailable && c.Status == corev1.ConditionTrue &&

@@ -36,7 +36,10 @@ func New(env *tables.Env) *Nodes {
 		Render: r.podIP,
 	})
 	tellPeers(env)
-	clearUnavailable(env)
+	own := reads.Project(state.Of(env).Nodes.Table,
+		func(name string, n *corev1.Node) (*corev1.Node, bool) { return n, name == env.Cfg.NodeName })
+	clearUnavailable(env, own)
+	publishKey(env, own)
 	return &Nodes{c}
 }
 

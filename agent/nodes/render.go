@@ -34,6 +34,9 @@ func (r renderer) host(l *pipeline.List, _ string) (rank datapath.Precedence) {
 		pipeline.Add(l, tun, err)
 	}
 	p.Netfilter(l)
+	if r.HasWireGuard() {
+		p.WireGuard(l)
+	}
 	if r.HasGateway() {
 		p.Gateway(l)
 	}
@@ -55,6 +58,7 @@ func (r renderer) other(name string) *state.Node {
 }
 
 func (r renderer) peer(l *pipeline.List, name string) (rank datapath.Precedence) {
+	r.encryptTo(l, name)
 	node := r.other(name)
 	if node == nil {
 		return rank

@@ -186,5 +186,5 @@ func (n *Node) dsrPeer(l *List, c uint64, cidr netip.Prefix, peer netip.Addr) {
 		endpoint = regEndpoint6.Field
 	}
 	flow(l, c, TableDSR, 210, terms(of.IPFamily(v6), regDSRKnown.Is(1), endpoint.IsPrefix(cidr)),
-		append(n.toTunnel(peer), of.Output(n.TUN))...)
+		append(n.toTunnel(peer), withMark(n.Cfg, 1, of.Output(n.TUN))...)...)
 }

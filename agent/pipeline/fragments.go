@@ -25,7 +25,7 @@ func BeginConnection() []of.Action {
 func SendAgain() []of.Action { return []of.Action{regHandled.Set(1), of.Resubmit(TableRoot)} }
 
 // Refuse is how the agent sends a refusal: to where the packet came from, which is the other end of a tunnel if peer is
-// valid.
+// valid. A node that encrypts needs RefuseOn.
 func Refuse(peer netip.Addr) []of.Action {
 	if !peer.IsValid() {
 		return []of.Action{of.OutputInPort()}

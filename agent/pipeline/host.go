@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"strings"
 
+	"towtank/agent/config"
 	"towtank/datapath/host"
 )
 
@@ -279,6 +280,9 @@ func (n *Node) betweenNodes(l *List, v6 bool) {
 	}
 	if port := n.Cfg.GossipPort; port != 0 {
 		ports = append(ports, toPort("tcp", port), toPort("udp", port))
+	}
+	if n.Cfg.Encrypts() {
+		ports = append(ports, toPort("udp", config.WireGuardPort))
 	}
 	fromBridge := "-i " + n.Cfg.ToHost.Name + " -m conntrack --ctstate NEW"
 	nodes := setName(setNodes, v6)

@@ -75,11 +75,15 @@ func Of(t *tables.Tables) *Node {
 	if s := state.Of(t); s != nil {
 		features = s.View.Features() // the same, but the read is recorded
 	}
-	return &Node{
+	n := &Node{
 		Cfg: t.Cfg, GW: t.OFPort(t.Cfg.ToHost.Name), TUN: t.OFPort(t.Cfg.ToNodes.Name),
 		GWMAC: GatewayMAC(t.Cfg), MarkInMAC: features.Datapath != "system",
 		KeepsPorts: features.KeepsPorts,
 	}
+	if n.requiresEncryption() && n.MarkInMAC {
+		n.TUN = 0 // Open vSwitch came back with the userspace datapath, whose tunnels would bypass WireGuard
+	}
+	return n
 }
 
 // Ready reports whether the ports that every flow needs have their numbers.

@@ -65,7 +65,7 @@ func relayStatic(l *List, c uint64, v6 bool) {
 func (n *Node) RelayErrors(l *List, unit string, a netip.Addr, peers []netip.Addr) {
 	part, perFlow := uint64(0), cmp.Or(n.Cfg.Thresholds.RelayPeers, peersPerFlow)
 	for some := range slices.Chunk(peers, perFlow) {
-		actions := []of.Action{of.EthSrc.SetMAC(n.GWMAC), of.EthDst.SetMAC(VirtualMAC)}
+		actions := withMark(n.Cfg, 1, of.EthSrc.SetMAC(n.GWMAC), of.EthDst.SetMAC(VirtualMAC))
 		for _, peer := range some {
 			if peer.Is6() { // OVS would prefer the IPv4 address of an earlier peer
 				actions = append(actions, of.TunDst.SetAddr(netip.IPv4Unspecified()))

@@ -3,6 +3,7 @@ package pipeline
 import (
 	"net/netip"
 
+	"towtank/agent/config"
 	of "towtank/datapath/openflow"
 )
 
@@ -76,6 +77,9 @@ func (n *Node) forNodesOnly(v6 bool) (list [][]of.Term) {
 	if n.Cfg.HasTunnel() {
 		list = append(list, terms(of.L4(v6, of.ProtoUDP), of.UDPDst.Is(uint64(n.Cfg.TunnelPort()))))
 	}
+	if n.Cfg.Encrypts() {
+		list = append(list, terms(of.L4(v6, of.ProtoUDP), of.UDPDst.Is(config.WireGuardPort)))
+	}
 	if port := n.Cfg.GossipPort; port != 0 {
 		for _, proto := range []uint8{of.ProtoTCP, of.ProtoUDP} {
 			list = append(list, terms(of.L4(v6, proto), of.DstPort(proto, port)))
@@ -93,8 +97,11 @@ func (n *Node) Static(l *List) {
 	n.toAgent(l, c)
 	n.reportMeter(l)
 	if n.TUN != 0 {
-		flow(l, c, TableClassifier, 200, terms(of.InPortIs(n.TUN)), regSource.Set(fromTunnel), regRouted.Set(1), of.Goto(TableUnSNAT))
-		flow(l, c, TableL2Forwarding, 200, terms(of.EthDst.IsMAC(VirtualMAC)), regOut.Set(uint64(n.TUN)), regToPort.Set(1), of.Goto(TableCommit))
+		flow(l, c, TableClassifier, 200, terms(of.InPortIs(n.TUN)),
+			withMark(n.Cfg, 0, regSource.Set(fromTunnel), regRouted.Set(1), of.Goto(TableUnSNAT))...)
+		n.dropUnencrypted(l, c)
+		flow(l, c, TableL2Forwarding, 200, terms(of.EthDst.IsMAC(VirtualMAC)),
+			withMark(n.Cfg, 1, regOut.Set(uint64(n.TUN)), regToPort.Set(1), of.Goto(TableCommit))...)
 	}
 	flow(l, c, TableClassifier, 200, terms(of.InPortIs(n.GW)), n.fromHost(of.Goto(TableUnSNAT))...)
 	// Every packet to the gateway has the virtual MAC as source, unless a mark rides in it already.

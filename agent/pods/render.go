@@ -99,9 +99,13 @@ func (r *renderer) peer(s *state.Sandbox, mac host.MAC) (host.Peer, error) {
 	for _, r := range s.Routes {
 		routes = append(routes, host.PeerRoute(r))
 	}
+	routeMTU := 0
+	if s.First() {
+		routeMTU = r.Cfg.RouteMTU()
+	}
 	return host.NewPeer(host.Peer{
 		Device: s.Device, Netns: s.Netns, Name: s.Ifname, MAC: mac, MTU: r.mtu(s), Addresses: s.IPs,
-		Gateways: s.Gateways(), Routes: routes, TxOffload: r.InKernel(),
+		Gateways: s.Gateways(), Routes: routes, TxOffload: r.InKernel(), RouteMTU: routeMTU,
 		Alone: slices.DeleteFunc(slices.Clone(s.IPs), func(ip netip.Prefix) bool {
 			return !s.First() || !r.Cfg.StandsAlone(ip)
 		}),

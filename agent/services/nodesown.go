@@ -37,6 +37,8 @@ func (r *renderer) nodesOwn(cl claim) string {
 	switch {
 	case cfg.HasTunnel() && cl.proto == openflow.ProtoUDP && cl.Port() == cfg.TunnelPort():
 		return "the tunnels between nodes"
+	case cfg.Encrypts() && cl.proto == openflow.ProtoUDP && cl.Port() == config.WireGuardPort:
+		return "the encryption between nodes"
 	case cfg.GossipPort != 0 && cl.proto != openflow.ProtoSCTP && cl.Port() == cfg.GossipPort:
 		return "the agents of the nodes"
 	case cl.proto == openflow.ProtoTCP && int32(cl.Port()) == kubelet:

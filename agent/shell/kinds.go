@@ -61,13 +61,18 @@ var apiKinds = map[string]apiKind{
 	}, &appsv1.StatefulSet{}),
 }
 
-// nodeKind writes of a Node's status only the conditions: an update would drop the fields of newer versions.
+// nodeKind writes of a Node only the conditions and the public key: an update would drop the fields of newer versions.
 func nodeKind() apiKind {
 	k := of(func(c *Cluster, _ string) typedcorev1.NodeInterface { return c.kube.CoreV1().Nodes() }, &corev1.Node{})
 	k.updateStatus = func(ctx context.Context, c *Cluster, o runtime.Object) (runtime.Object, error) {
 		node := o.(*corev1.Node)
+		annotations := map[string]any{boundary.PublicKeyAnnotation: nil} // null removes it
+		if key, ok := node.Annotations[boundary.PublicKeyAnnotation]; ok {
+			annotations[boundary.PublicKeyAnnotation] = key
+		}
 		patch, err := json.Marshal(map[string]map[string]any{
-			"metadata": {"resourceVersion": node.ResourceVersion}, "status": {"conditions": node.Status.Conditions},
+			"metadata": {"resourceVersion": node.ResourceVersion, "annotations": annotations},
+			"status":   {"conditions": node.Status.Conditions},
 		})
 		if err != nil {
 			return nil, err

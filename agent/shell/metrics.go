@@ -187,6 +187,7 @@ func (i *Inspector) sampleLoop(s *sample, loop *agent.Loop) {
 	for kind, n := range loop.Env().Store.Count() {
 		s.gauge("node_objects", "Objects that are wanted on the node.", n, "kind", string(kind))
 	}
+	sampleEncryption(s, st.Encryption)
 	sampleTables(s, loop)
 	sampleStats(s, loop.Stats())
 }

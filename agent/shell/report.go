@@ -315,6 +315,7 @@ func (r Report) Print(out io.Writer) error {
 	fmt.Fprintf(w, "writes\tswitch: %d, host: %d, api: %d\n", r.Writes[SeamSwitch], r.Writes[SeamHost],
 		r.Writes[SeamAPI])
 	fmt.Fprintf(w, "members\t%v\n", r.Alive)
+	printEncryption(w, r.Encryption)
 	for _, k := range slices.Sorted(maps.Keys(r.Kinds)) {
 		fmt.Fprintf(w, "%s\t%s\n", k, r.Kinds[k])
 	}

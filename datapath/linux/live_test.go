@@ -44,6 +44,10 @@ func TestCorpusDumpsBackEqual(t *testing.T) {
 			n.run("ip", "link", "add", l.Name, "type", "veth", "peer", "name", fmt.Sprint("made-", i))
 		}
 	}
+	if !hasWireGuard() {
+		t.Log("this kernel has no WireGuard: make test-encryption writes those objects in a guest")
+		objects = slices.DeleteFunc(objects, func(o datapath.Object) bool { return host.OnLink(o, "towtank-wg") })
+	}
 	if !n.hasVLAN() {
 		t.Log("this kernel has no VLAN devices: ext.20 is a veth of somebody else's here")
 		n.run("ip", "link", "add", "ext.20", "type", "veth", "peer", "name", "ext.20-far")

@@ -146,6 +146,9 @@ func (c *cluster) check(ctx context.Context, o Options) (*Report, error) {
 		return nil, err
 	}
 	say(started...)
+	asking, asked := context.WithTimeout(ctx, within.answer)
+	say(c.encryption(asking, facts, nodes)...)
+	asked()
 
 	tries := s.tries(clients, nodes, facts, o.Outside)
 	run(ctx, tries, within.patience)

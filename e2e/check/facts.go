@@ -36,6 +36,7 @@ type facts struct {
 		TrafficMode string `json:"trafficMode"`
 		TunnelType  string `json:"tunnelType"`
 
+		Encryption           string `json:"encryption"`
 		NetworkPolicy        string `json:"networkPolicy"`
 		DropAntreaProtection bool   `json:"dropAntreaProtection"`
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"towtank/agent/config"
 	"towtank/e2e/peer"
 	"towtank/scenarios/report"
 )
@@ -125,6 +126,8 @@ func (f *facts) tunnel() string {
 	switch {
 	case f.settings.TrafficMode != "" && f.settings.TrafficMode != "encap":
 		return "packets with addresses of Pods"
+	case f.encrypts():
+		return fmt.Sprintf("WireGuard (UDP port %d)", config.WireGuardPort)
 	case f.settings.TunnelType == "vxlan":
 		return "VXLAN (UDP port 4789)"
 	}

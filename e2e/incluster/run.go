@@ -208,7 +208,7 @@ func unseen(st lang.Step) string {
 		if s.Where != "store" {
 			return "the switches and hosts of a real cluster are not read, only what their agents want"
 		}
-	case lang.Inject:
+	case lang.Inject, lang.Forge:
 		return "no frames are made up in a real cluster"
 	}
 	return ""

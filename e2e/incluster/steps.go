@@ -52,6 +52,7 @@ var steps = scenarios.NewSteps(
 
 	scenarios.Cannot[*tank, lang.Agent](leftAlone),
 	scenarios.Cannot[*tank, lang.OVS](leftAlone),
+	scenarios.Cannot[*tank, lang.Encryption](leftAlone),
 	scenarios.Cannot[*tank, lang.NodeDown](leftAlone),
 	scenarios.Cannot[*tank, lang.NodeUp](leftAlone),
 	scenarios.Cannot[*tank, lang.Partition](noFaults),

@@ -38,7 +38,8 @@ func TestOperator(t *testing.T) {
 		run  func()
 	}{
 		{"install", o.install}, {"iptables", o.iptables}, {"egress", o.egress}, {"check", o.check},
-		{"nftables", o.nftables}, {"uninstall", o.uninstall}, {"upgrade", o.upgrade},
+		{"nftables", o.nftables}, {"encryption", o.encryption},
+		{"uninstall", o.uninstall}, {"upgrade", o.upgrade},
 	} {
 		passed := t.Run(step.name, func(t *testing.T) {
 			o.WithT, o.t = NewWithT(t), t
@@ -157,10 +158,10 @@ func (o *operator) check() {
 
 // leftovers match what Towtank puts on a node, by the command that lists it.
 var leftovers = map[string]string{
-	"ip -o link":              `gw0`,
+	"ip -o link":              `gw0|towtank-wg`,
 	"ip -o address":           `10\.244\.|192\.168\.78\.150`,
-	"ip rule":                 `\b11(600|856)\b`,
-	"ip route show table all": `\b11(600|856)\b|10\.244\.`,
+	"ip rule":                 `\b11(600|85[678])\b`,
+	"ip route show table all": `\b11(600|85[678])\b|10\.244\.`,
 	"iptables-save":           `TOWTANK`,
 	"ipset list -n":           `TOWTANK`,
 	"nft list ruleset":        `(?i)towtank`,

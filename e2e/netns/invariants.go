@@ -38,6 +38,7 @@ import (
 //	5  connections to Services experience what the reference model says: see services.go
 //	6  after everything is deleted, only what the nodes themselves need is wanted, and an audit writes nothing
 //	8  no probe arrives that policies forbid: see policies.go
+//	14 with encryption required, no tunnel packet is sent unencrypted: see encryption.go
 type invariants struct {
 	check.Common
 	c *cluster

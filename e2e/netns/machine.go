@@ -74,9 +74,10 @@ type machine struct {
 	// foreign is what is on the node that is not ours, nil if that is not known; see foreign.go.
 	foreign []string
 	// ofAntrea are the links that Antrea's agent left, as foreign has them. Each goes with its Pod's namespace.
-	ofAntrea []string
-	ledger   ledger
-	flowLog  space.Tail // the end of the agents' standard output
+	ofAntrea   []string
+	ledger     ledger
+	encryption string     // as the step of that name has set it, "" if none has
+	flowLog    space.Tail // the end of the agents' standard output
 }
 
 func (m *machine) isUp() bool {

@@ -4,7 +4,6 @@ package netns
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -33,6 +32,7 @@ func settings(o lang.Options) ([]byte, error) {
 		MemberTimeout: o.MemberTimeout.String(), MemberRejoin: o.MemberRejoin.String(),
 		NetworkPolicy: policyMode(o.NetworkPolicy),
 		FlowLog:       policyMode(o.FlowLog),
+		Encryption:    policyMode(o.Encryption),
 		LeaveOnStop:   true, // agent N stop; agent N restart kills
 	})
 }
@@ -73,20 +73,27 @@ func (m *machine) launchAgent() (started bool, err error) {
 		return false, nil
 	}
 	kubeconfig, conf := filepath.Join(m.dir, "kubeconfig"), filepath.Join(m.dir, "settings.yaml")
-	if m.api == nil {
+	booted := m.api == nil
+	if booted {
 		l, err := m.c.serveAPI(m.space)
 		if err != nil {
 			return false, err
 		}
 		m.api = l
-		text, err := settings(m.c.opts)
-		if err == nil {
-			err = errors.Join(os.WriteFile(conf, text, 0o644),
-				m.c.api.WriteKubeconfig(kubeconfig, m.name, "https://"+l.Addr().String()))
-		}
-		if err != nil {
+		if err := m.c.api.WriteKubeconfig(kubeconfig, m.name, "https://"+l.Addr().String()); err != nil {
 			return false, fmt.Errorf("agent of %s: %w", m.name, err)
 		}
+	}
+	opts := m.options()
+	text, err := settings(opts)
+	if err == nil {
+		err = os.WriteFile(conf, text, 0o644)
+	}
+	if err != nil {
+		return false, fmt.Errorf("agent of %s: %w", m.name, err)
+	}
+	if required := opts.Encryption == config.EncryptionRequired; booted || !required {
+		m.c.wire.requires(m.name, required) // otherwise settle says so, once the agent is ready
 	}
 	p, err := m.space.Start(nil, nil, &m.flowLog, append([]string{m.c.programs.agent, "--node", m.name,
 		"--settings", conf, "--kubeconfig", kubeconfig, "--ovs-run-dir", m.ovs.Dir(), "--bridge", bridge,

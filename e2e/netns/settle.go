@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"towtank/agent"
+	"towtank/agent/config"
 	"towtank/agent/shell"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -132,7 +133,10 @@ func (m *machine) busy(retries time.Time) error {
 	if len(r.Due) > 0 && r.Due[0].Before(retries) {
 		return fmt.Errorf("node %s: a retry is due at %s", m.name, r.Due[0].Format(time.TimeOnly))
 	}
-	return m.unknownMembers(r.Alive)
+	if r.Ready && r.Encryption != nil && r.Encryption.Mode == config.EncryptionRequired {
+		m.c.wire.requires(m.name, true)
+	}
+	return errors.Join(m.missingHandshake(r.Encryption), m.unknownMembers(r.Alive))
 }
 
 // waitsForAPI reports whether an agent has only work left for which it must hear more from the API.

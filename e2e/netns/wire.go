@@ -42,6 +42,8 @@ type wire struct {
 	unsure  []suspect
 	told    check.BadFrames
 	found   []check.Result
+
+	encrypted map[string]bool // by node, see requires
 }
 
 type wireOptions struct {
@@ -78,7 +80,8 @@ const (
 
 func newWire(c *cluster) *wire {
 	w := &wire{c: c, stop: make(chan struct{}), held: map[string]map[netip.Addr]*span{}, dialled: map[netip.Addr]bool{},
-		clients: map[netip.Addr]bool{}, asked: map[string]asked{}, told: check.BadFrames{}}
+		clients: map[netip.Addr]bool{}, asked: map[string]asked{}, told: check.BadFrames{},
+		encrypted: map[string]bool{}}
 	w.opts = &wireOptions{pods: []netip.Prefix{netip.MustParsePrefix("10.10.0.0/16"),
 		netip.MustParsePrefix("fd00:10::/32")}, tunnelled: c.opts.Traffic == "encap"}
 	c.fabric.Listen(w.hear)
@@ -194,6 +197,7 @@ func (w *wire) hear(from string, frame []byte) {
 	if p.IsIP() && (p.Src.Is6() && p.Src.IsLinkLocalUnicast() || p.Src.IsUnspecified()) {
 		return
 	}
+	w.inClear(from, p)
 	p.Inner = tunnelled(p, frame)
 	has := func(a netip.Addr) bool { return w.had(from, a, time.Now()) }
 	why := check.BadSource(p, has, w.isTransport)

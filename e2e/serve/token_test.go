@@ -145,6 +145,8 @@ func (s *served) attempt(t *testing.T, token *served, r request) error {
 	return err
 }
 
+const publicKey = `{"metadata":{"annotations":{"` + boundary.PublicKeyAnnotation + `":"a"}}}`
+
 func TestNodeToken(t *testing.T) {
 	s := installed(t)
 	s.apply(t, owned)
@@ -171,6 +173,9 @@ func TestNodeToken(t *testing.T) {
 		patch("node/n1", `{"metadata":{"labels":{"pool":"b"}}}`):                 "metadata",
 		patch("node/n1", `{"metadata":{"labels":null}}`):                         "metadata",
 		patch("node/n1", `{"metadata":{"annotations":{"a":"b"}}}`):               "metadata",
+		patch("node/n2", publicKey):                                              "only its own Node",
+		patch("svc/pooled", publicKey):                                           "metadata",
+		patch("svc/pooled", `{"metadata":{"annotations":null}}`):                 "metadata",
 		patch("node/n1", `{"metadata":{"finalizers":["example.com/a"]}}`):        "metadata",
 		status("node/n1", `"addresses":[{"type":"InternalIP","address":"::2"}]`): "NetworkUnavailable",
 		status("node/n1", `"addresses":null`):                                    "NetworkUnavailable",
@@ -239,7 +244,12 @@ func agentWrites(t *testing.T, admin, s *served) {
 	node := get(boundary.KindNode, "n1").(*corev1.Node)
 	node.Status.Conditions[1] = corev1.NodeCondition{Type: corev1.NodeNetworkUnavailable, Status: corev1.ConditionFalse,
 		Reason: "Towtank", LastHeartbeatTime: metav1.Now(), LastTransitionTime: metav1.Now()}
-	write(node)
+	node = write(node).(*corev1.Node)
+	node.Annotations = map[string]string{boundary.PublicKeyAnnotation: "a"}
+	node = write(node).(*corev1.Node)
+	s.Expect(node.Annotations).To(HaveKeyWithValue(boundary.PublicKeyAnnotation, "a"))
+	node.Annotations = nil
+	s.Expect(write(node).(*corev1.Node).Annotations).NotTo(HaveKey(boundary.PublicKeyAnnotation))
 
 	for name, ip := range map[string]string{"out": "fd00::50", "default/pooled": "192.0.2.50"} {
 		eg := get(boundary.KindEgress, name).(*v1beta1.Egress)

@@ -15,7 +15,7 @@ import (
 
 // Result is what became of one check. Only failures are returned.
 type Result struct {
-	ID     int    // of the invariant, 1 to 13
+	ID     int    // of the invariant, 1 to 14
 	Node   string // "" if it is about no single node
 	OK     bool
 	Detail string
@@ -107,6 +107,7 @@ func New(w *sim.World) *Checker {
 		states: map[*sim.Node]*policyStates{}, leaked: map[string]bool{}}
 	w.OnFrame, w.BeforeTold, w.OnArrival = c.frame, c.beforeTold, c.arrived
 	w.OnProgramWrite, w.BeforeEffect = c.programWrites, c.beforeEffect
+	w.OnUnauthenticated = c.unauthenticated
 	return c
 }
 

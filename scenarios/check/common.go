@@ -107,7 +107,7 @@ func (c *Common) Orphaned(u, pod string) string {
 			}
 		}
 		return "no Pod has " + rest + " from an IPPool"
-	case unit.EgressIP.Kind:
+	case unit.EgressIP.Kind, unit.EgressHop.Kind:
 		ip, err := netip.ParseAddr(rest)
 		if err != nil {
 			return u + ": " + err.Error()

@@ -36,6 +36,12 @@ func (c *Checker) EndFaults() error {
 			return err
 		}
 	}
+	if slices.ContainsFunc(c.w.Nodes(), func(n *sim.Node) bool { return n.Netns().WireGuard().PublicKey != "" }) {
+		// A link that is no longer wanted stays until its sessions have expired.
+		if err := c.w.Advance(datapath.SessionLife); err != nil {
+			return err
+		}
+	}
 	c.restarts = len(c.w.Nodes())
 	c.last = moment{}
 	return nil
@@ -56,7 +62,7 @@ func (c *Checker) Empty() []Result {
 	}
 	for i, n := range c.w.Nodes() {
 		c.count++
-		wrong := differ(fresh[i], dump(n))
+		wrong := differ(fresh[i], withoutKeys(n, c.w.Nodes()))
 		if groups, marks := n.Identifiers(); groups > 0 || len(marks) > 0 {
 			wrong = append(wrong, fmt.Sprintf("%d group ids are given out, marks of %v", groups, marks))
 		}
@@ -133,7 +139,7 @@ func (c *Checker) fresh() ([][]item, error) {
 	}
 	var dumps [][]item
 	for _, n := range w.Nodes() {
-		dumps = append(dumps, dump(n))
+		dumps = append(dumps, withoutKeys(n, w.Nodes()))
 	}
 	if len(freshDumps.of) >= maxFresh {
 		clear(freshDumps.of)

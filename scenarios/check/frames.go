@@ -17,6 +17,8 @@ import (
 // frame checks a frame that a machine sends on the fabric (invariant 4): whose addresses a node sends
 // with.
 func (c *Checker) frame(from string, p *packet.Packet) {
+	c.inClear(from, p)
+	p = p.Unsealed()
 	n := c.w.Node(from)
 	if n == nil {
 		if p.IsIP() {

@@ -62,6 +62,12 @@ func (c *Checker) arrives(f sim.Flow) bool {
 	} else if o.Traffic != "noEncap" {
 		longest = wire - 50
 	}
+	if slices.ContainsFunc(c.w.Nodes(), (*sim.Node).HasEncrypted) {
+		// WireGuard takes 60 bytes. Over IPv6 it takes 80, and pads to a multiple of 16.
+		if longest -= 60; !c.w.Options().V4 {
+			longest -= 32
+		}
+	}
 	// A datagram without DF is fragmented by who sends it, and in IPv4 again by the node at which it enters.
 	return f.Size <= longest || !f.DF && f.Proto == packet.ProtoUDP && (f.From.Node != nil || f.To.Is4())
 }

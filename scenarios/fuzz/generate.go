@@ -4,6 +4,7 @@
 //	generate.go             seed → scenario: phases, steps
 //	objects.go, pods.go, policies.go, faults.go, traffic.go   the steps of one topic each
 //	episodes.go, races.go, hostile.go, contention.go, lasting.go   sequences of steps that aim at one kind of bug
+//	encryption.go           WireGuard between the nodes, and its rollout
 //	thresholds.go, sweep.go  lower thresholds for the agent, and its death at each write
 //	run.go, finding.go      a run, and what it has found
 //	shrink.go, simplify.go  the smallest scenario that fails in the same way
@@ -73,14 +74,15 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 		g.livenessPhase()
 		g.episode()
 	}
-	if g.err != nil {
-		return nil, fmt.Errorf("seed %d: %w", seed, g.err)
-	}
 	g.observe()
 	// Last of all: the number of lines goes into every draw, and a seed has the same steps on both datapaths.
 	if cfg.Datapath == lang.Kernel || cfg.Datapath == "" && seed%2 == 0 {
 		option := lang.Option{Settings: []lang.Setting{{Key: "datapath", Value: lang.Kernel}}}
+		g.encrypt()
 		g.lines = slices.Insert(g.lines, 0, lang.Line{Only: []string{"sim"}, Step: option})
+	}
+	if g.err != nil {
+		return nil, fmt.Errorf("seed %d: %w", seed, g.err)
 	}
 	if cfg.Kill != "" {
 		var err error
@@ -209,6 +211,9 @@ const gossipTime = "90s"
 func (g *generator) livenessPhase() {
 	g.canariesReady(true)
 	g.add("advance %s", gossipTime)
+	if g.lost == "" {
+		g.lines[len(g.lines)-1].Number = healed
+	}
 	g.settle()
 	g.stopCanaries()
 	for range 4 {

@@ -29,10 +29,10 @@ var groups = []struct {
 		CNI{}, Endpoints{},
 	}},
 	{"Time", []Step{Settle{}, Advance{}, StepEvents{}}},
-	{"Traffic", []Step{Probe{}, Open{}, Close{}, Send{}, Stream{}, StreamStop{}, Inject{}}},
+	{"Traffic", []Step{Probe{}, Open{}, Close{}, Send{}, Stream{}, StreamStop{}, Inject{}, Forge{}}},
 	{"Faults", []Step{
 		Agent{}, OVS{}, NodeDown{}, NodeUp{}, Partition{}, Heal{}, Loss{}, Clock{}, Watch{}, Fail{}, Host{},
-		HostAddress{},
+		HostAddress{}, Encryption{},
 	}},
 	{"Looking and asserting", []Step{
 		ExpectOwner{}, ExpectStatus{}, ExpectEvent{}, Mark{}, ExpectWrites{}, ExpectClean{}, ExpectObjects{},

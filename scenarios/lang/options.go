@@ -47,6 +47,8 @@ type Options struct {
 	NetworkPolicy string
 	// FlowLog is dropped or all; empty stands for off. With all, the nodes always record allowed connections.
 	FlowLog string
+	// Encryption is preferred or required; empty stands for off. It needs the kernel's datapath.
+	Encryption string
 	// MemberTimeout is how long an agent may be away before its node is taken for dead, MemberRejoin how often dead ones
 	// are tried again, and AuditEvery how often agents compare the whole node with what they want.
 	MemberTimeout, MemberRejoin, AuditEvery time.Duration
@@ -113,6 +115,7 @@ func (o *Options) parts() []part {
 		choice("membership", &o.Membership, "local", "egressgroup"),
 		choice("networkPolicy", &o.NetworkPolicy, "enforce", "audit", "off"),
 		choice("flowLog", &o.FlowLog, "off", "dropped", "all"),
+		choice("encryption", &o.Encryption, "off", "preferred", "required"),
 		length("memberTimeout", "15s", &o.MemberTimeout, time.Second),
 		length("memberRejoin", "60s", &o.MemberRejoin, time.Second),
 		length("auditEvery", "60s", &o.AuditEvery, time.Second),

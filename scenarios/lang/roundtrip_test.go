@@ -68,6 +68,7 @@ var canonicalSteps = []string{
 	"stream-stop s", "stream-stop s expect lost<=3 source=node/n1 backend!=default/a", "stream-stop s expect lost=0",
 	"inject default/client dl_src=0a:00:00:00:00:01 nw_src=10.0.0.1 nw_proto=6 tp_dst=0x50 tcp_flags=syn|ack expect drop",
 	"inject ext arp_op=2 arp_spa=172.18.0.50 arp_sha=0a:00:00:00:00:01",
+	"forge ext -> default/a family=v6 expect drop", "encryption * required",
 	"agent n1 stop", "agent controller kill", "agent * restart", "agent n1 antrea", "agent owner/1.2.3.4 pause",
 	"ovs n1 restart", "node-down n1", "node-down owner/172.18.0.50 silent", "node-up n1", "node-up n1 ip=172.18.0.77",
 	"partition n1,n2 | n3,api | ext,*", "heal", "loss n1 ext 30", "clock n1 skew=-90s",

@@ -80,6 +80,10 @@ func (n *Netns) apply(op datapath.Op) error {
 			return nil
 		}
 		return n.putNeighbour(o)
+	case host.WireGuardPeer:
+		return n.applyWireGuardPeer(o, del)
+	case host.AllowedIP:
+		return n.applyAllowedIP(o, del)
 	case host.Sysctl:
 		if del {
 			return n.restoreSysctl(o)
@@ -159,6 +163,13 @@ func (n *Netns) putLink(o host.Link) error {
 			return err
 		}
 		l.made = true
+	}
+	if o.Type == host.LinkWireGuard {
+		if l.wireGuard == nil {
+			l.wireGuard = n.newWireGuard()
+		}
+		l.wireGuard.port = o.Port
+		n.tellWireGuard(l.wireGuard)
 	}
 	n.configure(l, o)
 	if peerNS != nil {
@@ -278,6 +289,11 @@ func (n *Netns) configurePeer(l *Link, p host.Peer) error {
 		}
 		if err := n.addRoute(r, true); err != nil {
 			return err
+		}
+		if want.Dst.Bits() == 0 {
+			for _, added := range n.ip[famIndex(want.Dst.Addr())].table(host.TableMain).bucket(want.Dst) {
+				added.mtu = p.RouteMTU
+			}
 		}
 	}
 	return nil

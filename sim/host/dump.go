@@ -29,6 +29,9 @@ func (n *Netns) marked() []datapath.Object {
 		if l.ours() {
 			out = append(out, l.object())
 		}
+		if l.wireGuard != nil {
+			out = l.wireGuard.dump(out)
+		}
 	}
 	for _, a := range n.sortedAddresses() {
 		if a.Proto == host.ProtoTowtank {
@@ -100,6 +103,9 @@ func (l *Link) object() host.Link {
 	if l.parent != nil {
 		o.Parent = l.parent.name
 	}
+	if l.wireGuard != nil {
+		o.Port = l.wireGuard.port
+	}
 	o.TxOff = l.noTx && l.taken
 	return o
 }
@@ -119,6 +125,15 @@ func (n *Netns) DumpText() string {
 		part(title+" route", n.routeShow(i, "all"))
 	}
 	part("ip neigh", n.neighShow(0))
+	for _, l := range n.byIndex {
+		if l.wireGuard != nil {
+			text := "public-key " + l.wireGuard.key + "\n"
+			for _, o := range l.wireGuard.dump(nil) {
+				text += o.String() + "\n"
+			}
+			part("wg show "+l.name, text)
+		}
+	}
 	for i, title := range []string{"iptables-save", "ip6tables-save"} {
 		part(title, n.iptablesSave(n.ip[i].fam))
 	}

@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 
@@ -72,6 +73,7 @@ func (n *Netns) receive(link string, p *packet.Packet) {
 		return
 	}
 	p = p.Clone()
+	p.Decrypted = false
 	if !l.KeepMark {
 		p.Mark = 0
 	}
@@ -264,7 +266,8 @@ func (n *Netns) badSource(c *pkt, to *route) string {
 	if err != nil || r.Type != host.RouteUnicast && !own {
 		return fmt.Sprintf("rp_filter %d on %s: no route back to %s", mode, c.in.name, src)
 	}
-	if mode == 1 && r.link != c.in {
+	// On a link without an address Linux treats the loose filter as a strict one. The model has that for WireGuard only.
+	if (mode == 1 || c.in.wireGuard != nil && len(c.in.addrs[0]) == 0) && r.link != c.in {
 		return fmt.Sprintf("rp_filter 1 on %s: the route back to %s is %s", c.in.name, src, routeText(r))
 	}
 	return ""
@@ -333,6 +336,10 @@ func (n *Netns) postrouting(c *pkt) {
 		n.drop("link "+c.out.name, "link is down")
 		return
 	}
+	if c.out.wireGuard != nil {
+		n.seal(c.out, c.p)
+		return
+	}
 	if c.route.Type == typeBroadcast {
 		n.sendTo(c, packet.Broadcast)
 		return
@@ -357,7 +364,7 @@ func (n *Netns) deliver(c *pkt) {
 		return
 	}
 	if n.tracer != nil {
-		n.record("local", packet.Delivered{Packet: c.p.String(), Outer: c.p.Inner != nil}, false)
+		n.record("local", packet.Delivered{Packet: c.p.String(), Outer: c.p.Inner != nil || c.p.Sealed != nil}, false)
 	}
 	n.socket(c)
 }
@@ -423,7 +430,7 @@ func (n *Netns) send(c *pkt) error {
 	if !n.hook(c, "OUTPUT") {
 		return fmt.Errorf("send to %s: %w", dst, errNotAllowed)
 	}
-	switch mtu := c.out.mtu; {
+	switch mtu := min(c.out.mtu, cmp.Or(c.route.mtu, maxPacket)); {
 	case c.out == n.lo:
 	case p.DF && p.Length() > mtu:
 		n.record("route", packet.OverMTU{Bytes: p.Length(), Link: c.out.name, MTU: mtu}, true)

@@ -42,6 +42,8 @@ type Link struct {
 	// noCarrier is set while nobody is at the other end of a link that AddLink made.
 	noCarrier bool
 
+	wireGuard *wireGuard // of a link of that type
+
 	transmit func(*packet.Packet)
 	upper    func(*packet.Packet)
 
@@ -236,6 +238,9 @@ func (n *Netns) deleteLink(l *Link) {
 	delete(n.links, l.name)
 	n.byIndex = slices.DeleteFunc(n.byIndex, func(o *Link) bool { return o == l })
 	n.event(datapath.LinkEvent{Name: l.name})
+	if l.wireGuard != nil {
+		n.event(datapath.WireGuardEvent{})
+	}
 	if p := l.peer; p != nil {
 		l.peer, p.peer = nil, nil
 		p.ns.deleteLink(p)

@@ -24,6 +24,7 @@ const tableDefault = 253
 type route struct {
 	host.Route
 	link *Link // nil for routes without a device
+	mtu  int   // bytes; 0: that of the link
 }
 
 // fib is one routing table of one family. It has a hash table for each prefix length in use: so the cost of a lookup

@@ -138,6 +138,9 @@ func (s *sockets) listener(proto uint8, port uint16, addr netip.Addr) Handler {
 func (n *Netns) socket(c *pkt) {
 	p := c.p
 	c.delivered = true
+	if p.Proto == packet.ProtoUDP && n.unseal(p) {
+		return
+	}
 	if n.cfg.Delivered != nil {
 		n.cfg.Delivered(p)
 	}

@@ -272,8 +272,8 @@ func (c *Cluster) PatchObject(kind Kind, namespace, name string, patch []byte) (
 	})
 }
 
-// PatchStatus is a PATCH of the status subresource: all but the status and the resource version is ignored, as the API
-// server does.
+// PatchStatus is a PATCH of the status subresource: all but the status, the resource version and a Node's annotations is
+// ignored.
 func (c *Cluster) PatchStatus(kind Kind, namespace, name string, patch []byte) (runtime.Object, error) {
 	return c.patchPart(kind, namespace, name, patch, func(p map[string]any) map[string]any {
 		part := map[string]any{}
@@ -281,8 +281,15 @@ func (c *Cluster) PatchStatus(kind Kind, namespace, name string, patch []byte) (
 			part["status"] = v
 		}
 		meta, _ := p["metadata"].(map[string]any)
+		kept := map[string]any{}
 		if v, ok := meta["resourceVersion"]; ok {
-			part["metadata"] = map[string]any{"resourceVersion": v}
+			kept["resourceVersion"] = v
+		}
+		if v, ok := meta["annotations"]; ok && kind == KindNode {
+			kept["annotations"] = v
+		}
+		if len(kept) > 0 {
+			part["metadata"] = kept
 		}
 		return part
 	})

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -299,6 +300,9 @@ func (c *Cluster) UpdateStatus(o runtime.Object) (runtime.Object, error) {
 	n := old.DeepCopyObject().(object)
 	if !copyStatus(n, o.(object)) {
 		return nil, apierrors.NewNotFound(t.info.resource(), o.(object).GetName()+"/status")
+	}
+	if _, isNode := n.(*corev1.Node); isNode { // a real API server takes all annotations of such a write
+		n.SetAnnotations(maps.Clone(o.(object).GetAnnotations()))
 	}
 	if p := validateStatus(n); len(p) > 0 {
 		return nil, &InvalidError{Object: describe(t.info, n), Problems: p}

@@ -120,6 +120,12 @@ type Packet struct {
 	// TunnelID is the VNI of a tunnel packet (UDP to port 6081 or 4789 with Inner set).
 	TunnelID uint64
 
+	// Sealed is the payload of a WireGuard packet.
+	Sealed *Sealed
+	// Decrypted is set on a packet that came out of WireGuard. Unauthenticated is set on a frame that came out of any
+	// other tunnel packet of the kernel, until it leaves the switch. They are for the tank's checks, not for nodes.
+	Decrypted, Unauthenticated bool
+
 	// PathMTU is what "fragmentation needed" and "packet too big" say of the link that a packet did not fit, in bytes.
 	PathMTU int
 
@@ -146,6 +152,11 @@ func (p *Packet) Clone() *Packet {
 	q := *p
 	if p.Inner != nil {
 		q.Inner = p.Inner.Clone()
+	}
+	if p.Sealed != nil && p.Sealed.Packet != nil {
+		s := *p.Sealed
+		s.Packet = s.Packet.Clone()
+		q.Sealed = &s
 	}
 	return &q
 }
@@ -272,6 +283,9 @@ func (p *Packet) String() string {
 		}
 		if p.Inner != nil {
 			fmt.Fprintf(&b, " {%s}", p.Inner)
+		}
+		if p.Sealed != nil {
+			b.WriteString(" wireguard")
 		}
 	default:
 		fmt.Fprintf(&b, "eth type 0x%04x", p.EthType)

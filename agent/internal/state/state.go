@@ -104,6 +104,7 @@ func New(cfg *config.Config, features *datapath.Features) *State {
 	s.Held.OnKey(s.Served.Delete)
 	s.indexSlices()
 	s.indexNodes()
+	s.indexWireGuard()
 	s.indexPods()
 	s.indexHostPorts()
 	s.indexEgresses()
@@ -139,6 +140,8 @@ func (s *State) Apply(ev any) (old runtime.Object) {
 		s.Ports.Put(e.Name, e, e.OFPort != 0)
 	case datapath.LinkEvent:
 		s.Links.Put(e.Name, e, e.Present)
+	case datapath.WireGuardEvent:
+		s.applyWireGuard(e)
 	case datapath.LocalRoutesEvent:
 		s.View.local.Set(e.Dsts)
 	case datapath.AddressEvent:

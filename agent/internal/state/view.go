@@ -82,6 +82,7 @@ type View struct {
 	alive      *reads.Table[string, bool]
 	local      *reads.Value[[]netip.Prefix]
 	reached    *reads.Table[string, bool] // sources that no SyncedEvent tells of
+	wireGuard  wireGuard
 }
 
 // Members is who takes part in the gossip, see boundary.MembersEvent.

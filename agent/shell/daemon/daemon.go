@@ -95,7 +95,7 @@ func Run(ctx context.Context, o Options) error {
 	defer cancel(nil)
 
 	n := &node{o: o, q: shell.NewQueue(), mostLearned: pipeline.MostLearned, lacks: lacks, stop: cancel,
-		refuser: &refuser{log: o.Log}, runs: make(chan struct{})}
+		refuser: &refuser{log: o.Log, cfg: &config.Config{Encryption: cfg.Encryption}}, runs: make(chan struct{})}
 	n.refuser.drops = shell.NewDrops(n.q, func() *agent.Loop { return n.loop })
 	n.refuser.connections = shell.NewConnections(n.q, func() *agent.Loop { return n.loop })
 	defer n.close()
@@ -154,7 +154,8 @@ type node struct {
 
 	mostLearned int // see ovs.Config
 	kernel      *linux.Host
-	localRoutes []netip.Prefix // as the loop was told last
+	localRoutes []netip.Prefix          // as the loop was told last
+	wireGuard   datapath.WireGuardEvent // the same
 	members     boundary.Members
 	cluster     *shell.Cluster
 	clock       *shell.Clock
@@ -236,7 +237,11 @@ func (n *node) openKernel() (err error) {
 	n.kernel, err = linux.Open(linux.Config{
 		Netns: n.o.Netns, StateFile: filepath.Join(n.o.StateDir, "state.json"), Post: n.q.Post,
 		Address: func(e datapath.AddressEvent) { n.handle(e) }, Link: func(e datapath.LinkEvent) { n.handle(e) },
-		Gone:        func(e datapath.GoneEvent) { n.handle(e) },
+		Gone: func(e datapath.GoneEvent) { n.handle(e) },
+		WireGuard: func(e datapath.WireGuardEvent) {
+			n.wireGuard = e
+			n.handle(e)
+		},
 		LocalRoutes: func(e datapath.LocalRoutesEvent) { n.localRoutes = e.Dsts; n.handle(e) },
 		Foreign: func(what string) {
 			n.o.Log.Info("An ipset has a name of ours and is not ours: it is left alone", "ipset", what)
@@ -390,7 +395,8 @@ func (n *node) connect(ctx context.Context, uplink string) (*ovs.Switch, error) 
 type refuser struct {
 	sw      atomic.Pointer[ovs.Switch] // nil until the connection stands
 	log     klog.Logger
-	refused atomic.Uint64 // how many packets were answered
+	cfg     *config.Config // has only Encryption
+	refused atomic.Uint64  // how many packets were answered
 	drops   *shell.Drops
 
 	connections *shell.Connections
@@ -411,7 +417,7 @@ func (r *refuser) packetIn(in *openflow.PacketIn) {
 	if frame == nil {
 		return
 	}
-	if err := sw.PacketOut(port, pipeline.Refuse(in.TunnelPeer()), frame); err != nil {
+	if err := sw.PacketOut(port, pipeline.RefuseOn(r.cfg, in.TunnelPeer()), frame); err != nil {
 		r.log.Error(err, "A connection was not refused", "port", port)
 		return
 	}

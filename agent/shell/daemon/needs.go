@@ -78,10 +78,26 @@ func datapathLacks(s *Settings, f datapath.Features) error {
 	if err != nil {
 		return err
 	}
+	if c.Encrypts() {
+		if err := encryptionLacks(f); err != nil {
+			return fmt.Errorf("encryption %s: %w", c.Encryption, err)
+		}
+	}
 	if c.Defaults(); f.Datapath != "system" || !c.HasTunnel() {
 		return nil
 	}
 	return errors.Join(notrack.lacking(), tunnelLacking(c.Tunnel))
+}
+
+// encryptionLacks says why the node cannot encrypt its tunnels.
+func encryptionLacks(f datapath.Features) error {
+	if f.Datapath != "system" {
+		return fmt.Errorf("found the datapath %s of Open vSwitch, need the kernel's (system)", f.Datapath)
+	}
+	if _, err := netlink.GenlFamilyGet("wireguard"); err != nil { // the kernel loads the module for the question
+		return fmt.Errorf("the module wireguard is missing: %w", err)
+	}
+	return nil
 }
 
 // checkRelease refuses a release of Linux that is too old. One that cannot be read may try.

@@ -39,6 +39,8 @@ type Settings struct {
 	FlowLog Mode `json:"flowLog,omitempty"`
 	// RecordsPerSecond limits the allowed connections that a node records.
 	RecordsPerSecond int `json:"recordsPerSecond,omitempty"`
+	// Encryption is off, preferred or required: whether tunnels run inside WireGuard. It is off if left out.
+	Encryption Mode `json:"encryption,omitempty"`
 	// MemberTimeout is how long an agent may be away before its node is taken for dead, if that answers pings. MemberRejoin
 	// is how often nodes that are missing are tried again.
 	MemberTimeout string `json:"memberTimeout,omitempty"`
@@ -119,6 +121,11 @@ func (s *Settings) config() (*config.Config, error) {
 		NodePortAddresses: s.NodePortAddresses, LoadBalancerMode: s.LoadBalancerMode, MaxEgressIPsPerNode: 255,
 		ExceptCIDRs: s.ExceptCIDRs, MTU: s.MTU, Membership: s.Membership, NetworkPolicy: string(s.NetworkPolicy),
 		DropAntreaProtection: s.DropAntreaProtection, FlowLog: string(s.FlowLog), RecordsPerSecond: s.RecordsPerSecond,
+		Encryption: string(s.Encryption),
+	}
+	if c.Encrypts() && s.HardwareOffload {
+		return nil, fmt.Errorf("settings: encryption %s and hardwareOffload exclude each other: "+
+			"a network card would send tunnel packets past WireGuard", s.Encryption)
 	}
 	if s.MaxEgressIPsPerNode != nil {
 		c.MaxEgressIPsPerNode = *s.MaxEgressIPsPerNode

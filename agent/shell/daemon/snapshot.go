@@ -28,6 +28,9 @@ func (n *node) serveSnapshot(w http.ResponseWriter, r *http.Request) {
 					taken.Config.FlowLog = config.FlowLogAll
 				}
 				taken.LocalRoutes = n.localRoutes
+				if facts := n.wireGuard; facts.PublicKey != "" {
+					taken.WireGuard = &facts
+				}
 				for _, err := range t.Strange {
 					taken.Unreadable = append(taken.Unreadable, err.Error())
 				}

@@ -21,6 +21,8 @@ spec:
   - {name: resource, expression: request.resource.resource}
   - {name: new, expression: dyn(object)}
   - {name: old, expression: dyn(oldObject)}
+  - {name: annotations, expression: "variables.new.metadata.?annotations.orValue({})"}
+  - {name: oldAnnotations, expression: "variables.old.metadata.?annotations.orValue({})"}
   - {name: conditions, expression: "variables.new.?status.?conditions.orValue([])"}
   - {name: oldConditions, expression: "variables.old.?status.?conditions.orValue([])"}
   # Conditions as [type, status, reason, message]. Agents of other versions may drop further fields.
@@ -56,11 +58,14 @@ spec:
   - message: the token is not bound to a Pod on a node
     reason: Forbidden
     expression: variables.node != ''
-  - message: an agent may not change metadata
+  - message: an agent may not change metadata, except for the WireGuard public key of a Node
     reason: Forbidden
     expression: >-
-      variables.resource == 'events' || ['labels', 'annotations', 'finalizers', 'ownerReferences', 'generateName'].all(
-        field, variables.new.metadata[?field] == variables.old.metadata[?field])
+      variables.resource == 'events' || ['labels', 'finalizers', 'ownerReferences', 'generateName'].all(
+        field, variables.new.metadata[?field] == variables.old.metadata[?field]) &&
+      [variables.annotations, variables.oldAnnotations].all(annotations, annotations.all(key,
+        variables.resource == 'nodes' && key == 'towtank.io/wireguard-public-key' ||
+        variables.annotations[?key] == variables.oldAnnotations[?key]))
   - message: an agent may change only its own Node
     reason: Forbidden
     expression: variables.resource != 'nodes' || variables.old.metadata.name == variables.node

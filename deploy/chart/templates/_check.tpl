@@ -6,6 +6,15 @@
 {{- if not (regexMatch `^([-.0-9a-zA-Z]*|[0-9a-fA-F]*:[0-9a-fA-F]*:[0-9a-fA-F:.]*)$` .Values.apiServer.host) -}}
   {{- fail (printf "apiServer.host: found %q, allowed: a name or an address, without a port" .Values.apiServer.host) -}}
 {{- end -}}
+{{- if has .Values.settings.encryption (list "preferred" "required") -}}
+  {{- if ne (.Values.settings.trafficMode | default "encap") "encap" -}}
+    {{- fail "settings.encryption: needs settings.trafficMode encap, as only tunnels are encrypted" -}}
+  {{- else if .Values.settings.hardwareOffload -}}
+    {{- fail "settings.encryption: cannot be combined with settings.hardwareOffload" -}}
+  {{- else if and .Values.ovs.enabled (ne .Values.ovs.datapath "system") -}}
+    {{- fail "settings.encryption: needs ovs.datapath system, as userspace tunnels bypass WireGuard" -}}
+  {{- end -}}
+{{- end -}}
 {{- $byte := `(25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)` -}}
 {{- $v4 := printf `(%s\.){3}%s/(3[0-2]|[12]?\d)` $byte $byte -}}
 {{- $groups := `([0-9a-fA-F]{1,4}(:[0-9a-fA-F]{1,4}){0,6})?` -}}

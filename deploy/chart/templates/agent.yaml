@@ -174,6 +174,9 @@ spec:
         - {name: geneve, containerPort: 6081, protocol: UDP}
         - {name: gossip-tcp, containerPort: 10351, protocol: TCP}
         - {name: gossip-udp, containerPort: 10351, protocol: UDP}
+        {{- if has .Values.settings.encryption (list "preferred" "required") }}
+        - {name: wireguard, containerPort: 10354, protocol: UDP}
+        {{- end }}
         - {name: metrics, containerPort: 10352, protocol: TCP}
         # It may have to wait for the API server, for an hour if need be, and for the Node's Pod networks.
         startupProbe:

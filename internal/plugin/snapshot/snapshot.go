@@ -32,6 +32,8 @@ type Node struct {
 	LocalRoutes []netip.Prefix          `json:"localRoutes,omitempty"`
 	Members     boundary.MembersEvent   `json:"members"`
 
+	// WireGuard has public keys only. It is nil if the node has no WireGuard link.
+	WireGuard *datapath.WireGuardEvent `json:"wireGuard,omitempty"`
 	// Objects are all flows, groups and meters, whoever made them, and the ports and the host's objects that carry
 	// Towtank's mark.
 	Objects []Object `json:"objects"`
@@ -83,6 +85,9 @@ func (n *Node) Facts(handle func(any)) {
 		handle(e)
 	}
 	handle(datapath.LocalRoutesEvent{Dsts: n.LocalRoutes})
+	if n.WireGuard != nil {
+		handle(*n.WireGuard)
+	}
 	for _, kind := range []string{tables.FactPorts, tables.FactLinks, tables.FactAddresses} {
 		handle(boundary.SyncedEvent{Kind: kind})
 	}

@@ -79,6 +79,8 @@ var (
 	ServiceRest = keyed(text, Kind{Name: "svcrest"})
 	// EgressIP is an address that this node holds or is to hold.
 	EgressIP = keyed(address, Kind{Name: "egressip", Owner: boundary.KindEgress, Cookie: CookieEgressIP})
+	// EgressHop encrypts the tunnel to an Egress IP of another node.
+	EgressHop = keyed(address, Kind{Name: "egresshop", Owner: boundary.KindEgress, Host: HoldsNothing})
 	// PodEgress is the source address of a Pod of this node.
 	PodEgress = keyed(text, Kind{Name: "podegress", Owner: boundary.KindPod, Cookie: CookiePodEgress,
 		Awaited: ofFirstInterface})

@@ -9,6 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"towtank/agent/boundary"
 )
 
 // networkKinds decide what agents write. Of a resource with several versions the first that is served is read.
@@ -102,7 +104,7 @@ var (
 	// annotations are kept, besides those of Antrea's API. kubectl puts a whole object into one.
 	annotations = []string{
 		corev1.MirrorPodAnnotationKey, corev1.AnnotationTopologyMode, corev1.DeprecatedAnnotationTopologyAwareHints,
-		"kubernetes.io/ingress-bandwidth", "kubernetes.io/egress-bandwidth",
+		"kubernetes.io/ingress-bandwidth", "kubernetes.io/egress-bandwidth", boundary.PublicKeyAnnotation,
 	}
 )
 

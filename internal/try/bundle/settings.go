@@ -23,6 +23,7 @@ func (b *Bundle) configured() *config.Config {
 		TunnelType    string
 		NetworkPolicy any // YAML reads off as false
 		FlowLog       any
+		Encryption    any
 		AuditEvery    string
 	}{Config: config.Config{ProxyLoadBalancerIPs: true, MaxEgressIPsPerNode: 255}}
 	if b.settings == nil || yaml.Unmarshal(b.settings, &s) != nil {
@@ -31,6 +32,7 @@ func (b *Bundle) configured() *config.Config {
 	mode, _ := s.NetworkPolicy.(string)
 	c := &s.Config
 	c.Traffic, c.Tunnel, c.NetworkPolicy = s.TrafficMode, s.TunnelType, cmp.Or(mode, config.PolicyOff)
+	c.Encryption, _ = s.Encryption.(string)
 	if c.Defaults(); c.ValidateSettings() != nil {
 		return nil
 	}
@@ -53,6 +55,9 @@ func options(c *config.Config) (list []lang.Setting, assumed []string) {
 	set("maxEgressIPsPerNode", fmt.Sprint(c.MaxEgressIPsPerNode), "255")
 	set("exceptCIDRs", joined(c.ExceptCIDRs), "")
 	set("nodePortAddresses", joined(c.NodePortAddresses), "")
+	if c.Encrypts() {
+		assumed = append(assumed, "WireGuard carries the tunnels between all nodes: encryption is not simulated")
+	}
 	if !c.ProxyAll {
 		assumed = append(assumed, "kube-proxy serves node ports and external IPs as the agent does with proxyAll")
 	}

@@ -1,0 +1,59 @@
+package config
+
+import "fmt"
+
+// The values of Config.Encryption. The empty value means off.
+const (
+	EncryptionOff = "off"
+	// EncryptionPreferred encrypts the tunnels to nodes with which there is a WireGuard session, and accepts both kinds
+	// of tunnel packets.
+	EncryptionPreferred = "preferred"
+	// EncryptionRequired neither sends nor accepts a tunnel packet outside WireGuard.
+	EncryptionRequired = "required"
+)
+
+// WireGuardPort is the UDP port of WireGuard on all nodes. It is next to the gossip port, and below the ports that Linux
+// gives to clients. WireGuard's usual port, 51820, is left to the node's own VPN.
+const WireGuardPort = 10354
+
+// Encrypts reports whether encryption is preferred or required.
+func (c *Config) Encrypts() bool {
+	return c.Encryption == EncryptionPreferred || c.Encryption == EncryptionRequired
+}
+
+func (c *Config) validateEncryption() error {
+	switch {
+	case !c.Encrypts() && c.Encryption != EncryptionOff && c.Encryption != "":
+		return fmt.Errorf("config: encryption %q: allowed are off, preferred, required", c.Encryption)
+	case c.Encrypts() && c.Traffic != Encap:
+		return fmt.Errorf("config: encryption %s needs trafficMode encap, found %s: only tunnels are encrypted",
+			c.Encryption, c.Traffic)
+	}
+	return nil
+}
+
+// RouteMTU returns the MTU of a Pod's default routes in bytes, or 0 if it is that of the Pod's interface. With encryption
+// it is the largest packet that fits the uplink inside both the tunnel and WireGuard. The interface keeps its MTU, so
+// that Pods from before and after a change of the setting accept each other's largest packets.
+func (c *Config) RouteMTU() int {
+	if !c.Encrypts() {
+		return 0
+	}
+	const (
+		overIPv4, overIPv6 = 60, 80 // IP, UDP (8), WireGuard's header (16) and its authentication tag (16)
+		padding            = 16     // WireGuard pads a packet to a multiple of this
+		leastOfIPv6        = 1280   // RFC 8200, section 5; the node fragments the encrypted packet if it must
+	)
+	room := c.UplinkMTU - overIPv4
+	if !c.TransportV4.IsValid() {
+		room = c.UplinkMTU - overIPv6
+	}
+	mtu := room - room%padding - c.overhead()
+	if _, v6 := c.Gateway(true); v6 {
+		mtu = max(mtu, leastOfIPv6)
+	}
+	if mtu >= c.MTU {
+		return 0
+	}
+	return mtu
+}

@@ -1,0 +1,35 @@
+package egress
+
+import (
+	"net/netip"
+	"slices"
+
+	"towtank/agent/pipeline"
+	"towtank/datapath"
+)
+
+// renderHop encrypts the tunnel to an Egress IP. Without encryption, ARP finds the node that holds the address. WireGuard
+// has to be told that node.
+func (v *view) renderHop(l *pipeline.List, ip netip.Addr) (rank datapath.Precedence) {
+	if !v.holders.Has(ip) || v.NodeAtTransport(ip) != "" { // the unit of that Node has its address
+		return rank
+	}
+	peer, ok := v.WireGuardPeer(v.holderOf(ip))
+	if ok {
+		v.pipeline().EncryptTo(l, ip, peer)
+	}
+	return rank
+}
+
+// holderOf returns the node that most likely holds an address, "" if none is known. A live node that a status names has
+// the address already. Otherwise the placement decides, so that a failover does not wait for the API server.
+func (v *view) holderOf(ip netip.Addr) string {
+	named := v.named(ip)
+	if i := slices.IndexFunc(named, v.IsAlive); i >= 0 {
+		return named[i]
+	}
+	if placed := v.nodes.Get(ip); placed != "" || len(named) == 0 {
+		return placed
+	}
+	return named[0] // somebody put the address there, and it works without the node's agent
+}

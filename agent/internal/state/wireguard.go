@@ -1,0 +1,119 @@
+package state
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/agent/boundary"
+	"towtank/agent/internal/reads"
+	"towtank/datapath"
+	"towtank/datapath/host"
+)
+
+// wireGuard has the tables for encryption.
+type wireGuard struct {
+	facts   *reads.Value[datapath.WireGuardEvent]
+	ownKey  *reads.Value[string]
+	live    reads.Mutable[string, bool]    // the public keys with which there is a session
+	keys    *reads.Table[string, string]   // the valid public key of a Node
+	withKey *reads.Table[string, []string] // the Nodes that have published a key
+	used    func() bool
+}
+
+// WireGuardPeer is another node as this node's WireGuard link knows it.
+type WireGuardPeer struct {
+	PublicKey string
+	Endpoint  netip.Addr
+	Live      bool // there is a session
+}
+
+func (s *State) indexWireGuard() {
+	v, w := s.View, &s.View.wireGuard
+	w.facts, w.ownKey = reads.NewValue(s.Graph, &datapath.WireGuardEvent{}), reads.NewValue(s.Graph, new(string))
+	w.live = reads.NewTable[string, bool](s.Graph)
+	w.keys = reads.Project(s.Nodes.Table, func(_ string, n *corev1.Node) (string, bool) {
+		key, published := n.Annotations[boundary.PublicKeyAnnotation]
+		return key, published && host.CheckPublicKey(key) == nil
+	})
+	w.withKey = reads.Index(w.keys, strings.Compare, func(name, key string, add func(string, string)) { add(key, name) })
+	w.used = reads.Derive(s.Graph, func() bool {
+		return v.Cfg.Encrypts() ||
+			v.PublicKey() != "" && (!v.Synced(boundary.KindNode) || w.keys.Has(v.Cfg.NodeName) || w.live.Len() > 0)
+	})
+}
+
+func (s *State) applyWireGuard(e datapath.WireGuardEvent) {
+	w, live := &s.View.wireGuard, map[string]bool{}
+	for _, h := range e.Handshakes {
+		if h.Live {
+			live[h.PublicKey] = true
+		}
+	}
+	w.facts.Set(e)
+	w.ownKey.Set(e.PublicKey)
+	w.live.Replace(live)
+}
+
+// WireGuardFacts returns what was last reported of the WireGuard link. It changes with every handshake.
+func (v *View) WireGuardFacts() datapath.WireGuardEvent { return v.wireGuard.facts.Get() }
+
+// PublicKey returns the key of this node's WireGuard link, "" if there is no such link.
+func (v *View) PublicKey() string { return v.wireGuard.ownKey.Get() }
+
+// PublishedKey returns the key in a Node's annotation, "" if there is no valid one.
+func (v *View) PublishedKey(node string) string { return v.wireGuard.keys.Get(node) }
+
+// HasWireGuard reports whether the node is to have a WireGuard link. After encryption is turned off, other nodes go on
+// encrypting until they learn that this node has withdrawn its key. So the link stays until its last session has expired.
+func (v *View) HasWireGuard() bool { return v.wireGuard.used() }
+
+// WireGuardPeer returns the peer for a Node. There is none for this node, and for a Node without a key or an address.
+func (v *View) WireGuardPeer(name string) (WireGuardPeer, bool) {
+	if name == v.Cfg.NodeName || !v.HasWireGuard() {
+		return WireGuardPeer{}, false
+	}
+	key := v.PublishedKey(name)
+	if key == "" || key == v.PublicKey() { // the kernel ignores a peer with the link's own key
+		return WireGuardPeer{}, false
+	}
+	owner := v.Nodes.Get(v.likeliest(v.wireGuard.withKey.Get(key)))
+	for _, v6 := range []bool{false, true} {
+		_, own := v.Cfg.Transport(v6)
+		if a, ok := owner.Transport(v6); ok && own {
+			return WireGuardPeer{PublicKey: key, Endpoint: a, Live: v.wireGuard.live.Get(key)}, true
+		}
+	}
+	return WireGuardPeer{}, false
+}
+
+// NodeAtTransport returns the Node whose transport address an address is, "" if there is none.
+func (v *View) NodeAtTransport(a netip.Addr) string {
+	return v.likeliest(slices.DeleteFunc(slices.Clone(v.NodesAt.Get(a)), func(name string) bool {
+		transport, _ := v.Nodes.Get(name).Transport(a.Is6())
+		return transport != a
+	}))
+}
+
+// likeliest picks one of the Nodes that claim the same key or address. Usually all but one of them belong to machines
+// that were replaced or renamed, so a live node wins. Among equals the oldest wins.
+func (v *View) likeliest(names []string) string {
+	if len(names) == 0 {
+		return ""
+	}
+	rank := func(name string) int {
+		switch {
+		case name == v.Cfg.NodeName:
+			return 0
+		case v.IsAlive(name):
+			return 1
+		}
+		return 2
+	}
+	return slices.MinFunc(names, func(a, b string) int {
+		return cmp.Or(rank(a)-rank(b), cmp.Compare(v.Nodes.Get(a).Created, v.Nodes.Get(b).Created))
+	})
+}

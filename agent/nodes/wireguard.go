@@ -1,0 +1,53 @@
+package nodes
+
+import (
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"towtank/agent/boundary"
+	"towtank/agent/internal/concern"
+	"towtank/agent/internal/reads"
+	"towtank/agent/internal/state"
+	"towtank/agent/internal/status"
+	"towtank/agent/pipeline"
+	"towtank/agent/tables"
+)
+
+// encryptTo adds the WireGuard peer of another node, for each of its transport addresses.
+func (r renderer) encryptTo(l *pipeline.List, name string) {
+	peer, ok := r.WireGuardPeer(name)
+	if !ok {
+		return
+	}
+	for _, v6 := range []bool{false, true} {
+		if a, ok := r.Nodes.Get(name).Transport(v6); ok && r.NodeAtTransport(a) == name {
+			r.pipeline().EncryptTo(l, a, peer)
+		}
+	}
+}
+
+// publishKey keeps the node's public key in an annotation of its Node, and removes it if encryption is off. It waits for
+// the unit Host: a key appears only when the node can receive with it, and goes only when the node sends without it.
+func publishKey(env *tables.Env, own *reads.Table[string, *corev1.Node]) {
+	v := state.Of(env).View
+	want := func(node *corev1.Node) (*corev1.Node, func()) {
+		key := ""
+		if env.Cfg.Encrypts() {
+			if key = v.PublicKey(); key == "" {
+				return nil, nil
+			}
+		}
+		if node.Annotations[boundary.PublicKeyAnnotation] == key ||
+			!v.Synced(state.Restored, state.Links, state.OwnPorts) || !concern.Settled(env, tables.HostUnit) {
+			return nil, nil
+		}
+		node = node.DeepCopy()
+		if key == "" {
+			delete(node.Annotations, boundary.PublicKeyAnnotation)
+		} else {
+			metav1.SetMetaDataAnnotation(&node.ObjectMeta, boundary.PublicKeyAnnotation, key)
+		}
+		return node, nil
+	}
+	status.NewWriter(env, status.Statuses[*corev1.Node]{Kind: boundary.KindNode, Objects: own, Want: want})
+}

@@ -1,0 +1,177 @@
+package pipeline
+
+import (
+	"fmt"
+	"net/netip"
+
+	"towtank/agent/config"
+	"towtank/agent/internal/state"
+	"towtank/datapath/host"
+	of "towtank/datapath/openflow"
+)
+
+// Encryption puts the tunnel inside WireGuard. The flows only add a mark, by which the host routes the tunnel's packets:
+//
+//	flow sets the mark ──▶ rule 114 ──▶ PEER/32 dev towtank-wg ──▶ WireGuard ──▶ uplink
+//	                          │ no such route
+//	                          └──▶ preferred: the main table, unencrypted    required: rule 115, a blackhole
+//
+//	uplink ──▶ WireGuard ──▶ iptables sets the mark ──▶ tunnel port ──▶ Classifier clears the mark
+//
+// With required, each direction has two guards that do not depend on each other. Outgoing packets meet the blackhole and
+// an iptables rule. Incoming packets meet an iptables rule, and a flow that drops them unless they have the mark.
+
+// WireGuardLink is the name of the node's WireGuard device.
+const WireGuardLink = "towtank-wg"
+
+const (
+	// encryptedBit is the bit of the packet mark that tunnel packets have on their way to and from WireGuard.
+	encryptedBit = 30
+
+	priorityEncrypted = priorityHost - 2
+	priorityBlackhole = priorityHost - 1
+
+	chainEncrypted = "TOWTANK-ENCRYPTED" // mangle
+	bandEncrypted  = 10
+
+	// keepaliveSeconds keeps a session to every peer, so that a missing handshake means a fault and not a lack of traffic.
+	keepaliveSeconds = 25
+)
+
+// wireGuardAddress is only there because a loose rp_filter acts like a strict one on a device without an address.
+var wireGuardAddress = netip.MustParsePrefix("169.254.0.251/32")
+
+var encryptedMark = of.PktMark.Range(encryptedBit, encryptedBit)
+
+// withMark returns actions that first set the mark of encryption to a value, if the node encrypts.
+func withMark(cfg *config.Config, value uint64, then ...of.Action) []of.Action {
+	if !cfg.Encrypts() {
+		return then
+	}
+	return append([]of.Action{encryptedMark.Set(value)}, then...)
+}
+
+// RefuseOn is Refuse on a node with a configuration.
+func RefuseOn(cfg *config.Config, peer netip.Addr) []of.Action {
+	if !peer.IsValid() {
+		return Refuse(peer)
+	}
+	return withMark(cfg, 1, Refuse(peer)...)
+}
+
+func (n *Node) requiresEncryption() bool { return n.Cfg.Encryption == config.EncryptionRequired }
+
+// dropUnencrypted adds the flow that drops tunnel packets which did not come out of WireGuard. A packet that the agent
+// sends again has passed this flow before.
+func (n *Node) dropUnencrypted(l *List, c uint64) {
+	if n.requiresEncryption() {
+		flow(l, c, TableClassifier, 220, terms(of.InPortIs(n.TUN), encryptedMark.Is(0), regHandled.Is(0)))
+	}
+}
+
+// WireGuard adds the WireGuard device, and the rules that lead to it and from it. If encryption is off, the device only
+// receives.
+func (n *Node) WireGuard(l *List) {
+	// With the uplink's MTU, the device takes the packets of Pods that are older than the setting. Linux then fragments
+	// the encrypted packet.
+	link, err := host.NewLink(host.Link{
+		Name: WireGuardLink, Type: host.LinkWireGuard, MTU: n.Cfg.UplinkMTU, Port: config.WireGuardPort,
+		Alias: host.AliasPrefix + "encryption",
+	})
+	Add(l, link, err)
+	address, err := host.NewAddress(host.Address{Prefix: wireGuardAddress, Link: WireGuardLink})
+	Add(l, address, err)
+	sysctl(l, host.SysctlName("ipv4", WireGuardLink, "rp_filter"), "2")
+	for _, v6 := range []bool{false, true} {
+		_, pods := n.Cfg.Gateway(v6)
+		if _, transport := n.Cfg.Transport(v6); pods || transport {
+			n.wireGuardRouting(l, v6)
+			n.wireGuardFilter(l, v6)
+		}
+	}
+}
+
+func (n *Node) wireGuardRouting(l *List, v6 bool) {
+	policy := func(r host.Rule) {
+		r.Family = family(v6)
+		o, err := host.NewRule(r)
+		Add(l, o, err)
+	}
+	anywhere := netip.PrefixFrom(netip.IPv4Unspecified(), 0)
+	if v6 {
+		anywhere = netip.PrefixFrom(netip.IPv6Unspecified(), 0)
+	}
+	blackhole, err := host.NewRoute(host.Route{Type: host.RouteBlackhole, Dst: anywhere, Table: host.BlackholeTable})
+	Add(l, blackhole, err)
+	// A decrypted packet for an Egress IP that has moved away would be forwarded to the uplink.
+	policy(host.Rule{Priority: priorityBlackhole, IIF: WireGuardLink, Table: host.BlackholeTable})
+	marked := host.Rule{IIF: "lo", FwMark: 1 << encryptedBit, FwMask: 1 << encryptedBit}
+	if n.Cfg.Encrypts() {
+		marked.Priority, marked.Table = priorityEncrypted, host.WireGuardTable
+		policy(marked)
+	}
+	if n.requiresEncryption() {
+		marked.Priority, marked.Table = priorityBlackhole, host.BlackholeTable
+		policy(marked)
+	}
+}
+
+func (n *Node) wireGuardFilter(l *List, v6 bool) {
+	f, tunnel := family(v6), toPort("udp", n.Cfg.TunnelPort())
+	// WireGuard's packets are not tracked, so nothing translates them. A client's reply never has that port at both ends.
+	port := toPort("udp", config.WireGuardPort)
+	both := fmt.Sprintf("%s -m multiport --sports %d", port, config.WireGuardPort)
+	hook(l, f, "raw", "PREROUTING", chainRawIn)
+	rule(l, v6, "raw", chainRawIn, bandUntracked, "! -i %s %s -j CT --notrack", n.Cfg.ToHost.Name, both)
+	hook(l, f, "raw", "OUTPUT", chainRawOut)
+	rule(l, v6, "raw", chainRawOut, bandUntracked, "! -o %s %s -j CT --notrack", n.Cfg.ToHost.Name, both)
+	hook(l, f, "filter", "INPUT", chainInput)
+	rule(l, v6, "filter", chainInput, bandOurs, "%s -j ACCEPT", port)
+	hook(l, f, "filter", "OUTPUT", chainLeaving)
+	rule(l, v6, "filter", chainLeaving, bandOurs, "%s -m conntrack --ctstate UNTRACKED -j ACCEPT", port)
+	// While the tunnel port is closed, the kernel answers a decrypted packet with an error that quotes it. Tunnel packets
+	// are not tracked, so these errors belong to no connection.
+	unreachable := "-p icmp -m icmp --icmp-type 3"
+	if v6 {
+		unreachable = "-p ipv6-icmp -m icmp6 --icmpv6-type 1"
+	}
+	rule(l, v6, "filter", chainLeaving, bandEncrypted, "! -o %s %s -m conntrack --ctstate INVALID,UNTRACKED -j DROP",
+		n.Cfg.ToHost.Name, unreachable)
+	if !n.Cfg.Encrypts() {
+		return
+	}
+	hook(l, f, "mangle", "PREROUTING", chainMark)
+	rule(l, v6, "mangle", chainMark, bandEncrypted, "-i %s -j MARK --set-xmark %#x/%#[2]x", WireGuardLink,
+		1<<encryptedBit)
+	// The second guard against forwarding. The first one is a policy rule.
+	rule(l, v6, "mangle", chainMark, bandEncrypted, "-i %s -m addrtype ! --dst-type LOCAL -j DROP", WireGuardLink)
+	if !n.requiresEncryption() {
+		return
+	}
+	rule(l, v6, "filter", chainInput, bandEncrypted, "! -i %s %s -j DROP", WireGuardLink, tunnel)
+	// Only POSTROUTING sees the final device of a packet whose mark another program has changed.
+	hook(l, f, "mangle", "POSTROUTING", chainEncrypted)
+	rule(l, v6, "mangle", chainEncrypted, bandEncrypted, "-o %s -j RETURN", WireGuardLink)
+	rule(l, v6, "mangle", chainEncrypted, bandEncrypted+1, "! -o %s %s -m addrtype --src-type LOCAL -j DROP",
+		n.Cfg.ToHost.Name, tunnel)
+}
+
+// EncryptTo has the tunnel packets to an address encrypted for a peer, and accepts those that the peer sends from it.
+func (n *Node) EncryptTo(l *List, a netip.Addr, peer state.WireGuardPeer) {
+	own, ok := n.Cfg.Transport(a.Is6())
+	if !ok {
+		return
+	}
+	p, err := host.NewWireGuardPeer(host.WireGuardPeer{
+		PublicKey: peer.PublicKey, Link: WireGuardLink, KeepaliveSeconds: keepaliveSeconds,
+		Endpoint: netip.AddrPortFrom(peer.Endpoint, config.WireGuardPort),
+	})
+	Add(l, p, err)
+	allowed, err := host.NewAllowedIP(host.AllowedIP{Prefix: single(a), Link: WireGuardLink, PublicKey: peer.PublicKey})
+	Add(l, allowed, err)
+	// A session shows that the peer has this node's key, too. Until then, preferred does not risk the packets.
+	if n.requiresEncryption() || n.Cfg.Encrypts() && peer.Live {
+		r, err := host.NewRoute(host.Route{Dst: single(a), Dev: WireGuardLink, Src: own, Table: host.WireGuardTable})
+		Add(l, r, err)
+	}
+}

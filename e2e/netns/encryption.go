@@ -1,0 +1,127 @@
+//go:build linux
+
+package netns
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"time"
+
+	"towtank/agent"
+	"towtank/agent/config"
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+	"towtank/sim"
+	"towtank/sim/packet"
+)
+
+func (c *cluster) setEncryption(t lang.Encryption) error {
+	return c.onMachine(t.Node.Name, "encryption", func(m *machine) error {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.encryption = t.Mode
+		return nil
+	})
+}
+
+// options returns those of the node's next agent. The caller holds m.mu.
+func (m *machine) options() lang.Options {
+	o := m.c.opts
+	o.Encryption = cmp.Or(m.encryption, o.Encryption)
+	return o
+}
+
+// missingHandshake returns an error while the node has no session yet with a node that could have one. The agent
+// learns of a handshake a moment later, and may then write a route.
+func (m *machine) missingHandshake(e *agent.Encryption) error {
+	if e == nil || e.Mode == config.EncryptionOff || m.c.wasCut() || !m.c.undisturbed() {
+		return nil
+	}
+	if !e.Published {
+		return fmt.Errorf("node %s: its public key is not published", m.name)
+	}
+	for _, p := range e.Peers {
+		if p.State == agent.PeerNoHandshake && m.c.machine(p.Node) != nil {
+			return fmt.Errorf("node %s: it has had no handshake with %s", m.name, p.Node)
+		}
+	}
+	return nil
+}
+
+// requires notes whether a node must encrypt from now on: see sim.Node.EnforcesEncryption.
+func (w *wire) requires(node string, must bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.encrypted[node] = must
+}
+
+// inClear checks invariant 14 on a frame that a node sends. The caller holds w.mu.
+func (w *wire) inClear(from string, p *packet.Packet) {
+	tunnel := p
+	if p.IsICMPError() && p.Inner != nil {
+		tunnel = p.Inner
+	}
+	if tunnel.Proto != packet.ProtoUDP || tunnel.DstPort != vxlanPort && tunnel.DstPort != genevePort {
+		return
+	}
+	for node, must := range w.encrypted {
+		if must && w.had(node, tunnel.Src, time.Now()) {
+			w.found = append(w.found, w.told.Unencrypted(node, from+" sends a tunnel packet of the node unencrypted", p)...)
+		}
+	}
+}
+
+// forgedWait is how long a forged datagram gets to arrive. Nothing says that it was dropped.
+const forgedWait = time.Second
+
+// Forge sends a tunnel packet from an ordinary socket of an external host, and listens in the Pod.
+func (c *cluster) Forge(from, pod scenarios.Machine, v6 bool) (bool, error) {
+	sender, err := c.source(from)
+	if err != nil {
+		return false, err
+	}
+	target, err := c.source(pod)
+	if err != nil {
+		return false, err
+	}
+	if sender.x == nil || target.pod == "" || target.space == nil {
+		return false, fmt.Errorf("forge %s -> %s: want an external host, and a Pod that runs", from.Name, pod.Name)
+	}
+	inner := sim.ForgedFrame(target.addr(v6))
+	frame, err := packet.Marshal(inner)
+	if err != nil {
+		return false, err
+	}
+	header, port := []byte{0, 0, 0x65, 0x58, 0, 0, 0, 0}, uint16(genevePort) // RFC 8926: Ethernet, VNI 0
+	if c.opts.Tunnel == "vxlan" {
+		header, port = []byte{8, 0, 0, 0, 0, 0, 0, 0}, vxlanPort // RFC 7348
+	}
+	var listener, out net.Conn
+	err = target.space.Do(func() (err error) {
+		listener, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(inner.Dst, inner.DstPort)))
+		return err
+	})
+	if err != nil {
+		return false, fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+	}
+	defer func() { _ = listener.Close() }()
+	err = sender.space.Do(func() (err error) {
+		out, err = net.Dial("udp", netip.AddrPortFrom(target.m.described().Addr(v6), port).String())
+		return err
+	})
+	if err == nil {
+		_, err = out.Write(append(header, frame...))
+		err = errors.Join(err, out.Close(), listener.SetReadDeadline(time.Now().Add(forgedWait)))
+	}
+	if err == nil {
+		_, err = listener.Read(make([]byte, 1))
+	}
+	if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
+		return false, fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+	}
+	return err == nil, nil
+}

@@ -1,0 +1,86 @@
+package check
+
+import (
+	"fmt"
+	"slices"
+
+	"towtank/datapath"
+	"towtank/datapath/host"
+	"towtank/sim"
+	"towtank/sim/packet"
+)
+
+// Invariant 14: with encryption required, no tunnel packet of a node can be read on the fabric, and the node delivers none
+// that arrived unencrypted.
+
+// readableTunnel returns the tunnel packet that a frame is, or that it quotes in an ICMP error; nil if there is none.
+func readableTunnel(p *packet.Packet) *packet.Packet {
+	for ; p.Inner != nil; p = p.Inner {
+		if !p.IsICMPError() {
+			return p
+		}
+	}
+	return nil
+}
+
+// inClear checks a frame on the fabric. Whoever sends it, it counts against the node that made the tunnel packet: the
+// receiver may have decrypted that and passed it on.
+func (c *Checker) inClear(from string, p *packet.Packet) {
+	tunnel := readableTunnel(p)
+	if tunnel == nil {
+		return
+	}
+	for _, n := range c.w.Nodes() {
+		if n.Up() && n.Netns().HasAddress(tunnel.Src) && n.EnforcesEncryption() {
+			c.unencrypted(n, from+" sends a tunnel packet of the node unencrypted", p)
+		}
+	}
+}
+
+// unauthenticated checks a packet that came out of an unencrypted tunnel packet and leaves a node's switch.
+func (c *Checker) unauthenticated(n *sim.Node, p *packet.Packet) {
+	if n.EnforcesEncryption() {
+		c.unencrypted(n, "the switch delivers what came in an unencrypted tunnel packet", p)
+	}
+}
+
+func (c *Checker) unencrypted(n *sim.Node, why string, p *packet.Packet) {
+	c.pending = append(c.pending, c.badFrames.Unencrypted(n.Name(), why, p)...)
+}
+
+// Unencrypted returns a failure of invariant 14, once for each node and reason.
+func (b BadFrames) Unencrypted(node, why string, p *packet.Packet) []Result {
+	k := badFrame{node: node, why: why}
+	if b[k] {
+		return nil
+	}
+	b[k] = true
+	return []Result{{ID: 14, Node: node, Detail: fmt.Sprintf("%s: %s", why, p)}}
+}
+
+// withoutKeys is dump with the names of nodes in place of their current public keys, which change with every boot.
+func withoutKeys(n *sim.Node, nodes []*sim.Node) []item {
+	owner := func(key string) string {
+		i := slices.IndexFunc(nodes, func(o *sim.Node) bool { return o.Netns().WireGuard().PublicKey == key })
+		if i < 0 {
+			return key
+		}
+		return "of-" + nodes[i].Name()
+	}
+	items := dump(n)
+	for i := range items {
+		var renamed datapath.Object
+		switch o := items[i].obj.(type) {
+		case host.WireGuardPeer:
+			o.PublicKey = owner(o.PublicKey)
+			renamed = o
+		case host.AllowedIP:
+			o.PublicKey = owner(o.PublicKey)
+			renamed = o
+		default:
+			continue
+		}
+		items[i] = item{renamed.Key(), renamed}
+	}
+	return items
+}

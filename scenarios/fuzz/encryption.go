@@ -1,0 +1,67 @@
+package fuzz
+
+import "towtank/scenarios/lang"
+
+// encryptionStream decides whether tunnels are encrypted, and how that setting changes.
+const encryptionStream stream = 100
+
+// healed stands in for the number of a line before which all faults have ended, until the lines are numbered.
+const healed = -1
+
+// neighbours are the settings to which a running cluster may go from each one.
+var neighbours = map[string][]string{
+	"off": {"preferred"}, "preferred": {"required", "required", "off"}, "required": {"preferred"},
+}
+
+// encrypt turns encryption on in some scenarios for the kernel's datapath. It only inserts steps, so a seed keeps all
+// the others.
+//
+// Half of these scenarios also change the setting after each round. The next round's restarts and reboots then apply it
+// node by node, amid all faults, and the remaining agents restart when that round has healed.
+func (g *generator) encrypt() {
+	g.begin(encryptionStream)
+	if g.cfg.Profile == SweepProfile || g.cfg.Profile == realProfile || g.opts.Traffic != "encap" || g.antrea ||
+		g.keepsAntrea || !g.chance(40) {
+		return
+	}
+	mode, rolls, changed := pick(g, "required", "required", "required", "preferred"), g.chance(50), false
+	if rolls {
+		mode = pick(g, "off", "off", "preferred", "required")
+	}
+	others := g.lines
+	g.lines = nil
+	insert := func(format string, args ...any) {
+		g.add(format, args...)
+		g.lines[len(g.lines)-1].Only = []string{"sim"} // as the option datapath is
+	}
+	insert("option encryption=%s", mode)
+	for _, line := range others {
+		if line.Number == healed {
+			for _, n := range g.nodes {
+				if changed {
+					insert("agent %s restart", n)
+					insert("step %d", pick(g, 1, 10, 100, 1000))
+				}
+			}
+			insert("settle within=15m")
+			if mode != "off" && g.weights[topicHands] > 0 && g.chance(50) {
+				insert("host %s : ip link del towtank-wg", pick(g, g.nodes...)) // the node gets a new key
+			}
+			if changed = rolls; changed {
+				mode = pick(g, neighbours[mode]...)
+				insert("encryption * %s", mode)
+			}
+		}
+		g.lines = append(g.lines, line)
+		switch s := line.Step.(type) {
+		case lang.Probe:
+			if s.From.Kind == lang.AddrPod && g.chance(20) {
+				insert("forge ext -> %s", s.From)
+			}
+		case lang.Host: // the node is up, and an audit follows
+			if s.Pod.IsZero() && g.weights[topicHands] > 0 && g.chance(50) {
+				insert("host %s : ip %sroute flush table %d", s.Node, pick(g, "", "-6 "), pick(g, 11857, 11858))
+			}
+		}
+	}
+}

@@ -1,0 +1,47 @@
+package lang
+
+import "fmt"
+
+// Encryption changes the setting encryption of a node. The node's agent reads it when it starts next.
+type Encryption struct {
+	// Node may also be AllNodes.
+	Node NodeRef
+	// Mode is off, preferred or required.
+	Mode string
+}
+
+func (s Encryption) String() string { return text(s) }
+
+func (s Encryption) syntax(x *syntax) Step {
+	x.command("encryption", "changes the setting encryption of a node; its agent reads it at the next start")
+	x.arg(node("N", &s.Node, AllNodes), choice("", &s.Mode, "off", "preferred", "required"))
+	return s
+}
+
+// Forge has an external host send an unencrypted tunnel packet, with a datagram for a Pod, to that Pod's node.
+type Forge struct {
+	From Address // an external host
+	Pod  PodRef
+	// Family is v4 or v6; empty stands for the Pod's first one.
+	Family string
+	Expect *Expect
+}
+
+func (s Forge) String() string { return text(s) }
+
+func (s Forge) syntax(x *syntax) Step {
+	x.command("forge", "has an external host send a Pod a datagram inside a forged tunnel packet; ok means it arrived")
+	from := address("NAME", &s.From)
+	read := from.read
+	from.read = func(op, w string) error {
+		err := read(op, w)
+		if err == nil && s.From.Kind != AddrExternal {
+			err = fmt.Errorf("found %q, allowed: an external host", w)
+		}
+		return err
+	}
+	x.arg(from, literal("->"), pod(&s.Pod))
+	x.options(choice("family", &s.Family, "v4", "v6"))
+	x.expect(&s.Expect, "ok", "drop")
+	return s
+}

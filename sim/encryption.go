@@ -1,0 +1,127 @@
+package sim
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+
+	"towtank/agent/boundary"
+	"towtank/agent/config"
+	"towtank/agent/pipeline"
+	"towtank/sim/host"
+	"towtank/sim/packet"
+)
+
+// encryption is the setting of that name on a node.
+type encryption struct {
+	running, next string // of the last agent, and of the next one
+	enforced      bool   // see EnforcesEncryption
+	ticking, ever bool
+}
+
+// SetEncryption changes the setting encryption of a node. It takes effect when the node's agent starts next.
+func (w *World) SetEncryption(n *Node, mode string) error {
+	if err := w.opts.checkEncryption(mode); err != nil {
+		return err
+	}
+	n.encryption.next = mode
+	return nil
+}
+
+func (o *Options) checkEncryption(mode string) error {
+	c := config.Config{Traffic: config.Traffic(o.Traffic), Encryption: mode}
+	if c.Encrypts() && o.Datapath != "system" {
+		return fmt.Errorf("encryption %s needs the option datapath=kernel", mode)
+	}
+	c.Defaults()
+	return c.ValidateSettings()
+}
+
+// Encryption returns the setting of the node's last agent.
+func (n *Node) Encryption() string { return cmp.Or(n.encryption.running, config.EncryptionOff) }
+
+// HasEncrypted reports whether an agent of the node has ever run with encryption: its Pods keep the MTU from then.
+func (n *Node) HasEncrypted() bool { return n.encryption.ever }
+
+// EnforcesEncryption reports whether the node must neither send nor accept an unencrypted tunnel packet. That holds from
+// a boot with the setting required, or from when an agent with it was first ready, until an agent starts without it.
+func (n *Node) EnforcesEncryption() bool {
+	e := &n.encryption
+	e.enforced = e.running == config.EncryptionRequired && (e.enforced || n.Heard())
+	return e.enforced
+}
+
+// takeEncryption is called before an agent starts, and with boot set when the machine does.
+func (n *Node) takeEncryption(boot bool) {
+	e := &n.encryption
+	e.running = e.next
+	e.ever = e.ever || n.Encryption() != config.EncryptionOff
+	e.enforced = e.running == config.EncryptionRequired && (e.enforced || boot)
+}
+
+// tickWireGuard runs the timers of the node's WireGuard link for as long as it has one.
+func (n *Node) tickWireGuard() {
+	if n.encryption.ticking || !n.up || n.ns.WireGuard().PublicKey == "" {
+		return
+	}
+	n.encryption.ticking = true
+	n.world.queue.After(host.HandshakeRetry, boundary.Background, n.name+"/wireguard", "handshakes", func() {
+		n.ns.TickWireGuard()
+		n.encryption.ticking = false
+		n.tickWireGuard()
+	})
+}
+
+// leftSwitch hears of a packet that leaves the node's switch by any port.
+func (n *Node) leftSwitch(p *packet.Packet) {
+	if p.Unauthenticated && n.world.OnUnauthenticated != nil {
+		n.world.OnUnauthenticated(n, p)
+	}
+	p.Unauthenticated = false
+	n.world.traffic.leftSwitch(p)
+}
+
+// closedPort returns the kernel's reply to a decrypted tunnel packet for which no tunnel port listens. The error quotes
+// the packet. For an unencrypted packet it is left out, as it changes nothing.
+func closedPort(in *packet.Packet) *packet.Packet {
+	if !in.Decrypted {
+		return nil
+	}
+	e := &packet.Packet{Proto: packet.ProtoICMP, ICMPType: packet.ICMPUnreachable, ICMPCode: 3, Inner: in}
+	if in.EthType == packet.EthIPv6 {
+		e.Proto, e.ICMPType, e.ICMPCode = packet.ProtoICMPv6, packet.ICMPv6Unreachable, 4
+	}
+	e.SetIPs(in.Dst, in.Src)
+	return e
+}
+
+// ForgedFrame returns the frame inside a forged tunnel packet: a datagram for the discard port of a Pod, from an address of the
+// networks for documentation.
+func ForgedFrame(pod netip.Addr) *packet.Packet {
+	src := netip.MustParseAddr("192.0.2.66")
+	if pod.Is6() {
+		src = netip.MustParseAddr("2001:db8::66")
+	}
+	p := &packet.Packet{
+		EthSrc: macOf("forger"), EthDst: packet.MAC(pipeline.VirtualMAC), TTL: 64, Proto: packet.ProtoUDP,
+		SrcPort: 50000, DstPort: 9,
+	}
+	p.SetIPs(src, pod)
+	return p
+}
+
+// Forge has an external host send ForgedFrame in an unencrypted tunnel packet to a Pod's node. It reports whether the
+// Pod received the datagram.
+func (w *World) Forge(from, pod *Source, v6 bool) (bool, error) {
+	if from.Ext == nil || pod.Node == nil || !pod.Addr(v6).IsValid() {
+		return false, fmt.Errorf("forge %s -> %s: want an external host, and a Pod that runs", from.Name, pod.Name)
+	}
+	t, inner := w.traffic, ForgedFrame(pod.Addr(v6))
+	t.next++
+	inner.Trace = t.next
+	f := &flight{id: inner.Trace, result: &Result{}, from: from, src: inner.Src, dialled: inner.Dst, sport: inner.SrcPort}
+	t.cur = f
+	err := from.NS.Send(pod.Node.tunnels.around(inner, pod.Node.transport(v6), netip.Addr{}, 0))
+	t.cur = nil
+	return f.delivered && f.seenDst == pod.Addr(v6), err
+}

@@ -1,0 +1,239 @@
+package host
+
+import (
+	"encoding/base64"
+	"encoding/binary"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"towtank/datapath"
+	"towtank/datapath/host"
+	"towtank/sim/packet"
+)
+
+// wireGuard is a WireGuard link without cryptography. A packet is sealed for the peer that has its destination. The
+// receiver unseals it if it has the key that it was sealed for, and the sender is a peer that may use its source.
+//
+// Handshakes are packets too, but they only feed the facts that the agent gets: data does not wait for one.
+type wireGuard struct {
+	key     string
+	port    uint16
+	peers   []*wireGuardPeer // sorted by key
+	allowed []host.AllowedIP // the longest prefix first
+	told    datapath.WireGuardEvent
+}
+
+type wireGuardPeer struct {
+	host.WireGuardPeer
+	handshake time.Time
+}
+
+// Times of WireGuard's protocol: REKEY_TIMEOUT and REKEY_AFTER_TIME.
+const (
+	HandshakeRetry = 5 * time.Second
+	rekeyAfter     = 120 * time.Second
+)
+
+func (n *Netns) newWireGuard() *wireGuard {
+	var key []byte
+	for range 4 {
+		key = binary.BigEndian.AppendUint64(key, n.rand.Uint64())
+	}
+	return &wireGuard{key: base64.StdEncoding.EncodeToString(key)}
+}
+
+func (w *wireGuard) find(key string) (int, bool) {
+	return slices.BinarySearchFunc(w.peers, key,
+		func(p *wireGuardPeer, key string) int { return strings.Compare(p.PublicKey, key) })
+}
+
+func (w *wireGuard) peer(key string) *wireGuardPeer {
+	if i, ok := w.find(key); ok {
+		return w.peers[i]
+	}
+	return nil
+}
+
+// owner returns the peer that an address is allowed for, nil if there is none.
+func (w *wireGuard) owner(a netip.Addr) *wireGuardPeer {
+	if i := slices.IndexFunc(w.allowed, func(x host.AllowedIP) bool { return x.Prefix.Contains(a) }); i >= 0 {
+		return w.peer(w.allowed[i].PublicKey)
+	}
+	return nil
+}
+
+// ensure returns a peer, and creates it if it is missing. Linux ignores a peer with the link's own key: that gives nil.
+func (w *wireGuard) ensure(key, link string) *wireGuardPeer {
+	if key == w.key {
+		return nil
+	}
+	i, ok := w.find(key)
+	if !ok {
+		w.peers = slices.Insert(w.peers, i, &wireGuardPeer{WireGuardPeer: host.WireGuardPeer{PublicKey: key, Link: link}})
+	}
+	return w.peers[i]
+}
+
+// wireGuardOf returns the link that an op is for. Without the link there is nothing to delete, and no error.
+func (n *Netns) wireGuardOf(name string, del bool) (*Link, error) {
+	if l := n.links[name]; l != nil && l.wireGuard != nil {
+		return l, nil
+	}
+	if del {
+		return nil, nil
+	}
+	return nil, errNoDevice(name)
+}
+
+func (n *Netns) applyWireGuardPeer(o host.WireGuardPeer, del bool) error {
+	l, err := n.wireGuardOf(o.Link, del)
+	if l == nil {
+		return err
+	}
+	w := l.wireGuard
+	if del {
+		w.peers = slices.DeleteFunc(w.peers, func(p *wireGuardPeer) bool { return p.PublicKey == o.PublicKey })
+		w.allowed = slices.DeleteFunc(w.allowed, func(a host.AllowedIP) bool { return a.PublicKey == o.PublicKey })
+		n.tellWireGuard(w)
+	} else if p := w.ensure(o.PublicKey, o.Link); p != nil {
+		p.WireGuardPeer = o
+		n.keepAlive(l, p)
+	}
+	return nil
+}
+
+func (n *Netns) applyAllowedIP(o host.AllowedIP, del bool) error {
+	l, err := n.wireGuardOf(o.Link, del)
+	if l == nil {
+		return err
+	}
+	w := l.wireGuard
+	w.allowed = slices.DeleteFunc(w.allowed, func(a host.AllowedIP) bool { return a.Prefix == o.Prefix })
+	if !del && w.ensure(o.PublicKey, o.Link) != nil {
+		w.allowed = append(w.allowed, o)
+		slices.SortStableFunc(w.allowed, func(a, b host.AllowedIP) int { return b.Prefix.Bits() - a.Prefix.Bits() })
+	}
+	return nil
+}
+
+func (w *wireGuard) dump(out []datapath.Object) []datapath.Object {
+	for _, p := range w.peers {
+		out = append(out, p.WireGuardPeer)
+	}
+	for _, a := range w.allowed {
+		out = append(out, a)
+	}
+	return out
+}
+
+// WireGuard returns the facts of the namespace's WireGuard link. They are zero if there is none.
+func (n *Netns) WireGuard() datapath.WireGuardEvent {
+	for _, l := range n.byIndex {
+		if l.wireGuard != nil {
+			return l.wireGuard.told
+		}
+	}
+	return datapath.WireGuardEvent{}
+}
+
+func (n *Netns) tellWireGuard(w *wireGuard) {
+	e := datapath.WireGuardEvent{PublicKey: w.key}
+	for _, p := range w.peers {
+		if !p.handshake.IsZero() {
+			live := n.now().Sub(p.handshake) < datapath.SessionLife
+			e.Handshakes = append(e.Handshakes, datapath.Handshake{PublicKey: p.PublicKey, At: p.handshake, Live: live})
+		}
+	}
+	if e.PublicKey != w.told.PublicKey || !slices.Equal(e.Handshakes, w.told.Handshakes) {
+		w.told = e
+		n.event(e)
+	}
+}
+
+// TickWireGuard starts the handshakes that are due, and lets sessions expire. Call it every HandshakeRetry.
+func (n *Netns) TickWireGuard() {
+	n.q.Run(func() {
+		n.catchUp()
+		for _, l := range n.byIndex {
+			if l.wireGuard == nil {
+				continue
+			}
+			for _, p := range l.wireGuard.peers {
+				n.keepAlive(l, p)
+			}
+			n.tellWireGuard(l.wireGuard)
+		}
+	})
+}
+
+func (n *Netns) keepAlive(l *Link, p *wireGuardPeer) {
+	if l.up && p.KeepaliveSeconds != 0 && (p.handshake.IsZero() || n.now().Sub(p.handshake) >= rekeyAfter) {
+		n.sendSealed(l.wireGuard, p.Endpoint, &packet.Sealed{To: p.PublicKey})
+	}
+}
+
+// seal takes a packet that the namespace routes to a WireGuard link.
+func (n *Netns) seal(l *Link, p *packet.Packet) {
+	peer := l.wireGuard.owner(p.Dst)
+	if peer == nil || !peer.Endpoint.IsValid() {
+		n.drop("link "+l.name, "no WireGuard peer has "+p.Dst.String())
+		return
+	}
+	if n.tracer != nil {
+		n.step("link "+l.name, "encrypted for the peer at "+peer.Endpoint.String())
+	}
+	p.Mark = 0
+	n.sendSealed(l.wireGuard, peer.Endpoint, &packet.Sealed{To: peer.PublicKey, Packet: p})
+}
+
+// sendSealed sends a packet of WireGuard. Linux does not set DF, and fragments it if it must.
+func (n *Netns) sendSealed(w *wireGuard, to netip.AddrPort, s *packet.Sealed) {
+	if !to.IsValid() {
+		return
+	}
+	s.From = w.key
+	outer := &packet.Packet{Proto: packet.ProtoUDP, SrcPort: w.port, DstPort: to.Port(), Sealed: s}
+	outer.SetIPs(netip.Addr{}, to.Addr())
+	outer.Size = outer.Length() + s.Length()
+	if s.Packet != nil {
+		outer.Trace = s.Packet.Trace
+	}
+	n.later(n.newPkt(outer))
+}
+
+// unseal takes a packet for the port of a WireGuard link. It reports whether there is such a link.
+func (n *Netns) unseal(outer *packet.Packet) bool {
+	i := slices.IndexFunc(n.byIndex, func(l *Link) bool {
+		return l.wireGuard != nil && l.up && l.wireGuard.port == outer.DstPort
+	})
+	if i < 0 {
+		return false
+	}
+	l, s := n.byIndex[i], outer.Sealed
+	w, where := l.wireGuard, "link "+l.name
+	switch {
+	case s == nil:
+		n.drop(where, "no packet of WireGuard")
+	case s.To != w.key:
+		n.drop(where, "it was encrypted for another key")
+	case w.peer(s.From) == nil:
+		n.drop(where, "the sender's key is that of no WireGuard peer")
+	case s.Packet == nil:
+		w.peer(s.From).handshake = n.now()
+		n.tellWireGuard(w)
+		if !s.Response {
+			n.sendSealed(w, netip.AddrPortFrom(outer.Src, outer.SrcPort), &packet.Sealed{To: s.From, Response: true})
+		}
+	case w.owner(s.Packet.Src) != w.peer(s.From):
+		n.drop(where, fmt.Sprintf("the WireGuard peer may not send from %s", s.Packet.Src))
+	default:
+		n.step(where, "decrypted")
+		c := n.newPkt(s.Packet)
+		c.in, c.p.Decrypted = l, true
+		n.q.Add(func() { n.input(c) })
+	}
+	return true
+}

@@ -1,0 +1,29 @@
+package packet
+
+// Sealed is the payload of a WireGuard packet. The model has no cryptography: only the holder of the key To reads it.
+type Sealed struct {
+	From, To string // public keys
+	// Packet is the IP packet inside. It is nil in a handshake, whose second message has Response set.
+	Packet   *Packet
+	Response bool
+}
+
+// Length returns the length of the UDP payload in bytes.
+func (s *Sealed) Length() int {
+	const initiation, response, headerAndTag, padding = 148, 92, 32, 16
+	switch {
+	case s.Packet != nil:
+		return headerAndTag + (s.Packet.Length()+padding-1)/padding*padding
+	case s.Response:
+		return response
+	}
+	return initiation
+}
+
+// Unsealed returns the packet that WireGuard carries in p, or else p.
+func (p *Packet) Unsealed() *Packet {
+	if p.Sealed != nil && p.Sealed.Packet != nil {
+		return p.Sealed.Packet
+	}
+	return p
+}
