@@ -209,10 +209,10 @@ e2e-kernel: build kernel-tools ## Run scenarios on the kernel datapath, in virtu
 	bin/towtank run --backend kernel $(KERNEL) \
 		$(if $(filter file,$(origin SCENARIOS)),$(shell grep ^scenarios $(LIST)),$(SCENARIOS))
 
-test-kernel: ## Run four scenarios that way: switch restarts, direct server return and records
+test-kernel: ## Run five scenarios that way: switch restarts, direct server return, records and encryption
 	$(MAKE) e2e-kernel KERNEL="--jobs 1" SCENARIOS="$(patsubst %,scenarios/%.scenario,\
 		restart/kernel-forwards-while-vswitchd-restarts restart/switch-waits-for-flows services/dsr-close \
-		observe/conntrack)"
+		observe/conntrack encryption/damage)"
 
 test-encryption: build kernel-tools ## Test WireGuard that way: the driver, a capture of the wire, and the rollout
 	$(GO) build -o bin/ ./internal/real/guest/exec

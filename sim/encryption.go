@@ -43,8 +43,9 @@ func (n *Node) Encryption() string { return cmp.Or(n.encryption.running, config.
 // HasEncrypted reports whether an agent of the node has ever run with encryption: its Pods keep the MTU from then.
 func (n *Node) HasEncrypted() bool { return n.encryption.ever }
 
-// EnforcesEncryption reports whether the node must neither send nor accept an unencrypted tunnel packet. That holds from
-// a boot with the setting required, or from when an agent with it was first ready, until an agent starts without it.
+// EnforcesEncryption reports whether the node must neither send nor accept an unencrypted tunnel packet. That holds
+// from a boot with the setting required, or from when an agent with it was first ready, until an agent starts without
+// it.
 func (n *Node) EnforcesEncryption() bool {
 	e := &n.encryption
 	e.enforced = e.running == config.EncryptionRequired && (e.enforced || n.Heard())
@@ -95,8 +96,8 @@ func closedPort(in *packet.Packet) *packet.Packet {
 	return e
 }
 
-// ForgedFrame returns the frame inside a forged tunnel packet: a datagram for the discard port of a Pod, from an address of the
-// networks for documentation.
+// ForgedFrame returns the frame inside a forged tunnel packet: a datagram for the discard port of a Pod, from an
+// address of the networks for documentation.
 func ForgedFrame(pod netip.Addr) *packet.Packet {
 	src := netip.MustParseAddr("192.0.2.66")
 	if pod.Is6() {
@@ -119,7 +120,9 @@ func (w *World) Forge(from, pod *Source, v6 bool) (bool, error) {
 	t, inner := w.traffic, ForgedFrame(pod.Addr(v6))
 	t.next++
 	inner.Trace = t.next
-	f := &flight{id: inner.Trace, result: &Result{}, from: from, src: inner.Src, dialled: inner.Dst, sport: inner.SrcPort}
+	f := &flight{
+		id: inner.Trace, result: &Result{}, from: from, src: inner.Src, dialled: inner.Dst, sport: inner.SrcPort,
+	}
 	t.cur = f
 	err := from.NS.Send(pod.Node.tunnels.around(inner, pod.Node.transport(v6), netip.Addr{}, 0))
 	t.cur = nil

@@ -12,8 +12,8 @@ const (
 	EncryptionRequired = "required"
 )
 
-// WireGuardPort is the UDP port of WireGuard on all nodes. It is next to the gossip port, and below the ports that Linux
-// gives to clients. WireGuard's usual port, 51820, is left to the node's own VPN.
+// WireGuardPort is the UDP port of WireGuard on all nodes. It is next to the gossip port, and below the ports that
+// Linux gives to clients. WireGuard's usual port, 51820, is left to the node's own VPN.
 const WireGuardPort = 10354
 
 // Encrypts reports whether encryption is preferred or required.
@@ -32,9 +32,9 @@ func (c *Config) validateEncryption() error {
 	return nil
 }
 
-// RouteMTU returns the MTU of a Pod's default routes in bytes, or 0 if it is that of the Pod's interface. With encryption
-// it is the largest packet that fits the uplink inside both the tunnel and WireGuard. The interface keeps its MTU, so
-// that Pods from before and after a change of the setting accept each other's largest packets.
+// RouteMTU returns the MTU of a Pod's default routes in bytes, or 0 if it is that of the Pod's interface. With
+// encryption it is the largest packet that fits the uplink inside both the tunnel and WireGuard. The interface keeps
+// its MTU, so that Pods from before and after a change of the setting accept each other's largest packets.
 func (c *Config) RouteMTU() int {
 	if !c.Encrypts() {
 		return 0

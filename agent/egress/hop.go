@@ -8,8 +8,8 @@ import (
 	"towtank/datapath"
 )
 
-// renderHop encrypts the tunnel to an Egress IP. Without encryption, ARP finds the node that holds the address. WireGuard
-// has to be told that node.
+// renderHop encrypts the tunnel to an Egress IP. Without encryption, ARP finds the node that holds the address.
+// WireGuard has to be told that node.
 func (v *view) renderHop(l *pipeline.List, ip netip.Addr) (rank datapath.Precedence) {
 	if !v.holders.Has(ip) || v.NodeAtTransport(ip) != "" { // the unit of that Node has its address
 		return rank

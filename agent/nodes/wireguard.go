@@ -26,8 +26,9 @@ func (r renderer) encryptTo(l *pipeline.List, name string) {
 	}
 }
 
-// publishKey keeps the node's public key in an annotation of its Node, and removes it if encryption is off. It waits for
-// the unit Host: a key appears only when the node can receive with it, and goes only when the node sends without it.
+// publishKey keeps the node's public key in an annotation of its Node, and removes it if encryption is off. It waits
+// for the unit Host: a key appears only when the node can receive with it, and goes only when the node sends without
+// it.
 func publishKey(env *tables.Env, own *reads.Table[string, *corev1.Node]) {
 	v := state.Of(env).View
 	want := func(node *corev1.Node) (*corev1.Node, func()) {

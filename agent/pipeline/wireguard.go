@@ -10,7 +10,8 @@ import (
 	of "towtank/datapath/openflow"
 )
 
-// Encryption puts the tunnel inside WireGuard. The flows only add a mark, by which the host routes the tunnel's packets:
+// Encryption puts the tunnel inside WireGuard. The flows only add a mark, by which the host routes the tunnel's
+// packets:
 //
 //	flow sets the mark ──▶ rule 114 ──▶ PEER/32 dev towtank-wg ──▶ WireGuard ──▶ uplink
 //	                          │ no such route
@@ -18,8 +19,8 @@ import (
 //
 //	uplink ──▶ WireGuard ──▶ iptables sets the mark ──▶ tunnel port ──▶ Classifier clears the mark
 //
-// With required, each direction has two guards that do not depend on each other. Outgoing packets meet the blackhole and
-// an iptables rule. Incoming packets meet an iptables rule, and a flow that drops them unless they have the mark.
+// With required, each direction has two guards that do not depend on each other. Outgoing packets meet the blackhole
+// and an iptables rule. Incoming packets meet an iptables rule, and a flow that drops them unless they have the mark.
 
 // WireGuardLink is the name of the node's WireGuard device.
 const WireGuardLink = "towtank-wg"
@@ -34,7 +35,8 @@ const (
 	chainEncrypted = "TOWTANK-ENCRYPTED" // mangle
 	bandEncrypted  = 10
 
-	// keepaliveSeconds keeps a session to every peer, so that a missing handshake means a fault and not a lack of traffic.
+	// keepaliveSeconds keeps a session to every peer, so that a missing handshake means a fault and not a lack of
+	// traffic.
 	keepaliveSeconds = 25
 )
 
@@ -118,7 +120,8 @@ func (n *Node) wireGuardRouting(l *List, v6 bool) {
 
 func (n *Node) wireGuardFilter(l *List, v6 bool) {
 	f, tunnel := family(v6), toPort("udp", n.Cfg.TunnelPort())
-	// WireGuard's packets are not tracked, so nothing translates them. A client's reply never has that port at both ends.
+	// WireGuard's packets are not tracked, so nothing translates them. A client's reply never has that port at both
+	// ends.
 	port := toPort("udp", config.WireGuardPort)
 	both := fmt.Sprintf("%s -m multiport --sports %d", port, config.WireGuardPort)
 	hook(l, f, "raw", "PREROUTING", chainRawIn)
@@ -129,8 +132,8 @@ func (n *Node) wireGuardFilter(l *List, v6 bool) {
 	rule(l, v6, "filter", chainInput, bandOurs, "%s -j ACCEPT", port)
 	hook(l, f, "filter", "OUTPUT", chainLeaving)
 	rule(l, v6, "filter", chainLeaving, bandOurs, "%s -m conntrack --ctstate UNTRACKED -j ACCEPT", port)
-	// While the tunnel port is closed, the kernel answers a decrypted packet with an error that quotes it. Tunnel packets
-	// are not tracked, so these errors belong to no connection.
+	// While the tunnel port is closed, the kernel answers a decrypted packet with an error that quotes it. Tunnel
+	// packets are not tracked, so these errors belong to no connection.
 	unreachable := "-p icmp -m icmp --icmp-type 3"
 	if v6 {
 		unreachable = "-p ipv6-icmp -m icmp6 --icmpv6-type 1"

@@ -97,9 +97,9 @@ func (p WireGuardPeer) String() string {
 	return s
 }
 
-// AllowedIP gives addresses to a peer of a WireGuard link: packets to them are encrypted for that peer, and packets from
-// them are accepted only from that peer. It is an object of its own because an address has one peer at a time. The kernel
-// moves it to another peer in one step, and leaves the other addresses of both peers alone.
+// AllowedIP gives addresses to a peer of a WireGuard link: packets to them are encrypted for that peer, and packets
+// from them are accepted only from that peer. It is an object of its own because an address has one peer at a time. The
+// kernel moves it to another peer in one step, and leaves the other addresses of both peers alone.
 //
 // Putting it creates the peer, without an endpoint, if the peer is missing.
 type AllowedIP struct {

@@ -18,8 +18,8 @@ func (f *facts) encrypts() bool {
 	return (&config.Config{Encryption: f.settings.Encryption}).Encrypts()
 }
 
-// encryption asks the agents of some nodes for their WireGuard sessions. With preferred, connections alone would not show
-// a missing one.
+// encryption asks the agents of some nodes for their WireGuard sessions. With preferred, connections alone would not
+// show a missing one.
 func (c *cluster) encryption(ctx context.Context, f *facts, nodes []corev1.Node) (out []Check) {
 	if !f.encrypts() {
 		return nil
@@ -47,7 +47,8 @@ func (c *cluster) encryption(ctx context.Context, f *facts, nodes []corev1.Node)
 		}
 	}
 	if len(out) == 0 && len(nodes) > 0 {
-		text := fmt.Sprintf("%s; %d nodes have a WireGuard session with every other node", f.settings.Encryption, len(nodes))
+		const format = "%s; %d nodes have a WireGuard session with every other node"
+		text := fmt.Sprintf(format, f.settings.Encryption, len(nodes))
 		out = append(out, Check{What: rowEncryption, OK: true, To: text})
 	}
 	return out

@@ -86,7 +86,8 @@ func (o *operator) readableOnTheWire() int64 {
 	go func() {
 		frame := make([]byte, 1<<16)
 		for n, err := capture.Read(frame); err == nil; n, err = capture.Read(frame) {
-			if bytes.Contains(frame[:n], []byte(peer.QuestionMark)) || bytes.Contains(frame[:n], []byte(peer.AnswerMark)) {
+			has := func(mark string) bool { return bytes.Contains(frame[:n], []byte(mark)) }
+			if has(peer.QuestionMark) || has(peer.AnswerMark) {
 				readable.Add(1)
 			}
 		}

@@ -70,7 +70,8 @@ func (w *wire) inClear(from string, p *packet.Packet) {
 	}
 	for node, must := range w.encrypted {
 		if must && w.had(node, tunnel.Src, time.Now()) {
-			w.found = append(w.found, w.told.Unencrypted(node, from+" sends a tunnel packet of the node unencrypted", p)...)
+			why := from + " sends a tunnel packet of the node unencrypted"
+			w.found = append(w.found, w.told.Unencrypted(node, why, p)...)
 		}
 	}
 }

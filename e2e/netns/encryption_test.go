@@ -27,8 +27,8 @@ import (
 
 const twoPods = "nodes n1 n2\npod default/a node=n1\npod default/b node=n2\nsettle\n"
 
-// The capture searches every frame between the nodes for the bytes of probes, and knows nothing of tunnels. That it finds
-// them with encryption off shows that it can.
+// The capture searches every frame between the nodes for the bytes of probes, and knows nothing of tunnels. That it
+// finds them with encryption off shows that it can.
 func TestEncryptionOnTheWire(t *testing.T) {
 	if !onKernel() {
 		t.Skip("for the kernel's datapath: make test-encryption")
@@ -121,8 +121,9 @@ func withWireGuard(t testing.TB, s *space.Space, f func(*wgctrl.Client) error) {
 	}
 }
 
-// BenchmarkDatapathEncryption sends TCP between Pods of two nodes with encryption required, and in turn between the same
-// nodes through a WireGuard link of its own, with the usual MTU of 1420. It reports the first rate divided by the second.
+// BenchmarkDatapathEncryption sends TCP between Pods of two nodes with encryption required, and in turn between the
+// same nodes through a WireGuard link of its own, with the usual MTU of 1420. It reports the first rate divided by the
+// second.
 func BenchmarkDatapathEncryption(b *testing.B) {
 	if !onKernel() {
 		b.Skip("for the kernel's datapath: make bench-kernel")
@@ -166,7 +167,8 @@ func plainWireGuard(b *testing.B, c *cluster) {
 	port := 51820
 	for i, m := range c.machines {
 		const script = `ip link add plain mtu 1420 up type wireguard; ip addr add $0/30 dev plain`
-		if _, err := m.netns().Run("sh", "-ec", script, netip.AddrFrom4([4]byte{192, 0, 2, byte(1 + i)}).String()); err != nil {
+		own := netip.AddrFrom4([4]byte{192, 0, 2, byte(1 + i)})
+		if _, err := m.netns().Run("sh", "-ec", script, own.String()); err != nil {
 			b.Fatal(err)
 		}
 		other := wgtypes.PeerConfig{
@@ -175,6 +177,6 @@ func plainWireGuard(b *testing.B, c *cluster) {
 			AllowedIPs: []net.IPNet{{IP: net.IPv4(192, 0, 2, 0).To4(), Mask: net.CIDRMask(30, 32)}},
 		}
 		settings := wgtypes.Config{PrivateKey: &keys[i], ListenPort: &port, Peers: []wgtypes.PeerConfig{other}}
-		withWireGuard(b, m.netns(), func(client *wgctrl.Client) error { return client.ConfigureDevice("plain", settings) })
+		withWireGuard(b, m.netns(), func(wg *wgctrl.Client) error { return wg.ConfigureDevice("plain", settings) })
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// Invariant 14: with encryption required, no tunnel packet of a node can be read on the fabric, and the node delivers none
-// that arrived unencrypted.
+// Invariant 14: with encryption required, no tunnel packet of a node can be read on the fabric, and the node delivers
+// none that arrived unencrypted.
 
 // readableTunnel returns the tunnel packet that a frame is, or that it quotes in an ICMP error; nil if there is none.
 func readableTunnel(p *packet.Packet) *packet.Packet {

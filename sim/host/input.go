@@ -266,7 +266,8 @@ func (n *Netns) badSource(c *pkt, to *route) string {
 	if err != nil || r.Type != host.RouteUnicast && !own {
 		return fmt.Sprintf("rp_filter %d on %s: no route back to %s", mode, c.in.name, src)
 	}
-	// On a link without an address Linux treats the loose filter as a strict one. The model has that for WireGuard only.
+	// On a link without an address Linux treats the loose filter as a strict one. The model has that for WireGuard
+	// only.
 	if (mode == 1 || c.in.wireGuard != nil && len(c.in.addrs[0]) == 0) && r.link != c.in {
 		return fmt.Sprintf("rp_filter 1 on %s: the route back to %s is %s", c.in.name, src, routeText(r))
 	}

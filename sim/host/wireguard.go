@@ -72,7 +72,8 @@ func (w *wireGuard) ensure(key, link string) *wireGuardPeer {
 	}
 	i, ok := w.find(key)
 	if !ok {
-		w.peers = slices.Insert(w.peers, i, &wireGuardPeer{WireGuardPeer: host.WireGuardPeer{PublicKey: key, Link: link}})
+		bare := host.WireGuardPeer{PublicKey: key, Link: link}
+		w.peers = slices.Insert(w.peers, i, &wireGuardPeer{WireGuardPeer: bare})
 	}
 	return w.peers[i]
 }

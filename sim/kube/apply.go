@@ -272,8 +272,8 @@ func (c *Cluster) PatchObject(kind Kind, namespace, name string, patch []byte) (
 	})
 }
 
-// PatchStatus is a PATCH of the status subresource: all but the status, the resource version and a Node's annotations is
-// ignored.
+// PatchStatus is a PATCH of the status subresource: all but the status, the resource version and a Node's annotations
+// is ignored.
 func (c *Cluster) PatchStatus(kind Kind, namespace, name string, patch []byte) (runtime.Object, error) {
 	return c.patchPart(kind, namespace, name, patch, func(p map[string]any) map[string]any {
 		part := map[string]any{}

@@ -68,7 +68,8 @@ func (v *View) PublicKey() string { return v.wireGuard.ownKey.Get() }
 func (v *View) PublishedKey(node string) string { return v.wireGuard.keys.Get(node) }
 
 // HasWireGuard reports whether the node is to have a WireGuard link. After encryption is turned off, other nodes go on
-// encrypting until they learn that this node has withdrawn its key. So the link stays until its last session has expired.
+// encrypting until they learn that this node has withdrawn its key. So the link stays until its last session has
+// expired.
 func (v *View) HasWireGuard() bool { return v.wireGuard.used() }
 
 // WireGuardPeer returns the peer for a Node. There is none for this node, and for a Node without a key or an address.
