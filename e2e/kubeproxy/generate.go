@@ -47,6 +47,8 @@ func generate(seed uint64, alone bool) (*lang.File, error) {
 		switch {
 		case isOption && slices.Contains([]string{"proxyAll", "dirty"}, option.Settings[0].Key):
 			// A dirty node has the rules of a kube-proxy that is gone.
+		case alone && len(l.Only) > 0 && !(isOption && option.Settings[0].Key == "datapath"):
+			// These are the steps of encryption, which needs the agent.
 		case alone:
 			a.withoutAgent(l)
 		default:
