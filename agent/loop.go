@@ -18,6 +18,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/config"
 	"towtank/agent/internal/concern"
+	"towtank/agent/internal/domains"
 	"towtank/agent/internal/notice"
 	"towtank/agent/internal/observe"
 	"towtank/agent/internal/state"
@@ -59,6 +60,7 @@ type Loop struct {
 	guards   guards
 	notices  *notice.Sender
 	observer *observe.Observer
+	domains  *domains.Domains
 
 	dirty  map[string]bool
 	marked map[string]bool // kinds of units that the event being handled has marked, for coverage
@@ -130,7 +132,9 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 	l.state, l.notices = state.Of(l.env), notice.NewSender(l.env)
 	l.state.WatchPeers = seams.WatchPeers
 	l.observer = observe.New(l.env)
-	for _, c := range append(newConcerns(l.env), l.observer) {
+	concerns := newConcerns(l.env)
+	l.domains = domains.New(l.env)
+	for _, c := range append(concerns, l.observer, l.domains) {
 		l.concerns = append(l.concerns, concern.Of(c))
 		for _, k := range c.Kinds() {
 			l.byKind[k] = &queue{Kind: unit.KindOf(k), concern: concern.Of(c)}

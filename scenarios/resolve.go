@@ -247,6 +247,9 @@ func (r *Runner) addresses(a lang.Address) ([]netip.Addr, error) {
 		if x, ok := r.external(a.Name); ok {
 			return x.Addrs, nil
 		}
+		if list := r.addressesOfDomain(a.Name); len(list) > 0 {
+			return list, nil
+		}
 		return nil, callErrorf("external %q does not exist", a.Name)
 	case lang.AddrNode:
 		n, err := r.node(a.Node)

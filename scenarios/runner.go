@@ -75,6 +75,7 @@ type Runner struct {
 	stream map[string]Stream
 	// cannot says why connections and streams were skipped, by their names: later steps about them are skipped, too.
 	cannot map[string]string
+	names  names
 	failed int
 	steps  int
 	ended  bool
@@ -341,7 +342,14 @@ func (r *Runner) do(in *lang.Instance, s *Step) error {
 	if err := r.makeTank(); err != nil {
 		return err
 	}
+	if goOn, err := r.lookUpTarget(in.Step, s); !goOn {
+		return err
+	}
 	switch st := in.Step.(type) {
+	case lang.DNS:
+		return r.setName(st, s)
+	case lang.Lookup:
+		return r.lookup(st, s)
 	case lang.BackendList, lang.Option:
 		return nil
 	case lang.Keep:

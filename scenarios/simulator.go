@@ -48,6 +48,7 @@ func worldOptions(o lang.Options, run Options) sim.Options {
 		AuditEvery: o.AuditEvery, Dirty: o.Dirty, NodePorts: o.NodePorts, OnLink: o.OnLink, Datapath: datapath,
 		LogTo: run.LogTo, RestartAfterDeath: run.RestartAfterDeath, NewSwitch: run.NewSwitch,
 		NetworkPolicy: o.NetworkPolicy, Thresholds: o.Thresholds, FlowLog: o.FlowLog, Encryption: o.Encryption,
+		Resolvers: o.Resolvers, MinDomainTTL: o.MinDomainTTL,
 	}
 }
 
@@ -146,8 +147,9 @@ func (s simulator) Probe(f Flow) (sim.Result, error) {
 		return sim.Result{}, err
 	}
 	recorded := s.check.Recording(flow)
-	r, err := s.World.Probe(flow)
+	r, err := s.World.Probe(patient(flow))
 	recorded(r)
+	s.check.Awaited(flow, r)
 	return r, err
 }
 
@@ -167,11 +169,12 @@ func (s simulator) Open(f Flow) (Conn, error) {
 		return nil, err
 	}
 	recorded := s.check.Recording(flow)
-	c, err := s.World.Open(flow)
+	c, err := s.World.Open(patient(flow))
 	if err != nil {
 		return nil, err
 	}
 	recorded(c.Last())
+	s.check.Awaited(flow, c.Last())
 	return simConn{c}, nil
 }
 

@@ -315,7 +315,9 @@ func (r *Runner) isBackend(w lang.Endpoint, res sim.Result) bool {
 		o := r.named[w.Name]
 		return o != nil && o.backend == res.Backend
 	case lang.AddrExternal:
-		return res.Backend == w.Name
+		if !r.isDomain(w.Address) {
+			return res.Backend == w.Name
+		}
 	case lang.AddrNode:
 		n, err := r.node(w.Node)
 		return err == nil && res.Backend == "node/"+n.Name

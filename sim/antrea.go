@@ -157,7 +157,7 @@ func (a *antrea) bridge(objs []datapath.Object) {
 	}
 	for kind, command := range slices.All([]string{"add-group", "add-flow"}) {
 		for _, o := range objs {
-			if f, ok := o.(*openflow.Flow); ok && unit.IsGuard(f.Cookie()) {
+			if f, ok := o.(*openflow.Flow); ok && (unit.IsGuard(f.Cookie()) || unit.IsOfDomains(f.Cookie())) {
 				continue // Antrea's flows of policies are not modelled: until the takeover everything passes
 			}
 			if f, ok := o.(*openflow.Flow); ok && f.Cookie() == unit.CookieOf(unit.Observe.Of(unit.Only)) {

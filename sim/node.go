@@ -69,7 +69,8 @@ type Node struct {
 	units map[uint64]string
 	// unanswered is how many effects wait for an answer that a fault has swallowed.
 	unanswered int
-	lives      int             // see Life
+	lives      int // see Life
+	pauses     int
 	antrea     bool            // see TakenOver
 	ofAntrea   map[string]bool // ports that Antrea's agent left
 	ofPTP      map[string]bool // links that the plugin ptp made
@@ -462,6 +463,7 @@ func (n *Node) config() *config.Config {
 	}
 	c.Thresholds, c.FlowLog = o.Thresholds, o.FlowLog
 	c.Encryption = n.encryption.running
+	c.Resolvers, c.MinDomainTTL = o.Resolvers, o.MinDomainTTL
 	c.UsePorts(n.ports())
 	if n.v4.IsValid() {
 		c.TransportV4 = netip.PrefixFrom(n.v4, Subnet(n.v4).Bits())
@@ -524,7 +526,17 @@ func (n *Node) faulted() bool {
 // packetIn takes a packet that the switch sent to the agent, which answers that the connection is refused. The agent
 // does so beside its loop.
 func (n *Node) packetIn(in ovs.PacketIn) {
-	if n.recordConnection(in) {
+	switch {
+	case pipeline.IsAnswer(in.Userdata):
+		n.packetIns++
+		n.copyAnswer(in)
+		return
+	case pipeline.IsHeld(in.Userdata):
+		n.packetIns++
+		n.noteDenied(in)
+		n.hold(in)
+		return
+	case n.recordConnection(in):
 		return
 	}
 	n.packetIns++

@@ -41,6 +41,8 @@ type proc struct {
 	// beliefs decides what of that enters told.
 	beliefs beliefs
 	untold  int // events of the switch and the kernel that wait in its lane
+	// lateAnswers is how many of those are copies of DNS answers, which keep their order.
+	lateAnswers int
 	// alive is how many members it was told of last; joins is the newest such event while it waits, see tellMembers.
 	alive int
 	joins *boundary.MembersEvent
@@ -358,6 +360,9 @@ func (w *World) pauseAgent(n *Node, paused bool) {
 		return
 	}
 	p.paused = paused
+	if paused {
+		n.pauses++
+	}
 	if n.ns != nil { // the controller has no namespace
 		n.ns.PauseHealth(paused)
 	}

@@ -50,6 +50,7 @@ type Explanation struct {
 	FromPod, ToPod string
 	Policies       []string // each with its kind: "NetworkPolicy shop/db"
 	Why            string
+	Name           string // the domain name for which the client has received the address
 }
 
 // Explain asks the node's agent why it has dropped a probe. It returns false if the agent gives no explanation.
@@ -59,7 +60,8 @@ func (n *Node) Explain(r Result) (Explanation, bool) {
 	}
 	drop, _ := pipeline.Denied(r.report)
 	reason, ok := n.agent.loop.ExplainDrop(drop)
-	return Explanation{FromPod: reason.From, ToPod: reason.To, Policies: reason.Policies, Why: reason.Why}, ok
+	return Explanation{FromPod: reason.From, ToPod: reason.To, Policies: reason.Policies, Why: reason.Why,
+		Name: reason.Name}, ok
 }
 
 // Informed reports whether the node's agent has received every event of its switch and its kernel.

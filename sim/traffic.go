@@ -1,10 +1,8 @@
 package sim
 
 import (
-	"cmp"
 	"fmt"
 	"net/netip"
-	"slices"
 	"strings"
 	"time"
 
@@ -31,36 +29,6 @@ const (
 	Unclosed Verdict = "unclosed"
 )
 
-// Source is where traffic comes from.
-type Source struct {
-	Name  string // node/N, a Pod, an external
-	NS    *host.Netns
-	Node  *Node     // where the Pod or process runs; nil for an external
-	Ext   *External // set for an external
-	Pod   string    // namespace/name, "" if it is none
-	addrs []netip.Addr
-}
-
-// Addr returns the source's address of the family, invalid if it has none.
-func (s *Source) Addr(v6 bool) netip.Addr {
-	for _, a := range s.addrs {
-		if a.Is6() == v6 {
-			return a
-		}
-	}
-	return netip.Addr{}
-}
-
-// AddrTo returns the address with which the source sends to dst. A Pod with several interfaces has one for each.
-func (s *Source) AddrTo(dst netip.Addr) netip.Addr {
-	if s.NS != nil && (s.Pod != "" && len(s.addrs) > 1 || dst.IsLoopback()) {
-		if a := s.NS.SourceTo(dst); a.IsValid() {
-			return a
-		}
-	}
-	return s.Addr(dst.Is6())
-}
-
 // Flow is one connection, or one datagram and its answer.
 type Flow struct {
 	From  *Source
@@ -79,6 +47,9 @@ type Flow struct {
 	EveryEndpoint bool
 	// Unbound makes the connections of such a stream leave no trace, so that session affinity does not bind its client.
 	Unbound bool
+	// Patient lets virtual time pass if an agent holds a packet for a rule with domain names. It must not be set from
+	// within an event of the world. Without it, such a packet counts as denied.
+	Patient bool
 }
 
 // Result is what a flow experienced.
@@ -138,6 +109,11 @@ type flight struct {
 	switched bool
 	// endpoint is the last destination, other than the dialled one, with which the request left a switch.
 	endpoint netip.AddrPort
+	// reply is what a server answers in place of an echo.
+	reply string
+	// heldBy is the agent that holds the packet, and awaited is set while the client waits for that.
+	heldBy  *proc
+	awaited bool
 }
 
 func newTraffic(w *World) *traffic {
@@ -155,6 +131,9 @@ func (t *traffic) server(name string, proto uint8, port uint16) host.Handler {
 			f.result.Arrived = true
 			f.result.Backend, f.result.Port = name, port
 			f.result.Source, f.result.To = in.Src, in.Dst
+			if f.reply != "" {
+				return replyTo(in, f.reply)
+			}
 		}
 		return &packet.Packet{Payload: in.Payload}
 	}
@@ -228,246 +207,6 @@ func (t *traffic) sport(f *Flow) uint16 {
 	return n
 }
 
-// Probe makes a new connection (or sends a datagram or an echo request) and returns what it
-// experienced, also at its close. It takes no virtual time.
-func (w *World) Probe(f Flow) (Result, error) {
-	c, err := w.traffic.dial(&f)
-	if err != nil {
-		return Result{}, err
-	}
-	c.finish()
-	c.close()
-	return c.last, nil
-}
-
-// Conn is a connection that stays open: its packets have one 5-tuple.
-type Conn struct {
-	t        *traffic
-	flow     Flow
-	src      netip.Addr
-	sport    uint16
-	open     bool
-	closeFn  func() bool // closes the socket, false if it is gone already
-	last     Result
-	at       netip.AddrPort // where the last packet came to
-	endpoint netip.AddrPort // where it was sent to
-	answer   *packet.Packet
-	seq      uint32
-	// established is set once the other end has accepted a TCP connection.
-	established bool
-	// Reset is set once the connection was refused or reset.
-	Reset bool
-}
-
-// Last returns what the last packet of the connection experienced.
-func (c *Conn) Last() Result { return c.last }
-
-// Open makes a connection that is kept.
-func (w *World) Open(f Flow) (*Conn, error) { return w.traffic.dial(&f) }
-
-// Close ends a connection.
-func (c *Conn) Close() { c.close() }
-
-func (c *Conn) close() {
-	if !c.open {
-		return
-	}
-	c.open = false
-	// What a peek leaves behind is undone, and its connections have a port each.
-	if c.closeFn() && c.established && !c.Reset && c.t.w.peek == nil {
-		c.reset()
-	}
-}
-
-// reset ends a TCP connection for all who track it, so that its port can be used again at once. Clients on real nodes
-// do the same (SO_LINGER of 0 s) with streams and open connections.
-func (c *Conn) reset() {
-	p := c.packet()
-	p.TCPFlags, p.Size = packet.RST|packet.ACK, 0
-	c.send(p, &Result{})
-}
-
-func (t *traffic) dial(f *Flow) (*Conn, error) {
-	c := &Conn{t: t, flow: *f}
-	if !f.To.IsValid() {
-		c.last = Result{Verdict: Drop, Cause: CauseNoAddress, Note: "the other end has no address"}
-		return c, nil
-	}
-	v6 := f.To.Is6()
-	c.src = f.From.AddrTo(f.To)
-	if !c.src.IsValid() {
-		c.last = Result{Verdict: Drop, Cause: CauseNoAddress,
-			Note: f.From.Name + " has no address of the family of " + f.To.String()}
-		return c, nil
-	}
-	if f.Bind.IsValid() {
-		if f.Bind.Is6() != v6 {
-			c.last = Result{Verdict: Drop, Cause: CauseNoAddress,
-				Note: f.Bind.String() + " is not of the family of " + f.To.String()}
-			return c, nil
-		}
-		c.src = f.Bind
-	}
-	if f.From.NS == nil {
-		c.last = Result{Verdict: Drop, Cause: CauseNotRunning, Note: f.From.Name + " does not run"}
-		return c, nil
-	}
-	c.sport = t.sport(f)
-	if f.From.Ext != nil {
-		if err := f.From.Ext.prepare(f.To, f.Next); err != nil {
-			return nil, fmt.Errorf("%s: next hop for %s: %w", f.From.Name, f.To, err)
-		}
-	}
-	remote := netip.AddrPortFrom(f.To, f.Port)
-	if f.Proto == packet.ProtoICMP || f.Proto == packet.ProtoICMPv6 {
-		remote = netip.AddrPortFrom(f.To, 0)
-	}
-	closeFn, err := f.From.NS.Connect(f.Proto, c.sport, remote, func(in *packet.Packet) {
-		c.answer = in.Clone()
-		if t.cur != nil && t.cur.id == in.Trace {
-			t.cur.answered = true
-		}
-	})
-	if err != nil {
-		return nil, fmt.Errorf("%s: port %d: %w", f.From.Name, c.sport, err)
-	}
-	c.closeFn, c.open = closeFn, true
-	first := c.packet()
-	if f.Proto == packet.ProtoTCP {
-		first.TCPFlags = packet.SYN
-	}
-	fl := c.exchange(first)
-	// A peek gives its probes ports that no connection has.
-	if w := t.w; w.OnArrival != nil && fl.at.IsValid() &&
-		(f.SPort == 0 || w.peek != nil && f.SPort-peekPortFirst < peekPorts) {
-		w.OnArrival(*f, fl.seenSrc, fl.at)
-	}
-	return c, nil
-}
-
-func (c *Conn) packet() *packet.Packet {
-	f := &c.flow
-	p := &packet.Packet{Proto: f.Proto, TTL: 64, Size: f.Size, DF: f.DF, SrcPort: c.sport, DstPort: f.Port, Seq: c.seq}
-	src := c.src
-	if f.From.Pod == "" && f.From.Ext == nil && !f.Bind.IsValid() {
-		// A process of the node binds to no address: the route decides.
-		src = netip.Addr{}
-	}
-	p.SetIPs(src, f.To)
-	switch f.Proto {
-	case packet.ProtoICMP:
-		p.ICMPType, p.ICMPID, p.SrcPort, p.DstPort = packet.ICMPEchoRequest, c.sport, 0, 0
-	case packet.ProtoICMPv6:
-		p.ICMPType, p.ICMPID, p.SrcPort, p.DstPort = packet.ICMPv6EchoRequest, c.sport, 0, 0
-	}
-	return p
-}
-
-// Send sends one more packet of the connection.
-func (c *Conn) Send() Result {
-	if !c.open {
-		c.last = Result{Verdict: Drop, Cause: CauseClosed, Note: "the connection is closed"}
-		return c.last
-	}
-	p := c.packet()
-	if c.flow.Proto == packet.ProtoTCP {
-		p.TCPFlags = packet.ACK | packet.PSH
-		p.Payload = "data"
-	}
-	c.exchange(p)
-	return c.last
-}
-
-// exchange sends a packet and waits for what comes back at once.
-func (c *Conn) exchange(p *packet.Packet) *flight {
-	t := c.t
-	if c.flow.HTTP {
-		p.Payload = "GET /healthz"
-	}
-	var r Result
-	c.answer = nil
-	fl, err := c.send(p, &r)
-	r.SPort = c.sport
-	c.judge(&r, fl, err)
-	c.last, c.at, c.endpoint = r, fl.at, cmp.Or(fl.at, fl.endpoint)
-	if r.Denied != nil && !fl.at.IsValid() {
-		c.endpoint = r.Denied.To
-	}
-	t.w.log.Add(t.w.queue.Now(), "packet", c.flow.From.Name,
-		fmt.Sprintf("%s %s:%d %s backend=%s source=%s", packet.ProtoName(c.flow.Proto), c.flow.To, c.flow.Port,
-			r.Verdict,
-			r.Backend, r.Source))
-	return fl
-}
-
-// send sends a packet, and notes in r where it came.
-func (c *Conn) send(p *packet.Packet, r *Result) (*flight, error) {
-	t := c.t
-	t.next++
-	p.Trace = t.next
-	// Open vSwitch ignores an RST with another sequence number than the next one. A payload has no length on the wire.
-	if p.TCPFlags&packet.SYN != 0 {
-		c.seq++
-	} else if p.Size > 0 {
-		empty := *p
-		empty.Size = 0
-		c.seq += uint32(max(0, p.Size-empty.Length()))
-	}
-	prev := t.cur
-	fl := &flight{id: p.Trace, result: r, from: c.flow.From, src: c.src, sport: c.sport, dialled: c.flow.To,
-		size: p.Size}
-	t.cur = fl
-	err := c.flow.From.NS.Send(p)
-	t.cur = prev
-	return fl, err
-}
-
-// TooBig is the note of a packet whose sender was told that it is too big for the path.
-const TooBig = "too big for the path"
-
-// judge turns the answer into a verdict.
-func (c *Conn) judge(r *Result, fl *flight, err error) {
-	f := &c.flow
-	if r.Via == "" && f.From.Node != nil {
-		r.Via = f.From.Node.name
-	}
-	if r.ReplyVia == "" && r.Arrived {
-		r.ReplyVia = c.t.nodeOf(r.Backend)
-	}
-	a := c.answer
-	r.Verdict = Drop
-	switch {
-	case err != nil && a == nil:
-		r.explain(CauseSendFailed, err.Error())
-		return
-	case a == nil:
-		return
-	case a.TooBig():
-		r.explain(CauseTooBig, TooBig)
-	case c.t.w.program != nil && portUnreachable(a):
-		r.Verdict = Reject // iptables' REJECT, which kube-proxy uses, answers from an address of the node
-	case a.Src != f.To:
-		r.explain(CauseWrongSource, "an answer came from "+a.Src.String()+", not from "+f.To.String())
-		return
-	case a.IsICMPError():
-		r.Verdict = Reject
-	case a.Proto == packet.ProtoTCP && a.TCPFlags&packet.RST != 0:
-		r.Verdict = Reject
-		c.Reset = true
-	case f.HTTP && a.Payload == "":
-		r.explain(CauseNoResponse, "the connection was accepted, and nothing answered the request")
-	default:
-		r.Verdict = OK
-		c.established = f.Proto == packet.ProtoTCP
-		if f.HTTP {
-			_, _ = fmt.Sscanf(a.Payload, "HTTP/1.1 %d", &r.HTTP)
-		}
-		if !r.Arrived {
-			c.t.kernelAnswer(r, fl)
-		}
-	}
-}
-
 // kernelAnswer fills in who answered where no process of ours did: echo requests are answered by the kernel.
 func (t *traffic) kernelAnswer(r *Result, f *flight) {
 	r.Arrived = true
@@ -505,55 +244,6 @@ func (t *traffic) nodeOf(backend string) string {
 	}
 	return backend
 }
-
-// NodeSource returns a node's own processes as a source.
-func (w *World) NodeSource(n *Node) *Source {
-	s := &Source{Name: "node/" + n.name, NS: n.ns, Node: n, addrs: n.addresses()}
-	if !n.up {
-		s.NS = nil
-	}
-	return s
-}
-
-// ExternalSource returns an external host as a source.
-func (w *World) ExternalSource(x *External) *Source {
-	return &Source{Name: x.name, NS: x.ns, Ext: x, addrs: x.addrs}
-}
-
-// PodSource returns the newest running sandbox of a Pod as a source, or the node for a Pod that uses
-// its node's network.
-func (w *World) PodSource(key string) (*Source, error) {
-	node, known, hostNet := w.kubelet.NodeOf(key)
-	if hostNet {
-		return w.NodeSource(w.nodes[node]), nil
-	}
-	s := w.kubelet.SandboxOf(key)
-	if s == nil {
-		if !known {
-			return nil, fmt.Errorf("pod %s is not known", key)
-		}
-		return &Source{Name: key, Node: w.nodes[node], Pod: key}, nil
-	}
-	src := &Source{Name: key, Node: w.nodes[s.Node], Pod: key}
-	// The containers of a Pod start when its ADD has been answered.
-	if !s.Lost() && s.Result != nil {
-		src.NS = s.Net
-		for _, p := range s.Net.Addresses() {
-			if !p.Addr().IsLinkLocalUnicast() {
-				src.addrs = append(src.addrs, p.Addr())
-			}
-		}
-		// Those of secondary interfaces come last.
-		given := s.Addresses()
-		further := func(a netip.Addr) bool { return !slices.Contains(given, a) }
-		src.addrs = append(slices.DeleteFunc(slices.Clone(src.addrs), further),
-			slices.DeleteFunc(src.addrs, func(a netip.Addr) bool { return !further(a) })...)
-	}
-	return src, nil
-}
-
-// Shape sets size and don't-fragment of the packets that follow.
-func (c *Conn) Shape(size int, df bool) { c.flow.Size, c.flow.DF = size, df }
 
 // endpointHost is the machine that answers for the endpoints of Services without selector.
 const endpointHost = "endpoints"

@@ -20,6 +20,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"towtank/agent/config"
+	"towtank/sim/dns"
 	"towtank/sim/fabric"
 	"towtank/sim/gossip"
 	"towtank/sim/host"
@@ -56,6 +57,8 @@ type Options struct {
 	NetworkPolicy        string // default enforce
 	FlowLog              string // with all, the nodes always record allowed connections
 	Encryption           string // the setting with which nodes begin; it needs the datapath system
+	Resolvers            []string
+	MinDomainTTL         time.Duration
 	MemberTimeout        time.Duration
 	MemberRejoin         time.Duration
 	AuditEvery           time.Duration
@@ -155,6 +158,8 @@ type World struct {
 	// OnArrival, if set, is told of each new connection whose first packet came to a Pod or a machine, whether it is
 	// answered or not: of its source and destination there. One with a port of the client's choice may not be new.
 	OnArrival func(f Flow, source netip.Addr, at netip.AddrPort)
+	// OnAnswer, if set, is told of each reply of DNS that has reached its client, see Ask.
+	OnAnswer func(f Flow, x dns.Exchange, r Result)
 	// BeforeEffect, if set, is called before a write of an agent takes effect.
 	BeforeEffect func(n *Node)
 	// OnProgramWrite, if set, gets each write of a Program to a node, and has to call it.

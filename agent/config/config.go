@@ -2,6 +2,7 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -54,6 +55,10 @@ type Config struct {
 	RecordsPerSecond int `json:",omitempty"`
 	// Encryption is off, preferred or required. The empty value means off.
 	Encryption string `json:",omitempty"`
+	// Resolvers are the servers whose answers count for rules with domain names: addresses, or Services as
+	// namespace/name. MinDomainTTL is how long an answer counts at least. Both have defaults, see domains.go.
+	Resolvers    []string      `json:",omitempty"`
+	MinDomainTTL time.Duration `json:",omitempty"`
 	// ToHost is the gateway port, and ToNodes the tunnel port; see UsePorts.
 	ToHost, ToNodes BridgePort
 	// Thresholds are for tests. No setting leads to them.
@@ -188,7 +193,7 @@ func (c *Config) ValidateSettings() error {
 	if c.MaxEgressIPsPerNode < 0 || c.MaxEgressIPsPerNode > MaxMarks {
 		return fmt.Errorf("config: maxEgressIPsPerNode %d: allowed are 0 to %d", c.MaxEgressIPsPerNode, MaxMarks)
 	}
-	return c.validateEncryption()
+	return cmp.Or(c.validateEncryption(), c.validateDomains())
 }
 
 // Validate names the first field that has a value which is not allowed.

@@ -14,4 +14,6 @@ type Thresholds struct {
 	RulesPerHash int // policy rules whose IDs share a hash
 	RelayPeers   int // nodes to which one flow copies an ICMP error
 	StandIns     int // external IPv4 addresses that the agent serves
+
+	DomainAddresses int // that a Pod has received from DNS, and that rules allow; at least 4
 }

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"net/netip"
 
+	"towtank/agent/internal/dns"
 	of "towtank/datapath/openflow"
 )
 
@@ -15,46 +16,61 @@ type headers struct {
 	fragment, opens bool
 }
 
-// readHeaders reads an Ethernet frame. It returns false if that is not IP, is cut off, or is a later fragment.
-func readHeaders(frame []byte) (h headers, ok bool) {
+// ReadIP reads the IP packet in an Ethernet frame. Its data ends early if the frame is cut off. It returns false if the
+// frame is not IP, or ends within the headers.
+func ReadIP(frame []byte) (p dns.Packet, ok bool) {
 	const (
 		ethernet                  = 14
 		hopByHop, routing, option = 0, 43, 60 // extension headers of IPv6
 		fragmentHeader            = 44
-		syn, ack, rst             = 0x02, 0x10, 0x04
-		echo, echo6               = 8, 128
 	)
 	be := binary.BigEndian
 	if len(frame) < ethernet+20 {
-		return h, false
+		return p, false
 	}
-	var src, dst netip.Addr
-	ip, size, offset := frame[ethernet:], 40, uint16(0)
+	ip, size, length := frame[ethernet:], 40, 0
 	switch kind := be.Uint16(frame[12:]); {
 	case kind == of.EthTypeIPv4:
-		src, dst = netip.AddrFrom4([4]byte(ip[12:])), netip.AddrFrom4([4]byte(ip[16:]))
-		h.proto, size = ip[9], int(ip[0]&15)*4
-		h.fragment, offset = be.Uint16(ip[6:])&0x3fff != 0, be.Uint16(ip[6:])&0x1fff
+		p.From, p.To = netip.AddrFrom4([4]byte(ip[12:])), netip.AddrFrom4([4]byte(ip[16:]))
+		p.Proto, size, length = ip[9], int(ip[0]&15)*4, int(be.Uint16(ip[2:]))
+		p.ID, p.More, p.Offset = uint32(be.Uint16(ip[4:])), ip[6]&0x20 != 0, 8*int(be.Uint16(ip[6:])&0x1fff)
 	case kind == of.EthTypeIPv6 && len(ip) >= size:
-		src, dst, h.proto = netip.AddrFrom16([16]byte(ip[8:])), netip.AddrFrom16([16]byte(ip[24:])), ip[6]
-		for len(ip) >= size+8 && offset == 0 {
-			if next := ip[size]; h.proto == fragmentHeader {
-				h.fragment, offset = true, be.Uint16(ip[size+2:])>>3
-				h.proto, size = next, size+8
-			} else if h.proto == hopByHop || h.proto == routing || h.proto == option {
-				h.proto, size = next, size+8+8*int(ip[size+1])
+		p.From, p.To, p.Proto = netip.AddrFrom16([16]byte(ip[8:])), netip.AddrFrom16([16]byte(ip[24:])), ip[6]
+		length = size + int(be.Uint16(ip[4:]))
+		for len(ip) >= size+8 && p.Offset == 0 {
+			if next := ip[size]; p.Proto == fragmentHeader {
+				p.ID, p.More, p.Offset = be.Uint32(ip[size+4:]), ip[size+3]&1 != 0, int(be.Uint16(ip[size+2:])&^7)
+				p.Proto, size = next, size+8
+			} else if p.Proto == hopByHop || p.Proto == routing || p.Proto == option {
+				p.Proto, size = next, size+8+8*int(ip[size+1])
 			} else {
 				break
 			}
 		}
 	default:
-		return h, false
+		return p, false
 	}
-	if offset != 0 || size > len(ip) {
+	if size > min(length, len(ip)) {
+		return p, false
+	}
+	p.Data = ip[size:min(length, len(ip))] // a short frame is padded
+	return p, true
+}
+
+// readHeaders reads an Ethernet frame. It returns false if that is not IP, is cut off, or is a later fragment.
+func readHeaders(frame []byte) (h headers, ok bool) {
+	const (
+		syn, ack, rst = 0x02, 0x10, 0x04
+		echo, echo6   = 8, 128
+	)
+	be := binary.BigEndian
+	p, ok := ReadIP(frame)
+	h.proto, h.fragment = p.Proto, p.More || p.Offset != 0
+	if !ok || p.Offset != 0 {
 		return h, false
 	}
 	var srcPort, dstPort uint16
-	switch l4 := ip[size:]; h.proto {
+	switch l4 := p.Data; h.proto {
 	case of.ProtoTCP, of.ProtoUDP, of.ProtoSCTP:
 		if len(l4) < 4 || h.proto == of.ProtoTCP && len(l4) < 14 {
 			return h, false
@@ -64,12 +80,12 @@ func readHeaders(frame []byte) (h headers, ok bool) {
 			h.sequence, h.opens = be.Uint32(l4[4:]), l4[13]&(syn|ack|rst) == syn
 		}
 	case of.ProtoICMP, of.ProtoICMPv6:
-		if h.opens = len(l4) >= 6 && (l4[0] == echo && src.Is4() || l4[0] == echo6 && src.Is6()); h.opens {
+		if h.opens = len(l4) >= 6 && (l4[0] == echo && p.From.Is4() || l4[0] == echo6 && p.From.Is6()); h.opens {
 			srcPort = be.Uint16(l4[4:])
 		}
 	default:
 		h.opens = true
 	}
-	h.src, h.dst = netip.AddrPortFrom(src, srcPort), netip.AddrPortFrom(dst, dstPort)
+	h.src, h.dst = netip.AddrPortFrom(p.From, srcPort), netip.AddrPortFrom(p.To, dstPort)
 	return h, true
 }

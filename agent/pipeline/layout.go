@@ -60,6 +60,7 @@ var tableNames = map[uint8]string{
 	TableEgressMark: "EgressMark",
 	TableEgressQoS:  "EgressQoS", TableDecTTL: "DecTTL", TableSNATMark: "SNATMark", TableSNAT: "SNAT",
 	TableL2Forwarding: "L2Forwarding", TableCommit: "Commit", TableOutput: "Output", TableSegment: "Segment",
+	tableAnswers:     "Answers",
 	tablePolicyStart: "PolicyStart", tablePolicyAllowed: "PolicyAllowed", tablePolicyDenied: "PolicyDenied",
 	tableEgressAdmin: "EgressAdmin", tableEgressAdmin + 1: "EgressNetworkPolicy",
 	tableEgressAdmin + 2: "EgressBaseline",
@@ -105,6 +106,7 @@ var (
 	regDeniedBy   = openflow.Reg(8).All()         // see rule.Drop
 	regZero       = openflow.Reg(9)               // is never written, see PolicyClause
 	regProto      = openflow.Reg(10).Range(0, 7)  // for policies
+	regReleased   = openflow.Reg(10).Range(8, 15) // not 0 if the agent has held it, see Release
 	regAllowedBy  = openflow.Reg(11).All()        // see ObservedRule
 )
 
@@ -179,6 +181,13 @@ const userdataDenied = 2
 
 // userdataObserved marks the copies of allowed connections.
 const userdataObserved = 3
+
+// These mark the copies of DNS answers, the denied packets that the agent holds, and the flows that store answers.
+const (
+	userdataAnswer = 4 + iota
+	userdataHeld
+	userdataRemembered
+)
 
 // TablePolicyDenied is the table that reports and drops what policies deny.
 const TablePolicyDenied = tablePolicyDenied

@@ -97,6 +97,12 @@ type Report struct {
 	packetMark  uint32
 }
 
+// Drop returns the connection as policies have seen it.
+func (r *Report) Drop() policy.Drop {
+	return policy.Drop{Direction: r.Direction, By: r.DeniedBy, From: r.Client.Addr(), To: r.Server.Addr(), Proto: r.Proto,
+		Port: r.Server.Port()}
+}
+
 // IsOwn reports whether a process of the node has sent the packet, which policies always allow. It is what
 // ownConnections matches.
 func (n *Node) IsOwn(r *Report) bool {

@@ -195,6 +195,10 @@ func (n *Node) PolicyClause(l *List, c uint64, p policy.Place, network netip.Pre
 			match = append(match, regPort.Field.IsMasked(of.Num(uint64(ports.First)), of.Num(uint64(mask))))
 		}
 	}
+	n.clause(l, c, p, match, rules)
+}
+
+func (n *Node) clause(l *List, c uint64, p policy.Place, match []of.Term, rules []of.Action) {
 	// Open vSwitch takes the clauses of all flows of a priority that match. Further ones differ in a way that is none.
 	part := uint64(0)
 	for some := range slices.Chunk(rules, cmp.Or(n.Cfg.Thresholds.Conjunctions, mostConjunctions)) {
@@ -211,7 +215,8 @@ func (n *Node) PolicyClause(l *List, c uint64, p policy.Place, network netip.Pre
 func Denied(in *of.PacketIn) (d policy.Drop, ok bool) {
 	const ethType, ip = 12, 14 // offsets in a frame
 	frame := in.Packet
-	if len(in.Userdata) == 0 || in.Userdata[0] != userdataDenied || len(frame) < ip+20 {
+	isDenied := len(in.Userdata) > 0 && in.Userdata[0] == userdataDenied
+	if !isDenied && !IsHeld(in.Userdata) || len(frame) < ip+20 {
 		return d, false
 	}
 	bitsOf := func(r of.Range) uint64 { return bitsIn(in, r) }

@@ -8,7 +8,9 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -19,7 +21,7 @@ import (
 )
 
 const (
-	// mostWaiting is how many reports of allowed connections, and how many others, may wait for the loop.
+	// mostWaiting is how many reports of each kind may wait for the loop.
 	mostWaiting = 4000
 	// logEvery and countEvery are how often the flow log is written, and how often the meters are read.
 	logEvery   = 250 * time.Millisecond
@@ -31,12 +33,22 @@ type Connections struct {
 	q    *Queue
 	loop func() *agent.Loop
 
+	held atomic.Int32 // how many calls of Hold wait for the loop
+
 	mu      sync.Mutex
-	waiting []pipeline.Report
+	waiting []report
+	answers int    // how many of those are DNS answers
 	copies  int    // how many of those are of allowed connections
 	missed  uint64 // the other reports that were discarded since the meters were read
 	// reported is set if the meters may have changed since they were read.
 	reported bool
+}
+
+// report is a connection, or else the frame of a DNS answer. They share a queue, so that the loop knows the name of an
+// address when it records the first connection to it.
+type report struct {
+	pipeline.Report
+	answer []byte
 }
 
 // NewConnections returns a Connections without reports. loop is called on the queue's goroutine.
@@ -46,19 +58,26 @@ func NewConnections(q *Queue, loop func() *agent.Loop) *Connections {
 
 // PacketIn takes a packet of the switch, on any goroutine. All reports that wait are one event for the loop.
 func (c *Connections) PacketIn(in *openflow.PacketIn) {
-	r, ok := pipeline.Reported(in)
-	if !ok {
+	var r report
+	var ok bool
+	if pipeline.IsAnswer(in.Userdata) {
+		r.answer = slices.Clone(in.Packet)
+	} else if r.Report, ok = pipeline.Reported(in); !ok {
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.reported = true
 	switch {
+	case r.answer != nil && c.answers == mostWaiting:
+		return
+	case r.answer != nil:
+		c.answers++
 	case r.Copied && c.copies == mostWaiting:
 		return // the meter has counted it
 	case r.Copied:
 		c.copies++
-	case len(c.waiting)-c.copies == mostWaiting:
+	case len(c.waiting)-c.copies-c.answers == mostWaiting:
 		c.missed++
 		return
 	}
@@ -70,11 +89,28 @@ func (c *Connections) PacketIn(in *openflow.PacketIn) {
 func (c *Connections) record() {
 	c.mu.Lock()
 	batch := c.waiting
-	c.waiting, c.copies = nil, 0
+	c.waiting, c.copies, c.answers = nil, 0, 0
 	c.mu.Unlock()
 	for i := range batch {
-		c.loop().Record(&batch[i])
+		if r := &batch[i]; r.answer != nil {
+			c.loop().Answer(r.answer)
+		} else {
+			c.loop().Record(&r.Report)
+		}
 	}
+}
+
+// Hold takes a denied packet that the loop may allow in a moment, on any goroutine. It calls send once.
+func (c *Connections) Hold(in *openflow.PacketIn, send func([]openflow.Action)) {
+	if c.held.Add(1) > mostWaiting {
+		c.held.Add(-1)
+		send(pipeline.Release(0))
+		return
+	}
+	c.q.Post(func() {
+		c.held.Add(-1)
+		c.loop().Hold(in, send)
+	})
 }
 
 // CountLosses reads the meters once a second until ctx ends, unless the node is not observed and nothing is reported.
@@ -186,4 +222,12 @@ func (c *Connections) sample(s *sample) {
 	const help = "Reports of new connections that did not reach the agent."
 	s.counter("connection_reports_lost_total", help, p.Lost, "verdict", "allowed")
 	s.counter("connection_reports_lost_total", help, p.LostDenied, "verdict", "denied")
+
+	d := c.loop().DomainCounts()
+	s.gauge("domain_addresses", "Addresses that Pods have received from trusted resolvers, and that have not expired.",
+		d.Addresses)
+	s.counter("domain_answers_total", "DNS answers that the agent has read.", d.Answers)
+	s.counter("domain_evictions_total", "Allowed addresses that were forgotten early because a Pod has too many.",
+		d.Evicted)
+	s.counter("domain_held_packets_total", "Denied packets that have waited for a DNS answer or its flows.", d.Held)
 }

@@ -24,8 +24,10 @@ type Drop struct {
 	From      netip.Addr `json:"from"`
 	To        netip.Addr `json:"to"` // through a Service: its endpoint
 	// FromPod and ToPod have the addresses, as far as the agent knows.
-	FromPod  string `json:"fromPod,omitempty"`
-	ToPod    string `json:"toPod,omitempty"`
+	FromPod string `json:"fromPod,omitempty"`
+	ToPod   string `json:"toPod,omitempty"`
+	// Name is the domain name for which the client has received the address To.
+	Name     string `json:"name,omitempty"`
 	Protocol string `json:"protocol,omitempty"` // TCP, UDP or SCTP; "" for others
 	Port     uint16 `json:"port,omitempty"`
 	// Policies are each a kind and a name. Why says what would have to match.
@@ -49,7 +51,7 @@ func (d *Drop) Print(w io.Writer) {
 		port = fmt.Sprintf("%s %d", d.Protocol, d.Port)
 	}
 	fmt.Fprintf(w, "%s  %s -> %s, %s: %s %d on %s, by %s\n  %s\n", d.Last.Format(time.TimeOnly), end(d.From, d.FromPod),
-		end(d.To, d.ToPod), port, what, d.Packets, d.Direction, cmp.Or(strings.Join(d.Policies, ", "), "no policy"),
+		end(d.To, cmp.Or(d.ToPod, d.Name)), port, what, d.Packets, d.Direction, cmp.Or(strings.Join(d.Policies, ", "), "no policy"),
 		d.Why)
 }
 
@@ -99,6 +101,9 @@ func (d *Drops) note(key rule.Drop, now time.Time) {
 	if explain == nil {
 		return // the flows of an agent with another setting
 	}
+	if d.loop().DeniedEarly(key) {
+		return
+	}
 	x := cmp.Or(d.recent[key], d.older[key], &Drop{
 		Direction: key.Direction.String(), From: key.From, To: key.To, Protocol: rule.ProtocolName(key.Proto),
 		Port: key.Port, Audit: env.Cfg.NetworkPolicy == config.PolicyAudit,
@@ -110,6 +115,7 @@ func (d *Drops) note(key rule.Drop, now time.Time) {
 	if now.Sub(x.explained) >= explainAnew {
 		r := explain(key)
 		x.FromPod, x.ToPod, x.Policies, x.Why, x.explained = r.From, r.To, r.Policies, r.Why, now
+		x.Name = r.Name
 		env.Log.V(2).Info("Policies deny a connection", "audit", x.Audit, "direction", x.Direction, "from", x.From,
 			"to", x.To, "protocol", x.Protocol, "port", x.Port, "policies", x.Policies, "why", x.Why)
 	}

@@ -32,6 +32,7 @@ import (
 	"towtank/e2e/fabric"
 	"towtank/e2e/space"
 	"towtank/e2e/traffic"
+	"towtank/internal/netpol"
 	"towtank/scenarios"
 	"towtank/scenarios/check"
 	"towtank/scenarios/lang"
@@ -70,6 +71,7 @@ type cluster struct {
 	cut      bool              // there was a partition, or loss
 	ports    map[string]uint16 // next source port by source
 	tokens   uint64
+	answers  netpol.Answers
 	// changing is how many CNI calls are under way that change ports, portsChanged when the last one ended.
 	changing     int
 	portsChanged time.Time

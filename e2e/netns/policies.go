@@ -19,7 +19,7 @@ import (
 // policies returns what is in force while the cluster is calm, nil if nothing is.
 func (c *cluster) policies() (s *netpol.State) {
 	if c.opts.NetworkPolicy == config.PolicyEnforce {
-		c.api.Do(func(k *kube.Cluster) { s = netpol.Read(k) })
+		c.api.Do(func(k *kube.Cluster) { s = netpol.Read(k).WithNames(c.names) })
 	}
 	return s
 }

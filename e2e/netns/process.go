@@ -33,8 +33,17 @@ func settings(o lang.Options) ([]byte, error) {
 		NetworkPolicy: policyMode(o.NetworkPolicy),
 		FlowLog:       policyMode(o.FlowLog),
 		Encryption:    policyMode(o.Encryption),
-		LeaveOnStop:   true, // agent N stop; agent N restart kills
+		Resolvers:     o.Resolvers, MinDomainTTL: unlessZero(o.MinDomainTTL),
+		LeaveOnStop: true, // agent N stop; agent N restart kills
 	})
+}
+
+// unlessZero leaves out a setting that released agents do not know.
+func unlessZero(d time.Duration) string {
+	if d == 0 {
+		return ""
+	}
+	return d.String()
 }
 
 // policyMode leaves the setting out if policies are off: that is the default, and agents of version 0.1 refuse the key.

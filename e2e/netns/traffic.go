@@ -140,7 +140,10 @@ const (
 )
 
 // dial makes a connection and asks once.
-func (c *cluster) dial(f scenarios.Flow, end ending) (*conn, error) {
+func (c *cluster) dial(f scenarios.Flow, end ending) (*conn, error) { return c.dialFor(f, end, nil) }
+
+// dialFor is dial with a reply that the client dictates, unless that is nil.
+func (c *cluster) dialFor(f scenarios.Flow, end ending, reply *[][]byte) (*conn, error) {
 	keep := end == keptOpen
 	from, err := c.source(f.From)
 	if err != nil {
@@ -172,7 +175,7 @@ func (c *cluster) dial(f scenarios.Flow, end ending) (*conn, error) {
 	}
 	k.to = peer.Flow{
 		Proto: protocols[f.Proto], To: f.To, Port: f.Port, SPort: sport, Size: f.Size, DF: f.DF, HTTP: f.HTTP,
-		Token: c.token(), Mark: mark, Finish: end == finished,
+		Token: c.token(), Mark: mark, Finish: end == finished, Reply: reply,
 	}
 	if k.to.Proto == "" {
 		return nil, fmt.Errorf("protocol %s: the kernel has none", packet.ProtoName(f.Proto))

@@ -56,6 +56,9 @@ func dial(f *Flow) (c *conn, r Result, err error) {
 	if f.HTTP {
 		return c, c.get(), nil
 	}
+	if f.Reply != nil {
+		return c, c.dictate(), nil
+	}
 	return c, c.send(f), nil
 }
 

@@ -54,6 +54,8 @@ type Flow struct {
 	Mark  int        `json:"mark"`  // of its packets in their own network namespace; 0: none
 	// Finish has Dial close a connection of TCP by a FIN, and wait for the server's. Without it an RST ends it.
 	Finish bool `json:"finish,omitempty"`
+	// Reply, unless it is nil, has the pieces that the server is to send in place of its usual answer.
+	Reply *[][]byte `json:"reply,omitempty"`
 }
 
 // Result is what a flow experienced.

@@ -132,8 +132,10 @@ func (s *server) talk(c *net.TCPConn) {
 			}
 			continue
 		}
-		if _, err := c.Write(s.answer(strings.TrimSpace(line), source, to)); err != nil {
-			return
+		for _, piece := range s.answers(strings.TrimSpace(line), source, to) {
+			if _, err := c.Write(piece); err != nil {
+				return
+			}
 		}
 	}
 }
@@ -190,7 +192,9 @@ func (s *server) answerDatagrams(c *net.UDPConn) {
 			continue // an ICMP error about an earlier answer
 		}
 		to, info := destination(oob[:m])
-		_, _, _ = c.WriteMsgUDPAddrPort(s.answer(string(b[:n]), from.Addr(), to), info, from)
+		for _, piece := range s.answers(string(b[:n]), from.Addr(), to) {
+			_, _, _ = c.WriteMsgUDPAddrPort(piece, info, from)
+		}
 	}
 }
 

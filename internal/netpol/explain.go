@@ -38,6 +38,7 @@ func (s *State) Denial(d Direction, c Connection) *Reason {
 		keys := j.isolating()
 		r.Text = fmt.Sprintf("%s %s: %s", denying(keys), j.what(), j.missed(keys))
 	}
+	r.Text += j.aboutNames()
 	return r
 }
 
@@ -224,7 +225,7 @@ func (j *judging) missed(keys []string) string {
 // text says what a rule is for: its peers, its ports, or both.
 func (r rule) text(peers, ports bool) string {
 	if r.failsClosed {
-		return "everybody, as it has domainNames, which are not supported"
+		return "everybody, as it has domainNames, which only an Accept may have"
 	}
 	var who, where []string
 	for i := range r.peers {
@@ -258,7 +259,7 @@ func (p *peer) String() string {
 	case p.nodes != nil:
 		return withLabels("nodes", p.nodes)
 	case p.domains != nil:
-		return some(p.domains, " or ") + " (domainNames are not supported, and match nothing)"
+		return some(p.domains, " or ")
 	case len(p.except) > 0:
 		return p.networks[0] + " except " + some(p.except, ", ")
 	}

@@ -75,7 +75,7 @@ func (s *State) Mistakes(namespace string, services []ServicePort) (out []Mistak
 		for _, d := range []Direction{Ingress, Egress} {
 			for i, r := range w.rules[d] {
 				if r.failsClosed {
-					note(fmt.Sprintf("spec.%s[%d]", d, i), "domainNames are not supported: the rule denies all egress")
+					note(fmt.Sprintf("spec.%s[%d]", d, i), "domainNames are allowed only in Accept rules: the rule denies all egress")
 				}
 				for k := range r.peers {
 					list := map[Direction]string{Ingress: "from", Egress: "to"}[d]
@@ -94,8 +94,6 @@ func (s *State) Mistakes(namespace string, services []ServicePort) (out []Mistak
 // nobody says that a peer matches nothing, "" if it may.
 func (s *State) nobody(p *peer) string {
 	switch {
-	case p.domains != nil:
-		return "domainNames are not supported, and match nothing"
 	case p.nodes != nil:
 		for _, n := range s.Nodes {
 			if selects(p.nodes, n.Labels) == yes {

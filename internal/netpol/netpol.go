@@ -26,6 +26,8 @@ type State struct {
 	Nodes           map[string]*corev1.Node
 	Pods            map[string]*corev1.Pod // those that End.Pod names
 	Peers           map[string]*corev1.Pod // those that are found by their addresses; nil: they are not known
+	// Names returns what a client has received from DNS. If it is nil, rules with domainNames match nothing.
+	Names func(client, server netip.Addr) Names
 
 	// A State of the API does not change, and has indexes.
 	byNamespace map[string][]string

@@ -52,7 +52,7 @@ func (s *State) Past(d Direction, c Connection) *Past {
 	p := &Past{d: d, c: c, regroup: true, groups: map[say]int{},
 		policies:        map[string]*networkingv1.NetworkPolicy{},
 		clusterPolicies: map[string]*policyv1beta1.ClusterNetworkPolicy{}}
-	p.ends = State{Node: s.Node, Pods: map[string]*corev1.Pod{}, Nodes: map[string]*corev1.Node{},
+	p.ends = State{Node: s.Node, Names: s.Names, Pods: map[string]*corev1.Pod{}, Nodes: map[string]*corev1.Node{},
 		Namespaces:      map[string]*corev1.Namespace{},
 		Policies:        map[string]*networkingv1.NetworkPolicy{},
 		ClusterPolicies: map[string]*policyv1beta1.ClusterNetworkPolicy{}}

@@ -18,7 +18,8 @@ type rule struct {
 	action policyv1beta1.ClusterNetworkPolicyRuleAction
 	peers  []peer
 	ports  []port
-	// failsClosed is set for a Deny or Pass with domainNames: as they are not supported, it denies everything.
+	// failsClosed is set for a Deny or Pass with domainNames, which the API allows only in an Accept. It denies
+	// everything.
 	failsClosed bool
 }
 
@@ -245,6 +246,8 @@ func (j *judging) peerMatches(r *rule, pod *corev1.Pod) match {
 		switch p := &r.peers[i]; {
 		case p.isPods():
 			m = max(m, j.s.has(p, pod))
+		case p.domains != nil:
+			m = max(m, j.domainMatches(p))
 		case p.nodes != nil:
 			for _, n := range j.s.Nodes {
 				if isAddressOf(n, j.peer.Addr) {

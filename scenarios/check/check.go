@@ -10,6 +10,7 @@ import (
 	"towtank/agent/config"
 	"towtank/scenarios/reference"
 	"towtank/sim"
+	"towtank/sim/host"
 	"towtank/sim/kube"
 )
 
@@ -61,6 +62,7 @@ type Checker struct {
 	exchanges map[exchangeKey]exchange
 
 	policing
+	answering
 	recording
 }
 
@@ -106,6 +108,9 @@ func New(w *sim.World) *Checker {
 	c.policing = policing{enforced: w.Options().NetworkPolicy == config.PolicyEnforce,
 		states: map[*sim.Node]*policyStates{}, leaked: map[string]bool{}}
 	w.OnFrame, w.BeforeTold, w.OnArrival = c.frame, c.beforeTold, c.arrived
+	c.answering = answering{received: map[*host.Netns]received{}, everTrusted: map[netip.Addr]bool{},
+		calmAtSettle: map[*sim.Node]bool{}}
+	w.OnAnswer = c.answered
 	w.OnProgramWrite, w.BeforeEffect = c.programWrites, c.beforeEffect
 	w.OnUnauthenticated = c.unauthenticated
 	return c
@@ -142,6 +147,8 @@ func (c *Checker) AfterSettle() []Result {
 		// Another node is the first each time: it is the one whose agent is restarted dry.
 		n := nodes[(i+c.turn)%len(nodes)]
 		c.healthy(n, true)
+		c.followAnswers(n)
+		c.calmAtSettle[n] = calm(n)
 		if n.Unquiet() != "" {
 			continue
 		}

@@ -44,6 +44,7 @@ type sandbox struct {
 // policyLife is what one agent was told.
 type policyLife struct {
 	told    func() sim.Told
+	names   func(client, server netip.Addr) netpol.Names
 	waiting []string               // kinds that have not synced
 	peers   map[string]*corev1.Pod // nil unless they have synced
 	undo    []policyChange         // the newest last
@@ -73,7 +74,8 @@ func (c *Checker) statesOf(n *sim.Node) *policyStates {
 		if h.ended++; len(h.lives) > 0 {
 			h.lives[len(h.lives)-1].end = h.ended
 		}
-		h.life, h.lives = n.Life(), append(h.lives, &policyLife{told: n.Hearing(), waiting: slices.Clone(policyKinds)})
+		h.life = n.Life()
+		h.lives = append(h.lives, &policyLife{told: n.Hearing(), names: c.namesOn(n), waiting: slices.Clone(policyKinds)})
 		h.unknown = h.unknown || n.TakenOver()
 	}
 	l := h.lives[len(h.lives)-1]
@@ -112,6 +114,7 @@ func (c *Checker) notePolicies(n *sim.Node, ev any) {
 	if !c.enforced || n == c.w.Controller() {
 		return
 	}
+	c.followAnswers(n)
 	h := c.statesOf(n)
 	l := h.lives[len(h.lives)-1]
 	switch e := ev.(type) {
@@ -132,6 +135,11 @@ func (c *Checker) notePolicies(n *sim.Node, ev any) {
 	case boundary.ObjectEvent:
 		c.policed = c.policed || isPolicy(e.Kind)
 		c.noteObject(h, e.Kind, e.Key)
+		if svc, ok := e.Object.(*corev1.Service); ok && svc != nil {
+			for _, a := range c.resolverIPs(svc) {
+				c.everTrusted[a] = true
+			}
+		}
 		if s, ok := e.Object.(*discoveryv1.EndpointSlice); ok && s != nil && !c.nesting {
 			c.noteNesting(s)
 		}
@@ -166,7 +174,7 @@ func (c *Checker) noteObject(h *policyStates, kind, key string) {
 func (l *policyLife) state(node string) *netpol.State {
 	t := l.told()
 	return &netpol.State{Node: node, Policies: t.Policies, ClusterPolicies: t.ClusterPolicies, Namespaces: t.Namespaces,
-		Nodes: t.Nodes, Pods: t.Pods, Peers: l.peers}
+		Nodes: t.Nodes, Pods: t.Pods, Peers: l.peers, Names: l.names}
 }
 
 // since returns the changes of a life that ended a state after a number, the newest last.
@@ -240,6 +248,7 @@ func (c *Checker) may(allow bool, n *sim.Node, d netpol.Direction, x netpol.Conn
 	if !c.policed {
 		return allow, nil, x
 	}
+	c.followAnswers(n)
 	h, after := c.statesOf(n), 0
 	for _, e := range []*netpol.End{&x.From, &x.To} {
 		if *e = (netpol.End{Addr: e.Addr}); c.nodeOfPodAt(e.Addr) != n {

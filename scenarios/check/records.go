@@ -39,6 +39,7 @@ type clientPort struct {
 
 // Recording is called before a probe is sent, and returns the function to call with its result.
 func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
+	events := c.w.Events()
 	before, metered := map[string]record.Page{}, map[string]uint64{}
 	for _, n := range c.w.Nodes() {
 		if p, err := n.Connections(record.Query{Last: -1}); err == nil {
@@ -64,6 +65,11 @@ func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
 			records := first.Recording || c.w.Options().FlowLog == config.FlowLogAll
 			x.reports[n.Name()] = err == nil && n.Switch().Counters().Metered == metered[n.Name()] && n.Unquiet() == ""
 			x.complete[n.Name()] = x.reports[n.Name()] && records && n.Idle()
+			if c.w.Events() != events { // the probe has waited for an agent, and other clients have sent meanwhile
+				isOther := func(r record.Record) bool { return r.Client.Address != x.client }
+				x.made[n.Name()] = slices.DeleteFunc(p.Records, isOther)
+				x.complete[n.Name()] = x.complete[n.Name()] && n == f.From.Node
+			}
 		}
 		if node, why := x.judge(); why != "" {
 			f.SPort = 0

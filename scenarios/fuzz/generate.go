@@ -41,6 +41,7 @@ const (
 	episodeStream
 	lastingStream // a fault that never ends
 	observeStream // whether the nodes record allowed connections
+	domainStream
 )
 
 // generator makes one scenario.
@@ -74,6 +75,7 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 		g.livenessPhase()
 		g.episode()
 	}
+	g.domains()
 	g.observe()
 	// Last of all: the number of lines goes into every draw, and a seed has the same steps on both datapaths.
 	if cfg.Datapath == lang.Kernel || cfg.Datapath == "" && seed%2 == 0 {

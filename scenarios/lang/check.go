@@ -23,6 +23,7 @@ type checker struct {
 	commands  int // steps seen so far
 	nodes     map[string]bool
 	externals map[string]bool
+	domains   map[string]bool
 	networks  map[string]bool
 	nets      []Network
 	options   map[string]bool
@@ -94,7 +95,7 @@ func (c *checker) wellFormed(lines []Line, depth int) {
 }
 
 func (c *checker) walk(instances []Instance, backend string) {
-	c.commands, c.nodes = 0, nil
+	c.commands, c.nodes, c.domains = 0, nil, map[string]bool{}
 	c.externals, c.networks, c.options = map[string]bool{}, map[string]bool{}, map[string]bool{}
 	c.names, c.nets, c.namespaces = map[string]string{}, nil, map[string]bool{}
 	for i := range instances {
@@ -325,11 +326,15 @@ func (v *nameVisitor) address(a Address) {
 	}
 	switch a.Kind {
 	case AddrExternal:
-		if v.c.externals[a.Name] {
+		if v.c.externals[a.Name] || v.c.domains[a.Name] {
 			return
 		}
 		if v.c.nodes[a.Name] {
 			v.failf("unknown external host %q; did you mean the node, node/%s?", a.Name, a.Name)
+			return
+		}
+		if checkDomainName(a.Name) == nil {
+			v.failf("unknown external host or domain name %q; give a name its addresses first: dns %[1]s ADDRESS", a.Name)
 			return
 		}
 		if spelling.Closest(a.Name, slices.Collect(maps.Keys(v.c.externals))) == "" {

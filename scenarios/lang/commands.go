@@ -29,7 +29,7 @@ var groups = []struct {
 		CNI{}, Endpoints{},
 	}},
 	{"Time", []Step{Settle{}, Advance{}, StepEvents{}}},
-	{"Traffic", []Step{Probe{}, Open{}, Close{}, Send{}, Stream{}, StreamStop{}, Inject{}, Forge{}}},
+	{"Traffic", []Step{Probe{}, Open{}, Close{}, Send{}, Stream{}, StreamStop{}, Inject{}, Forge{}, DNS{}, Lookup{}}},
 	{"Faults", []Step{
 		Agent{}, OVS{}, NodeDown{}, NodeUp{}, Partition{}, Heal{}, Loss{}, Clock{}, Watch{}, Fail{}, Host{},
 		HostAddress{}, Encryption{},

@@ -49,6 +49,10 @@ type Options struct {
 	FlowLog string
 	// Encryption is preferred or required; empty stands for off. It needs the kernel's datapath.
 	Encryption string
+	// Resolvers are trusted for rules with domain names, as NS/NAME or address; empty stands for kube-system/kube-dns.
+	Resolvers []string
+	// MinDomainTTL is how long their answers count at least; 0 stands for a minute.
+	MinDomainTTL time.Duration
 	// MemberTimeout is how long an agent may be away before its node is taken for dead, MemberRejoin how often dead ones
 	// are tried again, and AuditEvery how often agents compare the whole node with what they want.
 	MemberTimeout, MemberRejoin, AuditEvery time.Duration
@@ -101,7 +105,7 @@ func (o *Options) parts() []part {
 		either("proxyAll", &o.ProxyAll, true, "true", "false"),
 		either("proxyLoadBalancerIPs", &o.ProxyLoadBalancerIPs, true, "true", "false"),
 		number("maxEgressIPsPerNode", &o.MaxEgressIPsPerNode, 0, 8191),
-		skipped(&o.SkipServices),
+		servicesOrIPs("skipServices", "NS/NAME,…", &o.SkipServices),
 		choice("loadBalancerMode", &o.LoadBalancerMode, "nat", "dsr"),
 		networks("nodePortAddresses", "CIDR,…", &o.NodePortAddresses),
 		networks("exceptCIDRs", "CIDR,…", &o.ExceptCIDRs),
@@ -116,6 +120,8 @@ func (o *Options) parts() []part {
 		choice("networkPolicy", &o.NetworkPolicy, "enforce", "audit", "off"),
 		choice("flowLog", &o.FlowLog, "off", "dropped", "all"),
 		choice("encryption", &o.Encryption, "off", "preferred", "required"),
+		servicesOrIPs("resolvers", "NS/NAME|IP,…", &o.Resolvers),
+		length("minDomainTTL", "60s", &o.MinDomainTTL, time.Second),
 		length("memberTimeout", "15s", &o.MemberTimeout, time.Second),
 		length("memberRejoin", "60s", &o.MemberRejoin, time.Second),
 		length("auditEvery", "60s", &o.AuditEvery, time.Second),
@@ -146,10 +152,10 @@ func parseVersion(w string) (string, error) {
 	return w, nil
 }
 
-// skipped is a list of Services, by their names or ClusterIPs.
-func skipped(v *[]string) part {
+// servicesOrIPs is a list of the names of Services, and of addresses.
+func servicesOrIPs(name, value string, v *[]string) part {
 	return part{
-		name: "skipServices", value: "NS/NAME,…", ops: "=",
+		name: name, value: value, ops: "=",
 		read: func(_, w string) (err error) {
 			*v, err = splitList(w, func(s string) (string, error) {
 				if ip, err := netip.ParseAddr(s); err == nil {

@@ -21,6 +21,7 @@ func thresholdParts(t *config.Thresholds) []part {
 		number("rulesPerHash", &t.RulesPerHash, 1, 254),
 		number("relayPeers", &t.RelayPeers, 1, 500),
 		number("standIns", &t.StandIns, 1, 16384),
+		number("domainAddresses", &t.DomainAddresses, 4, 1024),
 	}
 }
 

@@ -19,7 +19,7 @@ func (c *Cluster) enforces() bool {
 
 // denied explains what the policies of a node have dropped.
 func (c *Cluster) denied(x Connection, d netpol.Drop) string {
-	s := netpol.Read(c.Objects)
+	s := netpol.Read(c.Objects).WithNames(c.names)
 	seen := s.Connection(d)
 	r := s.Denial(d.Direction, seen)
 	if r == nil && s.MayExceedBudget(d.Direction, seen) {
@@ -62,7 +62,7 @@ func (c *Cluster) wayOf(s *netpol.State, x Connection) netpol.Way {
 
 // mayBeDenied explains silence where no trace says which node has dropped what: by the first endpoint that is denied.
 func (c *Cluster) mayBeDenied(x Connection) string {
-	s := netpol.Read(c.Objects)
+	s := netpol.Read(c.Objects).WithNames(c.names)
 	if s == nil || !c.enforces() {
 		return ""
 	}
@@ -100,7 +100,7 @@ func (c *Cluster) endpoints(svc *corev1.Service, port *corev1.ServicePort, v6 bo
 
 // permitted explains a connection that was answered though it should have been dropped: which rule has let it through.
 func (c *Cluster) permitted(x Connection) string {
-	s := netpol.Read(c.Objects)
+	s := netpol.Read(c.Objects).WithNames(c.names)
 	if s == nil || !x.At.IsValid() {
 		return ""
 	}

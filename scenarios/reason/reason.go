@@ -61,6 +61,14 @@ type Cluster struct {
 	ServiceCIDRs []netip.Prefix
 	// NetworkPolicy is the agents' setting; "" is enforce.
 	NetworkPolicy string
+
+	names func(client, server netip.Addr) netpol.Names
+}
+
+// WhyWithNames is Why for clients that have received addresses from DNS.
+func (c Cluster) WhyWithNames(x Connection, names func(client, server netip.Addr) netpol.Names) string {
+	c.names = names
+	return c.Why(x)
 }
 
 // Why returns a sentence without its full stop, or "" if nothing explains what happened.

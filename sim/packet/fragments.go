@@ -10,6 +10,17 @@ const firstFragment = 1288
 // packet from those of another. The frame has no IPv6 extension headers, and more than firstFragment bytes behind the
 // IP header.
 func Fragments(frame []byte, id uint32) [][]byte {
+	return cutFrame(frame, id, firstFragment, len(frame))
+}
+
+// FragmentsOf is Fragments for any number of fragments, whose IP packets have at most mtu bytes.
+func FragmentsOf(frame []byte, id uint32, mtu int) [][]byte {
+	size := (mtu - ip6Header - fragHeader) &^ 7
+	return cutFrame(frame, id, size, size)
+}
+
+// cutFrame puts first bytes of data into the first fragment, and later bytes into each of the others.
+func cutFrame(frame []byte, id uint32, first, later int) (fragments [][]byte) {
 	head := ethHeader
 	if be.Uint16(frame[12:]) == 0x8100 {
 		head += vlanHeader
@@ -48,5 +59,8 @@ func Fragments(frame []byte, id uint32) [][]byte {
 		be.PutUint16(h[4:], uint16(len(h)-ip6Header))
 		return b
 	}
-	return [][]byte{cut(data[:firstFragment], 0, true), cut(data[firstFragment:], firstFragment, false)}
+	for at, end := 0, first; at < len(data); at, end = end, end+later {
+		fragments = append(fragments, cut(data[at:min(end, len(data))], at, end < len(data)))
+	}
+	return fragments
 }

@@ -334,18 +334,23 @@ func (p *Packet) unmarshalICMP(b []byte) error {
 }
 
 // MarshalUDP returns the frame of a UDP packet that carries data.
-func MarshalUDP(p *Packet, data []byte) ([]byte, error) {
+func MarshalUDP(p *Packet, data []byte) ([]byte, error) { return MarshalData(p, data) }
+
+// MarshalData returns the frame of a UDP or TCP packet that carries data.
+func MarshalData(p *Packet, data []byte) ([]byte, error) {
 	q := *p
-	q.Size = ip4Header + 8 + len(data)
-	if p.EthType == EthIPv6 {
-		q.Size += ip6Header - ip4Header
-	}
+	q.Size, q.MaxFragment, q.Inner = 0, 0, nil
+	q.Size = q.Length() + len(data)
 	b, err := Marshal(&q)
 	if err != nil {
 		return nil, err
 	}
-	l4 := b[len(b)-8-len(data):]
-	copy(l4[8:], data)
-	l4[6], l4[7] = 0, 0
+	header, sum := udpHeader, 6
+	if p.Proto == ProtoTCP {
+		header, sum = tcpHeader, 16
+	}
+	l4 := b[len(b)-header-len(data):]
+	copy(l4[header:], data)
+	l4[sum], l4[sum+1] = 0, 0
 	return b, checksumL4(l4, &q)
 }

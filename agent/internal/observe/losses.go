@@ -25,7 +25,7 @@ func (o *Observer) Metered(meters []openflow.MeterCount) {
 	now := map[uint32]openflow.MeterCount{}
 	others := pipeline.ReportMeters()
 	for _, m := range meters {
-		if m.ID != pipeline.MeterObserved && !slices.Contains(others, m.ID) {
+		if m.ID != pipeline.MeterObserved && !slices.Contains(others, m.ID) && !pipeline.IsHoldMeter(m.ID) {
 			continue
 		}
 		now[m.ID] = m

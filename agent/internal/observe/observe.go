@@ -8,9 +8,6 @@
 package observe
 
 import (
-	"cmp"
-	"net/netip"
-	"strings"
 	"time"
 
 	"k8s.io/apimachinery/pkg/runtime"
@@ -33,8 +30,6 @@ type Observer struct {
 	env      *tables.Env
 	state    *state.State
 	pipeline func() *pipeline.Node
-	// sandboxes has the first interfaces that have an address, the newest first.
-	sandboxes *reads.Table[netip.Addr, []*state.Sandbox]
 
 	started    time.Time
 	leased     *reads.Value[bool]
@@ -65,24 +60,12 @@ func New(env *tables.Env) *Observer {
 		delivered: counts{most: mostDelivered}, denied: counts{most: mostDenied},
 	}
 	o.base = concern.New(env, concern.Hooks{Event: o.event, Advance: o.noteRecording})
-	o.sandboxes = reads.Index(s.View.Sandboxes, newestFirst,
-		func(_ string, b *state.Sandbox, add func(netip.Addr, *state.Sandbox)) {
-			for _, ip := range b.IPs {
-				if b.First() {
-					add(ip.Addr(), b)
-				}
-			}
-		})
 	s.Graph.Rule(func() {
 		wanted := env.Cfg.FlowLog == config.FlowLogAll || o.leased.Get()
 		s.Observed.Put(unit.Only, true, wanted && s.View.Synced(state.Restored))
 	})
 	concern.Bind(o.base, unit.Observe, concern.Units[string]{Keys: concern.In(s.Observed), Render: o.render})
 	return o
-}
-
-func newestFirst(a, b *state.Sandbox) int {
-	return cmp.Or(cmp.Compare(b.Age, a.Age), strings.Compare(a.Unit(), b.Unit()))
 }
 
 func (o *Observer) render(l *pipeline.List, key string) (rank datapath.Precedence) {

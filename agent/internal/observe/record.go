@@ -11,6 +11,7 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/datapath/openflow"
 	"towtank/internal/plugin/seen"
+	"towtank/internal/plugin/unit"
 )
 
 // firstEphemeral is the lowest port that Linux gives to clients (net.ipv4.ip_local_port_range).
@@ -24,12 +25,21 @@ func (o *Observer) Record(r *pipeline.Report) {
 	if !r.Opens {
 		return
 	}
+	if r.Denied && o.state.Early != nil && o.state.Early(r.Drop()) {
+		if !r.Copied {
+			return
+		}
+		r.Denied = false
+	}
 	now := o.env.Clock.Now()
 	x := seen.Record{Time: now.UTC(), Node: o.env.Cfg.NodeName, ClientPort: r.Client.Port(), Masqueraded: r.Masqueraded}
 	x.Verdict, x.Protocol, x.Port = o.verdict(r), protocolName(r.Proto), r.Server.Port()
 	x.Client, x.Server = o.end(r.Client.Addr()), o.end(r.Server.Addr())
 	if o.isOld(r, &x, now) {
 		return
+	}
+	if !x.Server.IsPod() && !x.Server.IsNode() && !o.isInCluster(r.Server.Addr()) {
+		x.Server.Name = o.state.NameOf(unit.Way{Client: r.Client.Addr(), Server: r.Server.Addr()})
 	}
 	if x.Client.IsNode() && x.Client.Node == x.Node && x.Server.IsPod() && !o.pipeline().IsOwn(r) {
 		x.Client.Node = "" // it only has an address of the node, and policies apply to it
@@ -90,7 +100,7 @@ func (o *Observer) isOld(r *pipeline.Report, x *seen.Record, now time.Time) bool
 // end names the Pod of this node, or the node, that has an address now.
 func (o *Observer) end(a netip.Addr) seen.End {
 	e, v := seen.End{Address: a}, o.state.View
-	if list := o.sandboxes.Peek(a); len(list) > 0 {
+	if list := v.SandboxesAt.Peek(a); len(list) > 0 {
 		s := list[0]
 		e.Namespace, e.Pod, e.Node = s.PodNamespace, s.PodName, o.env.Cfg.NodeName
 		if v.IsOfItsPod(s) {
@@ -111,6 +121,10 @@ func (o *Observer) end(a netip.Addr) seen.End {
 		}
 	}
 	return e
+}
+
+func (o *Observer) isInCluster(a netip.Addr) bool {
+	return !a.IsValid() || o.state.View.NodeOfPods(a) != "" || o.state.View.NodeOfPooled(a) != ""
 }
 
 // decider returns the policies that have denied a connection, or else the one that was the last to allow it.

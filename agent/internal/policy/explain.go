@@ -44,6 +44,8 @@ func (e *enforcer) explain(d rule.Drop) rule.Reason {
 			r.Policies, r.Why = []string{forPeople(by.policy)}, "it is denied by "+by.String()
 		}
 	}
+	r.Name = e.NameOf(unit.Way{Client: d.From, Server: d.To})
+	r.Why += e.aboutNames(d, r)
 	return r
 }
 

@@ -17,6 +17,7 @@ import (
 	"slices"
 
 	"towtank/agent/boundary"
+	"towtank/agent/config"
 	"towtank/agent/internal/concern"
 	"towtank/agent/internal/reads"
 	"towtank/agent/internal/rule"
@@ -68,6 +69,9 @@ type enforcer struct {
 	byNetwork  *reads.Table[netip.Prefix, []use]
 	byPorts    *reads.Table[string, []use]
 
+	// openings has the addresses that rules with domain names allow.
+	openings reads.Mutable[unit.Way, opening]
+
 	// podMatched has the addresses whose flows, as last rendered, are there for a Pod and not only for an ipBlock.
 	podMatched map[netip.Prefix]bool
 }
@@ -96,6 +100,7 @@ func Bind(c *concern.Concern, env *tables.Env) {
 		compiled: reads.NewTable[string, *rule.Policy](s.Graph), judged: reads.NewTable[string, bool](s.Graph),
 		excess: reads.NewTable[string, excess](s.Graph), subjects: reads.NewTable[string, int](s.Graph),
 		podMatched: map[netip.Prefix]bool{}, covered: map[string]count{},
+		openings: reads.NewTable[unit.Way, opening](s.Graph),
 	}
 	// In this order: each rule reads what those before it derive.
 	e.deriveMembers()
@@ -107,6 +112,9 @@ func Bind(c *concern.Concern, env *tables.Env) {
 	addresses := e.derivePeers()
 	s.ExplainDrop = e.explain
 	s.Decider = e.decider
+	if env.Cfg.NetworkPolicy == config.PolicyAudit {
+		s.Early = e.early
+	}
 
 	concern.Bind(c, unit.PolicyTables, concern.Units[string]{
 		Keys: concern.Only(env), Needs: sources, Waits: e.waits, Spares: e.spares, Render: e.renderTables})
@@ -119,6 +127,9 @@ func Bind(c *concern.Concern, env *tables.Env) {
 	concern.Bind(c, unit.PolicyAddress, concern.Units[netip.Prefix]{
 		Keys: concern.In(e.byNetwork, addresses), Needs: sources, Waits: e.waits, Render: e.renderAddress,
 		Allocate: e.notePodMatched})
+	concern.Bind(c, unit.PolicyDomain, concern.Units[unit.Way]{
+		Keys: concern.In(e.openings), Needs: sources, Waits: e.waits, Render: e.renderDomain,
+		Realised: func(way unit.Way) { s.OnOpened(way) }})
 	concern.Bind(c, unit.PeerPod, concern.Units[netip.Addr]{Keys: concern.In(d.lives), Needs: sources,
 		Render: d.render})
 }

@@ -66,6 +66,7 @@ func (e *enforcer) deriveRules() {
 		policies.Put(name, list, len(list) > 0)
 	})
 	e.indexRules(policies.Table)
+	e.deriveDomains(policies.Table)
 }
 
 func single(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }

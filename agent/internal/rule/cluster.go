@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"strings"
 
 	api "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
@@ -78,10 +79,7 @@ func (p *Policy) read(d Direction, i int, action api.ClusterNetworkPolicyRuleAct
 	}
 	var fault error
 	for j, peer := range peers {
-		if len(peer.DomainNames) > 0 && r.Verdict == Allow {
-			p.Faults = append(p.Faults,
-				fmt.Sprintf("spec.%s.to[%d]: domainNames are not supported: this peer matches nothing", r.Name, j))
-		} else if err := r.addClusterPeer(peer); err != nil {
+		if err := r.addClusterPeer(peer); err != nil {
 			fault = cmp.Or(fault, fmt.Errorf("%s[%d]: %w", [...]string{"to", "from"}[d], j, err))
 		}
 	}
@@ -113,8 +111,10 @@ func clusterPods(peer api.ClusterNetworkPolicyEgressPeer) (Selector, error) {
 
 func (r *Rule) addClusterPeer(peer api.ClusterNetworkPolicyEgressPeer) error {
 	switch {
+	case len(peer.DomainNames) > 0 && r.Verdict != Allow:
+		return errors.New("domainNames are allowed only in Accept rules")
 	case len(peer.DomainNames) > 0:
-		return errors.New("domainNames are not supported")
+		return r.addDomains(peer.DomainNames)
 	case peer.Nodes != nil:
 		s, err := labelled("Nodes", peer.Nodes)
 		r.Nodes = append(r.Nodes, s)
@@ -130,6 +130,17 @@ func (r *Rule) addClusterPeer(peer api.ClusterNetworkPolicyEgressPeer) error {
 			return err
 		}
 		r.Networks = append(r.Networks, network.Masked())
+	}
+	return nil
+}
+
+func (r *Rule) addDomains(names []api.DomainName) error {
+	for _, name := range names {
+		pattern := strings.TrimSuffix(strings.ToLower(string(name)), ".")
+		if rest := strings.TrimPrefix(pattern, "*."); rest == "" || strings.Contains(rest, "*") {
+			return fmt.Errorf("%q is not a domain name", name)
+		}
+		r.Domains = append(r.Domains, pattern)
 	}
 	return nil
 }

@@ -22,6 +22,8 @@ type Drop struct {
 type Reason struct {
 	// From and To are the Pods that have the addresses, as far as they are known.
 	From, To string
+	// Name is the domain name for which the client has received the address, if it is known.
+	Name string
 	// Policies are those that drop it, each as its kind and name.
 	Policies []string
 	// Why is a sentence that says what would have to match.

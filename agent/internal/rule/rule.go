@@ -79,10 +79,11 @@ type Rule struct {
 	// Merged is how many later rules with the same peers have given their ports to this one.
 	Merged int
 
-	// Peers. With none of the three it matches every address.
+	// Peers. With none of these it matches every address.
 	Pods     []Selector
 	Networks []netip.Prefix
 	Nodes    []Selector
+	Domains  []string // in lower case, without the final dot
 
 	// Ports. With neither it matches every protocol.
 	Ports []Ports
@@ -90,7 +91,7 @@ type Rule struct {
 }
 
 // AnyPeer reports whether it matches every address.
-func (r *Rule) AnyPeer() bool { return len(r.Pods)+len(r.Networks)+len(r.Nodes) == 0 }
+func (r *Rule) AnyPeer() bool { return len(r.Pods)+len(r.Networks)+len(r.Nodes)+len(r.Domains) == 0 }
 
 // AnyPort reports whether it matches every protocol and port.
 func (r *Rule) AnyPort() bool { return len(r.Ports)+len(r.Names) == 0 }
@@ -107,6 +108,7 @@ func (r *Rule) String() string {
 	for _, p := range r.Networks {
 		peers = append(peers, p.String())
 	}
+	peers = append(peers, r.Domains...)
 	for _, p := range r.Ports {
 		ports = append(ports, p.String())
 	}

@@ -108,6 +108,13 @@ func (s *State) indexPods() {
 			add(b.PodKey(), b)
 		}
 	})
+	v.SandboxesAt = reads.Index(v.Sandboxes, newest, func(_ string, b *Sandbox, add func(netip.Addr, *Sandbox)) {
+		for _, ip := range b.IPs {
+			if b.First() {
+				add(ip.Addr(), b)
+			}
+		}
+	})
 	v.pooledHere = reads.Index(v.Sandboxes, strings.Compare,
 		func(name string, b *Sandbox, add func(netip.Addr, string)) {
 			for _, ip := range b.IPs {

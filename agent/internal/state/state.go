@@ -17,6 +17,7 @@ import (
 	"towtank/agent/internal/reads"
 	"towtank/agent/internal/rule"
 	"towtank/datapath"
+	"towtank/internal/plugin/unit"
 )
 
 // State has the tables that are written, as they were told. All of the View follows from them.
@@ -66,9 +67,29 @@ type State struct {
 	// address with which the packet entered the bridge back to the one that the client dialled.
 	Dialled func(group uint32, entered netip.Addr) (service string, port uint16, dialled netip.Addr)
 
+	// Domains has the patterns of the rules with domain names that apply to a Pod of this node. Answers has the names
+	// for which a Pod has received an address, sorted. Opened has the addresses that those rules allow therefore.
+	Domains reads.Mutable[string, []string]
+	Answers reads.Mutable[unit.Way, []Answer]
+	Opened  reads.Mutable[unit.Way, bool]
+	// OnOpened is called when the flows of such an address are realised.
+	OnOpened func(unit.Way)
+	// NameOf returns the name for which a Pod has received an address most recently, or "".
+	NameOf func(unit.Way) string
+	// Early reports whether a packet was denied only because it was faster than those flows. It is nil unless policies
+	// are audited.
+	Early func(rule.Drop) bool
+
 	alive, reached reads.Mutable[string, bool]
 	livePods       live[*corev1.Pod]
 	liveNamespaces live[*corev1.Namespace]
+}
+
+// Answer is a name of an address. Seconds and Tag are as in pipeline.Remembered.
+type Answer struct {
+	Name    string
+	Seconds uint32
+	Tag     uint64
 }
 
 // ReadEvent is the answer to a live read of the API.
@@ -89,8 +110,9 @@ func New(cfg *config.Config, features *datapath.Features) *State {
 		Addresses: reads.NewTable[netip.Addr, []string](g),
 		Held:      reads.NewTable[netip.Addr, bool](g), Served: reads.NewTable[netip.Addr, bool](g),
 		Refusals: reads.NewTable[string, string](g), Units: reads.NewWatch[string](g),
-		Observed: reads.NewTable[string, bool](g),
-		alive:    reads.NewTable[string, bool](g), reached: reads.NewTable[string, bool](g),
+		Observed: reads.NewTable[string, bool](g), Domains: reads.NewTable[string, []string](g),
+		Answers: reads.Over(g, map[unit.Way][]Answer{}, slices.Equal), Opened: reads.NewTable[unit.Way, bool](g),
+		alive: reads.NewTable[string, bool](g), reached: reads.NewTable[string, bool](g),
 	}
 	s.View = &View{
 		Cfg: cfg, Services: s.Services.Table, Addresses: s.Addresses.Table, Held: s.Held.Table, Served: s.Served.Table,

@@ -43,6 +43,8 @@ type View struct {
 	// newest first. Some may belong to an earlier Pod with that name, see IsOfItsPod.
 	Sandboxes   *reads.Table[string, *Sandbox]
 	SandboxesOf *reads.Table[string, []*Sandbox]
+	// SandboxesAt has the first interfaces that have an address, the newest first.
+	SandboxesAt *reads.Table[netip.Addr, []*Sandbox]
 
 	// Egresses have of their status only the conditions of nodes; EgressNodes has the node that it names. A Service
 	// with an address from a pool is among them, see package serviceip.

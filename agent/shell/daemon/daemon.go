@@ -404,6 +404,10 @@ type refuser struct {
 
 func (r *refuser) packetIn(in *openflow.PacketIn) {
 	sw := r.sw.Load()
+	if pipeline.IsHeld(in.Userdata) {
+		r.hold(sw, in)
+		return
+	}
 	r.connections.PacketIn(in)
 	if r.drops.PacketIn(in) || sw == nil || len(in.Userdata) == 0 || in.Userdata[0] != pipeline.UserdataRefuse {
 		return
@@ -422,6 +426,20 @@ func (r *refuser) packetIn(in *openflow.PacketIn) {
 		return
 	}
 	r.refused.Add(1)
+}
+
+// hold passes a denied packet to the loop, which sends it again.
+func (r *refuser) hold(sw *ovs.Switch, in *openflow.PacketIn) {
+	if sw == nil {
+		return
+	}
+	port, kept := uint32(in.Get(openflow.InPort).Lo), *in
+	kept.Packet, kept.Userdata = slices.Clone(in.Packet), slices.Clone(in.Userdata)
+	r.connections.Hold(&kept, func(actions []openflow.Action) {
+		if err := sw.PacketOut(port, actions, kept.Packet); err != nil {
+			r.log.V(2).Info("A held packet was lost", "port", port, "err", err)
+		}
+	})
 }
 
 // sendAgain sends a fragment again, and before the first one of a datagram what begins its connection.

@@ -41,6 +41,10 @@ type Settings struct {
 	RecordsPerSecond int `json:"recordsPerSecond,omitempty"`
 	// Encryption is off, preferred or required: whether tunnels run inside WireGuard. It is off if left out.
 	Encryption Mode `json:"encryption,omitempty"`
+	// Resolvers are trusted for rules with domain names: addresses, or Services as namespace/name.
+	Resolvers []string `json:"resolvers,omitempty"`
+	// MinDomainTTL is how long an address from their answers is allowed at least.
+	MinDomainTTL string `json:"minDomainTTL,omitempty"`
 	// MemberTimeout is how long an agent may be away before its node is taken for dead, if that answers pings. MemberRejoin
 	// is how often nodes that are missing are tried again.
 	MemberTimeout string `json:"memberTimeout,omitempty"`
@@ -121,7 +125,7 @@ func (s *Settings) config() (*config.Config, error) {
 		NodePortAddresses: s.NodePortAddresses, LoadBalancerMode: s.LoadBalancerMode, MaxEgressIPsPerNode: 255,
 		ExceptCIDRs: s.ExceptCIDRs, MTU: s.MTU, Membership: s.Membership, NetworkPolicy: string(s.NetworkPolicy),
 		DropAntreaProtection: s.DropAntreaProtection, FlowLog: string(s.FlowLog), RecordsPerSecond: s.RecordsPerSecond,
-		Encryption: string(s.Encryption),
+		Encryption: string(s.Encryption), Resolvers: s.Resolvers,
 	}
 	if c.Encrypts() && s.HardwareOffload {
 		return nil, fmt.Errorf("settings: encryption %s and hardwareOffload exclude each other: "+
@@ -134,6 +138,9 @@ func (s *Settings) config() (*config.Config, error) {
 		return nil, fmt.Errorf("settings: mtu %d: allowed are 1280 to 65535", s.MTU)
 	}
 	var err error
+	if c.MinDomainTTL, err = duration("minDomainTTL", s.MinDomainTTL); err != nil {
+		return nil, err
+	}
 	c.AuditEvery, err = duration("auditEvery", s.AuditEvery)
 	return c, err
 }

@@ -20,6 +20,9 @@ func (r *Record) Line() string {
 	}
 	fmt.Fprintf(&b, "%s  %-8s  %s -> %s/%s", r.Time.Local().Format("15:04:05.000"), r.Verdict, r.Client, server,
 		r.Protocol)
+	if r.Server.Name != "" {
+		fmt.Fprintf(&b, " (%s)", r.Server.Name)
+	}
 	if r.Service != "" {
 		fmt.Fprintf(&b, " via svc/%s:%d", r.Service, r.ServicePort)
 	}

@@ -49,6 +49,8 @@ type End struct {
 	Workload string `json:"workload,omitempty"`
 	// Node is the node itself, or the node on which the Pod runs. Join removes it from workloads.
 	Node string `json:"node,omitempty"`
+	// Name is the domain name for which the client has received a bare address from a trusted resolver.
+	Name string `json:"name,omitempty"`
 }
 
 // IsPod reports whether the end is a Pod or a workload.

@@ -3,6 +3,7 @@
 package unit
 
 import (
+	"cmp"
 	"net/netip"
 	"strings"
 
@@ -54,6 +55,7 @@ const (
 	CookiePodEgress
 	cookiePolicy // of all guards
 	cookieObserve
+	cookieDomains
 )
 
 // The kinds.
@@ -94,6 +96,13 @@ var (
 	PolicyRule    = keyed(text, Kind{Name: "policyrule", Cookie: cookiePolicy, Guard: true})
 	PolicyAddress = keyed(network, Kind{Name: "policyaddress", Cookie: cookiePolicy, Guard: true})
 	PolicyPorts   = keyed(text, Kind{Name: "policyports", Cookie: cookiePolicy, Guard: true})
+	// PolicyDomain allows a Pod an address that it has received from DNS.
+	PolicyDomain = keyed(way, Kind{Name: "policydomain", Cookie: cookiePolicy, Guard: true})
+	// PodDomains copies the DNS answers of a Pod that has rules with domain names, and holds its denied packets.
+	PodDomains = keyed(text, Kind{Name: "poddomains", Owner: boundary.KindPod, Cookie: cookieDomains,
+		Awaited: ofFirstInterface})
+	// Answers copies the DNS answers of all Pods. Its one key is Only, while the node is observed.
+	Answers = keyed(text, Kind{Name: "answers", Cookie: cookieDomains})
 	// PeerPod flushes the connections of the address of a Pod of another node that rules have named.
 	PeerPod = keyed(address, Kind{Name: "peerpod"})
 
@@ -118,7 +127,22 @@ type Port struct {
 	V6      bool
 }
 
+// Way is the key of a PolicyDomain: the address of a Pod, and one that it connects to.
+type Way struct{ Client, Server netip.Addr }
+
+// Compare orders ways by their clients.
+func (w Way) Compare(o Way) int {
+	return cmp.Or(w.Client.Compare(o.Client), w.Server.Compare(o.Server))
+}
+
 var (
+	way = syntax[Way]{
+		func(w Way) string { return w.Client.String() + "/" + w.Server.String() },
+		func(s string) Way {
+			client, server, _ := strings.Cut(s, "/")
+			return Way{address.parse(client), address.parse(server)}
+		},
+	}
 	text    = syntax[string]{func(s string) string { return s }, func(s string) string { return s }}
 	address = syntax[netip.Addr]{netip.Addr.String, func(s string) netip.Addr {
 		a, _ := netip.ParseAddr(s)

@@ -85,6 +85,9 @@ func Cookie(kind uint64, name string) uint64 {
 // IsGuard reports whether a cookie is of a unit whose kind is a Guard.
 func IsGuard(cookie uint64) bool { return cookie>>48 == CookieHost<<8|cookiePolicy }
 
+// IsOfDomains reports whether a cookie is of a unit that copies DNS answers.
+func IsOfDomains(cookie uint64) bool { return cookie>>48 == CookieHost<<8|cookieDomains }
+
 // CookieOf returns the cookie that the flows of a unit have, 0 if a unit of its kind has none.
 func CookieOf(name string) uint64 {
 	switch kind := KindOf(name); kind.Cookie {

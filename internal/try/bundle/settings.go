@@ -25,6 +25,7 @@ func (b *Bundle) configured() *config.Config {
 		FlowLog       any
 		Encryption    any
 		AuditEvery    string
+		MinDomainTTL  string
 	}{Config: config.Config{ProxyLoadBalancerIPs: true, MaxEgressIPsPerNode: 255}}
 	if b.settings == nil || yaml.Unmarshal(b.settings, &s) != nil {
 		return nil

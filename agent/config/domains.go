@@ -1,0 +1,47 @@
+package config
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"strings"
+	"time"
+
+	"k8s.io/apimachinery/pkg/util/validation"
+)
+
+// The defaults of Resolvers and MinDomainTTL.
+const (
+	DefaultResolver     = "kube-system/kube-dns"
+	DefaultMinDomainTTL = time.Minute
+)
+
+const longestMinDomainTTL = 7 * 24 * time.Hour
+
+// TrustedResolvers returns Resolvers, or its default.
+func (c *Config) TrustedResolvers() []string {
+	if len(c.Resolvers) == 0 {
+		return []string{DefaultResolver}
+	}
+	return c.Resolvers
+}
+
+// ShortestDomainTTL returns MinDomainTTL, or its default.
+func (c *Config) ShortestDomainTTL() time.Duration {
+	return cmp.Or(c.MinDomainTTL, DefaultMinDomainTTL)
+}
+
+func (c *Config) validateDomains() error {
+	for _, r := range c.Resolvers {
+		a, err := netip.ParseAddr(r)
+		namespace, name, _ := strings.Cut(r, "/")
+		isService := len(validation.IsDNS1123Label(namespace))+len(validation.IsDNS1123Label(name)) == 0
+		if !isService && (err != nil || a.Zone() != "" || a.Is4In6()) {
+			return fmt.Errorf("config: resolvers %q: allowed are an IP address, or a Service as namespace/name", r)
+		}
+	}
+	if ttl := c.ShortestDomainTTL(); ttl < time.Second || ttl > longestMinDomainTTL {
+		return fmt.Errorf("config: minDomainTTL %s: allowed are 1s to %.0fh", ttl, longestMinDomainTTL.Hours())
+	}
+	return nil
+}

@@ -1,0 +1,141 @@
+// Package dns reads the addresses in the answers that a resolver sends to Pods. It keeps no clock and does no I/O.
+//
+//	Packet ──▶ Joiner: fragments of UDP, segments of TCP ──▶ message ──▶ Read ──▶ Answer
+package dns
+
+import (
+	"net/netip"
+	"strings"
+
+	"golang.org/x/net/dns/dnsmessage"
+)
+
+// Port is the port of DNS, for UDP and TCP.
+const Port = 53
+
+// Answer has the addresses of the name that a client has asked for.
+type Answer struct {
+	// Name is in lower case, and has no final dot.
+	Name      string
+	Addresses []Address
+}
+
+// Address is an A or AAAA record.
+type Address struct {
+	netip.Addr
+	TTLSeconds uint32
+}
+
+const (
+	// mostAliases is the longest chain of CNAME records that is followed. Resolvers give up at about 16.
+	mostAliases = 32
+	// longestTTLSeconds is seven days, the cap that RFC 8767 recommends.
+	longestTTLSeconds = 7 * 24 * 60 * 60
+)
+
+// Read returns the addresses that a message gives for its question. It follows CNAME records within the answer section,
+// and ignores the records of all other names. It returns false for an error, a query or a malformed message.
+func Read(message []byte) (Answer, bool) {
+	var p dnsmessage.Parser
+	header, err := p.Start(message)
+	if err != nil || !header.Response || header.OpCode != 0 || header.RCode != dnsmessage.RCodeSuccess {
+		return Answer{}, false
+	}
+	question, err := p.Question()
+	if err != nil || question.Class != dnsmessage.ClassINET || p.SkipQuestion() != dnsmessage.ErrSectionDone {
+		return Answer{}, false
+	}
+	name := canonical(question.Name)
+	all := records{aliases: map[string]string{}, addresses: map[string][]Address{}}
+	if !isHostName(name) || all.read(&p) != nil {
+		return Answer{}, false
+	}
+	owner := name
+	for range mostAliases {
+		alias, has := all.aliases[owner]
+		if !has {
+			return Answer{Name: name, Addresses: all.addresses[owner]}, true
+		}
+		owner = alias
+	}
+	return Answer{}, false
+}
+
+// records is an answer section, by the names of the records.
+type records struct {
+	aliases   map[string]string
+	addresses map[string][]Address
+}
+
+func (all records) read(p *dnsmessage.Parser) error {
+	for {
+		h, err := p.AnswerHeader()
+		if err == dnsmessage.ErrSectionDone {
+			return nil
+		}
+		if err == nil {
+			err = all.readBody(p, h)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+func (all records) readBody(p *dnsmessage.Parser, h dnsmessage.ResourceHeader) error {
+	var a netip.Addr
+	switch {
+	case h.Class != dnsmessage.ClassINET:
+		return p.SkipAnswer()
+	case h.Type == dnsmessage.TypeCNAME:
+		body, err := p.CNAMEResource()
+		all.aliases[canonical(h.Name)] = canonical(body.CNAME)
+		return err
+	case h.Type == dnsmessage.TypeA && h.Length == 4:
+		body, err := p.AResource()
+		if err != nil {
+			return err
+		}
+		a = netip.AddrFrom4(body.A)
+	case h.Type == dnsmessage.TypeAAAA && h.Length == 16:
+		body, err := p.AAAAResource()
+		if err != nil {
+			return err
+		}
+		a = netip.AddrFrom16(body.AAAA).Unmap() // a client connects to such an address by IPv4
+	default:
+		return p.SkipAnswer()
+	}
+	if h.TTL >= 1<<31 {
+		h.TTL = 0 // RFC 2181, section 8
+	}
+	owner := canonical(h.Name)
+	all.addresses[owner] = append(all.addresses[owner], Address{a, min(h.TTL, longestTTLSeconds)})
+	return nil
+}
+
+// canonical changes only the case of ASCII letters, as DNS does. Unicode would turn the Kelvin sign into a k.
+func canonical(n dnsmessage.Name) string {
+	text := n.Data[:n.Length]
+	for i, c := range text {
+		if 'A' <= c && c <= 'Z' {
+			text[i] = c - 'A' + 'a'
+		}
+	}
+	return strings.TrimSuffix(string(text), ".")
+}
+
+// isHostName reports whether a name has only the characters that policies allow. A Pod can ask for any bytes, and
+// names end up in logs and on terminals.
+func isHostName(name string) bool {
+	return name != "" && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-_.") == ""
+}
+
+// Matches reports whether a name matches a pattern of a policy. Both are in lower case and have no final dot. A leading
+// * stands for one or more whole labels.
+func Matches(pattern, name string) bool {
+	if suffix, wild := strings.CutPrefix(pattern, "*"); wild {
+		return strings.HasSuffix(name, suffix)
+	}
+	return name == pattern
+}

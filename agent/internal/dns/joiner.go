@@ -1,0 +1,209 @@
+package dns
+
+import (
+	"encoding/binary"
+	"net/netip"
+	"slices"
+	"time"
+)
+
+// Packet is an IP packet, or a fragment of one.
+type Packet struct {
+	From, To netip.Addr
+	Proto    uint8
+	// Data is what follows the IP headers.
+	Data []byte
+	// ID, Offset and More describe a fragment. Offset is in bytes.
+	ID     uint32
+	Offset int
+	More   bool
+}
+
+const (
+	protoTCP, protoUDP   = 6, 17
+	tcpHeader, udpHeader = 20, 8
+	fin, syn, rst        = 0x01, 0x02, 0x04
+)
+
+// The limits of one Joiner.
+const (
+	mostPartial   = 64        // datagrams and connections
+	mostPieces    = 128       // of one of them, that wait for an earlier piece
+	mostBytes     = 256 << 10 // of all of them
+	fragmentsLast = 2 * time.Second
+	// streamsLast is shorter than the 274 s after which Linux repeats initial sequence numbers. So a segment of a later
+	// connection with the same ports is never taken for the next segment of this one.
+	streamsLast = 2 * time.Minute
+)
+
+// Joiner joins the packets that one Pod receives from resolvers into messages. The zero value is ready.
+//
+// It reads a TCP connection only from its first byte on. A Pod chooses where segments begin, and can have a resolver
+// send it any bytes in a TXT record, so a message that merely starts a segment proves nothing.
+type Joiner struct {
+	partial []*partial // the oldest first
+}
+
+// partial is a datagram or a connection, of which some bytes have arrived.
+type partial struct {
+	key  key
+	ends time.Time
+	// data are the bytes before the position next that were not consumed. early are later pieces, by their position.
+	data  []byte
+	next  uint32
+	early map[uint32][]byte
+	bytes int // in data and early
+	// last is the position at which it ends, if complete is set.
+	last     uint32
+	complete bool
+}
+
+type key struct {
+	from, to netip.Addr
+	proto    uint8
+	id       uint32 // of a datagram; of a connection, the client's port
+}
+
+// Add returns the messages that a packet completes.
+func (j *Joiner) Add(p Packet, now time.Time) (messages [][]byte) {
+	j.drop(func(x *partial) bool { return now.After(x.ends) })
+	switch fragment := p.More || p.Offset > 0; {
+	case p.Proto == protoUDP && fragment:
+		messages = j.addFragment(p, now)
+	case p.Proto == protoUDP:
+		messages = inDatagram(p.Data)
+	case p.Proto == protoTCP && !fragment:
+		messages = j.addSegment(p, now)
+	}
+	j.trim()
+	return messages
+}
+
+func inDatagram(udp []byte) [][]byte {
+	if len(udp) < udpHeader || binary.BigEndian.Uint16(udp) != Port {
+		return nil
+	}
+	length := int(binary.BigEndian.Uint16(udp[4:]))
+	if length < udpHeader || length > len(udp) {
+		return nil
+	}
+	return [][]byte{udp[udpHeader:length]}
+}
+
+func (j *Joiner) addFragment(p Packet, now time.Time) [][]byte {
+	k := key{p.From, p.To, p.Proto, p.ID}
+	x := j.find(k)
+	if x == nil {
+		x = &partial{key: k, ends: now.Add(fragmentsLast)}
+		j.partial = append(j.partial, x)
+	}
+	x.add(uint32(p.Offset), p.Data, !p.More)
+	if !j.finish(x) {
+		return nil
+	}
+	return inDatagram(x.data)
+}
+
+func (j *Joiner) addSegment(p Packet, now time.Time) (messages [][]byte) {
+	be, tcp := binary.BigEndian, p.Data
+	if len(tcp) < tcpHeader || be.Uint16(tcp) != Port {
+		return nil
+	}
+	at, header, flags := be.Uint32(tcp[4:]), int(tcp[12]>>4)*4, tcp[13]
+	if header < tcpHeader || header > len(tcp) {
+		return nil
+	}
+	k := key{p.From, p.To, p.Proto, uint32(be.Uint16(tcp[2:]))}
+	if flags&(syn|rst) != 0 {
+		j.drop(func(x *partial) bool { return x.key == k })
+	}
+	if flags&(syn|rst) == syn {
+		at++
+		j.partial = append(j.partial, &partial{key: k, ends: now.Add(streamsLast), next: at})
+	}
+	x := j.find(k)
+	if x == nil {
+		return nil
+	}
+	x.add(at, tcp[header:], flags&fin != 0)
+	for len(x.data) >= 2 && len(x.data) >= 2+int(be.Uint16(x.data)) { // each message follows its length
+		end := 2 + int(be.Uint16(x.data))
+		messages = append(messages, x.data[2:end])
+		x.data = x.data[end:]
+		x.bytes -= end
+	}
+	j.finish(x)
+	return messages
+}
+
+// add takes a piece at a position. Bytes that have arrived before are kept as they are.
+func (x *partial) add(at uint32, piece []byte, last bool) {
+	if last {
+		x.last, x.complete = at+uint32(len(piece)), true
+	}
+	ahead := int(int32(at - x.next))
+	switch {
+	case ahead > 0 && len(piece) > len(x.early[at]) && len(x.early) < mostPieces:
+		if x.early == nil {
+			x.early = map[uint32][]byte{}
+		}
+		x.bytes += len(piece) - len(x.early[at])
+		x.early[at] = append([]byte(nil), piece...)
+	case ahead <= 0 && -ahead < len(piece):
+		for _, b := range piece[-ahead:] {
+			x.take(b)
+		}
+		x.catchUp(at)
+	}
+}
+
+func (x *partial) take(b byte) {
+	x.data = append(x.data, b)
+	x.next++
+	x.bytes++
+}
+
+// catchUp adds the early pieces that begin between a position and next, which may grow meanwhile.
+func (x *partial) catchUp(from uint32) {
+	for at := from; len(x.early) > 0 && at != x.next+1; at++ {
+		piece := x.early[at]
+		delete(x.early, at)
+		x.bytes -= len(piece)
+		for _, b := range piece[min(len(piece), int(x.next-at)):] {
+			x.take(b)
+		}
+	}
+}
+
+func (j *Joiner) find(k key) *partial {
+	for _, x := range j.partial {
+		if x.key == k {
+			return x
+		}
+	}
+	return nil
+}
+
+// finish forgets a datagram or a connection if all of it has arrived, and reports whether it has.
+func (j *Joiner) finish(x *partial) bool {
+	if !x.complete || x.next != x.last {
+		return false
+	}
+	j.drop(func(y *partial) bool { return y == x })
+	return true
+}
+
+func (j *Joiner) drop(unwanted func(*partial) bool) {
+	j.partial = slices.DeleteFunc(j.partial, unwanted)
+}
+
+// trim forgets the oldest datagrams and connections that exceed the limits.
+func (j *Joiner) trim() {
+	bytes := 0
+	for i, x := range slices.Backward(j.partial) {
+		if bytes += x.bytes; bytes > mostBytes || len(j.partial)-i > mostPartial {
+			j.partial = slices.Delete(j.partial, 0, i+1)
+			return
+		}
+	}
+}

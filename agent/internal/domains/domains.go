@@ -1,0 +1,122 @@
+// Package domains learns which addresses the Pods of this node have received from DNS, for rules with domain names and
+// for the records of connections. agent/pipeline/domains.go shows the way of the packets.
+//
+//	policy ──Domains: the patterns of a Pod──▶ domains: flows that copy its answers, and hold its denied packets
+//	                                              │ memory.go: bounded, and expiring
+//	policy: clauses, and flows that store it ◀──Answers
+//
+// An address is open only to the sandbox that has received it.
+package domains
+
+import (
+	"net/netip"
+	"strings"
+
+	"towtank/agent/boundary"
+	"towtank/agent/internal/concern"
+	"towtank/agent/internal/reads"
+	"towtank/agent/internal/state"
+	"towtank/agent/pipeline"
+	"towtank/agent/tables"
+	"towtank/datapath"
+	"towtank/internal/plugin/unit"
+)
+
+// Domains is the concern.
+type Domains struct {
+	*base
+	env       *tables.Env
+	state     *state.State
+	resolvers func() []pipeline.Resolver
+
+	askers map[netip.Addr]*asker // by each address of their sandbox
+
+	held    map[unit.Way][]*held // the oldest first
+	holding map[netip.Addr]holding
+	due     []unit.Way // whose held packets may be allowed now
+	// generation counts the units that have allowed an address, see pipeline.Release.
+	generation uint64
+	counts     Counts
+}
+
+type base = concern.Concern
+
+// Counts is what the metrics show.
+type Counts struct {
+	// Addresses is how many pairs of a Pod and an address are known now.
+	Addresses int
+	// Answers have been read, addresses that a rule allowed have been Evicted early, and packets have been Held.
+	Answers, Evicted, Held uint64
+}
+
+// sources decide whose answers are copied, and from where.
+var sources = []string{boundary.KindPod, boundary.KindNamespace, boundary.KindClusterNetworkPolicy,
+	boundary.KindService, state.Ports, state.Restored}
+
+// New returns the concern. It has to come after the concern of Pods, which restores the sandboxes.
+func New(env *tables.Env) *Domains {
+	s := state.Of(env)
+	d := &Domains{env: env, state: s, resolvers: deriveResolvers(s), askers: map[netip.Addr]*asker{},
+		held: map[unit.Way][]*held{}, holding: map[netip.Addr]holding{}}
+	d.base = concern.New(env, concern.Hooks{Restore: d.restore, Advance: d.releaseAllowed})
+	s.View.SandboxesAt.Follow(func(a netip.Addr, _, now []*state.Sandbox, _, _ bool) {
+		if x := d.askers[a]; x != nil && (len(now) == 0 || now[0].Unit() != x.sandbox) {
+			d.forgetAsker(x)
+		}
+	})
+	s.NameOf, s.OnOpened = d.nameOf, d.opened
+
+	if env.Cfg.HasPolicies() {
+		concern.Bind(d.base, unit.PodDomains, concern.Units[string]{
+			Keys: concern.In(s.Domains), Needs: sources, Render: d.renderPod})
+	}
+	observed := reads.NewTable[string, bool](s.Graph)
+	s.Graph.Rule(func() { observed.Put(unit.Only, true, s.Observed.Has(unit.Only) && len(d.resolvers()) > 0) })
+	concern.Bind(d.base, unit.Answers, concern.Units[string]{
+		Keys: concern.In(observed), Needs: []string{boundary.KindService},
+		Render: func(l *pipeline.List, key string) (rank datapath.Precedence) {
+			if observed.Has(key) {
+				(&pipeline.Node{Cfg: env.Cfg}).AllAnswers(l, unit.CookieOf(unit.Answers.Of(key)), d.resolvers())
+			}
+			return rank
+		}})
+	return d
+}
+
+func (d *Domains) renderPod(l *pipeline.List, pod string) (rank datapath.Precedence) {
+	if !d.state.Domains.Has(pod) {
+		return rank
+	}
+	v := d.state.View
+	if len(d.resolvers()) == 0 {
+		namespace, name, _ := strings.Cut(pod, "/")
+		l.Say(boundary.Ref{Kind: boundary.KindPod, Namespace: namespace, Name: name}, "NoResolver",
+			"Rules with domainNames allow nothing, because no Service with port 53 matches the setting resolvers: %s",
+			strings.Join(v.Cfg.TrustedResolvers(), ", "))
+		return rank
+	}
+	n := &pipeline.Node{Cfg: v.Cfg}
+	for _, s := range v.SandboxesOf.Get(pod) {
+		if ofport, has := v.OFPorts.Lookup(s.HostIf); has {
+			n.DomainSubject(l, unit.CookieOf(unit.PodDomains.Of(pod)), ofport, d.ownAddresses(s), d.resolvers())
+		}
+	}
+	return rank
+}
+
+// ownAddresses returns the addresses of a sandbox that no newer sandbox has.
+func (d *Domains) ownAddresses(s *state.Sandbox) (own []netip.Prefix) {
+	for _, ip := range s.IPs {
+		if d.state.View.SandboxesAt.Get(ip.Addr())[0] == s {
+			own = append(own, ip)
+		}
+	}
+	return own
+}
+
+// Counts returns the present counts.
+func (d *Domains) Counts() Counts {
+	c := d.counts
+	c.Addresses = d.state.Answers.Len()
+	return c
+}

@@ -1,0 +1,211 @@
+package domains
+
+import (
+	"cmp"
+	"container/list"
+	"math/bits"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"towtank/agent/boundary"
+	"towtank/agent/internal/dns"
+	"towtank/agent/internal/state"
+	"towtank/agent/pipeline"
+	"towtank/datapath"
+	"towtank/internal/plugin/unit"
+)
+
+// A sandbox has room for mostAddresses pairs of an address and a name that its rules match, and for a quarter as many
+// others. One name takes at most a quarter of the room in each IP family. The oldest pairs are evicted first.
+const mostAddresses = 1024
+
+// asker is what one sandbox has received.
+type asker struct {
+	sandbox, pod string
+	addresses    []netip.Addr
+	joiner       dns.Joiner
+	// matching and others are lists of *entry, and byName has both kinds. In all of them the oldest come first.
+	matching, others list.List
+	byName           map[family][]*entry
+	byWay            map[unit.Way][]*entry
+}
+
+// family is a name in one IP family.
+type family struct {
+	name string
+	v6   bool
+}
+
+// entry is one address of one name.
+type entry struct {
+	// Its Seconds are a power of two that only grows, so that repeated answers rewrite no flow.
+	pipeline.Remembered
+	in    *list.List
+	place *list.Element
+	// The timer was started for lifetime, and fires at ends.
+	timer    boundary.Timer
+	lifetime time.Duration
+	ends     time.Time
+}
+
+func (e *entry) family() family { return family{e.Name, e.Server.Is6()} }
+
+// askerAt returns the memory of the sandbox that has an address, or nil if none has it.
+func (d *Domains) askerAt(a netip.Addr) *asker {
+	at := d.state.View.SandboxesAt
+	if x := d.askers[a]; x != nil || !at.Holds(a) {
+		return x
+	}
+	s := at.Peek(a)[0]
+	x := &asker{sandbox: s.Unit(), pod: s.PodKey(), byName: map[family][]*entry{}, byWay: map[unit.Way][]*entry{}}
+	for _, ip := range s.IPs {
+		if at.Peek(ip.Addr())[0] == s && d.askers[ip.Addr()] == nil {
+			x.addresses = append(x.addresses, ip.Addr())
+			d.askers[ip.Addr()] = x
+		}
+	}
+	return x
+}
+
+// Answer takes a frame that a trusted resolver has sent to a Pod.
+func (d *Domains) Answer(frame []byte) {
+	p, ok := pipeline.ReadIP(frame)
+	x := d.askerAt(p.To)
+	if !ok || x == nil {
+		return
+	}
+	for _, message := range x.joiner.Add(p, d.env.Clock.Now()) {
+		if answer, ok := dns.Read(message); ok {
+			d.counts.Answers++
+			d.learn(x, answer)
+		}
+	}
+}
+
+func (d *Domains) learn(x *asker, answer dns.Answer) {
+	most := cmp.Or(d.env.Cfg.Thresholds.DomainAddresses, mostAddresses)
+	in, room := &x.others, most/4
+	matches := func(pattern string) bool { return dns.Matches(pattern, answer.Name) }
+	// Until the policies are known, the flows of the previous agent decide, and any name may matter.
+	unknown := d.env.Cfg.HasPolicies() && !d.state.View.Synced(sources...)
+	if unknown || slices.ContainsFunc(d.state.Domains.Peek(x.pod), matches) {
+		in, room = &x.matching, most
+	}
+	tag := pipeline.TagOf(x.sandbox, answer.Name)
+	// Clients prefer the first addresses, so those are learned last and evicted last.
+	for _, a := range slices.Backward(answer.Addresses) {
+		i := slices.IndexFunc(x.addresses, func(own netip.Addr) bool { return own.Is6() == a.Is6() })
+		if i < 0 {
+			continue
+		}
+		lifetime := max(time.Duration(a.TTLSeconds)*time.Second, d.env.Cfg.ShortestDomainTTL())
+		seconds := uint32(1) << bits.Len32(uint32((lifetime-1)/time.Second))
+		way := unit.Way{Client: x.addresses[i], Server: a.Addr}
+		e := d.remember(x, in, pipeline.Remembered{Way: way, Name: answer.Name, Seconds: seconds, Tag: tag}, lifetime)
+		for len(x.byName[e.family()]) > most/4 {
+			d.evict(x, x.byName[e.family()][0])
+		}
+		for in.Len() > room {
+			d.evict(x, in.Front().Value.(*entry))
+		}
+	}
+}
+
+// remember makes an address the newest one of a sandbox, and keeps it for at least a lifetime.
+func (d *Domains) remember(x *asker, in *list.List, r pipeline.Remembered, lifetime time.Duration) *entry {
+	e := &entry{Remembered: r}
+	if i := slices.IndexFunc(x.byWay[r.Way], func(e *entry) bool { return e.Name == r.Name }); i >= 0 {
+		e = x.byWay[r.Way][i]
+		e.Seconds = max(e.Seconds, r.Seconds)
+		x.unlink(e)
+	}
+	e.in, e.place = in, in.PushBack(e)
+	x.byName[e.family()] = append(x.byName[e.family()], e)
+	x.byWay[e.Way] = append(x.byWay[e.Way], e)
+	if ends := d.env.Clock.Now().Add(lifetime); lifetime >= e.lifetime || ends.After(e.ends) {
+		if e.timer != nil {
+			e.timer.Stop()
+		}
+		e.lifetime, e.ends = lifetime, ends
+		e.timer = d.env.Clock.AfterFunc(lifetime, boundary.Background, func() {
+			if e.in != nil && e.ends.Equal(ends) { // a timer that was due may run although it was stopped
+				d.forget(x, e)
+			}
+		})
+	}
+	d.publish(x, e.Way)
+	return e
+}
+
+func (x *asker) unlink(e *entry) {
+	e.in.Remove(e.place)
+	e.in = nil
+	remove(x.byName, e.family(), e)
+	remove(x.byWay, e.Way, e)
+}
+
+func remove[K, E comparable](lists map[K][]E, key K, e E) {
+	lists[key] = slices.DeleteFunc(lists[key], func(other E) bool { return other == e })
+	if len(lists[key]) == 0 {
+		delete(lists, key)
+	}
+}
+
+func (d *Domains) evict(x *asker, e *entry) {
+	if e.in == &x.matching {
+		d.counts.Evicted++
+	}
+	d.forget(x, e)
+}
+
+func (d *Domains) forget(x *asker, e *entry) {
+	e.timer.Stop()
+	x.unlink(e)
+	d.publish(x, e.Way)
+}
+
+func (d *Domains) forgetAsker(x *asker) {
+	for _, entries := range []*list.List{&x.matching, &x.others} {
+		for entries.Len() > 0 {
+			d.forget(x, entries.Front().Value.(*entry))
+		}
+	}
+	for _, a := range x.addresses {
+		delete(d.askers, a)
+	}
+}
+
+// publish writes the names of an address to the table that policies read.
+func (d *Domains) publish(x *asker, way unit.Way) {
+	var row []state.Answer
+	for _, e := range x.byWay[way] {
+		row = append(row, state.Answer{Name: e.Name, Seconds: e.Seconds, Tag: e.Tag})
+	}
+	slices.SortFunc(row, func(a, b state.Answer) int { return strings.Compare(a.Name, b.Name) })
+	d.state.Answers.Put(way, row, len(row) > 0)
+}
+
+// restore reads what the previous agent has stored. Each address starts its lifetime again, because the Pod may have
+// received it once more while no agent was reading.
+func (d *Domains) restore(dump []datapath.Object) {
+	for _, o := range dump {
+		r, ok := pipeline.RememberedIn(o)
+		if !ok {
+			continue
+		}
+		if x := d.askerAt(r.Client); x != nil && r.Tag == pipeline.TagOf(x.sandbox, r.Name) {
+			d.remember(x, &x.matching, r, time.Duration(r.Seconds)*time.Second)
+		}
+	}
+}
+
+// nameOf returns the name for which a Pod has received an address most recently, or "" if there is none.
+func (d *Domains) nameOf(way unit.Way) string {
+	x := d.askers[way.Client]
+	if x == nil || len(x.byWay[way]) == 0 {
+		return ""
+	}
+	return x.byWay[way][len(x.byWay[way])-1].Name
+}

@@ -1,0 +1,120 @@
+package policy
+
+import (
+	"slices"
+	"strings"
+
+	"towtank/agent/internal/dns"
+	"towtank/agent/internal/reads"
+	"towtank/agent/internal/rule"
+	"towtank/agent/internal/state"
+	"towtank/agent/pipeline"
+	"towtank/datapath"
+	"towtank/datapath/openflow"
+	"towtank/internal/plugin/unit"
+)
+
+// opening is what rules with domain names make of an address that a Pod has received.
+type opening struct {
+	rules   []*numbered // in the order of their places
+	answers []state.Answer
+}
+
+// deriveDomains keeps which Pods have rules with domain names, and which of their answers those rules match.
+func (e *enforcer) deriveDomains(policies *reads.Table[string, []*numbered]) {
+	ofPolicy := reads.Project(policies, func(_ string, rules []*numbered) ([]*numbered, bool) {
+		rules = slices.DeleteFunc(slices.Clone(rules), func(r *numbered) bool { return len(r.Domains) == 0 })
+		return rules, len(rules) > 0
+	})
+	ofMember := reads.NewTable[string, []*numbered](e.Graph)
+	reads.Each(e.judged.Table, strings.Compare, func(pod string) {
+		var rules []*numbered
+		var patterns []string
+		if ofPolicy.Len() > 0 && e.judged.Has(pod) {
+			for _, selector := range e.picked.Get(memberHere(pod)) {
+				rules = append(rules, ofPolicy.Get(selector)...)
+			}
+		}
+		for _, r := range rules {
+			patterns = append(patterns, r.Domains...)
+		}
+		slices.SortFunc(rules, func(a, b *numbered) int { return compareUses(a.peers(), b.peers()) })
+		ofMember.Put(memberHere(pod), rules, len(rules) > 0)
+		e.Domains.Put(pod, patterns, len(patterns) > 0)
+	})
+	reads.Each(e.Answers.Table, unit.Way.Compare, func(way unit.Way) {
+		var o opening
+		if holders := e.holdersOf(way.Client); len(holders) > 0 {
+			o = open(ofMember.Get(holders[0].name), e.Answers.Get(way))
+		}
+		e.openings.Put(way, o, len(o.rules) > 0)
+		e.Opened.Put(way, true, len(o.rules) > 0)
+	})
+}
+
+// open returns the rules that match any of some answers, and the answers that any rule matches.
+func open(rules []*numbered, answers []state.Answer) (o opening) {
+	matches := func(r *numbered, a state.Answer) bool {
+		return slices.ContainsFunc(r.Domains, func(pattern string) bool { return dns.Matches(pattern, a.Name) })
+	}
+	for _, r := range rules {
+		if slices.ContainsFunc(answers, func(a state.Answer) bool { return matches(r, a) }) {
+			o.rules = append(o.rules, r)
+		}
+	}
+	for _, a := range answers {
+		if slices.ContainsFunc(o.rules, func(r *numbered) bool { return matches(r, a) }) {
+			o.answers = append(o.answers, a)
+		}
+	}
+	return o
+}
+
+// renderDomain makes an address a peer of rules for one Pod, and stores the answers that are the reason.
+func (e *enforcer) renderDomain(l *pipeline.List, way unit.Way) (rank datapath.Precedence) {
+	o, cookie := e.openings.Get(way), unit.CookieOf(unit.PolicyDomain.Of(way))
+	var clauses []openflow.Action
+	for i, r := range o.rules {
+		u := r.peers()
+		clauses = append(clauses, openflow.Conjunction{ID: u.id, Clause: u.clause, Clauses: u.clauses})
+		if i+1 == len(o.rules) || o.rules[i+1].Place != r.Place {
+			e.pipeline().DomainClause(l, cookie, r.Place, way, clauses)
+			clauses = nil
+		}
+	}
+	for _, a := range o.answers {
+		e.pipeline().Remember(l, cookie, pipeline.Remembered{Way: way, Name: a.Name, Seconds: a.Seconds, Tag: a.Tag})
+	}
+	return rank
+}
+
+// early reports whether the switch has denied a packet only because the flows of its address were not there yet.
+func (e *enforcer) early(d rule.Drop) bool {
+	way := unit.Way{Client: d.From, Server: d.To}
+	name := unit.PolicyDomain.Of(way)
+	if d.Direction != rule.Egress || d.By == rule.Closed || e.env.IsClean(name) && e.env.Store.Realised(name) {
+		return false
+	}
+	denier := rule.Place{Direction: rule.Egress, Tier: rule.Namespaced}
+	for _, r := range e.byID.Peek(d.By) {
+		denier = r.Place
+	}
+	hasPort := func(p rule.Ports) bool { return p.Proto == d.Proto && p.First <= d.Port && d.Port <= p.Last }
+	return slices.ContainsFunc(e.openings.Peek(way).rules, func(r *numbered) bool {
+		return r.Place.Compare(denier) < 0 && (r.AnyPort() || slices.ContainsFunc(r.Ports, hasPort))
+	})
+}
+
+// aboutNames returns what DNS has to do with a denied connection, as the end of a sentence.
+func (e *enforcer) aboutNames(d rule.Drop, r rule.Reason) string {
+	switch {
+	case d.Direction != rule.Egress || !e.Domains.Has(r.From):
+		return ""
+	case r.Name == "" && r.To == "":
+		return "; no rule with domainNames applies, because the Pod has no current answer with this address from a " +
+			"trusted resolver"
+	case r.Name != "" && !e.Opened.Has(unit.Way{Client: d.From, Server: d.To}):
+		return "; no rule with domainNames matches " + r.Name
+	}
+	return ""
+}

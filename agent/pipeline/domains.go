@@ -1,0 +1,157 @@
+package pipeline
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"net/netip"
+
+	"towtank/agent/config"
+	"towtank/agent/internal/dns"
+	policy "towtank/agent/internal/rule"
+	"towtank/datapath"
+	of "towtank/datapath/openflow"
+	"towtank/internal/plugin/unit"
+)
+
+// Rules with domain names allow the addresses that a Pod has received from a trusted resolver. The answer itself never
+// waits for the agent, so the Pod's first packet may be faster than the flow that allows it:
+//
+//	answer ──▶ 61 Commit ──▶ Pod ──▶ first packet ──▶ 91 to 93 ──denied──▶ 98 PolicyDenied
+//	               │ copy                                  ▲                    │
+//	               ▼                                       │                    ▼
+//	             agent ──▶ clause for the Pod and address ─┘        agent holds it, and sends it again
+//
+// The agent sends every held packet again. If policies still deny it, the switch reports it like any other.
+
+// Resolver is an address whose answers are trusted.
+type Resolver struct {
+	Address netip.Addr
+	// Proto is TCP or UDP.
+	Proto uint8
+	// Service is set for a ClusterIP. Any other address is not trusted if a Service has taken the connection, because a
+	// tenant can give a Service any external IP.
+	Service bool
+}
+
+// tableAnswers is visited by no packet. Its flows store what the agent has learned from DNS, for the next agent.
+const tableAnswers = 99
+
+// The meters of answers. Each subject has one for its answers and one for its denied packets, by the number of its port.
+const (
+	meterAnswers  = MeterObserved + 1 // of all other Pods, while the node is observed
+	meterSubjects = meterPods + 256
+)
+
+// IsHoldMeter reports whether a meter limits the denied packets that one Pod sends to the agent.
+func IsHoldMeter(id uint32) bool { return id >= meterSubjects && id%2 == 1 }
+
+func toAgentBy(l *List, meter uint32, userdata byte) of.Action {
+	m, err := of.NewMeter(of.Meter{ID: meter, PktPS: true, Burst: true, Rate: 1000, BurstSize: 2000})
+	Add(l, m, err)
+	return of.Controller{Userdata: []byte{userdata}, MeterID: meter}
+}
+
+// copyAnswers adds the flows that copy the replies of a resolver, on connections that a Pod of this node has opened.
+func copyAnswers(l *List, c uint64, priority uint16, r Resolver, toAgent of.Action, to ...of.Term) {
+	v6 := r.Address.Is6()
+	add := func(more ...of.Term) {
+		match := terms(of.IPFamily(v6), of.CTStateText("-rel+rpl+trk"), ctSource.Is(fromPod), of.SrcAddr(r.Address))
+		if !r.Service {
+			match = append(match, ctService.Is(0))
+		}
+		flow(l, c, TableCommit, priority, append(append(match, to...), more...), toAgent, of.Goto(TableOutput))
+	}
+	add(of.L4(v6, r.Proto), of.SrcPort(r.Proto, dns.Port))
+	if r.Proto == of.ProtoUDP { // no match sees the ports of a fragment, so the agent checks them
+		add(of.IPFrag.IsMasked(of.Num(of.FragAny), of.Num(of.FragAny)))
+	}
+}
+
+// DomainSubject adds the flows and meters for a sandbox to which a rule with domain names applies.
+func (n *Node) DomainSubject(l *List, c uint64, ofport uint32, ips []netip.Prefix, resolvers []Resolver) {
+	answer := toAgentBy(l, meterSubjects+2*ofport, userdataAnswer)
+	for _, ip := range ips {
+		for _, r := range resolvers {
+			if r.Address.Is6() == ip.Addr().Is6() {
+				copyAnswers(l, c, 241, r, answer, of.DstAddr(ip.Addr()))
+			}
+		}
+	}
+	if n.Cfg.NetworkPolicy != config.PolicyEnforce {
+		return
+	}
+	hold := toAgentBy(l, meterSubjects+2*ofport+1, userdataHeld)
+	for _, ip := range ips {
+		flow(l, c, tablePolicyDenied, 100, terms(of.IPFamily(ip.Addr().Is6()), of.SrcAddr(ip.Addr()),
+			of.IPFrag.IsMasked(of.Num(0), of.Num(of.FragAny)), regSource.Is(fromPod),
+			regDirection.Is(uint64(policy.Egress)), regReleased.Is(0)), hold)
+	}
+}
+
+// AllAnswers adds the flows that copy the answers for all Pods, so that records of their connections can show names.
+func (n *Node) AllAnswers(l *List, c uint64, resolvers []Resolver) {
+	answer := toAgentBy(l, meterAnswers, userdataAnswer)
+	for _, r := range resolvers {
+		copyAnswers(l, c, 240, r, answer)
+	}
+}
+
+// Release is how the agent sends a held packet again. The generation has to change whenever an address has been
+// allowed: the datapath may still have cached the denial of an earlier packet with the same registers.
+func Release(generation uint64) []of.Action {
+	return []of.Action{regReleased.Set(1 + generation%255), of.Resubmit(TableRoot)}
+}
+
+// IsAnswer reports whether a packet-in with this userdata is the copy of a packet from a resolver.
+func IsAnswer(userdata []byte) bool { return len(userdata) > 0 && userdata[0] == userdataAnswer }
+
+// IsHeld reports whether a packet-in with this userdata is a denied packet that the agent has to send again.
+func IsHeld(userdata []byte) bool { return len(userdata) > 0 && userdata[0] == userdataHeld }
+
+// DomainClause adds the flow by which a connection from a Pod to an address is a peer of rules.
+func (n *Node) DomainClause(l *List, c uint64, p policy.Place, way unit.Way, rules []of.Action) {
+	n.clause(l, c, p, append(between(single(way.Server), true), of.SrcAddr(way.Client)), rules)
+}
+
+// Remembered says that a Pod has received an address for a name, and may use it for so long.
+type Remembered struct {
+	unit.Way
+	Name    string
+	Seconds uint32
+	// Tag is TagOf the sandbox and the name.
+	Tag uint64
+}
+
+// TagOf returns a hash that ties a name to a sandbox, so that a later Pod with the same address inherits nothing.
+func TagOf(sandbox, name string) uint64 {
+	sum := sha256.Sum256([]byte(sandbox + " " + name))
+	return binary.BigEndian.Uint64(sum[:])
+}
+
+// Remember adds the flow that stores an answer. The data is in a controller action, and not in a note, because released
+// agents have to decode the flow in order to delete it after a rollback.
+func (n *Node) Remember(l *List, c uint64, r Remembered) {
+	data := append(binary.BigEndian.AppendUint32([]byte{userdataRemembered}, r.Seconds), r.Name...)
+	match := terms(of.IPFamily(r.Client.Is6()), of.SrcAddr(r.Client), of.DstAddr(r.Server), of.Metadata.Is(r.Tag))
+	flow(l, c, tableAnswers, 100, match, of.Controller{Userdata: data})
+}
+
+// RememberedIn returns what a flow of Remember has stored. It returns false for any other object.
+func RememberedIn(o datapath.Object) (r Remembered, ok bool) {
+	const name = 5 // its offset in the data
+	f, isFlow := o.(*of.Flow)
+	if !isFlow || f.Table() != tableAnswers || len(f.Actions()) != 1 {
+		return r, false
+	}
+	action, _ := f.Actions()[0].(of.Controller)
+	data, m := action.Userdata, f.Match()
+	if len(data) <= name || data[0] != userdataRemembered {
+		return r, false
+	}
+	r = Remembered{Name: string(data[name:]), Seconds: binary.BigEndian.Uint32(data[1:]), Tag: m.Get(of.Metadata).Value.Lo}
+	r.Client, r.Server = m.Get(of.IPSrc).Value.Addr4(), m.Get(of.IPDst).Value.Addr4()
+	if m.Get(of.EthType).Value.Lo == uint64(of.EthTypeIPv6) {
+		r.Client, r.Server = m.Get(of.IPv6Src).Value.Addr6(), m.Get(of.IPv6Dst).Value.Addr6()
+	}
+	return r, true
+}

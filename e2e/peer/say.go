@@ -1,0 +1,49 @@
+//go:build linux
+
+package peer
+
+import (
+	"bytes"
+	"compress/flate"
+	"encoding/base64"
+	"encoding/gob"
+	"io"
+	"net/netip"
+	"strings"
+	"time"
+)
+
+// sayMark begins a question that dictates its answer, which is how any peer can be a DNS server. The answer is
+// compressed within the question, so that one packet can ask for an answer in several fragments.
+const sayMark = "say "
+
+// dictate has the server send the pieces of the flow's Reply, and checks that they arrive.
+func (c *conn) dictate() Result {
+	var packed bytes.Buffer
+	w, _ := flate.NewWriter(&packed, flate.BestCompression) // the level is valid, and a Buffer takes everything
+	_ = gob.NewEncoder(w).Encode(c.flow.Reply)
+	_ = w.Close()
+	_ = c.net.SetDeadline(time.Now().Add(AnswerWithin))
+	if _, err := io.WriteString(c.net, sayMark+base64.StdEncoding.EncodeToString(packed.Bytes())+"\n"); err != nil {
+		return c.ended(err)
+	}
+	want := bytes.Join(*c.flow.Reply, nil)
+	got := make([]byte, len(want))
+	if _, err := io.ReadFull(c.net, got); err != nil {
+		return c.ended(err)
+	}
+	if !bytes.Equal(got, want) {
+		return Result{Verdict: Drop, Note: "the reply was no answer of DNS"}
+	}
+	return Result{Verdict: OK}
+}
+
+// answers returns what is sent back to a question, each piece in a packet of its own.
+func (s *server) answers(question string, source, to netip.Addr) (pieces [][]byte) {
+	text, dictated := strings.CutPrefix(strings.TrimSpace(question), sayMark)
+	packed := base64.NewDecoder(base64.StdEncoding, strings.NewReader(text))
+	if !dictated || gob.NewDecoder(flate.NewReader(packed)).Decode(&pieces) != nil {
+		return [][]byte{s.answer(question, source, to)}
+	}
+	return pieces
+}

@@ -1,0 +1,122 @@
+package netpol
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+)
+
+// Names are the domain names for which a client has received an address from a trusted resolver.
+type Names struct {
+	// Sure are those whose answers must count now. Maybe are those whose answers may count.
+	Sure, Maybe []string
+}
+
+// Answers records the names for which clients have received addresses. The zero value is empty.
+type Answers struct{ names map[[2]netip.Addr][]string }
+
+// Add records an answer.
+func (a *Answers) Add(client, server netip.Addr, name string) {
+	if a.names == nil {
+		a.names = map[[2]netip.Addr][]string{}
+	}
+	if key := [2]netip.Addr{client, server}; !slices.Contains(a.names[key], name) {
+		a.names[key] = append(a.names[key], name)
+	}
+}
+
+// Maybe is a State.Names for a caller that does not know which of the answers still count.
+func (a *Answers) Maybe(client, server netip.Addr) Names {
+	return Names{Maybe: a.names[[2]netip.Addr{client, server}]}
+}
+
+// Sure is a State.Names for a caller that knows that all of the answers count.
+func (a *Answers) Sure(client, server netip.Addr) Names {
+	return Names{Sure: a.names[[2]netip.Addr{client, server}]}
+}
+
+// WithNames sets Names, unless the State is nil, and returns the State.
+func (s *State) WithNames(names func(client, server netip.Addr) Names) *State {
+	if s != nil {
+		s.Names = names
+	}
+	return s
+}
+
+func labelsOf(name string) []string {
+	return strings.Split(strings.ToLower(strings.TrimRight(name, ".")), ".")
+}
+
+// DomainMatches reports whether an entry of domainNames matches a name.
+func DomainMatches(entry, name string) bool {
+	want, has := labelsOf(entry), labelsOf(name)
+	if want[0] != "*" {
+		return slices.Equal(want, has)
+	}
+	return len(has) >= len(want) && slices.Equal(want[1:], has[len(has)-len(want)+1:])
+}
+
+func (p *peer) hasName(name string) bool {
+	return slices.ContainsFunc(p.domains, func(entry string) bool { return DomainMatches(entry, name) })
+}
+
+func (j *judging) names() Names {
+	if j.s.Names == nil || j.c == nil {
+		return Names{}
+	}
+	return j.s.Names(j.c.From.Addr, j.c.To.Addr)
+}
+
+func (j *judging) domainMatches(p *peer) match {
+	switch names := j.names(); {
+	case slices.ContainsFunc(names.Sure, p.hasName):
+		return yes
+	case slices.ContainsFunc(names.Maybe, p.hasName):
+		return maybe
+	}
+	return no
+}
+
+// Domains returns the entries of domainNames in the Accept rules that apply to a client.
+func (s *State) Domains(client End) (entries []string) {
+	pod := s.pod(client)
+	if pod == nil || ended(pod) || pod.Spec.HostNetwork || s.Namespaces[pod.Namespace] == nil {
+		return nil
+	}
+	for _, name := range s.clusterNames() {
+		p := s.ClusterPolicies[name]
+		if s.has(subjectOf(p), pod) != yes {
+			continue
+		}
+		for _, r := range clusterRulesOf(p, Egress) {
+			for _, to := range r.peers {
+				entries = append(entries, to.domains...)
+			}
+		}
+	}
+	return entries
+}
+
+// aboutNames returns what DNS has to do with a denied connection, as the end of a sentence.
+func (j *judging) aboutNames() string {
+	entries := j.s.Domains(j.c.From)
+	if j.d != Egress || len(entries) == 0 {
+		return ""
+	}
+	names := j.names()
+	all := slices.Concat(names.Sure, names.Maybe)
+	switch {
+	case slices.ContainsFunc(names.Sure, (&peer{domains: entries}).hasName):
+		return ""
+	case slices.ContainsFunc(all, (&peer{domains: entries}).hasName):
+		return fmt.Sprintf(". The Pod has received the address for %s, but an answer counts only until its TTL is over, "+
+			"and only from a trusted resolver", some(all, " and "))
+	case len(all) > 0:
+		return fmt.Sprintf(". The Pod's rules with domainNames allow %s, but not %s", some(entries, " or "),
+			some(all, " or "))
+	case len(j.peerPods()) > 0:
+		return ""
+	}
+	return ". The Pod's rules with domainNames do not apply, because it has not received the address from DNS"
+}

@@ -1,0 +1,211 @@
+package check
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/agent/config"
+	"towtank/internal/netpol"
+	"towtank/sim"
+	"towtank/sim/dns"
+	"towtank/sim/host"
+)
+
+// For invariant 8, the Checker keeps the answers that Pods have received from trusted resolvers. It sees them at the
+// client, and not through the switch. For each address there are three periods:
+//
+//	answer ├── must be allowed ──┤ may be allowed ──────────┤ must be denied
+//	                     TTL, or minDomainTTL      the agent has had time to notice that
+
+// answer is one reply to one sandbox.
+type answer struct {
+	node      *sim.Node
+	sandbox   *host.Netns
+	client    netpol.End
+	name      string
+	addresses []dns.Address // their TTLs are at least minDomainTTL
+	at, skew  time.Duration
+	// owed is set while the agent has no excuse to lack the answer. written is set once it has had time for its flows.
+	owed, written bool
+	// seen is the node when it was last calm, or at the answer.
+	seen epochs
+	// since is when the agent has started the lifetimes at the latest. It is negative until that is known.
+	since time.Duration
+	// longest is set after a restart of the agent: the lifetimes may then be twice as long as any before.
+	longest bool
+}
+
+// epochs counts what interrupts an agent, and what empties its switch.
+type epochs struct{ lives, pauses, hand int }
+
+func epochsOf(n *sim.Node) epochs { return epochs{n.Life(), n.Pauses(), n.HandVersion()} }
+
+// answering is what the Checker keeps for that.
+type answering struct {
+	answers []*answer
+	// received counts the addresses of each sandbox, and has the longest TTL among them.
+	received map[*host.Netns]received
+	// everTrusted has the ClusterIPs that any node may have taken for a resolver's.
+	everTrusted map[netip.Addr]bool
+	// calmAtSettle has the nodes that were calm after the last settle.
+	calmAtSettle map[*sim.Node]bool
+	// awaited is set while a probe is judged that has waited for the flows.
+	awaited bool
+}
+
+type received struct {
+	count   int
+	longest time.Duration
+}
+
+// addressesOfOneName is what policies.md promises to keep.
+const addressesOfOneName = 256
+
+func calm(n *sim.Node) bool { return n.Unquiet() == "" && n.Idle() && n.Informed() && n.Heard() }
+
+func (c *Checker) resolvers() []string {
+	if list := c.w.Options().Resolvers; len(list) > 0 {
+		return list
+	}
+	return []string{config.DefaultResolver}
+}
+
+// resolverIPs returns the ClusterIPs of a Service that the settings trust.
+func (c *Checker) resolverIPs(svc *corev1.Service) (list []netip.Addr) {
+	for _, text := range svc.Spec.ClusterIPs {
+		a, err := netip.ParseAddr(text)
+		named := slices.Contains(c.resolvers(), svc.Namespace+"/"+svc.Name)
+		if err == nil && (named || slices.Contains(c.resolvers(), a.String())) {
+			list = append(list, a)
+		}
+	}
+	return list
+}
+
+// trusts reports whether a node may believe the server of a flow, and whether it must.
+func (c *Checker) trusts(n *sim.Node, f sim.Flow, r sim.Result) (may, must bool) {
+	if slices.Contains(c.resolvers(), f.To.String()) && r.To == f.To {
+		return true, true
+	}
+	hasPort := func(p corev1.ServicePort) bool { return p.Port == dns.Port && p.Protocol == netpol.Protocol(f.Proto) }
+	for _, svc := range n.Told().Services { //determinism:ignore it is any of them
+		must = must || slices.Contains(c.resolverIPs(svc), f.To) && slices.ContainsFunc(svc.Spec.Ports, hasPort)
+	}
+	return must || c.everTrusted[f.To] && !calm(n), must
+}
+
+// answered notes a reply that has reached its client.
+func (c *Checker) answered(f sim.Flow, x dns.Exchange, r sim.Result) {
+	n, o := f.From.Node, c.w.Options()
+	if !c.enforced || f.From.Pod == "" || len(x.Addresses) == 0 {
+		return
+	}
+	may, must := c.trusts(n, f, r)
+	if !may {
+		return
+	}
+	h := c.statesOf(n)
+	a := &answer{node: n, sandbox: f.From.NS, name: x.Name, at: c.w.Now(), skew: n.Clock() - c.w.Now(), since: -1,
+		client: netpol.End{Addr: f.From.Addr(x.Addresses[0].Is6()), Pod: f.From.Pod, UID: h.added[f.From.Pod].uid},
+		seen:   epochsOf(n)}
+	// The agent may already be busy with this answer, so it is judged by the last settle.
+	a.owed = must && n.Unquiet() == "" && c.last.set && c.last.events == c.w.Events() && c.calmAtSettle[n]
+	all := c.received[a.sandbox]
+	for _, address := range x.Addresses {
+		address.TTL = max(address.TTL.Truncate(time.Second), cmp.Or(o.MinDomainTTL, config.DefaultMinDomainTTL))
+		a.addresses = append(a.addresses, address)
+		all = received{all.count + 1, max(all.longest, address.TTL)}
+	}
+	c.received[a.sandbox] = all
+	c.answers = append(c.answers, a)
+	for _, other := range c.answers {
+		crowded := all.count > cmp.Or(o.Thresholds.DomainAddresses/4, addressesOfOneName)
+		if other.sandbox == a.sandbox && (crowded || other.skew != a.skew) {
+			other.owed, a.owed = false, false
+		}
+	}
+}
+
+// followAnswers brings the answers of a node in line with what has happened to it.
+func (c *Checker) followAnswers(n *sim.Node) {
+	if len(c.answers) == 0 {
+		return
+	}
+	h, now, isCalm := c.statesOf(n), epochsOf(n), calm(n)
+	life := h.lives[len(h.lives)-1]
+	for _, a := range c.answers {
+		if a.node != n {
+			continue
+		}
+		restarted := now.lives != a.seen.lives
+		if restarted && (!a.written || now.hand != a.seen.hand) { // neither the agent nor the switch has it
+			a.owed = false
+		}
+		matches := func(entry string) bool { return netpol.DomainMatches(entry, a.name) }
+		if a.owed && len(life.waiting) == 0 {
+			a.owed = slices.ContainsFunc(life.state(n.Name()).Domains(a.client), matches)
+		}
+		if restarted || now.pauses != a.seen.pauses {
+			a.since, a.longest = -1, a.longest || restarted
+		}
+		if isCalm {
+			a.written, a.seen = true, now
+			c.expire(a)
+		}
+	}
+	c.answers = slices.DeleteFunc(c.answers, func(a *answer) bool { return len(a.addresses) == 0 })
+}
+
+// expire removes the addresses that a calm node must have closed.
+func (c *Checker) expire(a *answer) {
+	if a.since < 0 {
+		a.since = c.w.Now()
+	}
+	a.addresses = slices.DeleteFunc(a.addresses, func(address dns.Address) bool {
+		lifetime := address.TTL
+		if a.longest {
+			lifetime = 2 * c.received[a.sandbox].longest
+		}
+		return c.w.Now() > a.since+lifetime+time.Second
+	})
+}
+
+// namesOn returns netpol.State.Names for a node.
+func (c *Checker) namesOn(n *sim.Node) func(client, server netip.Addr) netpol.Names {
+	return func(client, server netip.Addr) (names netpol.Names) {
+		for _, a := range c.answers {
+			if a.node != n || a.client.Addr != client || c.podAt(client) != "" && c.runningAt[client].NS != a.sandbox {
+				continue
+			}
+			due := a.written || c.awaited && n.Unquiet() == "" && a.seen == epochsOf(n)
+			for _, address := range a.addresses {
+				switch {
+				case address.Addr != server:
+				case a.owed && due && c.w.Now() < a.at+address.TTL:
+					names.Sure = append(names.Sure, a.name)
+				default:
+					names.Maybe = append(names.Maybe, a.name)
+				}
+			}
+		}
+		return names
+	}
+}
+
+// Awaited judges a probe that has waited until the agent sent its first packet again. An answer counts for that packet
+// from the moment at which the Pod has it.
+func (c *Checker) Awaited(f sim.Flow, r sim.Result) {
+	if len(c.answers) == 0 || !c.policed || c.w.AfterEffect == nil || f.Size > 0 || f.From.Pod == "" {
+		return
+	}
+	if r.Denied != nil && r.Denied.Direction == netpol.Egress {
+		c.count++
+		c.awaited = true
+		c.blame(f, r)
+		c.awaited = false
+	}
+}

@@ -1,0 +1,220 @@
+package scenarios
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/netip"
+	"time"
+
+	"towtank/internal/netpol"
+	"towtank/scenarios/lang"
+	"towtank/sim"
+	"towtank/sim/dns"
+)
+
+// asker is a Tank whose servers can answer queries of DNS.
+type asker interface {
+	// Ask is sim.World.Ask.
+	Ask(f Flow, x dns.Exchange) (sim.Result, error)
+}
+
+func (s simulator) Ask(f Flow, x dns.Exchange) (sim.Result, error) {
+	flow, err := s.flow(f)
+	if err != nil {
+		return sim.Result{}, err
+	}
+	return s.World.Ask(patient(flow), x)
+}
+
+func patient(f sim.Flow) sim.Flow {
+	f.Patient = true
+	return f
+}
+
+// names is what a scenario has said and asked about domain names.
+type names struct {
+	zone     dns.Zone
+	padded   int // how many addresses have been made up
+	received netpol.Answers
+}
+
+var clusterDNS = lang.Addr("svc/kube-system/kube-dns")
+
+const (
+	defaultTTL    = 30 * time.Second
+	defaultBuffer = 1232 // what most clients announce with EDNS
+)
+
+// setName runs the step dns.
+func (r *Runner) setName(st lang.DNS, s *Step) error {
+	ttl := *cmp.Or(st.TTL, new(defaultTTL))
+	var name dns.Name
+	if st.Add {
+		name = r.names.zone[dns.Key(st.Name)]
+	}
+	for _, alias := range st.Aliases {
+		name.Aliases = append(name.Aliases, string(alias))
+	}
+	for range st.Pad {
+		r.names.padded++
+		for _, a := range madeUp(r.names.padded) {
+			name.Addresses = append(name.Addresses, dns.Address{Addr: a, TTL: ttl})
+		}
+	}
+	for _, written := range st.Addresses {
+		list, err := r.addresses(written)
+		if err != nil {
+			return r.soft(s, err)
+		}
+		for _, a := range list {
+			name.Addresses = append(name.Addresses, dns.Address{Addr: a, TTL: ttl})
+		}
+	}
+	if r.names.zone == nil {
+		r.names.zone = dns.Zone{}
+	}
+	r.names.zone[dns.Key(st.Name)] = name
+	return nil
+}
+
+// The made-up addresses are from the networks for benchmarks (RFC 2544, RFC 5180).
+var madeUp4, madeUp6 = netip.MustParsePrefix("198.18.0.0/15"), netip.MustParsePrefix("2001:2::/48")
+
+func madeUp(n int) []netip.Addr {
+	v4, v6 := madeUp4.Addr().As4(), madeUp6.Addr().As16()
+	v4[1], v4[2], v4[3] = v4[1]|byte(n>>16)&1, byte(n>>8), byte(n)
+	v6[13], v6[14], v6[15] = byte(n>>16), byte(n>>8), byte(n)
+	return []netip.Addr{netip.AddrFrom4(v4), netip.AddrFrom16(v6)}
+}
+
+// isDomain reports whether an address is a name of the step dns. An external host with the same name comes first.
+func (r *Runner) isDomain(a lang.Address) bool {
+	_, exists := r.names.zone[a.Name]
+	if !exists || a.Kind != lang.AddrExternal {
+		return false
+	}
+	_, isHost := r.external(a.Name)
+	return !isHost
+}
+
+// addressesOfDomain returns the addresses that a scenario has given to a name, without the made-up ones.
+func (r *Runner) addressesOfDomain(name string) (list []netip.Addr) {
+	for _, a := range r.names.zone[name].Addresses {
+		if !madeUp4.Contains(a.Addr) && !madeUp6.Contains(a.Addr) {
+			list = append(list, a.Addr)
+		}
+	}
+	return list
+}
+
+// lookup runs the step of that name. Without an expectation it only reports what has happened.
+func (r *Runner) lookup(st lang.Lookup, s *Step) error {
+	res, f, err := r.resolveName(st)
+	if err != nil {
+		return r.unresolved(s, err)
+	}
+	r.judge(s, st.Expect, []sim.Result{res})
+	if s.Outcome == Fail {
+		r.explain(s, f, res)
+		s.Why = r.why(st.From, serverOf(st, st.TCP), st.Expect, f, res, s.Trace)
+	}
+	return nil
+}
+
+func (r *Runner) unresolved(s *Step, err error) error {
+	if errors.As(err, new(errSkipped)) || errors.Is(err, ErrTank) {
+		return err
+	}
+	return r.soft(s, err)
+}
+
+func serverOf(st lang.Lookup, tcp bool) lang.Target {
+	to := lang.Target{Address: cmp.Or(st.Server, clusterDNS), Port: dns.Port, Proto: lang.ProtoUDP}
+	if tcp {
+		to.Proto = lang.ProtoTCP
+	}
+	return to
+}
+
+// resolveName asks for each family, over TCP again if a reply is truncated. It returns the last query, which is the
+// first that failed.
+func (r *Runner) resolveName(st lang.Lookup) (res sim.Result, f Flow, err error) {
+	client, err := r.source(st.From)
+	if err != nil {
+		return res, f, err
+	}
+	families := []bool{st.Family == "v6"}
+	if st.Family == "" && client.Addr(true).IsValid() {
+		families = []bool{false, true}
+	}
+	for _, v6 := range families {
+		var x dns.Exchange
+		if x, res, f, err = r.ask(st, v6, st.TCP); err == nil && res.Verdict == sim.OK && x.Truncated {
+			x, res, f, err = r.ask(st, v6, true)
+		}
+		if err != nil || res.Verdict != sim.OK {
+			break
+		}
+		for _, a := range x.Addresses {
+			r.names.received.Add(client.Addr(v6), a.Addr, x.Name)
+		}
+	}
+	return res, f, err
+}
+
+func (r *Runner) ask(st lang.Lookup, v6, tcp bool) (x dns.Exchange, res sim.Result, f Flow, err error) {
+	tank, can := r.tank.(asker)
+	if !can {
+		return x, res, f, errSkipped{"the servers of this backend do not answer queries of DNS"}
+	}
+	if x, err = r.names.zone.Ask(st.Name, v6, tcp, cmp.Or(st.Buffer, defaultBuffer)); err != nil {
+		return x, res, f, errCall{err}
+	}
+	if f, err = r.flow(st.From, serverOf(st, tcp), lang.FlowOptions{}); err != nil && !errors.Is(err, errNoAddress) {
+		return x, res, f, err
+	}
+	res, err = tank.Ask(f, x)
+	return x, res, f, asCall(err)
+}
+
+// lookUpTarget has the client of a step ask for its target, if that is a domain name. It returns false if the step
+// cannot go on. A failed lookup fails a step that expects anything, or a blocked resolver would pass for expect drop.
+func (r *Runner) lookUpTarget(st lang.Step, s *Step) (goOn bool, err error) {
+	var from lang.Address
+	var to lang.Target
+	name, expects := "", true
+	switch st := st.(type) {
+	case lang.Probe:
+		from, to, name, expects = st.From, st.To, st.As, st.Expect != nil
+	case lang.Open:
+		from, to, name = st.From, st.To, st.Name
+	case lang.Stream:
+		from, to, name = st.From, st.To, st.Name
+	case lang.Trace:
+		from, to = st.From, st.To
+	}
+	if !r.isDomain(to.Address) {
+		return true, nil
+	}
+	question := lang.Lookup{From: from, Name: to.Name}
+	res, f, err := r.resolveName(question)
+	var skipped errSkipped
+	if errors.As(err, &skipped) && name != "" {
+		r.cannot[name] = skipped.why
+	}
+	if err != nil {
+		return false, r.unresolved(s, err)
+	}
+	if res.Verdict == sim.OK {
+		return true, nil
+	}
+	s.Got = gotOf([]sim.Result{res})
+	s.Detail = fmt.Sprintf("%s has no answer from %s for %s", from, clusterDNS, to.Name)
+	if expects {
+		s.Outcome = Fail
+		r.explain(s, f, res)
+		s.Why = r.why(from, serverOf(question, false), nil, f, res, s.Trace)
+	}
+	return false, nil
+}

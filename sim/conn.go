@@ -1,0 +1,269 @@
+package sim
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+
+	"towtank/sim/packet"
+)
+
+// Probe makes a new connection (or sends a datagram or an echo request) and returns what it
+// experienced, also at its close. It takes no virtual time.
+func (w *World) Probe(f Flow) (Result, error) {
+	c, err := w.traffic.dial(&f)
+	if err != nil {
+		return Result{}, err
+	}
+	c.finish()
+	c.close()
+	return c.last, nil
+}
+
+// Conn is a connection that stays open: its packets have one 5-tuple.
+type Conn struct {
+	t        *traffic
+	flow     Flow
+	src      netip.Addr
+	sport    uint16
+	open     bool
+	closeFn  func() bool // closes the socket, false if it is gone already
+	last     Result
+	at       netip.AddrPort // where the last packet came to
+	endpoint netip.AddrPort // where it was sent to
+	answer   *packet.Packet
+	seq, ack uint32
+	// question and reply are the data of the next packet and of its answer, unless reply is empty.
+	question, reply string
+	// established is set once the other end has accepted a TCP connection.
+	established bool
+	// Reset is set once the connection was refused or reset.
+	Reset bool
+}
+
+// Last returns what the last packet of the connection experienced.
+func (c *Conn) Last() Result { return c.last }
+
+// Open makes a connection that is kept.
+func (w *World) Open(f Flow) (*Conn, error) { return w.traffic.dial(&f) }
+
+// Close ends a connection.
+func (c *Conn) Close() { c.close() }
+
+func (c *Conn) close() {
+	if !c.open {
+		return
+	}
+	c.open = false
+	// What a peek leaves behind is undone, and its connections have a port each.
+	if c.closeFn() && c.established && !c.Reset && c.t.w.peek == nil {
+		c.reset()
+	}
+}
+
+// reset ends a TCP connection for all who track it, so that its port can be used again at once. Clients on real nodes
+// do the same (SO_LINGER of 0 s) with streams and open connections.
+func (c *Conn) reset() {
+	p := c.packet()
+	p.TCPFlags, p.Size = packet.RST|packet.ACK, 0
+	c.send(p, &Result{})
+}
+
+func (t *traffic) dial(f *Flow) (*Conn, error) {
+	c := &Conn{t: t, flow: *f}
+	if err := c.dial(); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+func (c *Conn) dial() error {
+	t, f := c.t, &c.flow
+	if !f.To.IsValid() {
+		c.last = Result{Verdict: Drop, Cause: CauseNoAddress, Note: "the other end has no address"}
+		return nil
+	}
+	v6 := f.To.Is6()
+	c.src = f.From.AddrTo(f.To)
+	if !c.src.IsValid() {
+		c.last = Result{Verdict: Drop, Cause: CauseNoAddress,
+			Note: f.From.Name + " has no address of the family of " + f.To.String()}
+		return nil
+	}
+	if f.Bind.IsValid() {
+		if f.Bind.Is6() != v6 {
+			c.last = Result{Verdict: Drop, Cause: CauseNoAddress,
+				Note: f.Bind.String() + " is not of the family of " + f.To.String()}
+			return nil
+		}
+		c.src = f.Bind
+	}
+	if f.From.NS == nil {
+		c.last = Result{Verdict: Drop, Cause: CauseNotRunning, Note: f.From.Name + " does not run"}
+		return nil
+	}
+	c.sport = t.sport(f)
+	if f.From.Ext != nil {
+		if err := f.From.Ext.prepare(f.To, f.Next); err != nil {
+			return fmt.Errorf("%s: next hop for %s: %w", f.From.Name, f.To, err)
+		}
+	}
+	remote := netip.AddrPortFrom(f.To, f.Port)
+	if f.Proto == packet.ProtoICMP || f.Proto == packet.ProtoICMPv6 {
+		remote = netip.AddrPortFrom(f.To, 0)
+	}
+	closeFn, err := f.From.NS.Connect(f.Proto, c.sport, remote, func(in *packet.Packet) {
+		c.answer = in.Clone()
+		if t.cur != nil && t.cur.id == in.Trace {
+			t.cur.answered = true
+		}
+	})
+	if err != nil {
+		return fmt.Errorf("%s: port %d: %w", f.From.Name, c.sport, err)
+	}
+	c.closeFn, c.open = closeFn, true
+	first := c.packet()
+	if f.Proto == packet.ProtoTCP {
+		first.TCPFlags = packet.SYN
+	}
+	fl := c.exchange(first)
+	// A peek gives its probes ports that no connection has.
+	if w := t.w; w.OnArrival != nil && fl.at.IsValid() &&
+		(f.SPort == 0 || w.peek != nil && f.SPort-peekPortFirst < peekPorts) {
+		w.OnArrival(*f, fl.seenSrc, fl.at)
+	}
+	return nil
+}
+
+func (c *Conn) packet() *packet.Packet {
+	f := &c.flow
+	p := &packet.Packet{Proto: f.Proto, TTL: 64, Size: f.Size, DF: f.DF, SrcPort: c.sport, DstPort: f.Port, Seq: c.seq,
+		Ack: c.ack}
+	src := c.src
+	if f.From.Pod == "" && f.From.Ext == nil && !f.Bind.IsValid() {
+		// A process of the node binds to no address: the route decides.
+		src = netip.Addr{}
+	}
+	p.SetIPs(src, f.To)
+	switch f.Proto {
+	case packet.ProtoICMP:
+		p.ICMPType, p.ICMPID, p.SrcPort, p.DstPort = packet.ICMPEchoRequest, c.sport, 0, 0
+	case packet.ProtoICMPv6:
+		p.ICMPType, p.ICMPID, p.SrcPort, p.DstPort = packet.ICMPv6EchoRequest, c.sport, 0, 0
+	}
+	return p
+}
+
+// Send sends one more packet of the connection.
+func (c *Conn) Send() Result {
+	if !c.open {
+		c.last = Result{Verdict: Drop, Cause: CauseClosed, Note: "the connection is closed"}
+		return c.last
+	}
+	p := c.packet()
+	if c.flow.Proto == packet.ProtoTCP {
+		p.TCPFlags = packet.ACK | packet.PSH
+		p.Payload = "data"
+	}
+	c.exchange(p)
+	return c.last
+}
+
+// exchange sends a packet and waits for what comes back at once.
+func (c *Conn) exchange(p *packet.Packet) *flight {
+	t := c.t
+	if c.flow.HTTP {
+		p.Payload = "GET /healthz"
+	}
+	if c.reply != "" {
+		p.Payload = c.question
+	}
+	var r Result
+	c.answer = nil
+	fl, err := c.send(p, &r)
+	r.SPort = c.sport
+	c.judge(&r, fl, err)
+	c.last, c.at, c.endpoint = r, fl.at, cmp.Or(fl.at, fl.endpoint)
+	if r.Denied != nil && !fl.at.IsValid() {
+		c.endpoint = r.Denied.To
+	}
+	t.w.log.Add(t.w.queue.Now(), "packet", c.flow.From.Name,
+		fmt.Sprintf("%s %s:%d %s backend=%s source=%s", packet.ProtoName(c.flow.Proto), c.flow.To, c.flow.Port,
+			r.Verdict,
+			r.Backend, r.Source))
+	return fl
+}
+
+// send sends a packet, and notes in r where it came.
+func (c *Conn) send(p *packet.Packet, r *Result) (*flight, error) {
+	t := c.t
+	t.next++
+	p.Trace = t.next
+	// Open vSwitch ignores an RST with another sequence number than the next one. A payload has no length on the wire.
+	if p.TCPFlags&packet.SYN != 0 {
+		c.seq++
+	} else if p.Size > 0 {
+		empty := *p
+		empty.Size = 0
+		c.seq += uint32(max(0, p.Size-empty.Length()))
+	}
+	prev := t.cur
+	fl := &flight{id: p.Trace, result: r, from: c.flow.From, src: c.src, sport: c.sport, dialled: c.flow.To,
+		size: p.Size, reply: c.reply}
+	t.cur = fl
+	err := c.flow.From.NS.Send(p)
+	t.cur = prev
+	if fl.heldBy != nil && c.flow.Patient && err == nil {
+		err = t.await(fl)
+	}
+	return fl, err
+}
+
+// TooBig is the note of a packet whose sender was told that it is too big for the path.
+const TooBig = "too big for the path"
+
+// judge turns the answer into a verdict.
+func (c *Conn) judge(r *Result, fl *flight, err error) {
+	f := &c.flow
+	if r.Via == "" && f.From.Node != nil {
+		r.Via = f.From.Node.name
+	}
+	if r.ReplyVia == "" && r.Arrived {
+		r.ReplyVia = c.t.nodeOf(r.Backend)
+	}
+	a := c.answer
+	r.Verdict = Drop
+	switch {
+	case err != nil && a == nil:
+		r.explain(CauseSendFailed, err.Error())
+		return
+	case a == nil:
+		return
+	case a.TooBig():
+		r.explain(CauseTooBig, TooBig)
+	case c.t.w.program != nil && portUnreachable(a):
+		r.Verdict = Reject // iptables' REJECT, which kube-proxy uses, answers from an address of the node
+	case a.Src != f.To:
+		r.explain(CauseWrongSource, "an answer came from "+a.Src.String()+", not from "+f.To.String())
+		return
+	case a.IsICMPError():
+		r.Verdict = Reject
+	case a.Proto == packet.ProtoTCP && a.TCPFlags&packet.RST != 0:
+		r.Verdict = Reject
+		c.Reset = true
+	case f.HTTP && a.Payload == "":
+		r.explain(CauseNoResponse, "the connection was accepted, and nothing answered the request")
+	default:
+		r.Verdict = OK
+		c.established = f.Proto == packet.ProtoTCP
+		if f.HTTP {
+			_, _ = fmt.Sscanf(a.Payload, "HTTP/1.1 %d", &r.HTTP)
+		}
+		if !r.Arrived {
+			c.t.kernelAnswer(r, fl)
+		}
+	}
+}
+
+// Shape sets size and don't-fragment of the packets that follow.
+func (c *Conn) Shape(size int, df bool) { c.flow.Size, c.flow.DF = size, df }

@@ -1,0 +1,122 @@
+// Package dns has the DNS messages of scenarios. Every server of a scenario answers from one Zone.
+package dns
+
+import (
+	"encoding/binary"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/net/dns/dnsmessage"
+)
+
+// Port is the port of DNS.
+const Port = 53
+
+// Address is an A or AAAA record.
+type Address struct {
+	netip.Addr
+	TTL time.Duration
+}
+
+// Name is what a resolver answers for one name.
+type Name struct {
+	// Aliases are the names through which CNAME records lead to the addresses.
+	Aliases   []string
+	Addresses []Address
+}
+
+// Zone has the names that exist, in lower case and without a final dot.
+type Zone map[string]Name
+
+// Key returns a name as a Zone has it.
+func Key(name string) string { return strings.TrimSuffix(strings.ToLower(name), ".") }
+
+// Exchange is a query and its reply, as they are on the wire.
+type Exchange struct {
+	Name  string // as in a Zone
+	Query []byte
+	// Reply is one datagram, or the segments of TCP.
+	Reply [][]byte
+	// Addresses are those that the reply has. There are none if it is Truncated.
+	Addresses []Address
+	Truncated bool
+}
+
+// segmentBytes is small, so that long replies over TCP have several segments.
+const segmentBytes = 500
+
+// Ask returns the exchange for the addresses of one family. Over UDP, a reply of more than buffer bytes is truncated.
+// Over TCP, the length of the reply is cut in two, as a client must expect.
+func (z Zone) Ask(name string, v6, tcp bool, buffer int) (Exchange, error) {
+	x := Exchange{Name: Key(name)}
+	asked, err := dnsmessage.NewName(strings.TrimSuffix(name, ".") + ".")
+	if err != nil {
+		return x, fmt.Errorf("%s: %w", name, err)
+	}
+	question := dnsmessage.Question{Name: asked, Type: dnsmessage.TypeA, Class: dnsmessage.ClassINET}
+	if v6 {
+		question.Type = dnsmessage.TypeAAAA
+	}
+	m := dnsmessage.Message{Header: dnsmessage.Header{ID: 1, RecursionDesired: true},
+		Questions: []dnsmessage.Question{question}}
+	if x.Query, err = m.Pack(); err != nil {
+		return x, fmt.Errorf("%s: %w", name, err)
+	}
+
+	known, exists := z[x.Name]
+	x.Addresses = slices.DeleteFunc(slices.Clone(known.Addresses), func(a Address) bool { return a.Is6() != v6 })
+	m.Response, m.RecursionAvailable = true, true
+	if !exists {
+		m.RCode = dnsmessage.RCodeNameError
+	}
+	if m.Answers, err = records(asked, known.Aliases, x.Addresses); err != nil {
+		return x, fmt.Errorf("%s: %w", name, err)
+	}
+	reply, err := m.Pack()
+	if err == nil && !tcp && len(reply) > buffer {
+		m.Truncated, m.Answers, x.Truncated, x.Addresses = true, nil, true, nil
+		reply, err = m.Pack()
+	}
+	switch {
+	case err != nil:
+		return x, fmt.Errorf("%s: %w", name, err)
+	case len(reply) > 0xffff:
+		return x, fmt.Errorf("%s: its %d addresses do not fit into a DNS message", name, len(x.Addresses))
+	case tcp:
+		x.Query, reply = withLength(x.Query), withLength(reply)
+		x.Reply = slices.AppendSeq([][]byte{reply[:1]}, slices.Chunk(reply[1:], segmentBytes))
+	default:
+		x.Reply = [][]byte{reply}
+	}
+	return x, nil
+}
+
+func withLength(message []byte) []byte {
+	return append(binary.BigEndian.AppendUint16(nil, uint16(len(message))), message...)
+}
+
+func records(owner dnsmessage.Name, aliases []string, addresses []Address) (list []dnsmessage.Resource, err error) {
+	add := func(ttl time.Duration, body dnsmessage.ResourceBody) {
+		header := dnsmessage.ResourceHeader{Name: owner, Class: dnsmessage.ClassINET, TTL: uint32(ttl / time.Second)}
+		list = append(list, dnsmessage.Resource{Header: header, Body: body})
+	}
+	for _, alias := range aliases {
+		next, err := dnsmessage.NewName(strings.TrimSuffix(alias, ".") + ".")
+		if err != nil {
+			return nil, err
+		}
+		add(time.Hour, &dnsmessage.CNAMEResource{CNAME: next})
+		owner = next
+	}
+	for _, a := range addresses {
+		if a.Is6() {
+			add(a.TTL, &dnsmessage.AAAAResource{AAAA: a.As16()})
+		} else {
+			add(a.TTL, &dnsmessage.AResource{A: a.As4()})
+		}
+	}
+	return list, nil
+}

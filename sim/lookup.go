@@ -1,0 +1,153 @@
+package sim
+
+import (
+	"time"
+
+	"towtank/agent/boundary"
+	"towtank/agent/config"
+	"towtank/datapath/openflow"
+	"towtank/sim/dns"
+	"towtank/sim/ovs"
+	"towtank/sim/packet"
+)
+
+// Ask sends a DNS query on a new connection. Any server that receives it gives the reply of the exchange. The verdict
+// is OK if the client has received all of that reply.
+func (w *World) Ask(f Flow, x dns.Exchange) (Result, error) {
+	c := &Conn{t: w.traffic, flow: f}
+	pieces := x.Reply
+	if f.Proto != packet.ProtoTCP {
+		c.question, c.reply, pieces = string(x.Query), string(pieces[0]), nil
+	}
+	if err := c.dial(); err != nil {
+		return Result{}, err
+	}
+	c.question = string(x.Query)
+	for _, piece := range pieces {
+		if c.last.Verdict != OK {
+			break
+		}
+		c.ack = max(c.ack, 1) // the server's SYN counts as a byte
+		c.reply = string(piece)
+		c.Send()
+		c.question = ""
+		c.ack += uint32(len(piece))
+	}
+	if c.last.Verdict == OK && c.answer.Payload != c.reply {
+		c.last.Verdict = Drop
+		c.last.explain(CauseNoResponse, "the reply was no answer of DNS")
+	}
+	result := c.last
+	c.reply = ""
+	c.finish()
+	c.close()
+	if result.Verdict == OK && w.OnAnswer != nil && w.peek == nil {
+		w.OnAnswer(f, x, result)
+	}
+	return result, nil
+}
+
+// replyTo returns what a server answers in the place of an echo.
+func replyTo(in *packet.Packet, data string) *packet.Packet {
+	out := &packet.Packet{Payload: data}
+	if in.Proto == packet.ProtoUDP { // so that it is fragmented if it is too long
+		empty := packet.Packet{EthType: in.EthType, Proto: in.Proto}
+		out.Size = empty.Length() + len(data)
+	}
+	return out
+}
+
+// copyAnswer gives the agent a packet that a resolver has sent to a Pod.
+func (n *Node) copyAnswer(in ovs.PacketIn) {
+	w, p := n.world, n.agent
+	if w.peek != nil || p == nil || p.dead || p.loop == nil {
+		return
+	}
+	frame, err := packet.MarshalData(in.Packet, []byte(in.Packet.Payload))
+	if err != nil {
+		return
+	}
+	frames := [][]byte{frame}
+	if in.Packet.Fragmented() {
+		frames = packet.FragmentsOf(frame, uint32(in.Packet.Trace), in.Packet.MaxFragment)
+	}
+	deliver := func() {
+		for _, frame := range frames {
+			p.loop.Answer(frame)
+		}
+	}
+	// In real Open vSwitch, another thread may pass on the Pod's first packet before this one. Records would lack the
+	// name then, so that happens only where no record depends on it.
+	mayBeLate := w.opts.NetworkPolicy == config.PolicyEnforce && !p.loop.Observed()
+	if !p.paused && p.lateAnswers == 0 && (!mayBeLate || w.chance.Order.IntN(2) == 0) {
+		deliver()
+		return
+	}
+	p.untold++
+	p.lateAnswers++
+	w.queue.After(time.Millisecond, boundary.Work, p.lane, "answer", func() {
+		p.untold--
+		p.lateAnswers--
+		if !p.dead {
+			deliver()
+		}
+	})
+}
+
+// hold gives the agent a denied packet, which it will send again.
+func (n *Node) hold(in ovs.PacketIn) {
+	w, p := n.world, n.agent
+	if w.peek != nil || p == nil || p.dead || p.loop == nil {
+		return
+	}
+	sender := w.traffic.cur
+	if sender == nil || sender.id != in.Packet.Trace {
+		sender = &flight{}
+	}
+	sender.heldBy = p
+	wire := onWire(in)
+	p.post("held", func() {
+		p.loop.Hold(&wire, func(actions []openflow.Action) {
+			w.queue.Post(n.name+"/packet-out", "release", func() {
+				sender.heldBy = nil
+				// An error says that the switch has stopped, and then the packet is lost.
+				send := func() { _ = n.sw.PacketOut(in.InPort, in.Packet, actions...) }
+				w.traffic.resume(sender, func() { w.packets.Add(send) })
+			})
+		})
+	})
+}
+
+// heldAtMost is longer than any agent keeps a packet.
+const heldAtMost = 4 * time.Second
+
+// await lets time pass until the agent has sent a held packet again. What happens meanwhile is not in a trace.
+func (t *traffic) await(f *flight) error {
+	if tr := t.w.tracer; tr != nil {
+		tr.on = false
+		defer func() { tr.on = true }()
+	}
+	f.awaited = true
+	defer func() { f.awaited = false }()
+	return t.w.queue.Until(heldAtMost, func() bool { return f.heldBy == nil || f.heldBy.dead || f.heldBy.paused })
+}
+
+// resume calls send, and attributes its packets to a flight if the client still waits for that.
+func (t *traffic) resume(f *flight, send func()) {
+	if !f.awaited {
+		send()
+		return
+	}
+	if tr := t.w.tracer; tr != nil {
+		tr.on = true
+		defer func() { tr.on = false }()
+	}
+	f.result.explain("", "")
+	before := t.cur
+	t.cur = f
+	send()
+	t.cur = before
+}
+
+// Pauses returns how often the node's agents have been paused.
+func (n *Node) Pauses() int { return n.pauses }

@@ -1,0 +1,85 @@
+package sim
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"towtank/sim/host"
+)
+
+// Source is where traffic comes from.
+type Source struct {
+	Name  string // node/N, a Pod, an external
+	NS    *host.Netns
+	Node  *Node     // where the Pod or process runs; nil for an external
+	Ext   *External // set for an external
+	Pod   string    // namespace/name, "" if it is none
+	addrs []netip.Addr
+}
+
+// Addr returns the source's address of the family, invalid if it has none.
+func (s *Source) Addr(v6 bool) netip.Addr {
+	for _, a := range s.addrs {
+		if a.Is6() == v6 {
+			return a
+		}
+	}
+	return netip.Addr{}
+}
+
+// AddrTo returns the address with which the source sends to dst. A Pod with several interfaces has one for each.
+func (s *Source) AddrTo(dst netip.Addr) netip.Addr {
+	if s.NS != nil && (s.Pod != "" && len(s.addrs) > 1 || dst.IsLoopback()) {
+		if a := s.NS.SourceTo(dst); a.IsValid() {
+			return a
+		}
+	}
+	return s.Addr(dst.Is6())
+}
+
+// NodeSource returns a node's own processes as a source.
+func (w *World) NodeSource(n *Node) *Source {
+	s := &Source{Name: "node/" + n.name, NS: n.ns, Node: n, addrs: n.addresses()}
+	if !n.up {
+		s.NS = nil
+	}
+	return s
+}
+
+// ExternalSource returns an external host as a source.
+func (w *World) ExternalSource(x *External) *Source {
+	return &Source{Name: x.name, NS: x.ns, Ext: x, addrs: x.addrs}
+}
+
+// PodSource returns the newest running sandbox of a Pod as a source, or the node for a Pod that uses
+// its node's network.
+func (w *World) PodSource(key string) (*Source, error) {
+	node, known, hostNet := w.kubelet.NodeOf(key)
+	if hostNet {
+		return w.NodeSource(w.nodes[node]), nil
+	}
+	s := w.kubelet.SandboxOf(key)
+	if s == nil {
+		if !known {
+			return nil, fmt.Errorf("pod %s is not known", key)
+		}
+		return &Source{Name: key, Node: w.nodes[node], Pod: key}, nil
+	}
+	src := &Source{Name: key, Node: w.nodes[s.Node], Pod: key}
+	// The containers of a Pod start when its ADD has been answered.
+	if !s.Lost() && s.Result != nil {
+		src.NS = s.Net
+		for _, p := range s.Net.Addresses() {
+			if !p.Addr().IsLinkLocalUnicast() {
+				src.addrs = append(src.addrs, p.Addr())
+			}
+		}
+		// Those of secondary interfaces come last.
+		given := s.Addresses()
+		further := func(a netip.Addr) bool { return !slices.Contains(given, a) }
+		src.addrs = append(slices.DeleteFunc(slices.Clone(src.addrs), further),
+			slices.DeleteFunc(src.addrs, func(a netip.Addr) bool { return !further(a) })...)
+	}
+	return src, nil
+}
