@@ -24,8 +24,8 @@ FRESH := $(shell echo $$(($$(date +%s) / 3600)))
 .NOTPARALLEL:
 .PHONY: run build install site test check fmt lint lint-scripts tidy test-datapath test-long seeds fuzz soak museum
 .PHONY: cyclonus cyclonus-core race readme test-page test-serve conformance-serve test-chart crds compat compat-source
-.PHONY: compat-programs test-ovs test-nodes e2e e2e-core e2e-kernel test-kernel test-encryption fidelity fuzz-real behaviours
-.PHONY: kube-proxy kube-proxy-old soak-kube-proxy
+.PHONY: compat-programs test-ovs test-nodes e2e e2e-core e2e-kernel test-kernel fidelity fuzz-real behaviours
+.PHONY: test-encryption kube-proxy kube-proxy-old soak-kube-proxy test-resolvers
 .PHONY: kernel-tools bench bench-real bench-kernel dist push test-dist manifests helm
 
 ##@ Build and run
@@ -195,6 +195,10 @@ test-nodes: build ## Test the drivers and node programs
 	TOWTANK_PROGRAMS=$(CURDIR)/bin $(GO) test -timeout 1h -skip 'OpenVSwitch|Linux' ./e2e/...
 	$(GO) test -timeout 1h $(ON_NODES) ./scenarios/capture
 	$(GO) test -timeout 1h -tags kustomize_disable_go_plugin_support -run TestDiff ./cmd/towtank/cli
+
+COREDNS ?= coredns
+test-resolvers: build ## Test domainNames with real resolvers and CoreDNS (needs dig, and COREDNS)
+	TOWTANK_PROGRAMS=$(CURDIR)/bin TOWTANK_COREDNS=$(COREDNS) $(GO) test -count=1 -v -run RealResolvers ./e2e/netns
 
 e2e: ## Run all scenarios and suites with network namespaces as nodes
 	@bash e2e/run.sh all

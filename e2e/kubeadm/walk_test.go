@@ -38,7 +38,7 @@ func TestOperator(t *testing.T) {
 		run  func()
 	}{
 		{"install", o.install}, {"iptables", o.iptables}, {"egress", o.egress}, {"check", o.check},
-		{"nftables", o.nftables}, {"encryption", o.encryption},
+		{"nftables", o.nftables}, {"domains", o.domains}, {"encryption", o.encryption},
 		{"uninstall", o.uninstall}, {"upgrade", o.upgrade},
 	} {
 		passed := t.Run(step.name, func(t *testing.T) {

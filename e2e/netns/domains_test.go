@@ -1,0 +1,124 @@
+//go:build linux
+
+package netns
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	. "github.com/onsi/gomega"
+)
+
+const freshNames = `nodes n1 n2
+external ext
+pod kube-system/dns node=n2 app=dns
+pod default/a node=n1
+apply names.yaml
+settle
+host n1 : ip route add 198.18.0.0/16 via 172.18.0.101
+probe default/a -> kube-system/dns expect ok
+-- names.yaml --
+apiVersion: v1
+kind: Service
+metadata: {name: kube-dns, namespace: kube-system}
+spec:
+  clusterIP: 10.96.0.10
+  selector: {app: dns}
+  ports: [{name: dns, port: 53, protocol: UDP}, {name: dns-tcp, port: 53}]
+---
+apiVersion: policy.networking.k8s.io/v1beta1
+kind: ClusterNetworkPolicy
+metadata: {name: out}
+spec:
+  tier: Admin
+  priority: 5
+  subject: {namespaces: {matchLabels: {kubernetes.io/metadata.name: default}}}
+  egress:
+  - {action: Accept, to: [{namespaces: {}}, {domainNames: ["*.allowed.example"]}]}
+  - {action: Deny, to: [{networks: [0.0.0.0/0]}]}
+`
+
+// corefile answers the name 3-7.ZONE.example with 198.18.3.7, so each name has an address that no answer had before.
+const corefile = `example {
+  template IN A {
+    match ^(?P<a>[0-9]+)-(?P<b>[0-9]+)[.]
+    answer "{{ .Name }} 30 IN A 198.18.{{ .Group.a }}.{{ .Group.b }}"
+  }
+  template IN AAAA {
+    rcode NOERROR
+  }
+}
+`
+
+// TestRealResolvers has glibc, Go and dig resolve 1,000 new names at CoreDNS, and connect at once. The Pod's kernel
+// counts retransmissions, so the verdict does not depend on how fast the machine is, up to TCP's first second.
+func TestRealResolvers(t *testing.T) {
+	coreDNS := os.Getenv("TOWTANK_COREDNS")
+	if coreDNS == "" {
+		t.Skip("part of make test-resolvers") // that needs CoreDNS and dig
+	}
+	g, c, dir := NewWithT(t), nodesOf(t, freshNames), t.TempDir()
+	g.Expect(os.WriteFile(filepath.Join(dir, "Corefile"), []byte(corefile), 0o600)).To(Succeed())
+	g.Expect(os.WriteFile(filepath.Join(dir, "resolv.conf"), []byte("nameserver 10.96.0.10\n"), 0o600)).To(Succeed())
+	server, err := podOf(t, c, "kube-system/dns").space.Start(nil, nil, nil, coreDNS, "-conf", dir+"/Corefile")
+	g.Expect(err).NotTo(HaveOccurred())
+	defer server.Kill()
+	_, err = c.external("ext").space.Run("ip", "route", "add", "local", "198.18.0.0/16", "dev", "lo")
+	g.Expect(err).NotTo(HaveOccurred())
+
+	pod := podOf(t, c, "default/a").space
+	shell := func(script string) (string, error) { // bash resolves /dev/tcp/NAME with glibc
+		return pod.Run("unshare", "--mount", "timeout", "300", "bash", "-ec",
+			"mount --bind "+dir+"/resolv.conf /etc/resolv.conf\n"+script)
+	}
+	dial := func(network, address string, within time.Duration) (conn net.Conn, err error) {
+		err = pod.Do(func() error {
+			conn, err = net.DialTimeout(network, address, within)
+			return err
+		})
+		return conn, err
+	}
+	resolver := net.Resolver{PreferGo: true, Dial: func(_ context.Context, network, _ string) (net.Conn, error) {
+		return dial(network, "10.96.0.10:53", time.Minute)
+	}}
+	byGo := func(name string, within time.Duration) error {
+		addresses, err := resolver.LookupHost(t.Context(), name+".")
+		g.Expect(err).NotTo(HaveOccurred(), server.Log.String())
+		conn, err := dial("tcp", addresses[0]+":8080", within)
+		if err != nil {
+			return err
+		}
+		return conn.Close()
+	}
+	retransmitted := func() string {
+		out, err := pod.Run("grep", "^TcpExt:", "/proc/net/netstat")
+		g.Expect(err).NotTo(HaveOccurred())
+		names, values, _ := strings.Cut(out, "\n")
+		return strings.Fields(values)[slices.Index(strings.Fields(names), "TCPSynRetrans")]
+	}
+	g.Eventually(shell, time.Minute).WithArguments("dig +short 0-1.other.example").Should(Equal("198.18.0.1\n"))
+
+	g.Expect(shell(`for name in {1,2}-{1..200}; do : <>/dev/tcp/$name.allowed.example/8080; done`)).To(BeEmpty())
+	for i := range 400 {
+		g.Expect(byGo(fmt.Sprintf("%d-%d.allowed.example", 3+i/200, 1+i%200), time.Minute)).To(Succeed())
+	}
+	g.Expect(shell(`for name in 5-{1..200}; do : <>/dev/tcp/$(dig +tcp +short $name.allowed.example)/8080; done`)).
+		To(BeEmpty())
+	g.Expect(retransmitted()).To(Equal("0"))
+
+	// This shows that the policy is in force, and that the kernel does count.
+	g.Expect(byGo("6-1.other.example", 2500*time.Millisecond)).To(MatchError(os.IsTimeout, "a timeout"))
+	g.Expect(retransmitted()).NotTo(Equal("0"))
+
+	g.Expect(c.agentOp("n1", "kill")).To(Succeed())
+	g.Expect(shell("getent ahostsv4 7-1.allowed.example")).To(HavePrefix("198.18.7.1 "))
+	g.Expect(shell("dig +tcp +short 7-2.allowed.example")).To(Equal("198.18.7.2\n"))
+	g.Expect(byGo("4-200.allowed.example", time.Minute)).To(Succeed())
+}
