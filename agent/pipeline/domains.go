@@ -45,26 +45,44 @@ const (
 // IsHoldMeter reports whether a meter limits the denied packets that one Pod sends to the agent.
 func IsHoldMeter(id uint32) bool { return id >= meterSubjects && id%2 == 1 }
 
-func toAgentBy(l *List, meter uint32, userdata byte) of.Action {
-	m, err := of.NewMeter(of.Meter{ID: meter, PktPS: true, Burst: true, Rate: 1000, BurstSize: 2000})
+// toAgentBy adds a meter. The two bursts of one Pod fit into the queue of 1,024 that all packet-ins share.
+func toAgentBy(l *List, meter uint32, userdata byte) of.Controller {
+	m, err := of.NewMeter(of.Meter{ID: meter, PktPS: true, Burst: true, Rate: 1000, BurstSize: 400})
 	Add(l, m, err)
 	return of.Controller{Userdata: []byte{userdata}, MeterID: meter}
 }
 
-// copyAnswers adds the flows that copy the replies of a resolver, on connections that a Pod of this node has opened.
+// from matches the replies of a resolver, on connections that a Pod of this node has opened.
+func (r Resolver) from(more ...of.Term) []of.Term {
+	match := terms(of.IPFamily(r.Address.Is6()), of.CTStateText("-rel+rpl+trk"), ctSource.Is(fromPod),
+		of.SrcAddr(r.Address))
+	if !r.Service {
+		match = append(match, ctService.Is(0))
+	}
+	return append(match, more...)
+}
+
+func (r Resolver) fromItsPort(more ...of.Term) []of.Term {
+	return append(r.from(of.L4(r.Address.Is6(), r.Proto), of.SrcPort(r.Proto, dns.Port)), more...)
+}
+
+// copyAnswers adds the flows that copy those replies to the agent.
 func copyAnswers(l *List, c uint64, priority uint16, r Resolver, toAgent of.Action, to ...of.Term) {
-	v6 := r.Address.Is6()
-	add := func(more ...of.Term) {
-		match := terms(of.IPFamily(v6), of.CTStateText("-rel+rpl+trk"), ctSource.Is(fromPod), of.SrcAddr(r.Address))
-		if !r.Service {
-			match = append(match, ctService.Is(0))
-		}
-		flow(l, c, TableCommit, priority, append(append(match, to...), more...), toAgent, of.Goto(TableOutput))
-	}
-	add(of.L4(v6, r.Proto), of.SrcPort(r.Proto, dns.Port))
+	flow(l, c, TableCommit, priority, r.fromItsPort(to...), toAgent, of.Goto(TableOutput))
 	if r.Proto == of.ProtoUDP { // no match sees the ports of a fragment, so the agent checks them
-		add(of.IPFrag.IsMasked(of.Num(of.FragAny), of.Num(of.FragAny)))
+		fragment := of.IPFrag.IsMasked(of.Num(of.FragAny), of.Num(of.FragAny))
+		flow(l, c, TableCommit, priority, append(r.from(to...), fragment), toAgent, of.Goto(TableOutput))
 	}
+}
+
+// copyHandshake adds the flow that drops a SYN-ACK for whose copy the meter has no room. A Pod could otherwise hide the
+// beginning of a connection, and have the agent take its middle for the continuation of an earlier one.
+func copyHandshake(l *List, c uint64, r Resolver, toAgent of.Controller, to netip.Addr) {
+	const syn = 0x02
+	meter := of.ToMeter(toAgent.MeterID)
+	toAgent.MeterID = 0
+	flow(l, c, TableCommit, 242, r.fromItsPort(of.DstAddr(to), of.TCPFlags.IsMasked(of.Num(syn), of.Num(syn))),
+		meter, toAgent, of.Goto(TableOutput))
 }
 
 // DomainSubject adds the flows and meters for a sandbox to which a rule with domain names applies.
@@ -72,8 +90,12 @@ func (n *Node) DomainSubject(l *List, c uint64, ofport uint32, ips []netip.Prefi
 	answer := toAgentBy(l, meterSubjects+2*ofport, userdataAnswer)
 	for _, ip := range ips {
 		for _, r := range resolvers {
-			if r.Address.Is6() == ip.Addr().Is6() {
-				copyAnswers(l, c, 241, r, answer, of.DstAddr(ip.Addr()))
+			if r.Address.Is6() != ip.Addr().Is6() {
+				continue
+			}
+			copyAnswers(l, c, 241, r, answer, of.DstAddr(ip.Addr()))
+			if r.Proto == of.ProtoTCP {
+				copyHandshake(l, c, r, answer, ip.Addr())
 			}
 		}
 	}

@@ -2,6 +2,7 @@ package pipeline
 
 import (
 	"cmp"
+	"encoding/binary"
 	"net/netip"
 	"slices"
 
@@ -218,6 +219,9 @@ func Denied(in *of.PacketIn) (d policy.Drop, ok bool) {
 	isDenied := len(in.Userdata) > 0 && in.Userdata[0] == userdataDenied
 	if !isDenied && !IsHeld(in.Userdata) || len(frame) < ip+20 {
 		return d, false
+	}
+	if kind := binary.BigEndian.Uint16(frame[ethType:]); kind != of.EthTypeIPv4 && kind != of.EthTypeIPv6 {
+		return d, false // behind a VLAN tag, the sender could choose the bytes that are read as its address
 	}
 	bitsOf := func(r of.Range) uint64 { return bitsIn(in, r) }
 	d = policy.Drop{

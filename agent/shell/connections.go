@@ -33,7 +33,8 @@ type Connections struct {
 	q    *Queue
 	loop func() *agent.Loop
 
-	held atomic.Int32 // how many calls of Hold wait for the loop
+	held        atomic.Int32 // how many calls of Hold wait for the loop
+	lostAnswers atomic.Uint64
 
 	mu      sync.Mutex
 	waiting []report
@@ -70,6 +71,7 @@ func (c *Connections) PacketIn(in *openflow.PacketIn) {
 	c.reported = true
 	switch {
 	case r.answer != nil && c.answers == mostWaiting:
+		c.lostAnswers.Add(1)
 		return
 	case r.answer != nil:
 		c.answers++
@@ -227,6 +229,8 @@ func (c *Connections) sample(s *sample) {
 	s.gauge("domain_addresses", "Addresses that Pods have received from trusted resolvers, and that have not expired.",
 		d.Addresses)
 	s.counter("domain_answers_total", "DNS answers that the agent has read.", d.Answers)
+	s.counter("domain_answers_lost_total", "DNS answers that the agent has ignored because there were too many.",
+		d.Lost+c.lostAnswers.Load())
 	s.counter("domain_evictions_total", "Allowed addresses that were forgotten early because a Pod has too many.",
 		d.Evicted)
 	s.counter("domain_held_packets_total", "Denied packets that have waited for a DNS answer or its flows.", d.Held)

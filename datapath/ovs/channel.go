@@ -119,6 +119,12 @@ func readMessage(r *bufio.Reader) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	if skipped, err := skipOverlong(r, head); err != nil {
+		return nil, err
+	} else if skipped {
+		return readMessage(r)
+	}
+	head, _ = r.Peek(8) // the reader may have moved its bytes
 	h, err := openflow.DecodeHeader(head)
 	if err != nil {
 		return nil, err

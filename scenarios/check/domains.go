@@ -47,7 +47,7 @@ func epochsOf(n *sim.Node) epochs { return epochs{n.Life(), n.Pauses(), n.HandVe
 // answering is what the Checker keeps for that.
 type answering struct {
 	answers []*answer
-	// received counts the addresses of each sandbox, and has the longest TTL among them.
+	// received has all that each sandbox has received, and the longest TTL in that.
 	received map[*host.Netns]received
 	// everTrusted has the ClusterIPs that any node may have taken for a resolver's.
 	everTrusted map[netip.Addr]bool
@@ -58,12 +58,13 @@ type answering struct {
 }
 
 type received struct {
-	count   int
+	pairs   map[string]bool // a name and an address
+	names   map[string]bool
 	longest time.Duration
 }
 
-// addressesOfOneName is what policies.md promises to keep.
-const addressesOfOneName = 256
+// policies.md promises to keep at least so many.
+const addressesOfOneName, namesOfOneAddress = 256, 32
 
 func calm(n *sim.Node) bool { return n.Unquiet() == "" && n.Idle() && n.Informed() && n.Heard() }
 
@@ -115,15 +116,21 @@ func (c *Checker) answered(f sim.Flow, x dns.Exchange, r sim.Result) {
 	// The agent may already be busy with this answer, so it is judged by the last settle.
 	a.owed = must && n.Unquiet() == "" && c.last.set && c.last.events == c.w.Events() && c.calmAtSettle[n]
 	all := c.received[a.sandbox]
+	if all.pairs == nil {
+		all.pairs, all.names = map[string]bool{}, map[string]bool{}
+	}
+	all.names[x.Name] = true
 	for _, address := range x.Addresses {
 		address.TTL = max(address.TTL.Truncate(time.Second), cmp.Or(o.MinDomainTTL, config.DefaultMinDomainTTL))
 		a.addresses = append(a.addresses, address)
-		all = received{all.count + 1, max(all.longest, address.TTL)}
+		all.pairs[x.Name+" "+address.Addr.String()] = true
+		all.longest = max(all.longest, address.TTL)
 	}
 	c.received[a.sandbox] = all
 	c.answers = append(c.answers, a)
+	crowded := len(all.pairs) > cmp.Or(o.Thresholds.DomainAddresses/4, addressesOfOneName) ||
+		len(all.names) > namesOfOneAddress
 	for _, other := range c.answers {
-		crowded := all.count > cmp.Or(o.Thresholds.DomainAddresses/4, addressesOfOneName)
 		if other.sandbox == a.sandbox && (crowded || other.skew != a.skew) {
 			other.owed, a.owed = false, false
 		}

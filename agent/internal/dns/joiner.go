@@ -31,9 +31,7 @@ const (
 	mostPieces    = 128       // of one of them, that wait for an earlier piece
 	mostBytes     = 256 << 10 // of all of them
 	fragmentsLast = 2 * time.Second
-	// streamsLast is shorter than the 274 s after which Linux repeats initial sequence numbers. So a segment of a later
-	// connection with the same ports is never taken for the next segment of this one.
-	streamsLast = 2 * time.Minute
+	streamsLast   = 2 * time.Minute
 )
 
 // Joiner joins the packets that one Pod receives from resolvers into messages. The zero value is ready.

@@ -47,6 +47,8 @@ type Counts struct {
 	Addresses int
 	// Answers have been read, addresses that a rule allowed have been Evicted early, and packets have been Held.
 	Answers, Evicted, Held uint64
+	// Lost answers were ignored because their Pod receives too many addresses.
+	Lost uint64
 }
 
 // sources decide whose answers are copied, and from where.
@@ -64,7 +66,8 @@ func New(env *tables.Env) *Domains {
 			d.forgetAsker(x)
 		}
 	})
-	s.NameOf, s.OnOpened = d.nameOf, d.opened
+	s.Domains.Follow(func(pod string, _, patterns []string, _, _ bool) { d.promote(pod, patterns) })
+	s.NameOf, s.IsFresh, s.OnOpened = d.nameOf, d.isFresh, d.opened
 
 	if env.Cfg.HasPolicies() {
 		concern.Bind(d.base, unit.PodDomains, concern.Units[string]{

@@ -21,11 +21,23 @@ import (
 // others. One name takes at most a quarter of the room in each IP family. The oldest pairs are evicted first.
 const mostAddresses = 1024
 
+const (
+	// mostNames is how many names of each kind one address has, because each change renders all of them.
+	mostNames = 32
+	// One packet can have thousands of addresses, so the meter alone does not limit the work for a sandbox.
+	addressesPerSecond, addressesBurst = 2000, 4000
+	// freshFor is longer than the switch may need to apply the flows of a new address.
+	freshFor = 2 * time.Second
+)
+
 // asker is what one sandbox has received.
 type asker struct {
 	sandbox, pod string
 	addresses    []netip.Addr
 	joiner       dns.Joiner
+	// spent is how much of addressesBurst was used up at the time spentAt.
+	spent   float64
+	spentAt time.Time
 	// matching and others are lists of *entry, and byName has both kinds. In all of them the oldest come first.
 	matching, others list.List
 	byName           map[family][]*entry
@@ -48,6 +60,7 @@ type entry struct {
 	timer    boundary.Timer
 	lifetime time.Duration
 	ends     time.Time
+	learned  time.Time
 }
 
 func (e *entry) family() family { return family{e.Name, e.Server.Is6()} }
@@ -84,18 +97,35 @@ func (d *Domains) Answer(frame []byte) {
 	}
 }
 
+// afford reports whether a sandbox may learn some more addresses now, and counts them.
+func (x *asker) afford(addresses int, now time.Time) bool {
+	x.spent = max(0, x.spent-now.Sub(x.spentAt).Abs().Seconds()*addressesPerSecond)
+	x.spentAt = now
+	if x.spent+float64(addresses) > addressesBurst {
+		return false
+	}
+	x.spent += float64(addresses)
+	return true
+}
+
+func matchesAny(patterns []string, name string) bool {
+	return slices.ContainsFunc(patterns, func(pattern string) bool { return dns.Matches(pattern, name) })
+}
+
 func (d *Domains) learn(x *asker, answer dns.Answer) {
 	most := cmp.Or(d.env.Cfg.Thresholds.DomainAddresses, mostAddresses)
 	in, room := &x.others, most/4
-	matches := func(pattern string) bool { return dns.Matches(pattern, answer.Name) }
-	// Until the policies are known, the flows of the previous agent decide, and any name may matter.
-	unknown := d.env.Cfg.HasPolicies() && !d.state.View.Synced(sources...)
-	if unknown || slices.ContainsFunc(d.state.Domains.Peek(x.pod), matches) {
+	if matchesAny(d.state.Domains.Peek(x.pod), answer.Name) {
 		in, room = &x.matching, most
 	}
+	// Clients prefer the first addresses, so those are kept, learned last and evicted last.
+	addresses := answer.Addresses[:min(len(answer.Addresses), most/4)]
+	if !x.afford(len(addresses), d.env.Clock.Now()) {
+		d.counts.Lost++
+		return
+	}
 	tag := pipeline.TagOf(x.sandbox, answer.Name)
-	// Clients prefer the first addresses, so those are learned last and evicted last.
-	for _, a := range slices.Backward(answer.Addresses) {
+	for _, a := range slices.Backward(addresses) {
 		i := slices.IndexFunc(x.addresses, func(own netip.Addr) bool { return own.Is6() == a.Is6() })
 		if i < 0 {
 			continue
@@ -107,15 +137,39 @@ func (d *Domains) learn(x *asker, answer dns.Answer) {
 		for len(x.byName[e.family()]) > most/4 {
 			d.evict(x, x.byName[e.family()][0])
 		}
+		alike := slices.DeleteFunc(slices.Clone(x.byWay[way]), func(other *entry) bool { return other.in != in })
+		for _, old := range alike[:max(0, len(alike)-mostNames)] {
+			d.evict(x, old)
+		}
 		for in.Len() > room {
 			d.evict(x, in.Front().Value.(*entry))
 		}
 	}
 }
 
+// promote moves the addresses of a Pod that its changed rules match, so that other names no longer evict them.
+func (d *Domains) promote(pod string, patterns []string) {
+	for _, s := range d.state.View.SandboxesOf.Peek(pod) {
+		for _, ip := range s.IPs {
+			x := d.askers[ip.Addr()]
+			if x == nil {
+				continue
+			}
+			for next := x.others.Front(); next != nil && x.matching.Len() < mostAddresses; {
+				e := next.Value.(*entry)
+				next = next.Next()
+				if matchesAny(patterns, e.Name) {
+					x.others.Remove(e.place)
+					e.in, e.place = &x.matching, x.matching.PushBack(e)
+				}
+			}
+		}
+	}
+}
+
 // remember makes an address the newest one of a sandbox, and keeps it for at least a lifetime.
 func (d *Domains) remember(x *asker, in *list.List, r pipeline.Remembered, lifetime time.Duration) *entry {
-	e := &entry{Remembered: r}
+	e := &entry{Remembered: r, learned: d.env.Clock.Now()}
 	if i := slices.IndexFunc(x.byWay[r.Way], func(e *entry) bool { return e.Name == r.Name }); i >= 0 {
 		e = x.byWay[r.Way][i]
 		e.Seconds = max(e.Seconds, r.Seconds)
@@ -208,4 +262,10 @@ func (d *Domains) nameOf(way unit.Way) string {
 		return ""
 	}
 	return x.byWay[way][len(x.byWay[way])-1].Name
+}
+
+// isFresh reports whether a Pod has received an address for a new name a moment ago.
+func (d *Domains) isFresh(way unit.Way) bool {
+	x, now := d.askers[way.Client], d.env.Clock.Now()
+	return x != nil && slices.ContainsFunc(x.byWay[way], func(e *entry) bool { return now.Sub(e.learned).Abs() < freshFor })
 }

@@ -92,7 +92,8 @@ func (e *enforcer) renderDomain(l *pipeline.List, way unit.Way) (rank datapath.P
 func (e *enforcer) early(d rule.Drop) bool {
 	way := unit.Way{Client: d.From, Server: d.To}
 	name := unit.PolicyDomain.Of(way)
-	if d.Direction != rule.Egress || d.By == rule.Closed || e.env.IsClean(name) && e.env.Store.Realised(name) {
+	inForce := e.env.IsClean(name) && e.env.Store.Realised(name) && !e.IsFresh(way)
+	if d.Direction != rule.Egress || d.By == rule.Closed || inForce {
 		return false
 	}
 	denier := rule.Place{Direction: rule.Egress, Tier: rule.Namespaced}

@@ -68,7 +68,7 @@ type State struct {
 	Dialled func(group uint32, entered netip.Addr) (service string, port uint16, dialled netip.Addr)
 
 	// Domains has the patterns of the rules with domain names that apply to a Pod of this node. Answers has the names
-	// for which a Pod has received an address, sorted. Opened has the addresses that those rules allow therefore.
+	// for which a Pod has received an address, sorted. Opened has the addresses that those rules therefore allow.
 	Domains reads.Mutable[string, []string]
 	Answers reads.Mutable[unit.Way, []Answer]
 	Opened  reads.Mutable[unit.Way, bool]
@@ -76,6 +76,8 @@ type State struct {
 	OnOpened func(unit.Way)
 	// NameOf returns the name for which a Pod has received an address most recently, or "".
 	NameOf func(unit.Way) string
+	// IsFresh reports whether that answer is so new that the switch may not apply its flows yet.
+	IsFresh func(unit.Way) bool
 	// Early reports whether a packet was denied only because it was faster than those flows. It is nil unless policies
 	// are audited.
 	Early func(rule.Drop) bool
