@@ -36,7 +36,7 @@ type Resolver struct {
 // tableAnswers is visited by no packet. Its flows store what the agent has learned from DNS, for the next agent.
 const tableAnswers = 99
 
-// The meters of answers. Each subject has one for its answers and one for its denied packets, by the number of its port.
+// Each subject has a meter for its answers and one for its denied packets, by the number of its port.
 const (
 	meterAnswers  = MeterObserved + 1 // of all other Pods, while the node is observed
 	meterSubjects = meterPods + 256
@@ -170,7 +170,8 @@ func RememberedIn(o datapath.Object) (r Remembered, ok bool) {
 	if len(data) <= name || data[0] != userdataRemembered {
 		return r, false
 	}
-	r = Remembered{Name: string(data[name:]), Seconds: binary.BigEndian.Uint32(data[1:]), Tag: m.Get(of.Metadata).Value.Lo}
+	r = Remembered{Name: string(data[name:]), Seconds: binary.BigEndian.Uint32(data[1:])}
+	r.Tag = m.Get(of.Metadata).Value.Lo
 	r.Client, r.Server = m.Get(of.IPSrc).Value.Addr4(), m.Get(of.IPDst).Value.Addr4()
 	if m.Get(of.EthType).Value.Lo == uint64(of.EthTypeIPv6) {
 		r.Client, r.Server = m.Get(of.IPv6Src).Value.Addr6(), m.Get(of.IPv6Dst).Value.Addr6()

@@ -99,8 +99,8 @@ type Report struct {
 
 // Drop returns the connection as policies have seen it.
 func (r *Report) Drop() policy.Drop {
-	return policy.Drop{Direction: r.Direction, By: r.DeniedBy, From: r.Client.Addr(), To: r.Server.Addr(), Proto: r.Proto,
-		Port: r.Server.Port()}
+	return policy.Drop{Direction: r.Direction, By: r.DeniedBy, From: r.Client.Addr(), To: r.Server.Addr(),
+		Proto: r.Proto, Port: r.Server.Port()}
 }
 
 // IsOwn reports whether a process of the node has sent the packet, which policies always allow. It is what

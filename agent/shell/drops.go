@@ -51,8 +51,8 @@ func (d *Drop) Print(w io.Writer) {
 		port = fmt.Sprintf("%s %d", d.Protocol, d.Port)
 	}
 	fmt.Fprintf(w, "%s  %s -> %s, %s: %s %d on %s, by %s\n  %s\n", d.Last.Format(time.TimeOnly), end(d.From, d.FromPod),
-		end(d.To, cmp.Or(d.ToPod, d.Name)), port, what, d.Packets, d.Direction, cmp.Or(strings.Join(d.Policies, ", "), "no policy"),
-		d.Why)
+		end(d.To, cmp.Or(d.ToPod, d.Name)), port, what, d.Packets, d.Direction,
+		cmp.Or(strings.Join(d.Policies, ", "), "no policy"), d.Why)
 }
 
 // Limits of Drops.

@@ -7,8 +7,8 @@ import (
 
 // skipOverlong discards the next message if it is a packet-in of more than 65,535 bytes, whose header is given.
 //
-// The kernel reassembles datagrams of nearly that size, and Open vSwitch sends them whole, with its metadata. The length
-// in the header then wraps around. Without this, any Pod could break the agent's connection to the switch.
+// The kernel reassembles datagrams of nearly that size, and Open vSwitch sends them whole, with its metadata. The
+// length in the header then wraps around. Without this, any Pod could break the agent's connection to the switch.
 func skipOverlong(r *bufio.Reader, header []byte) (skipped bool, err error) {
 	const (
 		experimenter, nicira, packetIn2, packetProperty = 4, 0x2320, 30, 0

@@ -110,8 +110,8 @@ func (j *judging) aboutNames() string {
 	case slices.ContainsFunc(names.Sure, (&peer{domains: entries}).hasName):
 		return ""
 	case slices.ContainsFunc(all, (&peer{domains: entries}).hasName):
-		return fmt.Sprintf(". The Pod has received the address for %s, but an answer counts only until its TTL is over, "+
-			"and only from a trusted resolver", some(all, " and "))
+		return fmt.Sprintf(". The Pod has received the address for %s, but an answer counts only until its TTL is "+
+			"over, and only from a trusted resolver", some(all, " and "))
 	case len(all) > 0:
 		return fmt.Sprintf(". The Pod's rules with domainNames allow %s, but not %s", some(entries, " or "),
 			some(all, " or "))

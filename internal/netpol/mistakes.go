@@ -75,7 +75,8 @@ func (s *State) Mistakes(namespace string, services []ServicePort) (out []Mistak
 		for _, d := range []Direction{Ingress, Egress} {
 			for i, r := range w.rules[d] {
 				if r.failsClosed {
-					note(fmt.Sprintf("spec.%s[%d]", d, i), "domainNames are allowed only in Accept rules: the rule denies all egress")
+					note(fmt.Sprintf("spec.%s[%d]", d, i),
+						"domainNames are allowed only in Accept rules: the rule denies all egress")
 				}
 				for k := range r.peers {
 					list := map[Direction]string{Ingress: "from", Egress: "to"}[d]

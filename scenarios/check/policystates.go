@@ -75,7 +75,8 @@ func (c *Checker) statesOf(n *sim.Node) *policyStates {
 			h.lives[len(h.lives)-1].end = h.ended
 		}
 		h.life = n.Life()
-		h.lives = append(h.lives, &policyLife{told: n.Hearing(), names: c.namesOn(n), waiting: slices.Clone(policyKinds)})
+		next := &policyLife{told: n.Hearing(), names: c.namesOn(n), waiting: slices.Clone(policyKinds)}
+		h.lives = append(h.lives, next)
 		h.unknown = h.unknown || n.TakenOver()
 	}
 	l := h.lives[len(h.lives)-1]

@@ -13,8 +13,9 @@ const domainShare = 75
 
 var (
 	domainNames    = []string{"example.com", "api.example.com", "a.b.example.com", "www.example.org"}
-	domainPatterns = []string{"example.com", `"*.example.com"`, "API.example.com.", `"*.b.example.com"`, `"*.example.org"`}
-	domainClients  = []string{"names/a", "names/b"}
+	domainPatterns = []string{"example.com", `"*.example.com"`, "API.example.com.", `"*.b.example.com"`,
+		`"*.example.org"`}
+	domainClients = []string{"names/a", "names/b"}
 )
 
 // domains weaves lookups and probes by name into the other steps and their faults. Like observe, it is called when
@@ -58,7 +59,8 @@ func followsSettle(lines []lang.Line) bool {
 }
 
 func (g *generator) domainOptions(others []lang.Line) {
-	g.add("option resolvers=kube-system/kube-dns,172.18.0.190,fd00:18::190 minDomainTTL=%s", pick(g, "1s", "20s", "60s"))
+	const resolvers = "kube-system/kube-dns,172.18.0.190,fd00:18::190"
+	g.add("option resolvers=%s minDomainTTL=%s", resolvers, pick(g, "1s", "20s", "60s"))
 	lowered := slices.ContainsFunc(others, func(l lang.Line) bool {
 		o, is := l.Step.(lang.Option)
 		return is && o.Settings[0].Key == "thresholds"

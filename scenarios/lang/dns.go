@@ -65,7 +65,7 @@ type Lookup struct {
 	Name string
 	// Server is the resolver. If it is not given, it is the Service kube-system/kube-dns.
 	Server Address
-	// Family is v4 or v6, for the addresses that are asked for. If it is empty, the client asks for each of its families.
+	// Family is v4 or v6, for the addresses. If it is empty, the client asks for each of its families.
 	Family string
 	// TCP asks over TCP at once, and not only after a truncated reply.
 	TCP bool

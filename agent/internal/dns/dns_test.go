@@ -54,16 +54,19 @@ func TestRead(t *testing.T) {
 		message []byte
 		want    string
 	}{
-		"both families": {reply(t, "A.Test.", nil, one, "a.TEST. 9 AAAA 2001:db8::1"), "a.test 192.0.2.1/5 2001:db8::1/9"},
+		"both families": {reply(t, "A.Test.", nil, one, "a.TEST. 9 AAAA 2001:db8::1"),
+			"a.test 192.0.2.1/5 2001:db8::1/9"},
 		"a chain in any order": {reply(t, "c.test.", nil, one, "b.test. CNAME a.test.", "c.test. CNAME B.test."),
 			"c.test 192.0.2.1/5"},
-		"another name":    {reply(t, "b.test.", nil, one), "b.test"},
-		"a loop":          {reply(t, "a.test.", nil, one, "a.test. CNAME a.test."), "ignored"},
-		"another section": {reply(t, "a.test.", func(m *miekg.Msg) { m.Extra, m.Answer = m.Answer, nil }, one), "a.test"},
-		"a query":         {reply(t, "a.test.", func(m *miekg.Msg) { m.Response = false }, one), "ignored"},
-		"an update":       {reply(t, "a.test.", func(m *miekg.Msg) { m.Opcode = miekg.OpcodeUpdate }, one), "ignored"},
-		"an error":        {reply(t, "a.test.", func(m *miekg.Msg) { m.Rcode = miekg.RcodeRefused }, one), "ignored"},
-		"two questions": {reply(t, "a.test.", func(m *miekg.Msg) { m.Question = append(m.Question, m.Question...) }, one),
+		"another name": {reply(t, "b.test.", nil, one), "b.test"},
+		"a loop":       {reply(t, "a.test.", nil, one, "a.test. CNAME a.test."), "ignored"},
+		"another section": {reply(t, "a.test.", func(m *miekg.Msg) { m.Extra, m.Answer = m.Answer, nil }, one),
+			"a.test"},
+		"a query":   {reply(t, "a.test.", func(m *miekg.Msg) { m.Response = false }, one), "ignored"},
+		"an update": {reply(t, "a.test.", func(m *miekg.Msg) { m.Opcode = miekg.OpcodeUpdate }, one), "ignored"},
+		"an error":  {reply(t, "a.test.", func(m *miekg.Msg) { m.Rcode = miekg.RcodeRefused }, one), "ignored"},
+		"two questions": {reply(t, "a.test.",
+			func(m *miekg.Msg) { m.Question = append(m.Question, m.Question...) }, one),
 			"ignored"},
 		"a dot in a label": {reply(t, `a\.test.`, nil, `a\.test. A 192.0.2.1`), "ignored"},
 		"the Kelvin sign":  {reply(t, `\226\132\170.test.`, nil, `\226\132\170.test. A 192.0.2.1`), "ignored"},
@@ -141,7 +144,8 @@ func FuzzJoiner(f *testing.F) {
 		}
 		for at := 0; at < len(datagram); at += 8 {
 			end := min(at+8, len(datagram))
-			fragments = append(fragments, Packet{Proto: protoUDP, Data: datagram[at:end], Offset: at, More: end < len(datagram)})
+			p := Packet{Proto: protoUDP, Data: datagram[at:end], Offset: at, More: end < len(datagram)}
+			fragments = append(fragments, p)
 		}
 		check := func(want [][]byte, inOrder int, packets ...Packet) {
 			rest := packets[inOrder:]
@@ -175,7 +179,8 @@ func TestJoinerReadsOnlyWholeConnections(t *testing.T) {
 func TestJoinerIsBounded(t *testing.T) {
 	var j Joiner
 	for i := range uint32(2000) {
-		j.Add(Packet{Proto: protoUDP, ID: i / 20 % 90, Offset: 8 + 8*int(i), More: true, Data: make([]byte, i)}, time.Time{})
+		p := Packet{Proto: protoUDP, ID: i / 20 % 90, Offset: 8 + 8*int(i), More: true, Data: make([]byte, i)}
+		j.Add(p, time.Time{})
 		kept := 0
 		for _, x := range j.partial {
 			for _, piece := range x.early {

@@ -267,5 +267,6 @@ func (d *Domains) nameOf(way unit.Way) string {
 // isFresh reports whether a Pod has received an address for a new name a moment ago.
 func (d *Domains) isFresh(way unit.Way) bool {
 	x, now := d.askers[way.Client], d.env.Clock.Now()
-	return x != nil && slices.ContainsFunc(x.byWay[way], func(e *entry) bool { return now.Sub(e.learned).Abs() < freshFor })
+	fresh := func(e *entry) bool { return now.Sub(e.learned).Abs() < freshFor }
+	return x != nil && slices.ContainsFunc(x.byWay[way], fresh)
 }

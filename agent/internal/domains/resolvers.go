@@ -37,7 +37,8 @@ func deriveResolvers(s *state.State) func() []pipeline.Resolver {
 			for _, port := range svc.Spec.Ports {
 				isDNS := port.Port == dns.Port && port.Protocol != corev1.ProtocolSCTP
 				if err == nil && isDNS && (named || slices.Contains(addresses, a)) {
-					list = append(list, pipeline.Resolver{Address: a, Proto: rule.Protocol(port.Protocol), Service: true})
+					proto := rule.Protocol(port.Protocol)
+					list = append(list, pipeline.Resolver{Address: a, Proto: proto, Service: true})
 				}
 			}
 		}
