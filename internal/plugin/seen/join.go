@@ -109,6 +109,9 @@ func (t *totals) named(e End, at time.Time) End {
 		return e
 	}
 	found := t.namer(e.Address, at)
+	if !found.IsPod() && !found.IsNode() {
+		return e
+	}
 	found.Address = e.Address
 	return found
 }
@@ -127,7 +130,8 @@ func (e End) workload() End {
 func compare(a, b Count) int {
 	ends := func(a, b End) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Workload, b.Workload),
-			cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Node, b.Node), a.Address.Compare(b.Address))
+			cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Node, b.Node), a.Address.Compare(b.Address),
+			cmp.Compare(a.Name, b.Name))
 	}
 	remote := func(c Count) int {
 		if c.Local {

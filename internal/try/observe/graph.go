@@ -80,7 +80,7 @@ func (g *Graph) Add(c seen.Count, policy string) {
 		label = fmt.Sprintf("%d/%s", port, label)
 	}
 	if to.Kind == "outside" && c.Server.Address.IsValid() {
-		label = c.Server.Address.String() + " on " + label
+		label = cmp.Or(c.Server.Name, c.Server.Address.String()) + " on " + label
 	}
 	key := edgeKey{from.ID, to.ID, string(c.Verdict)}
 	if c.Verdict == seen.Allowed {

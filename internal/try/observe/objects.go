@@ -139,7 +139,8 @@ func (o *Objects) Complete(r *seen.Record) {
 			continue
 		}
 		// A bare client with an address of the server's node is one that the node has masqueraded.
-		if found := o.Name(e.Address, r.Time); found.IsPod() || e == &r.Server || found.Node != r.Server.Node {
+		found := o.Name(e.Address, r.Time)
+		if found.IsPod() || found.IsNode() && (e == &r.Server || found.Node != r.Server.Node) {
 			*e = found
 		}
 	}

@@ -1,0 +1,26 @@
+package observe
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+
+	"towtank/internal/plugin/seen"
+)
+
+func TestDomainNamesAreKept(t *testing.T) {
+	server := seen.End{Address: netip.MustParseAddr("52.1.1.1"), Name: "api.example.com"}
+	client := seen.End{Address: netip.MustParseAddr("10.0.1.2"), Namespace: "shop", Pod: "web", Node: "n1"}
+	r := seen.Record{Node: "n1", Edge: seen.Edge{Client: client, Server: server, Protocol: "TCP", Port: 443}}
+	objects := &Objects{}
+	objects.Complete(&r)
+	joined := seen.Join([]seen.Count{{Edge: r.Edge, Node: "n1", Count: 1}}, objects.Name)
+	if r.Server != server || joined[0].Server != server {
+		t.Errorf("the record has %#v, and its count %#v", r.Server, joined[0].Server)
+	}
+	var g Graph
+	g.AddRecord(&r)
+	if drawn := string(g.JSON()); !strings.Contains(drawn, "api.example.com on 443/tcp") {
+		t.Error(drawn)
+	}
+}
