@@ -35,6 +35,19 @@ func (p *process) resolve(host string) (netip.Addr, error) {
 	return netip.Addr{}, errName
 }
 
+// hasRuleFor reports whether the answer for a host could allow the Pod its address. Names resolve here without packets,
+// so the agent never sees that answer.
+func (p *process) hasRuleFor(host string) bool {
+	policies := netpol.Read(p.w.Kube)
+	name, a, found := p.search(host)
+	if policies == nil || !found || p.w.Options().NetworkPolicy != config.PolicyEnforce ||
+		slices.ContainsFunc(p.w.Options().ServiceCIDRs, func(n netip.Prefix) bool { return n.Contains(a) }) {
+		return false
+	}
+	return slices.ContainsFunc(policies.Domains(netpol.End{Pod: p.namespace + "/" + p.name}),
+		func(entry string) bool { return netpol.DomainMatches(entry, name) })
+}
+
 func (p *process) reachesDNS() bool {
 	dns, found := p.lookUp("kube-dns.kube-system" + domain)
 	if !found {

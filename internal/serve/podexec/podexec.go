@@ -137,6 +137,10 @@ func (p *process) dial(host, port string, proto uint8) (netip.Addr, string, erro
 	if err != nil {
 		return to, "", err
 	}
+	if p.hasRuleFor(host) {
+		return to, "", fmt.Errorf("a rule with domainNames matches %s, and the answers of DNS are not simulated "+
+			"here; use towtank trace", host)
+	}
 	if proto == packet.ProtoICMP && to.Is6() {
 		proto = packet.ProtoICMPv6
 	}

@@ -108,3 +108,21 @@ func TestPoliciesCutOffNamesWithoutADNSService(t *testing.T) {
 		}
 	})
 }
+
+// No agent sees how names resolve here, so a rule for a name would wrongly drop the connection.
+func TestRulesWithDomainNamesAreNotSimulated(t *testing.T) {
+	const policy = `
+	{apiVersion: policy.networking.k8s.io/v1beta1, kind: ClusterNetworkPolicy, metadata: {name: out},
+	  spec: {tier: Admin, priority: 1, subject: {namespaces: {}}, egress: [
+	    {action: Accept, to: [{domainNames: [api.example.com]}]},
+	    {action: Deny, to: [{networks: [172.18.0.0/16]}]}]}}
+`
+	s := spec.New(t).Nodes("n1").External("api.example.com").External("www.example.com").Pod("default/a", "n1")
+	s.Apply(policy).Settle().Inspect(1, func(w *sim.World) {
+		for host, want := range map[string]string{"api.example.com": "not simulated", "www.example.com": "(28)"} {
+			if got := Run(w, "default/a", []string{"curl", host + ":8080"}); !strings.Contains(got.Stderr, want) {
+				t.Errorf("%s: want %q, got %+v", host, want, got)
+			}
+		}
+	})
+}
