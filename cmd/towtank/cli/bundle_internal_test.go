@@ -161,6 +161,7 @@ func snapshotOf(w *sim.World, node string) *snapshot.Node {
 			ServiceCIDRs: lang.DefaultOptions().ServiceCIDRs[:1], Tunnel: "vxlan", GossipPort: 10351,
 			ProxyAll: !w.Options().NoProxyAll, SkipServices: w.Options().SkipServices,
 			ProxyLoadBalancerIPs: true, MaxEgressIPsPerNode: 255, NetworkPolicy: config.PolicyEnforce,
+			FlowLog: w.Options().FlowLog, Resolvers: w.Options().Resolvers, MinDomainTTL: w.Options().MinDomainTTL,
 		},
 	}
 	s.Config.Defaults()

@@ -16,7 +16,7 @@ import (
 // towtank suggest deploy/ --seen seen.json > policies.yaml
 func newSuggest(t *terminal) *cobra.Command {
 	var o tryOptions
-	var fromManifests bool
+	var sources reach.Sources
 	c := &cobra.Command{
 		Use:   "suggest MANIFEST|DIRECTORY|BUNDLE|cluster:|-...",
 		Short: "Write NetworkPolicies that allow only the connections that you need",
@@ -44,21 +44,23 @@ or the recording is incomplete; 2 invalid input; 3 the cluster cannot be read.`,
 			if cmd.Flag("expect").Changed && o.expect == "" {
 				return wrongf("--expect: found an empty value")
 			}
-			return t.suggest(args, &o, fromManifests)
+			return t.suggest(args, &o, sources)
 		},
 	}
 	t.input.flags(c)
 	c.Flags().StringArrayVar(&o.seen, "seen", nil, "allow the connections that this `file` shows in use")
 	c.Flags().StringVar(&o.expect, "expect", "", "allow the connections that this `file` of expectations allows")
-	c.Flags().BoolVar(&fromManifests, "from-manifests", false,
+	c.Flags().BoolVar(&sources.Manifests, "from-manifests", false,
 		"with --seen or --expect: also allow the connections that the manifests name")
+	c.Flags().BoolVar(&sources.DomainNames, "domain-names", false,
+		"allow outside hosts by their names, with the experimental field domainNames of ClusterNetworkPolicy")
 	c.Flags().BoolVar(&o.allowGaps, "allow-gaps", false, "with --seen: accept a recording that is incomplete")
 	c.Flags().StringVarP(&o.namespace, "namespace", "n", "",
 		"write policies only for this `namespace`, and use it for objects that have none")
 	return c
 }
 
-func (t *terminal) suggest(args []string, o *tryOptions, fromManifests bool) error {
+func (t *terminal) suggest(args []string, o *tryOptions, sources reach.Sources) error {
 	if err := o.check(args); err != nil {
 		return err
 	}
@@ -81,7 +83,8 @@ func (t *terminal) suggest(args []string, o *tryOptions, fromManifests bool) err
 	if err != nil {
 		return err
 	}
-	sources := reach.Sources{Seen: rec, Expect: expect, Manifests: fromManifests || rec == nil && expect == nil}
+	sources.Seen, sources.Expect = rec, expect
+	sources.Manifests = sources.Manifests || rec == nil && expect == nil
 	s, err := suggest.Policies(input, suggest.Options{Sources: sources, Namespace: o.namespace, AllowGaps: o.allowGaps})
 	if _, hasStatus := errors.AsType[*status](err); hasStatus {
 		return err

@@ -44,7 +44,8 @@ written, and whether that changes the verdict.
 Write FROM and TO as in a probe: default/client, svc/default/web:80, ext, node/n1, lb/default/web,
 [fd00::1]:80, ext/icmp. You may put '->' between them, in quotes so that the shell does not
 redirect. TO may also be a DNS name, such as web, web.shop or db-0.db.shop.svc.cluster.local.
-Unless FILE is a scenario, either end may be any IP address outside the cluster.
+Unless FILE is a scenario, either end may be any IP address outside the cluster, and TO may be a
+domain name such as api.example.com, which the client looks up first.
 
 Exit status: 0 the packet was traced, even if it was dropped; 1 the verdict is unknown, because a
 real connection may get another one; 2 invalid file or arguments, or the API rejected one of the
@@ -217,7 +218,7 @@ func prepare(o *lookOptions, made *plan.Plan, f *lang.File, r tracing.Request) (
 	}
 	if len(x.Setup) > 0 {
 		p, file := *made, *f
-		file.Lines = slices.Clone(f.Lines)
+		file.Lines, file.Files = slices.Clone(f.Lines), slices.Concat(f.Files, x.Files)
 		for _, step := range x.Setup {
 			file.Lines = append(file.Lines, lang.Line{Number: lastNumber(file.Lines) + 1, Step: step})
 		}

@@ -11,6 +11,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
+	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/internal/ground/plain"
 	"towtank/internal/ground/reader"
@@ -57,6 +58,11 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 		}
 		if release, _, _ := strings.Cut(n.Version, "+"); release != version.Release {
 			versions[release] = append(versions[release], name)
+		}
+		for _, o := range n.onSwitch {
+			if r, ok := pipeline.RememberedIn(o); ok {
+				real.Answers = append(real.Answers, plan.Answer{Client: r.Client, Server: r.Server, Name: r.Name})
+			}
 		}
 		n.identify(notes)
 		isIPVS := func(l datapath.LinkEvent) bool { return l.Name == "kube-ipvs0" }

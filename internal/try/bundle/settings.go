@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"sigs.k8s.io/yaml"
 
@@ -34,6 +35,7 @@ func (b *Bundle) configured() *config.Config {
 	c := &s.Config
 	c.Traffic, c.Tunnel, c.NetworkPolicy = s.TrafficMode, s.TunnelType, cmp.Or(mode, config.PolicyOff)
 	c.Encryption, _ = s.Encryption.(string)
+	c.MinDomainTTL, _ = time.ParseDuration(s.MinDomainTTL) // 0 stands for the default
 	if c.Defaults(); c.ValidateSettings() != nil {
 		return nil
 	}
@@ -59,6 +61,8 @@ func options(c *config.Config) (list []lang.Setting, assumed []string) {
 	if c.Encrypts() {
 		assumed = append(assumed, "WireGuard carries the tunnels between all nodes: encryption is not simulated")
 	}
+	set("resolvers", strings.Join(c.TrustedResolvers(), ","), config.DefaultResolver)
+	set("minDomainTTL", c.ShortestDomainTTL().String(), config.DefaultMinDomainTTL.String())
 	if !c.ProxyAll {
 		assumed = append(assumed, "kube-proxy serves node ports and external IPs as the agent does with proxyAll")
 	}

@@ -12,11 +12,14 @@ import (
 type hosts struct {
 	services map[string]*object // by namespace/name
 	ports    map[dial]bool
+	// outside is set if other names with a dot are found too.
+	outside bool
 }
 
-// dial is a Service, and a port of it or 0.
+// dial is a Service or another host, and a port of it or 0.
 type dial struct {
 	service *object
+	host    string
 	port    int
 }
 
@@ -26,7 +29,7 @@ func newHosts(objects []*object) *hosts {
 		if o.is(kube.KindService) {
 			h.services[o.key()] = o
 			for _, port := range o.Maps("spec", "ports") {
-				h.ports[dial{o, port.Number("port")}] = true
+				h.ports[dial{service: o, port: port.Number("port")}] = true
 			}
 		}
 	}
@@ -128,9 +131,14 @@ func (h *hosts) named(namespace, word string, setting role) (dial, bool) {
 	}
 	svc, qualified := h.resolve(namespace, host)
 	if svc == nil {
-		return dial{}, false
+		d := dial{host: strings.TrimSuffix(strings.ToLower(host), "."), port: int(port)}
+		if isURL && !hasPort {
+			d.port = map[string]int{"http": 80, "https": 443}[scheme]
+		}
+		return d, h.outside && (isURL || setting == hostValue) && strings.Contains(d.host, ".") &&
+			!strings.Contains(d.host, unknownValue)
 	}
-	d := dial{svc, int(port)}
+	d := dial{service: svc, port: int(port)}
 	// "redis:7" is an image, unless the Service has that port.
 	offered := port != 0 && (h.ports[d] || len(svc.List("spec", "ports")) == 0)
 	return d, isURL || qualified || offered || setting == hostValue

@@ -45,9 +45,12 @@ func (p *Plan) findNeeds() {
 			f.links[o.namespace+"/"+strings.ToUpper(strings.ReplaceAll(o.name, "-", "_"))] = o
 		}
 	}
+	// Only such a policy can have a rule for a name outside the cluster.
+	hasClusterPolicy := slices.ContainsFunc(p.kept, func(o *object) bool { return o.is(kube.KindClusterNetworkPolicy) })
+	f.hosts.outside = hasClusterPolicy
 	for _, o := range p.kept {
 		spec, field := o.pod().Map("spec"), "spec"
-		if spec == nil || len(f.links) == 0 {
+		if spec == nil || len(f.links) == 0 && !hasClusterPolicy {
 			continue
 		}
 		if !o.is(kube.KindPod) {
@@ -73,6 +76,11 @@ func (f *needFinder) note(d dial, field, source string) {
 		return
 	}
 	f.seen[d] = true
+	if d.service == nil {
+		need := Need{Of: f.of.id(), Field: field, Host: d.host, Port: d.port, Source: plain.Line(source)}
+		f.Hosts = append(f.Hosts, need)
+		return
+	}
 	f.Needs = append(f.Needs, Need{
 		Of: f.of.id(), Field: field, Namespace: d.service.namespace, Service: d.service.name, Port: d.port,
 		Source: plain.Line(source),

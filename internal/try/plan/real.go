@@ -2,6 +2,7 @@ package plan
 
 import (
 	"fmt"
+	"net/netip"
 	"strings"
 
 	"towtank/datapath"
@@ -24,10 +25,18 @@ type Real struct {
 	Compared, Unread []string
 	// Differences are where nodes are not as their agents should have written them.
 	Differences []Difference
+	// Answers are those that the nodes have stored for rules with domain names.
+	Answers []Answer
 	// Doubts say what was not read, or not understood.
 	Doubts []string
 	// AllPolicies is set if the input is known to have all NetworkPolicies of the cluster.
 	AllPolicies bool
+}
+
+// Answer says that a Pod has received an address for a domain name.
+type Answer struct {
+	Client, Server netip.Addr
+	Name           string
 }
 
 // IsSet reports whether the cluster is a real one.

@@ -20,6 +20,8 @@ type World struct {
 	Foreign []Foreign
 	// Needs are the Services that containers are configured to dial.
 	Needs []Need
+	// Hosts are the other names with a dot that they are configured to dial.
+	Hosts []Need
 	// Resolvers has the Pods and workloads that do not use the cluster's DNS, with the name servers that they name. The
 	// list is empty if they use those of their node.
 	Resolvers map[string][]netip.Addr
@@ -57,6 +59,8 @@ type Need struct {
 	// Of is the Pod or workload, and Field the place in it, for Plan.Where.
 	Of, Field          string
 	Namespace, Service string
+	// Host is set instead of the Service in World.Hosts.
+	Host string
 	// Port is 0 if none is named.
 	Port int
 	// Source says where the name stands, as in "env CART_ADDR". It never contains a value.

@@ -23,6 +23,7 @@ type index struct {
 	isolated, restricted set
 	// toAddresses are the egress rules that may match an address that no selector does.
 	toAddresses []*exitRule
+	toDomains   []*exitRule
 	sources     map[*rule]*sources
 	// overBudget has the Pods of each namespace whose rules a node may refuse.
 	overBudget []set
@@ -133,6 +134,9 @@ func (c *cluster) addExitRule(r *rule, subjects set) *exitRule {
 	x := &exitRule{r, subjects}
 	if r.everybody || r.nodes || len(r.networks) > 0 {
 		c.index.toAddresses = append(c.index.toAddresses, x)
+	}
+	if len(r.domains) > 0 {
+		c.index.toDomains = append(c.index.toDomains, x)
 	}
 	var peers set
 	for _, s := range r.pods {

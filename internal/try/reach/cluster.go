@@ -37,6 +37,10 @@ type cluster struct {
 	internet *sim.External
 	regions  []*region
 	asked    *asked
+	dns      *resolver // nil until a name is looked up
+	// seenNames are those of a recording, and seenOtherDNS is set if it shows another DNS server than the usual one.
+	seenNames    []seenName
+	seenOtherDNS bool
 	// otherLabels has the labels that Pods have in the cluster that this one is compared with. Pods without an owner
 	// are one workload only if they are alike in both.
 	otherLabels map[string]labels.Set

@@ -107,7 +107,7 @@ func (c *cluster) arrows() (out []arrow) {
 	for _, l := range c.lines {
 		a := l.arrow(l.port.short())
 		switch {
-		case l.undeclared:
+		case l.undeclared, l.domain != nil:
 			continue
 		case l.kind == toOutside:
 			outside = append(outside, l)
@@ -132,7 +132,7 @@ func (c *cluster) arrows() (out []arrow) {
 			out = append(out, a)
 		}
 	}
-	return append(out, c.arrowsOut(outside)...)
+	return slices.Concat(out, c.arrowsToDomains(), c.arrowsOut(outside))
 }
 
 // arrowsOut sums up the lines of the world outside. A client is listed as generally as is true: under all of the
@@ -229,6 +229,10 @@ func (c *cluster) connections(arrows []arrow) []Connection {
 			Partly: c.names(a.clients[partly], l), Unknown: c.names(a.clients[perhaps], l),
 			outside: l.kind == toOutside}
 		switch w := l.workload; {
+		case l.domain != nil && strings.Contains(a.label, " "):
+			conn.To = l.target + ", " + a.label
+		case l.domain != nil:
+			conn.To = strings.TrimSuffix(l.target+":"+a.label, ":")
 		case l.kind == toOutside && a.label != "" && strings.ContainsAny(a.label, ".: "):
 			conn.To = "outside, " + a.label
 		case l.kind == toOutside:

@@ -28,7 +28,7 @@ const eachPod = 50
 
 // classes sorts the Pods that can dial into classes that get one outcome on any one node.
 func (c *cluster) classes(q *dialling) (classes []set, near set) {
-	classes = refine(slices.Clone(c.kinds), c.underForeign)
+	classes = refine(refine(slices.Clone(c.kinds), c.underForeign), c.underClusterNames)
 	for _, s := range q.splits {
 		classes = refine(classes, s)
 	}

@@ -247,6 +247,8 @@ func (c *cluster) doubtOf(from *pod, f sim.Flow, d destination, b sim.Branch) *c
 	switch {
 	case b.Denied != nil && b.Denied.Direction == netpol.Ingress:
 		return doubt(ingress)
+	case b.Denied != nil && server != nil && from != nil && c.underClusterNames.has(from.index):
+		return c.byClusterName
 	case b.Denied != nil:
 		return doubt(egress)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"towtank/internal/ground/reader"
 	"towtank/internal/ground/spelling"
+	"towtank/sim/dns"
 )
 
 // Expectations say which connections must work and which must not. Each line of their file is
@@ -57,15 +58,16 @@ type expectation struct {
 
 func (e *expectation) String() string { return fmt.Sprint(e.verb, " ", e.from, " -> ", e.to) }
 
-// pattern is a name with wildcards, or a network. Only a target has a port.
+// pattern is a name with wildcards, a network, or a domain name. Only a target has a port or a domain name.
 type pattern struct {
 	name    string
+	domain  string
 	network netip.Prefix
 	port    ports
 }
 
 func (p pattern) String() string {
-	text := p.name
+	text := p.name + p.domain
 	if p.network.IsValid() {
 		if text = p.network.String(); p.network.Addr().Is6() && p.port.protocol != "" {
 			text = "[" + text + "]"
@@ -117,6 +119,8 @@ func (x *Expectations) parseLine(number int, text string) error {
 				return err
 			case i == 0 && p.port.protocol != "":
 				return fmt.Errorf("found the client %q, allowed: a port only after a target", p)
+			case i == 0 && p.domain != "":
+				return fmt.Errorf("found the client %q, allowed: a domain name only as a target", p)
 			}
 			sides[i] = append(sides[i], p)
 		}
@@ -150,11 +154,15 @@ func parsePattern(text string) (p pattern, err error) {
 		p.network = alone(address)
 		return p, nil
 	}
+	if isDomain(dns.Key(name)) {
+		p.domain = dns.Key(name)
+		return p, nil
+	}
 	words := []string{anything, outsideID, apiServerID, dnsID}
 	if p.name = name; !slices.Contains(words, name) &&
 		(!strings.Contains(name, "/") || strings.ContainsAny(name, " [\\:")) {
-		return p, fmt.Errorf("found %.80q, allowed: NAMESPACE/WORKLOAD, svc/NAMESPACE/SERVICE, a network, %s%s", name,
-			strings.Join(words, ", "), spelling.Hint(name, words))
+		return p, fmt.Errorf("found %.80q, allowed: NAMESPACE/WORKLOAD, svc/NAMESPACE/SERVICE, a network, a "+
+			"domain name, %s%s", name, strings.Join(words, ", "), spelling.Hint(name, words))
 	}
 	return p, nil
 }

@@ -10,6 +10,7 @@ import (
 
 	"towtank/internal/ground/plain"
 	"towtank/internal/ground/spelling"
+	"towtank/internal/netpol"
 )
 
 func (p pattern) names(name string) bool {
@@ -73,6 +74,10 @@ func (e *expectation) isAbout(l part) bool {
 	switch {
 	case l.undeclared && (p.port.protocol == "" || e.verb == allow):
 		return false
+	case p.domain != "":
+		return l.domain != nil && netpol.DomainMatches(p.domain, l.domain.host) && p.hasPort(l.port)
+	case l.domain != nil && p.network.IsValid():
+		return slices.ContainsFunc(l.domain.addrs, p.network.Contains) && p.hasPort(l.port)
 	case l.backend != nil && p.isWorkload(l.backend.of) && p.hasPort(l.backend.port):
 		return true
 	case l.kind == toOutside && p.network.IsValid():
@@ -108,10 +113,13 @@ func (x *Expectations) rules() (out [2][]*rule) {
 		if e.to.network.IsValid() {
 			r.networks = networks{{cidr: e.to.network}}
 		}
+		if e.to.domain != "" {
+			r.domains = []string{e.to.domain}
+		}
 		if e.to.port.protocol != "" {
 			r.ports = []ports{e.to.port}
 		}
-		if key := [2]pattern{1: e.to}; (r.everybody || r.networks != nil) && !seen[key] {
+		if key := [2]pattern{1: e.to}; (r.everybody || r.networks != nil || r.domains != nil) && !seen[key] {
 			seen[key], out[egress] = true, append(out[egress], r)
 		}
 	}
@@ -248,6 +256,9 @@ func (c *cluster) check(earlier *cluster) {
 				if e.verb == allow && l.kind == toService && strings.HasPrefix(e.to.name, servicePrefix) {
 					unmet[e] = union(unmet[e], c.cannotLookUp(clients.and(left))...)
 				}
+				if e.verb == deny && e.to.domain != "" {
+					unmet[e] = union(unmet[e], c.mayReachByAddress(clients.and(left), l)...)
+				}
 				left = left.without(clients)
 			}
 		}
@@ -315,6 +326,9 @@ func (c *cluster) cannotLookUp(clients set) (out []string) {
 
 // hint suggests a name for a pattern that matches nothing.
 func (c *cluster) hint(p pattern) string {
+	if p.domain != "" {
+		return " outside the cluster; write a Service as " + servicePrefix + "NAMESPACE/NAME"
+	}
 	var names []string
 	for _, w := range c.workloads {
 		names = append(names, w.name)

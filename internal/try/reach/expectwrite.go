@@ -23,7 +23,7 @@ func (t *Table) Expectations() string {
 		if a.region == nil || b.region == nil {
 			return int(b.kind - a.kind)
 		}
-		return cmp.Or(a.region.network.Bits()-b.region.network.Bits(), int(a.port.first)-int(b.port.first))
+		return cmp.Or(a.narrowness()-b.narrowness(), int(a.port.first)-int(b.port.first))
 	})
 	// A line of the file may match more than it is meant to, such as an exception within a network. The second round
 	// corrects that, and the third gives up on what is still wrong.
@@ -42,6 +42,15 @@ func (t *Table) Expectations() string {
 		out += fmt.Sprintf("%-6s %s -> %s\n", e.verb, strings.Join(clients, ", "), e.to)
 	}
 	return out
+}
+
+// narrowness orders the lines of the outside, so that each comes after those whose patterns also match it.
+func (l *line) narrowness() int {
+	const afterNetworks = 200
+	if l.domain != nil {
+		return afterNetworks + 2*strings.Count(l.domain.entry, ".") - strings.Count(l.domain.entry, "*")
+	}
+	return l.region.network.Bits()
 }
 
 // writing is a file of expectations while it is written.
@@ -134,6 +143,9 @@ func (l *line) pattern() pattern {
 	case toAPIServer:
 		return pattern{name: apiServerID}
 	case toOutside:
+		if l.domain != nil {
+			return pattern{domain: l.domain.entry, port: l.port}
+		}
 		if l.region != nil && l.region.network.Bits() > 0 {
 			return pattern{network: l.region.network, port: l.port}
 		}

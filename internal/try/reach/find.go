@@ -138,6 +138,9 @@ func survey(clusters ...*cluster) error {
 	if planned && (q.egress || slices.ContainsFunc(rules[ingress], func(r *rule) bool { return len(r.networks) > 0 })) {
 		regions = findRegions(clusters, rules)
 	}
+	if q.egress {
+		findDomains(q, clusters, rules[egress], regions)
+	}
 	for _, c := range clusters {
 		if c.asked = q; regions != nil {
 			c.connectInternet(regions)
@@ -161,6 +164,10 @@ type asked struct {
 	ports, declared map[string][]ports
 	// networks are those that ingress rules name, and by the ID of a Service those that its load balancer admits.
 	networks map[string][]netip.Prefix
+	// domains get lines. seenDomains are only for the connections of a recording, and have the seenAddresses.
+	domains       []*domain
+	seenDomains   map[seenName]*domain
+	seenAddresses []netip.Addr
 }
 
 func (c *cluster) ask(q *asked) {
@@ -214,6 +221,7 @@ func (c *cluster) findFacts() {
 		}
 	}
 	c.apiServer()
+	c.domains()
 	c.egress()
 }
 

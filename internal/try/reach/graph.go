@@ -169,6 +169,8 @@ func (m *mapping) add(a arrow, change string, adjust func(bundleKey, *arrow)) {
 	}
 	switch {
 	case a.empty():
+	case l.domain != nil:
+		file(m.outsideNode(), strings.TrimSuffix(l.target+" on "+a.label, " on "))
 	case l.kind == toOutside:
 		file(m.outsideNode(), a.label)
 	case l.kind == toAPIServer:

@@ -223,6 +223,15 @@ func (c *cluster) connectInternet(regions []*region) {
 		add(r.addr)
 		serve = append(append(serve, r.ports...), r.other)
 	}
+	for _, d := range c.asked.domains {
+		for _, a := range d.addrs {
+			add(a)
+		}
+		serve = append(append(serve, d.region.ports...), d.region.other)
+	}
+	for _, a := range c.asked.seenAddresses {
+		add(a)
+	}
 	for _, at := range c.Plan.APIServer {
 		if c.podAt[at.Addr()] == nil {
 			add(at.Addr())

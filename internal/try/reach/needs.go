@@ -22,6 +22,8 @@ type Sources struct {
 	Expect *Expectations
 	// Manifests adds the Services that containers are configured to use, and the ways in from outside.
 	Manifests bool
+	// DomainNames says that policies may name outside hosts by their domain names.
+	DomainNames bool
 }
 
 // Needs are the connections that policies must allow, as policies see them: between Pods, on the ports of Pods.
@@ -61,10 +63,14 @@ type Peer struct {
 	Namespace string
 	Network   netip.Prefix
 	Except    []netip.Prefix
+	// Domain is a domain name, which may start with a wildcard. Its client is always a workload.
+	Domain string
 }
 
 // IsAnyone reports whether the peer is every Pod and every address.
-func (p Peer) IsAnyone() bool { return p.Workload == nil && p.Namespace == "" && !p.Network.IsValid() }
+func (p Peer) IsAnyone() bool {
+	return p.Workload == nil && p.Namespace == "" && !p.Network.IsValid() && p.Domain == ""
+}
 
 func (p Peer) String() string {
 	switch {
@@ -75,7 +81,7 @@ func (p Peer) String() string {
 	case p.Network.IsValid():
 		return p.Network.String()
 	}
-	return "anyone"
+	return cmp.Or(p.Domain, "anyone")
 }
 
 // Port is a range of ports, or the name of a port. The zero value is all ports of all protocols.
@@ -389,6 +395,10 @@ func (n *Needs) addUse(u *use) {
 	case u.from != nil:
 		from, why = n.asClient(r.byName[u.from.name])
 	}
+	if u.name() != "" && !n.sources.DomainNames && n.covers(u.Client.Namespace) {
+		n.notes = union(n.notes, "The recording has the domain names of outside hosts. --domain-names allows these "+
+			"names instead of their addresses.")
+	}
 	port := u.port()
 	if !recording.HasPorts(u.Protocol) {
 		port, why = ports{}, "it uses "+u.Protocol+", which only a rule without ports allows"
@@ -412,7 +422,9 @@ func (n *Needs) addUse(u *use) {
 		n.toWorkload(from, r.byName[u.to.name], port, why)
 	case u.Server.IsNode() && !u.isOtherDNS():
 		n.toNodes(from, port, u.Server.Address)
-	case r.addressesUsed(u) > manyAddresses:
+	case n.goesByName(u) && from.Workload != nil:
+		n.addDomain(from, u.name(), port, why)
+	case n.addressesUsed(u) > manyAddresses:
 		n.add(from, Peer{}, port, fmt.Sprintf("it has used more than %d addresses on this port", manyAddresses))
 	default:
 		n.add(from, Peer{Network: alone(u.Server.Address)}, port, why)
@@ -423,8 +435,27 @@ func (n *Needs) addUse(u *use) {
 	}
 }
 
-// addressesUsed returns how many addresses that are no Pods the client of a use has dialled on the same port.
-func (r *replay) addressesUsed(u *use) int {
+// goesByName reports whether the rule for a use has the name of its server, and not the address.
+func (n *Needs) goesByName(u *use) bool {
+	return n.sources.DomainNames && u.name() != "" && u.Service == "" && !n.before.isClusterName(u.name())
+}
+
+func (n *Needs) addDomain(from Peer, name string, port ports, why string) {
+	if !n.sources.DomainNames {
+		n.notes = union(n.notes, "An expectation allows a domain name, which a NetworkPolicy cannot. --domain-names "+
+			"writes a ClusterNetworkPolicy for it.")
+		return
+	}
+	if n.covers(from.Workload.Namespace) {
+		n.add(from, Peer{Domain: name}, port, why)
+		n.notes = union(n.notes, "The rules with domainNames need the experimental definition of "+
+			"ClusterNetworkPolicy, and a network plugin that enforces them.")
+	}
+}
+
+// addressesUsed returns how many addresses that are no Pods the client of a use needs on the same port.
+func (n *Needs) addressesUsed(u *use) int {
+	r := n.before
 	key := func(u *use) seen.Edge { return seen.Edge{Client: u.Client, Protocol: u.Protocol, Port: u.Port} }
 	if r.addresses == nil {
 		r.addresses = map[seen.Edge]map[netip.Addr]bool{}
@@ -432,7 +463,7 @@ func (r *replay) addressesUsed(u *use) int {
 			if r.addresses[key(other)] == nil {
 				r.addresses[key(other)] = map[netip.Addr]bool{}
 			}
-			if other.to == nil && other.Service != seen.APIService {
+			if other.to == nil && other.Service != seen.APIService && !n.goesByName(other) {
 				r.addresses[key(other)][other.Server.Address] = true
 			}
 		}

@@ -26,6 +26,9 @@ type policing struct {
 	// underForeign are the Pods whose egress a policy of another network plugin may decide, and byOwnForeign says so.
 	underForeign set
 	byOwnForeign *cause
+	// underClusterNames are the Pods that have a rule for a name of the cluster itself, and byClusterName says so.
+	underClusterNames set
+	byClusterName     *cause
 	// podsByAddress is set if a connection between Pods is allowed by a network alone.
 	podsByAddress bool
 }
@@ -40,6 +43,7 @@ func (c *cluster) findPolicies() {
 		func(p *pod) *cause { return c.blockedBy(c.policies.Isolation(netpol.Egress, p.Pod)) })
 	c.indexPolicies()
 	c.findForeign()
+	c.findClusterNames()
 }
 
 // warn adds a warning, about a field of an object if the input has it.

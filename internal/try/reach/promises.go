@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/netpol"
 )
 
 // promise is a connection that must work because the expectations or the manifests say so. The promises are listed
@@ -192,7 +194,14 @@ func (p pattern) exits() []netip.Prefix {
 	return nil
 }
 
-// addExpectedExits adds the networks that expectations allow, without those that an earlier line denies.
+// isWithin reports whether another target has all of a domain name and its ports.
+func (p pattern) isWithin(other pattern) bool {
+	hasName := other.name == outsideID || other.name == anything ||
+		other.domain != "" && netpol.DomainMatches(other.domain, hostFor(p.domain))
+	return hasName && other.hasPort(p.port) && other.hasPort(single(p.port.last, p.port.protocol))
+}
+
+// addExpectedExits adds the names and networks that expectations allow, without those that an earlier line denies.
 func (n *Needs) addExpectedExits() {
 	r := n.before
 	for _, w := range r.dialling {
@@ -207,6 +216,9 @@ func (n *Needs) addExpectedExits() {
 			if e.verb != allow {
 				denied = append(denied, e.to)
 				continue
+			}
+			if e.to.domain != "" && !slices.ContainsFunc(denied, e.to.isWithin) {
+				n.addDomain(Peer{Workload: n.byName[w.name]}, e.to.domain, e.to.port, "")
 			}
 			for _, network := range e.to.exits() {
 				why := ""

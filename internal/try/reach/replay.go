@@ -172,7 +172,7 @@ func (r *replay) direct(u *use, from *client) *outcome {
 		case from == nil:
 			return only(nil) // no policy applies to either end
 		}
-		return r.toAddress(from, u)
+		return r.toHost(from, u)
 	}
 	w := r.byName[u.to.name]
 	switch {
@@ -386,6 +386,37 @@ func (r *replay) fromAddress(client seen.End, w *workload, port ports) *outcome 
 		}
 	}
 	return o
+}
+
+// toHost dials a node or an outside host from a workload. It goes by the recorded name if the workload has a rule for
+// that name. Otherwise the answer of DNS would change nothing, and withoutDNS tests the lookup.
+func (r *replay) toHost(from *client, u *use) *outcome {
+	subjects := r.allowedName(u.name())
+	hasRule := func(p *pod) bool { return subjects.has(p.index) }
+	if u.name() == "" || !slices.ContainsFunc(from.workload.clients, hasRule) {
+		return r.toAddress(from, u)
+	}
+	d := r.asked.seenDomains[seenName{u.name(), u.Server.Address}]
+	if d == nil {
+		if o := r.toAddress(from, u); o.level() == allWays {
+			return o
+		}
+		return unsure("Rules name both %s and its address %s, and the simulation has no other address that they "+
+			"treat alike", u.name(), u.Server.Address)
+	}
+	return r.extraLine(fmt.Sprint(from.id, " ", d.addrs, " ", u.port()), func(l *line) {
+		var each []*outcome
+		for _, p := range from.workload.clients {
+			each = append(each, r.dialDomain(p, d, func(o *outcome, a netip.Addr) {
+				if recording.HasPorts(u.Protocol) {
+					r.leave(o, p, destination{at: netip.AddrPortFrom(a, u.Port), protocol: u.port().protocol}, false)
+				} else {
+					r.echo(o, p, sim.Flow{From: p.source, To: a})
+				}
+			}))
+		}
+		l.add(from, sum(each))
+	}).of(from)
 }
 
 // toAddress dials a node or an outside host from a workload.

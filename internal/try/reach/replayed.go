@@ -194,7 +194,8 @@ func (r *replay) olderPods() []string {
 		"older Pods: " + first(old, 8) + ". Restart them while the agents record."}
 }
 
-// withoutDNS returns the clients of Services that cannot reach DNS. They need it even if the recording has no lookup.
+// withoutDNS returns the clients of Services and of domain names that cannot reach DNS. They need it even if the
+// recording has no lookup.
 func (r *replay) withoutDNS() (out []Used) {
 	done := map[*match]bool{nil: true}
 	for _, u := range r.uses {
@@ -204,7 +205,8 @@ func (r *replay) withoutDNS() (out []Used) {
 		done[u.from] = done[u.from] || u.isDNS()
 	}
 	for _, u := range r.uses {
-		if done[u.from] || u.Service == seen.APIService || u.Service == "" && !r.rec.HidesServices ||
+		byName := u.Service != "" || u.name() != "" || r.rec.HidesServices
+		if done[u.from] || u.Service == seen.APIService || !byName ||
 			r.verbFor(u) != allow || r.byName[u.from.name] == nil {
 			continue
 		}

@@ -34,6 +34,7 @@ func (c *cluster) tabulate() {
 		c.tellOfNeighbours(targets)
 	}
 	c.warnOfNeeds()
+	c.warnOfHosts()
 	c.warnOfPolicies()
 	c.t.Reasons = c.sentences()
 	c.findFailures()
@@ -45,8 +46,9 @@ func (c *cluster) tabulate() {
 func (c *cluster) targets() (out [][]*line) {
 	for _, l := range c.lines {
 		switch last := len(out) - 1; {
-		case l.undeclared, l.isElsewhere():
-		case last >= 0 && out[last][0].target == l.target && out[last][0].workload == l.workload:
+		case l.undeclared, l.isElsewhere(), l.heading() == "":
+		case last >= 0 && out[last][0].target == l.target && out[last][0].workload == l.workload &&
+			(l.domain == nil || l.domain.anyPort):
 			out[last] = append(out[last], l)
 		default:
 			out = append(out, []*line{l})
@@ -58,6 +60,8 @@ func (c *cluster) targets() (out [][]*line) {
 // heading names the target of a line in the table.
 func (l *line) heading() string {
 	switch w := l.workload; {
+	case l.domain != nil:
+		return l.domainHeading()
 	case w == nil:
 		return l.target
 	case w.assumed != nil:
@@ -79,6 +83,9 @@ func sumOf(lines []*line, c *client) *outcome {
 func (c *cluster) row(lines []*line) Row {
 	r := Row{To: lines[0].heading(), Object: lines[0].object, Inside: none, table: c.t, line: lines[0],
 		title: lines[0].target}
+	if lines[0].domain != nil {
+		r.title = r.To
+	}
 	var classes []set
 	few := len(c.t.Clients) <= fewClients
 	if few {

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
+	"towtank/sim/dns"
 	"towtank/sim/kube"
 )
 
@@ -44,6 +45,8 @@ type rule struct {
 	pods      []*selection
 	networks  networks
 	nodes     bool
+	domains   []string // in lower case, without a final dot
+	denies    bool
 	ports     []ports
 }
 
@@ -251,6 +254,7 @@ func readClusterPolicy(o *policyv1beta1.ClusterNetworkPolicy) *policy {
 	}
 	for _, given := range o.Spec.Egress {
 		r := &rule{of: p, ports: clusterPorts(given.Protocols)}
+		r.denies = given.Action == policyv1beta1.ClusterNetworkPolicyRuleActionDeny
 		for _, to := range given.To {
 			r.pods, r.nodes = append(r.pods, chosen(to.Namespaces, to.Pods)...), r.nodes || to.Nodes != nil
 			for _, text := range to.Networks {
@@ -258,10 +262,13 @@ func readClusterPolicy(o *policyv1beta1.ClusterNetworkPolicy) *policy {
 					r.networks = append(r.networks, block{cidr: cidr})
 				}
 			}
-			// Domain names are not supported, so a Deny or Pass that has them denies everything.
-			if len(to.DomainNames) > 0 && given.Action != policyv1beta1.ClusterNetworkPolicyRuleActionAccept {
-				r.everybody, r.ports = true, nil
+			for _, name := range to.DomainNames {
+				r.domains = append(r.domains, dns.Key(string(name)))
 			}
+		}
+		// Only an Accept may have domain names. Any other rule that has them denies everything.
+		if len(r.domains) > 0 && given.Action != policyv1beta1.ClusterNetworkPolicyRuleActionAccept {
+			r.everybody, r.denies, r.ports, r.domains = true, true, nil, nil
 		}
 		p.rules[egress] = append(p.rules[egress], r)
 	}

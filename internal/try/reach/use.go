@@ -1,10 +1,12 @@
 package reach
 
 import (
+	"cmp"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"towtank/internal/netpol"
 	"towtank/internal/plugin/seen"
 	"towtank/internal/try/recording"
 )
@@ -26,11 +28,14 @@ func (u *use) port() ports { return single(u.Port, corev1.Protocol(u.Protocol)) 
 func (u *use) target() string {
 	port := u.port().short()
 	if !recording.HasPorts(u.Protocol) {
-		return u.Server.String() + " (" + u.Protocol + ")"
+		return cmp.Or(u.name(), u.Server.String()) + " (" + u.Protocol + ")"
 	}
 	server := u.Server.String() + ":" + port
 	if !u.Server.IsPod() && !u.Server.IsNode() && u.Server.Address.Is6() {
 		server = "[" + u.Server.String() + "]:" + port
+	}
+	if u.name() != "" {
+		server = u.name() + ":" + port
 	}
 	service := "svc/" + u.Service
 	if u.ServicePort != 0 {
@@ -53,6 +58,8 @@ func (r *replay) verbFor(u *use) verb {
 		switch {
 		case p.name == anything:
 			return true
+		case p.domain != "":
+			return e.Name != "" && netpol.DomainMatches(p.domain, e.Name)
 		case m != nil:
 			w := r.byName[m.name]
 			return p.names(e.String()) || w != nil && p.isWorkload(w)

@@ -81,6 +81,12 @@ func newReplay(live *scenarios.Live, o Options, rec *recording.Recording, asIs b
 	r.invite()
 	r.addReplicas()
 	r.findListeners()
+	for _, u := range r.uses {
+		if u.name() != "" {
+			r.seenNames = append(r.seenNames, seenName{u.name(), u.Server.Address})
+		}
+		r.seenOtherDNS = r.seenOtherDNS || u.isOtherDNS() && u.Service != dnsService
+	}
 	if err := survey(r.cluster); err != nil {
 		return nil, err
 	}

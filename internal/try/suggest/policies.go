@@ -55,6 +55,9 @@ func policiesFor(needs *reach.Needs, s *selectors) (out []policy) {
 			own[w][direction] = append(own[w][direction], e)
 		}
 		for _, need := range needs.List {
+			if need.To.Domain != "" {
+				continue // see domains.go
+			}
 			if need.From.Namespace == namespace {
 				common = append(common, entry{need.To, need.Port})
 			}

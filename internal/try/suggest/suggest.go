@@ -50,6 +50,7 @@ func Policies(input plan.Planner, o Options) (*Suggestion, error) {
 	}
 	selectors := newSelectors(needs)
 	s := &Suggestion{YAML: format(policiesFor(needs, selectors)), Needs: needs.List}
+	s.YAML = append(s.YAML, formatDomains(needs, selectors)...)
 	if p, err = input(lang.Manifest{Name: reach.SuggestedFile, Data: s.YAML}); err != nil {
 		return nil, err
 	}

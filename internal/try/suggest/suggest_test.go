@@ -18,7 +18,11 @@ import (
 // run suggests policies from a recording and expectations or, if both are empty, from the manifests.
 func run(t *testing.T, manifests string, file []byte, expect string) *suggest.Suggestion {
 	t.Helper()
-	var o suggest.Options
+	return runWith(t, suggest.Options{}, manifests, file, expect)
+}
+
+func runWith(t *testing.T, o suggest.Options, manifests string, file []byte, expect string) *suggest.Suggestion {
+	t.Helper()
 	var err error
 	if file != nil {
 		if o.Seen, err = recording.Read(recording.File{Name: "seen.json", Data: file}); err != nil {

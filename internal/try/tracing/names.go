@@ -14,6 +14,7 @@ import (
 	"towtank/internal/ground/spelling"
 	"towtank/scenarios/lang"
 	"towtank/sim"
+	"towtank/sim/dns"
 	"towtank/sim/kube"
 )
 
@@ -49,6 +50,10 @@ func (x *preparation) resolve() error {
 		return x.dial(svc, host, port)
 	case x.inNamespace(name, namespace) != name:
 		x.To = x.inNamespace(name, namespace) + port
+		return nil
+	case x.isDomain(dns.Key(name)):
+		x.domain = dns.Key(name)
+		x.To = x.domain + port
 		return nil
 	case !strings.Contains(name, ".") && x.Namespace == "" && x.plan == nil:
 		return nil // in a scenario, a single word is first of all an external host

@@ -54,6 +54,8 @@ type Prepared struct {
 	Request
 	// Setup are the steps to run before the trace.
 	Setup []lang.Step
+	// Files are those that Setup applies.
+	Files []lang.Manifest
 	// Notes say what was assumed.
 	Notes []string
 	// Unknown says why a real connection may get another verdict than the trace. It is "" if that is not so.
@@ -69,6 +71,8 @@ type preparation struct {
 	world *sim.World
 	plan  *plan.Plan
 	probe lang.Probe
+	// domain is the target, if that is the name of a host outside the cluster.
+	domain string
 }
 
 // Prepare prepares a connection in a running cluster, which it changes. The plan is nil for a scenario, which gets no
@@ -85,6 +89,9 @@ func Prepare(live *scenarios.Live, p *plan.Plan, r Request) (Prepared, error) {
 	}
 	x.probe = lang.Probe{From: trace.From, To: trace.To, Flow: trace.Flow}
 	x.probe.Flow.SPort = cmp.Or(x.probe.Flow.SPort, FirstPort)
+	if err := x.lookUpTarget(); err != nil {
+		return x.Prepared, fmt.Errorf("%s: %w", r.Command(), err)
+	}
 	if err := x.addOutsideHosts(); err != nil {
 		return x.Prepared, fmt.Errorf("%s: %w", r.Command(), err)
 	}

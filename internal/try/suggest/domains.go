@@ -1,0 +1,93 @@
+package suggest
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/try/reach"
+)
+
+const (
+	// mostItems is how many names a peer of a ClusterNetworkPolicy may have, and how many rules the policy.
+	mostItems = 25
+	// lastPriority lets the other policies of the Admin tier decide first.
+	lastPriority = 1000
+)
+
+// formatDomains writes a ClusterNetworkPolicy for each workload that needs domain names. A NetworkPolicy has no such
+// peer, and only an Accept of the Admin tier wins over the namespace's default deny.
+func formatDomains(needs *reach.Needs, s *selectors) (out []byte) {
+	var subjects []*reach.Workload
+	of := map[*reach.Workload][]reach.Need{}
+	for _, need := range needs.List {
+		if w := need.From.Workload; need.To.Domain != "" {
+			if of[w] == nil {
+				subjects = append(subjects, w)
+			}
+			of[w] = append(of[w], need)
+		}
+	}
+	slices.SortStableFunc(subjects, func(a, b *reach.Workload) int { return cmp.Compare(a.String(), b.String()) })
+	line := func(format string, a ...any) { out = append(fmt.Appendf(out, format, a...), '\n') }
+	taken := map[string]bool{}
+	for _, w := range subjects {
+		pods, _ := s.of(w, nil)
+		namespace := selector{has: map[string]string{corev1.LabelMetadataName: w.Namespace}}
+		const longest = 150 // of 253 characters in a name
+		base := namePrefix + w.Namespace + "." + strings.TrimRight(w.Name[:min(len(w.Name), longest)], "-.")
+		for rules := range slices.Chunk(domainRules(of[w]), mostItems) {
+			name := base
+			for i := 2; taken[name]; i++ {
+				name = fmt.Sprint(base, "-", i)
+			}
+			taken[name] = true
+			line("---\napiVersion: policy.networking.k8s.io/v1beta1\nkind: ClusterNetworkPolicy")
+			line("metadata: {name: %s}\nspec:\n  tier: Admin\n  priority: %d", scalar(name), lastPriority)
+			line("  subject:\n    pods:\n      namespaceSelector: %s", namespace.yaml())
+			line("      podSelector: %s", pods.yaml())
+			line("  egress:\n%s", strings.Join(rules, "\n"))
+		}
+	}
+	return out
+}
+
+// domainRules returns a rule for each port, with the names that are needed on it.
+func domainRules(needs []reach.Need) (out []string) {
+	var ports []reach.Port
+	names := map[reach.Port][]string{}
+	for _, need := range needs {
+		if names[need.Port] == nil {
+			ports = append(ports, need.Port)
+		}
+		names[need.Port] = append(names[need.Port], need.To.Domain)
+	}
+	slices.SortFunc(ports, func(a, b reach.Port) int {
+		return cmp.Or(cmp.Compare(a.First, b.First), cmp.Compare(a.Last, b.Last), cmp.Compare(a.Protocol, b.Protocol))
+	})
+	for _, p := range ports {
+		slices.Sort(names[p])
+		for some := range slices.Chunk(names[p], mostItems) {
+			text := "  - action: Accept\n    to:\n    - domainNames:"
+			for _, name := range some {
+				text += "\n      - " + scalar(name)
+			}
+			if p.Protocol != "" {
+				text += "\n    protocols: [" + clusterPort(p) + "]"
+			}
+			out = append(out, text)
+		}
+	}
+	return out
+}
+
+func clusterPort(p reach.Port) string {
+	at := fmt.Sprint("number: ", p.First)
+	if p.Last > p.First {
+		at = fmt.Sprintf("range: {start: %d, end: %d}", p.First, p.Last)
+	}
+	return fmt.Sprintf("{%s: {destinationPort: {%s}}}", strings.ToLower(string(p.Protocol)), at)
+}

@@ -1,0 +1,49 @@
+package suggest_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"towtank/internal/plugin/seen"
+	"towtank/internal/try/suggest"
+)
+
+func TestDomainNames(t *testing.T) {
+	var edges []seen.Edge
+	for i := range 26 { // more than one peer may have, and more addresses than rules list
+		server := address(fmt.Sprint("52.0.0.", i+1))
+		server.Name = fmt.Sprintf("h%d.example.com", i)
+		edges = append(edges, seen.Edge{Client: pod("web"), Server: server, Protocol: "TCP", Port: 443})
+	}
+	var byName suggest.Options
+	byName.DomainNames = true
+	const expect = "allow shop/db -> *.example.net:8000-8100\ndeny shop/db -> h1.example.com\n" +
+		"deny shop/web -> evil.example.org\n"
+
+	s := runWith(t, byName, shop+api, saved(60, edges...), expect)
+	text := string(s.YAML)
+	if !s.OK() || !strings.Contains(text, "- h25.example.com") || !strings.Contains(text, `- "*.example.net"`) ||
+		strings.Contains(text, "52.0.0.") {
+		t.Errorf("%s\n%s", text, s.Trial)
+	}
+
+	s = run(t, shop+api, saved(60, edges[0]), "")
+	text = string(s.YAML)
+	if !s.OK() || strings.Contains(text, "ClusterNetworkPolicy") || !strings.Contains(text, "52.0.0.1/32") ||
+		!strings.Contains(s.Trial.String(), "--domain-names") {
+		t.Errorf("without the option:\n%s\n%s", text, s.Trial)
+	}
+
+	if s = run(t, shop+api, nil, expect); s.YAML != nil || !strings.Contains(s.Trial.String(), "--domain-names") {
+		t.Errorf("an expected name without the option:\n%s\n%s", s.YAML, s.Trial)
+	}
+
+	// An administrator's Deny stays in force, and the trial notices that.
+	forbidden := object("policy.networking.k8s.io/v1beta1", "ClusterNetworkPolicy", "name: forbidden",
+		"spec: {tier: Admin, priority: 999, subject: {namespaces: {}}, "+
+			"egress: [{action: Deny, to: [{networks: [52.0.0.0/8]}]}]}")
+	if s = runWith(t, byName, shop+api+forbidden, saved(60, edges[0]), ""); s.YAML != nil {
+		t.Errorf("a denied name:\n%s\n%s", s.YAML, s.Trial)
+	}
+}

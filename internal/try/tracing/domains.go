@@ -1,0 +1,129 @@
+package tracing
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"towtank/agent/config"
+	"towtank/internal/netpol"
+	"towtank/internal/try/plan"
+	"towtank/internal/try/reach"
+	"towtank/scenarios/lang"
+	"towtank/sim"
+	"towtank/sim/dns"
+)
+
+// isDomain reports whether a name is that of a host outside the cluster. A scenario has only the names of its step dns.
+func (x *preparation) isDomain(name string) bool {
+	if x.plan != nil {
+		return reach.IsOutsideName(netpol.Read(x.world.Kube), name)
+	}
+	from, _ := lang.ParseAddress(x.From)
+	to := lang.Target{Address: lang.Address{Kind: lang.AddrExternal, Name: name}}
+	f, err := x.live.Flow(lang.Probe{From: from, To: to})
+	return err == nil && f.To.IsValid()
+}
+
+// client returns the source of the connection, or nil if it is not there.
+func (x *preparation) client() *sim.Source {
+	if from := x.probe.From; from.Kind == lang.AddrPod {
+		source, _ := x.world.PodSource(from.Namespace + "/" + from.Name) // the trace reports a missing Pod
+		return source
+	}
+	return nil
+}
+
+// stored returns the answers that the real node of a Pod has stored for it.
+func (x *preparation) stored(client *sim.Source) []plan.Answer {
+	own := x.plan.Addresses["Pod "+client.Pod]
+	return slices.DeleteFunc(slices.Clone(x.plan.Real.Answers),
+		func(a plan.Answer) bool { return !slices.Contains(own, a.Client) })
+}
+
+// lookUpTarget has the client ask for the target, if that is a domain name. If it is an address, the client asks
+// for the names for which the real Pod has received it.
+func (x *preparation) lookUpTarget() error {
+	client := x.client()
+	switch {
+	case x.domain != "":
+		return x.dialDomain(client)
+	case client == nil:
+		return nil
+	}
+	f, err := x.live.Flow(x.probe)
+	if err != nil {
+		return nil // the trace reports it
+	}
+	found := false
+	for _, a := range x.stored(client) {
+		if a.Server != f.To {
+			continue
+		}
+		found = true
+		x.note("%s has received %s for %s, according to its node.", client.Pod, a.Server, a.Name)
+		l, err := x.ask(client, a.Name, a.Server, a.Server.Is6())
+		if err != nil {
+			return err
+		}
+		if l.Failed || l.Server == "" {
+			x.Unknown = fmt.Sprintf("the answer for %s cannot be repeated in the simulation", a.Name)
+		}
+	}
+	policies := netpol.Read(x.world.Kube)
+	if !found && x.probe.To.Kind == lang.AddrIP && x.isOutside(f.To) && policies != nil &&
+		len(policies.Domains(netpol.End{Pod: client.Pod})) > 0 {
+		x.note("%s is assumed not to have received %s from DNS. To test its rules with domainNames, trace the name.",
+			client.Pod, f.To)
+	}
+	return nil
+}
+
+func (x *preparation) ask(client *sim.Source, name string, at netip.Addr, v6 bool) (reach.Lookup, error) {
+	l, err := reach.LookUp(x.live, x.plan, client.Pod, name, at, v6)
+	x.Setup, x.Files = append(x.Setup, l.Setup...), append(x.Files, l.Files...)
+	if l.Unknown != "" {
+		x.Unknown = l.Unknown
+	}
+	for _, text := range l.Notes {
+		x.note("Assumed: %s.", text)
+	}
+	return l, err
+}
+
+// dialDomain replaces a name by its address. If the client cannot look it up, the query is traced instead.
+func (x *preparation) dialDomain(client *sim.Source) error {
+	if client == nil {
+		client = &sim.Source{}
+	}
+	v6 := x.probe.Flow.Family == "v6" || !x.world.Options().V4
+	var real netip.Addr
+	for _, a := range x.stored(client) {
+		if a.Name == x.domain && a.Server.Is6() == v6 && !real.IsValid() {
+			real = a.Server
+		}
+	}
+	l, err := x.ask(client, x.domain, real, v6)
+	switch {
+	case err != nil:
+		return err
+	case !l.Address.IsValid():
+		return fmt.Errorf("the cluster does not have the IP family in which to dial %s", x.domain)
+	case l.Failed:
+		x.note("%s cannot look up %s, so this is the trace of its DNS query.", client.Pod, x.domain)
+		x.To, x.Options = fmt.Sprintf("svc/%s:%d/%s", l.Server, dns.Port, lang.ProtoUDP), nil
+		x.probe.To, err = lang.ParseTarget(x.To)
+		x.probe.Flow = lang.FlowOptions{SPort: FirstPort}
+		return err
+	case real.IsValid():
+		x.note("%s has received %s for %s, according to its node.", client.Pod, real, x.domain)
+	default:
+		x.note("%s has the made-up address %s. Rules that name networks may treat its real address otherwise.",
+			x.domain, l.Address)
+	}
+	x.probe.To.Address = lang.Address{Kind: lang.AddrIP, IP: l.Address}
+	if l.Server != config.DefaultResolver { // for a name, the step trace would ask that Service
+		x.To = x.probe.To.String()
+	}
+	return nil
+}
