@@ -24,11 +24,15 @@ func (v *view) renderHop(l *pipeline.List, ip netip.Addr) (rank datapath.Precede
 // holderOf returns the node that most likely holds an address, "" if none is known. A live node that a status names has
 // the address already. Otherwise the placement decides, so that a failover does not wait for the API server.
 func (v *view) holderOf(ip netip.Addr) string {
-	named := v.named(ip)
+	named, placed := v.named(ip), v.nodes.Get(ip)
+	if placed != "" { // any agent can name its own node in a status, but only the nodes of the pool can hold the address
+		named = slices.DeleteFunc(named, func(node string) bool { return !v.NodeTraits.Has(node) })
+		named = selectedOf(v.View, v.Egresses.Get(v.holders.Get(ip)[0]), named)
+	}
 	if i := slices.IndexFunc(named, v.IsAlive); i >= 0 {
 		return named[i]
 	}
-	if placed := v.nodes.Get(ip); placed != "" || len(named) == 0 {
+	if placed != "" || len(named) == 0 {
 		return placed
 	}
 	return named[0] // somebody put the address there, and it works without the node's agent

@@ -37,7 +37,8 @@ const (
 
 	// keepaliveSeconds keeps a session to every peer, so that a missing handshake means a fault and not a lack of
 	// traffic.
-	keepaliveSeconds = 25
+	// If only the responder sends keepalives, the initiator renews a session only on a packet in its last 15 s.
+	keepaliveSeconds = 10
 )
 
 // wireGuardAddress is only there because a loose rp_filter acts like a strict one on a device without an address.
@@ -154,7 +155,9 @@ func (n *Node) wireGuardFilter(l *List, v6 bool) {
 	rule(l, v6, "filter", chainInput, bandEncrypted, "! -i %s %s -j DROP", WireGuardLink, tunnel)
 	// Only POSTROUTING sees the final device of a packet whose mark another program has changed.
 	hook(l, f, "mangle", "POSTROUTING", chainEncrypted)
-	rule(l, v6, "mangle", chainEncrypted, bandEncrypted, "-o %s -j RETURN", WireGuardLink)
+	// Any process can bind a socket to the device, but it needs a capability to set the mark.
+	rule(l, v6, "mangle", chainEncrypted, bandEncrypted, "-o %s -m mark --mark %#x/%#[2]x -j RETURN", WireGuardLink,
+		1<<encryptedBit)
 	rule(l, v6, "mangle", chainEncrypted, bandEncrypted+1, "! -o %s %s -m addrtype --src-type LOCAL -j DROP",
 		n.Cfg.ToHost.Name, tunnel)
 }

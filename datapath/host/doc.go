@@ -10,7 +10,7 @@
 //	Neighbour     169.254.0.253 dev gw0 lladdr aa:bb:cc:dd:ee:ff nud permanent proto 116
 //	Route         10.10.2.0/24 via 10.10.2.1 dev gw0 proto 116 onlink
 //	Rule          100: from all fwmark 0x5/0xff lookup 101 proto 116
-//	WireGuardPeer peer KEY dev towtank-wg endpoint 172.18.0.12:10354 persistent-keepalive 25
+//	WireGuardPeer peer KEY dev towtank-wg endpoint 172.18.0.12:10354 persistent-keepalive 10
 //	AllowedIP     172.18.0.12/32 dev towtank-wg peer KEY
 //	Sysctl        net.ipv4.ip_forward = 1
 //	IPSet         create TOWTANK-NODEPORT hash:ip,port family inet maxelem 65536

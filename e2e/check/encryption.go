@@ -47,9 +47,13 @@ func (c *cluster) encryption(ctx context.Context, f *facts, nodes []corev1.Node)
 		}
 	}
 	if len(out) == 0 && len(nodes) > 0 {
-		const format = "%s; %d nodes have a WireGuard session with every other node"
-		text := fmt.Sprintf(format, f.settings.Encryption, len(nodes))
-		out = append(out, Check{What: rowEncryption, OK: true, To: text})
+		const format = "%s; %d of %d nodes have a WireGuard session with every other node"
+		text := fmt.Sprintf(format, f.settings.Encryption, len(nodes), len(f.nodes))
+		sampled := len(nodes) < len(f.nodes)
+		if sampled {
+			text += "; raise --nodes to ask the others"
+		}
+		out = append(out, Check{What: rowEncryption, OK: true, Untested: sampled, To: text})
 	}
 	return out
 }

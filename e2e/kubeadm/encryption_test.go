@@ -7,7 +7,7 @@ import (
 	"encoding/binary"
 	"os"
 	"os/exec"
-	"sync/atomic"
+	"time"
 
 	. "github.com/onsi/gomega"
 	"golang.org/x/sys/unix"
@@ -45,7 +45,7 @@ func (o *operator) encryption() {
 	o.keysOfOthers()
 	out := o.run("towtank check --timeout 10m")
 	o.t.Log(out)
-	o.Expect(out).To(ContainSubstring("✓ Encryption: required; 2 nodes"))
+	o.Expect(out).To(ContainSubstring("✓ Encryption: required; 2 of 2 nodes"))
 }
 
 func (o *operator) agentOn(n node) string {
@@ -82,18 +82,26 @@ func (o *operator) readableOnTheWire() int64 {
 	o.Expect(err).NotTo(HaveOccurred())
 	capture := os.NewFile(uintptr(fd), "capture")
 	defer capture.Close()
-	var readable atomic.Int64
+	var readable int64
+	ended := make(chan error, 1)
 	go func() {
-		frame := make([]byte, 1<<16)
-		for n, err := capture.Read(frame); err == nil; n, err = capture.Read(frame) {
+		for frame := make([]byte, 1<<16); ; {
+			n, err := capture.Read(frame)
+			if err != nil {
+				ended <- err
+				return
+			}
 			has := func(mark string) bool { return bytes.Contains(frame[:n], []byte(mark)) }
 			if has(peer.QuestionMark) || has(peer.AnswerMark) {
-				readable.Add(1)
+				readable++
 			}
 		}
 	}()
 	for _, p := range betweenPods {
 		o.Eventually(o.dial).WithArguments(p).Should(HaveField("Verdict", peer.OK), "%s", p)
 	}
-	return readable.Load()
+	const drain = 5 * time.Second // for the frames that are still queued
+	o.Expect(capture.SetReadDeadline(time.Now().Add(drain))).To(Succeed())
+	o.Expect(<-ended).To(MatchError(os.ErrDeadlineExceeded))
+	return readable
 }

@@ -28,7 +28,7 @@ type wireGuard struct {
 type WireGuardPeer struct {
 	PublicKey string
 	Endpoint  netip.Addr
-	Live      bool // there is a session
+	Live      bool // there is a session, and this node's key is published
 }
 
 func (s *State) indexWireGuard() {
@@ -85,26 +85,33 @@ func (v *View) WireGuardPeer(name string) (WireGuardPeer, bool) {
 	for _, v6 := range []bool{false, true} {
 		_, own := v.Cfg.Transport(v6)
 		if a, ok := owner.Transport(v6); ok && own {
-			return WireGuardPeer{PublicKey: key, Endpoint: a, Live: v.wireGuard.live.Get(key)}, true
+			// A session outlives the withdrawal of this node's key, after which the peer no longer accepts its packets.
+			live := v.wireGuard.live.Get(key) && v.PublishedKey(v.Cfg.NodeName) == v.PublicKey()
+			return WireGuardPeer{PublicKey: key, Endpoint: a, Live: live}, true
 		}
 	}
 	return WireGuardPeer{}, false
 }
 
-// NodeAtTransport returns the Node whose transport address an address is, "" if there is none.
+// NodeAtTransport returns the Node whose transport address an address is, "" if there is none. Of several such Nodes it
+// returns the only live one, or none: a node that claims the address of another could decrypt that node's traffic.
 func (v *View) NodeAtTransport(a netip.Addr) string {
-	return v.likeliest(slices.DeleteFunc(slices.Clone(v.NodesAt.Get(a)), func(name string) bool {
+	names := slices.DeleteFunc(slices.Clone(v.NodesAt.Get(a)), func(name string) bool {
 		transport, _ := v.Nodes.Get(name).Transport(a.Is6())
 		return transport != a
-	}))
-}
-
-// likeliest picks one of the Nodes that claim the same key or address. Usually all but one of them belong to machines
-// that were replaced or renamed, so a live node wins. Among equals the oldest wins.
-func (v *View) likeliest(names []string) string {
-	if len(names) == 0 {
+	})
+	if len(names) > 1 {
+		names = slices.DeleteFunc(names, func(name string) bool { return !v.IsAlive(name) })
+	}
+	if len(names) != 1 {
 		return ""
 	}
+	return names[0]
+}
+
+// likeliest picks one of the Nodes that claim the same key. Usually all but one of them belong to machines
+// that were replaced or renamed, so a live node wins. Among equals the oldest wins.
+func (v *View) likeliest(names []string) string {
 	rank := func(name string) int {
 		switch {
 		case name == v.Cfg.NodeName:
