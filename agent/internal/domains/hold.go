@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
+	"towtank/agent/internal/rule"
 	"towtank/agent/pipeline"
 	"towtank/datapath/openflow"
 	"towtank/internal/plugin/unit"
@@ -23,6 +24,7 @@ const (
 // held is a packet that policies have denied, and that a rule with domain names may allow in a moment.
 type held struct {
 	way   unit.Way
+	drop  rule.Drop
 	bytes int
 	send  func([]openflow.Action)
 	timer boundary.Timer
@@ -34,7 +36,7 @@ type holding struct{ packets, bytes int }
 // Hold takes a denied packet. It calls send once, with the actions that pass the packet through the switch again.
 func (d *Domains) Hold(in *openflow.PacketIn, send func([]openflow.Action)) {
 	drop, _ := pipeline.Denied(in)
-	h := &held{way: unit.Way{Client: drop.From, Server: drop.To}, bytes: len(in.Packet), send: send}
+	h := &held{way: unit.Way{Client: drop.From, Server: drop.To}, drop: drop, bytes: len(in.Packet), send: send}
 	has := d.holding[drop.From]
 	if has.packets >= mostHeld || has.bytes+h.bytes > mostHeldBytes {
 		send(pipeline.Release(d.generation))
@@ -85,8 +87,12 @@ func (d *Domains) releaseAllowed() {
 	due := d.due
 	d.due = nil
 	for _, way := range due {
-		if d.state.Opened.Holds(way) && !d.opening(way) {
-			for _, h := range slices.Clone(d.held[way]) {
+		if !d.state.Opened.Holds(way) || d.opening(way) {
+			continue
+		}
+		// The address may be open for another name and port, while the answer that allows this packet is still to come.
+		for _, h := range slices.Clone(d.held[way]) {
+			if d.state.Covers(h.drop) {
 				d.release(h)
 			}
 		}

@@ -93,9 +93,15 @@ func (e *enforcer) early(d rule.Drop) bool {
 	way := unit.Way{Client: d.From, Server: d.To}
 	name := unit.PolicyDomain.Of(way)
 	inForce := e.env.IsClean(name) && e.env.Store.Realised(name) && !e.IsFresh(way)
-	if d.Direction != rule.Egress || d.By == rule.Closed || inForce {
+	return !inForce && e.covers(d)
+}
+
+// covers reports whether a rule with domain names allows a denied connection, and comes before what has denied it.
+func (e *enforcer) covers(d rule.Drop) bool {
+	if d.Direction != rule.Egress || d.By == rule.Closed {
 		return false
 	}
+	way := unit.Way{Client: d.From, Server: d.To}
 	denier := rule.Place{Direction: rule.Egress, Tier: rule.Namespaced}
 	for _, r := range e.byID.Peek(d.By) {
 		denier = r.Place

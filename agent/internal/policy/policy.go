@@ -112,6 +112,7 @@ func Bind(c *concern.Concern, env *tables.Env) {
 	addresses := e.derivePeers()
 	s.ExplainDrop = e.explain
 	s.Decider = e.decider
+	s.Covers = e.covers
 	if env.Cfg.NetworkPolicy == config.PolicyAudit {
 		s.Early = e.early
 	}
