@@ -106,7 +106,7 @@ func New(w *sim.World) *Checker {
 	}
 	c.Cluster = simulated{c}
 	c.policing = policing{enforced: w.Options().NetworkPolicy == config.PolicyEnforce,
-		states: map[*sim.Node]*policyStates{}, leaked: map[string]bool{}}
+		states: map[*sim.Node]*policyStates{}, leaked: map[string]bool{}, everExternal: map[Target]bool{}}
 	w.OnFrame, w.BeforeTold, w.OnArrival = c.frame, c.beforeTold, c.arrived
 	c.answering = answering{received: map[*host.Netns]received{}, everTrusted: map[netip.Addr]bool{},
 		calmAtSettle: map[*sim.Node]bool{}}

@@ -27,6 +27,8 @@ type policing struct {
 	starting []string // Pods whose ADD is not answered yet
 	drawn    uint64   // see draw
 	leaked   map[string]bool
+	// everExternal has the externalPorts of all Services that any node was told of.
+	everExternal map[Target]bool
 
 	running   []*sim.Source
 	runningAt map[netip.Addr]*sim.Source
@@ -119,7 +121,10 @@ func (c *Checker) leavesAs(f sim.Flow, own netip.Addr, at netip.AddrPort) []netp
 		return []netpol.Connection{asDialled}
 	}
 	if c.isTransport(f.To) && !n.Netns().HasAddress(f.To) {
-		return []netpol.Connection{asDialled}
+		if c.mayServe(n, Target{At: dialled, Proto: f.Proto}) {
+			return []netpol.Connection{endpoint, asDialled}
+		}
+		return []netpol.Connection{asDialled} // a node port or a host port, which the other node translates
 	}
 	a := c.view(n).Dial(reference.Client{Addr: own, Kind: reference.LocalPod}, dialled, f.Proto)
 	switch {
@@ -129,6 +134,31 @@ func (c *Checker) leavesAs(f sim.Flow, own netip.Addr, at netip.AddrPort) []netp
 		return []netpol.Connection{endpoint}
 	}
 	return []netpol.Connection{endpoint, asDialled} // another node may have served the address
+}
+
+// mayServe reports whether a node may take a port of another node's address for a Service's external address.
+func (c *Checker) mayServe(n *sim.Node, t Target) bool {
+	for _, svc := range n.Told().Services { //determinism:ignore it is any of them
+		if slices.Contains(externalPorts(svc), t) {
+			return true
+		}
+	}
+	return c.everExternal[t] && !calm(n)
+}
+
+// externalPorts returns the ports of a Service on its external IPs and load-balancer IPs.
+func externalPorts(svc *corev1.Service) (list []Target) {
+	texts := slices.Clone(svc.Spec.ExternalIPs)
+	for _, in := range svc.Status.LoadBalancer.Ingress {
+		texts = append(texts, in.IP)
+	}
+	for _, a := range parsed(texts) {
+		for _, p := range svc.Spec.Ports {
+			at := netip.AddrPortFrom(a, uint16(p.Port))
+			list = append(list, Target{At: at, Proto: kube.ProtocolNumber(p.Protocol)})
+		}
+	}
+	return list
 }
 
 // noteNesting notes whether a slice may lead to another Service: somebody wrote an endpoint that is no Pod.

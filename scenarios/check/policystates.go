@@ -140,6 +140,9 @@ func (c *Checker) notePolicies(n *sim.Node, ev any) {
 			for _, a := range c.resolverIPs(svc) {
 				c.everTrusted[a] = true
 			}
+			for _, t := range externalPorts(svc) {
+				c.everExternal[t] = true
+			}
 		}
 		if s, ok := e.Object.(*discoveryv1.EndpointSlice); ok && s != nil && !c.nesting {
 			c.noteNesting(s)

@@ -219,13 +219,20 @@ func (c *Checker) misserved(pod *sim.Source, t Target, probe func(sim.Flow) (sim
 	}
 	answer := v.Dial(d.client, t.At, t.Proto)
 	judged := c.judged(&d, v, &answer)
+	// An address of an IPPool may have moved before the client's node has heard that. The packet then goes to the former
+	// node, whose host routes it like any foreign address: it is lost, or refused for lack of a route.
+	moved := func(at netip.AddrPort) bool {
+		n := c.nodeOfPodAt(at.Addr())
+		return n != nil && n != pod.Node && v.IsPooled(at.Addr()) && v.NodeOf(at.Addr()) != n.Name()
+	}
+	judged.Refuses = func(at netip.AddrPort) bool { return !c.listens(at, t.Proto) || moved(at) }
 	judged.Silent = func(at netip.AddrPort) bool {
 		n := c.nodeOfPodAt(at.Addr())
 		if n == nil || !c.listens(at, t.Proto) || !c.intact(c.runningAt[at.Addr()]) {
 			return true
 		}
-		moved := v.NodeOf(at.Addr()) != n.Name() // an address of an IPPool, and the client's node has not heard that
-		return n != pod.Node && (moved || c.silent(at, &d) || !n.Idle() || !c.trusted(n))
+		unheard := v.NodeOf(at.Addr()) != n.Name() // the address has moved, or its node is new
+		return n != pod.Node && (unheard || c.silent(at, &d) || !n.Idle() || !c.trusted(n))
 	}
 	return c.misdialled(&d, judged, probe)
 }
