@@ -223,10 +223,13 @@ func (n *Netns) unseal(outer *packet.Packet) bool {
 	case w.peer(s.From) == nil:
 		n.drop(where, "the sender's key is that of no WireGuard peer")
 	case s.Packet == nil:
-		w.peer(s.From).handshake = n.now()
-		n.tellWireGuard(w)
-		if !s.Response {
-			n.sendSealed(w, netip.AddrPortFrom(outer.Src, outer.SrcPort), &packet.Sealed{To: s.From, Response: true})
+		if s.Handshake != packet.Initiation {
+			w.peer(s.From).handshake = n.now()
+			n.tellWireGuard(w)
+		}
+		if s.Handshake != packet.Confirmation {
+			next := &packet.Sealed{To: s.From, Handshake: s.Handshake + 1}
+			n.sendSealed(w, netip.AddrPortFrom(outer.Src, outer.SrcPort), next)
 		}
 	case w.owner(s.Packet.Src) != w.peer(s.From):
 		n.drop(where, fmt.Sprintf("the WireGuard peer may not send from %s", s.Packet.Src))

@@ -3,10 +3,20 @@ package packet
 // Sealed is the payload of a WireGuard packet. The model has no cryptography: only the holder of the key To reads it.
 type Sealed struct {
 	From, To string // public keys
-	// Packet is the IP packet inside. It is nil in a handshake, whose second message has Response set.
-	Packet   *Packet
-	Response bool
+	// Packet is the IP packet inside. It is nil in a handshake.
+	Packet    *Packet
+	Handshake Handshake
 }
+
+// Handshake is one of the three messages that set up a session.
+type Handshake uint8
+
+// The confirmation is the first packet of the new session. The responder counts the handshake only when it gets that.
+const (
+	Initiation Handshake = iota
+	Response
+	Confirmation
+)
 
 // Length returns the length of the UDP payload in bytes.
 func (s *Sealed) Length() int {
@@ -14,8 +24,10 @@ func (s *Sealed) Length() int {
 	switch {
 	case s.Packet != nil:
 		return headerAndTag + (s.Packet.Length()+padding-1)/padding*padding
-	case s.Response:
+	case s.Handshake == Response:
 		return response
+	case s.Handshake == Confirmation:
+		return headerAndTag
 	}
 	return initiation
 }
