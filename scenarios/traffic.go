@@ -256,6 +256,9 @@ func (r *Runner) compare(e *lang.Expect, res sim.Result) string {
 		func(n lang.NodeRef) bool { return r.isNode(n, res.ReplyVia) }, res.ReplyVia); why != "" {
 		return why
 	}
+	if got := tunnelOf(res); e.Tunnel != "" && e.Tunnel != got {
+		return fmt.Sprintf("want tunnel=%s, got %s", e.Tunnel, got)
+	}
 	if why := match(e.HTTP, res.HTTP != 0, "http", func(h lang.HTTPStatus) bool { return int(h) == res.HTTP },
 		fmt.Sprint("http=", res.HTTP)); why != "" {
 		return why
@@ -264,6 +267,17 @@ func (r *Runner) compare(e *lang.Expect, res sim.Result) string {
 		return r.compareSame(e.SameAs, res)
 	}
 	return ""
+}
+
+// tunnelOf says how the tunnel packets of a connection crossed the network.
+func tunnelOf(res sim.Result) string {
+	switch {
+	case res.Clear:
+		return lang.TunnelClear
+	case res.Encrypted:
+		return lang.TunnelEncrypted
+	}
+	return "no tunnel packet (only the simulator sees them)"
 }
 
 func (r *Runner) compareSame(e *lang.SameAs, res sim.Result) string {

@@ -62,8 +62,10 @@ type Result struct {
 	SPort      uint16 // of the client; 0: not known
 	Via        string // node (or host) that it left last on its way there
 	ReplyVia   string // the same of the answer
-	HTTP       int
-	Note       string // why the verdict is what it is, where that is not plain
+	// Encrypted and Clear say which kinds of tunnel packets it took, in both directions. Only the simulator sets them.
+	Encrypted, Clear bool
+	HTTP             int
+	Note             string // why the verdict is what it is, where that is not plain
 	// Cause is the typed form of Note. Programs compare it, and only print Note.
 	Cause Cause
 	// Denied is the connection as the node saw it whose policies dropped it, or nil. Note has its text.
@@ -172,6 +174,8 @@ func (t *traffic) left(from string, p *packet.Packet) {
 		return
 	}
 	inner := p.Unsealed()
+	f.result.Encrypted = f.result.Encrypted || inner != p
+	f.result.Clear = f.result.Clear || p.Inner != nil && !p.IsICMPError()
 	for inner.Inner != nil && !inner.IsICMPError() {
 		inner = inner.Inner
 	}

@@ -34,6 +34,8 @@ type Expect struct {
 	Source, To *Match[Address]
 	// Via and ReplyVia are the nodes, or external hosts, from which the packet, and its reply, left for the other end.
 	Via, ReplyVia *Match[NodeRef]
+	// Tunnel is TunnelEncrypted or TunnelClear, or "" for any.
+	Tunnel string
 	// Sticky: one backend must have answered all connections.
 	Sticky bool
 	// SameAs: the backend must be that of another probe or connection, or not.
@@ -41,6 +43,12 @@ type Expect struct {
 	// HTTP is the status that a health check node port must answer with.
 	HTTP *Match[HTTPStatus]
 }
+
+// How the tunnel packets of a connection must have crossed the network.
+const (
+	TunnelEncrypted = "encrypted" // there were some, and all were inside WireGuard
+	TunnelClear     = "clear"     // at least one was not
+)
 
 // HTTPStatus is the status of an answer of HTTP.
 type HTTPStatus int
@@ -83,6 +91,8 @@ func (e *Expect) needsAnswer() string {
 		return "via="
 	case e.ReplyVia != nil && !e.ReplyVia.Not:
 		return "reply-via="
+	case e.Tunnel != "":
+		return "tunnel="
 	case e.Sticky:
 		return "sticky"
 	case e.SameAs != nil && !e.SameAs.Not:
@@ -132,6 +142,7 @@ func (e *Expect) parts(can []string) []part {
 			}),
 		seen("source", &e.Source), seen("to", &e.To),
 		nodes("via", &e.Via), nodes("reply-via", &e.ReplyVia),
+		choice("tunnel", &e.Tunnel, TunnelEncrypted, TunnelClear),
 		flag("sticky", &e.Sticky),
 		part{
 			name: "same-as", value: "NAME", ops: "= !=",

@@ -103,7 +103,7 @@ func (c *Cluster) Why(x Connection) string {
 	if why := c.egress(x); why != "" {
 		return why
 	}
-	return inSwitch(x.End)
+	return inSwitch(x.End) + c.withoutKeys(x.End)
 }
 
 // mayHideDenial reports whether policies may have dropped a packet although its trace does not say so. A trace of real
