@@ -99,6 +99,12 @@ func TestChartRefuses(t *testing.T) {
 		"apiServer.host=https://api:6443":          "without a port",
 		"ovs.datapath=kernel":                      "datapath",
 
+		"settings.encryption=required":                               "needs settings.clusterCIDRs",
+		"settings.clusterCIDRs={10.244.0.0}":                         "settings.clusterCIDRs[0]",
+		"settings.resolvers={kube-dns}":                              "settings.resolvers[0]",
+		"settings.resolvers={a/b,fd00::a,10.0.0.1,10.0.0.1/32}":      "settings.resolvers[3]",
+		"settings.minDomainTTL=0s":                                   "settings.minDomainTTL",
+		"settings.minDomainTTL=10081m":                               "168h and less",
 		"settings.encryption=yes":                                    "encryption",
 		"settings.encryption=required,settings.trafficMode=hybrid":   "needs settings.trafficMode encap",
 		"settings.encryption=preferred,ovs.datapath=netdev":          "needs ovs.datapath system",
@@ -140,7 +146,8 @@ func TestChartKnowsEachSetting(t *testing.T) {
 }
 
 func TestChartAsksForMetricsThatExist(t *testing.T) {
-	source := read(t, "../agent/shell/metrics.go") + read(t, "../agent/shell/drops.go")
+	source := read(t, "../agent/shell/metrics.go") + read(t, "../agent/shell/drops.go") +
+		read(t, "../agent/shell/encryption.go")
 	metric := regexp.MustCompile(`towtank_(?:agent|controller)_(\w+)`)
 	for _, file := range []string{"chart/files/rules.yaml", "chart/files/dashboard.json"} {
 		found := metric.FindAllStringSubmatch(read(t, file), -1)

@@ -15,7 +15,8 @@ import (
 // encryption is the setting of that name on a node.
 type encryption struct {
 	running, next string // of the last agent, and of the next one
-	enforced      bool   // see EnforcesEncryption
+	enforced      bool   // the node has booted with required
+	ready         bool   // an agent with required has been ready since the boot
 	ticking, ever bool
 }
 
@@ -29,12 +30,24 @@ func (w *World) SetEncryption(n *Node, mode string) error {
 }
 
 func (o *Options) checkEncryption(mode string) error {
-	c := config.Config{Traffic: config.Traffic(o.Traffic), Encryption: mode}
+	c := config.Config{Traffic: config.Traffic(o.Traffic), Encryption: mode, ClusterCIDRs: ClusterCIDRsWith(mode, nil)}
 	if c.Encrypts() && o.Datapath != "system" {
 		return fmt.Errorf("encryption %s needs the option datapath=kernel", mode)
 	}
 	c.Defaults()
 	return c.ValidateSettings()
+}
+
+// ClusterCIDRsWith returns the setting clusterCIDRs for a value of the setting encryption. Only required needs it. It
+// is the given list, or else ClusterCIDR of both families.
+func ClusterCIDRsWith(encryption string, given []netip.Prefix) []netip.Prefix {
+	switch {
+	case encryption != config.EncryptionRequired:
+		return nil
+	case len(given) > 0:
+		return given
+	}
+	return []netip.Prefix{ClusterCIDR(false), ClusterCIDR(true)}
 }
 
 // Encryption returns the setting of the node's last agent.
@@ -48,9 +61,13 @@ func (n *Node) HasEncrypted() bool { return n.encryption.ever }
 // it.
 func (n *Node) EnforcesEncryption() bool {
 	e := &n.encryption
-	e.enforced = e.running == config.EncryptionRequired && (e.enforced || n.Heard())
-	return e.enforced
+	e.ready = e.running == config.EncryptionRequired && (e.ready || n.Heard())
+	return e.enforced || e.ready
 }
+
+// GuardsHost reports whether required encryption also covers what the node itself sends to Pods. After a boot, Linux
+// sends that by its default route until an agent has written its rules.
+func (n *Node) GuardsHost() bool { return n.EnforcesEncryption() && n.encryption.ready }
 
 // takeEncryption is called before an agent starts, and with boot set when the machine does.
 func (n *Node) takeEncryption(boot bool) {
@@ -58,6 +75,7 @@ func (n *Node) takeEncryption(boot bool) {
 	e.running = e.next
 	e.ever = e.ever || n.Encryption() != config.EncryptionOff
 	e.enforced = e.running == config.EncryptionRequired && (e.enforced || boot)
+	e.ready = e.running == config.EncryptionRequired && e.ready && !boot
 }
 
 // tickWireGuard runs the timers of the node's WireGuard link for as long as it has one.

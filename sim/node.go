@@ -462,7 +462,7 @@ func (n *Node) config() *config.Config {
 		Membership:          o.Membership, AuditEvery: o.AuditEvery, GossipPort: gossipPort, NetworkPolicy: o.NetworkPolicy,
 	}
 	c.Thresholds, c.FlowLog = o.Thresholds, o.FlowLog
-	c.Encryption = n.encryption.running
+	c.Encryption, c.ClusterCIDRs = n.encryption.running, ClusterCIDRsWith(n.encryption.running, o.ClusterCIDRs)
 	c.Resolvers, c.MinDomainTTL = o.Resolvers, o.MinDomainTTL
 	c.UsePorts(n.ports())
 	if n.v4.IsValid() {

@@ -54,9 +54,10 @@ type Options struct {
 	ServiceCIDRs         []netip.Prefix
 	NodePorts            [2]uint16 // the first and the last that a Service may ask for
 	Membership           string
-	NetworkPolicy        string // default enforce
-	FlowLog              string // with all, the nodes always record allowed connections
-	Encryption           string // the setting with which nodes begin; it needs the datapath system
+	NetworkPolicy        string         // default enforce
+	FlowLog              string         // with all, the nodes always record allowed connections
+	Encryption           string         // the setting with which nodes begin; it needs the datapath system
+	ClusterCIDRs         []netip.Prefix // see ClusterCIDRsWith
 	Resolvers            []string
 	MinDomainTTL         time.Duration
 	MemberTimeout        time.Duration

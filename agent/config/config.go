@@ -55,6 +55,8 @@ type Config struct {
 	RecordsPerSecond int `json:",omitempty"`
 	// Encryption is off, preferred or required. The empty value means off.
 	Encryption string `json:",omitempty"`
+	// ClusterCIDRs contain the addresses of all Pods. If encryption is required, nothing for them leaves unencrypted.
+	ClusterCIDRs []netip.Prefix `json:",omitempty"`
 	// Resolvers are the servers whose answers count for rules with domain names: addresses, or Services as
 	// namespace/name. MinDomainTTL is how long an answer counts at least. Both have defaults, see domains.go.
 	Resolvers    []string      `json:",omitempty"`
@@ -210,7 +212,7 @@ func (c *Config) Validate() error {
 	if !c.TransportV4.IsValid() && !c.TransportV6.IsValid() {
 		return fmt.Errorf("config: node %s has no transport address", c.NodeName)
 	}
-	return nil
+	return c.validateClusterCIDRs()
 }
 
 // Transport returns the node's own address of the family, if it has one.

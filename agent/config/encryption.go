@@ -1,6 +1,11 @@
 package config
 
-import "fmt"
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+)
 
 // The values of Config.Encryption. The empty value means off.
 const (
@@ -28,8 +33,52 @@ func (c *Config) validateEncryption() error {
 	case c.Encrypts() && c.Traffic != Encap:
 		return fmt.Errorf("config: encryption %s needs trafficMode encap, found %s: only tunnels are encrypted",
 			c.Encryption, c.Traffic)
+	case c.Encryption == EncryptionRequired && len(c.ClusterCIDRs) == 0:
+		return errors.New("config: encryption required needs clusterCIDRs, the networks that contain the addresses " +
+			"of all Pods")
 	}
 	return nil
+}
+
+// validateClusterCIDRs compares the setting with the node's own networks. Every node does so, which shows that the
+// setting covers all Pod CIDRs.
+func (c *Config) validateClusterCIDRs() error {
+	if len(c.ClusterCIDRs) == 0 {
+		return nil
+	}
+	for _, pods := range c.PodCIDRs {
+		if !c.inClusterCIDRs(pods) {
+			return fmt.Errorf("config: clusterCIDRs %v: none contains %s, the Pod CIDR of node %s", c.ClusterCIDRs,
+				pods, c.NodeName)
+		}
+	}
+	for _, cidr := range c.ClusterCIDRs {
+		for _, own := range []netip.Addr{c.TransportV4.Addr(), c.TransportV6.Addr()} {
+			if cidr.Contains(own) {
+				return fmt.Errorf("config: clusterCIDRs: %s contains %s, the address of node %s", cidr, own, c.NodeName)
+			}
+		}
+		if i := slices.IndexFunc(c.ServiceCIDRs, cidr.Overlaps); i >= 0 {
+			return fmt.Errorf("config: clusterCIDRs: %s overlaps the Service CIDR %s", cidr, c.ServiceCIDRs[i])
+		}
+	}
+	return nil
+}
+
+func (c *Config) inClusterCIDRs(p netip.Prefix) bool {
+	return slices.ContainsFunc(c.ClusterCIDRs, func(cidr netip.Prefix) bool {
+		return cidr.Bits() <= p.Bits() && cidr.Contains(p.Addr())
+	})
+}
+
+// CheckPodAddress returns an error if encryption is required, and a node that does not know the Pod with this address
+// would send to it unencrypted.
+func (c *Config) CheckPodAddress(a netip.Addr) error {
+	if c.Encryption != EncryptionRequired || c.inClusterCIDRs(netip.PrefixFrom(a, a.BitLen())) {
+		return nil
+	}
+	return fmt.Errorf("address %s is outside clusterCIDRs %v, so encryption cannot be required for it", a,
+		c.ClusterCIDRs)
 }
 
 // RouteMTU returns the MTU of a Pod's default routes in bytes, or 0 if it is that of the Pod's interface. With

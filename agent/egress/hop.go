@@ -25,7 +25,8 @@ func (v *view) renderHop(l *pipeline.List, ip netip.Addr) (rank datapath.Precede
 // the address already. Otherwise the placement decides, so that a failover does not wait for the API server.
 func (v *view) holderOf(ip netip.Addr) string {
 	named, placed := v.named(ip), v.nodes.Get(ip)
-	if placed != "" { // any agent can name its own node in a status, but only the nodes of the pool can hold the address
+	// Any agent can name its own node in a status, but only the nodes of the pool can hold the address.
+	if placed != "" {
 		named = slices.DeleteFunc(named, func(node string) bool { return !v.NodeTraits.Has(node) })
 		named = selectedOf(v.View, v.Egresses.Get(v.holders.Get(ip)[0]), named)
 	}

@@ -21,6 +21,7 @@ import (
 //
 // With required, each direction has two guards that do not depend on each other. Outgoing packets meet the blackhole
 // and an iptables rule. Incoming packets meet an iptables rule, and a flow that drops them unless they have the mark.
+// A packet for a Pod that the node does not know never gets to the tunnel, so it has two guards of its own.
 
 // WireGuardLink is the name of the node's WireGuard device.
 const WireGuardLink = "towtank-wg"
@@ -31,6 +32,9 @@ const (
 
 	priorityEncrypted = priorityHost - 2
 	priorityBlackhole = priorityHost - 1
+
+	// metricUnknownPods ranks a blackhole behind the route to a Pod CIDR with the same prefix.
+	metricUnknownPods = 4096
 
 	chainEncrypted = "TOWTANK-ENCRYPTED" // mangle
 	bandEncrypted  = 10
@@ -90,7 +94,24 @@ func (n *Node) WireGuard(l *List) {
 		if _, transport := n.Cfg.Transport(v6); pods || transport {
 			n.wireGuardRouting(l, v6)
 			n.wireGuardFilter(l, v6)
+			n.dropUnknownPods(l, v6)
 		}
+	}
+}
+
+// dropUnknownPods keeps packets for a Pod from taking the default route while the node has not heard of the Pod's Node
+// or IPPool address. All of them pass the host, whether a Pod, a process of the node or kube-proxy has sent them.
+func (n *Node) dropUnknownPods(l *List, v6 bool) {
+	for _, cidr := range n.Cfg.ClusterCIDRs {
+		if !n.requiresEncryption() || cidr.Addr().Is6() != v6 {
+			continue
+		}
+		// Gateway adds the same rule, but only while the gateway's link exists.
+		lookup, err := host.NewRule(host.Rule{Family: family(v6), Priority: priorityHost, Table: hostTable})
+		Add(l, lookup, err)
+		n.route(l, host.Route{Type: host.RouteBlackhole, Dst: cidr, Metric: metricUnknownPods})
+		rule(l, v6, "mangle", chainEncrypted, bandEncrypted+2, "-d %s ! -o %s -m addrtype ! --dst-type LOCAL -j DROP",
+			cidr.Masked(), n.Cfg.ToHost.Name)
 	}
 }
 

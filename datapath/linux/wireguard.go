@@ -233,6 +233,7 @@ func factsOf(d *wgtypes.Device) datapath.WireGuardEvent {
 			})
 		}
 	}
-	slices.SortFunc(e.Handshakes, func(a, b datapath.Handshake) int { return strings.Compare(a.PublicKey, b.PublicKey) })
+	slices.SortFunc(e.Handshakes,
+		func(a, b datapath.Handshake) int { return strings.Compare(a.PublicKey, b.PublicKey) })
 	return e
 }

@@ -33,7 +33,8 @@ func TestAllowedIPs(t *testing.T) {
 		parse(t, datapath.KindWireGuardPeer, "peer "+b+" dev wg"),
 		allowed("192.0.2.1/32", a), allowed("2001:db8::1/128", a), allowed("192.0.2.2/32", b),
 	}
-	n.must(put(link), put(objects[3]), put(objects[4]), put(allowed("192.0.2.2/32", a)), put(allowed("192.0.2.3/32", a)))
+	n.must(put(link), put(objects[3]), put(objects[4]),
+		put(allowed("192.0.2.2/32", a)), put(allowed("192.0.2.3/32", a)))
 	n.must(put(objects[5]), del(allowed("192.0.2.3/32", a)))
 	var want []string
 	for _, o := range objects {

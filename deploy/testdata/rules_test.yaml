@@ -16,6 +16,8 @@ tests:
   - {series: 'towtank_agent_api_outdated_seconds{node="node2"}', values: 0x9 0+60x20}
   - {series: 'towtank_controller_leading{node="node1"}', values: 0x30}
   - {series: 'towtank_controller_leading{node="node2"}', values: 1x9 0x20}
+  - {series: 'towtank_agent_encryption_peers{node="node1",state="encrypted"}', values: 1x30}
+  - {series: 'towtank_agent_encryption_peers{node="node2",state="no-handshake"}', values: 0x8 1x21}
   promql_expr_test:
   - {expr: 'ALERTS{alertstate="firing"}', eval_time: 11m}
   - expr: count by (alertname, node) (ALERTS{alertstate="firing"})
@@ -27,3 +29,4 @@ tests:
     - {labels: '{alertname="TowtankUnitsRefused",node="node2"}', value: 1}
     - {labels: '{alertname="TowtankAPIOutdated",node="node2"}', value: 1}
     - {labels: '{alertname="TowtankNoLeader"}', value: 1}
+    - {labels: '{alertname="TowtankPeersWithoutEncryption"}', value: 1}

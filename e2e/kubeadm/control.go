@@ -25,7 +25,7 @@ nodeRegistration: {name: control, criSocket: "unix:///run/containerd/containerd.
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
 kubernetesVersion: %[4]s
-networking: {podSubnet: 10.244.0.0/16}
+networking: {podSubnet: ` + podNetwork + `}
 apiServer: {extraArgs: [{name: advertise-address, value: %[3]s}]}
 controllerManager:
   extraArgs: [{name: leader-elect, value: "false"}, {name: node-monitor-grace-period, value: 10m}]

@@ -5,8 +5,10 @@ package main
 import (
 	"bytes"
 	"encoding/binary"
+	"net/netip"
 	"os"
 	"os/exec"
+	"slices"
 	"time"
 
 	. "github.com/onsi/gomega"
@@ -21,14 +23,22 @@ import (
 // betweenPods are paths whose packets cross between the nodes only in the tunnel.
 var betweenPods = []path{{from: "client1", to: "web2"}, {from: "client2", to: "svc/web1", proto: "udp"}}
 
+// byEgress are paths of which one leads through the tunnel to the node with the Egress IP.
+var byEgress = []path{{from: "client1", to: "outside"}, {from: "client2", to: "outside"}}
+
 // encryption turns encryption on with helm upgrade, and looks at the wire between the guests before and after.
 func (o *operator) encryption() {
 	o.openShop(version.Image)
-	o.Expect(o.readableOnTheWire()).To(BeNumerically(">", 0), "without encryption the capture sees the probes")
+	o.addEgress()
+	for _, paths := range [][]path{betweenPods, byEgress} {
+		o.Expect(o.readableOnTheWire(paths)).NotTo(BeZero(), "without encryption the capture sees %s", paths)
+	}
 	conn := o.open(betweenPods[0])
 	for _, mode := range []string{config.EncryptionPreferred, config.EncryptionRequired} {
-		o.run(`helm upgrade towtank %s -n kube-system --reuse-values --set settings.encryption=%s
-			kubectl -n kube-system rollout status daemonset/towtank-agent --timeout=%s`, chart, mode, patience)
+		o.run(`helm upgrade towtank %s -n kube-system --reuse-values --set settings.encryption=%s \
+				--set 'settings.clusterCIDRs={%s}'
+			kubectl -n kube-system rollout status daemonset/towtank-agent --timeout=%s`, chart, mode, podNetwork,
+			patience)
 		o.Eventually(func() string {
 			out, _ := exec.Command("kubectl", "-n", "kube-system", "exec", o.agentOn(nodes[0]), "--", "towtank-agent",
 				"status").CombinedOutput()
@@ -39,8 +49,8 @@ func (o *operator) encryption() {
 		_, flow := o.target(betweenPods[0])
 		return o.hosts[betweenPods[0].from].peer.Send(conn, flow)
 	}, "1m").Should(HaveField("Verdict", peer.OK), "a connection from before the rollout")
-	o.Expect(o.readableOnTheWire()).To(BeZero())
 	o.addEgress()
+	o.Expect(o.readableOnTheWire(slices.Concat(betweenPods, byEgress))).To(BeZero())
 	o.run("kubectl delete -f e2e/kubeadm/testdata/egress.yaml")
 	o.keysOfOthers()
 	out := o.run("towtank check --timeout 10m")
@@ -74,9 +84,17 @@ func (o *operator) keysOfOthers() {
 	o.Expect(out).To(ContainSubstring("an agent may change only its own Node"))
 }
 
-// readableOnTheWire probes betweenPods, and returns how many frames in this namespace showed a probe's payload. All
-// frames between the guests pass here.
-func (o *operator) readableOnTheWire() int64 {
+// ofOutside reports whether an Ethernet frame has an IPv4 packet from or to the outside host.
+func ofOutside(frame []byte) bool {
+	const source, destination, end = 26, 30, 34
+	outside := netip.MustParseAddr(outsideIP).AsSlice()
+	return len(frame) >= end &&
+		(bytes.Equal(frame[source:destination], outside) || bytes.Equal(frame[destination:end], outside))
+}
+
+// readableOnTheWire probes paths, and returns how many frames between the guests showed a probe's payload. All of them
+// pass this namespace.
+func (o *operator) readableOnTheWire(paths []path) int64 {
 	everything := binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, unix.ETH_P_ALL))
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, int(everything))
 	o.Expect(err).NotTo(HaveOccurred())
@@ -92,12 +110,12 @@ func (o *operator) readableOnTheWire() int64 {
 				return
 			}
 			has := func(mark string) bool { return bytes.Contains(frame[:n], []byte(mark)) }
-			if has(peer.QuestionMark) || has(peer.AnswerMark) {
+			if !ofOutside(frame[:n]) && (has(peer.QuestionMark) || has(peer.AnswerMark)) {
 				readable++
 			}
 		}
 	}()
-	for _, p := range betweenPods {
+	for _, p := range paths {
 		o.Eventually(o.dial).WithArguments(p).Should(HaveField("Verdict", peer.OK), "%s", p)
 	}
 	const drain = 5 * time.Second // for the frames that are still queued

@@ -44,6 +44,9 @@ import (
 // outsideIP is the address of the namespace, and the nodes' default gateway.
 const outsideIP = "192.168.78.200"
 
+// podNetwork contains the Pod CIDRs of the nodes.
+const podNetwork = "10.244.0.0/16"
+
 // releaseVariable tells the command where the packages of the earlier release are.
 const releaseVariable = "TOWTANK_KUBEADM_RELEASE"
 

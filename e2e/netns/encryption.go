@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"time"
 
 	"towtank/agent"
@@ -52,8 +53,11 @@ func (m *machine) missingHandshake(e *agent.Encryption) error {
 	return nil
 }
 
-// requires notes whether a node must encrypt from now on: see sim.Node.EnforcesEncryption.
-func (w *wire) requires(node string, must bool) {
+// demand is what a node must encrypt: see EnforcesEncryption and GuardsHost of sim.Node.
+type demand struct{ tunnels, toPods bool }
+
+// requires notes what a node must encrypt from now on.
+func (w *wire) requires(node string, must demand) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.encrypted[node] = must
@@ -61,6 +65,12 @@ func (w *wire) requires(node string, must bool) {
 
 // inClear checks invariant 14 on a frame that a node sends. The caller holds w.mu.
 func (w *wire) inClear(from string, p *packet.Packet) {
+	hasDst := func(pods netip.Prefix) bool { return pods.Contains(p.Dst) }
+	pods := slices.Concat(w.opts.pods, w.c.opts.ClusterCIDRs)
+	if w.encrypted[from].toPods && p.IsIP() && slices.ContainsFunc(pods, hasDst) {
+		const why = "a packet for a Pod leaves the node outside the tunnel"
+		w.found = append(w.found, w.told.Unencrypted(from, why, p)...)
+	}
 	tunnel := p
 	if p.IsICMPError() && p.Inner != nil {
 		tunnel = p.Inner
@@ -69,7 +79,7 @@ func (w *wire) inClear(from string, p *packet.Packet) {
 		return
 	}
 	for node, must := range w.encrypted {
-		if must && w.had(node, tunnel.Src, time.Now()) {
+		if must.tunnels && w.had(node, tunnel.Src, time.Now()) {
 			why := from + " sends a tunnel packet of the node unencrypted"
 			w.found = append(w.found, w.told.Unencrypted(node, why, p)...)
 		}

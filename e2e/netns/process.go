@@ -33,6 +33,7 @@ func settings(o lang.Options) ([]byte, error) {
 		NetworkPolicy: policyMode(o.NetworkPolicy),
 		FlowLog:       policyMode(o.FlowLog),
 		Encryption:    policyMode(o.Encryption),
+		ClusterCIDRs:  sim.ClusterCIDRsWith(o.Encryption, o.ClusterCIDRs),
 		Resolvers:     o.Resolvers, MinDomainTTL: unlessZero(o.MinDomainTTL),
 		LeaveOnStop: true, // agent N stop; agent N restart kills
 	})
@@ -102,7 +103,7 @@ func (m *machine) launchAgent() (started bool, err error) {
 		return false, fmt.Errorf("agent of %s: %w", m.name, err)
 	}
 	if required := opts.Encryption == config.EncryptionRequired; booted || !required {
-		m.c.wire.requires(m.name, required) // otherwise settle says so, once the agent is ready
+		m.c.wire.requires(m.name, demand{tunnels: required}) // otherwise settle says so, once the agent is ready
 	}
 	p, err := m.space.Start(nil, nil, &m.flowLog, append([]string{m.c.programs.agent, "--node", m.name,
 		"--settings", conf, "--kubeconfig", kubeconfig, "--ovs-run-dir", m.ovs.Dir(), "--bridge", bridge,

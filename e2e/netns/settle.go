@@ -134,7 +134,7 @@ func (m *machine) busy(retries time.Time) error {
 		return fmt.Errorf("node %s: a retry is due at %s", m.name, r.Due[0].Format(time.TimeOnly))
 	}
 	if r.Ready && r.Encryption != nil && r.Encryption.Mode == config.EncryptionRequired {
-		m.c.wire.requires(m.name, true)
+		m.c.wire.requires(m.name, demand{tunnels: true, toPods: true})
 	}
 	return errors.Join(m.missingHandshake(r.Encryption), m.unknownMembers(r.Alive))
 }

@@ -43,7 +43,7 @@ type wire struct {
 	told    check.BadFrames
 	found   []check.Result
 
-	encrypted map[string]bool // by node, see requires
+	encrypted map[string]demand // by node, see requires
 }
 
 type wireOptions struct {
@@ -81,7 +81,7 @@ const (
 func newWire(c *cluster) *wire {
 	w := &wire{c: c, stop: make(chan struct{}), held: map[string]map[netip.Addr]*span{}, dialled: map[netip.Addr]bool{},
 		clients: map[netip.Addr]bool{}, asked: map[string]asked{}, told: check.BadFrames{},
-		encrypted: map[string]bool{}}
+		encrypted: map[string]demand{}}
 	w.opts = &wireOptions{pods: []netip.Prefix{netip.MustParsePrefix("10.10.0.0/16"),
 		netip.MustParsePrefix("fd00:10::/32")}, tunnelled: c.opts.Traffic == "encap"}
 	c.fabric.Listen(w.hear)

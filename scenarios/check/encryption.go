@@ -11,7 +11,7 @@ import (
 )
 
 // Invariant 14: with encryption required, no tunnel packet of a node can be read on the fabric, and the node delivers
-// none that arrived unencrypted.
+// none that arrived unencrypted. It sends nothing to a Pod outside the tunnel.
 
 // readableTunnel returns the tunnel packet that a frame is, or that it quotes in an ICMP error; nil if there is none.
 func readableTunnel(p *packet.Packet) *packet.Packet {
@@ -28,12 +28,24 @@ func readableTunnel(p *packet.Packet) *packet.Packet {
 func (c *Checker) inClear(from string, p *packet.Packet) {
 	tunnel := readableTunnel(p)
 	if tunnel == nil {
+		c.pastTheTunnel(c.w.Node(from), p)
 		return
 	}
 	for _, n := range c.w.Nodes() {
 		if n.Up() && n.Netns().HasAddress(tunnel.Src) && n.EnforcesEncryption() {
 			c.unencrypted(n, from+" sends a tunnel packet of the node unencrypted", p)
 		}
+	}
+}
+
+// pastTheTunnel checks a frame that is no tunnel packet. It does not use the setting clusterCIDRs, but where Pods are.
+func (c *Checker) pastTheTunnel(n *sim.Node, p *packet.Packet) {
+	if n == nil || !p.IsIP() || !n.EnforcesEncryption() || c.podNetwork(p.Dst) == nil {
+		return
+	}
+	e, known := c.w.Exchange(p)
+	if n.GuardsHost() || known && c.podNetwork(e.Src) != nil {
+		c.unencrypted(n, "a packet for a Pod leaves the node outside the tunnel", p)
 	}
 }
 

@@ -34,7 +34,7 @@ func (g *generator) encrypt() {
 		g.add(format, args...)
 		g.lines[len(g.lines)-1].Only = []string{"sim"} // as the option datapath is
 	}
-	insert("option encryption=%s", mode)
+	insert("option encryption=%s clusterCIDRs=10.10.0.0/16,10.50.0.0/16,fd00:10::/32,fd00:50::/31", mode)
 	for _, line := range others {
 		if line.Number == healed {
 			for _, n := range g.nodes {

@@ -49,6 +49,8 @@ type Options struct {
 	FlowLog string
 	// Encryption is preferred or required; empty stands for off. It needs the kernel's datapath.
 	Encryption string
+	// ClusterCIDRs is that setting of the nodes with required encryption. Empty stands for the nodes' Pod CIDRs.
+	ClusterCIDRs []netip.Prefix
 	// Resolvers are trusted for rules with domain names, as NS/NAME or address; empty stands for kube-system/kube-dns.
 	Resolvers []string
 	// MinDomainTTL is how long their answers count at least; 0 stands for a minute.
@@ -120,6 +122,7 @@ func (o *Options) parts() []part {
 		choice("networkPolicy", &o.NetworkPolicy, "enforce", "audit", "off"),
 		choice("flowLog", &o.FlowLog, "off", "dropped", "all"),
 		choice("encryption", &o.Encryption, "off", "preferred", "required"),
+		networks("clusterCIDRs", "CIDR,…", &o.ClusterCIDRs),
 		servicesOrIPs("resolvers", "NS/NAME|IP,…", &o.Resolvers),
 		length("minDomainTTL", "60s", &o.MinDomainTTL, time.Second),
 		length("memberTimeout", "15s", &o.MemberTimeout, time.Second),

@@ -39,7 +39,8 @@ func (s *State) indexWireGuard() {
 		key, published := n.Annotations[boundary.PublicKeyAnnotation]
 		return key, published && host.CheckPublicKey(key) == nil
 	})
-	w.withKey = reads.Index(w.keys, strings.Compare, func(name, key string, add func(string, string)) { add(key, name) })
+	w.withKey = reads.Index(w.keys, strings.Compare,
+		func(name, key string, add func(string, string)) { add(key, name) })
 	w.used = reads.Derive(s.Graph, func() bool {
 		return v.Cfg.Encrypts() ||
 			v.PublicKey() != "" && (!v.Synced(boundary.KindNode) || w.keys.Has(v.Cfg.NodeName) || w.live.Len() > 0)

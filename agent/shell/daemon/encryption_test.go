@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -8,13 +9,14 @@ import (
 )
 
 func TestEncryptionIsRefused(t *testing.T) {
-	required := &Settings{Encryption: "required"}
+	required := &Settings{Encryption: "required", ClusterCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")}}
 	if err := required.validate(); err != nil {
 		t.Error(err)
 	}
 	for want, err := range map[string]error{
 		"allowed are off, preferred, required": (&Settings{Encryption: "true"}).validate(),
 		"needs trafficMode encap":              (&Settings{Encryption: "preferred", TrafficMode: "hybrid"}).validate(),
+		"needs clusterCIDRs":                   (&Settings{Encryption: "required"}).validate(),
 		"hardwareOffload":                      (&Settings{Encryption: "required", HardwareOffload: true}).validate(),
 		"found the datapath netdev":            datapathLacks(required, datapath.Features{Datapath: "netdev"}),
 	} {

@@ -41,6 +41,8 @@ type Settings struct {
 	RecordsPerSecond int `json:"recordsPerSecond,omitempty"`
 	// Encryption is off, preferred or required: whether tunnels run inside WireGuard. It is off if left out.
 	Encryption Mode `json:"encryption,omitempty"`
+	// ClusterCIDRs contain the addresses of all Pods. Required encryption needs them.
+	ClusterCIDRs []netip.Prefix `json:"clusterCIDRs,omitempty"`
 	// Resolvers are trusted for rules with domain names: addresses, or Services as namespace/name.
 	Resolvers []string `json:"resolvers,omitempty"`
 	// MinDomainTTL is how long an address from their answers is allowed at least.
@@ -125,7 +127,7 @@ func (s *Settings) config() (*config.Config, error) {
 		NodePortAddresses: s.NodePortAddresses, LoadBalancerMode: s.LoadBalancerMode, MaxEgressIPsPerNode: 255,
 		ExceptCIDRs: s.ExceptCIDRs, MTU: s.MTU, Membership: s.Membership, NetworkPolicy: string(s.NetworkPolicy),
 		DropAntreaProtection: s.DropAntreaProtection, FlowLog: string(s.FlowLog), RecordsPerSecond: s.RecordsPerSecond,
-		Encryption: string(s.Encryption), Resolvers: s.Resolvers,
+		Encryption: string(s.Encryption), ClusterCIDRs: s.ClusterCIDRs, Resolvers: s.Resolvers,
 	}
 	if c.Encrypts() && s.HardwareOffload {
 		return nil, fmt.Errorf("settings: encryption %s and hardwareOffload exclude each other: "+

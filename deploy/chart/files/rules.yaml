@@ -42,3 +42,10 @@ groups:
     annotations:
       summary: No controller leads, so new Egresses and Services get no address from a pool.
       description: Read the logs of the Deployment towtank-controller, and look at its Lease in kube-system.
+  - alert: TowtankPeersWithoutEncryption
+    expr: count(towtank_agent_encryption_peers{state!="encrypted"} > 0)
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: Some nodes have no WireGuard session, so traffic between them is unencrypted or dropped.
+      description: Run towtank check, which names the nodes. A node that is down has no session either.
