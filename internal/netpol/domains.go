@@ -109,6 +109,9 @@ func (j *judging) aboutNames() string {
 	switch {
 	case slices.ContainsFunc(names.Sure, (&peer{domains: entries}).hasName):
 		return ""
+	case slices.ContainsFunc(all, (&peer{domains: entries}).hasName) && !j.Allow:
+		return fmt.Sprintf(". A rule with domainNames matches %s, but it comes later or is for other ports",
+			some(all, " or "))
 	case slices.ContainsFunc(all, (&peer{domains: entries}).hasName):
 		return fmt.Sprintf(". The Pod has received the address for %s, but an answer counts only until its TTL is "+
 			"over, and only from a trusted resolver", some(all, " and "))

@@ -334,7 +334,7 @@ func (v *nameVisitor) address(a Address) {
 			return
 		}
 		if checkDomainName(a.Name) == nil {
-			v.failf("unknown external host or domain name %q; declare a name with: dns %[1]s ADDRESS", a.Name)
+			v.failf("unknown external host or domain name %q; declare a name with: dns %s ADDRESS", a.Name, a.Name)
 			return
 		}
 		if spelling.Closest(a.Name, slices.Collect(maps.Keys(v.c.externals))) == "" {
