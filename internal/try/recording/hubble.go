@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"towtank/internal/plugin/seen"
+	"towtank/sim/dns"
 )
 
 // Hubble reports packets, not connections: each in both directions, at several points of the datapath, and on both
@@ -34,6 +35,8 @@ type flow struct {
 	Reply               bool
 	SourceService       service     `json:"source_service"`
 	DestinationService  service     `json:"destination_service"`
+	SourceNames         []string    `json:"source_names"`
+	DestinationNames    []string    `json:"destination_names"`
 	Point               string      `json:"trace_observation_point"`
 	Translation         string      `json:"sock_xlate_point"`
 	Socket              json.Number `json:"socket_cookie"`
@@ -63,6 +66,8 @@ type side struct {
 	endpoint
 	at      netip.AddrPort
 	service string
+	// names are those for which the other end has received the address from DNS.
+	names []string
 	// asClient is how certain it is that this end has opened the connection.
 	asClient certainty
 	// sent is set if one of its packets was forwarded, arrived if one was delivered, and dropped if one was dropped.
@@ -244,8 +249,8 @@ func (h *hubble) packet(f *flow, ports transport, source, destination socket) {
 		c.last = f.Time
 	}
 	sender, receiver := &c.sides[from], &c.sides[1-from]
-	sender.learn(source.at, f.Source, f.SourceService)
-	receiver.learn(destination.at, f.Destination, f.DestinationService)
+	sender.learn(source.at, f.Source, f.SourceService, f.SourceNames)
+	receiver.learn(destination.at, f.Destination, f.DestinationService, f.DestinationNames)
 	switch {
 	case ports.Flags.SYN && ports.Flags.ACK:
 		receiver.asClient = byHandshake
@@ -270,8 +275,11 @@ func (h *hubble) packet(f *flow, ports transport, source, destination socket) {
 	}
 }
 
-func (s *side) learn(at netip.AddrPort, e endpoint, svc service) {
+func (s *side) learn(at netip.AddrPort, e endpoint, svc service, names []string) {
 	s.at, s.service = at, cmp.Or(s.service, svc.String())
+	if len(names) > len(s.names) {
+		s.names = names
+	}
 	if e.rank() > s.rank() {
 		s.endpoint = e
 	}
@@ -327,7 +335,15 @@ func (r *reading) joinFlows() {
 			r.APIServer = append(r.APIServer, server.at)
 		}
 		count.Local = client.has("host") && server.ID != 0 && client.rank() == rankOwnHost
-		r.Connections, r.HidesServices = append(r.Connections, count), true
+		r.HidesServices = true
+		if len(server.names) == 0 || count.Service != "" || count.Server.IsPod() || count.Server.IsNode() {
+			r.Connections = append(r.Connections, count)
+			continue
+		}
+		for _, name := range server.names { // the client may have used any of them
+			count.Server.Name = dns.Key(name)
+			r.Connections = append(r.Connections, count)
+		}
 	}
 }
 

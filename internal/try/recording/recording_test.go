@@ -152,6 +152,14 @@ func flow(verdict string, from, to end, flags, more string) string {
 		flags, from.json, to.json, more)
 }
 
+func TestHubbleWithNames(t *testing.T) {
+	g := NewWithT(t)
+	web, host := ciliumPod("10.0.0.1", "web", "web", 40000), end{"52.1.1.1", `{"labels":["reserved:world"]}`, 443}
+	r, err := read(flow("FORWARDED", web, host, `"SYN":true`, `"destination_names":["A.example.","b.example"],`))
+	g.Expect(err).NotTo(HaveOccurred())
+	g.Expect(r.Connections).To(ConsistOf(HaveField("Server.Name", "a.example"), HaveField("Server.Name", "b.example")))
+}
+
 func TestHubble(t *testing.T) {
 	const syn, synAck, ack = `"SYN":true`, `"SYN":true,"ACK":true`, `"ACK":true`
 	const toDB = `"destination_service":{"namespace":"shop","name":"db"},`
