@@ -44,11 +44,23 @@ func TestTraceByNameInManifests(t *testing.T) {
 	text := byNames
 	for _, name := range []string{"client", "web"} {
 		text += fmt.Sprintf("---\n{apiVersion: v1, kind: Pod, metadata: {name: %s, labels: {app: %[1]s}}, "+
-			"spec: {containers: [{name: c, image: x}]}}\n", name)
+			"spec: {hostAliases: [{ip: 52.2.2.2, hostnames: [old.cdn.example]}],\n"+
+			"containers: [{name: c, image: x}]}}\n", name)
 	}
+	text += `---
+{apiVersion: v1, kind: Service, metadata: {name: pay}, spec: {type: ExternalName, externalName: api.example.com}}
+---
+{apiVersion: policy.networking.k8s.io/v1beta1, kind: ClusterNetworkPolicy, metadata: {name: late}, spec: {tier: Admin,
+  priority: 3, subject: {namespaces: {}}, egress: [{action: Accept, to: [{domainNames: [late.example.com]}]}]}}
+`
 	file := filepath.Join(t.TempDir(), "shop.yaml")
 	NewWithT(t).Expect(os.WriteFile(file, []byte(text), 0o600)).To(Succeed())
 	traces(t, file, tracedNames)
+	traces(t, file, map[string]string{
+		"default/client pay:443":              `-> pay.default.svc.cluster.local:443 .* alias of .* verdict: drop`,
+		"default/client old.cdn.example:443":  `52.2.2.2 .* hostAliases.* verdict: drop`,
+		"default/client late.example.com:443": `matches late.example.com, but it comes later .* verdict: drop`,
+	})
 	traces(t, "../../../scenarios/domains/allow.scenario",
 		map[string]string{"default/b a.b.cdn.example": `verdict: ok`})
 }

@@ -20,14 +20,19 @@ import (
 func (p *Plan) observe() {
 	p.findAPIServer()
 	p.findNeeds()
+	p.findServedNames()
+	p.readSettings()
+	bound := p.boundAccounts()
 	for _, o := range p.kept {
 		spec := o.pod().Map("spec")
 		if spec == nil {
 			continue
 		}
 		p.observeWorkload(o, spec)
-		if servers, own := resolvers(spec); own {
-			p.Resolvers[o.id()] = servers
+		p.observeDNS(o, spec)
+		account := cmp.Or(spec.Text("serviceAccountName"), spec.Text("serviceAccount"), "default")
+		if bound[o.namespace+"/"+account] && spec["automountServiceAccountToken"] != false {
+			p.Bound[o.id()] = true
 		}
 		if spec.Text("nodeName") != "" || spec.Text("nodeSelector", corev1.LabelHostname) != "" {
 			p.Placed[o.id()] = true
@@ -38,6 +43,22 @@ func (p *Plan) observe() {
 		}
 	}
 	p.observeNodes()
+}
+
+// boundAccounts returns the service accounts that have a role, by namespace and name.
+func (p *Plan) boundAccounts() map[string]bool {
+	out := map[string]bool{}
+	for _, o := range p.all {
+		if o.group() != "rbac.authorization.k8s.io" {
+			continue
+		}
+		for _, s := range o.Maps("subjects") {
+			if s.Text("kind") == "ServiceAccount" {
+				out[cmp.Or(s.Text("namespace"), o.namespace)+"/"+s.Text("name")] = true
+			}
+		}
+	}
+	return out
 }
 
 // observeWorkload notes what try --seen and suggest need to know of a Pod or a workload.

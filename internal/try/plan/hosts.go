@@ -52,7 +52,10 @@ var (
 	}
 	notDialedWords = []string{
 		"LISTEN", "BIND_", "ADVERTISE", "ALLOWED", "ORIGIN", "NO_PROXY", "IMAGE", "SERVER_NAME", "PASSWORD", "SECRET",
+		"KNOWN_HOSTS",
 	}
+	// identifierHosts are in URLs that name an XML namespace, a schema or a licence, and that no program fetches.
+	identifierHosts = []string{"www.w3.org", "json-schema.org", "www.apache.org", "schemas.xmlsoap.org", "java.sun.com"}
 )
 
 func roleOf(name string) role {
@@ -131,12 +134,18 @@ func (h *hosts) named(namespace, word string, setting role) (dial, bool) {
 	}
 	svc, qualified := h.resolve(namespace, host)
 	if svc == nil {
+		// The password in the URL of a database may have a slash. In a URL of the web, the path may have an @.
+		before, _, _ := strings.Cut(rest, "?")
+		at := strings.LastIndexByte(before, '@')
+		if at >= 0 && strings.Contains(before[:at], "/") && !strings.Contains(scheme, "http") {
+			return h.named(namespace, scheme+"://"+rest[at+1:], setting)
+		}
 		d := dial{host: strings.TrimSuffix(strings.ToLower(host), "."), port: int(port)}
 		if isURL && !hasPort {
 			d.port = map[string]int{"http": 80, "https": 443}[scheme]
 		}
 		return d, h.outside && (isURL || setting == hostValue) && strings.Contains(d.host, ".") &&
-			!strings.Contains(d.host, unknownValue)
+			!strings.Contains(d.host, unknownValue) && !slices.Contains(identifierHosts, d.host)
 	}
 	d := dial{service: svc, port: int(port)}
 	// "redis:7" is an image, unless the Service has that port.

@@ -135,7 +135,8 @@ func lay(real Real, foldAbove int, rollout bool, namespace string, files []lang.
 		World: World{
 			Resolvers: map[string][]netip.Addr{}, Placed: map[string]bool{}, Addresses: map[string][]netip.Addr{},
 			Folded: map[string]int{}, Probed: map[string][]int{}, Selected: map[string]Fields{},
-			Started: map[string]time.Time{},
+			Started: map[string]time.Time{}, HostAliases: map[string]map[string][]netip.Addr{},
+			ServedNames: map[string]string{}, Bound: map[string]bool{},
 		},
 	}
 	var verbatim func() []byte
@@ -366,7 +367,10 @@ func (p *Plan) located(e kube.InvalidError) error {
 	if o == nil {
 		i := slices.IndexFunc(p.all, func(o *object) bool {
 			return o.id() == id ||
-				strings.TrimSpace(o.kind) == e.Object
+				strings.TrimSpace(o.kind) == e.Object ||
+				// The API leaves the kind out if it does not have the object's version.
+				(o.key() == e.Object || o.name == e.Object) && o.is(acting...) &&
+					o.Text("apiVersion") != kube.Kind(o.kind).APIVersion()
 		})
 		if i < 0 {
 			return &e

@@ -25,6 +25,14 @@ type World struct {
 	// Resolvers has the Pods and workloads that do not use the cluster's DNS, with the name servers that they name. The
 	// list is empty if they use those of their node.
 	Resolvers map[string][]netip.Addr
+	// HostAliases has the names that a Pod or a workload resolves without DNS, with their addresses.
+	HostAliases map[string]map[string][]netip.Addr
+	// DNSCache is the address of NodeLocal DNSCache, if the input has it.
+	DNSCache netip.Addr
+	// ServedNames has the Ingress, route or Service that is published under a name. A name may have a wildcard.
+	ServedNames map[string]string
+	// Bound has the Pods and workloads whose service account has a RoleBinding or a ClusterRoleBinding.
+	Bound map[string]bool
 
 	// Probed has the ports to which the kubelet connects for probes and lifecycle hooks.
 	Probed map[string][]int

@@ -20,6 +20,13 @@ func (l *line) guessed() bool {
 // classify says what has become of some connections, "" if nothing has.
 func (c *comparison) classify(p pair, l *line) string {
 	what := c.difference(p)
+	if what == Unsure && l.domain != nil {
+		// A rule for a name that no longer applies is a loss, even if some network might have the name's address.
+		p.was, p.is = p.was.asSimulated(), p.is.asSimulated()
+		if c.difference(p) == Lost {
+			return Lost
+		}
+	}
 	if what == "" && p.was.isEmpty() && c.how[l.object] != "" {
 		return Unsure
 	}

@@ -41,6 +41,8 @@ type cluster struct {
 	// seenNames are those of a recording, and seenOtherDNS is set if it shows another DNS server than the usual one.
 	seenNames    []seenName
 	seenOtherDNS bool
+	// stillUsed describes the recorded connections by name that a deny line covers, and that policies do not block.
+	stillUsed map[*expectation][]string
 	// otherLabels has the labels that Pods have in the cluster that this one is compared with. Pods without an owner
 	// are one workload only if they are alike in both.
 	otherLabels map[string]labels.Set

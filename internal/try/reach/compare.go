@@ -230,6 +230,9 @@ func (c *comparison) pairOf(from *client, was, is *line) (pair, bool) {
 	case p.was == nil && p.is == nil, p.isNew && there.guessed(), self && (p.was == nil || p.is == nil),
 		there.isElsewhere() && (p.was.isBroken() || p.is.isBroken()):
 		return p, false
+	case was == nil && c.before.agreesWithoutFamily(old, is, p.is),
+		is == nil && c.after.agreesWithoutFamily(from, was, p.was):
+		return p, len(c.nodes) > 0
 	case from.kind == fromNetwork && there.kind == toService: // a network that no rule names is like all others
 		p.was, p.is = cmp.Or(p.was, was.of(c.before.anybody)), cmp.Or(p.is, is.of(c.after.anybody))
 	case there.workload != nil && there.workload.name == dnsID && from.workload != nil:
@@ -237,6 +240,17 @@ func (c *comparison) pairOf(from *client, was, is *line) (pair, bool) {
 		return p, !own
 	}
 	return p, true
+}
+
+// agreesWithoutFamily reports whether a cluster lacks the IP family of another cluster's line, and its policies would
+// let a client through as the other's do. A simulation gets IPv6 as soon as a policy names an IPv6 network.
+func (c *cluster) agreesWithoutFamily(from *client, l *line, o *outcome) bool {
+	if l.region == nil || l.domain != nil || from == nil || from.workload == nil || o.level() != allWays ||
+		c.outside.Addr(l.region.addr.Is6()).IsValid() {
+		return false
+	}
+	return !slices.ContainsFunc(from.workload.clients,
+		func(p *pod) bool { return !c.allowedByAddress(exitKey{p, l.region.addr, l.dialled}) })
 }
 
 // pods returns the line of the first Pods that a Service leads to, or nil.

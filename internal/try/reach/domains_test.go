@@ -9,7 +9,6 @@ import (
 
 	"towtank/internal/plugin/seen"
 	"towtank/internal/try/reach"
-	"towtank/internal/try/recording"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 )
@@ -151,7 +150,7 @@ func TestLostDomainName(t *testing.T) {
 
 // All connections go to one address, so an answer for one name must not count for the next connection.
 func TestReplayByName(t *testing.T) {
-	file := seen.File{Nodes: []seen.Node{{Name: "n1", Seconds: 90}}}
+	var uses []seen.Count
 	want := map[string]string{}
 	for _, c := range [][4]string{
 		{"web", "api.example.com", "52.1.1.1", reach.Kept},
@@ -162,21 +161,11 @@ func TestReplayByName(t *testing.T) {
 		{"picky", "api.example.com", "60.1.1.1", reach.Lost},
 		{"picky", "img.cdn.example", "52.1.1.1", reach.Kept},
 	} {
-		server := seenAt(c[2])
-		server.Name = c[1]
-		file.Connections = append(file.Connections, used(seenPod(c[0]), server, 443, ""))
+		uses = append(uses, usedByName(c[0], c[1], c[2], 443))
 		want[fmt.Sprintf("default/%s %s:443", c[0], cmp.Or(c[1], c[2]))] = c[3]
 	}
-	rec, err := recording.Read(recording.File{Name: "seen.json", Data: file.Encode()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	p, live := build(t, named+deployment("picky", 1, "", "")+exits("picky", acceptDNS,
-		"{action: Deny, to: [{networks: [60.0.0.0/8]}]},", acceptNames(`api.example.com, "*.cdn.example"`)), 1)
-	result, err := reach.Replay(live, reach.Options{Plan: p}, rec, false)
-	if err != nil {
-		t.Fatal(err)
-	}
+	result := replayed(t, named+limited("picky", "", onNetwork("Deny", "60.0.0.0/8", 0),
+		acceptNames(`api.example.com, "*.cdn.example"`)), "", uses...)
 	got := map[string]string{}
 	for _, u := range result.Connections {
 		got[u.From+" "+u.To] = u.What

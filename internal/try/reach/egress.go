@@ -136,7 +136,10 @@ func (c *cluster) usualWayOut(l *line) {
 // wayOut dials a port of the address that stands for a region.
 func (c *cluster) wayOut(l *line) {
 	c.addWayOut(l)
-	c.dialOut(l, destination{at: netip.AddrPortFrom(l.region.addr, l.dialled.first), protocol: l.dialled.protocol})
+	at := netip.AddrPortFrom(l.region.addr, l.dialled.first)
+	l.isAPI = l.region.network.IsSingleIP() && len(l.region.alike) == 0 &&
+		l.port == single(at.Port(), corev1.ProtocolTCP) && slices.Contains(c.Plan.APIServer, at)
+	c.dialOut(l, destination{at: at, protocol: l.dialled.protocol})
 }
 
 // dialOut adds to a line what becomes of the connections to some addresses that no Pod has.

@@ -60,14 +60,16 @@ func (e *expectation) String() string { return fmt.Sprint(e.verb, " ", e.from, "
 
 // pattern is a name with wildcards, a network, or a domain name. Only a target has a port or a domain name.
 type pattern struct {
-	name    string
-	domain  string
+	name   string
+	domain string
+	// dot is "." if the domain name ends in a dot.
+	dot     string
 	network netip.Prefix
 	port    ports
 }
 
 func (p pattern) String() string {
-	text := p.name + p.domain
+	text := p.name + p.domain + p.dot
 	if p.network.IsValid() {
 		if text = p.network.String(); p.network.Addr().Is6() && p.port.protocol != "" {
 			text = "[" + text + "]"
@@ -156,6 +158,9 @@ func parsePattern(text string) (p pattern, err error) {
 	}
 	if isDomain(dns.Key(name)) {
 		p.domain = dns.Key(name)
+		if strings.HasSuffix(name, ".") {
+			p.dot = "."
+		}
 		return p, nil
 	}
 	words := []string{anything, outsideID, apiServerID, dnsID}

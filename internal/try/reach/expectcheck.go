@@ -3,10 +3,13 @@ package reach
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"net/netip"
 	"path"
 	"slices"
 	"strings"
+
+	corev1 "k8s.io/api/core/v1"
 
 	"towtank/internal/ground/plain"
 	"towtank/internal/ground/spelling"
@@ -33,6 +36,10 @@ func (p pattern) isClient(c *client) bool {
 		return c.region != nil && p.network.Contains(c.region.addr) || p.network.Bits() == 0 && c.kind == fromOutside
 	}
 	return p.name == anything || p.name == c.id || p.name == outsideID && c.kind == fromNetwork
+}
+
+func (p pattern) isService(svc *corev1.Service) bool {
+	return strings.HasPrefix(p.name, servicePrefix) && p.names(servicePrefix+key(svc))
 }
 
 func (p pattern) hasPort(port ports) bool {
@@ -76,6 +83,11 @@ func (e *expectation) isAbout(l part) bool {
 		return false
 	case p.domain != "":
 		return l.domain != nil && netpol.DomainMatches(p.domain, l.domain.host) && p.hasPort(l.port)
+	case l.domain != nil && l.domain.alias != nil && p.isService(l.domain.alias):
+		declared := portsOf(l.domain.alias)
+		return p.hasPort(l.port) && (p.port.protocol != "" || declared == nil || slices.Contains(declared, l.port))
+	case l.isAPI && p.name == apiServerID:
+		return true
 	case l.domain != nil && p.network.IsValid():
 		return slices.ContainsFunc(l.domain.addrs, p.network.Contains) && p.hasPort(l.port)
 	case l.backend != nil && p.isWorkload(l.backend.of) && p.hasPort(l.backend.port):
@@ -238,17 +250,22 @@ func (c *cluster) check(earlier *cluster) {
 		return
 	}
 	unmet := map[*expectation][]string{}
+	maps.Copy(unmet, c.stillUsed)
 	hasTarget, hasFact, clientsOf := map[*expectation]bool{}, map[*expectation]bool{}, c.clientsOf()
 	for _, l := range c.lines {
 		all := l.where((*outcome).judged)
 		for _, p := range l.parts() {
-			left := all
-			for _, e := range about(c.Expect.lines, p) {
+			left, lines := all, about(c.Expect.lines, p)
+			for i, e := range lines {
 				clients := clientsOf(e.from)
 				hasTarget[e], hasFact[e] = true, hasFact[e] || !clients.and(all).empty()
 				for _, g := range l.groups {
-					if wrong := g.clients.and(left).and(clients); !wrong.empty() && !g.at(p.backend).meets(e.verb) {
+					if wrong := g.clients.and(left).and(clients); !wrong.empty() && !e.isMetBy(g.at(p.backend)) {
 						why := c.explain(g.at(p.backend).why(c.clients[wrong.first()]))
+						if l.isAPI && e.verb == deny && e.to.exits() != nil {
+							why = append(why, "That is the API server. To accept it, first allow the target "+
+								apiServerID+".")
+						}
 						unmet[e] = union(unmet[e], strings.Join(append([]string{fmt.Sprintf("%s -> %s%s is %s.",
 							strings.Join(c.names(wrong, l), ", "), l.target, l.detail(), g.sign())}, why...), " "))
 					}
@@ -256,11 +273,23 @@ func (c *cluster) check(earlier *cluster) {
 				if e.verb == allow && l.kind == toService && strings.HasPrefix(e.to.name, servicePrefix) {
 					unmet[e] = union(unmet[e], c.cannotLookUp(clients.and(left))...)
 				}
-				if e.verb == deny && e.to.domain != "" {
-					unmet[e] = union(unmet[e], c.mayReachByAddress(clients.and(left), l)...)
+				for _, later := range lines[i+1:] {
+					if !e.hides(later) {
+						continue
+					}
+					if denied := clientsOf(later.from).and(all); !denied.and(left).empty() &&
+						denied.without(clients).empty() {
+						unmet[later] = union(unmet[later], fmt.Sprintf("line %d allows %s, and the first line that "+
+							"matches decides. Move this line above it.", e.number, e.to))
+					}
 				}
 				left = left.without(clients)
 			}
+		}
+		for _, o := range openedByName(c.Expect.lines, l, clientsOf) {
+			unmet[o.expectation] = union(unmet[o.expectation], fmt.Sprintf("a rule lets %s reach %s, which %s. Deny "+
+				"the network before that rule, or allow the name above this line.",
+				strings.Join(c.names(o.clients, l), ", "), l.target, o.at))
 		}
 	}
 	for _, e := range c.Expect.lines {
@@ -269,13 +298,16 @@ func (c *cluster) check(earlier *cluster) {
 			hasClient = hasClient || slices.ContainsFunc(earlier.clients, e.from.isClient)
 			hasTarget[e] = hasTarget[e] || slices.ContainsFunc(earlier.lines, e.touches)
 		}
+		if e.to.domain != "" && !c.isOutsideName(e.to.domain+e.to.dot) {
+			hasTarget[e] = earlier != nil && e.verb != allow && earlier.isOutsideName(e.to.domain+e.to.dot)
+		}
 		switch {
 		case e.matchesSeen:
 		case !hasClient:
 			unmet[e] = []string{fmt.Sprintf("the input has no client %s%s", e.from, c.hint(e.from))}
 		case !hasTarget[e]:
 			unmet[e] = []string{fmt.Sprintf("the input has no target %s%s", e.to, c.hint(e.to))}
-		case e.verb == allow && !hasFact[e]:
+		case !hasFact[e] && (e.verb == allow || e.verb == deny && e.to.domain != "" && !clientsOf(e.from).empty()):
 			unmet[e] = []string{"nothing leads from that client to that target."}
 		}
 		e.unmet = len(unmet[e]) > 0
@@ -287,6 +319,17 @@ func (c *cluster) check(earlier *cluster) {
 				Finding{Kind: BrokenPromise, Text: plain.Line(text), File: c.Expect.file, Line: e.number})
 		}
 	}
+}
+
+// hides reports whether an allow line has a domain name that a later line denies, and is no exception to that line.
+func (e *expectation) hides(later *expectation) bool {
+	if e.verb != allow || later.verb != deny || later.to.domain == "" {
+		return false
+	}
+	if e.to.domain == later.to.domain {
+		return later.to.isWithin(e.to)
+	}
+	return e.to.hasDomain(later.to.domain)
 }
 
 // blockedDNS returns the outcome of a client's name lookups if policies block them, and the first expectation about
@@ -327,7 +370,8 @@ func (c *cluster) cannotLookUp(clients set) (out []string) {
 // hint suggests a name for a pattern that matches nothing.
 func (c *cluster) hint(p pattern) string {
 	if p.domain != "" {
-		return " outside the cluster; write a Service as " + servicePrefix + "NAMESPACE/NAME"
+		return " outside the cluster; write a workload as NAMESPACE/NAME and a Service as " + servicePrefix +
+			"NAMESPACE/NAME, or end the name of an outside host with a dot"
 	}
 	var names []string
 	for _, w := range c.workloads {

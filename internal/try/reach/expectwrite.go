@@ -70,10 +70,13 @@ func (w *writing) cover(l *line, onlyIgnore bool) {
 		for _, e := range about(w.rules, p) {
 			clients := w.clientsOf(e.from).and(left)
 			if !clients.empty() {
-				wrong = wrong.or(clients.and(l.where(func(o *outcome) bool { return !o.at(p.backend).meets(e.verb) })))
+				wrong = wrong.or(clients.and(l.where(func(o *outcome) bool { return !e.isMetBy(o.at(p.backend)) })))
 			}
 			left = left.without(clients)
 		}
+	}
+	for _, o := range openedByName(w.rules, l, w.clientsOf) {
+		wrong = wrong.or(o.clients)
 	}
 	for _, v := range []verb{allow, deny, ignore} {
 		// What is denied at a Service is denied at its Pods too, where a connection may work that is broken here.
@@ -144,7 +147,7 @@ func (l *line) pattern() pattern {
 		return pattern{name: apiServerID}
 	case toOutside:
 		if l.domain != nil {
-			return pattern{domain: l.domain.entry, port: l.port}
+			return pattern{domain: l.domain.entry, dot: map[bool]string{true: "."}[l.domain.needsDot], port: l.port}
 		}
 		if l.region != nil && l.region.network.Bits() > 0 {
 			return pattern{network: l.region.network, port: l.port}

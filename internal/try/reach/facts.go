@@ -75,6 +75,8 @@ type line struct {
 	workload      *workload // of toPods
 	region        *region   // of toOutside, unless no policy cuts the world into regions
 	domain        *domain   // of toOutside, if it is dialled by a name
+	// isAPI is set for a line of toOutside that has only an address and a port of the API server.
+	isAPI bool
 	// undeclared is set for a port that rules name, and that the Pods do not declare although they declare others.
 	undeclared bool
 	// backends are where a Service or a route leads. Of Pods, services are the lines of the Services that lead there.

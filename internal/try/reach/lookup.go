@@ -2,24 +2,18 @@ package reach
 
 import (
 	"cmp"
-	"encoding/json"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/utils/ptr"
 
-	"towtank/agent/config"
 	"towtank/datapath"
-	"towtank/internal/netpol"
 	"towtank/internal/try/plan"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 	"towtank/sim/dns"
-	"towtank/sim/kube"
 	"towtank/sim/packet"
 )
 
@@ -28,130 +22,6 @@ import (
 
 // longTTL outlasts any test.
 const longTTL = 24 * time.Hour
-
-// resolver is the Service that Pods ask for names.
-type resolver struct {
-	// service is nil if the simulation has none that the agents trust.
-	service *corev1.Service
-	// hasRivals is set if the agents trust other servers too, which Pods may use instead.
-	hasRivals bool
-	// splits and byNode are as in dialling.
-	splits []set
-	byNode bool
-
-	queries   map[*pod]*outcome
-	latest    map[*pod]*domain
-	published map[*domain]bool
-	received  netpol.Answers
-}
-
-// resolver finds the cluster's DNS, and adds its Service if the input lacks it.
-func (c *cluster) resolver() *resolver {
-	if c.dns != nil {
-		return c.dns
-	}
-	r := &resolver{queries: map[*pod]*outcome{}, latest: map[*pod]*domain{}, published: map[*domain]bool{}}
-	c.dns = r
-	c.policies.WithNames(r.received.Sure)
-	trusted := (&config.Config{Resolvers: c.world.Options().Resolvers}).TrustedResolvers()
-	r.service, r.hasRivals = c.trustedService(trusted), len(trusted) > 1
-	var servers []*pod
-	for i := range c.members(newSelection(dnsNamespace, nil, dnsLabels.AsSelector())).all() {
-		if p := c.everyPod[i]; len(p.addresses) > 0 {
-			servers = append(servers, p)
-		}
-	}
-	switch {
-	case r.service != nil:
-		c.t.Assumed = append(c.t.Assumed, "Pods look up domain names at Service "+key(r.service))
-		r.byNode = ptr.Deref(r.service.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal
-	case slices.Contains(trusted, dnsService) && len(servers) > 0 && c.alike():
-		c.assumeDNSService(servers)
-		r.service = c.trustedService(trusted)
-	}
-	var to []destination
-	for _, p := range servers {
-		for _, a := range p.addresses {
-			to = append(to, destination{at: netip.AddrPortFrom(a, dns.Port), protocol: corev1.ProtocolUDP})
-		}
-	}
-	if r.service != nil && c.serviceAt[key(r.service)] != nil {
-		for _, sp := range c.serviceAt[key(r.service)].ports {
-			to = append(to, sp.destinations()...)
-		}
-	}
-	for _, d := range to {
-		r.splits = append(r.splits, c.accessTo(d).splits...)
-		if server := c.podAt[d.at.Addr()]; server != nil {
-			r.splits = append(r.splits, setOf(server.index))
-		}
-	}
-	var others set
-	for _, p := range c.senders {
-		if c.usesOtherResolver(p) {
-			others.add(p.index)
-		}
-	}
-	r.splits = append(r.splits, others, c.index.restricted)
-	return r
-}
-
-// trustedService returns the cluster's DNS if the agents trust it, or else another Service that they trust, or nil.
-func (c *cluster) trustedService(trusted []string) (found *corev1.Service) {
-	for _, o := range c.world.Kube.List(kube.KindService) {
-		svc := o.(*corev1.Service)
-		names := func(text string) bool { return text == key(svc) || slices.Contains(svc.Spec.ClusterIPs, text) }
-		if slices.ContainsFunc(trusted, names) && len(addresses(svc.Spec.ClusterIPs)) > 0 &&
-			(found == nil || key(svc) == dnsService) {
-			found = svc
-		}
-	}
-	return found
-}
-
-// assumeDNSService adds the Service of the cluster's DNS. It gets no row. It has an EndpointSlice of its own, because
-// selectors do not take assumed Pods.
-func (c *cluster) assumeDNSService(servers []*pod) {
-	c.List(kube.KindService) // the cluster's lists stay without the new objects
-	c.List(kube.KindEndpointSlice)
-	type object = map[string]any
-	family := []string{"IPv4", "IPv6"}[familyOf(servers[0].addresses[0])]
-	var endpoints []object
-	for _, p := range servers {
-		endpoints = append(endpoints, object{"addresses": p.addresses[:1], "nodeName": p.node})
-	}
-	served := []object{{"name": "dns", "port": dns.Port, "protocol": "UDP"},
-		{"name": "dns-tcp", "port": dns.Port, "protocol": "TCP"}}
-	_, name, _ := strings.Cut(dnsService, "/")
-	file := lang.Manifest{Name: "assumed-dns.yaml"}
-	for _, o := range []object{
-		{"apiVersion": "v1", "kind": "Service", "metadata": object{"namespace": dnsNamespace, "name": name},
-			"spec": object{"ipFamilies": []string{family}, "ports": served}},
-		{"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": family, "ports": served,
-			"endpoints": endpoints, "metadata": object{"namespace": dnsNamespace, "name": dnsName,
-				"labels": object{"kubernetes.io/service-name": name}}},
-	} {
-		text, _ := json.Marshal(o) // it is plain data
-		file.Data = append(append(append(file.Data, "---\n"...), text...), '\n')
-	}
-	c.t.files = append(c.t.files, file)
-	c.do(lang.Apply{File: file.Name}, file)
-	c.do(lang.Settle{})
-	c.t.Assumed = append(c.t.Assumed, "Pods look up domain names at Service "+dnsService+", which is not in the input")
-}
-
-// usesOtherResolver reports whether the dnsPolicy of a Pod leads to other servers than the cluster's DNS.
-func (c *cluster) usesOtherResolver(p *pod) bool {
-	if p.Pod == nil {
-		return false
-	}
-	servers, own := c.Plan.Resolvers["Pod "+p.name]
-	if !own {
-		servers, own = c.Plan.Resolvers[p.object()]
-	}
-	svc := c.dns.service
-	return own && (svc == nil || len(servers) == 0 || !slices.Contains(svc.Spec.ClusterIPs, servers[0].String()))
-}
 
 // publish adds a name to the scenario, so that probes can use it.
 func (c *cluster) publish(d *domain) {
@@ -188,18 +58,18 @@ func (c *cluster) query(p *pod) *outcome {
 	f, ok := r.queryOf(p)
 	switch {
 	case c.usesOtherResolver(p):
-		o.doubts = []*cause{because(Unknown, "The client does not use the cluster's DNS (dnsPolicy), so its lookups "+
-			"are not simulated. Rules with domainNames count only the answers of the agents' resolvers")}
+		o.doubts = []*cause{otherResolver()}
 	case !ok:
-		o.doubts = []*cause{because(Unknown, "The simulation has no DNS Service that is among the agents' resolvers, "+
-			"so lookups are not simulated")}
+		o.doubts = []*cause{because(Unknown, "The simulation has no DNS Service, so lookups are not simulated")}
+	case c.cacheIsBlocked(p) != nil:
+		o.doubts = []*cause{c.cacheIsBlocked(p)}
 	default:
 		for _, b := range c.dial(f) {
 			a := attempt{from: p, flow: f, protocol: corev1.ProtocolUDP, Branch: b}
 			if b.Verdict != sim.OK {
 				a.why = c.stopped(f, b)
 			}
-			if b.Verdict != sim.OK && (a.why == nil || r.hasRivals || c.seenOtherDNS) {
+			if b.Verdict != sim.OK && (a.why == nil || r.hasRivals() || c.seenOtherDNS) {
 				o.doubts = union(o.doubts, because(Unknown, "The client gets no answer from Service %s in the "+
 					"simulation, but it may use a DNS server that is not simulated", key(r.service)))
 			}
@@ -236,15 +106,16 @@ func (c *cluster) lookUp(p *pod, d *domain) {
 }
 
 // dialDomain has a Pod look up a name, and then calls dial for each address that the Pod can use.
-func (c *cluster) dialDomain(p *pod, d *domain, dial func(*outcome, netip.Addr)) *outcome {
+func (c *cluster) dialDomain(p *pod, d *domain, port ports, dial func(*outcome, netip.Addr)) *outcome {
 	r, o := c.resolver(), &outcome{}
-	query, hasRule := &outcome{}, c.allowedName(d.host).has(p.index)
-	if !p.kind.hostNetwork { // no policy applies to such a Pod, and it asks the servers of its node
+	query, hasRule := &outcome{}, c.hasRuleFor(p, d, port)
+	// No policy applies to a Pod on its node's network, and it asks the servers of its node.
+	if !p.kind.hostNetwork && c.pinned(p, d.host) == nil {
 		query = c.query(p)
 	}
 	answered := query.level() == allWays
-	isSubject := func(x *exitRule) bool { return x.subjects.has(p.index) } // the agent reads no other Pod's answers
-	if answered && r.latest[p] != d && slices.ContainsFunc(c.index.toDomains, isSubject) {
+	// The agent reads only the answers of its resolvers, and only those to Pods that have rules with domain names.
+	if answered && r.latest[p] != d && c.hasNameRules(p) && r.trusts(r.service) {
 		r.latest[p] = d
 		c.lookUp(p, d)
 	}
@@ -259,11 +130,14 @@ func (c *cluster) dialDomain(p *pod, d *domain, dial func(*outcome, netip.Addr))
 		}
 		o.probe.To.Address = lang.Address{Kind: lang.AddrExternal, Name: d.host}
 	}
+	needsAnswer := func(a netip.Addr) bool { return p.hasFamily(a) && !c.allowedByAddress(exitKey{p, a, port}) }
 	switch open := o.passed; {
 	case !open && !hasRule: // no answer would allow the connection
 	case query.tried == 0 && !hasRule && !c.index.restricted.has(p.index): // nothing can block its queries
 	case len(query.doubts) > 0:
 		o.doubts, o.certain = union(o.doubts, query.doubts...), false
+	case answered && hasRule && c.untrusted(p) != nil && slices.ContainsFunc(d.addrs, needsAnswer):
+		o.doubts, o.certain = union(o.doubts, c.untrusted(p)), false
 	case answered || query.tried == 0:
 	case open:
 		o.doubts = union(o.doubts, because(Unknown, "The client cannot look up names, because its queries to the "+
@@ -275,6 +149,22 @@ func (c *cluster) dialDomain(p *pod, d *domain, dial func(*outcome, netip.Addr))
 		o.causes = []*cause{c.withoutAnswer(p, query)}
 	}
 	return o
+}
+
+func (c *cluster) hasNameRules(p *pod) bool {
+	return slices.ContainsFunc(c.index.toDomains, func(x *exitRule) bool { return x.subjects.has(p.index) })
+}
+
+// hasRuleFor reports whether a Pod looks up a name, and has a rule for that name and a port.
+func (c *cluster) hasRuleFor(p *pod, d *domain, port ports) bool {
+	return c.pinned(p, d.host) == nil && slices.ContainsFunc(c.index.toDomains, func(x *exitRule) bool {
+		return x.subjects.has(p.index) && x.at(port.first, port.protocol, nil) && x.hasDomain(d.host)
+	})
+}
+
+// mayUseName reports whether a Pod has a rule for a name and a port, and may get an answer for the name.
+func (c *cluster) mayUseName(p *pod, d *domain, port ports) bool {
+	return c.hasRuleFor(p, d, port) && (c.query(p).passed || len(c.query(p).doubts) > 0)
 }
 
 // withoutAnswer is the cause where a rule would allow a name, but the Pod's queries get no answer.
@@ -302,6 +192,8 @@ type Lookup struct {
 	// Server is the Service that the client has asked, if any. Failed is set if policies have blocked that.
 	Server string
 	Failed bool
+	// Pinned is set if the address is from the client's hostAliases.
+	Pinned bool
 }
 
 // LookUp has a client look up a name, if it is a Pod. Unless an address is given, it makes one up.
@@ -320,6 +212,11 @@ func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Ad
 	if from == nil || from.kind.hostNetwork || from.source == nil || !out.Address.IsValid() {
 		return out, nil
 	}
+	for _, a := range c.pinned(from, name) {
+		if a.Is6() == v6 && (!at.IsValid() || at == a) {
+			return Lookup{Address: a, Pinned: true}, nil
+		}
+	}
 	if c.members(newSelection(dnsNamespace, nil, dnsLabels.AsSelector())).empty() && c.alike() {
 		h := &neighbourhood{clusters: []*cluster{c}, alike: map[string]*neighbour{}, names: map[string]bool{}}
 		h.add(dnsNamespace, dnsLabels, dnsName)
@@ -336,6 +233,9 @@ func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Ad
 		if query.stopped && query.passed {
 			out.Unknown = "the client reaches only some Pods of the cluster's DNS"
 		}
+	}
+	if why := c.untrusted(from); why != nil && !out.Failed && c.allowedName(name).has(from.index) {
+		out.Unknown = why.text()
 	}
 	if out.Server != "" && !out.Failed {
 		server := lang.Address{Kind: lang.AddrService, Namespace: c.dns.service.Namespace, Name: c.dns.service.Name}

@@ -193,7 +193,10 @@ func (n *Needs) add(from, to Peer, port ports, why string) {
 	n.List = append(n.List, Need{from, to, Port{port.protocol, port.first, port.last, port.name}, why})
 }
 
-const dnsService = "kube-system/kube-dns"
+const (
+	dnsService   = "kube-system/kube-dns"
+	openShiftDNS = "openshift-dns/dns-default"
+)
 
 var dnsPorts = []ports{single(53, corev1.ProtocolUDP), single(53, corev1.ProtocolTCP)}
 
@@ -228,7 +231,7 @@ func (n *Needs) addDNS() {
 // node, or the DNS of OpenShift.
 func (u *use) isOtherDNS() bool {
 	return u.Port == 53 && u.Server.Address.IsLinkLocalUnicast() ||
-		u.ServicePort == 53 && (u.Service == dnsService || u.Service == "openshift-dns/dns-default")
+		u.ServicePort == 53 && (u.Service == dnsService || u.Service == openShiftDNS)
 }
 
 // usingAPIServer returns the covered workloads that the expectations do not keep from the API server, and reports
@@ -451,6 +454,37 @@ func (n *Needs) addDomain(from Peer, name string, port ports, why string) {
 		n.notes = union(n.notes, "The rules with domainNames need the experimental definition of "+
 			"ClusterNetworkPolicy, and a network plugin that enforces them.")
 	}
+}
+
+// addAlias needs the full name of an ExternalName Service, on a port or else on those of the Service.
+func (n *Needs) addAlias(from Peer, svc *corev1.Service, port ports) {
+	name := n.before.fullName(svc)
+	switch {
+	case port.protocol != "":
+		n.addDomain(from, name, port, "")
+	case len(svc.Spec.Ports) == 0:
+		n.addDomain(from, name, port, "Service "+key(svc)+" is an ExternalName without ports")
+	default:
+		for _, declared := range portsOf(svc) {
+			n.addDomain(from, name, declared, "")
+		}
+	}
+}
+
+// bypassed returns the workloads whose rules with domain names are pointless, because the rule for an API server at an
+// unknown address lets them reach any address.
+func (n *Needs) bypassed() (out []string) {
+	if len(n.before.Plan.APIServer) > 0 {
+		return nil
+	}
+	workloads, _ := n.usingAPIServer(n.before)
+	for _, w := range workloads {
+		hasName := func(need Need) bool { return need.To.Domain != "" && need.From.Workload == n.byName[w.name] }
+		if slices.ContainsFunc(n.List, hasName) {
+			out = append(out, w.name)
+		}
+	}
+	return out
 }
 
 // addressesUsed returns how many addresses that are no Pods the client of a use needs on the same port.

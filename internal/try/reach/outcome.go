@@ -24,6 +24,8 @@ type outcome struct {
 	anyone bool
 	// as and seen are as in Cell.
 	as, seen []string
+	// opens are the places of a name in which only the name allows the connection.
+	opens []place
 
 	// passed is set if some connection got through, other than that of a Pod to itself, which sets itself. stopped is
 	// set if some did not, and broken if that was not the work of a policy.
@@ -62,6 +64,8 @@ type cause struct {
 	// the simulation for one.
 	empty, leaves bool
 	policies      []string // that block, or may
+	// ofAddress is set for a doubt about the real address of a domain name.
+	ofAddress bool
 	// of is set if the cause lies with each client's own policies. It returns the cause that names them.
 	of func(client *pod) *cause
 }
@@ -172,7 +176,7 @@ func sum(list []*outcome) *outcome {
 		all.certain = all.certain || o.certain
 		all.open, all.shut = union(all.open, o.open...), union(all.shut, o.shut...)
 		all.as, all.seen = union(all.as, o.as...), union(all.seen, o.seen...)
-		all.doubts = union(all.doubts, o.doubts...)
+		all.doubts, all.opens = union(all.doubts, o.doubts...), union(all.opens, o.opens...)
 		for _, why := range o.causes {
 			if !told[why] {
 				told[why], all.causes = true, append(all.causes, why)

@@ -31,11 +31,15 @@ type policing struct {
 	byClusterName     *cause
 	// podsByAddress is set if a connection between Pods is allowed by a network alone.
 	podsByAddress bool
+	// byAddress caches allowedByAddress.
+	byAddress map[exitKey]bool
+	// supposing is a copy of policies, in which Pods have other answers from DNS than in the simulation.
+	supposing *netpol.State
 }
 
 func (c *cluster) findPolicies() {
 	c.policing = policing{accesses: map[destination]*access{}, blocks: map[*netpol.Block]*cause{},
-		doubters: map[*exitRule]func(*pod, netip.Addr) bool{}}
+		doubters: map[*exitRule]func(*pod, netip.Addr) bool{}, byAddress: map[exitKey]bool{}}
 	if c.world.Options().NetworkPolicy == config.PolicyEnforce {
 		c.policies = netpol.Read(c.world.Kube)
 	}
@@ -93,6 +97,8 @@ func (c *cluster) warnOfPolicies() {
 		return
 	}
 	c.warnOfServiceAddresses()
+	c.warnOfAPIServer()
+	c.noteOnlyIPv4()
 	for _, l := range c.lines {
 		if l.kind == toWebhook && l.groups[0].verdict() == Blocked {
 			c.warn(l.object, "", "the API server cannot call %s, unless its Pods happen to run on the API server's "+
@@ -108,12 +114,62 @@ func (c *cluster) warnOfPolicies() {
 
 // ownResolver reports whether a workload does not use the cluster's DNS.
 func (c *cluster) ownResolver(w *workload) (servers []netip.Addr, own bool) {
-	if p := w.clients[0]; c.Plan != nil && p.Pod != nil {
-		if servers, own = c.Plan.Resolvers["Pod "+p.name]; !own {
-			servers, own = c.Plan.Resolvers[p.object()]
+	if c.Plan == nil {
+		return nil, false
+	}
+	return ofPod(c.Plan.Resolvers, w.clients[0])
+}
+
+// ofPod returns what a map of a plan has for a Pod, or else for its controller.
+func ofPod[T any](m map[string]T, p *pod) (value T, found bool) {
+	if p.Pod == nil || len(m) == 0 {
+		return value, false
+	}
+	if value, found = m["Pod "+p.name]; !found {
+		value, found = m[p.object()]
+	}
+	return value, found
+}
+
+// warnOfAPIServer warns of workloads that have a role in the API, and that policies keep from the API server.
+func (c *cluster) warnOfAPIServer() {
+	i := slices.IndexFunc(c.lines, func(l *line) bool { return l.kind == toAPIServer })
+	if i < 0 {
+		return
+	}
+	var cutOff, blocking []string
+	for _, w := range c.dialling {
+		bound, _ := ofPod(c.Plan.Bound, w.clients[0])
+		if o := c.lines[i].of(w.client); bound && w.rank() == 0 && o.verdict() == Blocked {
+			cutOff = append(cutOff, w.id)
+			for _, why := range o.why(w.client) {
+				blocking = union(blocking, why.policies...)
+			}
 		}
 	}
-	return servers, own
+	if len(blocking) > 0 {
+		c.warn(blocking[0], "", "the API server is cut off for workloads whose service accounts have a role: %s. It "+
+			"is blocked by %s", some(cutOff), some(blocking))
+	}
+}
+
+// noteOnlyIPv4 notes that IPv6 was not tested, if a policy denies all of IPv4 and leaves IPv6 open.
+func (c *cluster) noteOnlyIPv4() {
+	var ids []string
+	for _, p := range c.index.all {
+		denies := func(all netip.Prefix) bool {
+			isAll := func(b block) bool { return b.cidr == all }
+			return slices.ContainsFunc(p.rules[egress],
+				func(r *rule) bool { return r.denies && slices.ContainsFunc(r.networks, isAll) })
+		}
+		if !c.world.Options().V6 && denies(everywhere[0]) && !denies(everywhere[1]) {
+			ids = append(ids, p.id)
+		}
+	}
+	if ids != nil {
+		c.t.Assumed = append(c.t.Assumed, "the cluster has no IPv6, so only IPv4 was tested; the Deny for "+
+			"0.0.0.0/0 in "+some(ids)+" does not cover ::/0")
+	}
 }
 
 func (c *cluster) warnOfDNS() {

@@ -93,6 +93,10 @@ func (n *Needs) configured(r *replay) (out []promise) {
 		case svc.isNameOnly():
 			add(w, svc.lines, "")
 		}
+		if n.sources.DomainNames && r.isAlias(svc.Service) {
+			e := expectation{to: pattern{name: servicePrefix + key(svc)}}
+			add(w, slices.DeleteFunc(slices.Clone(r.lines), func(l *line) bool { return !e.touches(l) }), "")
+		}
 	}
 	for _, name := range sorted(r.serviceAt) {
 		if svc := r.serviceAt[name]; svc.isNameOnly() {
@@ -169,10 +173,12 @@ func (n *Needs) toPart(from Peer, p part, why string) {
 		}
 	case !svc.isNameOnly():
 		n.toService(from, svc.ports[slices.Index(svc.lines, p.line)], why)
+	case n.sources.DomainNames && from.Workload != nil && n.before.isAlias(svc.Service):
+		n.addAlias(from, svc.Service, ports{})
 	case svc.Spec.Type == corev1.ServiceTypeExternalName:
 		for _, sp := range svc.ports {
 			n.add(from, Peer{}, single(uint16(sp.port.Port), sp.port.Protocol),
-				svc.id+" is an ExternalName, and a policy cannot name a host")
+				svc.id+" is an ExternalName, and only a rule of --domain-names can name a host")
 		}
 	default:
 		for _, sp := range svc.ports {
@@ -196,14 +202,18 @@ func (p pattern) exits() []netip.Prefix {
 
 // isWithin reports whether another target has all of a domain name and its ports.
 func (p pattern) isWithin(other pattern) bool {
-	hasName := other.name == outsideID || other.name == anything ||
-		other.domain != "" && netpol.DomainMatches(other.domain, hostFor(p.domain))
-	return hasName && other.hasPort(p.port) && other.hasPort(single(p.port.last, p.port.protocol))
+	return other.hasDomain(p.domain) && other.hasPort(p.port) && other.hasPort(single(p.port.last, p.port.protocol))
+}
+
+// hasDomain reports whether a target has all of a domain name, on some port.
+func (p pattern) hasDomain(entry string) bool {
+	return p.name == outsideID || p.name == anything || p.domain != "" && netpol.DomainMatches(p.domain, hostFor(entry))
 }
 
 // addExpectedExits adds the names and networks that expectations allow, without those that an earlier line denies.
 func (n *Needs) addExpectedExits() {
 	r := n.before
+	aliases := r.aliases()
 	for _, w := range r.dialling {
 		if !n.isCovered(w) {
 			continue
@@ -217,8 +227,15 @@ func (n *Needs) addExpectedExits() {
 				denied = append(denied, e.to)
 				continue
 			}
-			if e.to.domain != "" && !slices.ContainsFunc(denied, e.to.isWithin) {
+			if e.to.domain != "" && r.isOutsideName(e.to.domain+e.to.dot) &&
+				!slices.ContainsFunc(denied, e.to.isWithin) {
 				n.addDomain(Peer{Workload: n.byName[w.name]}, e.to.domain, e.to.port, "")
+			}
+			for _, svc := range aliases {
+				isDenied := func(p pattern) bool { return p.isService(svc) && p.hasPort(e.to.port) }
+				if e.to.isService(svc) && !slices.ContainsFunc(denied, isDenied) {
+					n.addAlias(Peer{Workload: n.byName[w.name]}, svc, e.to.port)
+				}
 			}
 			for _, network := range e.to.exits() {
 				why := ""

@@ -407,7 +407,7 @@ func (r *replay) toHost(from *client, u *use) *outcome {
 	return r.extraLine(fmt.Sprint(from.id, " ", d.addrs, " ", u.port()), func(l *line) {
 		var each []*outcome
 		for _, p := range from.workload.clients {
-			each = append(each, r.dialDomain(p, d, func(o *outcome, a netip.Addr) {
+			each = append(each, r.dialDomain(p, d, u.port(), func(o *outcome, a netip.Addr) {
 				if recording.HasPorts(u.Protocol) {
 					r.leave(o, p, destination{at: netip.AddrPortFrom(a, u.Port), protocol: u.port().protocol}, false)
 				} else {

@@ -62,7 +62,7 @@ func Replay(live *scenarios.Live, o Options, rec *recording.Recording, allowGaps
 	if !slices.ContainsFunc(out.Connections, func(u Used) bool { return u.What != Expected }) {
 		out.Gaps = append(out.Gaps, "the expectations accept the loss of every connection in it")
 	}
-	r.check(nil)
+	r.checkUses()
 	out.Unseen, out.Unmet, out.Warnings = r.unseen(), r.t.Unmet, slices.Concat(r.olderPods(), r.t.Warnings)
 	out.Assumed = slices.Concat(r.assumptions(), r.t.Assumed)
 	out.Left = slices.Concat(r.leftOut(), r.t.Left)

@@ -34,7 +34,7 @@ func (c *cluster) tabulate() {
 		c.tellOfNeighbours(targets)
 	}
 	c.warnOfNeeds()
-	c.warnOfHosts()
+	c.warnOfNames()
 	c.warnOfPolicies()
 	c.t.Reasons = c.sentences()
 	c.findFailures()

@@ -26,6 +26,8 @@ type Trial struct {
 
 	nodes                           []seen.Node
 	unseen, rejected, assumed, left []string
+	// bypassed is as in Needs.
+	bypassed []string
 }
 
 // OK reports whether each needed connection is certain to work, and each expectation is met.
@@ -68,9 +70,15 @@ func (n *Needs) Try(live *scenarios.Live, p *plan.Plan, allowGaps bool) (*Trial,
 		}
 	}
 	t.unseen = slices.DeleteFunc(r.unseen(), func(name string) bool { return !n.isCovered(r.byName[name]) })
-	r.check(nil)
+	r.checkUses()
 	t.Unmet, t.Closed = r.t.Unmet, n.closed(r)
-	t.Warnings = slices.Concat(n.notes, n.existing(), r.olderPods())
+	if t.bypassed = n.bypassed(); t.bypassed != nil {
+		t.Warnings = []string{fmt.Sprintf("The rules with domainNames do not restrict %s on ports 443 and 6443. These "+
+			"ports are open to any address, because the address of the API server is not known. Add the output of "+
+			"kubectl -n default get endpointslices kubernetes -o yaml to the input, or add an expectation such as: "+
+			"deny %s -> %s", some(t.bypassed), t.bypassed[0], apiServerID)}
+	}
+	t.Warnings = slices.Concat(t.Warnings, n.notes, n.existing(), r.olderPods())
 	if onlyManifests {
 		t.Warnings = append(t.Warnings, "Manifests do not show the hosts that are named in a Secret or a program, or "+
 			"that are outside the cluster. Add those with --from-manifests --expect, or use --seen.")
@@ -262,13 +270,32 @@ func (n *Needs) closed(after *replay) (out []string) {
 		out = append(out, "Connections from Pods that no rule names"+except("to", forStrangers))
 	}
 	if exits > len(leaving) {
-		out = append(out, "Connections out of the cluster that no rule names"+except("from", leaving))
+		text := "Connections out of the cluster that no rule names"
+		if open := n.openToAnyAddress(after, leaving); open != nil {
+			text += ", on ports other than " + first(open, mostExplained)
+		}
+		out = append(out, text+except("from", leaving))
 	}
 	if ways != nil {
 		out = append(out, "Connections from outside the cluster to "+first(ways, mostExplained)+".")
 	}
 	if unused != nil {
 		out = append(out, "All connections to "+first(unused, mostExplained)+", other than from their own nodes.")
+	}
+	return out
+}
+
+// openToAnyAddress returns the ports on which some covered workload may reach any address. It skips some workloads.
+func (n *Needs) openToAnyAddress(after *replay, skipped []string) (out []string) {
+	for _, l := range after.lines {
+		if l.region == nil || l.domain != nil || l.region.network.Bits() > 0 || l.port.protocol == "" {
+			continue
+		}
+		for _, w := range after.dialling {
+			if n.isCovered(w) && !slices.Contains(skipped, w.name) && l.of(w.client).level() >= someWays {
+				out = union(out, l.port.short())
+			}
+		}
 	}
 	return out
 }
@@ -300,6 +327,9 @@ func (t *Trial) String() string {
 		summary += " No policies were printed, because " + t.Refusal + "."
 	} else if len(t.Unmet) > 0 {
 		summary += " The policies allow something that the expectations deny."
+	}
+	if t.Refusal == "" && t.bypassed != nil {
+		summary += " Ports 443 and 6443 stay open to every host, not only to the domain names: see the warnings."
 	}
 	out.WriteString("\n")
 	out.paragraph("", summary)

@@ -2,6 +2,7 @@ package reach
 
 import (
 	"cmp"
+	"fmt"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -54,6 +55,31 @@ func (u *use) target() string {
 
 // verbFor returns the verb of the first expectation that is about a use, or allow if there is none.
 func (r *replay) verbFor(u *use) verb {
+	if e := r.expectationFor(u); e != nil {
+		return e.verb
+	}
+	return allow
+}
+
+// checkUses checks the expectations. The lines of a network are dialled without a name, so it also replays the
+// connections by name that a deny line covers.
+func (r *replay) checkUses() {
+	r.stillUsed = map[*expectation][]string{}
+	for _, u := range r.uses {
+		if u.name() == "" || r.verbFor(u) != deny {
+			continue
+		}
+		e := r.expectationFor(u)
+		if o, from := r.dialUse(u); from != nil && o.level() != absent && !o.meets(deny) {
+			r.stillUsed[e] = union(r.stillUsed[e], fmt.Sprintf("the recorded connection %s -> %s at %s is %s.",
+				u.Client, u.target(), u.Server.Address, o.sign()))
+		}
+	}
+	r.check(nil)
+}
+
+// expectationFor returns the first expectation that is about a use, or nil.
+func (r *replay) expectationFor(u *use) *expectation {
 	isEnd := func(p pattern, e seen.End, m *match) bool {
 		switch {
 		case p.name == anything:
@@ -77,11 +103,14 @@ func (r *replay) verbFor(u *use) verb {
 		} else if strings.HasPrefix(e.to.name, servicePrefix) {
 			isTarget = u.Service != "" && e.to.names(servicePrefix+u.Service) &&
 				e.to.hasPort(single(u.ServicePort, corev1.Protocol(u.Protocol)))
+			if alias := r.aliasNamed(u.name()); alias != nil {
+				isTarget = e.to.isService(alias) && e.to.hasPort(u.port())
+			}
 		}
 		if isTarget && isEnd(e.from, u.Client, u.from) {
 			e.matchesSeen = e.verb != allow
-			return e.verb
+			return e
 		}
 	}
-	return allow
+	return nil
 }

@@ -47,3 +47,40 @@ func TestDomainNames(t *testing.T) {
 		t.Errorf("a denied name:\n%s\n%s", s.YAML, s.Trial)
 	}
 }
+
+func TestDomainNamesAndTheAPIServer(t *testing.T) {
+	var byName suggest.Options
+	byName.DomainNames = true
+	const allow = "allow shop/web -> api.example.com:443\n"
+	for _, c := range []struct {
+		input, expect, want string
+		ok, bypassed        bool
+	}{
+		{shop, allow, "that no rule names, on ports other than 443, 6443", true, true},
+		{shop, allow + "deny shop/* -> api-server", "out of the cluster that no rule names.", true, false},
+		{shop + api, allow + "deny shop/* -> outside", "That is the API server", false, false},
+		{shop + api, allow + "allow shop/* -> api-server\ndeny shop/* -> outside", "0 fail, 0 not known", true, false},
+		{shop + api, "allow shop/web -> dbb.shop:443", "the input has no target dbb.shop", false, false},
+	} {
+		s := runWith(t, byName, c.input, nil, c.expect)
+		text := strings.Join(strings.Fields(s.Trial.String()), " ")
+		if s.OK() != c.ok || !strings.Contains(text, c.want) ||
+			strings.Contains(text, "do not restrict shop/web") != c.bypassed {
+			t.Errorf("%s: want ok=%t and %q in\n%s", c.expect, c.ok, c.want, s.Trial)
+		}
+	}
+}
+
+func TestExternalNameByItsFullName(t *testing.T) {
+	var byName suggest.Options
+	byName.DomainNames = true
+	input := web + api + object("v1", "Service", "name: db",
+		"spec: {type: ExternalName, externalName: db.example.com, ports: [{port: 5432}]}")
+	for _, expect := range []string{"", "allow shop/web -> svc/shop/db"} {
+		s := runWith(t, byName, input, nil, expect)
+		if text := string(s.YAML); !s.OK() || !strings.Contains(text, "- db.shop.svc.cluster.local") ||
+			strings.Contains(text, "port: 5432") {
+			t.Errorf("%s\n%s", text, s.Trial)
+		}
+	}
+}

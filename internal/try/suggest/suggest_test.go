@@ -153,7 +153,7 @@ func TestSuggestions(t *testing.T) {
 	}{
 		{name: "what is closed", manifests: shop, result: passes, want: []string{
 			"3 of the 4 connections", "Connections from Pods that no rule names.", "All connections to shop/web:8080,",
-			"Connections out of the cluster that no rule names.",
+			"Connections out of the cluster that no rule names, on ports other than 443, 6443.",
 			"anyone on 443, 6443: the address of the API server"}},
 		{name: "no connection in the manifests", manifests: db, result: refused, want: []string{"name no connection"}},
 		{name: "only a node port in the manifests", result: refused, want: []string{"name no connection"},

@@ -17,10 +17,10 @@ import (
 // isDomain reports whether a name is that of a host outside the cluster. A scenario has only the names of its step dns.
 func (x *preparation) isDomain(name string) bool {
 	if x.plan != nil {
-		return reach.IsOutsideName(netpol.Read(x.world.Kube), name)
+		return reach.IsOutsideName(x.live, x.plan, name)
 	}
 	from, _ := lang.ParseAddress(x.From)
-	to := lang.Target{Address: lang.Address{Kind: lang.AddrExternal, Name: name}}
+	to := lang.Target{Address: lang.Address{Kind: lang.AddrExternal, Name: dns.Key(name)}}
 	f, err := x.live.Flow(lang.Probe{From: from, To: to})
 	return err == nil && f.To.IsValid()
 }
@@ -115,6 +115,9 @@ func (x *preparation) dialDomain(client *sim.Source) error {
 		x.probe.To, err = lang.ParseTarget(x.To)
 		x.probe.Flow = lang.FlowOptions{SPort: FirstPort}
 		return err
+	case l.Pinned:
+		x.note("%s has the address %s for %s in its hostAliases, and does not look it up.", client.Pod, l.Address,
+			x.domain)
 	case real.IsValid():
 		x.note("%s has received %s for %s, according to its node.", client.Pod, real, x.domain)
 	default:

@@ -12,6 +12,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"towtank/internal/ground/spelling"
+	"towtank/internal/try/reach"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 	"towtank/sim/dns"
@@ -42,6 +43,11 @@ func (x *preparation) resolve() error {
 	}
 	if strings.Contains(name, "/") || x.isMachine(name) {
 		x.To = x.inNamespace(name, namespace) + port
+		to, _ := lang.ParseTarget(x.To)
+		svc := get[*corev1.Service](x.world, kube.KindService, to.Namespace, to.Name)
+		if to.Kind == lang.AddrService && svc != nil {
+			x.dialAlias(svc, port)
+		}
 		return nil
 	}
 	svc, host := x.lookUp(strings.ToLower(name), namespace)
@@ -51,7 +57,7 @@ func (x *preparation) resolve() error {
 	case x.inNamespace(name, namespace) != name:
 		x.To = x.inNamespace(name, namespace) + port
 		return nil
-	case x.isDomain(dns.Key(name)):
+	case x.isDomain(name):
 		x.domain = dns.Key(name)
 		x.To = x.domain + port
 		return nil
@@ -62,8 +68,12 @@ func (x *preparation) resolve() error {
 	for _, s := range list[*corev1.Service](x.world, kube.KindService) {
 		known = append(known, s.Name+"."+s.Namespace)
 	}
-	const format = "no Service or Pod has the name %s, seen from namespace %s%s; give an outside host as an IP address"
-	return fmt.Errorf(format, name, namespace, spelling.Hint(name, known))
+	advice := "give an outside host as an IP address"
+	if x.plan != nil && strings.Contains(name, ".") {
+		advice += ", or end its name with a dot"
+	}
+	const format = "no Service or Pod has the name %s, seen from namespace %s%s; %s"
+	return fmt.Errorf(format, name, namespace, spelling.Hint(name, known), advice)
 }
 
 func (x *preparation) isMachine(name string) bool {
@@ -118,11 +128,32 @@ func (x *preparation) lookUp(name, namespace string) (svc *corev1.Service, host 
 	return nil, ""
 }
 
+// dialAlias sets the target to the full name of a Service, if that is an ExternalName for a host outside the cluster.
+// Rules with domainNames match that name, and not the host's. It reports whether it has set the target.
+func (x *preparation) dialAlias(svc *corev1.Service, port string) bool {
+	if svc.Spec.Type != corev1.ServiceTypeExternalName || x.plan == nil {
+		return false
+	}
+	if x.domain = reach.AliasName(x.live, x.plan, svc); x.domain == "" {
+		return false
+	}
+	if ports := svc.Spec.Ports; port == "" && len(ports) == 1 {
+		port = fmt.Sprintf(":%d/%s", ports[0].Port, strings.ToLower(string(ports[0].Protocol)))
+	}
+	x.To = x.domain + port
+	x.note("Service %s/%s is an alias of %s. Rules with domainNames see the name %s.", svc.Namespace, svc.Name,
+		svc.Spec.ExternalName, x.domain)
+	return true
+}
+
 // dial sets the target to what the cluster's DNS answers for a Service, or for one host of a headless Service.
 func (x *preparation) dial(svc *corev1.Service, host, port string) error {
 	id := svc.Namespace + "/" + svc.Name
+	if x.dialAlias(svc, port) {
+		return nil
+	}
 	if svc.Spec.Type == corev1.ServiceTypeExternalName {
-		return fmt.Errorf("the name of Service %s is an alias of %s: trace that name, or its IP address", id,
+		return fmt.Errorf("the name of Service %s is an alias of %s: trace that Service, or an IP address", id,
 			svc.Spec.ExternalName)
 	}
 	if svc.Spec.ClusterIP != corev1.ClusterIPNone {

@@ -1,0 +1,176 @@
+package reach
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/netpol"
+	"towtank/internal/try/plan"
+	"towtank/scenarios"
+	"towtank/sim/dns"
+	"towtank/sim/kube"
+)
+
+// Rules and recordings have complete names, as in a DNS query, and isClusterName sorts those. People and containers
+// also use the short names of Services, which a Pod's search list completes, and isOutsideName sorts those.
+
+var domainSyntax = regexp.MustCompile(`^(\*\.)?([a-z0-9]([-\w]{0,61}[a-z0-9])?\.)+[a-z0-9]([-\w]{0,61}[a-z0-9])?$`)
+
+const (
+	// wildcardLabel replaces a wildcard in the name that clients look up.
+	wildcardLabel = "any-name"
+	clusterDomain = "cluster.local"
+)
+
+func lastLabel(name string) string { return name[strings.LastIndexByte(name, '.')+1:] }
+
+// isDomain reports whether a text in lower case is a domain name, which may start with a wildcard.
+func isDomain(text string) bool {
+	const longest = 253 - len(wildcardLabel)
+	return len(text) <= longest && domainSyntax.MatchString(text) && strings.Trim(lastLabel(text), "0123456789") != ""
+}
+
+func hostFor(entry string) string { return strings.Replace(entry, "*", wildcardLabel, 1) }
+
+func (r *rule) hasDomain(host string) bool {
+	return slices.ContainsFunc(r.domains, func(entry string) bool { return netpol.DomainMatches(entry, host) })
+}
+
+// allowedName returns the Pods that have a rule for a name, on any port.
+func (c *cluster) allowedName(host string) (out set) {
+	for _, x := range c.index.toDomains {
+		if x.hasDomain(host) {
+			out = out.or(x.subjects)
+		}
+	}
+	return out
+}
+
+var (
+	commonEndings = strings.Fields("com net org edu gov info biz xyz cloud goog aws internal example")
+	// namespaceEndings have two letters like a country code, but are more often the names of namespaces or Services.
+	namespaceEndings = strings.Fields("qa ci cd db ml mq ns ui")
+)
+
+// hasCommonEnding reports whether a name ends in a country code or a common top-level domain.
+func hasCommonEnding(name string) bool {
+	last := lastLabel(name)
+	isCountry := len(last) == 2 && strings.Trim(last, "abcdefghijklmnopqrstuvwxyz") == ""
+	return isCountry && !slices.Contains(namespaceEndings, last) || slices.Contains(commonEndings, last)
+}
+
+// inClusterDomain reports whether a complete name is in the zone of the cluster's DNS, which need not be cluster.local.
+// Public names may have the label svc too.
+func (c *cluster) inClusterDomain(name string) bool {
+	before, _, found := strings.Cut(name+".", ".svc.")
+	return strings.HasSuffix("."+name, "."+clusterDomain) ||
+		found && (c.namespaces[lastLabel(before)] != nil || !hasCommonEnding(name))
+}
+
+// isClusterName reports whether the cluster's DNS may answer a complete name with the address of a Service or a Pod.
+func (c *cluster) isClusterName(name string) bool {
+	return c.inClusterDomain(name) && c.aliasNamed(name) == nil
+}
+
+// isOutsideName reports whether a name that may be incomplete is that of a host outside the cluster. A name that ends
+// in a dot is complete. Other names, such as db.prod, are more likely those of Services, or misspellings of them.
+func (c *cluster) isOutsideName(name string) bool {
+	name, complete := strings.CutSuffix(strings.ToLower(name), ".")
+	switch {
+	case !isDomain(name), c.isClusterName(name):
+		return false
+	case complete, c.aliasNamed(name) != nil:
+		return true
+	case c.serviceNamed(name) != nil:
+		return false
+	case slices.ContainsFunc(c.index.toDomains, func(x *exitRule) bool { return x.hasDomain(hostFor(name)) }):
+		return true
+	}
+	return hasCommonEnding(name) && c.namespaces[lastLabel(name)] == nil
+}
+
+// IsOutsideName reports whether a name is treated as that of a host outside the cluster.
+func IsOutsideName(live *scenarios.Live, p *plan.Plan, name string) bool {
+	return !strings.HasPrefix(name, "*") && newCluster(live, Options{Plan: p}).isOutsideName(name)
+}
+
+// serviceNamed returns the Service for a name of the form SERVICE.NAMESPACE, or nil.
+func (c *cluster) serviceNamed(short string) *corev1.Service {
+	name, namespace, _ := strings.Cut(short, ".")
+	o, _ := c.world.Kube.Get(kube.KindService, namespace, name)
+	svc, _ := o.(*corev1.Service)
+	return svc
+}
+
+// isAlias reports whether a Service is an ExternalName for a host outside the cluster.
+func (c *cluster) isAlias(svc *corev1.Service) bool {
+	return svc != nil && svc.Spec.Type == corev1.ServiceTypeExternalName &&
+		!c.inClusterDomain(dns.Key(svc.Spec.ExternalName))
+}
+
+// aliasNamed returns the ExternalName Service that has a complete name, or nil.
+func (c *cluster) aliasNamed(name string) *corev1.Service {
+	if short, _, found := strings.Cut(name, ".svc."); found {
+		if svc := c.serviceNamed(short); c.isAlias(svc) {
+			return svc
+		}
+	}
+	return nil
+}
+
+// aliases returns the ExternalName Services for hosts outside the cluster.
+func (c *cluster) aliases() []*corev1.Service {
+	return slices.DeleteFunc(list[*corev1.Service](c, kube.KindService),
+		func(svc *corev1.Service) bool { return !c.isAlias(svc) })
+}
+
+// fullName returns the name of a Service in a DNS query. Only a rule can show that the cluster has another domain.
+func (c *cluster) fullName(svc *corev1.Service) string {
+	prefix := svc.Name + "." + svc.Namespace + ".svc."
+	for _, x := range c.index.toDomains {
+		for _, entry := range x.domains {
+			if strings.HasPrefix(entry, prefix) {
+				return entry
+			}
+		}
+	}
+	return prefix + clusterDomain
+}
+
+// AliasName returns the name that clients look up for an ExternalName Service. It is "" if that leads into the cluster.
+func AliasName(live *scenarios.Live, p *plan.Plan, svc *corev1.Service) string {
+	if c := newCluster(live, Options{Plan: p}); c.isAlias(svc) {
+		return c.fullName(svc)
+	}
+	return ""
+}
+
+func portsOf(svc *corev1.Service) (out []ports) {
+	for _, p := range svc.Spec.Ports {
+		out = append(out, single(uint16(p.Port), p.Protocol))
+	}
+	return out
+}
+
+// findClusterNames notes the Pods that have a rule for a name of the cluster itself.
+func (c *cluster) findClusterNames() {
+	for _, x := range c.index.toDomains {
+		if slices.ContainsFunc(x.domains, c.isClusterName) {
+			c.underClusterNames = c.underClusterNames.or(x.subjects)
+		}
+	}
+	c.byClusterName = because(Unknown, "A rule with domainNames has a name of the cluster itself. It allows the Pods "+
+		"whose addresses the client receives for that name, and such answers are not simulated")
+}
+
+// name returns the name by which a use has dialled an outside host, or "".
+func (u *use) name() string {
+	name := dns.Key(u.Server.Name)
+	if u.to != nil || u.Server.IsNode() || !isDomain(name) || name[0] == '*' {
+		return ""
+	}
+	return name
+}

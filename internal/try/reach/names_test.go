@@ -1,0 +1,285 @@
+package reach_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+
+	"towtank/internal/plugin/seen"
+	"towtank/internal/try/plan"
+	"towtank/internal/try/reach"
+	"towtank/internal/try/recording"
+	"towtank/scenarios/lang"
+)
+
+// onNetwork is a rule for a network, on a TCP port unless that is 0.
+func onNetwork(action, network string, port int) string {
+	protocols := ""
+	if port != 0 {
+		protocols = fmt.Sprintf(", protocols: [{tcp: {destinationPort: {number: %d}}}]", port)
+	}
+	return fmt.Sprintf("{action: %s, to: [{networks: ['%s']}]%s},", action, network, protocols)
+}
+
+// limited is a workload that may reach DNS and what some rules allow. more are further fields of its Pods.
+func limited(name, more string, rules ...string) string {
+	return deployment(name, 1, more, "") + exits(name, append([]string{acceptDNS}, rules...)...)
+}
+
+// verdictOf is a line of expectations, and a pattern for why it is not met. That is "" if it is met.
+type verdictOf struct{ line, unmet string }
+
+func checkLines(t *testing.T, input string, lines ...verdictOf) *reach.Table {
+	t.Helper()
+	file := ""
+	for _, l := range lines {
+		file += l.line + "\n"
+	}
+	table := expecting(t, input, file)
+	for i, l := range lines {
+		pattern := fmt.Sprintf("^needs.txt:%d: .*%s", i+1, l.unmet)
+		if l.unmet == "" {
+			pattern = "!" + pattern
+		}
+		matches(t, strings.Join(table.Unmet, "\n"), []string{pattern})
+	}
+	return table
+}
+
+func TestTheAddressOfANameIsNotKnown(t *testing.T) {
+	api := acceptNames("api.example.com")
+	input := twoNodes + limited("picky", "", onNetwork("Deny", "60.0.0.0/8", 0), api) +
+		limited("guarded", "", onNetwork("Deny", "10.0.0.0/8", 0), onNetwork("Deny", "169.254.169.254/32", 0), api,
+			acceptNames("db.internal")) +
+		limited("sql", "", onNetwork("Accept", "52.0.0.0/8", 5432)) + limited("plain", "", api) +
+		limited("wide", "", onNetwork("Deny", "192.0.0.0/3", 0), onNetwork("Accept", "0.0.0.0/0", 0)) +
+		limited("passing", "", onNetwork("Pass", "52.0.0.0/8", 0)) + egressOnly("passing", "")
+	checkLines(t, input,
+		verdictOf{"deny default/picky -> 60.0.0.0/8", ""},
+		verdictOf{"allow default/picky -> api.example.com:443", `in 60.0.0.0/8.* picky .*egress\[1\] is a Deny`},
+		verdictOf{"allow default/guarded -> api.example.com:443", ""},
+		verdictOf{"deny default/guarded -> 52.0.0.0/8", "db.internal, which may have an address in 52.0.0.0/8"},
+		verdictOf{"allow default/guarded -> db.internal:443", "in 10.0.0.0/8"},
+		verdictOf{"deny default/sql -> db.example.com", `on 5432/tcp is \?.* sql allows egress by spec.egress\[1\]`},
+		verdictOf{"allow default/sql -> 52.0.0.0/8:5432", ""},
+		verdictOf{"deny default/sql -> outside", ""},
+		verdictOf{"allow default/plain -> api.example.com:443", ""},
+		verdictOf{"deny default/plain -> 52.0.0.0/8", ""},
+		verdictOf{"deny default/wide -> evil.example.net", "in 192.0.0.0/3"},
+		verdictOf{"deny default/passing -> evil.example.net", ""})
+
+	// Everything is open to this client except a network, and there the name is.
+	input += limited("open", "", api, onNetwork("Deny", "60.0.0.0/8", 0), onNetwork("Accept", "0.0.0.0/0", 0))
+	written := expecting(t, input, "#").Expectations()
+	if unmet := expecting(t, input, written).Unmet; unmet != nil {
+		t.Errorf("%s\n%s", written, strings.Join(unmet, "\n"))
+	}
+
+	other := onNetwork("Accept", "52.0.0.0/8", 443)
+	_, changes := against(t, limited("web", "", other, api), limited("web", "", other), "")
+	matches(t, changes.String(), []string{`^LOST .* api.example.com on 443/tcp`})
+}
+
+func usedByName(client, name, address string, port uint16) seen.Count {
+	server := seenAt(address)
+	server.Name = name
+	return used(seenPod(client), server, port, "")
+}
+
+func replayed(t *testing.T, input, expect string, uses ...seen.Count) *reach.Replayed {
+	t.Helper()
+	file := seen.File{Nodes: []seen.Node{{Name: "n1", Seconds: 90}}, Connections: uses}
+	rec, err := recording.Read(recording.File{Name: "seen.json", Data: file.Encode()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	p, live := build(t, input, 1)
+	result, err := reach.Replay(live, reach.Options{Plan: p, Expect: expectations(t, expect)}, rec, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return result
+}
+
+func TestRecordedAddressesOfNames(t *testing.T) {
+	input := limited("web", "", onNetwork("Deny", "60.0.0.0/8", 0), acceptNames(`api.example.com, "*.cdn.example"`))
+	result := replayed(t, input, "allow default/web -> api.example.com:443\ndeny default/web -> 100.64.0.0/10",
+		usedByName("web", "api.example.com", "52.1.1.1", 443), usedByName("web", "a.cdn.example", "100.64.1.1", 443))
+	matches(t, strings.Join(result.Unmet, "\n"),
+		[]string{`!^needs.txt:1:`, `^needs.txt:2: .* recorded connection .* a.cdn.example:443 at 100.64.1.1 is ✓`})
+}
+
+// A verdict about a name that is not in doubt is also that of the switches at any public address of the name. One that
+// is in doubt differs between addresses. Odd seeds have only IPv6.
+func TestDrawnNames(t *testing.T) {
+	found := map[reach.Verdict]bool{}
+	for seed := range max(*seeds/2, 2) {
+		r := rand.New(rand.NewPCG(seed, 46))
+		one := func(of ...string) string { return of[r.IntN(len(of))] }
+		input, all, networks := twoNodes, "0.0.0.0/0", []string{"52.0.0.0/8", "52.1.0.0/16", "60.0.0.0/8"}
+		addresses := []string{"52.9.9.9", "52.1.9.9", "60.9.9.9", "70.9.9.9"}
+		if seed%2 == 1 {
+			input, all = node("one", "'fd00:7::1'", "'fd00:200:1::/64'"), "::/0"
+			networks = []string{"2600::/16", "2600:1::/32", "2a00::/16"}
+			addresses = []string{"2600:9::9", "2600:1::9", "2a00::9", "2c00::9"}
+		}
+		const workloads, name = 5, "api.example.com"
+		for i := range workloads {
+			var rules []string
+			for range 1 + r.IntN(3) {
+				rules = append(rules, one(acceptNames(one(name, `"*.example.com"`, "b.example.org")),
+					onNetwork(one("Accept", "Deny", "Pass"), one(networks...), []int{0, 443, 80}[r.IntN(3)])))
+			}
+			input += limited(fmt.Sprint("app", i), "", append(rules, onNetwork("Deny", all, 0))...)
+		}
+		table := expecting(t, input, "ignore * -> "+name+":443")
+		var uses []seen.Count
+		for i := range workloads {
+			for _, a := range addresses {
+				uses = append(uses, usedByName(fmt.Sprint("app", i), name, a, 443))
+			}
+		}
+		real := map[string]reach.Verdict{}
+		for _, u := range replayed(t, input, "", uses...).Connections {
+			verdict := map[string]reach.Verdict{reach.Kept: reach.Reached, reach.Lost: reach.Blocked}[u.What]
+			if real[u.From] != "" && verdict != "" {
+				verdict = reach.Unknown
+			}
+			real[u.From] = verdict
+		}
+		for _, row := range table.Rows {
+			for _, c := range table.Clients {
+				if row.To != name+":443/tcp" {
+					continue
+				}
+				got, want := row.From(c.Name).Verdict, real[strings.TrimPrefix(c.Workload, "Deployment ")]
+				found[got] = true
+				if got != want {
+					t.Errorf("seed %d: %s is %q, want %q\n%s\n%s", seed, c.Name, got, want, table, input)
+				}
+			}
+		}
+	}
+	if len(found) != 3 {
+		t.Errorf("found only the verdicts %v", found)
+	}
+}
+
+func TestWhichNamesAreOutside(t *testing.T) {
+	const noTarget = "the input has no target"
+	input := limited("web", "", acceptNames("idx.svc.pinecone.io, a.b.1x, get.pkg.dev, '*.git.example'")) +
+		object("v1", "Service", "postgres, namespace: eu", "spec: {ports: [{port: 5432}]}") +
+		limited("odd", "", acceptNames("140.82.112.3, postgres.eu"))
+	table := checkLines(t, input,
+		verdictOf{"allow default/web -> get.pkg.dev:443", ""},
+		verdictOf{"deny default/web -> other.pkg.dev", noTarget},
+		verdictOf{"deny default/web -> other.pkg.dev.", ""},
+		verdictOf{"deny default/web -> postgres.eu", noTarget},
+		verdictOf{"deny default/web -> postgress.eu", noTarget},
+		verdictOf{"deny default/web -> db-0.postgres.eu", noTarget},
+		verdictOf{"deny default/web -> europa.eu.", ""},
+		verdictOf{"deny default/web -> eu.db", noTarget},
+		verdictOf{"deny default/web -> web.default", noTarget},
+		verdictOf{"deny default/web -> postgres.eu.svc.corp.example.", noTarget},
+		verdictOf{"deny outside -> example.com", "nothing leads from that client"},
+		verdictOf{"allow default/web -> *.git.example:443", ""},
+		verdictOf{"deny default/web -> gist.git.example", "line 12 allows"},
+		verdictOf{"deny default/web -> *.git.example", ""},
+		verdictOf{"deny default/web -> outside", "idx.svc.pinecone.io on 443/tcp is ✓"})
+	matches(t, table.String(), []string{`a.b.1x on 443/tcp is ✓`, `140.82.112.3 is not a domain name`,
+		`postgres.eu does not match Service eu/postgres`, `only IPv4 was tested`})
+}
+
+func TestAnswersThatMayNotCount(t *testing.T) {
+	const allow, advice = "allow default/web -> api.example.com:443", "not in the agents' setting resolvers"
+	api := acceptNames("api.example.com")
+	web := limited("web", "", api)
+	settings := func(text string) string {
+		return object("v1", "ConfigMap", "towtank-agent, namespace: kube-system", "data: {settings.yaml: '"+text+"'}")
+	}
+	system := func(name, app, more string) string {
+		return object("v1", "Pod", name+", namespace: kube-system, labels: {k8s-app: "+app+"}",
+			"spec: {containers: [{name: c, image: x, "+more+" ports: [{containerPort: 53, protocol: UDP}]}]}")
+	}
+	dns := func(name string) string {
+		return system(name, "kube-dns", "") + object("v1", "Service", name+", namespace: kube-system",
+			"spec: {selector: {k8s-app: kube-dns}, ports: [{port: 53, protocol: UDP}]}")
+	}
+	cache := system("cache", "node-local-dns", "args: [-localip, '169.254.25.10,10.96.0.10'],")
+	toCache := twoNodes + limited("web", "", api, onNetwork("Accept", "169.254.25.10/32", 0)) + cache
+	trusted := web + dns("coredns") + settings("resolvers: [kube-system/coredns]")
+	both := settings("resolvers: [169.254.25.10, kube-system/kube-dns]")
+	for _, c := range []struct{ name, input, unmet, warning string }{
+		{"another DNS Service", web + dns("coredns"), "kube-system/coredns, which is " + advice, "may allow nothing"},
+		{"that Service is trusted", trusted, "", "!may allow nothing"},
+		{"kube-dns is not trusted", trusted + dns("kube-dns"), "kube-dns, which is " + advice, "may allow nothing"},
+		{"audit mode", web + settings("networkPolicy: audit"), "", "your agents block nothing"},
+		{"a cache that is blocked", web + cache + both, "169.254.25.10, which policies block", "may allow nothing"},
+		{"a cache that is not trusted", toCache, "169.254.25.10, which is " + advice, "may allow nothing"},
+		{"a cache that works", toCache + both, "", "!may allow nothing"},
+		{"hostAliases", limited("web", "hostAliases: [{ip: 52.1.1.1, hostnames: [API.example.com]}],", api),
+			"is blocked", "in its hostAliases"},
+		{"the node's resolver", limited("web", "dnsPolicy: Default,", api), "dnsPolicy", "may allow nothing"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			table := checkLines(t, c.input, verdictOf{allow, c.unmet},
+				verdictOf{"deny default/web -> api.example.com:80", ""})
+			matches(t, strings.Join(table.Warnings, "\n"), []string{c.warning})
+		})
+	}
+}
+
+func TestNameOfTheClustersOwnIngress(t *testing.T) {
+	input := limited("web", "", acceptNames("shop.example.com")) + client("free") +
+		object("networking.k8s.io/v1", "Ingress", "site", "spec: {rules: [{host: '*.example.com'}]}")
+	checkLines(t, input, verdictOf{"allow default/web -> shop.example.com:443", "Ingress default/site has this name"},
+		verdictOf{"allow default/free -> shop.example.com:443", ""})
+}
+
+func TestExternalNames(t *testing.T) {
+	input := strings.Replace(limited("web", "", acceptNames("api.example.com")), "image: x,",
+		"image: x, env: [{name: PAY, value: 'https://pay'}],", 1) +
+		object("v1", "Service", "pay",
+			"spec: {type: ExternalName, externalName: api.example.com, ports: [{port: 443}]}")
+	table := checkLines(t, input, verdictOf{"allow default/web -> svc/default/pay", "local on 443/tcp is blocked"})
+	matches(t, table.String(), []string{`dial pay.default.svc.cluster.local \(env PAY\)`, `but not its alias`})
+
+	input += limited("job", "", acceptNames("pay.default.svc.cluster.local"))
+	checkLines(t, input, verdictOf{"allow default/job -> svc/default/pay", ""})
+	checkLines(t, input, verdictOf{"deny default/job -> svc/default/pay", "is ✓"})
+}
+
+func TestWarningsOfNeededHosts(t *testing.T) {
+	env := "image: x, env: [{name: DB_URL, value: 'postgres://admin.co/pw@db.example.com/x'}, " +
+		"{name: DOC, value: 'http://www.w3.org/2001/XMLSchema'}, {name: C_HOST, value: redis.qa}, " +
+		"{name: SSH_KNOWN_HOSTS, value: 'gitlab.com ssh-rsa AAAA'}],"
+	input := strings.Replace(limited("web", "serviceAccountName: robot,", acceptNames("a.example.com")), "image: x,",
+		env, 1) + limited("job", "") + object("rbac.authorization.k8s.io/v1", "RoleBinding", "read",
+		"subjects: [{kind: ServiceAccount, name: robot}]")
+	matches(t, strings.Join(try(t, input, 1).Warnings, "\n"), []string{`dial db.example.com \(env DB_URL\)`,
+		`!admin.co|w3.org|redis.qa|gitlab.com`, `API server is cut off .*: Deployment default/web\. `})
+}
+
+// A policy that names an IPv6 network gives the simulation IPv6, which is no change by itself.
+func TestIPv6OfOneSimulation(t *testing.T) {
+	without := client("free") + limited("web", "")
+	with := client("free") + limited("web", "", onNetwork("Deny", "::/0", 0))
+	for _, inputs := range [][2]string{{without, with}, {with, without}} {
+		_, changes := against(t, inputs[0], inputs[1], "")
+		matches(t, changes.String(), []string{`!by IPv6`})
+	}
+	_, changes := against(t, client("web")+egressOnly("web", "{to: [{ipBlock: {cidr: '::/0'}}]}"),
+		client("web")+egressOnly("web", ""), "")
+	matches(t, changes.String(), []string{`^LOST +Deployment default/web -> outside the cluster by IPv6`})
+}
+
+func TestWrongVersionHasItsPlace(t *testing.T) {
+	old := strings.Replace(exits("web"), "v1beta1", "v1alpha1", 1)
+	p, err := plan.New("", lang.Manifest{Name: "web.yaml", Data: []byte(client("web"))},
+		lang.Manifest{Name: "old.yaml", Data: []byte(old)})
+	if err == nil {
+		_, err = reach.Build(p, 1)
+	}
+	matches(t, fmt.Sprint(err), []string{`^old.yaml:2: .*apiVersion`})
+}
