@@ -113,40 +113,8 @@ func (n *Node) Gateway(v6 bool) netip.Addr {
 // PodCIDRs returns the node's Pod networks.
 func (n *Node) PodCIDRs() []netip.Prefix { return n.podCIDRs }
 
-// Subnet returns the subnet that a machine with an address on the nodes' link is in.
-func Subnet(a netip.Addr) netip.Prefix {
-	if a.Is6() {
-		return netip.PrefixFrom(a, 64).Masked()
-	}
-	return netip.PrefixFrom(a, 16).Masked()
-}
-
-// InFirstSubnet reports whether an address is in the subnet in which all nodes begin.
-func InFirstSubnet(a netip.Addr) bool { return Subnet(a).Contains(addressOf(0, 1, a.Is6())) }
-
-// addressOf returns the address that scenarios give the k-th node (offset 10) or external host
-// (offset 100), counted from 1: 172.18.0.(offset+k), and fd00:18:: with the same decimal digits.
-func addressOf(offset, k int, v6 bool) netip.Addr {
-	if v6 {
-		return netip.MustParseAddr(fmt.Sprintf("fd00:18::%d", offset+k))
-	}
-	return netip.AddrFrom4([4]byte{172, 18, byte((offset + k) >> 8), byte(offset + k)})
-}
-
 // lowNodes is how many nodes have their addresses below those of the external hosts.
 const lowNodes = 89
-
-// nodeAddress returns the address of the k-th node, counted from 1. Beyond lowNodes it is the k-th after 172.18.96.0,
-// and fd00:18::96:k.
-func nodeAddress(k int, v6 bool) netip.Addr {
-	switch {
-	case k <= lowNodes:
-		return addressOf(10, k, v6)
-	case v6:
-		return netip.MustParseAddr(fmt.Sprintf("fd00:18::96:%d", k))
-	}
-	return addressOf(96<<8, k, false)
-}
 
 // AddNode adds the next node: its machine, its Node object, and its agent, which starts.
 // If the Node object is there already, the machine has the addresses and Pod networks that it names.
@@ -229,18 +197,6 @@ func (n *Node) addresses() []netip.Addr {
 		}
 	}
 	return out
-}
-
-// PodCIDR returns the network of the k-th node's Pods, counted from 1: 10.10.k.0 with the given length,
-// or fd00:10:k::/64. From 256 on k carries into the second byte.
-func PodCIDR(k, bits int, v6 bool) (netip.Prefix, error) {
-	if v6 {
-		return netip.ParsePrefix(fmt.Sprintf("fd00:10:%d::/64", k))
-	}
-	if bits < 24 || bits > 30 {
-		return netip.Prefix{}, fmt.Errorf("podCIDRSize %d: want 24 to 30", bits)
-	}
-	return netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(10 + k>>8), byte(k), 0}), bits), nil
 }
 
 // build makes the machine.
@@ -502,66 +458,8 @@ func (n *Node) unsettled() error {
 	return nil
 }
 
-// sendAgain sends the fragments of a new connection through the switch a second time, as the agent does: first a whole
-// packet, with which conntrack begins the connection, then the fragments, which now belong to it.
-func (n *Node) sendAgain(in ovs.PacketIn) {
-	if in.Packet.Proto == packet.ProtoUDP {
-		first := in.Packet.Clone()
-		first.Size, first.MaxFragment, first.Payload = 0, 0, ""
-		if err := n.sw.PacketOut(in.InPort, first, pipeline.BeginConnection()...); err != nil {
-			n.world.problem(n.name + ": " + err.Error())
-		}
-	}
-	if err := n.sw.PacketOut(in.InPort, in.Packet, pipeline.SendAgain()...); err != nil {
-		n.world.problem(n.name + ": " + err.Error())
-	}
-}
-
 // faulted reports whether a fault of the node is not spent, or its agent still waits for an answer that a
 // fault has swallowed.
 func (n *Node) faulted() bool {
 	return n.unanswered > 0 || n.faults.Unspent()
-}
-
-// packetIn takes a packet that the switch sent to the agent, which answers that the connection is refused. The agent
-// does so beside its loop.
-func (n *Node) packetIn(in ovs.PacketIn) {
-	switch {
-	case pipeline.IsAnswer(in.Userdata):
-		n.packetIns++
-		n.copyAnswer(in)
-		return
-	case pipeline.IsHeld(in.Userdata):
-		n.packetIns++
-		n.noteDenied(in)
-		n.hold(in)
-		return
-	case n.recordConnection(in):
-		return
-	}
-	n.packetIns++
-	if len(in.Userdata) == 0 || in.Userdata[0] != pipeline.UserdataRefuse {
-		n.noteDenied(in)
-		return
-	}
-	if n.agent == nil || n.agent.dead || n.agent.paused {
-		return
-	}
-	if in.Packet.Fragmented() {
-		n.world.packets.Add(func() { n.sendAgain(in) })
-		return
-	}
-	out := refuse(in.Packet)
-	if out == nil {
-		return
-	}
-	n.refusals++
-	out.EthSrc, out.EthDst = packet.MAC(pipeline.VirtualMAC), in.Packet.EthSrc
-	n.world.trace(packet.TraceStep{Node: n.name, Where: "agent", Text: "refused with " + out.String()})
-	n.world.packets.Add(func() {
-		actions := pipeline.RefuseOn(&config.Config{Encryption: n.encryption.running}, in.TunSrc)
-		if err := n.sw.PacketOut(in.InPort, out, actions...); err != nil {
-			n.world.problem(n.name + ": " + err.Error())
-		}
-	})
 }

@@ -1,0 +1,50 @@
+package sim
+
+import (
+	"fmt"
+	"net/netip"
+)
+
+// Subnet returns the subnet that a machine with an address on the nodes' link is in.
+func Subnet(a netip.Addr) netip.Prefix {
+	if a.Is6() {
+		return netip.PrefixFrom(a, 64).Masked()
+	}
+	return netip.PrefixFrom(a, 16).Masked()
+}
+
+// InFirstSubnet reports whether an address is in the subnet in which all nodes begin.
+func InFirstSubnet(a netip.Addr) bool { return Subnet(a).Contains(addressOf(0, 1, a.Is6())) }
+
+// addressOf returns the address that scenarios give the k-th node (offset 10) or external host
+// (offset 100), counted from 1: 172.18.0.(offset+k), and fd00:18:: with the same decimal digits.
+func addressOf(offset, k int, v6 bool) netip.Addr {
+	if v6 {
+		return netip.MustParseAddr(fmt.Sprintf("fd00:18::%d", offset+k))
+	}
+	return netip.AddrFrom4([4]byte{172, 18, byte((offset + k) >> 8), byte(offset + k)})
+}
+
+// nodeAddress returns the address of the k-th node, counted from 1. Beyond lowNodes it is the k-th after 172.18.96.0,
+// and fd00:18::96:k.
+func nodeAddress(k int, v6 bool) netip.Addr {
+	switch {
+	case k <= lowNodes:
+		return addressOf(10, k, v6)
+	case v6:
+		return netip.MustParseAddr(fmt.Sprintf("fd00:18::96:%d", k))
+	}
+	return addressOf(96<<8, k, false)
+}
+
+// PodCIDR returns the network of the k-th node's Pods, counted from 1: 10.10.k.0 with the given length,
+// or fd00:10:k::/64. From 256 on k carries into the second byte.
+func PodCIDR(k, bits int, v6 bool) (netip.Prefix, error) {
+	if v6 {
+		return netip.ParsePrefix(fmt.Sprintf("fd00:10:%d::/64", k))
+	}
+	if bits < 24 || bits > 30 {
+		return netip.Prefix{}, fmt.Errorf("podCIDRSize %d: want 24 to 30", bits)
+	}
+	return netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(10 + k>>8), byte(k), 0}), bits), nil
+}
