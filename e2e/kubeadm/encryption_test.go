@@ -13,6 +13,11 @@ import (
 
 	. "github.com/onsi/gomega"
 	"golang.org/x/sys/unix"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/clientcmd"
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
@@ -67,21 +72,20 @@ func (o *operator) agentOn(n node) string {
 func (o *operator) keysOfOthers() {
 	token := o.run("kubectl -n kube-system create token towtank-agent --bound-object-kind=Pod --bound-object-name=%s",
 		o.agentOn(nodes[0]))
-	server := o.run("kubectl config view --minify -o jsonpath={.clusters[0].cluster.server}")
-	authority := o.t.TempDir() + "/ca.crt"
-	o.run("kubectl config view --raw --minify -o jsonpath={..certificate-authority-data} | base64 -d >%s", authority)
+	admin, err := clientcmd.BuildConfigFromFlags("", os.Getenv("KUBECONFIG"))
+	o.Expect(err).NotTo(HaveOccurred())
+	asAgent := rest.AnonymousClientConfig(admin)
+	asAgent.BearerToken = token
+	client, err := kubernetes.NewForConfig(asAgent)
+	o.Expect(err).NotTo(HaveOccurred())
 	patch := `{"metadata":{"annotations":{"` + boundary.PublicKeyAnnotation + `":"another"}}}`
-	write := func(n node) (string, error) {
-		out, err := exec.Command("kubectl", "--kubeconfig="+os.DevNull, "--server="+server, "--token="+token,
-			"--certificate-authority="+authority, "patch", "node", n.name, "--subresource=status", "--type=merge",
-			"--dry-run=server", "-p", patch).CombinedOutput()
-		return string(out), err
+	write := func(n node) error {
+		_, err := client.CoreV1().Nodes().Patch(o.t.Context(), n.name, types.MergePatchType, []byte(patch),
+			metav1.PatchOptions{DryRun: []string{metav1.DryRunAll}}, "status")
+		return err
 	}
-	out, err := write(nodes[0])
-	o.Expect(err).NotTo(HaveOccurred(), out)
-	out, err = write(nodes[1])
-	o.Expect(err).To(HaveOccurred(), out)
-	o.Expect(out).To(ContainSubstring("an agent may change only its own Node"))
+	o.Expect(write(nodes[0])).To(Succeed())
+	o.Expect(write(nodes[1])).To(MatchError(ContainSubstring("an agent may change only its own Node")))
 }
 
 // ofOutside reports whether an Ethernet frame has an IPv4 packet from or to the outside host.
