@@ -53,6 +53,7 @@ type Got struct {
 	Backends map[string]int `json:"backends,omitempty"`
 	Via      string         `json:"via,omitempty"`
 	ReplyVia string         `json:"replyVia,omitempty"`
+	Tunnel   string         `json:"tunnel,omitempty"` // only if an expectation about it has failed
 	HTTP     int            `json:"http,omitempty"`
 	Sent     int            `json:"sent,omitempty"`
 	Lost     int            `json:"lost,omitempty"`
@@ -99,6 +100,7 @@ func (g Got) String() string {
 	}
 	add("via", g.Via)
 	add("reply-via", g.ReplyVia)
+	add("tunnel", g.Tunnel)
 	if g.HTTP != 0 {
 		add("http", fmt.Sprint(g.HTTP))
 	}

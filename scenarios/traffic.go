@@ -186,9 +186,18 @@ func (r *Runner) judge(s *Step, e *lang.Expect, results []sim.Result) int {
 		e = &seen
 		s.Detail = "by which node packets go is not seen here, and not compared"
 	}
+	if _, simulated := r.tank.(simulator); !simulated && e.Tunnel != "" {
+		seen := *e
+		seen.Verdict, seen.Tunnel = e.Want(), ""
+		e = &seen
+		s.Detail = "whether packets are encrypted is not seen here, and not compared"
+	}
 	for i, res := range results {
 		if why := r.compare(e, res); why != "" {
 			s.Got = gotOf([]sim.Result{res})
+			if e.Tunnel != "" {
+				s.Got.Tunnel = tunnelOf(res)
+			}
 			if len(results) > 1 {
 				why = fmt.Sprintf("connection %d of %d: %s", i+1, len(results), why)
 			}
@@ -269,7 +278,7 @@ func (r *Runner) compare(e *lang.Expect, res sim.Result) string {
 	return ""
 }
 
-// tunnelOf says how the tunnel packets of a connection crossed the network.
+// tunnelOf says how the packets of a connection crossed between nodes.
 func tunnelOf(res sim.Result) string {
 	switch {
 	case res.Clear:
@@ -277,7 +286,7 @@ func tunnelOf(res sim.Result) string {
 	case res.Encrypted:
 		return lang.TunnelEncrypted
 	}
-	return "no tunnel packet (only the simulator sees them)"
+	return "none"
 }
 
 func (r *Runner) compareSame(e *lang.SameAs, res sim.Result) string {

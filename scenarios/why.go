@@ -64,6 +64,11 @@ func (r *Runner) why(from lang.Address, to lang.Target, e *lang.Expect, f Flow, 
 			x.Node = r.nodeOf(key)
 		}
 	}
+	if tank, ok := r.tank.(simulator); ok {
+		if n := tank.World.Node(x.End.Node); n != nil && n.EnforcesEncryption() {
+			x.ClusterCIDRs = sim.ClusterCIDRsWith(n.Encryption(), r.lopts.ClusterCIDRs)
+		}
+	}
 	var why string
 	r.tank.API(func(k *kube.Cluster) {
 		c := reason.Cluster{Objects: k, ServiceCIDRs: r.lopts.ServiceCIDRs, NetworkPolicy: r.lopts.NetworkPolicy}

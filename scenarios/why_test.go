@@ -155,8 +155,25 @@ stream-stop s expect lost=0
 	}
 }
 
-func TestWhyAPacketWasNotAnswered(t *testing.T) {
-	f, err := lang.Parse("why.scenario", []byte(unanswered))
+func TestWhyAPacketWasNotAnswered(t *testing.T) { expectReasons(t, unanswered) }
+
+func TestWhyEncryptionDroppedAPacket(t *testing.T) {
+	expectReasons(t, `option datapath=kernel
+nodes n1 n2
+pod default/a node=n1
+pod default/b node=n2
+encryption n1 required
+agent n1 restart
+settle
+probe default/a -> default/b # n1 requires encryption, and n2 has no WireGuard key
+probe default/b -> default/a # n1 requires encryption, and n2 has no WireGuard key
+`)
+}
+
+// expectReasons runs a scenario in which the comment after a probe is the sentence that says why it fails.
+func expectReasons(t *testing.T, scenario string) {
+	t.Helper()
+	f, err := lang.Parse("why.scenario", []byte(scenario))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -164,7 +181,7 @@ func TestWhyAPacketWasNotAnswered(t *testing.T) {
 	if _, err := scenarios.Run(f, scenarios.Options{Seed: 1, NoEnd: true}, &got); err != nil {
 		t.Fatal(err)
 	}
-	lines := strings.Split(unanswered, "\n")
+	lines := strings.Split(scenario, "\n")
 	asked := 0
 	for _, s := range got.steps {
 		_, want, ok := strings.Cut(lines[s.Line-1], " # ")
@@ -176,7 +193,7 @@ func TestWhyAPacketWasNotAnswered(t *testing.T) {
 			t.Errorf("line %d, %s:\nfound %s (%s)\nwant  %s", s.Line, s.Text, s.Why, s.Got.Verdict, want)
 		}
 	}
-	if asked != strings.Count(unanswered, " # ") {
+	if asked != strings.Count(scenario, " # ") {
 		t.Errorf("%d probes ran", asked)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
+	"slices"
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
@@ -38,13 +39,10 @@ func (o *Options) checkEncryption(mode string) error {
 	return c.ValidateSettings()
 }
 
-// ClusterCIDRsWith returns the setting clusterCIDRs for a value of the setting encryption. Only required needs it. It
-// is the given list, or else ClusterCIDR of both families.
+// ClusterCIDRsWith returns the setting clusterCIDRs for a value of the setting encryption. It is the given list.
+// Without one, required gets ClusterCIDR of both families.
 func ClusterCIDRsWith(encryption string, given []netip.Prefix) []netip.Prefix {
-	switch {
-	case encryption != config.EncryptionRequired:
-		return nil
-	case len(given) > 0:
+	if len(given) > 0 || encryption != config.EncryptionRequired {
 		return given
 	}
 	return []netip.Prefix{ClusterCIDR(false), ClusterCIDR(true)}
@@ -98,6 +96,12 @@ func (n *Node) leftSwitch(p *packet.Packet) {
 	}
 	p.Unauthenticated = false
 	n.world.traffic.leftSwitch(p)
+}
+
+// betweenNodes reports whether a frame on the fabric is a tunnel packet, or goes from one node to another.
+func (w *World) betweenNodes(from string, p *packet.Packet) bool {
+	return p.Inner != nil && !p.IsICMPError() || w.Node(from) != nil &&
+		slices.ContainsFunc(w.nodeOrder, func(n *Node) bool { return macOf(n.name) == p.EthDst })
 }
 
 // closedPort returns the kernel's reply to a decrypted tunnel packet for which no tunnel port listens. The error quotes

@@ -62,7 +62,7 @@ type Result struct {
 	SPort      uint16 // of the client; 0: not known
 	Via        string // node (or host) that it left last on its way there
 	ReplyVia   string // the same of the answer
-	// Encrypted and Clear say which kinds of tunnel packets it took, in both directions. Only the simulator sets them.
+	// Encrypted and Clear say how its packets crossed between nodes, in both directions. Only the simulator sets them.
 	Encrypted, Clear bool
 	HTTP             int
 	Note             string // why the verdict is what it is, where that is not plain
@@ -175,7 +175,7 @@ func (t *traffic) left(from string, p *packet.Packet) {
 	}
 	inner := p.Unsealed()
 	f.result.Encrypted = f.result.Encrypted || inner != p
-	f.result.Clear = f.result.Clear || p.Inner != nil && !p.IsICMPError()
+	f.result.Clear = f.result.Clear || inner == p && t.w.betweenNodes(from, p)
 	for inner.Inner != nil && !inner.IsICMPError() {
 		inner = inner.Inner
 	}

@@ -43,7 +43,7 @@ func (c *Config) validateEncryption() error {
 // validateClusterCIDRs compares the setting with the node's own networks. Every node does so, which shows that the
 // setting covers all Pod CIDRs.
 func (c *Config) validateClusterCIDRs() error {
-	if len(c.ClusterCIDRs) == 0 {
+	if !c.Encrypts() || len(c.ClusterCIDRs) == 0 {
 		return nil
 	}
 	for _, pods := range c.PodCIDRs {
@@ -71,14 +71,10 @@ func (c *Config) inClusterCIDRs(p netip.Prefix) bool {
 	})
 }
 
-// CheckPodAddress returns an error if encryption is required, and a node that does not know the Pod with this address
-// would send to it unencrypted.
-func (c *Config) CheckPodAddress(a netip.Addr) error {
-	if c.Encryption != EncryptionRequired || c.inClusterCIDRs(netip.PrefixFrom(a, a.BitLen())) {
-		return nil
-	}
-	return fmt.Errorf("address %s is outside clusterCIDRs %v, so encryption cannot be required for it", a,
-		c.ClusterCIDRs)
+// Exposes reports whether the node encrypts, and ClusterCIDRs is set and lacks a Pod's address. A node that does not
+// know that Pod sends to it unencrypted.
+func (c *Config) Exposes(pod netip.Addr) bool {
+	return c.Encrypts() && len(c.ClusterCIDRs) > 0 && !c.inClusterCIDRs(netip.PrefixFrom(pod, pod.BitLen()))
 }
 
 // RouteMTU returns the MTU of a Pod's default routes in bytes, or 0 if it is that of the Pod's interface. With

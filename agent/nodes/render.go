@@ -84,11 +84,7 @@ func (r renderer) peer(l *pipeline.List, name string) (rank datapath.Precedence)
 }
 
 func (r renderer) podIP(l *pipeline.List, a netip.Addr) (rank datapath.Precedence) {
-	at := r.NodeOfPooled(a)
-	if err := r.Cfg.CheckPodAddress(a); err != nil && at == r.Cfg.NodeName { // the Pod is older than the setting
-		l.Say(boundary.Ref{Kind: "Node", Name: at}, "OutsideClusterCIDRs", "A Pod's %v", err)
-	}
-	if node := r.other(at); node != nil {
+	if node := r.other(r.NodeOfPooled(a)); node != nil {
 		r.way(l, unit.PodIP.Of(a), netip.PrefixFrom(a, a.BitLen()), node)
 	}
 	return rank

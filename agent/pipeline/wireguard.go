@@ -100,7 +100,7 @@ func (n *Node) WireGuard(l *List) {
 }
 
 // dropUnknownPods keeps packets for a Pod from taking the default route while the node has not heard of the Pod's Node
-// or IPPool address. All of them pass the host, whether a Pod, a process of the node or kube-proxy has sent them.
+// or IPPool address. The host routes every such packet, whether a Pod, the node or kube-proxy has sent it.
 func (n *Node) dropUnknownPods(l *List, v6 bool) {
 	for _, cidr := range n.Cfg.ClusterCIDRs {
 		if !n.requiresEncryption() || cidr.Addr().Is6() != v6 {

@@ -160,11 +160,6 @@ func (k *claim) take(p *v1beta1.IPPool) {
 			c.IP = k.wish.IPs[i]
 		}
 		with, ip, err := pools.Take(next, c)
-		if ip.IsValid() {
-			if err = k.p.env.Cfg.CheckPodAddress(ip); err != nil {
-				ip, err = netip.Addr{}, fmt.Errorf("IPPool %s: %w", p.Name, err)
-			}
-		}
 		if err != nil {
 			why = append(why, err)
 		}

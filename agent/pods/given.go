@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"towtank/agent/boundary"
+	"towtank/agent/config"
 	"towtank/agent/internal/state"
 )
 
@@ -41,6 +42,8 @@ func (p *Pods) usable(a netip.Addr, pod string) error {
 		return fmt.Errorf("found address %s, allowed: one of a family that the node's Pod network has", a)
 	case a == gw || p.view.Addresses.Has(a):
 		return fmt.Errorf("found address %s, which is the node's own", a)
+	case p.env.Cfg.Encryption == config.EncryptionRequired && p.env.Cfg.Exposes(a):
+		return fmt.Errorf("found address %s, allowed with encryption required: one in the setting clusterCIDRs", a)
 	case p.view.NodesAt.Has(a):
 		return fmt.Errorf("found address %s, which Node %s has", a, p.view.NodesAt.Get(a)[0])
 	}

@@ -49,6 +49,12 @@ func (r *renderer) sandbox(l *pipeline.List, a boundary.Attachment) (rank datapa
 	}
 	r.link(l, s, host.MAC(mac))
 	addPort(l, s)
+	for _, ip := range s.IPs {
+		if s.First() && r.Cfg.Exposes(ip.Addr()) {
+			l.Say(boundary.Ref{Kind: "Node", Name: r.Cfg.NodeName}, "OutsideClusterCIDRs",
+				"Packets for the Pod at %s can travel unencrypted: add its network to clusterCIDRs", ip.Addr())
+		}
+	}
 	switch n, of := r.pipeline(), r.OFPorts.Get(s.HostIf); {
 	case of == 0 || !n.Ready():
 	case !s.First():

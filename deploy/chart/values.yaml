@@ -18,7 +18,7 @@ settings:
   membership: local
   networkPolicy: enforce
   # Add flowLog: dropped or flowLog: all to have the agents log connections as JSON lines.
-  # Add encryption: preferred or encryption: required for WireGuard between nodes; see docs/plugin/encryption.md.
+  # Add encryption (preferred or required) and clusterCIDRs for WireGuard between nodes; see docs/plugin/encryption.md.
 
 # The API server's own address, which agents can reach without a Service. Required with settings.proxyAll.
 apiServer:

@@ -46,6 +46,9 @@ func (c *cluster) encryption(ctx context.Context, f *facts, nodes []corev1.Node)
 			out = append(out, Check{What: rowEncryption, To: n.Name, Why: why})
 		}
 	}
+	if why := c.wrongClusterCIDRs(ctx, f); why != "" {
+		out = append(out, Check{What: rowEncryption, To: "clusterCIDRs", Why: why})
+	}
 	if len(out) == 0 && len(nodes) > 0 {
 		const format = "%s; %d of %d nodes have a WireGuard session with every other node"
 		text := fmt.Sprintf(format, f.settings.Encryption, len(nodes), len(f.nodes))

@@ -36,9 +36,10 @@ type facts struct {
 		TrafficMode string `json:"trafficMode"`
 		TunnelType  string `json:"tunnelType"`
 
-		Encryption           string `json:"encryption"`
-		NetworkPolicy        string `json:"networkPolicy"`
-		DropAntreaProtection bool   `json:"dropAntreaProtection"`
+		Encryption           string         `json:"encryption"`
+		ClusterCIDRs         []netip.Prefix `json:"clusterCIDRs"`
+		NetworkPolicy        string         `json:"networkPolicy"`
+		DropAntreaProtection bool           `json:"dropAntreaProtection"`
 	}
 	egress    []v1beta1.Egress
 	api       []netip.AddrPort            // of the Service default/kubernetes

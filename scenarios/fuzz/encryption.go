@@ -1,12 +1,19 @@
 package fuzz
 
-import "towtank/scenarios/lang"
+import (
+	"strings"
+
+	"towtank/scenarios/lang"
+)
 
 // encryptionStream decides whether tunnels are encrypted, and how that setting changes.
 const encryptionStream stream = 100
 
 // healed stands in for the number of a line before which all faults have ended, until the lines are numbered.
 const healed = -1
+
+// The networks of all Pods, with those from IPPools.
+const clusterCIDRs, clusterCIDRs6 = "10.10.0.0/16,10.50.0.0/16", "fd00:10::/32,fd00:50::/31"
 
 // neighbours are the settings to which a running cluster may go from each one.
 var neighbours = map[string][]string{
@@ -34,7 +41,14 @@ func (g *generator) encrypt() {
 		g.add(format, args...)
 		g.lines[len(g.lines)-1].Only = []string{"sim"} // as the option datapath is
 	}
-	insert("option encryption=%s clusterCIDRs=10.10.0.0/16,10.50.0.0/16,fd00:10::/32,fd00:50::/31", mode)
+	// A simulated node has no default route, by which a packet for an unknown Pod could leak. These routes stand in.
+	routeToExt := func(node any) {
+		for cidr := range strings.SplitSeq(g.inFamily(clusterCIDRs, clusterCIDRs6), ",") {
+			insert("host %s : %s route replace %s via %s dev eth0 onlink", node, g.inFamily("ip", "ip -6"), cidr,
+				g.inFamily("172.18.0.101", "fd00:18::101"))
+		}
+	}
+	insert("option encryption=%s clusterCIDRs=%s,%s", mode, clusterCIDRs, clusterCIDRs6)
 	for _, line := range others {
 		if line.Number == healed {
 			for _, n := range g.nodes {
@@ -54,6 +68,14 @@ func (g *generator) encrypt() {
 		}
 		g.lines = append(g.lines, line)
 		switch s := line.Step.(type) {
+		case lang.External:
+			for _, n := range g.nodes {
+				if s.Name == "ext" {
+					routeToExt(n)
+				}
+			}
+		case lang.NodeUp:
+			routeToExt(s.Node)
 		case lang.Probe:
 			if s.From.Kind == lang.AddrPod && g.chance(20) {
 				insert("forge ext -> %s", s.From)

@@ -44,7 +44,7 @@ type Expect struct {
 	HTTP *Match[HTTPStatus]
 }
 
-// How the tunnel packets of a connection must have crossed the network.
+// How the packets of a connection must have crossed between nodes.
 const (
 	TunnelEncrypted = "encrypted" // there were some, and all were inside WireGuard
 	TunnelClear     = "clear"     // at least one was not

@@ -49,7 +49,7 @@ type Options struct {
 	FlowLog string
 	// Encryption is preferred or required; empty stands for off. It needs the kernel's datapath.
 	Encryption string
-	// ClusterCIDRs is that setting of the nodes with required encryption. Empty stands for the nodes' Pod CIDRs.
+	// ClusterCIDRs is that setting. If it is empty, nodes with required encryption get the network of the Pod CIDRs.
 	ClusterCIDRs []netip.Prefix
 	// Resolvers are trusted for rules with domain names, as NS/NAME or address; empty stands for kube-system/kube-dns.
 	Resolvers []string

@@ -100,7 +100,7 @@ func (s Open) syntax(x *syntax) Step {
 	x.arg(opened("open", &s.Name, (*nameVisitor).open))
 	x.arg(between(&s.From, &s.To)...)
 	x.options(s.Flow.parts(&s.From)...)
-	x.expect(&s.Expect, "ok", "reject", "backend", "source", "to", "via", "reply-via", "same-as")
+	x.expect(&s.Expect, "ok", "reject", "backend", "source", "to", "via", "reply-via", "tunnel", "same-as")
 	return s
 }
 
@@ -139,7 +139,7 @@ func (s Send) syntax(x *syntax) Step {
 	x.command("send", "sends on an open connection")
 	x.arg(opened("open", &s.Name, (*nameVisitor).useOpen))
 	x.options(number("count", &s.Count, 1, maxCount), packetSize(&s.Size), flag("df", &s.DF))
-	x.expect(&s.Expect, "ok", "drop", "reset", "backend", "source", "to", "via", "reply-via")
+	x.expect(&s.Expect, "ok", "drop", "reset", "backend", "source", "to", "via", "reply-via", "tunnel")
 	return s
 }
 

@@ -2,7 +2,8 @@ package reason
 
 import (
 	"fmt"
-	"strings"
+	"net/netip"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -10,24 +11,25 @@ import (
 	"towtank/sim/kube"
 )
 
-// withoutKeys returns an addition to the reason for a drop on a node that encrypts, if other nodes do not.
-func (c *Cluster) withoutKeys(end End) string {
-	var encrypts bool
-	var keyless []string
-	for _, node := range list[corev1.Node](c.Objects, kube.KindNode) {
-		if node.Annotations[boundary.PublicKeyAnnotation] == "" {
-			keyless = append(keyless, node.Name)
-		} else if node.Name == end.Node {
-			encrypts = true
-		}
-	}
-	if !encrypts || len(keyless) == 0 || end.Text == "" {
+// unencrypted explains a packet that the host of a node with required encryption has dropped.
+func (c *Cluster) unencrypted(x Connection) string {
+	if len(x.ClusterCIDRs) == 0 || x.End.Event != nil {
 		return ""
 	}
-	const most = 5
-	if len(keyless) > most {
-		keyless = append(keyless[:most], "…")
+	hasTarget := func(cidr string) bool {
+		p, err := netip.ParsePrefix(cidr)
+		return err == nil && p.Contains(x.To.Addr())
 	}
-	return fmt.Sprintf(". With encryption required, %s exchanges no Pod traffic with a node that has no WireGuard "+
-		"key: %s", end.Node, strings.Join(keyless, ", "))
+	for _, node := range list[corev1.Node](c.Objects, kube.KindNode) {
+		isPeer := node.Name != x.End.Node && (node.Name == x.Node || slices.ContainsFunc(node.Spec.PodCIDRs, hasTarget))
+		if isPeer && node.Annotations[boundary.PublicKeyAnnotation] == "" {
+			return fmt.Sprintf("%s requires encryption, and %s has no WireGuard key", x.End.Node, node.Name)
+		}
+	}
+	if x.End.Where == "route" &&
+		slices.ContainsFunc(x.ClusterCIDRs, func(p netip.Prefix) bool { return p.Contains(x.To.Addr()) }) {
+		return fmt.Sprintf("%s requires encryption, and knows no Pod at %s, which is in clusterCIDRs", x.End.Node,
+			x.To.Addr())
+	}
+	return ""
 }

@@ -46,6 +46,8 @@ type Connection struct {
 	Wanted []string
 	// End is where the packet ended; zero if it is not known.
 	End End
+	// ClusterCIDRs is that setting of the node where the packet ended, if the node requires encryption.
+	ClusterCIDRs []netip.Prefix
 }
 
 // End is the step of a trace at which a packet ended.
@@ -103,7 +105,10 @@ func (c *Cluster) Why(x Connection) string {
 	if why := c.egress(x); why != "" {
 		return why
 	}
-	return inSwitch(x.End) + c.withoutKeys(x.End)
+	if why := c.unencrypted(x); why != "" {
+		return why
+	}
+	return inSwitch(x.End)
 }
 
 // mayHideDenial reports whether policies may have dropped a packet although its trace does not say so. A trace of real

@@ -45,6 +45,9 @@ func Via(node string) Option { return expects("via=%s", node) }
 // ReplyVia is the node whose network the reply must leave.
 func ReplyVia(node string) Option { return expects("reply-via=%s", node) }
 
+// Tunnel is how the packets must cross between nodes: encrypted or clear.
+func Tunnel(how string) Option { return expects("tunnel=%s", how) }
+
 // SameAs wants the backend that answered the probe or connection of that name.
 func SameAs(name string) Option { return expects("same-as=%s", name) }
 
