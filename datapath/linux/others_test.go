@@ -19,14 +19,18 @@ import (
 
 func TestForeignObjectsStay(t *testing.T) {
 	n := start(t)
-	n.run("iptables", "-t", "nat", "-A", "POSTROUTING", "-m", "statistic", "--mode", "random", "--probability", "0.5", "-j", "RETURN")
+	n.run("iptables", "-t", "nat", "-A", "POSTROUTING", "-m", "statistic", "--mode", "random", "--probability", "0.5",
+		"-j", "RETURN")
 	n.run("iptables", "-t", "nat", "-A", "POSTROUTING", "-o", "eth0", "-j", "MASQUERADE")
 	n.run("ip", "addr", "add", "172.18.0.50/32", "dev", "eth0")
 	jump := []datapath.Object{
 		parse(t, datapath.KindIPTables, "iptables -t nat -N TOWTANK-POSTROUTING"),
-		parse(t, datapath.KindIPTables, "iptables -t nat -A POSTROUTING -m comment --comment towtank-0 -j TOWTANK-POSTROUTING"),
-		parse(t, datapath.KindIPTables, "iptables -t nat -A TOWTANK-POSTROUTING -s 10.10.1.0/24 -m comment --comment towtank-10 -j ACCEPT"),
-		parse(t, datapath.KindIPTables, "iptables -t nat -A TOWTANK-POSTROUTING -s 10.10.1.0/24 -m comment --comment towtank-5 -j RETURN"),
+		parse(t, datapath.KindIPTables,
+			"iptables -t nat -A POSTROUTING -m comment --comment towtank-0 -j TOWTANK-POSTROUTING"),
+		parse(t, datapath.KindIPTables,
+			"iptables -t nat -A TOWTANK-POSTROUTING -s 10.10.1.0/24 -m comment --comment towtank-10 -j ACCEPT"),
+		parse(t, datapath.KindIPTables,
+			"iptables -t nat -A TOWTANK-POSTROUTING -s 10.10.1.0/24 -m comment --comment towtank-5 -j RETURN"),
 	}
 	var ops []datapath.Op
 	for _, o := range jump {
@@ -35,10 +39,12 @@ func TestForeignObjectsStay(t *testing.T) {
 	n.must(ops...)
 	rules := n.run("iptables", "-t", "nat", "-S", "POSTROUTING")
 	lines := strings.Split(strings.TrimSpace(rules), "\n")
-	if len(lines) != 4 || !strings.Contains(lines[1], "TOWTANK-POSTROUTING") || !strings.Contains(lines[2], "statistic") {
+	if len(lines) != 4 || !strings.Contains(lines[1], "TOWTANK-POSTROUTING") ||
+		!strings.Contains(lines[2], "statistic") {
 		t.Errorf("the jump is not first, or foreign rules went:\n%s", rules)
 	}
-	if own := n.run("iptables", "-t", "nat", "-S", "TOWTANK-POSTROUTING"); strings.Index(own, "towtank-5") > strings.Index(own, "towtank-10") {
+	if own := n.run("iptables", "-t", "nat", "-S", "TOWTANK-POSTROUTING"); strings.Index(own, "towtank-5") >
+		strings.Index(own, "towtank-10") {
 		t.Errorf("not sorted by priority:\n%s", own)
 	}
 	for text, kind := range map[string]datapath.Kind{
@@ -75,7 +81,8 @@ func TestForeignSets(t *testing.T) {
 		compare(t, "among foreign sets", mine, n.dump())
 	}
 	told := n.told()
-	for _, s := range []string{"TOWTANK-IFACE", "TOWTANK-LIST", "TOWTANK-TIMEOUT", "TOWTANK-COUNTERS", "10.1.0.0/16 nomatch"} {
+	for _, s := range []string{"TOWTANK-IFACE", "TOWTANK-LIST", "TOWTANK-TIMEOUT", "TOWTANK-COUNTERS",
+		"10.1.0.0/16 nomatch"} {
 		if c := strings.Count(strings.Join(told, "\n"), s); c != 1 {
 			t.Errorf("%s was told %d times: %q", s, c, told)
 		}
@@ -83,7 +90,8 @@ func TestForeignSets(t *testing.T) {
 	// Nothing refers to TOWTANK-TIMEOUT; TOWTANK-IFACE is in a list.
 	free := parse(t, datapath.KindIPSet, "create TOWTANK-TIMEOUT hash:ip family inet maxelem 65536")
 	used := parse(t, datapath.KindIPSet, "create TOWTANK-IFACE hash:ip family inet maxelem 65536")
-	res := n.apply(put(free), put(parse(t, datapath.KindIPSetEntry, "add TOWTANK-TIMEOUT 10.0.0.1")), put(used), put(parse(t, datapath.KindIPSetEntry, "add TOWTANK-IFACE 10.0.0.1")))
+	res := n.apply(put(free), put(parse(t, datapath.KindIPSetEntry, "add TOWTANK-TIMEOUT 10.0.0.1")), put(used),
+		put(parse(t, datapath.KindIPSetEntry, "add TOWTANK-IFACE 10.0.0.1")))
 	for i, want := range []datapath.Outcome{datapath.Done, datapath.Done, datapath.Refused, datapath.Refused} {
 		if res[i].Outcome != want {
 			t.Errorf("op %d: %v %v, want %v", i, res[i].Outcome, res[i].Err, want)
@@ -93,8 +101,11 @@ func TestForeignSets(t *testing.T) {
 	larger := parse(t, datapath.KindIPSet, "create TOWTANK-NET hash:net family inet maxelem 131072")
 	n.must(datapath.Op{Old: set, New: larger})
 	n.must(del(parse(t, datapath.KindIPSet, "create TOWTANK-COUNTERS hash:ip family inet maxelem 65536")))
-	if text := n.run("ipset", "save"); !strings.Contains(text, "maxelem 131072") || !strings.Contains(text, "add TOWTANK-NET 10.2.0.0/16") ||
-		!strings.Contains(text, "create TOWTANK-COUNTERS") || !strings.Contains(text, "add TOWTANK-TIMEOUT 10.0.0.1\n") || !strings.Contains(text, "TOWTANK-IFACE hash:net,iface") {
+	if text := n.run("ipset", "save"); !strings.Contains(text, "maxelem 131072") ||
+		!strings.Contains(text, "add TOWTANK-NET 10.2.0.0/16") ||
+		!strings.Contains(text, "create TOWTANK-COUNTERS") ||
+		!strings.Contains(text, "add TOWTANK-TIMEOUT 10.0.0.1\n") ||
+		!strings.Contains(text, "TOWTANK-IFACE hash:net,iface") {
 		t.Errorf("sets are now\n%s", text)
 	}
 }
@@ -122,7 +133,8 @@ func TestRuleInsertedMeanwhileStays(t *testing.T) {
 	}
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
 	n.must(dels...)
-	if rules := n.run("iptables", "-t", "nat", "-S"); !strings.Contains(rules, "10.9.9.9") || strings.Contains(rules, "TOWTANK") {
+	if rules := n.run("iptables", "-t", "nat", "-S"); !strings.Contains(rules, "10.9.9.9") ||
+		strings.Contains(rules, "TOWTANK") {
 		t.Errorf("want somebody else's rule and none of ours:\n%s", rules)
 	}
 }
@@ -142,7 +154,8 @@ func TestRulesOfOursInDisorder(t *testing.T) {
 	want := n.dump()
 	for i, target := range []string{"TOWTANK-A", "TOWTANK-B", "TOWTANK-A"} {
 		n.run("iptables", "-t", "nat", "-A", "POSTROUTING", "-s", fmt.Sprintf("10.9.9.%d", i), "-j", "RETURN")
-		n.run("iptables", "-t", "nat", "-A", "POSTROUTING", "-m", "comment", "--comment", fmt.Sprintf("towtank-%d", i%2), "-j", target)
+		n.run("iptables", "-t", "nat", "-A", "POSTROUTING", "-m", "comment", "--comment", fmt.Sprintf("towtank-%d",
+			i%2), "-j", target)
 	}
 	n.run("iptables", "-t", "nat", "-D", "POSTROUTING", "1")
 	n.must(ops...)

@@ -1,6 +1,7 @@
 package fuzz
 
 import (
+	"fmt"
 	"strings"
 
 	"towtank/scenarios/lang"
@@ -37,33 +38,25 @@ func (g *generator) encrypt() {
 	}
 	others := g.lines
 	g.lines = nil
-	insert := func(format string, args ...any) {
-		g.add(format, args...)
-		g.lines[len(g.lines)-1].Only = []string{"sim"} // as the option datapath is
-	}
-	// A simulated node has no default route, by which a packet for an unknown Pod could leak. These routes stand in.
-	routeToExt := func(node any) {
-		for cidr := range strings.SplitSeq(g.inFamily(clusterCIDRs, clusterCIDRs6), ",") {
-			insert("host %s : %s route replace %s via %s dev eth0 onlink", node, g.inFamily("ip", "ip -6"), cidr,
-				g.inFamily("172.18.0.101", "fd00:18::101"))
-		}
-	}
-	insert("option encryption=%s clusterCIDRs=%s,%s", mode, clusterCIDRs, clusterCIDRs6)
+	g.insert("option encryption=%s clusterCIDRs=%s,%s", mode, clusterCIDRs, clusterCIDRs6)
 	for _, line := range others {
 		if line.Number == healed {
 			for _, n := range g.nodes {
 				if changed {
-					insert("agent %s restart", n)
-					insert("step %d", pick(g, 1, 10, 100, 1000))
+					g.insert("agent %s restart", n)
+					g.insert("step %d", pick(g, 1, 10, 100, 1000))
 				}
 			}
-			insert("settle within=15m")
+			g.insert("settle within=15m")
+			if mode == "required" && len(g.nodes) > 1 && g.chance(50) {
+				g.unknownPod()
+			}
 			if mode != "off" && g.weights[topicHands] > 0 && g.chance(50) {
-				insert("host %s : ip link del towtank-wg", pick(g, g.nodes...)) // the node gets a new key
+				g.insert("host %s : ip link del towtank-wg", pick(g, g.nodes...)) // the node gets a new key
 			}
 			if changed = rolls; changed {
 				mode = pick(g, neighbours[mode]...)
-				insert("encryption * %s", mode)
+				g.insert("encryption * %s", mode)
 			}
 		}
 		g.lines = append(g.lines, line)
@@ -71,19 +64,63 @@ func (g *generator) encrypt() {
 		case lang.External:
 			for _, n := range g.nodes {
 				if s.Name == "ext" {
-					routeToExt(n)
+					g.routeToExt(n)
 				}
 			}
 		case lang.NodeUp:
-			routeToExt(s.Node)
+			g.routeToExt(s.Node)
 		case lang.Probe:
 			if s.From.Kind == lang.AddrPod && g.chance(20) {
-				insert("forge ext -> %s", s.From)
+				g.insert("forge ext -> %s", s.From)
 			}
 		case lang.Host: // the node is up, and an audit follows
 			if s.Pod.IsZero() && g.weights[topicHands] > 0 && g.chance(50) {
-				insert("host %s : ip %sroute flush table %d", s.Node, pick(g, "", "-6 "), pick(g, 11857, 11858))
+				g.insert("host %s : ip %sroute flush table %d", s.Node, pick(g, "", "-6 "), pick(g, 11857, 11858))
 			}
 		}
 	}
+}
+
+// insert adds a step that runs only in the simulator, as the option datapath does.
+func (g *generator) insert(format string, args ...any) {
+	g.add(format, args...)
+	g.lines[len(g.lines)-1].Only = []string{"sim"}
+}
+
+// routeToExt stands in for the default route that a simulated node lacks, and by which a packet for a Pod could leak.
+func (g *generator) routeToExt(node any) {
+	for cidr := range strings.SplitSeq(g.inFamily(clusterCIDRs, clusterCIDRs6), ",") {
+		g.insert("host %s : %s route replace %s via %s dev eth0 onlink", node, g.inFamily("ip", "ip -6"), cidr,
+			g.inFamily("172.18.0.101", "fd00:18::101"))
+	}
+}
+
+// unknownPod sends packets between a node and a Pod of another node, whose address it has not heard of.
+func (g *generator) unknownPod() {
+	order := g.rng.Perm(len(g.nodes))
+	near, far := g.nodes[order[0]], g.nodes[order[1]]
+	apply := func(name, yaml string) {
+		g.apply(name, yaml)
+		g.lines[len(g.lines)-1].Only = []string{"sim"}
+	}
+	start := func(name, node string) {
+		apply(name, fmt.Sprintf(`apiVersion: v1
+kind: Pod
+metadata: {name: %s, annotations: {ipam.antrea.io/ippools: unheard}}
+spec: {nodeName: %s, containers: [{name: c, image: c}]}
+`, name, node))
+	}
+	apply("unheard", fmt.Sprintf(
+		"apiVersion: crd.antrea.io/v1beta1\nkind: IPPool\nmetadata: {name: unheard}\nspec: {ipRanges: [{cidr: %q}]}\n",
+		g.inFamily("10.50.9.0/24", "fd00:50:9::/120")))
+	start("near", near)
+	g.insert("settle")
+	g.insert("watch %s hold ippool", near)
+	start("far", far)
+	g.insert("advance 2s")
+	g.insert("probe %s -> default/far:8080/%s", pick(g, "default/near", "node/"+near), pick(g, "tcp", "udp"))
+	g.insert("probe default/far -> default/near:8080/udp")
+	g.insert("watch %s release ippool", near)
+	g.insert("pod-delete default/near")
+	g.insert("pod-delete default/far")
 }
