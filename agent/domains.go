@@ -1,14 +1,17 @@
 package agent
 
 import (
+	"net/netip"
+
 	"towtank/agent/internal/domains"
 	"towtank/agent/internal/rule"
 	"towtank/datapath/openflow"
 )
 
-// Answer takes the copy of a frame that a trusted resolver has sent to a Pod, see pipeline.IsAnswer.
-func (l *Loop) Answer(frame []byte) {
-	l.domains.Answer(frame)
+// Answer takes the copy of a frame that a trusted resolver has sent to a Pod, see pipeline.IsAnswer and
+// pipeline.SenderOf.
+func (l *Loop) Answer(frame []byte, sender netip.Addr) {
+	l.domains.Answer(frame, sender)
 	l.state.Graph.Settle() // the report of the Pod's first packet may come before the next turn
 }
 

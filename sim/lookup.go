@@ -5,6 +5,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
+	"towtank/agent/pipeline"
 	"towtank/datapath/openflow"
 	"towtank/sim/dns"
 	"towtank/sim/ovs"
@@ -71,9 +72,10 @@ func (n *Node) copyAnswer(in ovs.PacketIn) {
 	if in.Packet.Fragmented() {
 		frames = packet.FragmentsOf(frame, uint32(in.Packet.Trace), in.Packet.MaxFragment)
 	}
+	wire := onWire(in)
 	deliver := func() {
 		for _, frame := range frames {
-			p.loop.Answer(frame)
+			p.loop.Answer(frame, pipeline.SenderOf(&wire))
 		}
 	}
 	// In real Open vSwitch, another thread may pass on the Pod's first packet before this one. Records would lack the

@@ -85,10 +85,24 @@ func copyHandshake(l *List, c uint64, r Resolver, toAgent of.Controller, to neti
 		meter, toAgent, of.Goto(TableOutput))
 }
 
+// regSender shares its register with the endpoint, which a reply does not need.
+var regSender = regEndpoint4
+
+// noteSender adds the flow that saves the source of the IPv4 fragments for a Pod, before conntrack translates it. Only
+// the userspace datapath passes on fragments after that, and nothing else in them tells two endpoints apart.
+func noteSender(l *List, c uint64, to netip.Addr) {
+	fragment := of.IPFrag.IsMasked(of.Num(of.FragAny), of.Num(of.FragAny))
+	flow(l, c, TableZone, 210, terms(of.IPFamily(false), of.DstAddr(to), fragment), of.Move(of.IPSrc.All(), regSender),
+		of.CT{Zone: zoneMain(false), NAT: of.StoredNAT(), Table: of.ToTable(TableState)})
+}
+
 // DomainSubject adds the flows and meters for a sandbox to which a rule with domain names applies.
 func (n *Node) DomainSubject(l *List, c uint64, ofport uint32, ips []netip.Prefix, resolvers []Resolver) {
 	answer := toAgentBy(l, meterSubjects+2*ofport, userdataAnswer)
 	for _, ip := range ips {
+		if n.MarkInMAC && ip.Addr().Is4() {
+			noteSender(l, c, ip.Addr())
+		}
 		for _, r := range resolvers {
 			if r.Address.Is6() != ip.Addr().Is6() {
 				continue
@@ -126,6 +140,9 @@ func Release(generation uint64) []of.Action {
 
 // IsAnswer reports whether a packet-in with this userdata is the copy of a packet from a resolver.
 func IsAnswer(userdata []byte) bool { return len(userdata) > 0 && userdata[0] == userdataAnswer }
+
+// SenderOf returns the address that noteSender has saved for such a packet. It is the same for all other packets.
+func SenderOf(in *of.PacketIn) netip.Addr { return in.Get(regSender.Field).Addr4() }
 
 // IsHeld reports whether a packet-in with this userdata is a denied packet that the agent has to send again.
 func IsHeld(userdata []byte) bool { return len(userdata) > 0 && userdata[0] == userdataHeld }

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"io"
 	"net/http"
+	"net/netip"
 	"os"
 	"os/signal"
 	"slices"
@@ -50,6 +51,7 @@ type Connections struct {
 type report struct {
 	pipeline.Report
 	answer []byte
+	sender netip.Addr
 }
 
 // NewConnections returns a Connections without reports. loop is called on the queue's goroutine.
@@ -62,7 +64,7 @@ func (c *Connections) PacketIn(in *openflow.PacketIn) {
 	var r report
 	var ok bool
 	if pipeline.IsAnswer(in.Userdata) {
-		r.answer = slices.Clone(in.Packet)
+		r.answer, r.sender = slices.Clone(in.Packet), pipeline.SenderOf(in)
 	} else if r.Report, ok = pipeline.Reported(in); !ok {
 		return
 	}
@@ -95,7 +97,7 @@ func (c *Connections) record() {
 	c.mu.Unlock()
 	for i := range batch {
 		if r := &batch[i]; r.answer != nil {
-			c.loop().Answer(r.answer)
+			c.loop().Answer(r.answer, r.sender)
 		} else {
 			c.loop().Record(&r.Report)
 		}

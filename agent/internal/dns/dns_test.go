@@ -176,6 +176,30 @@ func TestJoinerReadsOnlyWholeConnections(t *testing.T) {
 	}
 }
 
+func TestJoinerDoesNotMixDatagrams(t *testing.T) {
+	genuine := reply(t, "a.test.", nil, "a.test. A 192.0.2.1")
+	datagram := slices.Concat([]byte{0, Port, 0, 0, 0, byte(udpHeader + len(genuine)), 0, 0}, genuine)
+	const cut = 40 // before the address
+	one, other := netip.MustParseAddr("10.10.1.2"), netip.MustParseAddr("10.10.1.3")
+	head := Packet{Proto: protoUDP, ID: 7, Sender: one, Data: datagram[:cut], More: true}
+	for name, c := range map[string]struct {
+		sender netip.Addr
+		after  time.Duration
+		joined int
+	}{
+		"the same datagram":          {one, time.Millisecond, 1},
+		"another endpoint's":         {other, time.Millisecond, 0},
+		"after the IDs have wrapped": {one, time.Second, 0},
+	} {
+		var j Joiner
+		j.Add(head, time.Time{})
+		tail := Packet{Proto: protoUDP, ID: 7, Sender: c.sender, Data: datagram[cut:], Offset: cut}
+		if got := j.Add(tail, time.Time{}.Add(c.after)); len(got) != c.joined {
+			t.Errorf("%s: got %d messages, want %d", name, len(got), c.joined)
+		}
+	}
+}
+
 func TestJoinerIsBounded(t *testing.T) {
 	var j Joiner
 	for i := range uint32(2000) {

@@ -17,6 +17,8 @@ type Packet struct {
 	ID     uint32
 	Offset int
 	More   bool
+	// Sender is the source of an IPv4 fragment before NAT was undone: for a Service, one of its endpoints.
+	Sender netip.Addr
 }
 
 const (
@@ -27,17 +29,24 @@ const (
 
 // The limits of one Joiner.
 const (
-	mostPartial   = 64        // datagrams and connections
-	mostPieces    = 128       // of one of them, that wait for an earlier piece
-	mostBytes     = 256 << 10 // of all of them
-	fragmentsLast = 2 * time.Second
-	streamsLast   = 2 * time.Minute
+	mostPartial = 64        // datagrams and connections
+	mostPieces  = 128       // of one of them, that wait for an earlier piece
+	mostBytes   = 256 << 10 // of all of them
+	streamsLast = 2 * time.Minute
 )
+
+// fragmentsLast is too short for a resolver to use all 65,536 IDs of IPv4. It can be short because the switch passes on
+// the fragments of a datagram only when it has all of them.
+const fragmentsLast = 500 * time.Millisecond
 
 // Joiner joins the packets that one Pod receives from resolvers into messages. The zero value is ready.
 //
 // It reads a TCP connection only from its first byte on. A Pod chooses where segments begin, and can have a resolver
 // send it any bytes in a TXT record, so a message that merely starts a segment proves nothing.
+//
+// It joins only fragments of one sender. The endpoints of a resolver count their IPv4 IDs independently, so a Pod could
+// otherwise have the beginning of one's answer joined with a TXT record from another. The checksum of UDP would not
+// show that, because the Pod can choose bytes that make it fit. The IDs of IPv6 are random and have 32 bits.
 type Joiner struct {
 	partial []*partial // the oldest first
 }
@@ -58,6 +67,7 @@ type partial struct {
 
 type key struct {
 	from, to netip.Addr
+	sender   netip.Addr
 	proto    uint8
 	id       uint32 // of a datagram; of a connection, the client's port
 }
@@ -89,7 +99,7 @@ func inDatagram(udp []byte) [][]byte {
 }
 
 func (j *Joiner) addFragment(p Packet, now time.Time) [][]byte {
-	k := key{p.From, p.To, p.Proto, p.ID}
+	k := key{p.From, p.To, p.Sender, p.Proto, p.ID}
 	x := j.find(k)
 	if x == nil {
 		x = &partial{key: k, ends: now.Add(fragmentsLast)}
@@ -111,7 +121,7 @@ func (j *Joiner) addSegment(p Packet, now time.Time) (messages [][]byte) {
 	if header < tcpHeader || header > len(tcp) {
 		return nil
 	}
-	k := key{p.From, p.To, p.Proto, uint32(be.Uint16(tcp[2:]))}
+	k := key{from: p.From, to: p.To, proto: p.Proto, id: uint32(be.Uint16(tcp[2:]))}
 	if flags&(syn|rst) != 0 {
 		j.drop(func(x *partial) bool { return x.key == k })
 	}

@@ -98,7 +98,7 @@ func (d *Domains) renderPod(l *pipeline.List, pod string) (rank datapath.Precede
 			strings.Join(v.Cfg.TrustedResolvers(), ", "))
 		return rank
 	}
-	n := &pipeline.Node{Cfg: v.Cfg}
+	n := pipeline.Of(d.env.Tables)
 	for _, s := range v.SandboxesOf.Get(pod) {
 		if ofport, has := v.OFPorts.Lookup(s.HostIf); has {
 			n.DomainSubject(l, unit.CookieOf(unit.PodDomains.Of(pod)), ofport, d.ownAddresses(s), d.resolvers())

@@ -83,8 +83,9 @@ func (d *Domains) askerAt(a netip.Addr) *asker {
 }
 
 // Answer takes a frame that a trusted resolver has sent to a Pod.
-func (d *Domains) Answer(frame []byte) {
+func (d *Domains) Answer(frame []byte, sender netip.Addr) {
 	p, ok := pipeline.ReadIP(frame)
+	p.Sender = sender
 	x := d.askerAt(p.To)
 	if !ok || x == nil {
 		return
