@@ -215,4 +215,27 @@ func (c *Checker) Awaited(f sim.Flow, r sim.Result) {
 		c.blame(f, r)
 		c.awaited = false
 	}
+	if r.Denied == nil && r.Verdict == sim.Drop && !r.Arrived && c.owesFirstPacket(f) {
+		c.count++
+		if c.again(f, r, 1).Arrived {
+			c.policyFailure(f.From.Node, f, "first", "loses its first packet after an answer of DNS, and not the next")
+		}
+	}
+}
+
+// owesFirstPacket reports whether a Pod has just received the address of an external host, and nothing but its agent
+// can lose a first packet on the way there. A tunnel to an Egress node can.
+func (c *Checker) owesFirstPacket(f sim.Flow) bool {
+	n, x := f.From.Node, c.externalAt(f.To)
+	if n == nil || x == nil || !c.w.CanPeek() || n.Unquiet() != "" || c.w.Lossy() || !c.w.NetworkSettled() ||
+		c.isBalancer(x) {
+		return false
+	}
+	if leaves := c.view(n).Leaves(f.From.Pod, f.To.Is6()); leaves.Awaited || len(leaves.IPs) > 0 {
+		return false
+	}
+	return slices.ContainsFunc(c.answers, func(a *answer) bool {
+		has := slices.ContainsFunc(a.addresses, func(address dns.Address) bool { return address.Addr == f.To })
+		return has && a.owed && a.sandbox == f.From.NS && a.seen == epochsOf(n) && c.w.Now()-a.at < time.Second
+	})
 }

@@ -12,10 +12,18 @@ import (
 const domainShare = 75
 
 var (
-	domainNames    = []string{"example.com", "api.example.com", "a.b.example.com", "www.example.org"}
+	domainNames = []string{"example.com", "api.example.com", "a.b.example.com", "notexample.com",
+		"www.example.org"}
 	domainPatterns = []string{"example.com", `"*.example.com"`, "API.example.com.", `"*.b.example.com"`,
 		`"*.example.org"`}
 	domainClients = []string{"names/a", "names/b"}
+)
+
+// These rules surround those with domain names.
+const (
+	allowDNS = `{action: Accept, to: [{networks: [0.0.0.0/0, "::/0"]}], protocols: [` +
+		"{udp: {destinationPort: {number: 53}}}, {tcp: {destinationPort: {number: 53}}}]}"
+	denyHosts = `{action: Deny, to: [{networks: [172.18.0.0/16, "fd00:18::/64"]}]}`
 )
 
 // domains weaves lookups and probes by name into the other steps and their faults. Like observe, it is called when
@@ -31,6 +39,7 @@ func (g *generator) domains() {
 	g.lines = nil
 	g.domainOptions(others)
 	started := false
+	var settle lang.Line // the last one
 	for _, line := range others {
 		_, settles := line.Step.(lang.Settle)
 		switch {
@@ -44,7 +53,40 @@ func (g *generator) domains() {
 			pick(g, g.domainTraffic, g.domainTraffic, g.domainTraffic, g.domainChange)()
 		}
 		g.lines = append(g.lines, line)
+		if settles {
+			settle = line
+		}
 	}
+	if started {
+		g.domainLifetime(settle)
+	}
+}
+
+// domainLifetime follows one address from its first answer to its end. Among the other steps, a second name or a long
+// TTL nearly always hides what becomes of a single answer. It comes last, because it lets minutes pass.
+func (g *generator) domainLifetime(settle lang.Line) {
+	const client, name = "names/last", "last.example.com"
+	node := g.node()
+	g.add("external last ip=%s", g.inFamilies("172.18.0.192", "fd00:18::192"))
+	g.add("pod %s node=%s asks=yes", client, node)
+	g.applyDomainRules("Admin", 0, allowDNS, `{action: Accept, to: [{domainNames: ["*.example.com"]}]}`, denyHosts)
+	g.add("dns %s last ttl=100s %s", name, pick(g, "", "cname=edge.example.net", "pad=110", "pad=110"))
+	if g.chance(50) {
+		g.add("dns %s %s ttl=0s add", name, g.inFamilies("203.0.113.250", "2001:db8:113::250"))
+	}
+	for i, wait := range []string{"70s", "70s", "4m"} {
+		g.lines = append(g.lines, settle)
+		if i == 0 || i == 1 && g.chance(50) {
+			g.add("lookup %s %s %s %s", client, name, pick(g, "", "server=resolver"), pick(g, "", "buffer=4096"))
+		} else if i == 1 {
+			g.add("agent %s restart", node)
+			g.lines = append(g.lines, settle)
+		}
+		g.add("probe %s -> last%s", client, g.family())
+		g.add("advance %s", wait)
+		g.add("probe %s -> last%s", client, g.family())
+	}
+	g.lines = append(g.lines, settle)
 }
 
 // followsSettle reports whether only probes have come since a settle. The next probe is judged only if that stays so.
@@ -72,14 +114,8 @@ func (g *generator) domainOptions(others []lang.Line) {
 
 func (g *generator) domainSetup() {
 	host := func(name string, number int, more string) {
-		var ips []string
-		if g.opts.IPv4() {
-			ips = append(ips, fmt.Sprint("172.18.0.", number))
-		}
-		if g.opts.IPv6() {
-			ips = append(ips, fmt.Sprint("fd00:18::", number))
-		}
-		g.add("external %s ip=%s %s", name, strings.Join(ips, ","), more)
+		ips := g.inFamilies(fmt.Sprint("172.18.0.", number), fmt.Sprint("fd00:18::", number))
+		g.add("external %s ip=%s %s", name, ips, more)
 	}
 	host("resolver", 190, "serve=53/udp,53/tcp")
 	host("site", 191, "serve=8080/tcp,8080/udp,53/udp,53/tcp") // its answers are not trusted
@@ -93,7 +129,7 @@ spec:
   ports: [{name: dns, port: 53, protocol: UDP}, {name: dns-tcp, port: 53}]
 `)
 	for _, client := range domainClients {
-		g.add("pod %s node=%s asks=yes", client, g.node())
+		g.domainClient(client)
 	}
 	for _, name := range domainNames {
 		g.domainRecord(name)
@@ -101,22 +137,62 @@ spec:
 	g.domainPolicy()
 }
 
+// domainClient creates a Pod that asks. Some have fixed addresses, which their later sandboxes get again.
+func (g *generator) domainClient(client string) {
+	node := g.node()
+	if g.chance(50) {
+		g.add("pod %s node=%s asks=yes", client, node)
+		return
+	}
+	subnet, host := 1+slices.Index(g.nodes, node), 240+slices.Index(domainClients, client)
+	g.add("pod %s node=%s asks=yes ip=%s", client, node,
+		g.inFamilies(fmt.Sprintf("10.10.%d.%d", subnet, host), fmt.Sprintf("fd00:10:%d::%d", subnet, host)))
+}
+
+// inFamilies returns those of two addresses whose families the cluster has, with a comma between them.
+func (g *generator) inFamilies(v4, v6 string) string {
+	if g.opts.IPv4() && g.opts.IPv6() {
+		return v4 + "," + v6
+	}
+	return g.inFamily(v4, v6)
+}
+
 func (g *generator) domainRecord(name string) {
-	g.add("dns %s %s ttl=%s %s", name, pick(g, "ext", "site", "site,ext"), pick(g, "0s", "5s", "100s", "1h"),
+	ttl := func() string { return pick(g, "0s", "5s", "100s", "1h") }
+	hosts := pick(g, "ext", "site", "site,ext")
+	g.add("dns %s %s ttl=%s %s", name, hosts, ttl(),
 		pick(g, "", "", "", "cname=edge.example.net", "pad=3", "pad=110"))
+	if g.chance(25) { // an address with a TTL of its own
+		g.add("dns %s %s ttl=%s add", name, g.inFamilies("203.0.113.250", "2001:db8:113::250"), ttl())
+	}
+}
+
+// takeResolver has a Service take the address of the trusted external resolver, or give it back.
+func (g *generator) takeResolver() {
+	addresses := pick(g, `172.18.0.190, "fd00:18::190"`, `172.18.0.190, "fd00:18::190"`, "")
+	g.apply("taken", fmt.Sprintf(`apiVersion: v1
+kind: Service
+metadata: {name: taken, namespace: kube-system}
+spec:
+  selector: {k8s-app: kube-dns}
+  externalIPs: [%s]
+  ports: [{name: dns, port: 53, protocol: UDP}, {name: dns-tcp, port: 53}]
+`, addresses))
 }
 
 // domainPolicy allows DNS and some names, and denies the rest of the nodes' network.
 func (g *generator) domainPolicy() {
-	rules := []string{`{action: Accept, to: [{networks: [0.0.0.0/0, "::/0"]}], protocols: [` +
-		"{udp: {destinationPort: {number: 53}}}, {tcp: {destinationPort: {number: 53}}}]}"}
+	rules := []string{allowDNS}
 	for range g.between(1, 3) {
 		rules = append(rules, "{"+fields(", ", "action: Accept",
 			g.list("to", 1, 2, func() string { return "domainNames: [" + pick(g, domainPatterns...) + "]" }),
 			g.list("protocols", 0, pick(g, 0, 0, 2), func() string { return g.protocol(false) }))+"}")
 	}
-	deny := `{action: Deny, to: [{networks: [172.18.0.0/16, "fd00:18::/64"]}]}`
-	rules = slices.Insert(rules, pick(g, len(rules), len(rules), len(rules)-1), deny)
+	rules = slices.Insert(rules, pick(g, len(rules), len(rules), len(rules)-1), denyHosts)
+	g.applyDomainRules(pick(g, "Admin", "Admin", "Baseline"), pick(g, 0, 1, 256), rules...)
+}
+
+func (g *generator) applyDomainRules(tier string, priority int, rules ...string) {
 	g.apply("names", fmt.Sprintf(`apiVersion: policy.networking.k8s.io/v1beta1
 kind: ClusterNetworkPolicy
 metadata: {name: names}
@@ -125,7 +201,7 @@ spec:
   priority: %d
   subject: {pods: {namespaceSelector: {}, podSelector: {matchLabels: {asks: "yes"}}}}
   egress: [%s]
-`, pick(g, "Admin", "Admin", "Baseline"), pick(g, 0, 1, 256), strings.Join(rules, ", ")))
+`, tier, priority, strings.Join(rules, ", ")))
 }
 
 func (g *generator) domainTraffic() {
@@ -136,6 +212,7 @@ func (g *generator) domainTraffic() {
 		return
 	}
 	if g.chance(70) {
+		name = pick(g, name, name, strings.ToUpper(name))
 		g.add("lookup %s %s %s %s", client, name, pick(g, "", "", "server=resolver", "server=site"),
 			pick(g, "", "", "tcp", "buffer=512", "buffer=4096"))
 	}
@@ -146,7 +223,7 @@ func (g *generator) domainTraffic() {
 
 func (g *generator) domainChange() {
 	client := pick(g, domainClients...)
-	switch g.rng.IntN(5) {
+	switch g.rng.IntN(6) {
 	case 0:
 		g.domainPolicy()
 	case 1:
@@ -154,6 +231,10 @@ func (g *generator) domainChange() {
 	case 2:
 		g.add("pod-stop %s", client)
 		g.add("pod-start %s", client)
+	case 3:
+		if g.opts.ProxyAll { // otherwise kube-proxy would serve the address, which the agent cannot notice
+			g.takeResolver()
+		}
 	default:
 		g.domainRecord(pick(g, domainNames...))
 	}

@@ -21,7 +21,7 @@ import (
 
 // directories of scenarios, by area: where a bug is most likely to be noticed.
 var directories = map[string]string{"Egress": "egress", "Services": "services", "Pods": "pods", "OVS": "restart",
-	"Restart": "restart", "Policies": "policies", "Encryption": "encryption"}
+	"Restart": "restart", "Policies": "policies", "Encryption": "encryption", "Domains": "domains"}
 
 // trialLimit bounds one scenario or seed, because a bug can make it hang.
 const trialLimit = 90 * time.Second
