@@ -17,8 +17,8 @@ import (
 
 const flushNAT = "iptables -t nat -F"
 
-// externalIPs are removed from the hostile tenant's Services. kube-proxy lets them take over any address, which
-// Kubernetes knows as CVE-2020-8554.
+// externalIPs are removed from the hostile tenant's Services, and from the one that takes a resolver's address.
+// kube-proxy lets them take over any address, which Kubernetes knows as CVE-2020-8554.
 var externalIPs = regexp.MustCompile(`externalIPs: \[[^\]]*\]`)
 
 // generate returns the fuzzer's scenario for a seed, adapted to kube-proxy.
@@ -32,7 +32,7 @@ func generate(seed uint64, alone bool) (*lang.File, error) {
 		return nil, err
 	}
 	for i, m := range f.Files {
-		if bytes.Contains(m.Data, []byte("namespace: intruder")) {
+		if bytes.Contains(m.Data, []byte("namespace: intruder")) || bytes.Contains(m.Data, []byte("name: taken,")) {
 			f.Files[i].Data = externalIPs.ReplaceAll(m.Data, []byte("externalIPs: []"))
 		}
 	}
