@@ -67,11 +67,11 @@ func (r Resolver) fromItsPort(more ...of.Term) []of.Term {
 }
 
 // copyAnswers adds the flows that copy those replies to the agent.
-func copyAnswers(l *List, c uint64, priority uint16, r Resolver, toAgent of.Action, to ...of.Term) {
-	flow(l, c, TableCommit, priority, r.fromItsPort(to...), toAgent, of.Goto(TableOutput))
+func copyAnswers(l *List, c uint64, r Resolver, toAgent of.Action, to netip.Addr) {
+	flow(l, c, TableCommit, 241, r.fromItsPort(of.DstAddr(to)), toAgent, of.Goto(TableOutput))
 	if r.Proto == of.ProtoUDP { // no match sees the ports of a fragment, so the agent checks them
 		fragment := of.IPFrag.IsMasked(of.Num(of.FragAny), of.Num(of.FragAny))
-		flow(l, c, TableCommit, priority, append(r.from(to...), fragment), toAgent, of.Goto(TableOutput))
+		flow(l, c, TableCommit, 241, r.from(of.DstAddr(to), fragment), toAgent, of.Goto(TableOutput))
 	}
 }
 
@@ -107,7 +107,7 @@ func (n *Node) DomainSubject(l *List, c uint64, ofport uint32, ips []netip.Prefi
 			if r.Address.Is6() != ip.Addr().Is6() {
 				continue
 			}
-			copyAnswers(l, c, 241, r, answer, of.DstAddr(ip.Addr()))
+			copyAnswers(l, c, r, answer, ip.Addr())
 			if r.Proto == of.ProtoTCP {
 				copyHandshake(l, c, r, answer, ip.Addr())
 			}
@@ -125,10 +125,14 @@ func (n *Node) DomainSubject(l *List, c uint64, ofport uint32, ips []netip.Prefi
 }
 
 // AllAnswers adds the flows that copy the answers for all Pods, so that records of their connections can show names.
+// Such an answer counts if a rule applies later. So segments and fragments are left out: only the flows of
+// DomainSubject keep a Pod from having them joined wrongly.
 func (n *Node) AllAnswers(l *List, c uint64, resolvers []Resolver) {
 	answer := toAgentBy(l, meterAnswers, userdataAnswer)
 	for _, r := range resolvers {
-		copyAnswers(l, c, 240, r, answer)
+		if r.Proto == of.ProtoUDP {
+			flow(l, c, TableCommit, 240, r.fromItsPort(), answer, of.Goto(TableOutput))
+		}
 	}
 }
 

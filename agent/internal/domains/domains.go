@@ -66,7 +66,12 @@ func New(env *tables.Env) *Domains {
 			d.forgetAsker(x)
 		}
 	})
-	s.Domains.Follow(func(pod string, _, patterns []string, _, _ bool) { d.promote(pod, patterns) })
+	s.Domains.Follow(func(pod string, _, patterns []string, had, _ bool) {
+		if !had {
+			d.forgetPieces(pod)
+		}
+		d.promote(pod, patterns)
+	})
 	s.NameOf, s.IsFresh, s.OnOpened = d.nameOf, d.isFresh, d.opened
 
 	if env.Cfg.HasPolicies() {

@@ -168,6 +168,18 @@ func (d *Domains) promote(pod string, patterns []string) {
 	}
 }
 
+// forgetPieces forgets the connections and fragments of a Pod from when a rule last applied to it. Handshakes were not
+// copied since then.
+func (d *Domains) forgetPieces(pod string) {
+	for _, s := range d.state.View.SandboxesOf.Peek(pod) {
+		for _, ip := range s.IPs {
+			if x := d.askers[ip.Addr()]; x != nil {
+				x.joiner = dns.Joiner{}
+			}
+		}
+	}
+}
+
 // remember makes an address the newest one of a sandbox, and keeps it for at least a lifetime.
 func (d *Domains) remember(x *asker, in *list.List, r pipeline.Remembered, lifetime time.Duration) *entry {
 	e := &entry{Remembered: r, learned: d.env.Clock.Now()}
