@@ -142,7 +142,10 @@ func control(c syscall.Conn, f func(fd int) error) error {
 // judge turns what a socket says into a verdict; an error that is not about the network stays one.
 func judge(err error) (Result, error) {
 	var timeout net.Error
+	var call *os.SyscallError
 	switch {
+	case errors.As(err, &call) && call.Syscall == "connect" && errors.Is(err, syscall.EINVAL): // a blackhole route
+		return Result{Verdict: Drop, Note: err.Error()}, nil
 	case errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE):
 		return Result{Verdict: Reject, Reset: errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE),
 			Note: err.Error()}, nil
