@@ -220,8 +220,8 @@ test-kernel: ## Run five scenarios that way: switch restarts, direct server retu
 
 test-encryption: build kernel-tools ## Test WireGuard that way: the driver, a capture of the wire, and the rollout
 	$(GO) build -o bin/ ./internal/real/guest/exec
-	TOWTANK_PROGRAMS=$(CURDIR)/bin $(GO) test -count=1 -p 1 -timeout 1h -run 'AllowedIPs|EncryptionOnTheWire' \
-		-exec $(CURDIR)/bin/exec ./datapath/linux ./e2e/netns
+	TOWTANK_PROGRAMS=$(CURDIR)/bin $(GO) test -count=1 -p 1 -timeout 1h \
+		-run 'AllowedIPs|EncryptionOnTheWire|LongestDenied' -exec $(CURDIR)/bin/exec ./datapath/linux ./e2e/netns
 	$(MAKE) e2e-kernel KERNEL="--jobs 1" SCENARIOS="$(shell grep ^scenarios/encryption e2e/kernel.txt)"
 
 # It tests PIPELINES random pipelines with 100 packets each, and HOSTS random hosts with 60 packets and 10 connections
