@@ -230,7 +230,7 @@ func (c *Checker) mayVanish(a reference.Leaving, holders map[netip.Addr][]string
 		return a.Awaited
 	}
 	for _, o := range c.w.Kube.List(kube.KindEgress) {
-		if eg := o.(*v1beta1.Egress); eg.Name == a.Egress && eg.Spec.Bandwidth != nil {
+		if eg := o.(*v1beta1.Egress); eg.Name == a.Egress && (eg.Spec.Bandwidth != nil || c.hasNoPeer(eg)) {
 			return true
 		}
 	}

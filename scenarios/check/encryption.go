@@ -2,8 +2,11 @@ package check
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 
+	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/config"
 	"towtank/datapath"
 	"towtank/datapath/host"
 	"towtank/sim"
@@ -68,6 +71,21 @@ func (b BadFrames) Unencrypted(node, why string, p *packet.Packet) []Result {
 	}
 	b[k] = true
 	return []Result{{ID: 14, Node: node, Detail: fmt.Sprintf("%s: %s", why, p)}}
+}
+
+// hasNoPeer reports whether encryption is required, and no node has all the static addresses of an Egress. Its status
+// then names no node for which the others could encrypt.
+func (c *Checker) hasNoPeer(eg *v1beta1.Egress) bool {
+	requires := func(n *sim.Node) bool { return n.Encryption() == config.EncryptionRequired }
+	hasAll := func(n *sim.Node) bool {
+		return !slices.ContainsFunc(eg.Spec.EgressIPs, func(text string) bool {
+			a, err := netip.ParseAddr(text)
+			return err == nil && !n.Netns().HasAddress(a)
+		})
+	}
+	nodes := c.w.Nodes()
+	return len(eg.Spec.ExternalIPPools) == 0 && slices.ContainsFunc(nodes, requires) &&
+		!slices.ContainsFunc(nodes, hasAll)
 }
 
 // withoutKeys is dump with the names of nodes in place of their current public keys, which change with every boot.
