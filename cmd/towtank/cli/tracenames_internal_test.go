@@ -52,12 +52,17 @@ func TestTraceByNameInManifests(t *testing.T) {
 ---
 {apiVersion: policy.networking.k8s.io/v1beta1, kind: ClusterNetworkPolicy, metadata: {name: late}, spec: {tier: Admin,
   priority: 3, subject: {namespaces: {}}, egress: [{action: Accept, to: [{domainNames: [late.example.com]}]}]}}
+---
+{apiVersion: policy.networking.k8s.io/v1beta1, kind: ClusterNetworkPolicy, metadata: {name: ssh}, spec: {tier: Admin,
+  priority: 0, subject: {namespaces: {}},
+  egress: [{action: Deny, to: [{networks: [60.0.0.0/8]}], protocols: [{tcp: {destinationPort: {number: 22}}}]}]}}
 `
 	file := filepath.Join(t.TempDir(), "shop.yaml")
 	NewWithT(t).Expect(os.WriteFile(file, []byte(text), 0o600)).To(Succeed())
 	traces(t, file, tracedNames)
 	traces(t, file, map[string]string{
 		"default/client pay:443":              `-> pay.default.svc.cluster.local:443 .* alias of .* verdict: drop`,
+		"default/client api.example.com:22":   `may have an address in 60.0.0.0/8.* verdict: unknown`,
 		"default/client old.cdn.example:443":  `52.2.2.2 .* hostAliases.* verdict: drop`,
 		"default/client late.example.com:443": `matches late.example.com, but it comes later .* verdict: drop`,
 	})

@@ -128,18 +128,21 @@ func (h *hosts) named(namespace, word string, setting role) (dial, bool) {
 		port = 0
 	}
 	// "web:" is a key, and "web:latest" is an image. A port may be a variable, though.
-	if hasPort && port == 0 && number != unknownValue && !strings.HasPrefix(number, "$") ||
-		strings.ContainsFunc(host, func(r rune) bool { return !inName(r) }) {
+	malformed := hasPort && port == 0 && number != unknownValue && !strings.HasPrefix(number, "$") ||
+		strings.ContainsFunc(host, func(r rune) bool { return !inName(r) })
+	svc, qualified := h.resolve(namespace, host)
+	// An @ after a slash is usually part of the path. It ends a password with a slash only if the text before the slash
+	// is no plausible host, or if the URL is that of a database, whose path has no @.
+	isPlausible := !malformed && (svc != nil || strings.Contains(host, ".") && !isDatabase(scheme))
+	before, _, _ := strings.Cut(rest, "?")
+	at := strings.LastIndexByte(before, '@')
+	if !isPlausible && at >= 0 && strings.Contains(before[:at], "/") && !strings.Contains(scheme, "http") {
+		return h.named(namespace, scheme+"://"+rest[at+1:], setting)
+	}
+	if malformed {
 		return dial{}, false
 	}
-	svc, qualified := h.resolve(namespace, host)
 	if svc == nil {
-		// The password in the URL of a database may have a slash. In a URL of the web, the path may have an @.
-		before, _, _ := strings.Cut(rest, "?")
-		at := strings.LastIndexByte(before, '@')
-		if at >= 0 && strings.Contains(before[:at], "/") && !strings.Contains(scheme, "http") {
-			return h.named(namespace, scheme+"://"+rest[at+1:], setting)
-		}
 		d := dial{host: strings.TrimSuffix(strings.ToLower(host), "."), port: int(port)}
 		if isURL && !hasPort {
 			d.port = map[string]int{"http": 80, "https": 443}[scheme]
@@ -151,6 +154,12 @@ func (h *hosts) named(namespace, word string, setting role) (dial, bool) {
 	// "redis:7" is an image, unless the Service has that port.
 	offered := port != 0 && (h.ports[d] || len(svc.List("spec", "ports")) == 0)
 	return d, isURL || qualified || offered || setting == hostValue
+}
+
+// isDatabase reports whether the scheme of a URL, such as jdbc:postgresql, is that of a common database or broker.
+func isDatabase(scheme string) bool {
+	return slices.ContainsFunc([]string{"postgres", "mysql", "mariadb", "mongodb", "redis", "amqp"},
+		func(name string) bool { return strings.Contains(scheme, name) })
 }
 
 // resolve looks a host up as the cluster's DNS does. qualified is set if the host is more than a Service's bare name.

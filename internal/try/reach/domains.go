@@ -68,14 +68,7 @@ func findDomains(q *asked, clusters []*cluster, rules []*rule, regions []*region
 		if !entries[entry] {
 			continue
 		}
-		d := &domain{entry: entry, host: hostFor(entry), region: &region{}, alias: first.aliasNamed(entry)}
-		d.needsDot = d.alias == nil && !(hasCommonEnding(entry) && first.isOutsideName(entry))
-		for name, object := range first.Plan.ServedNames {
-			if netpol.DomainMatches(name, d.host) {
-				d.servedBy = max(d.servedBy, object)
-			}
-		}
-		first.findPlaces(d, regions)
+		d := first.newDomain(entry, regions)
 		for family := range farAway {
 			if a := spare.anywhere(family); a.IsValid() {
 				d.addrs = append(d.addrs, a)
@@ -98,6 +91,19 @@ func findDomains(q *asked, clusters []*cluster, rules []*rule, regions []*region
 	}
 }
 
+// newDomain returns a name with the places of its real addresses. It has no made-up addresses and no ports yet.
+func (c *cluster) newDomain(entry string, regions []*region) *domain {
+	d := &domain{entry: entry, host: hostFor(entry), region: &region{}, alias: c.aliasNamed(entry)}
+	d.needsDot = d.alias == nil && !(c.looksOutside(entry) && c.isOutsideName(entry))
+	for name, object := range c.Plan.ServedNames {
+		if netpol.DomainMatches(name, d.host) {
+			d.servedBy = max(d.servedBy, object)
+		}
+	}
+	c.findPlaces(d, regions)
+	return d
+}
+
 // aliasRules returns the full names of the ExternalName Services as rules, so that they are dialled. Without rules for
 // domain names, nothing tells these hosts from the rest of the outside.
 func (c *cluster) aliasRules() (out []*rule) {
@@ -105,15 +111,17 @@ func (c *cluster) aliasRules() (out []*rule) {
 		return nil
 	}
 	for _, svc := range c.aliases() {
-		if !c.tried(svc.Namespace) {
-			continue
-		}
 		name := []string{c.fullName(svc)}
-		out = append(out, &rule{domains: name, ports: portsOf(svc)})
+		isTested := c.tried(svc.Namespace)
 		for _, e := range cmp.Or(c.Expect, &Expectations{}).lines {
-			if e.to.isService(svc) && e.to.port.protocol != "" {
+			isHost := e.to.isHostOf(svc)
+			isTested = isTested || isHost
+			if (isHost || e.to.isService(svc) && c.tried(svc.Namespace)) && e.to.port.protocol != "" {
 				out = append(out, &rule{domains: name, ports: []ports{e.to.port}})
 			}
+		}
+		if isTested {
+			out = append(out, &rule{domains: name, ports: portsOf(svc)})
 		}
 	}
 	return out
@@ -236,7 +244,7 @@ func (c *cluster) domains() {
 		return
 	}
 	c.t.Assumed = append(c.t.Assumed, "no two domain names share an address, and no public name has an address in a "+
-		"private or link-local network, or in the cluster")
+		"link-local network or in the cluster, or in a private network unless a deny line has the name")
 	for _, d := range c.asked.domains {
 		for _, piece := range d.region.ports {
 			c.domainLine(&line{domain: d, port: piece, dialled: single(piece.first, piece.protocol)})

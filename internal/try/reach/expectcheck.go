@@ -287,9 +287,7 @@ func (c *cluster) check(earlier *cluster) {
 			}
 		}
 		for _, o := range openedByName(c.Expect.lines, l, clientsOf) {
-			unmet[o.expectation] = union(unmet[o.expectation], fmt.Sprintf("a rule lets %s reach %s, which %s. Deny "+
-				"the network before that rule, or allow the name above this line.",
-				strings.Join(c.names(o.clients, l), ", "), l.target, o.at))
+			unmet[o.expectation] = union(unmet[o.expectation], c.describeOpening(o, l))
 		}
 	}
 	for _, e := range c.Expect.lines {

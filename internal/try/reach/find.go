@@ -29,6 +29,9 @@ type Options struct {
 	Namespace string
 	// Expect, if set, says which connections must work and which must not.
 	Expect *Expectations
+
+	// byName is set if policies with domain names are being suggested.
+	byName bool
 }
 
 // Find tries who reaches whom in a simulation. It adds the rules of host ports to its nodes, and some neighbours.
@@ -44,7 +47,8 @@ func Find(live *scenarios.Live, o Options) (*Table, error) {
 // Compare tries two simulations with the same neighbours, at the same addresses and ports, and says who loses or gains
 // a connection. The table is that of the newer one, and its map shows the changes.
 func Compare(before, after *scenarios.Live, earlier *plan.Plan, o Options) (*Table, *Changes, error) {
-	was, is := newCluster(before, Options{earlier, o.Namespace, o.Expect}), newCluster(after, o)
+	was := newCluster(before, Options{Plan: earlier, Namespace: o.Namespace, Expect: o.Expect})
+	is := newCluster(after, o)
 	was.otherLabels, is.otherLabels = is.labelsOfBarePods(), was.labelsOfBarePods()
 	if len(was.otherLabels)+len(is.otherLabels) > 0 {
 		was.read()

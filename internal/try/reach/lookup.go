@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/datapath"
+	"towtank/internal/netpol"
 	"towtank/internal/try/plan"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
@@ -194,6 +195,21 @@ type Lookup struct {
 	Failed bool
 	// Pinned is set if the address is from the client's hostAliases.
 	Pinned bool
+
+	// doubtAddress is set if the address is made up.
+	doubtAddress func(*outcome, ports)
+}
+
+// Doubt says why the name's real address may get another verdict than the made-up one in a flow, or returns "".
+func (l Lookup) Doubt(f sim.Flow) string {
+	o := &outcome{}
+	if l.doubtAddress != nil {
+		l.doubtAddress(o, ports{protocol: netpol.Protocol(f.Proto), first: f.Port, last: f.Port})
+	}
+	if len(o.doubts) == 0 {
+		return ""
+	}
+	return o.doubts[0].text()
 }
 
 // LookUp has a client look up a name, if it is a Pod. Unless an address is given, it makes one up.
@@ -201,12 +217,12 @@ func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Ad
 	c := newCluster(live, Options{Plan: p})
 	c.asked = &asked{}
 	out := Lookup{Address: at}
+	var rules [2][]*rule
+	for _, policy := range c.index.all {
+		rules[egress] = append(rules[egress], policy.rules[egress]...)
+	}
 	if !at.IsValid() {
-		var rules []*rule
-		for _, policy := range c.index.all {
-			rules = append(rules, policy.rules[egress]...)
-		}
-		out.Address = newSpares([]*cluster{c}, rules, nil).anywhere(map[bool]int{true: 1}[v6])
+		out.Address = newSpares([]*cluster{c}, rules[egress], nil).anywhere(map[bool]int{true: 1}[v6])
 	}
 	from := c.pods[client]
 	if from == nil || from.kind.hostNetwork || from.source == nil || !out.Address.IsValid() {
@@ -236,6 +252,11 @@ func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Ad
 	}
 	if why := c.untrusted(from); why != nil && !out.Failed && c.allowedName(name).has(from.index) {
 		out.Unknown = why.text()
+	}
+	if !at.IsValid() && !out.Failed {
+		d := c.newDomain(name, findRegions([]*cluster{c}, rules))
+		d.addrs = []netip.Addr{out.Address}
+		out.doubtAddress = func(o *outcome, port ports) { c.doubtAddress(o, from, d, port, c.mayUseName(from, d, port)) }
 	}
 	if out.Server != "" && !out.Failed {
 		server := lang.Address{Kind: lang.AddrService, Namespace: c.dns.service.Namespace, Name: c.dns.service.Name}

@@ -1,9 +1,11 @@
 package reach
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
+	"strconv"
 
 	"towtank/internal/netpol"
 )
@@ -17,6 +19,8 @@ type place struct {
 	// addr is treated like the whole place.
 	addr  netip.Addr
 	known bool
+	// unlikely is set for a private network and a public name. It matters only if a rule there allows the connection.
+	unlikely bool
 }
 
 func (p place) String() string {
@@ -37,14 +41,15 @@ func knownPlaces(addrs []netip.Addr) (out []place) {
 }
 
 var (
-	// reservedNetworks have no host with a name, and localNetworks only hosts whose names have one of the localEndings.
+	// reservedNetworks have no host with a name. The names of hosts in localNetworks usually have one of localEndings.
 	reservedNetworks = prefixes("169.254.0.0/16", "192.0.0.0/24", "198.18.0.0/15")
 	localNetworks    = slices.Concat(private[0], private[1], prefixes("100.64.0.0/10"))
 	localEndings     = []string{"internal", "local", "corp", "lan"}
 )
 
 // findPlaces lists where a name may have its addresses. In an IP family for which a recording or a bundle has
-// addresses of the name, these are the only places.
+// addresses of the name, these are the only places. A public name may have a private address, as that of a cloud's
+// database often does, so private networks are included if a deny line depends on the name.
 func (c *cluster) findPlaces(d *domain, regions []*region) {
 	var known []netip.Addr
 	for _, s := range c.seenNames {
@@ -62,20 +67,27 @@ func (c *cluster) findPlaces(d *domain, regions []*region) {
 	if d.alias != nil {
 		ending = lastLabel(d.alias.Spec.ExternalName)
 	}
-	if !slices.Contains(localEndings, ending) {
-		excluded = append(excluded, localNetworks...)
-	}
+	isLocal, isDenied := slices.Contains(localEndings, ending), c.isDeniedByName(d)
 	for _, at := range c.Plan.APIServer {
 		excluded = append(excluded, alone(at.Addr()))
 	}
 	isPossible := func(network netip.Prefix) bool {
 		return !slices.ContainsFunc(excluded, func(e netip.Prefix) bool { return within(network, e) })
 	}
+	isLikely := func(network netip.Prefix) bool {
+		isPrivate := slices.ContainsFunc(localNetworks, func(e netip.Prefix) bool { return within(network, e) })
+		return isPossible(network) && (isLocal || !isPrivate)
+	}
 	for _, r := range regions {
 		all := append([]netip.Prefix{r.network}, r.alike...)
 		isKnown := slices.ContainsFunc(known, func(a netip.Addr) bool { return a.Is6() == r.addr.Is6() })
-		if i := slices.IndexFunc(all, isPossible); i >= 0 && !isKnown && !r.ofMachine {
+		if isKnown || r.ofMachine {
+			continue
+		}
+		if i := slices.IndexFunc(all, isLikely); i >= 0 {
 			d.places = append(d.places, place{network: all[i], addr: r.addr})
+		} else if i := slices.IndexFunc(all, isPossible); i >= 0 && isDenied {
+			d.places = append(d.places, place{network: all[i], addr: r.addr, unlikely: true})
 		}
 	}
 }
@@ -114,6 +126,41 @@ func (c *cluster) allowedByAddress(k exitKey) bool {
 	return allowed
 }
 
+// portPlaces groups the places that the egress rules for one port treat alike, so that each group is judged once.
+type portPlaces struct {
+	rules []*exitRule
+	// first has an address of each group, by the rules that contain it. standIn has that address for each member.
+	first   map[string]netip.Addr
+	standIn map[netip.Addr]netip.Addr
+}
+
+func (c *cluster) placesOn(port ports) *portPlaces {
+	if c.byPort[port] == nil {
+		g := &portPlaces{first: map[string]netip.Addr{}, standIn: map[netip.Addr]netip.Addr{}}
+		for _, x := range c.index.toAddresses {
+			if x.at(port.first, port.protocol, nil) {
+				g.rules = append(g.rules, x)
+			}
+		}
+		c.byPort[port] = g
+	}
+	return c.byPort[port]
+}
+
+// like returns an address that the rules treat like a given one, which must not be that of a Pod or a node.
+func (g *portPlaces) like(a netip.Addr) netip.Addr {
+	if found, ok := g.standIn[a]; ok {
+		return found
+	}
+	key := strconv.AppendBool(nil, a.Is6())
+	for _, x := range g.rules {
+		key = strconv.AppendBool(key, x.networks.contains(a))
+	}
+	found := cmp.Or(g.first[string(key)], a)
+	g.first[string(key)], g.standIn[a] = found, found
+	return found
+}
+
 // doubtAddress adds a doubt to the outcome of a name if its real address may get another verdict than the made-up one.
 // With byName, the Pod has a rule for the name, and has received an answer.
 func (c *cluster) doubtAddress(o *outcome, p *pod, d *domain, port ports, byName bool) {
@@ -128,22 +175,34 @@ func (c *cluster) doubtAddress(o *outcome, p *pod, d *domain, port ports, byName
 	if pinned := c.pinned(p, d.host); pinned != nil {
 		places = knownPlaces(pinned)
 	}
-	allowed := func(a netip.Addr) bool {
-		k := exitKey{p, a, port}
-		return c.allowedByAddress(k) || byName && !c.answered(names...).Judge(netpol.Egress, k.connection()).Deny
+	type verdict struct{ allowed, needsName bool }
+	verdicts, groups := map[netip.Addr]verdict{}, c.placesOn(port)
+	judge := func(at place) verdict {
+		k := exitKey{p, at.addr, port}
+		if !at.known && c.nodeAt[at.addr] == nil {
+			k.to = groups.like(at.addr)
+		}
+		v, ok := verdicts[k.to]
+		if !ok {
+			byAddress := c.allowedByAddress(k)
+			v.needsName = !byAddress && byName && !c.answered(names...).Judge(netpol.Egress, k.connection()).Deny
+			v.allowed = byAddress || v.needsName
+			verdicts[k.to] = v
+		}
+		return v
 	}
 	var doubt *cause
 	for _, madeUp := range d.addrs {
-		simulated := allowed(madeUp)
+		simulated := judge(place{addr: madeUp}).allowed
 		for _, at := range places {
-			if at.addr.Is6() != madeUp.Is6() || !p.hasFamily(at.addr) {
+			if at.addr.Is6() != madeUp.Is6() || !p.hasFamily(at.addr) || at.unlikely && simulated {
 				continue
 			}
-			k, real := exitKey{p, at.addr, port}, allowed(at.addr)
-			if real && !c.allowedByAddress(k) {
+			k, real := exitKey{p, at.addr, port}, judge(at)
+			if real.needsName && !at.unlikely {
 				o.opens = append(o.opens, at)
 			}
-			if real != simulated && doubt == nil {
+			if real.allowed != simulated && doubt == nil {
 				doubt = because(Unknown, "The name %s. There, %s", at, verdictAt(c.answered(names...), k))
 			}
 		}
@@ -178,47 +237,4 @@ func (o *outcome) asSimulated() *outcome {
 	same := *o
 	same.doubts = slices.DeleteFunc(slices.Clone(o.doubts), ofAddress)
 	return &same
-}
-
-// isMetBy reports whether an outcome is as an expectation demands. For a target such as outside, it does not matter
-// where a name is: the networks have lines of their own, and openedByName finds what a name adds to them.
-func (e *expectation) isMetBy(o *outcome) bool {
-	if e.to.exits() != nil {
-		o = o.asSimulated()
-	}
-	return o.meets(e.verb)
-}
-
-// opening is a place that an expectation denies to some clients, and that a rule opens to them by a name.
-type opening struct {
-	*expectation
-	clients set
-	at      place
-}
-
-// openedByName returns the denied networks that the name of a line may open, unless an earlier expectation is about it.
-func openedByName(lines []*expectation, l *line, clientsOf func(pattern) set) (out []opening) {
-	left := l.where(func(o *outcome) bool { return len(o.opens) > 0 })
-	for _, e := range lines {
-		if left.empty() {
-			break
-		}
-		clients, isAbout := clientsOf(e.from).and(left), e.isAbout(part{line: l})
-		isDenied := func(at place) bool {
-			return slices.ContainsFunc(e.to.exits(), func(n netip.Prefix) bool { return n.Contains(at.addr) })
-		}
-		for _, g := range l.groups {
-			reported := isAbout && !e.isMetBy(g.outcome)
-			if e.verb != deny || reported || !e.to.hasPort(l.port) || g.clients.and(clients).empty() {
-				continue
-			}
-			if i := slices.IndexFunc(g.opens, isDenied); i >= 0 {
-				out = append(out, opening{e, g.clients.and(clients), g.opens[i]})
-			}
-		}
-		if isAbout {
-			left = left.without(clients)
-		}
-	}
-	return out
 }

@@ -14,8 +14,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// Rules and recordings have complete names, as in a DNS query, and isClusterName sorts those. People and containers
-// also use the short names of Services, which a Pod's search list completes, and isOutsideName sorts those.
+// This file decides whether a name is inside or outside the cluster. Use isClusterName for names from rules and
+// recordings, which are always fully qualified. Use isOutsideName for names from expectations, the command line and
+// the configuration of containers, which may be short names of Services, such as db.prod.
 
 var domainSyntax = regexp.MustCompile(`^(\*\.)?([a-z0-9]([-\w]{0,61}[a-z0-9])?\.)+[a-z0-9]([-\w]{0,61}[a-z0-9])?$`)
 
@@ -50,7 +51,7 @@ func (c *cluster) allowedName(host string) (out set) {
 }
 
 var (
-	commonEndings = strings.Fields("com net org edu gov info biz xyz cloud goog aws internal example")
+	commonEndings = strings.Fields("com net org edu gov mil info biz xyz tech online cloud goog aws internal example")
 	// namespaceEndings have two letters like a country code, but are more often the names of namespaces or Services.
 	namespaceEndings = strings.Fields("qa ci cd db ml mq ns ui")
 )
@@ -89,7 +90,24 @@ func (c *cluster) isOutsideName(name string) bool {
 	case slices.ContainsFunc(c.index.toDomains, func(x *exitRule) bool { return x.hasDomain(hostFor(name)) }):
 		return true
 	}
-	return hasCommonEnding(name) && c.namespaces[lastLabel(name)] == nil
+	return c.looksOutside(name)
+}
+
+// statefulPodName matches a name that starts like that of a StatefulSet's Pod, such as db-0.postgres.prod.
+var statefulPodName = regexp.MustCompile(`^[^.]+-\d+\.[^.]+\.[^.]+$`)
+
+// looksOutside reports whether the form of a name suggests a host outside the cluster.
+func (c *cluster) looksOutside(name string) bool {
+	last, labels := lastLabel(name), strings.Split(name, ".")
+	switch {
+	case c.namespaces[last] != nil, slices.Contains(namespaceEndings, last):
+		return false
+	case hasCommonEnding(name):
+		return true
+	case c.serviceNamed(labels[0]+"."+labels[1]) != nil: // a misspelt full name, such as db.prod.scv
+		return false
+	}
+	return slices.Contains(localEndings, last) || len(labels) > 2 && !statefulPodName.MatchString(name)
 }
 
 // IsOutsideName reports whether a name is treated as that of a host outside the cluster.

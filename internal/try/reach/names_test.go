@@ -173,8 +173,8 @@ func TestWhichNamesAreOutside(t *testing.T) {
 		limited("odd", "", acceptNames("140.82.112.3, postgres.eu"))
 	table := checkLines(t, input,
 		verdictOf{"allow default/web -> get.pkg.dev:443", ""},
-		verdictOf{"deny default/web -> other.pkg.dev", noTarget},
-		verdictOf{"deny default/web -> other.pkg.dev.", ""},
+		verdictOf{"deny default/web -> pkg.dev", noTarget},
+		verdictOf{"deny default/web -> pkg.dev.", ""},
 		verdictOf{"deny default/web -> postgres.eu", noTarget},
 		verdictOf{"deny default/web -> postgress.eu", noTarget},
 		verdictOf{"deny default/web -> db-0.postgres.eu", noTarget},
@@ -189,6 +189,74 @@ func TestWhichNamesAreOutside(t *testing.T) {
 		verdictOf{"deny default/web -> outside", "idx.svc.pinecone.io on 443/tcp is ✓"})
 	matches(t, table.String(), []string{`a.b.1x on 443/tcp is ✓`, `140.82.112.3 is not a domain name`,
 		`postgres.eu does not match Service eu/postgres`, `only IPv4 was tested`})
+}
+
+func TestNamesWithoutARule(t *testing.T) {
+	const noTarget = "the input has no target"
+	checkLines(t, client("web")+object("v1", "Service", "postgres, namespace: prod", "spec: {ports: [{port: 5432}]}"),
+		verdictOf{"allow default/web -> pkg.go.dev:443, hooks.foo.app:443, db.corp:5432", ""},
+		verdictOf{"deny default/web -> db.qa", noTarget},
+		verdictOf{"deny default/web -> main.postgres.prod", noTarget},
+		verdictOf{"deny default/web -> db-0.postgres.prdo", noTarget},
+		verdictOf{"deny default/web -> postgres.prod.scv", noTarget})
+}
+
+func TestDeniedNameMayBePrivate(t *testing.T) {
+	input := twoNodes + limited("sql", "", onNetwork("Accept", "172.20.0.0/16", 5432),
+		onNetwork("Accept", "169.254.0.0/16", 80), onNetwork("Accept", "10.96.0.10/32", 80)) +
+		limited("guarded", "", onNetwork("Deny", "172.16.0.0/12", 0), acceptNames("db.example.com")) +
+		limited("plain", "", acceptNames("db.example.com"))
+	checkLines(t, input,
+		verdictOf{"deny default/sql -> db.example.com:5432", "may have an address in 172.20.0.0/16"},
+		verdictOf{"deny default/sql -> db.example.com:80", ""},
+		verdictOf{"allow default/guarded -> db.example.com:443", ""},
+		verdictOf{"deny default/plain -> 172.20.0.0/16", ""})
+}
+
+// Networks that the rules of a port treat alike are judged once, and the result applies to each of them.
+func TestAlikePlaces(t *testing.T) {
+	input := twoNodes + limited("web", "", onNetwork("Deny", "52.3.0.0/16", 80), onNetwork("Deny", "52.4.0.0/16", 443),
+		acceptNames("api.example.com"))
+	checkLines(t, input,
+		verdictOf{"deny default/web -> 52.1.0.0/16", "api.example.com, which may have an address in 52.1.0.0/16"},
+		verdictOf{"deny default/web -> 52.3.0.0/16", "api.example.com, which may have an address in 52.3.0.0/16"},
+		verdictOf{"deny default/web -> 52.4.0.0/16", ""},
+		verdictOf{"allow default/web -> api.example.com:443", "in 52.4.0.0/16"})
+}
+
+func TestDeniedHostOfAnAlias(t *testing.T) {
+	const alias = "{action: Accept, to: [{domainNames: [git.default.svc.cluster.local]}]},"
+	input := limited("web", "", alias) + limited("job", "", alias) + limited("closed", "") + client("free") +
+		object("v1", "Service", "git", "spec: {type: ExternalName, externalName: git.example.com}")
+	checkLines(t, input,
+		verdictOf{"deny default/web -> git.example.com:22", "Service default/git is an alias"},
+		verdictOf{"deny default/job -> *.example.com", "Service default/git is an alias"})
+	checkLines(t, input,
+		verdictOf{"allow default/job, default/web -> svc/default/git", ""},
+		verdictOf{"allow default/free -> git.example.com", ""},
+		verdictOf{"deny default/* -> git.example.com", ""})
+}
+
+func TestRecordedNamesMatterOnlyIfUsed(t *testing.T) {
+	file := seen.File{Nodes: []seen.Node{{Name: "n1", Seconds: 90}}, Connections: []seen.Count{
+		usedByName("web", "a.example.com", "52.1.1.1", 443), usedByName("web", "a.example.com", "52.1.1.2", 443)}}
+	rec, err := recording.Read(recording.File{Name: "seen.json", Data: file.Encode()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	rec.OtherNames = []seen.Count{rec.Connections[0]}
+	rec.OtherNames[0].Server.Name = "b.example.com"
+	for rule, want := range map[string][]string{
+		"":                           {`-> 52.1.1.1:443, used`, `1 kept, 1 lost`},
+		acceptNames("a.example.com"): {`-> b.example.com:443 at 52.1.1.1, used`, `1 kept, 1 lost`},
+	} {
+		p, live := build(t, limited("web", "", onNetwork("Accept", "52.1.1.2/32", 0), rule), 1)
+		result, err := reach.Replay(live, reach.Options{Plan: p}, rec, false)
+		if err != nil {
+			t.Fatal(err)
+		}
+		matches(t, result.String(), want)
+	}
 }
 
 func TestAnswersThatMayNotCount(t *testing.T) {
@@ -253,11 +321,15 @@ func TestExternalNames(t *testing.T) {
 func TestWarningsOfNeededHosts(t *testing.T) {
 	env := "image: x, env: [{name: DB_URL, value: 'postgres://admin.co/pw@db.example.com/x'}, " +
 		"{name: DOC, value: 'http://www.w3.org/2001/XMLSchema'}, {name: C_HOST, value: redis.qa}, " +
+		"{name: A, value: 'postgres://u:pa/ss@db1.example.com:5432/x'}, " +
+		"{name: B, value: 'oci://quay.io/a@sha256:ab'}, " +
+		"{name: C, value: 'git+ssh://git@git.example.com:22/org/repo.git@v1.2'}, " +
 		"{name: SSH_KNOWN_HOSTS, value: 'gitlab.com ssh-rsa AAAA'}],"
 	input := strings.Replace(limited("web", "serviceAccountName: robot,", acceptNames("a.example.com")), "image: x,",
 		env, 1) + limited("job", "") + object("rbac.authorization.k8s.io/v1", "RoleBinding", "read",
 		"subjects: [{kind: ServiceAccount, name: robot}]")
 	matches(t, strings.Join(try(t, input, 1).Warnings, "\n"), []string{`dial db.example.com \(env DB_URL\)`,
+		`dial db1.example.com:5432 `, `dial quay.io `, `dial git.example.com:22 `,
 		`!admin.co|w3.org|redis.qa|gitlab.com`, `API server is cut off .*: Deployment default/web\. `})
 }
 

@@ -106,7 +106,7 @@ type Need struct {
 // FindNeeds finds what is needed in a cluster. With o.Namespace only that namespace gets policies. Otherwise those of
 // the input's manifests do or, if it has only a cluster, all that do not belong to Kubernetes itself.
 func FindNeeds(live *scenarios.Live, o Options, sources Sources) (*Needs, error) {
-	o.Expect = sources.Expect
+	o.Expect, o.byName = sources.Expect, sources.DomainNames
 	r, err := newReplay(live, o, sources.Seen, true)
 	if err != nil {
 		return nil, err

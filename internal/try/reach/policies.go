@@ -33,13 +33,16 @@ type policing struct {
 	podsByAddress bool
 	// byAddress caches allowedByAddress.
 	byAddress map[exitKey]bool
+	// byPort caches placesOn.
+	byPort map[ports]*portPlaces
 	// supposing is a copy of policies, in which Pods have other answers from DNS than in the simulation.
 	supposing *netpol.State
 }
 
 func (c *cluster) findPolicies() {
 	c.policing = policing{accesses: map[destination]*access{}, blocks: map[*netpol.Block]*cause{},
-		doubters: map[*exitRule]func(*pod, netip.Addr) bool{}, byAddress: map[exitKey]bool{}}
+		doubters: map[*exitRule]func(*pod, netip.Addr) bool{}, byAddress: map[exitKey]bool{},
+		byPort: map[ports]*portPlaces{}}
 	if c.world.Options().NetworkPolicy == config.PolicyEnforce {
 		c.policies = netpol.Read(c.world.Kube)
 	}

@@ -41,6 +41,8 @@ type Used struct {
 	To      string   `json:"to"`
 	Count   uint64   `json:"count"`
 	Reasons []string `json:"reasons,omitempty"`
+	// Addresses are the recorded ones, if To is a domain name.
+	Addresses []string `json:"addresses,omitempty"`
 
 	blocked bool // a policy drops it in the simulation
 }
@@ -96,7 +98,11 @@ func (r *replay) judge(uses []*use) []Used {
 		if _, known := at[key]; !known {
 			at[key], out = len(out), append(out, result)
 		}
-		out[at[key]].Count += u.Count.Count
+		sum := &out[at[key]]
+		sum.Count += u.Count.Count
+		if u.shownName() != "" {
+			sum.Addresses = union(sum.Addresses, u.Server.Address.String())
+		}
 	}
 	sortUsed(out)
 	return out
@@ -339,6 +345,9 @@ func (t *text) connections(list []Used) {
 			break
 		}
 		line := fmt.Sprintf("%-9s %s -> %s", strings.ToUpper(u.What), u.From, u.To)
+		if len(u.Addresses) > 0 {
+			line += " at " + some(u.Addresses)
+		}
 		if u.Count == 1 {
 			line += ", used once"
 		} else if u.Count > 1 {

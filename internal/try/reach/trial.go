@@ -39,7 +39,8 @@ func (t *Trial) OK() bool {
 // also finds a need that was missed. With allowGaps, an incomplete recording is accepted.
 func (n *Needs) Try(live *scenarios.Live, p *plan.Plan, allowGaps bool) (*Trial, error) {
 	before := n.before
-	r, err := newReplay(live, Options{Plan: p, Namespace: before.only, Expect: n.sources.Expect}, n.sources.Seen, true)
+	o := Options{Plan: p, Namespace: before.only, Expect: n.sources.Expect, byName: n.sources.DomainNames}
+	r, err := newReplay(live, o, n.sources.Seen, true)
 	if err != nil {
 		return nil, err
 	}

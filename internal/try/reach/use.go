@@ -18,6 +18,16 @@ type use struct {
 	from, to *match // nil for an end that is no Pod
 	// isProbe is set if it is taken to come from the kubelet, which no policy can block wherever the Pod runs.
 	isProbe bool
+	// byName is set if an outside host is reported by its domain name, and not by its address.
+	byName bool
+}
+
+// shownName returns the domain name under which a use is reported, or "".
+func (u *use) shownName() string {
+	if !u.byName {
+		return ""
+	}
+	return u.name()
 }
 
 // isDNS reports whether a use is a name lookup.
@@ -29,14 +39,14 @@ func (u *use) port() ports { return single(u.Port, corev1.Protocol(u.Protocol)) 
 func (u *use) target() string {
 	port := u.port().short()
 	if !recording.HasPorts(u.Protocol) {
-		return cmp.Or(u.name(), u.Server.String()) + " (" + u.Protocol + ")"
+		return cmp.Or(u.shownName(), u.Server.String()) + " (" + u.Protocol + ")"
 	}
 	server := u.Server.String() + ":" + port
 	if !u.Server.IsPod() && !u.Server.IsNode() && u.Server.Address.Is6() {
 		server = "[" + u.Server.String() + "]:" + port
 	}
-	if u.name() != "" {
-		server = u.name() + ":" + port
+	if u.shownName() != "" {
+		server = u.shownName() + ":" + port
 	}
 	service := "svc/" + u.Service
 	if u.ServicePort != 0 {

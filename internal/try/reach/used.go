@@ -114,7 +114,11 @@ func (r *replay) choose() {
 		}
 		return namespace != "" && (everywhere || governed[namespace])
 	}
-	for _, c := range r.rec.Connections {
+	connections, byName := r.rec.Connections, r.usesNames()
+	if byName {
+		connections = slices.Concat(connections, r.rec.OtherNames)
+	}
+	for _, c := range connections {
 		namespace, _, _ := strings.Cut(c.Service, "/")
 		if c.Service == seen.APIService {
 			namespace = ""
@@ -122,11 +126,18 @@ func (r *replay) choose() {
 		switch {
 		case !c.Verdict.Delivered():
 		case slices.ContainsFunc([]string{c.Client.Namespace, c.Server.Namespace, namespace}, concerns):
-			r.uses = append(r.uses, &use{Count: c, from: r.matchOf(c.Client), to: r.matchOf(c.Server)})
+			r.uses = append(r.uses, &use{Count: c, from: r.matchOf(c.Client), to: r.matchOf(c.Server), byName: byName})
 		default:
 			r.skipped[cmp.Or(c.Client.Namespace, c.Server.Namespace, namespace, "no namespace")]++
 		}
 	}
+}
+
+// usesNames reports whether the domain names of a recording matter to a rule, an expectation or a suggestion.
+func (r *replay) usesNames() bool {
+	aliases := r.aliases()
+	hasName := func(e *expectation) bool { return e.to.domain != "" || slices.ContainsFunc(aliases, e.to.isService) }
+	return r.Options.byName || len(r.index.toDomains) > 0 || slices.ContainsFunc(r.Expect.lines, hasName)
 }
 
 func (r *replay) matchOf(e seen.End) *match {

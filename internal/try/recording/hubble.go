@@ -340,9 +340,11 @@ func (r *reading) joinFlows() {
 			r.Connections = append(r.Connections, count)
 			continue
 		}
-		for _, name := range server.names { // the client may have used any of them
+		count.Server.Name = dns.Key(server.names[0])
+		r.Connections = append(r.Connections, count)
+		for _, name := range server.names[1:] {
 			count.Server.Name = dns.Key(name)
-			r.Connections = append(r.Connections, count)
+			r.OtherNames = append(r.OtherNames, count)
 		}
 	}
 }

@@ -28,6 +28,9 @@ type Recording struct {
 	APIServer   []netip.AddrPort
 	Workloads   []seen.Workload
 	Connections []seen.Count
+	// OtherNames repeats the Connections whose server has several domain names, once for each further name. The client
+	// may have used any of them.
+	OtherNames []seen.Count
 	// PodNetworks are the networks in which a bare address belongs to a Pod.
 	PodNetworks []netip.Prefix
 	// Gaps say why connections may be missing.
@@ -70,7 +73,7 @@ func Read(files ...File) (*Recording, error) {
 	}
 	r.joinRecords()
 	r.joinFlows()
-	r.Connections = seen.Join(r.Connections, nil)
+	r.Connections, r.OtherNames = seen.Join(r.Connections, nil), seen.Join(r.OtherNames, nil)
 	r.adoptOrphans()
 	if !slices.ContainsFunc(r.Connections, func(c seen.Count) bool { return c.Verdict.Delivered() }) {
 		return nil, fmt.Errorf("%s: found no connection that was allowed, so there is nothing to test; agents record "+
@@ -258,16 +261,19 @@ func (r *reading) adoptOrphans() {
 			}
 		}
 	}
-	for i := range r.Connections {
-		for _, e := range []*seen.End{&r.Connections[i].Client, &r.Connections[i].Server} {
-			_, isDescribed := r.workloads[[3]string{e.Namespace, e.Workload, e.Kind}]
-			_, name := ownerByName(e.Workload)
-			if owner, known := owners[[2]string{e.Namespace, name}]; known && e.Kind == "Pod" && !isDescribed {
-				*e = owner
+	adopt := func(counts []seen.Count) []seen.Count {
+		for i := range counts {
+			for _, e := range []*seen.End{&counts[i].Client, &counts[i].Server} {
+				_, isDescribed := r.workloads[[3]string{e.Namespace, e.Workload, e.Kind}]
+				_, name := ownerByName(e.Workload)
+				if owner, known := owners[[2]string{e.Namespace, name}]; known && e.Kind == "Pod" && !isDescribed {
+					*e = owner
+				}
 			}
 		}
+		return seen.Join(counts, nil)
 	}
-	r.Connections = seen.Join(r.Connections, nil)
+	r.Connections, r.OtherNames = adopt(r.Connections), adopt(r.OtherNames)
 }
 
 // describe adds a workload. Of the labels in several descriptions, it keeps those that all of them have.

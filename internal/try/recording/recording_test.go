@@ -157,7 +157,9 @@ func TestHubbleWithNames(t *testing.T) {
 	web, host := ciliumPod("10.0.0.1", "web", "web", 40000), end{"52.1.1.1", `{"labels":["reserved:world"]}`, 443}
 	r, err := read(flow("FORWARDED", web, host, `"SYN":true`, `"destination_names":["A.example.","b.example"],`))
 	g.Expect(err).NotTo(HaveOccurred())
-	g.Expect(r.Connections).To(ConsistOf(HaveField("Server.Name", "a.example"), HaveField("Server.Name", "b.example")))
+	g.Expect(r.Connections).To(ConsistOf(HaveField("Server.Name", "a.example")))
+	g.Expect(r.OtherNames).To(ConsistOf(HaveField("Server.Name", "b.example")))
+	g.Expect(r.OtherNames[0].Client).To(Equal(r.Connections[0].Client))
 }
 
 func TestHubble(t *testing.T) {

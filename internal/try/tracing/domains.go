@@ -121,8 +121,8 @@ func (x *preparation) dialDomain(client *sim.Source) error {
 	case real.IsValid():
 		x.note("%s has received %s for %s, according to its node.", client.Pod, real, x.domain)
 	default:
-		x.note("%s has the made-up address %s. Rules that name networks may treat its real address otherwise.",
-			x.domain, l.Address)
+		x.lookup = l
+		x.note("%s has the made-up address %s.", x.domain, l.Address)
 	}
 	x.probe.To.Address = lang.Address{Kind: lang.AddrIP, IP: l.Address}
 	if l.Server != config.DefaultResolver { // for a name, the step trace would ask that Service

@@ -73,6 +73,8 @@ type preparation struct {
 	probe lang.Probe
 	// domain is the target, if that is the name of a host outside the cluster.
 	domain string
+	// lookup is the client's lookup of the domain, if its address is made up.
+	lookup reach.Lookup
 }
 
 // Prepare prepares a connection in a running cluster, which it changes. The plan is nil for a scenario, which gets no
@@ -106,6 +108,7 @@ func Prepare(live *scenarios.Live, p *plan.Plan, r Request) (Prepared, error) {
 		if !p.Real.IsSet() && x.Unknown == "" {
 			x.Unknown = reach.Doubt(live, p, f)
 		}
+		x.Unknown = cmp.Or(x.Unknown, x.lookup.Doubt(f))
 	}
 	if sent, err := live.Try(x.probe); err == nil {
 		x.Nodes = append(x.Nodes, Nodes(live, x.probe, sent.Way, sent.Result.Verdict == sim.OK)...)
