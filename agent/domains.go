@@ -1,17 +1,15 @@
 package agent
 
 import (
-	"net/netip"
-
 	"towtank/agent/internal/domains"
 	"towtank/agent/internal/rule"
+	"towtank/agent/pipeline"
 	"towtank/datapath/openflow"
 )
 
-// Answer takes the copy of a frame that a trusted resolver has sent to a Pod, see pipeline.IsAnswer and
-// pipeline.SenderOf.
-func (l *Loop) Answer(frame []byte, sender netip.Addr) {
-	l.domains.Answer(frame, sender)
+// Answer takes a packet that a trusted resolver has sent to a Pod's address, see pipeline.IsAnswer.
+func (l *Loop) Answer(a pipeline.Answer) {
+	l.domains.Answer(a)
 	l.state.Graph.Settle() // the report of the Pod's first packet may come before the next turn
 }
 

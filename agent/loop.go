@@ -25,6 +25,7 @@ import (
 	"towtank/agent/serviceip"
 	"towtank/agent/tables"
 	"towtank/datapath"
+	"towtank/datapath/openflow"
 	"towtank/internal/plugin/unit"
 )
 
@@ -47,6 +48,10 @@ type Seams struct {
 	// AntreaProtections names the policies and settings of the cluster that Antrea enforces and this agent does not. It
 	// calls done on the loop, and is used only on a node that Antrea left. nil: the cluster has none.
 	AntreaProtections func(done func(found []string, err error))
+	// PacketOut passes a frame through actions of the switch, as if it came from a port. Random returns a number that
+	// no Pod can guess. Without both, the agent cannot confirm answers of DNS over TCP, and they allow nothing.
+	PacketOut func(port uint32, actions []openflow.Action, frame []byte)
+	Random    func() uint32
 }
 
 // Loop is the agent's one state machine.
@@ -133,7 +138,7 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 	l.state.WatchPeers = seams.WatchPeers
 	l.observer = observe.New(l.env)
 	concerns := newConcerns(l.env)
-	l.domains = domains.New(l.env)
+	l.domains = domains.New(l.env, domains.Caller{PacketOut: seams.PacketOut, Random: seams.Random})
 	for _, c := range append(concerns, l.observer, l.domains) {
 		l.concerns = append(l.concerns, concern.Of(c))
 		for _, k := range c.Kinds() {

@@ -117,7 +117,7 @@ func (r *Runner) lookup(st lang.Lookup, s *Step) error {
 	r.judge(s, st.Expect, []sim.Result{res})
 	if s.Outcome == Fail {
 		r.explain(s, f, res)
-		s.Why = r.why(st.From, serverOf(st, st.TCP), st.Expect, f, res, s.Trace)
+		s.Why = r.why(st.From, serverOf(st, overTCP(st)), st.Expect, f, res, s.Trace)
 	}
 	return nil
 }
@@ -128,6 +128,8 @@ func (r *Runner) unresolved(s *Step, err error) error {
 	}
 	return r.soft(s, err)
 }
+
+func overTCP(st lang.Lookup) bool { return st.TCP || st.Forge != lang.Address{} }
 
 func serverOf(st lang.Lookup, tcp bool) lang.Target {
 	to := lang.Target{Address: cmp.Or(st.Server, clusterDNS), Port: dns.Port, Proto: lang.ProtoUDP}
@@ -150,7 +152,7 @@ func (r *Runner) resolveName(st lang.Lookup) (res sim.Result, f Flow, err error)
 	}
 	for _, v6 := range families {
 		var x dns.Exchange
-		if x, res, f, err = r.ask(st, v6, st.TCP); err == nil && res.Verdict == sim.OK && x.Truncated {
+		if x, res, f, err = r.ask(st, v6, overTCP(st)); err == nil && res.Verdict == sim.OK && x.Truncated {
 			x, res, f, err = r.ask(st, v6, true)
 		}
 		if err != nil || res.Verdict != sim.OK {
@@ -168,14 +170,27 @@ func (r *Runner) ask(st lang.Lookup, v6, tcp bool) (x dns.Exchange, res sim.Resu
 	if !can {
 		return x, res, f, errSkipped{"the servers of this backend do not answer queries of DNS"}
 	}
-	if x, err = r.names.zone.Ask(st.Name, v6, tcp, cmp.Or(st.Buffer, defaultBuffer)); err != nil {
-		return x, res, f, errCall{err}
+	if x, err = r.exchange(st, v6, tcp); err != nil {
+		return x, res, f, err
 	}
 	if f, err = r.flow(st.From, serverOf(st, tcp), lang.FlowOptions{}); err != nil && !errors.Is(err, errNoAddress) {
 		return x, res, f, err
 	}
 	res, err = tank.Ask(f, x)
 	return x, res, f, asCall(err)
+}
+
+func (r *Runner) exchange(st lang.Lookup, v6, tcp bool) (x dns.Exchange, err error) {
+	if st.Forge == (lang.Address{}) {
+		x, err = r.names.zone.Ask(st.Name, v6, tcp, cmp.Or(st.Buffer, defaultBuffer))
+		return x, asCall(err)
+	}
+	forged, err := r.addresses(st.Forge)
+	if err != nil {
+		return x, err
+	}
+	x, err = r.names.zone.Forge(st.Name, v6, forged)
+	return x, asCall(err)
 }
 
 // lookUpTarget has the client of a step ask for its target, if that is a domain name. It returns false if the step

@@ -24,6 +24,9 @@ func (w *World) Ask(f Flow, x dns.Exchange) (Result, error) {
 		return Result{}, err
 	}
 	c.question = string(x.Query)
+	if c.last.Verdict == OK && x.Cached != nil && w.peek == nil {
+		w.traffic.cacheOf(c.last.Backend).Put(x.Cached)
+	}
 	for _, piece := range pieces {
 		if c.last.Verdict != OK {
 			break
@@ -74,26 +77,88 @@ func (n *Node) copyAnswer(in ovs.PacketIn) {
 	}
 	wire := onWire(in)
 	deliver := func() {
-		for _, frame := range frames {
-			p.loop.Answer(frame, pipeline.SenderOf(&wire))
+		for _, wire.Packet = range frames {
+			if a, ok := pipeline.AnswerIn(&wire); ok {
+				p.loop.Answer(a)
+			}
 		}
 	}
-	// In real Open vSwitch, another thread may pass on the Pod's first packet before this one. Records would lack the
-	// name then, so that happens only where no record depends on it.
-	mayBeLate := w.opts.NetworkPolicy == config.PolicyEnforce && !p.loop.Observed()
-	if !p.paused && p.lateAnswers == 0 && (!mayBeLate || w.chance.Order.IntN(2) == 0) {
+	if !n.isLate(in.Packet) {
 		deliver()
 		return
 	}
+	inOrder := 0 // later datagrams wait for this one
+	if in.Packet.Proto != packet.ProtoTCP || p.paused {
+		inOrder = 1
+	}
 	p.untold++
-	p.lateAnswers++
+	p.lateAnswers += inOrder
 	w.queue.After(time.Millisecond, boundary.Work, p.lane, "answer", func() {
 		p.untold--
-		p.lateAnswers--
+		p.lateAnswers -= inOrder
 		if !p.dead {
-			deliver()
+			w.packets.Run(deliver)
 		}
 	})
+}
+
+// isLate decides whether the agent gets the copy of an answer only after the Pod's next packet, which happens in real
+// Open vSwitch because another thread passes that on.
+func (n *Node) isLate(copied *packet.Packet) bool {
+	w, p := n.world, n.agent
+	switch {
+	case p.paused:
+		return true
+	case copied.Proto == packet.ProtoTCP:
+		// The agent asks again before the scenario goes on, so that it gets the same answer. Only that may be late.
+		return pipeline.IsAgentPort(copied.DstPort) && copied.Payload != "" && w.chance.Order.IntN(4) > 0
+	}
+	// Records would lack the name, so a datagram is late only where no record depends on it.
+	mayBeLate := w.opts.NetworkPolicy == config.PolicyEnforce && !p.loop.Observed()
+	return p.lateAnswers > 0 || mayBeLate && w.chance.Order.IntN(2) > 0
+}
+
+// packetOut is the agent's seam of that name. It is for TCP.
+func (p *proc) packetOut(port uint32, actions []openflow.Action, frame []byte) {
+	n, w := p.node, p.node.world
+	out, _, err := packet.Unmarshal(frame)
+	if err != nil {
+		w.problem(n.name + ": " + err.Error())
+		return
+	}
+	empty := packet.Packet{EthType: out.EthType, Proto: out.Proto}
+	out.Payload = string(frame[len(frame)-out.Size+empty.Length():])
+	send := func() {
+		w.packets.Add(func() { _ = n.sw.PacketOut(port, out, actions...) }) // if the switch has stopped, it is lost
+	}
+	if w.packets.Running() {
+		send()
+		return
+	}
+	w.queue.Post(n.name+"/packet-out", "segment", send) // the reply must not arrive while the loop runs
+}
+
+// sequenceNumber is the agent's seam Random. No Pod of the tank guesses, so the numbers only differ.
+func (p *proc) sequenceNumber() uint32 {
+	t := p.node.world.traffic
+	t.sequence += 1 << 17
+	return t.sequence
+}
+
+func (t *traffic) cacheOf(server string) dns.Cache {
+	if t.caches[server] == nil {
+		t.caches[server] = dns.Cache{}
+	}
+	return t.caches[server]
+}
+
+// cachedReply returns what a server answers to an agent that repeats a question over TCP, or nil for another packet.
+func (t *traffic) cachedReply(server string, in *packet.Packet) *packet.Packet {
+	if in.Trace != 0 || in.Proto != packet.ProtoTCP || in.Payload == "" {
+		return nil
+	}
+	return &packet.Packet{Payload: string(t.cacheOf(server).Reply([]byte(in.Payload))),
+		TCPFlags: packet.ACK | packet.PSH, Seq: in.Ack, Ack: in.Seq + uint32(len(in.Payload))}
 }
 
 // hold gives the agent a denied packet, which it will send again.

@@ -82,7 +82,7 @@ func (w *World) startAgent(n *Node) {
 	p := newProc(n, w.agentKinds())
 	loop, err := agent.New(n.config(), agent.Seams{
 		Switch: switchSeam{p}, Host: hostSeam{p}, Cluster: clusterSeam{p}, IPAM: ipamSeam{p}, Members: membersSeam{p},
-		Clock: clockSeam{p}, WatchPeers: p.watchPeers,
+		Clock: clockSeam{p}, WatchPeers: p.watchPeers, PacketOut: p.packetOut, Random: p.sequenceNumber,
 		Post: func(f func()) { p.post("turn", f) }, Log: w.agentLog, Decision: w.decision(),
 	})
 	if err != nil {

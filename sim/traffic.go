@@ -10,6 +10,7 @@ import (
 
 	"towtank/datapath/openflow"
 	"towtank/internal/netpol"
+	"towtank/sim/dns"
 	"towtank/sim/fabric"
 	"towtank/sim/host"
 	"towtank/sim/kube"
@@ -86,6 +87,9 @@ type traffic struct {
 	// given counts the addresses of endpoints, and endpointNS answers for them.
 	given      int
 	endpointNS *host.Netns
+	// caches has what servers have answered over TCP, and sequence the last initial sequence number of an agent.
+	caches   map[string]dns.Cache
+	sequence uint32
 }
 
 // flight is the packet that is under way.
@@ -119,7 +123,7 @@ type flight struct {
 }
 
 func newTraffic(w *World) *traffic {
-	return &traffic{w: w, ports: map[string]uint16{}}
+	return &traffic{w: w, ports: map[string]uint16{}, caches: map[string]dns.Cache{}}
 }
 
 // server returns what a process does that serves a port: it answers, and notes what it saw.
@@ -136,6 +140,9 @@ func (t *traffic) server(name string, proto uint8, port uint16) host.Handler {
 			if f.reply != "" {
 				return replyTo(in, f.reply)
 			}
+		}
+		if reply := t.cachedReply(name, in); reply != nil {
+			return reply
 		}
 		return &packet.Packet{Payload: in.Payload}
 	}

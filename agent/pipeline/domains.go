@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"net/netip"
+	"slices"
 
 	"towtank/agent/config"
 	"towtank/agent/internal/dns"
@@ -31,6 +32,8 @@ type Resolver struct {
 	// Service is set for a ClusterIP. Any other address is not trusted if a Service has taken the connection, because a
 	// tenant can give a Service any external IP.
 	Service bool
+	// Ports are those from which its endpoints answer. They are set only for TCP.
+	Ports []uint16
 }
 
 // tableAnswers is visited by no packet. Its flows store what the agent has learned from DNS, for the next agent.
@@ -75,33 +78,26 @@ func copyAnswers(l *List, c uint64, r Resolver, toAgent of.Action, to netip.Addr
 	}
 }
 
-// copyHandshake adds the flow that drops a SYN-ACK for whose copy the meter has no room. A Pod could otherwise hide the
-// beginning of a connection, and have the agent take its middle for the continuation of an earlier one.
-func copyHandshake(l *List, c uint64, r Resolver, toAgent of.Controller, to netip.Addr) {
-	const syn = 0x02
-	meter := of.ToMeter(toAgent.MeterID)
-	toAgent.MeterID = 0
-	flow(l, c, TableCommit, 242, r.fromItsPort(of.DstAddr(to), of.TCPFlags.IsMasked(of.Num(syn), of.Num(syn))),
-		meter, toAgent, of.Goto(TableOutput))
-}
-
-// regSender shares its register with the endpoint, which a reply does not need.
-var regSender = regEndpoint4
-
-// noteSender adds the flow that saves the source of the IPv4 fragments for a Pod, before conntrack translates it. Only
-// the userspace datapath passes on fragments after that, and nothing else in them tells two endpoints apart.
-func noteSender(l *List, c uint64, to netip.Addr) {
-	fragment := of.IPFrag.IsMasked(of.Num(of.FragAny), of.Num(of.FragAny))
-	flow(l, c, TableZone, 210, terms(of.IPFamily(false), of.DstAddr(to), fragment), of.Move(of.IPSrc.All(), regSender),
-		of.CT{Zone: zoneMain(false), NAT: of.StoredNAT(), Table: of.ToTable(TableState)})
+// noteSender adds a flow that saves the source of some packets for a Pod, before conntrack translates it. It uses the
+// register of the endpoint, which a reply does not need.
+func noteSender(l *List, c uint64, to netip.Addr, match []of.Term, more ...of.Action) {
+	v6, source := to.Is6(), of.IPSrc
+	if v6 {
+		source = of.IPv6Src
+	}
+	flow(l, c, TableZone, 210, append(match, of.DstAddr(to)), append(more, of.Move(source.All(), regDestination(v6).All()),
+		of.CT{Zone: zoneMain(v6), NAT: of.StoredNAT(), Table: of.ToTable(TableState)})...)
 }
 
 // DomainSubject adds the flows and meters for a sandbox to which a rule with domain names applies.
 func (n *Node) DomainSubject(l *List, c uint64, ofport uint32, ips []netip.Prefix, resolvers []Resolver) {
 	answer := toAgentBy(l, meterSubjects+2*ofport, userdataAnswer)
 	for _, ip := range ips {
+		// Only the userspace datapath passes on fragments after conntrack, and nothing else in them tells two endpoints
+		// apart.
 		if n.MarkInMAC && ip.Addr().Is4() {
-			noteSender(l, c, ip.Addr())
+			fragment := of.IPFrag.IsMasked(of.Num(of.FragAny), of.Num(of.FragAny))
+			noteSender(l, c, ip.Addr(), terms(of.IPFamily(false), fragment))
 		}
 		for _, r := range resolvers {
 			if r.Address.Is6() != ip.Addr().Is6() {
@@ -109,7 +105,7 @@ func (n *Node) DomainSubject(l *List, c uint64, ofport uint32, ips []netip.Prefi
 			}
 			copyAnswers(l, c, r, answer, ip.Addr())
 			if r.Proto == of.ProtoTCP {
-				copyHandshake(l, c, r, answer, ip.Addr())
+				reserveAgentPorts(l, c, r, answer, ip.Addr())
 			}
 		}
 	}
@@ -126,7 +122,7 @@ func (n *Node) DomainSubject(l *List, c uint64, ofport uint32, ips []netip.Prefi
 
 // AllAnswers adds the flows that copy the answers for all Pods, so that records of their connections can show names.
 // Such an answer counts if a rule applies later. So segments and fragments are left out: only the flows of
-// DomainSubject keep a Pod from having them joined wrongly.
+// DomainSubject keep a Pod from forging an answer with them.
 func (n *Node) AllAnswers(l *List, c uint64, resolvers []Resolver) {
 	answer := toAgentBy(l, meterAnswers, userdataAnswer)
 	for _, r := range resolvers {
@@ -145,8 +141,24 @@ func Release(generation uint64) []of.Action {
 // IsAnswer reports whether a packet-in with this userdata is the copy of a packet from a resolver.
 func IsAnswer(userdata []byte) bool { return len(userdata) > 0 && userdata[0] == userdataAnswer }
 
-// SenderOf returns the address that noteSender has saved for such a packet. It is the same for all other packets.
-func SenderOf(in *of.PacketIn) netip.Addr { return in.Get(regSender.Field).Addr4() }
+// Answer is such a packet.
+type Answer struct {
+	dns.Packet
+	Route Route
+}
+
+// AnswerIn returns the packet in such a packet-in, with a copy of its data. It returns false if that is not IP.
+func AnswerIn(in *of.PacketIn) (a Answer, ok bool) {
+	if a.Packet, ok = ReadIP(slices.Clone(in.Packet)); !ok {
+		return a, false
+	}
+	a.Sender = destinationIn(in, a.To.Is6())
+	a.Route = Route{Port: uint32(bitsIn(in, regOut)), MAC: of.MAC(in.Packet), Pod: a.To, Resolver: a.From}
+	if !a.Sender.IsUnspecified() {
+		a.Route.Endpoint = netip.AddrPortFrom(a.Sender, uint16(bitsIn(in, regPort)))
+	}
+	return a, true
+}
 
 // IsHeld reports whether a packet-in with this userdata is a denied packet that the agent has to send again.
 func IsHeld(userdata []byte) bool { return len(userdata) > 0 && userdata[0] == userdataHeld }

@@ -6,10 +6,8 @@ import (
 	"encoding/json"
 	"io"
 	"net/http"
-	"net/netip"
 	"os"
 	"os/signal"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -46,12 +44,11 @@ type Connections struct {
 	reported bool
 }
 
-// report is a connection, or else the frame of a DNS answer. They share a queue, so that the loop knows the name of an
+// report is a connection, or else a packet of a DNS answer. They share a queue, so that the loop knows the name of an
 // address when it records the first connection to it.
 type report struct {
 	pipeline.Report
-	answer []byte
-	sender netip.Addr
+	answer *pipeline.Answer
 }
 
 // NewConnections returns a Connections without reports. loop is called on the queue's goroutine.
@@ -64,8 +61,12 @@ func (c *Connections) PacketIn(in *openflow.PacketIn) {
 	var r report
 	var ok bool
 	if pipeline.IsAnswer(in.Userdata) {
-		r.answer, r.sender = slices.Clone(in.Packet), pipeline.SenderOf(in)
-	} else if r.Report, ok = pipeline.Reported(in); !ok {
+		r.answer = new(pipeline.Answer)
+		*r.answer, ok = pipeline.AnswerIn(in)
+	} else {
+		r.Report, ok = pipeline.Reported(in)
+	}
+	if !ok {
 		return
 	}
 	c.mu.Lock()
@@ -97,7 +98,7 @@ func (c *Connections) record() {
 	c.mu.Unlock()
 	for i := range batch {
 		if r := &batch[i]; r.answer != nil {
-			c.loop().Answer(r.answer, r.sender)
+			c.loop().Answer(*r.answer)
 		} else {
 			c.loop().Record(&r.Report)
 		}
@@ -233,6 +234,8 @@ func (c *Connections) sample(s *sample) {
 	s.counter("domain_answers_total", "DNS answers that the agent has read.", d.Answers)
 	s.counter("domain_answers_lost_total", "DNS answers that the agent has ignored because there were too many.",
 		d.Lost+c.lostAnswers.Load())
+	s.counter("domain_answers_unconfirmed_total",
+		"DNS answers over TCP with addresses that the resolver did not repeat to the agent.", d.Unconfirmed)
 	s.counter("domain_evictions_total", "Allowed addresses that were forgotten early because a Pod has too many.",
 		d.Evicted)
 	s.counter("domain_held_packets_total", "Denied packets that have waited for a DNS answer or its flows.", d.Held)

@@ -46,6 +46,7 @@ spec:
 `
 
 // corefile answers the name 3-7.ZONE.example with 198.18.3.7, so each name has an address that no answer had before.
+// In two zones, the address depends on the query's ID instead. Only one of them has a cache.
 const corefile = `example {
   template IN A {
     match ^(?P<a>[0-9]+)-(?P<b>[0-9]+)[.]
@@ -54,6 +55,22 @@ const corefile = `example {
   template IN AAAA {
     rcode NOERROR
   }
+}
+(rotating) {
+  template IN A {
+    match ^(?P<a>[0-9]+)[.]
+    answer "{{ .Name }} 30 IN A 198.18.{{ .Group.a }}.{{ len (printf \"%d\" .Message.Id) }}"
+  }
+}
+cached.allowed.example {
+  import rotating
+  cache
+}
+uncached.allowed.example {
+  import rotating
+}
+long.allowed.example {
+  hosts DIR/hosts
 }
 `
 
@@ -65,8 +82,14 @@ func TestRealResolvers(t *testing.T) {
 		t.Skip("part of make test-resolvers") // that needs CoreDNS and dig
 	}
 	g, c, dir := NewWithT(t), nodesOf(t, freshNames), t.TempDir()
-	g.Expect(os.WriteFile(filepath.Join(dir, "Corefile"), []byte(corefile), 0o600)).To(Succeed())
+	config := strings.ReplaceAll(corefile, "DIR", dir)
+	g.Expect(os.WriteFile(filepath.Join(dir, "Corefile"), []byte(config), 0o600)).To(Succeed())
 	g.Expect(os.WriteFile(filepath.Join(dir, "resolv.conf"), []byte("nameserver 10.96.0.10\n"), 0o600)).To(Succeed())
+	var hosts []byte
+	for i := range 250 {
+		hosts = fmt.Appendf(hosts, "198.18.8.%d long.allowed.example\n", 1+i)
+	}
+	g.Expect(os.WriteFile(filepath.Join(dir, "hosts"), hosts, 0o600)).To(Succeed())
 	server, err := podOf(t, c, "kube-system/dns").space.Start(nil, nil, nil, coreDNS, "-conf", dir+"/Corefile")
 	g.Expect(err).NotTo(HaveOccurred())
 	defer server.Kill()
@@ -97,21 +120,35 @@ func TestRealResolvers(t *testing.T) {
 		}
 		return conn.Close()
 	}
-	retransmitted := func() string {
-		out, err := pod.Run("grep", "^TcpExt:", "/proc/net/netstat")
+	counter := func(file, group, name string) string {
+		out, err := pod.Run("grep", "^"+group+":", "/proc/net/"+file)
 		g.Expect(err).NotTo(HaveOccurred())
 		names, values, _ := strings.Cut(out, "\n")
-		return strings.Fields(values)[slices.Index(strings.Fields(names), "TCPSynRetrans")]
+		return strings.Fields(values)[slices.Index(strings.Fields(names), name)]
 	}
+	retransmitted := func() string { return counter("netstat", "TcpExt", "TCPSynRetrans") }
 	g.Eventually(shell, time.Minute).WithArguments("dig +short 0-1.other.example").Should(Equal("198.18.0.1\n"))
 
 	g.Expect(shell(`for name in {1,2}-{1..200}; do : <>/dev/tcp/$name.allowed.example/8080; done`)).To(BeEmpty())
 	for i := range 400 {
 		g.Expect(byGo(fmt.Sprintf("%d-%d.allowed.example", 3+i/200, 1+i%200), time.Minute)).To(Succeed())
 	}
+	resets := counter("snmp", "Tcp", "OutRsts")
 	g.Expect(shell(`for name in 5-{1..200}; do : <>/dev/tcp/$(dig +tcp +short $name.allowed.example)/8080; done`)).
 		To(BeEmpty())
+	g.Expect(counter("snmp", "Tcp", "OutRsts")).To(Equal(resets), "the Pod has received segments for the agent")
+	const connect = `connect() { for a in $(dig +tcp +short +qid=1234 "$@"); do : <>/dev/tcp/$a/8080; echo $a; done; }; `
+	g.Expect(shell(connect + "connect long.allowed.example | wc -l")).To(Equal("250\n"))
+	g.Expect(shell(connect + "connect {20..59}.cached.allowed.example +keepopen | wc -l")).To(Equal("40\n"))
+	g.Expect(shell(connect + "connect 10.cached.allowed.example +dnssec")).To(Equal("198.18.10.4\n"))
+	g.Expect(shell(connect + "connect 11.cached.allowed.example +cd")).To(Equal("198.18.11.4\n"))
 	g.Expect(retransmitted()).To(Equal("0"))
+
+	// Without a cache, the agent gets another address than the Pod, and allows neither.
+	g.Expect(shell("dig +tcp +short +qid=1234 12.uncached.allowed.example")).To(Equal("198.18.12.4\n"))
+	for _, address := range []string{"198.18.12.4:8080", "198.18.12.1:8080"} {
+		g.Expect(dial("tcp", address, 500*time.Millisecond)).Error().To(MatchError(os.IsTimeout, "a timeout"))
+	}
 
 	// This shows that the policy is in force, and that the kernel does count.
 	g.Expect(byGo("6-1.other.example", 2500*time.Millisecond)).To(MatchError(os.IsTimeout, "a timeout"))

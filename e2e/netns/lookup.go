@@ -5,6 +5,7 @@ package netns
 import (
 	"net/netip"
 
+	"towtank/e2e/peer"
 	"towtank/internal/netpol"
 	"towtank/scenarios"
 	"towtank/sim"
@@ -13,7 +14,7 @@ import (
 
 // Ask has the server of a flow send a reply of DNS.
 func (c *cluster) Ask(f scenarios.Flow, x dns.Exchange) (sim.Result, error) {
-	k, err := c.dialFor(f, aborted, &x.Reply)
+	k, err := c.dialFor(f, aborted, &peer.Reply{Pieces: x.Reply, Cached: x.Cached})
 	if err != nil {
 		return sim.Result{}, err
 	}

@@ -143,7 +143,7 @@ const (
 func (c *cluster) dial(f scenarios.Flow, end ending) (*conn, error) { return c.dialFor(f, end, nil) }
 
 // dialFor is dial with a reply that the client dictates, unless that is nil.
-func (c *cluster) dialFor(f scenarios.Flow, end ending, reply *[][]byte) (*conn, error) {
+func (c *cluster) dialFor(f scenarios.Flow, end ending, reply *peer.Reply) (*conn, error) {
 	keep := end == keptOpen
 	from, err := c.source(f.From)
 	if err != nil {

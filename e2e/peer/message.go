@@ -54,8 +54,8 @@ type Flow struct {
 	Mark  int        `json:"mark"`  // of its packets in their own network namespace; 0: none
 	// Finish has Dial close a connection of TCP by a FIN, and wait for the server's. Without it an RST ends it.
 	Finish bool `json:"finish,omitempty"`
-	// Reply, unless it is nil, has the pieces that the server is to send in place of its usual answer.
-	Reply *[][]byte `json:"reply,omitempty"`
+	// Reply, unless it is nil, is what the server is to send in place of its usual answer.
+	Reply *Reply `json:"reply,omitempty"`
 }
 
 // Result is what a flow experienced.
@@ -104,6 +104,14 @@ type request struct {
 	Link  string `json:"link,omitempty"`
 	Bytes int64  `json:"bytes,omitempty"` // of transfer
 	Name  string `json:"name,omitempty"`  // of resolve
+}
+
+// Reply is an answer of DNS that a client dictates.
+type Reply struct {
+	// Pieces are sent in a packet each.
+	Pieces [][]byte `json:"pieces"`
+	// Cached, unless it is nil, is what the server answers to later queries over TCP with the same question.
+	Cached []byte `json:"cached,omitempty"`
 }
 
 // reply is one line from a peer.

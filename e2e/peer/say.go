@@ -3,9 +3,11 @@
 package peer
 
 import (
+	"bufio"
 	"bytes"
 	"compress/flate"
 	"encoding/base64"
+	"encoding/binary"
 	"encoding/gob"
 	"io"
 	"net/netip"
@@ -27,7 +29,7 @@ func (c *conn) dictate() Result {
 	if _, err := io.WriteString(c.net, sayMark+base64.StdEncoding.EncodeToString(packed.Bytes())+"\n"); err != nil {
 		return c.ended(err)
 	}
-	want := bytes.Join(*c.flow.Reply, nil)
+	want := bytes.Join(c.flow.Reply.Pieces, nil)
 	got := make([]byte, len(want))
 	if _, err := io.ReadFull(c.net, got); err != nil {
 		return c.ended(err)
@@ -39,11 +41,40 @@ func (c *conn) dictate() Result {
 }
 
 // answers returns what is sent back to a question, each piece in a packet of its own.
-func (s *server) answers(question string, source, to netip.Addr) (pieces [][]byte) {
+func (s *server) answers(question string, source, to netip.Addr) [][]byte {
 	text, dictated := strings.CutPrefix(strings.TrimSpace(question), sayMark)
 	packed := base64.NewDecoder(base64.StdEncoding, strings.NewReader(text))
-	if !dictated || gob.NewDecoder(flate.NewReader(packed)).Decode(&pieces) != nil {
+	var reply Reply
+	if !dictated || gob.NewDecoder(flate.NewReader(packed)).Decode(&reply) != nil {
 		return [][]byte{s.answer(question, source, to)}
 	}
-	return pieces
+	if reply.Cached != nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.cache.Put(reply.Cached)
+	}
+	return reply.Pieces
+}
+
+// isQuery reports whether a connection goes on with a query of DNS. Its length begins with a byte that no text has.
+func isQuery(r *bufio.Reader) bool {
+	first, err := r.Peek(1)
+	return err == nil && first[0] < 2
+}
+
+// answerQuery answers one query of DNS from the cache.
+func (s *server) answerQuery(r *bufio.Reader, w io.Writer) error {
+	length, err := r.Peek(2)
+	if err != nil {
+		return err
+	}
+	query := make([]byte, 2+int(binary.BigEndian.Uint16(length)))
+	if _, err := io.ReadFull(r, query); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	reply := s.cache.Reply(query)
+	s.mu.Unlock()
+	_, err = w.Write(reply)
+	return err
 }

@@ -15,10 +15,13 @@ import (
 	"net/netip"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"towtank/sim/dns"
 )
 
 // server serves one port until its sockets are closed.
@@ -26,6 +29,9 @@ type server struct {
 	name  atomic.Pointer[string]
 	port  uint16
 	close []io.Closer
+
+	mu    sync.Mutex
+	cache dns.Cache
 }
 
 func (p *peer) serve(at Port) error {
@@ -37,7 +43,7 @@ func (p *peer) serve(at Port) error {
 		s.name.Store(&name)
 		return nil
 	}
-	s := &server{port: at.Port}
+	s := &server{port: at.Port, cache: dns.Cache{}}
 	s.name.Store(&name)
 	var err error
 	switch at.Proto {
@@ -121,6 +127,12 @@ func (s *server) talk(c *net.TCPConn) {
 	}
 	r := bufio.NewReader(c)
 	for {
+		if isQuery(r) {
+			if s.answerQuery(r, c) != nil {
+				return
+			}
+			continue
+		}
 		line, err := r.ReadString('\n')
 		if err != nil {
 			return

@@ -115,6 +115,7 @@ func (c *Checker) answered(f sim.Flow, x dns.Exchange, r sim.Result) {
 		seen:   epochsOf(n)}
 	// The agent may already be busy with this answer, so it is judged by the last settle.
 	a.owed = must && n.Unquiet() == "" && c.last.set && c.last.events == c.w.Events() && c.calmAtSettle[n]
+	a.owed = a.owed && (x.Cached == nil || !c.w.Lossy()) // over TCP, the agent has to ask again
 	all := c.received[a.sandbox]
 	if all.pairs == nil {
 		all.pairs, all.names = map[string]bool{}, map[string]bool{}

@@ -59,6 +59,7 @@ func (g *generator) domains() {
 	}
 	if started {
 		g.domainLifetime(settle)
+		g.domainsOverTCP(settle)
 	}
 }
 
@@ -86,6 +87,27 @@ func (g *generator) domainLifetime(settle lang.Line) {
 		g.add("advance %s", wait)
 		g.add("probe %s -> last%s", client, g.family())
 	}
+	g.lines = append(g.lines, settle)
+}
+
+// domainsOverTCP has the last client forge an answer, and then ask a resolver with two endpoints.
+func (g *generator) domainsOverTCP(settle lang.Line) {
+	const client, name = "names/last", "tcp.example.com"
+	if !g.chance(50) {
+		return
+	}
+	g.add("pod kube-system/dns2 node=%s k8s-app=kube-dns serve=53/udp,53/tcp", g.node())
+	g.add("dns %s %s ttl=5s", name, pick(g, "site", "last"))
+	g.lines = append(g.lines, settle)
+	g.add("lookup %s %s forge=last %s", client, name, pick(g, "", "", "server=resolver"))
+	g.add("probe %s -> last%s", client, g.family())
+	g.lines = append(g.lines, settle)
+	g.add("advance 2m")
+	g.add("probe %s -> last%s", client, g.family())
+	g.add("dns %s last", name)
+	g.lines = append(g.lines, settle)
+	g.add("lookup %s %s tcp", client, name)
+	g.add("probe %s -> last%s", client, g.family())
 	g.lines = append(g.lines, settle)
 }
 

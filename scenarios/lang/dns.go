@@ -71,6 +71,8 @@ type Lookup struct {
 	TCP bool
 	// Buffer is the longest reply over UDP that the client accepts, in bytes; 0 stands for 1232.
 	Buffer int
+	// Forge has the client tamper with its TCP connection, so that the reply seems to have these addresses.
+	Forge  Address
 	Expect *Expect
 }
 
@@ -80,7 +82,7 @@ func (s Lookup) syntax(x *syntax) Step {
 	x.command("lookup", "asks a resolver for the addresses of a domain name; the default is svc/kube-system/kube-dns")
 	x.arg(address("FROM", &s.From), word("NAME", "", &s.Name, checkDomainName))
 	x.options(address("server", &s.Server), choice("family", &s.Family, "v4", "v6"), flag("tcp", &s.TCP),
-		number("buffer", &s.Buffer, 512, 65000))
+		number("buffer", &s.Buffer, 512, 65000), address("forge", &s.Forge))
 	x.expect(&s.Expect, "ok", "drop", "reject")
 	return s
 }

@@ -43,6 +43,8 @@ type Exchange struct {
 	// Addresses are those that the reply has. There are none if it is Truncated.
 	Addresses []Address
 	Truncated bool
+	// Cached is what the server answers if it is asked again over TCP. It is nil over UDP.
+	Cached []byte
 }
 
 // segmentBytes is small, so that long replies over TCP have several segments.
@@ -87,11 +89,35 @@ func (z Zone) Ask(name string, v6, tcp bool, buffer int) (Exchange, error) {
 		return x, fmt.Errorf("%s: its %d addresses do not fit into a DNS message", name, len(x.Addresses))
 	case tcp:
 		x.Query, reply = withLength(x.Query), withLength(reply)
+		x.Cached = reply
 		x.Reply = slices.AppendSeq([][]byte{reply[:1]}, slices.Chunk(reply[1:], segmentBytes))
 	default:
 		x.Reply = [][]byte{reply}
 	}
 	return x, nil
+}
+
+// forgedTTL is longer than the TTLs of most scenarios.
+const forgedTTL = 24 * time.Hour
+
+// Forge returns the exchange of a client that tampers with its own TCP connection, so that whoever watches it reads an
+// answer with some addresses. The Addresses of the exchange are those of them that the name really has.
+func (z Zone) Forge(name string, v6 bool, addresses []netip.Addr) (Exchange, error) {
+	var invented Name
+	for _, a := range addresses {
+		invented.Addresses = append(invented.Addresses, Address{a, forgedTTL})
+	}
+	x, err := z.Ask(name, v6, true, 0)
+	if err != nil {
+		return x, err
+	}
+	forged, err := Zone{x.Name: invented}.Ask(name, v6, true, 0)
+	x.Reply = forged.Reply
+	x.Addresses = slices.DeleteFunc(x.Addresses, func(a Address) bool { return !slices.Contains(addresses, a.Addr) })
+	for i, a := range x.Addresses {
+		x.Addresses[i].TTL = min(a.TTL, forgedTTL)
+	}
+	return x, err
 }
 
 func withLength(message []byte) []byte {

@@ -37,6 +37,9 @@ func (q *Queue) Run(fn func()) {
 	q.Add(fn)
 }
 
+// Running reports whether a drain is running.
+func (q *Queue) Running() bool { return q.running }
+
 // Err returns the first packet loop, nil if there was none.
 func (q *Queue) Err() error { return q.err }
 

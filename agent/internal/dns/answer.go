@@ -1,9 +1,11 @@
 // Package dns reads the addresses in the answers that a resolver sends to Pods. It keeps no clock and does no I/O.
 //
 //	Packet ──▶ Joiner: fragments of UDP, segments of TCP ──▶ message ──▶ Read ──▶ Answer
+//	                                                          └──▶ QueryFor ──▶ Call: asks again over TCP
 package dns
 
 import (
+	"errors"
 	"net/netip"
 	"strings"
 
@@ -59,6 +61,33 @@ func Read(message []byte) (Answer, bool) {
 		owner = alias
 	}
 	return Answer{}, false
+}
+
+// QueryFor returns the query that a message answers, with the bits by which caches tell their answers apart. It returns
+// false for a malformed message.
+func QueryFor(message []byte) ([]byte, bool) {
+	var p dnsmessage.Parser
+	header, err := p.Start(message)
+	if err != nil {
+		return nil, false
+	}
+	questions, err := p.AllQuestions()
+	if errors.Join(err, p.SkipAllAnswers(), p.SkipAllAuthorities()) != nil {
+		return nil, false
+	}
+	m := dnsmessage.Message{Questions: questions, Header: dnsmessage.Header{RecursionDesired: header.RecursionDesired,
+		CheckingDisabled: header.CheckingDisabled}}
+	for {
+		h, err := p.AdditionalHeader()
+		if err != nil || p.SkipAdditional() != nil {
+			break
+		}
+		if h.Type == dnsmessage.TypeOPT && h.DNSSECAllowed() {
+			m.Additionals = []dnsmessage.Resource{{Header: h, Body: &dnsmessage.OPTResource{}}}
+		}
+	}
+	query, err := m.Pack()
+	return query, err == nil
 }
 
 // records is an answer section, by the names of the records.

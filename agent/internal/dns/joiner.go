@@ -17,14 +17,13 @@ type Packet struct {
 	ID     uint32
 	Offset int
 	More   bool
-	// Sender is the source of an IPv4 fragment before NAT was undone: for a Service, one of its endpoints.
+	// Sender is the source of an IPv4 fragment or a segment before NAT was undone: for a Service, an endpoint.
 	Sender netip.Addr
 }
 
 const (
 	protoTCP, protoUDP   = 6, 17
 	tcpHeader, udpHeader = 20, 8
-	fin, syn, rst        = 0x01, 0x02, 0x04
 )
 
 // The limits of one Joiner.
@@ -41,8 +40,8 @@ const fragmentsLast = 500 * time.Millisecond
 
 // Joiner joins the packets that one Pod receives from resolvers into messages. The zero value is ready.
 //
-// It reads a TCP connection only from its first byte on. A Pod chooses where segments begin, and can have a resolver
-// send it any bytes in a TXT record, so a message that merely starts a segment proves nothing.
+// It reads a TCP connection from its first byte on. A hostile Pod can make it join the segments of two connections, so
+// a message over TCP proves nothing until a Call has confirmed it.
 //
 // It joins only fragments of one sender. The endpoints of a resolver count their IPv4 IDs independently, so a Pod could
 // otherwise have the beginning of one's answer joined with a TXT record from another. The checksum of UDP would not
@@ -80,7 +79,7 @@ func (j *Joiner) Add(p Packet, now time.Time) (messages [][]byte) {
 		messages = j.addFragment(p, now)
 	case p.Proto == protoUDP:
 		messages = inDatagram(p.Data)
-	case p.Proto == protoTCP && !fragment:
+	case p.Proto == protoTCP:
 		messages = j.addSegment(p, now)
 	}
 	j.trim()
@@ -112,36 +111,26 @@ func (j *Joiner) addFragment(p Packet, now time.Time) [][]byte {
 	return inDatagram(x.data)
 }
 
-func (j *Joiner) addSegment(p Packet, now time.Time) (messages [][]byte) {
-	be, tcp := binary.BigEndian, p.Data
-	if len(tcp) < tcpHeader || be.Uint16(tcp) != Port {
+func (j *Joiner) addSegment(p Packet, now time.Time) [][]byte {
+	s, ok := p.Segment()
+	if !ok {
 		return nil
 	}
-	at, header, flags := be.Uint32(tcp[4:]), int(tcp[12]>>4)*4, tcp[13]
-	if header < tcpHeader || header > len(tcp) {
-		return nil
-	}
-	k := key{from: p.From, to: p.To, proto: p.Proto, id: uint32(be.Uint16(tcp[2:]))}
-	if flags&(syn|rst) != 0 {
+	k := key{from: p.From, to: p.To, proto: p.Proto, id: uint32(s.To)}
+	if s.Flags&(syn|rst) != 0 {
 		j.drop(func(x *partial) bool { return x.key == k })
 	}
-	if flags&(syn|rst) == syn {
-		at++
-		j.partial = append(j.partial, &partial{key: k, ends: now.Add(streamsLast), next: at})
+	if s.Flags&(syn|rst) == syn {
+		s.Seq++
+		j.partial = append(j.partial, &partial{key: k, ends: now.Add(streamsLast), next: s.Seq})
 	}
 	x := j.find(k)
 	if x == nil {
 		return nil
 	}
-	x.add(at, tcp[header:], flags&fin != 0)
-	for len(x.data) >= 2 && len(x.data) >= 2+int(be.Uint16(x.data)) { // each message follows its length
-		end := 2 + int(be.Uint16(x.data))
-		messages = append(messages, x.data[2:end])
-		x.data = x.data[end:]
-		x.bytes -= end
-	}
+	x.add(s.Seq, s.Data, s.Flags&fin != 0)
 	j.finish(x)
-	return messages
+	return x.messages()
 }
 
 // add takes a piece at a position. Bytes that have arrived before are kept as they are.

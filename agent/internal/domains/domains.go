@@ -2,6 +2,7 @@
 // for the records of connections. agent/pipeline/domains.go shows the way of the packets.
 //
 //	policy ──Domains: the patterns of a Pod──▶ domains: flows that copy its answers, and hold its denied packets
+//	                                              │ confirm.go: answers over TCP are asked for again
 //	                                              │ memory.go: bounded, and expiring
 //	policy: clauses, and flows that store it ◀──Answers
 //
@@ -27,6 +28,7 @@ type Domains struct {
 	*base
 	env       *tables.Env
 	state     *state.State
+	caller    Caller
 	resolvers func() []pipeline.Resolver
 
 	askers map[netip.Addr]*asker // by each address of their sandbox
@@ -49,16 +51,18 @@ type Counts struct {
 	Answers, Evicted, Held uint64
 	// Lost answers were ignored because their Pod receives too many addresses.
 	Lost uint64
+	// Unconfirmed answers came over TCP, and the resolver has not given the agent all their addresses.
+	Unconfirmed uint64
 }
 
 // sources decide whose answers are copied, and from where.
 var sources = []string{boundary.KindPod, boundary.KindNamespace, boundary.KindClusterNetworkPolicy,
-	boundary.KindService, state.Ports, state.Restored}
+	boundary.KindService, boundary.KindEndpointSlice, state.Ports, state.Restored}
 
 // New returns the concern. It has to come after the concern of Pods, which restores the sandboxes.
-func New(env *tables.Env) *Domains {
+func New(env *tables.Env, caller Caller) *Domains {
 	s := state.Of(env)
-	d := &Domains{env: env, state: s, resolvers: deriveResolvers(s), askers: map[netip.Addr]*asker{},
+	d := &Domains{env: env, state: s, caller: caller, resolvers: deriveResolvers(s), askers: map[netip.Addr]*asker{},
 		held: map[unit.Way][]*held{}, holding: map[netip.Addr]holding{}}
 	d.base = concern.New(env, concern.Hooks{Restore: d.restore, Advance: d.releaseAllowed})
 	s.View.SandboxesAt.Follow(func(a netip.Addr, _, now []*state.Sandbox, _, _ bool) {
@@ -66,13 +70,13 @@ func New(env *tables.Env) *Domains {
 			d.forgetAsker(x)
 		}
 	})
-	s.Domains.Follow(func(pod string, _, patterns []string, had, _ bool) {
-		if !had {
-			d.forgetPieces(pod)
+	s.Domains.Follow(func(pod string, _, patterns []string, _, has bool) {
+		if !has {
+			d.hangUp(pod)
 		}
 		d.promote(pod, patterns)
 	})
-	s.NameOf, s.IsFresh, s.OnOpened = d.nameOf, d.isFresh, d.opened
+	s.NameOf, s.IsFresh, s.Claimed, s.OnOpened = d.nameOf, d.isFresh, d.claimed, d.opened
 
 	if env.Cfg.HasPolicies() {
 		concern.Bind(d.base, unit.PodDomains, concern.Units[string]{

@@ -15,7 +15,7 @@ const (
 	// awaitAnswer is how long a denied packet waits for the copy of an answer, which another thread of ovs-vswitchd may
 	// still have. It is also how late the denials of these Pods are reported.
 	awaitAnswer = 200 * time.Millisecond
-	// awaitFlows is how long it waits for the flows of an address that a rule allows.
+	// awaitFlows is how long it waits for the flows of an address that a rule allows, or for its confirmation.
 	awaitFlows = 3 * time.Second
 	// A Pod's further packets are sent again at once.
 	mostHeld, mostHeldBytes = 512, 1 << 20
@@ -55,7 +55,7 @@ func (d *Domains) wait(h *held, waited time.Duration) {
 	h.timer = d.env.Clock.AfterFunc(awaitAnswer, boundary.Background, func() {
 		switch {
 		case h.send == nil: // the timer was due when it was stopped
-		case d.opening(h.way) && waited < awaitFlows:
+		case (d.opening(h.way) || len(d.claimed(h.way)) > 0) && waited < awaitFlows:
 			d.wait(h, waited+awaitAnswer)
 		default:
 			d.release(h)

@@ -35,6 +35,9 @@ type asker struct {
 	sandbox, pod string
 	addresses    []netip.Addr
 	joiner       dns.Joiner
+	// claims has the oldest first. calls counts the agent's connections for them.
+	claims []*claim
+	calls  uint16
 	// spent is how much of addressesBurst was used up at the time spentAt.
 	spent   float64
 	spentAt time.Time
@@ -82,17 +85,26 @@ func (d *Domains) askerAt(a netip.Addr) *asker {
 	return x
 }
 
-// Answer takes a frame that a trusted resolver has sent to a Pod.
-func (d *Domains) Answer(frame []byte, sender netip.Addr) {
-	p, ok := pipeline.ReadIP(frame)
-	p.Sender = sender
+// Answer takes a packet that a trusted resolver has sent to a Pod's address.
+func (d *Domains) Answer(p pipeline.Answer) {
 	x := d.askerAt(p.To)
-	if !ok || x == nil {
+	if x == nil {
 		return
 	}
-	for _, message := range x.joiner.Add(p, d.env.Clock.Now()) {
-		if answer, ok := dns.Read(message); ok {
-			d.counts.Answers++
+	segment, overTCP := p.Segment()
+	if overTCP && pipeline.IsAgentPort(segment.To) {
+		d.reply(x, segment, p.Route)
+		return
+	}
+	for _, message := range x.joiner.Add(p.Packet, d.env.Clock.Now()) {
+		answer, ok := dns.Read(message)
+		if !ok {
+			continue
+		}
+		d.counts.Answers++
+		if overTCP {
+			d.claim(x, answer, message, p.Route)
+		} else {
 			d.learn(x, answer)
 		}
 	}
@@ -113,14 +125,20 @@ func matchesAny(patterns []string, name string) bool {
 	return slices.ContainsFunc(patterns, func(pattern string) bool { return dns.Matches(pattern, name) })
 }
 
+func (d *Domains) room() int { return cmp.Or(d.env.Cfg.Thresholds.DomainAddresses, mostAddresses) }
+
+// preferred returns the addresses of an answer for which a name has room. Clients prefer the first ones.
+func (d *Domains) preferred(answer dns.Answer) []dns.Address {
+	return answer.Addresses[:min(len(answer.Addresses), d.room()/4)]
+}
+
 func (d *Domains) learn(x *asker, answer dns.Answer) {
-	most := cmp.Or(d.env.Cfg.Thresholds.DomainAddresses, mostAddresses)
+	most := d.room()
 	in, room := &x.others, most/4
 	if matchesAny(d.state.Domains.Peek(x.pod), answer.Name) {
 		in, room = &x.matching, most
 	}
-	// Clients prefer the first addresses, so those are kept, learned last and evicted last.
-	addresses := answer.Addresses[:min(len(answer.Addresses), most/4)]
+	addresses := d.preferred(answer) // the first ones are learned last, and so evicted last
 	if !x.afford(len(addresses), d.env.Clock.Now()) {
 		d.counts.Lost++
 		return
@@ -168,13 +186,12 @@ func (d *Domains) promote(pod string, patterns []string) {
 	}
 }
 
-// forgetPieces forgets the connections and fragments of a Pod from when a rule last applied to it. Handshakes were not
-// copied since then.
-func (d *Domains) forgetPieces(pod string) {
+// hangUp ends the agent's connections for a Pod to which no rule applies any more.
+func (d *Domains) hangUp(pod string) {
 	for _, s := range d.state.View.SandboxesOf.Peek(pod) {
 		for _, ip := range s.IPs {
 			if x := d.askers[ip.Addr()]; x != nil {
-				x.joiner = dns.Joiner{}
+				x.dropClaims()
 			}
 		}
 	}
@@ -234,6 +251,7 @@ func (d *Domains) forget(x *asker, e *entry) {
 }
 
 func (d *Domains) forgetAsker(x *asker) {
+	x.dropClaims()
 	for _, entries := range []*list.List{&x.matching, &x.others} {
 		for entries.Len() > 0 {
 			d.forget(x, entries.Front().Value.(*entry))
@@ -270,6 +288,9 @@ func (d *Domains) restore(dump []datapath.Object) {
 
 // nameOf returns the name for which a Pod has received an address most recently, or "" if there is none.
 func (d *Domains) nameOf(way unit.Way) string {
+	if claimed := d.claimed(way); len(claimed) > 0 {
+		return claimed[len(claimed)-1].Name
+	}
 	x := d.askers[way.Client]
 	if x == nil || len(x.byWay[way]) == 0 {
 		return ""

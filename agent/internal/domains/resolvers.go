@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/utils/ptr"
 
 	"towtank/agent/internal/dns"
 	"towtank/agent/internal/reads"
@@ -14,6 +16,27 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/datapath/openflow"
 )
+
+// servicePort is port 53 of a Service, for one address and protocol.
+type servicePort struct {
+	pipeline.Resolver
+	name string
+}
+
+// targetPorts returns the ports from which the answers of a Service port come. Port 53 is always one of them, because
+// the switch sees the ClusterIP itself if the Service is left to the host.
+func targetPorts(endpoints []*discoveryv1.EndpointSlice, name string) []uint16 {
+	ports := []uint16{dns.Port}
+	for _, slice := range endpoints {
+		for _, p := range slice.Ports {
+			if ptr.Deref(p.Name, "") == name && p.Port != nil {
+				ports = append(ports, uint16(*p.Port))
+			}
+		}
+	}
+	slices.Sort(ports)
+	return slices.Compact(ports)
+}
 
 // deriveResolvers returns the getter of the trusted resolvers in the node's IP families.
 func deriveResolvers(s *state.State) func() []pipeline.Resolver {
@@ -26,19 +49,19 @@ func deriveResolvers(s *state.State) func() []pipeline.Resolver {
 		}
 	}
 	// A Service is trusted only for the protocols for which it has port 53. Another Service may serve the others.
-	services := reads.Project(s.View.Services, func(key string, svc *corev1.Service) ([]pipeline.Resolver, bool) {
+	services := reads.Project(s.View.Services, func(key string, svc *corev1.Service) ([]servicePort, bool) {
 		named := slices.Contains(names, key)
 		if !named && len(addresses) == 0 {
 			return nil, false
 		}
-		var list []pipeline.Resolver
+		var list []servicePort
 		for _, text := range svc.Spec.ClusterIPs {
 			a, err := netip.ParseAddr(text)
 			for _, port := range svc.Spec.Ports {
 				isDNS := port.Port == dns.Port && port.Protocol != corev1.ProtocolSCTP
 				if err == nil && isDNS && (named || slices.Contains(addresses, a)) {
-					proto := rule.Protocol(port.Protocol)
-					list = append(list, pipeline.Resolver{Address: a, Proto: proto, Service: true})
+					r := pipeline.Resolver{Address: a, Proto: rule.Protocol(port.Protocol), Service: true}
+					list = append(list, servicePort{r, port.Name})
 				}
 			}
 		}
@@ -46,12 +69,17 @@ func deriveResolvers(s *state.State) func() []pipeline.Resolver {
 	})
 	return reads.Derive(s.Graph, func() (all []pipeline.Resolver) {
 		for _, key := range services.Keys(cmp.Compare) {
-			all = append(all, services.Get(key)...)
+			for _, port := range services.Get(key) {
+				if port.Proto == openflow.ProtoTCP {
+					port.Ports = targetPorts(s.View.Slices.Get(key), port.name)
+				}
+				all = append(all, port.Resolver)
+			}
 		}
 		for _, a := range addresses {
 			if !slices.ContainsFunc(all, func(r pipeline.Resolver) bool { return r.Address == a }) {
 				all = append(all, pipeline.Resolver{Address: a, Proto: openflow.ProtoUDP},
-					pipeline.Resolver{Address: a, Proto: openflow.ProtoTCP})
+					pipeline.Resolver{Address: a, Proto: openflow.ProtoTCP, Ports: []uint16{dns.Port}})
 			}
 		}
 		return slices.DeleteFunc(all, func(r pipeline.Resolver) bool {

@@ -6,6 +6,8 @@ package daemon
 
 import (
 	"context"
+	"crypto/rand"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"net/http"
@@ -275,6 +277,7 @@ func (n *node) assemble(ctx context.Context, cfg *config.Config) (err error) {
 		Switch: kernelFlushes{n.sw, n.kernel}, Host: n.kernel, Cluster: n.cluster,
 		IPAM: shell.NewIPAM(n.q, n.o.AddressDir, cfg.PodCIDRs), Members: n.members, Clock: n.clock,
 		Post: n.q.Post, Log: n.o.Log, AntreaProtections: n.antreaProtections(ctx, cfg),
+		PacketOut: n.refuser.packetOut, Random: unguessable,
 	}
 	if cfg.HasPolicies() {
 		seams.WatchPeers = n.cluster.WatchPolicies(ctx, n.o.Dynamic)
@@ -405,7 +408,7 @@ type refuser struct {
 func (r *refuser) packetIn(in *openflow.PacketIn) {
 	sw := r.sw.Load()
 	if pipeline.IsHeld(in.Userdata) {
-		r.hold(sw, in)
+		r.hold(in)
 		return
 	}
 	r.connections.PacketIn(in)
@@ -429,17 +432,25 @@ func (r *refuser) packetIn(in *openflow.PacketIn) {
 }
 
 // hold passes a denied packet to the loop, which sends it again.
-func (r *refuser) hold(sw *ovs.Switch, in *openflow.PacketIn) {
-	if sw == nil {
-		return
-	}
+func (r *refuser) hold(in *openflow.PacketIn) {
 	port, kept := uint32(in.Get(openflow.InPort).Lo), *in
 	kept.Packet, kept.Userdata = slices.Clone(in.Packet), slices.Clone(in.Userdata)
-	r.connections.Hold(&kept, func(actions []openflow.Action) {
-		if err := sw.PacketOut(port, actions, kept.Packet); err != nil {
-			r.log.V(2).Info("A held packet was lost", "port", port, "err", err)
+	r.connections.Hold(&kept, func(actions []openflow.Action) { r.packetOut(port, actions, kept.Packet) })
+}
+
+// packetOut sends a packet whose loss is made up for by a retransmission.
+func (r *refuser) packetOut(port uint32, actions []openflow.Action, frame []byte) {
+	if sw := r.sw.Load(); sw != nil {
+		if err := sw.PacketOut(port, actions, frame); err != nil {
+			r.log.V(2).Info("A packet that the agent sent was lost", "port", port, "err", err)
 		}
-	})
+	}
+}
+
+func unguessable() uint32 {
+	var b [4]byte
+	_, _ = rand.Read(b[:]) // it never fails
+	return binary.BigEndian.Uint32(b[:])
 }
 
 // sendAgain sends a fragment again, and before the first one of a datagram what begins its connection.

@@ -1,0 +1,74 @@
+package pipeline
+
+import (
+	"encoding/binary"
+	"net/netip"
+	"slices"
+
+	"towtank/agent/internal/dns"
+	of "towtank/datapath/openflow"
+	"towtank/internal/ground/checksum"
+)
+
+// To confirm an answer over TCP, the agent connects to the resolver from the Pod's address, so that policies and the
+// resolver treat it like the Pod. The Pod can neither read that connection nor write to it:
+//
+//	agent ──▶ ct: to the endpoint that has answered ──▶ 40 ──▶ resolver ──▶ 61 Commit ──▶ only to the agent
+//	Pod ──from the same ports──▶ 20 UnSNAT: dropped
+
+// The source ports of those connections. They are below the ranges that Linux and RPC libraries give to clients.
+const FirstAgentPort, AgentPorts = 256, 64
+
+// IsAgentPort reports whether a port is one of them.
+func IsAgentPort(port uint16) bool { return port-FirstAgentPort < AgentPorts }
+
+func agentPort(f of.Field) of.Term {
+	return f.IsMasked(of.Num(FirstAgentPort), of.Num(0xffff&^(AgentPorts-1)))
+}
+
+// reserveAgentPorts adds the flows for the agent's connections from one address of a Pod to a resolver.
+func reserveAgentPorts(l *List, c uint64, r Resolver, toAgent of.Action, pod netip.Addr) {
+	v6 := pod.Is6()
+	flow(l, c, TableCommit, 242, r.fromItsPort(of.DstAddr(pod), agentPort(of.TCPDst)), toAgent)
+	toResolver := terms(of.L4(v6, of.ProtoTCP), of.SrcAddr(pod), of.DstAddr(r.Address))
+	flow(l, c, TableUnSNAT, 210, slices.Concat(toResolver, terms(agentPort(of.TCPSrc), of.TCPDst.Is(dns.Port))))
+	// No match sees the ports of a fragment. In OpenFlow, the first one of IPv6 has the protocol of its packet.
+	flow(l, c, TableUnSNAT, 210, append(toResolver, of.IPFrag.IsMasked(of.Num(of.FragAny), of.Num(of.FragAny))))
+	for _, port := range r.Ports {
+		noteSender(l, c, pod, terms(of.L4(v6, of.ProtoTCP), of.TCPSrc.Is(uint64(port))), regPort.Set(uint64(port)))
+	}
+}
+
+// Route is the way from a Pod to the endpoint of a resolver that has answered it.
+type Route struct {
+	// Port and MAC are those of the Pod.
+	Port          uint32
+	MAC           of.MAC
+	Pod, Resolver netip.Addr
+	// Endpoint is the resolver itself, unless that is a Service. It is invalid if the switch has not noted it.
+	Endpoint netip.AddrPort
+}
+
+// AsPod returns the packet-out that sends a segment along a route.
+func (n *Node) AsPod(r Route, s dns.Segment) (actions []of.Action, frame []byte) {
+	ct := of.CT{Zone: zoneMain(r.Pod.Is6()), Table: of.ToTable(TableL3Forwarding), NAT: of.StoredNAT()}
+	if r.Endpoint.Addr() != r.Resolver {
+		ct.Commit, ct.NAT, ct.Exec = true, of.DNAT(r.Endpoint.Addr(), r.Endpoint.Port()), markService
+	}
+	actions = []of.Action{regSource.Set(fromPod), regFromLocal.Set(1), routed, ct}
+	return actions, frameOf(r.MAC, n.GWMAC, s.Packet(r.Pod, r.Resolver))
+}
+
+// frameOf returns the Ethernet frame of a packet that is no fragment.
+func frameOf(from, to of.MAC, p dns.Packet) []byte {
+	const hops, dontFragment = 64, 0x40
+	be, addresses := binary.BigEndian, slices.Concat(p.From.AsSlice(), p.To.AsSlice())
+	kind, ip := uint16(of.EthTypeIPv6), append([]byte{0x60, 0, 0, 0, 0, 0, p.Proto, hops}, addresses...)
+	be.PutUint16(ip[4:], uint16(len(p.Data)))
+	if p.From.Is4() {
+		kind, ip = of.EthTypeIPv4, append([]byte{0x45, 0, 0, 0, 0, 0, dontFragment, 0, hops, p.Proto, 0, 0}, addresses...)
+		be.PutUint16(ip[2:], uint16(len(ip)+len(p.Data)))
+		be.PutUint16(ip[10:], checksum.Sum(0).Add(ip).Fold())
+	}
+	return slices.Concat(to[:], from[:], be.AppendUint16(nil, kind), ip, p.Data)
+}
