@@ -17,6 +17,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vishvananda/netlink"
+
 	"towtank/e2e/peer"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
@@ -64,7 +66,8 @@ spec: {appliedTo: {podSelector: {matchLabels: {egress: e%[1]d}}}, externalIPPool
 // With another key the addresses have to move, and are on two nodes for no longer than a planned move takes.
 //
 // A release of format 1 cannot read the 13-bit marks of format 2. When it is rolled back to, it numbers the Egress IPs
-// of its node anew, and a connection that begins meanwhile may leave with another one of them.
+// of its node anew, and a connection that begins meanwhile may leave with another one of them. It also has its
+// routes in another table, and the userspace datapath may lose a packet whenever a route changes.
 func TestRollingUpdate(t *testing.T) {
 	dir := os.Getenv("TOWTANK_RELEASE")
 	if dir == "" {
@@ -115,6 +118,11 @@ func rollOutAndBack(t *testing.T, release, current *programs, sameKeys, format1 
 	w := &updateWatch{t: t, ctx: ctx}
 	defer w.all.Wait()
 	defer stop()
+	if format1 && !onKernel() {
+		for _, name := range updated {
+			w.watchRoutes(c.machine(name))
+		}
+	}
 	for i := range updated {
 		pod := podOf(t, c, fmt.Sprintf("default/p%d", i+1))
 		outside := peer.Flow{Proto: "tcp", To: c.external("ext").addr(false), Port: defaultPort, Token: "u"}
@@ -179,6 +187,30 @@ type updateWatch struct {
 	step string
 	// renumbered are the Egress IPs whose marks an agent of format 1 gives out anew.
 	renumbered []netip.Addr
+	// rerouted is when watchRoutes has last seen a change.
+	rerouted time.Time
+}
+
+// watchRoutes notes when the routes of a node change. ovs-vswitchd then empties its copy of the routing table and reads
+// it again. A revalidator that runs in between makes the userspace datapath drop tunnel packets for a moment.
+func (w *updateWatch) watchRoutes(m *machine) {
+	changes := make(chan netlink.RouteUpdate)
+	if err := m.netns().Do(func() error { return netlink.RouteSubscribe(changes, w.ctx.Done()) }); err != nil {
+		w.t.Fatal(err)
+	}
+	go func() {
+		for range changes {
+			w.mu.Lock()
+			w.rerouted = time.Now()
+			w.mu.Unlock()
+		}
+	}()
+}
+
+func (w *updateWatch) reroutedSince(t time.Time) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.rerouted.After(t)
 }
 
 func (w *updateWatch) renumbers(ips []netip.Addr) {
@@ -242,7 +274,13 @@ func (w *updateWatch) traffic(from *source, f peer.Flow, source netip.Addr) {
 		w.t.Fatal(err)
 	}
 	w.repeat(func() error {
+		began := time.Now()
 		r, err := from.space.Peer.Dial(f)
+		// Dial gives up before TCP retransmits a SYN. ovs-vswitchd may hear of a route a little later than the test.
+		if err == nil && r.Verdict == peer.Drop && w.reroutedSince(began.Add(-200*time.Millisecond)) {
+			w.t.Logf("a new connection from %s to %s was delayed while routes changed", from.addr(false), f.To)
+			r, err = from.space.Peer.Dial(f)
+		}
 		return judge("a new connection", r, err)
 	})
 	w.repeat(func() error {
