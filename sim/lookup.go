@@ -87,15 +87,11 @@ func (n *Node) copyAnswer(in ovs.PacketIn) {
 		deliver()
 		return
 	}
-	inOrder := 0 // later datagrams wait for this one
-	if in.Packet.Proto != packet.ProtoTCP || p.paused {
-		inOrder = 1
-	}
 	p.untold++
-	p.lateAnswers += inOrder
+	p.lateAnswers++
 	w.queue.After(time.Millisecond, boundary.Work, p.lane, "answer", func() {
 		p.untold--
-		p.lateAnswers -= inOrder
+		p.lateAnswers--
 		if !p.dead {
 			w.packets.Run(deliver)
 		}
@@ -106,16 +102,18 @@ func (n *Node) copyAnswer(in ovs.PacketIn) {
 // Open vSwitch because another thread passes that on.
 func (n *Node) isLate(copied *packet.Packet) bool {
 	w, p := n.world, n.agent
+	// Records would lack the name, so it happens only where no record depends on it.
+	mayBeLate := w.opts.NetworkPolicy == config.PolicyEnforce && !p.loop.Observed()
 	switch {
 	case p.paused:
 		return true
 	case copied.Proto == packet.ProtoTCP:
 		// The agent asks again before the scenario goes on, so that it gets the same answer. Only that may be late.
-		return pipeline.IsAgentPort(copied.DstPort) && copied.Payload != "" && w.chance.Order.IntN(4) > 0
+		mayBeLate = mayBeLate && copied.Trace == 0 && copied.Payload != ""
+	case p.lateAnswers > 0:
+		return true
 	}
-	// Records would lack the name, so a datagram is late only where no record depends on it.
-	mayBeLate := w.opts.NetworkPolicy == config.PolicyEnforce && !p.loop.Observed()
-	return p.lateAnswers > 0 || mayBeLate && w.chance.Order.IntN(2) > 0
+	return mayBeLate && w.chance.Order.IntN(2) > 0
 }
 
 // packetOut is the agent's seam of that name. It is for TCP.
@@ -143,6 +141,14 @@ func (p *proc) sequenceNumber() uint32 {
 	t := p.node.world.traffic
 	t.sequence += 1 << 17
 	return t.sequence
+}
+
+// checkUnseen reports a packet that has reached a Pod although it belongs to an agent's connection to a resolver, and so
+// to no probe. The Pod could use its sequence numbers to forge an answer.
+func (t *traffic) checkUnseen(p *packet.Packet) {
+	if p.Trace == 0 && p.Proto == packet.ProtoTCP && p.SrcPort == dns.Port {
+		t.w.problem("a Pod has received a segment of the agent's connection to a resolver: " + p.String())
+	}
 }
 
 func (t *traffic) cacheOf(server string) dns.Cache {

@@ -150,6 +150,7 @@ func (t *traffic) server(name string, proto uint8, port uint16) host.Handler {
 
 // delivered hears of a packet that comes to sockets.
 func (t *traffic) delivered(p *packet.Packet) {
+	t.checkUnseen(p)
 	f := t.cur
 	if f != nil && p.Trace == f.id {
 		f.noteError(p)

@@ -16,8 +16,8 @@ import (
 //	agent ──▶ ct: to the endpoint that has answered ──▶ 40 ──▶ resolver ──▶ 61 Commit ──▶ only to the agent
 //	Pod ──from the same ports──▶ 20 UnSNAT: dropped
 
-// The source ports of those connections. They are below the ranges that Linux and RPC libraries give to clients.
-const FirstAgentPort, AgentPorts = 256, 64
+// The source ports of those connections. Linux gives them to no client, and IANA has reserved all but the first.
+const FirstAgentPort, AgentPorts = 224, 16
 
 // IsAgentPort reports whether a port is one of them.
 func IsAgentPort(port uint16) bool { return port-FirstAgentPort < AgentPorts }
@@ -26,14 +26,20 @@ func agentPort(f of.Field) of.Term {
 	return f.IsMasked(of.Num(FirstAgentPort), of.Num(0xffff&^(AgentPorts-1)))
 }
 
-// reserveAgentPorts adds the flows for the agent's connections from one address of a Pod to a resolver.
-func reserveAgentPorts(l *List, c uint64, r Resolver, toAgent of.Action, pod netip.Addr) {
+// reserveAgentPorts adds the flows that keep a Pod from sending from those ports. They match every destination, because
+// the Pod can reach a resolver's endpoint directly or through any Service, and every fragment, which shows no ports.
+func reserveAgentPorts(l *List, c uint64, pod netip.Addr) {
+	fragment := of.IPFrag.IsMasked(of.Num(of.FragAny), of.Num(of.FragAny))
+	for _, reserved := range []of.Term{agentPort(of.TCPSrc), fragment} {
+		flow(l, c, TableUnSNAT, 210, terms(of.L4(pod.Is6(), of.ProtoTCP), regSource.Is(fromPod), of.SrcAddr(pod), reserved))
+	}
+}
+
+// divertReplies adds the flows by which only the agent gets a resolver's segments for those ports, and by which it
+// learns the endpoint of every segment.
+func divertReplies(l *List, c uint64, r Resolver, toAgent of.Action, pod netip.Addr) {
 	v6 := pod.Is6()
 	flow(l, c, TableCommit, 242, r.fromItsPort(of.DstAddr(pod), agentPort(of.TCPDst)), toAgent)
-	toResolver := terms(of.L4(v6, of.ProtoTCP), of.SrcAddr(pod), of.DstAddr(r.Address))
-	flow(l, c, TableUnSNAT, 210, slices.Concat(toResolver, terms(agentPort(of.TCPSrc), of.TCPDst.Is(dns.Port))))
-	// No match sees the ports of a fragment. In OpenFlow, the first one of IPv6 has the protocol of its packet.
-	flow(l, c, TableUnSNAT, 210, append(toResolver, of.IPFrag.IsMasked(of.Num(of.FragAny), of.Num(of.FragAny))))
 	for _, port := range r.Ports {
 		noteSender(l, c, pod, terms(of.L4(v6, of.ProtoTCP), of.TCPSrc.Is(uint64(port))), regPort.Set(uint64(port)))
 	}
@@ -49,7 +55,8 @@ type Route struct {
 	Endpoint netip.AddrPort
 }
 
-// AsPod returns the packet-out that sends a segment along a route.
+// AsPod returns the packet-out that sends a segment along a route. Policies judge the connection as if it were the
+// Pod's. One that they deny may leave an entry in conntrack, which is of no use to the Pod.
 func (n *Node) AsPod(r Route, s dns.Segment) (actions []of.Action, frame []byte) {
 	ct := of.CT{Zone: zoneMain(r.Pod.Is6()), Table: of.ToTable(TableL3Forwarding), NAT: of.StoredNAT()}
 	if r.Endpoint.Addr() != r.Resolver {

@@ -29,10 +29,10 @@ type Resolver struct {
 	Address netip.Addr
 	// Proto is TCP or UDP.
 	Proto uint8
-	// Service is set for a ClusterIP. Any other address is not trusted if a Service has taken the connection, because a
-	// tenant can give a Service any external IP.
-	Service bool
-	// Ports are those from which its endpoints answer. They are set only for TCP.
+	// Service is the namespace/name for a ClusterIP. Any other address is not trusted if a Service has taken the
+	// connection, because a tenant can give a Service any external IP.
+	Service string
+	// Ports are the ports of its endpoints, if Proto is TCP.
 	Ports []uint16
 }
 
@@ -59,7 +59,7 @@ func toAgentBy(l *List, meter uint32, userdata byte) of.Controller {
 func (r Resolver) from(more ...of.Term) []of.Term {
 	match := terms(of.IPFamily(r.Address.Is6()), of.CTStateText("-rel+rpl+trk"), ctSource.Is(fromPod),
 		of.SrcAddr(r.Address))
-	if !r.Service {
+	if r.Service == "" {
 		match = append(match, ctService.Is(0))
 	}
 	return append(match, more...)
@@ -93,6 +93,7 @@ func noteSender(l *List, c uint64, to netip.Addr, match []of.Term, more ...of.Ac
 func (n *Node) DomainSubject(l *List, c uint64, ofport uint32, ips []netip.Prefix, resolvers []Resolver) {
 	answer := toAgentBy(l, meterSubjects+2*ofport, userdataAnswer)
 	for _, ip := range ips {
+		reserveAgentPorts(l, c, ip.Addr())
 		// Only the userspace datapath passes on fragments after conntrack, and nothing else in them tells two endpoints
 		// apart.
 		if n.MarkInMAC && ip.Addr().Is4() {
@@ -105,7 +106,7 @@ func (n *Node) DomainSubject(l *List, c uint64, ofport uint32, ips []netip.Prefi
 			}
 			copyAnswers(l, c, r, answer, ip.Addr())
 			if r.Proto == of.ProtoTCP {
-				reserveAgentPorts(l, c, r, answer, ip.Addr())
+				divertReplies(l, c, r, answer, ip.Addr())
 			}
 		}
 	}

@@ -1,14 +1,12 @@
 package domains
 
 import (
-	"cmp"
 	"net/netip"
 	"slices"
 	"time"
 
 	"towtank/agent/boundary"
 	"towtank/agent/internal/dns"
-	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/datapath/openflow"
 	"towtank/internal/plugin/unit"
@@ -20,9 +18,9 @@ import (
 // answers count.
 
 const (
-	// A sandbox has room for mostClaims, of which the oldest mostCalls are being confirmed.
-	mostClaims, mostCalls = 256, 16
-	// A call that takes longer than callLasts has lost a packet.
+	// A sandbox has room for mostClaims. It has half as many calls as ports, so that a port rests between two calls.
+	mostClaims, mostCalls = 256, pipeline.AgentPorts / 2
+	// callLasts is enough for an answer from a cache, unless a packet is lost.
 	callLasts = time.Second
 	mostTries = 3
 )
@@ -40,40 +38,63 @@ type claim struct {
 	dns.Answer
 	query []byte
 	route pipeline.Route
+	// urgent is set if a rule matches the name. Other names are only shown, and get at most half of the calls.
+	urgent bool
 	// call is nil while the claim waits for its turn.
 	call  *dns.Call
 	timer boundary.Timer
 	tries int
 }
 
+// confirming has the claims of one sandbox. The oldest come first.
+type confirming struct {
+	claims    []*claim
+	claimsFor map[netip.Addr][]*claim
+	// calling has the claims that have a call, by its port. lastPort is the newest of those ports.
+	calling  map[uint16]*claim
+	lastPort uint16
+}
+
 // claim begins to confirm a message.
 func (d *Domains) claim(x *asker, answer dns.Answer, message []byte, route pipeline.Route) {
 	query, ok := dns.QueryFor(message)
+	patterns := d.state.Domains.Peek(x.pod)
 	switch {
-	case len(answer.Addresses) == 0:
+	case len(answer.Addresses) == 0 || len(patterns) == 0: // see hangUp
 		return
-	case !ok || !route.Endpoint.IsValid() || d.caller.PacketOut == nil || d.caller.Random == nil:
+	case !ok || !d.leadsToResolver(route) || d.caller.PacketOut == nil || d.caller.Random == nil:
 		d.counts.Unconfirmed++
 		return
 	case len(x.claims) == mostClaims:
 		d.counts.Lost++
 		return
 	}
+	if x.claims == nil {
+		x.claimsFor, x.calling = map[netip.Addr][]*claim{}, map[uint16]*claim{}
+	}
 	answer.Addresses = slices.Clone(d.preferred(answer))
-	x.claims = append(x.claims, &claim{Answer: answer, query: query, route: route})
-	if len(x.claims) <= mostCalls {
-		d.call(x, x.claims[len(x.claims)-1])
+	c := &claim{Answer: answer, query: query, route: route, urgent: matchesAny(patterns, answer.Name)}
+	x.claims = append(x.claims, c)
+	for _, a := range c.Addresses {
+		x.claimsFor[a.Addr] = append(x.claimsFor[a.Addr], c)
+	}
+	d.callWaiting(x)
+}
+
+func (d *Domains) callWaiting(x *asker) {
+	for _, c := range x.claims {
+		if c.call == nil && (len(x.calling) < mostCalls/2 || c.urgent && len(x.calling) < mostCalls) {
+			d.call(x, c)
+		}
 	}
 }
 
 func (d *Domains) call(x *asker, c *claim) {
-	// A port is used again as late as possible, because a connection whose end was lost still occupies it.
-	port := pipeline.FirstAgentPort + x.calls%pipeline.AgentPorts
-	for x.calls++; x.claimOn(port) != nil; x.calls++ {
-		port = pipeline.FirstAgentPort + x.calls%pipeline.AgentPorts
+	for taken := true; taken; taken = x.calling[x.lastPort] != nil {
+		x.lastPort = pipeline.FirstAgentPort + (x.lastPort+1)%pipeline.AgentPorts
 	}
-	call, first := dns.NewCall(port, d.caller.Random(), c.query)
-	c.call = call
+	call, first := dns.NewCall(x.lastPort, d.caller.Random(), c.query)
+	c.call, x.calling[x.lastPort] = call, c
 	c.tries++
 	c.timer = d.env.Clock.AfterFunc(callLasts, boundary.Work, func() {
 		if c.call != call { // the timer was due when it was stopped
@@ -81,7 +102,8 @@ func (d *Domains) call(x *asker, c *claim) {
 		}
 		d.send(c.route, call.Abort())
 		if c.tries < mostTries {
-			d.call(x, c)
+			x.endCall(c)
+			d.callWaiting(x)
 			return
 		}
 		d.settle(x, c, nil)
@@ -89,13 +111,12 @@ func (d *Domains) call(x *asker, c *claim) {
 	d.send(c.route, first)
 }
 
-func (x *asker) claimOn(port uint16) *claim {
-	for _, c := range x.claims[:min(len(x.claims), mostCalls)] {
-		if c.call != nil && c.call.Port() == port {
-			return c
-		}
+func (x *confirming) endCall(c *claim) {
+	if c.call != nil {
+		c.timer.Stop()
+		delete(x.calling, c.call.Port())
+		c.call = nil
 	}
-	return nil
 }
 
 func (d *Domains) send(r pipeline.Route, segments ...dns.Segment) {
@@ -107,8 +128,9 @@ func (d *Domains) send(r pipeline.Route, segments ...dns.Segment) {
 
 // reply takes a segment that a resolver has sent to one of the agent's ports.
 func (d *Domains) reply(x *asker, s dns.Segment, route pipeline.Route) {
-	c := x.claimOn(s.To)
-	if c == nil || !c.call.Owns(s) {
+	c := x.calling[s.To]
+	// If conntrack still had an earlier connection from the port, the call has reached that one's endpoint.
+	if c == nil || !c.call.Owns(s) || route.Endpoint != c.route.Endpoint {
 		if route.Endpoint.IsValid() && d.caller.PacketOut != nil {
 			d.send(route, dns.Refuse(s)...)
 		}
@@ -139,35 +161,42 @@ func common(claimed, own dns.Answer) (list []dns.Address) {
 
 // settle ends a claim, learns the addresses that were confirmed, and calls for the next claim.
 func (d *Domains) settle(x *asker, c *claim, confirmed []dns.Address) {
-	c.timer.Stop()
-	c.call = nil
+	x.endCall(c)
 	x.claims = slices.DeleteFunc(x.claims, func(other *claim) bool { return other == c })
+	for _, a := range c.Addresses {
+		remove(x.claimsFor, a.Addr, c)
+	}
 	if len(confirmed) < len(c.Addresses) {
 		d.counts.Unconfirmed++
 	}
 	d.learn(x, dns.Answer{Name: c.Name, Addresses: confirmed})
-	if len(x.claims) >= mostCalls {
-		d.call(x, x.claims[mostCalls-1])
-	}
+	d.callWaiting(x)
 }
 
-// dropClaims forgets the claims of a sandbox, because the switch no longer keeps the agent's connections from it.
-func (x *asker) dropClaims() {
+func (x *confirming) dropClaims() {
 	for _, c := range x.claims {
-		if c.call != nil {
-			c.timer.Stop()
-			c.call = nil
-		}
+		x.endCall(c)
 	}
-	x.claims = nil
+	x.claims, x.claimsFor = nil, nil
 }
 
-// claimed returns the names for which a Pod claims an address, the oldest first.
-func (d *Domains) claimed(way unit.Way) (list []state.Answer) {
-	for _, c := range cmp.Or(d.askers[way.Client], &asker{}).claims {
-		if slices.ContainsFunc(c.Addresses, func(a dns.Address) bool { return a.Addr == way.Server }) {
-			list = append(list, state.Answer{Name: c.Name})
+// hangUp drops the claims of a Pod to which no rule applies any more. The switch no longer keeps the agent's
+// connections from that Pod.
+func (d *Domains) hangUp(pod string) {
+	for _, s := range d.state.View.SandboxesOf.Peek(pod) {
+		for _, ip := range s.IPs {
+			if x := d.askers[ip.Addr()]; x != nil {
+				x.dropClaims()
+			}
 		}
 	}
-	return list
+}
+
+// claimed returns the name of the newest claim of a Pod for an address, or "" if there is none.
+func (d *Domains) claimed(way unit.Way) string {
+	x := d.askers[way.Client]
+	if x == nil || len(x.claimsFor[way.Server]) == 0 {
+		return ""
+	}
+	return x.claimsFor[way.Server][len(x.claimsFor[way.Server])-1].Name
 }

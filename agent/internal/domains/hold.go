@@ -55,7 +55,7 @@ func (d *Domains) wait(h *held, waited time.Duration) {
 	h.timer = d.env.Clock.AfterFunc(awaitAnswer, boundary.Background, func() {
 		switch {
 		case h.send == nil: // the timer was due when it was stopped
-		case (d.opening(h.way) || len(d.claimed(h.way)) > 0) && waited < awaitFlows:
+		case (d.opening(h.way) || d.claimed(h.way) != "") && waited < awaitFlows:
 			d.wait(h, waited+awaitAnswer)
 		default:
 			d.release(h)

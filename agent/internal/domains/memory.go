@@ -35,9 +35,7 @@ type asker struct {
 	sandbox, pod string
 	addresses    []netip.Addr
 	joiner       dns.Joiner
-	// claims has the oldest first. calls counts the agent's connections for them.
-	claims []*claim
-	calls  uint16
+	confirming
 	// spent is how much of addressesBurst was used up at the time spentAt.
 	spent   float64
 	spentAt time.Time
@@ -186,17 +184,6 @@ func (d *Domains) promote(pod string, patterns []string) {
 	}
 }
 
-// hangUp ends the agent's connections for a Pod to which no rule applies any more.
-func (d *Domains) hangUp(pod string) {
-	for _, s := range d.state.View.SandboxesOf.Peek(pod) {
-		for _, ip := range s.IPs {
-			if x := d.askers[ip.Addr()]; x != nil {
-				x.dropClaims()
-			}
-		}
-	}
-}
-
 // remember makes an address the newest one of a sandbox, and keeps it for at least a lifetime.
 func (d *Domains) remember(x *asker, in *list.List, r pipeline.Remembered, lifetime time.Duration) *entry {
 	e := &entry{Remembered: r, learned: d.env.Clock.Now()}
@@ -288,12 +275,9 @@ func (d *Domains) restore(dump []datapath.Object) {
 
 // nameOf returns the name for which a Pod has received an address most recently, or "" if there is none.
 func (d *Domains) nameOf(way unit.Way) string {
-	if claimed := d.claimed(way); len(claimed) > 0 {
-		return claimed[len(claimed)-1].Name
-	}
 	x := d.askers[way.Client]
 	if x == nil || len(x.byWay[way]) == 0 {
-		return ""
+		return d.claimed(way)
 	}
 	return x.byWay[way][len(x.byWay[way])-1].Name
 }

@@ -9,6 +9,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/utils/ptr"
 
+	"towtank/agent/boundary"
 	"towtank/agent/internal/dns"
 	"towtank/agent/internal/reads"
 	"towtank/agent/internal/rule"
@@ -60,7 +61,7 @@ func deriveResolvers(s *state.State) func() []pipeline.Resolver {
 			for _, port := range svc.Spec.Ports {
 				isDNS := port.Port == dns.Port && port.Protocol != corev1.ProtocolSCTP
 				if err == nil && isDNS && (named || slices.Contains(addresses, a)) {
-					r := pipeline.Resolver{Address: a, Proto: rule.Protocol(port.Protocol), Service: true}
+					r := pipeline.Resolver{Address: a, Proto: rule.Protocol(port.Protocol), Service: key}
 					list = append(list, servicePort{r, port.Name})
 				}
 			}
@@ -86,5 +87,22 @@ func deriveResolvers(s *state.State) func() []pipeline.Resolver {
 			_, has := cfg.Gateway(r.Address.Is6())
 			return !has
 		})
+	})
+}
+
+// leadsToResolver reports whether a route ends at a trusted server. A TCP connection outlives its endpoint, and any Pod
+// may get that endpoint's address.
+func (d *Domains) leadsToResolver(route pipeline.Route) bool {
+	server := route.Endpoint.Addr()
+	isServer := func(e discoveryv1.Endpoint) bool {
+		return slices.ContainsFunc(e.Addresses, func(text string) bool {
+			a, err := boundary.ParseAddr(text)
+			return err == nil && a == server
+		})
+	}
+	hasServer := func(slice *discoveryv1.EndpointSlice) bool { return slices.ContainsFunc(slice.Endpoints, isServer) }
+	return slices.ContainsFunc(d.resolvers(), func(r pipeline.Resolver) bool {
+		return r.Address == route.Resolver && (server == r.Address ||
+			r.Service != "" && slices.ContainsFunc(d.state.View.Slices.Peek(r.Service), hasServer))
 	})
 }

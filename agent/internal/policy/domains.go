@@ -27,7 +27,6 @@ func (e *enforcer) deriveDomains(policies *reads.Table[string, []*numbered]) {
 		return rules, len(rules) > 0
 	})
 	ofMember := reads.NewTable[string, []*numbered](e.Graph)
-	e.domainRules = ofMember
 	reads.Each(e.judged.Table, strings.Compare, func(pod string) {
 		var rules []*numbered
 		var patterns []string
@@ -94,29 +93,21 @@ func (e *enforcer) early(d rule.Drop) bool {
 	way := unit.Way{Client: d.From, Server: d.To}
 	name := unit.PolicyDomain.Of(way)
 	inForce := e.env.IsClean(name) && e.env.Store.Realised(name) && !e.IsFresh(way)
-	if !inForce && e.covers(d) {
-		return true
-	}
-	claimed, holders := e.Claimed(way), e.holdersOf(way.Client)
-	return len(holders) > 0 && e.overrules(open(e.domainRules.Peek(holders[0].name), claimed).rules, d)
+	return !inForce && e.covers(d)
 }
 
 // covers reports whether a rule with domain names allows a denied connection, and comes before what has denied it.
 func (e *enforcer) covers(d rule.Drop) bool {
-	return e.overrules(e.openings.Peek(unit.Way{Client: d.From, Server: d.To}).rules, d)
-}
-
-// overrules is covers for some rules that match the address.
-func (e *enforcer) overrules(rules []*numbered, d rule.Drop) bool {
 	if d.Direction != rule.Egress || d.By == rule.Closed {
 		return false
 	}
+	way := unit.Way{Client: d.From, Server: d.To}
 	denier := rule.Place{Direction: rule.Egress, Tier: rule.Namespaced}
 	for _, r := range e.byID.Peek(d.By) {
 		denier = r.Place
 	}
 	hasPort := func(p rule.Ports) bool { return p.Proto == d.Proto && p.First <= d.Port && d.Port <= p.Last }
-	return slices.ContainsFunc(rules, func(r *numbered) bool {
+	return slices.ContainsFunc(e.openings.Peek(way).rules, func(r *numbered) bool {
 		return r.Place.Compare(denier) < 0 && (r.AnyPort() || slices.ContainsFunc(r.Ports, hasPort))
 	})
 }
@@ -126,6 +117,8 @@ func (e *enforcer) aboutNames(d rule.Drop, r rule.Reason) string {
 	switch {
 	case d.Direction != rule.Egress || !e.Domains.Has(r.From):
 		return ""
+	case e.Claimed(unit.Way{Client: d.From, Server: d.To}) != "":
+		return "; the Pod has received this address over TCP, and the resolver has not confirmed it to the agent yet"
 	case r.Name == "" && r.To == "":
 		return "; no rule with domainNames applies, because the Pod has no current answer with this address from a " +
 			"trusted resolver"

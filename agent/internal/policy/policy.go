@@ -71,8 +71,6 @@ type enforcer struct {
 
 	// openings has the addresses that rules with domain names allow.
 	openings reads.Mutable[unit.Way, opening]
-	// domainRules has those rules of each member on this node.
-	domainRules reads.Mutable[string, []*numbered]
 
 	// podMatched has the addresses whose flows, as last rendered, are there for a Pod and not only for an ipBlock.
 	podMatched map[netip.Prefix]bool

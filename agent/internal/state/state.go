@@ -78,8 +78,8 @@ type State struct {
 	NameOf func(unit.Way) string
 	// IsFresh reports whether that answer is so new that the switch may not apply its flows yet.
 	IsFresh func(unit.Way) bool
-	// Claimed returns the answers with that address that came over TCP, and are being confirmed. They allow nothing.
-	Claimed func(unit.Way) []Answer
+	// Claimed returns the name of an answer over TCP with that address that is still being confirmed, or "".
+	Claimed func(unit.Way) string
 	// Covers reports whether one of those rules allows a denied connection. It is nil unless policies are on.
 	Covers func(rule.Drop) bool
 	// Early reports whether a packet was denied only because it was faster than those flows. It is nil unless policies
