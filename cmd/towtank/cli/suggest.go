@@ -78,7 +78,7 @@ func (t *terminal) suggest(args []string, o *tryOptions, sources reach.Sources) 
 	if err != nil {
 		return err
 	}
-	t.input.enforce = true
+	t.input.enforce, t.input.preview = true, true
 	input, err := t.planner(args, o.namespace, plan.FoldedOfReal)
 	if err != nil {
 		return err

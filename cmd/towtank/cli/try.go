@@ -77,6 +77,8 @@ to work); 2 invalid input; 3 the cluster cannot be read.`,
 	c.Flags().StringArrayVar(&o.seen, "seen", nil,
 		"test only the connections that this `file` of towtank observe, bundle or Hubble shows in use")
 	c.Flags().BoolVar(&o.allowGaps, "allow-gaps", false, "with --seen: accept a recording that is incomplete")
+	c.Flags().BoolVar(&t.input.enforce, "enforce", false,
+		"judge policies as if they were enforced, even if Towtank's setting networkPolicy is audit or off")
 	c.Flags().StringVarP(&o.namespace, "namespace", "n", "",
 		"test only this `namespace`, and use it for objects that have none")
 	c.Flags().BoolVar(&o.json, "json", false, "print the result as one JSON object, as --format json does")
@@ -126,6 +128,11 @@ func (t *terminal) try(args []string, o *tryOptions) error {
 	if err := o.check(args); err != nil {
 		return err
 	}
+	if t.input.enforce {
+		if err := onlyManifests(slices.Concat(args, o.against), "--enforce"); err != nil {
+			return err
+		}
+	}
 	if os.Getenv("GOMEMLIMIT") == "" {
 		defer debug.SetMemoryLimit(debug.SetMemoryLimit(softLimit))
 	}
@@ -162,6 +169,10 @@ func (t *terminal) try(args []string, o *tryOptions) error {
 		}
 		if now.plan != nil {
 			now.plan.Warnings = append(now.plan.Warnings, t.input.warnings...)
+			if now.plan.PoliciesIgnored { // a comparison hides the warning that both versions have
+				now.plan.Warnings = append(now.plan.Warnings, "policies are not enforced, so they cannot make this "+
+					"comparison fail. To compare what they would block, add --enforce")
+			}
 		}
 		r.table, r.changes, err = reach.Compare(before.live, now.live, before.plan, options)
 	}

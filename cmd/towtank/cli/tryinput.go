@@ -22,9 +22,9 @@ type tryInput struct {
 	// warnings are about the earlier version, and belong in the result.
 	warnings []string
 	clusterOptions
-	// enforce is set if policies are tested even for a bundle whose cluster only audits or ignores them.
-	enforce bool
-	listed  *inputs.Set // the cluster, which is read once for both sides of a comparison
+	// enforce and preview are as in plan.Real.
+	enforce, preview bool
+	listed           *inputs.Set // the cluster, which is read once for both sides of a comparison
 
 	// revision is the argument of --against that names one, and paths are the arguments that are read at it.
 	revision string
@@ -135,14 +135,15 @@ func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Pl
 			Left: slices.Concat(cluster.Left, found.Left), AllPolicies: true}
 	}
 	build := func(files ...lang.Manifest) (*plan.Plan, error) {
-		return lay(plan.Real{AllPolicies: found.AllPolicies}, namespace, files...)
+		real := plan.Real{AllPolicies: found.AllPolicies, Enforce: t.input.enforce, Preview: t.input.preview}
+		return lay(real, namespace, files...)
 	}
 	if len(bundles) > 0 {
 		b, err := bundle.Read(bundles[0])
 		if err != nil {
 			return nil, &status{exitWrong, err}
 		}
-		b.Enforce = t.input.enforce
+		b.Enforce, b.Preview = t.input.enforce, t.input.preview
 		build = func(files ...lang.Manifest) (*plan.Plan, error) { return b.Plan(namespace, files...) }
 	}
 	return func(more ...lang.Manifest) (*plan.Plan, error) {

@@ -31,7 +31,7 @@ func (t *terminal) trySeen(args []string, o *tryOptions) error {
 	if err != nil {
 		return err
 	}
-	t.input.enforce = true
+	t.input.preview = true
 	now, err := t.build(args, o)
 	if err != nil {
 		return err

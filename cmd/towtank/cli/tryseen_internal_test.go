@@ -23,12 +23,25 @@ func TestSuggestAndTrySeenOnABundle(t *testing.T) {
 		g.Expect(os.WriteFile(filepath.Join(dir, name), data, 0o600)).To(Succeed())
 		return filepath.Join(dir, name)
 	}
-	for _, node := range []string{"n1", "n2"} {
+	const closed = "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: all}, " +
+		"spec: {podSelector: {}}}"
+	deny := write("deny.txt", []byte("deny default/client -> default/web"))
+	gate := []string{"try", unpacked, write("closed.yaml", []byte(closed)), "--expect", deny}
+	settings := func(mode string) string {
+		return write(mode+".yaml", []byte("{apiVersion: v1, kind: ConfigMap, metadata: {name: towtank-agent, "+
+			"namespace: kube-system}, data: {settings.yaml: 'networkPolicy: "+mode+"'}}"))
+	}
+	says(t, exitOK, gate...)
+	g.Expect(says(t, exitFailed, append(gate, settings("audit"))...)).To(ContainSubstring("is ✓"))
+	for _, node := range []string{"n2", "n1"} {
 		name := filepath.Join("towtank-bundle/nodes", node, "node.json")
 		data, err := os.ReadFile(filepath.Join(dir, name))
 		g.Expect(string(data), err).To(ContainSubstring(`"enforce"`))
 		write(name, bytes.ReplaceAll(data, []byte(`"enforce"`), []byte(`"audit"`)))
+		g.Expect(says(t, exitFailed, gate...)).To(MatchRegexp(`networkPolicy is (audit|not enforce on n2)`))
+		says(t, exitOK, append(gate, "--enforce")...)
 	}
+	says(t, exitOK, append(gate, settings("enforce"))...)
 	pod := func(name string) seen.End { return seen.End{Namespace: "default", Kind: "Pod", Workload: name} }
 	file := seen.File{
 		Nodes: []seen.Node{{Name: "n1", Seconds: 90}, {Name: "n2", Seconds: 80}, {Name: "n3", Seconds: 70}},
@@ -43,6 +56,10 @@ func TestSuggestAndTrySeenOnABundle(t *testing.T) {
 	policies := write("policies.yaml", out.Bytes())
 	g.Expect(says(t, exitOK, "try", unpacked, policies, "--seen", unpacked)).To(And(
 		ContainSubstring("n2: recorded for 1m20s; no record lost"), ContainSubstring("1 kept, 0 lost")))
+	gate = []string{"try", unpacked, policies, "--seen", unpacked, "--expect",
+		write("back.txt", []byte("deny default/web -> default/client"))}
+	g.Expect(says(t, exitFailed, gate...)).To(ContainSubstring("--enforce"))
+	says(t, exitOK, append(gate, "--enforce")...)
 	wrong := write("wrong.yaml", bytes.ReplaceAll(out.Bytes(), []byte("8080"), []byte("80")))
 	g.Expect(says(t, exitFailed, "try", unpacked, wrong, "--seen", unpacked, "--json")).To(
 		HavePrefix(`{"ok":false,"connections":[{"what":"lost","from":"default/client"`))

@@ -30,7 +30,8 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 	if err != nil {
 		return nil, fmt.Errorf("%s: %s: %w", b.Name, objectsFile, err)
 	}
-	real := plan.Real{Doubts: slices.Sorted(slices.Values(b.problems)), AllPolicies: true}
+	real := plan.Real{Doubts: slices.Sorted(slices.Values(b.problems)), AllPolicies: true,
+		Enforce: b.Enforce, Preview: b.Preview}
 	doubt := func(format string, a ...any) {
 		real.Doubts = append(real.Doubts, plain.Line(fmt.Sprintf(format, a...)))
 	}
@@ -53,6 +54,9 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 			}
 		}
 		real.Compared, real.Differences = append(real.Compared, name), append(real.Differences, found...)
+		if n.Config.NetworkPolicy != config.PolicyEnforce {
+			real.NotEnforcing = append(real.NotEnforcing, name)
+		}
 		for _, text := range n.Unreadable {
 			doubt("%s has what is neither understood nor simulated: %s", name, text)
 		}
@@ -75,16 +79,18 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 	real.Unread = slices.DeleteFunc(slices.Sorted(maps.Keys(cluster.Nodes)),
 		func(n string) bool { return slices.Contains(real.Compared, n) })
 	var assumed []string
-	if b.Enforce {
+	if b.Preview {
 		real.Differences = nil
+	}
+	if len(real.NotEnforcing) == len(real.Compared) {
+		real.NotEnforcing = nil
+	} else { // some nodes enforce policies, as during a rollout of the setting
+		settings.NetworkPolicy = config.PolicyEnforce
 	}
 	if settings == nil {
 		doubt("the agents' settings were not read: they are taken to be those of the manifests")
 		real.KubeProxy = true
 	} else {
-		if b.Enforce {
-			settings.NetworkPolicy = config.PolicyEnforce
-		}
 		real.Settings, assumed = options(settings)
 		real.KubeProxy, real.SkipServices = !settings.ProxyAll, settings.SkipServices
 		real.Doubts = append(real.Doubts, hiddenNodes(cluster, settings)...)

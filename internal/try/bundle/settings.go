@@ -51,7 +51,7 @@ func options(c *config.Config) (list []lang.Setting, assumed []string) {
 	}
 	set("traffic", string(c.Traffic), string(config.Encap))
 	set("tunnel", c.Tunnel, "geneve")
-	set("networkPolicy", c.NetworkPolicy, config.PolicyEnforce)
+	set("networkPolicy", cmp.Or(c.NetworkPolicy, config.PolicyOff), config.PolicyEnforce)
 	set("membership", c.Membership, config.MembershipLocal)
 	set("loadBalancerMode", c.LoadBalancerMode, "nat")
 	set("proxyLoadBalancerIPs", fmt.Sprint(c.ProxyLoadBalancerIPs), "true")

@@ -2,16 +2,10 @@ package plan
 
 import (
 	"cmp"
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
 
-	"k8s.io/apimachinery/pkg/util/validation"
-	"sigs.k8s.io/yaml"
-
-	"towtank/agent/config"
-	"towtank/scenarios/lang"
 	"towtank/sim/dns"
 	"towtank/sim/kube"
 )
@@ -66,39 +60,4 @@ func (p *Plan) findServedNames() {
 			}
 		}
 	}
-}
-
-// readSettings takes the resolvers from Towtank's own ConfigMap, if the input has it. Policies are enforced in any
-// case, because users test them before they turn enforcement on. A bundle has the settings of its agents instead.
-func (p *Plan) readSettings() {
-	i := slices.IndexFunc(p.all, func(o *object) bool { return o.is("ConfigMap") && o.name == "towtank-agent" })
-	if i < 0 || p.Real.IsSet() || len(p.Real.Settings) > 0 || !p.HasPolicies() {
-		return
-	}
-	o := p.all[i]
-	warn := func(format string, a ...any) {
-		where := fmt.Sprintf("%s:%d: %s: ", o.from.File, o.from.Line("data"), o.id())
-		p.Warnings = append(p.Warnings, where+fmt.Sprintf(format, a...))
-	}
-	var settings struct {
-		NetworkPolicy any // YAML reads off as false
-		Resolvers     []string
-	}
-	err := yaml.Unmarshal([]byte(o.Text("data", "settings.yaml")), &settings)
-	if err != nil || slices.ContainsFunc(settings.Resolvers, func(text string) bool { return !isResolver(text) }) {
-		warn("settings.yaml is not valid, so the agents' default settings are used")
-		return
-	}
-	if mode := settings.NetworkPolicy; mode != nil && mode != config.PolicyEnforce {
-		warn("networkPolicy is not %s, so your agents block nothing. The results show what enforcing would do",
-			config.PolicyEnforce)
-	}
-	if len(settings.Resolvers) > 0 {
-		p.options = append(p.options, lang.Setting{Key: "resolvers", Value: strings.Join(settings.Resolvers, ",")})
-	}
-}
-
-func isResolver(text string) bool {
-	namespace, name, _ := strings.Cut(text, "/")
-	return parse(text) != nil || len(validation.IsDNS1123Label(namespace))+len(validation.IsDNS1123Label(name)) == 0
 }

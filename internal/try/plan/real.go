@@ -31,6 +31,11 @@ type Real struct {
 	Doubts []string
 	// AllPolicies is set if the input is known to have all NetworkPolicies of the cluster.
 	AllPolicies bool
+	// NotEnforcing are the nodes whose agents do not enforce policies, if those of other nodes do.
+	NotEnforcing []string
+	// Enforce is set if the user wants policies to be judged as if they were enforced, whatever the settings are.
+	// Preview also has the simulation enforce them, but Plan.Unenforced still says if the real agents do not.
+	Enforce, Preview bool
 }
 
 // Answer says that a Pod has received an address for a domain name.

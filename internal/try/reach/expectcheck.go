@@ -308,6 +308,10 @@ func (c *cluster) check(earlier *cluster) {
 		case !hasFact[e] && (e.verb == allow || e.verb == deny && e.to.domain != "" && !clientsOf(e.from).empty()):
 			unmet[e] = []string{"nothing leads from that client to that target."}
 		}
+		// The simulation may enforce policies that the real agents do not.
+		if p := c.Plan; e.verb == deny && len(unmet[e]) == 0 && p != nil && p.Unenforced != "" && !p.PoliciesIgnored {
+			unmet[e] = []string{p.Unenforced + ". To judge the policies as if they were enforced, add --enforce."}
+		}
 		e.unmet = len(unmet[e]) > 0
 		for _, text := range unmet[e] {
 			text = e.String() + ": " + text

@@ -264,7 +264,8 @@ func TestAnswersThatMayNotCount(t *testing.T) {
 	api := acceptNames("api.example.com")
 	web := limited("web", "", api)
 	settings := func(text string) string {
-		return object("v1", "ConfigMap", "towtank-agent, namespace: kube-system", "data: {settings.yaml: '"+text+"'}")
+		return object("v1", "ConfigMap", "towtank-agent, namespace: kube-system",
+			"data: {settings.yaml: '{networkPolicy: enforce, "+text+"}'}")
 	}
 	system := func(name, app, more string) string {
 		return object("v1", "Pod", name+", namespace: kube-system, labels: {k8s-app: "+app+"}",
@@ -282,7 +283,6 @@ func TestAnswersThatMayNotCount(t *testing.T) {
 		{"another DNS Service", web + dns("coredns"), "kube-system/coredns, which is " + advice, "may allow nothing"},
 		{"that Service is trusted", trusted, "", "!may allow nothing"},
 		{"kube-dns is not trusted", trusted + dns("kube-dns"), "kube-dns, which is " + advice, "may allow nothing"},
-		{"audit mode", web + settings("networkPolicy: audit"), "", "your agents block nothing"},
 		{"a cache that is blocked", web + cache + both, "169.254.25.10, which policies block", "may allow nothing"},
 		{"a cache that is not trusted", toCache, "169.254.25.10, which is " + advice, "may allow nothing"},
 		{"a cache that works", toCache + both, "", "!may allow nothing"},
