@@ -30,6 +30,8 @@ type domain struct {
 	// alias is the ExternalName Service that has the name, and servedBy the Ingress, route or load balancer.
 	alias    *corev1.Service
 	servedBy string
+	// chain starts with alias.
+	chain aliasChain
 	// needsDot is set if a file of expectations must end the name with a dot.
 	needsDot bool
 }
@@ -94,6 +96,7 @@ func findDomains(q *asked, clusters []*cluster, rules []*rule, regions []*region
 // newDomain returns a name with the places of its real addresses. It has no made-up addresses and no ports yet.
 func (c *cluster) newDomain(entry string, regions []*region) *domain {
 	d := &domain{entry: entry, host: hostFor(entry), region: &region{}, alias: c.aliasNamed(entry)}
+	d.chain = c.chainOf(d.alias)
 	d.needsDot = d.alias == nil && !(c.looksOutside(entry) && c.isOutsideName(entry))
 	for name, object := range c.Plan.ServedNames {
 		if netpol.DomainMatches(name, d.host) {
@@ -105,18 +108,16 @@ func (c *cluster) newDomain(entry string, regions []*region) *domain {
 }
 
 // aliasRules returns the full names of the ExternalName Services as rules, so that they are dialled. Without rules for
-// domain names, nothing tells these hosts from the rest of the outside.
+// domain names, nothing tells these hosts from the rest of the outside, so only those that an expectation names are.
 func (c *cluster) aliasRules() (out []*rule) {
-	if len(c.index.toDomains) == 0 {
-		return nil
-	}
+	hasRules := len(c.index.toDomains) > 0
 	for _, svc := range c.aliases() {
-		name := []string{c.fullName(svc)}
-		isTested := c.tried(svc.Namespace)
+		name, chain := []string{c.fullName(svc)}, c.chainOf(svc)
+		isTested := hasRules && c.tried(svc.Namespace)
 		for _, e := range cmp.Or(c.Expect, &Expectations{}).lines {
-			isHost := e.to.isHostOf(svc)
-			isTested = isTested || isHost
-			if (isHost || e.to.isService(svc) && c.tried(svc.Namespace)) && e.to.port.protocol != "" {
+			matches := hasRules && e.to.isBehind(chain) || e.to.isService(svc) && c.tried(svc.Namespace)
+			isTested = isTested || matches
+			if matches && e.to.port.protocol != "" {
 				out = append(out, &rule{domains: name, ports: []ports{e.to.port}})
 			}
 		}

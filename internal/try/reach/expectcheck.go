@@ -307,6 +307,8 @@ func (c *cluster) check(earlier *cluster) {
 			unmet[e] = []string{fmt.Sprintf("the input has no target %s%s", e.to, c.hint(e.to))}
 		case !hasFact[e] && (e.verb == allow || e.verb == deny && e.to.domain != "" && !clientsOf(e.from).empty()):
 			unmet[e] = []string{"nothing leads from that client to that target."}
+		case !hasFact[e] && e.verb == deny && c.untestedAlias(e.to) != "":
+			unmet[e] = []string{c.untestedAlias(e.to)}
 		}
 		// The simulation may enforce policies that the real agents do not.
 		if p := c.Plan; e.verb == deny && len(unmet[e]) == 0 && p != nil && p.Unenforced != "" && !p.PoliciesIgnored {
@@ -324,6 +326,7 @@ func (c *cluster) check(earlier *cluster) {
 }
 
 // hides reports whether an allow line has a domain name that a later line denies, and is no exception to that line.
+// Both lines must be about that name, so a network is one that has its made-up address.
 func (e *expectation) hides(later *expectation) bool {
 	if e.verb != allow || later.verb != deny || later.to.domain == "" {
 		return false
@@ -331,7 +334,7 @@ func (e *expectation) hides(later *expectation) bool {
 	if e.to.domain == later.to.domain {
 		return later.to.isWithin(e.to)
 	}
-	return e.to.hasDomain(later.to.domain)
+	return e.to.hasDomain(later.to.domain) || e.to.network.IsValid()
 }
 
 // blockedDNS returns the outcome of a client's name lookups if policies block them, and the first expectation about

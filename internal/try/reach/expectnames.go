@@ -10,7 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/internal/netpol"
-	"towtank/sim/dns"
+	"towtank/sim/kube"
 )
 
 // A rule for a domain name can open a target that an expectation denies under another name: a network that may have
@@ -25,9 +25,24 @@ func (e *expectation) isMetBy(o *outcome) bool {
 	return o.meets(e.verb)
 }
 
-// isHostOf reports whether a target is the domain name to which an ExternalName Service leads.
-func (p pattern) isHostOf(alias *corev1.Service) bool {
-	return p.domain != "" && netpol.DomainMatches(p.domain, dns.Key(alias.Spec.ExternalName))
+// isBehind reports whether a target is the domain name, or another Service, to which an ExternalName Service leads.
+func (p pattern) isBehind(chain aliasChain) bool {
+	if p.domain != "" {
+		return netpol.DomainMatches(p.domain, chain.host())
+	}
+	return !p.isService(chain[0]) && slices.ContainsFunc(chain[1:], p.isService)
+}
+
+// untestedAlias describes an ExternalName Service that a target names, and that leads into the cluster. It returns ""
+// if there is none.
+func (c *cluster) untestedAlias(p pattern) string {
+	for _, svc := range list[*corev1.Service](c, kube.KindService) {
+		if svc.Spec.Type == corev1.ServiceTypeExternalName && p.isService(svc) && !c.isAlias(svc) {
+			return fmt.Sprintf("Service %s is an alias of %s, and is not tested. Use that Service or its workload as "+
+				"the target.", key(svc), svc.Spec.ExternalName)
+		}
+	}
+	return ""
 }
 
 // isDeniedByName reports whether a deny line has a name as its target, or the ExternalName Service with that name.
@@ -49,7 +64,7 @@ type opening struct {
 // describeOpening says how the name of a line opens a denied target.
 func (c *cluster) describeOpening(o opening, l *line) string {
 	clients := strings.Join(c.names(o.clients, l), ", ")
-	if o.to.domain != "" {
+	if !o.at.addr.IsValid() {
 		return fmt.Sprintf("%s may reach it as %s%s, because Service %s is an alias of it.", clients, l.target,
 			l.detail(), key(l.domain.alias))
 	}
@@ -71,7 +86,7 @@ func openedHosts(lines []*expectation, l *line, clientsOf func(pattern) set) (ou
 	}
 	left := l.where(func(o *outcome) bool { return o.judged() && (len(o.opens) > 0 || !o.asSimulated().meets(deny)) })
 	for _, e := range lines {
-		isHost := e.to.isHostOf(l.domain.alias) && e.to.hasPort(l.port)
+		isHost := e.to.isBehind(l.domain.chain) && e.to.hasPort(l.port)
 		clients := clientsOf(e.from).and(left)
 		if isHost && e.verb == deny && !clients.empty() {
 			out = append(out, opening{expectation: e, clients: clients})

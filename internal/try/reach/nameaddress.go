@@ -65,7 +65,7 @@ func (c *cluster) findPlaces(d *domain, regions []*region) {
 	d.places = knownPlaces(known)
 	excluded, ending := slices.Clone(reservedNetworks), lastLabel(d.entry)
 	if d.alias != nil {
-		ending = lastLabel(d.alias.Spec.ExternalName)
+		ending = lastLabel(d.chain.host())
 	}
 	isLocal, isDenied := slices.Contains(localEndings, ending), c.isDeniedByName(d)
 	for _, at := range c.Plan.APIServer {

@@ -123,11 +123,29 @@ func (c *cluster) serviceNamed(short string) *corev1.Service {
 	return svc
 }
 
-// isAlias reports whether a Service is an ExternalName for a host outside the cluster.
-func (c *cluster) isAlias(svc *corev1.Service) bool {
-	return svc != nil && svc.Spec.Type == corev1.ServiceTypeExternalName &&
-		!c.inClusterDomain(dns.Key(svc.Spec.ExternalName))
+// aliasChain is an ExternalName Service, followed by those through which it leads to a host outside the cluster.
+type aliasChain []*corev1.Service
+
+func (a aliasChain) host() string { return dns.Key(a[len(a)-1].Spec.ExternalName) }
+
+// chainOf returns nil unless a Service is an ExternalName that leads to a host outside the cluster.
+func (c *cluster) chainOf(svc *corev1.Service) (chain aliasChain) {
+	for svc != nil && svc.Spec.Type == corev1.ServiceTypeExternalName {
+		if slices.ContainsFunc(chain, func(earlier *corev1.Service) bool { return key(earlier) == key(svc) }) {
+			break
+		}
+		chain = append(chain, svc)
+		if !c.inClusterDomain(chain.host()) {
+			return chain
+		}
+		short, _, _ := strings.Cut(chain.host(), ".svc.")
+		svc = c.serviceNamed(short)
+	}
+	return nil
 }
+
+// isAlias reports whether a Service is an ExternalName for a host outside the cluster.
+func (c *cluster) isAlias(svc *corev1.Service) bool { return c.chainOf(svc) != nil }
 
 // aliasNamed returns the ExternalName Service that has a complete name, or nil.
 func (c *cluster) aliasNamed(name string) *corev1.Service {

@@ -237,6 +237,44 @@ func TestDeniedHostOfAnAlias(t *testing.T) {
 		verdictOf{"deny default/* -> git.example.com", ""})
 }
 
+func aliasFor(name, target string) string {
+	return object("v1", "Service", name, "spec: {type: ExternalName, externalName: "+target+"}")
+}
+
+func TestAliasWithoutRulesForNames(t *testing.T) {
+	input := twoNodes + client("free") + client("other") + limited("closed", "") + aliasFor("git", "git.example.com") +
+		limited("sql", "", onNetwork("Accept", "172.20.0.0/16", 22)) +
+		aliasFor("inner", "db.prod.svc.cluster.local") + aliasFor("loop", "loop.default.svc.cluster.local")
+	checkLines(t, input,
+		verdictOf{"deny default/free -> svc/default/git", "is ✓"},
+		verdictOf{"allow default/other -> svc/default/git:22", ""},
+		verdictOf{"deny default/closed -> svc/default/git", ""},
+		verdictOf{"deny default/sql -> svc/default/git", "may have an address in 172.20.0.0/16"},
+		verdictOf{"deny default/free -> svc/default/inner", "alias of db.prod.svc.cluster.local, and is not tested"},
+		verdictOf{"deny default/free -> svc/default/loop", "is not tested"})
+}
+
+func TestAliasOfAnAlias(t *testing.T) {
+	input := aliasFor("git", "git.example.com") + aliasFor("code", "git.default.svc.cluster.local") + limited("shut", "")
+	for _, name := range []string{"a", "b", "c", "d"} {
+		input += limited(name, "", acceptNames("code.default.svc.cluster.local"))
+	}
+	checkLines(t, input,
+		verdictOf{"deny default/a -> git.example.com", "Service default/code is an alias"},
+		verdictOf{"deny default/b -> svc/default/git", "Service default/code is an alias"},
+		verdictOf{"deny default/c -> outside", "code.default.svc.cluster.local on 443/tcp is ✓"},
+		verdictOf{"allow default/d -> svc/default/code:443", ""},
+		verdictOf{"deny default/shut -> svc/default/code, svc/default/git, git.example.com", ""})
+}
+
+func TestNetworkHidesADeniedName(t *testing.T) {
+	checkLines(t, client("free")+limited("web", "", onNetwork("Accept", "52.0.0.0/8", 80)),
+		verdictOf{"allow default/free -> 0.0.0.0/0", ""},
+		verdictOf{"deny default/free -> evil.example.com", "line 1 allows"},
+		verdictOf{"allow default/web -> 52.0.0.0/8:80", ""},
+		verdictOf{"deny default/web -> evil.example.com:443", ""})
+}
+
 func TestRecordedNamesMatterOnlyIfUsed(t *testing.T) {
 	file := seen.File{Nodes: []seen.Node{{Name: "n1", Seconds: 90}}, Connections: []seen.Count{
 		usedByName("web", "a.example.com", "52.1.1.1", 443), usedByName("web", "a.example.com", "52.1.1.2", 443)}}
