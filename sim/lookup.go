@@ -143,8 +143,8 @@ func (p *proc) sequenceNumber() uint32 {
 	return t.sequence
 }
 
-// checkUnseen reports a packet that has reached a Pod although it belongs to an agent's connection to a resolver, and so
-// to no probe. The Pod could use its sequence numbers to forge an answer.
+// checkUnseen reports a packet that has reached a Pod although it belongs to an agent's connection to a resolver, and
+// so to no probe. The Pod could use its sequence numbers to forge an answer.
 func (t *traffic) checkUnseen(p *packet.Packet) {
 	if p.Trace == 0 && p.Proto == packet.ProtoTCP && p.SrcPort == dns.Port {
 		t.w.problem("a Pod has received a segment of the agent's connection to a resolver: " + p.String())

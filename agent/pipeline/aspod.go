@@ -29,20 +29,15 @@ func agentPort(f of.Field) of.Term {
 // reserveAgentPorts adds the flows that keep a Pod from sending from those ports. They match every destination, because
 // the Pod can reach a resolver's endpoint directly or through any Service, and every fragment, which shows no ports.
 func reserveAgentPorts(l *List, c uint64, pod netip.Addr) {
-	fragment := of.IPFrag.IsMasked(of.Num(of.FragAny), of.Num(of.FragAny))
-	for _, reserved := range []of.Term{agentPort(of.TCPSrc), fragment} {
-		flow(l, c, TableUnSNAT, 210, terms(of.L4(pod.Is6(), of.ProtoTCP), regSource.Is(fromPod), of.SrcAddr(pod), reserved))
+	for _, reserved := range []of.Term{agentPort(of.TCPSrc), anyFragment} {
+		flow(l, c, TableUnSNAT, 210,
+			terms(of.L4(pod.Is6(), of.ProtoTCP), regSource.Is(fromPod), of.SrcAddr(pod), reserved))
 	}
 }
 
-// divertReplies adds the flows by which only the agent gets a resolver's segments for those ports, and by which it
-// learns the endpoint of every segment.
+// divertReplies adds the flow by which only the agent gets a resolver's segments for those ports.
 func divertReplies(l *List, c uint64, r Resolver, toAgent of.Action, pod netip.Addr) {
-	v6 := pod.Is6()
 	flow(l, c, TableCommit, 242, r.fromItsPort(of.DstAddr(pod), agentPort(of.TCPDst)), toAgent)
-	for _, port := range r.Ports {
-		noteSender(l, c, pod, terms(of.L4(v6, of.ProtoTCP), of.TCPSrc.Is(uint64(port))), regPort.Set(uint64(port)))
-	}
 }
 
 // Route is the way from a Pod to the endpoint of a resolver that has answered it.
@@ -51,7 +46,8 @@ type Route struct {
 	Port          uint32
 	MAC           of.MAC
 	Pod, Resolver netip.Addr
-	// Endpoint is the resolver itself, unless that is a Service. It is invalid if the switch has not noted it.
+	// Endpoint is the resolver itself, unless that is a Service. It is invalid if the switch has not noted it, and has
+	// no port for a fragment.
 	Endpoint netip.AddrPort
 }
 
@@ -73,7 +69,8 @@ func frameOf(from, to of.MAC, p dns.Packet) []byte {
 	kind, ip := uint16(of.EthTypeIPv6), append([]byte{0x60, 0, 0, 0, 0, 0, p.Proto, hops}, addresses...)
 	be.PutUint16(ip[4:], uint16(len(p.Data)))
 	if p.From.Is4() {
-		kind, ip = of.EthTypeIPv4, append([]byte{0x45, 0, 0, 0, 0, 0, dontFragment, 0, hops, p.Proto, 0, 0}, addresses...)
+		kind = of.EthTypeIPv4
+		ip = append([]byte{0x45, 0, 0, 0, 0, 0, dontFragment, 0, hops, p.Proto, 0, 0}, addresses...)
 		be.PutUint16(ip[2:], uint16(len(ip)+len(p.Data)))
 		be.PutUint16(ip[10:], checksum.Sum(0).Add(ip).Fold())
 	}

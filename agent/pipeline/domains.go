@@ -32,7 +32,7 @@ type Resolver struct {
 	// Service is the namespace/name for a ClusterIP. Any other address is not trusted if a Service has taken the
 	// connection, because a tenant can give a Service any external IP.
 	Service string
-	// Ports are the ports of its endpoints, if Proto is TCP.
+	// Ports are the ports of its endpoints.
 	Ports []uint16
 }
 
@@ -69,24 +69,34 @@ func (r Resolver) fromItsPort(more ...of.Term) []of.Term {
 	return append(r.from(of.L4(r.Address.Is6(), r.Proto), of.SrcPort(r.Proto, dns.Port)), more...)
 }
 
+var anyFragment = of.IPFrag.IsMasked(of.Num(of.FragAny), of.Num(of.FragAny))
+
 // copyAnswers adds the flows that copy those replies to the agent.
 func copyAnswers(l *List, c uint64, r Resolver, toAgent of.Action, to netip.Addr) {
 	flow(l, c, TableCommit, 241, r.fromItsPort(of.DstAddr(to)), toAgent, of.Goto(TableOutput))
 	if r.Proto == of.ProtoUDP { // no match sees the ports of a fragment, so the agent checks them
-		fragment := of.IPFrag.IsMasked(of.Num(of.FragAny), of.Num(of.FragAny))
-		flow(l, c, TableCommit, 241, r.from(of.DstAddr(to), fragment), toAgent, of.Goto(TableOutput))
+		flow(l, c, TableCommit, 241, r.from(of.DstAddr(to), anyFragment), toAgent, of.Goto(TableOutput))
 	}
 }
 
-// noteSender adds a flow that saves the source of some packets for a Pod, before conntrack translates it. It uses the
-// register of the endpoint, which a reply does not need.
-func noteSender(l *List, c uint64, to netip.Addr, match []of.Term, more ...of.Action) {
-	v6, source := to.Is6(), of.IPSrc
+// noteSender returns the actions of table 21 that also save the source of a packet, before conntrack translates it.
+// They use the registers of the endpoint, which a reply does not need.
+func noteSender(v6 bool, port uint16) []of.Action {
+	source := of.IPSrc
 	if v6 {
 		source = of.IPv6Src
 	}
-	flow(l, c, TableZone, 210, append(match, of.DstAddr(to)), append(more, of.Move(source.All(), regDestination(v6).All()),
-		of.CT{Zone: zoneMain(v6), NAT: of.StoredNAT(), Table: of.ToTable(TableState)})...)
+	return []of.Action{of.Move(source.All(), regDestination(v6).All()), regPort.Set(uint64(port)),
+		of.CT{Zone: zoneMain(v6), NAT: of.StoredNAT(), Table: of.ToTable(TableState)}}
+}
+
+// noteEndpoints adds the flows by which the agent learns which endpoint of a resolver has sent a packet.
+func noteEndpoints(l *List, c uint64, r Resolver, priority uint16, more ...of.Term) {
+	v6 := r.Address.Is6()
+	for _, port := range r.Ports {
+		match := append(terms(of.L4(v6, r.Proto), of.SrcPort(r.Proto, port)), more...)
+		flow(l, c, TableZone, priority, match, noteSender(v6, port)...)
+	}
 }
 
 // DomainSubject adds the flows and meters for a sandbox to which a rule with domain names applies.
@@ -94,16 +104,13 @@ func (n *Node) DomainSubject(l *List, c uint64, ofport uint32, ips []netip.Prefi
 	answer := toAgentBy(l, meterSubjects+2*ofport, userdataAnswer)
 	for _, ip := range ips {
 		reserveAgentPorts(l, c, ip.Addr())
-		// Only the userspace datapath passes on fragments after conntrack, and nothing else in them tells two endpoints
-		// apart.
-		if n.MarkInMAC && ip.Addr().Is4() {
-			fragment := of.IPFrag.IsMasked(of.Num(of.FragAny), of.Num(of.FragAny))
-			noteSender(l, c, ip.Addr(), terms(of.IPFamily(false), fragment))
-		}
+		v6, toPod := ip.Addr().Is6(), of.DstAddr(ip.Addr())
+		flow(l, c, TableZone, 210, terms(of.IPFamily(v6), toPod, anyFragment), noteSender(v6, 0)...)
 		for _, r := range resolvers {
-			if r.Address.Is6() != ip.Addr().Is6() {
+			if r.Address.Is6() != v6 {
 				continue
 			}
+			noteEndpoints(l, c, r, 210, toPod)
 			copyAnswers(l, c, r, answer, ip.Addr())
 			if r.Proto == of.ProtoTCP {
 				divertReplies(l, c, r, answer, ip.Addr())
@@ -128,6 +135,7 @@ func (n *Node) AllAnswers(l *List, c uint64, resolvers []Resolver) {
 	answer := toAgentBy(l, meterAnswers, userdataAnswer)
 	for _, r := range resolvers {
 		if r.Proto == of.ProtoUDP {
+			noteEndpoints(l, c, r, 205)
 			flow(l, c, TableCommit, 240, r.fromItsPort(), answer, of.Goto(TableOutput))
 		}
 	}

@@ -235,7 +235,8 @@ func (c *Connections) sample(s *sample) {
 	s.counter("domain_answers_lost_total", "DNS answers that the agent has ignored because there were too many.",
 		d.Lost+c.lostAnswers.Load())
 	s.counter("domain_answers_unconfirmed_total",
-		"DNS answers over TCP with addresses that the resolver did not repeat to the agent.", d.Unconfirmed)
+		"DNS answers from a former endpoint, or over TCP with addresses that the resolver did not repeat.",
+		d.Unconfirmed)
 	s.counter("domain_evictions_total", "Allowed addresses that were forgotten early because a Pod has too many.",
 		d.Evicted)
 	s.counter("domain_held_packets_total", "Denied packets that have waited for a DNS answer or its flows.", d.Held)

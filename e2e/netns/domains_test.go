@@ -137,7 +137,9 @@ func TestRealResolvers(t *testing.T) {
 	g.Expect(shell(`for name in 5-{1..200}; do : <>/dev/tcp/$(dig +tcp +short $name.allowed.example)/8080; done`)).
 		To(BeEmpty())
 	g.Expect(counter("snmp", "Tcp", "OutRsts")).To(Equal(resets), "the Pod has received segments for the agent")
-	const connect = `connect() { for a in $(dig +tcp +short +qid=1234 "$@"); do : <>/dev/tcp/$a/8080; echo $a; done; }; `
+	const connect = `connect() {
+		for a in $(dig +tcp +short +qid=1234 "$@"); do : <>/dev/tcp/$a/8080; echo $a; done
+	}; `
 	g.Expect(shell(connect + "connect long.allowed.example | wc -l")).To(Equal("250\n"))
 	g.Expect(shell(connect + "connect {20..59}.cached.allowed.example +keepopen | wc -l")).To(Equal("40\n"))
 	g.Expect(shell(connect + "connect 10.cached.allowed.example +dnssec")).To(Equal("198.18.10.4\n"))

@@ -187,8 +187,9 @@ type updateWatch struct {
 	step string
 	// renumbered are the Egress IPs whose marks an agent of format 1 gives out anew.
 	renumbered []netip.Addr
-	// rerouted is when watchRoutes has last seen a change.
+	// rerouted is when watchRoutes has last seen a change. retries counts the connections that this has excused.
 	rerouted time.Time
+	retries  int
 }
 
 // watchRoutes notes when the routes of a node change. ovs-vswitchd then empties its copy of the routing table and reads
@@ -207,10 +208,18 @@ func (w *updateWatch) watchRoutes(m *machine) {
 	}()
 }
 
-func (w *updateWatch) reroutedSince(t time.Time) bool {
+// mostRetries is less than the eight starts of an agent, so that a gap at every start fails the test.
+const mostRetries = 6
+
+// mayRetry reports whether a route has changed since a connection began, and counts the retry.
+func (w *updateWatch) mayRetry(began time.Time) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.rerouted.After(t)
+	if w.rerouted.Before(began.Add(-200 * time.Millisecond)) { // ovs-vswitchd may hear of it later than the test
+		return false
+	}
+	w.retries++
+	return w.retries <= mostRetries
 }
 
 func (w *updateWatch) renumbers(ips []netip.Addr) {
@@ -276,8 +285,8 @@ func (w *updateWatch) traffic(from *source, f peer.Flow, source netip.Addr) {
 	w.repeat(func() error {
 		began := time.Now()
 		r, err := from.space.Peer.Dial(f)
-		// Dial gives up before TCP retransmits a SYN. ovs-vswitchd may hear of a route a little later than the test.
-		if err == nil && r.Verdict == peer.Drop && w.reroutedSince(began.Add(-200*time.Millisecond)) {
+		// Dial gives up before TCP retransmits a SYN.
+		if err == nil && r.Verdict == peer.Drop && w.mayRetry(began) {
 			w.t.Logf("a new connection from %s to %s was delayed while routes changed", from.addr(false), f.To)
 			r, err = from.space.Peer.Dial(f)
 		}

@@ -17,7 +17,7 @@ type Packet struct {
 	ID     uint32
 	Offset int
 	More   bool
-	// Sender is the source of an IPv4 fragment or a segment before NAT was undone: for a Service, an endpoint.
+	// Sender is the source before NAT was undone: for a Service, an endpoint.
 	Sender netip.Addr
 }
 
@@ -45,7 +45,7 @@ const fragmentsLast = 500 * time.Millisecond
 //
 // It joins only fragments of one sender. The endpoints of a resolver count their IPv4 IDs independently, so a Pod could
 // otherwise have the beginning of one's answer joined with a TXT record from another. The checksum of UDP would not
-// show that, because the Pod can choose bytes that make it fit. The IDs of IPv6 are random and have 32 bits.
+// show that, because the Pod can choose bytes that make it fit.
 type Joiner struct {
 	partial []*partial // the oldest first
 }

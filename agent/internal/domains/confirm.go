@@ -13,9 +13,9 @@ import (
 )
 
 // An answer over TCP is only a claim. The Pod controls one end of its connection, and can make the switch lose copies,
-// so it can have the bytes of a TXT record taken for an answer. The agent therefore asks the same endpoint again, on a
-// connection of its own from the Pod's address. The endpoint answers from its cache, and the addresses that are in both
-// answers count.
+// so it can make the agent read the bytes of a TXT record as an answer. The agent therefore asks the same endpoint
+// again, on a connection of its own from the Pod's address. The endpoint answers from its cache, and the addresses that
+// are in both answers count.
 
 const (
 	// A sandbox has room for mostClaims. It has half as many calls as ports, so that a port rests between two calls.
@@ -35,9 +35,7 @@ type Caller struct {
 
 // claim is an answer over TCP that the resolver has not confirmed yet.
 type claim struct {
-	dns.Answer
-	query []byte
-	route pipeline.Route
+	received
 	// urgent is set if a rule matches the name. Other names are only shown, and get at most half of the calls.
 	urgent bool
 	// call is nil while the claim waits for its turn.
@@ -56,13 +54,12 @@ type confirming struct {
 }
 
 // claim begins to confirm a message.
-func (d *Domains) claim(x *asker, answer dns.Answer, message []byte, route pipeline.Route) {
-	query, ok := dns.QueryFor(message)
+func (d *Domains) claim(x *asker, r received) {
 	patterns := d.state.Domains.Peek(x.pod)
 	switch {
-	case len(answer.Addresses) == 0 || len(patterns) == 0: // see hangUp
+	case len(patterns) == 0: // see hangUp
 		return
-	case !ok || !d.leadsToResolver(route) || d.caller.PacketOut == nil || d.caller.Random == nil:
+	case d.caller.PacketOut == nil || d.caller.Random == nil:
 		d.counts.Unconfirmed++
 		return
 	case len(x.claims) == mostClaims:
@@ -72,11 +69,12 @@ func (d *Domains) claim(x *asker, answer dns.Answer, message []byte, route pipel
 	if x.claims == nil {
 		x.claimsFor, x.calling = map[netip.Addr][]*claim{}, map[uint16]*claim{}
 	}
-	answer.Addresses = slices.Clone(d.preferred(answer))
-	c := &claim{Answer: answer, query: query, route: route, urgent: matchesAny(patterns, answer.Name)}
+	c := &claim{received: r, urgent: matchesAny(patterns, r.Name)}
 	x.claims = append(x.claims, c)
 	for _, a := range c.Addresses {
-		x.claimsFor[a.Addr] = append(x.claimsFor[a.Addr], c)
+		if list := x.claimsFor[a.Addr]; len(list) == 0 || list[len(list)-1] != c { // an answer may repeat an address
+			x.claimsFor[a.Addr] = append(list, c)
+		}
 	}
 	d.callWaiting(x)
 }
@@ -129,7 +127,7 @@ func (d *Domains) send(r pipeline.Route, segments ...dns.Segment) {
 // reply takes a segment that a resolver has sent to one of the agent's ports.
 func (d *Domains) reply(x *asker, s dns.Segment, route pipeline.Route) {
 	c := x.calling[s.To]
-	// If conntrack still had an earlier connection from the port, the call has reached that one's endpoint.
+	// If conntrack still had an earlier connection from the port, the call went to the endpoint of that connection.
 	if c == nil || !c.call.Owns(s) || route.Endpoint != c.route.Endpoint {
 		if route.Endpoint.IsValid() && d.caller.PacketOut != nil {
 			d.send(route, dns.Refuse(s)...)
@@ -138,7 +136,10 @@ func (d *Domains) reply(x *asker, s dns.Segment, route pipeline.Route) {
 	}
 	segments, message := c.call.Take(s)
 	d.send(c.route, segments...)
-	if message != nil {
+	switch {
+	case !d.leadsToResolver(c.route): // the endpoint has gone while the claim waited
+		d.settle(x, c, nil)
+	case message != nil:
 		own, _ := dns.Read(message)
 		d.settle(x, c, common(c.Answer, own))
 	}
@@ -180,7 +181,7 @@ func (x *confirming) dropClaims() {
 	x.claims, x.claimsFor = nil, nil
 }
 
-// hangUp drops the claims of a Pod to which no rule applies any more. The switch no longer keeps the agent's
+// hangUp drops the claims of a Pod to which no rule applies any more. The switch no longer hides the agent's
 // connections from that Pod.
 func (d *Domains) hangUp(pod string) {
 	for _, s := range d.state.View.SandboxesOf.Peek(pod) {

@@ -2,6 +2,7 @@
 // for the records of connections. agent/pipeline/domains.go shows the way of the packets.
 //
 //	policy ──Domains: the patterns of a Pod──▶ domains: flows that copy its answers, and hold its denied packets
+//	                                              │ receive.go: only from the current endpoints of resolvers
 //	                                              │ confirm.go: answers over TCP are asked for again
 //	                                              │ memory.go: bounded, and expiring
 //	policy: clauses, and flows that store it ◀──Answers
@@ -32,6 +33,7 @@ type Domains struct {
 	resolvers func() []pipeline.Resolver
 
 	askers map[netip.Addr]*asker // by each address of their sandbox
+	early  []*asker              // that have early answers
 
 	held    map[unit.Way][]*held // the oldest first
 	holding map[netip.Addr]holding
@@ -51,7 +53,7 @@ type Counts struct {
 	Answers, Evicted, Held uint64
 	// Lost answers were ignored because their Pod receives too many addresses.
 	Lost uint64
-	// Unconfirmed answers came over TCP, and the resolver has not given the agent all their addresses.
+	// Unconfirmed answers came from a former endpoint, or over TCP with addresses that the resolver did not repeat.
 	Unconfirmed uint64
 }
 
@@ -64,7 +66,10 @@ func New(env *tables.Env, caller Caller) *Domains {
 	s := state.Of(env)
 	d := &Domains{env: env, state: s, caller: caller, resolvers: deriveResolvers(s), askers: map[netip.Addr]*asker{},
 		held: map[unit.Way][]*held{}, holding: map[netip.Addr]holding{}}
-	d.base = concern.New(env, concern.Hooks{Restore: d.restore, Advance: d.releaseAllowed})
+	d.base = concern.New(env, concern.Hooks{Restore: d.restore, Advance: func() {
+		d.receiveEarly()
+		d.releaseAllowed()
+	}})
 	s.View.SandboxesAt.Follow(func(a netip.Addr, _, now []*state.Sandbox, _, _ bool) {
 		if x := d.askers[a]; x != nil && (len(now) == 0 || now[0].Unit() != x.sandbox) {
 			d.forgetAsker(x)
@@ -85,7 +90,7 @@ func New(env *tables.Env, caller Caller) *Domains {
 	observed := reads.NewTable[string, bool](s.Graph)
 	s.Graph.Rule(func() { observed.Put(unit.Only, true, s.Observed.Has(unit.Only) && len(d.resolvers()) > 0) })
 	concern.Bind(d.base, unit.Answers, concern.Units[string]{
-		Keys: concern.In(observed), Needs: []string{boundary.KindService},
+		Keys: concern.In(observed), Needs: []string{boundary.KindService, boundary.KindEndpointSlice},
 		Render: func(l *pipeline.List, key string) (rank datapath.Precedence) {
 			if observed.Has(key) {
 				(&pipeline.Node{Cfg: env.Cfg}).AllAnswers(l, unit.CookieOf(unit.Answers.Of(key)), d.resolvers())

@@ -35,6 +35,7 @@ type asker struct {
 	sandbox, pod string
 	addresses    []netip.Addr
 	joiner       dns.Joiner
+	early        []received
 	confirming
 	// spent is how much of addressesBurst was used up at the time spentAt.
 	spent   float64
@@ -83,31 +84,6 @@ func (d *Domains) askerAt(a netip.Addr) *asker {
 	return x
 }
 
-// Answer takes a packet that a trusted resolver has sent to a Pod's address.
-func (d *Domains) Answer(p pipeline.Answer) {
-	x := d.askerAt(p.To)
-	if x == nil {
-		return
-	}
-	segment, overTCP := p.Segment()
-	if overTCP && pipeline.IsAgentPort(segment.To) {
-		d.reply(x, segment, p.Route)
-		return
-	}
-	for _, message := range x.joiner.Add(p.Packet, d.env.Clock.Now()) {
-		answer, ok := dns.Read(message)
-		if !ok {
-			continue
-		}
-		d.counts.Answers++
-		if overTCP {
-			d.claim(x, answer, message, p.Route)
-		} else {
-			d.learn(x, answer)
-		}
-	}
-}
-
 // afford reports whether a sandbox may learn some more addresses now, and counts them.
 func (x *asker) afford(addresses int, now time.Time) bool {
 	x.spent = max(0, x.spent-now.Sub(x.spentAt).Abs().Seconds()*addressesPerSecond)
@@ -136,7 +112,7 @@ func (d *Domains) learn(x *asker, answer dns.Answer) {
 	if matchesAny(d.state.Domains.Peek(x.pod), answer.Name) {
 		in, room = &x.matching, most
 	}
-	addresses := d.preferred(answer) // the first ones are learned last, and so evicted last
+	addresses := answer.Addresses // the first ones are learned last, and so evicted last
 	if !x.afford(len(addresses), d.env.Clock.Now()) {
 		d.counts.Lost++
 		return
@@ -238,6 +214,7 @@ func (d *Domains) forget(x *asker, e *entry) {
 }
 
 func (d *Domains) forgetAsker(x *asker) {
+	x.early = nil
 	x.dropClaims()
 	for _, entries := range []*list.List{&x.matching, &x.others} {
 		for entries.Len() > 0 {

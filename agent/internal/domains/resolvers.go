@@ -71,16 +71,15 @@ func deriveResolvers(s *state.State) func() []pipeline.Resolver {
 	return reads.Derive(s.Graph, func() (all []pipeline.Resolver) {
 		for _, key := range services.Keys(cmp.Compare) {
 			for _, port := range services.Get(key) {
-				if port.Proto == openflow.ProtoTCP {
-					port.Ports = targetPorts(s.View.Slices.Get(key), port.name)
-				}
+				port.Ports = targetPorts(s.View.Slices.Get(key), port.name)
 				all = append(all, port.Resolver)
 			}
 		}
 		for _, a := range addresses {
 			if !slices.ContainsFunc(all, func(r pipeline.Resolver) bool { return r.Address == a }) {
-				all = append(all, pipeline.Resolver{Address: a, Proto: openflow.ProtoUDP},
-					pipeline.Resolver{Address: a, Proto: openflow.ProtoTCP, Ports: []uint16{dns.Port}})
+				for _, proto := range []uint8{openflow.ProtoUDP, openflow.ProtoTCP} {
+					all = append(all, pipeline.Resolver{Address: a, Proto: proto, Ports: []uint16{dns.Port}})
+				}
 			}
 		}
 		return slices.DeleteFunc(all, func(r pipeline.Resolver) bool {
@@ -90,8 +89,8 @@ func deriveResolvers(s *state.State) func() []pipeline.Resolver {
 	})
 }
 
-// leadsToResolver reports whether a route ends at a trusted server. A TCP connection outlives its endpoint, and any Pod
-// may get that endpoint's address.
+// leadsToResolver reports whether a route ends at a trusted server. An entry of conntrack may outlive its endpoint, and
+// any Pod may get that endpoint's address.
 func (d *Domains) leadsToResolver(route pipeline.Route) bool {
 	server := route.Endpoint.Addr()
 	isServer := func(e discoveryv1.Endpoint) bool {

@@ -114,14 +114,16 @@ func (e *enforcer) covers(d rule.Drop) bool {
 
 // aboutNames returns what DNS has to do with a denied connection, as the end of a sentence.
 func (e *enforcer) aboutNames(d rule.Drop, r rule.Reason) string {
+	claimed := e.Claimed(unit.Way{Client: d.From, Server: d.To})
+	matches := func(pattern string) bool { return dns.Matches(pattern, claimed) }
 	switch {
 	case d.Direction != rule.Egress || !e.Domains.Has(r.From):
 		return ""
-	case e.Claimed(unit.Way{Client: d.From, Server: d.To}) != "":
+	case claimed != "" && slices.ContainsFunc(e.Domains.Get(r.From), matches):
 		return "; the Pod has received this address over TCP, and the resolver has not confirmed it to the agent yet"
 	case r.Name == "" && r.To == "":
 		return "; no rule with domainNames applies, because the Pod has no current answer with this address from a " +
-			"trusted resolver"
+			"trusted resolver, or the agent could not confirm one"
 	case r.Name != "" && !e.Opened.Has(unit.Way{Client: d.From, Server: d.To}):
 		return "; no rule with domainNames matches " + r.Name
 	}

@@ -1,0 +1,87 @@
+package domains
+
+import (
+	"slices"
+
+	"towtank/agent/boundary"
+	"towtank/agent/internal/dns"
+	"towtank/agent/pipeline"
+)
+
+// mostEarly is how many answers of one sandbox wait until the agent knows the resolvers' endpoints and the rules.
+const mostEarly = 256
+
+// received is a message that seems to come from a resolver.
+type received struct {
+	dns.Answer
+	route pipeline.Route
+	// query asks for the answer again. It is nil over UDP, where nobody but the sender chooses the bytes of a message.
+	query []byte
+}
+
+// Answer takes a packet that a trusted resolver has sent to a Pod's address.
+func (d *Domains) Answer(p pipeline.Answer) {
+	x := d.askerAt(p.To)
+	if x == nil {
+		return
+	}
+	segment, overTCP := p.Segment()
+	if overTCP && pipeline.IsAgentPort(segment.To) {
+		d.reply(x, segment, p.Route)
+		return
+	}
+	for _, message := range x.joiner.Add(p.Packet, d.env.Clock.Now()) {
+		r := received{route: p.Route}
+		answer, ok := dns.Read(message)
+		if ok && overTCP {
+			r.query, ok = dns.QueryFor(message)
+		}
+		if !ok {
+			continue
+		}
+		d.counts.Answers++
+		r.Name, r.Addresses = answer.Name, slices.Clone(d.preferred(answer))
+		d.receive(x, r)
+	}
+}
+
+func (d *Domains) receive(x *asker, r received) {
+	switch informed := d.informed(); {
+	case len(r.Addresses) == 0:
+	case !informed && len(x.early) == mostEarly:
+		d.counts.Lost++
+	case !informed:
+		if x.early = append(x.early, r); len(x.early) == 1 {
+			d.early = append(d.early, x)
+		}
+	case !d.leadsToResolver(r.route):
+		d.counts.Unconfirmed++
+	case r.query != nil:
+		d.claim(x, r)
+	default:
+		d.learn(x, r.Answer)
+	}
+}
+
+// informed reports whether the agent can judge answers. Until then, the flows of the previous agent copy them.
+func (d *Domains) informed() bool {
+	if d.env.Cfg.HasPolicies() {
+		return d.state.View.Synced(sources...)
+	}
+	return d.state.View.Synced(boundary.KindService, boundary.KindEndpointSlice)
+}
+
+// receiveEarly takes the answers that have waited for that.
+func (d *Domains) receiveEarly() {
+	if len(d.early) == 0 || !d.informed() {
+		return
+	}
+	for _, x := range d.early {
+		for _, r := range x.early {
+			d.receive(x, r)
+		}
+		x.early = nil
+	}
+	d.early = nil
+	d.env.Wake()
+}
