@@ -98,6 +98,13 @@ func (n *Node) leftSwitch(p *packet.Packet) {
 	n.world.traffic.leftSwitch(p)
 }
 
+// isPodSource reports whether an address is in the Pod network of a node.
+func (w *World) isPodSource(a netip.Addr) bool {
+	return slices.ContainsFunc(w.nodeOrder, func(n *Node) bool {
+		return slices.ContainsFunc(n.podCIDRs, func(cidr netip.Prefix) bool { return cidr.Contains(a) })
+	})
+}
+
 // betweenNodes reports whether a frame on the fabric is a tunnel packet, or goes from one node to another.
 func (w *World) betweenNodes(from string, p *packet.Packet) bool {
 	return p.Inner != nil && !p.IsICMPError() || w.Node(from) != nil &&

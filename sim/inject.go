@@ -41,7 +41,7 @@ func (w *World) Inject(src *Source, fields []Field) (Injected, error) {
 	}
 	t := w.traffic
 	t.next++
-	p.Trace = t.next
+	p.Trace, p.Unauthenticated = t.next, src.Ext != nil && w.isPodSource(p.Src)
 	v6 := p.Src.Is6()
 	t.cur = &flight{id: p.Trace, result: &out.Result, from: src, src: src.Addr(v6), dialled: p.Dst, sport: p.SrcPort}
 	before := w.neighbours()

@@ -152,7 +152,7 @@ type World struct {
 	// OnFrame, if set, sees every frame that a machine sends on the fabric. It must neither keep nor
 	// change it.
 	OnFrame func(from string, p *packet.Packet)
-	// OnUnauthenticated, if set, sees every packet that came in an unencrypted tunnel packet as it leaves the switch.
+	// OnUnauthenticated, if set, sees every packet that is marked as Unauthenticated as it leaves the switch.
 	OnUnauthenticated func(n *Node, p *packet.Packet)
 	// OnDecision, if set, is told of the decisions that agents take, by stable names.
 	OnDecision func(name string)

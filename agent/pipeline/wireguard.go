@@ -95,6 +95,7 @@ func (n *Node) WireGuard(l *List) {
 			n.wireGuardRouting(l, v6)
 			n.wireGuardFilter(l, v6)
 			n.dropUnknownPods(l, v6)
+			n.dropForgedPods(l, v6)
 		}
 	}
 }
@@ -112,6 +113,18 @@ func (n *Node) dropUnknownPods(l *List, v6 bool) {
 		n.route(l, host.Route{Type: host.RouteBlackhole, Dst: cidr, Metric: metricUnknownPods})
 		rule(l, v6, "mangle", chainEncrypted, bandEncrypted+2, "-d %s ! -o %s -m addrtype ! --dst-type LOCAL -j DROP",
 			cidr.Masked(), n.Cfg.ToHost.Name)
+	}
+}
+
+// dropForgedPods keeps other machines from sending to a Pod in the name of a Pod, by way of the host's routes. Pods of
+// other nodes reach this node through the tunnel, or with a translated source. The mangle table comes before the rules
+// by which kube-proxy accepts packets.
+func (n *Node) dropForgedPods(l *List, v6 bool) {
+	for _, cidr := range n.Cfg.ClusterCIDRs {
+		if n.requiresEncryption() && cidr.Addr().Is6() == v6 {
+			hook(l, family(v6), "mangle", "FORWARD", chainForward)
+			rule(l, v6, "mangle", chainForward, bandEncrypted, "-s %s ! -i %s -j DROP", cidr.Masked(), n.Cfg.ToHost.Name)
+		}
 	}
 }
 

@@ -52,10 +52,11 @@ func (c *Checker) pastTheTunnel(n *sim.Node, p *packet.Packet) {
 	}
 }
 
-// unauthenticated checks a packet that came out of an unencrypted tunnel packet and leaves a node's switch.
+// unauthenticated checks a packet that leaves a node's switch, and came out of an unencrypted tunnel packet or
+// from an external host that used a Pod's address.
 func (c *Checker) unauthenticated(n *sim.Node, p *packet.Packet) {
 	if n.EnforcesEncryption() {
-		c.unencrypted(n, "the switch delivers what came in an unencrypted tunnel packet", p)
+		c.unencrypted(n, "the switch delivers what came unencrypted, in a tunnel packet or from a Pod's address", p)
 	}
 }
 

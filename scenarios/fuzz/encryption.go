@@ -36,7 +36,7 @@ func (g *generator) encrypt() {
 	if rolls {
 		mode = pick(g, "off", "off", "preferred", "required")
 	}
-	others := g.lines
+	others, hasExt := g.lines, false
 	g.lines = nil
 	g.insert("option encryption=%s clusterCIDRs=%s,%s", mode, clusterCIDRs, clusterCIDRs6)
 	for _, line := range others {
@@ -48,6 +48,10 @@ func (g *generator) encrypt() {
 				}
 			}
 			g.insert("settle within=15m")
+			if mode == "required" && hasExt { // in the name of a Pod of the second node, to a Pod of the first
+				g.insert("inject ext %s nw_proto=17", g.inFamily("nw_src=10.10.2.2 nw_dst=10.10.1.2",
+					"ipv6_src=fd00:10:2::2 ipv6_dst=fd00:10:1::2"))
+			}
 			if mode == "required" && len(g.nodes) > 1 && g.chance(50) {
 				g.unknownPod()
 			}
@@ -62,6 +66,7 @@ func (g *generator) encrypt() {
 		g.lines = append(g.lines, line)
 		switch s := line.Step.(type) {
 		case lang.External:
+			hasExt = hasExt || s.Name == "ext"
 			for _, n := range g.nodes {
 				if s.Name == "ext" {
 					g.routeToExt(n)

@@ -124,6 +124,7 @@ type Packet struct {
 	Sealed *Sealed
 	// Decrypted is set on a packet that came out of WireGuard. Unauthenticated is set on a frame that came out of any
 	// other tunnel packet of the kernel, until it leaves the switch. They are for the tank's checks, not for nodes.
+	// It is also set on a packet that an external host injects from a Pod's address.
 	Decrypted, Unauthenticated bool
 
 	// PathMTU is what "fragmentation needed" and "packet too big" say of the link that a packet did not fit, in bytes.
