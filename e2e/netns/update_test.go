@@ -208,7 +208,8 @@ func (w *updateWatch) watchRoutes(m *machine) {
 	}()
 }
 
-// mostRetries is less than the eight starts of an agent, so that a gap at every start fails the test.
+// mostRetries limits what changed routes can excuse. A gap at every start of this version's agent could stay below it,
+// but it would fail the updates from the later releases, which get no retries.
 const mostRetries = 6
 
 // mayRetry reports whether a route has changed since a connection began, and counts the retry.

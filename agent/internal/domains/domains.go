@@ -14,6 +14,8 @@ import (
 	"net/netip"
 	"strings"
 
+	discoveryv1 "k8s.io/api/discovery/v1"
+
 	"towtank/agent/boundary"
 	"towtank/agent/internal/concern"
 	"towtank/agent/internal/reads"
@@ -31,6 +33,7 @@ type Domains struct {
 	state     *state.State
 	caller    Caller
 	resolvers func() []pipeline.Resolver
+	endpoints map[string]map[netip.Addr]bool // the results of endpointsOf, until they change
 
 	askers map[netip.Addr]*asker // by each address of their sandbox
 	early  []*asker              // that have early answers
@@ -65,7 +68,8 @@ var sources = []string{boundary.KindPod, boundary.KindNamespace, boundary.KindCl
 func New(env *tables.Env, caller Caller) *Domains {
 	s := state.Of(env)
 	d := &Domains{env: env, state: s, caller: caller, resolvers: deriveResolvers(s), askers: map[netip.Addr]*asker{},
-		held: map[unit.Way][]*held{}, holding: map[netip.Addr]holding{}}
+		held: map[unit.Way][]*held{}, holding: map[netip.Addr]holding{},
+		endpoints: map[string]map[netip.Addr]bool{}}
 	d.base = concern.New(env, concern.Hooks{Restore: d.restore, Advance: func() {
 		d.receiveEarly()
 		d.releaseAllowed()
@@ -74,6 +78,9 @@ func New(env *tables.Env, caller Caller) *Domains {
 		if x := d.askers[a]; x != nil && (len(now) == 0 || now[0].Unit() != x.sandbox) {
 			d.forgetAsker(x)
 		}
+	})
+	s.View.Slices.Follow(func(service string, _, _ []*discoveryv1.EndpointSlice, _, _ bool) {
+		delete(d.endpoints, service)
 	})
 	s.Domains.Follow(func(pod string, _, patterns []string, _, has bool) {
 		if !has {

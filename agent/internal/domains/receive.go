@@ -8,9 +8,6 @@ import (
 	"towtank/agent/pipeline"
 )
 
-// mostEarly is how many answers of one sandbox wait until the agent knows the resolvers' endpoints and the rules.
-const mostEarly = 256
-
 // received is a message that seems to come from a resolver.
 type received struct {
 	dns.Answer
@@ -47,13 +44,9 @@ func (d *Domains) Answer(p pipeline.Answer) {
 
 func (d *Domains) receive(x *asker, r received) {
 	switch informed := d.informed(); {
-	case len(r.Addresses) == 0:
-	case !informed && len(x.early) == mostEarly:
-		d.counts.Lost++
+	case len(r.Addresses) == 0, !r.route.Endpoint.IsValid():
 	case !informed:
-		if x.early = append(x.early, r); len(x.early) == 1 {
-			d.early = append(d.early, x)
-		}
+		d.keepEarly(x, r)
 	case !d.leadsToResolver(r.route):
 		d.counts.Unconfirmed++
 	case r.query != nil:
@@ -71,7 +64,23 @@ func (d *Domains) informed() bool {
 	return d.state.View.Synced(boundary.KindService, boundary.KindEndpointSlice)
 }
 
-// receiveEarly takes the answers that have waited for that.
+// keepEarly keeps the newest answers until then. An answer replaces an earlier one of the same endpoint to the same
+// question, so that a name that the Pod looks up all the time does not evict the others.
+func (d *Domains) keepEarly(x *asker, r received) {
+	if len(x.early) == 0 {
+		d.early = append(d.early, x)
+	}
+	x.early = append(slices.DeleteFunc(x.early, func(old received) bool {
+		return old.Name == r.Name && old.route == r.route && old.Addresses[0].Is6() == r.Addresses[0].Is6() &&
+			(old.query == nil) == (r.query == nil)
+	}), r)
+	if len(x.early) > d.room()/4 {
+		x.early = slices.Delete(x.early, 0, 1)
+		d.counts.Lost++
+	}
+}
+
+// receiveEarly takes the answers that keepEarly has kept.
 func (d *Domains) receiveEarly() {
 	if len(d.early) == 0 || !d.informed() {
 		return

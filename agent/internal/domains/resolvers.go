@@ -89,19 +89,32 @@ func deriveResolvers(s *state.State) func() []pipeline.Resolver {
 	})
 }
 
+// endpointsOf returns the addresses of a Service's endpoints. One that is not serving may have lost its address.
+func (d *Domains) endpointsOf(service string) map[netip.Addr]bool {
+	if known := d.endpoints[service]; known != nil {
+		return known
+	}
+	all := map[netip.Addr]bool{}
+	for _, slice := range d.state.View.Slices.Peek(service) {
+		for _, e := range slice.Endpoints {
+			serves := ptr.Deref(e.Conditions.Ready, true) || ptr.Deref(e.Conditions.Serving, true)
+			for _, text := range e.Addresses {
+				if a, err := boundary.ParseAddr(text); err == nil && serves {
+					all[a] = true
+				}
+			}
+		}
+	}
+	d.endpoints[service] = all
+	return all
+}
+
 // leadsToResolver reports whether a route ends at a trusted server. An entry of conntrack may outlive its endpoint, and
 // any Pod may get that endpoint's address.
 func (d *Domains) leadsToResolver(route pipeline.Route) bool {
 	server := route.Endpoint.Addr()
-	isServer := func(e discoveryv1.Endpoint) bool {
-		return slices.ContainsFunc(e.Addresses, func(text string) bool {
-			a, err := boundary.ParseAddr(text)
-			return err == nil && a == server
-		})
-	}
-	hasServer := func(slice *discoveryv1.EndpointSlice) bool { return slices.ContainsFunc(slice.Endpoints, isServer) }
 	return slices.ContainsFunc(d.resolvers(), func(r pipeline.Resolver) bool {
-		return r.Address == route.Resolver && (server == r.Address ||
-			r.Service != "" && slices.ContainsFunc(d.state.View.Slices.Peek(r.Service), hasServer))
+		return r.Address == route.Resolver &&
+			(server == r.Address || r.Service != "" && d.endpointsOf(r.Service)[server])
 	})
 }
