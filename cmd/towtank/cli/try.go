@@ -119,7 +119,8 @@ const softLimit = 2400 << 20
 // limitMemory lowers the soft limit for a folded plan, whose simulation keeps well under this much for each class.
 func (o *tryOptions) limitMemory(p *plan.Plan) {
 	const perClass, least = 800 << 10, 800 << 20
-	if len(p.Folded) > 0 && len(o.against) == 0 && os.Getenv("GOMEMLIMIT") == "" {
+	isAlone := len(o.against) == 0 && (o.expect == "" || !p.IgnoredByConfigMap) // no second simulation follows
+	if len(p.Folded) > 0 && isAlone && os.Getenv("GOMEMLIMIT") == "" {
 		debug.SetMemoryLimit(min(softLimit, max(least, perClass*int64(len(p.Folded)))))
 	}
 }
@@ -157,27 +158,29 @@ func (t *terminal) try(args []string, o *tryOptions) error {
 	}
 	options, r := reach.Options{Plan: now.plan, Namespace: o.namespace, Expect: expect},
 		findings{file: now.file, source: standIn(args, now.file.Name)}
+	var before built
 	if len(o.against) == 0 {
 		r.table, err = reach.Find(now.live, options)
 	} else {
-		before, failed := t.build(o.against, o)
-		if failed != nil {
-			return failed
+		if before, err = t.build(o.against, o); err != nil {
+			return err
 		}
 		if now.plan != nil && before.plan != nil && before.plan.Untriable() != nil && now.plan.Untriable() != nil {
 			return &status{exitWrong, now.plan.Untriable()}
 		}
 		if now.plan != nil {
 			now.plan.Warnings = append(now.plan.Warnings, t.input.warnings...)
-			if now.plan.PoliciesIgnored { // a comparison hides the warning that both versions have
-				now.plan.Warnings = append(now.plan.Warnings, "policies are not enforced, so they cannot make this "+
-					"comparison fail. To compare what they would block, add --enforce")
-			}
+			warnOfMode(now.plan)
 		}
 		r.table, r.changes, err = reach.Compare(before.live, now.live, before.plan, options)
 	}
 	if err != nil {
 		return &status{exitWrong, err}
+	}
+	if now.plan != nil && now.plan.IgnoredByConfigMap {
+		if err := t.tryEnforced(r, before, now, o, options); err != nil {
+			return err
+		}
 	}
 	if o.report != "" {
 		if err := writeTried(o, r); err != nil {
@@ -230,40 +233,51 @@ type built struct {
 	file *lang.File
 	plan *plan.Plan
 	live *scenarios.Live
+	// planner plans the input again without reading it, because standard input can be read only once.
+	planner plan.Planner
 }
 
 // build builds the cluster that the arguments name. A scenario that fails has a cluster and an error.
-func (t *terminal) build(args []string, o *tryOptions) (b built, failed error) {
-	var f *lang.File
-	var live *scenarios.Live
-	var p *plan.Plan
-	var err error
-	if len(args) == 1 && strings.HasSuffix(args[0], suffix) {
-		if f, err = t.parse(args[0]); err != nil {
-			return b, err
+func (t *terminal) build(args []string, o *tryOptions) (built, error) {
+	if len(args) != 1 || !strings.HasSuffix(args[0], suffix) {
+		planner, err := t.planner(args, o.namespace, plan.FoldedOfReal)
+		if err != nil {
+			return built{}, err
 		}
-		last := &lastStep{}
-		_, err = scenarios.Run(f, scenarios.Options{Seed: o.seed, NoEnd: true,
-			Live: func(l *scenarios.Live) { live = l }},
-			last)
-		last.tell(t.err, f.Name, o.seed)
-		if live == nil {
-			return b, &status{exitWrong, cmp.Or(err, fmt.Errorf("%s: there is no cluster: nodes NAME… is "+
-				"missing", f.Name))}
-		}
-	} else {
-		if p, err = t.plan(args, o.namespace, plan.FoldedOfReal); err != nil {
-			return b, err
-		}
-		o.limitMemory(p)
-		f = p.File
-		live, err = reach.Build(p, o.seed)
+		return o.buildPlan(planner)
 	}
+	f, err := t.parse(args[0])
+	if err != nil {
+		return built{}, err
+	}
+	b, last := built{file: f}, &lastStep{}
+	run := scenarios.Options{Seed: o.seed, NoEnd: true, Live: func(l *scenarios.Live) { b.live = l }}
+	_, err = scenarios.Run(f, run, last)
+	last.tell(t.err, f.Name, o.seed)
+	if b.live == nil {
+		err = cmp.Or(err, fmt.Errorf("%s: there is no cluster: nodes NAME… is missing", f.Name))
+		return built{}, &status{exitWrong, err}
+	}
+	return b, buildFailure(err)
+}
+
+func (o *tryOptions) buildPlan(planner plan.Planner) (built, error) {
+	p, err := planner()
+	if err != nil {
+		return built{}, err
+	}
+	o.limitMemory(p)
+	live, err := reach.Build(p, o.seed)
+	return built{file: p.File, plan: p, live: live, planner: planner}, buildFailure(err)
+}
+
+// buildFailure gives the error of a simulation its exit status.
+func buildFailure(err error) error {
 	switch {
 	case errors.Is(err, scenarios.ErrCall):
-		failed = wrongCall(err)
+		return wrongCall(err)
 	case err != nil:
-		failed = &status{exitFailed, err}
+		return &status{exitFailed, err}
 	}
-	return built{f, p, live}, failed
+	return nil
 }

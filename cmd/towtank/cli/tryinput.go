@@ -100,7 +100,8 @@ func (t *terminal) plan(args []string, namespace string, lay layout) (*plan.Plan
 	return with()
 }
 
-// planner reads the input once, and returns a function that plans it together with more manifests.
+// planner reads the input once, and returns a function that plans it together with more manifests. Each call of that
+// function uses the current values of t.input.enforce and t.input.preview.
 func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Planner, error) {
 	for _, a := range args {
 		if strings.HasSuffix(a, suffix) {
@@ -143,8 +144,10 @@ func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Pl
 		if err != nil {
 			return nil, &status{exitWrong, err}
 		}
-		b.Enforce, b.Preview = t.input.enforce, t.input.preview
-		build = func(files ...lang.Manifest) (*plan.Plan, error) { return b.Plan(namespace, files...) }
+		build = func(files ...lang.Manifest) (*plan.Plan, error) {
+			b.Enforce, b.Preview = t.input.enforce, t.input.preview
+			return b.Plan(namespace, files...)
+		}
 	}
 	return func(more ...lang.Manifest) (*plan.Plan, error) {
 		p, err := build(slices.Concat(found.Files, more)...)

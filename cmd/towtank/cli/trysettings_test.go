@@ -59,7 +59,8 @@ func TestTryFollowsTheModeOfPolicies(t *testing.T) {
 		want               string
 	}{
 		{"enforcement begins", fromWeb(8080) + enforce, "", 1, "LOST"},
-		{"a policy changes", fromWeb(9090) + audit, "", 0, "they cannot make this comparison fail"},
+		{"nothing changes", fromWeb(8080) + audit, "", 0, "the versions are compared twice"},
+		{"a policy changes", fromWeb(9090) + audit, "", 1, "was ✓, is blocked if policies were enforced"},
 		{"a policy changes, with the flag", fromWeb(9090) + audit, "--enforce", 1, "LOST"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -69,6 +70,63 @@ func TestTryFollowsTheModeOfPolicies(t *testing.T) {
 				t.Errorf("status %d, want %d: %s%s", code, c.code, out, errs)
 			}
 			contains(t, "the output", unwrapped(out), c.want)
+		})
+	}
+}
+
+// A gate still checks the policies of a cluster that does not enforce them, and says in which mode it has failed.
+func TestGateChecksBothModes(t *testing.T) {
+	const marker = "if policies were enforced"
+	mode := func(name string) string {
+		return agentSettings("towtank-agent", "kube-system", "networkPolicy: "+name)
+	}
+	good, bad := twoTiers+fromWeb(8080), twoTiers+fromWeb(9090)
+	withoutService, _, _ := strings.Cut(twoTiers, "apiVersion: v1\nkind: Service")
+	t.Chdir(dir(t, map[string]string{
+		"audit.yaml": good + mode("audit"), "enforce.yaml": good + mode("enforce"), "open.yaml": twoTiers,
+		"allow.txt":    "allow default/web -> default/db:8080",
+		"both.txt":     "allow default/web -> default/db:8080\ndeny default/job -> default/db",
+		"ignore.txt":   "ignore * -> default/db",
+		"misspelt.txt": "allow default/wbe -> default/db",
+		"down.txt":     "allow default/web -> default/db:8080\ndeny default/web -> svc/default/down",
+	}))
+	const down = "---\n{apiVersion: v1, kind: Service, metadata: {name: down}, " +
+		"spec: {selector: {app: none}, ports: [{port: 80}]}}\n"
+	for _, c := range []struct {
+		name, input, flags string
+		code               int
+		want, not          string
+	}{
+		{"allow holds", good + mode("audit"), "--expect allow.txt", 0, "All expectations are met", marker},
+		{"allow would fail", bad + mode("audit"), "--expect allow.txt", 1,
+			"allow.txt:1: allow default/web -> default/db:8080: " + marker + ": ", "All expectations are met"},
+		{"allow would fail, off", bad + mode("off"), "--expect allow.txt --json", 1, marker, `"ok":true`},
+		{"allow with the flag", bad + mode("audit"), "--expect allow.txt --enforce", 1, "is blocked", marker},
+		{"allow fails in both modes", good + mode("audit"), "--expect misspelt.txt", 1, "has no client", marker},
+		{"deny fails as it is", good + mode("audit"), "--expect both.txt", 1, "both.txt:2: ", marker},
+		{"deny holds as it is", good + down + mode("audit"), "--expect down.txt --against audit.yaml", 0,
+			"All expectations are met", "down.txt:2"},
+		{"allow in a comparison", bad + mode("audit"), "--expect allow.txt --against audit.yaml", 1,
+			"Some expectations are not met", "All expectations are met"},
+		{"a loss", bad + mode("audit"), "--against audit.yaml", 1, "1 lost " + marker, "Nobody loses"},
+		{"a loss in JSON", bad + mode("off"), "--against audit.yaml --json", 1, `"ifEnforced":true`, `"ok":true`},
+		{"a loss in SARIF", bad + mode("audit"), "--against audit.yaml --format sarif", 1,
+			"is blocked " + marker, "GAINED"},
+		{"a loss in Markdown", bad + mode("audit"), "--against audit.yaml --format markdown", 1,
+			"| blocked " + marker + " |", "passed"},
+		{"a first policy", good + mode("audit"), "--against open.yaml", 1, "is blocked " + marker, "GAINED"},
+		{"enforcement ends", bad + mode("audit"), "--against enforce.yaml", 1, "is blocked " + marker, "Nobody loses"},
+		{"an accepted loss", bad + mode("audit"), "--against audit.yaml --expect ignore.txt", 0, "Nobody", "LOST"},
+		{"a loss in both modes", withoutService + fromWeb(8080) + mode("audit"), "--against audit.yaml --json", 1,
+			`"what":"lost"`, "ifEnforced"},
+		{"writing a file", good + mode("audit"), "--format expect", 0, "Add --enforce both to write", marker},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			code, out, errs := call(c.input, append([]string{"try", "-"}, strings.Fields(c.flags)...)...)
+			text := strings.Join(strings.Fields(out+errs), " ")
+			if code != c.code || !strings.Contains(text, c.want) || strings.Contains(text, c.not) {
+				t.Errorf("status %d, want %d with %q and without %q:\n%s%s", code, c.code, c.want, c.not, out, errs)
+			}
 		})
 	}
 }

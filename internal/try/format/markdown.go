@@ -113,8 +113,9 @@ func MarkdownChanges(changes *reach.Changes) string {
 		for _, sentence := range change.Why() {
 			why = append(why, escape(sentence))
 		}
+		before, after := escape(change.Before), escape(change.Result())
 		c.entry(fmt.Sprintf("| **%s** | %s | %s | %s | %s | %s |\n", change.Label(), escape(change.Who()),
-			strings.Join(targets, "<br>"), escape(change.Before), escape(change.After), strings.Join(why, "<br>")))
+			strings.Join(targets, "<br>"), before, after, strings.Join(why, "<br>")))
 	}
 	notes := changes.Notes()
 	c.list("Warnings", notes.Warnings)

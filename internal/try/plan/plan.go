@@ -57,10 +57,11 @@ type Plan struct {
 	Autoscaler, Exclusive map[string]string
 	// Real is set of a cluster that a bundle has.
 	Real Real
-	// Unenforced says why the real agents would deliver connections that the policies deny. It is "" with Real.Enforce.
-	// PoliciesIgnored is set if the simulated agents deliver them too.
-	Unenforced      string
-	PoliciesIgnored bool
+	// Unenforced says why the real agents may deliver connections that the policies deny. It is "" with Real.Enforce.
+	// PoliciesIgnored is set if the simulated agents deliver them too, and IgnoredByConfigMap if they would not without
+	// the ConfigMap of the input.
+	Unenforced                          string
+	PoliciesIgnored, IgnoredByConfigMap bool
 	World
 
 	all   []*object

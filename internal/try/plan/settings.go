@@ -53,7 +53,7 @@ func (p *Plan) readSettings() {
 		mode = config.PolicyEnforce
 		p.Warnings = append(p.Warnings, where+fact+". The results show what enforcing would do")
 	default:
-		p.PoliciesIgnored = true
+		p.PoliciesIgnored, p.IgnoredByConfigMap = true, before == config.PolicyEnforce
 		p.Warnings = append(p.Warnings, where+fact+". To see what enforcing would do, use towtank try --enforce")
 	}
 	if !p.Real.Enforce {

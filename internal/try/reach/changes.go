@@ -21,7 +21,8 @@ type Changes struct {
 	// old has the notes and warnings of the earlier input, and newWarnings the warnings that are not among them.
 	old         map[string]bool
 	newWarnings []string
-	met         string
+	// table is that of the newer input.
+	table *Table
 }
 
 // What a change does to connections.
@@ -51,6 +52,8 @@ type Change struct {
 	Causes []string `json:"causes"`
 	// Expected is set for a loss that the file of expectations asks for.
 	Expected bool `json:"expected,omitempty"`
+	// IfEnforced is set for a loss that was found with enforced policies, in a cluster that does not enforce them.
+	IfEnforced bool `json:"ifEnforced,omitempty"`
 
 	// line is that of the newer cluster, unless only the older one has it. The clients are those of the newer one.
 	line       *line
@@ -61,7 +64,12 @@ type Change struct {
 	// who and target are for people, and edited are the objects of Causes.
 	who, target string
 	edited      []string
+	// finding is not set for an echo.
+	finding Finding
 }
+
+// fails reports whether a change makes the comparison fail.
+func (c *Change) fails() bool { return c.What == Lost && !c.Expected }
 
 // Who names the clients of a change.
 func (c *Change) Who() string { return c.who }
@@ -78,7 +86,20 @@ func (c *Change) Label() string {
 }
 
 func (c *Change) String() string {
-	return fmt.Sprintf("%s %s -> %s: was %s, is %s", c.Label(), c.who, c.target, c.Before, c.After)
+	return fmt.Sprintf("%s %s -> %s: was %s, is %s", c.Label(), c.who, c.target, c.Before, c.Result())
+}
+
+// Result is After, followed by the condition under which it applies, if there is one.
+func (c *Change) Result() string {
+	if c.IfEnforced {
+		return c.After + " " + ifEnforced
+	}
+	return c.After
+}
+
+// sentences describes a change with all its reasons.
+func (c *Change) sentences() string {
+	return strings.Join(append([]string{c.String() + "."}, c.Reasons...), " ")
 }
 
 // mostRepeated is up to how many changes that differ only in their targets are printed one by one.
@@ -87,7 +108,7 @@ const mostRepeated = 5
 // Grouped returns the changes, with those that differ only in their targets together if they are many.
 func (c *Changes) Grouped() (out [][]*Change) {
 	key := func(change *Change) string {
-		return fmt.Sprint(change.Label(), change.who, change.Before, change.After, change.Reasons,
+		return fmt.Sprint(change.Label(), change.who, change.Before, change.Result(), change.Reasons,
 			change.Causes[:min(len(change.Causes), mostExplained)])
 	}
 	keys, alike := make([]string, len(c.Changes)), map[string][]*Change{}
@@ -124,12 +145,16 @@ func (c *Change) Why() []string {
 // Summary counts the changes.
 func (c *Changes) Summary() string {
 	if len(c.Changes) == 0 {
-		return c.met + "Nobody loses or gains a connection, or is seen with another address."
+		return c.table.met() + "Nobody loses or gains a connection, or is seen with another address."
 	}
-	count := map[string]int{}
+	count, lostIfEnforced := map[string]int{}, 0
 	for i := range c.Changes {
-		if !c.Changes[i].echo {
-			count[strings.ToLower(c.Changes[i].Label())]++
+		switch change := &c.Changes[i]; {
+		case change.echo:
+		case change.IfEnforced:
+			lostIfEnforced++
+		default:
+			count[strings.ToLower(change.Label())]++
 		}
 	}
 	text := fmt.Sprintf("%d lost, %d gained, %d with another address, %d now unknown, %d new and broken", count[Lost],
@@ -137,7 +162,10 @@ func (c *Changes) Summary() string {
 	if n := count["expected"]; n > 0 {
 		text += fmt.Sprintf(", %d lost as expected", n)
 	}
-	return c.met + text + "."
+	if lostIfEnforced > 0 {
+		text += fmt.Sprintf(", %d lost %s", lostIfEnforced, ifEnforced)
+	}
+	return c.table.met() + text + "."
 }
 
 // Notes returns a table that has only the unmet expectations, and the notes that a reviewer needs: what is left out,
@@ -162,7 +190,7 @@ func (c *Changes) String() string {
 			target = fmt.Sprint(len(group), " targets")
 		}
 		out.paragraph(indent, fmt.Sprintf("%-9s %s -> %s: was %s, is %s", change.Label(), change.who, target,
-			change.Before, change.After))
+			change.Before, change.Result()))
 		for _, each := range group {
 			if len(group) > 1 {
 				out.paragraph(indent+"  ", indent+"- "+each.target)
@@ -177,7 +205,8 @@ func (c *Changes) String() string {
 	}
 	c.Notes().notes(&out)
 	if len(c.Changes) > 0 {
-		out.WriteString("\n" + c.Summary() + "\n")
+		out.WriteString("\n")
+		out.paragraph("", c.Summary())
 	}
 	return out.String()
 }

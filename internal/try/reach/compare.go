@@ -44,7 +44,7 @@ func compare(before, after *cluster) *Changes {
 	t := after.t
 	out := &Changes{OK: len(t.Unmet) == 0, Changes: append([]Change{}, c.out...), Unmet: t.Unmet, Left: t.Left,
 		Assumed: t.Assumed, Warnings: t.Warnings}
-	out.old, out.met = map[string]bool{}, t.met()
+	out.old, out.table = map[string]bool{}, t
 	for _, text := range before.t.Assumed {
 		out.old[text] = true
 	}
@@ -64,11 +64,12 @@ func compare(before, after *cluster) *Changes {
 		said[key(change.line)] = true
 		change.echo = slices.ContainsFunc(change.line.services, func(s *line) bool { return said[key(s)] })
 		kind := OtherChange
-		if change.What == Lost && !change.Expected {
+		if change.fails() {
 			out.OK, kind = false, Loss
 		}
 		if !change.echo {
-			out.Findings = append(out.Findings, c.place(kind, change))
+			change.finding = c.place(kind, change)
+			out.Findings = append(out.Findings, change.finding)
 		}
 	}
 	out.Findings = append(out.Findings,
@@ -433,7 +434,7 @@ func (c *comparison) nameClients(change *Change) {
 
 // place puts a change beside the first of its causes that the newer input has, or else beside its target.
 func (c *comparison) place(kind FindingKind, change *Change) (f Finding) {
-	text := strings.Join(append([]string{change.String() + "."}, change.Reasons...), " ")
+	text := change.sentences()
 	for _, id := range append(slices.Clip(change.edited[:min(len(change.edited), mostExplained)]), change.line.object) {
 		if f = c.after.finding(kind, id, c.field[id], text); f.File != "" {
 			break

@@ -100,6 +100,11 @@ func ParseExpectations(file string, data []byte) (*Expectations, error) {
 // Empty reports whether the file has no line.
 func (x *Expectations) Empty() bool { return len(x.lines) == 0 }
 
+// HasAllow reports whether the file has an allow line. x may be nil.
+func (x *Expectations) HasAllow() bool {
+	return x != nil && slices.ContainsFunc(x.lines, func(e *expectation) bool { return e.verb == allow })
+}
+
 func (x *Expectations) parseLine(number int, text string) error {
 	if text == "" {
 		return nil

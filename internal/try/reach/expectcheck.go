@@ -316,13 +316,30 @@ func (c *cluster) check(earlier *cluster) {
 		}
 		e.unmet = len(unmet[e]) > 0
 		for _, text := range unmet[e] {
-			text = e.String() + ": " + text
-			c.t.OK, c.t.Unmet = false, append(c.t.Unmet,
-				plain.Line(fmt.Sprintf("%s:%d: %s", c.Expect.file, e.number, text)))
-			c.t.Findings = append(c.t.Findings,
-				Finding{Kind: BrokenPromise, Text: plain.Line(text), File: c.Expect.file, Line: e.number})
+			c.t.addViolation(violation{expectation: e, why: text})
 		}
 	}
+}
+
+// violation is one reason why an expectation is not met.
+type violation struct {
+	*expectation
+	why string
+	// ifEnforced is set if it was found with enforced policies, in a cluster that does not enforce them.
+	ifEnforced bool
+}
+
+// addViolation makes a table fail, and returns the finding that it has added.
+func (t *Table) addViolation(v violation) Finding {
+	text, file := v.String()+": ", t.cluster.Expect.file
+	if v.ifEnforced {
+		text += ifEnforced + ": "
+	}
+	f := Finding{Kind: BrokenPromise, Text: plain.Line(text + v.why), File: file, Line: v.number}
+	t.OK = false
+	t.violations, t.Findings = append(t.violations, v), append(t.Findings, f)
+	t.Unmet = append(t.Unmet, plain.Line(fmt.Sprintf("%s:%d: %s", file, v.number, text+v.why)))
+	return f
 }
 
 // hides reports whether an allow line has a domain name that a later line denies, and is no exception to that line.

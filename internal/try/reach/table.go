@@ -55,6 +55,8 @@ type Table struct {
 	general    []int
 	neighbours []string
 	cluster    *cluster
+	// violations has an entry for each of Unmet.
+	violations []violation
 }
 
 // FindingKind says what a finding is about.
