@@ -112,17 +112,18 @@ func (c *cluster) newDomain(entry string, regions []*region) *domain {
 func (c *cluster) aliasRules() (out []*rule) {
 	hasRules := len(c.index.toDomains) > 0
 	for _, svc := range c.aliases() {
-		name, chain := []string{c.fullName(svc)}, c.chainOf(svc)
-		isTested := hasRules && c.tried(svc.Namespace)
+		names, chain := c.fullNames(svc), c.chainOf(svc)
+		isAllowed := slices.ContainsFunc(names, func(name string) bool { return !c.allowedName(name).empty() })
+		isTested := isAllowed || hasRules && c.tried(svc.Namespace)
 		for _, e := range cmp.Or(c.Expect, &Expectations{}).lines {
 			matches := hasRules && e.to.isBehind(chain) || e.to.isService(svc) && c.tried(svc.Namespace)
 			isTested = isTested || matches
 			if matches && e.to.port.protocol != "" {
-				out = append(out, &rule{domains: name, ports: []ports{e.to.port}})
+				out = append(out, &rule{domains: names, ports: []ports{e.to.port}})
 			}
 		}
 		if isTested {
-			out = append(out, &rule{domains: name, ports: portsOf(svc)})
+			out = append(out, &rule{domains: names, ports: portsOf(svc)})
 		}
 	}
 	return out

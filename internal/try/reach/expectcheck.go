@@ -307,8 +307,8 @@ func (c *cluster) check(earlier *cluster) {
 			unmet[e] = []string{fmt.Sprintf("the input has no target %s%s", e.to, c.hint(e.to))}
 		case !hasFact[e] && (e.verb == allow || e.verb == deny && e.to.domain != "" && !clientsOf(e.from).empty()):
 			unmet[e] = []string{"nothing leads from that client to that target."}
-		case !hasFact[e] && e.verb == deny && c.untestedAlias(e.to) != "":
-			unmet[e] = []string{c.untestedAlias(e.to)}
+		default:
+			unmet[e] = append(unmet[e], c.untestedAliases(e, hasFact[e], clientsOf)...)
 		}
 		// The simulation may enforce policies that the real agents do not.
 		if p := c.Plan; e.verb == deny && len(unmet[e]) == 0 && p != nil && p.Unenforced != "" && !p.PoliciesIgnored {

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/internal/netpol"
+	"towtank/sim/dns"
 	"towtank/sim/kube"
 )
 
@@ -25,24 +26,54 @@ func (e *expectation) isMetBy(o *outcome) bool {
 	return o.meets(e.verb)
 }
 
-// isBehind reports whether a target is the domain name, or another Service, to which an ExternalName Service leads.
+// isBehind reports whether a target is a domain name, or another Service, to which an ExternalName Service leads.
 func (p pattern) isBehind(chain aliasChain) bool {
 	if p.domain != "" {
-		return netpol.DomainMatches(p.domain, chain.host())
+		return slices.ContainsFunc(chain,
+			func(svc *corev1.Service) bool { return netpol.DomainMatches(p.domain, dns.Key(svc.Spec.ExternalName)) })
 	}
-	return !p.isService(chain[0]) && slices.ContainsFunc(chain[1:], p.isService)
+	return slices.ContainsFunc(chain[1:], p.isService)
 }
 
-// untestedAlias describes an ExternalName Service that a target names, and that leads into the cluster. It returns ""
-// if there is none.
-func (c *cluster) untestedAlias(p pattern) string {
+// isServiceWildcard reports whether a target can match more than one Service.
+func (p pattern) isServiceWildcard() bool {
+	return strings.HasPrefix(p.name, servicePrefix) && strings.ContainsAny(p.name, "*?")
+}
+
+// untestedAliases describes the ExternalName Services that lead into the cluster and are targets of a deny line. If
+// the line has other targets that were tested, it skips the aliases for which the file has an answer: the line also
+// matches the Service behind the alias, or earlier lines match the alias for all Pods among its clients.
+func (c *cluster) untestedAliases(e *expectation, hasFact bool, clientsOf func(pattern) set) (out []string) {
+	if e.verb != deny || !strings.HasPrefix(e.to.name, servicePrefix) || hasFact && !e.to.isServiceWildcard() {
+		return nil
+	}
 	for _, svc := range list[*corev1.Service](c, kube.KindService) {
-		if svc.Spec.Type == corev1.ServiceTypeExternalName && p.isService(svc) && !c.isAlias(svc) {
-			return fmt.Sprintf("Service %s is an alias of %s, and is not tested. Use that Service or its workload as "+
-				"the target.", key(svc), svc.Spec.ExternalName)
+		if svc.Spec.Type != corev1.ServiceTypeExternalName || !e.to.isService(svc) || c.isAlias(svc) {
+			continue
+		}
+		text := fmt.Sprintf("Service %s is an alias of %s, and is not tested. Use that Service or its workload as "+
+			"the target", key(svc), svc.Spec.ExternalName)
+		switch behind := c.serviceBehind(svc); {
+		case !hasFact:
+			out = append(out, text+".")
+		case behind != nil && e.to.isService(behind), !c.decidesForPods(e, svc, clientsOf):
+		default:
+			out = append(out, text+", and put an ignore line for the alias above this line.")
 		}
 	}
-	return ""
+	return out
+}
+
+// decidesForPods reports whether an expectation is the first that matches a Service for some workload.
+func (c *cluster) decidesForPods(e *expectation, svc *corev1.Service, clientsOf func(pattern) set) bool {
+	left := clientsOf(e.from)
+	for _, earlier := range c.Expect.lines[:slices.Index(c.Expect.lines, e)] {
+		if earlier.to.isService(svc) && (earlier.to.port.protocol == "" || earlier.to.port == e.to.port) {
+			left = left.without(clientsOf(earlier.from))
+		}
+	}
+	isLeft := func(from *client) bool { return from.workload != nil && left.has(from.index) }
+	return slices.ContainsFunc(c.clients, isLeft)
 }
 
 // isDeniedByName reports whether a deny line has a name as its target, or the ExternalName Service with that name.
@@ -79,19 +110,30 @@ func openedByName(lines []*expectation, l *line, clientsOf func(pattern) set) []
 }
 
 // openedHosts returns the deny lines for the host behind an ExternalName Service that clients may reach by the
-// Service's name.
+// Service's name. An allow line with a wildcard for Services makes no exception to a deny line for a domain name,
+// because anyone who can create a Service could then reach that host.
 func openedHosts(lines []*expectation, l *line, clientsOf func(pattern) set) (out []opening) {
 	if l.domain == nil || l.domain.alias == nil {
 		return nil
 	}
 	left := l.where(func(o *outcome) bool { return o.judged() && (len(o.opens) > 0 || !o.asSimulated().meets(deny)) })
+	var byWildcard set
 	for _, e := range lines {
-		isHost := e.to.isBehind(l.domain.chain) && e.to.hasPort(l.port)
+		isHost, isAbout := e.to.isBehind(l.domain.chain) && e.to.hasPort(l.port), e.isAbout(part{line: l})
 		clients := clientsOf(e.from).and(left)
-		if isHost && e.verb == deny && !clients.empty() {
+		if e.to.domain == "" {
+			clients = clients.without(byWildcard)
+		}
+		// For a line that matches the alias itself, check reports the clients that no earlier line has matched.
+		isReported := isAbout && e.to.domain == ""
+		if isHost && !isReported && e.verb == deny && !clients.empty() {
 			out = append(out, opening{expectation: e, clients: clients})
 		}
-		if isHost || e.isAbout(part{line: l}) {
+		switch {
+		case !isHost && !isAbout:
+		case e.verb == allow && e.to.isServiceWildcard():
+			byWildcard = byWildcard.or(clients)
+		default:
 			left = left.without(clients)
 		}
 	}

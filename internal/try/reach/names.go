@@ -138,10 +138,15 @@ func (c *cluster) chainOf(svc *corev1.Service) (chain aliasChain) {
 		if !c.inClusterDomain(chain.host()) {
 			return chain
 		}
-		short, _, _ := strings.Cut(chain.host(), ".svc.")
-		svc = c.serviceNamed(short)
+		svc = c.serviceBehind(svc)
 	}
 	return nil
+}
+
+// serviceBehind returns the Service whose full name is the externalName of another Service, or nil.
+func (c *cluster) serviceBehind(alias *corev1.Service) *corev1.Service {
+	short, _, _ := strings.Cut(dns.Key(alias.Spec.ExternalName), ".svc.")
+	return c.serviceNamed(short)
 }
 
 // isAlias reports whether a Service is an ExternalName for a host outside the cluster.
@@ -163,17 +168,26 @@ func (c *cluster) aliases() []*corev1.Service {
 		func(svc *corev1.Service) bool { return !c.isAlias(svc) })
 }
 
-// fullName returns the name of a Service in a DNS query. Only a rule can show that the cluster has another domain.
-func (c *cluster) fullName(svc *corev1.Service) string {
+// fullName returns the name of a Service in a DNS query.
+func (c *cluster) fullName(svc *corev1.Service) string { return c.fullNames(svc)[0] }
+
+// fullNames returns the names that a Service may have in a DNS query. Only a rule can show that the cluster has another
+// domain, and rules may disagree about it.
+func (c *cluster) fullNames(svc *corev1.Service) (names []string) {
 	prefix := svc.Name + "." + svc.Namespace + ".svc."
 	for _, x := range c.index.toDomains {
 		for _, entry := range x.domains {
-			if strings.HasPrefix(entry, prefix) {
-				return entry
+			_, zone, found := strings.Cut(entry, ".svc.")
+			isInside := strings.HasPrefix(entry, prefix) || found && c.inClusterDomain(entry)
+			if isInside && netpol.DomainMatches(entry, prefix+zone) {
+				names = union(names, prefix+zone)
 			}
 		}
 	}
-	return prefix + clusterDomain
+	if usual := prefix + clusterDomain; names == nil || !c.allowedName(usual).empty() {
+		names = union(names, usual)
+	}
+	return names
 }
 
 // AliasName returns the name that clients look up for an ExternalName Service. It is "" if that leads into the cluster.

@@ -267,6 +267,65 @@ func TestAliasOfAnAlias(t *testing.T) {
 		verdictOf{"deny default/shut -> svc/default/code, svc/default/git, git.example.com", ""})
 }
 
+// A wildcard in a rule opens the ExternalName Services below it, and with them their hosts.
+func TestWildcardRuleForAliases(t *testing.T) {
+	for _, entry := range []string{"*.default.svc.cluster.local", "*.cluster.local", "*.default.svc.k8s.corp",
+		"*.svc.k8s.corp"} {
+		t.Run(entry, func(t *testing.T) {
+			input := aliasFor("git", "git.example.com") + limited("shut", "")
+			for _, name := range []string{"a", "b", "c", "d", "e"} {
+				input += limited(name, "", acceptNames("'"+entry+"'"))
+			}
+			checkLines(t, input,
+				verdictOf{"deny default/a -> git.example.com", "Service default/git is an alias"},
+				verdictOf{"deny default/b -> *.example.com", "Service default/git is an alias"},
+				verdictOf{"deny default/c -> svc/default/*", "on 443/tcp is ✓"},
+				verdictOf{"deny default/d -> outside", "git.default.svc.* on 443/tcp is ✓"},
+				verdictOf{"deny default/e -> *.example.org", ""},
+				verdictOf{"deny default/shut -> *.example.com, svc/default/*", ""})
+		})
+	}
+}
+
+func TestWildcardRuleForAnotherNamespace(t *testing.T) {
+	p, live := build(t, aliasFor("git, namespace: infra", "git.example.com")+
+		limited("web", "", acceptNames("'*.infra.svc.cluster.local'")), 1)
+	expect := expectations(t, "deny default/web -> outside")
+	table, err := reach.Find(live, reach.Options{Plan: p, Namespace: "default", Expect: expect})
+	if err != nil {
+		t.Fatal(err)
+	}
+	matches(t, strings.Join(table.Unmet, "\n"), []string{"git.infra.svc.cluster.local on 443/tcp is ✓"})
+}
+
+// The alias code declares another port than the one that the rule opens, and the alias behind it declares none.
+func TestWildcardTargetsAndAliases(t *testing.T) {
+	input := aliasFor("git", "git.example.com") + aliasFor("code", "git.default.svc.cluster.local, ports: [{port: 22}]")
+	for _, name := range []string{"a", "b", "d"} {
+		input += limited(name, "", acceptNames("code.default.svc.cluster.local"))
+	}
+	input += limited("c", "", acceptNames("'*.default.svc.cluster.local'"))
+	checkLines(t, input,
+		verdictOf{"deny default/a -> svc/default/*", "Service default/code is an alias"},
+		verdictOf{"deny default/b -> git.default.svc.cluster.local", "Service default/code is an alias"},
+		verdictOf{"allow default/c -> svc/default/*:443", ""},
+		verdictOf{"deny default/c -> git.example.com:443", "Service default/git is an alias"},
+		verdictOf{"allow default/d -> svc/default/code:443", ""},
+		verdictOf{"deny default/d -> git.example.com:443", ""})
+}
+
+// A wildcard that matches a tested Service must not pass over an alias that leads to another Service of the cluster.
+func TestWildcardTargetWithAnUntestedAlias(t *testing.T) {
+	input := aliasFor("inner, namespace: shop", "db.default.svc.cluster.local") + served("db", "") +
+		aliasFor("git, namespace: shop", "git.example.com") + limited("a", "") + limited("b", "") + limited("c", "")
+	checkLines(t, input,
+		verdictOf{"deny default/a -> svc/shop/*", "shop/inner is an alias of db.default.svc.cluster.local"},
+		verdictOf{"ignore default/b -> svc/shop/inner", ""},
+		verdictOf{"deny default/b -> svc/shop/*", ""},
+		verdictOf{"ignore default/c -> dns", ""},
+		verdictOf{"deny default/c -> svc/*/*", ""})
+}
+
 func TestNetworkHidesADeniedName(t *testing.T) {
 	checkLines(t, client("free")+limited("web", "", onNetwork("Accept", "52.0.0.0/8", 80)),
 		verdictOf{"allow default/free -> 0.0.0.0/0", ""},
