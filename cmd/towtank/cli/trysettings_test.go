@@ -18,6 +18,13 @@ func TestTryFollowsTheModeOfPolicies(t *testing.T) {
 		"volumes: [{name: v, configMap: {name: towtank-agent-5f7}}]}}\n"
 	usual := func(text string) string { return agentSettings("towtank-agent", "kube-system", text) }
 	audit, enforce := usual("networkPolicy: audit"), usual("networkPolicy: enforce")
+	const missing = "kube-system/towtank-agent-5f7, which Towtank's agents mount"
+	const daemonSet = "---\n{apiVersion: apps/v1, kind: DaemonSet, metadata: {name: agent, namespace: kube-system}, " +
+		"spec: {selector: {matchLabels: &l {app.kubernetes.io/component: agent}}, template: {metadata: {labels: *l}, " +
+		"spec: {hostNetwork: true, containers: [{name: c, image: c}], " +
+		"volumes: [{name: v, configMap: {name: towtank-agent-5f7}}]}}}}\n"
+	mounted := agentSettings("towtank-agent-5f7", "kube-system", "networkPolicy: enforce")
+	newer := strings.NewReplacer("name: agent,", "name: newer,", "-5f7", "").Replace(agents)
 	expect := filepath.Join(dir(t, map[string]string{"e.txt": "deny default/job -> default/db"}), "e.txt")
 	for _, c := range []struct {
 		name, settings, flags string
@@ -34,7 +41,13 @@ func TestTryFollowsTheModeOfPolicies(t *testing.T) {
 		{"no YAML", usual("{networkPolicy: audit"), "", 2, "ConfigMap kube-system/towtank-agent"},
 		{"a copy elsewhere", agentSettings("towtank-agent", "old", "networkPolicy: enforce") + audit, "", 1, "is ✓"},
 		{"a generated name", enforce + agents + agentSettings("towtank-agent-5f7", "kube-system", ""), "", 1, "is ✓"},
-		{"agents without settings", agents, "", 0, "the input lacks the ConfigMap"},
+		{"agents with their settings", agents + mounted, "", 0, "All expectations are met"},
+		{"agents without settings", agents, "", 1, "default/db: the input lacks ConfigMap " + missing},
+		{"agents without settings, with the flag", agents, "--enforce", 0, "Warnings: the input lacks ConfigMap"},
+		{"a DaemonSet without settings", daemonSet, "", 1, missing},
+		{"agents with other settings", agents + enforce, "", 1, missing},
+		{"some agents without settings", newer + enforce + agents, "", 1, missing},
+		{"some agents that audit", agents + mounted + newer + audit, "", 1, "networkPolicy is audit"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			args := append([]string{"try", "-", "--expect", expect}, strings.Fields(c.flags)...)
@@ -42,7 +55,7 @@ func TestTryFollowsTheModeOfPolicies(t *testing.T) {
 			if code != c.code {
 				t.Errorf("status %d, want %d: %s%s", code, c.code, out, errs)
 			}
-			contains(t, "the output", unwrapped(out)+errs, c.want)
+			contains(t, "the output", strings.Join(strings.Fields(out+errs), " "), c.want)
 		})
 	}
 

@@ -11,6 +11,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"towtank/agent/config"
+	"towtank/internal/ground/plain"
 	"towtank/scenarios/lang"
 )
 
@@ -33,12 +34,10 @@ func (p *Plan) readSettings() {
 		mode = p.options[i].Value
 	}
 	before := mode
-	switch o := p.findSettings(); {
-	case o != nil:
+	o, missing := p.findSettings()
+	if o != nil {
 		where = fmt.Sprintf("%s:%d: %s: ", o.from.File, o.from.Line("data"), o.id())
 		mode, lax = p.applySettings(o, where), nil
-	case !p.Real.IsSet() && slices.ContainsFunc(p.kept, func(o *object) bool { return settingsOf(o) != nil }):
-		p.assume("Towtank's agents enforce policies; the input lacks the ConfigMap with their settings")
 	}
 	fact := ""
 	if mode != config.PolicyEnforce {
@@ -48,6 +47,12 @@ func (p *Plan) readSettings() {
 			strings.Join(lax, ", "))
 	}
 	switch {
+	case fact == "" && missing != "" && !p.Real.IsSet():
+		fact = plain.Line(fmt.Sprintf("the input lacks %s, which Towtank's agents mount, so they may not enforce "+
+			"policies", missing))
+		p.Warnings = append(p.Warnings, fact+". The results show what enforcing would do")
+	case fact == "" && o == nil && len(p.Real.Unread) > 0:
+		fact = describeUnread(p.Real.Unread) // no warning, because the output lists these nodes already
 	case fact == "":
 	case p.Real.Enforce, p.Real.Preview, len(lax) > 0:
 		mode = config.PolicyEnforce
@@ -66,20 +71,41 @@ func (p *Plan) readSettings() {
 }
 
 // findSettings returns the ConfigMap of Towtank's agents, or nil. Kustomize may have added a prefix or a hash to its
-// name, so the one that the agents mount comes first.
-func (p *Plan) findSettings() *object {
+// name, so if the input has agents, only a ConfigMap that they mount counts. During a rollout they may mount several,
+// of which one that does not enforce policies comes first. missing names a mounted ConfigMap that the input lacks.
+func (p *Plan) findSettings() (found *object, missing string) {
+	var mounted []*object
 	for _, o := range p.kept {
 		for _, name := range settingsOf(o) {
-			if found := p.named["ConfigMap "+o.namespace+"/"+name]; found != nil {
-				return found
+			id := "ConfigMap " + o.namespace + "/" + name
+			if settings := p.named[id]; settings == nil {
+				missing = id
+			} else if !slices.Contains(mounted, settings) {
+				mounted = append(mounted, settings)
 			}
 		}
 	}
-	var other *object
-	if i := slices.IndexFunc(p.all, func(o *object) bool { return o.is("ConfigMap") && o.name == agentName }); i >= 0 {
-		other = p.all[i]
+	for _, o := range mounted {
+		if mode, _, _ := parseSettings(o); found == nil || mode != config.PolicyEnforce {
+			found = o
+		}
 	}
-	return cmp.Or(p.named["ConfigMap kube-system/"+agentName], other)
+	if found != nil || missing != "" {
+		return found, missing
+	}
+	if i := slices.IndexFunc(p.all, func(o *object) bool { return o.is("ConfigMap") && o.name == agentName }); i >= 0 {
+		found = p.all[i]
+	}
+	return cmp.Or(p.named["ConfigMap kube-system/"+agentName], found), ""
+}
+
+// describeUnread says that the mode of some nodes of a bundle is not known.
+func describeUnread(nodes []string) string {
+	names := nodes[0]
+	if len(nodes) > 1 {
+		names += fmt.Sprintf(" and %d more", len(nodes)-1)
+	}
+	return fmt.Sprintf("the settings of %s were not read, so policies may block nothing there", names)
 }
 
 // settingsOf returns the names of the ConfigMaps with the agents' settings that a Pod or a workload mounts.

@@ -1,0 +1,99 @@
+package cli
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	. "github.com/onsi/gomega"
+
+	"towtank/internal/try/bundle"
+)
+
+// readableShop is the scenario of realShop without the node that cannot be read.
+func readableShop(commands string) string {
+	return strings.Replace(fmt.Sprintf(shopScenario, commands), "nodes n1 n2 n3", "nodes n1 n2", 1)
+}
+
+// unpackBundle makes a new current directory with the bundle of a cluster, a policy, expectations and ConfigMaps.
+func unpackBundle(t *testing.T, s *bundle.Source) (unpacked string) {
+	g, dir := NewWithT(t), t.TempDir()
+	g.Expect(exec.Command("tar", "-xzf", bundleOf(t, s), "-C", dir).Run()).To(Succeed())
+	t.Chdir(dir)
+	files := map[string]string{
+		"closed.yaml": "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: all}, " +
+			"spec: {podSelector: {}}}",
+		"deny.txt": "deny default/client -> default/web", "allow.txt": "allow default/client -> default/web",
+	}
+	for _, mode := range []string{"audit", "enforce"} {
+		files[mode+".yaml"] = "{apiVersion: v1, kind: ConfigMap, metadata: {name: towtank-agent, " +
+			"namespace: kube-system}, data: {settings.yaml: 'networkPolicy: " + mode + "'}}"
+	}
+	for name, text := range files {
+		g.Expect(os.WriteFile(name, []byte(text), 0o600)).To(Succeed())
+	}
+	return "towtank-bundle"
+}
+
+func setMode(t *testing.T, unpacked, node, from, to string) {
+	g, name := NewWithT(t), filepath.Join(unpacked, "nodes", node, "node.json")
+	data, err := os.ReadFile(name)
+	old := fmt.Appendf(nil, "%q", from)
+	g.Expect(string(data), err).To(ContainSubstring(string(old)))
+	g.Expect(os.WriteFile(name, bytes.ReplaceAll(data, old, fmt.Appendf(nil, "%q", to)), 0o600)).To(Succeed())
+}
+
+func TestModesOfABundle(t *testing.T) {
+	g := NewWithT(t)
+	s, _ := realCluster(t, readableShop(""))
+	b := unpackBundle(t, s)
+	const marker = "if policies were enforced"
+
+	// A ConfigMap that ends enforcement does not hide what a policy would lose.
+	g.Expect(says(t, exitFailed, "try", b, "closed.yaml", "audit.yaml", "--against", b)).To(ContainSubstring(marker))
+
+	// If only some nodes enforce policies, all simulated nodes do.
+	setMode(t, b, "n1", "enforce", "audit")
+	g.Expect(says(t, exitFailed, "try", b, "closed.yaml", "--expect", "allow.txt")).To(And(
+		ContainSubstring("is blocked"), ContainSubstring("networkPolicy is not enforce on n1")))
+
+	// If none does, the bundle is tested only in that mode. An agent without the setting enforces nothing.
+	setMode(t, b, "n2", "enforce", "audit")
+	g.Expect(says(t, exitOK, "try", b, "closed.yaml", "--against", b, "--expect", "allow.txt")).To(
+		ContainSubstring("they cannot make this comparison fail"))
+	g.Expect(says(t, exitFailed, "try", b, "closed.yaml", "--against", b, "--enforce")).To(ContainSubstring("LOST"))
+	setMode(t, b, "n1", "audit", "")
+	g.Expect(says(t, exitFailed, "try", b, "closed.yaml", "--expect", "deny.txt")).To(And(
+		ContainSubstring("networkPolicy is off"), ContainSubstring("is ✓")))
+}
+
+// The agent of a node that was not read may not enforce policies, as one of version 0.1 does not.
+func TestUnreadNodesFailDenyLines(t *testing.T) {
+	g := NewWithT(t)
+	s, _ := realShop(t, "")
+	b := unpackBundle(t, s)
+	gate := []string{"try", b, "closed.yaml", "--expect", "deny.txt"}
+	g.Expect(says(t, exitFailed, gate...)).To(ContainSubstring("default/web: the settings of n3 were not read"))
+	says(t, exitOK, append(gate, "--enforce")...)
+	says(t, exitOK, append(gate, "enforce.yaml")...)
+	says(t, exitOK, "try", b, "closed.yaml")
+
+	g.Expect(os.RemoveAll(filepath.Join(b, "nodes"))).To(Succeed())
+	g.Expect(says(t, exitFailed, gate...)).To(ContainSubstring("the settings of n1 and 2 more were not read"))
+}
+
+// Agents restart when a ConfigMap changes their mode, which replaces the flows that somebody has changed.
+func TestANewModeDropsTheDifferencesOfABundle(t *testing.T) {
+	g := NewWithT(t)
+	s, _ := realCluster(t, readableShop("host n2 : ovs-ofctl del-flows br-int table=40,ip,nw_dst=10.10.2.2"))
+	b := unpackBundle(t, s)
+	const open = "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: open}, " +
+		"spec: {podSelector: {}, ingress: [{}]}}"
+	g.Expect(os.WriteFile("open.yaml", []byte(open), 0o600)).To(Succeed())
+	g.Expect(says(t, exitFailed, "try", b, "open.yaml", "enforce.yaml")).To(ContainSubstring("lacks a flow"))
+	g.Expect(says(t, exitOK, "try", b, "open.yaml", "audit.yaml")).NotTo(ContainSubstring("lacks a flow"))
+}
