@@ -71,6 +71,23 @@ func TestModesOfABundle(t *testing.T) {
 		ContainSubstring("networkPolicy is off"), ContainSubstring("is ✓")))
 }
 
+func TestTraceFollowsTheModeOfABundle(t *testing.T) {
+	g := NewWithT(t)
+	const closed = "---\n{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: all}, " +
+		"spec: {podSelector: {}}}\n"
+	s, _ := realCluster(t, readableShop("")+closed)
+	b := unpackBundle(t, s)
+	trace := []string{"trace", b, "default/client", "svc/default/web"}
+	g.Expect(says(t, exitOK, trace...)).To(ContainSubstring("verdict: drop"))
+
+	s, _ = realCluster(t, strings.Replace(readableShop(""), "option ", "option networkPolicy=audit ", 1)+closed)
+	b = unpackBundle(t, s)
+	setMode(t, b, "n1", "enforce", "audit")
+	setMode(t, b, "n2", "enforce", "audit")
+	g.Expect(says(t, exitOK, trace...)).To(ContainSubstring("verdict: ok"))
+	g.Expect(says(t, exitOK, append(trace, "--enforce")...)).To(ContainSubstring("verdict: drop"))
+}
+
 // The agent of a node that was not read may not enforce policies, as one of version 0.1 does not.
 func TestUnreadNodesFailDenyLines(t *testing.T) {
 	g := NewWithT(t)

@@ -122,6 +122,8 @@ func TestGateChecksBothModes(t *testing.T) {
 		{"allow in a comparison", bad + mode("audit"), "--expect allow.txt --against audit.yaml", 1,
 			"Some expectations are not met", "All expectations are met"},
 		{"a loss", bad + mode("audit"), "--against audit.yaml", 1, "1 lost " + marker, "Nobody loses"},
+		{"the line of a loss", bad + mode("audit"), "--against audit.yaml", 1,
+			"LOST Deployment default/web -> Service default/db:80/tcp: was ✓, is blocked " + marker, "GAINED"},
 		{"a loss in JSON", bad + mode("off"), "--against audit.yaml --json", 1, `"ifEnforced":true`, `"ok":true`},
 		{"a loss in SARIF", bad + mode("audit"), "--against audit.yaml --format sarif", 1,
 			"is blocked " + marker, "GAINED"},

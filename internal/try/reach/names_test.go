@@ -255,7 +255,8 @@ func TestAliasWithoutRulesForNames(t *testing.T) {
 }
 
 func TestAliasOfAnAlias(t *testing.T) {
-	input := aliasFor("git", "git.example.com") + aliasFor("code", "git.default.svc.cluster.local") + limited("shut", "")
+	input := aliasFor("git", "git.example.com") + aliasFor("code", "git.default.svc.cluster.local") +
+		limited("shut", "")
 	for _, name := range []string{"a", "b", "c", "d"} {
 		input += limited(name, "", acceptNames("code.default.svc.cluster.local"))
 	}
