@@ -20,7 +20,7 @@ const (
 	chainPostrouting = "TOWTANK-SOURCE"      // nat, mangle; its name sorts its jump behind that to chainEgress
 	chainInput       = "TOWTANK-INPUT"       // filter
 	chainLeaving     = "TOWTANK-OUTPUT"      // filter
-	chainForward     = "TOWTANK-FORWARD"     // filter
+	chainForward     = "TOWTANK-FORWARD"     // filter, mangle
 	setPods          = "TOWTANK-POD-IP"
 	setNodes         = "TOWTANK-NODE-IP" // transport addresses of the other nodes
 	setNodePorts     = "TOWTANK-NODEPORT"

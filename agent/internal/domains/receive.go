@@ -64,20 +64,36 @@ func (d *Domains) informed() bool {
 	return d.state.View.Synced(boundary.KindService, boundary.KindEndpointSlice)
 }
 
-// keepEarly keeps the newest answers until then. An answer replaces an earlier one of the same endpoint to the same
-// question, so that a name that the Pod looks up all the time does not evict the others.
+// keepEarly keeps the newest answers until then.
 func (d *Domains) keepEarly(x *asker, r received) {
 	if len(x.early) == 0 {
 		d.early = append(d.early, x)
 	}
-	x.early = append(slices.DeleteFunc(x.early, func(old received) bool {
-		return old.Name == r.Name && old.route == r.route && old.Addresses[0].Is6() == r.Addresses[0].Is6() &&
-			(old.query == nil) == (r.query == nil)
-	}), r)
+	x.early = append(x.early, r)
 	if len(x.early) > d.room()/4 {
-		x.early = slices.Delete(x.early, 0, 1)
+		i := leastNeeded(x.early)
+		x.early = slices.Delete(x.early, i, i+1)
 		d.counts.Lost++
 	}
+}
+
+// leastNeeded returns the index of the oldest answer to a question that was answered again, or else of the oldest one.
+// That way, a name that the Pod looks up all the time does not evict the others.
+func leastNeeded(answers []received) (index int) {
+	type question struct {
+		name     string
+		route    pipeline.Route
+		is6, udp bool
+	}
+	later := make(map[question]bool, len(answers))
+	for i, r := range slices.Backward(answers) {
+		q := question{r.Name, r.route, r.Addresses[0].Is6(), r.query == nil}
+		if later[q] {
+			index = i
+		}
+		later[q] = true
+	}
+	return index
 }
 
 // receiveEarly takes the answers that keepEarly has kept.
