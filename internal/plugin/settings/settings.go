@@ -1,0 +1,165 @@
+// Package settings reads the agents' configuration file, for the agent and for the tools that check it.
+package settings
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"reflect"
+	"regexp"
+	"strings"
+	"time"
+
+	"sigs.k8s.io/yaml"
+
+	"towtank/agent/config"
+	"towtank/internal/ground/spelling"
+)
+
+// Settings is the configuration file, the same for all nodes. What is left out has the default of
+// config.Config.
+type Settings struct {
+	ServiceCIDRs         []netip.Prefix `json:"serviceCIDRs,omitempty"`
+	TrafficMode          string         `json:"trafficMode,omitempty"` // encap, noEncap or hybrid
+	TunnelType           string         `json:"tunnelType,omitempty"`  // geneve or vxlan
+	ProxyAll             bool           `json:"proxyAll,omitempty"`
+	ProxyLoadBalancerIPs *bool          `json:"proxyLoadBalancerIPs,omitempty"` // true if left out
+	SkipServices         []string       `json:"skipServices,omitempty"`         // namespace/name or ClusterIP
+	NodePortAddresses    []netip.Prefix `json:"nodePortAddresses,omitempty"`
+	LoadBalancerMode     string         `json:"loadBalancerMode,omitempty"` // nat or dsr
+	MaxEgressIPsPerNode  *int           `json:"maxEgressIPsPerNode,omitempty"`
+	ExceptCIDRs          []netip.Prefix `json:"exceptCIDRs,omitempty"`
+	MTU                  int            `json:"mtu,omitempty"` // of Pods, bytes
+	AuditEvery           string         `json:"auditEvery,omitempty"`
+	// local or egressgroup: who finds the Pods of an Egress
+	Membership string `json:"membership,omitempty"`
+	// NetworkPolicy is enforce, audit or off; off if left out.
+	NetworkPolicy Mode `json:"networkPolicy,omitempty"`
+	// FlowLog is off, dropped or all: the connections that are written to the standard output. It is off if left out.
+	FlowLog Mode `json:"flowLog,omitempty"`
+	// RecordsPerSecond limits the allowed connections that a node records.
+	RecordsPerSecond int `json:"recordsPerSecond,omitempty"`
+	// Encryption is off, preferred or required: whether tunnels run inside WireGuard. It is off if left out.
+	Encryption Mode `json:"encryption,omitempty"`
+	// ClusterCIDRs contain the addresses of all Pods. Required encryption needs them.
+	ClusterCIDRs []netip.Prefix `json:"clusterCIDRs,omitempty"`
+	// Resolvers are trusted for rules with domain names: addresses, or Services as namespace/name.
+	Resolvers []string `json:"resolvers,omitempty"`
+	// MinDomainTTL is how long an address from their answers is allowed at least.
+	MinDomainTTL string `json:"minDomainTTL,omitempty"`
+	// MemberTimeout is how long an agent may be away before its node is taken for dead, if that answers pings.
+	// MemberRejoin is how often nodes that are missing are tried again.
+	MemberTimeout string `json:"memberTimeout,omitempty"`
+	MemberRejoin  string `json:"memberRejoin,omitempty"`
+	// HardwareOffload has Open vSwitch give flows to network cards that take some.
+	HardwareOffload bool `json:"hardwareOffload,omitempty"`
+	// LeaveOnStop has an agent that is told to end (SIGTERM) leave the membership: its Egress IPs move at once. Without
+	// it an agent that is back within MemberTimeout, as in a rolling update, keeps them.
+	LeaveOnStop bool `json:"leaveOnStop,omitempty"`
+	// DropAntreaProtection lets an agent take over a node from Antrea even if policies or encryption end with that.
+	DropAntreaProtection bool `json:"dropAntreaProtection,omitempty"`
+}
+
+// Mode is a setting of which one value is off. Without quotes, YAML reads that word as false.
+type Mode string
+
+// UnmarshalJSON reads a text, or false.
+func (m *Mode) UnmarshalJSON(data []byte) error {
+	if *m = Mode(strings.Trim(string(data), `"`)); *m == "false" {
+		*m = config.PolicyOff
+	} else if *m == "null" {
+		*m = ""
+	}
+	return nil
+}
+
+// Parse reads the content of the file. A field that it does not know is an error.
+func Parse(data []byte) (*Settings, error) {
+	s := &Settings{}
+	if err := yaml.UnmarshalStrict(data, s); err != nil {
+		if m := unknownField.FindStringSubmatch(err.Error()); m != nil {
+			err = fmt.Errorf("unknown setting %q%s", m[1], spelling.Hint(m[1], settingNames()))
+		}
+		return nil, err
+	}
+	return s, nil
+}
+
+// unknownField is what the decoder says of a field that Settings does not have.
+var unknownField = regexp.MustCompile(`unknown field "([^"]*)"`)
+
+func settingNames() []string {
+	t := reflect.TypeFor[Settings]()
+	out := make([]string, t.NumField())
+	for i := range out {
+		out[i], _, _ = strings.Cut(t.Field(i).Tag.Get("json"), ",")
+	}
+	return out
+}
+
+// Validate names the first setting that is not allowed.
+func (s *Settings) Validate() error {
+	c, err := s.Config()
+	if err != nil {
+		return err
+	}
+	c.Defaults()
+	if err := c.ValidateSettings(); err != nil {
+		return err
+	}
+	_, _, err = s.Members()
+	return err
+}
+
+// Config returns a node's configuration, without what only the node knows.
+func (s *Settings) Config() (*config.Config, error) {
+	c := &config.Config{
+		ServiceCIDRs: s.ServiceCIDRs, Traffic: config.Traffic(s.TrafficMode), Tunnel: s.TunnelType,
+		ProxyAll:             s.ProxyAll,
+		ProxyLoadBalancerIPs: s.ProxyLoadBalancerIPs == nil || *s.ProxyLoadBalancerIPs, SkipServices: s.SkipServices,
+		NodePortAddresses: s.NodePortAddresses, LoadBalancerMode: s.LoadBalancerMode, MaxEgressIPsPerNode: 255,
+		ExceptCIDRs: s.ExceptCIDRs, MTU: s.MTU, Membership: s.Membership, NetworkPolicy: string(s.NetworkPolicy),
+		DropAntreaProtection: s.DropAntreaProtection, FlowLog: string(s.FlowLog), RecordsPerSecond: s.RecordsPerSecond,
+		Encryption: string(s.Encryption), ClusterCIDRs: s.ClusterCIDRs, Resolvers: s.Resolvers,
+	}
+	if c.Encrypts() && s.HardwareOffload {
+		return nil, fmt.Errorf("settings: encryption %s and hardwareOffload exclude each other: "+
+			"a network card would send tunnel packets past WireGuard", s.Encryption)
+	}
+	if s.MaxEgressIPsPerNode != nil {
+		c.MaxEgressIPsPerNode = *s.MaxEgressIPsPerNode
+	}
+	if s.MTU != 0 && (s.MTU < 1280 || s.MTU > 65535) {
+		return nil, fmt.Errorf("settings: mtu %d: allowed are 1280 to 65535", s.MTU)
+	}
+	var err error
+	if c.MinDomainTTL, err = duration("minDomainTTL", s.MinDomainTTL); err != nil {
+		return nil, err
+	}
+	c.AuditEvery, err = duration("auditEvery", s.AuditEvery)
+	return c, err
+}
+
+// duration reads a duration of at least a second; "" is 0.
+func duration(name, text string) (time.Duration, error) {
+	if text == "" {
+		return 0, nil
+	}
+	d, err := time.ParseDuration(text)
+	if err == nil && d < time.Second {
+		err = errors.New("allowed is 1s and more")
+	}
+	if err != nil {
+		return 0, fmt.Errorf("settings: %s %q: %w", name, text, err)
+	}
+	return d, nil
+}
+
+// Members returns how long a node may be silent, and how often missing ones are tried; 0 is the default.
+func (s *Settings) Members() (timeout, rejoin time.Duration, err error) {
+	if timeout, err = duration("memberTimeout", s.MemberTimeout); err != nil {
+		return 0, 0, err
+	}
+	rejoin, err = duration("memberRejoin", s.MemberRejoin)
+	return timeout, rejoin, err
+}
