@@ -15,6 +15,9 @@ func (p *Plan) observeDNS(o *object, spec Fields) {
 	if servers, own := resolvers(spec); own {
 		p.Resolvers[o.id()] = servers
 	}
+	if slices.Contains(each(spec.Maps("dnsConfig", "options"), "name"), "use-vc") {
+		p.AsksOverTCP[o.id()] = true
+	}
 	for _, alias := range spec.Maps("hostAliases") {
 		for _, host := range alias.Texts("hostnames") {
 			for _, a := range parse(alias.Text("ip")) {

@@ -141,7 +141,7 @@ func lay(real Real, foldAbove int, rollout bool, namespace string, files []lang.
 			Resolvers: map[string][]netip.Addr{}, Placed: map[string]bool{}, Addresses: map[string][]netip.Addr{},
 			Folded: map[string]int{}, Probed: map[string][]int{}, Selected: map[string]Fields{},
 			Started: map[string]time.Time{}, HostAliases: map[string]map[string][]netip.Addr{},
-			ServedNames: map[string]string{}, Bound: map[string]bool{},
+			ServedNames: map[string]string{}, Bound: map[string]bool{}, AsksOverTCP: map[string]bool{},
 		},
 	}
 	var verbatim func() []byte

@@ -25,6 +25,8 @@ type World struct {
 	// Resolvers has the Pods and workloads that do not use the cluster's DNS, with the name servers that they name. The
 	// list is empty if they use those of their node.
 	Resolvers map[string][]netip.Addr
+	// AsksOverTCP has the Pods and workloads whose dnsConfig has the option use-vc.
+	AsksOverTCP map[string]bool
 	// HostAliases has the names that a Pod or a workload resolves without DNS, with their addresses.
 	HostAliases map[string]map[string][]netip.Addr
 	// DNSCache is the address of NodeLocal DNSCache, if the input has it.

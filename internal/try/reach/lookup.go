@@ -64,6 +64,9 @@ func (c *cluster) query(p *pod) *outcome {
 		o.doubts = []*cause{because(Unknown, "The simulation has no DNS Service, so lookups are not simulated")}
 	case c.cacheIsBlocked(p) != nil:
 		o.doubts = []*cause{c.cacheIsBlocked(p)}
+	case c.asksOverTCP(p) && c.tcpIsBlocked(p):
+		o.doubts = []*cause{because(Unknown, "The client's dnsConfig has the option use-vc, and policies block DNS "+
+			"over TCP. With glibc or Go it cannot look up names")}
 	default:
 		for _, b := range c.dial(f) {
 			a := attempt{from: p, flow: f, protocol: corev1.ProtocolUDP, Branch: b}
@@ -139,6 +142,8 @@ func (c *cluster) dialDomain(p *pod, d *domain, port ports, dial func(*outcome, 
 		o.doubts, o.certain = union(o.doubts, query.doubts...), false
 	case answered && hasRule && c.untrusted(p) != nil && slices.ContainsFunc(d.addrs, needsAnswer):
 		o.doubts, o.certain = union(o.doubts, c.untrusted(p)), false
+	case answered && open && r.cutOff != nil:
+		o.doubts, o.certain = union(o.doubts, r.cutOff), false
 	case answered || query.tried == 0:
 	case open:
 		o.doubts = union(o.doubts, because(Unknown, "The client cannot look up names, because its queries to the "+
@@ -248,6 +253,8 @@ func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Ad
 		out.Server, out.Failed = key(c.dns.service), query.stopped
 		if query.stopped && query.passed {
 			out.Unknown = "the client reaches only some Pods of the cluster's DNS"
+		} else if !query.stopped && c.dns.cutOff != nil {
+			out.Unknown = c.dns.cutOff.text()
 		}
 	}
 	if why := c.untrusted(from); why != nil && !out.Failed && c.allowedName(name).has(from.index) {

@@ -1,8 +1,10 @@
 package reach_test
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -394,6 +396,54 @@ func TestAnswersThatMayNotCount(t *testing.T) {
 			matches(t, strings.Join(table.Warnings, "\n"), []string{c.warning})
 		})
 	}
+}
+
+func TestResolverWithoutUpstream(t *testing.T) {
+	const allow, cutOff = "allow default/%s -> api.example.com:443", "keep its Pods from every server outside"
+	clients := limited("web", "", acceptNames("api.example.com")) + client("free")
+	system := func(rules string) string {
+		return object("networking.k8s.io/v1", "NetworkPolicy", "out, namespace: kube-system",
+			"spec: {podSelector: {}, policyTypes: [Egress], egress: ["+rules+"]}")
+	}
+	to := func(protocol string, port int) string {
+		return fmt.Sprintf("{to: [{ipBlock: {cidr: 52.1.0.0/16}}], ports: [{protocol: %s, port: %d}]}", protocol, port)
+	}
+	everybody := strings.Replace(exits("all", acceptDNS, acceptNames("api.example.com")),
+		"podSelector: {matchLabels: {app: all}}", "podSelector: {}", 1)
+	for _, c := range []struct{ name, policy, unmet, assumed string }{
+		{"no egress", system(""), cutOff, "!upstream"},
+		{"a rule for the whole cluster", everybody, cutOff, "!upstream"},
+		{"another port", system(to("TCP", 443)), cutOff, "!upstream"},
+		{"one network", system(to("UDP", 53)), "", "upstream server in .* 52.1.0.0/16"},
+		{"DNS over TLS", system(to("TCP", 853)), "", "upstream server in .* 52.1.0.0/16"},
+		{"any server", system("{ports: [{protocol: UDP, port: 53}]}"), "", "!upstream"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			table := checkLines(t, clients+c.policy, verdictOf{fmt.Sprintf(allow, "web"), c.unmet},
+				verdictOf{fmt.Sprintf(allow, "free"), c.unmet}, verdictOf{"deny default/web -> api.example.com:80", ""})
+			matches(t, strings.Join(table.Assumed, "\n"), []string{c.assumed})
+			matches(t, strings.Join(table.Warnings, "\n"), []string{cmp.Or(c.unmet, "!"+cutOff)})
+
+			p, live := build(t, clients+c.policy, 1)
+			lookup, err := reach.LookUp(live, p, "default/web-0", "api.example.com", netip.Addr{}, false)
+			if err != nil || lookup.Server == "" {
+				t.Fatalf("got %+v, %v", lookup, err)
+			}
+			matches(t, lookup.Unknown, []string{cmp.Or(c.unmet, "^$")})
+		})
+	}
+}
+
+func TestDNSOnlyOverUDP(t *testing.T) {
+	const useVC = "dnsConfig: {options: [{name: use-vc}]},"
+	api := acceptNames("api.example.com")
+	overUDP := strings.Replace(acceptDNS, "]},", "], protocols: [{udp: {destinationPort: {number: 53}}}]},", 1)
+	input := deployment("web", 1, "", "") + exits("web", overUDP, api) + deployment("vc", 1, useVC, "") +
+		exits("vc", overUDP, api) + limited("both", useVC, api)
+	table := checkLines(t, input, verdictOf{"allow default/web -> api.example.com:443", ""},
+		verdictOf{"allow default/vc -> api.example.com:443", "use-vc"},
+		verdictOf{"allow default/both -> api.example.com:443", ""})
+	matches(t, strings.Join(table.Warnings, "\n"), []string{"only over UDP for Deployment default/web, so"})
 }
 
 func TestNameOfTheClustersOwnIngress(t *testing.T) {

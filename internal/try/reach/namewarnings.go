@@ -118,6 +118,7 @@ func (c *cluster) warnOfAnswers() {
 		return
 	}
 	affected := map[string][]string{}
+	var onlyUDP []string
 	for _, w := range c.dialling {
 		p := w.clients[0]
 		if w.rank() > 0 || !c.hasNameRules(p) {
@@ -126,6 +127,9 @@ func (c *cluster) warnOfAnswers() {
 		if why := c.untrusted(p); why != nil {
 			affected[why.text()] = append(affected[why.text()], w.id)
 		}
+		if c.query(p).passed && c.tcpIsBlocked(p) {
+			onlyUDP = append(onlyUDP, w.id)
+		}
 		pinned, _ := ofPod(c.Plan.HostAliases, p)
 		for _, host := range sorted(pinned) {
 			if c.allowedName(host).has(p.index) {
@@ -133,6 +137,13 @@ func (c *cluster) warnOfAnswers() {
 					"domainNames do not allow it. Allow %s with networks", w.id, host, pinned[host][0])
 			}
 		}
+	}
+	if onlyUDP != nil {
+		c.warn("", "", "policies allow DNS only over UDP for %s, so names with long answers do not resolve. Allow "+
+			"TCP port 53 too", some(onlyUDP))
+	}
+	if c.dns.cutOff != nil {
+		c.warn("", "", "rules with domainNames may allow nothing. %s", c.dns.cutOff.text())
 	}
 	for _, text := range sorted(affected) {
 		c.warn("", "", "rules with domainNames may allow nothing for %s. %s", some(affected[text]), text)

@@ -26,6 +26,8 @@ type resolver struct {
 	// splits and byNode are as in dialling.
 	splits []set
 	byNode bool
+	// cutOff is set if its Pods may not reach the servers that know the names outside the cluster.
+	cutOff *cause
 
 	queries   map[*pod]*outcome
 	latest    map[*pod]*domain
@@ -75,15 +77,20 @@ func (c *cluster) resolver() *resolver {
 		r.splits = append(r.splits, c.accessTo(d).splits...)
 		if server := c.podAt[d.at.Addr()]; server != nil {
 			r.splits = append(r.splits, setOf(server.index))
+			servers = union(servers, server)
 		}
 	}
-	var others set
+	r.cutOff = c.findUpstream(servers)
+	var others, overTCP set
 	for _, p := range c.senders {
 		if c.usesOtherResolver(p) {
 			others.add(p.index)
 		}
+		if c.asksOverTCP(p) {
+			overTCP.add(p.index)
+		}
 	}
-	r.splits = append(r.splits, others, c.index.restricted)
+	r.splits = append(r.splits, others, overTCP, c.index.restricted)
 	return r
 }
 
@@ -93,8 +100,8 @@ func (c *cluster) findDNSService() (found *corev1.Service) {
 	for _, o := range c.world.Kube.List(kube.KindService) {
 		svc, rank := o.(*corev1.Service), 0
 		// NodeLocal DNSCache forwards to kube-dns-upstream.
-		isDNS := svc.Namespace == dnsNamespace && svc.Name != "kube-dns-upstream" &&
-			slices.Contains(portsOf(svc), dnsPorts[0]) &&
+		serves := slices.Contains(portsOf(svc), dnsPorts[0])
+		isDNS := svc.Namespace == dnsNamespace && svc.Name != "kube-dns-upstream" && serves &&
 			(dnsLabels.AsSelector().Matches(labels.Set(svc.Labels)) ||
 				dnsLabels.AsSelector().Matches(labels.Set(svc.Spec.Selector)))
 		switch {
@@ -103,7 +110,7 @@ func (c *cluster) findDNSService() (found *corev1.Service) {
 		case isDNS, key(svc) == openShiftDNS:
 			rank = 2
 		}
-		if c.dns.trusts(svc) {
+		if serves && c.dns.trusts(svc) { // a made-up ClusterIP may be in the setting by chance
 			rank++
 		}
 		if rank > best && len(addresses(svc.Spec.ClusterIPs)) > 0 {

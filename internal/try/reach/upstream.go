@@ -1,0 +1,68 @@
+package reach
+
+import (
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/sim/packet"
+)
+
+// The simulated DNS knows every name, and its answers are short. This file checks what a real one needs besides.
+
+// upstreamPorts are those of DNS and of DNS over TLS.
+var upstreamPorts = []ports{dnsPorts[0], single(853, corev1.ProtocolTCP)}
+
+// findUpstream returns a doubt if policies keep a Pod of the cluster's DNS from every server outside the cluster, or
+// else nil. If they leave it only some networks, it notes the assumption that its upstream server is there.
+func (c *cluster) findUpstream(servers []*pod) *cause {
+	servers = slices.DeleteFunc(servers, func(p *pod) bool { return !c.index.restricted.has(p.index) })
+	if len(servers) == 0 || c.Plan.DNSCache.IsValid() { // NodeLocal DNSCache asks the upstream servers itself
+		return nil
+	}
+	var rules [2][]*rule
+	for _, policy := range c.index.all {
+		rules[egress] = append(rules[egress], policy.rules[egress]...)
+	}
+	regions := slices.DeleteFunc(findRegions([]*cluster{c}, rules), func(r *region) bool {
+		return slices.ContainsFunc(c.Plan.APIServer, func(at netip.AddrPort) bool { return at.Addr() == r.addr })
+	})
+	for _, p := range servers {
+		i := slices.IndexFunc(regions, func(r *region) bool {
+			return p.hasFamily(r.addr) && slices.ContainsFunc(upstreamPorts, func(port ports) bool {
+				return c.allowedByAddress(exitKey{p, r.addr, port})
+			})
+		})
+		if i < 0 {
+			return because(Unknown, "The cluster's DNS may not resolve the name, because policies keep its Pods from "+
+				"every server outside the cluster. Allow them port 53 of their upstream servers")
+		}
+		if regions[i].network.Bits() > 0 {
+			c.t.Assumed = union(c.t.Assumed, "the cluster's DNS has an upstream server in a network that its "+
+				"policies allow, such as "+regions[i].network.String())
+		}
+	}
+	return nil
+}
+
+// tcpIsBlocked reports whether a policy blocks a Pod's queries over TCP, at some endpoint of the cluster's DNS.
+func (c *cluster) tcpIsBlocked(p *pod) bool {
+	f, ok := c.resolver().queryOf(p)
+	if !ok {
+		return false
+	}
+	f.Proto = packet.ProtoTCP
+	for _, b := range c.dial(f) {
+		if why := c.stopped(f, b); why != nil && len(why.policies) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// asksOverTCP reports whether a Pod's dnsConfig has the option use-vc.
+func (c *cluster) asksOverTCP(p *pod) bool {
+	_, found := ofPod(c.Plan.AsksOverTCP, p)
+	return found
+}
