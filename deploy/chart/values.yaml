@@ -18,6 +18,7 @@ settings:
   membership: local
   networkPolicy: enforce
   # Add flowLog: dropped or flowLog: all to have the agents log connections as JSON lines.
+  # Add resolvers or minDomainTTL to tune rules with domainNames; see docs/plugin/policies.md.
   # Add encryption (preferred or required) and clusterCIDRs for WireGuard between nodes; see docs/plugin/encryption.md.
 
 # The API server's own address, which agents can reach without a Service. Required with settings.proxyAll.
