@@ -172,22 +172,46 @@ func (c *cluster) aliases() []*corev1.Service {
 func (c *cluster) fullName(svc *corev1.Service) string { return c.fullNames(svc)[0] }
 
 // fullNames returns the names that a Service may have in a DNS query. Only a rule can show that the cluster has another
-// domain, and rules may disagree about it.
-func (c *cluster) fullNames(svc *corev1.Service) (names []string) {
+// domain, and rules may disagree about it. A name in a possible zone never replaces the usual name, so that neither a
+// deny line nor an allow line passes because of a guess.
+func (c *cluster) fullNames(svc *corev1.Service) []string {
 	prefix := svc.Name + "." + svc.Namespace + ".svc."
-	for _, x := range c.index.toDomains {
-		for _, entry := range x.domains {
-			_, zone, found := strings.Cut(entry, ".svc.")
-			isInside := strings.HasPrefix(entry, prefix) || found && c.inClusterDomain(entry)
-			if isInside && netpol.DomainMatches(entry, prefix+zone) {
-				names = union(names, prefix+zone)
+	allowedIn := func(zones []string) (names []string) {
+		for _, zone := range zones {
+			if slices.ContainsFunc(c.index.toDomains, func(x *exitRule) bool { return x.hasDomain(prefix + zone) }) {
+				names = append(names, prefix+zone)
 			}
 		}
+		return names
 	}
+	names := allowedIn(c.zones)
 	if usual := prefix + clusterDomain; names == nil || !c.allowedName(usual).empty() {
 		names = union(names, usual)
 	}
-	return names
+	return union(names, allowedIn(c.possibleZones)...)
+}
+
+// findZones collects the zones of the cluster's DNS that the rules name.
+func (c *cluster) findZones() {
+	for _, x := range c.index.toDomains {
+		for _, entry := range x.domains {
+			switch short, zone, found := strings.Cut(entry, ".svc."); {
+			case !found:
+			case c.inClusterDomain(entry), c.serviceNamed(short) != nil:
+				c.zones = union(c.zones, zone)
+			case short == "*":
+				c.possibleZones = union(c.possibleZones, zone)
+			}
+		}
+	}
+}
+
+// coversZone reports whether an entry of domainNames matches the names of all Services in a zone.
+func (c *cluster) coversZone(entry string) bool {
+	zones := slices.Concat(c.zones, c.possibleZones, []string{clusterDomain})
+	return slices.ContainsFunc(zones, func(zone string) bool {
+		return netpol.DomainMatches(entry, hostFor("*.svc."+zone))
+	})
 }
 
 // AliasName returns the name that clients look up for an ExternalName Service. It is "" if that leads into the cluster.
@@ -208,7 +232,7 @@ func portsOf(svc *corev1.Service) (out []ports) {
 // findClusterNames notes the Pods that have a rule for a name of the cluster itself.
 func (c *cluster) findClusterNames() {
 	for _, x := range c.index.toDomains {
-		if slices.ContainsFunc(x.domains, c.isClusterName) {
+		if slices.ContainsFunc(x.domains, c.isClusterName) || slices.ContainsFunc(x.domains, c.coversZone) {
 			c.underClusterNames = c.underClusterNames.or(x.subjects)
 		}
 	}

@@ -273,7 +273,7 @@ func TestAliasOfAnAlias(t *testing.T) {
 // A wildcard in a rule opens the ExternalName Services below it, and with them their hosts.
 func TestWildcardRuleForAliases(t *testing.T) {
 	for _, entry := range []string{"*.default.svc.cluster.local", "*.cluster.local", "*.default.svc.k8s.corp",
-		"*.svc.k8s.corp"} {
+		"*.svc.k8s.corp", "*.svc.k8s.example.net", "*.svc.prod.internal"} {
 		t.Run(entry, func(t *testing.T) {
 			input := aliasFor("git", "git.example.com") + limited("shut", "")
 			for _, name := range []string{"a", "b", "c", "d", "e"} {
@@ -288,6 +288,36 @@ func TestWildcardRuleForAliases(t *testing.T) {
 				verdictOf{"deny default/shut -> *.example.com, svc/default/*", ""})
 		})
 	}
+}
+
+// One rule shows the cluster's zone, and the wildcard of another rule covers it.
+func TestWildcardAboveTheZone(t *testing.T) {
+	input := aliasFor("git", "git.example.com") + served("db", "") + limited("shut", "") +
+		limited("wide", "", acceptNames("'*.k8s.corp'")) + limited("other", "", acceptNames("'*.hr.corp'"))
+	rule := acceptNames("mail.infra.svc.k8s.corp")
+	for _, shown := range []string{limited("mailer", "", rule), exits("absent", rule)} {
+		checkLines(t, input+shown,
+			verdictOf{"deny default/wide -> git.example.com", "Service default/git is an alias"},
+			verdictOf{"deny default/wide -> default/db", "a name of the cluster itself"},
+			verdictOf{"allow default/wide -> svc/default/git:443", ""},
+			verdictOf{"deny default/other -> git.example.com, default/db", ""},
+			verdictOf{"deny default/shut -> git.example.com, default/db", ""})
+	}
+}
+
+// *.svc.ZONE may be the cluster's zone or a public one, so no expectation may pass by relying on either.
+func TestWildcardThatMayBePublic(t *testing.T) {
+	input := aliasFor("git", "git.example.com") + served("db", "")
+	for _, name := range []string{"a", "b"} {
+		input += limited(name, "", acceptNames("'*.svc.pinecone.io'"))
+	}
+	checkLines(t, input,
+		verdictOf{"deny default/a -> svc/default/git", "on 443/tcp is ✓"},
+		verdictOf{"deny default/a -> default/db", "a name of the cluster itself"},
+		verdictOf{"allow default/b -> svc/default/git:443", "is blocked"},
+		verdictOf{"allow default/b -> idx.svc.pinecone.io:443", ""})
+	checkLines(t, input+limited("c", "", acceptNames("'*.default.svc.pinecone.io'")),
+		verdictOf{"allow default/b -> svc/default/git:443", ""})
 }
 
 func TestWildcardRuleForAnotherNamespace(t *testing.T) {

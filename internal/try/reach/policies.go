@@ -29,6 +29,9 @@ type policing struct {
 	// underClusterNames are the Pods that have a rule for a name of the cluster itself, and byClusterName says so.
 	underClusterNames set
 	byClusterName     *cause
+	// zones are the domains of the cluster that rules name. possibleZones are those of entries such as
+	// *.svc.example.com, which may also be public.
+	zones, possibleZones []string
 	// podsByAddress is set if a connection between Pods is allowed by a network alone.
 	podsByAddress bool
 	// byAddress caches allowedByAddress.
@@ -50,6 +53,7 @@ func (c *cluster) findPolicies() {
 		func(p *pod) *cause { return c.blockedBy(c.policies.Isolation(netpol.Egress, p.Pod)) })
 	c.indexPolicies()
 	c.findForeign()
+	c.findZones()
 	c.findClusterNames()
 }
 
