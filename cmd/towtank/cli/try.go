@@ -162,7 +162,7 @@ func (t *terminal) try(args []string, o *tryOptions) error {
 	if len(o.against) == 0 {
 		r.table, err = reach.Find(now.live, options)
 	} else {
-		if before, err = t.build(o.against, o); err != nil {
+		if before, err = t.buildEarlier(now.plan, o); err != nil {
 			return err
 		}
 		if now.plan != nil && before.plan != nil && before.plan.Untriable() != nil && now.plan.Untriable() != nil {

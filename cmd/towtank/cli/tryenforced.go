@@ -21,6 +21,31 @@ func warnOfMode(now *plan.Plan) {
 	}
 }
 
+// buildEarlier builds the version of --against. Its simulation must not block a connection that some real nodes may
+// have delivered, or the loss of that connection is missed. If the newer version may not enforce policies for the same
+// reason, the mode has not changed, and both versions enforce them. now is nil for a scenario.
+func (t *terminal) buildEarlier(now *plan.Plan, o *tryOptions) (built, error) {
+	before, err := t.build(o.against, o)
+	if err != nil || before.plan == nil || before.plan.Unenforced == "" || before.plan.PoliciesIgnored {
+		return before, err
+	}
+	why := before.plan.Unenforced
+	if now != nil && now.Unenforced == why {
+		now.Warnings = append(now.Warnings, "in both versions, "+why+". They are compared with enforced policies")
+		return before, nil
+	}
+	warning := "in the earlier version, " + why + ". A loss must not be missed, so that version is simulated " +
+		"without enforcement"
+	if now == nil {
+		fmt.Fprintln(t.err, "warning:", warning)
+	} else {
+		now.Warnings = append(now.Warnings, warning+". If it did enforce policies, add --enforce")
+	}
+	t.input.lenient = true
+	defer func() { t.input.lenient = false }()
+	return o.buildPlan(before.planner)
+}
+
 // tryEnforced repeats a test with enforced policies, for an input whose ConfigMap does not enforce them. It adds the
 // losses and the unmet allow lines to r. before is used only with --against.
 func (t *terminal) tryEnforced(r findings, before, now built, o *tryOptions, options reach.Options) error {

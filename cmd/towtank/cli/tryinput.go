@@ -22,9 +22,10 @@ type tryInput struct {
 	// warnings are about the earlier version, and belong in the result.
 	warnings []string
 	clusterOptions
-	// enforce and preview are as in plan.Real.
-	enforce, preview bool
-	listed           *inputs.Set // the cluster, which is read once for both sides of a comparison
+	// enforce, preview and lenient are as in plan.Real.
+	enforce, preview, lenient bool
+
+	listed *inputs.Set // the cluster, which is read once for both sides of a comparison
 
 	// revision is the argument of --against that names one, and paths are the arguments that are read at it.
 	revision string
@@ -101,7 +102,7 @@ func (t *terminal) plan(args []string, namespace string, lay layout) (*plan.Plan
 }
 
 // planner reads the input once, and returns a function that plans it together with more manifests. Each call of that
-// function uses the current values of t.input.enforce and t.input.preview.
+// function uses the current values of t.input.enforce, t.input.preview and t.input.lenient.
 func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Planner, error) {
 	for _, a := range args {
 		if strings.HasSuffix(a, suffix) {
@@ -136,7 +137,8 @@ func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Pl
 			Left: slices.Concat(cluster.Left, found.Left), AllPolicies: true}
 	}
 	build := func(files ...lang.Manifest) (*plan.Plan, error) {
-		real := plan.Real{AllPolicies: found.AllPolicies, Enforce: t.input.enforce, Preview: t.input.preview}
+		real := plan.Real{AllPolicies: found.AllPolicies, Enforce: t.input.enforce, Preview: t.input.preview,
+			Lenient: t.input.lenient}
 		return lay(real, namespace, files...)
 	}
 	if len(bundles) > 0 {
@@ -145,7 +147,7 @@ func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Pl
 			return nil, &status{exitWrong, err}
 		}
 		build = func(files ...lang.Manifest) (*plan.Plan, error) {
-			b.Enforce, b.Preview = t.input.enforce, t.input.preview
+			b.Enforce, b.Preview, b.Lenient = t.input.enforce, t.input.preview, t.input.lenient
 			return b.Plan(namespace, files...)
 		}
 	}

@@ -105,11 +105,7 @@ func TestGateChecksBothModes(t *testing.T) {
 	}))
 	const down = "---\n{apiVersion: v1, kind: Service, metadata: {name: down}, " +
 		"spec: {selector: {app: none}, ports: [{port: 80}]}}\n"
-	for _, c := range []struct {
-		name, input, flags string
-		code               int
-		want, not          string
-	}{
+	checkGates(t, []gateCase{
 		{"allow holds", good + mode("audit"), "--expect allow.txt", 0, "All expectations are met", marker},
 		{"allow would fail", bad + mode("audit"), "--expect allow.txt", 1,
 			"allow.txt:1: allow default/web -> default/db:8080: " + marker + ": ", "All expectations are met"},
@@ -135,13 +131,57 @@ func TestGateChecksBothModes(t *testing.T) {
 		{"a loss in both modes", withoutService + fromWeb(8080) + mode("audit"), "--against audit.yaml --json", 1,
 			`"what":"lost"`, "ifEnforced"},
 		{"writing a file", good + mode("audit"), "--format expect", 0, "Add --enforce both to write", marker},
-	} {
+	}...)
+}
+
+// agentsOf returns a DaemonSet of agents that mount the ConfigMap of the same name.
+func agentsOf(name string) string {
+	return "---\n{apiVersion: apps/v1, kind: DaemonSet, metadata: {name: " + name + ", namespace: kube-system}, " +
+		"spec: {selector: {matchLabels: &l {app.kubernetes.io/component: agent}}, template: {metadata: {labels: *l}, " +
+		"spec: {hostNetwork: true, containers: [{name: c, image: c}], " +
+		"volumes: [{name: v, configMap: {name: " + name + "}}]}}}}\n"
+}
+
+func agentsIn(name, mode string) string {
+	return agentsOf(name) + agentSettings(name, "kube-system", "networkPolicy: "+mode)
+}
+
+type gateCase struct {
+	name, input, flags string
+	code               int
+	want, not          string
+}
+
+// checkGates runs try on each input. Its output must have the text want, and lack the text not unless that is empty.
+func checkGates(t *testing.T, cases ...gateCase) {
+	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			code, out, errs := call(c.input, append([]string{"try", "-"}, strings.Fields(c.flags)...)...)
 			text := strings.Join(strings.Fields(out+errs), " ")
-			if code != c.code || !strings.Contains(text, c.want) || strings.Contains(text, c.not) {
+			if code != c.code || !strings.Contains(text, c.want) || c.not != "" && strings.Contains(text, c.not) {
 				t.Errorf("status %d, want %d with %q and without %q:\n%s%s", code, c.code, c.want, c.not, out, errs)
 			}
 		})
 	}
+}
+
+// The earlier version may have delivered what its policies deny, so a change of the agents' settings can lose that.
+func TestEarlierModeIsNotKnown(t *testing.T) {
+	const name, assumed = "towtank-agent", "so that version is simulated without enforcement"
+	good, bad := twoTiers+fromWeb(8080), twoTiers+fromWeb(9090)
+	canary := agentsIn(name+"-canary", "enforce")
+	unknown, mixed := good+agentsOf(name), good+agentsIn(name, "audit")+canary
+	enforce := good + agentsIn(name, "enforce")
+	t.Chdir(dir(t, map[string]string{"unknown.yaml": unknown, "mixed.yaml": mixed}))
+	checkGates(t, []gateCase{
+		{"enforcement may begin", enforce, "--against unknown.yaml", 1, "LOST Deployment default/job", ""},
+		{"the reason", enforce, "--against unknown.yaml", 1, assumed, ""},
+		{"with the flag", enforce, "--against unknown.yaml --enforce", 0, "Nobody loses", assumed},
+		{"another absent ConfigMap", good + agentsOf(name+"-5f7"), "--against unknown.yaml", 1, assumed, ""},
+		{"the same absent ConfigMap", unknown, "--against unknown.yaml", 0, "in both versions, the input lacks", ""},
+		{"a policy changes", bad + agentsOf(name), "--against unknown.yaml", 1, "LOST Deployment default/web", assumed},
+		{"audit", good + agentsIn(name, "audit"), "--against unknown.yaml", 0, "Nobody loses", ""},
+		{"a canary stays", mixed, "--against mixed.yaml", 0, "Nobody loses", assumed},
+		{"all nodes follow a canary", enforce + canary, "--against mixed.yaml", 1, "LOST Deployment default/job", ""},
+	}...)
 }

@@ -36,6 +36,8 @@ type Real struct {
 	// Enforce is set if the user wants policies to be judged as if they were enforced, whatever the settings are.
 	// Preview also has the simulation enforce them, but Plan.Unenforced still says if the real agents do not.
 	Enforce, Preview bool
+	// Lenient has the simulation ignore policies if some of the real agents may ignore them.
+	Lenient bool
 }
 
 // Answer says that a Pod has received an address for a domain name.

@@ -64,6 +64,9 @@ func (p *Plan) readSettings() {
 	if !p.Real.Enforce {
 		p.Unenforced = fact
 	}
+	if p.Real.Lenient && p.Unenforced != "" && !p.PoliciesIgnored {
+		mode, p.PoliciesIgnored = config.PolicyAudit, true
+	}
 	if mode != before {
 		p.Real.Differences = nil // the agents would restart, and write their flows anew
 		p.setOption(policyOption, mode, config.PolicyEnforce)
