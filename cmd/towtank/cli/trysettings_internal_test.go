@@ -114,3 +114,44 @@ func TestANewModeDropsTheDifferencesOfABundle(t *testing.T) {
 	g.Expect(says(t, exitFailed, "try", b, "open.yaml", "enforce.yaml")).To(ContainSubstring("lacks a flow"))
 	g.Expect(says(t, exitOK, "try", b, "open.yaml", "audit.yaml")).NotTo(ContainSubstring("lacks a flow"))
 }
+
+// A bundle does not say what its agents mount. The agents in the files replace those of the same DaemonSet only.
+func TestAgentsInFilesWithABundle(t *testing.T) {
+	g := NewWithT(t)
+	s, _ := realCluster(t, readableShop(""))
+	b := unpackBundle(t, s)
+	const agents = "---\n{apiVersion: apps/v1, kind: DaemonSet, metadata: {name: %s, namespace: kube-system}, " +
+		"spec: {selector: {matchLabels: &l {app.kubernetes.io/component: agent}}, template: {metadata: {labels: *l}, " +
+		"spec: {hostNetwork: true, containers: [{name: c, image: c}], volumes: [{name: v, configMap: {name: %s}}]}}}}\n"
+	const settings = "---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: %s}, " +
+		"data: {settings.yaml: 'networkPolicy: %s'}}\n"
+	const usual, hashed = "towtank-agent", "towtank-agent-5f7"
+	enforcing := fmt.Sprintf(settings, hashed+", namespace: kube-system", "enforce")
+	for name, text := range map[string]string{
+		"agents.yaml": fmt.Sprintf(agents, usual, usual), "bare.yaml": fmt.Sprintf(settings, usual, "audit"),
+		"hashed.yaml": fmt.Sprintf(agents, usual, hashed) + enforcing,
+		"canary.yaml": fmt.Sprintf(agents, "canary", hashed) + enforcing,
+	} {
+		g.Expect(os.WriteFile(name, []byte(text), 0o600)).To(Succeed())
+	}
+	deny := func(code int, files ...string) string {
+		out := says(t, code, append([]string{"try", b, "closed.yaml", "--expect", "deny.txt"}, files...)...)
+		return strings.Join(strings.Fields(out), " ")
+	}
+	const missing = "default/web: the input lacks ConfigMap kube-system/towtank-agent,"
+	g.Expect(deny(exitFailed, "bare.yaml")).To(ContainSubstring("networkPolicy is audit"))
+	g.Expect(deny(exitFailed, "agents.yaml")).To(ContainSubstring(missing))
+	g.Expect(deny(exitFailed, "agents.yaml", "bare.yaml")).To(And(ContainSubstring(missing),
+		ContainSubstring("no agent mounts ConfigMap default/towtank-agent")))
+	g.Expect(deny(exitOK, "hashed.yaml", "audit.yaml")).To(ContainSubstring("no agent mounts"))
+	g.Expect(deny(exitFailed, "canary.yaml", "audit.yaml")).To(ContainSubstring("networkPolicy is audit"))
+	deny(exitOK, "agents.yaml", "enforce.yaml")
+	deny(exitOK, "canary.yaml")
+
+	setMode(t, b, "n1", "enforce", "audit")
+	setMode(t, b, "n2", "enforce", "audit")
+	g.Expect(deny(exitFailed, "canary.yaml")).To(ContainSubstring("networkPolicy is audit in the bundle"))
+	deny(exitOK, "canary.yaml", "enforce.yaml")
+	deny(exitOK, "hashed.yaml")
+	says(t, exitFailed, "try", b, "closed.yaml", "agents.yaml", "--against", b, "--against", "closed.yaml")
+}

@@ -185,3 +185,17 @@ func TestEarlierModeIsNotKnown(t *testing.T) {
 		{"all nodes follow a canary", enforce + canary, "--against mixed.yaml", 1, "LOST Deployment default/job", ""},
 	}...)
 }
+
+// A canary blocks connections on its nodes, while the other nodes still deliver them.
+func TestAgentsWithDifferentModes(t *testing.T) {
+	audit, canary := twoTiers+fromWeb(8080)+agentsIn("towtank-agent", "audit"), "towtank-agent-canary"
+	mixed := audit + agentsIn(canary, "enforce")
+	t.Chdir(dir(t, map[string]string{"audit.yaml": audit, "deny.txt": "deny default/job -> default/db"}))
+	checkGates(t,
+		gateCase{"a canary starts", mixed, "--against audit.yaml", 1, "LOST Deployment default/job", "if policies"},
+		gateCase{"a canary of unknown mode", audit + agentsOf(canary), "--against audit.yaml", 1, "LOST", ""},
+		gateCase{"a canary that audits", audit + agentsIn(canary, "audit"), "--against audit.yaml", 0, "0 lost", ""},
+		gateCase{"deny", mixed, "--expect deny.txt", 1, "is audit in ConfigMap kube-system/towtank-agent,", ""},
+		gateCase{"deny with the flag", mixed, "--expect deny.txt --enforce", 0, "All expectations are met", ""},
+		gateCase{"a wrong mode", audit + agentsIn(canary, "enfroce"), "", 2, `found "enfroce"`, ""})
+}

@@ -29,32 +29,21 @@ func (p *Plan) readSettings() {
 	if !p.HasPolicies() {
 		return
 	}
-	mode, where, lax := config.PolicyEnforce, "", p.Real.NotEnforcing
+	before := config.PolicyEnforce
 	if i := slices.IndexFunc(p.options, func(s lang.Setting) bool { return s.Key == policyOption }); i >= 0 {
-		mode = p.options[i].Value
+		before = p.options[i].Value
 	}
-	before := mode
-	o, missing := p.findSettings()
-	if o != nil {
-		where = fmt.Sprintf("%s:%d: %s: ", o.from.File, o.from.Line("data"), o.id())
-		mode, lax = p.applySettings(o, where), nil
-	}
-	fact := ""
+	found := p.findSettings()
+	mode, where, doubts := p.chooseMode(found, before)
+	fact := strings.Join(doubts, "; ")
 	if mode != config.PolicyEnforce {
 		fact = fmt.Sprintf("networkPolicy is %s, so your agents block nothing", mode)
-	} else if len(lax) > 0 {
-		fact = fmt.Sprintf("networkPolicy is not enforce on %s, so policies block nothing there",
-			strings.Join(lax, ", "))
 	}
 	switch {
-	case fact == "" && missing != "" && !p.Real.IsSet():
-		fact = plain.Line(fmt.Sprintf("the input lacks %s, which Towtank's agents mount, so they may not enforce "+
-			"policies", missing))
-		p.Warnings = append(p.Warnings, fact+". The results show what enforcing would do")
-	case fact == "" && o == nil && len(p.Real.Unread) > 0:
+	case fact == "" && len(found.configMaps) == 0 && len(p.Real.Unread) > 0:
 		fact = describeUnread(p.Real.Unread) // no warning, because the output lists these nodes already
 	case fact == "":
-	case p.Real.Enforce, p.Real.Preview, len(lax) > 0:
+	case p.Real.Enforce, p.Real.Preview, mode == config.PolicyEnforce:
 		mode = config.PolicyEnforce
 		p.Warnings = append(p.Warnings, where+fact+". The results show what enforcing would do")
 	default:
@@ -73,33 +62,96 @@ func (p *Plan) readSettings() {
 	}
 }
 
-// findSettings returns the ConfigMap of Towtank's agents, or nil. Kustomize may have added a prefix or a hash to its
-// name, so if the input has agents, only a ConfigMap that they mount counts. During a rollout they may mount several,
-// of which one that does not enforce policies comes first. missing names a mounted ConfigMap that the input lacks.
-func (p *Plan) findSettings() (found *object, missing string) {
-	var mounted []*object
+// chooseMode returns enforce if any agent may enforce policies, and then doubts say why other agents may not. Otherwise
+// it returns the agents' mode, and where is the place of their ConfigMap. ofBundle is the mode of Real.Settings.
+func (p *Plan) chooseMode(found settingsSources, ofBundle string) (mode, where string, doubts []string) {
+	const notEnforced = "networkPolicy is %s in %s, so policies block nothing on the nodes with that setting"
+	enforces := len(found.missing) > 0
+	if found.bundle || len(found.configMaps) == 0 {
+		mode = ofBundle
+		if mode != config.PolicyEnforce {
+			doubts = append(doubts, fmt.Sprintf(notEnforced, mode, "the bundle"))
+		} else if nodes := p.Real.NotEnforcing; len(nodes) > 0 {
+			doubts = append(doubts, fmt.Sprintf("networkPolicy is not enforce on %s, so policies block nothing there",
+				strings.Join(nodes, ", ")))
+		}
+		enforces = enforces || mode == config.PolicyEnforce
+	}
+	for _, o := range found.configMaps {
+		where = fmt.Sprintf("%s:%d: %s: ", o.from.File, o.from.Line("data"), o.id())
+		mode = p.applySettings(o, where)
+		if mode != config.PolicyEnforce {
+			doubts = append(doubts, plain.Line(fmt.Sprintf(notEnforced, mode, o.id())))
+		}
+		enforces = enforces || mode == config.PolicyEnforce
+	}
+	if !enforces {
+		return mode, where, nil
+	}
+	if len(found.missing) > 0 {
+		doubts = append(doubts, plain.Line(fmt.Sprintf("the input lacks %s, which Towtank's agents mount, so they may "+
+			"not enforce policies", strings.Join(found.missing, " and "))))
+	}
+	slices.Sort(doubts) // two versions are compared by this text
+	return config.PolicyEnforce, "", doubts
+}
+
+// settingsSources says where the agents of the input get their settings. During a rollout there may be several sources.
+type settingsSources struct {
+	// configMaps has those that enforce policies last, so that the simulation uses their resolvers.
+	configMaps []*object
+	// missing names the ConfigMaps that agents mount and the input lacks.
+	missing []string
+	// bundle is set if some agents keep the settings that they have in a bundle.
+	bundle bool
+}
+
+// findSettings finds the ConfigMaps of Towtank's agents. Kustomize may have added a prefix or a hash to their names, so
+// the usual name counts only if the input does not show what the agents mount. A bundle never shows that.
+func (p *Plan) findSettings() (found settingsSources) {
 	for _, o := range p.kept {
-		for _, name := range settingsOf(o) {
+		names := settingsOf(o)
+		isOurs := o.pod().Text("metadata", "labels", "app.kubernetes.io/name") == "towtank"
+		found.bundle = found.bundle || p.Real.IsSet() && isOurs && isAgent(o) && names == nil
+		for _, name := range names {
 			id := "ConfigMap " + o.namespace + "/" + name
 			if settings := p.named[id]; settings == nil {
-				missing = id
-			} else if !slices.Contains(mounted, settings) {
-				mounted = append(mounted, settings)
+				found.missing = append(found.missing, id)
+			} else if !slices.Contains(found.configMaps, settings) {
+				found.configMaps = append(found.configMaps, settings)
 			}
 		}
 	}
-	for _, o := range mounted {
-		if mode, _, _ := parseSettings(o); found == nil || mode != config.PolicyEnforce {
-			found = o
+	slices.Sort(found.missing)
+	found.missing = slices.Compact(found.missing)
+
+	usual := slices.DeleteFunc(slices.Clone(p.all),
+		func(o *object) bool { return !o.is("ConfigMap") || o.name != agentName })
+	if len(usual) > 0 && (found.bundle || len(found.configMaps)+len(found.missing) == 0) {
+		found.bundle = false
+		if o := cmp.Or(p.named["ConfigMap kube-system/"+agentName], usual[0]); !slices.Contains(found.configMaps, o) {
+			found.configMaps = append(found.configMaps, o)
 		}
 	}
-	if found != nil || missing != "" {
-		return found, missing
+	for _, o := range usual {
+		if !slices.Contains(found.configMaps, o) {
+			p.Warnings = append(p.Warnings, plain.Line(fmt.Sprintf("%sno agent mounts %s, so its settings are not "+
+				"used. Check its name and namespace", p.Where(o.id(), ""), o.id())))
+		}
 	}
-	if i := slices.IndexFunc(p.all, func(o *object) bool { return o.is("ConfigMap") && o.name == agentName }); i >= 0 {
-		found = p.all[i]
+	slices.SortStableFunc(found.configMaps, func(a, b *object) int { return enforcingLast(a) - enforcingLast(b) })
+	return found
+}
+
+func enforcingLast(settings *object) int {
+	if mode, _, _ := parseSettings(settings); mode == config.PolicyEnforce {
+		return 1
 	}
-	return cmp.Or(p.named["ConfigMap kube-system/"+agentName], found), ""
+	return 0
+}
+
+func isAgent(o *object) bool {
+	return o.pod().Text("metadata", "labels", "app.kubernetes.io/component") == "agent"
 }
 
 // describeUnread says that the mode of some nodes of a bundle is not known.
@@ -113,7 +165,7 @@ func describeUnread(nodes []string) string {
 
 // settingsOf returns the names of the ConfigMaps with the agents' settings that a Pod or a workload mounts.
 func settingsOf(o *object) (names []string) {
-	if o.pod().Text("metadata", "labels", "app.kubernetes.io/component") != "agent" {
+	if !isAgent(o) {
 		return nil
 	}
 	for _, volume := range o.pod().Maps("spec", "volumes") {
