@@ -119,7 +119,7 @@ const softLimit = 2400 << 20
 // limitMemory lowers the soft limit for a folded plan, whose simulation keeps well under this much for each class.
 func (o *tryOptions) limitMemory(p *plan.Plan) {
 	const perClass, least = 800 << 10, 800 << 20
-	isAlone := len(o.against) == 0 && (o.expect == "" || !p.IgnoredByConfigMap) // no second simulation follows
+	isAlone := len(o.against) == 0 && (o.expect == "" || !p.NeedsBothModes()) // no second simulation follows
 	if len(p.Folded) > 0 && isAlone && os.Getenv("GOMEMLIMIT") == "" {
 		debug.SetMemoryLimit(min(softLimit, max(least, perClass*int64(len(p.Folded)))))
 	}
@@ -177,7 +177,7 @@ func (t *terminal) try(args []string, o *tryOptions) error {
 	if err != nil {
 		return &status{exitWrong, err}
 	}
-	if now.plan != nil && now.plan.IgnoredByConfigMap {
+	if now.plan != nil && now.plan.NeedsBothModes() {
 		if err := t.tryEnforced(r, before, now, o, options); err != nil {
 			return err
 		}

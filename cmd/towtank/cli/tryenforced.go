@@ -11,7 +11,7 @@ import (
 // a comparison hides the warnings that both versions have.
 func warnOfMode(now *plan.Plan) {
 	switch {
-	case now.IgnoredByConfigMap:
+	case now.NeedsBothModes():
 		now.Warnings = append(now.Warnings, "policies are not enforced, so the versions are compared twice: as they "+
 			"are, and with enforced policies. Only the losses of the second comparison are listed. To see all its "+
 			"changes, add --enforce")
@@ -46,8 +46,8 @@ func (t *terminal) buildEarlier(now *plan.Plan, o *tryOptions) (built, error) {
 	return o.buildPlan(before.planner)
 }
 
-// tryEnforced repeats a test with enforced policies, for an input whose ConfigMap does not enforce them. It adds the
-// losses and the unmet allow lines to r. before is used only with --against.
+// tryEnforced repeats a test with enforced policies, for an input that needs both modes. It adds the losses
+// and the unmet allow lines to r. before is used only with --against.
 func (t *terminal) tryEnforced(r findings, before, now built, o *tryOptions, options reach.Options) error {
 	if o.format == "expect" {
 		fmt.Fprintln(t.err, "warning: policies are not enforced, so this file may allow connections that they would "+

@@ -96,8 +96,13 @@ func TestUnreadNodesFailDenyLines(t *testing.T) {
 	gate := []string{"try", b, "closed.yaml", "--expect", "deny.txt"}
 	g.Expect(says(t, exitFailed, gate...)).To(ContainSubstring("default/web: the settings of n3 were not read"))
 	says(t, exitOK, append(gate, "--enforce")...)
-	says(t, exitOK, append(gate, "enforce.yaml")...)
+	g.Expect(says(t, exitFailed, append(gate, "enforce.yaml")...)).To(ContainSubstring("the settings of n3 were not"))
 	says(t, exitOK, "try", b, "closed.yaml")
+
+	// The ConfigMap may be what makes n3 enforce the policy.
+	unchanged := []string{"try", b, "closed.yaml", "--against", b, "--against", "closed.yaml"}
+	says(t, exitOK, unchanged...)
+	g.Expect(says(t, exitFailed, append(unchanged, "enforce.yaml")...)).To(ContainSubstring("LOST"))
 
 	g.Expect(os.RemoveAll(filepath.Join(b, "nodes"))).To(Succeed())
 	g.Expect(says(t, exitFailed, gate...)).To(ContainSubstring("the settings of n1 and 2 more were not read"))
@@ -154,4 +159,18 @@ func TestAgentsInFilesWithABundle(t *testing.T) {
 	deny(exitOK, "canary.yaml", "enforce.yaml")
 	deny(exitOK, "hashed.yaml")
 	says(t, exitFailed, "try", b, "closed.yaml", "agents.yaml", "--against", b, "--against", "closed.yaml")
+}
+
+// A node that was not read may enforce policies although the others do not.
+func TestUnreadNodesMayEnforce(t *testing.T) {
+	g := NewWithT(t)
+	s, _ := realShop(t, "")
+	b := unpackBundle(t, s)
+	setMode(t, b, "n1", "enforce", "audit")
+	setMode(t, b, "n2", "enforce", "audit")
+	const marker = "if policies were enforced"
+	g.Expect(says(t, exitFailed, "try", b, "closed.yaml", "--expect", "allow.txt")).To(ContainSubstring(marker))
+	g.Expect(says(t, exitFailed, "try", b, "closed.yaml", "--against", b)).To(ContainSubstring(marker))
+	g.Expect(says(t, exitFailed, "try", b, "closed.yaml", "--expect", "deny.txt")).To(ContainSubstring("is ✓"))
+	says(t, exitOK, "try", b, "closed.yaml", "--against", b, "--against", "closed.yaml")
 }

@@ -40,8 +40,6 @@ func (p *Plan) readSettings() {
 		fact = fmt.Sprintf("networkPolicy is %s, so your agents block nothing", mode)
 	}
 	switch {
-	case fact == "" && len(found.configMaps) == 0 && len(p.Real.Unread) > 0:
-		fact = describeUnread(p.Real.Unread) // no warning, because the output lists these nodes already
 	case fact == "":
 	case p.Real.Enforce, p.Real.Preview, mode == config.PolicyEnforce:
 		mode = config.PolicyEnforce
@@ -49,6 +47,13 @@ func (p *Plan) readSettings() {
 	default:
 		p.PoliciesIgnored, p.IgnoredByConfigMap = true, before == config.PolicyEnforce
 		p.Warnings = append(p.Warnings, where+fact+". To see what enforcing would do, use towtank try --enforce")
+	}
+	if mode == config.PolicyEnforce && len(p.Real.Unread) > 0 { // no warning, because the output lists these nodes
+		unread := describeUnread(p.Real.Unread)
+		if len(found.configMaps) > 0 {
+			unread += ", even with the ConfigMap" // the agent may be too old to have the setting
+		}
+		fact = strings.TrimPrefix(fact+"; "+unread, "; ")
 	}
 	if !p.Real.Enforce {
 		p.Unenforced = fact
@@ -152,6 +157,12 @@ func enforcingLast(settings *object) int {
 
 func isAgent(o *object) bool {
 	return o.pod().Text("metadata", "labels", "app.kubernetes.io/component") == "agent"
+}
+
+// NeedsBothModes reports whether the simulated agents ignore policies, and a gate must also test with enforced ones.
+// Only a bundle that shows that no node enforces policies is tested in one mode.
+func (p *Plan) NeedsBothModes() bool {
+	return p.IgnoredByConfigMap || p.PoliciesIgnored && len(p.Real.Unread) > 0
 }
 
 // describeUnread says that the mode of some nodes of a bundle is not known.
