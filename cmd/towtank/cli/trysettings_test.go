@@ -199,3 +199,11 @@ func TestAgentsWithDifferentModes(t *testing.T) {
 		gateCase{"deny with the flag", mixed, "--expect deny.txt --enforce", 0, "All expectations are met", ""},
 		gateCase{"a wrong mode", audit + agentsIn(canary, "enfroce"), "", 2, `found "enfroce"`, ""})
 }
+
+func TestSettingsAreNotLeftOut(t *testing.T) {
+	input := twoTiers + fromWeb(8080) + agentsIn("towtank-agent", "enforce")
+	checkGates(t,
+		gateCase{"alone", input, "", 0, "blocked", "ConfigMap"},
+		gateCase{"with a canary", input + agentsIn("towtank-agent-canary", "enforce"), "", 0, "blocked", "ConfigMap"},
+		gateCase{"with another", input + agentSettings("other", "default", ""), "", 0, "1 ConfigMap (no effect", ""})
+}

@@ -34,6 +34,10 @@ func (p *Plan) readSettings() {
 		before = p.options[i].Value
 	}
 	found := p.findSettings()
+	p.left["ConfigMap"] -= len(found.configMaps) // take has left them out, but they have an effect
+	if p.left["ConfigMap"] == 0 {
+		delete(p.left, "ConfigMap")
+	}
 	mode, where, doubts := p.chooseMode(found, before)
 	fact := strings.Join(doubts, "; ")
 	if mode != config.PolicyEnforce {
