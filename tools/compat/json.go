@@ -17,16 +17,24 @@ type shape struct {
 
 func (m *module) shapes() (all []shape) {
 	names := map[ast.Expr]string{}
+	add := func(p *types.Package, e ast.Expr) {
+		if t := m.info.Types[e].Type; t != nil {
+			if s, ok := t.Underlying().(*types.Struct); ok {
+				if keys, tagged := keysOf(s); tagged {
+					all = append(all, shape{p.Path() + names[e], keys})
+				}
+			}
+		}
+	}
 	m.inspect(func(p *types.Package, n ast.Node) {
 		switch n := n.(type) {
 		case *ast.TypeSpec:
 			names[n.Type] = "." + n.Name.Name
-		case *ast.StructType:
-			if s, ok := m.info.Types[n].Type.(*types.Struct); ok {
-				if keys, tagged := keysOf(s); tagged {
-					all = append(all, shape{p.Path() + names[n], keys})
-				}
+			if _, generic := n.Type.(*ast.IndexExpr); generic { // the type argument decides the types of the keys
+				add(p, n.Type)
 			}
+		case *ast.StructType:
+			add(p, n)
 		}
 	})
 	return all

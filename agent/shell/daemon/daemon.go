@@ -479,7 +479,7 @@ func membership(o Options, cfg *config.Config, q *shell.Queue, handle func(any))
 	if !ok {
 		addr, _ = cfg.Transport(true)
 	}
-	timeout, rejoin, err := o.Settings.Members()
+	timeout, rejoin, err := o.Settings.file().Members()
 	if err != nil {
 		return nil, nil, err
 	}

@@ -10,14 +10,16 @@ import (
 
 func TestEncryptionIsRefused(t *testing.T) {
 	required := &Settings{Encryption: "required", ClusterCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")}}
-	if err := required.Validate(); err != nil {
+	hybrid := &Settings{Encryption: "preferred", TrafficMode: "hybrid"}
+	offloaded := &Settings{Encryption: "required", HardwareOffload: true}
+	if err := required.file().Validate(); err != nil {
 		t.Error(err)
 	}
 	for want, err := range map[string]error{
-		"allowed are off, preferred, required": (&Settings{Encryption: "true"}).Validate(),
-		"needs trafficMode encap":              (&Settings{Encryption: "preferred", TrafficMode: "hybrid"}).Validate(),
-		"needs clusterCIDRs":                   (&Settings{Encryption: "required"}).Validate(),
-		"hardwareOffload":                      (&Settings{Encryption: "required", HardwareOffload: true}).Validate(),
+		"allowed are off, preferred, required": (&Settings{Encryption: "true"}).file().Validate(),
+		"needs trafficMode encap":              hybrid.file().Validate(),
+		"needs clusterCIDRs":                   (&Settings{Encryption: "required"}).file().Validate(),
+		"hardwareOffload":                      offloaded.file().Validate(),
 		"found the datapath netdev":            datapathLacks(required, datapath.Features{Datapath: "netdev"}),
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {

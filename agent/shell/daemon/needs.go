@@ -74,7 +74,7 @@ func kernelLacks() error {
 
 // datapathLacks says what the kernel lacks for the tunnels of its own datapath. Without settings, the defaults count.
 func datapathLacks(s *Settings, f datapath.Features) error {
-	c, err := cmp.Or(s, &Settings{}).Config()
+	c, err := cmp.Or(s, &Settings{}).file().Config()
 	if err != nil {
 		return err
 	}

@@ -23,7 +23,7 @@ import (
 // nodeConfig waits until the Node has Pod CIDRs and addresses that are on the machine's links. Settings that are not
 // allowed are not waited for.
 func nodeConfig(ctx context.Context, o Options, lacks *shell.Lacks) (*config.Config, error) {
-	if err := o.Settings.Validate(); err != nil {
+	if err := o.Settings.file().Validate(); err != nil {
 		return nil, err
 	}
 	var cidrs []netip.Prefix
@@ -68,7 +68,7 @@ type place struct {
 // configOf returns the configuration of a node. Its transport addresses are the first InternalIP of each family, as
 // far as it is on the link of the first of all: that is the uplink.
 func configOf(s *Settings, node *corev1.Node, find func(netip.Addr) (place, error)) (*config.Config, error) {
-	c, err := s.Config()
+	c, err := s.file().Config()
 	if err != nil {
 		return nil, err
 	}

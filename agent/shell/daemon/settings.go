@@ -9,10 +9,15 @@ import (
 
 // Settings is the configuration file, the same for all nodes. What is left out has the default of
 // config.Config.
-type Settings = settings.Settings
+type Settings settings.File[Mode]
 
 // Mode is a setting of which one value is off.
-type Mode = settings.Mode
+type Mode string
+
+// UnmarshalJSON reads a text, or false, which is how YAML reads off without quotes.
+func (m *Mode) UnmarshalJSON(data []byte) error { return (*settings.Mode)(m).UnmarshalJSON(data) }
+
+func (s *Settings) file() *settings.File[Mode] { return (*settings.File[Mode])(s) }
 
 // ReadSettings reads the file; a field that it does not know is an error. "" is an empty file.
 func ReadSettings(path string) (*Settings, error) {
@@ -23,9 +28,9 @@ func ReadSettings(path string) (*Settings, error) {
 	if err != nil {
 		return nil, fmt.Errorf("settings: %w", err)
 	}
-	s, err := settings.Parse(data)
+	s, err := settings.Parse[Mode](data)
 	if err != nil {
 		return nil, fmt.Errorf("settings: %s: %w", path, err)
 	}
-	return s, nil
+	return (*Settings)(s), nil
 }

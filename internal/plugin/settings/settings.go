@@ -16,9 +16,12 @@ import (
 	"towtank/internal/ground/spelling"
 )
 
-// Settings is the configuration file, the same for all nodes. What is left out has the default of
-// config.Config.
-type Settings struct {
+// Settings is the file as the tools read it.
+type Settings = File[Mode]
+
+// File is the configuration file, the same for all nodes. What is left out has the default of config.Config. M is the
+// type of the settings that can be off. It is a parameter because the daemon's API has a type of its own for them.
+type File[M ~string] struct {
 	ServiceCIDRs         []netip.Prefix `json:"serviceCIDRs,omitempty"`
 	TrafficMode          string         `json:"trafficMode,omitempty"` // encap, noEncap or hybrid
 	TunnelType           string         `json:"tunnelType,omitempty"`  // geneve or vxlan
@@ -34,13 +37,13 @@ type Settings struct {
 	// local or egressgroup: who finds the Pods of an Egress
 	Membership string `json:"membership,omitempty"`
 	// NetworkPolicy is enforce, audit or off; off if left out.
-	NetworkPolicy Mode `json:"networkPolicy,omitempty"`
+	NetworkPolicy M `json:"networkPolicy,omitempty"`
 	// FlowLog is off, dropped or all: the connections that are written to the standard output. It is off if left out.
-	FlowLog Mode `json:"flowLog,omitempty"`
+	FlowLog M `json:"flowLog,omitempty"`
 	// RecordsPerSecond limits the allowed connections that a node records.
 	RecordsPerSecond int `json:"recordsPerSecond,omitempty"`
 	// Encryption is off, preferred or required: whether tunnels run inside WireGuard. It is off if left out.
-	Encryption Mode `json:"encryption,omitempty"`
+	Encryption M `json:"encryption,omitempty"`
 	// ClusterCIDRs contain the addresses of all Pods. Required encryption needs them.
 	ClusterCIDRs []netip.Prefix `json:"clusterCIDRs,omitempty"`
 	// Resolvers are trusted for rules with domain names: addresses, or Services as namespace/name.
@@ -74,8 +77,8 @@ func (m *Mode) UnmarshalJSON(data []byte) error {
 }
 
 // Parse reads the content of the file. A field that it does not know is an error.
-func Parse(data []byte) (*Settings, error) {
-	s := &Settings{}
+func Parse[M ~string](data []byte) (*File[M], error) {
+	s := &File[M]{}
 	if err := yaml.UnmarshalStrict(data, s); err != nil {
 		if m := unknownField.FindStringSubmatch(err.Error()); m != nil {
 			err = fmt.Errorf("unknown setting %q%s", m[1], spelling.Hint(m[1], settingNames()))
@@ -98,7 +101,7 @@ func settingNames() []string {
 }
 
 // Validate names the first setting that is not allowed.
-func (s *Settings) Validate() error {
+func (s *File[M]) Validate() error {
 	c, err := s.Config()
 	if err != nil {
 		return err
@@ -112,7 +115,7 @@ func (s *Settings) Validate() error {
 }
 
 // Config returns a node's configuration, without what only the node knows.
-func (s *Settings) Config() (*config.Config, error) {
+func (s *File[M]) Config() (*config.Config, error) {
 	c := &config.Config{
 		ServiceCIDRs: s.ServiceCIDRs, Traffic: config.Traffic(s.TrafficMode), Tunnel: s.TunnelType,
 		ProxyAll:             s.ProxyAll,
@@ -156,7 +159,7 @@ func duration(name, text string) (time.Duration, error) {
 }
 
 // Members returns how long a node may be silent, and how often missing ones are tried; 0 is the default.
-func (s *Settings) Members() (timeout, rejoin time.Duration, err error) {
+func (s *File[M]) Members() (timeout, rejoin time.Duration, err error) {
 	if timeout, err = duration("memberTimeout", s.MemberTimeout); err != nil {
 		return 0, 0, err
 	}
