@@ -212,7 +212,7 @@ func (c *Config) Validate() error {
 	if !c.TransportV4.IsValid() && !c.TransportV6.IsValid() {
 		return fmt.Errorf("config: node %s has no transport address", c.NodeName)
 	}
-	return c.validateClusterCIDRs()
+	return c.ValidateClusterCIDRs()
 }
 
 // Transport returns the node's own address of the family, if it has one.

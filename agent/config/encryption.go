@@ -40,9 +40,9 @@ func (c *Config) validateEncryption() error {
 	return nil
 }
 
-// validateClusterCIDRs compares the setting with the node's own networks. Every node does so, which shows that the
+// ValidateClusterCIDRs compares the setting with the node's own networks. Every node does so, which shows that the
 // setting covers all Pod CIDRs.
-func (c *Config) validateClusterCIDRs() error {
+func (c *Config) ValidateClusterCIDRs() error {
 	if !c.Encrypts() || len(c.ClusterCIDRs) == 0 {
 		return nil
 	}

@@ -18,6 +18,10 @@ func TestTryFollowsTheModeOfPolicies(t *testing.T) {
 		"volumes: [{name: v, configMap: {name: towtank-agent-5f7}}]}}\n"
 	usual := func(text string) string { return agentSettings("towtank-agent", "kube-system", text) }
 	audit, enforce := usual("networkPolicy: audit"), usual("networkPolicy: enforce")
+	with := func(text string) string { return usual("{networkPolicy: enforce, " + text + "}") }
+	const encrypted = "encryption: required, clusterCIDRs: "
+	const node = "---\n{apiVersion: v1, kind: Node, metadata: {name: n1}, spec: {podCIDR: 10.8.1.0/24}, " +
+		"status: {addresses: [{type: InternalIP, address: 10.1.0.1}]}}\n"
 	const missing = "kube-system/towtank-agent-5f7, which Towtank's agents mount"
 	const daemonSet = "---\n{apiVersion: apps/v1, kind: DaemonSet, metadata: {name: agent, namespace: kube-system}, " +
 		"spec: {selector: {matchLabels: &l {app.kubernetes.io/component: agent}}, template: {metadata: {labels: *l}, " +
@@ -36,8 +40,15 @@ func TestTryFollowsTheModeOfPolicies(t *testing.T) {
 		{"audit with the flag", audit, "--enforce", 0, "The results show what enforcing would do"},
 		{"off", usual("networkPolicy: off"), "", 1, "networkPolicy is off"},
 		{"no mode", usual("proxyAll: true"), "", 1, "networkPolicy is off"},
-		{"a wrong resolver", usual("{networkPolicy: audit, resolvers: [a_b]}"), "", 1, "resolvers is not valid"},
-		{"a wrong mode", usual("networkPolicy: [audti]"), "", 2, `networkPolicy: found "[audti]"`},
+		{"a wrong resolver", usual("{networkPolicy: audit, resolvers: [a_b]}"), "", 2, `resolvers`},
+		{"a misspelt setting", with("resolver: []"), "", 2, `unknown setting "resolver"`},
+		{"a misspelt setting, with the flag", with("resolver: []"), "--enforce", 0, "agents would not start"},
+		{"a wrong duration", with("minDomainTTL: soon"), "", 2, `minDomainTTL "soon"`},
+		{"encryption without networks", with("encryption: required"), "", 2, "needs clusterCIDRs"},
+		{"encryption", with(encrypted+"[10.8.0.0/16]") + node, "", 0, "encryption is not simulated"},
+		{"a Pod CIDR left out", with(encrypted+"[10.9.0.0/16]") + node, "", 2, "the Pod CIDR of node n1"},
+		{"a node among the Pods", with(encrypted+"[10.0.0.0/12]") + node, "", 2, "the address of node n1"},
+		{"a wrong mode", usual("networkPolicy: [audti]"), "", 2, `audti`},
 		{"no YAML", usual("{networkPolicy: audit"), "", 2, "ConfigMap kube-system/towtank-agent"},
 		{"a copy elsewhere", agentSettings("towtank-agent", "old", "networkPolicy: enforce") + audit, "", 1, "is ✓"},
 		{"a generated name", enforce + agents + agentSettings("towtank-agent-5f7", "kube-system", ""), "", 1, "is ✓"},
@@ -84,6 +95,33 @@ func TestTryFollowsTheModeOfPolicies(t *testing.T) {
 			}
 			contains(t, "the output", unwrapped(out), c.want)
 		})
+	}
+}
+
+// Agents that do not start connect nothing, even if there are no policies.
+func TestTryRefusesWrongSettingsWithoutPolicies(t *testing.T) {
+	code, _, errs := call(twoTiers+agentSettings("towtank-agent", "kube-system", "encryption: requried"), "try", "-")
+	if code != 2 {
+		t.Errorf("status %d, want 2: %s", code, errs)
+	}
+	contains(t, "the error", errs, `encryption "requried"`)
+}
+
+// The agents' networks may be the only sign that the cluster has IPv6.
+func TestTryTakesIPv6FromTheSettings(t *testing.T) {
+	const policy = "---\n{apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy, metadata: " +
+		"{name: closed}, spec: {tier: Admin, priority: 1, subject: {namespaces: {matchLabels: " +
+		"{kubernetes.io/metadata.name: default}}}, egress: [{action: Deny, to: [{networks: [0.0.0.0/0]}]}]}}\n"
+	expect := filepath.Join(dir(t, map[string]string{"e.txt": "deny default/job -> default/db"}), "e.txt")
+	for networks, want := range map[string]int{
+		"serviceCIDRs: [10.96.0.0/12]":                   0,
+		`serviceCIDRs: [10.96.0.0/12, "fd00:96::/112"]`:  1,
+		`clusterCIDRs: [10.244.0.0/16, "fd00:244::/56"]`: 1,
+	} {
+		settings := agentSettings("towtank-agent", "kube-system", "{networkPolicy: enforce, "+networks+"}")
+		if code, out, errs := call(twoTiers+policy+settings, "try", "-", "--expect", expect); code != want {
+			t.Errorf("%s: status %d, want %d: %s%s", networks, code, want, out, errs)
+		}
 	}
 }
 
@@ -197,7 +235,7 @@ func TestAgentsWithDifferentModes(t *testing.T) {
 		gateCase{"a canary that audits", audit + agentsIn(canary, "audit"), "--against audit.yaml", 0, "0 lost", ""},
 		gateCase{"deny", mixed, "--expect deny.txt", 1, "is audit in ConfigMap kube-system/towtank-agent,", ""},
 		gateCase{"deny with the flag", mixed, "--expect deny.txt --enforce", 0, "All expectations are met", ""},
-		gateCase{"a wrong mode", audit + agentsIn(canary, "enfroce"), "", 2, `found "enfroce"`, ""})
+		gateCase{"a wrong mode", audit + agentsIn(canary, "enfroce"), "", 2, `networkPolicy "enfroce"`, ""})
 }
 
 func TestSettingsAreNotLeftOut(t *testing.T) {

@@ -255,7 +255,7 @@ func (p *Plan) families() []int {
 	case has(v6) && !has(v4):
 		p.options = append(p.options, lang.Setting{Key: "ip", Value: "v6"})
 		return []int{v6}
-	case slices.ContainsFunc(p.nodes, func(n *node) bool { return n.networks[v6].IsValid() }),
+	case p.settingsHaveIPv6, slices.ContainsFunc(p.nodes, func(n *node) bool { return n.networks[v6].IsValid() }),
 		slices.ContainsFunc(p.kept, func(o *object) bool {
 			return o.pod() == nil && !o.is(kube.KindNode) && namesIPv6(o.Fields["spec"])
 		}):

@@ -86,6 +86,8 @@ type Plan struct {
 	rollout       bool // see ForRollout
 	folded        bool
 	hostEndpoints bool // the input has a HostEndpoint of Calico
+
+	settingsHaveIPv6 bool // the agents' ConfigMap names an IPv6 network
 }
 
 // object is an object of the manifests.

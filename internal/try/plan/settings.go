@@ -2,13 +2,9 @@ package plan
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
-
-	"k8s.io/apimachinery/pkg/util/validation"
-	"sigs.k8s.io/yaml"
 
 	"towtank/agent/config"
 	"towtank/internal/ground/plain"
@@ -26,17 +22,20 @@ const (
 // readSettings decides whether the simulated agents enforce policies, and which resolvers they trust. Towtank's own
 // ConfigMap replaces the settings of a bundle, as it would if it were applied to that cluster.
 func (p *Plan) readSettings() {
+	found := p.findSettings()
+	p.left["ConfigMap"] -= len(found.configMaps) // take has left them out, but they have an effect
+	if p.left["ConfigMap"] == 0 {
+		delete(p.left, "ConfigMap")
+	}
+	for _, o := range found.configMaps {
+		p.checkSettings(o)
+	}
 	if !p.HasPolicies() {
 		return
 	}
 	before := config.PolicyEnforce
 	if i := slices.IndexFunc(p.options, func(s lang.Setting) bool { return s.Key == policyOption }); i >= 0 {
 		before = p.options[i].Value
-	}
-	found := p.findSettings()
-	p.left["ConfigMap"] -= len(found.configMaps) // take has left them out, but they have an effect
-	if p.left["ConfigMap"] == 0 {
-		delete(p.left, "ConfigMap")
 	}
 	mode, where, doubts := p.chooseMode(found, before)
 	fact := strings.Join(doubts, "; ")
@@ -87,8 +86,7 @@ func (p *Plan) chooseMode(found settingsSources, ofBundle string) (mode, where s
 		enforces = enforces || mode == config.PolicyEnforce
 	}
 	for _, o := range found.configMaps {
-		where = fmt.Sprintf("%s:%d: %s: ", o.from.File, o.from.Line("data"), o.id())
-		mode = p.applySettings(o, where)
+		where, mode = placeOfSettings(o), p.applySettings(o)
 		if mode != config.PolicyEnforce {
 			doubts = append(doubts, plain.Line(fmt.Sprintf(notEnforced, mode, o.id())))
 		}
@@ -153,7 +151,7 @@ func (p *Plan) findSettings() (found settingsSources) {
 }
 
 func enforcingLast(settings *object) int {
-	if mode, _, _ := parseSettings(settings); mode == config.PolicyEnforce {
+	if c, err := parseSettings(settings); err == nil && c.NetworkPolicy == config.PolicyEnforce {
 		return 1
 	}
 	return 0
@@ -192,43 +190,13 @@ func settingsOf(o *object) (names []string) {
 }
 
 // applySettings takes the resolvers from the agents' ConfigMap, and returns its mode of policies.
-func (p *Plan) applySettings(o *object, where string) (mode string) {
-	mode, resolvers, err := parseSettings(o)
-	switch {
-	case err != nil && p.Real.Enforce:
-		p.Warnings = append(p.Warnings, where+settingsFile+" is not valid, so the agents' default settings are used")
+func (p *Plan) applySettings(o *object) (mode string) {
+	c, err := parseSettings(o)
+	if err != nil { // checkSettings has reported it
 		return config.PolicyEnforce
-	case err != nil:
-		p.refuse(o, "data", "%s: %v", settingsFile, err)
-		return config.PolicyEnforce
-	case slices.ContainsFunc(resolvers, func(text string) bool { return !isResolver(text) }):
-		p.Warnings = append(p.Warnings, where+"resolvers is not valid, so its default is used")
-		resolvers = nil
 	}
-	p.setOption(resolversOption, strings.Join(resolvers, ","), "")
-	return mode
-}
-
-func parseSettings(o *object) (mode string, resolvers []string, err error) {
-	text, found := o.Map("data")[settingsFile].(string)
-	if !found {
-		return "", nil, errors.New("is required")
-	}
-	var settings struct {
-		NetworkPolicy any
-		Resolvers     []string
-	}
-	if err := yaml.Unmarshal([]byte(text), &settings); err != nil {
-		return "", nil, err
-	}
-	switch settings.NetworkPolicy {
-	case nil, "", false, config.PolicyOff: // YAML reads off as false, and it is the agents' default
-		return config.PolicyOff, settings.Resolvers, nil
-	case config.PolicyEnforce, config.PolicyAudit:
-		return fmt.Sprint(settings.NetworkPolicy), settings.Resolvers, nil
-	}
-	return "", nil, fmt.Errorf("networkPolicy: found %.40q, allowed: enforce, audit, off",
-		fmt.Sprint(settings.NetworkPolicy))
+	p.setOption(resolversOption, strings.Join(c.Resolvers, ","), "")
+	return cmp.Or(c.NetworkPolicy, config.PolicyOff)
 }
 
 // setOption replaces an option of the scenario. It leaves out one that has the simulator's default value.
@@ -237,9 +205,4 @@ func (p *Plan) setOption(key, value, usual string) {
 	if value != usual {
 		p.options = append(p.options, lang.Setting{Key: key, Value: value})
 	}
-}
-
-func isResolver(text string) bool {
-	namespace, name, _ := strings.Cut(text, "/")
-	return parse(text) != nil || len(validation.IsDNS1123Label(namespace))+len(validation.IsDNS1123Label(name)) == 0
 }
