@@ -64,7 +64,7 @@ func (c *cluster) query(p *pod) *outcome {
 		o.doubts = []*cause{because(Unknown, "The simulation has no DNS Service, so lookups are not simulated")}
 	case c.cacheIsBlocked(p) != nil:
 		o.doubts = []*cause{c.cacheIsBlocked(p)}
-	case c.asksOverTCP(p) && c.tcpIsBlocked(p):
+	case c.lacksTCP(p):
 		o.doubts = []*cause{because(Unknown, "The client's dnsConfig has the option use-vc, and policies block DNS "+
 			"over TCP. With glibc or Go it cannot look up names")}
 	default:
@@ -137,7 +137,7 @@ func (c *cluster) dialDomain(p *pod, d *domain, port ports, dial func(*outcome, 
 	needsAnswer := func(a netip.Addr) bool { return p.hasFamily(a) && !c.allowedByAddress(exitKey{p, a, port}) }
 	switch open := o.passed; {
 	case !open && !hasRule: // no answer would allow the connection
-	case query.tried == 0 && !hasRule && !c.index.restricted.has(p.index): // nothing can block its queries
+	case query.tried == 0 && !hasRule && !c.index.restricted.has(p.index) && !c.lacksTCP(p): // no query is blocked
 	case len(query.doubts) > 0:
 		o.doubts, o.certain = union(o.doubts, query.doubts...), false
 	case answered && hasRule && c.untrusted(p) != nil && slices.ContainsFunc(d.addrs, needsAnswer):
@@ -246,7 +246,7 @@ func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Ad
 	}
 	c.publish(&domain{host: name, addrs: []netip.Addr{out.Address}})
 	query := c.query(from)
-	if len(query.doubts) > 0 && c.index.restricted.has(from.index) {
+	if len(query.doubts) > 0 && (c.index.restricted.has(from.index) || c.lacksTCP(from)) {
 		out.Unknown = query.doubts[0].text()
 	}
 	if query.tried > 0 && len(query.doubts) == 0 {

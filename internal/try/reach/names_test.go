@@ -446,6 +446,7 @@ func TestResolverWithoutUpstream(t *testing.T) {
 		{"another port", system(to("TCP", 443)), cutOff, "!upstream"},
 		{"one network", system(to("UDP", 53)), "", "upstream server in .* 52.1.0.0/16"},
 		{"DNS over TLS", system(to("TCP", 853)), "", "upstream server in .* 52.1.0.0/16"},
+		{"only TCP", system("{ports: [{protocol: TCP}]}"), "", "configured for DNS over TLS"},
 		{"any server", system("{ports: [{protocol: UDP, port: 53}]}"), "", "!upstream"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -474,6 +475,21 @@ func TestDNSOnlyOverUDP(t *testing.T) {
 		verdictOf{"allow default/vc -> api.example.com:443", "use-vc"},
 		verdictOf{"allow default/both -> api.example.com:443", ""})
 	matches(t, strings.Join(table.Warnings, "\n"), []string{"only over UDP for Deployment default/web, so"})
+}
+
+func TestDNSAdmitsOnlyUDP(t *testing.T) {
+	input := client("web") + deployment("vc", 1, "dnsConfig: {options: [{name: use-vc}]},", "") +
+		object("networking.k8s.io/v1", "NetworkPolicy", "in, namespace: kube-system",
+			"spec: {podSelector: {}, ingress: [{ports: [{protocol: UDP, port: 53}]}]}")
+	checkLines(t, input, verdictOf{"allow default/web -> api.example.com:443", ""},
+		verdictOf{"allow default/vc -> api.example.com:443", "use-vc"})
+
+	p, live := build(t, input, 1)
+	lookup, err := reach.LookUp(live, p, "default/vc-0", "api.example.com", netip.Addr{}, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	matches(t, lookup.Unknown, []string{"use-vc"})
 }
 
 func TestNameOfTheClustersOwnIngress(t *testing.T) {

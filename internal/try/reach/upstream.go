@@ -11,8 +11,7 @@ import (
 
 // The simulated DNS knows every name, and its answers are short. This file checks what a real one needs besides.
 
-// upstreamPorts are those of DNS and of DNS over TLS.
-var upstreamPorts = []ports{dnsPorts[0], single(853, corev1.ProtocolTCP)}
+var dnsOverTLS = single(853, corev1.ProtocolTCP)
 
 // findUpstream returns a doubt if policies keep a Pod of the cluster's DNS from every server outside the cluster, or
 // else nil. If they leave it only some networks, it notes the assumption that its upstream server is there.
@@ -29,11 +28,18 @@ func (c *cluster) findUpstream(servers []*pod) *cause {
 		return slices.ContainsFunc(c.Plan.APIServer, func(at netip.AddrPort) bool { return at.Addr() == r.addr })
 	})
 	for _, p := range servers {
-		i := slices.IndexFunc(regions, func(r *region) bool {
-			return p.hasFamily(r.addr) && slices.ContainsFunc(upstreamPorts, func(port ports) bool {
-				return c.allowedByAddress(exitKey{p, r.addr, port})
+		firstOpen := func(port ports) int {
+			return slices.IndexFunc(regions, func(r *region) bool {
+				return p.hasFamily(r.addr) && c.allowedByAddress(exitKey{p, r.addr, port})
 			})
-		})
+		}
+		i := firstOpen(dnsPorts[0])
+		if i < 0 {
+			if i = firstOpen(dnsOverTLS); i >= 0 {
+				c.t.Assumed = union(c.t.Assumed, "the cluster's DNS is configured for DNS over TLS, because its "+
+					"policies block port 53/udp of every server outside the cluster")
+			}
+		}
 		if i < 0 {
 			return because(Unknown, "The cluster's DNS may not resolve the name, because policies keep its Pods from "+
 				"every server outside the cluster. Allow them port 53 of their upstream servers")
@@ -61,7 +67,11 @@ func (c *cluster) tcpIsBlocked(p *pod) bool {
 	return false
 }
 
-// asksOverTCP reports whether a Pod's dnsConfig has the option use-vc.
+// lacksTCP reports whether a Pod's dnsConfig has the option use-vc, and a policy blocks its queries over TCP.
+func (c *cluster) lacksTCP(p *pod) bool {
+	return c.asksOverTCP(p) && !p.kind.hostNetwork && !c.usesOtherResolver(p) && c.tcpIsBlocked(p)
+}
+
 func (c *cluster) asksOverTCP(p *pod) bool {
 	_, found := ofPod(c.Plan.AsksOverTCP, p)
 	return found
