@@ -21,11 +21,18 @@ func warnOfMode(now *plan.Plan) {
 	}
 }
 
+// buildAgainst builds the inputs of --against, and tolerates wrong settings in them.
+func (t *terminal) buildAgainst(o *tryOptions) (built, error) {
+	t.input.earlier = true
+	defer func() { t.input.earlier = false }()
+	return t.build(o.against, o)
+}
+
 // buildEarlier builds the version of --against. Its simulation must not block a connection that some real nodes may
 // have delivered, or the loss of that connection is missed. If the newer version may not enforce policies for the same
 // reason, the mode has not changed, and both versions enforce them. now is nil for a scenario.
 func (t *terminal) buildEarlier(now *plan.Plan, o *tryOptions) (built, error) {
-	before, err := t.build(o.against, o)
+	before, err := t.buildAgainst(o)
 	if err != nil || before.plan == nil || before.plan.Unenforced == "" || before.plan.PoliciesIgnored {
 		return before, err
 	}
@@ -72,7 +79,7 @@ func (t *terminal) tryEnforced(r findings, before, now built, o *tryOptions, opt
 	}
 	// The first comparison has added neighbours to the earlier cluster, so even a scenario is built again.
 	if before.planner == nil {
-		before, err = t.build(o.against, o)
+		before, err = t.buildAgainst(o)
 	} else {
 		before, err = o.buildPlan(before.planner)
 	}

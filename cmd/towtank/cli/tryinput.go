@@ -22,8 +22,8 @@ type tryInput struct {
 	// warnings are about the earlier version, and belong in the result.
 	warnings []string
 	clusterOptions
-	// enforce, preview and lenient are as in plan.Real.
-	enforce, preview, lenient bool
+	// enforce, preview, lenient and earlier are as in plan.Real.
+	enforce, preview, lenient, earlier bool
 
 	listed *inputs.Set // the cluster, which is read once for both sides of a comparison
 
@@ -136,9 +136,10 @@ func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Pl
 		found = &inputs.Set{Files: slices.Concat(cluster.Files, found.Files),
 			Left: slices.Concat(cluster.Left, found.Left), AllPolicies: true}
 	}
+	earlier := t.input.earlier
 	build := func(files ...lang.Manifest) (*plan.Plan, error) {
 		real := plan.Real{AllPolicies: found.AllPolicies, Enforce: t.input.enforce, Preview: t.input.preview,
-			Lenient: t.input.lenient}
+			Lenient: t.input.lenient, Earlier: earlier}
 		return lay(real, namespace, files...)
 	}
 	if len(bundles) > 0 {
@@ -147,7 +148,7 @@ func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Pl
 			return nil, &status{exitWrong, err}
 		}
 		build = func(files ...lang.Manifest) (*plan.Plan, error) {
-			b.Enforce, b.Preview, b.Lenient = t.input.enforce, t.input.preview, t.input.lenient
+			b.Enforce, b.Preview, b.Lenient, b.Earlier = t.input.enforce, t.input.preview, t.input.lenient, earlier
 			return b.Plan(namespace, files...)
 		}
 	}

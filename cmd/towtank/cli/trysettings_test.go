@@ -22,6 +22,8 @@ func TestTryFollowsTheModeOfPolicies(t *testing.T) {
 	const encrypted = "encryption: required, clusterCIDRs: "
 	const node = "---\n{apiVersion: v1, kind: Node, metadata: {name: n1}, spec: {podCIDR: 10.8.1.0/24}, " +
 		"status: {addresses: [{type: InternalIP, address: 10.1.0.1}]}}\n"
+	windows := strings.NewReplacer("n1", "w1, labels: {kubernetes.io/os: windows}", "10.8.1", "10.9.1", "10.1.0.1",
+		"10.1.0.2", "spec: {", "spec: {taints: [{key: os, effect: NoSchedule}], ").Replace(node)
 	const missing = "kube-system/towtank-agent-5f7, which Towtank's agents mount"
 	const daemonSet = "---\n{apiVersion: apps/v1, kind: DaemonSet, metadata: {name: agent, namespace: kube-system}, " +
 		"spec: {selector: {matchLabels: &l {app.kubernetes.io/component: agent}}, template: {metadata: {labels: *l}, " +
@@ -47,6 +49,7 @@ func TestTryFollowsTheModeOfPolicies(t *testing.T) {
 		{"encryption without networks", with("encryption: required"), "", 2, "needs clusterCIDRs"},
 		{"encryption", with(encrypted+"[10.8.0.0/16]") + node, "", 0, "encryption is not simulated"},
 		{"a Pod CIDR left out", with(encrypted+"[10.9.0.0/16]") + node, "", 2, "the Pod CIDR of node n1"},
+		{"a node without an agent", with(encrypted+"[10.8.0.0/16]") + node + windows, "", 0, "are met"},
 		{"a node among the Pods", with(encrypted+"[10.0.0.0/12]") + node, "", 2, "the address of node n1"},
 		{"a wrong mode", usual("networkPolicy: [audti]"), "", 2, `audti`},
 		{"no YAML", usual("{networkPolicy: audit"), "", 2, "ConfigMap kube-system/towtank-agent"},
@@ -107,21 +110,49 @@ func TestTryRefusesWrongSettingsWithoutPolicies(t *testing.T) {
 	contains(t, "the error", errs, `encryption "requried"`)
 }
 
+// Wrong settings in the earlier version neither block their repair nor hide a loss.
+func TestGateAcceptsTheRepairOfSettings(t *testing.T) {
+	version := func(text string) string {
+		return twoTiers + fromWeb(8080) + agentSettings("towtank-agent", "kube-system", text)
+	}
+	for earlier, want := range map[string]int{
+		"{networkPolicy: enforce, resolver: []}": 0,
+		"{networkPolicy: audit, resolver: []}":   1,
+		"networkPolicy: enfroce":                 1,
+	} {
+		before := filepath.Join(dir(t, map[string]string{"old.yaml": version(earlier)}), "old.yaml")
+		if code, out, errs := call(version("networkPolicy: enforce"), "try", "-", "--against", before); code != want {
+			t.Errorf("%s: status %d, want %d: %s%s", earlier, code, want, out, errs)
+		}
+	}
+}
+
 // The agents' networks may be the only sign that the cluster has IPv6.
 func TestTryTakesIPv6FromTheSettings(t *testing.T) {
 	const policy = "---\n{apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy, metadata: " +
 		"{name: closed}, spec: {tier: Admin, priority: 1, subject: {namespaces: {matchLabels: " +
 		"{kubernetes.io/metadata.name: default}}}, egress: [{action: Deny, to: [{networks: [0.0.0.0/0]}]}]}}\n"
 	expect := filepath.Join(dir(t, map[string]string{"e.txt": "deny default/job -> default/db"}), "e.txt")
-	for networks, want := range map[string]int{
-		"serviceCIDRs: [10.96.0.0/12]":                   0,
-		`serviceCIDRs: [10.96.0.0/12, "fd00:96::/112"]`:  1,
-		`clusterCIDRs: [10.244.0.0/16, "fd00:244::/56"]`: 1,
+	const four, six = "10.96.0.0/12", `"fd00:96::/112"`
+	for _, c := range []struct {
+		networks, flags string
+		code            int
+		clusterIP       string
+	}{
+		{"serviceCIDRs: [" + four + "]", "", 0, "10."},
+		{"serviceCIDRs: [" + four + ", " + six + "]", "", 1, "10."},
+		{"serviceCIDRs: [" + four + ", " + six + "], wrong: 1", "--enforce", 1, "10."},
+		{`clusterCIDRs: [10.244.0.0/16, "fd00:244::/56"]`, "", 1, "10."},
+		{"serviceCIDRs: [" + six + ", " + four + "]", "", 1, "fd"},
+		{"serviceCIDRs: [" + six + "]", "", 1, "fd"},
 	} {
-		settings := agentSettings("towtank-agent", "kube-system", "{networkPolicy: enforce, "+networks+"}")
-		if code, out, errs := call(twoTiers+policy+settings, "try", "-", "--expect", expect); code != want {
-			t.Errorf("%s: status %d, want %d: %s%s", networks, code, want, out, errs)
+		settings := agentSettings("towtank-agent", "kube-system", "{networkPolicy: enforce, "+c.networks+"}")
+		args := append([]string{"try", "-", "--expect", expect}, strings.Fields(c.flags)...)
+		code, out, errs := call(twoTiers+policy+settings, args...)
+		if code != c.code {
+			t.Errorf("%+v: status %d: %s%s", c, code, out, errs)
 		}
+		contains(t, "the output", strings.Join(strings.Fields(out), " "), "db NodePort "+c.clusterIP)
 	}
 }
 

@@ -35,8 +35,9 @@ type head struct {
 
 // Bundle is what the tank needs of a cluster.
 type Bundle struct {
-	// Enforce, Preview and Lenient are as in plan.Real. With Preview, Plan also leaves out the real switches' flows.
-	Enforce, Preview, Lenient bool
+	// Enforce, Preview, Lenient and Earlier are as in plan.Real. With Preview, Plan also leaves out the real
+	// switches' flows.
+	Enforce, Preview, Lenient, Earlier bool
 
 	// Name is the file, or the address of the cluster.
 	Name string

@@ -31,7 +31,7 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 		return nil, fmt.Errorf("%s: %s: %w", b.Name, objectsFile, err)
 	}
 	real := plan.Real{Doubts: slices.Sorted(slices.Values(b.problems)), AllPolicies: true,
-		Enforce: b.Enforce, Preview: b.Preview, Lenient: b.Lenient}
+		Enforce: b.Enforce, Preview: b.Preview, Lenient: b.Lenient, Earlier: b.Earlier}
 	doubt := func(format string, a ...any) {
 		real.Doubts = append(real.Doubts, plain.Line(fmt.Sprintf(format, a...)))
 	}

@@ -252,10 +252,11 @@ func (p *Plan) families() []int {
 			func(n *node) bool { return n.addresses[family].IsValid() || n.networks[family].IsValid() })
 	}
 	switch {
-	case has(v6) && !has(v4):
+	case !has(v4) && (has(v6) || p.familiesOfSettings[v6] && !p.familiesOfSettings[v4]):
 		p.options = append(p.options, lang.Setting{Key: "ip", Value: "v6"})
 		return []int{v6}
-	case p.settingsHaveIPv6, slices.ContainsFunc(p.nodes, func(n *node) bool { return n.networks[v6].IsValid() }),
+	case p.familiesOfSettings[v6],
+		slices.ContainsFunc(p.nodes, func(n *node) bool { return n.networks[v6].IsValid() }),
 		slices.ContainsFunc(p.kept, func(o *object) bool {
 			return o.pod() == nil && !o.is(kube.KindNode) && namesIPv6(o.Fields["spec"])
 		}):

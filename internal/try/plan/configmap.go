@@ -1,12 +1,15 @@
 package plan
 
 import (
+	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	"sigs.k8s.io/yaml"
 
 	"towtank/agent/config"
 	"towtank/internal/ground/plain"
@@ -17,50 +20,74 @@ import (
 // checkSettings refuses a ConfigMap with which an agent would not start, and notes what the simulation takes from it
 // whether or not there are policies.
 func (p *Plan) checkSettings(o *object) {
-	c, err := parseSettings(o)
+	s, err := parseSettings(o)
 	if err == nil {
-		err = p.checkNodes(*c)
+		err = p.checkNodes(s)
 	}
-	if err != nil {
-		if p.Real.Enforce {
-			p.Warnings = append(p.Warnings, plain.Line(fmt.Sprintf("%s%s is not valid, so agents would not start with "+
-				"it: %v", placeOfSettings(o), settingsFile, err)))
-		} else {
-			p.refuse(o, "data", "%s: %v", settingsFile, err)
-		}
-		return
+	switch {
+	case err == nil:
+	case p.Real.Enforce, p.Real.Earlier:
+		p.Warnings = append(p.Warnings, plain.Line(fmt.Sprintf("%sagents would not start with %s, and its wrong "+
+			"settings are ignored: %v", placeOfSettings(o), settingsFile, err)))
+	default:
+		p.refuse(o, "data", "%s: %v", settingsFile, err)
 	}
-	if c.Encrypts() {
+	if s.Encryption == config.EncryptionPreferred || s.Encryption == config.EncryptionRequired {
 		p.assume("WireGuard carries the tunnels between all nodes: encryption is not simulated")
 	}
-	for _, network := range slices.Concat(c.ServiceCIDRs, c.ClusterCIDRs) {
-		p.settingsHaveIPv6 = p.settingsHaveIPv6 || network.Addr().Is6()
+	for _, network := range slices.Concat(s.ServiceCIDRs, s.ClusterCIDRs) {
+		p.familiesOfSettings[familyOf(network.Addr())] = true
+	}
+	if len(s.ServiceCIDRs) > 0 && s.ServiceCIDRs[0].Addr().Is6() {
+		p.preferIPv6()
 	}
 }
 
-// parseSettings reads a ConfigMap as an agent reads its file.
-func parseSettings(o *object) (*config.Config, error) {
+// preferIPv6 makes IPv6 the first family of the Services that choose none, as the API server does if its first Service
+// CIDR is an IPv6 network. The simulated API server would choose IPv4.
+func (p *Plan) preferIPv6() {
+	for _, o := range p.kept {
+		if o.is(kube.KindService) && len(o.List("spec", "ipFamilies")) == 0 && len(clusterIPs(o)) == 0 &&
+			o.Text("spec", "type") != string(corev1.ServiceTypeExternalName) {
+			o.make("spec")["ipFamilies"] = []any{string(corev1.IPv6Protocol)}
+		}
+	}
+}
+
+// parseSettings reads a ConfigMap as an agent reads its file. With an error, it still returns what it can read.
+func parseSettings(o *object) (*settings.Settings, error) {
 	text, found := o.Map("data")[settingsFile].(string)
 	if !found {
-		return nil, errors.New("is required")
+		return &settings.Settings{}, errors.New("is required")
 	}
 	s, err := settings.Parse[settings.Mode]([]byte(text))
-	if err != nil {
-		return nil, err
+	if err == nil {
+		return s, s.Validate()
 	}
-	if err := s.Validate(); err != nil {
-		return nil, err
+	var fields map[string]json.RawMessage
+	s = &settings.Settings{}
+	_ = yaml.Unmarshal([]byte(text), &fields) // err reports the mistake
+	for name, field := range map[string]any{"networkPolicy": &s.NetworkPolicy, "resolvers": &s.Resolvers,
+		"serviceCIDRs": &s.ServiceCIDRs, "clusterCIDRs": &s.ClusterCIDRs, "encryption": &s.Encryption} {
+		_ = json.Unmarshal(fields[name], field)
 	}
-	return s.Config()
+	invalid := func(network netip.Prefix) bool { return !network.IsValid() }
+	s.ServiceCIDRs = slices.DeleteFunc(s.ServiceCIDRs, invalid)
+	s.ClusterCIDRs = slices.DeleteFunc(s.ClusterCIDRs, invalid)
+	return s, err
 }
 
 // checkNodes compares the settings with the Service CIDRs and with each Node of the input, as that node's agent would.
-func (p *Plan) checkNodes(c config.Config) error {
+func (p *Plan) checkNodes(s *settings.Settings) error {
+	c, err := s.Config()
+	if err != nil {
+		return err
+	}
 	if err := c.ValidateClusterCIDRs(); err != nil {
 		return err
 	}
 	for _, o := range p.kept {
-		if !o.is(kube.KindNode) {
+		if !o.is(kube.KindNode) || !runsAgent(o) {
 			continue
 		}
 		c.NodeName, c.PodCIDRs, c.TransportV4, c.TransportV6 = o.name, nil, netip.Prefix{}, netip.Prefix{}
@@ -86,6 +113,12 @@ func (p *Plan) checkNodes(c config.Config) error {
 		}
 	}
 	return nil
+}
+
+// runsAgent reports whether a Node is a Linux machine. Others, such as Windows and virtual nodes, have no agent.
+func runsAgent(node *object) bool {
+	labels := node.Map("metadata", "labels")
+	return cmp.Or(labels.Text(corev1.LabelOSStable), "linux") == "linux" && labels.Text("type") != "virtual-kubelet"
 }
 
 func placeOfSettings(o *object) string {

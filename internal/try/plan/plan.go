@@ -87,7 +87,7 @@ type Plan struct {
 	folded        bool
 	hostEndpoints bool // the input has a HostEndpoint of Calico
 
-	settingsHaveIPv6 bool // the agents' ConfigMap names an IPv6 network
+	familiesOfSettings [2]bool // whether the agents' ConfigMap names networks of IPv4 and of IPv6
 }
 
 // object is an object of the manifests.

@@ -38,6 +38,8 @@ type Real struct {
 	Enforce, Preview bool
 	// Lenient has the simulation ignore policies if some of the real agents may ignore them.
 	Lenient bool
+	// Earlier is set for the earlier version of a comparison. Wrong settings in it must not block their own repair.
+	Earlier bool
 }
 
 // Answer says that a Pod has received an address for a domain name.

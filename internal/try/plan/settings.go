@@ -8,6 +8,7 @@ import (
 
 	"towtank/agent/config"
 	"towtank/internal/ground/plain"
+	"towtank/internal/plugin/settings"
 	"towtank/scenarios/lang"
 )
 
@@ -122,10 +123,10 @@ func (p *Plan) findSettings() (found settingsSources) {
 		found.bundle = found.bundle || p.Real.IsSet() && isOurs && isAgent(o) && names == nil
 		for _, name := range names {
 			id := "ConfigMap " + o.namespace + "/" + name
-			if settings := p.named[id]; settings == nil {
+			if configMap := p.named[id]; configMap == nil {
 				found.missing = append(found.missing, id)
-			} else if !slices.Contains(found.configMaps, settings) {
-				found.configMaps = append(found.configMaps, settings)
+			} else if !slices.Contains(found.configMaps, configMap) {
+				found.configMaps = append(found.configMaps, configMap)
 			}
 		}
 	}
@@ -150,8 +151,8 @@ func (p *Plan) findSettings() (found settingsSources) {
 	return found
 }
 
-func enforcingLast(settings *object) int {
-	if c, err := parseSettings(settings); err == nil && c.NetworkPolicy == config.PolicyEnforce {
+func enforcingLast(o *object) int {
+	if s, _ := parseSettings(o); s.NetworkPolicy == config.PolicyEnforce {
 		return 1
 	}
 	return 0
@@ -191,12 +192,14 @@ func settingsOf(o *object) (names []string) {
 
 // applySettings takes the resolvers from the agents' ConfigMap, and returns its mode of policies.
 func (p *Plan) applySettings(o *object) (mode string) {
-	c, err := parseSettings(o)
-	if err != nil { // checkSettings has reported it
-		return config.PolicyEnforce
+	s, _ := parseSettings(o) // checkSettings has reported the error
+	if (&settings.Settings{Resolvers: s.Resolvers}).Validate() == nil {
+		p.setOption(resolversOption, strings.Join(s.Resolvers, ","), "")
 	}
-	p.setOption(resolversOption, strings.Join(c.Resolvers, ","), "")
-	return cmp.Or(c.NetworkPolicy, config.PolicyOff)
+	if s.NetworkPolicy == config.PolicyEnforce || s.NetworkPolicy == config.PolicyAudit {
+		return string(s.NetworkPolicy)
+	}
+	return config.PolicyOff
 }
 
 // setOption replaces an option of the scenario. It leaves out one that has the simulator's default value.
