@@ -252,7 +252,7 @@ kernel-tools:
 bench: ## Run the Go benchmarks
 	$(GO) test -run '^$$' -bench . -benchmem ./...
 
-# It fails if a ratio is 25% worse than in docs/plugin/benchmarks.md.
+# It fails if a ratio is 25% worse than in docs/reference/benchmarks.md.
 BENCH = $(GO) test -run '^$$' -timeout 1h -bench
 bench-real: build ## Compare the agent with kube-proxy and other baselines (root)
 	$(GO) build -C e2e/cluster/kubernetes -o ../../../bin/kube-proxy k8s.io/kubernetes/cmd/kube-proxy
@@ -264,7 +264,7 @@ bench-real: build ## Compare the agent with kube-proxy and other baselines (root
 	$(BENCH) PodsAtOnce -benchtime 5x ./e2e/netns; \
 	$(BENCH) SwitchRestart -benchtime 10x ./e2e/netns; \
 	$(BENCH) EgressDeath -benchtime 30x ./e2e/netns; } | tee bin/bench-real.txt
-	$(GO) run ./tools/benchcheck docs/plugin/benchmarks.md bin/bench-real.txt
+	$(GO) run ./tools/benchcheck docs/reference/benchmarks.md bin/bench-real.txt
 
 bench-kernel: build kernel-tools ## Compare a Service on the kernel datapath with a plain DNAT rule (root)
 	$(GO) build -o bin/ ./internal/real/guest/exec

@@ -14,7 +14,7 @@ metadata:
   namespace: kube-system
   labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
 ---
-# docs/plugin/configuration.md has every field.
+# docs/reference/settings.md has every field.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -1,6 +1,6 @@
 # Made of deploy/chart by make manifests.
 # Open vSwitch on every node, apart from the agent, so that a new agent leaves it running. Nodes with an Open vSwitch of
-# their own do without: its sockets must be in /run/openvswitch, and the bridge must exist (docs/plugin/install.md).
+# their own do without: its sockets must be in /run/openvswitch, and the bridge must exist (docs/reference/nodes.md).
 #
 # A new Open vSwitch holds up new connections for a moment, so it comes node by node: delete the Pod when it suits.
 apiVersion: apps/v1

@@ -421,7 +421,7 @@ spec:
 ---
 # Made of deploy/chart by make manifests.
 # Open vSwitch on every node, apart from the agent, so that a new agent leaves it running. Nodes with an Open vSwitch of
-# their own do without: its sockets must be in /run/openvswitch, and the bridge must exist (docs/plugin/install.md).
+# their own do without: its sockets must be in /run/openvswitch, and the bridge must exist (docs/reference/nodes.md).
 #
 # A new Open vSwitch holds up new connections for a moment, so it comes node by node: delete the Pod when it suits.
 apiVersion: apps/v1
@@ -512,7 +512,7 @@ metadata:
   namespace: kube-system
   labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
 ---
-# docs/plugin/configuration.md has every field.
+# docs/reference/settings.md has every field.
 apiVersion: v1
 kind: ConfigMap
 metadata:

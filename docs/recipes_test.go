@@ -14,6 +14,7 @@ func TestRecipesEnforcePolicies(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	pages = append(pages, "reference/nodes.md")
 	recipes := 0
 	for _, page := range pages {
 		text, err := os.ReadFile(page)
@@ -31,6 +32,6 @@ func TestRecipesEnforcePolicies(t *testing.T) {
 		}
 	}
 	if recipes < 2 {
-		t.Errorf("found %d recipes, want at least those of antrea.md and install.md", recipes)
+		t.Errorf("found %d recipes, want at least those of antrea.md and nodes.md", recipes)
 	}
 }

@@ -13,7 +13,7 @@ var allOptions = flag.Bool("all-options", false,
 	"run each scenario on dirty nodes as well, under every option that it must hold under")
 
 // tunnelled are scenarios that say what is so in tunnels only: source addresses, direct server return, an
-// Egress IP on another node, no packet lost while a Service's address moves (docs/plugin/services.md).
+// Egress IP on another node, no packet lost while a Service's address moves (docs/reference/services.md).
 var tunnelled = []string{
 	"EG-19-balancer-address-of-a-cordoned-node",
 	"S-020-nodeport-source", "S-073-direct-server-return", "S-074-direct-server-return-and-local",
@@ -21,7 +21,7 @@ var tunnelled = []string{
 }
 
 // handedOver counts every packet while an address goes from one Service to another. With direct server return two
-// nodes serve it, and what comes between their two Changes is lost (docs/plugin/services.md).
+// nodes serve it, and what comes between their two Changes is lost (docs/reference/services.md).
 const handedOver = "S-036-two-services-one-address"
 
 // otherOptions are those under which a scenario must hold as well. What a Service does for its clients does not

@@ -17,7 +17,7 @@ import (
 // A packet is the first of its connection if ct_mark does not name a source yet. So a repeated SYN is not copied, and
 // neither is a stream of datagrams that get no reply. With direct server return, the endpoint's node makes the copy.
 
-// The limits of the copies. A copy costs nearly as much CPU as its connection (docs/plugin/benchmarks.md), and the
+// The limits of the copies. A copy costs nearly as much CPU as its connection (docs/reference/benchmarks.md), and the
 // default rate keeps that below a tenth of a slow core. All packet-ins share a queue of 1,024 in ovs-vswitchd, so a
 // burst has to leave room there for the packets that the agent must answer.
 const (

@@ -8,7 +8,7 @@ image:
   # The names of image pull Secrets in the kube-system namespace.
   pullSecrets: []
 
-# The agents' settings; docs/plugin/configuration.md lists them all. Changing one restarts the agents.
+# The agents' settings; docs/reference/settings.md lists them all. Changing one restarts the agents.
 settings:
   # If this is empty, the agents read the cluster's ServiceCIDR objects, which exist in Kubernetes 1.33 and later.
   serviceCIDRs: []

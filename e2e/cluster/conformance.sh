@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Kubernetes' own network specs against the cluster of "make cluster". The results go to results/specs.tsv, and must
-# not get worse; docs/plugin/conformance.md sums them up.
+# not get worse; docs/reference/conformance.md sums them up.
 #
 #   conformance.sh [REGULAR EXPRESSION]        "make conformance" runs those that every cluster has to pass
 #
@@ -34,4 +34,5 @@ PATH=$out/bin:$PATH ip netns exec towtank-control "$cache/kubernetes/ginkgo" --p
   --num-nodes="$(ip netns list | grep -c ^towtank-node)" --kubectl-path="$out/bin/kubectl" --report-dir="$out" \
   >"$out/log" 2>&1 || true # the report decides: some specs are known to fail
 tail -n 5 "$out/log"
-(cd ../.. && go run ./e2e/cluster/results "$out/report.json" e2e/cluster/results/specs.tsv docs/plugin/conformance.md)
+(cd ../.. && go run ./e2e/cluster/results "$out/report.json" e2e/cluster/results/specs.tsv \
+  docs/reference/conformance.md)

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # How long 180 Pods that are made at once take until all are ready, each time in a new cluster without other traffic.
-# The networks take turns, as the speed of a shared machine changes. docs/plugin/benchmarks.md has results.
+# The networks take turns, as the speed of a shared machine changes. docs/reference/benchmarks.md has results.
 #
 #   sudo make bench-cluster    about 15 minutes
 #

@@ -38,4 +38,4 @@ crd=$module/config/crd/experimental/policy.networking.k8s.io_clusternetworkpolic
 KUBECONFIG=/var/lib/towtank-cluster/admin.kubeconfig ip netns exec towtank-control "$out/policyapi.test" -test.v \
   -test.timeout=2h -test.run="TestConformance/${1:-}" -before-sctp="$flush" >"$out/log" 2>&1 || true # the log decides
 grep -E '^( {4})?--- ' "$out/log" || tail "$out/log"
-(cd ../.. && go run ./e2e/cluster/results "$out/log" e2e/cluster/results/specs.tsv docs/plugin/conformance.md)
+(cd ../.. && go run ./e2e/cluster/results "$out/log" e2e/cluster/results/specs.tsv docs/reference/conformance.md)

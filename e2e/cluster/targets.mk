@@ -47,7 +47,7 @@ kubeadm-parts: kernel-tools
 	$(KUBEADM) $(MAKE) dist DIST="-platforms linux/amd64 -cache $(CACHE)/layers"
 	$(GO) build -o bin/with-kubeadm ./e2e/kubeadm
 
-# These targets fail if a result is worse than in docs/plugin/conformance.md.
+# These targets fail if a result is worse than in docs/reference/conformance.md.
 conformance: ## Run Kubernetes' sig-network conformance tests
 	@bash e2e/cluster/conformance.sh
 

@@ -21,7 +21,8 @@ const (
 	reject = string(peer.Reject)
 )
 
-// paths have the outcomes that docs/plugin/services.md and policies.md promise, without and with testdata/policy.yaml.
+// paths have the outcomes that docs/reference/services.md and policies.md promise, without and with
+// testdata/policy.yaml.
 // The node ports are 30001 for web1, 30002 for web2, and 30003 for web2 with externalTrafficPolicy Local.
 var paths = []struct {
 	path

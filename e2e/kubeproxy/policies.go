@@ -24,7 +24,7 @@ func (j *judge) mayDeny(src *sim.Source, d *check.Dial, drop netpol.Drop) bool {
 	return s.Judge(drop.Direction, c).Deny || s.MayExceedBudget(drop.Direction, c)
 }
 
-// sources returns the addresses under which a node's policies may see a client (docs/plugin/policies.md).
+// sources returns the addresses under which a node's policies may see a client (docs/reference/policies.md).
 func (j *judge) sources(src *sim.Source, d *check.Dial, drop netpol.Drop) []netip.Addr {
 	v6, entry := d.At.Addr().Is6(), j.world.Node(d.View.Node)
 	switch local := src.Node == entry && entry.Name() == drop.Node; {

@@ -67,7 +67,7 @@ spec:
 
 // TestShowHostilePod has a Pod flood its node in several ways, and counts what its neighbour on that node loses
 // meanwhile. Then it fills at once what a Pod can fill with time, and with a friend outside who answers. What the
-// neighbour loses then is in docs/plugin/security.md.
+// neighbour loses then is in docs/reference/security.md.
 func TestShowHostilePod(t *testing.T) {
 	c := build(t, `nodes n1 n2
 external ext

@@ -62,7 +62,7 @@ func (c *Checker) frame(from string, p *packet.Packet) {
 
 // kernelMayPick reports whether a tunnel packet may have an address that somebody added to the node. On the kernel's
 // datapath the host chooses the source, in IPv6 by RFC 6724
-// (docs/plugin/install.md). It never takes one of the agent's.
+// (docs/reference/nodes.md). It never takes one of the agent's.
 func (c *Checker) kernelMayPick(n *sim.Node, a netip.Addr) bool {
 	return a.Is6() && c.w.Options().Datapath == "system" && n.Netns().HasAddress(a) &&
 		!slices.ContainsFunc(n.Netns().Dump(), func(o datapath.Object) bool {

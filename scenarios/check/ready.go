@@ -18,7 +18,7 @@ import (
 const (
 	// readyTrials is how many Pods, and how many addresses of Services, are tried on a node that says it is ready.
 	readyTrials = 2
-	// statusPatience is how long CNI STATUS on a node with Pods outlasts Open vSwitch (docs/plugin/operations.md).
+	// statusPatience is how long CNI STATUS on a node with Pods outlasts Open vSwitch (docs/reference/agent.md).
 	statusPatience = 10 * time.Second
 )
 
@@ -256,7 +256,7 @@ func (c *Checker) misdialled(d *dial, judged *Dial, probe func(sim.Flow) (sim.Re
 	return ""
 }
 
-// wrongStatus says how the result of CNI STATUS differs from the table in docs/plugin/operations.md, or returns "".
+// wrongStatus says how the result of CNI STATUS differs from the table in docs/reference/agent.md, or returns "".
 func (c *Checker) wrongStatus(n *sim.Node, status *boundary.CNIError) string {
 	h := c.healthOf(n)
 	down := n.AgentRuns() && n.Told().SwitchDown

@@ -241,7 +241,7 @@ func (c *Checker) sticks(d *dial, f sim.Flow, first sim.Result, probe func(sim.F
 
 // pickedAgain reports whether a node that may know other endpoints has a say: with direct server return that of the
 // endpoint picks again, and that of a Pod's Egress IP if one Service leads on to another
-// (docs/plugin/services.md). So does one
+// (docs/reference/services.md). So does one
 // whose node port is the endpoint.
 func (c *Checker) pickedAgain(d *dial, a *reference.Answer) bool {
 	lags := func(name string) bool {

@@ -138,7 +138,7 @@ func (g *generator) externalIP() string {
 }
 
 // balancerAddress returns the address of a load balancer. Egresses may have some of them, too, but not beside another
-// static address (docs/plugin/services.md).
+// static address (docs/reference/services.md).
 func (g *generator) balancerAddress() string {
 	return strings.NewReplacer("192.0.2.14", "172.18.0.50", "192.0.2.15", "172.18.0.63",
 		"2001:db8::14", "fd00:18::50", "2001:db8::15", "fd00:18::63",

@@ -1,7 +1,7 @@
 // Command benchcheck reads the output of make bench-real, and fails if a ratio is a quarter worse than the one that a
 // page states.
 //
-//	benchcheck docs/plugin/benchmarks.md bin/bench-real.txt
+//	benchcheck docs/reference/benchmarks.md bin/bench-real.txt
 package main
 
 import (

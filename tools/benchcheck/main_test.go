@@ -21,7 +21,7 @@ func TestAQuarterWorseFails(t *testing.T) {
 }
 
 func TestEveryRowOfThePageIsChecked(t *testing.T) {
-	page, err := os.ReadFile("../../docs/plugin/benchmarks.md")
+	page, err := os.ReadFile("../../docs/reference/benchmarks.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -65,7 +65,7 @@ func command(inject Injector) *cobra.Command {
 	}
 	p := c.Flags()
 	p.StringVar(&f.node, "node", os.Getenv("NODE_NAME"), "name of the Node (default: $NODE_NAME)")
-	p.StringVar(&f.settings, "settings", "", "optional YAML file of settings; see docs/plugin/configuration.md")
+	p.StringVar(&f.settings, "settings", "", "optional YAML file of settings; see docs/reference/settings.md")
 	p.StringVar(&f.metrics, "metrics-address", "",
 		"TCP address of /metrics, /healthz and /readyz, such as 127.0.0.1:10352 (default: not served)")
 	p.StringVar(&f.kubeconfig, "kubeconfig", "", "kubeconfig file (default: the Pod's service account)")

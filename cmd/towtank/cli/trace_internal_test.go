@@ -80,7 +80,7 @@ func traces(t *testing.T, file string, want map[string]string) {
 	}
 }
 
-// The sources are those of docs/plugin/policies.md, for an agent without proxyAll.
+// The sources are those of docs/reference/policies.md, for an agent without proxyAll.
 func TestTraceBesideKubeProxy(t *testing.T) {
 	file := exposedShop(t, "proxyAll=false skipServices=default/db")
 	traces(t, file, map[string]string{

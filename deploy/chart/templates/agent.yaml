@@ -45,7 +45,7 @@ subjects:
 {{ .Files.Get "files/admission.yaml" | trim }}
 {{- end }}
 ---
-# docs/plugin/configuration.md has every field.
+# docs/reference/settings.md has every field.
 apiVersion: v1
 kind: ConfigMap
 metadata:

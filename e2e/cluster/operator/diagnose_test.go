@@ -79,7 +79,7 @@ func TestDiagnose(t *testing.T) {
 }
 
 // onlyWithRightsOfTheDocs adds the context reporter. It is refused at first, and then has the rules of
-// docs/plugin/bundle.md.
+// docs/reference/trace.md.
 func (c *cluster) onlyWithRightsOfTheDocs() {
 	file := filepath.Join(c.t.TempDir(), "kubeconfig")
 	c.run("cp " + kubeconfig + " " + file)
@@ -89,7 +89,7 @@ func (c *cluster) onlyWithRightsOfTheDocs() {
 		kubectl config set-context reporter --cluster towtank --user reporter &&
 		kubectl create clusterrolebinding reporter --clusterrole reporter --serviceaccount shop:reporter`)
 	c.t.Cleanup(func() { c.run("kubectl delete clusterrolebinding/reporter clusterrole/reporter") })
-	page, err := os.ReadFile("../../../docs/plugin/bundle.md")
+	page, err := os.ReadFile("../../../docs/reference/trace.md")
 	c.Expect(err).NotTo(HaveOccurred())
 	rules := regexp.MustCompile(`(?m)^- \{apiGroups.*$`).FindAllString(string(page), -1)
 	give := func(rules ...string) {

@@ -1,7 +1,7 @@
 // Command results records the results of Kubernetes' network specs in a list, and sums them up on a page. It fails if
 // a spec fails that is not known to. A spec that was not run this time keeps its result.
 //
-//	go run ./e2e/cluster/results report.json e2e/cluster/results/specs.tsv docs/plugin/conformance.md
+//	go run ./e2e/cluster/results report.json e2e/cluster/results/specs.tsv docs/reference/conformance.md
 //
 // A report whose name does not end in .json is the output of network-policy-api's tests.
 package main

@@ -70,12 +70,12 @@ func TestPageMatchesList(t *testing.T) {
 	if write(list) != string(data) {
 		t.Error("specs.tsv changes when it is read and written")
 	}
-	got, err := os.ReadFile("../../../docs/plugin/conformance.md")
+	got, err := os.ReadFile("../../../docs/reference/conformance.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if want := page(list); string(got) != want {
-		t.Errorf("docs/plugin/conformance.md should be\n%s", want)
+		t.Errorf("docs/reference/conformance.md should be\n%s", want)
 	}
 }
 

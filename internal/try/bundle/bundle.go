@@ -4,7 +4,7 @@
 //	   └─▶ Source.Read, for towtank trace ─▶ Bundle ◀───────────────────────────────────────────────────────┘
 //	Bundle ─▶ compare.go: each node against a dry run of its agent ─▶ plan.go: a scenario with the real identities
 //
-// docs/plugin/bundle.md has the format.
+// docs/reference/trace.md has the format.
 package bundle
 
 import (
