@@ -166,7 +166,8 @@ func (g *generator) domainClient(client string) {
 		g.add("pod %s node=%s asks=yes", client, node)
 		return
 	}
-	subnet, host := 1+slices.Index(g.nodes, node), 240+slices.Index(domainClients, client)
+	// These addresses are above the range of the network "chain", whose plugin puts its gateway on the node.
+	subnet, host := 1+slices.Index(g.nodes, node), 250+slices.Index(domainClients, client)
 	g.add("pod %s node=%s asks=yes ip=%s", client, node,
 		g.inFamilies(fmt.Sprintf("10.10.%d.%d", subnet, host), fmt.Sprintf("fd00:10:%d::%d", subnet, host)))
 }

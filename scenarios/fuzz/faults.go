@@ -139,12 +139,14 @@ func (g *generator) newAddress(n string) string {
 }
 
 func (g *generator) nodeUp(n string) {
+	// After a silent death, an agent may have been started and paused. Only a boot replaces it.
+	paused := !g.off[n] && g.agents[n] == "pause"
 	if g.off[n] {
 		delete(g.ovsDown, n) // a boot starts Open vSwitch, too; after a silent death only the agent is started
 	}
 	delete(g.off, n)
 	delete(g.silent, n)
-	if !g.dying[n] { // else the new agent may be killed, too, and heal has to start it
+	if !g.dying[n] && !paused { // else the new agent may be killed, too, and heal has to start it
 		delete(g.agents, n)
 	}
 }

@@ -52,6 +52,16 @@ func TestSeeds(t *testing.T) {
 	}
 }
 
+// Seed 770190 pauses an agent between a node's silent death and its return. Seed 770253 has a Pod with a fixed address
+// beside a chained plugin, whose gateway must not get the same address.
+func TestRareCombinations(t *testing.T) {
+	for _, seed := range []uint64{770190, 770253} {
+		if r, _ := fuzz.Try(seed, fuzz.DefaultConfig(), false, nil); r.Failed() {
+			t.Errorf("%s\n%v\nreplay: towtank replay --seed %d%s", r.Wrong, r.Findings, seed, r.Args)
+		}
+	}
+}
+
 // A probe right after the deletion of a Pod does not expect the node to know of it yet.
 func TestProbeBeforeTheNodeHearsOfADeletion(t *testing.T) {
 	f, err := lang.Parse("test", []byte(`nodes n1
