@@ -206,6 +206,11 @@ func (f *Fabric) openSniffer() (err error) {
 	if err != nil {
 		return fmt.Errorf("socket for frames: %w", err)
 	}
+	// The kernel starts to timestamp packets a moment after the first socket asks for it. This socket keeps that on, so
+	// that a short capture can order its first frames too.
+	if err := unix.SetsockoptInt(f.sniff, unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1); err != nil {
+		return fmt.Errorf("socket for frames: %w", err)
+	}
 	// A wait ends now and then, so that it is noticed when it is no use any more.
 	return unix.SetsockoptTimeval(f.sniff, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Usec: 200_000})
 }

@@ -4,12 +4,15 @@ package netns
 
 import (
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
 	"strings"
 
+	"towtank/datapath"
+	"towtank/datapath/ovsdb"
 	"towtank/e2e/space"
 	"towtank/scenarios"
 	"towtank/sim"
@@ -128,4 +131,43 @@ func (c *cluster) neighbours() map[string]string {
 		note(s.ID, s.Net.now())
 	}
 	return out
+}
+
+// gatewayMAC returns the address of the gateway port.
+func (m *machine) gatewayMAC() (string, error) {
+	units, err := m.store()
+	if err != nil {
+		return "", err
+	}
+	for _, u := range units {
+		for _, o := range u.Objects {
+			if o.Kind != datapath.KindPort {
+				continue
+			}
+			if p, err := ovsdb.ParsePort(o.Text); err == nil && p.Role() == ovsdb.RoleGateway {
+				return p.MAC(), nil
+			}
+		}
+	}
+	return "", errors.New("there is no gateway port")
+}
+
+// portOf returns the number of a Pod's port, by the flow that lets its packets in.
+func (m *machine) portOf(s *source) (string, error) {
+	units, err := m.store()
+	if err != nil {
+		return "", err
+	}
+	for _, u := range units {
+		if !slices.Contains(u.About, "pod/"+s.pod) {
+			continue
+		}
+		for _, o := range u.Objects {
+			if _, after, ok := strings.Cut(o.Text, "in_port="); ok && o.Known {
+				port, _, _ := strings.Cut(after, ",")
+				return strings.Fields(port)[0], nil
+			}
+		}
+	}
+	return "", fmt.Errorf("the port of %s is not known", s.pod)
 }

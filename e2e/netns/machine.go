@@ -156,11 +156,8 @@ func (m *machine) boot() error {
 	if err != nil {
 		return err
 	}
-	mac, device := macOf(m.name), physical
-	if forwards == "system" {
-		device = uplink
-	}
-	if err := m.c.fabric.Plug(m.name, s, device, mac); err != nil {
+	mac := macOf(m.name)
+	if err := m.c.fabric.Plug(m.name, s, uplinkDevice(), mac); err != nil {
 		return err
 	}
 	if m.c.opts.NICs > 1 {

@@ -3,142 +3,137 @@
 package netns
 
 import (
-	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
-	"towtank/datapath"
-	"towtank/datapath/ovsdb"
 	"towtank/e2e/peer"
 	"towtank/scenarios"
+	"towtank/sim"
 	"towtank/sim/packet"
 )
 
-// dialled is a flow that went out while a trace was on.
+// dialled is a request that went out while a trace was on.
 type dialled struct {
-	from *source
-	flow peer.Flow
+	flow   peer.Flow
+	result sim.Result
 }
 
 func (c *cluster) noteDialled(k *conn) {
+	result := k.Last()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.traces != nil && k.to.Proto != "" {
-		*c.traces = append(*c.traces, dialled{k.from, k.to})
+		*c.traces = append(*c.traces, dialled{k.to, result})
 	}
 }
 
-// Traced runs do, and then asks ofproto/trace which way each of its packets took through the switches. Conntrack is by
-// then as the packets have left it.
-func (c *cluster) Traced(do func()) []scenarios.TraceLine {
+// Traced runs do, and returns the path of its packets: each device at which they were captured, and for the first
+// packet of a connection also the tables of each switch.
+func (c *cluster) Traced(do func()) (lines []scenarios.TraceLine) {
 	var list []dialled
-	c.mu.Lock()
-	c.traces = &list
-	c.mu.Unlock()
-	do()
-	c.mu.Lock()
-	c.traces = nil
-	c.mu.Unlock()
-	var out []scenarios.TraceLine
+	record := func(to *[]dialled) {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.traces = to
+	}
+	record(&list)
+	seen := c.captured(do)
+	record(nil)
 	for _, d := range list {
-		out = append(out, c.trace(d)...)
+		lines = append(lines, c.path(d, d.legs(seen))...)
 	}
-	return out
+	return lines
 }
 
-func (c *cluster) trace(d dialled) []scenarios.TraceLine {
-	m := d.from.m
-	if m == nil || d.from.pod == "" {
-		return nil // nothing of what an external host or a node sends meets br-int for certain
-	}
-	lines := func(where, text string) []scenarios.TraceLine {
-		var out []scenarios.TraceLine
-		for l := range strings.SplitSeq(strings.TrimSpace(text), "\n") {
-			if l = strings.TrimRight(l, " "); l != "" {
-				out = append(out, scenarios.TraceLine{Node: m.name, Where: where, Text: l, Event: packet.Observed(l),
-					Drop: strings.TrimSpace(l) == "drop"})
-			}
-		}
-		return out
-	}
-	in, err := m.ingress(d)
-	if err != nil {
-		return lines("trace", err.Error())
-	}
-	text, err := m.ovs.Call("ofproto/trace", bridge, in, "--names")
-	if err != nil {
-		return lines("trace", err.Error())
-	}
-	return lines("ofproto/trace", text)
+// leg is the way of one packet of an exchange.
+type leg struct {
+	seen []sighting
+	// opens is set if the packet may begin a connection.
+	opens bool
 }
 
-// ingress describes a Pod's packet as it enters br-int.
-func (m *machine) ingress(d dialled) (string, error) {
-	mac, err := d.from.mac()
-	if err != nil {
-		return "", err
+// legs picks the packets of an exchange from a capture. NAT changes their addresses and ports, so they are recognised
+// by the TCP sequence number and by the token in the payload.
+func (d dialled) legs(seen []sighting) []leg {
+	isSYN := func(p *packet.Packet) bool {
+		return p.Proto == packet.ProtoTCP && p.TCPFlags&(packet.SYN|packet.ACK) == packet.SYN
 	}
-	port, err := m.portOf(d.from)
-	if err != nil {
-		return "", err
+	first := slices.IndexFunc(seen, func(s sighting) bool {
+		return isSYN(s.inner) && s.inner.SrcPort == d.flow.SPort && s.inner.Dst == d.flow.To
+	})
+	isOurSYN := func(p *packet.Packet) bool { return first >= 0 && isSYN(p) && p.Seq == seen[first].inner.Seq }
+	answersSYN := func(p *packet.Packet) bool {
+		if p.IsICMPError() {
+			return p.Inner != nil && first >= 0 && p.Inner.Seq == seen[first].inner.Seq
+		}
+		return first >= 0 && p.TCPFlags&(packet.SYN|packet.RST) != 0 && p.Ack == seen[first].inner.Seq+1
 	}
-	src := d.from.addr(d.flow.To.Is6())
-	proto, nw := d.flow.Proto, "nw"
-	if d.flow.To.Is6() {
-		proto, nw = proto+"6", "ipv6"
+	const syn, synReply, request, reply = 0, 1, 2, 3
+	legs := []leg{syn: {opens: true}, request: {opens: d.flow.Proto != "tcp"}, reply: {}}
+	for _, s := range seen {
+		token, echoed := peer.Question(s.frame)
+		switch ours := token == d.flow.Token; {
+		case isOurSYN(s.inner):
+			legs[syn].add(s)
+		case answersSYN(s.inner):
+			legs[synReply].add(s)
+		case ours && !echoed && !s.inner.IsICMPError():
+			legs[request].add(s)
+		case ours || peer.Answer(s.frame) == d.flow.Token:
+			legs[reply].add(s)
+		}
 	}
-	gateway, err := m.gatewayMAC()
-	if err != nil {
-		return "", err
-	}
-	text := fmt.Sprintf("in_port=%s,%s,dl_src=%s,dl_dst=%s,%s_src=%s,%s_dst=%s,nw_ttl=64", port, proto, mac,
-		gateway,
-		nw, src, nw, d.flow.To)
-	switch d.flow.Proto {
-	case "tcp":
-		text += fmt.Sprintf(",tcp_src=%d,tcp_dst=%d,tcp_flags=syn", d.flow.SPort, d.flow.Port)
-	case "udp":
-		text += fmt.Sprintf(",udp_src=%d,udp_dst=%d", d.flow.SPort, d.flow.Port)
-	}
-	return text, nil
+	return slices.DeleteFunc(legs, func(l leg) bool { return len(l.seen) == 0 })
 }
 
-// gatewayMAC returns the address of the gateway port.
-func (m *machine) gatewayMAC() (string, error) {
-	units, err := m.store()
-	if err != nil {
-		return "", err
+// add leaves out retransmissions.
+func (l *leg) add(s sighting) {
+	repeats := func(o sighting) bool {
+		return o.machine == s.machine && o.device == s.device && o.sent == s.sent &&
+			o.outer.String() == s.outer.String()
 	}
-	for _, u := range units {
-		for _, o := range u.Objects {
-			if o.Kind != datapath.KindPort {
-				continue
-			}
-			if p, err := ovsdb.ParsePort(o.Text); err == nil && p.Role() == ovsdb.RoleGateway {
-				return p.MAC(), nil
-			}
-		}
+	if !slices.ContainsFunc(l.seen, repeats) {
+		l.seen = append(l.seen, s)
 	}
-	return "", errors.New("there is no gateway port")
 }
 
-// portOf returns the number of a Pod's port, by the flow that lets its packets in.
-func (m *machine) portOf(s *source) (string, error) {
-	units, err := m.store()
-	if err != nil {
-		return "", err
-	}
-	for _, u := range units {
-		if !slices.Contains(u.About, "pod/"+s.pod) {
-			continue
-		}
-		for _, o := range u.Objects {
-			if _, after, ok := strings.Cut(o.Text, "in_port="); ok && o.Known {
-				port, _, _ := strings.Cut(after, ",")
-				return strings.Fields(port)[0], nil
+// path returns the lines of an exchange. Only the capture says where a packet ended. The tables explain it.
+func (c *cluster) path(d dialled, legs []leg) (lines []scenarios.TraceLine) {
+	lost := d.result.Verdict == sim.Drop
+	for i, l := range legs {
+		endsInSwitch := false
+		for j, s := range l.seen {
+			verb := "received"
+			if s.sent {
+				verb = "sent"
+			}
+			lines = append(lines, observed(s.machine, "link "+s.device, fmt.Sprintf("%s %s", verb, s.outer)))
+			endsInSwitch = false
+			if m := c.machine(s.machine); m != nil && l.opens {
+				var tables []scenarios.TraceLine
+				tables, endsInSwitch = m.tables(s, l.seen[j+1:])
+				lines = append(lines, tables...)
 			}
 		}
+		last := l.seen[len(l.seen)-1]
+		switch {
+		case i < len(legs)-1 || !lost:
+			delivered := packet.Delivered{Packet: last.inner.String()}
+			if !endsInSwitch { // the agent refuses some packets itself
+				lines = append(lines, observed(last.machine, "end", delivered.String()))
+			}
+			lines[len(lines)-1].Event = delivered
+		case endsInSwitch:
+			lines[len(lines)-1].Drop = true
+		default:
+			line := observed(last.machine, "end", "no packet was seen after link "+last.device)
+			line.Drop = true
+			lines = append(lines, line)
+		}
 	}
-	return "", fmt.Errorf("the port of %s is not known", s.pod)
+	return lines
+}
+
+func observed(machine, where, text string) scenarios.TraceLine {
+	return scenarios.TraceLine{Node: machine, Where: where, Text: text, Event: packet.Observed(text)}
 }

@@ -314,7 +314,7 @@ func (k *conn) Send(size int, df bool) sim.Result {
 		return last
 	}
 	k.to.Token = k.c.token()
-	k.c.noteDialled(k)
+	defer k.c.noteDialled(k)
 	err := k.ask(func() (peer.Result, error) {
 		if k.to.Proto == "icmp" {
 			return k.from.space.Peer.Dial(k.to)

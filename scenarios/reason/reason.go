@@ -112,7 +112,7 @@ func (c *Cluster) Why(x Connection) string {
 }
 
 // mayHideDenial reports whether policies may have dropped a packet although its trace does not say so. A trace of real
-// nodes ends at the first switch, and a switch does not report more denials than its meter lets pass.
+// nodes names no policy, and a switch does not report more denials than its meter lets pass.
 func mayHideDenial(end End) bool {
 	switch e := end.Event.(type) {
 	case packet.Observed:

@@ -107,7 +107,7 @@ type PoweredOff struct{ Machine string }
 
 func (e PoweredOff) String() string { return e.Machine + " has no power" }
 
-// Observed is a line of the trace of a real switch. Such a trace ends at the first switch.
+// Observed is a line of the trace of a real switch. It does not say which policy denied a packet.
 type Observed string
 
 func (e Observed) String() string { return string(e) }

@@ -175,14 +175,16 @@ func (s *sender) Stopped(x scenarios.Step)        { s.send(result{Kind: isStoppe
 func (s *sender) Invariant(x scenarios.Invariant) { s.send(result{Kind: isInvariant, Invariant: x}) }
 func (s *sender) End(e scenarios.End)             { s.send(ended(isEnd, e, nil)) }
 
-// The steps of real nodes have no other kind of event in their traces.
-func init() { gob.Register(packet.Observed("")) }
+// Reports divide a trace into request and reply at this event.
+func init() { gob.Register(packet.Delivered{}) }
 
-// withoutEvents removes the typed events, which gob cannot encode. Reports need only the text of a real switch's trace.
+// withoutEvents removes the typed events that reports do not need, because gob cannot encode all of them.
 func withoutEvents(trace []scenarios.TraceLine) []scenarios.TraceLine {
 	trace = slices.Clone(trace)
 	for i := range trace {
-		trace[i].Event = nil
+		if _, needed := trace[i].Event.(packet.Delivered); !needed {
+			trace[i].Event = nil
+		}
 	}
 	return trace
 }

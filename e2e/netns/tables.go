@@ -1,0 +1,175 @@
+//go:build linux
+
+package netns
+
+import (
+	"fmt"
+	"net/netip"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"towtank/agent/pipeline"
+	"towtank/internal/plugin/unit"
+	"towtank/scenarios"
+	"towtank/sim/packet"
+)
+
+// maxHash is the highest value of dp_hash that a group of the agent tells apart.
+const maxHash = 256
+
+// tables returns the flows that a new connection matches if the sighting is its entry into the node's bridge. later are
+// the sightings that follow. ends reports that the packet did not come out of the bridge again.
+func (m *machine) tables(s sighting, later []sighting) (lines []scenarios.TraceLine, ends bool) {
+	port := m.entry(s)
+	if port == "" {
+		return nil, false
+	}
+	ends = len(later) == 0
+	// ofproto/trace cannot compute the datapath's hash. Find one that selects the endpoint that the real packet went to.
+	var first passage
+	for hash := 1; hash <= maxHash; hash++ {
+		text, err := m.ovs.Call("ofproto/trace", bridge, fmt.Sprintf("%s,dp_hash=%d,%s", port, hash, fields(s.inner)))
+		if err != nil {
+			return []scenarios.TraceLine{observed(m.name, "ofproto/trace", err.Error())}, ends
+		}
+		p := parseTrace(text)
+		if hash == 1 {
+			first = p
+		}
+		if !p.balanced || ends && !p.outputs || !ends && p.to == later[0].inner.Dst {
+			return m.lines(p), ends
+		}
+	}
+	return m.lines(first), ends
+}
+
+// entry returns the fields of ofproto/trace for the port by which a frame enters the bridge, or "" if it does not.
+func (m *machine) entry(s sighting) string {
+	if !m.ovs.Running() {
+		return ""
+	}
+	kind, err := m.exec(fmt.Sprintf("ovs-vsctl iface-to-br %[1]q && ovs-vsctl get interface %[1]q type", s.device))
+	switch words := strings.Fields(kind); {
+	case err == nil && words[0] == bridge && s.sent == (words[1] == "internal"):
+		return fmt.Sprintf("in_port=%q", s.device)
+	case s.sent || s.inner == s.outer || s.device != uplinkDevice():
+		return ""
+	case s.outer.Dst.Is6():
+		return fmt.Sprintf("in_port=tun0,tun_ipv6_src=%s,tun_ipv6_dst=%s", s.outer.Src, s.outer.Dst)
+	}
+	return fmt.Sprintf("in_port=tun0,tun_src=%s,tun_dst=%s", s.outer.Src, s.outer.Dst)
+}
+
+// uplinkDevice is the device by which a node is plugged into the fabric.
+func uplinkDevice() string {
+	if onKernel() {
+		return uplink
+	}
+	return physical
+}
+
+// fields describes a packet in the syntax of ovs-ofctl. With the frame itself, ofproto/trace would execute learn
+// actions.
+func fields(p *packet.Packet) string {
+	family, prefix, icmp := "ip", "nw", "icmp"
+	if p.Dst.Is6() {
+		family, prefix, icmp = "ipv6", "ipv6", "icmpv6"
+	}
+	text := fmt.Sprintf("dl_src=%s,dl_dst=%s,%s,nw_proto=%d,nw_ttl=%d,%s_src=%s,%[6]s_dst=%[8]s", p.EthSrc, p.EthDst,
+		family, p.Proto, p.TTL, prefix, p.Src, p.Dst)
+	switch p.Proto {
+	case packet.ProtoICMP, packet.ProtoICMPv6:
+		return text + fmt.Sprintf(",%s_type=%d", icmp, p.ICMPType)
+	case packet.ProtoTCP:
+		text += ",tcp_flags=syn"
+	}
+	return text + fmt.Sprintf(",%s_src=%d,%[1]s_dst=%[3]d", packet.ProtoName(p.Proto), p.SrcPort, p.DstPort)
+}
+
+// passage is the way of a packet through a bridge, as ofproto/trace prints it.
+type passage struct {
+	flows []matched
+	// balanced is set if a group chose a bucket, and outputs if the packet is sent to a port.
+	balanced, outputs bool
+	// to is the destination after NAT.
+	to netip.Addr
+}
+
+// matched is a flow of a passage.
+type matched struct {
+	table   uint8
+	match   string
+	cookie  uint64
+	actions []string
+}
+
+var (
+	tracedFlow        = regexp.MustCompile(`^( *(\d+)\. )(.*?)(?:, cookie 0x([0-9a-f]+))?$`)
+	tracedDestination = regexp.MustCompile(`^Final flow: .*,(?:nw|ipv6)_dst=([^,]+)`)
+	tracedComment     = regexp.MustCompile(`^(->|>>|nat\b|bucket \d+)`)
+)
+
+// parseTrace reads the output of ofproto/trace. The actions of a flow begin in the same column as its match:
+//
+//	30. ip, priority 200, cookie 0x177f8cc7eaf4d6f
+//	    resubmit(,31)
+//	    31. No match.
+//	            drop
+//	    resubmit(,33)
+func parseTrace(text string) (p passage) {
+	inColumn := map[int]int{} // the index of the latest flow
+	for line := range strings.SplitSeq(text, "\n") {
+		if found := tracedDestination.FindStringSubmatch(line); found != nil {
+			p.to, _ = netip.ParseAddr(found[1])
+		}
+		if found := tracedFlow.FindStringSubmatch(line); found != nil {
+			column := len(found[1])
+			delete(inColumn, column)
+			if !strings.HasPrefix(found[3], "No match") {
+				table, _ := strconv.ParseUint(found[2], 10, 8)
+				cookie, _ := strconv.ParseUint(found[4], 16, 64)
+				inColumn[column] = len(p.flows)
+				p.flows = append(p.flows, matched{table: uint8(table), match: found[3], cookie: cookie})
+			}
+			continue
+		}
+		action := strings.TrimLeft(line, " ")
+		if action == "" {
+			clear(inColumn)
+		}
+		i, isAction := inColumn[len(line)-len(action)]
+		if !isAction || tracedComment.MatchString(action) {
+			continue
+		}
+		f := &p.flows[i]
+		// The actions inside ct() are printed again, one by one.
+		if n := len(f.actions); n == 0 || !strings.HasPrefix(f.actions[n-1], "ct(") {
+			f.actions = append(f.actions, action)
+		}
+		p.balanced = p.balanced || strings.HasPrefix(action, "group:")
+		p.outputs = p.outputs || strings.HasPrefix(action, "output:") || action == "IN_PORT"
+	}
+	return p
+}
+
+// lines leaves out the flows that only lead to the next table.
+func (m *machine) lines(p passage) (lines []scenarios.TraceLine) {
+	owners := map[uint64]string{}
+	units, _ := m.store() // without the agent, the flows have no owners
+	for _, u := range units {
+		if len(u.About) > 0 {
+			owners[unit.CookieOf(u.Name)] = u.About[0]
+		}
+	}
+	for _, f := range p.flows {
+		if f.match == "priority 0" && len(f.actions) == 1 && strings.HasPrefix(f.actions[0], "goto_table:") {
+			continue
+		}
+		line := observed(m.name, fmt.Sprintf("table %d %s", f.table, pipeline.TableName(f.table)),
+			f.match+" actions="+strings.Join(f.actions, ","))
+		line.Owner = owners[f.cookie]
+		lines = append(lines, line)
+	}
+	return lines
+}

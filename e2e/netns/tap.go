@@ -1,0 +1,130 @@
+//go:build linux
+
+package netns
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+
+	"towtank/e2e/space"
+	"towtank/sim/packet"
+)
+
+// tap captures the frames on all devices of a node or an external host. The kernel buffers them until drain is called.
+type tap struct {
+	machine string
+	space   *space.Space
+	socket  int
+}
+
+// sighting is a frame at one device.
+type sighting struct {
+	at              time.Time
+	machine, device string
+	// sent is set if the frame left the machine's kernel through the device.
+	sent  bool
+	frame []byte
+	// outer is the packet on the device. inner is the packet in the tunnel, or the same as outer.
+	outer, inner *packet.Packet
+}
+
+// tapBufferBytes is enough for the streams of a scenario during one probe.
+const tapBufferBytes = 8 << 20
+
+func openTap(machine string, s *space.Space) (*tap, error) {
+	t := &tap{machine: machine, space: s}
+	err := s.Do(func() (err error) {
+		all := binary.BigEndian.Uint16(binary.NativeEndian.AppendUint16(nil, unix.ETH_P_ALL))
+		t.socket, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, int(all))
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("capturing on %s: %w", machine, err)
+	}
+	err = errors.Join(unix.SetsockoptInt(t.socket, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, tapBufferBytes),
+		unix.SetsockoptInt(t.socket, unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1))
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("capturing on %s: %w", machine, err), unix.Close(t.socket))
+	}
+	return t, nil
+}
+
+// drain returns the IP packets that the tap has captured, and closes it.
+func (t *tap) drain() (seen []sighting) {
+	// Closing a packet socket waits for the kernel's readers, which takes milliseconds.
+	defer func() { go unix.Close(t.socket) }()
+	devices := map[int]string{}
+	_ = t.space.Do(func() error { // if the machine is gone, its devices have no names
+		links, err := net.Interfaces()
+		for _, l := range links {
+			devices[l.Index] = l.Name
+		}
+		return err
+	})
+	data, control := make([]byte, 1<<16), make([]byte, 64)
+	for {
+		n, controlBytes, _, from, err := unix.Recvmsg(t.socket, data, control, 0)
+		if err != nil {
+			return seen
+		}
+		frame := slices.Clone(data[:n])
+		link, isLink := from.(*unix.SockaddrLinklayer)
+		p, _, err := packet.Unmarshal(frame)
+		if !isLink || err != nil || !p.IsIP() {
+			continue
+		}
+		s := sighting{
+			at: timestampOf(control[:controlBytes]), machine: t.machine, device: devices[link.Ifindex],
+			sent: link.Pkttype == unix.PACKET_OUTGOING, frame: frame, outer: p, inner: p,
+		}
+		if inner := tunnelled(p, frame); inner != nil {
+			p.Inner, s.inner = inner, inner
+		}
+		seen = append(seen, s)
+	}
+}
+
+// timestampOf reads the only control message of a tap's socket.
+func timestampOf(control []byte) time.Time {
+	messages, err := unix.ParseSocketControlMessage(control)
+	if err != nil || len(messages) == 0 || len(messages[0].Data) < int(unsafe.Sizeof(unix.Timespec{})) {
+		return time.Time{}
+	}
+	return time.Unix((*unix.Timespec)(unsafe.Pointer(&messages[0].Data[0])).Unix())
+}
+
+// captured runs do, and returns the packets that passed the nodes and external hosts meanwhile, in order.
+func (c *cluster) captured(do func()) (seen []sighting) {
+	var taps []*tap
+	open := func(machine string, s *space.Space) {
+		if s == nil {
+			return
+		}
+		t, err := openTap(machine, s)
+		if c.problem(err); err == nil {
+			taps = append(taps, t)
+		}
+	}
+	for _, m := range c.machines {
+		open(m.name, m.netns())
+	}
+	for _, x := range c.externals {
+		open(x.name, x.space)
+	}
+	if c.endpoints != nil {
+		open(c.endpoints.name, c.endpoints.space)
+	}
+	do()
+	for _, t := range taps {
+		seen = append(seen, t.drain()...)
+	}
+	slices.SortStableFunc(seen, func(a, b sighting) int { return a.at.Compare(b.at) })
+	return seen
+}
