@@ -110,23 +110,28 @@ func (s *Server) Behind(client string, applied map[string]shell.Known) []string 
 	if !s.Reachable(client) {
 		return nil
 	}
-	wanted := s.Wanted(client)
+	wanted, delivered := s.Wanted(client), s.Delivered(client)
 	var out []string
 	for _, k := range slices.Sorted(maps.Keys(wanted)) {
 		got, says := applied[k]
 		if k == boundary.KindPeerPod && !says {
 			continue // it has ended that watch
 		}
-		if got != wanted[k] && !s.gated(client, kindOfView(kube.Kind(k))) {
+		switch g := s.gateOf(client, kindOfView(kube.Kind(k))); {
+		case g.held || g.closed:
+		case got != wanted[k]:
 			out = append(out, fmt.Sprintf("%s: it has applied %s, written are %s", k, got, wanted[k]))
+		case delivered[kube.Kind(k)] < g.expired:
+			// The objects look the same if one was created and deleted meanwhile, but the client may have read that one.
+			out = append(out, fmt.Sprintf("%s: it has not watched again since its watch was closed", k))
 		}
 	}
 	return out
 }
 
-func (s *Server) gated(client string, k kube.Kind) bool {
+// gateOf returns a copy.
+func (s *Server) gateOf(client string, k kube.Kind) gate {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	g := s.client(client).gate(k)
-	return g.held || g.closed
+	return *s.client(client).gate(k)
 }

@@ -67,7 +67,9 @@ func (k *containers) call(m *machine, verb boundary.CNIVerb, s *sandbox, ips []n
 	if len(ips) > 0 {
 		m.adding.Lock() // nobody else is given the address that was asked for
 		defer m.adding.Unlock()
-		if err := m.request(ips); err != nil {
+		undo, err := m.request(ips)
+		defer undo()
+		if err != nil {
 			return boundary.CNIReply{Err: &boundary.CNIError{Code: boundary.CNIIPAMFailure, Msg: err.Error()}}
 		}
 	}
@@ -246,31 +248,34 @@ func resultOf(out []byte, ifname string) (*boundary.CNIResult, error) {
 	return got, nil
 }
 
-// request has the node's host-local give certain addresses next, by what it says it gave last.
-func (m *machine) request(ips []netip.Addr) error {
+// request makes the node's host-local allocate certain addresses next, by changing its record of the last allocation.
+// undo restores that record: as in the simulator, a fixed address does not change which addresses other Pods get.
+func (m *machine) request(ips []netip.Addr) (undo func(), err error) {
+	dir := filepath.Join(m.addressDir(), "towtank")
+	before := map[string][]byte{}
+	undo = func() {
+		for path, text := range before {
+			m.c.problem(os.WriteFile(path, text, 0o644))
+		}
+	}
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return undo, err
+	}
 	for _, ip := range ips {
 		at := slices.IndexFunc(m.podCIDRs, func(p netip.Prefix) bool { return p.Contains(ip) })
 		if at < 0 {
-			return fmt.Errorf("address %s is in none of the Pod networks of %s", ip, m.name)
+			return undo, fmt.Errorf("address %s is in none of the Pod networks of %s", ip, m.name)
 		}
-		given := filepath.Join(m.addressDir(), "towtank", strings.ReplaceAll(ip.String(), ":", "_"))
-		if _, err := os.Stat(given); err == nil {
-			return fmt.Errorf("address %s is given out", ip)
+		if _, err := os.Stat(filepath.Join(dir, strings.ReplaceAll(ip.String(), ":", "_"))); err == nil {
+			return undo, fmt.Errorf("address %s is given out", ip)
 		}
-		if err := lastGiven(m.addressDir(), at, ip.Prev()); err != nil {
-			return err
+		path := filepath.Join(dir, fmt.Sprintf("last_reserved_ip.%d", at))
+		before[path], _ = os.ReadFile(path) // to host-local, an empty file is the same as none
+		if err := os.WriteFile(path, []byte(ip.Prev().String()), 0o644); err != nil {
+			return undo, err
 		}
 	}
-	return nil
-}
-
-// lastGiven tells host-local which address of its n-th network it gave last.
-func lastGiven(dir string, n int, ip netip.Addr) error {
-	p := filepath.Join(dir, "towtank", fmt.Sprintf("last_reserved_ip.%d", n))
-	if err := os.MkdirAll(filepath.Dir(p), 0o755); err != nil {
-		return err
-	}
-	return os.WriteFile(p, []byte(ip.String()), 0o644)
+	return undo, nil
 }
 
 // pollEvery is how often a condition is looked at that nobody tells of.
