@@ -64,7 +64,7 @@ type Config struct {
 	// ToHost is the gateway port, and ToNodes the tunnel port; see UsePorts.
 	ToHost, ToNodes BridgePort
 	// Thresholds are for tests. No setting leads to them.
-	Thresholds Thresholds `json:"-"`
+	Thresholds Thresholds `json:"thresholds,omitzero"`
 }
 
 // Defaults fills what is not set.

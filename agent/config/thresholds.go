@@ -1,7 +1,7 @@
 package config
 
 // Thresholds lowers the sizes at which the agent changes its method, so that a test with three nodes reaches the code
-// for large clusters. Only the simulator sets them. A field that is 0 has its production value, which is a constant
+// for large clusters. Only scenarios set them. A field that is 0 has its production value, which is a constant
 // beside the code that uses it.
 type Thresholds struct {
 	GroupBits    int // of dp_hash that one group uses; at least 4, because Open vSwitch uses no fewer

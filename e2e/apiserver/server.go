@@ -30,6 +30,8 @@ type Config struct {
 	IPv4, IPv6 bool
 	// ServiceCIDRs are the networks of cluster IPs, as in kube.Config.
 	ServiceCIDRs []netip.Prefix
+	// NodePorts are the first and the last node port, as in kube.Config.
+	NodePorts [2]uint16
 	// Now is the clock; nil: time.Now.
 	Now func() time.Time
 	// History is how many writes of each kind a watch can go back to, at least 1; default 1,000. A watch from
@@ -106,7 +108,9 @@ func New(cfg Config) (*Server, error) {
 		clients: map[string]*client{}, byToken: map[string]*client{}, events: newEventStore(),
 	}
 	var err error
-	s.cluster, err = kube.New(kube.Config{Now: cfg.Now, IPv4: cfg.IPv4, IPv6: cfg.IPv6, ServiceCIDRs: cfg.ServiceCIDRs})
+	s.cluster, err = kube.New(kube.Config{
+		Now: cfg.Now, IPv4: cfg.IPv4, IPv6: cfg.IPv6, ServiceCIDRs: cfg.ServiceCIDRs, NodePorts: cfg.NodePorts,
+	})
 	if err != nil {
 		return nil, err
 	}

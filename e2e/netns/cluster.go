@@ -107,7 +107,8 @@ func (c *cluster) start() (err error) {
 		return err
 	}
 	c.api, err = apiserver.New(apiserver.Config{
-		IPv4: c.opts.IPv4(), IPv6: c.opts.IPv6(), ServiceCIDRs: c.opts.ServiceCIDRs, Kill: c.killed,
+		IPv4: c.opts.IPv4(), IPv6: c.opts.IPv6(), ServiceCIDRs: c.opts.ServiceCIDRs, NodePorts: c.opts.NodePorts,
+		Kill: c.killed,
 	})
 	if err != nil {
 		return err

@@ -148,6 +148,8 @@ func TestReasonsToSkip(t *testing.T) {
 		"nodes n1\n[!netns] advance 90s\n":                 "",
 		"nodes n1\nfail n1 switch mode=refuse\n":           "",
 		"nodes n1\nfail n1 api-status mode=conflict\n":     "",
+		"option onLink=192.0.2.0/24\nnodes n1\n":           "line 1: real nodes do not have the option onLink",
+		"option thresholds=standIns:2\nnodes n1\n":         "",
 		"nodes n1\nclock n1 skew=5s\n":                     "line 2: all nodes have the clock",
 		"network lan cidr=10.99.0.0/24 vlan=7\nnodes n1\n": "line 1: the kernel has no VLAN",
 	} {

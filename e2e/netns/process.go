@@ -14,6 +14,7 @@ import (
 	"towtank/agent/config"
 	"towtank/agent/shell/daemon"
 	"towtank/e2e/space"
+	agentsettings "towtank/internal/plugin/settings"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -105,7 +106,12 @@ func (m *machine) launchAgent() (started bool, err error) {
 	if required := opts.Encryption == config.EncryptionRequired; booted || !required {
 		m.c.wire.requires(m.name, demand{tunnels: required}) // otherwise settle says so, once the agent is ready
 	}
-	p, err := m.space.Start(nil, nil, &m.flowLog, append([]string{m.c.programs.agent, "--node", m.name,
+	thresholds, err := json.Marshal(opts.Thresholds)
+	if err != nil {
+		return false, fmt.Errorf("agent of %s: %w", m.name, err)
+	}
+	env := []string{agentsettings.ThresholdsVariable + "=" + string(thresholds)}
+	p, err := m.space.Start(env, nil, &m.flowLog, append([]string{m.c.programs.agent, "--node", m.name,
 		"--settings", conf, "--kubeconfig", kubeconfig, "--ovs-run-dir", m.ovs.Dir(), "--bridge", bridge,
 		"--cni-socket", m.socket(), "--status-socket", m.statusSocket(), "--state-dir", m.stateDir(),
 		"--address-dir", m.addressDir()}, m.c.programs.agentFlags...)...)

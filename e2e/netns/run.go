@@ -3,6 +3,7 @@
 package netns
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -17,22 +18,42 @@ import (
 	"towtank/sim/packet"
 )
 
-// maxAdvance is how much time a file may let pass: real nodes sleep. An emulated guest skips idle time.
-func maxAdvance() time.Duration {
+// Settings change which files the backend runs.
+type Settings struct {
+	// MaxAdvance is how much time all the advance steps of a file may take together, because real nodes sleep. 0 stands
+	// for a minute, and for 30 minutes in an emulated guest, which skips idle time.
+	MaxAdvance time.Duration
+}
+
+func (s Settings) maxAdvance() time.Duration {
 	if onKernel() {
-		return 30 * time.Minute
+		return cmp.Or(s.MaxAdvance, 30*time.Minute)
 	}
-	return time.Minute
+	return cmp.Or(s.MaxAdvance, time.Minute)
+}
+
+// supportedOptions are the scenario options that real nodes implement. A file that sets any other option is skipped, so
+// a new option is never ignored.
+var supportedOptions = []string{
+	"auditEvery", "clusterCIDRs", "datapath", "dirty", "encryption", "exceptCIDRs", "flowLog", "functions", "ip",
+	"loadBalancerMode", "maxEgressIPsPerNode", "memberRejoin", "memberTimeout", "membership", "minDomainTTL",
+	"networkPolicy", "nics", "nodePortAddresses", "nodePortRange", "openvswitch", "podCIDRSize", "proxyAll",
+	"proxyLoadBalancerIPs", "resolvers", "serviceCIDR", "skipServices", "thresholds", "traffic", "tunnel",
 }
 
 var swept sync.Once
 
 // Run runs a file as scenarios.Run does, on real nodes.
 func Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
+	return Settings{}.Run(f, opts, obs)
+}
+
+// Run is the function Run with these settings.
+func (s Settings) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
 	swept.Do(sweep)
 	opts.Backend = backend()
 	opts.Cannot = cannot
-	why, err := Unable(f)
+	why, err := s.unable(f)
 	if err == nil && why == "" {
 		why, err = vswitchd.TooOld(f.Options(opts.Backend))
 	}
@@ -88,7 +109,9 @@ func cannot(_ lang.Address, f scenarios.Flow) string {
 const maxSegment = 1430
 
 // Unable says why a file cannot run on real nodes, "" if it can.
-func Unable(f *lang.File) (string, error) {
+func Unable(f *lang.File) (string, error) { return Settings{}.unable(f) }
+
+func (s Settings) unable(f *lang.File) (string, error) {
 	list, err := f.Expand()
 	if err != nil {
 		return "", err
@@ -100,18 +123,25 @@ func Unable(f *lang.File) (string, error) {
 			continue
 		}
 		why := steps.Cannot(in.Step)
-		if _, ok := in.Step.(lang.Network); ok && !onKernel() {
-			why = "the kernel has no VLAN devices"
-		}
-		if s, ok := in.Step.(lang.Advance); ok {
-			if advance += s.Duration; advance > maxAdvance() {
-				why = fmt.Sprintf("more than %s pass in all advances of the file together, and real nodes sleep",
-					maxAdvance())
+		switch step := in.Step.(type) {
+		case lang.Option:
+			for _, setting := range step.Settings {
+				if !slices.Contains(supportedOptions, setting.Key) {
+					why = fmt.Sprintf("real nodes do not have the option %s", setting.Key)
+				}
 			}
-		}
-		if s, ok := in.Step.(lang.NodeUp); ok {
-			if i := slices.IndexFunc(s.IPs, func(a netip.Addr) bool { return !sim.InFirstSubnet(a) }); i >= 0 {
-				why = fmt.Sprintf("%s is in another subnet, and real nodes have no router", s.IPs[i])
+		case lang.Network:
+			if !onKernel() {
+				why = "the kernel has no VLAN devices"
+			}
+		case lang.Advance:
+			if advance += step.Duration; advance > s.maxAdvance() {
+				why = fmt.Sprintf("more than %s pass in all advances of the file together, and real nodes sleep "+
+					"(--max-advance)", s.maxAdvance())
+			}
+		case lang.NodeUp:
+			if i := slices.IndexFunc(step.IPs, func(a netip.Addr) bool { return !sim.InFirstSubnet(a) }); i >= 0 {
+				why = fmt.Sprintf("%s is in another subnet, and real nodes have no router", step.IPs[i])
 			}
 		}
 		if why != "" {

@@ -65,7 +65,7 @@ type Options struct {
 	Dirty bool
 	// Datapath is kernel or userspace; empty stands for that of the backend. The simulator has both.
 	Datapath string
-	// Thresholds lower the sizes at which agents change their method. Only the simulator has them.
+	// Thresholds lower the sizes at which agents change their method.
 	Thresholds config.Thresholds
 }
 

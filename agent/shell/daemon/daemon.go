@@ -71,6 +71,8 @@ type Options struct {
 	// Wrap, if set, puts something between the loop and its seams, and between events and the loop: tests have effects
 	// fail there. What it starts ends with ctx.
 	Wrap func(ctx context.Context, q *shell.Queue, s agent.Seams, handle func(any)) (agent.Seams, func(any))
+	// Thresholds are for tests, like Wrap.
+	Thresholds config.Thresholds
 	// Ready is called once what was on the node has been read and calls are taken. nil: nobody hears.
 	Ready func()
 }

@@ -37,7 +37,7 @@ func nodeConfig(ctx context.Context, o Options, lacks *shell.Lacks) (*config.Con
 			var c *config.Config
 			if c, err = configOf(o.Settings, node,
 				func(ip netip.Addr) (place, error) { return find(o.Netns, ip) }); err == nil {
-				c.ServiceCIDRs = cidrs
+				c.ServiceCIDRs, c.Thresholds = cidrs, o.Thresholds
 				return c, nil
 			}
 		} else if apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err) {

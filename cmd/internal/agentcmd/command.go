@@ -199,16 +199,18 @@ func run(ctx context.Context, f flags, inject Injector) error {
 	}
 	defer api.Close()
 	log := klog.Background()
-	var wrap Wrap
+	o := f.options()
 	if f.faults {
-		if wrap, err = inject(api.Config, log); err != nil {
+		if o.Thresholds, err = readThresholds(); err != nil {
+			return err
+		}
+		if o.Wrap, err = inject(api.Config, log); err != nil {
 			return err
 		}
 	}
-	o := f.options()
 	o.Node, o.Settings, o.Socket, o.StatusSocket, o.MetricsAddress = f.node, settings, f.socket, f.statusSocket,
 		f.metrics
-	o.Wrap, o.GossipPort, o.GossipKeys, o.CNIConfDir = wrap, f.gossipPort, f.keys, f.cniConfDir
+	o.GossipPort, o.GossipKeys, o.CNIConfDir = f.gossipPort, f.keys, f.cniConfDir
 	o.GossipKey, o.Kube, o.CRD, o.Dynamic, o.Recorder = key, api.Kube, api.CRD, api.Dynamic, api.Recorder
 	o.Ready = func() { log.Info("Ready for calls", "node", f.node, "socket", f.socket) }
 	return daemon.Run(ctx, o)

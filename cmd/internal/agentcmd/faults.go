@@ -4,6 +4,7 @@ package agentcmd
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"os"
 	"os/signal"
@@ -14,7 +15,9 @@ import (
 	"k8s.io/klog/v2"
 
 	"towtank/agent"
+	"towtank/agent/config"
 	"towtank/agent/shell"
+	"towtank/internal/plugin/settings"
 )
 
 // Wrap sits between the agent's loop and its node, see daemon.Options.
@@ -39,4 +42,14 @@ func execFaults(ctx context.Context) error {
 	path := filepath.Join(filepath.Dir(self), faultsProgram)
 	err = syscall.Exec(path, append([]string{path}, os.Args[1:]...), os.Environ())
 	return fmt.Errorf("--faults is for tests and needs %s (make build): %w", path, err)
+}
+
+// readThresholds returns the thresholds of the scenario that started this agent.
+func readThresholds() (t config.Thresholds, err error) {
+	if text := os.Getenv(settings.ThresholdsVariable); text != "" {
+		if err := json.Unmarshal([]byte(text), &t); err != nil {
+			return t, fmt.Errorf("%s: %w", settings.ThresholdsVariable, err)
+		}
+	}
+	return t, nil
 }

@@ -24,6 +24,9 @@ type backend struct {
 // backends are the backends by name. backend_linux.go adds the others.
 var backends = map[string]backend{"sim": {run: scenarios.Run}}
 
+// inRealTime reports whether a backend runs real nodes, and not the simulator with its virtual clock.
+func inRealTime(backend string) bool { return backend != "sim" && backend != "ovsdummy" }
+
 // silentAtExit keeps a backend from reporting results once a signal ends the process. Steps then fail because
 // everything is being taken down.
 func silentAtExit(run runFunc) runFunc {

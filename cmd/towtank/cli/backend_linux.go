@@ -21,10 +21,15 @@ import (
 func init() {
 	maps.Copy(backends, map[string]backend{
 		"ovsdummy": {run: silentAtExit(ovsdummy.Run), unable: vswitchd.Available},
-		"netns":    {run: silentAtExit(netns.Run), unable: netnsUnable},
+		"netns":    inNamespaces(netns.Settings{}),
 		"cluster":  inCluster(incluster.Settings{}),
 		"kernel":   inGuests(&guest.Backend{System: guest.Default, Log: os.Stderr}),
 	})
+}
+
+// inNamespaces is the backend whose nodes are network namespaces.
+func inNamespaces(s netns.Settings) backend {
+	return backend{run: silentAtExit(s.Run), unable: netnsUnable}
 }
 
 // inGuests is the backend of the kernel's datapath.
@@ -47,6 +52,7 @@ func netnsUnable() error {
 type backendOptions struct {
 	cluster incluster.Settings
 	system  guest.System
+	netns   netns.Settings
 }
 
 func (o *backendOptions) flags(f *pflag.FlagSet) {
@@ -54,6 +60,8 @@ func (o *backendOptions) flags(f *pflag.FlagSet) {
 	f.StringVar(&o.cluster.Image, "image", "", "`image` of the Pods for --backend cluster (default: the agents')")
 	f.StringVar(&o.cluster.Free, "free-addresses", "",
 		"range `FIRST-LAST` of unused addresses in the nodes' network, for Egresses with --backend cluster")
+	f.DurationVar(&o.netns.MaxAdvance, "max-advance", 0,
+		"skip files whose advance steps take longer than this `time` in total, with --backend netns (default 1m)")
 	f.StringVar(&o.system.Linux, "linux", "", "the `version` of Linux for --backend kernel: "+
 		choices(guest.Linuxes(), guest.Default.Linux))
 	f.StringVar(&o.system.OpenVSwitch, "openvswitch", "", "the `version` of Open vSwitch for --backend kernel: "+
@@ -71,6 +79,12 @@ func (o *backendOptions) backend(t *terminal, name string) (b backend, end func(
 		return b, nil, wrongf("--kubeconfig, --image and --free-addresses are for --backend cluster, found %s", name)
 	case name != "kernel" && s != (guest.System{}):
 		return b, nil, wrongf("--linux and --openvswitch are for --backend kernel, found %s", name)
+	case name != "netns" && o.netns != (netns.Settings{}):
+		return b, nil, wrongf("--max-advance is for --backend netns, found %s", name)
+	case o.netns.MaxAdvance < 0:
+		return b, nil, wrongf("--max-advance: found %s, allowed: a positive time, such as 10m", o.netns.MaxAdvance)
+	case name == "netns":
+		return inNamespaces(o.netns), func() {}, nil
 	case name == "cluster":
 		return inCluster(o.cluster), func() {}, nil
 	case name == "kernel":

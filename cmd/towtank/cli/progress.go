@@ -15,7 +15,7 @@ import (
 type progress struct {
 	mu      sync.Mutex
 	w       io.Writer // nil: not a terminal
-	ends    io.Writer // if set, it gets a line for each file that ends: for backends on which one takes minutes
+	ends    io.Writer // if set, it gets a line for each file that ends: for backends on which a run takes minutes
 	files   int
 	done    int
 	began   time.Time

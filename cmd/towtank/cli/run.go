@@ -153,6 +153,9 @@ func (t *terminal) run(o *runOptions, args []string) error {
 	if o.events != "" && sameFile(o.events, paths[0]) {
 		return wrongf("--events: %s is the scenario itself, and would be overwritten", o.events)
 	}
+	if o.events != "" && inRealTime(o.backend) {
+		fmt.Fprintf(t.err, "--events: the backend %s has no event log, so %s will be empty\n", o.backend, o.events)
+	}
 	if o.pcap != "" && (len(paths) != 1 || o.backend != "sim") {
 		return wrongf("--pcap: want one scenario file and the backend sim, found %d and %s", len(paths), o.backend)
 	}
@@ -169,7 +172,7 @@ func (t *terminal) run(o *runOptions, args []string) error {
 	}
 	started := time.Now()
 	p := newProgress(t, len(paths))
-	if o.backend == "kernel" && len(paths) > 1 {
+	if len(paths) > 1 && (o.backend == "kernel" || inRealTime(o.backend) && !t.live) {
 		p.ends = t.err
 	}
 	work := make(chan int)
