@@ -446,7 +446,7 @@ spec:
       - {operator: Exists}
       containers:
       - name: ovsdb
-        image: towtank-ovs:0.3.0
+        image: towtank-ovs:0.4.0
         imagePullPolicy: IfNotPresent
         args: [db]
         livenessProbe:
@@ -462,7 +462,7 @@ spec:
         - {name: run, mountPath: /run/openvswitch}
         - {name: db, mountPath: /var/lib/openvswitch}
       - name: ovs-vswitchd
-        image: towtank-ovs:0.3.0
+        image: towtank-ovs:0.4.0
         imagePullPolicy: IfNotPresent
         args: [switch]
         env:
@@ -602,7 +602,7 @@ spec:
       - {operator: Exists}
       initContainers:
       - name: install-cni
-        image: towtank:0.3.0
+        image: towtank:0.4.0
         imagePullPolicy: IfNotPresent
         command: [/bin/sh, -ec]
         args:
@@ -644,7 +644,7 @@ spec:
         - {name: ovs-run, mountPath: /run/openvswitch}
       containers:
       - name: agent
-        image: towtank:0.3.0
+        image: towtank:0.4.0
         imagePullPolicy: IfNotPresent
         command: [towtank-agent]
         args:
@@ -965,7 +965,7 @@ spec:
                 matchLabels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}
       containers:
       - name: controller
-        image: towtank:0.3.0
+        image: towtank:0.4.0
         imagePullPolicy: IfNotPresent
         command: [towtank-controller]
         args:

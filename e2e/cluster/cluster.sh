@@ -6,7 +6,7 @@
 #   sudo OVS=pod make cluster  with Open vSwitch in Pods, as deploy/ovs.yaml has it; else each node has one of its own
 #   sudo NETWORK=reference make cluster     with kube-proxy and Debian's CNI plugins instead of Towtank
 #   sudo make cluster KUBERNETES=/opt/kubernetes/bin     with these programs, and not with compiled ones
-#   sudo make cluster RELEASE=3c1e34c       by the manifests of that commit, and not by the chart
+#   sudo make cluster RELEASE=efb23363      with the chart and the image of that commit (0.2.0 or later)
 #
 #   ┌ towtank-control ──────────────────────────────┐     ┌ towtank-outside ──────────────────────┐
 #   │ etcd, API server, controllers, scheduler      ├─────┤ 192.168.77.200: a host that tells who │
@@ -236,14 +236,15 @@ renew() {
 }
 
 install_network() {
+  local chart=("$cache"/dist/towtank-*.tgz)
+  [ -z "${RELEASE:-}" ] || chart=("$cache/release/deploy/chart")
   local helm=(ip netns exec towtank-control helm "--kubeconfig=$state/admin.kubeconfig" install towtank
-    "$cache"/dist/towtank-*.tgz -n kube-system -f "$here/values.yaml")
-  case $NETWORK-$OVS-${RELEASE:+release} in
+    "${chart[@]}" -n kube-system -f "$here/values.yaml")
+  case $NETWORK-$OVS in
   reference-*) ;;
-  *-release) "${kubectl[@]}" apply -k "$cache/release/e2e/cluster" ;;
-  *-node-) "${helm[@]}" ;;
+  *-node) "${helm[@]}" ;;
   # In userspace it makes no tunnels over a link of the kernel's.
-  *-pod-) "${helm[@]}" --set ovs.enabled=true,ovs.datapath=netdev,settings.trafficMode=noEncap ;;
+  *-pod) "${helm[@]}" --set ovs.enabled=true,ovs.datapath=netdev,settings.trafficMode=noEncap ;;
   esac >/dev/null
   "${kubectl[@]}" apply -f "$here/coredns.yaml" >/dev/null
 }

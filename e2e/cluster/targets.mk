@@ -38,10 +38,11 @@ cluster-uninstall: helm ## Uninstall Towtank as documented, and check that the n
 CACHE = $(or $(TOWTANK_CACHE),/var/cache/towtank)
 KUBEADM = env PATH="$(KUBERNETES)$(if $(KUBERNETES),:)$$PATH:$(CACHE)/conda/bin"
 cluster-kubeadm: kubeadm-parts ## Install, test, upgrade and uninstall the chart on kubeadm, in virtual machines
-	$(KUBEADM) $(GO) test -count=1 -timeout 3h -v -exec "$(CURDIR)/bin/with-kubeadm -source $(CURDIR)" ./e2e/kubeadm
+	$(KUBEADM) $(GO) test -count=1 -timeout 3h -v \
+		-exec "$(CURDIR)/bin/with-kubeadm -source $(CURDIR) -release $(RELEASED)" ./e2e/kubeadm
 
 cluster-kubeadm-shell: kubeadm-parts ## Start that cluster without Towtank, and a shell beside it
-	$(KUBEADM) bin/with-kubeadm bash
+	$(KUBEADM) bin/with-kubeadm -release $(RELEASED) bash
 
 kubeadm-parts: kernel-tools
 	$(KUBEADM) $(MAKE) dist DIST="-platforms linux/amd64 -cache $(CACHE)/layers"

@@ -60,7 +60,7 @@ type cluster struct {
 func main() {
 	log.SetFlags(log.Ltime)
 	source := flag.String("source", ".", "the `directory` of the checkout, in which make dist has run")
-	release := flag.String("release", "72f57327", "the `commit` of the earlier release")
+	release := flag.String("release", "", "the `commit` of the earlier release (the Makefile's RELEASED)")
 	flag.Parse()
 	err := run(*source, *release, flag.Args())
 	cleanup.Run()

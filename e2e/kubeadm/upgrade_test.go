@@ -25,9 +25,7 @@ func (o *operator) upgrade() {
 	charts, _ := filepath.Glob(filepath.Join(os.Getenv(releaseVariable), "towtank-*.tgz"))
 	o.Expect(charts).To(HaveLen(1))
 	o.useNftables() // so that this step can run alone
-	// The earlier chart does not find Debian's directory by itself.
-	o.run("helm install towtank %s -n kube-system --set cni.binDir=/usr/lib/cni --wait --timeout %s",
-		charts[0], patience)
+	o.run("helm install towtank %s -n kube-system --wait --timeout %s", charts[0], patience)
 	const (
 		pods   = "kubectl -n kube-system get pods -l app.kubernetes.io/component=%s -o jsonpath={%s}"
 		images = "..status.containerStatuses[*].image"
@@ -62,7 +60,6 @@ func (o *operator) upgrade() {
 	})
 	const checksum = "sha256sum /usr/lib/cni/towtank-cni"
 	plugin, began := o.on(nodes[0], checksum), time.Now()
-	// With the default values, the new chart has to find Debian's directory by itself.
 	o.run("helm upgrade towtank %s -n kube-system --reset-values --wait --timeout %s", chart, patience)
 	// Helm 3 does not wait for the last Pod of a DaemonSet.
 	o.run("kubectl -n kube-system rollout status daemonset/towtank-agent --timeout=%s", patience)

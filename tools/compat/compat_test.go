@@ -104,3 +104,17 @@ func TestRecordsMayGainKeysOnly(t *testing.T) {
 		}
 	}
 }
+
+// The upgrade tests and CI's list of changed scenarios start from RELEASED, so it must not fall behind.
+func TestLastReleaseIsNamedEverywhere(t *testing.T) {
+	last := releases[len(releases)-1].commit
+	for file, want := range map[string]string{
+		"Makefile":              "\nRELEASED = " + last + "\n",
+		"docs/compatibility.md": "| " + last + " |",
+	} {
+		text, err := os.ReadFile("../../" + file)
+		if err != nil || !strings.Contains(string(text), want) {
+			t.Errorf("%s lacks %q (error %v)", file, want, err)
+		}
+	}
+}

@@ -19,6 +19,7 @@ var releases = []release{
 	{commit: "4fbce76", goAPILost: true, upgrade: gnostic},
 	{commit: "3c1e34c", upgrade: gnostic},
 	{commit: "72f57327"},
+	{commit: "efb23363"},
 }
 
 // gnostic is imported by most of client-go. The first releases have version 0.7.0.

@@ -67,7 +67,6 @@ func TestTableSaysWhatIsWorse(t *testing.T) {
 	for _, row := range []string{
 		"- `agents`: " + agents + "\n",
 		"| agents | pod | kube-proxy | 3000 | 100 | 600 | 20 | 1.01 |\n" +
-			"| agents | pod | Towtank | 3000 | 145 | 600 | 30 | 1.50 |\n" +
 			"| agents | egress | Towtank | 3000 | 201 | 600 | 40 | 2.01 |\n",
 		"| reboot | until its Pod answers again | 19 s | 20 s |\n" + kept[1] +
 			"| crowd | until 180 Pods are ready | 60 s | 90 s |\n" +
@@ -84,18 +83,40 @@ func TestTableSaysWhatIsWorse(t *testing.T) {
 		crowd + ", until 180 Pods are ready: 90 s, 60 s",
 		"1,000 Pods are created and deleted, 20 at a time, more open: 11 files, –",
 	}
-	if got := strings.Join(worse, "\n"); got != strings.Join(want, "\n") {
+	var texts []string
+	for _, f := range worse {
+		texts = append(texts, f.text)
+	}
+	if got := strings.Join(texts, "\n"); got != strings.Join(want, "\n") {
 		t.Errorf("worse:\n%s\nwant:\n%s", got, strings.Join(want, "\n"))
 	}
 }
 
 // A run of no day leaves the page in the repository as it is.
 func TestPageIsKept(t *testing.T) {
-	old, err := os.ReadFile("../../../docs/plugin/bad-days.md")
+	old, err := os.ReadFile("../../../docs/reference/bad-days.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if text, _ := table([2]network{}, string(old)); text != string(old) {
-		t.Errorf("docs/plugin/bad-days.md would become\n%s", text)
+		t.Errorf("docs/reference/bad-days.md would become\n%s", text)
+	}
+}
+
+func TestOnlyNewFailuresFail(t *testing.T) {
+	old := failure{limit{"churn", lossLimit}, 1.2, "as always"}
+	var out strings.Builder
+	if err := judge(&out, []failure{old}); err != nil || !strings.Contains(out.String(), old.text) {
+		t.Errorf("a known failure: error %v, output %q", err, &out)
+	}
+	for _, f := range []failure{
+		{limit{"agents", lossLimit}, 0.1, "another day"},
+		{limit{"crowd", lossLimit}, 0.1, "another limit of a known day"},
+		{limit{"churn", lossLimit}, 60, "far more than is known"},
+	} {
+		err := judge(&out, []failure{old, f})
+		if err == nil || !strings.Contains(err.Error(), f.text) || strings.Contains(err.Error(), old.text) {
+			t.Errorf("%s: error %v", f.text, err)
+		}
 	}
 }

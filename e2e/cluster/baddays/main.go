@@ -58,10 +58,7 @@ func run(args []string) error {
 		if err := os.WriteFile(args[2], []byte(text), 0o644); err != nil {
 			return err
 		}
-		if len(worse) > 0 {
-			return fmt.Errorf("worse than with kube-proxy:\n  %s", strings.Join(worse, "\n  "))
-		}
-		return nil
+		return judge(os.Stdout, worse)
 	}
 	return errors.New("usage: baddays serve NAME | ask DIRECTORY STREAM=TO … | table DIRECTORY LIST.md")
 }

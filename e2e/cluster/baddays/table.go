@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -139,6 +140,22 @@ func earlier(old, day string) (streams, measured string) {
 	return rows(lost), rows(more)
 }
 
+// worstStream returns the stream that lost the most on a day, and among those the one with the longest gap.
+func (n *network) worstStream(day string) (worst string) {
+	most := loss{lost: -1}
+	for _, s := range streams {
+		sum, ran := loss{}, false
+		for _, k := range kinds {
+			l, found := n.lost[day+" "+s.name+" "+k.name]
+			sum.lost, sum.silent, ran = sum.lost+l.lost, max(sum.silent, l.silent), ran || found
+		}
+		if ran && cmp.Or(cmp.Compare(sum.lost, most.lost), cmp.Compare(sum.silent, most.silent)) > 0 {
+			worst, most = s.name, sum
+		}
+	}
+	return worst
+}
+
 // row is what a stream sent and lost on a day with this network, "" if that was not run.
 func (n *network) row(day, stream, title string) string {
 	cells := []string{day, stream, title}
@@ -160,7 +177,7 @@ func (n *network) row(day, stream, title string) string {
 
 // table writes the list, and names what was worse with Towtank than with the reference. Days that were not run here
 // keep what the list had.
-func table(both [2]network, old string) (text string, worse []string) {
+func table(both [2]network, old string) (text string, worse []failure) {
 	var b strings.Builder
 	b.WriteString(head)
 	for _, day := range days {
@@ -170,10 +187,10 @@ func table(both [2]network, old string) (text string, worse []string) {
 	reference, towtank := both[0], both[1]
 	for _, day := range days {
 		began := b.Len()
+		for i := range both {
+			b.WriteString(both[i].row(day.name, both[i].worstStream(day.name), titles[i]))
+		}
 		for _, s := range streams {
-			for i := range both {
-				b.WriteString(both[i].row(day.name, s.name, titles[i]))
-			}
 			for _, k := range kinds {
 				key := day.name + " " + s.name + " " + k.name
 				_, compared := reference.lost[key]
@@ -184,8 +201,9 @@ func table(both [2]network, old string) (text string, worse []string) {
 					allowed, than = alone*k.second, fmt.Sprintf("at most %d", alone*k.second)
 				}
 				if ran && now.lost > allowed {
-					worse = append(worse,
-						fmt.Sprintf("%s, %s: %d %s lost, %s", day.what, s.what, now.lost, k.name, than))
+					seconds := float64(now.lost) / float64(k.second)
+					text := fmt.Sprintf("%s, %s: %d %s lost, %s", day.what, s.what, now.lost, k.name, than)
+					worse = append(worse, failure{limit{day.name, lossLimit}, seconds, text})
 				}
 			}
 		}
@@ -208,8 +226,8 @@ func table(both [2]network, old string) (text string, worse []string) {
 			base := max(was.value, 0)
 			// What the agent uses must not grow, whether or not kube-proxy was measured.
 			if ran && (compared || now.unit != "s") && now.value > base+base/noisePart+noise[now.unit] {
-				worse = append(worse,
-					fmt.Sprintf("%s, %s: %s, %s", day.what, what, value(now, true), value(was, compared)))
+				text := fmt.Sprintf("%s, %s: %s, %s", day.what, what, value(now, true), value(was, compared))
+				worse = append(worse, failure{limit{day.name, what}, now.value, text})
 			}
 		}
 		if b.Len() == began {
@@ -262,7 +280,8 @@ The command fails if Towtank exceeds either of two limits:
 - **[Recovery and resources](#recovery-and-resources).** Towtank may need 1.25 times as much as kube-proxy, plus 5 s,
   24 MiB or 10 open files.
 
-On two cores, Towtank exceeds a limit on three days:
+On two cores, Towtank exceeds a limit on three days. The command reports these known failures, and fails on them only
+if they exceed the bounds in ´e2e/cluster/baddays/known.go´:
 
 - The day ´crowd´ stays within the limit for loss, but its Pods take too long to start and to be deleted. The day
   ´churn´ loses too much traffic. Both days saturate the cores. Open vSwitch in userspace uses a third of the CPU time,
@@ -285,6 +304,7 @@ of the API server's certificate, the agent keeps its connections but cannot open
 There are four streams: ´pod´ (Pod to Pod), ´service´ (Pod to Service), ´nodeport´ (outside to NodePort) and ´egress´
 (Pod to outside, through an Egress IP). Each stream sends 100 UDP packets and opens 20 TCP connections per second. A
 packet or connection is lost if it gets no reply within a second. The gap is the longest time between two replies.
+The table has the stream that lost the most on each day.
 
 | day | stream | network | UDP sent | UDP lost | TCP opened | TCP lost | gap (s) |
 |---|---|---|---|---|---|---|---|

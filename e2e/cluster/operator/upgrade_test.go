@@ -17,8 +17,8 @@ import (
 	"towtank/internal/ground/version"
 )
 
-// The chart takes over what the manifests of the last release made. Meanwhile a Pod dials a Pod, a Service and, by an
-// Egress, the outside, and the outside dials a node port. No new connection is lost, and no open one.
+// Helm upgrades the last release. Meanwhile a Pod dials a Pod, a Service and, by an Egress, the outside, and the
+// outside dials a node port. No new connection is lost, and no open one.
 func TestUpgrade(t *testing.T) {
 	c := shop(t, "web")
 	images := "kubectl -n kube-system get pods -l app.kubernetes.io/name=towtank -o jsonpath={..containers[*].image}"
@@ -62,8 +62,8 @@ func TestUpgrade(t *testing.T) {
 	end := sync.OnceFunc(func() { close(stop); all.Wait() })
 	defer end()
 
-	c.run("helm upgrade --install towtank " + cache + "/dist/towtank-" + version.Release + ".tgz -n kube-system " +
-		"-f ../values.yaml --take-ownership $(helm version --short | grep -q ^v3 || echo --force-conflicts)")
+	c.run("helm upgrade towtank " + cache + "/dist/towtank-" + version.Release + ".tgz -n kube-system " +
+		"-f ../values.yaml")
 	c.run("kubectl -n kube-system rollout status --timeout=5m daemonset/towtank-agent deployment/towtank-controller")
 	c.Eventually(c.run, 2*time.Minute, time.Second).WithArguments(images).
 		Should(MatchRegexp(`^(%s ?)+$`, version.Image))
