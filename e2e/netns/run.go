@@ -71,6 +71,9 @@ func (s Settings) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observ
 		return scenarios.End{File: f.Name, Backend: opts.Backend, Outcome: scenarios.Fail},
 			fmt.Errorf("%w: %w", scenarios.ErrTank, err)
 	}
+	if opts.Live == nil { // a Go test may hold several clusters open, and would wait for itself
+		defer admit()()
+	}
 	var c *cluster
 	opts.NewTank = func(o lang.Options, _ func([]check.Result)) (t scenarios.Tank, err error) {
 		c, err = newCluster(o, p)
