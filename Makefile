@@ -11,8 +11,11 @@ GO ?= go
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
 HELM = helm.sh/helm/v4/cmd/helm@v4.3.2
 
-# The last release. Scripts that it has are left out of lint-scripts.
-RELEASED = 3c1e34c
+# The last release. The upgrade tests start from it, and test-changed runs the scenarios that differ from it.
+RELEASED = efb23363
+
+# The scripts of this commit are older than lint-scripts, and are left out of it.
+LINT_BASELINE = 3c1e34c
 
 # Separate Go modules: upstream's policy tests, kube-proxy, the examples, and the packaging tool.
 SUITES = e2e/cyclonus e2e/kubeproxy e2e/cluster/policyapi examples tools/dist
@@ -26,6 +29,7 @@ FRESH := $(shell echo $$(($$(date +%s) / 3600)))
 .PHONY: cyclonus cyclonus-core race readme test-page test-serve conformance-serve test-chart crds compat compat-source
 .PHONY: compat-programs test-ovs test-nodes e2e e2e-core e2e-kernel test-kernel fidelity fuzz-real behaviours
 .PHONY: test-encryption kube-proxy kube-proxy-old soak-kube-proxy test-resolvers
+.PHONY: test-changed race-core release-check
 .PHONY: kernel-tools bench bench-real bench-kernel dist push test-dist manifests helm
 
 ##@ Build and run
@@ -80,8 +84,8 @@ lint: ## Run gofmt, vet, staticcheck and the determinism analyzer
 	@out=$$($(GO) run ./cmd/towtank fmt --check scenarios/) || { echo "towtank fmt -w would change:"; echo "$$out"; exit 1; }
 
 new = $(shell git ls-files --cached --others --exclude-standard $(1) \
-	| grep -vxF "$$(git ls-tree -r --name-only $(RELEASED))")
-lint-scripts: ## Run shellcheck and eslint on scripts newer than RELEASED (needs npm)
+	| grep -vxF "$$(git ls-tree -r --name-only $(LINT_BASELINE))")
+lint-scripts: ## Run shellcheck and eslint on scripts newer than LINT_BASELINE (needs npm)
 	shellcheck .ci/run $(call new,'*.sh')
 	cd .ci/eslint && npm ci --no-audit --no-fund --silent
 	.ci/eslint/node_modules/.bin/eslint --max-warnings 0 -c .ci/eslint/eslint.config.mjs \
@@ -138,6 +142,10 @@ race: ## Run the race detector on packages that use goroutines
 	$(GO) test -race ./scenarios/fuzz -run SameHash
 	$(GO) test -race -skip ^TestGossip ./cmd/... ./agent/shell/... ./deploy \
 		./e2e/apiserver ./e2e/faults ./internal/serve/join ./sim/kube/clients ./sim/fabric ./scenarios/spec ./datapath/...
+
+race-core: ## Run it only on the agent's shell and the drivers, which have the most goroutines
+	CGO_ENABLED=1 $(GO) test -race -short -skip ^TestGossip ./agent/shell ./datapath/jsonrpc ./datapath/linux \
+		./datapath/ovs ./datapath/ovsdb/database ./datapath/stream
 
 ##@ Test tools, docs and compatibility
 
@@ -200,17 +208,31 @@ COREDNS ?= coredns
 test-resolvers: build ## Test domainNames with real resolvers and CoreDNS (needs dig, and COREDNS)
 	TOWTANK_PROGRAMS=$(CURDIR)/bin TOWTANK_COREDNS=$(COREDNS) $(GO) test -count=1 -v -run RealResolvers ./e2e/netns
 
-e2e: ## Run all scenarios and suites with network namespaces as nodes
-	@bash e2e/run.sh all
+# LONG=1 also runs the files that sleep for over a minute. JOBS is the number of files that run at once.
+e2e: ## Run the suites and all scenarios with network namespaces as nodes
+	@bash e2e/run.sh $(if $(LONG),-long) $(if $(JOBS),-jobs $(JOBS)) -junit $(or $(JUNIT),bin/e2e.xml)
 
-e2e-core: ## Run only the scenarios in e2e/core.txt that way
-	@bash e2e/run.sh core
+e2e-core: ## Run only the specs with the label core, and the scenarios in e2e/core.txt, that way
+	@bash e2e/run.sh $(if $(JOBS),-jobs $(JOBS)) -core $(shell grep ^scenarios e2e/core.txt)
+
+# The first file keeps the list from being empty.
+CHANGED = $(sort scenarios/tour/first.scenario \
+	$(shell git diff --name-only --diff-filter=d $(RELEASED) -- 'scenarios/*.scenario' ':!*/testdata/*') \
+	$(shell git ls-files --others --exclude-standard 'scenarios/*.scenario' ':!*/testdata/*'))
+test-changed: build ## Run the scenarios that differ from the last release: with five seeds, and on netns
+	git cat-file -e $(RELEASED)
+	for seed in 1 2 3 4 5; do bin/towtank run --seed $$seed $(CHANGED) || exit; done
+	bin/towtank run --backend netns --max-advance 5m --jobs $$((4 * $$(nproc))) $(CHANGED)
+
+# Guests have the Open vSwitch of the image.
+OPENVSWITCH ?= 3.5
+GUEST = -exec "$(CURDIR)/bin/exec -openvswitch $(OPENVSWITCH)"
 
 # It runs the files named in LIST, or SCENARIOS. KERNEL takes more flags for towtank run:
 # make e2e-kernel LIST=e2e/kernel.txt KERNEL="--linux 5.10 --jobs 1"
 LIST ?= e2e/core.txt
 e2e-kernel: build kernel-tools ## Run scenarios on the kernel datapath, in virtual machines
-	bin/towtank run --backend kernel $(KERNEL) \
+	bin/towtank run --backend kernel --openvswitch $(OPENVSWITCH) $(KERNEL) \
 		$(if $(filter file,$(origin SCENARIOS)),$(shell grep ^scenarios $(LIST)),$(SCENARIOS))
 
 test-kernel: ## Run five scenarios that way: switch restarts, direct server return, records and encryption
@@ -221,7 +243,7 @@ test-kernel: ## Run five scenarios that way: switch restarts, direct server retu
 test-encryption: build kernel-tools ## Test WireGuard that way: the driver, a capture of the wire, and the rollout
 	$(GO) build -o bin/ ./internal/real/guest/exec
 	TOWTANK_PROGRAMS=$(CURDIR)/bin $(GO) test -count=1 -p 1 -timeout 1h \
-		-run 'AllowedIPs|EncryptionOnTheWire|LongestDenied' -exec $(CURDIR)/bin/exec ./datapath/linux ./e2e/netns
+		-run 'AllowedIPs|EncryptionOnTheWire|LongestDenied' $(GUEST) ./datapath/linux ./e2e/netns
 	$(MAKE) e2e-kernel KERNEL="--jobs 1" SCENARIOS="$(shell grep ^scenarios/encryption e2e/kernel.txt)"
 
 # It tests PIPELINES random pipelines with 100 packets each, and HOSTS random hosts with 60 packets and 10 connections
@@ -268,9 +290,14 @@ bench-real: build ## Compare the agent with kube-proxy and other baselines (root
 
 bench-kernel: build kernel-tools ## Compare a Service on the kernel datapath with a plain DNAT rule (root)
 	$(GO) build -o bin/ ./internal/real/guest/exec
-	TOWTANK_PROGRAMS=$(CURDIR)/bin $(BENCH) Datapath -benchtime 3x -exec $(CURDIR)/bin/exec ./e2e/netns
+	TOWTANK_PROGRAMS=$(CURDIR)/bin $(BENCH) Datapath -benchtime 3x $(GUEST) ./e2e/netns
 
 ##@ Release
+
+# RELEASE_CHECK="-only soak,museum" repeats some targets, and "-fresh" forgets earlier results.
+release-check: ## Run all long tests, or those that have not passed yet, and print a table (root)
+	$(GO) build -o bin/tools/ ./tools/releasecheck
+	@bin/tools/releasecheck $(RELEASE_CHECK)
 
 # The images need mmdebstrap. To build less: DIST="-parts cli -platforms linux/amd64"
 DIST_TOOL = $(GO) build -C tools/dist -o ../../bin/tools/ . && bin/tools/dist

@@ -1,0 +1,80 @@
+//go:build linux
+
+// Command e2e is make e2e: it runs the Ginkgo suites, the scenario files and the tests of whole nodes on the backend
+// netns. It shows their progress, and ends with one summary. It runs in the root of a checkout, with the programs in
+// bin/.
+//
+//	e2e [-long] [-jobs N] [-junit FILE] [-core] [SCENARIO...]
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"os"
+	"os/signal"
+	"runtime"
+	"syscall"
+	"time"
+)
+
+// jobsPerProcessor is high because a scenario waits for nine tenths of its time. The backend starts fewer while the
+// processors are busy.
+const jobsPerProcessor = 8
+
+type options struct {
+	long, core bool
+	jobs       int
+	junit      string
+	scenarios  []string
+}
+
+func main() {
+	var o options
+	flag.BoolVar(&o.long, "long", false, "also run the files that sleep for over a minute")
+	flag.BoolVar(&o.core, "core", false, "run only the specs with the label core, and no tests of whole nodes")
+	flag.IntVar(&o.jobs, "jobs", jobsPerProcessor*runtime.GOMAXPROCS(0), "how many files to run at once, at most")
+	flag.StringVar(&o.junit, "junit", "", "write all results to this `file` as JUnit XML")
+	flag.Parse()
+	if o.scenarios = flag.Args(); len(o.scenarios) == 0 {
+		o.scenarios = []string{"scenarios/"}
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	passed, err := run(ctx, o)
+	stop()
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "e2e:", err)
+	}
+	if err != nil || !passed {
+		os.Exit(1)
+	}
+}
+
+func run(ctx context.Context, o options) (passed bool, err error) {
+	if err := writeJUnit(o.junit, nil); err != nil { // an interrupted run must not leave the results of the last one
+		return false, err
+	}
+	dir, err := os.MkdirTemp("", "towtank-e2e-")
+	if err != nil {
+		return false, err
+	}
+	defer os.RemoveAll(dir)
+	var results []result
+	for _, p := range parts(o, dir) {
+		fmt.Printf("e2e: running the %s\n", p.name)
+		began := time.Now()
+		suites, err := p.run(ctx)
+		if ctx.Err() != nil {
+			return false, context.Cause(ctx)
+		}
+		results = append(results, resultOf(p.name, suites, err, time.Since(began)))
+	}
+	passed = summarize(os.Stdout, results)
+	if err := writeJUnit(o.junit, results); err != nil {
+		return false, err
+	}
+	if o.junit != "" {
+		fmt.Println("JUnit:", o.junit)
+	}
+	return passed, nil
+}
