@@ -1,9 +1,11 @@
 package scenarios
 
 import (
+	"net/netip"
 	"slices"
 
 	"towtank/scenarios/lang"
+	"towtank/scenarios/reason"
 	"towtank/sim/kube"
 )
 
@@ -21,3 +23,28 @@ func (l *Live) API(f func(*kube.Cluster)) { l.r.tank.API(f) }
 
 // End does what the end of a file does, and tells the observer what is left over.
 func (l *Live) End() error { return l.r.end() }
+
+// Machines returns the nodes and the external hosts.
+func (l *Live) Machines() []Machine { return slices.Concat(l.r.tank.Nodes(), l.r.tank.Externals()) }
+
+// Holders returns the nodes that are up and have an address.
+func (l *Live) Holders(ip netip.Addr) []string { return l.r.tank.Holders(ip) }
+
+// Addresses returns what an address of the language stands for at this moment.
+func (l *Live) Addresses(a lang.Address) ([]netip.Addr, error) { return l.r.addresses(a) }
+
+// Denial returns what the policies in the API say about the connection of a probe. It sends nothing.
+func (l *Live) Denial(p lang.Probe) (d reason.Denial, err error) {
+	f, err := l.r.flow(p.From, p.To, p.Flow)
+	if err != nil {
+		return d, err
+	}
+	x := l.r.connectionOf(p.From, p.To, f, nil)
+	l.API(func(k *kube.Cluster) {
+		d = reason.Cluster{Objects: k, NetworkPolicy: l.r.lopts.NetworkPolicy}.Denial(x, l.r.names.received.Maybe)
+	})
+	return d, nil
+}
+
+// Report returns what the tank says of its run so far.
+func (l *Live) Report() Report { return l.r.tank.Report() }

@@ -41,7 +41,7 @@ type Step struct {
 	Trace   []TraceLine
 	// ModelFailed is set if the step failed because a model met something that it does not implement.
 	ModelFailed bool
-	// Partly is set if a probe failed at some of the endpoints that its connection can be sent to, but not at all.
+	// Partly is set if only some of a step's connections failed, or of the endpoints that they can be sent to.
 	Partly bool
 }
 

@@ -202,6 +202,7 @@ func (r *Runner) judge(s *Step, e *lang.Expect, results []sim.Result) int {
 				why = fmt.Sprintf("connection %d of %d: %s", i+1, len(results), why)
 			}
 			s.fail("%s", why)
+			s.Partly = slices.ContainsFunc(results, func(other sim.Result) bool { return r.compare(e, other) == "" })
 			return i
 		}
 	}

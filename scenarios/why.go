@@ -30,16 +30,32 @@ func (r *Runner) why(from lang.Address, to lang.Target, e *lang.Expect, f Flow, 
 	if _, ok := from.Pod(); ok && !f.From.Addr(f.To.Is6()).IsValid() {
 		return r.addUnsettled(r.withoutAddress(from))
 	}
-	x := reason.Connection{
-		From: from.String(), Addr: f.From.Addr(f.To.Is6()), To: netip.AddrPortFrom(f.To, f.Port),
-		Proto:    reason.Protocol(to.Proto),
-		Answered: res.Verdict == sim.OK, Wanted: r.wantedPods(e), End: endOf(trace),
-	}
+	x := r.connectionOf(from, to, f, trace)
+	x.Answered, x.Wanted = res.Verdict == sim.OK, r.wantedPods(e)
 	if e != nil && x.Answered && e.Want() != "" && e.Want() != lang.OK {
 		x.Backend = res.Backend
 		if e.Want().Allows(lang.Drop) {
 			x.At, x.Seen = netip.AddrPortFrom(res.To, res.Port), res.Source
 		}
+	}
+	if tank, ok := r.tank.(simulator); ok {
+		if n := tank.World.Node(x.End.Node); n != nil && n.EnforcesEncryption() {
+			x.ClusterCIDRs = sim.ClusterCIDRsWith(n.Encryption(), r.lopts.ClusterCIDRs)
+		}
+	}
+	var why string
+	r.tank.API(func(k *kube.Cluster) {
+		c := reason.Cluster{Objects: k, ServiceCIDRs: r.lopts.ServiceCIDRs, NetworkPolicy: r.lopts.NetworkPolicy}
+		why = c.WhyWithNames(x, r.names.received.Maybe)
+	})
+	return r.addUnsettled(why)
+}
+
+// connectionOf describes a flow in terms of Kubernetes objects. The trace may be empty.
+func (r *Runner) connectionOf(from lang.Address, to lang.Target, f Flow, trace []TraceLine) reason.Connection {
+	x := reason.Connection{
+		From: from.String(), Addr: f.From.Addr(f.To.Is6()), To: netip.AddrPortFrom(f.To, f.Port),
+		Proto: reason.Protocol(to.Proto), End: endOf(trace),
 	}
 	if to.IsService() {
 		if _, proto, err := r.servicePort(to); err == nil {
@@ -64,17 +80,7 @@ func (r *Runner) why(from lang.Address, to lang.Target, e *lang.Expect, f Flow, 
 			x.Node = r.nodeOf(key)
 		}
 	}
-	if tank, ok := r.tank.(simulator); ok {
-		if n := tank.World.Node(x.End.Node); n != nil && n.EnforcesEncryption() {
-			x.ClusterCIDRs = sim.ClusterCIDRsWith(n.Encryption(), r.lopts.ClusterCIDRs)
-		}
-	}
-	var why string
-	r.tank.API(func(k *kube.Cluster) {
-		c := reason.Cluster{Objects: k, ServiceCIDRs: r.lopts.ServiceCIDRs, NetworkPolicy: r.lopts.NetworkPolicy}
-		why = c.WhyWithNames(x, r.names.received.Maybe)
-	})
-	return r.addUnsettled(why)
+	return x
 }
 
 // withoutAddress says that something has no address, and why if it is a Pod.

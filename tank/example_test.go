@@ -21,21 +21,21 @@ func (*exampleT) Skipf(format string, args ...any)  { panic(fmt.Sprintf(format, 
 
 func Example() {
 	t := &exampleT{}
-	k := tank.Start(t)
+	k := tank.Start(t, tank.AutoSettle())
 	defer t.cleanup()
 
-	k.Apply(deployment(2), service()).Do("pod default/client node=n1").Settle()
+	k.Apply(deployment(2), service()).CreatePod("default/client", "n1")
 	fmt.Println(k.Connection("default/client", "svc/default/web", "count=20").Try().Backends)
 	// Output: [default/web-0:8080 default/web-1:8080]
 }
 
-func ExampleBeDropped() {
+func ExampleBeDenied() {
 	t := &exampleT{}
-	g, k := gomega.NewWithT(t), tank.Start(t)
+	g, k := gomega.NewWithT(t), tank.Start(t, tank.AutoSettle())
 	defer t.cleanup()
 
-	k.Apply(deployment(1), closed).Do("pod default/client node=n2").Settle()
-	g.Expect(k.Connection("default/client", "default/web-0")).To(tank.BeDropped())
+	k.Apply(deployment(1), closed).CreatePod("default/client", "n2")
+	g.Expect(k.Connection("default/client", "default/web-0")).To(tank.BeDenied())
 	fmt.Println(k.Connection("default/web-0", "default/client").Try().Verdict)
 	// Output: ok
 }
@@ -43,13 +43,13 @@ func ExampleBeDropped() {
 // A node forwards while its agent is dead, and not when its switch has lost the flows, too.
 func ExampleTank_Do() {
 	t := &exampleT{}
-	k := tank.Start(t, tank.Nodes("a", "b"), tank.With("ip=dual"))
+	k := tank.Start(t, tank.AutoSettle(), tank.Nodes("a", "b"), tank.With("ip=dual"))
 	defer t.cleanup()
 
-	k.Do("pod default/one node=a", "pod default/two node=b").Settle()
+	k.CreatePod("default/one", "a").CreatePod("default/two", "b").Settle()
 	across := k.Connection("default/one", "default/two", "family=v6")
 	for _, step := range []string{"agent a kill", "ovs a restart", "agent a start"} {
-		k.Do(step).Settle()
+		k.Do(step)
 		fmt.Println(step+":", across.Try().Verdict)
 	}
 	// Output:

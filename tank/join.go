@@ -11,6 +11,7 @@ import (
 	"k8s.io/client-go/restmapper"
 
 	"towtank/agent/apis/crd/v1beta1/clientset"
+	"towtank/internal/backend"
 	"towtank/internal/serve/join"
 	"towtank/scenarios/lang"
 )
@@ -33,6 +34,9 @@ func LoadBalancers() Option { return func(s *setup) { s.balancers = true } }
 // Such a test is not deterministic, and has no scenario that replays it.
 func Join(t T, config *rest.Config, options ...Option) *Tank {
 	t.Helper()
+	if name := backend.Requested(); name != "" {
+		t.Skipf("%s is %q, but tank.Join has only simulated nodes", backend.Variable, name)
+	}
 	s := setupOf(options)
 	config = rest.CopyConfig(config)
 	config.QPS = -1 // discovery alone exceeds the default limit
@@ -41,6 +45,7 @@ func Join(t T, config *rest.Config, options ...Option) *Tank {
 		t.Fatalf("%v", err)
 	}
 	k := &Tank{t: t, heard: &results{}, file: lang.File{Name: fileName}, client: client}
+	k.auto = s.autoSettle
 	if k.crds, err = clientset.NewForConfig(config); err != nil {
 		t.Fatalf("%v", err)
 	}

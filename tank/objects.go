@@ -25,8 +25,11 @@ import (
 )
 
 // Apply creates or updates objects, as kubectl apply does. Each is a typed object such as *corev1.Service, the text of
-// manifests as a string or []byte, or the path of a file or directory.
+// manifests as a string or []byte, or the path of a file, a directory, a kustomization or a Helm chart.
 // What the API server would refuse ends the test.
+//
+// After [Start], Apply treats missing Namespaces and custom resources as towtank try does. It creates the Namespaces,
+// enforces AdminNetworkPolicies, starts the Pods of custom workloads, and leaves the other custom resources out.
 func (k *Tank) Apply(objects ...any) *Tank {
 	k.t.Helper()
 	return k.withManifest("apply", objects)
@@ -38,12 +41,33 @@ func (k *Tank) Delete(objects ...any) *Tank {
 	return k.withManifest("delete", objects)
 }
 
+// Patch changes an object by a JSON merge patch: k.Patch("service", "default/web", `{"spec":{"type":"NodePort"}}`).
+func (k *Tank) Patch(kind, name, patch string) *Tank {
+	k.t.Helper()
+	var line bytes.Buffer
+	if err := json.Compact(&line, []byte(patch)); err != nil {
+		k.t.Fatalf("patching %s %s: %v", kind, name, err)
+	}
+	if k.remote == nil {
+		return k.Do("patch " + kind + " " + name + " " + line.String())
+	}
+	if err := k.remote.patch(kind, name, patch); err != nil {
+		k.t.Fatalf("patching %s %s: %v", kind, name, err)
+	}
+	return k
+}
+
 func (k *Tank) withManifest(verb string, objects []any) *Tank {
 	k.t.Helper()
 	for _, o := range objects {
 		data, err := manifest(o)
 		if err != nil {
 			k.t.Fatalf("%s: %v", verb, err)
+		}
+		if k.remote == nil {
+			if data = k.adapt(verb, data); data == nil {
+				continue
+			}
 		}
 		k.lock.Lock()
 		name := k.keep(data)

@@ -2,11 +2,12 @@ package tank
 
 import (
 	"bytes"
-	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"towtank/internal/try/inputs"
 )
 
 // isPath reports whether a string is a path and not YAML, which has several lines or a colon before a space.
@@ -14,25 +15,30 @@ func isPath(s string) bool {
 	return s != "" && !strings.Contains(s, "\n") && !strings.Contains(s, ": ") && !strings.HasPrefix(s, "{")
 }
 
-// readManifests returns the text of a file, or of the YAML and JSON files in a directory.
+// readManifests returns the text of a file, or of the YAML and JSON files in a directory. It reads a chart, a
+// kustomization, and a directory that has manifests only in its subdirectories, as towtank try does.
 func readManifests(path string) ([]byte, error) {
-	entries, err := os.ReadDir(path)
+	entries, _ := os.ReadDir(path) // a file has none
+	var paths []string
+	for _, e := range entries {
+		if !e.IsDir() && slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(e.Name())) {
+			paths = append(paths, filepath.Join(path, e.Name()))
+		}
+	}
+	if len(paths) == 0 || slices.ContainsFunc(entries, isRendered) {
+		paths = []string{path}
+	}
+	found, err := inputs.Find(paths, strings.NewReader(""), "")
 	if err != nil {
-		return os.ReadFile(path)
+		return nil, err
 	}
 	var texts [][]byte
-	for _, e := range entries {
-		if e.IsDir() || !slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(e.Name())) {
-			continue
-		}
-		data, err := os.ReadFile(filepath.Join(path, e.Name()))
-		if err != nil {
-			return nil, err
-		}
-		texts = append(texts, data)
-	}
-	if len(texts) == 0 {
-		return nil, fmt.Errorf("%s: found no .yaml, .yml or .json file", path)
+	for _, f := range found.Files {
+		texts = append(texts, f.Data)
 	}
 	return bytes.Join(texts, []byte("\n---\n")), nil
+}
+
+func isRendered(e os.DirEntry) bool {
+	return slices.Contains([]string{"Chart.yaml", "kustomization.yaml", "kustomization.yml", "Kustomization"}, e.Name())
 }

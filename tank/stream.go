@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/onsi/gomega/types"
 
@@ -16,43 +15,29 @@ import (
 type Stream struct {
 	k          *Tank
 	name, text string
+	dial       *dial
 }
 
 // Stream starts to make the connection every 10 ms of virtual time, and after every change on a node. Options are those
 // of the step stream, such as "every=1s" and "flow=one". Time passes only during Settle and Advance.
 func (c Connection) Stream(options ...string) Stream {
 	c.k.t.Helper()
+	c.k.settleIfAuto()
+	// The options of a stream may also have been given to Connection, and a probe does not take them.
 	words := slices.Concat(strings.Fields(c.text), options)
+	ofStream := func(w string) bool { return strings.HasPrefix(w, "every=") || strings.HasPrefix(w, "flow=") }
+	d := Connection{c.k, strings.Join(slices.DeleteFunc(slices.Clone(words), ofStream), " ")}.mustDial()
+	words = slices.DeleteFunc(words, func(w string) bool { return !ofStream(w) })
 	if !slices.ContainsFunc(words, func(w string) bool { return strings.HasPrefix(w, "every=") }) {
 		words = append(words, "every=10ms")
 	}
-	c.k.lock.Lock()
-	name := fmt.Sprint("stream", len(c.k.file.Lines)+1)
-	c.k.lock.Unlock()
-	if s := c.k.must("stream " + name + " " + strings.Join(words, " ")); s.Outcome == scenarios.Skip {
-		c.k.t.Skipf("%s: %s", c, s.Detail)
-	}
-	return Stream{c.k, name, c.text}
+	name := c.k.newName("stream")
+	c.k.mustSend("stream " + name + " " + d.words() + " " + strings.Join(words, " "))
+	return Stream{c.k, name, c.text, &d}
 }
 
 // GomegaString keeps Gomega from printing the whole tank.
 func (s Stream) GomegaString() string { return s.text }
-
-// Restart replaces the Pods of a workload, as kubectl rollout restart does: k.Restart("deployment", "default/web").
-func (k *Tank) Restart(kind, name string) *Tank {
-	k.t.Helper()
-	k.lock.Lock()
-	count := len(k.file.Lines)
-	k.lock.Unlock()
-	const patch = `{"spec":{"template":{"metadata":{"annotations":{"kubectl.kubernetes.io/restartedAt":"%d"}}}}}`
-	if k.remote == nil {
-		return k.Do(fmt.Sprintf("patch %s %s "+patch, kind, name, count))
-	}
-	if err := k.remote.patch(kind, name, fmt.Sprintf(patch, time.Now().UnixNano())); err != nil {
-		k.t.Fatalf("restarting %s %s: %v", kind, name, err)
-	}
-	return k
-}
 
 // LoseNothing stops a [Stream], and succeeds if all of its connections were answered.
 func LoseNothing() types.GomegaMatcher { return &streamMatcher{expect: "lost=0"} }
@@ -60,8 +45,17 @@ func LoseNothing() types.GomegaMatcher { return &streamMatcher{expect: "lost=0"}
 // NeverArrive stops a [Stream], and succeeds if none of its connections reached a server.
 func NeverArrive() types.GomegaMatcher { return &streamMatcher{expect: "arrived=0"} }
 
+// OnlyArriveFrom stops a [Stream], and succeeds if some of its connections were answered, and all that arrived had one
+// of these sources. Unlike [ArriveFrom], it accepts losses, such as those of a failover.
+func OnlyArriveFrom(sources ...string) types.GomegaMatcher {
+	return &streamMatcher{expect: "source=" + strings.Join(sources, "|"), strict: true}
+}
+
 type streamMatcher struct {
 	expect string
+	// strict is set if the expectation is about each answered connection. Then there must be one, and a mismatch fails
+	// NotTo as well: it does not show that no connection matched.
+	strict bool
 	last   done
 }
 
@@ -70,21 +64,35 @@ func (m *streamMatcher) Match(actual any) (bool, error) {
 	if !is {
 		return false, fmt.Errorf("found %T, want a tank.Stream", actual)
 	}
+	s.k.t.Helper()
+	s.k.settleOrWarn()
 	var err error
 	if m.last, err = s.k.step("stream-stop " + s.name + " expect " + m.expect); err != nil {
 		return false, err
 	}
-	switch got := m.last.Got; {
+	got, met := m.last.Got, m.last.Outcome != scenarios.Fail
+	switch {
 	case got.Cause.Unsent():
 		return false, fmt.Errorf("%s: no packet was sent: %s", s.text, got.Note)
-	case m.last.Outcome == scenarios.Fail:
-		return false, nil
-	case m.last.report != "":
+	case m.last.broken || got.Sent == 0 || m.strict && !met:
 		return false, errors.New(m.last.report)
-	case got.Sent < 2:
+	case met && got.Sent < 2:
 		return false, fmt.Errorf("%s: no time has passed since the stream began: call Settle or Advance", s.text)
+	case m.strict && got.Lost == got.Sent:
+		return false, fmt.Errorf("%s: none of %d connections was answered", s.text, got.Sent)
 	}
-	return true, nil
+	if err := s.check(got); err != nil {
+		return false, fmt.Errorf("%s: %w", s.text, err)
+	}
+	return met, nil
+}
+
+// check returns an error if the result says nothing about what the test meant to dial.
+func (s Stream) check(got scenarios.Got) error {
+	if err := s.k.checkForeign(s.dial.Probe); err != nil || got.Lost < got.Sent {
+		return err
+	}
+	return errors.Join(s.dial.guessed, s.k.checkTarget(s.dial.Probe))
 }
 
 func (m *streamMatcher) FailureMessage(any) string { return m.last.report }

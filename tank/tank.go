@@ -1,8 +1,8 @@
 // Package tank gives a Go test a simulated Kubernetes cluster with a network: it applies objects, breaks things, and
 // asks what a packet experiences. It runs on virtual time, needs no root, and does the same every time.
 //
-//	k := tank.Start(t)
-//	k.Apply(deployment, service).Do("pod default/client node=n1").Settle()
+//	k := tank.Start(t, tank.AutoSettle())
+//	k.Apply(deployment, service).CreatePod("default/client", "n1")
 //	g.Expect(k.Connection("default/client", "svc/default/web")).To(tank.BeAnswered())
 //
 // Each call is a step of the scenario language (docs/simulator/scenarios.md), so a test that fails prints a file that
@@ -16,7 +16,6 @@ import (
 	"fmt"
 	"strings"
 	"sync"
-	"time"
 
 	"k8s.io/client-go/kubernetes"
 
@@ -47,6 +46,7 @@ type setup struct {
 	seed               uint64
 	beside             bool
 	volumes, balancers bool
+	autoSettle         bool
 }
 
 // Nodes names the nodes. Without it they are n1 and n2.
@@ -79,15 +79,21 @@ type Tank struct {
 	client kubernetes.Interface
 	crds   clientset.Interface
 	remote *remote // nil unless the tank has joined an API server
+	settling
+	history history
+	foreign map[string]foreignPolicy // by kind and name
 }
 
 // fileName is the name of the scenario in reports.
 const fileName = "test.scenario"
 
 // Start starts a cluster that ends with the test. Then all is deleted, and the test fails if something is left on a
-// node. After spec.On it runs on that backend.
+// node. After suites.Use or spec.On it runs on that backend.
 func Start(t T, options ...Option) *Tank {
 	t.Helper()
+	if err := backend.Check(); err != nil {
+		t.Fatalf("%v", err)
+	}
 	s := setupOf(options)
 	text := "nodes " + strings.Join(s.nodes, " ") + "\nsettle\n"
 	if len(s.settings) > 0 {
@@ -97,7 +103,7 @@ func Start(t T, options ...Option) *Tank {
 	if err != nil {
 		t.Fatalf("%v", err)
 	}
-	k := &Tank{t: t, lock: &sync.Mutex{}, heard: &results{}, file: *f}
+	k := &Tank{t: t, lock: &sync.Mutex{}, heard: &results{}, file: *f, settling: settling{auto: s.autoSettle}}
 	run := backend.Run
 	if run == nil {
 		run = scenarios.Run
@@ -176,7 +182,9 @@ func (k *Tank) do(line string) {
 			return
 		}
 	}
-	k.must(line)
+	if done := k.must(line); done.Outcome == scenarios.Skip {
+		k.t.Logf("tank: skipped %s: %s", line, done.Detail)
+	}
 	if k.remote != nil {
 		if err := k.remote.nodes.Sync(context.Background()); err != nil {
 			k.t.Fatalf("%s: %v", line, err)
@@ -192,22 +200,10 @@ func (k *Tank) onDisk(name string) bool {
 	return !embedded
 }
 
-// Settle lets the agents do all that is to be done, and checks the invariants. Nothing happens between two calls but
-// what they do.
-func (k *Tank) Settle() *Tank {
-	k.t.Helper()
-	return k.Do("settle")
-}
-
-// Advance lets virtual time pass.
-func (k *Tank) Advance(d time.Duration) *Tank {
-	k.t.Helper()
-	return k.Do("advance " + d.String())
-}
-
 // Read does a step that shows something, and returns the text: "get service", "dump n1 switch".
 func (k *Tank) Read(line string) string {
 	k.t.Helper()
+	k.settleIfAuto()
 	return k.must(line).Detail
 }
 
@@ -234,13 +230,22 @@ func (k *Tank) must(line string) scenarios.Step {
 type done struct {
 	scenarios.Step
 	report string
-	at     int // its index in the file's lines
+	broken bool // an invariant or a model has failed, whatever became of the step's expectation
+	at     int  // its index in the file's lines
+}
+
+func parse(text string) (lang.Step, error) {
+	step, err := lang.ParseStep(text)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %s", text, strings.TrimPrefix(err.Error(), "step:1: "))
+	}
+	return step, nil
 }
 
 func (k *Tank) step(text string) (done, error) {
-	step, err := lang.ParseStep(text)
+	step, err := parse(text)
 	if err != nil {
-		return done{}, fmt.Errorf("%s: %s", text, strings.TrimPrefix(err.Error(), "step:1: "))
+		return done{}, err
 	}
 	k.lock.Lock()
 	defer k.lock.Unlock()
@@ -248,13 +253,16 @@ func (k *Tank) step(text string) (done, error) {
 	if err := k.live.Do(line, k.file.Files...); err != nil {
 		return done{}, fmt.Errorf("%s: %w", text, err)
 	}
-	return done{k.heard.last, k.heard.take(), line.Number - 1}, nil
+	k.history.update(k.live)
+	broken := k.heard.broken || k.heard.last.ModelFailed
+	return done{k.heard.last, k.heard.take(), broken, line.Number - 1}, nil
 }
 
 // note adds a step to the file.
 func (k *Tank) note(step lang.Step) lang.Line {
 	line := lang.Line{Number: len(k.file.Lines) + 1, Step: step}
 	k.file.Lines = append(k.file.Lines, line)
+	k.settling.after(step)
 	return line
 }
 
@@ -263,6 +271,7 @@ type results struct {
 	last   scenarios.Step
 	end    scenarios.End
 	failed bytes.Buffer
+	broken bool // failed has an invariant
 }
 
 func (r *results) Step(s scenarios.Step) {
@@ -273,6 +282,7 @@ func (r *results) Step(s scenarios.Step) {
 
 func (r *results) Invariant(i scenarios.Invariant) {
 	if !i.OK {
+		r.broken = true
 		fmt.Fprint(&r.failed, fileName)
 		(&report.Text{W: &r.failed}).Invariant(i)
 	}
@@ -283,5 +293,6 @@ func (r *results) End(e scenarios.End) { r.end = e }
 // take returns the report of what has failed since it was called last.
 func (r *results) take() string {
 	defer r.failed.Reset()
+	r.broken = false
 	return r.failed.String()
 }

@@ -16,14 +16,14 @@ func install(t *testing.T, values ...string) *tank.Tank {
 	if err != nil {
 		t.Fatalf("helm template: %v", err)
 	}
-	return tank.Start(t).Apply(manifests).Do("pod default/stranger node=n1").Settle()
+	return tank.Start(t, tank.AutoSettle()).Apply(manifests).CreatePod("default/stranger", "n1")
 }
 
 func TestOnlyWebReachesTheDatabase(t *testing.T) {
 	g, k := NewWithT(t), install(t)
 	g.Expect(k.Connection("default/stranger", "svc/default/web")).To(tank.BeAnswered())
 	g.Expect(k.Connection("default/web-0", "svc/default/db")).To(tank.BeAnsweredBy("default/db-0:5432"))
-	g.Expect(k.Connection("default/stranger", "svc/default/db")).To(tank.BeDropped())
+	g.Expect(k.Connection("default/stranger", "svc/default/db")).To(tank.BeDenied())
 }
 
 func TestValues(t *testing.T) {

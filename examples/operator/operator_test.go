@@ -29,7 +29,7 @@ func TestCache(t *testing.T) {
 	g.Expect(err).NotTo(HaveOccurred())
 	t.Cleanup(func() { g.Expect(env.Stop()).To(Succeed()) })
 
-	k := tank.Join(t, config)
+	k := tank.Join(t, config, tank.AutoSettle())
 
 	m, err := manager.New(config, manager.Options{Metrics: server.Options{BindAddress: "0"}})
 	g.Expect(err).NotTo(HaveOccurred())
@@ -51,9 +51,9 @@ func TestCache(t *testing.T) {
 	shop, blog := k.Connection("default/shop", "svc/default/sessions"),
 		k.Connection("default/blog", "svc/default/sessions")
 	g.Eventually(shop).Should(tank.BeAnsweredBy("default/sessions-0:11211"))
-	g.Eventually(blog).Should(tank.BeDropped())
+	g.Eventually(blog).Should(tank.BeDenied())
 
 	g.Expect(c.Patch(ctx, NewCache("default", "sessions", "blog"), client.Merge)).To(Succeed())
 	g.Eventually(blog).Should(tank.BeAnswered())
-	g.Expect(shop).To(tank.BeDropped())
+	g.Expect(shop).To(tank.BeDenied())
 }

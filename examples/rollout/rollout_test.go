@@ -16,9 +16,9 @@ func restart(t *testing.T, chart string) tank.Stream {
 	if err != nil {
 		t.Fatalf("helm template: %v", err)
 	}
-	k := tank.Start(t).Apply(manifests).Do("pod default/client node=n1").Settle()
+	k := tank.Start(t, tank.AutoSettle()).Apply(manifests).CreatePod("default/client", "n1")
 	stream := k.Connection("default/client", "svc/default/web").Stream()
-	k.Restart("deployment", "default/web").Settle()
+	k.Restart("deployment", "default/web")
 	return stream
 }
 

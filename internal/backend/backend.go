@@ -2,9 +2,32 @@
 package backend
 
 import (
+	"fmt"
+	"os"
+
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 )
 
 // Run runs a file somewhere else than in the simulator; nil: there.
 var Run func(*lang.File, scenarios.Options, scenarios.Observer) (scenarios.End, error)
+
+// Variable is the environment variable that selects a backend.
+const Variable = "TOWTANK_BACKEND"
+
+// Requested returns the backend that Variable names, or "" for the simulator.
+func Requested() string {
+	if name := os.Getenv(Variable); name != "sim" {
+		return name
+	}
+	return ""
+}
+
+// Check returns an error if a test would run in the simulator although Variable asks for another backend.
+func Check() error {
+	if Requested() == "" || Run != nil {
+		return nil
+	}
+	return fmt.Errorf("%s is %q, but the test would run in the simulator: call Use of package towtank/e2e/suites "+
+		"first, or unset the variable", Variable, Requested())
+}

@@ -62,9 +62,43 @@ func (c *Cluster) wayOf(s *netpol.State, x Connection) netpol.Way {
 
 // mayBeDenied explains silence where no trace says which node has dropped what: by the first endpoint that is denied.
 func (c *Cluster) mayBeDenied(x Connection) string {
-	s := netpol.Read(c.Objects).WithNames(c.names)
-	if s == nil || !c.enforces() {
-		return ""
+	s, ways := c.ways(x)
+	for _, w := range ways {
+		if r := s.Denials(w); r != nil {
+			return r.Text
+		}
+	}
+	return ""
+}
+
+// Denial counts the endpoints that a connection can be sent to, by what the policies in the API say about them.
+type Denial struct {
+	// Endpoints is 0 if no policy is enforced.
+	Endpoints int
+	// Sure counts the endpoints that policies deny. Maybe also counts those where that depends on the path.
+	Sure, Maybe int
+}
+
+// Denial judges a connection by the reference model, for clients that may have received these names from DNS.
+func (c Cluster) Denial(x Connection, names func(client, server netip.Addr) netpol.Names) Denial {
+	c.names = names
+	s, ways := c.ways(x)
+	d := Denial{Endpoints: len(ways)}
+	for _, w := range ways {
+		if s.Forbids(w) != nil {
+			d.Sure++
+		}
+		if s.Denials(w) != nil {
+			d.Maybe++
+		}
+	}
+	return d
+}
+
+// ways returns the policies, and the way to each endpoint of a connection. There are none if no policy is enforced.
+func (c *Cluster) ways(x Connection) (s *netpol.State, ways []netpol.Way) {
+	if s = netpol.Read(c.Objects).WithNames(c.names); s == nil || !c.enforces() {
+		return nil, nil
 	}
 	w, endpoints := c.wayOf(s, x), []netip.AddrPort{x.To}
 	if svc, port := c.serviceAt(x); port != nil {
@@ -72,11 +106,9 @@ func (c *Cluster) mayBeDenied(x Connection) string {
 		w.Kept = svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
 	}
 	for _, at := range endpoints {
-		if r := s.Denials(s.To(w, at)); r != nil {
-			return r.Text
-		}
+		ways = append(ways, s.To(w, at))
 	}
-	return ""
+	return s, ways
 }
 
 // endpoints returns the ready endpoints of a Service port.

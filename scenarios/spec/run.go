@@ -40,6 +40,10 @@ func (s *Scenario) Run() {
 
 func (s *Scenario) run(f *lang.File, text []byte) {
 	s.t.Helper()
+	if err := backend.Check(); err != nil {
+		s.t.Fatalf("%v", err)
+		return
+	}
 	if Elsewhere() {
 		s.runElsewhere(f, text)
 		return
@@ -69,8 +73,12 @@ func File(t T, name string) *lang.File {
 }
 
 // Check runs a file several times with the same options. It returns a report of what failed, "" if all held and all
-// runs logged the same events.
+// runs logged the same events. It always uses the simulator, and says so on standard error if TOWTANK_BACKEND names
+// another backend.
 func Check(f *lang.File, opts scenarios.Options, times int) string {
+	if name := backend.Requested(); name != "" {
+		fmt.Fprintf(os.Stderr, "%s is %q, but spec.Check runs %s in the simulator\n", backend.Variable, name, f.Name)
+	}
 	var first scenarios.End
 	for i := range times {
 		end, failed := once(f, opts)
@@ -117,6 +125,10 @@ func numbered(text []byte) string {
 func (s *Scenario) Inspect(seed uint64, look func(w *sim.World)) {
 	s.t.Helper()
 	s.ran = true
+	if err := backend.Check(); err != nil {
+		s.t.Fatalf("%v", err)
+		return
+	}
 	var run Runner = scenarios.Run
 	if Elsewhere() {
 		run = backend.Run

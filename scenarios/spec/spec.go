@@ -1,6 +1,8 @@
 // Package spec builds scenarios in Go: the same steps as in a .scenario file, run by the same runner,
 // with the same report when one fails. It works in plain tests and, with GinkgoT(), in Ginkgo specs.
 //
+// For a new test, prefer package [towtank/tank], which runs each step at once and has Gomega matchers.
+//
 //	s := spec.New(t)
 //	s.Options("ip=dual").Nodes("n1", "n2").External("ext")
 //	s.Pod("default/a", "n1", "app=web").Pod("default/c", "n2")
@@ -9,8 +11,7 @@
 //	s.Run()
 //
 // Nothing happens before Run: it prints the scenario, reads it back, and runs it once for every seed.
-// So what failed can be kept as a file, word for word: the report ends with its text. Package tank acts
-// step by step instead.
+// So what failed can be kept as a file, word for word: the report ends with its text.
 //
 // Two traps: [File] only parses, and [RunFile] runs files. A Probe without a verdict such as [OK] asserts nothing.
 package spec

@@ -1,0 +1,172 @@
+package tank
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"sigs.k8s.io/yaml"
+
+	"towtank/internal/try/plan"
+	"towtank/scenarios/lang"
+	"towtank/sim/kube"
+)
+
+// foreignPolicy is a policy of another network plugin, which the simulated nodes do not enforce.
+type foreignPolicy = plan.Foreign
+
+// adapt prepares a manifest for the simulated API server, which has no custom resource definitions. It returns the
+// manifest with the stand-ins that towtank try uses for custom resources, or nil if no object is left.
+func (k *Tank) adapt(verb string, data []byte) []byte {
+	k.t.Helper()
+	list, err := kube.ReadManifests(data, "")
+	if err != nil {
+		return data // the step reports that
+	}
+	var objects []*unstructured.Unstructured
+	custom := map[string]bool{}
+	for _, m := range list {
+		if o := (&unstructured.Unstructured{Object: m.Fields}); isCustom(o) {
+			custom[o.GetKind()] = true
+		} else {
+			objects = append(objects, o)
+		}
+	}
+	if len(custom) > 0 {
+		objects = append(objects, k.standIns(verb, data, custom)...)
+		data = k.marshal(objects)
+	}
+	if verb == "apply" {
+		k.createNamespaces(objects)
+	}
+	return data
+}
+
+// isCustom reports whether the simulated API server does not know an object's kind in its API group.
+func isCustom(o *unstructured.Unstructured) bool {
+	known := kube.Kind(o.GetKind()).APIVersion()
+	return known == "" || schema.FromAPIVersionAndKind(known, "").Group != o.GroupVersionKind().Group
+}
+
+// standIns returns what takes the place of a manifest's objects of some kinds, and notes its foreign policies.
+func (k *Tank) standIns(verb string, data []byte, kinds map[string]bool) (objects []*unstructured.Unstructured) {
+	k.t.Helper()
+	p, err := plan.New("", lang.Manifest{Name: "manifest", Data: data})
+	if err != nil {
+		k.t.Fatalf("%s: %v", verb, err)
+	}
+	ignored := maps.Clone(kinds)
+	for _, id := range slices.Sorted(maps.Keys(p.Workload)) {
+		kind, name, _ := strings.Cut(p.Workload[id], " ")
+		o := &unstructured.Unstructured{Object: p.Objects[id]}
+		if !kinds[kind] || o.Object == nil || o.GetKind() == string(kube.KindPod) {
+			continue
+		}
+		if o.GetKind() == string(kube.KindClusterNetworkPolicy) {
+			o.SetName(strings.ToLower(kind) + "." + name) // a policy of another kind may have the same name
+		}
+		objects = append(objects, o)
+		delete(ignored, kind)
+	}
+	if verb == "apply" && len(ignored) > 0 {
+		k.t.Logf("tank: these kinds have no effect here: %s", strings.Join(slices.Sorted(maps.Keys(ignored)), ", "))
+	}
+	if k.foreign == nil {
+		k.foreign = map[string]foreignPolicy{}
+	}
+	for _, f := range p.Foreign {
+		if k.foreign[f.ID] = f; verb == "delete" {
+			delete(k.foreign, f.ID)
+		}
+	}
+	return objects
+}
+
+func (k *Tank) marshal(objects []*unstructured.Unstructured) []byte {
+	k.t.Helper()
+	if len(objects) == 0 {
+		return nil
+	}
+	var documents [][]byte
+	for _, o := range objects {
+		data, err := yaml.Marshal(o.Object)
+		if err != nil {
+			k.t.Fatalf("%s %s: %v", o.GetKind(), o.GetName(), err)
+		}
+		documents = append(documents, data)
+	}
+	return bytes.Join(documents, []byte("---\n"))
+}
+
+// createNamespaces creates each Namespace that an object needs, unless it exists or an earlier object creates it.
+func (k *Tank) createNamespaces(objects []*unstructured.Unstructured) {
+	k.t.Helper()
+	exists := map[string]bool{"": true}
+	k.lock.Lock()
+	k.live.API(func(c *kube.Cluster) {
+		for _, o := range c.List(kube.KindNamespace) {
+			exists[o.(*corev1.Namespace).Name] = true
+		}
+	})
+	k.lock.Unlock()
+	for _, o := range objects {
+		if kind := kube.Kind(o.GetKind()); kind == kube.KindNamespace {
+			exists[o.GetName()] = true
+		} else if name := o.GetNamespace(); kind.Namespaced() && !exists[name] {
+			k.t.Logf("tank: creating Namespace %s for %s %s", name, kind, o.GetName())
+			k.must(lang.Namespace{Name: name}.String())
+			exists[name] = true
+		}
+	}
+}
+
+// checkForeign returns an error if a foreign policy may decide a connection in a real cluster.
+func (k *Tank) checkForeign(p lang.Probe) (err error) {
+	if len(k.foreign) == 0 {
+		return nil
+	}
+	k.lock.Lock()
+	defer k.lock.Unlock()
+	k.live.API(func(c *kube.Cluster) {
+		for _, o := range c.List(kube.KindPod) {
+			pod := o.(*corev1.Pod)
+			var namespaceLabels map[string]string
+			if namespace, err := c.Get(kube.KindNamespace, "", pod.Namespace); err == nil {
+				namespaceLabels = namespace.(*corev1.Namespace).Labels
+			}
+			client, server := mayBe(c, p.From, pod), mayBe(c, p.To.Address, pod)
+			for _, id := range slices.Sorted(maps.Keys(k.foreign)) {
+				f := k.foreign[id]
+				applies := f.Egress && client || f.Ingress && server
+				if applies && f.MaySelect(pod.Namespace, namespaceLabels, pod.Labels) {
+					err = fmt.Errorf("the result is unknown, because %s may select Pod %s/%s and is not enforced here",
+						id, pod.Namespace, pod.Name)
+					return
+				}
+			}
+		}
+	})
+	return err
+}
+
+// mayBe reports whether a Pod may be the end of a connection that an address names.
+func mayBe(c *kube.Cluster, a lang.Address, pod *corev1.Pod) bool {
+	switch {
+	case a.Kind == lang.AddrPod:
+		return a.Namespace == pod.Namespace && a.Name == pod.Name
+	case a.IsService():
+		o, err := c.Get(kube.KindService, a.Namespace, a.Name)
+		if err != nil || len(o.(*corev1.Service).Spec.Selector) == 0 {
+			return true
+		}
+		selector := labels.SelectorFromSet(o.(*corev1.Service).Spec.Selector)
+		return a.Namespace == pod.Namespace && selector.Matches(labels.Set(pod.Labels))
+	}
+	return a.Kind != lang.AddrExternal // a port of a node, or any IP address, may lead to any Pod
+}

@@ -1,0 +1,219 @@
+package tank
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/onsi/gomega/types"
+
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+	"towtank/scenarios/report"
+	"towtank/sim"
+)
+
+// BeAnswered succeeds for a [Connection] or [Socket] that gets a reply.
+func BeAnswered() types.GomegaMatcher { return &matcher{expect: "ok"} }
+
+// BeAnsweredBy succeeds for a [Connection] or [Socket] that gets a reply of one of these, each as NAMESPACE/POD or with
+// :PORT. It stops a [Stream], and succeeds if that is true of all its connections.
+func BeAnsweredBy(backends ...string) types.GomegaMatcher {
+	field := "backend=" + strings.Join(backends, "|")
+	return &matcher{expect: "ok " + field, ofStream: "lost=0 " + field}
+}
+
+// BeSpreadOver succeeds if exactly these backends answer a [Connection], each at least once. The Connection needs an
+// option such as "count=30".
+func BeSpreadOver(backends ...string) types.GomegaMatcher {
+	return &matcher{expect: "ok backends=" + strings.Join(backends, ",")}
+}
+
+// ArriveFrom succeeds for a [Connection] or [Socket] that gets a reply, and whose receiver sees this source: an IP
+// address, a Pod, node/NODE, egress/NAME. It stops a [Stream], and succeeds if that is true of all its connections.
+func ArriveFrom(source string) types.GomegaMatcher {
+	return &matcher{expect: "ok source=" + source, ofStream: "lost=0 source=" + source}
+}
+
+// BeDenied succeeds for a [Connection] that gets no reply, and that a network policy denies at every endpoint.
+func BeDenied() types.GomegaMatcher { return &matcher{expect: "drop", denied: true} }
+
+// BeDropped succeeds for a [Connection] or [Socket] that gets no reply, whatever the reason. To test a policy, use
+// [BeDenied].
+func BeDropped() types.GomegaMatcher { return &matcher{expect: "drop"} }
+
+// BeRejected succeeds for a [Connection] that is refused, as by a closed port or a Service without endpoints.
+func BeRejected() types.GomegaMatcher { return &matcher{expect: "reject"} }
+
+// Experience succeeds for a [Connection] that meets an expectation of the step probe: "ok via=n2 sticky". For a
+// [Socket], the expectation is one of the step send.
+//
+// This matcher and those above try every endpoint that the connection can be sent to. If the endpoints differ, both To
+// and NotTo fail. Both also fail if the result would prove nothing, for example about a Pod that never existed.
+func Experience(expectation string) types.GomegaMatcher {
+	return &matcher{expect: expectation, anyAddress: true}
+}
+
+type matcher struct {
+	expect     string
+	ofStream   string // the expectation for a Stream, if the matcher takes one
+	denied     bool   // a policy must be the reason
+	anyAddress bool   // the target may be an address that nothing has
+
+	k    *Tank
+	dial dial
+	last done
+	step lang.Step // with the expectation
+}
+
+func (m *matcher) Match(actual any) (bool, error) {
+	switch a := actual.(type) {
+	case Connection:
+		a.k.t.Helper()
+		a.k.settleOrWarn()
+		d, err := a.dial()
+		if err != nil {
+			return false, err
+		}
+		m.k, m.dial = a.k, d
+		return m.send(d.String())
+	case Socket:
+		if !m.denied { // policies do not apply to open connections
+			a.of.k.t.Helper()
+			a.of.k.settleOrWarn()
+			m.k, m.dial = a.of.k, a.dial
+			return m.send("send " + a.name)
+		}
+	case Stream:
+		if m.ofStream != "" {
+			return (&streamMatcher{expect: m.ofStream, strict: true}).Match(a)
+		}
+	}
+	return false, fmt.Errorf("found %T, want a tank.Connection", actual)
+}
+
+// send does a probe or send step with the expectation.
+func (m *matcher) send(line string) (bool, error) {
+	m.k.t.Helper()
+	var err error
+	if m.last, err = m.k.step(line + " expect " + m.expect); err != nil {
+		return false, err
+	}
+	if m.last.Outcome == scenarios.Skip {
+		m.k.t.Skipf("%s: %s", m.dial.words(), m.last.Detail) // the backend cannot make this connection
+	}
+	m.step = m.k.stepAt(m.last.at)
+	bare, expect := split(m.step)
+	met := m.last.Outcome != scenarios.Fail
+	if m.last.Got.Cause.Unsent() { // that must not pass for a policy that works
+		m.k.rewrite(m.last.at, bare)
+		return false, fmt.Errorf("%s: no packet was sent: %s", m.dial.words(), cmp.Or(m.last.Why, m.last.Got.Note))
+	}
+	if m.last.broken || m.last.Partly { // with Partly, neither the matcher nor its negation is true of all endpoints
+		return false, errors.New(m.last.report)
+	}
+	if !met {
+		// That may be what the test wants, or it may try again: the scenario expects it only if it is reported.
+		m.k.rewrite(m.last.at, bare)
+	}
+	if m.last.Got.Verdict == "" { // nothing was sent, which must not pass for "not answered"
+		return false, errors.New(m.last.report)
+	}
+	if err := errors.Join(m.k.checkNames(expect, met), m.checkDial()); err != nil {
+		return false, fmt.Errorf("%s: %w", m.dial.words(), err)
+	}
+	if met && m.denied {
+		return m.isDenied()
+	}
+	return met, nil
+}
+
+// checkDial returns an error if the result says nothing about what the test meant to dial.
+func (m *matcher) checkDial() error {
+	if err := m.k.checkForeign(m.dial.Probe); err != nil || m.last.Got.Verdict == string(lang.OK) {
+		return err
+	}
+	if m.dial.guessed != nil || m.anyAddress {
+		return m.dial.guessed
+	}
+	return m.k.checkTarget(m.dial.Probe)
+}
+
+// isDenied reports whether policies explain a connection that was dropped at every endpoint. It asks the reference
+// model, because real nodes do not say why they drop a packet.
+func (m *matcher) isDenied() (bool, error) {
+	m.k.lock.Lock()
+	d, err := m.k.live.Denial(m.dial.Probe)
+	m.k.lock.Unlock()
+	denied := d.Sure
+	if m.last.Got.Cause == sim.CauseDenied {
+		denied = d.Maybe
+	}
+	switch {
+	case err != nil || d.Maybe == 0:
+		return false, err
+	case denied < d.Endpoints:
+		return false, fmt.Errorf("%s: there was no reply, but policies certainly deny only %d of %d endpoints",
+			m.dial.words(), denied, d.Endpoints)
+	case m.last.Got.Source != "":
+		return false, fmt.Errorf("%s: there was no reply, but the request arrived", m.dial.words())
+	}
+	return true, nil
+}
+
+// split returns a probe or send step without its expectation, and the expectation.
+func split(step lang.Step) (bare lang.Step, e *lang.Expect) {
+	if s, is := step.(lang.Send); is {
+		e, s.Expect = s.Expect, nil
+		return s, e
+	}
+	p := step.(lang.Probe)
+	e, p.Expect = p.Expect, nil
+	return p, e
+}
+
+func (k *Tank) stepAt(at int) lang.Step {
+	k.lock.Lock()
+	defer k.lock.Unlock()
+	return k.file.Lines[at].Step
+}
+
+// rewrite replaces a step of the file.
+func (k *Tank) rewrite(at int, to lang.Step) {
+	k.lock.Lock()
+	defer k.lock.Unlock()
+	k.file.Lines[at].Step = to
+}
+
+func (m *matcher) FailureMessage(any) string {
+	if m.last.Outcome != scenarios.Fail {
+		return m.explain("a policy to deny it", "drop, but no policy denies it")
+	}
+	m.k.rewrite(m.last.at, m.step)
+	return m.last.report
+}
+
+func (m *matcher) NegatedFailureMessage(actual any) string {
+	if s, is := actual.(Stream); is {
+		return fmt.Sprintf("%s\n  want  not %s\n", s.text, m.ofStream)
+	}
+	return m.explain("not "+m.expect, m.last.Got.String())
+}
+
+// explain describes a result that the step itself has accepted, with the path of another connection.
+func (m *matcher) explain(want, got string) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s\n  want  %s\n  got   %s\n", m.dial.words(), want, got)
+	if _, open := m.step.(lang.Send); open {
+		return b.String()
+	}
+	trace := lang.Trace{From: m.dial.From, To: m.dial.To, Flow: m.dial.Flow}
+	if again, err := m.k.step(trace.String()); err == nil {
+		if again.Why != "" {
+			fmt.Fprintf(&b, "  %s\n", report.Sentence(again.Why))
+		}
+		report.Path{Drop: again.Got.Verdict == "drop", Mark: report.Mark(false)}.Write(&b, again.Trace)
+	}
+	return b.String()
+}

@@ -1,0 +1,118 @@
+package tank
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"towtank/scenarios/lang"
+)
+
+// PodOption is a property of a Pod: [Labels], [TCP], [UDP] or [PodIP].
+type PodOption interface{ set(*lang.Pod) error }
+
+// Labels are the labels of a Pod or a node.
+type Labels map[string]string
+
+func (l Labels) set(p *lang.Pod) error {
+	for _, key := range slices.Sorted(maps.Keys(l)) {
+		p.Labels = append(p.Labels, lang.KeyValue{Key: key, Value: l[key]})
+	}
+	return nil
+}
+
+// TCP is a port on which a Pod listens.
+type TCP uint16
+
+func (port TCP) set(p *lang.Pod) error {
+	p.Serve = append(p.Serve, lang.PortProto{Port: uint16(port), Proto: lang.ProtoTCP})
+	return nil
+}
+
+// UDP is a port on which a Pod listens.
+type UDP uint16
+
+func (port UDP) set(p *lang.Pod) error {
+	p.Serve = append(p.Serve, lang.PortProto{Port: uint16(port), Proto: lang.ProtoUDP})
+	return nil
+}
+
+// PodIP is the address that a Pod gets. It must be in the Pod CIDR of its node.
+type PodIP string
+
+func (text PodIP) set(p *lang.Pod) error {
+	ip, err := netip.ParseAddr(string(text))
+	p.IPs = append(p.IPs, ip)
+	return err
+}
+
+// CreatePod creates the Pod NAMESPACE/NAME on a node. Without ports, the Pod listens on TCP and UDP port 8080.
+//
+//	k.CreatePod("default/db", "n1", tank.Labels{"app": "db"}, tank.TCP(5432))
+func (k *Tank) CreatePod(pod, node string, options ...PodOption) *Tank {
+	k.t.Helper()
+	namespace, name, named := strings.Cut(pod, "/")
+	if !named {
+		k.t.Fatalf("creating a Pod: found %q, allowed: NAMESPACE/NAME", pod)
+	}
+	step := lang.Pod{Namespace: namespace, Name: name, Node: lang.NodeRef{Name: node}}
+	for _, o := range options {
+		if err := o.set(&step); err != nil {
+			k.t.Fatalf("creating Pod %s: %v", pod, err)
+		}
+	}
+	return k.Do(step.String())
+}
+
+// DeletePod stops a Pod and deletes it, without a grace period.
+func (k *Tank) DeletePod(pod string) *Tank {
+	k.t.Helper()
+	return k.Do("pod-delete " + pod)
+}
+
+// SetPodReady sets the result of a Pod's readiness probe.
+func (k *Tank) SetPodReady(pod string, ready bool) *Tank {
+	k.t.Helper()
+	return k.Do(fmt.Sprint("pod-ready ", pod, " ", ready))
+}
+
+// LabelPod adds labels to a Pod, or changes their values.
+func (k *Tank) LabelPod(pod string, labels Labels) *Tank {
+	k.t.Helper()
+	return k.Patch("pod", pod, labelPatch(labels, nil))
+}
+
+// UnlabelPod removes labels from a Pod.
+func (k *Tank) UnlabelPod(pod string, keys ...string) *Tank {
+	k.t.Helper()
+	return k.Patch("pod", pod, labelPatch(nil, keys))
+}
+
+func labelPatch(set Labels, remove []string) string {
+	labels := map[string]*string{}
+	for key, value := range set {
+		labels[key] = &value
+	}
+	for _, key := range remove {
+		labels[key] = nil
+	}
+	data, _ := json.Marshal(labels) // a map of strings always has a JSON form
+	return fmt.Sprintf(`{"metadata":{"labels":%s}}`, data)
+}
+
+// Restart replaces the Pods of a workload, as kubectl rollout restart does: k.Restart("deployment", "default/web").
+func (k *Tank) Restart(kind, name string) *Tank {
+	k.t.Helper()
+	k.lock.Lock()
+	stamp := int64(len(k.file.Lines))
+	k.lock.Unlock()
+	if k.remote != nil {
+		stamp = time.Now().UnixNano()
+	}
+	const patch = `{"spec":{"template":{"metadata":{"annotations":{"kubectl.kubernetes.io/restartedAt":"%d"}}}}}`
+	return k.Patch(kind, name, fmt.Sprintf(patch, stamp))
+}

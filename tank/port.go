@@ -1,0 +1,112 @@
+package tank
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/scenarios/lang"
+	"towtank/sim/kube"
+)
+
+// defaultPort is what a scenario dials if it names no port.
+var defaultPort = lang.PortProto{Port: 8080, Proto: lang.ProtoTCP}
+
+// dial is a connection whose port has been chosen.
+type dial struct {
+	lang.Probe
+	// guessed is set if the target has several ports, none of them the default, and the test has named none. Then
+	// only a reply proves anything.
+	guessed error
+}
+
+// dial parses a connection. If it names no port, and the target has only one, it dials that one.
+func (c Connection) dial() (dial, error) {
+	step, err := parse("probe " + c.String())
+	if err != nil {
+		return dial{}, err
+	}
+	d := dial{Probe: step.(lang.Probe)}
+	if d.To.Port != 0 || d.To.Proto != "" || d.To.IsService() {
+		return d, nil
+	}
+	switch ports := c.k.portsOf(d.To.Address); {
+	case len(ports) == 0 || slices.Contains(ports, defaultPort):
+	case len(ports) == 1:
+		d.To.Port, d.To.Proto = ports[0].Port, ports[0].Proto
+	default:
+		d.guessed = fmt.Errorf("%s has the ports %v: name one of them, as in %s", d.To, ports,
+			lang.Target{Address: d.To.Address, Port: ports[0].Port, Proto: ports[0].Proto})
+	}
+	return d, nil
+}
+
+// portsOf returns the ports of the Pod, Service or external host that has an address, or none if they are not known.
+func (k *Tank) portsOf(a lang.Address) []lang.PortProto {
+	k.lock.Lock()
+	defer k.lock.Unlock()
+	ips, err := k.live.Addresses(a)
+	if err != nil || len(ips) == 0 {
+		return nil // the step reports that
+	}
+	for _, m := range k.live.Machines() {
+		if slices.Contains(m.Addrs, ips[0]) && a.Kind != lang.AddrPod { // a Pod may use its node's network
+			return k.servedBy(m.Name)
+		}
+	}
+	var ports []kube.PodPort
+	k.live.API(func(c *kube.Cluster) {
+		for _, o := range c.List(kube.KindPod) {
+			pod := o.(*corev1.Pod)
+			meant := pod.Namespace == a.Namespace && pod.Name == a.Name
+			if a.Kind != lang.AddrPod {
+				meant = pod.Status.Phase == corev1.PodRunning && slices.Contains(podAddresses(pod), ips[0].String())
+			}
+			if meant && kube.DeclaresPorts(&pod.Spec) {
+				ports = declaredPorts(pod)
+			} else if meant {
+				ports = slices.Concat(declaredPorts(pod), c.TargetedPorts(pod))
+			}
+		}
+		for _, o := range c.List(kube.KindService) {
+			if svc := o.(*corev1.Service); slices.Contains(serviceAddresses(svc), ips[0].String()) {
+				for _, p := range svc.Spec.Ports {
+					ports = append(ports, kube.PodPort{Port: uint16(p.Port), Protocol: p.Protocol})
+				}
+			}
+		}
+	})
+	var out []lang.PortProto
+	for _, p := range ports {
+		port := lang.PortProto{Port: p.Port, Proto: strings.ToLower(string(p.Protocol))}
+		if !slices.Contains(out, port) {
+			out = append(out, port)
+		}
+	}
+	return out
+}
+
+// servedBy returns the ports that the test has given an external host.
+func (k *Tank) servedBy(name string) []lang.PortProto {
+	for _, line := range k.file.Lines {
+		if x, is := line.Step.(lang.External); is && x.Name == name {
+			return x.Serve
+		}
+	}
+	return nil
+}
+
+// declaredPorts returns the ports that a Pod's containers declare or probe.
+func declaredPorts(pod *corev1.Pod) (ports []kube.PodPort) {
+	for _, c := range kube.Running(&pod.Spec) {
+		ports = append(ports, kube.ContainerPorts(c)...)
+	}
+	return ports
+}
+
+func mayListen(pod *corev1.Pod, port uint16) bool {
+	declared := slices.ContainsFunc(declaredPorts(pod), func(p kube.PodPort) bool { return p.Port == port })
+	return declared || !kube.DeclaresPorts(&pod.Spec)
+}

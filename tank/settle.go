@@ -1,0 +1,96 @@
+package tank
+
+import (
+	"time"
+
+	"towtank/scenarios/lang"
+)
+
+// AutoSettle makes matchers, and the other calls that look at the cluster, call [Tank.Settle] first if anything has
+// happened since the last time. Without it they see the cluster as it is, and log a warning if that is unsettled.
+func AutoSettle() Option { return func(s *setup) { s.autoSettle = true } }
+
+// settling is what has happened since the cluster last settled.
+type settling struct {
+	auto    bool
+	waiting bool      // AdvanceUntil is running, whose condition looks at an unsettled cluster on purpose
+	change  lang.Step // the first change, or nil
+	due     bool      // there is a change, or time has passed
+	warned  bool      // about this change
+}
+
+func (s *settling) after(step lang.Step) {
+	switch step.(type) {
+	case lang.Settle:
+		s.change, s.due, s.warned = nil, false, false
+	case lang.Advance, lang.StepEvents:
+		s.due = true
+	case lang.Probe, lang.Open, lang.Send, lang.Close, lang.Stream, lang.StreamStop, lang.Inject, lang.Forge,
+		lang.Lookup, lang.DNS, lang.Trace, lang.Get, lang.Dump, lang.Mark, lang.Keep, lang.ExpectOwner,
+		lang.ExpectStatus, lang.ExpectEvent, lang.ExpectWrites, lang.ExpectClean, lang.ExpectObjects, lang.ExpectDump,
+		lang.ExpectRecords:
+	default:
+		if s.due = true; s.change == nil {
+			s.change = step
+		}
+	}
+}
+
+// Settle lets the agents do all that is to be done, and checks the invariants. Nothing happens between two calls but
+// what they do.
+func (k *Tank) Settle() *Tank {
+	k.t.Helper()
+	return k.Do("settle")
+}
+
+// SettleWithin is Settle for work that takes longer than 30 s, such as a retry after a timeout.
+func (k *Tank) SettleWithin(limit time.Duration) *Tank {
+	k.t.Helper()
+	return k.Do("settle within=" + limit.String())
+}
+
+// Advance lets virtual time pass. On real nodes it sleeps.
+func (k *Tank) Advance(d time.Duration) *Tank {
+	k.t.Helper()
+	return k.Do("advance " + d.String())
+}
+
+// AdvanceUntil lets time pass until a condition is true, for at most limit, and reports whether it became true. Use it
+// for what a timer causes, such as a failover: Settle does not wait for that. The condition never settles the cluster.
+func (k *Tank) AdvanceUntil(limit time.Duration, condition func() bool) bool {
+	k.t.Helper()
+	const interval = 250 * time.Millisecond
+	k.waiting = true
+	defer func() { k.waiting = false }()
+	for ; !condition(); limit -= interval {
+		if limit <= 0 {
+			return false
+		}
+		k.Advance(min(interval, limit))
+	}
+	return true
+}
+
+func (k *Tank) settleIfAuto() {
+	k.t.Helper()
+	k.lock.Lock()
+	due := k.auto && !k.waiting && (k.due || k.remote != nil) // writes to a real API server are no steps
+	k.lock.Unlock()
+	if due {
+		k.Settle()
+	}
+}
+
+// settleOrWarn is called before a result is judged. The nodes of a joined cluster run on their own, so there is nothing
+// to warn of.
+func (k *Tank) settleOrWarn() {
+	k.t.Helper()
+	k.settleIfAuto()
+	k.lock.Lock()
+	defer k.lock.Unlock()
+	if k.change != nil && !k.warned && !k.waiting && k.remote == nil {
+		k.warned = true
+		k.t.Logf("tank: warning: the cluster has not settled since %q, so this result may not show its effect. "+
+			"Call Settle first, or start the cluster with tank.AutoSettle().", k.change)
+	}
+}
