@@ -320,4 +320,5 @@ manifests: ## Regenerate the manifests in deploy/ from the chart
 helm:
 	@command -v helm >/dev/null || GOBIN=$(CURDIR)/bin/tools $(GO) install $(HELM)
 
+include scenarios/suites/targets.mk
 include e2e/cluster/targets.mk

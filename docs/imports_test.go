@@ -24,7 +24,7 @@ var layers = [][]string{
 	{"internal/belief", "internal/netpol"},
 	{"sim"},
 	{"scenarios", "internal/backend"},
-	{"internal/try", "internal/serve", "internal/real", "e2e", "scenarios/session", "tank", "web"},
+	{"internal/try", "internal/serve", "internal/real", "e2e", "scenarios/session", "scenarios/suites", "tank", "web"},
 	{"cmd", "tools", "examples"},
 }
 

@@ -9,19 +9,28 @@ import (
 
 	"towtank/e2e/netns"
 	"towtank/e2e/ovsdummy"
+	"towtank/internal/backend"
 	"towtank/scenarios/spec"
 )
 
-// Use has the scenarios of this process run where TOWTANK_BACKEND says: sim (or nothing), ovsdummy or netns.
+// Use has the scenarios of this process run where TOWTANK_BACKEND says: sim (or nothing), ovsdummy, netns or
+// kernel. For kernel, the process must already run in a guest, as with make suites BACKEND=kernel.
 func Use() {
-	switch b := os.Getenv("TOWTANK_BACKEND"); b {
-	case "", "sim":
+	switch b := backend.Requested(); b {
+	case "":
 	case "ovsdummy":
 		spec.On(ovsdummy.Run, true)
 	case "netns":
 		spec.On(netns.Run, false)
+	case "kernel":
+		if os.Getenv("TOWTANK_DATAPATH") != "system" { // a guest sets it
+			fmt.Fprintln(os.Stderr, "TOWTANK_BACKEND: kernel needs a guest: run make suites BACKEND=kernel, "+
+				"or go test -exec with the program internal/real/guest/exec")
+			os.Exit(2)
+		}
+		spec.On(netns.Run, false)
 	default:
-		fmt.Fprintf(os.Stderr, "TOWTANK_BACKEND: found %q, allowed: sim, ovsdummy, netns\n", b)
+		fmt.Fprintf(os.Stderr, "TOWTANK_BACKEND: found %q, allowed: sim, ovsdummy, netns, kernel\n", b)
 		os.Exit(2)
 	}
 }

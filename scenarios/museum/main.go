@@ -3,6 +3,7 @@
 //
 //	go run ./scenarios/museum                  all of them
 //	go run ./scenarios/museum -only 45,61..99  some
+//	go run ./scenarios/museum -suites          those that the Ginkgo suites must catch
 //
 // It builds itself once more with all mutants in it, and runs that program as a worker for each bug.
 package main
@@ -31,7 +32,7 @@ type options struct {
 	seeds, few, jobs int
 	period, within   time.Duration
 	noSeeds, noFiles bool
-	update           bool
+	update, suites   bool
 }
 
 func main() {
@@ -47,6 +48,7 @@ func main() {
 	flag.BoolVar(&o.noFiles, "no-scenarios", false, "try the seeds only")
 	flag.StringVar(&o.out, "out", "", "shrink the seeds that catch mutants, into this `directory`")
 	flag.BoolVar(&o.update, "update", false, "write what has caught each mutant to "+hintsFile)
+	flag.BoolVar(&o.suites, "suites", false, "try the specs of the Ginkgo suites, in place of scenarios and seeds")
 	isWorker := flag.Bool("worker", false, "run the trials on the standard input (used by the museum itself)")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -99,6 +101,9 @@ func (o *options) run(ctx context.Context) (bool, error) {
 	some, err := chosen(all, o.only)
 	if err != nil {
 		return false, err
+	}
+	if o.suites {
+		return o.runSuites(ctx, all, some)
 	}
 	s, err := newSearch(o)
 	if err != nil {

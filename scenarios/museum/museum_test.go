@@ -41,6 +41,24 @@ func TestMutantsApply(t *testing.T) {
 	}
 }
 
+func TestEachSuiteHasThreeBugs(t *testing.T) {
+	all, err := mutant.Load("mutants")
+	if err != nil {
+		t.Fatal(err)
+	}
+	bugs := map[string]int{}
+	for _, c := range catches {
+		if slices.ContainsFunc(all, func(m *mutant.Mutant) bool { return m.Bug == c.bug }) {
+			bugs[c.suite]++
+		}
+	}
+	for _, suite := range []string{"podchurn", "egress", "services"} {
+		if bugs[suite] < 3 {
+			t.Errorf("suite %s must catch %d mutants that exist, want at least 3", suite, bugs[suite])
+		}
+	}
+}
+
 // A stall or a panic is no catch for a mutant that seeds have to catch.
 func TestCatches(t *testing.T) {
 	required, seed := &mutant.Mutant{BySeeds: true, Found: "invariant 8"}, trial{Seed: 1}

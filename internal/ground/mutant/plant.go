@@ -16,6 +16,9 @@ import (
 // Variable is the environment variable that switches one bug on, by its number.
 const Variable = "TOWTANK_BUG"
 
+// Assertion is the name of the entry by which a Ginkgo report shows that a spec's own assertion has failed.
+const Assertion = "failed assertion"
+
 // switchFile is added to each package that has a mutant.
 const switchFile = `package %s
 
@@ -105,6 +108,15 @@ func (m *Mutant) insertions(text string) (pkg string, list []insertion, err erro
 
 // Build builds a package of the module at root with the mutants, and writes the program to an absolute path.
 func Build(root string, all []*Mutant, pkg, program string) error {
+	return compile(root, all, pkg, program, "build")
+}
+
+// BuildTests is Build for the tests of the packages that a pattern matches. It writes each as NAME.test into dir.
+func BuildTests(root string, all []*Mutant, pattern, dir string) error {
+	return compile(root, all, pattern, dir+string(filepath.Separator), "test", "-c", "-vet=off")
+}
+
+func compile(root string, all []*Mutant, pkg, output string, command ...string) error {
 	files, err := Plant(root, all)
 	if err != nil {
 		return err
@@ -133,7 +145,7 @@ func Build(root string, all []*Mutant, pkg, program string) error {
 	if err := os.WriteFile(overlay, list, 0o600); err != nil {
 		return err
 	}
-	build := exec.Command("go", "build", "-ldflags=-s -w", "-overlay", overlay, "-o", program, pkg)
+	build := exec.Command("go", append(command, "-ldflags=-s -w", "-overlay", overlay, "-o", output, pkg)...)
 	build.Dir = root
 	if text, err := build.CombinedOutput(); err != nil {
 		return fmt.Errorf("building %s with the mutants: %w\n%s", pkg, err, text)

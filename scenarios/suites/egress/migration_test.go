@@ -1,14 +1,18 @@
 package egress
 
 import (
+	"slices"
 	"time"
 
 	. "github.com/onsi/ginkgo/v2"
+	. "github.com/onsi/gomega"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"towtank/scenarios/spec"
+	"towtank/scenarios/suites/internal/suite"
+	"towtank/tank"
 )
 
-const ip = "172.18.0.50"
+const ip, staticIP = "172.18.0.50", "172.18.0.60"
 
 const pool = `
 	apiVersion: crd.antrea.io/v1beta1
@@ -16,6 +20,15 @@ const pool = `
 	metadata: {name: pool}
 	spec:
 	  ipRanges: [{start: 172.18.0.50, end: 172.18.0.59}]
+	  nodeSelector: {matchLabels: {egress: "yes"}}
+`
+
+const poolV6 = `
+	apiVersion: crd.antrea.io/v1beta1
+	kind: ExternalIPPool
+	metadata: {name: pool}
+	spec:
+	  ipRanges: [{start: "fd00:18::50", end: "fd00:18::59"}]
 	  nodeSelector: {matchLabels: {egress: "yes"}}
 `
 
@@ -33,143 +46,199 @@ const static = `
 	spec: {appliedTo: {podSelector: {matchLabels: {app: web}}}, egressIP: 172.18.0.60}
 `
 
-// cluster is three nodes, of which n2 and n3 may hold Egress IPs, an external host, a selected Pod on
-// each node and one that is not.
+const wholeCluster = `
+	apiVersion: crd.antrea.io/v1beta1
+	kind: Egress
+	metadata: {name: all}
+	spec: {appliedTo: {namespaceSelector: {}}, egressIP: 172.18.0.60}
+`
+
+var (
+	mayHold  = tank.Labels{"egress": "yes"}
+	selected = tank.Labels{"app": "web"}
+	nodes    = []string{"n1", "n2", "n3"}
+)
+
+// failover is the longest that a spec waits for an address to move.
+const failover = 30 * time.Second
+
+// contested is how long other machines may still send to the node of a dead agent, which keeps answering ARP requests.
+// The new holder repeats its announcement every 5 s.
+const contested = 6 * time.Second
+
+// quickTimers shorten the waits for a dead agent and for a node's return, which real nodes spend asleep.
+var quickTimers = []string{"memberTimeout=4s", "memberRejoin=1s"}
+
+// cluster is three nodes, of which n2 and n3 may hold Egress IPs, an external host, a selected Pod on each node, and
+// one that is not selected.
 //
-//	            ext
-//	┌────────────┼────────────┐
-//	n1          n2 (egress)  n3 (egress)
-//	web1,other  web2         web3
-func cluster(t spec.T, options ...string) *spec.Scenario {
-	s := spec.New(t)
-	if len(options) > 0 {
-		s.Options(options...)
+//	              ext
+//	┌──────────────┼──────────────┐
+//	n1            n2 (egress)    n3 (egress)
+//	web-n1,other  web-n2         web-n3
+func cluster(settings ...string) *tank.Tank {
+	GinkgoHelper()
+	k := suite.Start(tank.Nodes(nodes...), tank.With(settings...)).AddExternal("ext")
+	for _, node := range nodes {
+		k.CreatePod("default/web-"+node, node, selected)
 	}
-	s.Nodes("n1", "n2", "n3").Label("n2", "egress=yes").Label("n3", "egress=yes").External("ext")
-	s.Pod("default/web1", "n1", "app=web").Pod("default/web2", "n2", "app=web").Pod("default/web3", "n3", "app=web")
-	return s.Pod("default/other", "n1")
+	return k.CreatePod("default/other", "n1").LabelNode("n2", mayHold).LabelNode("n3", mayHold).Settle()
 }
 
-// leaves expects the selected Pods to leave with an address, and the other one with its node's.
-func leaves(s *spec.Scenario, source string) *spec.Scenario {
-	for _, p := range []string{"default/web1", "default/web2", "default/web3"} {
-		s.Probe(p, "ext", spec.OK, spec.Source(source))
-	}
-	return s.Probe("default/other", "ext", spec.OK, spec.Source("node/n1"))
+// standby returns the one of n2 and n3 that is not the holder.
+func standby(holder string) string { return map[string]string{"n2": "n3", "n3": "n2"}[holder] }
+
+// statusNode returns the node that the status of the Egress names.
+func statusNode(k *tank.Tank) string {
+	GinkgoHelper()
+	e, err := k.CRDClient().Egresses().Get(GinkgoT().Context(), "web", metav1.GetOptions{})
+	Expect(err).NotTo(HaveOccurred())
+	return e.Status.EgressNode
 }
 
-var _ = Describe("Egress migration", func() {
-	It("gives Pods of every node the address of the pool", func() {
-		s := cluster(GinkgoT()).Apply(pool).Apply(web).Settle()
-		leaves(s, ip).ExpectOwner(ip, "any").Run()
-	})
+// awaitFailover lets time pass until a node has taken an address over.
+func awaitFailover(k *tank.Tank, address, node string) {
+	GinkgoHelper()
+	moved := func() bool { return slices.Contains(k.Holders(address), node) && statusNode(k) == node }
+	Expect(k.AdvanceUntil(failover, moved)).To(BeTrue(), "%s has not taken %s over", node, address)
+}
 
-	It("moves when its node is powered off", func() {
-		s := cluster(GinkgoT()).Apply(pool).Apply(web).Settle()
-		s.Stream("s", "default/other", "ext", spec.Every(100*time.Millisecond))
-		s.Do("node-down owner/" + ip).Advance(20 * time.Second).Settle()
-		s.ExpectOwner(ip, "any").Probe("default/web1", "ext", spec.OK, spec.Source(ip))
-		s.StreamStop("s", spec.Lost(0), spec.Source("node/n1")).Run()
-	})
-
-	It("moves when its agent dies and the kernel still answers", func() {
-		s := cluster(GinkgoT()).Apply(pool).Apply(web).Settle()
-		s.Do("node-down owner/" + ip + " silent").Advance(20 * time.Second).Settle()
-		s.Probe("default/web1", "ext", spec.OK, spec.Source(ip)).Run()
-	})
-
-	It("moves at once when its agent stops gracefully", func() {
-		s := cluster(GinkgoT()).Apply(pool).Apply(web).Settle()
-		s.Do("agent owner/" + ip + " stop").Settle()
-		s.Probe("default/web1", "ext", spec.OK, spec.Source(ip)).Run()
-	})
-
-	It("stays where it is over the restart of its agent", func() {
-		s := cluster(GinkgoT()).Apply(pool).Apply(web).Settle()
-		s.Stream("s", "default/web1", "ext", spec.Every(10*time.Millisecond))
-		s.Do("agent owner/" + ip + " restart").Settle()
-		s.StreamStop("s", spec.Lost(0), spec.Source(ip)).Run()
-	})
-
-	It("follows the label of the nodes", func() {
-		s := cluster(GinkgoT()).Apply(pool).Apply(web).Settle()
-		s.Label("n1", "egress=yes").Label("n2", "egress-").Label("n3", "egress-").Settle()
-		leaves(s.ExpectOwner(ip, "n1"), ip).ExpectStatus("egress", "web", "status.egressNode=n1").Run()
-	})
-
-	It("falls back to the node's address without a node that may hold it", func() {
-		s := cluster(GinkgoT()).Apply(pool).Apply(web).Settle()
-		s.Label("n2", "egress-").Label("n3", "egress-").Settle().ExpectOwner(ip, "none")
-		s.Probe("default/web1", "ext", spec.OK, spec.Source("node/n1")).Probe("default/web2", "ext", spec.OK,
-			spec.Source("node/n2"))
-		s.ExpectStatus("egress", "web", "condition.IPAssigned=False").Run()
-	})
-
-	It("changes a local address into a remote one and back, when people move it", func() {
-		s := cluster(GinkgoT()).Apply(static)
-		for _, n := range []string{"n1", "n3", "n1"} {
-			s.Do("address " + n + " add 172.18.0.60").Settle()
-			leaves(s, "172.18.0.60").ExpectStatus("egress", "web", "status.egressNode="+n)
-			s.Do("address " + n + " del 172.18.0.60").Settle()
-			s.Probe("default/web1", "ext", spec.Drop)
+// expectLeaving expects the selected Pods to leave through a node and with an address, and the other Pod with the
+// address of its own node. It leaves out the Pods of the nodes that are down.
+func expectLeaving(k *tank.Tank, address, holder string, down ...string) {
+	GinkgoHelper()
+	for _, node := range nodes {
+		if !slices.Contains(down, node) {
+			Expect(k.Connection("default/web-"+node, "ext")).To(tank.Experience("source=" + address + " via=" + holder))
 		}
-		s.Run()
+	}
+	Expect(k.Connection("default/other", "ext")).To(tank.ArriveFrom("node/n1"))
+	Expect(statusNode(k)).To(Equal(holder))
+}
+
+var _ = Describe("An Egress IP from a pool", func() {
+	DescribeTable("moves to the other node",
+		func(cause func(k *tank.Tank, holder string) *tank.Tank) {
+			k := cluster().Apply(pool, web)
+			holder := k.Holder(ip)
+			expectLeaving(k, ip, holder)
+			cause(k, holder)
+			Expect(k.Holders(ip)).To(ConsistOf(standby(holder)))
+			expectLeaving(k, ip, standby(holder))
+		},
+		Entry("when its node is cordoned", (*tank.Tank).Cordon),
+		Entry("when its node loses the label", func(k *tank.Tank, node string) *tank.Tank {
+			return k.UnlabelNode(node, "egress")
+		}),
+	)
+
+	DescribeTable("fails over when its node is powered off, and other Pods lose nothing",
+		func(family, pool, address string) {
+			k := cluster(family).Apply(pool, web)
+			holder := k.Holder(address)
+			expectLeaving(k, address, holder)
+			other := k.Connection("default/other", "ext").Stream("every=100ms")
+			k.PowerOff(holder)
+			awaitFailover(k, address, standby(holder))
+			expectLeaving(k, address, standby(holder), holder)
+			Expect(other).To(tank.ArriveFrom("node/n1"))
+		},
+		Entry("with IPv4", suite.Core, "ip=v4", pool, ip),
+		Entry("with IPv6", "ip=v6", poolV6, "fd00:18::50"),
+	)
+
+	// The dead agent cannot remove the address, so only the path shows that traffic has moved.
+	It("moves when its agent dies and the kernel still answers", func() {
+		k := cluster(quickTimers...).Apply(pool, web)
+		holder := k.Holder(ip)
+		expectLeaving(k, ip, holder)
+		k.KillAgent(holder)
+		awaitFailover(k, ip, standby(holder))
+		k.Advance(contested)
+		expectLeaving(k, ip, standby(holder), holder)
 	})
 
-	It("drops rather than leave with the node's address while nobody has a static one", func() {
-		s := cluster(GinkgoT()).Apply(static).Settle()
-		s.Probe("default/web1", "ext", spec.Drop).Probe("default/other", "ext", spec.OK)
-		s.ExpectEvent("egress", "web", "AssignmentError").Run()
+	It("moves long before the timeout when its agent stops gracefully", func() {
+		k := cluster("memberTimeout=10m").Apply(pool, web)
+		holder := k.Holder(ip)
+		k.StopAgent(holder)
+		awaitFailover(k, ip, standby(holder))
+		Expect(k.Holders(ip)).To(ConsistOf(standby(holder)))
+		expectLeaving(k, ip, standby(holder), holder)
 	})
 
-	It("changes the address when the Egress is edited", func() {
-		s := cluster(GinkgoT()).Do("address n1 add 172.18.0.60", "address n2 add 172.18.0.61").Apply(static).Settle()
-		leaves(s, "172.18.0.60")
-		s.Patch("egress", "web", `{"spec":{"egressIP":"172.18.0.61"}}`).Settle()
-		leaves(s, "172.18.0.61").Run()
+	It("stays where it is while its agent restarts, and loses nothing", func() {
+		k := cluster().Apply(pool, web)
+		holder := k.Holder(ip)
+		stream := k.Connection("default/web-n1", "ext").Stream("every=50ms")
+		k.RestartAgent(holder)
+		Expect(stream).To(tank.ArriveFrom(ip))
+		Expect(k.Holders(ip)).To(ConsistOf(holder))
+		expectLeaving(k, ip, holder)
 	})
 
-	It("lets the next Egress take over when the oldest goes", func() {
-		s := cluster(GinkgoT()).Do("address n2 add 172.18.0.60").Apply(pool).Apply(web).Settle().Advance(
-			2 * time.Second)
-		s.Apply(`
-			apiVersion: crd.antrea.io/v1beta1
-			kind: Egress
-			metadata: {name: all}
-			spec: {appliedTo: {namespaceSelector: {}}, egressIP: 172.18.0.60}
-		`).Settle()
-		s.Probe("default/web1", "ext", spec.OK, spec.Source(ip)).Probe("default/other", "ext", spec.OK,
-			spec.Source("172.18.0.60"))
-		s.Delete("egress", "web").Settle()
-		s.Probe("default/web1", "ext", spec.OK, spec.Source("172.18.0.60")).Run()
+	It("is on no node while none may hold it, and Pods then leave with their node's address", func() {
+		k := cluster().Apply(pool, web)
+		expectLeaving(k, ip, k.Holder(ip))
+		k.UnlabelNode("n2", "egress").UnlabelNode("n3", "egress")
+		Expect(k.Holders(ip)).To(BeEmpty())
+		Expect(statusNode(k)).To(BeEmpty())
+		for _, node := range nodes {
+			Expect(k.Connection("default/web-"+node, "ext")).To(tank.ArriveFrom("node/" + node))
+		}
+		k.Do("expect-status egress web condition.IPAssigned=False").LabelNode("n1", mayHold)
+		expectLeaving(k, ip, "n1")
 	})
 
-	It("follows Pods that get and lose its label", func() {
-		s := cluster(GinkgoT()).Apply(pool).Apply(web).Settle()
-		s.Patch("pod", "default/other", `{"metadata":{"labels":{"app":"web"}}}`).Settle()
-		s.Probe("default/other", "ext", spec.OK, spec.Source(ip))
-		s.Patch("pod", "default/other", `{"metadata":{"labels":{"app":null}}}`).Settle()
-		leaves(s, ip).Run()
+	It("fails over during a partition, and has one holder afterwards", SpecPriority(1), func() {
+		k := cluster(quickTimers...).Apply(pool, web)
+		holder := k.Holder(ip)
+		k.Isolate(holder)
+		awaitFailover(k, ip, standby(holder))
+		expectLeaving(k, ip, standby(holder), holder)
+		k.Heal()
+		// The same node wins as before the partition.
+		returned := func() bool { return slices.Equal(k.Holders(ip), []string{holder}) && statusNode(k) == holder }
+		Expect(k.AdvanceUntil(2*failover, returned)).To(BeTrue(), "%s is not back on %s alone", ip, holder)
+		expectLeaving(k, ip, holder)
 	})
 
-	It("has one owner again after a partition", func() {
-		s := cluster(GinkgoT()).Apply(pool).Apply(web).Settle()
-		s.Do("partition owner/" + ip + " | *").Advance(40 * time.Second).Settle()
-		s.Do("heal").Advance(90 * time.Second).Settle()
-		leaves(s.ExpectOwner(ip, "any"), ip).Run()
+	It("is used by a Pod only while the Pod has the label", func() {
+		k := cluster().Apply(pool, web)
+		expectLeaving(k, ip, k.Holder(ip))
+		k.LabelPod("default/other", selected)
+		Expect(k.Connection("default/other", "ext")).To(tank.ArriveFrom(ip))
+		k.UnlabelPod("default/other", "app")
+		expectLeaving(k, ip, k.Holder(ip))
 	})
 
-	It("works for IPv6", func() {
-		s := cluster(GinkgoT(), "ip=v6").Apply(`
-			apiVersion: crd.antrea.io/v1beta1
-			kind: ExternalIPPool
-			metadata: {name: pool}
-			spec:
-			  ipRanges: [{start: "fd00:18::50", end: "fd00:18::59"}]
-			  nodeSelector: {matchLabels: {egress: "yes"}}
-		`).Apply(web).Settle()
-		leaves(s, "fd00:18::50")
-		s.Do("node-down owner/fd00:18::50").Advance(20 * time.Second).Settle()
-		s.Probe("default/web1", "ext", spec.OK, spec.Source("fd00:18::50")).Run()
+	It("is released with its Egress, and the next oldest Egress takes the Pods", func() {
+		k := cluster().AddAddress("n2", staticIP).Apply(pool, web).Settle()
+		k.Advance(2 * time.Second).Apply(wholeCluster) // ages are compared in whole seconds
+		Expect(k.Connection("default/web-n1", "ext")).To(tank.ArriveFrom(ip))
+		Expect(k.Connection("default/other", "ext")).To(tank.ArriveFrom(staticIP))
+		k.Delete(web)
+		Expect(k.Connection("default/web-n1", "ext")).To(tank.ArriveFrom(staticIP))
+		Expect(k.Holders(ip)).To(BeEmpty())
+	})
+})
+
+var _ = Describe("A static Egress IP", func() {
+	It("follows the administrator from node to node, and Pods' traffic is dropped in between", func() {
+		k := cluster().Apply(static)
+		for _, node := range []string{"n1", "n3", "n1"} {
+			Expect(k.Connection("default/web-n1", "ext")).To(tank.BeDropped())
+			Expect(k.Connection("default/other", "ext")).To(tank.ArriveFrom("node/n1"))
+			k.Do("expect-event egress web reason=AssignmentError").AddAddress(node, staticIP)
+			expectLeaving(k, staticIP, node)
+			k.RemoveAddress(node, staticIP)
+		}
+	})
+
+	It("is replaced when the Egress is edited", func() {
+		k := cluster().AddAddress("n1", staticIP).AddAddress("n2", "172.18.0.61").Apply(static)
+		expectLeaving(k, staticIP, "n1")
+		k.Patch("egress", "web", `{"spec":{"egressIP":"172.18.0.61"}}`)
+		expectLeaving(k, "172.18.0.61", "n2")
 	})
 })

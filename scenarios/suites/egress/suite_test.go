@@ -5,14 +5,7 @@ package egress
 import (
 	"testing"
 
-	. "github.com/onsi/ginkgo/v2"
-	. "github.com/onsi/gomega"
-
-	"towtank/e2e/suites"
+	"towtank/scenarios/suites/internal/suite"
 )
 
-func TestEgressMigration(t *testing.T) {
-	suites.Use()
-	RegisterFailHandler(Fail)
-	RunSpecs(t, "Egress migration")
-}
+func TestEgressMigration(t *testing.T) { suite.Run(t, "Egress migration") }

@@ -1,123 +1,145 @@
 package podchurn
 
 import (
+	"fmt"
 	"time"
 
 	. "github.com/onsi/ginkgo/v2"
+	. "github.com/onsi/gomega"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"towtank/scenarios/spec"
+	"towtank/scenarios/suites/internal/suite"
+	"towtank/tank"
 )
 
 // cluster is two nodes, an external host, and a Pod that stays on each node.
-func cluster(t spec.T, options ...string) *spec.Scenario {
-	s := spec.New(t)
-	if len(options) > 0 {
-		s.Options(options...)
-	}
-	return s.Nodes("n1", "n2").External("ext").Pod("default/s1", "n1").Pod("default/s2", "n2").Settle()
+func cluster(settings ...string) *tank.Tank {
+	GinkgoHelper()
+	k := suite.Start(tank.With(settings...)).AddExternal("ext")
+	return k.CreatePod("default/s1", "n1").CreatePod("default/s2", "n2").Settle()
 }
 
-// works expects a Pod to reach everybody and to be reached.
-func works(s *spec.Scenario, pods ...string) *spec.Scenario {
-	for _, p := range pods {
-		s.Probe(p, "default/s1", spec.OK, spec.Source(p)).Probe(p, "default/s2", spec.OK, spec.Source(p))
-		s.Probe("default/s2", p, spec.OK, spec.Source("default/s2")).Probe(p, "ext", spec.OK)
+// expectWired expects a Pod to reach both nodes' Pods and the outside, and to be reached.
+func expectWired(k *tank.Tank, pod string, options ...string) {
+	GinkgoHelper()
+	for _, peer := range []string{"default/s1", "default/s2"} {
+		Expect(k.Connection(pod, peer, options...)).To(tank.ArriveFrom(pod))
+		Expect(k.Connection(peer, pod, options...)).To(tank.BeAnsweredBy(pod))
 	}
-	return s
+	Expect(k.Connection(pod, "ext", options...)).To(tank.BeAnswered())
 }
 
-var _ = Describe("Pod churn", func() {
-	It("wires Pods on both nodes, for both families", func() {
-		s := cluster(GinkgoT(), "ip=dual").Pod("default/a", "n1").Pod("default/b", "n2").Settle()
-		works(s, "default/a", "default/b").Run()
+var _ = Describe("A new Pod", func() {
+	DescribeTable("reaches all others, and is reached",
+		func(setting string, families ...string) {
+			k := cluster(setting).CreatePod("default/a", "n1").CreatePod("default/b", "n2")
+			for _, family := range families {
+				expectWired(k, "default/a", "family="+family)
+				expectWired(k, "default/b", "family="+family)
+			}
+		},
+		Entry("in both IP families", suite.Core, "ip=dual", "v4", "v6"),
+		Entry("without tunnels", "traffic=noEncap", "v4"),
+	)
+
+	It("is reached at the address in its status", func(ctx SpecContext) {
+		k := cluster()
+		pods := k.Client().CoreV1().Pods("default")
+		created, err := pods.Create(ctx, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{GenerateName: "web-"},
+			Spec: corev1.PodSpec{NodeName: "n1", Containers: []corev1.Container{{Name: "c", Image: "c"}}},
+		}, metav1.CreateOptions{})
+		Expect(err).NotTo(HaveOccurred())
+		k.Settle()
+		running, err := pods.Get(ctx, created.Name, metav1.GetOptions{})
+		Expect(err).NotTo(HaveOccurred())
+		Expect(k.Connection("default/s2", running.Status.PodIP)).To(tank.BeAnsweredBy("default/" + created.Name))
 	})
 
-	It("gives a freed port and address to the next Pod", func() {
-		s := cluster(GinkgoT())
-		for _, n := range []string{"1", "2", "3", "4", "5"} {
-			s.Pod("default/p"+n, "n1", "ip=10.10.1.200").Settle()
-			works(s, "default/p"+n)
-			s.PodDelete("default/p" + n).Settle()
+	It("is reached at the address of a deleted Pod", func() {
+		k := cluster()
+		for i := range 5 {
+			pod := fmt.Sprint("default/p", i)
+			k.CreatePod(pod, "n1", tank.PodIP("10.10.1.200"))
+			Expect(k.Connection("default/s1", "10.10.1.200")).To(tank.BeAnsweredBy(pod))
+			expectWired(k, pod)
+			k.DeletePod(pod).Settle()
 		}
-		s.Do("expect-clean n1").Run()
+		Expect(k.Connection("default/s2", "10.10.1.200")).To(tank.BeDropped())
 	})
 
-	It("takes fifty Pods at once", func() {
-		s := cluster(GinkgoT())
-		s.For("I", []string{"1..50"}, func() { s.Pod("default/p$I", "n1") })
-		s.Settle()
-		s.For("I", []string{"1..50"},
-			func() { s.Probe("default/p$I", "default/s2", spec.OK, spec.Source("default/p$I")) })
-		s.For("I", []string{"1..50"}, func() { s.PodDelete("default/p$I") })
-		s.Settle().Do("expect-clean n1").Run()
-	})
-
-	It("rolls a failed ADD back, whatever step fails", func() {
-		s := cluster(GinkgoT())
-		for _, e := range []string{"ipam", "link", "ports", "switch"} {
-			s.Fail("n1", e).Pod("default/"+e, "n1").Settle()
-			works(s, "default/"+e)
+	It("is one of fifty that start at once", func() {
+		k := cluster()
+		for i := range 50 {
+			k.CreatePod(fmt.Sprint("default/p", i), "n1")
 		}
-		s.Run()
-	})
-
-	It("survives the loss of every answer", func() {
-		s := cluster(GinkgoT())
-		for _, e := range []string{"ipam", "link", "ports", "switch"} {
-			s.Fail("n1", e, "mode=lost-reply").Pod("default/"+e, "n1").Do("settle within=2m")
-			works(s, "default/"+e)
+		k.SettleWithin(2 * time.Minute)
+		for i := range 50 {
+			pod := fmt.Sprint("default/p", i)
+			Expect(k.Connection(pod, "default/s2")).To(tank.ArriveFrom(pod))
 		}
-		s.Run()
 	})
 
-	It("finishes what a killed agent began", func() {
-		s := cluster(GinkgoT())
-		s.Do("fail n1 any skip=2 mode=die-after").Pod("default/a", "n1").Do("settle within=5s")
-		s.Agent("n1", "start").Do("settle within=2m")
-		works(s, "default/a").Run()
+	// The node has five addresses and five Pods, so the last Pod starts only if no failure has leaked an address.
+	DescribeTable("starts, and no address is leaked, whichever step of its ADD",
+		func(mode string) {
+			k := cluster("podCIDRSize=29")
+			for _, operation := range []string{"ipam", "link", "ports", "switch"} {
+				k.InjectFault("n1", tank.Fault{Operation: operation, Mode: mode})
+				k.CreatePod("default/"+operation, "n1").SettleWithin(2 * time.Minute)
+				Expect(k.PendingFaults()).To(BeEmpty())
+				expectWired(k, "default/"+operation)
+			}
+		},
+		Entry("is refused", "refuse"),
+		Entry("gets no reply", SpecPriority(1), "lost-reply"),
+	)
+
+	It("starts although the agent dies during its ADD", func() {
+		k := cluster().InjectFault("n1", tank.Fault{Operation: "any", Skip: 2, Mode: "die-after"})
+		k.CreatePod("default/a", "n1")
+		Expect(k.AdvanceUntil(20*time.Second, func() bool { return len(k.PendingFaults()) == 0 })).To(BeTrue())
+		k.SettleWithin(time.Second).StartAgent("n1").SettleWithin(2 * time.Minute)
+		expectWired(k, "default/a")
 	})
 
-	It("removes while the agent is away what went meanwhile", func() {
-		s := cluster(GinkgoT()).Pod("default/a", "n1").Pod("default/b", "n1").Settle()
-		s.Agent("n1", "stop").PodDelete("default/a").Do("settle within=5s").Agent("n1", "start").Do("settle within=2m")
-		works(s, "default/b").Do("expect-objects n1 unit=pod/default/a count=0", "expect-clean n1").Run()
+	It("keeps its network when the old sandbox of the same name is deleted", func() {
+		k := cluster().Do("cni add old default/db-0 node=n1 expect ok", "cni add new default/db-0 node=n1 expect ok")
+		k.Do("cni del old default/db-0 node=n1 expect ok")
+		expectWired(k, "default/db-0")
 	})
 
-	It("wires a StatefulSet's Pod anew under its name", func() {
-		s := cluster(GinkgoT())
-		s.Do("cni add c1 default/db-0 node=n1 expect ok", "cni add c2 default/db-0 node=n1 expect ok",
-			"cni del c1 default/db-0 node=n1 expect ok").Settle()
-		works(s, "default/db-0").Run()
-	})
-
-	It("brings all Pods back after vswitchd was restarted", func() {
-		s := cluster(GinkgoT()).Pod("default/a", "n1").Settle().OVS("n1", "restart").Settle()
-		works(s, "default/a").Run()
-	})
-
-	It("brings all Pods back after the node was booted", func() {
-		s := cluster(GinkgoT()).Pod("default/a", "n1").Settle()
-		s.Do("node-down n1").Advance(60 * time.Second).Do("node-up n1").Settle().Advance(10 * time.Second).Settle()
-		works(s, "default/a").Run()
-	})
-
-	It("does not let a Pod send in another's name", func() {
-		s := cluster(GinkgoT()).Pod("default/a", "n1").Settle()
-		s.Do("inject default/a nw_src=10.10.1.2 nw_dst=10.10.2.2 expect drop",
-			"inject default/a arp_spa=10.10.1.1 arp_op=2 expect drop")
-		works(s, "default/a").Run()
-	})
-
-	It("keeps what runs undisturbed while others come and go", func() {
-		s := cluster(GinkgoT()).Stream("s", "default/s1", "default/s2", spec.Every(10*time.Millisecond))
-		for _, n := range []string{"a", "b", "c"} {
-			s.Pod("default/"+n, "n1").Pod("default/"+n+"2", "n2").Settle().PodDelete("default/" + n).Settle()
-		}
-		s.StreamStop("s", spec.Lost(0)).Run()
-	})
-
-	It("works without tunnels", func() {
-		s := cluster(GinkgoT(), "traffic=noEncap").Pod("default/a", "n1").Pod("default/b", "n2").Settle()
-		works(s, "default/a", "default/b").Run()
+	It("cannot send from another Pod's address", func() {
+		k := cluster().CreatePod("default/a", "n1", tank.PodIP("10.10.1.200")).Settle()
+		k.Do("inject default/a nw_src=10.10.1.200 nw_dst=10.10.2.2 expect ok",
+			"inject default/a nw_src=10.10.1.2 nw_dst=10.10.2.2 expect drop",
+			"inject default/a arp_spa=10.10.1.2 arp_op=2 expect drop")
+		expectWired(k, "default/a")
 	})
 })
+
+var _ = Describe("A deleted Pod", func() {
+	It("leaves no flow behind, even if the agent was down", func() {
+		k := cluster().CreatePod("default/a", "n1", tank.PodIP("10.10.1.200")).CreatePod("default/b", "n1")
+		Expect(k.Read("dump n1 switch")).To(ContainSubstring("10.10.1.200"))
+		k.StopAgent("n1").DeletePod("default/a").SettleWithin(time.Second)
+		k.StartAgent("n1").SettleWithin(2 * time.Minute)
+		Expect(k.Read("dump n1 switch")).NotTo(ContainSubstring("10.10.1.200"))
+		expectWired(k, "default/b")
+	})
+})
+
+var _ = DescribeTable("A running Pod has its network again",
+	func(fault func(*tank.Tank)) {
+		k := cluster().CreatePod("default/a", "n1")
+		expectWired(k, "default/a")
+		fault(k)
+		expectWired(k, "default/a")
+	},
+	Entry("after Open vSwitch has restarted", func(k *tank.Tank) { k.RestartOVS("n1") }),
+	Entry("after its node has rebooted", func(k *tank.Tank) {
+		k.PowerOff("n1")
+		Expect(k.Connection("default/s2", "default/a")).To(tank.BeDropped())
+		k.Advance(2 * time.Second).PowerOn("n1")
+	}),
+)

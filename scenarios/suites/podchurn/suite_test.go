@@ -5,14 +5,7 @@ package podchurn
 import (
 	"testing"
 
-	. "github.com/onsi/ginkgo/v2"
-	. "github.com/onsi/gomega"
-
-	"towtank/e2e/suites"
+	"towtank/scenarios/suites/internal/suite"
 )
 
-func TestPodChurn(t *testing.T) {
-	suites.Use()
-	RegisterFailHandler(Fail)
-	RunSpecs(t, "Pod churn")
-}
+func TestPodChurn(t *testing.T) { suite.Run(t, "Pod churn") }

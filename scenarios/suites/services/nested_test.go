@@ -2,42 +2,16 @@ package services
 
 import (
 	"fmt"
-	"testing"
 
-	"towtank/scenarios/spec"
+	. "github.com/onsi/ginkgo/v2"
+	. "github.com/onsi/gomega"
+	"github.com/onsi/gomega/types"
+
+	"towtank/scenarios/suites/internal/suite"
+	"towtank/tank"
 )
 
-// The endpoint of a Service is the address of another one, whose only endpoint is on n1:
-//
-//	p1, p2, n1, n2, ext ──► outer ──► inner (ClusterIP 10.96.0.50, load balancer 192.0.2.50) ──► a on n1
-//
-// Every policy of both holds at the node that handles the connection: for outer as for any client; for inner as for a
-// client inside the cluster, whoever began. SV-13.
-func TestSV13NestedServices(t *testing.T) {
-	policies := []string{"Cluster", "Local"}
-	for _, internal := range policies {
-		for _, external := range policies {
-			for _, innerInternal := range policies {
-				for _, innerExternal := range policies {
-					for _, endpoint := range []string{"10.96.0.50", "192.0.2.50"} {
-						n := nested{internal, external, innerInternal, innerExternal, endpoint}
-						t.Run(fmt.Sprintf("%s %s to %s %s %s", internal, external, endpoint, innerInternal, innerExternal),
-							n.run)
-					}
-				}
-			}
-		}
-	}
-}
-
-// nested are the policies of both Services, and the address of inner that is the endpoint of outer.
-type nested struct{ internal, external, innerInternal, innerExternal, endpoint string }
-
-func (n nested) run(t *testing.T) {
-	s := spec.New(t).Seeds(1)
-	s.Nodes("n1", "n2").External("ext")
-	s.Pod("default/a", "n1", "app=web").Pod("default/p1", "n1").Pod("default/p2", "n2")
-	s.Apply(fmt.Sprintf(`
+const nestedServices = `
 apiVersion: v1
 kind: Service
 metadata: {name: inner}
@@ -67,27 +41,48 @@ metadata: {name: outer-1, labels: {kubernetes.io/service-name: outer}}
 addressType: IPv4
 ports: [{name: "", port: 80}]
 endpoints: [{addresses: [%s], nodeName: n1}]
-`, n.innerInternal, n.innerExternal, n.internal, n.external, n.endpoint)).Settle()
-	for _, node := range []string{"n1", "n2"} {
-		for _, client := range []string{"default/p" + node[1:], "node/" + node} {
-			s.Probe(client, "10.96.0.60:80", n.at(node, n.internal)...)
-			s.Probe(client, "192.0.2.60:80", n.at(node, "Cluster")...) // no external policy is for clients inside
-			s.Probe(client, "node/"+node+":30060", n.at(node, "Cluster")...)
-		}
-		s.Probe("ext", "192.0.2.60:80", append(n.at(node, n.external), spec.Next(node))...)
-		s.Probe("ext", "node/"+node+":30060", n.at(node, n.external)...)
-	}
-	s.Run()
-}
+`
 
-// at says what a connection experiences that a node handles, under a policy of outer.
-func (n nested) at(node, policy string) []spec.Option {
-	inner := n.innerInternal
-	if n.endpoint == "192.0.2.50" {
-		inner = "Cluster"
+// The endpoint of a Service is the address of another one, whose only endpoint is on n1:
+//
+//	p1, p2, n1, n2, ext ──► outer ──► inner (ClusterIP 10.96.0.50, load balancer 192.0.2.50) ──► a on n1
+//
+// Every policy of both holds at the node that handles the connection: for outer as for any client; for inner as for a
+// client inside the cluster, whoever began. SV-13.
+var _ = DescribeTable("A Service whose endpoint is another Service follows the policies of both", SpecPriority(1),
+	func(internal, external string) {
+		k := suite.Start().AddExternal("ext").CreatePod("default/a", "n1", tank.Labels{"app": "web"})
+		k.CreatePod("default/p1", "n1").CreatePod("default/p2", "n2")
+		for _, innerInternal := range []string{"Cluster", "Local"} {
+			for _, innerExternal := range []string{"Cluster", "Local"} {
+				for _, endpoint := range []string{"10.96.0.50", "192.0.2.50"} {
+					By(fmt.Sprintf("leading to %s, which is %s and %s", endpoint, innerInternal, innerExternal))
+					k.Apply(fmt.Sprintf(nestedServices, innerInternal, innerExternal, internal, external, endpoint))
+					expectNested(k, internal, external, endpoint == "10.96.0.50" && innerInternal == "Local")
+				}
+			}
+		}
+	},
+	EntryDescription("with the internal policy %s and the external policy %s"),
+	Entry(nil, "Cluster", "Cluster"), Entry(nil, "Cluster", "Local"),
+	Entry(nil, "Local", "Cluster"), Entry(nil, "Local", "Local"),
+)
+
+func expectNested(k *tank.Tank, internal, external string, innerIsLocal bool) {
+	for _, node := range []string{"n1", "n2"} {
+		under := func(policy string) types.GomegaMatcher {
+			if node != "n1" && (policy == "Local" || innerIsLocal) {
+				return tank.BeDropped()
+			}
+			return tank.BeAnsweredBy("default/a")
+		}
+		for _, client := range []string{"default/p" + node[1:], "node/" + node} {
+			Expect(k.Connection(client, "10.96.0.60:80")).To(under(internal))
+			// The external policy does not apply to clients inside the cluster.
+			Expect(k.Connection(client, "192.0.2.60:80")).To(under("Cluster"))
+			Expect(k.Connection(client, "node/"+node+":30060")).To(under("Cluster"))
+		}
+		Expect(k.Connection("ext", "192.0.2.60:80", "next="+node)).To(under(external))
+		Expect(k.Connection("ext", "node/"+node+":30060")).To(under(external))
 	}
-	if node != "n1" && (policy == "Local" || inner == "Local") {
-		return []spec.Option{spec.Drop}
-	}
-	return []spec.Option{spec.OK, spec.Backend("default/a")}
 }

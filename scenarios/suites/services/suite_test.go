@@ -5,14 +5,7 @@ package services
 import (
 	"testing"
 
-	. "github.com/onsi/ginkgo/v2"
-	. "github.com/onsi/gomega"
-
-	"towtank/e2e/suites"
+	"towtank/scenarios/suites/internal/suite"
 )
 
-func TestServiceUpdates(t *testing.T) {
-	suites.Use()
-	RegisterFailHandler(Fail)
-	RunSpecs(t, "Service updates")
-}
+func TestServiceUpdates(t *testing.T) { suite.Run(t, "Service updates") }

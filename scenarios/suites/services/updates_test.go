@@ -5,9 +5,24 @@ import (
 	"time"
 
 	. "github.com/onsi/ginkgo/v2"
+	. "github.com/onsi/gomega"
+	"github.com/onsi/gomega/types"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"towtank/scenarios/spec"
+	"towtank/scenarios/suites/internal/suite"
+	"towtank/tank"
 )
+
+const (
+	selector = "selector: {app: web}"
+	port80   = "ports: [{port: 80, targetPort: 8080}]"
+	udp80    = "ports: [{port: 80, protocol: UDP, targetPort: 8080}]"
+	vip      = "10.96.0.100"
+	// many connections miss one of two endpoints once in 500 million runs.
+	many = "count=30"
+)
+
+var server = []tank.PodOption{tank.Labels{"app": "web"}, tank.TCP(8080), tank.UDP(8080), tank.TCP(9090)}
 
 // cluster is three nodes, an external host, a server on each of two nodes, and a client on each node.
 //
@@ -15,16 +30,11 @@ import (
 //	┌──────┼──────┐
 //	n1     n2     n3
 //	a,c1   b,c2   c3
-func cluster(options ...string) *spec.Scenario {
-	s := spec.New(GinkgoT()).Seeds(1, 2)
-	if len(options) > 0 {
-		s.Options(options...)
-	}
-	s.Nodes("n1", "n2", "n3").External("ext")
-	for _, p := range [][2]string{{"a", "n1"}, {"b", "n2"}} {
-		s.Pod("default/"+p[0], p[1], "app=web", "serve=8080/tcp,8080/udp,9090/tcp")
-	}
-	return s.Pod("default/c1", "n1").Pod("default/c2", "n2").Pod("default/c3", "n3")
+func cluster(settings ...string) *tank.Tank {
+	GinkgoHelper()
+	k := suite.Start(tank.Nodes("n1", "n2", "n3"), tank.With(settings...)).AddExternal("ext")
+	k.CreatePod("default/a", "n1", server...).CreatePod("default/b", "n2", server...)
+	return k.CreatePod("default/c1", "n1").CreatePod("default/c2", "n2").CreatePod("default/c3", "n3")
 }
 
 // service is a Service web with a fixed address and the given rest of its spec.
@@ -33,191 +43,193 @@ func service(rest string) string {
 		rest + "}\n"
 }
 
-const (
-	selector = "selector: {app: web}"
-	port80   = "ports: [{port: 80, targetPort: 8080}]"
-	vip      = "10.96.0.100"
-)
-
-// both are the two servers.
-var both = spec.Backends("default/a", "default/b")
-
-// from are the clients in the cluster.
-var from = []string{"default/a", "default/c1", "default/c2", "default/c3", "node/n1", "node/n3"}
-
-func probes(s *spec.Scenario, to string, options ...spec.Option) {
-	s.For("FROM", from, func() { s.Probe("$FROM", to, options...) })
+func patch(k *tank.Tank, json string) {
+	GinkgoHelper()
+	k.Patch("service", "default/web", json)
 }
 
-var _ = Describe("Service updates", func() {
-	It("serves a changed port and not the old one", func() {
-		s := cluster().Apply(service(selector + ", " + port80)).Settle()
-		probes(s, vip+":80", spec.Count(20), spec.OK, both)
-		s.Apply(service(selector + ", ports: [{port: 81, targetPort: 8080}]")).Settle()
-		probes(s, vip+":81", spec.Count(20), spec.OK, both)
-		probes(s, vip+":80", spec.Reject)
-		s.Run()
+func reachBoth() types.GomegaMatcher { return tank.BeSpreadOver("default/a", "default/b") }
+
+// expectInside expects the same of the connections of all kinds of clients in the cluster.
+func expectInside(k *tank.Tank, to string, matcher types.GomegaMatcher, options ...string) {
+	GinkgoHelper()
+	for _, from := range []string{"default/a", "default/c1", "default/c2", "default/c3", "node/n1", "node/n3"} {
+		Expect(k.Connection(from, to, options...)).To(matcher)
+	}
+}
+
+var _ = Describe("A Service", func() {
+	It("serves a changed port or protocol, and rejects the old one", suite.Core, func() {
+		k := cluster().Apply(service(selector + ", " + port80))
+		expectInside(k, vip+":80", reachBoth(), many)
+		k.Apply(service(selector + ", ports: [{port: 81, targetPort: 8080}]"))
+		expectInside(k, vip+":81", reachBoth(), many)
+		expectInside(k, vip+":80", tank.BeRejected())
+		k.Apply(service(selector + ", ports: [{port: 81, protocol: UDP, targetPort: 8080}]"))
+		expectInside(k, vip+":81/udp", reachBoth(), many)
+		expectInside(k, vip+":81/tcp", tank.BeRejected())
 	})
 
-	It("translates to a changed target port", func() {
-		s := cluster().Apply(service(selector + ", " + port80)).Settle()
-		s.Stream("s", "default/c3", vip+":80", spec.Every(100*time.Millisecond))
-		s.Apply(service(selector + ", ports: [{port: 80, targetPort: 9090}]")).Settle()
-		s.StreamStop("s", spec.Lost(0))
-		probes(s, vip+":80", spec.Count(20), spec.OK, spec.Backends("default/a:9090", "default/b:9090"))
-		s.Run()
+	It("moves to a changed target port without losing a connection", func() {
+		k := cluster().Apply(service(selector + ", " + port80))
+		stream := k.Connection("default/c3", vip+":80").Stream("every=50ms")
+		k.Apply(service(selector + ", ports: [{port: 80, targetPort: 9090}]"))
+		expectInside(k, vip+":80", tank.BeSpreadOver("default/a:9090", "default/b:9090"), many)
+		Expect(stream).To(tank.LoseNothing())
 	})
 
-	It("moves a node port, and closes the old one", func() {
-		np := func(n int) string {
-			return service(fmt.Sprintf("type: NodePort, %s, ports: [{port: 80, targetPort: 8080, nodePort: %d}]",
-				selector, n))
-		}
-		s := cluster().Apply(np(30001)).Settle().Probe("ext", "node/n3:30001", spec.Count(20), spec.OK, both)
-		s.Stream("s", "default/c3", vip+":80", spec.Every(100*time.Millisecond))
-		s.Apply(np(30002)).Settle().StreamStop("s", spec.Lost(0))
-		s.Probe("ext", "node/n3:30002", spec.Count(20), spec.OK, both)
-		s.Probe("ext", "node/n3:30001", spec.Reject).Probe("default/c1", "node/n2:30001", spec.Reject)
-		s.Run()
+	It("moves its node port, and closes the old one", func() {
+		const spec = "type: NodePort, " + selector + ", ports: [{port: 80, targetPort: 8080, nodePort: %d}]"
+		k := cluster().Apply(service(fmt.Sprintf(spec, 30001)))
+		Expect(k.Connection("ext", "node/n3:30001", many)).To(reachBoth())
+		stream := k.Connection("default/c3", vip+":80").Stream("every=50ms")
+		k.Apply(service(fmt.Sprintf(spec, 30002)))
+		Expect(k.Connection("ext", "node/n3:30002", many)).To(reachBoth())
+		Expect(k.Connection("ext", "node/n3:30001")).To(tank.BeRejected())
+		Expect(k.Connection("default/c1", "node/n2:30001")).To(tank.BeRejected())
+		Expect(stream).To(tank.LoseNothing())
 	})
 
-	It("changes the protocol, and refuses the old one", func() {
-		s := cluster().Apply(service(selector + ", " + port80)).Settle()
-		s.Apply(service(selector + ", ports: [{port: 80, protocol: UDP, targetPort: 8080}]")).Settle()
-		probes(s, vip+":80/udp", spec.Count(20), spec.OK, both)
-		probes(s, vip+":80/tcp", spec.Reject)
-		s.Run()
+	It("follows its selector, even to no Pod, while another Service keeps its endpoints", func() {
+		k := cluster().Apply(service(selector+", "+port80),
+			"{apiVersion: v1, kind: Service, metadata: {name: other}, spec: {"+selector+", "+port80+"}}")
+		k.CreatePod("default/x", "n3", tank.Labels{"app": "new"})
+		other := k.Connection("default/c3", "svc/default/other").Stream("every=50ms")
+		patch(k, `{"spec":{"selector":{"app":"new"}}}`)
+		expectInside(k, vip+":80", tank.BeAnsweredBy("default/x"), "count=5")
+		patch(k, `{"spec":{"selector":{"app":"none"}}}`)
+		expectInside(k, vip+":80", tank.BeRejected())
+		Expect(other).To(tank.BeAnsweredBy("default/a", "default/b"))
 	})
 
-	It("follows its selector while other Services keep their endpoints", func() {
-		s := cluster().Apply(service(selector + ", " + port80))
-		s.Apply("apiVersion: v1\nkind: Service\nmetadata: {name: other, namespace: default}\nspec: {selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}\n")
-		s.Pod("default/x", "n3", "app=new").Settle()
-		s.Stream("s", "default/c3", "svc/default/other", spec.Every(100*time.Millisecond))
-		s.Patch("service", "default/web", `{"spec":{"selector":{"app":"new"}}}`).Settle()
-		probes(s, vip+":80", spec.Count(5), spec.OK, spec.Backends("default/x"))
-		s.StreamStop("s", spec.Lost(0), spec.Backend("default/a", "default/b"))
-		s.Run()
+	It("keeps each client at one endpoint only while it has session affinity", func() {
+		k := cluster().Apply(service("sessionAffinity: ClientIP, " + selector + ", " + port80))
+		expectInside(k, vip+":80", tank.Experience("sticky"), "count=15")
+		patch(k, `{"spec":{"sessionAffinity":"None"}}`)
+		expectInside(k, vip+":80", reachBoth(), many)
+		patch(k, `{"spec":{"sessionAffinity":"ClientIP"}}`)
+		expectInside(k, vip+":80", tank.Experience("sticky"), "count=15")
 	})
 
-	It("turns affinity on and off, and forgets what it learned", func() {
-		s := cluster().Apply(service("sessionAffinity: ClientIP, " + selector + ", " + port80)).Settle()
-		probes(s, vip+":80", spec.Count(15), spec.OK, spec.Sticky)
-		s.Patch("service", "default/web", `{"spec":{"sessionAffinity":"None"}}`).Settle()
-		probes(s, vip+":80", spec.Count(30), spec.OK, both)
-		s.Patch("service", "default/web", `{"spec":{"sessionAffinity":"ClientIP"}}`).Settle()
-		probes(s, vip+":80", spec.Count(15), spec.OK, spec.Sticky)
-		s.Run()
+	DescribeTable("uses only local endpoints while its external policy is Local",
+		func(affinity string) {
+			const spec = "type: NodePort, " + selector + ", " + port80
+			k := cluster().Apply(service(spec + ", sessionAffinity: " + affinity))
+			at := func(node string) tank.Connection {
+				return k.Connection("ext", "nodeport/"+node+"/default/web", "count=6")
+			}
+			for _, node := range []string{"n1", "n2", "n3"} {
+				Expect(at(node)).To(tank.BeAnswered())
+			}
+			patch(k, `{"spec":{"externalTrafficPolicy":"Local"}}`)
+			Expect(at("n1")).To(And(tank.BeAnsweredBy("default/a"), tank.ArriveFrom("ext")))
+			Expect(at("n2")).To(And(tank.BeAnsweredBy("default/b"), tank.ArriveFrom("ext")))
+			Expect(k.Connection("ext", "nodeport/n3/default/web")).To(tank.BeDropped())
+			patch(k, `{"spec":{"externalTrafficPolicy":"Cluster"}}`)
+			Expect(at("n3")).To(tank.BeAnswered())
+		},
+		Entry("without affinity", "None"),
+		Entry("with affinity", "ClientIP"),
+	)
+
+	It("uses only local endpoints while its internal policy is Local", func() {
+		k := cluster().Apply(service(selector + ", " + port80)).Settle()
+		patch(k, `{"spec":{"internalTrafficPolicy":"Local"}}`)
+		Expect(k.Connection("default/c1", vip+":80", many)).To(tank.BeAnsweredBy("default/a"))
+		Expect(k.Connection("default/c2", vip+":80", many)).To(tank.BeAnsweredBy("default/b"))
+		Expect(k.Connection("default/c3", vip+":80")).To(tank.BeDropped())
+		patch(k, `{"spec":{"internalTrafficPolicy":"Cluster"}}`)
+		expectInside(k, vip+":80", reachBoth(), many)
 	})
 
-	It("changes the external policy, with affinity too", func() {
-		for _, affinity := range []string{"None", "ClientIP"} {
-			s := cluster().Apply(service("type: NodePort, sessionAffinity: " + affinity + ", " + selector + ", " +
-				port80)).Settle()
-			s.For("N", []string{"n1", "n2"},
-				func() { s.Probe("ext", "nodeport/$N/default/web", spec.Count(6), spec.OK) })
-			s.Patch("service", "default/web", `{"spec":{"externalTrafficPolicy":"Local"}}`).Settle()
-			s.Probe("ext", "nodeport/n1/default/web", spec.Count(6), spec.OK, spec.Backends("default/a"),
-				spec.Source("ext"))
-			s.Probe("ext", "nodeport/n2/default/web", spec.Count(6), spec.OK, spec.Backends("default/b"),
-				spec.Source("ext"))
-			s.Probe("ext", "nodeport/n3/default/web", spec.Drop)
-			s.Patch("service", "default/web", `{"spec":{"externalTrafficPolicy":"Cluster"}}`).Settle()
-			s.Probe("ext", "nodeport/n3/default/web", spec.OK)
-			s.Run()
-		}
+	It("replaces one load-balancer address, and the other loses nothing", func() {
+		k := cluster().Apply(service("type: LoadBalancer, "+selector+", "+port80) +
+			"status: {loadBalancer: {ingress: [{ip: 192.0.2.10}, {ip: 192.0.2.11}]}}\n")
+		Expect(k.Connection("ext", "192.0.2.11:80")).To(tank.BeAnswered())
+		stream := k.Connection("ext", "192.0.2.10:80").Stream("every=50ms")
+		patch(k, `{"status":{"loadBalancer":{"ingress":[{"ip":"192.0.2.10"},{"ip":"192.0.2.12"}]}}}`)
+		Expect(k.Connection("ext", "192.0.2.12:80")).To(tank.BeAnswered())
+		Expect(k.Connection("ext", "192.0.2.11:80")).To(tank.BeDropped())
+		Expect(stream).To(tank.LoseNothing())
 	})
 
-	It("changes the internal policy there and back", func() {
-		s := cluster().Apply(service(selector + ", " + port80)).Settle()
-		s.Patch("service", "default/web", `{"spec":{"internalTrafficPolicy":"Local"}}`).Settle()
-		s.Probe("default/c1", vip+":80", spec.Count(5), spec.OK, spec.Backends("default/a"))
-		s.Probe("default/c2", vip+":80", spec.Count(5), spec.OK, spec.Backends("default/b"))
-		s.Probe("default/c3", vip+":80", spec.Drop)
-		s.Patch("service", "default/web", `{"spec":{"internalTrafficPolicy":"Cluster"}}`).Settle()
-		probes(s, vip+":80", spec.Count(20), spec.OK, both)
-		s.Run()
+	It("narrows and widens its source ranges", func() {
+		k := cluster().Do("external far ip=172.18.5.5").Apply(service("type: LoadBalancer, "+selector+", "+port80) +
+			"status: {loadBalancer: {ingress: [{ip: 192.0.2.10}]}}\n")
+		near, far := k.Connection("ext", "lb/default/web"), k.Connection("far", "lb/default/web")
+		Expect(far).To(tank.BeAnswered())
+		patch(k, `{"spec":{"loadBalancerSourceRanges":["172.18.0.0/24"]}}`)
+		Expect(far).To(tank.BeDropped())
+		Expect(near).To(tank.BeAnswered())
+		patch(k, `{"spec":{"loadBalancerSourceRanges":["172.18.0.0/16"]}}`)
+		Expect(far).To(tank.BeAnswered())
+		Expect(near).To(tank.BeAnswered())
 	})
 
-	It("replaces one load-balancer address and leaves the other alone", func() {
-		s := cluster().Apply(service("type: LoadBalancer, "+selector+", "+port80) +
-			"status: {loadBalancer: {ingress: [{ip: 192.0.2.10}, {ip: 192.0.2.11}]}}\n").Settle()
-		s.Stream("s", "ext", "192.0.2.10:80", spec.Every(100*time.Millisecond))
-		s.Patch("service", "default/web",
-			`{"status":{"loadBalancer":{"ingress":[{"ip":"192.0.2.10"},{"ip":"192.0.2.12"}]}}}`).Settle()
-		s.StreamStop("s", spec.Lost(0))
-		s.Probe("ext", "192.0.2.12:80", spec.OK).Probe("ext", "192.0.2.11:80", spec.Drop)
-		s.Run()
-	})
-
-	It("narrows and widens the clients that may come", func() {
-		s := cluster().External("far", "ip=172.18.5.5")
-		s.Apply(service("type: LoadBalancer, "+selector+", "+port80) +
-			"status: {loadBalancer: {ingress: [{ip: 192.0.2.10}]}}\n").Settle()
-		s.Probe("far", "lb/default/web", spec.OK).Probe("ext", "lb/default/web", spec.OK)
-		s.Patch("service", "default/web", `{"spec":{"loadBalancerSourceRanges":["172.18.0.0/24"]}}`).Settle()
-		s.Probe("far", "lb/default/web", spec.Drop).Probe("ext", "lb/default/web", spec.OK)
-		s.Patch("service", "default/web", `{"spec":{"loadBalancerSourceRanges":["172.18.0.0/16"]}}`).Settle()
-		s.Probe("far", "lb/default/web", spec.OK).Probe("ext", "lb/default/web", spec.OK)
-		s.Run()
-	})
-
-	It("goes through all types without losing a connection to the ClusterIP", func() {
-		s := cluster().Apply(service(selector + ", " + port80)).Settle()
-		s.Stream("s", "default/c3", vip+":80", spec.Every(100*time.Millisecond))
-		s.Open("o", "default/c3", vip+":80")
+	It("goes through all types without losing a connection to its ClusterIP", func() {
+		k := cluster().Apply(service(selector + ", " + port80))
+		web := k.Connection("default/c3", vip+":80")
+		stream, open := web.Stream("every=50ms"), web.Open()
 		for _, t := range []string{"NodePort", "LoadBalancer", "NodePort", "ClusterIP", "LoadBalancer", "ClusterIP"} {
-			s.Patch("service", "default/web", `{"spec":{"type":"`+t+`"}}`).Settle()
-			s.Send("o", spec.OK)
+			patch(k, `{"spec":{"type":"`+t+`"}}`)
+			Expect(open).To(tank.BeAnswered())
+			if t != "ClusterIP" {
+				Expect(k.Connection("ext", "nodeport/n3/default/web")).To(tank.BeAnswered())
+			}
 		}
-		s.StreamStop("s", spec.Lost(0))
-		s.Run()
+		Expect(stream).To(tank.ArriveFrom("default/c3"))
 	})
 
-	It("gains and loses an address family, and the other does not notice", func() {
-		s := cluster("ip=dual").Apply(service("ipFamilyPolicy: SingleStack, ipFamilies: [IPv4], " + selector + ", " +
-			port80)).Settle()
-		s.Stream("s", "default/c3", vip+":80", spec.Every(100*time.Millisecond))
-		s.Patch("service", "default/web",
-			`{"spec":{"ipFamilyPolicy":"RequireDualStack","ipFamilies":["IPv4","IPv6"]}}`).Settle()
-		s.Probe("default/c3", "svc/default/web", spec.V6, spec.Count(20), spec.OK, both)
-		s.Patch("service", "default/web",
-			`{"spec":{"ipFamilyPolicy":"SingleStack","ipFamilies":["IPv4"],"clusterIPs":["10.96.0.100"]}}`).Settle()
-		s.Probe("default/c3", "[fd00:96::2]:80", spec.Drop)
-		s.StreamStop("s", spec.Lost(0))
-		s.Run()
+	It("gains and loses an address family, and the other loses nothing", func(ctx SpecContext) {
+		k := cluster("ip=dual").Apply(service("ipFamilies: [IPv4], " + selector + ", " + port80))
+		stream := k.Connection("default/c3", vip+":80").Stream("every=50ms")
+		patch(k, `{"spec":{"ipFamilyPolicy":"RequireDualStack","ipFamilies":["IPv4","IPv6"]}}`)
+		dual, err := k.Client().CoreV1().Services("default").Get(ctx, "web", metav1.GetOptions{})
+		Expect(err).NotTo(HaveOccurred())
+		v6 := "[" + dual.Spec.ClusterIPs[1] + "]:80"
+		Expect(k.Connection("default/c3", v6, many)).To(reachBoth())
+		patch(k, `{"spec":{"ipFamilyPolicy":"SingleStack","ipFamilies":["IPv4"],"clusterIPs":["10.96.0.100"]}}`)
+		Expect(k.Connection("default/c3", v6)).To(tank.BeDropped())
+		Expect(stream).To(tank.LoseNothing())
 	})
 
-	It("writes nothing for a change and its undoing that arrive together", func() {
-		s := cluster().Apply(service(selector + ", " + port80)).Settle().Mark()
-		s.Watch("n1", "close", "service")
-		s.Apply(service(selector + ", ports: [{port: 81, targetPort: 8080}]"))
-		s.Apply(service(selector + ", " + port80))
-		s.Watch("n1", "release").Settle()
-		s.ExpectWrites("n1", "switch=0", "host=0", "api=0")
-		s.Run()
+	It("causes no write if a change and its undoing arrive together", func() {
+		k := cluster().Apply(service(selector+", "+port80)).Settle().Do("mark", "watch n1 close service")
+		k.Apply(service(selector+", ports: [{port: 81, targetPort: 8080}]"), service(selector+", "+port80))
+		k.Do("watch n1 release").Settle().Do("expect-writes n1 switch=0 host=0 api=0")
+		Expect(k.Connection("default/c1", vip+":80", many)).To(reachBoth())
 	})
 
-	It("comes up right when it changed while the agent was away", func() {
-		for _, how := range []string{"stop", "kill"} {
-			s := cluster().Apply(service("type: NodePort, " + selector + ", " + port80)).Settle()
-			s.Agent("n1",
-				how).Apply(service("type: NodePort, externalTrafficPolicy: Local, " + selector +
+	DescribeTable("is served in its new form if it changed while the agent was",
+		func(end func(*tank.Tank, string) *tank.Tank) {
+			k := cluster().Apply(service("type: NodePort, " + selector + ", " + port80))
+			Expect(k.Connection("default/c1", vip+":80")).To(tank.BeAnswered())
+			end(k, "n1").Apply(service("type: NodePort, externalTrafficPolicy: Local, " + selector +
 				", ports: [{port: 81, targetPort: 8080}]"))
-			s.Advance(2*time.Second).Agent("n1", "start").Settle()
-			s.Probe("ext", "nodeport/n1/default/web", spec.Count(5), spec.OK, spec.Backends("default/a"),
-				spec.Source("ext"))
-			s.Probe("default/c1", vip+":81", spec.Count(20), spec.OK, both).Probe("default/c1", vip+":80", spec.Reject)
-			s.Run()
-		}
+			k.Advance(time.Second).StartAgent("n1")
+			Expect(k.Connection("ext", "nodeport/n1/default/web", many)).
+				To(And(tank.BeAnsweredBy("default/a"), tank.ArriveFrom("ext")))
+			Expect(k.Connection("default/c1", vip+":81", many)).To(reachBoth())
+			Expect(k.Connection("default/c1", vip+":80")).To(tank.BeRejected())
+		},
+		Entry("stopped", (*tank.Tank).StopAgent),
+		Entry("killed", (*tank.Tank).KillAgent),
+	)
+
+	It("moves a UDP flow off an endpoint that it no longer selects", func() {
+		k := cluster().Apply(service(selector+", "+udp80)).UnlabelPod("default/b", "app")
+		flow := k.Connection("default/c3", vip+":80/udp").Open()
+		Expect(flow).To(tank.BeAnsweredBy("default/a"))
+		k.LabelPod("default/b", tank.Labels{"app": "web"}).Settle().UnlabelPod("default/a", "app")
+		Expect(flow).To(tank.BeAnsweredBy("default/b"))
 	})
 
-	It("is deleted and made again with the same address", func() {
-		s := cluster().Apply(service(selector + ", ports: [{port: 80, protocol: UDP, targetPort: 8080}]")).Settle()
-		s.Open("o", "default/c3", vip+":80/udp").Send("o", spec.OK)
-		s.Delete("service", "default/web").Settle().Send("o", spec.Drop)
-		s.Apply(service("selector: {app: web}, ports: [{port: 80, protocol: UDP, targetPort: 8080}]")).Settle()
-		s.Send("o", spec.Count(3), spec.OK)
-		s.Run()
+	It("ends a UDP flow when it is deleted, and serves the flow when it is created again", func() {
+		k := cluster().Apply(service(selector + ", " + udp80))
+		flow := k.Connection("default/c3", vip+":80/udp").Open()
+		k.Delete(service(selector + ", " + udp80))
+		Expect(flow).To(tank.BeDropped())
+		k.Apply(service(selector + ", " + udp80))
+		Expect(flow).To(tank.BeAnswered())
 	})
 })

@@ -1,0 +1,107 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+
+	"github.com/onsi/ginkgo/v2/types"
+
+	"towtank/internal/ground/mutant"
+)
+
+// catch is a bug that a spec of a Ginkgo suite must catch with one of its own assertions.
+type catch struct {
+	suite string
+	bug   int
+	spec  string // a part of its title
+}
+
+var catches = []catch{
+	{"podchurn", 103, "whichever step of its ADD is refused"},
+	{"podchurn", 904, "Replay: a policy holds"},
+	{"podchurn", 110, "after Open vSwitch has restarted"},
+	{"egress", 32, "moves when its agent dies"},
+	{"egress", 3, "Replay: Pods keep their Egress IP"},
+	{"egress", 905, "is released with its Egress"},
+	{"services", 50, "while its internal policy is Local"},
+	{"services", 901, "Replay: a Service loses no connection"},
+	{"services", 61, "moves a UDP flow off an endpoint"},
+}
+
+// runSuites runs the spec of each catch without its bug, when it must pass, and with it. It reports whether an
+// assertion has caught every bug.
+func (o *options) runSuites(ctx context.Context, all, chosen []*mutant.Mutant) (bool, error) {
+	dir, err := os.MkdirTemp("", "towtank-suites-")
+	if err != nil {
+		return false, err
+	}
+	defer os.RemoveAll(dir)
+	if err := mutant.BuildTests(o.root, all, "./scenarios/suites/...", dir); err != nil {
+		return false, err
+	}
+	fmt.Println("| suite | bug | cause | spec | failed assertion |\n|---|---|---|---|---|")
+	tried, caught := 0, 0
+	for _, c := range catches {
+		i := slices.IndexFunc(chosen, func(m *mutant.Mutant) bool { return m.Bug == c.bug })
+		if i < 0 {
+			continue
+		}
+		control, err := c.run(ctx, dir, 0)
+		if err != nil {
+			return false, err
+		}
+		if control.State != types.SpecStatePassed {
+			return false, fmt.Errorf("%q does not pass without a bug: %s", control.FullText(), control.Failure.Message)
+		}
+		report, err := c.run(ctx, dir, c.bug)
+		if err != nil {
+			return false, err
+		}
+		tried++
+		at := report.Failure.Location
+		result := fmt.Sprint(filepath.Base(at.FileName), ":", at.LineNumber)
+		if byAssertion(report) {
+			caught++
+		} else {
+			result = fmt.Sprintf("**none**: the spec %s %.200q", report.State, report.Failure.Message)
+		}
+		fmt.Printf("| %s | %d | %s | %s | %s |\n", c.suite, c.bug, chosen[i].Cause, report.FullText(), result)
+	}
+	fmt.Printf("\n%d bugs, %d caught by assertions\n", tried, caught)
+	return tried > 0 && caught == tried, nil
+}
+
+func byAssertion(r types.SpecReport) bool {
+	return r.State == types.SpecStateFailed && r.Failure.FailureNodeType == types.NodeTypeIt &&
+		slices.ContainsFunc(r.ReportEntries, func(e types.ReportEntry) bool { return e.Name == mutant.Assertion })
+}
+
+// run runs the spec with a bug, or with none for 0.
+func (c catch) run(ctx context.Context, dir string, bug int) (types.SpecReport, error) {
+	file := filepath.Join(dir, fmt.Sprintf("%s-%d-%d.json", c.suite, c.bug, bug))
+	test := exec.CommandContext(ctx, filepath.Join(dir, c.suite+".test"),
+		"-ginkgo.focus", regexp.QuoteMeta(c.spec), "-ginkgo.json-report", file)
+	test.Env = append(os.Environ(), fmt.Sprint(mutant.Variable, "=", bug))
+	output, failed := test.CombinedOutput() // the report says whether the spec has failed
+	var reports []types.Report
+	data, err := os.ReadFile(file)
+	if err == nil {
+		err = json.Unmarshal(data, &reports)
+	}
+	if err != nil || len(reports) != 1 {
+		err = errors.Join(failed, err)
+		return types.SpecReport{}, fmt.Errorf("suite %s wrote no report: %w\n%s", c.suite, err, output)
+	}
+	ran := reports[0].SpecReports.WithState(types.SpecStatePassed | types.SpecStateFailureStates)
+	if len(ran) != 1 {
+		return types.SpecReport{}, fmt.Errorf("suite %s: %d specs match %q, want 1", c.suite, len(ran), c.spec)
+	}
+	return ran[0], nil
+}
