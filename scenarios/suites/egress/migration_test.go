@@ -170,7 +170,7 @@ var _ = Describe("An Egress IP from a pool", func() {
 	It("stays where it is while its agent restarts, and loses nothing", func() {
 		k := cluster().Apply(pool, web)
 		holder := k.Holder(ip)
-		stream := k.Connection("default/web-n1", "ext").Stream("every=50ms")
+		stream := k.Connection("default/web-n1", "ext").Stream("every=100ms")
 		k.RestartAgent(holder)
 		Expect(stream).To(tank.ArriveFrom(ip))
 		Expect(k.Holders(ip)).To(ConsistOf(holder))

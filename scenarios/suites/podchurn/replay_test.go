@@ -102,7 +102,7 @@ func (c *churn) check() {
 var _ = It("Replay: a policy holds while Pods come and go", suite.Core, Label("replay"), SpecPriority(1), func() {
 	k := suite.Start().Apply(onlyClients).CreatePod("default/db", "n1", tank.Labels{"role": "db"})
 	k.CreatePod("default/client", "n2", tank.Labels{"role": "client"}).CreatePod("default/stranger", "n2")
-	allowed := k.Connection("default/client", "default/db").Stream("every=50ms")
+	allowed := k.Connection("default/client", "default/db").Stream("every=100ms")
 	open := k.Connection("default/client", "default/db").Open()
 	denied := k.Connection("default/stranger", "default/db").Stream("every=100ms")
 

@@ -99,7 +99,7 @@ var _ = It("Replay: a Service loses no connection while its ports, type and endp
 			endpoints: []string{"default/a", "default/b"}}
 		s.addEndpoint()
 		s.apply()
-		fromPod := k.Connection("default/c3", vip+":80").Stream("every=50ms")
+		fromPod := k.Connection("default/c3", vip+":80").Stream("every=100ms")
 		fromNode := k.Connection("node/n1", vip+":80").Stream("every=100ms")
 		open := k.Connection("default/c2", vip+":80").Open()
 

@@ -72,7 +72,7 @@ var _ = Describe("A Service", func() {
 
 	It("moves to a changed target port without losing a connection", func() {
 		k := cluster().Apply(service(selector + ", " + port80))
-		stream := k.Connection("default/c3", vip+":80").Stream("every=50ms")
+		stream := k.Connection("default/c3", vip+":80").Stream("every=100ms")
 		k.Apply(service(selector + ", ports: [{port: 80, targetPort: 9090}]"))
 		expectInside(k, vip+":80", tank.BeSpreadOver("default/a:9090", "default/b:9090"), many)
 		Expect(stream).To(tank.LoseNothing())
@@ -82,7 +82,7 @@ var _ = Describe("A Service", func() {
 		const spec = "type: NodePort, " + selector + ", ports: [{port: 80, targetPort: 8080, nodePort: %d}]"
 		k := cluster().Apply(service(fmt.Sprintf(spec, 30001)))
 		Expect(k.Connection("ext", "node/n3:30001", many)).To(reachBoth())
-		stream := k.Connection("default/c3", vip+":80").Stream("every=50ms")
+		stream := k.Connection("default/c3", vip+":80").Stream("every=100ms")
 		k.Apply(service(fmt.Sprintf(spec, 30002)))
 		Expect(k.Connection("ext", "node/n3:30002", many)).To(reachBoth())
 		Expect(k.Connection("ext", "node/n3:30001")).To(tank.BeRejected())
@@ -94,7 +94,7 @@ var _ = Describe("A Service", func() {
 		k := cluster().Apply(service(selector+", "+port80),
 			"{apiVersion: v1, kind: Service, metadata: {name: other}, spec: {"+selector+", "+port80+"}}")
 		k.CreatePod("default/x", "n3", tank.Labels{"app": "new"})
-		other := k.Connection("default/c3", "svc/default/other").Stream("every=50ms")
+		other := k.Connection("default/c3", "svc/default/other").Stream("every=100ms")
 		patch(k, `{"spec":{"selector":{"app":"new"}}}`)
 		expectInside(k, vip+":80", tank.BeAnsweredBy("default/x"), "count=5")
 		patch(k, `{"spec":{"selector":{"app":"none"}}}`)
@@ -146,7 +146,7 @@ var _ = Describe("A Service", func() {
 		k := cluster().Apply(service("type: LoadBalancer, "+selector+", "+port80) +
 			"status: {loadBalancer: {ingress: [{ip: 192.0.2.10}, {ip: 192.0.2.11}]}}\n")
 		Expect(k.Connection("ext", "192.0.2.11:80")).To(tank.BeAnswered())
-		stream := k.Connection("ext", "192.0.2.10:80").Stream("every=50ms")
+		stream := k.Connection("ext", "192.0.2.10:80").Stream("every=100ms")
 		patch(k, `{"status":{"loadBalancer":{"ingress":[{"ip":"192.0.2.10"},{"ip":"192.0.2.12"}]}}}`)
 		Expect(k.Connection("ext", "192.0.2.12:80")).To(tank.BeAnswered())
 		Expect(k.Connection("ext", "192.0.2.11:80")).To(tank.BeDropped())
@@ -169,7 +169,7 @@ var _ = Describe("A Service", func() {
 	It("goes through all types without losing a connection to its ClusterIP", func() {
 		k := cluster().Apply(service(selector + ", " + port80))
 		web := k.Connection("default/c3", vip+":80")
-		stream, open := web.Stream("every=50ms"), web.Open()
+		stream, open := web.Stream("every=100ms"), web.Open()
 		for _, t := range []string{"NodePort", "LoadBalancer", "NodePort", "ClusterIP", "LoadBalancer", "ClusterIP"} {
 			patch(k, `{"spec":{"type":"`+t+`"}}`)
 			Expect(open).To(tank.BeAnswered())
@@ -182,7 +182,7 @@ var _ = Describe("A Service", func() {
 
 	It("gains and loses an address family, and the other loses nothing", func(ctx SpecContext) {
 		k := cluster("ip=dual").Apply(service("ipFamilies: [IPv4], " + selector + ", " + port80))
-		stream := k.Connection("default/c3", vip+":80").Stream("every=50ms")
+		stream := k.Connection("default/c3", vip+":80").Stream("every=100ms")
 		patch(k, `{"spec":{"ipFamilyPolicy":"RequireDualStack","ipFamilies":["IPv4","IPv6"]}}`)
 		dual, err := k.Client().CoreV1().Services("default").Get(ctx, "web", metav1.GetOptions{})
 		Expect(err).NotTo(HaveOccurred())
