@@ -71,6 +71,13 @@ func (s *State) Isolation(d Direction, pod *corev1.Pod) *Block {
 	return s.block(j)
 }
 
+// DenyRule returns the Block of the connections that a rule of a ClusterNetworkPolicy denies.
+func (s *State) DenyRule(d Direction, policy string, rule int) *Block {
+	j := &judging{s: s, d: d}
+	j.deny(ground{byClusterRule, policy, rule})
+	return s.block(j)
+}
+
 // Block returns why a direction may deny a connection, nil if it cannot.
 func (s *State) Block(d Direction, c Connection) *Block { return s.block(s.judge(d, &c)) }
 

@@ -1,0 +1,184 @@
+package policy
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+)
+
+// bound lies just before an address, or with after, just after the last address of a family.
+type bound struct {
+	addr  netip.Addr
+	after bool
+}
+
+func (b bound) compare(c bound) int {
+	if order := b.addr.Compare(c.addr); order != 0 || b.after == c.after {
+		return order
+	}
+	if b.after {
+		return 1
+	}
+	return -1
+}
+
+// AddrSet is a set of IPv4 and IPv6 addresses. The zero value is empty.
+type AddrSet struct{ spans spans[bound] }
+
+// AddrsOf returns the addresses of some networks.
+func AddrsOf(networks ...netip.Prefix) AddrSet {
+	list := make([]spans[bound], len(networks))
+	for i, p := range networks {
+		b := p.Masked().Addr().AsSlice()
+		for bit := p.Bits(); bit < 8*len(b); bit++ {
+			b[bit/8] |= 1 << (7 - bit%8)
+		}
+		last, _ := netip.AddrFromSlice(b) // b is an address
+		list[i] = spans[bound]{{addr: p.Masked().Addr()}, {cmp.Or(last.Next(), last), !last.Next().IsValid()}}
+	}
+	return AddrSet{unionOf(list)}
+}
+
+// Contains reports whether the set has an address.
+func (s AddrSet) Contains(a netip.Addr) bool { return s.spans.contains(bound{addr: a}) }
+
+// IsEmpty reports whether the set has no address.
+func (s AddrSet) IsEmpty() bool { return len(s.spans) == 0 }
+
+// Union returns the addresses of both sets.
+func (s AddrSet) Union(t AddrSet) AddrSet { return AddrSet{s.spans.union(t.spans)} }
+
+// Intersect returns the addresses that are in both sets.
+func (s AddrSet) Intersect(t AddrSet) AddrSet { return AddrSet{s.spans.intersect(t.spans)} }
+
+// Subtract returns the addresses that are not in t.
+func (s AddrSet) Subtract(t AddrSet) AddrSet { return AddrSet{s.spans.subtract(t.spans)} }
+
+// Pick returns the first address of the set from start on, or else its first address. It is invalid if the set is
+// empty.
+func (s AddrSet) Pick(start netip.Addr) netip.Addr {
+	if s.Contains(start) {
+		return start
+	}
+	if s.IsEmpty() {
+		return netip.Addr{}
+	}
+	i, _ := slices.BinarySearchFunc(s.spans, bound{addr: start, after: true}, bound.compare)
+	return s.spans[i%len(s.spans)].addr
+}
+
+// Prefixes parses networks, and skips the texts that are none.
+func Prefixes(texts ...string) (out []netip.Prefix) {
+	for _, text := range texts {
+		if p, err := netip.ParsePrefix(text); err == nil {
+			out = append(out, p.Masked())
+		}
+	}
+	return out
+}
+
+// Host returns the network that has only one address.
+func Host(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
+
+// Within reports whether outer has every address of inner.
+func Within(inner, outer netip.Prefix) bool {
+	return outer.Bits() <= inner.Bits() && outer.Contains(inner.Addr())
+}
+
+// Family returns 0 for an IPv4 address and 1 for an IPv6 address.
+func Family(a netip.Addr) int {
+	if a.Is6() {
+		return 1
+	}
+	return 0
+}
+
+// Everywhere has all addresses, by family.
+var Everywhere = Prefixes("0.0.0.0/0", "::/0")
+
+// Block is a network without some parts of it.
+type Block struct {
+	CIDR   netip.Prefix
+	Except []netip.Prefix
+}
+
+// Networks is the addresses that any of some blocks has. The zero value is empty.
+type Networks struct {
+	Blocks []Block
+	// coarse ignores the prefixes that are too small for the Pod network of a cluster.
+	exact, coarse AddrSet
+}
+
+// widestHosts is, by family, the length of the widest prefix that is assumed to name machines and not a Pod network.
+var widestHosts = [2]int{21, 64}
+
+// NetworksOf returns the addresses of some blocks.
+func NetworksOf(blocks ...Block) Networks {
+	var exact, coarse []spans[bound]
+	isNarrow := func(p netip.Prefix) bool { return p.Bits() >= widestHosts[Family(p.Addr())] }
+	for _, b := range blocks {
+		all := AddrsOf(b.CIDR)
+		exact = append(exact, all.Subtract(AddrsOf(b.Except...)).spans)
+		if !isNarrow(b.CIDR) {
+			coarse = append(coarse, all.Subtract(AddrsOf(slices.DeleteFunc(slices.Clone(b.Except), isNarrow)...)).spans)
+		}
+	}
+	return Networks{blocks, AddrSet{unionOf(exact)}, AddrSet{unionOf(coarse)}}
+}
+
+// IsEmpty reports whether there is no block.
+func (n Networks) IsEmpty() bool { return len(n.Blocks) == 0 }
+
+// Contains reports whether a block has an address.
+func (n Networks) Contains(a netip.Addr) bool { return n.exact.Contains(a) }
+
+// Prefixes returns all networks that the blocks name, except those that have every address.
+func (n Networks) Prefixes() (out []netip.Prefix) {
+	for _, b := range n.Blocks {
+		out = append(out, b.Except...)
+		if b.CIDR.Bits() > 0 {
+			out = append(out, b.CIDR)
+		}
+	}
+	return out
+}
+
+// Address is what is known of the address of one end of a connection.
+type Address struct {
+	// In has the addresses that it is assumed to have one of.
+	In AddrSet
+	// Coarse is set if In is only a guess at a whole network. Blocks that name a few machines are then ignored.
+	Coarse bool
+	// Beyond has more addresses that it may have. A rule need not cover them to match for certain.
+	Beyond AddrSet
+}
+
+// Exactly returns a known address.
+func Exactly(a netip.Addr) Address { return Address{In: AddrsOf(Host(a))} }
+
+// Match says whether a condition is true.
+type Match int
+
+// The answers, in an order in which max is "or".
+const (
+	No Match = iota
+	Maybe
+	Yes
+)
+
+// Match says whether the networks have an address.
+func (n Networks) Match(a Address) Match {
+	have := n.exact
+	if a.Coarse {
+		have = n.coarse
+	}
+	all, some := have.spans.relation(a.In.spans)
+	_, beyond := n.exact.spans.relation(a.Beyond.spans)
+	switch {
+	case all:
+		return Yes
+	case some, beyond:
+		return Maybe
+	}
+	return No
+}
