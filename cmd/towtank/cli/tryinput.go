@@ -39,8 +39,8 @@ func (in *tryInput) flags(c *cobra.Command) {
 
 // sides returns the arguments that plan needs for the input, and for the earlier version if there is one.
 func (in *tryInput) sides(cmd *cobra.Command, args, against []string) (now, earlier []string, err error) {
-	for _, flag := range []string{"kubeconfig", "context", "against"} {
-		// An unset variable in a script must not select the current cluster, or skip the comparison.
+	for _, flag := range []string{"kubeconfig", "context", "against", "expect"} {
+		// An unset variable in a script must not select the current cluster, or skip the comparison or the expectations.
 		f := cmd.Flag(flag) // towtank view has only --against
 		if f != nil && f.Changed && (f.Value.String() == "" || flag == "against" && slices.Contains(against, "")) {
 			return nil, nil, wrongf("--%s: found an empty value", flag)

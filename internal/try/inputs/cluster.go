@@ -42,13 +42,23 @@ type resource struct {
 	// without says what is missing from the result if the user may not list the resource. If it is empty, the result
 	// could be wrong, and there is none.
 	without string
+	// after is set if the resource matters only if the cluster has objects of one whose name ends like this.
+	after string
 }
 
 func inGroup(group, without string, names ...string) (out []resource) {
 	for _, name := range names {
-		out = append(out, resource{name, strings.Split(group, " "), without})
+		out = append(out, resource{name: name, groups: strings.Split(group, " "), without: without})
 	}
 	return out
+}
+
+// onlyWith has some resources read only if the cluster has objects of another one.
+func onlyWith(other string, list []resource) []resource {
+	for i := range list {
+		list[i].after = other
+	}
+	return list
 }
 
 const required = ""
@@ -71,6 +81,9 @@ var resources = slices.Concat(
 	inGroup("networking.k8s.io", "their backends are not tested", "ingresses"),
 	inGroup("gateway.networking.k8s.io", "their backends are not tested",
 		"httproutes", "grpcroutes", "tlsroutes", "tcproutes", "udproutes"),
+	onlyWith("ingresses", inGroup("networking.k8s.io", "their controllers may not be known", "ingressclasses")),
+	onlyWith("routes", inGroup("gateway.networking.k8s.io", "the controllers and backends of routes may not be known",
+		"gateways", "gatewayclasses", "referencegrants")),
 	inGroup("crd.antrea.io", "source addresses may differ", "egresses", "externalippools", "ippools"),
 	inGroup("admissionregistration.k8s.io", "the API server's calls are not tested",
 		"validatingwebhookconfigurations", "mutatingwebhookconfigurations"),
@@ -102,9 +115,17 @@ func FromCluster(ctx context.Context, c *remote.Cluster) (*Set, error) {
 			l.versions[g.Name] = append(l.versions[g.Name], v.Version)
 		}
 	}
-	var missing []string
+	var missing, found []string
 	for _, r := range resources {
+		isNeeded := func(name string) bool { return strings.HasSuffix(name, r.after) }
+		if r.after != "" && !slices.ContainsFunc(found, isNeeded) {
+			continue
+		}
+		size := len(l.objects)
 		name, err := l.read(ctx, r)
+		if len(l.objects) > size {
+			found = append(found, r.name)
+		}
 		switch {
 		case err == nil:
 		case !apierrors.IsForbidden(err):

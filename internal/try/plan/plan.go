@@ -50,6 +50,8 @@ type Plan struct {
 	Unknowable map[string]string
 	// Backends are the Services that Ingresses and routes lead to.
 	Backends []Backend
+	// Routes has the classes of the Ingresses and routes.
+	Routes map[string]Route
 	// Budgets are the PodDisruptionBudgets. Only ForRollout keeps them.
 	Budgets []Fields
 	// Autoscaler has the HorizontalPodAutoscaler of a workload, and Exclusive a claim of its Pods that two nodes cannot
@@ -64,8 +66,9 @@ type Plan struct {
 	PoliciesIgnored, IgnoredByConfigMap bool
 	World
 
-	all   []*object
-	named map[string]*object
+	all    []*object
+	named  map[string]*object
+	byKind map[string][]*object // see ofKind
 	// sources has the objects that the simulated API server does not know, by the IDs that the Plan uses for them.
 	sources  map[string]*object
 	kept     []*object
@@ -137,7 +140,7 @@ func lay(real Real, foldAbove int, rollout bool, namespace string, files []lang.
 		rollout: rollout,
 		Real:    real, options: slices.Clone(real.Settings), Warnings: slices.Clone(real.Doubts),
 		Objects: map[string]Fields{}, Workload: map[string]string{}, Undeclared: map[string]bool{},
-		Unknowable: map[string]string{}, NeverReady: map[string]string{},
+		Unknowable: map[string]string{}, NeverReady: map[string]string{}, Routes: map[string]Route{},
 		named: map[string]*object{}, sources: map[string]*object{}, left: map[string]int{},
 		World: World{
 			Resolvers: map[string][]netip.Addr{}, Placed: map[string]bool{}, Addresses: map[string][]netip.Addr{},

@@ -229,7 +229,7 @@ func meaning(what string) string {
 	switch {
 	case strings.Contains(what+" ", "NetworkPolicy "):
 		return "not enforced here; in your cluster it may block connections"
-	case what == "Ingress", strings.HasSuffix(what, "Route of "+gatewayAPI):
+	case what == "Ingress", strings.HasPrefix(what, "IngressClass"), strings.HasSuffix(what, " of "+gatewayAPI):
 		return "no traffic is sent through it here"
 	case what == string(kube.KindServiceCIDR), what == clusterIP:
 		return "Services may get other addresses here"

@@ -69,9 +69,9 @@ func TestCalled(t *testing.T) {
 		manifest("apiregistration.k8s.io/v1", "APIService", "name: local", "spec: {}"),
 		manifest("apiextensions.k8s.io/v1", "CustomResourceDefinition", "name: c",
 			"spec: {conversion: {strategy: Webhook, webhook: {clientConfig: {service: {name: c, namespace: ops}}}}}"))
-	expect(t, "Called", p.Called, "[{MutatingWebhookConfiguration m webhooks[1].clientConfig.service ops hook 443 } "+
-		"{APIService s spec.service ops metrics 4443 } "+
-		"{CustomResourceDefinition c spec.conversion.webhook.clientConfig.service ops c 443 }]")
+	expect(t, "Called", p.Called, "[{MutatingWebhookConfiguration m webhooks[1].clientConfig.service ops hook 443  0} "+
+		"{APIService s spec.service ops metrics 4443  0} "+
+		"{CustomResourceDefinition c spec.conversion.webhook.clientConfig.service ops c 443  0}]")
 	expect(t, "Left", p.Left, "[1 APIService (no effect on the network)]")
 	expect(t, "Where", p.Where(p.Called[0].Of, p.Called[0].Field), "in:3: ")
 	expect(t, "Objects", len(p.Objects), "3")

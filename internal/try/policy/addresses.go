@@ -153,8 +153,13 @@ type Address struct {
 	Beyond AddrSet
 }
 
-// Exactly returns a known address.
-func Exactly(a netip.Addr) Address { return Address{In: AddrsOf(Host(a))} }
+// Exactly returns a known address. No network matches one that is invalid.
+func Exactly(a netip.Addr) Address {
+	if !a.IsValid() {
+		return Address{}
+	}
+	return Address{In: AddrsOf(Host(a))}
+}
 
 // Match says whether a condition is true.
 type Match int

@@ -13,8 +13,8 @@ func (o *outcome) isEmpty() bool {
 
 // guessed reports whether nothing says that a process listens on the port of a line.
 func (l *line) guessed() bool {
-	return l.undeclared || l.workload != nil && l.workload.assumed == nil && l.port.protocol == "" &&
-		l.dialled.protocol != ""
+	return l.undeclared || l.workload != nil && l.workload.assumed == nil && l.port.Protocol == "" &&
+		l.dialled.Protocol != ""
 }
 
 // classify says what has become of some connections, "" if nothing has.
@@ -26,6 +26,12 @@ func (c *comparison) classify(p pair, l *line) string {
 		if c.difference(p) == Lost {
 			return Lost
 		}
+	}
+	if p.absent && what == Lost {
+		return Unsure
+	}
+	if l.workload.isAbsent() {
+		return what
 	}
 	if what == "" && p.was.isEmpty() && c.how[l.object] != "" {
 		return Unsure

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/internal/try/plan"
+	"towtank/internal/try/policy"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/reason"
@@ -52,6 +53,12 @@ type cluster struct {
 	serviceAt map[string]*service
 	// listening has the ports on which Pods are known to listen, even if they do not declare them.
 	listening map[listener]bool
+	// absent has the Pods that stand for the classes of the same survey.
+	absent map[*absentClass]*workload
+	// disagreements are the connections for which the switches contradict the sets. overruled is set if a made-up
+	// address has decided the fate of a packet. tracing is set if only one connection is of interest.
+	disagreements      []string
+	overruled, tracing bool
 
 	census
 	facts
@@ -74,13 +81,20 @@ type census struct {
 	nodes     []*sim.Node       // those that can be dialled
 	open      []string          // those of them that take any Pod
 	unknown   map[string]string // by node: why nothing is known of it
+	// nodeNames are those of nodes. nodeNameAt and gatewayOf have the name of a node by its address and by that of its
+	// gateway, from which it reaches Pods.
+	nodeNames             []string
+	nodeNameAt, gatewayOf map[netip.Addr]string
+	gateways              map[string][]netip.Addr
+	nodeLabels            map[string]labels.Set
+	serviceNetworks       []netip.Prefix
+	realAddresses
 
 	// dialling are the workloads that have a Pod that can dial, and senders are these Pods.
 	dialling []*workload
 	senders  []*pod
 	senderAt map[int]*pod
 	kinds    []set // of the senders
-	onNodes  set   // the senders that use their node's network
 	scratch  []*outcome
 	// inNamespace has the clients that are workloads of the input.
 	inNamespace    map[string]set
@@ -123,12 +137,10 @@ type pod struct {
 	given     []netip.Addr
 	placement placement
 
-	// guards are the policies that may deny its ingress, and entries the egress rules that select it as a peer.
-	guards  []*policy
+	// view is the Pod as policies see it, or nil if it uses its node's network. entries are the egress rules that
+	// select it as a peer.
+	view    *policy.Pod
 	entries []*exitRule
-	// foreign has, by direction, the policies of other network plugins that may apply to it, and doubts says so.
-	foreign [2][]*plan.Foreign
-	doubts  [2]*cause
 }
 
 // kind is what, besides its node, makes a Pod fare otherwise than others in the cluster.
@@ -143,11 +155,14 @@ func (c *cluster) read() {
 		lists: map[kube.Kind][]runtime.Object{}, namespaces: map[string]labels.Set{}, pods: map[string]*pod{},
 		podAt: map[netip.Addr]*pod{}, onHost: map[hostPort]bool{}, nodeAt: map[netip.Addr]*sim.Node{},
 		unknown: map[string]string{}, senderAt: map[int]*pod{}, inNamespace: map[string]set{},
+		nodeNameAt: map[netip.Addr]string{}, gatewayOf: map[netip.Addr]string{}, gateways: map[string][]netip.Addr{},
+		nodeLabels: map[string]labels.Set{}, serviceNetworks: c.world.Options().ServiceCIDRs,
 	}
 	for _, o := range list[*corev1.Namespace](c, kube.KindNamespace) {
 		c.namespaces[o.Name] = labels.Merge(o.Labels, nil)
 	}
 	c.findNodes()
+	c.findRealAddresses()
 	c.findPods()
 	c.findSenders()
 	c.findExits()
@@ -183,6 +198,7 @@ func key(o metav1.Object) string { return o.GetNamespace() + "/" + o.GetName() }
 
 func (c *cluster) findNodes() {
 	for _, n := range list[*corev1.Node](c, kube.KindNode) {
+		c.nodeLabels[n.Name] = labels.Merge(n.Labels, nil)
 		switch {
 		case c.Plan == nil:
 		case n.Labels[corev1.LabelOSStable] == "windows":
@@ -198,10 +214,16 @@ func (c *cluster) findNodes() {
 	for _, n := range c.world.Nodes() {
 		c.nodeAt[n.Transport(false)], c.nodeAt[n.Transport(true)] = n, n
 		if n.Up() && c.unknown[n.Name()] == "" {
-			c.nodes = append(c.nodes, n)
+			c.nodes, c.nodeNames = append(c.nodes, n), append(c.nodeNames, n.Name())
+		}
+		c.nodeNameAt[n.Transport(false)], c.nodeNameAt[n.Transport(true)] = n.Name(), n.Name()
+		for _, network := range n.PodCIDRs() {
+			c.gatewayOf[network.Addr().Next()] = n.Name()
+			c.gateways[n.Name()] = append(c.gateways[n.Name()], network.Addr().Next())
 		}
 	}
 	delete(c.nodeAt, netip.Addr{})
+	delete(c.nodeNameAt, netip.Addr{})
 }
 
 // findPods sorts the Pods into workloads: by what made them, and those that nothing made by their labels.
@@ -346,9 +368,7 @@ func (c *cluster) findSenders() {
 				kinds[p.kind], c.kinds = len(c.kinds), append(c.kinds, nil)
 			}
 			c.kinds[kinds[p.kind]].add(p.index)
-			if c.senders, c.senderAt[p.index] = append(c.senders, p), p; p.kind.hostNetwork {
-				c.onNodes.add(p.index)
-			}
+			c.senders, c.senderAt[p.index] = append(c.senders, p), p
 		}
 	}
 	c.scratch = make([]*outcome, len(c.everyPod)+1)

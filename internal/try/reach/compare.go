@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"towtank/internal/try/policy"
 )
 
 type comparison struct {
@@ -17,12 +19,15 @@ type comparison struct {
 	staying, retouched set
 	was, is            []*outcome
 	out                []Change
-	merged             map[string]int // the index in out, by what a change says
+	// changed has the clients of which a change at a workload was noted.
+	changed map[string]set
+	merged  map[string]int // the index in out, by what a change says
 }
 
 // compare says who loses or gains a connection from one cluster to the other, or is seen with another address.
 func compare(before, after *cluster) *Changes {
-	c := &comparison{before: before, after: after, edits: findEdits(before, after), merged: map[string]int{}}
+	c := &comparison{before: before, after: after, edits: findEdits(before, after), merged: map[string]int{},
+		changed: map[string]set{}}
 	c.pairClients()
 	for _, l := range after.lines {
 		c.line(before.lineByID()[l.id], l)
@@ -119,8 +124,8 @@ func (c *comparison) pairClients() {
 			c.staying.add(from.index)
 		}
 		for _, p := range slices.Concat(old.workload.clients, from.workload.clients) {
-			for _, f := range p.foreign[egress] {
-				if c.how[f.ID] != "" {
+			for _, f := range p.policies(policy.Egress) {
+				if f.Tier == policy.Foreign && c.how[f.ID] != "" {
 					c.retouched.add(from.index)
 				}
 			}
@@ -147,6 +152,8 @@ type pair struct {
 	was, is                   *outcome
 	outside, retouched, isNew bool
 	expected                  bool
+	// absent is set if the client or the target is a class of absent Pods.
+	absent bool
 }
 
 // line compares the facts about a port of a target. One of the two lines may be nil.
@@ -156,10 +163,14 @@ func (c *comparison) line(was, is *line) {
 	if alone && (there.guessed() || there.isElsewhere()) {
 		return
 	}
+	// Ports that nothing mentions are news only if the rules of a workload open or close them, and nothing else.
+	if there.unmentioned && !(was.workload.isGuarded() && is.workload.isGuarded()) {
+		return
+	}
 	// A Service that stays speaks for the ports of its Pods, which come and go with their workloads.
 	var speaker, successor *line
 	for _, s := range there.services {
-		if old, now := c.before.lineByID()[s.id], c.after.lineByID()[s.id]; alone && s.port.protocol != "" &&
+		if old, now := c.before.lineByID()[s.id], c.after.lineByID()[s.id]; alone && s.port.Protocol != "" &&
 			old != nil && now != nil {
 			speaker, successor = s, map[bool]*line{true: now, false: old}[is == nil].pods()
 		}
@@ -178,7 +189,7 @@ func (c *comparison) line(was, is *line) {
 	for _, from := range c.after.clients {
 		p, ok := c.pairOf(from, was, is)
 		switch {
-		case !ok:
+		case !ok, there.unmentioned && c.changed[there.workload.name].has(from.index):
 			continue
 		case speaker != nil && from.workload != nil:
 			continue
@@ -198,6 +209,9 @@ func (c *comparison) line(was, is *line) {
 		if what == Lost && is == nil && !p.outside && c.changesKind(was) {
 			what = Unsure
 		}
+		if what != "" && there.workload != nil {
+			c.changed[there.workload.name] = c.changed[there.workload.name].or(*clients[p])
+		}
 		if what != "" {
 			c.note(what, p, *clients[p], was, is)
 		}
@@ -212,8 +226,9 @@ func (c *comparison) pairOf(from *client, was, is *line) (pair, bool) {
 	there, old := cmp.Or(is, was), c.earlier[from.index]
 	p := pair{is: c.is[from.index], outside: from.workload == nil, retouched: c.retouched.has(from.index),
 		isNew: old == nil && from.workload != nil}
+	p.absent = from.kind == fromAbsent || there.workload.isAbsent()
 	p.needed = is != nil && from.kind == fromWorkload &&
-		(is.needing.has(from.index) || is.workload != nil && is.workload.name == dnsID && is.port.protocol == "UDP")
+		(is.needing.has(from.index) || is.workload != nil && is.workload.name == dnsID && is.port.Protocol == "UDP")
 	if old != nil {
 		p.was = c.was[old.index]
 	}
@@ -226,6 +241,8 @@ func (c *comparison) pairOf(from *client, was, is *line) (pair, bool) {
 		}
 	}
 	switch self := from.workload != nil && there.workload != nil && from.id == there.workload.name; {
+	case p.absent:
+		return p, p.is != nil && !p.is.broken && (p.was != nil || was == nil && from.isElsewhere())
 	case from.workload.isTwin(), there.workload.isTwin():
 		return p, false
 	case p.was == nil && p.is == nil, p.isNew && there.guessed(), self && (p.was == nil || p.is == nil),
@@ -251,7 +268,7 @@ func (c *cluster) agreesWithoutFamily(from *client, l *line, o *outcome) bool {
 		return false
 	}
 	return !slices.ContainsFunc(from.workload.clients,
-		func(p *pod) bool { return !c.allowedByAddress(exitKey{p, l.region.addr, l.dialled}) })
+		func(p *pod) bool { return !c.allowedByAddress(p, l.region.addr, l.dialled) })
 }
 
 // pods returns the line of the first Pods that a Service leads to, or nil.
@@ -271,7 +288,7 @@ func (l *line) pods() *line {
 func (c *comparison) changesKind(was *line) bool {
 	now := c.after.serviceAt[was.name]
 	return was.kind == toService && now != nil && len(now.lines) > 0 &&
-		(now.lines[0].port.protocol == "") != (was.port.protocol == "") &&
+		(now.lines[0].port.Protocol == "") != (was.port.Protocol == "") &&
 		!now.lines[0].where(func(o *outcome) bool { return o.level() >= someWays }).empty()
 }
 
@@ -336,6 +353,8 @@ func (c *comparison) note(what string, p pair, clients set, was, is *line) {
 	}
 	if what == Unsure && !p.is.doubtful() && p.was.doubtful() {
 		change.Reasons = append(change.Reasons, c.before.explain(p.was.why(c.earlier[clients.first()]))...)
+	} else if what == Unsure && p.absent && !p.is.doubtful() {
+		change.Reasons = append(change.Reasons, "The input has no such Pod, so the connection may be unused.")
 	} else if what == Unsure && there.guessed() && !p.is.doubtful() {
 		change.Reasons = append(change.Reasons, "The Pods do not declare such a port, so it may be unused.")
 	} else if what == Unsure && is == nil && c.changesKind(was) {
@@ -352,17 +371,17 @@ func (c *comparison) note(what string, p pair, clients set, was, is *line) {
 		byPolicy, ofTarget = false, nil
 	}
 	change.edited = c.causes(byPolicy, policies, ofTarget, ofClient)
-	c.add(change, p.outside)
+	c.add(change, p.outside || p.absent)
 }
 
-// add adds a change, or its clients to one that says the same.
-func (c *comparison) add(change Change, outside bool) {
+// add adds a change, or its clients to one that says the same. Clients that are apart are not listed with workloads.
+func (c *comparison) add(change Change, apart bool) {
 	change.Causes = []string{}
 	for _, id := range change.edited {
 		change.Causes = append(change.Causes, c.how[id])
 	}
 	key := fmt.Sprint(change.What, change.target, change.Before, change.After, change.Reasons,
-		change.edited[:min(len(change.edited), mostExplained)], change.Expected, change.newClients, outside)
+		change.edited[:min(len(change.edited), mostExplained)], change.Expected, change.newClients, apart)
 	if i, known := c.merged[key]; known {
 		c.out[i].clients = c.out[i].clients.or(change.clients)
 		return

@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"towtank/internal/try/policy"
 )
 
 // Connection is the clients that no policy keeps from one port of a target.
@@ -91,21 +93,22 @@ func (a *arrow) empty() bool {
 	return !slices.ContainsFunc(a.clients[:], func(s set) bool { return !s.empty() })
 }
 
-// short writes a port without the protocol if that is TCP.
-func (p ports) short() string { return strings.TrimSuffix(p.String(), "/tcp") }
-
 // arrows sums up the facts. What Pods get at a Service is left to the lines of its workloads, unless it fails there.
 // What assumed Pods get is told only of the input's workloads.
 func (c *cluster) arrows() (out []arrow) {
 	var pods, everybody set
 	for _, from := range c.clients {
+		if from.kind == fromAbsent && !from.isElsewhere() {
+			continue
+		}
 		if everybody.add(from.index); from.workload != nil {
 			pods.add(from.index)
 		}
 	}
 	var outside []*line
 	for _, l := range c.lines {
-		a := l.arrow(l.port.short())
+		a := l.arrow(l.port.Short())
+		a.keep(everybody)
 		switch {
 		case l.undeclared, l.domain != nil:
 			continue
@@ -115,10 +118,10 @@ func (c *cluster) arrows() (out []arrow) {
 		case l.isElsewhere():
 			a.clients[failing] = nil
 		case l.kind == toPods && l.workload.assumed == nil:
-			if l.port.protocol == "" && l.workload.named {
+			if l.port.Protocol == "" && l.workload.named {
 				a.label = "other ports"
 			}
-		case l.kind == toPods && len(l.workload.pods[0].guards) > 0:
+		case l.kind == toPods && l.workload.isGuarded():
 		case l.kind == toPods, l.kind == toAPIServer:
 			a.keep(c.given)
 		case len(l.backends) > 0:
@@ -142,7 +145,7 @@ func (c *cluster) arrowsOut(lines []*line) (out []arrow) {
 		return nil
 	}
 	left := make([]arrow, len(lines))
-	byRegion, byPort := map[*region][]int{}, map[ports][]int{}
+	byRegion, byPort := map[*region][]int{}, map[policy.PortRange][]int{}
 	var all []int
 	for i, l := range lines {
 		left[i] = l.arrow("")
@@ -180,8 +183,8 @@ func (c *cluster) arrowsOut(lines []*line) (out []arrow) {
 		return c.rest(r)
 	}
 	for i, l := range lines {
-		if same := byPort[l.port]; l.port.protocol != "" && len(same) == len(byRegion) && same[0] == i {
-			take(same, l.port.short())
+		if same := byPort[l.port]; l.port.Protocol != "" && len(same) == len(byRegion) && same[0] == i {
+			take(same, l.port.Short())
 		}
 	}
 	for i, l := range lines {
@@ -191,7 +194,7 @@ func (c *cluster) arrowsOut(lines []*line) (out []arrow) {
 	}
 	for i, l := range lines {
 		if l.region != nil && len(lines) > 1 {
-			take([]int{i}, strings.TrimPrefix(where(l.region)+" on "+cmp.Or(l.port.short(), "other ports"), " on "))
+			take([]int{i}, strings.TrimPrefix(where(l.region)+" on "+cmp.Or(l.port.Short(), "other ports"), " on "))
 		}
 	}
 	return out
@@ -246,8 +249,8 @@ func (c *cluster) connections(arrows []arrow) []Connection {
 			}
 			conn.To = strings.TrimSuffix(conn.To+":"+a.label, ":")
 			for _, s := range l.services {
-				if s.port.protocol != "" && (s.name != w.name || s.port != l.port) {
-					conn.Services = append(conn.Services, c.shortName(s.name, w.pods[0].Namespace)+":"+s.port.short())
+				if s.port.Protocol != "" && (s.name != w.name || s.port != l.port) {
+					conn.Services = append(conn.Services, c.shortName(s.name, w.pods[0].Namespace)+":"+s.port.Short())
 				}
 			}
 		}

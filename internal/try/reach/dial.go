@@ -4,10 +4,6 @@ import (
 	"cmp"
 	"slices"
 
-	corev1 "k8s.io/api/core/v1"
-
-	"towtank/internal/netpol"
-	"towtank/scenarios/lang"
 	"towtank/sim"
 )
 
@@ -28,12 +24,12 @@ const eachPod = 50
 
 // classes sorts the Pods that can dial into classes that get one outcome on any one node.
 func (c *cluster) classes(q *dialling) (classes []set, near set) {
-	classes = refine(refine(slices.Clone(c.kinds), c.underForeign), c.underClusterNames)
+	classes = refine(refine(slices.Clone(c.kinds), c.index.underForeign), c.underClusterNames)
 	for _, s := range q.splits {
 		classes = refine(classes, s)
 	}
 	for _, d := range q.to {
-		for _, s := range c.accessTo(d).splits {
+		for _, s := range c.splits(d) {
 			classes = refine(classes, s)
 		}
 	}
@@ -83,7 +79,7 @@ func (c *cluster) fromInside(l *line, q dialling) {
 	if len(q.near) > 0 {
 		home = q.near[0].node
 	}
-	byAddress := c.admitsByAddress(q.to)
+	byAddress := admitsByAddress(q.to...)
 	plain := !slices.ContainsFunc(q.near, func(p *pod) bool { return !p.kind.plain() })
 	of := c.scratch
 	for _, class := range classes {
@@ -145,59 +141,6 @@ func (c *cluster) dial(f sim.Flow) []sim.Branch {
 	return branches
 }
 
-// attempt is one connection.
-type attempt struct {
-	from     *pod // nil if the client is no Pod
-	flow     sim.Flow
-	protocol corev1.Protocol
-	sim.Branch
-	// probe repeats it, and why is nil if it was answered.
-	probe lang.Probe
-	why   *cause
-	// onNode is set if the connection is meant to stay on the client's node.
-	onNode bool
-	// proxied is set if it comes from outside through a Service whose externalTrafficPolicy is Cluster.
-	proxied bool
-	// anywhere is as in destination.
-	anywhere bool
-}
-
-// record adds a connection to an outcome.
-func (c *cluster) record(o *outcome, a attempt) {
-	d := destination{at: a.At, protocol: a.protocol, anywhere: a.anywhere}
-	if a.Denied != nil {
-		d.at = a.Denied.To
-	}
-	server := c.podAt[d.at.Addr()]
-	doubt := c.ownNode(&a, d, server)
-	if doubt == nil && d.at.IsValid() && (a.why == nil || a.why.verdict == Blocked || a.why.leaves) {
-		doubt = cmp.Or(c.doubtOf(a.from, a.flow, d, a.Branch), c.byProxy(a, d, server))
-	}
-	passed, weight := o.passed, 1
-	if server != nil && server != a.from {
-		weight = server.weight
-	}
-	o.count(a.why, a.probe, a.Verdict, weight)
-	if doubt != nil {
-		o.doubts = union(o.doubts, doubt)
-	} else if a.why != nil && a.why.verdict == Blocked {
-		o.certain = true
-	}
-	at := door{port: d.at.Port(), v6: d.at.Addr().Is6()}
-	if server != nil {
-		at.workload, at.server = server.of.name, c.ordinal(server)
-	}
-	switch {
-	case server != nil && server == a.from && a.why == nil:
-		o.passed, o.itself = passed, true
-	case !d.at.IsValid():
-	case a.why == nil || a.why.verdict == Unknown:
-		o.open = union(o.open, at)
-	default:
-		o.shut = union(o.shut, at)
-	}
-}
-
 // podNameLabel is on each Pod of a StatefulSet, and so is podIndexLabel.
 const (
 	podNameLabel  = "statefulset.kubernetes.io/pod-name"
@@ -210,60 +153,4 @@ func (c *cluster) ordinal(p *pod) string {
 		return ""
 	}
 	return p.Labels[podNameLabel]
-}
-
-// ownNode handles a connection that passed only because a node always reaches its own Pods, where nothing in the input
-// puts client and server on one node. It turns it into the connection from another node, and may return a doubt.
-func (c *cluster) ownNode(a *attempt, d destination, server *pod) (doubt *cause) {
-	from := a.from
-	if from == nil || !from.kind.hostNetwork || server == nil || server.node != from.node || len(server.guards) == 0 ||
-		a.why != nil || a.onNode || from.placement == onEach || server.placement == onEach ||
-		from.placement == placed && server.placement == placed {
-		return nil
-	}
-	far, ok := c.fromAnotherNode(server, d)
-	if !ok || far.why == nil || far.why.verdict != Blocked {
-		return nil
-	}
-	far.from = from
-	*a = far
-	if from.placement == attracted || server.placement == attracted {
-		return because(Unknown, "%s uses its node's network, so it reaches %s only if their podAffinity puts both on "+
-			"one node", from.of.id, server.of.id)
-	}
-	return nil
-}
-
-// fromAnotherNode dials a Pod from a node that is not its own, and reports whether there is one.
-func (c *cluster) fromAnotherNode(server *pod, d destination) (a attempt, ok bool) {
-	i := slices.IndexFunc(c.nodes, func(n *sim.Node) bool { return n.Name() != server.node })
-	if i < 0 {
-		return a, false
-	}
-	from := lang.Address{Kind: lang.AddrNode, Node: ref(c.nodes[i])}
-	return c.dialPod(sim.Flow{From: c.world.NodeSource(c.nodes[i])}, from, server, d), true
-}
-
-// blocked is the cause where policies have dropped a connection as they are meant to; else nil.
-func (c *cluster) blocked(b sim.Branch) *cause {
-	if b.Denied == nil || b.Verdict != sim.Drop {
-		return nil
-	}
-	block := c.policies.Block(b.Denied.Direction, c.policies.Connection(*b.Denied))
-	if block != nil && block.Isolated && b.Denied.Direction == netpol.Egress {
-		return c.byOwnPolicies
-	}
-	return c.blockedBy(block)
-}
-
-// blockedBy is a block as a cause.
-func (c *cluster) blockedBy(block *netpol.Block) *cause {
-	if block != nil && c.blocks[block] == nil {
-		why := because(Blocked, "%s", block.Text)
-		for _, id := range block.Policies {
-			why.policies = append(why.policies, c.givenAs(id))
-		}
-		c.blocks[block] = why
-	}
-	return c.blocks[block]
 }

@@ -2,13 +2,12 @@ package reach
 
 import (
 	"cmp"
-	"fmt"
 	"net/netip"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 
-	"towtank/internal/netpol"
+	"towtank/internal/try/policy"
 )
 
 // Each domain name that a rule, an expectation or a container mentions gets an outside host. No two names share an
@@ -23,7 +22,7 @@ type domain struct {
 	// region has only the ports that rules tell apart.
 	region *region
 	// named are the ports that are mentioned together with the name. They get a row each, unless anyPort is set.
-	named   []ports
+	named   []policy.PortRange
 	anyPort bool
 	// places are where its real addresses may be.
 	places []place
@@ -42,14 +41,14 @@ type seenName struct {
 	addr netip.Addr
 }
 
-// findDomains gives addresses to the names of some rules and containers, and to those of a recording.
-func findDomains(q *asked, clusters []*cluster, rules []*rule, regions []*region) {
+// findDomains gives addresses to the names of some rules and containers.
+func findDomains(q *asked, clusters []*cluster, rules []*policy.Rule, regions []*region) {
 	rules = slices.Clone(rules)
 	for _, c := range clusters {
 		for _, need := range c.hostNeeds() {
-			r := &rule{domains: []string{need.Host}}
+			r := &policy.Rule{Domains: []string{need.Host}}
 			if need.Port != 0 {
-				r.ports = []ports{single(uint16(need.Port), corev1.ProtocolTCP)}
+				r.Ports = []policy.PortRange{policy.Port(uint16(need.Port), corev1.ProtocolTCP)}
 			}
 			rules = append(rules, r)
 		}
@@ -58,7 +57,7 @@ func findDomains(q *asked, clusters []*cluster, rules []*rule, regions []*region
 	first := clusters[0]
 	entries := map[string]bool{}
 	for _, r := range rules {
-		for _, entry := range r.domains {
+		for _, entry := range r.Domains {
 			entries[entry] = isDomain(entry) && !first.isClusterName(entry)
 		}
 	}
@@ -72,24 +71,12 @@ func findDomains(q *asked, clusters []*cluster, rules []*rule, regions []*region
 		}
 		d := first.newDomain(entry, regions)
 		for family := range farAway {
-			if a := spare.anywhere(family); a.IsValid() {
+			if a := spare.take(family); a.IsValid() {
 				d.addrs = append(d.addrs, a)
 			}
 		}
 		d.findPorts(rules)
 		q.domains = append(q.domains, d)
-	}
-	q.seenDomains = map[seenName]*domain{}
-	alike := map[string]*domain{}
-	for _, s := range first.seenNames {
-		key := fmt.Sprint(s.name, " ", spare.networkOf(s.addr))
-		if alike[key] == nil && !first.allowedName(s.name).empty() {
-			if a := spare.like(s.addr); a.IsValid() {
-				alike[key] = &domain{entry: s.name, host: s.name, addrs: []netip.Addr{a}}
-				q.seenAddresses = append(q.seenAddresses, a)
-			}
-		}
-		q.seenDomains[s] = alike[key]
 	}
 }
 
@@ -99,7 +86,7 @@ func (c *cluster) newDomain(entry string, regions []*region) *domain {
 	d.chain = c.chainOf(d.alias)
 	d.needsDot = d.alias == nil && !(c.looksOutside(entry) && c.isOutsideName(entry))
 	for name, object := range c.Plan.ServedNames {
-		if netpol.DomainMatches(name, d.host) {
+		if policy.DomainMatches(name, d.host) {
 			d.servedBy = max(d.servedBy, object)
 		}
 	}
@@ -109,7 +96,7 @@ func (c *cluster) newDomain(entry string, regions []*region) *domain {
 
 // aliasRules returns the full names of the ExternalName Services as rules, so that they are dialled. Without rules for
 // domain names, nothing tells these hosts from the rest of the outside, so only those that an expectation names are.
-func (c *cluster) aliasRules() (out []*rule) {
+func (c *cluster) aliasRules() (out []*policy.Rule) {
 	hasRules := len(c.index.toDomains) > 0
 	for _, svc := range c.aliases() {
 		names, chain := c.fullNames(svc), c.chainOf(svc)
@@ -118,125 +105,86 @@ func (c *cluster) aliasRules() (out []*rule) {
 		for _, e := range cmp.Or(c.Expect, &Expectations{}).lines {
 			matches := hasRules && e.to.isBehind(chain) || e.to.isService(svc) && c.tried(svc.Namespace)
 			isTested = isTested || matches
-			if matches && e.to.port.protocol != "" {
-				out = append(out, &rule{domains: names, ports: []ports{e.to.port}})
+			if matches && e.to.port.Protocol != "" {
+				out = append(out, &policy.Rule{Domains: names, Ports: []policy.PortRange{e.to.port}})
 			}
 		}
 		if isTested {
-			out = append(out, &rule{domains: names, ports: portsOf(svc)})
+			out = append(out, &policy.Rule{Domains: names, Ports: portsOf(svc)})
 		}
 	}
 	return out
 }
 
 // mayMatch reports whether the networks of a rule have any of the addresses that a name has, or may have.
-func (r *rule) mayMatch(d *domain) bool {
-	return r.everybody || slices.ContainsFunc(d.addrs, r.networks.contains) ||
-		slices.ContainsFunc(d.places, func(at place) bool { return r.networks.contains(at.addr) })
+func (d *domain) mayMatch(r *policy.Rule) bool {
+	return r.Everybody || slices.ContainsFunc(d.addrs, r.Networks.Contains) ||
+		slices.ContainsFunc(d.places, func(at place) bool { return r.Networks.Contains(at.addr) })
 }
 
-func (d *domain) findPorts(rules []*rule) {
-	var all, elsewhere []ports
+func (d *domain) findPorts(rules []*policy.Rule) {
+	var all, elsewhere []policy.PortRange
 	everyPort := false
 	for _, r := range rules {
 		switch {
-		case r.hasDomain(d.host):
-			d.named = append(d.named, r.ports...)
-			d.anyPort = d.anyPort || len(r.ports) == 0 && r.of != nil
-			everyPort = everyPort || len(r.ports) == 0
-		case r.everybody || slices.ContainsFunc(d.addrs, r.networks.contains):
-			all = append(all, r.ports...)
-		case r.mayMatch(d):
-			elsewhere = append(elsewhere, r.ports...)
+		case r.HasDomain(d.host):
+			d.named = append(d.named, r.Ports...)
+			d.anyPort = d.anyPort || len(r.Ports) == 0 && r.Policy != nil
+			everyPort = everyPort || len(r.Ports) == 0
+		case r.Everybody || slices.ContainsFunc(d.addrs, r.Networks.Contains):
+			all = append(all, r.Ports...)
+		case d.mayMatch(r):
+			elsewhere = append(elsewhere, r.Ports...)
 		}
 	}
 	// The ports of rules for other networks matter only where something asks about them together with the name.
 	for _, p := range elsewhere {
-		overlaps := func(q ports) bool { return p.protocol == q.protocol && p.first <= q.last && q.first <= p.last }
+		overlaps := func(q policy.PortRange) bool {
+			return p.Protocol == q.Protocol && p.First <= q.Last && q.First <= p.Last
+		}
 		if everyPort || slices.ContainsFunc(d.named, overlaps) {
 			all = append(all, p)
 		}
 	}
 	d.anyPort = d.anyPort || len(d.named) == 0
-	d.region.ports, d.region.other = pieces(append(all, d.named...))
+	d.region.ports, d.region.other = policy.Partition(append(all, d.named...))
 }
 
 // spares hands out addresses that nothing in the simulation has.
 type spares struct {
-	families     [2]bool
-	taken, named []netip.Prefix
-	last         map[netip.Prefix]netip.Addr // where the search in a network goes on
+	families    [2]bool
+	free, named policy.AddrSet
 }
 
-func newSpares(clusters []*cluster, rules []*rule, regions []*region) *spares {
-	s := &spares{last: map[netip.Prefix]netip.Addr{}}
+func newSpares(clusters []*cluster, rules []*policy.Rule, regions []*region) *spares {
+	s := &spares{}
+	var taken, named []netip.Prefix
 	for _, c := range clusters {
-		s.taken = slices.Concat(s.taken, c.taken(), c.machines())
+		taken = append(taken, c.taken()...)
 		for _, at := range c.Plan.APIServer {
-			s.taken = append(s.taken, alone(at.Addr()))
+			taken = append(taken, policy.Host(at.Addr()))
 		}
 		s.families[0], s.families[1] = s.families[0] || c.world.Options().V4, s.families[1] || c.world.Options().V6
 	}
 	for _, r := range regions {
-		s.taken = append(s.taken, alone(r.addr))
+		taken = append(taken, policy.Host(r.addr))
 	}
 	for _, r := range rules {
-		s.named = append(s.named, r.networks.prefixes()...)
+		named = append(named, r.Networks.Prefixes()...)
 	}
-	slices.SortFunc(s.taken, byStart)
-	slices.SortFunc(s.named, byStart)
+	s.free, s.named = policy.AddrsOf(policy.Everywhere...).Subtract(policy.AddrsOf(taken...)), policy.AddrsOf(named...)
 	return s
 }
 
-// networkOf returns the narrowest network of a rule that has an address, or else that of all addresses.
-func (s *spares) networkOf(a netip.Addr) netip.Prefix {
-	network := netip.PrefixFrom(a, 0).Masked()
-	for _, p := range s.named {
-		if p.Contains(a) && p.Bits() > network.Bits() {
-			network = p
-		}
-	}
-	return network
-}
-
-// like returns an address that all rules treat like the given one. It is invalid if there is none.
-func (s *spares) like(a netip.Addr) netip.Addr {
-	if family := familyOf(a); !s.families[family] { // then no rule names that family either
-		return s.anywhere(1 - family)
-	}
-	network := s.networkOf(a)
-	if network.Bits() == 0 {
-		return s.unnamed(familyOf(a))
-	}
-	return s.take(network, network.Addr().Next())
-}
-
-// anywhere returns an address that no rule names or, if rules name them all, a public one. It is invalid if the cluster
+// take returns an address that no rule names or, if rules name them all, a public one. It is invalid if the cluster
 // lacks the family.
-func (s *spares) anywhere(family int) netip.Addr {
+func (s *spares) take(family int) netip.Addr {
 	if !s.families[family] {
 		return netip.Addr{}
 	}
-	if a := s.unnamed(family); a.IsValid() {
-		return a
-	}
-	return s.take(s.networkOf(farAway[family]), farAway[family])
-}
-
-// unnamed returns an address that no rule names. It is invalid if there is none.
-func (s *spares) unnamed(family int) netip.Addr {
-	all := everywhere[family]
-	if a := s.take(all, farAway[family]); a.IsValid() {
-		return a
-	}
-	return s.take(all, all.Addr())
-}
-
-func (s *spares) take(network netip.Prefix, start netip.Addr) netip.Addr {
-	a := free(network, cmp.Or(s.last[network], start), s.taken, s.named)
-	if a.IsValid() {
-		s.last[network], s.taken = a, append(s.taken, alone(a))
-	}
+	free := s.free.Intersect(policy.AddrsOf(policy.Everywhere[family]))
+	a := cmp.Or(free.Subtract(s.named).Pick(farAway[family]), free.Pick(farAway[family]))
+	s.free = s.free.Subtract(policy.Exactly(a).In)
 	return a
 }
 
@@ -249,9 +197,9 @@ func (c *cluster) domains() {
 		"link-local network or in the cluster, or in a private network unless a deny line has the name")
 	for _, d := range c.asked.domains {
 		for _, piece := range d.region.ports {
-			c.domainLine(&line{domain: d, port: piece, dialled: single(piece.first, piece.protocol)})
+			c.domainLine(&line{domain: d, port: piece, dialled: policy.Port(piece.First, piece.Protocol)})
 		}
-		if d.region.other.protocol != "" {
+		if d.region.other.Protocol != "" {
 			c.domainLine(&line{domain: d, dialled: d.region.other})
 		}
 	}
@@ -263,15 +211,15 @@ func (c *cluster) domainLine(l *line) {
 	c.lines = append(c.lines, l)
 	q := dialling{splits: slices.Clone(c.resolver().splits), byNode: c.resolver().byNode}
 	for _, a := range d.addrs {
-		q.to = append(q.to, destination{at: netip.AddrPortFrom(a, l.dialled.first), protocol: l.dialled.protocol})
+		q.to = append(q.to, destination{end{addr: a}, l.dialled.First, l.dialled.Protocol})
 	}
 	for _, x := range c.index.toDomains {
-		if x.hasDomain(d.host) {
+		if x.HasDomain(d.host) {
 			q.splits = append(q.splits, x.subjects)
 		}
 	}
 	for _, x := range c.index.toAddresses {
-		if x.at(l.dialled.first, l.dialled.protocol, nil) && x.mayMatch(d) {
+		if x.HasPort(l.dialled.First, l.dialled.Protocol, nil) && d.mayMatch(x.Rule) {
 			q.splits = append(q.splits, x.subjects)
 		}
 	}
@@ -291,9 +239,7 @@ func (c *cluster) domainLine(l *line) {
 	}
 	c.publish(d)
 	q.dial = func(p *pod) *outcome {
-		o := c.dialDomain(p, d, l.dialled, func(o *outcome, a netip.Addr) {
-			c.leave(o, p, destination{at: netip.AddrPortFrom(a, l.dialled.first), protocol: l.dialled.protocol}, false)
-		})
+		o := c.dialDomain(p, d, l.dialled)
 		c.doubtAddress(o, p, d, l.dialled, c.mayUseName(p, d, l.dialled))
 		o.as, o.seen = nil, nil // the lines of the outside have them
 		return o
@@ -303,7 +249,7 @@ func (c *cluster) domainLine(l *line) {
 
 // domainHeading names the row of a name's line. It is "" for a port that nothing mentions together with the name.
 func (l *line) domainHeading() string {
-	isNamed := func(p ports) bool { return p.has(l.port.first, l.port.protocol) }
+	isNamed := func(p policy.PortRange) bool { return p.Has(l.port.First, l.port.Protocol) }
 	switch d := l.domain; {
 	case d.anyPort:
 		return d.entry

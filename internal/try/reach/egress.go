@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/try/policy"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -33,9 +34,9 @@ func (c *cluster) findExits() {
 		if to.PodSelector == nil && to.NamespaceSelector == nil {
 			continue
 		}
-		x, s := exit{Egress: e}, podsOf(to.NamespaceSelector, to.PodSelector)
+		x, s := exit{Egress: e}, policy.PodsOf(to.NamespaceSelector, to.PodSelector)
 		for _, p := range c.everyPod {
-			if s.inNamespace(p.Namespace, c.namespaces[p.Namespace]) && s.pods.Matches(labels.Set(p.Labels)) {
+			if s.InNamespace(p.Namespace, c.namespaces[p.Namespace]) && s.Pods.Matches(labels.Set(p.Labels)) {
 				x.pods.add(p.index)
 			}
 		}
@@ -66,7 +67,7 @@ func (c *cluster) egress() {
 		}
 	}
 	if !c.asked.egress {
-		c.usualWayOut(&line{dialled: single(usualPort, corev1.ProtocolTCP)})
+		c.usualWayOut(&line{dialled: policy.Port(policy.UsualPort, corev1.ProtocolTCP)})
 		return
 	}
 	for _, r := range c.regions {
@@ -74,11 +75,11 @@ func (c *cluster) egress() {
 			continue
 		}
 		for _, piece := range r.ports {
-			c.wayOut(&line{region: r, port: piece, dialled: single(piece.first, piece.protocol)})
+			c.wayOut(&line{region: r, port: piece, dialled: policy.Port(piece.First, piece.Protocol)})
 		}
 		switch l := (&line{region: r, dialled: r.other}); {
-		case r.other.protocol == "":
-		case r.network.Bits() == 0 && r.other.has(usualPort, corev1.ProtocolTCP) && !c.namesOutsideHost():
+		case r.other.Protocol == "":
+		case r.network.Bits() == 0 && r.other.Has(policy.UsualPort, corev1.ProtocolTCP) && !c.namesOutsideHost():
 			c.usualWayOut(l)
 		default:
 			c.wayOut(l)
@@ -115,8 +116,8 @@ func (c *cluster) usualWayOut(l *line) {
 			for i, ip := range p.addresses {
 				if to := c.outside.Addr(ip.Is6()); to.IsValid() &&
 					(l.region == nil || l.region.addr.Is6() == ip.Is6()) {
-					c.leave(o, p, destination{at: netip.AddrPortFrom(to, usualPort), protocol: corev1.ProtocolTCP},
-						i == 0)
+					host := end{addr: to, standsFor: c.unnamed(policy.Family(to))}
+					c.leave(o, p, destination{host, policy.UsualPort, corev1.ProtocolTCP}, i == 0)
 				}
 			}
 			if len(o.seen) > 0 && o.seen[0] == nodesAddress && len(o.as) > 0 {
@@ -136,10 +137,10 @@ func (c *cluster) usualWayOut(l *line) {
 // wayOut dials a port of the address that stands for a region.
 func (c *cluster) wayOut(l *line) {
 	c.addWayOut(l)
-	at := netip.AddrPortFrom(l.region.addr, l.dialled.first)
+	at := netip.AddrPortFrom(l.region.addr, l.dialled.First)
 	l.isAPI = l.region.network.IsSingleIP() && len(l.region.alike) == 0 &&
-		l.port == single(at.Port(), corev1.ProtocolTCP) && slices.Contains(c.Plan.APIServer, at)
-	c.dialOut(l, destination{at: at, protocol: l.dialled.protocol})
+		l.port == policy.Port(at.Port(), corev1.ProtocolTCP) && slices.Contains(c.Plan.APIServer, at)
+	c.dialOut(l, destination{c.standIn(l.region.addr), l.dialled.First, l.dialled.Protocol})
 }
 
 // dialOut adds to a line what becomes of the connections to some addresses that no Pod has.
@@ -147,11 +148,11 @@ func (c *cluster) dialOut(l *line, to ...destination) {
 	q := dialling{to: to, dial: func(p *pod) *outcome {
 		o := &outcome{}
 		for _, d := range to {
-			if p.hasFamily(d.at.Addr()) {
+			if p.hasFamily(d.addr) {
 				c.leave(o, p, d, false)
 			}
 		}
-		if to[0].anywhere && o.passed && o.stopped {
+		if to[0].isAPIServer && o.passed && o.stopped && len(o.doubts) == 0 {
 			o.doubts = union(o.doubts, because(Unknown, "An egress rule allows only one of the usual ports of an API "+
 				"server, 443 and 6443. To settle this, add its address to the input: kubectl get endpointslices "+
 				"kubernetes -o yaml"))
@@ -167,29 +168,27 @@ func (c *cluster) dialOut(l *line, to ...destination) {
 
 // leave has a Pod dial an address outside. With ofNode it notes the source address even if that is its node's.
 func (c *cluster) leave(o *outcome, p *pod, d destination, ofNode bool) {
-	to, applied := d.at.Addr(), c.exitsOf(p)
-	probe := lang.Probe{From: c.address(p), To: podTarget(lang.Address{Kind: lang.AddrIP, IP: to}, d.at.Port(),
+	to, applied := d.addr, c.exitsOf(p)
+	probe := lang.Probe{From: c.address(p), To: podTarget(lang.Address{Kind: lang.AddrIP, IP: to}, d.port,
 		d.protocol)}
-	usual := to == c.outside.Addr(to.Is6()) && d.at.Port() == usualPort && d.protocol == corev1.ProtocolTCP
+	usual := to == c.outside.Addr(to.Is6()) && d.port == policy.UsualPort && d.protocol == corev1.ProtocolTCP
 	if usual {
 		probe.To = lang.Target{Address: lang.Address{Kind: lang.AddrExternal, Name: c.t.Outside}}
 		if to.Is6() && c.outside.Addr(false).IsValid() {
 			probe.Flow.Family = "v6"
 		}
 	}
-	f := sim.Flow{From: p.source, To: to, Port: d.at.Port(), Proto: kube.ProtocolNumber(d.protocol)}
+	f := sim.Flow{From: p.source, To: to, Port: d.port, Proto: kube.ProtocolNumber(d.protocol)}
 	for _, b := range c.dial(f) {
-		a := attempt{from: p, flow: f, protocol: d.protocol, Branch: b, probe: probe, anywhere: d.anywhere}
+		a := attempt{from: p, flow: f, Branch: b, to: d, probe: probe}
 		// A machine that refuses the connection was reached: only the host that is there for it listens on every port.
-		if b.Verdict != sim.OK && (b.Verdict != sim.Reject || b.At != d.at) {
+		if b.Verdict != sim.OK && (b.Verdict != sim.Reject || b.At != d.at()) {
 			if a.why = c.stopped(f, b); a.why == nil && (usual || c.byGateway(applied) == nil) {
 				a.why = cmp.Or(c.byGateway(applied), c.byTrace(p.of.id+" leaves", probe, b.Verdict))
 			}
 		}
-		if a.Denied == nil {
-			a.At = d.at
-		}
-		if c.record(o, a); b.Verdict != sim.OK || c.nodeAt[to] != nil {
+		failed := o.failed
+		if c.record(o, a); b.Verdict != sim.OK || o.failed > failed || c.nodeAt[to] != nil {
 			continue
 		}
 		seen := c.seenAs(b.Source, applied)
@@ -209,13 +208,14 @@ func (c *cluster) apiServer() {
 	var to []destination
 	for _, at := range c.Plan.APIServer {
 		if c.podAt[at.Addr()] == nil && c.outside.Addr(at.Addr().Is6()).IsValid() {
-			to = append(to, destination{at: at, protocol: corev1.ProtocolTCP})
+			to = append(to, c.destinationAt(at, corev1.ProtocolTCP))
 		}
 	}
 	i := slices.IndexFunc(c.regions, func(r *region) bool { return c.outside.Addr(r.addr.Is6()).IsValid() })
 	if len(to) == 0 && i >= 0 {
+		api := end{addr: c.standIn(c.regions[i].addr).addr, isAPIServer: true}
 		for _, port := range []uint16{6443, 443} {
-			to = append(to, destination{netip.AddrPortFrom(c.regions[i].addr, port), corev1.ProtocolTCP, true})
+			to = append(to, destination{api, port, corev1.ProtocolTCP})
 		}
 	}
 	if len(to) > 0 {

@@ -68,3 +68,28 @@ func (c *cluster) headlessPorts(svc *service) {
 		}
 	}
 }
+
+// byLuck returns the clients for which it is mere luck whether their node has an endpoint of a Service port, and the
+// doubt that follows under the policy Local.
+func (c *cluster) byLuck(sp *servicePort) (clients set, doubt *cause) {
+	if c.Plan == nil || len(sp.pods) == 0 || len(c.open) < 2 {
+		return nil, nil
+	}
+	is := func(how placement) bool {
+		return slices.ContainsFunc(sp.pods, func(p *pod) bool { return p.placement == how })
+	}
+	if is(attracted) || !is(floating) && !slices.ContainsFunc(c.open, func(n string) bool { return !sp.on[n] }) {
+		return nil, nil
+	}
+	for _, p := range c.senders {
+		if p.placement == floating || p.placement == placed && is(floating) {
+			clients.add(p.index)
+		}
+	}
+	var endpoints set
+	for _, p := range sp.pods {
+		endpoints.add(p.index)
+	}
+	return clients.without(endpoints), because(Unknown, "%s has internalTrafficPolicy: Local, so it answers only on "+
+		"nodes that have one of its Pods. Nothing in the input puts the client on such a node", sp.id)
+}

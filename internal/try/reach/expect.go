@@ -13,6 +13,7 @@ import (
 
 	"towtank/internal/ground/reader"
 	"towtank/internal/ground/spelling"
+	"towtank/internal/try/policy"
 	"towtank/sim/dns"
 )
 
@@ -24,7 +25,15 @@ import (
 type Expectations struct {
 	file  string
 	lines []*expectation
+	// sampled is set for a file that Towtank 0.3.0 or earlier wrote. It names only the connections that were dialled.
+	sampled bool
 }
+
+// The first lines of the files that --format expect writes, and of those that it wrote up to version 0.3.0.
+const (
+	header        = "# Connections that must work (allow) and must not (deny), on all ports. The first matching line decides."
+	sampledHeader = "# Connections that must work (allow) and that must not (deny). The first line that matches decides."
+)
 
 type verb string
 
@@ -65,17 +74,17 @@ type pattern struct {
 	// dot is "." if the domain name ends in a dot.
 	dot     string
 	network netip.Prefix
-	port    ports
+	port    policy.PortRange
 }
 
 func (p pattern) String() string {
 	text := p.name + p.domain + p.dot
 	if p.network.IsValid() {
-		if text = p.network.String(); p.network.Addr().Is6() && p.port.protocol != "" {
+		if text = p.network.String(); p.network.Addr().Is6() && p.port.Protocol != "" {
 			text = "[" + text + "]"
 		}
 	}
-	return strings.TrimSuffix(text+":"+p.port.short(), ":")
+	return strings.TrimSuffix(text+":"+p.port.Short(), ":")
 }
 
 // maxExpectations is how many pairs of a client and a target a file may have.
@@ -86,6 +95,7 @@ func ParseExpectations(file string, data []byte) (*Expectations, error) {
 	x := &Expectations{file: file}
 	var errs []error
 	for i, text := range strings.Split(string(reader.Text(data)), "\n") {
+		x.sampled = x.sampled || strings.TrimSpace(text) == sampledHeader
 		text, _, _ = strings.Cut(text, "#")
 		if err := x.parseLine(i+1, strings.Join(strings.Fields(text), " ")); err != nil {
 			errs = append(errs, fmt.Errorf("%s:%d: %w", file, i+1, err))
@@ -124,7 +134,7 @@ func (x *Expectations) parseLine(number int, text string) error {
 			switch {
 			case err != nil:
 				return err
-			case i == 0 && p.port.protocol != "":
+			case i == 0 && p.port.Protocol != "":
 				return fmt.Errorf("found the client %q, allowed: a port only after a target", p)
 			case i == 0 && p.domain != "":
 				return fmt.Errorf("found the client %q, allowed: a domain name only as a target", p)
@@ -148,7 +158,7 @@ func parsePattern(text string) (p pattern, err error) {
 	name := text
 	if i := strings.LastIndexByte(text, ':'); i >= 0 &&
 		(strings.Count(text, ":") == 1 || strings.HasSuffix(text[:i], "]")) {
-		if name = strings.Trim(text[:i], "[]"); !p.port.parse(text[i+1:]) {
+		if name = strings.Trim(text[:i], "[]"); !parsePorts(text[i+1:], &p.port) {
 			return p, fmt.Errorf("found the port %.40q, allowed: a number or a range, as in 443, 53/udp or 8000-8100",
 				text[i+1:])
 		}
@@ -158,7 +168,7 @@ func parsePattern(text string) (p pattern, err error) {
 		return p, nil
 	}
 	if address, err := netip.ParseAddr(name); err == nil && address.Zone() == "" {
-		p.network = alone(address)
+		p.network = policy.Host(address)
 		return p, nil
 	}
 	if isDomain(dns.Key(name)) {
@@ -177,8 +187,8 @@ func parsePattern(text string) (p pattern, err error) {
 	return p, nil
 }
 
-// parse reads a port or a range, with an optional protocol, and reports whether it is one.
-func (p *ports) parse(text string) bool {
+// parsePorts reads a port or a range, with an optional protocol, and reports whether it is one.
+func parsePorts(text string, p *policy.PortRange) bool {
 	numbers, protocol, _ := strings.Cut(text, "/")
 	low, high, isRange := strings.Cut(numbers, "-")
 	if !isRange {
@@ -186,7 +196,7 @@ func (p *ports) parse(text string) bool {
 	}
 	first, firstErr := strconv.ParseUint(low, 10, 16)
 	last, lastErr := strconv.ParseUint(high, 10, 16)
-	*p = ports{protocol: corev1.Protocol(strings.ToUpper(cmp.Or(protocol, "tcp"))), first: uint16(first),
-		last: uint16(last)}
-	return firstErr == nil && lastErr == nil && 0 < first && first <= last && slices.Contains(protocols, p.protocol)
+	*p = policy.PortRange{Protocol: corev1.Protocol(strings.ToUpper(cmp.Or(protocol, "tcp"))), First: uint16(first),
+		Last: uint16(last)}
+	return firstErr == nil && lastErr == nil && 0 < first && first <= last && slices.Contains(policy.Protocols, p.Protocol)
 }

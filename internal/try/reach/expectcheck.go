@@ -13,7 +13,7 @@ import (
 
 	"towtank/internal/ground/plain"
 	"towtank/internal/ground/spelling"
-	"towtank/internal/netpol"
+	"towtank/internal/try/policy"
 )
 
 func (p pattern) names(name string) bool {
@@ -24,6 +24,9 @@ func (p pattern) names(name string) bool {
 func (p pattern) isWorkload(w *workload) bool {
 	if p.name == dnsID && len(w.pods) > 0 {
 		return w.pods[0].Namespace == dnsNamespace && w.pods[0].Labels["k8s-app"] == dnsLabels["k8s-app"]
+	}
+	if w.isAbsent() && w.assumed.class.selector == nil && p.names(w.assumed.namespace+"/"+anything) {
+		return strings.HasSuffix(p.name, "/"+anything) // all of a namespace includes the Pods that the input lacks
 	}
 	return p.name == anything || p.names(w.name)
 }
@@ -42,8 +45,8 @@ func (p pattern) isService(svc *corev1.Service) bool {
 	return strings.HasPrefix(p.name, servicePrefix) && p.names(servicePrefix+key(svc))
 }
 
-func (p pattern) hasPort(port ports) bool {
-	return p.port.protocol == "" || port.protocol != "" && p.port.has(port.first, port.protocol)
+func (p pattern) hasPort(port policy.PortRange) bool {
+	return p.port.Protocol == "" || port.Protocol != "" && p.port.Has(port.First, port.Protocol)
 }
 
 // patternName returns the name of a route or a webhook in a file of expectations.
@@ -75,17 +78,15 @@ func (l *line) parts() (out []part) {
 // the Pods behind a Service go by the Service's name, so that one line of the file covers all ways to them.
 func (e *expectation) isAbout(l part) bool {
 	p := e.to
-	isService := func(s *line, port ports) bool {
+	isService := func(s *line, port policy.PortRange) bool {
 		return strings.HasPrefix(p.name, servicePrefix) && p.names(servicePrefix+s.name) && p.hasPort(port)
 	}
 	switch {
-	case l.undeclared && (p.port.protocol == "" || e.verb == allow):
-		return false
 	case p.domain != "":
-		return l.domain != nil && netpol.DomainMatches(p.domain, l.domain.host) && p.hasPort(l.port)
+		return l.domain != nil && policy.DomainMatches(p.domain, l.domain.host) && p.hasPort(l.port)
 	case l.domain != nil && l.domain.alias != nil && p.isService(l.domain.alias):
 		declared := portsOf(l.domain.alias)
-		return p.hasPort(l.port) && (p.port.protocol != "" || declared == nil || slices.Contains(declared, l.port))
+		return p.hasPort(l.port) && (p.port.Protocol != "" || declared == nil || slices.Contains(declared, l.port))
 	case l.isAPI && p.name == apiServerID:
 		return true
 	case l.domain != nil && p.network.IsValid():
@@ -97,9 +98,9 @@ func (e *expectation) isAbout(l part) bool {
 	case l.kind == toOutside:
 		return (p.name == outsideID || p.name == anything) && p.hasPort(l.port)
 	case l.kind == toAPIServer:
-		return p.name == apiServerID || p.name == anything && p.port.protocol == ""
+		return p.name == apiServerID || p.name == anything && p.port.Protocol == ""
 	case l.kind == toRoute, l.kind == toWebhook:
-		return p.port.protocol == "" && (p.name == anything ||
+		return p.port.Protocol == "" && (p.name == anything ||
 			p.names(l.patternName()) && !strings.HasPrefix(p.name, anything))
 	case l.kind == toPods:
 		return p.isWorkload(l.workload) && p.hasPort(l.port) || e.verb != ignore && slices.ContainsFunc(l.services,
@@ -108,31 +109,46 @@ func (e *expectation) isAbout(l part) bool {
 	return isService(l.line, l.port) || p.name == anything && l.backend == nil && p.hasPort(l.port)
 }
 
+// judges reports whether the outcomes of a line, which the expectation is about, can fail it. An allow line accepts
+// the ports that a workload does not declare. It demands them only if it gives a range that has a declared port, or
+// names the workload and the ports of a rule.
+func (e *expectation) judges(l *line) bool {
+	if e.verb != allow || !l.optional && (!l.undeclared || e.to.port.Protocol == "") {
+		return true
+	}
+	isDeclared := func(other *line) bool { return !other.undeclared && e.to.hasPort(other.port) }
+	isNamed := e.to.name == l.workload.name
+	if e.to.port.Protocol == "" {
+		return isNamed && !slices.ContainsFunc(l.workload.lines, isDeclared)
+	}
+	return isNamed && l.ruled || slices.ContainsFunc(l.workload.lines, isDeclared)
+}
+
 // touches reports whether an expectation is about any part of a line.
 func (e *expectation) touches(l *line) bool { return slices.ContainsFunc(l.parts(), e.isAbout) }
 
 // rules returns the networks and ports outside that the file names, as rules, so that they are dialled.
-func (x *Expectations) rules() (out [2][]*rule) {
+func (x *Expectations) rules() (out [2][]*policy.Rule) {
 	if x == nil {
 		return out
 	}
 	seen := map[[2]pattern]bool{}
 	for _, e := range x.lines {
 		if key := [2]pattern{0: e.from}; e.from.network.IsValid() && !seen[key] {
-			seen[key], out[ingress] = true, append(out[ingress], &rule{networks: networks{{cidr: e.from.network}}})
+			seen[key], out[policy.Ingress] = true, append(out[policy.Ingress], &policy.Rule{Networks: policy.NetworksOf(policy.Block{CIDR: e.from.network})})
 		}
-		r := &rule{everybody: e.to.name == outsideID || e.to.name == anything}
+		r := &policy.Rule{Everybody: e.to.name == outsideID || e.to.name == anything}
 		if e.to.network.IsValid() {
-			r.networks = networks{{cidr: e.to.network}}
+			r.Networks = policy.NetworksOf(policy.Block{CIDR: e.to.network})
 		}
 		if e.to.domain != "" {
-			r.domains = []string{e.to.domain}
+			r.Domains = []string{e.to.domain}
 		}
-		if e.to.port.protocol != "" {
-			r.ports = []ports{e.to.port}
+		if e.to.port.Protocol != "" {
+			r.Ports = []policy.PortRange{e.to.port}
 		}
-		if key := [2]pattern{1: e.to}; (r.everybody || r.networks != nil || r.domains != nil) && !seen[key] {
-			seen[key], out[egress] = true, append(out[egress], r)
+		if key := [2]pattern{1: e.to}; (r.Everybody || !r.Networks.IsEmpty() || r.Domains != nil) && !seen[key] {
+			seen[key], out[policy.Egress] = true, append(out[policy.Egress], r)
 		}
 	}
 	return out
@@ -143,17 +159,22 @@ func (x *Expectations) ask(q *asked, w *workload) {
 	if x == nil {
 		return
 	}
+	q.ports[w.name] = append(q.ports[w.name], x.portsTo(w)...)
 	for _, e := range x.lines {
-		if e.to.port.protocol == "" && !e.from.network.IsValid() || !e.to.isWorkload(w) {
-			continue
-		}
-		if e.to.port.protocol != "" {
-			q.ports[w.name] = union(q.ports[w.name], e.to.port)
-		}
-		if e.from.network.Bits() > 0 {
+		if e.from.network.Bits() > 0 && e.to.isWorkload(w) {
 			q.networks[w.name] = union(q.networks[w.name], e.from.network)
 		}
 	}
+}
+
+// portsTo returns the ports that the file names for a workload. x may be nil.
+func (x *Expectations) portsTo(w *workload) (out []policy.PortRange) {
+	for _, e := range cmp.Or(x, &Expectations{}).lines {
+		if e.to.port.Protocol != "" && e.to.isWorkload(w) {
+			out = union(out, e.to.port)
+		}
+	}
+	return out
 }
 
 // networksTo returns the networks that the file names as clients of a Service.
@@ -252,15 +273,32 @@ func (c *cluster) check(earlier *cluster) {
 	unmet := map[*expectation][]string{}
 	maps.Copy(unmet, c.stillUsed)
 	hasTarget, hasFact, clientsOf := map[*expectation]bool{}, map[*expectation]bool{}, c.clientsOf()
+	// accepted has the clients to which an earlier line allows some declared port of a workload.
+	accepted, tolerated := map[*workload]set{}, map[*expectation][]string{}
 	for _, l := range c.lines {
 		all := l.where((*outcome).judged)
 		for _, p := range l.parts() {
 			left, lines := all, about(c.Expect.lines, p)
 			for i, e := range lines {
 				clients := clientsOf(e.from)
-				hasTarget[e], hasFact[e] = true, hasFact[e] || !clients.and(all).empty()
+				judged := c.judgedBy(e, l, clients)
+				if e.judges(l) {
+					hasTarget[e], hasFact[e] = true, hasFact[e] || !judged.and(all).empty()
+				}
+				if e.verb != deny && l.kind == toPods && !l.undeclared {
+					accepted[l.workload] = accepted[l.workload].or(clients.and(left))
+				}
 				for _, g := range l.groups {
-					if wrong := g.clients.and(left).and(clients); !wrong.empty() && !e.isMetBy(g.at(p.backend)) {
+					wrong := g.clients.and(left).and(judged)
+					if wrong.empty() || e.isMetBy(g.at(p.backend)) {
+						continue
+					}
+					if lenient := c.tolerates(e, l, wrong, accepted[l.workload]); !lenient.empty() {
+						wrong = wrong.without(lenient)
+						tolerated[e] = append(tolerated[e],
+							strings.Join(c.names(lenient, l), ", ")+" -> "+l.target+l.detail())
+					}
+					if !wrong.empty() {
 						why := c.explain(g.at(p.backend).why(c.clients[wrong.first()]))
 						if l.isAPI && e.verb == deny && e.to.exits() != nil {
 							why = append(why, "That is the API server. To accept it, first allow the target "+
@@ -314,11 +352,67 @@ func (c *cluster) check(earlier *cluster) {
 		if p := c.Plan; e.verb == deny && len(unmet[e]) == 0 && p != nil && p.Unenforced != "" && !p.PoliciesIgnored {
 			unmet[e] = []string{p.Unenforced + ". To judge the policies as if they were enforced, add --enforce."}
 		}
+		if open := tolerated[e]; open != nil {
+			text := fmt.Sprintf("%s: policies also allow these connections, on ports or with Pods that the input does "+
+				"not declare: %s", e, first(open, maxCited))
+			c.addWarning(Finding{Kind: Warning, Text: text, File: c.Expect.file, Line: e.number},
+				fmt.Sprintf("%s:%d: ", c.Expect.file, e.number))
+		}
 		e.unmet = len(unmet[e]) > 0
 		for _, text := range unmet[e] {
 			c.t.addViolation(violation{expectation: e, why: text})
 		}
 	}
+}
+
+// judgedBy returns those of the clients of an expectation whose outcomes in a line can fail it.
+func (c *cluster) judgedBy(e *expectation, l *line, clients set) set {
+	switch isNamed := c.clientByID[e.from.name] != nil; {
+	case !e.judges(l):
+		return nil
+	case !isNamed && e.verb == allow:
+		return clients.without(c.ofAbsent) // a wildcard accepts absent Pods, and does not need them
+	case isNamed && e.verb == deny && c.ofAbsent.has(clients.first()) && l.of(c.clientByID[e.from.name]) == nil:
+		// The class has no fact of its own where any Pod of another namespace gets through.
+		return c.strangers()
+	}
+	return clients
+}
+
+func (c *cluster) strangers() (out set) {
+	for _, from := range c.clients {
+		if from.kind == fromAssumed && from.workload.assumed.name == strangerName {
+			out.add(from.index)
+		}
+	}
+	return out
+}
+
+// tolerates returns those of some clients whose open connections get only a warning from a deny line without a port.
+// These are the clients that may use a declared port of the target, if the line is about its other ports. A file that
+// was written from samples also tolerates what no sample could show, unless a rule of the target admits that client.
+func (c *cluster) tolerates(e *expectation, l *line, clients, accepted set) (out set) {
+	if e.verb != deny || e.to.port.Protocol != "" {
+		return nil
+	}
+	if l.undeclared {
+		out = clients.and(accepted)
+	}
+	if !c.Expect.sampled {
+		return out
+	}
+	for i := range clients.all() {
+		from := c.clients[i]
+		switch {
+		case l.undeclared && (!l.workload.isGuarded() || l.workload.isAbsent()):
+		case from.kind == fromAbsent && !from.workload.assumed.class.inAnyNamespace():
+		case l.region != nil && l.region.isTaken, from.region != nil && from.region.isTaken:
+		default:
+			continue
+		}
+		out = out.or(setOf(i))
+	}
+	return out
 }
 
 // violation is one reason why an expectation is not met.
@@ -357,7 +451,8 @@ func (e *expectation) hides(later *expectation) bool {
 // blockedDNS returns the outcome of a client's name lookups if policies block them, and the first expectation about
 // them does not have one of some verbs. Otherwise it returns nil.
 func (c *cluster) blockedDNS(from *client, accepting ...verb) *outcome {
-	if from == nil || from.workload == nil || from.kind == fromAssumed && from.workload.assumed.standsFor == "" {
+	if from == nil || from.workload == nil || from.kind == fromAbsent ||
+		from.kind == fromAssumed && from.workload.assumed.standsFor == "" {
 		return nil
 	}
 	if _, own := c.ownResolver(from.workload); own {
@@ -402,7 +497,7 @@ func (c *cluster) hint(p pattern) string {
 	for _, name := range sorted(c.serviceAt) {
 		names = append(names, servicePrefix+name)
 	}
-	if slices.Contains(names, p.name) && p.port.protocol != "" {
+	if slices.Contains(names, p.name) && p.port.Protocol != "" {
 		return ", because " + p.name + " does not declare that port"
 	}
 	return spelling.Hint(p.name, names)

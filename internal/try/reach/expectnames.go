@@ -9,7 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"towtank/internal/netpol"
+	"towtank/internal/try/policy"
 	"towtank/sim/dns"
 	"towtank/sim/kube"
 )
@@ -30,7 +30,7 @@ func (e *expectation) isMetBy(o *outcome) bool {
 func (p pattern) isBehind(chain aliasChain) bool {
 	if p.domain != "" {
 		return slices.ContainsFunc(chain,
-			func(svc *corev1.Service) bool { return netpol.DomainMatches(p.domain, dns.Key(svc.Spec.ExternalName)) })
+			func(svc *corev1.Service) bool { return policy.DomainMatches(p.domain, dns.Key(svc.Spec.ExternalName)) })
 	}
 	return slices.ContainsFunc(chain[1:], p.isService)
 }
@@ -68,7 +68,7 @@ func (c *cluster) untestedAliases(e *expectation, hasFact bool, clientsOf func(p
 func (c *cluster) decidesForPods(e *expectation, svc *corev1.Service, clientsOf func(pattern) set) bool {
 	left := clientsOf(e.from)
 	for _, earlier := range c.Expect.lines[:slices.Index(c.Expect.lines, e)] {
-		if earlier.to.isService(svc) && (earlier.to.port.protocol == "" || earlier.to.port == e.to.port) {
+		if earlier.to.isService(svc) && (earlier.to.port.Protocol == "" || earlier.to.port == e.to.port) {
 			left = left.without(clientsOf(earlier.from))
 		}
 	}
@@ -79,7 +79,7 @@ func (c *cluster) decidesForPods(e *expectation, svc *corev1.Service, clientsOf 
 // isDeniedByName reports whether a deny line has a name as its target, or the ExternalName Service with that name.
 func (c *cluster) isDeniedByName(d *domain) bool {
 	return slices.ContainsFunc(cmp.Or(c.Expect, &Expectations{}).lines, func(e *expectation) bool {
-		isName := e.to.domain != "" && netpol.DomainMatches(e.to.domain, d.host)
+		isName := e.to.domain != "" && policy.DomainMatches(e.to.domain, d.host)
 		return e.verb == deny && (isName || d.alias != nil && e.to.isService(d.alias))
 	})
 }

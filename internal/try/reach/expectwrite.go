@@ -19,11 +19,17 @@ func (t *Table) Expectations() string {
 	// before the Services that go by their names.
 	lines := slices.Clone(c.lines)
 	slices.Reverse(lines)
+	isRest := func(l *line) int {
+		if l.kind == toPods && l.port.Protocol == "" {
+			return 0
+		}
+		return 1
+	}
 	slices.SortStableFunc(lines, func(a, b *line) int {
 		if a.region == nil || b.region == nil {
-			return int(b.kind - a.kind)
+			return cmp.Or(int(b.kind-a.kind), isRest(a)-isRest(b))
 		}
-		return cmp.Or(a.narrowness()-b.narrowness(), int(a.port.first)-int(b.port.first))
+		return cmp.Or(a.narrowness()-b.narrowness(), int(a.port.First)-int(b.port.First))
 	})
 	// A line of the file may match more than it is meant to, such as an exception within a network. The second round
 	// corrects that, and the third gives up on what is still wrong.
@@ -32,7 +38,7 @@ func (t *Table) Expectations() string {
 			w.cover(l, onlyIgnore)
 		}
 	}
-	out := "# Connections that must work (allow) and that must not (deny). The first line that matches decides.\n"
+	out := header + "\n"
 	for i := 0; i < len(w.rules); {
 		e := w.rules[i]
 		var clients []string
@@ -70,7 +76,8 @@ func (w *writing) cover(l *line, onlyIgnore bool) {
 		for _, e := range about(w.rules, p) {
 			clients := w.clientsOf(e.from).and(left)
 			if !clients.empty() {
-				wrong = wrong.or(clients.and(l.where(func(o *outcome) bool { return !e.isMetBy(o.at(p.backend)) })))
+				unmet := l.where(func(o *outcome) bool { return !e.isMetBy(o.at(p.backend)) })
+				wrong = wrong.or(clients.and(unmet))
 			}
 			left = left.without(clients)
 		}
@@ -106,7 +113,8 @@ func (w *writing) add(v verb, clients set, l *line, all set) {
 		from = append(from, pattern{name: namespace + "/*"})
 	}
 	assumed := w.clientsOf(pattern{name: assumedPrefix + "*/*"})
-	allAssumed := assumed.len() > 1 && assumed.without(clients).and(all).empty()
+	allAssumed := assumed.without(w.ofAbsent).len() > 1 && assumed.without(clients).and(all).empty() &&
+		!assumed.and(clients).without(w.ofAbsent).empty()
 	if allAssumed {
 		from = append(from, pattern{name: assumedPrefix + "*/*"})
 	}
@@ -116,7 +124,7 @@ func (w *writing) add(v verb, clients set, l *line, all set) {
 			for _, network := range append([]netip.Prefix{c.region.network}, c.region.alike...) {
 				from = append(from, pattern{network: network})
 			}
-		case c.kind != fromAssumed || !allAssumed:
+		case c.kind != fromAssumed && c.kind != fromAbsent || !allAssumed:
 			from = append(from, pattern{name: c.id})
 		}
 	}

@@ -2,6 +2,8 @@ package reach
 
 import (
 	"slices"
+
+	"towtank/internal/try/policy"
 )
 
 // facts is what becomes of the connections of each client to each port of each target. Everything that is printed is
@@ -14,6 +16,8 @@ type facts struct {
 	nodeIDs    map[string]bool
 	// given are the clients that are workloads of the input.
 	given set
+	// ofAbsent are the clients that are classes of absent Pods.
+	ofAbsent set
 	// anybody is the client outside the cluster that no rule tells from others. It is nil if there is no such host.
 	anybody *client
 }
@@ -28,6 +32,7 @@ const (
 	fromOutside              // everybody outside the cluster whom no rule names
 	fromNetwork              // a network outside that a rule names
 	fromAPIServer
+	fromAbsent // all Pods of a class that selectors describe; see absent.go
 )
 
 // client is a workload, or somebody who dials and is no Pod.
@@ -71,14 +76,18 @@ type line struct {
 	name string
 	// port is the zero value if the target has no ports, or for those that no rule names. Then dialled is the one that
 	// stands for them.
-	port, dialled ports
+	port, dialled policy.PortRange
 	workload      *workload // of toPods
 	region        *region   // of toOutside, unless no policy cuts the world into regions
 	domain        *domain   // of toOutside, if it is dialled by a name
 	// isAPI is set for a line of toOutside that has only an address and a port of the API server.
 	isAPI bool
-	// undeclared is set for a port that rules name, and that the Pods do not declare although they declare others.
-	undeclared bool
+	// undeclared is set for ports on which no process is known to listen. They have no row in the table. unmentioned
+	// is set too, unless a rule or an expectation names these ports for the workload and covers no declared one.
+	// ruled is set if any rule that applies has the ports.
+	undeclared, unmentioned, ruled bool
+	// optional is set if an allow line without a port does not need these ports.
+	optional bool
 	// backends are where a Service or a route leads. Of Pods, services are the lines of the Services that lead there.
 	backends []backend
 	services []*line
@@ -96,7 +105,7 @@ type line struct {
 // backend is a port of a workload. The zero port is any.
 type backend struct {
 	of   *workload
-	port ports
+	port policy.PortRange
 }
 
 // group is the clients whose connections have one outcome.
@@ -182,9 +191,9 @@ func (l *line) detail() (text string) {
 	}
 	switch {
 	case l.kind == toService:
-	case l.port.protocol != "":
+	case l.port.Protocol != "":
 		text += " on " + l.port.String()
-	case l.region != nil && len(l.region.ports) > 0, l.workload != nil && l.workload.named:
+	case l.region != nil && len(l.region.ports) > 0, l.workload != nil && (l.workload.named || l.undeclared):
 		text += " on other ports"
 	}
 	return text

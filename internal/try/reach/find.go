@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/internal/try/plan"
+	"towtank/internal/try/policy"
 	"towtank/scenarios"
 	"towtank/scenarios/reason"
 	"towtank/scenarios/table"
@@ -85,7 +86,8 @@ func Diff(before, after *plan.Plan, seed uint64, namespace string) (*Table, *Cha
 }
 
 func newCluster(live *scenarios.Live, o Options) *cluster {
-	c := &cluster{Options: o, live: live, world: live.World(), assumed: map[string]*neighbour{}}
+	c := &cluster{Options: o, live: live, world: live.World(), assumed: map[string]*neighbour{},
+		absent: map[*absentClass]*workload{}}
 	c.t = &Table{OK: true, Clients: []Client{}, Rows: []Row{}, Connections: []Connection{}}
 	c.why, c.differences = &reason.Cluster{Objects: c}, simulated(o.Plan)
 	if hosts := c.world.Externals(); len(hosts) > 0 {
@@ -110,7 +112,8 @@ func survey(clusters ...*cluster) error {
 	every := func(is func(*cluster) bool) bool {
 		return !slices.ContainsFunc(clusters, func(c *cluster) bool { return !is(c) })
 	}
-	q := &asked{ports: map[string][]ports{}, declared: map[string][]ports{}, networks: map[string][]netip.Prefix{}}
+	q := &asked{ports: map[string][]policy.PortRange{}, declared: map[string][]policy.PortRange{}, networks: map[string][]netip.Prefix{},
+		ruled: map[string][]policy.PortRange{}, everyPort: first.Expect != nil || len(clusters) > 1}
 	planned := every(func(c *cluster) bool { return c.Plan != nil && len(c.nodes) > 0 && c.outside != nil })
 	q.policies = !every(func(c *cluster) bool { return c.policies == nil && (c.Plan == nil || c.Plan.Foreign == nil) })
 	// Time passes while Pods start, in which agents would repair the differences of a bundle.
@@ -126,24 +129,26 @@ func survey(clusters ...*cluster) error {
 		c.ask(q)
 		q.egress = q.egress || c.restrictsEgress()
 		for _, svc := range list[*corev1.Service](c, kube.KindService) {
-			if admitted := sourceRanges(svc); admitted != nil {
+			if admitted := sourceRanges(svc); !admitted.IsEmpty() {
 				id := "Service " + key(svc)
-				q.networks[id] = append(q.networks[id], admitted.prefixes()...)
-				rules[ingress] = append(rules[ingress], &rule{networks: admitted})
+				q.networks[id] = append(q.networks[id], admitted.Prefixes()...)
+				rules[policy.Ingress] = append(rules[policy.Ingress], &policy.Rule{Networks: admitted})
 			}
 		}
-		for _, p := range c.index.all {
-			rules[ingress] = append(rules[ingress], p.rules[ingress]...)
-			rules[egress] = append(rules[egress], p.rules[egress]...)
+		for d := range rules {
+			rules[d] = append(rules[d], c.rules(policy.Direction(d))...)
 		}
 	}
 	q.egress = planned && (q.egress || first.Expect != nil)
+	if planned && q.policies {
+		q.findAbsent(clusters)
+	}
 	var regions []*region
-	if planned && (q.egress || slices.ContainsFunc(rules[ingress], func(r *rule) bool { return len(r.networks) > 0 })) {
+	if planned && (q.egress || slices.ContainsFunc(rules[policy.Ingress], func(r *policy.Rule) bool { return !r.Networks.IsEmpty() })) {
 		regions = findRegions(clusters, rules)
 	}
 	if q.egress {
-		findDomains(q, clusters, rules[egress], regions)
+		findDomains(q, clusters, rules[policy.Egress], regions)
 	}
 	for _, c := range clusters {
 		if c.asked = q; regions != nil {
@@ -165,41 +170,71 @@ type asked struct {
 	// singlePods is set if a policy selects Pods of a StatefulSet one by one.
 	singlePods bool
 	// ports are those that rules name, and declared those that the Pods do.
-	ports, declared map[string][]ports
+	ports, declared map[string][]policy.PortRange
 	// networks are those that ingress rules name, and by the ID of a Service those that its load balancer admits.
 	networks map[string][]netip.Prefix
-	// domains get lines. seenDomains are only for the connections of a recording, and have the seenAddresses.
-	domains       []*domain
-	seenDomains   map[seenName]*domain
-	seenAddresses []netip.Addr
+	domains  []*domain
+	// everyPort is set if the lines of a workload must cover all its ports. ruled then has the ports of all rules that
+	// may apply to it.
+	everyPort bool
+	ruled     map[string][]policy.PortRange
+	// absentClients has the classes of Pods that the ingress rules of a workload tell apart, and absentServers those
+	// that egress rules do.
+	absentClients map[string][]*absentClass
+	absentServers []*absentClass
+	// exits are the egress rules that have selectors.
+	exits []*policy.Rule
+	// anyPorts are those of the other rules that may apply to an absent server.
+	anyPorts []policy.PortRange
 }
 
 func (c *cluster) ask(q *asked) {
-	q.singlePods = q.singlePods || slices.ContainsFunc(c.index.all, (*policy).selectsSinglePods)
+	q.singlePods = q.singlePods || c.index.singlePods
 	for _, w := range c.workloads {
-		seen := map[*rule]bool{}
+		var ports, ruled []policy.PortRange
+		for _, r := range w.ingressRules() {
+			ports = append(ports, r.Ports...)
+			q.networks[w.name] = append(q.networks[w.name], r.Networks.Prefixes()...)
+		}
+		seen := map[*exitRule]bool{}
 		for _, p := range w.pods {
-			for _, guard := range p.guards {
-				for _, r := range guard.rules[ingress] {
-					if !seen[r] {
-						seen[r], q.ports[w.name] = true, append(q.ports[w.name], r.ports...)
-						q.networks[w.name] = append(q.networks[w.name], r.networks.prefixes()...)
-					}
+			for _, x := range p.entries {
+				if seen[x] {
+					continue
+				}
+				seen[x], ruled = true, append(ruled, x.Ports...)
+				// A rule for whole namespaces says little about a Pod that declares its ports.
+				if len(p.ports) == 0 || slices.ContainsFunc(x.Pods, func(s *policy.Selector) bool { return !s.Pods.Empty() }) {
+					ports = append(ports, x.Ports...)
 				}
 			}
-			for _, x := range p.entries {
-				// A rule for whole namespaces says little about a Pod that declares its ports.
-				if !seen[x.rule] && (len(p.ports) == 0 ||
-					slices.ContainsFunc(x.pods, func(s *selection) bool { return !s.pods.Empty() })) {
-					seen[x.rule], q.ports[w.name] = true, append(q.ports[w.name], x.ports...)
-				}
+			if q.everyPort {
+				ruled = append(ruled, c.portsByAddress(p, seen)...)
 			}
 		}
+		q.ports[w.name] = append(q.ports[w.name], ports...)
+		if q.everyPort {
+			q.ruled[w.name] = slices.Concat(q.ruled[w.name], ports, ruled)
+		}
 		for _, port := range w.pods[0].ports {
-			q.declared[w.name] = append(q.declared[w.name], single(port.Port, port.Protocol))
+			q.declared[w.name] = append(q.declared[w.name], policy.Port(port.Port, port.Protocol))
 		}
 		c.Expect.ask(q, w)
 	}
+}
+
+// portsByAddress returns the ports of the egress rules that may match an address of a Pod. It skips the rules that were
+// seen, and marks the others.
+func (c *cluster) portsByAddress(p *pod, seen map[*exitRule]bool) (out []policy.PortRange) {
+	for _, ip := range p.addresses {
+		peer := c.real(end{addr: ip, pod: p})
+		for _, x := range c.index.toAddresses {
+			if !seen[x] && x.Matches(peer) != policy.No {
+				seen[x], out = true, append(out, x.Ports...)
+			}
+		}
+	}
+	return out
 }
 
 // findFacts dials every target.
@@ -218,12 +253,13 @@ func (c *cluster) findFacts() {
 	for _, l := range services {
 		for _, b := range l.backends {
 			for _, direct := range b.of.lines {
-				if b.port.protocol == "" || direct.port == b.port {
+				if b.port.Protocol == "" || direct.port == b.port {
 					direct.services = append(direct.services, l)
 				}
 			}
 		}
 	}
+	c.toAbsent()
 	c.apiServer()
 	c.domains()
 	c.egress()

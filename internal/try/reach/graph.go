@@ -111,9 +111,9 @@ func (c *cluster) graph(arrows []arrow, changes []Change) *Map {
 // label names the port of a line, and its network, on an edge.
 func (l *line) label() string {
 	if l.region != nil && l.region.network.Bits() > 0 {
-		return strings.TrimSuffix(l.region.String()+" on "+l.port.short(), " on ")
+		return strings.TrimSuffix(l.region.String()+" on "+l.port.Short(), " on ")
 	}
-	return l.port.short()
+	return l.port.Short()
 }
 
 func (m *mapping) node(n Node) string {
@@ -139,7 +139,7 @@ func (m *mapping) workload(w *workload) string {
 		n.Address = m.address(w.pods[0]).String()
 	}
 	for _, l := range w.lines {
-		if l.dialled.protocol != "" && !l.undeclared {
+		if l.dialled.Protocol != "" && !l.undeclared {
 			n.Ports = append(n.Ports, l.dialled.String())
 		}
 	}
@@ -183,7 +183,7 @@ func (m *mapping) add(a arrow, change string, adjust func(bundleKey, *arrow)) {
 		file(m.node(Node{ID: l.object, Name: kind + " " + name, Namespace: namespace, Kind: workloadNode}), a.label)
 	default:
 		for _, b := range l.backends {
-			file(m.workload(b.of), b.port.short())
+			file(m.workload(b.of), b.port.Short())
 		}
 	}
 }

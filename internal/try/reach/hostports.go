@@ -21,8 +21,8 @@ func (c *cluster) hostPorts(p *pod) (out []corev1.ContainerPort) {
 	}
 	if p.Spec.HostNetwork {
 		for _, q := range c.listeners(p) {
-			out = append(out, corev1.ContainerPort{HostPort: int32(q.first), ContainerPort: int32(q.first),
-				Protocol: q.protocol})
+			out = append(out, corev1.ContainerPort{HostPort: int32(q.First), ContainerPort: int32(q.First),
+				Protocol: q.Protocol})
 		}
 		return out
 	}
@@ -43,7 +43,7 @@ func (c *cluster) atHostPorts(l *line, pods []*pod) {
 	o := &outcome{}
 	for _, p := range pods {
 		for _, q := range c.hostPorts(p) {
-			if c.outside == nil || !l.port.has(uint16(q.ContainerPort), q.Protocol) {
+			if c.outside == nil || !l.port.Has(uint16(q.ContainerPort), q.Protocol) {
 				continue
 			}
 			door, n := fmt.Sprintf("host port %d/%s", q.HostPort, q.Protocol), c.world.Node(p.node)
@@ -64,7 +64,8 @@ func (c *cluster) atHostPorts(l *line, pods []*pod) {
 }
 
 func (c *cluster) dialHostPort(o *outcome, p *pod, q corev1.ContainerPort, door string, to netip.Addr) {
-	f, from, ok := c.outsiders(c.asked.networks[p.of.name])[0].flow(c, to)
+	x := c.outsiders(c.asked.networks[p.of.name])[0]
+	f, from, ok := x.flow(c, to)
 	if !ok {
 		return
 	}
@@ -86,6 +87,7 @@ func (c *cluster) dialHostPort(o *outcome, p *pod, q corev1.ContainerPort, door 
 				b.Backend, p.name, p.of.id)
 			why.key, why.subject = door+" of "+p.of.id+" is taken", p.name
 		}
-		c.record(o, attempt{flow: f, protocol: q.Protocol, Branch: b, probe: probe, why: why})
+		c.record(o, attempt{flow: f, Branch: b, to: c.arrival(b, q.Protocol), source: x.source(to), probe: probe,
+			why: why})
 	}
 }

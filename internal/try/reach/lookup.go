@@ -11,6 +11,7 @@ import (
 	"towtank/datapath"
 	"towtank/internal/netpol"
 	"towtank/internal/try/plan"
+	"towtank/internal/try/policy"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -69,7 +70,7 @@ func (c *cluster) query(p *pod) *outcome {
 			"over TCP. With glibc or Go it cannot look up names")}
 	default:
 		for _, b := range c.dial(f) {
-			a := attempt{from: p, flow: f, protocol: corev1.ProtocolUDP, Branch: b}
+			a := attempt{from: p, flow: f, Branch: b, to: c.arrival(b, corev1.ProtocolUDP)}
 			if b.Verdict != sim.OK {
 				a.why = c.stopped(f, b)
 			}
@@ -109,8 +110,32 @@ func (c *cluster) lookUp(p *pod, d *domain) {
 	repair(c.world, c.differences, nil) // time has passed, in which an agent may have undone them
 }
 
-// dialDomain has a Pod look up a name, and then calls dial for each address that the Pod can use.
-func (c *cluster) dialDomain(p *pod, d *domain, port ports, dial func(*outcome, netip.Addr)) *outcome {
+// dialDomain has a Pod look up a name, and then dial each address that it can use.
+func (c *cluster) dialDomain(p *pod, d *domain, port policy.PortRange) *outcome {
+	r := c.resolver()
+	return c.withLookup(p, d, port, func(o *outcome, answered bool) {
+		if answered && r.latest[p] != d && c.hasNameRules(p) {
+			r.latest[p] = d
+			c.lookUp(p, d)
+		}
+		for _, a := range d.addrs {
+			if p.hasFamily(a) {
+				c.leave(o, p, destination{end{addr: a}, port.First, port.Protocol}, false)
+			}
+		}
+		if query := r.queries[p]; query.level() == allWays && c.pinned(p, d.host) == nil &&
+			key(r.service) == dnsService && o.got != "" {
+			if o.probe.To.IP.Is6() && p.kind.v4 {
+				o.probe.Flow.Family = "v6"
+			}
+			o.probe.To.Address = lang.Address{Kind: lang.AddrExternal, Name: d.host}
+		}
+	})
+}
+
+// withLookup returns what becomes of a connection to a name, including its lookup. It tells connect whether the Pod has
+// received an answer that the agent trusts.
+func (c *cluster) withLookup(p *pod, d *domain, port policy.PortRange, connect func(o *outcome, answered bool)) *outcome {
 	r, o := c.resolver(), &outcome{}
 	query, hasRule := &outcome{}, c.hasRuleFor(p, d, port)
 	// No policy applies to a Pod on its node's network, and it asks the servers of its node.
@@ -118,23 +143,8 @@ func (c *cluster) dialDomain(p *pod, d *domain, port ports, dial func(*outcome, 
 		query = c.query(p)
 	}
 	answered := query.level() == allWays
-	// The agent reads only the answers of its resolvers, and only those to Pods that have rules with domain names.
-	if answered && r.latest[p] != d && c.hasNameRules(p) && r.trusts(r.service) {
-		r.latest[p] = d
-		c.lookUp(p, d)
-	}
-	for _, a := range d.addrs {
-		if p.hasFamily(a) {
-			dial(o, a)
-		}
-	}
-	if answered && key(r.service) == dnsService && r.published[d] && o.got != "" {
-		if o.probe.To.IP.Is6() && p.kind.v4 {
-			o.probe.Flow.Family = "v6"
-		}
-		o.probe.To.Address = lang.Address{Kind: lang.AddrExternal, Name: d.host}
-	}
-	needsAnswer := func(a netip.Addr) bool { return p.hasFamily(a) && !c.allowedByAddress(exitKey{p, a, port}) }
+	connect(o, answered && r.trusts(r.service))
+	needsAnswer := func(a netip.Addr) bool { return p.hasFamily(a) && !c.allowedByAddress(p, a, port) }
 	switch open := o.passed; {
 	case !open && !hasRule: // no answer would allow the connection
 	case query.tried == 0 && !hasRule && !c.index.restricted.has(p.index) && !c.lacksTCP(p): // no query is blocked
@@ -162,14 +172,14 @@ func (c *cluster) hasNameRules(p *pod) bool {
 }
 
 // hasRuleFor reports whether a Pod looks up a name, and has a rule for that name and a port.
-func (c *cluster) hasRuleFor(p *pod, d *domain, port ports) bool {
+func (c *cluster) hasRuleFor(p *pod, d *domain, port policy.PortRange) bool {
 	return c.pinned(p, d.host) == nil && slices.ContainsFunc(c.index.toDomains, func(x *exitRule) bool {
-		return x.subjects.has(p.index) && x.at(port.first, port.protocol, nil) && x.hasDomain(d.host)
+		return x.subjects.has(p.index) && x.HasPort(port.First, port.Protocol, nil) && x.HasDomain(d.host)
 	})
 }
 
 // mayUseName reports whether a Pod has a rule for a name and a port, and may get an answer for the name.
-func (c *cluster) mayUseName(p *pod, d *domain, port ports) bool {
+func (c *cluster) mayUseName(p *pod, d *domain, port policy.PortRange) bool {
 	return c.hasRuleFor(p, d, port) && (c.query(p).passed || len(c.query(p).doubts) > 0)
 }
 
@@ -202,14 +212,14 @@ type Lookup struct {
 	Pinned bool
 
 	// doubtAddress is set if the address is made up.
-	doubtAddress func(*outcome, ports)
+	doubtAddress func(*outcome, policy.PortRange)
 }
 
 // Doubt says why the name's real address may get another verdict than the made-up one in a flow, or returns "".
 func (l Lookup) Doubt(f sim.Flow) string {
 	o := &outcome{}
 	if l.doubtAddress != nil {
-		l.doubtAddress(o, ports{protocol: netpol.Protocol(f.Proto), first: f.Port, last: f.Port})
+		l.doubtAddress(o, policy.PortRange{Protocol: netpol.Protocol(f.Proto), First: f.Port, Last: f.Port})
 	}
 	if len(o.doubts) == 0 {
 		return ""
@@ -222,12 +232,9 @@ func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Ad
 	c := newCluster(live, Options{Plan: p})
 	c.asked = &asked{}
 	out := Lookup{Address: at}
-	var rules [2][]*rule
-	for _, policy := range c.index.all {
-		rules[egress] = append(rules[egress], policy.rules[egress]...)
-	}
+	rules := [2][]*policy.Rule{policy.Egress: c.rules(policy.Egress)}
 	if !at.IsValid() {
-		out.Address = newSpares([]*cluster{c}, rules[egress], nil).anywhere(map[bool]int{true: 1}[v6])
+		out.Address = newSpares([]*cluster{c}, rules[policy.Egress], nil).take(map[bool]int{true: 1}[v6])
 	}
 	from := c.pods[client]
 	if from == nil || from.kind.hostNetwork || from.source == nil || !out.Address.IsValid() {
@@ -238,7 +245,7 @@ func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Ad
 			return Lookup{Address: a, Pinned: true}, nil
 		}
 	}
-	if c.members(newSelection(dnsNamespace, nil, dnsLabels.AsSelector())).empty() && c.alike() {
+	if c.members(policy.NewSelector(dnsNamespace, nil, dnsLabels.AsSelector())).empty() && c.alike() {
 		h := &neighbourhood{clusters: []*cluster{c}, alike: map[string]*neighbour{}, names: map[string]bool{}}
 		h.add(dnsNamespace, dnsLabels, dnsName)
 		c.moveIn(h)
@@ -263,7 +270,7 @@ func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Ad
 	if !at.IsValid() && !out.Failed {
 		d := c.newDomain(name, findRegions([]*cluster{c}, rules))
 		d.addrs = []netip.Addr{out.Address}
-		out.doubtAddress = func(o *outcome, port ports) { c.doubtAddress(o, from, d, port, c.mayUseName(from, d, port)) }
+		out.doubtAddress = func(o *outcome, port policy.PortRange) { c.doubtAddress(o, from, d, port, c.mayUseName(from, d, port)) }
 	}
 	if out.Server != "" && !out.Failed {
 		server := lang.Address{Kind: lang.AddrService, Namespace: c.dns.service.Namespace, Name: c.dns.service.Name}

@@ -7,8 +7,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"towtank/internal/netpol"
 	"towtank/internal/try/plan"
+	"towtank/internal/try/policy"
 	"towtank/scenarios"
 	"towtank/sim/dns"
 	"towtank/sim/kube"
@@ -36,14 +36,10 @@ func isDomain(text string) bool {
 
 func hostFor(entry string) string { return strings.Replace(entry, "*", wildcardLabel, 1) }
 
-func (r *rule) hasDomain(host string) bool {
-	return slices.ContainsFunc(r.domains, func(entry string) bool { return netpol.DomainMatches(entry, host) })
-}
-
 // allowedName returns the Pods that have a rule for a name, on any port.
 func (c *cluster) allowedName(host string) (out set) {
 	for _, x := range c.index.toDomains {
-		if x.hasDomain(host) {
+		if x.HasDomain(host) {
 			out = out.or(x.subjects)
 		}
 	}
@@ -87,7 +83,7 @@ func (c *cluster) isOutsideName(name string) bool {
 		return true
 	case c.serviceNamed(name) != nil:
 		return false
-	case slices.ContainsFunc(c.index.toDomains, func(x *exitRule) bool { return x.hasDomain(hostFor(name)) }):
+	case slices.ContainsFunc(c.index.toDomains, func(x *exitRule) bool { return x.HasDomain(hostFor(name)) }):
 		return true
 	}
 	return c.looksOutside(name)
@@ -178,7 +174,7 @@ func (c *cluster) fullNames(svc *corev1.Service) []string {
 	prefix := svc.Name + "." + svc.Namespace + ".svc."
 	allowedIn := func(zones []string) (names []string) {
 		for _, zone := range zones {
-			if slices.ContainsFunc(c.index.toDomains, func(x *exitRule) bool { return x.hasDomain(prefix + zone) }) {
+			if slices.ContainsFunc(c.index.toDomains, func(x *exitRule) bool { return x.HasDomain(prefix + zone) }) {
 				names = append(names, prefix+zone)
 			}
 		}
@@ -194,7 +190,7 @@ func (c *cluster) fullNames(svc *corev1.Service) []string {
 // findZones collects the zones of the cluster's DNS that the rules name.
 func (c *cluster) findZones() {
 	for _, x := range c.index.toDomains {
-		for _, entry := range x.domains {
+		for _, entry := range x.Domains {
 			switch short, zone, found := strings.Cut(entry, ".svc."); {
 			case !found:
 			case c.inClusterDomain(entry), c.serviceNamed(short) != nil:
@@ -210,7 +206,7 @@ func (c *cluster) findZones() {
 func (c *cluster) coversZone(entry string) bool {
 	zones := slices.Concat(c.zones, c.possibleZones, []string{clusterDomain})
 	return slices.ContainsFunc(zones, func(zone string) bool {
-		return netpol.DomainMatches(entry, hostFor("*.svc."+zone))
+		return policy.DomainMatches(entry, hostFor("*.svc."+zone))
 	})
 }
 
@@ -222,9 +218,9 @@ func AliasName(live *scenarios.Live, p *plan.Plan, svc *corev1.Service) string {
 	return ""
 }
 
-func portsOf(svc *corev1.Service) (out []ports) {
+func portsOf(svc *corev1.Service) (out []policy.PortRange) {
 	for _, p := range svc.Spec.Ports {
-		out = append(out, single(uint16(p.Port), p.Protocol))
+		out = append(out, policy.Port(uint16(p.Port), p.Protocol))
 	}
 	return out
 }
@@ -232,12 +228,10 @@ func portsOf(svc *corev1.Service) (out []ports) {
 // findClusterNames notes the Pods that have a rule for a name of the cluster itself.
 func (c *cluster) findClusterNames() {
 	for _, x := range c.index.toDomains {
-		if slices.ContainsFunc(x.domains, c.isClusterName) || slices.ContainsFunc(x.domains, c.coversZone) {
+		if slices.ContainsFunc(x.Domains, c.isClusterName) || slices.ContainsFunc(x.Domains, c.coversZone) {
 			c.underClusterNames = c.underClusterNames.or(x.subjects)
 		}
 	}
-	c.byClusterName = because(Unknown, "A rule with domainNames has a name of the cluster itself. It allows the Pods "+
-		"whose addresses the client receives for that name, and such answers are not simulated")
 }
 
 // name returns the name by which a use has dialled an outside host, or "".

@@ -62,7 +62,7 @@ func (c *cluster) warnOfHosts() {
 		open := false
 		for _, l := range c.lines {
 			if l.domain == nil || l.domain.entry != need.Host ||
-				need.Port != 0 && !l.port.has(uint16(need.Port), corev1.ProtocolTCP) {
+				need.Port != 0 && !l.port.Has(uint16(need.Port), corev1.ProtocolTCP) {
 				continue
 			}
 			if need.Port != 0 {
@@ -92,11 +92,11 @@ func (c *cluster) warnOfEntries() {
 	unnamed := slices.DeleteFunc(c.aliases(),
 		func(svc *corev1.Service) bool { return !c.allowedName(c.fullName(svc)).empty() })
 	for _, x := range c.index.toDomains {
-		field := fmt.Sprintf("spec.egress[%d]", slices.Index(x.of.rules[egress], x.rule))
+		field := fmt.Sprintf("spec.egress[%d]", x.Index)
 		warn := func(format string, a ...any) {
-			c.warn(x.of.id, field, "%s: %s: %s", x.of.id, field, fmt.Sprintf(format, a...))
+			c.warn(x.Policy.ID, field, "%s: %s: %s", x.Policy.ID, field, fmt.Sprintf(format, a...))
 		}
-		for _, entry := range x.domains {
+		for _, entry := range x.Domains {
 			if !isDomain(entry) {
 				warn("%.80s is not a domain name, and is not tested. To allow an address, use networks", entry)
 			} else if svc := c.serviceNamed(strings.TrimSuffix(entry, ".svc")); svc != nil {
@@ -104,7 +104,7 @@ func (c *cluster) warnOfEntries() {
 			}
 		}
 		for _, svc := range unnamed {
-			if target := dns.Key(svc.Spec.ExternalName); x.hasDomain(target) && c.tried(svc.Namespace) {
+			if target := dns.Key(svc.Spec.ExternalName); x.HasDomain(target) && c.tried(svc.Namespace) {
 				warn("the rule allows %s, but not its alias, Service %s. For clients of the Service, add %s", target,
 					key(svc), c.fullName(svc))
 			}

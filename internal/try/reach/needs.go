@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"towtank/internal/plugin/seen"
+	"towtank/internal/try/policy"
 	"towtank/internal/try/recording"
 	"towtank/scenarios"
 )
@@ -92,7 +93,7 @@ type Port struct {
 }
 
 func (p Port) String() string {
-	return cmp.Or(p.Name, ports{protocol: p.Protocol, first: p.First, last: p.Last}.short(), "all ports")
+	return cmp.Or(p.Name, policy.PortRange{Protocol: p.Protocol, First: p.First, Last: p.Last}.Short(), "all ports")
 }
 
 // Need is a connection that must be allowed.
@@ -183,14 +184,14 @@ func (n *Needs) findWorkloads() error {
 }
 
 // add notes a need, unless no policy of the covered namespaces has a say in it.
-func (n *Needs) add(from, to Peer, port ports, why string) {
+func (n *Needs) add(from, to Peer, port policy.PortRange, why string) {
 	covered := func(p Peer) bool { return n.covers(p.Namespace) || p.Workload != nil && n.covers(p.Workload.Namespace) }
-	key := fmt.Sprintf("%p %s %p %s %v %s %s", from.Workload, from, to.Workload, to, to.Except, port, port.name)
+	key := fmt.Sprintf("%p %s %p %s %v %s %s", from.Workload, from, to.Workload, to, to.Except, port, port.Name)
 	if n.listed[key] || !covered(from) && !covered(to) {
 		return
 	}
 	n.listed[key] = true
-	n.List = append(n.List, Need{from, to, Port{port.protocol, port.first, port.last, port.name}, why})
+	n.List = append(n.List, Need{from, to, Port{port.Protocol, port.First, port.Last, port.Name}, why})
 }
 
 const (
@@ -198,7 +199,7 @@ const (
 	openShiftDNS = "openshift-dns/dns-default"
 )
 
-var dnsPorts = []ports{single(53, corev1.ProtocolUDP), single(53, corev1.ProtocolTCP)}
+var dnsPorts = []policy.PortRange{policy.Port(53, corev1.ProtocolUDP), policy.Port(53, corev1.ProtocolTCP)}
 
 func (w *workload) isDNS() bool { return w != nil && pattern{name: dnsID}.isWorkload(w) }
 
@@ -217,11 +218,11 @@ func (n *Needs) addDNS() {
 			}
 			from := Peer{Workload: n.byName[w.name]}
 			if len(servers) == 0 || slices.ContainsFunc(servers,
-				func(a netip.Addr) bool { return r.isServiceNetwork(alone(a)) }) {
+				func(a netip.Addr) bool { return r.isServiceAddress(a) }) {
 				n.add(from, Peer{}, port, "it has its own dnsPolicy, and its name servers are not known")
 			}
 			for _, a := range servers {
-				n.add(from, Peer{Network: alone(a)}, port, "this is a name server in its dnsConfig")
+				n.add(from, Peer{Network: policy.Host(a)}, port, "this is a name server in its dnsConfig")
 			}
 		}
 	}
@@ -267,12 +268,12 @@ func (n *Needs) addAPIServer() {
 	}
 	for _, from := range clients {
 		for _, at := range n.before.Plan.APIServer {
-			port := single(at.Port(), corev1.ProtocolTCP)
-			n.add(from, Peer{Network: alone(at.Addr())}, port, "this is the API server")
+			port := policy.Port(at.Port(), corev1.ProtocolTCP)
+			n.add(from, Peer{Network: policy.Host(at.Addr())}, port, "this is the API server")
 		}
 		for _, port := range []uint16{443, 6443} {
 			if len(n.before.Plan.APIServer) == 0 {
-				n.add(from, Peer{}, single(port, corev1.ProtocolTCP), "the address of the API server is not known. To "+
+				n.add(from, Peer{}, policy.Port(port, corev1.ProtocolTCP), "the address of the API server is not known. To "+
 					"narrow this, add to the input: kubectl -n default get endpointslices kubernetes -o yaml")
 			}
 		}
@@ -322,11 +323,11 @@ func (n *Needs) bySelector(namespace, name string, selector labels.Set) Peer {
 // manyAddresses is up to how many single addresses a workload's rule for one port lists.
 const manyAddresses = 16
 
-func (n *Needs) toWorkload(from Peer, w *workload, port ports, why string) {
+func (n *Needs) toWorkload(from Peer, w *workload, port policy.PortRange, why string) {
 	switch {
 	case w.isDNS() && slices.Contains(dnsPorts, port):
 		return // addDNS has allowed it
-	case port.protocol == "" && why == "":
+	case port.Protocol == "" && why == "":
 		why = "no port is known for this connection"
 	}
 	if !w.pods[0].kind.hostNetwork {
@@ -338,7 +339,7 @@ func (n *Needs) toWorkload(from Peer, w *workload, port ports, why string) {
 }
 
 // toNodes needs a port on all nodes, because a client or a server on the network of a node may move to any of them.
-func (n *Needs) toNodes(from Peer, port ports, used ...netip.Addr) {
+func (n *Needs) toNodes(from Peer, port policy.PortRange, used ...netip.Addr) {
 	var nodes []netip.Addr
 	for _, node := range n.before.rec.Nodes {
 		nodes = union(nodes, node.Addresses...)
@@ -353,7 +354,7 @@ func (n *Needs) toNodes(from Peer, port ports, used ...netip.Addr) {
 		return
 	}
 	for _, a := range union(nodes, used...) {
-		n.add(from, Peer{Network: alone(a)}, port, "its target uses the network of a node. Add new nodes to this rule")
+		n.add(from, Peer{Network: policy.Host(a)}, port, "its target uses the network of a node. Add new nodes to this rule")
 	}
 }
 
@@ -363,16 +364,16 @@ func (n *Needs) toService(from Peer, sp *servicePort, why string) {
 		n.toWorkload(from, b.of, b.port, why)
 	}
 	for _, d := range sp.destinations() {
-		if sp.at[d.at] == nil {
-			n.add(from, Peer{Network: alone(d.at.Addr())}, single(d.at.Port(), d.protocol), "")
+		if d.pod == nil {
+			n.add(from, Peer{Network: policy.Host(d.addr)}, policy.Port(d.port, d.protocol), "")
 		}
 	}
 	if len(sp.at) > 0 || len(sp.Spec.Selector) == 0 {
 		return
 	}
-	port := ports{protocol: sp.port.Protocol, name: sp.port.TargetPort.StrVal}
-	if port.name == "" {
-		port = single(uint16(cmp.Or(sp.port.TargetPort.IntVal, sp.port.Port)), port.protocol)
+	port := policy.PortRange{Protocol: sp.port.Protocol, Name: sp.port.TargetPort.StrVal}
+	if port.Name == "" {
+		port = policy.Port(uint16(cmp.Or(sp.port.TargetPort.IntVal, sp.port.Port)), port.Protocol)
 	}
 	n.add(from, n.bySelector(sp.Namespace, sp.Name, sp.Spec.Selector), port,
 		cmp.Or(why, sp.id+" has no ready Pod in the input, so the rule uses its selector"))
@@ -404,7 +405,7 @@ func (n *Needs) addUse(u *use) {
 	}
 	port := u.port()
 	if !recording.HasPorts(u.Protocol) {
-		port, why = ports{}, "it uses "+u.Protocol+", which only a rule without ports allows"
+		port, why = policy.PortRange{}, "it uses "+u.Protocol+", which only a rule without ports allows"
 	}
 	if u.isOtherDNS() && n.covers(u.Client.Namespace) {
 		from, why = Peer{Namespace: u.Client.Namespace}, "this is the cluster's DNS"
@@ -430,10 +431,10 @@ func (n *Needs) addUse(u *use) {
 	case n.addressesUsed(u) > manyAddresses:
 		n.add(from, Peer{}, port, fmt.Sprintf("it has used more than %d addresses on this port", manyAddresses))
 	default:
-		n.add(from, Peer{Network: alone(u.Server.Address)}, port, why)
+		n.add(from, Peer{Network: policy.Host(u.Server.Address)}, port, why)
 		if u.Server.Address.IsGlobalUnicast() && !u.Server.Address.IsPrivate() && n.covers(u.Client.Namespace) {
 			n.notes = union(n.notes, fmt.Sprintf("%s may reach only the public addresses that it has used on port %s. "+
-				"If they change, add the expectation: allow %[1]s -> outside:%[2]s", u.Client, u.port().short()))
+				"If they change, add the expectation: allow %[1]s -> outside:%[2]s", u.Client, u.port().Short()))
 		}
 	}
 }
@@ -443,7 +444,7 @@ func (n *Needs) goesByName(u *use) bool {
 	return n.sources.DomainNames && u.name() != "" && u.Service == "" && !n.before.isClusterName(u.name())
 }
 
-func (n *Needs) addDomain(from Peer, name string, port ports, why string) {
+func (n *Needs) addDomain(from Peer, name string, port policy.PortRange, why string) {
 	if !n.sources.DomainNames {
 		n.notes = union(n.notes, "An expectation allows a domain name, which a NetworkPolicy cannot. --domain-names "+
 			"writes a ClusterNetworkPolicy for it.")
@@ -457,10 +458,10 @@ func (n *Needs) addDomain(from Peer, name string, port ports, why string) {
 }
 
 // addAlias needs the full name of an ExternalName Service, on a port or else on those of the Service.
-func (n *Needs) addAlias(from Peer, svc *corev1.Service, port ports) {
+func (n *Needs) addAlias(from Peer, svc *corev1.Service, port policy.PortRange) {
 	name := n.before.fullName(svc)
 	switch {
-	case port.protocol != "":
+	case port.Protocol != "":
 		n.addDomain(from, name, port, "")
 	case len(svc.Spec.Ports) == 0:
 		n.addDomain(from, name, port, "Service "+key(svc)+" is an ExternalName without ports")

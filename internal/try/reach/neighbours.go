@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"towtank/internal/try/policy"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 )
@@ -23,7 +24,7 @@ import (
 type neighbour struct {
 	namespace, name         string
 	namespaceLabels, labels labels.Set
-	portNames               []ports
+	portNames               []policy.PortRange
 	title                   string
 	// server is set if it is dialled, too: policies select it, or restrict what may dial it.
 	server bool
@@ -33,6 +34,8 @@ type neighbour struct {
 	standsFor string
 	// isReplica is set if it is there as a second Pod of such a workload.
 	isReplica bool
+	// class is set if the Pod is not started, and only the sets know it.
+	class *absentClass
 }
 
 func (n *neighbour) key() string { return n.namespace + "/" + n.name }
@@ -96,7 +99,7 @@ func findNeighbours(clusters []*cluster) *neighbourhood {
 	restricted := clusters[0].Expect != nil || slices.ContainsFunc(clusters, (*cluster).restrictsEgress)
 	stranger := h.add(h.newNamespace(nil), nil, strangerName)
 	stranger.title, stranger.server = "a Pod in another namespace", restricted
-	if dns := newSelection(dnsNamespace, nil, dnsLabels.AsSelector()); restricted {
+	if dns := policy.NewSelector(dnsNamespace, nil, dnsLabels.AsSelector()); restricted {
 		if slices.ContainsFunc(clusters, func(c *cluster) bool { return c.members(dns).empty() }) {
 			n := h.add(dnsNamespace, dnsLabels, dnsName)
 			n.title, n.server, h.hasDNS = "the cluster's DNS", true, true
@@ -104,15 +107,15 @@ func findNeighbours(clusters []*cluster) *neighbourhood {
 	}
 	for _, c := range clusters {
 		for _, p := range c.index.all {
-			if !p.cluster && !c.tried(p.subject.namespace) {
+			if p.Tier == policy.Namespaced && !c.tried(p.Subject.Namespace) {
 				continue
 			}
-			h.assumeEach(c, p.subject, true, p.rules[ingress])
-			for d, rules := range p.rules {
+			h.assumeEach(c, p.Subject, true, p.Rules[policy.Ingress])
+			for d, rules := range p.Rules {
 				for _, r := range rules {
-					for _, s := range r.pods {
-						if direction(d) == egress {
-							h.assumeEach(c, s, true, []*rule{r})
+					for _, s := range r.Pods {
+						if policy.Direction(d) == policy.Egress {
+							h.assumeEach(c, s, true, []*policy.Rule{r})
 						} else {
 							h.assumeEach(c, s, false, nil)
 						}
@@ -126,49 +129,30 @@ func findNeighbours(clusters []*cluster) *neighbourhood {
 
 // restrictsEgress reports whether some policy may stop connections at their client.
 func (c *cluster) restrictsEgress() bool {
-	return slices.ContainsFunc(c.index.all, func(p *policy) bool { return p.restrict[egress] }) ||
-		!c.underForeign.empty()
+	return slices.ContainsFunc(c.index.all, func(p *policy.Policy) bool { return p.Restricts[policy.Egress] }) ||
+		!c.index.underForeign.empty()
 }
 
 // assumeEach is assume for a selection, and for each value that one of its expressions lists.
-func (h *neighbourhood) assumeEach(c *cluster, s *selection, server bool, rules []*rule) {
+func (h *neighbourhood) assumeEach(c *cluster, s *policy.Selector, server bool, rules []*policy.Rule) {
 	h.assume(c, s, server, rules)
-	for _, pods := range byValue(s.pods) {
-		h.assume(c, newSelection(s.namespace, s.namespaces, pods), server, rules)
+	for _, narrower := range s.ByValue() {
+		h.assume(c, narrower, server, rules)
 	}
-	if s.namespaces != nil {
-		for _, namespaces := range byValue(s.namespaces) {
-			h.assume(c, newSelection("", namespaces, s.pods), server, rules)
-		}
-	}
-}
-
-// byValue returns a selector narrowed to each value of each expression that lists several.
-func byValue(s labels.Selector) (out []labels.Selector) {
-	needs, _ := s.Requirements()
-	for _, r := range needs {
-		if values := slices.Sorted(slices.Values(r.ValuesUnsorted())); isPositive(r) && len(values) > 1 {
-			for _, value := range values {
-				one, _ := labels.SelectorFromValidatedSet(labels.Set{r.Key(): value}).Requirements()
-				out = append(out, s.Add(one...))
-			}
-		}
-	}
-	return out
 }
 
 // assume adds a Pod for a selection that takes none in a cluster. A server has the ports that the rules name.
-func (h *neighbourhood) assume(c *cluster, s *selection, server bool, rules []*rule) {
+func (h *neighbourhood) assume(c *cluster, s *policy.Selector, server bool, rules []*policy.Rule) {
 	takes := func(namespace string, has labels.Set) bool {
-		return s.inNamespace(namespace, c.namespaces[namespace]) && s.pods.Matches(has)
+		return s.InNamespace(namespace, c.namespaces[namespace]) && s.Pods.Matches(has)
 	}
-	has, ok := satisfying(s.pods)
+	has, ok := policy.Satisfy(s.Pods)
 	if !ok || !c.members(s).empty() || takes(dnsNamespace, dnsLabels) && h.hasDNS &&
 		(has["k8s-app"] != "" || server && onlyDNS(rules)) {
 		return
 	}
 	// A selector for Pods on their node's network is a mistake, of which there is a warning.
-	if !s.pods.Empty() && slices.ContainsFunc(c.everyPod,
+	if !s.Pods.Empty() && slices.ContainsFunc(c.everyPod,
 		func(p *pod) bool { return p.kind.hostNetwork && takes(p.Namespace, p.Labels) }) {
 		return
 	}
@@ -187,8 +171,8 @@ func (h *neighbourhood) assume(c *cluster, s *selection, server bool, rules []*r
 	}
 	n.server = n.server || server
 	for _, r := range rules {
-		for _, p := range r.ports {
-			if p.name != "" && !slices.ContainsFunc(n.portNames, func(q ports) bool { return q.name == p.name }) {
+		for _, p := range r.Ports {
+			if p.Name != "" && !slices.ContainsFunc(n.portNames, func(q policy.PortRange) bool { return q.Name == p.Name }) {
 				n.portNames = append(n.portNames, p)
 			}
 		}
@@ -196,12 +180,14 @@ func (h *neighbourhood) assume(c *cluster, s *selection, server bool, rules []*r
 }
 
 // onlyDNS reports whether some rules name the ports of DNS, and no others.
-func onlyDNS(rules []*rule) bool {
-	other := func(p ports) bool { return p != single(53, p.protocol) && p.name != "dns" && p.name != "dns-tcp" }
+func onlyDNS(rules []*policy.Rule) bool {
+	other := func(p policy.PortRange) bool {
+		return p != policy.Port(53, p.Protocol) && p.Name != "dns" && p.Name != "dns-tcp"
+	}
 	return len(rules) > 0 &&
-		!slices.ContainsFunc(rules, func(r *rule) bool {
-			return len(r.ports) == 0 ||
-				slices.ContainsFunc(r.ports, other)
+		!slices.ContainsFunc(rules, func(r *policy.Rule) bool {
+			return len(r.Ports) == 0 ||
+				slices.ContainsFunc(r.Ports, other)
 		})
 }
 
@@ -229,11 +215,11 @@ func (h *neighbourhood) add(namespace string, has labels.Set, name string) *neig
 
 // namespaceFor returns where to assume the Pod of a selection, and reports whether any namespace will do. One of the
 // input comes first, if the selector asks for labels that it has, so that a change of these labels shows.
-func (h *neighbourhood) namespaceFor(c *cluster, s *selection) (string, bool) {
-	if s.namespace != "" {
-		return s.namespace, true
+func (h *neighbourhood) namespaceFor(c *cluster, s *policy.Selector) (string, bool) {
+	if s.Namespace != "" {
+		return s.Namespace, true
 	}
-	has, ok := satisfying(s.namespaces)
+	has, ok := policy.Satisfy(s.Namespaces)
 	if !ok {
 		return "", false
 	}
@@ -244,7 +230,7 @@ func (h *neighbourhood) namespaceFor(c *cluster, s *selection) (string, bool) {
 		return name, true
 	}
 	for _, name := range sorted(c.namespaces) {
-		if len(has) > 0 && s.namespaces.Matches(c.namespaces[name]) {
+		if len(has) > 0 && s.Namespaces.Matches(c.namespaces[name]) {
 			return name, true
 		}
 	}
@@ -267,25 +253,6 @@ func (h *neighbourhood) newNamespace(has labels.Set) string {
 			return name
 		}
 	}
-}
-
-// satisfying returns labels that a selector takes, and reports whether there are any.
-func satisfying(s labels.Selector) (labels.Set, bool) {
-	needs, _ := s.Requirements()
-	has := labels.Set{}
-	for _, r := range needs {
-		if !isPositive(r) {
-			continue
-		}
-		for _, value := range append(slices.Sorted(slices.Values(r.ValuesUnsorted())), "assumed") {
-			one := labels.Set{r.Key(): value}
-			if _, chosen := has[r.Key()]; !chosen && !slices.ContainsFunc(needs,
-				func(other labels.Requirement) bool { return other.Key() == r.Key() && !other.Matches(one) }) {
-				has[r.Key()] = value
-			}
-		}
-	}
-	return has, s.Matches(has)
 }
 
 // slug makes a part of a name of the values of some labels.
@@ -313,7 +280,7 @@ func (n *neighbour) manifest(node string) any {
 		declared = append(declared, map[string]any{"name": name, "containerPort": number, "protocol": protocol})
 	}
 	for i, p := range n.portNames {
-		declare(p.name, firstNamedPort+i, cmp.Or(p.protocol, corev1.ProtocolTCP))
+		declare(p.Name, firstNamedPort+i, cmp.Or(p.Protocol, corev1.ProtocolTCP))
 	}
 	if n.name == dnsName || n.standsFor != "" && n.labels["k8s-app"] == dnsLabels["k8s-app"] {
 		declare("dns", 53, corev1.ProtocolUDP)

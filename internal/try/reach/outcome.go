@@ -131,7 +131,7 @@ func (o *outcome) at(b *backend) *outcome {
 	if o == nil || b == nil {
 		return o
 	}
-	leads := func(d door) bool { return d.workload == b.of.name && (b.port.protocol == "" || d.port == b.port.first) }
+	leads := func(d door) bool { return d.workload == b.of.name && (b.port.Protocol == "" || d.port == b.port.First) }
 	part := *o
 	part.passed, part.stopped = slices.ContainsFunc(o.open, leads), slices.ContainsFunc(o.shut, leads)
 	if !part.passed && !part.stopped { // no connection came that far

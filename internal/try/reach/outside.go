@@ -1,6 +1,7 @@
 package reach
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"towtank/agent/serviceip"
+	"towtank/internal/try/policy"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 	"towtank/sim/packet"
@@ -74,7 +76,7 @@ func (c *cluster) fromOutside(e entering, l *line) *outcome {
 		case ptr.Deref(in.IPMode, "") == corev1.LoadBalancerIPModeProxy:
 		case pooled && len(c.world.Holders(ip)) == 0:
 			return only(because(Unreached, "%s", c.why.NotHeld(sp.Service, in.IP)))
-		case !c.admitted(e, ip.Is6()):
+		case !e.admitted(ip), !e.isDialled(ip):
 		case i == 0:
 			at(ip, sp.target(lang.AddrLB))
 		default:
@@ -84,7 +86,7 @@ func (c *cluster) fromOutside(e entering, l *line) *outcome {
 			note = ""
 		}
 	}
-	if balanced && !c.admitted(e, clusterIPs[0].Is6()) {
+	if balanced && !e.admitted(clusterIPs[0]) {
 		why := because(Blocked, "The load balancer of %s admits only %s (spec.loadBalancerSourceRanges); that does "+
 			"not close its node ports", sp.id, some(sp.Spec.LoadBalancerSourceRanges))
 		why.policies = []string{sp.id}
@@ -140,23 +142,27 @@ func (c *cluster) givesNodePort(sp *servicePort) bool {
 	return port["nodePort"] != nil
 }
 
-// sourceRanges returns the networks that the load balancer of a Service admits, or nil if it admits everybody.
-func sourceRanges(svc *corev1.Service) (out networks) {
+// sourceRanges returns the networks that the load balancer of a Service admits. It is empty if it admits everybody.
+func sourceRanges(svc *corev1.Service) policy.Networks {
+	var blocks []policy.Block
 	for _, text := range svc.Spec.LoadBalancerSourceRanges {
-		for _, p := range prefixes(strings.TrimSpace(text)) {
-			out = append(out, block{cidr: p})
+		for _, p := range policy.Prefixes(strings.TrimSpace(text)) {
+			blocks = append(blocks, policy.Block{CIDR: p})
 		}
 	}
-	return out
+	return policy.NetworksOf(blocks...)
 }
 
-// admitted reports whether the load balancer of a Service lets a client in.
-func (c *cluster) admitted(e entering, v6 bool) bool {
-	ranges, source := sourceRanges(e.Service), e.host.Addr(v6)
-	if bound := e.bind[familyOf(source)]; bound.IsValid() {
-		source = bound
-	}
-	return ranges == nil || ranges.contains(source)
+// admitted reports whether the load balancer of a Service lets a client in that dials an address.
+func (e entering) admitted(to netip.Addr) bool {
+	ranges := sourceRanges(e.Service)
+	return ranges.IsEmpty() || ranges.Contains(e.source(to))
+}
+
+// isDialled reports whether the load balancer would also admit the address from which the simulation dials.
+func (e entering) isDialled(to netip.Addr) bool {
+	ranges := sourceRanges(e.Service)
+	return ranges.IsEmpty() || ranges.Contains(cmp.Or(e.bind[policy.Family(to)], e.host.Addr(to.Is6())))
 }
 
 func (sp *servicePort) local() bool {
@@ -183,7 +189,7 @@ func (c *cluster) enterEach(sp *servicePort, checked bool, enter func(*sim.Node)
 	if sp.local() && checked && len(with) > 0 {
 		return merge(all(with))
 	}
-	if !sp.local() && !sp.hinted && c.alike() && !c.admitsByAddress(sp.destinations()) {
+	if !sp.local() && !sp.hinted && c.alike() && !admitsByAddress(sp.destinations()...) {
 		two := slices.Concat(with[:min(1, len(with))], without[:min(1, len(without))])
 		slices.SortFunc(two, func(a, b *sim.Node) int { return slices.Index(c.nodes, a) - slices.Index(c.nodes, b) })
 		if found := all(two); found[0].same(found[len(found)-1]) {
@@ -209,5 +215,9 @@ func (c *cluster) enter(e entering, n *sim.Node, ip netip.Addr, to lang.Target) 
 	case !n.Netns().HasAddress(ip) && (c.Plan != nil || sp.local() || c.outside.Net() == ""):
 		f.Next, probe.Flow.Next = n, ref(n)
 	}
-	return c.dialService(sp, nil, f, probe, n.Name(), sp.local())
+	a := attempt{flow: f, probe: probe, source: e.source(ip), onNode: sp.local()}
+	if !sp.local() {
+		a.proxy = n.Name()
+	}
+	return c.dialService(sp, a, n.Name())
 }

@@ -10,49 +10,45 @@ import (
 
 	"towtank/agent/config"
 	"towtank/internal/netpol"
+	"towtank/internal/try/policy"
 )
-
-// Switches decide what is blocked, as they decide everything in a table. The reference model only words the reasons.
 
 // policing is what a cluster with policies needs besides.
 type policing struct {
 	policies *netpol.State // nil if there are none, or they are not enforced
 	index    index
-	accesses map[destination]*access
-	doubters map[*exitRule]func(*pod, netip.Addr) bool
-	blocks   map[*netpol.Block]*cause
-	// byOwnPolicies is the cause where a client's NetworkPolicies do not allow its egress.
-	byOwnPolicies *cause
-	// underForeign are the Pods whose egress a policy of another network plugin may decide, and byOwnForeign says so.
-	underForeign set
-	byOwnForeign *cause
-	// underClusterNames are the Pods that have a rule for a name of the cluster itself, and byClusterName says so.
+	// namesAddresses is set if a rule has networks or nodes among its peers.
+	namesAddresses bool
+	// These are caches.
+	splitsAt  map[destination][]set
+	addressed map[string]matching
+	blocks    map[*netpol.Block]*cause
+	doubts    map[string]*cause
+	// byOwnPolicies is the cause where a client's NetworkPolicies do not allow its egress, and byOwnForeign where a
+	// policy of another network plugin may decide it.
+	byOwnPolicies, byOwnForeign *cause
+	// underClusterNames are the Pods that have a rule for a name of the cluster itself.
 	underClusterNames set
-	byClusterName     *cause
 	// zones are the domains of the cluster that rules name. possibleZones are those of entries such as
 	// *.svc.example.com, which may also be public.
 	zones, possibleZones []string
 	// podsByAddress is set if a connection between Pods is allowed by a network alone.
 	podsByAddress bool
-	// byAddress caches allowedByAddress.
-	byAddress map[exitKey]bool
-	// byPort caches placesOn.
-	byPort map[ports]*portPlaces
-	// supposing is a copy of policies, in which Pods have other answers from DNS than in the simulation.
-	supposing *netpol.State
 }
 
 func (c *cluster) findPolicies() {
-	c.policing = policing{accesses: map[destination]*access{}, blocks: map[*netpol.Block]*cause{},
-		doubters: map[*exitRule]func(*pod, netip.Addr) bool{}, byAddress: map[exitKey]bool{},
-		byPort: map[ports]*portPlaces{}}
+	c.policing = policing{splitsAt: map[destination][]set{}, addressed: map[string]matching{},
+		blocks: map[*netpol.Block]*cause{}, doubts: map[string]*cause{}}
 	if c.world.Options().NetworkPolicy == config.PolicyEnforce {
 		c.policies = netpol.Read(c.world.Kube)
 	}
 	c.byOwnPolicies = ofClients(Blocked, "The client's own NetworkPolicies do not allow this egress",
 		func(p *pod) *cause { return c.blockedBy(c.policies.Isolation(netpol.Egress, p.Pod)) })
+	c.byOwnForeign = ofClients(Unknown, "A policy of another network plugin applies to the client, and may allow or "+
+		"deny this", func(p *pod) *cause { return c.byForeign(p, policy.Egress) })
 	c.indexPolicies()
-	c.findForeign()
+	c.namesAddresses = slices.ContainsFunc(slices.Concat(c.rules(policy.Ingress), c.rules(policy.Egress)),
+		func(r *policy.Rule) bool { return !r.Networks.IsEmpty() || len(r.Nodes) > 0 })
 	c.findZones()
 	c.findClusterNames()
 }
@@ -85,6 +81,10 @@ func (c *cluster) warnOfPolicies() {
 	if c.policies == nil {
 		return
 	}
+	if c.disagreements != nil {
+		c.warn("", "", "the simulated switches and the computed policies disagree about %s. This is a bug in Towtank",
+			some(c.disagreements))
+	}
 	c.warnOfDNS()
 	var served []netpol.ServicePort
 	for _, name := range sorted(c.serviceAt) {
@@ -92,7 +92,7 @@ func (c *cluster) warnOfPolicies() {
 			for _, b := range sp.backends() {
 				if p := b.of.pods[0]; !p.kind.hostNetwork && c.tried(sp.Namespace) {
 					served = append(served, netpol.ServicePort{Service: sp.id, Port: sp.port, Pod: p.Pod,
-						Target: b.port.first})
+						Target: b.port.First})
 				}
 			}
 		}
@@ -165,12 +165,14 @@ func (c *cluster) noteOnlyIPv4() {
 	var ids []string
 	for _, p := range c.index.all {
 		denies := func(all netip.Prefix) bool {
-			isAll := func(b block) bool { return b.cidr == all }
-			return slices.ContainsFunc(p.rules[egress],
-				func(r *rule) bool { return r.denies && slices.ContainsFunc(r.networks, isAll) })
+			isAll := func(b policy.Block) bool { return b.CIDR == all }
+			return slices.ContainsFunc(p.Rules[policy.Egress],
+				func(r *policy.Rule) bool {
+					return r.Action == policy.Deny && slices.ContainsFunc(r.Networks.Blocks, isAll)
+				})
 		}
-		if !c.world.Options().V6 && denies(everywhere[0]) && !denies(everywhere[1]) {
-			ids = append(ids, p.id)
+		if !c.world.Options().V6 && denies(policy.Everywhere[0]) && !denies(policy.Everywhere[1]) {
+			ids = append(ids, p.ID)
 		}
 	}
 	if ids != nil {
@@ -206,7 +208,7 @@ func (c *cluster) warnOfDNS() {
 func (c *cluster) warnOfResolvers(p *pod, servers []netip.Addr) {
 	var block *netpol.Block
 	for _, server := range servers {
-		if p.kind.hostNetwork || server.IsLoopback() || c.isServiceNetwork(alone(server)) {
+		if p.kind.hostNetwork || server.IsLoopback() || c.isServiceAddress(server) {
 			return
 		}
 		query := netpol.Connection{From: netpol.End{Addr: p.addresses[0], Pod: p.name}, To: c.policies.EndAt(server),
@@ -223,15 +225,13 @@ func (c *cluster) warnOfResolvers(p *pod, servers []netip.Addr) {
 // warnOfServiceAddresses warns of egress rules that name the ClusterIP of the API server.
 func (c *cluster) warnOfServiceAddresses() {
 	for _, p := range c.index.all {
-		for i, r := range p.rules[egress] {
-			for _, b := range r.networks {
-				if b.cidr.IsSingleIP() && (slices.Contains(c.Plan.APIServerIPs, b.cidr.Addr()) ||
-					slices.ContainsFunc(c.world.Options().ServiceCIDRs,
-						func(s netip.Prefix) bool { return s.Addr().Next() == b.cidr.Addr() })) {
+		for i, r := range p.Rules[policy.Egress] {
+			for _, b := range r.Networks.Blocks {
+				if b.CIDR.IsSingleIP() && slices.Contains(c.apiServiceIPs(), b.CIDR.Addr()) {
 					field := fmt.Sprintf("spec.egress[%d]", i)
-					c.warn(p.id, field, "%s: %s: %s is the ClusterIP of the API server. Policies see the address and "+
-						"port of its endpoints instead: kubectl get endpointslices kubernetes", p.id, field,
-						b.cidr.Addr())
+					c.warn(p.ID, field, "%s: %s: %s is the ClusterIP of the API server. Policies see the address and "+
+						"port of its endpoints instead: kubectl get endpointslices kubernetes", p.ID, field,
+						b.CIDR.Addr())
 				}
 			}
 		}
@@ -283,7 +283,7 @@ func (c *cluster) warnOfNeeds() {
 		if told[w.id+" "+dialled] {
 			continue
 		}
-		if len(lines) == 0 && need.Port != 0 && len(svc.lines) > 0 && svc.lines[0].port.protocol != "" {
+		if len(lines) == 0 && need.Port != 0 && len(svc.lines) > 0 && svc.lines[0].port.Protocol != "" {
 			told[w.id+" "+dialled] = true
 			c.warn(need.Of, need.Field, "%s is configured to dial %s (%s), but %s has no such port", w.id, dialled,
 				need.Source, svc.id)
@@ -301,14 +301,15 @@ func (c *cluster) warnOfNeeds() {
 // Service leads to the Pods themselves.
 func (svc *service) needed(port int) (out []*line) {
 	lines := svc.lines
-	if len(lines) == 1 && lines[0].port.protocol == "" {
+	if len(lines) == 1 && lines[0].port.Protocol == "" {
 		lines = nil
 		for _, b := range svc.lines[0].backends {
 			lines = append(lines, b.of.lines...)
 		}
 	}
 	for _, l := range lines {
-		if port == 0 && !l.undeclared || int(l.port.first) <= port && port <= int(l.port.last) && port != 0 {
+		isPort := int(l.port.First) <= port && port <= int(l.port.Last) && !l.unmentioned
+		if port == 0 && !l.undeclared || port != 0 && isPort {
 			out = append(out, l)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"towtank/internal/netpol"
+	"towtank/internal/try/policy"
 )
 
 // promise is a connection that must work because the expectations or the manifests say so. The promises are listed
@@ -32,8 +32,9 @@ func (n *Needs) promises(r *replay) []promise {
 				clients := clientsOf(e.from).and(left)
 				left = left.without(clients)
 				for i := range clients.all() {
-					if e.verb == allow && !r.clients[i].workload.isReplica() {
-						out = append(out, promise{from: r.clients[i], part: p, expected: true})
+					from := r.clients[i]
+					if e.verb == allow && e.judges(l) && !from.workload.isReplica() && from.kind != fromAbsent {
+						out = append(out, promise{from: from, part: p, expected: true})
 					}
 				}
 			}
@@ -140,7 +141,7 @@ func (n *Needs) addPromise(p promise) {
 	r := n.before
 	switch from := p.from; {
 	case p.kind == toRoute:
-		given := slices.DeleteFunc(r.controllers(), func(p *pod) bool { return p.of.assumed != nil })
+		given := r.controllers(r.Plan.Routes[p.object])
 		for _, controller := range given {
 			peer, why := n.asClient(controller.of)
 			n.toPart(peer, p.part, why)
@@ -174,10 +175,10 @@ func (n *Needs) toPart(from Peer, p part, why string) {
 	case !svc.isNameOnly():
 		n.toService(from, svc.ports[slices.Index(svc.lines, p.line)], why)
 	case n.sources.DomainNames && from.Workload != nil && n.before.isAlias(svc.Service):
-		n.addAlias(from, svc.Service, ports{})
+		n.addAlias(from, svc.Service, policy.PortRange{})
 	case svc.Spec.Type == corev1.ServiceTypeExternalName:
 		for _, sp := range svc.ports {
-			n.add(from, Peer{}, single(uint16(sp.port.Port), sp.port.Protocol),
+			n.add(from, Peer{}, policy.Port(uint16(sp.port.Port), sp.port.Protocol),
 				svc.id+" is an ExternalName, and only a rule of --domain-names can name a host")
 		}
 	default:
@@ -187,27 +188,25 @@ func (n *Needs) toPart(from Peer, p part, why string) {
 	}
 }
 
-var everywhere = prefixes("0.0.0.0/0", "::/0")
-
 // exits returns the networks outside the cluster that the target of an expectation stands for.
 func (p pattern) exits() []netip.Prefix {
 	switch {
 	case p.network.IsValid():
 		return []netip.Prefix{p.network}
 	case p.name == outsideID || p.name == anything:
-		return everywhere
+		return policy.Everywhere
 	}
 	return nil
 }
 
 // isWithin reports whether another target has all of a domain name and its ports.
 func (p pattern) isWithin(other pattern) bool {
-	return other.hasDomain(p.domain) && other.hasPort(p.port) && other.hasPort(single(p.port.last, p.port.protocol))
+	return other.hasDomain(p.domain) && other.hasPort(p.port) && other.hasPort(policy.Port(p.port.Last, p.port.Protocol))
 }
 
 // hasDomain reports whether a target has all of a domain name, on some port.
 func (p pattern) hasDomain(entry string) bool {
-	return p.name == outsideID || p.name == anything || p.domain != "" && netpol.DomainMatches(p.domain, hostFor(entry))
+	return p.name == outsideID || p.name == anything || p.domain != "" && policy.DomainMatches(p.domain, hostFor(entry))
 }
 
 // addExpectedExits adds the names and networks that expectations allow, without those that an earlier line denies.
@@ -252,17 +251,17 @@ func (n *Needs) addExpectedExits() {
 
 // without returns a network without the parts in which some targets cover all of a range of ports, and reports whether
 // anything is left.
-func without(network netip.Prefix, port ports, targets []pattern) (Peer, bool) {
+func without(network netip.Prefix, port policy.PortRange, targets []pattern) (Peer, bool) {
 	out := Peer{Network: network}
 	for _, t := range targets {
-		if !t.hasPort(port) || !t.hasPort(single(port.last, port.protocol)) {
+		if !t.hasPort(port) || !t.hasPort(policy.Port(port.Last, port.Protocol)) {
 			continue
 		}
 		for _, other := range t.exits() {
-			if within(network, other) {
+			if policy.Within(network, other) {
 				return Peer{}, false
 			}
-			if within(other, network) {
+			if policy.Within(other, network) {
 				out.Except = union(out.Except, other)
 			}
 		}

@@ -2,7 +2,6 @@ package reach
 
 import (
 	"cmp"
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -11,10 +10,8 @@ import (
 	"k8s.io/utils/ptr"
 
 	"towtank/internal/plugin/seen"
+	"towtank/internal/try/policy"
 	"towtank/internal/try/recording"
-	"towtank/scenarios/lang"
-	"towtank/sim"
-	"towtank/sim/packet"
 )
 
 // lost and unsure are the outcomes of a use that cannot be dialled.
@@ -82,14 +79,14 @@ func (svc *service) portFor(u *use) *servicePort {
 }
 
 // isNameOnly reports whether a Service has no address that the simulated agents serve.
-func (svc *service) isNameOnly() bool { return len(svc.lines) == 1 && svc.lines[0].port.protocol == "" }
+func (svc *service) isNameOnly() bool { return len(svc.lines) == 1 && svc.lines[0].port.Protocol == "" }
 
 // throughService dials every endpoint of a Service, because the next connection may be led to any of them.
 func (r *replay) throughService(u *use, from *client, svc *service) *outcome {
 	sp := svc.portFor(u)
 	switch {
 	case sp == nil:
-		return lost("%s has no port %s", svc.id, single(u.ServicePort, corev1.Protocol(u.Protocol)))
+		return lost("%s has no port %s", svc.id, policy.Port(u.ServicePort, corev1.Protocol(u.Protocol)))
 	case svc.isNameOnly() && u.Port == u.ServicePort && len(svc.lines[0].backends) > 0:
 		return r.direct(u, from)
 	case svc.isNameOnly():
@@ -117,15 +114,7 @@ func (r *replay) throughService(u *use, from *client, svc *service) *outcome {
 		}
 		return sum(each)
 	}
-	blocks := []networks{sourceRanges(svc.Service)}
-	for _, b := range sp.backends() {
-		blocks = append(blocks, r.networksFor(b.of, ingress)...)
-	}
-	x, ok := r.outsiderLike(u.Client.Address, blocks)
-	if !ok {
-		return r.noSuchAddress(u.Client.Address)
-	}
-	if o := r.fromOutside(entering{sp, x}, &line{}); o.tried > 0 {
+	if o := r.fromOutside(entering{sp, r.outsiderAt(u.Client.Address)}, &line{}); o.tried > 0 {
 		return o
 	}
 	return lost("%s has no node port, load balancer or external IP for clients outside the cluster", svc.id)
@@ -143,7 +132,7 @@ func (r *replay) redirected(u *use, sp *servicePort) *outcome {
 		return unsure("%s no longer leads to %s. It leads to %s", sp.id, u.Server, backends[0].of.id)
 	case backends[i].port != u.port() && r.undeclared(backends[i].of.pods[0]):
 		return unsure("%s answered on port %d, and declares no port. If it now listens on %d, declare that port",
-			u.Server, u.Port, backends[i].port.first)
+			u.Server, u.Port, backends[i].port.First)
 	}
 	return nil
 }
@@ -192,12 +181,8 @@ func (r *replay) direct(u *use, from *client) *outcome {
 		each = append(each, only(nil))
 	case from == nil:
 		each = append(each, r.fromAddress(u.Client, w, u.port()))
-	case !recording.HasPorts(u.Protocol):
-		for _, p := range r.running(w) {
-			each = append(each, r.ping(from.workload, p.addresses...))
-		}
 	default:
-		each = append(each, r.podLineFor(w, u.port()).of(from), r.hiddenService(u, from))
+		each = append(each, r.toWorkload(from, w, u.port()), r.hiddenService(u, from))
 	}
 	return sum(each)
 }
@@ -208,10 +193,10 @@ func (r *replay) running(w *workload) []*pod {
 }
 
 // notListening is the doubt about a port that a workload does not declare although it declares others, or nil.
-func (r *replay) notListening(w *workload, port ports) *outcome {
+func (r *replay) notListening(w *workload, port policy.PortRange) *outcome {
 	p := w.pods[0]
-	if r.asIs || !recording.HasPorts(string(port.protocol)) || len(p.ports) == 0 || r.undeclared(p) ||
-		serves(p, port.first, port.protocol) || r.listening[listener{w.name, port}] {
+	if r.asIs || !recording.HasPorts(string(port.Protocol)) || len(p.ports) == 0 || r.undeclared(p) ||
+		serves(p, port.First, port.Protocol) || r.listening[listener{w.name, port}] {
 		return nil
 	}
 	return unsure("%s declares other ports than %s. If it still listens there, declare that port too", w.id, port)
@@ -240,204 +225,66 @@ func (r *replay) hiddenService(u *use, from *client) *outcome {
 	return nil
 }
 
-// podLineFor returns the facts about a port of a workload. It dials the port if the table has not.
-func (r *replay) podLineFor(w *workload, port ports) *line {
-	pods := r.running(w)
+// toWorkload returns what becomes of the connections of a workload to a port of another one.
+func (r *replay) toWorkload(from *client, w *workload, port policy.PortRange) *outcome {
+	pods, o := r.running(w), &outcome{}
+	lacks := func(p *pod) bool { return !serves(p, port.First, port.Protocol) }
 	for _, l := range w.lines {
-		all := !slices.ContainsFunc(pods, func(p *pod) bool { return !serves(p, port.first, port.protocol) })
-		if l.port == port && all && len(pods) == len(w.pods) {
-			return l
+		if l.port == port && len(pods) == len(w.pods) && !slices.ContainsFunc(pods, lacks) {
+			return l.of(from)
 		}
 	}
-	return r.extraLine(w.name+" "+port.String(), func(l *line) {
-		own := w.lines
-		l.workload, l.port, l.dialled, l.undeclared = w, port, port, true
-		r.podLine(l, pods)
-		w.lines = own
-	})
-}
-
-// extraLine dials a target once, and keeps its line out of the table.
-func (r *replay) extraLine(id string, dial func(*line)) *line {
-	if r.extra[id] == nil {
-		lines := r.lines
-		r.extra[id] = &line{}
-		dial(r.extra[id])
-		r.lines = lines
+	l := &line{dialled: port, undeclared: true}
+	for _, p := range from.workload.clients {
+		for _, server := range pods {
+			r.connect(o, p, server, l)
+		}
 	}
-	return r.extra[id]
+	return o
 }
 
-// ping dials with ICMP, which policies treat like every protocol without ports.
-func (r *replay) ping(from *workload, to ...netip.Addr) *outcome {
+// fromAddress returns what policies make of the connections from a node or an outside host to a workload.
+func (r *replay) fromAddress(client seen.End, w *workload, port policy.PortRange) *outcome {
 	o := &outcome{}
-	for _, p := range from.clients {
-		for _, ip := range to {
-			if p.hasFamily(ip) {
-				r.echo(o, p, sim.Flow{From: p.source, To: ip})
-			}
-		}
-	}
-	return o
-}
-
-func (r *replay) echo(o *outcome, from *pod, f sim.Flow) {
-	if f.Proto = packet.ProtoICMP; f.To.Is6() {
-		f.Proto = packet.ProtoICMPv6
-	}
-	for _, b := range r.dial(f) {
-		why := r.stopped(f, b)
-		if why == nil && b.Verdict != sim.OK {
-			why = because(Unknown, "A ping gets no answer in the simulation")
-		}
-		r.record(o, attempt{from: from, flow: f, Branch: b, why: why})
-	}
-}
-
-// networksFor returns the networks of each rule that applies to a workload in one direction.
-func (r *replay) networksFor(w *workload, d direction) (out []networks) {
-	for _, p := range r.index.all {
-		subjects := r.members(p.subject)
-		if !slices.ContainsFunc(w.pods, func(own *pod) bool { return subjects.has(own.index) }) {
-			continue
-		}
-		for _, rule := range p.rules[d] {
-			if len(rule.networks) > 0 {
-				out = append(out, rule.networks)
-			}
-		}
-	}
-	return out
-}
-
-// alikeIn reports whether all of some rules treat two addresses alike.
-func alikeIn(rules []networks, a, b netip.Addr) bool {
-	return !slices.ContainsFunc(rules, func(n networks) bool { return n.contains(a) != n.contains(b) })
-}
-
-// regionLike returns a region that the rules treat like an address, or nil. The simulation has no host with the
-// address itself. A region of the same family comes first.
-func (r *replay) regionLike(a netip.Addr, rules []networks) (found *region) {
-	for _, region := range r.regions {
-		if r.internet != nil && r.internet.Netns().HasAddress(region.addr) && alikeIn(rules, a, region.addr) {
-			if region.addr.Is6() == a.Is6() {
-				return region
-			}
-			found = cmp.Or(found, region)
-		}
-	}
-	return found
-}
-
-func (r *replay) outsiderLike(a netip.Addr, rules []networks) (outsider, bool) {
-	region := r.regionLike(a, rules)
-	if region == nil {
-		return outsider{}, false
-	}
-	x := outsider{host: r.internet}
-	x.bind[familyOf(region.addr)] = region.addr
-	return x, true
-}
-
-func (r *replay) noSuchAddress(a netip.Addr) *outcome {
-	return unsure("A rule names %s, and the simulation has no machine with such an address. %s", a, addNodes)
-}
-
-func gateway(n *sim.Node, v6 bool) netip.Addr {
-	for _, network := range n.PodCIDRs() {
-		if network.Addr().Is6() == v6 {
-			return network.Addr().Next()
-		}
-	}
-	return netip.Addr{}
-}
-
-// fromAddress dials a workload from a node or an outside host. Ingress rules see only the address, so any machine will
-// do that they treat alike.
-func (r *replay) fromAddress(client seen.End, w *workload, port ports) *outcome {
-	rules, o := r.networksFor(w, ingress), &outcome{}
-	x, outside := r.outsiderLike(client.Address, rules)
 	for _, p := range r.running(w) {
-		to := p.addresses[max(0, slices.IndexFunc(p.addresses,
-			func(a netip.Addr) bool { return a.Is6() == client.Address.Is6() }))]
-		var f sim.Flow
-		var from lang.Address
-		ok := false
-		if outside {
-			f, from, ok = x.flow(r.cluster, to)
-			f.Next = r.world.Node(p.node)
-		}
-		for _, n := range r.nodes {
-			if !ok && n.Name() != p.node && alikeIn(rules, client.Address, gateway(n, to.Is6())) {
-				f, from, ok = sim.Flow{From: r.world.NodeSource(n), To: to}, lang.Address{Kind: lang.AddrNode,
-					Node: ref(n)}, true
-			}
-		}
-		switch {
-		case !ok && client.Node == p.node, p.kind.hostNetwork:
-			o.add(nil, lang.Probe{}, "")
-		case !ok:
-			return r.noSuchAddress(client.Address)
-		case !recording.HasPorts(string(port.protocol)):
-			r.echo(o, nil, f)
-		default:
-			d := destination{at: netip.AddrPortFrom(to, port.first), protocol: port.protocol}
-			r.record(o, r.dialPod(f, from, p, d))
-		}
+		to := p.at(cmp.Or(ofFamily(p.addresses, policy.Family(client.Address)), p.addresses[0]), port)
+		r.compute(o, link{from: end{standsFor: client.Address}, to: to, local: client.Node == p.node && len(r.nodes) == 1})
 	}
 	return o
 }
 
-// toHost dials a node or an outside host from a workload. It goes by the recorded name if the workload has a rule for
-// that name. Otherwise the answer of DNS would change nothing, and withoutDNS tests the lookup.
+// toHost returns what becomes of the connections from a workload to a node or an outside host. It goes by the recorded
+// name if the workload has a rule for that name. Otherwise the answer of DNS would change nothing, and withoutDNS
+// tests the lookup.
 func (r *replay) toHost(from *client, u *use) *outcome {
-	subjects := r.allowedName(u.name())
-	hasRule := func(p *pod) bool { return subjects.has(p.index) }
-	if u.name() == "" || !slices.ContainsFunc(from.workload.clients, hasRule) {
-		return r.toAddress(from, u)
+	to := destination{r.standIn(u.Server.Address), u.Port, corev1.Protocol(u.Protocol)}
+	if r.isGateway(u.Server.Address) && r.gatewayOf[u.Server.Address] != "" {
+		to.end = end{addr: u.Server.Address}
 	}
-	d := r.asked.seenDomains[seenName{u.name(), u.Server.Address}]
-	if d == nil {
-		if o := r.toAddress(from, u); o.level() == allWays {
-			return o
-		}
-		return unsure("Rules name both %s and its address %s, and the simulation has no other address that they "+
-			"treat alike", u.name(), u.Server.Address)
+	namesNodes := func(x *exitRule) bool { return len(x.Nodes) > 0 }
+	if u.Server.IsNode() && to.standsFor.IsValid() && slices.ContainsFunc(r.index.toAddresses, namesNodes) {
+		return unsure("A rule names %s, and the simulation has no machine with such an address. %s", u.Server.Address,
+			addNodes)
 	}
-	return r.extraLine(fmt.Sprint(from.id, " ", d.addrs, " ", u.port()), func(l *line) {
-		var each []*outcome
-		for _, p := range from.workload.clients {
-			each = append(each, r.dialDomain(p, d, u.port(), func(o *outcome, a netip.Addr) {
-				if recording.HasPorts(u.Protocol) {
-					r.leave(o, p, destination{at: netip.AddrPortFrom(a, u.Port), protocol: u.port().protocol}, false)
-				} else {
-					r.echo(o, p, sim.Flow{From: p.source, To: a})
+	var each []*outcome
+	for _, p := range from.workload.clients {
+		o := &outcome{}
+		switch {
+		case u.name() != "" && r.allowedName(u.name()).has(p.index):
+			d := &domain{entry: u.name(), host: u.name(), addrs: []netip.Addr{u.Server.Address}}
+			o = r.withLookup(p, d, u.port(), func(o *outcome, answered bool) {
+				k := r.linkOf(p, to)
+				if answered {
+					k.names = []string{d.host}
 				}
-			}))
+				r.compute(o, k)
+			})
+		case recording.HasPorts(u.Protocol) && p.hasFamily(to.addr):
+			r.leave(o, p, to, false)
+		default:
+			r.compute(o, r.linkOf(p, to))
 		}
-		l.add(from, sum(each))
-	}).of(from)
-}
-
-// toAddress dials a node or an outside host from a workload.
-func (r *replay) toAddress(from *client, u *use) *outcome {
-	to := u.Server.Address
-	real := slices.ContainsFunc(r.nodes, func(n *sim.Node) bool {
-		return n.Transport(to.Is6()) == to && slices.Contains(r.Plan.Addresses["Node "+n.Name()], to) ||
-			gateway(n, to.Is6()) == to && r.Plan.PodNetworks != nil
-	})
-	if !real {
-		rules := r.networksFor(from.workload, egress)
-		namesNodes := slices.ContainsFunc(r.index.toAddresses, func(x *exitRule) bool { return x.nodes })
-		region := r.regionLike(to, rules)
-		if region == nil || namesNodes && u.Server.IsNode() {
-			return r.noSuchAddress(to)
-		}
-		to = region.addr
+		each = append(each, o)
 	}
-	if !recording.HasPorts(u.Protocol) {
-		return r.ping(from.workload, to)
-	}
-	d := destination{at: netip.AddrPortFrom(to, u.Port), protocol: corev1.Protocol(u.Protocol)}
-	return r.extraLine(fmt.Sprint(d), func(l *line) { r.dialOut(l, d) }).of(from)
+	return sum(each)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"towtank/internal/plugin/seen"
+	"towtank/internal/try/policy"
 	"towtank/internal/try/recording"
 	"towtank/scenarios"
 )
@@ -236,8 +237,8 @@ func (r *replay) changed() (out []string) {
 		}
 	}
 	for _, p := range r.index.all {
-		if !p.cluster && !r.Plan.IsFromCluster(p.id) {
-			out = union(out, p.subject.namespace)
+		if p.Tier == policy.Namespaced && !r.Plan.IsFromCluster(p.ID) {
+			out = union(out, p.Subject.Namespace)
 		}
 	}
 	slices.Sort(out)

@@ -12,6 +12,7 @@ import (
 
 	"towtank/agent/config"
 	"towtank/internal/netpol"
+	"towtank/internal/try/policy"
 	"towtank/scenarios/lang"
 	"towtank/sim/dns"
 	"towtank/sim/kube"
@@ -46,7 +47,7 @@ func (c *cluster) resolver() *resolver {
 	r.trusted = (&config.Config{Resolvers: c.world.Options().Resolvers}).TrustedResolvers()
 	r.service = c.findDNSService()
 	var servers []*pod
-	for i := range c.members(newSelection(dnsNamespace, nil, dnsLabels.AsSelector())).all() {
+	for i := range c.members(policy.NewSelector(dnsNamespace, nil, dnsLabels.AsSelector())).all() {
 		if p := c.everyPod[i]; len(p.addresses) > 0 {
 			servers = append(servers, p)
 		}
@@ -62,7 +63,7 @@ func (c *cluster) resolver() *resolver {
 	var to []destination
 	for _, p := range servers {
 		for _, a := range p.addresses {
-			to = append(to, destination{at: netip.AddrPortFrom(a, dns.Port), protocol: corev1.ProtocolUDP})
+			to = append(to, c.destinationAt(netip.AddrPortFrom(a, dns.Port), corev1.ProtocolUDP))
 		}
 	}
 	if r.service != nil && c.serviceAt[key(r.service)] != nil {
@@ -71,11 +72,11 @@ func (c *cluster) resolver() *resolver {
 		}
 	}
 	if cache := c.Plan.DNSCache; cache.IsValid() {
-		to = append(to, destination{at: netip.AddrPortFrom(cache, dns.Port), protocol: corev1.ProtocolUDP})
+		to = append(to, c.destinationAt(netip.AddrPortFrom(cache, dns.Port), corev1.ProtocolUDP))
 	}
 	for _, d := range to {
-		r.splits = append(r.splits, c.accessTo(d).splits...)
-		if server := c.podAt[d.at.Addr()]; server != nil {
+		r.splits = append(r.splits, c.splits(d)...)
+		if server := c.podAt[d.addr]; server != nil {
 			r.splits = append(r.splits, setOf(server.index))
 			servers = union(servers, server)
 		}
@@ -161,7 +162,7 @@ func (c *cluster) untrusted(p *pod) *cause {
 // cacheIsBlocked returns a doubt if the input has NodeLocal DNSCache, and policies keep a Pod from it, or else nil.
 func (c *cluster) cacheIsBlocked(p *pod) *cause {
 	cache := c.Plan.DNSCache
-	if !cache.IsValid() || c.isServiceNetwork(alone(cache)) || c.allowedByAddress(exitKey{p, cache, dnsPorts[0]}) {
+	if !cache.IsValid() || c.isServiceAddress(cache) || c.allowedByAddress(p, cache, dnsPorts[0]) {
 		return nil
 	}
 	return because(Unknown, "The client may ask NodeLocal DNSCache at %s, which policies block. Allow port 53 of that "+
@@ -180,7 +181,7 @@ func (c *cluster) assumeDNSService(servers []*pod) {
 	c.List(kube.KindService) // the cluster's lists stay without the new objects
 	c.List(kube.KindEndpointSlice)
 	type object = map[string]any
-	family := []string{"IPv4", "IPv6"}[familyOf(servers[0].addresses[0])]
+	family := []string{"IPv4", "IPv6"}[policy.Family(servers[0].addresses[0])]
 	var endpoints []object
 	for _, p := range servers {
 		endpoints = append(endpoints, object{"addresses": p.addresses[:1], "nodeName": p.node})

@@ -10,8 +10,6 @@ import (
 
 	"towtank/internal/ground/spelling"
 	"towtank/internal/try/plan"
-	"towtank/scenarios/lang"
-	"towtank/sim"
 )
 
 // routes adds a line for each Ingress and each route of the Gateway API. No controller runs here: a route works if its
@@ -20,18 +18,32 @@ func (c *cluster) routes() {
 	if c.Plan == nil || c.anybody == nil {
 		return
 	}
-	controllers := c.controllers()
 	c.callers(toRoute, c.Plan.Backends, c.anybody, func(b plan.Backend) *outcome {
 		protocol := corev1.ProtocolTCP
 		if strings.HasPrefix(b.Of, "UDPRoute ") {
 			protocol = corev1.ProtocolUDP
 		}
+		if why := notGranted(b); why != nil {
+			return only(why)
+		}
 		sp, why := c.portOf(b, protocol)
 		if why = cmp.Or(why, c.leadsNowhere(sp)); why != nil || sp == nil || !c.asked.policies {
 			return only(why)
 		}
-		return c.bestOf(controllers, sp)
+		return c.fromControllers(c.Plan.Routes[b.Of], sp)
 	})
+}
+
+// notGranted is the cause where a route may not use a Service of another namespace, or nil.
+func notGranted(b plan.Backend) *cause {
+	const text = "%s leads to Service %s/%s in another namespace (%s), and %s ReferenceGrant in %[2]s that allows it"
+	switch b.Grant {
+	case plan.NotGranted:
+		return because(Unreached, text, b.Of, b.Namespace, b.Service, b.Field, "there is no")
+	case plan.MayBeGranted:
+		return because(Unknown, text, b.Of, b.Namespace, b.Service, b.Field, "the dump lacks a")
+	}
+	return nil
 }
 
 // leadsNowhere returns why no client gets an answer at a Service port, or nil if one may.
@@ -46,11 +58,11 @@ func (c *cluster) leadsNowhere(sp *servicePort) *cause {
 	}
 	all := sp.destinations()
 	if slices.ContainsFunc(all, func(d destination) bool {
-		return sp.at[d.at] == nil || serves(sp.at[d.at], d.at.Port(), d.protocol)
+		return d.pod == nil || serves(d.pod, d.port, d.protocol)
 	}) {
 		return nil
 	}
-	return c.closed(sp, sp.at[all[0].at], all[0].at.Port(), true)
+	return c.closed(sp, all[0].pod, all[0].port, true)
 }
 
 // webhooks adds a line for each webhook and APIService whose Service is in the input. The API server is no Pod, and
@@ -73,8 +85,8 @@ func (c *cluster) webhooks() {
 		}
 		o := &outcome{}
 		for _, d := range sp.destinations() {
-			if p := sp.at[d.at]; p != nil && c.unknown[p.node] == "" {
-				if a, ok := c.fromAnotherNode(p, d); ok && (a.why == nil || a.why.verdict == Blocked) {
+			if p := d.pod; p != nil && c.unknown[p.node] == "" {
+				if a, ok := c.fromAnotherNode(d); ok && (a.why == nil || a.why.verdict == Blocked) {
 					c.record(o, a)
 				}
 			}
@@ -158,84 +170,4 @@ func (c *cluster) portOf(b plan.Backend, protocol corev1.Protocol) (*servicePort
 	}
 	return nil, because(Unreached, "%s leads to port %s of %s, which has only %s: change %s.port", b.Of, port, id,
 		first(has, 8), b.Field)
-}
-
-// The labels by which the Pods of well-known ingress and gateway controllers are found in an input.
-var (
-	controllerNames = []string{"ingress-nginx", "nginx-ingress", "rke2-ingress-nginx", "traefik", "haproxy-ingress",
-		"kubernetes-ingress", "istio-ingressgateway", "ingressgateway", "contour", "kong", "emissary-ingress"}
-	controllerNameKeys = []string{"app.kubernetes.io/name", "app", "istio"}
-	gatewayKeys        = []string{"gateway.networking.k8s.io/gateway-name", "gateway.envoyproxy.io/owning-gateway-name"}
-)
-
-// controllerWords make an assumed Pod, or its namespace, that of a controller.
-var controllerWords = []string{"ingress", "gateway", "traefik", "nginx", "envoy", "contour", "haproxy", "kong",
-	"istio-system", "emissary"}
-
-func (p *pod) isController() bool {
-	if n := p.of.assumed; n != nil {
-		return slices.ContainsFunc(controllerWords, func(word string) bool { return strings.Contains(n.title, word) })
-	}
-	hasName := func(key string) bool { return slices.Contains(controllerNames, p.Labels[key]) }
-	return slices.ContainsFunc(controllerNameKeys, hasName) ||
-		slices.ContainsFunc(gatewayKeys, func(key string) bool { return p.Labels[key] != "" })
-}
-
-// controllers returns the Pods that may serve routes: those of the input, and the assumed ones that look like it. If
-// the input has none, any Pod of another namespace may be the controller.
-func (c *cluster) controllers() (out []*pod) {
-	var stranger []*pod
-	for _, p := range c.everyPod {
-		n := p.of.assumed
-		switch {
-		case p != p.of.pods[0] || len(p.addresses) == 0 || c.unknown[p.node] != "":
-		case n != nil && n.name == strangerName:
-			stranger = append(stranger, p)
-		case p.isController():
-			if p.source, _ = c.world.PodSource(p.name); p.source != nil {
-				out = append(out, p)
-			}
-		}
-	}
-	if given := slices.DeleteFunc(slices.Clone(out), func(p *pod) bool { return p.of.assumed != nil }); len(given) > 0 {
-		return given
-	}
-	if len(c.Plan.Backends) > 0 && len(stranger) > 0 {
-		c.t.Assumed = append(c.t.Assumed, "the input has no ingress or gateway controller: it is assumed to run in "+
-			"another namespace, or to be the Pod that a policy admits under such a name")
-	}
-	return append(stranger, out...)
-}
-
-// bestOf has each controller dial the endpoints of a Service port, and returns the outcome of the one that gets
-// furthest. What fails for another reason than a policy is told in the line of the Service.
-func (c *cluster) bestOf(controllers []*pod, sp *servicePort) *outcome {
-	var best *outcome
-	rank := func(o *outcome) int { return 2*int(o.level()) - min(1, len(o.doubts)) }
-	for _, from := range controllers {
-		o := &outcome{}
-		for _, d := range sp.destinations() {
-			if p := sp.at[d.at]; p != nil && p != from && c.unknown[p.node] == "" && from.hasFamily(d.at.Addr()) {
-				a := c.dialPod(sim.Flow{From: from.source}, c.address(from), p, d)
-				if a.from = from; a.why == c.byOwnPolicies {
-					a.why = a.why.of(from)
-				}
-				if a.why == nil || a.why.verdict == Blocked {
-					c.record(o, a)
-				}
-			}
-		}
-		if o.tried > 0 && (best == nil || rank(o) > rank(best)) {
-			best = o
-		}
-	}
-	if best == nil {
-		best = &outcome{}
-		best.add(nil, lang.Probe{}, "")
-	}
-	if best.stopped && c.admitsByAddress(sp.destinations()) {
-		best.certain, best.doubts = false, union(best.doubts, because(Unknown, "The Pods of %s admit networks by an "+
-			"ipBlock, and the input does not say from which address its controller or load balancer dials", sp.id))
-	}
-	return best
 }

@@ -132,7 +132,8 @@ func (c *cluster) row(lines []*line) Row {
 	}
 	var outside []*outcome
 	for _, from := range c.clients[len(c.dialling):] {
-		if from.kind != fromNetwork || lines[0].kind == toService { // what networks get at Pods is told below the table
+		// What networks and absent Pods get at Pods is told below the table.
+		if from.kind != fromAbsent && (from.kind != fromNetwork || lines[0].kind == toService) {
 			outside = append(outside, sumOf(lines, from))
 		}
 	}
@@ -187,7 +188,7 @@ func (o *outcome) asProbe() *Probe {
 // tellOfNeighbours says for each client that has no column what it reaches of the input's workloads.
 func (c *cluster) tellOfNeighbours(targets [][]*line) {
 	for _, from := range c.clients {
-		if from.kind != fromAssumed && from.kind != fromNetwork {
+		if from.kind != fromAssumed && from.kind != fromNetwork && !from.isElsewhere() {
 			continue
 		}
 		by := map[Verdict][]string{}
@@ -200,6 +201,8 @@ func (c *cluster) tellOfNeighbours(targets [][]*line) {
 			verdict := o.verdict()
 			if verdict == Blocked && o.passed {
 				verdict, name = Reached, name+openPorts(lines, from)
+			} else if verdict == Blocked && from.kind == fromAbsent {
+				continue
 			} else if verdict == Blocked || verdict == Unknown {
 				var cited []string
 				for _, why := range o.why(from) {

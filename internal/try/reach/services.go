@@ -15,6 +15,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"towtank/agent/serviceip"
+	"towtank/internal/try/policy"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -308,7 +309,7 @@ func family(ip netip.Addr, all []netip.Addr) string {
 // destinations returns the endpoints of a Service port, in a fixed order.
 func (sp *servicePort) destinations() (out []destination) {
 	for _, at := range slices.SortedFunc(maps.Keys(sp.at), netip.AddrPort.Compare) {
-		out = append(out, destination{at: at, protocol: sp.port.Protocol})
+		out = append(out, destination{end{addr: at.Addr(), pod: sp.at[at]}, at.Port(), sp.port.Protocol})
 	}
 	return out
 }
@@ -316,15 +317,15 @@ func (sp *servicePort) destinations() (out []destination) {
 // backends returns the workloads that a Service port leads to.
 func (sp *servicePort) backends() (out []backend) {
 	for _, d := range sp.destinations() {
-		if p := sp.at[d.at]; p != nil {
-			out = union(out, backend{p.of, single(d.at.Port(), d.protocol)})
+		if d.pod != nil {
+			out = union(out, backend{d.pod.of, policy.Port(d.port, d.protocol)})
 		}
 	}
 	return out
 }
 
 func (c *cluster) servicePort(sp *servicePort, related []string) *line {
-	to, port := sp.target(lang.AddrService), single(uint16(sp.port.Port), sp.port.Protocol)
+	to, port := sp.target(lang.AddrService), policy.Port(uint16(sp.port.Port), sp.port.Protocol)
 	l := &line{kind: toService, target: sp.id + ":" + port.String(), object: sp.id, name: key(sp), port: port,
 		dialled: port, related: related, backends: sp.backends()}
 	l.id = l.target
@@ -345,7 +346,7 @@ func (c *cluster) servicePort(sp *servicePort, related []string) *line {
 				if p.hasFamily(ip) {
 					probe := lang.Probe{From: c.address(p), To: to, Flow: lang.FlowOptions{Family: family(ip, ips)}}
 					f := sim.Flow{From: p.source, To: ip, Port: to.Port}
-					ways = append(ways, c.dialService(sp, p, f, probe, p.node, local))
+					ways = append(ways, c.dialService(sp, attempt{from: p, flow: f, probe: probe, onNode: local}, p.node))
 				}
 			}
 			if len(ways) == 0 {
@@ -364,17 +365,16 @@ func (c *cluster) servicePort(sp *servicePort, related []string) *line {
 	return l
 }
 
-// dialService dials each endpoint that a node leads a connection to. With local it uses only its own. The client is
-// nil if it is outside the cluster.
-func (c *cluster) dialService(sp *servicePort, from *pod, f sim.Flow, probe lang.Probe, node string,
-	local bool) *outcome {
+// dialService dials each endpoint that a node leads a connection to. The attempt has no branch yet.
+func (c *cluster) dialService(sp *servicePort, a attempt, node string) *outcome {
 	if sp.foreign != nil && sp.within == 0 && !c.asked.policies {
 		return only(sp.foreign)
 	}
 	if sp.unready != nil {
 		return only(sp.unready)
 	}
-	f.Proto = kube.ProtocolNumber(sp.port.Protocol)
+	a.flow.Proto = kube.ProtocolNumber(sp.port.Protocol)
+	f, probe, local := a.flow, a.probe, a.onNode
 	o, branches := &outcome{}, c.dial(f)
 	for _, b := range branches {
 		p, isEndpoint := sp.at[b.At]
@@ -392,7 +392,7 @@ func (c *cluster) dialService(sp *servicePort, from *pod, f sim.Flow, probe lang
 		case p != nil && c.unknown[p.node] != "":
 			why = c.onUnknownNode(p)
 		case p != nil && isEndpoint && b.Verdict != sim.Drop &&
-			c.listening[listener{p.of.name, single(b.At.Port(), sp.port.Protocol)}]:
+			c.listening[listener{p.of.name, policy.Port(b.At.Port(), sp.port.Protocol)}]:
 		case answered && p != nil && isEndpoint && c.undeclared(p) && sp.declared != nil:
 			why = because(Unknown, "%s is selected by %s and declares no port, unlike %s: whether it listens on %d "+
 				"is not known",
@@ -423,8 +423,10 @@ func (c *cluster) dialService(sp *servicePort, from *pod, f sim.Flow, probe lang
 		if why == sp.foreign && why != nil && why.leaves && !b.At.IsValid() {
 			b.At = sp.beyond
 		}
-		c.record(o, attempt{from: from, flow: f, protocol: sp.port.Protocol, Branch: b, probe: shown, why: why,
-			onNode: local, proxied: from == nil && !local})
+		a.Branch, a.to, a.probe, a.why = b, c.arrival(b, sp.port.Protocol), shown, why
+		a.to.pod = cmp.Or(sp.at[a.to.at()], a.to.pod)
+		a.closed = c.wouldFail(sp, a.to)
+		c.record(o, a)
 		if answered && f.From.Ext != nil && !local {
 			o.seen = []string{"a node's address"}
 		} else if answered && f.From.Ext != nil {
@@ -476,4 +478,15 @@ func (c *cluster) closed(sp *servicePort, p *pod, port uint16, isEndpoint bool) 
 func serves(p *pod, port uint16, protocol corev1.Protocol) bool {
 	return slices.ContainsFunc(p.ports,
 		func(q kube.PodPort) bool { return q.Port == port && q.Protocol == protocol })
+}
+
+// wouldFail returns why an endpoint would not answer if policies let a connection through, or nil.
+func (c *cluster) wouldFail(sp *servicePort, d destination) *cause {
+	switch p := d.pod; {
+	case p == nil:
+		return sp.foreign
+	case serves(p, d.port, d.protocol), c.listening[listener{p.of.name, policy.Port(d.port, d.protocol)}]:
+		return nil
+	}
+	return c.closed(sp, d.pod, d.port, true)
 }

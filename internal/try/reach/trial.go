@@ -7,6 +7,7 @@ import (
 
 	"towtank/internal/plugin/seen"
 	"towtank/internal/try/plan"
+	"towtank/internal/try/policy"
 	"towtank/scenarios"
 )
 
@@ -206,8 +207,8 @@ func (n *Needs) withoutClient() (out []Used) {
 func (n *Needs) existing() []string {
 	var ids []string
 	for _, p := range n.before.index.all {
-		if !p.cluster && n.covers(p.subject.namespace) {
-			ids = append(ids, p.id)
+		if p.Tier == policy.Namespaced && n.covers(p.Subject.Namespace) {
+			ids = append(ids, p.ID)
 		}
 	}
 	if ids == nil {
@@ -225,7 +226,7 @@ func (n *Needs) closed(after *replay) (out []string) {
 		used := false
 		for _, from := range n.before.clients {
 			o := was.of(from)
-			if o.level() < someWays || !o.judged() || o.onlyItself() || was.undeclared {
+			if o.level() < someWays || !o.judged() || o.onlyItself() || was.undeclared || from.kind == fromAbsent {
 				continue
 			}
 			now := is.of(after.clientByID[from.id])
@@ -233,7 +234,7 @@ func (n *Needs) closed(after *replay) (out []string) {
 			used = used || !isShut
 			switch w := from.workload; {
 			case was.kind == toOutside:
-				if was.region != nil && was.region == n.before.regions[0] && was.port.protocol == "" && n.isCovered(w) {
+				if was.region != nil && was.region == n.before.regions[0] && was.port.Protocol == "" && n.isCovered(w) {
 					if exits++; !isShut {
 						leaving = append(leaving, w.name)
 					}
@@ -254,7 +255,7 @@ func (n *Needs) closed(after *replay) (out []string) {
 				}
 			}
 		}
-		if was.kind == toPods && was.port.protocol != "" && !was.undeclared && !used && n.isCovered(was.workload) {
+		if was.kind == toPods && was.port.Protocol != "" && !was.undeclared && !used && n.isCovered(was.workload) {
 			unused = append(unused, was.shortName())
 		}
 	}
@@ -289,12 +290,12 @@ func (n *Needs) closed(after *replay) (out []string) {
 // openToAnyAddress returns the ports on which some covered workload may reach any address. It skips some workloads.
 func (n *Needs) openToAnyAddress(after *replay, skipped []string) (out []string) {
 	for _, l := range after.lines {
-		if l.region == nil || l.domain != nil || l.region.network.Bits() > 0 || l.port.protocol == "" {
+		if l.region == nil || l.domain != nil || l.region.network.Bits() > 0 || l.port.Protocol == "" {
 			continue
 		}
 		for _, w := range after.dialling {
 			if n.isCovered(w) && !slices.Contains(skipped, w.name) && l.of(w.client).level() >= someWays {
-				out = union(out, l.port.short())
+				out = union(out, l.port.Short())
 			}
 		}
 	}
@@ -302,7 +303,7 @@ func (n *Needs) openToAnyAddress(after *replay, skipped []string) (out []string)
 }
 
 func (l *line) shortName() string {
-	return strings.TrimSuffix(l.workload.name+":"+l.port.short(), ":")
+	return strings.TrimSuffix(l.workload.name+":"+l.port.Short(), ":")
 }
 
 // String returns the trial for people, in lines of at most 120 columns.

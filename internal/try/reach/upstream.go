@@ -6,12 +6,13 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"towtank/internal/try/policy"
 	"towtank/sim/packet"
 )
 
 // The simulated DNS knows every name, and its answers are short. This file checks what a real one needs besides.
 
-var dnsOverTLS = single(853, corev1.ProtocolTCP)
+var dnsOverTLS = policy.Port(853, corev1.ProtocolTCP)
 
 // findUpstream returns a doubt if policies keep a Pod of the cluster's DNS from every server outside the cluster, or
 // else nil. If they leave it only some networks, it notes the assumption that its upstream server is there.
@@ -20,17 +21,14 @@ func (c *cluster) findUpstream(servers []*pod) *cause {
 	if len(servers) == 0 || c.Plan.DNSCache.IsValid() { // NodeLocal DNSCache asks the upstream servers itself
 		return nil
 	}
-	var rules [2][]*rule
-	for _, policy := range c.index.all {
-		rules[egress] = append(rules[egress], policy.rules[egress]...)
-	}
+	rules := [2][]*policy.Rule{policy.Egress: c.rules(policy.Egress)}
 	regions := slices.DeleteFunc(findRegions([]*cluster{c}, rules), func(r *region) bool {
 		return slices.ContainsFunc(c.Plan.APIServer, func(at netip.AddrPort) bool { return at.Addr() == r.addr })
 	})
 	for _, p := range servers {
-		firstOpen := func(port ports) int {
+		firstOpen := func(port policy.PortRange) int {
 			return slices.IndexFunc(regions, func(r *region) bool {
-				return p.hasFamily(r.addr) && c.allowedByAddress(exitKey{p, r.addr, port})
+				return p.hasFamily(r.addr) && c.allowedByAddress(p, r.addr, port)
 			})
 		}
 		i := firstOpen(dnsPorts[0])

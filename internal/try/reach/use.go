@@ -7,8 +7,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"towtank/internal/netpol"
 	"towtank/internal/plugin/seen"
+	"towtank/internal/try/policy"
 	"towtank/internal/try/recording"
 )
 
@@ -33,11 +33,11 @@ func (u *use) shownName() string {
 // isDNS reports whether a use is a name lookup.
 func (u *use) isDNS() bool { return u.Port == 53 || u.ServicePort == 53 }
 
-func (u *use) port() ports { return single(u.Port, corev1.Protocol(u.Protocol)) }
+func (u *use) port() policy.PortRange { return policy.Port(u.Port, corev1.Protocol(u.Protocol)) }
 
 // target names the server of a use for people.
 func (u *use) target() string {
-	port := u.port().short()
+	port := u.port().Short()
 	if !recording.HasPorts(u.Protocol) {
 		return cmp.Or(u.shownName(), u.Server.String()) + " (" + u.Protocol + ")"
 	}
@@ -50,7 +50,7 @@ func (u *use) target() string {
 	}
 	service := "svc/" + u.Service
 	if u.ServicePort != 0 {
-		service += ":" + single(u.ServicePort, corev1.Protocol(u.Protocol)).short()
+		service += ":" + policy.Port(u.ServicePort, corev1.Protocol(u.Protocol)).Short()
 	}
 	switch {
 	case u.Service == "":
@@ -95,7 +95,7 @@ func (r *replay) expectationFor(u *use) *expectation {
 		case p.name == anything:
 			return true
 		case p.domain != "":
-			return e.Name != "" && netpol.DomainMatches(p.domain, e.Name)
+			return e.Name != "" && policy.DomainMatches(p.domain, e.Name)
 		case m != nil:
 			w := r.byName[m.name]
 			return p.names(e.String()) || w != nil && p.isWorkload(w)
@@ -112,7 +112,7 @@ func (r *replay) expectationFor(u *use) *expectation {
 			isTarget = e.to.name == apiServerID || e.to.name == anything
 		} else if strings.HasPrefix(e.to.name, servicePrefix) {
 			isTarget = u.Service != "" && e.to.names(servicePrefix+u.Service) &&
-				e.to.hasPort(single(u.ServicePort, corev1.Protocol(u.Protocol)))
+				e.to.hasPort(policy.Port(u.ServicePort, corev1.Protocol(u.Protocol)))
 			if alias := r.aliasNamed(u.name()); alias != nil {
 				isTarget = e.to.isService(alias) && e.to.hasPort(u.port())
 			}

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"towtank/internal/plugin/seen"
+	"towtank/internal/try/policy"
 	"towtank/internal/try/recording"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
@@ -54,7 +55,6 @@ type replay struct {
 	inhabited map[string]bool
 	byName    map[string]*workload
 	notes     []string
-	extra     map[string]*line // the lines that only a use asks for
 	// addresses has the servers that are no Pods, by client and port.
 	addresses map[seen.Edge]map[netip.Addr]bool
 }
@@ -62,8 +62,7 @@ type replay struct {
 // newReplay finds the facts of a cluster, with guests for a recording, which may be nil.
 func newReplay(live *scenarios.Live, o Options, rec *recording.Recording, asIs bool) (*replay, error) {
 	r := &replay{rec: cmp.Or(rec, &recording.Recording{}), only: o.Namespace, asIs: asIs,
-		matches: map[seen.End]*match{}, skipped: map[string]int{}, inhabited: map[string]bool{},
-		extra: map[string]*line{}}
+		matches: map[seen.End]*match{}, skipped: map[string]int{}, inhabited: map[string]bool{}}
 	if len(o.Plan.APIServer) == 0 {
 		o.Plan.APIServer = r.rec.APIServer
 	}
@@ -106,7 +105,7 @@ func (r *replay) choose() {
 	}
 	everywhere := len(r.Plan.Foreign) > 0
 	for _, p := range r.index.all {
-		governed[p.subject.namespace], everywhere = true, everywhere || p.cluster
+		governed[p.Subject.Namespace], everywhere = true, everywhere || p.Tier != policy.Namespaced
 	}
 	concerns := func(namespace string) bool {
 		if r.only != "" {
@@ -380,7 +379,7 @@ func (r *replay) findProbes() {
 // listener is a port of a workload.
 type listener struct {
 	workload string
-	port     ports
+	port     policy.PortRange
 }
 
 // isPodAddress reports whether a bare address belongs to a Pod. The first address of a node's network is the node's.
