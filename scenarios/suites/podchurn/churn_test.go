@@ -99,7 +99,7 @@ var _ = Describe("A new Pod", func() {
 		k := cluster().InjectFault("n1", tank.Fault{Operation: "any", Skip: 2, Mode: "die-after"})
 		k.CreatePod("default/a", "n1")
 		Expect(k.AdvanceUntil(20*time.Second, func() bool { return len(k.PendingFaults()) == 0 })).To(BeTrue())
-		k.SettleWithin(time.Second).StartAgent("n1").SettleWithin(2 * time.Minute)
+		k.RestartAgent("n1").SettleWithin(2 * time.Minute)
 		expectWired(k, "default/a")
 	})
 
