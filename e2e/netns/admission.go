@@ -17,7 +17,7 @@ import (
 const (
 	alwaysPerProcessor = 2
 	loadWindow         = 500 * time.Millisecond
-	maxBusy            = 0.7
+	maxBusy            = 0.75
 )
 
 // admission lets the files of this process start one at a time.
@@ -39,8 +39,8 @@ func admit() (done func()) {
 	return func() { admission.running.Add(-1) }
 }
 
-// busyDuring waits, and returns the share of that time in which the processors were busy. Processes with a low priority
-// do not count, because they give way. If the load is not known, it returns 1.
+// busyDuring waits, and returns the share of that time in which the processors were busy. If the load is not known, it
+// returns 1.
 func busyDuring(window time.Duration) float64 {
 	busyBefore, freeBefore := processorTicks()
 	time.Sleep(window) // to measure over this time
@@ -60,5 +60,5 @@ func processorTicks() (busy, free int64) {
 	if err != nil {
 		return 0, 0
 	}
-	return user + system + irq + softirq + steal, nice + idle + iowait
+	return user + nice + system + irq + softirq + steal, idle + iowait
 }
