@@ -66,8 +66,10 @@ spec: {appliedTo: {podSelector: {matchLabels: {egress: e%[1]d}}}, externalIPPool
 // With another key the addresses have to move, and are on two nodes for no longer than a planned move takes.
 //
 // A release of format 1 cannot read the 13-bit marks of format 2. When it is rolled back to, it numbers the Egress IPs
-// of its node anew, and a connection that begins meanwhile may leave with another one of them. It also has its
-// routes in another table, and the userspace datapath may lose a packet whenever a route changes.
+// of its node anew, and a connection that begins meanwhile may leave with another one of them.
+//
+// The userspace datapath may lose a packet whenever a route changes. Routes have to change with a release of format 1,
+// which has them in another table, and with another key, because each address that moves has a local route.
 func TestRollingUpdate(t *testing.T) {
 	dir := os.Getenv("TOWTANK_RELEASE")
 	if dir == "" {
@@ -118,7 +120,7 @@ func rollOutAndBack(t *testing.T, release, current *programs, sameKeys, format1 
 	w := &updateWatch{t: t, ctx: ctx}
 	defer w.all.Wait()
 	defer stop()
-	if format1 && !onKernel() {
+	if (format1 || !sameKeys) && !onKernel() {
 		for _, name := range updated {
 			w.watchRoutes(c.machine(name))
 		}
@@ -209,7 +211,7 @@ func (w *updateWatch) watchRoutes(m *machine) {
 }
 
 // mostRetries limits what changed routes can excuse. A gap at every start of this version's agent could stay below it,
-// but it would fail the updates from the later releases, which get no retries.
+// but it would fail the updates from the later releases with the same key, which get no retries.
 const mostRetries = 6
 
 // mayRetry reports whether a route has changed since a connection began, and counts the retry.
