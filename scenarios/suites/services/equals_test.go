@@ -1,16 +1,17 @@
 package services
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 	. "github.com/onsi/ginkgo/v2"
+	. "github.com/onsi/gomega"
 
 	"towtank/scenarios/spec"
-	"towtank/sim"
+	"towtank/scenarios/suites/internal/suite"
+	"towtank/tank"
 )
 
 // variants are specs of one Service. Every one is reached from every other.
@@ -64,53 +65,41 @@ func manifest(i int) string {
 	return service(s) + variants[i].status + "\n"
 }
 
-// state is what the nodes have for a world: every object of ours, sorted.
-func state(s *spec.Scenario) []string {
-	var out []string
-	s.Inspect(1, func(w *sim.World) {
-		for _, n := range w.Nodes() {
-			for _, o := range n.Dump() {
-				out = append(out, fmt.Sprintf("%s %s %s", n.Name(), o.Kind(), o))
-			}
-		}
-	})
-	slices.Sort(out)
-	return out
+// state is the desired state of both nodes. Each settle checks that a node has exactly that.
+func state(k *tank.Tank) []string {
+	GinkgoHelper()
+	return slices.Sorted(strings.Lines(k.Read("dump n1 store") + k.Read("dump n2 store")))
 }
 
-func small() *spec.Scenario {
-	s := spec.New(GinkgoT()).Options("ip=dual", "loadBalancerMode=dsr").Nodes("n1", "n2").External("ext")
-	return s.Pod("default/a", "n1", "app=web", "serve=8080/tcp,8080/udp,9090/tcp").Settle().Pod("default/b", "n2",
-		"app=web", "serve=8080/tcp,8080/udp,9090/tcp").Settle()
-}
-
-var _ = Describe("Updating a Service gives what creating it gives", func() {
-	created := map[int][]string{}
-	fresh := func(i int) []string {
-		if created[i] == nil {
-			created[i] = state(small().Apply(manifest(i)).Settle())
-		}
-		return created[i]
-	}
-	for to := range variants {
-		It("to "+variants[to].name, func() {
-			// One world goes from every other variant to this one, with traffic in between.
-			for at := range variants {
-				if at == to || (spec.Elsewhere() || testing.Short()) && at != (to+1)%len(variants) {
-					continue // on Open vSwitch's code, and in a short run, one way leads to each
+// The variants are split among specs, so that real nodes can run them in parallel.
+var _ = DescribeTable("Updating a Service gives what creating it gives", SpecPriority(1),
+	func(first, last int) {
+		k := suite.Start(tank.With("ip=dual", "loadBalancerMode=dsr")).AddExternal("ext")
+		k.CreatePod("default/a", "n1", server...).CreatePod("default/b", "n2", server...)
+		for to := first; to <= last; to++ {
+			created := state(k.Apply(manifest(to)))
+			Expect(created).To(ContainElement(ContainSubstring(vip)))
+			k.Delete(manifest(to)).Settle()
+			for from := range variants {
+				// On the slower backends, and in a short run, one update leads to each variant.
+				if from == to || (spec.Elsewhere() || testing.Short()) && from != (to+1)%len(variants) {
+					continue
 				}
-				s := small().Apply(manifest(at)).Settle()
-				s.Probe("default/a", vip+":80", spec.Count(3)).Probe("ext", "node/n1:30080", spec.Count(3)).Probe("ext",
-					"192.0.2.10:80", spec.Count(3))
-				s.Probe("default/a", vip+":80/udp", spec.Count(3))
-				s.Apply(manifest(to)).Settle()
-				s.Comment("The same again writes nothing.")
-				s.Mark().Apply(manifest(to)).Settle().ExpectWrites("*", "switch=0", "host=0", "api=0")
-				if diff := cmp.Diff(fresh(to), state(s)); diff != "" {
-					Fail(fmt.Sprintf("from %s to %s: -created +updated\n%s", variants[at].name, variants[to].name,
-						diff))
+				By("updating from " + variants[from].name + " to " + variants[to].name)
+				k.Apply(manifest(from))
+				for _, c := range [][2]string{
+					{"default/a", vip + ":80"}, {"default/a", vip + ":80/udp"},
+					{"ext", "node/n1:30080"}, {"ext", "192.0.2.10:80"},
+				} {
+					k.Connection(c[0], c[1]).Try() // traffic leaves conntrack entries and learned flows
 				}
+				Expect(cmp.Diff(created, state(k.Apply(manifest(to))))).To(BeEmpty(), "-created +updated")
+				k.Do("mark").Apply(manifest(to)).Settle().Do("expect-writes * switch=0 host=0 api=0")
+				k.Delete(manifest(to)).Settle()
 			}
-		})
-	}
-})
+		}
+	},
+	Entry("for ports and endpoints", 0, 5),
+	Entry("for affinity, policies and external addresses", 6, 10),
+	Entry("for node ports, load balancers and dual stack", 11, len(variants)-1),
+)
