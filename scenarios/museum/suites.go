@@ -24,7 +24,7 @@ type catch struct {
 }
 
 var catches = []catch{
-	{"podchurn", 103, "whichever step of its ADD is refused"},
+	{"podchurn", 99, "keeps its network when the old sandbox of the same name is deleted"},
 	{"podchurn", 904, "Replay: a policy holds"},
 	{"podchurn", 110, "after Open vSwitch has restarted"},
 	{"egress", 32, "moves when its agent dies"},

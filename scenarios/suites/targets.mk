@@ -23,7 +23,7 @@ ifeq ($(BACKEND),kernel)
 		-ginkgo.timeout 6h -ginkgo.seed $(SUITES_SEED) -ginkgo.label-filter '$(LABELS)' -ginkgo.focus '$(FOCUS)'
 else
 	$(SUITES_ENV) $(GO) tool ginkgo run -r -v --no-color --keep-going --silence-skips --procs $(SUITES_JOBS) \
-		--seed $(SUITES_SEED) --label-filter '$(LABELS)' --focus '$(FOCUS)' \
+		--seed $(SUITES_SEED) --label-filter '$(LABELS)' $(if $(FOCUS),--focus '$(FOCUS)',--fail-on-empty) \
 		$(if $(JUNIT),--output-dir $(abspath $(dir $(JUNIT))) --junit-report $(notdir $(JUNIT))) ./scenarios/suites
 endif
 

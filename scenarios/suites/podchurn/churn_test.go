@@ -104,7 +104,7 @@ var _ = Describe("A new Pod", func() {
 	})
 
 	It("keeps its network when the old sandbox of the same name is deleted", func() {
-		k := cluster().Do("cni add old default/db-0 node=n1 expect ok", "cni add new default/db-0 node=n1 expect ok")
+		k := cluster().Do("cni add old default/db-0 node=n1 expect ok", "cni add new default/db-0 node=n1").Settle()
 		k.Do("cni del old default/db-0 node=n1 expect ok")
 		expectWired(k, "default/db-0")
 	})

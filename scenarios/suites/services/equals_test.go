@@ -87,11 +87,12 @@ var _ = DescribeTable("Updating a Service gives what creating it gives", SpecPri
 				}
 				By("updating from " + variants[from].name + " to " + variants[to].name)
 				k.Apply(manifest(from))
-				for _, c := range [][2]string{
-					{"default/a", vip + ":80"}, {"default/a", vip + ":80/udp"},
-					{"ext", "node/n1:30080"}, {"ext", "192.0.2.10:80"},
-				} {
-					k.Connection(c[0], c[1]).Try() // traffic leaves conntrack entries and learned flows
+				// Traffic leaves conntrack entries and learned flows.
+				k.Connection("default/a", vip+":80").Try()
+				k.Connection("default/a", vip+":80/udp").Try()
+				k.Connection("ext", "node/n1:30080").Try()
+				if variants[from].status != "" {
+					Expect(k.Connection("ext", "lb/default/web")).To(tank.BeAnswered())
 				}
 				Expect(cmp.Diff(created, state(k.Apply(manifest(to))))).To(BeEmpty(), "-created +updated")
 				k.Do("mark").Apply(manifest(to)).Settle().Do("expect-writes * switch=0 host=0 api=0")
