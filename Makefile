@@ -210,6 +210,7 @@ test-resolvers: build ## Test domainNames with real resolvers and CoreDNS (needs
 
 # LONG=1 also runs the files that sleep for over a minute. JOBS is the number of files that run at once.
 e2e: ## Run the suites and all scenarios with network namespaces as nodes
+	@rm -f $(or $(JUNIT),bin/e2e.xml)
 	@bash e2e/run.sh $(if $(LONG),-long) $(if $(JOBS),-jobs $(JOBS)) -junit $(or $(JUNIT),bin/e2e.xml)
 
 e2e-core: ## Run only the specs with the label core, and the scenarios in e2e/core.txt, that way

@@ -122,7 +122,7 @@ func (s *Server) Behind(client string, applied map[string]shell.Known) []string 
 		case got != wanted[k]:
 			out = append(out, fmt.Sprintf("%s: it has applied %s, written are %s", k, got, wanted[k]))
 		case delivered[kube.Kind(k)] < g.expired:
-			// The objects look the same if one was created and deleted meanwhile, but the client may have read that one.
+			// An object that was created and deleted meanwhile leaves no trace, but the client may have read it.
 			out = append(out, fmt.Sprintf("%s: it has not watched again since its watch was closed", k))
 		}
 	}

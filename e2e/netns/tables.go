@@ -26,7 +26,7 @@ func (m *machine) tables(s sighting, later []sighting) (lines []scenarios.TraceL
 		return nil, false
 	}
 	ends = len(later) == 0
-	// ofproto/trace cannot compute the datapath's hash. Find one that selects the endpoint that the real packet went to.
+	// ofproto/trace cannot compute the datapath's hash. Find one that selects the real packet's endpoint.
 	var first passage
 	for hash := 1; hash <= maxHash; hash++ {
 		text, err := m.ovs.Call("ofproto/trace", bridge, fmt.Sprintf("%s,dp_hash=%d,%s", port, hash, fields(s.inner)))

@@ -31,7 +31,7 @@ type options struct {
 
 func main() {
 	var o options
-	flag.BoolVar(&o.long, "long", false, "also run the files that sleep for over a minute")
+	flag.BoolVar(&o.long, "long", false, "also run the files that sleep for between a minute and an hour")
 	flag.BoolVar(&o.core, "core", false, "run only the specs with the label core, and no tests of whole nodes")
 	flag.IntVar(&o.jobs, "jobs", jobsPerProcessor*runtime.GOMAXPROCS(0), "how many files to run at once, at most")
 	flag.StringVar(&o.junit, "junit", "", "write all results to this `file` as JUnit XML")
@@ -51,7 +51,7 @@ func main() {
 }
 
 func run(ctx context.Context, o options) (passed bool, err error) {
-	if err := writeJUnit(o.junit, nil); err != nil { // an interrupted run must not leave the results of the last one
+	if err := writeJUnit(o.junit, nil); err != nil { // do not find out at the end that it cannot be written
 		return false, err
 	}
 	dir, err := os.MkdirTemp("", "towtank-e2e-")

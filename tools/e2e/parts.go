@@ -35,8 +35,9 @@ func parts(o options, dir string) []part {
 		if o.core {
 			labels = "core"
 		}
-		// JOBS is cleared because make would pass on the number of scenario files.
-		err := command(ctx, "make", "--silent", "suites", "BACKEND=netns", "JOBS=", "LABELS="+labels, "JUNIT="+report).Run()
+		// JOBS and FOCUS are cleared because make would pass on those of its caller.
+		variables := []string{"BACKEND=netns", "JOBS=", "FOCUS=", "LABELS=" + labels, "JUNIT=" + report}
+		err := command(ctx, "make", append(variables, "--silent", "suites")...).Run()
 		var all reporters.JUnitTestSuites
 		err = errors.Join(err, readXML(report, &all))
 		return all.TestSuites, err

@@ -65,7 +65,8 @@ func summarize(w io.Writer, results []result) bool {
 	total := result{name: "all"}
 	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	row := func(r result) {
-		fmt.Fprintf(table, "%s\t%d\t%d\t%d\t%s\n", r.name, r.passed, len(r.failed), r.skipped, r.took.Round(time.Second))
+		took := r.took.Round(time.Second)
+		fmt.Fprintf(table, "%s\t%d\t%d\t%d\t%s\n", r.name, r.passed, len(r.failed), r.skipped, took)
 	}
 	fmt.Fprint(table, "\nPART\tPASSED\tFAILED\tSKIPPED\tTIME\n")
 	for _, r := range results {

@@ -9,6 +9,8 @@ type check struct {
 	make []string
 	// cluster is set if the targets create the cluster of make cluster, which is deleted afterwards.
 	cluster bool
+	// needs are the programs that its targets do not install.
+	needs []string
 }
 
 func inCluster(target string) check {
@@ -20,7 +22,7 @@ var checks = []check{
 	{name: "check"},
 	{name: "readme"},
 	{name: "crds"},
-	{name: "race"},
+	{name: "race", needs: []string{"gcc"}},
 	{name: "test-long"},
 	{name: "seeds"},
 	{name: "cyclonus"},
@@ -38,8 +40,8 @@ var checks = []check{
 	{name: "fidelity"},
 	{name: "fuzz-real"},
 	{name: "compat"},
-	{name: "test-resolvers"},
-	{name: "conformance-serve"},
+	{name: "test-resolvers", needs: []string{"dig", "coredns"}},
+	{name: "conformance-serve", needs: []string{"etcd", "kube-apiserver", "kubectl"}},
 	{name: "test-dist", make: []string{"test-dist", "DIST_TESTS=."}},
 	{name: "bench-real"},
 
@@ -48,7 +50,7 @@ var checks = []check{
 	{name: "suites-kernel", make: []string{"suites", "BACKEND=kernel"}},
 	{name: "test-encryption"},
 	{name: "bench-kernel"},
-	{name: "cluster-kubeadm"},
+	{name: "cluster-kubeadm", needs: []string{"etcd", "kube-apiserver", "kubeadm", "kubelet"}},
 
 	{name: "cluster-upgrade", make: []string{"cluster-upgrade", "conformance", "cluster-uninstall"}, cluster: true},
 	inCluster("cluster-run"),

@@ -7,6 +7,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -58,13 +59,34 @@ func release(ctx context.Context, fresh, tableOnly bool, only []string) error {
 	if err != nil {
 		return err
 	}
-	if !tableOnly {
+	switch {
+	case tableOnly:
+	case len(due) == 0 && !results.anyRanOn(commit()):
+		err = errors.New("nothing has run on this commit: -only repeats some checks, and -fresh all")
+	default:
+		if err = findPrograms(due); err != nil {
+			return err
+		}
 		err = r.run(ctx, due)
 	}
 	if !results.print(os.Stdout, checks, commit()) && err == nil {
 		err = errors.New("not all checks have passed")
 	}
 	return err
+}
+
+// findPrograms adds the programs that .ci/run installs to the PATH, and fails at once if the checks need others.
+func findPrograms(due []check) error {
+	conda := filepath.Join(cmp.Or(os.Getenv("TOWTANK_CACHE"), "/var/cache/towtank"), "conda", "bin")
+	errs := []error{os.Setenv("PATH", os.Getenv("PATH")+":/usr/sbin:/sbin:"+conda)}
+	for _, c := range due {
+		for _, program := range c.needs {
+			if _, err := exec.LookPath(program); err != nil {
+				errs = append(errs, fmt.Errorf("%s needs %s: see docs/development/testing.md", c.name, program))
+			}
+		}
+	}
+	return errors.Join(errs...)
 }
 
 // runner runs checks, and records their results.

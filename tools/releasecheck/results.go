@@ -58,6 +58,15 @@ func (r results) save() error {
 	return os.Rename(r.path()+".new", r.path())
 }
 
+func (r results) anyRanOn(commit string) bool {
+	for _, last := range r.byName {
+		if last.Commit == commit {
+			return true
+		}
+	}
+	return false
+}
+
 // print writes the table, and reports whether every check has passed.
 func (r results) print(w io.Writer, all []check, head string) bool {
 	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
