@@ -8,6 +8,7 @@ import (
 	. "github.com/onsi/gomega"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"towtank/internal/backend"
 	"towtank/scenarios/suites/internal/suite"
 	"towtank/tank"
 )
@@ -107,6 +108,11 @@ func awaitFailover(k *tank.Tank, address, node string) {
 // address of its own node. It leaves out the Pods of the nodes that are down.
 func expectLeaving(k *tank.Tank, address, holder string, down ...string) {
 	GinkgoHelper()
+	if backend.Requested() != "" {
+		// A real old holder may answer an ARP request after the new one's first announcement. The next one corrects it.
+		outside := k.Settle().Connection("default/web-n1", "ext")
+		k.AdvanceUntil(contested, func() bool { return outside.Try().Verdict == "ok" })
+	}
 	for _, node := range nodes {
 		if !slices.Contains(down, node) {
 			Expect(k.Connection("default/web-"+node, "ext")).To(tank.Experience("source=" + address + " via=" + holder))
