@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"towtank/internal/try/facts"
+	"towtank/internal/try/format"
 	"towtank/internal/try/plan"
 	"towtank/internal/try/reach"
 	"towtank/scenarios/lang"
@@ -180,24 +182,24 @@ func TestReportHasThePacketsOfArrows(t *testing.T) {
 // A report draws a hundred workloads offline: no box covers another, names stay text, and the filter keeps the peers.
 func TestMapOfManyWorkloads(t *testing.T) {
 	const markup = "<img src=x>"
-	graph := &reach.Map{Nodes: []reach.Node{{ID: "outside", Name: markup, Kind: "outside"}}}
+	graph := &format.Map{Nodes: []format.Node{{ID: "outside", Name: markup, Kind: "outside"}}}
 	id := func(i int) string { return fmt.Sprintf("ns%d/app%02d", i/10, i) }
-	connect := func(from, to string, verdict reach.Verdict) {
-		graph.Edges = append(graph.Edges, reach.Edge{From: from, To: to, Ports: []string{"80/tcp"}, Verdict: verdict})
+	connect := func(from, to string, verdict facts.Verdict) {
+		graph.Edges = append(graph.Edges, format.Edge{From: from, To: to, Ports: []string{"80/tcp"}, Verdict: verdict})
 	}
 	for i := range 100 {
 		namespace, name, _ := strings.Cut(id(i), "/")
-		graph.Nodes = append(graph.Nodes, reach.Node{ID: id(i), Name: name, Namespace: namespace, Kind: "workload"})
+		graph.Nodes = append(graph.Nodes, format.Node{ID: id(i), Name: name, Namespace: namespace, Kind: "workload"})
 		// Each namespace is a tree, whose root is dialled from the namespace before it.
 		if k := i % 10; k > 0 {
-			connect(id(i-k+(k-1)/3), id(i), reach.Reached)
+			connect(id(i-k+(k-1)/3), id(i), facts.Reached)
 		} else if i > 0 {
-			connect(id(i-1), id(i), reach.Reached)
+			connect(id(i-1), id(i), facts.Reached)
 		}
 	}
-	connect("*", "outside", reach.Unknown)
-	connect("ns5/*", id(55), reach.Unreached)
-	found := reach.Table{Clients: []reach.Client{}, Rows: []reach.Row{}, Reasons: []string{}, Map: graph}
+	connect("*", "outside", facts.Unknown)
+	connect("ns5/*", id(55), facts.Unreached)
+	found := format.Table{Clients: []format.Client{}, Rows: []format.Row{}, Reasons: []string{}, Map: graph}
 	table, err := json.Marshal(found)
 	if err != nil {
 		t.Fatal(err)

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"towtank/internal/try/format"
 	"towtank/internal/try/plan"
 	"towtank/internal/try/reach"
 	"towtank/scenarios"
@@ -113,7 +114,7 @@ spec: {type: %[3]s, selector: {app: %[4]s}, ports: [{port: 80, targetPort: %[5]d
 }
 
 // tried returns the table of towtank try.
-func tried(t *testing.T, manifests string) (*plan.Plan, *reach.Table) {
+func tried(t *testing.T, manifests string) (*plan.Plan, *format.Table) {
 	t.Helper()
 	p, err := plan.New("", lang.Manifest{Name: "manifests", Data: []byte(manifests)})
 	if err != nil {

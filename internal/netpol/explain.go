@@ -148,17 +148,6 @@ func (s *State) Permit(d Direction, c Connection) *Reason {
 	return r
 }
 
-// Allowing returns the policy, with its kind, and the rule that may allow a connection. Both are "" if no rule does.
-func (s *State) Allowing(d Direction, c Connection) (policy, field string) {
-	switch g := s.judge(d, &c).allowed; g.kind {
-	case byRule:
-		return "NetworkPolicy " + g.policy, rulePath(d, g.rule, "")
-	case byClusterRule:
-		return "ClusterNetworkPolicy " + g.policy, rulePath(d, g.rule, "")
-	}
-	return "", ""
-}
-
 func (s *State) clusterPolicy(name string) string {
 	p := s.ClusterPolicies[name]
 	return fmt.Sprintf("ClusterNetworkPolicy %s (%s, priority %d)", name, p.Spec.Tier, p.Spec.Priority)

@@ -14,9 +14,22 @@ import (
 
 // Mistake is a field of a policy that hardly means what it says.
 type Mistake struct {
+	Kind        MistakeKind
 	Policy      string // with its kind
 	Field, Text string
+	// Value is what the field says, wherever in the policy it stands.
+	Value string
 }
+
+// MistakeKind says what is wrong with a field.
+type MistakeKind int
+
+// The kinds of mistakes.
+const (
+	MatchesNothing MistakeKind = iota
+	PortOfService
+	DomainsInDeny
+)
 
 // ServicePort is a port of a Service, with one of its endpoints.
 type ServicePort struct {
@@ -66,24 +79,25 @@ func (s *State) written(namespace string) (out []written) {
 // NetworkPolicies it looks at those of a namespace, at all for "".
 func (s *State) Mistakes(namespace string, services []ServicePort) (out []Mistake) {
 	for _, w := range s.written(namespace) {
-		note := func(field, text string) {
+		note := func(kind MistakeKind, field string, value fmt.Stringer, text string) {
 			if text != "" {
-				out = append(out, Mistake{w.id, field, text})
+				out = append(out, Mistake{kind, w.id, field, text, value.String()})
 			}
 		}
-		note(w.subjectField, s.nobody(w.subject))
+		note(MatchesNothing, w.subjectField, w.subject, s.nobody(w.subject))
 		for _, d := range []Direction{Ingress, Egress} {
 			for i, r := range w.rules[d] {
 				if r.failsClosed {
-					note(fmt.Sprintf("spec.%s[%d]", d, i),
+					note(DomainsInDeny, fmt.Sprintf("spec.%s[%d]", d, i), w.subject,
 						"domainNames are allowed only in Accept rules: the rule denies all egress")
 				}
 				for k := range r.peers {
 					list := map[Direction]string{Ingress: "from", Egress: "to"}[d]
-					note(fmt.Sprintf("spec.%s[%d].%s[%d]", d, i, list, k), s.nobody(&r.peers[k]))
+					peer := &r.peers[k]
+					note(MatchesNothing, fmt.Sprintf("spec.%s[%d].%s[%d]", d, i, list, k), peer, s.nobody(peer))
 				}
 				for k, p := range r.ports {
-					note(fmt.Sprintf("spec.%s[%d].%s[%d]", d, i, w.ports, k),
+					note(PortOfService, fmt.Sprintf("spec.%s[%d].%s[%d]", d, i, w.ports, k), p,
 						s.servicePort(w.subject, d, &r, p, services))
 				}
 			}

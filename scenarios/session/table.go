@@ -3,6 +3,7 @@ package session
 import (
 	"encoding/json"
 
+	"towtank/internal/try/format"
 	"towtank/internal/try/plan"
 	"towtank/internal/try/reach"
 	"towtank/scenarios/lang"
@@ -23,7 +24,7 @@ func (s *Session) table(q Request) (scenario string, data json.RawMessage, err e
 }
 
 // find tests the connections of a plan, and compares them with those of the request's earlier manifests, if any.
-func (s *Session) find(p *plan.Plan, q Request) (*reach.Table, error) {
+func (s *Session) find(p *plan.Plan, q Request) (*format.Table, error) {
 	if q.Against == "" {
 		live, err := reach.BuildLogged(p, q.Seed, &s.leaving)
 		if err != nil {

@@ -9,14 +9,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"towtank/internal/try/plan"
-	"towtank/internal/try/reach"
+	"towtank/internal/try/replay"
 	"towtank/internal/try/suggest"
 )
 
 // towtank suggest deploy/ --seen seen.json > policies.yaml
 func newSuggest(t *terminal) *cobra.Command {
 	var o tryOptions
-	var sources reach.Sources
+	var sources replay.Sources
 	c := &cobra.Command{
 		Use:   "suggest MANIFEST|DIRECTORY|BUNDLE|cluster:|-...",
 		Short: "Write NetworkPolicies that allow only the connections that you need",
@@ -60,7 +60,7 @@ or the recording is incomplete; 2 invalid input; 3 the cluster cannot be read.`,
 	return c
 }
 
-func (t *terminal) suggest(args []string, o *tryOptions, sources reach.Sources) error {
+func (t *terminal) suggest(args []string, o *tryOptions, sources replay.Sources) error {
 	if err := o.check(args); err != nil {
 		return err
 	}

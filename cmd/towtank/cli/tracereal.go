@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"towtank/internal/try/bundle"
+	"towtank/internal/try/format"
+	"towtank/internal/try/paths"
 	"towtank/internal/try/plan"
 	"towtank/internal/try/reach"
 	"towtank/internal/try/tracing"
@@ -66,9 +68,9 @@ func withRealNodes(p *plan.Plan, seed uint64, s *scenarios.Step, live *scenarios
 	nodes := tracing.Nodes(live, lang.Probe{From: traced.From, To: traced.To, Flow: traced.Flow}, s.Trace,
 		s.Got.Verdict == string(sim.OK))
 	s.Detail = strings.Join(
-		slices.Concat(reach.Differences(p, nodes...), p.Real.Doubts, guessedPorts(p, s, traced.From)), "\n")
+		slices.Concat(format.Differences(p, nodes...), p.Real.Doubts, guessedPorts(p, s, traced.From)), "\n")
 	s.Why = cmp.Or(byDifference(p, seed, traced, s.Got.Verdict), s.Why)
-	if unread := reach.Unread(p, nodes...); unread != "" {
+	if unread := format.Unread(p, nodes...); unread != "" {
 		s.Why = strings.TrimPrefix(s.Why+". "+unread, ". ")
 	}
 }
@@ -86,7 +88,7 @@ func byDifference(p *plan.Plan, seed uint64, traced lang.Trace, verdict string) 
 	probe := lang.Probe{From: traced.From, To: traced.To, Flow: traced.Flow}
 	probe.Flow.SPort = cmp.Or(probe.Flow.SPort, tracing.FirstPort)
 	otherwise := ""
-	why := reach.Decisive(fresh.World(), p, func() bool {
+	why := paths.Decisive(fresh.World(), p, func() bool {
 		sent, err := fresh.Try(probe)
 		got := string(sent.Result.Verdict)
 		if err != nil || got == verdict {

@@ -13,6 +13,8 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"towtank/internal/try/checks"
+	"towtank/internal/try/expect"
 	"towtank/internal/try/plan"
 	"towtank/internal/try/reach"
 	"towtank/scenarios"
@@ -27,6 +29,7 @@ type tryOptions struct {
 	against, seen     []string
 	allowGaps         bool
 	format, expect    string
+	checks            checks.Options
 }
 
 // towtank try web.yaml
@@ -52,12 +55,15 @@ declares none, it listens on the target ports of its Services.
 
 Exit status: 0 every connection works or is blocked by a policy; 1 a connection fails (with
 --against: a connection is lost; with --seen: a connection that was used is lost, or is not certain
-to work); 2 invalid input; 3 the cluster cannot be read.`,
+to work; with --strict: also a new warning); 2 invalid input; 3 the cluster cannot be read.
+
+Each warning ends with the ID of its check. To turn a check off, use --disable, or list it in the
+annotation towtank/ignore of the object.`,
 		Example: `  towtank try builtin:tour/shop.yaml
   towtank try web.yaml --json
   kubectl get nodes,ns,pods,svc,endpointslices,ingress,netpol -A -o yaml | towtank try -
   towtank try --context staging                                read a running cluster
-  towtank try deploy/ --against origin/main                    show what a change breaks
+  towtank try deploy/ --against origin/main --strict           show what a change breaks
   towtank try deploy/ --context staging --against cluster:     show what applying it would break
   towtank try deploy/ --context staging --seen seen.json       show which used connections would break
   towtank try chart/ --rollout                                 find what a rollout or a drain loses
@@ -76,6 +82,9 @@ to work); 2 invalid input; 3 the cluster cannot be read.`,
 		"print only what differs from this earlier `file`, directory or git revision, or from cluster:")
 	c.Flags().StringArrayVar(&o.seen, "seen", nil,
 		"test only the connections that this `file` of towtank observe, bundle or Hubble shows in use")
+	c.Flags().BoolVar(&o.checks.Strict, "strict", false,
+		"also fail on a warning, a BROKEN connection or unread input; with --against, only on new ones")
+	c.Flags().StringSliceVar(&o.checks.Disabled, "disable", nil, "turn off the checks with these `IDs`")
 	c.Flags().BoolVar(&o.allowGaps, "allow-gaps", false, "with --seen: accept a recording that is incomplete")
 	c.Flags().BoolVar(&t.input.enforce, "enforce", false,
 		"judge policies as if they were enforced, even if Towtank's setting networkPolicy is audit or off")
@@ -103,12 +112,19 @@ func (o *tryOptions) check(args []string) error {
 		return wrongf("--format: found it beside --json or --scenario, allowed: one of them")
 	case o.format == "expect" && (len(o.against) > 0 || o.expect != ""):
 		return wrongf("--format expect: found it beside --against or --expect, allowed: one of them")
+	case o.scenario && o.checks.Strict:
+		return wrongf("--scenario: found it beside --strict, allowed: one of them")
 	case o.allowGaps && len(o.seen) == 0:
 		return wrongf("--allow-gaps: found it without --seen, allowed: only beside it")
 	case o.namespace != "" && len(validation.IsDNS1123Label(o.namespace)) > 0:
 		return wrongf("--namespace: found %q, allowed: the name of a Namespace", o.namespace)
 	case slices.Contains(all[slices.Index(all, stdin)+1:], stdin):
 		return wrongf("found - twice, allowed: once, as there is one standard input")
+	}
+	for _, id := range o.checks.Disabled {
+		if err := checks.CanTurnOff(id); err != nil {
+			return wrongf("--disable: %w", err)
+		}
 	}
 	return nil
 }
@@ -156,9 +172,16 @@ func (t *terminal) try(args []string, o *tryOptions) error {
 			return &status{exitWrong, err}
 		}
 	}
-	options, r := reach.Options{Plan: now.plan, Namespace: o.namespace, Expect: expect},
-		findings{file: now.file, source: standIn(args, now.file.Name)}
+	r := findings{file: now.file, source: standIn(args, now.file.Name)}
+	options := reach.Options{Plan: now.plan, Namespace: o.namespace, Expect: expect, Checks: o.checks}
 	var before built
+	if now.plan != nil && now.plan.NeedsBothModes() {
+		options.Enforced = func() (was, is reach.Cluster, err error) { return t.buildEnforced(before, now, o) }
+		if o.format == "expect" {
+			fmt.Fprintln(t.err, "warning: policies are not enforced, so this file may allow connections that they "+
+				"would block, and --expect fails\nfor those. Add --enforce both to write the file and to check it.")
+		}
+	}
 	if len(o.against) == 0 {
 		r.table, err = reach.Find(now.live, options)
 	} else {
@@ -169,18 +192,15 @@ func (t *terminal) try(args []string, o *tryOptions) error {
 			return &status{exitWrong, now.plan.Untriable()}
 		}
 		if now.plan != nil {
-			now.plan.Warnings = append(now.plan.Warnings, t.input.warnings...)
-			warnOfMode(now.plan)
+			now.plan.Findings = append(now.plan.Findings, t.input.warnings...)
+			noteMode(now.plan)
 		}
 		r.table, r.changes, err = reach.Compare(before.live, now.live, before.plan, options)
 	}
-	if err != nil {
+	if s := (*status)(nil); errors.As(err, &s) {
+		return err
+	} else if err != nil {
 		return &status{exitWrong, err}
-	}
-	if now.plan != nil && now.plan.NeedsBothModes() {
-		if err := t.tryEnforced(r, before, now, o, options); err != nil {
-			return err
-		}
 	}
 	if o.report != "" {
 		if err := writeTried(o, r); err != nil {
@@ -198,7 +218,7 @@ func (t *terminal) try(args []string, o *tryOptions) error {
 }
 
 // expectations reads the file of --expect. To write such a file, the table is made as for an empty one.
-func (o *tryOptions) expectations() (*reach.Expectations, error) {
+func (o *tryOptions) expectations() (*expect.Expectations, error) {
 	if o.expect == "" && o.format != "expect" {
 		return nil, nil
 	}
@@ -216,14 +236,14 @@ func (o *tryOptions) expectations() (*reach.Expectations, error) {
 			return nil, wrongf("%s: found more than %d MiB, allowed: at most that", o.expect, maxExpectBytes>>20)
 		}
 	}
-	expect, err := reach.ParseExpectations(o.expect, data)
-	if err == nil && o.expect != "" && expect.Empty() {
+	x, err := expect.Parse(o.expect, data)
+	if err == nil && o.expect != "" && x.Empty() {
 		err = fmt.Errorf("%s: found no expectation, allowed: lines such as allow shop/web -> shop/db:5432", o.expect)
 	}
 	if err != nil {
 		return nil, &status{exitWrong, err}
 	}
-	return expect, nil
+	return x, nil
 }
 
 const maxExpectBytes = 4 << 20

@@ -112,14 +112,14 @@ func TestTryWarnsOfTheUsualMistakes(t *testing.T) {
 	out := tried(t, twoTiers+fromWeb(80)+policyOf("web", "policyTypes: [Egress]")+policyOf("job", dns)+
 		policyOf("wbe", "ingress: [{from: [{namespaceSelector: {matchLabels: {team: x}}}]}]"))
 	_, warnings, _ := strings.Cut(out, "Warnings:\n")
-	want := `  DNS is cut off for Deployment default/web: NetworkPolicy default/web denies all egress. Allow ` +
-		`port 53, UDP and TCP, of the Pods with k8s-app=kube-dns in namespace kube-system
-  stdin:41: NetworkPolicy default/db: spec.ingress[0].ports[0]: 80/TCP is a port of Service default/db; policies see ` +
-		`that of its Pods, 8080
-  stdin:61: NetworkPolicy default/wbe: spec.podSelector: matches nothing: there are no Pods with app=wbe ` +
-		`in namespace default
-  stdin:62: NetworkPolicy default/wbe: spec.ingress[0].from[0]: matches nothing: there are no Pods in ` +
-		"namespaces with team=x\n"
+	want := "  stdin:43: DNS is cut off for Deployment default/web: NetworkPolicy default/web denies all egress. " +
+		"Allow port 53, UDP and TCP, of the Pods with k8s-app=kube-dns in namespace kube-system [dns-blocked]\n" +
+		"  stdin:41: NetworkPolicy default/db: spec.ingress[0].ports[0]: 80/TCP is a port of Service default/db; " +
+		"policies see that of its Pods, 8080 [policy-names-service-port]\n" +
+		"  stdin:61: NetworkPolicy default/wbe: spec.podSelector: matches nothing: there are no Pods with app=wbe " +
+		"in namespace default [selector-matches-nothing]\n" +
+		"  stdin:62: NetworkPolicy default/wbe: spec.ingress[0].from[0]: matches nothing: there are no Pods in " +
+		"namespaces with team=x [selector-matches-nothing]\n"
 	if warnings != want {
 		t.Errorf("found\n%s\nwant\n%s", warnings, want)
 	}

@@ -12,6 +12,7 @@ import (
 	"towtank/e2e/remote"
 	"towtank/internal/ground/plain"
 	"towtank/internal/try/bundle"
+	"towtank/internal/try/finding"
 	"towtank/internal/try/inputs"
 	"towtank/internal/try/plan"
 	"towtank/scenarios/lang"
@@ -20,7 +21,7 @@ import (
 // tryInput is what try reads besides files: a cluster, and a git revision.
 type tryInput struct {
 	// warnings are about the earlier version, and belong in the result.
-	warnings []string
+	warnings []finding.Finding
 	clusterOptions
 	// enforce, preview, lenient and earlier are as in plan.Real.
 	enforce, preview, lenient, earlier bool
@@ -40,7 +41,8 @@ func (in *tryInput) flags(c *cobra.Command) {
 // sides returns the arguments that plan needs for the input, and for the earlier version if there is one.
 func (in *tryInput) sides(cmd *cobra.Command, args, against []string) (now, earlier []string, err error) {
 	for _, flag := range []string{"kubeconfig", "context", "against", "expect"} {
-		// An unset variable in a script must not select the current cluster, or skip the comparison or the expectations.
+		// An unset variable in a script must not select the current cluster, or skip the comparison or the
+		// expectations.
 		f := cmd.Flag(flag) // towtank view has only --against
 		if f != nil && f.Changed && (f.Value.String() == "" || flag == "against" && slices.Contains(against, "")) {
 			return nil, nil, wrongf("--%s: found an empty value", flag)
@@ -134,7 +136,8 @@ func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Pl
 			return nil, &status{exitCannot, err}
 		}
 		found = &inputs.Set{Files: slices.Concat(cluster.Files, found.Files),
-			Left: slices.Concat(cluster.Left, found.Left), AllPolicies: true}
+			Left: slices.Concat(cluster.Left, found.Left), Unread: slices.Concat(cluster.Unread, found.Unread),
+			AllPolicies: true}
 	}
 	earlier := t.input.earlier
 	build := func(files ...lang.Manifest) (*plan.Plan, error) {
@@ -157,7 +160,7 @@ func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Pl
 		if err != nil {
 			return nil, &status{exitWrong, err}
 		}
-		p.Left = append(p.Left, found.Left...)
+		p.Left, p.Findings = append(p.Left, found.Left...), append(p.Findings, found.Unread...)
 		return p, nil
 	}, nil
 }
@@ -173,9 +176,9 @@ func (t *terminal) find(args []string, namespace string) (*inputs.Set, error) {
 		return nil, err
 	}
 	for _, path := range absent {
-		in.warnings = append(in.warnings, fmt.Sprintf("%s has no manifests in %s, so all of them count as new and "+
-			"nothing can be lost; if they were moved, give --against a checkout of their old place",
-			plain.Word(in.revision), plain.Word(path)))
+		text := fmt.Sprintf("%s has no manifests in %s, so all of them count as new and nothing can be lost; if they "+
+			"were moved, give --against a checkout of their old place", plain.Word(in.revision), plain.Word(path))
+		in.warnings = append(in.warnings, finding.Finding{Check: finding.EarlierIsEmpty, Key: path, Text: text})
 	}
 	builtin, err := inputs.Find(args[1:], t.in, namespace)
 	if err != nil {

@@ -2,13 +2,14 @@ package cli
 
 import (
 	"encoding/json"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 	"slices"
 
+	"towtank/internal/try/finding"
 	"towtank/internal/try/format"
-	"towtank/internal/try/reach"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/record"
@@ -19,8 +20,8 @@ var tryFormats = []string{"text", "json", "markdown", "sarif", "mermaid", "dot",
 // findings are what try has found in the cluster that a file builds. Changes is nil without --against.
 type findings struct {
 	file    *lang.File
-	table   *reach.Table
-	changes *reach.Changes
+	table   *format.Table
+	changes *format.Changes
 	// source is a file of the input, at which findings are put that have no place of their own.
 	source string
 }
@@ -42,9 +43,7 @@ func (r findings) print(out io.Writer, o *tryOptions) {
 	text := ""
 	switch {
 	case o.json, o.format == "json":
-		encoder := json.NewEncoder(out)
-		encoder.SetEscapeHTML(false)
-		_ = encoder.Encode(result)
+		printJSON(out, result)
 	case o.format == "markdown" && r.changes != nil:
 		text = format.MarkdownChanges(r.changes)
 	case o.format == "markdown":
@@ -63,8 +62,41 @@ func (r findings) print(out io.Writer, o *tryOptions) {
 	_, _ = io.WriteString(out, text)
 }
 
+func printJSON(out io.Writer, result any) {
+	encoder := json.NewEncoder(out)
+	encoder.SetEscapeHTML(false)
+	_ = encoder.Encode(result)
+}
+
+// findingFormats are those of --seen and --rollout, which have no table.
+var findingFormats = []string{"", "text", "json", "markdown", "sarif"}
+
+// summarised is the result of --seen or of --rollout.
+type summarised interface {
+	String() string
+	Summary() string
+}
+
+// printFindings prints a result that has no table, and returns its exit status as an error.
+func (t *terminal) printFindings(result summarised, ok bool, notes format.Notes, source string, o *tryOptions) error {
+	switch {
+	case o.json, o.format == "json":
+		printJSON(t.out, result)
+	case o.format == "markdown":
+		fmt.Fprint(t.out, format.MarkdownFindings(ok, result.Summary(), notes))
+	case o.format == "sarif":
+		fmt.Fprint(t.out, format.SARIF(inFiles(notes.Findings), source))
+	default:
+		fmt.Fprint(t.out, result)
+	}
+	if !ok {
+		return &status{code: exitFailed}
+	}
+	return nil
+}
+
 // inFiles takes the places from findings that are in no file, such as those in the output of Helm.
-func inFiles(all []reach.Finding) []reach.Finding {
+func inFiles(all []finding.Finding) []finding.Finding {
 	all = slices.Clone(all)
 	for i := range all {
 		if !isFile(all[i].File) {

@@ -1,9 +1,7 @@
 package cli
 
 import (
-	"encoding/json"
 	"errors"
-	"fmt"
 	"slices"
 
 	"towtank/internal/try/bundle"
@@ -16,9 +14,9 @@ import (
 // towtank try --rollout chart/
 func (t *terminal) tryRollout(args []string, o *tryOptions) error {
 	if o.scenario || len(o.against) > 0 || o.expect != "" || o.report != "" ||
-		!slices.Contains([]string{"", "text", "json"}, o.format) {
-		return wrongf("--rollout: found it beside --scenario, --against, --expect, --report or --format, " +
-			"allowed: --json, --namespace and --seed")
+		!slices.Contains(findingFormats, o.format) {
+		return wrongf("--rollout: found it beside --scenario, --against, --expect, --report or a --format for " +
+			"tables, allowed: --format text, json, markdown or sarif")
 	}
 	if i := slices.IndexFunc(args, bundle.Is); i >= 0 {
 		return wrongf("%s: found a bundle, allowed with --rollout: manifests or a cluster", args[i])
@@ -33,20 +31,9 @@ func (t *terminal) tryRollout(args []string, o *tryOptions) error {
 	} else if err != nil {
 		return &status{exitFailed, err}
 	}
-	report, err := rollout.Run(live.World(), p, o.namespace)
+	report, err := rollout.Run(live.World(), p, o.namespace, o.checks)
 	if err != nil {
 		return &status{exitWrong, err}
 	}
-	// Main reports what could not be written.
-	if o.json || o.format == "json" {
-		encoder := json.NewEncoder(t.out)
-		encoder.SetEscapeHTML(false)
-		_ = encoder.Encode(report)
-	} else {
-		fmt.Fprint(t.out, report)
-	}
-	if !report.OK {
-		return &status{code: exitFailed}
-	}
-	return nil
+	return t.printFindings(report, report.OK, report.Notes(), standIn(args, p.File.Name), o)
 }

@@ -1,24 +1,23 @@
 package cli
 
 import (
-	"encoding/json"
-	"fmt"
 	"slices"
 	"strings"
 
 	"towtank/internal/ground/reader"
 	"towtank/internal/try/bundle"
 	"towtank/internal/try/inputs"
-	"towtank/internal/try/reach"
+	"towtank/internal/try/paths"
 	"towtank/internal/try/recording"
+	"towtank/internal/try/replay"
 )
 
 // towtank try new/ --seen seen.json
 func (t *terminal) trySeen(args []string, o *tryOptions) error {
 	if o.scenario || o.rollout || len(o.against) > 0 || o.report != "" ||
-		!slices.Contains([]string{"", "text", "json"}, o.format) {
-		return wrongf("--seen: found it beside --scenario, --against, --rollout, --report or --format, " +
-			"allowed: --expect, --json, --namespace and --seed")
+		!slices.Contains(findingFormats, o.format) {
+		return wrongf("--seen: found it beside --scenario, --against, --rollout, --report or a --format for " +
+			"tables, allowed: --expect, and --format text, json, markdown or sarif")
 	}
 	if err := onlyManifests(args, "--seen"); err != nil {
 		return err
@@ -40,23 +39,12 @@ func (t *terminal) trySeen(args []string, o *tryOptions) error {
 	if err := now.plan.Untriable(); err != nil && !now.plan.HasPolicies() {
 		return &status{exitWrong, err}
 	}
-	options := reach.Options{Plan: now.plan, Namespace: o.namespace, Expect: expect}
-	result, err := reach.Replay(now.live, options, rec, o.allowGaps)
+	options := paths.Options{Plan: now.plan, Namespace: o.namespace, Expect: expect}
+	result, err := replay.Replay(now.live, options, rec, o.allowGaps, o.checks)
 	if err != nil {
 		return &status{exitWrong, err}
 	}
-	// Main reports what could not be written.
-	if o.json || o.format == "json" {
-		encoder := json.NewEncoder(t.out)
-		encoder.SetEscapeHTML(false)
-		_ = encoder.Encode(result)
-	} else {
-		fmt.Fprint(t.out, result)
-	}
-	if !result.OK {
-		return &status{code: exitFailed}
-	}
-	return nil
+	return t.printFindings(result, result.OK, result.Notes, standIn(args, now.file.Name), o)
 }
 
 func onlyManifests(args []string, with string) error {

@@ -6,7 +6,8 @@ import (
 	"strings"
 
 	"towtank/internal/ground/plain"
-	"towtank/internal/try/reach"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/gate"
 )
 
 // diagram is a map with plain identifiers, so that no name of a user's is part of the syntax.
@@ -27,7 +28,7 @@ type link struct {
 	dashed                  bool
 }
 
-func draw(m *reach.Map) *diagram {
+func draw(m *Map) *diagram {
 	d, ids := &diagram{groups: map[string][]box{}}, map[string]string{}
 	add := func(name, namespace, label string, dashed bool) {
 		if d.groups[namespace] == nil {
@@ -48,13 +49,13 @@ func draw(m *reach.Map) *diagram {
 			add(e.From, strings.TrimSuffix(strings.TrimSuffix(e.From, "*"), "/"), "every workload", true)
 		}
 		l := link{from: ids[e.From], to: ids[e.To], label: strings.Join(e.Ports, ", "),
-			dashed: e.Verdict != reach.Reached}
-		mark := cmp.Or(e.Change, map[reach.Verdict]string{reach.Unreached: "✗", reach.Unknown: "?"}[e.Verdict])
+			dashed: e.Verdict != facts.Reached}
+		mark := cmp.Or(e.Change, map[facts.Verdict]string{facts.Unreached: "✗", facts.Unknown: "?"}[e.Verdict])
 		l.label = strings.TrimSpace(mark + " " + l.label)
 		switch {
-		case e.Change == reach.Lost, e.Verdict == reach.Unreached:
+		case e.Change == gate.Lost, e.Verdict == facts.Unreached:
 			l.colour = "red"
-		case e.Change == reach.Gained:
+		case e.Change == gate.Gained:
 			l.colour = "green"
 		}
 		d.edges = append(d.edges, l)
@@ -63,7 +64,7 @@ func draw(m *reach.Map) *diagram {
 }
 
 // Mermaid returns a map as a flowchart.
-func Mermaid(m *reach.Map) string {
+func Mermaid(m *Map) string {
 	entities := strings.NewReplacer("#", "#35;", `"`, "#34;", "<", "#60;", ">", "#62;", "&", "#38;", "`", "#96;")
 	quote := func(text string) string { return `"` + entities.Replace(plain.Line(text)) + `"` }
 	var out strings.Builder
@@ -97,7 +98,7 @@ func Mermaid(m *reach.Map) string {
 }
 
 // DOT returns a map in the language of Graphviz.
-func DOT(m *reach.Map) string {
+func DOT(m *Map) string {
 	escaped := strings.NewReplacer(`\`, `\\`, `"`, `\"`)
 	attributes := func(label, colour string, dashed bool) string {
 		text := `label="` + escaped.Replace(plain.Line(label)) + `"`

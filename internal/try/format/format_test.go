@@ -26,7 +26,7 @@ const shut = open + `---
 {apiVersion: example.org/v1, kind: "<img src=x>[a](b)@team|", metadata: {name: odd}}
 `
 
-func diff(t *testing.T) (*reach.Table, *reach.Changes) {
+func diff(t *testing.T) (*format.Table, *format.Changes) {
 	t.Helper()
 	var plans []*plan.Plan
 	for _, text := range []string{open, shut} {

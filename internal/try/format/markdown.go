@@ -1,5 +1,5 @@
-// Package format writes what towtank try found for other programs: as a comment on a pull request, as SARIF, and as
-// a diagram. Names come from users, so each format escapes them in its own way.
+// Package format lays out what towtank try found: as text, as JSON, as a comment on a pull request, as SARIF, and as a
+// diagram. Names come from users, so each format escapes them in its own way.
 package format
 
 import (
@@ -7,7 +7,8 @@ import (
 	"strings"
 
 	"towtank/internal/ground/plain"
-	"towtank/internal/try/reach"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/finding"
 )
 
 // maxComment is how many bytes the lists of a comment may have. GitHub refuses a comment of more than 65,536
@@ -72,10 +73,10 @@ func begin(ok bool, summary string) *comment {
 }
 
 // Markdown returns a table as a comment: what fails first, then who reaches whom.
-func Markdown(t *reach.Table) string {
+func Markdown(t *Table) string {
 	c := begin(t.OK, t.Summary())
 	c.list("Expectations that are not met", t.Unmet)
-	problems := map[reach.Verdict][]string{}
+	problems := map[facts.Verdict][]string{}
 	for _, p := range t.Problems() {
 		text := strings.Join(p.Reasons, " ")
 		if len(p.Connections) > 0 {
@@ -83,9 +84,9 @@ func Markdown(t *reach.Table) string {
 		}
 		problems[p.Verdict] = append(problems[p.Verdict], text)
 	}
-	c.list("Failing connections", problems[reach.Unreached])
-	c.list("Not known", problems[reach.Unknown])
-	c.list("Warnings", append(problems[reach.None], t.Warnings...))
+	c.list("Failing connections", problems[facts.Unreached])
+	c.list("Not known", problems[facts.Unknown])
+	c.list("Warnings", append(problems[facts.None], t.Warnings...))
 	var allowed []string
 	for _, connection := range t.Connections {
 		allowed = append(allowed, connection.String())
@@ -98,7 +99,7 @@ func Markdown(t *reach.Table) string {
 }
 
 // MarkdownChanges returns changes as a comment.
-func MarkdownChanges(changes *reach.Changes) string {
+func MarkdownChanges(changes *Changes) string {
 	c := begin(changes.OK, changes.Summary())
 	c.list("Expectations that are not met", changes.Unmet)
 	if len(changes.Changes) > 0 {
@@ -107,19 +108,35 @@ func MarkdownChanges(changes *reach.Changes) string {
 	for _, group := range changes.Grouped() {
 		var targets, why []string
 		for _, change := range group {
-			targets = append(targets, escape(change.Target()))
+			targets = append(targets, escape(change.Target))
 		}
 		change := group[0]
-		for _, sentence := range change.Why() {
+		for _, sentence := range whyOf(change) {
 			why = append(why, escape(sentence))
 		}
 		before, after := escape(change.Before), escape(change.Result())
-		c.entry(fmt.Sprintf("| **%s** | %s | %s | %s | %s | %s |\n", change.Label(), escape(change.Who()),
+		c.entry(fmt.Sprintf("| **%s** | %s | %s | %s | %s | %s |\n", change.Label(), escape(change.Who),
 			strings.Join(targets, "<br>"), before, after, strings.Join(why, "<br>")))
 	}
-	notes := changes.Notes()
+	notes := changes.news()
 	c.list("Warnings", notes.Warnings)
 	c.folded("Assumed", notes.Assumed)
 	c.folded("Left out", notes.Left)
+	return c.end()
+}
+
+// MarkdownFindings returns a result that consists of findings as a comment.
+func MarkdownFindings(ok bool, summary string, n Notes) string {
+	c := begin(ok, summary)
+	var errors []string
+	for _, f := range n.Findings {
+		if f.Level == finding.Error {
+			errors = append(errors, f.String())
+		}
+	}
+	c.list("Errors", errors)
+	c.list("Warnings", n.Warnings)
+	c.folded("Assumed", n.Assumed)
+	c.folded("Left out", n.Left)
 	return c.end()
 }

@@ -19,6 +19,7 @@ import (
 	"towtank/e2e/remote"
 	"towtank/internal/ground/plain"
 	"towtank/internal/ground/reader"
+	"towtank/internal/try/finding"
 	"towtank/scenarios/lang"
 )
 
@@ -98,6 +99,7 @@ type listing struct {
 
 	objects    []byte // a stream of JSON, one object a line
 	left       []string
+	unread     []finding.Finding
 	owners     map[string]bool // of Pods, by UID
 	configMaps map[string]bool // that Pods refer to, by namespace/name
 }
@@ -134,6 +136,7 @@ func FromCluster(ctx context.Context, c *remote.Cluster) (*Set, error) {
 			missing = append(missing, name)
 		default:
 			l.left = append(l.left, fmt.Sprintf("%s (you may not list them: %s)", name, r.without))
+			l.unread = append(l.unread, unread(name, name, "you may not list them"))
 		}
 	}
 	if len(missing) > 0 {
@@ -143,7 +146,8 @@ func FromCluster(ctx context.Context, c *remote.Cluster) (*Set, error) {
 	if err := l.readConfigMaps(ctx); err != nil {
 		return nil, err
 	}
-	return &Set{Files: []lang.Manifest{{Name: clusterName, Data: l.objects}}, Left: l.left, AllPolicies: true}, nil
+	return &Set{Files: []lang.Manifest{{Name: clusterName, Data: l.objects}}, Left: l.left, Unread: l.unread,
+		AllPolicies: true}, nil
 }
 
 func (l *listing) discover(ctx context.Context, within time.Duration, path string, into any) error {
@@ -309,6 +313,7 @@ func (l *listing) readConfigMaps(ctx context.Context) error {
 		}
 	}
 	if len(refused) > 0 {
+		l.unread = append(l.unread, unread("a ConfigMap that Pods use", "configmaps", "you may not get it"))
 		l.left = append(l.left, fmt.Sprintf("configmaps %s (you may not get them: the Services that they name are "+
 			"unknown)", someOf(refused)))
 	}

@@ -18,6 +18,7 @@ import (
 
 	"towtank/internal/ground/plain"
 	"towtank/internal/ground/reader"
+	"towtank/internal/try/finding"
 	"towtank/scenarios/lang"
 )
 
@@ -32,6 +33,8 @@ type Set struct {
 	Files []lang.Manifest
 	// Left names what was passed over, and why.
 	Left []string
+	// Unread are the manifests that may matter, and that could not be read.
+	Unread []finding.Finding
 	// AllPolicies is set if the files have all NetworkPolicies of the cluster that their Pods come from.
 	AllPolicies bool
 
@@ -63,6 +66,12 @@ func (s *Set) sayPassed() {
 	for _, why := range s.order {
 		s.Left = append(s.Left, s.shown(fmt.Sprintf("%s (not read: %s)", someOf(s.passed[why]), why)))
 	}
+}
+
+// unread returns the finding about a part of the input. The key is the same in another version of the input.
+func unread(what, key, why string) finding.Finding {
+	return finding.Finding{Check: finding.InputNotRead, Key: filepath.Base(key),
+		Text: plain.Line(fmt.Sprintf("%s was not read: %s", filepath.ToSlash(what), why))}
 }
 
 // someOf lists the first names, and says how many more there are.
@@ -187,6 +196,7 @@ func (s *Set) directory(dir string, kustomized *[]string) error {
 		case info.IsDir() && isChart(path):
 			if err = s.chart(path); errors.Is(err, errNoHelm) {
 				s.pass(path, "a Helm chart, and helm is not installed: "+s.helmLine(path))
+				s.Unread = append(s.Unread, unread(s.shown(path), path, "helm is not installed"))
 				err = nil
 			}
 		case info.IsDir():

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"net/netip"
 	"slices"
 
@@ -12,8 +11,8 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"towtank/agent/config"
-	"towtank/internal/ground/plain"
 	"towtank/internal/plugin/settings"
+	"towtank/internal/try/finding"
 	"towtank/sim/kube"
 )
 
@@ -27,8 +26,8 @@ func (p *Plan) checkSettings(o *object) {
 	switch {
 	case err == nil:
 	case p.Real.Enforce, p.Real.Earlier:
-		p.Warnings = append(p.Warnings, plain.Line(fmt.Sprintf("%sagents would not start with %s, and its wrong "+
-			"settings are ignored: %v", placeOfSettings(o), settingsFile, err)))
+		p.warn(finding.InvalidSettings, o, "data", "%s: agents would not start with %s, and its wrong settings are "+
+			"ignored: %v", o.id(), settingsFile, err)
 	default:
 		p.refuse(o, "data", "%s: %v", settingsFile, err)
 	}
@@ -119,8 +118,4 @@ func (p *Plan) checkNodes(s *settings.Settings) error {
 func runsAgent(node *object) bool {
 	labels := node.Map("metadata", "labels")
 	return cmp.Or(labels.Text(corev1.LabelOSStable), "linux") == "linux" && labels.Text("type") != "virtual-kubelet"
-}
-
-func placeOfSettings(o *object) string {
-	return fmt.Sprintf("%s:%d: %s: ", o.from.File, o.from.Line("data"), o.id())
 }

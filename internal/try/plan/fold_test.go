@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"towtank/internal/try/facts"
 	"towtank/internal/try/plan"
 	"towtank/internal/try/reach"
 	"towtank/scenarios/lang"
@@ -154,7 +155,7 @@ func generate(seed uint64) string {
 
 // simulated is what came of a plan.
 type simulated struct {
-	verdicts    map[string]reach.Verdict
+	verdicts    map[string]facts.Verdict
 	pods, nodes int
 }
 
@@ -167,7 +168,7 @@ func simulate(t *testing.T, p *plan.Plan, err error) simulated {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := simulated{map[string]reach.Verdict{}, len(live.World().Kube.List(kube.KindPod)), len(live.World().Nodes())}
+	s := simulated{map[string]facts.Verdict{}, len(live.World().Kube.List(kube.KindPod)), len(live.World().Nodes())}
 	table, err := reach.Find(live, reach.Options{Plan: p})
 	if err != nil {
 		t.Fatal(err)
@@ -243,10 +244,10 @@ func TestFoldedNodesHaveRoomForTheirPods(t *testing.T) {
 	reached := 0
 	for cell, verdict := range s.verdicts {
 		if !strings.HasPrefix(cell, "StatefulSet ") || !strings.Contains(cell, "-> StatefulSet ") ||
-			verdict == reach.None {
+			verdict == facts.None {
 			continue
 		}
-		if reached++; verdict != reach.Reached {
+		if reached++; verdict != facts.Reached {
 			t.Fatalf("%s: found %s", cell, verdict)
 		}
 	}

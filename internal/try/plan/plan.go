@@ -19,6 +19,7 @@ import (
 	"towtank/internal/ground/plain"
 	"towtank/internal/ground/reader"
 	"towtank/internal/ground/spelling"
+	"towtank/internal/try/finding"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 )
@@ -33,9 +34,13 @@ const (
 type Plan struct {
 	// File builds the cluster, and lets it settle.
 	File *lang.File
-	// Left says what of the manifests is not in the cluster and what that means, Assumed what is in it and not in
-	// them, and Warnings what is doubtful in them.
-	Left, Assumed, Warnings []string
+	// Left says what of the manifests is not in the cluster and what that means, and Assumed what is in it and not in
+	// them.
+	Left, Assumed []string
+	// Findings say what is doubtful in them.
+	Findings []finding.Finding
+	// Ignored has the checks that the annotation IgnoreAnnotation of an object turns off.
+	Ignored map[string][]string
 
 	// Objects are those that something follows from, as far as it does.
 	Objects map[string]Fields
@@ -138,7 +143,7 @@ func FoldedOfReal(real Real, namespace string, files ...lang.Manifest) (*Plan, e
 func lay(real Real, foldAbove int, rollout bool, namespace string, files []lang.Manifest) (*Plan, error) {
 	p := &Plan{
 		rollout: rollout,
-		Real:    real, options: slices.Clone(real.Settings), Warnings: slices.Clone(real.Doubts),
+		Real:    real, options: slices.Clone(real.Settings), Ignored: map[string][]string{},
 		Objects: map[string]Fields{}, Workload: map[string]string{}, Undeclared: map[string]bool{},
 		Unknowable: map[string]string{}, NeverReady: map[string]string{}, Routes: map[string]Route{},
 		named: map[string]*object{}, sources: map[string]*object{}, left: map[string]int{},
@@ -148,6 +153,9 @@ func lay(real Real, foldAbove int, rollout bool, namespace string, files []lang.
 			Started: map[string]time.Time{}, HostAliases: map[string]map[string][]netip.Addr{},
 			ServedNames: map[string]string{}, Bound: map[string]bool{}, AsksOverTCP: map[string]bool{},
 		},
+	}
+	for _, text := range real.Doubts {
+		p.Findings = append(p.Findings, finding.Finding{Check: finding.BundleIncomplete, Text: text, Key: text})
 	}
 	var verbatim func() []byte
 	for _, stage := range []func(){
@@ -189,7 +197,6 @@ func (p *Plan) read(namespace string, files []lang.Manifest) {
 			continue
 		}
 		for i := range list {
-			p.Warnings = append(p.Warnings, list[i].Warnings...)
 			p.add(&list[i], namespace)
 		}
 	}
@@ -236,11 +243,30 @@ func (p *Plan) add(m *kube.Manifest, namespace string) {
 		p.replaces(o, before)
 		if before.Fields = nil; o.is(acting...) || o.template() != nil || o.is("Ingress") ||
 			o.group() == gatewayAPI || o.isAdmin() {
-			p.Warnings = append(p.Warnings, fmt.Sprintf("%s:%d: %s is in %s:%d, too: the last one counts", m.File,
-				m.Line(""), o.id(), before.from.File, before.from.Line("")))
+			p.warn(finding.DuplicateObject, o, "", "%s is in %s:%d, too: the last one counts", o.id(), before.from.File,
+				before.from.Line(""))
 		}
 	}
 	p.all, p.named[id] = append(p.all, o), o
+	for _, text := range m.Warnings {
+		p.warn(finding.DuplicateKey, o, "", "%s", text)
+	}
+	delete(p.Ignored, o.id())
+	if list := meta.Text("annotations", IgnoreAnnotation); list != "" {
+		p.Ignored[o.id()] = strings.Fields(strings.ReplaceAll(list, ",", " "))
+	}
+}
+
+// IgnoreAnnotation lists the checks that do not report an object, separated by commas.
+const IgnoreAnnotation = "towtank/ignore"
+
+// warn adds a finding about a field of an object, which may be nil.
+func (p *Plan) warn(check string, o *object, field, format string, a ...any) {
+	f := finding.Finding{Check: check, Field: field, Text: plain.Line(fmt.Sprintf(format, a...))}
+	if o != nil {
+		f.Object, f.File, f.Line = cmp.Or(p.Workload[o.id()], o.id()), o.from.File, o.from.Line(field)
+	}
+	p.Findings = append(p.Findings, f)
 }
 
 // replaces gives a manifest that is applied to a cluster what kubectl apply would leave of the object there. The agents

@@ -9,6 +9,7 @@ import (
 	"towtank/agent/config"
 	"towtank/internal/ground/plain"
 	"towtank/internal/plugin/settings"
+	"towtank/internal/try/finding"
 	"towtank/scenarios/lang"
 )
 
@@ -39,7 +40,10 @@ func (p *Plan) readSettings() {
 		before = p.options[i].Value
 	}
 	mode, where, doubts := p.chooseMode(found, before)
-	fact := strings.Join(doubts, "; ")
+	fact, about := strings.Join(doubts, "; "), ""
+	if where != nil {
+		about = where.id() + ": "
+	}
 	if mode != config.PolicyEnforce {
 		fact = fmt.Sprintf("networkPolicy is %s, so your agents block nothing", mode)
 	}
@@ -47,10 +51,15 @@ func (p *Plan) readSettings() {
 	case fact == "":
 	case p.Real.Enforce, p.Real.Preview, mode == config.PolicyEnforce:
 		mode = config.PolicyEnforce
-		p.Warnings = append(p.Warnings, where+fact+". The results show what enforcing would do")
+		check := finding.NotEnforced
+		if p.Real.Enforce {
+			check = finding.EnforcementAssumed
+		}
+		p.warn(check, where, "data", "%s. The results show what enforcing would do", about+fact)
 	default:
 		p.PoliciesIgnored, p.IgnoredByConfigMap = true, before == config.PolicyEnforce
-		p.Warnings = append(p.Warnings, where+fact+". To see what enforcing would do, use towtank try --enforce")
+		p.warn(finding.NotEnforced, where, "data", "%s. To see what enforcing would do, use towtank try --enforce",
+			about+fact)
 	}
 	if mode == config.PolicyEnforce && len(p.Real.Unread) > 0 { // no warning, because the output lists these nodes
 		unread := describeUnread(p.Real.Unread)
@@ -72,8 +81,8 @@ func (p *Plan) readSettings() {
 }
 
 // chooseMode returns enforce if any agent may enforce policies, and then doubts say why other agents may not. Otherwise
-// it returns the agents' mode, and where is the place of their ConfigMap. ofBundle is the mode of Real.Settings.
-func (p *Plan) chooseMode(found settingsSources, ofBundle string) (mode, where string, doubts []string) {
+// it returns the agents' mode, and where is their ConfigMap. ofBundle is the mode of Real.Settings.
+func (p *Plan) chooseMode(found settingsSources, ofBundle string) (mode string, where *object, doubts []string) {
 	const notEnforced = "networkPolicy is %s in %s, so policies block nothing on the nodes with that setting"
 	enforces := len(found.missing) > 0
 	if found.bundle || len(found.configMaps) == 0 {
@@ -87,7 +96,7 @@ func (p *Plan) chooseMode(found settingsSources, ofBundle string) (mode, where s
 		enforces = enforces || mode == config.PolicyEnforce
 	}
 	for _, o := range found.configMaps {
-		where, mode = placeOfSettings(o), p.applySettings(o)
+		where, mode = o, p.applySettings(o)
 		if mode != config.PolicyEnforce {
 			doubts = append(doubts, plain.Line(fmt.Sprintf(notEnforced, mode, o.id())))
 		}
@@ -101,7 +110,7 @@ func (p *Plan) chooseMode(found settingsSources, ofBundle string) (mode, where s
 			"not enforce policies", strings.Join(found.missing, " and "))))
 	}
 	slices.Sort(doubts) // two versions are compared by this text
-	return config.PolicyEnforce, "", doubts
+	return config.PolicyEnforce, nil, doubts
 }
 
 // settingsSources says where the agents of the input get their settings. During a rollout there may be several sources.
@@ -143,8 +152,9 @@ func (p *Plan) findSettings() (found settingsSources) {
 	}
 	for _, o := range usual {
 		if !slices.Contains(found.configMaps, o) {
-			p.Warnings = append(p.Warnings, plain.Line(fmt.Sprintf("%sno agent mounts %s, so its settings are not "+
-				"used. Check its name and namespace", p.Where(o.id(), ""), o.id())))
+			p.warn(finding.UnusedSettings, o, "",
+				"no agent mounts %s, so its settings are not used. Check its name and "+
+					"namespace", o.id())
 		}
 	}
 	slices.SortStableFunc(found.configMaps, func(a, b *object) int { return enforcingLast(a) - enforcingLast(b) })

@@ -15,6 +15,7 @@ import (
 	"towtank/agent/serviceip"
 	"towtank/internal/ground/plain"
 	"towtank/internal/ground/spelling"
+	"towtank/internal/try/finding"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 )
@@ -220,6 +221,9 @@ func (p *Plan) leave(o *object) {
 		what = stagedPolicy
 	}
 	p.left[plain.Line(what)]++
+	if how := renderers[o.kind+" "+o.group()]; how != "" {
+		p.warn(finding.InputNotRead, o, "", "%s only refers to manifests, which are not tested: %s", o.id(), how)
+	}
 	p.findBackends(o)
 	p.findForeign(o)
 }

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"towtank/internal/try/finding"
 	"towtank/sim/kube"
 )
 
@@ -89,8 +90,8 @@ func (p *Plan) takeWorkload(o *object, dumped bool) {
 	given := o.id()
 	if name := o.Text("spec", "serviceName"); o.is(kube.KindStatefulSet) && name != "" && !o.live &&
 		p.named["Service "+o.namespace+"/"+name] == nil {
-		p.Warnings = append(p.Warnings, fmt.Sprintf("%s:%d: %s: spec.serviceName is %q, and the input has no such "+
-			"Service: its Pods have no DNS names", o.from.File, o.from.Line("spec.serviceName"), given, name))
+		p.warn(finding.NoGoverningService, o, "spec.serviceName", "%s: spec.serviceName is %q, and the input has no "+
+			"such Service: its Pods have no DNS names", given, name)
 	}
 	if !o.is(native...) {
 		template, replicas := o.template(), o.replicas()
@@ -243,8 +244,7 @@ func (p *Plan) checkReadiness(o *object, container Fields) {
 		}
 		p.NeverReady[o.id()] = fmt.Sprintf("readinessProbe.%s.port is %q, and container %q has no port of that name",
 			how, name, container.Text("name"))
-		p.Warnings = append(p.Warnings, fmt.Sprintf("%s:%d: %s: %s", o.from.File, o.from.Line(""), o.id(),
-			p.NeverReady[o.id()]))
+		p.warn(finding.UnknownProbePort, o, "", "%s: %s", o.id(), p.NeverReady[o.id()])
 	}
 }
 

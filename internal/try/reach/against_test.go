@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/internal/netpol"
+	"towtank/internal/try/gate"
 	"towtank/internal/try/reach"
 	"towtank/sim/kube"
 )
@@ -196,7 +197,7 @@ func judge(k *kube.Cluster) map[connection]bool {
 }
 
 // tells reports whether a change, for one of its clients, is about a connection.
-func tells(change reach.Change, from string, c connection) bool {
+func tells(change gate.Change, from string, c connection) bool {
 	within := func(network string) bool {
 		p, err := netip.ParsePrefix(network)
 		return err == nil && p.Contains(c.outside)
@@ -231,7 +232,7 @@ func TestAgainstAgreesWithTheReferenceModel(t *testing.T) {
 		for _, side := range []map[connection]bool{was, is} {
 			for c := range maps.Keys(side) {
 				if clients[c.from], targets[c.to] = true, true; was[c] != is[c] && stays[c.from] {
-					what := map[bool]string{true: reach.Lost, false: reach.Gained}[was[c]]
+					what := map[bool]string{true: gate.Lost, false: gate.Gained}[was[c]]
 					want[what] = append(want[what], c)
 				}
 			}
@@ -244,7 +245,7 @@ func TestAgainstAgreesWithTheReferenceModel(t *testing.T) {
 				if c.from == "" && !namedFor(c, was, is) {
 					continue
 				}
-				if !slices.ContainsFunc(changes.Changes, func(change reach.Change) bool {
+				if !slices.ContainsFunc(changes.Changes, func(change gate.Change) bool {
 					return change.What == what &&
 						slices.ContainsFunc(change.From, func(from string) bool { return tells(change, from, c) })
 				}) {
@@ -255,7 +256,7 @@ func TestAgainstAgreesWithTheReferenceModel(t *testing.T) {
 		for _, change := range changes.Changes {
 			for _, from := range change.From {
 				_, err := netip.ParsePrefix(from)
-				if !targets[change.To] || !clients[from] && err != nil || change.What == reach.Unsure &&
+				if !targets[change.To] || !clients[from] && err != nil || change.What == gate.Unsure &&
 					undeclared(change) {
 					continue
 				}
@@ -264,7 +265,7 @@ func TestAgainstAgreesWithTheReferenceModel(t *testing.T) {
 				}
 			}
 		}
-		if len(want[reach.Lost]) == 0 {
+		if len(want[gate.Lost]) == 0 {
 			seen["no loss"]++
 		}
 		if len(wrong) > 0 {
@@ -289,7 +290,7 @@ func namedFor(c connection, was, is map[connection]bool) bool {
 	return was[c] != was[other] || is[c] != is[other]
 }
 
-func undeclared(change reach.Change) bool {
+func undeclared(change gate.Change) bool {
 	return slices.ContainsFunc(change.Reasons, func(why string) bool { return strings.Contains(why, "do not declare") })
 }
 
@@ -305,8 +306,8 @@ func TestWrittenExpectationsHold(t *testing.T) {
 			t.Fatalf("seed %d: %s\n%s\n%s", seed, strings.Join(table.Unmet, "\n"), file, before)
 		}
 		_, changes := against(t, before, after, "")
-		if slices.ContainsFunc(changes.Changes, func(c reach.Change) bool {
-			return c.What == reach.Lost && strings.HasPrefix(c.From[0], "Deployment ") &&
+		if slices.ContainsFunc(changes.Changes, func(c gate.Change) bool {
+			return c.What == gate.Lost && strings.HasPrefix(c.From[0], "Deployment ") &&
 				!strings.Contains(c.To, "assumed")
 		}) {
 			if caught++; expecting(t, after, file).OK {

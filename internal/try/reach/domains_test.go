@@ -8,7 +8,9 @@ import (
 	"testing"
 
 	"towtank/internal/plugin/seen"
+	"towtank/internal/try/gate"
 	"towtank/internal/try/reach"
+	"towtank/internal/try/replay"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 )
@@ -153,13 +155,13 @@ func TestReplayByName(t *testing.T) {
 	var uses []seen.Count
 	want := map[string]string{}
 	for _, c := range [][4]string{
-		{"web", "api.example.com", "52.1.1.1", reach.Kept},
-		{"web", "b.example.com", "52.1.1.1", reach.Lost},
-		{"web", "", "52.1.1.1", reach.Lost},
-		{"web", "img.cdn.example", "52.1.1.1", reach.Kept},
-		{"mute", "api.example.com", "52.1.1.1", reach.Lost},
-		{"picky", "api.example.com", "60.1.1.1", reach.Lost},
-		{"picky", "img.cdn.example", "52.1.1.1", reach.Kept},
+		{"web", "api.example.com", "52.1.1.1", replay.Kept},
+		{"web", "b.example.com", "52.1.1.1", gate.Lost},
+		{"web", "", "52.1.1.1", gate.Lost},
+		{"web", "img.cdn.example", "52.1.1.1", replay.Kept},
+		{"mute", "api.example.com", "52.1.1.1", gate.Lost},
+		{"picky", "api.example.com", "60.1.1.1", gate.Lost},
+		{"picky", "img.cdn.example", "52.1.1.1", replay.Kept},
 	} {
 		uses = append(uses, usedByName(c[0], c[1], c[2], 443))
 		want[fmt.Sprintf("default/%s %s:443", c[0], cmp.Or(c[1], c[2]))] = c[3]
@@ -170,7 +172,7 @@ func TestReplayByName(t *testing.T) {
 	for _, u := range result.Connections {
 		got[u.From+" "+u.To] = u.What
 	}
-	want["default/mute dns"] = reach.Lost
+	want["default/mute dns"] = gate.Lost
 	if !maps.Equal(got, want) {
 		t.Errorf("got %v\nwant %v\n%s", got, want, result)
 	}

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"testing"
 
+	"towtank/internal/try/expect"
+	"towtank/internal/try/format"
 	"towtank/internal/try/plan"
 	"towtank/internal/try/reach"
 	"towtank/scenarios"
@@ -44,7 +46,7 @@ const toDNS = "{to: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.n
 	"ports: [{port: 53, protocol: UDP}, {port: 53}]}"
 
 // against compares two inputs, with a file of expectations unless that is "".
-func against(t testing.TB, before, after, expect string) (*reach.Table, *reach.Changes) {
+func against(t testing.TB, before, after, expect string) (*format.Table, *format.Changes) {
 	t.Helper()
 	earlier, was := build(t, before, 1)
 	p, is := build(t, after, 2)
@@ -55,19 +57,19 @@ func against(t testing.TB, before, after, expect string) (*reach.Table, *reach.C
 	return table, changes
 }
 
-func expectations(t testing.TB, text string) *reach.Expectations {
+func expectations(t testing.TB, text string) *expect.Expectations {
 	t.Helper()
 	if text == "" {
 		return nil
 	}
-	expect, err := reach.ParseExpectations("needs.txt", []byte(text))
+	x, err := expect.Parse("needs.txt", []byte(text))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return expect
+	return x
 }
 
-func expecting(t testing.TB, manifests, expect string) *reach.Table {
+func expecting(t testing.TB, manifests, expect string) *format.Table {
 	t.Helper()
 	p, live := build(t, manifests, 1)
 	table, err := reach.Find(live, reach.Options{Plan: p, Expect: expectations(t, expect)})
@@ -90,7 +92,7 @@ func build(t testing.TB, manifests string, seed uint64) (*plan.Plan, *scenarios.
 	return p, live
 }
 
-func try(t testing.TB, manifests string, seed uint64) *reach.Table {
+func try(t testing.TB, manifests string, seed uint64) *format.Table {
 	t.Helper()
 	p, live := build(t, manifests, seed)
 	table, err := reach.Find(live, reach.Options{Plan: p})

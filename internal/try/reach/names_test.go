@@ -9,9 +9,15 @@ import (
 	"testing"
 
 	"towtank/internal/plugin/seen"
+	"towtank/internal/try/checks"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/format"
+	"towtank/internal/try/gate"
+	"towtank/internal/try/paths"
 	"towtank/internal/try/plan"
 	"towtank/internal/try/reach"
 	"towtank/internal/try/recording"
+	"towtank/internal/try/replay"
 	"towtank/scenarios/lang"
 )
 
@@ -32,7 +38,7 @@ func limited(name, more string, rules ...string) string {
 // verdictOf is a line of expectations, and a pattern for why it is not met. That is "" if it is met.
 type verdictOf struct{ line, unmet string }
 
-func checkLines(t *testing.T, input string, lines ...verdictOf) *reach.Table {
+func checkLines(t *testing.T, input string, lines ...verdictOf) *format.Table {
 	t.Helper()
 	file := ""
 	for _, l := range lines {
@@ -89,7 +95,7 @@ func usedByName(client, name, address string, port uint16) seen.Count {
 	return used(seenPod(client), server, port, "")
 }
 
-func replayed(t *testing.T, input, expect string, uses ...seen.Count) *reach.Replayed {
+func replayed(t *testing.T, input, expect string, uses ...seen.Count) *replay.Replayed {
 	t.Helper()
 	file := seen.File{Nodes: []seen.Node{{Name: "n1", Seconds: 90}}, Connections: uses}
 	rec, err := recording.Read(recording.File{Name: "seen.json", Data: file.Encode()})
@@ -97,7 +103,8 @@ func replayed(t *testing.T, input, expect string, uses ...seen.Count) *reach.Rep
 		t.Fatal(err)
 	}
 	p, live := build(t, input, 1)
-	result, err := reach.Replay(live, reach.Options{Plan: p, Expect: expectations(t, expect)}, rec, false)
+	result, err := replay.Replay(live, paths.Options{Plan: p, Expect: expectations(t, expect)}, rec, false,
+		checks.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -115,7 +122,7 @@ func TestRecordedAddressesOfNames(t *testing.T) {
 // A verdict about a name that is not in doubt is also that of the switches at any public address of the name. One that
 // is in doubt differs between addresses. Odd seeds have only IPv6.
 func TestDrawnNames(t *testing.T) {
-	found := map[reach.Verdict]bool{}
+	found := map[facts.Verdict]bool{}
 	for seed := range max(*seeds/2, 2) {
 		r := rand.New(rand.NewPCG(seed, 46))
 		one := func(of ...string) string { return of[r.IntN(len(of))] }
@@ -142,11 +149,11 @@ func TestDrawnNames(t *testing.T) {
 				uses = append(uses, usedByName(fmt.Sprint("app", i), name, a, 443))
 			}
 		}
-		real := map[string]reach.Verdict{}
+		real := map[string]facts.Verdict{}
 		for _, u := range replayed(t, input, "", uses...).Connections {
-			verdict := map[string]reach.Verdict{reach.Kept: reach.Reached, reach.Lost: reach.Blocked}[u.What]
+			verdict := map[string]facts.Verdict{replay.Kept: facts.Reached, gate.Lost: facts.Blocked}[u.What]
 			if real[u.From] != "" && verdict != "" {
-				verdict = reach.Unknown
+				verdict = facts.Unknown
 			}
 			real[u.From] = verdict
 		}
@@ -381,7 +388,7 @@ func TestRecordedNamesMatterOnlyIfUsed(t *testing.T) {
 		acceptNames("a.example.com"): {`-> b.example.com:443 at 52.1.1.1, used`, `1 kept, 1 lost`},
 	} {
 		p, live := build(t, limited("web", "", onNetwork("Accept", "52.1.1.2/32", 0), rule), 1)
-		result, err := reach.Replay(live, reach.Options{Plan: p}, rec, false)
+		result, err := replay.Replay(live, paths.Options{Plan: p}, rec, false, checks.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -456,7 +463,7 @@ func TestResolverWithoutUpstream(t *testing.T) {
 			matches(t, strings.Join(table.Warnings, "\n"), []string{cmp.Or(c.unmet, "!"+cutOff)})
 
 			p, live := build(t, clients+c.policy, 1)
-			lookup, err := reach.LookUp(live, p, "default/web-0", "api.example.com", netip.Addr{}, false)
+			lookup, err := paths.LookUp(live, p, "default/web-0", "api.example.com", netip.Addr{}, false)
 			if err != nil || lookup.Server == "" {
 				t.Fatalf("got %+v, %v", lookup, err)
 			}
@@ -485,7 +492,7 @@ func TestDNSAdmitsOnlyUDP(t *testing.T) {
 		verdictOf{"allow default/vc -> api.example.com:443", "use-vc"})
 
 	p, live := build(t, input, 1)
-	lookup, err := reach.LookUp(live, p, "default/vc-0", "api.example.com", netip.Addr{}, false)
+	lookup, err := paths.LookUp(live, p, "default/vc-0", "api.example.com", netip.Addr{}, false)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,7 +17,8 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"towtank/internal/ground/reader"
-	"towtank/internal/try/reach"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/format"
 	"towtank/sim"
 	"towtank/sim/kube"
 )
@@ -112,14 +113,14 @@ func TestDrawnManifests(t *testing.T) {
 
 // verdicts has all cells of a table, without the numbers of reasons. It leaves out those that rest on the placement of
 // Pods in the table of the manifests.
-func verdicts(table, ofManifests *reach.Table) string {
+func verdicts(table, ofManifests *format.Table) string {
 	var b strings.Builder
 	for i, r := range table.Rows {
 		b.WriteString("\n" + r.To)
-		cells := []reach.Cell{r.Outside}
+		cells := []format.Cell{r.Outside}
 		for _, c := range table.Clients {
 			if other := ofManifests.Rows[min(i,
-				len(ofManifests.Rows)-1)].From(c.Name); other.Verdict != reach.Unknown ||
+				len(ofManifests.Rows)-1)].From(c.Name); other.Verdict != facts.Unknown ||
 				!strings.Contains(ofManifests.Reasons[other.Reasons[0]-1], "internalTrafficPolicy: Local") {
 				cells = append(cells, r.From(c.Name))
 			}
@@ -157,7 +158,7 @@ func dump(t *testing.T, k *kube.Cluster) string {
 
 // contradictions dials every target from every Pod, and every node port from outside, as clients do: the switches
 // choose the endpoints by their hashes, so each is dialled until all must have had their turn.
-func contradictions(t *testing.T, table *reach.Table, w *sim.World) (out []string) {
+func contradictions(t *testing.T, table *format.Table, w *sim.World) (out []string) {
 	var pods []*corev1.Pod
 	for _, o := range w.Kube.List(kube.KindPod) {
 		pods = append(pods, o.(*corev1.Pod))
@@ -179,8 +180,8 @@ func contradictions(t *testing.T, table *reach.Table, w *sim.World) (out []strin
 		}
 		return all
 	}
-	compare := func(from string, r reach.Row, c reach.Cell, all bool) {
-		if all != (c.Verdict != reach.Unreached) || c.Verdict == reach.Unknown {
+	compare := func(from string, r format.Row, c format.Cell, all bool) {
+		if all != (c.Verdict != facts.Unreached) || c.Verdict == facts.Unknown {
 			out = append(out, fmt.Sprintf("%s -> %s: found %s; all answered: %t", from, r.To, c.Text, all))
 		}
 	}

@@ -6,8 +6,10 @@ import (
 	"testing"
 
 	"towtank/internal/plugin/seen"
-	"towtank/internal/try/reach"
+	"towtank/internal/try/checks"
+	"towtank/internal/try/paths"
 	"towtank/internal/try/recording"
+	"towtank/internal/try/replay"
 )
 
 func seenPod(name string) seen.End {
@@ -149,7 +151,8 @@ func TestReplay(t *testing.T) {
 				t.Fatal(err)
 			}
 			p, live := build(t, c.manifests, 1)
-			result, err := reach.Replay(live, reach.Options{Plan: p, Expect: expectations(t, c.expect)}, rec, false)
+			result, err := replay.Replay(live, paths.Options{Plan: p, Expect: expectations(t, c.expect)}, rec, false,
+				checks.Options{})
 			text, ok := "", false
 			if err != nil {
 				text = err.Error()

@@ -4,10 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
+	"towtank/internal/try/paths"
 	"towtank/internal/try/plan"
 	"towtank/scenarios"
+	"towtank/scenarios/lang"
 	"towtank/sim"
 )
 
@@ -52,3 +55,37 @@ func (f *failures) Step(s scenarios.Step) {
 func (*failures) Invariant(scenarios.Invariant) {}
 
 func (*failures) End(scenarios.End) {}
+
+// Imitate ends the scenario of a plan with the commands that make the simulated switches differ as the real ones do.
+// No time passes after them, so no agent repairs anything.
+func Imitate(p *plan.Plan) error {
+	if !slices.ContainsFunc(p.Real.Differences, func(d plan.Difference) bool { return d.Command() != "" }) {
+		return nil
+	}
+	live, err := Build(p, 1)
+	if err != nil {
+		return err
+	}
+	add := func(l lang.Line) {
+		l.Number = len(p.File.Lines) + 1
+		p.File.Lines = append(p.File.Lines, l)
+	}
+	add(lang.Line{Comment: "# Where the real switches differ from what their agents should have written."})
+	made := 0
+	for i := range p.Real.Differences {
+		d := &p.Real.Differences[i]
+		n := live.World().Node(d.Node)
+		if made == maxSimulated || n == nil || d.Command() == "" {
+			continue
+		}
+		// The model may refuse it, such as a flow that names a meter of somebody else.
+		if _, err := live.World().Exec(n, d.Command()); err == nil {
+			add(lang.Line{Step: lang.Host{Node: paths.Ref(n), Text: d.Command()}})
+			d.Simulated, made = true, made+1
+		}
+	}
+	return nil
+}
+
+// maxSimulated is how many differences of real nodes are made in the tank.
+const maxSimulated = 200

@@ -47,8 +47,8 @@ var (
 	onNode = deployment("agent", 1, "hostNetwork: true,", "")
 )
 
-// paths is an Ingress that leads to port 80 of some Services.
-func paths(services ...string) string {
+// routeTo is an Ingress that leads to port 80 of some Services.
+func routeTo(services ...string) string {
 	for i, name := range services {
 		services[i] = "{backend: {service: {name: " + name + ", port: {number: 80}}}}"
 	}
@@ -297,11 +297,11 @@ func TestChangesAreTheDifferenceOfFacts(t *testing.T) {
 			vault + peers + policy("vault", from("{podSelector: "+named("raft-0")+"}")), false,
 			[]string{`^LOST +StatefulSet default/raft -> Service default/vault`}},
 		{"a second backend of an Ingress breaks",
-			served("site", "") + served("shop", "") + paths("gone", "site", "shop"),
-			served("site", "") + served("shop", "") + paths("gone", "site", "shpo"), false,
+			served("site", "") + served("shop", "") + routeTo("gone", "site", "shop"),
+			served("site", "") + served("shop", "") + routeTo("gone", "site", "shpo"), false,
 			[]string{`^LOST +ext -> Ingress`}},
-		{"an Ingress moves to a Service without Pods", served("site", "") + paths("site"),
-			served("site", "") + service("next", "nobody", "", "{port: 80}") + paths("next"), false,
+		{"an Ingress moves to a Service without Pods", served("site", "") + routeTo("site"),
+			served("site", "") + service("next", "nobody", "", "{port: 80}") + routeTo("next"), false,
 			[]string{`^LOST +ext -> Ingress default/paths: was ✓, is ✗`}},
 		{"a webhook gets a wrong port", served("hook", "") + webhook,
 			served("hook", "") + strings.Replace(webhook, "80", "443", 1),

@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"towtank/internal/try/finding"
 	"towtank/sim/kube"
 )
 
@@ -50,9 +51,10 @@ const safeStop = 5 * time.Second
 func (r *run) warnOfShortStops(w *workload, template *corev1.PodTemplateSpec) {
 	for _, s := range kube.StopsOf(&corev1.Pod{ObjectMeta: template.ObjectMeta, Spec: template.Spec}) {
 		if s.After > 0 && s.After < safeStop {
-			r.report.Warnings = append(r.report.Warnings, fmt.Sprintf(
-				"%s: container %s stops %s after its Pod is deleted. A real cluster can need %s to stop using the Pod.",
-				r.given(w), s.Container.Name, s.After, safeStop))
+			text := fmt.Sprintf("%s: container %s stops %s after its Pod is deleted. A real cluster can need %s "+
+				"to stop using the Pod.", r.given(w), s.Container.Name, s.After, safeStop)
+			r.warnings = append(r.warnings,
+				finding.Finding{Check: finding.ShortStop, Object: r.given(w), Key: s.Container.Name, Text: text})
 		}
 	}
 }

@@ -6,6 +6,9 @@ import (
 	"strings"
 
 	"towtank/internal/ground/plain"
+	"towtank/internal/try/checks"
+	"towtank/internal/try/finding"
+	"towtank/internal/try/format"
 )
 
 // Kind is what goes wrong.
@@ -60,6 +63,8 @@ type Report struct {
 	Warnings    []string  `json:"warnings,omitempty"`
 	Assumed     []string  `json:"assumed,omitempty"`
 	Left        []string  `json:"left,omitempty"`
+	// Checks has the Findings and the Warnings as all modes of towtank try report them.
+	Checks []finding.Finding `json:"checks,omitempty"`
 }
 
 // add keeps one finding for each cause.
@@ -71,10 +76,37 @@ func (r *Report) add(f Finding) {
 	}
 }
 
-func (r *Report) finish() {
-	r.OK = len(r.Findings) == 0
+// checkOf has the check of each kind.
+var checkOf = map[Kind]string{LosesConnections: finding.RolloutLoses, LosesEndpoints: finding.RolloutEmpties,
+	Stuck: finding.RolloutStuck, NotTested: finding.RolloutNotTested}
+
+func (r *Report) finish(in checks.Input, with checks.Options) {
 	r.Findings, r.Restarted = append([]Finding{}, r.Findings...), append([]string{}, r.Restarted...)
 	slices.SortStableFunc(r.Findings, func(a, b Finding) int { return strings.Compare(a.Service, b.Service) })
+	for _, f := range r.Findings {
+		in.Found = append(in.Found, finding.Finding{Check: checkOf[f.Kind], Object: f.Object, Field: f.Field,
+			Others: []string{"Service " + f.Service}, File: f.File, Line: f.Line,
+			Text: plain.Line(fmt.Sprintf("Service %s: %s: %s: %s.", f.Service, f.headline(), f.Object, f.Reason))})
+	}
+	r.Checks = checks.Run(in, checks.Input{}, with)
+	r.OK, r.Warnings = with.Passes(r.Checks), r.Notes().Warnings
+}
+
+// Notes returns the findings of all checks, with what is assumed and left out.
+func (r *Report) Notes() format.Notes {
+	n := format.NewNotes(r.Checks)
+	n.Assumed, n.Left = r.Assumed, r.Left
+	return n
+}
+
+// Summary counts the Services that pass.
+func (r *Report) Summary() string {
+	failed := map[string]bool{}
+	for _, f := range r.Findings {
+		failed[f.Service] = true
+	}
+	return fmt.Sprintf("%d of %d Services pass. Workloads restarted: %d. Nodes drained: %d. Connections made: %d.",
+		len(r.Services)-len(failed), len(r.Services), len(r.Restarted), len(r.Drained), r.Connections)
 }
 
 // headline says what happens, without the Service.
@@ -96,21 +128,19 @@ func (f Finding) headline() string {
 func (r *Report) String() string {
 	var b strings.Builder
 	line := func(format string, a ...any) { b.WriteString(plain.Line(fmt.Sprintf(format, a...)) + "\n") }
-	failed := 0
 	for _, svc := range r.Services {
 		findings := slices.DeleteFunc(slices.Clone(r.Findings), func(f Finding) bool { return f.Service != svc })
 		if len(findings) == 0 {
 			line("✓ Service %s", svc)
 			continue
 		}
-		failed++
 		line("✗ Service %s", svc)
 		for _, f := range findings {
 			place := f.Object
 			if f.File != "" {
 				place = fmt.Sprintf("%s:%d: %s", f.File, f.Line, place)
 			}
-			line("    %s", f.headline())
+			line("    %s [%s]", f.headline(), checkOf[f.Kind])
 			line("      %s", strings.TrimSuffix(place+": "+f.Field, ": "))
 			line("      %s.", strings.ToUpper(f.Reason[:1])+f.Reason[1:])
 		}
@@ -134,7 +164,6 @@ func (r *Report) String() string {
 	for _, text := range r.Left {
 		line("Left out: %s.", text)
 	}
-	line("%d of %d Services pass. Workloads restarted: %d. Nodes drained: %d. Connections made: %d.",
-		len(r.Services)-failed, len(r.Services), len(r.Restarted), len(r.Drained), r.Connections)
+	line("%s", r.Summary())
 	return b.String()
 }

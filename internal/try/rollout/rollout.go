@@ -16,6 +16,8 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"towtank/internal/try/checks"
+	"towtank/internal/try/finding"
 	"towtank/internal/try/plan"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/reason"
@@ -50,12 +52,13 @@ type run struct {
 	workloads []*workload
 	budgets   []budget
 	report    *Report
+	warnings  []finding.Finding
 }
 
 // Run tries the rollouts in the cluster of a plan from plan.ForRollout. If namespace is set, it tests only the Services
 // there. The cluster is of no use afterwards.
-func Run(w *sim.World, p *plan.Plan, namespace string) (*Report, error) {
-	r := &run{world: w, plan: p, report: &Report{Warnings: p.Warnings, Assumed: p.Assumed, Left: p.Left}}
+func Run(w *sim.World, p *plan.Plan, namespace string, with checks.Options) (*Report, error) {
+	r := &run{world: w, plan: p, report: &Report{Assumed: p.Assumed, Left: p.Left}}
 	if err := r.readBudgets(); err != nil {
 		return nil, err
 	}
@@ -72,7 +75,7 @@ func Run(w *sim.World, p *plan.Plan, namespace string) (*Report, error) {
 	if err := r.drainAll(); err != nil {
 		return nil, err
 	}
-	r.report.finish()
+	r.report.finish(checks.Input{Plan: p, Found: r.warnings}, with)
 	return r.report, nil
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"towtank/internal/try/checks"
 	"towtank/internal/try/plan"
 	"towtank/internal/try/reach"
 	"towtank/internal/try/rollout"
@@ -71,7 +72,7 @@ func TestFindings(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				report, err := rollout.Run(live.World(), p, "")
+				report, err := rollout.Run(live.World(), p, "", checks.Options{})
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -8,7 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"towtank/internal/try/reach"
+	"towtank/internal/try/replay"
 )
 
 const (
@@ -20,9 +20,9 @@ const (
 
 // formatDomains writes a ClusterNetworkPolicy for each workload that needs domain names. A NetworkPolicy has no such
 // peer, and only an Accept of the Admin tier wins over the namespace's default deny.
-func formatDomains(needs *reach.Needs, s *selectors) (out []byte) {
-	var subjects []*reach.Workload
-	of := map[*reach.Workload][]reach.Need{}
+func formatDomains(needs *replay.Needs, s *selectors) (out []byte) {
+	var subjects []*replay.Workload
+	of := map[*replay.Workload][]replay.Need{}
 	for _, need := range needs.List {
 		if w := need.From.Workload; need.To.Domain != "" {
 			if of[w] == nil {
@@ -31,7 +31,7 @@ func formatDomains(needs *reach.Needs, s *selectors) (out []byte) {
 			of[w] = append(of[w], need)
 		}
 	}
-	slices.SortStableFunc(subjects, func(a, b *reach.Workload) int { return cmp.Compare(a.String(), b.String()) })
+	slices.SortStableFunc(subjects, func(a, b *replay.Workload) int { return cmp.Compare(a.String(), b.String()) })
 	line := func(format string, a ...any) { out = append(fmt.Appendf(out, format, a...), '\n') }
 	taken := map[string]bool{}
 	for _, w := range subjects {
@@ -56,16 +56,16 @@ func formatDomains(needs *reach.Needs, s *selectors) (out []byte) {
 }
 
 // domainRules returns a rule for each port, with the names that are needed on it.
-func domainRules(needs []reach.Need) (out []string) {
-	var ports []reach.Port
-	names := map[reach.Port][]string{}
+func domainRules(needs []replay.Need) (out []string) {
+	var ports []replay.Port
+	names := map[replay.Port][]string{}
 	for _, need := range needs {
 		if names[need.Port] == nil {
 			ports = append(ports, need.Port)
 		}
 		names[need.Port] = append(names[need.Port], need.To.Domain)
 	}
-	slices.SortFunc(ports, func(a, b reach.Port) int {
+	slices.SortFunc(ports, func(a, b replay.Port) int {
 		return cmp.Or(cmp.Compare(a.First, b.First), cmp.Compare(a.Last, b.Last), cmp.Compare(a.Protocol, b.Protocol))
 	})
 	for _, p := range ports {
@@ -84,7 +84,7 @@ func domainRules(needs []reach.Need) (out []string) {
 	return out
 }
 
-func clusterPort(p reach.Port) string {
+func clusterPort(p replay.Port) string {
 	at := fmt.Sprint("number: ", p.First)
 	if p.Last > p.First {
 		at = fmt.Sprintf("range: {start: %d, end: %d}", p.First, p.Last)

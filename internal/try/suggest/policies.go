@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/try/reach"
+	"towtank/internal/try/replay"
 )
 
 // policy is a NetworkPolicy that isolates its Pods in both directions.
@@ -19,8 +19,8 @@ type policy struct {
 // rule allows each of its peers on each of its ports. Without peers it allows anyone, and without ports all ports.
 type rule struct {
 	pods     []selector
-	networks []reach.Peer
-	ports    []reach.Port
+	networks []replay.Peer
+	ports    []replay.Port
 }
 
 // String is the same for rules that allow the same connections.
@@ -28,8 +28,8 @@ func (r rule) String() string { return strings.Join(r.yaml("", "peers"), " ") }
 
 // entry is one peer on one port.
 type entry struct {
-	peer reach.Peer
-	port reach.Port
+	peer replay.Peer
+	port replay.Port
 }
 
 const (
@@ -40,12 +40,12 @@ const (
 const namePrefix = "towtank-"
 
 // policiesFor returns for each namespace a policy that selects all its Pods, and one for each workload that needs more.
-func policiesFor(needs *reach.Needs, s *selectors) (out []policy) {
+func policiesFor(needs *replay.Needs, s *selectors) (out []policy) {
 	for _, namespace := range needs.Namespaces {
 		var common []entry
-		var subjects []*reach.Workload
-		own := map[*reach.Workload]*[2][]entry{}
-		note := func(w *reach.Workload, direction int, e entry) {
+		var subjects []*replay.Workload
+		own := map[*replay.Workload]*[2][]entry{}
+		note := func(w *replay.Workload, direction int, e entry) {
 			if w == nil || w.Namespace != namespace {
 				return
 			}
@@ -66,20 +66,20 @@ func policiesFor(needs *reach.Needs, s *selectors) (out []policy) {
 		}
 		base := policy{name: namePrefix + "default-deny", subject: selector{namespace: namespace}}
 		base.rules[egress] = s.rules(common, nil)
-		rules := map[*reach.Workload][2][]rule{}
+		rules := map[*replay.Workload][2][]rule{}
 		for _, w := range subjects {
 			rules[w] = [2][]rule{s.rules(own[w][ingress], nil), s.rules(own[w][egress], common)}
 		}
-		slices.SortStableFunc(subjects, func(a, b *reach.Workload) int { return cmp.Compare(a.Name, b.Name) })
+		slices.SortStableFunc(subjects, func(a, b *replay.Workload) int { return cmp.Compare(a.Name, b.Name) })
 		out = append(out, s.policies(base, subjects, rules)...)
 	}
 	return out
 }
 
 // policies returns those of a namespace. Workloads with the same rules and the same identifying labels share one.
-func (s *selectors) policies(base policy, subjects []*reach.Workload, rules map[*reach.Workload][2][]rule) []policy {
+func (s *selectors) policies(base policy, subjects []*replay.Workload, rules map[*replay.Workload][2][]rule) []policy {
 	out := []policy{base}
-	alike := map[string][]*reach.Workload{}
+	alike := map[string][]*replay.Workload{}
 	for _, w := range subjects {
 		key := fmt.Sprint(rules[w])
 		alike[key] = append(alike[key], w)
@@ -130,9 +130,9 @@ func (s *selectors) rules(entries, given []entry) (out []rule) {
 			cmp.Compare(a.port.Protocol, b.port.Protocol), a.peer.Network.Addr().Compare(b.peer.Network.Addr()),
 			cmp.Compare(a.peer.String(), b.peer.String()))
 	})
-	id := func(p reach.Peer) string { return fmt.Sprintf("%p %s %v", p.Workload, p, p.Except) }
-	var peers []reach.Peer
-	portsOf := map[string][]reach.Port{}
+	id := func(p replay.Peer) string { return fmt.Sprintf("%p %s %v", p.Workload, p, p.Except) }
+	var peers []replay.Peer
+	portsOf := map[string][]replay.Port{}
 	for _, e := range kept {
 		if portsOf[id(e.peer)] == nil {
 			peers = append(peers, e.peer)
@@ -140,7 +140,7 @@ func (s *selectors) rules(entries, given []entry) (out []rule) {
 		portsOf[id(e.peer)] = append(portsOf[id(e.peer)], e.port)
 	}
 	for len(peers) > 0 {
-		var together, rest []reach.Peer
+		var together, rest []replay.Peer
 		ports := portsOf[id(peers[0])]
 		for _, p := range peers {
 			if slices.Equal(portsOf[id(p)], ports) {
@@ -155,11 +155,11 @@ func (s *selectors) rules(entries, given []entry) (out []rule) {
 }
 
 // rule returns the rule for some peers. Anyone is never among others, because it would cover them.
-func (s *selectors) rule(peers []reach.Peer, ports []reach.Port) (out rule) {
+func (s *selectors) rule(peers []replay.Peer, ports []replay.Port) (out rule) {
 	if ports[0].Protocol != "" {
 		out.ports = ports
 	}
-	var group []*reach.Workload
+	var group []*replay.Workload
 	for _, p := range peers {
 		group = append(group, p.Workload)
 	}

@@ -19,7 +19,7 @@ import (
 
 	"towtank/internal/netpol"
 	"towtank/internal/plugin/seen"
-	"towtank/internal/try/reach"
+	"towtank/internal/try/replay"
 	"towtank/internal/try/suggest"
 	"towtank/sim/kube"
 )
@@ -237,9 +237,9 @@ func (w *world) stated(t *testing.T, s *suggest.Suggestion) func(connection) boo
 	}
 	is := func(a, b *party) bool { return a == b || shares[[2]*party{a, b}] }
 	toAnyone := func(c connection) bool {
-		return slices.ContainsFunc(s.Needs, func(n reach.Need) bool {
+		return slices.ContainsFunc(s.Needs, func(n replay.Need) bool {
 			return n.From.IsAnyone() && n.Why != "" && n.To.String() == c.to.String() &&
-				n.Port == reach.Port{Protocol: c.protocol, First: c.number, Last: c.number}
+				n.Port == replay.Port{Protocol: c.protocol, First: c.number, Last: c.number}
 		})
 	}
 	return func(c connection) bool {

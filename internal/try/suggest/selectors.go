@@ -8,7 +8,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/labels"
 
-	"towtank/internal/try/reach"
+	"towtank/internal/try/replay"
 )
 
 // identifying are the keys of the labels that usually say what a workload is.
@@ -25,7 +25,7 @@ type selector struct {
 func (s selector) String() string { return fmt.Sprint(s.namespace, " ", s.has, " ", s.not) }
 
 // takes reports whether the selector matches any Pod of a workload.
-func (s selector) takes(w *reach.Workload) bool {
+func (s selector) takes(w *replay.Workload) bool {
 	return w.Namespace == s.namespace && slices.ContainsFunc(w.Pods, func(pod labels.Set) bool {
 		for key, values := range s.not {
 			if pod.Has(key) && slices.Contains(values, pod[key]) {
@@ -43,11 +43,11 @@ func (s selector) takes(w *reach.Workload) bool {
 
 // selectors chooses the labels by which policies name workloads.
 type selectors struct {
-	inNamespace map[string][]*reach.Workload
+	inNamespace map[string][]*replay.Workload
 }
 
-func newSelectors(needs *reach.Needs) *selectors {
-	s := &selectors{inNamespace: map[string][]*reach.Workload{}}
+func newSelectors(needs *replay.Needs) *selectors {
+	s := &selectors{inNamespace: map[string][]*replay.Workload{}}
 	for _, w := range needs.Workloads {
 		s.inNamespace[w.Namespace] = append(s.inNamespace[w.Namespace], w)
 	}
@@ -56,7 +56,7 @@ func newSelectors(needs *reach.Needs) *selectors {
 
 // of returns a short selector for a workload. It may also take the other workloads of a group, such as the other
 // versions of one application. It also returns the workloads outside the group that no label tells from this one.
-func (s *selectors) of(w *reach.Workload, group []*reach.Workload) (out selector, others []*reach.Workload) {
+func (s *selectors) of(w *replay.Workload, group []*replay.Workload) (out selector, others []*replay.Workload) {
 	out = selector{namespace: w.Namespace, has: labels.Set{}, not: map[string][]string{}}
 	for _, key := range identifying {
 		if w.Labels.Has(key) {
@@ -74,12 +74,12 @@ func (s *selectors) of(w *reach.Workload, group []*reach.Workload) (out selector
 			others = append(others, other)
 		}
 	}
-	return out, slices.DeleteFunc(others, func(other *reach.Workload) bool { return !out.takes(other) })
+	return out, slices.DeleteFunc(others, func(other *replay.Workload) bool { return !out.takes(other) })
 }
 
 // exclude narrows the selector of a workload so that it no longer takes another one, and reports whether it could.
-func (s selector) exclude(other, w *reach.Workload) bool {
-	someHave := func(of *reach.Workload, key, value string) bool {
+func (s selector) exclude(other, w *replay.Workload) bool {
+	someHave := func(of *replay.Workload, key, value string) bool {
 		return slices.ContainsFunc(of.Pods, func(pod labels.Set) bool { return pod.Has(key) && pod[key] == value })
 	}
 	// Labels that no release can change come first.
@@ -103,8 +103,8 @@ func (s selector) exclude(other, w *reach.Workload) bool {
 
 // Overlap says that the rules for a workload also apply to other Pods, because no label tells them apart.
 type Overlap struct {
-	Workload *reach.Workload
-	With     []*reach.Workload
+	Workload *replay.Workload
+	With     []*replay.Workload
 	// Unlabelled is set if the workload has no label of its own, so that its rules also apply to any new Pod.
 	Unlabelled bool
 }
@@ -122,8 +122,8 @@ func (o Overlap) String() string {
 }
 
 // review returns the overlaps of the workloads that the policies name, and warns of labels that a release may change.
-func (s *selectors) review(needs *reach.Needs) (overlaps []Overlap, warnings []string) {
-	named := map[*reach.Workload]bool{}
+func (s *selectors) review(needs *replay.Needs) (overlaps []Overlap, warnings []string) {
+	named := map[*replay.Workload]bool{}
 	for _, need := range needs.List {
 		named[need.From.Workload], named[need.To.Workload] = true, true
 	}

@@ -1,17 +1,19 @@
 // Package suggest writes least-privilege NetworkPolicies for the connections that are needed, and tests them.
 //
-//	reach.FindNeeds ─▶ policies.go, selectors.go ─▶ yaml.go ─▶ Needs.Try, on the input with that YAML
+//	replay.FindNeeds ─▶ policies.go, selectors.go ─▶ yaml.go ─▶ Needs.Try, on the input with that YAML
 package suggest
 
 import (
+	"towtank/internal/try/paths"
 	"towtank/internal/try/plan"
 	"towtank/internal/try/reach"
+	"towtank/internal/try/replay"
 	"towtank/scenarios/lang"
 )
 
 // Options say what the policies are for.
 type Options struct {
-	reach.Sources
+	replay.Sources
 	// Namespace, if set, is the only one that gets policies.
 	Namespace string
 	// AllowGaps accepts a recording that is incomplete.
@@ -23,9 +25,9 @@ type Suggestion struct {
 	// YAML is nil if the trial has a Refusal.
 	YAML []byte
 	// Needs are the connections that the policies allow. Overlaps are the only reason why they may allow more.
-	Needs    []reach.Need
+	Needs    []replay.Need
 	Overlaps []Overlap
-	*reach.Trial
+	*replay.Trial
 }
 
 // The seed does not affect any verdict.
@@ -44,14 +46,14 @@ func Policies(input plan.Planner, o Options) (*Suggestion, error) {
 	if err != nil {
 		return nil, err
 	}
-	needs, err := reach.FindNeeds(live, reach.Options{Plan: p, Namespace: o.Namespace}, o.Sources)
+	needs, err := replay.FindNeeds(live, paths.Options{Plan: p, Namespace: o.Namespace}, o.Sources)
 	if err != nil {
 		return nil, err
 	}
 	selectors := newSelectors(needs)
 	s := &Suggestion{YAML: format(policiesFor(needs, selectors)), Needs: needs.List}
 	s.YAML = append(s.YAML, formatDomains(needs, selectors)...)
-	if p, err = input(lang.Manifest{Name: reach.SuggestedFile, Data: s.YAML}); err != nil {
+	if p, err = input(lang.Manifest{Name: replay.SuggestedFile, Data: s.YAML}); err != nil {
 		return nil, err
 	}
 	if live, err = reach.Build(p, seed); err != nil {

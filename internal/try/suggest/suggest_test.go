@@ -8,20 +8,20 @@ import (
 	"testing"
 
 	"towtank/internal/plugin/seen"
+	"towtank/internal/try/expect"
 	"towtank/internal/try/plan"
-	"towtank/internal/try/reach"
 	"towtank/internal/try/recording"
 	"towtank/internal/try/suggest"
 	"towtank/scenarios/lang"
 )
 
 // run suggests policies from a recording and expectations or, if both are empty, from the manifests.
-func run(t *testing.T, manifests string, file []byte, expect string) *suggest.Suggestion {
+func run(t *testing.T, manifests string, file []byte, lines string) *suggest.Suggestion {
 	t.Helper()
-	return runWith(t, suggest.Options{}, manifests, file, expect)
+	return runWith(t, suggest.Options{}, manifests, file, lines)
 }
 
-func runWith(t *testing.T, o suggest.Options, manifests string, file []byte, expect string) *suggest.Suggestion {
+func runWith(t *testing.T, o suggest.Options, manifests string, file []byte, lines string) *suggest.Suggestion {
 	t.Helper()
 	var err error
 	if file != nil {
@@ -29,12 +29,12 @@ func runWith(t *testing.T, o suggest.Options, manifests string, file []byte, exp
 			t.Fatal(err)
 		}
 	}
-	if expect != "" {
-		if o.Expect, err = reach.ParseExpectations("needs.txt", []byte(expect)); err != nil {
+	if lines != "" {
+		if o.Expect, err = expect.Parse("needs.txt", []byte(lines)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	o.Manifests = file == nil && expect == ""
+	o.Manifests = file == nil && lines == ""
 	s, err := suggest.Policies(func(more ...lang.Manifest) (*plan.Plan, error) {
 		return plan.Folded("shop", append([]lang.Manifest{{Name: "in.yaml", Data: []byte(manifests)}}, more...)...)
 	}, o)

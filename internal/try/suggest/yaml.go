@@ -11,7 +11,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"towtank/internal/try/reach"
+	"towtank/internal/try/replay"
 )
 
 // format writes policies with one line for each peer. A YAML library would need three to six.
@@ -69,7 +69,7 @@ func (r rule) yaml(namespace, peersKey string) (lines []string) {
 
 func network(p netip.Prefix) string { return scalar(p.String()) }
 
-func port(p reach.Port) string {
+func port(p replay.Port) string {
 	fields := []string{fmt.Sprint("port: ", p.First)}
 	if p.Name != "" {
 		fields[0] = "port: " + scalar(p.Name)

@@ -7,8 +7,8 @@ import (
 
 	"towtank/agent/config"
 	"towtank/internal/netpol"
+	"towtank/internal/try/paths"
 	"towtank/internal/try/plan"
-	"towtank/internal/try/reach"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 	"towtank/sim/dns"
@@ -17,7 +17,7 @@ import (
 // isDomain reports whether a name is that of a host outside the cluster. A scenario has only the names of its step dns.
 func (x *preparation) isDomain(name string) bool {
 	if x.plan != nil {
-		return reach.IsOutsideName(x.live, x.plan, name)
+		return paths.IsOutsideName(x.live, x.plan, name)
 	}
 	from, _ := lang.ParseAddress(x.From)
 	to := lang.Target{Address: lang.Address{Kind: lang.AddrExternal, Name: dns.Key(name)}}
@@ -79,8 +79,8 @@ func (x *preparation) lookUpTarget() error {
 	return nil
 }
 
-func (x *preparation) ask(client *sim.Source, name string, at netip.Addr, v6 bool) (reach.Lookup, error) {
-	l, err := reach.LookUp(x.live, x.plan, client.Pod, name, at, v6)
+func (x *preparation) ask(client *sim.Source, name string, at netip.Addr, v6 bool) (paths.Lookup, error) {
+	l, err := paths.LookUp(x.live, x.plan, client.Pod, name, at, v6)
 	x.Setup, x.Files = append(x.Setup, l.Setup...), append(x.Files, l.Files...)
 	if l.Unknown != "" {
 		x.Unknown = l.Unknown

@@ -12,7 +12,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"towtank/internal/ground/spelling"
-	"towtank/internal/try/reach"
+	"towtank/internal/try/paths"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 	"towtank/sim/dns"
@@ -134,7 +134,7 @@ func (x *preparation) dialAlias(svc *corev1.Service, port string) bool {
 	if svc.Spec.Type != corev1.ServiceTypeExternalName || x.plan == nil {
 		return false
 	}
-	if x.domain = reach.AliasName(x.live, x.plan, svc); x.domain == "" {
+	if x.domain = paths.AliasName(x.live, x.plan, svc); x.domain == "" {
 		return false
 	}
 	if ports := svc.Spec.Ports; port == "" && len(ports) == 1 {

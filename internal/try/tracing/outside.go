@@ -8,7 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"towtank/internal/try/reach"
+	"towtank/internal/try/paths"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -41,11 +41,11 @@ func (x *preparation) addOutsideHosts() error {
 	return x.addHost(server)
 }
 
-func (x *preparation) addHost(host lang.External) error { return x.do(reach.FarHost(x.live, host)...) }
+func (x *preparation) addHost(host lang.External) error { return x.do(paths.FarHost(x.live, host)...) }
 
 // addRoutesTo gives the nodes the default route that real nodes have, for an address that no host has.
 func (x *preparation) addRoutesTo(ip netip.Addr) error {
-	steps := reach.FarHost(x.live, lang.External{IPs: []netip.Addr{ip}})
+	steps := paths.FarHost(x.live, lang.External{IPs: []netip.Addr{ip}})
 	return x.do(steps[1:]...) // the first step would add the host
 }
 

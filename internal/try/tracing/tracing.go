@@ -14,8 +14,8 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"towtank/internal/plugin/portmap"
+	"towtank/internal/try/paths"
 	"towtank/internal/try/plan"
-	"towtank/internal/try/reach"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -74,7 +74,7 @@ type preparation struct {
 	// domain is the target, if that is the name of a host outside the cluster.
 	domain string
 	// lookup is the client's lookup of the domain, if its address is made up.
-	lookup reach.Lookup
+	lookup paths.Lookup
 }
 
 // Prepare prepares a connection in a running cluster, which it changes. The plan is nil for a scenario, which gets no
@@ -106,7 +106,7 @@ func Prepare(live *scenarios.Live, p *plan.Plan, r Request) (Prepared, error) {
 			return x.Prepared, fmt.Errorf("%s: %w", r.Command(), err)
 		}
 		if !p.Real.IsSet() && x.Unknown == "" {
-			x.Unknown = reach.Doubt(live, p, f)
+			x.Unknown = paths.Doubt(live, p, f)
 		}
 		x.Unknown = cmp.Or(x.Unknown, x.lookup.Doubt(f))
 	}

@@ -1,0 +1,158 @@
+// Package checks has the named checks of towtank try. A check reads the facts and reports findings; Run decides which
+// of them count. To add a check, write a file like webhookblocked.go, add its variable to All, and run
+//
+//	go test ./internal/try/checks -update
+package checks
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"towtank/internal/ground/plain"
+	"towtank/internal/ground/spelling"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/finding"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/plan"
+)
+
+// Check describes one kind of finding.
+type Check struct {
+	ID    string
+	Level finding.Level
+	// Doc says in one sentence what is found, and Remedy what to do about it.
+	Doc, Remedy string
+	// Rule is the ID of its rule in SARIF. It is "" for the rule that all warnings share.
+	Rule string
+	// Run is nil if another stage reports the findings.
+	Run func(*Pass)
+}
+
+// All returns the checks, sorted by their IDs.
+func All() []*Check {
+	all := append([]*Check{
+		apiServerBlocked, apiClusterIP, configuredBlocked, configuredPortMissing, connectionFails, dnsBlocked,
+		dnsOnlyUDP, dnsUntrusted, domainsInDeny, domainNeverMatches, domainPinned, enginesDisagree, headlessPort,
+		ignoreUnused, podsNotAssumed, selectorMatchesNothing, servicePortInPolicy, webhookBlocked,
+	}, ofOtherStages...)
+	slices.SortFunc(all, func(a, b *Check) int { return strings.Compare(a.ID, b.ID) })
+	return all
+}
+
+var byID = sync.OnceValue(func() map[string]*Check {
+	out := map[string]*Check{}
+	for _, c := range All() {
+		out[c.ID] = c
+	}
+	return out
+})
+
+// Of returns the check that a finding belongs to.
+func Of(f finding.Finding) *Check { return byID()[f.Check] }
+
+// IsWarning reports whether a finding is listed among the warnings, and not among the connections.
+func IsWarning(f finding.Finding) bool { return Of(f).Rule == "" }
+
+// CanTurnOff returns an error unless a check exists and may be turned off.
+func CanTurnOff(id string) error {
+	switch c := byID()[id]; {
+	case c == nil:
+		return fmt.Errorf("found %.60q, allowed: the ID of a check%s", id, spelling.Hint(id, lists.Sorted(byID())))
+	case c.Level == finding.Error:
+		return fmt.Errorf("found %s, which is an error, allowed: the ID of a warning or a note", id)
+	}
+	return nil
+}
+
+// Options say which findings count.
+type Options struct {
+	// Disabled are the IDs of the checks that are turned off. CanTurnOff must accept them.
+	Disabled []string
+	// Strict makes warnings fail, except those that an earlier version has too.
+	Strict bool
+	// OnlyWarnings is set if the connections of the table are not the subject, so that their failures do not count.
+	OnlyWarnings bool
+}
+
+// Passes reports whether no finding fails.
+func (o Options) Passes(findings []finding.Finding) bool {
+	return !slices.ContainsFunc(findings, func(f finding.Finding) bool {
+		return f.Level == finding.Error || f.Level == finding.Warning && o.Strict && !f.Old
+	})
+}
+
+// Input is one version of what is checked. Plan and Facts may be nil.
+type Input struct {
+	Plan  *plan.Plan
+	Facts *facts.Facts
+	// Found are the findings of other stages, besides those of the Plan.
+	Found []finding.Finding
+}
+
+// Run runs the checks, and returns the findings of all stages that are not turned off. It marks the warnings that the
+// earlier version has too. That may be the zero value.
+func Run(now, earlier Input, o Options) []finding.Finding {
+	old := map[string]bool{}
+	for _, f := range earlier.findings(Options{Disabled: o.Disabled, OnlyWarnings: true}) {
+		old[f.ID()] = f.Level != finding.Error
+	}
+	var out []finding.Finding
+	merged, seen := map[string]int{}, map[string]bool{}
+	for _, f := range now.findings(o) {
+		// The same problem may be found in several Pods of a workload.
+		id := f.ID() + f.Text
+		if seen[id] {
+			continue
+		}
+		seen[id], f.Old = true, old[f.ID()]
+		if f.Wording == nil {
+			out = append(out, f)
+			continue
+		}
+		key := fmt.Sprint(f.Check, f.Object, f.Old, f.Wording(""))
+		if i, known := merged[key]; known {
+			out[i].Others = append(out[i].Others, f.Others...)
+		} else {
+			merged[key], out = len(out), append(out, f)
+		}
+	}
+	for i := range out {
+		if f := &out[i]; f.Wording != nil {
+			f.Text = plain.Line(f.Wording(lists.Some(f.Others)))
+		}
+	}
+	return out
+}
+
+// findings returns those that are not turned off, each with its level and its place.
+func (in Input) findings(o Options) (out []finding.Finding) {
+	p := &Pass{Facts: in.Facts}
+	var ignored map[string][]string
+	if in.Plan != nil {
+		p.found, ignored = slices.Clone(in.Plan.Findings), in.Plan.Ignored
+	}
+	p.found = append(p.found, in.Found...)
+	for _, p.check = range All() {
+		if p.check.Run != nil && in.Facts != nil && !(o.OnlyWarnings && p.check.Level == finding.Error) {
+			p.check.Run(p)
+		}
+	}
+	if in.Facts != nil {
+		p.reportUnusedIgnores(ignored)
+	}
+	for _, f := range p.found {
+		ignores := func(object string) bool { return slices.Contains(ignored[object], f.Check) }
+		f.Level = Of(f).Level
+		if f.Level != finding.Error &&
+			(slices.Contains(o.Disabled, f.Check) || ignores(f.Object) || slices.ContainsFunc(f.Others, ignores)) {
+			continue
+		}
+		if f.File == "" && in.Plan != nil {
+			f.File, f.Line = in.Plan.Place(f.Object, f.Field)
+		}
+		out = append(out, f)
+	}
+	return out
+}

@@ -1,0 +1,51 @@
+package checks
+
+import (
+	"towtank/internal/try/facts"
+	"towtank/internal/try/finding"
+	"towtank/internal/try/model"
+)
+
+var connectionFails = &Check{
+	ID:     finding.ConnectionFails,
+	Level:  finding.Error,
+	Rule:   finding.ConnectionFails,
+	Doc:    "A connection fails, and no policy is the reason.",
+	Remedy: "Change the field that the message names.",
+	Run: func(p *Pass) {
+		var reasons facts.Reasons
+		var objects []string
+		note := func(object string, why *facts.Cause) {
+			if why.Verdict == facts.Unreached && reasons.Number(why) > len(objects) {
+				objects = append(objects, object)
+			}
+		}
+		for _, l := range p.Lines {
+			for _, g := range l.Groups {
+				if l.IsShown() && g.Broken && hasColumn(p, l, g) {
+					for _, why := range g.Causes {
+						note(l.Object, why)
+					}
+				}
+			}
+		}
+		for _, why := range p.General {
+			note("", why)
+		}
+		for i, text := range reasons.Sentences()[:len(objects)] {
+			p.Report(objects[i], "", "", "%s", text)
+		}
+	},
+}
+
+// hasColumn reports whether a group has a client whose connections must work: a workload of the input, or a client
+// outside the cluster that does not need a route to the Pods.
+func hasColumn(p *Pass, l *facts.Line, g facts.Group) bool {
+	for i := range g.Clients.All() {
+		if from := p.Clients[i]; from.Kind == model.FromWorkload ||
+			from.Workload == nil && (from.Kind != model.FromNetwork || l.Kind == facts.ToService) {
+			return true
+		}
+	}
+	return false
+}

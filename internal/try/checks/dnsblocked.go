@@ -1,0 +1,51 @@
+package checks
+
+import (
+	"net/netip"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/netpol"
+	"towtank/internal/try/finding"
+	"towtank/internal/try/model"
+)
+
+var dnsBlocked = &Check{
+	ID:     "dns-blocked",
+	Level:  finding.Warning,
+	Doc:    "Policies keep a workload from the cluster's DNS, or from all name servers of its own dnsConfig.",
+	Remedy: "Allow port 53, UDP and TCP, of the Pods with k8s-app=kube-dns in namespace kube-system.",
+	Run: func(p *Pass) {
+		if p.Policies == nil {
+			return
+		}
+		withoutDNS := p.Policies.WithoutDNS()
+		for _, w := range p.Tested() {
+			if servers, own := p.OwnResolver(w); own {
+				if block := withoutServers(p, w.Clients[0], servers); block != nil {
+					p.Report(w.ID, "", "", "DNS is cut off for %s, which uses the name server %s: %s", w.ID, servers[0],
+						block.Text)
+				}
+			} else if block := withoutDNS(w.Clients[0].Pod); block != nil {
+				p.ReportFor(w, append(block.Policies, "")[0], "DNS is cut off for ",
+					": "+block.Text+". Allow port 53, "+
+						"UDP and TCP, of the Pods with k8s-app=kube-dns in namespace kube-system")
+			}
+		}
+	},
+}
+
+// withoutServers returns why a Pod reaches none of some name servers, or nil if it may.
+func withoutServers(p *Pass, from *model.Pod, servers []netip.Addr) (block *netpol.Block) {
+	for _, server := range servers {
+		if from.View == nil || server.IsLoopback() || p.IsServiceAddress(server) {
+			return nil
+		}
+		query := netpol.Connection{From: netpol.End{Addr: from.Addresses[0], Pod: from.Key},
+			To: p.Policies.EndAt(server), Proto: corev1.ProtocolUDP, Port: 53}
+		if block = p.Policies.Block(netpol.Egress, query); block == nil {
+			return nil
+		}
+	}
+	return block
+}

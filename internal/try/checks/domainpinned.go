@@ -1,0 +1,29 @@
+package checks
+
+import (
+	"towtank/internal/try/finding"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/model"
+)
+
+var domainPinned = &Check{
+	ID:     "domain-name-in-host-aliases",
+	Level:  finding.Warning,
+	Doc:    "A rule has a domain name that the Pod never looks up, because it is in its hostAliases.",
+	Remedy: "Allow the address with networks.",
+	Run: func(p *Pass) {
+		if p.Plan == nil {
+			return
+		}
+		for _, w := range p.Tested() {
+			pinned, _ := model.OfPod(p.Plan.HostAliases, w.Clients[0])
+			for _, host := range lists.Sorted(pinned) {
+				if p.AllowedName(host).Has(w.Clients[0].Index) {
+					p.Report(w.ID, "", host,
+						"%s has %s in its hostAliases, so it does not look up the name, and rules with "+
+							"domainNames do not allow it. Allow %s with networks", w.ID, host, pinned[host][0])
+				}
+			}
+		}
+	},
+}

@@ -1,0 +1,38 @@
+package checks
+
+import (
+	"towtank/internal/try/finding"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/plan"
+)
+
+var ignoreUnused = &Check{
+	ID:    "ignore-unused",
+	Level: finding.Warning,
+	Doc: "The annotation towtank/ignore names a check that does not exist, cannot be turned off, or has no " +
+		"finding about the object.",
+	Remedy: "Correct the ID, or remove it from the annotation.",
+}
+
+// reportUnusedIgnores must run after all checks. The findings of other stages depend on the options, so it does not
+// miss those.
+func (p *Pass) reportUnusedIgnores(ignored map[string][]string) {
+	used := map[[2]string]bool{}
+	for _, f := range p.found {
+		for _, object := range append([]string{f.Object}, f.Others...) {
+			used[[2]string{object, f.Check}] = true
+		}
+	}
+	p.check = ignoreUnused
+	for _, object := range lists.Sorted(ignored) {
+		for _, id := range ignored[object] {
+			const field = "metadata.annotations"
+			if err := CanTurnOff(id); err != nil {
+				p.Report(object, field, id, "%s: %s: %v", object, plan.IgnoreAnnotation, err)
+			} else if !used[[2]string{object, id}] && byID()[id].Run != nil && p.Namespace == "" {
+				p.Report(object, field, id, "%s: %s: %s has no finding about this object", object,
+					plan.IgnoreAnnotation, id)
+			}
+		}
+	}
+}

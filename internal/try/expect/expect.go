@@ -1,0 +1,199 @@
+package expect
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/ground/reader"
+	"towtank/internal/ground/spelling"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/model"
+	"towtank/internal/try/names"
+	"towtank/internal/try/policy"
+	"towtank/scenarios/lang"
+	"towtank/sim/dns"
+)
+
+// Expectations say which connections must work and which must not. Each line of their file is
+//
+//	allow|deny|ignore CLIENT, … -> TARGET[:PORT], …
+//
+// and the first line that matches a connection decides. docs/simulator/gate.md describes the names.
+type Expectations struct {
+	File  string
+	Lines []*Expectation
+	// Sampled is set for a file that Towtank 0.3.0 or earlier wrote. It names only the connections that were dialled.
+	Sampled bool
+}
+
+// The first lines of the files that --format expect writes, and of those that it wrote up to version 0.3.0.
+const (
+	Header = "# Connections that must work (allow) and must not (deny), on all ports. " +
+		"The first matching line decides."
+	sampledHeader = "# Connections that must work (allow) and that must not (deny). " +
+		"The first line that matches decides."
+)
+
+type Verb string
+
+const (
+	Allow  Verb = "allow"
+	Deny   Verb = "deny"
+	Ignore Verb = "ignore"
+)
+
+// Expectation is one client and one target of a line of the file.
+type Expectation struct {
+	Number   int
+	Verb     Verb
+	From, To Pattern
+}
+
+func (e *Expectation) String() string { return fmt.Sprint(e.Verb, " ", e.From, " -> ", e.To) }
+
+// Pattern is a name with wildcards, a network, or a domain name. Only a target has a port or a domain name.
+type Pattern struct {
+	Name   string
+	Domain string
+	// Dot is "." if the domain name ends in a dot.
+	Dot     string
+	Network netip.Prefix
+	Port    policy.PortRange
+}
+
+func (p Pattern) String() string {
+	text := p.Name + p.Domain + p.Dot
+	if p.Network.IsValid() {
+		if text = p.Network.String(); p.Network.Addr().Is6() && p.Port.Protocol != "" {
+			text = "[" + text + "]"
+		}
+	}
+	return strings.TrimSuffix(text+":"+p.Port.Short(), ":")
+}
+
+// maxExpectations is how many pairs of a client and a target a file may have.
+const maxExpectations = 50_000
+
+// Parse reads a file of expectations. It may be empty.
+func Parse(file string, data []byte) (*Expectations, error) {
+	x := &Expectations{File: file}
+	var errs []error
+	for i, text := range strings.Split(string(reader.Text(data)), "\n") {
+		x.Sampled = x.Sampled || strings.TrimSpace(text) == sampledHeader
+		text, _, _ = strings.Cut(text, "#")
+		if err := x.parseLine(i+1, strings.Join(strings.Fields(text), " ")); err != nil {
+			errs = append(errs, fmt.Errorf("%s:%d: %w", file, i+1, err))
+		}
+		if len(errs) == lang.MaxErrors || len(x.Lines) > maxExpectations {
+			break
+		}
+	}
+	return x, errors.Join(errs...)
+}
+
+// Empty reports whether the file has no line.
+func (x *Expectations) Empty() bool { return len(x.Lines) == 0 }
+
+// HasAllow reports whether the file has an allow line. x may be nil.
+func (x *Expectations) HasAllow() bool {
+	return x != nil && slices.ContainsFunc(x.Lines, func(e *Expectation) bool { return e.Verb == Allow })
+}
+
+func (x *Expectations) parseLine(number int, text string) error {
+	if text == "" {
+		return nil
+	}
+	word, rest, _ := strings.Cut(text, " ")
+	if verbs := []string{string(Allow), string(Deny), string(Ignore)}; !slices.Contains(verbs, word) {
+		return fmt.Errorf("found %.40q, allowed: allow, deny or ignore%s", word, spelling.Hint(word, verbs))
+	}
+	clients, targets, found := strings.Cut(rest, "->")
+	if !found {
+		return fmt.Errorf("found no ->, allowed: %s CLIENT -> TARGET, as in %[1]s shop/web -> shop/db:5432", word)
+	}
+	var sides [2][]Pattern
+	for i, side := range []string{clients, targets} {
+		for name := range strings.SplitSeq(side, ",") {
+			p, err := parsePattern(strings.TrimSpace(name))
+			switch {
+			case err != nil:
+				return err
+			case i == 0 && p.Port.Protocol != "":
+				return fmt.Errorf("found the client %q, allowed: a port only after a target", p)
+			case i == 0 && p.Domain != "":
+				return fmt.Errorf("found the client %q, allowed: a domain name only as a target", p)
+			}
+			sides[i] = append(sides[i], p)
+		}
+	}
+	if len(x.Lines)+len(sides[0])*len(sides[1]) > maxExpectations {
+		x.Lines = make([]*Expectation, maxExpectations+1)
+		return fmt.Errorf("found too many pairs of a client and a target, allowed: %d in a file", maxExpectations)
+	}
+	for _, from := range sides[0] {
+		for _, to := range sides[1] {
+			x.Lines = append(x.Lines, &Expectation{Number: number, Verb: Verb(word), From: from, To: to})
+		}
+	}
+	return nil
+}
+
+func parsePattern(text string) (p Pattern, err error) {
+	name := text
+	if i := strings.LastIndexByte(text, ':'); i >= 0 &&
+		(strings.Count(text, ":") == 1 || strings.HasSuffix(text[:i], "]")) {
+		if name = strings.Trim(text[:i], "[]"); !parsePorts(text[i+1:], &p.Port) {
+			return p, fmt.Errorf("found the port %.40q, allowed: a number or a range, as in 443, 53/udp or 8000-8100",
+				text[i+1:])
+		}
+	}
+	if network, err := netip.ParsePrefix(name); err == nil {
+		p.Network = network.Masked()
+		return p, nil
+	}
+	if address, err := netip.ParseAddr(name); err == nil && address.Zone() == "" {
+		p.Network = policy.Host(address)
+		return p, nil
+	}
+	if names.IsDomain(dns.Key(name)) {
+		p.Domain = dns.Key(name)
+		if strings.HasSuffix(name, ".") {
+			p.Dot = "."
+		}
+		return p, nil
+	}
+	words := []string{model.Anything, model.OutsideID, model.APIServerID, model.DNSID}
+	if p.Name = name; !slices.Contains(words, name) &&
+		(!strings.Contains(name, "/") || strings.ContainsAny(name, " [\\:")) {
+		return p, fmt.Errorf("found %.80q, allowed: NAMESPACE/WORKLOAD, svc/NAMESPACE/SERVICE, a network, a "+
+			"domain name, %s%s", name, strings.Join(words, ", "), spelling.Hint(name, words))
+	}
+	return p, nil
+}
+
+// parsePorts reads a port or a range, with an optional protocol, and reports whether it is one.
+func parsePorts(text string, p *policy.PortRange) bool {
+	numbers, protocol, _ := strings.Cut(text, "/")
+	low, high, isRange := strings.Cut(numbers, "-")
+	if !isRange {
+		high = low
+	}
+	first, firstErr := strconv.ParseUint(low, 10, 16)
+	last, lastErr := strconv.ParseUint(high, 10, 16)
+	*p = policy.PortRange{Protocol: corev1.Protocol(strings.ToUpper(cmp.Or(protocol, "tcp"))), First: uint16(first),
+		Last: uint16(last)}
+	return firstErr == nil && lastErr == nil && 0 < first && first <= last &&
+		slices.Contains(policy.Protocols, p.Protocol)
+}
+
+// IsMetBy reports whether an outcome is certain to be as the verb demands.
+func (v Verb) IsMetBy(o *facts.Outcome) bool {
+	return v == Ignore || v == Allow && o.IsOpen() || v == Deny && o.IsClosed()
+}

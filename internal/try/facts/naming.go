@@ -1,0 +1,154 @@
+package facts
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"towtank/internal/try/bitset"
+	"towtank/internal/try/model"
+	"towtank/internal/try/policy"
+)
+
+// Detail says which part of its target a line is about, to follow the target's name.
+func (l *Line) Detail() (text string) {
+	if l.Region != nil && l.Region.Network.Bits() > 0 {
+		text = " at " + l.Region.String()
+	} else if l.Region != nil && l.Region.Addr.Is6() {
+		text = " by IPv6"
+	}
+	switch {
+	case l.Kind == ToService:
+	case l.Port.Protocol != "":
+		text += " on " + l.Port.String()
+	case l.Region != nil && len(l.Region.Ports) > 0, l.IsRest, l.Undeclared:
+		text += " on other ports"
+	}
+	return text
+}
+
+// ClientGroup is a set of clients in few words.
+type ClientGroup struct {
+	// All is set if it has every workload of the input, and Namespaces are those of which it has every workload. The
+	// target does not have to be among them.
+	All        bool
+	Namespaces []string
+	Others     []*model.Client
+}
+
+// fewWorkloads is up to how many workloads are listed by name, even if they are all that there are.
+const fewWorkloads = 2
+
+// GroupOf sums up clients that dial a target, which may be one of them.
+func (c *Facts) GroupOf(clients bitset.Set, target *model.Client) (out ClientGroup) {
+	with := clients
+	if target != nil {
+		with = clients.Or(bitset.Of(target.Index))
+	}
+	covers := func(s bitset.Set) bool { return s.Without(with).Empty() && s.And(clients).Len() > fewWorkloads }
+	if out.All = covers(c.Given); out.All {
+		clients = clients.Without(c.Given)
+	}
+	for _, namespace := range c.NamespaceOrder {
+		if members := c.InNamespace[namespace]; !out.All && covers(members) {
+			out.Namespaces, clients = append(out.Namespaces, namespace), clients.Without(members)
+		}
+	}
+	for i := range clients.All() {
+		out.Others = append(out.Others, c.Clients[i])
+	}
+	return out
+}
+
+// ShortName leaves out a namespace if it is the only one, or the one that goes without saying.
+func (c *Facts) ShortName(name, namespace string) string {
+	if len(c.NamespaceOrder) == 1 {
+		namespace = c.NamespaceOrder[0]
+	}
+	return strings.TrimPrefix(name, namespace+"/")
+}
+
+// Names lists the clients of a line. No name is left out, but a whole namespace, or every workload, has one name.
+func (c *Facts) Names(clients bitset.Set, l *Line) (out []string) {
+	if clients.Empty() {
+		return nil
+	}
+	self, namespace, other := l.Self(), "", ""
+	if l.Workload != nil {
+		namespace = l.Workload.Pods[0].Namespace
+	}
+	if l.Of(self) != nil && !clients.Has(self.Index) {
+		other = "other "
+	}
+	crowd := c.GroupOf(clients, self)
+	if crowd.All {
+		out = append(out, "every "+other+"workload")
+	}
+	for _, name := range crowd.Namespaces {
+		if name == namespace {
+			out = append(out, "every "+other+"workload in "+name)
+		} else {
+			out = append(out, "every workload in "+name)
+		}
+	}
+	// Assumed Pods that get through only because any Pod does are not worth naming.
+	open := slices.ContainsFunc(crowd.Others, func(from *model.Client) bool {
+		return from.Workload.IsStranger()
+	})
+	for _, from := range crowd.Others {
+		switch {
+		case from.Workload.IsStranger():
+			out = append(out, "Pods of other namespaces")
+		case from.Kind == model.FromAssumed && open && crowd.All:
+		case from == self:
+			out = append(out, "its own replicas")
+		case from.Kind == model.FromWorkload, from.Kind == model.FromElsewhere:
+			out = append(out, c.ShortName(from.ID, namespace))
+		case from.Kind == model.FromOutside && l.Kind == ToRoute:
+			out = append(out, "its controller")
+		case from.Kind == model.FromOutside:
+			out = append(out, "outside")
+		default:
+			out = append(out, from.Title)
+		}
+	}
+	return out
+}
+
+// Heading names the target of a line in the table.
+func (l *Line) Heading() string {
+	switch w := l.Workload; {
+	case l.Domain != nil:
+		return l.DomainHeading()
+	case w == nil:
+		return l.Target
+	case w.Assumed != nil:
+		return w.Assumed.Heading()
+	default:
+		return cmp.Or(append(slices.Clip(w.Clients), w.Pods[0])...).Key
+	}
+}
+
+// DomainHeading names the row of a name's line. It is "" for a port that nothing mentions together with the name.
+func (l *Line) DomainHeading() string {
+	isNamed := func(p policy.PortRange) bool { return p.Has(l.Port.First, l.Port.Protocol) }
+	switch d := l.Domain; {
+	case d.AnyPort:
+		return d.Entry
+	case slices.ContainsFunc(d.Named, isNamed):
+		return d.Entry + ":" + l.Port.String()
+	}
+	return ""
+}
+
+// PatternName returns the name of a route or a webhook in a file of expectations.
+func (l *Line) PatternName() string {
+	if l.Kind == ToWebhook {
+		return model.WebhookPrefix + l.Name[strings.LastIndexByte(l.Name, '/')+1:]
+	}
+	kind, _, _ := strings.Cut(l.Object, " ")
+	return strings.ToLower(kind) + "/" + l.Name
+}
+
+// IsShown reports whether a line is about a port that the table has a row for.
+func (l *Line) IsShown() bool { return !l.Undeclared && !l.IsElsewhere() && l.Heading() != "" }

@@ -1,0 +1,145 @@
+package format
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"towtank/internal/try/facts"
+	"towtank/internal/try/finding"
+	"towtank/internal/try/gate"
+)
+
+// Changes is what differs between two clusters. Its JSON is what towtank try --against --json prints.
+type Changes struct {
+	// OK is set if nothing is lost, other than what the expectations ask for, and they are all met.
+	OK      bool          `json:"ok"`
+	Changes []gate.Change `json:"changes"`
+	Notes
+
+	// table is that of the newer cluster.
+	table   *Table
+	earlier *facts.Facts
+}
+
+// NewChanges returns the changes that have led to a table, and draws them into its map.
+func NewChanges(t *Table, earlier *facts.Facts, changes []gate.Change, found []finding.Finding, ok bool) *Changes {
+	asTested := slices.DeleteFunc(slices.Clone(changes), func(c gate.Change) bool { return c.IfEnforced })
+	t.Map = t.view.graph(t.view.arrows(), asTested)
+	t.Map.Compared = true
+	t.Map.markNodes(earlier, t.view.Facts)
+	notes := NotesOf(t.view.Facts, found)
+	return &Changes{OK: ok, Changes: append([]gate.Change{}, changes...), Notes: notes, table: t, earlier: earlier}
+}
+
+// mostRepeated is up to how many changes that differ only in their targets are printed one by one.
+const mostRepeated = 5
+
+// Grouped returns the changes, with those that differ only in their targets together if they are many.
+func (c *Changes) Grouped() (out [][]*gate.Change) {
+	key := func(change *gate.Change) string {
+		return fmt.Sprint(change.Label(), change.Who, change.Before, change.Result(), change.Reasons,
+			change.Causes[:min(len(change.Causes), gate.MostExplained)])
+	}
+	keys, alike := make([]string, len(c.Changes)), map[string][]*gate.Change{}
+	for i := range c.Changes {
+		if keys[i] = key(&c.Changes[i]); !c.Changes[i].Echo {
+			alike[keys[i]] = append(alike[keys[i]], &c.Changes[i])
+		}
+	}
+	for i := range c.Changes {
+		switch group := alike[keys[i]]; {
+		case c.Changes[i].Echo:
+		case len(group) <= mostRepeated:
+			out = append(out, []*gate.Change{&c.Changes[i]})
+		case group[0] == &c.Changes[i]:
+			out = append(out, group)
+		}
+	}
+	return out
+}
+
+// whyOf returns the first reasons and causes of a change, as sentences.
+func whyOf(c *gate.Change) []string {
+	out := slices.Clone(c.Reasons[:min(len(c.Reasons), MaxCited)])
+	if len(c.Causes) > 0 {
+		shown := c.Causes[:min(len(c.Causes), MaxCited)]
+		if more := len(c.Causes) - len(shown); more > 0 {
+			shown = append(slices.Clip(shown), fmt.Sprintf("and %d more", more))
+		}
+		out = append(out, "Cause: "+strings.Join(shown, "; ")+".")
+	}
+	return out
+}
+
+// Summary counts the changes.
+func (c *Changes) Summary() string {
+	if len(c.Changes) == 0 {
+		return c.table.met() + "Nobody loses or gains a connection, or is seen with another address."
+	}
+	count, lostIfEnforced := map[string]int{}, 0
+	for i := range c.Changes {
+		switch change := &c.Changes[i]; {
+		case change.Echo:
+		case change.IfEnforced:
+			lostIfEnforced++
+		default:
+			count[strings.ToLower(change.Label())]++
+		}
+	}
+	text := fmt.Sprintf("%d lost, %d gained, %d with another address, %d now unknown, %d new and broken",
+		count[gate.Lost],
+		count[gate.Gained], count[gate.Address], count[gate.Unsure], count[gate.Broken])
+	if n := count["expected"]; n > 0 {
+		text += fmt.Sprintf(", %d lost as expected", n)
+	}
+	if lostIfEnforced > 0 {
+		text += fmt.Sprintf(", %d lost %s", lostIfEnforced, gate.IfEnforced)
+	}
+	return c.table.met() + text + "."
+}
+
+// news returns the notes that a reviewer needs: what is left out, and the assumptions and warnings that the earlier
+// input does not have.
+func (c *Changes) news() Notes {
+	n := NewNotes(slices.DeleteFunc(slices.Clone(c.Findings), func(f finding.Finding) bool { return f.Old }))
+	old := NotesOf(c.earlier, nil).Assumed
+	n.Left = c.Left
+	n.Assumed = slices.DeleteFunc(slices.Clone(c.Assumed), func(text string) bool { return slices.Contains(old, text) })
+	if more := len(c.Warnings) - len(n.Warnings); more > 0 {
+		n.Warnings = append(n.Warnings, fmt.Sprintf("%d that the earlier version has too; run without --against to "+
+			"see them", more))
+	}
+	return n
+}
+
+// String returns the changes for people, in lines of at most 120 columns.
+func (c *Changes) String() string {
+	var out Text
+	const indent = "          "
+	for _, group := range c.Grouped() {
+		change, target := group[0], group[0].Target
+		if len(group) > 1 {
+			target = fmt.Sprint(len(group), " targets")
+		}
+		out.Paragraph(indent, fmt.Sprintf("%-9s %s -> %s: was %s, is %s", change.Label(), change.Who, target,
+			change.Before, change.Result()))
+		for _, each := range group {
+			if len(group) > 1 {
+				out.Paragraph(indent+"  ", indent+"- "+each.Target)
+			}
+		}
+		for _, why := range whyOf(change) {
+			out.Paragraph(indent, indent+why)
+		}
+	}
+	if len(c.Changes) == 0 {
+		out.Paragraph("", c.Summary())
+	}
+	c.news().Write(&out, nil)
+	if len(c.Changes) > 0 {
+		out.WriteString("\n")
+		out.Paragraph("", c.Summary())
+	}
+	return out.String()
+}

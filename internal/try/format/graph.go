@@ -1,0 +1,305 @@
+package format
+
+import (
+	"cmp"
+	"strings"
+
+	"towtank/internal/try/bitset"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/gate"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/model"
+)
+
+// Map is the connections as a graph, for the page and for diagrams.
+type Map struct {
+	Nodes []Node `json:"nodes"`
+	Edges []Edge `json:"edges"`
+	// Compared is set if the map shows what differs from an earlier input, even if nothing does.
+	Compared bool `json:"compared,omitempty"`
+}
+
+// Node is a workload, or a neighbour of the cluster's workloads.
+type Node struct {
+	// ID is "NAMESPACE/NAME" for a workload.
+	ID        string `json:"id"`
+	Name      string `json:"name"`
+	Namespace string `json:"namespace,omitempty"`
+	// Kind is "workload", "outside", "api-server" or "ingress". Only a workload has a namespace.
+	Kind string `json:"kind"`
+	// Assumed is set for a workload that is not in the input.
+	Assumed bool `json:"assumed,omitempty"`
+	// Address names it in a probe, as the client or as the target; "" if no packet can be sent from it or to it.
+	Address string `json:"address,omitempty"`
+	// Ports are those at which it is dialled, as a probe writes them: "8080/tcp".
+	Ports []string `json:"ports,omitempty"`
+	// Change is Lost or Gained if only one of two inputs has it.
+	Change string `json:"change,omitempty"`
+}
+
+// Edge is the connections from one node to another that no policy blocks, or that a change has lost.
+type Edge struct {
+	// From is the ID of a node. It is "*" for every workload of the input, and "NAMESPACE/*" for those of a namespace.
+	From  string   `json:"from"`
+	To    string   `json:"to"`
+	Ports []string `json:"ports"`
+	// Verdict is Reached, Unreached or Unknown. A lost connection may also be Blocked or None.
+	Verdict facts.Verdict `json:"verdict"`
+	// Change is Lost, Gained or Unsure if two inputs are compared and differ here.
+	Change  string   `json:"change,omitempty"`
+	Reasons []string `json:"reasons,omitempty"`
+	// Probe is one of the connections, in the newer cluster. Its From is always set.
+	Probe *Probe `json:"probe,omitempty"`
+}
+
+// The kinds of nodes, and the IDs of those that are no workloads.
+const (
+	workloadNode = "workload"
+	ingressID    = "ingress"
+)
+
+// mapping is a map while it is drawn.
+type mapping struct {
+	*view
+	Map
+	has map[string]bool
+	// bundles has the arrows of each pair of a target and a change, in the order of keys.
+	bundles map[bundleKey][]arrow
+	keys    []bundleKey
+}
+
+type bundleKey struct {
+	to, change string
+	// routed is set for the arrows of routes, whose client is the controller.
+	routed bool
+}
+
+// graph draws some arrows, and the changes that led to them.
+func (c *view) graph(arrows []arrow, changes []gate.Change) *Map {
+	m := &mapping{view: c, Map: Map{Nodes: []Node{}, Edges: []Edge{}}, has: map[string]bool{},
+		bundles: map[bundleKey][]arrow{}}
+	for _, w := range c.Workloads {
+		if w.Rank() == 0 {
+			m.workload(w)
+		}
+	}
+	changed := map[bundleKey]map[string]bitset.Set{}
+	var fresh bitset.Set
+	for _, change := range changes {
+		what, a := change.What, arrow{line: change.Line, label: labelOf(change.Line)}
+		if what == gate.Broken || what == gate.Address {
+			continue
+		}
+		a.clients[wholly] = change.Clients
+		if what == gate.Gained && change.NewClients {
+			fresh = fresh.Or(change.Clients)
+		}
+		m.add(a, what, func(key bundleKey, a *arrow) {
+			if key.change = ""; changed[key] == nil {
+				changed[key] = map[string]bitset.Set{}
+			}
+			changed[key][a.label] = changed[key][a.label].Or(change.Clients)
+		})
+	}
+	for _, a := range arrows {
+		m.add(a, "", func(key bundleKey, a *arrow) {
+			for w := range a.clients {
+				a.clients[w] = a.clients[w].Without(changed[key][a.label]).Without(fresh)
+			}
+		})
+	}
+	for _, key := range m.keys {
+		m.edges(key)
+	}
+	return &m.Map
+}
+
+// labelOf names the port of a line, and its network, on an edge.
+func labelOf(l *facts.Line) string {
+	if l.Region != nil && l.Region.Network.Bits() > 0 {
+		return strings.TrimSuffix(l.Region.String()+" on "+l.Port.Short(), " on ")
+	}
+	return l.Port.Short()
+}
+
+func (m *mapping) node(n Node) string {
+	if !m.has[n.ID] {
+		m.has[n.ID], m.Nodes = true, append(m.Nodes, n)
+	}
+	return n.ID
+}
+
+// workload adds the node of a workload, which may be one that only the earlier input has.
+func (m *mapping) workload(w *model.Workload) string {
+	if m.has[w.Name] {
+		return w.Name
+	}
+	n := Node{ID: w.Name, Name: w.Name[strings.LastIndexByte(w.Name, '/')+1:], Kind: workloadNode,
+		Assumed: w.Assumed != nil}
+	if len(w.Pods) > 0 {
+		n.Namespace = w.Pods[0].Namespace
+	}
+	if len(w.Clients) > 0 && m.ClientByID[w.Name] == w.Client {
+		n.Address = w.Clients[0].Address.String()
+	} else if w.Name == model.DNSID {
+		n.Address = w.Pods[0].Address.String()
+	}
+	for _, l := range m.LinesOf[w] {
+		if l.Dialled.Protocol != "" && !l.Undeclared {
+			n.Ports = append(n.Ports, l.Dialled.String())
+		}
+	}
+	return m.node(n)
+}
+
+func (m *mapping) outsideNode() string {
+	return m.node(Node{ID: model.OutsideID, Name: "outside", Kind: model.OutsideID, Address: m.OutsideName,
+		Ports: []string{"8080/tcp"}})
+}
+
+func (m *mapping) apiNode() string {
+	return m.node(Node{ID: model.APIServerID, Name: facts.APITarget, Kind: model.APIServerID})
+}
+
+// add files an arrow under the nodes that it ends at. The arrow of a Service or a route ends at its workloads.
+func (m *mapping) add(a arrow, change string, adjust func(bundleKey, *arrow)) {
+	l := a.line
+	file := func(to, label string) {
+		key, b := bundleKey{to, change, l.Kind == facts.ToRoute}, a
+		b.label = label
+		adjust(key, &b)
+		if m.bundles[key] == nil {
+			m.keys = append(m.keys, key)
+		}
+		m.bundles[key] = append(m.bundles[key], b)
+	}
+	switch {
+	case a.empty():
+	case l.Domain != nil:
+		file(m.outsideNode(), strings.TrimSuffix(l.Target+" on "+a.label, " on "))
+	case l.Kind == facts.ToOutside:
+		file(m.outsideNode(), a.label)
+	case l.Kind == facts.ToAPIServer:
+		file(m.apiNode(), "")
+	case l.Kind == facts.ToPods:
+		file(m.workload(l.Workload), a.label)
+	case len(l.Backends) == 0:
+		kind, _, _ := strings.Cut(l.Object, " ")
+		namespace, name, _ := strings.Cut(l.Name, "/")
+		file(m.node(Node{ID: l.Object, Name: kind + " " + name, Namespace: namespace, Kind: workloadNode}), a.label)
+	default:
+		for _, b := range l.Backends {
+			file(m.workload(b.Of), b.Port.Short())
+		}
+	}
+}
+
+// edges draws the arrows to one node. Clients that get to the same ports in the same way share an edge.
+func (m *mapping) edges(key bundleKey) {
+	arrows := m.bundles[key]
+	for w, verdict := range [ways]facts.Verdict{wholly: facts.Reached, partly: facts.Reached, perhaps: facts.Unknown,
+		failing: facts.Unreached} {
+		var all bitset.Set
+		for _, a := range arrows {
+			all = all.Or(a.clients[w])
+		}
+		if all.Empty() {
+			continue
+		}
+		classes := []bitset.Set{all}
+		for _, a := range arrows {
+			classes = bitset.Refine(classes, a.clients[w])
+		}
+		for _, class := range classes {
+			e := Edge{To: key.to, Ports: []string{}, Verdict: verdict, Change: key.change}
+			var l *facts.Line
+			for _, a := range arrows {
+				if a.clients[w].Has(class.First()) {
+					if l = cmp.Or(l, m.counterpart(a.line)); a.label != "" {
+						e.Ports = lists.Union(e.Ports, a.label)
+					}
+				}
+			}
+			m.fan(e, class, l, key.routed)
+		}
+	}
+}
+
+// counterpart returns the line of this cluster that has the ID of a line, or nil.
+func (m *mapping) counterpart(l *facts.Line) *facts.Line { return m.ByID[l.ID] }
+
+// fan adds an edge from each client, or from all of a namespace or of the cluster at once.
+func (m *mapping) fan(e Edge, clients bitset.Set, l *facts.Line, routed bool) {
+	self := m.ClientByID[e.To]
+	if self != nil && self.Workload != nil {
+		if clients.Has(self.Index) && e.Change == "" && e.Verdict == facts.Reached {
+			clients = clients.Without(bitset.Of(self.Index)) // that replicas reach each other goes without saying
+		}
+	} else {
+		self = nil
+	}
+	add := func(from string, example *model.Client) {
+		e, o := e, l.Of(example)
+		if e.From, e.Probe = from, probeOf(o); e.Probe != nil && o.Anyone && example.Workload != nil {
+			e.Probe.From = example.Workload.Clients[0].Address.String()
+		}
+		if e.Change != "" {
+			e.Verdict = o.Verdict()
+		}
+		if e.Verdict != facts.Reached || o.Verdict() == facts.Blocked {
+			e.Reasons = facts.Explain(o.Why(example))
+		}
+		m.Edges = append(m.Edges, e)
+	}
+	crowd := m.GroupOf(clients, self)
+	if crowd.All {
+		add("*", m.Clients[clients.And(m.Given).First()])
+	}
+	for _, namespace := range crowd.Namespaces {
+		add(namespace+"/*", m.Clients[clients.And(m.InNamespace[namespace]).First()])
+	}
+	drawn := map[string]bool{}
+	for _, from := range crowd.Others {
+		var id string
+		switch {
+		case from.Kind == model.FromAssumed && crowd.All && !from.Workload.IsStranger() && e.Change == "":
+			continue
+		case from.Workload != nil:
+			id = m.workload(from.Workload)
+		case from.Kind == model.FromAPIServer:
+			id = m.apiNode()
+		case routed:
+			id = m.node(Node{ID: ingressID, Name: "ingress", Kind: ingressID})
+		default:
+			id = m.outsideNode()
+		}
+		if !drawn[id] {
+			drawn[id] = true
+			add(id, from)
+		}
+	}
+}
+
+// markNodes marks the nodes that only one of two clusters has.
+func (m *Map) markNodes(before, after *facts.Facts) {
+	idsOf := func(f *facts.Facts) map[string]bool {
+		ids := map[string]bool{}
+		for _, w := range f.Workloads {
+			ids[w.Name] = true
+		}
+		for _, l := range f.Lines {
+			ids[l.Object] = true
+		}
+		return ids
+	}
+	was, is := idsOf(before), idsOf(after)
+	for i := range m.Nodes {
+		switch n := &m.Nodes[i]; {
+		case n.Kind != workloadNode || was[n.ID] == is[n.ID]:
+		case is[n.ID]:
+			n.Change = gate.Gained
+		default:
+			n.Change = gate.Lost
+		}
+	}
+}

@@ -1,0 +1,67 @@
+package format
+
+import (
+	"fmt"
+	"slices"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"towtank/internal/try/checks"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/finding"
+	"towtank/internal/try/lists"
+	"towtank/sim/kube"
+)
+
+// Notes are what every result has besides its connections.
+type Notes struct {
+	// Unmet are the expectations that are not met.
+	Unmet    []string `json:"unmet,omitempty"`
+	Warnings []string `json:"warnings,omitempty"`
+	Assumed  []string `json:"assumed,omitempty"`
+	Left     []string `json:"leftOut,omitempty"`
+	// Findings are those of all checks, with their places in the input.
+	Findings []finding.Finding `json:"checks,omitempty"`
+}
+
+// NewNotes sorts some findings into the sections of a result.
+func NewNotes(findings []finding.Finding) Notes {
+	n := Notes{Findings: findings}
+	for _, f := range findings {
+		switch {
+		case f.Check == finding.ExpectationNotMet:
+			n.Unmet = append(n.Unmet, fmt.Sprintf("%s:%d: %s", f.File, f.Line, f.Text))
+		case checks.IsWarning(f):
+			n.Warnings = append(n.Warnings, f.String())
+		}
+	}
+	return n
+}
+
+// NotesOf is newNotes with what a cluster assumes and leaves out.
+func NotesOf(f *facts.Facts, findings []finding.Finding) Notes {
+	n := NewNotes(findings)
+	if f.Plan != nil {
+		n.Left, n.Assumed = slices.Clone(f.Plan.Left), slices.Clone(f.Plan.Assumed)
+	}
+	n.Assumed = append(n.Assumed, f.Assumptions...)
+	others := map[string]bool{}
+	for _, o := range slices.Concat(f.List(kube.KindPod), f.List(kube.KindService)) {
+		if namespace := o.(metav1.Object).GetNamespace(); !f.Tried(namespace) {
+			others[namespace] = true
+		}
+	}
+	if len(others) > 0 {
+		n.Left = append(n.Left, "the Pods and Services of "+lists.Some(lists.Sorted(others))+" (not tested)")
+	}
+	return n
+}
+
+// Write writes the sections, and one about the nodes of a bundle.
+func (n Notes) Write(out *Text, realNodes []string) {
+	out.Section("Expectations that are not met", n.Unmet)
+	out.Section("Real nodes", realNodes)
+	out.Section("Warnings", n.Warnings)
+	out.Section("Assumed", n.Assumed)
+	out.Section("Left out", n.Left)
+}

@@ -1,0 +1,234 @@
+package format
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"towtank/internal/try/bitset"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/lists"
+)
+
+// manyRows is how many rows a table has at most. Beyond that, connections are listed.
+const manyRows = 60
+
+// String returns the table for people, in lines of at most 120 columns.
+func (t *Table) String() string {
+	var out Text
+	if rows := t.matrix(); rows != nil {
+		t.small(&out, rows)
+	} else {
+		t.large(&out)
+	}
+	return out.String()
+}
+
+// small writes the table, and what it has no room for.
+func (t *Table) small(out *Text, rows [][]string) {
+	for line := range strings.Lines(t.view.objects()) {
+		if r := []rune(strings.TrimSuffix(line, "\n")); len(r) > width {
+			line = string(r[:width-1]) + "…\n"
+		}
+		out.WriteString(line)
+	}
+	out.columns(rows)
+	out.WriteString("\n-: does not apply")
+	if t.Outside != "" {
+		fmt.Fprintf(out, "; %s: a host outside the cluster; as IP: the address that it sees", t.Outside)
+	}
+	out.WriteString("\n")
+	if len(t.Reasons) > 0 {
+		out.WriteString("\n")
+	}
+	for i, why := range t.Reasons {
+		out.reason(i+1, why)
+	}
+	var leaving []string
+	for _, c := range t.Connections {
+		if c.outside && len(c.From)+len(c.Partly)+len(c.Unknown) > 0 {
+			leaving = append(leaving, c.String())
+		}
+	}
+	if last := len(t.Rows) - 1; last >= 0 && t.Rows[last].To == facts.OutsideTarget &&
+		slices.ContainsFunc(t.Rows[last].cells, func(g cellGroup) bool { return g.Verdict == facts.Blocked }) {
+		out.Section("Allowed to leave the cluster", leaving)
+	}
+	out.Section("Clients that are not in the input", t.neighbours)
+	if t.notes(out); t.met() != "" {
+		out.WriteString("\n" + strings.TrimSpace(t.met()) + "\n")
+	}
+}
+
+// large writes what fails, what is not known, and then who reaches each target.
+func (t *Table) large(out *Text) {
+	var start Text
+	problems := t.Problems()
+	for _, part := range []struct {
+		title   string
+		verdict facts.Verdict
+	}{{"Failing connections", facts.Unreached}, {"Not known", facts.Unknown}, {"Notes", facts.None}} {
+		told := false
+		for _, p := range problems {
+			if p.Verdict != part.verdict {
+				continue
+			}
+			if !told {
+				start.WriteString("\n" + part.title + ":\n")
+			}
+			told = true
+			indent := "  "
+			for _, connection := range p.Connections {
+				start.Paragraph("      ", "  "+connection)
+				indent = "    "
+			}
+			for _, why := range p.Reasons {
+				start.Paragraph("    ", indent+why)
+			}
+		}
+	}
+	var allowed []string
+	for _, c := range t.Connections {
+		if len(c.From)+len(c.Partly) > 0 || len(c.Unknown) == 0 { // the others are told above
+			allowed = append(allowed, c.String())
+		}
+	}
+	start.Section("Allowed connections (target ← clients)", allowed)
+	out.WriteString(strings.TrimPrefix(start.String(), "\n"))
+	t.notes(out)
+	out.WriteString("\n")
+	out.Paragraph("", t.Summary())
+}
+
+// Problem is connections that fail for the same reasons, or of which the same is not known. Its verdict is Unreached or
+// Unknown, or None for a mere note.
+type Problem struct {
+	Verdict facts.Verdict
+	// Connections are as in "✗ Service shop/db:5432/tcp ← web, worker".
+	Connections, Reasons []string
+}
+
+// Problems returns the cells that fail or are not known, and the reasons that belong to no cell.
+func (t *Table) Problems() (out []Problem) {
+	at := map[string]int{}
+	note := func(cell Cell, to string, from []string) {
+		key := fmt.Sprint(cell.Reasons)
+		if _, known := at[key]; !known {
+			p := Problem{Verdict: cell.Verdict}
+			for _, n := range cell.Reasons {
+				p.Reasons = append(p.Reasons, t.Reasons[n-1])
+			}
+			at[key], out = len(out), append(out, p)
+		}
+		cell.As = nil
+		if cell.write(nil); to != "" {
+			out[at[key]].Connections = append(out[at[key]].Connections,
+				cell.Text+" "+to+" ← "+strings.Join(from, ", "))
+		}
+	}
+	for _, r := range t.Rows {
+		var order []string
+		cells, clients := map[string]Cell{}, map[string]bitset.Set{}
+		for _, g := range r.cells {
+			if g.Verdict == facts.Unreached || g.Verdict == facts.Unknown {
+				order, cells[g.Text], clients[g.Text] = lists.Union(order, g.Text), g.Cell,
+					clients[g.Text].Or(g.clients)
+			}
+		}
+		for _, text := range order {
+			note(cells[text], r.title, t.view.Names(clients[text], r.line))
+		}
+		if r.Outside.Verdict == facts.Unreached || r.Outside.Verdict == facts.Unknown {
+			note(r.Outside, r.title, []string{"outside"})
+		}
+	}
+	for _, n := range t.general {
+		note(Cell{Verdict: t.view.reasons.Verdicts[n-1], Reasons: []int{n}}, "", nil)
+	}
+	slices.SortStableFunc(out, func(a, b Problem) int {
+		return slices.Index(gravity, b.Verdict) - slices.Index(gravity, a.Verdict)
+	})
+	return out
+}
+
+func (t *Table) notes(out *Text) { t.Notes.Write(out, t.RealNodes) }
+
+func (t *Table) withOutside(row []string, cell string) []string {
+	if t.Outside == "" {
+		return row
+	}
+	return append(row, cell)
+}
+
+// matrix has a column for each client; it is nil if that is too much.
+func (t *Table) matrix() [][]string {
+	if len(t.Rows) > manyRows || len(t.Clients) > width/gap {
+		return nil
+	}
+	heading := []string{`TO \ FROM`}
+	for _, c := range t.Clients {
+		heading = append(heading, c.Name)
+	}
+	rows := [][]string{t.withOutside(heading, t.Outside)}
+	for i := range t.Rows {
+		r := &t.Rows[i]
+		row := []string{r.To}
+		for k := range t.Clients {
+			row = append(row, r.at(k).Text)
+		}
+		rows = append(rows, t.withOutside(row, r.Outside.Text))
+	}
+	if _, all := widths(rows); all > width {
+		return nil
+	}
+	return rows
+}
+
+// gravity orders verdicts, the worst last.
+var gravity = []facts.Verdict{facts.None, facts.Reached, facts.Blocked, facts.Unknown, facts.Unreached}
+
+// worst returns the gravest verdict of a row.
+func (t *Table) worst(r *Row) facts.Verdict {
+	worst := slices.Index(gravity, r.Outside.Verdict)
+	for _, g := range r.cells {
+		worst = max(worst, slices.Index(gravity, g.Verdict))
+	}
+	return gravity[worst]
+}
+
+// short is the text of a cell without what differs from node to node.
+func (c Cell) short() string {
+	if c.seen == facts.NodesAddress && c.Verdict == facts.Reached {
+		return facts.Signs[facts.Reached] + " as its node"
+	}
+	return c.Text
+}
+
+// met says whether the expectations hold, with a space after it. It is "" if there are none.
+func (t *Table) met() string {
+	switch {
+	case !t.gated:
+		return ""
+	case len(t.Unmet) > 0:
+		return "Some expectations are not met. "
+	}
+	return "All expectations are met. "
+}
+
+// Summary counts the targets by their worst verdict.
+func (t *Table) Summary() string {
+	count, pods := map[facts.Verdict]int{}, 0
+	for i := range t.Rows {
+		count[t.worst(&t.Rows[i])]++
+	}
+	for _, c := range t.Clients {
+		pods += c.Pods
+	}
+	text := fmt.Sprintf("%d targets, from %d Pods of %d workloads: %d reached, %d not reached, %d not known.",
+		len(t.Rows)-count[facts.None], pods, len(t.Clients), count[facts.Reached], count[facts.Unreached],
+		count[facts.Unknown])
+	if n := count[facts.Blocked]; n > 0 {
+		text = fmt.Sprintf("%s, %d blocked for some clients or all.", strings.TrimSuffix(text, "."), n)
+	}
+	return t.met() + text
+}

@@ -1,0 +1,270 @@
+package format
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"towtank/internal/try/bitset"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/finding"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/model"
+	"towtank/scenarios/table"
+	"towtank/sim/kube"
+)
+
+// fewClients is up to how many clients each cell names the client's own policies. In a larger table that would give
+// every client a cell of its own in every row.
+const fewClients = 40
+
+// view lays out facts.
+type view struct {
+	*facts.Facts
+	t       *Table
+	reasons facts.Reasons
+}
+
+// NewTable returns the views of some facts, with the findings about them. gated is set if expectations were checked.
+func NewTable(f *facts.Facts, findings []finding.Finding, ok, gated bool) *Table {
+	t := &Table{OK: ok, Clients: []Client{}, Rows: []Row{}, Outside: f.OutsideName, gated: gated}
+	c := &view{Facts: f, t: t}
+	t.view, t.Notes = c, NotesOf(f, findings)
+	for i := range c.Given.All() {
+		w, pods := c.Clients[i].Workload, 0
+		for _, p := range w.Clients {
+			pods += p.Weight
+		}
+		t.Clients = append(t.Clients,
+			Client{Name: w.Clients[0].Key, Workload: w.ID, Pods: pods, address: w.Clients[0].Address})
+	}
+	targets := c.targets()
+	for _, lines := range targets {
+		// A route or a webhook has a row only if it does not work, or policies could make it fail.
+		if l := lines[0]; l.Kind != facts.ToRoute && l.Kind != facts.ToWebhook || c.HasPolicies ||
+			l.Groups[0].Verdict() != facts.Reached {
+			t.Rows = append(t.Rows, c.row(lines))
+		}
+	}
+	for _, why := range c.General {
+		t.general = append(t.general, c.reasons.Number(why))
+	}
+	if len(t.Clients) <= fewClients {
+		c.tellOfNeighbours(targets)
+	}
+	for _, step := range f.Setup {
+		t.Setup = append(t.Setup, step.String())
+	}
+	if f.Plan != nil {
+		t.RealNodes = Differences(f.Plan)
+	}
+	arrows := c.arrows()
+	t.Reasons, t.Connections, t.Map = c.reasons.Sentences(), c.connections(arrows), c.graph(arrows, nil)
+	return t
+}
+
+// smallCluster is up to how many Pods and Services are listed.
+const smallCluster = 60
+
+// objects returns the Pods, Services and Egresses of a small cluster, as kubectl prints them.
+func (c *view) objects() (text string) {
+	for _, kind := range []kube.Kind{kube.KindPod, kube.KindService, kube.KindEgress} {
+		objects := slices.DeleteFunc(slices.Clone(c.List(kind)),
+			func(o runtime.Object) bool { return kind.Namespaced() && !c.Tried(o.(metav1.Object).GetNamespace()) })
+		if len(objects) > smallCluster {
+			return ""
+		}
+		if len(objects) > 0 {
+			text += table.Objects(kind, objects) + "\n"
+		}
+	}
+	return text
+}
+
+// targets returns the lines that each row sums up.
+func (c *view) targets() (out [][]*facts.Line) {
+	for _, l := range c.Lines {
+		switch last := len(out) - 1; {
+		case !l.IsShown():
+		case last >= 0 && out[last][0].Target == l.Target && out[last][0].Workload == l.Workload &&
+			(l.Domain == nil || l.Domain.AnyPort):
+			out[last] = append(out[last], l)
+		default:
+			out = append(out, []*facts.Line{l})
+		}
+	}
+	return out
+}
+
+// sumOf adds up the facts about a client in some lines.
+func sumOf(lines []*facts.Line, c *model.Client) *facts.Outcome {
+	each := make([]*facts.Outcome, len(lines))
+	for i, l := range lines {
+		each[i] = l.Of(c)
+	}
+	return facts.Sum(each)
+}
+
+func (c *view) row(lines []*facts.Line) Row {
+	r := Row{To: lines[0].Heading(), Object: lines[0].Object, Inside: none, table: c.t, line: lines[0],
+		title: lines[0].Target}
+	if lines[0].Domain != nil {
+		r.title = r.To
+	}
+	var classes []bitset.Set
+	few := len(c.t.Clients) <= fewClients
+	if few {
+		for i := range c.Given.All() {
+			classes = append(classes, bitset.Of(i))
+		}
+	} else {
+		classes = []bitset.Set{c.Given}
+		for _, l := range lines {
+			for _, g := range l.Groups {
+				classes = bitset.Refine(classes, g.Clients)
+			}
+		}
+		slices.SortFunc(classes, func(a, b bitset.Set) int { return a.First() - b.First() })
+	}
+	same := map[string]int{}
+	for _, class := range classes {
+		from := c.Clients[class.First()]
+		o, named := sumOf(lines, from), from
+		if class.Len() > 1 {
+			named = nil
+		}
+		cell := c.cell(o, named, nil)
+		first := from.Workload.Clients[0].Address.String()
+		if cell.Probe != nil && (o.Anyone || named != nil && cell.Probe.From == first) {
+			cell.Probe.From = ""
+		}
+		if from == lines[0].Self() && cell.Verdict == facts.Reached {
+			cell = none
+		}
+		if i, known := same[cell.key()]; known {
+			r.cells[i].clients = r.cells[i].clients.Or(class)
+		} else {
+			same[cell.key()], r.cells = len(r.cells), append(r.cells, cellGroup{class, cell})
+		}
+	}
+	most := 0
+	for _, g := range r.cells {
+		// The cell of a workload's own Pods, and one whose probe only some Pod can send, are not the usual one.
+		if n := g.clients.Len(); n > most && (g.Probe == nil || g.Probe.From == "") &&
+			(g.Verdict != facts.None || lines[0].Self() == nil) {
+			most, r.Inside = n, g.Cell
+		}
+	}
+	var outside []*facts.Outcome
+	for _, from := range c.Clients[len(c.Dialling):] {
+		// What networks and absent Pods get at Pods is told below the table.
+		if from.Kind != model.FromAbsent && (from.Kind != model.FromNetwork || lines[0].Kind == facts.ToService) {
+			outside = append(outside, sumOf(lines, from))
+		}
+	}
+	if r.Outside = c.cell(facts.Merge(outside), nil, r.Inside.Reasons); r.Outside.Probe != nil &&
+		r.Outside.Probe.From == c.OutsideName {
+		r.Outside.Probe.From = ""
+	}
+	return r
+}
+
+// cell turns an outcome into a cell, of one client if that is not nil. Reasons that are told beside it are not named
+// again, if it has others.
+func (c *view) cell(o *facts.Outcome, of *model.Client, beside []int) Cell {
+	if o.Tried == 0 {
+		return none
+	}
+	cell := Cell{Verdict: o.Verdict(), As: o.As, seen: o.SeenAs()}
+	if o.Failed > 0 && o.Failed < o.Tried && cell.Verdict != facts.Unknown {
+		cell.Failed, cell.Of = o.Failed, o.Tried
+	}
+	if cell.Verdict == facts.Unknown && o.Doubtful() {
+		cell.As = nil
+	}
+	numbered := map[int]bool{}
+	for _, why := range o.Why(of) {
+		if n := c.reasons.Number(why); !numbered[n] {
+			numbered[n], cell.Reasons = true, append(cell.Reasons, n)
+		}
+	}
+	if cell.Verdict != facts.Unknown {
+		cell.Probe = probeOf(o)
+	}
+	cited := slices.DeleteFunc(slices.Clone(cell.Reasons), func(n int) bool { return slices.Contains(beside, n) })
+	if len(cited) == 0 {
+		cited = cell.Reasons
+	}
+	cell.write(cited)
+	return cell
+}
+
+// probeOf returns a connection that has this outcome, or nil if none was made.
+func probeOf(o *facts.Outcome) *Probe {
+	if o == nil || o.Got == "" {
+		return nil
+	}
+	from := o.Probe.From.String()
+	return &Probe{From: from, To: strings.TrimPrefix(o.Probe.String(), "probe "+from+" -> "), Verdict: string(o.Got)}
+}
+
+// tellOfNeighbours says for each client that has no column what it reaches of the input's workloads.
+func (c *view) tellOfNeighbours(targets [][]*facts.Line) {
+	for _, from := range c.Clients {
+		if from.Kind != model.FromAssumed && from.Kind != model.FromNetwork && !from.IsElsewhere() {
+			continue
+		}
+		by := map[facts.Verdict][]string{}
+		for _, lines := range targets {
+			w := lines[0].Workload
+			if w == nil || w.Assumed != nil {
+				continue
+			}
+			o, name := sumOf(lines, from), w.Name
+			verdict := o.Verdict()
+			if verdict == facts.Blocked && o.Passed {
+				verdict, name = facts.Reached, name+openPorts(lines, from)
+			} else if verdict == facts.Blocked && from.Kind == model.FromAbsent {
+				continue
+			} else if verdict == facts.Blocked || verdict == facts.Unknown {
+				var cited []string
+				for _, why := range o.Why(from) {
+					cited = lists.Union(cited, fmt.Sprint(c.reasons.Number(why)))
+				}
+				name += " (" + strings.Join(cited, ", ") + ")"
+			}
+			by[verdict] = append(by[verdict], name)
+		}
+		var parts []string
+		for _, kind := range []struct {
+			verdict facts.Verdict
+			words   string
+		}{{facts.Reached, "reaches "}, {facts.Blocked, "is blocked from "}, {facts.Unknown, "may or may not reach "}} {
+			if names := by[kind.verdict]; len(names) > 0 {
+				parts = append(parts, kind.words+strings.Join(names, ", "))
+			}
+		}
+		if len(parts) > 0 {
+			c.t.neighbours = append(c.t.neighbours,
+				strings.TrimSuffix(from.Title, " (assumed)")+" "+strings.Join(parts, "; "))
+		}
+	}
+}
+
+// openPorts says at which of the ports of some lines a client gets through.
+func openPorts(lines []*facts.Line, from *model.Client) string {
+	var open []string
+	for _, l := range lines {
+		if l.Of(from).Level() == facts.AllWays {
+			open = append(open, cmp.Or(l.Port.String(), "other ports"))
+		}
+	}
+	if len(open) == 0 {
+		return " in part"
+	}
+	return " only on " + strings.Join(open, " and ")
+}

@@ -1,0 +1,95 @@
+package format
+
+import (
+	"fmt"
+	"strings"
+	"unicode/utf8"
+
+	"towtank/internal/ground/plain"
+	"towtank/internal/try/gate"
+	"towtank/internal/try/lists"
+)
+
+// width is how many columns the text has at most.
+const width = 120
+
+// Text collects lines that fit.
+type Text struct{ strings.Builder }
+
+// Paragraph writes words; lines after the first are indented.
+func (t *Text) Paragraph(indent, words string) {
+	line := []rune(plain.Line(words))
+	for len(line) > width {
+		end := width
+		for end > len(indent) && line[end] != ' ' {
+			end--
+		}
+		rest := end + 1
+		if end == len(indent) {
+			end = width
+			for i := width - 1; i > len(indent) && end == width; i-- { // as in a long list of labels
+				if line[i] == ',' {
+					end = i + 1
+				}
+			}
+			rest = end
+		}
+		t.WriteString(string(line[:end]) + "\n")
+		rest -= len(indent)
+		line = line[rest:]
+		copy(line, []rune(indent))
+	}
+	t.WriteString(string(line) + "\n")
+}
+
+const gap = 3
+
+func widths(rows [][]string) (out []int, all int) {
+	for _, row := range rows {
+		for i, cell := range row {
+			if i == len(out) {
+				out = append(out, 0)
+			}
+			out[i] = max(out[i], utf8.RuneCountInString(cell))
+		}
+	}
+	for _, w := range out {
+		all += w + gap
+	}
+	return out, all - gap
+}
+
+// columns writes a table. A first cell that is too long for it gets a line of its own.
+func (t *Text) columns(rows [][]string) {
+	w, all := widths(rows)
+	w[0] = max(0, w[0]-max(0, all-width))
+	for _, row := range rows {
+		line := ""
+		for i, cell := range row {
+			if i == 0 && utf8.RuneCountInString(cell) > w[0] {
+				t.Paragraph("    ", cell)
+				cell = ""
+			}
+			line += cell + strings.Repeat(" ", w[i]+gap-utf8.RuneCountInString(cell))
+		}
+		t.Paragraph("    ", strings.TrimRight(line, " "))
+	}
+}
+
+func (t *Text) Section(title string, lines []string) {
+	if len(lines) > 0 {
+		t.WriteString("\n" + title + ":\n")
+	}
+	for _, line := range lines {
+		t.Paragraph("    ", "  "+line)
+	}
+}
+
+func (t *Text) reason(n int, why string) { t.Paragraph("    ", fmt.Sprintf("(%d) %s", n, why)) }
+
+// List writes a section that has the first of some names.
+func (t *Text) List(title string, names []string) {
+	if len(names) > 0 {
+		t.Section(title, []string{lists.First(names, gate.MostExplained)})
+	}
+}

@@ -1,0 +1,86 @@
+package gate
+
+import (
+	"slices"
+
+	"towtank/internal/try/facts"
+)
+
+// This file says what has become of the connections of some clients, from their outcomes in two clusters.
+
+// classify says what has become of some connections, "" if nothing has.
+func (c *comparison) classify(p pair, l *facts.Line) string {
+	what := c.difference(p)
+	if what == Unsure && l.Domain != nil {
+		// A rule for a name that no longer applies is a loss, even if some network might have the name's address.
+		p.was, p.is = p.was.AsSimulated(), p.is.AsSimulated()
+		if c.difference(p) == Lost {
+			return Lost
+		}
+	}
+	if p.absent && what == Lost {
+		return Unsure
+	}
+	if l.Workload.IsAbsent() {
+		return what
+	}
+	if what == "" && p.was.IsEmpty() && c.how[l.Object] != "" {
+		return Unsure
+	}
+	if l.Guessed() && (what == Gained && !p.was.IsBroken() || what == Lost && !p.is.IsBroken()) {
+		return Unsure
+	}
+	return what
+}
+
+func (c *comparison) difference(p pair) string {
+	was, is := p.was, p.is
+	a, b := was.Level(), is.Level()
+	switch {
+	case a == facts.Absent && b == facts.Absent:
+		return ""
+	case a == facts.Absent && (is.Broken || p.needed && is.Verdict() == facts.Blocked):
+		return Broken
+	case a == facts.Absent && is.Verdict() == facts.Unknown && (b >= facts.SomeWays || is.Doubtful()):
+		return Unsure
+	case a == facts.Absent && b >= facts.SomeWays && !is.OnlyItself():
+		return Gained
+	case b == facts.Absent && (a >= facts.SomeWays || was.IsEmpty()):
+		return Lost
+	case b == facts.Absent && was.Doubtful():
+		return Unsure
+	case a == facts.Absent || b == facts.Absent:
+		return ""
+	case was.Itself && is.Itself && !is.Broken && !was.Broken && (was.OnlyItself() || is.OnlyItself()):
+		return "" // one input has a single replica, which always reaches itself
+	case is.Broken && !was.Broken && a >= facts.SomeWays:
+		return Lost
+	}
+	worse, better := b < a, b > a
+	if a == facts.SomeWays && b == facts.SomeWays {
+		worse, better = was.Closes(is), is.Closes(was)
+	}
+	if was.Doubtful() || is.Doubtful() {
+		edited := func(why *facts.Cause) bool { return why.Of != nil && p.retouched || len(c.among(why.Policies)) > 0 }
+		switch {
+		case worse && !was.Doubtful() && is.Certain:
+			return Lost
+		case worse, better, was.Doubtful() != is.Doubtful(), slices.ContainsFunc(was.Doubts, edited),
+			slices.ContainsFunc(is.Doubts, edited):
+			return Unsure
+		}
+		return ""
+	}
+	wasKnown, isKnown := was.Simulated() != facts.Unknown, is.Simulated() != facts.Unknown
+	switch seen := was.SeenAs(); {
+	case worse:
+		return Lost
+	case wasKnown && !isKnown && b >= facts.SomeWays:
+		return Unsure
+	case better, !wasKnown && isKnown && b >= facts.SomeWays:
+		return Gained
+	case seen != "" && is.SeenAs() != "" && seen != is.SeenAs() && (was.As == nil || !slices.Equal(was.As, is.As)):
+		return Address
+	}
+	return ""
+}

@@ -1,0 +1,411 @@
+package gate
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"towtank/internal/try/bitset"
+	"towtank/internal/try/expect"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/model"
+	"towtank/internal/try/policy"
+)
+
+type comparison struct {
+	before, after *facts.Facts
+	expect        *expect.Expectations
+	*edits
+	// earlier has, by the index of a client of the newer cluster, the same client of the older one, or nil.
+	earlier []*model.Client
+	// staying are the workloads of the input that both have, and retouched those whose policies of another network
+	// plugin differ.
+	staying, retouched bitset.Set
+	was, is            []*facts.Outcome
+	out                []Change
+	// changed has the clients of which a change at a workload was noted.
+	changed map[string]bitset.Set
+	merged  map[string]int // the index in out, by what a change says
+}
+
+// Compare says who loses or gains a connection from one cluster to the other, or is seen with another address. The
+// expectations, which may be nil, say which losses are intended. It adds to after the clients outside that only before
+// has.
+func Compare(before, after *facts.Facts, x *expect.Expectations) []Change {
+	c := &comparison{before: before, after: after, expect: x, edits: findEdits(before, after),
+		merged: map[string]int{}, changed: map[string]bitset.Set{}}
+	c.pairClients()
+	for _, l := range after.Lines {
+		c.line(before.ByID[l.ID], l)
+	}
+	for _, l := range before.Lines {
+		if after.ByID[l.ID] == nil {
+			c.line(l, nil)
+		}
+	}
+	order := []string{Lost, Broken, Unsure, Address, Gained}
+	rank := func(change Change) int {
+		if change.Expected {
+			return len(order)
+		}
+		return slices.Index(order, change.What)
+	}
+	slices.SortStableFunc(c.out, func(a, b Change) int { return rank(a) - rank(b) })
+	said := map[string]bool{}
+	for i := range c.out {
+		change := &c.out[i]
+		c.nameClients(change)
+		key := func(l *facts.Line) string { return fmt.Sprint(l.ID, change.Label(), change.Who, change.Reasons) }
+		said[key(change.Line)] = true
+		change.Echo = slices.ContainsFunc(change.Line.Services, func(s *facts.Line) bool { return said[key(s)] })
+		c.place(change)
+	}
+	return c.out
+}
+
+// pairClients finds each client of the newer cluster in the older one. Clients that are no Pods are never gone.
+func (c *comparison) pairClients() {
+	for _, old := range c.before.Clients {
+		if old.Workload == nil && c.after.ClientByID[old.ID] == nil {
+			same := *old
+			c.after.AddClient(&same)
+		}
+	}
+	for _, from := range c.after.Clients {
+		old := c.before.ClientByID[from.ID]
+		if c.earlier = append(c.earlier, old); old == nil || from.Workload == nil {
+			continue
+		}
+		if from.Kind == model.FromWorkload {
+			c.staying.Add(from.Index)
+		}
+		for _, p := range slices.Concat(old.Workload.Clients, from.Workload.Clients) {
+			for _, f := range p.Policies(policy.Egress) {
+				if f.Tier == policy.Foreign && c.how[f.ID] != "" {
+					c.retouched.Add(from.Index)
+				}
+			}
+		}
+	}
+	// A workload that takes the place of another behind a Service is the same client under a new name.
+	for _, is := range c.after.Lines {
+		was := c.before.ByID[is.ID]
+		if is.Kind != facts.ToService || was == nil || len(was.Backends) != 1 || len(is.Backends) != 1 {
+			continue
+		}
+		old, now := was.Backends[0].Of.Client, is.Backends[0].Of.Client
+		if old != nil && now != nil && c.earlier[now.Index] == nil && c.after.ClientByID[old.ID] == nil {
+			c.earlier[now.Index] = old
+			c.staying.Add(now.Index)
+		}
+	}
+}
+
+// pair is what two clusters say of the same connections.
+type pair struct {
+	// needed is set if the client is configured to dial the target, or that is the DNS.
+	needed                    bool
+	was, is                   *facts.Outcome
+	outside, retouched, isNew bool
+	expected                  bool
+	// absent is set if the client or the target is a class of absent Pods.
+	absent bool
+}
+
+// line compares the facts about a port of a target. One of the two lines may be nil.
+func (c *comparison) line(was, is *facts.Line) {
+	there := cmp.Or(is, was)
+	alone := was == nil || is == nil
+	if alone && (there.Guessed() || there.IsElsewhere()) {
+		return
+	}
+	// Ports that nothing mentions are news only if the rules of a workload open or close them, and nothing else.
+	if there.Unmentioned && !(was.Workload.IsGuarded() && is.Workload.IsGuarded()) {
+		return
+	}
+	// A Service that stays speaks for the ports of its Pods, which come and go with their workloads.
+	var speaker, successor *facts.Line
+	for _, s := range there.Services {
+		if old, now := c.before.ByID[s.ID], c.after.ByID[s.ID]; alone && s.Port.Protocol != "" &&
+			old != nil && now != nil {
+			speaker, successor = s, podsLine(c.before, old)
+			if is == nil {
+				successor = podsLine(c.after, now)
+			}
+		}
+	}
+	if speaker != nil && is == nil {
+		c.was, c.is = c.before.Spread(was, c.was), c.after.Spread(successor, c.is)
+	} else if speaker != nil {
+		c.was, c.is = c.before.Spread(successor, c.was), c.after.Spread(is, c.is)
+	} else {
+		c.was, c.is = c.before.Spread(was, c.was), c.after.Spread(is, c.is)
+	}
+	var pairs []pair
+	clients, last := map[pair]*bitset.Set{}, pair{}
+	var members *bitset.Set
+	excuse := c.expect.Excuser(was, is)
+	for _, from := range c.after.Clients {
+		p, ok := c.pairOf(from, was, is)
+		switch {
+		case !ok, there.Unmentioned && c.changed[there.Workload.Name].Has(from.Index):
+			continue
+		case speaker != nil && from.Workload != nil:
+			continue
+		case speaker != nil && from.Kind == model.FromNetwork && successor != nil && was == nil:
+			continue // the line that is gone is compared with this one
+		}
+		if p.expected = excuse != nil && excuse(from, p.is); members == nil || p != last {
+			if members, last = clients[p], p; members == nil {
+				members = &bitset.Set{}
+				clients[p], pairs = members, append(pairs, p)
+			}
+		}
+		members.Add(from.Index)
+	}
+	for _, p := range pairs {
+		what := c.classify(p, there)
+		if what == Lost && is == nil && !p.outside && c.changesKind(was) {
+			what = Unsure
+		}
+		if what != "" && there.Workload != nil {
+			c.changed[there.Workload.Name] = c.changed[there.Workload.Name].Or(*clients[p])
+		}
+		if what != "" {
+			c.note(what, p, *clients[p], was, is)
+		}
+	}
+	if !alone {
+		c.doors(was, is)
+	}
+}
+
+// pairOf returns what both clusters say of a client and a line, and reports whether that is worth comparing.
+func (c *comparison) pairOf(from *model.Client, was, is *facts.Line) (pair, bool) {
+	there, old := cmp.Or(is, was), c.earlier[from.Index]
+	p := pair{is: c.is[from.Index], outside: from.Workload == nil, retouched: c.retouched.Has(from.Index),
+		isNew: old == nil && from.Workload != nil}
+	p.absent = from.Kind == model.FromAbsent || there.Workload.IsAbsent()
+	p.needed = is != nil && from.Kind == model.FromWorkload &&
+		(is.Needing.Has(from.Index) ||
+			is.Workload != nil && is.Workload.Name == model.DNSID && is.Port.Protocol == "UDP")
+	if old != nil {
+		p.was = c.was[old.Index]
+	}
+	// If no workload stays, a new one stands for whoever dialled a target that is gone or broken.
+	if c.staying.Empty() && from.Index == c.after.Given.First() && was != nil && (is == nil || p.is.IsBroken()) {
+		for i := range c.before.Given.All() {
+			if c.was[i].Level() > p.was.Level() {
+				p.was, p.isNew = c.was[i], false
+			}
+		}
+	}
+	switch self := from.Workload != nil && there.Workload != nil && from.ID == there.Workload.Name; {
+	case p.absent:
+		return p, p.is != nil && !p.is.Broken && (p.was != nil || was == nil && from.IsElsewhere())
+	case from.Workload.IsTwin(), there.Workload.IsTwin():
+		return p, false
+	case p.isNew && !p.needed && p.is.IsBroken() && was != nil && c.wasBroken(was):
+		return p, false // the new client does not use it, and is not why it fails
+	case p.was == nil && p.is == nil, p.isNew && there.Guessed(), self && (p.was == nil || p.is == nil),
+		there.IsElsewhere() && (p.was.IsBroken() || p.is.IsBroken()):
+		return p, false
+	case was == nil && agreesWithoutFamily(c.before, old, is, p.is),
+		is == nil && agreesWithoutFamily(c.after, from, was, p.was):
+		return p, len(c.nodes) > 0
+	case from.Kind == model.FromNetwork &&
+		there.Kind == facts.ToService: // a network that no rule names is like all others
+		p.was, p.is = cmp.Or(p.was, was.Of(c.before.Anybody)), cmp.Or(p.is, is.Of(c.after.Anybody))
+	case there.Workload != nil && there.Workload.Name == model.DNSID && from.Workload != nil:
+		_, own := c.after.OwnResolver(from.Workload)
+		return p, !own
+	}
+	return p, true
+}
+
+// wasBroken reports whether a line of the older cluster failed for every workload.
+func (c *comparison) wasBroken(l *facts.Line) bool {
+	return !l.Where((*facts.Outcome).IsBroken).Empty() &&
+		l.Where(func(o *facts.Outcome) bool { return !o.Broken }).And(c.before.Given).Empty()
+}
+
+// agreesWithoutFamily reports whether a cluster lacks the IP family of another cluster's line, and its policies would
+// let a client through as the other's do. A simulation gets IPv6 as soon as a policy names an IPv6 network.
+func agreesWithoutFamily(c *facts.Facts, from *model.Client, l *facts.Line, o *facts.Outcome) bool {
+	if l.Region == nil || l.Domain != nil || from == nil || from.Workload == nil || o.Level() != facts.AllWays ||
+		c.HasFamily(l.Region.Addr) {
+		return false
+	}
+	return !slices.ContainsFunc(from.Workload.Clients,
+		func(p *model.Pod) bool { return !p.Allows(l.Region.Addr, l.Dialled) })
+}
+
+// podsLine returns the line of the first Pods that a Service leads to, or nil.
+func podsLine(f *facts.Facts, l *facts.Line) *facts.Line {
+	for _, b := range l.Backends {
+		for _, direct := range f.LinesOf[b.Of] {
+			if direct.Port == b.Port {
+				return direct
+			}
+		}
+	}
+	return nil
+}
+
+// changesKind reports whether a Service stays, but gets or loses its ClusterIP. Then clients that use its name dial
+// another address, and perhaps another port.
+func (c *comparison) changesKind(was *facts.Line) bool {
+	now := c.after.ServiceAt[was.Name]
+	return was.Kind == facts.ToService && now != nil && len(now.Lines) > 0 &&
+		(now.Lines[0].Port.Protocol == "") != (was.Port.Protocol == "") &&
+		!now.Lines[0].Where(func(o *facts.Outcome) bool { return o.Level() >= facts.SomeWays }).Empty()
+}
+
+// MostExplained is for how many clients of one change their own policies and objects are looked at.
+const MostExplained = 20
+
+// note adds a change of some clients.
+func (c *comparison) note(what string, p pair, clients bitset.Set, was, is *facts.Line) {
+	there := cmp.Or(is, was)
+	change := Change{What: what, To: there.Target, Before: p.was.Sign(), After: p.is.Sign(), Line: there,
+		Clients: clients, NewClients: p.isNew, Expected: p.expected && what == Lost, Target: there.Target}
+	if what == Address {
+		change.Before, change.After = p.was.Address(), p.is.Address()
+	} else if change.Target += there.Detail(); there.Kind != facts.ToService {
+		if change.Port = there.Port.String(); there.Region != nil && there.Region.Network.Bits() > 0 {
+			change.Network = there.Region.Network.String()
+		}
+	}
+	var policies, ofTarget, ofClient []string
+	var why []*facts.Cause
+	n := 0
+	for i := range clients.All() {
+		if n++; n > MostExplained {
+			break
+		}
+		from, old := c.after.Clients[i], c.earlier[i]
+		if ofClient = append(ofClient, from.Related...); old != nil {
+			ofClient = append(ofClient, old.Related...)
+		}
+		why = lists.Union(why, p.is.Why(from)...)
+		for _, earlier := range p.was.Why(old) {
+			policies = lists.Union(policies, earlier.Policies...)
+		}
+	}
+	for _, now := range why {
+		policies = lists.Union(policies, now.Policies...)
+	}
+	if what != Gained && what != Address {
+		change.Reasons = facts.Explain(why)
+	}
+	if what == Unsure && !p.is.Doubtful() && p.was.Doubtful() {
+		change.Reasons = append(change.Reasons, facts.Explain(p.was.Why(c.earlier[clients.First()]))...)
+	} else if what == Unsure && p.absent && !p.is.Doubtful() {
+		change.Reasons = append(change.Reasons, "The input has no such Pod, so the connection may be unused.")
+	} else if what == Unsure && there.Guessed() && !p.is.Doubtful() {
+		change.Reasons = append(change.Reasons, "The Pods do not declare such a port, so it may be unused.")
+	} else if what == Unsure && is == nil && c.changesKind(was) {
+		change.Reasons = append(change.Reasons, "The Service gets or loses its ClusterIP, so its name leads to other "+
+			"addresses. Without a ClusterIP, clients must use the port of the Pods.")
+	}
+	for _, l := range []*facts.Line{was, is} {
+		if l != nil {
+			ofTarget = append(ofTarget, l.Related...)
+		}
+	}
+	byPolicy := len(policies) > 0 || p.was.Doubtful() || p.is.Doubtful()
+	if p.isNew {
+		byPolicy, ofTarget = false, nil
+	}
+	change.edited = c.causes(byPolicy, policies, ofTarget, ofClient)
+	c.add(change, p.outside || p.absent)
+}
+
+// add adds a change, or its clients to one that says the same. Clients that are apart are not listed with workloads.
+func (c *comparison) add(change Change, apart bool) {
+	change.Causes = []string{}
+	for _, id := range change.edited {
+		change.Causes = append(change.Causes, c.how[id])
+	}
+	key := fmt.Sprint(change.What, change.Target, change.Before, change.After, change.Reasons,
+		change.edited[:min(len(change.edited), MostExplained)], change.Expected, change.NewClients, apart)
+	if i, known := c.merged[key]; known {
+		c.out[i].Clients = c.out[i].Clients.Or(change.Clients)
+		return
+	}
+	c.merged[key], c.out = len(c.out), append(c.out, change)
+}
+
+// doors notes the addresses and ports at which the manifests expose a target that stays exposed, and that come or go.
+func (c *comparison) doors(was, is *facts.Line) {
+	if len(was.Doors)+len(is.Doors) == 0 {
+		return
+	}
+	var clients bitset.Set
+	for _, from := range c.after.Clients {
+		if from.Workload == nil && was.Of(c.earlier[from.Index]).Level() >= facts.SomeWays &&
+			is.Of(from).Level() >= facts.SomeWays {
+			clients.Add(from.Index)
+		}
+	}
+	excuse := c.expect.Excuser(was, is)
+	for _, door := range keysOf(was.Doors, is.Doors) {
+		change := Change{What: Lost, To: is.Target + " at " + door, Before: "✓", After: "-", Line: is, Clients: clients,
+			edited: c.causes(false, nil, slices.Concat(was.Related, is.Related), nil)}
+		switch change.Target = change.To; {
+		case clients.Empty() || slices.Contains(was.Doors, door) == slices.Contains(is.Doors, door):
+			continue
+		case slices.Contains(is.Doors, door):
+			change.What, change.Before, change.After = Gained, "-", "✓"
+		default:
+			change.Expected = excuse != nil && excuse(c.after.Clients[clients.First()], nil)
+		}
+		c.add(change, true)
+	}
+}
+
+func keysOf(a, b []string) []string { return lists.Union(slices.Clone(a), b...) }
+
+// nameClients fills in the clients of a change. No name is left out, but every workload has one name.
+func (c *comparison) nameClients(change *Change) {
+	with := change.Clients
+	if self := change.Line.Workload; self != nil && c.after.ClientByID[self.Name] != nil {
+		with = with.Or(bitset.Of(c.after.ClientByID[self.Name].Index))
+	}
+	given := change.Clients.And(c.after.Given)
+	change.All = given.Len() > 1 && c.staying.Len() > 1 && c.staying.Without(with).Empty()
+	var names []string
+	if change.All {
+		names = append(names, fmt.Sprintf("all %d workloads", given.Len()))
+	}
+	crowd := c.after.GroupOf(change.Clients, nil)
+	for _, namespace := range crowd.Namespaces {
+		if !change.All {
+			names = append(names, "every workload in "+namespace)
+		}
+	}
+	if crowd.All && !change.All {
+		names = append(names, "every workload")
+	}
+	for _, from := range crowd.Others {
+		if !change.All || from.Kind != model.FromWorkload {
+			names = append(names, from.Title)
+		}
+	}
+	for i := range change.Clients.All() {
+		change.From = append(change.From, c.after.Clients[i].Title)
+	}
+	change.Who = strings.Join(names, ", ")
+}
+
+// place puts a change beside the first of its causes that the newer input has, or else beside its target.
+func (c *comparison) place(change *Change) {
+	for _, id := range append(slices.Clip(change.edited[:min(len(change.edited), MostExplained)]), change.Line.Object) {
+		change.object, change.field = id, c.field[id]
+		if c.after.Plan == nil || c.after.Plan.Where(id, c.field[id]) != "" {
+			return
+		}
+	}
+}

@@ -1,0 +1,125 @@
+package gate
+
+import (
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"towtank/internal/try/facts"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/plan"
+	"towtank/sim/kubelet"
+)
+
+// edits says which objects differ between two inputs, and so what may have caused a change.
+type edits struct {
+	// how says by object what differs, and field has the first field that does.
+	how, field map[string]string
+	// all, nodes and policies are sorted.
+	all, nodes, policies []string
+}
+
+// objectsOf returns those of the manifests that something follows from.
+func objectsOf(c *facts.Facts) map[string]plan.Fields {
+	out := map[string]plan.Fields{}
+	if c.Plan != nil {
+		for id, fields := range c.Plan.Objects {
+			if !strings.HasPrefix(id, "Pod ") {
+				id = c.GivenAs(id)
+			}
+			out[id] = fields
+		}
+	}
+	return out
+}
+
+func findEdits(before, after *facts.Facts) *edits {
+	e, old, now := &edits{how: map[string]string{}, field: map[string]string{}}, objectsOf(before), objectsOf(after)
+	for _, id := range keys(old, now) {
+		switch was, is := old[id], now[id]; {
+		case was == nil:
+			e.how[id] = id + " is new"
+		case is == nil:
+			e.how[id] = id + " is gone"
+		default:
+			fields := differences("", map[string]any(was), map[string]any(is))
+			if len(fields) == 0 {
+				continue
+			}
+			e.how[id], e.field[id] = id+": "+lists.Some(fields), fields[0]
+		}
+		switch e.all = append(e.all, id); {
+		case strings.HasPrefix(id, "Node "):
+			e.nodes = append(e.nodes, id)
+		case strings.Contains(id, "NetworkPolicy "):
+			e.policies = append(e.policies, id)
+		}
+	}
+	return e
+}
+
+// among returns those of some objects that differ, sorted.
+func (e *edits) among(ids []string) []string {
+	found := map[string]bool{}
+	for _, id := range ids {
+		if e.how[id] != "" {
+			found[id] = true
+		}
+	}
+	return lists.Sorted(found)
+}
+
+// causes returns the objects that differ and have most to do with a change. If policies are involved, those come
+// first, then the two ends with their Namespaces, then any policy. Otherwise the target comes first, then the client,
+// then the nodes.
+func (e *edits) causes(byPolicy bool, policies, ofTarget, ofClient []string) []string {
+	candidates := [][]string{ofTarget, ofClient}
+	if byPolicy {
+		ends := slices.Concat(ofTarget, ofClient)
+		for _, id := range ends {
+			_, name, _ := strings.Cut(id, " ")
+			if namespace, _, ok := strings.Cut(name, "/"); ok {
+				ends = append(ends, "Namespace "+namespace)
+			}
+		}
+		candidates = [][]string{policies, ends, e.policies}
+	}
+	for _, ids := range candidates {
+		if found := e.among(ids); len(found) > 0 {
+			return found
+		}
+	}
+	if len(e.nodes) > 0 {
+		return e.nodes
+	}
+	return e.all
+}
+
+func keys[T any](a, b map[string]T) []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.AppendSeq(slices.Collect(maps.Keys(a)), maps.Keys(b)))))
+}
+
+// differences returns the fields in which two objects differ, but for those that no packet notices.
+func differences(path string, a, b any) (out []string) {
+	am, isMap := a.(map[string]any)
+	bm, bothMaps := b.(map[string]any)
+	al, isList := a.([]any)
+	bl, bothLists := b.([]any)
+	switch {
+	case isMap && (bothMaps || b == nil) || bothMaps && a == nil:
+		for _, k := range keys(am, bm) {
+			if k != "image" && k != kubelet.AddressesAnnotation {
+				out = append(out, differences(strings.TrimPrefix(path+"."+k, "."), am[k], bm[k])...)
+			}
+		}
+	case isList && bothLists && len(al) == len(bl):
+		for i := range al {
+			out = append(out, differences(fmt.Sprintf("%s[%d]", path, i), al[i], bl[i])...)
+		}
+	case !reflect.DeepEqual(a, b):
+		out = []string{path}
+	}
+	return out
+}

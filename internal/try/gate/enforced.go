@@ -1,0 +1,44 @@
+package gate
+
+import (
+	"slices"
+
+	"towtank/internal/try/expect"
+)
+
+// In a cluster that does not enforce policies, no policy can break a connection, so a gate would accept any policy.
+// Such a cluster is therefore tested a second time with enforced policies, and with the same Expectations.
+
+// WithEnforced adds to some violations the allow lines that are not met with enforced policies. It ignores deny lines,
+// which must be met in the cluster as it is.
+func WithEnforced(violations, enforced []Violation) []Violation {
+	for _, v := range enforced {
+		if v.Verb == expect.Allow && !slices.Contains(violations, v) {
+			violations = append(violations, Violation{v.Expectation, IfEnforced + ": " + v.why})
+		}
+	}
+	return violations
+}
+
+// WithEnforcedLosses adds to some changes the losses of the same comparison with enforced policies.
+func WithEnforcedLosses(changes, enforced []Change) []Change {
+	type connection struct{ from, line, to string }
+	known, losses := map[connection]bool{}, 0
+	for _, change := range changes {
+		if change.fails() {
+			losses++
+			for _, from := range change.From {
+				known[connection{from, change.Line.ID, change.To}] = true
+			}
+		}
+	}
+	var added []Change
+	for _, change := range enforced {
+		isNew := func(from string) bool { return !known[connection{from, change.Line.ID, change.To}] }
+		if change.fails() && slices.ContainsFunc(change.From, isNew) {
+			change.IfEnforced = true
+			added = append(added, change)
+		}
+	}
+	return slices.Insert(changes, losses, added...) // losses are sorted first
+}

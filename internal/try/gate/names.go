@@ -1,0 +1,146 @@
+package gate
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/try/bitset"
+	"towtank/internal/try/expect"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/model"
+	"towtank/internal/try/names"
+	"towtank/sim/kube"
+)
+
+// A rule for a domain name can open a target that an expectation denies under another name: a network that may have
+// the name's address, or the host behind an ExternalName Service. This file finds such openings.
+
+// untestedAliases describes the ExternalName Services that lead into the cluster and are targets of a deny line. If
+// the line has other targets that were tested, it skips the aliases for which the file has an answer: the line also
+// matches the Service behind the alias, or earlier lines match the alias for all Pods among its clients.
+func (c *checker) untestedAliases(e *expect.Expectation, hasFact bool,
+	clientsOf func(expect.Pattern) bitset.Set) (out []string) {
+	if e.Verb != expect.Deny || !strings.HasPrefix(e.To.Name, model.ServicePrefix) ||
+		hasFact && !e.To.IsServiceWildcard() {
+		return nil
+	}
+	for _, svc := range model.List[*corev1.Service](c.Cluster, kube.KindService) {
+		if svc.Spec.Type != corev1.ServiceTypeExternalName || !e.To.IsService(svc) || c.IsAlias(svc) {
+			continue
+		}
+		text := fmt.Sprintf("Service %s is an alias of %s, and is not tested. Use that Service or its workload as "+
+			"the target", model.Key(svc), svc.Spec.ExternalName)
+		switch behind := c.ServiceBehind(svc); {
+		case !hasFact:
+			out = append(out, text+".")
+		case behind != nil && e.To.IsService(behind), !c.decidesForPods(e, svc, clientsOf):
+		default:
+			out = append(out, text+", and put an ignore line for the alias above this line.")
+		}
+	}
+	return out
+}
+
+// decidesForPods reports whether an expectation is the first that matches a Service for some workload.
+func (c *checker) decidesForPods(e *expect.Expectation, svc *corev1.Service,
+	clientsOf func(expect.Pattern) bitset.Set) bool {
+	left := clientsOf(e.From)
+	for _, earlier := range c.Expect.Lines[:slices.Index(c.Expect.Lines, e)] {
+		if earlier.To.IsService(svc) && (earlier.To.Port.Protocol == "" || earlier.To.Port == e.To.Port) {
+			left = left.Without(clientsOf(earlier.From))
+		}
+	}
+	isLeft := func(from *model.Client) bool { return from.Workload != nil && left.Has(from.Index) }
+	return slices.ContainsFunc(c.Clients, isLeft)
+}
+
+// opening is a deny line whose target some clients may reach by a domain name.
+type opening struct {
+	*expect.Expectation
+	clients bitset.Set
+	// at is where the name may have its address, if the target is a network.
+	at names.Place
+}
+
+// describeOpening says how the name of a line opens a denied target.
+func (c *checker) describeOpening(o opening, l *facts.Line) string {
+	clients := strings.Join(c.Names(o.clients, l), ", ")
+	if !o.at.Addr.IsValid() {
+		return fmt.Sprintf("%s may reach it as %s%s, because Service %s is an alias of it.", clients, l.Target,
+			l.Detail(), model.Key(l.Domain.Alias))
+	}
+	return fmt.Sprintf("a rule lets %s reach %s, which %s. Deny the network before that rule, or allow the name "+
+		"above this line.", clients, l.Target, o.at)
+}
+
+// openedByName returns the deny lines whose targets clients may reach by the domain name of l. It skips the clients for
+// which an earlier expectation matches that name.
+func openedByName(lines []*expect.Expectation, l *facts.Line, clientsOf func(expect.Pattern) bitset.Set) []opening {
+	return append(openedNetworks(lines, l, clientsOf), openedHosts(lines, l, clientsOf)...)
+}
+
+// openedHosts returns the deny lines for the host behind an ExternalName Service that clients may reach by the
+// Service's name. An allow line with a wildcard for Services makes no exception to a deny line for a domain name,
+// because anyone who can create a Service could then reach that host.
+func openedHosts(lines []*expect.Expectation, l *facts.Line,
+	clientsOf func(expect.Pattern) bitset.Set) (out []opening) {
+	if l.Domain == nil || l.Domain.Alias == nil {
+		return nil
+	}
+	left := l.Where(func(o *facts.Outcome) bool {
+		return o.Judged() && (len(o.Opens) > 0 || !o.AsSimulated().IsClosed())
+	})
+	var byWildcard bitset.Set
+	for _, e := range lines {
+		isHost, isAbout := e.To.IsBehind(l.Domain.Chain) && e.To.HasPort(l.Port), e.IsAbout(facts.Part{Line: l})
+		clients := clientsOf(e.From).And(left)
+		if e.To.Domain == "" {
+			clients = clients.Without(byWildcard)
+		}
+		// For a line that matches the alias itself, check reports the clients that no earlier line has matched.
+		isReported := isAbout && e.To.Domain == ""
+		if isHost && !isReported && e.Verb == expect.Deny && !clients.Empty() {
+			out = append(out, opening{Expectation: e, clients: clients})
+		}
+		switch {
+		case !isHost && !isAbout:
+		case e.Verb == expect.Allow && e.To.IsServiceWildcard():
+			byWildcard = byWildcard.Or(clients)
+		default:
+			left = left.Without(clients)
+		}
+	}
+	return out
+}
+
+// openedNetworks returns the deny lines for networks in which the name of l may have an address.
+func openedNetworks(lines []*expect.Expectation, l *facts.Line,
+	clientsOf func(expect.Pattern) bitset.Set) (out []opening) {
+	left := l.Where(func(o *facts.Outcome) bool { return len(o.Opens) > 0 })
+	for _, e := range lines {
+		if left.Empty() {
+			break
+		}
+		clients, isAbout := clientsOf(e.From).And(left), e.IsAbout(facts.Part{Line: l})
+		isDenied := func(at names.Place) bool {
+			return slices.ContainsFunc(e.To.Exits(), func(n netip.Prefix) bool { return n.Contains(at.Addr) })
+		}
+		for _, g := range l.Groups {
+			reported := isAbout && !e.IsMetBy(g.Outcome)
+			if e.Verb != expect.Deny || reported || !e.To.HasPort(l.Port) || g.Clients.And(clients).Empty() {
+				continue
+			}
+			if i := slices.IndexFunc(g.Opens, isDenied); i >= 0 {
+				out = append(out, opening{Expectation: e, clients: g.Clients.And(clients), at: g.Opens[i]})
+			}
+		}
+		if isAbout {
+			left = left.Without(clients)
+		}
+	}
+	return out
+}

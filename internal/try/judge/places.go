@@ -1,0 +1,71 @@
+package judge
+
+import (
+	"fmt"
+	"net/netip"
+
+	"towtank/internal/try/facts"
+	"towtank/internal/try/model"
+	"towtank/internal/try/names"
+	"towtank/internal/try/policy"
+)
+
+// A name is dialled at a made-up address, but rules with networks see its real one. The policies are therefore
+// evaluated for each place where the real address may be.
+
+// DoubtAddress adds a doubt to the outcome of a name if its real address may get another verdict than the made-up one.
+// With byName, the Pod has a rule for the name, and has received an answer.
+func (c *Judge) DoubtAddress(o *facts.Outcome, p *model.Pod, d *names.Domain, port policy.PortRange, byName bool) {
+	if !c.Restricted.Has(p.Index) {
+		return
+	}
+	var received []string
+	if byName {
+		received = []string{d.Host}
+	}
+	places := d.Places
+	if pinned := c.Pinned(p, d.Host); pinned != nil {
+		places = names.KnownPlaces(pinned)
+	}
+	isAllowed := func(a netip.Addr) bool { return p.Allows(a, port, received...) }
+	var doubt *facts.Cause
+	for _, madeUp := range d.Addrs {
+		simulated := isAllowed(madeUp)
+		for _, at := range places {
+			if at.Addr.Is6() != madeUp.Is6() || !p.HasFamily(at.Addr) || at.Unlikely && simulated {
+				continue
+			}
+			allowed := isAllowed(at.Addr)
+			if allowed && byName && !at.Unlikely && !p.Allows(at.Addr, port) {
+				o.Opens = append(o.Opens, at)
+			}
+			if allowed != simulated && doubt == nil {
+				doubt = facts.Because(facts.Unknown, "The name %s. There, %s", at,
+					c.verdictAt(p, at.Addr, port, received))
+			}
+		}
+	}
+	if d.ServedBy != "" {
+		doubt = facts.Because(facts.Unknown,
+			"%s has this name, so it may lead to a load balancer of this cluster. Policies then "+
+				"see the Pods behind it, which a rule with domainNames does not allow", d.ServedBy)
+	}
+	if doubt != nil {
+		doubt.OfAddress = true
+		o.Doubts = append(o.Doubts, doubt)
+	}
+}
+
+// verdictAt says which rule decides a connection from a Pod to an address.
+func (c *Judge) verdictAt(p *model.Pod, to netip.Addr, port policy.PortRange, names []string) string {
+	if why := c.toAddress(p, to, port, names...).Blocked; why != nil && why.Of != nil {
+		return why.Of(p).Text()
+	} else if why != nil {
+		return why.Text()
+	}
+	access := policy.Evaluate(policy.Egress, p.View, policy.Endpoint{Address: policy.Exactly(to), Names: names})
+	if _, why := access.Why(port.First, port.Protocol); why != nil && why.Rule != nil {
+		return fmt.Sprintf("%s allows egress by spec.egress[%d]", why.Rule.Policy.ID, why.Rule.Index)
+	}
+	return "no policy denies egress"
+}

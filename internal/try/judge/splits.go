@@ -1,0 +1,134 @@
+package judge
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"towtank/internal/try/bitset"
+	"towtank/internal/try/model"
+	"towtank/internal/try/policy"
+)
+
+// Splits returns sets of Pods, so that two Pods which are in the same ones get the same verdict at a destination.
+func (c *Judge) Splits(d model.Destination) []bitset.Set {
+	if out, known := c.splitsAt[d]; known || c.Policies == nil {
+		return out
+	}
+	out := append([]bitset.Set{c.Isolated}, c.OverBudget...)
+	var server *policy.Pod
+	var exits []*model.ExitRule
+	if d.Pod != nil {
+		server, exits = d.Pod.View, d.Pod.Entries
+	}
+	// The rules of NetworkPolicies only allow, so it does not matter which of them matches.
+	var leaving, entering matching
+	real, simulated := c.Real(d.End), c.Simulated(d.End)
+	var selected [2]bitset.Set // those that need no rule with networks
+	for _, x := range slices.Concat(exits, c.ToAddresses) {
+		if !x.HasPort(d.Port, d.Protocol, server) {
+			continue
+		}
+		match, inSimulation := x.Matches(real), x.Matches(simulated)
+		if x.Policy.Tier == policy.Namespaced {
+			leaving.add(x.Subjects, match, inSimulation)
+			if c.NamesAddresses && x.Matches(policy.Endpoint{Pod: server}) == policy.Yes {
+				selected[policy.Egress] = selected[policy.Egress].Or(x.Subjects)
+			}
+		} else if match != policy.No || inSimulation != policy.No {
+			out = append(out, x.Subjects)
+		}
+	}
+	for _, p := range d.Pod.Policies(policy.Ingress) {
+		for _, r := range p.Rules[policy.Ingress] {
+			switch {
+			case !r.HasPort(d.Port, d.Protocol, server):
+			case p.Tier != policy.Namespaced:
+				out = append(out, c.SelectedBy(r))
+			default:
+				selected[policy.Ingress] = selected[policy.Ingress].Or(c.SelectedBy(r))
+				entering.join(c.byNetworks(r, d.Addr))
+			}
+		}
+	}
+	entering.add(selected[policy.Ingress], policy.Yes, policy.Yes)
+	if c.NamesAddresses {
+		out = append(out, selected[:]...)
+	}
+	c.splitsAt[d] = slices.Concat(out, leaving.sets(), entering.sets())
+	return c.splitsAt[d]
+}
+
+// matching is the Pods that some rules match for certain, those that they may match, and those that they match in the
+// simulation.
+type matching struct{ certain, possible, simulated bitset.Set }
+
+func (m *matching) add(pods bitset.Set, real, simulated policy.Match) {
+	if real == policy.Yes {
+		m.certain = m.certain.Or(pods)
+	}
+	if real != policy.No {
+		m.possible = m.possible.Or(pods)
+	}
+	if simulated != policy.No {
+		m.simulated = m.simulated.Or(pods)
+	}
+}
+
+func (m *matching) join(o matching) {
+	*m = matching{m.certain.Or(o.certain), m.possible.Or(o.possible), m.simulated.Or(o.simulated)}
+}
+
+func (m *matching) sets() []bitset.Set {
+	if slices.Equal(m.certain, m.possible) && slices.Equal(m.certain, m.simulated) {
+		return []bitset.Set{m.certain}
+	}
+	return []bitset.Set{m.certain, m.possible, m.simulated}
+}
+
+// byNetworks returns the clients that the networks of an ingress rule match, when they dial the family of an address.
+func (c *Judge) byNetworks(r *policy.Rule, to netip.Addr) (m matching) {
+	if r.Networks.IsEmpty() {
+		return m
+	}
+	key := fmt.Sprint(to.Is6(), r.Networks.Blocks)
+	m, known := c.addressed[key]
+	for _, p := range c.Senders {
+		if known {
+			break
+		}
+		from := c.LinkOf(p, model.Destination{End: model.End{Addr: to}}).From
+		if !from.Addr.IsValid() {
+			continue
+		}
+		match := r.Networks.Match(c.Real(from).Address)
+		if match == policy.Yes {
+			m.certain.Add(p.Index)
+		}
+		if match != policy.No {
+			m.possible.Add(p.Index)
+		}
+		if r.Networks.Contains(from.Addr) {
+			m.simulated.Add(p.Index)
+		}
+	}
+	c.addressed[key] = m
+	return m
+}
+
+// AdmitsByAddress reports whether it depends on a client's address if the ingress rules of some destination admit it.
+func AdmitsByAddress(to ...model.Destination) bool {
+	return slices.ContainsFunc(to, func(d model.Destination) bool {
+		found := false
+		for _, p := range d.Pod.Policies(policy.Ingress) {
+			for _, r := range p.Rules[policy.Ingress] {
+				if (r.Everybody || !r.Networks.IsEmpty()) && r.HasPort(d.Port, d.Protocol, d.Pod.View) {
+					if found = true; r.Everybody {
+						return false
+					}
+				}
+			}
+		}
+		return found
+	})
+}

@@ -1,0 +1,222 @@
+package model
+
+import (
+	"fmt"
+	"slices"
+
+	networkingv1 "k8s.io/api/networking/v1"
+	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
+
+	"towtank/internal/netpol"
+	"towtank/internal/try/bitset"
+	"towtank/internal/try/policy"
+	"towtank/sim/kube"
+)
+
+// index says which Pods each policy and each rule is about. It is worked out once, so that the cost of a target
+// follows the rules that concern it.
+type index struct {
+	// Enforced are in the order of evaluation, and ForeignPolicies are those of other network plugins.
+	Enforced, ForeignPolicies []*policy.Policy
+	selected                  map[string]bitset.Set // by the key of a selector
+	// byLabel has Pods by "KEY=VALUE".
+	byLabel     map[string][]*Pod
+	ByNamespace map[string][]*Pod
+	// Isolated are the Pods that a NetworkPolicy selects for egress, restricted those that any enforced policy does,
+	// and underForeign those that a policy of another network plugin may.
+	Isolated, Restricted, UnderForeign bitset.Set
+	// The egress rules, by their kinds of peers. ToAddresses may match an address that no selector does.
+	ToPods, ToAddresses, ToDomains []*ExitRule
+	// OverBudget has the Pods of each namespace whose rules a node may refuse.
+	OverBudget []bitset.Set
+	// SinglePods is set if a policy selects Pods of a StatefulSet one by one.
+	SinglePods bool
+	// NamesAddresses is set if a rule has networks or nodes among its peers.
+	NamesAddresses bool
+}
+
+// ExitRule is an egress rule with the Pods that have it. Equal rules of NetworkPolicies are one.
+type ExitRule struct {
+	*policy.Rule
+	Subjects bitset.Set
+}
+
+// members returns the Pods that a selector takes. Policies do not see Pods that use their node's network.
+func (c *Cluster) members(s *policy.Selector) bitset.Set {
+	if found, ok := c.selected[s.Key]; ok {
+		return found
+	}
+	candidates := c.EveryPod
+	if s.Namespace != "" {
+		candidates = c.ByNamespace[s.Namespace]
+	}
+	needs, _ := s.Pods.Requirements()
+	for _, r := range needs {
+		if values := r.ValuesUnsorted(); len(values) == 1 && policy.IsPositive(r) {
+			if with := c.byLabel[r.Key()+"="+values[0]]; len(with) < len(candidates) {
+				candidates = with
+			}
+		}
+		c.SinglePods = c.SinglePods || r.Key() == PodNameLabel || r.Key() == PodIndexLabel
+	}
+	var found bitset.Set
+	for _, p := range candidates {
+		if p.View != nil && s.Matches(p.View) {
+			found.Add(p.Index)
+		}
+	}
+	c.selected[s.Key] = found
+	return found
+}
+
+// SelectedBy returns the Pods that the selectors of a rule take.
+func (c *Cluster) SelectedBy(r *policy.Rule) (out bitset.Set) {
+	for _, s := range r.Pods {
+		out = out.Or(c.members(s))
+	}
+	return out
+}
+
+// indexPolicies notes at each Pod which policies select it, and which egress rules lead to it.
+func (c *Cluster) indexPolicies() {
+	c.index = index{selected: map[string]bitset.Set{}, byLabel: map[string][]*Pod{}, ByNamespace: map[string][]*Pod{}}
+	c.translate()
+	for _, p := range c.EveryPod {
+		c.ByNamespace[p.Namespace] = append(c.ByNamespace[p.Namespace], p)
+		for k, v := range p.Labels {
+			c.byLabel[k+"="+v] = append(c.byLabel[k+"="+v], p)
+		}
+		if p.Network.HostNetwork {
+			continue
+		}
+		p.View = &policy.Pod{Namespace: p.Namespace, NamespaceLabels: c.Namespaces[p.Namespace], Labels: p.Labels}
+		for _, q := range p.Ports {
+			p.View.Ports = append(p.View.Ports,
+				policy.PortRange{Protocol: q.Protocol, First: q.Port, Last: q.Port, Name: q.Name})
+		}
+		if c.addForeign(p.View); len(p.View.Policies[policy.Egress]) > 0 {
+			c.UnderForeign.Add(p.Index)
+		}
+	}
+	equal, counted := map[string]*ExitRule{}, map[string]bool{}
+	for _, p := range c.Enforced {
+		subjects := c.members(p.Subject)
+		for i := range subjects.All() {
+			c.EveryPod[i].View.Add(p)
+		}
+		if p.Restricts[policy.Egress] {
+			c.Restricted = c.Restricted.Or(subjects)
+		}
+		if p.Restricts[policy.Egress] && p.Tier == policy.Namespaced {
+			c.Isolated = c.Isolated.Or(subjects)
+		}
+		for _, r := range slices.Concat(p.Rules[:]...) {
+			c.SelectedBy(r) // for singlePods
+			c.NamesAddresses = c.NamesAddresses || !r.Networks.IsEmpty() || len(r.Nodes) > 0
+		}
+		for _, r := range p.Rules[policy.Egress] {
+			switch key := ruleKey(r); {
+			case p.Tier != policy.Namespaced:
+				c.addExitRule(r, subjects)
+			case equal[key] == nil:
+				equal[key] = c.addExitRule(r, subjects)
+			default:
+				equal[key].Subjects = equal[key].Subjects.Or(subjects)
+			}
+		}
+		if namespace := p.Subject.Namespace; namespace != "" && !subjects.Empty() && !counted[namespace] {
+			counted[namespace] = true
+			subject := netpol.Connection{From: netpol.End{Pod: c.EveryPod[subjects.First()].Key}}
+			if c.Policies.MayExceedBudget(netpol.Egress, subject) {
+				c.OverBudget = append(c.OverBudget, c.members(policy.PodsIn(namespace, nil)))
+			}
+		}
+	}
+}
+
+func (c *Cluster) translate() {
+	if c.Policies != nil {
+		for _, o := range List[*networkingv1.NetworkPolicy](c, kube.KindNetworkPolicy) {
+			c.Enforced = append(c.Enforced, policy.OfNetworkPolicy(o))
+		}
+		for _, o := range List[*policyv1beta1.ClusterNetworkPolicy](c, kube.KindClusterNetworkPolicy) {
+			c.Enforced = append(c.Enforced, policy.OfClusterNetworkPolicy(o))
+		}
+		slices.SortStableFunc(c.Enforced, policy.Compare)
+	}
+	if c.Plan != nil {
+		for _, f := range c.Plan.Foreign {
+			c.ForeignPolicies = append(c.ForeignPolicies,
+				&policy.Policy{ID: f.ID, Tier: policy.Foreign, Restricts: [2]bool{f.Ingress, f.Egress}})
+		}
+	}
+}
+
+func (c *Cluster) addForeign(view *policy.Pod) {
+	for i, p := range c.ForeignPolicies {
+		if c.Plan.Foreign[i].MaySelect(view.Namespace, view.NamespaceLabels, view.Labels) {
+			view.Add(p)
+		}
+	}
+}
+
+// ruleKey is the same for rules of NetworkPolicies that match the same connections.
+func ruleKey(r *policy.Rule) string {
+	key := fmt.Sprint(r.Everybody, r.Networks.Blocks)
+	for _, s := range r.Pods {
+		key += " " + s.Key
+	}
+	for _, p := range r.Ports {
+		key += fmt.Sprint(" ", p.Protocol, " ", p, " ", p.Name)
+	}
+	return key
+}
+
+func (c *Cluster) addExitRule(r *policy.Rule, subjects bitset.Set) *ExitRule {
+	x := &ExitRule{r, subjects}
+	if r.Everybody || len(r.Nodes) > 0 || !r.Networks.IsEmpty() {
+		c.ToAddresses = append(c.ToAddresses, x)
+	}
+	if len(r.Domains) > 0 {
+		c.ToDomains = append(c.ToDomains, x)
+	}
+	if len(r.Pods) > 0 {
+		c.ToPods = append(c.ToPods, x)
+	}
+	for i := range c.SelectedBy(r).All() {
+		c.EveryPod[i].Entries = append(c.EveryPod[i].Entries, x)
+	}
+	return x
+}
+
+// Rules returns all rules of one direction.
+func (c *Cluster) Rules(d policy.Direction) (out []*policy.Rule) {
+	for _, p := range c.Enforced {
+		out = append(out, p.Rules[d]...)
+	}
+	return out
+}
+
+// Policies returns those that may deny the connections of a Pod, which may be nil, in one direction.
+func (p *Pod) Policies(d policy.Direction) []*policy.Policy {
+	if p == nil || p.View == nil {
+		return nil
+	}
+	return p.View.Policies[d]
+}
+
+// IngressRules returns the rules of the policies that select any Pod of a workload.
+func (w *Workload) IngressRules() (out []*policy.Rule) {
+	seen := map[*policy.Policy]bool{}
+	for _, p := range w.Pods {
+		for _, guard := range p.Policies(policy.Ingress) {
+			if !seen[guard] {
+				seen[guard], out = true, append(out, guard.Rules[policy.Ingress]...)
+			}
+		}
+	}
+	return out
+}
+
+// IsGuarded reports whether a policy may deny connections to a workload, which may be nil.
+func (w *Workload) IsGuarded() bool { return w != nil && len(w.Pods[0].Policies(policy.Ingress)) > 0 }

@@ -1,0 +1,182 @@
+package model
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/try/policy"
+	"towtank/sim/kube"
+)
+
+// The world outside is cut into regions by the networks that policies name. All addresses of a region match the same
+// rules, so one of them is dialled, and one dials.
+
+// Region is a network without the narrower ones that are named, too.
+type Region struct {
+	// Network has no bits for the addresses that are in no named network.
+	Network netip.Prefix
+	Addr    netip.Addr
+	// IsTaken is set if the simulation uses the address for something else, so that another one is dialled for it.
+	IsTaken bool
+	// OfMachine is set if it is the address of a node, which is no client outside.
+	OfMachine bool
+	// Alike are more networks that it stands for, which the same rules name.
+	Alike []netip.Prefix
+	// Ports are those that egress rules name for it, and Other is one that they do not.
+	Ports []policy.PortRange
+	Other policy.PortRange
+}
+
+func (r *Region) String() string {
+	if len(r.Alike) > 0 {
+		return fmt.Sprintf("%s (and %d more networks of the same rules)", r.Network, len(r.Alike))
+	}
+	return r.Network.String()
+}
+
+// manyNetworks is how many networks of the same rules get a region each. Beyond that, one stands for all.
+const manyNetworks = 20
+
+// unroutable are networks that no packet of a Pod leaves for.
+var unroutable = policy.Prefixes("0.0.0.0/8", "127.0.0.0/8", "224.0.0.0/3", "::/8", "fe80::/10", "ff00::/8")
+
+// byStart orders prefixes by their first address, the wider one first.
+func byStart(a, b netip.Prefix) int { return cmp.Or(a.Addr().Compare(b.Addr()), a.Bits()-b.Bits()) }
+
+// usualDNS is the ClusterIP that kubeadm gives to the cluster's DNS.
+var usualDNS = netip.MustParsePrefix("10.96.0.10/32")
+
+// inside returns the addresses that the input gives to Pods, Services and Egresses, and those that no packet is for.
+func (c *Cluster) inside() []netip.Prefix {
+	out := slices.Concat(unroutable, c.Plan.PodNetworks, []netip.Prefix{usualDNS})
+	for _, a := range c.APIServiceIPs() {
+		out = append(out, policy.Host(a))
+	}
+	for _, p := range c.EveryPod {
+		for _, ip := range p.Addresses {
+			if p.Network.Pooled {
+				out = append(out, policy.Host(ip))
+			}
+		}
+	}
+	for _, svc := range List[*corev1.Service](c, kube.KindService) {
+		given := c.Plan.Objects["Service "+Key(svc)].Map("spec")
+		texts := slices.Concat(svc.Spec.ExternalIPs, given.Texts("clusterIPs"), []string{given.Text("clusterIP")})
+		for _, in := range svc.Status.LoadBalancer.Ingress {
+			texts = append(texts, in.IP)
+		}
+		for _, ip := range Addresses(texts) {
+			out = append(out, policy.Host(ip))
+		}
+	}
+	for _, e := range c.Exits {
+		for _, a := range e.Spec.Addresses() {
+			for _, ip := range Addresses([]string{a.IP}) {
+				out = append(out, policy.Host(ip))
+			}
+		}
+	}
+	return out
+}
+
+// Taken returns all addresses that the simulation uses.
+func (c *Cluster) Taken() []netip.Prefix {
+	out := slices.Concat(c.inside(), c.ServiceNetworks)
+	hosts := slices.Clone(c.OutsideAddrs[:])
+	for _, n := range c.Machines {
+		out, hosts = append(out, n.PodNetworks...), append(hosts, n.Addrs[:]...)
+	}
+	for _, a := range hosts {
+		if a.IsValid() {
+			out = append(out, policy.Host(a))
+		}
+	}
+	return out
+}
+
+// FindRegions cuts the world outside into regions, by the rules of all clusters.
+func FindRegions(clusters []*Cluster, rules [2][]*policy.Rule) (out []*Region) {
+	var inside, taken, machines policy.AddrSet
+	var families [2]bool
+	for _, c := range clusters {
+		var given []netip.Prefix
+		for id, addrs := range c.Plan.Addresses {
+			for _, a := range addrs {
+				if strings.HasPrefix(id, "Node ") { // it may be left out of a large simulation
+					given = append(given, policy.Host(a))
+				}
+			}
+		}
+		inside, taken = inside.Union(policy.AddrsOf(c.inside()...)), taken.Union(policy.AddrsOf(c.Taken()...))
+		machines = machines.Union(policy.AddrsOf(given...))
+		families[0], families[1] = families[0] || c.Families[0], families[1] || c.Families[1]
+	}
+	// regionOf prefers an address that can be dialled. That of a node will do only if the network has no other.
+	regionOf := func(p netip.Prefix, start netip.Addr, narrower []netip.Prefix) *Region {
+		own := policy.AddrsOf(p).Subtract(policy.AddrsOf(narrower...)).Subtract(inside)
+		outside := own.Subtract(machines)
+		r := &Region{Network: p, Addr: cmp.Or(outside.Subtract(taken).Pick(start), outside.Pick(start),
+			own.Pick(start))}
+		r.OfMachine = machines.Contains(r.Addr)
+		r.IsTaken = !r.OfMachine && taken.Contains(r.Addr)
+		return r
+	}
+	uses := map[netip.Prefix]string{}
+	for i, r := range slices.Concat(rules[:]...) {
+		for _, p := range r.Networks.Prefixes() {
+			if families[policy.Family(p.Addr())] {
+				uses[p] += fmt.Sprint(i, r.Networks.Contains(p.Addr()), " ")
+			}
+		}
+	}
+	var named []netip.Prefix
+	for p := range uses {
+		named = append(named, p)
+	}
+	slices.SortFunc(named, byStart)
+	for family, start := range FarAway {
+		if r := regionOf(policy.Everywhere[family], start, named); families[family] && r.Addr.IsValid() {
+			out = append(out, r)
+		}
+	}
+	var parents []netip.Prefix
+	signatures, count := make([]string, len(named)), map[string]int{}
+	for i, p := range named {
+		for len(parents) > 0 && !policy.Within(p, parents[len(parents)-1]) {
+			parents = parents[:len(parents)-1]
+		}
+		signatures[i] = fmt.Sprint(parents, p.Addr().Is6(), uses[p])
+		parents = append(parents, p)
+		count[signatures[i]]++
+	}
+	found := map[string]*Region{}
+	for i, p := range named {
+		if r := found[signatures[i]]; count[signatures[i]] > manyNetworks && r != nil {
+			r.Alike = append(r.Alike, p)
+			continue
+		}
+		end := i + 1
+		for end < len(named) && policy.Within(named[end], p) {
+			end++
+		}
+		if r := regionOf(p, p.Addr().Next(), named[i+1:end]); r.Addr.IsValid() {
+			out, found[signatures[i]] = append(out, r), r
+		}
+	}
+	for _, r := range out {
+		var at []policy.PortRange
+		has := func(b policy.Block) bool { return b.CIDR.Contains(r.Addr) }
+		for _, x := range rules[policy.Egress] {
+			if x.Everybody || slices.ContainsFunc(x.Networks.Blocks, has) {
+				at = append(at, x.Ports...)
+			}
+		}
+		r.Ports, r.Other = policy.Partition(at)
+	}
+	return out
+}

@@ -1,0 +1,239 @@
+package names
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/try/lists"
+	"towtank/internal/try/model"
+	"towtank/internal/try/plan"
+	"towtank/internal/try/policy"
+)
+
+// Domain is a name outside the cluster, with its made-up addresses.
+type Domain struct {
+	// Entry may have a wildcard. Host is the name that clients look up.
+	Entry, Host string
+	Addrs       []netip.Addr
+	// Region has only the ports that rules tell apart.
+	Region *model.Region
+	// Named are the ports that are mentioned together with the name. They get a row each, unless anyPort is set.
+	Named   []policy.PortRange
+	AnyPort bool
+	// Places are where its real addresses may be.
+	Places []Place
+	// Alias is the ExternalName Service that has the name, and ServedBy the Ingress, route or load balancer.
+	Alias    *corev1.Service
+	ServedBy string
+	// Chain starts with alias.
+	Chain AliasChain
+	// NeedsDot is set if a file of expectations must end the name with a dot.
+	NeedsDot bool
+}
+
+// SeenName is an address that a recording has with a name.
+type SeenName struct {
+	Name string
+	Addr netip.Addr
+}
+
+// NewDomain returns a name that has no addresses, places or ports yet.
+func (c *Zones) NewDomain(entry string) *Domain {
+	d := &Domain{Entry: entry, Host: HostFor(entry), Region: &model.Region{}, Alias: c.AliasNamed(entry)}
+	d.Chain = c.ChainOf(d.Alias)
+	d.NeedsDot = d.Alias == nil && !(c.looksOutside(entry) && c.IsOutsideName(entry))
+	for name, object := range c.Plan.ServedNames {
+		if policy.DomainMatches(name, d.Host) {
+			d.ServedBy = max(d.ServedBy, object)
+		}
+	}
+	return d
+}
+
+// MayMatch reports whether the networks of a rule have any of the addresses that a name has, or may have.
+func (d *Domain) MayMatch(r *policy.Rule) bool {
+	return r.Everybody || slices.ContainsFunc(d.Addrs, r.Networks.Contains) ||
+		slices.ContainsFunc(d.Places, func(at Place) bool { return r.Networks.Contains(at.Addr) })
+}
+
+func (d *Domain) FindPorts(rules []*policy.Rule) {
+	var all, elsewhere []policy.PortRange
+	everyPort := false
+	for _, r := range rules {
+		switch {
+		case r.HasDomain(d.Host):
+			d.Named = append(d.Named, r.Ports...)
+			d.AnyPort = d.AnyPort || len(r.Ports) == 0 && r.Policy != nil
+			everyPort = everyPort || len(r.Ports) == 0
+		case r.Everybody || slices.ContainsFunc(d.Addrs, r.Networks.Contains):
+			all = append(all, r.Ports...)
+		case d.MayMatch(r):
+			elsewhere = append(elsewhere, r.Ports...)
+		}
+	}
+	// The ports of rules for other networks matter only where something asks about them together with the name.
+	for _, p := range elsewhere {
+		overlaps := func(q policy.PortRange) bool {
+			return p.Protocol == q.Protocol && p.First <= q.Last && q.First <= p.Last
+		}
+		if everyPort || slices.ContainsFunc(d.Named, overlaps) {
+			all = append(all, p)
+		}
+	}
+	d.AnyPort = d.AnyPort || len(d.Named) == 0
+	d.Region.Ports, d.Region.Other = policy.Partition(append(all, d.Named...))
+}
+
+// spares hands out addresses that nothing in the simulation has.
+type spares struct {
+	families    [2]bool
+	free, named policy.AddrSet
+}
+
+func NewSpares(clusters []*model.Cluster, rules []*policy.Rule, regions []*model.Region) *spares {
+	s := &spares{}
+	var taken, named []netip.Prefix
+	for _, c := range clusters {
+		taken = append(taken, c.Taken()...)
+		for _, at := range c.Plan.APIServer {
+			taken = append(taken, policy.Host(at.Addr()))
+		}
+		s.families[0], s.families[1] = s.families[0] || c.Families[0], s.families[1] || c.Families[1]
+	}
+	for _, r := range regions {
+		taken = append(taken, policy.Host(r.Addr))
+	}
+	for _, r := range rules {
+		named = append(named, r.Networks.Prefixes()...)
+	}
+	s.free, s.named = policy.AddrsOf(policy.Everywhere...).Subtract(policy.AddrsOf(taken...)), policy.AddrsOf(named...)
+	return s
+}
+
+// Take returns an address that no rule names or, if rules name them all, a public one. It is invalid if the cluster
+// lacks the family.
+func (s *spares) Take(family int) netip.Addr {
+	if !s.families[family] {
+		return netip.Addr{}
+	}
+	free := s.free.Intersect(policy.AddrsOf(policy.Everywhere[family]))
+	a := cmp.Or(free.Subtract(s.named).Pick(model.FarAway[family]), free.Pick(model.FarAway[family]))
+	s.free = s.free.Subtract(policy.Exactly(a).In)
+	return a
+}
+
+// Place is a network in which a name may have its address, or an address that the name is known to have.
+type Place struct {
+	network netip.Prefix
+	// Addr is treated like the whole place.
+	Addr  netip.Addr
+	known bool
+	// Unlikely is set for a private network and a public name. It matters only if a rule there allows the connection.
+	Unlikely bool
+}
+
+func (p Place) String() string {
+	switch {
+	case p.known:
+		return "has the address " + p.Addr.String()
+	case p.network.Bits() == 0:
+		return "may have an address that no rule names"
+	}
+	return "may have an address in " + p.network.String()
+}
+
+func KnownPlaces(addrs []netip.Addr) (out []Place) {
+	for _, a := range addrs {
+		out = append(out, Place{network: policy.Host(a), Addr: a, known: true})
+	}
+	return out
+}
+
+var (
+	// reservedNetworks have no host with a name. The names of hosts in localNetworks usually have one of localEndings.
+	reservedNetworks = policy.Prefixes("169.254.0.0/16", "192.0.0.0/24", "198.18.0.0/15")
+	localNetworks    = slices.Concat(model.Private[0], model.Private[1], policy.Prefixes("100.64.0.0/10"))
+	localEndings     = []string{"internal", "local", "corp", "lan"}
+)
+
+// FindPlaces lists where a name may have its addresses. In an IP family for which a recording or a bundle has
+// addresses of the name, these are the only places. A public name may have a private address, as that of a cloud's
+// database often does, so private networks are included if a deny line depends on the name.
+func (c *Zones) FindPlaces(d *Domain, regions []*model.Region, recorded []SeenName, isDenied bool) {
+	var known []netip.Addr
+	for _, s := range recorded {
+		if s.Name == d.Entry {
+			known = lists.Union(known, s.Addr)
+		}
+	}
+	for _, a := range c.Plan.Real.Answers {
+		if a.Name == d.Entry {
+			known = lists.Union(known, a.Server)
+		}
+	}
+	d.Places = KnownPlaces(known)
+	excluded, ending := slices.Clone(reservedNetworks), lastLabel(d.Entry)
+	if d.Alias != nil {
+		ending = lastLabel(d.Chain.host())
+	}
+	isLocal := slices.Contains(localEndings, ending)
+	for _, at := range c.Plan.APIServer {
+		excluded = append(excluded, policy.Host(at.Addr()))
+	}
+	isPossible := func(network netip.Prefix) bool {
+		return !slices.ContainsFunc(excluded, func(e netip.Prefix) bool { return policy.Within(network, e) })
+	}
+	isLikely := func(network netip.Prefix) bool {
+		isPrivate := slices.ContainsFunc(localNetworks, func(e netip.Prefix) bool { return policy.Within(network, e) })
+		return isPossible(network) && (isLocal || !isPrivate)
+	}
+	for _, r := range regions {
+		all := append([]netip.Prefix{r.Network}, r.Alike...)
+		isKnown := slices.ContainsFunc(known, func(a netip.Addr) bool { return a.Is6() == r.Addr.Is6() })
+		if isKnown || r.OfMachine {
+			continue
+		}
+		if i := slices.IndexFunc(all, isLikely); i >= 0 {
+			d.Places = append(d.Places, Place{network: all[i], Addr: r.Addr})
+		} else if i := slices.IndexFunc(all, isPossible); i >= 0 && isDenied {
+			d.Places = append(d.Places, Place{network: all[i], Addr: r.Addr, Unlikely: true})
+		}
+	}
+}
+
+// hostNeed is an outside host that a workload is configured to dial.
+type hostNeed struct {
+	plan.Need
+	From *model.Workload
+}
+
+// HostNeeds returns the hosts of the workloads that have rules with domain names. Of other workloads nothing can be
+// said, because the addresses of the hosts are not known.
+func (c *Zones) HostNeeds() (out []hostNeed) {
+	of := map[string]*model.Workload{}
+	for _, x := range c.ToDomains {
+		for i := range x.Subjects.All() {
+			if p := c.EveryPod[i]; p.Of.Rank() == 0 && len(p.Of.Clients) > 0 {
+				of[p.Object()], of["Pod "+p.Key] = p.Of, p.Of
+			}
+		}
+	}
+	for _, need := range c.Plan.Hosts {
+		if w := of[need.Of]; w != nil && c.IsOutsideName(need.Host) {
+			out = append(out, hostNeed{need, w})
+		}
+	}
+	for _, need := range c.Plan.Needs {
+		if of[need.Of] == nil {
+			continue
+		}
+		if svc := c.ServiceNamed(need.Service + "." + need.Namespace); c.IsAlias(svc) {
+			need.Host = c.FullName(svc)
+			out = append(out, hostNeed{need, of[need.Of]})
+		}
+	}
+	return out
+}

@@ -1,0 +1,234 @@
+package names
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/try/bitset"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/model"
+	"towtank/internal/try/policy"
+	"towtank/sim/dns"
+	"towtank/sim/kube"
+)
+
+// This file decides whether a name is inside or outside the cluster. Use isClusterName for names from rules and
+// recordings, which are always fully qualified. Use isOutsideName for names from expectations, the command line and
+// the configuration of containers, which may be short names of Services, such as db.prod.
+
+var domainSyntax = regexp.MustCompile(`^(\*\.)?([a-z0-9]([-\w]{0,61}[a-z0-9])?\.)+[a-z0-9]([-\w]{0,61}[a-z0-9])?$`)
+
+const (
+	// wildcardLabel replaces a wildcard in the name that clients look up.
+	wildcardLabel = "any-name"
+	clusterDomain = "cluster.local"
+)
+
+func lastLabel(name string) string { return name[strings.LastIndexByte(name, '.')+1:] }
+
+// IsDomain reports whether a text in lower case is a domain name, which may start with a wildcard.
+func IsDomain(text string) bool {
+	const longest = 253 - len(wildcardLabel)
+	return len(text) <= longest && domainSyntax.MatchString(text) && strings.Trim(lastLabel(text), "0123456789") != ""
+}
+
+func HostFor(entry string) string { return strings.Replace(entry, "*", wildcardLabel, 1) }
+
+// AllowedName returns the Pods that have a rule for a name, on any port.
+func (c *Zones) AllowedName(host string) (out bitset.Set) {
+	for _, x := range c.ToDomains {
+		if x.HasDomain(host) {
+			out = out.Or(x.Subjects)
+		}
+	}
+	return out
+}
+
+var (
+	commonEndings = strings.Fields("com net org edu gov mil info biz xyz tech online cloud goog aws internal example")
+	// namespaceEndings have two letters like a country code, but are more often the names of namespaces or Services.
+	namespaceEndings = strings.Fields("qa ci cd db ml mq ns ui")
+)
+
+// hasCommonEnding reports whether a name ends in a country code or a common top-level domain.
+func hasCommonEnding(name string) bool {
+	last := lastLabel(name)
+	isCountry := len(last) == 2 && strings.Trim(last, "abcdefghijklmnopqrstuvwxyz") == ""
+	return isCountry && !slices.Contains(namespaceEndings, last) || slices.Contains(commonEndings, last)
+}
+
+// inClusterDomain reports whether a complete name is in the zone of the cluster's DNS, which need not be cluster.local.
+// Public names may have the label svc too.
+func (c *Zones) inClusterDomain(name string) bool {
+	before, _, found := strings.Cut(name+".", ".svc.")
+	return strings.HasSuffix("."+name, "."+clusterDomain) ||
+		found && (c.Namespaces[lastLabel(before)] != nil || !hasCommonEnding(name))
+}
+
+// IsClusterName reports whether the cluster's DNS may answer a complete name with the address of a Service or a Pod.
+func (c *Zones) IsClusterName(name string) bool {
+	return c.inClusterDomain(name) && c.AliasNamed(name) == nil
+}
+
+// IsOutsideName reports whether a name that may be incomplete is that of a host outside the cluster. A name that ends
+// in a dot is complete. Other names, such as db.prod, are more likely those of Services, or misspellings of them.
+func (c *Zones) IsOutsideName(name string) bool {
+	name, complete := strings.CutSuffix(strings.ToLower(name), ".")
+	switch {
+	case !IsDomain(name), c.IsClusterName(name):
+		return false
+	case complete, c.AliasNamed(name) != nil:
+		return true
+	case c.ServiceNamed(name) != nil:
+		return false
+	case slices.ContainsFunc(c.ToDomains, func(x *model.ExitRule) bool { return x.HasDomain(HostFor(name)) }):
+		return true
+	}
+	return c.looksOutside(name)
+}
+
+// statefulPodName matches a name that starts like that of a StatefulSet's Pod, such as db-0.postgres.prod.
+var statefulPodName = regexp.MustCompile(`^[^.]+-\d+\.[^.]+\.[^.]+$`)
+
+// looksOutside reports whether the form of a name suggests a host outside the cluster.
+func (c *Zones) looksOutside(name string) bool {
+	last, labels := lastLabel(name), strings.Split(name, ".")
+	switch {
+	case c.Namespaces[last] != nil, slices.Contains(namespaceEndings, last):
+		return false
+	case hasCommonEnding(name):
+		return true
+	case c.ServiceNamed(labels[0]+"."+labels[1]) != nil: // a misspelt full name, such as db.prod.scv
+		return false
+	}
+	return slices.Contains(localEndings, last) || len(labels) > 2 && !statefulPodName.MatchString(name)
+}
+
+// ServiceNamed returns the Service for a name of the form SERVICE.NAMESPACE, or nil.
+func (c *Zones) ServiceNamed(short string) *corev1.Service {
+	name, namespace, _ := strings.Cut(short, ".")
+	return c.services[namespace+"/"+name]
+}
+
+// AliasChain is an ExternalName Service, followed by those through which it leads to a host outside the cluster.
+type AliasChain []*corev1.Service
+
+func (a AliasChain) host() string { return dns.Key(a[len(a)-1].Spec.ExternalName) }
+
+// ChainOf returns nil unless a Service is an ExternalName that leads to a host outside the cluster.
+func (c *Zones) ChainOf(svc *corev1.Service) (chain AliasChain) {
+	for svc != nil && svc.Spec.Type == corev1.ServiceTypeExternalName {
+		if slices.ContainsFunc(chain,
+			func(earlier *corev1.Service) bool { return model.Key(earlier) == model.Key(svc) }) {
+			break
+		}
+		chain = append(chain, svc)
+		if !c.inClusterDomain(chain.host()) {
+			return chain
+		}
+		svc = c.ServiceBehind(svc)
+	}
+	return nil
+}
+
+// ServiceBehind returns the Service whose full name is the externalName of another Service, or nil.
+func (c *Zones) ServiceBehind(alias *corev1.Service) *corev1.Service {
+	short, _, _ := strings.Cut(dns.Key(alias.Spec.ExternalName), ".svc.")
+	return c.ServiceNamed(short)
+}
+
+// IsAlias reports whether a Service is an ExternalName for a host outside the cluster.
+func (c *Zones) IsAlias(svc *corev1.Service) bool { return c.ChainOf(svc) != nil }
+
+// AliasNamed returns the ExternalName Service that has a complete name, or nil.
+func (c *Zones) AliasNamed(name string) *corev1.Service {
+	if short, _, found := strings.Cut(name, ".svc."); found {
+		if svc := c.ServiceNamed(short); c.IsAlias(svc) {
+			return svc
+		}
+	}
+	return nil
+}
+
+// Aliases returns the ExternalName Services for hosts outside the cluster.
+func (c *Zones) Aliases() []*corev1.Service {
+	return slices.DeleteFunc(model.List[*corev1.Service](c.Cluster, kube.KindService),
+		func(svc *corev1.Service) bool { return !c.IsAlias(svc) })
+}
+
+// FullName returns the name of a Service in a DNS query.
+func (c *Zones) FullName(svc *corev1.Service) string { return c.FullNames(svc)[0] }
+
+// FullNames returns the names that a Service may have in a DNS query. Only a rule can show that the cluster has another
+// domain, and rules may disagree about it. A name in a possible zone never replaces the usual name, so that neither a
+// deny line nor an allow line passes because of a guess.
+func (c *Zones) FullNames(svc *corev1.Service) []string {
+	prefix := svc.Name + "." + svc.Namespace + ".svc."
+	allowedIn := func(zones []string) (names []string) {
+		for _, zone := range zones {
+			if slices.ContainsFunc(c.ToDomains, func(x *model.ExitRule) bool { return x.HasDomain(prefix + zone) }) {
+				names = append(names, prefix+zone)
+			}
+		}
+		return names
+	}
+	names := allowedIn(c.known)
+	if usual := prefix + clusterDomain; names == nil || !c.AllowedName(usual).Empty() {
+		names = lists.Union(names, usual)
+	}
+	return lists.Union(names, allowedIn(c.possible)...)
+}
+
+// Zones says which domain names belong to a cluster.
+type Zones struct {
+	*model.Cluster
+	services map[string]*corev1.Service
+	// known are the domains of the cluster that rules name. possible are those of entries such as *.svc.example.com,
+	// which may also be public.
+	known, possible []string
+	// UnderClusterNames are the Pods that have a rule for a name of the cluster itself.
+	UnderClusterNames bitset.Set
+}
+
+// FindZones collects the zones of the cluster's DNS that the rules name.
+func FindZones(of *model.Cluster) *Zones {
+	c := &Zones{Cluster: of, services: map[string]*corev1.Service{}}
+	for _, svc := range model.List[*corev1.Service](of, kube.KindService) {
+		c.services[model.Key(svc)] = svc
+	}
+	for _, x := range c.ToDomains {
+		for _, entry := range x.Domains {
+			switch short, zone, found := strings.Cut(entry, ".svc."); {
+			case !found:
+			case c.inClusterDomain(entry), c.ServiceNamed(short) != nil:
+				c.known = lists.Union(c.known, zone)
+			case short == "*":
+				c.possible = lists.Union(c.possible, zone)
+			}
+		}
+	}
+	for _, x := range c.ToDomains {
+		if slices.ContainsFunc(x.Domains, c.IsClusterName) || slices.ContainsFunc(x.Domains, c.coversZone) {
+			c.UnderClusterNames = c.UnderClusterNames.Or(x.Subjects)
+		}
+	}
+	return c
+}
+
+// coversZone reports whether an entry of domainNames matches the names of all Services in a zone.
+func (c *Zones) coversZone(entry string) bool {
+	zones := slices.Concat(c.known, c.possible, []string{clusterDomain})
+	return slices.ContainsFunc(zones, func(zone string) bool {
+		return policy.DomainMatches(entry, HostFor("*.svc."+zone))
+	})
+}
+
+func PortsOf(svc *corev1.Service) (out []policy.PortRange) {
+	for _, p := range svc.Spec.Ports {
+		out = append(out, policy.Port(uint16(p.Port), p.Protocol))
+	}
+	return out
+}

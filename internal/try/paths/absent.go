@@ -1,0 +1,131 @@
+package paths
+
+import (
+	"maps"
+	"slices"
+
+	"towtank/internal/try/facts"
+	"towtank/internal/try/judge"
+	"towtank/internal/try/model"
+	"towtank/internal/try/policy"
+)
+
+func (c *Dialler) absentPod(a *model.AbsentClass) *model.Pod {
+	if c.examples[a] == nil {
+		c.examples[a] = c.ExampleOf(a)
+	}
+	return c.examples[a]
+}
+
+// absentOutcome returns what the sets make of some links.
+func (c *Dialler) absentOutcome(a *model.AbsentClass, links []judge.Link) *facts.Outcome {
+	if a.Unbounded {
+		return facts.Only(c.Sets.Once("ClusterNetworkPolicies tell more than %d kinds of Pods apart, "+
+			"and not all were tested",
+			model.MaxClasses))
+	}
+	o := &facts.Outcome{}
+	for _, k := range links {
+		c.Compute(o, k)
+	}
+	return o
+}
+
+// fromAbsent adds to a line the facts of the classes that its workload's rules tell apart.
+func (c *Dialler) fromAbsent(l *facts.Line, to []model.Destination) {
+	classes := c.asked.absent.Clients[l.Workload.Name]
+	if len(classes) == 1 && classes[0].IsAssumed {
+		return
+	}
+	open := map[*model.AbsentClass]bool{}
+	for _, a := range classes {
+		from := c.absentClient(a)
+		if open[a] = open[a.Wider]; open[a] {
+			continue
+		}
+		p := c.absentPod(a)
+		var links []judge.Link
+		for _, d := range to {
+			links = append(links, judge.Link{Client: p, From: model.End{Addr: d.Addr, Pod: p}, To: d})
+		}
+		o := c.absentOutcome(a, links)
+		if open[a] = o.MayPass(); from != nil {
+			l.Add(from, o)
+		}
+	}
+}
+
+// absentClient returns the client of a class, or nil if an assumed Pod stands for it.
+func (c *Dialler) absentClient(a *model.AbsentClass) *model.Client {
+	if a.IsAssumed {
+		return nil
+	}
+	w := c.absentPod(a).Of
+	if w.Client == nil {
+		w.Client = c.AddClient(&model.Client{Kind: model.FromAbsent, ID: a.ID, Title: a.Title, Workload: w})
+		c.OfAbsent.Add(w.Client.Index)
+	}
+	return w.Client
+}
+
+// toAbsent adds the lines of the classes that egress rules tell apart. Their Pods may listen on any port.
+func (c *Dialler) toAbsent() {
+	for _, a := range c.asked.absent.Servers {
+		p := c.absentPod(a)
+		for _, x := range c.ToPods {
+			if x.Matches(policy.Endpoint{Pod: p.View}) == policy.Yes {
+				p.Entries = append(p.Entries, x)
+			}
+		}
+		// Many policies allow DNS by these labels alone, and mean the cluster's DNS.
+		if a.IsAssumed || maps.Equal(a.Example.Labels, model.DNSLabels) {
+			continue
+		}
+		var ports []policy.PortRange
+		for _, r := range c.asked.absent.Exits {
+			if r.Matches(policy.Endpoint{Pod: p.View}) == policy.Yes {
+				ports = append(ports, p.Declare(r.Ports)...)
+			}
+		}
+		ruled := policy.PortsOf(ports...)
+		pieces, other := policy.Partition(slices.Concat(ports, c.asked.absent.AnyPorts, c.Expect.PortsTo(p.Of)))
+		if other.Protocol != "" {
+			c.absentLine(&facts.Line{Workload: p.Of, Dialled: other})
+		}
+		for _, piece := range pieces {
+			c.absentLine(&facts.Line{Workload: p.Of, Port: piece, Dialled: policy.Port(piece.First, piece.Protocol),
+				Ruled: ruled.Has(piece.First, piece.Protocol)})
+		}
+	}
+}
+
+// absentLine has no fact about a client that may also reach the wider class.
+func (c *Dialler) absentLine(l *facts.Line) {
+	w := l.Workload
+	a := w.Assumed.Class
+	l.Kind, l.Target, l.ID = facts.ToPods, w.ID, w.Name+" "+l.Port.String()
+	l.Undeclared, l.Optional = true, true
+	c.AddLine(l)
+	at := func(a *model.AbsentClass, family int) model.Destination {
+		return c.absentPod(a).At(model.FarAway[family], l.Dialled) // only the family of the address counts
+	}
+	reaches := func(from *model.Pod, a *model.AbsentClass) *facts.Outcome {
+		var links []judge.Link
+		for _, ip := range from.Addresses {
+			links = append(links, c.Sets.LinkOf(from, at(a, policy.Family(ip))))
+		}
+		return c.absentOutcome(a, links)
+	}
+	q := dialling{dial: func(from *model.Pod) *facts.Outcome {
+		for wider := a.Wider; wider != nil; wider = wider.Wider {
+			if reaches(from, wider).MayPass() {
+				return &facts.Outcome{}
+			}
+		}
+		return reaches(from, a)
+	}}
+	for class := a; class != nil; class = class.Wider {
+		q.to = append(q.to, at(class, 0), at(class, 1))
+	}
+	c.fromInside(l, q)
+}

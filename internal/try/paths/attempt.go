@@ -1,0 +1,252 @@
+package paths
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/netpol"
+	"towtank/internal/try/bitset"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/judge"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/model"
+	"towtank/internal/try/plan"
+	"towtank/internal/try/policy"
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+	"towtank/sim"
+)
+
+// attempt is one connection that was dialled.
+type attempt struct {
+	from *model.Pod // nil if the client is no Pod
+	flow sim.Flow
+	sim.Branch
+	// to is where it came to. Its address is invalid if it came nowhere.
+	to model.Destination
+	// source is the address outside that the flow's source stands for, if that is another one.
+	source netip.Addr
+	// probe repeats it, and why is nil if it was answered. closed is why it would fail if no policy had dropped it.
+	probe       lang.Probe
+	why, closed *facts.Cause
+	// onNode is set if the connection is meant to stay on the client's node.
+	onNode bool
+	// proxy is the node by which it enters a Service whose externalTrafficPolicy is Cluster.
+	proxy string
+}
+
+// arrival returns where a branch came to, or where it was going when a policy dropped it.
+func (c *Dialler) arrival(b sim.Branch, protocol corev1.Protocol) model.Destination {
+	if b.Denied != nil {
+		return c.DestinationAt(b.Denied.To, protocol)
+	}
+	return c.DestinationAt(b.At, protocol)
+}
+
+// Record adds a connection to an outcome.
+func (c *Dialler) Record(o *facts.Outcome, a attempt) {
+	doubt := c.ownNode(&a)
+	if a.to.Addr.IsValid() && c.Plan != nil && len(c.Enforced)+len(c.ForeignPolicies) > 0 {
+		doubt = cmp.Or(doubt, c.settle(&a))
+	}
+	c.tally(o, a.from, a.to, judge.Decision{Blocked: a.why, Doubt: doubt}, a.probe, a.Verdict)
+}
+
+// Compute adds a connection to an outcome without sending a packet.
+func (c *Dialler) Compute(o *facts.Outcome, k judge.Link) {
+	c.tally(o, k.Client, k.To, c.Sets.Decide(k, c.Real), lang.Probe{}, "")
+}
+
+func (c *Dialler) tally(o *facts.Outcome, from *model.Pod, to model.Destination, result judge.Decision,
+	probe lang.Probe, got sim.Verdict) {
+	why, server := result.Blocked, to.Pod
+	if server != nil && server.Network.HostNetwork {
+		server = nil
+	}
+	passed, weight := o.Passed, 1
+	if server != nil && server != from {
+		weight = server.Weight
+	}
+	o.Count(why, probe, got, weight)
+	if result.Doubt != nil {
+		o.Doubts = lists.Union(o.Doubts, result.Doubt)
+	} else if why != nil && why.Verdict == facts.Blocked {
+		o.Certain = true
+	}
+	at := facts.Door{Port: to.Port, V6: to.Addr.Is6()}
+	if server != nil {
+		at.Workload, at.Server = server.Of.Name, c.ordinal(server)
+	}
+	switch {
+	case server != nil && server == from && why == nil:
+		o.Passed, o.Itself = passed, true
+	case !to.Addr.IsValid():
+	case why == nil || why.Verdict == facts.Unknown:
+		o.Open = lists.Union(o.Open, at)
+	default:
+		o.Shut = lists.Union(o.Shut, at)
+	}
+}
+
+// linkSeen returns an attempt as the policies of the simulation saw it.
+func (c *Dialler) linkSeen(a *attempt) judge.Link {
+	f, family := a.flow, policy.Family(a.to.Addr)
+	own, seen := cmp.Or(f.Bind, f.From.Addr(f.To.Is6())), a.Source
+	if a.Denied != nil {
+		seen = a.Denied.From
+	}
+	k := judge.Link{Client: a.from, To: a.to}
+	switch {
+	case f.From.Ext != nil:
+		// A node checks its own Pods' policies before it masquerades a client.
+		if !seen.IsValid() || a.Denied == nil && a.to.Pod != nil && a.proxy == a.to.Pod.Node {
+			seen = own
+		}
+		if k.From.Addr = seen; seen == own {
+			k.From.StandsFor = a.source
+		}
+	case a.from == nil || a.from.Network.HostNetwork:
+		k.From.Addr = cmp.Or(seen, c.Gateway(f.From.Node.Name(), family))
+		k.Local = a.to.Pod != nil && a.to.Pod.Node == f.From.Node.Name()
+	default:
+		k.From.Addr = cmp.Or(seen, own)
+		k.From.Pod = c.PodAt[k.From.Addr]
+		if c.dns != nil {
+			k.Names = c.dns.received.Sure(own, a.to.Addr).Sure
+		}
+	}
+	return k
+}
+
+// settle replaces the verdict of the switches with that of the sets, if a made-up address has decided it. It returns
+// what puts the verdict in doubt, or nil.
+func (c *Dialler) settle(a *attempt) *facts.Cause {
+	k := c.linkSeen(a)
+	real := c.Sets.Decide(k, c.Real)
+	simulated := real
+	if c.NamesAddresses {
+		simulated = c.Sets.Decide(k, c.Simulated)
+	}
+	dropped := a.why != nil && a.why.Verdict == facts.Blocked
+	isTie := simulated.Doubt != nil && simulated.Doubt.Of == nil && simulated.Doubt.Policies == nil
+	switch denied := simulated.Blocked != nil; {
+	case (dropped || a.why == nil) && dropped != denied && !isTie:
+		if !c.isSampled(k) {
+			c.Disagreements = lists.Union(c.Disagreements, fmt.Sprintf("%s -> %s", a.probe.From, a.probe.To))
+			return c.Sets.Once("The simulated switch and the computed policies disagree. This is a bug in Towtank")
+		}
+	case denied != (real.Blocked != nil):
+		c.overruled = true
+		a.why, a.probe, a.Verdict = cmp.Or(real.Blocked, a.closed), lang.Probe{}, ""
+	}
+	if a.why != nil && a.why.Verdict != facts.Blocked && !a.why.Leaves {
+		return nil
+	}
+	if c.NamesAddresses && !c.podsByAddress && real == (judge.Decision{}) {
+		c.podsByAddress = c.Sets.IsAllowedByNetwork(k)
+	}
+	return cmp.Or(real.Doubt, c.byProxy(a, k))
+}
+
+// isSampled reports whether the switches may rightly differ from the sets. Then the packet decides.
+func (c *Dialler) isSampled(k judge.Link) bool {
+	isOver := func(pods bitset.Set) bool {
+		return k.Client != nil && pods.Has(k.Client.Index) || k.To.Pod != nil && pods.Has(k.To.Pod.Index)
+	}
+	// A trace has looked up its name before, and its answers are not known here.
+	if c.tracing && len(c.ToDomains) > 0 {
+		return true
+	}
+	// Whether a client is masqueraded before or after the policies see it depends on its path.
+	isMasqueraded := k.Client == nil || k.From.Pod != k.Client
+	return !c.alike() || isMasqueraded || slices.ContainsFunc(c.OverBudget, isOver)
+}
+
+// byProxy is the doubt about a client outside whose address the simulated agent has kept, where kube-proxy would put
+// that of the node in its place, if policies treat the two differently. Otherwise it is nil.
+func (c *Dialler) byProxy(a *attempt, k judge.Link) *facts.Cause {
+	if a.proxy == "" || c.GatewayOf[k.From.Addr] != "" || !judge.AdmitsByAddress(k.To) {
+		return nil
+	}
+	k.From = model.End{Addr: c.Gateway(k.To.Pod.Node, policy.Family(k.To.Addr))}
+	if asNode := c.Sets.Decide(k, c.Real); asNode.Doubt == nil && (asNode.Blocked == nil) == (a.why == nil) {
+		return nil
+	}
+	return c.Sets.Once("The Pods of %s admit clients by their addresses, but kube-proxy hides the address of a client "+
+		"outside the cluster. To keep it, set externalTrafficPolicy: Local on the Service", k.To.Pod.Of.ID)
+}
+
+// ownNode handles a connection that passed only because a node always reaches its own Pods, where nothing in the input
+// puts client and server on one node. It turns it into the connection from another node, and may return a doubt.
+func (c *Dialler) ownNode(a *attempt) (doubt *facts.Cause) {
+	from, server := a.from, a.to.Pod
+	if from == nil || !from.Network.HostNetwork || len(server.Policies(policy.Ingress)) == 0 ||
+		server.Node != from.Node ||
+		a.why != nil || a.onNode || model.SharesNode(from, server) {
+		return nil
+	}
+	far, ok := c.fromAnotherNode(a.to)
+	if !ok || far.why != nil && far.why.Verdict != facts.Blocked ||
+		c.Sets.Decide(c.linkSeen(&far), c.Real) == (judge.Decision{}) {
+		return nil
+	}
+	far.from = from
+	*a = far
+	if from.Placement == model.Attracted || server.Placement == model.Attracted {
+		return c.Sets.Once("%s uses its node's network, so it reaches %s only if their podAffinity puts "+
+			"both on one node",
+			from.Of.ID, server.Of.ID)
+	}
+	return nil
+}
+
+// fromAnotherNode dials a Pod from a node that is not its own, and reports whether there is one.
+func (c *Dialler) fromAnotherNode(d model.Destination) (a attempt, ok bool) {
+	i := slices.IndexFunc(c.Nodes, func(n *sim.Node) bool { return n.Name() != d.Pod.Node })
+	if i < 0 {
+		return a, false
+	}
+	from := lang.Address{Kind: lang.AddrNode, Node: Ref(c.Nodes[i])}
+	return c.dialPod(sim.Flow{From: c.World.NodeSource(c.Nodes[i])}, from, d), true
+}
+
+// blocked is the cause where policies have dropped a connection as they are meant to; else nil.
+func (c *Dialler) blocked(b sim.Branch) *facts.Cause {
+	if b.Denied == nil || b.Verdict != sim.Drop {
+		return nil
+	}
+	block := c.Policies.Block(b.Denied.Direction, c.Policies.Connection(*b.Denied))
+	if block != nil && block.Isolated && b.Denied.Direction == netpol.Egress {
+		return c.Sets.ByOwnPolicies
+	}
+	return c.Sets.BlockedBy(block)
+}
+
+// Doubt says why a real cluster may give another verdict for one connection than the simulation of a plan does. It
+// returns "" if there is no such reason.
+func Doubt(live *scenarios.Live, p *plan.Plan, f sim.Flow) string {
+	c, o := New(live, Options{Plan: p}), &facts.Outcome{}
+	if c.Policies == nil && p.Foreign == nil {
+		return ""
+	}
+	c.tracing = true
+	from := c.Pods[f.From.Pod]
+	for _, b := range c.dial(f) {
+		if why := c.blocked(b); why != nil || b.Verdict == sim.OK {
+			c.Record(o, attempt{from: from, flow: f, Branch: b, to: c.arrival(b, netpol.Protocol(f.Proto)), why: why})
+		}
+	}
+	switch {
+	case o.Doubtful() && o.Doubts[0].Of != nil:
+		return o.Doubts[0].Of(from).Text()
+	case o.Doubtful():
+		return o.Doubts[0].Text()
+	case c.overruled:
+		return "A rule names an address that the simulation has made up for a Pod or a node. " + judge.AddNodes
+	}
+	return ""
+}

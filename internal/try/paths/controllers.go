@@ -1,0 +1,225 @@
+package paths
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"unicode"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/plugin/portmap"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/judge"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/model"
+	"towtank/internal/try/plan"
+	"towtank/internal/try/policy"
+	"towtank/sim"
+)
+
+// products has the words by which well-known ingress and gateway controllers appear in the names of classes, by the
+// name that their Pods have in one of nameLabels.
+var products = map[string]string{
+	"ingress-nginx": "nginx", "nginx-ingress": "nginx", "rke2-ingress-nginx": "nginx", "traefik": "traefik",
+	"haproxy-ingress": "haproxy", "kubernetes-ingress": "haproxy", "istio-ingressgateway": "istio",
+	"ingressgateway": "istio", "contour": "contour", "kong": "kong", "emissary-ingress": "emissary", "envoy": "envoy",
+}
+
+var (
+	// vendors has the words for products in domain names, such as projectcontour.io.
+	vendors    = map[string]string{"projectcontour": "contour", "konghq": "kong", "envoyproxy": "envoy"}
+	nameLabels = []string{"app.kubernetes.io/name", "app", "istio"}
+	// gatewayLabels have the name of the Gateway that a Pod was created for.
+	gatewayLabels = []string{"gateway.networking.k8s.io/gateway-name", "gateway.envoyproxy.io/owning-gateway-name"}
+)
+
+// wordsOf splits names at everything but letters and digits.
+func wordsOf(names ...string) []string {
+	return strings.FieldsFunc(strings.ToLower(strings.Join(names, " ")),
+		func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
+}
+
+// productsIn returns the well-known controllers that some names mention.
+func productsIn(names ...string) (out []string) {
+	for _, word := range wordsOf(names...) {
+		word = cmp.Or(vendors[word], word)
+		if slices.Contains(slices.Collect(maps.Values(products)), word) {
+			out = lists.Union(out, word)
+		}
+	}
+	return out
+}
+
+// isController says whether a Pod of the input is the controller of a route.
+func isController(p *model.Pod, route plan.Route) policy.Match {
+	for _, key := range gatewayLabels {
+		if name := p.Labels[key]; slices.Contains(route.Gateways, name) {
+			return policy.Yes
+		} else if name != "" && len(route.Gateways) > 0 {
+			return policy.No
+		} else if name != "" {
+			return policy.Maybe
+		}
+	}
+	wanted, match := productsIn(route.Classes...), policy.No
+	for _, key := range nameLabels {
+		switch product := products[p.Labels[key]]; {
+		case product == "", product == "envoy": // Envoy is also used for other things
+		case slices.Contains(wanted, product):
+			return policy.Yes
+		case wanted == nil && !route.HasController:
+			match = policy.Maybe
+		}
+	}
+	return match
+}
+
+// Controllers returns a Pod of each workload of the input that may be the controller of a route.
+func (c *Dialler) Controllers(route plan.Route) []*model.Pod {
+	var by [policy.Yes + 1][]*model.Pod
+	for _, p := range c.EveryPod {
+		if p == p.Of.Pods[0] && p.Of.Assumed == nil && len(p.Addresses) > 0 && c.Unknown[p.Node] == "" {
+			match := isController(p, route)
+			by[match] = append(by[match], p)
+		}
+	}
+	found := by[policy.Yes]
+	if found == nil {
+		found = by[policy.Maybe]
+	}
+	// A chart gives its name to Jobs and default backends too. The controller is what clients outside can reach.
+	for _, isLikely := range []func(*model.Pod) bool{c.isExposed, func(p *model.Pod) bool { return len(p.Ports) > 0 }} {
+		if slices.ContainsFunc(found, isLikely) {
+			return slices.DeleteFunc(found, func(p *model.Pod) bool { return !isLikely(p) })
+		}
+	}
+	return found
+}
+
+func (c *Dialler) isExposed(p *model.Pod) bool {
+	for _, svc := range c.ServiceAt {
+		if svc.Spec.Type != corev1.ServiceTypeClusterIP &&
+			slices.ContainsFunc(svc.Ports, func(sp *facts.ServicePort) bool { return slices.Contains(sp.Pods, p) }) {
+			return true
+		}
+	}
+	return p.Network.HostNetwork || len(portmap.Ports(p.Pod)) > 0
+}
+
+// resembles says whether a policy that names an assumed Pod means the controller of a route. The name of a namespace
+// in which the input has workloads says nothing.
+func (c *Dialler) resembles(n *model.Neighbour, route plan.Route) policy.Match {
+	if n.Name == model.StrangerName {
+		return policy.Yes
+	}
+	names := []string{n.Labels.String(), n.NamespaceLabels.String()}
+	isInhabited := slices.ContainsFunc(c.ByNamespace[n.Namespace], func(p *model.Pod) bool {
+		return p.Of.Assumed == nil
+	})
+	if !isInhabited {
+		names = append(names, n.Namespace, c.Namespaces[n.Namespace].String())
+	}
+	wanted, named, words := productsIn(route.Classes...), productsIn(names...), wordsOf(names...)
+	isGeneric := slices.ContainsFunc(words, func(word string) bool {
+		return strings.HasPrefix(word, "ingress") || strings.HasPrefix(word, "gateway")
+	})
+	switch isWanted := func(product string) bool { return wanted == nil || slices.Contains(wanted, product) }; {
+	case slices.ContainsFunc(named, isWanted), named == nil && isGeneric && !isInhabited:
+		return policy.Yes
+	case named == nil && isGeneric:
+		return policy.Maybe
+	}
+	return policy.No
+}
+
+// fromControllers returns what becomes of the connections from the controller of a route to the endpoints of a Service
+// port. If several Pods of the input may be that controller, they must agree.
+func (c *Dialler) fromControllers(route plan.Route, sp *facts.ServicePort) *facts.Outcome {
+	var o *facts.Outcome
+	given := c.Controllers(route)
+	for _, from := range given {
+		switch own := c.fromController(from, sp); {
+		case o == nil:
+			o = own
+		case o.Verdict() != own.Verdict() || o.Level() != own.Level():
+			return uncertain(o, facts.Because(facts.Unknown,
+				"The input does not say whether %s or %s is the controller of the "+
+					"route, and policies treat them differently at %s", given[0].Of.ID, from.Of.ID, sp.ID))
+		}
+	}
+	if o == nil {
+		o = c.fromAssumedController(route, sp)
+	}
+	if o.Stopped && judge.AdmitsByAddress(sp.Destinations()...) {
+		return uncertain(o, facts.Because(facts.Unknown,
+			"The Pods of %s admit networks by an ipBlock, and the input does not say "+
+				"from which address its controller or load balancer dials", sp.ID))
+	}
+	return o
+}
+
+func uncertain(o *facts.Outcome, why *facts.Cause) *facts.Outcome {
+	o.Certain, o.Doubts = false, lists.Union(o.Doubts, why)
+	return o
+}
+
+// fromAssumedController returns the outcome of the assumed Pod that gets furthest, of those that may be the controller.
+func (c *Dialler) fromAssumedController(route plan.Route, sp *facts.ServicePort) *facts.Outcome {
+	c.Assumptions = lists.Union(c.Assumptions,
+		"the input has no ingress or gateway controller for the class of a route: it is "+
+			"assumed to run in another namespace, or to be the Pod that a policy admits under such a name")
+	var best *facts.Outcome
+	rank := func(o *facts.Outcome) int { return 2*int(o.Level()) - min(1, len(o.Doubts)) }
+	for _, w := range c.Workloads {
+		if w.Assumed == nil || len(w.Pods[0].Addresses) == 0 {
+			continue
+		}
+		match := c.resembles(w.Assumed, route)
+		if match == policy.No {
+			continue
+		}
+		o := c.fromController(w.Pods[0], sp)
+		if match == policy.Maybe && o.Passed {
+			uncertain(o, facts.Because(facts.Unknown,
+				"The Pods of %s admit %s, which may or may not be the controller of the route",
+				sp.ID, w.Assumed.Title))
+		}
+		if best == nil || rank(o) > rank(best) {
+			best = o
+		}
+	}
+	if best == nil {
+		return facts.Only(facts.Because(facts.Unknown,
+			"The input has no controller for the route to %s, and none could be assumed", sp.ID))
+	}
+	return best
+}
+
+// fromController has a Pod dial the endpoints of a Service port. What fails for another reason than a policy is told
+// in the line of the Service.
+func (c *Dialler) fromController(from *model.Pod, sp *facts.ServicePort) *facts.Outcome {
+	o := &facts.Outcome{}
+	source := c.socketOf(from)
+	for _, d := range sp.Destinations() {
+		if source == nil || d.Pod == nil || d.Pod == from || c.Unknown[d.Pod.Node] != "" || !from.HasFamily(d.Addr) {
+			continue
+		}
+		a := c.dialPod(sim.Flow{From: source}, from.Address, d)
+		if a.from = from; a.why == nil || a.why.Verdict == facts.Blocked {
+			c.Record(o, a)
+		}
+	}
+	if o.Tried == 0 {
+		return facts.Only(nil)
+	}
+	for _, causes := range [][]*facts.Cause{o.Causes, o.Doubts} {
+		for i, why := range causes {
+			if why.Of != nil {
+				causes[i] = why.Of(from)
+			}
+		}
+	}
+	return o
+}

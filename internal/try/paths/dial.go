@@ -1,0 +1,163 @@
+package paths
+
+import (
+	"cmp"
+	"slices"
+
+	"towtank/internal/try/bitset"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/judge"
+	"towtank/internal/try/model"
+	"towtank/scenarios/lang"
+	"towtank/sim"
+)
+
+// dialling says how the Pods of the cluster dial a target.
+type dialling struct {
+	to []model.Destination
+	// near are the Pods that the connections may lead to.
+	near []*model.Pod
+	// byNode is set if nodes may lead the connections to different Pods.
+	byNode bool
+	// splits are further sets of Pods that get other outcomes than the rest.
+	splits []bitset.Set
+	dial   func(from *model.Pod) *facts.Outcome
+}
+
+// eachPod is up to how many Pods of a scenario each dials for itself.
+const eachPod = 50
+
+// classes sorts the Pods that can dial into classes that get one outcome on any one node.
+func (c *Dialler) classes(q *dialling) (classes []bitset.Set, near bitset.Set) {
+	classes = bitset.Refine(bitset.Refine(slices.Clone(c.Kinds), c.UnderForeign), c.UnderClusterNames)
+	for _, s := range q.splits {
+		classes = bitset.Refine(classes, s)
+	}
+	for _, d := range q.to {
+		for _, s := range c.Sets.Splits(d) {
+			classes = bitset.Refine(classes, s)
+		}
+	}
+	ofWorkload := map[*model.Workload]bitset.Set{}
+	var order []*model.Workload
+	for _, p := range q.near {
+		s, known := ofWorkload[p.Of]
+		if !known {
+			order = append(order, p.Of)
+		}
+		s.Add(p.Index)
+		near.Add(p.Index)
+		ofWorkload[p.Of] = s
+	}
+	classes = bitset.Refine(classes, near)
+	for _, w := range order {
+		if c.Policies != nil {
+			classes = bitset.Refine(classes, ofWorkload[w])
+		}
+	}
+	return classes, near
+}
+
+// witnesses returns two Pods of a class, which may be the same one. Of the target's own Pods these are the first and
+// the last. Of others, the first is on the target's node and the second is not, as far as the class has such Pods.
+func (c *Dialler) witnesses(class bitset.Set, home string, near bool) (one, two *model.Pod) {
+	one = c.SenderAt[class.First()]
+	for i := range class.All() {
+		switch p := c.SenderAt[i]; {
+		case near, two == nil && p.Node != home:
+			two = p
+		case p.Node == home && one.Node != home, one == two && p.Node != two.Node:
+			one = p
+		}
+		if !near && two != nil && one.Node == home {
+			break
+		}
+	}
+	return one, cmp.Or(two, one)
+}
+
+// fromInside adds to a line what becomes of the connections of every Pod. Of each class one Pod dials. Where nodes may
+// matter two do, on different nodes, and if these disagree, one on each node.
+func (c *Dialler) fromInside(l *facts.Line, q dialling) {
+	classes, near := c.classes(&q)
+	home := ""
+	if len(q.near) > 0 {
+		home = q.near[0].Node
+	}
+	byAddress := judge.AdmitsByAddress(q.to...)
+	plain := !slices.ContainsFunc(q.near, func(p *model.Pod) bool { return !p.Network.Plain() })
+	of := c.scratch
+	for _, class := range classes {
+		first := c.SenderAt[class.First()]
+		isNear := near.Has(first.Index)
+		dial := func(p *model.Pod) *facts.Outcome {
+			o := q.dial(p)
+			o.Anyone = !isNear && o.Probe.From == p.Address
+			return o
+		}
+		one, two := c.witnesses(class, home, isNear)
+		var agreed *facts.Outcome
+		switch {
+		case q.byNode || !c.alike() || first.Network.HostNetwork && byAddress:
+		case !isNear && plain && first.Network.Plain():
+			agreed = dial(two)
+		default:
+			if agreed = dial(one); two != one && !agreed.Same(dial(two)) {
+				agreed = nil
+			}
+		}
+		byNode := map[string]*facts.Outcome{}
+		for i := range class.All() {
+			if of[i] = agreed; agreed != nil {
+				continue
+			}
+			p := c.SenderAt[i]
+			where := p.Node
+			if !c.alike() && len(c.Pods) <= eachPod || c.differs(p.Node) || isNear && c.Policies != nil &&
+				class.Len() <= eachPod {
+				where = "Pod " + p.Key
+			}
+			if byNode[where] == nil {
+				byNode[where] = dial(p)
+			}
+			of[i] = byNode[where]
+		}
+	}
+	for _, w := range c.Dialling {
+		if w.Elsewhere && !l.IsTested() || l.IsElsewhere() && w.Rank() > 0 {
+			continue
+		}
+		o := of[w.Clients[0].Index]
+		if slices.ContainsFunc(w.Clients[1:], func(p *model.Pod) bool { return of[p.Index] != o }) {
+			var each []*facts.Outcome
+			for _, p := range w.Clients {
+				each = append(each, of[p.Index].From(p.Address, c.ordinal(p)))
+			}
+			o = facts.Merge(each)
+		}
+		l.Add(w.Client, o)
+	}
+}
+
+// dial makes a connection for each way that it can take.
+func (c *Dialler) dial(f sim.Flow) []sim.Branch {
+	branches, err := c.World.Branches(f)
+	c.Err = cmp.Or(c.Err, err)
+	return branches
+}
+
+// ordinal returns the name of a StatefulSet's Pod if some policy selects such Pods one by one, and else "".
+func (c *Dialler) ordinal(p *model.Pod) string {
+	if p.Pod == nil || !c.asked.singlePods {
+		return ""
+	}
+	return p.Labels[model.PodNameLabel]
+}
+
+// Ref returns a node as a scenario names it: by its address, if its name is a word of the language.
+func Ref(n *sim.Node) lang.NodeRef {
+	if a, err := lang.ParseAddress(n.Name()); err != nil || a.Kind != lang.AddrExternal {
+		return lang.NodeRef{Owner: cmp.Or(n.Transport(false), n.Transport(true))}
+	}
+	return lang.NodeRef{Name: n.Name()}
+}

@@ -1,0 +1,143 @@
+package paths
+
+import (
+	"cmp"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/try/bitset"
+	"towtank/internal/try/expect"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/model"
+	"towtank/internal/try/names"
+	"towtank/internal/try/policy"
+)
+
+// Each domain name that a rule, an expectation or a container mentions gets an outside host. No two names share an
+// address, so the answer for one name allows nothing else. lookup.go has the clients ask for it, and nameaddress.go
+// considers its real address.
+
+// findDomains gives addresses to the names of some rules and containers.
+func findDomains(q *asked, clusters []*Dialler, rules []*policy.Rule, regions []*model.Region) {
+	rules = slices.Clone(rules)
+	for _, c := range clusters {
+		for _, need := range c.HostNeeds() {
+			r := &policy.Rule{Domains: []string{need.Host}}
+			if need.Port != 0 {
+				r.Ports = []policy.PortRange{policy.Port(uint16(need.Port), corev1.ProtocolTCP)}
+			}
+			rules = append(rules, r)
+		}
+		rules = append(rules, c.aliasRules()...)
+	}
+	first := clusters[0]
+	entries := map[string]bool{}
+	for _, r := range rules {
+		for _, entry := range r.Domains {
+			entries[entry] = names.IsDomain(entry) && !first.IsClusterName(entry)
+		}
+	}
+	if len(entries) == 0 {
+		return
+	}
+	spare := names.NewSpares(censuses(clusters), rules, regions)
+	for _, entry := range lists.Sorted(entries) {
+		if !entries[entry] {
+			continue
+		}
+		d := first.NewDomain(entry)
+		first.FindPlaces(d, regions, first.SeenNames, first.Expect.DeniesName(d))
+		for family := range model.FarAway {
+			if a := spare.Take(family); a.IsValid() {
+				d.Addrs = append(d.Addrs, a)
+			}
+		}
+		d.FindPorts(rules)
+		q.domains = append(q.domains, d)
+	}
+}
+
+// aliasRules returns the full names of the ExternalName Services as rules, so that they are dialled. Without rules for
+// domain names, nothing tells these hosts from the rest of the outside, so only those that an expectation names are.
+func (c *Dialler) aliasRules() (out []*policy.Rule) {
+	hasRules := len(c.ToDomains) > 0
+	for _, svc := range c.Aliases() {
+		full, chain := c.FullNames(svc), c.ChainOf(svc)
+		isAllowed := slices.ContainsFunc(full, func(name string) bool { return !c.AllowedName(name).Empty() })
+		isTested := isAllowed || hasRules && c.Tried(svc.Namespace)
+		for _, e := range cmp.Or(c.Expect, &expect.Expectations{}).Lines {
+			matches := hasRules && e.To.IsBehind(chain) || e.To.IsService(svc) && c.Tried(svc.Namespace)
+			isTested = isTested || matches
+			if matches && e.To.Port.Protocol != "" {
+				out = append(out, &policy.Rule{Domains: full, Ports: []policy.PortRange{e.To.Port}})
+			}
+		}
+		if isTested {
+			out = append(out, &policy.Rule{Domains: full, Ports: names.PortsOf(svc)})
+		}
+	}
+	return out
+}
+
+// dialDomains adds the lines of the names: one for each port that is named, and one for the others.
+func (c *Dialler) dialDomains() {
+	if len(c.Domains) == 0 || c.internet == nil {
+		return
+	}
+	c.Assumptions = append(c.Assumptions,
+		"no two domain names share an address, and no public name has an address in a "+
+			"link-local network or in the cluster, or in a private network unless a deny line has the name")
+	for _, d := range c.Domains {
+		for _, piece := range d.Region.Ports {
+			c.domainLine(&facts.Line{Domain: d, Port: piece, Dialled: policy.Port(piece.First, piece.Protocol)})
+		}
+		if d.Region.Other.Protocol != "" {
+			c.domainLine(&facts.Line{Domain: d, Dialled: d.Region.Other})
+		}
+	}
+}
+
+func (c *Dialler) domainLine(l *facts.Line) {
+	d := l.Domain
+	l.Kind, l.Region, l.Target, l.ID = facts.ToOutside, d.Region, d.Entry, "name "+d.Entry+" "+l.Port.String()
+	c.AddLine(l)
+	q := dialling{splits: slices.Clone(c.resolver().splits), byNode: c.resolver().byNode}
+	for _, a := range d.Addrs {
+		q.to = append(q.to, model.Destination{End: model.End{Addr: a}, Port: l.Dialled.First,
+			Protocol: l.Dialled.Protocol})
+	}
+	for _, x := range c.ToDomains {
+		if x.HasDomain(d.Host) {
+			q.splits = append(q.splits, x.Subjects)
+		}
+	}
+	for _, x := range c.ToAddresses {
+		if x.HasPort(l.Dialled.First, l.Dialled.Protocol, nil) && d.MayMatch(x.Rule) {
+			q.splits = append(q.splits, x.Subjects)
+		}
+	}
+	for _, w := range c.Dialling {
+		var pinning bitset.Set
+		for _, p := range w.Clients {
+			if c.Pinned(p, d.Host) != nil {
+				pinning.Add(p.Index)
+			}
+		}
+		if !pinning.Empty() {
+			q.splits = append(q.splits, pinning)
+		}
+	}
+	for _, e := range c.Exits {
+		q.splits = append(q.splits, e.Pods)
+	}
+	c.publish(d)
+	q.dial = func(p *model.Pod) *facts.Outcome {
+		o := c.dialDomain(p, d, l.Dialled)
+		c.Sets.DoubtAddress(o, p, d, l.Dialled, c.mayUseName(p, d, l.Dialled))
+		o.As, o.Seen = nil, nil // the lines of the outside have them
+		return o
+	}
+	c.fromInside(l, q)
+}

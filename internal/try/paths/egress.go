@@ -1,0 +1,259 @@
+package paths
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/try/bitset"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/model"
+	"towtank/internal/try/policy"
+	"towtank/scenarios/lang"
+	"towtank/scenarios/reason"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+// egress adds the lines of the world outside: one for each port that is named in each region, and one for the others.
+func (c *Dialler) egress() {
+	if c.Outside == nil {
+		return
+	}
+	if !c.asked.egress {
+		c.usualWayOut(&facts.Line{Dialled: policy.Port(policy.UsualPort, corev1.ProtocolTCP)})
+		return
+	}
+	for _, r := range c.Regions {
+		if !c.Outside.Addr(r.Addr.Is6()).IsValid() {
+			continue
+		}
+		for _, piece := range r.Ports {
+			c.wayOut(&facts.Line{Region: r, Port: piece, Dialled: policy.Port(piece.First, piece.Protocol)})
+		}
+		switch l := (&facts.Line{Region: r, Dialled: r.Other}); {
+		case r.Other.Protocol == "":
+		case r.Network.Bits() == 0 && r.Other.Has(policy.UsualPort, corev1.ProtocolTCP) && !c.namesOutsideHost():
+			c.usualWayOut(l)
+		default:
+			c.wayOut(l)
+		}
+	}
+}
+
+// namesOutsideHost reports whether a rule names the made-up address of the host beside the nodes.
+func (c *Dialler) namesOutsideHost() bool {
+	return slices.ContainsFunc(c.Regions, func(r *model.Region) bool {
+		return r.Network.Bits() > 0 && (len(r.Alike) > 0 || r.Network.Contains(c.Outside.Addr(r.Addr.Is6())))
+	})
+}
+
+func (c *Dialler) addWayOut(l *facts.Line) {
+	l.Kind, l.Target = facts.ToOutside, facts.OutsideTarget
+	if l.ID = facts.OutsideTarget + " " + l.Port.String(); l.Region != nil {
+		l.ID += l.Region.Network.String()
+	}
+	c.AddLine(l)
+}
+
+// usualWayOut has every Pod dial the host beside the nodes, to learn the address with which each one leaves.
+func (c *Dialler) usualWayOut(l *facts.Line) {
+	c.addWayOut(l)
+	for _, w := range c.Dialling {
+		if w.Elsewhere {
+			continue
+		}
+		var each []*facts.Outcome
+		ofNode := false
+		for _, p := range w.Clients {
+			o := &facts.Outcome{}
+			for i, ip := range p.Addresses {
+				if to := c.Outside.Addr(ip.Is6()); to.IsValid() &&
+					(l.Region == nil || l.Region.Addr.Is6() == ip.Is6()) {
+					host := model.End{Addr: to, StandsFor: c.unnamed(policy.Family(to))}
+					c.Leave(o, p, model.Destination{End: host, Port: policy.UsualPort, Protocol: corev1.ProtocolTCP},
+						i == 0)
+				}
+			}
+			if len(o.Seen) > 0 && o.Seen[0] == facts.NodesAddress && len(o.As) > 0 {
+				if ofNode {
+					o.As = o.As[1:]
+				}
+				ofNode = true
+			}
+			each = append(each, o)
+		}
+		if o := facts.Merge(each); o.Tried > 0 {
+			l.Groups = append(l.Groups, facts.Group{Clients: bitset.Of(w.Client.Index), Outcome: o})
+		}
+	}
+}
+
+// wayOut dials a port of the address that stands for a region.
+func (c *Dialler) wayOut(l *facts.Line) {
+	c.addWayOut(l)
+	at := netip.AddrPortFrom(l.Region.Addr, l.Dialled.First)
+	l.IsAPI = l.Region.Network.IsSingleIP() && len(l.Region.Alike) == 0 &&
+		l.Port == policy.Port(at.Port(), corev1.ProtocolTCP) && slices.Contains(c.Plan.APIServer, at)
+	c.dialOut(l, model.Destination{End: c.StandIn(l.Region.Addr), Port: l.Dialled.First, Protocol: l.Dialled.Protocol})
+}
+
+// dialOut adds to a line what becomes of the connections to some addresses that no Pod has.
+func (c *Dialler) dialOut(l *facts.Line, to ...model.Destination) {
+	q := dialling{to: to, dial: func(p *model.Pod) *facts.Outcome {
+		o := &facts.Outcome{}
+		for _, d := range to {
+			if p.HasFamily(d.Addr) {
+				c.Leave(o, p, d, false)
+			}
+		}
+		if to[0].IsAPIServer && o.Passed && o.Stopped && len(o.Doubts) == 0 {
+			o.Doubts = lists.Union(o.Doubts,
+				facts.Because(facts.Unknown, "An egress rule allows only one of the usual ports of an API "+
+					"server, 443 and 6443. To settle this, add its address to the input: kubectl get endpointslices "+
+					"kubernetes -o yaml"))
+			o.Certain = false
+		}
+		return o
+	}}
+	for _, e := range c.Exits {
+		q.splits = append(q.splits, e.Pods)
+	}
+	c.fromInside(l, q)
+}
+
+// Leave has a Pod dial an address outside. With ofNode it notes the source address even if that is its node's.
+func (c *Dialler) Leave(o *facts.Outcome, p *model.Pod, d model.Destination, ofNode bool) {
+	to, applied := d.Addr, c.ExitsOf(p)
+	probe := lang.Probe{From: p.Address, To: podTarget(lang.Address{Kind: lang.AddrIP, IP: to}, d.Port,
+		d.Protocol)}
+	usual := to == c.Outside.Addr(to.Is6()) && d.Port == policy.UsualPort && d.Protocol == corev1.ProtocolTCP
+	if usual {
+		probe.To = lang.Target{Address: lang.Address{Kind: lang.AddrExternal, Name: c.OutsideName}}
+		if to.Is6() && c.Outside.Addr(false).IsValid() {
+			probe.Flow.Family = "v6"
+		}
+	}
+	f := sim.Flow{From: c.socketOf(p), To: to, Port: d.Port, Proto: kube.ProtocolNumber(d.Protocol)}
+	for _, b := range c.dial(f) {
+		a := attempt{from: p, flow: f, Branch: b, to: d, probe: probe}
+		// A machine that refuses the connection was reached: only the host that is there for it listens on every port.
+		if b.Verdict != sim.OK && (b.Verdict != sim.Reject || b.At != d.At()) {
+			if a.why = c.stopped(f, b); a.why == nil && (usual || c.byGateway(applied) == nil) {
+				a.why = cmp.Or(c.byGateway(applied), c.byTrace(p.Of.ID+" leaves", probe, b.Verdict))
+			}
+		}
+		failed := o.Failed
+		if c.Record(o, a); b.Verdict != sim.OK || o.Failed > failed || c.NodeNameAt[to] != "" {
+			continue
+		}
+		seen := c.seenAs(b.Source, applied)
+		if seen != facts.NodesAddress || ofNode {
+			o.As = lists.Union(o.As, b.Source.String())
+		}
+		o.Seen = lists.Union(o.Seen, seen)
+	}
+}
+
+// apiServer adds the line of the API server, at the endpoints of its Service. If the input does not have them, an
+// address that no rule names stands for them, with both ports that API servers usually have.
+func (c *Dialler) apiServer() {
+	if !c.asked.egress {
+		return
+	}
+	var to []model.Destination
+	for _, at := range c.Plan.APIServer {
+		if c.PodAt[at.Addr()] == nil && c.Outside.Addr(at.Addr().Is6()).IsValid() {
+			to = append(to, c.DestinationAt(at, corev1.ProtocolTCP))
+		}
+	}
+	i := slices.IndexFunc(c.Regions, func(r *model.Region) bool { return c.Outside.Addr(r.Addr.Is6()).IsValid() })
+	if len(to) == 0 && i >= 0 {
+		api := model.End{Addr: c.StandIn(c.Regions[i].Addr).Addr, IsAPIServer: true}
+		for _, port := range []uint16{6443, 443} {
+			to = append(to, model.Destination{End: api, Port: port, Protocol: corev1.ProtocolTCP})
+		}
+	}
+	if len(to) > 0 {
+		l := &facts.Line{Kind: facts.ToAPIServer, Target: facts.APITarget, ID: facts.APITarget}
+		c.AddLine(l)
+		c.dialOut(l, to...)
+		for _, g := range l.Groups {
+			g.As, g.Seen, g.Open, g.Shut = nil, nil, nil, nil
+		}
+	}
+}
+
+// findIdleEgresses finds the Egresses that have no node, or no Pod.
+func (c *Dialler) findIdleEgresses() {
+	withoutNode, withoutPod := (&reason.Cluster{Objects: testedPods{c.Cluster}}).Egresses()
+	for _, why := range withoutNode {
+		c.General = append(c.General, facts.Because(facts.Unreached, "%s", why))
+	}
+	for _, why := range withoutPod {
+		if c.Namespace == "" {
+			c.General = append(c.General, facts.Because(facts.None, "%s", why))
+		}
+	}
+}
+
+// testedPods is a cluster without the Pods of the namespaces that are not tested. Egresses are of no namespace, so
+// those count that apply to a tested Pod.
+type testedPods struct{ *model.Cluster }
+
+func (t testedPods) List(kind kube.Kind) []runtime.Object {
+	if kind != kube.KindPod || t.Namespace == "" {
+		return t.Cluster.List(kind)
+	}
+	return slices.DeleteFunc(slices.Clone(t.Cluster.List(kind)),
+		func(o runtime.Object) bool { return !t.Tried(o.(*corev1.Pod).Namespace) })
+}
+
+// seenAs says with which address a Pod leaves. One that a pool has given is another one in another cluster.
+func (c *Dialler) seenAs(source netip.Addr, applied []model.Exit) string {
+	for _, e := range applied {
+		for i, a := range e.Spec.Addresses() {
+			if ip, _ := netip.ParseAddr(a.IP); ip != source {
+				continue
+			}
+			if c.Plan != nil {
+				given := c.Plan.Objects["Egress "+e.Name].Map("spec")
+				if given.Text("egressIP") == "" && len(given.Texts("egressIPs")) <= i {
+					var ranges []string
+					for _, r := range c.Plan.Objects["ExternalIPPool "+a.Pool].Maps("spec", "ipRanges") {
+						ranges = append(ranges, cmp.Or(r.Text("cidr"), r.Text("start")+"-"+r.Text("end")))
+					}
+					return fmt.Sprintf("of Egress %s from pool %s, %s", e.Name, a.Pool, lists.Some(ranges))
+				}
+			}
+			return source.String()
+		}
+	}
+	if c.NodeNameAt[source] != "" {
+		return facts.NodesAddress
+	}
+	return source.String()
+}
+
+// byGateway is the cause where Pods leave by the gateway of a pool, and the simulation has no router there; else nil.
+func (c *Dialler) byGateway(applied []model.Exit) *facts.Cause {
+	for _, e := range applied {
+		for _, a := range e.Spec.Addresses() {
+			o, _ := c.World.Kube.Get(kube.KindExternalIPPool, "", a.Pool)
+			if pool, ok := o.(*v1beta1.ExternalIPPool); ok && pool.Spec.SubnetInfo != nil && c.Plan != nil &&
+				e.Status.EgressNode != "" {
+				return facts.Because(facts.Unknown,
+					"The Pods of Egress %s leave as %s by the gateway %s, which is outside the "+
+						"simulation",
+					e.Name, a.IP, pool.Spec.SubnetInfo.Gateway)
+			}
+		}
+	}
+	return nil
+}

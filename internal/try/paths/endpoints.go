@@ -1,0 +1,56 @@
+package paths
+
+import (
+	"slices"
+
+	"towtank/internal/try/bitset"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/model"
+)
+
+// neverReady is the cause where all endpoints are ready only because the simulation has no probes and gates; else nil.
+func (c *Dialler) neverReady(sp *facts.ServicePort) (why *facts.Cause) {
+	if c.Plan == nil || sp.Spec.PublishNotReadyAddresses || len(sp.Pods) < len(sp.At) {
+		return nil
+	}
+	for _, p := range sp.Pods {
+		switch wrong := c.Plan.NeverReady[p.Object()]; {
+		case wrong == "" && len(p.Spec.ReadinessGates) == 0:
+			return nil
+		case wrong == "":
+			why = facts.Because(facts.Unknown,
+				"the Pods of %s are endpoints only after their readinessGates are set (%s)",
+				p.Of.ID, p.Spec.ReadinessGates[0].ConditionType)
+		case why == nil:
+			why = facts.Because(facts.Unreached, "the Pods of %s never get ready: %s", p.Of.ID, wrong)
+		}
+	}
+	return why
+}
+
+// byLuck returns the clients for which it is mere luck whether their node has an endpoint of a Service port, and the
+// doubt that follows under the policy Local.
+func (c *Dialler) byLuck(sp *facts.ServicePort) (clients bitset.Set, doubt *facts.Cause) {
+	if c.Plan == nil || len(sp.Pods) == 0 || len(c.Open) < 2 {
+		return nil, nil
+	}
+	is := func(how model.Placement) bool {
+		return slices.ContainsFunc(sp.Pods, func(p *model.Pod) bool { return p.Placement == how })
+	}
+	if is(model.Attracted) || !is(model.Floating) &&
+		!slices.ContainsFunc(c.Open, func(n string) bool { return !sp.On[n] }) {
+		return nil, nil
+	}
+	for _, p := range c.Senders {
+		if p.Placement == model.Floating || p.Placement == model.Placed && is(model.Floating) {
+			clients.Add(p.Index)
+		}
+	}
+	var endpoints bitset.Set
+	for _, p := range sp.Pods {
+		endpoints.Add(p.Index)
+	}
+	return clients.Without(endpoints),
+		facts.Because(facts.Unknown, "%s has internalTrafficPolicy: Local, so it answers only on "+
+			"nodes that have one of its Pods. Nothing in the input puts the client on such a node", sp.ID)
+}

@@ -1,0 +1,98 @@
+package paths
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/plugin/portmap"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/model"
+	"towtank/scenarios/lang"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+// hostPorts returns the ports at which a running Pod is reached on its node.
+func (c *Dialler) hostPorts(p *model.Pod) (out []corev1.ContainerPort) {
+	if len(p.Addresses) == 0 || c.Unknown[p.Node] != "" || !c.World.Node(p.Node).Up() {
+		return nil
+	}
+	if p.Spec.HostNetwork {
+		for _, q := range c.listeners(p) {
+			out = append(out, corev1.ContainerPort{HostPort: int32(q.First), ContainerPort: int32(q.First),
+				Protocol: q.Protocol})
+		}
+		return out
+	}
+	return slices.DeleteFunc(portmap.Ports(p.Pod), func(q corev1.ContainerPort) bool {
+		ip, _ := netip.ParseAddr(q.HostIP)
+		return ip.IsLoopback()
+	})
+}
+
+// mappedAt reports whether a host port is on an address of its node.
+func mappedAt(q corev1.ContainerPort, of netip.Addr) bool {
+	ip, err := netip.ParseAddr(q.HostIP)
+	return err != nil || ip == of || ip.IsUnspecified() && ip.Is6() == of.Is6()
+}
+
+// atHostPorts dials from outside the host ports that lead to the port of a line.
+func (c *Dialler) atHostPorts(l *facts.Line, pods []*model.Pod) {
+	o := &facts.Outcome{}
+	for _, p := range pods {
+		for _, q := range c.hostPorts(p) {
+			if c.Outside == nil || !l.Port.Has(uint16(q.ContainerPort), q.Protocol) {
+				continue
+			}
+			door, n := fmt.Sprintf("host port %d/%s", q.HostPort, q.Protocol), c.World.Node(p.Node)
+			l.Doors = lists.Union(l.Doors, door)
+			before := o.Tried
+			for _, ip := range p.Addresses {
+				if to := n.Transport(ip.Is6()); mappedAt(q, to) {
+					c.dialHostPort(o, p, q, door, to)
+				}
+			}
+			if o.Tried == before {
+				o.Add(facts.Because(facts.Unknown,
+					"%s of %s is on %s (hostIP), which its node does not have here: not tested",
+					door, p.Of.ID, q.HostIP), lang.Probe{}, "")
+			}
+		}
+	}
+	l.Add(c.Anybody, o)
+}
+
+func (c *Dialler) dialHostPort(o *facts.Outcome, p *model.Pod, q corev1.ContainerPort, door string, to netip.Addr) {
+	x := c.outsiders(c.asked.networks[p.Of.Name])[0]
+	f, from, ok := x.flow(c, to)
+	if !ok {
+		return
+	}
+	n := c.World.Node(p.Node)
+	probe := lang.Probe{From: from,
+		To: podTarget(lang.Address{Kind: lang.AddrNode, Node: Ref(n)}, uint16(q.HostPort), q.Protocol)}
+	if to.Is6() && n.Transport(false).IsValid() {
+		probe.Flow.Family = "v6"
+	}
+	f.Port, f.Proto = probe.To.Port, kube.ProtocolNumber(q.Protocol)
+	for _, b := range c.dial(f) {
+		var why *facts.Cause
+		switch {
+		case b.Verdict != sim.OK:
+			why = cmp.Or(c.stopped(f, b), c.byTrace(door+" of "+p.Of.ID, probe, b.Verdict))
+		case p.Spec.HostNetwork && c.Pods[b.Backend] != nil && c.Pods[b.Backend].Spec.HostNetwork:
+		case b.Backend != p.Key:
+			why = facts.Because(facts.Unreached, "%s of node %s leads to %s, not to %s: change the hostPort of %s",
+				door, p.Node,
+				b.Backend, p.Key, p.Of.ID)
+			why.Key, why.Subject = door+" of "+p.Of.ID+" is taken", p.Key
+		}
+		c.Record(o, attempt{flow: f, Branch: b, to: c.arrival(b, q.Protocol), source: x.source(to), probe: probe,
+			why: why})
+	}
+}

@@ -1,0 +1,175 @@
+package paths
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/try/model"
+	"towtank/internal/try/policy"
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+	"towtank/sim"
+)
+
+// connectInternet adds the host that has an address in each region, and those of the API server.
+func (c *Dialler) connectInternet(regions []*model.Region) {
+	c.Regions = regions
+	var own []netip.Addr
+	serve := []policy.PortRange{policy.Port(443, corev1.ProtocolTCP), policy.Port(6443, corev1.ProtocolTCP)}
+	has, serves := map[netip.Addr]bool{}, map[policy.PortRange]bool{}
+	add := func(a netip.Addr) {
+		if !has[a] && c.NodeNameAt[a] == "" && a != c.Outside.Addr(a.Is6()) && c.Outside.Addr(a.Is6()).IsValid() {
+			own, has[a] = append(own, a), true
+		}
+	}
+	for _, r := range regions {
+		if !r.IsTaken {
+			add(r.Addr)
+		}
+		serve = append(append(serve, r.Ports...), r.Other)
+	}
+	for _, d := range c.Domains {
+		for _, a := range d.Addrs {
+			add(a)
+		}
+		serve = append(append(serve, d.Region.Ports...), d.Region.Other)
+	}
+	for _, at := range c.Plan.APIServer {
+		if c.PodAt[at.Addr()] == nil {
+			add(at.Addr())
+			serve = append(serve, policy.Port(at.Port(), corev1.ProtocolTCP))
+		}
+	}
+	host := lang.External{Name: "internet", IPs: own}
+	for c.World.Node(host.Name) != nil {
+		host.Name += "-host"
+	}
+	for _, p := range serve {
+		if p = policy.Port(p.First, p.Protocol); p.Protocol != "" && !serves[p] {
+			serves[p] = true
+			host.Serve = append(host.Serve, lang.PortProto{Port: p.First, Proto: protoName(p.Protocol)})
+		}
+	}
+	if len(own) == 0 {
+		return
+	}
+	for _, step := range FarHost(c.live, host) {
+		c.Do(step)
+	}
+	hosts := c.World.Externals()
+	c.internet = hosts[len(hosts)-1]
+}
+
+// FarHost returns the steps that add a host with any addresses to a simulation, and that give the nodes a route to it.
+func FarHost(live *scenarios.Live, host lang.External) []lang.Step {
+	steps := []lang.Step{host}
+	for _, n := range live.World().Nodes() {
+		for family, command := range []string{"ip route replace default", "ip -6 route replace default"} {
+			if n.Up() && slices.ContainsFunc(host.IPs, func(a netip.Addr) bool { return policy.Family(a) == family }) {
+				steps = append(steps, lang.Host{Node: Ref(n), Text: command + " dev " + sim.Uplink})
+			}
+		}
+	}
+	return steps
+}
+
+// outsider is a client outside the cluster, with the address that it dials from in each family.
+type outsider struct {
+	*model.Client
+	host *sim.External
+	// bind is invalid where the host's own address is used. real are the addresses that these stand for.
+	bind, real [2]netip.Addr
+}
+
+// source returns the real address from which the outsider dials an address.
+func (o outsider) source(to netip.Addr) netip.Addr {
+	return cmp.Or(o.real[policy.Family(to)], o.host.Addr(to.Is6()))
+}
+
+// StandIn returns an address outside the cluster as an end in the simulation. If no host there has the address, the
+// end is at one that no rule names, or else at the host beside the nodes.
+func (c *Dialler) StandIn(a netip.Addr) model.End {
+	has := func(a netip.Addr) bool { return c.internet != nil && c.internet.Netns().HasAddress(a) }
+	if c.NodeNameAt[a] != "" && slices.Contains(c.Plan.Addresses["Node "+c.NodeNameAt[a]], a) {
+		return model.End{Addr: a}
+	}
+	for _, at := range []netip.Addr{a, c.unnamed(policy.Family(a))} {
+		if has(at) {
+			return model.End{Addr: at, StandsFor: a}
+		}
+	}
+	return model.End{Addr: cmp.Or(c.Outside.Addr(a.Is6()), c.Outside.Addr(!a.Is6())), StandsFor: a}
+}
+
+// unnamed returns an address of a family that no rule names. It is invalid if there is none, or no rule names any.
+func (c *Dialler) unnamed(family int) netip.Addr {
+	for _, r := range c.Regions[:min(len(c.Regions), len(model.FarAway))] {
+		if r.Network == policy.Everywhere[family] {
+			return r.Addr
+		}
+	}
+	return netip.Addr{}
+}
+
+// outsiderAt returns a client outside the cluster that has one address.
+func (c *Dialler) outsiderAt(a netip.Addr) outsider {
+	at := c.StandIn(a).Addr
+	o := outsider{host: c.Outside}
+	if o.real[policy.Family(at)] = a; c.internet != nil && c.internet.Netns().HasAddress(at) {
+		o.host, o.bind[policy.Family(at)] = c.internet, at
+	}
+	return o
+}
+
+// flow returns a connection from the outsider, and how a probe names its client. It reports whether there is one.
+func (o outsider) flow(c *Dialler, to netip.Addr) (f sim.Flow, from lang.Address, ok bool) {
+	f = sim.Flow{From: c.World.ExternalSource(o.host), To: to, Bind: o.bind[policy.Family(to)]}
+	if f.Bind.IsValid() {
+		return f, lang.Address{Kind: lang.AddrIP, IP: f.Bind}, true
+	}
+	return f, lang.Address{Kind: lang.AddrExternal, Name: o.host.Name()},
+		o.host == c.Outside && o.host.Addr(to.Is6()).IsValid() &&
+			(o.Client == c.Anybody || o.real[policy.Family(to)].IsValid())
+}
+
+// outsiders returns the clients outside that the ingress rules of some workloads tell apart. The first one stands for
+// everybody else.
+func (c *Dialler) outsiders(named []netip.Prefix) []outsider {
+	if c.Outside == nil {
+		return nil
+	}
+	out := []outsider{{Client: c.Anybody, host: c.Outside, real: [2]netip.Addr{c.unnamed(0), c.unnamed(1)}}}
+	// The host beside the nodes has a made-up address, which a rule may name by chance.
+	chance := slices.ContainsFunc(named,
+		func(p netip.Prefix) bool { return p.Contains(c.Outside.Addr(p.Addr().Is6())) })
+	for _, r := range c.Regions {
+		switch {
+		case r.Network.Bits() == 0 && chance && c.internet != nil:
+			out[0].host, out[0].bind[policy.Family(r.Addr)] = c.internet, r.Addr
+		case len(named) == 0:
+			return out
+		case r.OfMachine, !c.Outside.Addr(r.Addr.Is6()).IsValid():
+		case slices.ContainsFunc(named, func(p netip.Prefix) bool {
+			return p == r.Network || policy.Within(r.Network, p) && !c.hasRegion(p)
+		}):
+			o := c.outsiderAt(r.Addr)
+			o.Client = c.clientOf(r)
+			out = append(out, o)
+		}
+	}
+	return out
+}
+
+func (c *Dialler) hasRegion(p netip.Prefix) bool {
+	return slices.ContainsFunc(c.Regions, func(r *model.Region) bool { return r.Network == p })
+}
+
+func (c *Dialler) clientOf(r *model.Region) *model.Client {
+	if known := c.ClientByID[r.Network.String()]; known != nil {
+		return known
+	}
+	return c.AddClient(&model.Client{Kind: model.FromNetwork, ID: r.Network.String(), Title: r.String(), Region: r})
+}

@@ -1,0 +1,332 @@
+package paths
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/datapath"
+	"towtank/internal/netpol"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/model"
+	"towtank/internal/try/names"
+	"towtank/internal/try/plan"
+	"towtank/internal/try/policy"
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+	"towtank/sim"
+	"towtank/sim/dns"
+	"towtank/sim/packet"
+)
+
+// A client asks the cluster's DNS for a name just before it dials the name, with real packets. The limit on a Pod's
+// addresses therefore never evicts the one that is tested.
+
+// longTTL outlasts any test.
+const longTTL = 24 * time.Hour
+
+// publish adds a name to the scenario, so that probes can use it.
+func (c *Dialler) publish(d *names.Domain) {
+	if r := c.resolver(); !r.published[d] && len(d.Addrs) > 0 {
+		r.published[d] = true
+		step := lang.DNS{Name: d.Host, TTL: new(longTTL)}
+		for _, a := range d.Addrs {
+			step.Addresses = append(step.Addresses, lang.Address{Kind: lang.AddrIP, IP: a})
+		}
+		c.Do(step)
+	}
+}
+
+// queryOf returns the flow of a Pod's queries, and reports whether it has a server to ask.
+func (c *Dialler) queryOf(p *model.Pod) (sim.Flow, bool) {
+	r := c.resolver()
+	if r.service != nil {
+		for _, a := range model.Addresses(r.service.Spec.ClusterIPs) {
+			if p.HasFamily(a) {
+				return sim.Flow{From: c.socketOf(p), To: a, Port: dns.Port, Proto: packet.ProtoUDP}, true
+			}
+		}
+	}
+	return sim.Flow{}, false
+}
+
+// query returns what becomes of a Pod's queries, at each endpoint of the cluster's DNS.
+func (c *Dialler) query(p *model.Pod) *facts.Outcome {
+	r := c.resolver()
+	if r.queries[p] != nil {
+		return r.queries[p]
+	}
+	o := &facts.Outcome{}
+	r.queries[p] = o
+	f, ok := c.queryOf(p)
+	switch {
+	case c.usesOtherResolver(p):
+		o.Doubts = []*facts.Cause{otherResolver()}
+	case !ok:
+		o.Doubts = []*facts.Cause{facts.Because(facts.Unknown,
+			"The simulation has no DNS Service, so lookups are not simulated")}
+	case c.cacheIsBlocked(p) != nil:
+		o.Doubts = []*facts.Cause{c.cacheIsBlocked(p)}
+	case c.lacksTCP(p):
+		o.Doubts = []*facts.Cause{facts.Because(facts.Unknown,
+			"The client's dnsConfig has the option use-vc, and policies block DNS "+
+				"over TCP. With glibc or Go it cannot look up names")}
+	default:
+		for _, b := range c.dial(f) {
+			a := attempt{from: p, flow: f, Branch: b, to: c.arrival(b, corev1.ProtocolUDP)}
+			if b.Verdict != sim.OK {
+				a.why = c.stopped(f, b)
+			}
+			if b.Verdict != sim.OK && (a.why == nil || r.hasRivals() || c.SeenOtherDNS) {
+				o.Doubts = lists.Union(o.Doubts,
+					facts.Because(facts.Unknown, "The client gets no answer from Service %s in the "+
+						"simulation, but it may use a DNS server that is not simulated", model.Key(r.service)))
+			}
+			c.Record(o, a)
+		}
+	}
+	return o
+}
+
+// lookUp has a Pod look up a name, and lets the agent act on the answer.
+func (c *Dialler) lookUp(p *model.Pod, d *names.Domain) {
+	r := c.resolver()
+	f, _ := c.queryOf(p)
+	var name dns.Name
+	for _, a := range d.Addrs {
+		name.Addresses = append(name.Addresses, dns.Address{Addr: a, TTL: longTTL})
+	}
+	const buffer = 512 // enough for one address
+	for _, own := range p.Addresses {
+		x, err := dns.Zone{d.Host: name}.Ask(d.Host, own.Is6(), false, buffer)
+		var result sim.Result
+		if err == nil {
+			result, err = c.World.Ask(f, x)
+		}
+		c.Err = cmp.Or(c.Err, err)
+		for _, a := range x.Addresses {
+			if result.Verdict == sim.OK {
+				r.received.Add(own, a.Addr, d.Host)
+			}
+		}
+	}
+	c.Err = cmp.Or(c.Err, c.World.Settle(lang.DefaultSettle))
+	repair(c.World, c.differences, nil) // time has passed, in which an agent may have undone them
+}
+
+// dialDomain has a Pod look up a name, and then dial each address that it can use.
+func (c *Dialler) dialDomain(p *model.Pod, d *names.Domain, port policy.PortRange) *facts.Outcome {
+	r := c.resolver()
+	return c.WithLookup(p, d, port, func(o *facts.Outcome, answered bool) {
+		if answered && r.latest[p] != d && c.hasNameRules(p) {
+			r.latest[p] = d
+			c.lookUp(p, d)
+		}
+		for _, a := range d.Addrs {
+			if p.HasFamily(a) {
+				c.Leave(o, p, model.Destination{End: model.End{Addr: a}, Port: port.First, Protocol: port.Protocol},
+					false)
+			}
+		}
+		if query := r.queries[p]; query.Level() == facts.AllWays && c.Pinned(p, d.Host) == nil &&
+			model.Key(r.service) == model.DNSService && o.Got != "" {
+			if o.Probe.To.IP.Is6() && p.Network.V4 {
+				o.Probe.Flow.Family = "v6"
+			}
+			o.Probe.To.Address = lang.Address{Kind: lang.AddrExternal, Name: d.Host}
+		}
+	})
+}
+
+// WithLookup returns what becomes of a connection to a name, including its lookup. It tells connect whether the Pod has
+// received an answer that the agent trusts.
+func (c *Dialler) WithLookup(p *model.Pod, d *names.Domain, port policy.PortRange,
+	connect func(o *facts.Outcome, answered bool)) *facts.Outcome {
+	r, o := c.resolver(), &facts.Outcome{}
+	query, hasRule := &facts.Outcome{}, c.hasRuleFor(p, d, port)
+	// No policy applies to a Pod on its node's network, and it asks the servers of its node.
+	if !p.Network.HostNetwork && c.Pinned(p, d.Host) == nil {
+		query = c.query(p)
+	}
+	answered := query.Level() == facts.AllWays
+	connect(o, answered && r.trusts(r.service))
+	needsAnswer := func(a netip.Addr) bool { return p.HasFamily(a) && !p.Allows(a, port) }
+	switch open := o.Passed; {
+	case !open && !hasRule: // no answer would allow the connection
+	case query.Tried == 0 && !hasRule && !c.Restricted.Has(p.Index) && !c.lacksTCP(p): // no query is blocked
+	case len(query.Doubts) > 0:
+		o.Doubts, o.Certain = lists.Union(o.Doubts, query.Doubts...), false
+	case answered && hasRule && c.untrusted(p) != nil && slices.ContainsFunc(d.Addrs, needsAnswer):
+		o.Doubts, o.Certain = lists.Union(o.Doubts, c.untrusted(p)), false
+	case answered && open && r.cutOff != nil:
+		o.Doubts, o.Certain = lists.Union(o.Doubts, r.cutOff), false
+	case answered || query.Tried == 0:
+	case open:
+		o.Doubts = lists.Union(o.Doubts,
+			facts.Because(facts.Unknown, "The client cannot look up names, because its queries to the "+
+				"cluster's DNS are blocked. No policy keeps it from the address itself"))
+	case query.Passed:
+		o.Doubts = lists.Union(o.Doubts,
+			facts.Because(facts.Unknown, "The client reaches only some Pods of the cluster's DNS"))
+		o.Certain = false
+	default:
+		o.Causes = []*facts.Cause{c.withoutAnswer(p, query)}
+	}
+	return o
+}
+
+func (c *Dialler) hasNameRules(p *model.Pod) bool {
+	return slices.ContainsFunc(c.ToDomains, func(x *model.ExitRule) bool { return x.Subjects.Has(p.Index) })
+}
+
+// hasRuleFor reports whether a Pod looks up a name, and has a rule for that name and a port.
+func (c *Dialler) hasRuleFor(p *model.Pod, d *names.Domain, port policy.PortRange) bool {
+	return c.Pinned(p, d.Host) == nil && slices.ContainsFunc(c.ToDomains, func(x *model.ExitRule) bool {
+		return x.Subjects.Has(p.Index) && x.HasPort(port.First, port.Protocol, nil) && x.HasDomain(d.Host)
+	})
+}
+
+// mayUseName reports whether a Pod has a rule for a name and a port, and may get an answer for the name.
+func (c *Dialler) mayUseName(p *model.Pod, d *names.Domain, port policy.PortRange) bool {
+	return c.hasRuleFor(p, d, port) && (c.query(p).Passed || len(c.query(p).Doubts) > 0)
+}
+
+// withoutAnswer is the cause where a rule would allow a name, but the Pod's queries get no answer.
+func (c *Dialler) withoutAnswer(p *model.Pod, query *facts.Outcome) *facts.Cause {
+	first := query.Causes[0]
+	if first.Of != nil {
+		first = cmp.Or(first.Of(p), first)
+	}
+	why := facts.Because(first.Verdict, "The client cannot look up names, and a rule with domainNames allows only the "+
+		"addresses that it has received. %s", first.Text())
+	why.Policies = first.Policies
+	return why
+}
+
+// Lookup is the question for a name that comes before a traced connection.
+type Lookup struct {
+	// Address is what the name leads to.
+	Address netip.Addr
+	// Setup has run already, and Files are those that it applies.
+	Setup []lang.Step
+	Files []lang.Manifest
+	// Notes say what was assumed, and Unknown why a real connection may get another verdict.
+	Notes   []string
+	Unknown string
+	// Server is the Service that the client has asked, if any. Failed is set if policies have blocked that.
+	Server string
+	Failed bool
+	// Pinned is set if the address is from the client's hostAliases.
+	Pinned bool
+
+	// doubtAddress is set if the address is made up.
+	doubtAddress func(*facts.Outcome, policy.PortRange)
+}
+
+// Doubt says why the name's real address may get another verdict than the made-up one in a flow, or returns "".
+func (l Lookup) Doubt(f sim.Flow) string {
+	o := &facts.Outcome{}
+	if l.doubtAddress != nil {
+		l.doubtAddress(o, policy.PortRange{Protocol: netpol.Protocol(f.Proto), First: f.Port, Last: f.Port})
+	}
+	if len(o.Doubts) == 0 {
+		return ""
+	}
+	return o.Doubts[0].Text()
+}
+
+// LookUp has a client look up a name, if it is a Pod. Unless an address is given, it makes one up.
+func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Addr, v6 bool) (Lookup, error) {
+	c := New(live, Options{Plan: p})
+	out := Lookup{Address: at}
+	rules := [2][]*policy.Rule{policy.Egress: c.Rules(policy.Egress)}
+	if !at.IsValid() {
+		out.Address = names.NewSpares([]*model.Cluster{c.Cluster}, rules[policy.Egress],
+			nil).Take(map[bool]int{true: 1}[v6])
+	}
+	from := c.Pods[client]
+	if from == nil || from.Network.HostNetwork || c.socketOf(from) == nil || !out.Address.IsValid() {
+		return out, nil
+	}
+	for _, a := range c.Pinned(from, name) {
+		if a.Is6() == v6 && (!at.IsValid() || at == a) {
+			return Lookup{Address: a, Pinned: true}, nil
+		}
+	}
+	if n := c.AssumedDNS(); n != nil && c.alike() {
+		c.MoveIn(n)
+		from = c.Pods[client]
+	}
+	c.publish(&names.Domain{Host: name, Addrs: []netip.Addr{out.Address}})
+	query := c.query(from)
+	if len(query.Doubts) > 0 && (c.Restricted.Has(from.Index) || c.lacksTCP(from)) {
+		out.Unknown = query.Doubts[0].Text()
+	}
+	if query.Tried > 0 && len(query.Doubts) == 0 {
+		out.Server, out.Failed = model.Key(c.dns.service), query.Stopped
+		if query.Stopped && query.Passed {
+			out.Unknown = "the client reaches only some Pods of the cluster's DNS"
+		} else if !query.Stopped && c.dns.cutOff != nil {
+			out.Unknown = c.dns.cutOff.Text()
+		}
+	}
+	if why := c.untrusted(from); why != nil && !out.Failed && c.AllowedName(name).Has(from.Index) {
+		out.Unknown = why.Text()
+	}
+	if !at.IsValid() && !out.Failed {
+		d := c.NewDomain(name)
+		c.FindPlaces(d, model.FindRegions([]*model.Cluster{c.Cluster}, rules), nil, false)
+		d.Addrs = []netip.Addr{out.Address}
+		out.doubtAddress = func(o *facts.Outcome, port policy.PortRange) {
+			c.Sets.DoubtAddress(o, from, d, port, c.mayUseName(from, d, port))
+		}
+	}
+	if out.Server != "" && !out.Failed {
+		server := lang.Address{Kind: lang.AddrService, Namespace: c.dns.service.Namespace, Name: c.dns.service.Name}
+		c.Do(lang.Lookup{From: from.Address, Name: name, Server: server})
+		// Unlike settle, this waits for no audit, which would undo the differences of real nodes.
+		c.Do(lang.Advance{Duration: 100 * time.Millisecond})
+		for _, d := range c.differences {
+			if d.Object().Kind() == datapath.KindFlow { // the agent may have written it for the answer
+				step := lang.Host{Node: Ref(c.World.Node(d.Node)), Text: d.Command()}
+				c.Err = cmp.Or(c.Err, live.Do(lang.Line{Step: step}))
+				c.Setup = append(c.Setup, step)
+			}
+		}
+	}
+	out.Setup, out.Files, out.Notes = c.Setup, c.Files, c.Assumptions
+	return out, c.Err
+}
+
+// IsOutsideName reports whether a name is treated as that of a host outside the cluster.
+func IsOutsideName(live *scenarios.Live, p *plan.Plan, name string) bool {
+	return !strings.HasPrefix(name, "*") && New(live, Options{Plan: p}).IsOutsideName(name)
+}
+
+// AliasName returns the name that clients look up for an ExternalName Service. It is "" if that leads into the cluster.
+func AliasName(live *scenarios.Live, p *plan.Plan, svc *corev1.Service) string {
+	if c := New(live, Options{Plan: p}); c.IsAlias(svc) {
+		return c.FullName(svc)
+	}
+	return ""
+}
+
+// findLookups finds the workloads whose rules with domain names may get no answer from a trusted resolver.
+func (c *Dialler) findLookups() {
+	if c.dns == nil {
+		return
+	}
+	c.Lookups = facts.Lookups{Untrusted: map[*model.Workload]*facts.Cause{}, CutOff: c.dns.cutOff}
+	for _, w := range c.Dialling {
+		if p := w.Clients[0]; w.Rank() == 0 && c.hasNameRules(p) {
+			if c.Lookups.Untrusted[w] = c.untrusted(p); c.query(p).Passed && c.tcpIsBlocked(p) {
+				c.Lookups.OnlyUDP = append(c.Lookups.OnlyUDP, w)
+			}
+		}
+	}
+}

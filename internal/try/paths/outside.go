@@ -1,0 +1,232 @@
+package paths
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
+
+	"towtank/agent/serviceip"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/judge"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/model"
+	"towtank/internal/try/policy"
+	"towtank/scenarios/lang"
+	"towtank/sim"
+	"towtank/sim/packet"
+)
+
+// meetOutside has the nodes and the host outside resolve each other's MACs. Each connection would ask all machines
+// anew.
+func (c *Dialler) meetOutside() {
+	for _, n := range c.Nodes {
+		for _, v6 := range []bool{false, true} {
+			if c.Outside != nil && c.Outside.Addr(v6).IsValid() {
+				f := sim.Flow{From: c.World.NodeSource(n), To: c.Outside.Addr(v6), Port: 8080, Proto: packet.ProtoUDP}
+				_, _ = c.World.Probe(f) // the cells tell what fails
+			}
+		}
+	}
+}
+
+// entering is a port of a Service with a client outside the cluster.
+type entering struct {
+	*facts.ServicePort
+	outsider
+}
+
+// fromOutside dials a port of a Service from the host outside: at its load balancers, its external IPs and its node
+// port. An address that it asks for and does not have, or that no node holds, is not reached in a cluster either.
+func (c *Dialler) fromOutside(e entering, l *facts.Line) *facts.Outcome {
+	sp := e.ServicePort
+	if len(c.Nodes) == 0 {
+		return &facts.Outcome{}
+	}
+	if why := c.why.NoAddress(sp.Service.Service); why != "" {
+		return facts.Only(facts.Because(facts.Unreached, "%s", why))
+	}
+	balanced := sp.Spec.Type == corev1.ServiceTypeLoadBalancer
+	clusterIPs := model.Addresses(sp.Spec.ClusterIPs)
+	var ways []*facts.Outcome
+	// at dials an address that the network leads to the nodes.
+	at := func(ip netip.Addr, to lang.Target) {
+		switch holders := c.World.Holders(ip); {
+		case !slices.ContainsFunc(clusterIPs, func(a netip.Addr) bool { return a.Is6() == ip.Is6() }):
+			ways = append(ways, facts.Only(facts.Because(facts.Unreached, "%s has the address %s, which is not of its "+
+				"spec.ipFamilies, %v",
+				sp.ID, ip, sp.Spec.IPFamilies)))
+		case len(holders) > 0:
+			ways = append(ways, c.enter(e, c.World.Node(holders[0]), ip, to))
+		default:
+			ways = append(ways, c.enterEach(sp, true, func(n *sim.Node) *facts.Outcome {
+				return c.enter(e, n, ip, to)
+			}))
+		}
+	}
+	byAddress := func(ip netip.Addr) lang.Target {
+		to := sp.Target(lang.AddrIP)
+		to.Address = lang.Address{Kind: lang.AddrIP, IP: ip}
+		return to
+	}
+	note := fmt.Sprintf("%s has no load-balancer IP in the simulation", sp.ID)
+	for i, in := range sp.Status.LoadBalancer.Ingress {
+		ip, err := netip.ParseAddr(in.IP)
+		pooled := sp.Annotations[serviceip.PoolAnnotation] != ""
+		switch {
+		case err != nil: // a load balancer that has a name
+		case ptr.Deref(in.IPMode, "") == corev1.LoadBalancerIPModeProxy:
+		case pooled && len(c.World.Holders(ip)) == 0:
+			return facts.Only(facts.Because(facts.Unreached, "%s", c.why.NotHeld(sp.Service.Service, in.IP)))
+		case !e.admitted(ip), !e.isDialled(ip):
+		case i == 0:
+			at(ip, sp.Target(lang.AddrLB))
+		default:
+			at(ip, byAddress(ip))
+		}
+		if err == nil {
+			note = ""
+		}
+	}
+	if balanced && !e.admitted(clusterIPs[0]) {
+		why := facts.Because(facts.Blocked,
+			"The load balancer of %s admits only %s (spec.loadBalancerSourceRanges); that does "+
+				"not close its node ports", sp.ID, lists.Some(sp.Spec.LoadBalancerSourceRanges))
+		why.Policies = []string{sp.ID}
+		if _, _, ok := e.flow(c, clusterIPs[0]); ok {
+			ways = append(ways, facts.Only(why))
+		}
+	}
+	for _, ip := range model.Addresses(sp.Spec.ExternalIPs) {
+		at(ip, byAddress(ip))
+		l.Doors = lists.Union(l.Doors, ip.String())
+	}
+	if balanced {
+		l.Doors = lists.Union(l.Doors, "a load balancer")
+	}
+	if balanced && sp.Spec.LoadBalancerIP != "" {
+		l.Doors = lists.Union(l.Doors, sp.Spec.LoadBalancerIP)
+	}
+	switch {
+	case sp.Port.NodePort != 0:
+		for _, ip := range clusterIPs {
+			ways = append(ways, c.enterEach(sp, balanced, func(n *sim.Node) *facts.Outcome {
+				to := sp.Target(lang.AddrNodePort)
+				to.Node = Ref(n)
+				return c.enter(e, n, n.Transport(ip.Is6()), to)
+			}))
+		}
+		if c.GivesNodePort(sp) {
+			l.Doors = lists.Union(l.Doors, fmt.Sprint("node port ", sp.Port.NodePort))
+		}
+	case balanced && len(ways) == 0:
+		return facts.Only(facts.Because(facts.Unknown,
+			"%s has no node port, and no load balancer here leads to the nodes: not tested",
+			sp.ID))
+	}
+	o := facts.Merge(ways)
+	if balanced && note != "" && sp.Port.NodePort != 0 {
+		why := facts.Because(facts.Reached, "%s: its node port %d was tested instead", note, sp.Port.NodePort)
+		why.Key, why.Subject = "no load balancer", sp.ID
+		o.Causes = append(o.Causes, why)
+	}
+	return o
+}
+
+// GivesNodePort reports whether the manifests say which node port a port has.
+func (c *Dialler) GivesNodePort(sp *facts.ServicePort) bool {
+	if c.Plan == nil {
+		return false
+	}
+	ports := c.Plan.Objects[sp.ID].List("spec", "ports")
+	if sp.Index >= len(ports) {
+		return false
+	}
+	port, _ := ports[sp.Index].(map[string]any)
+	return port["nodePort"] != nil
+}
+
+// sourceRanges returns the networks that the load balancer of a Service admits. It is empty if it admits everybody.
+func sourceRanges(svc *corev1.Service) policy.Networks {
+	var blocks []policy.Block
+	for _, text := range svc.Spec.LoadBalancerSourceRanges {
+		for _, p := range policy.Prefixes(strings.TrimSpace(text)) {
+			blocks = append(blocks, policy.Block{CIDR: p})
+		}
+	}
+	return policy.NetworksOf(blocks...)
+}
+
+// admitted reports whether the load balancer of a Service lets a client in that dials an address.
+func (e entering) admitted(to netip.Addr) bool {
+	ranges := sourceRanges(e.Service.Service)
+	return ranges.IsEmpty() || ranges.Contains(e.source(to))
+}
+
+// isDialled reports whether the load balancer would also admit the address from which the simulation dials.
+func (e entering) isDialled(to netip.Addr) bool {
+	ranges := sourceRanges(e.Service.Service)
+	return ranges.IsEmpty() || ranges.Contains(cmp.Or(e.bind[policy.Family(to)], e.host.Addr(to.Is6())))
+}
+
+// enterEach dials by way of each node. With checked it is a load balancer that does, which under the policy Local sends
+// only to nodes with an endpoint. Where nodes cannot differ, one with an endpoint and one without stand for all.
+func (c *Dialler) enterEach(sp *facts.ServicePort, checked bool, enter func(*sim.Node) *facts.Outcome) *facts.Outcome {
+	var with, without []*sim.Node
+	for _, n := range c.Nodes {
+		if sp.On[n.Name()] {
+			with = append(with, n)
+		} else {
+			without = append(without, n)
+		}
+	}
+	all := func(nodes []*sim.Node) (out []*facts.Outcome) {
+		for _, n := range nodes {
+			out = append(out, enter(n))
+		}
+		return out
+	}
+	if sp.Local() && checked && len(with) > 0 {
+		return facts.Merge(all(with))
+	}
+	if !sp.Local() && !sp.Hinted && c.alike() && !judge.AdmitsByAddress(sp.Destinations()...) {
+		two := slices.Concat(with[:min(1, len(with))], without[:min(1, len(without))])
+		slices.SortFunc(two, func(a, b *sim.Node) int { return slices.Index(c.Nodes, a) - slices.Index(c.Nodes, b) })
+		if found := all(two); found[0].Same(found[len(found)-1]) {
+			return facts.Merge(found)
+		}
+	}
+	return facts.Merge(all(c.Nodes))
+}
+
+// enter dials an address from outside, by way of a node.
+func (c *Dialler) enter(e entering, n *sim.Node, ip netip.Addr, to lang.Target) *facts.Outcome {
+	sp := e.ServicePort
+	f, from, ok := e.flow(c, ip)
+	probe := lang.Probe{From: from, To: to}
+	switch f.Port = to.Port; {
+	case !ok:
+		return &facts.Outcome{}
+	case to.Kind == lang.AddrNodePort:
+		f.Port = uint16(sp.Port.NodePort)
+		if ip.Is6() && n.Transport(false).IsValid() {
+			probe.Flow.Family = "v6"
+		}
+	case !n.Netns().HasAddress(ip) && (c.Plan != nil || sp.Local() || c.Outside.Net() == ""):
+		f.Next, probe.Flow.Next = n, Ref(n)
+	}
+	a := attempt{flow: f, probe: probe, source: e.source(ip), onNode: sp.Local()}
+	if !sp.Local() {
+		a.proxy = n.Name()
+	}
+	return c.dialService(sp, a, n.Name())
+}
+
+// Enter dials a port of a Service from one address outside the cluster.
+func (c *Dialler) Enter(sp *facts.ServicePort, from netip.Addr) *facts.Outcome {
+	return c.fromOutside(entering{sp, c.outsiderAt(from)}, &facts.Line{})
+}

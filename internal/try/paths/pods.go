@@ -1,0 +1,241 @@
+package paths
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/try/facts"
+	"towtank/internal/try/judge"
+	"towtank/internal/try/model"
+	"towtank/internal/try/policy"
+	"towtank/scenarios/lang"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+func protoName(protocol corev1.Protocol) string { return strings.ToLower(string(protocol)) }
+
+func podTarget(a lang.Address, port uint16, protocol corev1.Protocol) lang.Target {
+	return lang.Target{Address: a, Port: port, Proto: protoName(protocol)}
+}
+
+// listeners returns the ports that a Pod declares. Those of the nodes' tunnels and of the agents' gossip are for nodes
+// only.
+func (c *Dialler) listeners(p *model.Pod) (out []policy.PortRange) {
+	tunnel := map[string]uint16{"geneve": 6081, "vxlan": 4789}[c.World.Options().Tunnel]
+	for _, q := range p.Ports {
+		if !p.Network.HostNetwork || q.Port != gossipPort && (q.Protocol != corev1.ProtocolUDP || q.Port != tunnel) {
+			out = append(out, policy.Port(q.Port, q.Protocol))
+		}
+	}
+	return out
+}
+
+const gossipPort = 10351
+
+// workload adds a line for each port of a workload: those that its Pods declare, and those that rules name.
+func (c *Dialler) workload(w *model.Workload) {
+	var declared []policy.PortRange
+	having := map[policy.PortRange][]*model.Pod{}
+	for _, p := range w.Pods {
+		for _, port := range c.listeners(p) {
+			switch have := having[port]; {
+			case have == nil:
+				declared = append(declared, port)
+			case have[len(have)-1] == p:
+				continue
+			}
+			having[port] = append(having[port], p)
+		}
+	}
+	for _, port := range declared {
+		c.podLine(&facts.Line{Workload: w, Port: port, Dialled: port}, having[port])
+	}
+	// An assumed Pod declares only the ports that rules give by name.
+	onHost := w.Pods[0].Network.HostNetwork
+	guessed := !onHost && (len(declared) == 0 || w.Assumed != nil)
+	if onHost && len(declared) == 0 {
+		c.podLine(&facts.Line{Workload: w}, w.Pods)
+	}
+	listed := slices.Concat(c.asked.ports[w.Name], c.asked.declared[w.Name])
+	isListed, isRuled := policy.PortsOf(listed...), policy.PortsOf(c.asked.ruled[w.Name]...)
+	pieces, other := policy.Partition(slices.Concat(listed, c.asked.ruled[w.Name]))
+	// Of a workload that declares no ports, one that no rule names for it stands for the port that it may use.
+	_, usual := policy.Partition(listed)
+	var undeclared []*facts.Line
+	named := false
+	for _, piece := range pieces {
+		l := &facts.Line{Workload: w, Port: piece, Dialled: policy.Port(piece.First, piece.Protocol)}
+		l.Ruled = isRuled.Has(piece.First, piece.Protocol)
+		switch shown := !onHost && isListed.Has(piece.First, piece.Protocol); {
+		case having[piece] != nil:
+		case shown && guessed:
+			named = true
+			c.podLine(l, w.Pods)
+		default:
+			l.Optional = !guessed || w.Name == model.DNSID || !piece.Has(usual.First, usual.Protocol)
+			l.Unmentioned = !shown || c.servesWithin(w, piece)
+			undeclared = append(undeclared, l)
+		}
+	}
+	switch l := (&facts.Line{Workload: w, Dialled: other}); {
+	case other.Protocol == "":
+	case guessed && w.Name != model.DNSID:
+		l.IsRest, l.Optional = named, isRuled.Has(usual.First, usual.Protocol)
+		c.podLine(l, w.Pods)
+	default:
+		l.Unmentioned, l.Optional = true, true
+		undeclared = slices.Insert(undeclared, 0, l)
+	}
+	for _, l := range undeclared {
+		if l.Undeclared = true; !l.Unmentioned || c.asked.everyPort {
+			c.podLine(l, w.Pods)
+		}
+	}
+}
+
+// servesWithin reports whether a piece of the ports that are named for a workload belongs to a range in which it
+// declares a port. The rest of such a range is of no interest.
+func (c *Dialler) servesWithin(w *model.Workload, piece policy.PortRange) bool {
+	declared := c.asked.declared[w.Name]
+	if slices.Contains(declared, piece) {
+		return true
+	}
+	return !slices.ContainsFunc(c.asked.ports[w.Name], func(named policy.PortRange) bool {
+		return named.Has(piece.First, piece.Protocol) &&
+			!slices.ContainsFunc(declared, func(d policy.PortRange) bool { return named.Has(d.First, d.Protocol) })
+	})
+}
+
+// podLine dials one port of some Pods of a workload.
+func (c *Dialler) podLine(l *facts.Line, pods []*model.Pod) {
+	w := l.Workload
+	l.Kind, l.Target, l.Object, l.ID = facts.ToPods, "Pods of "+w.ID, w.ID, "Pods of "+w.Name+" "+l.Port.String()
+	if l.Undeclared {
+		l.ID += " undeclared"
+	}
+	if l.Related = w.Objects(); w.Assumed != nil {
+		l.Target, l.Object = w.ID, ""
+	}
+	known := map[*model.Pod]*facts.Cause{} // what is so without dialling
+	var running []*model.Pod
+	var to []model.Destination
+	for _, p := range pods {
+		switch {
+		case c.Unknown[p.Node] != "":
+			known[p] = c.onUnknownNode(p)
+		case len(p.Addresses) == 0 && p.DeletionTimestamp == nil && w.Assumed == nil:
+			why := c.why.Unready(p.Pod)
+			known[p] = facts.Because(facts.Unreached, "Pod %s %s", p.Key, why)
+			known[p].Key, known[p].Subject = "Pod "+why, p.Key
+		case len(p.Addresses) > 0 && l.Dialled.Protocol != "":
+			running = append(running, p)
+			for _, ip := range p.Addresses {
+				to = append(to, p.At(ip, l.Dialled))
+			}
+		}
+	}
+	if len(known)+len(running) == 0 {
+		return
+	}
+	c.AddLine(l)
+	c.fromInside(l, dialling{to: to, near: w.Clients, dial: func(from *model.Pod) *facts.Outcome {
+		o := &facts.Outcome{}
+		for _, p := range pods {
+			if known[p] != nil {
+				o.Count(known[p], lang.Probe{}, "", p.Weight)
+			}
+		}
+		for _, p := range running {
+			switch {
+			case p != from:
+				c.Connect(o, from, p, l)
+			case p.Weight > 1: // no policy tells its replicas apart, or two would be simulated
+				o.Count(nil, lang.Probe{}, "", p.Weight-1)
+			}
+		}
+		return o
+	}})
+	if w.Elsewhere {
+		return
+	}
+	c.fromAbsent(l, to)
+	if !l.Undeclared {
+		c.atHostPorts(l, running)
+	}
+	for _, x := range c.outsiders(c.asked.networks[w.Name]) {
+		if x.Client != c.Anybody && !w.Pods[0].Network.HostNetwork {
+			l.Add(x.Client, c.fromNetwork(x, to, c.isComputed(l)))
+		}
+	}
+}
+
+// isComputed reports whether the sets alone give the facts of a line. No process is known to listen on its port, so
+// a packet would show no more. If something has happened to the switches, only packets can tell.
+func (c *Dialler) isComputed(l *facts.Line) bool {
+	return l.Undeclared && c.alike() || !slices.Contains(policy.Protocols, l.Dialled.Protocol)
+}
+
+// Connect adds the connections to the port of a line, in each family that both Pods have.
+func (c *Dialler) Connect(o *facts.Outcome, from, to *model.Pod, l *facts.Line) {
+	before := o.Tried
+	for _, ip := range to.Addresses {
+		switch d := to.At(ip, l.Dialled); {
+		case !from.HasFamily(ip):
+		case c.isComputed(l):
+			c.Compute(o, c.Sets.LinkOf(from, d))
+		default:
+			a := c.dialPod(sim.Flow{From: c.socketOf(from)}, from.Address, d)
+			a.from = from
+			c.Record(o, a)
+		}
+	}
+	if o.Tried == before {
+		o.Add(facts.Because(facts.Unreached, "%s and %s have no addresses of the same family", from.Of.ID, to.Of.ID),
+			lang.Probe{}, "")
+	}
+}
+
+// dialPod makes one connection to a Pod. If nothing says that a process listens on the port, a refusal by the Pod
+// counts as an answer: the network has let the connection through.
+func (c *Dialler) dialPod(f sim.Flow, from lang.Address, d model.Destination) attempt {
+	to := d.Pod
+	f.To, f.Port, f.Proto = d.Addr, d.Port, kube.ProtocolNumber(d.Protocol)
+	a := attempt{flow: f, to: d, probe: lang.Probe{From: from,
+		To: podTarget(to.Address, f.Port, d.Protocol), Flow: lang.FlowOptions{Family: family(f.To, to.Addresses)}}}
+	if f.Next != nil {
+		a.probe.Flow.Next = Ref(f.Next)
+	}
+	for _, a.Branch = range c.dial(f) {
+		if a.Verdict != sim.OK && (a.Verdict != sim.Reject || a.At != d.At() || model.Serves(to, f.Port, d.Protocol)) {
+			where := f.From.Name
+			if f.From.Node != nil {
+				where = f.From.Node.Name()
+			}
+			a.why = cmp.Or(c.stopped(f, a.Branch), c.byTrace("from "+where+" to "+to.Key, a.probe, a.Verdict))
+			break
+		}
+	}
+	return a
+}
+
+// fromNetwork connects to Pods from outside the cluster, as where the network has routes to them.
+func (c *Dialler) fromNetwork(x outsider, to []model.Destination, computed bool) *facts.Outcome {
+	o := &facts.Outcome{}
+	for _, d := range to {
+		switch f, from, ok := x.flow(c, d.Addr); {
+		case !ok, d.Pod.Network.Pooled:
+		case computed:
+			c.Compute(o, judge.Link{From: model.End{StandsFor: x.source(d.Addr)}, To: d})
+		default:
+			f.Next = c.World.Node(d.Pod.Node)
+			a := c.dialPod(f, from, d)
+			a.source = x.source(d.Addr)
+			c.Record(o, a)
+		}
+	}
+	return o
+}

@@ -1,0 +1,215 @@
+package paths
+
+import (
+	"encoding/json"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/utils/ptr"
+
+	"towtank/agent/config"
+	"towtank/internal/netpol"
+	"towtank/internal/try/bitset"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/model"
+	"towtank/internal/try/names"
+	"towtank/internal/try/policy"
+	"towtank/scenarios/lang"
+	"towtank/sim/dns"
+	"towtank/sim/kube"
+)
+
+// resolver is the Service that Pods ask for names.
+type resolver struct {
+	// service is nil if the simulation has none.
+	service *corev1.Service
+	// trusted is the agents' setting resolvers.
+	trusted []string
+	// splits and byNode are as in dialling.
+	splits []bitset.Set
+	byNode bool
+	// cutOff is set if its Pods may not reach the servers that know the names outside the cluster.
+	cutOff *facts.Cause
+
+	queries   map[*model.Pod]*facts.Outcome
+	latest    map[*model.Pod]*names.Domain
+	published map[*names.Domain]bool
+	received  netpol.Answers
+}
+
+// resolver finds the cluster's DNS, and adds its Service if the input lacks it.
+func (c *Dialler) resolver() *resolver {
+	if c.dns != nil {
+		return c.dns
+	}
+	r := &resolver{queries: map[*model.Pod]*facts.Outcome{}, latest: map[*model.Pod]*names.Domain{},
+		published: map[*names.Domain]bool{}}
+	c.dns = r
+	c.Policies.WithNames(r.received.Sure)
+	r.trusted = (&config.Config{Resolvers: c.World.Options().Resolvers}).TrustedResolvers()
+	r.service = c.findDNSService()
+	var servers []*model.Pod
+	for i := range c.DNSPods().All() {
+		if p := c.EveryPod[i]; len(p.Addresses) > 0 {
+			servers = append(servers, p)
+		}
+	}
+	switch {
+	case r.service != nil:
+		c.Assumptions = append(c.Assumptions, "Pods look up domain names at Service "+model.Key(r.service))
+		r.byNode = ptr.Deref(r.service.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal
+	case len(servers) > 0 && c.alike():
+		c.assumeDNSService(servers)
+		r.service = c.findDNSService()
+	}
+	var to []model.Destination
+	for _, p := range servers {
+		for _, a := range p.Addresses {
+			to = append(to, c.DestinationAt(netip.AddrPortFrom(a, dns.Port), corev1.ProtocolUDP))
+		}
+	}
+	if r.service != nil && c.ServiceAt[model.Key(r.service)] != nil {
+		for _, sp := range c.ServiceAt[model.Key(r.service)].Ports {
+			to = append(to, sp.Destinations()...)
+		}
+	}
+	if cache := c.Plan.DNSCache; cache.IsValid() {
+		to = append(to, c.DestinationAt(netip.AddrPortFrom(cache, dns.Port), corev1.ProtocolUDP))
+	}
+	for _, d := range to {
+		r.splits = append(r.splits, c.Sets.Splits(d)...)
+		if server := c.PodAt[d.Addr]; server != nil {
+			r.splits = append(r.splits, bitset.Of(server.Index))
+			servers = lists.Union(servers, server)
+		}
+	}
+	r.cutOff = c.findUpstream(servers)
+	var others, overTCP bitset.Set
+	for _, p := range c.Senders {
+		if c.usesOtherResolver(p) {
+			others.Add(p.Index)
+		}
+		if c.asksOverTCP(p) {
+			overTCP.Add(p.Index)
+		}
+	}
+	r.splits = append(r.splits, others, overTCP, c.Restricted)
+	return r
+}
+
+// findDNSService returns the Service that Pods probably ask, whether or not the agents trust it. It may return nil.
+func (c *Dialler) findDNSService() (found *corev1.Service) {
+	best := 0
+	for _, o := range c.World.Kube.List(kube.KindService) {
+		svc, rank := o.(*corev1.Service), 0
+		// NodeLocal DNSCache forwards to kube-dns-upstream.
+		serves := slices.Contains(names.PortsOf(svc), model.DNSPorts[0])
+		isDNS := svc.Namespace == model.DNSNamespace && svc.Name != "kube-dns-upstream" && serves &&
+			(model.DNSLabels.AsSelector().Matches(labels.Set(svc.Labels)) ||
+				model.DNSLabels.AsSelector().Matches(labels.Set(svc.Spec.Selector)))
+		switch {
+		case model.Key(svc) == model.DNSService:
+			rank = 4
+		case isDNS, model.Key(svc) == model.OpenShiftDNS:
+			rank = 2
+		}
+		if serves && c.dns.trusts(svc) { // a made-up ClusterIP may be in the setting by chance
+			rank++
+		}
+		if rank > best && len(model.Addresses(svc.Spec.ClusterIPs)) > 0 {
+			found, best = svc, rank
+		}
+	}
+	return found
+}
+
+func hasResolverName(svc *corev1.Service, text string) bool {
+	return svc != nil && (text == model.Key(svc) || slices.Contains(svc.Spec.ClusterIPs, text))
+}
+
+func (r *resolver) trusts(svc *corev1.Service) bool {
+	return slices.ContainsFunc(r.trusted, func(text string) bool { return hasResolverName(svc, text) })
+}
+
+// hasRivals reports whether the agents trust other servers than the cluster's DNS, which Pods may use instead.
+func (r *resolver) hasRivals() bool {
+	return slices.ContainsFunc(r.trusted, func(text string) bool { return !hasResolverName(r.service, text) })
+}
+
+func otherResolver() *facts.Cause {
+	return facts.Because(facts.Unknown,
+		"The client does not use the cluster's DNS (dnsPolicy), so its lookups are not "+
+			"simulated. Rules with domainNames count only the answers of the agents' resolvers")
+}
+
+// untrusted returns why the agents may ignore the answers that a Pod gets, or nil.
+func (c *Dialler) untrusted(p *model.Pod) *facts.Cause {
+	const advice = "which is not in the agents' setting resolvers, so its answers allow nothing. Add it there, and " +
+		"add Towtank's ConfigMap to the input"
+	r, cache := c.resolver(), c.Plan.DNSCache
+	isUntrusted := func(a netip.Addr) bool { return !slices.Contains(r.trusted, a.String()) }
+	switch servers, _ := model.OfPod(c.Plan.Resolvers, p); {
+	case c.usesOtherResolver(p) && (len(servers) == 0 || slices.ContainsFunc(servers, isUntrusted)):
+		return otherResolver()
+	case c.usesOtherResolver(p), r.service == nil:
+	case cache.IsValid() && !hasResolverName(r.service, cache.String()) && isUntrusted(cache):
+		return facts.Because(facts.Unknown, "The client may ask NodeLocal DNSCache at %s, %s", cache, advice)
+	case !r.trusts(r.service):
+		return facts.Because(facts.Unknown, "The client probably asks Service %s, %s", model.Key(r.service), advice)
+	default:
+		return c.cacheIsBlocked(p)
+	}
+	return nil
+}
+
+// cacheIsBlocked returns a doubt if the input has NodeLocal DNSCache, and policies keep a Pod from it, or else nil.
+func (c *Dialler) cacheIsBlocked(p *model.Pod) *facts.Cause {
+	cache := c.Plan.DNSCache
+	if !cache.IsValid() || c.IsServiceAddress(cache) || p.Allows(cache, model.DNSPorts[0]) {
+		return nil
+	}
+	return facts.Because(facts.Unknown,
+		"The client may ask NodeLocal DNSCache at %s, which policies block. Allow port 53 of that "+
+			"address with networks, and add it to the agents' setting resolvers", cache)
+}
+
+// assumeDNSService adds the Service of the cluster's DNS. It gets no row. It has an EndpointSlice of its own, because
+// selectors do not take assumed Pods.
+func (c *Dialler) assumeDNSService(servers []*model.Pod) {
+	type object = map[string]any
+	family := []string{"IPv4", "IPv6"}[policy.Family(servers[0].Addresses[0])]
+	var endpoints []object
+	for _, p := range servers {
+		endpoints = append(endpoints, object{"addresses": p.Addresses[:1], "nodeName": p.Node})
+	}
+	served := []object{{"name": "dns", "port": dns.Port, "protocol": "UDP"},
+		{"name": "dns-tcp", "port": dns.Port, "protocol": "TCP"}}
+	_, name, _ := strings.Cut(model.DNSService, "/")
+	file := lang.Manifest{Name: "assumed-dns.yaml"}
+	for _, o := range []object{
+		{"apiVersion": "v1", "kind": "Service", "metadata": object{"namespace": model.DNSNamespace, "name": name},
+			"spec": object{"ipFamilies": []string{family}, "ports": served}},
+		{"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": family, "ports": served,
+			"endpoints": endpoints, "metadata": object{"namespace": model.DNSNamespace, "name": model.DNSName,
+				"labels": object{"kubernetes.io/service-name": name}}},
+	} {
+		text, _ := json.Marshal(o) // it is plain data
+		file.Data = append(append(append(file.Data, "---\n"...), text...), '\n')
+	}
+	c.Files = append(c.Files, file)
+	c.Do(lang.Apply{File: file.Name}, file)
+	c.Do(lang.Settle{})
+	c.Assumptions = append(c.Assumptions,
+		"Pods look up domain names at Service "+model.DNSService+", which is not in the input")
+}
+
+// usesOtherResolver reports whether the dnsPolicy of a Pod leads to other servers than the cluster's DNS.
+func (c *Dialler) usesOtherResolver(p *model.Pod) bool {
+	servers, own := model.OfPod(c.Plan.Resolvers, p)
+	svc := c.dns.service
+	return own && (svc == nil || len(servers) == 0 || !slices.Contains(svc.Spec.ClusterIPs, servers[0].String()))
+}

@@ -1,0 +1,179 @@
+package paths
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/ground/spelling"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/model"
+	"towtank/internal/try/plan"
+)
+
+// routes adds a line for each Ingress and each route of the Gateway API. No controller runs here: a route works if its
+// Services have the ports that it names, and policies let a controller reach their Pods.
+func (c *Dialler) routes() {
+	if c.Plan == nil || c.Anybody == nil {
+		return
+	}
+	c.callers(facts.ToRoute, c.Plan.Backends, c.Anybody, func(b plan.Backend) *facts.Outcome {
+		protocol := corev1.ProtocolTCP
+		if strings.HasPrefix(b.Of, "UDPRoute ") {
+			protocol = corev1.ProtocolUDP
+		}
+		if why := notGranted(b); why != nil {
+			return facts.Only(why)
+		}
+		sp, why := c.portOf(b, protocol)
+		if why = cmp.Or(why, c.LeadsNowhere(sp)); why != nil || sp == nil || !c.HasPolicies {
+			return facts.Only(why)
+		}
+		return c.fromControllers(c.Plan.Routes[b.Of], sp)
+	})
+}
+
+// notGranted is the cause where a route may not use a Service of another namespace, or nil.
+func notGranted(b plan.Backend) *facts.Cause {
+	const text = "%s leads to Service %s/%s in another namespace (%s), and %s ReferenceGrant in %[2]s that allows it"
+	switch b.Grant {
+	case plan.NotGranted:
+		return facts.Because(facts.Unreached, text, b.Of, b.Namespace, b.Service, b.Field, "there is no")
+	case plan.MayBeGranted:
+		return facts.Because(facts.Unknown, text, b.Of, b.Namespace, b.Service, b.Field, "the dump lacks a")
+	}
+	return nil
+}
+
+// LeadsNowhere returns why no client gets an answer at a Service port, or nil if one may.
+func (c *Dialler) LeadsNowhere(sp *facts.ServicePort) *facts.Cause {
+	switch {
+	case sp == nil:
+		return nil
+	case len(sp.At) == 0:
+		return c.withoutEndpoint(sp.Service, sp.Port, sp.Index, "has no ready endpoint")
+	case sp.Unready != nil:
+		return sp.Unready
+	}
+	all := sp.Destinations()
+	if slices.ContainsFunc(all, func(d model.Destination) bool {
+		return d.Pod == nil || model.Serves(d.Pod, d.Port, d.Protocol)
+	}) {
+		return nil
+	}
+	return c.closed(sp, all[0].Pod, all[0].Port, true)
+}
+
+// webhooks adds a line for each webhook and APIService whose Service is in the input. The API server is no Pod, and
+// dials from another machine than the Pod's.
+func (c *Dialler) webhooks() {
+	if c.Plan == nil {
+		return
+	}
+	called := slices.DeleteFunc(slices.Clone(c.Plan.Called), func(b plan.Backend) bool {
+		return c.ServiceAt[b.Namespace+"/"+b.Service] == nil || !c.Tried(b.Namespace)
+	})
+	if len(called) == 0 {
+		return
+	}
+	caller := c.AddClient(&model.Client{Kind: model.FromAPIServer, ID: model.APIServerID, Title: "the API server"})
+	c.callers(facts.ToWebhook, called, caller, func(b plan.Backend) *facts.Outcome {
+		sp, why := c.portOf(b, corev1.ProtocolTCP)
+		if why = cmp.Or(why, c.LeadsNowhere(sp)); why != nil || sp == nil {
+			return facts.Only(why)
+		}
+		o := &facts.Outcome{}
+		for _, d := range sp.Destinations() {
+			if p := d.Pod; p != nil && c.Unknown[p.Node] == "" {
+				if a, ok := c.fromAnotherNode(d); ok && (a.why == nil || a.why.Verdict == facts.Blocked) {
+					c.Record(o, a)
+				}
+			}
+		}
+		if o.Tried == 0 {
+			return facts.Only(nil)
+		}
+		return o
+	})
+}
+
+// callers adds a line for each object that has backends, with what a client makes of them all.
+func (c *Dialler) callers(kind facts.TargetKind, backends []plan.Backend, from *model.Client,
+	dial func(plan.Backend) *facts.Outcome) {
+	var order []*facts.Line
+	lines, outcomes := map[string]*facts.Line{}, map[*facts.Line][]*facts.Outcome{}
+	for _, b := range backends {
+		_, name, _ := strings.Cut(b.Of, " ")
+		if namespace, _, _ := strings.Cut(name, "/"); kind == facts.ToRoute && !c.Tried(namespace) {
+			continue
+		}
+		l := lines[b.Of]
+		if l == nil {
+			l = &facts.Line{Kind: kind, Target: b.Of, Object: b.Of, ID: b.Of, Name: name, Related: []string{b.Of}}
+			lines[b.Of], order = l, append(order, l)
+		}
+		l.Related = append(l.Related, "Service "+b.Namespace+"/"+b.Service)
+		if sp, _ := c.portOf(b, ""); sp != nil {
+			l.Backends = lists.Union(l.Backends, sp.Backends()...)
+		}
+		outcomes[l] = append(outcomes[l], dial(b))
+	}
+	for _, l := range order {
+		for _, b := range l.Backends {
+			l.Related = append(l.Related, b.Of.ID)
+		}
+		o := facts.Merge(outcomes[l])
+		for _, each := range outcomes[l] {
+			if each.Stopped {
+				o.Dead++
+			}
+		}
+		l.Add(from, o)
+		c.AddLine(l)
+	}
+}
+
+// portOf returns the port of a Service that a backend names, or why the input has none. Both are nil if the backend
+// is right and leads to no Pod here. The protocol may be "" for any.
+func (c *Dialler) portOf(b plan.Backend, protocol corev1.Protocol) (*facts.ServicePort, *facts.Cause) {
+	id, svc := "Service "+b.Namespace+"/"+b.Service, c.ServiceAt[b.Namespace+"/"+b.Service]
+	switch {
+	case id == "Service default/kubernetes":
+		return nil, nil
+	case svc == nil:
+		var names []string
+		for _, name := range lists.Sorted(c.ServiceAt) {
+			if c.ServiceAt[name].Namespace == b.Namespace {
+				names = append(names, c.ServiceAt[name].Name)
+			}
+		}
+		return nil, facts.Because(facts.Unreached, "%s leads to %s, which is not in the input: change %s.name%s", b.Of,
+			id, b.Field,
+			strings.TrimSuffix(strings.Replace(spelling.Hint(b.Service, names), "did you mean", "there is", 1), "?"))
+	case svc.Spec.Type == corev1.ServiceTypeExternalName:
+		return nil, nil
+	}
+	var has []string
+	for _, sp := range svc.Ports {
+		p := sp.Port
+		if b.Port == 0 && b.PortName == "" || (protocol == "" || p.Protocol == protocol) &&
+			(int(p.Port) == b.Port || b.PortName != "" && p.Name == b.PortName) {
+			return sp, nil
+		}
+		has = append(has, strings.TrimSuffix(fmt.Sprintf("%d/%s (%s)", p.Port, p.Protocol, p.Name), " ()"))
+	}
+	port := b.PortName
+	if b.Port != 0 {
+		port = fmt.Sprint(b.Port, "/", protocol)
+	}
+	if port == "" {
+		return nil, nil
+	}
+	return nil, facts.Because(facts.Unreached, "%s leads to port %s of %s, which has only %s: change %s.port", b.Of,
+		port, id,
+		lists.First(has, 8), b.Field)
+}

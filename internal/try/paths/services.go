@@ -1,0 +1,425 @@
+package paths
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/utils/ptr"
+
+	"towtank/agent/serviceip"
+	"towtank/internal/try/bitset"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/model"
+	"towtank/internal/try/policy"
+	"towtank/scenarios/lang"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+// endpointSet is the endpoints of a slice, at one of its ports.
+type endpointSet struct {
+	slice *discoveryv1.EndpointSlice
+	port  uint16
+}
+
+func (c *Dialler) dialServices() {
+	slicesOf := map[string][]*discoveryv1.EndpointSlice{}
+	c.ServiceAt = map[string]*facts.Service{}
+	for _, s := range model.List[*discoveryv1.EndpointSlice](c.Cluster, kube.KindEndpointSlice) {
+		name := s.Namespace + "/" + s.Labels[discoveryv1.LabelServiceName]
+		slicesOf[name] = append(slicesOf[name], s)
+	}
+	others := map[netip.Addr]bool{} // addresses that something in the simulation has, besides Pods and nodes
+	for _, x := range c.World.Externals() {
+		if x != c.internet {
+			others[x.Addr(false)], others[x.Addr(true)] = true, true
+		}
+	}
+	all := model.List[*corev1.Service](c.Cluster, kube.KindService)
+	for _, svc := range all {
+		for _, ip := range model.Addresses(svc.Spec.ClusterIPs) {
+			others[ip] = true
+		}
+	}
+	for _, o := range all {
+		svc := &facts.Service{Service: o, ID: "Service " + model.Key(o), Slices: slicesOf[model.Key(o)]}
+		sets := map[string][]endpointSet{}
+		for _, s := range svc.Slices {
+			for _, p := range s.Ports {
+				if name := portKey(ptr.Deref(p.Name, ""), ptr.Deref(p.Protocol, corev1.ProtocolTCP)); p.Port != nil {
+					sets[name] = append(sets[name], endpointSet{s, uint16(*p.Port)})
+				}
+			}
+		}
+		for i := range o.Spec.Ports {
+			sp := &facts.ServicePort{Service: svc, Port: &o.Spec.Ports[i], Index: i}
+			c.findEndpoints(sp, sets[portKey(sp.Port.Name, sp.Port.Protocol)], others)
+			svc.Ports = append(svc.Ports, sp)
+		}
+		if c.ServiceAt[model.Key(o)] = svc; c.Tried(o.Namespace) {
+			c.service(svc)
+		}
+	}
+}
+
+// service adds a line for each port of a Service, or one for all if it has only a name.
+func (c *Dialler) service(svc *facts.Service) {
+	related := c.related(svc)
+	why := c.withoutAddress(svc)
+	if why == nil {
+		for _, sp := range svc.Ports {
+			sp.Unready = c.neverReady(sp)
+			l := c.servicePort(sp, related)
+			svc.Lines = append(svc.Lines, l)
+			c.AddLine(l)
+		}
+		return
+	}
+	l := &facts.Line{Kind: facts.ToService, Target: svc.ID, Object: svc.ID, ID: svc.ID, Name: model.Key(svc),
+		Related: related}
+	for _, s := range svc.Slices {
+		for i := range s.Endpoints {
+			if p := c.PodOf(&s.Endpoints[i]); p != nil {
+				l.Backends = lists.Union(l.Backends, facts.Backend{Of: p.Of})
+			}
+		}
+	}
+	o := facts.Only(why)
+	for _, w := range c.Dialling {
+		l.Add(w.Client, o)
+	}
+	svc.Lines = []*facts.Line{l}
+	c.AddLine(l)
+}
+
+func portKey(name string, protocol corev1.Protocol) string { return name + "/" + string(protocol) }
+
+// related returns the objects that decide where a Service leads.
+func (c *Dialler) related(svc *facts.Service) []string {
+	out := []string{svc.ID, "Endpoints " + model.Key(svc),
+		"ExternalIPPool " + svc.Annotations[serviceip.PoolAnnotation]}
+	seen := map[*model.Workload]bool{}
+	for _, s := range svc.Slices {
+		out = append(out, "EndpointSlice "+model.Key(s))
+		for i := range s.Endpoints {
+			if p := c.PodOf(&s.Endpoints[i]); p != nil && !seen[p.Of] {
+				seen[p.Of], out = true, append(out, p.Of.Objects()...)
+			}
+		}
+	}
+	return out
+}
+
+// withoutAddress says what becomes of a Service that has only a name; nil if it has an address that Towtank serves.
+func (c *Dialler) withoutAddress(svc *facts.Service) *facts.Cause {
+	const otherProxy = "service.kubernetes.io/service-proxy-name"
+	proxy, other := svc.Labels[otherProxy]
+	switch {
+	case svc.Spec.Type == corev1.ServiceTypeExternalName:
+		return facts.Because(facts.None, "%s is another name of %s: there is no DNS here", svc.ID,
+			svc.Spec.ExternalName)
+	case svc.Spec.ClusterIP != corev1.ClusterIPNone && other:
+		return facts.Because(facts.Unknown, "%s is served by the proxy %q (label %s): not tested", svc.ID, proxy,
+			otherProxy)
+	case svc.Spec.ClusterIP != corev1.ClusterIPNone:
+		return nil
+	case slices.ContainsFunc(svc.Slices, func(s *discoveryv1.EndpointSlice) bool {
+		return slices.ContainsFunc(s.Endpoints, facts.Usable)
+	}):
+		return facts.Because(facts.None, "%s is headless: its name leads to the Pods themselves", svc.ID)
+	}
+	return c.withoutEndpoint(svc, &corev1.ServicePort{}, 0, "is headless, and has no endpoints")
+}
+
+// withoutEndpoint is the cause where a port of a Service leads to nobody.
+func (c *Dialler) withoutEndpoint(svc *facts.Service, port *corev1.ServicePort, index int, how string) *facts.Cause {
+	if c.Plan != nil && c.Plan.Unknowable[model.Key(svc)] != "" && !c.selectsAny(svc) {
+		why := facts.Because(facts.Unknown, "%s has no endpoint here; %s", svc.ID, c.Plan.Unknowable[model.Key(svc)])
+		why.Empty = true
+		return why
+	}
+	why := &facts.Cause{Verdict: facts.Unreached, Key: svc.ID + " without endpoint " + port.TargetPort.StrVal}
+	if len(svc.Spec.Selector) == 0 {
+		why.Key += " " + port.Name
+	}
+	why.Text = func() string {
+		return fmt.Sprintf("%s %s: %s", svc.ID, how, cmp.Or(c.mismatch(svc, port, index),
+			c.why.WithoutEndpoint(svc.Service, port)))
+	}
+	return why
+}
+
+func (c *Dialler) selectsAny(svc *facts.Service) bool {
+	return len(svc.Spec.Selector) > 0 && slices.ContainsFunc(svc.Slices,
+		func(s *discoveryv1.EndpointSlice) bool { return len(s.Endpoints) > 0 })
+}
+
+// mismatch names the field by which a port of a Service misses endpoints that are there, or nearly; "" if there is
+// none.
+func (c *Dialler) mismatch(svc *facts.Service, port *corev1.ServicePort, index int) string {
+	for _, s := range svc.Slices {
+		i := slices.IndexFunc(s.Endpoints, facts.Usable)
+		if i < 0 {
+			continue
+		}
+		if len(svc.Spec.Selector) == 0 {
+			var has []string
+			for _, p := range s.Ports {
+				has = append(has, fmt.Sprintf("%q (%s)", ptr.Deref(p.Name, ""), ptr.Deref(p.Protocol,
+					corev1.ProtocolTCP)))
+			}
+			return fmt.Sprintf("spec.ports[%d].name is %q (%s), and the ports of its endpoints are named %s: name and "+
+				"protocol have to be the same", index, port.Name, port.Protocol, cmp.Or(lists.Some(has), "nothing"))
+		}
+		if p := c.PodOf(&s.Endpoints[i]); p != nil {
+			for _, has := range kube.ServedPorts(p.Pod) {
+				if has.Name != "" && has.Name == port.TargetPort.StrVal && has.Protocol != port.Protocol {
+					return fmt.Sprintf("spec.ports[%d].protocol is %s, and port %s of %s is %s", index, port.Protocol,
+						has.Name, p.Key, has.Protocol)
+				}
+			}
+		}
+		return ""
+	}
+	selector := labels.SelectorFromValidatedSet(svc.Spec.Selector)
+	for _, o := range slices.Concat(c.List(kube.KindDeployment), c.List(kube.KindStatefulSet)) {
+		var id string
+		var replicas *int32
+		var template *corev1.PodTemplateSpec
+		switch w := o.(type) {
+		case *appsv1.Deployment:
+			id, replicas, template = "Deployment "+model.Key(w), w.Spec.Replicas, &w.Spec.Template
+		case *appsv1.StatefulSet:
+			id, replicas, template = "StatefulSet "+model.Key(w), w.Spec.Replicas, &w.Spec.Template
+		}
+		if *replicas == 0 && strings.Contains(id, " "+svc.Namespace+"/") && !selector.Empty() &&
+			selector.Matches(labels.Set(template.Labels)) {
+			return "spec.replicas of " + c.GivenAs(id) + " is 0"
+		}
+	}
+	return ""
+}
+
+func (c *Dialler) findEndpoints(sp *facts.ServicePort, sets []endpointSet, others map[netip.Addr]bool) {
+	sp.At, sp.On = map[netip.AddrPort]*model.Pod{}, map[string]bool{}
+	for _, set := range sets {
+		for i := range set.slice.Endpoints {
+			e := &set.slice.Endpoints[i]
+			ips := model.Addresses(e.Addresses)
+			if len(ips) == 0 || !facts.Usable(*e) {
+				continue
+			}
+			p, node := c.PodOf(e), ptr.Deref(e.NodeName, "")
+			sp.At[netip.AddrPortFrom(ips[0], set.port)], sp.On[node] = p, true
+			sp.Hinted = sp.Hinted || e.Hints != nil
+			switch {
+			case p != nil && c.Unknown[p.Node] != "":
+				sp.Foreign = cmp.Or(sp.Foreign, c.onUnknownNode(p))
+			case p != nil:
+				if sp.Pods, sp.Within = append(sp.Pods, p), sp.Within+1; sp.Declared == nil && !c.Undeclared(p) {
+					sp.Declared = p
+				}
+			case others[ips[0]] || len(c.World.Holders(ips[0])) > 0 ||
+				c.Plan == nil && set.slice.Labels[discoveryv1.LabelManagedBy] == "towtank":
+				sp.Within, sp.Nested = sp.Within+1, true
+			case sp.Foreign == nil:
+				sp.Foreign = facts.Because(facts.Unknown, "%s leads to %s, which is outside the simulation: not tested",
+					sp.ID,
+					ips[0])
+				sp.Foreign.Leaves, sp.Beyond = true, netip.AddrPortFrom(ips[0], set.port)
+			}
+		}
+	}
+}
+
+func (c *Dialler) onUnknownNode(p *model.Pod) *facts.Cause {
+	why := facts.Because(facts.Unknown, "%s is on node %s, which %s: not tested", p.Key, p.Node, c.Unknown[p.Node])
+	why.Key, why.Subject = "on "+p.Node, p.Key
+	return why
+}
+
+// family returns the option by which a probe dials an address that is not the first of its target.
+func family(ip netip.Addr, all []netip.Addr) string {
+	if len(all) == 0 || all[0].Is6() == ip.Is6() {
+		return ""
+	}
+	return map[bool]string{false: "v4", true: "v6"}[ip.Is6()]
+}
+
+func (c *Dialler) servicePort(sp *facts.ServicePort, related []string) *facts.Line {
+	to, port := sp.Target(lang.AddrService), policy.Port(uint16(sp.Port.Port), sp.Port.Protocol)
+	l := &facts.Line{Kind: facts.ToService, Target: sp.ID + ":" + port.String(), Object: sp.ID, Name: model.Key(sp),
+		Port:    port,
+		Dialled: port, Related: related, Backends: sp.Backends()}
+	l.ID = l.Target
+	local := ptr.Deref(sp.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal
+	ips := model.Addresses(sp.Spec.ClusterIPs)
+	var lucky bitset.Set
+	var luck *facts.Cause
+	if local && sp.Unready == nil {
+		lucky, luck = c.byLuck(sp)
+	}
+	c.fromInside(l, dialling{to: sp.Destinations(), near: sp.Pods, byNode: local || sp.Hinted || sp.Nested,
+		splits: []bitset.Set{lucky}, dial: func(p *model.Pod) *facts.Outcome {
+			if lucky.Has(p.Index) {
+				return &facts.Outcome{Tried: 1, Passed: true, Doubts: []*facts.Cause{luck}}
+			}
+			var ways []*facts.Outcome
+			for _, ip := range ips {
+				if p.HasFamily(ip) {
+					probe := lang.Probe{From: p.Address, To: to, Flow: lang.FlowOptions{Family: family(ip, ips)}}
+					f := sim.Flow{From: c.socketOf(p), To: ip, Port: to.Port}
+					ways = append(ways, c.dialService(sp, attempt{from: p, flow: f, probe: probe, onNode: local},
+						p.Node))
+				}
+			}
+			if len(ways) == 0 {
+				return facts.Only(facts.Because(facts.Unreached, "%s has no address of spec.ipFamilies of %s, %v",
+					p.Of.ID, sp.ID,
+					sp.Spec.IPFamilies))
+			}
+			return facts.Merge(ways)
+		}})
+	named := slices.Concat(c.Expect.NetworksTo(l), c.asked.networks[sp.ID])
+	for _, b := range l.Backends {
+		named = append(named, c.asked.networks[b.Of.Name]...)
+	}
+	for _, x := range c.outsiders(named) {
+		l.Add(x.Client, c.fromOutside(entering{sp, x}, l))
+	}
+	return l
+}
+
+// dialService dials each endpoint that a node leads a connection to. The attempt has no branch yet.
+func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *facts.Outcome {
+	if sp.Foreign != nil && sp.Within == 0 && !c.HasPolicies {
+		return facts.Only(sp.Foreign)
+	}
+	if sp.Unready != nil {
+		return facts.Only(sp.Unready)
+	}
+	a.flow.Proto = kube.ProtocolNumber(sp.Port.Protocol)
+	f, probe, local := a.flow, a.probe, a.onNode
+	o, branches := &facts.Outcome{}, c.dial(f)
+	for _, b := range branches {
+		p, isEndpoint := sp.At[b.At]
+		p = cmp.Or(p, c.PodAt[b.At.Addr()])
+		// Simulated nodes have a port of their own, for scenarios, as have Pods that declare none.
+		answered := b.Verdict == sim.OK &&
+			(c.Plan == nil || c.NodeNameAt[b.At.Addr()] == "" ||
+				c.OnHost[model.HostPort{At: b.At, Protocol: sp.Port.Protocol}])
+		why, shown := c.stopped(f, b), probe
+		switch {
+		case why != nil:
+		case c.Plan != nil && p != nil && !isEndpoint && !sp.Nested:
+			why = facts.Because(facts.Unreached,
+				"%s of %s leads to %s: an older Service has the same address and port. Change "+
+					"spec.ports[%d].port, or the address", netip.AddrPortFrom(f.To, f.Port), sp.ID, p.Key, sp.Index)
+			why.Key = fmt.Sprint(sp.ID, sp.Index, " is taken")
+		case p != nil && c.Unknown[p.Node] != "":
+			why = c.onUnknownNode(p)
+		case p != nil && isEndpoint && b.Verdict != sim.Drop &&
+			c.Listening[Listener{p.Of.Name, policy.Port(b.At.Port(), sp.Port.Protocol)}]:
+		case answered && p != nil && isEndpoint && c.Undeclared(p) && sp.Declared != nil:
+			why = facts.Because(facts.Unknown,
+				"%s is selected by %s and declares no port, unlike %s: whether it listens on %d "+
+					"is not known",
+				p.Key, sp.ID, sp.Declared.Key, b.At.Port())
+			why.Key, why.Subject = sp.ID+" selects "+p.Of.ID, p.Key
+		case isEndpoint && p == nil && sp.Foreign != nil && c.internet != nil &&
+			c.internet.Netns().HasAddress(b.At.Addr()):
+			why = sp.Foreign // the host that answers is made up
+		case answered:
+		case p != nil && b.Verdict != sim.Drop:
+			why = c.closed(sp, p, b.At.Port(), isEndpoint)
+			if len(branches) > 1 && probe.From.Kind == lang.AddrPod { // no probe of the Service is sure to come there
+				shown = lang.Probe{From: probe.From, To: podTarget(p.Address, b.At.Port(), sp.Port.Protocol),
+					Flow: lang.FlowOptions{Family: family(f.To, p.Addresses)}}
+			}
+		case c.Plan != nil && c.NodeNameAt[b.At.Addr()] != "" && isEndpoint:
+			why = facts.Because(facts.Unknown, "%s leads to %s, a process of a node that is no Pod: not tested", sp.ID,
+				b.At)
+			why.Key, why.Subject = sp.ID+" leads to nodes", b.At.String()
+		case len(sp.At) == 0:
+			why = c.withoutEndpoint(sp.Service, sp.Port, sp.Index, "has no ready endpoint")
+		case local && !sp.On[node]:
+			why = sp.NotLocal(node, f.From.Ext != nil)
+		case sp.Foreign != nil:
+			why = sp.Foreign
+		default:
+			why = c.byTrace(probe.To.String(), probe, b.Verdict)
+		}
+		if why == sp.Foreign && why != nil && why.Leaves && !b.At.IsValid() {
+			b.At = sp.Beyond
+		}
+		a.Branch, a.to, a.probe, a.why = b, c.arrival(b, sp.Port.Protocol), shown, why
+		a.to.Pod = cmp.Or(sp.At[a.to.At()], a.to.Pod)
+		a.closed = c.wouldFail(sp, a.to)
+		c.Record(o, a)
+		if answered && f.From.Ext != nil && !local {
+			o.Seen = []string{"a node's address"}
+		} else if answered && f.From.Ext != nil {
+			o.Seen = []string{"its own address"}
+		}
+	}
+	if o.Failed > 0 && o.Failed < o.Tried && o.Probe.To == probe.To {
+		o.Got = sim.OK + "|" + sim.Drop + "|" + sim.Reject
+	}
+	return o
+}
+
+// closed is the cause where a Service leads to a port of a Pod at which nobody listens. It names the field to change.
+func (c *Dialler) closed(sp *facts.ServicePort, p *model.Pod, port uint16, isEndpoint bool) *facts.Cause {
+	return &facts.Cause{Verdict: facts.Unreached, Key: fmt.Sprint(sp.ID, sp.Index, " closed at ", p.Of.ID),
+		Subject: p.Key,
+		Text: func() string {
+			text := fmt.Sprintf("%s was reached, and no process listens on port %d there", p.Key, port)
+			var has []string
+			var protocol corev1.Protocol
+			for _, q := range kube.ServedPorts(p.Pod) {
+				if has = append(has, fmt.Sprintf("%d/%s", q.Port, q.Protocol)); q.Port == port {
+					protocol = q.Protocol
+				}
+			}
+			if len(has) > 0 {
+				text += fmt.Sprintf("; it declares %s (if a process does listen on %d, declare that, too)",
+					lists.First(has, 8), port)
+			}
+			field := fmt.Sprintf("spec.ports[%d]", sp.Index)
+			switch {
+			case !isEndpoint || len(sp.Spec.Selector) == 0:
+				return fmt.Sprintf("%s. Change the port of the endpoints of %s", text, sp.ID)
+			case protocol != "" && protocol != sp.Port.Protocol:
+				return fmt.Sprintf("%s. Change %s.protocol of %s from %s to %s", text, field, sp.ID, sp.Port.Protocol,
+					protocol)
+			case slices.ContainsFunc(sp.Pods, func(o *model.Pod) bool {
+				return o.Of != p.Of &&
+					model.Serves(o, port, sp.Port.Protocol)
+			}):
+				return fmt.Sprintf("%s. Change spec.selector of %s, which selects %s, too", text, sp.ID, p.Of.ID)
+			case int32(port) == sp.Port.Port:
+				return fmt.Sprintf("%s. Set %s.targetPort of %s: without one it is the same as port", text, field,
+					sp.ID)
+			}
+			return fmt.Sprintf("%s. Change %s.targetPort of %s", text, field, sp.ID)
+		}}
+}
+
+// wouldFail returns why an endpoint would not answer if policies let a connection through, or nil.
+func (c *Dialler) wouldFail(sp *facts.ServicePort, d model.Destination) *facts.Cause {
+	switch p := d.Pod; {
+	case p == nil:
+		return sp.Foreign
+	case model.Serves(p, d.Port, d.Protocol), c.Listening[Listener{p.Of.Name, policy.Port(d.Port, d.Protocol)}]:
+		return nil
+	}
+	return c.closed(sp, d.Pod, d.Port, true)
+}

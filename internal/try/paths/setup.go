@@ -1,0 +1,64 @@
+package paths
+
+import (
+	"cmp"
+	"encoding/json"
+	"maps"
+
+	"k8s.io/apimachinery/pkg/labels"
+
+	"towtank/internal/try/model"
+	"towtank/scenarios/lang"
+)
+
+// MoveIn starts the assumed Pods, on the nodes that have the fewest.
+func (c *Dialler) MoveIn(pods ...*model.Neighbour) {
+	count := map[string]int{}
+	for _, p := range c.EveryPod {
+		count[p.Node]++
+	}
+	var data []byte
+	write := func(object any) {
+		text, _ := json.Marshal(object) // it is plain data
+		data = append(append(append(data, "---\n"...), text...), '\n')
+	}
+	there := maps.Clone(c.Namespaces)
+	for _, n := range pods {
+		if there[n.Namespace] == nil {
+			there[n.Namespace] = labels.Merge(n.NamespaceLabels, nil)
+			write(map[string]any{"apiVersion": "v1", "kind": "Namespace",
+				"metadata": map[string]any{"name": n.Namespace, "labels": there[n.Namespace]}})
+		}
+		node := c.Nodes[0].Name()
+		for _, other := range c.Nodes {
+			if count[other.Name()] < count[node] {
+				node = other.Name()
+			}
+		}
+		count[node]++
+		write(n.Manifest(node))
+		c.Assumed[n.Key()] = n
+	}
+	c.Files = []lang.Manifest{{Name: "assumed.yaml", Data: data}}
+	c.Do(lang.Apply{File: c.Files[0].Name}, c.Files...)
+	c.Do(lang.Settle{})
+	c.Read(c.Source)
+	for _, n := range pods {
+		if p := c.Pods[n.Key()]; p == nil || len(p.Addresses) == 0 {
+			c.NotAssumed++
+		}
+	}
+}
+
+// Do adds a step to the scenario that built the cluster.
+func (c *Dialler) Do(step lang.Step, files ...lang.Manifest) {
+	var err error
+	if host, ok := step.(lang.Host); ok && c.World.Node(host.Node.Name) != nil {
+		// The runner would read the whole node before and after, for audits that never come here.
+		_, err = c.World.Node(host.Node.Name).Netns().Exec(host.Text)
+	} else {
+		err = c.live.Do(lang.Line{Step: step}, files...)
+	}
+	c.Err = cmp.Or(c.Err, err)
+	c.Setup = append(c.Setup, step)
+}

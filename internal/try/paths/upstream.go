@@ -1,0 +1,82 @@
+package paths
+
+import (
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/try/facts"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/model"
+	"towtank/internal/try/policy"
+	"towtank/sim/packet"
+)
+
+// The simulated DNS knows every name, and its answers are short. This file checks what a real one needs besides.
+
+var dnsOverTLS = policy.Port(853, corev1.ProtocolTCP)
+
+// findUpstream returns a doubt if policies keep a Pod of the cluster's DNS from every server outside the cluster, or
+// else nil. If they leave it only some networks, it notes the assumption that its upstream server is there.
+func (c *Dialler) findUpstream(servers []*model.Pod) *facts.Cause {
+	servers = slices.DeleteFunc(servers, func(p *model.Pod) bool { return !c.Restricted.Has(p.Index) })
+	if len(servers) == 0 || c.Plan.DNSCache.IsValid() { // NodeLocal DNSCache asks the upstream servers itself
+		return nil
+	}
+	rules := [2][]*policy.Rule{policy.Egress: c.Rules(policy.Egress)}
+	regions := slices.DeleteFunc(model.FindRegions([]*model.Cluster{c.Cluster}, rules), func(r *model.Region) bool {
+		return slices.ContainsFunc(c.Plan.APIServer, func(at netip.AddrPort) bool { return at.Addr() == r.Addr })
+	})
+	for _, p := range servers {
+		firstOpen := func(port policy.PortRange) int {
+			return slices.IndexFunc(regions, func(r *model.Region) bool {
+				return p.HasFamily(r.Addr) && p.Allows(r.Addr, port)
+			})
+		}
+		i := firstOpen(model.DNSPorts[0])
+		if i < 0 {
+			if i = firstOpen(dnsOverTLS); i >= 0 {
+				c.Assumptions = lists.Union(c.Assumptions,
+					"the cluster's DNS is configured for DNS over TLS, because its "+
+						"policies block port 53/udp of every server outside the cluster")
+			}
+		}
+		if i < 0 {
+			return facts.Because(facts.Unknown,
+				"The cluster's DNS may not resolve the name, because policies keep its Pods from "+
+					"every server outside the cluster. Allow them port 53 of their upstream servers")
+		}
+		if regions[i].Network.Bits() > 0 {
+			c.Assumptions = lists.Union(c.Assumptions,
+				"the cluster's DNS has an upstream server in a network that its "+
+					"policies allow, such as "+regions[i].Network.String())
+		}
+	}
+	return nil
+}
+
+// tcpIsBlocked reports whether a policy blocks a Pod's queries over TCP, at some endpoint of the cluster's DNS.
+func (c *Dialler) tcpIsBlocked(p *model.Pod) bool {
+	f, ok := c.queryOf(p)
+	if !ok {
+		return false
+	}
+	f.Proto = packet.ProtoTCP
+	for _, b := range c.dial(f) {
+		if why := c.stopped(f, b); why != nil && len(why.Policies) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// lacksTCP reports whether a Pod's dnsConfig has the option use-vc, and a policy blocks its queries over TCP.
+func (c *Dialler) lacksTCP(p *model.Pod) bool {
+	return c.asksOverTCP(p) && !p.Network.HostNetwork && !c.usesOtherResolver(p) && c.tcpIsBlocked(p)
+}
+
+func (c *Dialler) asksOverTCP(p *model.Pod) bool {
+	_, found := model.OfPod(c.Plan.AsksOverTCP, p)
+	return found
+}

@@ -1,0 +1,136 @@
+// Package reach finds out who reaches whom in a simulated cluster, and why not. It only puts the stages together:
+//
+//	plan ─▶ model ─▶ paths (packets) and judge (sets) ─▶ facts ─▶ gate, checks ─▶ format
+package reach
+
+import (
+	"slices"
+
+	"towtank/internal/try/checks"
+	"towtank/internal/try/expect"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/finding"
+	"towtank/internal/try/format"
+	"towtank/internal/try/gate"
+	"towtank/internal/try/paths"
+	"towtank/internal/try/plan"
+	"towtank/scenarios"
+)
+
+// Options says what a result is of.
+type Options struct {
+	// Plan is what the cluster was built by. It is nil for the cluster of a scenario.
+	Plan *plan.Plan
+	// Namespace, if set, is the only one whose Pods and Services are tried.
+	Namespace string
+	// Expect, if set, says which connections must work and which must not.
+	Expect *expect.Expectations
+	Checks checks.Options
+	// Enforced is set if the cluster does not enforce its policies, and a gate must check them too. It builds the
+	// clusters again with enforced policies. before is used only in a comparison.
+	Enforced func() (before, after Cluster, err error)
+}
+
+// Cluster is a simulation, with its plan if it has one.
+type Cluster struct {
+	Live *scenarios.Live
+	Plan *plan.Plan
+}
+
+// Find tries who reaches whom in a simulation. It adds the rules of host ports to its nodes, and some neighbours.
+func Find(live *scenarios.Live, o Options) (*format.Table, error) {
+	table, _, err := run(Cluster{}, Cluster{live, o.Plan}, o)
+	return table, err
+}
+
+// Compare tries two simulations with the same neighbours, at the same addresses and ports, and says who loses or gains
+// a connection. The table is that of the newer one, and its map shows the changes.
+func Compare(before, after *scenarios.Live, earlier *plan.Plan, o Options) (*format.Table, *format.Changes, error) {
+	return run(Cluster{before, earlier}, Cluster{after, o.Plan}, o)
+}
+
+// Diff builds the clusters of two plans, and compares them.
+func Diff(before, after *plan.Plan, seed uint64, namespace string) (*format.Table, *format.Changes, error) {
+	was, err := Build(before, seed)
+	if err != nil {
+		return nil, nil, err
+	}
+	is, err := Build(after, seed)
+	if err != nil {
+		return nil, nil, err
+	}
+	return Compare(was, is, before, Options{Plan: after, Namespace: namespace})
+}
+
+func run(before, after Cluster, o Options) (*format.Table, *format.Changes, error) {
+	r, err := test(before, after, o)
+	if err != nil {
+		return nil, nil, err
+	}
+	if o.Enforced != nil && (r.before != nil || o.Expect.HasAllow()) {
+		if err := r.addEnforced(o); err != nil {
+			return nil, nil, err
+		}
+	}
+	now := checks.Input{Plan: after.Plan, Facts: r.after,
+		Found: slices.Concat(gate.ChangeFindings(r.changes), gate.ViolationFindings(o.Expect, r.unmet), r.warnings)}
+	earlier := checks.Input{Plan: before.Plan, Facts: r.before}
+	if r.before != nil {
+		_, earlier.Found = gate.Check(o.Expect, r.before, nil, gate.Recorded{})
+	}
+	found := checks.Run(now, earlier, o.Checks)
+	without := func(ids ...string) []finding.Finding {
+		return slices.DeleteFunc(slices.Clone(found), func(f finding.Finding) bool {
+			return slices.Contains(ids, f.Check)
+		})
+	}
+	ofTable := without(finding.ConnectionLost, finding.ConnectionBroken, finding.ConnectionChanged)
+	table := format.NewTable(r.after, ofTable, o.Checks.Passes(ofTable), o.Expect != nil)
+	if r.before == nil {
+		return table, nil, nil
+	}
+	ofChanges := without(finding.ConnectionFails) // a failure counts only if it is a change
+	return table, format.NewChanges(table, r.before, r.changes, ofChanges, o.Checks.Passes(ofChanges)), nil
+}
+
+// result is what the stages before the checks have found. before is nil unless two clusters are compared.
+type result struct {
+	before, after *facts.Facts
+	changes       []gate.Change
+	unmet         []gate.Violation
+	warnings      []finding.Finding
+}
+
+func test(before, after Cluster, o Options) (*result, error) {
+	var diallers []*paths.Dialler
+	for _, c := range []Cluster{after, before} {
+		if c.Live != nil {
+			diallers = append(diallers,
+				paths.New(c.Live, paths.Options{Plan: c.Plan, Namespace: o.Namespace, Expect: o.Expect}))
+		}
+	}
+	if err := paths.Survey(diallers...); err != nil {
+		return nil, err
+	}
+	r := &result{after: diallers[0].Facts}
+	if before.Live != nil {
+		r.before = diallers[1].Facts
+		r.changes = gate.Compare(r.before, r.after, o.Expect)
+	}
+	r.unmet, r.warnings = gate.Check(o.Expect, r.after, r.before, gate.Recorded{})
+	return r, nil
+}
+
+func (r *result) addEnforced(o Options) error {
+	before, after, err := o.Enforced()
+	if err != nil {
+		return err
+	}
+	enforced, err := test(before, after, o)
+	if err != nil {
+		return err
+	}
+	r.unmet, r.changes = gate.WithEnforced(r.unmet, enforced.unmet),
+		gate.WithEnforcedLosses(r.changes, enforced.changes)
+	return nil
+}

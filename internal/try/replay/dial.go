@@ -1,0 +1,287 @@
+package replay
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
+
+	"towtank/internal/plugin/seen"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/format"
+	"towtank/internal/try/judge"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/model"
+	"towtank/internal/try/names"
+	"towtank/internal/try/paths"
+	"towtank/internal/try/policy"
+	"towtank/internal/try/recording"
+)
+
+// lost and unsure are the outcomes of a use that cannot be dialled.
+func lost(format string, a ...any) *facts.Outcome {
+	return facts.Only(facts.Because(facts.Unreached, format, a...))
+}
+
+func unsure(format string, a ...any) *facts.Outcome {
+	return facts.Only(facts.Because(facts.Unknown, format, a...))
+}
+
+// dialUse returns what becomes of a use in the simulation, and its client if that is a workload.
+func (r *replayer) dialUse(u *use) (*facts.Outcome, *model.Client) {
+	var from *model.Client
+	if u.from != nil {
+		w := r.byName[u.from.name]
+		if u.from == u.to && u.from.replica != nil {
+			w = r.byName[u.from.replica.ID()]
+		}
+		switch {
+		case len(u.from.suspects) > 0:
+			return unsure("%s is not in the input, and may have been renamed to %s", u.Client,
+				strings.Join(u.from.suspects[:min(len(u.from.suspects), format.MaxCited)], " or ")), nil
+		case w == nil:
+			return r.absent(u.Client), nil
+		case w.Client == nil:
+			return unsure("No Pod of %s runs in the simulation", w.ID), nil
+		}
+		from = w.Client
+	} else if !u.Client.IsNode() && r.isPodAddress(u.Client.Address) {
+		return r.nameless(u.Client), nil
+	}
+	svc := r.ServiceAt[u.Service]
+	namespace, _, _ := strings.Cut(u.Service, "/")
+	switch {
+	case u.Service == seen.APIService && from != nil:
+		return r.ByID[facts.APITarget].Of(from), from
+	case u.Service == seen.APIService:
+		return facts.Only(nil), nil // no policy applies to either end
+	case svc != nil:
+		return r.throughService(u, from, svc), from
+	case u.Service != "" && !r.asIs && r.inhabited[namespace] && (u.to == nil || !u.to.guest):
+		return lost("Service %s is not in the input", u.Service), from
+	case u.Server == seen.End{}:
+		return unsure("Service %s is not in the input, and the recording does not name its endpoint", u.Service), from
+	}
+	return r.direct(u, from), from
+}
+
+func (r *replayer) absent(e seen.End) *facts.Outcome {
+	return unsure("%s is not in the input, and the recording does not have its labels. Add its manifest, or the "+
+		"cluster with --context", e)
+}
+
+func (r *replayer) nameless(e seen.End) *facts.Outcome {
+	return unsure("%s is in the network of the Pods, and the recording does not say which Pod had it", e)
+}
+
+// throughService dials every endpoint of a Service, because the next connection may be led to any of them.
+func (r *replayer) throughService(u *use, from *model.Client, svc *facts.Service) *facts.Outcome {
+	sp := u.portOf(svc)
+	switch {
+	case sp == nil:
+		return lost("%s has no port %s", svc.ID, policy.Port(u.ServicePort, corev1.Protocol(u.Protocol)))
+	case svc.IsNameOnly() && u.Port == u.ServicePort && len(svc.Lines[0].Backends) > 0:
+		return r.direct(u, from)
+	case svc.IsNameOnly():
+		return unsure("%s has no ClusterIP that Towtank serves, so its name leads to other addresses", svc.ID)
+	}
+	if doubt := r.redirected(u, sp); doubt != nil {
+		return doubt
+	}
+	if closed := r.closedEntry(u, sp); closed != nil {
+		return closed
+	}
+	switch {
+	case from != nil:
+		return svc.Lines[sp.Index].Of(from)
+	case u.Client.IsNode() || r.isGateway(u.Client.Address):
+		if why := r.LeadsNowhere(sp); why != nil && len(sp.At) == 0 {
+			return facts.Only(why)
+		}
+		stays := u.Local && ptr.Deref(sp.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal
+		each := []*facts.Outcome{facts.Only(nil)}
+		for _, b := range sp.Backends() {
+			if each = append(each, r.notListening(b.Of, b.Port)); !stays {
+				each = append(each, r.fromAddress(u.Client, b.Of, b.Port))
+			}
+		}
+		return facts.Sum(each)
+	}
+	if o := r.Enter(sp, u.Client.Address); o.Tried > 0 {
+		return o
+	}
+	return lost("%s has no node port, load balancer or external IP for clients outside the cluster", svc.ID)
+}
+
+// redirected returns a doubt if a Service port may no longer lead to the process that answered a use, or else nil.
+func (r *replayer) redirected(u *use, sp *facts.ServicePort) *facts.Outcome {
+	backends := sp.Backends()
+	if r.asIs || u.to == nil || u.to.name == "" || len(backends) == 0 {
+		return nil
+	}
+	i := slices.IndexFunc(backends, func(b facts.Backend) bool { return b.Of.Name == u.to.name })
+	switch {
+	case i < 0:
+		return unsure("%s no longer leads to %s. It leads to %s", sp.ID, u.Server, backends[0].Of.ID)
+	case backends[i].Port != u.port() && r.Undeclared(backends[i].Of.Pods[0]):
+		return unsure("%s answered on port %d, and declares no port. If it now listens on %d, declare that port",
+			u.Server, u.Port, backends[i].Port.First)
+	}
+	return nil
+}
+
+// closedEntry returns the loss of the way by which an outside client entered a Service, or nil if it is still there.
+func (r *replayer) closedEntry(u *use, sp *facts.ServicePort) *facts.Outcome {
+	switch number := int32(u.Entry.Port()); {
+	case !u.Entry.IsValid(), slices.Contains(model.Addresses(sp.Spec.ClusterIPs), u.Entry.Addr()):
+	case number != sp.Port.Port:
+		if sp.Port.NodePort == 0 || r.GivesNodePort(sp) && sp.Port.NodePort != number {
+			return lost("%s has no node port %d", sp.ID, number)
+		}
+	case sp.Port.NodePort == number, slices.Contains(model.Addresses(sp.Spec.ExternalIPs), u.Entry.Addr()):
+	case sp.Spec.Type != corev1.ServiceTypeLoadBalancer:
+		return lost("%s has no load balancer, and no external IP %s", sp.ID, u.Entry.Addr())
+	}
+	return nil
+}
+
+// direct dials the server of a use without a Service.
+func (r *replayer) direct(u *use, from *model.Client) *facts.Outcome {
+	if u.to == nil {
+		switch {
+		case !u.Server.IsNode() && r.isPodAddress(u.Server.Address):
+			return r.nameless(u.Server)
+		case from == nil:
+			return facts.Only(nil) // no policy applies to either end
+		}
+		return r.toHost(from, u)
+	}
+	w := r.byName[u.to.name]
+	switch {
+	case !r.asIs && r.inhabited[u.Server.Namespace] && (w == nil || u.to.guest):
+		return lost("%s is not in the input. If it is deployed separately, add its manifest, or the cluster with "+
+			"--context", u.Server)
+	case w == nil && u.isProbe:
+		return facts.Only(nil)
+	case w == nil:
+		return r.absent(u.Server)
+	case len(r.running(w)) == 0:
+		return lost("No Pod of %s runs", w.ID)
+	}
+	each := []*facts.Outcome{r.notListening(w, u.port())}
+	switch {
+	case u.isProbe:
+		each = append(each, facts.Only(nil))
+	case from == nil:
+		each = append(each, r.fromAddress(u.Client, w, u.port()))
+	default:
+		each = append(each, r.toWorkload(from, w, u.port()), r.hiddenService(u, from))
+	}
+	return facts.Sum(each)
+}
+
+func (r *replayer) running(w *model.Workload) []*model.Pod {
+	return slices.DeleteFunc(slices.Clone(w.Pods),
+		func(p *model.Pod) bool { return len(p.Addresses) == 0 || r.Unknown[p.Node] != "" })
+}
+
+// notListening is the doubt about a port that a workload does not declare although it declares others, or nil.
+func (r *replayer) notListening(w *model.Workload, port policy.PortRange) *facts.Outcome {
+	p := w.Pods[0]
+	if r.asIs || !recording.HasPorts(string(port.Protocol)) || len(p.Ports) == 0 || r.Undeclared(p) ||
+		model.Serves(p, port.First, port.Protocol) || r.Listening[paths.Listener{Workload: w.Name, Port: port}] {
+		return nil
+	}
+	return unsure("%s declares other ports than %s. If it still listens there, declare that port too", w.ID, port)
+}
+
+// hiddenService returns the failure of a Service that the client has probably dialled, if the recording would not say
+// so. Otherwise it returns nil.
+func (r *replayer) hiddenService(u *use, from *model.Client) *facts.Outcome {
+	if !r.rec.HidesServices || u.Service != "" || r.asIs {
+		return nil
+	}
+	for _, name := range lists.Sorted(r.ServiceAt) {
+		svc := r.ServiceAt[name]
+		if svc.Namespace != u.Server.Namespace || svc.IsNameOnly() {
+			continue
+		}
+		for i, sp := range svc.Ports {
+			likely := sp.Port.TargetPort.IntValue() == int(u.Port) || name == u.to.name ||
+				slices.ContainsFunc(sp.Pods, func(p *model.Pod) bool { return p.Of.Name == u.to.name })
+			if o := svc.Lines[i].Of(from); likely && o != nil && o.Broken {
+				why := o.Why(from)[0].Text()
+				return unsure("The client may have used %s, which fails: %s", svc.Lines[i].Target, why)
+			}
+		}
+	}
+	return nil
+}
+
+// toWorkload returns what becomes of the connections of a workload to a port of another one.
+func (r *replayer) toWorkload(from *model.Client, w *model.Workload, port policy.PortRange) *facts.Outcome {
+	pods, o := r.running(w), &facts.Outcome{}
+	lacks := func(p *model.Pod) bool { return !model.Serves(p, port.First, port.Protocol) }
+	for _, l := range r.LinesOf[w] {
+		if l.Port == port && len(pods) == len(w.Pods) && !slices.ContainsFunc(pods, lacks) {
+			return l.Of(from)
+		}
+	}
+	l := &facts.Line{Dialled: port, Undeclared: true}
+	for _, p := range from.Workload.Clients {
+		for _, server := range pods {
+			r.Connect(o, p, server, l)
+		}
+	}
+	return o
+}
+
+// fromAddress returns what policies make of the connections from a node or an outside host to a workload.
+func (r *replayer) fromAddress(client seen.End, w *model.Workload, port policy.PortRange) *facts.Outcome {
+	o := &facts.Outcome{}
+	for _, p := range r.running(w) {
+		to := p.At(cmp.Or(model.OfFamily(p.Addresses, policy.Family(client.Address)), p.Addresses[0]), port)
+		r.Compute(o, judge.Link{From: model.End{StandsFor: client.Address}, To: to, Local: client.Node == p.Node &&
+			len(r.Nodes) == 1})
+	}
+	return o
+}
+
+// toHost returns what becomes of the connections from a workload to a node or an outside host. It goes by the recorded
+// name if the workload has a rule for that name. Otherwise the answer of DNS would change nothing, and withoutDNS
+// tests the lookup.
+func (r *replayer) toHost(from *model.Client, u *use) *facts.Outcome {
+	to := model.Destination{End: r.StandIn(u.Server.Address), Port: u.Port, Protocol: corev1.Protocol(u.Protocol)}
+	if r.isGateway(u.Server.Address) && r.GatewayOf[u.Server.Address] != "" {
+		to.End = model.End{Addr: u.Server.Address}
+	}
+	namesNodes := func(x *model.ExitRule) bool { return len(x.Nodes) > 0 }
+	if u.Server.IsNode() && to.StandsFor.IsValid() && slices.ContainsFunc(r.ToAddresses, namesNodes) {
+		return unsure("A rule names %s, and the simulation has no machine with such an address. %s", u.Server.Address,
+			judge.AddNodes)
+	}
+	var each []*facts.Outcome
+	for _, p := range from.Workload.Clients {
+		o := &facts.Outcome{}
+		switch {
+		case u.name() != "" && r.AllowedName(u.name()).Has(p.Index):
+			d := &names.Domain{Entry: u.name(), Host: u.name(), Addrs: []netip.Addr{u.Server.Address}}
+			o = r.WithLookup(p, d, u.port(), func(o *facts.Outcome, answered bool) {
+				k := r.Sets.LinkOf(p, to)
+				if answered {
+					k.Names = []string{d.Host}
+				}
+				r.Compute(o, k)
+			})
+		case recording.HasPorts(u.Protocol) && p.HasFamily(to.Addr):
+			r.Leave(o, p, to, false)
+		default:
+			r.Compute(o, r.Sets.LinkOf(p, to))
+		}
+		each = append(each, o)
+	}
+	return facts.Sum(each)
+}

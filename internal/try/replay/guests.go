@@ -1,0 +1,394 @@
+package replay
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"towtank/internal/plugin/seen"
+	"towtank/internal/try/expect"
+	"towtank/internal/try/gate"
+	"towtank/internal/try/model"
+	"towtank/internal/try/names"
+	"towtank/internal/try/paths"
+	"towtank/internal/try/policy"
+	"towtank/internal/try/recording"
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+	"towtank/sim/kube"
+)
+
+// A recording names the workloads of a real cluster, and the input may have only some of them, or have them under
+// other names. This file finds each of them in the input, or starts a Pod with its labels in its place: a guest.
+// replay.go then dials the connections, and needs.go lists them for towtank suggest.
+
+// match is what the simulation has for a workload of the recording.
+type match struct {
+	end  seen.End
+	real *seen.Workload // nil if the recording does not describe it
+	// name is that of a workload of the simulation. It is "" if there is none.
+	name  string
+	guest bool
+	// suspects are workloads of its namespace that were never seen, so that one of them may be it under a new name.
+	suspects []string
+	// replica is a second Pod, if the workload has used its own replicas and has only one in the simulation.
+	replica *model.Neighbour
+}
+
+// replayer is a cluster with a recording.
+type replayer struct {
+	*paths.Dialler
+	// suggestsNames is set if policies with domain names are being suggested.
+	suggestsNames bool
+	recorded      gate.Recorded
+	rec           *recording.Recording
+	// only is the namespace of the option -n. The cluster has none, because every workload may be an end of a use.
+	only string
+	// asIs is set if the input is not a change, so that what it lacks still exists.
+	asIs bool
+
+	uses    []*use
+	matches map[seen.End]*match
+	order   []*match
+	// skipped counts the connections that the input has nothing to do with, by namespace.
+	skipped map[string]int
+	// inhabited are the namespaces in which the input has workloads.
+	inhabited map[string]bool
+	byName    map[string]*model.Workload
+	renamed   []string
+	// addresses has the servers that are no Pods, by client and port.
+	addresses map[seen.Edge]map[netip.Addr]bool
+}
+
+// newReplay finds the facts of a cluster, with guests for a recording, which may be nil.
+func newReplay(live *scenarios.Live, o paths.Options, rec *recording.Recording, asIs, byName bool) (*replayer, error) {
+	r := &replayer{rec: cmp.Or(rec, &recording.Recording{}), only: o.Namespace, asIs: asIs, suggestsNames: byName,
+		recorded: gate.Recorded{Matched: map[*expect.Expectation]bool{}, StillUsed: map[*expect.Expectation][]string{}},
+		matches:  map[seen.End]*match{}, skipped: map[string]int{}, inhabited: map[string]bool{}}
+	if len(o.Plan.APIServer) == 0 {
+		o.Plan.APIServer = r.rec.APIServer
+	}
+	o.Namespace, o.Expect = "", cmp.Or(o.Expect, &expect.Expectations{})
+	r.Dialler = paths.New(live, o)
+	if len(r.Nodes) == 0 || r.Outside == nil {
+		return nil, fmt.Errorf("%s: the input has no node that is ready", o.Plan.File.Name)
+	}
+	for _, w := range r.Workloads {
+		r.inhabited[w.Pods[0].Namespace] = true
+	}
+	r.choose()
+	r.matchAll()
+	r.labelNamespaces()
+	r.invite()
+	r.addReplicas()
+	r.findListeners()
+	for _, u := range r.uses {
+		if u.name() != "" {
+			r.SeenNames = append(r.SeenNames, names.SeenName{Name: u.name(), Addr: u.Server.Address})
+		}
+		r.SeenOtherDNS = r.SeenOtherDNS || u.isOtherDNS() && u.Service != model.DNSService
+	}
+	if err := paths.Survey(r.Dialler); err != nil {
+		return nil, err
+	}
+	r.byName = map[string]*model.Workload{}
+	for _, w := range r.Workloads {
+		r.byName[w.Name] = w
+	}
+	r.findProbes()
+	return r, nil
+}
+
+// choose takes the connections that were delivered, and that the input may affect.
+func (r *replayer) choose() {
+	governed := maps.Clone(r.inhabited)
+	for _, svc := range model.List[*corev1.Service](r.Cluster, kube.KindService) {
+		governed[svc.Namespace] = true
+	}
+	everywhere := len(r.Plan.Foreign) > 0
+	for _, p := range r.Enforced {
+		governed[p.Subject.Namespace], everywhere = true, everywhere || p.Tier != policy.Namespaced
+	}
+	concerns := func(namespace string) bool {
+		if r.only != "" {
+			return namespace == r.only
+		}
+		return namespace != "" && (everywhere || governed[namespace])
+	}
+	connections, byName := r.rec.Connections, r.usesNames()
+	if byName {
+		connections = slices.Concat(connections, r.rec.OtherNames)
+	}
+	for _, c := range connections {
+		namespace, _, _ := strings.Cut(c.Service, "/")
+		if c.Service == seen.APIService {
+			namespace = ""
+		}
+		switch {
+		case !c.Verdict.Delivered():
+		case slices.ContainsFunc([]string{c.Client.Namespace, c.Server.Namespace, namespace}, concerns):
+			r.uses = append(r.uses, &use{Count: c, from: r.matchOf(c.Client), to: r.matchOf(c.Server), byName: byName})
+		default:
+			r.skipped[cmp.Or(c.Client.Namespace, c.Server.Namespace, namespace, "no namespace")]++
+		}
+	}
+}
+
+// usesNames reports whether the domain names of a recording matter to a rule, an expectation or a suggestion.
+func (r *replayer) usesNames() bool {
+	aliases := r.Aliases()
+	hasName := func(e *expect.Expectation) bool {
+		return e.To.Domain != "" || slices.ContainsFunc(aliases, e.To.IsService)
+	}
+	return r.suggestsNames || len(r.ToDomains) > 0 || slices.ContainsFunc(r.Expect.Lines, hasName)
+}
+
+func (r *replayer) matchOf(e seen.End) *match {
+	if !e.IsPod() {
+		return nil
+	}
+	if r.matches[e] == nil {
+		r.matches[e] = &match{end: e}
+		r.order = append(r.order, r.matches[e])
+	}
+	return r.matches[e]
+}
+
+// matchAll finds the workloads of the recording in the input: by name, by labels, or behind the same Service.
+func (r *replayer) matchAll() {
+	for i, w := range r.rec.Workloads {
+		if m := r.matches[seen.End{Namespace: w.Namespace, Kind: w.Kind, Workload: w.Name}]; m != nil {
+			m.real = &r.rec.Workloads[i]
+		}
+	}
+	named, inNamespace := map[string]*model.Workload{}, map[string][]*model.Workload{}
+	for _, w := range r.Workloads {
+		namespace := w.Pods[0].Namespace
+		kind, name, _ := strings.Cut(w.ID, " ")
+		kind, name = seen.Owner(kind, strings.TrimPrefix(name, namespace+"/"), "")
+		for _, key := range []string{kind + " " + namespace + "/" + name, namespace + "/" + name} {
+			named[key] = cmp.Or(named[key], w)
+		}
+		for _, p := range w.Pods {
+			named["Pod "+p.Key] = w
+		}
+		inNamespace[namespace] = append(inNamespace[namespace], w)
+	}
+	taken := map[string]bool{}
+	for _, m := range r.order {
+		if w := cmp.Or(named[m.end.Kind+" "+m.end.String()], named[m.end.String()]); w != nil {
+			m.name, taken[w.Name] = w.Name, true
+		}
+	}
+	for _, m := range r.order {
+		if m.name != "" {
+			continue
+		}
+		if w := r.successor(m, inNamespace[m.end.Namespace], taken); w != nil {
+			m.name, taken[w.Name] = w.Name, true
+			if m.end.Kind != "Pod" {
+				r.renamed = append(r.renamed, fmt.Sprintf("%s of the recording is %s of the input", m.end, w.ID))
+			}
+		}
+	}
+	suspects := map[string][]string{}
+	for _, w := range r.Workloads {
+		p := w.Pods[0]
+		if !taken[w.Name] && !p.Network.HostNetwork && !r.isRunning(w) {
+			suspects[p.Namespace] = append(suspects[p.Namespace], w.Name)
+		}
+	}
+	for _, m := range r.order {
+		if m.name == "" && !r.asIs {
+			m.suspects = suspects[m.end.Namespace]
+		}
+	}
+}
+
+// isRunning reports whether the Pods of a workload come from a real cluster, and not from a manifest.
+func (r *replayer) isRunning(w *model.Workload) bool {
+	return len(w.Pods[0].Given) > 0 || r.Plan.IsFromCluster(w.ID) || r.Plan.IsFromCluster("Pod "+w.Pods[0].Key)
+}
+
+// successor returns the workload of the input that a workload of the recording has become, or nil.
+func (r *replayer) successor(m *match, candidates []*model.Workload, taken map[string]bool) *model.Workload {
+	var had labels.Set
+	if m.real != nil {
+		had = stableLabels(m.real.Labels)
+	}
+	var selectors []labels.Selector
+	for _, u := range r.uses {
+		namespace, name, _ := strings.Cut(u.Service, "/")
+		if u.to != m || namespace != m.end.Namespace {
+			continue
+		}
+		o, _ := r.World.Kube.Get(kube.KindService, namespace, name)
+		if svc, ok := o.(*corev1.Service); ok && len(svc.Spec.Selector) > 0 {
+			selectors = append(selectors, labels.SelectorFromValidatedSet(svc.Spec.Selector))
+		}
+	}
+	var likely []*model.Workload
+	for _, w := range candidates {
+		has := stableLabels(w.Labels())
+		behind := slices.ContainsFunc(selectors, func(s labels.Selector) bool { return s.Matches(w.Labels()) })
+		switch alike := len(had) > 0 && len(has) > 0; {
+		case alike && maps.Equal(had, has):
+			return w
+		case taken[w.Name] || r.isRunning(w) && m.end.Kind != "Pod" || r.asIs && m.real != nil && behind:
+		case behind, alike && (had.AsSelector().Matches(has) || has.AsSelector().Matches(had)):
+			likely = append(likely, w)
+		}
+	}
+	if len(likely) != 1 {
+		return nil
+	}
+	return likely[0]
+}
+
+// stableLabels returns the labels that do not change from Pod to Pod, or with each release.
+func stableLabels(all map[string]string) labels.Set {
+	out := labels.Merge(all, nil)
+	maps.DeleteFunc(out, func(key, _ string) bool {
+		switch key {
+		case model.PodNameLabel, model.PodIndexLabel, "pod-template-generation", "controller-uid", "job-name",
+			"helm.sh/chart",
+			"chart", "app.kubernetes.io/version", "tags.datadoghq.com/version", "towtank/workload", "deployment",
+			"topology.kubernetes.io/zone", "topology.kubernetes.io/region":
+			return true
+		}
+		return strings.HasPrefix(key, "batch.kubernetes.io/") || slices.ContainsFunc(
+			[]string{"hash", "checksum", "revision"}, func(word string) bool { return strings.HasSuffix(key, word) })
+	})
+	return out
+}
+
+// labelNamespaces creates the namespaces of the recording that the input does not describe, with their real labels.
+func (r *replayer) labelNamespaces() {
+	var data []byte
+	done := map[string]bool{}
+	for _, m := range r.order {
+		name := m.end.Namespace
+		if m.real == nil || len(m.real.NamespaceLabels) == 0 || done[name] || r.Plan.Objects["Namespace "+name] != nil {
+			continue
+		}
+		done[name] = true
+		text, _ := json.Marshal(map[string]any{"apiVersion": "v1", "kind": "Namespace", // it is plain data
+			"metadata": map[string]any{"name": name, "labels": m.real.NamespaceLabels}})
+		data = append(append(data, text...), '\n')
+	}
+	if data != nil {
+		file := lang.Manifest{Name: "namespaces.json", Data: data}
+		r.Do(lang.Apply{File: file.Name}, file)
+		r.Do(lang.Settle{})
+		r.Read(r.Source)
+	}
+}
+
+// invite starts a guest for each workload that the input lacks, and whose labels are known.
+func (r *replayer) invite() {
+	var pods []*model.Neighbour
+	for i, m := range r.order {
+		n := &model.Neighbour{Namespace: m.end.Namespace, Name: fmt.Sprint("seen-", i), Title: m.end.String(),
+			StandsFor: m.end.String(), Server: true}
+		switch {
+		case m.name != "":
+			continue
+		case m.real != nil:
+			n.Labels = m.real.Labels
+		case m.end.Namespace == model.DNSNamespace && (m.end.Workload == "coredns" || m.end.Workload == "kube-dns"):
+			n.Labels = model.DNSLabels
+		default:
+			continue
+		}
+		if slices.ContainsFunc(pods, func(other *model.Neighbour) bool { return other.StandsFor == n.StandsFor }) {
+			n.StandsFor += "." + strings.ToLower(m.end.Kind)
+		}
+		m.name, m.guest, pods = n.ID(), true, append(pods, n)
+	}
+	if len(pods) > 0 {
+		r.MoveIn(pods...)
+	}
+}
+
+// addReplicas starts a second Pod for each workload that dials itself and has only one, because policies never block a
+// Pod from itself. A workload that uses its own Service gets none if it is known to have just one Pod.
+func (r *replayer) addReplicas() {
+	var pods []*model.Neighbour
+	for _, u := range r.uses {
+		m := u.from
+		if m == nil || m != u.to || m.replica != nil {
+			continue
+		}
+		i := slices.IndexFunc(r.Workloads, func(w *model.Workload) bool { return w.Name == m.name })
+		if i < 0 {
+			continue
+		}
+		w := r.Workloads[i]
+		p := w.Pods[0]
+		isFixed := strings.HasPrefix(w.ID, "Pod ") || r.isRunning(w) ||
+			r.Plan.Objects[p.Object()].Map("spec")["replicas"] != nil
+		if len(w.Pods) > 1 || p.Weight > 1 || p.Network.HostNetwork || u.Service != "" && isFixed {
+			continue
+		}
+		m.replica = &model.Neighbour{Namespace: p.Namespace, Name: fmt.Sprint("seen-replica-", len(pods)),
+			Title: "another Pod of " + w.Name, Labels: w.Labels(), IsReplica: true}
+		delete(m.replica.Labels, model.PodNameLabel)
+		delete(m.replica.Labels, model.PodIndexLabel)
+		pods = append(pods, m.replica)
+	}
+	if len(pods) > 0 {
+		r.MoveIn(pods...)
+	}
+}
+
+// findListeners notes the ports on which the recording shows that Pods listen, whatever their manifests declare.
+func (r *replayer) findListeners() {
+	running := map[string]bool{}
+	for _, w := range r.Workloads {
+		running[w.Name] = r.isRunning(w)
+	}
+	r.Listening = map[paths.Listener]bool{}
+	for _, u := range r.uses {
+		if m := u.to; m != nil && m.name != "" {
+			undeclared := m.real != nil && m.real.Ports != nil &&
+				!slices.Contains(m.real.Ports, seen.Port{Protocol: u.Protocol, Port: u.Port})
+			r.Listening[paths.Listener{Workload: m.name, Port: u.port()}] = undeclared || m.guest || running[m.name] ||
+				r.asIs
+		}
+	}
+}
+
+// findProbes marks the connections from the node of a Pod, unless they go to a port that the Pod declares and does not
+// probe. Then the client may be a Pod on the node's network, which shares the node only by chance.
+func (r *replayer) findProbes() {
+	for _, u := range r.uses {
+		if u.isProbe = u.Local && u.Service == ""; !u.isProbe || u.to == nil || u.to.guest {
+			continue
+		}
+		if w := r.byName[u.to.name]; w != nil {
+			p := w.Pods[0]
+			probed := slices.Concat(r.Plan.Probed[p.Object()], r.Plan.Probed["Pod "+p.Key])
+			u.isProbe = slices.Contains(probed, int(u.Port)) || !model.Serves(p, u.Port, corev1.Protocol(u.Protocol))
+		}
+	}
+}
+
+// isPodAddress reports whether a bare address belongs to a Pod. The first address of a node's network is the node's.
+func (r *replayer) isPodAddress(a netip.Addr) bool {
+	has := func(p netip.Prefix) bool { return p.Contains(a) }
+	return !r.isGateway(a) &&
+		(slices.ContainsFunc(r.rec.PodNetworks, has) || slices.ContainsFunc(r.Plan.PodNetworks, has))
+}
+
+func (r *replayer) isGateway(a netip.Addr) bool {
+	is := func(p netip.Prefix) bool { return p.Addr().Next() == a }
+	return slices.ContainsFunc(r.Plan.PodNetworks, is) ||
+		slices.ContainsFunc(r.rec.Nodes, func(n seen.Node) bool { return slices.ContainsFunc(n.PodCIDRs, is) })
+}

@@ -1,0 +1,509 @@
+package replay
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"towtank/internal/plugin/seen"
+	"towtank/internal/try/expect"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/model"
+	"towtank/internal/try/names"
+	"towtank/internal/try/paths"
+	"towtank/internal/try/policy"
+	"towtank/internal/try/recording"
+	"towtank/scenarios"
+)
+
+// Sources say which connections are needed.
+type Sources struct {
+	// Seen may be nil. Connections that Expect denies or ignores are not needed, even if they were seen.
+	Seen   *recording.Recording
+	Expect *expect.Expectations
+	// Manifests adds the Services that containers are configured to use, and the ways in from outside.
+	Manifests bool
+	// DomainNames says that policies may name outside hosts by their domain names.
+	DomainNames bool
+}
+
+// Needs are the connections that policies must allow, as policies see them: between Pods, on the ports of Pods.
+type Needs struct {
+	// Namespaces are those that get policies.
+	Namespaces []string
+	// Workloads are those of all namespaces that are known, other than the ones on the network of their nodes.
+	Workloads []*Workload
+	List      []Need
+
+	before  *replayer
+	sources Sources
+	byName  map[string]*Workload
+	listed  map[string]bool
+	// unnamed are the used connections with an end that no policy can name.
+	unnamed []*use
+	notes   []string
+}
+
+// Workload is Pods that policies treat alike.
+type Workload struct {
+	Namespace, Name string
+	// Labels are those that all its Pods have, and keep from one release to the next.
+	Labels labels.Set
+	// Fixed are the labels in the selector of its controller, if that is known.
+	Fixed labels.Set
+	// Pods has all labels of each Pod. It is nil if the input lacks the Pods, and Labels is a selector for them.
+	Pods []labels.Set
+}
+
+func (w *Workload) String() string { return w.Namespace + "/" + w.Name }
+
+// Peer is an end of a connection. The zero value is anyone.
+type Peer struct {
+	Workload *Workload
+	// Namespace stands for every Pod in it.
+	Namespace string
+	Network   netip.Prefix
+	Except    []netip.Prefix
+	// Domain is a domain name, which may start with a wildcard. Its client is always a workload.
+	Domain string
+}
+
+// IsAnyone reports whether the peer is every Pod and every address.
+func (p Peer) IsAnyone() bool {
+	return p.Workload == nil && p.Namespace == "" && !p.Network.IsValid() && p.Domain == ""
+}
+
+func (p Peer) String() string {
+	switch {
+	case p.Workload != nil:
+		return p.Workload.String()
+	case p.Namespace != "":
+		return "every Pod in " + p.Namespace
+	case p.Network.IsValid():
+		return p.Network.String()
+	}
+	return cmp.Or(p.Domain, "anyone")
+}
+
+// Port is a range of ports, or the name of a port. The zero value is all ports of all protocols.
+type Port struct {
+	Protocol    corev1.Protocol
+	First, Last uint16
+	Name        string
+}
+
+func (p Port) String() string {
+	return cmp.Or(p.Name, policy.PortRange{Protocol: p.Protocol, First: p.First, Last: p.Last}.Short(), "all ports")
+}
+
+// Need is a connection that must be allowed.
+type Need struct {
+	From, To Peer
+	Port     Port
+	// Why is set if the need is wider than what was asked for, and gives the reason.
+	Why string
+}
+
+// FindNeeds finds what is needed in a cluster. With o.Namespace only that namespace gets policies. Otherwise those of
+// the input's manifests do or, if it has only a cluster, all that do not belong to Kubernetes itself.
+func FindNeeds(live *scenarios.Live, o paths.Options, sources Sources) (*Needs, error) {
+	o.Expect = sources.Expect
+	r, err := newReplay(live, o, sources.Seen, true, sources.DomainNames)
+	if err != nil {
+		return nil, err
+	}
+	n := &Needs{before: r, sources: sources, byName: map[string]*Workload{}, listed: map[string]bool{}}
+	if err := n.findWorkloads(); err != nil {
+		return nil, err
+	}
+	if sources.Seen != nil {
+		if err := r.hasUses(); err != nil {
+			return nil, err
+		}
+	}
+	n.addDNS()
+	n.addAPIServer()
+	for _, u := range n.wanted(r) {
+		n.addUse(u)
+	}
+	for _, p := range n.promises(r) {
+		n.addPromise(p)
+	}
+	n.addExpectedExits()
+	return n, r.Err
+}
+
+func (n *Needs) covers(namespace string) bool { return slices.Contains(n.Namespaces, namespace) }
+
+// isCovered reports whether a workload gets policies.
+func (n *Needs) isCovered(w *model.Workload) bool {
+	return w != nil && n.byName[w.Name] != nil && n.covers(w.Pods[0].Namespace)
+}
+
+func (n *Needs) findWorkloads() error {
+	r := n.before
+	var all, written []string
+	for _, w := range r.Workloads {
+		p := w.Pods[0]
+		if p.Network.HostNetwork || w.Assumed != nil && w.Assumed.StandsFor == "" {
+			continue
+		}
+		out := &Workload{Namespace: p.Namespace, Name: strings.TrimPrefix(w.Name, p.Namespace+"/"),
+			Labels: stableLabels(w.Labels())}
+		out.Fixed = labels.Set{}
+		for key, value := range out.Labels {
+			if r.Plan.Selected[p.Object()][key] != nil || r.Plan.Selected["Pod "+p.Key][key] != nil {
+				out.Fixed[key] = value
+			}
+		}
+		kind, name, _ := strings.Cut(w.ID, " ")
+		if kind, _ = seen.Owner(kind, name, ""); len(out.Labels) == 0 && kind == "Job" {
+			out.Labels["job-name"], out.Fixed["job-name"] = p.Labels["job-name"], p.Labels["job-name"]
+		}
+		for _, p := range w.Pods {
+			out.Pods = append(out.Pods, p.Labels)
+		}
+		n.Workloads, n.byName[w.Name] = append(n.Workloads, out), out
+		switch {
+		case w.Assumed != nil, r.only != "" && p.Namespace != r.only:
+		case r.only != "" || !r.isRunning(w):
+			written = lists.Union(written, p.Namespace)
+		case !strings.HasPrefix(p.Namespace, "kube-"):
+			all = lists.Union(all, p.Namespace)
+		}
+	}
+	if n.Namespaces = written; written == nil {
+		n.Namespaces = all
+	}
+	slices.Sort(n.Namespaces)
+	if n.Namespaces == nil {
+		return fmt.Errorf("%s: found no workload for which to write policies in %s", r.Plan.File.Name,
+			cmp.Or(r.only, "any namespace other than those of Kubernetes"))
+	}
+	return nil
+}
+
+// add notes a need, unless no policy of the covered namespaces has a say in it.
+func (n *Needs) add(from, to Peer, port policy.PortRange, why string) {
+	covered := func(p Peer) bool { return n.covers(p.Namespace) || p.Workload != nil && n.covers(p.Workload.Namespace) }
+	key := fmt.Sprintf("%p %s %p %s %v %s %s", from.Workload, from, to.Workload, to, to.Except, port, port.Name)
+	if n.listed[key] || !covered(from) && !covered(to) {
+		return
+	}
+	n.listed[key] = true
+	n.List = append(n.List, Need{from, to, Port{port.Protocol, port.First, port.Last, port.Name}, why})
+}
+
+func (n *Needs) addDNS() {
+	r := n.before
+	dns := Peer{Workload: &Workload{Namespace: model.DNSNamespace, Name: "kube-dns", Labels: model.DNSLabels}}
+	for _, port := range model.DNSPorts {
+		for _, namespace := range n.Namespaces {
+			n.add(Peer{Namespace: namespace}, dns, port, "this is the cluster's DNS")
+		}
+		n.add(Peer{}, dns, port, "this is the cluster's DNS")
+		for _, w := range r.Dialling {
+			servers, own := r.OwnResolver(w)
+			if !own || !n.isCovered(w) {
+				continue
+			}
+			from := Peer{Workload: n.byName[w.Name]}
+			if len(servers) == 0 || slices.ContainsFunc(servers,
+				func(a netip.Addr) bool { return r.IsServiceAddress(a) }) {
+				n.add(from, Peer{}, port, "it has its own dnsPolicy, and its name servers are not known")
+			}
+			for _, a := range servers {
+				n.add(from, Peer{Network: policy.Host(a)}, port, "this is a name server in its dnsConfig")
+			}
+		}
+	}
+}
+
+// isOtherDNS reports whether a use goes to a DNS server for the whole cluster that is not the usual one: a cache on the
+// node, or the DNS of OpenShift.
+func (u *use) isOtherDNS() bool {
+	return u.Port == 53 && u.Server.Address.IsLinkLocalUnicast() ||
+		u.ServicePort == 53 && (u.Service == model.DNSService || u.Service == model.OpenShiftDNS)
+}
+
+// usingAPIServer returns the covered workloads that the expectations do not keep from the API server, and reports
+// whether these are all.
+func (n *Needs) usingAPIServer(r *replayer) (out []*model.Workload, all bool) {
+	all = true
+	rules := expect.About(r.Expect.Lines, facts.Part{Line: &facts.Line{Kind: facts.ToAPIServer}})
+	for _, w := range r.Dialling {
+		if !n.isCovered(w) {
+			continue
+		}
+		i := slices.IndexFunc(rules, func(e *expect.Expectation) bool { return e.From.IsClient(w.Client) })
+		if i >= 0 && rules[i].Verb == expect.Deny {
+			all = false
+		} else {
+			out = append(out, w)
+		}
+	}
+	return out, all
+}
+
+func (n *Needs) addAPIServer() {
+	var clients []Peer
+	workloads, all := n.usingAPIServer(n.before)
+	for _, w := range workloads {
+		clients = append(clients, Peer{Workload: n.byName[w.Name]})
+	}
+	if all {
+		clients = nil
+		for _, namespace := range n.Namespaces {
+			clients = append(clients, Peer{Namespace: namespace})
+		}
+	}
+	for _, from := range clients {
+		for _, at := range n.before.Plan.APIServer {
+			port := policy.Port(at.Port(), corev1.ProtocolTCP)
+			n.add(from, Peer{Network: policy.Host(at.Addr())}, port, "this is the API server")
+		}
+		for _, port := range []uint16{443, 6443} {
+			if len(n.before.Plan.APIServer) == 0 {
+				n.add(from, Peer{}, policy.Port(port, corev1.ProtocolTCP),
+					"the address of the API server is not known. To "+
+						"narrow this, add to the input: kubectl -n default get endpointslices kubernetes -o yaml")
+			}
+		}
+	}
+}
+
+// wanted returns the used connections that the expectations do not deny or ignore.
+func (n *Needs) wanted(r *replayer) []*use {
+	return slices.DeleteFunc(slices.Clone(r.uses), func(u *use) bool {
+		return !n.concerns(u) || r.verbFor(u) != expect.Allow
+	})
+}
+
+func (n *Needs) concerns(u *use) bool {
+	namespace, _, _ := strings.Cut(u.Service, "/")
+	return n.covers(u.Client.Namespace) || n.covers(u.Server.Namespace) || n.covers(namespace)
+}
+
+const (
+	whyNoPod = "its clients include nodes or machines outside the cluster, whose addresses change or are masqueraded"
+	whyHost  = "its target uses the network of a node, and the addresses of the nodes are many or not known"
+)
+
+// asClient returns the peer for a workload that connects, and the reason if that is wider than the workload.
+func (n *Needs) asClient(w *model.Workload) (Peer, string) {
+	switch {
+	case n.byName[w.Name] != nil:
+		return Peer{Workload: n.byName[w.Name]}, ""
+	case w.Assumed == nil:
+		return Peer{}, whyNoPod
+	case len(w.Assumed.Labels) == 0 || w.Assumed.NamespaceLabels != nil &&
+		w.Assumed.NamespaceLabels[corev1.LabelMetadataName] == "":
+		return Peer{}, "an expectation allows Pods of any namespace"
+	}
+	return n.bySelector(w.Assumed.Namespace, w.Assumed.Name, w.Assumed.Labels), ""
+}
+
+// bySelector returns the peer for Pods that the input lacks.
+func (n *Needs) bySelector(namespace, name string, selector labels.Set) Peer {
+	key := namespace + " " + selector.String()
+	if n.byName[key] == nil {
+		n.byName[key] = &Workload{Namespace: namespace, Name: name, Labels: selector}
+	}
+	return Peer{Workload: n.byName[key]}
+}
+
+// manyAddresses is up to how many single addresses a workload's rule for one port lists.
+const manyAddresses = 16
+
+func (n *Needs) toWorkload(from Peer, w *model.Workload, port policy.PortRange, why string) {
+	switch {
+	case w.IsDNS() && slices.Contains(model.DNSPorts, port):
+		return // addDNS has allowed it
+	case port.Protocol == "" && why == "":
+		why = "no port is known for this connection"
+	}
+	if !w.Pods[0].Network.HostNetwork {
+		to, wider := n.asClient(w)
+		n.add(from, to, port, cmp.Or(wider, why))
+		return
+	}
+	n.toNodes(from, port)
+}
+
+// toNodes needs a port on all nodes, because a client or a server on the network of a node may move to any of them.
+func (n *Needs) toNodes(from Peer, port policy.PortRange, used ...netip.Addr) {
+	var nodes []netip.Addr
+	for _, node := range n.before.rec.Nodes {
+		nodes = lists.Union(nodes, node.Addresses...)
+	}
+	for _, id := range lists.Sorted(n.before.Plan.Addresses) {
+		if strings.HasPrefix(id, "Node ") {
+			nodes = lists.Union(nodes, n.before.Plan.Addresses[id]...)
+		}
+	}
+	if len(nodes) == 0 || len(nodes) > manyAddresses {
+		n.add(from, Peer{}, port, whyHost)
+		return
+	}
+	for _, a := range lists.Union(nodes, used...) {
+		n.add(from, Peer{Network: policy.Host(a)}, port,
+			"its target uses the network of a node. Add new nodes to this rule")
+	}
+}
+
+// toService needs every endpoint of a Service port, because the next connection may be led to any of them.
+func (n *Needs) toService(from Peer, sp *facts.ServicePort, why string) {
+	for _, b := range sp.Backends() {
+		n.toWorkload(from, b.Of, b.Port, why)
+	}
+	for _, d := range sp.Destinations() {
+		if d.Pod == nil {
+			n.add(from, Peer{Network: policy.Host(d.Addr)}, policy.Port(d.Port, d.Protocol), "")
+		}
+	}
+	if len(sp.At) > 0 || len(sp.Spec.Selector) == 0 {
+		return
+	}
+	port := policy.PortRange{Protocol: sp.Port.Protocol, Name: sp.Port.TargetPort.StrVal}
+	if port.Name == "" {
+		port = policy.Port(uint16(cmp.Or(sp.Port.TargetPort.IntVal, sp.Port.Port)), port.Protocol)
+	}
+	n.add(from, n.bySelector(sp.Namespace, sp.Name, sp.Spec.Selector), port,
+		cmp.Or(why, sp.ID+" has no ready Pod in the input, so the rule uses its selector"))
+}
+
+func (n *Needs) addUse(u *use) {
+	if u.isOtherDNS() && u.Protocol == "UDP" { // a reply that is too long is repeated over TCP
+		again := *u
+		again.Protocol = "TCP"
+		n.addUse(&again)
+	}
+	r := n.before
+	from, why := Peer{}, whyNoPod
+	isNameless := func(e seen.End, m *match) bool {
+		return m != nil && r.byName[m.name] == nil || m == nil && !e.IsNode() && r.isPodAddress(e.Address)
+	}
+	switch {
+	case u.Service == seen.APIService, u.isProbe:
+		return
+	case isNameless(u.Client, u.from):
+		n.unnamed = append(n.unnamed, u)
+		return
+	case u.from != nil:
+		from, why = n.asClient(r.byName[u.from.name])
+	}
+	if u.name() != "" && !n.sources.DomainNames && n.covers(u.Client.Namespace) {
+		n.notes = lists.Union(n.notes,
+			"The recording has the domain names of outside hosts. --domain-names allows these "+
+				"names instead of their addresses.")
+	}
+	port := u.port()
+	if !recording.HasPorts(u.Protocol) {
+		port, why = policy.PortRange{}, "it uses "+u.Protocol+", which only a rule without ports allows"
+	}
+	if u.isOtherDNS() && n.covers(u.Client.Namespace) {
+		from, why = Peer{Namespace: u.Client.Namespace}, "this is the cluster's DNS"
+	}
+	var sp *facts.ServicePort
+	if svc := r.ServiceAt[u.Service]; svc != nil {
+		sp = u.portOf(svc)
+	}
+	if sp != nil {
+		n.toService(from, sp, why)
+	}
+	switch {
+	case u.Server == seen.End{} || isNameless(u.Server, u.to):
+		if sp == nil {
+			n.unnamed = append(n.unnamed, u)
+		}
+	case u.to != nil:
+		n.toWorkload(from, r.byName[u.to.name], port, why)
+	case u.Server.IsNode() && !u.isOtherDNS():
+		n.toNodes(from, port, u.Server.Address)
+	case n.goesByName(u) && from.Workload != nil:
+		n.addDomain(from, u.name(), port, why)
+	case n.addressesUsed(u) > manyAddresses:
+		n.add(from, Peer{}, port, fmt.Sprintf("it has used more than %d addresses on this port", manyAddresses))
+	default:
+		n.add(from, Peer{Network: policy.Host(u.Server.Address)}, port, why)
+		if u.Server.Address.IsGlobalUnicast() && !u.Server.Address.IsPrivate() && n.covers(u.Client.Namespace) {
+			n.notes = lists.Union(n.notes,
+				fmt.Sprintf("%s may reach only the public addresses that it has used on port %s. "+
+					"If they change, add the expectation: allow %[1]s -> outside:%[2]s", u.Client, u.port().Short()))
+		}
+	}
+}
+
+// goesByName reports whether the rule for a use has the name of its server, and not the address.
+func (n *Needs) goesByName(u *use) bool {
+	return n.sources.DomainNames && u.name() != "" && u.Service == "" && !n.before.IsClusterName(u.name())
+}
+
+func (n *Needs) addDomain(from Peer, name string, port policy.PortRange, why string) {
+	if !n.sources.DomainNames {
+		n.notes = lists.Union(n.notes,
+			"An expectation allows a domain name, which a NetworkPolicy cannot. --domain-names "+
+				"writes a ClusterNetworkPolicy for it.")
+		return
+	}
+	if n.covers(from.Workload.Namespace) {
+		n.add(from, Peer{Domain: name}, port, why)
+		n.notes = lists.Union(n.notes, "The rules with domainNames need the experimental definition of "+
+			"ClusterNetworkPolicy, and a network plugin that enforces them.")
+	}
+}
+
+// addAlias needs the full name of an ExternalName Service, on a port or else on those of the Service.
+func (n *Needs) addAlias(from Peer, svc *corev1.Service, port policy.PortRange) {
+	name := n.before.FullName(svc)
+	switch {
+	case port.Protocol != "":
+		n.addDomain(from, name, port, "")
+	case len(svc.Spec.Ports) == 0:
+		n.addDomain(from, name, port, "Service "+model.Key(svc)+" is an ExternalName without ports")
+	default:
+		for _, declared := range names.PortsOf(svc) {
+			n.addDomain(from, name, declared, "")
+		}
+	}
+}
+
+// bypassed returns the workloads whose rules with domain names are pointless, because the rule for an API server at an
+// unknown address lets them reach any address.
+func (n *Needs) bypassed() (out []string) {
+	if len(n.before.Plan.APIServer) > 0 {
+		return nil
+	}
+	workloads, _ := n.usingAPIServer(n.before)
+	for _, w := range workloads {
+		hasName := func(need Need) bool { return need.To.Domain != "" && need.From.Workload == n.byName[w.Name] }
+		if slices.ContainsFunc(n.List, hasName) {
+			out = append(out, w.Name)
+		}
+	}
+	return out
+}
+
+// addressesUsed returns how many addresses that are no Pods the client of a use needs on the same port.
+func (n *Needs) addressesUsed(u *use) int {
+	r := n.before
+	key := func(u *use) seen.Edge { return seen.Edge{Client: u.Client, Protocol: u.Protocol, Port: u.Port} }
+	if r.addresses == nil {
+		r.addresses = map[seen.Edge]map[netip.Addr]bool{}
+		for _, other := range r.uses {
+			if r.addresses[key(other)] == nil {
+				r.addresses[key(other)] = map[netip.Addr]bool{}
+			}
+			if other.to == nil && other.Service != seen.APIService && !n.goesByName(other) {
+				r.addresses[key(other)][other.Server.Address] = true
+			}
+		}
+	}
+	return len(r.addresses[key(u)])
+}

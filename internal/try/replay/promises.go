@@ -1,0 +1,248 @@
+package replay
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/try/expect"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/model"
+	"towtank/internal/try/policy"
+)
+
+// promise is a connection that must work because the expectations or the manifests say so. The promises are listed
+// twice: in the cluster without the suggested policies to write them, and in the cluster with them to test them.
+type promise struct {
+	from *model.Client
+	facts.Part
+	// expected is set if an expectation asks for it. The check of the expectations reports whether it is kept.
+	expected bool
+	// why is as in Need.
+	why string
+}
+
+func (n *Needs) promises(r *replayer) []promise {
+	var out []promise
+	clientsOf := expect.ClientsOf(r.Facts)
+	for _, l := range r.Lines {
+		for _, p := range l.Parts() {
+			left := l.Where((*facts.Outcome).Judged)
+			for _, e := range expect.About(r.Expect.Lines, p) {
+				clients := clientsOf(e.From).And(left)
+				left = left.Without(clients)
+				for i := range clients.All() {
+					from := r.Clients[i]
+					if e.Verb == expect.Allow && e.Judges(r.Facts, l) && !from.Workload.IsReplica() &&
+						from.Kind != model.FromAbsent {
+						out = append(out, promise{from: from, Part: p, expected: true})
+					}
+				}
+			}
+		}
+	}
+	if n.sources.Manifests {
+		for _, p := range slices.Concat(n.configured(r), n.exposed(r)) {
+			if !p.isRejected(r.Expect) {
+				out = append(out, p)
+			}
+		}
+	}
+	return out
+}
+
+// isRejected reports whether the first expectation about some part of a promise is a deny or an ignore.
+func (p promise) isRejected(x *expect.Expectations) bool {
+	return slices.ContainsFunc(p.Parts(), func(part facts.Part) bool {
+		rules := expect.About(x.Lines, part)
+		i := slices.IndexFunc(rules, func(e *expect.Expectation) bool { return e.From.IsClient(p.from) })
+		return i >= 0 && rules[i].Verb != expect.Allow
+	})
+}
+
+// touches reports whether a line leads to a namespace that gets policies.
+func (n *Needs) touches(l *facts.Line) bool {
+	namespace, _, _ := strings.Cut(l.Name, "/")
+	return n.isCovered(l.Workload) || l.Kind == facts.ToService && n.covers(namespace) ||
+		slices.ContainsFunc(l.Backends, func(b facts.Backend) bool { return n.isCovered(b.Of) })
+}
+
+// configured returns the Services that containers name, and the connections among replicas behind a headless Service.
+func (n *Needs) configured(r *replayer) (out []promise) {
+	add := func(w *model.Workload, lines []*facts.Line, why string) {
+		for _, l := range lines {
+			if n.isCovered(w) || n.touches(l) {
+				out = append(out, promise{from: w.Client, Part: facts.Part{Line: l}, why: why})
+			}
+		}
+	}
+	for _, need := range r.Needs {
+		w, svc := need.From, need.To
+		if svc == nil {
+			continue
+		}
+		switch lines := need.Lines; {
+		case len(lines) > 1 && need.Port == 0:
+			add(w, r.served(svc, lines), "its configuration names "+svc.ID+" without a port")
+		case len(lines) > 0:
+			add(w, lines, "")
+		case svc.IsNameOnly():
+			add(w, svc.Lines, "")
+		}
+		if n.sources.DomainNames && r.IsAlias(svc.Service) {
+			e := expect.Expectation{To: expect.Pattern{Name: model.ServicePrefix + model.Key(svc)}}
+			add(w, slices.DeleteFunc(slices.Clone(r.Lines), func(l *facts.Line) bool { return !e.Touches(l) }), "")
+		}
+	}
+	for _, name := range lists.Sorted(r.ServiceAt) {
+		if svc := r.ServiceAt[name]; svc.IsNameOnly() {
+			for _, b := range svc.Lines[0].Backends {
+				if b.Of.Client != nil && strings.HasPrefix(b.Of.ID, "StatefulSet ") &&
+					(len(b.Of.Pods) > 1 || b.Of.Pods[0].Weight > 1) {
+					add(b.Of, r.served(svc, r.LinesOf[b.Of]), "these are the replicas behind the headless "+svc.ID)
+				}
+			}
+		}
+	}
+	return out
+}
+
+// served returns those lines of a Service or its Pods at which something listens, or all of them if there is none.
+func (r *replayer) served(svc *facts.Service, lines []*facts.Line) []*facts.Line {
+	out := slices.DeleteFunc(slices.Clone(lines), func(l *facts.Line) bool {
+		i := slices.Index(svc.Lines, l)
+		return l.Undeclared || i >= 0 && r.LeadsNowhere(svc.Ports[i]) != nil
+	})
+	if len(out) == 0 {
+		return lines
+	}
+	return out
+}
+
+// exposed returns the ways in from outside: load balancers, node ports, host ports, routes and webhooks.
+func (n *Needs) exposed(r *replayer) (out []promise) {
+	for _, l := range r.Lines {
+		for _, from := range []*model.Client{r.Anybody, r.ClientByID[model.APIServerID]} {
+			if l.Of(from) != nil && n.touches(l) {
+				out = append(out, promise{from: from, Part: facts.Part{Line: l}})
+			}
+		}
+	}
+	return out
+}
+
+// addPromise adds the needs of a promise. Those to the outside and to the API server are added elsewhere.
+func (n *Needs) addPromise(p promise) {
+	r := n.before
+	switch from := p.from; {
+	case p.Kind == facts.ToRoute:
+		given := r.Controllers(r.Plan.Routes[p.Object])
+		for _, controller := range given {
+			peer, why := n.asClient(controller.Of)
+			n.toPart(peer, p.Part, why)
+		}
+		if len(given) == 0 {
+			n.toPart(Peer{}, p.Part, p.Object+" leads there, and its controller is not in the input")
+		}
+	case from.Workload != nil:
+		peer, why := n.asClient(from.Workload)
+		n.toPart(peer, p.Part, cmp.Or(why, p.why))
+	case from.Kind == model.FromNetwork:
+		n.toPart(Peer{Network: from.Region.Network}, p.Part, "")
+	case from.Kind == model.FromAPIServer:
+		n.toPart(Peer{}, p.Part, "the API server calls it for "+p.Object+", from an address that a node may replace")
+	default:
+		n.toPart(Peer{}, p.Part, "it is open to clients outside the cluster, whose addresses a node may replace")
+	}
+}
+
+func (n *Needs) toPart(from Peer, p facts.Part, why string) {
+	svc := n.before.ServiceAt[p.Name]
+	switch {
+	case p.Kind == facts.ToPods:
+		n.toWorkload(from, p.Workload, p.Port, why)
+	case p.Backend != nil:
+		n.toWorkload(from, p.Backend.Of, p.Backend.Port, why)
+	case p.Kind != facts.ToService:
+		for _, b := range p.Backends {
+			n.toWorkload(from, b.Of, b.Port, why)
+		}
+	case !svc.IsNameOnly():
+		n.toService(from, svc.Ports[slices.Index(svc.Lines, p.Line)], why)
+	case n.sources.DomainNames && from.Workload != nil && n.before.IsAlias(svc.Service):
+		n.addAlias(from, svc.Service, policy.PortRange{})
+	case svc.Spec.Type == corev1.ServiceTypeExternalName:
+		for _, sp := range svc.Ports {
+			n.add(from, Peer{}, policy.Port(uint16(sp.Port.Port), sp.Port.Protocol),
+				svc.ID+" is an ExternalName, and only a rule of --domain-names can name a host")
+		}
+	default:
+		for _, sp := range svc.Ports {
+			n.toService(from, sp, why)
+		}
+	}
+}
+
+// addExpectedExits adds the names and networks that expectations allow, without those that an earlier line denies.
+func (n *Needs) addExpectedExits() {
+	r := n.before
+	aliases := r.Aliases()
+	for _, w := range r.Dialling {
+		if !n.isCovered(w) {
+			continue
+		}
+		var denied []expect.Pattern
+		for _, e := range r.Expect.Lines {
+			if !e.From.IsClient(w.Client) {
+				continue
+			}
+			if e.Verb != expect.Allow {
+				denied = append(denied, e.To)
+				continue
+			}
+			if e.To.Domain != "" && r.IsOutsideName(e.To.Domain+e.To.Dot) &&
+				!slices.ContainsFunc(denied, e.To.IsWithin) {
+				n.addDomain(Peer{Workload: n.byName[w.Name]}, e.To.Domain, e.To.Port, "")
+			}
+			for _, svc := range aliases {
+				isDenied := func(p expect.Pattern) bool { return p.IsService(svc) && p.HasPort(e.To.Port) }
+				if e.To.IsService(svc) && !slices.ContainsFunc(denied, isDenied) {
+					n.addAlias(Peer{Workload: n.byName[w.Name]}, svc, e.To.Port)
+				}
+			}
+			for _, network := range e.To.Exits() {
+				why := ""
+				if network.Bits() == 0 {
+					why = "an expectation allows the outside, and an ipBlock may match Pods of other namespaces too"
+				}
+				if to, ok := without(network, e.To.Port, denied); ok {
+					n.add(Peer{Workload: n.byName[w.Name]}, to, e.To.Port, why)
+				}
+			}
+		}
+	}
+}
+
+// without returns a network without the parts in which some targets cover all of a range of ports, and reports whether
+// anything is left.
+func without(network netip.Prefix, port policy.PortRange, targets []expect.Pattern) (Peer, bool) {
+	out := Peer{Network: network}
+	for _, t := range targets {
+		if !t.HasPort(port) || !t.HasPort(policy.Port(port.Last, port.Protocol)) {
+			continue
+		}
+		for _, other := range t.Exits() {
+			if policy.Within(network, other) {
+				return Peer{}, false
+			}
+			if policy.Within(other, network) {
+				out.Except = lists.Union(out.Except, other)
+			}
+		}
+	}
+	return out, true
+}

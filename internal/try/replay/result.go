@@ -1,0 +1,413 @@
+package replay
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"towtank/internal/plugin/seen"
+	"towtank/internal/try/checks"
+	"towtank/internal/try/expect"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/finding"
+	"towtank/internal/try/format"
+	"towtank/internal/try/gate"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/model"
+	"towtank/internal/try/paths"
+	"towtank/internal/try/policy"
+	"towtank/internal/try/recording"
+	"towtank/scenarios"
+)
+
+// Replayed says what becomes of the connections of a recording. Its JSON is what towtank try --seen --json prints.
+type Replayed struct {
+	// OK is set if no connection is lost or unknown, the expectations are met, and the recording has no gaps.
+	OK          bool        `json:"ok"`
+	Connections []Used      `json:"connections"`
+	Nodes       []seen.Node `json:"nodes"`
+	// Gaps say why the recording may lack connections.
+	Gaps []string `json:"gaps,omitempty"`
+	// Unseen are the workloads of the input that the recording has no connection of.
+	Unseen []string `json:"unseen,omitempty"`
+	format.Notes
+}
+
+// What else becomes of a used connection, besides Lost and Unsure.
+const (
+	Kept     = "kept"
+	Expected = "expected" // it is lost or unknown, and an expectation accepts that
+)
+
+// Used is the connections of one client to one port of a target.
+type Used struct {
+	What    string   `json:"what"`
+	From    string   `json:"from"`
+	To      string   `json:"to"`
+	Count   uint64   `json:"count"`
+	Reasons []string `json:"reasons,omitempty"`
+	// Addresses are the recorded ones, if To is a domain name.
+	Addresses []string `json:"addresses,omitempty"`
+
+	blocked bool // a policy drops it in the simulation
+	// object is the policy that blocks it, or else its client.
+	object string
+}
+
+func (u Used) String() string {
+	return fmt.Sprintf("%s %s -> %s", strings.ToUpper(u.What), u.From, u.To)
+}
+
+func (u Used) fails() bool { return u.What == gate.Lost || u.What == gate.Unsure }
+
+// Replay dials each connection that a recording shows as delivered. With allowGaps, an incomplete recording can pass.
+func Replay(live *scenarios.Live, o paths.Options, rec *recording.Recording, allowGaps bool,
+	with checks.Options) (*Replayed, error) {
+	r, err := newReplay(live, o, rec, false, false)
+	if err != nil {
+		return nil, err
+	}
+	if err := r.hasUses(); err != nil {
+		return nil, err
+	}
+	out := &Replayed{Connections: append(r.judge(r.uses), r.withoutDNS()...), Nodes: rec.Nodes, Unseen: r.unseen()}
+	out.Gaps = r.gaps(r.changed())
+	sortUsed(out.Connections)
+	if !slices.ContainsFunc(out.Connections, func(u Used) bool { return u.What != Expected }) {
+		out.Gaps = append(out.Gaps, "the expectations accept the loss of every connection in it")
+	}
+	unmet, found := r.checkUses()
+	found = slices.Concat(gate.ViolationFindings(r.Expect, unmet), r.olderPods(), found)
+	for _, u := range out.Connections {
+		if check := map[string]string{gate.Lost: finding.ConnectionLost,
+			gate.Unsure: finding.UsedIsUnknown}[u.What]; check != "" {
+			found = append(found, finding.Finding{Check: check, Object: u.object, Key: u.From + " " + u.To,
+				Text: strings.Join(append([]string{u.String() + "."}, u.Reasons...), " ")})
+		}
+	}
+	for _, gap := range out.Gaps {
+		if !allowGaps {
+			found = append(found, finding.Finding{Check: finding.RecordingGap, Key: gap,
+				Text: "The recording is incomplete: " + gap})
+		}
+	}
+	with.OnlyWarnings = true
+	found = checks.Run(checks.Input{Plan: r.Plan, Facts: r.Facts, Found: found}, checks.Input{}, with)
+	out.OK, out.Notes = with.Passes(found), r.notes(found)
+	return out, r.Err
+}
+
+// notes returns some findings with what is assumed and left out.
+func (r *replayer) notes(found []finding.Finding) format.Notes {
+	n := format.NotesOf(r.Facts, found)
+	n.Assumed, n.Left = slices.Concat(r.assumedOfRecording(), n.Assumed), slices.Concat(r.leftOut(), n.Left)
+	return n
+}
+
+// hasUses returns an error if the recording and the input are about different things, so that nothing could fail.
+func (r *replayer) hasUses() error {
+	if slices.ContainsFunc(r.uses, func(u *use) bool { return !u.isProbe }) {
+		return nil
+	}
+	if len(r.uses) > 0 {
+		return errors.New("--seen: no connection of the recording concerns the input, other than probes of the kubelet")
+	}
+	return fmt.Errorf("--seen: no connection of the recording concerns the input; the recording has connections in "+
+		"%s. If your manifests name no namespace, give it with -n", lists.First(lists.Sorted(r.skipped), 8))
+}
+
+// judge dials some uses. The result has those that fail first.
+func (r *replayer) judge(uses []*use) []Used {
+	out, at := []Used{}, map[[3]string]int{}
+	for _, u := range uses {
+		o, from := r.dialUse(u)
+		result := r.used(u.Client.String(), u.target(), o, from)
+		if v := r.verbFor(u); v == expect.Ignore && result.fails() || v == expect.Deny && result.blocked {
+			result.What = Expected
+		}
+		key := [3]string{result.What, result.From, result.To}
+		if _, known := at[key]; !known {
+			at[key], out = len(out), append(out, result)
+		}
+		sum := &out[at[key]]
+		sum.Count += u.Count.Count
+		if u.shownName() != "" {
+			sum.Addresses = lists.Union(sum.Addresses, u.Server.Address.String())
+		}
+	}
+	sortUsed(out)
+	return out
+}
+
+func sortUsed(list []Used) {
+	order := []string{gate.Lost, gate.Unsure, Expected, Kept}
+	slices.SortStableFunc(list, func(a, b Used) int {
+		return slices.Index(order, a.What) - slices.Index(order, b.What)
+	})
+}
+
+// used words the outcome of a connection that must work.
+func (r *replayer) used(from, to string, o *facts.Outcome, c *model.Client) Used {
+	result := Used{What: Kept, From: from, To: to}
+	switch {
+	case o == nil || o.Tried == 0:
+		result.What, result.Reasons = gate.Unsure,
+			[]string{"The simulation has no way from this client to this target."}
+	case o.IsOpen():
+	case o.Stopped && o.Verdict() != facts.Unknown:
+		result.What, result.Reasons = gate.Lost, facts.Explain(o.Why(c))
+	default:
+		result.What, result.Reasons = gate.Unsure, facts.Explain(o.Why(c))
+	}
+	if c != nil && c.Workload != nil {
+		result.object = c.Workload.ID
+	}
+	result.object = append(facts.Blockers(o.Why(c)), result.object)[0]
+	result.blocked = o != nil && slices.ContainsFunc(o.Causes, func(why *facts.Cause) bool {
+		return why.Verdict == facts.Blocked
+	})
+	return result
+}
+
+// gaps adds to those of the recording the nodes and namespaces of the input that it does not mention.
+func (r *replayer) gaps(namespaces []string) []string {
+	if len(r.rec.Connections) == 0 {
+		return nil
+	}
+	out := slices.Clone(r.rec.Gaps)
+	var silent []string
+	for _, p := range r.EveryPod {
+		if len(p.Given) > 0 && !p.Network.HostNetwork && (r.only == "" || p.Namespace == r.only) &&
+			!slices.ContainsFunc(r.rec.Nodes, func(n seen.Node) bool { return n.Name == p.Node }) {
+			silent = lists.Union(silent, p.Node)
+		}
+	}
+	if silent != nil {
+		out = append(out, "it has no record from "+lists.Some(silent)+", where Pods of the input run")
+	}
+	heard := map[string]bool{}
+	for _, u := range r.uses {
+		if !u.isProbe {
+			heard[u.Client.Namespace], heard[u.Server.Namespace] = true, true
+		}
+	}
+	silent = slices.DeleteFunc(slices.Clone(namespaces), func(name string) bool { return heard[name] })
+	if len(silent) > 0 {
+		out = append(out, "it has no connection in the namespace "+lists.First(silent, 8)+"; -n selects one namespace")
+	}
+	return out
+}
+
+// unseen returns the workloads that have no connection in the recording, other than probes and name lookups.
+func (r *replayer) unseen() (out []string) {
+	active := map[string]bool{}
+	for _, u := range r.uses {
+		if u.from != nil && !u.isDNS() {
+			active[u.from.name] = true
+		}
+		if u.to != nil && !u.isProbe {
+			active[u.to.name] = true
+		}
+	}
+	for _, w := range r.Workloads {
+		if p := w.Pods[0]; len(r.uses) > 0 && !active[w.Name] && w.Assumed == nil && !p.Network.HostNetwork &&
+			(r.only == "" || p.Namespace == r.only) {
+			out = append(out, w.Name)
+		}
+	}
+	return out
+}
+
+// olderPods warns of workloads that may have opened a connection before the recording began.
+func (r *replayer) olderPods() []finding.Finding {
+	since := map[string]time.Time{}
+	for _, n := range r.rec.Nodes {
+		since[n.Name] = n.Since
+	}
+	var old []string
+	for _, p := range r.EveryPod {
+		started, known := r.Plan.Started["Pod "+p.Key]
+		if known && started.Before(since[p.Node]) && !p.Network.HostNetwork && (r.only == "" || p.Namespace == r.only) {
+			old = lists.Union(old, p.Of.Name)
+		}
+	}
+	if old == nil || r.rec.HidesServices { // Hubble also shows the packets of old connections
+		return nil
+	}
+	text := "Connections that were open before the recording began are missing, and these workloads have older Pods: " +
+		lists.First(old, 8) + ". Restart them while the agents record."
+	return []finding.Finding{{Check: finding.RecordingIsLate, Text: text}}
+}
+
+// withoutDNS returns the clients of Services and of domain names that cannot reach DNS. They need it even if the
+// recording has no lookup.
+func (r *replayer) withoutDNS() (out []Used) {
+	done := map[*match]bool{nil: true}
+	for _, u := range r.uses {
+		if u.isOtherDNS() && u.Service != model.DNSService {
+			return nil
+		}
+		done[u.from] = done[u.from] || u.isDNS()
+	}
+	for _, u := range r.uses {
+		byName := u.Service != "" || u.name() != "" || r.rec.HidesServices
+		if done[u.from] || u.Service == seen.APIService || !byName ||
+			r.verbFor(u) != expect.Allow || r.byName[u.from.name] == nil {
+			continue
+		}
+		done[u.from] = true
+		from := r.byName[u.from.name].Client
+		if o := gate.BlockedDNS(r.Expect, r.Facts, from, expect.Ignore); o != nil {
+			out = append(out, r.used(u.Client.String(), model.DNSID, o, from))
+		}
+	}
+	return out
+}
+
+// changed returns the namespaces in which manifests, as opposed to objects from a cluster, have workloads or policies.
+func (r *replayer) changed() (out []string) {
+	if r.only != "" {
+		return []string{r.only}
+	}
+	for _, w := range r.Workloads {
+		if w.Assumed == nil && !w.Pods[0].Network.HostNetwork && !r.isRunning(w) {
+			out = lists.Union(out, w.Pods[0].Namespace)
+		}
+	}
+	for _, p := range r.Enforced {
+		if p.Tier == policy.Namespaced && !r.Plan.IsFromCluster(p.ID) {
+			out = lists.Union(out, p.Subject.Namespace)
+		}
+	}
+	slices.Sort(out)
+	return out
+}
+
+func (r *replayer) assumedOfRecording() []string {
+	out := slices.Clone(r.renamed)
+	var guests []string
+	for _, m := range r.order {
+		if m.guest {
+			guests = append(guests, m.name)
+		}
+	}
+	if guests != nil {
+		out = append(out,
+			"these workloads are not in the input, and keep the labels that they had: "+lists.First(guests, 8))
+	}
+	if slices.ContainsFunc(r.uses, func(u *use) bool { return u.isProbe }) {
+		out = append(out, "a connection from a Pod's own node is a probe, unless it goes to a declared port that no "+
+			"probe uses")
+	}
+	isDirect := func(u *use) bool { return u.to != nil && u.Service == "" && !u.isProbe }
+	if !r.asIs && slices.ContainsFunc(r.uses, isDirect) {
+		out = append(out, "a client that connected straight to a Pod still finds it; the headless Service or route "+
+			"that it may have used is not tested")
+	}
+	if !r.rec.AllNodes && len(r.rec.Nodes) > 0 {
+		out = append(out, "the records are from all nodes, and each node recorded from its first record to its last")
+	}
+	return out
+}
+
+func (r *replayer) leftOut() []string {
+	out := slices.Clone(r.rec.Notes)
+	if len(r.skipped) > 0 {
+		out = append(out, "the connections in "+lists.First(lists.Sorted(r.skipped), 8)+" (not tested)")
+	}
+	return out
+}
+
+// manyNodes is up to how many nodes are listed one by one.
+const manyNodes = 10
+
+func duration(n seen.Node) time.Duration {
+	return time.Duration(min(n.Seconds, 1e9) * float64(time.Second)).Round(time.Second)
+}
+
+// describeNodes says how long each node has recorded, and what it has lost. Of many nodes, it lists only those that
+// have lost something or were not read, and the one with the shortest time.
+func describeNodes(nodes []seen.Node) (out []string) {
+	var rest []seen.Node
+	for _, n := range nodes {
+		switch {
+		case n.Unread != "":
+			out = append(out, n.Name+": not read")
+		case n.Lost > 0:
+			out = append(out, fmt.Sprintf("%s: recorded for %s; records lost: %d", n.Name, duration(n), n.Lost))
+		case len(nodes) <= manyNodes:
+			out = append(out, fmt.Sprintf("%s: recorded for %s; no record lost", n.Name, duration(n)))
+		default:
+			rest = append(rest, n)
+		}
+	}
+	if len(rest) > 0 {
+		byTime := func(a, b seen.Node) int { return int(duration(a).Seconds() - duration(b).Seconds()) }
+		least, most := slices.MinFunc(rest, byTime), slices.MaxFunc(rest, byTime)
+		out = append(out, fmt.Sprintf("%d nodes: recorded for %s (%s) to %s; no record lost", len(rest),
+			duration(least), least.Name, duration(most)))
+	}
+	return out
+}
+
+// Summary counts the connections.
+func (r *Replayed) Summary() string {
+	count := map[string]int{}
+	for _, u := range r.Connections {
+		count[u.What]++
+	}
+	text := fmt.Sprintf("Used connections: %d kept, %d lost, %d not known", count[Kept], count[gate.Lost],
+		count[gate.Unsure])
+	if count[Expected] > 0 {
+		text += fmt.Sprintf(", %d lost as expected", count[Expected])
+	}
+	text += "."
+	if len(r.Unmet) > 0 {
+		text += " Some expectations are not met."
+	}
+	if len(r.Gaps) > 0 && !r.OK && count[gate.Lost]+count[gate.Unsure]+len(r.Unmet) == 0 {
+		text += " The check fails because the recording is incomplete; --allow-gaps accepts that."
+	}
+	return text
+}
+
+// writeUsed writes the connections that are not kept, which come first in the list.
+func writeUsed(t *format.Text, list []Used) {
+	const indent = "          "
+	for i, u := range list {
+		if u.What == Kept {
+			break
+		}
+		line := fmt.Sprintf("%-9s %s -> %s", strings.ToUpper(u.What), u.From, u.To)
+		if len(u.Addresses) > 0 {
+			line += " at " + lists.Some(u.Addresses)
+		}
+		if u.Count == 1 {
+			line += ", used once"
+		} else if u.Count > 1 {
+			line += fmt.Sprintf(", used %d times", u.Count)
+		}
+		t.Paragraph(indent, line)
+		if i+1 < len(list) && slices.Equal(u.Reasons, list[i+1].Reasons) {
+			continue
+		}
+		for _, why := range u.Reasons[:min(len(u.Reasons), format.MaxCited)] {
+			t.Paragraph(indent, indent+why)
+		}
+	}
+}
+
+// String returns the result for people, in lines of at most 120 columns.
+func (r *Replayed) String() string {
+	var out format.Text
+	writeUsed(&out, r.Connections)
+	out.Section("Recording", describeNodes(r.Nodes))
+	out.Section("The recording is incomplete", r.Gaps)
+	out.List("Workloads without a seen connection", r.Unseen)
+	r.Write(&out, nil)
+	out.WriteString("\n")
+	out.Paragraph("", r.Summary())
+	return strings.TrimPrefix(out.String(), "\n")
+}

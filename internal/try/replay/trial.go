@@ -1,0 +1,353 @@
+package replay
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"towtank/internal/plugin/seen"
+	"towtank/internal/try/checks"
+	"towtank/internal/try/expect"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/finding"
+	"towtank/internal/try/format"
+	"towtank/internal/try/gate"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/model"
+	"towtank/internal/try/paths"
+	"towtank/internal/try/plan"
+	"towtank/internal/try/policy"
+	"towtank/scenarios"
+)
+
+// SuggestedFile is the name under which suggested policies are added to the input.
+const SuggestedFile = "suggested"
+
+// Trial says what suggested policies do in the simulation.
+type Trial struct {
+	// Connections are the needed ones, with those that fail first. Those to DNS and the API server are listed only if
+	// they fail.
+	Connections []Used
+	// Refusal says why the policies must not be used. It is "" if they block nothing that is needed.
+	Refusal string
+	// Also lists what the policies allow although nothing asked for exactly that, and Closed what they no longer allow.
+	Also, Closed []string
+	Gaps         []string
+	format.Notes
+
+	nodes            []seen.Node
+	unseen, rejected []string
+	// bypassed is as in Needs.
+	bypassed []string
+}
+
+// OK reports whether each needed connection is certain to work, and each expectation is met.
+func (t *Trial) OK() bool {
+	return t.Refusal == "" && len(t.Unmet) == 0 && !slices.ContainsFunc(t.Connections, Used.fails)
+}
+
+// Try dials all that is needed in the same cluster with policies. It goes back to the sources and not to n.List, so it
+// also finds a need that was missed. With allowGaps, an incomplete recording is accepted.
+func (n *Needs) Try(live *scenarios.Live, p *plan.Plan, allowGaps bool) (*Trial, error) {
+	before := n.before
+	o := paths.Options{Plan: p, Namespace: before.only, Expect: n.sources.Expect}
+	r, err := newReplay(live, o, n.sources.Seen, true, n.sources.DomainNames)
+	if err != nil {
+		return nil, err
+	}
+	t := &Trial{Connections: r.judge(n.wanted(r)), Gaps: r.gaps(n.Namespaces), nodes: r.rec.Nodes, Also: n.also()}
+	told := map[[2]string]bool{}
+	promises := n.promises(r)
+	for _, p := range n.basics(r, t) {
+		if u := r.used(p.from.ID, p.Target+p.Detail(), p.outcome(), p.from); u.fails() {
+			t.Connections = append(t.Connections, u)
+		}
+	}
+	onlyManifests := n.sources.Seen == nil && n.sources.Expect == nil
+	var closedServices []Used
+	if onlyManifests {
+		closedServices = n.withoutClient()
+	}
+	for _, p := range promises {
+		u := r.used(p.from.ID, p.Target+p.Detail(), p.outcome(), p.from)
+		if key := [2]string{u.From, u.To}; !told[key] && !(p.expected && u.fails()) {
+			told[key], t.Connections = true, append(t.Connections, u)
+		}
+	}
+	t.Connections = append(t.Connections, closedServices...)
+	sortUsed(t.Connections)
+	for _, u := range r.uses {
+		if n.concerns(u) && !u.isProbe && r.verbFor(u) != expect.Allow {
+			t.rejected = lists.Union(t.rejected, u.Client.String()+" -> "+u.target())
+		}
+	}
+	t.unseen = slices.DeleteFunc(r.unseen(), func(name string) bool { return !n.isCovered(r.byName[name]) })
+	unmet, _ := r.checkUses()
+	in := checks.Input{Plan: p, Facts: r.Facts,
+		Found: append(gate.ViolationFindings(r.Expect, unmet), r.olderPods()...)}
+	found := checks.Run(in, checks.Input{}, checks.Options{OnlyWarnings: true})
+	t.Notes = r.notes(slices.DeleteFunc(found, func(f finding.Finding) bool { return f.File == SuggestedFile }))
+	ofChecks := t.Warnings
+	t.Closed, t.Warnings = n.closed(r), nil
+	if t.bypassed = n.bypassed(); t.bypassed != nil {
+		t.Warnings = []string{fmt.Sprintf("The rules with domainNames do not restrict %s on ports 443 and 6443. These "+
+			"ports are open to any address, because the address of the API server is not known. Add the output of "+
+			"kubectl -n default get endpointslices kubernetes -o yaml to the input, or add an expectation such as: "+
+			"deny %s -> %s", lists.Some(t.bypassed), t.bypassed[0], model.APIServerID)}
+	}
+	t.Warnings = slices.Concat(t.Warnings, n.notes, n.existing())
+	if onlyManifests {
+		t.Warnings = append(t.Warnings, "Manifests do not show the hosts that are named in a Secret or a program, or "+
+			"that are outside the cluster. Add those with --from-manifests --expect, or use --seen.")
+	}
+	t.Warnings = append(t.Warnings, ofChecks...)
+	switch {
+	case len(n.unnamed) > 0:
+		u := n.unnamed[0]
+		t.Refusal = fmt.Sprintf("no policy can name both ends of %s -> %s. Add the missing manifest, or drop the "+
+			"connection with an ignore line in --expect", u.Client, u.target())
+	case slices.ContainsFunc(t.Connections, func(u Used) bool { return u.blocked }):
+		t.Refusal = "a needed connection is blocked"
+	case slices.ContainsFunc(unmet, func(v gate.Violation) bool { return v.Verb == expect.Allow }):
+		t.Refusal = "an allow line of the expectations is not met"
+	case onlyManifests && (len(promises) == 0 || closedServices != nil && len(n.configured(r)) == 0):
+		t.Refusal = "the manifests name no connection between workloads; use --seen or --expect"
+	case len(t.Gaps) > 0 && !allowGaps:
+		t.Refusal = "the recording is incomplete; --allow-gaps accepts that"
+	}
+	return t, r.Err
+}
+
+// outcome is what becomes of a promise. Clients that a load balancer does not admit are not promised anything.
+func (p promise) outcome() *facts.Outcome {
+	o := p.Of(p.from).At(p.Backend)
+	if o == nil || p.from.Kind != model.FromOutside || p.Kind != facts.ToService || o.Doubtful() {
+		return o
+	}
+	other := func(why *facts.Cause) bool {
+		return why.Verdict != facts.Reached && !slices.Contains(why.Policies, p.Object)
+	}
+	if !slices.ContainsFunc(o.Causes, other) {
+		return facts.Only(nil)
+	}
+	return o
+}
+
+// basics returns the promises about DNS and the API server. If one of them cannot be tested, it notes that in a trial.
+func (n *Needs) basics(r *replayer, t *Trial) (out []promise) {
+	var dns []*facts.Line
+	for _, l := range r.Lines {
+		if l.Workload.IsDNS() && slices.Contains(model.DNSPorts, l.Port) {
+			dns = append(dns, l)
+		}
+	}
+	if dns == nil {
+		t.Connections = append(t.Connections, r.used("every Pod", model.DNSID, nil, nil))
+	}
+	for _, w := range r.Dialling {
+		if _, own := r.OwnResolver(w); own || !n.isCovered(w) {
+			continue
+		}
+		for _, l := range dns {
+			out = append(out, promise{from: w.Client, Part: facts.Part{Line: l}})
+		}
+	}
+	api := r.ByID[facts.APITarget]
+	if api == nil {
+		t.Connections = append(t.Connections, r.used("every Pod", model.APIServerID, nil, nil))
+		return out
+	}
+	workloads, _ := n.usingAPIServer(r)
+	for _, w := range workloads {
+		out = append(out, promise{from: w.Client, Part: facts.Part{Line: api}})
+	}
+	return out
+}
+
+// also describes the needs that are wider than what was asked for.
+func (n *Needs) also() (out []string) {
+	type statement struct{ from, to, ports, why string }
+	var list []statement
+	for _, need := range n.List {
+		if need.Why != "" {
+			list = append(list, statement{need.From.String(), need.To.String(), need.Port.String(), need.Why})
+		}
+	}
+	// Statements that differ in one field become one: first in their ports, then their targets, then their clients.
+	for _, field := range []func(*statement) *string{func(s *statement) *string { return &s.ports },
+		func(s *statement) *string { return &s.to }, func(s *statement) *string { return &s.from }} {
+		var merged []statement
+		values := map[statement][]string{}
+		for _, s := range list {
+			value := *field(&s)
+			*field(&s) = ""
+			if values[s] == nil {
+				merged = append(merged, s)
+			}
+			values[s] = lists.Union(values[s], value)
+		}
+		for i := range merged {
+			*field(&merged[i]) = strings.Join(values[merged[i]], ", ")
+		}
+		list = merged
+	}
+	for _, s := range list {
+		out = append(out, fmt.Sprintf("%s -> %s on %s: %s.", s.from, s.to, s.ports, s.why))
+	}
+	return out
+}
+
+// withoutClient returns the Services to which nothing is allowed although they have Pods. Somebody probably uses them.
+func (n *Needs) withoutClient() (out []Used) {
+	reached := map[*Workload]bool{}
+	for _, need := range n.List {
+		reached[need.To.Workload] = reached[need.To.Workload] || need.From.Workload != need.To.Workload
+	}
+	for _, l := range n.before.Lines {
+		isOpen := func(b facts.Backend) bool { return !n.isCovered(b.Of) || reached[n.byName[b.Of.Name]] }
+		if l.Kind == facts.ToService && len(l.Backends) > 0 && !slices.ContainsFunc(l.Backends, isOpen) &&
+			(out == nil || out[len(out)-1].To != l.Object) {
+			out = append(out, Used{What: gate.Unsure, From: "no client", To: l.Object,
+				Reasons: []string{"The manifests do not say who uses this Service, so the policies close it."}})
+		}
+	}
+	return out
+}
+
+// existing warns of NetworkPolicies that the input already has.
+func (n *Needs) existing() []string {
+	var ids []string
+	for _, p := range n.before.Enforced {
+		if p.Tier == policy.Namespaced && n.covers(p.Subject.Namespace) {
+			ids = append(ids, p.ID)
+		}
+	}
+	if ids == nil {
+		return nil
+	}
+	return []string{"The input already has " + lists.Some(ids) + ". What these allow stays open until you delete them."}
+}
+
+// closed sums up which connections of the covered namespaces worked without the policies, and no longer do.
+func (n *Needs) closed(after *replayer) (out []string) {
+	var open, shut, exits, toStrangers int
+	var unused, ways, forStrangers, leaving []string
+	for _, was := range n.before.Lines {
+		is := after.ByID[was.ID]
+		used := false
+		for _, from := range n.before.Clients {
+			o := was.Of(from)
+			if o.Level() < facts.SomeWays || !o.Judged() || o.OnlyItself() || was.Undeclared ||
+				from.Kind == model.FromAbsent {
+				continue
+			}
+			now := is.Of(after.ClientByID[from.ID])
+			isShut := now.Level() == facts.NoWay
+			used = used || !isShut
+			switch w := from.Workload; {
+			case was.Kind == facts.ToOutside:
+				if was.Region != nil && was.Region == n.before.Regions[0] && was.Port.Protocol == "" && n.isCovered(w) {
+					if exits++; !isShut {
+						leaving = append(leaving, w.Name)
+					}
+				}
+			case w == nil:
+				if isShut && n.touches(was) {
+					ways = lists.Union(ways, was.Target+was.Detail())
+				}
+			case was.Kind != facts.ToPods:
+			case w.IsStranger() && n.isCovered(was.Workload):
+				if toStrangers++; !isShut {
+					forStrangers = append(forStrangers, shortName(was))
+				}
+			case n.byName[w.Name] != nil && n.byName[was.Workload.Name] != nil &&
+				(n.isCovered(w) || n.isCovered(was.Workload)):
+				if open++; isShut {
+					shut++
+				}
+			}
+		}
+		if was.Kind == facts.ToPods && was.Port.Protocol != "" && !was.Undeclared && !used &&
+			n.isCovered(was.Workload) {
+			unused = append(unused, shortName(was))
+		}
+	}
+	except := func(word string, names []string) string {
+		if len(names) == 0 {
+			return "."
+		}
+		return ", except " + word + " " + lists.First(names, gate.MostExplained) + "."
+	}
+	if open > 0 {
+		out = append(out, fmt.Sprintf("%d of the %d connections from a workload to a port of a workload.", shut, open))
+	}
+	if toStrangers > len(forStrangers) {
+		out = append(out, "Connections from Pods that no rule names"+except("to", forStrangers))
+	}
+	if exits > len(leaving) {
+		text := "Connections out of the cluster that no rule names"
+		if open := n.openToAnyAddress(after, leaving); open != nil {
+			text += ", on ports other than " + lists.First(open, gate.MostExplained)
+		}
+		out = append(out, text+except("from", leaving))
+	}
+	if ways != nil {
+		out = append(out, "Connections from outside the cluster to "+lists.First(ways, gate.MostExplained)+".")
+	}
+	if unused != nil {
+		out = append(out, "All connections to "+lists.First(unused,
+			gate.MostExplained)+", other than from their own nodes.")
+	}
+	return out
+}
+
+// openToAnyAddress returns the ports on which some covered workload may reach any address. It skips some workloads.
+func (n *Needs) openToAnyAddress(after *replayer, skipped []string) (out []string) {
+	for _, l := range after.Lines {
+		if l.Region == nil || l.Domain != nil || l.Region.Network.Bits() > 0 || l.Port.Protocol == "" {
+			continue
+		}
+		for _, w := range after.Dialling {
+			if n.isCovered(w) && !slices.Contains(skipped, w.Name) && l.Of(w.Client).Level() >= facts.SomeWays {
+				out = lists.Union(out, l.Port.Short())
+			}
+		}
+	}
+	return out
+}
+
+func shortName(l *facts.Line) string {
+	return strings.TrimSuffix(l.Workload.Name+":"+l.Port.Short(), ":")
+}
+
+// String returns the trial for people, in lines of at most 120 columns.
+func (t *Trial) String() string {
+	var out format.Text
+	writeUsed(&out, t.Connections)
+	if t.Refusal == "" {
+		out.Section("Also allowed", t.Also)
+		out.Section("Now closed", t.Closed)
+	}
+	out.Section("Recording", describeNodes(t.nodes))
+	out.Section("The recording is incomplete", t.Gaps)
+	out.List("Workloads without a seen connection", t.unseen)
+	out.List("Connections that were seen, and get no rule because the expectations deny or ignore them", t.rejected)
+	t.Write(&out, nil)
+	count := map[string]int{}
+	for _, u := range t.Connections {
+		count[u.What]++
+	}
+	summary := fmt.Sprintf("Needed connections, besides DNS and the API server: %d work, %d fail, %d not known.",
+		count[Kept], count[gate.Lost], count[gate.Unsure])
+	if t.Refusal != "" {
+		summary += " No policies were printed, because " + t.Refusal + "."
+	} else if len(t.Unmet) > 0 {
+		summary += " The policies allow something that the expectations deny."
+	}
+	if t.Refusal == "" && t.bypassed != nil {
+		summary += " Ports 443 and 6443 stay open to every host, not only to the domain names: see the warnings."
+	}
+	out.WriteString("\n")
+	out.Paragraph("", summary)
+	return strings.TrimPrefix(out.String(), "\n")
+}

@@ -1,0 +1,156 @@
+package replay
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/plugin/seen"
+	"towtank/internal/try/expect"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/finding"
+	"towtank/internal/try/gate"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/model"
+	"towtank/internal/try/names"
+	"towtank/internal/try/policy"
+	"towtank/internal/try/recording"
+	"towtank/sim/dns"
+)
+
+// use is a connection that was used.
+type use struct {
+	seen.Count
+	from, to *match // nil for an end that is no Pod
+	// isProbe is set if it is taken to come from the kubelet, which no policy can block wherever the Pod runs.
+	isProbe bool
+	// byName is set if an outside host is reported by its domain name, and not by its address.
+	byName bool
+}
+
+// shownName returns the domain name under which a use is reported, or "".
+func (u *use) shownName() string {
+	if !u.byName {
+		return ""
+	}
+	return u.name()
+}
+
+// isDNS reports whether a use is a name lookup.
+func (u *use) isDNS() bool { return u.Port == 53 || u.ServicePort == 53 }
+
+func (u *use) port() policy.PortRange { return policy.Port(u.Port, corev1.Protocol(u.Protocol)) }
+
+// target names the server of a use for people.
+func (u *use) target() string {
+	port := u.port().Short()
+	if !recording.HasPorts(u.Protocol) {
+		return cmp.Or(u.shownName(), u.Server.String()) + " (" + u.Protocol + ")"
+	}
+	server := u.Server.String() + ":" + port
+	if !u.Server.IsPod() && !u.Server.IsNode() && u.Server.Address.Is6() {
+		server = "[" + u.Server.String() + "]:" + port
+	}
+	if u.shownName() != "" {
+		server = u.shownName() + ":" + port
+	}
+	service := "svc/" + u.Service
+	if u.ServicePort != 0 {
+		service += ":" + policy.Port(u.ServicePort, corev1.Protocol(u.Protocol)).Short()
+	}
+	switch {
+	case u.Service == "":
+		return server
+	case u.Service == seen.APIService:
+		return model.APIServerID
+	case u.Server == seen.End{}:
+		return service
+	}
+	return service + " (" + server + ")"
+}
+
+// verbFor returns the verb of the first expectation that is about a use, or allow if there is none.
+func (r *replayer) verbFor(u *use) expect.Verb {
+	if e := r.expectationFor(u); e != nil {
+		return e.Verb
+	}
+	return expect.Allow
+}
+
+// checkUses checks the expectations. The lines of a network are dialled without a name, so it also replays the
+// connections by name that a deny line covers.
+func (r *replayer) checkUses() ([]gate.Violation, []finding.Finding) {
+	for _, u := range r.uses {
+		if u.name() == "" || r.verbFor(u) != expect.Deny {
+			continue
+		}
+		e := r.expectationFor(u)
+		if o, from := r.dialUse(u); from != nil && o.Level() != facts.Absent && !o.IsClosed() {
+			r.recorded.StillUsed[e] = lists.Union(r.recorded.StillUsed[e],
+				fmt.Sprintf("the recorded connection %s -> %s at %s is %s.",
+					u.Client, u.target(), u.Server.Address, o.Sign()))
+		}
+	}
+	return gate.Check(r.Expect, r.Facts, nil, r.recorded)
+}
+
+// expectationFor returns the first expectation that is about a use, or nil.
+func (r *replayer) expectationFor(u *use) *expect.Expectation {
+	isEnd := func(p expect.Pattern, e seen.End, m *match) bool {
+		switch {
+		case p.Name == model.Anything:
+			return true
+		case p.Domain != "":
+			return e.Name != "" && policy.DomainMatches(p.Domain, e.Name)
+		case m != nil:
+			w := r.byName[m.name]
+			return p.Names(e.String()) || w != nil && p.IsWorkload(w)
+		case p.Network.IsValid():
+			return p.Network.Contains(e.Address)
+		case e.IsNode() && strings.HasPrefix(p.Name, "node/"):
+			return p.Names(e.String())
+		}
+		return p.Name == model.OutsideID && e.Address.IsValid() && !r.isPodAddress(e.Address)
+	}
+	for _, e := range r.Expect.Lines {
+		isTarget := isEnd(e.To, u.Server, u.to) && e.To.HasPort(u.port())
+		if u.Service == seen.APIService {
+			isTarget = e.To.Name == model.APIServerID || e.To.Name == model.Anything
+		} else if strings.HasPrefix(e.To.Name, model.ServicePrefix) {
+			isTarget = u.Service != "" && e.To.Names(model.ServicePrefix+u.Service) &&
+				e.To.HasPort(policy.Port(u.ServicePort, corev1.Protocol(u.Protocol)))
+			if alias := r.AliasNamed(u.name()); alias != nil {
+				isTarget = e.To.IsService(alias) && e.To.HasPort(u.port())
+			}
+		}
+		if isTarget && isEnd(e.From, u.Client, u.from) {
+			r.recorded.Matched[e] = e.Verb != expect.Allow
+			return e
+		}
+	}
+	return nil
+}
+
+// name returns the name by which a use has dialled an outside host, or "".
+func (u *use) name() string {
+	name := dns.Key(u.Server.Name)
+	if u.to != nil || u.Server.IsNode() || !names.IsDomain(name) || name[0] == '*' {
+		return ""
+	}
+	return name
+}
+
+// portOf returns the port of a Service that a use has dialled, or nil.
+func (u *use) portOf(svc *facts.Service) *facts.ServicePort {
+	for _, sp := range svc.Ports {
+		leads := slices.ContainsFunc(sp.Backends(), func(b facts.Backend) bool { return b.Port == u.port() })
+		if string(sp.Port.Protocol) == u.Protocol &&
+			(uint16(sp.Port.Port) == u.ServicePort || u.ServicePort == 0 && (leads || len(svc.Ports) == 1)) {
+			return sp
+		}
+	}
+	return nil
+}
