@@ -127,6 +127,8 @@ func (x *recorded) invented(n *sim.Node) string {
 		case slices.Contains(list[:i], r):
 			return "it has the same record twice"
 		case r.ClientPort != x.r.SPort:
+		case r.Client.Address != x.client && r.Client.Address != x.r.Source:
+			// The probe's ARP request can release the waiting packets of another client, which uses the same ports.
 		case !strings.HasPrefix(strings.ToLower(r.Protocol), strings.TrimSuffix(packet.ProtoName(x.f.Proto), "6")):
 			return "it has a record of another protocol"
 		case x.r.Verdict == sim.OK && !r.Verdict.Delivered():

@@ -53,9 +53,10 @@ func TestSeeds(t *testing.T) {
 }
 
 // Seed 770190 pauses an agent between a node's silent death and its return. Seed 770253 has a Pod with a fixed address
-// beside a chained plugin, whose gateway must not get the same address.
+// beside a chained plugin, whose gateway must not get the same address. In 880145, a probe after a partition releases
+// the waiting packets of another client with the same port.
 func TestRareCombinations(t *testing.T) {
-	for _, seed := range []uint64{770190, 770253} {
+	for _, seed := range []uint64{770190, 770253, 880145} {
 		if r, _ := fuzz.Try(seed, fuzz.DefaultConfig(), false, nil); r.Failed() {
 			t.Errorf("%s\n%v\nreplay: towtank replay --seed %d%s", r.Wrong, r.Findings, seed, r.Args)
 		}
