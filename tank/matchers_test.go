@@ -182,3 +182,25 @@ func TestBackendIsNotIgnored(t *testing.T) {
 		g.Expect(e.said).To(ContainSubstring(`TOWTANK_BACKEND is "netns"`))
 	}
 }
+
+func TestNoPortIsNeededIfAllAreDenied(t *testing.T) {
+	g, k := NewWithT(t), withClient(t).Apply(onlyPort)
+	k.CreatePod("default/db", "n2", tank.Labels{"app": "db"}, tank.TCP(3306), tank.TCP(9187))
+	g.Expect(k.Connection("default/client", "default/db")).To(And(tank.BeDropped(), tank.BeDenied()))
+}
+
+// A Pod that declares no port listens on 8080, whichever port its probe uses.
+func TestPortOfAProbeIsNotDialled(t *testing.T) {
+	k := withClient(t).Apply(`
+apiVersion: v1
+kind: Pod
+metadata: {name: web}
+spec: {nodeName: n2, containers: [{name: web, image: web, readinessProbe: {tcpSocket: {port: 8081}}}]}
+`)
+	NewWithT(t).Expect(k.Connection("default/client", "default/web")).To(tank.BeAnsweredBy("default/web:8080"))
+}
+
+func TestStepsWithExpectationsSettleFirst(t *testing.T) {
+	k := withClient(t).CreatePod("default/db", "n2", tank.Labels{"app": "db"}).Settle()
+	k.Apply(onlyPort).Do("probe default/client -> default/db:8080 expect drop")
+}

@@ -18,7 +18,7 @@ var defaultPort = lang.PortProto{Port: 8080, Proto: lang.ProtoTCP}
 type dial struct {
 	lang.Probe
 	// guessed is set if the target has several ports, none of them the default, and the test has named none. Then
-	// only a reply proves anything.
+	// only a reply proves anything, unless policies deny all of those ports.
 	guessed error
 }
 
@@ -36,11 +36,26 @@ func (c Connection) dial() (dial, error) {
 	case len(ports) == 0 || slices.Contains(ports, defaultPort):
 	case len(ports) == 1:
 		d.To.Port, d.To.Proto = ports[0].Port, ports[0].Proto
+	case c.k.deniesAll(d.Probe, ports):
+		d.To.Port, d.To.Proto = ports[0].Port, ports[0].Proto
 	default:
 		d.guessed = fmt.Errorf("%s has the ports %v: name one of them, as in %s", d.To, ports,
 			lang.Target{Address: d.To.Address, Port: ports[0].Port, Proto: ports[0].Proto})
 	}
 	return d, nil
+}
+
+// deniesAll reports whether policies certainly deny a connection on each of the ports.
+func (k *Tank) deniesAll(p lang.Probe, ports []lang.PortProto) bool {
+	k.lock.Lock()
+	defer k.lock.Unlock()
+	for _, port := range ports {
+		p.To.Port, p.To.Proto = port.Port, port.Proto
+		if d, err := k.live.Denial(p); err != nil || d.Sure == 0 || d.Sure < d.Endpoints {
+			return false
+		}
+	}
+	return true
 }
 
 // portsOf returns the ports of the Pod, Service or external host that has an address, or none if they are not known.
@@ -67,7 +82,7 @@ func (k *Tank) portsOf(a lang.Address) []lang.PortProto {
 			if meant && kube.DeclaresPorts(&pod.Spec) {
 				ports = declaredPorts(pod)
 			} else if meant {
-				ports = slices.Concat(declaredPorts(pod), c.TargetedPorts(pod))
+				ports = c.TargetedPorts(pod) // the ports of probes and of a mesh are not the application's
 			}
 		}
 		for _, o := range c.List(kube.KindService) {

@@ -6,8 +6,9 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// AutoSettle makes matchers, and the other calls that look at the cluster, call [Tank.Settle] first if anything has
-// happened since the last time. Without it they see the cluster as it is, and log a warning if that is unsettled.
+// AutoSettle makes matchers, and the other calls and steps that look at the cluster, call [Tank.Settle] first if
+// anything has happened since the last time. Without it they see the cluster as it is, and log a warning if that is
+// unsettled. [Tank.Client] never settles.
 func AutoSettle() Option { return func(s *setup) { s.autoSettle = true } }
 
 // settling is what has happened since the cluster last settled.
@@ -25,15 +26,30 @@ func (s *settling) after(step lang.Step) {
 		s.change, s.due, s.warned = nil, false, false
 	case lang.Advance, lang.StepEvents:
 		s.due = true
-	case lang.Probe, lang.Open, lang.Send, lang.Close, lang.Stream, lang.StreamStop, lang.Inject, lang.Forge,
-		lang.Lookup, lang.DNS, lang.Trace, lang.Get, lang.Dump, lang.Mark, lang.Keep, lang.ExpectOwner,
-		lang.ExpectStatus, lang.ExpectEvent, lang.ExpectWrites, lang.ExpectClean, lang.ExpectObjects, lang.ExpectDump,
-		lang.ExpectRecords:
+	case lang.Close, lang.Stream, lang.DNS, lang.Mark, lang.Keep:
 	default:
-		if s.due = true; s.change == nil {
-			s.change = step
+		if !looks(step) {
+			s.changed(step)
 		}
 	}
+}
+
+func (s *settling) changed(step lang.Step) {
+	s.due = true
+	if s.change == nil {
+		s.change = step
+	}
+}
+
+// looks reports whether a step judges or shows the cluster, and does not change it.
+func looks(step lang.Step) bool {
+	switch step.(type) {
+	case lang.Probe, lang.Open, lang.Send, lang.StreamStop, lang.Inject, lang.Forge, lang.Lookup, lang.Trace, lang.Get,
+		lang.Dump, lang.ExpectOwner, lang.ExpectStatus, lang.ExpectEvent, lang.ExpectWrites, lang.ExpectClean,
+		lang.ExpectObjects, lang.ExpectDump, lang.ExpectRecords:
+		return true
+	}
+	return false
 }
 
 // Settle lets the agents do all that is to be done, and checks the invariants. Nothing happens between two calls but

@@ -182,6 +182,9 @@ func (k *Tank) do(line string) {
 			return
 		}
 	}
+	if looks(step) {
+		k.settleOrWarn()
+	}
 	if done := k.must(line); done.Outcome == scenarios.Skip {
 		k.t.Logf("tank: skipped %s: %s", line, done.Detail)
 	}
