@@ -23,6 +23,8 @@ import (
 const (
 	settleEvery  = 30 * time.Millisecond
 	settleChecks = 2
+	// settleEveryLater applies after slowAfter, when an agent waits for a timer. Each check costs processor time.
+	settleEveryLater, slowAfter = 100 * time.Millisecond, 500 * time.Millisecond
 	// minRetries is how long to wait for retries at least.
 	minRetries = time.Second
 	// settleGrace is how much longer something may take that began just before the time was up.
@@ -37,7 +39,7 @@ var errRetry = errors.New("a retry of the kubelet waits")
 func (c *cluster) settle(within time.Duration) error {
 	// What the simulator does at once takes a real node a moment: a limit below that says nothing.
 	deadline, retries := time.Now().Add(max(within, lang.DefaultSettle)), time.Now().Add(max(within, minRetries))
-	good := 0
+	good, began := 0, time.Now()
 	var last uint64
 	for {
 		version := c.version()
@@ -64,7 +66,11 @@ func (c *cluster) settle(within time.Duration) error {
 			}
 			return why
 		}
-		time.Sleep(settleEvery)
+		pause := settleEvery
+		if good == 0 && time.Since(began) > slowAfter {
+			pause = settleEveryLater
+		}
+		time.Sleep(pause) // nobody reports the end of work
 	}
 }
 

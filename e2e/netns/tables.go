@@ -112,11 +112,11 @@ var (
 
 // parseTrace reads the output of ofproto/trace. The actions of a flow begin in the same column as its match:
 //
-//	30. ip, priority 200, cookie 0x177f8cc7eaf4d6f
-//	    resubmit(,31)
-//	    31. No match.
-//	            drop
-//	    resubmit(,33)
+//  30. ip, priority 200, cookie 0x177f8cc7eaf4d6f
+//     resubmit(,31)
+//  31. No match.
+//     drop
+//     resubmit(,33)
 func parseTrace(text string) (p passage) {
 	inColumn := map[int]int{} // the index of the latest flow
 	for line := range strings.SplitSeq(text, "\n") {
