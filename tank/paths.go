@@ -2,6 +2,7 @@ package tank
 
 import (
 	"bytes"
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -31,6 +32,9 @@ func readManifests(path string) ([]byte, error) {
 	found, err := inputs.Find(paths, strings.NewReader(""), "")
 	if err != nil {
 		return nil, err
+	}
+	if len(found.Unread) > 0 { // a test would pass without the policies in it
+		return nil, errors.New(found.Unread[0].Text)
 	}
 	var texts [][]byte
 	for _, f := range found.Files {
