@@ -1,7 +1,9 @@
 package netpol
 
 import (
+	"maps"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -52,7 +54,8 @@ func (s *State) maySelect(pod *corev1.Pod) []string {
 func (s *State) mayMatch(selector *metav1.LabelSelector) []*corev1.Pod {
 	if s.podsByLabel == nil {
 		s.podsByLabel = map[label][]*corev1.Pod{}
-		for _, pod := range s.Pods {
+		byNamespace := func(a, b *corev1.Pod) int { return strings.Compare(a.Namespace, b.Namespace) }
+		for _, pod := range slices.SortedFunc(maps.Values(s.Pods), byNamespace) {
 			s.podsByLabel[label{}] = append(s.podsByLabel[label{}], pod)
 			for key, value := range pod.Labels {
 				s.podsByLabel[label{key: key, value: value}] = append(s.podsByLabel[label{key: key, value: value}], pod)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"sort"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -122,7 +123,11 @@ func (s *State) nobody(p *peer) string {
 		return ""
 	}
 	hint := ""
-	for _, pod := range s.mayMatch(p.pods) {
+	// Many namespaces may have Pods with the labels, so the search starts at the peer's own.
+	pods := s.mayMatch(p.pods)
+	start := sort.Search(len(pods), func(i int) bool { return pods[i].Namespace >= p.namespace })
+	for i := range pods {
+		pod := pods[(start+i)%len(pods)]
 		switch key := keyOf(pod); {
 		case ended(pod), pod.Annotations[kube.AssumedAnnotation] != "":
 		case s.has(p, pod) == yes && !pod.Spec.HostNetwork:

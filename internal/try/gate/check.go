@@ -91,6 +91,9 @@ func (c *checker) checkPart(p facts.Part) (warnings []finding.Finding) {
 		if e.Judges(c.Facts, p.Line) {
 			c.hasTarget[e], c.hasFact[e] = true, c.hasFact[e] || !judged.And(all).Empty()
 		}
+		if from := c.ClientByID[e.From.Name]; from != nil && from.Kind == model.FromAbsent && p.Of(from) != nil {
+			c.hasFact[e] = true // it may have facts only on ports that the line merely accepts
+		}
 		if e.Verb != expect.Deny && p.Kind == facts.ToPods && !p.Undeclared {
 			c.accepted[p.Workload] = c.accepted[p.Workload].Or(clients.And(left))
 		}

@@ -111,6 +111,8 @@ type Cluster struct {
 	Given          bitset.Set
 	InNamespace    map[string]bitset.Set
 	NamespaceOrder []string
+	// OfAssumed and OfElsewhere are the other clients, by their kinds.
+	OfAssumed, OfElsewhere bitset.Set
 
 	realAddresses
 	index
@@ -236,8 +238,10 @@ func (c *Cluster) newClient(w *Workload, index int) {
 	switch {
 	case w.Assumed != nil:
 		w.Client.Kind = FromAssumed
+		c.OfAssumed.Add(index)
 	case w.Elsewhere:
 		w.Client.Kind = FromElsewhere
+		c.OfElsewhere.Add(index)
 	default:
 		c.Given.Add(index)
 	}

@@ -7,7 +7,6 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
-	"towtank/internal/netpol"
 	"towtank/internal/try/bitset"
 	"towtank/internal/try/policy"
 	"towtank/sim/kube"
@@ -98,7 +97,7 @@ func (c *Cluster) indexPolicies() {
 			c.UnderForeign.Add(p.Index)
 		}
 	}
-	equal, counted := map[string]*ExitRule{}, map[string]bool{}
+	equal := map[string]*ExitRule{}
 	for _, p := range c.Enforced {
 		subjects := c.members(p.Subject)
 		for i := range subjects.All() {
@@ -124,14 +123,8 @@ func (c *Cluster) indexPolicies() {
 				equal[key].Subjects = equal[key].Subjects.Or(subjects)
 			}
 		}
-		if namespace := p.Subject.Namespace; namespace != "" && !subjects.Empty() && !counted[namespace] {
-			counted[namespace] = true
-			subject := netpol.Connection{From: netpol.End{Pod: c.EveryPod[subjects.First()].Key}}
-			if c.Policies.MayExceedBudget(netpol.Egress, subject) {
-				c.OverBudget = append(c.OverBudget, c.members(policy.PodsIn(namespace, nil)))
-			}
-		}
 	}
+	c.findOverBudget()
 }
 
 func (c *Cluster) translate() {

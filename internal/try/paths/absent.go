@@ -87,8 +87,9 @@ func (c *Dialler) toAbsent() {
 				ports = append(ports, p.Declare(r.Ports)...)
 			}
 		}
+		ports = append(ports, c.asked.absent.AnyPorts...)
 		ruled := policy.PortsOf(ports...)
-		pieces, other := policy.Partition(slices.Concat(ports, c.asked.absent.AnyPorts, c.Expect.PortsTo(p.Of)))
+		pieces, other := policy.Partition(slices.Concat(ports, c.Expect.PortsTo(p.Of)))
 		if other.Protocol != "" {
 			c.absentLine(&facts.Line{Workload: p.Of, Dialled: other})
 		}

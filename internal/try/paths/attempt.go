@@ -131,6 +131,9 @@ func (c *Dialler) settle(a *attempt) *facts.Cause {
 	if c.NamesAddresses {
 		simulated = c.Sets.Decide(k, c.Simulated)
 	}
+	if c.Plan.SetsAlone && simulated.Blocked != nil { // as the switches would
+		a.why, a.closed, a.Verdict = simulated.Blocked, a.why, sim.Drop
+	}
 	dropped := a.why != nil && a.why.Verdict == facts.Blocked
 	isTie := simulated.Doubt != nil && simulated.Doubt.Of == nil && simulated.Doubt.Policies == nil
 	switch denied := simulated.Blocked != nil; {

@@ -2,6 +2,7 @@ package paths
 
 import (
 	"cmp"
+	"net/netip"
 	"slices"
 
 	"towtank/internal/try/bitset"
@@ -86,12 +87,29 @@ func (c *Dialler) fromInside(l *facts.Line, q dialling) {
 	}
 	byAddress := judge.AdmitsByAddress(q.to...)
 	plain := !slices.ContainsFunc(q.near, func(p *model.Pod) bool { return !p.Network.Plain() })
-	of := c.scratch
-	for _, class := range classes {
+	// Without policies in the switches, one packet shows the path from all ordinary Pods to others.
+	var shared map[sharedFlow][]sim.Branch
+	if c.alike() && c.Plan.SetsAlone && plain && len(q.near) > 0 && !q.byNode {
+		shared = map[sharedFlow][]sim.Branch{}
+	}
+	// Only the Pods outside the largest class are visited one by one, so that a line costs little in a large cluster.
+	of, largest := c.scratch, 0
+	var usual *facts.Outcome
+	var visited bitset.Set
+	for i, class := range classes {
+		if class.Len() > classes[largest].Len() {
+			largest = i
+		}
+	}
+	for k, class := range classes {
 		first := c.SenderAt[class.First()]
 		isNear := near.Has(first.Index)
 		dial := func(p *model.Pod) *facts.Outcome {
+			if first.Network.Plain() {
+				c.shared = shared
+			}
 			o := q.dial(p)
+			c.shared = nil
 			o.Anyone = !isNear && o.Probe.From == p.Address
 			return o
 		}
@@ -106,6 +124,11 @@ func (c *Dialler) fromInside(l *facts.Line, q dialling) {
 				agreed = nil
 			}
 		}
+		if k == largest && agreed != nil {
+			usual = agreed
+			continue
+		}
+		visited = visited.Or(class)
 		byNode := map[string]*facts.Outcome{}
 		for i := range class.All() {
 			if of[i] = agreed; agreed != nil {
@@ -123,26 +146,66 @@ func (c *Dialler) fromInside(l *facts.Line, q dialling) {
 			of[i] = byNode[where]
 		}
 	}
-	for _, w := range c.Dialling {
-		if w.Elsewhere && !l.IsTested() || l.IsElsewhere() && w.Rank() > 0 {
-			continue
+	c.addOutcomes(l, visited, usual)
+}
+
+// addOutcomes gives each workload the outcome of its Pods. That is in c.scratch for the visited Pods.
+func (c *Dialler) addOutcomes(l *facts.Line, visited bitset.Set, usual *facts.Outcome) {
+	clients := c.Given
+	if !l.IsElsewhere() {
+		clients = clients.Or(c.OfAssumed)
+	}
+	if l.IsTested() {
+		clients = clients.Or(c.OfElsewhere)
+	}
+	of := func(p *model.Pod) *facts.Outcome {
+		if visited.Has(p.Index) {
+			return c.scratch[p.Index]
 		}
-		o := of[w.Clients[0].Index]
-		if slices.ContainsFunc(w.Clients[1:], func(p *model.Pod) bool { return of[p.Index] != o }) {
+		return usual
+	}
+	var special bitset.Set
+	for i := range visited.All() {
+		special.Add(c.SenderAt[i].Of.Client.Index)
+	}
+	if rest := clients.Without(special); !rest.Empty() && usual.Tried > 0 {
+		l.Groups = append(l.Groups, facts.Group{Clients: rest, Outcome: usual})
+	}
+	for i := range special.And(clients).All() {
+		w := c.Dialling[i]
+		o := of(w.Clients[0])
+		if slices.ContainsFunc(w.Clients[1:], func(p *model.Pod) bool { return of(p) != o }) {
 			var each []*facts.Outcome
 			for _, p := range w.Clients {
-				each = append(each, of[p.Index].From(p.Address, c.ordinal(p)))
+				each = append(each, of(p).From(p.Address, c.ordinal(p)))
 			}
 			o = facts.Merge(each)
 		}
 		l.Add(w.Client, o)
 	}
+	slices.SortFunc(l.Groups, func(a, b facts.Group) int { return a.Clients.First() - b.Clients.First() })
+}
+
+// sharedFlow is a flow without its client.
+type sharedFlow struct {
+	to    netip.AddrPort
+	proto uint8
 }
 
 // dial makes a connection for each way that it can take.
 func (c *Dialler) dial(f sim.Flow) []sim.Branch {
+	key := sharedFlow{netip.AddrPortFrom(f.To, f.Port), f.Proto}
+	if branches, known := c.shared[key]; known {
+		return branches
+	}
 	branches, err := c.World.Branches(f)
 	c.Err = cmp.Or(c.Err, err)
+	if c.shared != nil {
+		for i := range branches {
+			branches[i].Source = netip.Addr{} // each client keeps its own
+		}
+		c.shared[key] = branches
+	}
 	return branches
 }
 

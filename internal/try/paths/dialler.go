@@ -71,6 +71,8 @@ type Dialler struct {
 	// Listening has the ports on which Pods are known to listen, even if they do not declare them.
 	Listening map[Listener]bool
 
+	// shared has the connections to the target that is being dialled, while all clients take the same path there.
+	shared map[sharedFlow][]sim.Branch
 	// traced counts the calls of byTrace. tracing is set if only one connection is of interest.
 	traced  int
 	tracing bool
@@ -86,7 +88,7 @@ func New(live *scenarios.Live, o Options) *Dialler {
 		differences: simulated(o.Plan), examples: map[*model.AbsentClass]*model.Pod{}}
 	from := model.Source{Plan: o.Plan, Namespace: o.Namespace, API: w.Kube, Assumed: map[string]*model.Neighbour{},
 		Families: [2]bool{w.Options().V4, w.Options().V6}, ServiceNetworks: w.Options().ServiceCIDRs,
-		Enforces: w.Options().NetworkPolicy == config.PolicyEnforce}
+		Enforces: w.Options().NetworkPolicy == config.PolicyEnforce || o.Plan != nil && o.Plan.SetsAlone}
 	from.CanDial = func(name string) bool {
 		_, err := w.PodSource(name)
 		return err == nil
@@ -139,4 +141,10 @@ func censuses(clusters []*Dialler) (out []*model.Cluster) {
 type Listener struct {
 	Workload string
 	Port     policy.PortRange
+}
+
+// NeedsSwitches reports whether the sets alone cannot tell what the policies do: a node may refuse their rules, or they
+// depend on lookups.
+func (c *Dialler) NeedsSwitches() bool {
+	return len(c.OverBudget)+len(c.ToDomains)+len(c.Plan.AsksOverTCP) > 0
 }

@@ -141,7 +141,11 @@ func (c *Dialler) Leave(o *facts.Outcome, p *model.Pod, d model.Destination, ofN
 		}
 	}
 	f := sim.Flow{From: c.socketOf(p), To: to, Port: d.Port, Proto: kube.ProtocolNumber(d.Protocol)}
-	for _, b := range c.dial(f) {
+	branches := []sim.Branch{{Result: sim.Result{Verdict: sim.OK}}} // the sets block it, so it needs no packet
+	if k := c.Sets.LinkOf(p, d); !c.alike() || !c.Plan.SetsAlone || c.Sets.Decide(k, c.Real).Blocked == nil {
+		branches = c.dial(f)
+	}
+	for _, b := range branches {
 		a := attempt{from: p, flow: f, Branch: b, to: d, probe: probe}
 		// A machine that refuses the connection was reached: only the host that is there for it listens on every port.
 		if b.Verdict != sim.OK && (b.Verdict != sim.Reject || b.At != d.At()) {

@@ -363,7 +363,9 @@ func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *fa
 		a.Branch, a.to, a.probe, a.why = b, c.arrival(b, sp.Port.Protocol), shown, why
 		a.to.Pod = cmp.Or(sp.At[a.to.At()], a.to.Pod)
 		a.closed = c.wouldFail(sp, a.to)
+		failed := o.Failed
 		c.Record(o, a)
+		answered = answered && o.Failed == failed
 		if answered && f.From.Ext != nil && !local {
 			o.Seen = []string{"a node's address"}
 		} else if answered && f.From.Ext != nil {

@@ -10,6 +10,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"towtank/agent/config"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -281,4 +282,26 @@ func (s *survey) foldNodes(homes map[*node]*node, networks map[*node]netip.Prefi
 			s.kept[len(s.kept)-1].Map("metadata")["name"] = n.name
 		}
 	}
+}
+
+// manyPolicies is above how many policies a folded cluster may be built without them.
+const manyPolicies = 100
+
+// WithoutEnforcement returns the scenario of a large cluster with agents that ignore policies. It returns nil if the
+// cluster is small, or its agents ignore them anyway.
+func (p *Plan) WithoutEnforcement() *lang.File {
+	count := 0
+	for _, o := range p.kept {
+		if o.is(kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy) {
+			count++
+		}
+	}
+	if !p.folded || p.PoliciesIgnored || count <= manyPolicies {
+		return nil
+	}
+	f := *p.File
+	i := slices.IndexFunc(f.Lines, func(l lang.Line) bool { return l.Only != nil }) // the last option
+	off := lang.Option{Settings: []lang.Setting{{Key: policyOption, Value: config.PolicyOff}}}
+	f.Lines = slices.Insert(slices.Clone(f.Lines), i, lang.Line{Number: f.Lines[i].Number, Step: off})
+	return &f
 }

@@ -62,6 +62,9 @@ type Plan struct {
 	// Autoscaler has the HorizontalPodAutoscaler of a workload, and Exclusive a claim of its Pods that two nodes cannot
 	// mount at once. Only ForRollout sets them.
 	Autoscaler, Exclusive map[string]string
+	// SetsAlone is set if the cluster enforces its policies, but was built with switches that do not. Agents need a
+	// time for policies that grows with the product of rules and Pods, so a large cluster is built like this.
+	SetsAlone bool
 	// Real is set of a cluster that a bundle has.
 	Real Real
 	// Unenforced says why the real agents may deliver connections that the policies deny. It is "" with Real.Enforce.

@@ -33,7 +33,14 @@ func apps(nodes, workloads, replicas, ports int) string {
 
 // guarded is so many workloads of five Pods, each with a Service, and a policy that admits the next one and lets it
 // dial the one before and the DNS.
-func guarded(workloads int) string {
+func guarded(workloads int) string { return guardedBy(workloads, app) }
+
+// appAnywhere is a peer in every namespace.
+func appAnywhere(name string) string {
+	return "{namespaceSelector: {}, podSelector: {matchLabels: {app: " + name + "}}}"
+}
+
+func guardedBy(workloads int, app func(name string) string) string {
 	var b strings.Builder
 	for i := range workloads {
 		name := fmt.Sprint("app", i)
@@ -42,6 +49,16 @@ func guarded(workloads int) string {
 		b.WriteString(policy(name, fmt.Sprintf("ingress: [{from: [%s], ports: [{port: 8080}]}], egress: [{to: [%s]}, "+
 			"%s]",
 			app(fmt.Sprint("app", (i+1)%workloads)), app(fmt.Sprint("app", (i+workloads-1)%workloads)), toDNS)))
+	}
+	return b.String()
+}
+
+// inNamespaces repeats some manifests in so many namespaces.
+func inNamespaces(n int, manifests string) string {
+	var b strings.Builder
+	for i := range n {
+		b.WriteString(strings.ReplaceAll(manifests, "metadata: {name:",
+			fmt.Sprintf("metadata: {namespace: n%d, name:", i)))
 	}
 	return b.String()
 }
@@ -57,7 +74,7 @@ func processorTime(b *testing.B, manifests string) time.Duration {
 	runtime.GC()
 	before := used()
 	if t := try(b, manifests, 1); !t.OK || t.String() == "" {
-		b.Fatal(t)
+		b.Fatalf("%.2000s", t)
 	}
 	return used() - before
 }
@@ -71,6 +88,10 @@ func BenchmarkTenTimes(b *testing.B) {
 	}{
 		{"Pods", func(n int) string { return apps(20, 40*n, 5, 1) }},
 		{"policies", func(n int) string { return guarded(100 * n) }},
+		{"policies for labels in all namespaces", func(n int) string { return guardedBy(101*n, appAnywhere) }},
+		{"policies for all namespaces", func(n int) string {
+			return inNamespaces(21*n, guardedBy(5, func(string) string { return "{namespaceSelector: {}}" }))
+		}},
 		{"replicas", func(n int) string { return apps(20, 1, 200*n, 1) }},
 		{"ports", func(n int) string { return apps(3, 1, 3, 100*n) }},
 	} {

@@ -20,10 +20,22 @@ func Build(p *plan.Plan, seed uint64) (*scenarios.Live, error) { return BuildLog
 
 // BuildLogged is Build with a writer for the event log.
 func BuildLogged(p *plan.Plan, seed uint64, log io.Writer) (*scenarios.Live, error) {
+	if f := p.WithoutEnforcement(); f != nil {
+		p.SetsAlone = true
+		live, err := build(p, f, seed, log)
+		if err != nil || !paths.New(live, paths.Options{Plan: p}).NeedsSwitches() {
+			return live, err
+		}
+		p.SetsAlone = false
+	}
+	return build(p, p.File, seed, log)
+}
+
+func build(p *plan.Plan, f *lang.File, seed uint64, log io.Writer) (*scenarios.Live, error) {
 	var live *scenarios.Live
 	var failed failures
 	// Nothing happens to this cluster that the invariants are there to watch.
-	_, err := scenarios.Run(p.File, scenarios.Options{
+	_, err := scenarios.Run(f, scenarios.Options{
 		Seed: seed, LogTo: log, NoEnd: true, NoInvariants: true, Live: func(l *scenarios.Live) { live = l },
 		Hook: func(w *sim.World) { w.BeforeTold, w.OwnPodsOnly = nil, true },
 	}, &failed)

@@ -1,0 +1,77 @@
+package model
+
+import (
+	"slices"
+
+	"k8s.io/apimachinery/pkg/labels"
+
+	"towtank/internal/try/lists"
+	"towtank/internal/try/policy"
+)
+
+// The budget of a namespace's NetworkPolicies on a node, as docs/reference/policies.md states it.
+const (
+	budgetRules       = 10_000
+	budgetFlows       = 100_000
+	budgetSubjects    = 500_000
+	budgetPeers       = 1_000_000
+	budgetPeersPerPod = 50
+
+	flowsOfRange = 30 // a range of ports needs at most this many
+)
+
+// findOverBudget finds the namespaces whose rules a node may refuse. It counts as if all Pods were on one node.
+func (c *Cluster) findOverBudget() {
+	type use struct{ rules, flows, subjects, peers int }
+	used := map[string]use{}
+	for _, p := range c.Enforced {
+		u, subjects := used[p.Subject.Namespace], c.members(p.Subject).Len()
+		for _, r := range slices.Concat(p.Rules[:]...) {
+			u.rules, u.subjects, u.flows = u.rules+1, u.subjects+subjects, u.flows+len(r.Pods)
+			peers := 0
+			for _, s := range r.Pods {
+				peers += c.covered(s)
+			}
+			for _, port := range r.Ports {
+				switch {
+				case port.Name != "" && r.Everybody:
+					u.flows, u.peers = u.flows+subjects, u.peers+len(c.EveryPod)
+				case port.Name != "":
+					u.flows, u.peers = u.flows+subjects, u.peers+max(peers, len(r.Networks.Blocks)*len(c.EveryPod))
+				case port.First != port.Last:
+					u.flows += flowsOfRange
+				default:
+					u.flows++
+				}
+			}
+			for _, b := range r.Networks.Blocks {
+				u.flows += 1 + len(b.Except)*b.CIDR.Addr().BitLen()
+			}
+			u.peers += peers
+		}
+		used[p.Subject.Namespace] = u
+	}
+	for _, namespace := range lists.Sorted(used) {
+		u := used[namespace]
+		if namespace != "" && (u.rules > budgetRules || u.flows > budgetFlows || u.subjects > budgetSubjects ||
+			u.peers > max(budgetPeers, budgetPeersPerPod*len(c.EveryPod))) {
+			c.OverBudget = append(c.OverBudget, c.members(policy.PodsIn(namespace, nil)))
+		}
+	}
+}
+
+// covered is at least the number of Pods that an agent charges for a selector.
+func (c *Cluster) covered(s *policy.Selector) int {
+	n := c.members(policy.NewSelector(s.Namespace, s.Namespaces, labels.Everything())).Len()
+	needs, _ := s.Pods.Requirements() // sorted by key
+	for _, r := range needs {
+		if values := r.ValuesUnsorted(); policy.IsPositive(r) && len(values) > 0 {
+			with := 0
+			for _, value := range values {
+				with += len(c.byLabel[r.Key()+"="+value])
+			}
+			return min(n, with)
+		}
+	}
+	return n
+}
