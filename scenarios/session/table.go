@@ -30,7 +30,7 @@ func (s *Session) find(p *plan.Plan, q Request) (*format.Table, error) {
 		if err != nil {
 			return nil, err
 		}
-		return reach.Find(live, reach.Options{Plan: p})
+		return reach.Show(live, p)
 	}
 	before, err := plan.New("", lang.Manifest{Name: "earlier manifests", Data: []byte(q.Against)})
 	if err != nil {
@@ -50,8 +50,8 @@ func (s *Session) reach(q Request) (json.RawMessage, error) {
 		return nil, err
 	}
 	live := s.live
-	s.live = nil // it is not the scenario's any more: Find adds to it
-	t, err := reach.Find(live, reach.Options{})
+	s.live = nil // it is not the scenario's any more: Show adds to it
+	t, err := reach.Show(live, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -123,6 +123,7 @@ var seldom = []string{
 	"encoding/...", "log/...", "reflect", "regexp/...", "text/...", "compress/...",
 	"towtank/agent/...", "towtank/sim/kube/...", "towtank/sim/kubelet/...", "fmt", "time",
 	"towtank/scenarios/...", "towtank/internal/...", "towtank/sim", "towtank/sim/host", "towtank/datapath/...",
+	"towtank/sim/dryrun", "towtank/sim/dns", "towtank/sim/fabric", "towtank/sim/ovs", "gopkg.in/...",
 }
 
 // program builds the simulator for a browser, and packs it: not every server does.
@@ -153,7 +154,7 @@ func program() ([]byte, error) {
 	// Zstandard finds repetitions that are megabytes apart, which makes the program a sixth smaller than gzip does.
 	// With a single segment, the decoder unpacks straight into its result and needs no window.
 	z, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedBestCompression), zstd.WithSingleSegment(true),
-		zstd.WithEncoderConcurrency(1))
+		zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(64<<20))
 	if err != nil {
 		return nil, err
 	}

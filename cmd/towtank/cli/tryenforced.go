@@ -16,7 +16,7 @@ func noteMode(now *plan.Plan) {
 		addModeNote(now, "policies are not enforced, so the versions are compared twice: as they are, and with "+
 			"enforced policies. Only the losses of the second comparison are listed. To see all its "+
 			"changes, add --enforce")
-	case now.PoliciesIgnored:
+	case now.Enforcement.State == plan.NotEnforced:
 		addModeNote(now, "policies are not enforced, so they cannot make this comparison fail. To compare what they "+
 			"would block, add --enforce")
 	}
@@ -38,11 +38,11 @@ func (t *terminal) buildAgainst(o *tryOptions) (built, error) {
 // reason, the mode has not changed, and both versions enforce them. now is nil for a scenario.
 func (t *terminal) buildEarlier(now *plan.Plan, o *tryOptions) (built, error) {
 	before, err := t.buildAgainst(o)
-	if err != nil || before.plan == nil || before.plan.Unenforced == "" || before.plan.PoliciesIgnored {
+	if err != nil || before.plan == nil || before.plan.Enforcement.State != plan.AssumedEnforced {
 		return before, err
 	}
-	why := before.plan.Unenforced
-	if now != nil && now.Unenforced == why {
+	why := before.plan.Enforcement.Reason
+	if now != nil && now.Enforcement.Reason == why {
 		addModeNote(now, "in both versions, "+why+". They are compared with enforced policies")
 		return before, nil
 	}

@@ -1,3 +1,4 @@
+// Package bitset has sets of small numbers, for the Pods and the clients of towtank try.
 package bitset
 
 import (

@@ -1,3 +1,4 @@
+// Package expect reads a file of expectations, and says which facts each of its lines is about.
 package expect
 
 import (

@@ -1,3 +1,5 @@
+// Package facts says what becomes of the connections of each client to each port of each target. Package paths
+// finds the facts, and the gate, the checks and all formats read them.
 package facts
 
 import (

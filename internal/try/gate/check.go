@@ -1,3 +1,5 @@
+// Package gate checks facts against a file of expectations, writes such a file, and compares the facts of two
+// clusters. It sends no packet.
 package gate
 
 import (
@@ -14,6 +16,7 @@ import (
 	"towtank/internal/try/finding"
 	"towtank/internal/try/lists"
 	"towtank/internal/try/model"
+	"towtank/internal/try/plan"
 )
 
 // checker holds the facts against a file of expectations.
@@ -66,9 +69,9 @@ func Check(x *expect.Expectations, f, earlier *facts.Facts, used Recorded) (unme
 			c.checkNames(e, earlier)
 		}
 		// The simulation may enforce policies that the real agents do not.
-		if p := c.Plan; e.Verb == expect.Deny && len(c.unmet[e]) == 0 && p != nil && p.Unenforced != "" &&
-			!p.PoliciesIgnored {
-			c.fail(e, p.Unenforced+". To judge the policies as if they were enforced, add --enforce.")
+		if p := c.Plan; e.Verb == expect.Deny && len(c.unmet[e]) == 0 && p != nil &&
+			p.Enforcement.State == plan.AssumedEnforced {
+			c.fail(e, p.Enforcement.Reason+". To judge the policies as if they were enforced, add --enforce.")
 		}
 		for _, text := range c.unmet[e] {
 			unmet = append(unmet, Violation{e, text})

@@ -108,6 +108,8 @@ func differences(path string, a, b any) (out []string) {
 	al, isList := a.([]any)
 	bl, bothLists := b.([]any)
 	switch {
+	case isMap != bothMaps && len(am)+len(bm) == 0 && strings.HasSuffix(path, "Selector"):
+		out = []string{path} // an empty selector selects everything, and a missing one does not
 	case isMap && (bothMaps || b == nil) || bothMaps && a == nil:
 		for _, k := range keys(am, bm) {
 			if k != "image" && k != kubelet.AddressesAnnotation {

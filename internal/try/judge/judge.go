@@ -1,3 +1,5 @@
+// Package judge turns the sets of package policy into verdicts with reasons, and groups the clients that policies
+// treat alike. It sends no packet.
 package judge
 
 import (

@@ -1,3 +1,4 @@
+// Package lists has the few functions on slices that all stages of towtank try use.
 package lists
 
 import (

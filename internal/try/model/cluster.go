@@ -1,3 +1,5 @@
+// Package model says what a cluster has: its workloads, the policies that select them, their real addresses, and
+// the Pods and networks that policies name and the input lacks.
 package model
 
 import (

@@ -1,3 +1,4 @@
+// Package names says which domain names belong to a cluster, and where the other names may have their addresses.
 package names
 
 import (

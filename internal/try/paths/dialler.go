@@ -1,3 +1,6 @@
+// Package paths sends packets through a simulation to find where connections go, and joins that with the verdicts
+// of package judge into facts. A verdict is about every Pod of a client and every endpoint of a target: each bucket
+// that a switch could choose is dialled, so no seed decides. survey.go puts the steps together.
 package paths
 
 import (

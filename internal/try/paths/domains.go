@@ -16,7 +16,7 @@ import (
 )
 
 // Each domain name that a rule, an expectation or a container mentions gets an outside host. No two names share an
-// address, so the answer for one name allows nothing else. lookup.go has the clients ask for it, and nameaddress.go
+// address, so the answer for one name allows nothing else. lookup.go has the clients ask for it, and package judge
 // considers its real address.
 
 // findDomains gives addresses to the names of some rules and containers.

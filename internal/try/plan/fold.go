@@ -296,7 +296,7 @@ func (p *Plan) WithoutEnforcement() *lang.File {
 			count++
 		}
 	}
-	if !p.folded || p.PoliciesIgnored || count <= manyPolicies {
+	if !p.folded || p.Enforcement.State == NotEnforced || count <= manyPolicies {
 		return nil
 	}
 	f := *p.File

@@ -66,12 +66,8 @@ type Plan struct {
 	// time for policies that grows with the product of rules and Pods, so a large cluster is built like this.
 	SetsAlone bool
 	// Real is set of a cluster that a bundle has.
-	Real Real
-	// Unenforced says why the real agents may deliver connections that the policies deny. It is "" with Real.Enforce.
-	// PoliciesIgnored is set if the simulated agents deliver them too, and IgnoredByConfigMap if they would not without
-	// the ConfigMap of the input.
-	Unenforced                          string
-	PoliciesIgnored, IgnoredByConfigMap bool
+	Real        Real
+	Enforcement Enforcement
 	World
 
 	all    []*object

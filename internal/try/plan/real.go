@@ -34,7 +34,7 @@ type Real struct {
 	// NotEnforcing are the nodes whose agents do not enforce policies, if those of other nodes do.
 	NotEnforcing []string
 	// Enforce is set if the user wants policies to be judged as if they were enforced, whatever the settings are.
-	// Preview also has the simulation enforce them, but Plan.Unenforced still says if the real agents do not.
+	// Preview also has the simulation enforce them, but Plan.Enforcement still says if the real agents do not.
 	Enforce, Preview bool
 	// Lenient has the simulation ignore policies if some of the real agents may ignore them.
 	Lenient bool

@@ -21,6 +21,26 @@ const (
 	resolversOption = "resolvers"
 )
 
+// Enforcement says whether the real agents enforce policies.
+type Enforcement struct {
+	State EnforcementState
+	// Reason says why the real agents may deliver connections that the policies deny. It is "" with Real.Enforce.
+	Reason string
+	// byConfigMap is set if they would enforce policies without the ConfigMap of the input.
+	byConfigMap bool
+}
+
+// EnforcementState is what the simulation does about the enforcement of the real agents.
+type EnforcementState int
+
+// The states.
+const (
+	Enforced EnforcementState = iota
+	// AssumedEnforced has the simulation enforce policies, although some real agents may not.
+	AssumedEnforced
+	NotEnforced
+)
+
 // readSettings decides whether the simulated agents enforce policies, and which resolvers they trust. Towtank's own
 // ConfigMap replaces the settings of a bundle, as it would if it were applied to that cluster.
 func (p *Plan) readSettings() {
@@ -57,7 +77,7 @@ func (p *Plan) readSettings() {
 		}
 		p.warn(check, where, "data", "%s. The results show what enforcing would do", about+fact)
 	default:
-		p.PoliciesIgnored, p.IgnoredByConfigMap = true, before == config.PolicyEnforce
+		p.Enforcement = Enforcement{State: NotEnforced, byConfigMap: before == config.PolicyEnforce}
 		p.warn(finding.NotEnforced, where, "data", "%s. To see what enforcing would do, use towtank try --enforce",
 			about+fact)
 	}
@@ -68,11 +88,16 @@ func (p *Plan) readSettings() {
 		}
 		fact = strings.TrimPrefix(fact+"; "+unread, "; ")
 	}
+	e := &p.Enforcement
 	if !p.Real.Enforce {
-		p.Unenforced = fact
+		e.Reason = fact
 	}
-	if p.Real.Lenient && p.Unenforced != "" && !p.PoliciesIgnored {
-		mode, p.PoliciesIgnored = config.PolicyAudit, true
+	switch {
+	case e.Reason == "" || e.State == NotEnforced:
+	case p.Real.Lenient:
+		mode, e.State = config.PolicyAudit, NotEnforced
+	default:
+		e.State = AssumedEnforced
 	}
 	if mode != before {
 		p.Real.Differences = nil // the agents would restart, and write their flows anew
@@ -175,7 +200,7 @@ func isAgent(o *object) bool {
 // NeedsBothModes reports whether the simulated agents ignore policies, and a gate must also test with enforced ones.
 // Only a bundle that shows that no node enforces policies is tested in one mode.
 func (p *Plan) NeedsBothModes() bool {
-	return p.IgnoredByConfigMap || p.PoliciesIgnored && len(p.Real.Unread) > 0
+	return p.Enforcement.byConfigMap || p.Enforcement.State == NotEnforced && len(p.Real.Unread) > 0
 }
 
 // describeUnread says that the mode of some nodes of a bundle is not known.

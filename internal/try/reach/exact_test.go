@@ -50,7 +50,8 @@ func TestGateCoversWhatTheInputLacks(t *testing.T) {
 	}
 	_, changes := against(t, admitting(on81(app("app"))), admitting(on81(anywhere)), "")
 	matches(t, changes.String(),
-		[]string{`^GAINED +any Pod with app=app in another namespace -> Pods of .*vault on 81`})
+		[]string{`^GAINED +any Pod with app=app in another namespace -> Pods of .*vault on 81`,
+			`Cause: NetworkPolicy default/vault: spec.ingress\[0\].from\[0\].namespaceSelector`})
 	_, changes = against(t, admitting(on81(anywhere)), admitting(on81(app("app"))), "")
 	if matches(t, changes.String(), []string{`^UNKNOWN +any Pod with app=app`}); !changes.OK {
 		t.Errorf("the loss of Pods that do not exist fails:\n%s", changes)

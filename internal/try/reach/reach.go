@@ -39,14 +39,42 @@ type Cluster struct {
 
 // Find tries who reaches whom in a simulation. It adds the rules of host ports to its nodes, and some neighbours.
 func Find(live *scenarios.Live, o Options) (*format.Table, error) {
-	table, _, err := run(Cluster{}, Cluster{live, o.Plan}, o)
+	table, _, err := Compare(nil, live, nil, o)
 	return table, err
 }
 
 // Compare tries two simulations with the same neighbours, at the same addresses and ports, and says who loses or gains
 // a connection. The table is that of the newer one, and its map shows the changes.
 func Compare(before, after *scenarios.Live, earlier *plan.Plan, o Options) (*format.Table, *format.Changes, error) {
-	return run(Cluster{before, earlier}, Cluster{after, o.Plan}, o)
+	r, err := test(Cluster{before, earlier}, Cluster{after, o.Plan}, o)
+	if err != nil {
+		return nil, nil, err
+	}
+	unmet, warnings := gate.Check(o.Expect, r.after, r.before, gate.Recorded{})
+	if o.Enforced != nil && (r.before != nil || o.Expect.HasAllow()) {
+		enforced, err := testEnforced(o)
+		if err != nil {
+			return nil, nil, err
+		}
+		more, _ := gate.Check(o.Expect, enforced.after, enforced.before, gate.Recorded{})
+		unmet, r.changes = gate.WithEnforced(unmet, more), gate.WithEnforcedLosses(r.changes, enforced.changes)
+	}
+	r.found = append(gate.ViolationFindings(o.Expect, unmet), warnings...)
+	if r.before != nil {
+		_, r.foundBefore = gate.Check(o.Expect, r.before, nil, gate.Recorded{})
+	}
+	table, changes := r.format(o)
+	return table, changes, nil
+}
+
+// Show is Find without expectations. The web page uses it and Diff, so that it need not download the gate.
+func Show(live *scenarios.Live, p *plan.Plan) (*format.Table, error) {
+	r, err := test(Cluster{}, Cluster{live, p}, Options{})
+	if err != nil {
+		return nil, err
+	}
+	table, _ := r.format(Options{})
+	return table, nil
 }
 
 // Diff builds the clusters of two plans, and compares them.
@@ -59,24 +87,20 @@ func Diff(before, after *plan.Plan, seed uint64, namespace string) (*format.Tabl
 	if err != nil {
 		return nil, nil, err
 	}
-	return Compare(was, is, before, Options{Plan: after, Namespace: namespace})
-}
-
-func run(before, after Cluster, o Options) (*format.Table, *format.Changes, error) {
-	r, err := test(before, after, o)
+	r, err := test(Cluster{was, before}, Cluster{is, after}, Options{Namespace: namespace})
 	if err != nil {
 		return nil, nil, err
 	}
-	if o.Enforced != nil && (r.before != nil || o.Expect.HasAllow()) {
-		if err := r.addEnforced(o); err != nil {
-			return nil, nil, err
-		}
-	}
-	now := checks.Input{Plan: after.Plan, Facts: r.after,
-		Found: slices.Concat(gate.ChangeFindings(r.changes), gate.ViolationFindings(o.Expect, r.unmet), r.warnings)}
-	earlier := checks.Input{Plan: before.Plan, Facts: r.before}
+	table, changes := r.format(Options{})
+	return table, changes, nil
+}
+
+// format runs the checks, and lays out the result. There are no changes unless two clusters are compared.
+func (r *result) format(o Options) (*format.Table, *format.Changes) {
+	now := checks.Input{Plan: r.after.Plan, Facts: r.after, Found: append(gate.ChangeFindings(r.changes), r.found...)}
+	var earlier checks.Input
 	if r.before != nil {
-		_, earlier.Found = gate.Check(o.Expect, r.before, nil, gate.Recorded{})
+		earlier = checks.Input{Plan: r.before.Plan, Facts: r.before, Found: r.foundBefore}
 	}
 	found := checks.Run(now, earlier, o.Checks)
 	without := func(ids ...string) []finding.Finding {
@@ -87,18 +111,18 @@ func run(before, after Cluster, o Options) (*format.Table, *format.Changes, erro
 	ofTable := without(finding.ConnectionLost, finding.ConnectionBroken, finding.ConnectionChanged)
 	table := format.NewTable(r.after, ofTable, o.Checks.Passes(ofTable), o.Expect != nil)
 	if r.before == nil {
-		return table, nil, nil
+		return table, nil
 	}
 	ofChanges := without(finding.ConnectionFails) // a failure counts only if it is a change
-	return table, format.NewChanges(table, r.before, r.changes, ofChanges, o.Checks.Passes(ofChanges)), nil
+	return table, format.NewChanges(table, r.before, r.changes, ofChanges, o.Checks.Passes(ofChanges))
 }
 
 // result is what the stages before the checks have found. before is nil unless two clusters are compared.
 type result struct {
 	before, after *facts.Facts
 	changes       []gate.Change
-	unmet         []gate.Violation
-	warnings      []finding.Finding
+	// found and foundBefore are what the expectations say of the two clusters.
+	found, foundBefore []finding.Finding
 }
 
 func test(before, after Cluster, o Options) (*result, error) {
@@ -117,20 +141,13 @@ func test(before, after Cluster, o Options) (*result, error) {
 		r.before = diallers[1].Facts
 		r.changes = gate.Compare(r.before, r.after, o.Expect)
 	}
-	r.unmet, r.warnings = gate.Check(o.Expect, r.after, r.before, gate.Recorded{})
 	return r, nil
 }
 
-func (r *result) addEnforced(o Options) error {
+func testEnforced(o Options) (*result, error) {
 	before, after, err := o.Enforced()
 	if err != nil {
-		return err
+		return nil, err
 	}
-	enforced, err := test(before, after, o)
-	if err != nil {
-		return err
-	}
-	r.unmet, r.changes = gate.WithEnforced(r.unmet, enforced.unmet),
-		gate.WithEnforcedLosses(r.changes, enforced.changes)
-	return nil
+	return test(before, after, o)
 }

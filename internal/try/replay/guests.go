@@ -27,7 +27,7 @@ import (
 
 // A recording names the workloads of a real cluster, and the input may have only some of them, or have them under
 // other names. This file finds each of them in the input, or starts a Pod with its labels in its place: a guest.
-// replay.go then dials the connections, and needs.go lists them for towtank suggest.
+// dial.go then dials the connections, and needs.go lists them for towtank suggest.
 
 // match is what the simulation has for a workload of the recording.
 type match struct {

@@ -1,3 +1,4 @@
+// Package replay tests the connections of a recording, and lists the connections that suggested policies must allow.
 package replay
 
 import (
