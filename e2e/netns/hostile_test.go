@@ -264,8 +264,8 @@ func (m *machine) connect(t *testing.T, n int, first netip.AddrPort) {
 	t.Logf("the kernel has %s connections", m.say(t, "cat /proc/sys/net/netfilter/nf_conntrack_count"))
 }
 
-// hold opens n connections and says nothing on them. It returns how many are open then.
-func (s *source) hold(t *testing.T, to netip.AddrPort, n int) (held int) {
+// hold opens n connections and says nothing on them. It returns how many stay open.
+func (s *source) hold(t *testing.T, to netip.AddrPort, n int) int {
 	t.Helper()
 	var all []net.Conn
 	err := s.space.Do(func() error {
@@ -282,15 +282,24 @@ func (s *source) hold(t *testing.T, to netip.AddrPort, n int) (held int) {
 		t.Error(err)
 	}
 	for _, c := range all {
-		if err := c.SetReadDeadline(time.Now().Add(10 * time.Millisecond)); err != nil {
-			t.Error(err)
-		}
-		if _, err := c.Read(make([]byte, 1)); errors.Is(err, os.ErrDeadlineExceeded) {
-			held++
-		}
 		defer c.Close() //nolint:errcheck // nothing was written
 	}
-	return held
+	// A close can arrive late, or need a retransmission. The agent closes idle connections only after 10 s.
+	deadline := time.Now().Add(5 * time.Second)
+	var open atomic.Int64
+	var reads sync.WaitGroup
+	for _, c := range all {
+		reads.Go(func() {
+			if err := c.SetReadDeadline(deadline); err != nil {
+				t.Error(err)
+			}
+			if _, err := c.Read(make([]byte, 1)); errors.Is(err, os.ErrDeadlineExceeded) {
+				open.Add(1)
+			}
+		})
+	}
+	reads.Wait()
+	return int(open.Load())
 }
 
 // victim is what a neighbour tries, and how it should end.

@@ -66,7 +66,7 @@ func nodeTests(ctx context.Context) ([]suite, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := command(ctx, "go", "test", "-json", "-count=1", "-timeout=30m", "-run=Show", "./e2e/netns")
+	c := command(ctx, "go", "test", "-json", "-count=1", "-timeout=30m", "-run=^TestShow", "./e2e/netns")
 	c.Env, c.Stdout = append(os.Environ(), "TOWTANK_E2E=1", "TOWTANK_PROGRAMS="+bin), nil
 	events, err := c.StdoutPipe()
 	if err != nil {
