@@ -137,6 +137,9 @@ func (m *matcher) checkDial() error {
 	if m.dial.guessed != nil || m.anyAddress {
 		return m.dial.guessed
 	}
+	if m.expect != "reject" {
+		m.k.warnOfPort(m.dial.Probe)
+	}
 	return m.k.checkTarget(m.dial.Probe)
 }
 

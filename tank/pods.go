@@ -113,6 +113,9 @@ func (k *Tank) Restart(kind, name string) *Tank {
 	if k.remote != nil {
 		stamp = time.Now().UnixNano()
 	}
-	const patch = `{"spec":{"template":{"metadata":{"annotations":{"kubectl.kubernetes.io/restartedAt":"%d"}}}}}`
-	return k.Patch(kind, name, fmt.Sprintf(patch, stamp))
+	const patch = `{"spec":{"template":{"metadata":{"annotations":{%q:"%d"}}}}}`
+	return k.Patch(kind, name, fmt.Sprintf(patch, restartedAt, stamp))
 }
+
+// restartedAt is the annotation of the Pods that Restart creates.
+const restartedAt = "kubectl.kubernetes.io/restartedAt"

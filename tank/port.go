@@ -1,6 +1,7 @@
 package tank
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -43,6 +44,20 @@ func (c Connection) dial() (dial, error) {
 			lang.Target{Address: d.To.Address, Port: ports[0].Port, Proto: ports[0].Proto})
 	}
 	return d, nil
+}
+
+// warnOfPort is called for a connection without a reply. It is no error to test a port that the target does not have,
+// but it is often a typo.
+func (k *Tank) warnOfPort(p lang.Probe) {
+	k.t.Helper()
+	ports := k.portsOf(p.To.Address)
+	dialled := lang.PortProto{Port: p.To.Port, Proto: cmp.Or(p.To.Proto, lang.ProtoTCP)}
+	isDialled := func(port lang.PortProto) bool {
+		return port == dialled || port.Port == dialled.Port && p.To.Proto == "" && p.To.IsService()
+	}
+	if len(ports) > 0 && dialled.Port != 0 && !slices.ContainsFunc(ports, isDialled) {
+		k.t.Logf("tank: warning: %s cannot reply, because its target has only the ports %v.", p.To, ports)
+	}
 }
 
 // deniesAll reports whether policies certainly deny a connection on each of the ports.

@@ -18,6 +18,7 @@ type settling struct {
 	change  lang.Step // the first change, or nil
 	due     bool      // there is a change, or time has passed
 	warned  bool      // about this change
+	changes int       // counts all changes
 }
 
 func (s *settling) after(step lang.Step) {
@@ -36,6 +37,7 @@ func (s *settling) after(step lang.Step) {
 
 func (s *settling) changed(step lang.Step) {
 	s.due = true
+	s.changes++
 	if s.change == nil {
 		s.change = step
 	}

@@ -5,10 +5,14 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/onsi/gomega/types"
+	corev1 "k8s.io/api/core/v1"
 
 	"towtank/scenarios"
+	"towtank/scenarios/lang"
+	"towtank/sim/kube"
 )
 
 // Stream opens connections in the background while the test changes the cluster. A matcher stops it.
@@ -16,6 +20,8 @@ type Stream struct {
 	k          *Tank
 	name, text string
 	dial       *dial
+	every      time.Duration
+	changes    int // of the cluster, before the stream began
 }
 
 // Stream starts to make the connection every 10 ms of virtual time, and after every change on a node. Options are those
@@ -33,7 +39,15 @@ func (c Connection) Stream(options ...string) Stream {
 	}
 	name := c.k.newName("stream")
 	c.k.mustSend("stream " + name + " " + d.words() + " " + strings.Join(words, " "))
-	return Stream{c.k, name, c.text, &d}
+	c.k.lock.Lock()
+	defer c.k.lock.Unlock()
+	s := Stream{k: c.k, name: name, text: c.text, dial: &d, changes: c.k.changes}
+	for _, line := range c.k.file.Lines {
+		if started, is := line.Step.(lang.Stream); is && started.Name == name {
+			s.every = started.Every
+		}
+	}
+	return s
 }
 
 // GomegaString keeps Gomega from printing the whole tank.
@@ -66,6 +80,7 @@ func (m *streamMatcher) Match(actual any) (bool, error) {
 	}
 	s.k.t.Helper()
 	s.k.settleOrWarn()
+	s.seeLastChange()
 	var err error
 	if m.last, err = s.k.step("stream-stop " + s.name + " expect " + m.expect); err != nil {
 		return false, err
@@ -76,6 +91,8 @@ func (m *streamMatcher) Match(actual any) (bool, error) {
 		return false, fmt.Errorf("%s: no packet was sent: %s", s.text, got.Note)
 	case m.last.broken || got.Sent == 0 || m.strict && !met:
 		return false, errors.New(m.last.report)
+	case met && got.Lost == 0 && s.k.stuckRollout() != nil: // the old Pods answer, and were never replaced
+		return false, fmt.Errorf("%s: %w", s.text, s.k.stuckRollout())
 	case met && got.Sent < 2:
 		return false, fmt.Errorf("%s: no time has passed since the stream began: call Settle or Advance", s.text)
 	case m.strict && got.Lost == got.Sent:
@@ -87,11 +104,41 @@ func (m *streamMatcher) Match(actual any) (bool, error) {
 	return met, nil
 }
 
+// seeLastChange lets the stream send once more if the cluster has changed and settled. A change such as a power loss
+// gives the agents no work, so it settles before any time passes.
+func (s Stream) seeLastChange() {
+	s.k.t.Helper()
+	s.k.lock.Lock()
+	due := s.k.changes != s.changes && s.k.change == nil && s.k.remote == nil
+	s.k.lock.Unlock()
+	if due {
+		s.k.Advance(s.every)
+	}
+}
+
+// stuckRollout returns an error if the cluster has settled with a Pod of [Tank.Restart] that could not start.
+func (k *Tank) stuckRollout() (err error) {
+	k.lock.Lock()
+	defer k.lock.Unlock()
+	if k.change != nil || k.remote != nil {
+		return nil
+	}
+	k.live.API(func(c *kube.Cluster) {
+		for _, o := range c.List(kube.KindPod) {
+			if pod := o.(*corev1.Pod); pod.Annotations[restartedAt] != "" && pod.Status.Phase == corev1.PodPending {
+				err = fmt.Errorf("the rollout is stuck, because Pod %s/%s is Pending", pod.Namespace, pod.Name)
+			}
+		}
+	})
+	return err
+}
+
 // check returns an error if the result says nothing about what the test meant to dial.
 func (s Stream) check(got scenarios.Got) error {
 	if err := s.k.checkForeign(s.dial.Probe); err != nil || got.Lost < got.Sent {
 		return err
 	}
+	s.k.warnOfPort(s.dial.Probe)
 	return errors.Join(s.dial.guessed, s.k.checkTarget(s.dial.Probe))
 }
 
