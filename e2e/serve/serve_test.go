@@ -97,8 +97,13 @@ func TestServe(t *testing.T) {
 
 	// Drops are always recorded. The first command also has the nodes record allowed connections for a minute.
 	observe := towtank(t) + " observe --url " + s.url
-	s.Expect(s.run(observe + " --for 1ms other")).
-		To(MatchRegexp(`dropped +default/other -> default/db-\S+:5432/TCP.* by NetworkPolicy default/db`))
+	// An early connection can also time out without a policy, before the client's node has the Service.
+	denied := func() string {
+		_, _ = s.try("kubectl exec other -- curl db:5432")
+		return s.run(observe + " --for 1ms other")
+	}
+	s.Eventually(denied, "1m", "200ms").
+		Should(MatchRegexp(`dropped +default/other -> default/db-\S+:5432/TCP.* by NetworkPolicy default/db`))
 	s.run("kubectl exec deployment/web -- curl db:5432")
 	s.Expect(s.run(observe + " --verdict allowed web")).
 		To(MatchRegexp(`^\S+ +allowed +default/web-\S+ -> default/db-\S+:5432/TCP via svc/default/db:5432.*\n$`))
