@@ -265,7 +265,8 @@ func (x *Expectations) DeniesName(d *names.Domain) bool {
 // NetworksFrom returns the networks that the file names as clients of a workload. x may be nil.
 func (x *Expectations) NetworksFrom(w *model.Workload) (out []netip.Prefix) {
 	for _, e := range cmp.Or(x, &Expectations{}).Lines {
-		if e.From.Network.Bits() > 0 && e.To.IsWorkload(w) {
+		// Any Service may lead to the workload.
+		if e.From.Network.Bits() > 0 && (e.To.IsWorkload(w) || strings.HasPrefix(e.To.Name, model.ServicePrefix)) {
 			out = lists.Union(out, e.From.Network)
 		}
 	}
