@@ -149,7 +149,7 @@ func (v *view) resolve(l *pipeline.List, ip netip.Addr) {
 	}
 	n := notice.TunnelNeighbour{IP: ip}
 	if nodes := v.named(ip); len(nodes) > 0 {
-		n.Node, n.Away = nodes[0], !v.IsAlive(nodes[0])
+		n.Node, n.Away, n.Contested = nodes[0], !v.IsAlive(nodes[0]), v.rivalry.Get().contested
 	} else if v.NodesAt.Has(ip) {
 		return // the unit of that Node has it resolved
 	}

@@ -37,6 +37,9 @@ type Announcement struct {
 // replied to an ARP request in between.
 const repeatAfter = 2 * time.Second
 
+// contestedEvery is how often a notice is repeated while two nodes may answer for its address.
+const contestedEvery = 5 * time.Second
+
 // Kind implements datapath.Object.
 func (a Announcement) Kind() datapath.Kind { return datapath.KindAnnouncement }
 
@@ -72,7 +75,7 @@ func (a Announcement) Plan(last Notice) []time.Duration {
 // Every implements Notice. A node that was to give the address up may do so late, and has sent from it until then.
 func (a Announcement) Every() time.Duration {
 	if a.Contested {
-		return 5 * time.Second
+		return contestedEvery
 	}
 	return time.Minute
 }
@@ -85,6 +88,9 @@ type TunnelNeighbour struct {
 	Node string
 	// Away is set while that node is no member: it may come back with another MAC.
 	Away bool
+	// Contested is as in Announcement. The switch does not learn from a repeated announcement, because a cached flow
+	// handles it, so it is told again what the kernel has learned.
+	Contested bool
 }
 
 // letGo is how long after another node has taken an address the one before it is given to release it. Until then both
@@ -98,7 +104,7 @@ func (n TunnelNeighbour) Kind() datapath.Kind { return datapath.KindTunnelNeighb
 func (n TunnelNeighbour) Key() datapath.Key { return datapath.Key{Kind: n.Kind(), Name: n.IP.String()} }
 
 func (n TunnelNeighbour) String() string {
-	return n.IP.String() + word(" node="+n.Node, n.Node != "") + word(" away", n.Away)
+	return n.IP.String() + word(" node="+n.Node, n.Node != "") + word(" away", n.Away) + word(" contested", n.Contested)
 }
 
 // Plan implements Notice. The switch may miss the gratuitous ARP of a node that has taken the address.
@@ -109,7 +115,7 @@ func (n TunnelNeighbour) Plan(last Notice) []time.Duration {
 		return nil
 	case known && was.Node != n.Node:
 		return []time.Duration{0, letGo}
-	case known && n.Away && !was.Away:
+	case known && n.Away && !was.Away, known && n.Away == was.Away && n.Contested != was.Contested:
 		return nil
 	}
 	return []time.Duration{0}
@@ -119,6 +125,9 @@ func (n TunnelNeighbour) Plan(last Notice) []time.Duration {
 func (n TunnelNeighbour) Every() time.Duration {
 	if n.Node == "" {
 		return 0
+	}
+	if n.Contested && !n.Away {
+		return contestedEvery
 	}
 	return 5 * time.Minute
 }

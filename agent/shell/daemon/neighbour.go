@@ -4,7 +4,6 @@ package daemon
 
 import (
 	"net/netip"
-	"sync"
 	"time"
 
 	"github.com/vishvananda/netlink"
@@ -14,13 +13,11 @@ import (
 )
 
 // neighbours finds the Ethernet addresses of the other ends of tunnels, by the kernel's neighbour table.
-type neighbours struct {
-	ns, uplink string
-	last       sync.Map // by address, the MAC that find returned last
-}
+type neighbours struct{ ns, uplink string }
 
 // Times of one question.
 const (
+	confirmWait   = 200 * time.Millisecond
 	neighbourWait = 500 * time.Millisecond
 	neighbourPoll = 2 * time.Millisecond
 )
@@ -32,15 +29,11 @@ const useEntry = 0x01
 const usable = netlink.NUD_REACHABLE | netlink.NUD_STALE | netlink.NUD_DELAY | netlink.NUD_PROBE | netlink.NUD_PERMANENT | netlink.NUD_NOARP
 
 // find asks for the Ethernet address by which another node is reached, and returns whose it is: the node's own, or a
-// router's. It waits for the answer: so it is called from a goroutine that may wait. What the kernel knew before does
-// not count: an Egress IP may just have moved. A router stays where it is. And a MAC that the kernel has learned since
-// the last call does count: it is from the new holder's gratuitous ARP, while the old one may still reply to requests.
+// router's. It waits for the answer: so it is called from a goroutine that may wait.
+//
+// An Egress IP may just have moved, so the kernel's entry is confirmed by a request to that MAC alone. A broadcast is
+// the last resort, because the old holder may reply to it too, and Open vSwitch believes the last reply that it sees.
 func (n *neighbours) find(ip netip.Addr) (hop netip.Addr, mac openflow.MAC, found bool) {
-	defer func() {
-		if found {
-			n.last.Store(hop, mac)
-		}
-	}()
 	h, err := handle(n.ns)
 	if err != nil {
 		return ip, openflow.MAC{}, false
@@ -63,27 +56,38 @@ func (n *neighbours) find(ip netip.Addr) (hop netip.Addr, mac openflow.MAC, foun
 	if mac, ok := known(table, index, ip, trusted); ok {
 		return ip, mac, true
 	}
-	if last, ok := n.last.Load(ip); ok {
-		if mac, ok := known(table, index, ip, usable); ok && mac != last {
-			return ip, mac, true
-		}
-	}
 	entry := netlink.Neigh{LinkIndex: index, Family: netlink.FAMILY_V4, State: netlink.NUD_NONE, IP: ip.AsSlice()}
 	if ip.Is6() {
 		entry.Family = netlink.FAMILY_V6
+	}
+	if mac, ok := known(table, index, ip, usable); ok {
+		probe := entry
+		probe.State, probe.HardwareAddr = netlink.NUD_PROBE, mac[:]
+		if h.NeighSet(&probe) == nil {
+			// A reply or a gratuitous ARP ends the probe.
+			if mac, ok := await(table, index, ip, usable&^netlink.NUD_PROBE, confirmWait); ok {
+				return ip, mac, true
+			}
+		}
 	}
 	_ = h.NeighDel(&entry) // there may be none
 	entry.Flags = useEntry
 	if err := h.NeighSet(&entry); err != nil {
 		return ip, openflow.MAC{}, false
 	}
+	mac, found = await(table, index, ip, usable, neighbourWait)
+	return ip, mac, found
+}
+
+// await waits until an entry is in one of some states.
+func await(table *linux.NeighbourTable, link int, ip netip.Addr, states int, wait time.Duration) (openflow.MAC, bool) {
 	// Sleep and look again: the kernel asks on the wire, and tells nobody when the answer to this one entry is there.
-	for end := time.Now().Add(neighbourWait); time.Now().Before(end); time.Sleep(neighbourPoll) {
-		if mac, ok := known(table, index, ip, usable); ok {
-			return ip, mac, true
+	for end := time.Now().Add(wait); time.Now().Before(end); time.Sleep(neighbourPoll) {
+		if mac, ok := known(table, link, ip, states); ok {
+			return mac, true
 		}
 	}
-	return ip, openflow.MAC{}, false
+	return known(table, link, ip, states)
 }
 
 // routerTo returns the router through which an address is reached, if there is one.

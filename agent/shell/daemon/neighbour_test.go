@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"strings"
 	"testing"
 
 	"towtank/e2e/space"
@@ -55,15 +56,25 @@ func TestNeighbourBehindARouter(t *testing.T) {
 			t.Errorf("%s is reached through %s at %s (%t), want the router", ip, hop, mac, ok)
 		}
 	}
-	// The address moves: the kernel hears its new holder, and the old one still replies to ARP requests.
-	if out, err := s.Run("ip", "neigh", "replace", "172.18.0.1", "dev", "eth0", "lladdr", "02:00:00:00:00:fd", "nud",
-		"stale"); err != nil {
-		t.Fatal(out, err)
-	}
-	for _, want := range []string{"02:00:00:00:00:fd", "02:00:00:00:00:fe"} {
-		if _, mac, _ := n.find(netip.MustParseAddr("172.18.0.1")); mac.String() != want {
-			t.Errorf("found %s, want %s: first what was announced, then who replies", mac, want)
+	run := func(in *space.Space, command string) {
+		t.Helper()
+		if out, err := in.Run(strings.Fields(command)...); err != nil {
+			t.Fatal(out, err)
 		}
+	}
+	// The address moves: the kernel hears its new holder, and the old one still replies to ARP requests.
+	run(router, "ip link add holder link eth0 address 02:00:00:00:00:fd up type macvlan")
+	run(router, "ip addr add 172.18.0.1/24 dev holder")
+	run(router, "sysctl -w net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.holder.rp_filter=0")
+	run(s, "ip neigh replace 172.18.0.1 dev eth0 lladdr 02:00:00:00:00:fd nud stale")
+	for range 3 {
+		if _, mac, _ := n.find(netip.MustParseAddr("172.18.0.1")); mac.String() != "02:00:00:00:00:fd" {
+			t.Errorf("found %s, want the holder that announced the address", mac)
+		}
+	}
+	run(router, "ip link del holder")
+	if _, mac, _ := n.find(netip.MustParseAddr("172.18.0.1")); mac.String() != "02:00:00:00:00:fe" {
+		t.Errorf("found %s, want the only machine that still replies", mac)
 	}
 	if hop, mac, ok := n.find(netip.MustParseAddr("172.18.0.99")); ok {
 		t.Errorf("172.18.0.99 is nobody's, found %s at %s", hop, mac)
