@@ -234,6 +234,7 @@ func (n *Node) netfilter(l *List, v6 bool) {
 		setName(setPods, v6))
 	n.betweenNodes(l, v6)
 	n.untrackedTunnels(l, v6)
+	n.relayedTunnels(l, v6)
 	if n.Cfg.GossipPort != 0 {
 		ping := "-p icmp -m icmp --icmp-type 8 -j ACCEPT"
 		if v6 {
@@ -314,6 +315,16 @@ func (n *Node) untrackedTunnels(l *List, v6 bool) {
 	// A firewall that lets out new and established connections would drop them.
 	hook(l, family(v6), "filter", "OUTPUT", chainLeaving)
 	rule(l, v6, "filter", chainLeaving, bandOurs, "%s -m conntrack --ctstate UNTRACKED -j ACCEPT", port)
+}
+
+// relayedTunnels gives this node's address to the tunnel packets that it forwards because an Egress IP has just left
+// it. The userspace datapath learns the MAC of a tunnel's far end from its packets. The new holder would otherwise
+// reach their sender through this node, even after this node is switched off.
+func (n *Node) relayedTunnels(l *List, v6 bool) {
+	if own, ok := n.Cfg.Transport(v6); ok && n.Cfg.HasTunnel() && n.MarkInMAC {
+		rule(l, v6, "nat", chainPostrouting, bandNodes, "-o %s %s -m set --match-set %s src -j SNAT --to-source %s",
+			n.Cfg.Uplink, toPort("udp", n.Cfg.TunnelPort()), setName(setNodes, v6), own)
+	}
 }
 
 // masquerade adds the rules that give an address of the node to what has none that is known where it goes. By the
