@@ -52,6 +52,13 @@ type Seams struct {
 	// no Pod can guess. Without both, the agent cannot confirm answers of DNS over TCP, and they allow nothing.
 	PacketOut func(port uint32, actions []openflow.Action, frame []byte)
 	Random    func() uint32
+	// SetReadiness tells all members, including this one, about the node. A member begins as boundary.Recovering. If
+	// this is nil, the membership must report all members as ready.
+	SetReadiness func(boundary.Readiness)
+	// SendHandover sends a message to a member, which may be this node. The message may be lost. Connections survive
+	// the move of an Egress IP only with this seam, Connections, PacketOut and Random.
+	SendHandover func(node string, m boundary.Handover)
+	Connections  datapath.KernelConnections
 }
 
 // Loop is the agent's one state machine.
@@ -87,6 +94,7 @@ type Loop struct {
 	restoring time.Time
 	hostLater bool
 	firstSync firstSync
+	readiness readiness
 
 	wiring      map[string]bool             // sandbox units with a link op in flight
 	change      *change                     // the Change in flight on the datapath lane
@@ -136,6 +144,10 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 	l.pacing.tokens = pacingBurst
 	l.state, l.notices = state.Of(l.env), notice.NewSender(l.env)
 	l.state.WatchPeers = seams.WatchPeers
+	if seams.SendHandover != nil && seams.Connections != nil && seams.PacketOut != nil && seams.Random != nil {
+		l.state.Handover = &state.HandoverSeams{KernelConnections: seams.Connections, Send: seams.SendHandover,
+			PacketOut: seams.PacketOut, Random: seams.Random}
+	}
 	l.observer = observe.New(l.env)
 	concerns := newConcerns(l.env)
 	l.domains = domains.New(l.env, domains.Caller{PacketOut: seams.PacketOut, Random: seams.Random})
@@ -157,6 +169,8 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 func (l *Loop) Start() {
 	l.state.Graph.Wake = l.turns.Wake
 	l.state.SetFeatures(l.seams.Switch.Features())
+	l.readiness.told = boundary.Recovering
+	l.setForwarding(interrupted)
 	l.readBack()
 	l.armAudit()
 }
@@ -173,7 +187,7 @@ func (l *Loop) Stop() {
 // it. Left reports whether nothing of that is on the node any more.
 func (l *Loop) Leaving() boundary.MembersEvent {
 	return boundary.MembersEvent{Alive: slices.DeleteFunc(slices.Clone(l.env.Alive),
-		func(n string) bool { return n == l.env.Cfg.NodeName })}
+		func(n string) bool { return n == l.env.Cfg.NodeName }), HashOnly: l.env.HashOnly, Readiness: l.env.Readiness}
 }
 
 // Left reports whether an agent that leaves may end: others answer for all that they took over.
@@ -241,6 +255,7 @@ func (l *Loop) apply(ev any) {
 // turn renders the dirty units, tells the concerns which units are realised, and sends off what differs from the node.
 func (l *Loop) turn() {
 	l.stats.Turns++
+	defer l.tellReadiness()
 	l.state.Graph.Settle()
 	if !l.dumped {
 		// What is on the node decides marks and group ids, and which sandboxes there are: nothing is

@@ -91,6 +91,7 @@ func (l *Loop) loaded(sw, h, all []datapath.Object) {
 	n := l.env.Store.Load(sw, datapath.OnSwitch) + l.env.Store.Load(h, datapath.OnHost)
 	if !l.dumped {
 		l.dumped = true
+		l.foundAtStart(sw, h)
 		for _, c := range l.concerns {
 			c.Restore(all)
 		}
@@ -183,6 +184,9 @@ func (l *Loop) auditSoon() {
 // known until it is read.
 func (l *Loop) connection(d datapath.DisconnectEvent) {
 	l.connected = d.Connected
+	if l.readiness.forwarding == forwards {
+		l.setForwarding(interrupted)
+	}
 	if l.change != nil {
 		l.change.broken = true // its later stages were planned for what was on the switch before
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"towtank/agent/boundary"
 	"towtank/agent/internal/concern"
 )
 
@@ -35,6 +36,9 @@ type Status struct {
 	Objects int `json:"objects"`
 	// Alive are the nodes taken for alive; this one is missing while it has no gossip key.
 	Alive []string `json:"alive"`
+	// Readiness is what this node tells the other members, and NotReady has the members that it knows not to be ready.
+	Readiness boundary.Readiness            `json:"readiness,omitempty"`
+	NotReady  map[string]boundary.Readiness `json:"notReady,omitempty"`
 	// Encryption is nil if encryption is off and the node has no WireGuard link.
 	Encryption *Encryption `json:"encryption,omitempty"`
 }
@@ -62,9 +66,9 @@ func (l *Loop) Kinds() []string { return slices.Sorted(maps.Keys(l.byKind)) }
 func (l *Loop) Status() Status {
 	s := Status{
 		Ready: l.Ready(), Waiting: l.Unready(), Idle: l.Idle(), Connected: l.connected,
-		Restoring: !l.restoring.IsZero(),
-		InFlight:  InFlight{Change: l.change != nil, Links: len(l.wiring), Reading: l.dumping},
-		Objects:   l.env.Store.Len(), Alive: slices.Clone(l.env.Alive), Encryption: l.encryption(),
+		Restoring: !l.restoring.IsZero(), Readiness: l.readiness.told, NotReady: maps.Clone(l.env.Readiness),
+		InFlight: InFlight{Change: l.change != nil, Links: len(l.wiring), Reading: l.dumping},
+		Objects:  l.env.Store.Len(), Alive: slices.Clone(l.env.Alive), Encryption: l.encryption(),
 	}
 	for _, c := range l.concerns {
 		for _, k := range c.Kinds() {

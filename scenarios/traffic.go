@@ -427,8 +427,21 @@ func (r *Runner) connection(st lang.Step, s *Step) error {
 
 func (r *Runner) send(c lang.Send, conn Conn, s *Step) error {
 	var results []sim.Result
+	send := func() (sim.Result, error) { return conn.Send(c.Size, c.DF), nil }
+	if c.FromServer {
+		simulated, ok := conn.(simConn)
+		if !ok {
+			s.skip("servers here only reply")
+			return nil
+		}
+		send = simulated.Push
+	}
 	for range max(c.Count, 1) {
-		results = append(results, conn.Send(c.Size, c.DF))
+		result, err := send()
+		if err != nil {
+			return asCall(err)
+		}
+		results = append(results, result)
 	}
 	if last := results[len(results)-1]; last.Arrived {
 		r.named[c.Name] = &named{last.Backend, last.Port}
@@ -445,7 +458,7 @@ func (r *Runner) send(c lang.Send, conn Conn, s *Step) error {
 	}
 	r.judge(s, e, results)
 	if s.Outcome == Fail {
-		s.Trace = r.tank.Traced(func() { conn.Send(c.Size, c.DF) })
+		s.Trace = r.tank.Traced(func() { _, _ = send() })
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net/netip"
 
@@ -33,6 +34,9 @@ type Conn struct {
 	endpoint netip.AddrPort // where it was sent to
 	answer   *packet.Packet
 	seq, ack uint32
+	// server is the external host that has accepted the connection at serverAt, from seenAs. It is nil for other servers.
+	server           *External
+	serverAt, seenAs netip.AddrPort
 	// question and reply are the data of the next packet and of its answer, unless reply is empty.
 	question, reply string
 	// established is set once the other end has accepted a TCP connection.
@@ -114,6 +118,7 @@ func (c *Conn) dial() error {
 	}
 	closeFn, err := f.From.NS.Connect(f.Proto, c.sport, remote, func(in *packet.Packet) {
 		c.answer = in.Clone()
+		c.Reset = c.Reset || c.established && in.Trace == 0 && in.TCPFlags&packet.RST != 0 // outside any exchange
 		if t.cur != nil && t.cur.id == in.Trace {
 			t.cur.answered = true
 		}
@@ -127,6 +132,7 @@ func (c *Conn) dial() error {
 		first.TCPFlags = packet.SYN
 	}
 	fl := c.exchange(first)
+	c.server, c.serverAt, c.seenAs = t.w.External(c.last.Backend), fl.at, netip.AddrPortFrom(fl.seenSrc, fl.seenPort)
 	// A peek gives its probes ports that no connection has.
 	if w := t.w; w.OnArrival != nil && fl.at.IsValid() &&
 		(f.SPort == 0 || w.peek != nil && f.SPort-peekPortFirst < peekPorts) {
@@ -167,6 +173,28 @@ func (c *Conn) Send() Result {
 	}
 	c.exchange(p)
 	return c.last
+}
+
+// Push has the server send a packet. The verdict is Reject if the client has been reset, and Drop if it hears nothing.
+func (c *Conn) Push() (Result, error) {
+	if c.server == nil || c.flow.Proto != packet.ProtoTCP && c.flow.Proto != packet.ProtoUDP {
+		return Result{}, errors.New("only an external host can send first, on an accepted connection of TCP or UDP")
+	}
+	if c.Reset {
+		return Result{Verdict: Reject}, nil
+	}
+	p := &packet.Packet{Proto: c.flow.Proto, TTL: 64, SrcPort: c.serverAt.Port(), DstPort: c.seenAs.Port(),
+		Ack: c.seq, Payload: "data"}
+	p.SetIPs(c.serverAt.Addr(), c.seenAs.Addr())
+	if p.Proto == packet.ProtoTCP {
+		p.TCPFlags = packet.ACK | packet.PSH
+	}
+	c.answer = nil
+	if c.server.ns.Send(p) != nil || c.answer == nil || c.answer.Src != c.flow.To {
+		return Result{Verdict: Drop, Note: "the server's packet did not reach the client"}, nil
+	}
+	return Result{Verdict: OK, Arrived: true, Backend: c.server.name, Port: c.serverAt.Port(), Source: c.seenAs.Addr(),
+		To: c.serverAt.Addr()}, nil
 }
 
 // exchange sends a packet and waits for what comes back at once.

@@ -37,7 +37,7 @@ func (t *Told) note(ev any) {
 		t.noteObject(e)
 	case boundary.MembersEvent:
 		e.Joined = e.Joined || t.members.Joined
-		t.Alive, t.members = e.Alive, e
+		t.Alive, t.Readiness, t.members = e.Alive, e.Readiness, e
 	case datapath.DisconnectEvent:
 		t.SwitchDown = !e.Connected
 	case datapath.AddressEvent:

@@ -217,7 +217,7 @@ func (n *Node) DryRestart() ([]datapath.Op, error) {
 			Cfg: cfg, Services: t.Services, Slices: t.Slices, Nodes: t.Nodes, Pods: t.Pods, Namespaces: t.Namespaces,
 			Egresses: t.Egresses, Pools: t.Pools, IPPools: t.IPPools, EgressGroups: t.Groups,
 			NetworkPolicies: t.Policies, Alive: t.Alive, MembersKnown: t.members.Joined,
-			EarlierRelease: t.members.EarlierRelease, FirstRelease: t.members.FirstRelease,
+			EarlierRelease: t.members.EarlierRelease, FirstRelease: t.members.FirstRelease, Readiness: t.Readiness,
 		},
 	})
 }

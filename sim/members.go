@@ -25,10 +25,10 @@ func newMembers(w *World) *gossip.Members {
 	})
 }
 
-// tellMembers tells an agent who is alive. In a large cluster, joins that it has not heard of yet become one event:
-// there is one for each pair of nodes.
+// tellMembers tells an agent who is alive. In a large cluster, the joins and changes of readiness that it has not heard
+// of yet become one event: there is one for each pair of nodes.
 func (p *proc) tellMembers(e boundary.MembersEvent) {
-	joins := len(e.Alive) > p.alive && len(p.node.world.nodeOrder) > fewNodes
+	joins := len(e.Alive) >= p.alive && len(p.node.world.nodeOrder) > fewNodes
 	if p.alive = len(e.Alive); joins && p.joins != nil {
 		e.Missed = e.Missed || p.joins.Missed
 		*p.joins = e
@@ -66,3 +66,12 @@ func (m membersSeam) SetPeers(peers map[string]netip.Addr) {
 }
 
 func (m membersSeam) Leave() { m.p.node.world.members.Stop(m.p.node.name, true) }
+
+func (m membersSeam) setReadiness(r boundary.Readiness) {
+	n := m.p.node
+	n.world.queue.Post("gossip", "readiness "+n.name, func() {
+		if !m.p.dead {
+			n.world.members.SetReadiness(n.name, r)
+		}
+	})
+}

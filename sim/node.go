@@ -420,6 +420,7 @@ func (n *Node) config() *config.Config {
 	c.Thresholds, c.FlowLog = o.Thresholds, o.FlowLog
 	c.Encryption, c.ClusterCIDRs = n.encryption.running, ClusterCIDRsWith(n.encryption.running, o.ClusterCIDRs)
 	c.Resolvers, c.MinDomainTTL = o.Resolvers, o.MinDomainTTL
+	c.NoFailback, c.StrictEgress = o.NoFailback, o.StrictEgress
 	c.UsePorts(n.ports())
 	if n.v4.IsValid() {
 		c.TransportV4 = netip.PrefixFrom(n.v4, Subnet(n.v4).Bits())

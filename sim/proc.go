@@ -84,6 +84,7 @@ func (w *World) startAgent(n *Node) {
 		Switch: switchSeam{p}, Host: hostSeam{p}, Cluster: clusterSeam{p}, IPAM: ipamSeam{p}, Members: membersSeam{p},
 		Clock: clockSeam{p}, WatchPeers: p.watchPeers, PacketOut: p.packetOut, Random: p.sequenceNumber,
 		Post: func(f func()) { p.post("turn", f) }, Log: w.agentLog, Decision: w.decision(),
+		SetReadiness: membersSeam{p}.setReadiness, SendHandover: p.sendHandover, Connections: connectionsSeam{p},
 	})
 	if err != nil {
 		w.problem(fmt.Sprintf("agent of %s: %v", n.name, err))
@@ -106,7 +107,7 @@ func (w *World) startAgent(n *Node) {
 		})
 		p.watch()
 	})
-	w.members.Start(n.name)
+	w.members.StartAs(n.name, boundary.Recovering)
 }
 
 // resumeLanes lets the lanes of a process run: an earlier life may have ended while it was paused.

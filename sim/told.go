@@ -39,6 +39,7 @@ type Told struct {
 	ClusterPolicies map[string]*policyv1beta1.ClusterNetworkPolicy
 	Peers           map[string]*corev1.Pod
 	Alive           []string
+	Readiness       map[string]boundary.Readiness // of the members that are not ready
 	Addresses       map[netip.Addr][]string
 	SwitchDown      bool                  // the connection to Open vSwitch is lost
 	members         boundary.MembersEvent // the last one, with Joined set if any had it

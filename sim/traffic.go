@@ -102,6 +102,7 @@ type flight struct {
 	// What leaves from then on is the answer.
 	delivered        bool
 	seenSrc, seenDst netip.Addr
+	seenPort         uint16         // of the source
 	at               netip.AddrPort // the same socket, unless what came there was a refusal
 	// answered is set once the answer is back: what leaves now (the last ACK of a handshake) counts no more.
 	answered bool
@@ -159,7 +160,7 @@ func (t *traffic) delivered(p *packet.Packet) {
 	if f == nil || p.Trace != f.id || f.delivered || p.Inner != nil || p.Sealed != nil {
 		return
 	}
-	f.delivered, f.seenSrc, f.seenDst = true, p.Src, p.Dst
+	f.delivered, f.seenSrc, f.seenDst, f.seenPort = true, p.Src, p.Dst, p.SrcPort
 	if !refusal(p) {
 		f.at = netip.AddrPortFrom(p.Dst, p.DstPort)
 		f.reached = f.reached || p.TCPFlags&packet.FIN != 0 // the kernel answers it

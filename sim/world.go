@@ -43,6 +43,8 @@ type Options struct {
 	NoProxyAll           bool
 	NoProxyLoadBalancers bool
 	MaxEgressIPsPerNode  int // default 255; -1 for none
+	NoFailback           bool
+	StrictEgress         bool
 	SkipServices         []string
 	LoadBalancerMode     string
 	NodePortAddresses    []netip.Prefix

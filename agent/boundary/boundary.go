@@ -299,4 +299,9 @@ type MembersEvent struct {
 	// address by its oldest Service alone. FirstRelease is set while they gossip in clear text, as the first release
 	// does: that one also ignores cordons and the conditions of nodes.
 	EarlierRelease, FirstRelease bool
+	// HashOnly is set while a member may be older than version 0.4. Such an agent places addresses without regard to
+	// readiness, present holders and zones, and does not hand connections over.
+	HashOnly bool `json:",omitempty"`
+	// Readiness has the members that are not Ready. It is empty if HashOnly is set.
+	Readiness map[string]Readiness `json:",omitempty"`
 }

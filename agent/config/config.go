@@ -47,6 +47,10 @@ type Config struct {
 	MTU                  int            // of Pods; bytes
 	AuditEvery           time.Duration
 	GossipPort           uint16 // of the membership, TCP and UDP; 0: none
+	// NoFailback leaves an address of a pool with a healthy holder, even if another node would be preferred.
+	NoFailback bool `json:",omitempty"`
+	// StrictEgress keeps the Pods of an Egress that has no holder from leaving with another address.
+	StrictEgress bool `json:",omitempty"`
 	// DropAntreaProtection lets the agent replace Antrea's flows even if policies or encryption end with them.
 	DropAntreaProtection bool `json:",omitempty"`
 	// FlowLog says which connections are logged: dropped or all. Any other allowed value means none.

@@ -1,6 +1,7 @@
 package egress
 
 import (
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -19,6 +20,10 @@ func (w *statuses) outdated(eg *v1beta1.Egress, st *v1beta1.EgressStatus, c v1be
 	if c.Type == v1beta1.TunnelAvailable {
 		return st.EgressNode == "" && speaks() || st.EgressNode == me && w.Cfg.HasTunnel()
 	}
+	if isOfAddress(c) {
+		current := func(ip netip.Addr) bool { return addressCondition(ip) == c.Type }
+		return !(isSplit(w.View, eg) && slices.ContainsFunc(poolIPs(w.View, eg), current)) && speaks()
+	}
 	node, ofNode := strings.CutPrefix(string(c.Type), nodeCondition)
 	return ofNode && !w.Nodes.Has(node) && !w.IsAlive(node) && speaks()
 }
@@ -28,7 +33,8 @@ func (w *statuses) assignment(eg, base *v1beta1.Egress) (v1beta1.EgressStatus, s
 	me := w.Cfg.NodeName
 	a := w.sightOf(eg, base)
 	where := w.situation(&a)
-	waits := where == nowhere || where == silentNode
+	booting := where == noNode && len(eligible(w.View, eg)) < len(membersOf(w.View, eg))
+	waits := where == nowhere || where == silentNode || booting
 	if a.spoken && a.silent(where) && !w.IsAlive(base.Status.EgressNode) {
 		w.speakAgain(eg.Name)
 	}
@@ -77,8 +83,10 @@ func (w *statuses) assignment(eg, base *v1beta1.Egress) (v1beta1.EgressStatus, s
 		st.Conditions = slices.DeleteFunc(st.Conditions,
 			func(c v1beta1.EgressCondition) bool { return c.Type == v1beta1.IPAssigned })
 	case noNode:
-		st.EgressNode = ""
-		setIPs(&st, nil)
+		if !w.mayStillForward(eg, st.EgressNode) {
+			st.EgressNode = ""
+			setIPs(&st, nil)
+		}
 		why := whyNoNode(w.View, eg)
 		failed("", "no Node available: "+why, "no Node can take "+join(poolIPs(w.View, eg))+": "+why)
 	case leftHere:
@@ -127,6 +135,8 @@ func (w *statuses) whyMoved(eg, base *v1beta1.Egress) string {
 		return "; node " + was + " was deleted"
 	case !t.IsAlive(was):
 		return "; node " + was + " does not answer"
+	case unable(t, was):
+		return "; node " + was + " cannot forward"
 	case rank == rankRefused:
 		return "; node " + was + " could not hold it"
 	case len(poolIPs(t, eg)) > 0 && !slices.Contains(eligible(t, eg), was):

@@ -104,7 +104,21 @@ func sameStatus(a, b *v1beta1.EgressStatus) bool {
 		return ca.Status == cb.Status && ca.Reason == cb.Reason && ca.Message == cb.Message
 	}
 	return a.EgressNode == b.EgressNode && a.EgressIP == b.EgressIP && slices.Equal(a.EgressIPs, b.EgressIPs) &&
-		same(v1beta1.IPAssigned) && same(v1beta1.TunnelAvailable)
+		same(v1beta1.IPAssigned) && same(v1beta1.TunnelAvailable) && gistOf(ofAddresses(a)) == gistOf(ofAddresses(b))
+}
+
+func ofAddresses(s *v1beta1.EgressStatus) []v1beta1.EgressCondition {
+	return slices.DeleteFunc(slices.Clone(s.Conditions), func(c v1beta1.EgressCondition) bool { return !isOfAddress(c) })
+}
+
+// gistOf returns a text by which conditions are compared, without their times and their order.
+func gistOf(conditions []v1beta1.EgressCondition) string {
+	var lines []string
+	for _, c := range conditions {
+		lines = append(lines, string(c.Type)+" "+c.Message)
+	}
+	slices.Sort(lines)
+	return strings.Join(lines, "\n")
 }
 
 func assigned(s *v1beta1.EgressStatus) v1beta1.EgressCondition {

@@ -11,6 +11,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/internal/concern"
+	"towtank/agent/internal/handover"
 	"towtank/agent/internal/reads"
 	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
@@ -28,6 +29,14 @@ type Egress struct {
 	view   *view
 	status *statuses
 	rivals *rivals
+	// placed is the last result of place. contradicted is set if a status has made place due since.
+	placed       map[netip.Addr]string
+	contradicted bool
+	// before has these tables as followMoves saw them last.
+	before struct {
+		nodes  map[netip.Addr]string
+		chosen map[string][]netip.Addr
+	}
 	// adopted are the addresses that had a mark at the start. They are units until it is given back.
 	adopted    reads.Mutable[netip.Addr, bool]
 	keepTimers map[netip.Addr]boundary.Timer
@@ -44,12 +53,14 @@ func New(env *tables.Env) *Egress {
 		env: env, view: v, rivals: newRivals(env, v.rivalry), adopted: reads.NewTable[netip.Addr, bool](g),
 		keepTimers: map[netip.Addr]boundary.Timer{}, pods: map[string]bool{},
 	}
+	v.handovers = handover.New(env, forHandovers{e}, v.pipeline)
 	// In this order: each rule reads what those before it derive.
-	g.Rule(e.place)
+	e.followHolders(g.Rule(e.place))
+	g.Rule(e.followMoves)
 	reads.Each(v.put.Table, netip.Addr.Compare, e.keep)
 	e.status = newStatuses(env, v)
 
-	e.base = concern.New(env, concern.Hooks{Restore: e.restore, Event: e.event, Advance: e.settleMarks, Holds: e.Holds})
+	e.base = concern.New(env, concern.Hooks{Restore: e.restore, Event: e.event, Advance: e.advance, Holds: e.Holds})
 	concern.Bind(e.base, unit.EgressIP, concern.Units[netip.Addr]{
 		Keys: concern.In(v.holders, e.adopted), Needs: v.EgressSources(), Allocate: e.allocateIP, Render: v.renderIP,
 		Realised: e.realisedIP, Refused: e.refusedIP,
@@ -60,10 +71,13 @@ func New(env *tables.Env) *Egress {
 		Realised: e.realisedPod,
 		About:    func(pod string) []string { return append([]string{"pod/" + pod}, objectsOf(v.deciders(pod))...) },
 	})
+	concern.Bind(e.base, unit.EgressLocal, concern.Units[string]{
+		Keys: concern.Only(env), Needs: v.EgressSources(), Render: v.renderLocal,
+	})
 	if env.Cfg.Encrypts() {
 		concern.Bind(e.base, unit.EgressHop, concern.Units[netip.Addr]{
-			Keys: concern.In(v.holders), Needs: v.EgressSources(), Render: v.renderHop,
-			About: func(ip netip.Addr) []string { return objectsOf(v.holders.Get(ip)) },
+			Keys: concern.In(v.users), Needs: v.EgressSources(), Render: v.renderHop,
+			About: func(ip netip.Addr) []string { return objectsOf(v.users.Get(ip)) },
 		})
 	}
 	return e
@@ -126,13 +140,22 @@ func (e *Egress) restore(dump []datapath.Object) {
 	}
 }
 
+func (e *Egress) advance() {
+	e.settleMarks()
+	e.view.handovers.Advance()
+}
+
 func (e *Egress) event(ev any, _ runtime.Object) {
 	switch t := ev.(type) {
 	case boundary.MembersEvent:
 		e.status.newEpoch()
 		e.rivals.membersChanged(t.Alive, t.Missed)
+	case boundary.Handover:
+		e.view.handovers.Receive(t)
 	case datapath.AddressEvent:
-		e.addressChanged(t)
+		if t.Link != ipvsLink {
+			e.addressChanged(t)
+		}
 	}
 }
 

@@ -60,11 +60,10 @@ func (w *statuses) tellCutOff(pod string) {
 	if w.Cfg.HasTunnel() || !w.Synced(w.placeAfter...) || !w.SandboxesOf.Has(pod) {
 		return
 	}
-	for _, v6 := range []bool{false, true} {
-		by, ip, _ := w.effective(pod, v6)
-		if by != nil && w.EgressNodes.Has(by.Name) && w.EgressNodes.Get(by.Name) != w.Cfg.NodeName {
-			w.tellOnce(by.Name, ofTunnel, join(w.given.Get(by.Name)), "Warning", reasonNoTunnel,
-				"Pod "+pod+" on node "+w.Cfg.NodeName+" cannot leave with "+ip.String()+
+	for _, x := range w.exitsOf(pod) {
+		if holder := w.reported.Get(x.ip); holder != "" && holder != w.Cfg.NodeName {
+			w.tellOnce(x.egress, ofTunnel, join(w.given.Get(x.egress)), "Warning", reasonNoTunnel,
+				"Pod "+pod+" on node "+w.Cfg.NodeName+" cannot leave with "+x.ip.String()+
 					", which is on another node, and is silent towards the outside: "+noTunnel)
 		}
 	}

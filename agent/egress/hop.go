@@ -11,7 +11,7 @@ import (
 // renderHop encrypts the tunnel to an Egress IP. Without encryption, ARP finds the node that holds the address.
 // WireGuard has to be told that node.
 func (v *view) renderHop(l *pipeline.List, ip netip.Addr) (rank datapath.Precedence) {
-	if !v.holders.Has(ip) || v.NodeAtTransport(ip) != "" { // the unit of that Node has its address
+	if !v.users.Has(ip) || v.NodeAtTransport(ip) != "" { // the unit of that Node has its address
 		return rank
 	}
 	peer, ok := v.WireGuardPeer(v.holderOf(ip))
@@ -26,9 +26,13 @@ func (v *view) renderHop(l *pipeline.List, ip netip.Addr) (rank datapath.Precede
 func (v *view) holderOf(ip netip.Addr) string {
 	named, placed := v.named(ip), v.nodes.Get(ip)
 	// Any agent can name its own node in a status, but only the nodes of the pool can hold the address.
-	if placed != "" {
+	if v.nodes.Has(ip) {
 		named = slices.DeleteFunc(named, func(node string) bool { return !v.NodeTraits.Has(node) })
-		named = selectedOf(v.View, v.Egresses.Get(v.holders.Get(ip)[0]), named)
+		for _, part := range partsOf(v.View, v.Egresses.Get(v.users.Get(ip)[0])) {
+			if slices.Contains(poolIPs(v.View, part), ip) {
+				named = selectedOf(v.View, part, named)
+			}
+		}
 	}
 	if i := slices.IndexFunc(named, v.IsAlive); i >= 0 {
 		return named[i]

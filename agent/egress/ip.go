@@ -28,7 +28,7 @@ func (e *Egress) allocateIP(ip netip.Addr) {
 	if v.puts(ip) {
 		v.put.Set(ip, true)
 	}
-	if !v.isLocal(ip) {
+	if !v.isLocal(ip) && !v.moving(ip) { // restored connections need the mark
 		return
 	}
 	if err := v.marks.allocate(ip); err != nil {
@@ -54,6 +54,9 @@ func (v *view) renderIP(l *pipeline.List, ip netip.Addr) (rank datapath.Preceden
 			subnet.Link = link
 		}
 		p.SubnetDevice(l, ip.Is6(), subnet)
+	}
+	if v.moving(ip) {
+		p.EgressMoving(l, ip, v.marks.of(ip))
 	}
 	if v.puts(ip) {
 		if subnet != nil {

@@ -25,8 +25,7 @@ func whyNoNode(t *state.View, eg *v1beta1.Egress) string {
 		if pool == nil {
 			return "pool " + s.pool + " does not exist"
 		}
-		one := &v1beta1.Egress{Spec: v1beta1.EgressSpec{EgressIP: s.ip.String(), ExternalIPPool: s.pool}}
-		if len(selectedOf(t, one, all)) == 0 {
+		if len(selectedOf(t, partOf(eg, s), all)) == 0 {
 			return "the nodeSelector of pool " + s.pool + ", " + metav1.FormatLabelSelector(&pool.NodeSelector) +
 				", selects none"
 		}
@@ -36,6 +35,8 @@ func whyNoNode(t *state.View, eg *v1beta1.Egress) string {
 	switch {
 	case len(selectedOf(t, eg, all)) == 0:
 		return names + " select none in common"
+	case len(nodes) == 0 && len(membersOf(t, eg)) > 0:
+		return "none that " + names + " selects can forward"
 	case len(nodes) == 0:
 		return "none that " + names + " selects is up and runs the agent"
 	case serviceip.IsService(eg) && len(t.Balancing(eg.Name, nodes)) == 0:

@@ -1,15 +1,30 @@
 package egress
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
+	"towtank/agent/internal/reads"
 	"towtank/agent/internal/state"
 	"towtank/agent/serviceip"
 )
+
+// followHolders has the addresses placed again if a status contradicts the placement. Most statuses only confirm it,
+// and must not cost a schedule of all addresses each.
+func (e *Egress) followHolders(placement *reads.Rules[struct{}]) {
+	v := e.view
+	v.reported.Follow(func(ip netip.Addr, was, is string, _, _ bool) {
+		placed := v.nodes.Peek(ip)
+		if (v.Cfg.NoFailback || len(e.env.Readiness) > 0) && is != placed && (is != "" || was == placed) {
+			e.contradicted = true
+			placement.Again(struct{}{})
+		}
+	})
+}
 
 // place derives who holds which address.
 func (e *Egress) place() {
@@ -17,32 +32,52 @@ func (e *Egress) place() {
 	if !v.Synced(v.placeAfter...) {
 		return
 	}
-	e.status.newEpoch()
 	sorted := sortedEgresses(v.View)
-	nodes := schedule(v.View, sorted)
-	given, holders, held := map[string][]netip.Addr{}, map[netip.Addr][]string{}, map[netip.Addr]bool{}
+	nodes := schedule(v.View, sorted, v.reported.Peek)
+	// A status alone must not let this node write again, or two nodes that cannot hear each other would never stop.
+	if !e.contradicted || !maps.Equal(nodes, e.placed) {
+		e.status.newEpoch()
+	}
+	e.placed, e.contradicted = nodes, false
+
+	given, chosen := map[string][]netip.Addr{}, map[string][]netip.Addr{}
+	users, holders, held := map[netip.Addr][]string{}, map[netip.Addr][]string{}, map[netip.Addr]bool{}
 	for _, eg := range sorted {
 		for _, s := range sourcesOf(v.View, eg) {
-			if s.pool == "" || nodes[s.ip] != "" {
-				given[eg.Name], holders[s.ip] = append(given[eg.Name], s.ip), append(holders[s.ip], eg.Name)
-			} else if v.couldTake(eg) {
-				given[eg.Name] = append(given[eg.Name], s.ip) // the egress traffic of its Pods is dropped meanwhile
+			placed := s.pool == "" || nodes[s.ip] != ""
+			if placed {
+				holders[s.ip] = append(holders[s.ip], eg.Name)
+			}
+			if placed || v.awaitsHolder(eg) {
+				given[eg.Name], users[s.ip] = append(given[eg.Name], s.ip), append(users[s.ip], eg.Name)
 			}
 			if serviceip.IsService(eg) && nodes[s.ip] == v.Cfg.NodeName {
 				held[s.ip] = true
 			}
 		}
+		chosen[eg.Name] = nearest(v.View, eg, given[eg.Name], nodes)
 	}
 	v.nodes.Replace(nodes)
 	v.given.Replace(given)
+	v.chosen.Replace(chosen)
+	v.users.Replace(users)
 	v.holders.Replace(holders)
 	state.Of(e.env).Held.Replace(held)
 }
 
-// couldTake reports whether this node could have the addresses of an Egress if it had a gossip key.
-func (v *view) couldTake(eg *v1beta1.Egress) bool {
-	me := v.Cfg.NodeName
-	return v.Members().Keyless && v.NodeTraits.Has(me) && len(selectedOf(v.View, eg, []string{me})) > 0
+// awaitsHolder reports whether the Pods of an Egress keep using an address that is placed on no node. Their packets
+// reach a node that still has the address, and are dropped otherwise. Without strictEgress they do so only while a
+// node of the pool runs its agent, but cannot forward or lacks the gossip key.
+func (v *view) awaitsHolder(eg *v1beta1.Egress) bool {
+	me, members := v.Cfg.NodeName, v.Members()
+	hindered := slices.DeleteFunc(slices.Sorted(maps.Keys(members.Readiness)),
+		func(n string) bool { return !unable(v.View, n) })
+	if members.Keyless {
+		hindered = append(hindered, me)
+	}
+	hindered = slices.DeleteFunc(hindered, func(n string) bool { return !v.NodeTraits.Has(n) })
+	selectsOne := func(part *v1beta1.Egress) bool { return len(selectedOf(v.View, part, hindered)) > 0 }
+	return v.Cfg.StrictEgress && !serviceip.IsService(eg) || slices.ContainsFunc(partsOf(v.View, eg), selectsOne)
 }
 
 // keepLongest is how long a node keeps an address for one that does not say that it has it. That is longer than an
@@ -57,7 +92,7 @@ type keeping struct {
 
 // keep derives which addresses this node still has for others: an address that moves between two live nodes stays where
 // it is, and in use, until the status names the new holder, which has announced it by then. Meanwhile both have it;
-// only the new one announces it. A node that is leaving, or hears nobody, keeps nothing.
+// only the new one announces it. A node that is leaving, hears nobody or cannot forward keeps nothing.
 func (e *Egress) keep(ip netip.Addr) {
 	v, me := e.view, e.env.Cfg.NodeName
 	if !v.Synced(v.placeAfter...) {
@@ -66,7 +101,7 @@ func (e *Egress) keep(ip netip.Addr) {
 	was, is := v.kept.Get(ip), keeping{to: v.nodes.Get(ip)}
 	takenOver := func(node string) bool { return node != me && v.IsAlive(node) }
 	is.on = (was.on || was.to != is.to) && is.to != "" && is.to != me && v.put.Has(ip) && v.Addresses.Has(ip) &&
-		v.IsAlive(me) && !slices.ContainsFunc(v.named(ip), takenOver)
+		v.IsAlive(me) && !unable(v.View, me) && !slices.ContainsFunc(v.named(ip), takenOver)
 	if v.kept.Put(ip, is, v.put.Has(ip)); is == was {
 		return
 	}

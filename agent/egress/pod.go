@@ -8,8 +8,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
-	"towtank/agent/apis/crd/v1beta1"
-	"towtank/agent/boundary"
 	"towtank/agent/config"
 	"towtank/agent/internal/notice"
 	"towtank/agent/internal/state"
@@ -61,37 +59,44 @@ func (v *view) renderPod(l *pipeline.List, key string) (rank datapath.Precedence
 		}
 		return false
 	})
-	var src [2]netip.Addr // the Egress IP of each family
-	for i, v6 := range []bool{false, true} {
-		_, ip, how := v.effective(key, v6)
-		if how == notSelected {
-			continue
-		}
-		if how == selected {
-			src[i] = ip
-			v.resolve(l, ip)
-		}
-		for _, s := range sandboxes {
-			mac, err := openflow.ParseMAC(s.MAC)
-			if err != nil || !v.OFPorts.Has(s.HostIf) {
-				continue // this goes with the Pod's other flows, in one bundle
-			}
-			for _, a := range s.IPs {
-				if pod := a.Addr(); pod.Is6() == v6 {
-					v.leavesBy(l, unit.PodEgress.Of(key), mac, pod, ip, how)
-				}
-			}
-		}
-	}
-	for _, s := range sandboxes {
-		for _, ip := range s.IPs {
-			v.leavesAs(l, ip.Addr(), src)
-		}
+	for _, v6 := range []bool{false, true} {
+		v.renderFamily(l, key, sandboxes, v6)
 	}
 	for _, s := range earlier {
 		v.renderOrphan(l, unit.PodEgress.Of(key), s)
 	}
 	return rank
+}
+
+// renderFamily adds the flows and the conntrack effects of a Pod's addresses in one family.
+func (v *view) renderFamily(l *pipeline.List, key string, sandboxes []*state.Sandbox, v6 bool) {
+	usual, others := v.routesOf(key, v6).flatten(v6)
+	all := others
+	if usual.how != notSelected {
+		all = append(routes{{exit: usual}}, others...)
+	}
+	for i, r := range all {
+		if r.how == selected && slices.IndexFunc(all, func(o route) bool { return o.ip == r.ip }) == i {
+			v.resolve(l, r.ip)
+		}
+	}
+	for _, s := range sandboxes {
+		mac, err := openflow.ParseMAC(s.MAC)
+		for _, a := range s.IPs {
+			if a.Addr().Is6() != v6 {
+				continue
+			}
+			v.leavesAs(l, a.Addr(), usual, others)
+			if len(all) == 0 || err != nil || !v.OFPorts.Has(s.HostIf) {
+				continue // this goes with the Pod's other flows, in one bundle
+			}
+			from := pipeline.Leaving{Unit: unit.PodEgress.Of(key), MAC: mac, Pod: a.Addr()}
+			for _, r := range all {
+				from.To = r.to
+				v.leavesBy(l, from, r.exit)
+			}
+		}
+	}
 }
 
 // renderOrphan renders a sandbox whose Pod is gone. Its labels are not known any more, so it cannot leave the cluster
@@ -103,7 +108,7 @@ func (v *view) renderOrphan(l *pipeline.List, name string, s *state.Sandbox) {
 		if closed {
 			v.pipeline().PodEgressNone(l, name, mac, ip.Addr())
 		}
-		v.leavesAs(l, ip.Addr(), [2]netip.Addr{})
+		v.leavesAs(l, ip.Addr(), exit{}, nil)
 	}
 }
 
@@ -121,24 +126,24 @@ func (v *view) mayBeSelected(namespace string) bool {
 }
 
 // leavesBy adds the flow that says where a Pod's traffic leaves, and with which Egress IP.
-func (v *view) leavesBy(l *pipeline.List, name string, mac openflow.MAC, pod, ip netip.Addr, how selection) {
+func (v *view) leavesBy(l *pipeline.List, from pipeline.Leaving, x exit) {
 	p := v.pipeline()
 	switch {
-	case how == awaited:
-		// Neither the one nor the other address until the group is here: a new Pod never begins with its
-		// node's address (field bug 1).
-		p.PodEgressNone(l, name, mac, pod)
-	case v.isLocal(ip):
-		if mark := v.marks.of(ip); mark != 0 {
-			p.PodEgressLocal(l, name, mac, pod, mark)
+	case x.how == notSelected:
+		p.LeaveAsNode(l, from)
+	case x.how == awaited:
+		p.LeaveNowhere(l, from) // a new Pod never begins with its node's address (field bug 1)
+	case v.isLocal(x.ip):
+		if mark := v.marks.of(x.ip); mark != 0 {
+			p.LeaveHere(l, from, mark)
 		} else {
-			p.PodEgressNone(l, name, mac, pod)
+			p.LeaveNowhere(l, from)
 		}
 	case !v.Cfg.HasTunnel():
-		p.PodEgressNone(l, name, mac, pod) // another node cannot be asked
+		p.LeaveNowhere(l, from) // another node cannot be asked
 	default:
 		// An address that is about to come up here may still be in use on the node that had it.
-		p.PodEgressRemote(l, name, mac, pod, ip)
+		p.LeaveByHolder(l, from, x.ip)
 	}
 }
 
@@ -154,52 +159,6 @@ func (v *view) resolve(l *pipeline.List, ip netip.Addr) {
 		return // the unit of that Node has it resolved
 	}
 	pipeline.Add(l, n, nil)
-}
-
-// selection is how an Egress applies to a Pod.
-type selection int
-
-// The ways. awaited is a Pod that the selectors pick and the group does not have: one of the two is late.
-const (
-	notSelected selection = iota
-	selected
-	awaited
-)
-
-// effective returns the Egress that decides a Pod's source address for a family: the oldest that applies to it and has
-// an address. It applies by its group if membership is read from groups, else by its selectors.
-func (v *view) effective(key string, v6 bool) (oldest *v1beta1.Egress, source netip.Addr, how selection) {
-	consider := func(eg *v1beta1.Egress, way selection) {
-		ip := sourceFor(key, v.given.Get(eg.Name), v6)
-		if ip.IsValid() && (oldest == nil || older(eg, oldest) < 0) {
-			oldest, source, how = eg, ip, way
-		}
-	}
-	bySelector := selected
-	if v.Cfg.ByGroup() {
-		bySelector = awaited
-		for _, g := range v.GroupsOf.Get(key) {
-			if eg := v.Egresses.Get(g.Name); eg != nil && eg.UID == g.Owner && v.Pods.Get(key) {
-				consider(eg, selected)
-			}
-		}
-	}
-	for _, s := range v.SelectedBy.Get(key) {
-		if s.Kind == boundary.KindEgress {
-			consider(v.Egresses.Get(s.Name), bySelector)
-		}
-	}
-	return oldest, source, how
-}
-
-// deciders returns the names of the Egresses that decide a Pod's source addresses.
-func (v *view) deciders(key string) (names []string) {
-	for _, v6 := range []bool{false, true} {
-		if eg, _, _ := v.effective(key, v6); eg != nil {
-			names = append(names, eg.Name)
-		}
-	}
-	return names
 }
 
 // sourceFor returns which of the addresses of an Egress is for a Pod: of several of one family always the same one, as
@@ -218,22 +177,12 @@ func sourceFor(key string, ips []netip.Addr, v6 bool) (best netip.Addr) {
 }
 
 // leavesAs adds with which address the connections of a Pod's address leave.
-func (v *view) leavesAs(l *pipeline.List, ip netip.Addr, src [2]netip.Addr) {
-	as := src[0]
-	if ip.Is6() {
-		as = src[1]
+func (v *view) leavesAs(l *pipeline.List, ip netip.Addr, usual exit, others routes) {
+	s := &conntrack.Source{
+		From: ip, As: usual.ip, Mark: pipeline.MarkMask, Answered: v.Cfg.Traffic == config.Hybrid, Except: v.isExempt,
 	}
-	pipeline.Add(l, &conntrack.Source{
-		From: ip, As: as, Mark: pipeline.MarkMask, Answered: v.Cfg.Traffic == config.Hybrid, Except: v.isExempt,
-	}, nil)
-}
-
-// isExempt reports whether no Egress applies to a destination: nodes, Services, and what the configuration names.
-func (v *view) isExempt(to netip.Addr) bool {
-	cfg := v.Cfg
-	in := func(p netip.Prefix) bool { return p.Contains(to) }
-	other := func(node string) bool { return node != cfg.NodeName }
-	own, ok := cfg.Transport(to.Is6())
-	return ok && to == own || slices.ContainsFunc(v.NodesAt.Get(to), other) ||
-		slices.ContainsFunc(cfg.ExceptCIDRs, in) || slices.ContainsFunc(cfg.ServiceCIDRs, in)
+	for _, r := range others {
+		s.Routes = append(s.Routes, conntrack.Route{To: r.to, As: r.ip})
+	}
+	pipeline.Add(l, s, nil)
 }

@@ -11,54 +11,89 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/boundary"
 	"towtank/agent/config"
 	"towtank/agent/internal/state"
 	"towtank/agent/serviceip"
 )
 
-// schedule places the IPs of all Egresses with a pool on the alive nodes, "" for those that no node can take. Every
-// agent computes the same from the same input: Egresses in order of creation take the first node of their preference
-// that still has room for all their addresses. The preference is a rendezvous hash (highest random weight: Thaler and
-// Ravishankar 1998), so that a node's death moves only what it held.
-func schedule(t *state.View, sorted []*v1beta1.Egress) map[netip.Addr]string {
-	out := map[netip.Addr]string{}
-	used := map[string]int{}
+// claim is some addresses from pools that go to one node together.
+type claim struct {
+	egress *v1beta1.Egress
+	ips    []netip.Addr
+	open   []netip.Addr // those that no older Egress has
+	nodes  []string     // that may hold them, in the order of the hash
+	holder string       // as the status says
+}
+
+// schedule places the addresses from pools on nodes, "" for those that no node can take. Every agent computes the same
+// from the same input: Egresses in order of creation take the node with the best rank that still has room. A rendezvous
+// hash (highest random weight: Thaler and Ravishankar 1998) breaks ties, so that a node's death moves only what it held.
+func schedule(t *state.View, sorted []*v1beta1.Egress, holderOf func(netip.Addr) string) map[netip.Addr]string {
+	out, used := map[netip.Addr]string{}, map[string]int{}
+	take := func(c claim, n string) bool {
+		if used[n]+len(c.open) > capacity(t, n) {
+			return false
+		}
+		used[n] += len(c.open)
+		for _, ip := range c.open {
+			out[ip] = n
+		}
+		return true
+	}
+	var homeless []claim
+	for _, c := range claimsOf(t, sorted, holderOf) {
+		// The addresses that stay take their room first, so that no other address displaces them.
+		stays := sticky(t) && len(c.nodes) > 0 && ranked(t, c, nil)[0] == c.holder && take(c, c.holder)
+		if !stays {
+			homeless = append(homeless, c)
+		}
+	}
+	for _, c := range homeless {
+		for _, ip := range c.open {
+			out[ip] = ""
+		}
+		for _, n := range ranked(t, c, out) {
+			if take(c, n) {
+				break
+			}
+		}
+	}
+	return out
+}
+
+// sticky reports whether an address stays with a holder that is as good as any other node.
+func sticky(t *state.View) bool { return t.Cfg.NoFailback && !t.Members().HashOnly }
+
+// claimsOf returns the claims of some Egresses, in their order.
+func claimsOf(t *state.View, sorted []*v1beta1.Egress, holderOf func(netip.Addr) string) (claims []claim) {
 	services := map[string][]string{} // by address, the oldest first
 	for _, e := range sorted {
 		if serviceip.IsService(e) {
 			services[e.Spec.EgressIP] = append(services[e.Spec.EgressIP], e.Name)
 		}
 	}
-	for _, e := range sorted {
-		ips := poolIPs(t, e)
-		placed := func(ip netip.Addr) bool { _, done := out[ip]; return done }
-		open := slices.DeleteFunc(slices.Clone(ips), placed) // the others are an older Egress', too
-		if len(open) == 0 {
-			continue
-		}
-		node := ""
-		nodes := eligible(t, e)
-		if serviceip.IsService(e) {
-			nodes = balancing(t, services[e.Spec.EgressIP], nodes)
-		}
-		nodes = preference(ips[0], mayHold(t, open, nodes))
-		for _, ip := range ips { // a node that has one of them for an older Egress comes first
-			if i := slices.Index(nodes, out[ip]); i > 0 {
-				nodes = slices.Insert(slices.Delete(nodes, i, i+1), 0, out[ip])
+	claimed := map[netip.Addr]bool{}
+	for _, whole := range sorted {
+		for _, e := range partsOf(t, whole) {
+			c := claim{egress: e, ips: poolIPs(t, e)}
+			c.open = slices.DeleteFunc(slices.Clone(c.ips), func(ip netip.Addr) bool { return claimed[ip] })
+			if len(c.open) == 0 {
+				continue
 			}
-		}
-		for _, n := range byStanding(t, e, ips, nodes) {
-			if used[n]+len(open) <= capacity(t, n) {
-				node = n
-				used[n] += len(open)
-				break
+			for _, ip := range c.open {
+				claimed[ip] = true
+				c.holder = cmp.Or(c.holder, holderOf(ip))
 			}
-		}
-		for _, ip := range open {
-			out[ip] = node
+			nodes := eligible(t, e)
+			if serviceip.IsService(e) {
+				nodes = balancing(t, services[e.Spec.EgressIP], nodes)
+			}
+			c.nodes = preference(c.ips[0], mayHold(t, c.open, nodes))
+			claims = append(claims, c)
 		}
 	}
-	return out
+	return claims
 }
 
 // balancing returns those of some nodes that may hold the one address of some Services. Each Service narrows them down
@@ -100,9 +135,16 @@ func older(a, b *v1beta1.Egress) int {
 	return cmp.Compare(a.Name, b.Name)
 }
 
-// eligible returns the alive nodes that the selectors of all pools pick from which an Egress has addresses, sorted. An
-// unset selector picks every node, as the empty one does.
+// eligible returns the members of an Egress's pools, without those that cannot forward.
 func eligible(t *state.View, e *v1beta1.Egress) []string {
+	return slices.DeleteFunc(membersOf(t, e), func(n string) bool { return unable(t, n) })
+}
+
+func unable(t *state.View, node string) bool { return t.Members().Readiness[node] == boundary.Unable }
+
+// membersOf returns the alive nodes that the selectors of all pools pick from which an Egress has addresses, sorted. An
+// unset selector picks every node, as the empty one does.
+func membersOf(t *state.View, e *v1beta1.Egress) []string {
 	names := slices.DeleteFunc(slices.Clone(t.Members().Alive),
 		func(n string) bool { return t.NodeTraits.Get(n) == nil || t.NodeTraits.Get(n).Windows() })
 	return selectedOf(t, e, names)

@@ -8,6 +8,7 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/internal/concern"
+	"towtank/agent/internal/handover"
 	"towtank/internal/plugin/unit"
 )
 
@@ -101,6 +102,7 @@ func (w *statuses) sightOf(eg, base *v1beta1.Egress) sight {
 	}
 	s.spoken, s.said = w.spoken(eg.Name), w.memoryOf(eg.Name).said.where
 	s.contradicted = base.Status.EgressNode != "" && base.Status.EgressNode != me && s.spoken
+	s.contradicted = s.contradicted || s.pooled && w.lagsBehind(base.Status.EgressNode, w.EgressNodes.Get(eg.Name))
 	s.blockedElsewhere = s.blockedNode != "" && s.blockedNode != me &&
 		(s.spoken || w.IsAlive(s.blockedNode))
 	return s
@@ -149,14 +151,15 @@ func (w *statuses) situation(s *sight) situation {
 	return elsewhere
 }
 
-// holds reports whether this node has addresses, and all that belongs to them.
+// holds reports whether this node has addresses, and all that belongs to them. That includes the last connections of
+// the old holder, which removes an address as soon as the status names this node.
 func (w *statuses) holds(ips []netip.Addr) bool {
-	for _, ip := range ips {
-		if !w.isLocal(ip) || w.marks.of(ip) == 0 || !concern.Settled(w.env, unit.EgressIP.Of(ip)) {
-			return false
-		}
-	}
-	return len(ips) > 0
+	lacks := func(ip netip.Addr) bool { return !w.isUp(ip) || w.handovers.Phase(ip) == handover.Completing }
+	return len(ips) > 0 && !slices.ContainsFunc(ips, lacks)
+}
+
+func (w *statuses) isUp(ip netip.Addr) bool {
+	return w.isLocal(ip) && w.marks.of(ip) != 0 && concern.Settled(w.env, unit.EgressIP.Of(ip))
 }
 
 // silent reports whether the node leaves the status as it is, although the situation is its business.

@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/boundary"
 	"towtank/agent/internal/state"
 )
 
@@ -22,8 +23,9 @@ const nodeCondition = v1beta1.NodeCondition
 const (
 	rankPresent = iota // the address is on the node already: somebody put it there by hand
 	rankNeutral
-	rankCordoned // the node is to be emptied: `kubectl drain` marks it as unschedulable first
-	rankRefused  // the node tried to hold the address and could not
+	rankCordoned   // the node is to be emptied: `kubectl drain` marks it as unschedulable first
+	rankRecovering // its agent or its switch is restarting, and it does not hold the address
+	rankRefused    // the node tried to hold the address and could not
 )
 
 // standing returns the rank of a node for the addresses of an Egress, and for rankRefused when the node said so last.
@@ -43,15 +45,33 @@ func standing(conditions []v1beta1.EgressCondition, ips []netip.Addr, node strin
 	return rankNeutral, time.Time{}
 }
 
-// byStanding puts nodes that have an address by hand first, then those that are not cordoned, and those that could not
-// hold it last: of these first the one that said so longest ago, which may be able to by now.
-func byStanding(t *state.View, e *v1beta1.Egress, ips []netip.Addr, nodes []string) []string {
-	if t.Members().FirstRelease {
+// ranked orders the nodes of a claim by their rank. Within a rank, a node comes first if one of the addresses is placed
+// there for an older Egress, and then the holder, if addresses stay. Of the nodes that could not hold the addresses, the
+// one that said so longest ago comes first, because it may be able to by now.
+func ranked(t *state.View, c claim, placed map[netip.Addr]string) []string {
+	nodes := slices.Clone(c.nodes)
+	prefer := func(node string) {
+		if i := slices.Index(nodes, node); i > 0 {
+			nodes = slices.Insert(slices.Delete(nodes, i, i+1), 0, node)
+		}
+	}
+	if sticky(t) {
+		prefer(c.holder)
+	}
+	for _, ip := range c.ips {
+		prefer(placed[ip])
+	}
+	members := t.Members()
+	if members.FirstRelease {
 		return nodes
 	}
 	rank := func(node string) (int, time.Time) {
-		rank, refused := standing(e.Status.Conditions, ips, node)
-		if rank == rankNeutral && t.NodeTraits.Get(node).Cordoned {
+		rank, refused := standing(c.egress.Status.Conditions, c.ips, node)
+		switch {
+		case rank != rankNeutral:
+		case members.Readiness[node] != boundary.Ready && node != c.holder:
+			rank = rankRecovering
+		case t.NodeTraits.Get(node).Cordoned:
 			rank = rankCordoned
 		}
 		return rank, refused

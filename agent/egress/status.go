@@ -11,6 +11,7 @@ import (
 	"towtank/agent/internal/reads"
 	"towtank/agent/internal/state"
 	"towtank/agent/internal/status"
+	"towtank/agent/serviceip"
 	"towtank/agent/tables"
 )
 
@@ -44,8 +45,9 @@ type memory struct {
 
 // statement is what this node wrote into a status, and when.
 type statement struct {
-	epoch int
-	where situation
+	epoch      int
+	where      situation
+	conditions string // see gistOf; only of an Egress that is or was split
 }
 
 func newStatuses(env *tables.Env, v *view) *statuses {
@@ -98,16 +100,41 @@ func (w *statuses) want(base *v1beta1.Egress) (next *v1beta1.Egress, written fun
 	}
 	eg, m, now := w.Egresses.Get(base.Name), w.memoryOf(base.Name), statement{epoch: w.epoch}
 	next = base.DeepCopy()
-	next.Status, now.where = w.assignment(eg, base)
+	split := isSplit(w.View, eg)
+	if split {
+		next.Status = w.splitAssignment(eg, base)
+	} else {
+		next.Status, now.where = w.assignment(eg, base)
+	}
 	next.Status.Conditions = slices.DeleteFunc(w.ownCondition(eg, next.Status.Conditions),
 		func(c v1beta1.EgressCondition) bool { return w.outdated(eg, &next.Status, c) })
 	if sameStatus(&next.Status, &base.Status) && sameStandings(next, base) {
 		return nil, nil
 	}
+	// A node whose view differs from that of another one must not undo its writes without a pause.
+	if split || slices.ContainsFunc(base.Status.Conditions, isOfAddress) {
+		now.conditions = gistOf(next.Status.Conditions)
+		if w.spoken(eg.Name) && m.said.conditions == now.conditions {
+			w.speakAgain(eg.Name)
+			return nil, nil
+		}
+	}
 	if m.sent != w.epoch {
 		m.sent, m.silence = w.epoch, 0
 	}
 	return next, func() { m.said = now }
+}
+
+// lagsBehind reports whether the newest status names another live holder than the one that the watch has delivered. If
+// addresses stay with their holders, this node is then about to give way, and must not take the address back.
+func (w *statuses) lagsBehind(newest, watched string) bool {
+	return sticky(w.View) && newest != watched && newest != w.Cfg.NodeName && w.IsAlive(newest)
+}
+
+// mayStillForward reports whether a status goes on naming a holder whose agent is down, because no node can take over.
+// With strictEgress, the other nodes keep sending to it, and WireGuard needs its name for that.
+func (w *statuses) mayStillForward(eg *v1beta1.Egress, holder string) bool {
+	return w.Cfg.StrictEgress && !serviceip.IsService(eg) && w.NodeTraits.Has(holder) && !w.IsAlive(holder)
 }
 
 // unassignedAfter is how long a static Egress IP may be on no node before that is reported: a node that has it needs

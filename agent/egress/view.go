@@ -1,11 +1,13 @@
 package egress
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 
 	"towtank/agent/boundary"
 	"towtank/agent/internal/concern"
+	"towtank/agent/internal/handover"
 	"towtank/agent/internal/reads"
 	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
@@ -20,12 +22,19 @@ type view struct {
 	// placeAfter are the sources of the placement.
 	placeAfter []string
 
+	// Addresses is the table of that name without kube-proxy's copies, see ipvsLink.
+	Addresses *reads.Table[netip.Addr, []string]
+	// reported has the holder of an address, as a status says.
+	reported *reads.Table[netip.Addr, string]
 	// nodes has the node that is to hold an address from a pool, "" if none can.
 	nodes reads.Mutable[netip.Addr, string]
 	// given has the addresses that the Pods of an Egress may leave with.
 	given reads.Mutable[string, []netip.Addr]
-	// holders has the names of the Egresses that give an address, the oldest first.
-	holders reads.Mutable[netip.Addr, []string]
+	// chosen has those of them that the Pods of this node use.
+	chosen reads.Mutable[string, []netip.Addr]
+	// users has the names of the Egresses that give an address, the oldest first. holders has the same, but only for the
+	// addresses that are static or placed on a node.
+	users, holders reads.Mutable[netip.Addr, []string]
 	// put are the addresses that this agent, or one before it, put on the node, until they are gone.
 	put  reads.Mutable[netip.Addr, bool]
 	kept reads.Mutable[netip.Addr, keeping]
@@ -36,12 +45,30 @@ type view struct {
 	rivalry *reads.Value[rivalry]
 	marks   marks
 	subnets *subnets
+
+	handovers *handover.Handovers
 }
+
+// ipvsLink is where kube-proxy in IPVS mode copies every address of a Service, on every node. With strictARP, no node
+// answers ARP requests for these copies.
+const ipvsLink = "kube-ipvs0"
 
 func newView(env *tables.Env) *view {
 	g, v := state.Of(env).Graph, state.Of(env).View
+	addresses := reads.Project(v.Addresses, func(_ netip.Addr, links []string) ([]string, bool) {
+		links = slices.DeleteFunc(slices.Clone(links), func(link string) bool { return link == ipvsLink })
+		return links, len(links) > 0
+	})
+	reported := reads.Project(v.EgressesAt, func(_ netip.Addr, list []state.EgressAt) (holder string, known bool) {
+		for _, at := range list {
+			holder = cmp.Or(holder, at.Holder)
+		}
+		return holder, holder != ""
+	})
 	return &view{
-		View: v, pipeline: concern.Pipeline(env),
+		Addresses: addresses, reported: reported, chosen: reads.NewTable[string, []netip.Addr](g),
+		users: reads.NewTable[netip.Addr, []string](g),
+		View:  v, pipeline: concern.Pipeline(env),
 		placeAfter: append(slices.DeleteFunc(v.EgressSources(), func(s string) bool { return s == boundary.KindPod }),
 			state.Restored),
 		nodes: reads.NewTable[netip.Addr, string](g), given: reads.NewTable[string, []netip.Addr](g),
@@ -79,9 +106,11 @@ func (v *view) isOurs(ip netip.Addr) bool { return v.placedOn(ip) == v.Cfg.NodeN
 // byHand reports whether an address is on the node and somebody else put it there: it is used as it is, and stays.
 func (v *view) byHand(ip netip.Addr) bool { return v.Addresses.Has(ip) && !v.put.Has(ip) }
 
-// puts reports whether the agent is to have an address on this node now. That of a Service waits for its rules.
+// puts reports whether the agent is to have an address on this node now. That of a Service waits for its rules, and
+// that of an Egress for its connections.
 func (v *view) puts(ip netip.Addr) bool {
-	return v.placedOn(ip) == v.Cfg.NodeName && !v.byHand(ip) && (!v.Held.Has(ip) || v.Served.Has(ip) || v.put.Has(ip))
+	return v.placedOn(ip) == v.Cfg.NodeName && !v.byHand(ip) && v.handovers.Phase(ip) != handover.Copying &&
+		(!v.Held.Has(ip) || v.Served.Has(ip) || v.put.Has(ip))
 }
 
 // linkOf returns the link that an address is on.
@@ -94,8 +123,8 @@ func (v *view) linkOf(ip netip.Addr) string {
 
 // named returns the nodes that the statuses of an address's Egresses name.
 func (v *view) named(ip netip.Addr) (nodes []string) {
-	for _, name := range v.holders.Get(ip) {
-		if node := v.EgressNodes.Get(name); node != "" {
+	for _, name := range v.users.Get(ip) {
+		if node := cmp.Or(v.EgressNodes.Get(name), v.reported.Get(ip)); node != "" {
 			nodes = append(nodes, node)
 		}
 	}

@@ -2,6 +2,7 @@ package pipeline
 
 import (
 	"net/netip"
+	"slices"
 
 	"towtank/agent/config"
 	"towtank/datapath"
@@ -51,21 +52,70 @@ func ofPod(mac of.MAC, pod netip.Addr) []of.Term {
 	return terms(of.IPFamily(pod.Is6()), of.EthSrc.IsMAC(mac), of.SrcAddr(pod))
 }
 
-// PodEgressLocal has a Pod's traffic leave from this node with the mark of its Egress IP.
-func (n *Node) PodEgressLocal(l *List, unit string, mac of.MAC, pod netip.Addr, mark uint16) {
-	if !n.MarkInMAC {
-		n.dropUnknownMarks(l, pod.Is6())
-	}
-	flow(l, Cookie(CookiePodEgress, unit), TableEgressMark, 200, ofPod(mac, pod),
-		n.marked(mark)...)
+// Leaving is the traffic from one address of a Pod to the outside.
+type Leaving struct {
+	Unit string
+	MAC  of.MAC
+	Pod  netip.Addr
+	// To limits it to a network. The networks of a Pod must be disjoint. The zero Prefix stands for all other traffic.
+	To netip.Prefix
 }
 
-// PodEgressRemote has a Pod's traffic leave from the node that holds its Egress IP. The outer
-// destination is the Egress IP itself, so that it need not be known which node that is. If the other nodes do not know
-// the Pod's address, it leaves with the gateway's, as towards their Pods: see fromAlone.
+func (v Leaving) flow(l *List, actions ...of.Action) {
+	priority, match := uint16(200), ofPod(v.MAC, v.Pod)
+	if v.To.IsValid() {
+		priority, match = 204, append(match, of.Dst(v.To))
+	}
+	flow(l, Cookie(CookiePodEgress, v.Unit), TableEgressMark, priority, match, actions...)
+}
+
+// LeaveHere has the traffic leave from this node with the mark of its Egress IP.
+func (n *Node) LeaveHere(l *List, v Leaving, mark uint16) {
+	if !n.MarkInMAC {
+		n.dropUnknownMarks(l, v.Pod.Is6())
+	}
+	v.flow(l, n.marked(mark)...)
+}
+
+// LeaveByHolder has the traffic leave from the node that holds its Egress IP. The outer destination is the Egress IP
+// itself, so that it need not be known which node that is. If the other nodes do not know the Pod's address, it leaves
+// with the gateway's, as towards their Pods: see fromAlone.
+func (n *Node) LeaveByHolder(l *List, v Leaving, ip netip.Addr) {
+	v.flow(l, append(n.toTunnel(ip), of.Goto(TableSNATMark))...)
+}
+
+// LeaveAsNode has the traffic leave as that of a Pod without an Egress.
+func (n *Node) LeaveAsNode(l *List, v Leaving) {
+	v.flow(l, regDest.Set(toGateway), of.Goto(TableL2Forwarding))
+}
+
+// LeaveNowhere drops the traffic: its Egress IP cannot be used now, and it must not leave with another address.
+func (n *Node) LeaveNowhere(l *List, v Leaving) { v.flow(l) }
+
+var linkLocal = []netip.Prefix{netip.MustParsePrefix("169.254.0.0/16"), netip.MustParsePrefix("fe80::/10")}
+
+// StayOnNode exempts link-local addresses, and some addresses of this node, from all Egresses.
+func (n *Node) StayOnNode(l *List, unit string, own []netip.Addr) {
+	networks := slices.Clone(linkLocal)
+	for _, a := range own {
+		networks = append(networks, single(a))
+	}
+	for _, p := range networks {
+		if v6 := p.Addr().Is6(); slices.Contains(n.Cfg.Families(), v6) {
+			flow(l, CookieOf(unit), TableEgressMark, 208, terms(of.IPFamily(v6), regSource.Is(fromPod), of.Dst(p)),
+				regDest.Set(toGateway), of.Goto(TableL2Forwarding))
+		}
+	}
+}
+
+// PodEgressLocal is LeaveHere for all destinations.
+func (n *Node) PodEgressLocal(l *List, unit string, mac of.MAC, pod netip.Addr, mark uint16) {
+	n.LeaveHere(l, Leaving{Unit: unit, MAC: mac, Pod: pod}, mark)
+}
+
+// PodEgressRemote is LeaveByHolder for all destinations.
 func (n *Node) PodEgressRemote(l *List, unit string, mac of.MAC, pod, ip netip.Addr) {
-	flow(l, Cookie(CookiePodEgress, unit), TableEgressMark, 200, ofPod(mac, pod),
-		append(n.toTunnel(ip), of.Goto(TableSNATMark))...)
+	n.LeaveByHolder(l, Leaving{Unit: unit, MAC: mac, Pod: pod}, ip)
 }
 
 // PodEgressUnknown drops what leaves the cluster until the Pod's Egress is known. It gives way to what the
@@ -74,10 +124,9 @@ func (n *Node) PodEgressUnknown(l *List, unit string, mac of.MAC, pod netip.Addr
 	flow(l, Cookie(CookieSandbox, unit), TableEgressMark, 195, ofPod(mac, pod))
 }
 
-// PodEgressNone drops what leaves the cluster: the Pod has an Egress IP that cannot be used now, and
-// must not leave with another address.
+// PodEgressNone is LeaveNowhere for all destinations.
 func (n *Node) PodEgressNone(l *List, unit string, mac of.MAC, pod netip.Addr) {
-	flow(l, Cookie(CookiePodEgress, unit), TableEgressMark, 200, ofPod(mac, pod))
+	n.LeaveNowhere(l, Leaving{Unit: unit, MAC: mac, Pod: pod})
 }
 
 // MarkMask is the part of the packet mark that names an Egress IP.

@@ -8,7 +8,6 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -35,6 +34,8 @@ type MembersConfig struct {
 	Transport memberlist.Transport
 	// Rejoin is how often members that are missing are joined again; 0: a minute.
 	Rejoin time.Duration
+	// Readiness is what the node reports until SetReadiness is called.
+	Readiness boundary.Readiness
 }
 
 // Members is boundary.Members over hashicorp/memberlist.
@@ -51,6 +52,7 @@ type Members struct {
 
 	news    chan struct{} // there may be something to tell
 	pinging chan struct{} // has an element for each ping of tryPings that is under way
+	handing chan struct{} // likewise for the messages of SendHandover
 	asking  chan struct{} // likewise for the joins of identify
 
 	mu      sync.Mutex
@@ -63,6 +65,9 @@ type Members struct {
 	members      map[string]bool // as memberlist has notified
 	sharing      map[string]bool // members that take turns to ping, see turn
 	earlier      map[string]bool // members, also silent ones, whose agents have no level
+	// readiness is what the members, also silent ones, have reported last. It lacks the agents that report none.
+	readiness map[string]boundary.Readiness
+	own       boundary.Readiness
 	// silences are the members and strangers that stopped answering.
 	silences  map[string]*silence
 	strangers map[string]stranger
@@ -87,6 +92,7 @@ func NewMembers(q *Queue, cfg MembersConfig, handle func(any), log klog.Logger) 
 		sharing: map[string]bool{}, news: make(chan struct{}, 1), pinging: make(chan struct{}, pingsAtOnce),
 		asking:  make(chan struct{}, askAtOnce),
 		meeting: map[string]bool{}, earlier: map[string]bool{}, down: make(chan struct{}),
+		readiness: map[string]boundary.Readiness{}, own: cfg.Readiness, handing: make(chan struct{}, handoversAtOnce),
 	}
 	if err := m.start(); err != nil {
 		return nil, fmt.Errorf("membership on %s: %w", cfg.Bind, err)
@@ -197,6 +203,7 @@ func (n notify) note(o *memberlist.Node, member bool) {
 	} else {
 		delete(m.earlier, o.Name)
 	}
+	m.noteReadiness(o.Name, string(o.Meta))
 	n.c.SuspicionMult = 1
 	for name := range m.earlier {
 		if m.members[name] {
@@ -233,56 +240,6 @@ func (n notify) NotifyUpdate(o *memberlist.Node) {
 	n.m.tell(false)
 }
 
-// metadata is what a member tells the others of itself: its level, or that it is leaving. memberlist knows who left,
-// and does not say.
-type metadata struct{ m *Members }
-
-const (
-	leaving = "leaving"
-	// level counts the changes of what agents rely on in each other. Earlier releases have no metadata. From levelAlone
-	// on they place shared addresses alike, and after it they take turns to ping.
-	level      = "2"
-	levelAlone = "1"
-)
-
-func (w metadata) NodeMeta(int) []byte {
-	w.m.mu.Lock()
-	defer w.m.mu.Unlock()
-	if w.m.leaving {
-		return []byte(leaving)
-	}
-	return []byte(level)
-}
-
-// NotifyMsg takes what warnAll sends.
-func (w metadata) NotifyMsg(b []byte) {
-	if name, ok := strings.CutPrefix(string(b), noAnswer); ok {
-		w.m.warned(name)
-	}
-}
-
-func (metadata) GetBroadcasts(int, int) [][]byte { return nil }
-
-// LocalState tells who joins which members are silent and still count: memberlist tells it only of the others.
-func (w metadata) LocalState(bool) []byte {
-	w.m.mu.Lock()
-	defer w.m.mu.Unlock()
-	return []byte(strings.Join(w.m.stillCount(), " "))
-}
-
-// MergeRemoteState has an agent that starts wait for those, too. Later it hears itself who falls silent.
-func (w metadata) MergeRemoteState(names []byte, _ bool) {
-	for _, name := range strings.Fields(string(names)) {
-		w.m.mu.Lock()
-		addr, known := w.m.peers[name]
-		known = known && !w.m.joined && name != w.m.cfg.Node
-		w.m.mu.Unlock()
-		if known {
-			w.m.silent(name, addr)
-		}
-	}
-}
-
 // tell has the loop told who is alive, if that has changed. It does not wait: memberlist holds its lock while it
 // notifies.
 func (m *Members) tell(missed bool) {
@@ -310,6 +267,7 @@ func (m *Members) tellChanges() {
 		}
 		e, owed := m.takeEvent()
 		if owed || e.Missed || e.EarlierRelease != last.EarlierRelease || e.FirstRelease != last.FirstRelease ||
+			e.HashOnly != last.HashOnly || !maps.Equal(e.Readiness, last.Readiness) ||
 			!slices.Equal(e.Alive, last.Alive) {
 			last = e
 			m.q.Post(func() { m.handle(e) })
@@ -327,6 +285,7 @@ func (m *Members) takeEvent() (e boundary.MembersEvent, owed bool) {
 		e.Alive = slices.AppendSeq(append(m.stillCount(), m.strangersOf(counting, cleartext)...), maps.Keys(m.members))
 	}
 	e.EarlierRelease = e.FirstRelease || slices.ContainsFunc(e.Alive, func(n string) bool { return m.earlier[n] })
+	e.Readiness, e.HashOnly = m.readinessOf(e.Alive)
 	owed, m.owed, m.missed = m.owed, false, false
 	m.mu.Unlock()
 	slices.Sort(e.Alive)

@@ -134,6 +134,9 @@ func (m *Members) forget(name string, s *silence) {
 	if _, known := m.peers[name]; !known {
 		delete(m.pings, name)
 		delete(m.earlier, name)
+		if !m.members[name] {
+			delete(m.readiness, name)
+		}
 	}
 }
 

@@ -110,6 +110,7 @@ func (m *Members) meet(name string, addr netip.Addr) {
 		m.silent(name, addr)
 	case kind != noStranger && (kind != was || silent):
 		m.log.Info(strangerMessages[kind], "peer", name)
+		m.forgetReadinessSoon(name)
 		m.tell(m.heard(name, addr))
 	}
 }

@@ -49,6 +49,8 @@ type Tables struct {
 	Keyless      bool                          // this node is no member: others have another gossip key
 	// See boundary.MembersEvent.
 	EarlierRelease, FirstRelease bool
+	HashOnly                     bool
+	Readiness                    map[string]boundary.Readiness
 
 	// Sandboxes by unit name.
 	Sandboxes map[string]*Sandbox
@@ -125,7 +127,7 @@ func (t *Tables) Apply(ev any) (old runtime.Object) {
 	t.nodePortsChanged = !slices.Equal(nodePorts, v.NodePortAddresses())
 	m := v.Members()
 	t.Alive, t.Keyless, t.EarlierRelease, t.FirstRelease = m.Alive, m.Keyless, m.EarlierRelease, m.FirstRelease
-	t.MembersKnown = v.Synced(state.Gossip)
+	t.MembersKnown, t.HashOnly, t.Readiness = v.Synced(state.Gossip), m.HashOnly, m.Readiness
 	return old
 }
 

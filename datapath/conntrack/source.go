@@ -1,8 +1,9 @@
 package conntrack
 
 import (
-	"fmt"
 	"net/netip"
+	"slices"
+	"strings"
 
 	"towtank/datapath"
 	"towtank/datapath/openflow"
@@ -14,6 +15,8 @@ type Source struct {
 	From netip.Addr
 	// As is the Egress IP, the zero Addr if the Pod leaves as its node.
 	As netip.Addr
+	// Routes are disjoint networks towards which the Pod leaves with another address than As.
+	Routes []Route
 	// Mark are the bits of ct_mark, any of which connections have that an Egress applied to.
 	Mark uint32
 	// Answered is set if the kernel may take an answer to the Pod for a connection to it, because it did not see the
@@ -24,18 +27,43 @@ type Source struct {
 	Except func(netip.Addr) bool
 }
 
+// Route is the source address for a network, the zero Addr for that of the node.
+type Route struct {
+	To netip.Prefix
+	As netip.Addr
+}
+
+// Towards returns the Egress IP for a destination, or the zero Addr if no Egress applies.
+func (s *Source) Towards(to netip.Addr) netip.Addr {
+	as := s.As
+	if i := slices.IndexFunc(s.Routes, func(r Route) bool { return r.To.Contains(to) }); i >= 0 {
+		as = s.Routes[i].As
+	}
+	if as.IsValid() && s.Except(to) {
+		return netip.Addr{}
+	}
+	return as
+}
+
 // Kind returns datapath.KindConntrack.
 func (s *Source) Kind() datapath.Kind { return datapath.KindConntrack }
 
 // Key names the Pod's address.
 func (s *Source) Key() datapath.Key { return datapath.SourceKey(s.From) }
 
-// String returns from=ADDRESS as=ADDRESS, or as=node.
+// String returns from=ADDRESS as=ADDRESS, or as=node, and then NETWORK=ADDRESS for each route.
 func (s *Source) String() string {
-	if !s.As.IsValid() {
-		return s.Key().Name + " as=node"
+	orNode := func(a netip.Addr) string {
+		if !a.IsValid() {
+			return "node"
+		}
+		return a.String()
 	}
-	return fmt.Sprintf("%s as=%s", s.Key().Name, s.As)
+	words := []string{s.Key().Name, "as=" + orNode(s.As)}
+	for _, r := range s.Routes {
+		words = append(words, r.To.String()+"="+orNode(r.As))
+	}
+	return strings.Join(words, " ")
 }
 
 // Zone returns 0: the kernel translates what leaves the cluster.
@@ -46,7 +74,7 @@ func (s *Source) MadeByFlows() bool { return true }
 
 // Outdated selects all connections of the Pod if it left with another address. A new Pod has none.
 func (s *Source) Outdated(old datapath.Object) []datapath.Tuple {
-	if old == nil || old.(*Source).As == s.As {
+	if old == nil || old.(*Source).As == s.As && slices.Equal(old.(*Source).Routes, s.Routes) {
 		return nil
 	}
 	return s.all()
@@ -54,7 +82,7 @@ func (s *Source) Outdated(old datapath.Object) []datapath.Tuple {
 
 // Ended selects what left with an Egress IP: the Pod may still send while its Egress goes, too.
 func (s *Source) Ended() []datapath.Tuple {
-	if !s.As.IsValid() {
+	if !s.As.IsValid() && len(s.Routes) == 0 {
 		return nil
 	}
 	return s.all()
@@ -67,8 +95,8 @@ func (s *Source) Allows(e datapath.ConntrackEntry) bool {
 	if e.Proto == openflow.ProtoTCP || as == s.From {
 		return true
 	}
-	if s.As.IsValid() && !s.Except(e.OrigDst.Addr()) {
-		return as == s.As
+	if want := s.Towards(e.OrigDst.Addr()); want.IsValid() {
+		return as == want
 	}
 	return e.Mark&s.Mark == 0
 }

@@ -55,13 +55,19 @@ func (h *Host) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
 	}
 }
 
-// flushAll flushes until no call waits. Its thread stays in the namespace, so it ends with the goroutine.
-func (h *Host) flushAll() {
+// enterForGood moves the calling goroutine into the node's namespace. Its thread stays there, and ends with it.
+func (h *Host) enterForGood() error {
 	runtime.LockOSThread()
-	ns, entered := h.namespace()
-	if entered == nil {
-		entered = errors.Join(netns.Set(ns), ns.Close())
+	ns, err := h.namespace()
+	if err != nil {
+		return err
 	}
+	return errors.Join(netns.Set(ns), ns.Close())
+}
+
+// flushAll flushes until no call waits.
+func (h *Host) flushAll() {
+	entered := h.enterForGood()
 	for {
 		h.mu.Lock()
 		all := h.flushes

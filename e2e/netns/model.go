@@ -22,6 +22,7 @@ func referenceOptions(o lang.Options) *reference.Options {
 	r := &reference.Options{
 		ProxyAll: o.ProxyAll, ProxyLoadBalancerIPs: o.ProxyLoadBalancerIPs, SkipServices: o.SkipServices,
 		NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs,
+		NoFailback: o.NoFailback, StrictEgress: o.StrictEgress,
 		MaxEgressIPsPerNode: max(o.MaxEgressIPsPerNode,
 			0), Tunnelled: o.Traffic == "encap", DSR: o.LoadBalancerMode == "dsr",
 	}

@@ -24,6 +24,10 @@ import (
 func settings(o lang.Options) ([]byte, error) {
 	most := o.MaxEgressIPsPerNode
 	proxy := o.ProxyLoadBalancerIPs
+	var failback *bool // released agents do not know the setting
+	if o.NoFailback {
+		failback = new(bool)
+	}
 	return json.Marshal(daemon.Settings{ // YAML reads JSON
 		ServiceCIDRs: o.ServiceCIDRs, TrafficMode: o.Traffic, TunnelType: o.Tunnel, ProxyAll: o.ProxyAll,
 		ProxyLoadBalancerIPs: &proxy,
@@ -36,6 +40,7 @@ func settings(o lang.Options) ([]byte, error) {
 		Encryption:    policyMode(o.Encryption),
 		ClusterCIDRs:  sim.ClusterCIDRsWith(o.Encryption, o.ClusterCIDRs),
 		Resolvers:     o.Resolvers, MinDomainTTL: unlessZero(o.MinDomainTTL),
+		Failback: failback, StrictEgress: o.StrictEgress,
 		LeaveOnStop: true, // agent N stop; agent N restart kills
 	})
 }

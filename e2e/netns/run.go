@@ -35,10 +35,11 @@ func (s Settings) maxAdvance() time.Duration {
 // supportedOptions are the scenario options that real nodes implement. A file that sets any other option is skipped, so
 // a new option is never ignored.
 var supportedOptions = []string{
-	"auditEvery", "clusterCIDRs", "datapath", "dirty", "encryption", "exceptCIDRs", "flowLog", "functions", "ip",
-	"loadBalancerMode", "maxEgressIPsPerNode", "memberRejoin", "memberTimeout", "membership", "minDomainTTL",
+	"auditEvery", "clusterCIDRs", "datapath", "dirty", "encryption", "exceptCIDRs", "failback", "flowLog", "functions",
+	"ip", "loadBalancerMode", "maxEgressIPsPerNode", "memberRejoin", "memberTimeout", "membership", "minDomainTTL",
 	"networkPolicy", "nics", "nodePortAddresses", "nodePortRange", "openvswitch", "podCIDRSize", "proxyAll",
-	"proxyLoadBalancerIPs", "resolvers", "serviceCIDR", "skipServices", "thresholds", "traffic", "tunnel",
+	"proxyLoadBalancerIPs", "resolvers", "serviceCIDR", "skipServices", "strictEgress", "thresholds", "traffic",
+	"tunnel",
 }
 
 var swept sync.Once

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"towtank/agent"
+	"towtank/agent/boundary"
 	"towtank/agent/config"
 	"towtank/agent/shell"
 	"towtank/scenarios/lang"
@@ -97,9 +98,30 @@ func (c *cluster) busy(retries time.Time) error {
 	if err := c.controller.busy(); err != nil {
 		return err
 	}
+	reports := map[string]shell.Report{}
 	for _, m := range c.machines {
-		if err := m.busy(retries); err != nil {
+		if m.away() {
+			continue
+		}
+		var r shell.Report
+		if err := m.ask("/status", &r); err != nil {
 			return err
+		}
+		if err := m.busy(r, retries); err != nil {
+			return err
+		}
+		reports[m.name] = r
+	}
+	return c.unknownReadiness(reports)
+}
+
+// unknownReadiness returns an error if an agent has not heard yet that another one is ready.
+func (c *cluster) unknownReadiness(reports map[string]shell.Report) error {
+	for name, r := range reports {
+		for other := range r.NotReady {
+			if o, runs := reports[other]; runs && o.Readiness == boundary.Ready {
+				return fmt.Errorf("node %s: it does not know yet that %s is ready", name, other)
+			}
 		}
 	}
 	return nil
@@ -119,14 +141,7 @@ func (m *machine) explained(r shell.Report) bool {
 	return m.c.api.Unspent(m.name) && r.InFlight == agent.InFlight{} && r.Requests == 0 && len(r.Dirty) == 0
 }
 
-func (m *machine) busy(retries time.Time) error {
-	if m.away() {
-		return nil
-	}
-	var r shell.Report
-	if err := m.ask("/status", &r); err != nil {
-		return err
-	}
+func (m *machine) busy(r shell.Report, retries time.Time) error {
 	if !r.Connected {
 		return fmt.Errorf("node %s: its agent is not connected to the switch yet", m.name)
 	}

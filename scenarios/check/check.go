@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"strings"
+	"time"
 
 	"towtank/agent/config"
 	"towtank/scenarios/reference"
@@ -16,7 +17,7 @@ import (
 
 // Result is what became of one check. Only failures are returned.
 type Result struct {
-	ID     int    // of the invariant, 1 to 14
+	ID     int    // of the invariant, 1 to 17
 	Node   string // "" if it is about no single node
 	OK     bool
 	Detail string
@@ -64,6 +65,7 @@ type Checker struct {
 	policing
 	answering
 	recording
+	moves
 }
 
 // seen is what the checker remembers of a node.
@@ -111,6 +113,8 @@ func New(w *sim.World) *Checker {
 	c.answering = answering{received: map[*host.Netns]received{}, everTrusted: map[netip.Addr]bool{},
 		calmAtSettle: map[*sim.Node]bool{}}
 	w.OnAnswer = c.answered
+	c.switchLost = map[*sim.Node]time.Duration{}
+	w.Kube.AddObserver(c.objectChanged)
 	w.OnProgramWrite, w.BeforeEffect = c.programWrites, c.beforeEffect
 	w.OnUnauthenticated = c.unauthenticated
 	return c
@@ -159,6 +163,8 @@ func (c *Checker) AfterSettle() []Result {
 	c.noteBalancers()
 	c.noteMachines()
 	out = append(out, c.Common.AfterSettle()...)
+	out = append(out, c.withoutSwitch()...)
+	c.noteTenures()
 	out = append(out, c.egress()...)
 	out = append(out, c.services()...)
 	out = append(out, c.tenants()...)

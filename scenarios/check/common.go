@@ -81,7 +81,7 @@ func (c *Common) get(kind kube.Kind, namespace, name string) (o runtime.Object) 
 func (c *Common) Orphaned(u, pod string) string {
 	kind, rest := unit.Split(u)
 	switch kind {
-	case unit.Host.Kind, unit.ServiceRest.Kind, unit.Observe.Kind:
+	case unit.Host.Kind, unit.ServiceRest.Kind, unit.Observe.Kind, unit.EgressLocal.Kind:
 		return ""
 	case unit.Sandbox.Kind:
 		if pod == "" {

@@ -104,7 +104,12 @@ func (c *Checker) left(p *packet.Packet) (netip.Addr, standing) {
 
 // leaves is how a Pod's connections may leave now, as text.
 func (c *Checker) leaves(n *sim.Node, f podFamily) string {
-	return fmt.Sprint(c.leaving(n, f))
+	l := c.leaving(n, f)
+	if v := c.view(n); l.Undecided || len(l.IPs) > 1 && v.IsSplit(v.Egresses[l.Egress]) {
+		// Which address a connection gets depends on destinations, zones and holders too.
+		return fmt.Sprint(l, c.historyOf(n).changes)
+	}
+	return fmt.Sprint(l)
 }
 
 // leaving is how a Pod's connections may leave now. Every frame asks, and the answer costs as much as there are Egress

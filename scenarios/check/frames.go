@@ -64,11 +64,14 @@ func (c *Checker) frame(from string, p *packet.Packet) {
 // datapath the host chooses the source, in IPv6 by RFC 6724
 // (docs/reference/nodes.md). It never takes one of the agent's.
 func (c *Checker) kernelMayPick(n *sim.Node, a netip.Addr) bool {
-	return a.Is6() && c.w.Options().Datapath == "system" && n.Netns().HasAddress(a) &&
-		!slices.ContainsFunc(n.Netns().Dump(), func(o datapath.Object) bool {
-			ours, ok := o.(host.Address)
-			return ok && ours.Prefix.Addr() == a
-		})
+	return a.Is6() && c.w.Options().Datapath == "system" && n.Netns().HasAddress(a) && !agentHasPut(n, a)
+}
+
+func agentHasPut(n *sim.Node, a netip.Addr) bool {
+	return n.Netns().HasAddress(a) && slices.ContainsFunc(n.Netns().Dump(), func(o datapath.Object) bool {
+		ours, ok := o.(host.Address)
+		return ok && ours.Prefix.Addr() == a
+	})
 }
 
 // forwarded reports whether this node only passes on a packet that another machine has sent with the same source. That

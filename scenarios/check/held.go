@@ -92,7 +92,9 @@ func (c *Common) egressHolders() []Result {
 	}
 	if allQuiet {
 		c.cordoned(told, places, holders, fail)
-		evenlySpread(told, places, holders, fail)
+		if !told.Options.NoFailback {
+			evenlySpread(told, places, holders, fail)
+		}
 		c.statuses(holders, fail)
 		c.groups(fail)
 	}
@@ -206,6 +208,10 @@ func (c *Common) statuses(holders map[netip.Addr][]string, fail func(string, ...
 			continue
 		}
 		c.count++
+		if told.IsSplit(eg) {
+			addressConditions(eg, ips, holders, fail)
+			continue
+		}
 		want := strings.Join(holders[ips[0]], "")
 		var names []string
 		for _, ip := range ips {
@@ -235,6 +241,22 @@ func (c *Common) statuses(holders map[netip.Addr][]string, fail func(string, ...
 		if named, on := svc.Status.LoadBalancer.Ingress[0].Hostname, strings.Join(holders[ip], ""); named != on &&
 			named != "node-"+on { // the API server takes no IP address, which the name of a node may be
 			fail("the status of Service %s/%s names node %q; %s is on %q", svc.Namespace, svc.Name, named, ip, on)
+		}
+	}
+}
+
+// addressConditions checks that an Egress whose pools share no node has a condition with the holder of each address.
+func addressConditions(eg *v1beta1.Egress, ips []netip.Addr, holders map[netip.Addr][]string,
+	fail func(string, ...any)) {
+	for _, ip := range ips {
+		named := ""
+		for _, c := range eg.Status.Conditions {
+			if string(c.Type) == "Address/"+ip.String() && c.Status == corev1.ConditionTrue {
+				named = c.Node
+			}
+		}
+		if on := strings.Join(holders[ip], ""); named != on {
+			fail("the status of Egress %s names node %q for %s, which is on %q", eg.Name, named, ip, on)
 		}
 	}
 }

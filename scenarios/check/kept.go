@@ -30,7 +30,7 @@ func (c *Checker) kept(n *sim.Node, pods map[netip.Addr]podFamily) []Result {
 		switch {
 		case a.Plain:
 			want = append(slices.Clone(want), n.Transport(f.v6))
-		case !n.Netns().HasAddress(want[0]):
+		case len(want) == 0, !n.Netns().HasAddress(want[0]):
 			continue // its packets leave by another node
 		}
 		c.count++

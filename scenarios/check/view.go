@@ -24,7 +24,7 @@ func optionsOf(w *sim.World) *reference.Options {
 		NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs,
 		MaxEgressIPsPerNode: max(o.MaxEgressIPsPerNode, 0),
 		Tunnelled:           o.Traffic == "encap", DSR: o.LoadBalancerMode == "dsr",
-		MostAddresses: o.Thresholds.StandIns,
+		MostAddresses: o.Thresholds.StandIns, NoFailback: o.NoFailback, StrictEgress: o.StrictEgress,
 	}
 	for _, p := range o.ServiceCIDRs {
 		if p.Addr().Is6() && o.V6 || !p.Addr().Is6() && o.V4 {
@@ -41,7 +41,7 @@ func (c *Checker) viewOf(node string, t sim.Told) *reference.View {
 	v := &reference.View{
 		Node: node, Options: c.opts, Services: t.Services, Slices: t.Slices, Nodes: t.Nodes, Pods: t.Pods,
 		Namespaces: t.Namespaces,
-		Egresses:   t.Egresses, Pools: t.Pools, IPPools: t.IPPools, Alive: t.Alive,
+		Egresses:   t.Egresses, Pools: t.Pools, IPPools: t.IPPools, Alive: t.Alive, Unready: len(t.Readiness) > 0,
 	}
 	if c.byGroup() {
 		v.Groups = t.Groups
@@ -66,6 +66,8 @@ type history struct {
 	// was last done.
 	lost []netip.Addr
 	hand int
+	// changes counts the events that can change the placement or the destinations of an Egress.
+	changes int
 	// leaving has the answers of Checker.leaving for the present state.
 	leaving map[podFamily]reference.Leaving
 }
@@ -76,12 +78,14 @@ type change struct {
 	service   string         // that a slice is of
 	before    runtime.Object // nil: there was none
 	alive     []string       // if kind is empty
+	readiness map[string]boundary.Readiness
 }
 
 // beforeTold notes what an event is about to replace.
 func (c *Checker) beforeTold(n *sim.Node, ev any) {
 	c.notePolicies(n, ev)
 	c.noteHealth(n, ev)
+	c.noteMoves(n, ev)
 	switch ev.(type) {
 	case boundary.SyncedEvent, *boundary.CNIRequest, runtime.Object:
 		return
@@ -101,11 +105,15 @@ func (c *Checker) beforeTold(n *sim.Node, ev any) {
 	case boundary.MembersEvent:
 		c.forgetMovedOf(n)
 		clear(h.leaving)
-		h.undo = append(h.undo, change{alive: h.told.Alive})
+		h.changes++
+		h.undo = append(h.undo, change{alive: h.told.Alive, readiness: h.told.Readiness})
 	case boundary.ObjectEvent:
 		if before, relevant := current(h.told, e); relevant {
 			c.forgetMovedOf(n)
 			clear(h.leaving)
+			if e.Kind != boundary.KindPod {
+				h.changes++
+			}
 			h.undo = append(h.undo, change{kind: e.Kind, key: e.Key, before: before, service: serviceOf(h.told, e)})
 		}
 	}
@@ -243,7 +251,7 @@ func (c *Checker) back(node string, t sim.Told, undo []change, holds func(*refer
 		u := undo[i]
 		switch u.kind {
 		case "":
-			t.Alive = u.alive
+			t.Alive, t.Readiness = u.alive, u.readiness
 		case boundary.KindEgress:
 			restore(t.Egresses, u, func(o runtime.Object) *v1beta1.Egress { return o.(*v1beta1.Egress) })
 		case boundary.KindExternalIPPool:

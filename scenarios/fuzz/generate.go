@@ -42,6 +42,7 @@ const (
 	lastingStream // a fault that never ends
 	observeStream // whether the nodes record allowed connections
 	domainStream
+	moveStream // where Egress IPs go, and for which destinations
 )
 
 // generator makes one scenario.
@@ -77,6 +78,8 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	}
 	g.domains()
 	g.observe()
+	g.moves()
+	g.placementOptions()
 	// Last of all: the number of lines goes into every draw, and a seed has the same steps on both datapaths.
 	if cfg.Datapath == lang.Kernel || cfg.Datapath == "" && seed%2 == 0 {
 		option := lang.Option{Settings: []lang.Setting{{Key: "datapath", Value: lang.Kernel}}}

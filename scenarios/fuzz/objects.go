@@ -331,7 +331,7 @@ func (g *generator) egressWrite(e *egress) {
 	g.apply(e.name,
 		fmt.Sprintf(
 			"apiVersion: crd.antrea.io/%s\nkind: Egress\nmetadata: {name: %s}\nspec:\n  appliedTo: %s\n  %s\n%s",
-			pick(g, "v1beta1", "v1beta1", "v1beta1", "v1alpha2"), e.name, to, where, band))
+			pick(g, "v1beta1", "v1beta1", "v1beta1", "v1alpha2"), e.name, to, where, band+g.destinations()))
 }
 
 // crowd may give the first node about 255 Egress IPs, so that marks of later ones need more than eight bits.

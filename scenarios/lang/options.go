@@ -21,6 +21,8 @@ type Options struct {
 	ProxyAll, ProxyLoadBalancerIPs bool
 	// MaxEgressIPsPerNode is 0 to 8191.
 	MaxEgressIPsPerNode int
+	// NoFailback stands for failback=false, and StrictEgress for strictEgress=true.
+	NoFailback, StrictEgress bool
 	// SkipServices are Services that the agents leave alone, as NS/NAME or ClusterIP.
 	SkipServices []string
 	// LoadBalancerMode is nat or dsr.
@@ -107,6 +109,8 @@ func (o *Options) parts() []part {
 		either("proxyAll", &o.ProxyAll, true, "true", "false"),
 		either("proxyLoadBalancerIPs", &o.ProxyLoadBalancerIPs, true, "true", "false"),
 		number("maxEgressIPsPerNode", &o.MaxEgressIPsPerNode, 0, 8191),
+		either("failback", &o.NoFailback, false, "true", "false"),
+		either("strictEgress", &o.StrictEgress, true, "true", "false"),
 		servicesOrIPs("skipServices", "NS/NAME,…", &o.SkipServices),
 		choice("loadBalancerMode", &o.LoadBalancerMode, "nat", "dsr"),
 		networks("nodePortAddresses", "CIDR,…", &o.NodePortAddresses),

@@ -131,6 +131,8 @@ type Send struct {
 	Size   int
 	DF     bool
 	Expect *Expect
+	// FromServer has the server send, and checks what the client experiences.
+	FromServer bool
 }
 
 func (s Send) String() string { return text(s) }
@@ -138,7 +140,9 @@ func (s Send) String() string { return text(s) }
 func (s Send) syntax(x *syntax) Step {
 	x.command("send", "sends on an open connection")
 	x.arg(opened("open", &s.Name, (*nameVisitor).useOpen))
-	x.options(number("count", &s.Count, 1, maxCount), packetSize(&s.Size), flag("df", &s.DF))
+	x.options(number("count", &s.Count, 1, maxCount), packetSize(&s.Size), flag("df", &s.DF),
+		either("from", &s.FromServer, true, "server"))
+	x.refuse(s.FromServer && (s.Size != 0 || s.DF), "from=server takes neither size nor df")
 	x.expect(&s.Expect, "ok", "drop", "reset", "backend", "source", "to", "via", "reply-via", "tunnel")
 	return s
 }

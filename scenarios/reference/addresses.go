@@ -17,12 +17,12 @@ func wishesOf(e *v1beta1.Egress) []wish {
 	if len(ips)+len(pools) == 0 {
 		return []wish{{e.Spec.EgressIP, e.Spec.ExternalIPPool}}
 	}
-	out := make([]wish, len(ips))
+	out := make([]wish, max(len(ips), len(pools)))
 	for i, ip := range ips {
 		out[i].ip = ip
-		if i < len(pools) {
-			out[i].pool = pools[i]
-		}
+	}
+	for i, pool := range pools {
+		out[i].pool = pool
 	}
 	return out
 }

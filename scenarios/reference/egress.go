@@ -26,29 +26,69 @@ type Leaving struct {
 	Plain bool
 	// Egress names what decides, "" if nothing does.
 	Egress string
-	// Awaited is set if an Egress picks the Pod and its group does not have it yet: connections may wait.
+	// Awaited is set if an Egress picks the Pod and its group does not have it yet, or if a strict Egress lacks an
+	// address: connections may wait.
 	Awaited bool
 }
 
 // LeavesFor is Leaves for a destination, to which no Egress may apply.
 func (v *View) LeavesFor(pod string, to netip.Addr) Leaving {
-	if inPrefixes(v.Options.ExceptCIDRs, to) {
+	if inPrefixes(v.Options.ExceptCIDRs, to) || to.IsLinkLocalUnicast() {
 		return Leaving{Plain: true}
 	}
-	return v.Leaves(pod, to.Is6())
+	matching := slices.DeleteFunc(v.byAge(), func(e *v1beta1.Egress) bool { return matchLength(e, to) < 0 })
+	slices.SortStableFunc(matching, func(a, b *v1beta1.Egress) int { return matchLength(b, to) - matchLength(a, to) })
+	return v.leavesByFirst(matching, pod, to.Is6())
 }
 
-// Leaves says how new connections of a Pod of this node may leave the cluster: with the address of the
-// oldest Egress that selects it and has one; the node's own if there is none.
+// matchLength returns the length of the longest network of an Egress that has an address, or -1 if none has it.
+func matchLength(e *v1beta1.Egress, to netip.Addr) int {
+	if len(e.Spec.To) == 0 {
+		return 0
+	}
+	has := func(cidr string) bool {
+		p, err := netip.ParsePrefix(cidr)
+		return err == nil && p.Contains(to)
+	}
+	longest := -1
+	for _, d := range e.Spec.To {
+		if has(d.CIDR) && !slices.ContainsFunc(d.Except, has) {
+			longest = max(longest, netip.MustParsePrefix(d.CIDR).Bits())
+		}
+	}
+	return longest
+}
+
+// Leaves says how new connections of a Pod of this node may leave the cluster, to any destination: with the address of
+// the oldest Egress that selects it and has one, or with the node's own if there is none. The addresses of Egresses for
+// some destinations are possible as well.
 func (v *View) Leaves(pod string, v6 bool) Leaving {
+	all, limited := v.byAge(), func(e *v1beta1.Egress) bool { return len(e.Spec.To) > 0 }
+	out := v.leavesByFirst(slices.DeleteFunc(slices.Clone(all), limited), pod, v6)
+	for i, e := range all {
+		if limited(e) {
+			some := v.leavesByFirst(all[i:i+1], pod, v6)
+			out.IPs, out.Egress = append(out.IPs, some.IPs...), cmp.Or(out.Egress, some.Egress)
+			out.Awaited, out.Undecided = out.Awaited || some.Awaited, out.Undecided || len(some.IPs) > 0
+		}
+	}
+	return out
+}
+
+// leavesByFirst has the first of some Egresses decide that selects a Pod and has an address.
+func (v *View) leavesByFirst(egresses []*v1beta1.Egress, pod string, v6 bool) Leaving {
 	var out Leaving
 	var fates map[netip.Addr]Place // of addresses from pools, once one is in question
-	for _, e := range v.byAge() {
+	for _, e := range egresses {
 		selected := v.selects(e, pod)
 		if !selected && (v.Groups == nil || !v.Picks(e, pod)) {
 			continue
 		}
 		ips := slices.DeleteFunc(v.AddressesOf(e), func(ip netip.Addr) bool { return ip.Is6() != v6 })
+		unallocated := slices.ContainsFunc(wishesOf(e), func(w wish) bool { return w.ip == "" && w.pool != "" })
+		if v.Options.StrictEgress && unallocated && len(ips) == 0 {
+			return Leaving{Egress: e.Name, Awaited: true}
+		}
 		if !selected {
 			out.Awaited = out.Awaited || len(ips) > 0
 			continue
@@ -56,7 +96,7 @@ func (v *View) Leaves(pod string, v6 bool) Leaving {
 		sure := false
 		for _, ip := range ips {
 			fate := Placed
-			if HasFromPool(e, ip) {
+			if HasFromPool(e, ip) && !v.Options.StrictEgress {
 				if fates == nil {
 					fates = v.Schedule()
 				}
@@ -186,17 +226,51 @@ func (v *View) claims() []claim {
 				c.ips, c.pools = append(c.ips, ip), append(c.pools, a.pool)
 			}
 		}
-		out = append(out, c)
+		if v.shareNode(c.pools) {
+			out = append(out, c)
+			continue
+		}
+		for i := range c.ips {
+			out = append(out, claim{ips: c.ips[i : i+1], pools: c.pools[i : i+1], created: c.created, name: c.name})
+		}
 	}
 	for key, s := range v.Services {
 		if ip, pool := BalancerOf(s); ip.IsValid() && v.podsHave(ip.Is6()) {
 			out = append(out, claim{[]netip.Addr{ip}, []string{pool}, s.CreationTimestamp, key, s})
 		}
 	}
-	slices.SortFunc(out, func(a, b claim) int {
+	slices.SortStableFunc(out, func(a, b claim) int {
 		return cmp.Or(a.created.Compare(b.created.Time), strings.Compare(a.name, b.name))
 	})
 	return out
+}
+
+// shareNode reports whether some pools all select one Node, be it alive or not.
+func (v *View) shareNode(pools []string) bool {
+	for _, n := range v.Nodes { //determinism:ignore it is an or
+		if len(pools) < 2 || v.allSelect(pools, n) {
+			return true
+		}
+	}
+	return false
+}
+
+func (v *View) allSelect(pools []string, n *corev1.Node) bool {
+	return !slices.ContainsFunc(pools, func(pool string) bool {
+		p := v.Pools[pool]
+		return p == nil || !matches(&p.Spec.NodeSelector, n.Labels)
+	})
+}
+
+// IsSplit reports whether each address of an Egress has a holder of its own.
+func (v *View) IsSplit(e *v1beta1.Egress) bool {
+	var pools []string
+	for _, w := range wishesOf(e) {
+		if ip, err := netip.ParseAddr(w.ip); err == nil && w.pool != "" && v.podsHave(ip.Is6()) {
+			pools = append(pools, w.pool)
+		}
+	}
+	return !v.shareNode(slices.Compact(pools))
 }
 
 // BalancerOf returns the address that the nodes are to hold for a Service, and its pool; an invalid one if there is none.
@@ -270,7 +344,10 @@ func (v *View) Schedule() map[netip.Addr]Place {
 		sure  bool
 	}
 	var older []taken
-	all := v.claims()
+	all, total := v.claims(), 0
+	for _, c := range all {
+		total += len(c.ips)
+	}
 	for _, c := range all {
 		ips := slices.DeleteFunc(slices.Clone(c.ips), func(ip netip.Addr) bool { _, done := out[ip]; return done })
 		if len(ips) == 0 {
@@ -292,6 +369,9 @@ func (v *View) Schedule() map[netip.Addr]Place {
 			if t.sure && !slices.ContainsFunc(t.nodes, func(n string) bool { return !slices.Contains(nodes, n) }) {
 				sureInside++
 			}
+		}
+		if v.Options.NoFailback || v.Unready { // younger addresses may have been there first
+			sureInside, maybeInside = 0, total-len(c.ips)
 		}
 		p := Place{Fate: Open, Nodes: nodes}
 		switch {
@@ -334,10 +414,7 @@ func (v *View) eligible(pools []string) []string {
 		if n == nil || n.Labels[corev1.LabelOSStable] == "windows" || v.Capacity(name) == 0 {
 			continue
 		}
-		if !slices.ContainsFunc(pools, func(pool string) bool {
-			p := v.Pools[pool]
-			return p == nil || !matches(&p.Spec.NodeSelector, n.Labels)
-		}) {
+		if v.allSelect(pools, n) {
 			out = append(out, name)
 		}
 	}

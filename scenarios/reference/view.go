@@ -26,13 +26,14 @@ const (
 
 // Options are those of the cluster.
 type Options struct {
-	ProxyAll             bool
-	ProxyLoadBalancerIPs bool
-	SkipServices         []string       // namespace/name or ClusterIP
-	NodePortAddresses    []netip.Prefix // empty: all
-	ExceptCIDRs          []netip.Prefix // destinations to which no Egress applies
-	ServiceCIDRs         []netip.Prefix
-	MaxEgressIPsPerNode  int
+	ProxyAll                 bool
+	ProxyLoadBalancerIPs     bool
+	SkipServices             []string       // namespace/name or ClusterIP
+	NodePortAddresses        []netip.Prefix // empty: all
+	ExceptCIDRs              []netip.Prefix // destinations to which no Egress applies
+	ServiceCIDRs             []netip.Prefix
+	MaxEgressIPsPerNode      int
+	NoFailback, StrictEgress bool
 	// Tunnelled is set if Pods of all nodes are reached by tunnel: a Pod address is never seen between
 	// nodes then.
 	Tunnelled bool
@@ -58,6 +59,8 @@ type View struct {
 	// Groups, by Egress, say which Pods an Egress applies to; nil: its selectors do.
 	Groups map[string]*v1beta1.EgressGroup
 	Alive  []string // members, this node included
+	// Unready is set while a member is not ready, which can change the order in which addresses get their places.
+	Unready bool
 
 	through int // how many Services have led the present connection on to another one
 }

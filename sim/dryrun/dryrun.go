@@ -89,7 +89,7 @@ func feed(t *tables.Tables, handle func(any)) {
 		tell(t.EgressGroups, boundary.KindEgressGroup, handle)
 	}
 	handle(boundary.MembersEvent{Alive: t.Alive, Joined: t.MembersKnown, EarlierRelease: t.EarlierRelease,
-		FirstRelease: t.FirstRelease})
+		FirstRelease: t.FirstRelease, HashOnly: t.HashOnly, Readiness: t.Readiness})
 }
 
 func tell[T runtime.Object](m map[string]T, kind string, handle func(any)) {

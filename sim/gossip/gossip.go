@@ -6,6 +6,7 @@
 //     cut off, and waits for Config.Timeout. Others may drop it meanwhile: it is told when they take it back.
 //   - Who was dropped is found again when either side tries to rejoin, every Config.Rejoin.
 //   - Who leaves says so, and is dropped at once.
+//   - The readiness of a member reaches the agents that can hear it. The others remember what they heard last.
 package gossip
 
 import (
@@ -50,6 +51,8 @@ type view struct {
 	cutOff  map[string]bool       // members that did not answer while this node was cut off
 	rejoin  boundary.Timer
 	joined  bool // the peers were tried
+	// readiness has the members that are not ready. It is replaced, never changed, because events share it.
+	readiness map[string]boundary.Readiness
 }
 
 // silence is a member that does not answer.
@@ -63,13 +66,41 @@ type silence struct {
 func New(c Config) *Members { return &Members{Config: c, views: map[string]*view{}} }
 
 // Start opens the view of an agent that starts. It knows itself, and joins others when it is told of its peers.
-func (m *Members) Start(node string) {
+func (m *Members) Start(node string) { m.StartAs(node, boundary.Ready) }
+
+// StartAs is Start for an agent that reports its readiness.
+func (m *Members) StartAs(node string, r boundary.Readiness) {
 	v := &view{node: node, alive: map[string]bool{node: true}, failing: map[string]*silence{},
 		cutOff: map[string]bool{}}
+	v.note(node, r)
 	m.views[node] = v
 	m.rejoinLater(v)
 	m.tell(v)
 	m.Changed()
+}
+
+// SetReadiness spreads what an agent reports about its node.
+func (m *Members) SetReadiness(node string, r boundary.Readiness) {
+	for _, v := range m.sorted() {
+		if (v.node == node || v.alive[node] && m.connected(v.node, node)) && v.note(node, r) {
+			m.tell(v)
+		}
+	}
+}
+
+// note records the readiness of a member, and reports whether it has changed.
+func (v *view) note(name string, r boundary.Readiness) bool {
+	if v.readiness[name] == r {
+		return false
+	}
+	next := map[string]boundary.Readiness{}
+	maps.Copy(next, v.readiness)
+	next[name] = r
+	if r == boundary.Ready {
+		delete(next, name)
+	}
+	v.readiness = next
+	return true
 }
 
 func (m *Members) rejoinLater(v *view) {
@@ -139,9 +170,11 @@ func (m *Members) adopt(v *view) {
 		if o == v || !v.alive[o.node] {
 			continue
 		}
+		//determinism:ignore each member is noted by itself
 		for name := range o.alive {
-			if _, known := v.peers[name]; known {
+			if _, known := v.peers[name]; known && !v.alive[name] {
 				v.alive[name] = true
+				v.note(name, o.readiness[name])
 			}
 		}
 	}
@@ -181,6 +214,9 @@ func (m *Members) Changed() {
 					s.timer.Stop()
 					delete(v.failing, name)
 					v.cutOff[name] = v.cutOff[name] || s.cutOff
+				}
+				if v.note(name, m.views[name].readiness[name]) {
+					m.tell(v)
 				}
 				continue
 			}
@@ -240,12 +276,14 @@ func (m *Members) pings(a, b string) bool { return m.Up(b) && m.Reachable(a, b) 
 
 func (m *Members) add(v *view, name string) {
 	v.alive[name] = true
+	v.note(name, m.views[name].readiness[name])
 	m.noticed(v, name, v.cutOff[name])
 	delete(v.cutOff, name)
 }
 
 func (m *Members) drop(v *view, name string) {
 	delete(v.alive, name)
+	v.note(name, boundary.Ready)
 	delete(v.cutOff, name)
 	m.noticed(v, name, false)
 }
@@ -262,5 +300,6 @@ func (m *Members) noticed(v *view, name string, missed bool) {
 func (m *Members) tell(v *view) { m.tellOf(v, false) }
 
 func (m *Members) tellOf(v *view, missed bool) {
-	m.Tell(v.node, boundary.MembersEvent{Alive: slices.Sorted(maps.Keys(v.alive)), Joined: v.joined, Missed: missed})
+	m.Tell(v.node, boundary.MembersEvent{Alive: slices.Sorted(maps.Keys(v.alive)), Joined: v.joined, Missed: missed,
+		Readiness: v.readiness})
 }

@@ -262,12 +262,48 @@ func (t tuple) addrPorts() (src, dst netip.AddrPort) {
 func (n *Netns) DumpConntrack() []datapath.ConntrackEntry {
 	var out []datapath.ConntrackEntry
 	for _, c := range n.ct.live(n.now()) {
-		e := datapath.ConntrackEntry{Proto: c.orig.proto, Mark: c.mark}
-		e.OrigSrc, e.OrigDst = c.orig.addrPorts()
-		e.ReplySrc, e.ReplyDst = c.reply.addrPorts()
-		out = append(out, e)
+		out = append(out, c.entry())
 	}
 	return out
+}
+
+func (c *conn) entry() datapath.ConntrackEntry {
+	e := datapath.ConntrackEntry{Proto: c.orig.proto, Mark: c.mark}
+	e.OrigSrc, e.OrigDst = c.orig.addrPorts()
+	e.ReplySrc, e.ReplyDst = c.reply.addrPorts()
+	return e
+}
+
+// OpenConnections is that method of datapath.KernelConnections, for zone 0.
+func (n *Netns) OpenConnections() (list []datapath.OpenConnection) {
+	for _, c := range n.ct.live(n.now()) {
+		if c.state.IsOpen(c.orig.proto) {
+			list = append(list, datapath.OpenConnection{ConntrackEntry: c.entry(), Replied: c.state.Replied})
+		}
+	}
+	return list
+}
+
+// RestoreConnection creates an entry of zone 0, as datapath.KernelConnections describes.
+func (n *Netns) RestoreConnection(e datapath.OpenConnection) {
+	of := func(src, dst netip.AddrPort) tuple {
+		return tuple{src.Addr(), dst.Addr(), src.Port(), dst.Port(), e.Proto}
+	}
+	n.ct.serial++
+	c := &conn{
+		orig: of(e.OrigSrc, e.OrigDst), reply: of(e.ReplySrc, e.ReplyDst), mark: e.Mark, state: netfilter.Restored(),
+		confirmed: true, srcDone: true, dstDone: true, srcNAT: e.ReplyDst != e.OrigSrc,
+		created: n.now(), expires: n.now().Add(e.Lifetime()), serial: n.ct.serial,
+	}
+	if e.OrigSrc.Addr().Is6() {
+		c.fi = 1
+	}
+	for _, k := range []tuple{c.orig, c.reply} {
+		if old := n.ct.byTuple[k]; old != nil {
+			n.ct.remove(old)
+		}
+	}
+	n.ct.byTuple[c.orig], n.ct.byTuple[c.reply] = c, c
 }
 
 // FlushConntrack deletes the entries that match any of the tuples, and returns how many there were. Port 0 of a

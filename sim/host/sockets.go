@@ -217,7 +217,9 @@ func (n *Netns) tcpSocket(c *pkt) {
 	if fn := n.socks.client(p.Proto, p.DstPort, netip.AddrPortFrom(p.Src, p.SrcPort)); fn != nil &&
 		p.TCPFlags&(packet.SYN|packet.ACK) != packet.SYN {
 		fn(p)
-		if p.TCPFlags&(packet.SYN|packet.FIN) != 0 {
+		// The model has no windows. An empty acknowledgement that belongs to no exchange counts as outside the window.
+		stray := p.TCPFlags == packet.ACK && p.Trace == 0 && p.Ack == 0 && p.Payload == ""
+		if p.TCPFlags&(packet.SYN|packet.FIN) != 0 || stray {
 			ack := &packet.Packet{
 				Src: p.Dst, Dst: p.Src, Proto: p.Proto, SrcPort: p.DstPort, DstPort: p.SrcPort, TCPFlags: packet.ACK,
 				Seq: p.Ack, Ack: p.Seq + 1, Trace: p.Trace,

@@ -21,6 +21,7 @@ func (c *Cluster) admitEgress(old, e *v1beta1.Egress) []Problem {
 		p.textf("spec", "found neither egressIP nor externalIPPool, allowed: at least one")
 	}
 	admitLists(p, &e.Spec)
+	admitDestinations(p, e.Spec.To)
 	if b := e.Spec.Bandwidth; b != nil {
 		quantity(p, "spec.bandwidth.rate", b.Rate)
 		quantity(p, "spec.bandwidth.burst", b.Burst)
@@ -54,6 +55,31 @@ func admitLists(p *problems, s *v1beta1.EgressSpec) {
 		p.textf("spec.externalIPPools", "found an empty name, allowed: names of ExternalIPPools")
 	case pools == 0 && slices.Contains(s.EgressIPs, ""):
 		p.textf("spec.egressIPs", "found an empty address without externalIPPools, allowed: IP addresses")
+	}
+}
+
+// admitDestinations checks spec.to.
+func admitDestinations(p *problems, to []v1beta1.EgressDestination) {
+	const maxDestinations, maxExceptions = 64, 16
+	if len(to) > maxDestinations {
+		p.textf("spec.to", "found %d destinations, allowed: at most %d", len(to), maxDestinations)
+	}
+	for i, d := range to {
+		field := fmt.Sprintf("spec.to[%d]", i)
+		network, err := netip.ParsePrefix(d.CIDR)
+		if err != nil || network.Addr().Is4In6() {
+			p.bad(field+".cidr", d.CIDR, "a network such as 203.0.113.0/24")
+			continue
+		}
+		if len(d.Except) > maxExceptions {
+			p.textf(field+".except", "found %d networks, allowed: at most %d", len(d.Except), maxExceptions)
+		}
+		for j, text := range d.Except {
+			part, err := netip.ParsePrefix(text)
+			if err != nil || part.Bits() < network.Bits() || !network.Contains(part.Addr()) {
+				p.bad(fmt.Sprintf("%s.except[%d]", field, j), text, "a network inside "+d.CIDR)
+			}
+		}
 	}
 }
 

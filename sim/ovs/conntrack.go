@@ -518,12 +518,16 @@ func (s *Switch) DumpConntrack(zones []uint16) []datapath.ConntrackEntry {
 		if len(zones) > 0 && !slices.Contains(zones, c.orig.zone) {
 			continue
 		}
-		list = append(list, datapath.ConntrackEntry{
-			Zone: c.orig.zone, Proto: c.orig.proto, OrigSrc: c.orig.src, OrigDst: c.orig.dst, ReplySrc: c.reply.src,
-			ReplyDst: c.reply.dst, Mark: c.mark,
-		})
+		list = append(list, c.entry())
 	}
 	return list
+}
+
+func (c *conn) entry() datapath.ConntrackEntry {
+	return datapath.ConntrackEntry{
+		Zone: c.orig.zone, Proto: c.orig.proto, OrigSrc: c.orig.src, OrigDst: c.orig.dst, ReplySrc: c.reply.src,
+		ReplyDst: c.reply.dst, Mark: c.mark,
+	}
 }
 
 // FlushConntrack deletes the entries that match any of the tuples, and returns how many there were.

@@ -3,6 +3,7 @@ package ovs
 import (
 	"time"
 
+	"towtank/datapath"
 	"towtank/datapath/openflow"
 	"towtank/sim/internal/netfilter"
 )
@@ -122,3 +123,30 @@ func (m *ctMeta) translatedBy(a openflow.CT) bool {
 
 // kernelStateNames are the states of TCP that dump-conntrack calls otherwise than Linux does.
 var kernelStateNames = map[string]string{"SYN_SENT2": "SYN_SENT", "FIN_WAIT": "FIN_WAIT_1", "CLOSE": "CLOSING"}
+
+// OpenConnections is that method of datapath.KernelConnections, for the zones of the switch.
+func (s *Switch) OpenConnections() (list []datapath.OpenConnection) {
+	s.Tick()
+	for _, c := range s.ct.all() {
+		if s.kernel() && c.linux.IsOpen(c.orig.proto) {
+			list = append(list, datapath.OpenConnection{ConntrackEntry: c.entry(), Replied: c.linux.Replied})
+		}
+	}
+	return list
+}
+
+// RestoreConnection creates an entry in a zone of the switch, as datapath.KernelConnections describes.
+func (s *Switch) RestoreConnection(e datapath.OpenConnection) {
+	c := &conn{
+		orig:  tuple{src: e.OrigSrc, dst: e.OrigDst, zone: e.Zone, proto: e.Proto},
+		reply: tuple{src: e.ReplySrc, dst: e.ReplyDst, zone: e.Zone, proto: e.Proto},
+		snat:  e.ReplyDst != e.OrigSrc, mark: e.Mark, linux: netfilter.Restored(),
+		created: s.now(), expires: s.now() + int64(e.Lifetime()),
+	}
+	for _, t := range []tuple{c.orig, c.reply} {
+		if old, found := s.ct.byTuple[t]; found {
+			s.ct.remove(old.c)
+		}
+	}
+	s.commit(c)
+}

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
@@ -47,6 +48,11 @@ func (s *State) indexEgresses() {
 				at := EgressAt{Name: name, FromPool: e.Spec.FromPool(ip.String()), OfService: serviceip.IsService(e)}
 				if slices.Contains(e.Status.IPs(), ip.String()) {
 					at.Holder = e.Status.EgressNode
+				}
+				for _, c := range e.Status.Conditions {
+					if string(c.Type) == v1beta1.AddressCondition+ip.String() {
+						at.Holder = cmp.Or(at.Holder, c.Node)
+					}
 				}
 				add(ip, at)
 			}

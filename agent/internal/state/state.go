@@ -17,6 +17,7 @@ import (
 	"towtank/agent/internal/reads"
 	"towtank/agent/internal/rule"
 	"towtank/datapath"
+	"towtank/datapath/openflow"
 	"towtank/internal/plugin/unit"
 )
 
@@ -58,6 +59,9 @@ type State struct {
 	WatchPeers  func(on bool)
 	ExplainDrop func(rule.Drop) rule.Reason
 
+	// Handover is nil if the agent lacks one of those seams.
+	Handover *HandoverSeams
+
 	// Observed has the key unit.Only while new connections are copied to the agent.
 	Observed reads.Mutable[string, bool]
 	// Decider returns the policies that have decided about a Pod's address, given a rule's identifier or what else
@@ -89,6 +93,14 @@ type State struct {
 	alive, reached reads.Mutable[string, bool]
 	livePods       live[*corev1.Pod]
 	liveNamespaces live[*corev1.Namespace]
+}
+
+// HandoverSeams are the seams that package handover needs. agent.Seams describes them.
+type HandoverSeams struct {
+	datapath.KernelConnections
+	Send      func(node string, m boundary.Handover)
+	PacketOut func(port uint32, actions []openflow.Action, frame []byte)
+	Random    func() uint32
 }
 
 // Answer is a name of an address. Seconds and Tag are as in pipeline.Remembered.
@@ -264,7 +276,7 @@ func (s *State) applyMembers(e boundary.MembersEvent) {
 		}
 	}
 	keyless := e.Joined && !s.alive.Get(s.View.Cfg.NodeName)
-	s.View.members.Set(Members{e.Alive, keyless, e.EarlierRelease, e.FirstRelease})
+	s.View.members.Set(Members{e.Alive, keyless, e.EarlierRelease, e.FirstRelease, e.HashOnly, e.Readiness})
 	if e.Joined {
 		s.reached.Set(Gossip, true)
 	}

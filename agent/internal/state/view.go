@@ -10,6 +10,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/boundary"
 	"towtank/agent/config"
 	"towtank/agent/internal/reads"
 	"towtank/datapath"
@@ -92,6 +93,8 @@ type Members struct {
 	Alive                        []string // sorted
 	Keyless                      bool     // this node is no member: others have another gossip key
 	EarlierRelease, FirstRelease bool
+	HashOnly                     bool
+	Readiness                    map[string]boundary.Readiness
 }
 
 // Members returns the members. A reader that asks of one node has IsAlive.

@@ -281,6 +281,9 @@ func (n *node) assemble(ctx context.Context, cfg *config.Config) (err error) {
 		Post: n.q.Post, Log: n.o.Log, AntreaProtections: n.antreaProtections(ctx, cfg),
 		PacketOut: n.refuser.packetOut, Random: unguessable,
 	}
+	if gossip, ok := n.members.(*shell.Members); ok {
+		seams.SetReadiness, seams.SendHandover, seams.Connections = gossip.SetReadiness, gossip.SendHandover, n.kernel
+	}
 	if cfg.HasPolicies() {
 		seams.WatchPeers = n.cluster.WatchPolicies(ctx, n.o.Dynamic)
 	}
@@ -487,7 +490,7 @@ func membership(o Options, cfg *config.Config, q *shell.Queue, handle func(any))
 	}
 	list, err := shell.NewMembers(q, shell.MembersConfig{
 		Node: o.Node, Bind: netip.AddrPortFrom(addr, o.GossipPort), Key: o.GossipKey, Keys: o.GossipKeys,
-		Timeout: timeout, Rejoin: rejoin,
+		Timeout: timeout, Rejoin: rejoin, Readiness: boundary.Recovering,
 	}, handle, o.Log)
 	if err != nil {
 		return nil, nil, err

@@ -59,6 +59,10 @@ type File[M ~string] struct {
 	// LeaveOnStop has an agent that is told to end (SIGTERM) leave the membership: its Egress IPs move at once. Without
 	// it an agent that is back within MemberTimeout, as in a rolling update, keeps them.
 	LeaveOnStop bool `json:"leaveOnStop,omitempty"`
+	// Failback moves an address of a pool to its preferred node whenever that node can hold it. It is true if left out.
+	Failback *bool `json:"failback,omitempty"`
+	// StrictEgress keeps the Pods of an Egress that has no holder from leaving with another address.
+	StrictEgress bool `json:"strictEgress,omitempty"`
 	// DropAntreaProtection lets an agent take over a node from Antrea even if policies or encryption end with that.
 	DropAntreaProtection bool `json:"dropAntreaProtection,omitempty"`
 }
@@ -124,6 +128,7 @@ func (s *File[M]) Config() (*config.Config, error) {
 		ExceptCIDRs: s.ExceptCIDRs, MTU: s.MTU, Membership: s.Membership, NetworkPolicy: string(s.NetworkPolicy),
 		DropAntreaProtection: s.DropAntreaProtection, FlowLog: string(s.FlowLog), RecordsPerSecond: s.RecordsPerSecond,
 		Encryption: string(s.Encryption), ClusterCIDRs: s.ClusterCIDRs, Resolvers: s.Resolvers,
+		NoFailback: s.Failback != nil && !*s.Failback, StrictEgress: s.StrictEgress,
 	}
 	if c.Encrypts() && s.HardwareOffload {
 		return nil, fmt.Errorf("settings: encryption %s and hardwareOffload exclude each other: "+

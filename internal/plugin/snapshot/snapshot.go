@@ -51,7 +51,7 @@ type Object struct {
 func Of(t *tables.Tables, objects []datapath.Object) *Node {
 	n := &Node{Version: version.Source(), Config: *t.Cfg, Features: t.Features, Members: boundary.MembersEvent{
 		Alive: slices.Clone(t.Alive), Joined: t.MembersKnown, EarlierRelease: t.EarlierRelease,
-		FirstRelease: t.FirstRelease,
+		FirstRelease: t.FirstRelease, HashOnly: t.HashOnly, Readiness: t.Readiness,
 	}}
 	for _, name := range slices.Sorted(maps.Keys(t.Ports)) {
 		n.Ports = append(n.Ports, t.Ports[name])

@@ -98,3 +98,11 @@ func (s *State) Update(p *packet.Packet, reply bool, age time.Duration) (v Verdi
 
 // TCP is the state as conntrack -L prints it.
 func (s *State) TCP() string { return states[s.tcp.state].name }
+
+// Restored returns the state of an entry that a program has created as established.
+func Restored() State { return State{Replied: true, tcp: tcp{state: established}} }
+
+// IsOpen reports whether the entry is one of UDP, or of a TCP connection that has not ended.
+func (s *State) IsOpen(proto uint8) bool {
+	return proto == packet.ProtoUDP || proto == packet.ProtoTCP && s.tcp.state < timeWait
+}

@@ -37,6 +37,10 @@ func (in *EgressSpec) DeepCopyInto(out *EgressSpec) {
 	in.AppliedTo.DeepCopyInto(&out.AppliedTo)
 	out.EgressIPs = slices.Clone(in.EgressIPs)
 	out.ExternalIPPools = slices.Clone(in.ExternalIPPools)
+	out.To = slices.Clone(in.To)
+	for i := range out.To {
+		out.To[i].Except = slices.Clone(in.To[i].Except)
+	}
 	if in.Bandwidth != nil {
 		b := *in.Bandwidth
 		out.Bandwidth = &b

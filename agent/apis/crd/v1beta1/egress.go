@@ -36,7 +36,20 @@ type EgressSpec struct {
 	ExternalIPPools []string `json:"externalIPPools,omitempty"`
 	// Bandwidth limits the traffic of this Egress; nil is no limit.
 	Bandwidth *Bandwidth `json:"bandwidth,omitempty"`
+	// To limits the Egress to some destinations. If it is empty, the Egress applies to all. If several Egresses match a
+	// packet, the longest CIDR decides, and then the oldest Egress.
+	To []EgressDestination `json:"to,omitempty"`
 }
+
+// EgressDestination is a network without some of its parts.
+type EgressDestination struct {
+	CIDR   string   `json:"cidr"`
+	Except []string `json:"except,omitempty"`
+}
+
+// AddressCondition begins the type of the condition Address/IP, which names the holder of one address. An Egress has
+// these conditions if its pools share no node.
+const AddressCondition = "Address/"
 
 // EgressAddress is one address that an Egress is to have.
 type EgressAddress struct {

@@ -1,0 +1,42 @@
+package boundary
+
+import "net/netip"
+
+// HandoverStep is the type of a Handover. The numbers are a stored format.
+type HandoverStep uint8
+
+// The steps. The new holder of some Egress IPs sends all but Answer.
+const (
+	// AskAll asks the old holder for the connections of the addresses.
+	AskAll HandoverStep = 1 + iota
+	// AskRest asks it for those that it has not sent yet.
+	AskRest
+	// AskPods asks a node for the connections of its own Pods, because the old holder cannot be asked.
+	AskPods
+	// Answer has the connections.
+	Answer
+	// Wake has a node test the connections with which it has answered AskPods.
+	Wake
+)
+
+// MaxHandoverConnections is how many connections one Handover carries at most. It equals the default size of conntrack
+// on a large node.
+const MaxHandoverConnections = 1 << 18
+
+// Handover is a message between two agents about the connections of Egress IPs that move. It is also the event by which
+// such a message arrives.
+type Handover struct {
+	Step HandoverStep
+	// From is the sender. ID is random, and the same in all messages about one move.
+	From        string
+	ID          uint32
+	IPs         []netip.Addr
+	Connections []EgressConnection
+}
+
+// EgressConnection is a TCP or UDP connection from a Pod to a server, which knows the Pod by the address As.
+type EgressConnection struct {
+	Proto           uint8
+	Replied         bool
+	Pod, Server, As netip.AddrPort
+}

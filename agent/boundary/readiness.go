@@ -1,0 +1,16 @@
+package boundary
+
+// Readiness says whether a member can hold the addresses of pools. Each agent reports its own by gossip, so the texts
+// are a stored format.
+type Readiness string
+
+// The states of a member.
+const (
+	// Ready members forward packets, and can configure a new address.
+	Ready Readiness = ""
+	// Recovering members are expected to be ready soon, because their agent or their switch is restarting. They keep
+	// their addresses, but get a new one only if no ready member can take it.
+	Recovering Readiness = "recovering"
+	// Unable members cannot forward: they are booting, or their switch stays down. They hold no address.
+	Unable Readiness = "unable"
+)

@@ -1,0 +1,123 @@
+package egress
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/internal/state"
+)
+
+// isSplit reports whether the addresses of an Egress are placed separately. They are if its pools share no node, as
+// with one pool for each zone.
+func isSplit(t *state.View, e *v1beta1.Egress) bool {
+	pools := e.Spec.ExternalIPPools
+	return slices.ContainsFunc(pools, func(p string) bool { return p != pools[0] }) && !t.Members().HashOnly &&
+		len(poolIPs(t, e)) > 1 && len(selectedOf(t, e, t.NodeTraits.Keys(strings.Compare))) == 0
+}
+
+// partsOf returns the Egress itself, or if it is split, a copy for each address.
+func partsOf(t *state.View, e *v1beta1.Egress) (parts []*v1beta1.Egress) {
+	if !isSplit(t, e) {
+		return []*v1beta1.Egress{e}
+	}
+	for _, s := range sourcesOf(t, e) {
+		parts = append(parts, partOf(e, s))
+	}
+	return parts
+}
+
+func partOf(e *v1beta1.Egress, s source) *v1beta1.Egress {
+	part := *e
+	part.Spec = v1beta1.EgressSpec{EgressIP: s.ip.String(), ExternalIPPool: s.pool}
+	return &part
+}
+
+// nearest returns the addresses of an Egress that the Pods of this node use. In each family those are the addresses in
+// this node's zone, or else all that have a holder, or else all.
+func nearest(t *state.View, e *v1beta1.Egress, ips []netip.Addr, nodes map[netip.Addr]string) []netip.Addr {
+	const sameZone, otherZone, noHolder = 0, 1, 2
+	split := isSplit(t, e)
+	distance := func(ip netip.Addr) int {
+		node, pooled := nodes[ip]
+		switch {
+		case pooled && node == "":
+			return noHolder
+		case split && t.NodeTraits.Get(node).Labels[corev1.LabelTopologyZone] != t.Zone():
+			return otherZone
+		}
+		return sameZone
+	}
+	return slices.DeleteFunc(slices.Clone(ips), func(ip netip.Addr) bool {
+		return slices.ContainsFunc(ips, func(o netip.Addr) bool { return o.Is6() == ip.Is6() && distance(o) < distance(ip) })
+	})
+}
+
+func addressCondition(ip netip.Addr) v1beta1.EgressConditionType {
+	return v1beta1.EgressConditionType(v1beta1.AddressCondition + ip.String())
+}
+
+func isOfAddress(c v1beta1.EgressCondition) bool {
+	return strings.HasPrefix(string(c.Type), v1beta1.AddressCondition)
+}
+
+// splitAssignment is assignment for an Egress that is split. Each holder writes the condition of its address, and the
+// spokesman those of the addresses without a holder. The rest of the status sums these conditions up.
+func (w *statuses) splitAssignment(eg, base *v1beta1.Egress) v1beta1.EgressStatus {
+	st, me := *base.Status.DeepCopy(), w.Cfg.NodeName
+	var held, missing []netip.Addr
+	for _, s := range sourcesOf(w.View, eg) {
+		c, ours := w.sayOf(partOf(eg, s), s.ip, conditionOf(&st, addressCondition(s.ip)))
+		if ours {
+			w.set(&st, c)
+		}
+		if conditionOf(&st, c.Type).Status == corev1.ConditionTrue {
+			held = append(held, s.ip)
+		} else {
+			missing = append(missing, s.ip)
+		}
+	}
+	if sameStatus(&st, &base.Status) && w.Spokesman(eg.Name) != me {
+		return st
+	}
+	st.EgressNode = ""
+	setIPs(&st, held)
+	sum := v1beta1.EgressCondition{Type: v1beta1.IPAssigned, Status: corev1.ConditionTrue,
+		Reason: v1beta1.ReasonAssigned, Message: "each address is on a node of its own pool"}
+	if len(missing) > 0 {
+		sum.Status, sum.Reason = corev1.ConditionFalse, v1beta1.ReasonAssignmentError
+		sum.Message = "no Node holds " + join(missing)
+	}
+	w.set(&st, sum)
+	return st
+}
+
+// sayOf returns the condition of one address of a split Egress, and whether this node is to write it.
+func (w *statuses) sayOf(part *v1beta1.Egress, ip netip.Addr, was v1beta1.EgressCondition) (v1beta1.EgressCondition,
+	bool) {
+	me, ips := w.Cfg.NodeName, []netip.Addr{ip}
+	c := v1beta1.EgressCondition{Type: addressCondition(ip), Status: corev1.ConditionFalse,
+		Reason: v1beta1.ReasonAssignmentError}
+	switch placed := w.nodes.Get(ip); {
+	case placed == me && w.holds(ips):
+		c.Status, c.Reason, c.Message, c.Node = corev1.ConditionTrue, v1beta1.ReasonAssigned, holderPrefix+me, me
+		w.problems.Delete(ip)
+		if was.Node != me {
+			w.found.Delete(ip)
+			w.tellAssigned(part.Name, ips, "")
+		}
+	case placed == me && w.problems.Has(ip):
+		c.Message = inTheWayPrefix + me + ": " + w.problems.Get(ip)
+	case placed == "" && w.Spokesman(part.Name) == me:
+		c.Message = "no Node available: " + whyNoNode(w.View, part)
+		if w.mayStillForward(part, was.Node) {
+			c.Node = was.Node
+		}
+	default:
+		return c, false
+	}
+	return c, !w.lagsBehind(was.Node, w.reported.Get(ip))
+}

@@ -1,0 +1,242 @@
+package handover
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+
+	"towtank/agent/boundary"
+	"towtank/agent/pipeline"
+	"towtank/datapath"
+	"towtank/datapath/openflow"
+)
+
+const (
+	// phaseTimeout bounds each phase. Two of them are well within the time for which the old holder keeps an address.
+	phaseTimeout = 5 * time.Second
+	// announceTime is how long other machines get to act on an announcement. After that, no connection can be opened
+	// through the old holder.
+	announceTime = 20 * time.Millisecond
+)
+
+// move is some addresses that come to this node from the same holder.
+type move struct {
+	id    uint32
+	ips   []netip.Addr
+	from  string
+	phase Phase
+	// round is replaced with each phase, so that late results of an earlier phase change nothing.
+	round *round
+}
+
+// round is one request to some nodes, and their answers.
+type round struct {
+	asked     bool
+	awaited   map[string]bool
+	restoring int
+	timeout   boundary.Timer
+	// claims has the connection that was restored first for each pair of source and server, while recovering.
+	claims map[wire]claim
+}
+
+// wire is a connection as its server knows it.
+type wire struct {
+	proto      uint8
+	as, server netip.AddrPort
+}
+
+type claim struct {
+	boundary.EgressConnection
+	node string
+}
+
+// Take begins to fetch the connections of an address that is newly placed on this node. from is its last holder, or ""
+// if it had none. The addresses of one turn share their messages, and the readings of conntrack.
+func (h *Handovers) Take(ip netip.Addr, from string, onNode bool) {
+	phase := Copying
+	switch {
+	case from == h.view.Cfg.NodeName || !h.view.IsAlive(from):
+		phase = Recovering
+	case onNode:
+		phase = Completing
+	}
+	i := slices.IndexFunc(h.moves, func(m *move) bool { return m.from == from && m.phase == phase && !m.round.asked })
+	if i < 0 {
+		i, h.moves = len(h.moves), append(h.moves, &move{id: h.seams.Random(), from: from})
+		h.enter(h.moves[i], phase)
+	}
+	h.moves[i].ips = append(h.moves[i].ips, ip)
+	h.phases.Set(ip, phase)
+}
+
+// Cancel ends the move of an address that is no longer placed on this node.
+func (h *Handovers) Cancel(ip netip.Addr) {
+	h.phases.Delete(ip)
+	for _, m := range h.moves {
+		m.ips = slices.DeleteFunc(m.ips, func(other netip.Addr) bool { return other == ip })
+	}
+}
+
+// enter begins a phase, or ends the move.
+func (h *Handovers) enter(m *move, phase Phase) {
+	if m.round != nil {
+		m.round.timeout.Stop()
+	}
+	r := &round{awaited: map[string]bool{}, claims: map[wire]claim{}}
+	m.phase, m.round = phase, r
+	for _, ip := range m.ips {
+		h.phases.Put(ip, phase, phase != None)
+	}
+	h.env.Wake()
+	if phase == None {
+		h.moves = slices.DeleteFunc(h.moves, func(other *move) bool { return other == m })
+		return
+	}
+	r.timeout = h.env.Clock.AfterFunc(phaseTimeout, boundary.Work, func() {
+		if m.round == r {
+			h.giveUp(m)
+		}
+	})
+}
+
+// giveUp ends a phase without all its answers.
+func (h *Handovers) giveUp(m *move) {
+	h.env.Log.Info("Not all connections of Egress IPs were handed over", "addresses", m.ips, "from", m.from)
+	if m.phase == Copying {
+		h.enter(m, Recovering)
+	} else {
+		h.enter(m, None)
+	}
+}
+
+// Advance sends the requests that are due. It is called at the end of each turn.
+func (h *Handovers) Advance() {
+	for _, m := range slices.Clone(h.moves) {
+		r := m.round
+		switch {
+		case len(m.ips) == 0:
+			h.enter(m, None)
+		case m.phase != Recovering && !h.view.IsAlive(m.from):
+			h.giveUp(m)
+		case r.asked:
+		case m.phase == Copying:
+			h.ask(m, boundary.AskAll, m.from)
+		case slices.ContainsFunc(m.ips, func(ip netip.Addr) bool { return !h.addresses.IsUp(ip) }):
+		case m.phase == Recovering:
+			h.ask(m, boundary.AskPods, h.view.Members().Alive...)
+		default:
+			r.asked = true
+			h.env.Clock.AfterFunc(announceTime, boundary.Work, func() {
+				if m.round == r {
+					h.ask(m, boundary.AskRest, m.from)
+				}
+			})
+		}
+	}
+}
+
+func (h *Handovers) ask(m *move, step boundary.HandoverStep, nodes ...string) {
+	m.round.asked = true
+	request := boundary.Handover{Step: step, ID: m.id, IPs: slices.Clone(m.ips)}
+	for _, node := range nodes {
+		m.round.awaited[node] = true
+		h.send(node, request)
+	}
+}
+
+// restore writes the connections of an answer into conntrack. It ignores answers that this node has not asked for.
+func (h *Handovers) restore(answer boundary.Handover) {
+	i := slices.IndexFunc(h.moves, func(m *move) bool { return m.id == answer.ID && m.round.awaited[answer.From] })
+	if i < 0 {
+		return
+	}
+	m, r := h.moves[i], h.moves[i].round
+	delete(r.awaited, answer.From)
+	list := slices.DeleteFunc(answer.Connections, func(c boundary.EgressConnection) bool { return !h.accepts(m, c) })
+	var wake []string
+	if m.phase == Recovering && len(list) > 0 {
+		list, wake = r.settleClashes(list, answer.From)
+	}
+	r.restoring++
+	done := func(err error) {
+		if err != nil {
+			h.env.Log.Error(err, "Connections of Egress IPs were not restored", "addresses", m.ips)
+		}
+		for _, node := range wake {
+			h.send(node, boundary.Handover{Step: boundary.Wake, ID: m.id})
+		}
+		r.restoring--
+		switch {
+		case m.round != r || r.restoring > 0 || len(r.awaited) > 0:
+		case m.phase == Copying:
+			h.enter(m, Completing)
+		default:
+			h.enter(m, None)
+		}
+	}
+	if len(list) == 0 {
+		done(nil)
+		return
+	}
+	h.seams.RestoreConnections(h.entriesOf(list), done)
+}
+
+// accepts reports whether a connection leads from a Pod to the outside, with one of the addresses that move. Any other
+// entry could let packets pass a policy.
+func (h *Handovers) accepts(m *move, c boundary.EgressConnection) bool {
+	pod, server, as := c.Pod.Addr(), c.Server.Addr(), c.As.Addr()
+	return (c.Proto == openflow.ProtoTCP || c.Proto == openflow.ProtoUDP) && slices.Contains(m.ips, as) &&
+		pod.BitLen() == as.BitLen() && server.BitLen() == as.BitLen() &&
+		h.isPod(pod) && !h.isPod(server) && !h.view.Addresses.Has(server)
+}
+
+func (h *Handovers) entriesOf(list []boundary.EgressConnection) []datapath.OpenConnection {
+	entries := make([]datapath.OpenConnection, 0, 2*len(list))
+	for _, c := range list {
+		ofHost, ofSwitch := pipeline.HolderEntries(c, h.env.Marks.Lookup(c.As.Addr()))
+		entries = append(entries, ofHost)
+		if pod := c.Pod.Addr(); !h.view.Cfg.IsPodAddress(pod) && !h.view.SandboxesAt.Has(pod) {
+			entries = append(entries, ofSwitch)
+		}
+	}
+	return entries
+}
+
+// settleClashes handles Pods that use the same port towards the same server. Only one of them has kept its port, and no
+// node knows which. A wrong guess would make that Pod hang, because the server ignores its packets. So all these TCP
+// connections get ports that the server does not know, and are reset. It also returns the nodes that must be woken.
+func (r *round) settleClashes(list []boundary.EgressConnection, node string) (out []boundary.EgressConnection,
+	wake []string) {
+	wake = []string{node}
+	for _, c := range list {
+		key := wire{c.Proto, c.As, c.Server}
+		first, clashes := r.claims[key]
+		switch {
+		case !clashes:
+			r.claims[key] = claim{c, node}
+			out = append(out, c)
+		case c.Proto == openflow.ProtoTCP:
+			out = append(out, r.withUnusedPort(c))
+			if first.node != "" {
+				out, wake = append(out, r.withUnusedPort(first.EgressConnection)), append(wake, first.node)
+				r.claims[key] = claim{}
+			}
+		}
+	}
+	slices.Sort(wake)
+	return out, slices.Compact(wake)
+}
+
+// withUnusedPort gives a connection a port below those that Linux gives to clients.
+func (r *round) withUnusedPort(c boundary.EgressConnection) boundary.EgressConnection {
+	const first, count = 1024, 31744
+	for i := range count {
+		as := netip.AddrPortFrom(c.As.Addr(), uint16(first+(len(r.claims)+i)%count))
+		if _, taken := r.claims[wire{c.Proto, as, c.Server}]; !taken {
+			c.As = as
+			r.claims[wire{c.Proto, as, c.Server}] = claim{}
+			break
+		}
+	}
+	return c
+}

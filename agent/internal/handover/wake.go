@@ -1,0 +1,49 @@
+package handover
+
+import (
+	"net/netip"
+	"time"
+
+	"towtank/agent/boundary"
+	"towtank/datapath"
+	"towtank/datapath/openflow"
+)
+
+const (
+	// wakeAgain is just over the time in which Linux replies to one stray segment (net.ipv4.tcp_invalid_ratelimit).
+	wakeAgain = 550 * time.Millisecond
+	// wakeBatch segments are sent every wakeGap, so that they do not fill the queues of the switch.
+	wakeBatch, wakeGap = 200, 10 * time.Millisecond
+)
+
+// Abandon is called when this node's Pods are about to stop using some addresses, because those have no holder or a
+// nearer one has appeared. Their connections then leave with another address, so the servers reset them when woken.
+func (h *Handovers) Abandon(ips []netip.Addr) {
+	h.readOfPods(ips, func(entries []datapath.OpenConnection, _ []boundary.EgressConnection) { h.wake(entries) })
+}
+
+// wake makes Pods send an acknowledgement on some connections. It does so twice, in case a packet is lost or the first
+// sequence number happens to be in the window.
+func (h *Handovers) wake(entries []datapath.OpenConnection) {
+	if len(entries) > 0 {
+		h.sendStrayAcks(entries, 0)
+		h.env.Clock.AfterFunc(wakeAgain, boundary.Work, func() { h.sendStrayAcks(entries, 1<<31) })
+	}
+}
+
+func (h *Handovers) sendStrayAcks(entries []datapath.OpenConnection, seq uint32) {
+	batch, p := min(len(entries), wakeBatch), h.pipeline()
+	for _, e := range entries[:batch] {
+		sandboxes := h.view.SandboxesAt.Get(e.OrigSrc.Addr())
+		if e.Proto != openflow.ProtoTCP || len(sandboxes) == 0 {
+			continue
+		}
+		mac, err := openflow.ParseMAC(sandboxes[0].MAC)
+		if port, ok := h.view.OFPorts.Lookup(sandboxes[0].HostIf); ok && err == nil {
+			h.seams.PacketOut(p.GW, []openflow.Action{openflow.Output(port)}, p.StrayAck(mac, e.OrigSrc, e.OrigDst, seq))
+		}
+	}
+	if rest := entries[batch:]; len(rest) > 0 {
+		h.env.Clock.AfterFunc(wakeGap, boundary.Work, func() { h.sendStrayAcks(rest, seq) })
+	}
+}

@@ -1,0 +1,55 @@
+package pipeline
+
+import (
+	"fmt"
+	"net/netip"
+
+	"towtank/agent/boundary"
+	"towtank/agent/internal/dns"
+	"towtank/datapath"
+	"towtank/datapath/host"
+	of "towtank/datapath/openflow"
+)
+
+// EgressMoving adds the rules for an Egress IP whose connections are on their way between two nodes. They drop the
+// packets of a connection that conntrack does not know yet, so that its ends send them again. Otherwise the node would
+// reset the server, or give the Pod's packet another source port.
+func (n *Node) EgressMoving(l *List, ip netip.Addr, mark uint16) {
+	for _, proto := range []string{"tcp", "udp"} {
+		rule(l, ip.Is6(), "filter", chainInput, bandOurs+10, "-d %s -p %s -m conntrack --ctstate INVALID,NEW -j DROP",
+			single(ip), proto)
+	}
+	if mark == 0 {
+		return
+	}
+	// If an old iptables drops the match tcp, as described at rule, new connections wait for the end of the move too.
+	midStream, err := host.NewIPTables(host.IPTables{
+		Family: family(ip.Is6()), Table: "filter", Chain: chainForward, Priority: bandNodes + 10,
+		Rule: fmt.Sprintf("-p tcp ! --syn -m conntrack --ctstate NEW -m connmark --mark %#x/%#x -j DROP", mark, MarkMask),
+	})
+	Add(l, midStream, err)
+}
+
+// HolderEntries returns the conntrack entries that the holder of an Egress IP has for a connection: that of the host,
+// and that of the switch if the Pod is on another node.
+func HolderEntries(c boundary.EgressConnection, mark uint16) (ofHost, ofSwitch datapath.OpenConnection) {
+	ofHost = datapath.OpenConnection{Replied: c.Replied, ConntrackEntry: datapath.ConntrackEntry{
+		Proto: c.Proto, OrigSrc: c.Pod, OrigDst: c.Server, ReplySrc: c.Server, ReplyDst: c.As, Mark: uint32(mark),
+	}}
+	ofSwitch = ofHost
+	ofSwitch.Zone, ofSwitch.ReplyDst, ofSwitch.Mark = zoneMain(c.Pod.Addr().Is6()), c.Pod, fromTunnel
+	return ofHost, ofSwitch
+}
+
+// IsFromPod reports whether an entry is the switch's for a connection that a Pod of this node has opened.
+func IsFromPod(e datapath.ConntrackEntry) bool {
+	return e.Zone == zoneMain(e.OrigSrc.Addr().Is6()) && uint64(e.Mark)&ctSource.Mask().Lo == fromPod
+}
+
+// StrayAck returns the frame of a TCP acknowledgement for a Pod. If its sequence number is outside the window, the
+// Pod's kernel replies with a valid one (RFC 9293, section 3.10.7.4).
+func (n *Node) StrayAck(mac of.MAC, pod, server netip.AddrPort, seq uint32) []byte {
+	const ack = 0x10
+	s := dns.Segment{From: server.Port(), To: pod.Port(), Seq: seq, Flags: ack}
+	return frameOf(n.GWMAC, mac, s.Packet(server.Addr(), pod.Addr()))
+}

@@ -1,0 +1,205 @@
+//go:build linux
+
+package linux
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
+
+	"towtank/datapath"
+)
+
+// Constants of linux/netfilter/nfnetlink_conntrack.h, nf_conntrack_common.h and nf_conntrack_tcp.h.
+const (
+	ctaNATSource, ctaNATProto = 6, 3
+	ctaNATMinIPv4             = 1
+	ctaNATMinIPv6             = 4
+	ctaNATMinPort             = 1
+	statusReplied             = 1 << 1
+	statusAssured             = 1 << 2
+	statusConfirmed           = 1 << 3
+	tcpSelectiveAcks          = 0x02
+	tcpAnySequence            = 0x08
+)
+
+// aside runs a long task on a thread of its own, so that it delays no write.
+func (h *Host) aside(task func() error, done func(error)) {
+	go func() {
+		err := h.enterForGood()
+		if err == nil {
+			err = task()
+		}
+		h.cfg.Post(func() { done(err) })
+	}()
+}
+
+// OpenConnections implements datapath.KernelConnections.
+func (h *Host) OpenConnections(done func([]datapath.OpenConnection, error)) {
+	var list []datapath.OpenConnection
+	add := func(e datapath.ConntrackEntry, attrs []byte) {
+		tcp := attribute(attribute(attrs, nl.CTA_PROTOINFO), nl.CTA_PROTOINFO_TCP)
+		state := number(attribute(tcp, nl.CTA_PROTOINFO_TCP_STATE))
+		ended := state == nl.TCP_CONNTRACK_TIME_WAIT || state == nl.TCP_CONNTRACK_CLOSE
+		if e.Proto == unix.IPPROTO_UDP || e.Proto == unix.IPPROTO_TCP && !ended {
+			replied := number(attribute(attrs, nl.CTA_STATUS))&statusReplied != 0
+			list = append(list, datapath.OpenConnection{ConntrackEntry: e, Replied: replied})
+		}
+	}
+	h.aside(func() error { return eachEntry(unix.AF_UNSPEC, add) }, func(err error) { done(list, err) })
+}
+
+// RestoreConnections implements datapath.KernelConnections. It goes on after an entry is refused.
+func (h *Host) RestoreConnections(list []datapath.OpenConnection, done func(error)) {
+	h.aside(func() error {
+		fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_NETFILTER)
+		if err != nil {
+			return fmt.Errorf("restore conntrack: %w", err)
+		}
+		defer func() { _ = unix.Close(fd) }()
+		// The socket's buffer must have room for three errors for each entry of a batch.
+		const batchSize = 32
+		b := &requests{fd: fd}
+		for some := range slices.Chunk(list, batchSize) {
+			for i, c := range some {
+				b.create(i, c)
+			}
+			for _, i := range b.send() {
+				b.remove(nl.CTA_TUPLE_ORIG, some[i], some[i].OrigSrc, some[i].OrigDst)
+				b.remove(nl.CTA_TUPLE_REPLY, some[i], some[i].ReplySrc, some[i].ReplyDst)
+				b.create(i, some[i])
+			}
+			b.send() // an entry that exists again was created by a packet of its connection
+		}
+		if b.err != nil {
+			return fmt.Errorf("restore conntrack: %w", b.err)
+		}
+		return nil
+	}, done)
+}
+
+// requests go to conntrack in one system call. The netlink library waits for a reply to each request, and
+// cannot create an entry with NAT.
+type requests struct {
+	fd   int
+	data []byte
+	err  error // the first
+}
+
+// send returns the numbers of the requests whose entries exist. The kernel replies only to requests that fail, and does
+// so before the system call returns.
+func (b *requests) send() (existing []int) {
+	if len(b.data) == 0 {
+		return nil
+	}
+	_, err := unix.Write(b.fd, b.data)
+	b.data = b.data[:0]
+	for reply := make([]byte, 1024); err == nil; {
+		if _, _, err = unix.Recvfrom(b.fd, reply, unix.MSG_DONTWAIT); err != nil {
+			break
+		}
+		switch code := unix.Errno(-int32(binary.NativeEndian.Uint32(reply[unix.SizeofNlMsghdr:]))); code {
+		case unix.ENOENT:
+		case unix.EEXIST:
+			existing = append(existing, int(binary.NativeEndian.Uint32(reply[8:])))
+		default:
+			b.err = cmp.Or(b.err, error(code))
+		}
+	}
+	if !errors.Is(err, unix.EAGAIN) {
+		b.err = cmp.Or(b.err, err)
+	}
+	return existing
+}
+
+func (b *requests) create(number int, c datapath.OpenConnection) {
+	b.request(nl.IPCTNL_MSG_CT_NEW, unix.NLM_F_CREATE|unix.NLM_F_EXCL, number, c, func() {
+		b.tuple(nl.CTA_TUPLE_ORIG, c.Proto, c.OrigSrc, c.OrigDst)
+		b.tuple(nl.CTA_TUPLE_REPLY, c.Proto, c.OrigDst, c.OrigSrc) // the kernel applies the NAT to it
+		b.uint32(nl.CTA_STATUS, statusReplied|statusAssured|statusConfirmed)
+		b.uint32(nl.CTA_TIMEOUT, uint32(c.Lifetime().Seconds()))
+		b.uint32(nl.CTA_MARK, c.Mark)
+		if c.ReplyDst != c.OrigSrc {
+			b.nest(ctaNATSource, func() {
+				b.address(ctaNATMinIPv4, ctaNATMinIPv6, c.ReplyDst.Addr())
+				b.nest(ctaNATProto, func() { b.uint16(ctaNATMinPort, c.ReplyDst.Port()) })
+			})
+		}
+		if c.Proto == unix.IPPROTO_TCP {
+			b.nest(nl.CTA_PROTOINFO, func() { b.nest(nl.CTA_PROTOINFO_TCP, b.established) })
+		}
+	})
+}
+
+func (b *requests) established() {
+	const flags = tcpAnySequence | tcpSelectiveAcks
+	b.bytes(nl.CTA_PROTOINFO_TCP_STATE, nl.TCP_CONNTRACK_ESTABLISHED)
+	b.bytes(nl.CTA_PROTOINFO_TCP_FLAGS_ORIGINAL, flags, flags)
+	b.bytes(nl.CTA_PROTOINFO_TCP_FLAGS_REPLY, flags, flags)
+}
+
+func (b *requests) remove(direction uint16, c datapath.OpenConnection, src, dst netip.AddrPort) {
+	b.request(nl.IPCTNL_MSG_CT_DELETE, 0, 0, c, func() { b.tuple(direction, c.Proto, src, dst) })
+}
+
+func (b *requests) request(operation, flags uint16, number int, c datapath.OpenConnection, attributes func()) {
+	start, native := len(b.data), binary.NativeEndian
+	b.data = append(b.data, make([]byte, unix.SizeofNlMsghdr)...)
+	b.data = append(b.data, byte(family(c.OrigSrc.Addr())), nl.NFNETLINK_V0, 0, 0)
+	if c.Zone != 0 {
+		b.uint16(nl.CTA_ZONE, c.Zone)
+	}
+	attributes()
+	header := b.data[start:]
+	native.PutUint32(header, uint32(len(header)))
+	native.PutUint16(header[4:], unix.NFNL_SUBSYS_CTNETLINK<<8|operation)
+	native.PutUint16(header[6:], unix.NLM_F_REQUEST|flags)
+	native.PutUint32(header[8:], uint32(number))
+}
+
+func (b *requests) tuple(direction uint16, proto uint8, src, dst netip.AddrPort) {
+	b.nest(direction, func() {
+		b.nest(nl.CTA_TUPLE_IP, func() {
+			b.address(nl.CTA_IP_V4_SRC, nl.CTA_IP_V6_SRC, src.Addr())
+			b.address(nl.CTA_IP_V4_DST, nl.CTA_IP_V6_DST, dst.Addr())
+		})
+		b.nest(nl.CTA_TUPLE_PROTO, func() {
+			b.bytes(nl.CTA_PROTO_NUM, proto)
+			b.uint16(nl.CTA_PROTO_SRC_PORT, src.Port())
+			b.uint16(nl.CTA_PROTO_DST_PORT, dst.Port())
+		})
+	})
+}
+
+func (b *requests) nest(kind uint16, attributes func()) {
+	start := len(b.data)
+	b.bytes(kind | unix.NLA_F_NESTED)
+	attributes()
+	binary.NativeEndian.PutUint16(b.data[start:], uint16(len(b.data)-start))
+}
+
+func (b *requests) address(v4, v6 uint16, a netip.Addr) {
+	if all := a.As16(); a.Is4() {
+		b.bytes(v4, all[12:]...)
+	} else {
+		b.bytes(v6, all[:]...)
+	}
+}
+
+func (b *requests) uint16(kind, v uint16) { b.bytes(kind, byte(v>>8), byte(v)) }
+
+func (b *requests) uint32(kind uint16, v uint32) {
+	b.bytes(kind, byte(v>>24), byte(v>>16), byte(v>>8), byte(v))
+}
+
+func (b *requests) bytes(kind uint16, value ...byte) {
+	b.data = binary.NativeEndian.AppendUint16(b.data, uint16(unix.SizeofNlAttr+len(value)))
+	b.data = append(binary.NativeEndian.AppendUint16(b.data, kind), value...)
+	b.data = append(b.data, make([]byte, -len(value)&3)...)
+}

@@ -1,0 +1,54 @@
+package sim
+
+import (
+	"fmt"
+	"time"
+
+	"towtank/agent/boundary"
+	"towtank/datapath"
+	"towtank/sim/effects"
+	"towtank/sim/ovs"
+)
+
+// sendHandover is the agent's seam SendHandover. A message is lost if the nodes cannot reach each other.
+func (p *proc) sendHandover(node string, m boundary.Handover) {
+	from, w := p.node, p.node.world
+	w.queue.After(time.Millisecond, boundary.Work, from.name+"/handover", "to "+node, func() {
+		if to := w.nodes[node]; to != nil && to.agent != nil && (to == from || w.reachable(from.name, node)) {
+			receiver := to.agent
+			receiver.post("handover", func() { receiver.handle(m) })
+		}
+	})
+}
+
+// connectionsSeam is datapath.KernelConnections on the models of a host and its switch.
+type connectionsSeam struct{ p *proc }
+
+func (s connectionsSeam) OpenConnections(done func([]datapath.OpenConnection, error)) {
+	n := s.p.node
+	s.p.readConntrack("connections", func() func() {
+		list := n.ns.OpenConnections()
+		if model, ok := n.sw.(*ovs.Switch); ok {
+			list = append(list, model.OpenConnections()...)
+		}
+		return func() { done(list, nil) }
+	}, func(err error) { done(nil, err) })
+}
+
+func (s connectionsSeam) RestoreConnections(list []datapath.OpenConnection, done func(error)) {
+	n := s.p.node
+	s.p.effect(effect{
+		class: effects.Flush, text: fmt.Sprintf("restore %d entries", len(list)), lane: "connections",
+		do: func() {
+			for _, c := range list {
+				if c.Zone == 0 {
+					n.ns.RestoreConnection(c)
+				} else if model, ok := n.sw.(*ovs.Switch); ok {
+					model.RestoreConnection(c)
+				}
+			}
+		},
+		refuse: func(err error, _ bool) { done(err) },
+		answer: func() { done(nil) },
+	})
+}
