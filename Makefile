@@ -29,7 +29,7 @@ FRESH := $(shell echo $$(($$(date +%s) / 3600)))
 .PHONY: cyclonus cyclonus-core race readme test-page test-serve conformance-serve test-chart crds compat compat-source
 .PHONY: compat-programs test-ovs test-nodes e2e e2e-core e2e-kernel test-kernel fidelity fuzz-real behaviours
 .PHONY: test-encryption kube-proxy kube-proxy-old soak-kube-proxy test-resolvers
-.PHONY: test-changed race-core release-check
+.PHONY: test-handover test-changed race-core release-check
 .PHONY: kernel-tools bench bench-real bench-kernel dist push test-dist manifests helm
 
 ##@ Build and run
@@ -247,6 +247,10 @@ test-encryption: build kernel-tools ## Test WireGuard that way: the driver, a ca
 		-run 'AllowedIPs|EncryptionOnTheWire|LongestDenied' $(GUEST) ./datapath/linux ./e2e/netns
 	$(MAKE) e2e-kernel KERNEL="--jobs 1" SCENARIOS="$(shell grep ^scenarios/encryption e2e/kernel.txt)"
 
+test-handover: build kernel-tools ## Move an Egress IP with 1,000 connections that way: ten drains and five deaths
+	$(GO) build -o bin/ ./internal/real/guest/exec
+	TOWTANK_PROGRAMS=$(CURDIR)/bin $(GO) test -count=1 -v -timeout 2h -run TestHandover $(GUEST) ./e2e/netns
+
 # It tests PIPELINES random pipelines with 100 packets each, and HOSTS random hosts with 60 packets and 10 connections
 # each. Seeds start at SEED, which is fresh by default.
 PIPELINES ?= 2000
@@ -292,6 +296,7 @@ bench-real: build ## Compare the agent with kube-proxy and other baselines (root
 bench-kernel: build kernel-tools ## Compare a Service on the kernel datapath with a plain DNAT rule (root)
 	$(GO) build -o bin/ ./internal/real/guest/exec
 	TOWTANK_PROGRAMS=$(CURDIR)/bin $(BENCH) Datapath -benchtime 3x $(GUEST) ./e2e/netns
+	TOWTANK_PROGRAMS=$(CURDIR)/bin $(BENCH) Handover -benchtime 1x $(GUEST) ./e2e/netns
 
 ##@ Release
 

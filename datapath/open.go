@@ -1,6 +1,9 @@
 package datapath
 
-import "time"
+import (
+	"net/netip"
+	"time"
+)
 
 // OpenConnection is an entry of the kernel's conntrack for a TCP or UDP connection that has not ended.
 type OpenConnection struct {
@@ -26,4 +29,12 @@ type KernelConnections interface {
 	// RestoreConnections creates entries in the established state, which accept any sequence number. Only their sources
 	// may be translated. Each replaces the entries that have one of its tuples.
 	RestoreConnections(list []OpenConnection, done func(error))
+}
+
+// NATUsage is how much the host's source translation is used.
+type NATUsage struct {
+	// Connections counts the entries that are translated to each address. One that has ended still takes up its port.
+	Connections map[netip.Addr]int
+	// Clashes is conntrack's counter insert_failed. A packet is dropped and counted there if no source port is free.
+	Clashes uint64
 }

@@ -45,7 +45,8 @@ func (r *Runner) why(from lang.Address, to lang.Target, e *lang.Expect, f Flow, 
 	}
 	var why string
 	r.tank.API(func(k *kube.Cluster) {
-		c := reason.Cluster{Objects: k, ServiceCIDRs: r.lopts.ServiceCIDRs, NetworkPolicy: r.lopts.NetworkPolicy}
+		c := reason.Cluster{Objects: k, ServiceCIDRs: r.lopts.ServiceCIDRs, NetworkPolicy: r.lopts.NetworkPolicy,
+			StrictEgress: r.lopts.StrictEgress}
 		why = c.WhyWithNames(x, r.names.received.Maybe)
 	})
 	return r.addUnsettled(why)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/netip"
 	"strconv"
 	"time"
 
@@ -67,6 +68,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 			err)
 		return
 	}
+	c.i.NATUsage.sample(s, s.egressIPs)
 	for _, m := range s.metrics {
 		out <- m
 	}
@@ -76,6 +78,8 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 type sample struct {
 	prefix  string
 	metrics []prometheus.Metric
+	// egressIPs are those that the node holds.
+	egressIPs []netip.Addr
 }
 
 func (s *sample) desc(name, help string, labels []string) (d *prometheus.Desc, values []string) {
@@ -189,6 +193,7 @@ func (i *Inspector) sampleLoop(s *sample, loop *agent.Loop) {
 	}
 	sampleEncryption(s, st.Encryption)
 	sampleTables(s, loop)
+	sampleEgresses(s, loop)
 	sampleStats(s, loop.Stats())
 }
 

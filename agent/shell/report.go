@@ -87,6 +87,8 @@ type Inspector struct {
 	Drops *Drops
 	// Connections answers /connections; nil: nobody does.
 	Connections *Connections
+	// NATUsage adds the metrics that need conntrack; nil: there are none.
+	NATUsage *NATUsage
 	// Snapshot answers GET /node; nil: nobody does.
 	Snapshot http.Handler
 }

@@ -52,6 +52,8 @@ type Check struct {
 	Why  string `json:"why,omitempty"`  // it is not reached
 	// Untested is set if the API reports no problem, but no packet was sent. OK is true then.
 	Untested bool `json:"untested,omitempty"`
+	// Advice is set if To recommends a change. OK is true then.
+	Advice bool `json:"advice,omitempty"`
 }
 
 // Report has everything that was looked at.
@@ -148,6 +150,7 @@ func (c *cluster) check(ctx context.Context, o Options) (*Report, error) {
 	say(started...)
 	asking, asked := context.WithTimeout(ctx, within.answer)
 	say(c.encryption(asking, facts, nodes)...)
+	say(c.egressAdvice(asking, facts)...)
 	asked()
 
 	tries := s.tries(clients, nodes, facts, o.Outside)

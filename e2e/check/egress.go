@@ -28,7 +28,7 @@ func (s *space) tryEgresses(ctx context.Context, clients []*client, f *facts, ou
 	for i := range f.egress {
 		e := &f.egress[i]
 		ip, ok := e.Status.IPOf(outside.flow.To.Is6())
-		if !ok || e.Status.EgressNode == "" || slices.Contains(done, ip) || len(done) == maxEgresses {
+		if !ok || len(e.Status.Holders()) == 0 || slices.Contains(done, ip) || len(done) == maxEgresses {
 			continue
 		}
 		done = append(done, ip)
@@ -36,7 +36,7 @@ func (s *space) tryEgresses(ctx context.Context, clients []*client, f *facts, ou
 		for _, from := range clients {
 			if from.pod {
 				list = append(list, &try{
-					what: rowEgress + e.Name, from: from, to: outside.to, node: e.Status.EgressNode, times: 1,
+					what: rowEgress + e.Name, from: from, to: outside.to, node: e.Status.Holders()[0], times: 1,
 					flow: outside.flow, source: ip,
 				})
 			}
@@ -77,7 +77,7 @@ func egressCheck(e *v1beta1.Egress, tries []*try) Check {
 			outside, reported = true, reported || t.seen() != ""
 		}
 	}
-	ip, node := strings.Join(e.IPs(), " and "), e.Status.EgressNode
+	ip, node := strings.Join(e.IPs(), " and "), strings.Join(e.Status.Holders(), " and ")
 	status := fmt.Sprintf("%s has %s on %s according to its status", e.Name, ip, node)
 	switch {
 	case c.Why != "":

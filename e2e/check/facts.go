@@ -40,6 +40,8 @@ type facts struct {
 		ClusterCIDRs         []netip.Prefix `json:"clusterCIDRs"`
 		NetworkPolicy        string         `json:"networkPolicy"`
 		DropAntreaProtection bool           `json:"dropAntreaProtection"`
+		Failback             *bool          `json:"failback"`
+		StrictEgress         bool           `json:"strictEgress"`
 	}
 	egress    []v1beta1.Egress
 	api       []netip.AddrPort            // of the Service default/kubernetes

@@ -16,6 +16,9 @@ const (
 
 // Line is a Check that has no client, as a line.
 func (c Check) Line() string {
+	if c.Advice {
+		return fmt.Sprintf("! %s: %s", c.What, c.To)
+	}
 	if c.Untested {
 		return fmt.Sprintf("? %s: %s", c.What, c.To)
 	}

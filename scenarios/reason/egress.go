@@ -2,6 +2,7 @@ package reason
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -21,16 +22,26 @@ func (c *Cluster) egress(x Connection) string {
 		return ""
 	}
 	for _, eg := range list[v1beta1.Egress](c.Objects, kube.KindEgress) {
-		if eg.Status.EgressNode != "" || !c.selects(eg, pods[i]) {
+		if len(eg.Status.Holders()) > 0 || !covers(eg, x.To.Addr()) || !c.selects(eg, pods[i]) {
 			continue
 		}
-		return withoutNode(eg, pods[i])
+		return c.withoutNode(eg, pods[i])
 	}
 	return ""
 }
 
+// covers reports whether a destination is among those of an Egress.
+func covers(eg *v1beta1.Egress, to netip.Addr) bool {
+	has := func(cidr string) bool {
+		network, err := netip.ParsePrefix(cidr)
+		return err == nil && network.Contains(to)
+	}
+	return len(eg.Spec.To) == 0 || slices.ContainsFunc(eg.Spec.To,
+		func(d v1beta1.EgressDestination) bool { return has(d.CIDR) && !slices.ContainsFunc(d.Except, has) })
+}
+
 // withoutNode says why no node has the address of an Egress that applies to a Pod, and what that means for the Pod.
-func withoutNode(eg *v1beta1.Egress, pod *corev1.Pod) string {
+func (c *Cluster) withoutNode(eg *v1beta1.Egress, pod *corev1.Pod) string {
 	ips, why := eg.IPs(), ""
 	for _, cond := range eg.Status.Conditions {
 		if (cond.Type == v1beta1.IPAssigned || cond.Type == v1beta1.IPAllocated) &&
@@ -42,7 +53,7 @@ func withoutNode(eg *v1beta1.Egress, pod *corev1.Pod) string {
 	if len(ips) == 0 {
 		missing = "that has no address"
 	}
-	if len(ips) == 0 || eg.Spec.FromPool(ips[0]) {
+	if !c.StrictEgress && (len(ips) == 0 || eg.Spec.FromPool(ips[0])) {
 		return fmt.Sprintf("%s leaves the cluster with the address of its node, not by Egress %s: %s%s", name(pod),
 			eg.Name, missing, why)
 	}
@@ -58,8 +69,8 @@ func (c *Cluster) Egresses() (withoutANode, withoutAPod []string) {
 		switch {
 		case i < 0:
 			withoutAPod = append(withoutAPod, fmt.Sprintf("Egress %s applies to no Pod%s", eg.Name, c.unmatched(eg)))
-		case eg.Status.EgressNode == "":
-			withoutANode = append(withoutANode, withoutNode(eg, pods[i]))
+		case len(eg.Status.Holders()) == 0:
+			withoutANode = append(withoutANode, c.withoutNode(eg, pods[i]))
 		}
 	}
 	return withoutANode, withoutAPod

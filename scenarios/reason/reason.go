@@ -63,6 +63,8 @@ type Cluster struct {
 	ServiceCIDRs []netip.Prefix
 	// NetworkPolicy is the agents' setting; "" is enforce.
 	NetworkPolicy string
+	// StrictEgress is that setting.
+	StrictEgress bool
 
 	names func(client, server netip.Addr) netpol.Names
 }

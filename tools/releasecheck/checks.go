@@ -49,6 +49,7 @@ var checks = []check{
 	{name: "e2e-kernel-3.1", make: []string{"e2e-kernel", "OPENVSWITCH=3.1"}},
 	{name: "suites-kernel", make: []string{"suites", "BACKEND=kernel"}},
 	{name: "test-encryption"},
+	{name: "test-handover"},
 	{name: "bench-kernel"},
 	{name: "cluster-kubeadm", needs: []string{"etcd", "kube-apiserver", "kubeadm", "kubelet"}},
 

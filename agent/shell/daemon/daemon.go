@@ -318,7 +318,7 @@ func (n *node) serve(ctx context.Context) (closeServers func() error, err error)
 	inspector := &shell.Inspector{
 		Node: n.o.Node, Queue: n.q, Subject: n.loop, Cluster: n.cluster, Clock: n.clock, Journal: n.journal,
 		Refused: n.refuser.refused.Load, Drops: n.refuser.drops, Snapshot: http.HandlerFunc(n.serveSnapshot),
-		Connections: n.refuser.connections,
+		Connections: n.refuser.connections, NATUsage: &shell.NATUsage{Read: n.kernel.NATUsage},
 	}
 	if sw := n.refuser.sw.Load(); sw != nil && n.o.Settings.HardwareOffload {
 		inspector.Offloaded = sw.Offloaded

@@ -42,6 +42,13 @@ groups:
     annotations:
       summary: No controller leads, so new Egresses and Services get no address from a pool.
       description: Read the logs of the Deployment towtank-controller, and look at its Lease in kube-system.
+  - alert: TowtankEgressWithoutHolder
+    expr: max(towtank_agent_egresses_without_holder) > 0
+    for: 2m
+    labels: {severity: critical}
+    annotations:
+      summary: No healthy node holds the address of an Egress, so its Pods are cut off or use another address.
+      description: Run kubectl describe egress. The conditions IPAllocated and IPAssigned give the reason.
   - alert: TowtankPeersWithoutEncryption
     expr: count(towtank_agent_encryption_peers{state!="encrypted"} > 0)
     for: 15m

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -213,4 +214,24 @@ type EgressList struct {
 	metav1.ListMeta `json:"metadata,omitempty"`
 
 	Items []Egress `json:"items"`
+}
+
+// Assigned reports whether each address of the Egress has a holder that reports no problem.
+func (s *EgressStatus) Assigned() bool {
+	failed := func(c EgressCondition) bool { return c.Type == IPAssigned && c.Status == corev1.ConditionFalse }
+	return len(s.Holders()) > 0 && !slices.ContainsFunc(s.Conditions, failed)
+}
+
+// Holders returns the nodes that hold the addresses. There are several only if the pools share no node.
+func (s *EgressStatus) Holders() (nodes []string) {
+	if s.EgressNode != "" {
+		return []string{s.EgressNode}
+	}
+	for _, c := range s.Conditions {
+		if strings.HasPrefix(string(c.Type), AddressCondition) && c.Status == corev1.ConditionTrue &&
+			!slices.Contains(nodes, c.Node) {
+			nodes = append(nodes, c.Node)
+		}
+	}
+	return nodes
 }

@@ -1,0 +1,66 @@
+package shell
+
+import (
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"towtank/agent"
+	"towtank/agent/internal/state"
+	"towtank/agent/serviceip"
+	"towtank/datapath"
+)
+
+// natUsageEvery limits how often scrapes read conntrack, which can have a million entries.
+const natUsageEvery = 15 * time.Second
+
+// NATUsage reads the usage of the Egress IPs for the metrics.
+type NATUsage struct {
+	Read func() (datapath.NATUsage, error)
+
+	mu   sync.Mutex
+	last datapath.NATUsage
+	err  error
+	at   time.Time
+}
+
+// sample must not run on the queue. It reads nothing on a node that holds no Egress IP.
+func (u *NATUsage) sample(s *sample, held []netip.Addr) {
+	if u == nil || len(held) == 0 {
+		return
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if time.Since(u.at) > natUsageEvery {
+		u.last, u.err = u.Read()
+		u.at = time.Now()
+	}
+	if u.err != nil {
+		return
+	}
+	for _, ip := range held {
+		s.gauge("egress_connections", "Conntrack entries that use an Egress IP of this node.", u.last.Connections[ip],
+			"address", ip.String())
+	}
+	s.counter("egress_port_failures_total",
+		"Packets that conntrack could not add, mostly because no source port was free.", u.last.Clashes)
+}
+
+// sampleEgresses counts the Egresses that lack a holder, and notes the Egress IPs of this node for NATUsage.
+func sampleEgresses(s *sample, loop *agent.Loop) {
+	env, without, ofEgress := loop.Env(), 0, map[netip.Addr]bool{}
+	for _, eg := range env.Egresses {
+		if serviceip.IsService(eg) {
+			continue
+		}
+		if !eg.Status.Assigned() {
+			without++
+		}
+		for _, ip := range state.EgressAddresses(eg) {
+			ofEgress[ip] = true
+		}
+	}
+	s.gauge("egresses_without_holder", "Egresses with an address that no healthy node holds, or with no address.", without)
+	s.egressIPs = slices.DeleteFunc(env.Marks.All(), func(ip netip.Addr) bool { return !ofEgress[ip] })
+}

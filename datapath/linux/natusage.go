@@ -1,0 +1,43 @@
+//go:build linux
+
+package linux
+
+import (
+	"net/netip"
+
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
+
+	"towtank/datapath"
+)
+
+// NATUsage reads the whole of conntrack, and waits for that. Any goroutine may call it.
+func (h *Host) NATUsage() (datapath.NATUsage, error) {
+	usage, done := datapath.NATUsage{Connections: map[netip.Addr]int{}}, make(chan error)
+	go func() {
+		err := h.enterForGood()
+		if err == nil {
+			err = readNATUsage(&usage)
+		}
+		done <- err
+	}()
+	err := <-done
+	return usage, err
+}
+
+func readNATUsage(usage *datapath.NATUsage) error {
+	const getStatsOfCPUs, insertFailed = 4, 9 // linux/netfilter/nfnetlink_conntrack.h
+	stats := conntrackRequest(getStatsOfCPUs, unix.NLM_F_DUMP, unix.AF_UNSPEC)
+	err := stats.ExecuteIter(unix.NETLINK_NETFILTER, 0, func(m []byte) bool {
+		usage.Clashes += uint64(number(attribute(m[nl.SizeofNfgenmsg:], insertFailed)))
+		return true
+	})
+	if err != nil {
+		return err
+	}
+	return eachEntry(unix.AF_UNSPEC, func(e datapath.ConntrackEntry, _ []byte) {
+		if as := e.ReplyDst.Addr(); e.Zone == 0 && as != e.OrigSrc.Addr() {
+			usage.Connections[as]++
+		}
+	})
+}

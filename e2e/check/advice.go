@@ -1,0 +1,69 @@
+package check
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/utils/ptr"
+
+	"towtank/agent/apis/crd/v1beta1"
+)
+
+// egressAdvice recommends settings and upgrades to a cluster that uses Egresses or pools.
+func (c *cluster) egressAdvice(ctx context.Context, f *facts) (out []Check) {
+	pools, err := c.CRD.ExternalIPPools().List(ctx, metav1.ListOptions{Limit: 1})
+	hasPools := err == nil && len(pools.Items) > 0
+	var definition *unstructured.Unstructured
+	if len(f.egress) > 0 {
+		definitions := schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1",
+			Resource: "customresourcedefinitions"}
+		// If it cannot be read, there is no advice about it.
+		definition, _ = c.Dynamic.Resource(definitions).Get(ctx, "egresses.crd.antrea.io", metav1.GetOptions{})
+	}
+	for _, text := range f.egressAdvice(hasPools, definition) {
+		out = append(out, Check{What: "Advice", To: text, OK: true, Advice: true})
+	}
+	return out
+}
+
+// withoutDestinations matches the images of the releases that ignore spec.to.
+var withoutDestinations = regexp.MustCompile(`:v?0\.[123](\D|$)`)
+
+func (f *facts) egressAdvice(hasPools bool, definition *unstructured.Unstructured) (out []string) {
+	if hasPools && ptr.Deref(f.settings.Failback, true) {
+		out = append(out, "set failback: false, so that addresses do not move again when a node returns")
+	}
+	if hasPools && len(f.egress) > 0 && !f.settings.StrictEgress {
+		out = append(out, "set strictEgress: true, so that Pods never use their node's address in place of an Egress IP")
+	}
+	if definition != nil && !definesDestinations(definition) {
+		out = append(out, "the installed definition of Egress lacks spec.to, so the API server drops that field; "+
+			"apply deploy/crds.yaml")
+	}
+	old := 0
+	for _, pod := range f.agents {
+		if withoutDestinations.MatchString(pod.Spec.Containers[0].Image) {
+			old++
+		}
+	}
+	if i := slices.IndexFunc(f.egress, func(e v1beta1.Egress) bool { return len(e.Spec.To) > 0 }); i >= 0 && old > 0 {
+		out = append(out, fmt.Sprintf("%d of %d agents are older than 0.4.0, and apply Egress %s to all destinations "+
+			"despite its spec.to; finish the upgrade", old, len(f.agents), f.egress[i].Name))
+	}
+	return out
+}
+
+func definesDestinations(definition *unstructured.Unstructured) bool {
+	versions, _, _ := unstructured.NestedSlice(definition.Object, "spec", "versions")
+	return slices.ContainsFunc(versions, func(v any) bool {
+		version, _ := v.(map[string]any)
+		_, found, _ := unstructured.NestedFieldNoCopy(version, "schema", "openAPIV3Schema", "properties", "spec",
+			"properties", "to")
+		return found && version["storage"] == true
+	})
+}
