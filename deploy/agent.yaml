@@ -318,9 +318,11 @@ spec:
     expression: >-
       !(variables.resource in ['services', 'egresses']) ||
       variables.said.all(c,
-        c[0] in ['IPAssigned', 'TunnelAvailable', 'Node/' + variables.node] || c in variables.oldSaid) &&
+        c[0] in ['IPAssigned', 'TunnelAvailable', 'Node/' + variables.node] ||
+        variables.resource == 'egresses' && c[0].startsWith('Address/') || c in variables.oldSaid) &&
       variables.oldSaid.all(c,
-        c[0] in ['IPAssigned', 'TunnelAvailable'] || c[0].startsWith('Node/') || c in variables.said)
+        c[0] in ['IPAssigned', 'TunnelAvailable'] || c[0].startsWith('Node/') ||
+        variables.resource == 'egresses' && c[0].startsWith('Address/') || c in variables.said)
   - message: an agent may not name another node as the holder of an Egress IP
     reason: Forbidden
     expression: >-

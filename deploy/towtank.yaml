@@ -117,6 +117,21 @@ spec:
                 maxItems: 16
                 description: In place of externalIPPool, the pools of egressIPs, in the same order.
                 items: {type: string, minLength: 1, maxLength: 253}
+              to:
+                type: array
+                maxItems: 64
+                description: The destinations that this Egress applies to, by default all. The longest CIDR decides, then the oldest Egress.
+                items:
+                  type: object
+                  required: [cidr]
+                  x-kubernetes-validations:
+                  - rule: isCIDR(self.cidr)
+                    message: cidr must be a network such as 203.0.113.0/24
+                  - rule: "!has(self.except) || !isCIDR(self.cidr) || self.except.all(e, isCIDR(e) && cidr(self.cidr).containsCIDR(e))"
+                    message: each entry of except must be a network inside cidr
+                  properties:
+                    cidr: {type: string, maxLength: 49}
+                    except: {type: array, maxItems: 16, items: {type: string, maxLength: 49}}
               bandwidth:
                 type: object
                 description: Limits the traffic of this Egress, in bits per second and bits.
@@ -816,9 +831,11 @@ spec:
     expression: >-
       !(variables.resource in ['services', 'egresses']) ||
       variables.said.all(c,
-        c[0] in ['IPAssigned', 'TunnelAvailable', 'Node/' + variables.node] || c in variables.oldSaid) &&
+        c[0] in ['IPAssigned', 'TunnelAvailable', 'Node/' + variables.node] ||
+        variables.resource == 'egresses' && c[0].startsWith('Address/') || c in variables.oldSaid) &&
       variables.oldSaid.all(c,
-        c[0] in ['IPAssigned', 'TunnelAvailable'] || c[0].startsWith('Node/') || c in variables.said)
+        c[0] in ['IPAssigned', 'TunnelAvailable'] || c[0].startsWith('Node/') ||
+        variables.resource == 'egresses' && c[0].startsWith('Address/') || c in variables.said)
   - message: an agent may not name another node as the holder of an Egress IP
     reason: Forbidden
     expression: >-

@@ -73,7 +73,8 @@ type member struct {
 	mu   sync.Mutex
 	told []boundary.MembersEvent
 	// events counts those before, too.
-	events int
+	events    int
+	handovers []boundary.Handover
 }
 
 // start starts the agent of a node.
@@ -89,6 +90,10 @@ func (w *network) start(name string, cfg shell.MembersConfig) *member {
 	m.Members, err = shell.NewMembers(q, cfg, func(ev any) {
 		m.mu.Lock()
 		defer m.mu.Unlock()
+		if h, ok := ev.(boundary.Handover); ok {
+			m.handovers = append(m.handovers, h)
+			return
+		}
 		m.events++
 		if e := ev.(boundary.MembersEvent); e.Joined {
 			m.told = append(m.told, e)

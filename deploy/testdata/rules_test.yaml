@@ -18,6 +18,7 @@ tests:
   - {series: 'towtank_controller_leading{node="node2"}', values: 1x9 0x20}
   - {series: 'towtank_agent_encryption_peers{node="node1",state="encrypted"}', values: 1x30}
   - {series: 'towtank_agent_encryption_peers{node="node2",state="no-handshake"}', values: 0x8 1x21}
+  - {series: 'towtank_agent_egresses_without_holder{node="node1"}', values: 0x9 1x20}
   promql_expr_test:
   - {expr: 'ALERTS{alertstate="firing"}', eval_time: 11m}
   - expr: count by (alertname, node) (ALERTS{alertstate="firing"})
@@ -30,3 +31,4 @@ tests:
     - {labels: '{alertname="TowtankAPIOutdated",node="node2"}', value: 1}
     - {labels: '{alertname="TowtankNoLeader"}', value: 1}
     - {labels: '{alertname="TowtankPeersWithoutEncryption"}', value: 1}
+    - {labels: '{alertname="TowtankEgressWithoutHolder"}', value: 1}

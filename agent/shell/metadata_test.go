@@ -1,0 +1,71 @@
+package shell_test
+
+import (
+	"bytes"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	. "github.com/onsi/gomega"
+
+	"towtank/agent/boundary"
+	"towtank/agent/shell"
+)
+
+// Sleeps in these tests are on virtual time.
+
+// All agents hear the readiness of a member, also one that starts while that member's agent is restarting. They all
+// ignore it once an agent of an earlier release is there.
+func TestGossipSpreadsReadiness(t *testing.T) {
+	onNetwork(t, 4, func(w *network) {
+		g := NewWithT(w.t)
+		n1 := w.start("n1", shell.MembersConfig{})
+		n2 := w.start("n2", shell.MembersConfig{Readiness: boundary.Recovering})
+		time.Sleep(4 * time.Second)
+		g.Expect(n1.last().Readiness).To(Equal(map[string]boundary.Readiness{"n2": boundary.Recovering}))
+		n2.SetReadiness(boundary.Unable)
+		time.Sleep(time.Second)
+		g.Expect(n2.last().Readiness).To(HaveKeyWithValue("n2", boundary.Unable))
+
+		n2.Close()
+		time.Sleep(2 * time.Second)
+		n3 := w.start("n3", shell.MembersConfig{})
+		time.Sleep(4 * time.Second)
+		for _, m := range []*member{n1, n3} {
+			g.Expect(m.last().Readiness).To(HaveKeyWithValue("n2", boundary.Unable))
+		}
+		n2 = w.start("n2", shell.MembersConfig{})
+		time.Sleep(4 * time.Second)
+		for _, m := range []*member{n1, n2, n3} {
+			g.Expect(m.last()).To(And(HaveField("Readiness", BeEmpty()), HaveField("HashOnly", false)))
+		}
+
+		n2.SetReadiness(boundary.Unable)
+		w.startFirstRelease("n4", nil)
+		time.Sleep(time.Second)
+		for _, m := range []*member{n1, n2, n3} {
+			g.Expect(m.last()).To(And(HaveField("Readiness", BeEmpty()), HaveField("HashOnly", true)))
+		}
+	})
+}
+
+// The largest handover arrives, and none from an agent with another key, even in the name of a member.
+func TestGossipAuthenticatesHandovers(t *testing.T) {
+	onNetwork(t, 3, func(w *network) {
+		withKey := func(b byte) shell.MembersConfig { return shell.MembersConfig{Key: bytes.Repeat([]byte{b}, 32)} }
+		n1, n2, n3 := w.start("n1", withKey(1)), w.start("n2", withKey(1)), w.start("n3", withKey(2))
+		time.Sleep(4 * time.Second)
+		end := netip.MustParseAddrPort("[2001:db8::1]:443")
+		c := boundary.EgressConnection{Proto: 6, Replied: true, Pod: end, Server: end, As: end}
+		list := slices.Repeat([]boundary.EgressConnection{c}, boundary.MaxHandoverConnections)
+		n3.SendHandover("n1", boundary.Handover{Step: boundary.AskAll, From: "n2"})
+		n2.SendHandover("n1", boundary.Handover{Step: boundary.Answer, From: "n2", Connections: list})
+		time.Sleep(5 * time.Second)
+		n1.mu.Lock()
+		defer n1.mu.Unlock()
+		if len(n1.handovers) != 1 || !slices.Equal(n1.handovers[0].Connections, list) {
+			w.t.Errorf("n1 has received %d messages, want only the whole answer of n2", len(n1.handovers))
+		}
+	})
+}

@@ -1,0 +1,44 @@
+//go:build linux
+
+package linux_test
+
+import (
+	"net/netip"
+	"testing"
+
+	. "github.com/onsi/gomega"
+
+	"towtank/datapath"
+)
+
+// Restored entries read back as they were given, in both families and in any zone. The second round takes each port
+// from another entry, so it has to replace both.
+func TestRestoreConnections(t *testing.T) {
+	n, g := withConntrack(t), NewWithT(t)
+	const count = 50
+	for round := range uint16(2) {
+		var want, got []datapath.OpenConnection
+		for _, a := range [][3]string{{"10.10.1.2", "192.0.2.1", "172.18.0.50"}, {"fd00::2", "fd01::1", "fd02::50"}} {
+			end := func(i int, port uint16) netip.AddrPort { return netip.AddrPortFrom(netip.MustParseAddr(a[i]), port) }
+			for i := range uint16(count) {
+				c := datapath.OpenConnection{Replied: true, ConntrackEntry: datapath.ConntrackEntry{
+					Proto: []uint8{6, 17}[i%2], Mark: 7, OrigSrc: end(0, 3000+i), OrigDst: end(1, 443),
+					ReplySrc: end(1, 443), ReplyDst: end(2, 3000+i+2*round),
+				}}
+				want = append(want, c)
+				c.Zone, c.ReplyDst = 65520, c.OrigSrc
+				want = append(want, c)
+			}
+		}
+		n.RestoreConnections(want, func(err error) {
+			g.Expect(err).NotTo(HaveOccurred())
+			n.OpenConnections(func(list []datapath.OpenConnection, err error) {
+				g.Expect(err).NotTo(HaveOccurred())
+				got = list
+			})
+		})
+		n.until("the entries are read", func() bool { return got != nil })
+		g.Expect(got).To(ConsistOf(want))
+	}
+	g.Expect(n.NATUsage()).To(HaveField("Connections", HaveKeyWithValue(netip.MustParseAddr("172.18.0.50"), count)))
+}
