@@ -93,3 +93,15 @@ func TestTryRefusesAnEmptyExpect(t *testing.T) {
 		t.Errorf("status %d: %s", code, errs)
 	}
 }
+
+// The last line of a run that fails must not read like a pass.
+func TestTryStrictSaysWhyItFails(t *testing.T) {
+	file := write(t, "needs.txt", "allow default/a -> default/api:81\ndeny default/a -> default/api\n")
+	for _, format := range []string{"text", "markdown"} {
+		code, out, _ := call(deployment("a")+api, "try", "-", "--expect", file, "--strict", "--format", format)
+		contains(t, format, out, "fails because --strict accepts no warning: undeclared-connection-open")
+		if code != 1 || strings.Contains(out, "All expectations are met") {
+			t.Errorf("status %d:\n%s", code, out)
+		}
+	}
+}

@@ -74,8 +74,9 @@ func whyOf(c *gate.Change) []string {
 
 // Summary counts the changes.
 func (c *Changes) Summary() string {
+	conclusion := c.Conclusion(c.OK, c.table.gated)
 	if len(c.Changes) == 0 {
-		return c.table.met() + "Nobody loses or gains a connection, or is seen with another address."
+		return conclusion + "Nobody loses or gains a connection, or is seen with another address."
 	}
 	count, lostIfEnforced := map[string]int{}, 0
 	for i := range c.Changes {
@@ -96,7 +97,7 @@ func (c *Changes) Summary() string {
 	if lostIfEnforced > 0 {
 		text += fmt.Sprintf(", %d lost %s", lostIfEnforced, gate.IfEnforced)
 	}
-	return c.table.met() + text + "."
+	return conclusion + text + "."
 }
 
 // news returns the notes that a reviewer needs: what is left out, and the assumptions and warnings that the earlier

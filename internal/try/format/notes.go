@@ -65,3 +65,25 @@ func (n Notes) Write(out *Text, realNodes []string) {
 	out.Section("Assumed", n.Assumed)
 	out.Section("Left out", n.Left)
 }
+
+// Conclusion says why a result that is not ok fails, if its connections do not show that. With gated, it also says that
+// the expectations are met. Unless it is "", it ends with a space.
+func (n Notes) Conclusion(ok, gated bool) string {
+	switch {
+	case len(n.Unmet) > 0:
+		return "Some expectations are not met. "
+	case !ok && (checks.Options{}).Passes(n.Findings):
+		var ids []string
+		for _, f := range n.Findings {
+			if f.Level == finding.Warning && !f.Old {
+				ids = lists.Union(ids, f.Check)
+			}
+		}
+		return "The check fails because --strict accepts no warning: " + lists.Some(ids) + ". "
+	case gated && !ok:
+		return "The check fails, but not because of an expectation. "
+	case gated:
+		return "All expectations are met. "
+	}
+	return ""
+}

@@ -55,8 +55,10 @@ func (t *Table) small(out *Text, rows [][]string) {
 		out.Section("Allowed to leave the cluster", leaving)
 	}
 	out.Section("Clients that are not in the input", t.neighbours)
-	if t.notes(out); t.met() != "" {
-		out.WriteString("\n" + strings.TrimSpace(t.met()) + "\n")
+	t.notes(out)
+	if text := t.Conclusion(t.OK, t.gated); text != "" {
+		out.WriteString("\n")
+		out.Paragraph("", strings.TrimSpace(text))
 	}
 }
 
@@ -204,17 +206,6 @@ func (c Cell) short() string {
 	return c.Text
 }
 
-// met says whether the expectations hold, with a space after it. It is "" if there are none.
-func (t *Table) met() string {
-	switch {
-	case !t.gated:
-		return ""
-	case len(t.Unmet) > 0:
-		return "Some expectations are not met. "
-	}
-	return "All expectations are met. "
-}
-
 // Summary counts the targets by their worst verdict.
 func (t *Table) Summary() string {
 	count, pods := map[facts.Verdict]int{}, 0
@@ -230,5 +221,5 @@ func (t *Table) Summary() string {
 	if n := count[facts.Blocked]; n > 0 {
 		text = fmt.Sprintf("%s, %d blocked for some clients or all.", strings.TrimSuffix(text, "."), n)
 	}
-	return t.met() + text
+	return t.Conclusion(t.OK, t.gated) + text
 }

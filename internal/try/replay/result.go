@@ -364,10 +364,7 @@ func (r *Replayed) Summary() string {
 	if count[Expected] > 0 {
 		text += fmt.Sprintf(", %d lost as expected", count[Expected])
 	}
-	text += "."
-	if len(r.Unmet) > 0 {
-		text += " Some expectations are not met."
-	}
+	text = strings.TrimSpace(text + ". " + r.Conclusion(r.OK, false))
 	if len(r.Gaps) > 0 && !r.OK && count[gate.Lost]+count[gate.Unsure]+len(r.Unmet) == 0 {
 		text += " The check fails because the recording is incomplete; --allow-gaps accepts that."
 	}

@@ -105,8 +105,9 @@ func (r *Report) Summary() string {
 	for _, f := range r.Findings {
 		failed[f.Service] = true
 	}
-	return fmt.Sprintf("%d of %d Services pass. Workloads restarted: %d. Nodes drained: %d. Connections made: %d.",
+	text := fmt.Sprintf("%d of %d Services pass. Workloads restarted: %d. Nodes drained: %d. Connections made: %d.",
 		len(r.Services)-len(failed), len(r.Services), len(r.Restarted), len(r.Drained), r.Connections)
+	return r.Notes().Conclusion(r.OK, false) + text
 }
 
 // headline says what happens, without the Service.
