@@ -42,8 +42,7 @@ var connectionFails = &Check{
 // outside the cluster that does not need a route to the Pods.
 func hasColumn(p *Pass, l *facts.Line, g facts.Group) bool {
 	for i := range g.Clients.All() {
-		if from := p.Clients[i]; from.Kind == model.FromWorkload ||
-			from.Workload == nil && (from.Kind != model.FromNetwork || l.Kind == facts.ToService) {
+		if from := p.Clients[i]; from.Kind == model.FromWorkload || l.IsEntryFor(from) {
 			return true
 		}
 	}

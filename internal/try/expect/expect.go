@@ -67,6 +67,8 @@ type Pattern struct {
 	Dot     string
 	Network netip.Prefix
 	Port    policy.PortRange
+	// sampled is as in Expectations. Such a file lists each assumed Pod by its name.
+	sampled bool
 }
 
 func (p Pattern) String() string {
@@ -131,6 +133,7 @@ func (x *Expectations) parseLine(number int, text string) error {
 			case i == 0 && p.Domain != "":
 				return fmt.Errorf("found the client %q, allowed: a domain name only as a target", p)
 			}
+			p.sampled = x.Sampled
 			sides[i] = append(sides[i], p)
 		}
 	}

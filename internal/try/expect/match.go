@@ -23,15 +23,22 @@ func (p Pattern) Names(name string) bool {
 	return matches
 }
 
+// IsWorkload reports whether a pattern matches a workload. All of a namespace includes the Pods that the input lacks.
 func (p Pattern) IsWorkload(w *model.Workload) bool {
+	return p.Lists(w) || (w.IsAbsent() || !p.sampled) && p.isAllOf(w.Joins())
+}
+
+// Lists reports whether a pattern matches a workload by its name, and not only by its namespace.
+func (p Pattern) Lists(w *model.Workload) bool {
 	if p.Name == model.DNSID {
-		return w.IsDNS() && !w.IsAbsent()
-	}
-	if w.IsAbsent() && w.Assumed.Class.Selector == nil && p.Names(w.Assumed.Namespace+"/"+model.Anything) {
-		return strings.HasSuffix(p.Name,
-			"/"+model.Anything) // all of a namespace includes the Pods that the input lacks
+		return w.IsDNS() && !w.IsAbsent() && !w.IsIdle()
 	}
 	return p.Name == model.Anything || p.Names(w.Name)
+}
+
+func (p Pattern) isAllOf(namespace string) bool {
+	const all = "/" + model.Anything
+	return namespace != "" && strings.HasSuffix(p.Name, all) && p.Names(namespace+all)
 }
 
 func (p Pattern) IsClient(c *model.Client) bool {
@@ -40,7 +47,9 @@ func (p Pattern) IsClient(c *model.Client) bool {
 		return p.IsWorkload(c.Workload)
 	case p.Network.IsValid():
 		return c.Region != nil && p.Network.Contains(c.Region.Addr) ||
-			p.Network.Bits() == 0 && c.Kind == model.FromOutside
+			p.Network.Bits() == 0 && (c.Kind == model.FromOutside || c.Kind == model.FromRouted)
+	case c.Kind == model.FromRouted:
+		return p.Name == model.Anything || p.Name == model.OutsideID || p.Names(c.ID)
 	}
 	return p.Name == model.Anything || p.Name == c.ID || p.Name == model.OutsideID && c.Kind == model.FromNetwork
 }
@@ -88,21 +97,6 @@ func (e *Expectation) IsAbout(l facts.Part) bool {
 	return isService(l.Line, l.Port) || p.Name == model.Anything && l.Backend == nil && p.HasPort(l.Port)
 }
 
-// Judges reports whether the outcomes of a line, which the expectation is about, can fail it. An allow line accepts
-// the ports that a workload does not declare. It demands them only if it gives a range that has a declared port, or
-// names the workload and the ports of a rule.
-func (e *Expectation) Judges(f *facts.Facts, l *facts.Line) bool {
-	if e.Verb != Allow || !l.Optional && (!l.Undeclared || e.To.Port.Protocol == "") {
-		return true
-	}
-	isDeclared := func(other *facts.Line) bool { return !other.Undeclared && e.To.HasPort(other.Port) }
-	isNamed := e.To.Name == l.Workload.Name
-	if e.To.Port.Protocol == "" {
-		return isNamed && !slices.ContainsFunc(f.LinesOf[l.Workload], isDeclared)
-	}
-	return isNamed && l.Ruled || slices.ContainsFunc(f.LinesOf[l.Workload], isDeclared)
-}
-
 // Touches reports whether an expectation is about any part of a line.
 func (e *Expectation) Touches(l *facts.Line) bool { return slices.ContainsFunc(l.Parts(), e.IsAbout) }
 
@@ -144,7 +138,7 @@ func (x *Expectations) PortsTo(w *model.Workload) (out []policy.PortRange) {
 	return out
 }
 
-// NetworksTo returns the networks that the file names as clients of a Service.
+// NetworksTo returns the networks that the file names as clients of a target.
 func (x *Expectations) NetworksTo(l *facts.Line) (out []netip.Prefix) {
 	if x != nil {
 		for _, e := range x.Lines {
@@ -262,12 +256,15 @@ func (x *Expectations) DeniesName(d *names.Domain) bool {
 	})
 }
 
-// NetworksFrom returns the networks that the file names as clients of a workload. x may be nil.
-func (x *Expectations) NetworksFrom(w *model.Workload) (out []netip.Prefix) {
+// DeniedTo returns those of some namespaces whose every Pod a deny line keeps from a workload. x may be nil.
+func (x *Expectations) DeniedTo(l *facts.Line, namespaces []string) (out []string) {
 	for _, e := range cmp.Or(x, &Expectations{}).Lines {
-		// Any Service may lead to the workload.
-		if e.From.Network.Bits() > 0 && (e.To.IsWorkload(w) || strings.HasPrefix(e.To.Name, model.ServicePrefix)) {
-			out = lists.Union(out, e.From.Network)
+		if e.Verb == Deny && !x.Sampled && strings.HasSuffix(e.From.Name, "/"+model.Anything) && e.Touches(l) {
+			for _, name := range namespaces {
+				if e.From.isAllOf(name) {
+					out = append(out, name)
+				}
+			}
 		}
 	}
 	return out

@@ -24,6 +24,8 @@ type Facts struct {
 	OfAbsent bitset.Set
 	// Anybody is the client outside the cluster that no rule tells from others. It is nil if there is no such host.
 	Anybody *model.Client
+	// Exposed has the workloads to which a Service, a route or a host port leads from outside.
+	Exposed map[*model.Workload]bool
 
 	Lines   []*Line
 	LinesOf map[*model.Workload][]*Line
@@ -112,12 +114,14 @@ type Line struct {
 	IsAPI bool
 	// Undeclared is set for ports on which no process is known to listen. They have no row in the table. Unmentioned
 	// is set too, unless a rule or an expectation names these ports for the workload and covers no declared one.
-	// ruled is set if any rule that applies has the ports.
-	Undeclared, Unmentioned, Ruled bool
+	// Ruled is set if any rule that applies names the ports, and Admitted if an ingress rule allows them.
+	Undeclared, Unmentioned, Ruled, Admitted bool
 	// IsRest is set if the workload declares no ports, and has other lines for those that rules name.
 	IsRest bool
 	// Optional is set if an allow line without a port does not need these ports.
 	Optional bool
+	// To is where the connections of Pods arrive.
+	To []model.Destination
 	// Backends are where a Service or a route leads. Of Pods, services are the lines of the Services that lead there.
 	Backends []Backend
 	Services []*Line
@@ -203,6 +207,12 @@ func (l *Line) IsTested() bool {
 
 // IsElsewhere reports whether the target of a line is in another namespace than the one that is tested.
 func (l *Line) IsElsewhere() bool { return l.Workload != nil && l.Workload.Elsewhere }
+
+// IsEntryFor reports whether a client is no Pod, and needs no route to Pods to use the target of a line.
+func (l *Line) IsEntryFor(c *model.Client) bool {
+	return c.Kind == model.FromOutside || c.Kind == model.FromAPIServer ||
+		c.Kind == model.FromNetwork && l.Kind == ToService
+}
 
 // Self returns the client that is the target itself, or nil.
 func (l *Line) Self() *model.Client {

@@ -103,7 +103,7 @@ func (a *arrow) empty() bool {
 func (c *view) arrows() (out []arrow) {
 	var pods, everybody bitset.Set
 	for _, from := range c.Clients {
-		if from.Kind == model.FromAbsent && !from.IsElsewhere() {
+		if from.Kind == model.FromAbsent && !from.IsElsewhere() || from.Kind == model.FromRouted {
 			continue
 		}
 		if everybody.Add(from.Index); from.Workload != nil {

@@ -285,7 +285,7 @@ func (m *Map) markNodes(before, after *facts.Facts) {
 	idsOf := func(f *facts.Facts) map[string]bool {
 		ids := map[string]bool{}
 		for _, w := range f.Workloads {
-			ids[w.Name] = true
+			ids[w.Name] = !w.IsIdle()
 		}
 		for _, l := range f.Lines {
 			ids[l.Object] = true

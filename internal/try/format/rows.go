@@ -162,7 +162,7 @@ func (c *view) row(lines []*facts.Line) Row {
 	var outside []*facts.Outcome
 	for _, from := range c.Clients[len(c.Dialling):] {
 		// What networks and absent Pods get at Pods is told below the table.
-		if from.Kind != model.FromAbsent && (from.Kind != model.FromNetwork || lines[0].Kind == facts.ToService) {
+		if lines[0].IsEntryFor(from) {
 			outside = append(outside, sumOf(lines, from))
 		}
 	}

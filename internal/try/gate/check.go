@@ -114,7 +114,7 @@ func (c *checker) checkPart(p facts.Part) (warnings []finding.Finding) {
 			}
 		}
 		if e.Verb == expect.Allow && p.Kind == facts.ToService && strings.HasPrefix(e.To.Name, model.ServicePrefix) {
-			c.fail(e, c.cannotLookUp(clients.And(left))...)
+			c.fail(e, c.cannotLookUp(judged.And(left))...)
 		}
 		for _, later := range lines[i+1:] {
 			if !e.Hides(later) {
@@ -137,6 +137,9 @@ func (c *checker) describe(e *expect.Expectation, p facts.Part, g facts.Group, w
 	why := facts.Explain(g.At(p.Backend).Why(c.Clients[wrong.First()]))
 	if p.IsAPI && e.Verb == expect.Deny && e.To.Exits() != nil {
 		why = append(why, "That is the API server. To accept it, first allow the target "+model.APIServerID+".")
+	}
+	if e.Verb == expect.Deny && c.Clients[wrong.First()].Kind == model.FromRouted {
+		why = append(why, "If no host outside the cluster has such a route, add above: ignore "+model.RoutedID+" -> *")
 	}
 	return strings.Join(append([]string{text}, why...), " ")
 }
@@ -189,8 +192,14 @@ func (c *checker) judgedBy(e *expect.Expectation, l *facts.Line, clients bitset.
 	switch isNamed := c.ClientByID[e.From.Name] != nil; {
 	case !e.Judges(c.Facts, l):
 		return nil
-	case !isNamed && e.Verb == expect.Allow:
-		return clients.Without(c.OfAbsent) // a wildcard accepts absent Pods, and does not need them
+	case e.Verb == expect.Allow:
+		demanded := clients.And(c.Given)
+		for i := range clients.Without(c.Given).All() {
+			if from := c.Clients[i]; l.Of(from) != nil && e.Demands(c.Facts, from, l) {
+				demanded.Add(i)
+			}
+		}
+		return demanded
 	case isNamed && e.Verb == expect.Deny && c.OfAbsent.Has(clients.First()) && l.Of(c.ClientByID[e.From.Name]) == nil:
 		// The class has no fact of its own where any Pod of another namespace gets through.
 		return c.strangers()
@@ -225,6 +234,7 @@ func (c *checker) tolerates(e *expect.Expectation, l *facts.Line, clients, accep
 		switch {
 		case l.Undeclared && (!l.Workload.IsGuarded() || l.Workload.IsAbsent()):
 		case from.Kind == model.FromAbsent && !from.Workload.Assumed.Class.InAnyNamespace():
+		case from.Kind == model.FromRouted, from.Workload.IsIdle(), l.Workload.IsIdle():
 		case l.Region != nil && l.Region.IsTaken, from.Region != nil && from.Region.IsTaken:
 		default:
 			continue

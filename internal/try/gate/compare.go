@@ -74,7 +74,7 @@ func (c *comparison) pairClients() {
 		}
 	}
 	for _, from := range c.after.Clients {
-		old := c.before.ClientByID[from.ID]
+		old := running(c.before, from.ID)
 		if c.earlier = append(c.earlier, old); old == nil || from.Workload == nil {
 			continue
 		}
@@ -96,11 +96,19 @@ func (c *comparison) pairClients() {
 			continue
 		}
 		old, now := was.Backends[0].Of.Client, is.Backends[0].Of.Client
-		if old != nil && now != nil && c.earlier[now.Index] == nil && c.after.ClientByID[old.ID] == nil {
+		if old != nil && now != nil && c.earlier[now.Index] == nil && running(c.after, old.ID) == nil {
 			c.earlier[now.Index] = old
 			c.staying.Add(now.Index)
 		}
 	}
+}
+
+// running returns the client with an ID, or nil if there is none or it is a workload without Pods.
+func running(f *facts.Facts, id string) *model.Client {
+	if c := f.ClientByID[id]; c != nil && !c.Workload.IsIdle() {
+		return c
+	}
+	return nil
 }
 
 // pair is what two clusters say of the same connections.
@@ -118,7 +126,7 @@ type pair struct {
 func (c *comparison) line(was, is *facts.Line) {
 	there := cmp.Or(is, was)
 	alone := was == nil || is == nil
-	if alone && (there.Guessed() || there.IsElsewhere()) {
+	if alone && (there.Guessed() || there.IsElsewhere()) || there.Workload.IsIdle() {
 		return
 	}
 	// Ports that nothing mentions are news only if the rules of a workload open or close them, and nothing else.
@@ -203,6 +211,8 @@ func (c *comparison) pairOf(from *model.Client, was, is *facts.Line) (pair, bool
 		}
 	}
 	switch self := from.Workload != nil && there.Workload != nil && from.ID == there.Workload.Name; {
+	case from.Workload.IsIdle(), from.Kind == model.FromRouted: // only expectations are about these
+		return p, false
 	case p.absent:
 		return p, p.is != nil && !p.is.Broken && (p.was != nil || was == nil && from.IsElsewhere())
 	case from.Workload.IsTwin(), there.Workload.IsTwin():

@@ -10,14 +10,17 @@ import (
 	"towtank/internal/try/bitset"
 	"towtank/internal/try/expect"
 	"towtank/internal/try/facts"
+	"towtank/internal/try/judge"
 	"towtank/internal/try/model"
+	"towtank/internal/try/policy"
 )
 
 // Write returns a file that expects what the facts show: it allows what works, ignores what is not known or works in
 // part, and denies the rest. The facts must have been found with expectations, if only empty ones, so that they have
 // the neighbours and ports which a file is checked with.
 func Write(c *facts.Facts) string {
-	w := &writing{Facts: c, clientsOf: expect.ClientsOf(c)}
+	w := &writing{Facts: c, clientsOf: expect.ClientsOf(c), sets: judge.New(c.Zones),
+		newPods: map[string]*model.Pod{}}
 	w.rules = []*expect.Expectation{{Verb: expect.Deny, From: expect.Pattern{Name: model.Anything},
 		To: expect.Pattern{Name: model.Anything}}}
 	// A line of the file that is written later stands higher. So general targets come before their parts, and Pods
@@ -70,6 +73,9 @@ type writing struct {
 	rules     []*expect.Expectation
 	clientsOf func(expect.Pattern) bitset.Set
 	written   int
+	sets      *judge.Judge
+	// newPods has a Pod without labels for each namespace.
+	newPods map[string]*model.Pod
 }
 
 // cover adds lines for the facts of a target that the file does not meet yet. With onlyIgnore, it gives up on them.
@@ -94,45 +100,18 @@ func (w *writing) cover(l *facts.Line, onlyIgnore bool) {
 		// What is denied at a Service is denied at its Pods too, where a connection may work that is broken here.
 		if v == expect.Ignore || !onlyIgnore && (v != expect.Deny || len(l.Backends) == 0) {
 			clients := wrong.And(l.Where(v.IsMetBy))
-			w.add(v, clients, l, all)
+			w.add(v, clients, l)
 			wrong = wrong.Without(clients)
 		}
 	}
 }
 
-// add puts a line at the top of the file. All are the clients that the target has facts about.
-func (w *writing) add(v expect.Verb, clients bitset.Set, l *facts.Line, all bitset.Set) {
+// add puts a line at the top of the file.
+func (w *writing) add(v expect.Verb, clients bitset.Set, l *facts.Line) {
 	if clients.Empty() {
 		return
 	}
-	self := l.Self()
-	if l.Of(self) != nil {
-		self = nil
-	}
-	var from []expect.Pattern
-	crowd := w.GroupOf(clients, self)
-	if crowd.All {
-		from = append(from, expect.Pattern{Name: "*/*"})
-	}
-	for _, namespace := range crowd.Namespaces {
-		from = append(from, expect.Pattern{Name: namespace + "/*"})
-	}
-	assumed := w.clientsOf(expect.Pattern{Name: model.AssumedPrefix + "*/*"})
-	allAssumed := assumed.Without(w.OfAbsent).Len() > 1 && assumed.Without(clients).And(all).Empty() &&
-		!assumed.And(clients).Without(w.OfAbsent).Empty()
-	if allAssumed {
-		from = append(from, expect.Pattern{Name: model.AssumedPrefix + "*/*"})
-	}
-	for _, c := range crowd.Others {
-		switch {
-		case c.Region != nil:
-			for _, network := range append([]netip.Prefix{c.Region.Network}, c.Region.Alike...) {
-				from = append(from, expect.Pattern{Network: network})
-			}
-		case c.Kind != model.FromAssumed && c.Kind != model.FromAbsent || !allAssumed:
-			from = append(from, expect.Pattern{Name: c.ID})
-		}
-	}
+	from := w.patternsFor(v, clients, l)
 	targets := []expect.Pattern{patternOf(l)}
 	if l.Region != nil {
 		for _, network := range l.Region.Alike {
@@ -147,6 +126,57 @@ func (w *writing) add(v expect.Verb, clients bitset.Set, l *facts.Line, all bits
 		}
 	}
 	w.rules = append(added, w.rules...)
+}
+
+// patternsFor names some clients of a line. A wildcard also accepts Pods that come later, so it is used only where the
+// policies already admit those.
+func (w *writing) patternsFor(v expect.Verb, clients bitset.Set, l *facts.Line) (out []expect.Pattern) {
+	others, left := l.Where((*facts.Outcome).Judged).Without(clients), clients
+	if routed := w.ClientByID[model.RoutedID]; routed != nil {
+		others = others.Without(bitset.Of(routed.Index)) // the next round denies it, if need be
+	}
+	wildcard := func(name string, of bitset.Set, namespaces ...string) {
+		p := expect.Pattern{Name: name}
+		isClosed := func(namespace string) bool { return !w.admitsNewPod(namespace, l) }
+		if matched := w.clientsOf(p); v != expect.Deny && matched.And(left).And(of).Len() > fewClients &&
+			matched.And(others).Empty() && !slices.ContainsFunc(namespaces, isClosed) {
+			out, left = append(out, p), left.Without(matched)
+		}
+	}
+	wildcard("*/*", w.Given, w.NamespaceOrder...)
+	for _, namespace := range w.NamespaceOrder {
+		wildcard(namespace+"/*", w.Given, namespace)
+	}
+	wildcard(model.AssumedPrefix+"*/*", w.OfAssumed)
+	for i := range left.All() {
+		if r := w.Clients[i].Region; r == nil {
+			out = append(out, expect.Pattern{Name: w.Clients[i].ID})
+		} else {
+			for _, network := range append([]netip.Prefix{r.Network}, r.Alike...) {
+				out = append(out, expect.Pattern{Network: network})
+			}
+		}
+	}
+	return out
+}
+
+// fewClients is up to how many clients are listed by name, even if a wildcard would do.
+const fewClients = 2
+
+// admitsNewPod reports whether policies may let a Pod without labels reach all endpoints of a line.
+func (w *writing) admitsNewPod(namespace string, l *facts.Line) bool {
+	if w.newPods[namespace] == nil {
+		w.newPods[namespace] = w.ExampleOf(&model.AbsentClass{Example: policy.Pod{Namespace: namespace}})
+	}
+	p := w.newPods[namespace]
+	return !slices.ContainsFunc(l.To, func(d model.Destination) bool {
+		k := judge.Link{Client: p, From: model.End{Addr: d.Addr, Pod: p}, To: d}
+		if l.Domain != nil {
+			k.Names = []string{l.Domain.Host}
+		}
+		result := w.sets.Decide(k, w.Real)
+		return result.Blocked != nil && result.Doubt == nil
+	})
 }
 
 // patternOf names the target and the port of a line.

@@ -60,6 +60,8 @@ type classFinder struct {
 type AbsentPods struct {
 	// Clients has, by the name of a workload, the classes that its ingress rules tell apart.
 	Clients map[string][]*AbsentClass
+	// Plain has, by namespace, the class of its Pods without labels.
+	Plain map[string]*AbsentClass
 	// Servers are those that the rules in exits tell apart. AnyPorts are the ports of the other rules that may apply.
 	Servers  []*AbsentClass
 	Exits    []*policy.Rule
@@ -100,6 +102,10 @@ func FindAbsent(clusters []*Cluster, servers bool) (out AbsentPods) {
 	if servers {
 		out.Servers = f.classes(policy.Egress, out.Exits)
 	}
+	out.Plain = map[string]*AbsentClass{}
+	for _, name := range lists.Sorted(f.namespaces) {
+		out.Plain[name] = f.selected(policy.PodsIn(name, nil))[0]
+	}
 	return out
 }
 
@@ -125,7 +131,7 @@ func (c *Cluster) ExampleOf(a *AbsentClass) *Pod {
 func (f *classFinder) read(c *Cluster) {
 	created := map[string]bool{}
 	for _, w := range c.Workloads {
-		if n := w.Assumed; n != nil && !n.twin {
+		if n := w.Assumed; n != nil && !n.twin && n.idle == nil {
 			example := policy.Pod{Namespace: n.Namespace, Labels: n.Labels}
 			if n.NamespaceLabels != nil && !n.NamespaceLabels.Has(corev1.LabelMetadataName) {
 				example.Namespace, example.NamespaceLabels = anyNamespace, n.NamespaceLabels

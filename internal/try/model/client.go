@@ -11,6 +11,7 @@ const (
 	FromNetwork              // a network outside that a rule names
 	FromAPIServer
 	FromAbsent // all Pods of a class that selectors describe; see absent.go
+	FromRouted // as FromOutside, but it connects straight to Pods; only expectations are about it
 )
 
 // Client is a workload, or somebody who dials and is no Pod.
@@ -30,6 +31,7 @@ const (
 	APIServerID   = "api-server"
 	DNSID         = "dns"
 	AssumedPrefix = "assumed/"
+	RoutedID      = AssumedPrefix + OutsideID + "/routed"
 	ServicePrefix = "svc/"
 	WebhookPrefix = "webhook/"
 	Anything      = "*"

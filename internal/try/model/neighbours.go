@@ -12,6 +12,7 @@ import (
 
 	"towtank/internal/try/bitset"
 	"towtank/internal/try/lists"
+	"towtank/internal/try/plan"
 	"towtank/internal/try/policy"
 	"towtank/sim/kube"
 )
@@ -30,8 +31,9 @@ type Neighbour struct {
 	Server bool
 	// twin is set if the other one of two inputs has real Pods in its place. Then they are compared, and it is not.
 	twin bool
-	// StandsFor names the workload of a recording that the Pod is there for.
+	// StandsFor names the workload that the Pod is there for: one of a recording, or with idle, one of the input.
 	StandsFor string
+	idle      *plan.Template
 	// IsReplica is set if it is there as a second Pod of such a workload.
 	IsReplica bool
 	// Class is set if the Pod is not started, and only the sets know it.
@@ -276,24 +278,26 @@ const firstNamedPort = 18080
 
 // Manifest returns an assumed Pod as an object.
 func (n *Neighbour) Manifest(node string) any {
-	var declared []any
-	declare := func(name string, number int, protocol corev1.Protocol) {
-		declared = append(declared, map[string]any{"name": name, "containerPort": number, "protocol": protocol})
-	}
+	var ports []kube.PodPort
 	for i, p := range n.portNames {
-		declare(p.Name, firstNamedPort+i, cmp.Or(p.Protocol, corev1.ProtocolTCP))
+		protocol := cmp.Or(p.Protocol, corev1.ProtocolTCP)
+		ports = append(ports, kube.PodPort{Name: p.Name, Port: uint16(firstNamedPort + i), Protocol: protocol})
 	}
-	if n.Name == DNSName || n.StandsFor != "" && n.Labels["k8s-app"] == DNSLabels["k8s-app"] {
-		declare("dns", 53, corev1.ProtocolUDP)
-		declare("dns-tcp", 53, corev1.ProtocolTCP)
+	spec := corev1.PodSpec{NodeName: node}
+	if n.idle != nil {
+		ports, spec.HostNetwork = n.idle.Ports, n.idle.HostNetwork
+	} else if n.Name == DNSName || n.StandsFor != "" && n.Labels["k8s-app"] == DNSLabels["k8s-app"] {
+		ports = append(ports, kube.PodPort{Name: "dns", Port: 53, Protocol: corev1.ProtocolUDP},
+			kube.PodPort{Name: "dns-tcp", Port: 53, Protocol: corev1.ProtocolTCP})
 	}
-	return map[string]any{"apiVersion": "v1", "kind": "Pod",
+	spec.Containers = []corev1.Container{{Name: "assumed", Image: "assumed"}}
+	for i, p := range ports { // two ports may have the same name only in different containers
+		spec.Containers = append(spec.Containers, corev1.Container{Name: fmt.Sprint("port-", i), Image: "assumed",
+			Ports: []corev1.ContainerPort{{Name: p.Name, ContainerPort: int32(p.Port), Protocol: p.Protocol}}})
+	}
+	return map[string]any{"apiVersion": "v1", "kind": "Pod", "spec": spec,
 		"metadata": map[string]any{"namespace": n.Namespace, "name": n.Name, "labels": labels.Merge(n.Labels, nil),
-			"annotations": map[string]string{kube.AssumedAnnotation: "true"}},
-		"spec": map[string]any{"nodeName": node,
-			"containers": []any{map[string]any{"name": "assumed", "image": "assumed",
-				"ports": append([]any{}, declared...)}}},
-	}
+			"annotations": map[string]string{kube.AssumedAnnotation: "true"}}}
 }
 
 const (
@@ -325,4 +329,15 @@ func (c *Cluster) DNSPods() bitset.Set {
 // IsStranger reports whether a workload, which may be nil, is the assumed Pod without labels in another namespace.
 func (w *Workload) IsStranger() bool {
 	return w != nil && w.Assumed != nil && w.Assumed.Name == StrangerName
+}
+
+// Joins returns the namespace of the input in which policies name an assumed or absent Pod. It is "" for a workload
+// with a name of its own, and for a Pod in any other namespace.
+func (w *Workload) Joins() string {
+	n := w.Assumed
+	if n == nil || n.StandsFor != "" || n.Name == DNSName || n.IsReplica || n.NamespaceLabels != nil ||
+		n.Class != nil && n.Class.Selector != nil {
+		return ""
+	}
+	return n.Namespace
 }

@@ -31,26 +31,31 @@ func (c *Dialler) absentOutcome(a *model.AbsentClass, links []judge.Link) *facts
 	return o
 }
 
-// fromAbsent adds to a line the facts of the classes that its workload's rules tell apart.
-func (c *Dialler) fromAbsent(l *facts.Line, to []model.Destination) {
-	classes := c.asked.absent.Clients[l.Workload.Name]
-	if len(classes) == 1 && classes[0].IsAssumed {
-		return
-	}
-	open := map[*model.AbsentClass]bool{}
-	for _, a := range classes {
-		from := c.absentClient(a)
-		if open[a] = open[a.Wider]; open[a] {
-			continue
-		}
+// fromAbsent adds to a line the facts of the classes that its workload's rules tell apart, and those of the namespaces
+// that a deny line asks about.
+func (c *Dialler) fromAbsent(l *facts.Line) {
+	add := func(a *model.AbsentClass) *facts.Outcome {
 		p := c.absentPod(a)
 		var links []judge.Link
-		for _, d := range to {
+		for _, d := range l.To {
 			links = append(links, judge.Link{Client: p, From: model.End{Addr: d.Addr, Pod: p}, To: d})
 		}
 		o := c.absentOutcome(a, links)
-		if open[a] = o.MayPass(); from != nil {
+		if from := c.absentClient(a); from != nil && l.Of(from) == nil {
 			l.Add(from, o)
+		}
+		return o
+	}
+	if classes := c.asked.absent.Clients[l.Workload.Name]; len(classes) != 1 || !classes[0].IsAssumed {
+		open := map[*model.AbsentClass]bool{}
+		for _, a := range classes {
+			c.absentClient(a) // expectations may name it, even if it has no facts
+			open[a] = open[a.Wider] || add(a).MayPass()
+		}
+	}
+	for _, namespace := range c.Expect.DeniedTo(l, c.NamespaceOrder) {
+		if a := c.asked.absent.Plain[namespace]; a != nil && l.Workload.IsGuarded() {
+			add(a)
 		}
 	}
 }

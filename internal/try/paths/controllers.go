@@ -108,27 +108,27 @@ func (c *Dialler) isExposed(p *model.Pod) bool {
 	return p.Network.HostNetwork || len(portmap.Ports(p.Pod)) > 0
 }
 
-// resembles says whether a policy that names an assumed Pod means the controller of a route. The name of a namespace
-// in which the input has workloads says nothing.
+// resembles says whether a policy that names an assumed Pod means the controller of a route. A controller that the
+// input lacks rarely runs beside the input's workloads: a rule for it there has probably lost its namespaceSelector.
 func (c *Dialler) resembles(n *model.Neighbour, route plan.Route) policy.Match {
 	if n.Name == model.StrangerName {
 		return policy.Yes
 	}
-	names := []string{n.Labels.String(), n.NamespaceLabels.String()}
-	isInhabited := slices.ContainsFunc(c.ByNamespace[n.Namespace], func(p *model.Pod) bool {
-		return p.Of.Assumed == nil
-	})
-	if !isInhabited {
-		names = append(names, n.Namespace, c.Namespaces[n.Namespace].String())
+	ofPod, ofNamespace, best := n.Labels.String(), n.Namespace+" "+c.Namespaces[n.Namespace].String(), policy.Yes
+	if slices.ContainsFunc(c.ByNamespace[n.Namespace], func(p *model.Pod) bool { return p.Of.Assumed == nil }) {
+		ofNamespace, best = "", policy.Maybe
 	}
-	wanted, named, words := productsIn(route.Classes...), productsIn(names...), wordsOf(names...)
-	isGeneric := slices.ContainsFunc(words, func(word string) bool {
+	wanted, named := productsIn(route.Classes...), productsIn(ofPod, ofNamespace)
+	isWanted := func(product string) bool { return wanted == nil || slices.Contains(wanted, product) }
+	isGeneric := func(word string) bool {
 		return strings.HasPrefix(word, "ingress") || strings.HasPrefix(word, "gateway")
-	})
-	switch isWanted := func(product string) bool { return wanted == nil || slices.Contains(wanted, product) }; {
-	case slices.ContainsFunc(named, isWanted), named == nil && isGeneric && !isInhabited:
-		return policy.Yes
-	case named == nil && isGeneric:
+	}
+	isOfGateway := func(key string) bool { return slices.Contains(route.Gateways, n.Labels[key]) }
+	switch {
+	case slices.ContainsFunc(named, isWanted), slices.ContainsFunc(gatewayLabels, isOfGateway),
+		named == nil && slices.ContainsFunc(wordsOf(ofNamespace), isGeneric):
+		return best
+	case named == nil && slices.ContainsFunc(wordsOf(ofPod), isGeneric):
 		return policy.Maybe
 	}
 	return policy.No
@@ -173,7 +173,7 @@ func (c *Dialler) fromAssumedController(route plan.Route, sp *facts.ServicePort)
 	var best *facts.Outcome
 	rank := func(o *facts.Outcome) int { return 2*int(o.Level()) - min(1, len(o.Doubts)) }
 	for _, w := range c.Workloads {
-		if w.Assumed == nil || len(w.Pods[0].Addresses) == 0 {
+		if w.Assumed == nil || w.IsIdle() || len(w.Pods[0].Addresses) == 0 {
 			continue
 		}
 		match := c.resembles(w.Assumed, route)
@@ -183,8 +183,8 @@ func (c *Dialler) fromAssumedController(route plan.Route, sp *facts.ServicePort)
 		o := c.fromController(w.Pods[0], sp)
 		if match == policy.Maybe && o.Passed {
 			uncertain(o, facts.Because(facts.Unknown,
-				"The Pods of %s admit %s, which may or may not be the controller of the route",
-				sp.ID, w.Assumed.Title))
+				"The Pods of %s admit %s, which may or may not be the controller of the route. If the controller "+
+					"runs in another namespace, select that with a namespaceSelector", sp.ID, w.Assumed.Title))
 		}
 		if best == nil || rank(o) > rank(best) {
 			best = o

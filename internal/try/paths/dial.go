@@ -80,6 +80,7 @@ func (c *Dialler) witnesses(class bitset.Set, home string, near bool) (one, two 
 // fromInside adds to a line what becomes of the connections of every Pod. Of each class one Pod dials. Where nodes may
 // matter two do, on different nodes, and if these disagree, one on each node.
 func (c *Dialler) fromInside(l *facts.Line, q dialling) {
+	l.To = q.to
 	classes, near := c.classes(&q)
 	home := ""
 	if len(q.near) > 0 {

@@ -66,6 +66,7 @@ type Dialler struct {
 	dns               *resolver          // nil until a name is looked up
 	differences       []*plan.Difference // of real nodes, that the simulated ones have
 	examples          map[*model.AbsentClass]*model.Pod
+	servedBy          map[*model.Workload][]facts.Part // the Services that lead to a workload
 	scratch           []*facts.Outcome
 
 	// SeenNames are those of a recording, and SeenOtherDNS is set if it shows another DNS server than the usual one.

@@ -65,6 +65,9 @@ func (c *Dialler) addWayOut(l *facts.Line) {
 // usualWayOut has every Pod dial the host beside the nodes, to learn the address with which each one leaves.
 func (c *Dialler) usualWayOut(l *facts.Line) {
 	c.addWayOut(l)
+	if l.Region != nil {
+		l.To = []model.Destination{{End: c.StandIn(l.Region.Addr), Port: l.Dialled.First, Protocol: l.Dialled.Protocol}}
+	}
 	for _, w := range c.Dialling {
 		if w.Elsewhere {
 			continue

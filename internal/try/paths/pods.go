@@ -56,7 +56,7 @@ func (c *Dialler) workload(w *model.Workload) {
 	}
 	// An assumed Pod declares only the ports that rules give by name.
 	onHost := w.Pods[0].Network.HostNetwork
-	guessed := !onHost && (len(declared) == 0 || w.Assumed != nil)
+	guessed := !onHost && (len(declared) == 0 || w.Assumed != nil && !w.IsIdle())
 	if onHost && len(declared) == 0 {
 		c.podLine(&facts.Line{Workload: w}, w.Pods)
 	}
@@ -66,10 +66,13 @@ func (c *Dialler) workload(w *model.Workload) {
 	// Of a workload that declares no ports, one that no rule names for it stands for the port that it may use.
 	_, usual := policy.Partition(listed)
 	var undeclared []*facts.Line
-	named := false
+	named, rules := false, w.IngressRules()
 	for _, piece := range pieces {
 		l := &facts.Line{Workload: w, Port: piece, Dialled: policy.Port(piece.First, piece.Protocol)}
 		l.Ruled = isRuled.Has(piece.First, piece.Protocol)
+		l.Admitted = slices.ContainsFunc(rules, func(r *policy.Rule) bool {
+			return r.Action == policy.Allow && len(r.Ports) > 0 && r.HasPort(piece.First, piece.Protocol, nil)
+		})
 		switch shown := !onHost && isListed.Has(piece.First, piece.Protocol); {
 		case having[piece] != nil:
 		case shown && guessed:
@@ -117,6 +120,9 @@ func (c *Dialler) podLine(l *facts.Line, pods []*model.Pod) {
 	if l.Undeclared {
 		l.ID += " undeclared"
 	}
+	if w.IsIdle() {
+		l.ID += " idle" // a workload that loses its last replica is lost
+	}
 	if l.Related = w.Objects(); w.Assumed != nil {
 		l.Target, l.Object = w.ID, ""
 	}
@@ -141,6 +147,11 @@ func (c *Dialler) podLine(l *facts.Line, pods []*model.Pod) {
 	if len(known)+len(running) == 0 {
 		return
 	}
+	for _, part := range c.servedBy[w] {
+		if b := part.Backend; b.Port.Protocol == "" || b.Port == l.Port {
+			l.Services = append(l.Services, part.Line)
+		}
+	}
 	c.AddLine(l)
 	c.fromInside(l, dialling{to: to, near: w.Clients, dial: func(from *model.Pod) *facts.Outcome {
 		o := &facts.Outcome{}
@@ -162,13 +173,33 @@ func (c *Dialler) podLine(l *facts.Line, pods []*model.Pod) {
 	if w.Elsewhere {
 		return
 	}
-	c.fromAbsent(l, to)
+	c.fromAbsent(l)
 	if !l.Undeclared {
 		c.atHostPorts(l, running)
 	}
-	for _, x := range c.outsiders(c.asked.networks[w.Name]) {
-		if x.Client != c.Anybody && !w.Pods[0].Network.HostNetwork {
-			l.Add(x.Client, c.fromNetwork(x, to, c.isComputed(l)))
+	c.fromNetworks(l)
+}
+
+// fromNetworks adds the clients outside the cluster that have a route to the Pods of a line.
+func (c *Dialler) fromNetworks(l *facts.Line) {
+	if l.Workload.Pods[0].Network.HostNetwork {
+		c.asAnybody(l)
+		return
+	}
+	for _, x := range c.outsiders(slices.Concat(c.asked.networks[l.Workload.Name], c.Expect.NetworksTo(l))) {
+		if x.Client != c.Anybody {
+			l.Add(x.Client, c.fromNetwork(x, l.To, c.isComputed(l)))
+		} else if routed := c.ClientByID[model.RoutedID]; routed != nil {
+			l.Add(routed, c.fromNetwork(x, l.To, true))
+		}
+	}
+}
+
+// asAnybody adds the networks that expectations name to a line that treats all clients outside the cluster alike.
+func (c *Dialler) asAnybody(l *facts.Line) {
+	for _, x := range c.outsiders(c.Expect.NetworksTo(l)) {
+		if x.Client != c.Anybody {
+			l.Add(x.Client, l.Of(c.Anybody))
 		}
 	}
 }

@@ -133,6 +133,7 @@ func (c *Dialler) callers(kind facts.TargetKind, backends []plan.Backend, from *
 			}
 		}
 		l.Add(from, o)
+		c.asAnybody(l)
 		c.AddLine(l)
 	}
 }

@@ -41,7 +41,11 @@ func Survey(clusters ...*Dialler) error {
 		for _, c := range clusters {
 			c.Across = q.policies
 			c.NotAssumed += beyond
-			c.MoveIn(pods...)
+			if c.Expect == nil {
+				c.MoveIn(pods...)
+			} else {
+				c.MoveIn(slices.Concat(pods, c.IdlePods())...)
+			}
 		}
 	}
 	rules := first.Expect.Rules()
@@ -134,7 +138,6 @@ func (c *Dialler) ask(q *asked) {
 			q.declared[w.Name] = append(q.declared[w.Name], policy.Port(port.Port, port.Protocol))
 		}
 		q.ports[w.Name] = append(q.ports[w.Name], c.Expect.PortsTo(w)...)
-		q.networks[w.Name] = append(q.networks[w.Name], c.Expect.NetworksFrom(w)...)
 	}
 }
 
@@ -162,9 +165,18 @@ func (c *Dialler) findFacts() {
 	if c.Outside != nil {
 		c.Anybody = c.AddClient(&model.Client{Kind: model.FromOutside, ID: model.OutsideID, Title: c.OutsideName})
 	}
+	if c.Expect != nil && c.Regions != nil {
+		c.AddClient(&model.Client{Kind: model.FromRouted, ID: model.RoutedID,
+			Title: "outside hosts with a route to Pods"})
+	}
 	c.meetOutside()
 	c.dialServices()
-	services := slices.Clone(c.Lines)
+	c.servedBy, c.Exposed = map[*model.Workload][]facts.Part{}, map[*model.Workload]bool{}
+	for _, l := range c.Lines {
+		for i, b := range l.Backends {
+			c.servedBy[b.Of] = append(c.servedBy[b.Of], facts.Part{Line: l, Backend: &l.Backends[i]})
+		}
+	}
 	c.routes()
 	c.webhooks()
 	for _, w := range c.Workloads {
@@ -172,12 +184,11 @@ func (c *Dialler) findFacts() {
 			c.workload(w)
 		}
 	}
-	for _, l := range services {
-		for _, b := range l.Backends {
-			for _, direct := range c.LinesOf[b.Of] {
-				if b.Port.Protocol == "" || direct.Port == b.Port {
-					direct.Services = append(direct.Services, l)
-				}
+	for _, l := range c.Lines {
+		if l.Of(c.Anybody) != nil {
+			c.Exposed[l.Workload] = true
+			for _, b := range l.Backends {
+				c.Exposed[b.Of] = true
 			}
 		}
 	}

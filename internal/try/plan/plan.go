@@ -104,6 +104,8 @@ type object struct {
 	kind, namespace, name string
 	// live is set if it comes from a cluster, whose API server has accepted it.
 	live bool
+	// isPart is set if another workload of the input owns it, or uses its Pod template.
+	isPart bool
 }
 
 func (o *object) key() string { return strings.TrimPrefix(o.namespace+"/"+o.name, "/") }

@@ -61,6 +61,7 @@ func (p *Plan) take() {
 	for _, o := range p.all {
 		owned := slices.ContainsFunc(o.Maps("metadata", "ownerReferences"),
 			func(r Fields) bool { return uids[r.Text("uid")] })
+		o.isPart = o.isPart || owned
 		switch {
 		case replaced[o]:
 			delete(p.Workload, o.id())

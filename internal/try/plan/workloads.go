@@ -55,6 +55,7 @@ func (p *Plan) borrowTemplates() {
 		}
 		if from := p.named[ref.Text("kind")+" "+o.namespace+"/"+ref.Text("name")]; from != nil && from.is(native...) {
 			o.Map("spec")["template"] = runtime.DeepCopyJSON(from.template())
+			from.isPart = true
 		}
 	}
 }

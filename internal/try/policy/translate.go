@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -131,26 +132,22 @@ func clusterPeer(namespaces *metav1.LabelSelector, pods *policyv1beta1.Namespace
 }
 
 func clusterPorts(protocols []policyv1beta1.ClusterNetworkPolicyProtocol) (out []PortRange) {
+	add := func(protocol corev1.Protocol, at *policyv1beta1.Port) {
+		at = cmp.Or(at, &policyv1beta1.Port{Range: &policyv1beta1.PortRange{Start: 1, End: 65535}})
+		r := cmp.Or(at.Range, &policyv1beta1.PortRange{Start: at.Number, End: at.Number})
+		out = append(out, PortRange{Protocol: protocol, First: uint16(r.Start), Last: uint16(r.End)})
+	}
 	for _, p := range protocols {
-		q := PortRange{Name: p.DestinationNamedPort}
-		var at *policyv1beta1.Port
 		switch {
 		case p.TCP != nil:
-			q.Protocol, at = corev1.ProtocolTCP, p.TCP.DestinationPort
+			add(corev1.ProtocolTCP, p.TCP.DestinationPort)
 		case p.UDP != nil:
-			q.Protocol, at = corev1.ProtocolUDP, p.UDP.DestinationPort
+			add(corev1.ProtocolUDP, p.UDP.DestinationPort)
 		case p.SCTP != nil:
-			q.Protocol, at = corev1.ProtocolSCTP, p.SCTP.DestinationPort
+			add(corev1.ProtocolSCTP, p.SCTP.DestinationPort)
+		default:
+			out = append(out, PortRange{Name: p.DestinationNamedPort})
 		}
-		switch {
-		case at != nil && at.Range != nil:
-			q.First, q.Last = uint16(at.Range.Start), uint16(at.Range.End)
-		case at != nil:
-			q.First, q.Last = uint16(at.Number), uint16(at.Number)
-		case q.Name == "":
-			q.First, q.Last = 1, 65535
-		}
-		out = append(out, q)
 	}
 	return out
 }

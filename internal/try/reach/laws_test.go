@@ -168,11 +168,65 @@ func TestLawSetsPacketsAndModelAgree(t *testing.T) {
 	}
 }
 
+// Each port at the end of a range, and beside it, is open exactly if the reference model says so.
+func TestLawEachPortAgrees(t *testing.T) {
+	t.Parallel()
+	ends := 0
+	for seed := range 3 * *seeds {
+		input := newGenerator(seed, publicBlocks).input()
+		pods, allows := oracle(t, input)
+		var lines []string
+		var open []bool
+		for _, from := range pods {
+			for _, to := range pods {
+				if allows(from, to, 90) && !allows(from, to, 91) {
+					ends++
+				}
+				for _, port := range lawPorts {
+					lines = append(lines, fmt.Sprintf("deny %s -> %s:%d", nameOf(from), nameOf(to), port))
+					open = append(open, from != to && allows(from, to, port))
+				}
+			}
+		}
+		unmet := strings.Join(gated(t, input, strings.Join(lines, "\n")).Unmet, "\n")
+		for i, line := range lines {
+			if strings.Contains(unmet, fmt.Sprintf("needs.txt:%d:", i+1)) != open[i] {
+				t.Fatalf("seed %d: %s: want open=%t\n%s", seed, line, open[i], input)
+			}
+		}
+	}
+	if ends == 0 {
+		t.Error("the end of no range has decided a verdict")
+	}
+}
+
+// A line about workloads has the same result if one of them has no replicas.
+func TestLawScalingToZeroChangesNoLine(t *testing.T) {
+	t.Parallel()
+	const running, idle = "{selector: {matchLabels: {app: w2}}", "{replicas: 0, selector: {matchLabels: {app: w2}}"
+	seen := map[bool]int{}
+	for seed := range 2 * *seeds {
+		g := newGenerator(seed, publicBlocks)
+		// Its Service would fail without endpoints, so that leads to another workload.
+		input := strings.Replace(g.input(), "{selector: {app: w2}", "{selector: {app: w1}", 1)
+		line := g.one("allow ", "deny ") + g.one("alpha/w2 -> omega/w3:80", "alpha/w* -> omega/w3:80",
+			"omega/w3 -> alpha/w2:80", "alpha/w2 -> outside:443")
+		want := gated(t, input, line).OK
+		seen[want]++
+		if got := gated(t, strings.Replace(input, running, idle, 1), line); got.OK != want {
+			t.Fatalf("seed %d: %s: want met=%t: %s\n%s", seed, line, want, got.Unmet, input)
+		}
+	}
+	if len(seen) != 2 {
+		t.Errorf("lines did not both pass and fail: %v", seen)
+	}
+}
+
 // If a line fails, so does each line with more clients, more targets or more ports.
 func TestLawWideningNeverPasses(t *testing.T) {
 	t.Parallel()
 	failing := map[string]int{}
-	for seed := range 3 * *seeds {
+	for seed := range 6 * *seeds {
 		g := newGenerator(seed, slices.Concat(publicBlocks, privateBlocks))
 		input, order := g.input(), g.Perm(len(lawWorkloads))
 		from, to := lawWorkloads[order[0]], lawWorkloads[order[1]]
@@ -184,6 +238,11 @@ func TestLawWideningNeverPasses(t *testing.T) {
 			above = g.one("", "ignore */* -> "+to+":80\n")
 		}
 		steps := [3][]string{{from, ofNamespace(from), "*/*", "*"}, {to, ofNamespace(to), "*/*", "*"}, ports}
+		if verb == "deny" && seed%2 == 1 {
+			steps[0] = []string{g.one("198.51.100.7", "203.0.113.0/24"), "192.0.0.0/3", "0.0.0.0/0", "outside", "*"}
+		} else if seed%4 == 2 {
+			steps[1] = []string{g.one("198.51.100.7", "203.0.113.0/24"), "192.0.0.0/3", "outside", "*"}
+		}
 		failed := ""
 		for {
 			line := fmt.Sprintf("%s %s -> %s%s", verb, steps[0][0], steps[1][0], steps[2][0])

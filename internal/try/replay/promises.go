@@ -38,7 +38,7 @@ func (n *Needs) promises(r *replayer) []promise {
 				for i := range clients.All() {
 					from := r.Clients[i]
 					if e.Verb == expect.Allow && e.Judges(r.Facts, l) && !from.Workload.IsReplica() &&
-						from.Kind != model.FromAbsent {
+						from.Kind != model.FromAbsent && e.Demands(r.Facts, from, l) {
 						out = append(out, promise{from: from, Part: p, expected: true})
 					}
 				}

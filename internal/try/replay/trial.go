@@ -238,7 +238,7 @@ func (n *Needs) closed(after *replayer) (out []string) {
 		for _, from := range n.before.Clients {
 			o := was.Of(from)
 			if o.Level() < facts.SomeWays || !o.Judged() || o.OnlyItself() || was.Undeclared ||
-				from.Kind == model.FromAbsent {
+				from.Kind == model.FromAbsent || from.Kind == model.FromRouted {
 				continue
 			}
 			now := is.Of(after.ClientByID[from.ID])
