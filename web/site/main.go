@@ -151,6 +151,9 @@ func program() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	if data, err = joinSegments(data); err != nil {
+		return nil, err
+	}
 	// Zstandard finds repetitions that are megabytes apart, which makes the program a sixth smaller than gzip does.
 	// With a single segment, the decoder unpacks straight into its result and needs no window.
 	z, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedBestCompression), zstd.WithSingleSegment(true),
