@@ -64,6 +64,7 @@ func (s *Switch) applyPort(op datapath.Op) error {
 		}
 		s.unnumber(st)
 		delete(s.ports, name)
+		s.byName = slices.DeleteFunc(s.byName, func(other *PortState) bool { return other == st })
 		return nil
 	}
 	p, ok := op.New.(*ovsdb.Port)
@@ -76,7 +77,7 @@ func (s *Switch) applyPort(op datapath.Op) error {
 	}
 	if st == nil {
 		st = &PortState{Name: name, Up: true, late: s.cfg.Late != nil && s.cfg.Late(name)}
-		s.ports[name] = st
+		s.addPort(st)
 	}
 	st.Port, st.Type = p, p.Type()
 	if m := p.MAC(); m != "" {
@@ -89,6 +90,11 @@ func (s *Switch) applyPort(op datapath.Op) error {
 	st.absent = st.Type == "" && s.cfg.Device != nil && !s.cfg.Device(name)
 	s.number(st)
 	return nil
+}
+
+func (s *Switch) addPort(st *PortState) {
+	i, _ := slices.BinarySearchFunc(s.byName, st, func(a, b *PortState) int { return cmp.Compare(a.Name, b.Name) })
+	s.ports[st.Name], s.byName = st, slices.Insert(s.byName, i, st)
 }
 
 // number gives a port its number, if it can have one now, and reports the change.
@@ -173,11 +179,7 @@ func (s *Switch) PortByNumber(n uint32) *PortState { return s.byNumber[n] }
 
 // Ports returns all ports sorted by name.
 func (s *Switch) Ports() []*PortState {
-	list := make([]*PortState, 0, len(s.ports))
-	for _, name := range slices.Sorted(maps.Keys(s.ports)) {
-		list = append(list, s.ports[name])
-	}
-	return list
+	return slices.Clone(s.byName)
 }
 
 // tunnelEnds returns the outer addresses and the id of a frame that leaves by a tunnel port. They come from the options

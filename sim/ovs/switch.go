@@ -104,6 +104,7 @@ type Switch struct {
 	learning   map[learnKey]int                // how many learn actions with delete_learned there are
 	learned    map[learnKey]map[*rule]struct{} // flows that learn actions made
 	ports      map[string]*PortState
+	byName     []*PortState // sorted
 	byNumber   map[uint32]*PortState
 	ct         *conntrack
 	cache      *cache // nil in userspace
@@ -129,7 +130,8 @@ func New(cfg Config) *Switch {
 	}
 	s := &Switch{cfg: cfg, ports: map[string]*PortState{}, byNumber: map[uint32]*PortState{}}
 	local := &PortState{Name: cfg.Name, OFPort: openflow.PortLocal, Type: "internal", Up: true, MAC: cfg.LocalMAC}
-	s.ports[cfg.Name], s.byNumber[openflow.PortLocal] = local, local
+	s.addPort(local)
+	s.byNumber[openflow.PortLocal] = local
 	s.forget()
 	if s.kernel() {
 		s.cache = &cache{used: map[cacheKey]int64{}}
