@@ -79,6 +79,14 @@ func (s *State) written(namespace string) (out []written) {
 // Mistakes returns the selectors that match nothing, and the ports that are a Service's and not its Pods'. Of
 // NetworkPolicies it looks at those of a namespace, at all for "".
 func (s *State) Mistakes(namespace string, services []ServicePort) (out []Mistake) {
+	servicesAt := map[port][]ServicePort{} // by number and by name, without the protocol
+	for _, sp := range services {
+		number, name := port{first: sp.Port.Port, last: sp.Port.Port}, port{name: sp.Port.Name}
+		servicesAt[number] = append(servicesAt[number], sp)
+		if sp.Port.Name != "" {
+			servicesAt[name] = append(servicesAt[name], sp)
+		}
+	}
 	for _, w := range s.written(namespace) {
 		note := func(kind MistakeKind, field string, value fmt.Stringer, text string) {
 			if text != "" {
@@ -98,8 +106,9 @@ func (s *State) Mistakes(namespace string, services []ServicePort) (out []Mistak
 					note(MatchesNothing, fmt.Sprintf("spec.%s[%d].%s[%d]", d, i, list, k), peer, s.nobody(peer))
 				}
 				for k, p := range r.ports {
+					candidates := servicesAt[port{first: p.first, last: p.last, name: p.name}]
 					note(PortOfService, fmt.Sprintf("spec.%s[%d].%s[%d]", d, i, w.ports, k), p,
-						s.servicePort(w.subject, d, &r, p, services))
+						s.servicePort(w.subject, d, &r, p, candidates))
 				}
 			}
 		}
@@ -144,8 +153,7 @@ func (s *State) nobody(p *peer) string {
 // servicePort says that a port of a rule is that of a Service, whose Pods the rule is about and listen on another.
 func (s *State) servicePort(subject *peer, d Direction, r *rule, p port, services []ServicePort) string {
 	for _, sp := range services {
-		if p.name == "" && (p.first != sp.Port.Port || p.last != p.first) || p.name != "" && p.name != sp.Port.Name ||
-			p.proto != "" && p.proto != sp.Port.Protocol {
+		if p.proto != "" && p.proto != sp.Port.Protocol {
 			continue
 		}
 		j := judging{s: s, c: &Connection{Proto: sp.Port.Protocol, Port: sp.Target}}

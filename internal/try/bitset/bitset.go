@@ -20,8 +20,8 @@ func (s Set) word(i int) uint64 {
 func (s Set) Has(i int) bool { return s.word(i/64)&(1<<(i%64)) != 0 }
 
 func (s *Set) Add(i int) {
-	for len(*s) <= i/64 {
-		*s = append(*s, 0)
+	if missing := i/64 + 1 - len(*s); missing > 0 {
+		*s = append(*s, make(Set, missing)...)
 	}
 	(*s)[i/64] |= 1 << (i % 64)
 }
@@ -48,6 +48,16 @@ func (s Set) Without(t Set) Set {
 		out[i] = s[i] &^ t.word(i)
 	}
 	return out
+}
+
+// Contains reports whether s has all members of t.
+func (s Set) Contains(t Set) bool {
+	for i, w := range slices.Backward(t) { // the last word is the one most likely to have members
+		if w&^s.word(i) != 0 {
+			return false
+		}
+	}
+	return true
 }
 
 func (s Set) Empty() bool { return !slices.ContainsFunc(s, func(w uint64) bool { return w != 0 }) }

@@ -45,7 +45,7 @@ func (c *Facts) GroupOf(clients bitset.Set, target *model.Client) (out ClientGro
 	if target != nil {
 		with = clients.Or(bitset.Of(target.Index))
 	}
-	covers := func(s bitset.Set) bool { return s.Without(with).Empty() && s.And(clients).Len() > fewWorkloads }
+	covers := func(s bitset.Set) bool { return with.Contains(s) && s.And(clients).Len() > fewWorkloads }
 	if out.All = covers(c.Given); out.All {
 		clients = clients.Without(c.Given)
 	}
