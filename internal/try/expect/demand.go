@@ -15,8 +15,11 @@ import (
 // port demands the declared ports. One with a range demands all of it, at each workload that uses any of its ports.
 func (e *Expectation) Judges(f *facts.Facts, l *facts.Line) bool {
 	w := l.Workload
-	if e.Verb != Allow || w == nil {
+	if e.Verb != Allow {
 		return true
+	}
+	if w == nil {
+		return e.To.needsRegion(l.Region)
 	}
 	isNamed, hasPort := e.To.Name == w.Name, e.To.Port.Protocol != ""
 	switch {
@@ -43,11 +46,18 @@ func (e *Expectation) Demands(f *facts.Facts, from *model.Client, l *facts.Line)
 		// Routes to Pods are unusual. They are taken to exist if a rule names a network that has no other way in.
 		byNetwork := func(r *policy.Rule) bool { return !r.Networks.IsEmpty() }
 		return slices.ContainsFunc(l.Workload.IngressRules(), byNetwork) && !f.Exposed[l.Workload]
+	case from.Workload == nil:
+		return e.From.needsRegion(from.Region)
 	}
-	return from.Workload == nil || e.From.needs(from.Workload)
+	return e.From.needs(from.Workload)
 }
 
 // needs reports whether an allow line that matches a workload demands its connections.
 func (p Pattern) needs(w *model.Workload) bool {
 	return w.Assumed == nil || p.Name == w.Name || p.Lists(w) && !w.IsAbsent() && !(w.IsIdle() && p.sampled)
+}
+
+// needsRegion is needs for a region, which may be nil. No sample could show the networks that the simulator uses.
+func (p Pattern) needsRegion(r *model.Region) bool {
+	return r == nil || !r.IsTaken || !p.sampled || p.Network == r.Network
 }

@@ -105,7 +105,7 @@ func (c *checker) checkPart(p facts.Part) (warnings []finding.Finding) {
 			if wrong.Empty() || e.IsMetBy(g.At(p.Backend)) {
 				continue
 			}
-			tolerated := c.tolerates(e, p.Line, wrong, c.accepted[p.Workload])
+			tolerated := c.tolerates(e, p.Line, g.Outcome, wrong)
 			for k := range tolerated.All() {
 				warnings = append(warnings, c.undeclaredIsOpen(e, c.Clients[k], p.Line))
 			}
@@ -212,34 +212,6 @@ func (c *checker) strangers() (out bitset.Set) {
 		if from.Workload.IsStranger() {
 			out.Add(from.Index)
 		}
-	}
-	return out
-}
-
-// tolerates returns those of some clients whose open connections get only a warning from a deny line without a port.
-// These are the clients that may use a declared port of the target, if the line is about its other ports. A file that
-// was written from samples also tolerates what no sample could show, unless a rule of the target admits that client.
-func (c *checker) tolerates(e *expect.Expectation, l *facts.Line, clients, accepted bitset.Set) (out bitset.Set) {
-	if e.Verb != expect.Deny || e.To.Port.Protocol != "" {
-		return nil
-	}
-	if l.Undeclared {
-		out = clients.And(accepted)
-	}
-	if !c.Expect.Sampled {
-		return out
-	}
-	for i := range clients.All() {
-		from := c.Clients[i]
-		switch {
-		case l.Undeclared && (!l.Workload.IsGuarded() || l.Workload.IsAbsent()):
-		case from.Kind == model.FromAbsent && !from.Workload.Assumed.Class.InAnyNamespace():
-		case from.Kind == model.FromRouted, from.Workload.IsIdle(), l.Workload.IsIdle():
-		case l.Region != nil && l.Region.IsTaken, from.Region != nil && from.Region.IsTaken:
-		default:
-			continue
-		}
-		out = out.Or(bitset.Of(i))
 	}
 	return out
 }

@@ -169,3 +169,30 @@ func eachPortOf(target string) string {
 	}
 	return strings.Join(out, ", ")
 }
+
+// A file of version 0.3.0 fails only for what it has hidden.
+func TestFilesWrittenFromSamples(t *testing.T) {
+	const header = "# Connections that must work (allow) and that must not (deny). " +
+		"The first line that matches decides.\n"
+	db, idle := client("web")+served("db", ""), deployment("batch", 0, "", "")
+	onPort22 := func(peer string) string { return policy("db", "ingress: [{from: ["+peer+"], ports: [{port: 22}]}]") }
+	for _, c := range []struct {
+		input, file string
+		passes      bool
+	}{
+		{db + egressOnly("web", "{to: [{ipBlock: {cidr: 0.0.0.0/0, except: [10.10.1.0/24]}}]}"),
+			"allow default/web -> outside", true},
+		{db + idle + policy("db", from(app("web"))), "allow default/* -> default/db:81", true},
+		{db + idle, "allow default/web, assumed/other-namespace/pod -> default/db:81\ndeny * -> default/db", true},
+		{db + onPort22("{ipBlock: {cidr: 10.10.0.0/16}}"), "deny default/web -> default/db", true},
+		{db + onPort22(app("web")), "deny * -> default/db", false},
+		{db, "deny outside -> default/db", false},
+	} {
+		if table := expecting(t, c.input, header+c.file); table.OK != c.passes {
+			t.Errorf("%s: passes: %t %s", c.file, table.OK, table.Unmet)
+		}
+		if expecting(t, c.input, c.file).OK {
+			t.Errorf("%s passes without the header", c.file)
+		}
+	}
+}
