@@ -5,7 +5,9 @@ import (
 
 	"k8s.io/apimachinery/pkg/labels"
 
+	"towtank/internal/try/bitset"
 	"towtank/internal/try/lists"
+	"towtank/internal/try/plan"
 	"towtank/internal/try/policy"
 )
 
@@ -14,7 +16,7 @@ const (
 	budgetRules       = 10_000
 	budgetFlows       = 100_000
 	budgetSubjects    = 500_000
-	budgetPeers       = 1_000_000
+	budgetPeers       = plan.BudgetPeers
 	budgetPeersPerPod = 50
 
 	flowsOfRange = 30 // a range of ports needs at most this many
@@ -74,4 +76,9 @@ func (c *Cluster) covered(s *policy.Selector) int {
 		}
 	}
 	return n
+}
+
+// MayBeOverBudget reports whether a node may refuse the rules of a Pod, which may be nil.
+func (c *Cluster) MayBeOverBudget(p *Pod) bool {
+	return p != nil && slices.ContainsFunc(c.OverBudget, func(pods bitset.Set) bool { return pods.Has(p.Index) })
 }

@@ -9,7 +9,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/internal/netpol"
-	"towtank/internal/try/bitset"
 	"towtank/internal/try/facts"
 	"towtank/internal/try/judge"
 	"towtank/internal/try/lists"
@@ -157,16 +156,13 @@ func (c *Dialler) settle(a *attempt) *facts.Cause {
 
 // isSampled reports whether the switches may rightly differ from the sets. Then the packet decides.
 func (c *Dialler) isSampled(k judge.Link) bool {
-	isOver := func(pods bitset.Set) bool {
-		return k.Client != nil && pods.Has(k.Client.Index) || k.To.Pod != nil && pods.Has(k.To.Pod.Index)
-	}
 	// A trace has looked up its name before, and its answers are not known here.
 	if c.tracing && len(c.ToDomains) > 0 {
 		return true
 	}
 	// Whether a client is masqueraded before or after the policies see it depends on its path.
 	isMasqueraded := k.Client == nil || k.From.Pod != k.Client
-	return !c.alike() || isMasqueraded || slices.ContainsFunc(c.OverBudget, isOver)
+	return !c.alike() || isMasqueraded || c.MayBeOverBudget(k.Client) || c.MayBeOverBudget(k.To.Pod)
 }
 
 // byProxy is the doubt about a client outside whose address the simulated agent has kept, where kube-proxy would put

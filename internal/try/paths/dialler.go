@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"towtank/agent/config"
+	"towtank/internal/netpol"
 	"towtank/internal/try/expect"
 	"towtank/internal/try/facts"
 	"towtank/internal/try/judge"
@@ -26,7 +27,17 @@ import (
 const maxTraced = 100
 
 // byTrace is the cause of a failure that the objects do not explain by themselves.
-func (c *Dialler) byTrace(key string, probe lang.Probe, got sim.Verdict) *facts.Cause {
+func (c *Dialler) byTrace(key string, probe lang.Probe, b sim.Branch) *facts.Cause {
+	got := b.Verdict
+	if d := b.Denied; d != nil {
+		subject := c.PodAt[d.To.Addr()]
+		if d.Direction == netpol.Egress {
+			subject = c.PodAt[d.From]
+		}
+		if c.MayBeOverBudget(subject) {
+			key = "the budget of " + subject.Namespace // one trace explains them all
+		}
+	}
 	return &facts.Cause{Verdict: facts.Unreached, Key: key + " " + string(got), Text: sync.OnceValue(func() string {
 		if c.traced++; c.traced <= maxTraced {
 			if sent, err := c.live.Try(probe); err == nil && sent.Why != "" {

@@ -153,7 +153,7 @@ func (c *Dialler) Leave(o *facts.Outcome, p *model.Pod, d model.Destination, ofN
 		// A machine that refuses the connection was reached: only the host that is there for it listens on every port.
 		if b.Verdict != sim.OK && (b.Verdict != sim.Reject || b.At != d.At()) {
 			if a.why = c.stopped(f, b); a.why == nil && (usual || c.byGateway(applied) == nil) {
-				a.why = cmp.Or(c.byGateway(applied), c.byTrace(p.Of.ID+" leaves", probe, b.Verdict))
+				a.why = cmp.Or(c.byGateway(applied), c.byTrace(p.Of.ID+" leaves", probe, b))
 			}
 		}
 		failed := o.Failed

@@ -84,7 +84,7 @@ func (c *Dialler) dialHostPort(o *facts.Outcome, p *model.Pod, q corev1.Containe
 		var why *facts.Cause
 		switch {
 		case b.Verdict != sim.OK:
-			why = cmp.Or(c.stopped(f, b), c.byTrace(door+" of "+p.Of.ID, probe, b.Verdict))
+			why = cmp.Or(c.stopped(f, b), c.byTrace(door+" of "+p.Of.ID, probe, b))
 		case p.Spec.HostNetwork && c.Pods[b.Backend] != nil && c.Pods[b.Backend].Spec.HostNetwork:
 		case b.Backend != p.Key:
 			why = facts.Because(facts.Unreached, "%s of node %s leads to %s, not to %s: change the hostPort of %s",

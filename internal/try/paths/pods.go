@@ -246,7 +246,7 @@ func (c *Dialler) dialPod(f sim.Flow, from lang.Address, d model.Destination) at
 			if f.From.Node != nil {
 				where = f.From.Node.Name()
 			}
-			a.why = cmp.Or(c.stopped(f, a.Branch), c.byTrace("from "+where+" to "+to.Key, a.probe, a.Verdict))
+			a.why = cmp.Or(c.stopped(f, a.Branch), c.byTrace("from "+where+" to "+to.Key, a.probe, a.Branch))
 			break
 		}
 	}

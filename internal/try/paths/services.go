@@ -355,7 +355,7 @@ func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *fa
 		case sp.Foreign != nil:
 			why = sp.Foreign
 		default:
-			why = c.byTrace(probe.To.String(), probe, b.Verdict)
+			why = c.byTrace(probe.To.String(), probe, b)
 		}
 		if why == sp.Foreign && why != nil && why.Leaves && !b.At.IsValid() {
 			b.At = sp.Beyond

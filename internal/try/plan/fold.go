@@ -288,7 +288,7 @@ func (s *survey) foldNodes(homes map[*node]*node, networks map[*node]netip.Prefi
 const manyPolicies = 100
 
 // WithoutEnforcement returns the scenario of a large cluster with agents that ignore policies. It returns nil if the
-// cluster is small, or its agents ignore them anyway.
+// cluster is small, its agents ignore them anyway, or only the agents can tell which rules they refuse.
 func (p *Plan) WithoutEnforcement() *lang.File {
 	count := 0
 	for _, o := range p.kept {
@@ -296,7 +296,7 @@ func (p *Plan) WithoutEnforcement() *lang.File {
 			count++
 		}
 	}
-	if !p.folded || p.Enforcement.State == NotEnforced || count <= manyPolicies {
+	if !p.folded || p.Enforcement.State == NotEnforced || count <= manyPolicies || p.isPlainlyOverBudget() {
 		return nil
 	}
 	f := *p.File
@@ -304,4 +304,26 @@ func (p *Plan) WithoutEnforcement() *lang.File {
 	off := lang.Option{Settings: []lang.Setting{{Key: policyOption, Value: config.PolicyOff}}}
 	f.Lines = slices.Insert(slices.Clone(f.Lines), i, lang.Line{Number: f.Lines[i].Number, Step: off})
 	return &f
+}
+
+// BudgetPeers is how many Pods the peer selectors of a namespace may cover, added up over its rules.
+const BudgetPeers = 1_000_000
+
+// isPlainlyOverBudget reports whether the peers that select every Pod exceed the budget of a namespace by themselves.
+// The exact count needs a cluster, which would then have to be built a second time.
+func (p *Plan) isPlainlyOverBudget() bool {
+	covered := map[string]int{}
+	for _, o := range p.kept {
+		for _, rule := range slices.Concat(o.Maps("spec", "ingress"), o.Maps("spec", "egress")) {
+			for _, peer := range slices.Concat(rule.Maps("from"), rule.Maps("to")) {
+				if all := peer.Map("namespaceSelector"); all != nil && len(all)+len(peer.Map("podSelector")) == 0 {
+					covered[o.namespace] += p.pods
+				}
+			}
+		}
+		if covered[o.namespace] > BudgetPeers {
+			return true
+		}
+	}
+	return false
 }
