@@ -78,7 +78,7 @@ func (t *terminal) suggest(args []string, o *tryOptions, sources replay.Sources)
 	if err != nil {
 		return err
 	}
-	t.input.enforce, t.input.preview = true, true
+	t.input.mode = plan.Mode{Enforce: true, Simulate: plan.EnforceAlways}
 	input, err := t.planner(args, o.namespace, plan.FoldedOfReal)
 	if err != nil {
 		return err

@@ -84,7 +84,7 @@ file's changes; 3 no cluster, no agent, or missing permissions.`,
 	o.flags(c)
 	cluster.flags(c)
 	c.Flags().StringVarP(&o.namespace, "namespace", "n", "", "the `namespace` of names and manifests that have none")
-	c.Flags().BoolVar(&t.input.enforce, "enforce", false,
+	c.Flags().BoolVar(&t.input.mode.Enforce, "enforce", false,
 		"enforce the policies of manifests or a bundle, even if Towtank's setting networkPolicy is audit or off")
 	c.Flags().BoolVar(&all, "all", false, "also show the packets that follow the reply")
 	return c
@@ -139,7 +139,7 @@ func (t *terminal) trace(ctx context.Context, o *lookOptions, cluster *bundle.So
 	if err != nil {
 		return err
 	}
-	if t.input.enforce && (cluster != nil || x.plan == nil) {
+	if t.input.mode.Enforce && (cluster != nil || x.plan == nil) {
 		return wrongf("--enforce: found a scenario or a real cluster, allowed: manifests or a bundle")
 	}
 	return t.lookAt(o, words[0], x.plan, x.file, x.Command(), func(s scenarios.Step, live *scenarios.Live) error {

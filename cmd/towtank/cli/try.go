@@ -86,7 +86,7 @@ annotation towtank/ignore of the object.`,
 		"also fail on a warning, a BROKEN connection or unread input; with --against, only on new ones")
 	c.Flags().StringSliceVar(&o.checks.Disabled, "disable", nil, "turn off the checks with these `IDs`")
 	c.Flags().BoolVar(&o.allowGaps, "allow-gaps", false, "with --seen: accept a recording that is incomplete")
-	c.Flags().BoolVar(&t.input.enforce, "enforce", false,
+	c.Flags().BoolVar(&t.input.mode.Enforce, "enforce", false,
 		"judge policies as if they were enforced, even if Towtank's setting networkPolicy is audit or off")
 	c.Flags().StringVarP(&o.namespace, "namespace", "n", "",
 		"test only this `namespace`, and use it for objects that have none")
@@ -145,7 +145,7 @@ func (t *terminal) try(args []string, o *tryOptions) error {
 	if err := o.check(args); err != nil {
 		return err
 	}
-	if t.input.enforce {
+	if t.input.mode.Enforce {
 		if err := onlyManifests(slices.Concat(args, o.against), "--enforce"); err != nil {
 			return err
 		}

@@ -28,8 +28,8 @@ func addModeNote(p *plan.Plan, text string) {
 
 // buildAgainst builds the inputs of --against, and tolerates wrong settings in them.
 func (t *terminal) buildAgainst(o *tryOptions) (built, error) {
-	t.input.earlier = true
-	defer func() { t.input.earlier = false }()
+	t.input.mode.Earlier = true
+	defer func() { t.input.mode.Earlier = false }()
 	return t.build(o.against, o)
 }
 
@@ -53,15 +53,15 @@ func (t *terminal) buildEarlier(now *plan.Plan, o *tryOptions) (built, error) {
 	} else {
 		addModeNote(now, warning+". If it did enforce policies, add --enforce")
 	}
-	t.input.lenient = true
-	defer func() { t.input.lenient = false }()
+	t.input.mode.Simulate = plan.EnforceIfAllDo
+	defer func() { t.input.mode.Simulate = plan.EnforceIfAnyDoes }()
 	return o.buildPlan(before.planner)
 }
 
 // buildEnforced builds both versions again with enforced policies, for an input that needs both modes. before is the
 // zero value without --against.
 func (t *terminal) buildEnforced(before, now built, o *tryOptions) (was, is reach.Cluster, err error) {
-	t.input.preview = true
+	t.input.mode.Simulate = plan.EnforceAlways
 	if now, err = o.buildPlan(now.planner); err != nil {
 		return was, is, err
 	}

@@ -23,8 +23,7 @@ type tryInput struct {
 	// warnings are about the earlier version, and belong in the result.
 	warnings []finding.Finding
 	clusterOptions
-	// enforce, preview, lenient and earlier are as in plan.Real.
-	enforce, preview, lenient, earlier bool
+	mode plan.Mode
 
 	listed *inputs.Set // the cluster, which is read once for both sides of a comparison
 
@@ -104,7 +103,7 @@ func (t *terminal) plan(args []string, namespace string, lay layout) (*plan.Plan
 }
 
 // planner reads the input once, and returns a function that plans it together with more manifests. Each call of that
-// function uses the current values of t.input.enforce, t.input.preview and t.input.lenient.
+// function uses the current value of t.input.mode.Simulate.
 func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Planner, error) {
 	for _, a := range args {
 		if strings.HasSuffix(a, suffix) {
@@ -139,11 +138,9 @@ func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Pl
 			Left: slices.Concat(cluster.Left, found.Left), Unread: slices.Concat(cluster.Unread, found.Unread),
 			AllPolicies: true}
 	}
-	earlier := t.input.earlier
+	mode := t.input.mode
 	build := func(files ...lang.Manifest) (*plan.Plan, error) {
-		real := plan.Real{AllPolicies: found.AllPolicies, Enforce: t.input.enforce, Preview: t.input.preview,
-			Lenient: t.input.lenient, Earlier: earlier}
-		return lay(real, namespace, files...)
+		return lay(plan.Real{AllPolicies: found.AllPolicies, Mode: mode}, namespace, files...)
 	}
 	if len(bundles) > 0 {
 		b, err := bundle.Read(bundles[0])
@@ -151,11 +148,12 @@ func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Pl
 			return nil, &status{exitWrong, err}
 		}
 		build = func(files ...lang.Manifest) (*plan.Plan, error) {
-			b.Enforce, b.Preview, b.Lenient, b.Earlier = t.input.enforce, t.input.preview, t.input.lenient, earlier
+			b.Mode = mode
 			return b.Plan(namespace, files...)
 		}
 	}
 	return func(more ...lang.Manifest) (*plan.Plan, error) {
+		mode.Simulate = t.input.mode.Simulate
 		p, err := build(slices.Concat(found.Files, more)...)
 		if err != nil {
 			return nil, &status{exitWrong, err}

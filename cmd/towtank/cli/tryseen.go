@@ -8,6 +8,7 @@ import (
 	"towtank/internal/try/bundle"
 	"towtank/internal/try/inputs"
 	"towtank/internal/try/paths"
+	"towtank/internal/try/plan"
 	"towtank/internal/try/recording"
 	"towtank/internal/try/replay"
 )
@@ -30,7 +31,7 @@ func (t *terminal) trySeen(args []string, o *tryOptions) error {
 	if err != nil {
 		return err
 	}
-	t.input.preview = true
+	t.input.mode.Simulate = plan.EnforceAlways
 	now, err := t.build(args, o)
 	if err != nil {
 		return err

@@ -10,6 +10,8 @@ package bundle
 import (
 	"path"
 	"time"
+
+	"towtank/internal/try/plan"
 )
 
 // format is the version of the layout. Files and keys may be added without a new one.
@@ -35,9 +37,7 @@ type head struct {
 
 // Bundle is what the tank needs of a cluster.
 type Bundle struct {
-	// Enforce, Preview, Lenient and Earlier are as in plan.Real. With Preview, Plan also leaves out the real
-	// switches' flows.
-	Enforce, Preview, Lenient, Earlier bool
+	Mode plan.Mode
 
 	// Name is the file, or the address of the cluster.
 	Name string

@@ -30,8 +30,7 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 	if err != nil {
 		return nil, fmt.Errorf("%s: %s: %w", b.Name, objectsFile, err)
 	}
-	real := plan.Real{Doubts: slices.Sorted(slices.Values(b.problems)), AllPolicies: true,
-		Enforce: b.Enforce, Preview: b.Preview, Lenient: b.Lenient, Earlier: b.Earlier}
+	real := plan.Real{Doubts: slices.Sorted(slices.Values(b.problems)), AllPolicies: true, Mode: b.Mode}
 	doubt := func(format string, a ...any) {
 		real.Doubts = append(real.Doubts, plain.Line(fmt.Sprintf(format, a...)))
 	}
@@ -79,7 +78,7 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 	real.Unread = slices.DeleteFunc(slices.Sorted(maps.Keys(cluster.Nodes)),
 		func(n string) bool { return slices.Contains(real.Compared, n) })
 	var assumed []string
-	if b.Preview {
+	if b.Mode.Simulate == plan.EnforceAlways {
 		real.Differences = nil
 	}
 	if len(real.NotEnforcing) == len(real.Compared) {

@@ -12,6 +12,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"towtank/internal/ground/plain"
+	"towtank/internal/try/model"
 )
 
 // staleSlices says of Services, by key, whose EndpointSlices do not have the Pods that their selectors pick. The tank
@@ -42,7 +43,7 @@ func (a *api) staleSlices() map[string]string {
 		var picked []string
 		selector := labels.SelectorFromValidatedSet(svc.Spec.Selector)
 		for _, p := range pods[svc.Namespace] {
-			if selector.Matches(labels.Set(p.Labels)) && (svc.Spec.PublishNotReadyAddresses || isReady(p)) {
+			if selector.Matches(labels.Set(p.Labels)) && (svc.Spec.PublishNotReadyAddresses || model.IsReady(p)) {
 				picked = append(picked, p.Name)
 			}
 		}
@@ -53,12 +54,6 @@ func (a *api) staleSlices() map[string]string {
 		}
 	}
 	return stale
-}
-
-func isReady(p *corev1.Pod) bool {
-	return p.DeletionTimestamp == nil && slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
-		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
-	})
 }
 
 func names(list []string) string {

@@ -20,8 +20,6 @@ type Facts struct {
 	*names.Zones
 	Clients    []*model.Client
 	ClientByID map[string]*model.Client
-	// OfAbsent are the clients that are classes of absent Pods.
-	OfAbsent bitset.Set
 	// Anybody is the client outside the cluster that no rule tells from others. It is nil if there is no such host.
 	Anybody *model.Client
 	// Exposed has the workloads to which a Service, a route or a host port leads from outside.

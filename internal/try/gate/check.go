@@ -189,7 +189,7 @@ func ViolationFindings(x *expect.Expectations, list []Violation) (out []finding.
 
 // judgedBy returns those of the clients of an expectation whose outcomes in a line can fail it.
 func (c *checker) judgedBy(e *expect.Expectation, l *facts.Line, clients bitset.Set) bitset.Set {
-	switch isNamed := c.ClientByID[e.From.Name] != nil; {
+	switch named := c.ClientByID[e.From.Name]; {
 	case !e.Judges(c.Facts, l):
 		return nil
 	case e.Verb == expect.Allow:
@@ -200,7 +200,7 @@ func (c *checker) judgedBy(e *expect.Expectation, l *facts.Line, clients bitset.
 			}
 		}
 		return demanded
-	case isNamed && e.Verb == expect.Deny && c.OfAbsent.Has(clients.First()) && l.Of(c.ClientByID[e.From.Name]) == nil:
+	case named != nil && e.Verb == expect.Deny && named.Kind == model.FromAbsent && l.Of(named) == nil:
 		// The class has no fact of its own where any Pod of another namespace gets through.
 		return c.strangers()
 	}

@@ -238,3 +238,10 @@ func (c *Cluster) Pinned(p *Pod, host string) []netip.Addr {
 	aliases, _ := OfPod(c.Plan.HostAliases, p)
 	return aliases[host]
 }
+
+// IsReady reports whether a Pod is ready and not terminating.
+func IsReady(p *corev1.Pod) bool {
+	return p.DeletionTimestamp == nil && slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
+	})
+}

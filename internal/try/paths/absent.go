@@ -68,7 +68,6 @@ func (c *Dialler) absentClient(a *model.AbsentClass) *model.Client {
 	w := c.absentPod(a).Of
 	if w.Client == nil {
 		w.Client = c.AddClient(&model.Client{Kind: model.FromAbsent, ID: a.ID, Title: a.Title, Workload: w})
-		c.OfAbsent.Add(w.Client.Index)
 	}
 	return w.Client
 }

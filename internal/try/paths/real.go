@@ -42,10 +42,7 @@ func repair(w *sim.World, all []*plan.Difference, repaired map[*plan.Difference]
 // Decisive names the differences of real nodes without which a connection would fare otherwise, "" if there are none.
 // The function tries the connection, and reports whether it fares as it does with all of them.
 func Decisive(w *sim.World, p *plan.Plan, same func() bool) string {
-	return decisive(w, simulated(p), same)
-}
-
-func decisive(w *sim.World, all []*plan.Difference, same func() bool) string {
+	all := simulated(p)
 	repaired := map[*plan.Difference]bool{}
 	for _, d := range all {
 		repaired[d] = true
@@ -74,7 +71,7 @@ func (c *Dialler) stopped(f sim.Flow, b sim.Branch) *facts.Cause {
 	if b.Verdict == sim.OK || len(c.differences) == 0 {
 		return c.blocked(b)
 	}
-	why := decisive(c.World, c.differences, func() bool {
+	why := Decisive(c.World, c.Plan, func() bool {
 		now := c.dial(f)
 		return !slices.ContainsFunc(now, func(x sim.Branch) bool { return x.Verdict == sim.OK }) ||
 			slices.ContainsFunc(now, func(x sim.Branch) bool {

@@ -1,7 +1,6 @@
 package paths
 
 import (
-	"encoding/json"
 	"net/netip"
 	"slices"
 	"strings"
@@ -18,7 +17,6 @@ import (
 	"towtank/internal/try/model"
 	"towtank/internal/try/names"
 	"towtank/internal/try/policy"
-	"towtank/scenarios/lang"
 	"towtank/sim/dns"
 	"towtank/sim/kube"
 )
@@ -189,20 +187,13 @@ func (c *Dialler) assumeDNSService(servers []*model.Pod) {
 	served := []object{{"name": "dns", "port": dns.Port, "protocol": "UDP"},
 		{"name": "dns-tcp", "port": dns.Port, "protocol": "TCP"}}
 	_, name, _ := strings.Cut(model.DNSService, "/")
-	file := lang.Manifest{Name: "assumed-dns.yaml"}
-	for _, o := range []object{
-		{"apiVersion": "v1", "kind": "Service", "metadata": object{"namespace": model.DNSNamespace, "name": name},
-			"spec": object{"ipFamilies": []string{family}, "ports": served}},
-		{"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": family, "ports": served,
-			"endpoints": endpoints, "metadata": object{"namespace": model.DNSNamespace, "name": model.DNSName,
-				"labels": object{"kubernetes.io/service-name": name}}},
-	} {
-		text, _ := json.Marshal(o) // it is plain data
-		file.Data = append(append(append(file.Data, "---\n"...), text...), '\n')
-	}
-	c.Files = append(c.Files, file)
-	c.Do(lang.Apply{File: file.Name}, file)
-	c.Do(lang.Settle{})
+	service := object{"apiVersion": "v1", "kind": "Service",
+		"metadata": object{"namespace": model.DNSNamespace, "name": name},
+		"spec":     object{"ipFamilies": []string{family}, "ports": served}}
+	slice := object{"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": family,
+		"ports": served, "endpoints": endpoints, "metadata": object{"namespace": model.DNSNamespace,
+			"name": model.DNSName, "labels": object{"kubernetes.io/service-name": name}}}
+	c.Apply("assumed-dns.yaml", service, slice)
 	c.Assumptions = append(c.Assumptions,
 		"Pods look up domain names at Service "+model.DNSService+", which is not in the input")
 }

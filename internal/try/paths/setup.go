@@ -3,6 +3,7 @@ package paths
 import (
 	"cmp"
 	"encoding/json"
+	"fmt"
 	"maps"
 
 	"k8s.io/apimachinery/pkg/labels"
@@ -17,16 +18,12 @@ func (c *Dialler) MoveIn(pods ...*model.Neighbour) {
 	for _, p := range c.EveryPod {
 		count[p.Node]++
 	}
-	var data []byte
-	write := func(object any) {
-		text, _ := json.Marshal(object) // it is plain data
-		data = append(append(append(data, "---\n"...), text...), '\n')
-	}
+	var objects []any
 	there := maps.Clone(c.Namespaces)
 	for _, n := range pods {
 		if there[n.Namespace] == nil {
 			there[n.Namespace] = labels.Merge(n.NamespaceLabels, nil)
-			write(map[string]any{"apiVersion": "v1", "kind": "Namespace",
+			objects = append(objects, map[string]any{"apiVersion": "v1", "kind": "Namespace",
 				"metadata": map[string]any{"name": n.Namespace, "labels": there[n.Namespace]}})
 		}
 		node := c.Nodes[0].Name()
@@ -36,12 +33,10 @@ func (c *Dialler) MoveIn(pods ...*model.Neighbour) {
 			}
 		}
 		count[node]++
-		write(n.Manifest(node))
+		objects = append(objects, n.Manifest(node))
 		c.Assumed[n.Key()] = n
 	}
-	c.Files = []lang.Manifest{{Name: "assumed.yaml", Data: data}}
-	c.Do(lang.Apply{File: c.Files[0].Name}, c.Files...)
-	c.Do(lang.Settle{})
+	c.Apply("assumed.yaml", objects...)
 	c.Read(c.Source)
 	for _, n := range pods {
 		if p := c.Pods[n.Key()]; p == nil || len(p.Addresses) == 0 {
@@ -61,4 +56,16 @@ func (c *Dialler) Do(step lang.Step, files ...lang.Manifest) {
 	}
 	c.Err = cmp.Or(c.Err, err)
 	c.Setup = append(c.Setup, step)
+}
+
+// Apply adds a file with some objects to the scenario, and lets the cluster settle.
+func (c *Dialler) Apply(name string, objects ...any) {
+	file := lang.Manifest{Name: name}
+	for _, o := range objects {
+		text, _ := json.Marshal(o) // it is plain data
+		file.Data = fmt.Appendf(file.Data, "---\n%s\n", text)
+	}
+	c.Files = append(c.Files, file)
+	c.Do(lang.Apply{File: name}, file)
+	c.Do(lang.Settle{})
 }

@@ -10,6 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"towtank/internal/try/policy"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -21,13 +22,6 @@ const (
 	v4 = iota
 	v6
 )
-
-func familyOf(a netip.Addr) int {
-	if a.Is6() {
-		return v6
-	}
-	return v4
-}
 
 // Where the simulator's own addresses begin: those of nodes, of hosts outside, and the Pod networks.
 var (
@@ -87,8 +81,6 @@ func (list *spans) take(p netip.Prefix) netip.Prefix {
 	return p
 }
 
-func single(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
-
 // parse returns those of some texts that are addresses.
 func parse(texts ...string) (out []netip.Addr) {
 	for _, text := range texts {
@@ -139,13 +131,13 @@ func (p *Plan) address() {
 				host = host.Next()
 			}
 		}
-		host = used.take(single(host)).Addr()
+		host = used.take(policy.Host(host)).Addr()
 		if outside = append(outside, host); host != firstOutside[family] {
 			own = true
 		}
 		for i, n := range p.nodes {
 			if !n.addresses[family].IsValid() {
-				n.addresses[family] = used.take(single(next)).Addr()
+				n.addresses[family] = used.take(policy.Host(next)).Addr()
 				own = own || n.addresses[family] != next || i >= plainNodes[family]
 				next = n.addresses[family].Next()
 			}
@@ -185,7 +177,7 @@ func (p *Plan) givenAddresses() (used spans) {
 					p.refuse(n.object, fmt.Sprintf("spec.podCIDRs[%d]", i),
 						"found %q, allowed: a network as 10.10.1.0/24", text)
 				}
-				if family := familyOf(network.Addr()); err == nil && !n.networks[family].IsValid() {
+				if family := policy.Family(network.Addr()); err == nil && !n.networks[family].IsValid() {
 					n.networks[family], used = network.Masked(), append(used, spanOf(network))
 				}
 			}
@@ -194,8 +186,9 @@ func (p *Plan) givenAddresses() (used spans) {
 			texts = append(append(texts, pod.Text("status", "hostIP")), each(pod.Maps("status", "hostIPs"), "ip")...)
 		}
 		for _, a := range parse(texts...) {
-			if !n.addresses[familyOf(a)].IsValid() && a.IsGlobalUnicast() && !used.overlap(single(a)).IsValid() {
-				n.addresses[familyOf(a)], used = a, append(used, span{a, a})
+			isFree := a.IsGlobalUnicast() && !used.overlap(policy.Host(a)).IsValid()
+			if isFree && !n.addresses[policy.Family(a)].IsValid() {
+				n.addresses[policy.Family(a)], used = a, append(used, span{a, a})
 			}
 		}
 	}
@@ -204,8 +197,8 @@ func (p *Plan) givenAddresses() (used spans) {
 		var seen [2][]netip.Prefix
 		for _, pod := range n.pods {
 			for _, a := range podAddresses(pod) {
-				seen[familyOf(a)] = append(seen[familyOf(a)], netip.PrefixFrom(a,
-					firstNetwork[familyOf(a)].Bits()).Masked())
+				seen[policy.Family(a)] = append(seen[policy.Family(a)], netip.PrefixFrom(a,
+					firstNetwork[policy.Family(a)].Bits()).Masked())
 			}
 		}
 		for family, list := range seen {
@@ -233,8 +226,8 @@ func (p *Plan) keepPodAddresses(n *node) {
 	for _, pod := range n.pods {
 		var texts []string
 		for _, a := range podAddresses(pod) {
-			if all := n.networks[familyOf(a)]; all.Contains(a) && !given[a] && a.Compare(all.Addr().Next()) > 0 &&
-				a != spanOf(all).last && n.addresses[familyOf(a)].IsValid() {
+			if all := n.networks[policy.Family(a)]; all.Contains(a) && !given[a] && a.Compare(all.Addr().Next()) > 0 &&
+				a != spanOf(all).last && n.addresses[policy.Family(a)].IsValid() {
 				texts, given[a] = append(texts, a.String()), true
 			}
 		}
@@ -331,7 +324,7 @@ func (p *Plan) serviceNetworks(families []int, used, named spans) (out spans) {
 	var given [2][]netip.Addr
 	for _, o := range p.kept {
 		for _, a := range clusterIPs(o) {
-			given[familyOf(a)] = append(given[familyOf(a)], a)
+			given[policy.Family(a)] = append(given[policy.Family(a)], a)
 		}
 	}
 	usual := lang.DefaultOptions().ServiceCIDRs
@@ -395,7 +388,7 @@ func (p *Plan) poolNetworks(outside []netip.Addr) {
 			n := lang.Network{Name: fmt.Sprint("vlan", info.Number("vlan")), VLAN: info.Number("vlan"),
 				CIDR: netip.PrefixFrom(gateway, info.Number("prefixLength")).Masked()}
 			if n.CIDR.Addr().Next() == gateway && n.VLAN >= 1 && n.VLAN <= 4094 && p.outside.IPs == nil &&
-				!n.CIDR.Overlaps(sim.Subnet(firstNode[familyOf(gateway)])) &&
+				!n.CIDR.Overlaps(sim.Subnet(firstNode[policy.Family(gateway)])) &&
 				slices.ContainsFunc(outside, func(a netip.Addr) bool { return a.Is6() == gateway.Is6() }) &&
 				!slices.ContainsFunc(p.networks,
 					func(o lang.Network) bool { return o.VLAN == n.VLAN || o.CIDR.Overlaps(n.CIDR) }) {

@@ -13,6 +13,7 @@ import (
 	"towtank/agent/config"
 	"towtank/internal/plugin/settings"
 	"towtank/internal/try/finding"
+	"towtank/internal/try/policy"
 	"towtank/sim/kube"
 )
 
@@ -35,7 +36,7 @@ func (p *Plan) checkSettings(o *object) {
 		p.assume("WireGuard carries the tunnels between all nodes: encryption is not simulated")
 	}
 	for _, network := range slices.Concat(s.ServiceCIDRs, s.ClusterCIDRs) {
-		p.familiesOfSettings[familyOf(network.Addr())] = true
+		p.familiesOfSettings[policy.Family(network.Addr())] = true
 	}
 	if len(s.ServiceCIDRs) > 0 && s.ServiceCIDRs[0].Addr().Is6() {
 		p.preferIPv6()
@@ -101,9 +102,9 @@ func (p *Plan) checkNodes(s *settings.Settings) error {
 			}
 			for _, a := range parse(address.Text("address")) {
 				if a.Is4() {
-					c.TransportV4 = single(a)
+					c.TransportV4 = policy.Host(a)
 				} else {
-					c.TransportV6 = single(a)
+					c.TransportV6 = policy.Host(a)
 				}
 			}
 		}

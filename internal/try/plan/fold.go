@@ -32,12 +32,6 @@ const (
 	nodesOfKind = 3
 )
 
-// Folded is New for a cluster that only has to give the same verdicts. Of more than 100 Pods it simulates two of each
-// class, on few nodes, except where placement matters. World.Folded counts the Pods that are left out.
-func Folded(namespace string, files ...lang.Manifest) (*Plan, error) {
-	return lay(Real{}, few, false, namespace, files)
-}
-
 func (p *Plan) fold(above int) {
 	all := p.pods
 	for _, o := range p.kept {

@@ -135,7 +135,8 @@ func OfReal(real Real, namespace string, files ...lang.Manifest) (*Plan, error) 
 	return lay(real, math.MaxInt, false, namespace, files)
 }
 
-// FoldedOfReal is Folded for the objects of a real cluster.
+// FoldedOfReal is OfReal for a cluster that only has to give the same verdicts. Of more than 100 Pods it simulates two
+// of each class, on few nodes, except where placement matters. World.Folded counts the Pods that are left out.
 func FoldedOfReal(real Real, namespace string, files ...lang.Manifest) (*Plan, error) {
 	return lay(real, few, false, namespace, files)
 }

@@ -33,14 +33,27 @@ type Real struct {
 	AllPolicies bool
 	// NotEnforcing are the nodes whose agents do not enforce policies, if those of other nodes do.
 	NotEnforcing []string
+	Mode
+}
+
+// Mode says how a command wants the agents' settings to be treated.
+type Mode struct {
 	// Enforce is set if the user wants policies to be judged as if they were enforced, whatever the settings are.
-	// Preview also has the simulation enforce them, but Plan.Enforcement still says if the real agents do not.
-	Enforce, Preview bool
-	// Lenient has the simulation ignore policies if some of the real agents may ignore them.
-	Lenient bool
+	Enforce  bool
+	Simulate Simulation
 	// Earlier is set for the earlier version of a comparison. Wrong settings in it must not block their own repair.
 	Earlier bool
 }
+
+// Simulation says when simulated agents enforce policies. Plan.Enforcement still says if the real ones do not.
+type Simulation int
+
+// The simulations.
+const (
+	EnforceIfAnyDoes Simulation = iota
+	EnforceIfAllDo
+	EnforceAlways // a bundle's flows are then written anew
+)
 
 // Answer says that a Pod has received an address for a domain name.
 type Answer struct {

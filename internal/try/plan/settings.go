@@ -69,7 +69,7 @@ func (p *Plan) readSettings() {
 	}
 	switch {
 	case fact == "":
-	case p.Real.Enforce, p.Real.Preview, mode == config.PolicyEnforce:
+	case p.Real.Enforce, p.Real.Simulate == EnforceAlways, mode == config.PolicyEnforce:
 		mode = config.PolicyEnforce
 		check := finding.NotEnforced
 		if p.Real.Enforce {
@@ -94,7 +94,7 @@ func (p *Plan) readSettings() {
 	}
 	switch {
 	case e.Reason == "" || e.State == NotEnforced:
-	case p.Real.Lenient:
+	case p.Real.Simulate == EnforceIfAllDo:
 		mode, e.State = config.PolicyAudit, NotEnforced
 	default:
 		e.State = AssumedEnforced

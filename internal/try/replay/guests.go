@@ -2,7 +2,6 @@ package replay
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -21,7 +20,6 @@ import (
 	"towtank/internal/try/policy"
 	"towtank/internal/try/recording"
 	"towtank/scenarios"
-	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 )
 
@@ -271,7 +269,7 @@ func stableLabels(all map[string]string) labels.Set {
 
 // labelNamespaces creates the namespaces of the recording that the input does not describe, with their real labels.
 func (r *replayer) labelNamespaces() {
-	var data []byte
+	var objects []any
 	done := map[string]bool{}
 	for _, m := range r.order {
 		name := m.end.Namespace
@@ -279,14 +277,11 @@ func (r *replayer) labelNamespaces() {
 			continue
 		}
 		done[name] = true
-		text, _ := json.Marshal(map[string]any{"apiVersion": "v1", "kind": "Namespace", // it is plain data
+		objects = append(objects, map[string]any{"apiVersion": "v1", "kind": "Namespace",
 			"metadata": map[string]any{"name": name, "labels": m.real.NamespaceLabels}})
-		data = append(append(data, text...), '\n')
 	}
-	if data != nil {
-		file := lang.Manifest{Name: "namespaces.json", Data: data}
-		r.Do(lang.Apply{File: file.Name}, file)
-		r.Do(lang.Settle{})
+	if objects != nil {
+		r.Apply("namespaces.yaml", objects...)
 		r.Read(r.Source)
 	}
 }

@@ -92,15 +92,7 @@ func (p Peer) String() string {
 }
 
 // Port is a range of ports, or the name of a port. The zero value is all ports of all protocols.
-type Port struct {
-	Protocol    corev1.Protocol
-	First, Last uint16
-	Name        string
-}
-
-func (p Port) String() string {
-	return cmp.Or(p.Name, policy.PortRange{Protocol: p.Protocol, First: p.First, Last: p.Last}.Short(), "all ports")
-}
+type Port = policy.PortRange
 
 // Need is a connection that must be allowed.
 type Need struct {
@@ -197,7 +189,7 @@ func (n *Needs) add(from, to Peer, port policy.PortRange, why string) {
 		return
 	}
 	n.listed[key] = true
-	n.List = append(n.List, Need{from, to, Port{port.Protocol, port.First, port.Last, port.Name}, why})
+	n.List = append(n.List, Need{from, to, port, why})
 }
 
 func (n *Needs) addDNS() {

@@ -1,6 +1,7 @@
 package replay
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -170,7 +171,8 @@ func (n *Needs) also() (out []string) {
 	var list []statement
 	for _, need := range n.List {
 		if need.Why != "" {
-			list = append(list, statement{need.From.String(), need.To.String(), need.Port.String(), need.Why})
+			ports := cmp.Or(need.Port.Name, need.Port.Short(), "all ports")
+			list = append(list, statement{need.From.String(), need.To.String(), ports, need.Why})
 		}
 	}
 	// Statements that differ in one field become one: first in their ports, then their targets, then their clients.

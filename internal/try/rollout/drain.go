@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"towtank/internal/try/model"
 	"towtank/sim/kube"
 )
 
@@ -74,7 +75,7 @@ func (r *run) allows(b budget) bool {
 		if !b.covers(pod) {
 			continue
 		}
-		if isReady(pod) {
+		if model.IsReady(pod) {
 			healthy++
 		}
 		if w := ownerOf(pod); !counted[w.id()] {

@@ -18,6 +18,7 @@ import (
 
 	"towtank/internal/try/checks"
 	"towtank/internal/try/finding"
+	"towtank/internal/try/model"
 	"towtank/internal/try/plan"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/reason"
@@ -146,7 +147,7 @@ func (r *run) object(w *workload) any {
 // unready says why one of a workload's Pods is not ready, "" if all are.
 func (r *run) unready(w *workload) string {
 	for _, pod := range r.podsOf(w) {
-		if !isReady(pod) {
+		if !model.IsReady(pod) {
 			why := (&reason.Cluster{Objects: r.world.Kube}).Unready(pod)
 			return fmt.Sprintf("Pod %s/%s %s", pod.Namespace, pod.Name, cmp.Or(why, "is not ready"))
 		}
@@ -161,12 +162,6 @@ func (r *run) isUp(w *workload) bool {
 		r.foundForAll(w, Finding{Kind: NotTested, During: Start, Reason: why})
 	}
 	return why == ""
-}
-
-func isReady(pod *corev1.Pod) bool {
-	return pod.DeletionTimestamp == nil && slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
-		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
-	})
 }
 
 // restart replaces the Pods of a workload, as kubectl rollout restart does.

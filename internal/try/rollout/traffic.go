@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/utils/ptr"
 
+	"towtank/internal/try/model"
 	"towtank/sim"
 	"towtank/sim/kube"
 	"towtank/sim/kubelet"
@@ -102,7 +103,7 @@ func (t *traffic) endpoints(svc *service) (ready []*corev1.Pod) {
 	for _, w := range svc.workloads {
 		for _, pod := range t.r.podsOf(w) {
 			t.owners[pod.Namespace+"/"+pod.Name] = w
-			if isReady(pod) && selector.Matches(labels.Set(pod.Labels)) {
+			if model.IsReady(pod) && selector.Matches(labels.Set(pod.Labels)) {
 				ready = append(ready, pod)
 			}
 		}

@@ -36,7 +36,8 @@ func runWith(t *testing.T, o suggest.Options, manifests string, file []byte, lin
 	}
 	o.Manifests = file == nil && lines == ""
 	s, err := suggest.Policies(func(more ...lang.Manifest) (*plan.Plan, error) {
-		return plan.Folded("shop", append([]lang.Manifest{{Name: "in.yaml", Data: []byte(manifests)}}, more...)...)
+		return plan.FoldedOfReal(plan.Real{}, "shop",
+			append([]lang.Manifest{{Name: "in.yaml", Data: []byte(manifests)}}, more...)...)
 	}, o)
 	if err != nil {
 		t.Fatalf("%v\n%s", err, manifests)
