@@ -35,7 +35,9 @@ func (c *Dialler) byTrace(key string, probe lang.Probe, b sim.Branch) *facts.Cau
 			subject = c.PodAt[d.From]
 		}
 		if c.MayBeOverBudget(subject) {
-			key = "the budget of " + subject.Namespace // one trace explains them all
+			return facts.Because(facts.Unreached, "policies deny %s although a rule allows it: the NetworkPolicies of "+
+				"namespace %s may be over their budget. The Event OverBudget confirms that",
+				d.Direction, subject.Namespace)
 		}
 	}
 	return &facts.Cause{Verdict: facts.Unreached, Key: key + " " + string(got), Text: sync.OnceValue(func() string {

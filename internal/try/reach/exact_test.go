@@ -196,3 +196,15 @@ func TestFilesWrittenFromSamples(t *testing.T) {
 		}
 	}
 }
+
+func TestOverBudgetIsOneReason(t *testing.T) {
+	var rules []string
+	for i := range 3500 {
+		rules = append(rules, fmt.Sprintf("{from: [{ipBlock: {cidr: 0.0.0.0/0, except: [127.0.%d.%d/32]}}]}",
+			i/256, i%256))
+	}
+	table := try(t, client("web")+served("db", "")+policy("db", "ingress: ["+strings.Join(rules, ", ")+"]"), 1)
+	if n := strings.Count(fmt.Sprint(table.Reasons), "namespace default may be over their budget"); table.OK || n != 1 {
+		t.Errorf("ok is %t, with the reasons %.1000q", table.OK, table.Reasons)
+	}
+}
