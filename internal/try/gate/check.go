@@ -105,7 +105,7 @@ func (c *checker) checkPart(p facts.Part) (warnings []finding.Finding) {
 			if wrong.Empty() || e.IsMetBy(g.At(p.Backend)) {
 				continue
 			}
-			tolerated := c.tolerates(e, p.Line, wrong, c.accepted[p.Workload])
+			tolerated := c.tolerates(e, p.Line, g.Outcome, wrong)
 			for k := range tolerated.All() {
 				warnings = append(warnings, c.undeclaredIsOpen(e, c.Clients[k], p.Line))
 			}
@@ -114,7 +114,7 @@ func (c *checker) checkPart(p facts.Part) (warnings []finding.Finding) {
 			}
 		}
 		if e.Verb == expect.Allow && p.Kind == facts.ToService && strings.HasPrefix(e.To.Name, model.ServicePrefix) {
-			c.fail(e, c.cannotLookUp(clients.And(left))...)
+			c.fail(e, c.cannotLookUp(judged.And(left))...)
 		}
 		for _, later := range lines[i+1:] {
 			if !e.Hides(later) {
@@ -137,6 +137,9 @@ func (c *checker) describe(e *expect.Expectation, p facts.Part, g facts.Group, w
 	why := facts.Explain(g.At(p.Backend).Why(c.Clients[wrong.First()]))
 	if p.IsAPI && e.Verb == expect.Deny && e.To.Exits() != nil {
 		why = append(why, "That is the API server. To accept it, first allow the target "+model.APIServerID+".")
+	}
+	if e.Verb == expect.Deny && c.Clients[wrong.First()].Kind == model.FromRouted {
+		why = append(why, "If no host outside the cluster has such a route, add above: ignore "+model.RoutedID+" -> *")
 	}
 	return strings.Join(append([]string{text}, why...), " ")
 }
@@ -186,12 +189,18 @@ func ViolationFindings(x *expect.Expectations, list []Violation) (out []finding.
 
 // judgedBy returns those of the clients of an expectation whose outcomes in a line can fail it.
 func (c *checker) judgedBy(e *expect.Expectation, l *facts.Line, clients bitset.Set) bitset.Set {
-	switch isNamed := c.ClientByID[e.From.Name] != nil; {
+	switch named := c.ClientByID[e.From.Name]; {
 	case !e.Judges(c.Facts, l):
 		return nil
-	case !isNamed && e.Verb == expect.Allow:
-		return clients.Without(c.OfAbsent) // a wildcard accepts absent Pods, and does not need them
-	case isNamed && e.Verb == expect.Deny && c.OfAbsent.Has(clients.First()) && l.Of(c.ClientByID[e.From.Name]) == nil:
+	case e.Verb == expect.Allow:
+		demanded := clients.And(c.Given)
+		for i := range clients.Without(c.Given).All() {
+			if from := c.Clients[i]; l.Of(from) != nil && e.Demands(c.Facts, from, l) {
+				demanded.Add(i)
+			}
+		}
+		return demanded
+	case named != nil && e.Verb == expect.Deny && named.Kind == model.FromAbsent && l.Of(named) == nil:
 		// The class has no fact of its own where any Pod of another namespace gets through.
 		return c.strangers()
 	}
@@ -203,33 +212,6 @@ func (c *checker) strangers() (out bitset.Set) {
 		if from.Workload.IsStranger() {
 			out.Add(from.Index)
 		}
-	}
-	return out
-}
-
-// tolerates returns those of some clients whose open connections get only a warning from a deny line without a port.
-// These are the clients that may use a declared port of the target, if the line is about its other ports. A file that
-// was written from samples also tolerates what no sample could show, unless a rule of the target admits that client.
-func (c *checker) tolerates(e *expect.Expectation, l *facts.Line, clients, accepted bitset.Set) (out bitset.Set) {
-	if e.Verb != expect.Deny || e.To.Port.Protocol != "" {
-		return nil
-	}
-	if l.Undeclared {
-		out = clients.And(accepted)
-	}
-	if !c.Expect.Sampled {
-		return out
-	}
-	for i := range clients.All() {
-		from := c.Clients[i]
-		switch {
-		case l.Undeclared && (!l.Workload.IsGuarded() || l.Workload.IsAbsent()):
-		case from.Kind == model.FromAbsent && !from.Workload.Assumed.Class.InAnyNamespace():
-		case l.Region != nil && l.Region.IsTaken, from.Region != nil && from.Region.IsTaken:
-		default:
-			continue
-		}
-		out = out.Or(bitset.Of(i))
 	}
 	return out
 }

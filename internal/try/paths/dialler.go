@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"towtank/agent/config"
+	"towtank/internal/netpol"
 	"towtank/internal/try/expect"
 	"towtank/internal/try/facts"
 	"towtank/internal/try/judge"
@@ -26,7 +27,19 @@ import (
 const maxTraced = 100
 
 // byTrace is the cause of a failure that the objects do not explain by themselves.
-func (c *Dialler) byTrace(key string, probe lang.Probe, got sim.Verdict) *facts.Cause {
+func (c *Dialler) byTrace(key string, probe lang.Probe, b sim.Branch) *facts.Cause {
+	got := b.Verdict
+	if d := b.Denied; d != nil {
+		subject := c.PodAt[d.To.Addr()]
+		if d.Direction == netpol.Egress {
+			subject = c.PodAt[d.From]
+		}
+		if c.MayBeOverBudget(subject) {
+			return facts.Because(facts.Unreached, "policies deny %s although a rule allows it: the NetworkPolicies of "+
+				"namespace %s may be over their budget. The Event OverBudget confirms that",
+				d.Direction, subject.Namespace)
+		}
+	}
 	return &facts.Cause{Verdict: facts.Unreached, Key: key + " " + string(got), Text: sync.OnceValue(func() string {
 		if c.traced++; c.traced <= maxTraced {
 			if sent, err := c.live.Try(probe); err == nil && sent.Why != "" {
@@ -66,6 +79,7 @@ type Dialler struct {
 	dns               *resolver          // nil until a name is looked up
 	differences       []*plan.Difference // of real nodes, that the simulated ones have
 	examples          map[*model.AbsentClass]*model.Pod
+	servedBy          map[*model.Workload][]facts.Part // the Services that lead to a workload
 	scratch           []*facts.Outcome
 
 	// SeenNames are those of a recording, and SeenOtherDNS is set if it shows another DNS server than the usual one.

@@ -65,6 +65,9 @@ func (c *Dialler) addWayOut(l *facts.Line) {
 // usualWayOut has every Pod dial the host beside the nodes, to learn the address with which each one leaves.
 func (c *Dialler) usualWayOut(l *facts.Line) {
 	c.addWayOut(l)
+	if l.Region != nil {
+		l.To = []model.Destination{{End: c.StandIn(l.Region.Addr), Port: l.Dialled.First, Protocol: l.Dialled.Protocol}}
+	}
 	for _, w := range c.Dialling {
 		if w.Elsewhere {
 			continue
@@ -150,7 +153,7 @@ func (c *Dialler) Leave(o *facts.Outcome, p *model.Pod, d model.Destination, ofN
 		// A machine that refuses the connection was reached: only the host that is there for it listens on every port.
 		if b.Verdict != sim.OK && (b.Verdict != sim.Reject || b.At != d.At()) {
 			if a.why = c.stopped(f, b); a.why == nil && (usual || c.byGateway(applied) == nil) {
-				a.why = cmp.Or(c.byGateway(applied), c.byTrace(p.Of.ID+" leaves", probe, b.Verdict))
+				a.why = cmp.Or(c.byGateway(applied), c.byTrace(p.Of.ID+" leaves", probe, b))
 			}
 		}
 		failed := o.Failed

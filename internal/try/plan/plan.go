@@ -104,6 +104,8 @@ type object struct {
 	kind, namespace, name string
 	// live is set if it comes from a cluster, whose API server has accepted it.
 	live bool
+	// isPart is set if another workload of the input owns it, or uses its Pod template.
+	isPart bool
 }
 
 func (o *object) key() string { return strings.TrimPrefix(o.namespace+"/"+o.name, "/") }
@@ -133,7 +135,8 @@ func OfReal(real Real, namespace string, files ...lang.Manifest) (*Plan, error) 
 	return lay(real, math.MaxInt, false, namespace, files)
 }
 
-// FoldedOfReal is Folded for the objects of a real cluster.
+// FoldedOfReal is OfReal for a cluster that only has to give the same verdicts. Of more than 100 Pods it simulates two
+// of each class, on few nodes, except where placement matters. World.Folded counts the Pods that are left out.
 func FoldedOfReal(real Real, namespace string, files ...lang.Manifest) (*Plan, error) {
 	return lay(real, few, false, namespace, files)
 }

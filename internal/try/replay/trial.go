@@ -1,6 +1,7 @@
 package replay
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -170,7 +171,8 @@ func (n *Needs) also() (out []string) {
 	var list []statement
 	for _, need := range n.List {
 		if need.Why != "" {
-			list = append(list, statement{need.From.String(), need.To.String(), need.Port.String(), need.Why})
+			ports := cmp.Or(need.Port.Name, need.Port.Short(), "all ports")
+			list = append(list, statement{need.From.String(), need.To.String(), ports, need.Why})
 		}
 	}
 	// Statements that differ in one field become one: first in their ports, then their targets, then their clients.
@@ -238,7 +240,7 @@ func (n *Needs) closed(after *replayer) (out []string) {
 		for _, from := range n.before.Clients {
 			o := was.Of(from)
 			if o.Level() < facts.SomeWays || !o.Judged() || o.OnlyItself() || was.Undeclared ||
-				from.Kind == model.FromAbsent {
+				from.Kind == model.FromAbsent || from.Kind == model.FromRouted {
 				continue
 			}
 			now := is.Of(after.ClientByID[from.ID])
