@@ -1,24 +1,14 @@
 package datapath
 
-import (
-	"net/netip"
-	"time"
-)
+import "net/netip"
 
 // OpenConnection is an entry of the kernel's conntrack for a TCP or UDP connection that has not ended.
 type OpenConnection struct {
 	ConntrackEntry
-	// Replied is set once the server has sent a packet.
-	Replied bool
-}
-
-// Lifetime returns how long a restored entry lives without a packet. Its next packet gives it the kernel's own timeout.
-func (c OpenConnection) Lifetime() time.Duration {
-	const tcp = 6
-	if c.Proto == tcp && c.Replied {
-		return 24 * time.Hour // as kube-proxy sets nf_conntrack_tcp_timeout_established
-	}
-	return 2 * time.Minute // nf_conntrack_udp_timeout_stream and nf_conntrack_tcp_timeout_syn_sent
+	// Replied is set once the server has sent a packet, and Closing once either end has sent a FIN.
+	Replied, Closing bool
+	// Seconds is how long the entry lives without a packet.
+	Seconds uint32
 }
 
 // KernelConnections is the seam by which connections move between nodes. It covers all zones, so with the kernel
@@ -26,8 +16,8 @@ func (c OpenConnection) Lifetime() time.Duration {
 type KernelConnections interface {
 	// OpenConnections lists the entries.
 	OpenConnections(done func([]OpenConnection, error))
-	// RestoreConnections creates entries in the established state, which accept any sequence number. Only their sources
-	// may be translated. Each replaces the entries that have one of its tuples.
+	// RestoreConnections creates entries. Those of TCP count as replied, and accept any sequence number. Only their
+	// sources may be translated. Each replaces the entries that have one of its tuples. Calls may overtake each other.
 	RestoreConnections(list []OpenConnection, done func(error))
 }
 

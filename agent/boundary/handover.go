@@ -9,7 +9,7 @@ type HandoverStep uint8
 const (
 	// AskAll asks the old holder for the connections of the addresses.
 	AskAll HandoverStep = 1 + iota
-	// AskRest asks it for those that it has not sent yet.
+	// AskRest asks it for what has changed since.
 	AskRest
 	// AskPods asks a node for the connections of its own Pods, because the old holder cannot be asked.
 	AskPods
@@ -37,6 +37,8 @@ type Handover struct {
 // EgressConnection is a TCP or UDP connection from a Pod to a server, which knows the Pod by the address As.
 type EgressConnection struct {
 	Proto           uint8
-	Replied         bool
 	Pod, Server, As netip.AddrPort
+	// These are as in datapath.OpenConnection.
+	Replied, Closing bool
+	Seconds          uint32
 }

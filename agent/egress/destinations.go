@@ -169,6 +169,7 @@ func (v *view) renderLocal(l *pipeline.List, key string) (rank datapath.Preceden
 		return a == transport || !a.IsGlobalUnicast() || v.Cfg.IsPodAddress(a) || v.put.Has(a)
 	})
 	v.pipeline().StayOnNode(l, unit.EgressLocal.Of(key), own)
+	v.pipeline().RepliesByEgress(l, unit.EgressLocal.Of(key))
 	return rank
 }
 

@@ -32,11 +32,7 @@ type Egress struct {
 	// placed is the last result of place. contradicted is set if a status has made place due since.
 	placed       map[netip.Addr]string
 	contradicted bool
-	// before has these tables as followMoves saw them last.
-	before struct {
-		nodes  map[netip.Addr]string
-		chosen map[string][]netip.Addr
-	}
+	before       past
 	// adopted are the addresses that had a mark at the start. They are units until it is given back.
 	adopted    reads.Mutable[netip.Addr, bool]
 	keepTimers map[netip.Addr]boundary.Timer
@@ -54,6 +50,8 @@ func New(env *tables.Env) *Egress {
 		keepTimers: map[netip.Addr]boundary.Timer{}, pods: map[string]bool{},
 	}
 	v.handovers = handover.New(env, forHandovers{e}, v.pipeline)
+	e.before.rivals = reads.NewTable[netip.Addr, string](g)
+	state.Of(env).Egresses.Follow(e.noteRival)
 	// In this order: each rule reads what those before it derive.
 	e.followHolders(g.Rule(e.place))
 	g.Rule(e.followMoves)
@@ -149,7 +147,9 @@ func (e *Egress) event(ev any, _ runtime.Object) {
 	switch t := ev.(type) {
 	case boundary.MembersEvent:
 		e.status.newEpoch()
-		e.rivals.membersChanged(t.Alive, t.Missed)
+		// A member that cannot forward may also be unable to remove its addresses, like one whose agent is dead.
+		able := slices.DeleteFunc(slices.Clone(t.Alive), func(n string) bool { return t.Readiness[n] == boundary.Unable })
+		e.rivals.membersChanged(able, t.Missed)
 	case boundary.Handover:
 		e.view.handovers.Receive(t)
 	case datapath.AddressEvent:

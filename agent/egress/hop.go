@@ -34,7 +34,7 @@ func (v *view) holderOf(ip netip.Addr) string {
 			}
 		}
 	}
-	if i := slices.IndexFunc(named, v.IsAlive); i >= 0 {
+	if i := slices.IndexFunc(named, func(n string) bool { return v.IsAlive(n) && !unable(v.View, n) }); i >= 0 {
 		return named[i]
 	}
 	if placed != "" || len(named) == 0 {

@@ -1,11 +1,15 @@
 package egress
 
 import (
+	"cmp"
 	"maps"
 	"net/netip"
 	"slices"
 
+	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/internal/handover"
+	"towtank/agent/internal/reads"
+	"towtank/agent/internal/state"
 	"towtank/agent/serviceip"
 )
 
@@ -15,6 +19,57 @@ type forHandovers struct{ e *Egress }
 func (a forHandovers) IsOurs(ip netip.Addr) bool { return a.e.view.isOurs(ip) }
 func (a forHandovers) IsUp(ip netip.Addr) bool   { return a.e.status.isUp(ip) }
 
+// past is what followMoves remembers.
+type past struct {
+	// nodes and chosen are those tables as it saw them last.
+	nodes  map[netip.Addr]string
+	chosen map[string][]netip.Addr
+	// holders has the last node on which each address was placed, "" if there was none. This node counts only once
+	// it has had the address and lost it.
+	holders map[netip.Addr]string
+	// rivals has the nodes that have taken an address of this one while the two could not hear each other.
+	rivals reads.Mutable[netip.Addr, string]
+}
+
+// noteRival follows the statuses. The condition still names a holder that has taken its name back.
+func (e *Egress) noteRival(_ string, was, is *v1beta1.Egress, had, has bool) {
+	me := e.env.Cfg.NodeName
+	if !had || !has || was.Status.EgressNode != me {
+		return
+	}
+	rival := cmp.Or(is.Status.EgressNode, holderOf(assigned(&is.Status)), me)
+	for _, ip := range state.EgressAddresses(is) {
+		if rival != me && e.view.nodes.Peek(ip) == me {
+			e.before.rivals.Set(ip, rival)
+		}
+	}
+}
+
+// arrive fetches the connections of an address that is placed on this node, if another node may have some.
+func (e *Egress) arrive(ip netip.Addr, newly bool) {
+	v, me := e.view, e.env.Cfg.NodeName
+	onNode := v.Addresses.Holds(ip)
+	if !newly {
+		if rival := e.before.rivals.Get(ip); v.IsAlive(rival) {
+			e.before.rivals.Delete(ip)
+			v.handovers.Cancel(ip)
+			v.handovers.Take(ip, rival, onNode)
+		}
+		return
+	}
+	from, known := e.before.holders[ip]
+	switch named := v.reported.Peek(ip); {
+	case named == me:
+		known = true // if the address is not on the node, the node has booted
+	case v.IsAlive(named), !known && named != "":
+		from, known = named, true
+	}
+	// An address that is new has no connections, and one that was last on this node has lost none.
+	if known && from != me && (!onNode || v.IsAlive(from)) {
+		v.handovers.Take(ip, from, onNode)
+	}
+}
+
 // followMoves derives the handovers from the changes of the placement.
 func (e *Egress) followMoves() {
 	v, me := e.view, e.env.Cfg.NodeName
@@ -23,24 +78,22 @@ func (e *Egress) followMoves() {
 	for _, ip := range slices.SortedFunc(maps.Keys(was), netip.Addr.Compare) {
 		if was[ip] == me && v.nodes.Get(ip) != me {
 			v.handovers.Cancel(ip)
+			e.before.rivals.Delete(ip)
+			if v.Addresses.Holds(ip) {
+				e.before.holders[ip] = me
+			}
 		}
 	}
-	if !v.handovers.Possible() {
-		return
-	}
+	holders := map[netip.Addr]string{}
 	for _, ip := range v.nodes.Keys(netip.Addr.Compare) {
-		from, known := was[ip]
-		if v.nodes.Get(ip) != me || from == me || !v.hasPods(ip) {
-			continue
-		}
-		if named := v.reported.Peek(ip); named != me && (v.IsAlive(named) || !known && named != "") {
-			from, known = named, true
-		}
-		// An address that is new has no connections, and one that has stayed on the node has lost none.
-		if onNode := v.Addresses.Holds(ip); known && (!onNode || v.IsAlive(from)) {
-			v.handovers.Take(ip, from, onNode)
+		holders[ip] = e.before.holders[ip]
+		if node := v.nodes.Get(ip); node != me {
+			holders[ip] = cmp.Or(node, holders[ip])
+		} else if v.hasPods(ip) && v.handovers.Possible() {
+			e.arrive(ip, was[ip] != me)
 		}
 	}
+	e.before.holders = holders
 	var abandoned []netip.Addr
 	for _, name := range slices.Sorted(maps.Keys(wasChosen)) {
 		for _, ip := range wasChosen[name] {
@@ -49,7 +102,7 @@ func (e *Egress) followMoves() {
 			}
 		}
 	}
-	if len(abandoned) > 0 {
+	if len(abandoned) > 0 && v.handovers.Possible() {
 		v.handovers.Abandon(abandoned)
 	}
 }

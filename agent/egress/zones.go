@@ -116,6 +116,8 @@ func (w *statuses) sayOf(part *v1beta1.Egress, ip netip.Addr, was v1beta1.Egress
 		if w.mayStillForward(part, was.Node) {
 			c.Node = was.Node
 		}
+	case placed != me && placed != "" && was.Node == me:
+		c.Message = "the address is moving to node " + placed
 	default:
 		return c, false
 	}

@@ -108,6 +108,15 @@ func (n *Node) StayOnNode(l *List, unit string, own []netip.Addr) {
 	}
 }
 
+// RepliesByEgress applies Egresses to a connection that this node has forgotten and the holder has not. The server's
+// next packet looks like a new connection from the tunnel, and the Pod's packets like replies to it.
+func (n *Node) RepliesByEgress(l *List, unit string) {
+	for _, v6 := range n.Cfg.Families() {
+		flow(l, CookieOf(unit), TableL3Forwarding, 185, terms(of.IPFamily(v6), of.CTStateText("+rpl+trk"),
+			regSource.Is(fromPod), ctSource.Is(fromTunnel), ctService.Is(0)), of.Goto(TableEgressMark))
+	}
+}
+
 // PodEgressLocal is LeaveHere for all destinations.
 func (n *Node) PodEgressLocal(l *List, unit string, mac of.MAC, pod netip.Addr, mark uint16) {
 	n.LeaveHere(l, Leaving{Unit: unit, MAC: mac, Pod: pod}, mark)

@@ -33,9 +33,10 @@ func (n *Node) EgressMoving(l *List, ip netip.Addr, mark uint16) {
 // HolderEntries returns the conntrack entries that the holder of an Egress IP has for a connection: that of the host,
 // and that of the switch if the Pod is on another node.
 func HolderEntries(c boundary.EgressConnection, mark uint16) (ofHost, ofSwitch datapath.OpenConnection) {
-	ofHost = datapath.OpenConnection{Replied: c.Replied, ConntrackEntry: datapath.ConntrackEntry{
+	ofHost = datapath.OpenConnection{Replied: c.Replied, Closing: c.Closing, Seconds: max(c.Seconds, 1)}
+	ofHost.ConntrackEntry = datapath.ConntrackEntry{
 		Proto: c.Proto, OrigSrc: c.Pod, OrigDst: c.Server, ReplySrc: c.Server, ReplyDst: c.As, Mark: uint32(mark),
-	}}
+	}
 	ofSwitch = ofHost
 	ofSwitch.Zone, ofSwitch.ReplyDst, ofSwitch.Mark = zoneMain(c.Pod.Addr().Is6()), c.Pod, fromTunnel
 	return ofHost, ofSwitch

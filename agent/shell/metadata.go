@@ -67,8 +67,8 @@ func (m *Members) readinessOf(alive []string) (notReady map[string]boundary.Read
 	return notReady, false
 }
 
-// strangerGrace is how long the readiness of a member stays valid after it has become a stranger. A stall makes it one
-// for a moment, which must move no address.
+// strangerGrace is how long a stranger is assumed to be of this release. A stall or a slow join makes an agent a
+// stranger for a moment, which must move no address.
 const strangerGrace = 3 * time.Second
 
 // forgetReadinessSoon forgets what a member has reported, if it remains a stranger.

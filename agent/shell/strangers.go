@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"towtank/agent/boundary"
 )
 
 // A stranger is an agent that runs and is no member: it has another gossip key, none yet, or gossips in clear text.
@@ -103,6 +105,9 @@ func (m *Members) meet(name string, addr netip.Addr) {
 	if kind != noStranger {
 		m.strangers[name] = stranger{addr, kind}
 		delete(m.earlier, name)
+		if _, reported := m.readiness[name]; !reported && kind == counting && was == noStranger && m.joined {
+			m.readiness[name] = boundary.Recovering // it is probably about to join
+		}
 	}
 	m.mu.Unlock()
 	switch {

@@ -48,8 +48,10 @@ func (h *Host) OpenConnections(done func([]datapath.OpenConnection, error)) {
 		state := number(attribute(tcp, nl.CTA_PROTOINFO_TCP_STATE))
 		ended := state == nl.TCP_CONNTRACK_TIME_WAIT || state == nl.TCP_CONNTRACK_CLOSE
 		if e.Proto == unix.IPPROTO_UDP || e.Proto == unix.IPPROTO_TCP && !ended {
-			replied := number(attribute(attrs, nl.CTA_STATUS))&statusReplied != 0
-			list = append(list, datapath.OpenConnection{ConntrackEntry: e, Replied: replied})
+			list = append(list, datapath.OpenConnection{
+				ConntrackEntry: e, Replied: number(attribute(attrs, nl.CTA_STATUS))&statusReplied != 0,
+				Closing: state >= nl.TCP_CONNTRACK_FIN_WAIT, Seconds: number(attribute(attrs, nl.CTA_TIMEOUT)),
+			})
 		}
 	}
 	h.aside(func() error { return eachEntry(unix.AF_UNSPEC, add) }, func(err error) { done(list, err) })
@@ -122,8 +124,10 @@ func (b *requests) create(number int, c datapath.OpenConnection) {
 	b.request(nl.IPCTNL_MSG_CT_NEW, unix.NLM_F_CREATE|unix.NLM_F_EXCL, number, c, func() {
 		b.tuple(nl.CTA_TUPLE_ORIG, c.Proto, c.OrigSrc, c.OrigDst)
 		b.tuple(nl.CTA_TUPLE_REPLY, c.Proto, c.OrigDst, c.OrigSrc) // the kernel applies the NAT to it
-		b.uint32(nl.CTA_STATUS, statusReplied|statusAssured|statusConfirmed)
-		b.uint32(nl.CTA_TIMEOUT, uint32(c.Lifetime().Seconds()))
+		if c.Replied || c.Proto == unix.IPPROTO_TCP {
+			b.uint32(nl.CTA_STATUS, statusReplied|statusAssured|statusConfirmed)
+		}
+		b.uint32(nl.CTA_TIMEOUT, c.Seconds)
 		b.uint32(nl.CTA_MARK, c.Mark)
 		if c.ReplyDst != c.OrigSrc {
 			b.nest(ctaNATSource, func() {
@@ -132,16 +136,22 @@ func (b *requests) create(number int, c datapath.OpenConnection) {
 			})
 		}
 		if c.Proto == unix.IPPROTO_TCP {
-			b.nest(nl.CTA_PROTOINFO, func() { b.nest(nl.CTA_PROTOINFO_TCP, b.established) })
+			b.nest(nl.CTA_PROTOINFO, func() { b.tcpState(c.Closing) })
 		}
 	})
 }
 
-func (b *requests) established() {
+func (b *requests) tcpState(closing bool) {
 	const flags = tcpAnySequence | tcpSelectiveAcks
-	b.bytes(nl.CTA_PROTOINFO_TCP_STATE, nl.TCP_CONNTRACK_ESTABLISHED)
-	b.bytes(nl.CTA_PROTOINFO_TCP_FLAGS_ORIGINAL, flags, flags)
-	b.bytes(nl.CTA_PROTOINFO_TCP_FLAGS_REPLY, flags, flags)
+	state := byte(nl.TCP_CONNTRACK_ESTABLISHED) // the packets of a handshake pass in this state too
+	if closing {
+		state = nl.TCP_CONNTRACK_CLOSE_WAIT
+	}
+	b.nest(nl.CTA_PROTOINFO_TCP, func() {
+		b.bytes(nl.CTA_PROTOINFO_TCP_STATE, state)
+		b.bytes(nl.CTA_PROTOINFO_TCP_FLAGS_ORIGINAL, flags, flags)
+		b.bytes(nl.CTA_PROTOINFO_TCP_FLAGS_REPLY, flags, flags)
+	})
 }
 
 func (b *requests) remove(direction uint16, c datapath.OpenConnection, src, dst netip.AddrPort) {

@@ -156,7 +156,9 @@ func (c *Checker) judgeMove(ip netip.Addr, t *tenure) {
 		same := func(o datapath.ConntrackEntry) bool {
 			return o.OrigSrc == e.OrigSrc && o.OrigDst == e.OrigDst && o.ReplyDst == e.ReplyDst
 		}
-		if slices.Contains(here, e) && c.podNetwork(e.OrigSrc.Addr()) != nil && !slices.ContainsFunc(there, same) {
+		open := slices.ContainsFunc(here,
+			func(o datapath.OpenConnection) bool { return !o.Closing && same(o.ConntrackEntry) })
+		if open && c.podNetwork(e.OrigSrc.Addr()) != nil && !slices.ContainsFunc(there, same) {
 			fail(17, "%s has moved to %s without the connection from %s to %s", ip, next[0], e.OrigSrc, e.OrigDst)
 		}
 	}

@@ -96,7 +96,7 @@ func TestLeaves(t *testing.T) {
 			w.egress("e", "", "", 1, func(e *v1beta1.Egress) {
 				e.Spec.EgressIPs, e.Spec.ExternalIPPools = []string{"172.18.0.60", "fd00:18::60"}, []string{"one", "two"}
 			})
-		}, want: "node"},
+		}, want: "172.18.0.60"},
 		{name: "who gets no place is open", set: func(w *world) {
 			w.Options.MaxEgressIPsPerNode = 1
 			w.pool("wide", "n1", "n2")

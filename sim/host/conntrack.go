@@ -278,7 +278,8 @@ func (c *conn) entry() datapath.ConntrackEntry {
 func (n *Netns) OpenConnections() (list []datapath.OpenConnection) {
 	for _, c := range n.ct.live(n.now()) {
 		if c.state.IsOpen(c.orig.proto) {
-			list = append(list, datapath.OpenConnection{ConntrackEntry: c.entry(), Replied: c.state.Replied})
+			list = append(list, datapath.OpenConnection{ConntrackEntry: c.entry(), Replied: c.state.Replied,
+				Closing: c.state.Closing(), Seconds: uint32(c.expires.Sub(n.now()) / time.Second)})
 		}
 	}
 	return list
@@ -291,9 +292,10 @@ func (n *Netns) RestoreConnection(e datapath.OpenConnection) {
 	}
 	n.ct.serial++
 	c := &conn{
-		orig: of(e.OrigSrc, e.OrigDst), reply: of(e.ReplySrc, e.ReplyDst), mark: e.Mark, state: netfilter.Restored(),
+		orig: of(e.OrigSrc, e.OrigDst), reply: of(e.ReplySrc, e.ReplyDst), mark: e.Mark,
+		state:     netfilter.Restored(e.Proto, e.Replied, e.Closing),
 		confirmed: true, srcDone: true, dstDone: true, srcNAT: e.ReplyDst != e.OrigSrc,
-		created: n.now(), expires: n.now().Add(e.Lifetime()), serial: n.ct.serial,
+		created: n.now(), expires: n.now().Add(time.Duration(e.Seconds) * time.Second), serial: n.ct.serial,
 	}
 	if e.OrigSrc.Addr().Is6() {
 		c.fi = 1

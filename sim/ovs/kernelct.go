@@ -129,7 +129,8 @@ func (s *Switch) OpenConnections() (list []datapath.OpenConnection) {
 	s.Tick()
 	for _, c := range s.ct.all() {
 		if s.kernel() && c.linux.IsOpen(c.orig.proto) {
-			list = append(list, datapath.OpenConnection{ConntrackEntry: c.entry(), Replied: c.linux.Replied})
+			list = append(list, datapath.OpenConnection{ConntrackEntry: c.entry(), Replied: c.linux.Replied,
+				Closing: c.linux.Closing(), Seconds: uint32((c.expires - s.now()) / second)})
 		}
 	}
 	return list
@@ -140,8 +141,8 @@ func (s *Switch) RestoreConnection(e datapath.OpenConnection) {
 	c := &conn{
 		orig:  tuple{src: e.OrigSrc, dst: e.OrigDst, zone: e.Zone, proto: e.Proto},
 		reply: tuple{src: e.ReplySrc, dst: e.ReplyDst, zone: e.Zone, proto: e.Proto},
-		snat:  e.ReplyDst != e.OrigSrc, mark: e.Mark, linux: netfilter.Restored(),
-		created: s.now(), expires: s.now() + int64(e.Lifetime()),
+		snat:  e.ReplyDst != e.OrigSrc, mark: e.Mark, linux: netfilter.Restored(e.Proto, e.Replied, e.Closing),
+		created: s.now(), expires: s.now() + int64(e.Seconds)*second,
 	}
 	for _, t := range []tuple{c.orig, c.reply} {
 		if old, found := s.ct.byTuple[t]; found {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
+	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/datapath/conntrack"
@@ -20,39 +21,59 @@ type request struct {
 
 // answer is what this node has sent for a move.
 type answer struct {
-	asHolder map[boundary.EgressConnection]bool
+	step     boundary.HandoverStep // of the last request
+	asHolder []boundary.EgressConnection
 	ofPods   []datapath.OpenConnection
 }
 
 // forgetAfter is when a move has certainly ended, and its old holder has removed the addresses.
 const forgetAfter = 30 * time.Second
 
+// answerTo returns the record of a move, or nil if the request is a repetition.
 func (h *Handovers) answerTo(m boundary.Handover) *answer {
 	key := request{m.From, m.ID}
-	if h.answers[key] == nil {
-		h.answers[key] = &answer{asHolder: map[boundary.EgressConnection]bool{}}
+	a := h.answers[key]
+	if a == nil {
+		a = &answer{}
+		h.answers[key] = a
 		h.env.Clock.AfterFunc(forgetAfter, boundary.Background, func() {
-			if len(h.answers[key].asHolder) > 0 {
-				h.flush(m.IPs)
-			}
 			delete(h.answers, key)
+			h.expire(a.asHolder)
 		})
 	}
-	return h.answers[key]
+	if m.Step <= a.step {
+		return nil
+	}
+	a.step = m.Step
+	return a
 }
 
-// flush deletes the TCP entries of addresses that have left. This node does not see those connections end, so it would
+// expire ends the TCP entries of addresses that have left. This node does not see those connections end, so it would
 // keep them for days, and hand them over again after a return of the address.
-func (h *Handovers) flush(ips []netip.Addr) {
-	var tuples []datapath.Tuple
-	for _, ip := range ips {
-		if !h.addresses.IsOurs(ip) && !h.view.Addresses.Has(ip) {
-			tuples = append(tuples, datapath.Tuple{Proto: openflow.ProtoTCP, As: ip})
+func (h *Handovers) expire(given []boundary.EgressConnection) {
+	var list []boundary.EgressConnection
+	for _, c := range given {
+		if ip := c.As.Addr(); c.Proto == openflow.ProtoTCP && !h.addresses.IsOurs(ip) && !h.view.Addresses.Has(ip) {
+			list = append(list, ended(c))
 		}
 	}
-	if len(tuples) > 0 {
-		h.env.Host.FlushConntrack(tuples, func(error) {}) // after an error they expire
+	h.write(list, func(error) {}) // after an error they expire later
+}
+
+func ended(c boundary.EgressConnection) boundary.EgressConnection {
+	c.Closing, c.Seconds = true, 1
+	return c
+}
+
+// connectionOf describes an entry. The kernel shortens the life of an established one while data is unacknowledged, and
+// the new holder may see no further packet. So that gets a day, which is kube-proxy's setting.
+func connectionOf(e datapath.OpenConnection, pod, as netip.AddrPort) boundary.EgressConnection {
+	const day, unacknowledged = 86400, 300
+	if e.Proto == openflow.ProtoTCP && e.Replied && !e.Closing && e.Seconds <= unacknowledged {
+		e.Seconds = day
 	}
+	return boundary.EgressConnection{Proto: e.Proto, Pod: pod, Server: e.ReplySrc, As: as, Replied: e.Replied,
+		Closing: e.Closing, Seconds: e.Seconds}
 }
 
 // read lists conntrack. After an error this node does not answer, and the other one goes on after its timeout.
@@ -75,29 +96,66 @@ func (h *Handovers) reply(to boundary.Handover, list []boundary.EgressConnection
 	h.send(to.From, boundary.Handover{Step: boundary.Answer, ID: to.ID, Connections: list})
 }
 
-// answerAsHolder sends the connections that the host translates to some addresses, unless they were sent before.
+// answerAsHolder sends the connections that the host translates to some addresses, as far as they differ from what it
+// has sent before.
 func (h *Handovers) answerAsHolder(m boundary.Handover) {
-	sent := h.answerTo(m).asHolder
+	a := h.answerTo(m)
+	if a == nil {
+		return
+	}
 	h.read(func(all []datapath.OpenConnection) {
-		var list []boundary.EgressConnection
+		list := make([]boundary.EgressConnection, 0, len(all)/2)
 		for _, e := range all {
-			if e.Zone != 0 || e.Mark&pipeline.MarkMask == 0 || e.OrigDst != e.ReplySrc ||
-				!slices.Contains(m.IPs, e.ReplyDst.Addr()) {
-				continue
-			}
-			c := boundary.EgressConnection{Proto: e.Proto, Replied: e.Replied, Pod: e.OrigSrc, Server: e.OrigDst,
-				As: e.ReplyDst}
-			if !sent[c] {
-				sent[c], list = true, append(list, c)
+			if e.Zone == 0 && e.Mark&pipeline.MarkMask != 0 && e.OrigDst == e.ReplySrc &&
+				slices.Contains(m.IPs, e.ReplyDst.Addr()) {
+				list = append(list, connectionOf(e, e.OrigSrc, e.ReplyDst))
 			}
 		}
-		h.reply(m, list)
+		h.reply(m, changes(a.asHolder, list))
+		a.asHolder = list
 	})
 }
 
-// answerForPods sends the connections of this node's Pods that leave with some addresses.
+// changes returns the TCP connections that have ended, and then the connections that are new, have another state, or
+// were about to expire and have been used since.
+func changes(before, now []boundary.EgressConnection) []boundary.EgressConnection {
+	if len(before) == 0 {
+		return slices.Clone(now)
+	}
+	at, stays := make(map[wire]int, len(before)), make([]bool, len(before))
+	for i, c := range before {
+		at[wire{c.Proto, c.As, c.Server}] = i
+	}
+	var gone, changed []boundary.EgressConnection
+	for _, c := range now {
+		if i, known := at[wire{c.Proto, c.As, c.Server}]; known {
+			stays[i] = true
+			b := before[i]
+			if b.Pod == c.Pod && b.Replied == c.Replied && b.Closing == c.Closing && b.Seconds >= c.Seconds/2 {
+				continue
+			}
+		}
+		changed = append(changed, c)
+	}
+	for i, c := range before {
+		if !stays[i] && c.Proto == openflow.ProtoTCP {
+			gone = append(gone, ended(c))
+		}
+	}
+	return append(gone, changed...)
+}
+
+// answerForPods sends the connections of this node's Pods that leave with some addresses. An agent that does not know
+// their Egresses yet waits until it is asked again.
 func (h *Handovers) answerForPods(m boundary.Handover) {
+	unknown := func(pod netip.Addr) bool { return h.env.Store.Wanted(datapath.SourceKey(pod)) == nil }
+	if !h.view.Synced(state.Restored) || slices.ContainsFunc(h.view.SandboxesAt.Keys(netip.Addr.Compare), unknown) {
+		return
+	}
 	a := h.answerTo(m)
+	if a == nil {
+		return
+	}
 	h.readOfPods(m.IPs, func(entries []datapath.OpenConnection, list []boundary.EgressConnection) {
 		a.ofPods = entries
 		h.reply(m, list)
@@ -136,8 +194,7 @@ func (h *Handovers) readOfPods(ips []netip.Addr, then func([]datapath.OpenConnec
 			}
 			if as := s.Towards(server.Addr()); slices.Contains(ips, as) && !h.isPod(server.Addr()) {
 				entries = append(entries, e)
-				list = append(list, boundary.EgressConnection{Proto: e.Proto, Replied: true, Pod: pod, Server: server,
-					As: netip.AddrPortFrom(as, pod.Port())})
+				list = append(list, connectionOf(e, pod, netip.AddrPortFrom(as, pod.Port())))
 			}
 		}
 		then(entries, list)

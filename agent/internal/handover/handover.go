@@ -61,6 +61,7 @@ type Handovers struct {
 
 	phases reads.Mutable[netip.Addr, Phase]
 	moves  []*move
+	writes []func() // the first is running
 	// answers has what this node has sent, for the request that follows.
 	answers map[request]*answer
 }

@@ -1,6 +1,7 @@
 package handover
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -14,6 +15,8 @@ import (
 const (
 	// phaseTimeout bounds each phase. Two of them are well within the time for which the old holder keeps an address.
 	phaseTimeout = 5 * time.Second
+	// askAgain is when a request is repeated, because the other agent may be restarting.
+	askAgain = 500 * time.Millisecond
 	// announceTime is how long other machines get to act on an announcement. After that, no connection can be opened
 	// through the old holder.
 	announceTime = 20 * time.Millisecond
@@ -55,7 +58,7 @@ type claim struct {
 func (h *Handovers) Take(ip netip.Addr, from string, onNode bool) {
 	phase := Copying
 	switch {
-	case from == h.view.Cfg.NodeName || !h.view.IsAlive(from):
+	case !h.view.IsAlive(from):
 		phase = Recovering
 	case onNode:
 		phase = Completing
@@ -142,6 +145,12 @@ func (h *Handovers) ask(m *move, step boundary.HandoverStep, nodes ...string) {
 		m.round.awaited[node] = true
 		h.send(node, request)
 	}
+	r := m.round
+	h.env.Clock.AfterFunc(askAgain, boundary.Background, func() {
+		if m.round == r && len(r.awaited) > 0 {
+			h.ask(m, step, slices.Sorted(maps.Keys(r.awaited))...)
+		}
+	})
 }
 
 // restore writes the connections of an answer into conntrack. It ignores answers that this node has not asked for.
@@ -158,7 +167,7 @@ func (h *Handovers) restore(answer boundary.Handover) {
 		list, wake = r.settleClashes(list, answer.From)
 	}
 	r.restoring++
-	done := func(err error) {
+	h.write(list, func(err error) {
 		if err != nil {
 			h.env.Log.Error(err, "Connections of Egress IPs were not restored", "addresses", m.ips)
 		}
@@ -173,12 +182,27 @@ func (h *Handovers) restore(answer boundary.Handover) {
 		default:
 			h.enter(m, None)
 		}
-	}
+	})
+}
+
+// write gives connections to conntrack. One write runs at a time, because a later one may correct an earlier one.
+func (h *Handovers) write(list []boundary.EgressConnection, done func(error)) {
 	if len(list) == 0 {
 		done(nil)
 		return
 	}
-	h.seams.RestoreConnections(h.entriesOf(list), done)
+	h.writes = append(h.writes, func() {
+		h.seams.RestoreConnections(h.entriesOf(list), func(err error) {
+			h.writes = slices.Delete(h.writes, 0, 1)
+			if len(h.writes) > 0 {
+				h.writes[0]()
+			}
+			done(err)
+		})
+	})
+	if len(h.writes) == 1 {
+		h.writes[0]()
+	}
 }
 
 // accepts reports whether a connection leads from a Pod to the outside, with one of the addresses that move. Any other

@@ -83,7 +83,7 @@ var (
 	EgressIP = keyed(address, Kind{Name: "egressip", Owner: boundary.KindEgress, Cookie: CookieEgressIP})
 	// EgressHop encrypts the tunnel to an Egress IP of another node.
 	EgressHop = keyed(address, Kind{Name: "egresshop", Owner: boundary.KindEgress, Host: HoldsNothing})
-	// EgressLocal exempts the addresses of this node from all Egresses. Its one key is Only.
+	// EgressLocal is what all Egresses share, such as the exemption of the node's addresses. Its one key is Only.
 	EgressLocal = keyed(text, Kind{Name: "egresslocal", Cookie: CookieEgressIP})
 	// PodEgress is the source address of a Pod of this node.
 	PodEgress = keyed(text, Kind{Name: "podegress", Owner: boundary.KindPod, Cookie: CookiePodEgress,

@@ -99,8 +99,17 @@ func (s *State) Update(p *packet.Packet, reply bool, age time.Duration) (v Verdi
 // TCP is the state as conntrack -L prints it.
 func (s *State) TCP() string { return states[s.tcp.state].name }
 
-// Restored returns the state of an entry that a program has created as established.
-func Restored() State { return State{Replied: true, tcp: tcp{state: established}} }
+// Restored returns the state of an entry that a program has created.
+func Restored(proto uint8, replied, closing bool) State {
+	s := State{Replied: replied || proto == packet.ProtoTCP, tcp: tcp{state: established}}
+	if closing {
+		s.tcp.state = closeWait
+	}
+	return s
+}
+
+// Closing reports whether an end of a TCP connection has sent a FIN or an RST.
+func (s *State) Closing() bool { return s.tcp.state >= finWait }
 
 // IsOpen reports whether the entry is one of UDP, or of a TCP connection that has not ended.
 func (s *State) IsOpen(proto uint8) bool {
