@@ -34,12 +34,12 @@ type past struct {
 // noteRival follows the statuses. The condition still names a holder that has taken its name back.
 func (e *Egress) noteRival(_ string, was, is *v1beta1.Egress, had, has bool) {
 	me := e.env.Cfg.NodeName
-	if !had || !has || was.Status.EgressNode != me {
+	if !had || !has || was.Status.EgressNode == is.Status.EgressNode {
 		return
 	}
 	rival := cmp.Or(is.Status.EgressNode, holderOf(assigned(&is.Status)), me)
 	for _, ip := range state.EgressAddresses(is) {
-		if rival != me && e.view.nodes.Peek(ip) == me {
+		if rival != me && e.view.nodes.Peek(ip) == me && e.view.handovers.Phase(ip) == handover.None {
 			e.before.rivals.Set(ip, rival)
 		}
 	}
@@ -48,9 +48,9 @@ func (e *Egress) noteRival(_ string, was, is *v1beta1.Egress, had, has bool) {
 // arrive fetches the connections of an address that is placed on this node, if another node may have some.
 func (e *Egress) arrive(ip netip.Addr, newly bool) {
 	v, me := e.view, e.env.Cfg.NodeName
-	onNode := v.Addresses.Holds(ip)
+	onNode, rival := v.Addresses.Holds(ip), e.before.rivals.Get(ip)
 	if !newly {
-		if rival := e.before.rivals.Get(ip); v.IsAlive(rival) {
+		if v.IsAlive(rival) {
 			e.before.rivals.Delete(ip)
 			v.handovers.Cancel(ip)
 			v.handovers.Take(ip, rival, onNode)

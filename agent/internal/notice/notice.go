@@ -115,7 +115,7 @@ func (n TunnelNeighbour) Plan(last Notice) []time.Duration {
 		return nil
 	case known && was.Node != n.Node:
 		return []time.Duration{0, letGo}
-	case known && n.Away && !was.Away, known && n.Away == was.Away && n.Contested != was.Contested:
+	case known && n.Away && !was.Away:
 		return nil
 	}
 	return []time.Duration{0}
