@@ -841,7 +841,10 @@ spec:
     expression: >-
       variables.resource != 'egresses' ||
       variables.new.?status.?egressNode.orValue('') in
-        ['', variables.node, string(variables.old.?status.?egressNode.orValue(''))]
+        ['', variables.node, string(variables.old.?status.?egressNode.orValue(''))] &&
+      variables.new.?status.?conditions.orValue([]).all(c,
+        !string(c.type).startsWith('Address/') || c.?node.orValue('') in ['', variables.node] ||
+        variables.old.?status.?conditions.orValue([]).exists(o, o.type == c.type && o.?node.orValue('') == c.node))
   # The agent also reads notations that isIP refuses, such as leading zeros.
   - message: an agent may report only the addresses in the spec of an Egress
     reason: Forbidden

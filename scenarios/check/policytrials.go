@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/internal/netpol"
+	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/effects"
 	"towtank/sim/kube"
@@ -118,12 +119,29 @@ func (c *Checker) blame(f sim.Flow, r sim.Result) {
 		return
 	}
 	x.FromNode = f.From.Pod == "" && f.From.Node == n && f.To == x.To.Addr
+	if d.Direction == netpol.Egress && c.mayDenyHolder(n, x) {
+		return
+	}
 	may, _, x := c.may(false, n, d.Direction, x)
 	c.explained(n, f, r, x)
 	if !may || f.From.Node != nil && c.podAt(f.To) != "" && !c.denied(f) {
 		c.policyFailure(n, f, "drop", fmt.Sprintf("is dropped, though every state that the node was told of allows "+
 			"it: %s", d))
 	}
+}
+
+// mayDenyHolder reports whether a connection goes to the address of an Egress or a load balancer, and a node may deny
+// the same connection to the holder of that address. A Deny rule for a node covers the addresses that it holds.
+func (c *Checker) mayDenyHolder(n *sim.Node, x netpol.Connection) bool {
+	to := x.To.Addr
+	return c.podAt(to) == "" && slices.ContainsFunc(c.w.Nodes(), func(holder *sim.Node) bool {
+		if !c.ever(n, func(v *reference.View) bool { return v.SaysHeld(to, holder.Name()) }) {
+			return false
+		}
+		x.To.Addr = holder.Transport(to.Is6())
+		may, _, _ := c.may(false, n, netpol.Egress, x)
+		return may
+	})
 }
 
 // drawFlow draws a connection from or to a Pod. Its address is invalid if there is none.

@@ -8,6 +8,8 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/datapath"
+	"towtank/datapath/openflow"
+	"towtank/internal/plugin/unit"
 	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/packet"
@@ -211,11 +213,12 @@ func (c *Checker) misserved(pod *sim.Source, t Target, probe func(sim.Flow) (sim
 	}
 	v := c.view(pod.Node)
 	exists := false
-	for _, svc := range v.Services {
-		exists = exists || slices.Contains(svc.Spec.ClusterIPs, t.At.Addr().String())
+	//determinism:ignore it is an or
+	for key, svc := range v.Services {
+		exists = exists || slices.Contains(svc.Spec.ClusterIPs, t.At.Addr().String()) && !stillSkips(pod.Node, key)
 	}
 	if !exists {
-		return "" // a restarted agent may be ready before it has removed the flows of a deleted Service
+		return "" // a restarted agent may be ready before it has removed the flows of a deleted or skipped Service
 	}
 	answer := v.Dial(d.client, t.At, t.Proto)
 	judged := c.judged(&d, v, &answer)
@@ -235,6 +238,13 @@ func (c *Checker) misserved(pod *sim.Source, t Target, probe func(sim.Flow) (sim
 		return n != pod.Node && (unheard || c.silent(at, &d) || !n.Idle() || !c.trusted(n))
 	}
 	return c.misdialled(&d, judged, probe)
+}
+
+// stillSkips reports whether a busy node has the flows by which it leaves a Service to another proxy.
+func stillSkips(n *sim.Node, service string) bool {
+	cookie := unit.CookieOf(unit.ServiceSkip.Of(service))
+	return !n.Idle() &&
+		slices.ContainsFunc(n.Switch().Flows(), func(f *openflow.Flow) bool { return f.Cookie() == cookie })
 }
 
 // misdialled makes a connection to a Service, and describes how it differs from the reference model, or returns "".

@@ -37,3 +37,19 @@ func Names(e *v1beta1.Egress, a netip.Addr) bool {
 	return contains([]string{e.Status.EgressIP}, a) || contains(e.Status.EgressIPs, a) ||
 		slices.ContainsFunc(wishesOf(e), func(w wish) bool { return contains([]string{w.ip}, a) })
 }
+
+// SaysHeld reports whether the status of an Egress or a Service names a node as the holder of an address.
+func (v *View) SaysHeld(a netip.Addr, node string) bool {
+	ofAddress := func(c v1beta1.EgressCondition) bool { return string(c.Type) == "Address/"+a.String() && c.Node == node }
+	for _, e := range v.Egresses { //determinism:ignore it is an or
+		if Names(e, a) && e.Status.EgressNode == node || slices.ContainsFunc(e.Status.Conditions, ofAddress) {
+			return true
+		}
+	}
+	for _, s := range v.Services { //determinism:ignore it is an or
+		if ip, _ := BalancerOf(s); ip == a && s.Status.LoadBalancer.Ingress[0].Hostname == node {
+			return true
+		}
+	}
+	return false
+}
