@@ -390,3 +390,15 @@ func TestBundleOfFormat1(t *testing.T) {
 		ContainSubstring("node1 has a flow that Towtank did not write: cookie=0x77, table=0, priority=500,ip," +
 			"nw_dst=10.10.1.48 actions=drop. Otherwise the verdict would be ok. node2: not read"))
 }
+
+func TestBundleOfAnEarlierReleaseWithEgressSettings(t *testing.T) {
+	g := NewWithT(t)
+	s, _ := realShop(t, "host n2 : ovs-ofctl del-flows br-int table=40,ip,nw_dst=10.10.2.2")
+	file := bundleOf(t, s)
+	const excuse = "(this may be normal for its release, 0.3.0)"
+	g.Expect(says(t, exitFailed, "try", file)).NotTo(ContainSubstring("may be normal"))
+	file = edited(t, file, map[string][2]string{"nodes/n2/node.json": {version.Source(), "0.3.0"},
+		"nodes/n1/node.json": {`"NodeName"`, `"StrictEgress":true,"NoFailback":true,"NodeName"`}})
+	g.Expect(says(t, exitFailed, "try", file)).To(ContainSubstring(excuse))
+	g.Expect(says(t, exitOK, "try", "--scenario", file)).To(ContainSubstring("failback=false strictEgress=true"))
+}

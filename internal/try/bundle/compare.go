@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -21,6 +22,7 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/openflow"
 	"towtank/datapath/ovsdb"
+	"towtank/internal/ground/version"
 	"towtank/internal/plugin/snapshot"
 	"towtank/internal/plugin/unit"
 	"towtank/internal/try/plan"
@@ -146,6 +148,8 @@ func (n *node) compare(a *api) ([]plan.Difference, error) {
 	name, cfg, t := n.Config.NodeName, n.Config, a.Tables
 	t.Cfg, t.Alive, t.MembersKnown = &cfg, n.Members.Alive, n.Members.Joined
 	t.EarlierRelease, t.FirstRelease = n.Members.EarlierRelease, n.Members.FirstRelease
+	// Releases before 0.4 place addresses by their hashes alone, and their snapshots do not say so.
+	t.HashOnly, t.Readiness = n.Members.HashOnly || hashOnlyRelease.MatchString(n.Version), n.Members.Readiness
 	t.Slices = map[string]map[string]*discoveryv1.EndpointSlice{"": a.slices}
 	t.Pods = maps.Clone(a.Pods)
 	maps.DeleteFunc(t.Pods, func(_ string, p *corev1.Pod) bool { return p.Spec.NodeName != name })
@@ -174,7 +178,8 @@ func (n *node) compare(a *api) ([]plan.Difference, error) {
 	var out []plan.Difference
 	for key, op := range last {
 		if !datapath.IsEffect(key.Kind) && !datapath.Equal(is[key], op.New) {
-			out = append(out, plan.Difference{Node: name, Is: is[key], Should: op.New, For: n.owner(op.Units)})
+			out = append(out, plan.Difference{Node: name, Is: is[key], Should: op.New, For: n.owner(op.Units),
+				Release: n.otherRelease()})
 		}
 	}
 	slices.SortFunc(out, func(x, y plan.Difference) int { // groups before the flows that name them
@@ -182,6 +187,16 @@ func (n *node) compare(a *api) ([]plan.Difference, error) {
 		return cmp.Or(datapath.Rank(a.Kind)-datapath.Rank(b.Kind), a.Compare(b))
 	})
 	return out, nil
+}
+
+var hashOnlyRelease = regexp.MustCompile(`^0\.[0-3]\.`)
+
+// otherRelease returns the release of the node's agent, or "" if it is this one.
+func (n *node) otherRelease() string {
+	if release, _, _ := strings.Cut(n.Version, "+"); release != version.Release {
+		return cmp.Or(release, "unknown")
+	}
+	return ""
 }
 
 // owner names the Kubernetes object that the first of some units is there for.

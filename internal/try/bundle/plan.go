@@ -59,7 +59,7 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 		for _, text := range n.Unreadable {
 			doubt("%s has what is neither understood nor simulated: %s", name, text)
 		}
-		if release, _, _ := strings.Cut(n.Version, "+"); release != version.Release {
+		if release := n.otherRelease(); release != "" {
 			versions[release] = append(versions[release], name)
 		}
 		for _, o := range n.onSwitch {

@@ -27,6 +27,7 @@ func (b *Bundle) configured() *config.Config {
 		Encryption    any
 		AuditEvery    string
 		MinDomainTTL  string
+		Failback      *bool
 	}{Config: config.Config{ProxyLoadBalancerIPs: true, MaxEgressIPsPerNode: 255}}
 	if b.settings == nil || yaml.Unmarshal(b.settings, &s) != nil {
 		return nil
@@ -34,6 +35,7 @@ func (b *Bundle) configured() *config.Config {
 	mode, _ := s.NetworkPolicy.(string)
 	c := &s.Config
 	c.Traffic, c.Tunnel, c.NetworkPolicy = s.TrafficMode, s.TunnelType, cmp.Or(mode, config.PolicyOff)
+	c.NoFailback = s.Failback != nil && !*s.Failback
 	c.Encryption, _ = s.Encryption.(string)
 	c.MinDomainTTL, _ = time.ParseDuration(s.MinDomainTTL) // 0 stands for the default
 	if c.Defaults(); c.ValidateSettings() != nil {
@@ -56,6 +58,8 @@ func options(c *config.Config) (list []lang.Setting, assumed []string) {
 	set("loadBalancerMode", c.LoadBalancerMode, "nat")
 	set("proxyLoadBalancerIPs", fmt.Sprint(c.ProxyLoadBalancerIPs), "true")
 	set("maxEgressIPsPerNode", fmt.Sprint(c.MaxEgressIPsPerNode), "255")
+	set("failback", fmt.Sprint(!c.NoFailback), "true")
+	set("strictEgress", fmt.Sprint(c.StrictEgress), "false")
 	set("exceptCIDRs", joined(c.ExceptCIDRs), "")
 	set("nodePortAddresses", joined(c.NodePortAddresses), "")
 	if c.Encrypts() {

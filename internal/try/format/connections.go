@@ -261,19 +261,36 @@ func (c *view) connections(arrows []arrow) []Connection {
 		}
 		out = append(out, conn)
 	}
-	leaving := map[string]bitset.Set{}
+	return append(out, c.sourceAddresses()...)
+}
+
+// sourceAddresses lists the addresses of Egresses with which workloads leave. If an Egress names destinations, it lists
+// the source for each region, also where that is the node's address.
+func (c *view) sourceAddresses() (out []Connection) {
+	leaving, byRegion := map[string]bitset.Set{}, c.ExitNetworks() != nil
 	for _, l := range c.Lines {
 		for _, g := range l.Groups {
-			if l.Kind == facts.ToOutside && len(g.As) > 0 && g.SeenAs() != facts.NodesAddress &&
-				g.Verdict() != facts.Unknown {
-				as := strings.Join(g.As, " or ")
-				leaving[as] = leaving[as].Or(g.Clients.And(c.Given))
+			if l.Kind != facts.ToOutside || len(g.Seen) == 0 || g.Verdict() == facts.Unknown {
+				continue
 			}
+			as := "as " + strings.Join(g.As, " or ")
+			if g.SeenAs() == facts.NodesAddress {
+				as = "as the node"
+			}
+			switch {
+			case byRegion && l.Region != nil && l.Region.Network.Bits() > 0:
+				as = l.Region.String() + ", " + as
+			case byRegion && l.Region != nil:
+				as = c.rest(l.Region) + ", " + as
+			case g.SeenAs() == facts.NodesAddress:
+				continue
+			}
+			leaving[as] = leaving[as].Or(g.Clients.And(c.Given))
 		}
 	}
 	for _, as := range lists.Sorted(leaving) {
 		if !leaving[as].Empty() {
-			out = append(out, Connection{To: "outside, as " + as, From: c.Names(leaving[as], &facts.Line{})})
+			out = append(out, Connection{To: "outside, " + as, From: c.Names(leaving[as], &facts.Line{})})
 		}
 	}
 	return out

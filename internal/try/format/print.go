@@ -54,6 +54,13 @@ func (t *Table) small(out *Text, rows [][]string) {
 		slices.ContainsFunc(t.Rows[last].cells, func(g cellGroup) bool { return g.Verdict == facts.Blocked }) {
 		out.Section("Allowed to leave the cluster", leaving)
 	}
+	if t.view.ExitNetworks() != nil {
+		var sources []string
+		for _, c := range t.view.sourceAddresses() {
+			sources = append(sources, c.String())
+		}
+		out.Section("Source addresses by destination", sources)
+	}
 	out.Section("Clients that are not in the input", t.neighbours)
 	t.notes(out)
 	if text := t.Conclusion(t.OK, t.gated); text != "" {

@@ -283,6 +283,10 @@ func (c *comparison) note(what string, p pair, clients bitset.Set, was, is *fact
 		Clients: clients, NewClients: p.isNew, Expected: p.expected && what == Lost, Target: there.Target}
 	if what == Address {
 		change.Before, change.After = p.was.Address(), p.is.Address()
+		byRegion := c.before.ExitNetworks() != nil || c.after.ExitNetworks() != nil
+		if r := there.Region; byRegion && r != nil && r.Network.Bits() > 0 {
+			change.Target, change.Network = change.Target+" at "+r.String(), r.Network.String()
+		}
 	} else if change.Target += there.Detail(); there.Kind != facts.ToService {
 		if change.Port = there.Port.String(); there.Region != nil && there.Region.Network.Bits() > 0 {
 			change.Network = there.Region.Network.String()

@@ -1,8 +1,10 @@
 package model
 
 import (
+	"net/netip"
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
 	"towtank/agent/apis/crd/v1beta1"
@@ -16,6 +18,8 @@ import (
 type Exit struct {
 	*v1beta1.Egress
 	Pods bitset.Set
+	// To is empty if the Egress applies to all destinations.
+	To policy.Networks
 }
 
 func (c *Cluster) findExits() {
@@ -25,6 +29,13 @@ func (c *Cluster) findExits() {
 			continue
 		}
 		x, s := Exit{Egress: e}, policy.PodsOf(to.NamespaceSelector, to.PodSelector)
+		var blocks []policy.Block
+		for _, d := range e.Spec.To {
+			for _, cidr := range policy.Prefixes(d.CIDR) {
+				blocks = append(blocks, policy.Block{CIDR: cidr, Except: policy.Prefixes(d.Except...)})
+			}
+		}
+		x.To = policy.NetworksOf(blocks...)
 		for _, p := range c.EveryPod {
 			if s.InNamespace(p.Namespace, c.Namespaces[p.Namespace]) && s.Pods.Matches(labels.Set(p.Labels)) {
 				x.Pods.Add(p.Index)
@@ -42,6 +53,33 @@ func (c *Cluster) findExits() {
 	}
 }
 
-func (c *Cluster) ExitsOf(p *Pod) []Exit {
-	return slices.DeleteFunc(slices.Clone(c.Exits), func(e Exit) bool { return !e.Pods.Has(p.Index) })
+// Covers reports whether an address is among the destinations of the Egress.
+func (e Exit) Covers(to netip.Addr) bool { return e.To.IsEmpty() || e.To.Contains(to) }
+
+// ExitsOf returns the Egresses that match the connections of a Pod to an address.
+func (c *Cluster) ExitsOf(p *Pod, to netip.Addr) []Exit {
+	return slices.DeleteFunc(slices.Clone(c.Exits), func(e Exit) bool { return !e.Pods.Has(p.Index) || !e.Covers(to) })
+}
+
+// ExitNetworks returns a rule for the destinations of each Egress that names some.
+func (c *Cluster) ExitNetworks() (out []*policy.Rule) {
+	for _, e := range c.Exits {
+		if !e.To.IsEmpty() {
+			out = append(out, &policy.Rule{Networks: e.To})
+		}
+	}
+	return out
+}
+
+// ZoneAddresses returns the addresses of one family that have holders of their own, as with one pool for each zone.
+func (e Exit) ZoneAddresses(family int) (out []netip.Addr) {
+	for _, ip := range Addresses(e.IPs()) {
+		for _, c := range e.Status.Conditions {
+			isHeld := string(c.Type) == v1beta1.AddressCondition+ip.String() && c.Status == corev1.ConditionTrue
+			if isHeld && policy.Family(ip) == family {
+				out = append(out, ip)
+			}
+		}
+	}
+	return out
 }

@@ -128,7 +128,7 @@ func (c *Dialler) Read(from model.Source) {
 	c.Cluster = model.Read(from)
 	c.Zones = names.FindZones(c.Cluster)
 	c.Sets, c.sources, c.Nodes = judge.New(c.Zones), map[*model.Pod]*sim.Source{}, nil
-	c.why = &reason.Cluster{Objects: c.Cluster}
+	c.why = &reason.Cluster{Objects: c.Cluster, StrictEgress: c.World.Options().StrictEgress}
 	c.scratch = make([]*facts.Outcome, len(c.EveryPod)+1)
 	for _, name := range c.NodeNames {
 		c.Nodes = append(c.Nodes, c.World.Node(name))

@@ -12,6 +12,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/internal/try/bitset"
 	"towtank/internal/try/facts"
+	"towtank/internal/try/judge"
 	"towtank/internal/try/lists"
 	"towtank/internal/try/model"
 	"towtank/internal/try/policy"
@@ -127,13 +128,20 @@ func (c *Dialler) dialOut(l *facts.Line, to ...model.Destination) {
 	}}
 	for _, e := range c.Exits {
 		q.splits = append(q.splits, e.Pods)
+		if len(e.Status.Holders()) > 1 { // the address depends on each Pod's placement
+			for i := range e.Pods.All() {
+				q.splits = append(q.splits, bitset.Of(i))
+			}
+		}
 	}
 	c.fromInside(l, q)
 }
 
 // Leave has a Pod dial an address outside. With ofNode it notes the source address even if that is its node's.
 func (c *Dialler) Leave(o *facts.Outcome, p *model.Pod, d model.Destination, ofNode bool) {
-	to, applied := d.Addr, c.ExitsOf(p)
+	to, applied := d.Addr, c.ExitsOf(p, d.Addr)
+	isSame := func(a, b model.Exit) bool { return a.Egress == b.Egress }
+	isStoodIn := d.StandsFor.IsValid() && !slices.EqualFunc(applied, c.ExitsOf(p, d.StandsFor), isSame)
 	probe := lang.Probe{From: p.Address, To: podTarget(lang.Address{Kind: lang.AddrIP, IP: to}, d.Port,
 		d.Protocol)}
 	usual := to == c.Outside.Addr(to.Is6()) && d.Port == policy.UsualPort && d.Protocol == corev1.ProtocolTCP
@@ -160,18 +168,38 @@ func (c *Dialler) Leave(o *facts.Outcome, p *model.Pod, d model.Destination, ofN
 		if c.Record(o, a); b.Verdict != sim.OK || o.Failed > failed || c.NodeNameAt[to] != "" {
 			continue
 		}
-		seen := c.seenAs(b.Source, applied)
-		if seen != facts.NodesAddress || ofNode {
-			o.As = lists.Union(o.As, b.Source.String())
+		if isStoodIn {
+			o.Doubts = lists.Union(o.Doubts, c.Sets.Once("The simulation itself uses %s, so it cannot test which "+
+				"Egress applies to that address. %s", d.StandsFor, judge.AddNodes))
+			continue
 		}
-		o.Seen = lists.Union(o.Seen, seen)
+		for _, source := range possibleSources(p, b.Source, applied) {
+			seen := c.seenAs(source, applied)
+			if seen != facts.NodesAddress || ofNode {
+				o.As = lists.Union(o.As, source.String())
+			}
+			o.Seen = lists.Union(o.Seen, seen)
+		}
 	}
+}
+
+// possibleSources returns the addresses with which a Pod may leave a real cluster. With one pool for each zone, these
+// are the addresses of all zones, unless the input decides the Pod's zone.
+func possibleSources(p *model.Pod, simulated netip.Addr, applied []model.Exit) []netip.Addr {
+	for _, e := range applied {
+		all := e.ZoneAddresses(policy.Family(simulated))
+		isFixed := p.Placement == model.Placed || p.Spec.NodeSelector[corev1.LabelTopologyZone] != ""
+		if !isFixed && slices.Contains(all, simulated) {
+			return all
+		}
+	}
+	return []netip.Addr{simulated}
 }
 
 // apiServer adds the line of the API server, at the endpoints of its Service. If the input does not have them, an
 // address that no rule names stands for them, with both ports that API servers usually have.
 func (c *Dialler) apiServer() {
-	if !c.asked.egress {
+	if !c.asked.egress || !c.asked.policies && c.Expect == nil {
 		return
 	}
 	var to []model.Destination
@@ -199,7 +227,8 @@ func (c *Dialler) apiServer() {
 
 // findIdleEgresses finds the Egresses that have no node, or no Pod.
 func (c *Dialler) findIdleEgresses() {
-	withoutNode, withoutPod := (&reason.Cluster{Objects: testedPods{c.Cluster}}).Egresses()
+	tested := &reason.Cluster{Objects: testedPods{c.Cluster}, StrictEgress: c.why.StrictEgress}
+	withoutNode, withoutPod := tested.Egresses()
 	for _, why := range withoutNode {
 		c.General = append(c.General, facts.Because(facts.Unreached, "%s", why))
 	}
@@ -254,7 +283,7 @@ func (c *Dialler) byGateway(applied []model.Exit) *facts.Cause {
 		for _, a := range e.Spec.Addresses() {
 			o, _ := c.World.Kube.Get(kube.KindExternalIPPool, "", a.Pool)
 			if pool, ok := o.(*v1beta1.ExternalIPPool); ok && pool.Spec.SubnetInfo != nil && c.Plan != nil &&
-				e.Status.EgressNode != "" {
+				len(e.Status.Holders()) > 0 {
 				return facts.Because(facts.Unknown,
 					"The Pods of Egress %s leave as %s by the gateway %s, which is outside the "+
 						"simulation",

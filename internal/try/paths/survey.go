@@ -51,7 +51,8 @@ func Survey(clusters ...*Dialler) error {
 	rules := first.Expect.Rules()
 	for _, c := range clusters {
 		c.ask(q)
-		q.egress = q.egress || c.RestrictsEgress()
+		q.egress = q.egress || c.RestrictsEgress() || c.ExitNetworks() != nil
+		rules[policy.Egress] = append(rules[policy.Egress], c.ExitNetworks()...)
 		for _, svc := range model.List[*corev1.Service](c.Cluster, kube.KindService) {
 			if admitted := sourceRanges(svc); !admitted.IsEmpty() {
 				id := "Service " + model.Key(svc)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net/netip"
 	"slices"
 
@@ -32,6 +33,8 @@ func (p *Plan) checkSettings(o *object) {
 	default:
 		p.refuse(o, "data", "%s: %v", settingsFile, err)
 	}
+	p.setOption("strictEgress", fmt.Sprint(s.StrictEgress), "false")
+	p.setOption("failback", fmt.Sprint(s.Failback == nil || *s.Failback), "true")
 	if s.Encryption == config.EncryptionPreferred || s.Encryption == config.EncryptionRequired {
 		p.assume("WireGuard carries the tunnels between all nodes: encryption is not simulated")
 	}
@@ -68,7 +71,8 @@ func parseSettings(o *object) (*settings.Settings, error) {
 	s = &settings.Settings{}
 	_ = yaml.Unmarshal([]byte(text), &fields) // err reports the mistake
 	for name, field := range map[string]any{"networkPolicy": &s.NetworkPolicy, "resolvers": &s.Resolvers,
-		"serviceCIDRs": &s.ServiceCIDRs, "clusterCIDRs": &s.ClusterCIDRs, "encryption": &s.Encryption} {
+		"serviceCIDRs": &s.ServiceCIDRs, "clusterCIDRs": &s.ClusterCIDRs, "encryption": &s.Encryption,
+		"strictEgress": &s.StrictEgress, "failback": &s.Failback} {
 		_ = json.Unmarshal(fields[name], field)
 	}
 	invalid := func(network netip.Prefix) bool { return !network.IsValid() }

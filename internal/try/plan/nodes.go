@@ -117,6 +117,13 @@ func (p *Plan) makeUpNodes(unplaced []*object, add func(name string) *node) {
 			}
 		}
 	}
+	for _, o := range p.kept {
+		selector := o.Map("spec", "nodeSelector", "matchLabels")
+		if o.is(kube.KindExternalIPPool) && selector[corev1.LabelTopologyZone] != nil {
+			asked := askedLabels(Fields{"nodeSelector": map[string]any(selector)})
+			needs[asked.String()] = cmp.Or(needs[asked.String()], &need{labels: asked, pods: 1})
+		}
+	}
 	named := len(p.nodes)
 	for _, asked := range slices.Sorted(maps.Keys(needs)) {
 		n := needs[asked]

@@ -71,6 +71,8 @@ type Difference struct {
 	Is, Should datapath.Object
 	// For is the Kubernetes object that Should is there for, "" if it is the node itself.
 	For string
+	// Release is set if the agent is of another release, which may rightly write other objects.
+	Release string
 	// Simulated is set once the scenario makes the same difference in the tank.
 	Simulated bool
 }
@@ -95,7 +97,10 @@ func (d *Difference) String() string {
 	case d.Should != nil:
 		text = fmt.Sprintf("%s has a changed %s%s: %s, in place of %s", d.Node, kind, owner, d.Is, d.Should)
 	case isFlow && !openflow.OurCookie(f.Cookie()):
-		text = fmt.Sprintf("%s has a flow that Towtank did not write: %s", d.Node, d.Is)
+		return plain.Line(fmt.Sprintf("%s has a flow that Towtank did not write: %s", d.Node, d.Is))
+	}
+	if d.Release != "" {
+		text += fmt.Sprintf(" (this may be normal for its release, %s)", d.Release)
 	}
 	return plain.Line(text)
 }

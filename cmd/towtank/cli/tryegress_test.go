@@ -1,0 +1,50 @@
+package cli_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+// expectOf runs try on one file.
+func expectOf(t *testing.T, input, flags string, code int, want ...string) {
+	t.Helper()
+	expectTry(t, write(t, "in.yaml", input)+" "+flags, code, want...)
+}
+
+func TestTryShowsTheSourceForEachDestination(t *testing.T) {
+	to := func(destination string) string {
+		return api + strings.Replace(egressOf("podSelector: {}", "172.18.0.60"), "appliedTo",
+			"to: [{"+destination+"}], appliedTo", 1)
+	}
+	input := write(t, "in.yaml", to("cidr: 198.51.100.0/24, except: [198.51.100.128/25]"))
+	expectTry(t, input, 0, "outside, 198.51.100.0/24, as 172.18.0.60 ← api",
+		"outside, 198.51.100.128/25, as the node ← api", "outside, other than 198.51.100.0/24, as the node ← api")
+	expectOf(t, to("cidr: 198.51.100.0/24"), "--against "+input, 0, "ADDRESS", "at 198.51.100.128/25")
+	for address, byEgress := range map[string]bool{"198.51.100.1:443": true, "198.51.100.129:443": false} {
+		_, out, errs := call("", "trace", input, "default/api-0", address)
+		if !strings.Contains(out, "source=") || strings.Contains(out, "source=172.18.0.60") != byEgress {
+			t.Errorf("trace to %s, by the Egress %v:\n%s%s", address, byEgress, out, errs)
+		}
+	}
+}
+
+func TestTryWithAPoolForEachZone(t *testing.T) {
+	const zone = "topology.kubernetes.io/zone"
+	input := api + workload("Deployment", "fixed", "", "nodeSelector: {"+zone+": west}, "+at81) +
+		object("Egress", "out", "spec: {externalIPPools: [east, west], appliedTo: {podSelector: {}}, "+
+			"to: [{cidr: 198.51.100.0/24}]}")
+	for i, name := range []string{"east", "west"} {
+		input += object("ExternalIPPool", name, fmt.Sprintf("spec: {nodeSelector: {matchLabels: {%s: %s}}, "+
+			"ipRanges: [{start: 172.18.0.6%d, end: 172.18.0.6%[3]d}]}", zone, name, i))
+	}
+	expectOf(t, input, "", 0, "as 172.18.0.60 or 172.18.0.61 ← api\n", "as 172.18.0.61 ← fixed\n")
+}
+
+func TestTryFollowsStrictEgress(t *testing.T) {
+	input := api + strings.Replace(egressOf("podSelector: {}", "172.18.0.60"), "nodeSelector: {}",
+		"nodeSelector: {matchLabels: {role: none}}", 1)
+	expectOf(t, input, "", 1, "with the address of its node, not by Egress out", "✓ as")
+	input += object("ConfigMap", "towtank-agent", `data: {settings.yaml: "strictEgress: true"}`)
+	expectOf(t, input, "", 1, "leaves the cluster by Egress out, and no node has", "✗ (1)")
+}
