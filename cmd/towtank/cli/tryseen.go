@@ -1,10 +1,10 @@
 package cli
 
 import (
+	"os"
 	"slices"
 	"strings"
 
-	"towtank/internal/ground/reader"
 	"towtank/internal/try/bundle"
 	"towtank/internal/try/inputs"
 	"towtank/internal/try/paths"
@@ -69,11 +69,17 @@ func (t *terminal) recording(names, args []string) (*recording.Recording, error)
 			return nil, wrongf("--seen: found an empty value")
 		case name == stdin:
 			f.Name = inputs.StdinName
-			f.Data, err = reader.All(t.in)
+			f.Stream = t.in
 		case bundle.Is(name):
 			f.Data, err = bundle.Seen(name)
-		default:
+		case strings.HasPrefix(name, inputs.Builtin):
 			f.Data, err = inputs.ReadFile(name)
+		default:
+			var file *os.File
+			if file, err = os.Open(name); err == nil {
+				defer file.Close()
+				f.Stream = file
+			}
 		}
 		if err != nil {
 			return nil, wrongf("--seen: %w", err)

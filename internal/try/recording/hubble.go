@@ -22,8 +22,11 @@ import (
 type flow struct {
 	Time    time.Time
 	Verdict string
-	IP      struct{ Source, Destination string }
-	L4      struct {
+	IP      struct {
+		Source, Destination string
+		Translated          string `json:"source_xlated"`
+	}
+	L4 struct {
 		TCP, UDP, SCTP *transport
 		ICMPv4, ICMPv6 *struct{ Type int }
 	}
@@ -55,6 +58,9 @@ func (s service) String() string { return strings.TrimPrefix(s.Namespace+"/"+s.N
 // policyVerdict is the type of the event that Cilium sends for the first packet of a connection.
 const policyVerdict = 5
 
+// maxConversations limits the memory that a recording needs.
+const maxConversations = 1_000_000
+
 // socket is one end of a connection. The port is 0 for ICMP.
 type socket struct {
 	at       netip.AddrPort
@@ -72,6 +78,8 @@ type side struct {
 	asClient certainty
 	// sent is set if one of its packets was forwarded, arrived if one was delivered, and dropped if one was dropped.
 	sent, arrived, dropped bool
+	// translated is set if the source of one of its packets was rewritten.
+	translated bool
 }
 
 type certainty int
@@ -196,6 +204,9 @@ func (r *reading) flow(f *flow) error {
 	} else {
 		h.packet(f, ports, source, destination)
 	}
+	if len(h.order) > maxConversations {
+		return fmt.Errorf("found more than %d connections, allowed: %[1]d; test a shorter recording", maxConversations)
+	}
 	return nil
 }
 
@@ -250,6 +261,7 @@ func (h *hubble) packet(f *flow, ports transport, source, destination socket) {
 	}
 	sender, receiver := &c.sides[from], &c.sides[1-from]
 	sender.learn(source.at, f.Source, f.SourceService, f.SourceNames)
+	sender.translated = sender.translated || f.IP.Translated != ""
 	receiver.learn(destination.at, f.Destination, f.DestinationService, f.DestinationNames)
 	switch {
 	case ports.Flags.SYN && ports.Flags.ACK:
@@ -311,6 +323,7 @@ func (r *reading) joinFlows() {
 		r.Notes = append(r.Notes, fmt.Sprintf("Hubble's flows that belong to no connection: %d", h.skipped))
 	}
 	r.findSilentNodes()
+	h.joinReplies()
 	through := h.pairWithServices()
 	for _, c := range h.order {
 		client, server := c.ends()
@@ -347,6 +360,27 @@ func (r *reading) joinFlows() {
 			r.OtherNames = append(r.OtherNames, count)
 		}
 	}
+}
+
+// joinReplies removes the conversations that are only the replies of another one. Hubble shows a reply through a
+// Service with the address of the backend and the port of the Service.
+func (h *hubble) joinReplies() {
+	type request struct {
+		client socket
+		server netip.Addr
+	}
+	asked := map[request]bool{}
+	for _, c := range h.order {
+		if client, server := c.ends(); c.verdict() != seen.Dropped && client.sent {
+			asked[request{socket{client.at, c.protocol}, server.at.Addr()}] = true
+		}
+	}
+	h.order = slices.DeleteFunc(h.order, func(c *conversation) bool {
+		client, server := c.ends()
+		// One UDP socket may well talk to two ports of a server.
+		return !client.sent && !client.dropped && (server.translated || c.protocol == "TCP") &&
+			asked[request{socket{client.at, c.protocol}, server.at.Addr()}]
+	})
 }
 
 func (c *conversation) isToService() bool {

@@ -11,14 +11,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
-	"towtank/internal/ground/plain"
-	"towtank/internal/ground/reader"
 	"towtank/internal/plugin/seen"
 )
 
@@ -47,6 +46,8 @@ type Recording struct {
 type File struct {
 	Name string
 	Data []byte
+	// Stream, if set, is read in place of Data.
+	Stream io.Reader
 }
 
 // reading is a Recording while its files are read.
@@ -66,7 +67,7 @@ func Read(files ...File) (*Recording, error) {
 		records: map[recordKey]*seen.Count{}}
 	var names []string
 	for _, f := range files {
-		if err := r.file(f.Name, reader.Text(f.Data)); err != nil {
+		if err := r.file(f); err != nil {
 			return nil, err
 		}
 		names = append(names, f.Name)
@@ -81,50 +82,6 @@ func Read(files ...File) (*Recording, error) {
 	}
 	r.finish()
 	return &r.Recording, nil
-}
-
-// file reads each JSON object that starts on a line, even after a prefix such as the one of kubectl logs --prefix.
-func (r *reading) file(name string, text []byte) error {
-	known, other, line := 0, 0, 1
-	for len(text) > 0 {
-		first, _, _ := bytes.Cut(text, []byte("\n"))
-		start, size := bytes.IndexByte(first, '{'), min(len(first)+1, len(text))
-		var object json.RawMessage
-		var err error
-		if start >= 0 {
-			decoder := json.NewDecoder(bytes.NewReader(text[start:]))
-			err = decoder.Decode(&object)
-		}
-		switch {
-		case start < 0:
-			other += min(1, len(bytes.Trim(first, " \t[],")))
-		case err != nil && !looksLikeJSON(first, start):
-			other++
-		case err != nil:
-			return syntaxError(name, line, text[start:], err)
-		default:
-			size = start + len(object)
-			isKnown, err := r.object(object)
-			if err != nil {
-				return located(name, line, object, err)
-			}
-			if isKnown {
-				known++
-			} else {
-				other++
-			}
-		}
-		line += bytes.Count(text[:size], []byte("\n"))
-		text = text[size:]
-	}
-	if known == 0 {
-		return fmt.Errorf("%s: found no connections, allowed: a file of towtank observe --save, a bundle, the lines "+
-			"of flowLog or towtank observe --json, or the output of hubble observe -o jsonpb", name)
-	}
-	if other > 0 {
-		r.Notes = append(r.Notes, plain.Line(fmt.Sprintf("%s: lines that are no records: %d", name, other)))
-	}
-	return nil
 }
 
 // looksLikeJSON tells a damaged record from a log line that has a brace in it.
