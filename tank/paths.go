@@ -29,7 +29,7 @@ func readManifests(path string) ([]byte, error) {
 	if len(paths) == 0 || slices.ContainsFunc(entries, isRendered) {
 		paths = []string{path}
 	}
-	found, err := inputs.Find(paths, strings.NewReader(""), "")
+	found, err := inputs.Find(paths, strings.NewReader(""), inputs.Options{})
 	if err != nil {
 		return nil, err
 	}

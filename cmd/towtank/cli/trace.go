@@ -86,6 +86,7 @@ file's changes; 3 no cluster, no agent, or missing permissions.`,
 	c.Flags().StringVarP(&o.namespace, "namespace", "n", "", "the `namespace` of names and manifests that have none")
 	c.Flags().BoolVar(&t.input.mode.Enforce, "enforce", false,
 		"enforce the policies of manifests or a bundle, even if Towtank's setting networkPolicy is audit or off")
+	t.input.chartFlags(c)
 	c.Flags().BoolVar(&all, "all", false, "also show the packets that follow the reply")
 	return c
 }

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -23,7 +24,10 @@ type tryInput struct {
 	// warnings are about the earlier version, and belong in the result.
 	warnings []finding.Finding
 	clusterOptions
-	mode plan.Mode
+	mode   plan.Mode
+	render inputs.Options
+	// newer are the files of the newer version. It is nil until they are read, which is before the earlier version.
+	newer []string
 
 	listed *inputs.Set // the cluster, which is read once for both sides of a comparison
 
@@ -35,11 +39,18 @@ type tryInput struct {
 func (in *tryInput) flags(c *cobra.Command) {
 	c.Flags().StringVar(&in.kubeconfig, "kubeconfig", "", "read the cluster of this kubeconfig `file`")
 	c.Flags().StringVar(&in.context, "context", "", "read the cluster of this kubeconfig `context`")
+	in.chartFlags(c)
+}
+
+func (in *tryInput) chartFlags(c *cobra.Command) {
+	c.Flags().StringArrayVar(&in.render.ValueFiles, "values", nil, "render Helm charts with the values in this `file`")
+	c.Flags().StringArrayVar(&in.render.Release.Set, "set", nil, "render Helm charts with this `key=value`")
+	c.Flags().StringVar(&in.render.Release.Name, "release", "", "render Helm charts as the release with this `name`")
 }
 
 // sides returns the arguments that plan needs for the input, and for the earlier version if there is one.
 func (in *tryInput) sides(cmd *cobra.Command, args, against []string) (now, earlier []string, err error) {
-	for _, flag := range []string{"kubeconfig", "context", "against", "expect"} {
+	for _, flag := range []string{"kubeconfig", "context", "against", "expect", "release"} {
 		// An unset variable in a script must not select the current cluster, or skip the comparison or the
 		// expectations.
 		f := cmd.Flag(flag) // towtank view has only --against
@@ -166,10 +177,23 @@ func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Pl
 // find reads files, directories and a git revision.
 func (t *terminal) find(args []string, namespace string) (*inputs.Set, error) {
 	in := &t.input
-	if in.revision == "" || len(args) == 0 || args[0] != in.revision {
-		return inputs.Find(args, t.in, namespace)
+	o := in.render
+	o.Release.Namespace, o.UsualAPIs = namespace, true
+	if in.newer == nil {
+		in.newer = append([]string{}, args...)
+		found, err := inputs.Find(args, t.in, o)
+		if err == nil && found.Charts == 0 && len(o.ValueFiles)+len(o.Release.Set)+len(o.Release.Name) > 0 {
+			err = errors.New("--values, --set and --release: found no Helm chart in the input to use them for")
+		}
+		return found, err
 	}
-	found, absent, err := inputs.AtRevision(in.revision, in.paths, namespace)
+	if in.revision == "" || len(args) == 0 || args[0] != in.revision {
+		if len(args) > 0 && len(in.newer) > 0 {
+			o = o.For(args[0], in.newer[0])
+		}
+		return inputs.Find(args, t.in, o)
+	}
+	found, absent, err := inputs.AtRevision(in.revision, in.paths, o)
 	if err != nil {
 		return nil, err
 	}
@@ -178,7 +202,12 @@ func (t *terminal) find(args []string, namespace string) (*inputs.Set, error) {
 			"were moved, give --against a checkout of their old place", plain.Word(in.revision), plain.Word(path))
 		in.warnings = append(in.warnings, finding.Finding{Check: finding.EarlierIsEmpty, Key: path, Text: text})
 	}
-	builtin, err := inputs.Find(args[1:], t.in, namespace)
+	for _, path := range found.NewValues {
+		text := fmt.Sprintf("%s has no file %s, so both versions are rendered with its present values",
+			plain.Word(in.revision), plain.Word(path))
+		in.warnings = append(in.warnings, finding.Finding{Check: finding.EarlierIsEmpty, Key: path, Text: text})
+	}
+	builtin, err := inputs.Find(args[1:], t.in, inputs.Options{})
 	if err != nil {
 		return nil, err
 	}

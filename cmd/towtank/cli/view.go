@@ -70,6 +70,7 @@ The page is served to this machine only, until you press Ctrl-C.`,
 	}
 	c.Flags().StringArrayVar(&against, "against", nil,
 		"compare with the earlier manifests in this `file`, directory or git revision")
+	t.input.chartFlags(c)
 	c.Flags().IntVar(&port, "port", 0, "port to listen on (default: any free port)")
 	c.Flags().BoolVar(&quiet, "no-browser", false, "print the address without opening a browser")
 	return c

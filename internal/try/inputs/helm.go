@@ -40,51 +40,54 @@ func isLibrary(dir string) bool {
 
 var errNoHelm = errors.New("helm is not installed")
 
-// helmArguments render a chart with its own values, without the Pods that test it.
-func (s *Set) helmArguments(path string) []string {
-	if strings.HasPrefix(path, "-") {
-		path = "./" + path
-	}
-	args := []string{"template", path, "--skip-tests"}
-	if s.namespace != "" {
-		args = append(args, "--namespace="+s.namespace)
-	}
-	return args
-}
-
 func (s *Set) helmLine(path string) string {
 	return "helm template " + plain.Word(path) + " | towtank try -"
 }
 
-// chart has the user's helm render a chart.
+// chart reads a chart that the arguments name or contain.
 func (s *Set) chart(path string) error {
+	s.Charts++
+	data, err := s.renderChart(path, s.options.Release)
+	if errors.Is(err, errNoHelm) {
+		return fmt.Errorf("%s: found a Helm chart, and %w; with it: %s", path, err, s.helmLine(path))
+	} else if err != nil {
+		return fmt.Errorf("%s: %w\nto give the chart values, use --values or --set", path, err)
+	}
+	return s.add(path+" (rendered)", data)
+}
+
+// renderChart has the user's helm render a chart.
+func (s *Set) renderChart(path string, r Release) ([]byte, error) {
 	helm, err := exec.LookPath("helm")
 	if err != nil {
-		return fmt.Errorf("%s: found a Helm chart, and %w; with it: %s", path, errNoHelm, s.helmLine(path))
+		return nil, errNoHelm
 	}
+	scratch, err := temporary()
+	if err != nil {
+		return nil, err
+	}
+	defer remove(scratch)
 	complete := path
 	if len(s.unbuilt(path)) > 0 {
-		root, err := temporary()
-		if err != nil {
-			return err
-		}
-		defer remove(root)
-		complete = filepath.Join(root.Name(), "chart")
+		complete = filepath.Join(scratch.Name(), "chart")
 		if err := s.assemble(path, complete, new(int)); err != nil {
-			return fmt.Errorf("%s: %w", path, err)
+			return nil, err
 		}
+	}
+	args, err := s.helmArguments(complete, r, scratch)
+	if err != nil {
+		return nil, err
 	}
 	// To validate the values, helm would download the schemas that values.schema.json refers to.
 	const noSchema = "--skip-schema-validation"
-	data, said, err := runHelm(helm, append(s.helmArguments(complete), noSchema))
+	data, said, err := runHelm(helm, append(args, noSchema))
 	if err != nil && strings.Contains(said, "unknown flag: "+noSchema) { // before Helm 3.16
-		data, said, err = runHelm(helm, s.helmArguments(complete))
+		data, said, err = runHelm(helm, args)
 	}
 	if err != nil {
-		return fmt.Errorf("%s: helm template: %w: %s\nwith values of your own: helm template %s -f VALUES | "+
-			"towtank try -", path, err, said, plain.Word(path))
+		return nil, fmt.Errorf("helm template: %w: %s", err, said)
 	}
-	return s.add(path+" (rendered)", data)
+	return data, nil
 }
 
 func runHelm(helm string, args []string) (data []byte, said string, err error) {

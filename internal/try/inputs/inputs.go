@@ -38,17 +38,36 @@ type Set struct {
 	// AllPolicies is set if the files have all NetworkPolicies of the cluster that their Pods come from.
 	AllPolicies bool
 
-	namespace string
-	budget    reader.Budget
-	passed    map[string][]string // by why
-	order     []string
-	seen      map[string]bool // directories, which links may lead to again
-	copies    []*revisionCopy
+	// Charts is how many Helm charts were found for Options.Release.
+	Charts int
+	// NewValues are the files of values that a revision lacks.
+	NewValues []string
+
+	options Options
+	budget  reader.Budget
+	passed  map[string][]string // by why
+	order   []string
+	seen    map[string]bool // directories, which links may lead to again
+	copies  []*revisionCopy
 }
 
-// Find reads what the arguments name. Namespace is that of a chart's release; "" is helm's default.
-func Find(args []string, stdin io.Reader, namespace string) (*Set, error) {
-	s := newSet(namespace)
+// Options say how the input is rendered.
+type Options struct {
+	// Release is for the charts that the arguments name or contain. ValueFiles are read into it.
+	Release    Release
+	ValueFiles []string
+	// UsualAPIs tells Helm that the cluster has widespread custom resources.
+	UsualAPIs bool
+}
+
+// Find reads what the arguments name.
+func Find(args []string, stdin io.Reader, o Options) (*Set, error) {
+	s := newSet(o)
+	for _, name := range o.ValueFiles {
+		if err := s.options.Release.addValues(name); err != nil {
+			return nil, fmt.Errorf("--values: %w", err)
+		}
+	}
 	for _, path := range args {
 		if err := s.argument(path, stdin); err != nil {
 			return nil, err
@@ -58,8 +77,8 @@ func Find(args []string, stdin io.Reader, namespace string) (*Set, error) {
 	return s, nil
 }
 
-func newSet(namespace string) *Set {
-	return &Set{namespace: namespace, passed: map[string][]string{}, seen: map[string]bool{}}
+func newSet(o Options) *Set {
+	return &Set{options: o, passed: map[string][]string{}, seen: map[string]bool{}}
 }
 
 func (s *Set) sayPassed() {

@@ -2,6 +2,7 @@ package inputs
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -22,13 +23,18 @@ const emptyCluster = "{apiVersion: v1, kind: Namespace, metadata: {name: default
 
 // AtRevision is Find for what the paths were at a git revision. It returns the paths that had no manifest then, too.
 // The files that are needed are copied to a temporary directory; the repository is only read.
-func AtRevision(revision string, paths []string, namespace string) (s *Set, absent []string, err error) {
+func AtRevision(revision string, paths []string, o Options) (s *Set, absent []string, err error) {
 	if strings.HasPrefix(revision, "-") {
 		return nil, nil, fmt.Errorf("found %q, allowed: a file, a directory, or a git revision that does not start "+
 			"with a dash", revision)
 	}
-	s = newSet(namespace)
+	s = newSet(o)
 	defer s.closeCopies()
+	for _, name := range o.ValueFiles {
+		if err := s.valuesAt(revision, name, paths[0]); err != nil {
+			return nil, nil, s.renamed(err)
+		}
+	}
 	for _, name := range paths {
 		c, inside, err := s.copyFor(revision, name)
 		if err != nil {
@@ -55,6 +61,37 @@ func AtRevision(revision string, paths []string, namespace string) (s *Set, abse
 	}
 	s.sayPassed()
 	return s, absent, nil
+}
+
+// valuesAt reads a file of values at a revision of the repository that has the input. If the file is outside that
+// repository, or the revision lacks it, the present one is used.
+func (s *Set) valuesAt(revision, name, input string) error {
+	c, _, err := s.copyFor(revision, input)
+	if err != nil {
+		return err
+	}
+	at := ""
+	if inside, ok := within(c.workTree, resolved(name)); ok {
+		if at, err = c.take(name, filepath.ToSlash(inside)); err != nil {
+			return err
+		} else if at == "" {
+			s.NewValues = append(s.NewValues, name)
+		}
+	}
+	return s.options.Release.addValues(cmp.Or(at, name))
+}
+
+// resolved returns the absolute path of a file, without links if it exists.
+func resolved(name string) string {
+	name, _ = filepath.Abs(name)
+	real, _ := filepath.EvalSymlinks(name)
+	return cmp.Or(real, name)
+}
+
+// within returns a path relative to a directory, and reports whether it is that directory or below it.
+func within(dir, name string) (string, bool) {
+	inside, err := filepath.Rel(dir, name)
+	return inside, err == nil && filepath.IsLocal(inside)
 }
 
 // revisionCopy is a directory with some files of a revision.

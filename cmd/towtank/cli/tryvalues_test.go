@@ -1,0 +1,37 @@
+package cli_test
+
+import (
+	"os/exec"
+	"testing"
+)
+
+// shopChart returns the files of a chart in the directory chart. Its Service needs the value served.
+func shopChart(t *testing.T) map[string]string {
+	if _, err := exec.LookPath("helm"); err != nil {
+		t.Skip("helm is not installed")
+	}
+	return map[string]string{
+		"chart/Chart.yaml": "apiVersion: v2\nversion: 1.0.0\nname: shop\n", "prod.yaml": "served: true\n",
+		"chart/templates/pods.yaml": deployment("api") + deployment("c-{{ .Release.Name }}-c"),
+		"chart/templates/service.yaml": `{{ if and .Values.served (.Capabilities.APIVersions.Has ` +
+			`"monitoring.coreos.com/v1/ServiceMonitor") }}` + "\n" + service("api", "") + "{{ end }}",
+	}
+}
+
+func TestTryReadsValuesAtBothRevisions(t *testing.T) {
+	files := shopChart(t)
+	checkout := dir(t, files)
+	repository(t, files)
+	expectTry(t, "chart --set served=true --release blue", 0, "Service default/api:80", "c-blue-c")
+	expectTry(t, "chart --values prod.yaml --against main", 0)
+	rewrite(t, "prod.yaml", "served: false\n")
+	expectTry(t, "chart --values prod.yaml --against main", 1, "LOST", "Service default/api is gone")
+	expectTry(t, "chart --values prod.yaml --against "+checkout+"/chart", 1, "LOST")
+	rewrite(t, "new.yaml", "served: false\n")
+	expectTry(t, "chart --values new.yaml --against main --strict", 1, "main has no file new.yaml")
+	rewrite(t, "new.yaml", "a: [\n")
+	expectTry(t, "chart --values new.yaml", 2, "--values: new.yaml:")
+	expectTry(t, "chart --values "+watchedServer(t), 2, "--values: ")
+	expectTry(t, "chart --release=--debug", 2, `release name "--debug"`)
+	expectOf(t, api, "--set a=b", 2, "found no Helm chart")
+}

@@ -1,0 +1,99 @@
+package inputs
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"towtank/internal/ground/reader"
+)
+
+// Release is an installation of a Helm chart. Empty fields have Helm's defaults.
+type Release struct {
+	Name, Namespace string
+	// Set has arguments of helm --set.
+	Set []string
+	// values are the contents of files. Later ones override earlier ones.
+	values [][]byte
+}
+
+func (r *Release) addValues(file string) error {
+	if info, err := os.Stat(file); err == nil && !info.Mode().IsRegular() { // a comparison reads it twice
+		return fmt.Errorf("%s: found a directory or a pipe, allowed: a file", file)
+	}
+	data, err := reader.ReadFile(file)
+	if err != nil {
+		return err
+	}
+	if problems := reader.Read(data).Errors; len(problems) > 0 {
+		return fmt.Errorf("%s:%d: %s", file, problems[0].Line, problems[0].Text)
+	}
+	r.values = append(r.values, data)
+	return nil
+}
+
+// usualAPIs are those that charts often test for, before they create a route, a monitor or a budget.
+var usualAPIs = []struct{ version, kinds string }{
+	{"monitoring.coreos.com/v1", "ServiceMonitor PodMonitor PrometheusRule"},
+	{"gateway.networking.k8s.io/v1", "Gateway HTTPRoute GRPCRoute"},
+	{"networking.k8s.io/v1", "Ingress IngressClass NetworkPolicy"},
+	{"policy/v1", "PodDisruptionBudget"},
+	{"autoscaling/v2", "HorizontalPodAutoscaler"},
+	{"batch/v1", "CronJob"},
+	{"discovery.k8s.io/v1", "EndpointSlice"},
+}
+
+// helmArguments render a chart without the Pods that test it. Helm gets copies of the values in a scratch directory,
+// because it would download a file whose name is a URL.
+func (s *Set) helmArguments(chart string, r Release, scratch *os.Root) ([]string, error) {
+	if strings.HasPrefix(chart, "-") {
+		chart = "./" + chart
+	}
+	args := []string{"template", chart, "--skip-tests"}
+	if r.Name != "" {
+		if len(validation.IsDNS1123Subdomain(r.Name)) > 0 {
+			return nil, fmt.Errorf("found the release name %q, allowed: lower case letters, digits, - and dots", r.Name)
+		}
+		args = slices.Insert(args, 1, r.Name)
+	}
+	if r.Namespace != "" {
+		args = append(args, "--namespace="+r.Namespace)
+	}
+	for i, data := range r.values {
+		name := fmt.Sprintf("values-%d.yaml", i+1)
+		if err := scratch.WriteFile(name, data, 0o600); err != nil {
+			return nil, err
+		}
+		args = append(args, "--values="+filepath.Join(scratch.Name(), name))
+	}
+	for _, value := range r.Set {
+		args = append(args, "--set="+value)
+	}
+	if s.options.UsualAPIs {
+		for _, api := range usualAPIs {
+			args = append(args, "--api-versions="+api.version)
+			for kind := range strings.FieldsSeq(api.kinds) {
+				args = append(args, "--api-versions="+api.version+"/"+kind)
+			}
+		}
+	}
+	return args, nil
+}
+
+// For returns the options for another checkout of the input. Each file of values is replaced by the one that has the
+// same place relative to that checkout, if there is one.
+func (o Options) For(checkout, input string) Options {
+	o.ValueFiles = slices.Clone(o.ValueFiles)
+	for i, name := range o.ValueFiles {
+		relative, err := filepath.Rel(resolved(input), resolved(name))
+		other := filepath.Join(resolved(checkout), relative)
+		if _, missing := os.Stat(other); err == nil && missing == nil && other != resolved(name) {
+			o.ValueFiles[i] = other
+		}
+	}
+	return o
+}
