@@ -29,20 +29,21 @@ func (p *Plan) observeDNS(o *object, spec Fields) {
 		}
 	}
 	if o.pod().Text("metadata", "labels", "k8s-app") == "node-local-dns" {
-		p.DNSCache = cacheAddress(spec)
+		p.DNSCacheAddresses = cacheAddresses(spec)
+		p.DNSCache = p.DNSCacheAddresses[0]
 	}
 }
 
-// cacheAddress returns the first address in the option -localip of NodeLocal DNSCache, or else the usual one.
-func cacheAddress(spec Fields) netip.Addr {
+// cacheAddresses returns the addresses in the option -localip of NodeLocal DNSCache, or else the usual one.
+func cacheAddresses(spec Fields) []netip.Addr {
 	for _, c := range spec.Maps("containers") {
 		_, rest, _ := strings.Cut(strings.Join(slices.Concat(c.Texts("command"), c.Texts("args")), " "), "-localip")
-		words := strings.FieldsFunc(rest, func(r rune) bool { return strings.ContainsRune(" =,", r) })
-		if found := parse(words[:min(1, len(words))]...); found != nil {
-			return found[0]
+		list, _, _ := strings.Cut(strings.TrimLeft(rest, " ="), " ")
+		if found := parse(strings.Split(list, ",")...); found != nil {
+			return found
 		}
 	}
-	return netip.MustParseAddr("169.254.20.10")
+	return parse("169.254.20.10")
 }
 
 // findServedNames notes the names under which the cluster's Ingresses, routes and load balancers are published.

@@ -22,6 +22,9 @@ func (p *Plan) observe() {
 	p.findNeeds()
 	p.findServedNames()
 	p.readSettings()
+	p.RunsCilium = slices.ContainsFunc(p.all, func(o *object) bool {
+		return o.group() == ciliumAPI || o.pod().Text("metadata", "labels", "k8s-app") == "cilium"
+	})
 	bound := p.boundAccounts()
 	for _, o := range p.kept {
 		spec := o.pod().Map("spec")

@@ -31,6 +31,10 @@ type World struct {
 	HostAliases map[string]map[string][]netip.Addr
 	// DNSCache is the address of NodeLocal DNSCache, if the input has it.
 	DNSCache netip.Addr
+	// DNSCacheAddresses also has the others on which it listens, such as the ClusterIP of the cluster's DNS.
+	DNSCacheAddresses []netip.Addr
+	// RunsCilium is set if the input has Cilium's agents or one of its resources.
+	RunsCilium bool
 	// ServedNames has the Ingress, route or Service that is published under a name. A name may have a wildcard.
 	ServedNames map[string]string
 	// Bound has the Pods and workloads whose service account has a RoleBinding or a ClusterRoleBinding.

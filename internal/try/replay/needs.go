@@ -3,6 +3,7 @@ package replay
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -138,6 +139,22 @@ func (n *Needs) isCovered(w *model.Workload) bool {
 	return w != nil && n.byName[w.Name] != nil && n.covers(w.Pods[0].Namespace)
 }
 
+// dropReleaseLabels removes the labels that have Helm's placeholder for the name of a release. A selector with such a
+// label would miss the real Pods.
+func (n *Needs) dropReleaseLabels(w *Workload) error {
+	had := len(w.Labels)
+	maps.DeleteFunc(w.Labels, func(_, value string) bool { return strings.Contains(value, "release-name") })
+	switch len(w.Labels) {
+	case had:
+	case 0:
+		return fmt.Errorf("%s: all its labels depend on the name of the Helm release; give that with --release", w)
+	default:
+		n.notes = lists.Union(n.notes, "The selectors leave out the labels that depend on the name of the Helm "+
+			"release, so they also select other releases in the namespace. To narrow them, use --release.")
+	}
+	return nil
+}
+
 func (n *Needs) findWorkloads() error {
 	r := n.before
 	var all, written []string
@@ -148,6 +165,9 @@ func (n *Needs) findWorkloads() error {
 		}
 		out := &Workload{Namespace: p.Namespace, Name: strings.TrimPrefix(w.Name, p.Namespace+"/"),
 			Labels: stableLabels(w.Labels())}
+		if err := n.dropReleaseLabels(out); err != nil {
+			return err
+		}
 		out.Fixed = labels.Set{}
 		for key, value := range out.Labels {
 			if r.Plan.Selected[p.Object()][key] != nil || r.Plan.Selected["Pod "+p.Key][key] != nil {
@@ -198,6 +218,13 @@ func (n *Needs) addDNS() {
 	for _, port := range model.DNSPorts {
 		for _, namespace := range n.Namespaces {
 			n.add(Peer{Namespace: namespace}, dns, port, "this is the cluster's DNS")
+			for _, a := range r.Plan.DNSCacheAddresses {
+				cache := Peer{Network: policy.Host(a)}
+				if r.Plan.RunsCilium { // it does not match a node's address with an ipBlock
+					cache = Peer{}
+				}
+				n.add(Peer{Namespace: namespace}, cache, port, "the input has NodeLocal DNSCache")
+			}
 		}
 		n.add(Peer{}, dns, port, "this is the cluster's DNS")
 		for _, w := range r.Dialling {
@@ -258,6 +285,11 @@ func (n *Needs) addAPIServer() {
 	for _, from := range clients {
 		for _, at := range n.before.Plan.APIServer {
 			port := policy.Port(at.Port(), corev1.ProtocolTCP)
+			if n.before.Plan.RunsCilium {
+				n.add(from, Peer{}, port, "Cilium does not match the API server with an ipBlock. To narrow this, use "+
+					"a CiliumNetworkPolicy with toEntities: [kube-apiserver]")
+				continue
+			}
 			n.add(from, Peer{Network: policy.Host(at.Addr())}, port, "this is the API server")
 		}
 		for _, port := range []uint16{443, 6443} {
@@ -469,7 +501,7 @@ func (n *Needs) addAlias(from Peer, svc *corev1.Service, port policy.PortRange) 
 // bypassed returns the workloads whose rules with domain names are pointless, because the rule for an API server at an
 // unknown address lets them reach any address.
 func (n *Needs) bypassed() (out []string) {
-	if len(n.before.Plan.APIServer) > 0 {
+	if len(n.before.Plan.APIServer) > 0 && !n.before.Plan.RunsCilium {
 		return nil
 	}
 	workloads, _ := n.usingAPIServer(n.before)
