@@ -244,7 +244,7 @@ metadata: {name: shop, labels: {team: shop}}
 			pool + pod + strings.Replace(service, "spec: {", "spec: {loadBalancerIP: 172.18.0.200, ", 1), 1,
 			missed + "|(1) Service default/a has no address from pool pool: " +
 				"spec.loadBalancerIP 172.18.0.200 is not in pool pool.\n"},
-		{"an address that nobody gives", pod + `apiVersion: v1
+		{"an address that nobody gives", pool + pod + `apiVersion: v1
 kind: Service
 metadata: {name: a}
 spec: {type: LoadBalancer, loadBalancerIP: 172.18.0.200, selector: {app: a}, ports: [{port: 80}]}

@@ -36,6 +36,7 @@ func All() []*Check {
 		apiServerBlocked, apiClusterIP, configuredBlocked, configuredPortMissing, connectionFails, dnsBlocked,
 		dnsOnlyUDP, dnsUntrusted, domainsInDeny, domainNeverMatches, domainPinned, enginesDisagree, headlessPort,
 		ignoreUnused, podsNotAssumed, selectorMatchesNothing, servicePortInPolicy, webhookBlocked,
+		configuredServiceMissing, monitorBlocked, monitorFindsNothing, portClosed, routeBlocked,
 	}, ofOtherStages...)
 	slices.SortFunc(all, func(a, b *Check) int { return strings.Compare(a.ID, b.ID) })
 	return all
@@ -95,12 +96,12 @@ type Input struct {
 // earlier version has too. That may be the zero value.
 func Run(now, earlier Input, o Options) []finding.Finding {
 	old := map[string]bool{}
-	for _, f := range earlier.findings(Options{Disabled: o.Disabled, OnlyWarnings: true}) {
+	for _, f := range earlier.findings(Options{Disabled: o.Disabled, OnlyWarnings: true}, nil) {
 		old[f.ID()] = f.Level != finding.Error
 	}
 	var out []finding.Finding
 	merged, seen := map[string]int{}, map[string]bool{}
-	for _, f := range now.findings(o) {
+	for _, f := range now.findings(o, earlier.Plan) {
 		// The same problem may be found in several Pods of a workload.
 		id := f.ID() + f.Text
 		if seen[id] {
@@ -127,8 +128,8 @@ func Run(now, earlier Input, o Options) []finding.Finding {
 }
 
 // findings returns those that are not turned off, each with its level and its place.
-func (in Input) findings(o Options) (out []finding.Finding) {
-	p := &Pass{Facts: in.Facts}
+func (in Input) findings(o Options, earlier *plan.Plan) (out []finding.Finding) {
+	p := &Pass{Facts: in.Facts, earlier: earlier}
 	var ignored map[string][]string
 	if in.Plan != nil {
 		p.found, ignored = slices.Clone(in.Plan.Findings), in.Plan.Ignored

@@ -1,11 +1,16 @@
 package checks
 
 import (
+	"slices"
 	"strings"
+
+	"k8s.io/apimachinery/pkg/labels"
 
 	"towtank/internal/try/facts"
 	"towtank/internal/try/finding"
 	"towtank/internal/try/lists"
+	"towtank/internal/try/model"
+	"towtank/internal/try/policy"
 )
 
 var configuredBlocked = &Check{
@@ -26,6 +31,9 @@ var configuredBlocked = &Check{
 					open = open || l.DomainHeading() != ""
 				}
 			}
+			if n.To != nil && len(n.Lines) > 0 && n.Lines[0].Of(n.From.Client).IsEmpty() {
+				blocking, open = blockingUnseen(p, n.From.Clients[0], n.To), false
+			}
 			if open || len(blocking) == 0 {
 				continue
 			}
@@ -37,4 +45,26 @@ var configuredBlocked = &Check{
 				by)
 		}
 	},
+}
+
+// blockingUnseen returns the policies that keep a client from the Pods of a Service that the input lacks. These Pods
+// have the labels of the Service's selector, and may have any others. It returns nil if the client may be admitted.
+func blockingUnseen(p *Pass, from *model.Pod, svc *facts.Service) (ids []string) {
+	if from.View == nil || len(p.Plan.Foreign) > 0 || len(svc.Spec.Selector) == 0 {
+		return nil
+	}
+	known, client := labels.Set(svc.Spec.Selector), p.Real(model.End{Addr: from.Addresses[0], Pod: from})
+	isOpen := func(r labels.Requirement) bool { return !known.Has(r.Key()) }
+	excludes := func(r labels.Requirement) bool { return !isOpen(r) && !r.Matches(known) }
+	admits := func(r *policy.Rule) bool { return r.Action == policy.Allow && r.Matches(client) != policy.No }
+	for _, q := range p.Enforced {
+		switch needs, _ := q.Subject.Pods.Requirements(); {
+		case !q.Subject.InNamespace(svc.Namespace, p.Namespaces[svc.Namespace]), slices.ContainsFunc(needs, excludes):
+		case slices.ContainsFunc(q.Rules[policy.Ingress], admits):
+			return nil
+		case q.Tier == policy.Namespaced && q.Restricts[policy.Ingress] && !slices.ContainsFunc(needs, isOpen):
+			ids = append(ids, q.ID)
+		}
+	}
+	return ids
 }

@@ -9,13 +9,16 @@ import (
 	"towtank/internal/try/finding"
 	"towtank/internal/try/lists"
 	"towtank/internal/try/model"
+	"towtank/internal/try/plan"
 )
 
 // Pass gives a check the facts of one cluster, and collects its findings.
 type Pass struct {
 	*facts.Facts
-	check *Check
-	found []finding.Finding
+	// earlier is nil unless two versions are compared.
+	earlier *plan.Plan
+	check   *Check
+	found   []finding.Finding
 	// policyMistakes is nil until a check asks for them.
 	policyMistakes *[]netpol.Mistake
 }

@@ -120,6 +120,8 @@ type pair struct {
 	expected                  bool
 	// absent is set if the client or the target is a class of absent Pods.
 	absent bool
+	// misspelt is set if the client was assumed for a selector that is now corrected.
+	misspelt bool
 }
 
 // line compares the facts about a port of a target. One of the two lines may be nil.
@@ -202,6 +204,7 @@ func (c *comparison) pairOf(from *model.Client, was, is *facts.Line) (pair, bool
 	if old != nil {
 		p.was = c.was[old.Index]
 	}
+	p.misspelt = from.Kind == model.FromAssumed && p.is.Level() < p.was.Level() && c.isCorrected(from)
 	// If no workload stays, a new one stands for whoever dialled a target that is gone or broken.
 	if c.staying.Empty() && from.Index == c.after.Given.First() && was != nil && (is == nil || p.is.IsBroken()) {
 		for i := range c.before.Given.All() {
@@ -316,7 +319,7 @@ func (c *comparison) note(what string, p pair, clients bitset.Set, was, is *fact
 	}
 	if what == Unsure && !p.is.Doubtful() && p.was.Doubtful() {
 		change.Reasons = append(change.Reasons, facts.Explain(p.was.Why(c.earlier[clients.First()]))...)
-	} else if what == Unsure && p.absent && !p.is.Doubtful() {
+	} else if what == Unsure && (p.absent || p.misspelt) && !p.is.Doubtful() {
 		change.Reasons = append(change.Reasons, "The input has no such Pod, so the connection may be unused.")
 	} else if what == Unsure && there.Guessed() && !p.is.Doubtful() {
 		change.Reasons = append(change.Reasons, "The Pods do not declare such a port, so it may be unused.")

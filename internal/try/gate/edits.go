@@ -17,6 +17,8 @@ import (
 type edits struct {
 	// how says by object what differs, and field has the first field that does.
 	how, field map[string]string
+	// relabelled has the objects in which only their own labels differ.
+	relabelled map[string]bool
 	// all, nodes and policies are sorted.
 	all, nodes, policies []string
 }
@@ -37,6 +39,7 @@ func objectsOf(c *facts.Facts) map[string]plan.Fields {
 
 func findEdits(before, after *facts.Facts) *edits {
 	e, old, now := &edits{how: map[string]string{}, field: map[string]string{}}, objectsOf(before), objectsOf(after)
+	e.relabelled = map[string]bool{}
 	for _, id := range keys(old, now) {
 		switch was, is := old[id], now[id]; {
 		case was == nil:
@@ -49,6 +52,8 @@ func findEdits(before, after *facts.Facts) *edits {
 				continue
 			}
 			e.how[id], e.field[id] = id+": "+lists.Some(fields), fields[0]
+			e.relabelled[id] = !slices.ContainsFunc(fields,
+				func(field string) bool { return !strings.HasPrefix(field, "metadata.labels") })
 		}
 		switch e.all = append(e.all, id); {
 		case strings.HasPrefix(id, "Node "):

@@ -47,7 +47,9 @@ func (c *Dialler) fromOutside(e entering, l *facts.Line) *facts.Outcome {
 	if len(c.Nodes) == 0 {
 		return &facts.Outcome{}
 	}
-	if why := c.why.NoAddress(sp.Service.Service); why != "" {
+	hasOtherBalancer := c.Plan != nil && !c.Plan.RunsTowtank && !c.Plan.IsFromCluster(sp.ID) &&
+		sp.Annotations[serviceip.PoolAnnotation] == ""
+	if why := c.why.NoAddress(sp.Service.Service); why != "" && !hasOtherBalancer {
 		return facts.Only(facts.Because(facts.Unreached, "%s", why))
 	}
 	balanced := sp.Spec.Type == corev1.ServiceTypeLoadBalancer

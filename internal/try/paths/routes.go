@@ -152,6 +152,11 @@ func (c *Dialler) portOf(b plan.Backend, protocol corev1.Protocol) (*facts.Servi
 				names = append(names, c.ServiceAt[name].Name)
 			}
 		}
+		if part := c.Plan.UnreadIn(b.Namespace); part != "" && spelling.Hint(b.Service, names) == "" {
+			why := facts.Because(facts.Unknown, "%s leads to %s, which may come from %s", b.Of, id, part)
+			why.Empty = true
+			return nil, why
+		}
 		return nil, facts.Because(facts.Unreached, "%s leads to %s, which is not in the input: change %s.name%s", b.Of,
 			id, b.Field,
 			strings.TrimSuffix(strings.Replace(spelling.Hint(b.Service, names), "did you mean", "there is", 1), "?"))

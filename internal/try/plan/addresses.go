@@ -10,6 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"towtank/internal/try/finding"
 	"towtank/internal/try/policy"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -409,14 +410,19 @@ func (p *Plan) poolNetworks(outside []netip.Addr) {
 	}
 }
 
-// nodePorts widens the range of node ports if a cluster's API server has accepted one outside the usual range.
+// nodePorts widens the range of node ports if a Service has one outside the usual range.
 func (p *Plan) nodePorts() {
 	const usualFirst, usualLast = 30000, 32767
 	first, last := usualFirst, usualLast
 	for _, o := range p.kept {
 		for _, n := range nodePortsOf(o) {
-			if o.live && n >= 1 && n <= 65535 {
-				first, last = min(first, n), max(last, n)
+			if n < 1 || n > 65535 {
+				continue // the API says so
+			}
+			first, last = min(first, n), max(last, n)
+			if !o.live && (n < usualFirst || n > usualLast) {
+				p.warn(finding.UnusualNodePort, o, "spec.ports", "%s has the node port %d, and most API servers "+
+					"accept only %d-%d", o.id(), n, usualFirst, usualLast)
 			}
 		}
 	}

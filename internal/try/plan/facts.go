@@ -20,10 +20,14 @@ import (
 func (p *Plan) observe() {
 	p.findAPIServer()
 	p.findNeeds()
+	p.findMonitors()
 	p.findServedNames()
 	p.readSettings()
 	p.RunsCilium = slices.ContainsFunc(p.all, func(o *object) bool {
 		return o.group() == ciliumAPI || o.pod().Text("metadata", "labels", "k8s-app") == "cilium"
+	})
+	p.RunsTowtank = p.Real.IsSet() || slices.ContainsFunc(p.all, func(o *object) bool {
+		return o.group() == antreaAPI || strings.Contains(o.name, agentName)
 	})
 	bound := p.boundAccounts()
 	for _, o := range p.kept {

@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"strings"
 
+	"k8s.io/apimachinery/pkg/util/validation"
+
 	"towtank/sim/kube"
 )
 
@@ -21,6 +23,8 @@ type dial struct {
 	service *object
 	host    string
 	port    int
+	// dangling is set if the host looks like the name of a Service.
+	dangling bool
 }
 
 func newHosts(objects []*object) *hosts {
@@ -122,6 +126,9 @@ func (h *hosts) named(namespace, word string, setting role) (dial, bool) {
 		word = word[:end]
 	}
 	word = word[strings.LastIndexByte(word, '@')+1:]
+	if lookup, name, ok := strings.Cut(word, "+"); ok && strings.HasPrefix(lookup, "dns") { // as Thanos writes it
+		word, setting = name, hostValue
+	}
 	host, number, hasPort := strings.Cut(word, ":")
 	port, err := strconv.ParseUint(number, 10, 16)
 	if err != nil {
@@ -146,6 +153,13 @@ func (h *hosts) named(namespace, word string, setting role) (dial, bool) {
 		d := dial{host: strings.TrimSuffix(strings.ToLower(host), "."), port: int(port)}
 		if isURL && !hasPort {
 			d.port = map[string]int{"http": 80, "https": 443}[scheme]
+		}
+		name, domain, _ := strings.Cut(d.host, ".")
+		isLocal := domain == "" || domain == namespace || strings.Contains(domain+".", ".svc.")
+		if isLocal && name != "localhost" && len(validation.IsDNS1035Label(name)) == 0 &&
+			!strings.Contains(domain, unknownValue) {
+			d.dangling = true
+			return d, isURL || setting == hostValue
 		}
 		return d, h.outside && (isURL || setting == hostValue) && strings.Contains(d.host, ".") &&
 			!strings.Contains(d.host, unknownValue) && !slices.Contains(identifierHosts, d.host)

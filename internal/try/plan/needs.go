@@ -78,7 +78,13 @@ func (f *needFinder) note(d dial, field, source string) {
 	f.seen[d] = true
 	if d.service == nil {
 		need := Need{Of: f.of.id(), Field: field, Host: d.host, Port: d.port, Source: plain.Line(source)}
-		f.Hosts = append(f.Hosts, need)
+		if f.hosts.outside && strings.Contains(d.host, ".") {
+			f.Hosts = append(f.Hosts, need)
+		}
+		if d.dangling {
+			need.Namespace = f.of.namespace
+			f.Dangling = append(f.Dangling, need)
+		}
 		return
 	}
 	f.Needs = append(f.Needs, Need{

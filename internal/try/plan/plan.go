@@ -81,6 +81,8 @@ type Plan struct {
 	options  []lang.Setting
 	outside  lang.External
 	networks []lang.Network
+	// operated are the resources for which operators start Pods, and unread those that only refer to manifests.
+	operated, unread []*object
 	// states are the steps that make Pods as they were: not ready, terminating, not started.
 	states []lang.Step
 	pods   int  // how many there will be, but for those of DaemonSets
@@ -165,7 +167,7 @@ func lay(real Real, foldAbove int, rollout bool, namespace string, files []lang.
 		p.assumeNoPolicies,
 		func() { verbatim = p.unchanged(files) },
 		p.keepForRollout,
-		p.borrowTemplates, p.take, p.listen, p.findNodes, p.observe, p.address, p.clean,
+		p.borrowTemplates, p.wake, p.take, p.listen, p.findNodes, p.observe, p.address, p.clean,
 		func() { p.fold(foldAbove) },
 		func() { p.write(files[0].Name, verbatim()) },
 	} {

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"errors"
 	"math"
 	"slices"
@@ -55,14 +56,41 @@ func (p *Plan) keepForRollout() {
 	}
 }
 
-// scaleDown gives the workload of a HorizontalPodAutoscaler the fewest replicas that it can have.
-func (p *Plan) scaleDown(o *object) {
+// scaledBy returns the workload of a HorizontalPodAutoscaler or of KEDA's ScaledObject, or nil, and its minimum.
+func (p *Plan) scaledBy(o *object) (w *object, fewest int) {
 	target := o.Map("spec", "scaleTargetRef")
-	w := p.named[target.Text("kind")+" "+o.namespace+"/"+target.Text("name")]
-	if !o.is("HorizontalPodAutoscaler") || w == nil {
+	w = p.named[cmp.Or(target.Text("kind"), "Deployment")+" "+o.namespace+"/"+target.Text("name")]
+	switch {
+	case o.kind == "ScaledObject" && o.group() == "keda.sh":
+		return w, o.Number("spec", "minReplicaCount")
+	case !o.is("HorizontalPodAutoscaler"):
+		return nil, 0
+	case o.Map("spec")["minReplicas"] == nil:
+		return w, 1
+	}
+	return w, o.Number("spec", "minReplicas")
+}
+
+// wake gives Pods to the workloads that an autoscaler starts from zero. A HorizontalPodAutoscaler does that only if its
+// minimum is 0; otherwise replicas: 0 turns it off.
+func (p *Plan) wake() {
+	for _, o := range p.all {
+		w, fewest := p.scaledBy(o)
+		isPaused := o.Text("metadata", "annotations", "autoscaling.keda.sh/paused-replicas") == "0"
+		if w != nil && w.replicas() == 0 && !isPaused && (fewest == 0 || o.kind == "ScaledObject") {
+			w.make("spec")["replicas"] = float64(max(1, fewest))
+			p.assume("%s has scaled %s up from 0", o.id(), w.id())
+		}
+	}
+}
+
+// scaleDown gives the workload of an autoscaler the fewest replicas with which it serves.
+func (p *Plan) scaleDown(o *object) {
+	w, fewest := p.scaledBy(o)
+	if w == nil {
 		return
 	}
-	fewest := max(1, o.Number("spec", "minReplicas"))
+	fewest = max(1, fewest)
 	w.make("spec")["replicas"] = float64(fewest)
 	p.Autoscaler[w.id()] = o.id()
 	p.assume("%s has the fewest replicas that %s allows: %d", w.id(), o.id(), fewest)

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -14,7 +13,6 @@ import (
 
 	"towtank/agent/serviceip"
 	"towtank/internal/ground/plain"
-	"towtank/internal/ground/spelling"
 	"towtank/internal/try/finding"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
@@ -155,62 +153,6 @@ func (p *Plan) derived(o *object) bool {
 	return false
 }
 
-// findUnknowable notes the Services whose endpoints may be missing from the input only.
-func (p *Plan) findUnknowable() {
-	pods, endpoints, operated := false, false, map[string][]*object{}
-	for _, o := range p.all {
-		pods = pods || o.is(kube.KindPod) || o.template() != nil
-		endpoints = endpoints || o.is(kube.KindEndpoints, kube.KindEndpointSlice)
-		if o.template() == nil && kube.Kind(o.kind).APIVersion() == "" &&
-			o.Number("spec", "replicas")+o.Number("spec", "instances") > 0 {
-			operated[o.namespace] = append(operated[o.namespace], o)
-		}
-	}
-	for _, o := range p.kept {
-		switch selects := len(o.Map("spec", "selector")) > 0; {
-		case !o.is(kube.KindService):
-		case !selects && o.live && !endpoints:
-			p.Unknowable[o.key()] = "it has no selector, and the dump has no endpoints: kubectl get endpointslices, too"
-		case selects && o.live && !pods:
-			p.Unknowable[o.key()] = "the dump has no Pods: kubectl get pods, too"
-		case selects && !o.live:
-			if i := slices.IndexFunc(operated[o.namespace], o.mentions); i >= 0 && !p.nearlySelects(o) {
-				p.Unknowable[o.key()] = "its Pods may be those of " + operated[o.namespace][i].id() +
-					", which an operator starts"
-			}
-		}
-	}
-}
-
-// mentions reports whether the selector of a Service has the name, the kind or the group of a resource in it.
-func (o *object) mentions(resource *object) bool {
-	selector := o.Map("spec", "selector")
-	for key := range selector {
-		for _, word := range []string{resource.name, strings.ToLower(resource.kind), resource.group()} {
-			whole := regexp.MustCompile(`(^|[-./=])` + regexp.QuoteMeta(word) + `($|[-./=])`)
-			if word != "" && whole.MatchString(key+"="+selector.Text(key)) {
-				return true
-			}
-		}
-	}
-	return false
-}
-
-// nearlySelects reports whether a Service would select Pods of the input but for a slip of the keyboard.
-func (p *Plan) nearlySelects(svc *object) bool {
-	selector := svc.Map("spec", "selector")
-	return slices.ContainsFunc(p.kept, func(o *object) bool {
-		slips, labels := 0, o.pod().Map("metadata", "labels")
-		for key := range selector {
-			if labels[key] == nil || o.namespace != svc.namespace {
-				return false
-			}
-			slips += spelling.Distance(selector.Text(key), labels.Text(key))
-		}
-		return slips <= 2
-	})
-}
-
 // leave leaves an object out.
 func (p *Plan) leave(o *object) {
 	what := o.kind
@@ -223,6 +165,7 @@ func (p *Plan) leave(o *object) {
 	}
 	p.left[plain.Line(what)]++
 	if how := renderers[o.kind+" "+o.group()]; how != "" {
+		p.unread = append(p.unread, o)
 		p.warn(finding.InputNotRead, o, "", "%s only refers to manifests, which are not tested: %s", o.id(), how)
 	}
 	p.findBackends(o)

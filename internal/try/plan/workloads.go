@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/internal/try/finding"
+	"towtank/internal/try/lists"
 	"towtank/sim/kube"
 )
 
@@ -172,6 +173,7 @@ func (p *Plan) listen() {
 			declared.Name = ""
 			open[declared] = true
 		}
+		p.checkProbes(o, containers, open)
 		declare := func(c Fields, at kube.PodPort) bool {
 			if open[at] || at.Port == 0 || !slices.Contains(protocols, string(at.Protocol)) {
 				return false
@@ -246,6 +248,37 @@ func (p *Plan) checkReadiness(o *object, container Fields) {
 		p.NeverReady[o.id()] = fmt.Sprintf("readinessProbe.%s.port is %q, and container %q has no port of that name",
 			how, name, container.Text("name"))
 		p.warn(finding.UnknownProbePort, o, "", "%s: %s", o.id(), p.NeverReady[o.id()])
+	}
+}
+
+// checkProbes warns of a probe on a port of which nothing else in a Pod's configuration knows.
+func (p *Plan) checkProbes(o *object, containers []Fields, declared map[kube.PodPort]bool) {
+	for _, c := range containers {
+		var ports []int
+		for _, probe := range []string{"readinessProbe", "livenessProbe", "startupProbe"} {
+			for _, how := range []string{"httpGet", "tcpSocket", "grpc"} {
+				n := c.Number(probe, how, "port")
+				if n > 0 && !declared[kube.PodPort{Port: uint16(n), Protocol: corev1.ProtocolTCP}] {
+					ports = lists.Union(ports, n)
+				}
+			}
+		}
+		if o.live || ports == nil || len(c.List("ports")) == 0 {
+			continue
+		}
+		settings := fmt.Sprint(c["command"], c["args"], c["env"])
+		for _, configMap := range p.ofKind("ConfigMap", "") {
+			if configMap.namespace == o.namespace {
+				settings += fmt.Sprint(configMap.Map("data"))
+			}
+		}
+		numbers := strings.FieldsFunc(settings, func(r rune) bool { return r < '0' || r > '9' })
+		for _, n := range ports {
+			if !slices.Contains(numbers, strconv.Itoa(n)) {
+				p.warn(finding.UndeclaredProbe, o, "", "%s: a probe uses port %d, and container %q declares only "+
+					"other ports", o.id(), n, c.Text("name"))
+			}
+		}
 	}
 }
 

@@ -22,6 +22,9 @@ type World struct {
 	Needs []Need
 	// Hosts are the other names with a dot that they are configured to dial.
 	Hosts []Need
+	// Dangling are the names that look like those of Services, and that no Service of the input has.
+	Dangling []Need
+	Monitors []Monitor
 	// Resolvers has the Pods and workloads that do not use the cluster's DNS, with the name servers that they name. The
 	// list is empty if they use those of their node.
 	Resolvers map[string][]netip.Addr
@@ -35,6 +38,8 @@ type World struct {
 	DNSCacheAddresses []netip.Addr
 	// RunsCilium is set if the input has Cilium's agents or one of its resources.
 	RunsCilium bool
+	// RunsTowtank is set if the input has Towtank's settings or one of its resources.
+	RunsTowtank bool
 	// ServedNames has the Ingress, route or Service that is published under a name. A name may have a wildcard.
 	ServedNames map[string]string
 	// Bound has the Pods and workloads whose service account has a RoleBinding or a ClusterRoleBinding.

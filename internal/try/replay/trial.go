@@ -86,7 +86,8 @@ func (n *Needs) Try(live *scenarios.Live, p *plan.Plan, allowGaps bool) (*Trial,
 	unmet, _ := r.checkUses()
 	in := checks.Input{Plan: p, Facts: r.Facts,
 		Found: append(gate.ViolationFindings(r.Expect, unmet), r.olderPods()...)}
-	found := checks.Run(in, checks.Input{}, checks.Options{OnlyWarnings: true})
+	// The trial has its own list of what is closed.
+	found := checks.Run(in, checks.Input{}, checks.Options{OnlyWarnings: true, Disabled: []string{finding.PortClosed}})
 	t.Notes = r.notes(slices.DeleteFunc(found, func(f finding.Finding) bool { return f.File == SuggestedFile }))
 	ofChecks := t.Warnings
 	t.Closed, t.Warnings = n.closed(r), nil

@@ -1,0 +1,35 @@
+package checks
+
+import (
+	"slices"
+
+	"towtank/internal/try/finding"
+	"towtank/internal/try/plan"
+)
+
+var configuredServiceMissing = &Check{
+	ID:     "configured-service-missing",
+	Level:  finding.Warning,
+	Doc:    "With --against: a setting named a Service, and now names one that the input does not have.",
+	Remedy: "Correct the name, or add the Service to the input.",
+	Run: func(p *Pass) {
+		if p.Plan == nil || p.earlier == nil {
+			return
+		}
+		has := func(list []plan.Need, n plan.Need) bool {
+			return slices.ContainsFunc(list, func(other plan.Need) bool {
+				other.Field, other.Port = n.Field, n.Port
+				return other == n
+			})
+		}
+		for _, now := range p.Plan.Dangling {
+			for _, was := range p.earlier.Needs {
+				isSame := was.Of == now.Of && was.Source == now.Source
+				if isSame && p.Tried(now.Namespace) && !has(p.Plan.Needs, was) && !has(p.earlier.Dangling, now) {
+					p.Report(now.Of, now.Field, now.Source, "%s: %s named Service %s/%s, and now names no Service of "+
+						"the input", p.GivenAs(now.Of), now.Source, was.Namespace, was.Service)
+				}
+			}
+		}
+	},
+}

@@ -1,0 +1,66 @@
+package plan
+
+import (
+	"slices"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"towtank/internal/try/finding"
+	"towtank/sim/kube"
+)
+
+// Monitor is a ServiceMonitor or a PodMonitor of the Prometheus operator.
+type Monitor struct {
+	ID, Namespace string
+	// Kind is that of its targets.
+	Kind     kube.Kind
+	Selector labels.Selector
+	// Ports are names. It is nil if an endpoint chooses its port in another way.
+	Ports []string
+	// MayFindMore is set if its targets may well be missing from the input.
+	MayFindMore bool
+	// namespaces is nil for all.
+	namespaces []string
+}
+
+// Selects reports whether an object is a target of the monitor.
+func (m Monitor) Selects(kind kube.Kind, namespace string, has labels.Set) bool {
+	return kind == m.Kind && m.looksIn(namespace) && m.Selector.Matches(has)
+}
+
+func (m Monitor) looksIn(namespace string) bool {
+	return m.namespaces == nil || slices.Contains(m.namespaces, namespace)
+}
+
+func (p *Plan) findMonitors() {
+	const group = "monitoring.coreos.com"
+	for _, o := range slices.Concat(p.ofKind("ServiceMonitor", group), p.ofKind("PodMonitor", group)) {
+		spec := o.Map("spec")
+		selector, err := metav1.LabelSelectorAsSelector(typed[metav1.LabelSelector](spec.Map("selector")))
+		if err != nil {
+			p.warn(finding.InputNotRead, o, "spec.selector", "%s: spec.selector: %v", o.id(), err)
+			continue
+		}
+		m := Monitor{ID: o.id(), Namespace: o.namespace, Kind: kube.Kind(strings.TrimSuffix(o.kind, "Monitor")),
+			Selector: selector, namespaces: spec.Texts("namespaceSelector", "matchNames")}
+		if spec.Map("namespaceSelector")["any"] == true {
+			m.namespaces = nil
+		} else if m.namespaces == nil {
+			m.namespaces = []string{o.namespace}
+		}
+		for _, endpoint := range slices.Concat(spec.Maps("endpoints"), spec.Maps("podMetricsEndpoints")) {
+			m.Ports = append(m.Ports, endpoint.Text("port"))
+		}
+		if slices.Contains(m.Ports, "") {
+			m.Ports = nil
+		}
+		asked := spec.Map("selector", "matchLabels")
+		isElsewhere := !slices.Equal(m.namespaces, []string{o.namespace})
+		isIdle := func(t Template) bool { return m.Selects(kube.KindPod, t.Namespace, t.Labels) }
+		m.MayFindMore = isElsewhere || isOfSystem(asked) || p.creatorOf(o.namespace, asked) != "" ||
+			m.Kind == kube.KindPod && slices.ContainsFunc(p.Templates(nil), isIdle)
+		p.Monitors = append(p.Monitors, m)
+	}
+}

@@ -1,0 +1,101 @@
+package plan
+
+import (
+	"cmp"
+	"regexp"
+	"slices"
+	"strings"
+
+	"towtank/internal/ground/spelling"
+	"towtank/sim/kube"
+)
+
+// findUnknowable notes the Services whose endpoints may be missing from the input only.
+func (p *Plan) findUnknowable() {
+	pods, endpoints := false, false
+	for _, o := range p.all {
+		pods = pods || o.is(kube.KindPod) || o.template() != nil
+		endpoints = endpoints || o.is(kube.KindEndpoints, kube.KindEndpointSlice)
+		if o.template() == nil && kube.Kind(o.kind).APIVersion() == "" &&
+			o.Number("spec", "replicas")+o.Number("spec", "instances") > 0 {
+			p.operated = append(p.operated, o)
+		}
+	}
+	for _, o := range p.kept {
+		selector := o.Map("spec", "selector")
+		switch selects := len(selector) > 0; {
+		case !o.is(kube.KindService):
+		case !selects && o.live && !endpoints:
+			p.Unknowable[o.key()] = "it has no selector, and the dump has no endpoints: kubectl get endpointslices, too"
+		case selects && o.live && !pods:
+			p.Unknowable[o.key()] = "the dump has no Pods: kubectl get pods, too"
+		case selects && !o.live:
+			if creator := p.creatorOf(o.namespace, selector); creator != "" && !p.nearlySelects(o) {
+				p.Unknowable[o.key()] = "its Pods may be those of " + creator
+			}
+		}
+	}
+}
+
+// creatorOf names what may create objects with some labels that the input does not show, or returns "".
+func (p *Plan) creatorOf(namespace string, selector Fields) string {
+	for _, o := range p.operated {
+		if o.namespace == namespace && mentions(selector, o) {
+			return o.id() + ", which an operator starts"
+		}
+	}
+	if namespace == "kube-system" && isOfSystem(selector) {
+		return "Kubernetes itself"
+	}
+	return p.UnreadIn(namespace)
+}
+
+// UnreadIn names a part of the input that was not read, and that may create objects in a namespace, or returns "".
+func (p *Plan) UnreadIn(namespace string) string {
+	for _, o := range p.unread {
+		target := cmp.Or(o.Text("spec", "targetNamespace"), o.Text("spec", "destination", "namespace"))
+		if o.kind == "HelmRelease" {
+			target = cmp.Or(target, o.namespace)
+		}
+		if target == "" || target == namespace {
+			return o.id() + ", which was not rendered"
+		}
+	}
+	return ""
+}
+
+var systemComponents = []string{"kube-apiserver", "apiserver", "kube-controller-manager", "kube-scheduler", "etcd",
+	"kube-proxy", "kube-dns", "kubelet"}
+
+// isOfSystem reports whether a selector names a component of Kubernetes.
+func isOfSystem(selector Fields) bool {
+	return slices.Contains(systemComponents, cmp.Or(selector.Text("component"), selector.Text("k8s-app")))
+}
+
+// mentions reports whether a selector has the name, the kind or the group of a resource in it.
+func mentions(selector Fields, resource *object) bool {
+	for key := range selector {
+		for _, word := range []string{resource.name, strings.ToLower(resource.kind), resource.group()} {
+			whole := regexp.MustCompile(`(^|[-./=])` + regexp.QuoteMeta(word) + `($|[-./=])`)
+			if word != "" && whole.MatchString(key+"="+selector.Text(key)) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// nearlySelects reports whether a Service would select Pods of the input but for a slip of the keyboard.
+func (p *Plan) nearlySelects(svc *object) bool {
+	selector := svc.Map("spec", "selector")
+	return slices.ContainsFunc(p.kept, func(o *object) bool {
+		slips, labels := 0, o.pod().Map("metadata", "labels")
+		for key := range selector {
+			if labels[key] == nil || o.namespace != svc.namespace {
+				return false
+			}
+			slips += spelling.Distance(selector.Text(key), labels.Text(key))
+		}
+		return slips <= 2
+	})
+}
