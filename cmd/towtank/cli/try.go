@@ -159,6 +159,18 @@ func (t *terminal) try(args []string, o *tryOptions) error {
 	if o.rollout {
 		return t.tryRollout(args, o)
 	}
+	// A file that is written from a part of the input would be wrong.
+	t.input.partial = !o.scenario && o.format != "expect"
+	err := t.tryConnections(args, o)
+	if s, ok := errors.AsType[*status](err); len(t.input.failures) == 0 || ok && s.code == exitCannot {
+		return err
+	} else if ok {
+		err = s.err
+	}
+	return &status{exitWrong, errors.Join(append(t.input.failures, err)...)}
+}
+
+func (t *terminal) tryConnections(args []string, o *tryOptions) error {
 	expect, err := o.expectations()
 	if err != nil {
 		return err
@@ -183,6 +195,7 @@ func (t *terminal) try(args []string, o *tryOptions) error {
 		}
 	}
 	if len(o.against) == 0 {
+		options.Checks.Incomplete = len(t.input.failures) > 0
 		r.table, err = reach.Find(now.live, options)
 	} else {
 		if before, err = t.buildEarlier(now.plan, o); err != nil {
@@ -195,6 +208,7 @@ func (t *terminal) try(args []string, o *tryOptions) error {
 			now.plan.Findings = append(now.plan.Findings, t.input.warnings...)
 			noteMode(now.plan)
 		}
+		options.Checks.Incomplete = len(t.input.failures) > 0
 		r.table, r.changes, err = reach.Compare(before.live, now.live, before.plan, options)
 	}
 	if s := (*status)(nil); errors.As(err, &s) {
@@ -264,7 +278,11 @@ func (t *terminal) build(args []string, o *tryOptions) (built, error) {
 		if err != nil {
 			return built{}, err
 		}
-		return o.buildPlan(planner)
+		for {
+			if b, err := o.buildPlan(planner); !t.input.dropInvalid(err) {
+				return b, err
+			}
+		}
 	}
 	f, err := t.parse(args[0])
 	if err != nil {
@@ -288,6 +306,9 @@ func (o *tryOptions) buildPlan(planner plan.Planner) (built, error) {
 	}
 	o.limitMemory(p)
 	live, err := reach.Build(p, o.seed)
+	if errors.Is(err, scenarios.ErrCall) && plan.InvalidObjects(err) != nil {
+		return built{}, &status{exitWrong, err} // dropInvalid needs the objects
+	}
 	return built{file: p.File, plan: p, live: live, planner: planner}, buildFailure(err)
 }
 

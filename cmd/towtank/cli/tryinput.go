@@ -28,7 +28,11 @@ type tryInput struct {
 	render inputs.Options
 	// newer are the files of the newer version. It is nil until they are read, which is before the earlier version.
 	newer []string
+	// partial is set if the command goes on without the parts that fail. failures are those of both versions.
+	partial  bool
+	failures []error
 
+	last   *inputs.Set // the version that was read last
 	listed *inputs.Set // the cluster, which is read once for both sides of a comparison
 
 	// revision is the argument of --against that names one, and paths are the arguments that are read at it.
@@ -46,6 +50,8 @@ func (in *tryInput) chartFlags(c *cobra.Command) {
 	c.Flags().StringArrayVar(&in.render.ValueFiles, "values", nil, "render Helm charts with the values in this `file`")
 	c.Flags().StringArrayVar(&in.render.Release.Set, "set", nil, "render Helm charts with this `key=value`")
 	c.Flags().StringVar(&in.render.Release.Name, "release", "", "render Helm charts as the release with this `name`")
+	c.Flags().StringVar(&in.render.ChartDirectory, "charts", "",
+		"take the remote charts of Flux and Argo CD from this `directory`")
 }
 
 // sides returns the arguments that plan needs for the input, and for the earlier version if there is one.
@@ -140,18 +146,25 @@ func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Pl
 	if err != nil {
 		return nil, &status{exitWrong, err}
 	}
+	for _, f := range found.Failed {
+		if err := t.input.without(found, f); err != nil {
+			return nil, err
+		}
+	}
+	t.input.last = found
 	if hasCluster {
 		cluster, err := t.input.cluster()
 		if err != nil {
 			return nil, &status{exitCannot, err}
 		}
-		found = &inputs.Set{Files: slices.Concat(cluster.Files, found.Files),
-			Left: slices.Concat(cluster.Left, found.Left), Unread: slices.Concat(cluster.Unread, found.Unread),
-			AllPolicies: true}
+		found.Files, found.Left = slices.Concat(cluster.Files, found.Files), slices.Concat(cluster.Left, found.Left)
+		found.Unread, found.AllPolicies = slices.Concat(cluster.Unread, found.Unread), true
 	}
 	mode := t.input.mode
 	build := func(files ...lang.Manifest) (*plan.Plan, error) {
-		return lay(plan.Real{AllPolicies: found.AllPolicies, Mode: mode}, namespace, files...)
+		real := plan.Real{AllPolicies: found.AllPolicies, Mode: mode, Referred: found.Referred,
+			Incomplete: len(found.Failed) > 0}
+		return lay(real, namespace, files...)
 	}
 	if len(bundles) > 0 {
 		b, err := bundle.Read(bundles[0])
@@ -170,6 +183,7 @@ func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Pl
 			return nil, &status{exitWrong, err}
 		}
 		p.Left, p.Findings = append(p.Left, found.Left...), append(p.Findings, found.Unread...)
+		p.Left = append(p.Left, coverage(found)...)
 		return p, nil
 	}, nil
 }
@@ -178,7 +192,10 @@ func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Pl
 func (t *terminal) find(args []string, namespace string) (*inputs.Set, error) {
 	in := &t.input
 	o := in.render
-	o.Release.Namespace, o.UsualAPIs = namespace, true
+	o.Release.Namespace, o.UsualAPIs, o.Repository = namespace, true, true
+	if _, err := os.Stat(o.ChartDirectory); err != nil && o.ChartDirectory != "" {
+		return nil, fmt.Errorf("--charts: %w", err)
+	}
 	if in.newer == nil {
 		in.newer = append([]string{}, args...)
 		found, err := inputs.Find(args, t.in, o)

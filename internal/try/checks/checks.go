@@ -75,6 +75,8 @@ type Options struct {
 	Strict bool
 	// OnlyWarnings is set if the connections of the table are not the subject, so that their failures do not count.
 	OnlyWarnings bool
+	// Incomplete is set if a part of the input is invalid, so that the result cannot pass.
+	Incomplete bool
 }
 
 // Passes reports whether no finding fails.
@@ -100,6 +102,10 @@ func Run(now, earlier Input, o Options) []finding.Finding {
 		old[f.ID()] = f.Level != finding.Error
 	}
 	var out []finding.Finding
+	if o.Incomplete {
+		out = append(out, finding.Finding{Check: finding.InputInvalid, Level: finding.Error,
+			Text: "a part of the input cannot be rendered, so the result is incomplete"})
+	}
 	merged, seen := map[string]int{}, map[string]bool{}
 	for _, f := range now.findings(o, earlier.Plan) {
 		// The same problem may be found in several Pods of a workload.

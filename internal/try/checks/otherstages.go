@@ -25,6 +25,9 @@ var ofOtherStages = []*Check{
 		Doc: "A part of the input was not read: a chart without helm, a resource that you may not list, or an " +
 			"object that only refers to manifests.",
 		Remedy: "Render the part and pass the result, or get the right to read it."},
+	{ID: finding.InputInvalid, Level: finding.Error, Rule: finding.InputInvalid,
+		Doc:    "A chart or a kustomization cannot be rendered. The rest is tested, and the exit status is 2.",
+		Remedy: "Correct the part, or render it yourself and pass the result."},
 	{ID: finding.DuplicateKey, Level: finding.Warning,
 		Doc:    "A map has the same key twice, and only the last value counts.",
 		Remedy: "Remove one of the keys."},

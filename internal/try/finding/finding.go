@@ -61,6 +61,7 @@ const (
 	ExpectationNotMet  = "expectation-not-met"
 	UndeclaredIsOpen   = "undeclared-connection-open"
 	InputNotRead       = "input-not-read"
+	InputInvalid       = "input-incomplete"
 	DuplicateKey       = "duplicate-key"
 	DuplicateObject    = "duplicate-object"
 	NoGoverningService = "statefulset-service-missing"

@@ -70,6 +70,8 @@ func (n Notes) Write(out *Text, realNodes []string) {
 // the expectations are met. Unless it is "", it ends with a space.
 func (n Notes) Conclusion(ok, gated bool) string {
 	switch {
+	case slices.ContainsFunc(n.Findings, func(f finding.Finding) bool { return f.Check == finding.InputInvalid }):
+		return "The result is incomplete, because a part of the input cannot be rendered. "
 	case len(n.Unmet) > 0:
 		return "Some expectations are not met. "
 	case !ok && (checks.Options{}).Passes(n.Findings):

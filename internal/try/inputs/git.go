@@ -18,7 +18,7 @@ import (
 )
 
 // git returns a command that reads the repository of a directory, and cannot fetch the missing objects of a partial
-// clone. Only rev-parse, ls-tree and cat-file are run, which use no hook, filter or index.
+// clone. Only config, rev-parse, ls-tree and cat-file are run, which use no hook, filter or index.
 func git(dir string, args ...string) *exec.Cmd {
 	command := exec.Command("git", append([]string{"-C", dir, "-c", "core.fsmonitor=false"}, args...)...)
 	// Git sets these for its hooks. With them, it would treat dir as the top of the work tree.

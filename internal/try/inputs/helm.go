@@ -51,9 +51,9 @@ func (s *Set) chart(path string) error {
 	if errors.Is(err, errNoHelm) {
 		return fmt.Errorf("%s: found a Helm chart, and %w; with it: %s", path, err, s.helmLine(path))
 	} else if err != nil {
-		return fmt.Errorf("%s: %w\nto give the chart values, use --values or --set", path, err)
+		return s.fail(path, fmt.Errorf("%s: %w\nto give the chart values, use --values or --set", path, err))
 	}
-	return s.add(path+" (rendered)", data)
+	return s.add(path+Rendered, data)
 }
 
 // renderChart has the user's helm render a chart.

@@ -28,6 +28,17 @@ const (
 	StdinName = "stdin"
 )
 
+// Rendered follows the path of a chart or a kustomization in the name of its output.
+const Rendered = " (rendered)"
+
+// RenderedFrom returns the chart or the directory whose output has a name, or "" for a plain file.
+func RenderedFrom(name string) string {
+	if i := strings.LastIndex(name, strings.TrimSuffix(Rendered, ")")); i > 0 {
+		return name[:i]
+	}
+	return ""
+}
+
 // Set is what was found.
 type Set struct {
 	Files []lang.Manifest
@@ -42,13 +53,24 @@ type Set struct {
 	Charts int
 	// NewValues are the files of values that a revision lacks.
 	NewValues []string
+	// Failed are the parts that were not rendered, or not completely.
+	Failed []Failure
+	// Referred has, by ID, the objects of Flux and Argo CD that refer to manifests: nil if these were read, or else why
+	// they were not.
+	Referred map[string]error
+	// Unresolved has the names of the Files in which some variables of Flux have no value.
+	Unresolved map[string]bool
 
 	options Options
 	budget  reader.Budget
 	passed  map[string][]string // by why
 	order   []string
 	seen    map[string]bool // directories, which links may lead to again
-	copies  []*revisionCopy
+	// origins has, by the name of a file, its real path or that of its kustomization or chart. It lacks the files that
+	// references have led to.
+	origins    map[string]string
+	kustomized map[string]*rendered // by directory
+	copies     []*revisionCopy
 }
 
 // Options say how the input is rendered.
@@ -58,6 +80,11 @@ type Options struct {
 	ValueFiles []string
 	// UsualAPIs tells Helm that the cluster has widespread custom resources.
 	UsualAPIs bool
+	// Repository follows the references of Flux and Argo CD, and goes on after a part that cannot be rendered. The
+	// caller must then report Set.Failed.
+	Repository bool
+	// ChartDirectory has the charts that references take from other repositories.
+	ChartDirectory string
 }
 
 // Find reads what the arguments name.
@@ -73,16 +100,54 @@ func Find(args []string, stdin io.Reader, o Options) (*Set, error) {
 			return nil, err
 		}
 	}
-	s.sayPassed()
-	return s, nil
+	return s, s.finish(args)
 }
 
 func newSet(o Options) *Set {
-	return &Set{options: o, passed: map[string][]string{}, seen: map[string]bool{}}
+	return &Set{options: o, passed: map[string][]string{}, seen: map[string]bool{},
+		origins: map[string]string{}, kustomized: map[string]*rendered{}, Referred: map[string]error{},
+		Unresolved: map[string]bool{}}
+}
+
+// Failure is a part of the input that is missing from the result.
+type Failure struct {
+	Name string
+	Err  error
+	// Tolerated is set if only a reference leads to the part, so that the arguments themselves are valid.
+	Tolerated bool
+}
+
+// fail notes that a part was not rendered. It returns the error if that ends the reading.
+func (s *Set) fail(path string, err error) error {
+	if !s.options.Repository {
+		return err
+	}
+	s.Failed = append(s.Failed, Failure{Name: path, Err: err})
+	return nil
+}
+
+// finish follows the references in what the arguments have led to.
+func (s *Set) finish(args []string) error {
+	if s.options.Repository {
+		if err := s.follow(args); err != nil {
+			return err
+		}
+	}
+	if len(s.Files) == 0 && len(s.Failed) > 0 {
+		return s.Failed[0].Err
+	}
+	for i, f := range s.Failed {
+		s.Failed[i].Name, s.Failed[i].Err = s.shown(f.Name), s.renamed(f.Err)
+	}
+	s.sayPassed()
+	return nil
 }
 
 func (s *Set) sayPassed() {
 	for _, why := range s.order {
+		if len(s.passed[why]) == 0 {
+			continue
+		}
 		s.Left = append(s.Left, s.shown(fmt.Sprintf("%s (not read: %s)", someOf(s.passed[why]), why)))
 	}
 }
@@ -134,7 +199,7 @@ func (s *Set) argument(path string, stdin io.Reader) error {
 	case isChart(path):
 		return s.chart(path)
 	}
-	before := len(s.Files)
+	before := len(s.Files) + len(s.Failed)
 	var below []string
 	if err := s.directory(path, &below); err != nil {
 		return err
@@ -142,7 +207,7 @@ func (s *Set) argument(path string, stdin io.Reader) error {
 	if err := s.overlays(below); err != nil {
 		return err
 	}
-	if len(s.Files) > before {
+	if len(s.Files)+len(s.Failed) > before {
 		return nil
 	}
 	text := ""
@@ -156,6 +221,7 @@ func (s *Set) add(name string, data []byte) error {
 	if err := s.budget.Spend(data); err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
+	s.origins[filepath.ToSlash(name)] = resolved(strings.TrimSuffix(name, Rendered))
 	s.Files = append(s.Files, lang.Manifest{Name: filepath.ToSlash(name), Data: data})
 	return nil
 }

@@ -2,6 +2,7 @@ package inputs
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -30,24 +31,41 @@ func kustomizationIn(dir string) string {
 	return ""
 }
 
-// kustomization renders one, as kubectl kustomize does. Nothing is fetched, and no plugin runs.
+// kustomization reads one that the arguments name or contain.
 func (s *Set) kustomization(dir string) error {
-	var made *rendered
-	absolute, err := filepath.Abs(dir) // kustomize treats some relative paths as git URLs
-	if err == nil {
-		_, err = (&counter{known: map[string]int{}}).of(dir)
-	}
-	if err == nil {
-		made, err = render(absolute)
-	}
-	if err != nil && s.inWorkTree(dir) != "" {
-		return fmt.Errorf("%s: %w", dir, err)
-	} else if err != nil {
-		return fmt.Errorf("%s: %w\nwhat kubectl makes of it is read, too: kubectl kustomize %s | towtank try -", dir,
-			err, plain.Word(dir))
+	made, err := s.kustomize(dir)
+	if err != nil {
+		if err = fmt.Errorf("%s: %w", dir, err); s.inWorkTree(dir) == "" {
+			err = fmt.Errorf("%w\nwhat kubectl makes of it is read, too: kubectl kustomize %s | towtank try -", err,
+				plain.Word(dir))
+		}
+		if err := s.fail(dir, err); err != nil || made == nil || len(made.YAML) == 0 {
+			return err
+		}
 	}
 	s.unlisted(made.Read)
-	return s.add(dir+" (rendered)", made.YAML)
+	return s.add(dir+Rendered, made.YAML)
+}
+
+// kustomize renders a directory, as kubectl kustomize does. Nothing is fetched, and no plugin runs. If only charts or
+// remote resources are missing, it returns the rest together with an error.
+func (s *Set) kustomize(dir string) (*rendered, error) {
+	absolute := resolved(dir) // kustomize treats some relative paths as git URLs
+	made := s.kustomized[absolute]
+	if made == nil {
+		_, err := (&counter{known: map[string]int{}}).of(dir)
+		if err == nil {
+			made, err = render(absolute)
+		}
+		if err != nil {
+			return nil, err
+		}
+		s.kustomized[absolute] = made
+	}
+	if made.Skipped != nil {
+		return made, errors.New(made.describeSkipped())
+	}
+	return made, nil
 }
 
 // includedBy returns the entries of a kustomization that may be other kustomizations.
@@ -67,7 +85,7 @@ const maxIncluded = 10_000
 
 const nothingFetched = "nothing is fetched here"
 
-// remoteName matches the usual URLs. It only makes the error clearer: the renderer cannot fetch any.
+// remoteName matches the usual URLs. The renderer skips these, and cannot fetch any others.
 var remoteName = regexp.MustCompile(`(?i)^(git::|[a-z][a-z0-9+]*://|[\w.-]+@[\w.-]+[:/]|github\.com[:/])`)
 
 // counter counts the objects and kustomizations that a kustomization includes.
@@ -102,9 +120,6 @@ func (c *counter) of(path string) (int, error) {
 	}
 	n := 1
 	for _, name := range includedBy(data) {
-		if remoteName.MatchString(name) {
-			return 0, fmt.Errorf("%s names %s, and %s", file, name, nothingFetched)
-		}
 		more, err := c.of(filepath.Join(path, name))
 		if err != nil {
 			return 0, err

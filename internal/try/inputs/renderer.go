@@ -10,8 +10,10 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime/debug"
 	"runtime/metrics"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -20,8 +22,11 @@ import (
 	jsonpatch "gopkg.in/evanphx/json-patch.v4"
 	"sigs.k8s.io/kustomize/api/krusty"
 	"sigs.k8s.io/kustomize/kyaml/filesys"
+	"sigs.k8s.io/yaml"
 
 	"towtank/internal/ground/reader"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/plan"
 )
 
 // The renderer is a second process of this program, which runs kustomize. Kustomize has no option to stay offline, and
@@ -44,6 +49,12 @@ type rendered struct {
 	YAML  []byte
 	Read  map[string]bool // the files that were read, by their absolute paths
 	Error string
+	// Skipped are the charts and remote resources that YAML lacks.
+	Skipped []string
+}
+
+func (r *rendered) describeSkipped() string {
+	return fmt.Sprintf("it names %s, and %s", someOf(r.Skipped), nothingFetched)
 }
 
 // This is in init, so that it works in every program that links the package, including tests.
@@ -70,7 +81,9 @@ func render(dir string) (*rendered, error) {
 		reason, _, _ := strings.Cut(said.String(), "\n\n") // without the stack trace
 		return nil, fmt.Errorf("kustomize failed: %w: %s", err, strings.TrimSpace(reason))
 	}
-	if r.Error != "" {
+	if r.Error != "" && r.Skipped != nil {
+		return nil, fmt.Errorf("%s; without that: %s", r.describeSkipped(), r.Error)
+	} else if r.Error != "" {
 		return nil, errors.New(r.Error)
 	}
 	return r, nil
@@ -82,7 +95,8 @@ type renderer struct {
 	read     map[string]bool
 	budget   reader.Budget // counts a file each time that it is read
 	distinct atomic.Int64  // the size of the files
-	exiting  sync.Mutex
+	exiting  sync.Mutex    // also guards skipped
+	skipped  []string
 }
 
 func (r *renderer) run(dir string) {
@@ -107,6 +121,7 @@ func (r *renderer) run(dir string) {
 
 func (r *renderer) exit(answer rendered) {
 	r.exiting.Lock()
+	answer.Skipped = r.skipped
 	_ = gob.NewEncoder(os.Stdout).Encode(answer) // the parent notices a missing answer
 	os.Exit(0)
 }
@@ -121,8 +136,38 @@ func (r *renderer) RoundTrip(request *http.Request) (*http.Response, error) {
 	return nil, errors.ErrUnsupported
 }
 
-// ReadFile applies the reader's limits to every file, because kustomize parses files of any name.
+// ReadFile removes from a kustomization what would have to be downloaded.
 func (r *renderer) ReadFile(path string) ([]byte, error) {
+	data, err := r.readLimited(path)
+	var k map[string]any
+	if err != nil || !slices.Contains(kustomizations, filepath.Base(path)) || yaml.Unmarshal(data, &k) != nil {
+		return data, err
+	}
+	var skipped []string
+	for _, chart := range plan.Fields(k).Maps("helmCharts") {
+		skipped = append(skipped, "the chart "+chart.Text("name")+" (which needs --enable-helm)")
+	}
+	delete(k, "helmCharts")
+	for _, field := range []string{"resources", "bases", "components", "generators", "transformers", "validators"} {
+		for _, name := range plan.Fields(k).Texts(field) {
+			if remoteName.MatchString(name) && !strings.Contains(name, "\n") {
+				skipped = append(skipped, name)
+				k[field] = slices.DeleteFunc(plan.Fields(k).List(field), func(entry any) bool { return entry == name })
+			}
+		}
+	}
+	if skipped == nil {
+		return data, nil
+	}
+	k["resources"] = append([]any{}, plan.Fields(k).List("resources")...) // an empty kustomization is an error
+	r.exiting.Lock()
+	defer r.exiting.Unlock()
+	r.skipped = lists.Union(r.skipped, skipped...)
+	return yaml.Marshal(k)
+}
+
+// readLimited applies the reader's limits to every file, because kustomize parses files of any name.
+func (r *renderer) readLimited(path string) ([]byte, error) {
 	data, err := reader.ReadFile(path)
 	if errors.Is(err, reader.ErrTooLarge) {
 		r.refuse("%v", err)

@@ -35,6 +35,7 @@ func AtRevision(revision string, paths []string, o Options) (s *Set, absent []st
 			return nil, nil, s.renamed(err)
 		}
 	}
+	var copied []string
 	for _, name := range paths {
 		c, inside, err := s.copyFor(revision, name)
 		if err != nil {
@@ -45,6 +46,7 @@ func AtRevision(revision string, paths []string, o Options) (s *Set, absent []st
 		case err != nil:
 			return nil, nil, s.renamed(err)
 		case at != "":
+			copied = append(copied, at)
 			if err := s.argument(at, nil); err != nil && !errors.Is(err, errNoManifest) {
 				return nil, nil, s.renamed(err)
 			}
@@ -53,13 +55,16 @@ func AtRevision(revision string, paths []string, o Options) (s *Set, absent []st
 			absent = append(absent, name)
 		}
 	}
+	if err := s.finish(copied); err != nil {
+		return nil, nil, s.renamed(err)
+	}
 	if len(s.Files) == 0 {
 		s.Files = []lang.Manifest{{Name: revision, Data: []byte(emptyCluster)}}
 	}
 	for i := range s.Files {
+		s.Unresolved[s.shown(s.Files[i].Name)] = s.Unresolved[s.Files[i].Name]
 		s.Files[i].Name = s.shown(s.Files[i].Name)
 	}
-	s.sayPassed()
 	return s, absent, nil
 }
 

@@ -368,15 +368,23 @@ func (p *Plan) assume(format string, a ...any) {
 // Locate gives mistakes that the API found in the scenario's files their places in the manifests.
 func (p *Plan) Locate(err error) error {
 	var found []error
-	for _, leaf := range leaves(err) {
-		if e, ok := leaf.(*kube.InvalidError); ok {
-			found = append(found, p.located(*e))
-		}
+	for _, e := range InvalidObjects(err) {
+		found = append(found, p.located(*e))
 	}
 	if len(found) == 0 {
 		return err
 	}
 	return some(found)
+}
+
+// InvalidObjects returns the mistakes in objects that an error is made of.
+func InvalidObjects(err error) (out []*kube.InvalidError) {
+	for _, leaf := range leaves(err) {
+		if e, ok := leaf.(*kube.InvalidError); ok {
+			out = append(out, e)
+		}
+	}
+	return out
 }
 
 // leaves returns the errors that one is made of.

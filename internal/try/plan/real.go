@@ -31,6 +31,10 @@ type Real struct {
 	Doubts []string
 	// AllPolicies is set if the input is known to have all NetworkPolicies of the cluster.
 	AllPolicies bool
+	// Referred has the objects whose references were followed: nil if the input has their manifests, or else why not.
+	Referred map[string]error
+	// Incomplete is set if a part of the input could not be rendered.
+	Incomplete bool
 	// NotEnforcing are the nodes whose agents do not enforce policies, if those of other nodes do.
 	NotEnforcing []string
 	Mode

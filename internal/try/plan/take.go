@@ -155,6 +155,11 @@ func (p *Plan) derived(o *object) bool {
 
 // leave leaves an object out.
 func (p *Plan) leave(o *object) {
+	failure, isReferred := p.Real.Referred[o.id()]
+	if isReferred && failure == nil {
+		p.assume("Flux or Argo CD applies this version of the repository to one cluster, whatever revision it names")
+		return
+	}
 	what := o.kind
 	if o.group() != group(kube.Kind(o.kind).APIVersion()) &&
 		(!strings.HasSuffix(what, "NetworkPolicy") || kube.Kind(what).APIVersion() != "") {
@@ -165,6 +170,9 @@ func (p *Plan) leave(o *object) {
 	}
 	p.left[plain.Line(what)]++
 	if how := renderers[o.kind+" "+o.group()]; how != "" {
+		if failure != nil {
+			how = failure.Error()
+		}
 		p.unread = append(p.unread, o)
 		p.warn(finding.InputNotRead, o, "", "%s only refers to manifests, which are not tested: %s", o.id(), how)
 	}

@@ -61,6 +61,9 @@ func (p *Plan) UnreadIn(namespace string) string {
 			return o.id() + ", which was not rendered"
 		}
 	}
+	if p.Real.Incomplete {
+		return "a part of the input that was not rendered"
+	}
 	return ""
 }
 

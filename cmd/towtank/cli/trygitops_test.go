@@ -1,0 +1,61 @@
+package cli_test
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestTryGoesOnAfterAPartThatFails(t *testing.T) {
+	t.Chdir(dir(t, map[string]string{
+		"web.yaml": deployment("web") + service("sql", ""), "lost/kustomization.yaml": "resources: [gone.yaml]",
+		"half/kustomization.yaml": "resources: [api.yaml]\nhelmCharts: [{name: db}]", "half/api.yaml": api,
+		"bad/kustomization.yaml": "resources: [s.yaml]", "bad/s.yaml": service("bad", "type: Wrong,"),
+	}))
+	expectTry(t, ".", 2, "Service default/api:80/tcp   ✓", "Service default/sql:80/tcp   ?", "3 parts with errors",
+		"gone.yaml", "the chart db", "spec.type", "The result is incomplete")
+	expectTry(t, ". --json --disable input-not-read", 2, `"ok":false`)
+	expectTry(t, "web.yaml half/api.yaml --against . --json", 2, `"ok":false`, "gone.yaml")
+	for _, args := range [][]string{{"suggest", "."}, {"try", ".", "--format=expect"}} {
+		if code, out, _ := call("", args...); code != 2 || out != "" {
+			t.Errorf("%s: status %d, want 2 and no output:\n%s", args, code, out)
+		}
+	}
+}
+
+func TestTryFollowsFlux(t *testing.T) {
+	flux := func(path, port string) string {
+		return resource("kustomize.toolkit.fluxcd.io/v1", "Kustomization", "apps", "path: "+path+", "+
+			"targetNamespace: shop, sourceRef: {kind: GitRepository, name: s}, postBuild: {"+port+"}")
+	}
+	repository(t, map[string]string{"prod/apps.yaml": flux("./apps", ""),
+		"apps/all.yaml": deployment("web") + strings.Replace(api, "targetPort: 81", "targetPort: '${PORT:=81}'", 1)})
+	expectTry(t, "prod --strict", 0, "Service shop/api:80/tcp   ✓")
+	expectTry(t, ". --strict", 0, "Service shop/api:80/tcp   ✓") // the file without its variables would be invalid
+	rewrite(t, "prod/apps.yaml", flux("./apps", "substitute: {PORT: '82'}"))
+	expectTry(t, "prod --against main", 1, "LOST", "Service shop/api:80")
+	rewrite(t, "prod/db.yaml", deployment("db"))
+	rewrite(t, "test/apps.yaml", flux("./other", ""))
+	expectTry(t, "prod test --strict", 1, "several environments; name one of them: prod/apps.yaml, test/apps.yaml")
+	rewrite(t, "prod/apps.yaml", flux("./apps", "substituteFrom: [{kind: Secret, name: s}]"))
+	expectTry(t, "prod --strict", 1, "not read completely", "targetPort")
+	rewrite(t, "prod/apps.yaml", flux("..", ""))
+	expectTry(t, "prod --strict", 1, "the repository has no ..")
+}
+
+func TestTryFollowsArgoAndReleases(t *testing.T) {
+	files := shopChart(t)
+	files["argo/set.yaml"] = deployment("db") + resource("argoproj.io/v1alpha1", "ApplicationSet", "all",
+		"generators: [{git: {directories: [{path: 'ch*'}]}}], template: {metadata: {name: '{{path.basename}}'}, "+
+			"spec: {destination: {namespace: shop}, source: {repoURL: 'https://example.org/shop.git', "+
+			"path: '{{ .path.path }}', helm: {valueFiles: [../prod.yaml]}}}}")
+	files["flux/release.yaml"] = deployment("db") + resource("helm.toolkit.fluxcd.io/v2", "HelmRelease", "r",
+		"targetNamespace: shop, values: {served: true}, chart: {spec: {chart: chart}}")
+	repository(t, files)
+	expectTry(t, "flux --strict", 1, "name the directory with --charts")
+	expectTry(t, "flux --strict --charts .", 0, "Service shop/api:80", "shop/c-shop-r-c")
+	expectTry(t, "argo --strict", 0, "Service shop/api:80", "shop/c-chart-c")
+	rewrite(t, "prod.yaml", "served: false\n")
+	expectTry(t, "argo --against main", 1, "Service shop/api is gone")
+	runGit(t, "remote", "add", "origin", "https://example.org/other")
+	expectTry(t, "argo --strict", 1, "its source is another repository, shop")
+}

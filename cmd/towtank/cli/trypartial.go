@@ -1,0 +1,60 @@
+package cli
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"towtank/internal/ground/plain"
+	"towtank/internal/try/finding"
+	"towtank/internal/try/inputs"
+	"towtank/internal/try/plan"
+	"towtank/scenarios/lang"
+)
+
+// without goes on without a part of the input, if the command can.
+func (in *tryInput) without(found *inputs.Set, f inputs.Failure) error {
+	if !f.Tolerated && !in.partial {
+		return &status{exitWrong, f.Err}
+	}
+	if !f.Tolerated {
+		in.failures = append(in.failures, f.Err)
+	}
+	why, _, _ := strings.Cut(f.Err.Error(), "\n")
+	found.Unread = append(found.Unread, finding.Finding{Check: finding.InputNotRead, Key: filepath.Base(f.Name),
+		Text: plain.Line("not read completely: " + why)})
+	return nil
+}
+
+// dropInvalid removes the rendered parts in which an error has found invalid objects, and reports whether it is worth
+// building the rest. A mistake in a plain file stays an error.
+func (in *tryInput) dropInvalid(err error) bool {
+	found, before := in.last, len(in.last.Files)
+	for _, invalid := range plan.InvalidObjects(err) {
+		i := slices.IndexFunc(found.Files, func(m lang.Manifest) bool { return m.Name == invalid.File })
+		if i < 0 || !in.partial || len(found.Files) == 1 || inputs.RenderedFrom(invalid.File) == "" {
+			continue
+		}
+		f := inputs.Failure{Name: invalid.File, Err: invalid, Tolerated: found.Unresolved[invalid.File]}
+		found.Files, found.Failed = slices.Delete(found.Files, i, i+1), append(found.Failed, f)
+		_ = in.without(found, f) // the command is partial
+	}
+	return len(found.Files) < before
+}
+
+// coverage says how much of the input was read, unless all of it was.
+func coverage(found *inputs.Set) []string {
+	unfollowed := 0
+	for _, err := range found.Referred {
+		if err != nil {
+			unfollowed++
+		}
+	}
+	if len(found.Failed)+unfollowed == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("%d parts with errors, and %d of %d references of Flux and Argo CD (their policies "+
+		"may change any result; %d files and parts were read)", len(found.Failed), unfollowed, len(found.Referred),
+		len(found.Files))}
+}

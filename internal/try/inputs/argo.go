@@ -1,0 +1,153 @@
+package inputs
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"towtank/internal/ground/reader"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/plan"
+)
+
+func (f *follower) application(r reference) (out []source, err error) {
+	all := r.Maps("spec", "sources")
+	if all == nil {
+		all = []plan.Fields{r.Map("spec", "source")}
+	}
+	for _, s := range all {
+		from := source{namespace: r.Text("spec", "destination", "namespace"),
+			flat: s.Map("directory")["recurse"] != true, overlays: []plan.Fields{overlayOf(s.Map("kustomize"))}}
+		switch {
+		case s.Text("chart") != "":
+			from.dir, err = f.pulledChart(s.Text("chart"), s.Text("targetRevision"))
+		case s.Text("path") != "":
+			from.dir, err = f.locate(s.Text("repoURL"), s.Text("path"))
+		case s.Text("ref") != "": // it has only values
+			continue
+		default:
+			err = errors.New("its source has neither a path nor a chart")
+		}
+		err = cmp.Or(err, refuseFields(s, "plugin", "directory.include", "directory.exclude", "helm.fileParameters",
+			"kustomize.labelWithoutSelector"))
+		if err == nil && (s.Text("chart") != "" || isChart(from.dir)) {
+			name := cmp.Or(s.Text("helm", "releaseName"), r.Text("metadata", "name"))
+			from.release = &Release{Name: name, Namespace: cmp.Or(s.Text("helm", "namespace"), from.namespace)}
+			err = f.argoValues(from.release, s, all)
+		}
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, from)
+	}
+	return out, nil
+}
+
+// argoValues adds the values of one of an Application's sources.
+func (f *follower) argoValues(to *Release, s plan.Fields, all []plan.Fields) error {
+	helm := s.Map("helm")
+	for _, file := range helm.Texts("valueFiles") {
+		of := s
+		for _, other := range all {
+			if rest, ok := strings.CutPrefix(file, "$"+other.Text("ref")+"/"); ok {
+				of, file = other, "/"+rest
+			}
+		}
+		if of.Text("chart") != "" {
+			return refuseFields(s, "helm.valueFiles")
+		}
+		if !strings.HasPrefix(file, "/") {
+			file = filepath.Join(s.Text("path"), file)
+		}
+		if err := f.addFile(to, of.Text("repoURL"), file, helm["ignoreMissingValueFiles"] == true); err != nil {
+			return err
+		}
+	}
+	if to.addObject(helm.Map("valuesObject")); helm["valuesObject"] == nil {
+		to.values = append(to.values, []byte(helm.Text("values")))
+	}
+	for _, p := range helm.Maps("parameters") {
+		value := p.Text("value")
+		if !strings.HasPrefix(value, "{") { // a list
+			value = strings.ReplaceAll(value, ",", `\,`)
+		}
+		if p["forceString"] == true {
+			to.setString = append(to.setString, p.Text("name")+"="+value)
+		} else {
+			to.Set = append(to.Set, p.Text("name")+"="+value)
+		}
+	}
+	return nil
+}
+
+var (
+	placeholder  = regexp.MustCompile(`\{\{\s*\.?(.*?)\s*\}\}`)
+	errGenerated = errors.New("only plain parameters of lists and git directories are supported; render its " +
+		"Applications with argocd appset generate")
+)
+
+// applicationSet returns the Applications of a set as one source.
+func (f *follower) applicationSet(r reference) ([]source, error) {
+	from := source{namespace: r.namespace}
+	template, _ := json.Marshal(plan.Fields{"apiVersion": r.Text("apiVersion"), "kind": "Application",
+		"metadata": plan.Fields{"name": r.Text("spec", "template", "metadata", "name")},
+		"spec":     r.Map("spec", "template", "spec")}) // it came from JSON
+	for _, g := range r.Maps("spec", "generators") {
+		elements, err := f.directories(g.Map("git"))
+		if elements = append(elements, g.Maps("list", "elements")...); elements == nil {
+			err = cmp.Or(err, errGenerated)
+		}
+		size := len(from.generated)
+		for _, parameters := range elements {
+			size += len(template)
+			text := placeholder.ReplaceAllFunc(template, func(found []byte) []byte {
+				value, ok := parameters[string(placeholder.FindSubmatch(found)[1])].(string)
+				if size += len(value); !ok || size > reader.MaxAliasBytes {
+					err = errGenerated
+					return nil
+				}
+				quoted, _ := json.Marshal(value)
+				return quoted[1 : len(quoted)-1]
+			})
+			if size > reader.MaxAliasBytes {
+				return nil, fmt.Errorf("its Applications have more than %d MiB", reader.MaxAliasBytes>>20)
+			}
+			from.generated = append(append(from.generated, "\n---\n"...), text...)
+		}
+		if err = cmp.Or(err, refuseFields(g, "selector", "list.template", "git.template")); err != nil {
+			return nil, err
+		}
+	}
+	return []source{from}, refuseFields(r.Fields, "spec.templatePatch")
+}
+
+// directories returns the parameters of a git generator.
+func (f *follower) directories(generator plan.Fields) (out []plan.Fields, err error) {
+	excluded := map[string]bool{}
+	for _, d := range generator.Maps("directories") {
+		pattern := d.Text("path")
+		fixed := filepath.Dir(pattern[:strings.IndexAny(pattern+"*", "*?[")])
+		if _, err := f.locate(generator.Text("repoURL"), fixed); err != nil && d["exclude"] != true {
+			return nil, err
+		}
+		found, err := fs.Glob(os.DirFS(f.root), pattern)
+		if err != nil {
+			return nil, fmt.Errorf("directories: %q: %w", pattern, err)
+		}
+		for _, name := range found {
+			excluded[name] = excluded[name] || d["exclude"] == true || strings.Contains("/"+name, "/.")
+		}
+	}
+	for _, name := range lists.Sorted(excluded) {
+		if info, err := os.Stat(filepath.Join(f.root, name)); err == nil && info.IsDir() && !excluded[name] {
+			out = append(out, plan.Fields{"path": name, "path.path": name, "path.basename": filepath.Base(name)})
+		}
+	}
+	return out, nil
+}

@@ -1,0 +1,123 @@
+package inputs
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"towtank/internal/ground/reader"
+	"towtank/internal/try/plan"
+)
+
+// fluxURL returns the URL of a GitRepository, or "" if the input lacks it.
+func (f *follower) fluxURL(r reference, ref plan.Fields) string {
+	return f.fluxSource(r, ref).Text("spec", "url")
+}
+
+func (f *follower) fluxSource(r reference, ref plan.Fields) plan.Fields {
+	return f.objects[ref.Text("kind")+" "+cmp.Or(ref.Text("namespace"), r.namespace)+"/"+ref.Text("name")]
+}
+
+func (f *follower) fluxKustomization(r reference) ([]source, error) {
+	spec, ref := r.Map("spec"), r.Map("spec", "sourceRef")
+	url := f.fluxURL(r, ref)
+	// Every repository has a root, so that path does not show that the source is this one.
+	if ref.Text("kind") != "GitRepository" || url == "" && filepath.Join(".", r.path) == "." {
+		return nil, errors.New("its source is not known to be this repository; render it with flux build kustomization")
+	}
+	dir, err := f.locate(url, r.path)
+	overlay := overlayOf(spec)
+	if namespace := spec.Text("targetNamespace"); namespace != "" {
+		overlay["namespace"] = namespace
+	}
+	if pairs := spec.Map("commonMetadata", "labels"); pairs != nil {
+		overlay["labels"] = []plan.Fields{{"pairs": pairs}}
+	}
+	from := source{dir: dir, overlays: []plan.Fields{overlay}}
+	if post := spec.Map("postBuild"); post != nil {
+		from.variables = &variables{values: plan.Fields{}}
+		for _, ref := range post.Maps("substituteFrom") {
+			if o := f.fluxSource(r, ref); o.Text("kind") == "ConfigMap" {
+				maps.Copy(from.variables.values, o.Map("data"))
+			} else {
+				from.variables.incomplete = true
+			}
+		}
+		maps.Copy(from.variables.values, post.Map("substitute"))
+	}
+	return []source{from}, cmp.Or(err, refuseFields(spec, "patchesStrategicMerge", "patchesJson6902"))
+}
+
+// variables are those of a Kustomization's postBuild.
+type variables struct {
+	values plan.Fields
+	// incomplete is set if there may be more, as in a Secret. unresolved is set once a variable was left as it is.
+	incomplete, unresolved bool
+}
+
+// variable matches ${NAME} and ${NAME:=DEFAULT}, and the escaped $${NAME}.
+var variable = regexp.MustCompile(`\$?\$\{(\w+)(?::?[=-]([^}]*))?\}`)
+
+// substitute replaces the variables in the text of an object.
+func (v *variables) substitute(o plan.Fields, text []byte) []byte {
+	const key = "kustomize.toolkit.fluxcd.io/substitute"
+	if cmp.Or(o.Text("metadata", "labels", key), o.Text("metadata", "annotations", key)) == "disabled" {
+		return text
+	}
+	size := 0
+	return variable.ReplaceAllFunc(text, func(found []byte) []byte {
+		m := variable.FindSubmatch(found)
+		switch value := v.values.Text(string(m[1])); {
+		case found[1] == '$', size > reader.MaxBytes: // the caller refuses what is too large
+			return found[1:]
+		case value != "":
+			size += len(value)
+			return []byte(value)
+		case v.incomplete:
+			v.unresolved = true
+			return found
+		}
+		return m[2]
+	})
+}
+
+func (f *follower) helmRelease(r reference) ([]source, error) {
+	spec, chart := r.Map("spec"), r.Map("spec", "chart", "spec")
+	name := strings.TrimPrefix(spec.Text("targetNamespace")+"-"+r.Text("metadata", "name"), "-")
+	from := source{namespace: cmp.Or(spec.Text("targetNamespace"), r.namespace)}
+	from.release = &Release{Name: cmp.Or(spec.Text("releaseName"), name), Namespace: from.namespace}
+	var err error
+	switch oci := f.fluxSource(r, spec.Map("chartRef")); {
+	case chart.Text("sourceRef", "kind") == "GitRepository":
+		url := f.fluxURL(r, chart.Map("sourceRef"))
+		from.dir, err = f.locate(url, chart.Text("chart"))
+		for _, file := range chart.Texts("valuesFiles") {
+			err = cmp.Or(err, f.addFile(from.release, url, file, chart["ignoreMissingValuesFiles"] == true))
+		}
+	case chart.Text("chart") != "":
+		from.dir, err = f.pulledChart(chart.Text("chart"), chart.Text("version"))
+		err = cmp.Or(err, refuseFields(chart, "valuesFiles"))
+	case oci.Text("spec", "url") != "":
+		from.dir, err = f.pulledChart(oci.Text("spec", "url"), oci.Text("spec", "ref", "tag"))
+	default:
+		err = errors.New("render its chart with helm template")
+	}
+	for i, ref := range spec.Maps("valuesFrom") {
+		o := f.fluxSource(r, ref)
+		text := o.Text("data", cmp.Or(ref.Text("valuesKey"), "values.yaml"))
+		if o.Text("kind") != "ConfigMap" || text == "" || ref["targetPath"] != nil {
+			return nil, cmp.Or(err, fmt.Errorf("spec.valuesFrom[%d] is no file in a ConfigMap of the input", i))
+		}
+		from.release.values = append(from.release.values, []byte(text))
+	}
+	from.release.addObject(spec.Map("values"))
+	for _, post := range spec.Maps("postRenderers") {
+		from.overlays = append(from.overlays, overlayOf(post.Map("kustomize")))
+		err = cmp.Or(err, refuseFields(post, "kustomize.patchesStrategicMerge", "kustomize.patchesJson6902"))
+	}
+	return []source{from}, err
+}

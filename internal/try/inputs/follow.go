@@ -1,0 +1,232 @@
+package inputs
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+
+	"towtank/internal/ground/plain"
+	"towtank/internal/ground/reader"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/plan"
+	"towtank/scenarios/lang"
+)
+
+// Flux and Argo CD apply the manifests that their objects refer to. The follower renders those that are in the same
+// repository, and puts the result in the place of what the walk through the directories made of the same files.
+//
+//	object ─▶ flux.go, argo.go ─▶ []source ─▶ source.go ─▶ manifests, which may have more such objects
+
+// maxReferences limits the objects that are followed, which may generate each other without end.
+const maxReferences = 2000
+
+// reference is an object that refers to manifests.
+type reference struct {
+	plan.Fields
+	id, namespace, file string
+	// path is that of its first source in the repository, or "".
+	path    string
+	sources func(*follower, reference) ([]source, error)
+}
+
+var referring = map[string]func(*follower, reference) ([]source, error){
+	"Kustomization kustomize.toolkit.fluxcd.io": (*follower).fluxKustomization,
+	"HelmRelease helm.toolkit.fluxcd.io":        (*follower).helmRelease,
+	"Application argoproj.io":                   (*follower).application,
+	"ApplicationSet argoproj.io":                (*follower).applicationSet,
+}
+
+type follower struct {
+	*Set
+	// root is the directory of the repository, and remotes has its names.
+	root    string
+	remotes []string
+	pending []reference
+	objects map[string]plan.Fields // by ID
+	// covered has the real paths of the files and directories that references have led to.
+	covered map[string]bool
+}
+
+var mayRefer = regexp.MustCompile(`toolkit\.fluxcd\.io/|argoproj\.io/v`)
+
+func (s *Set) follow(args []string) error {
+	f := &follower{Set: s, objects: map[string]plan.Fields{}, covered: map[string]bool{}}
+	refers := func(m lang.Manifest) bool { return mayRefer.Match(m.Data) }
+	if !slices.ContainsFunc(s.Files, refers) || !f.findRoot(args) {
+		return nil
+	}
+	for _, m := range s.Files {
+		f.index(m)
+	}
+	for len(f.pending) > 0 && len(s.Referred) < maxReferences {
+		r := f.next()
+		parts, err := f.read(r)
+		s.Referred[r.id] = err
+		for _, p := range parts {
+			if err := f.take(r, p); err != nil {
+				return err
+			}
+		}
+		f.pending = slices.DeleteFunc(f.pending, func(r reference) bool {
+			_, done := s.Referred[r.id]
+			return done || f.covered[s.origins[r.file]]
+		})
+	}
+	s.Files = slices.DeleteFunc(s.Files, func(m lang.Manifest) bool { return f.covered[s.origins[m.Name]] })
+	for why, names := range s.passed {
+		s.passed[why] = slices.DeleteFunc(names, func(name string) bool { return f.covered[resolved(name)] })
+	}
+	return nil
+}
+
+// findRoot finds the git repository of the first argument that is a path. Without one, a directory is its own root.
+func (f *follower) findRoot(args []string) bool {
+	for _, arg := range args {
+		info, err := os.Stat(arg)
+		if err != nil {
+			continue
+		}
+		if f.root = resolved(arg); !info.IsDir() {
+			f.root = filepath.Dir(f.root)
+		}
+		if len(f.copies) > 0 {
+			f.root = f.copies[0].root.Name()
+		} else if top, err := gitOutput(f.root, "rev-parse", "--show-toplevel"); err == nil {
+			f.root = filepath.FromSlash(top)
+		}
+		remotes, _ := gitOutput(cmp.Or(f.inWorkTree(f.root), f.root), "config", "--get-regexp", `^remote\..*\.url$`)
+		for line := range strings.Lines(remotes) {
+			f.remotes = append(f.remotes, repositoryName(line))
+		}
+		return true
+	}
+	return false
+}
+
+// repositoryName returns the last part of a URL, which forks and mirrors share.
+func repositoryName(url string) string {
+	url = strings.TrimSuffix(strings.TrimRight(strings.ToLower(url), "/\n"), ".git")
+	return url[strings.LastIndexAny(url, "/: ")+1:]
+}
+
+func objectsIn(data []byte) (out []plan.Fields) {
+	for _, o := range reader.Read(data).Objects {
+		var fields plan.Fields
+		_ = json.Unmarshal(o.JSON, &fields) // the plan says what is wrong with it
+		out = append(out, fields)
+	}
+	return out
+}
+
+// index notes the objects of a file.
+func (f *follower) index(m lang.Manifest) {
+	for _, o := range objectsIn(m.Data) {
+		namespace := cmp.Or(o.Text("metadata", "namespace"), f.options.Release.Namespace, "default")
+		id := o.Text("kind") + " " + namespace + "/" + o.Text("metadata", "name")
+		group, _, _ := strings.Cut(o.Text("apiVersion"), "/")
+		f.objects[id] = o
+		if sources := referring[o.Text("kind")+" "+group]; sources != nil {
+			path := cmp.Or(o.Text("spec", "path"), o.Text("spec", "source", "path"))
+			f.pending = append(f.pending, reference{o, id, namespace, m.Name, path, sources})
+		}
+	}
+}
+
+// next returns a reference that no other one may still change. Releases come last, because any path may patch them.
+func (f *follower) next() reference {
+	i := slices.IndexFunc(f.pending, func(r reference) bool {
+		return r.Text("kind") != "HelmRelease" && !slices.ContainsFunc(f.pending, func(other reference) bool {
+			return other.path != "" && other.id != r.id && isBelow(filepath.ToSlash(f.origins[r.file]),
+				filepath.ToSlash(filepath.Join(f.root, other.path)))
+		})
+	})
+	return f.pending[max(i, 0)]
+}
+
+// read renders all sources of a reference, or none.
+func (f *follower) read(r reference) (parts []*part, err error) {
+	files := []string{r.file}
+	for _, other := range f.pending {
+		if other.id == r.id && !reflect.DeepEqual(other.Map("spec"), r.Map("spec")) {
+			files = lists.Union(files, other.file)
+		}
+	}
+	if len(files) > 1 {
+		return nil, fmt.Errorf("the input has several environments; name one of them: %s", someOf(files))
+	}
+	sources, err := r.sources(f, r)
+	if err != nil {
+		return nil, err
+	}
+	for _, from := range sources {
+		p, err := f.render(from)
+		if err != nil {
+			return nil, err
+		}
+		parts = append(parts, p)
+	}
+	return parts, nil
+}
+
+// take adds a rendered source to the input.
+func (f *follower) take(r reference, p *part) error {
+	name := cmp.Or(p.dir, r.id)
+	if relative, err := filepath.Rel(resolved("."), name); err == nil && f.inWorkTree(name) == "" {
+		name = relative
+	}
+	for file := range p.Read {
+		if f.covered[file] = true; marksDirectory(filepath.ToSlash(file)) {
+			f.covered[filepath.Dir(file)] = true
+		}
+	}
+	isSame := func(failed Failure) bool { return resolved(failed.Name) == p.dir }
+	if p.Skipped == nil { // a chart may have failed without its values
+		f.Failed = slices.DeleteFunc(f.Failed, isSame)
+	} else if !slices.ContainsFunc(f.Failed, isSame) {
+		f.Failed = append(f.Failed, Failure{name, fmt.Errorf("%s: %s", name, p.describeSkipped()), true})
+	}
+	m := lang.Manifest{Name: plain.Line(filepath.ToSlash(name) + " (rendered for " + r.id + ")"), Data: p.YAML}
+	if err := f.budget.Spend(m.Data); err != nil {
+		return fmt.Errorf("%s: %w", m.Name, err)
+	}
+	f.Files, f.Unresolved[m.Name] = append(f.Files, m), p.unresolved
+	f.index(m)
+	return nil
+}
+
+// locate returns the real path of a file in the repository at a URL, which is "" if it is not known.
+func (f *follower) locate(url, name string) (string, error) {
+	if url != "" && f.remotes != nil && !slices.Contains(f.remotes, repositoryName(url)) {
+		return "", fmt.Errorf("its source is another repository, %s", repositoryName(url))
+	}
+	name = filepath.Join(".", name)
+	if len(f.copies) > 0 && filepath.IsLocal(name) {
+		if err := f.copies[0].need(filepath.ToSlash(name)); err != nil {
+			return "", err
+		}
+	}
+	path, err := filepath.EvalSymlinks(filepath.Join(f.root, name))
+	if _, isInside := within(f.root, path); err != nil || !isInside {
+		return "", fmt.Errorf("the repository has no %s", name)
+	}
+	return path, nil
+}
+
+// pulledChart finds a chart of another repository, as helm pull has stored it.
+func (f *follower) pulledChart(name, version string) (string, error) {
+	name = filepath.Base(name)
+	for _, file := range []string{name + "-" + version + ".tgz", name} {
+		path := filepath.Join(f.options.ChartDirectory, file)
+		if _, err := os.Stat(path); err == nil && f.options.ChartDirectory != "" && filepath.IsLocal(file) {
+			return resolved(path), nil
+		}
+	}
+	return "", fmt.Errorf("helm pull its chart %s, and name the directory with --charts",
+		strings.TrimSpace(name+" "+version))
+}

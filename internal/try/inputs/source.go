@@ -1,0 +1,189 @@
+package inputs
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"path/filepath"
+	"strings"
+
+	"sigs.k8s.io/yaml"
+
+	"towtank/internal/ground/reader"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/plan"
+)
+
+// source is a directory or a chart, with what Flux or Argo CD does to its objects.
+type source struct {
+	dir string
+	// generated are its objects if it has no directory.
+	generated []byte
+	// release is set for a chart.
+	release *Release
+	// flat is set if the directories below a plain directory do not count.
+	flat bool
+	// overlays are kustomizations without resources, which are applied in turn.
+	overlays []plan.Fields
+	// namespace is that of the objects that have none.
+	namespace string
+	// variables is nil if none are substituted.
+	variables *variables
+}
+
+// part is a rendered source.
+type part struct {
+	rendered
+	dir        string
+	unresolved bool
+}
+
+func (f *follower) render(from source) (p *part, err error) {
+	p = &part{dir: from.dir, rendered: rendered{YAML: from.generated, Read: map[string]bool{}}}
+	if from.release != nil {
+		p.Read[from.dir] = true
+		p.YAML, err = f.renderChart(from.dir, *from.release)
+	} else if from.dir != "" {
+		err = f.collect(p, from.dir, from.flat)
+	}
+	for _, overlay := range from.overlays {
+		if err == nil && len(overlay) > 0 {
+			err = f.overlay(p, overlay)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	if problems := reader.Read(p.YAML).Errors; len(problems) > 0 {
+		return nil, errors.New(problems[0].Text)
+	}
+	var out []byte
+	for _, o := range objectsIn(p.YAML) {
+		if meta := o.Map("metadata"); meta != nil && meta.Text("namespace") == "" && from.namespace != "" {
+			meta["namespace"] = from.namespace
+		}
+		data, _ := yaml.Marshal(o) // it came from JSON
+		if from.variables != nil {
+			data = from.variables.substitute(o, data)
+			p.unresolved = from.variables.unresolved
+		}
+		if out = append(append(out, "---\n"...), data...); len(out) > reader.MaxBytes {
+			return nil, reader.ErrTooLarge
+		}
+	}
+	p.YAML = out
+	return p, nil
+}
+
+// collect adds the objects of a kustomization or of a plain directory.
+func (f *follower) collect(p *part, dir string, flat bool) error {
+	return filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case len(p.YAML) > reader.MaxBytes:
+			return reader.ErrTooLarge
+		case e.IsDir() && path != dir && (flat || strings.HasPrefix(e.Name(), ".")):
+			return fs.SkipDir
+		case e.IsDir() && kustomizationIn(path) != "":
+			made, err := f.kustomize(path)
+			if made == nil {
+				return err
+			}
+			p.add(made)
+			return fs.SkipDir
+		case filepath.Ext(path) == ".jsonnet":
+			return fmt.Errorf("%s needs Jsonnet", e.Name())
+		case !e.IsDir() && isManifestName(path):
+			data, err := reader.ReadFile(path)
+			if err == nil {
+				err = f.budget.SpendAliases(data)
+			}
+			if err == nil && hasObjects(data) {
+				p.add(&rendered{YAML: reader.Text(data), Read: map[string]bool{resolved(path): true}})
+			}
+			return err
+		}
+		return nil
+	})
+}
+
+func (p *part) add(more *rendered) {
+	p.YAML = append(append(p.YAML, "\n---\n"...), more.YAML...)
+	p.Skipped = lists.Union(p.Skipped, more.Skipped...)
+	maps.Copy(p.Read, more.Read)
+}
+
+// overlay applies a kustomization to a part. Its components are relative to the part's directory.
+func (f *follower) overlay(p *part, k plan.Fields) error {
+	scratch, err := temporary()
+	if err != nil {
+		return err
+	}
+	defer remove(scratch)
+	inside, _ := within(f.root, p.dir)
+	components := k.Texts("components")
+	for i, name := range components {
+		path, err := f.locate("", filepath.Join(inside, name))
+		if err != nil {
+			return err
+		}
+		components[i], _ = filepath.Rel(scratch.Name(), path) // both are absolute
+	}
+	k["components"], k["resources"] = components, []string{"all.yaml"}
+	data, _ := json.Marshal(k) // it came from JSON
+	err = errors.Join(scratch.WriteFile("all.yaml", p.YAML, 0o600), scratch.WriteFile(kustomizations[0], data, 0o600))
+	if err != nil {
+		return err
+	}
+	made, err := f.kustomize(scratch.Name())
+	if made == nil {
+		return err
+	}
+	p.YAML = nil
+	p.add(made)
+	return nil
+}
+
+// overlayOf returns the fields that mean the same in a kustomization, and that may change a connection.
+func overlayOf(from plan.Fields) plan.Fields {
+	out := plan.Fields{}
+	for _, name := range []string{"namespace", "namePrefix", "nameSuffix", "commonLabels", "commonAnnotations",
+		"replicas", "patches", "components"} {
+		if from[name] != nil {
+			out[name] = from[name]
+		}
+	}
+	return out
+}
+
+// refuseFields returns an error if an object has a field whose effect is not imitated.
+func refuseFields(o plan.Fields, paths ...string) error {
+	for _, path := range paths {
+		names := strings.Split(path, ".")
+		if o.Map(names[:len(names)-1]...)[names[len(names)-1]] != nil {
+			return fmt.Errorf("its field %s is not supported; render it yourself", path)
+		}
+	}
+	return nil
+}
+
+// addFile adds the values in a file of a repository.
+func (f *follower) addFile(to *Release, url, name string, isOptional bool) error {
+	path, err := f.locate(url, name)
+	if err == nil {
+		return to.addValues(path)
+	} else if isOptional {
+		return nil
+	}
+	return err
+}
+
+func (r *Release) addObject(values plan.Fields) {
+	if values != nil {
+		data, _ := json.Marshal(values) // it came from JSON
+		r.values = append(r.values, data)
+	}
+}
