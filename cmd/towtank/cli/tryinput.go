@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -23,8 +24,15 @@ type tryInput struct {
 	// warnings are about the earlier version, and belong in the result.
 	warnings []finding.Finding
 	clusterOptions
-	mode plan.Mode
+	mode   plan.Mode
+	render inputs.Options
+	// newer are the files of the newer version. It is nil until they are read, which is before the earlier version.
+	newer []string
+	// partial is set if the command goes on without the parts that fail. failures are those of both versions.
+	partial  bool
+	failures []error
 
+	last   *inputs.Set // the version that was read last
 	listed *inputs.Set // the cluster, which is read once for both sides of a comparison
 
 	// revision is the argument of --against that names one, and paths are the arguments that are read at it.
@@ -35,11 +43,20 @@ type tryInput struct {
 func (in *tryInput) flags(c *cobra.Command) {
 	c.Flags().StringVar(&in.kubeconfig, "kubeconfig", "", "read the cluster of this kubeconfig `file`")
 	c.Flags().StringVar(&in.context, "context", "", "read the cluster of this kubeconfig `context`")
+	in.chartFlags(c)
+}
+
+func (in *tryInput) chartFlags(c *cobra.Command) {
+	c.Flags().StringArrayVar(&in.render.ValueFiles, "values", nil, "render Helm charts with the values in this `file`")
+	c.Flags().StringArrayVar(&in.render.Release.Set, "set", nil, "render Helm charts with this `key=value`")
+	c.Flags().StringVar(&in.render.Release.Name, "release", "", "render Helm charts as the release with this `name`")
+	c.Flags().StringVar(&in.render.ChartDirectory, "charts", "",
+		"take the remote charts of Flux and Argo CD from this `directory`")
 }
 
 // sides returns the arguments that plan needs for the input, and for the earlier version if there is one.
 func (in *tryInput) sides(cmd *cobra.Command, args, against []string) (now, earlier []string, err error) {
-	for _, flag := range []string{"kubeconfig", "context", "against", "expect"} {
+	for _, flag := range []string{"kubeconfig", "context", "against", "expect", "release"} {
 		// An unset variable in a script must not select the current cluster, or skip the comparison or the
 		// expectations.
 		f := cmd.Flag(flag) // towtank view has only --against
@@ -129,18 +146,25 @@ func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Pl
 	if err != nil {
 		return nil, &status{exitWrong, err}
 	}
+	for _, f := range found.Failed {
+		if err := t.input.without(found, f); err != nil {
+			return nil, err
+		}
+	}
+	t.input.last = found
 	if hasCluster {
 		cluster, err := t.input.cluster()
 		if err != nil {
 			return nil, &status{exitCannot, err}
 		}
-		found = &inputs.Set{Files: slices.Concat(cluster.Files, found.Files),
-			Left: slices.Concat(cluster.Left, found.Left), Unread: slices.Concat(cluster.Unread, found.Unread),
-			AllPolicies: true}
+		found.Files, found.Left = slices.Concat(cluster.Files, found.Files), slices.Concat(cluster.Left, found.Left)
+		found.Unread, found.AllPolicies = slices.Concat(cluster.Unread, found.Unread), true
 	}
 	mode := t.input.mode
 	build := func(files ...lang.Manifest) (*plan.Plan, error) {
-		return lay(plan.Real{AllPolicies: found.AllPolicies, Mode: mode}, namespace, files...)
+		real := plan.Real{AllPolicies: found.AllPolicies, Mode: mode, Referred: found.Referred,
+			Incomplete: len(found.Failed) > 0}
+		return lay(real, namespace, files...)
 	}
 	if len(bundles) > 0 {
 		b, err := bundle.Read(bundles[0])
@@ -159,6 +183,7 @@ func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Pl
 			return nil, &status{exitWrong, err}
 		}
 		p.Left, p.Findings = append(p.Left, found.Left...), append(p.Findings, found.Unread...)
+		p.Left = append(p.Left, coverage(found)...)
 		return p, nil
 	}, nil
 }
@@ -166,10 +191,26 @@ func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Pl
 // find reads files, directories and a git revision.
 func (t *terminal) find(args []string, namespace string) (*inputs.Set, error) {
 	in := &t.input
-	if in.revision == "" || len(args) == 0 || args[0] != in.revision {
-		return inputs.Find(args, t.in, namespace)
+	o := in.render
+	o.Release.Namespace, o.UsualAPIs, o.Repository = namespace, true, true
+	if _, err := os.Stat(o.ChartDirectory); err != nil && o.ChartDirectory != "" {
+		return nil, fmt.Errorf("--charts: %w", err)
 	}
-	found, absent, err := inputs.AtRevision(in.revision, in.paths, namespace)
+	if in.newer == nil {
+		in.newer = append([]string{}, args...)
+		found, err := inputs.Find(args, t.in, o)
+		if err == nil && found.Charts == 0 && len(o.ValueFiles)+len(o.Release.Set)+len(o.Release.Name) > 0 {
+			err = errors.New("--values, --set and --release: found no Helm chart in the input to use them for")
+		}
+		return found, err
+	}
+	if in.revision == "" || len(args) == 0 || args[0] != in.revision {
+		if len(args) > 0 && len(in.newer) > 0 {
+			o = o.For(args[0], in.newer[0])
+		}
+		return inputs.Find(args, t.in, o)
+	}
+	found, absent, err := inputs.AtRevision(in.revision, in.paths, o)
 	if err != nil {
 		return nil, err
 	}
@@ -178,7 +219,12 @@ func (t *terminal) find(args []string, namespace string) (*inputs.Set, error) {
 			"were moved, give --against a checkout of their old place", plain.Word(in.revision), plain.Word(path))
 		in.warnings = append(in.warnings, finding.Finding{Check: finding.EarlierIsEmpty, Key: path, Text: text})
 	}
-	builtin, err := inputs.Find(args[1:], t.in, namespace)
+	for _, path := range found.NewValues {
+		text := fmt.Sprintf("%s has no file %s, so both versions are rendered with its present values",
+			plain.Word(in.revision), plain.Word(path))
+		in.warnings = append(in.warnings, finding.Finding{Check: finding.EarlierIsEmpty, Key: path, Text: text})
+	}
+	builtin, err := inputs.Find(args[1:], t.in, inputs.Options{})
 	if err != nil {
 		return nil, err
 	}

@@ -81,6 +81,8 @@ type Plan struct {
 	options  []lang.Setting
 	outside  lang.External
 	networks []lang.Network
+	// operated are the resources for which operators start Pods, and unread those that only refer to manifests.
+	operated, unread []*object
 	// states are the steps that make Pods as they were: not ready, terminating, not started.
 	states []lang.Step
 	pods   int  // how many there will be, but for those of DaemonSets
@@ -165,7 +167,7 @@ func lay(real Real, foldAbove int, rollout bool, namespace string, files []lang.
 		p.assumeNoPolicies,
 		func() { verbatim = p.unchanged(files) },
 		p.keepForRollout,
-		p.borrowTemplates, p.take, p.listen, p.findNodes, p.observe, p.address, p.clean,
+		p.borrowTemplates, p.wake, p.take, p.listen, p.findNodes, p.observe, p.address, p.clean,
 		func() { p.fold(foldAbove) },
 		func() { p.write(files[0].Name, verbatim()) },
 	} {
@@ -366,15 +368,23 @@ func (p *Plan) assume(format string, a ...any) {
 // Locate gives mistakes that the API found in the scenario's files their places in the manifests.
 func (p *Plan) Locate(err error) error {
 	var found []error
-	for _, leaf := range leaves(err) {
-		if e, ok := leaf.(*kube.InvalidError); ok {
-			found = append(found, p.located(*e))
-		}
+	for _, e := range InvalidObjects(err) {
+		found = append(found, p.located(*e))
 	}
 	if len(found) == 0 {
 		return err
 	}
 	return some(found)
+}
+
+// InvalidObjects returns the mistakes in objects that an error is made of.
+func InvalidObjects(err error) (out []*kube.InvalidError) {
+	for _, leaf := range leaves(err) {
+		if e, ok := leaf.(*kube.InvalidError); ok {
+			out = append(out, e)
+		}
+	}
+	return out
 }
 
 // leaves returns the errors that one is made of.

@@ -31,6 +31,10 @@ type Real struct {
 	Doubts []string
 	// AllPolicies is set if the input is known to have all NetworkPolicies of the cluster.
 	AllPolicies bool
+	// Referred has the objects whose references were followed: nil if the input has their manifests, or else why not.
+	Referred map[string]error
+	// Incomplete is set if a part of the input could not be rendered.
+	Incomplete bool
 	// NotEnforcing are the nodes whose agents do not enforce policies, if those of other nodes do.
 	NotEnforcing []string
 	Mode
@@ -71,6 +75,8 @@ type Difference struct {
 	Is, Should datapath.Object
 	// For is the Kubernetes object that Should is there for, "" if it is the node itself.
 	For string
+	// Release is set if the agent is of another release, which may rightly write other objects.
+	Release string
 	// Simulated is set once the scenario makes the same difference in the tank.
 	Simulated bool
 }
@@ -95,7 +101,10 @@ func (d *Difference) String() string {
 	case d.Should != nil:
 		text = fmt.Sprintf("%s has a changed %s%s: %s, in place of %s", d.Node, kind, owner, d.Is, d.Should)
 	case isFlow && !openflow.OurCookie(f.Cookie()):
-		text = fmt.Sprintf("%s has a flow that Towtank did not write: %s", d.Node, d.Is)
+		return plain.Line(fmt.Sprintf("%s has a flow that Towtank did not write: %s", d.Node, d.Is))
+	}
+	if d.Release != "" {
+		text += fmt.Sprintf(" (this may be normal for its release, %s)", d.Release)
 	}
 	return plain.Line(text)
 }
