@@ -205,7 +205,7 @@ func egress(e *v1beta1.Egress) []any {
 			message = c.Message
 		}
 	}
-	return []any{strings.Join(e.IPs(), ","), e.Status.EgressNode, message}
+	return []any{strings.Join(e.IPs(), ","), strings.Join(e.Status.Holders(), ","), message}
 }
 
 // Empty is the table of no objects.

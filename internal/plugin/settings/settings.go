@@ -2,6 +2,7 @@
 package settings
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -86,6 +87,9 @@ func Parse[M ~string](data []byte) (*File[M], error) {
 	if err := yaml.UnmarshalStrict(data, s); err != nil {
 		if m := unknownField.FindStringSubmatch(err.Error()); m != nil {
 			err = fmt.Errorf("unknown setting %q%s", m[1], spelling.Hint(m[1], settingNames()))
+		}
+		if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && wrong.Type.Kind() == reflect.Bool {
+			err = fmt.Errorf("setting %s: allowed are true, false", wrong.Field)
 		}
 		return nil, err
 	}
