@@ -57,9 +57,14 @@ func (p *Plan) findMonitors() {
 			m.Ports = nil
 		}
 		asked := spec.Map("selector", "matchLabels")
-		isElsewhere := !slices.Equal(m.namespaces, []string{o.namespace})
+		// Another namespace counts only if the input has workloads in it.
+		isElsewhere := m.namespaces == nil || slices.ContainsFunc(m.namespaces, func(namespace string) bool {
+			runsThere := func(w *object) bool { return w.namespace == namespace && w.pod() != nil }
+			return namespace != o.namespace && !slices.ContainsFunc(p.kept, runsThere) ||
+				p.creatorOf(namespace, asked) != ""
+		})
 		isIdle := func(t Template) bool { return m.Selects(kube.KindPod, t.Namespace, t.Labels) }
-		m.MayFindMore = isElsewhere || isOfSystem(asked) || p.creatorOf(o.namespace, asked) != "" ||
+		m.MayFindMore = isElsewhere || isOfSystem(asked) ||
 			m.Kind == kube.KindPod && slices.ContainsFunc(p.Templates(nil), isIdle)
 		p.Monitors = append(p.Monitors, m)
 	}
