@@ -184,7 +184,7 @@ func (t *terminal) tryConnections(args []string, o *tryOptions) error {
 			return &status{exitWrong, err}
 		}
 	}
-	r := findings{file: now.file, source: standIn(args, now.file.Name)}
+	r := findings{file: now.file, source: standIn(args, now.file.Name), input: t.input.last, revision: t.input.revision}
 	options := reach.Options{Plan: now.plan, Namespace: o.namespace, Expect: expect, Checks: o.checks}
 	var before built
 	if now.plan != nil && now.plan.NeedsBothModes() {

@@ -10,6 +10,7 @@ import (
 
 	"towtank/internal/try/finding"
 	"towtank/internal/try/format"
+	"towtank/internal/try/inputs"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/record"
@@ -24,6 +25,9 @@ type findings struct {
 	changes *format.Changes
 	// source is a file of the input, at which findings are put that have no place of their own.
 	source string
+	// input is nil for a scenario, and revision is "" unless it is compared with one.
+	input    *inputs.Set
+	revision string
 }
 
 func (r findings) ok() bool {
@@ -49,6 +53,9 @@ func (r findings) print(out io.Writer, o *tryOptions) {
 	case o.format == "markdown":
 		text = format.Markdown(r.table)
 	case o.format == "sarif":
+		if r.input != nil {
+			placed = r.input.Places(placed, r.revision)
+		}
 		text = format.SARIF(inFiles(placed), r.source)
 	case o.format == "mermaid":
 		text = format.Mermaid(r.table.Map)

@@ -2,6 +2,7 @@ package cli_test
 
 import (
 	"os/exec"
+	"strings"
 	"testing"
 )
 
@@ -34,4 +35,15 @@ func TestTryReadsValuesAtBothRevisions(t *testing.T) {
 	expectTry(t, "chart --values "+watchedServer(t), 2, "--values: ")
 	expectTry(t, "chart --release=--debug", 2, `release name "--debug"`)
 	expectOf(t, api, "--set a=b", 2, "found no Helm chart")
+}
+
+func TestSARIFPointsToAChangedLineOfAChart(t *testing.T) {
+	files := shopChart(t)
+	repository(t, files)
+	const line, template = "chart --values prod.yaml --against main --format sarif", "chart/templates/service.yaml"
+	rewrite(t, "prod.yaml", "served: false\n")
+	expectTry(t, line, 1, `"uri": "prod.yaml"`)
+	rewrite(t, "prod.yaml", files["prod.yaml"])
+	rewrite(t, template, strings.Replace(files[template], "81", "82", 1))
+	expectTry(t, line, 1, `"uri": "`+template, `"startLine": 3`)
 }

@@ -1,0 +1,74 @@
+package inputs
+
+import (
+	"bytes"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"towtank/internal/ground/reader"
+	"towtank/internal/try/finding"
+)
+
+// Places moves the findings in the output of charts, and those without a place, to files that a reviewer sees. With a
+// revision, that is the first changed line of the template or else of the values, because GitHub shows only the
+// findings on changed lines. Otherwise it is the start of the template.
+func (s *Set) Places(findings []finding.Finding, revision string) []finding.Finding {
+	findings = slices.Clone(findings)
+	changed := map[string]int{}
+	for i := range findings {
+		f := &findings[i]
+		chart := RenderedFrom(f.File)
+		if f.File != "" && (chart == "" || !isChart(chart)) {
+			continue
+		}
+		candidates := slices.Clone(s.options.ValueFiles)
+		for _, m := range s.Files {
+			if dir := RenderedFrom(m.Name); dir != "" && (chart == "" || dir == chart) {
+				candidates = append(candidates, filepath.Join(dir, "values.yaml"))
+			}
+			if m.Name == f.File {
+				f.File, f.Line = filepath.Join(chart, templateAt(m.Data, f.Line)), 1
+				candidates = slices.Insert(candidates, 0, f.File)
+			}
+		}
+		for _, file := range candidates {
+			if _, known := changed[file]; !known && revision != "" {
+				changed[file] = firstChange(revision, file)
+			}
+			if changed[file] > 0 {
+				f.File, f.Line = file, changed[file]
+				break
+			}
+		}
+	}
+	return findings
+}
+
+// templateAt returns the template of a line of Helm's output, relative to the chart.
+func templateAt(output []byte, line int) (template string) {
+	for text := range bytes.Lines(output) {
+		if line--; line < 0 {
+			break
+		}
+		if source, ok := bytes.CutPrefix(text, []byte("# Source: ")); ok {
+			_, template, _ = strings.Cut(strings.TrimSpace(string(source)), "/")
+		}
+	}
+	return template
+}
+
+// firstChange returns the first line of a file that differs from a revision, or 0.
+func firstChange(revision, file string) int {
+	now, err := reader.ReadFile(file)
+	was, _ := git(filepath.Dir(file), "cat-file", "blob", revision+":./"+filepath.Base(file)).Output() // it may be new
+	now, was = reader.Text(now), reader.Text(was)
+	if err != nil || bytes.Equal(now, was) {
+		return 0
+	}
+	same := 0
+	for same < min(len(now)-1, len(was)) && now[same] == was[same] {
+		same++
+	}
+	return 1 + bytes.Count(now[:same], []byte("\n"))
+}
