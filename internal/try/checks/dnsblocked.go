@@ -1,13 +1,16 @@
 package checks
 
 import (
+	"cmp"
 	"net/netip"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/internal/netpol"
+	"towtank/internal/try/facts"
 	"towtank/internal/try/finding"
 	"towtank/internal/try/model"
+	"towtank/internal/try/policy"
 )
 
 var dnsBlocked = &Check{
@@ -16,11 +19,15 @@ var dnsBlocked = &Check{
 	Doc:    "Policies keep a workload from the cluster's DNS, or from all name servers of its own dnsConfig.",
 	Remedy: "Allow port 53, UDP and TCP, of the Pods with k8s-app=kube-dns in namespace kube-system.",
 	Run: func(p *Pass) {
+		reportComputedDNS(p)
 		if p.Policies == nil {
 			return
 		}
 		withoutDNS := p.Policies.WithoutDNS()
 		for _, w := range p.Tested() {
+			if w.Clients[0].IsComputed(policy.Egress) {
+				continue
+			}
 			if servers, own := p.OwnResolver(w); own {
 				if block := withoutServers(p, w.Clients[0], servers); block != nil {
 					p.Report(w.ID, "", "", "DNS is cut off for %s, which uses the name server %s: %s", w.ID, servers[0],
@@ -48,4 +55,20 @@ func withoutServers(p *Pass, from *model.Pod, servers []netip.Addr) (block *netp
 		}
 	}
 	return block
+}
+
+// reportComputedDNS checks the workloads under policies of Cilium or Calico, which the reference model does not know.
+func reportComputedDNS(p *Pass) {
+	for _, l := range p.Lines {
+		if !l.Workload.IsDNS() || l.Port != model.DNSPorts[0] {
+			continue
+		}
+		for _, w := range p.Tested() {
+			_, own := p.OwnResolver(w)
+			if o := l.Of(w.Client); !own && w.Clients[0].IsComputed(policy.Egress) && o.Verdict() == facts.Blocked {
+				why := o.Why(w.Client)[0]
+				p.ReportFor(w, cmp.Or(why.Policies...), "DNS is cut off for ", ": "+why.Text())
+			}
+		}
+	}
 }

@@ -50,7 +50,7 @@ func closedBy(d model.Destination) (ids []string) {
 			return nil
 		}
 		if p.Tier == policy.Namespaced {
-			ids = append(ids, p.ID)
+			ids = lists.Union(ids, p.ID)
 		}
 	}
 	return ids

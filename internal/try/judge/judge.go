@@ -84,6 +84,14 @@ func (c *Judge) Decide(k Link, see func(model.End) policy.Endpoint) (out Decisio
 			continue
 		}
 		open, decisive := access.Why(k.To.Port, k.To.Protocol)
+		if subject.IsComputed(d) {
+			why := c.byComputed(d, subject, access, k.To)
+			if why.Verdict == facts.Blocked {
+				return Decision{Blocked: why}
+			}
+			out.Doubt = why
+			continue
+		}
 		if !access.Translated.Has(k.To.Port, k.To.Protocol) {
 			blocked := c.denial(d, subject, access, k.To)
 			switch {

@@ -12,10 +12,10 @@ import (
 
 // Splits returns sets of Pods, so that two Pods which are in the same ones get the same verdict at a destination.
 func (c *Judge) Splits(d model.Destination) []bitset.Set {
-	if out, known := c.splitsAt[d]; known || c.Policies == nil {
+	if out, known := c.splitsAt[d]; known || len(c.Enforced) == 0 {
 		return out
 	}
-	out := append([]bitset.Set{c.Isolated}, c.OverBudget...)
+	out := slices.Concat([]bitset.Set{c.Isolated}, c.OverBudget, c.UnderComputed)
 	var server *policy.Pod
 	var exits []*model.ExitRule
 	if d.Pod != nil {
@@ -30,7 +30,7 @@ func (c *Judge) Splits(d model.Destination) []bitset.Set {
 			continue
 		}
 		match, inSimulation := x.Matches(real), x.Matches(simulated)
-		if x.Policy.Tier == policy.Namespaced {
+		if x.Policy.IsNetworkPolicy() {
 			leaving.add(x.Subjects, match, inSimulation)
 			if c.NamesAddresses && x.Matches(policy.Endpoint{Pod: server}) == policy.Yes {
 				selected[policy.Egress] = selected[policy.Egress].Or(x.Subjects)
@@ -43,8 +43,9 @@ func (c *Judge) Splits(d model.Destination) []bitset.Set {
 		for _, r := range p.Rules[policy.Ingress] {
 			switch {
 			case !r.HasPort(d.Port, d.Protocol, server):
-			case p.Tier != policy.Namespaced:
-				out = append(out, c.SelectedBy(r))
+			case !p.IsNetworkPolicy():
+				byAddress := c.byNetworks(r, d.Addr)
+				out = append(append(out, c.SelectedBy(r)), byAddress.sets()...)
 			default:
 				selected[policy.Ingress] = selected[policy.Ingress].Or(c.SelectedBy(r))
 				entering.join(c.byNetworks(r, d.Addr))

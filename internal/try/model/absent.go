@@ -148,7 +148,7 @@ func (f *classFinder) read(c *Cluster) {
 		}
 	}
 	for _, p := range c.Enforced {
-		if p.Tier != policy.Namespaced {
+		if p.Tier != policy.Namespaced || p.Computed && p.Subject.Namespace == "" {
 			f.tiered = append(f.tiered, p)
 		}
 	}
@@ -239,9 +239,12 @@ func (f *classFinder) classes(d policy.Direction, rules []*policy.Rule) []*Absen
 		}
 	}
 	for _, p := range f.tiered {
+		if p.Computed && p.Restricts[1-d] { // it isolates its Pods
+			denying = lists.Union(denying, p.Subject)
+		}
 		for _, r := range p.Rules[1-d] {
 			switch {
-			case !r.Everybody && len(r.Pods) == 0 && r.Networks.IsEmpty():
+			case !r.Everybody && len(r.Pods) == 0 && r.Networks.IsEmpty() && r.MayMatch < policy.Anybody:
 			case r.Action == policy.Deny:
 				denying = lists.Union(denying, p.Subject)
 			case p.Tier == policy.Admin:

@@ -27,6 +27,9 @@ func (c *Cluster) findOverBudget() {
 	type use struct{ rules, flows, subjects, peers int }
 	used := map[string]use{}
 	for _, p := range c.Enforced {
+		if p.Computed {
+			continue
+		}
 		u, subjects := used[p.Subject.Namespace], c.members(p.Subject).Len()
 		for _, r := range slices.Concat(p.Rules[:]...) {
 			u.rules, u.subjects, u.flows = u.rules+1, u.subjects+subjects, u.flows+len(r.Pods)

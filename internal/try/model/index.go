@@ -28,6 +28,8 @@ type index struct {
 	ToPods, ToAddresses, ToDomains []*ExitRule
 	// OverBudget has the Pods of each namespace whose rules a node may refuse.
 	OverBudget []bitset.Set
+	// UnderComputed has the Pods of each computed policy that restricts egress.
+	UnderComputed []bitset.Set
 	// SinglePods is set if a policy selects Pods of a StatefulSet one by one.
 	SinglePods bool
 	// NamesAddresses is set if a rule has networks or nodes among its peers.
@@ -106,6 +108,9 @@ func (c *Cluster) indexPolicies() {
 		if p.Restricts[policy.Egress] {
 			c.Restricted = c.Restricted.Or(subjects)
 		}
+		if p.Restricts[policy.Egress] && p.Computed {
+			c.UnderComputed = append(c.UnderComputed, subjects)
+		}
 		if p.Restricts[policy.Egress] && p.Tier == policy.Namespaced {
 			c.Isolated = c.Isolated.Or(subjects)
 		}
@@ -115,7 +120,7 @@ func (c *Cluster) indexPolicies() {
 		}
 		for _, r := range p.Rules[policy.Egress] {
 			switch key := ruleKey(r); {
-			case p.Tier != policy.Namespaced:
+			case !p.IsNetworkPolicy():
 				c.addExitRule(r, subjects)
 			case equal[key] == nil:
 				equal[key] = c.addExitRule(r, subjects)
@@ -135,19 +140,20 @@ func (c *Cluster) translate() {
 		for _, o := range List[*policyv1beta1.ClusterNetworkPolicy](c, kube.KindClusterNetworkPolicy) {
 			c.Enforced = append(c.Enforced, policy.OfClusterNetworkPolicy(o))
 		}
-		slices.SortStableFunc(c.Enforced, policy.Compare)
 	}
 	if c.Plan != nil {
 		for _, f := range c.Plan.Foreign {
 			c.ForeignPolicies = append(c.ForeignPolicies,
 				&policy.Policy{ID: f.ID, Tier: policy.Foreign, Restricts: [2]bool{f.Ingress, f.Egress}})
+			c.Enforced = append(c.Enforced, f.Computed...)
 		}
 	}
+	slices.SortStableFunc(c.Enforced, policy.Compare)
 }
 
 func (c *Cluster) addForeign(view *policy.Pod) {
 	for i, p := range c.ForeignPolicies {
-		if c.Plan.Foreign[i].MaySelect(view.Namespace, view.NamespaceLabels, view.Labels) {
+		if f := c.Plan.Foreign[i]; f.Computed == nil && f.MaySelect(view.Namespace, view.NamespaceLabels, view.Labels) {
 			view.Add(p)
 		}
 	}
@@ -167,7 +173,7 @@ func ruleKey(r *policy.Rule) string {
 
 func (c *Cluster) addExitRule(r *policy.Rule, subjects bitset.Set) *ExitRule {
 	x := &ExitRule{r, subjects}
-	if r.Everybody || len(r.Nodes) > 0 || !r.Networks.IsEmpty() {
+	if r.Everybody || r.MayMatch > policy.Nobody || len(r.Nodes) > 0 || !r.Networks.IsEmpty() {
 		c.ToAddresses = append(c.ToAddresses, x)
 	}
 	if len(r.Domains) > 0 {
@@ -196,6 +202,11 @@ func (p *Pod) Policies(d policy.Direction) []*policy.Policy {
 		return nil
 	}
 	return p.View.Policies[d]
+}
+
+// IsComputed reports whether a policy that no simulated switch enforces decides one direction of a Pod.
+func (p *Pod) IsComputed(d policy.Direction) bool {
+	return slices.ContainsFunc(p.Policies(d), func(q *policy.Policy) bool { return q.Computed })
 }
 
 // IngressRules returns the rules of the policies that select any Pod of a workload.

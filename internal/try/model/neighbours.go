@@ -109,7 +109,7 @@ func FindNeighbours(clusters []*Cluster, servers bool) (list []*Neighbour, beyon
 	}
 	for _, c := range clusters {
 		for _, p := range c.Enforced {
-			if p.Tier == policy.Namespaced && !c.Tried(p.Subject.Namespace) {
+			if p.Subject.Namespace != "" && !c.Tried(p.Subject.Namespace) {
 				continue
 			}
 			h.assumeEach(c, p.Subject, true, p.Rules[policy.Ingress])

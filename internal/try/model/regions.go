@@ -172,7 +172,7 @@ func FindRegions(clusters []*Cluster, rules [2][]*policy.Rule) (out []*Region) {
 		var at []policy.PortRange
 		has := func(b policy.Block) bool { return b.CIDR.Contains(r.Addr) }
 		for _, x := range rules[policy.Egress] {
-			if x.Everybody || slices.ContainsFunc(x.Networks.Blocks, has) {
+			if x.Everybody || x.MayMatch > policy.Nobody || slices.ContainsFunc(x.Networks.Blocks, has) {
 				at = append(at, x.Ports...)
 			}
 		}

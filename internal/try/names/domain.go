@@ -55,7 +55,7 @@ func (c *Zones) NewDomain(entry string) *Domain {
 
 // MayMatch reports whether the networks of a rule have any of the addresses that a name has, or may have.
 func (d *Domain) MayMatch(r *policy.Rule) bool {
-	return r.Everybody || slices.ContainsFunc(d.Addrs, r.Networks.Contains) ||
+	return r.Everybody || r.MayMatch >= policy.NonPods || slices.ContainsFunc(d.Addrs, r.Networks.Contains) ||
 		slices.ContainsFunc(d.Places, func(at Place) bool { return r.Networks.Contains(at.Addr) })
 }
 
@@ -68,7 +68,7 @@ func (d *Domain) FindPorts(rules []*policy.Rule) {
 			d.Named = append(d.Named, r.Ports...)
 			d.AnyPort = d.AnyPort || len(r.Ports) == 0 && r.Policy != nil
 			everyPort = everyPort || len(r.Ports) == 0
-		case r.Everybody || slices.ContainsFunc(d.Addrs, r.Networks.Contains):
+		case r.Everybody || r.MayMatch >= policy.NonPods || slices.ContainsFunc(d.Addrs, r.Networks.Contains):
 			all = append(all, r.Ports...)
 		case d.MayMatch(r):
 			elsewhere = append(elsewhere, r.Ports...)

@@ -126,6 +126,9 @@ func (c *Dialler) linkSeen(a *attempt) judge.Link {
 func (c *Dialler) settle(a *attempt) *facts.Cause {
 	k := c.linkSeen(a)
 	real := c.Sets.Decide(k, c.Real)
+	if k.Client.IsComputed(policy.Egress) || k.To.Pod.IsComputed(policy.Ingress) {
+		return c.settleComputed(a, k, real)
+	}
 	simulated := real
 	if c.NamesAddresses {
 		simulated = c.Sets.Decide(k, c.Simulated)
@@ -150,6 +153,22 @@ func (c *Dialler) settle(a *attempt) *facts.Cause {
 	}
 	if c.NamesAddresses && !c.podsByAddress && real == (judge.Decision{}) {
 		c.podsByAddress = c.Sets.IsAllowedByNetwork(k)
+	}
+	return cmp.Or(real.Doubt, c.byProxy(a, k))
+}
+
+// settleComputed is settle where the switches lack some of the policies, so that the sets alone decide.
+func (c *Dialler) settleComputed(a *attempt, k judge.Link, real judge.Decision) *facts.Cause {
+	if dropped := a.why != nil && a.why.Verdict == facts.Blocked; dropped {
+		a.why = a.closed
+	}
+	a.why, a.probe, a.Verdict = cmp.Or(real.Blocked, a.why), lang.Probe{}, ""
+	switch {
+	case c.tracing:
+		return c.Sets.Once("A policy of Cilium or Calico applies, which no simulated switch enforces. towtank try " +
+			"computes its verdict")
+	case real == judge.Decision{} && c.Plan.RunsCilium && c.Sets.IsAllowedByNetwork(k):
+		return c.Sets.Once("Only an ipBlock allows this, and Cilium does not match Pods by their addresses")
 	}
 	return cmp.Or(real.Doubt, c.byProxy(a, k))
 }

@@ -151,6 +151,18 @@ func (c *Dialler) fromControllers(route plan.Route, sp *facts.ServicePort) *fact
 	}
 	if o == nil {
 		o = c.fromAssumedController(route, sp)
+		// A proxy on the nodes is no Pod, so policies may treat it in another way.
+		for _, d := range sp.Destinations() {
+			if !d.Pod.IsComputed(policy.Ingress) || productsIn(route.Classes...) != nil {
+				continue
+			}
+			node := model.End{Addr: c.Gateway(d.Pod.Node, policy.Family(d.Addr))}
+			proxy := c.Sets.Decide(judge.Link{From: node, To: d}, c.Real)
+			if proxy.Doubt != nil || (proxy.Blocked == nil) != o.Passed {
+				return uncertain(o, facts.Because(facts.Unknown, "The input does not say whether the controller "+
+					"of the route to %s is a Pod, or a proxy on the nodes such as Cilium's", sp.ID))
+			}
+		}
 	}
 	if o.Stopped && judge.AdmitsByAddress(sp.Destinations()...) {
 		return uncertain(o, facts.Because(facts.Unknown,

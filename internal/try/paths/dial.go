@@ -52,7 +52,7 @@ func (c *Dialler) classes(q *dialling) (classes []bitset.Set, near bitset.Set) {
 	}
 	classes = bitset.Refine(classes, near)
 	for _, w := range order {
-		if c.Policies != nil {
+		if len(c.Enforced) > 0 {
 			classes = bitset.Refine(classes, ofWorkload[w])
 		}
 	}
@@ -137,7 +137,7 @@ func (c *Dialler) fromInside(l *facts.Line, q dialling) {
 			}
 			p := c.SenderAt[i]
 			where := p.Node
-			if !c.alike() && len(c.Pods) <= eachPod || c.differs(p.Node) || isNear && c.Policies != nil &&
+			if !c.alike() && len(c.Pods) <= eachPod || c.differs(p.Node) || isNear && len(c.Enforced) > 0 &&
 				class.Len() <= eachPod {
 				where = "Pod " + p.Key
 			}

@@ -29,6 +29,7 @@ func (p *Plan) observe() {
 	p.RunsTowtank = p.Real.IsSet() || slices.ContainsFunc(p.all, func(o *object) bool {
 		return o.group() == antreaAPI || strings.Contains(o.name, agentName)
 	})
+	p.computeForeign()
 	bound := p.boundAccounts()
 	for _, o := range p.kept {
 		spec := o.pod().Map("spec")

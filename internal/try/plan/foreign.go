@@ -1,10 +1,13 @@
 package plan
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"towtank/internal/try/policy"
 	"towtank/sim/kube"
 )
 
@@ -203,83 +206,12 @@ func calico(o *object, hostEndpoints bool) (selects matcher, ingress, egress boo
 		egress = len(spec.List("egress")) > 0
 		ingress = len(spec.List("ingress")) > 0 || !egress
 	}
-	ofPod := func(key string) label {
-		switch {
-		case key == calicoAPI+"/namespace":
-			return namespaceName
-		case strings.Contains(key, calicoAPI), strings.HasPrefix(key, "pcns."), strings.HasPrefix(key, "pcsa."):
-			return nil
-		}
-		return podLabel(key)
-	}
-	ofNamespace := func(key string) label {
-		switch {
-		case key == calicoAPI+"/name":
-			return namespaceName
-		case strings.Contains(key, calicoAPI):
-			return nil
-		}
-		return namespaceLabel(key)
-	}
-	return allOf([]matcher{
-		calicoSelector(spec.Text("selector"), ofPod), calicoSelector(spec.Text("namespaceSelector"), ofNamespace),
-	}), ingress, egress
-}
-
-const (
-	calicoKey   = `([\w./-]+)`
-	calicoValue = `(?:'[\w./-]*'|"[\w./-]*")`
-)
-
-var (
-	calicoHas    = regexp.MustCompile(`^(!?)\s*has\(\s*` + calicoKey + `\s*\)$`)
-	calicoEquals = regexp.MustCompile(`^` + calicoKey + `\s*(==|!=)\s*(` + calicoValue + `)$`)
-	calicoIn     = regexp.MustCompile(
-		`^` + calicoKey + `\s+(in|not\s+in)\s*\{\s*(` + calicoValue + `(?:\s*,\s*` + calicoValue + `)*)\s*\}$`)
-)
-
-// calicoSelector understands has, ==, !=, in and not in, joined by && and || without parentheses.
-func calicoSelector(text string, find func(key string) label) matcher {
-	var alternatives []matcher
-	for alternative := range strings.SplitSeq(text, "||") {
-		var all []matcher
-		for term := range strings.SplitSeq(alternative, "&&") {
-			m := calicoTerm(strings.TrimSpace(term), find)
-			if m == nil {
-				return anything
-			}
-			all = append(all, m)
-		}
-		alternatives = append(alternatives, allOf(all))
-	}
-	return anyOf(alternatives)
-}
-
-// calicoTerm returns nil for a term that is not understood.
-func calicoTerm(term string, find func(key string) label) matcher {
-	if term == "all()" {
-		return anything
-	}
-	if m := calicoHas.FindStringSubmatch(term); m != nil && m[1] == "!" {
-		return requirement(find(m[2]), "DoesNotExist", nil)
-	} else if m != nil {
-		return requirement(find(m[2]), "Exists", nil)
-	}
-	m := calicoEquals.FindStringSubmatch(term)
-	if m == nil {
-		m = calicoIn.FindStringSubmatch(term)
-	}
-	if m == nil {
-		return nil
-	}
-	var values []string
-	for value := range strings.SplitSeq(m[3], ",") {
-		values = append(values, strings.Trim(strings.TrimSpace(value), `'"`))
-	}
-	if m[2] == "==" || m[2] == "in" {
-		return requirement(find(m[1]), "In", values)
-	}
-	return requirement(find(m[1]), "NotIn", values)
+	may := policy.CalicoMaySelect(policy.Origin{UnknownLabels: controllerLabels}, spec.Text("selector"),
+		spec.Text("namespaceSelector"))
+	return func(s subject) bool {
+		named := labels.Merge(s.namespaceLabels, labels.Set{corev1.LabelMetadataName: s.namespace})
+		return may(&policy.Pod{Namespace: s.namespace, NamespaceLabels: named, Labels: s.podLabels})
+	}, ingress, egress
 }
 
 func antrea(o *object) (selects matcher, ingress, egress bool) {

@@ -164,6 +164,15 @@ func usesPerPodLabel(part any) bool {
 
 func (s *survey) readPolicies() {
 	selectors := map[string]bool{}
+	for _, f := range s.Foreign {
+		for _, p := range f.Computed {
+			for _, r := range slices.Concat(p.Rules[:]...) {
+				for _, network := range r.Networks.Prefixes() {
+					s.blocks.add(network.String())
+				}
+			}
+		}
+	}
 	for _, o := range s.kept {
 		if !o.is(kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy, kube.KindService, kube.KindEgress) {
 			continue

@@ -160,15 +160,7 @@ func (p *Plan) leave(o *object) {
 		p.assume("Flux or Argo CD applies this version of the repository to one cluster, whatever revision it names")
 		return
 	}
-	what := o.kind
-	if o.group() != group(kube.Kind(o.kind).APIVersion()) &&
-		(!strings.HasSuffix(what, "NetworkPolicy") || kube.Kind(what).APIVersion() != "") {
-		what += " of " + o.group()
-	}
-	if isStaged(o) {
-		what = stagedPolicy
-	}
-	p.left[plain.Line(what)]++
+	p.left[o.leftAs()]++
 	if how := renderers[o.kind+" "+o.group()]; how != "" {
 		if failure != nil {
 			how = failure.Error()
@@ -178,6 +170,19 @@ func (p *Plan) leave(o *object) {
 	}
 	p.findBackends(o)
 	p.findForeign(o)
+}
+
+// leftAs names the kind of an object in the list of what is left out.
+func (o *object) leftAs() string {
+	what := o.kind
+	if o.group() != group(kube.Kind(o.kind).APIVersion()) &&
+		(!strings.HasSuffix(what, "NetworkPolicy") || kube.Kind(what).APIVersion() != "") {
+		what += " of " + o.group()
+	}
+	if isStaged(o) {
+		what = stagedPolicy
+	}
+	return plain.Line(what)
 }
 
 // meaning says what follows from leaving something out.

@@ -3,6 +3,8 @@ package plan
 import (
 	"net/netip"
 	"time"
+
+	"towtank/internal/try/policy"
 )
 
 // World is what the manifests say about connections, besides the objects that go into the cluster.
@@ -69,6 +71,8 @@ type Foreign struct {
 	ID string
 	// Ingress and Egress are set if it may affect that direction.
 	Ingress, Egress bool
+	// Computed is its translation, or nil if it has none.
+	Computed []*policy.Policy
 	// MaySelect reports whether it may apply to a Pod. It is true whenever that cannot be ruled out.
 	MaySelect func(namespace string, namespaceLabels, podLabels map[string]string) bool
 }

@@ -31,7 +31,7 @@ type Tier int
 
 // The tiers.
 const (
-	// Foreign policies are those of other network plugins. They are not translated, and may allow or deny anything.
+	// Foreign policies are those of other network plugins that are not translated. They may allow or deny anything.
 	Foreign Tier = iota
 	Admin
 	// Namespaced policies deny what none of them allows.
@@ -55,12 +55,18 @@ type Policy struct {
 	ID, Name string
 	Tier     Tier
 	Priority int32
+	// Computed is set for a policy of Cilium or Calico, which no simulated switch enforces. It is in the Namespaced
+	// tier, may have any priority and Deny rules, and may select Pods of several namespaces.
+	Computed bool
 	// Subject is nil for a Foreign policy.
 	Subject *Selector
 	// Restricts says by direction whether the policy may deny connections.
 	Restricts [2]bool
 	Rules     [2][]*Rule
 }
+
+// IsNetworkPolicy reports whether the policy is for one namespace, and only has rules that allow.
+func (p *Policy) IsNetworkPolicy() bool { return p.Tier == Namespaced && !p.Computed }
 
 // Compare orders policies as they are evaluated. The name only makes the order stable.
 func Compare(a, b *Policy) int {
@@ -80,11 +86,39 @@ type Rule struct {
 	Nodes     []labels.Selector
 	Domains   []string // in lower case, without a final dot
 
+	// The next fields are for computed policies. MayMatch says which other peers the rule may match. APIServer is set
+	// if it names that, and Conditional if it has further conditions that are not translated.
+	MayMatch               Peers
+	APIServer, Conditional bool
+	// skipsPods is set if its networks match no Pod.
+	skipsPods bool
+
 	// Ports is empty if the rule matches all ports.
 	Ports []PortRange
 
 	numbered PortSet
 	named    []PortRange
+}
+
+// Peers is a kind of peers. Each kind includes the ones before it.
+type Peers int
+
+// The kinds.
+const (
+	Nobody   Peers = iota
+	Machines       // nodes and the API server
+	NonPods
+	Anybody
+)
+
+func (e Endpoint) kind() Peers {
+	switch {
+	case e.Pod != nil:
+		return Anybody
+	case e.Node != nil || e.MayBeNode:
+		return Machines
+	}
+	return NonPods
 }
 
 // HasDomain reports whether the rule has an entry for a domain name.
@@ -158,12 +192,26 @@ type Endpoint struct {
 
 // Matches says whether an endpoint is among the peers of the rule.
 func (r *Rule) Matches(peer Endpoint) Match {
+	if r.skipsPods && peer.Pod != nil {
+		peer.Address = Address{}
+	}
+	switch match := r.matchesPeers(peer); {
+	case match == No && r.MayMatch >= peer.kind(), match == Yes && r.Conditional:
+		return Maybe
+	default:
+		return match
+	}
+}
+
+func (r *Rule) matchesPeers(peer Endpoint) Match {
 	isPod := func(s *Selector) bool { return peer.Pod != nil && s.Matches(peer.Pod) }
 	isNode := func(s labels.Selector) bool { return peer.Node != nil && s.Matches(peer.Node) }
 	switch {
 	case r.Everybody, slices.ContainsFunc(r.Pods, isPod), slices.ContainsFunc(r.Nodes, isNode),
-		slices.ContainsFunc(peer.Names, r.HasDomain):
+		slices.ContainsFunc(peer.Names, r.HasDomain), r.APIServer && peer.MayBeNode:
 		return Yes
+	case r.skipsPods && peer.kind() == Machines: // it depends on Cilium's setting policyCIDRMatchMode
+		return min(Maybe, r.Networks.Match(peer.Address))
 	case peer.MayBeNode && len(r.Nodes) > 0:
 		return max(Maybe, r.Networks.Match(peer.Address))
 	}

@@ -154,8 +154,11 @@ func (s *Selector) Example(isTaken func(namespace string) bool) *Pod {
 }
 
 // Split divides the Pods of a selector into disjoint parts, so that another selector matches all Pods of a part or
-// none. Parts may be empty. Both must be selectors for the labels of namespaces.
+// none. Parts may be empty. s must be a selector for the labels of new namespaces.
 func (s *Selector) Split(by *Selector) (parts []*Selector) {
+	if by.Namespaces == nil {
+		return []*Selector{s}
+	}
 	inside := [2]labels.Selector{s.Namespaces, s.Pods}
 	for i, selector := range []labels.Selector{by.Namespaces, by.Pods} {
 		needs, _ := selector.Requirements()

@@ -17,7 +17,6 @@ import (
 	"towtank/internal/try/model"
 	"towtank/internal/try/names"
 	"towtank/internal/try/paths"
-	"towtank/internal/try/policy"
 	"towtank/internal/try/recording"
 	"towtank/scenarios"
 	"towtank/sim/kube"
@@ -112,7 +111,7 @@ func (r *replayer) choose() {
 	}
 	everywhere := len(r.Plan.Foreign) > 0
 	for _, p := range r.Enforced {
-		governed[p.Subject.Namespace], everywhere = true, everywhere || p.Tier != policy.Namespaced
+		governed[p.Subject.Namespace], everywhere = true, everywhere || !p.IsNetworkPolicy()
 	}
 	concerns := func(namespace string) bool {
 		if r.only != "" {

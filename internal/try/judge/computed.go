@@ -1,0 +1,42 @@
+package judge
+
+import (
+	"cmp"
+	"fmt"
+
+	"towtank/internal/try/facts"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/model"
+	"towtank/internal/try/policy"
+)
+
+// byComputed says why one direction is blocked or in doubt, for a Pod under a policy of Cilium or Calico.
+func (c *Judge) byComputed(d policy.Direction, subject *model.Pod, access policy.Access,
+	to model.Destination) *facts.Cause {
+	var ids []string
+	for _, p := range subject.Policies(d) {
+		if p.Computed || d == policy.Ingress { // clients with different NetworkPolicies share the cause
+			ids = lists.Union(ids, p.ID)
+		}
+	}
+	var why *facts.Cause
+	switch open, decisive := access.Why(to.Port, to.Protocol); {
+	case subject.Policies(d)[0].Tier == policy.Foreign:
+		return c.doubt(d, subject, model.End{}, nil, nil)
+	case subject.Of.IsAbsent():
+		why = facts.Because(facts.Unknown, "%s may or may not select a Pod that is not in the input", lists.Some(ids))
+	case !access.Possible.Has(to.Port, to.Protocol) && decisive != nil && decisive.Rule != nil:
+		why = facts.Because(facts.Blocked, "A rule of %s denies this %s (computed)", decisive.Rule.Policy.ID, d)
+	case !access.Possible.Has(to.Port, to.Protocol):
+		why = facts.Because(facts.Blocked, "No rule of %s allows this %s (computed)", lists.Some(ids), d)
+	case open != nil:
+		why = facts.Because(facts.Unknown, "An %s rule of %s may or may not match: it depends on addresses, nodes or "+
+			"a field that is not translated", d, open.Policy.ID)
+	default:
+		why = facts.Because(facts.Unknown, "Policies with the same order decide this differently: %s", lists.Some(ids))
+	}
+	why.Policies = ids
+	key := fmt.Sprint(why.Key, ids)
+	c.doubts[key] = cmp.Or(c.doubts[key], why)
+	return c.doubts[key]
+}

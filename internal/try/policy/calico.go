@@ -1,0 +1,195 @@
+package policy
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"math"
+	"regexp"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/selection"
+)
+
+// orderOfNetworkPolicies is the order that Calico gives to the NetworkPolicies of Kubernetes.
+const orderOfNetworkPolicies = 1000
+
+// OfCalico translates the spec of a Calico policy in the default tier, given as JSON, for the directions that it
+// restricts. It returns a policy for each alternative of the selector, or nil if the policy is not understood.
+func OfCalico(o Origin, data []byte, restricts [2]bool) (out []*Policy) {
+	var spec struct {
+		Selector, NamespaceSelector, Tier string
+		Order                             *float64
+		Types                             []string
+		Ingress, Egress                   []json.RawMessage
+	}
+	if !decodes(data, &spec) || cmp.Or(spec.Tier, "default") != "default" {
+		return nil
+	}
+	priority := int32(math.MaxInt32)
+	if spec.Order != nil {
+		priority = int32(min(max(*spec.Order-orderOfNetworkPolicies, math.MinInt32), math.MaxInt32))
+	}
+	for _, subject := range o.calicoSelectors(o.Namespace, spec.Selector, spec.NamespaceSelector) {
+		p := o.policy(subject, priority)
+		p.Restricts, out = restricts, append(out, p)
+		for d, rules := range [2][]json.RawMessage{spec.Ingress, spec.Egress} {
+			for _, data := range rules {
+				var given struct{ Action string }
+				_ = json.Unmarshal(data, &given) // the action stays unknown
+				switch action, known := map[string]Action{"Allow": Allow, "Deny": Deny}[given.Action]; {
+				case !restricts[d]:
+				case given.Action == "Log":
+					p.addComputed(Direction(d), Deny, &Rule{}, nil) // it matches nobody, and keeps the rules' numbers
+				case !known:
+					return nil
+				default:
+					r, blocks := o.calicoRule(Direction(d), data)
+					p.addComputed(Direction(d), action, r, blocks)
+				}
+			}
+		}
+	}
+	return out
+}
+
+// calicoRule returns nil for a rule that is not understood.
+func (o Origin) calicoRule(d Direction, data []byte) (r *Rule, blocks []Block) {
+	type service struct{ Namespace, Name string }
+	var given struct {
+		Action, Protocol    string
+		Metadata            any
+		Source, Destination struct {
+			Selector, NamespaceSelector string
+			Nets                        []string
+			Ports                       []any
+			Services                    *service
+		}
+	}
+	ok := decodes(data, &given)
+	peer, own, ports := given.Source, given.Destination, given.Destination.Ports
+	if d == Egress {
+		peer, own = own, peer
+	}
+	r = &Rule{Conditional: own.Selector+own.NamespaceSelector != "" || own.Services != nil ||
+		len(own.Nets)+len(given.Source.Ports) > 0}
+	if given.Protocol != "" && len(ports) == 0 {
+		ports = []any{"1:65535"}
+	}
+	for _, port := range ports {
+		first, last, _ := strings.Cut(fmt.Sprint(port), ":")
+		ok = ok && r.addPorts(given.Protocol, first, last)
+	}
+	switch {
+	case !ok, len(Prefixes(peer.Nets...)) < len(peer.Nets):
+		return nil, nil
+	case peer.Services != nil && *peer.Services == service{"default", "kubernetes"}:
+		o.addAPIServer(r)
+	case peer.Services != nil:
+		r.MayMatch = Anybody
+	case peer.Selector+peer.NamespaceSelector != "":
+		namespace := o.Namespace
+		if peer.NamespaceSelector != "" {
+			namespace = ""
+		}
+		r.Pods = o.calicoSelectors(namespace, peer.Selector, peer.NamespaceSelector)
+		r.Conditional = r.Conditional || len(peer.Nets) > 0
+		if r.Pods == nil {
+			r.MayMatch = Anybody
+		} else if o.HasNetworkSets {
+			r.MayMatch = NonPods
+		}
+	default:
+		for _, network := range Prefixes(peer.Nets...) {
+			blocks = append(blocks, Block{CIDR: network})
+		}
+		r.Everybody = blocks == nil
+	}
+	return r, blocks
+}
+
+// calicoSelectors returns the alternatives of two selectors that must both match, or nil if they are not understood.
+func (o Origin) calicoSelectors(namespace, pods, namespaces string) (out []*Selector) {
+	const most = 64
+	for _, ofPod := range calicoTerms(pods, false) {
+		for _, ofNamespace := range calicoTerms(namespaces, true) {
+			s := o.selector(namespace, slices.Concat(ofPod, ofNamespace))
+			if s == nil || len(out) == most {
+				return nil
+			}
+			out = append(out, s)
+		}
+	}
+	return out
+}
+
+// CalicoMaySelect returns a function that reports whether the selectors of a Calico policy may match a Pod.
+func CalicoMaySelect(o Origin, pods, namespaces string) func(*Pod) bool {
+	each := [][]*Selector{o.calicoSelectors("", pods, ""), o.calicoSelectors("", "", namespaces)}
+	return func(p *Pod) bool {
+		return !slices.ContainsFunc(each, func(alternatives []*Selector) bool {
+			return alternatives != nil &&
+				!slices.ContainsFunc(alternatives, func(s *Selector) bool { return s.Matches(p) })
+		})
+	}
+}
+
+const (
+	calicoKey   = `([\w./-]+)`
+	calicoValue = `(?:'[\w./-]*'|"[\w./-]*")`
+)
+
+var (
+	calicoHas    = regexp.MustCompile(`^(!?)\s*has\(\s*` + calicoKey + `\s*\)$`)
+	calicoEquals = regexp.MustCompile(`^` + calicoKey + `\s*(==|!=)\s*(` + calicoValue + `)$`)
+	calicoIn     = regexp.MustCompile(
+		`^` + calicoKey + `\s+(in|not\s+in)\s*\{\s*(` + calicoValue + `(?:\s*,\s*` + calicoValue + `)*)\s*\}$`)
+)
+
+// calicoTerms understands all, has, ==, !=, in and not in, joined by && and || without parentheses. It returns the
+// terms of each alternative, or nil.
+func calicoTerms(text string, ofNamespace bool) (out [][]term) {
+	for alternative := range strings.SplitSeq(cmp.Or(text, "all()"), "||") {
+		var all []term
+		for text := range strings.SplitSeq(alternative, "&&") {
+			if text = strings.TrimSpace(text); text == "all()" {
+				continue
+			}
+			t := calicoTerm(text)
+			switch t.ofNamespace = ofNamespace; {
+			case ofNamespace && t.key == "projectcalico.org/name",
+				!ofNamespace && t.key == "projectcalico.org/namespace":
+				t.key, t.ofNamespace = corev1.LabelMetadataName, true
+			case t.key == "", strings.Contains(t.key, "projectcalico.org"), strings.HasPrefix(t.key, "pcns."),
+				strings.HasPrefix(t.key, "pcsa."):
+				return nil
+			}
+			all = append(all, t)
+		}
+		out = append(out, all)
+	}
+	return out
+}
+
+// calicoTerm returns the zero value for a text that is not understood.
+func calicoTerm(text string) (t term) {
+	if m := calicoHas.FindStringSubmatch(text); m != nil && m[1] == "!" {
+		return term{key: m[2], op: selection.DoesNotExist}
+	} else if m != nil {
+		return term{key: m[2], op: selection.Exists}
+	}
+	m := append(calicoEquals.FindStringSubmatch(text), calicoIn.FindStringSubmatch(text)...)
+	if m == nil {
+		return t
+	}
+	t = term{key: m[1], op: selection.NotIn}
+	for value := range strings.SplitSeq(m[3], ",") {
+		t.values = append(t.values, strings.Trim(strings.TrimSpace(value), `'"`))
+	}
+	if m[2] == "==" || m[2] == "in" {
+		t.op = selection.In
+	}
+	return t
+}

@@ -1,0 +1,187 @@
+package policy
+
+import (
+	"encoding/json"
+	"maps"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/selection"
+)
+
+// OfCilium translates the spec of a Cilium policy, given as JSON. It returns nil if it is not known which Pods the
+// policy isolates. The rules that deny become a second policy, which comes before all that allow.
+func OfCilium(o Origin, data []byte) []*Policy {
+	var spec struct {
+		EndpointSelector                         *metav1.LabelSelector
+		Ingress, Egress, IngressDeny, EgressDeny []json.RawMessage
+		Description, Labels                      any
+	}
+	if !decodes(data, &spec) || spec.EndpointSelector == nil {
+		return nil
+	}
+	subject := o.ciliumSelector(*spec.EndpointSelector)
+	if subject == nil || subject.Namespace != o.Namespace {
+		return nil
+	}
+	var out []*Policy
+	for action, rules := range [][2][]json.RawMessage{
+		Allow: {spec.Ingress, spec.Egress}, Deny: {spec.IngressDeny, spec.EgressDeny},
+	} {
+		p := o.policy(subject, -int32(action))
+		for d := range rules {
+			for _, data := range rules[d] {
+				r, blocks := o.ciliumRule(Direction(d), data)
+				p.addComputed(Direction(d), Action(action), r, blocks)
+				p.Restricts[d] = true
+			}
+		}
+		if p.Restricts != [2]bool{} {
+			out = append(out, p)
+		}
+	}
+	return out
+}
+
+var operators = map[metav1.LabelSelectorOperator]selection.Operator{
+	"In": selection.In, "NotIn": selection.NotIn, "Exists": selection.Exists, "DoesNotExist": selection.DoesNotExist,
+}
+
+// ciliumSelector is limited to the namespace of the policy, unless it mentions namespaces.
+func (o Origin) ciliumSelector(s metav1.LabelSelector) *Selector {
+	var terms []term
+	for _, key := range slices.Sorted(maps.Keys(s.MatchLabels)) {
+		terms = append(terms, term{key: key, op: selection.Equals, values: []string{s.MatchLabels[key]}})
+	}
+	for _, e := range s.MatchExpressions {
+		terms = append(terms, term{key: e.Key, op: operators[e.Operator], values: e.Values})
+	}
+	namespace := o.Namespace
+	for i := range terms {
+		t := &terms[i]
+		t.key = strings.TrimPrefix(strings.TrimPrefix(t.key, "k8s:"), "any:")
+		t.key, t.ofNamespace = strings.CutPrefix(t.key, "io.cilium.k8s.namespace.labels.")
+		if t.key == "io.kubernetes.pod.namespace" {
+			t.key, t.ofNamespace = corev1.LabelMetadataName, true
+		}
+		if t.ofNamespace {
+			namespace = ""
+		} else if ciliumLabel.MatchString(t.key) {
+			return nil
+		}
+	}
+	return o.selector(namespace, terms)
+}
+
+// ciliumLabel matches the labels of Pods that Cilium adds or hides.
+var ciliumLabel = regexp.MustCompile(
+	`^(io\.cilium|io\.kubernetes|k8s|any|reserved|annotation)\.|^(\w*beta\.|topology\.)?kubernetes\.io`)
+
+// ciliumRule returns nil for a rule that is not understood.
+func (o Origin) ciliumRule(d Direction, data []byte) (r *Rule, blocks []Block) {
+	var fields map[string]json.RawMessage
+	r = &Rule{skipsPods: true}
+	ok := decodes(data, &fields)
+	maps.DeleteFunc(fields, func(_ string, value json.RawMessage) bool { return string(value) == "null" })
+	if ports := fields["toPorts"]; ports != nil {
+		delete(fields, "toPorts")
+		ok, r.Everybody = r.addCiliumPorts(ports), len(fields) == 0
+	}
+	if !ok || len(fields) > 1 { // a rule has one kind of peer
+		return nil, nil
+	}
+	var texts []string
+	var selectors []metav1.LabelSelector
+	var sets []struct {
+		CIDR   netip.Prefix
+		Except []netip.Prefix
+	}
+	var networks []netip.Prefix
+	prefix := [...]string{Ingress: "from", Egress: "to"}[d]
+	for name, value := range fields {
+		into := map[string]any{prefix + "Endpoints": &selectors, prefix + "Entities": &texts,
+			prefix + "CIDR": &networks, prefix + "CIDRSet": &sets}[name]
+		if name == "toFQDNs" {
+			r.MayMatch = NonPods
+		} else if into == nil || !decodes(value, into) {
+			r.MayMatch = Anybody
+			return r, nil
+		}
+	}
+	for _, s := range selectors {
+		if pods := o.ciliumSelector(s); pods != nil {
+			r.Pods = append(r.Pods, pods)
+		} else {
+			r.MayMatch = Anybody
+		}
+	}
+	for _, entity := range texts {
+		networks = append(networks, o.addEntity(r, entity)...)
+	}
+	for _, network := range networks {
+		blocks = append(blocks, Block{CIDR: network})
+	}
+	for _, set := range sets {
+		blocks = append(blocks, Block(set))
+	}
+	for _, b := range blocks {
+		isWrong := func(p netip.Prefix) bool { return !p.IsValid() || p != p.Masked() }
+		if isWrong(b.CIDR) || slices.ContainsFunc(b.Except, isWrong) {
+			return nil, nil
+		}
+	}
+	return r, blocks
+}
+
+// addEntity adds an entity to the peers of a rule, or returns its networks.
+func (o Origin) addEntity(r *Rule, entity string) []netip.Prefix {
+	switch entity {
+	case "all":
+		r.Everybody = true
+	case "world":
+		return Everywhere
+	case "cluster":
+		r.Pods = append(r.Pods, PodsOf(nil, nil))
+		o.addAPIServer(r)
+	case "kube-apiserver":
+		o.addAPIServer(r)
+	case "host", "remote-node", "ingress", "health":
+		named := r.APIServer
+		o.addAPIServer(r) // it may run on a node
+		r.APIServer = named
+	default:
+		r.MayMatch = Anybody
+	}
+	return nil
+}
+
+// addCiliumPorts reads toPorts, and reports whether it is understood.
+func (r *Rule) addCiliumPorts(data []byte) bool {
+	var list []struct {
+		Ports []struct {
+			Port, Protocol string
+			EndPort        json.Number
+		}
+		Rules map[string][]map[string]any
+	}
+	ok := decodes(data, &list) && len(list) > 0
+	for _, entry := range list {
+		isAnyName := func(rule map[string]any) bool { return rule["matchPattern"] == "*" }
+		r.Conditional = r.Conditional || len(entry.Rules) > 0 && !slices.ContainsFunc(entry.Rules["dns"], isAnyName)
+		ok = ok && len(entry.Ports) > 0
+		for _, p := range entry.Ports {
+			protocols := []string{p.Protocol}
+			if p.Protocol == "" || p.Protocol == "ANY" {
+				protocols = protocolsWithPorts
+			}
+			for _, protocol := range protocols {
+				ok = ok && r.addPorts(protocol, p.Port, string(p.EndPort))
+			}
+		}
+	}
+	return ok
+}

@@ -1,0 +1,103 @@
+package policy
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"slices"
+	"strconv"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/selection"
+	"k8s.io/apimachinery/pkg/util/validation"
+)
+
+// Origin describes a policy of Cilium or Calico, and its cluster.
+type Origin struct {
+	// Namespace is "" for a policy of the whole cluster.
+	ID, Namespace string
+	// UnknownLabels are the keys of labels whose real values the simulation does not have.
+	UnknownLabels []string
+	// HasAPIAddress is set if the API server is dialled at its real address, which may look like any outside host.
+	HasAPIAddress bool
+	// HasNetworkSets is set if Calico's selectors may also match networks and nodes.
+	HasNetworkSets bool
+}
+
+func (o Origin) policy(subject *Selector, priority int32) *Policy {
+	return &Policy{ID: o.ID, Name: o.ID, Tier: Namespaced, Priority: priority, Computed: true, Subject: subject}
+}
+
+// addAPIServer adds the API server to the peers of a rule.
+func (o Origin) addAPIServer(r *Rule) {
+	r.APIServer, r.MayMatch = true, max(r.MayMatch, Machines)
+	if o.HasAPIAddress {
+		r.MayMatch = max(r.MayMatch, NonPods)
+	}
+}
+
+// decodes reports whether some JSON has only the fields of a type.
+func decodes(data []byte, into any) bool {
+	decoder := json.NewDecoder(bytes.NewReader(data))
+	decoder.DisallowUnknownFields()
+	return decoder.Decode(into) == nil
+}
+
+// term is a condition on a label of a Pod or of its namespace.
+type term struct {
+	ofNamespace bool
+	key         string
+	op          selection.Operator
+	values      []string
+}
+
+// selector returns the Pods that meet all terms in a namespace, or in any for "". It is nil if a term cannot be used.
+func (o Origin) selector(namespace string, terms []term) *Selector {
+	namespaces, pods := labels.NewSelector(), labels.NewSelector()
+	for _, t := range terms {
+		switch r, err := labels.NewRequirement(t.key, t.op, t.values); {
+		case err != nil, slices.Contains(o.UnknownLabels, t.key):
+			return nil
+		case t.ofNamespace:
+			namespaces = namespaces.Add(*r)
+		default:
+			pods = pods.Add(*r)
+		}
+	}
+	if namespace != "" && namespaces.Empty() {
+		return NewSelector(namespace, nil, pods)
+	} else if namespace != "" {
+		return o.selector("", append(terms, term{true, corev1.LabelMetadataName, selection.In, []string{namespace}}))
+	}
+	return NewSelector("", namespaces, pods)
+}
+
+// addPorts adds a name, a number or a range to a rule, and reports whether it is valid. last may be "".
+func (r *Rule) addPorts(protocol, first, last string) bool {
+	from, err := strconv.ParseUint(first, 10, 16)
+	to, otherErr := strconv.ParseUint(cmp.Or(last, first), 10, 16)
+	ports := PortRange{Protocol: corev1.Protocol(protocol), First: uint16(from), Last: uint16(to)}
+	if last == "" && len(validation.IsValidPortName(first)) == 0 {
+		ports.Name = first
+	} else if err != nil || otherErr != nil || from == 0 || from > to {
+		return false
+	}
+	r.Ports = append(r.Ports, ports)
+	return slices.Contains(protocolsWithPorts, protocol)
+}
+
+var protocolsWithPorts = []string{"TCP", "UDP", "SCTP"}
+
+// addComputed adds a rule. One that is nil is not understood, and may match any connection.
+func (p *Policy) addComputed(d Direction, action Action, r *Rule, blocks []Block) {
+	if r == nil {
+		r = &Rule{MayMatch: Anybody}
+	}
+	// Whether a client outside keeps its address or gets that of a node differs between plugins.
+	if d == Ingress && (blocks != nil || r.MayMatch > Nobody) {
+		r.MayMatch = max(r.MayMatch, NonPods)
+	}
+	r.Action = action
+	p.add(d, r, blocks)
+}
