@@ -59,3 +59,15 @@ func TestTryFollowsArgoAndReleases(t *testing.T) {
 	runGit(t, "remote", "add", "origin", "https://example.org/other")
 	expectTry(t, "argo --strict", 1, "its source is another repository, shop")
 }
+
+func TestTryReadsFollowedObjectsOnceAndInPlace(t *testing.T) {
+	app := func(path string) string {
+		return resource("argoproj.io/v1alpha1", "Application", path, "source: {path: "+path+"}")
+	}
+	repository(t, map[string]string{"apps.yaml": app("api") + app("plain"), "plain/web.yaml": deployment("web"),
+		"api/kustomization.yaml": "resources: [api.yaml]", "api/api.yaml": api,
+		"all/kustomization.yaml": "resources: [../api, db.yaml]", "all/db.yaml": deployment("db")})
+	expectTry(t, ". --strict", 0, "default/db-0", "default/web-0", "Service default/api:80")
+	rewrite(t, "plain/policy.yaml", admitting("ports: [{port: 80}]"))
+	expectTry(t, "apps.yaml --against main", 1, "LOST", "plain/policy.yaml:2: NetworkPolicy default/api")
+}

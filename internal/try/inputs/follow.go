@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 
+	"sigs.k8s.io/yaml"
+
 	"towtank/internal/ground/plain"
 	"towtank/internal/ground/reader"
 	"towtank/internal/try/lists"
@@ -30,6 +32,8 @@ const maxReferences = 2000
 type reference struct {
 	plan.Fields
 	id, namespace, file string
+	// origin is that of its file, or "" if another reference has led to it.
+	origin string
 	// path is that of its first source in the repository, or "".
 	path    string
 	sources func(*follower, reference) ([]source, error)
@@ -48,6 +52,7 @@ type follower struct {
 	root    string
 	remotes []string
 	pending []reference
+	applied []lang.Manifest        // what the references have led to
 	objects map[string]plan.Fields // by ID
 	// covered has the real paths of the files and directories that references have led to.
 	covered map[string]bool
@@ -62,11 +67,14 @@ func (s *Set) follow(args []string) error {
 		return nil
 	}
 	for _, m := range s.Files {
-		f.index(m)
+		f.index(m, s.origins[m.Name])
 	}
 	for len(f.pending) > 0 && len(s.Referred) < maxReferences {
 		r := f.next()
 		parts, err := f.read(r)
+		if err != nil {
+			err = s.renamed(err)
+		}
 		s.Referred[r.id] = err
 		for _, p := range parts {
 			if err := f.take(r, p); err != nil {
@@ -75,10 +83,10 @@ func (s *Set) follow(args []string) error {
 		}
 		f.pending = slices.DeleteFunc(f.pending, func(r reference) bool {
 			_, done := s.Referred[r.id]
-			return done || f.covered[s.origins[r.file]]
+			return done || f.covered[r.origin]
 		})
 	}
-	s.Files = slices.DeleteFunc(s.Files, func(m lang.Manifest) bool { return f.covered[s.origins[m.Name]] })
+	f.merge()
 	for why, names := range s.passed {
 		s.passed[why] = slices.DeleteFunc(names, func(name string) bool { return f.covered[resolved(name)] })
 	}
@@ -125,7 +133,7 @@ func objectsIn(data []byte) (out []plan.Fields) {
 }
 
 // index notes the objects of a file.
-func (f *follower) index(m lang.Manifest) {
+func (f *follower) index(m lang.Manifest, origin string) {
 	for _, o := range objectsIn(m.Data) {
 		namespace := cmp.Or(o.Text("metadata", "namespace"), f.options.Release.Namespace, "default")
 		id := o.Text("kind") + " " + namespace + "/" + o.Text("metadata", "name")
@@ -133,7 +141,7 @@ func (f *follower) index(m lang.Manifest) {
 		f.objects[id] = o
 		if sources := referring[o.Text("kind")+" "+group]; sources != nil {
 			path := cmp.Or(o.Text("spec", "path"), o.Text("spec", "source", "path"))
-			f.pending = append(f.pending, reference{o, id, namespace, m.Name, path, sources})
+			f.pending = append(f.pending, reference{o, id, namespace, m.Name, origin, path, sources})
 		}
 	}
 }
@@ -142,7 +150,7 @@ func (f *follower) index(m lang.Manifest) {
 func (f *follower) next() reference {
 	i := slices.IndexFunc(f.pending, func(r reference) bool {
 		return r.Text("kind") != "HelmRelease" && !slices.ContainsFunc(f.pending, func(other reference) bool {
-			return other.path != "" && other.id != r.id && isBelow(filepath.ToSlash(f.origins[r.file]),
+			return other.path != "" && other.id != r.id && isBelow(filepath.ToSlash(r.origin),
 				filepath.ToSlash(filepath.Join(f.root, other.path)))
 		})
 	})
@@ -176,10 +184,7 @@ func (f *follower) read(r reference) (parts []*part, err error) {
 
 // take adds a rendered source to the input.
 func (f *follower) take(r reference, p *part) error {
-	name := cmp.Or(p.dir, r.id)
-	if relative, err := filepath.Rel(resolved("."), name); err == nil && f.inWorkTree(name) == "" {
-		name = relative
-	}
+	name := f.shortPath(cmp.Or(p.dir, r.id))
 	for file := range p.Read {
 		if f.covered[file] = true; marksDirectory(filepath.ToSlash(file)) {
 			f.covered[filepath.Dir(file)] = true
@@ -191,13 +196,56 @@ func (f *follower) take(r reference, p *part) error {
 	} else if !slices.ContainsFunc(f.Failed, isSame) {
 		f.Failed = append(f.Failed, Failure{name, fmt.Errorf("%s: %s", name, p.describeSkipped()), true})
 	}
-	m := lang.Manifest{Name: plain.Line(filepath.ToSlash(name) + " (rendered for " + r.id + ")"), Data: p.YAML}
-	if err := f.budget.Spend(m.Data); err != nil {
-		return fmt.Errorf("%s: %w", m.Name, err)
+	if p.files == nil {
+		name = plain.Line(filepath.ToSlash(name) + " (rendered for " + r.id + ")")
+		p.files = []lang.Manifest{{Name: name, Data: p.YAML}}
 	}
-	f.Files, f.Unresolved[m.Name] = append(f.Files, m), p.unresolved
-	f.index(m)
+	for _, m := range p.files {
+		if err := f.budget.Spend(m.Data); err != nil {
+			return fmt.Errorf("%s: %w", m.Name, err)
+		}
+		f.applied, f.Unresolved[m.Name] = append(f.applied, m), p.unresolved
+		f.index(m, "")
+	}
 	return nil
+}
+
+// shortPath returns a path of the work tree relative to the working directory.
+func (f *follower) shortPath(path string) string {
+	if relative, err := filepath.Rel(resolved("."), path); err == nil && f.inWorkTree(path) == "" {
+		return relative
+	}
+	return path
+}
+
+// merge puts what references have led to in the place of the same files. It also removes these objects from the
+// kustomizations that include them, such as one that lists all applications.
+func (f *follower) merge() {
+	key := func(o plan.Fields) [4]string {
+		return [4]string{o.Text("apiVersion"), o.Text("kind"), o.Text("metadata", "namespace"),
+			o.Text("metadata", "name")}
+	}
+	applied := map[[4]string]bool{}
+	for _, m := range f.applied {
+		for _, o := range objectsIn(m.Data) {
+			applied[key(o)] = true
+		}
+	}
+	f.Files = slices.DeleteFunc(f.Files, func(m lang.Manifest) bool { return f.covered[f.origins[m.Name]] })
+	for i, m := range f.Files {
+		made := f.kustomized[f.origins[m.Name]]
+		if made == nil ||
+			!slices.ContainsFunc(lists.Sorted(made.Read), func(file string) bool { return f.covered[file] }) {
+			continue
+		}
+		f.Files[i].Data = nil
+		for _, o := range objectsIn(m.Data) {
+			if data, _ := yaml.Marshal(o); !applied[key(o)] { // it came from JSON
+				f.Files[i].Data = append(append(f.Files[i].Data, "---\n"...), data...)
+			}
+		}
+	}
+	f.Files = append(f.applied, f.Files...) // a file that is given besides overrides them
 }
 
 // locate returns the real path of a file in the repository at a URL, which is "" if it is not known.

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"maps"
 	"path/filepath"
+	"reflect"
 	"strings"
 
 	"sigs.k8s.io/yaml"
@@ -14,6 +15,7 @@ import (
 	"towtank/internal/ground/reader"
 	"towtank/internal/try/lists"
 	"towtank/internal/try/plan"
+	"towtank/scenarios/lang"
 )
 
 // source is a directory or a chart, with what Flux or Argo CD does to its objects.
@@ -38,6 +40,8 @@ type part struct {
 	rendered
 	dir        string
 	unresolved bool
+	// files are set if its objects are exactly those of some plain files. Findings then keep their lines.
+	files []lang.Manifest
 }
 
 func (f *follower) render(from source) (p *part, err error) {
@@ -74,6 +78,13 @@ func (f *follower) render(from source) (p *part, err error) {
 		}
 	}
 	p.YAML = out
+	var written []plan.Fields
+	for _, m := range p.files {
+		written = append(written, objectsIn(m.Data)...)
+	}
+	if written == nil || p.unresolved || !reflect.DeepEqual(written, objectsIn(out)) {
+		p.files = nil
+	}
 	return p, nil
 }
 
@@ -102,6 +113,7 @@ func (f *follower) collect(p *part, dir string, flat bool) error {
 				err = f.budget.SpendAliases(data)
 			}
 			if err == nil && hasObjects(data) {
+				p.files = append(p.files, lang.Manifest{Name: filepath.ToSlash(f.shortPath(path)), Data: data})
 				p.add(&rendered{YAML: reader.Text(data), Read: map[string]bool{resolved(path): true}})
 			}
 			return err
