@@ -88,3 +88,8 @@ func TestTryComparesWithoutNoise(t *testing.T) {
 	labelled := strings.Replace(operated, "name: api", "name: api, labels: {version: v2}", 1)
 	expectOf(t, labelled, against(operated), 0, "Nobody loses or gains")
 }
+
+func TestTraceAcceptsTheNamesOfWorkloads(t *testing.T) {
+	_, out, errs := call(api+deployment("web"), "trace", "-", "web", "default/api:81")
+	contains(t, "trace", out+errs, "default/web-0 -> default/api-0:81", "backends=default/api-0")
+}

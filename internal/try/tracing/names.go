@@ -12,6 +12,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"towtank/internal/ground/spelling"
+	"towtank/internal/try/model"
 	"towtank/internal/try/paths"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -91,6 +92,10 @@ func (x *preparation) inNamespace(word, namespace string) string {
 	switch {
 	case len(parts) == 1 && x.isMachine(word), len(parts) == 2 && isPod(parts[0], name):
 		return word
+	case len(parts) == 2 && x.podOfWorkload(parts[0], name) != "":
+		return x.podOfWorkload(parts[0], name)
+	case len(parts) == 1 && !isPod(namespace, name) && x.podOfWorkload(namespace, name) != "":
+		return x.podOfWorkload(namespace, name)
 	case len(parts) == 1 && isPod(namespace, name), len(parts) == 2 && parts[0] == "pod":
 		return namespace + "/" + name
 	case len(parts) == 1 && x.Namespace != "" && word == x.From && !strings.ContainsAny(word, ".:"):
@@ -101,6 +106,20 @@ func (x *preparation) inNamespace(word, namespace string) string {
 		}
 	}
 	return word
+}
+
+// podOfWorkload returns the first Pod of a workload, which has its name as in the output of towtank try, or "".
+func (x *preparation) podOfWorkload(namespace, name string) string {
+	if x.plan == nil {
+		return ""
+	}
+	for _, pod := range list[*corev1.Pod](x.world, kube.KindPod) {
+		id := (&model.Pod{Pod: pod, Key: model.Key(pod)}).Object()
+		if strings.HasSuffix(cmp.Or(x.plan.Workload[id], id), " "+namespace+"/"+name) {
+			return model.Key(pod)
+		}
+	}
+	return ""
 }
 
 // lookUp returns the Service of a DNS name, and the label before the Service's if the name is that of one endpoint. It
