@@ -105,6 +105,13 @@ func (p *Plan) noteLimitsOfRollout(o *object) {
 	if o.Map("spec")["paused"] == true {
 		p.assume("%s is resumed, because a paused Deployment cannot be restarted", o.id())
 	}
+	for _, c := range pod.Maps("containers") {
+		if hook := c.Map("lifecycle", "preStop"); hook == nil {
+			p.assume("a container without a preStop hook stops at once, although a real server may delay its shutdown")
+		} else if hook["exec"] != nil {
+			p.assume("each image has the program that its preStop hook runs, such as sleep")
+		}
+	}
 	if len(pod.List("readinessGates")) > 0 {
 		p.assume("the readiness gates of %s open at once", o.id())
 	}

@@ -44,6 +44,8 @@ type Finding struct {
 	File   string `json:"file,omitempty"`
 	Line   int    `json:"line,omitempty"`
 	Reason string `json:"reason"`
+	// Old is set if the earlier version of a comparison has the same finding. It does not fail then.
+	Old bool `json:"old,omitempty"`
 }
 
 // Report is the result of Run.
@@ -65,15 +67,28 @@ type Report struct {
 	Left        []string  `json:"left,omitempty"`
 	// Checks has the Findings and the Warnings as all modes of towtank try report them.
 	Checks []finding.Finding `json:"checks,omitempty"`
+
+	input checks.Input // without the Findings
 }
 
 // add keeps one finding for each cause.
 func (r *Report) add(f Finding) {
-	if !slices.ContainsFunc(r.Findings, func(o Finding) bool {
-		return o.Service == f.Service && o.Kind == f.Kind && o.Object == f.Object && o.Field == f.Field
-	}) {
+	if !slices.ContainsFunc(r.Findings, f.hasSameCause) {
 		r.Findings = append(r.Findings, f)
 	}
+}
+
+func (f Finding) hasSameCause(o Finding) bool {
+	return o.Service == f.Service && o.Kind == f.Kind && o.Object == f.Object && o.Field == f.Field
+}
+
+// Compare lets only the findings fail that an earlier version does not have.
+func (r *Report) Compare(earlier *Report, with checks.Options) {
+	for i, f := range r.Findings {
+		r.Findings[i].Old = slices.ContainsFunc(earlier.Findings,
+			func(o Finding) bool { return f.hasSameCause(o) && f.During == o.During })
+	}
+	r.judge(earlier.input, with)
 }
 
 // checkOf has the check of each kind.
@@ -83,12 +98,21 @@ var checkOf = map[Kind]string{LosesConnections: finding.RolloutLoses, LosesEndpo
 func (r *Report) finish(in checks.Input, with checks.Options) {
 	r.Findings, r.Restarted = append([]Finding{}, r.Findings...), append([]string{}, r.Restarted...)
 	slices.SortStableFunc(r.Findings, func(a, b Finding) int { return strings.Compare(a.Service, b.Service) })
+	r.input = in
+	r.judge(checks.Input{}, with)
+}
+
+func (r *Report) judge(earlier checks.Input, with checks.Options) {
+	in := r.input
 	for _, f := range r.Findings {
+		if f.Old {
+			continue
+		}
 		in.Found = append(in.Found, finding.Finding{Check: checkOf[f.Kind], Object: f.Object, Field: f.Field,
 			Others: []string{"Service " + f.Service}, File: f.File, Line: f.Line,
 			Text: plain.Line(fmt.Sprintf("Service %s: %s: %s: %s.", f.Service, f.headline(), f.Object, f.Reason))})
 	}
-	r.Checks = checks.Run(in, checks.Input{}, with)
+	r.Checks = checks.Run(in, earlier, with)
 	r.OK, r.Warnings = with.Passes(r.Checks), r.Notes().Warnings
 }
 
@@ -107,6 +131,9 @@ func (r *Report) Summary() string {
 	}
 	text := fmt.Sprintf("%d of %d Services pass. Workloads restarted: %d. Nodes drained: %d. Connections made: %d.",
 		len(r.Services)-len(failed), len(r.Services), len(r.Restarted), len(r.Drained), r.Connections)
+	if r.OK && len(failed) > 0 {
+		text += " No finding is new."
+	}
 	return r.Notes().Conclusion(r.OK, false) + text
 }
 
@@ -137,6 +164,10 @@ func (r *Report) String() string {
 		}
 		line("✗ Service %s", svc)
 		for _, f := range findings {
+			if f.Old {
+				line("    %s, as in the earlier version", f.headline())
+				continue
+			}
 			place := f.Object
 			if f.File != "" {
 				place = fmt.Sprintf("%s:%d: %s", f.File, f.Line, place)

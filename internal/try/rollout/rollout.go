@@ -5,6 +5,7 @@ package rollout
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -65,7 +66,7 @@ func Run(w *sim.World, p *plan.Plan, namespace string, with checks.Options) (*Re
 	}
 	r.findWorkloads(namespace)
 	if len(r.workloads) == 0 {
-		return nil, fmt.Errorf("%s: found no Service that selects a Pod, so there is no rollout to try", p.File.Name)
+		return nil, fmt.Errorf("%s: %w", p.File.Name, ErrNoService)
 	}
 	r.workloads = slices.DeleteFunc(r.workloads, func(w *workload) bool { return !r.isUp(w) })
 	for _, w := range r.workloads {
@@ -297,3 +298,6 @@ func (r *run) found(f Finding) {
 }
 
 func (r *run) settle() error { return r.world.Settle(lang.DefaultSettle) }
+
+// ErrNoService is the error of Run for an input with nothing to test.
+var ErrNoService = errors.New("found no Service that selects a Pod, so there is no rollout to try")
