@@ -8,11 +8,13 @@ import (
 func TestTryGoesOnAfterAPartThatFails(t *testing.T) {
 	t.Chdir(dir(t, map[string]string{
 		"web.yaml": deployment("web") + service("sql", ""), "lost/kustomization.yaml": "resources: [gone.yaml]",
-		"half/kustomization.yaml": "resources: [api.yaml]\nhelmCharts: [{name: db}]", "half/api.yaml": api,
+		"half/kustomization.yaml": "resources: [api.yaml, ../up.conf]\nhelmCharts: [{name: db}]" +
+			"\npatches: [{path: db}]\nconfigMapGenerator: [{name: c, files: ['a=" + watchedServer(t) + "']}]",
+		"half/db": deployment("cache") + deployment("db"), "up.conf": deployment("up"), "half/api.yaml": api,
 		"bad/kustomization.yaml": "resources: [s.yaml]", "bad/s.yaml": service("bad", "type: Wrong,"),
 	}))
 	expectTry(t, ".", 2, "Service default/api:80/tcp   ✓", "Service default/sql:80/tcp   ?", "3 parts with errors",
-		"gone.yaml", "the chart db", "spec.type", "The result is incomplete")
+		"gone.yaml", "the chart db", "../up.conf", "spec.type", "The result is incomplete")
 	expectTry(t, ". --json --disable input-not-read", 2, `"ok":false`)
 	expectTry(t, "web.yaml half/api.yaml --against . --json", 2, `"ok":false`, "gone.yaml")
 	for _, args := range [][]string{{"suggest", "."}, {"try", ".", "--format=expect"}} {
@@ -68,6 +70,9 @@ func TestTryReadsFollowedObjectsOnceAndInPlace(t *testing.T) {
 		"api/kustomization.yaml": "resources: [api.yaml]", "api/api.yaml": api,
 		"all/kustomization.yaml": "resources: [../api, db.yaml]", "all/db.yaml": deployment("db")})
 	expectTry(t, ". --strict", 0, "default/db-0", "default/web-0", "Service default/api:80")
+	rewrite(t, "z/example.yaml", strings.Replace(service("api", ""), "81", "82", 1))
+	expectTry(t, ".", 0, "[duplicate-object]")
+	expectTry(t, "apps.yaml z/example.yaml", 1, "port 82")
 	rewrite(t, "plain/policy.yaml", admitting("ports: [{port: 80}]"))
 	expectTry(t, "apps.yaml --against main", 1, "LOST", "plain/policy.yaml:2: NetworkPolicy default/api")
 }

@@ -86,7 +86,7 @@ func (s *Set) follow(args []string) error {
 			return done || f.covered[r.origin]
 		})
 	}
-	f.merge()
+	f.merge(args)
 	for why, names := range s.passed {
 		s.passed[why] = slices.DeleteFunc(names, func(name string) bool { return f.covered[resolved(name)] })
 	}
@@ -220,7 +220,7 @@ func (f *follower) shortPath(path string) string {
 
 // merge puts what references have led to in the place of the same files. It also removes these objects from the
 // kustomizations that include them, such as one that lists all applications.
-func (f *follower) merge() {
+func (f *follower) merge(args []string) {
 	key := func(o plan.Fields) [4]string {
 		return [4]string{o.Text("apiVersion"), o.Text("kind"), o.Text("metadata", "namespace"),
 			o.Text("metadata", "name")}
@@ -245,7 +245,16 @@ func (f *follower) merge() {
 			}
 		}
 	}
-	f.Files = append(f.applied, f.Files...) // a file that is given besides overrides them
+	// The last object counts. A stray copy in a directory must not hide what is applied, but an argument may.
+	var stray, named []lang.Manifest
+	for _, m := range f.Files {
+		if m.Name == StdinName || slices.Contains(args, filepath.FromSlash(m.Name)) {
+			named = append(named, m)
+		} else {
+			stray = append(stray, m)
+		}
+	}
+	f.Files = slices.Concat(stray, f.applied, named)
 }
 
 // locate returns the real path of a file in the repository at a URL, which is "" if it is not known.

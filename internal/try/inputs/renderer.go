@@ -10,10 +10,8 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"runtime/debug"
 	"runtime/metrics"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -22,11 +20,8 @@ import (
 	jsonpatch "gopkg.in/evanphx/json-patch.v4"
 	"sigs.k8s.io/kustomize/api/krusty"
 	"sigs.k8s.io/kustomize/kyaml/filesys"
-	"sigs.k8s.io/yaml"
 
 	"towtank/internal/ground/reader"
-	"towtank/internal/try/lists"
-	"towtank/internal/try/plan"
 )
 
 // The renderer is a second process of this program, which runs kustomize. Kustomize has no option to stay offline, and
@@ -134,36 +129,6 @@ func (r *renderer) refuse(format string, a ...any) {
 func (r *renderer) RoundTrip(request *http.Request) (*http.Response, error) {
 	r.refuse("it refers to %s, and %s", request.URL.Redacted(), nothingFetched)
 	return nil, errors.ErrUnsupported
-}
-
-// ReadFile removes from a kustomization what would have to be downloaded.
-func (r *renderer) ReadFile(path string) ([]byte, error) {
-	data, err := r.readLimited(path)
-	var k map[string]any
-	if err != nil || !slices.Contains(kustomizations, filepath.Base(path)) || yaml.Unmarshal(data, &k) != nil {
-		return data, err
-	}
-	var skipped []string
-	for _, chart := range plan.Fields(k).Maps("helmCharts") {
-		skipped = append(skipped, "the chart "+chart.Text("name")+" (which needs --enable-helm)")
-	}
-	delete(k, "helmCharts")
-	for _, field := range []string{"resources", "bases", "components", "generators", "transformers", "validators"} {
-		for _, name := range plan.Fields(k).Texts(field) {
-			if remoteName.MatchString(name) && !strings.Contains(name, "\n") {
-				skipped = append(skipped, name)
-				k[field] = slices.DeleteFunc(plan.Fields(k).List(field), func(entry any) bool { return entry == name })
-			}
-		}
-	}
-	if skipped == nil {
-		return data, nil
-	}
-	k["resources"] = append([]any{}, plan.Fields(k).List("resources")...) // an empty kustomization is an error
-	r.exiting.Lock()
-	defer r.exiting.Unlock()
-	r.skipped = lists.Union(r.skipped, skipped...)
-	return yaml.Marshal(k)
 }
 
 // readLimited applies the reader's limits to every file, because kustomize parses files of any name.
