@@ -40,7 +40,7 @@ var ofOtherStages = []*Check{
 	{ID: finding.UnknownProbePort, Level: finding.Warning,
 		Doc:    "A readiness probe names a port that its container does not have.",
 		Remedy: "Correct the name, or declare the port."},
-	{ID: finding.UndeclaredProbe, Level: finding.Warning,
+	{ID: finding.UndeclaredProbe, Level: finding.Note,
 		Doc:    "A container declares ports, and its probe uses another one that its configuration does not mention.",
 		Remedy: "Correct the number, or declare the port."},
 	{ID: finding.UnusualNodePort, Level: finding.Warning,

@@ -251,7 +251,7 @@ func (p *Plan) checkReadiness(o *object, container Fields) {
 	}
 }
 
-// checkProbes warns of a probe on a port of which nothing else in a Pod's configuration knows.
+// checkProbes notes a probe on a port of which nothing else in a Pod's configuration knows.
 func (p *Plan) checkProbes(o *object, containers []Fields, declared map[kube.PodPort]bool) {
 	for _, c := range containers {
 		var ports []int
