@@ -49,7 +49,7 @@ func closedBy(d model.Destination) (ids []string) {
 		if p.Tier == policy.Foreign || slices.ContainsFunc(p.Rules[policy.Ingress], admits) {
 			return nil
 		}
-		if p.Tier == policy.Namespaced {
+		if p.Isolates(policy.Ingress) {
 			ids = lists.Union(ids, p.ID)
 		}
 	}

@@ -111,7 +111,7 @@ func (c *Cluster) indexPolicies() {
 		if p.Restricts[policy.Egress] && p.Computed {
 			c.UnderComputed = append(c.UnderComputed, subjects)
 		}
-		if p.Restricts[policy.Egress] && p.Tier == policy.Namespaced {
+		if p.Isolates(policy.Egress) {
 			c.Isolated = c.Isolated.Or(subjects)
 		}
 		for _, r := range slices.Concat(p.Rules[:]...) {

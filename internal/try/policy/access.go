@@ -50,11 +50,13 @@ func Evaluate(d Direction, subject *Pod, peer Endpoint) Access {
 	var allowed, denied, passed PortSet
 	undecided, policies := AllPorts, subject.Policies[d]
 	var start PortSet // what is undecided before the policies of one priority, any of which may come first
+	isolated := false
 	for i, p := range policies {
 		if i == 0 || policies[i-1].Tier != p.Tier || policies[i-1].Priority != p.Priority {
 			start = undecided
 		}
 		left := start
+		isolated = isolated || p.Isolates(d)
 		for _, r := range p.Rules[d] {
 			match := r.Matches(peer)
 			if match == No {
@@ -77,7 +79,7 @@ func Evaluate(d Direction, subject *Pod, peer Endpoint) Access {
 		if i+1 < len(policies) && policies[i+1].Tier == p.Tier {
 			continue
 		}
-		if p.Tier == Namespaced {
+		if p.Tier == Namespaced && isolated {
 			a.Reasons = append(a.Reasons, Reason{undecided, nil, Yes})
 			denied, undecided = denied.Union(undecided), PortSet{}
 		}

@@ -19,6 +19,7 @@ func OfCilium(o Origin, data []byte) []*Policy {
 	var spec struct {
 		EndpointSelector                         *metav1.LabelSelector
 		Ingress, Egress, IngressDeny, EgressDeny []json.RawMessage
+		EnableDefaultDeny                        struct{ Ingress, Egress *bool }
 		Description, Labels                      any
 	}
 	if !decodes(data, &spec) || spec.EndpointSelector == nil {
@@ -28,14 +29,26 @@ func OfCilium(o Origin, data []byte) []*Policy {
 	if subject == nil || subject.Namespace != o.Namespace {
 		return nil
 	}
+	var allowsRest [2]bool
+	counts := []int{len(spec.Ingress) + len(spec.IngressDeny), len(spec.Egress) + len(spec.EgressDeny)}
+	for d, enabled := range []*bool{spec.EnableDefaultDeny.Ingress, spec.EnableDefaultDeny.Egress} {
+		if enabled != nil && *enabled && counts[d] == 0 {
+			return nil
+		}
+		allowsRest[d] = enabled != nil && !*enabled
+	}
 	var out []*Policy
 	for action, rules := range [][2][]json.RawMessage{
 		Allow: {spec.Ingress, spec.Egress}, Deny: {spec.IngressDeny, spec.EgressDeny},
 	} {
 		p := o.policy(subject, -int32(action))
+		p.allowsRest = allowsRest
 		for d := range rules {
 			for _, data := range rules[d] {
 				r, blocks := o.ciliumRule(Direction(d), data)
+				if allowsRest[d] && (r == nil || r.Conditional) {
+					return nil // its proxy may still refuse requests
+				}
 				p.addComputed(Direction(d), Action(action), r, blocks)
 				p.Restricts[d] = true
 			}

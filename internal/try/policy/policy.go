@@ -63,10 +63,17 @@ type Policy struct {
 	// Restricts says by direction whether the policy may deny connections.
 	Restricts [2]bool
 	Rules     [2][]*Rule
+	// allowsRest is set by direction if Cilium's enableDefaultDeny is false.
+	allowsRest [2]bool
 }
 
 // IsNetworkPolicy reports whether the policy is for one namespace, and only has rules that allow.
 func (p *Policy) IsNetworkPolicy() bool { return p.Tier == Namespaced && !p.Computed }
+
+// Isolates reports whether the policy denies the connections of a direction that no rule of its tier allows.
+func (p *Policy) Isolates(d Direction) bool {
+	return p.Tier == Namespaced && p.Restricts[d] && !p.allowsRest[d]
+}
 
 // Compare orders policies as they are evaluated. The name only makes the order stable.
 func Compare(a, b *Policy) int {

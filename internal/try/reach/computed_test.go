@@ -20,6 +20,7 @@ func TestPoliciesOfCiliumAndCalico(t *testing.T) {
 	const fromWeb, denyWeb = "fromEndpoints: [{matchLabels: {'k8s:app': web}}]",
 		"ingress: [{action: Log}, {action: Deny, source: {selector: app == 'web'}}, {action: Allow}]"
 	const api, stranger = "default/web -> api-server", "assumed/other-namespace/pod -> default/db:81"
+	const lenient = "enableDefaultDeny: {ingress: false}, "
 	native := policy("db", from(app("web")))
 	type want = map[string]string
 	for _, c := range []struct {
@@ -52,6 +53,8 @@ func TestPoliciesOfCiliumAndCalico(t *testing.T) {
 		{object("cilium.io/v2", "CiliumClusterwideNetworkPolicy", "all", "spec: {egress: [{}], endpointSelector: "+
 			"{matchExpressions: [{key: free, operator: DoesNotExist}]}}"), // a Pod with that label gets through
 			want{web: closed, "assumed/* -> default/db": unknown}},
+		{ofCilium("db", lenient+"ingressDeny: [{"+fromWeb+"}]"), want{web: closed, job: open}},
+		{ofCilium("db", lenient+"ingress: [{}]") + native, want{web: open, job: closed}},
 		{ofCalico(denyWeb), want{web: closed, job: open}},
 		{ofCalico(denyWeb) + native, want{web: open, job: open}},
 		{ofCalico("order: 10, "+denyWeb) + native, want{web: closed}},

@@ -42,7 +42,7 @@ var (
 		"webhooks: [{name: a.example.org, clientConfig: {service: {namespace: default, name: hook, port: 80}}}]")
 	cilium = object("cilium.io/v2", "CiliumNetworkPolicy", "guard",
 		"spec: {endpointSelector: {matchLabels: {app: vault}}, ingress: [{fromEntities: [host]}], "+
-			"enableDefaultDeny: {ingress: false}}") // this field is not translated
+			"futureField: true}") // this field is not translated
 	elsewhere = object("v1", "Service", "sql", "spec: {ports: [{port: 3306}]}") +
 		object("v1", "Endpoints", "sql", "subsets: [{addresses: [{ip: 198.51.100.4}], ports: [{port: 3306}]}]")
 	onNode = deployment("agent", 1, "hostNetwork: true,", "")
