@@ -40,6 +40,9 @@ func TestTryFindsCommonMistakes(t *testing.T) {
 		{api + route + admitting("___"), fromApp("api"), "", "route-blocked"},
 		{monitor("Service", "___", "m"), "other", "api", "monitor-finds-nothing"},
 		{monitor("Service", "api", "___"), "other", "m", "monitor-finds-nothing"},
+		{metered + resource("monitoring.coreos.com/v1", "ServiceMonitor", "m, namespace: monitoring",
+			"selector: {matchLabels: {a: b}}, namespaceSelector: {matchNames: [___]}"), "default", "absent",
+			"monitor-finds-nothing"},
 		{monitor("Pod", "___", "m"), "other", "api", "monitor-finds-nothing"},
 		{monitor("Pod", "api", "m") + admitting("ports: [{port: ___}]"), "9", "81", "monitor-blocked"},
 		{monitor("Service", "api", "m") + prometheus + admitting(fromApp("___")), "api", "p", "monitor-blocked"},
@@ -84,4 +87,9 @@ func TestTryComparesWithoutNoise(t *testing.T) {
 	operated := deployment("web") + service("api", "") + object("Kafka", "api", "spec: {replicas: 1}")
 	labelled := strings.Replace(operated, "name: api", "name: api, labels: {version: v2}", 1)
 	expectOf(t, labelled, against(operated), 0, "Nobody loses or gains")
+}
+
+func TestTraceAcceptsTheNamesOfWorkloads(t *testing.T) {
+	_, out, errs := call(api+deployment("web"), "trace", "-", "web", "default/api:81")
+	contains(t, "trace", out+errs, "default/web-0 -> default/api-0:81", "backends=default/api-0")
 }

@@ -49,8 +49,8 @@ func closedBy(d model.Destination) (ids []string) {
 		if p.Tier == policy.Foreign || slices.ContainsFunc(p.Rules[policy.Ingress], admits) {
 			return nil
 		}
-		if p.Tier == policy.Namespaced {
-			ids = append(ids, p.ID)
+		if p.Isolates(policy.Ingress) {
+			ids = lists.Union(ids, p.ID)
 		}
 	}
 	return ids
