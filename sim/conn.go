@@ -34,7 +34,7 @@ type Conn struct {
 	endpoint netip.AddrPort // where it was sent to
 	answer   *packet.Packet
 	seq, ack uint32
-	// server is the external host that has accepted the connection at serverAt, from seenAs. It is nil for other servers.
+	// server is the external host that has accepted the connection at serverAt, from seenAs, or else nil.
 	server           *External
 	serverAt, seenAs netip.AddrPort
 	// question and reply are the data of the next packet and of its answer, unless reply is empty.

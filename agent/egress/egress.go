@@ -148,7 +148,8 @@ func (e *Egress) event(ev any, _ runtime.Object) {
 	case boundary.MembersEvent:
 		e.status.newEpoch()
 		// A member that cannot forward may also be unable to remove its addresses, like one whose agent is dead.
-		able := slices.DeleteFunc(slices.Clone(t.Alive), func(n string) bool { return t.Readiness[n] == boundary.Unable })
+		able := slices.DeleteFunc(slices.Clone(t.Alive),
+			func(n string) bool { return t.Readiness[n] == boundary.Unable })
 		e.rivals.membersChanged(able, t.Missed)
 	case boundary.Handover:
 		e.view.handovers.Receive(t)

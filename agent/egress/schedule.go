@@ -28,7 +28,7 @@ type claim struct {
 
 // schedule places the addresses from pools on nodes, "" for those that no node can take. Every agent computes the same
 // from the same input: Egresses in order of creation take the node with the best rank that still has room. A rendezvous
-// hash (highest random weight: Thaler and Ravishankar 1998) breaks ties, so that a node's death moves only what it held.
+// hash (highest random weight: Thaler and Ravishankar 1998) breaks ties, so a node's death moves only what it held.
 func schedule(t *state.View, sorted []*v1beta1.Egress, holderOf func(netip.Addr) string) map[netip.Addr]string {
 	out, used := map[netip.Addr]string{}, map[string]int{}
 	take := func(c claim, n string) bool {

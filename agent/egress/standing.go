@@ -46,8 +46,8 @@ func standing(conditions []v1beta1.EgressCondition, ips []netip.Addr, node strin
 }
 
 // ranked orders the nodes of a claim by their rank. Within a rank, a node comes first if one of the addresses is placed
-// there for an older Egress, and then the holder, if addresses stay. Of the nodes that could not hold the addresses, the
-// one that said so longest ago comes first, because it may be able to by now.
+// there for an older Egress, and then the holder, if addresses stay. Of the nodes that could not hold the addresses,
+// the one that said so longest ago comes first, because it may be able to by now.
 func ranked(t *state.View, c claim, placed map[netip.Addr]string) []string {
 	nodes := slices.Clone(c.nodes)
 	prefer := func(node string) {

@@ -52,7 +52,8 @@ func nearest(t *state.View, e *v1beta1.Egress, ips []netip.Addr, nodes map[netip
 		return sameZone
 	}
 	return slices.DeleteFunc(slices.Clone(ips), func(ip netip.Addr) bool {
-		return slices.ContainsFunc(ips, func(o netip.Addr) bool { return o.Is6() == ip.Is6() && distance(o) < distance(ip) })
+		nearer := func(o netip.Addr) bool { return o.Is6() == ip.Is6() && distance(o) < distance(ip) }
+		return slices.ContainsFunc(ips, nearer)
 	})
 }
 

@@ -25,7 +25,8 @@ func (n *Node) EgressMoving(l *List, ip netip.Addr, mark uint16) {
 	// If an old iptables drops the match tcp, as described at rule, new connections wait for the end of the move too.
 	midStream, err := host.NewIPTables(host.IPTables{
 		Family: family(ip.Is6()), Table: "filter", Chain: chainForward, Priority: bandNodes + 10,
-		Rule: fmt.Sprintf("-p tcp ! --syn -m conntrack --ctstate NEW -m connmark --mark %#x/%#x -j DROP", mark, MarkMask),
+		Rule: fmt.Sprintf("-p tcp ! --syn -m conntrack --ctstate NEW -m connmark --mark %#x/%#x -j DROP",
+			mark, MarkMask),
 	})
 	Add(l, midStream, err)
 }

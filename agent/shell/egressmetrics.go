@@ -61,6 +61,6 @@ func sampleEgresses(s *sample, loop *agent.Loop) {
 			ofEgress[ip] = true
 		}
 	}
-	s.gauge("egresses_without_holder", "Egresses with an address that no healthy node holds, or with no address.", without)
+	s.gauge("egresses_without_holder", "Egresses that lack an address, or a healthy holder for one.", without)
 	s.egressIPs = slices.DeleteFunc(env.Marks.All(), func(ip netip.Addr) bool { return !ofEgress[ip] })
 }

@@ -95,8 +95,9 @@ func (g *generator) takeAway(n string) {
 func (g *generator) stageZones() {
 	first, second := g.stageAddresses()
 	for i, operator := range []string{"In", "NotIn"} {
-		g.stageObject("ExternalIPPool", fmt.Sprint("zone", i), "", fmt.Sprintf("spec: {ipRanges: [{start: %q, end: %[1]q}],"+
-			" nodeSelector: {matchExpressions: [{key: kubernetes.io/hostname, operator: %s, values: [n1]}]}}",
+		g.stageObject("ExternalIPPool", fmt.Sprint("zone", i), "", fmt.Sprintf(
+			"spec: {ipRanges: [{start: %q, end: %[1]q}],"+
+				" nodeSelector: {matchExpressions: [{key: kubernetes.io/hostname, operator: %s, values: [n1]}]}}",
 			[]string{first, second}[i], operator))
 	}
 	g.stageObject("Egress", "stage", "",

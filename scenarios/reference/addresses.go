@@ -40,7 +40,9 @@ func Names(e *v1beta1.Egress, a netip.Addr) bool {
 
 // SaysHeld reports whether the status of an Egress or a Service names a node as the holder of an address.
 func (v *View) SaysHeld(a netip.Addr, node string) bool {
-	ofAddress := func(c v1beta1.EgressCondition) bool { return string(c.Type) == "Address/"+a.String() && c.Node == node }
+	ofAddress := func(c v1beta1.EgressCondition) bool {
+		return string(c.Type) == "Address/"+a.String() && c.Node == node
+	}
 	for _, e := range v.Egresses { //determinism:ignore it is an or
 		if Names(e, a) && e.Status.EgressNode == node || slices.ContainsFunc(e.Status.Conditions, ofAddress) {
 			return true

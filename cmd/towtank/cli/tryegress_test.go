@@ -48,3 +48,21 @@ func TestTryFollowsStrictEgress(t *testing.T) {
 	input += object("ConfigMap", "towtank-agent", `data: {settings.yaml: "strictEgress: true"}`)
 	expectOf(t, input, "", 1, "leaves the cluster by Egress out, and no node has", "✗ (1)")
 }
+
+func TestTryFollowsExceptCIDRs(t *testing.T) {
+	input := api + egressOf("podSelector: {}", "172.18.0.60")
+	settings := object("ConfigMap", "towtank-agent", `data: {settings.yaml: "exceptCIDRs: [198.51.100.0/24]"}`)
+	expectOf(t, input+settings, "", 0, "outside, 198.51.100.0/24, as the node ← api")
+}
+
+func TestTryWarnsOfAnEgressThatNeverApplies(t *testing.T) {
+	for to, code := range map[string]int{
+		"cidr: 198.51.100.0/24": 0, "cidr: 198.51.100.0/24, except: [198.51.100.0/24]": 1, `cidr: "2001:db8::/32"`: 1,
+	} {
+		egress := strings.Replace(egressOf("podSelector: {}", "172.18.0.60"), "appliedTo", "to: [{"+to+"}], appliedTo", 1)
+		expectOf(t, api+egress, "--strict", code)
+		expectOf(t, api+egress, "--strict --disable egress-never-applies", 0)
+	}
+	expectOf(t, api+egressOf("podSelector: {matchLabels: {app: none}}", "172.18.0.60"), "--strict", 1,
+		"[egress-never-applies]")
+}

@@ -34,6 +34,7 @@ type Check struct {
 func All() []*Check {
 	all := append([]*Check{
 		apiServerBlocked, apiClusterIP, configuredBlocked, configuredPortMissing, connectionFails, dnsBlocked,
+		egressNeverApplies,
 		dnsOnlyUDP, dnsUntrusted, domainsInDeny, domainNeverMatches, domainPinned, enginesDisagree, headlessPort,
 		ignoreUnused, podsNotAssumed, selectorMatchesNothing, servicePortInPolicy, webhookBlocked,
 		configuredServiceMissing, monitorBlocked, monitorFindsNothing, portClosed, routeBlocked,

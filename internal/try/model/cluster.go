@@ -86,6 +86,8 @@ type Cluster struct {
 	lists      map[kube.Kind][]runtime.Object
 	Namespaces map[string]labels.Set
 	Exits      []Exit
+	// ExceptCIDRs is that setting of the agents.
+	ExceptCIDRs []netip.Prefix
 	// Policies is nil if there are none, or they are not enforced. It only words the reasons of verdicts.
 	Policies *netpol.State
 

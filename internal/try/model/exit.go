@@ -61,8 +61,15 @@ func (c *Cluster) ExitsOf(p *Pod, to netip.Addr) []Exit {
 	return slices.DeleteFunc(slices.Clone(c.Exits), func(e Exit) bool { return !e.Pods.Has(p.Index) || !e.Covers(to) })
 }
 
-// ExitNetworks returns a rule for the destinations of each Egress that names some.
+// ExitNetworks returns a rule for the destinations of each Egress that names some, and for each network that the agents
+// exempt from all Egresses.
 func (c *Cluster) ExitNetworks() (out []*policy.Rule) {
+	if len(c.Exits) == 0 {
+		return nil
+	}
+	for _, network := range c.ExceptCIDRs {
+		out = append(out, &policy.Rule{Networks: policy.NetworksOf(policy.Block{CIDR: network})})
+	}
 	for _, e := range c.Exits {
 		if !e.To.IsEmpty() {
 			out = append(out, &policy.Rule{Networks: e.To})

@@ -126,6 +126,7 @@ func New(live *scenarios.Live, o Options) *Dialler {
 // Read takes the census. It must be called again whenever Pods or namespaces were added.
 func (c *Dialler) Read(from model.Source) {
 	c.Cluster = model.Read(from)
+	c.ExceptCIDRs = c.World.Options().ExceptCIDRs
 	c.Zones = names.FindZones(c.Cluster)
 	c.Sets, c.sources, c.Nodes = judge.New(c.Zones), map[*model.Pod]*sim.Source{}, nil
 	c.why = &reason.Cluster{Objects: c.Cluster, StrictEgress: c.World.Options().StrictEgress}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/yaml"
@@ -33,8 +34,7 @@ func (p *Plan) checkSettings(o *object) {
 	default:
 		p.refuse(o, "data", "%s: %v", settingsFile, err)
 	}
-	p.setOption("strictEgress", fmt.Sprint(s.StrictEgress), "false")
-	p.setOption("failback", fmt.Sprint(s.Failback == nil || *s.Failback), "true")
+	p.takeEgressSettings(s, err == nil)
 	if s.Encryption == config.EncryptionPreferred || s.Encryption == config.EncryptionRequired {
 		p.assume("WireGuard carries the tunnels between all nodes: encryption is not simulated")
 	}
@@ -43,6 +43,24 @@ func (p *Plan) checkSettings(o *object) {
 	}
 	if len(s.ServiceCIDRs) > 0 && s.ServiceCIDRs[0].Addr().Is6() {
 		p.preferIPv6()
+	}
+}
+
+// takeEgressSettings passes on the settings that decide with which address Pods leave.
+func (p *Plan) takeEgressSettings(s *settings.Settings, valid bool) {
+	p.setOption("strictEgress", fmt.Sprint(s.StrictEgress), "false")
+	p.setOption("failback", fmt.Sprint(s.Failback == nil || *s.Failback), "true")
+	if !valid || !slices.ContainsFunc(p.kept, func(o *object) bool { return o.is(kube.KindEgress) }) {
+		return
+	}
+	var except []string
+	for _, network := range s.ExceptCIDRs {
+		except = append(except, network.Masked().String())
+	}
+	p.setOption("exceptCIDRs", strings.Join(except, ","), "")
+	p.setOption("traffic", cmp.Or(s.TrafficMode, string(config.Encap)), string(config.Encap))
+	if s.MaxEgressIPsPerNode != nil {
+		p.setOption("maxEgressIPsPerNode", fmt.Sprint(*s.MaxEgressIPsPerNode), "255")
 	}
 }
 
