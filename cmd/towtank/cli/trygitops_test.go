@@ -76,3 +76,49 @@ func TestTryReadsFollowedObjectsOnceAndInPlace(t *testing.T) {
 	rewrite(t, "plain/policy.yaml", admitting("ports: [{port: 80}]"))
 	expectTry(t, "apps.yaml --against main", 1, "LOST", "plain/policy.yaml:2: NetworkPolicy default/api")
 }
+
+// Each of these changes breaks a connection, or cannot be tested. A reference must not hide that.
+func TestTryHidesNoChangeBehindAReference(t *testing.T) {
+	app := func(name, source string) string {
+		return resource("argoproj.io/v1alpha1", "Application", name, "source: {"+source+"}")
+	}
+	broken := strings.Replace(api, "targetPort: 81", "targetPort: 82", 1)
+	web := deployment("web")
+	t.Run("two environments", func(t *testing.T) {
+		repository(t, map[string]string{"apps.yaml": app("prod", "path: a") + app("test", "path: a"), "a/a.yaml": api})
+		expectTry(t, ".", 2, "both create")
+	})
+	t.Run("a part with an unknown variable", func(t *testing.T) {
+		unknown := strings.Replace(api, "targetPort: 81", "targetPort: '${PORT}'", 1)
+		repository(t, map[string]string{"apps/all.yaml": unknown + deployment("db"),
+			"prod/apps.yaml": web + resource("kustomize.toolkit.fluxcd.io/v1", "Kustomization", "apps", "path: ./apps, "+
+				"sourceRef: {kind: GitRepository, name: s}, postBuild: {substituteFrom: [{kind: Secret, name: s}]}")})
+		expectTry(t, "prod --strict --against main", 0)
+		rewrite(t, "apps/all.yaml", unknown)
+		expectTry(t, "prod --strict --against main", 1, "not read completely")
+	})
+	t.Run("an export in the work tree", func(t *testing.T) {
+		apps := web + app("a", "path: a")
+		repository(t, map[string]string{"cl/apps.yaml": apps, "old/cl/apps.yaml": apps, "a/a.yaml": broken,
+			"old/a/a.yaml": api})
+		expectTry(t, "cl --against old/cl", 1, "LOST")
+	})
+	t.Run("an overlay with the same base", func(t *testing.T) {
+		repository(t, map[string]string{"apps.yaml": web + app("dev", "path: dev"), "base/a.yaml": api,
+			"base/kustomization.yaml": "resources: [a.yaml]", "dev/kustomization.yaml": "resources: [../base]",
+			"prod/kustomization.yaml": "resources: [../base]\npatches: [{target: {kind: Service}, " +
+				"patch: '[{\"op\": \"replace\", \"path\": \"/spec/ports/0/targetPort\", \"value\": 82}]'}]"})
+		expectTry(t, "apps.yaml prod", 1, "port 82")
+	})
+	t.Run("values and charts", func(t *testing.T) {
+		files := shopChart(t)
+		files["argo/a.yaml"] = app("a", "path: chart")
+		files["flux/r.yaml"] = deployment("db") + resource("helm.toolkit.fluxcd.io/v2", "HelmRelease", "r",
+			"chart: {spec: {chart: chart}}")
+		files["chart/values.yaml"] = "served: true\n"
+		repository(t, files)
+		expectTry(t, "argo chart --values prod.yaml", 2, "found no Helm chart")
+		rewrite(t, "chart/values.yaml", "served: false\n")
+		expectTry(t, "flux --charts . --against main", 1, "is gone")
+	})
+}

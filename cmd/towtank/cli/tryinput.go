@@ -206,7 +206,9 @@ func (t *terminal) find(args []string, namespace string) (*inputs.Set, error) {
 	}
 	if in.revision == "" || len(args) == 0 || args[0] != in.revision {
 		if len(args) > 0 && len(in.newer) > 0 {
-			o = o.For(args[0], in.newer[0])
+			var missing []string
+			o, missing = o.For(args[0], in.newer[0])
+			in.warnOfNewValues(args[0], missing)
 		}
 		return inputs.Find(args, t.in, o)
 	}
@@ -219,17 +221,21 @@ func (t *terminal) find(args []string, namespace string) (*inputs.Set, error) {
 			"were moved, give --against a checkout of their old place", plain.Word(in.revision), plain.Word(path))
 		in.warnings = append(in.warnings, finding.Finding{Check: finding.EarlierIsEmpty, Key: path, Text: text})
 	}
-	for _, path := range found.NewValues {
-		text := fmt.Sprintf("%s has no file %s, so both versions are rendered with its present values",
-			plain.Word(in.revision), plain.Word(path))
-		in.warnings = append(in.warnings, finding.Finding{Check: finding.EarlierIsEmpty, Key: path, Text: text})
-	}
+	in.warnOfNewValues(in.revision, found.NewValues)
 	builtin, err := inputs.Find(args[1:], t.in, inputs.Options{})
 	if err != nil {
 		return nil, err
 	}
 	found.Files = append(builtin.Files, found.Files...)
 	return found, nil
+}
+
+func (in *tryInput) warnOfNewValues(earlier string, files []string) {
+	for _, path := range files {
+		text := fmt.Sprintf("%s has no file %s, so both versions are rendered with its present values",
+			plain.Word(earlier), plain.Word(path))
+		in.warnings = append(in.warnings, finding.Finding{Check: finding.EarlierIsEmpty, Key: path, Text: text})
+	}
 }
 
 func (in *tryInput) cluster() (*inputs.Set, error) {

@@ -56,12 +56,16 @@ type follower struct {
 	objects map[string]plan.Fields // by ID
 	// covered has the real paths of the files and directories that references have led to.
 	covered map[string]bool
+	// dirs are the directories that references name, and owners has the reference of each workload and Service.
+	dirs   []string
+	owners map[[4]string]string
 }
 
 var mayRefer = regexp.MustCompile(`toolkit\.fluxcd\.io/|argoproj\.io/v`)
 
 func (s *Set) follow(args []string) error {
-	f := &follower{Set: s, objects: map[string]plan.Fields{}, covered: map[string]bool{}}
+	f := &follower{Set: s, objects: map[string]plan.Fields{}, covered: map[string]bool{},
+		owners: map[[4]string]string{}}
 	refers := func(m lang.Manifest) bool { return mayRefer.Match(m.Data) }
 	if !slices.ContainsFunc(s.Files, refers) || !f.findRoot(args) {
 		return nil
@@ -105,6 +109,8 @@ func (f *follower) findRoot(args []string) bool {
 		}
 		if len(f.copies) > 0 {
 			f.root = f.copies[0].root.Name()
+		} else if f.options.root != "" {
+			f.root = f.options.root
 		} else if top, err := gitOutput(f.root, "rev-parse", "--show-toplevel"); err == nil {
 			f.root = filepath.FromSlash(top)
 		}
@@ -196,6 +202,12 @@ func (f *follower) take(r reference, p *part) error {
 	} else if !slices.ContainsFunc(f.Failed, isSame) {
 		f.Failed = append(f.Failed, Failure{name, fmt.Errorf("%s: %s", name, p.describeSkipped()), true})
 	}
+	if err := f.own(r, p); err != nil {
+		f.Failed = append(f.Failed, Failure{Name: r.id, Err: err})
+	}
+	if p.dir != "" {
+		f.dirs = append(f.dirs, p.dir)
+	}
 	if p.files == nil {
 		name = plain.Line(filepath.ToSlash(name) + " (rendered for " + r.id + ")")
 		p.files = []lang.Manifest{{Name: name, Data: p.YAML}}
@@ -210,6 +222,33 @@ func (f *follower) take(r reference, p *part) error {
 	return nil
 }
 
+func objectKey(o plan.Fields) [4]string {
+	return [4]string{o.Text("apiVersion"), o.Text("kind"), o.Text("metadata", "namespace"), o.Text("metadata", "name")}
+}
+
+// own returns an error if another reference creates the same workload or Service. Each would hide the other's changes.
+func (f *follower) own(r reference, p *part) error {
+	for _, o := range objectsIn(p.YAML) {
+		if !slices.Contains([]string{"Deployment", "StatefulSet", "DaemonSet", "Service"}, o.Text("kind")) {
+			continue
+		}
+		if other := f.owners[objectKey(o)]; other != "" && other != r.id {
+			return fmt.Errorf("%s and %s both create %s %s; if they are for different clusters, name only one of them",
+				other, r.id, o.Text("kind"), o.Text("metadata", "name"))
+		}
+		f.owners[objectKey(o)] = r.id
+	}
+	return nil
+}
+
+// isReferred reports whether a file is in a directory that a reference names, and not only in a base of it.
+func (f *follower) isReferred(file string) bool {
+	return f.covered[file] && slices.ContainsFunc(f.dirs, func(dir string) bool {
+		_, isInside := within(dir, file)
+		return isInside
+	})
+}
+
 // shortPath returns a path of the work tree relative to the working directory.
 func (f *follower) shortPath(path string) string {
 	if relative, err := filepath.Rel(resolved("."), path); err == nil && f.inWorkTree(path) == "" {
@@ -221,26 +260,27 @@ func (f *follower) shortPath(path string) string {
 // merge puts what references have led to in the place of the same files. It also removes these objects from the
 // kustomizations that include them, such as one that lists all applications.
 func (f *follower) merge(args []string) {
-	key := func(o plan.Fields) [4]string {
-		return [4]string{o.Text("apiVersion"), o.Text("kind"), o.Text("metadata", "namespace"),
-			o.Text("metadata", "name")}
-	}
 	applied := map[[4]string]bool{}
 	for _, m := range f.applied {
 		for _, o := range objectsIn(m.Data) {
-			applied[key(o)] = true
+			applied[objectKey(o)] = true
+		}
+	}
+	for _, m := range f.Files {
+		origin := f.origins[m.Name]
+		if _, err := os.Stat(filepath.Join(origin, "Chart.yaml")); err == nil && f.covered[origin] {
+			f.Charts = max(f.Charts-1, 0) // the reference has its own values
 		}
 	}
 	f.Files = slices.DeleteFunc(f.Files, func(m lang.Manifest) bool { return f.covered[f.origins[m.Name]] })
 	for i, m := range f.Files {
 		made := f.kustomized[f.origins[m.Name]]
-		if made == nil ||
-			!slices.ContainsFunc(lists.Sorted(made.Read), func(file string) bool { return f.covered[file] }) {
+		if made == nil || !slices.ContainsFunc(lists.Sorted(made.Read), f.isReferred) {
 			continue
 		}
 		f.Files[i].Data = nil
 		for _, o := range objectsIn(m.Data) {
-			if data, _ := yaml.Marshal(o); !applied[key(o)] { // it came from JSON
+			if data, _ := yaml.Marshal(o); !applied[objectKey(o)] { // it came from JSON
 				f.Files[i].Data = append(append(f.Files[i].Data, "---\n"...), data...)
 			}
 		}
@@ -248,7 +288,7 @@ func (f *follower) merge(args []string) {
 	// The last object counts. A stray copy in a directory must not hide what is applied, but an argument may.
 	var stray, named []lang.Manifest
 	for _, m := range f.Files {
-		if m.Name == StdinName || slices.Contains(args, filepath.FromSlash(m.Name)) {
+		if m.Name == StdinName || slices.Contains(args, filepath.FromSlash(cmp.Or(RenderedFrom(m.Name), m.Name))) {
 			named = append(named, m)
 		} else {
 			stray = append(stray, m)
@@ -279,6 +319,12 @@ func (f *follower) locate(url, name string) (string, error) {
 func (f *follower) pulledChart(name, version string) (string, error) {
 	name = filepath.Base(name)
 	for _, file := range []string{name + "-" + version + ".tgz", name} {
+		if len(f.copies) > 0 && f.options.ChartDirectory != "" { // the revision may have its own copy
+			dir, isInside := within(f.copies[0].workTree, resolved(f.options.ChartDirectory))
+			if path, err := f.locate("", filepath.Join(dir, file)); isInside && err == nil {
+				return path, nil
+			}
+		}
 		path := filepath.Join(f.options.ChartDirectory, file)
 		if _, err := os.Stat(path); err == nil && f.options.ChartDirectory != "" && filepath.IsLocal(file) {
 			return resolved(path), nil

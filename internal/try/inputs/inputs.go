@@ -85,6 +85,8 @@ type Options struct {
 	Repository bool
 	// ChartDirectory has the charts that references take from other repositories.
 	ChartDirectory string
+	// root is the directory in which references are resolved, if git must not decide that.
+	root string
 }
 
 // Find reads what the arguments name.

@@ -88,15 +88,28 @@ func (s *Set) helmArguments(chart string, r Release, scratch *os.Root) ([]string
 }
 
 // For returns the options for another checkout of the input. Each file of values is replaced by the one that has the
-// same place relative to that checkout, if there is one.
-func (o Options) For(checkout, input string) Options {
+// same place relative to that checkout. The second result has the files that the checkout lacks.
+func (o Options) For(checkout, input string) (_ Options, missing []string) {
+	checkout, input = resolved(checkout), resolved(input)
 	o.ValueFiles = slices.Clone(o.ValueFiles)
 	for i, name := range o.ValueFiles {
-		relative, err := filepath.Rel(resolved(input), resolved(name))
-		other := filepath.Join(resolved(checkout), relative)
-		if _, missing := os.Stat(other); err == nil && missing == nil && other != resolved(name) {
+		relative, err := filepath.Rel(input, resolved(name))
+		other := filepath.Join(checkout, relative)
+		if _, absent := os.Stat(other); err != nil || absent != nil {
+			missing = append(missing, name)
+		} else if other != resolved(name) {
 			o.ValueFiles[i] = other
 		}
 	}
-	return o
+	// An export inside the work tree is its own root, or its references would lead to the new files.
+	dir := input
+	if info, err := os.Stat(input); err == nil && !info.IsDir() {
+		dir = filepath.Dir(input)
+	}
+	if top, err := gitOutput(dir, "rev-parse", "--show-toplevel"); err == nil {
+		if root, ok := strings.CutSuffix(checkout, strings.TrimPrefix(input, filepath.FromSlash(top))); ok {
+			o.root = root
+		}
+	}
+	return o, missing
 }

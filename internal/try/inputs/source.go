@@ -108,6 +108,9 @@ func (f *follower) collect(p *part, dir string, flat bool) error {
 		case filepath.Ext(path) == ".jsonnet":
 			return fmt.Errorf("%s needs Jsonnet", e.Name())
 		case !e.IsDir() && isManifestName(path):
+			if _, isInside := within(f.root, resolved(path)); !isInside {
+				return fmt.Errorf("%s is a link to a file outside the repository", e.Name())
+			}
 			data, err := reader.ReadFile(path)
 			if err == nil {
 				err = f.budget.SpendAliases(data)

@@ -88,10 +88,14 @@ func mentions(selector Fields, resource *object) bool {
 	return false
 }
 
-// nearlySelects reports whether a Service would select Pods of the input but for a slip of the keyboard.
+// nearlySelects reports whether a Service would select Pods of the input but for a slip of the keyboard, or has
+// the name of a workload.
 func (p *Plan) nearlySelects(svc *object) bool {
 	selector := svc.Map("spec", "selector")
 	return slices.ContainsFunc(p.kept, func(o *object) bool {
+		if o.template() != nil && o.key() == svc.key() {
+			return true
+		}
 		slips, labels := 0, o.pod().Map("metadata", "labels")
 		for key := range selector {
 			if labels[key] == nil || o.namespace != svc.namespace {

@@ -45,6 +45,9 @@ func OfCilium(o Origin, data []byte) []*Policy {
 		p.allowsRest = allowsRest
 		for d := range rules {
 			for _, data := range rules[d] {
+				if affectsOtherRules(data) {
+					return nil
+				}
 				r, blocks := o.ciliumRule(Direction(d), data)
 				if allowsRest[d] && (r == nil || r.Conditional) {
 					return nil // its proxy may still refuse requests
@@ -58,6 +61,20 @@ func OfCilium(o Origin, data []byte) []*Policy {
 		}
 	}
 	return out
+}
+
+// affectsOtherRules reports whether a rule restricts the other rules, or has several kinds of peer, for which Cilium
+// rejects the whole policy.
+func affectsOtherRules(rule []byte) bool {
+	var fields map[string]any
+	_ = json.Unmarshal(rule, &fields) // ciliumRule does not understand such a rule either
+	peers := 0
+	for name, value := range fields {
+		if value != nil && name != "toPorts" && (strings.HasPrefix(name, "from") || strings.HasPrefix(name, "to")) {
+			peers++
+		}
+	}
+	return peers > 1 || fields["fromRequires"] != nil || fields["toRequires"] != nil
 }
 
 var operators = map[metav1.LabelSelectorOperator]selection.Operator{
