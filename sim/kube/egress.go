@@ -77,7 +77,7 @@ func admitDestinations(p *problems, to []v1beta1.EgressDestination) {
 		for j, text := range d.Except {
 			part, err := netip.ParsePrefix(text)
 			if err != nil || part.Bits() < network.Bits() || !network.Contains(part.Addr()) {
-				p.bad(fmt.Sprintf("%s.except[%d]", field, j), text, "a network inside "+d.CIDR)
+				p.bad(fmt.Sprintf("%s.except[%d]", field, j), text, "a network inside %s", d.CIDR)
 			}
 		}
 	}
