@@ -48,7 +48,7 @@ func (v *View) SaysHeld(a netip.Addr, node string) bool {
 			return true
 		}
 	}
-	for _, s := range v.Services { //determinism:ignore it is an or
+	for _, s := range v.Services {
 		if ip, _ := BalancerOf(s); ip == a && s.Status.LoadBalancer.Ingress[0].Hostname == node {
 			return true
 		}

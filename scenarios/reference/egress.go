@@ -219,7 +219,7 @@ type claim struct {
 // claims returns the addresses from pools, those of the oldest objects first.
 func (v *View) claims() []claim {
 	var out []claim
-	for _, e := range v.Egresses {
+	for _, e := range v.Egresses { //determinism:ignore the claims are sorted below
 		c := claim{created: e.CreationTimestamp, name: e.Name}
 		for _, a := range wishesOf(e) {
 			if ip, err := netip.ParseAddr(a.ip); err == nil && a.pool != "" && v.podsHave(ip.Is6()) {
