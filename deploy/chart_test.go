@@ -147,7 +147,7 @@ func TestChartKnowsEachSetting(t *testing.T) {
 
 func TestChartAsksForMetricsThatExist(t *testing.T) {
 	source := read(t, "../agent/shell/metrics.go") + read(t, "../agent/shell/drops.go") +
-		read(t, "../agent/shell/encryption.go")
+		read(t, "../agent/shell/encryption.go") + read(t, "../agent/shell/egressmetrics.go")
 	metric := regexp.MustCompile(`towtank_(?:agent|controller)_(\w+)`)
 	for _, file := range []string{"chart/files/rules.yaml", "chart/files/dashboard.json"} {
 		found := metric.FindAllStringSubmatch(read(t, file), -1)
