@@ -111,6 +111,9 @@ func (e *Egress) realisedIP(ip netip.Addr) {
 		e.adopted.Delete(ip)
 		if !v.rendered(ip) { // else it only waits for the rules of its Service
 			v.subnets.free(ip)
+			if !v.Addresses.Has(ip) {
+				v.put.Delete(ip) // it may have moved on before it was written
+			}
 		}
 	}
 }
