@@ -49,7 +49,7 @@ func worldOptions(o lang.Options, run Options) sim.Options {
 		LogTo: run.LogTo, RestartAfterDeath: run.RestartAfterDeath, NewSwitch: run.NewSwitch,
 		NetworkPolicy: o.NetworkPolicy, Thresholds: o.Thresholds, FlowLog: o.FlowLog, Encryption: o.Encryption,
 		Resolvers: o.Resolvers, MinDomainTTL: o.MinDomainTTL, ClusterCIDRs: o.ClusterCIDRs,
-		NoFailback: o.NoFailback, StrictEgress: o.StrictEgress,
+		NoFailback: o.NoFailback, StrictEgress: o.StrictEgress, ResolveNames: o.ResolveNames,
 	}
 }
 

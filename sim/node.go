@@ -419,7 +419,7 @@ func (n *Node) config() *config.Config {
 	}
 	c.Thresholds, c.FlowLog = o.Thresholds, o.FlowLog
 	c.Encryption, c.ClusterCIDRs = n.encryption.running, ClusterCIDRsWith(n.encryption.running, o.ClusterCIDRs)
-	c.Resolvers, c.MinDomainTTL = o.Resolvers, o.MinDomainTTL
+	c.Resolvers, c.MinDomainTTL, c.ResolveNames = o.Resolvers, o.MinDomainTTL, o.ResolveNames
 	c.NoFailback, c.StrictEgress = o.NoFailback, o.StrictEgress
 	c.UsePorts(n.ports())
 	if n.v4.IsValid() {

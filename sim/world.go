@@ -62,6 +62,7 @@ type Options struct {
 	ClusterCIDRs         []netip.Prefix // see ClusterCIDRsWith
 	Resolvers            []string
 	MinDomainTTL         time.Duration
+	ResolveNames         bool
 	MemberTimeout        time.Duration
 	MemberRejoin         time.Duration
 	AuditEvery           time.Duration

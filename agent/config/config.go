@@ -65,6 +65,11 @@ type Config struct {
 	// namespace/name. MinDomainTTL is how long an answer counts at least. Both have defaults, see domains.go.
 	Resolvers    []string      `json:",omitempty"`
 	MinDomainTTL time.Duration `json:",omitempty"`
+	// DomainRepliesPerSecond limits the packets from resolvers that the agent reads for one Pod. 0 stands for the
+	// default.
+	DomainRepliesPerSecond int `json:",omitempty"`
+	// ResolveNames has the agent look up the exact names of rules itself, if it may have missed a Pod's answer.
+	ResolveNames bool `json:",omitempty"`
 	// ToHost is the gateway port, and ToNodes the tunnel port; see UsePorts.
 	ToHost, ToNodes BridgePort
 	// Thresholds are for tests. No setting leads to them.

@@ -16,7 +16,13 @@ const (
 	DefaultMinDomainTTL = time.Minute
 )
 
-const longestMinDomainTTL = 7 * 24 * time.Hour
+const (
+	longestMinDomainTTL                     = 7 * 24 * time.Hour
+	defaultDomainReplies, mostDomainReplies = 5000, 50_000
+)
+
+// DomainReplies returns DomainRepliesPerSecond, or its default.
+func (c *Config) DomainReplies() int { return cmp.Or(c.DomainRepliesPerSecond, defaultDomainReplies) }
 
 // TrustedResolvers returns Resolvers, or its default.
 func (c *Config) TrustedResolvers() []string {
@@ -42,6 +48,9 @@ func (c *Config) validateDomains() error {
 	}
 	if ttl := c.ShortestDomainTTL(); ttl < time.Second || ttl > longestMinDomainTTL {
 		return fmt.Errorf("config: minDomainTTL %s: allowed are 1s to %.0fh", ttl, longestMinDomainTTL.Hours())
+	}
+	if n := c.DomainReplies(); n < 1 || n > mostDomainReplies {
+		return fmt.Errorf("config: domainRepliesPerSecond %d: allowed are 1 to %d", n, mostDomainReplies)
 	}
 	return nil
 }

@@ -40,7 +40,7 @@ func settings(o lang.Options) ([]byte, error) {
 		Encryption:    policyMode(o.Encryption),
 		ClusterCIDRs:  sim.ClusterCIDRsWith(o.Encryption, o.ClusterCIDRs),
 		Resolvers:     o.Resolvers, MinDomainTTL: unlessZero(o.MinDomainTTL),
-		Failback: failback, StrictEgress: o.StrictEgress,
+		Failback: failback, StrictEgress: o.StrictEgress, ResolveNames: o.ResolveNames,
 		LeaveOnStop: true, // agent N stop; agent N restart kills
 	})
 }

@@ -38,8 +38,8 @@ var supportedOptions = []string{
 	"auditEvery", "clusterCIDRs", "datapath", "dirty", "encryption", "exceptCIDRs", "failback", "flowLog", "functions",
 	"ip", "loadBalancerMode", "maxEgressIPsPerNode", "memberRejoin", "memberTimeout", "membership", "minDomainTTL",
 	"networkPolicy", "nics", "nodePortAddresses", "nodePortRange", "openvswitch", "podCIDRSize", "proxyAll",
-	"proxyLoadBalancerIPs", "resolvers", "serviceCIDR", "skipServices", "strictEgress", "thresholds", "traffic",
-	"tunnel",
+	"proxyLoadBalancerIPs", "resolveNames", "resolvers", "serviceCIDR", "skipServices", "strictEgress", "thresholds",
+	"traffic", "tunnel",
 }
 
 var swept sync.Once

@@ -57,6 +57,8 @@ type Options struct {
 	Resolvers []string
 	// MinDomainTTL is how long their answers count at least; 0 stands for a minute.
 	MinDomainTTL time.Duration
+	// ResolveNames has agents look up the exact names of rules themselves.
+	ResolveNames bool
 	// MemberTimeout is how long an agent may be away before its node is taken for dead, MemberRejoin how often dead ones
 	// are tried again, and AuditEvery how often agents compare the whole node with what they want.
 	MemberTimeout, MemberRejoin, AuditEvery time.Duration
@@ -129,6 +131,7 @@ func (o *Options) parts() []part {
 		networks("clusterCIDRs", "CIDR,…", &o.ClusterCIDRs),
 		servicesOrIPs("resolvers", "NS/NAME|IP,…", &o.Resolvers),
 		length("minDomainTTL", "60s", &o.MinDomainTTL, time.Second),
+		either("resolveNames", &o.ResolveNames, true, "true", "false"),
 		length("memberTimeout", "15s", &o.MemberTimeout, time.Second),
 		length("memberRejoin", "60s", &o.MemberRejoin, time.Second),
 		length("auditEvery", "60s", &o.AuditEvery, time.Second),

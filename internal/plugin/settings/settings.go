@@ -51,6 +51,10 @@ type File[M ~string] struct {
 	Resolvers []string `json:"resolvers,omitempty"`
 	// MinDomainTTL is how long an address from their answers is allowed at least.
 	MinDomainTTL string `json:"minDomainTTL,omitempty"`
+	// DomainRepliesPerSecond limits the packets from resolvers that the agent reads for one Pod.
+	DomainRepliesPerSecond int `json:"domainRepliesPerSecond,omitempty"`
+	// ResolveNames has the agent look up the exact names of rules itself, if it may have missed a Pod's answer.
+	ResolveNames bool `json:"resolveNames,omitempty"`
 	// MemberTimeout is how long an agent may be away before its node is taken for dead, if that answers pings.
 	// MemberRejoin is how often nodes that are missing are tried again.
 	MemberTimeout string `json:"memberTimeout,omitempty"`
@@ -133,6 +137,7 @@ func (s *File[M]) Config() (*config.Config, error) {
 		DropAntreaProtection: s.DropAntreaProtection, FlowLog: string(s.FlowLog), RecordsPerSecond: s.RecordsPerSecond,
 		Encryption: string(s.Encryption), ClusterCIDRs: s.ClusterCIDRs, Resolvers: s.Resolvers,
 		NoFailback: s.Failback != nil && !*s.Failback, StrictEgress: s.StrictEgress,
+		DomainRepliesPerSecond: s.DomainRepliesPerSecond, ResolveNames: s.ResolveNames,
 	}
 	if c.Encrypts() && s.HardwareOffload {
 		return nil, fmt.Errorf("settings: encryption %s and hardwareOffload exclude each other: "+

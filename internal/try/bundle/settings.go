@@ -67,6 +67,7 @@ func options(c *config.Config) (list []lang.Setting, assumed []string) {
 	}
 	set("resolvers", strings.Join(c.TrustedResolvers(), ","), config.DefaultResolver)
 	set("minDomainTTL", c.ShortestDomainTTL().String(), config.DefaultMinDomainTTL.String())
+	set("resolveNames", fmt.Sprint(c.ResolveNames), "false")
 	if !c.ProxyAll {
 		assumed = append(assumed, "kube-proxy serves node ports and external IPs as the agent does with proxyAll")
 	}
