@@ -109,8 +109,8 @@ type LinkEvent struct {
 }
 
 // GoneEvent says that an object of the host went, or that something else is in its place: a route, a policy rule, a
-// neighbour, a netfilter rule, forwarding. Links and addresses have their own events. Without a name it may be any of
-// the kind; without a kind, any object.
+// neighbour, a netfilter rule, forwarding, rp_filter. Links and addresses have their own events. Without a name it may
+// be any of the kind; without a kind, any object.
 type GoneEvent struct{ Key Key }
 
 // DisconnectEvent says that the connection to the switch was lost (Connected false) or is back; what

@@ -1,10 +1,9 @@
 package sim
 
 import (
-	"strings"
-
 	"towtank/datapath"
 	"towtank/datapath/host"
+	"towtank/sim/internal/netfilter"
 )
 
 // noteUnannounced compares the agent's objects with those from before a command. If one differs of which neither the
@@ -30,7 +29,7 @@ func announced(was, is datapath.Object) bool {
 	case datapath.KindRoute, datapath.KindRule, datapath.KindNeighbour, datapath.KindIPTables:
 		return true
 	case datapath.KindSysctl:
-		return strings.HasSuffix(k.Name, ".ip_forward") || strings.HasSuffix(k.Name, "all.forwarding")
+		return netfilter.Announced(k.Name)
 	case datapath.KindAddress, datapath.KindPort:
 		return is == nil
 	case datapath.KindLink:

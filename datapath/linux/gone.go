@@ -20,9 +20,9 @@ import (
 	"towtank/datapath/host"
 )
 
-// watchGone posts what goes of our routes, policy rules, neighbours, netfilter rules and forwarding, until Close. What
-// we remove ourselves is told of, too: the caller does not want that any more. The only exception are netfilter rules,
-// of which the kernel does not say enough to tell.
+// watchGone posts what goes of our routes, policy rules, neighbours, netfilter rules, forwarding and rp_filter, until
+// Close. What we remove ourselves is told of, too: the caller does not want that any more. The only exception are
+// netfilter rules, of which the kernel does not say enough to tell.
 func (h *Host) watchGone() error {
 	here := netns.None()
 	ns, err := h.namespace()
@@ -104,7 +104,7 @@ const rtnlHeader = 12
 func (h *Host) goneByRoute(m syscall.NetlinkMessage) (datapath.Key, bool) {
 	none := datapath.Key{}
 	if m.Header.Type == unix.RTM_NEWNETCONF {
-		return goneForwarding(m.Data)
+		return h.goneSysctl(m.Data)
 	}
 	if len(m.Data) < rtnlHeader {
 		return none, false
@@ -168,26 +168,36 @@ func (h *Host) goneByRoute(m syscall.NetlinkMessage) (datapath.Key, bool) {
 const (
 	netconfIndex      = 1
 	netconfForwarding = 2
+	netconfRPFilter   = 3
 	netconfAll        = -1
 )
 
-// goneForwarding reads whether the node forwards no more.
-func goneForwarding(data []byte) (datapath.Key, bool) {
+// goneSysctl reads whether the node has stopped forwarding, or a link has lost our rp_filter.
+func (h *Host) goneSysctl(data []byte) (datapath.Key, bool) {
 	const header = 4 // struct netconfmsg is one byte, and padded
 	if len(data) < header {
 		return datapath.Key{}, false
 	}
 	at, err := attributes(data[header:])
-	index, on := at[netconfIndex], at[netconfForwarding]
-	if err != nil || len(index) != 4 || len(on) != 4 || int32(binary.NativeEndian.Uint32(index)) != netconfAll ||
-		binary.NativeEndian.Uint32(on) != 0 {
+	if err != nil || len(at[netconfIndex]) != 4 {
 		return datapath.Key{}, false
 	}
-	name := "net.ipv4.ip_forward"
-	if data[0] == unix.AF_INET6 {
-		name = "net.ipv6.conf.all.forwarding"
+	index := int(int32(binary.NativeEndian.Uint32(at[netconfIndex])))
+	on, filter := at[netconfForwarding], at[netconfRPFilter]
+	switch {
+	case index == netconfAll && len(on) == 4:
+		name := "net.ipv4.ip_forward"
+		if data[0] == unix.AF_INET6 {
+			name = "net.ipv6.conf.all.forwarding"
+		}
+		return host.Sysctl{Name: name}.Key(), binary.NativeEndian.Uint32(on) == 0
+	case len(filter) == 4 && on == nil: // a message with all settings only announces a new link
+		link, _ := h.nameOf(index)
+		name := host.SysctlName("ipv4", link, "rp_filter")
+		known, ours := h.sysctls.Load(name)
+		return host.Sysctl{Name: name}.Key(), ours && known != fmt.Sprint(binary.NativeEndian.Uint32(filter))
 	}
-	return host.Sysctl{Name: name}.Key(), true
+	return datapath.Key{}, false
 }
 
 // goneByFilter reads whether a transaction removed rules or chains of ours, while we had none made.

@@ -70,6 +70,7 @@ type Host struct {
 	ended   chan struct{}
 	// restored is until when iptables-restore ran last for us, or may run, as sinceStart.
 	restored atomic.Int64
+	sysctls  sync.Map    // the values of our sysctls by name, as last written or dumped
 	localDue atomic.Bool // the worker is to read the local routes
 
 	mu      sync.Mutex

@@ -44,6 +44,7 @@ func (h *Host) putSysctl(o host.Sysctl) error {
 			return err
 		}
 	}
+	h.sysctls.Store(o.Name, o.Value)
 	if old == o.Value {
 		return nil
 	}
@@ -61,6 +62,7 @@ func (h *Host) restoreSysctl(o host.Sysctl) error {
 	if !ok {
 		return nil
 	}
+	h.sysctls.Delete(o.Name)
 	if err := writeSysctl(o.Name, old); err != nil && !errors.Is(err, fs.ErrNotExist) { // gone with its link
 		return err
 	}
@@ -72,6 +74,7 @@ func (h *Host) dumpSysctls(map[int]string) ([]datapath.Object, error) {
 	var out []datapath.Object
 	for _, name := range slices.Sorted(maps.Keys(h.state.Sysctls)) {
 		if v, err := readSysctl(name); err == nil {
+			h.sysctls.Store(name, v)
 			out = append(out, host.Sysctl{Name: name, Value: v})
 		}
 	}

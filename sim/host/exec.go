@@ -7,6 +7,7 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/host"
+	"towtank/sim/internal/netfilter"
 )
 
 // Exec runs a command as somebody types it on the node, and returns what it prints. It knows ip, iptables, ip6tables,
@@ -48,7 +49,7 @@ func (n *Netns) tellGone(before []datapath.Object) {
 		case datapath.KindRoute, datapath.KindRule, datapath.KindNeighbour, datapath.KindIPTables:
 			n.event(datapath.GoneEvent{Key: k})
 		case datapath.KindSysctl:
-			if strings.HasSuffix(k.Name, ".ip_forward") || strings.HasSuffix(k.Name, "all.forwarding") {
+			if netfilter.Announced(k.Name) {
 				n.event(datapath.GoneEvent{Key: k})
 			}
 		}
