@@ -104,9 +104,10 @@ type Loop struct {
 	stuck       map[datapath.Key]time.Duration // back-off of objects that nobody wants and whose deletion was refused
 	pacing      pacing
 	audit       boundary.Timer
-	auditDue    bool // the node is to be read as soon as no Change is in flight
-	auditPosted bool // an extra audit is about to begin, see auditSoon
-	extraAudits int  // since the last regular audit
+	auditing    *datapath.Reading // the periodic audit that is under way
+	auditDue    bool              // the node is to be read as soon as no Change is in flight
+	auditPosted bool              // an extra audit is about to begin, see auditSoon
+	extraAudits int               // since the last regular audit
 	stats       Stats
 	since       map[string]time.Time // when units that are not realised became dirty
 }

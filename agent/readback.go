@@ -25,7 +25,7 @@ func (l *Loop) readBack() {
 		return
 	}
 	// What is told from here on may be newer than the dump: it makes the next one due.
-	due := l.auditDue
+	due := l.cancelAudit() || l.auditDue
 	l.dumping, l.auditDue, l.reread = true, false, false
 	var all []datapath.Object
 	fail := func(err error) {
@@ -87,7 +87,7 @@ func (l *Loop) readBack() {
 func (l *Loop) loaded(sw, h, all []datapath.Object) {
 	l.dumping = false
 	l.swept = false
-	l.inherited = slices.ContainsFunc(sw, func(o datapath.Object) bool { return o.Kind() == datapath.KindRound })
+	l.inherited = slices.ContainsFunc(sw, isRound)
 	n := l.env.Store.Load(sw, datapath.OnSwitch) + l.env.Store.Load(h, datapath.OnHost)
 	if !l.dumped {
 		l.dumped = true
@@ -109,23 +109,6 @@ func (l *Loop) countAudit(n int) {
 		l.stats.Repairs += uint64(n)
 		l.env.Log.V(2).Info("The node differs from what was known", "objects", n)
 	}
-}
-
-func (l *Loop) armAudit() {
-	l.audit = l.seams.Clock.AfterFunc(l.env.Cfg.AuditEvery, boundary.Background, func() {
-		if l.turns.Stopped() {
-			return
-		}
-		l.extraAudits = 0
-		l.Audit()
-		l.armAudit()
-	})
-}
-
-// Audit has the node read back and repaired now.
-func (l *Loop) Audit() {
-	l.auditDue = true
-	l.turns.Wake()
 }
 
 // takenAway reports whether an event says that somebody else removed an object of ours, or set its link down: it is
@@ -175,7 +158,8 @@ func (l *Loop) auditSoon() {
 	l.seams.Clock.AfterFunc(auditSoonAfter, boundary.Work, func() {
 		l.auditPosted = false
 		if !l.turns.Stopped() {
-			l.Audit()
+			l.auditDue = true
+			l.turns.Wake()
 		}
 	})
 }
@@ -184,6 +168,7 @@ func (l *Loop) auditSoon() {
 // known until it is read.
 func (l *Loop) connection(d datapath.DisconnectEvent) {
 	l.connected = d.Connected
+	l.auditDue = l.cancelAudit() || l.auditDue
 	if l.readiness.forwarding == forwards {
 		l.setForwarding(interrupted)
 	}

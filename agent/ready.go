@@ -95,7 +95,7 @@ func (l *Loop) missing() string {
 // Idle reports whether there is nothing left to do for what was heard: every source has spoken, and
 // nothing is dirty, pending or in flight.
 func (l *Loop) Idle() bool {
-	return !l.turns.Stopped() && !l.turns.Due() && !l.dumping && !l.auditDue && !l.auditPosted &&
+	return !l.turns.Stopped() && !l.turns.Due() && !l.dumping && !l.auditDue && !l.auditPosted && l.auditing == nil &&
 		len(l.dirty) == 0 && l.change == nil && len(l.wiring) == 0 && l.env.Store.PendingCount() == 0 && l.heard()
 }
 

@@ -67,7 +67,7 @@ func (l *Loop) Status() Status {
 	s := Status{
 		Ready: l.Ready(), Waiting: l.Unready(), Idle: l.Idle(), Connected: l.connected,
 		Restoring: !l.restoring.IsZero(), Readiness: l.readiness.told, NotReady: maps.Clone(l.env.Readiness),
-		InFlight: InFlight{Change: l.change != nil, Links: len(l.wiring), Reading: l.dumping},
+		InFlight: InFlight{Change: l.change != nil, Links: len(l.wiring), Reading: l.dumping || l.auditing != nil},
 		Objects:  l.env.Store.Len(), Alive: slices.Clone(l.env.Alive), Encryption: l.encryption(),
 	}
 	for _, c := range l.concerns {

@@ -30,34 +30,9 @@ func (s *Store) of(group func(Kind) bool) []*entry {
 // not name is known to be absent. Keys in flight are left alone: their result comes. Objects that no
 // unit wants become orphans. It returns the number of keys whose known version changed.
 func (s *Store) Load(dump []Object, group func(Kind) bool) int {
-	s.answers++
-	seen := make(map[Key]Object, len(dump))
-	for _, o := range dump {
-		seen[o.Key()] = o
-	}
-	changed := 0
-	for _, e := range s.of(group) {
-		if e.flight {
-			continue
-		}
-		o := seen[e.key]
-		if e.state != isKnown || !sameText(e.known, o) {
-			changed++
-		}
-		e.known, e.state = o, isKnown
-		s.settle(e)
-	}
-	for _, o := range dump {
-		k := o.Key()
-		if s.entries.get(k) != nil {
-			continue
-		}
-		e := s.entries.getOrMake(k)
-		e.known, e.orphan, e.unowned, e.leftover = o, true, true, true
-		s.orphans[e], s.unowned[e] = struct{}{}, struct{}{}
-		changed++
-	}
-	return changed
+	r := s.BeginReading()
+	r.Compare(dump)
+	return r.End(group)
 }
 
 // Withhold has an object that no unit wants, and whose deletion was refused, stay until Reclaim. A key that a unit

@@ -32,6 +32,9 @@ type Store struct {
 	unowned map[*entry]struct{}
 	// answers counts the results and dumps that came from the node.
 	answers uint64
+	// reading is the dump that is under way, if any. readings counts them.
+	reading  *Reading
+	readings uint64
 	// realised collects, for TakeRealised, the units that have nothing pending any more.
 	realised map[string]bool
 }
@@ -65,7 +68,8 @@ type entry struct {
 	// superseded is set if an effect was changed or forgotten while its op was in flight: the answer does not settle
 	// it.
 	superseded bool
-	leftover   bool // see Op.Leftover
+	leftover   bool   // see Op.Leftover
+	read       uint64 // the number of the last Reading that has shown it
 	// prev and next are the neighbours in the list of pending entries.
 	prev, next *entry
 }
@@ -580,6 +584,9 @@ func (s *Store) AllRendered() { s.entries.effects = isKnown }
 func (s *Store) Sent(ops []Op) {
 	for _, op := range ops {
 		op.entry.flight = true
+		if s.reading != nil {
+			s.reading.written[op.entry.key] = true
+		}
 		if op.entry.effect {
 			op.entry.sent, op.entry.superseded = op.New, false
 		}

@@ -339,11 +339,14 @@ func multipart(b []byte, xid uint32, t uint16) []byte {
 }
 
 // AppendFlowDumpRequest asks for all flows.
-func AppendFlowDumpRequest(b []byte, xid uint32) []byte {
+func AppendFlowDumpRequest(b []byte, xid uint32) []byte { return AppendCookieDumpRequest(b, xid, 0, 0) }
+
+// AppendCookieDumpRequest asks for the flows whose cookies have the given bits under a mask.
+func AppendCookieDumpRequest(b []byte, xid uint32, cookie, mask uint64) []byte {
 	start := len(b)
 	b = append(multipart(b, xid, multipartFlow), allTables, 0, 0, 0)
 	b = be.AppendUint32(be.AppendUint32(b, anyPort), anyGroup)
-	b = append(b, make([]byte, 4+8+8)...)
+	b = be.AppendUint64(be.AppendUint64(append(b, 0, 0, 0, 0), cookie), mask)
 	return short(Match{}.appendWire(b), start)
 }
 

@@ -58,6 +58,7 @@ func (p part) append(b []byte, xid, bundle uint32) ([]byte, error) {
 // switch has taken every message: a message that OVS refuses at once would otherwise be left out of the
 // bundle, and the rest committed.
 func (ch *channel) applyBundle(ops []datapath.Op, done func([]datapath.OpResult)) {
+	ch.size.Add(uint64(len(ops)))
 	b := &bundle{ch: ch, ops: ops, parts: parts(ops), done: done}
 	b.first = ch.newBatch(len(b.parts), func(i int, e *openflow.Error) { b.refuse(b.parts[i].op, e) })
 	b.id = ch.newXIDs(4)

@@ -10,6 +10,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"towtank/datapath/openflow"
@@ -34,10 +35,13 @@ type channel struct {
 	unsolicit func(openflow.Message) // packet-ins and port status, from the reading goroutine
 	calls     sync.Mutex             // held while a function that waited is called: never two at a time
 	done      chan struct{}
+	size      atomic.Uint64 // about how many flows the switch has: those of the last dump, and the ops since
 
 	mu      sync.Mutex // never held while anything is read or written
 	xid     uint32
 	waiting map[uint32]func(openflow.Message, error) // by xid, which grow; an answer may come in parts
+	// collecting has the waiters that take the parts of a multipart reply as bytes.
+	collecting map[uint32]func(raw []byte)
 	// batches are by their first xid. There are a few at the most, however many messages they have.
 	batches map[uint32]batch
 	err     error
@@ -65,7 +69,8 @@ func dialOpenFlow(ctx context.Context, network, address string, unsolicited func
 	}
 	stop := context.AfterFunc(ctx, func() { c.Close() })
 	ch := &channel{c: c, unsolicit: unsolicited, waiting: map[uint32]func(openflow.Message, error){},
-		batches: map[uint32]batch{}, done: make(chan struct{}), heard: time.Now()}
+		collecting: map[uint32]func([]byte){}, batches: map[uint32]batch{}, done: make(chan struct{}),
+		heard: time.Now()}
 	r := bufio.NewReaderSize(c, readBuffer)
 	err = ch.handshake(r)
 	if !stop() {
@@ -142,6 +147,10 @@ func (ch *channel) read(r *bufio.Reader) {
 			ch.close(err)
 			return
 		}
+		if take := ch.collector(raw); take != nil {
+			take(raw)
+			continue
+		}
 		h, m, err := openflow.Decode(raw)
 		if err != nil {
 			ch.close(err) // what follows cannot be trusted
@@ -166,6 +175,25 @@ func (ch *channel) read(r *bufio.Reader) {
 			}
 		}
 	}
+}
+
+// collect has f called on the reading goroutine with each part of a multipart reply, in place of the waiter.
+func (ch *channel) collect(xid uint32, f func(raw []byte)) {
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	ch.collecting[xid] = f
+}
+
+// collector returns the function that collects a message, or nil.
+func (ch *channel) collector(raw []byte) func([]byte) {
+	h, err := openflow.DecodeHeader(raw)
+	if err != nil || h.Type != openflow.TypeMultipartReply {
+		return nil
+	}
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	ch.heard = time.Now()
+	return ch.collecting[h.XID]
 }
 
 // waiter returns who waits for a message, nil if nobody does. The caller holds mu.
@@ -258,6 +286,7 @@ func (ch *channel) forget(xid uint32) {
 	ch.mu.Lock()
 	delete(ch.batches, xid)
 	delete(ch.waiting, xid)
+	delete(ch.collecting, xid)
 	ch.mu.Unlock()
 }
 

@@ -1,6 +1,7 @@
 package ovs
 
 import (
+	"math/bits"
 	"slices"
 
 	"towtank/datapath"
@@ -18,64 +19,93 @@ type Tables struct {
 	Rounds []openflow.Round
 }
 
-// dumpTables reads all flows, groups and meters.
+// Open vSwitch answers nothing else while it builds a reply, so a dump asks for about flowsPerRequest flows at a time,
+// by the last bits of their cookies. It searches all flows for each request, which limits their number.
+const flowsPerRequest, mostRequests = 2000, 64
+
+// dumpTables reads all flows, groups and meters. Messages that are sent meanwhile wait for one request at most.
 func (ch *channel) dumpTables(done func(Tables, error)) {
-	var t Tables
-	left, failed := 3, false
-	first := ch.newXIDs(3)
-	part := func(xid uint32, more bool) {
-		if more {
-			return
-		}
-		ch.forget(xid)
-		if left--; left == 0 && !failed {
-			done(t, nil)
-		}
-	}
-	for i := range uint32(3) {
-		ch.wait(first+i, func(m openflow.Message, err error) {
-			switch m := m.(type) {
-			case openflow.FlowStats:
-				for _, f := range m.Flows {
-					if r, is := openflow.RoundOf(f.Cookie); is && !slices.Contains(t.Rounds, r) {
-						t.Rounds = append(t.Rounds, r)
-					}
-					if f.Err != nil {
-						t.Strange = append(t.Strange, f.Err)
-					} else {
-						t.Flows = append(t.Flows, f.Flow)
-					}
-				}
-				part(first+i, m.More)
-			case openflow.GroupDesc:
-				for _, g := range m.Groups {
-					if g.Err != nil {
-						t.Strange = append(t.Strange, g.Err)
-					} else {
-						t.Groups = append(t.Groups, g.Group)
-					}
-				}
-				part(first+i, m.More)
-			case openflow.MeterConfig:
-				t.Meters = append(t.Meters, m.Meters...)
-				part(first+i, m.More)
-			case *openflow.Error:
-				err = m
-			}
-			if err != nil && !failed {
-				failed = true
-				for k := range uint32(3) {
-					ch.forget(first + k) // no part of the others is of use
-				}
-				done(Tables{}, err)
-			}
+	go func() { done(ch.readTables()) }()
+}
+
+func (ch *channel) readTables() (t Tables, err error) {
+	requests := []func([]byte, uint32) []byte{openflow.AppendGroupDescRequest, openflow.AppendMeterConfigRequest}
+	parts := min(uint64(1)<<bits.Len64(ch.size.Load()/flowsPerRequest), mostRequests)
+	for cookie := range parts {
+		requests = append(requests, func(b []byte, xid uint32) []byte {
+			return openflow.AppendCookieDumpRequest(b, xid, cookie, parts-1)
 		})
 	}
-	_ = ch.send(func(b []byte) ([]byte, error) {
-		b = openflow.AppendFlowDumpRequest(b, first)
-		b = openflow.AppendGroupDescRequest(b, first+1)
-		return openflow.AppendMeterConfigRequest(b, first+2), nil
+	for _, request := range requests {
+		replies, err := ch.multipart(request)
+		if err != nil {
+			return Tables{}, err
+		}
+		for _, raw := range replies {
+			_, m, err := openflow.Decode(raw)
+			if err != nil {
+				ch.close(err) // what follows cannot be trusted
+				return Tables{}, err
+			}
+			t.add(m)
+		}
+	}
+	ch.size.Store(uint64(len(t.Flows)))
+	return t, nil
+}
+
+func (t *Tables) add(m openflow.Message) {
+	switch m := m.(type) {
+	case openflow.FlowStats:
+		for _, f := range m.Flows {
+			if r, is := openflow.RoundOf(f.Cookie); is && !slices.Contains(t.Rounds, r) {
+				t.Rounds = append(t.Rounds, r)
+			}
+			if f.Err != nil {
+				t.Strange = append(t.Strange, f.Err)
+			} else {
+				t.Flows = append(t.Flows, f.Flow)
+			}
+		}
+	case openflow.GroupDesc:
+		for _, g := range m.Groups {
+			if g.Err != nil {
+				t.Strange = append(t.Strange, g.Err)
+			} else {
+				t.Groups = append(t.Groups, g.Group)
+			}
+		}
+	case openflow.MeterConfig:
+		t.Meters = append(t.Meters, m.Meters...)
+	}
+}
+
+// multipart sends a request, and returns the messages of its reply. They are not decoded, because that would keep the
+// reading goroutine from the replies behind them.
+func (ch *channel) multipart(request func(b []byte, xid uint32) []byte) (replies [][]byte, err error) {
+	const flagsEnd, replyMore = 12, 1 // OpenFlow 1.5, section 7.3.5
+	xid, ended := ch.newXIDs(1), make(chan error, 1)
+	end := func(err error) {
+		ch.forget(xid)
+		ended <- err
+	}
+	ch.collect(xid, func(raw []byte) {
+		replies = append(replies, raw)
+		if len(raw) < flagsEnd || raw[flagsEnd-1]&replyMore == 0 {
+			end(nil)
+		}
 	})
+	ch.wait(xid, func(m openflow.Message, err error) {
+		if refused, is := m.(*openflow.Error); is {
+			err = refused
+		}
+		if err != nil {
+			end(err)
+		}
+	})
+	_ = ch.send(func(b []byte) ([]byte, error) { return request(b, xid), nil })
+	err = <-ended
+	return replies, err
 }
 
 // flush deletes the connections that the tuples select.

@@ -343,16 +343,22 @@ func (s *Switch) Apply(stage datapath.Stage, ops []datapath.Op, done func([]data
 }
 
 func (s *Switch) Dump(done func([]datapath.Object, error)) {
-	s.DumpAll(func(t Tables, ports []*ovsdb.Port, err error) {
+	of, db, _, err := s.conns()
+	if err != nil {
+		s.cfg.Post(func() { done(nil, err) })
+		return
+	}
+	of.dumpTables(func(t Tables, err error) {
 		if err != nil {
-			done(nil, err)
+			s.cfg.Post(func() { done(nil, err) })
 			return
 		}
 		// An agent may have ended between its bundle and what follows it: then there is nothing to write.
-		if _, db, _, err := s.conns(); err == nil && hasOurFlows(t) {
+		if hasOurFlows(t) {
 			s.endRestore(db, func() {})
 		}
-		done(s.ours(t, ports), nil)
+		objects := s.ours(t, db.Ports()) // not on the caller's loop, which has writes to make meanwhile
+		s.cfg.Post(func() { done(objects, nil) })
 	})
 }
 
