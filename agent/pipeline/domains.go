@@ -48,9 +48,13 @@ const (
 // IsHoldMeter reports whether a meter limits the denied packets that one Pod sends to the agent.
 func IsHoldMeter(id uint32) bool { return id >= meterSubjects && id%2 == 1 }
 
-// toAgentBy adds a meter. The two bursts of one Pod fit into the queue of 1,024 that all packet-ins share.
-func toAgentBy(l *List, meter uint32, userdata byte) of.Controller {
-	m, err := of.NewMeter(of.Meter{ID: meter, PktPS: true, Burst: true, Rate: 1000, BurstSize: 400})
+// The limits of a Pod's denied packets, which it can send all at once, leave room in the queue of 1,024 that all
+// packet-ins share. Those of the answers for Pods without rules are the same, because such answers are only shown.
+const heldPerSecond, heldBurst = 1000, 400
+
+// toAgentBy adds a meter.
+func toAgentBy(l *List, meter uint32, userdata byte, perSecond, burst uint32) of.Controller {
+	m, err := of.NewMeter(of.Meter{ID: meter, PktPS: true, Burst: true, Rate: perSecond, BurstSize: burst})
 	Add(l, m, err)
 	return of.Controller{Userdata: []byte{userdata}, MeterID: meter}
 }
@@ -101,7 +105,8 @@ func noteEndpoints(l *List, c uint64, r Resolver, priority uint16, more ...of.Te
 
 // DomainSubject adds the flows and meters for a sandbox to which a rule with domain names applies.
 func (n *Node) DomainSubject(l *List, c uint64, ofport uint32, ips []netip.Prefix, resolvers []Resolver) {
-	answer := toAgentBy(l, meterSubjects+2*ofport, userdataAnswer)
+	replies := uint32(n.Cfg.DomainReplies()) // no match can tell the empty ones, of which a search path causes many
+	answer := toAgentBy(l, meterSubjects+2*ofport, userdataAnswer, replies, replies)
 	for _, ip := range ips {
 		reserveAgentPorts(l, c, ip.Addr())
 		v6, toPod := ip.Addr().Is6(), of.DstAddr(ip.Addr())
@@ -120,7 +125,7 @@ func (n *Node) DomainSubject(l *List, c uint64, ofport uint32, ips []netip.Prefi
 	if n.Cfg.NetworkPolicy != config.PolicyEnforce {
 		return
 	}
-	hold := toAgentBy(l, meterSubjects+2*ofport+1, userdataHeld)
+	hold := toAgentBy(l, meterSubjects+2*ofport+1, userdataHeld, heldPerSecond, heldBurst)
 	for _, ip := range ips {
 		flow(l, c, tablePolicyDenied, 100, terms(of.IPFamily(ip.Addr().Is6()), of.SrcAddr(ip.Addr()),
 			of.IPFrag.IsMasked(of.Num(0), of.Num(of.FragAny)), regSource.Is(fromPod),
@@ -132,7 +137,7 @@ func (n *Node) DomainSubject(l *List, c uint64, ofport uint32, ips []netip.Prefi
 // Such an answer counts if a rule applies later. So segments and fragments are left out: only the flows of
 // DomainSubject keep a Pod from forging an answer with them.
 func (n *Node) AllAnswers(l *List, c uint64, resolvers []Resolver) {
-	answer := toAgentBy(l, meterAnswers, userdataAnswer)
+	answer := toAgentBy(l, meterAnswers, userdataAnswer, heldPerSecond, heldBurst)
 	for _, r := range resolvers {
 		if r.Proto == of.ProtoUDP {
 			noteEndpoints(l, c, r, 205)

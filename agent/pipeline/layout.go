@@ -10,7 +10,8 @@ import (
 //	 0 Root ──arp──▶ 1 ARPGuard ──▶ 3 Neighbours ◀── 2 NDGuard ◀──nd── 0
 //	   │ip
 //	10 Classifier: who sent it, and may it ──▶ 20 UnSNAT ──▶ 21 Zone (ct) ──▶ 22 State
-//	   22 new ──▶ 30 PreRouting: resubmit to 31 NodePortMark, 32 Affinity (learned only), 33 ServiceLB
+//	   22 new ──▶ 30 PreRouting: resubmit to 31 NodePortMark, 33 ServiceLB
+//	              33 ──▶ 32 Affinity (learned only) ──▶ 33   (affinity and DSR)
 //	              33 ──group──▶ 35 EndpointDNAT ──▶ 40      (DSR: 35 ──▶ 36 DSR ──▶ tunnel)
 //	              33 ──group──▶ 34 ServicePart ──group──▶ 35   (over 25 endpoints)
 //	   22 known ─▶ 40 L3Forwarding ──▶ 41 EgressMark ──▶ 42 EgressQoS ─┐
@@ -87,6 +88,7 @@ var (
 	regFirst      = openflow.Reg(0).Range(27, 27) // the first packet of its connection, see Observe
 	regReported   = openflow.Reg(0).Range(28, 28) // the agent has got a copy
 	regAudited    = openflow.Reg(0).Range(29, 29) // policies would have dropped it
+	regReportable = openflow.Reg(0).Range(30, 30) // see policyDestination
 	regOut        = openflow.Reg(1).All()
 	regPart       = openflow.Reg(2).All() // see spread
 	regEndpoint4  = openflow.Reg(3).All()
@@ -99,6 +101,7 @@ var (
 	regDSR        = openflow.Reg(4).Range(22, 22) // the endpoint's node is to answer the client itself
 	regDSRKnown   = openflow.Reg(4).Range(23, 23) // and was picked for this connection before
 	regDSRZone    = openflow.Reg(4).Range(24, 24) // the packet has passed zoneDSR
+	regLookedUp   = openflow.Reg(4).Range(25, 25) // TableAffinity has been searched
 	regFromLocal  = openflow.Reg(4).Range(28, 28) // from a Pod of this node, or from the node
 	regMark       = openflow.Reg(5).All()         // Egress mark
 	regSegment    = openflow.Reg(6).All()         // see Segment

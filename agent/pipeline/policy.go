@@ -12,8 +12,8 @@ import (
 )
 
 // Policies judge a connection until it is answered, and before conntrack knows it: a denied one leaves no entry that a
-// second SYN, or a packet from the other end, could use. The endpoint of a Service is only in registers then, so rules
-// find every destination there. A node on which no policy has a subject has none of these flows.
+// second SYN, or a packet from the other end, could use. Rules see the endpoint of a Service, see
+// policyDestination. A node on which no policy has a subject has none of these flows.
 //
 //	35 EndpointDNAT ─┐                      egress            ingress
 //	                 ├─▶ 90 PolicyStart ──▶ 91 Admin      ┌─▶ 94 Admin      ┌─▶ 97 PolicyAllowed ──▶ 35 or 40 again
@@ -57,8 +57,8 @@ func regDestination(v6 bool) of.Field {
 
 // between matches the source of a connection, or its destination.
 func between(p netip.Prefix, destination bool) []of.Term {
-	if v6 := p.Addr().Is6(); destination {
-		return terms(of.IPFamily(v6), regDestination(v6).IsPrefix(p))
+	if destination {
+		return terms(of.IPFamily(p.Addr().Is6()), of.Dst(p))
 	}
 	return terms(of.IPFamily(p.Addr().Is6()), of.Src(p))
 }
@@ -73,13 +73,16 @@ func (n *Node) reportMeter(l *List) {
 
 // PolicyTables adds the flows that a node has if policies judge any of its Pods. With audit nothing is dropped.
 func (n *Node) PolicyTables(l *List, c uint64, audit bool) {
-	again := []of.Action{regJudged.Set(0), regRemembered.Set(0), regLB.Set(lbSelect), of.Resubmit(TableServiceLB)}
+	again := []of.Action{regJudged.Set(0), regRemembered.Set(0), regReportable.Set(0), regLB.Set(lbSelect),
+		of.Resubmit(TableServiceLB)}
 	flow(l, c, TableServiceLB, 2, terms(regLB.Is(lbSelected)), regRemembered.Set(1), of.Goto(TableEndpointDNAT))
 	flow(l, c, TableEndpointDNAT, 201, terms(regLB.Is(lbSelected), regJudged.Is(0)), regJudged.Set(1),
 		of.Goto(tablePolicyStart))
 	flow(l, c, TableEndpointDNAT, 191, terms(regLB.Is(lbSelected)), again...)
+	flow(l, c, tablePolicyStart, 220, terms(regLB.Is(lbSelected)), again...) // a fragment whose node has left, by DSR
 	for _, v6 := range n.Cfg.Families() {
 		policyStart(l, c, v6)
+		policyDestination(l, c, v6)
 		flow(l, c, tableOf(policy.Ingress, policy.Admin), priorityNotJudged, n.ownConnections(v6),
 			allowed(policy.Ingress))
 	}
@@ -92,14 +95,15 @@ func (n *Node) PolicyTables(l *List, c uint64, audit bool) {
 	for table := uint8(tableEgressAdmin); table < tablePolicyAllowed; table++ {
 		flow(l, c, table, 0, nil, of.Goto(table+1))
 	}
-	flow(l, c, tablePolicyAllowed, 200, terms(regLB.Is(lbSelected)), of.Resubmit(TableEndpointDNAT))
 	flow(l, c, tablePolicyAllowed, 0, nil, of.Resubmit(TableL3Forwarding))
 
 	report := of.Controller{Userdata: []byte{userdataDenied}, MeterID: meterDenied}
 	if audit {
-		for _, d := range []policy.Direction{policy.Egress, policy.Ingress} {
-			flow(l, c, tablePolicyDenied, 200, terms(regDirection.Is(uint64(d))), report,
-				of.Resubmit(tableOf(d+1, policy.Admin)))
+		for _, v6 := range n.Cfg.Families() {
+			for _, d := range []policy.Direction{policy.Egress, policy.Ingress} {
+				flow(l, c, tablePolicyDenied, 200, terms(of.IPFamily(v6), regDirection.Is(uint64(d))), report,
+					showEndpoint(v6), regReportable.Set(0), of.Resubmit(tableOf(d+1, policy.Admin)))
+			}
 		}
 		return
 	}
@@ -108,24 +112,51 @@ func (n *Node) PolicyTables(l *List, c uint64, audit bool) {
 	flow(l, c, tablePolicyDenied, 0, nil, report)
 }
 
-// policyStart adds the flows that put destination, protocol and port into registers.
+// policyStart adds the flows that put protocol and port into registers, and an endpoint into the header.
 func policyStart(l *List, c uint64, v6 bool) {
-	ip, dst, next := of.IPFamily(v6), of.IPDst, of.Goto(tableEgressAdmin)
-	if v6 {
-		dst = of.IPv6Dst
-	}
-	address := of.Move(dst.All(), regDestination(v6).All())
+	ip, next := of.IPFamily(v6), of.Goto(tableEgressAdmin)
 	for _, proto := range []uint8{of.ProtoTCP, of.ProtoUDP, of.ProtoSCTP} {
 		protocol := regProto.Set(uint64(proto))
-		flow(l, c, tablePolicyStart, 230, terms(of.L4(v6, proto), regLB.Is(lbSelected)), protocol, next)
-		flow(l, c, tablePolicyStart, 200, terms(of.L4(v6, proto)), address, protocol,
+		flow(l, c, tablePolicyStart, 230, toEndpoint(of.L4(v6, proto)), showEndpoint(v6), protocol, next)
+		flow(l, c, tablePolicyStart, 200, terms(of.L4(v6, proto)), protocol,
 			of.Move(of.DstPortField(proto).All(), regPort), next)
 	}
-	flow(l, c, tablePolicyStart, 190, terms(ip), address, next)
+	flow(l, c, tablePolicyStart, 190, terms(ip), next)
 	// No match sees the ports of a fragment, but a move reads those of the first. The others wait for it in the ct that
 	// commits them.
 	later := of.Num(of.FragAny | of.FragLater)
 	flow(l, c, tablePolicyStart, 210, terms(ip, of.IPFrag.IsMasked(later, later)), of.Goto(tablePolicyAllowed))
+}
+
+// toEndpoint matches the new connections for which an endpoint has been picked.
+func toEndpoint(more ...of.Term) []of.Term {
+	return append(more, of.CTStateText("+new+trk"), regLB.Is(lbSelected))
+}
+
+func headerDestination(v6 bool) of.Range {
+	if v6 {
+		return of.IPv6Dst.All()
+	}
+	return of.IPDst.All()
+}
+
+func showEndpoint(v6 bool) of.Action { return of.Move(regDestination(v6).All(), headerDestination(v6)) }
+
+// policyDestination adds the flows that end the verdict. Rules match the destination in the header, so that one
+// megaflow serves a whole network: a copy in a register would make it exact. A Service's endpoint is therefore written
+// to the header, and replaced by the dialled address afterwards, which the datapath does not notice. Only a report has
+// its destination in a register.
+func policyDestination(l *List, c uint64, v6 bool) {
+	ip, dialled := of.IPFamily(v6), of.CTNwDst
+	if v6 {
+		dialled = of.CTIPv6Dst
+	}
+	restore := of.Move(dialled.All(), headerDestination(v6))
+	flow(l, c, tablePolicyAllowed, 200, toEndpoint(ip), restore, of.Resubmit(TableEndpointDNAT))
+	flow(l, c, tablePolicyDenied, 261, toEndpoint(ip, regReportable.Is(0)), restore, regReportable.Set(1),
+		of.Resubmit(tablePolicyDenied))
+	flow(l, c, tablePolicyDenied, 260, terms(ip, regReportable.Is(0)),
+		of.Move(headerDestination(v6), regDestination(v6).All()), regReportable.Set(1), of.Resubmit(tablePolicyDenied))
 }
 
 // PolicySubject adds the flows that have the connections of a Pod's address judged in a direction. What no rule decides
@@ -152,8 +183,9 @@ func (n *Node) PolicySubject(l *List, c uint64, a netip.Addr, d policy.Direction
 // address, as its source or as its destination.
 func PolicyMatches(a netip.Addr) func(datapath.Object) bool {
 	var wanted [][]of.FieldMatch
-	for _, destination := range []bool{false, true} {
-		if f, err := of.NewFlow(0, 0, 0).Match(between(single(a), destination)...).Build(); err == nil {
+	inRegister := terms(of.IPFamily(a.Is6()), regDestination(a.Is6()).IsAddr(a)) // as agents up to 0.3.0 match it
+	for _, match := range [][]of.Term{between(single(a), false), between(single(a), true), inRegister} {
+		if f, err := of.NewFlow(0, 0, 0).Match(match...).Build(); err == nil {
 			wanted = append(wanted, f.Match().Fields())
 		}
 	}

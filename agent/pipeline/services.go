@@ -185,8 +185,14 @@ func (s *Service) frontend(l *List, c uint64, f *Frontend) {
 				to(s.ClusterGroup)...)
 		}
 	}
-	if f.picksNode() || f.DSR && s.Proto == of.ProtoTCP {
+	learnsNode := f.picksNode() || f.DSR && s.Proto == of.ProtoTCP
+	if learnsNode {
 		s.dsrFrontend(l, c, base, f)
+	}
+	if learnsNode || s.AffinitySeconds > 0 {
+		// Other frontends avoid the table, because a search makes their megaflows as narrow as the learned flows.
+		flow(l, c, TableServiceLB, 215, append(terms(regLB.Is(lbSelect), regLookedUp.Is(0)), base...),
+			regLookedUp.Set(1), of.Resubmit(TableAffinity), of.Resubmit(TableServiceLB))
 	}
 	if s.AffinitySeconds > 0 {
 		flow(l, c, TableServiceLB, 190, append(terms(regLB.Is(lbLearn)), base...), s.learn(f), selected,

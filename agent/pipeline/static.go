@@ -163,8 +163,10 @@ func (n *Node) staticFamily(l *List, c uint64, v6 bool) {
 	n.translateLate(l, c, v6)
 	flow(l, c, TableState, 180, terms(ip, of.CTStateText("-new+trk")), of.Goto(TableL3Forwarding))
 
-	flow(l, c, TablePreRouting, 200, terms(ip), regLB.Set(lbSelect),
-		of.Resubmit(TableNodePortMark), of.Resubmit(TableAffinity), of.Resubmit(TableServiceLB))
+	// Agents up to 0.3.0 have a flow of priority 200 here, which searches TableAffinity for all Services. As an orphan it
+	// stays in force until the Services have their own flows for that.
+	flow(l, c, TablePreRouting, 199, terms(ip), regLB.Set(lbSelect),
+		of.Resubmit(TableNodePortMark), of.Resubmit(TableServiceLB))
 	if n.Cfg.ProxyAll {
 		flow(l, c, TableNodePortMark, 200, terms(ip, of.DstAddr(NodePortVIP(v6))), regNodePort.Set(1))
 		// What came by tunnel to leave here is a client from outside: the host has it come again, by the gateway.

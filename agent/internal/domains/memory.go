@@ -25,7 +25,8 @@ const (
 	// mostNames is how many names of each kind one address has, because each change renders all of them.
 	mostNames = 32
 	// One packet can have thousands of addresses, so the meter alone does not limit the work for a sandbox.
-	addressesPerSecond, addressesBurst = 2000, 4000
+	// It may learn addressesPerReply times its limit of replies in a second, and twice that at once.
+	addressesPerReply = 2
 	// freshFor is longer than the switch may need to apply the flows of a new address.
 	freshFor = 2 * time.Second
 )
@@ -37,7 +38,7 @@ type asker struct {
 	joiner       dns.Joiner
 	early        []received
 	confirming
-	// spent is how much of addressesBurst was used up at the time spentAt.
+	// spent is how many addresses counted against its limit at the time spentAt.
 	spent   float64
 	spentAt time.Time
 	// matching and others are lists of *entry, and byName has both kinds. In all of them the oldest come first.
@@ -85,10 +86,10 @@ func (d *Domains) askerAt(a netip.Addr) *asker {
 }
 
 // afford reports whether a sandbox may learn some more addresses now, and counts them.
-func (x *asker) afford(addresses int, now time.Time) bool {
-	x.spent = max(0, x.spent-now.Sub(x.spentAt).Abs().Seconds()*addressesPerSecond)
+func (x *asker) afford(addresses int, perSecond float64, now time.Time) bool {
+	x.spent = max(0, x.spent-now.Sub(x.spentAt).Abs().Seconds()*perSecond)
 	x.spentAt = now
-	if x.spent+float64(addresses) > addressesBurst {
+	if x.spent+float64(addresses) > 2*perSecond {
 		return false
 	}
 	x.spent += float64(addresses)
@@ -113,7 +114,7 @@ func (d *Domains) learn(x *asker, answer dns.Answer) {
 		in, room = &x.matching, most
 	}
 	addresses := answer.Addresses // the first ones are learned last, and so evicted last
-	if !x.afford(len(addresses), d.env.Clock.Now()) {
+	if !x.afford(len(addresses), float64(addressesPerReply*d.env.Cfg.DomainReplies()), d.env.Clock.Now()) {
 		d.counts.Lost++
 		return
 	}
