@@ -29,7 +29,7 @@ func (n *Node) MarkedJournal() []effects.Entry { return n.journal[n.marked:] }
 func (w *World) Holders(ip netip.Addr) []string {
 	var out []string
 	for _, n := range w.nodeOrder {
-		if n.up && n.ns.HasAddress(ip) {
+		if n.up && n.ns.Holds(ip) {
 			out = append(out, n.name)
 		}
 	}

@@ -425,7 +425,7 @@ func (w *World) answersFor(x *External, dst netip.Addr) bool {
 		if n.v4 == dst || n.v6 == dst {
 			return true
 		}
-		if n.up && w.reachable(n.name, x.name) && n.ns.HasAddress(dst) {
+		if n.up && w.reachable(n.name, x.name) && n.ns.Holds(dst) {
 			return true
 		}
 	}

@@ -34,10 +34,11 @@ type Egress struct {
 	contradicted bool
 	before       past
 	// adopted are the addresses that had a mark at the start. They are units until it is given back.
-	adopted    reads.Mutable[netip.Addr, bool]
-	keepTimers map[netip.Addr]boundary.Timer
-	pods       map[string]bool // that have, or had, anything of an Egress on the node, until they are gone
-	marksSeen  uint64          // the Store's Answers when marks that were given back were looked at last
+	adopted     reads.Mutable[netip.Addr, bool]
+	keepTimers  map[netip.Addr]boundary.Timer
+	pods        map[string]bool // that have, or had, anything of an Egress on the node, until they are gone
+	marksSeen   uint64          // the Store's Answers when marks that were given back were looked at last
+	proxiesSeen uint64          // the same for proxy entries
 }
 
 type base = concern.Concern
@@ -54,6 +55,7 @@ func New(env *tables.Env) *Egress {
 	state.Of(env).Egresses.Follow(e.noteRival)
 	// In this order: each rule reads what those before it derive.
 	e.followHolders(g.Rule(e.place))
+	e.deriveHeld()
 	g.Rule(e.followMoves)
 	reads.Each(v.put.Table, netip.Addr.Compare, e.keep)
 	e.status = newStatuses(env, v)
@@ -84,7 +86,7 @@ func New(env *tables.Env) *Egress {
 // objectsOf returns what Egresses stand for, as kind/key and sorted by name.
 func objectsOf(names []string) (out []string) {
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
-		if strings.Contains(name, "/") {
+		if isService(name) {
 			out = append(out, "service/"+name)
 		} else {
 			out = append(out, "egress/"+name)
@@ -124,6 +126,8 @@ func (e *Egress) restore(dump []datapath.Object) {
 		case host.Address:
 			e.view.found.Set(t.Prefix.Addr(), t.Link)
 			e.view.put.Set(t.Prefix.Addr(), true)
+		case host.Neighbour:
+			e.view.restoreProxy(t)
 		}
 	}
 	for _, key := range e.env.PodsWithSandbox() {
@@ -139,6 +143,7 @@ func (e *Egress) restore(dump []datapath.Object) {
 }
 
 func (e *Egress) advance() {
+	e.followProxies()
 	e.settleMarks()
 	e.view.handovers.Advance()
 }
@@ -172,7 +177,9 @@ func (e *Egress) addressChanged(t datapath.AddressEvent) {
 	if !v.Addresses.Has(t.Addr) {
 		v.found.Delete(t.Addr)
 		if !slices.ContainsFunc(e.env.Store.Objects(unit.EgressIP.Of(t.Addr)),
-			func(o datapath.Object) bool { return o.Kind() == datapath.KindAddress }) {
+			func(o datapath.Object) bool {
+				return o.Kind() == datapath.KindAddress || o.Kind() == datapath.KindNeighbour
+			}) {
 			v.put.Delete(t.Addr)
 		}
 	}

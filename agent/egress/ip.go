@@ -27,6 +27,9 @@ func (e *Egress) allocateIP(ip netip.Addr) {
 	}
 	if v.puts(ip) {
 		v.put.Set(ip, true)
+		if v.byProxy(ip) && !v.proxies[ip] {
+			v.proxies[ip] = false
+		}
 	}
 	if !v.isLocal(ip) && !v.moving(ip) { // restored connections need the mark
 		return
@@ -59,9 +62,12 @@ func (v *view) renderIP(l *pipeline.List, ip netip.Addr) (rank datapath.Preceden
 		p.EgressMoving(l, ip, v.marks.of(ip))
 	}
 	if v.puts(ip) {
-		if subnet != nil {
+		switch {
+		case subnet != nil:
 			p.SubnetAddress(l, ip, subnet)
-		} else {
+		case v.byProxy(ip):
+			p.ProxyAddress(l, ip)
+		default:
 			p.EgressAddress(l, ip)
 		}
 	}
@@ -79,6 +85,9 @@ func (v *view) renderIP(l *pipeline.List, ip netip.Addr) (rank datapath.Preceden
 	pipeline.Add(l, &conntrack.EgressIP{IP: ip}, nil)
 	if subnet != nil {
 		p.SubnetRoutes(l, ip, mark, subnet)
+		if slices.ContainsFunc(v.holders.Get(ip), isService) {
+			p.SubnetService(l, ip, mark, subnet)
+		}
 	}
 	p.EgressIP(l, name, ip, mark)
 	if rate, burst, ok := v.bandwidth(ip); ok {

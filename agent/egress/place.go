@@ -9,7 +9,6 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
 	"towtank/agent/serviceip"
 )
 
@@ -62,7 +61,7 @@ func (e *Egress) place() {
 	v.chosen.Replace(chosen)
 	v.users.Replace(users)
 	v.holders.Replace(holders)
-	state.Of(e.env).Held.Replace(held)
+	v.ofServices.Replace(held)
 }
 
 // awaitsHolder reports whether the Pods of an Egress keep using an address that is placed on no node. Their packets

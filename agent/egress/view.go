@@ -22,8 +22,12 @@ type view struct {
 	// placeAfter are the sources of the placement.
 	placeAfter []string
 
-	// Addresses is the table of that name without kube-proxy's copies, see ipvsLink.
-	Addresses *reads.Table[netip.Addr, []string]
+	// Addresses is the table of that name without kube-proxy's copies (see ipvsLink), and with the proxy entries.
+	Addresses reads.Mutable[netip.Addr, []string]
+	// proxies says whether the node has a proxy entry, for each address that may have one.
+	proxies map[netip.Addr]bool
+	// ofServices has the addresses of Services that are placed on this node.
+	ofServices reads.Mutable[netip.Addr, bool]
 	// reported has the holder of an address, as a status says.
 	reported *reads.Table[netip.Addr, string]
 	// nodes has the node that is to hold an address from a pool, "" if none can.
@@ -55,18 +59,16 @@ const ipvsLink = "kube-ipvs0"
 
 func newView(env *tables.Env) *view {
 	g, v := state.Of(env).Graph, state.Of(env).View
-	addresses := reads.Project(v.Addresses, func(_ netip.Addr, links []string) ([]string, bool) {
-		links = slices.DeleteFunc(slices.Clone(links), func(link string) bool { return link == ipvsLink })
-		return links, len(links) > 0
-	})
 	reported := reads.Project(v.EgressesAt, func(_ netip.Addr, list []state.EgressAt) (holder string, known bool) {
 		for _, at := range list {
 			holder = cmp.Or(holder, at.Holder)
 		}
 		return holder, holder != ""
 	})
-	return &view{
-		Addresses: addresses, reported: reported, chosen: reads.NewTable[string, []netip.Addr](g),
+	own := &view{
+		Addresses: reads.NewTable[netip.Addr, []string](g), proxies: map[netip.Addr]bool{},
+		ofServices: reads.NewTable[netip.Addr, bool](g),
+		reported:   reported, chosen: reads.NewTable[string, []netip.Addr](g),
 		users: reads.NewTable[netip.Addr, []string](g),
 		View:  v, pipeline: concern.Pipeline(env),
 		placeAfter: append(slices.DeleteFunc(v.EgressSources(), func(s string) bool { return s == boundary.KindPod }),
@@ -77,6 +79,8 @@ func newView(env *tables.Env) *view {
 		unheard: reads.NewTable[string, []datapath.Object](g), rivalry: reads.NewValue(g, &rivalry{}),
 		marks: marks{env.Marks, reads.NewWatch[netip.Addr](g)}, subnets: newSubnets(g),
 	}
+	v.Addresses.Follow(func(ip netip.Addr, _, _ []string, _, _ bool) { own.noteAddress(ip) })
+	return own
 }
 
 // placedOn returns the node that is to hold an address from a pool now, "" if it is from none or none can.

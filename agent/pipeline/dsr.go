@@ -32,8 +32,11 @@ import (
 // translated as ever.
 const dsrIdleSeconds = 300
 
-// HasDSR reports whether load-balancer addresses are served by direct server return: it needs tunnels.
-func (n *Node) HasDSR() bool { return n.Cfg.LoadBalancerMode == "dsr" && n.Cfg.HasTunnel() }
+// HasDSR reports whether the node needs the flows for direct server return, because of the setting or of a Service's
+// annotation. It needs tunnels.
+func (n *Node) HasDSR() bool {
+	return n.Cfg.HasTunnel() && (n.Cfg.LoadBalancerMode == "dsr" || n.view != nil && n.view.AnyDirect())
+}
 
 // dsrFrontend adds what remembers where a connection to an address goes. It is forgotten as affinity is, of TCP
 // only with the address.

@@ -31,6 +31,8 @@ const (
 // Bands of priority in the chains.
 const (
 	bandUntracked  = 100 // raw: tunnels
+	bandTracked    = 150 // raw: exceptions to the next
+	bandDirect     = 200 // raw: direct server return
 	bandNodes      = 50  // filter, nat: what only nodes may reach
 	bandMarkMAC    = 100 // mangle: source MAC to mark
 	bandSave       = 200 // mangle: mark to and from the connection
@@ -227,13 +229,15 @@ func (n *Node) netfilter(l *List, v6 bool) {
 	}
 	// If an old iptables drops this match, others translate less, which hides no client behind the gateway.
 	// What others marked they want to translate: kube-proxy serves NodePorts without proxyAll, and portmap host ports.
-	unmarked := fmt.Sprintf("-m mark --mark 0x0/%#x", ^(MarkMask | n.ownMark()))
+	// The node's own packets are left to others too: a service mesh gives the kubelet's probes a source address.
+	unmarked := fmt.Sprintf("-m addrtype ! --src-type LOCAL -m mark --mark 0x0/%#x", ^(MarkMask | n.ownMark()))
 	n.clientRules(l, v6)
 	rule(l, v6, "nat", chainPostrouting, bandOurs, "-o %s %s -j ACCEPT", n.Cfg.ToHost.Name, unmarked)
 	rule(l, v6, "nat", chainPostrouting, bandOurs, "%s -m set --match-set %s dst -j ACCEPT", unmarked,
 		setName(setPods, v6))
 	n.betweenNodes(l, v6)
 	n.untrackedTunnels(l, v6)
+	n.dsrHost(l, v6)
 	n.relayedTunnels(l, v6)
 	if n.Cfg.GossipPort != 0 {
 		ping := "-p icmp -m icmp --icmp-type 8 -j ACCEPT"
@@ -428,6 +432,10 @@ func (n *Node) HealthPort(l *List, port uint16, balancers []netip.Addr) {
 			for _, chain := range []string{chainPrerouting, chainOutput} {
 				rule(l, ip.Is6(), "nat", chain, bandExternal,
 					"-d %s %s -j DNAT --to-destination %s", single(ip), toPort("tcp", port), own)
+			}
+			if n.Cfg.ProxyAll && n.HasDSR() { // another Service may share the address, see dsrHost
+				hook(l, family(ip.Is6()), "raw", "PREROUTING", chainRawIn)
+				rule(l, ip.Is6(), "raw", chainRawIn, bandTracked, "-d %s %s -j RETURN", single(ip), toPort("tcp", port))
 			}
 		}
 	}

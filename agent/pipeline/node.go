@@ -67,18 +67,21 @@ type Node struct {
 	MarkInMAC bool
 	// KeepsPorts is datapath.Features.KeepsPorts.
 	KeepsPorts bool
+
+	view *state.View // nil if the Node was not made by Of
 }
 
 // Of returns the node that the tables describe.
 func Of(t *tables.Tables) *Node {
 	features := t.Features
+	var view *state.View
 	if s := state.Of(t); s != nil {
-		features = s.View.Features() // the same, but the read is recorded
+		view, features = s.View, s.View.Features() // the same, but the read is recorded
 	}
 	n := &Node{
 		Cfg: t.Cfg, GW: t.OFPort(t.Cfg.ToHost.Name), TUN: t.OFPort(t.Cfg.ToNodes.Name),
 		GWMAC: GatewayMAC(t.Cfg), MarkInMAC: features.Datapath != "system",
-		KeepsPorts: features.KeepsPorts,
+		KeepsPorts: features.KeepsPorts, view: view,
 	}
 	if n.requiresEncryption() && n.MarkInMAC {
 		n.TUN = 0 // Open vSwitch came back with the userspace datapath, whose tunnels would bypass WireGuard

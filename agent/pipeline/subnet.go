@@ -105,3 +105,20 @@ func (n *Node) SubnetRoutes(l *List, ip netip.Addr, mark uint16, s *Subnet) {
 	rule, err = host.NewRule(host.Rule{Family: family(v6), Priority: prioritySubnet, From: single(ip), Table: s.Table})
 	Add(l, rule, err)
 }
+
+// SubnetService has the replies of a load-balancer IP leave by its subnet, if the request came that way. The rule for
+// the source address is not enough, because the host has translated that address when it looks for a route. Requests
+// have the mark only while they are routed, for a strict rp_filter; later it would select a source address.
+func (n *Node) SubnetService(l *List, ip netip.Addr, mark uint16, s *Subnet) {
+	v6, dev, value := ip.Is6(), n.subnetLink(s), fmt.Sprintf("%#x/%#x", mark, MarkMask)
+	request := fmt.Sprintf("-d %s -i %s", single(ip), dev)
+	rule(l, v6, "mangle", chainMark, bandSave+20, "%s -j MARK --set-xmark %s", request, value)
+	rule(l, v6, "mangle", chainMark, bandSave+21,
+		"%s -m conntrack --ctstate NEW -j CONNMARK --save-mark --nfmask %#x --ctmask %#[2]x", request, MarkMask)
+	rule(l, v6, "mangle", chainMark, bandSave+22,
+		"! -i %s -m connmark --mark %s -m conntrack --ctstate RELATED,ESTABLISHED --ctdir REPLY -j MARK --set-xmark %[2]s",
+		dev, value)
+	hook(l, family(v6), "mangle", "FORWARD", chainForward)
+	rule(l, v6, "mangle", chainForward, bandSave, "-i %s -m mark --mark %s -j MARK --set-xmark 0x0/%#x", dev, value,
+		MarkMask)
+}

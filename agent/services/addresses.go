@@ -38,8 +38,9 @@ func (r *renderer) frontends(l *pipeline.List, sp *servicePort, svc *corev1.Serv
 		if !a.external {
 			sources = r.ownIncluded(sourceRanges(svc, sp.V6), sp.V6)
 		}
-		dsr := r.pipeline().HasDSR()
+		dsr := sp.direct
 		x := r.external(a.Addr)
+		x.oneWay = dsr && !externalLocal
 		// Machines have such addresses, with other ports that nodes need: kube-vip and keepalived put a load balancer's
 		// on a node, of which the others know only that it is in their subnet.
 		foreign := !a.balancer || !serviceip.IsGiven(svc)
@@ -178,6 +179,9 @@ func (r *renderer) addresses(l *pipeline.List, p *pipeline.Node, sp *servicePort
 		}
 		if !x.shared && r.mayRoute(p, x.Addr) {
 			p.ExternalAddress(l, x.Addr)
+			if x.oneWay && !x.perPort {
+				p.DirectAddress(l, x.Addr)
+			}
 		}
 		if x.perPort {
 			p.ServiceAddress(l, x.standIn) // for fragments, which have no ports

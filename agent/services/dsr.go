@@ -42,11 +42,14 @@ func (r *renderer) setVia(backends []pipeline.Backend) {
 // relay has ICMP errors for an external address copied to the nodes of all its endpoints, whatever their conditions:
 // an endpoint that is not ready keeps its TCP connections.
 func (r *renderer) relay(l *pipeline.List, ip netip.Addr) (rank datapath.Precedence) {
-	if r.NodesAt.Has(ip) || r.pipeline().TUN == 0 { // a Node's address is always translated
+	if r.NodesAt.Has(ip) || r.withPorts().TUN == 0 { // a Node's address is always translated
 		return rank
 	}
 	var peers []netip.Addr
 	for _, key := range r.claims.at.Get(ip) {
+		if !r.Direct.Has(key) {
+			continue
+		}
 		for _, slice := range r.Slices.Get(key) {
 			for _, e := range slice.Endpoints {
 				if len(e.Addresses) == 0 {
@@ -63,6 +66,6 @@ func (r *renderer) relay(l *pipeline.List, ip netip.Addr) (rank datapath.Precede
 		}
 	}
 	slices.SortFunc(peers, netip.Addr.Compare)
-	r.pipeline().RelayErrors(l, unit.ServiceRelay.Of(ip), ip, slices.Compact(peers))
+	r.withPorts().RelayErrors(l, unit.ServiceRelay.Of(ip), ip, slices.Compact(peers))
 	return rank
 }

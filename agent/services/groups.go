@@ -37,7 +37,7 @@ func (s *Services) allocate(key unit.Port) {
 	if internal, external := onlyLocal(svc); internal || external {
 		roles = append(roles, roleLocal)
 	}
-	if s.renderer.pipeline().HasDSR() {
+	if s.view.Direct.Has(key.Service) {
 		roles = append(roles, roleNode, roleDSR)
 	}
 	endpoints := 0

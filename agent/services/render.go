@@ -17,6 +17,7 @@ import (
 type renderer struct {
 	*state.View
 	pipeline  func() *pipeline.Node
+	withPorts func() *pipeline.Node
 	onNode    func(datapath.Object) bool
 	installed func(datapath.Key) datapath.Object
 	claims    claims
@@ -63,6 +64,7 @@ func (r *renderer) port(l *pipeline.List, key unit.Port) (rank datapath.Preceden
 // servicePort is a Service port with what the host needs besides the pipeline.
 type servicePort struct {
 	pipeline.Service
+	direct   bool // see state.View.Direct
 	nodePort uint16
 	port     uint16
 	external []external // load-balancer and external addresses
@@ -77,6 +79,8 @@ type external struct {
 	// shared is set if a machine has the address, this node or another one: a route into the bridge would cut the nodes
 	// off from it, and its other ports are not ours to refuse.
 	shared bool
+	// oneWay is set if replies to clients outside may leave by another node.
+	oneWay bool
 	// standIn is what the host translates the address to if perPort is set. There is none without proxyAll.
 	standIn netip.Addr
 }
@@ -87,8 +91,8 @@ func refOf(svc *corev1.Service) boundary.Ref {
 
 func (r *renderer) build(l *pipeline.List, key unit.Port, svc *corev1.Service, port *corev1.ServicePort) *servicePort {
 	name, v6 := unit.ServicePort.Of(key), key.V6
-	_, sel := selection(r.View, svc, port, v6, r.answersHere)
-	sp := &servicePort{}
+	sp := &servicePort{direct: r.Direct.Has(key.Service)}
+	_, sel := selection(r.View, svc, port, v6, func(a netip.Addr) bool { return sp.direct && r.answersHere(a) })
 	sp.Unit, sp.V6, sp.Proto = name, v6, protoNumber(protocolOf(port))
 	sp.AffinitySeconds = affinity(svc)
 	sp.ByClient = sp.AffinitySeconds > 0
@@ -144,7 +148,7 @@ func onlyLocal(svc *corev1.Service) (internal, external bool) {
 // answersHere reports whether an endpoint can answer for another node, by direct server return: it is a Pod of this
 // node. What has the node's own address answers by the node's network, with that address.
 func (r *renderer) answersHere(a netip.Addr) bool {
-	return r.Cfg.LoadBalancerMode == "dsr" && (r.Cfg.IsPodAddress(a) || r.NodeOfPooled(a) == r.Cfg.NodeName)
+	return r.Cfg.IsPodAddress(a) || r.NodeOfPooled(a) == r.Cfg.NodeName
 }
 
 func backends(e []Endpoint) []pipeline.Backend {

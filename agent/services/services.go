@@ -5,6 +5,7 @@ package services
 import (
 	"cmp"
 	"net/netip"
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -51,11 +52,10 @@ func New(env *tables.Env) *Services {
 		made:      map[unit.Port]*pipeline.Endpoints{},
 		pipeline: reads.Derive(g, func() *pipeline.Node {
 			n := pipeline.Of(env.Tables)
-			if n.GW = 0; !n.HasDSR() { // no flow of a Service names these ports
-				n.TUN = 0
-			}
+			n.GW, n.TUN = 0, 0 // no flow of a Service port names these ports
 			return n
 		}),
+		withPorts: concern.Pipeline(env),
 	}
 	s.renderer = r
 	state.Of(env).Dialled = s.dialled
@@ -72,6 +72,7 @@ func New(env *tables.Env) *Services {
 	})
 	v.Addresses.Follow(func(netip.Addr, []string, []string, bool, bool) { s.urgent = true })
 	v.Held.OnKey(func(netip.Addr) { s.urgent = true })
+	v.Direct.OnKey(func(string) { s.urgent = true }) // the node's own flows for it do not wait
 	v.EgressesAt.OnKey(func(ip netip.Addr) { s.urgent = s.urgent || claims.at.Holds(ip) })
 
 	s.base = concern.New(env, concern.Hooks{Restore: s.restore, Event: s.health.event, Advance: s.markServed})
@@ -93,8 +94,9 @@ func New(env *tables.Env) *Services {
 		concern.Units[string]{Keys: concern.In(skipped), Needs: needs, Render: r.skipped})
 	concern.Bind(s.base, unit.ServiceHealth,
 		concern.Units[string]{Keys: concern.In(r.listeners), Needs: needs, Render: r.listener})
-	relayed := reads.Project(claims.at, func(netip.Addr, []string) (bool, bool) {
-		return true, (&pipeline.Node{Cfg: v.Cfg}).HasDSR()
+	relayed := reads.NewTable[netip.Addr, bool](g)
+	reads.Each(claims.at, netip.Addr.Compare, func(ip netip.Addr) {
+		relayed.Put(ip, true, slices.ContainsFunc(claims.at.Get(ip), v.Direct.Has))
 	})
 	concern.Bind(s.base, unit.ServiceRelay,
 		concern.Units[netip.Addr]{Keys: concern.In(relayed), Needs: needs, Render: r.relay})

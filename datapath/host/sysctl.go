@@ -35,6 +35,11 @@ func SysctlName(family, link, setting string) string {
 	return "net." + family + ".conf." + strings.ReplaceAll(link, ".", "/") + "." + setting
 }
 
+// NeighbourSysctlName is SysctlName for the settings of a link's neighbour table.
+func NeighbourSysctlName(family, link, setting string) string {
+	return "net." + family + ".neigh." + strings.ReplaceAll(link, ".", "/") + "." + setting
+}
+
 // ParseSysctl reads "NAME = VALUE".
 func ParseSysctl(text string) (Sysctl, error) {
 	name, value, ok := strings.Cut(text, "=")

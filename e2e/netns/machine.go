@@ -9,9 +9,12 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
+
+	"github.com/vishvananda/netlink"
 
 	"towtank/agent/config"
 	"towtank/e2e/peer"
@@ -126,7 +129,17 @@ func (m *machine) hasAddress(ip netip.Addr) bool {
 		return false
 	}
 	out, err := s.Run("ip", "-o", "addr", "show", "to", ip.String())
-	return err == nil && strings.TrimSpace(out) != ""
+	return err == nil && strings.TrimSpace(out) != "" || m.isProxyFor(ip)
+}
+
+// isProxyFor reports whether the node answers for an address that it does not have.
+func (m *machine) isProxyFor(ip netip.Addr) bool {
+	s := m.netns()
+	var proxies []netlink.Neigh
+	return s != nil && s.Do(func() (err error) {
+		proxies, err = netlink.NeighProxyList(0, netlink.FAMILY_ALL)
+		return err
+	}) == nil && slices.ContainsFunc(proxies, func(n netlink.Neigh) bool { return n.IP.Equal(ip.AsSlice()) })
 }
 
 // netns returns the node's namespace, nil while it is off.

@@ -26,7 +26,7 @@ func (s seen) Told(node string) (v *reference.View) {
 func (s seen) Holders(ip netip.Addr) []string {
 	var out []string
 	for _, m := range s.c.machines {
-		if m.isUp() && s.c.wire.has(m.name, ip) {
+		if m.isUp() && (s.c.wire.has(m.name, ip) || m.isProxyFor(ip)) {
 			out = append(out, m.name)
 		}
 	}

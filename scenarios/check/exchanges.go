@@ -123,7 +123,7 @@ func (c *Checker) factsOf(d *dial, backend string) string {
 // quietFor reports whether the nodes are quiet that a connection passes on its way to a Pod of a node. With an Egress
 // or direct server return, that may be any node.
 func (c *Checker) quietFor(d *dial, server string) bool {
-	if c.mayLeave(d) || c.opts.DSR {
+	if c.mayLeave(d) || c.mayBeDirect(d) {
 		return c.Quiet()
 	}
 	unquiet := func(n *sim.Node) bool { return n != nil && n.Unquiet() != "" }
@@ -197,14 +197,46 @@ func (c *Checker) errorArrives(d *dial, f sim.Flow) *Result {
 	return d.failure("the client's ICMP error is lost, though %s has sent the reply that it quotes", r.Backend)
 }
 
+// mayBeDirect reports whether the setting or the Service's annotation asks for direct server return.
+func (c *Checker) mayBeDirect(d *dial) bool {
+	return c.opts.DSR || c.view(d.decider).Dial(d.client, d.At, d.Proto).Direct
+}
+
 // keepsSource checks that with direct server return a Pod sees the address of a client outside. The reference model
-// also allows NAT, which some addresses need; a load balancer's address that no machine can have does not.
-func (c *Checker) keepsSource(d *dial, r sim.Result) *Result {
-	direct := c.opts.DSR && c.opts.Tunnelled && d.src.Ext != nil && d.Node == "" && !d.Each
-	if !direct || c.podAt(r.To) == "" || c.isEgressIP(d.At.Addr()) || r.Source == d.client.Addr {
+// also allows NAT, which some addresses need; a load balancer's address that no machine can have does not, and neither
+// does one from a pool in the nodes' subnet.
+func (c *Checker) keepsSource(d *dial, a *reference.Answer, r sim.Result) *Result {
+	direct := a.Direct && c.opts.Tunnelled && d.src.Ext != nil && d.Node == "" && !d.Each
+	if !direct || c.podAt(r.To) == "" || c.needsNAT(d) || r.Source == d.client.Addr {
 		return nil
 	}
 	return d.failure("%s sees the source %s, in spite of direct server return", r.Backend, r.Source)
+}
+
+// needsNAT reports whether the dialled address is an Egress IP, is from a pool with a subnet of its own, or was put on
+// the node by other software.
+func (c *Checker) needsNAT(d *dial) bool {
+	ip, copies := d.At.Addr(), 0
+	for _, p := range d.decider.Netns().Addresses() {
+		if p.Addr() == ip {
+			copies++
+		}
+	}
+	if agentHasPut(d.decider, ip) {
+		copies--
+	}
+	return copies > 0 || c.isEgressIP(ip) || c.view(d.decider).HasOwnSubnet(ip)
+}
+
+// anyDirect reports whether a node believes that some Service uses direct server return.
+func (c *Checker) anyDirect(node string) bool {
+	v := c.view(c.w.Node(node))
+	for _, svc := range v.Services { //determinism:ignore it is an or
+		if v.IsDirect(svc) {
+			return true
+		}
+	}
+	return false
 }
 
 // beyondOneConnection makes the checks of this file for a probe to a Service.
@@ -216,7 +248,7 @@ func (c *Checker) beyondOneConnection(d *dial, f sim.Flow, r sim.Result, quiet m
 	if wrong := c.keepsEndpoint(d, &a, f, r); wrong != nil || r.Verdict != sim.OK || a.Nested {
 		return wrong
 	}
-	if wrong := cmp.Or(c.keepsSource(d, r), c.errorArrives(d, f)); wrong != nil || !a.Sticky {
+	if wrong := cmp.Or(c.keepsSource(d, &a, r), c.errorArrives(d, f)); wrong != nil || !a.Sticky {
 		return wrong
 	}
 	return c.parallel(d.Target, quiet)

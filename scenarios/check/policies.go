@@ -278,7 +278,7 @@ func (c *Checker) dialDenied(d *dial, a *reference.Answer) bool {
 		return false
 	}
 	w := wayFrom(d.src, d.At, d.Proto)
-	w.Entry, w.Kept = d.decider.Name(), a.Local || c.opts.DSR
+	w.Entry, w.Kept = d.decider.Name(), a.Local || c.opts.DSR || a.Direct
 	if d.src.Pod == "" && d.src.Node != nil && d.src.Node != d.decider {
 		w.Client.Addr = d.client.Addr
 	}

@@ -132,7 +132,7 @@ func (c *Checker) dialOf(src *sim.Source, t Target, quiet map[string]bool, turn 
 		// An Egress IP that is a load balancer's address, too, is answered where it is.
 		holders := c.w.Holders(t.At.Addr())
 		switch {
-		case len(holders) == 0, t.Each && !c.opts.DSR:
+		case len(holders) == 0, t.Each && !c.opts.DSR && !c.anyDirect(caller.Node):
 		case t.Each: // by direct server return it depends on externalTrafficPolicy
 			return d, false
 		default:
@@ -249,7 +249,7 @@ func (c *Checker) pickedAgain(d *dial, a *reference.Answer) bool {
 		return n == nil || n.Unquiet() != "" || !n.Idle()
 	}
 	return a.Nested && c.mayLeave(d) || slices.ContainsFunc(a.Via, lags) ||
-		c.opts.DSR && slices.ContainsFunc(a.Backends, func(b netip.AddrPort) bool { return c.silent(b, d) })
+		(c.opts.DSR || a.Direct) && slices.ContainsFunc(a.Backends, func(b netip.AddrPort) bool { return c.silent(b, d) })
 }
 
 // mayLeave reports whether a client is a Pod that an Egress applies to.
@@ -264,7 +264,8 @@ func (c *Checker) mayLeave(d *dial) bool {
 // judged is a dial as it is judged.
 func (c *Checker) judged(d *dial, v *reference.View, a *reference.Answer) *Dial {
 	return &Dial{
-		From: d.src.Name, At: d.At, Proto: d.Proto, Client: d.client, View: v, Answer: a, Itself: c.opts.DSR,
+		From: d.src.Name, At: d.At, Proto: d.Proto, Client: d.client, View: v, Answer: a,
+		Itself:  c.opts.DSR || a.Direct,
 		Refuses: func(b netip.AddrPort) bool { return !c.listens(b, d.Proto) },
 		Silent:  func(b netip.AddrPort) bool { return c.silent(b, d) },
 		Lossy:   !c.w.NetworkSettled() || c.w.Lossy() || c.dialDenied(d, a),
@@ -289,7 +290,7 @@ func (c *Checker) silent(at netip.AddrPort, d *dial) bool {
 	if d.client.Kind == reference.LocalPod && c.podNetwork(at.Addr()) == nil && c.mayLeave(d) {
 		return true // by an Egress, whose address may be on no node
 	}
-	if c.opts.DSR && d.src.Ext != nil && machine != "" && !c.w.Reachable(machine, d.src.Name) {
+	if d.src.Ext != nil && machine != "" && !c.w.Reachable(machine, d.src.Name) && c.mayBeDirect(d) {
 		return true // its node answers the client itself
 	}
 	return machine != "" && !c.w.Reachable(machine, d.decider.Name())

@@ -55,3 +55,13 @@ func (v *View) SaysHeld(a netip.Addr, node string) bool {
 	}
 	return false
 }
+
+// HasOwnSubnet reports whether a Service has an address from a pool with subnetInfo.
+func (v *View) HasOwnSubnet(a netip.Addr) bool {
+	for _, s := range v.Services { //determinism:ignore it is an or
+		if ip, pool := BalancerOf(s); ip == a && v.Pools[pool] != nil && v.Pools[pool].Spec.SubnetInfo != nil {
+			return true
+		}
+	}
+	return false
+}

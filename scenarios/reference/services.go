@@ -51,6 +51,8 @@ type Answer struct {
 	Via []string
 	// Sticky is set if the client has the same endpoint the next time.
 	Sticky bool
+	// Direct is set if the Service's external addresses are to use direct server return.
+	Direct bool
 	Why    string
 }
 
@@ -325,6 +327,12 @@ func protocolNumber(p corev1.Protocol) uint8 {
 	return protoTCP
 }
 
+// IsDirect reports whether a Service is to use direct server return, by its annotation or else by the setting.
+func (v *View) IsDirect(svc *corev1.Service) bool {
+	mode := svc.Annotations["service.antrea.io/load-balancer-mode"]
+	return strings.EqualFold(mode, "dsr") || v.Options.DSR && !strings.EqualFold(mode, "nat")
+}
+
 // decide says what happens to a connection to a Service port.
 func (v *View) decide(svc *corev1.Service, key string, p *corev1.ServicePort, r role, c Client, a netip.Addr) Answer {
 	what := fmt.Sprintf("Service %s port %d/%s", key, p.Port, protocol(p.Protocol))
@@ -352,7 +360,7 @@ func (v *View) decide(svc *corev1.Service, key string, p *corev1.ServicePort, r 
 	}
 	all := v.endpoints(key, p, a.Is6())
 	use, exists := v.usable(all, local)
-	if v.Options.DSR && c.Kind == Outside && r != roleCluster && !local {
+	if v.IsDirect(svc) && c.Kind == Outside && r != roleCluster && !local {
 		use = onNodesOf(use, all)
 	}
 	switch {
@@ -362,7 +370,7 @@ func (v *View) decide(svc *corev1.Service, key string, p *corev1.ServicePort, r 
 	case len(use) == 0:
 		return Answer{Known: true, Verdicts: []Verdict{Reject}, Why: what + " has no endpoint"}
 	}
-	out := Answer{Known: true, Local: local && r != roleCluster, Why: what,
+	out := Answer{Known: true, Local: local && r != roleCluster, Why: what, Direct: v.IsDirect(svc),
 		Sticky: svc.Spec.SessionAffinity == corev1.ServiceAffinityClientIP}
 	may := func(verdict Verdict) {
 		if !out.Allows(verdict) {

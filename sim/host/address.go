@@ -235,6 +235,14 @@ func (n *Netns) Addresses() []netip.Prefix {
 	return out
 }
 
+// Holds reports whether the namespace has an address, or is a proxy for it.
+func (n *Netns) Holds(a netip.Addr) bool {
+	return n.HasAddress(a) || len(n.neigh.proxies) > 0 && slices.ContainsFunc(n.Links(), func(l *Link) bool {
+		_, proxy := n.neigh.proxies[neighKey{l, a}]
+		return proxy
+	})
+}
+
 // HasAddress reports whether an address is on any link.
 func (n *Netns) HasAddress(a netip.Addr) bool { return len(n.local[a]) > 0 }
 

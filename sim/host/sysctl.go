@@ -20,10 +20,10 @@ var (
 			"forwarding": 0,
 			"proxy_arp":  0, "accept_local": 0, "src_valid_mark": 0, "route_localnet": 0, "send_redirects": 1,
 			"accept_redirects": 1,
-			"log_martians":     0, "arp_notify": 0,
+			"log_martians":     0, "arp_notify": 0, proxyDelay: 80,
 		},
 		{"forwarding": 0, "proxy_ndp": 0, "accept_dad": 1, "dad_transmits": 1, "accept_ra": 1, "autoconf": 1,
-			"accept_redirects": 1, "keep_addr_on_down": 0},
+			"accept_redirects": 1, "keep_addr_on_down": 0, proxyDelay: 80},
 	}
 	// globalSettings are all others, but for the timeouts of conntrack.
 	globalSettings = map[string]int{
@@ -35,6 +35,16 @@ var (
 		"net.netfilter.nf_conntrack_max":            262144,
 	}
 )
+
+// proxyDelay is below neigh, not below conf.
+const proxyDelay = "proxy_delay"
+
+func directoryOf(setting string) string {
+	if setting == proxyDelay {
+		return "neigh"
+	}
+	return "conf"
+}
 
 func (n *Netns) bootSysctls() {
 	n.conf = maps.Clone(globalSettings)
@@ -68,7 +78,7 @@ func (n *Netns) place(name string) (m map[string]int, key string, err error) {
 	bad := fmt.Errorf("sysctl: cannot stat /proc/sys/%s: no such setting, or not modelled",
 		strings.NewReplacer(".", "/", "/", ".").Replace(name))
 	w := strings.Split(name, ".")
-	if len(w) != 5 || w[0] != "net" || w[1] != "ipv4" && w[1] != "ipv6" || w[2] != "conf" {
+	if len(w) != 5 || w[0] != "net" || w[1] != "ipv4" && w[1] != "ipv6" || w[2] != directoryOf(w[4]) {
 		return nil, "", bad
 	}
 	fi := int(w[1][3]-'4') / 2
@@ -139,7 +149,7 @@ func (n *Netns) sysctlNames() []string {
 		}
 		for _, l := range links {
 			for k := range linkSettings[i] {
-				names = append(names, "net."+f+".conf."+l+"."+k)
+				names = append(names, "net."+f+"."+directoryOf(k)+"."+l+"."+k)
 			}
 		}
 	}

@@ -143,6 +143,7 @@ func New(cfg *config.Config, features *datapath.Features) *State {
 	s.livePods.table, s.liveNamespaces.table = s.Pods, s.Namespaces
 	s.Held.OnKey(s.Served.Delete)
 	s.indexSlices()
+	s.deriveDirect()
 	s.indexNodes()
 	s.indexWireGuard()
 	s.indexPods()

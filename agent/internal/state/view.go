@@ -23,6 +23,8 @@ type View struct {
 	// Services are by namespace/name, and so are their Slices, which are sorted by name.
 	Services *reads.Table[string, *corev1.Service]
 	Slices   *reads.Table[string, []*discoveryv1.EndpointSlice]
+	// Direct has the Services whose external addresses use direct server return.
+	Direct *reads.Table[string, bool]
 	// APIServers has the ports of the API server at an address.
 	APIServers *reads.Table[netip.Addr, []APIServer]
 
@@ -62,8 +64,8 @@ type View struct {
 	Links     *reads.Table[string, bool]
 	Addresses *reads.Table[netip.Addr, []string]
 
-	// Held are the addresses of Services that this node is to hold, Served those of them whose rules the host has or
-	// has refused. The rules come first: without them the node itself would answer there.
+	// Held are the addresses of Services that this node is to put on a link, Served those of them whose rules the host
+	// has or has refused. The rules come first: without them the node itself would answer there.
 	//
 	//	egress ──Held──▶ services: renders the rules ──Served──▶ egress: renders the address
 	Held, Served *reads.Table[netip.Addr, bool]
@@ -71,6 +73,7 @@ type View struct {
 	// NodePortAddresses returns the addresses of this node on which NodePorts are served.
 	NodePortAddresses func() []netip.Addr
 
+	anyDirect  func() bool
 	onlyLocal  *reads.Table[string, bool] // a Service's status must not move its address: nodes write it
 	zones      *reads.Table[string, string]
 	podNets    *reads.Table[netip.Prefix, []string]
