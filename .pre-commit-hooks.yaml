@@ -1,4 +1,4 @@
-# For https://pre-commit.com. docs/simulator/try.md shows how to use it.
+# For https://pre-commit.com. docs/simulator/gate.md shows how to use it.
 - id: towtank-try
   name: towtank try
   description: Fails if a change to Kubernetes manifests breaks a connection. Name their directories in args.

@@ -59,7 +59,7 @@ func (k *Tank) Heal() *Tank {
 	return k.Do("heal")
 }
 
-// Fault describes an operation of an agent that fails once. The command fail in docs/simulator/scenarios.md lists the
+// Fault describes an operation of an agent that fails once. The command fail in docs/reference/scenarios.md lists the
 // operations and modes.
 type Fault struct {
 	// Operation is the type of the operation, such as "switch", "link" or "any".

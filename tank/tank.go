@@ -5,7 +5,7 @@
 //	k.Apply(deployment, service).CreatePod("default/client", "n1")
 //	g.Expect(k.Connection("default/client", "svc/default/web")).To(tank.BeAnswered())
 //
-// Each call is a step of the scenario language (docs/simulator/scenarios.md), so a test that fails prints a file that
+// Each call is a step of the scenario language (docs/reference/scenarios.md), so a test that fails prints a file that
 // replays it.
 // [Join] puts the same nodes under a real API server, such as envtest's. docs/simulator/go.md is the guide.
 package tank

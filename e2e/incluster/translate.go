@@ -14,7 +14,7 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// The addresses that scenarios write: docs/simulator/scenarios.md has the plan. Nodes are 172.18.0.(10+k), the host
+// The addresses that scenarios write: docs/reference/scenarios.md has the plan. Nodes are 172.18.0.(10+k), the host
 // outside is 172.18.0.101, Egress IPs are other ones of that network. Services are in 10.96.0.0/16, Pods in
 // 10.10.0.0/16.
 var (

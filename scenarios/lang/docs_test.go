@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-var updateDocs = goflag.Bool("update-docs", false, "write the usage of the commands into docs/simulator/scenarios.md")
+var updateDocs = goflag.Bool("update-docs", false, "write the usage of the commands into docs/reference/scenarios.md")
 
 var (
 	// commandsInDocs is the part of the document that has the commands.
@@ -18,10 +18,10 @@ var (
 	code         = regexp.MustCompile("`[^`]*`")
 )
 
-// docs/simulator/scenarios.md has the usage of every command, as the command describes itself. The rest of its text is
+// docs/reference/scenarios.md has the usage of every command, as the command describes itself. The rest of its text is
 // written by hand.
 func TestDocsHaveEveryCommand(t *testing.T) {
-	const name = "../../docs/simulator/scenarios.md"
+	const name = "../../docs/reference/scenarios.md"
 	data, err := os.ReadFile(name)
 	if err != nil {
 		t.Fatal(err)

@@ -1,5 +1,5 @@
 // Package record has a run of a scenario as data: what was in the cluster, what happened, and what became of each
-// packet, and why. The web page and the HTML report show it. docs/simulator/record.md describes each field.
+// packet, and why. The web page and the HTML report show it. docs/reference/run.md describes each field.
 package record
 
 import (

@@ -26,7 +26,7 @@ import (
 //
 //	allow|deny|ignore CLIENT, … -> TARGET[:PORT], …
 //
-// and the first line that matches a connection decides. docs/simulator/gate.md describes the names.
+// and the first line that matches a connection decides. docs/reference/gate.md describes the names.
 type Expectations struct {
 	File  string
 	Lines []*Expectation

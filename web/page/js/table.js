@@ -1,4 +1,4 @@
-// Who reaches whom: the table of towtank try. docs/simulator/try.md describes its JSON.
+// Who reaches whom: the table of towtank try. docs/reference/try.md describes its JSON.
 import { el, byId, fill } from "./dom.js";
 
 /**
