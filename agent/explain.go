@@ -7,8 +7,8 @@ import (
 // ExplainDrop says why policies have dropped a connection that the switch has reported. It returns false if the agent
 // neither enforces nor audits policies.
 func (l *Loop) ExplainDrop(d rule.Drop) (rule.Reason, bool) {
-	if l.state.ExplainDrop == nil {
+	if l.state.Judge == nil {
 		return rule.Reason{}, false
 	}
-	return l.state.ExplainDrop(d), true
+	return l.state.Judge.Explain(d), true
 }

@@ -144,7 +144,7 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 	}
 	l.pacing.tokens = pacingBurst
 	l.state, l.notices = state.Of(l.env), notice.NewSender(l.env)
-	l.state.WatchPeers = seams.WatchPeers
+	l.state.PeersWanted.Follow(func(_ string, _, _, _, wanted bool) { seams.WatchPeers(wanted) })
 	if seams.SendHandover != nil && seams.Connections != nil && seams.PacketOut != nil && seams.Random != nil {
 		l.state.Handover = &state.HandoverSeams{KernelConnections: seams.Connections, Send: seams.SendHandover,
 			PacketOut: seams.PacketOut, Random: seams.Random}
@@ -199,6 +199,9 @@ func (l *Loop) Left() bool {
 // Handle takes one event.
 func (l *Loop) Handle(ev any) {
 	if l.turns.Stopped() {
+		return
+	}
+	if l.packet(ev) {
 		return
 	}
 	if req, ok := ev.(*boundary.CNIRequest); ok {

@@ -17,6 +17,13 @@ import (
 type asker interface {
 	// Ask is sim.World.Ask.
 	Ask(f Flow, x dns.Exchange) (sim.Result, error)
+	// Publish sets what all servers answer if an agent looks up a name.
+	Publish(dns.Zone) error
+}
+
+func (s simulator) Publish(z dns.Zone) error {
+	s.World.Zone = z
+	return nil
 }
 
 func (s simulator) Ask(f Flow, x dns.Exchange) (sim.Result, error) {
@@ -75,6 +82,9 @@ func (r *Runner) setName(st lang.DNS, s *Step) error {
 		r.names.zone = dns.Zone{}
 	}
 	r.names.zone[dns.Key(st.Name)] = name
+	if tank, can := r.tank.(asker); can {
+		return tank.Publish(r.names.zone)
+	}
 	return nil
 }
 

@@ -5,16 +5,15 @@ import (
 
 	"towtank/agent/config"
 	"towtank/agent/pipeline"
+	"towtank/datapath/openflow"
 	"towtank/internal/netpol"
-	"towtank/sim/ovs"
 	"towtank/sim/packet"
 )
 
 // noteDenied tells the trace and the sender's Result of a packet that policies have reported. It reads the report as a
 // real agent does.
-func (n *Node) noteDenied(in ovs.PacketIn) {
-	wire := onWire(in)
-	d, ok := pipeline.Denied(&wire)
+func (n *Node) noteDenied(p *packet.Packet, wire *openflow.PacketIn) {
+	d, ok := pipeline.Denied(wire)
 	if !ok {
 		return
 	}
@@ -24,9 +23,9 @@ func (n *Node) noteDenied(in ovs.PacketIn) {
 		n.world.trace(packet.TraceStep{Node: n.name, Where: "policy", Text: "audit: " + drop.String()})
 		return
 	}
-	if f := n.world.traffic.cur; f != nil && f.id == in.Packet.Trace {
+	if f := n.world.traffic.cur; f != nil && f.id == p.Trace {
 		f.result.Cause, f.result.Note, f.result.Denied = CauseDenied, drop.String(), &drop
-		f.result.report = &wire
+		f.result.report = wire
 	}
 	n.world.trace(packet.StepOf(n.name, "policy", drop, true))
 }

@@ -5,7 +5,6 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/agent/pipeline"
 	"towtank/datapath/openflow"
 	"towtank/sim/dns"
 	"towtank/sim/ovs"
@@ -78,9 +77,7 @@ func (n *Node) copyAnswer(in ovs.PacketIn) {
 	wire := onWire(in)
 	deliver := func() {
 		for _, wire.Packet = range frames {
-			if a, ok := pipeline.AnswerIn(&wire); ok {
-				p.loop.Answer(a)
-			}
+			n.report(p.inbox.Take(&wire, n.replyBy(in, wire.Packet)))
 		}
 	}
 	if !n.isLate(in.Packet) {
@@ -116,7 +113,7 @@ func (n *Node) isLate(copied *packet.Packet) bool {
 	return mayBeLate && w.chance.Order.IntN(2) > 0
 }
 
-// packetOut is the agent's seam of that name. It is for TCP.
+// packetOut is the agent's seam of that name. It is for TCP and UDP.
 func (p *proc) packetOut(port uint32, actions []openflow.Action, frame []byte) {
 	n, w := p.node, p.node.world
 	out, _, err := packet.Unmarshal(frame)
@@ -127,6 +124,7 @@ func (p *proc) packetOut(port uint32, actions []openflow.Action, frame []byte) {
 	empty := packet.Packet{EthType: out.EthType, Proto: out.Proto}
 	out.Payload = string(frame[len(frame)-out.Size+empty.Length():])
 	send := func() {
+		w.noteQuery(n, out)
 		w.packets.Add(func() { _ = n.sw.PacketOut(port, out, actions...) }) // if the switch has stopped, it is lost
 	}
 	if w.packets.Running() {
@@ -134,6 +132,16 @@ func (p *proc) packetOut(port uint32, actions []openflow.Action, frame []byte) {
 		return
 	}
 	w.queue.Post(n.name+"/packet-out", "segment", send) // the reply must not arrive while the loop runs
+}
+
+// noteQuery tells OnQuery of a packet of an agent, if that is a query over UDP.
+func (w *World) noteQuery(n *Node, p *packet.Packet) {
+	if p.Proto != packet.ProtoUDP || w.OnQuery == nil {
+		return
+	}
+	if x, ok := w.Zone.Answer([]byte(p.Payload)); ok {
+		w.OnQuery(n, p.Src, p.Dst, x)
+	}
 }
 
 // sequenceNumber is the agent's seam Random. No Pod of the tank guesses, so the numbers only differ.
@@ -158,9 +166,15 @@ func (t *traffic) cacheOf(server string) dns.Cache {
 	return t.caches[server]
 }
 
-// cachedReply returns what a server answers to an agent that repeats a question over TCP, or nil for another packet.
-func (t *traffic) cachedReply(server string, in *packet.Packet) *packet.Packet {
-	if in.Trace != 0 || in.Proto != packet.ProtoTCP || in.Payload == "" {
+// replyToAgent returns what a server answers to an agent's query, or nil for another packet.
+func (t *traffic) replyToAgent(server string, in *packet.Packet) *packet.Packet {
+	if in.Trace != 0 || in.Payload == "" {
+		return nil
+	}
+	if in.Proto != packet.ProtoTCP {
+		if x, ok := t.w.Zone.Answer([]byte(in.Payload)); ok {
+			return replyTo(in, string(x.Reply[0]))
+		}
 		return nil
 	}
 	return &packet.Packet{Payload: string(t.cacheOf(server).Reply([]byte(in.Payload))),
@@ -168,7 +182,7 @@ func (t *traffic) cachedReply(server string, in *packet.Packet) *packet.Packet {
 }
 
 // hold gives the agent a denied packet, which it will send again.
-func (n *Node) hold(in ovs.PacketIn) {
+func (n *Node) hold(in ovs.PacketIn, wire *openflow.PacketIn) {
 	w, p := n.world, n.agent
 	if w.peek != nil || p == nil || p.dead || p.loop == nil {
 		return
@@ -178,16 +192,16 @@ func (n *Node) hold(in ovs.PacketIn) {
 		sender = &flight{}
 	}
 	sender.heldBy = p
-	wire := onWire(in)
 	p.post("held", func() {
-		p.loop.Hold(&wire, func(actions []openflow.Action) {
+		n.report(p.inbox.Take(wire, func(actions []openflow.Action, _ []byte) error {
 			w.queue.Post(n.name+"/packet-out", "release", func() {
 				sender.heldBy = nil
 				// An error says that the switch has stopped, and then the packet is lost.
 				send := func() { _ = n.sw.PacketOut(in.InPort, in.Packet, actions...) }
 				w.traffic.resume(sender, func() { w.packets.Add(send) })
 			})
-		})
+			return nil
+		}))
 	})
 }
 

@@ -61,7 +61,6 @@ type Node struct {
 	marked    int                 // length of the journal at the last mark
 	about     map[string][]string // what a unit was about at its last effect
 	packetIns int                 // since the last mark
-	refusals  int
 	downTimer interface{ Stop() }
 	hand      int // see HandVersion
 	commands  int // see Commands

@@ -1,66 +1,71 @@
 package sim
 
 import (
-	"towtank/agent/config"
+	"bytes"
+
+	"towtank/agent"
 	"towtank/agent/pipeline"
+	"towtank/datapath/openflow"
 	"towtank/sim/ovs"
 	"towtank/sim/packet"
 )
 
-// sendAgain sends the fragments of a new connection through the switch a second time, as the agent does: first a whole
-// packet, with which conntrack begins the connection, then the fragments, which now belong to it.
-func (n *Node) sendAgain(in ovs.PacketIn) {
-	if in.Packet.Proto == packet.ProtoUDP {
-		first := in.Packet.Clone()
-		first.Size, first.MaxFragment, first.Payload = 0, 0, ""
-		if err := n.sw.PacketOut(in.InPort, first, pipeline.BeginConnection()...); err != nil {
-			n.world.problem(n.name + ": " + err.Error())
-		}
+// newInbox returns the way from the switch to an agent. No packet moves while a loop runs, so the loop is free to handle
+// each one at once. When the switch delivers a packet is decided before that.
+func (n *Node) newInbox(loop *agent.Loop) *agent.Inbox {
+	return &agent.Inbox{Post: func(drain func()) { drain() }, Handle: loop.Handle, Encryption: n.encryption.running}
+}
+
+// packetIn takes a packet that the switch has sent to the agent.
+func (n *Node) packetIn(in ovs.PacketIn) {
+	if !pipeline.IsCopy(in.Userdata) {
+		n.packetIns++
 	}
-	if err := n.sw.PacketOut(in.InPort, in.Packet, pipeline.SendAgain()...); err != nil {
+	switch {
+	case pipeline.IsAnswer(in.Userdata):
+		n.copyAnswer(in)
+		return
+	case pipeline.IsCopy(in.Userdata) && n.world.peek != nil:
+		return
+	}
+	wire := onWire(in)
+	n.noteDenied(in.Packet, &wire)
+	switch send := n.replyBy(in, wire.Packet); {
+	case pipeline.IsHeld(in.Userdata):
+		n.hold(in, &wire)
+	case !n.answers():
+	case n.world.peek != nil: // it must leave no trace in the agent
+		_, err := n.agent.inbox.Reply(&wire, send)
+		n.report(err)
+	default:
+		n.report(n.agent.inbox.Take(&wire, send))
+	}
+}
+
+func (n *Node) report(err error) {
+	if err != nil {
 		n.world.problem(n.name + ": " + err.Error())
 	}
 }
 
-// packetIn takes a packet that the switch sent to the agent, which answers that the connection is refused. The agent
-// does so beside its loop.
-func (n *Node) packetIn(in ovs.PacketIn) {
-	switch {
-	case pipeline.IsAnswer(in.Userdata):
-		n.packetIns++
-		n.copyAnswer(in)
-		return
-	case pipeline.IsHeld(in.Userdata):
-		n.packetIns++
-		n.noteDenied(in)
-		n.hold(in)
-		return
-	case n.recordConnection(in):
-		return
-	}
-	n.packetIns++
-	if len(in.Userdata) == 0 || in.Userdata[0] != pipeline.UserdataRefuse {
-		n.noteDenied(in)
-		return
-	}
-	if n.agent == nil || n.agent.dead || n.agent.paused {
-		return
-	}
-	if in.Packet.Fragmented() {
-		n.world.packets.Add(func() { n.sendAgain(in) })
-		return
-	}
-	out := refuse(in.Packet)
-	if out == nil {
-		return
-	}
-	n.refusals++
-	out.EthSrc, out.EthDst = packet.MAC(pipeline.VirtualMAC), in.Packet.EthSrc
-	n.world.trace(packet.TraceStep{Node: n.name, Where: "agent", Text: "refused with " + out.String()})
-	n.world.packets.Add(func() {
-		actions := pipeline.RefuseOn(&config.Config{Encryption: n.encryption.running}, in.TunSrc)
-		if err := n.sw.PacketOut(in.InPort, out, actions...); err != nil {
-			n.world.problem(n.name + ": " + err.Error())
+// replyBy returns how the agent replies to a packet that it has received as a frame. Its packets are part of the same
+// probe.
+func (n *Node) replyBy(in ovs.PacketIn, received []byte) func([]openflow.Action, []byte) error {
+	return func(actions []openflow.Action, frame []byte) (err error) {
+		out := in.Packet // a frame has only the first of its fragments
+		if !bytes.Equal(frame, received) {
+			if out, _, err = packet.Unmarshal(frame); err != nil {
+				return err
+			}
+			out.Trace, out.Size = in.Packet.Trace, 0
 		}
-	})
+		if refusal(out) {
+			if out.Inner != nil {
+				out.Inner.Trace = out.Trace
+			}
+			n.world.trace(packet.TraceStep{Node: n.name, Where: "agent", Text: "refused with " + out.String()})
+		}
+		n.world.packets.Add(func() { n.report(n.sw.PacketOut(in.InPort, out, actions...)) })
+		return nil
+	}
 }

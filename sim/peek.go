@@ -59,14 +59,14 @@ func (w *World) peekAt(spaces []*host.Netns, tick bool, f func()) error {
 	}
 	w.peek = &peeking{via: map[externalDst]netip.Addr{}, log: w.log}
 	w.log = schedule.NewLog(epoch, nil)
-	ins := make([][2]int, len(w.nodeOrder))
+	ins := make([]int, len(w.nodeOrder))
 	for _, ns := range spaces {
 		if tick {
 			ns.Tick() // what was due before is no trace of ours
 		}
 	}
 	for i, n := range w.nodeOrder {
-		ins[i] = [2]int{n.packetIns, n.refusals}
+		ins[i] = n.packetIns
 		n.sw.(peeker).BeginPeek()
 		n.tunnels.peek = map[netip.Addr]tunnelUse{}
 	}
@@ -80,7 +80,7 @@ func (w *World) peekAt(spaces []*host.Netns, tick bool, f func()) error {
 		}
 	}
 	for i, n := range w.nodeOrder {
-		n.packetIns, n.refusals = ins[i][0], ins[i][1]
+		n.packetIns = ins[i]
 		n.sw.(peeker).EndPeek()
 		n.tunnels.endPeek()
 	}

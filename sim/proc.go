@@ -24,6 +24,7 @@ type proc struct {
 
 	node   *Node
 	loop   *agent.Loop // nil for the controller
+	inbox  *agent.Inbox
 	handle func(ev any)
 	stop   func()
 	kinds  []kube.Kind
@@ -90,7 +91,7 @@ func (w *World) startAgent(n *Node) {
 		w.problem(fmt.Sprintf("agent of %s: %v", n.name, err))
 		return
 	}
-	p.loop, p.handle, p.stop = loop, loop.Handle, loop.Stop
+	p.loop, p.inbox, p.handle, p.stop = loop, n.newInbox(loop), loop.Handle, loop.Stop
 	n.agent = p
 	n.lives++
 	n.countLosses()

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/netip"
 
-	"towtank/agent/pipeline"
 	"towtank/datapath/openflow"
 	"towtank/internal/plugin/seen"
 	"towtank/sim/ovs"
@@ -41,20 +40,8 @@ func onWire(in ovs.PacketIn) openflow.PacketIn {
 	address(openflow.CTNwSrc, openflow.CTIPv6Src, in.CTSrc.Addr())
 	address(openflow.CTNwDst, openflow.CTIPv6Dst, in.CTDst.Addr())
 	address(openflow.TunDst, openflow.TunIPv6Dst, in.TunDst)
+	address(openflow.TunSrc, openflow.TunIPv6Src, in.TunSrc)
 	return wire
-}
-
-// recordConnection has the agent record the connection of a packet-in, unless that is a trial. It reports whether it
-// is only the copy of an allowed connection.
-func (n *Node) recordConnection(in ovs.PacketIn) (copied bool) {
-	if n.world.peek != nil {
-		return pipeline.IsCopy(in.Userdata)
-	}
-	wire := onWire(in)
-	if r, ok := pipeline.Reported(&wire); ok && n.answers() {
-		n.agent.loop.Record(&r)
-	}
-	return pipeline.IsCopy(in.Userdata)
 }
 
 // answers reports whether the node's agent runs and is not paused.
@@ -65,7 +52,7 @@ func (n *Node) answers() bool {
 // countLosses shows the meters to the agent. A real agent reads them once a second.
 func (n *Node) countLosses() {
 	if model, ok := n.sw.(*ovs.Switch); ok && n.ovsUp {
-		n.agent.loop.CountLosses(model.MeterCounts(), 0)
+		n.agent.inbox.CountLosses(model.MeterCounts())
 	}
 }
 

@@ -142,7 +142,7 @@ func (t *traffic) server(name string, proto uint8, port uint16) host.Handler {
 				return replyTo(in, f.reply)
 			}
 		}
-		if reply := t.cachedReply(name, in); reply != nil {
+		if reply := t.replyToAgent(name, in); reply != nil {
 			return reply
 		}
 		return &packet.Packet{Payload: in.Payload}

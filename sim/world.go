@@ -164,6 +164,9 @@ type World struct {
 	OnArrival func(f Flow, source netip.Addr, at netip.AddrPort)
 	// OnAnswer, if set, is told of each reply of DNS that has reached its client, see Ask.
 	OnAnswer func(f Flow, x dns.Exchange, r Result)
+	// Zone is what all servers answer if an agent looks up a name. OnQuery, if set, is told of each such query.
+	Zone    dns.Zone
+	OnQuery func(n *Node, client, resolver netip.Addr, x dns.Exchange)
 	// BeforeEffect, if set, is called before a write of an agent takes effect.
 	BeforeEffect func(n *Node)
 	// OnProgramWrite, if set, gets each write of a Program to a node, and has to call it.

@@ -35,9 +35,13 @@ func reserveAgentPorts(l *List, c uint64, pod netip.Addr) {
 	}
 }
 
-// divertReplies adds the flow by which only the agent gets a resolver's segments for those ports.
+// divertReplies adds the flow by which only the agent gets a resolver's packets for those ports.
 func divertReplies(l *List, c uint64, r Resolver, toAgent of.Action, pod netip.Addr) {
-	flow(l, c, TableCommit, 242, r.fromItsPort(of.DstAddr(pod), agentPort(of.TCPDst)), toAgent)
+	port := of.TCPDst
+	if r.Proto == of.ProtoUDP {
+		port = of.UDPDst
+	}
+	flow(l, c, TableCommit, 242, r.fromItsPort(of.DstAddr(pod), agentPort(port)), toAgent)
 }
 
 // Route is the way from a Pod to the endpoint of a resolver that has answered it.
@@ -60,6 +64,12 @@ func (n *Node) AsPod(r Route, s dns.Segment) (actions []of.Action, frame []byte)
 	}
 	actions = []of.Action{regSource.Set(fromPod), regFromLocal.Set(1), routed, ct}
 	return actions, frameOf(r.MAC, n.GWMAC, s.Packet(r.Pod, r.Resolver))
+}
+
+// QueryAsPod returns the packet-out that sends a query over UDP. It takes the same way as one of the Pod's own.
+func (n *Node) QueryAsPod(r Route, port uint16, query []byte) (actions []of.Action, frame []byte) {
+	p := dns.Datagram(netip.AddrPortFrom(r.Pod, port), r.Resolver, query)
+	return []of.Action{of.Resubmit(TableRoot)}, frameOf(r.MAC, n.GWMAC, p)
 }
 
 // frameOf returns the Ethernet frame of a packet that is no fragment.

@@ -32,6 +32,8 @@ type Resolver struct {
 	// Service is the namespace/name for a ClusterIP. Any other address is not trusted if a Service has taken the
 	// connection, because a tenant can give a Service any external IP.
 	Service string
+	// PortName is the name of the Service's port.
+	PortName string
 	// Ports are the ports of its endpoints.
 	Ports []uint16
 }
@@ -117,7 +119,7 @@ func (n *Node) DomainSubject(l *List, c uint64, ofport uint32, ips []netip.Prefi
 			}
 			noteEndpoints(l, c, r, 210, toPod)
 			copyAnswers(l, c, r, answer, ip.Addr())
-			if r.Proto == of.ProtoTCP {
+			if r.Proto == of.ProtoTCP || n.Cfg.ResolveNames {
 				divertReplies(l, c, r, answer, ip.Addr())
 			}
 		}
@@ -172,6 +174,18 @@ func AnswerIn(in *of.PacketIn) (a Answer, ok bool) {
 		a.Route.Endpoint = netip.AddrPortFrom(a.Sender, uint16(bitsIn(in, regPort)))
 	}
 	return a, true
+}
+
+// EndpointIn returns the endpoint to which a flow of a Service translates. It is invalid for any other object.
+func EndpointIn(o datapath.Object) (endpoint netip.Addr) {
+	if f, isFlow := o.(*of.Flow); isFlow && f.Table() == TableEndpointDNAT {
+		for _, action := range f.Actions() {
+			if ct, is := action.(of.CT); is && ct.NAT != nil && ct.NAT.Kind == of.NATDst {
+				endpoint = ct.NAT.Addr
+			}
+		}
+	}
+	return endpoint
 }
 
 // IsHeld reports whether a packet-in with this userdata is a denied packet that the agent has to send again.

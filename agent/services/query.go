@@ -54,9 +54,9 @@ func At(t *tables.Tables, dst netip.AddrPort, proto corev1.Protocol) (Port, bool
 	return Port{}, false
 }
 
-// dialled implements state.State.Dialled. The host replaces the address of a node port before the bridge sees it, so
+// Dialled implements state.Frontends. The host replaces the address of a node port before the bridge sees it, so
 // the node's first address stands for the one that was dialled.
-func (s *Services) dialled(group uint32, entered netip.Addr) (service string, port uint16, dialled netip.Addr) {
+func (s *Services) Dialled(group uint32, entered netip.Addr) (service string, port uint16, dialled netip.Addr) {
 	name := s.env.Groups.Unit(group)
 	if name == "" {
 		return "", 0, entered

@@ -58,7 +58,7 @@ func New(env *tables.Env) *Services {
 		withPorts: concern.Pipeline(env),
 	}
 	s.renderer = r
-	state.Of(env).Dialled = s.dialled
+	state.Of(env).Frontends = s
 	allocates := func() bool { return v.Cfg.ProxyAll && v.Synced(state.Restored, boundary.KindService) }
 	g.Rule(func() {
 		if allocates() {

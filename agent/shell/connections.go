@@ -8,138 +8,65 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
-	"sync"
-	"sync/atomic"
 	"syscall"
 	"time"
 
 	"towtank/agent"
-	"towtank/agent/pipeline"
+	"towtank/agent/internal/packetin"
 	"towtank/datapath/openflow"
 	"towtank/internal/plugin/seen"
 )
 
-const (
-	// mostWaiting is how many reports of each kind may wait for the loop.
-	mostWaiting = 4000
-	// logEvery and countEvery are how often the flow log is written, and how often the meters are read.
-	logEvery   = 250 * time.Millisecond
-	countEvery = time.Second
-)
+// logEvery and countEvery are how often the flow log is written, and how often the meters are read.
+const logEvery, countEvery = 250 * time.Millisecond, time.Second
 
-// Connections brings the switch's reports of new connections to the loop, and the loop's records to their readers.
+// Connections brings the switch's packets to the loop, and the loop's records to their readers.
 type Connections struct {
+	// Inbox takes the packets. Drops, if set, is told of the denied ones.
+	Inbox *agent.Inbox
+	Drops *Drops
+
 	q    *Queue
 	loop func() *agent.Loop
-
-	held        atomic.Int32 // how many calls of Hold wait for the loop
-	lostAnswers atomic.Uint64
-
-	mu      sync.Mutex
-	waiting []report
-	answers int    // how many of those are DNS answers
-	copies  int    // how many of those are of allowed connections
-	missed  uint64 // the other reports that were discarded since the meters were read
-	// reported is set if the meters may have changed since they were read.
-	reported bool
-}
-
-// report is a connection, or else a packet of a DNS answer. They share a queue, so that the loop knows the name of an
-// address when it records the first connection to it.
-type report struct {
-	pipeline.Report
-	answer *pipeline.Answer
 }
 
 // NewConnections returns a Connections without reports. loop is called on the queue's goroutine.
 func NewConnections(q *Queue, loop func() *agent.Loop) *Connections {
-	return &Connections{q: q, loop: loop}
+	c := &Connections{q: q, loop: loop}
+	c.Inbox = &agent.Inbox{Post: q.Post, Handle: c.handle}
+	return c
 }
 
-// PacketIn takes a packet of the switch, on any goroutine. All reports that wait are one event for the loop.
-func (c *Connections) PacketIn(in *openflow.PacketIn) {
-	var r report
-	var ok bool
-	if pipeline.IsAnswer(in.Userdata) {
-		r.answer = new(pipeline.Answer)
-		*r.answer, ok = pipeline.AnswerIn(in)
-	} else {
-		r.Report, ok = pipeline.Reported(in)
+func (c *Connections) handle(ev any) {
+	if denied, is := ev.(packetin.Denied); is && c.Drops != nil {
+		c.Drops.note(denied.Drop, time.Now())
 	}
-	if !ok {
-		return
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.reported = true
-	switch {
-	case r.answer != nil && c.answers == mostWaiting:
-		c.lostAnswers.Add(1)
-		return
-	case r.answer != nil:
-		c.answers++
-	case r.Copied && c.copies == mostWaiting:
-		return // the meter has counted it
-	case r.Copied:
-		c.copies++
-	case len(c.waiting)-c.copies-c.answers == mostWaiting:
-		c.missed++
-		return
-	}
-	if c.waiting = append(c.waiting, r); len(c.waiting) == 1 {
-		c.q.Post(c.record)
-	}
+	c.loop().Handle(ev)
 }
 
-func (c *Connections) record() {
-	c.mu.Lock()
-	batch := c.waiting
-	c.waiting, c.copies, c.answers = nil, 0, 0
-	c.mu.Unlock()
-	for i := range batch {
-		if r := &batch[i]; r.answer != nil {
-			c.loop().Answer(*r.answer)
-		} else {
-			c.loop().Record(&r.Report)
-		}
-	}
-}
+// PacketIn takes a DNS answer or the report of a connection, on any goroutine. Inbox.Take takes all kinds of packets.
+func (c *Connections) PacketIn(in *openflow.PacketIn) { c.Inbox.Note(in) }
 
 // Hold takes a denied packet that the loop may allow in a moment, on any goroutine. It calls send once.
 func (c *Connections) Hold(in *openflow.PacketIn, send func([]openflow.Action)) {
-	if c.held.Add(1) > mostWaiting {
-		c.held.Add(-1)
-		send(pipeline.Release(0))
-		return
-	}
-	c.q.Post(func() {
-		c.held.Add(-1)
-		c.loop().Hold(in, send)
-	})
+	c.Inbox.Hold(in, send)
 }
 
 // CountLosses reads the meters once a second until ctx ends, unless the node is not observed and nothing is reported.
 // read calls its argument on the queue's goroutine.
 func (c *Connections) CountLosses(ctx context.Context, read func(done func([]openflow.MeterCount, error))) {
-	var reading, known bool // the queue's goroutine has them
+	var reading, known, observed bool // the queue's goroutine has them
 	done := func(meters []openflow.MeterCount, err error) {
 		if reading = false; err != nil {
 			return // the switch is down, and the next reading shows the same losses
 		}
-		c.record()
-		c.mu.Lock()
-		missed := c.missed
-		c.missed = 0
-		c.mu.Unlock()
-		c.loop().CountLosses(meters, missed)
+		c.Inbox.CountLosses(meters)
 		known = true
 	}
 	start := func() {
-		c.mu.Lock()
-		reported := c.reported
-		c.reported = c.loop().Observed() // one more reading shows that the meter is gone
-		c.mu.Unlock()
-		if !reading && (!known || reported || c.loop().Observed()) {
+		changed := c.Inbox.TakeReported() || observed // one more reading shows that the meter is gone
+		observed = c.loop().Observed()
+		if !reading && (!known || changed || observed) {
 			reading = true
 			read(done)
 		}
@@ -233,7 +160,7 @@ func (c *Connections) sample(s *sample) {
 		d.Addresses)
 	s.counter("domain_answers_total", "DNS answers that the agent has read.", d.Answers)
 	s.counter("domain_answers_lost_total", "DNS answers that the agent has ignored because there were too many.",
-		d.Lost+c.lostAnswers.Load())
+		d.Lost+c.Inbox.LostAnswers())
 	s.counter("domain_answers_unconfirmed_total",
 		"DNS answers from a former endpoint, or over TCP with addresses that the resolver did not repeat.",
 		d.Unconfirmed)

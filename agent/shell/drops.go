@@ -82,7 +82,8 @@ func NewDrops(q *Queue, loop func() *agent.Loop) *Drops {
 	return &Drops{q: q, loop: loop, recent: map[rule.Drop]*Drop{}, counts: map[dropCount]uint64{}}
 }
 
-// PacketIn takes a packet of the switch, on any goroutine, and reports whether it is one that policies deny.
+// PacketIn takes a packet of the switch, on any goroutine, and reports whether it is one that policies deny. It is
+// for a Drops that is not part of a Connections.
 func (d *Drops) PacketIn(in *openflow.PacketIn) bool {
 	drop, is := pipeline.Denied(in)
 	if is && d.queued.Load() < mostDrops {
@@ -97,11 +98,11 @@ func (d *Drops) PacketIn(in *openflow.PacketIn) bool {
 
 func (d *Drops) note(key rule.Drop, now time.Time) {
 	env := d.loop().Env()
-	explain := state.Of(env).ExplainDrop
-	if explain == nil {
+	judge := state.Of(env).Judge
+	if judge == nil {
 		return // the flows of an agent with another setting
 	}
-	if d.loop().DeniedEarly(key) {
+	if judge.Early(key) {
 		return
 	}
 	x := cmp.Or(d.recent[key], d.older[key], &Drop{
@@ -113,7 +114,7 @@ func (d *Drops) note(key rule.Drop, now time.Time) {
 	}
 	d.recent[key], x.Last, x.Packets = x, now, x.Packets+1
 	if now.Sub(x.explained) >= explainAnew {
-		r := explain(key)
+		r := judge.Explain(key)
 		x.FromPod, x.ToPod, x.Policies, x.Why, x.explained = r.From, r.To, r.Policies, r.Why, now
 		x.Name = r.Name
 		env.Log.V(2).Info("Policies deny a connection", "audit", x.Audit, "direction", x.Direction, "from", x.From,

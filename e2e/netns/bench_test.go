@@ -98,7 +98,7 @@ func podToWire(b *testing.B, c *cluster, i int) *sandbox {
 		b.Fatal(err)
 	}
 	b.Cleanup(sp.Close)
-	if err := errors.Join(sp.StartPeer(c.programs.peer), serve(sp, s.Pod, kubelet.Served(nil))); err != nil {
+	if err := errors.Join(sp.StartPeer(c.programs.peer), c.serve(sp, s.Pod, kubelet.Served(nil))); err != nil {
 		b.Fatal(err)
 	}
 	s.Net = &box{made: make(chan struct{}), space: sp}

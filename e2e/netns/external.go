@@ -104,7 +104,7 @@ func (x *external) start(serve []sim.Port) error {
 			continue // the kernel has none: probes of it are skipped with that reason
 		}
 		if err := x.space.Peer.Serve(peer.Port{Proto: packet.ProtoName(p.Proto), Port: p.Port,
-			Name: x.name}); err != nil {
+			Name: x.name, ZoneFile: x.c.zoneFile()}); err != nil {
 			return err
 		}
 	}

@@ -170,7 +170,7 @@ func (k *containers) Make(s *sandbox, ports []kube.PodPort) {
 		sp, err := space.New(k.c.prefix + id)
 		if err == nil {
 			if err = sp.StartPeer(k.c.programs.peer); err == nil {
-				err = serve(sp, pod, ports)
+				err = k.c.serve(sp, pod, ports)
 			}
 			if err != nil {
 				sp.Close()
@@ -198,9 +198,10 @@ func (b *box) close() {
 }
 
 // serve has a Pod serve ports in a namespace; nobody does if pod is "".
-func serve(s *space.Space, pod string, ports []kube.PodPort) error {
+func (c *cluster) serve(s *space.Space, pod string, ports []kube.PodPort) error {
 	for _, p := range ports {
-		port := peer.Port{Proto: packet.ProtoName(kube.ProtocolNumber(p.Protocol)), Port: p.Port, Name: pod}
+		port := peer.Port{Proto: packet.ProtoName(kube.ProtocolNumber(p.Protocol)), Port: p.Port, Name: pod,
+			ZoneFile: c.zoneFile()}
 		do := s.Peer.Serve
 		switch {
 		case p.Protocol == corev1.ProtocolSCTP && !onKernel():
@@ -220,7 +221,7 @@ func (k *containers) Serve(node, pod string, ports []kube.PodPort) {
 	if m == nil || m.netns() == nil {
 		return
 	}
-	err := serve(m.netns(), pod, ports)
+	err := k.c.serve(m.netns(), pod, ports)
 	if pod == "" {
 		err = errors.Join(err, m.listen())
 	}
@@ -338,7 +339,7 @@ func (k *containers) endServers(key string) error {
 	k.do(func(l *kubelet.Kubelet[*box]) {
 		for _, s := range l.EndServers(key) {
 			if sp := s.Net.now(); sp != nil {
-				errs = append(errs, serve(sp, "", ports))
+				errs = append(errs, k.c.serve(sp, "", ports))
 			}
 		}
 	})

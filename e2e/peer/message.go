@@ -38,6 +38,8 @@ type Port struct {
 	Proto string `json:"proto"` // tcp, udp or sctp
 	Port  uint16 `json:"port"`
 	Name  string `json:"name"`
+	// ZoneFile, if set, is a file of WriteZone, from which queries of DNS over UDP are answered.
+	ZoneFile string `json:"zoneFile,omitempty"`
 }
 
 // Flow is one connection, or one datagram and its answer.

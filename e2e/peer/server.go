@@ -26,24 +26,25 @@ import (
 
 // server serves one port until its sockets are closed.
 type server struct {
-	name  atomic.Pointer[string]
-	port  uint16
-	close []io.Closer
+	name     atomic.Pointer[string]
+	port     uint16
+	zoneFile string
+	close    []io.Closer
 
 	mu    sync.Mutex
 	cache dns.Cache
 }
 
 func (p *peer) serve(at Port) error {
-	name := at.Name
-	at.Name = ""
+	name, zoneFile := at.Name, at.ZoneFile
+	at.Name, at.ZoneFile = "", ""
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if s := p.served[at]; s != nil {
 		s.name.Store(&name)
 		return nil
 	}
-	s := &server{port: at.Port, cache: dns.Cache{}}
+	s := &server{port: at.Port, zoneFile: zoneFile, cache: dns.Cache{}}
 	s.name.Store(&name)
 	var err error
 	switch at.Proto {
@@ -65,7 +66,7 @@ func (p *peer) serve(at Port) error {
 }
 
 func (p *peer) stop(at Port) error {
-	at.Name = ""
+	at.Name, at.ZoneFile = "", ""
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if s := p.served[at]; s != nil {
@@ -204,6 +205,10 @@ func (s *server) answerDatagrams(c *net.UDPConn) {
 			continue // an ICMP error about an earlier answer
 		}
 		to, info := destination(oob[:m])
+		if reply := s.lookUp(b[:n]); reply != nil {
+			_, _, _ = c.WriteMsgUDPAddrPort(reply, info, from)
+			continue
+		}
 		for _, piece := range s.answers(string(b[:n]), from.Addr(), to) {
 			_, _, _ = c.WriteMsgUDPAddrPort(piece, info, from)
 		}

@@ -112,7 +112,7 @@ func New(w *sim.World) *Checker {
 	w.OnFrame, w.BeforeTold, w.OnArrival = c.frame, c.beforeTold, c.arrived
 	c.answering = answering{received: map[*host.Netns]received{}, everTrusted: map[netip.Addr]bool{},
 		calmAtSettle: map[*sim.Node]bool{}}
-	w.OnAnswer = c.answered
+	w.OnAnswer, w.OnQuery = c.answered, c.queried
 	c.switchLost = map[*sim.Node]time.Duration{}
 	w.Kube.AddObserver(c.objectChanged)
 	w.OnProgramWrite, w.BeforeEffect = c.programWrites, c.beforeEffect

@@ -13,6 +13,8 @@ import (
 	"towtank/sim"
 	"towtank/sim/dns"
 	"towtank/sim/host"
+	"towtank/sim/kube"
+	"towtank/sim/packet"
 )
 
 // For invariant 8, the Checker keeps the answers that Pods have received from trusted resolvers. It sees them at the
@@ -75,11 +77,21 @@ func (c *Checker) resolvers() []string {
 	return []string{config.DefaultResolver}
 }
 
+// standsIn reports whether a Service is trusted by default in a cluster without kube-dns.
+func (c *Checker) standsIn(svc *corev1.Service) bool {
+	isDNS := svc.Name == "coredns" || svc.Labels["k8s-app"] == "kube-dns"
+	if !isDNS || svc.Namespace != "kube-system" || len(c.w.Options().Resolvers) > 0 {
+		return false
+	}
+	_, err := c.w.Kube.Get(kube.KindService, "kube-system", "kube-dns")
+	return err != nil
+}
+
 // resolverIPs returns the ClusterIPs of a Service that the settings trust.
 func (c *Checker) resolverIPs(svc *corev1.Service) (list []netip.Addr) {
 	for _, text := range svc.Spec.ClusterIPs {
 		a, err := netip.ParseAddr(text)
-		named := slices.Contains(c.resolvers(), svc.Namespace+"/"+svc.Name)
+		named := slices.Contains(c.resolvers(), svc.Namespace+"/"+svc.Name) || c.standsIn(svc)
 		if err == nil && (named || slices.Contains(c.resolvers(), a.String())) {
 			list = append(list, a)
 		}
@@ -99,8 +111,19 @@ func (c *Checker) trusts(n *sim.Node, f sim.Flow, r sim.Result) (may, must bool)
 	return must || c.everTrusted[f.To] && !calm(n), must
 }
 
+// queried notes a query that an agent sends for a Pod. The reply may be lost, so its addresses need not be allowed.
+func (c *Checker) queried(n *sim.Node, client, resolver netip.Addr, x dns.Exchange) {
+	if c.podAt(client) == "" || c.runningAt[client].Node != n || !c.w.Options().ResolveNames {
+		return
+	}
+	f := sim.Flow{From: c.runningAt[client], To: resolver, Port: dns.Port, Proto: packet.ProtoUDP}
+	c.noteAnswer(f, x, sim.Result{To: resolver}, false)
+}
+
 // answered notes a reply that has reached its client.
-func (c *Checker) answered(f sim.Flow, x dns.Exchange, r sim.Result) {
+func (c *Checker) answered(f sim.Flow, x dns.Exchange, r sim.Result) { c.noteAnswer(f, x, r, true) }
+
+func (c *Checker) noteAnswer(f sim.Flow, x dns.Exchange, r sim.Result, arrived bool) {
 	n, o := f.From.Node, c.w.Options()
 	if !c.enforced || f.From.Pod == "" || len(x.Addresses) == 0 {
 		return
@@ -114,7 +137,7 @@ func (c *Checker) answered(f sim.Flow, x dns.Exchange, r sim.Result) {
 		client: netpol.End{Addr: f.From.Addr(x.Addresses[0].Is6()), Pod: f.From.Pod, UID: h.added[f.From.Pod].uid},
 		seen:   epochsOf(n)}
 	// The agent may already be busy with this answer, so it is judged by the last settle.
-	a.owed = must && n.Unquiet() == "" && c.last.set && c.last.events == c.w.Events() && c.calmAtSettle[n]
+	a.owed = arrived && must && n.Unquiet() == "" && c.last.set && c.last.events == c.w.Events() && c.calmAtSettle[n]
 	a.owed = a.owed && (x.Cached == nil || !c.w.Lossy()) // over TCP, the agent has to ask again
 	all := c.received[a.sandbox]
 	if all.pairs == nil {

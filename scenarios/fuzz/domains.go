@@ -36,7 +36,7 @@ func (g *generator) domains() {
 		return
 	}
 	others := g.lines
-	g.lines = nil
+	g.lines, g.hasDomains = nil, true
 	g.domainOptions(others)
 	started := false
 	var settle lang.Line // the last one

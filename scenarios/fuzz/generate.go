@@ -5,6 +5,7 @@
 //	objects.go, pods.go, policies.go, faults.go, traffic.go   the steps of one topic each
 //	episodes.go, races.go, hostile.go, contention.go, lasting.go   sequences of steps that aim at one kind of bug
 //	encryption.go           WireGuard between the nodes, and its rollout
+//	ordinary.go             firewalls, filters and devices that are common on nodes
 //	thresholds.go, sweep.go  lower thresholds for the agent, and its death at each write
 //	run.go, finding.go      a run, and what it has found
 //	shrink.go, simplify.go  the smallest scenario that fails in the same way
@@ -43,6 +44,7 @@ const (
 	observeStream // whether the nodes record allowed connections
 	domainStream
 	moveStream // where Egress IPs go, and for which destinations
+	ordinaryStream
 )
 
 // generator makes one scenario.
@@ -80,12 +82,13 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	g.observe()
 	g.moves()
 	g.placementOptions()
-	// Last of all: the number of lines goes into every draw, and a seed has the same steps on both datapaths.
+	// This is late: the number of lines goes into every draw, and a seed has the same steps on both datapaths.
 	if cfg.Datapath == lang.Kernel || cfg.Datapath == "" && seed%2 == 0 {
 		option := lang.Option{Settings: []lang.Setting{{Key: "datapath", Value: lang.Kernel}}}
 		g.encrypt()
 		g.lines = slices.Insert(g.lines, 0, lang.Line{Only: []string{"sim"}, Step: option})
 	}
+	g.ordinaryNodes()
 	if g.err != nil {
 		return nil, fmt.Errorf("seed %d: %w", seed, g.err)
 	}

@@ -97,6 +97,27 @@ func (z Zone) Ask(name string, v6, tcp bool, buffer int) (Exchange, error) {
 	return x, nil
 }
 
+// Answer returns the exchange for a query that a server has received over UDP. It returns false for any other message.
+func (z Zone) Answer(query []byte) (Exchange, bool) {
+	var m dnsmessage.Message
+	if m.Unpack(query) != nil || m.Response || len(m.Questions) != 1 {
+		return Exchange{}, false
+	}
+	buffer := 512
+	for _, r := range m.Additionals {
+		if r.Header.Type == dnsmessage.TypeOPT {
+			buffer = int(r.Header.Class)
+		}
+	}
+	x, err := z.Ask(m.Questions[0].Name.String(), m.Questions[0].Type == dnsmessage.TypeAAAA, false, buffer)
+	if err != nil {
+		return x, false
+	}
+	x.Query = query
+	binary.BigEndian.PutUint16(x.Reply[0], m.ID)
+	return x, true
+}
+
 // forgedTTL is longer than the TTLs of most scenarios.
 const forgedTTL = 24 * time.Hour
 

@@ -181,20 +181,21 @@ func (x *confirming) dropClaims() {
 	x.claims, x.claimsFor = nil, nil
 }
 
-// hangUp drops the claims of a Pod to which no rule applies any more. The switch no longer hides the agent's
-// connections from that Pod.
+// hangUp drops the claims and lookups of a Pod to which no rule applies any more. The switch no longer hides the
+// agent's connections from that Pod.
 func (d *Domains) hangUp(pod string) {
 	for _, s := range d.state.View.SandboxesOf.Peek(pod) {
 		for _, ip := range s.IPs {
 			if x := d.askers[ip.Addr()]; x != nil {
 				x.dropClaims()
+				x.dropLookups()
 			}
 		}
 	}
 }
 
-// claimed returns the name of the newest claim of a Pod for an address, or "" if there is none.
-func (d *Domains) claimed(way unit.Way) string {
+// Claimed returns the name of the newest claim of a Pod for an address, or "" if there is none.
+func (d *Domains) Claimed(way unit.Way) string {
 	x := d.askers[way.Client]
 	if x == nil || len(x.claimsFor[way.Server]) == 0 {
 		return ""

@@ -4,6 +4,7 @@
 //	policy ──Domains: the patterns of a Pod──▶ domains: flows that copy its answers, and hold its denied packets
 //	                                              │ receive.go: only from the current endpoints of resolvers
 //	                                              │ confirm.go: answers over TCP are asked for again
+//	                                              │ lookup.go: with resolveNames, the agent asks too
 //	                                              │ memory.go: bounded, and expiring
 //	policy: clauses, and flows that store it ◀──Answers
 //
@@ -38,6 +39,11 @@ type Domains struct {
 	askers map[netip.Addr]*asker // by each address of their sandbox
 	early  []*asker              // that have early answers
 
+	// unheard has the Pods that may have answers that the agent lacks, with the patterns for which it has them all.
+	// restored has the sandboxes that were there before the agent.
+	unheard  map[string][]string
+	restored map[string]bool
+
 	held    map[unit.Way][]*held // the oldest first
 	holding map[netip.Addr]holding
 	due     []unit.Way // whose held packets may be allowed now
@@ -69,9 +75,10 @@ func New(env *tables.Env, caller Caller) *Domains {
 	s := state.Of(env)
 	d := &Domains{env: env, state: s, caller: caller, resolvers: deriveResolvers(s), askers: map[netip.Addr]*asker{},
 		held: map[unit.Way][]*held{}, holding: map[netip.Addr]holding{},
-		endpoints: map[string]map[netip.Addr]bool{}}
+		endpoints: map[string]map[netip.Addr]bool{}, unheard: map[string][]string{}, restored: map[string]bool{}}
 	d.base = concern.New(env, concern.Hooks{Restore: d.restore, Advance: func() {
 		d.receiveEarly()
+		d.lookUpUnheard()
 		d.releaseAllowed()
 	}})
 	s.View.SandboxesAt.Follow(func(a netip.Addr, _, now []*state.Sandbox, _, _ bool) {
@@ -82,13 +89,16 @@ func New(env *tables.Env, caller Caller) *Domains {
 	s.View.Slices.Follow(func(service string, _, _ []*discoveryv1.EndpointSlice, _, _ bool) {
 		delete(d.endpoints, service)
 	})
-	s.Domains.Follow(func(pod string, _, patterns []string, _, has bool) {
+	s.Domains.Follow(func(pod string, before, patterns []string, _, has bool) {
 		if !has {
 			d.hangUp(pod)
 		}
 		d.promote(pod, patterns)
+		if d.resolves() {
+			d.noteRules(pod, before)
+		}
 	})
-	s.NameOf, s.IsFresh, s.Claimed, s.OnOpened = d.nameOf, d.isFresh, d.claimed, d.opened
+	s.Names = d
 
 	if env.Cfg.HasPolicies() {
 		concern.Bind(d.base, unit.PodDomains, concern.Units[string]{

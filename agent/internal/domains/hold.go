@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
+	"towtank/agent/internal/packetin"
 	"towtank/agent/internal/rule"
 	"towtank/agent/pipeline"
 	"towtank/datapath/openflow"
@@ -15,7 +16,7 @@ const (
 	// awaitAnswer is how long a denied packet waits for the copy of an answer, which another thread of ovs-vswitchd may
 	// still have. It is also how late the denials of these Pods are reported.
 	awaitAnswer = 200 * time.Millisecond
-	// awaitFlows is how long it waits for the flows of an address that a rule allows, or for its confirmation.
+	// awaitFlows is how long it waits for the flows of an address that a rule allows, or for the agent's own query.
 	awaitFlows = 3 * time.Second
 	// A Pod's further packets are sent again at once.
 	mostHeld, mostHeldBytes = 512, 1 << 20
@@ -33,10 +34,11 @@ type held struct {
 // holding is what one address has among the held packets.
 type holding struct{ packets, bytes int }
 
-// Hold takes a denied packet. It calls send once, with the actions that pass the packet through the switch again.
-func (d *Domains) Hold(in *openflow.PacketIn, send func([]openflow.Action)) {
-	drop, _ := pipeline.Denied(in)
-	h := &held{way: unit.Way{Client: drop.From, Server: drop.To}, drop: drop, bytes: len(in.Packet), send: send}
+// Hold takes a denied packet, and releases it once.
+func (d *Domains) Hold(p packetin.Held) {
+	drop, send := p.Drop, p.Release
+	d.Denied(drop)
+	h := &held{way: unit.Way{Client: drop.From, Server: drop.To}, drop: drop, bytes: p.Bytes, send: send}
 	has := d.holding[drop.From]
 	if has.packets >= mostHeld || has.bytes+h.bytes > mostHeldBytes {
 		send(pipeline.Release(d.generation))
@@ -55,7 +57,7 @@ func (d *Domains) wait(h *held, waited time.Duration) {
 	h.timer = d.env.Clock.AfterFunc(awaitAnswer, boundary.Background, func() {
 		switch {
 		case h.send == nil: // the timer was due when it was stopped
-		case (d.opening(h.way) || d.claimed(h.way) != "") && waited < awaitFlows:
+		case (d.opening(h.way) || d.Claimed(h.way) != "" || d.isLookingUp(h.way.Client)) && waited < awaitFlows:
 			d.wait(h, waited+awaitAnswer)
 		default:
 			d.release(h)
@@ -69,8 +71,8 @@ func (d *Domains) opening(way unit.Way) bool {
 	return d.state.Opened.Holds(way) && !(d.env.IsClean(name) && d.env.Store.Realised(name))
 }
 
-// opened is called when the flows of an address have changed.
-func (d *Domains) opened(way unit.Way) {
+// Opened is called when the flows of an address have changed.
+func (d *Domains) Opened(way unit.Way) {
 	d.generation++
 	if len(d.held[way]) > 0 {
 		d.noteDue(way)
@@ -92,7 +94,7 @@ func (d *Domains) releaseAllowed() {
 		}
 		// The address may be open for another name and port, while the answer that allows this packet is still to come.
 		for _, h := range slices.Clone(d.held[way]) {
-			if d.state.Covers(h.drop) {
+			if d.state.Judge.Covers(h.drop) {
 				d.release(h)
 			}
 		}

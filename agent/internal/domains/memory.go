@@ -38,6 +38,7 @@ type asker struct {
 	joiner       dns.Joiner
 	early        []received
 	confirming
+	lookingUp
 	// spent is how many addresses counted against its limit at the time spentAt.
 	spent   float64
 	spentAt time.Time
@@ -180,6 +181,7 @@ func (d *Domains) remember(x *asker, in *list.List, r pipeline.Remembered, lifet
 		e.timer = d.env.Clock.AfterFunc(lifetime, boundary.Background, func() {
 			if e.in != nil && e.ends.Equal(ends) { // a timer that was due may run although it was stopped
 				d.forget(x, e)
+				d.lapse(x, e)
 			}
 		})
 	}
@@ -217,6 +219,7 @@ func (d *Domains) forget(x *asker, e *entry) {
 func (d *Domains) forgetAsker(x *asker) {
 	x.early = nil
 	x.dropClaims()
+	x.dropLookups()
 	for _, entries := range []*list.List{&x.matching, &x.others} {
 		for entries.Len() > 0 {
 			d.forget(x, entries.Front().Value.(*entry))
@@ -240,6 +243,9 @@ func (d *Domains) publish(x *asker, way unit.Way) {
 // restore reads what the previous agent has stored. Each address starts its lifetime again, because the Pod may have
 // received it once more while no agent was reading.
 func (d *Domains) restore(dump []datapath.Object) {
+	if d.resolves() {
+		d.noteRestored()
+	}
 	for _, o := range dump {
 		r, ok := pipeline.RememberedIn(o)
 		if !ok {
@@ -251,17 +257,17 @@ func (d *Domains) restore(dump []datapath.Object) {
 	}
 }
 
-// nameOf returns the name for which a Pod has received an address most recently, or "" if there is none.
-func (d *Domains) nameOf(way unit.Way) string {
+// NameOf returns the name for which a Pod has received an address most recently, or "" if there is none.
+func (d *Domains) NameOf(way unit.Way) string {
 	x := d.askers[way.Client]
 	if x == nil || len(x.byWay[way]) == 0 {
-		return d.claimed(way)
+		return d.Claimed(way)
 	}
 	return x.byWay[way][len(x.byWay[way])-1].Name
 }
 
-// isFresh reports whether a Pod has received an address for a new name a moment ago.
-func (d *Domains) isFresh(way unit.Way) bool {
+// IsFresh reports whether a Pod has received an address for a new name a moment ago.
+func (d *Domains) IsFresh(way unit.Way) bool {
 	x, now := d.askers[way.Client], d.env.Clock.Now()
 	fresh := func(e *entry) bool { return now.Sub(e.learned).Abs() < freshFor }
 	return x != nil && slices.ContainsFunc(x.byWay[way], fresh)

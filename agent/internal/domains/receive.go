@@ -40,6 +40,7 @@ func (d *Domains) Answer(p pipeline.Answer) {
 		r.Name, r.Addresses = answer.Name, slices.Clone(d.preferred(answer))
 		d.receive(x, r)
 	}
+	d.answered(x, p.Packet)
 }
 
 func (d *Domains) receive(x *asker, r received) {

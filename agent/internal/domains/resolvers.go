@@ -4,24 +4,28 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
 	"towtank/agent/boundary"
+	"towtank/agent/config"
 	"towtank/agent/internal/dns"
 	"towtank/agent/internal/reads"
 	"towtank/agent/internal/rule"
 	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
+	"towtank/datapath"
 	"towtank/datapath/openflow"
+	"towtank/internal/plugin/unit"
 )
 
-// servicePort is port 53 of a Service, for one address and protocol.
-type servicePort struct {
-	pipeline.Resolver
-	name string
+// isUsualResolver reports whether a Service is the cluster's DNS under another name than config.DefaultResolver.
+func isUsualResolver(svc *corev1.Service) bool {
+	return svc.Namespace == metav1.NamespaceSystem && (svc.Name == "coredns" || svc.Labels["k8s-app"] == "kube-dns")
 }
 
 // targetPorts returns the ports from which the answers of a Service port come. Port 53 is always one of them, because
@@ -50,29 +54,33 @@ func deriveResolvers(s *state.State) func() []pipeline.Resolver {
 		}
 	}
 	// A Service is trusted only for the protocols for which it has port 53. Another Service may serve the others.
-	services := reads.Project(s.View.Services, func(key string, svc *corev1.Service) ([]servicePort, bool) {
-		named := slices.Contains(names, key)
+	services := reads.Project(s.View.Services, func(key string, svc *corev1.Service) ([]pipeline.Resolver, bool) {
+		named := slices.Contains(names, key) || len(cfg.Resolvers) == 0 && isUsualResolver(svc)
 		if !named && len(addresses) == 0 {
 			return nil, false
 		}
-		var list []servicePort
+		var list []pipeline.Resolver
 		for _, text := range svc.Spec.ClusterIPs {
 			a, err := netip.ParseAddr(text)
 			for _, port := range svc.Spec.Ports {
 				isDNS := port.Port == dns.Port && port.Protocol != corev1.ProtocolSCTP
 				if err == nil && isDNS && (named || slices.Contains(addresses, a)) {
-					r := pipeline.Resolver{Address: a, Proto: rule.Protocol(port.Protocol), Service: key}
-					list = append(list, servicePort{r, port.Name})
+					list = append(list,
+						pipeline.Resolver{Address: a, Proto: rule.Protocol(port.Protocol), Service: key, PortName: port.Name})
 				}
 			}
 		}
 		return list, len(list) > 0
 	})
 	return reads.Derive(s.Graph, func() (all []pipeline.Resolver) {
-		for _, key := range services.Keys(cmp.Compare) {
-			for _, port := range services.Get(key) {
-				port.Ports = targetPorts(s.View.Slices.Get(key), port.name)
-				all = append(all, port.Resolver)
+		keys := services.Keys(cmp.Compare)
+		if len(cfg.Resolvers) == 0 && services.Has(config.DefaultResolver) {
+			keys = names
+		}
+		for _, key := range keys {
+			for _, r := range services.Get(key) {
+				r.Ports = targetPorts(s.View.Slices.Get(key), r.PortName)
+				all = append(all, r)
 			}
 		}
 		for _, a := range addresses {
@@ -115,6 +123,16 @@ func (d *Domains) leadsToResolver(route pipeline.Route) bool {
 	server := route.Endpoint.Addr()
 	return slices.ContainsFunc(d.resolvers(), func(r pipeline.Resolver) bool {
 		return r.Address == route.Resolver &&
-			(server == r.Address || r.Service != "" && d.endpointsOf(r.Service)[server])
+			(server == r.Address || r.Service != "" && (d.endpointsOf(r.Service)[server] || d.stillSendsTo(r, server)))
+	})
+}
+
+// stillSendsTo reports whether the switch has the flow for a former endpoint, because the Service's update is paced
+// or was refused. While the update is being written, nobody can tell.
+func (d *Domains) stillSendsTo(r pipeline.Resolver, endpoint netip.Addr) bool {
+	name := cmp.Or(r.PortName, strings.ToLower(rule.ProtocolName(r.Proto)))
+	port := unit.ServicePort.Of(unit.Port{Service: r.Service, Name: name, V6: r.Address.Is6()})
+	return slices.ContainsFunc(d.env.Store.OnNode(port), func(o datapath.Object) bool {
+		return pipeline.EndpointIn(o) == endpoint && (!d.env.Store.Leaving(o.Key()) || d.state.Refusals.Holds(port))
 	})
 }

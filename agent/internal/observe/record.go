@@ -25,7 +25,7 @@ func (o *Observer) Record(r *pipeline.Report) {
 	if !r.Opens {
 		return
 	}
-	if r.Denied && o.state.Early != nil && o.state.Early(r.Drop()) {
+	if r.Denied && o.state.Judge != nil && o.state.Judge.Early(r.Drop()) {
 		if !r.Copied {
 			return
 		}
@@ -39,14 +39,14 @@ func (o *Observer) Record(r *pipeline.Report) {
 		return
 	}
 	if !x.Server.IsPod() && !x.Server.IsNode() && !o.isInCluster(r.Server.Addr()) {
-		x.Server.Name = o.state.NameOf(unit.Way{Client: r.Client.Addr(), Server: r.Server.Addr()})
+		x.Server.Name = o.state.Names.NameOf(unit.Way{Client: r.Client.Addr(), Server: r.Server.Addr()})
 	}
 	if x.Client.IsNode() && x.Client.Node == x.Node && x.Server.IsPod() && !o.pipeline().IsOwn(r) {
 		x.Client.Node = "" // it only has an address of the node, and policies apply to it
 	}
 	dialled := r.Dialled.Addr()
 	if r.Group != 0 {
-		x.Service, x.ServicePort, dialled = o.state.Dialled(r.Group, dialled)
+		x.Service, x.ServicePort, dialled = o.state.Frontends.Dialled(r.Group, dialled)
 	}
 	if r.Dialled != r.Server {
 		x.Dialled = netip.AddrPortFrom(dialled, r.Dialled.Port())
@@ -129,15 +129,16 @@ func (o *Observer) isInCluster(a netip.Addr) bool {
 
 // decider returns the policies that have denied a connection, or else the one that was the last to allow it.
 func (o *Observer) decider(r *pipeline.Report) (policies, direction string) {
-	if o.state.Decider == nil || r.Refused {
+	if o.state.Judge == nil || r.Refused {
 		return "", ""
 	}
 	subjects := [...]netip.Addr{rule.Egress: r.Client.Addr(), rule.Ingress: r.Server.Addr()}
 	if r.Denied {
-		return strings.Join(o.state.Decider(r.DeniedBy, r.Direction, subjects[r.Direction]), ", "), r.Direction.String()
+		names := o.state.Judge.Decider(r.DeniedBy, r.Direction, subjects[r.Direction])
+		return strings.Join(names, ", "), r.Direction.String()
 	}
 	for d := rule.Egress; d <= rule.Ingress && r.AllowedBy != 0; d++ {
-		if names := o.state.Decider(r.AllowedBy, d, subjects[d]); len(names) > 0 {
+		if names := o.state.Judge.Decider(r.AllowedBy, d, subjects[d]); len(names) > 0 {
 			return strings.Join(names, ", "), d.String()
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"towtank/agent/config"
 	"towtank/agent/internal/dns"
 	"towtank/agent/internal/reads"
 	"towtank/agent/internal/rule"
@@ -88,16 +89,19 @@ func (e *enforcer) renderDomain(l *pipeline.List, way unit.Way) (rank datapath.P
 	return rank
 }
 
-// early reports whether the switch has denied a packet only because the flows of its address were not there yet.
-func (e *enforcer) early(d rule.Drop) bool {
+// Early implements state.Judge.
+func (e *enforcer) Early(d rule.Drop) bool {
+	if e.env.Cfg.NetworkPolicy != config.PolicyAudit {
+		return false
+	}
 	way := unit.Way{Client: d.From, Server: d.To}
 	name := unit.PolicyDomain.Of(way)
-	inForce := e.env.IsClean(name) && e.env.Store.Realised(name) && !e.IsFresh(way)
-	return !inForce && e.covers(d)
+	inForce := e.env.IsClean(name) && e.env.Store.Realised(name) && !e.Names.IsFresh(way)
+	return !inForce && e.Covers(d)
 }
 
-// covers reports whether a rule with domain names allows a denied connection, and comes before what has denied it.
-func (e *enforcer) covers(d rule.Drop) bool {
+// Covers reports whether a rule with domain names allows a denied connection, and comes before what has denied it.
+func (e *enforcer) Covers(d rule.Drop) bool {
 	if d.Direction != rule.Egress || d.By == rule.Closed {
 		return false
 	}
@@ -114,7 +118,7 @@ func (e *enforcer) covers(d rule.Drop) bool {
 
 // aboutNames returns what DNS has to do with a denied connection, as the end of a sentence.
 func (e *enforcer) aboutNames(d rule.Drop, r rule.Reason) string {
-	claimed := e.Claimed(unit.Way{Client: d.From, Server: d.To})
+	claimed := e.Names.Claimed(unit.Way{Client: d.From, Server: d.To})
 	matches := func(pattern string) bool { return dns.Matches(pattern, claimed) }
 	switch {
 	case d.Direction != rule.Egress || !e.Domains.Has(r.From):

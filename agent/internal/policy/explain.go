@@ -10,8 +10,8 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// explain says why the switch has dropped a connection a moment ago.
-func (e *enforcer) explain(d rule.Drop) rule.Reason {
+// Explain says why the switch has dropped a connection a moment ago.
+func (e *enforcer) Explain(d rule.Drop) rule.Reason {
 	r := rule.Reason{From: e.podAt(d.From), To: e.podAt(d.To), Why: "the policies have changed since"}
 	subject := [...]string{r.From, r.To}[d.Direction]
 	switch d.By {
@@ -44,14 +44,14 @@ func (e *enforcer) explain(d rule.Drop) rule.Reason {
 			r.Policies, r.Why = []string{forPeople(by.policy)}, "it is denied by "+by.String()
 		}
 	}
-	r.Name = e.NameOf(unit.Way{Client: d.From, Server: d.To})
+	r.Name = e.Names.NameOf(unit.Way{Client: d.From, Server: d.To})
 	r.Why += e.aboutNames(d, r)
 	return r
 }
 
-// decider returns the policies that have decided about a connection a moment ago. The identifier of a rule may have
+// Decider returns the policies that have decided about a connection a moment ago. The identifier of a rule may have
 // passed to another rule since, so a policy is named only if it applies to the Pod in that direction.
-func (e *enforcer) decider(by uint32, d rule.Direction, subject netip.Addr) (policies []string) {
+func (e *enforcer) Decider(by uint32, d rule.Direction, subject netip.Addr) (policies []string) {
 	holders := e.holdersOf(subject)
 	if len(holders) == 0 {
 		return nil

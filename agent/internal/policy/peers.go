@@ -50,14 +50,14 @@ func (e *enforcer) watchPeers() {
 		switch needed := e.peered.Len() > 0; {
 		case needed && !watching:
 			watching = true
-			e.WatchPeers(true)
+			e.PeersWanted.Set(unit.Only, true)
 		case needed && end != nil:
 			end.Stop()
 			end = nil
 		case !needed && watching && end == nil:
 			end = e.env.Clock.AfterFunc(linger, boundary.Background, func() {
 				watching, end = false, nil
-				e.WatchPeers(false)
+				e.PeersWanted.Delete(unit.Only)
 				e.Synced.Delete(boundary.KindPeerPod)
 				e.Peers.Replace(nil)
 			})

@@ -17,7 +17,6 @@ import (
 	"slices"
 
 	"towtank/agent/boundary"
-	"towtank/agent/config"
 	"towtank/agent/internal/concern"
 	"towtank/agent/internal/reads"
 	"towtank/agent/internal/rule"
@@ -110,12 +109,7 @@ func Bind(c *concern.Concern, env *tables.Env) {
 	e.deriveCompiled()
 	e.deriveRules()
 	addresses := e.derivePeers()
-	s.ExplainDrop = e.explain
-	s.Decider = e.decider
-	s.Covers = e.covers
-	if env.Cfg.NetworkPolicy == config.PolicyAudit {
-		s.Early = e.early
-	}
+	s.Judge = e
 
 	concern.Bind(c, unit.PolicyTables, concern.Units[string]{
 		Keys: concern.Only(env), Needs: sources, Waits: e.waits, Spares: e.spares, Render: e.renderTables})
@@ -130,7 +124,7 @@ func Bind(c *concern.Concern, env *tables.Env) {
 		Allocate: e.notePodMatched})
 	concern.Bind(c, unit.PolicyDomain, concern.Units[unit.Way]{
 		Keys: concern.In(e.openings), Needs: sources, Waits: e.waits, Render: e.renderDomain,
-		Realised: func(way unit.Way) { s.OnOpened(way) }})
+		Realised: func(way unit.Way) { s.Names.Opened(way) }})
 	concern.Bind(c, unit.PeerPod, concern.Units[netip.Addr]{Keys: concern.In(d.lives), Needs: sources,
 		Render: d.render})
 }

@@ -15,7 +15,6 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/config"
 	"towtank/agent/internal/reads"
-	"towtank/agent/internal/rule"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
 	"towtank/internal/plugin/unit"
@@ -55,40 +54,25 @@ type State struct {
 	Refusals reads.Mutable[string, string]
 	Units    *reads.Watch[string]
 
-	// WatchPeers is the seam of that name. ExplainDrop is nil unless policies are enforced or audited.
-	WatchPeers  func(on bool)
-	ExplainDrop func(rule.Drop) rule.Reason
+	// PeersWanted has the key unit.Only while the Pods of all nodes have to be watched.
+	PeersWanted reads.Mutable[string, bool]
+
+	// Judge is nil unless policies are enforced or audited.
+	Judge     Judge
+	Names     Names
+	Frontends Frontends
 
 	// Handover is nil if the agent lacks one of those seams.
 	Handover *HandoverSeams
 
 	// Observed has the key unit.Only while new connections are copied to the agent.
 	Observed reads.Mutable[string, bool]
-	// Decider returns the policies that have decided about a Pod's address, given a rule's identifier or what else
-	// drops a connection. It is nil unless policies are enforced or audited.
-	Decider func(by uint32, d rule.Direction, subject netip.Addr) []string
-	// Dialled returns the Service whose group has picked an endpoint, and the port in its spec. It also translates the
-	// address with which the packet entered the bridge back to the one that the client dialled.
-	Dialled func(group uint32, entered netip.Addr) (service string, port uint16, dialled netip.Addr)
 
 	// Domains has the patterns of the rules with domain names that apply to a Pod of this node. Answers has the names
 	// for which a Pod has received an address, sorted. Opened has the addresses that those rules therefore allow.
 	Domains reads.Mutable[string, []string]
 	Answers reads.Mutable[unit.Way, []Answer]
 	Opened  reads.Mutable[unit.Way, bool]
-	// OnOpened is called when the flows of such an address are realised.
-	OnOpened func(unit.Way)
-	// NameOf returns the name for which a Pod has received an address most recently, or "".
-	NameOf func(unit.Way) string
-	// IsFresh reports whether that answer is so new that the switch may not apply its flows yet.
-	IsFresh func(unit.Way) bool
-	// Claimed returns the name of an answer over TCP with that address that is still being confirmed, or "".
-	Claimed func(unit.Way) string
-	// Covers reports whether one of those rules allows a denied connection. It is nil unless policies are on.
-	Covers func(rule.Drop) bool
-	// Early reports whether a packet was denied only because it was faster than those flows. It is nil unless policies
-	// are audited.
-	Early func(rule.Drop) bool
 
 	alive, reached reads.Mutable[string, bool]
 	livePods       live[*corev1.Pod]
@@ -131,6 +115,7 @@ func New(cfg *config.Config, features *datapath.Features) *State {
 		Observed: reads.NewTable[string, bool](g), Domains: reads.NewTable[string, []string](g),
 		Answers: reads.Over(g, map[unit.Way][]Answer{}, slices.Equal), Opened: reads.NewTable[unit.Way, bool](g),
 		alive: reads.NewTable[string, bool](g), reached: reads.NewTable[string, bool](g),
+		PeersWanted: reads.NewTable[string, bool](g),
 	}
 	s.View = &View{
 		Cfg: cfg, Services: s.Services.Table, Addresses: s.Addresses.Table, Held: s.Held.Table, Served: s.Served.Table,

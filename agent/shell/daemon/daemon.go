@@ -36,7 +36,6 @@ import (
 	"towtank/agent/tables"
 	"towtank/datapath"
 	"towtank/datapath/linux"
-	"towtank/datapath/openflow"
 	"towtank/datapath/ovs"
 )
 
@@ -99,9 +98,10 @@ func Run(ctx context.Context, o Options) error {
 	defer cancel(nil)
 
 	n := &node{o: o, q: shell.NewQueue(), mostLearned: pipeline.MostLearned, lacks: lacks, stop: cancel,
-		refuser: &refuser{log: o.Log, cfg: &config.Config{Encryption: cfg.Encryption}}, runs: make(chan struct{})}
-	n.refuser.drops = shell.NewDrops(n.q, func() *agent.Loop { return n.loop })
-	n.refuser.connections = shell.NewConnections(n.q, func() *agent.Loop { return n.loop })
+		runs: make(chan struct{})}
+	loop := func() *agent.Loop { return n.loop }
+	n.connections = shell.NewConnections(n.q, loop)
+	n.connections.Drops, n.connections.Inbox.Encryption = shell.NewDrops(n.q, loop), cfg.Encryption
 	defer n.close()
 	defer context.AfterFunc(told, func() {
 		n.leave()
@@ -129,9 +129,9 @@ func Run(ctx context.Context, o Options) error {
 		case <-ctx.Done():
 		}
 	}()
-	go n.refuser.connections.CountLosses(ctx, n.sw.MeterCounts)
+	go n.connections.CountLosses(ctx, n.sw.MeterCounts)
 	if cfg.FlowLog == config.FlowLogAll || cfg.FlowLog == config.FlowLogDropped {
-		go n.refuser.connections.Log(ctx, os.Stdout, cfg.FlowLog == config.FlowLogAll)
+		go n.connections.Log(ctx, os.Stdout, cfg.FlowLog == config.FlowLogAll)
 	}
 	if o.Ready != nil {
 		n.q.Post(o.Ready)
@@ -147,14 +147,16 @@ func Run(ctx context.Context, o Options) error {
 
 // node is the loop with what is around it.
 type node struct {
-	o       Options
-	q       *shell.Queue
-	loop    *agent.Loop
-	hear    func(ev any)    // the loop's Handle, or what is between
-	stop    func(err error) // ends the process
-	refuser *refuser
-	lacks   *shell.Lacks
-	sw      *ovs.Switch
+	o    Options
+	q    *shell.Queue
+	loop *agent.Loop
+	hear func(ev any)    // the loop's Handle, or what is between
+	stop func(err error) // ends the process
+	// connections is nil during an uninstall. outlet is sw for other goroutines, and nil until that is connected.
+	connections *shell.Connections
+	outlet      atomic.Pointer[ovs.Switch]
+	lacks       *shell.Lacks
+	sw          *ovs.Switch
 
 	mostLearned int // see ovs.Config
 	kernel      *linux.Host
@@ -279,7 +281,7 @@ func (n *node) assemble(ctx context.Context, cfg *config.Config) (err error) {
 		Switch: kernelFlushes{n.sw, n.kernel}, Host: n.kernel, Cluster: n.cluster,
 		IPAM: shell.NewIPAM(n.q, n.o.AddressDir, cfg.PodCIDRs), Members: n.members, Clock: n.clock,
 		Post: n.q.Post, Log: n.o.Log, AntreaProtections: n.antreaProtections(ctx, cfg),
-		PacketOut: n.refuser.packetOut, Random: unguessable,
+		PacketOut: n.packetOut, Random: unguessable,
 	}
 	if gossip, ok := n.members.(*shell.Members); ok {
 		seams.SetReadiness, seams.SendHandover, seams.Connections = gossip.SetReadiness, gossip.SendHandover, n.kernel
@@ -317,10 +319,10 @@ func (n *node) assemble(ctx context.Context, cfg *config.Config) (err error) {
 func (n *node) serve(ctx context.Context) (closeServers func() error, err error) {
 	inspector := &shell.Inspector{
 		Node: n.o.Node, Queue: n.q, Subject: n.loop, Cluster: n.cluster, Clock: n.clock, Journal: n.journal,
-		Refused: n.refuser.refused.Load, Drops: n.refuser.drops, Snapshot: http.HandlerFunc(n.serveSnapshot),
-		Connections: n.refuser.connections, NATUsage: &shell.NATUsage{Read: n.kernel.NATUsage},
+		Refused: n.connections.Inbox.Refused, Drops: n.connections.Drops, Connections: n.connections,
+		Snapshot: http.HandlerFunc(n.serveSnapshot), NATUsage: &shell.NATUsage{Read: n.kernel.NATUsage},
 	}
-	if sw := n.refuser.sw.Load(); sw != nil && n.o.Settings.HardwareOffload {
+	if sw := n.outlet.Load(); sw != nil && n.o.Settings.HardwareOffload {
 		inspector.Offloaded = sw.Offloaded
 	}
 	// Questions first: whoever sees that calls are taken may ask.
@@ -375,7 +377,7 @@ func (n *node) connect(ctx context.Context, uplink string) (*ovs.Switch, error) 
 			Offload:    o.Settings.HardwareOffload,
 			Port:       func(e datapath.PortEvent) { n.handle(e) },
 			Disconnect: func(e datapath.DisconnectEvent) { n.handle(e) },
-			PacketIn:   n.refuser.packetIn,
+			PacketIn:   n.packetIn,
 			Strange: func(err error) {
 				o.Log.Error(err, "Entries of conntrack are not understood: connections of UDP and SCTP among them are not flushed")
 			},
@@ -384,7 +386,7 @@ func (n *node) connect(ctx context.Context, uplink string) (*ovs.Switch, error) 
 			Neighbour: (&neighbours{ns: o.Netns, uplink: uplink}).find, NeighbourBridge: uplink,
 		})
 		if err == nil {
-			n.refuser.sw.Store(sw)
+			n.outlet.Store(sw)
 			return sw, nil
 		}
 		if err.Error() != said { // once, and not with every try
@@ -398,75 +400,10 @@ func (n *node) connect(ctx context.Context, uplink string) (*ovs.Switch, error) 
 	}
 }
 
-// refuser answers packets that the pipeline wants refused, and has connections begin that begin with fragments. It does
-// not enter the loop: a flood of them delays nobody else.
-type refuser struct {
-	sw      atomic.Pointer[ovs.Switch] // nil until the connection stands
-	log     klog.Logger
-	cfg     *config.Config // has only Encryption
-	refused atomic.Uint64  // how many packets were answered
-	drops   *shell.Drops
-
-	connections *shell.Connections
-}
-
-func (r *refuser) packetIn(in *openflow.PacketIn) {
-	sw := r.sw.Load()
-	if pipeline.IsHeld(in.Userdata) {
-		r.hold(in)
-		return
-	}
-	r.connections.PacketIn(in)
-	if r.drops.PacketIn(in) || sw == nil || len(in.Userdata) == 0 || in.Userdata[0] != pipeline.UserdataRefuse {
-		return
-	}
-	port := uint32(in.Get(openflow.InPort).Lo)
-	if opener, is := shell.Fragment(in.Packet); is {
-		r.sendAgain(sw, port, opener, in.Packet)
-		return
-	}
-	frame := shell.Refuse(in.Packet, pipeline.VirtualMAC)
-	if frame == nil {
-		return
-	}
-	if err := sw.PacketOut(port, pipeline.RefuseOn(r.cfg, in.TunnelPeer()), frame); err != nil {
-		r.log.Error(err, "A connection was not refused", "port", port)
-		return
-	}
-	r.refused.Add(1)
-}
-
-// hold passes a denied packet to the loop, which sends it again.
-func (r *refuser) hold(in *openflow.PacketIn) {
-	port, kept := uint32(in.Get(openflow.InPort).Lo), *in
-	kept.Packet, kept.Userdata = slices.Clone(in.Packet), slices.Clone(in.Userdata)
-	r.connections.Hold(&kept, func(actions []openflow.Action) { r.packetOut(port, actions, kept.Packet) })
-}
-
-// packetOut sends a packet whose loss is made up for by a retransmission.
-func (r *refuser) packetOut(port uint32, actions []openflow.Action, frame []byte) {
-	if sw := r.sw.Load(); sw != nil {
-		if err := sw.PacketOut(port, actions, frame); err != nil {
-			r.log.V(2).Info("A packet that the agent sent was lost", "port", port, "err", err)
-		}
-	}
-}
-
 func unguessable() uint32 {
 	var b [4]byte
 	_, _ = rand.Read(b[:]) // it never fails
 	return binary.BigEndian.Uint32(b[:])
-}
-
-// sendAgain sends a fragment again, and before the first one of a datagram what begins its connection.
-func (r *refuser) sendAgain(sw *ovs.Switch, port uint32, opener, fragment []byte) {
-	var err error
-	if opener != nil {
-		err = sw.PacketOut(port, pipeline.BeginConnection(), opener)
-	}
-	if err = errors.Join(err, sw.PacketOut(port, pipeline.SendAgain(), fragment)); err != nil {
-		r.log.Error(err, "A fragment was lost", "port", port)
-	}
 }
 
 // membership joins the others; leave ends that, and tells them that this node goes if the settings say so.

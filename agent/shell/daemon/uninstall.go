@@ -11,7 +11,6 @@ import (
 	"slices"
 	"time"
 
-	"towtank/agent/config"
 	"towtank/agent/shell"
 	"towtank/datapath"
 )
@@ -27,7 +26,7 @@ const switchPatience = 10 * time.Second
 // Pods that are still wired lose their network. No agent may run. It returns what could not be removed.
 func Uninstall(ctx context.Context, o Options) error {
 	o.Settings = &Settings{} // what is on the node is removed, whatever they were
-	n := &node{o: o, q: shell.NewQueue(), refuser: &refuser{log: o.Log, cfg: &config.Config{}}, hear: func(any) {}}
+	n := &node{o: o, q: shell.NewQueue(), hear: func(any) {}}
 	defer n.close()
 	patience, cancel := context.WithTimeout(ctx, switchPatience)
 	defer cancel()

@@ -55,8 +55,12 @@ func Decisive(w *sim.World, p *plan.Plan, same func() bool) string {
 		return fmt.Sprintf("the switches differ in %d flows and groups from what their agents should have written",
 			len(all))
 	}
+	// What a node has comes first: another release may have a flow that does the job of one that it lacks.
+	lacked := func(d *plan.Difference) bool { return d.Is == nil }
+	present := slices.DeleteFunc(slices.Clone(all), lacked)
+	missing := slices.DeleteFunc(slices.Clone(all), func(d *plan.Difference) bool { return !lacked(d) })
 	var names []string
-	for _, d := range all {
+	for _, d := range slices.Concat(present, missing) {
 		repaired[d] = false
 		repair(w, all, repaired)
 		if repaired[d] = same(); repaired[d] {

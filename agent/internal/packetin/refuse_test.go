@@ -1,10 +1,10 @@
-package shell_test
+package packetin_test
 
 import (
 	"net/netip"
 	"testing"
 
-	"towtank/agent/shell"
+	"towtank/agent/internal/packetin"
 	"towtank/sim/packet"
 )
 
@@ -36,7 +36,7 @@ func TestRefuse(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", c.name, err)
 		}
-		answer := shell.Refuse(frame, routerMAC)
+		answer := packetin.Refuse(frame, routerMAC)
 		if (answer == nil) != (c.proto == 0) {
 			t.Errorf("%s: answered with %x", c.name, answer)
 		}
@@ -58,7 +58,7 @@ func TestRefuse(t *testing.T) {
 			t.Errorf("%s: answered with %s", c.name, out)
 		}
 		for n := range frame { // cut frames are not read beyond their end
-			shell.Refuse(frame[:n], routerMAC)
+			packetin.Refuse(frame[:n], routerMAC)
 		}
 	}
 }
@@ -71,5 +71,5 @@ func FuzzRefuse(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Add(frame)
-	f.Fuzz(func(_ *testing.T, frame []byte) { shell.Refuse(frame, routerMAC) })
+	f.Fuzz(func(_ *testing.T, frame []byte) { packetin.Refuse(frame, routerMAC) })
 }

@@ -1,4 +1,4 @@
-package shell
+package packetin
 
 import (
 	"encoding/binary"

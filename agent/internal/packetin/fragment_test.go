@@ -1,10 +1,10 @@
-package shell_test
+package packetin_test
 
 import (
 	"net/netip"
 	"testing"
 
-	"towtank/agent/shell"
+	"towtank/agent/internal/packetin"
 	"towtank/sim/packet"
 )
 
@@ -19,11 +19,11 @@ func TestFragment(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, is := shell.Fragment(whole); is {
+		if _, is := packetin.Fragment(whole); is {
 			t.Errorf("%s is no fragment", p)
 		}
 		parts := packet.Fragments(whole, 7)
-		opener, is := shell.Fragment(parts[0])
+		opener, is := packetin.Fragment(parts[0])
 		if !is {
 			t.Fatalf("%s: the first fragment is none", p)
 		}
@@ -32,15 +32,15 @@ func TestFragment(t *testing.T) {
 		if b, _ := packet.Marshal(want); string(b) != string(opener) {
 			t.Errorf("for %s stands\n%x, want\n%x", p, opener, b)
 		}
-		if opener, is := shell.Fragment(parts[1]); !is || opener != nil {
+		if opener, is := packetin.Fragment(parts[1]); !is || opener != nil {
 			t.Errorf("%s: for the last fragment stands %x", p, opener)
 		}
 		for _, f := range parts {
-			if shell.Refuse(f, [6]byte{}) != nil {
+			if packetin.Refuse(f, [6]byte{}) != nil {
 				t.Errorf("%s: a fragment is refused", p)
 			}
 			for n := range f {
-				shell.Fragment(f[:n]) // must not panic
+				packetin.Fragment(f[:n]) // must not panic
 			}
 		}
 	}

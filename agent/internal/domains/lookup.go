@@ -1,0 +1,228 @@
+package domains
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"towtank/agent/boundary"
+	"towtank/agent/internal/dns"
+	"towtank/agent/internal/rule"
+	"towtank/agent/internal/state"
+	"towtank/agent/pipeline"
+	"towtank/datapath"
+	"towtank/datapath/openflow"
+	"towtank/internal/plugin/unit"
+)
+
+// With resolveNames, the agent looks up the exact names of a Pod's rules whenever the Pod may have an answer in its
+// cache that the agent lacks:
+//
+//   - after the agent has started,
+//   - when a rule begins to apply to a running Pod, and
+//   - when the Pod connects to an address that has expired.
+//
+// It sends the query as the Pod would, so the answer is trusted and learned like any other.
+
+const (
+	// mostLookups is how many queries of a sandbox are under way at once. With the other ports at rest, a late reply
+	// is not taken for that of a later query.
+	mostLookups = pipeline.AgentPorts / 4
+	lookupLasts = time.Second
+)
+
+// lookup is one question that the agent asks for a sandbox.
+type lookup struct {
+	family
+	tries int
+	// port is 0 while the lookup waits for its turn.
+	port  uint16
+	timer boundary.Timer
+}
+
+// lookingUp has the lookups of one sandbox. The oldest come first.
+type lookingUp struct {
+	lookups []*lookup
+	queries uint16 // how many were sent
+	// lapsed has the newest addresses of each exact name that have expired.
+	lapsed map[family][]netip.Addr
+}
+
+// noteRestored notes the sandboxes whose answers no agent has read for a while.
+func (d *Domains) noteRestored() {
+	for _, name := range d.state.Sandboxes.Keys(strings.Compare) {
+		s := d.state.Sandboxes.Peek(name)
+		d.restored[s.Unit()], d.unheard[s.PodKey()] = true, nil
+	}
+}
+
+// noteRules notes that a Pod's patterns have changed. A Pod that does not run yet has no answers.
+func (d *Domains) noteRules(pod string, before []string) {
+	runs := slices.ContainsFunc(d.state.View.SandboxesOf.Peek(pod), func(s *state.Sandbox) bool {
+		return d.restored[s.Unit()] || d.wired(s)
+	})
+	if heard, noted := d.unheard[pod]; noted {
+		before = slices.DeleteFunc(slices.Clone(heard), func(p string) bool { return !slices.Contains(before, p) })
+	}
+	if runs {
+		d.unheard[pod] = before
+	}
+}
+
+// wired reports whether the switch has flows of a sandbox.
+func (d *Domains) wired(s *state.Sandbox) bool {
+	return slices.ContainsFunc(d.env.Store.OnNode(s.Unit()), func(o datapath.Object) bool {
+		_, isFlow := o.(*openflow.Flow)
+		return isFlow
+	})
+}
+
+// lookUpUnheard begins the lookups of the Pods whose answers the switch copies now.
+func (d *Domains) lookUpUnheard() {
+	if len(d.unheard) == 0 || !d.informed() {
+		return
+	}
+	for _, pod := range slices.Sorted(maps.Keys(d.unheard)) {
+		patterns, copies := d.state.Domains.Peek(pod), unit.PodDomains.Of(pod)
+		if len(patterns) > 0 && !(d.env.IsClean(copies) && d.env.Store.Realised(copies)) {
+			continue
+		}
+		heard := d.unheard[pod]
+		delete(d.unheard, pod)
+		for _, s := range d.state.View.SandboxesOf.Peek(pod) {
+			for _, ip := range s.IPs {
+				x := d.askerAt(ip.Addr())
+				for _, name := range patterns {
+					if x != nil && !strings.HasPrefix(name, "*") && !matchesAny(heard, name) {
+						d.lookUp(x, family{name, ip.Addr().Is6()})
+					}
+				}
+			}
+		}
+	}
+}
+
+// lapse notes that an address has expired.
+func (d *Domains) lapse(x *asker, e *entry) {
+	if !d.resolves() || !slices.Contains(d.state.Domains.Peek(x.pod), e.Name) {
+		return
+	}
+	if x.lapsed == nil {
+		x.lapsed = map[family][]netip.Addr{}
+	}
+	addresses := x.lapsed[e.family()]
+	if !slices.Contains(addresses, e.Server) {
+		x.lapsed[e.family()] = append(addresses[max(0, len(addresses)+1-d.room()/4):], e.Server)
+	}
+}
+
+// Denied looks up the names of an expired address that a Pod has connected to. That happens once for each expiry.
+func (d *Domains) Denied(drop rule.Drop) {
+	x := d.askers[drop.From]
+	if x == nil || len(x.lapsed) == 0 || drop.Direction != rule.Egress {
+		return
+	}
+	for _, name := range d.state.Domains.Peek(x.pod) {
+		f := family{name, drop.To.Is6()}
+		if slices.Contains(x.lapsed[f], drop.To) {
+			remove(x.lapsed, f, drop.To)
+			d.lookUp(x, f)
+		}
+	}
+}
+
+func (d *Domains) resolves() bool { return d.env.Cfg.ResolveNames && d.caller.PacketOut != nil }
+
+func (d *Domains) lookUp(x *asker, f family) {
+	if !slices.ContainsFunc(x.lookups, func(l *lookup) bool { return l.family == f }) {
+		x.lookups = append(x.lookups, &lookup{family: f})
+		d.askWaiting(x)
+	}
+}
+
+// askWaiting sends the queries whose turn has come, and gives up on those that have been tried often enough.
+func (d *Domains) askWaiting(x *asker) {
+	for i := 0; i < min(len(x.lookups), mostLookups); {
+		if l := x.lookups[i]; l.port != 0 || d.ask(x, l) {
+			i++
+			continue
+		}
+		x.lookups = slices.Delete(x.lookups, i, i+1)
+	}
+}
+
+// ask sends a query, each time by the next route. It returns false if there is none left.
+func (d *Domains) ask(x *asker, l *lookup) bool {
+	routes := d.routesOf(x)
+	if len(routes) == 0 || l.tries >= max(mostTries, len(routes)) {
+		return false
+	}
+	x.queries++
+	query, err := dns.Query(x.queries, l.name, l.v6)
+	if err != nil {
+		return false
+	}
+	route := routes[l.tries%len(routes)]
+	l.tries++
+	l.port = pipeline.FirstAgentPort + x.queries%pipeline.AgentPorts
+	try := l.tries
+	l.timer = d.env.Clock.AfterFunc(lookupLasts, boundary.Work, func() {
+		if l.port != 0 && l.tries == try { // a timer that was due may run although it was stopped
+			l.port = 0
+			d.askWaiting(x)
+		}
+	})
+	actions, frame := pipeline.Of(d.env.Tables).QueryAsPod(route, l.port, query)
+	d.caller.PacketOut(route.Port, actions, frame)
+	return true
+}
+
+// routesOf returns the ways by which a sandbox reaches the trusted resolvers over UDP.
+func (d *Domains) routesOf(x *asker) (routes []pipeline.Route) {
+	for _, r := range d.resolvers() {
+		for _, own := range x.addresses {
+			s := d.state.View.SandboxesAt.Peek(own)[0]
+			mac, err := openflow.ParseMAC(s.MAC)
+			port := d.state.View.OFPorts.Peek(s.HostIf)
+			if r.Proto == openflow.ProtoUDP && r.Address.Is6() == own.Is6() && err == nil && port != 0 {
+				routes = append(routes, pipeline.Route{Port: port, MAC: mac, Pod: own, Resolver: r.Address})
+			}
+		}
+	}
+	return routes
+}
+
+// answered ends the lookup that a datagram replies to, if there is one.
+func (d *Domains) answered(x *asker, p dns.Packet) {
+	if len(x.lookups) == 0 {
+		return
+	}
+	port, ok := p.ClientPort()
+	if i := slices.IndexFunc(x.lookups, func(l *lookup) bool { return ok && l.port == port }); i >= 0 {
+		x.lookups[i].end()
+		x.lookups = slices.Delete(x.lookups, i, i+1)
+		d.askWaiting(x)
+	}
+}
+
+func (l *lookup) end() {
+	if l.port != 0 {
+		l.timer.Stop()
+		l.port = 0
+	}
+}
+
+func (x *lookingUp) dropLookups() {
+	for _, l := range x.lookups {
+		l.end()
+	}
+	x.lookups, x.lapsed = nil, nil
+}
+
+// isLookingUp reports whether an answer for a Pod's address may still come.
+func (d *Domains) isLookingUp(client netip.Addr) bool {
+	x := d.askers[client]
+	return x != nil && len(x.lookups) > 0
+}

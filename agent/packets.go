@@ -1,0 +1,50 @@
+package agent
+
+import (
+	"towtank/agent/internal/packetin"
+	"towtank/agent/pipeline"
+	"towtank/datapath/openflow"
+)
+
+// Inbox turns the packets that the switch sends to the agent into events for Handle.
+type Inbox = packetin.Inbox
+
+// packet takes an event of an Inbox, and returns false for any other event. A packet starts a turn only if it changes a
+// table.
+func (l *Loop) packet(ev any) bool {
+	switch e := ev.(type) {
+	case pipeline.Answer:
+		l.domains.Answer(e)
+		l.state.Graph.Settle() // the report of the Pod's first packet may come before the next turn
+	case packetin.Held:
+		l.domains.Hold(e)
+	case packetin.Denied:
+		l.domains.Denied(e.Drop)
+	case *pipeline.Report:
+		l.observer.Record(e)
+	case packetin.Losses:
+		l.observer.Metered(e.Meters)
+		l.observer.Missed(e.Missed)
+	default:
+		return false
+	}
+	return true
+}
+
+// Answer handles a packet that a trusted resolver has sent to a Pod's address, see pipeline.IsAnswer.
+func (l *Loop) Answer(a pipeline.Answer) { l.packet(a) }
+
+// Hold handles a packet that policies have denied for now, see pipeline.IsHeld. It calls send once, on the loop, with
+// the actions of a packet-out.
+func (l *Loop) Hold(in *openflow.PacketIn, send func([]openflow.Action)) {
+	l.packet(packetin.HeldIn(in, send))
+}
+
+// Record records a connection that the switch has reported. It changes nothing on the node.
+func (l *Loop) Record(r *pipeline.Report) { l.packet(r) }
+
+// CountLosses takes the counters of all meters, from which the agent learns how many reports it has lost. missed is how
+// many reports of denied or refused packets the caller has discarded since its last call.
+func (l *Loop) CountLosses(meters []openflow.MeterCount, missed uint64) {
+	l.packet(packetin.Losses{Meters: meters, Missed: missed})
+}

@@ -1,0 +1,33 @@
+//go:build linux
+
+package daemon
+
+import "towtank/datapath/openflow"
+
+// packetIn takes a packet of the switch, on the driver's goroutine.
+func (n *node) packetIn(in *openflow.PacketIn) {
+	if n.connections == nil {
+		return
+	}
+	port := uint32(in.Get(openflow.InPort).Lo)
+	err := n.connections.Inbox.Take(in, func(actions []openflow.Action, frame []byte) error {
+		return n.send(port, actions, frame)
+	})
+	if err != nil {
+		n.o.Log.Error(err, "A packet was not answered", "port", port)
+	}
+}
+
+// packetOut sends a packet whose loss is made up for by a retransmission.
+func (n *node) packetOut(port uint32, actions []openflow.Action, frame []byte) {
+	if err := n.send(port, actions, frame); err != nil {
+		n.o.Log.V(2).Info("A packet that the agent sent was lost", "port", port, "err", err)
+	}
+}
+
+func (n *node) send(port uint32, actions []openflow.Action, frame []byte) error {
+	if sw := n.outlet.Load(); sw != nil {
+		return sw.PacketOut(port, actions, frame)
+	}
+	return nil
+}

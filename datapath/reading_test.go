@@ -1,0 +1,47 @@
+package datapath
+
+import (
+	"math/rand/v2"
+	"testing"
+)
+
+// A Reading whose dump crosses writes undoes none of them, and still finds what was deleted by hand before it began.
+func TestReadingBesideWrites(t *testing.T) {
+	for seed := range uint64(2000) {
+		rng := rand.New(rand.NewPCG(seed, 2))
+		s, m := NewStore(), &told{rank: map[string]int64{}, want: map[string]map[Key]thing{}, node: map[Key]Object{}}
+		write := func() {
+			ops := s.Pending(nil)
+			s.Sent(ops)
+			for _, op := range ops {
+				m.apply(op)
+			}
+			s.Answered(ops, AllResults(len(ops), Done, nil))
+		}
+		change := func() {
+			for range rng.IntN(4) {
+				m.draw(rng, s)
+				write()
+			}
+		}
+		damaged := thing{"flow", "damaged", "v0"}
+		s.Load(nil, all)
+		s.Set("damaged", Precedence{}, []Object{damaged})
+		write()
+		change()
+		delete(m.node, damaged.Key())
+
+		r := s.BeginReading()
+		change()
+		for _, o := range m.dump() {
+			r.Compare([]Object{o})
+			change()
+		}
+		if changed := r.End(all); changed != 1 {
+			t.Fatalf("seed %d: the Reading has changed %d objects, want 1", seed, changed)
+		}
+		if ops := s.Pending(nil); len(ops) != 1 || !Equal(ops[0].New, damaged) {
+			t.Fatalf("seed %d: pending are %v, want only the repair", seed, ops)
+		}
+	}
+}

@@ -1,0 +1,70 @@
+package fuzz
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+
+	"towtank/scenarios/lang"
+)
+
+// ordinaryNodes combines features with what is common on nodes. Its draws do not depend on the number of lines, so a
+// seed has the same ones on both datapaths.
+func (g *generator) ordinaryNodes() {
+	g.rng = rand.New(rand.NewPCG(g.seed, uint64(ordinaryStream)<<32))
+	if g.chance(50) && g.hasDomains {
+		option := lang.Option{Settings: []lang.Setting{{Key: "resolveNames", Value: "true"}}}
+		g.lines = slices.Insert(g.lines, 0, lang.Line{Step: option})
+	}
+	if g.chance(40) && g.cfg.Profile != realProfile && g.cfg.Profile != SweepProfile && g.opts.ProxyAll && g.lost == "" {
+		g.useNamespace(stage)
+		g.balancerOnOrdinaryNodes()
+		g.endEpisode()
+	}
+}
+
+// balancerOnOrdinaryNodes has a client use a load-balancer IP from a pool, with or without direct server return. The
+// pool may be in a VLAN, and the nodes may have a strict firewall, a strict reverse path filter, or the device of IPVS.
+func (g *generator) balancerOnOrdinaryNodes() {
+	address, _ := g.stageAddresses()
+	client, subnet := "ext", ""
+	if g.dmz && g.chance(60) {
+		address, client = "172.20.0.80", "vext"
+		subnet = "subnetInfo: {gateway: 172.20.0.1, prefixLength: 16, vlan: 20}"
+	}
+	g.stageObject("ExternalIPPool", "front", "", "spec: {"+
+		fields(", ", fmt.Sprintf("ipRanges: [{start: %[1]q, end: %[1]q}], nodeSelector: {}", address), subnet)+"}")
+	g.stagePod(stage, g.node(), "app=front")
+	mode := pick(g, "", "service.antrea.io/load-balancer-mode: nat", "service.antrea.io/load-balancer-mode: dsr",
+		"service.antrea.io/load-balancer-mode: DSR")
+	g.stageObject("Service", stage+"/front",
+		"annotations: {"+fields(", ", "service.antrea.io/external-ip-pool: front", mode)+"}",
+		"spec: {type: LoadBalancer, selector: {app: front}, ports: [{port: 80, targetPort: 8080}]}")
+	g.settle()
+	if g.chance(50) {
+		rule := g.inFamily("iptables", "ip6tables") + " %s FORWARD -m conntrack --ctstate INVALID -j DROP"
+		g.onAllNodes(fmt.Sprintf(rule, "-I"), fmt.Sprintf(rule, "-D"))
+	}
+	if g.chance(40) && g.opts.IPv4() {
+		g.onAllNodes("sysctl -w net.ipv4.conf.all.rp_filter=1", "sysctl -w net.ipv4.conf.all.rp_filter=0")
+	}
+	if g.chance(25) && g.opts.IPv4() {
+		g.onAllNodes("sysctl -w net.ipv4.conf.all.arp_ignore=1", "sysctl -w net.ipv4.conf.all.arp_ignore=0")
+		g.onAllNodes("ip link add kube-ipvs0 type dummy", "ip link del kube-ipvs0")
+		copied := fmt.Sprintf("ip address %%s %s/32 dev kube-ipvs0", address)
+		g.onAllNodes(fmt.Sprintf(copied, "add"), fmt.Sprintf(copied, "del"))
+	}
+	for range 2 {
+		g.settle()
+		g.add("probe %s -> lb/%s/front next=none", client, stage)
+		g.add("advance %s", gossipTime) // an audit passes
+	}
+}
+
+// onAllNodes runs a command on each node, and another one at the end of the episode.
+func (g *generator) onAllNodes(command, undo string) {
+	for _, n := range g.nodes {
+		g.add("host %s : %s", n, command)
+		g.atEnd("host %s : %s", n, undo)
+	}
+}
