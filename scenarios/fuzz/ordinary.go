@@ -27,9 +27,9 @@ func (g *generator) ordinaryNodes() {
 // pool may be in a VLAN, and the nodes may have a strict firewall, a strict reverse path filter, or the device of IPVS.
 func (g *generator) balancerOnOrdinaryNodes() {
 	address, _ := g.stageAddresses()
-	client, subnet := "ext", ""
+	client, subnet, next := "ext", "", "next=owner/"+address
 	if g.dmz && g.chance(60) {
-		address, client = "172.20.0.80", "vext"
+		address, client, next = "172.20.0.80", "vext", ""
 		subnet = "subnetInfo: {gateway: 172.20.0.1, prefixLength: 16, vlan: 20}"
 	}
 	g.stageObject("ExternalIPPool", "front", "", "spec: {"+
@@ -56,7 +56,7 @@ func (g *generator) balancerOnOrdinaryNodes() {
 	}
 	for range 2 {
 		g.settle()
-		g.add("probe %s -> lb/%s/front next=none", client, stage)
+		g.add("probe %s -> lb/%s/front %s", client, stage, next)
 		g.add("advance %s", gossipTime) // an audit passes
 	}
 }

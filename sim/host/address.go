@@ -235,9 +235,13 @@ func (n *Netns) Addresses() []netip.Prefix {
 	return out
 }
 
-// Holds reports whether the namespace has an address, or is a proxy for it.
+// Holds reports whether the namespace has an address, or is a proxy for it. The copies that kube-proxy binds on every
+// node in IPVS mode do not count.
 func (n *Netns) Holds(a netip.Addr) bool {
-	return n.HasAddress(a) || len(n.neigh.proxies) > 0 && slices.ContainsFunc(n.Links(), func(l *Link) bool {
+	if slices.ContainsFunc(n.local[a], func(own *address) bool { return own.link.name != "kube-ipvs0" }) {
+		return true
+	}
+	return len(n.neigh.proxies) > 0 && slices.ContainsFunc(n.Links(), func(l *Link) bool {
 		_, proxy := n.neigh.proxies[neighKey{l, a}]
 		return proxy
 	})
