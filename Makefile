@@ -29,8 +29,8 @@ FRESH := $(shell echo $$(($$(date +%s) / 3600)))
 .PHONY: cyclonus cyclonus-core race readme test-page test-serve conformance-serve test-chart crds compat compat-source
 .PHONY: compat-programs test-ovs test-nodes e2e e2e-core e2e-kernel test-kernel fidelity fuzz-real behaviours
 .PHONY: test-encryption kube-proxy kube-proxy-old soak-kube-proxy test-resolvers
-.PHONY: test-handover test-changed race-core release-check
-.PHONY: kernel-tools bench bench-real bench-kernel dist push test-dist manifests helm
+.PHONY: test-handover test-load test-changed race-core release-check
+.PHONY: kernel-tools bench bench-real bench-kernel bench-paths dist push test-dist manifests helm
 
 ##@ Build and run
 
@@ -251,6 +251,10 @@ test-handover: build kernel-tools ## Move an Egress IP with 1,000 connections th
 	$(GO) build -o bin/ ./internal/real/guest/exec
 	TOWTANK_PROGRAMS=$(CURDIR)/bin $(GO) test -count=1 -v -timeout 2h -run TestHandover $(GUEST) ./e2e/netns
 
+test-load: build kernel-tools ## Put nodes under load that way: upcalls, changes beside traffic, and DNS lookups
+	$(GO) build -o bin/ ./internal/real/guest/exec
+	TOWTANK_PROGRAMS=$(CURDIR)/bin $(GO) test -count=1 -v -timeout 1h -run TestLoad $(GUEST) ./e2e/netns
+
 # It tests PIPELINES random pipelines with 100 packets each, and HOSTS random hosts with 60 packets and 10 connections
 # each. Seeds start at SEED, which is fresh by default.
 PIPELINES ?= 2000
@@ -281,8 +285,9 @@ bench: ## Run the Go benchmarks
 
 # It fails if a ratio is 25% worse than in docs/reference/benchmarks.md.
 BENCH = $(GO) test -run '^$$' -timeout 1h -bench
+BUILD_KUBE_PROXY = $(GO) build -C e2e/cluster/kubernetes -o ../../../bin/kube-proxy k8s.io/kubernetes/cmd/kube-proxy
 bench-real: build ## Compare the agent with kube-proxy and other baselines (root)
-	$(GO) build -C e2e/cluster/kubernetes -o ../../../bin/kube-proxy k8s.io/kubernetes/cmd/kube-proxy
+	$(BUILD_KUBE_PROXY)
 	export TOWTANK_AGENT=$(CURDIR)/bin/towtank-agent TOWTANK_KUBE_PROXY=$(CURDIR)/bin/kube-proxy; { \
 	$(BENCH) ColdStart -benchtime 1x -count 3 ./agent/shell/daemon; \
 	$(BENCH) ServiceUpdate -benchtime 60x ./agent/shell/daemon; \
@@ -293,10 +298,19 @@ bench-real: build ## Compare the agent with kube-proxy and other baselines (root
 	$(BENCH) EgressDeath -benchtime 30x ./e2e/netns; } | tee bin/bench-real.txt
 	$(GO) run ./tools/benchcheck docs/reference/benchmarks.md bin/bench-real.txt
 
-bench-kernel: build kernel-tools ## Compare a Service on the kernel datapath with a plain DNAT rule (root)
-	$(GO) build -o bin/ ./internal/real/guest/exec
+bench-kernel: bench-paths ## Run bench-paths, and the other benchmarks of the kernel datapath (root)
 	TOWTANK_PROGRAMS=$(CURDIR)/bin $(BENCH) Datapath -benchtime 3x $(GUEST) ./e2e/netns
 	TOWTANK_PROGRAMS=$(CURDIR)/bin $(BENCH) Handover -benchtime 1x $(GUEST) ./e2e/netns
+
+# For one path, against the floor only: make bench-paths PATHS=NodePort KUBE_PROXY=
+# KUBE_PROXY may also be the absolute path of a kube-proxy, which is then not compiled.
+PATHS ?= .
+KUBE_PROXY ?= $(CURDIR)/bin/kube-proxy
+bench-paths: build kernel-tools ## Compare each path on the kernel datapath with a floor and with kube-proxy (root)
+	$(if $(filter file,$(origin KUBE_PROXY)),CGO_ENABLED=0 $(BUILD_KUBE_PROXY))
+	$(GO) build -o bin/ ./internal/real/guest/exec
+	TOWTANK_PROGRAMS=$(CURDIR)/bin TOWTANK_KUBE_PROXY=$(KUBE_PROXY) $(BENCH) 'Paths/$(PATHS)' -benchtime 3x \
+		-exec "$(CURDIR)/bin/exec -openvswitch $(OPENVSWITCH) $(addprefix -with ,$(KUBE_PROXY))" ./e2e/netns
 
 ##@ Release
 

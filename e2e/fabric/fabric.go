@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"net"
 	"slices"
@@ -24,6 +25,7 @@ import (
 type Fabric struct {
 	space *space.Space
 	sniff int // socket that sees every frame; -1: none
+	stop  sync.Once
 	quit  chan struct{}
 	ended chan struct{} // closed when nobody reads from sniff any more
 
@@ -60,6 +62,7 @@ func New(name string) (*Fabric, error) {
 				"mcast_snooping", "0"),
 			space.Sysctl("net/ipv6/conf/all/disable_ipv6", "1"),
 			space.Command("", "ip", "link", "set", bridge, "mtu", "1500", "up"),
+			bypassIPTables(),
 			f.openSniffer(),
 		)
 	})
@@ -70,6 +73,14 @@ func New(name string) (*Fabric, error) {
 	}
 	go f.watch()
 	return f, nil
+}
+
+// bypassIPTables keeps br_netfilter, if it is loaded, from inspecting frames. It runs inside the fabric's namespace.
+func bypassIPTables() error {
+	if err := space.Sysctl("net/bridge/bridge-nf-call-iptables", "0"); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
 }
 
 // Plug gives a machine a device on the fabric, with that name and address in its namespace.
@@ -275,6 +286,9 @@ const (
 func (f *Fabric) Sync() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if f.sniff < 0 {
+		return errors.New("fabric: the capture is stopped")
+	}
 	f.asked++
 	mine := f.asked
 	b := make([]byte, 60)
@@ -311,12 +325,23 @@ func (f *Fabric) Follow(token string) func() Way {
 	}
 }
 
+// StopCapture stops the capture of frames for good, because it costs more than forwarding them. Afterwards Listen and
+// Follow see nothing, and Sync fails.
+func (f *Fabric) StopCapture() {
+	f.stop.Do(func() {
+		close(f.quit)
+		<-f.ended // else it would read from whatever gets the number of the socket next
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		if f.sniff >= 0 {
+			_ = unix.Close(f.sniff)
+		}
+		f.sniff = -1
+	})
+}
+
 // Close removes the fabric.
 func (f *Fabric) Close() {
-	close(f.quit)
-	<-f.ended // else it would read from whatever gets the number of the socket next
-	if f.sniff >= 0 {
-		_ = unix.Close(f.sniff)
-	}
+	f.StopCapture()
 	f.space.Close()
 }

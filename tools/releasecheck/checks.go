@@ -50,6 +50,7 @@ var checks = []check{
 	{name: "suites-kernel", make: []string{"suites", "BACKEND=kernel"}},
 	{name: "test-encryption"},
 	{name: "test-handover"},
+	{name: "test-load"},
 	{name: "bench-kernel"},
 	{name: "cluster-kubeadm", needs: []string{"etcd", "kube-apiserver", "kubeadm", "kubelet"}},
 

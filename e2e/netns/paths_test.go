@@ -1,0 +1,194 @@
+//go:build linux
+
+package netns
+
+import (
+	"fmt"
+	"net/netip"
+	"os"
+	"runtime/debug"
+	"slices"
+	"testing"
+	"time"
+)
+
+// loadPath is one way through a testbed.
+type loadPath struct {
+	name string
+	// client is the name of a Pod, or ext.
+	client string
+	// load lacks the client's namespace. Its seenAs applies only to Towtank.
+	load load
+	// prepare, if set, adds what only this path needs.
+	prepare func(tb testing.TB, all []*testbed)
+	// learns is set if the switch may learn flows. Such a path is also compared with Towtank's plain NodePort.
+	learns bool
+}
+
+// loadPaths returns the paths. Those that change the cluster come last.
+func loadPaths() []loadPath {
+	fresh := newAddresses()
+	ext := always("172.18.0.101:9000")
+	egresses := func(tb testing.TB, all []*testbed) {
+		applyManifest(tb, all[0].cluster,
+			fmt.Sprintf(testbedEgress, "egress-local", 1)+"---\n"+fmt.Sprintf(testbedEgress, "egress-remote", 2))
+		for _, t := range all[1:] {
+			script(tb, t.nodes[0], "ip rule | grep -q 'lookup 100' || { %s; }", routeToEgressNode)
+		}
+	}
+	policy := func(tb testing.TB, all []*testbed) { applyManifest(tb, all[0].cluster, largeNetworkPolicy) }
+	dsr := func(tb testing.TB, all []*testbed) {
+		all[0].cluster.opts.LoadBalancerMode = "dsr"
+		doSteps(tb, all[0].cluster, "agent n1 restart", "agent n2 restart", "settle")
+	}
+	return []loadPath{
+		{name: "PodToPod", client: "client", load: load{to: always("10.10.2.21:9000")}},
+		{name: "ClusterIPLocal", client: "client", load: load{to: clusterIPs(groupLocal, 80)}},
+		{name: "ClusterIPRemote", client: "client", load: load{to: clusterIPs(groupRemote, 80)}},
+		{name: "DNS", client: "client", load: load{to: clusterIPs(groupDNS, 53), udp: true}},
+		{name: "Outside", client: "client", load: load{to: ext, seenAs: netip.MustParsePrefix("172.18.0.11/32")}},
+		{name: "NodePort", client: "ext", load: load{to: always(plainNodePort), source: fresh}},
+		{name: "EgressLocal", client: "egress-local", prepare: egresses,
+			load: load{to: ext, seenAs: netip.MustParsePrefix("172.18.0.51/32")}},
+		{name: "EgressRemote", client: "egress-remote", prepare: egresses,
+			load: load{to: ext, seenAs: netip.MustParsePrefix("172.18.0.52/32")}},
+		{name: "Policy", client: "restricted", prepare: policy,
+			load: load{to: func() netip.AddrPort { return netip.AddrPortFrom(fresh(), loadPort) }}},
+		{name: "Affinity", client: "ext", learns: true, load: load{to: always(affinityNodePort), source: fresh}},
+		{name: "DSR", client: "ext", learns: true, prepare: dsr,
+			load: load{to: always(externalIP + ":80"), source: fresh, seenAs: outside}},
+	}
+}
+
+func (p loadPath) on(t *testbed) load {
+	l := p.load
+	l.from = t.hosts[p.client]
+	if t.cluster == nil {
+		l.seenAs = netip.Prefix{}
+	}
+	return l
+}
+
+// sample is one measurement of a load.
+type sample struct {
+	connectionsPerSecond, bitsPerSecond float64
+	// upcalls and entries (of conntrack) are per connection, on all nodes together.
+	upcalls, entries float64
+}
+
+// Sizes of a measurement.
+const (
+	warmingConnections  = 200
+	measuredConnections = 1000
+	bulkConnections     = 4
+	bulkChunks          = 48
+)
+
+// measure warms the caches and measures a load. The throughput of UDP is not measured.
+func (t *testbed) measure(tb testing.TB, l load) (s sample) {
+	tb.Helper()
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // the heap is mostly the API server's
+	timed := func(connections, chunks int) float64 {
+		tb.Helper()
+		began := time.Now()
+		if err := l.run(connections, chunks); err != nil {
+			tb.Fatalf("%s: %v", t.name, err)
+		}
+		return time.Since(began).Seconds()
+	}
+	timed(warmingConnections, 0)
+	entries := t.entries(tb)
+	upcalls := t.upcalls(tb)
+	s.connectionsPerSecond = measuredConnections / timed(measuredConnections, 0)
+	s.upcalls = float64(t.upcalls(tb)-upcalls) / measuredConnections
+	s.entries = float64(t.entries(tb)-entries) / measuredConnections
+	if !l.udp {
+		s.bitsPerSecond = 8 * bulkConnections * bulkChunks * chunkBytes / timed(bulkConnections, bulkChunks)
+	}
+	t.forget(tb)
+	return s
+}
+
+// forget removes what a measurement has left, so that the next one does not pay for it.
+func (t *testbed) forget(tb testing.TB) {
+	time.Sleep(100 * time.Millisecond) // the last connections close
+	for _, node := range t.nodes {
+		script(tb, node, "conntrack -F")
+	}
+	if t.cluster == nil {
+		return
+	}
+	if err := t.cluster.onSwitches("revalidator/purge"); err != nil {
+		tb.Fatal(err)
+	}
+}
+
+func medianOf(samples []sample, figure func(sample) float64) float64 {
+	var values []float64
+	for _, s := range samples {
+		values = append(values, figure(s))
+	}
+	slices.Sort(values)
+	return values[len(values)/2]
+}
+
+// BenchmarkPaths measures each path in Towtank and in the baselines, in turn, and reports medians. A ratio above 1
+// means that Towtank is faster. If TOWTANK_KUBE_PROXY names that program, two of its modes are baselines too, and the
+// cluster has 1,000 Services. make bench-kernel runs it in a guest.
+func BenchmarkPaths(b *testing.B) {
+	ours := newTestbed(b)
+	all := []*testbed{ours, newFloor(b, ours.cluster)}
+	if program := os.Getenv("TOWTANK_KUBE_PROXY"); program != "" {
+		addServices(b, ours.cluster, 1000)
+		for _, mode := range []string{"iptables", "nftables"} {
+			all = append(all, newKubeProxy(b, ours.cluster, program, mode))
+		}
+	}
+	for _, p := range loadPaths() {
+		b.Run(p.name, func(b *testing.B) { benchmarkPath(b, p, all) })
+	}
+}
+
+func benchmarkPath(b *testing.B, p loadPath, all []*testbed) {
+	if p.prepare != nil {
+		p.prepare(b, all)
+	}
+	ours := all[0]
+	samples := map[string][]sample{}
+	for b.Loop() {
+		if p.learns {
+			plain := load{from: ours.hosts["ext"], to: always(plainNodePort), source: p.load.source}
+			samples["nat"] = append(samples["nat"], ours.measure(b, plain))
+		}
+		for _, t := range all {
+			samples[t.name] = append(samples[t.name], t.measure(b, p.on(t)))
+		}
+	}
+	rate := func(s sample) float64 { return s.connectionsPerSecond }
+	throughput := func(s sample) float64 { return s.bitsPerSecond }
+	own := samples[ours.name]
+	delete(samples, ours.name)
+	b.ReportMetric(0, "ns/op")
+	b.ReportMetric(medianOf(own, rate), "connections/s")
+	b.ReportMetric(medianOf(own, func(s sample) float64 { return s.upcalls }), "upcalls")
+	b.ReportMetric(medianOf(own, func(s sample) float64 { return s.entries }), "entries")
+	for name, theirs := range samples {
+		b.ReportMetric(medianOf(own, rate)/medianOf(theirs, rate), "rate/"+name)
+		if !p.load.udp {
+			b.ReportMetric(medianOf(own, throughput)/medianOf(theirs, throughput), "throughput/"+name)
+		}
+	}
+	if p.learns {
+		b.ReportMetric(100*ours.switchShare(b, p.on(ours)), "%-switch-at-100/s")
+	}
+}
+
+// switchShare returns the share of a processor that ovs-vswitchd uses on all nodes, at 100 connections a second.
+func (t *testbed) switchShare(tb testing.TB, l load) float64 {
+	began, used := time.Now(), t.switchTime(tb)
+	if err := l.paced(300, 10*time.Millisecond); err != nil {
+		tb.Fatal(err)
+	}
+	defer t.forget(tb)
+	return float64(t.switchTime(tb)-used) / float64(time.Since(began))
+}

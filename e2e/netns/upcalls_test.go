@@ -1,0 +1,40 @@
+//go:build linux
+
+package netns
+
+import (
+	"net/netip"
+	"os"
+	"testing"
+)
+
+// TestLoadUpcalls counts the packets that miss the kernel's flow cache. Each connection has an address that no earlier
+// one had, so a cached flow that matches the whole address costs at least one upcall for each.
+func TestLoadUpcalls(t *testing.T) {
+	bed, fresh := newTestbed(t), newAddresses()
+	expectFew := func(t *testing.T, l load) {
+		upcalls := bed.measure(t, l).upcalls
+		t.Logf("%.3f upcalls per connection", upcalls)
+		if upcalls >= 0.2 {
+			t.Error("want under 0.2")
+		}
+	}
+	t.Run("NodePortBesideAffinity", func(t *testing.T) {
+		clients := load{from: bed.hosts["ext"], to: always(affinityNodePort), source: fresh}
+		if err := clients.run(2000, 0); err != nil {
+			t.Fatal(err)
+		}
+		bed.forget(t)
+		clients.to = always(plainNodePort)
+		expectFew(t, clients)
+	})
+	t.Run("PolicyWithLargeNetwork", func(t *testing.T) {
+		applyManifest(t, bed.cluster, largeNetworkPolicy)
+		pod := bed.hosts["restricted"]
+		forbidden := load{from: pod, to: always("172.18.0.101:9000")}
+		if err := forbidden.run(1, 0); !os.IsTimeout(err) {
+			t.Fatalf("a connection that the policy forbids: %v, want a timeout", err)
+		}
+		expectFew(t, load{from: pod, to: func() netip.AddrPort { return netip.AddrPortFrom(fresh(), loadPort) }})
+	})
+}
