@@ -251,7 +251,7 @@ test-handover: build kernel-tools ## Move an Egress IP with 1,000 connections th
 	$(GO) build -o bin/ ./internal/real/guest/exec
 	TOWTANK_PROGRAMS=$(CURDIR)/bin $(GO) test -count=1 -v -timeout 2h -run TestHandover $(GUEST) ./e2e/netns
 
-test-load: build kernel-tools ## Put nodes under load that way: upcalls, changes beside traffic, and DNS lookups
+test-load: build kernel-tools ## Put nodes under load that way: count upcalls, and change the cluster beside traffic
 	$(GO) build -o bin/ ./internal/real/guest/exec
 	TOWTANK_PROGRAMS=$(CURDIR)/bin $(GO) test -count=1 -v -timeout 1h -run TestLoad $(GUEST) ./e2e/netns
 

@@ -3,6 +3,7 @@
 package netns
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -79,6 +80,8 @@ type load struct {
 	source func() netip.Addr
 	// seenAs, if valid, contains the client's address as the server must see it.
 	seenAs netip.Prefix
+	// timeout limits each connection. The default is 20 s.
+	timeout time.Duration
 }
 
 // loadConn is a client's socket. Sockets are created in batches, because each visit to the namespace's thread would
@@ -163,7 +166,7 @@ func (l load) once(c *loadConn, chunks int) error {
 	if err := c.connect(); err != nil {
 		return err
 	}
-	seen, err := c.request(chunks, 20*time.Second)
+	seen, err := c.request(chunks, cmp.Or(l.timeout, 20*time.Second))
 	if err == nil && l.seenAs.IsValid() && !l.seenAs.Contains(seen) {
 		return fmt.Errorf("%s sees the client as %s, want %s", c.to, seen, l.seenAs)
 	}

@@ -229,16 +229,21 @@ func doSteps(tb testing.TB, c *cluster, lines ...string) {
 	}
 }
 
+// change changes objects in the API.
+func change(tb testing.TB, c *cluster, do func(*kube.Cluster) error) {
+	tb.Helper()
+	if err := c.do(do); err != nil {
+		tb.Fatal(err)
+	}
+}
+
 // applyManifest applies objects and settles.
 func applyManifest(tb testing.TB, c *cluster, manifest string) {
 	tb.Helper()
-	err := c.do(func(k *kube.Cluster) error {
+	change(tb, c, func(k *kube.Cluster) error {
 		_, err := k.Apply([]byte(manifest), "load.yaml")
 		return err
 	})
-	if err != nil {
-		tb.Fatal(err)
-	}
 	doSteps(tb, c, "settle")
 }
 

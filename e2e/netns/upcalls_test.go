@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"os"
 	"testing"
+	"time"
 )
 
 // TestLoadUpcalls counts the packets that miss the kernel's flow cache. Each connection has an address that no earlier
@@ -31,7 +32,7 @@ func TestLoadUpcalls(t *testing.T) {
 	t.Run("PolicyWithLargeNetwork", func(t *testing.T) {
 		applyManifest(t, bed.cluster, largeNetworkPolicy)
 		pod := bed.hosts["restricted"]
-		forbidden := load{from: pod, to: always("172.18.0.101:9000")}
+		forbidden := load{from: pod, to: always("172.18.0.101:9000"), timeout: time.Second}
 		if err := forbidden.run(1, 0); !os.IsTimeout(err) {
 			t.Fatalf("a connection that the policy forbids: %v, want a timeout", err)
 		}
