@@ -52,6 +52,12 @@ func TestReasons(t *testing.T) {
 			"none of 1450 bytes with Geneve (UDP port 6081) around it"},
 		{"small ones too", nil, []*try{silent(rowPods, "n2"), silent(rowFull, "n2")},
 			"n1 and n2 reach each other, but not each other's Pods"},
+		{"bulk only", nil, []*try{silent(rowBulk, "n2")},
+			"run ethtool -K INTERFACE tx-udp_tnl-segmentation off tx-udp_tnl-csum-segmentation off"},
+		{"bulk without a tunnel", func(f *facts) { f.settings.TrafficMode = "noEncap" }, []*try{silent(rowBulk, "n2")},
+			"run ethtool -K INTERFACE tso off"},
+		{"bulk and large packets", nil, []*try{silent(rowFull, "n2"), silent(rowBulk, "n2")}, "set a smaller mtu"},
+		{"bulk and small packets", nil, []*try{silent(rowPods, "n2"), silent(rowBulk, "n2")}, "drops Geneve"},
 		{"a Service of Pods that are not reached", nil, []*try{silent(rowPods, "n2"), silent(rowTCP, "")},
 			"The Service ours leads to Pods on n2, which those of n1 don't reach"},
 		{"a Service alone", nil, []*try{silent(rowTCP, "")},
@@ -60,6 +66,15 @@ func TestReasons(t *testing.T) {
 			"The Service kube-system/kube-dns leads to Pods on n2"},
 		{"DNS without Pods", func(f *facts) { f.endpoints[dns] = nil }, []*try{silent(rowDNS, "")},
 			"No Pod behind the Service kube-system/kube-dns is ready"},
+		{"DNS by another name", func(f *facts) {
+			labelled := func(name string, port int32) corev1.Service {
+				labels := map[string]string{"k8s-app": "kube-dns"}
+				return corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system", Name: name, Labels: labels},
+					Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: port}}}}
+			}
+			f.dns = findDNS([]corev1.Service{labelled("metrics", 9153), labelled("rke2-coredns", 53)})
+			f.endpoints = map[string][]string{"kube-system/rke2-coredns": {"n2"}}
+		}, []*try{silent(rowPods, "n2"), silent(rowDNS, "")}, "The Service kube-system/rke2-coredns leads to Pods on n2"},
 		{"no agent", func(f *facts) { delete(f.agents, "n2") }, []*try{silent(rowPods, "n2")},
 			"No agent of Towtank runs on n2"},
 		{"what the agent says", func(f *facts) {

@@ -45,13 +45,11 @@ type facts struct {
 	}
 	egress    []v1beta1.Egress
 	api       []netip.AddrPort            // of the Service default/kubernetes
+	dns       *corev1.Service             // nil if none was found
 	endpoints map[string][]string         // the nodes of those that are ready, by Service
 	backends  map[string][]netip.AddrPort // their addresses and ports
 	policies  *netpol.State               // nil if there are none, or if nothing has failed
 }
-
-// dns is the Service of the cluster's DNS, by the name that all installations keep.
-const dns = "kube-system/kube-dns"
 
 // recent is how old an Event may be to count: an agent repeats each minute what it lacks.
 const recent = 2 * time.Minute
@@ -109,6 +107,10 @@ func (c *cluster) facts(ctx context.Context) (*facts, error) {
 	}
 	for _, ip := range addresses(api.Spec.ClusterIPs) {
 		f.api = append(f.api, netip.AddrPortFrom(ip, uint16(api.Spec.Ports[0].Port)))
+	}
+	// The Service only improves the reasons, so a run goes on without it.
+	if system, err := core.Services(metav1.NamespaceSystem).List(ctx, metav1.ListOptions{}); err == nil {
+		f.dns = findDNS(system.Items)
 	}
 	egress, err := c.CRD.Egresses().List(ctx, metav1.ListOptions{})
 	if err == nil {

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -41,6 +42,11 @@ func (l *largeCluster) Serve(peer.Port) error { return nil }
 
 func (l *largeCluster) Resolve(string) ([]netip.Addr, error) {
 	return addresses([]string{serviceIP}), nil
+}
+
+func (l *largeCluster) Transfer(f peer.Flow, _ int64) (sent, received string, err error) {
+	r, err := l.Dial(f)
+	return fmt.Sprint(peer.OK), fmt.Sprint(r.Verdict), err
 }
 
 func (l *largeCluster) Dial(peer.Flow) (peer.Result, error) {
@@ -127,6 +133,8 @@ func TestWorkOn500Nodes(t *testing.T) {
 	g.Expect(r.Checks).To(ContainElement(HaveField("To", "ready on 500 nodes")))
 	g.Expect(l.pods.Load()).To(BeEquivalentTo(2 * DefaultNodes))
 	g.Expect(len(r.Checks)).To(BeNumerically("~", 2900, 100))
+	bulk := slices.DeleteFunc(r.Checks, func(c Check) bool { return c.What != rowBulk })
+	g.Expect(bulk).To(HaveLen(DefaultNodes))
 	g.Expect(l.dials.Load()).To(BeNumerically("<", 10_000))
 }
 

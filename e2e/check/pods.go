@@ -33,6 +33,7 @@ type client struct {
 type dialer interface {
 	Serve(peer.Port) error
 	Dial(peer.Flow) (peer.Result, error)
+	Transfer(f peer.Flow, bytes int64) (sent, received string, err error)
 	Resolve(name string) ([]netip.Addr, error)
 }
 

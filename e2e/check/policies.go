@@ -30,7 +30,7 @@ func (s *space) policies(ctx context.Context, f *facts) *netpol.State {
 	for i := range f.nodes {
 		all[kube.KindNode] = append(all[kube.KindNode], &f.nodes[i])
 	}
-	dnsPods := metav1.ListOptions{LabelSelector: "k8s-app=kube-dns"}
+	dnsPods := metav1.ListOptions{LabelSelector: f.dnsPods()}
 	for namespace, pods := range map[string]metav1.ListOptions{s.name: everything, metav1.NamespaceSystem: dnsPods} {
 		if ns, err := s.Kube.CoreV1().Namespaces().Get(ctx, namespace, metav1.GetOptions{}); err == nil {
 			all[kube.KindNamespace] = append(all[kube.KindNamespace], ns)
@@ -83,7 +83,7 @@ func (f *facts) whyDenied(t *try) string {
 	case rowTCP, rowUDP, rowNodePort:
 		endpoints = f.backends[t.service]
 	case rowDNS:
-		proto, endpoints = corev1.ProtocolUDP, f.backends[dns]
+		proto, endpoints = corev1.ProtocolUDP, f.backends[f.dnsName()]
 	case rowAPI:
 		endpoints = f.backends["default/kubernetes"]
 	}

@@ -16,15 +16,15 @@ type pair struct{ what, from, to string }
 // judgement explains what failed with what else was tried, and with what the API says.
 type judgement struct {
 	*facts
-	failed map[pair]bool
+	failed map[pair]*try
 }
 
 // judge returns what was tried, with the reason for each failure.
 func (f *facts) judge(list []*try) []Check {
-	j := judgement{f, map[pair]bool{}}
+	j := judgement{f, map[pair]*try{}}
 	for _, t := range list {
 		if !t.ok && !t.skipped && t.node != "" && (t.from.pod || t.what == rowNodes) {
-			j.failed[pair{t.what, t.from.node, t.node}] = true
+			j.failed[pair{t.what, t.from.node, t.node}] = t
 		}
 	}
 	var out []Check
@@ -54,12 +54,12 @@ func (j judgement) why(t *try) string {
 	if why := j.whyDenied(t); why != "" {
 		return why
 	}
-	if t.what != rowNodes && b != "" && a != b && j.failed[pair{rowNodes, a, b}] {
+	if t.what != rowNodes && b != "" && a != b && j.failed[pair{rowNodes, a, b}] != nil {
 		return fmt.Sprintf("node %s does not reach node %s itself, so nothing does there", a, b)
 	}
 	heard := heard(t)
 	if t.source.IsValid() {
-		if a != b && j.failed[pair{rowPods, a, b}] {
+		if a != b && j.failed[pair{rowPods, a, b}] != nil {
 			return j.whyApart(a, b)
 		}
 		return whyEgress(t, heard)
@@ -73,11 +73,18 @@ func (j judgement) why(t *try) string {
 		}
 		return fmt.Sprintf("node %s does not reach a Pod of its own at %s: %s", a, t.flow.To, heard)
 	case rowFull:
-		if j.failed[pair{rowPods, a, b}] {
+		if j.failed[pair{rowPods, a, b}] != nil {
 			return j.whyApart(a, b)
 		}
 		return fmt.Sprintf("the network between %s and %s carries small packets of Pods, but none of %d bytes with %s "+
 			"around it: set a smaller mtu in the agent's settings", min(a, b), max(a, b), t.flow.Size, j.tunnel())
+	case rowBulk:
+		for _, simpler := range []string{rowPods, rowFull} {
+			if cause := j.failed[pair{simpler, a, b}]; cause != nil {
+				return j.why(cause)
+			}
+		}
+		return j.whyNoBulk(t)
 	case rowTCP, rowUDP:
 		if why := j.whyService(t, t.service); why != "" {
 			return why
@@ -90,7 +97,7 @@ func (j judgement) why(t *try) string {
 		}
 		return fmt.Sprintf("%s does not reach a Service by the node port %s: %s", t.from.name, t.to, heard)
 	case rowDNS:
-		if why := j.whyService(t, dns); why != "" {
+		if why := j.whyService(t, j.dnsName()); why != "" {
 			return why
 		}
 		return fmt.Sprintf("%s asks for %s: %s", t.from.name, t.name, heard)
@@ -114,7 +121,7 @@ func (j judgement) whyService(t *try, service string) string {
 		return fmt.Sprintf("no Pod behind the Service %s is ready", service)
 	}
 	for _, b := range nodes {
-		if b != t.from.node && j.failed[pair{rowPods, t.from.node, b}] {
+		if b != t.from.node && j.failed[pair{rowPods, t.from.node, b}] != nil {
 			return fmt.Sprintf("the Service %s leads to Pods on %s, which those of %s don't reach", service, b, t.from.node)
 		}
 	}

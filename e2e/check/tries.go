@@ -20,6 +20,7 @@ const (
 	rowNodes    = "Nodes"
 	rowPods     = "Pods"
 	rowFull     = "Pods, full packets"
+	rowBulk     = "Pods, bulk TCP"
 	rowTCP      = "Service, TCP"
 	rowUDP      = "Service, UDP"
 	rowNodePort = "Node ports"
@@ -86,14 +87,18 @@ func (s *space) tries(clients []*client, nodes []corev1.Node, f *facts, outside 
 			}
 		}
 	}
-	ips := addresses(s.service.Spec.ClusterIPs)
-	const often = 8
-	name, served := s.name+"/"+service, 0
-	for _, c := range clients {
-		if c.pod {
-			served++
+	// Offload belongs to a network card, so it is enough that each node sends once and receives once.
+	pods := slices.DeleteFunc(slices.Clone(clients), func(c *client) bool { return !c.pod })
+	for i, from := range pods {
+		if to := pods[(i+1)%len(pods)]; to != from {
+			for _, ip := range to.ips {
+				add(try{what: rowBulk, from: from, to: to.name, node: to.node, flow: peer.Flow{To: ip, Port: port}})
+			}
 		}
 	}
+	ips := addresses(s.service.Spec.ClusterIPs)
+	const often = 8
+	name, served := s.name+"/"+service, len(pods)
 	for _, from := range clients {
 		for _, ip := range ips {
 			for _, p := range [][2]string{{rowTCP, "tcp"}, {rowUDP, "udp"}} {
@@ -124,7 +129,7 @@ func (s *space) tries(clients []*client, nodes []corev1.Node, f *facts, outside 
 	return out
 }
 
-var rows = []string{rowNodes, rowPods, rowFull, rowTCP, rowUDP, rowNodePort, rowDNS, rowAPI, rowOutside}
+var rows = []string{rowNodes, rowPods, rowFull, rowBulk, rowTCP, rowUDP, rowNodePort, rowDNS, rowAPI, rowOutside}
 
 // internal are the addresses by which the nodes know each other.
 func internal(n *corev1.Node) (out []netip.Addr) {
@@ -189,6 +194,11 @@ const maxTimes = 32
 // ask tries once, a Service several times in a row.
 func (t *try) ask() {
 	t.ok = false
+	if t.what == rowBulk {
+		t.err = sendBulk(t.from.peer, t.flow)
+		t.ok = t.err == nil
+		return
+	}
 	if t.name != "" {
 		var got []netip.Addr
 		got, t.err = t.from.peer.Resolve(t.name)

@@ -81,6 +81,8 @@ func (f dialFunc) Dial(peer.Flow) (peer.Result, error) { return f(), nil }
 func (dialFunc) Serve(peer.Port) error                 { return nil }
 func (dialFunc) Resolve(string) ([]netip.Addr, error)  { return nil, nil }
 
+func (dialFunc) Transfer(peer.Flow, int64) (sent, received string, err error) { return "", "", nil }
+
 // A node port that reaches only the endpoint on its own node must not pass by the luck of one connection.
 func TestNodePortNeedsItsOtherEndpoints(t *testing.T) {
 	dials := 0

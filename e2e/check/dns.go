@@ -1,0 +1,45 @@
+package check
+
+import (
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+)
+
+// dns is the usual name of the cluster's DNS Service.
+const dns = "kube-system/kube-dns"
+
+// findDNS returns the cluster's DNS among the Services of kube-system, or nil. Kubespray calls it coredns, and RKE2
+// rke2-coredns-rke2-coredns.
+func findDNS(services []corev1.Service) *corev1.Service {
+	onPort53 := func(p corev1.ServicePort) bool { return p.Port == 53 } // a Service for metrics has the label too
+	for _, matches := range []func(corev1.Service) bool{
+		func(s corev1.Service) bool { return s.Name == "kube-dns" },
+		func(s corev1.Service) bool { return s.Name == "coredns" },
+		func(s corev1.Service) bool {
+			return s.Labels["k8s-app"] == "kube-dns" && slices.ContainsFunc(s.Spec.Ports, onPort53)
+		},
+	} {
+		if i := slices.IndexFunc(services, matches); i >= 0 {
+			return &services[i]
+		}
+	}
+	return nil
+}
+
+// dnsName returns the cluster's DNS Service as namespace/name.
+func (f *facts) dnsName() string {
+	if f.dns == nil {
+		return dns
+	}
+	return f.dns.Namespace + "/" + f.dns.Name
+}
+
+// dnsPods returns the label selector of that Service's Pods.
+func (f *facts) dnsPods() string {
+	if f.dns == nil || len(f.dns.Spec.Selector) == 0 {
+		return "k8s-app=kube-dns"
+	}
+	return labels.Set(f.dns.Spec.Selector).String()
+}
