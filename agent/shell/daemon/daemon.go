@@ -111,6 +111,7 @@ func Run(ctx context.Context, o Options) error {
 	if err := n.open(ctx, cfg.Uplink); err != nil {
 		return ifRunning(ctx, err)
 	}
+	tuneConntrack(o)
 	cfg.UsePorts(n.sw.Ports())
 	if err := n.join(cfg); err != nil {
 		return err

@@ -554,3 +554,21 @@ func TestHeadlessSlicesAreNotWatched(t *testing.T) {
 		t.Errorf("the agent was sent %d of %d EndpointSlices, want all but one", got, all)
 	}
 }
+
+// The node is a network namespace, so its agent can set the timeouts and not the size of the table.
+func TestProxyAllTunesConntrack(t *testing.T) {
+	node := newNode(t, "tune")
+	const prefix = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_"
+	for _, c := range []struct {
+		proxyAll bool
+		tune     *bool
+		want     string
+	}{{false, nil, "432000 60"}, {true, new(false), "432000 60"}, {true, nil, "86400 3600"}} {
+		node.options.Settings.ProxyAll, node.options.Settings.TuneConntrack = c.proxyAll, c.tune
+		start(t, node.options)()
+		got := strings.Fields(node.run(t, "cat", prefix+"established", prefix+"close_wait"))
+		if strings.Join(got, " ") != c.want {
+			t.Errorf("proxyAll %t: the timeouts are %v, want %s", c.proxyAll, got, c.want)
+		}
+	}
+}

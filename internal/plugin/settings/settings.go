@@ -68,6 +68,8 @@ type File[M ~string] struct {
 	Failback *bool `json:"failback,omitempty"`
 	// StrictEgress keeps the Pods of an Egress that has no holder from leaving with another address.
 	StrictEgress bool `json:"strictEgress,omitempty"`
+	// TuneConntrack has an agent with ProxyAll set conntrack's size and timeouts. It is true if left out.
+	TuneConntrack *bool `json:"tuneConntrack,omitempty"`
 	// DropAntreaProtection lets an agent take over a node from Antrea even if policies or encryption end with that.
 	DropAntreaProtection bool `json:"dropAntreaProtection,omitempty"`
 }
