@@ -87,6 +87,15 @@ func TestChartValues(t *testing.T) {
 		HaveField("Type", "bandwidth")))
 }
 
+// Argo CD renders the chart without a cluster, so only ovs.tag can keep the image of Open vSwitch.
+func TestChartKeepsThePinnedOVS(t *testing.T) {
+	g := NewWithT(t)
+	before, err := template(t, "--show-only=templates/ovs.yaml", "--set=ovs.tag=v1,image.tag=v1")
+	g.Expect(err).NotTo(HaveOccurred(), before)
+	g.Expect(before).To(ContainSubstring("image: towtank-ovs:v1"))
+	g.Expect(template(t, "--show-only=templates/ovs.yaml", "--set=ovs.tag=v1,image.tag=v2")).To(Equal(before))
+}
+
 func TestChartRefuses(t *testing.T) {
 	for value, want := range map[string]string{
 		"settings.trafficmode=encap":               "trafficmode",

@@ -453,3 +453,15 @@ func TestAdmissionPolicyCoversEveryWrite(t *testing.T) {
 			gomega.HaveField("Operations", gomega.ContainElement(operation)))), right.Access.String())
 	}
 }
+
+// The API server fills in these fields. matchConstraints is compared as a whole, so a tool such as Argo CD would always
+// find a difference if the manifest lacked one.
+func TestAdmissionPolicyHasItsDefaults(t *testing.T) {
+	g := gomega.NewWithT(t)
+	o, err := applied(t).Get("ValidatingAdmissionPolicy", "", "towtank-agent")
+	g.Expect(err).NotTo(gomega.HaveOccurred())
+	set := func(field string) gomega.OmegaMatcher { return gomega.HaveField(field, gomega.Not(gomega.BeNil())) }
+	g.Expect(o.(*admissionv1.ValidatingAdmissionPolicy).Spec.MatchConstraints).To(gomega.And(
+		set("MatchPolicy"), set("NamespaceSelector"), set("ObjectSelector"),
+		gomega.HaveField("ResourceRules", gomega.HaveEach(set("Scope")))))
+}

@@ -51,6 +51,7 @@ ovs:
   # Where Open vSwitch forwards packets: "system" in the kernel, or "netdev" in userspace.
   datapath: system
   # The tag of the image towtank-ovs. If empty, an installation uses image.tag, and an upgrade keeps the installed tag.
+  # Set it with Argo CD, which cannot see the installed tag.
   tag: ""
   # OnDelete replaces a Pod only when you delete it. RollingUpdate replaces the Pods one node at a time.
   updateStrategy: OnDelete

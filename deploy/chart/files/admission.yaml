@@ -7,11 +7,23 @@ metadata:
   labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
 spec:
   failurePolicy: Fail
+  # The API server's defaults are spelled out, because Argo CD would show them as a permanent difference.
   matchConstraints:
+    matchPolicy: Equivalent
+    namespaceSelector: {}
+    objectSelector: {}
     resourceRules:
-    - {apiGroups: [""], apiVersions: ["*"], operations: [UPDATE], resources: [nodes/status, services/status]}
-    - {apiGroups: [""], apiVersions: ["*"], operations: [CREATE, UPDATE], resources: [events]}
-    - {apiGroups: [crd.antrea.io], apiVersions: ["*"], operations: [UPDATE], resources: [egresses/status, ippools/status]}
+    - apiGroups: [""]
+      apiVersions: ["*"]
+      scope: "*"
+      operations: [UPDATE]
+      resources: [nodes/status, services/status]
+    - {apiGroups: [""], apiVersions: ["*"], scope: "*", operations: [CREATE, UPDATE], resources: [events]}
+    - apiGroups: [crd.antrea.io]
+      apiVersions: ["*"]
+      scope: "*"
+      operations: [UPDATE]
+      resources: [egresses/status, ippools/status]
   matchConditions:
   - name: agent # in any namespace, since a kustomization that moves the agents would not change this text
     expression: request.userInfo.username.matches('^system:serviceaccount:[^:]+:towtank-agent$')
