@@ -66,7 +66,8 @@ func (t *terminal) observe(ctx context.Context, stop func(), o *observeOptions, 
 	}
 	if o.watches() {
 		length := time.Since(began)
-		answers = observe.During(answers, x.reader.Ask(ctx, c.Nodes(), seen.Query{Last: -1, Counts: true}), length)
+		last := x.reader.Ask(ctx, x.reader.Nodes(), seen.Query{Last: -1, Counts: true})
+		answers = observe.During(answers, last, length)
 		if err := x.readObjects(ctx); err != nil {
 			fmt.Fprintln(t.err, "the objects of the cluster are outdated:", plain.Line(err.Error()))
 		}
@@ -94,7 +95,7 @@ func (x *observation) prints() bool { return x.o.follow || x.o.json || x.o.save 
 // begin asks all nodes for what they have, and prints the last connections.
 func (x *observation) begin(ctx context.Context) ([]observe.Answer, error) {
 	o := x.o
-	nodes, filter := x.reader.Cluster.Nodes(), o.filter.String()
+	nodes, filter := x.reader.Nodes(), o.filter.String()
 	q := seen.Query{Watch: o.watches(), Counts: o.view || o.save != "", Last: max(o.last, 0)}
 	if o.last == 0 || !x.prints() {
 		q.Last = -1
@@ -175,6 +176,10 @@ func (x *observation) partial(node, why string) {
 // take takes the records of a node, and reports what is missing.
 func (x *observation) take(a observe.Answer, now time.Time) {
 	x.graph.Note(a)
+	if a.Joined {
+		fmt.Fprintf(x.err, "node %s is new, and is read from now on\n", a.Node)
+		x.partial(a.Node, "it appeared during the watch")
+	}
 	if a.Interrupted {
 		fmt.Fprintf(x.err, "node %s has stopped recording for some time\n", a.Node)
 		x.partial(a.Node, "it has stopped recording for some time")

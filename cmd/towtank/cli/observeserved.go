@@ -50,11 +50,7 @@ func openServed(ctx context.Context, address string) (*servedCluster, error) {
 		return nil, wrongf("--url or TOWTANK_URL: found %q, allowed: the URL that towtank serve printed", address)
 	}
 	s := &servedCluster{url: u}
-	data, err := s.get(ctx, connectionsPath, "")
-	if err == nil {
-		err = json.Unmarshal(data, &s.nodes)
-	}
-	if err != nil {
+	if err := s.readNodes(ctx); err != nil {
 		return nil, &status{exitCannot, fmt.Errorf("does towtank serve run? %w", err)}
 	}
 	return s, nil
@@ -80,7 +76,20 @@ func (s *servedCluster) get(ctx context.Context, path, query string) ([]byte, er
 	return data, err
 }
 
-func (s *servedCluster) Nodes() []string { return s.nodes }
+func (s *servedCluster) readNodes(ctx context.Context) error {
+	data, err := s.get(ctx, connectionsPath, "")
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(data, &s.nodes)
+}
+
+func (s *servedCluster) Nodes() []string {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	_ = s.readNodes(ctx) // the old list stays, and the requests to its nodes report the error
+	return s.nodes
+}
 
 func (s *servedCluster) Objects(ctx context.Context) ([]byte, error) {
 	return s.get(ctx, inputs.ServedPath, "")

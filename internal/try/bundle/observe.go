@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -21,7 +22,7 @@ import (
 // agents is a real cluster as an observe.Cluster.
 type agents struct {
 	*Source
-	// pods starts as Source.agents. It is read again after an error, because an update replaces the Pods.
+	// pods starts as Source.agents. It is read again, because nodes come and go, and an update replaces the Pods.
 	mu   sync.Mutex
 	pods map[string]*corev1.Pod
 	read time.Time
@@ -30,6 +31,23 @@ type agents struct {
 // Observed returns the cluster for package observe.
 func (s *Source) Observed() observe.Cluster {
 	return &agents{Source: s, pods: s.agents, read: time.Now()}
+}
+
+func (a *agents) Nodes() []string { return slices.Sorted(maps.Keys(a.current(context.Background()))) }
+
+// current returns the agents by node. It lists them again if the last attempt is some seconds old.
+func (a *agents) current(ctx context.Context) map[string]*corev1.Pod {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if time.Since(a.read) > answerWithin {
+		ctx, cancel := context.WithTimeout(ctx, answerWithin)
+		defer cancel()
+		if pods, err := a.Agents(ctx); err == nil {
+			a.pods = pods
+		}
+		a.read = time.Now()
+	}
+	return a.pods
 }
 
 func (a *agents) Objects(ctx context.Context) ([]byte, error) {
@@ -41,9 +59,7 @@ func (a *agents) Objects(ctx context.Context) ([]byte, error) {
 
 func (a *agents) Pages(ctx context.Context, node string, q seen.Query, length time.Duration,
 	each func(*seen.Page)) error {
-	a.mu.Lock()
-	pod := a.pods[node]
-	a.mu.Unlock()
+	pod := a.current(ctx)[node]
 	err := errNoAgent
 	if pod != nil {
 		err = a.pages(ctx, pod, q, length, each)
@@ -57,16 +73,6 @@ func (a *agents) Pages(ctx context.Context, node string, q seen.Query, length ti
 		err = slowError{a.NodeWithin}
 	case strings.Contains(err.Error(), "unknown flag"), strings.Contains(err.Error(), "unknown command"):
 		err = errors.New("its agent is of release 0.2 or earlier, which records no connections")
-	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if time.Since(a.read) > answerWithin {
-		ctx, cancel := context.WithTimeout(ctx, answerWithin)
-		defer cancel()
-		if pods, err := a.Agents(ctx); err == nil {
-			a.pods = pods
-		}
-		a.read = time.Now()
 	}
 	return err
 }

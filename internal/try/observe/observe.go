@@ -9,15 +9,18 @@ package observe
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
+
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"towtank/internal/plugin/seen"
 )
 
 // Cluster is a real cluster, or that of towtank serve.
 type Cluster interface {
-	// Nodes returns the nodes that have an agent.
+	// Nodes returns the nodes that have an agent. The list may be some seconds old.
 	Nodes() []string
 	// Objects returns a List with at least the Nodes, Namespaces, Pods and EndpointSlices.
 	Objects(ctx context.Context) ([]byte, error)
@@ -31,7 +34,8 @@ var ErrRights = errors.New("missing rights")
 const (
 	nodesAtOnce = 8
 	// streamFor limits a request, because a command in a container can outlive the client that started it.
-	streamFor  = 30 * time.Second
+	streamFor = 30 * time.Second
+	// retryAfter is also how often a watch looks for new nodes.
 	retryAfter = 2 * time.Second
 )
 
@@ -44,6 +48,8 @@ type Answer struct {
 	Lost uint64
 	// Interrupted is set if the node has not recorded all the time since its previous page.
 	Interrupted bool
+	// Joined is set in the first answer of a node that has appeared during a watch.
+	Joined bool
 }
 
 // Reader reads each record of a cluster once. Its methods must not overlap.
@@ -51,6 +57,19 @@ type Reader struct {
 	Cluster Cluster
 	mu      sync.Mutex
 	last    map[string]seen.Page // without records and counts
+	nodes   []string
+}
+
+// Nodes returns the nodes that had an agent at this call or an earlier one, in the order of their appearance. A node that
+// has gone stays in the list, so that its missing records are reported.
+func (r *Reader) Nodes() []string {
+	known := sets.New(r.nodes...)
+	for _, node := range r.Cluster.Nodes() {
+		if !known.Has(node) {
+			r.nodes = append(r.nodes, node)
+		}
+	}
+	return slices.Clone(r.nodes)
 }
 
 // read asks a node for what follows its last page.
@@ -97,35 +116,54 @@ func (r *Reader) Ask(ctx context.Context, nodes []string, q seen.Query) []Answer
 	return answers
 }
 
-// Follow watches all nodes. A node that fails is tried again, and its error is sent once. The caller has to read the
-// channel until it is closed, which happens after ctx has ended.
+// Follow watches all nodes, also those that appear later. A node that fails is tried again, and its error is sent once.
+// The caller has to read the channel until it is closed, which happens after ctx has ended.
 func (r *Reader) Follow(ctx context.Context) <-chan Answer {
 	answers := make(chan Answer)
-	var all sync.WaitGroup
-	for _, node := range r.Cluster.Nodes() {
-		all.Go(func() {
-			for failing := false; ctx.Err() == nil; {
-				err := r.read(ctx, node, seen.Query{Watch: true}, streamFor, func(a Answer) {
-					failing = false
-					answers <- a
-				})
-				if err == nil || ctx.Err() != nil {
-					continue
-				}
-				if !failing {
-					answers <- Answer{Node: node, Err: err}
-				}
-				failing = true
-				select {
-				case <-ctx.Done():
-				case <-time.After(retryAfter):
-				}
-			}
-		})
-	}
 	go func() {
-		all.Wait()
-		close(answers)
+		defer close(answers)
+		var all sync.WaitGroup
+		defer all.Wait()
+		if r.nodes == nil {
+			r.Nodes()
+		}
+		for _, node := range r.nodes {
+			all.Go(func() { r.follow(ctx, node, false, answers) })
+		}
+		for pause(ctx) {
+			followed := len(r.nodes)
+			for _, node := range r.Nodes()[followed:] {
+				all.Go(func() { r.follow(ctx, node, true, answers) })
+			}
+		}
 	}()
 	return answers
+}
+
+func (r *Reader) follow(ctx context.Context, node string, joined bool, answers chan<- Answer) {
+	for failing := false; ctx.Err() == nil; {
+		err := r.read(ctx, node, seen.Query{Watch: true}, streamFor, func(a Answer) {
+			a.Joined = joined
+			failing, joined = false, false
+			answers <- a
+		})
+		if err == nil || ctx.Err() != nil {
+			continue
+		}
+		if !failing {
+			answers <- Answer{Node: node, Err: err}
+		}
+		failing = true
+		pause(ctx)
+	}
+}
+
+// pause waits for retryAfter. It returns false if ctx ends first.
+func pause(ctx context.Context) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(retryAfter):
+		return true
+	}
 }
