@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"os"
 	"os/exec"
@@ -101,13 +102,13 @@ func benchSlice(i, endpoints int) *discoveryv1.EndpointSlice {
 // of an EndpointSlice at the API server to the bundle that OVS has committed for it (written), and from when the agent
 // hears of it (heard): what is between is the API server's and the client library's. The floor is the same bundle sent
 // by a client that does nothing else, in turn with the agent: first what takes the change back, then the change again.
-// Cold is the start of the agent until the last Service is in OVS. Run it with -benchtime 60x: between two changes it
-// waits for the agent's pacing.
+// Each measured change meets an audit, and the floor meets none. Cold is the start of the agent until the last Service
+// is in OVS. Run it with -benchtime 60x: between two changes it waits for the agent's pacing.
 func BenchmarkServiceUpdate(b *testing.B) {
 	node := newNode(b, "bench")
 	createServices(b, node)
 	watched := &bundles{done: make(chan []datapath.Op, 1)}
-	node.options.Wrap = watched.wrap
+	audits := newAudits(node, watched.wrap)
 	began := time.Now()
 	defer start(b, node.options)()
 	cold := watched.quiet(b).Sub(began)
@@ -119,15 +120,31 @@ func BenchmarkServiceUpdate(b *testing.B) {
 	}
 	defer bare.Close()
 	admin, _ := clients(b, node.api.RESTConfig("admin", node.url))
+	began = time.Now()
+	audits.begin()
+	length := audits.end(b).Sub(began)
 
 	var written, heard, floor []time.Duration
-	for i := 0; b.Loop(); i++ {
-		// Sleep, as the agent lets a second pass between changes of Services: one is measured, not a queue of them.
-		time.Sleep(1100 * time.Millisecond)
-		began := time.Now()
-		done, ops := watched.change(b, admin, benchSlice(777, benchEndpoints+1-i%2))
-		written, heard = append(written, done.Sub(began)), append(heard, done.Sub(watched.heard))
-		floor = append(floor, commit(b, bare, inverse(ops)), commit(b, bare, ops))
+	for changes := 0; b.Loop(); {
+		// The golden ratio spreads the changes evenly over the phases of an audit.
+		_, phase := math.Modf(float64(len(heard)) * math.Phi)
+		for delay := time.Duration(phase * float64(length)); ; delay /= 2 {
+			// The agent lets a second pass between changes of Services: one is measured, not a queue of them.
+			time.Sleep(1100 * time.Millisecond)
+			audits.begin()
+			time.Sleep(delay)
+			began := time.Now()
+			done, ops := watched.change(b, admin, benchSlice(777, benchEndpoints+1-changes%2))
+			changes++
+			if audits.end(b).After(watched.heard) {
+				written, heard = append(written, done.Sub(began)), append(heard, done.Sub(watched.heard))
+				floor = append(floor, commit(b, bare, inverse(ops)), commit(b, bare, ops))
+				break
+			}
+			if delay == 0 {
+				b.Fatal("an audit ends before the agent hears of a change")
+			}
+		}
 	}
 	for _, d := range [][]time.Duration{written, heard, floor} {
 		slices.Sort(d)
@@ -136,6 +153,7 @@ func BenchmarkServiceUpdate(b *testing.B) {
 		return float64(d[min(len(d)*percent/100, len(d)-1)].Microseconds())
 	}
 	b.ReportMetric(cold.Seconds(), "cold-s")
+	b.ReportMetric(length.Seconds(), "audit-s")
 	b.ReportMetric(at(written, 50), "written-µs-median")
 	b.ReportMetric(at(written, 99), "written-µs-p99")
 	b.ReportMetric(at(heard, 50), "heard-µs-median")

@@ -1,0 +1,77 @@
+//go:build linux
+
+package daemon_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"towtank/agent"
+	"towtank/agent/boundary"
+	"towtank/agent/shell"
+	"towtank/datapath"
+)
+
+// auditEvery is longer than a benchmark, and no other timer of the agent has this length.
+const auditEvery = 77 * time.Hour
+
+// audits lets a benchmark fire the timer of the agent's periodic audit. Its methods for the agent run on the queue.
+type audits struct {
+	boundary.Clock
+	datapath.Host
+	queue   *shell.Queue
+	timer   func()
+	running bool
+	ended   chan time.Time
+}
+
+type wrapper = func(context.Context, *shell.Queue, agent.Seams, func(any)) (agent.Seams, func(any))
+
+// newAudits sets the options of a node's agent. It keeps another wrapper of the seams.
+func newAudits(node *realNode, other wrapper) *audits {
+	a := &audits{ended: make(chan time.Time, 1)}
+	node.options.Settings.AuditEvery = auditEvery.String()
+	node.options.Wrap = func(ctx context.Context, q *shell.Queue, s agent.Seams, h func(any)) (agent.Seams, func(any)) {
+		a.queue, a.Clock, a.Host = q, s.Clock, s.Host
+		s.Clock, s.Host = a, a
+		return other(ctx, q, s, h)
+	}
+	return a
+}
+
+func (a *audits) AfterFunc(d time.Duration, class boundary.TimerClass, f func()) boundary.Timer {
+	if d == auditEvery {
+		a.timer = f
+	}
+	return a.Clock.AfterFunc(d, class, f)
+}
+
+// Dump is the last read of an audit.
+func (a *audits) Dump(done func([]datapath.Object, error)) {
+	a.Host.Dump(func(objects []datapath.Object, err error) {
+		done(objects, err)
+		if a.running {
+			a.running = false
+			a.ended <- time.Now()
+		}
+	})
+}
+
+func (a *audits) begin() {
+	a.queue.Post(func() {
+		a.running = true
+		a.timer()
+	})
+}
+
+// end waits for the audit, and returns when it ended.
+func (a *audits) end(tb testing.TB) time.Time {
+	select {
+	case at := <-a.ended:
+		return at
+	case <-time.After(time.Minute):
+		tb.Fatal("the audit has not ended after a minute")
+		return time.Time{}
+	}
+}
