@@ -84,7 +84,7 @@ const (
 	bulkChunks          = 48
 )
 
-// measure warms the caches and measures a load. The throughput of UDP is not measured.
+// measure measures a load. It warms the caches for the short connections. The throughput of UDP is not measured.
 func (t *testbed) measure(tb testing.TB, l load) (s sample) {
 	tb.Helper()
 	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // the heap is mostly the API server's
@@ -96,15 +96,15 @@ func (t *testbed) measure(tb testing.TB, l load) (s sample) {
 		}
 		return time.Since(began).Seconds()
 	}
+	if !l.udp { // first, because the switch goes on revalidating after many learned flows
+		s.bitsPerSecond = 8 * bulkConnections * bulkChunks * chunkBytes / timed(bulkConnections, bulkChunks)
+	}
 	timed(warmingConnections, 0)
 	entries := t.entries(tb)
 	upcalls := t.upcalls(tb)
 	s.connectionsPerSecond = measuredConnections / timed(measuredConnections, 0)
 	s.upcalls = float64(t.upcalls(tb)-upcalls) / measuredConnections
 	s.entries = float64(t.entries(tb)-entries) / measuredConnections
-	if !l.udp {
-		s.bitsPerSecond = 8 * bulkConnections * bulkChunks * chunkBytes / timed(bulkConnections, bulkChunks)
-	}
 	t.forget(tb)
 	return s
 }
