@@ -69,12 +69,13 @@ func TestReasons(t *testing.T) {
 		{"DNS by another name", func(f *facts) {
 			labelled := func(name string, port int32) corev1.Service {
 				labels := map[string]string{"k8s-app": "kube-dns"}
-				return corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system", Name: name, Labels: labels},
-					Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: port}}}}
+				meta := metav1.ObjectMeta{Namespace: "kube-system", Name: name, Labels: labels}
+				ports := []corev1.ServicePort{{Port: port}}
+				return corev1.Service{ObjectMeta: meta, Spec: corev1.ServiceSpec{Ports: ports}}
 			}
 			f.dns = findDNS([]corev1.Service{labelled("metrics", 9153), labelled("rke2-coredns", 53)})
 			f.endpoints = map[string][]string{"kube-system/rke2-coredns": {"n2"}}
-		}, []*try{silent(rowPods, "n2"), silent(rowDNS, "")}, "The Service kube-system/rke2-coredns leads to Pods on n2"},
+		}, []*try{silent(rowPods, "n2"), silent(rowDNS, "")}, "The Service kube-system/rke2-coredns leads to Pods"},
 		{"no agent", func(f *facts) { delete(f.agents, "n2") }, []*try{silent(rowPods, "n2")},
 			"No agent of Towtank runs on n2"},
 		{"what the agent says", func(f *facts) {

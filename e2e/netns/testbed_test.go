@@ -267,7 +267,8 @@ func (t *testbed) upcalls(tb testing.TB) (sum int) {
 // entries returns the number of conntrack entries on all nodes.
 func (t *testbed) entries(tb testing.TB) (sum int) {
 	for _, node := range t.nodes {
-		count, err := strconv.Atoi(strings.TrimSpace(script(tb, node, "cat /proc/sys/net/netfilter/nf_conntrack_count")))
+		text := script(tb, node, "cat /proc/sys/net/netfilter/nf_conntrack_count")
+		count, err := strconv.Atoi(strings.TrimSpace(text))
 		if err != nil {
 			tb.Fatal(err)
 		}

@@ -60,8 +60,8 @@ type Reader struct {
 	nodes   []string
 }
 
-// Nodes returns the nodes that had an agent at this call or an earlier one, in the order of their appearance. A node that
-// has gone stays in the list, so that its missing records are reported.
+// Nodes returns the nodes that had an agent at this call or an earlier one, in the order of their appearance. A node
+// that has gone stays in the list, so that its missing records are reported.
 func (r *Reader) Nodes() []string {
 	known := sets.New(r.nodes...)
 	for _, node := range r.Cluster.Nodes() {
