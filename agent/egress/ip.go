@@ -65,7 +65,7 @@ func (v *view) renderIP(l *pipeline.List, ip netip.Addr) (rank datapath.Preceden
 		switch {
 		case subnet != nil:
 			p.SubnetAddress(l, ip, subnet)
-		case v.byProxy(ip):
+		case v.byProxy(ip), v.proxies[ip] && v.Held.Has(ip) && !v.Served.Has(ip): // NAT waits for its rules
 			p.ProxyAddress(l, ip)
 		default:
 			p.EgressAddress(l, ip)

@@ -8,6 +8,7 @@ import (
 
 	"towtank/agent/config"
 	"towtank/agent/internal/reads"
+	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/datapath/openflow"
 )
@@ -84,7 +85,7 @@ func claimsOf(cfg *config.Config, svc *corev1.Service, add func(claim, title)) {
 	if !hasClusterIP(svc) {
 		return
 	}
-	served := !isSkipped(cfg, svc)
+	served := !state.IsSkipped(cfg, svc)
 	on := func(a netip.Addr, t title) {
 		for i := range svc.Spec.Ports {
 			p := &svc.Spec.Ports[i]

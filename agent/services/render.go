@@ -35,7 +35,7 @@ func oldestFirst(svc *corev1.Service) datapath.Precedence {
 
 func (r *renderer) skipped(l *pipeline.List, key string) (rank datapath.Precedence) {
 	svc := r.Services.Get(key)
-	if svc == nil || !hasClusterIP(svc) || !isSkipped(r.Cfg, svc) {
+	if svc == nil || !hasClusterIP(svc) || !state.IsSkipped(r.Cfg, svc) {
 		return rank
 	}
 	for _, v6 := range r.Cfg.Families() {

@@ -88,7 +88,7 @@ func New(env *tables.Env) *Services {
 	})
 	skipped := reads.Project(v.Services,
 		func(_ string, svc *corev1.Service) (bool, bool) {
-			return true, hasClusterIP(svc) && isSkipped(v.Cfg, svc)
+			return true, hasClusterIP(svc) && state.IsSkipped(v.Cfg, svc)
 		})
 	concern.Bind(s.base, unit.ServiceSkip,
 		concern.Units[string]{Keys: concern.In(skipped), Needs: needs, Render: r.skipped})

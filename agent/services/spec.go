@@ -2,7 +2,6 @@ package services
 
 import (
 	"net/netip"
-	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -28,7 +27,7 @@ func portsOf(cfg *config.Config, key string, svc *corev1.Service) (list []unit.P
 }
 
 func isServed(cfg *config.Config, svc *corev1.Service, v6 bool) bool {
-	return svc != nil && hasClusterIP(svc) && !isSkipped(cfg, svc) && clusterIP(svc, v6).IsValid()
+	return svc != nil && hasClusterIP(svc) && !state.IsSkipped(cfg, svc) && clusterIP(svc, v6).IsValid()
 }
 
 // find returns what a key of portsOf names; svc is nil if there is no such port any more.
@@ -52,17 +51,6 @@ func portName(port string, proto corev1.Protocol) string {
 		return "tcp"
 	}
 	return strings.ToLower(string(proto))
-}
-
-// isSkipped reports whether a Service is left to somebody else: by a label of its own, as kube-proxy leaves it, or by
-// the configuration, which has its name or ClusterIP.
-func isSkipped(cfg *config.Config, svc *corev1.Service) bool {
-	_, proxied := svc.Labels["service.kubernetes.io/service-proxy-name"]
-	_, headless := svc.Labels[corev1.IsHeadlessService]
-	return proxied || headless || slices.ContainsFunc(cfg.SkipServices, func(skip string) bool {
-		return skip == svc.Namespace+"/"+svc.Name || slices.Contains(svc.Spec.ClusterIPs, skip) ||
-			skip == svc.Spec.ClusterIP
-	})
 }
 
 // hasClusterIP reports whether a Service has an address inside the cluster. Without one nothing of it is served.

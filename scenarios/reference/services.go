@@ -330,7 +330,10 @@ func protocolNumber(p corev1.Protocol) uint8 {
 // IsDirect reports whether a Service is to use direct server return, by its annotation or else by the setting.
 func (v *View) IsDirect(svc *corev1.Service) bool {
 	mode := svc.Annotations["service.antrea.io/load-balancer-mode"]
-	return strings.EqualFold(mode, "dsr") || v.Options.DSR && !strings.EqualFold(mode, "nat")
+	if v.Options.DSR {
+		return !strings.EqualFold(mode, "nat")
+	}
+	return strings.EqualFold(mode, "dsr") && len(svc.Spec.ExternalIPs) == 0
 }
 
 // decide says what happens to a connection to a Service port.

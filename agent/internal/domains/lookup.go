@@ -159,14 +159,14 @@ func (d *Domains) ask(x *asker, l *lookup) bool {
 	if len(routes) == 0 || l.tries >= max(mostTries, len(routes)) {
 		return false
 	}
-	x.queries++
+	port := x.nextPort()
 	query, err := dns.Query(x.queries, l.name, l.v6)
 	if err != nil {
 		return false
 	}
 	route := routes[l.tries%len(routes)]
 	l.tries++
-	l.port = pipeline.FirstAgentPort + x.queries%pipeline.AgentPorts
+	l.port = port
 	try := l.tries
 	l.timer = d.env.Clock.AfterFunc(lookupLasts, boundary.Work, func() {
 		if l.port != 0 && l.tries == try { // a timer that was due may run although it was stopped
@@ -177,6 +177,17 @@ func (d *Domains) ask(x *asker, l *lookup) bool {
 	actions, frame := pipeline.Of(d.env.Tables).QueryAsPod(route, l.port, query)
 	d.caller.PacketOut(route.Port, actions, frame)
 	return true
+}
+
+// nextPort counts a query, and returns a port that no lookup is using.
+func (x *lookingUp) nextPort() uint16 {
+	for {
+		x.queries++
+		port := pipeline.FirstAgentPort + x.queries%pipeline.AgentPorts
+		if !slices.ContainsFunc(x.lookups, func(l *lookup) bool { return l.port == port }) {
+			return port
+		}
+	}
 }
 
 // routesOf returns the ways by which a sandbox reaches the trusted resolvers over UDP.

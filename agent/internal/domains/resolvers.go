@@ -8,7 +8,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
 	"towtank/agent/boundary"
@@ -20,13 +19,9 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
+	"towtank/internal/plugin/clusterdns"
 	"towtank/internal/plugin/unit"
 )
-
-// isUsualResolver reports whether a Service is the cluster's DNS under another name than config.DefaultResolver.
-func isUsualResolver(svc *corev1.Service) bool {
-	return svc.Namespace == metav1.NamespaceSystem && (svc.Name == "coredns" || svc.Labels["k8s-app"] == "kube-dns")
-}
 
 // targetPorts returns the ports from which the answers of a Service port come. Port 53 is always one of them, because
 // the switch sees the ClusterIP itself if the Service is left to the host.
@@ -55,7 +50,7 @@ func deriveResolvers(s *state.State) func() []pipeline.Resolver {
 	}
 	// A Service is trusted only for the protocols for which it has port 53. Another Service may serve the others.
 	services := reads.Project(s.View.Services, func(key string, svc *corev1.Service) ([]pipeline.Resolver, bool) {
-		named := slices.Contains(names, key) || len(cfg.Resolvers) == 0 && isUsualResolver(svc)
+		named := slices.Contains(names, key) || len(cfg.Resolvers) == 0 && clusterdns.StandsIn(svc)
 		if !named && len(addresses) == 0 {
 			return nil, false
 		}

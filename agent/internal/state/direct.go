@@ -1,10 +1,12 @@
 package state
 
 import (
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"towtank/agent/config"
 	"towtank/agent/internal/reads"
 )
 
@@ -18,11 +20,26 @@ func (s *State) deriveDirect() {
 		if mode != "dsr" && mode != "nat" {
 			mode = v.Cfg.LoadBalancerMode
 		}
-		isExternal := svc.Spec.Type == corev1.ServiceTypeLoadBalancer || len(svc.Spec.ExternalIPs) > 0
-		return true, mode == "dsr" && isExternal && v.Cfg.HasTunnel()
+		isExternal := svc.Spec.Type == corev1.ServiceTypeLoadBalancer
+		if len(svc.Spec.ExternalIPs) > 0 {
+			// A tenant can name any machine, and would capture all its ports. Only the administrator may allow that.
+			isExternal = v.Cfg.LoadBalancerMode == "dsr"
+		}
+		return true, mode == "dsr" && isExternal && v.Cfg.HasTunnel() && !IsSkipped(v.Cfg, svc)
 	})
 	v.anyDirect = reads.Derive(s.Graph, func() bool { return v.Direct.Len() > 0 })
 }
 
 // AnyDirect reports whether any Service uses direct server return.
 func (v *View) AnyDirect() bool { return v.anyDirect() }
+
+// IsSkipped reports whether a Service is left to another proxy: by a label of its own, as kube-proxy leaves it, or by
+// the configuration, which has its name or ClusterIP.
+func IsSkipped(cfg *config.Config, svc *corev1.Service) bool {
+	_, proxied := svc.Labels["service.kubernetes.io/service-proxy-name"]
+	_, headless := svc.Labels[corev1.IsHeadlessService]
+	return proxied || headless || slices.ContainsFunc(cfg.SkipServices, func(skip string) bool {
+		return skip == svc.Namespace+"/"+svc.Name || slices.Contains(svc.Spec.ClusterIPs, skip) ||
+			skip == svc.Spec.ClusterIP
+	})
+}

@@ -11,6 +11,7 @@ import (
 
 	"towtank/agent/config"
 	"towtank/internal/netpol"
+	"towtank/internal/plugin/clusterdns"
 	"towtank/internal/try/bitset"
 	"towtank/internal/try/facts"
 	"towtank/internal/try/lists"
@@ -50,6 +51,9 @@ func (c *Dialler) resolver() *resolver {
 	c.Policies.WithNames(r.received.Sure)
 	r.trusted = (&config.Config{Resolvers: c.World.Options().Resolvers}).TrustedResolvers()
 	r.service = c.findDNSService()
+	if r.service != nil && len(c.World.Options().Resolvers) == 0 && clusterdns.StandsIn(r.service) {
+		r.trusted = []string{model.Key(r.service)}
+	}
 	var servers []*model.Pod
 	for i := range c.DNSPods().All() {
 		if p := c.EveryPod[i]; len(p.Addresses) > 0 {
