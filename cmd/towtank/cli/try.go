@@ -145,6 +145,7 @@ func (t *terminal) try(args []string, o *tryOptions) error {
 	if err := o.check(args); err != nil {
 		return err
 	}
+	t.input.isGate = true
 	if t.input.mode.Enforce {
 		if err := onlyManifests(slices.Concat(args, o.against), "--enforce"); err != nil {
 			return err

@@ -14,7 +14,7 @@ func TestTryGoesOnAfterAPartThatFails(t *testing.T) {
 		"bad/kustomization.yaml": "resources: [s.yaml]", "bad/s.yaml": service("bad", "type: Wrong,"),
 	}))
 	expectTry(t, ".", 2, "Service default/api:80/tcp   ✓", "Service default/sql:80/tcp   ?", "3 parts with errors",
-		"gone.yaml", "the chart db", "../up.conf", "spec.type", "The result is incomplete")
+		"gone.yaml", "half/charts/db is no chart", "../up.conf", "spec.type", "The result is incomplete")
 	expectTry(t, ". --json --disable input-not-read", 2, `"ok":false`)
 	expectTry(t, "web.yaml half/api.yaml --against . --json", 2, `"ok":false`, "gone.yaml")
 	for _, args := range [][]string{{"suggest", "."}, {"try", ".", "--format=expect"}} {
@@ -53,7 +53,7 @@ func TestTryFollowsArgoAndReleases(t *testing.T) {
 	files["flux/release.yaml"] = deployment("db") + resource("helm.toolkit.fluxcd.io/v2", "HelmRelease", "r",
 		"targetNamespace: shop, values: {served: true}, chart: {spec: {chart: chart}}")
 	repository(t, files)
-	expectTry(t, "flux --strict", 1, "name the directory with --charts")
+	expectTry(t, "flux --strict", 1, "name a directory that has it with --charts")
 	expectTry(t, "flux --strict --charts .", 0, "Service shop/api:80", "shop/c-shop-r-c")
 	expectTry(t, "argo --strict", 0, "Service shop/api:80", "shop/c-chart-c")
 	rewrite(t, "prod.yaml", "served: false\n")
@@ -86,7 +86,35 @@ func TestTryHidesNoChangeBehindAReference(t *testing.T) {
 	web := deployment("web")
 	t.Run("two environments", func(t *testing.T) {
 		repository(t, map[string]string{"apps.yaml": app("prod", "path: a") + app("test", "path: a"), "a/a.yaml": api})
-		expectTry(t, ".", 2, "both create")
+		expectTry(t, ". --strict", 1, "both create")
+		expectTry(t, ". --strict --against main", 0)
+	})
+	t.Run("a change in the second environment", func(t *testing.T) {
+		repository(t, map[string]string{"apps.yaml": app("prod", "path: a") + app("test", "path: b"), "a/a.yaml": api,
+			"b/a.yaml": api})
+		expectTry(t, "apps.yaml", 0, "both create")
+		rewrite(t, "b/a.yaml", broken)
+		expectTry(t, "apps.yaml --strict --against main", 1, "the environment of Application default/test")
+	})
+	t.Run("a path that breaks", func(t *testing.T) {
+		repository(t, map[string]string{"apps.yaml": web + app("a", "path: a") + app("stale", "path: gone"),
+			"a/kustomization.yaml": "resources: [a.yaml]", "a/a.yaml": deployment("job")})
+		expectTry(t, "apps.yaml --against main", 0)
+		for _, text := range []string{"resources: [b.yaml]", "resources: [a.yaml]\nnonsense: true"} {
+			rewrite(t, "a/kustomization.yaml", text)
+			expectTry(t, "apps.yaml --against main", 2, "Application default/a can no longer be rendered")
+		}
+		rewrite(t, "apps.yaml", web+app("a", "path: b"))
+		expectTry(t, "apps.yaml --against main", 2, "the repository has no b")
+	})
+	t.Run("a wrong selector beside a release", func(t *testing.T) {
+		release := resource("helm.toolkit.fluxcd.io/v2", "HelmRelease", "cache", "chart: {spec: {chart: redis}}")
+		selecting := func(app string) string {
+			return web + release + resource("v1", "Service", "s", "selector: {app: "+app+"}, ports: [{port: 80}]")
+		}
+		repository(t, map[string]string{"right.yaml": selecting("redis-master"), "wrong.yaml": selecting("frontend")})
+		expectTry(t, "right.yaml", 0, "may be those of HelmRelease default/cache")
+		expectTry(t, "wrong.yaml", 1, "selector app=frontend matches no Pod")
 	})
 	t.Run("a part with an unknown variable", func(t *testing.T) {
 		unknown := strings.Replace(api, "targetPort: 81", "targetPort: '${PORT}'", 1)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -31,6 +32,8 @@ type tryInput struct {
 	// partial is set if the command goes on without the parts that fail. failures are those of both versions.
 	partial  bool
 	failures []error
+	// isGate is set if a comparison fails for a reference that the newer version has broken.
+	isGate bool
 
 	last   *inputs.Set // the version that was read last
 	listed *inputs.Set // the cluster, which is read once for both sides of a comparison
@@ -51,7 +54,9 @@ func (in *tryInput) chartFlags(c *cobra.Command) {
 	c.Flags().StringArrayVar(&in.render.Release.Set, "set", nil, "render Helm charts with this `key=value`")
 	c.Flags().StringVar(&in.render.Release.Name, "release", "", "render Helm charts as the release with this `name`")
 	c.Flags().StringVar(&in.render.ChartDirectory, "charts", "",
-		"take the remote charts of Flux and Argo CD from this `directory`")
+		"take remote Helm charts from this `directory`")
+	c.Flags().BoolVar(&in.render.Pull, "pull", false,
+		"let helm download the remote charts that the input names, into --charts or your cache directory")
 }
 
 // sides returns the arguments that plan needs for the input, and for the earlier version if there is one.
@@ -151,6 +156,13 @@ func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Pl
 			return nil, err
 		}
 	}
+	if t.input.last != nil && t.input.isGate {
+		for _, err := range t.input.last.BrokenSince(found) {
+			if err := t.input.refuse(err); err != nil {
+				return nil, err
+			}
+		}
+	}
 	t.input.last = found
 	if hasCluster {
 		cluster, err := t.input.cluster()
@@ -163,7 +175,7 @@ func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Pl
 	mode := t.input.mode
 	build := func(files ...lang.Manifest) (*plan.Plan, error) {
 		real := plan.Real{AllPolicies: found.AllPolicies, Mode: mode, Referred: found.Referred,
-			Incomplete: len(found.Failed) > 0}
+			Incomplete: incomplete(found)}
 		return lay(real, namespace, files...)
 	}
 	if len(bundles) > 0 {
@@ -193,7 +205,13 @@ func (t *terminal) find(args []string, namespace string) (*inputs.Set, error) {
 	in := &t.input
 	o := in.render
 	o.Release.Namespace, o.UsualAPIs, o.Repository = namespace, true, true
-	if _, err := os.Stat(o.ChartDirectory); err != nil && o.ChartDirectory != "" {
+	if o.Pull && o.ChartDirectory == "" {
+		cache, err := os.UserCacheDir()
+		if err != nil {
+			return nil, fmt.Errorf("--pull: %w; name a directory with --charts", err)
+		}
+		o.ChartDirectory = filepath.Join(cache, "towtank", "charts")
+	} else if _, err := os.Stat(o.ChartDirectory); err != nil && o.ChartDirectory != "" && !o.Pull {
 		return nil, fmt.Errorf("--charts: %w", err)
 	}
 	if in.newer == nil {

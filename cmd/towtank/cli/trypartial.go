@@ -14,13 +14,33 @@ import (
 	"towtank/scenarios/lang"
 )
 
+// refuse notes that the input is invalid. It returns the error unless the command reports it after its results.
+func (in *tryInput) refuse(err error) error {
+	if !in.partial {
+		return &status{exitWrong, err}
+	}
+	if !slices.ContainsFunc(in.failures, func(known error) bool { return known.Error() == err.Error() }) {
+		in.failures = append(in.failures, err)
+	}
+	return nil
+}
+
+// incomplete returns the namespaces in which the parts that failed may create objects. "" stands for all.
+func incomplete(found *inputs.Set) (namespaces []string) {
+	for _, f := range found.Failed {
+		if namespaces = append(namespaces, f.Namespaces...); f.Namespaces == nil {
+			return []string{""}
+		}
+	}
+	return namespaces
+}
+
 // without goes on without a part of the input, if the command can.
 func (in *tryInput) without(found *inputs.Set, f inputs.Failure) error {
-	if !f.Tolerated && !in.partial {
-		return &status{exitWrong, f.Err}
-	}
 	if !f.Tolerated {
-		in.failures = append(in.failures, f.Err)
+		if err := in.refuse(f.Err); err != nil {
+			return err
+		}
 	}
 	why, _, _ := strings.Cut(f.Err.Error(), "\n")
 	found.Unread = append(found.Unread, finding.Finding{Check: finding.InputNotRead, Key: filepath.Base(f.Name),

@@ -186,7 +186,7 @@ func TestTryFetchesNothingForAKustomization(t *testing.T) {
 		{"secretGenerator: [{name: s, envs: ['URL/e']}]", "", refused},
 		{"components: ['URL/org/repo.git//dir?ref=v1']", "", refused},
 		{`components: ["URL/org/repo.git//dir?\n"]`, "", "no 'git' program"},
-		{"helmCharts: [{name: c, repo: 'URL'}]", "", "--enable-helm"},
+		{"helmCharts: [{name: c, repo: 'URL'}]", "", "add --pull"},
 	} {
 		files := map[string]string{
 			"web.yaml": api, "kustomization.yaml": "resources: [web.yaml]\n" + c.kustomization, "t.conf": c.conf,

@@ -26,7 +26,11 @@ func (f *follower) application(r reference) (out []source, err error) {
 			flat: s.Map("directory")["recurse"] != true, overlays: []plan.Fields{overlayOf(s.Map("kustomize"))}}
 		switch {
 		case s.Text("chart") != "":
-			from.dir, err = f.pulledChart(s.Text("chart"), s.Text("targetRevision"))
+			url := s.Text("repoURL")
+			if url != "" && !strings.Contains(url, "://") {
+				url = "oci://" + url
+			}
+			from.dir, err = f.findChart(remoteChart{url, s.Text("chart"), s.Text("targetRevision")})
 		case s.Text("path") != "":
 			from.dir, err = f.locate(s.Text("repoURL"), s.Text("path"))
 		case s.Text("ref") != "": // it has only values
@@ -34,7 +38,13 @@ func (f *follower) application(r reference) (out []source, err error) {
 		default:
 			err = errors.New("its source has neither a path nor a chart")
 		}
-		err = cmp.Or(err, refuseFields(s, "plugin", "directory.include", "directory.exclude", "helm.fileParameters",
+		// Such plugins mostly exist to pass an option, as in kustomize build --enable-helm.
+		if name := s.Text("plugin", "name"); strings.Contains(name, "kustomize") && kustomizationIn(from.dir) != "" {
+			from.plugin = name
+		} else {
+			err = cmp.Or(err, refuseFields(s, "plugin"))
+		}
+		err = cmp.Or(err, refuseFields(s, "directory.include", "directory.exclude", "helm.fileParameters",
 			"kustomize.labelWithoutSelector"))
 		if err == nil && (s.Text("chart") != "" || isChart(from.dir)) {
 			name := cmp.Or(s.Text("helm", "releaseName"), r.Text("metadata", "name"))
@@ -78,7 +88,7 @@ func (f *follower) argoValues(to *Release, s plan.Fields, all []plan.Fields) err
 			value = strings.ReplaceAll(value, ",", `\,`)
 		}
 		if p["forceString"] == true {
-			to.setString = append(to.setString, p.Text("name")+"="+value)
+			to.flags = append(to.flags, "--set-string="+p.Text("name")+"="+value)
 		} else {
 			to.Set = append(to.Set, p.Text("name")+"="+value)
 		}

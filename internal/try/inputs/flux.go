@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"path"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -13,7 +14,7 @@ import (
 	"towtank/internal/try/plan"
 )
 
-// fluxURL returns the URL of a GitRepository, or "" if the input lacks it.
+// fluxURL returns the URL of a repository, or "" if the input lacks it.
 func (f *follower) fluxURL(r reference, ref plan.Fields) string {
 	return f.fluxSource(r, ref).Text("spec", "url")
 }
@@ -99,10 +100,13 @@ func (f *follower) helmRelease(r reference) ([]source, error) {
 			err = cmp.Or(err, f.addFile(from.release, url, file, chart["ignoreMissingValuesFiles"] == true))
 		}
 	case chart.Text("chart") != "":
-		from.dir, err = f.pulledChart(chart.Text("chart"), chart.Text("version"))
+		url := f.fluxURL(r, chart.Map("sourceRef"))
+		from.dir, err = f.findChart(remoteChart{url, chart.Text("chart"), chart.Text("version")})
 		err = cmp.Or(err, refuseFields(chart, "valuesFiles"))
 	case oci.Text("spec", "url") != "":
-		from.dir, err = f.pulledChart(oci.Text("spec", "url"), oci.Text("spec", "ref", "tag"))
+		url, name := path.Split(oci.Text("spec", "url"))
+		version := cmp.Or(oci.Text("spec", "ref", "semver"), oci.Text("spec", "ref", "tag"))
+		from.dir, err = f.findChart(remoteChart{url, name, version})
 	default:
 		err = errors.New("render its chart with helm template")
 	}

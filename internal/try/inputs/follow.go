@@ -2,7 +2,9 @@ package inputs
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -76,8 +78,14 @@ func (s *Set) follow(args []string) error {
 	for len(f.pending) > 0 && len(s.Referred) < maxReferences {
 		r := f.next()
 		parts, err := f.read(r)
+		if err == nil {
+			err = f.own(r, parts)
+		}
+		if isBroken(err) {
+			s.broken[r.id] = s.renamed(err)
+		}
 		if err != nil {
-			err = s.renamed(err)
+			parts, err = nil, s.renamed(err)
 		}
 		s.Referred[r.id] = err
 		for _, p := range parts {
@@ -200,10 +208,10 @@ func (f *follower) take(r reference, p *part) error {
 	if p.Skipped == nil { // a chart may have failed without its values
 		f.Failed = slices.DeleteFunc(f.Failed, isSame)
 	} else if !slices.ContainsFunc(f.Failed, isSame) {
-		f.Failed = append(f.Failed, Failure{name, fmt.Errorf("%s: %s", name, p.describeSkipped()), true})
+		f.Failed = append(f.Failed, Failure{name, fmt.Errorf("%s: %s", name, p.describeSkipped()), true, p.namespaces()})
 	}
-	if err := f.own(r, p); err != nil {
-		f.Failed = append(f.Failed, Failure{Name: r.id, Err: err})
+	if p.Broken {
+		f.broken[r.id] = f.renamed(errors.New(p.describeSkipped()))
 	}
 	if p.dir != "" {
 		f.dirs = append(f.dirs, p.dir)
@@ -226,16 +234,26 @@ func objectKey(o plan.Fields) [4]string {
 	return [4]string{o.Text("apiVersion"), o.Text("kind"), o.Text("metadata", "namespace"), o.Text("metadata", "name")}
 }
 
-// own returns an error if another reference creates the same workload or Service. Each would hide the other's changes.
-func (f *follower) own(r reference, p *part) error {
-	for _, o := range objectsIn(p.YAML) {
-		if !slices.Contains([]string{"Deployment", "StatefulSet", "DaemonSet", "Service"}, o.Text("kind")) {
-			continue
-		}
+// own returns an error if another reference creates one of the same workloads or Services. Each would hide the other's
+// changes.
+func (f *follower) own(r reference, parts []*part) error {
+	var all []byte
+	for _, p := range parts {
+		all = append(all, p.YAML...)
+	}
+	objects := slices.DeleteFunc(objectsIn(all), func(o plan.Fields) bool {
+		return !slices.Contains([]string{"Deployment", "StatefulSet", "DaemonSet", "Service"}, o.Text("kind"))
+	})
+	for _, o := range objects {
 		if other := f.owners[objectKey(o)]; other != "" && other != r.id {
+			// A change inside the parts is not tested, so it makes the finding a new one.
+			f.Unread = append(f.Unread, unread("the environment of "+r.id, fmt.Sprintf("%x", sha256.Sum256(all)),
+				"pass it without the other environments"))
 			return fmt.Errorf("%s and %s both create %s %s; if they are for different clusters, name only one of them",
 				other, r.id, o.Text("kind"), o.Text("metadata", "name"))
 		}
+	}
+	for _, o := range objects {
 		f.owners[objectKey(o)] = r.id
 	}
 	return nil
@@ -310,26 +328,7 @@ func (f *follower) locate(url, name string) (string, error) {
 	}
 	path, err := filepath.EvalSymlinks(filepath.Join(f.root, name))
 	if _, isInside := within(f.root, path); err != nil || !isInside {
-		return "", fmt.Errorf("the repository has no %s", name)
+		return "", brokenError{fmt.Errorf("the repository has no %s", name)}
 	}
 	return path, nil
-}
-
-// pulledChart finds a chart of another repository, as helm pull has stored it.
-func (f *follower) pulledChart(name, version string) (string, error) {
-	name = filepath.Base(name)
-	for _, file := range []string{name + "-" + version + ".tgz", name} {
-		if len(f.copies) > 0 && f.options.ChartDirectory != "" { // the revision may have its own copy
-			dir, isInside := within(f.copies[0].workTree, resolved(f.options.ChartDirectory))
-			if path, err := f.locate("", filepath.Join(dir, file)); isInside && err == nil {
-				return path, nil
-			}
-		}
-		path := filepath.Join(f.options.ChartDirectory, file)
-		if _, err := os.Stat(path); err == nil && f.options.ChartDirectory != "" && filepath.IsLocal(file) {
-			return resolved(path), nil
-		}
-	}
-	return "", fmt.Errorf("helm pull its chart %s, and name the directory with --charts",
-		strings.TrimSpace(name+" "+version))
 }

@@ -68,7 +68,8 @@ func (s *Set) renderChart(path string, r Release) ([]byte, error) {
 	}
 	defer remove(scratch)
 	complete := path
-	if len(s.unbuilt(path)) > 0 {
+	unbuilt, missing := s.unbuilt(path)
+	if len(unbuilt) > 0 {
 		complete = filepath.Join(scratch.Name(), "chart")
 		if err := s.assemble(path, complete, new(int)); err != nil {
 			return nil, err
@@ -84,8 +85,10 @@ func (s *Set) renderChart(path string, r Release) ([]byte, error) {
 	if err != nil && strings.Contains(said, "unknown flag: "+noSchema) { // before Helm 3.16
 		data, said, err = runHelm(helm, args)
 	}
-	if err != nil {
-		return nil, fmt.Errorf("helm template: %w: %s", err, said)
+	if err != nil && missing != nil {
+		return nil, fmt.Errorf("%w\nhelm template: %w: %s", missing, err, said)
+	} else if err != nil {
+		return nil, brokenError{fmt.Errorf("helm template: %w: %s", err, said)}
 	}
 	return data, nil
 }
@@ -140,11 +143,11 @@ func dependenciesOf(chart string, files ...string) (all []dependency) {
 	return all
 }
 
-// unbuilt finds the dependencies that are missing from a chart's directory charts, and that need no download: local
-// charts and, for a chart of a git revision, archives of the same version in the work tree. It returns their paths by
-// the names that they get in that directory.
-func (s *Set) unbuilt(chart string) map[string]string {
-	found := map[string]string{}
+// unbuilt finds the dependencies that are missing from a chart's directory charts: local charts, remote ones, and, for
+// a chart of a git revision, archives of the same version in the work tree. It returns their paths by the names that
+// they get in that directory. The error is about those that were not found.
+func (s *Set) unbuilt(chart string) (found map[string]string, missing error) {
+	found = map[string]string{}
 	built, _ := os.ReadDir(filepath.Join(chart, "charts")) // it is optional
 	locked := dependenciesOf(chart, "Chart.lock", "requirements.lock")
 	for _, d := range dependenciesOf(chart, chartFile, requirementsFile) {
@@ -162,14 +165,22 @@ func (s *Set) unbuilt(chart string) map[string]string {
 			found[d.Name] = dir
 		case dir != "":
 			found[d.Name] = filepath.Join(chart, dir)
-		case s.inWorkTree(chart) != "":
-			path := filepath.Join(s.inWorkTree(chart), "charts", archive)
-			if _, err := os.Stat(path); err == nil {
+		default:
+			path := filepath.Join(cmp.Or(s.inWorkTree(chart), chart), "charts", archive)
+			_, err := os.Stat(path)
+			if err != nil {
+				path, err = s.findChart(remoteChart{d.Repository, d.Name, d.Version})
+			}
+			if err != nil {
+				missing = cmp.Or(missing, err)
+			} else if isChart(path) {
+				found[d.Name] = path
+			} else {
 				found[archive] = path
 			}
 		}
 	}
-	return found
+	return found, missing
 }
 
 var archiveVersion = regexp.MustCompile(`^v?\d+\.\d.*\.tgz$`)
@@ -202,7 +213,8 @@ func (s *Set) assemble(chart, to string, count *int) error {
 			}
 		}
 	}
-	for name, from := range s.unbuilt(chart) {
+	unbuilt, _ := s.unbuilt(chart) // helm says what is missing
+	for name, from := range unbuilt {
 		if err == nil {
 			err = s.assemble(from, filepath.Join(to, "charts", name), count)
 		}

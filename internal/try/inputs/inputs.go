@@ -19,6 +19,7 @@ import (
 	"towtank/internal/ground/plain"
 	"towtank/internal/ground/reader"
 	"towtank/internal/try/finding"
+	"towtank/internal/try/lists"
 	"towtank/scenarios/lang"
 )
 
@@ -58,6 +59,8 @@ type Set struct {
 	// Referred has, by ID, the objects of Flux and Argo CD that refer to manifests: nil if these were read, or else why
 	// they were not.
 	Referred map[string]error
+	// broken has the references that Flux or Argo CD could not render either.
+	broken map[string]error
 	// Unresolved has the names of the Files in which some variables of Flux have no value.
 	Unresolved map[string]bool
 
@@ -71,6 +74,7 @@ type Set struct {
 	origins    map[string]string
 	kustomized map[string]*rendered // by directory
 	copies     []*revisionCopy
+	pulled     map[string]error // by the path of the archive
 }
 
 // Options say how the input is rendered.
@@ -83,8 +87,9 @@ type Options struct {
 	// Repository follows the references of Flux and Argo CD, and goes on after a part that cannot be rendered. The
 	// caller must then report Set.Failed.
 	Repository bool
-	// ChartDirectory has the charts that references take from other repositories.
+	// ChartDirectory has remote charts. With Pull, the user's helm downloads those that it lacks into it.
 	ChartDirectory string
+	Pull           bool
 	// root is the directory in which references are resolved, if git must not decide that.
 	root string
 }
@@ -108,7 +113,7 @@ func Find(args []string, stdin io.Reader, o Options) (*Set, error) {
 func newSet(o Options) *Set {
 	return &Set{options: o, passed: map[string][]string{}, seen: map[string]bool{},
 		origins: map[string]string{}, kustomized: map[string]*rendered{}, Referred: map[string]error{},
-		Unresolved: map[string]bool{}}
+		Unresolved: map[string]bool{}, broken: map[string]error{}, pulled: map[string]error{}}
 }
 
 // Failure is a part of the input that is missing from the result.
@@ -117,6 +122,26 @@ type Failure struct {
 	Err  error
 	// Tolerated is set if only a reference leads to the part, so that the arguments themselves are valid.
 	Tolerated bool
+	// Namespaces are those in which the part may create objects, or nil if that is not known.
+	Namespaces []string
+}
+
+// brokenError is a mistake in the input, as opposed to something that only this program cannot render.
+type brokenError struct{ error }
+
+func isBroken(err error) bool {
+	_, is := errors.AsType[brokenError](err)
+	return is
+}
+
+// BrokenSince returns the mistakes behind the references that an earlier version could render.
+func (s *Set) BrokenSince(earlier *Set) (errs []error) {
+	for _, id := range lists.Sorted(s.broken) {
+		if err, had := earlier.Referred[id]; had && err == nil && earlier.broken[id] == nil {
+			errs = append(errs, fmt.Errorf("%s can no longer be rendered: %w", id, s.broken[id]))
+		}
+	}
+	return errs
 }
 
 // fail notes that a part was not rendered. It returns the error if that ends the reading.

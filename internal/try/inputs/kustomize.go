@@ -17,6 +17,7 @@ import (
 
 	"towtank/internal/ground/plain"
 	"towtank/internal/ground/reader"
+	"towtank/scenarios/lang"
 )
 
 var kustomizations = konfig.RecognizedKustomizationFileNames()
@@ -42,20 +43,21 @@ func (s *Set) kustomization(dir string) error {
 		if err := s.fail(dir, err); err != nil || made == nil || len(made.YAML) == 0 {
 			return err
 		}
+		s.Failed[len(s.Failed)-1].Namespaces = made.namespaces()
 	}
 	s.unlisted(made.Read)
 	return s.add(dir+Rendered, made.YAML)
 }
 
-// kustomize renders a directory, as kubectl kustomize does. Nothing is fetched, and no plugin runs. If only charts or
-// remote resources are missing, it returns the rest together with an error.
+// kustomize renders a directory, as kubectl kustomize does. No resource is fetched, and no plugin runs. If only some entries
+// are missing, it returns the rest together with an error.
 func (s *Set) kustomize(dir string) (*rendered, error) {
 	absolute := resolved(dir) // kustomize treats some relative paths as git URLs
 	made := s.kustomized[absolute]
 	if made == nil {
 		_, err := (&counter{known: map[string]int{}}).of(dir)
 		if err == nil {
-			made, err = render(absolute)
+			made, err = s.render(absolute)
 		}
 		if err != nil {
 			return nil, err
@@ -148,7 +150,7 @@ func (s *Set) unlisted(read map[string]bool) {
 			}
 			switch {
 			case err != nil || path == root:
-			case e.IsDir() && (strings.HasPrefix(e.Name(), ".") || read[kustomizationIn(path)]):
+			case e.IsDir() && (strings.HasPrefix(e.Name(), ".") || read[kustomizationIn(path)] || read[path]):
 				return fs.SkipDir
 			case !e.IsDir() && isManifestName(path) && !read[path]:
 				s.pass(cmp.Or(name, path), "its kustomization does not list it")
@@ -205,5 +207,20 @@ func (s *Set) overlays(dirs []string) error {
 			}
 		}
 	}
+	// A chart in helmCharts counts only with the values that it gets there.
+	for _, dir := range tops {
+		if made := s.kustomized[resolved(dir)]; made != nil {
+			s.dropCharts(made.Read)
+		}
+	}
 	return nil
+}
+
+// dropCharts removes what the walk through the directories has made of some charts.
+func (s *Set) dropCharts(paths map[string]bool) {
+	before := len(s.Files) + len(s.Failed)
+	isDropped := func(path string) bool { return paths[path] && isChart(path) }
+	s.Files = slices.DeleteFunc(s.Files, func(m lang.Manifest) bool { return isDropped(s.origins[m.Name]) })
+	s.Failed = slices.DeleteFunc(s.Failed, func(f Failure) bool { return isDropped(resolved(f.Name)) })
+	s.Charts = max(0, s.Charts-before+len(s.Files)+len(s.Failed))
 }

@@ -15,8 +15,8 @@ import (
 // Release is an installation of a Helm chart. Empty fields have Helm's defaults.
 type Release struct {
 	Name, Namespace string
-	// Set has arguments of helm --set, and setString those of --set-string.
-	Set, setString []string
+	// Set has arguments of helm --set, and flags are further options of helm template.
+	Set, flags []string
 	// values are the contents of files. Later ones override earlier ones.
 	values [][]byte
 }
@@ -73,9 +73,7 @@ func (s *Set) helmArguments(chart string, r Release, scratch *os.Root) ([]string
 	for _, value := range r.Set {
 		args = append(args, "--set="+value)
 	}
-	for _, value := range r.setString {
-		args = append(args, "--set-string="+value)
-	}
+	args = append(args, r.flags...)
 	if s.options.UsualAPIs {
 		for _, api := range usualAPIs {
 			args = append(args, "--api-versions="+api.version)

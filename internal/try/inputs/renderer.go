@@ -6,7 +6,6 @@ import (
 	"encoding/gob"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"os/exec"
@@ -44,42 +43,56 @@ type rendered struct {
 	YAML  []byte
 	Read  map[string]bool // the files that were read, by their absolute paths
 	Error string
-	// Skipped are the charts and remote resources that YAML lacks.
+	// Skipped are the entries that YAML lacks. Broken is set if kustomize itself would fail on one of them.
 	Skipped []string
+	Broken  bool
+	// Chart is set if this is no answer yet, but a request that waits for a chartReply.
+	Chart *chartRequest
 }
 
 func (r *rendered) describeSkipped() string {
-	return fmt.Sprintf("it names %s, and %s", someOf(r.Skipped), nothingFetched)
+	return "it is read without " + someOf(r.Skipped)
 }
 
 // This is in init, so that it works in every program that links the package, including tests.
 func init() {
 	if dir := os.Getenv(rendererVariable); dir != "" {
-		(&renderer{FileSystem: filesys.MakeFsOnDisk(), read: map[string]bool{}}).run(dir)
+		r := &renderer{FileSystem: filesys.MakeFsOnDisk(), read: map[string]bool{}, inflated: map[string][]byte{},
+			parent: gob.NewEncoder(os.Stdout), replies: make(chan chartReply)}
+		r.run(dir)
 	}
 }
 
 // render starts the renderer for an absolute path.
-func render(dir string) (*rendered, error) {
+func (s *Set) render(dir string) (*rendered, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
-	var out, said bytes.Buffer
+	var said bytes.Buffer
 	command := exec.Command(self)
-	command.Env, command.Stdout, command.Stderr = []string{rendererVariable + "=" + dir}, &out, &said
-	if _, err := command.StdinPipe(); err != nil { // it is closed if this process dies
+	command.Env, command.Stderr = []string{rendererVariable + "=" + dir}, &said
+	in, errIn := command.StdinPipe() // it is closed if this process dies
+	out, errOut := command.StdoutPipe()
+	if err := cmp.Or(errIn, errOut, command.Start()); err != nil {
 		return nil, err
 	}
-	r := &rendered{}
-	if err := cmp.Or(command.Run(), gob.NewDecoder(&out).Decode(r)); err != nil {
+	r, from, to := &rendered{}, gob.NewDecoder(out), gob.NewEncoder(in)
+	for err = from.Decode(r); err == nil && r.Chart != nil; err = from.Decode(r) {
+		_ = to.Encode(s.answer(r.Chart)) // if the renderer has ended, there is no answer
+		r.Chart = nil
+	}
+	if err != nil {
+		_ = in.Close() // ends the renderer
+	}
+	if err := cmp.Or(command.Wait(), err); err != nil {
 		reason, _, _ := strings.Cut(said.String(), "\n\n") // without the stack trace
 		return nil, fmt.Errorf("kustomize failed: %w: %s", err, strings.TrimSpace(reason))
 	}
 	if r.Error != "" && r.Skipped != nil {
-		return nil, fmt.Errorf("%s; without that: %s", r.describeSkipped(), r.Error)
+		return nil, fmt.Errorf("without %s: %s", someOf(r.Skipped), r.Error)
 	} else if r.Error != "" {
-		return nil, errors.New(r.Error)
+		return nil, brokenError{errors.New(r.Error)}
 	}
 	return r, nil
 }
@@ -90,8 +103,13 @@ type renderer struct {
 	read     map[string]bool
 	budget   reader.Budget // counts a file each time that it is read
 	distinct atomic.Int64  // the size of the files
-	exiting  sync.Mutex    // also guards skipped
+	exiting  sync.Mutex    // also guards skipped, broken and parent
 	skipped  []string
+	broken   bool
+	// inflated has the objects of helmCharts, by the paths of files that exist only here.
+	inflated map[string][]byte
+	parent   *gob.Encoder
+	replies  chan chartReply
 }
 
 func (r *renderer) run(dir string) {
@@ -100,8 +118,13 @@ func (r *renderer) run(dir string) {
 	debug.SetMaxStack(baseMemory)
 	go r.watchMemory()
 	go func() {
-		_, _ = io.Copy(io.Discard, os.Stdin)
-		os.Exit(1)
+		for from := gob.NewDecoder(os.Stdin); ; {
+			var reply chartReply
+			if from.Decode(&reply) != nil {
+				os.Exit(1)
+			}
+			r.replies <- reply
+		}
 	}()
 	made, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(r, dir)
 	if err != nil {
@@ -116,9 +139,16 @@ func (r *renderer) run(dir string) {
 
 func (r *renderer) exit(answer rendered) {
 	r.exiting.Lock()
-	answer.Skipped = r.skipped
-	_ = gob.NewEncoder(os.Stdout).Encode(answer) // the parent notices a missing answer
+	answer.Skipped, answer.Broken = r.skipped, r.broken
+	_ = r.parent.Encode(answer) // the parent notices a missing answer
 	os.Exit(0)
+}
+
+func (r *renderer) ask(request *chartRequest) chartReply {
+	r.exiting.Lock()
+	_ = r.parent.Encode(rendered{Chart: request}) // the renderer exits if the parent is gone
+	r.exiting.Unlock()
+	return <-r.replies
 }
 
 // refuse ends the renderer. If kustomize got the error instead, it would try another way or reword it.

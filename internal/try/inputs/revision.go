@@ -202,6 +202,16 @@ func (s *Set) inWorkTree(name string) string {
 	return ""
 }
 
+// atRevision copies a path of the work tree, and returns its path in the copy. That is "" if it is in no copy.
+func (s *Set) atRevision(name string) string {
+	for _, c := range s.copies {
+		if inside, ok := within(c.workTree, resolved(name)); ok && c.need(filepath.ToSlash(inside)) == nil {
+			return c.at(inside)
+		}
+	}
+	return ""
+}
+
 // take copies what an argument needs, and returns its path in the copy, "" if the revision does not have it. The path
 // as the user wrote it comes before the one without links, because a link may have had another target at the
 // revision.

@@ -1,60 +1,133 @@
 package inputs
 
 import (
+	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 
+	"sigs.k8s.io/kustomize/kyaml/filesys"
+	"sigs.k8s.io/kustomize/kyaml/kio"
 	"sigs.k8s.io/yaml"
 
+	"towtank/internal/ground/reader"
 	"towtank/internal/try/lists"
 	"towtank/internal/try/plan"
 )
 
-// ReadFile removes from a kustomization what would have to be downloaded, and the files that it may not read.
+// ReadFile changes a kustomization so that the rest of it can be rendered. It replaces helmCharts by their objects, and
+// removes what would have to be downloaded, the files that it may not read, and those that are missing or malformed.
 func (r *renderer) ReadFile(path string) ([]byte, error) {
+	if data, ok := r.inflated[path]; ok {
+		return data, nil
+	}
 	data, err := r.readLimited(path)
-	var k map[string]any
+	var k plan.Fields
 	if err != nil || !slices.Contains(kustomizations, filepath.Base(path)) || yaml.Unmarshal(data, &k) != nil {
 		return data, err
 	}
 	var skipped []string
-	for _, chart := range plan.Fields(k).Maps("helmCharts") {
-		skipped = append(skipped, "the chart "+chart.Text("name")+" (which needs --enable-helm)")
+	dir, broken := filepath.Dir(path), false
+	skip := func(what string, why error) {
+		skipped = append(skipped, fmt.Sprintf("%s (%v)", what, why))
+		broken = broken || isBroken(why)
 	}
-	delete(k, "helmCharts")
 	for _, field := range []string{"resources", "bases", "components", "generators", "transformers", "validators"} {
-		for _, name := range plan.Fields(k).Texts(field) {
-			switch {
-			case remoteName.MatchString(name) && !strings.Contains(name, "\n"):
-				skipped = append(skipped, name)
-			case isFileOutside(filepath.Dir(path), name):
-				skipped = append(skipped, name+" (a file that is not in or below its directory)")
-			default:
-				continue
+		for _, name := range k.Texts(field) {
+			if err := r.checkEntry(dir, name); err != nil {
+				skip(name, err)
+				removeEntry(k, field, name)
 			}
-			removeEntry(k, field, name)
 		}
 	}
-	for _, generator := range plan.Fields(k).Maps("configMapGenerator") {
+	charts := k.Maps("helmCharts")
+	for i, chart := range charts {
+		if chart == nil {
+			return data, nil // kustomize reports it
+		}
+		objects, err := r.inflate(dir, k, chart)
+		if err != nil {
+			skip(fmt.Sprintf("helmCharts[%d]", i), err)
+			continue
+		}
+		name := fmt.Sprintf("helmCharts[%d]", i)
+		r.inflated[filepath.Join(dir, name)], k["resources"] = objects, append(k.List("resources"), name)
+	}
+	delete(k, "helmCharts")
+	for _, generator := range k.Maps("configMapGenerator") {
 		for _, file := range generator.Texts("files") {
 			if _, path, _ := strings.Cut(file, "="); remoteName.MatchString(file) || remoteName.MatchString(path) {
-				skipped = append(skipped, file)
+				skip(file, errRemote)
 				removeEntry(generator, "files", file)
 			}
 		}
 	}
-	if skipped == nil {
+	r.exiting.Lock()
+	r.skipped, r.broken = lists.Union(r.skipped, skipped...), r.broken || broken
+	r.exiting.Unlock()
+	if skipped != nil {
+		k["patches"] = r.targetPatches(dir, k)
+		k["resources"] = append([]any{}, k.List("resources")...) // an empty kustomization is an error
+	} else if charts == nil {
 		return data, nil
 	}
-	k["patches"] = r.targetPatches(filepath.Dir(path), k)
-	k["resources"] = append([]any{}, plan.Fields(k).List("resources")...) // an empty kustomization is an error
-	r.exiting.Lock()
-	defer r.exiting.Unlock()
-	r.skipped = lists.Union(r.skipped, skipped...)
 	return yaml.Marshal(k)
+}
+
+// CleanedAbs lets kustomize find the files that have the objects of helmCharts.
+func (r *renderer) CleanedAbs(path string) (filesys.ConfirmedDir, string, error) {
+	if _, ok := r.inflated[path]; ok {
+		return filesys.ConfirmedDir(filepath.Dir(path)), filepath.Base(path), nil
+	}
+	return r.FileSystem.CleanedAbs(path)
+}
+
+var errRemote = errors.New(nothingFetched)
+
+// checkEntry says why a kustomization must do without a file or a directory.
+func (r *renderer) checkEntry(dir, name string) error {
+	path := filepath.Join(dir, name)
+	switch info, err := os.Stat(path); {
+	case strings.ContainsAny(name, "{\n") || filepath.IsAbs(name): // an inline object, or left to kustomize
+		return nil
+	case remoteName.MatchString(name):
+		return errRemote
+	case isFileOutside(dir, name):
+		return errors.New("a file that is not in or below its directory")
+	case err != nil:
+		return brokenError{err}
+	case info.IsDir():
+		return nil
+	}
+	data, _ := reader.ReadFile(path) // kustomize reports the error
+	problems := reader.Read(data).Errors
+	if len(problems) == 0 || slices.ContainsFunc(problems, func(p reader.Problem) bool { return p.Limit }) {
+		return nil
+	}
+	if _, err := kio.FromBytes(data); err == nil { // kustomize's parser decides
+		return nil
+	}
+	return brokenError{fmt.Errorf("%s:%d: %s", path, problems[0].Line, problems[0].Text)}
+}
+
+// namespaces returns those of the rendered objects. The skipped entries are assumed to belong to the same ones. It is
+// nil if a workload or a Service has none, or if there is no object.
+func (r *rendered) namespaces() (out []string) {
+	for _, o := range objectsIn(r.YAML) {
+		namespace := o.Text("metadata", "namespace")
+		if o.Text("kind") == "Namespace" {
+			namespace = o.Text("metadata", "name")
+		}
+		if namespace == "" && (o.Map("spec", "template") != nil || o.Text("kind") == "Service") {
+			return nil
+		} else if namespace != "" {
+			out = lists.Union(out, namespace)
+		}
+	}
+	return out
 }
 
 func removeEntry(o plan.Fields, list, text string) {

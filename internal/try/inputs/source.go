@@ -33,6 +33,8 @@ type source struct {
 	namespace string
 	// variables is nil if none are substituted.
 	variables *variables
+	// plugin is the name of a plugin of Argo CD, in whose place kustomize is run.
+	plugin string
 }
 
 // part is a rendered source.
@@ -61,7 +63,10 @@ func (f *follower) render(from source) (p *part, err error) {
 		return nil, err
 	}
 	if problems := reader.Read(p.YAML).Errors; len(problems) > 0 {
-		return nil, errors.New(problems[0].Text)
+		return nil, brokenError{errors.New(problems[0].Text)}
+	}
+	if from.plugin != "" {
+		p.Skipped, p.unresolved = append(p.Skipped, "the plugin "+from.plugin+" (kustomize is run instead)"), true
 	}
 	var out []byte
 	for _, o := range objectsIn(p.YAML) {
@@ -127,7 +132,7 @@ func (f *follower) collect(p *part, dir string, flat bool) error {
 
 func (p *part) add(more *rendered) {
 	p.YAML = append(append(p.YAML, "\n---\n"...), more.YAML...)
-	p.Skipped = lists.Union(p.Skipped, more.Skipped...)
+	p.Skipped, p.Broken = lists.Union(p.Skipped, more.Skipped...), p.Broken || more.Broken
 	maps.Copy(p.Read, more.Read)
 }
 

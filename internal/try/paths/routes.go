@@ -152,7 +152,9 @@ func (c *Dialler) portOf(b plan.Backend, protocol corev1.Protocol) (*facts.Servi
 				names = append(names, c.ServiceAt[name].Name)
 			}
 		}
-		if part := c.Plan.UnreadIn(b.Namespace); part != "" && spelling.Hint(b.Service, names) == "" {
+		// A chart may give a Service any name, but the release that has this one is the best guess.
+		part := cmp.Or(c.Plan.UnreadIn(b.Namespace, b.Service), c.Plan.UnreadIn(b.Namespace))
+		if part != "" && spelling.Hint(b.Service, names) == "" {
 			why := facts.Because(facts.Unknown, "%s leads to %s, which may come from %s", b.Of, id, part)
 			why.Empty = true
 			return nil, why

@@ -33,8 +33,8 @@ type Real struct {
 	AllPolicies bool
 	// Referred has the objects whose references were followed: nil if the input has their manifests, or else why not.
 	Referred map[string]error
-	// Incomplete is set if a part of the input could not be rendered.
-	Incomplete bool
+	// Incomplete has the namespaces for which a part of the input could not be rendered. "" stands for all.
+	Incomplete []string
 	// NotEnforcing are the nodes whose agents do not enforce policies, if those of other nodes do.
 	NotEnforcing []string
 	Mode

@@ -2,9 +2,11 @@ package plan
 
 import (
 	"cmp"
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
+	"unicode"
 
 	"towtank/internal/ground/spelling"
 	"towtank/sim/kube"
@@ -47,24 +49,47 @@ func (p *Plan) creatorOf(namespace string, selector Fields) string {
 	if namespace == "kube-system" && isOfSystem(selector) {
 		return "Kubernetes itself"
 	}
-	return p.UnreadIn(namespace)
+	var values []string
+	for key := range selector {
+		values = append(values, selector.Text(key))
+	}
+	return p.UnreadIn(namespace, values...)
 }
 
-// UnreadIn names a part of the input that was not read, and that may create objects in a namespace, or returns "".
-func (p *Plan) UnreadIn(namespace string) string {
+// UnreadIn names a part of the input that was not read, and that may create an object in a namespace, or returns "".
+// The names, if any, are that of the object, or the values of its labels.
+func (p *Plan) UnreadIn(namespace string, names ...string) string {
 	for _, o := range p.unread {
 		target := cmp.Or(o.Text("spec", "targetNamespace"), o.Text("spec", "destination", "namespace"))
 		if o.kind == "HelmRelease" {
 			target = cmp.Or(target, o.namespace)
 		}
-		if target == "" || target == namespace {
+		if (target == "" || target == namespace) && (names == nil || mayName(o, names)) {
 			return o.id() + ", which was not rendered"
 		}
 	}
-	if p.Real.Incomplete {
+	if slices.Contains(p.Real.Incomplete, "") || slices.Contains(p.Real.Incomplete, namespace) {
 		return "a part of the input that was not rendered"
 	}
 	return ""
+}
+
+// mayName reports whether a release may give an object one of some names. Charts build names and labels from their own
+// name, that of the release, and the values, so one word of a name must be among those.
+func mayName(release *object, names []string) bool {
+	spec := release.Map("spec")
+	chart := cmp.Or(spec.Text("chart", "spec", "chart"), spec.Text("chartRef", "name"), spec.Text("source", "chart"))
+	if chart == "" {
+		return true
+	}
+	values := fmt.Sprint(spec["values"], spec.Map("source")["helm"])
+	known := []string{release.name, spec.Text("releaseName"), chart, values}
+	words := func(texts []string) []string {
+		isSeparator := func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }
+		return strings.FieldsFunc(strings.ToLower(strings.Join(texts, " ")), isSeparator)
+	}
+	known = words(known)
+	return slices.ContainsFunc(words(names), func(word string) bool { return slices.Contains(known, word) })
 }
 
 var systemComponents = []string{"kube-apiserver", "apiserver", "kube-controller-manager", "kube-scheduler", "etcd",

@@ -1,0 +1,129 @@
+package inputs
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+
+	"sigs.k8s.io/yaml"
+
+	"towtank/internal/try/plan"
+)
+
+// chartRequest is an entry of a kustomization's helmCharts. The renderer cannot run helm, so it asks its parent.
+type chartRequest struct {
+	// Home is the directory that may have the chart.
+	Home string
+	// Entry is JSON, and Values are the contents of files. Later ones override earlier ones.
+	Entry  []byte
+	Values [][]byte
+}
+
+// chartReply has the objects of a chart and its path, or an error.
+type chartReply struct {
+	YAML        []byte
+	Path, Error string
+	// Broken is set if the chart was found.
+	Broken bool
+}
+
+// requestOf reads the values of an entry of helmCharts, in the order in which kustomize passes them to helm.
+func (r *renderer) requestOf(dir string, k, entry plan.Fields) (*chartRequest, error) {
+	request := &chartRequest{Home: cmp.Or(k.Text("helmGlobals", "chartHome"), "charts")}
+	if !filepath.IsAbs(request.Home) {
+		request.Home = filepath.Join(dir, request.Home)
+	}
+	entry["namespace"] = cmp.Or(entry.Text("namespace"), k.Text("namespace"))
+	request.Entry, _ = json.Marshal(entry) // it came from JSON
+	inline, _ := yaml.Marshal(entry.Map("valuesInline"))
+	const inlineFile = "\n" // no file has this name
+	var files []string
+	switch file, how := entry.Text("valuesFile"), entry.Text("valuesMerge"); {
+	case entry["valuesInline"] == nil:
+		files = []string{file}
+	case how == "" || how == "override":
+		files = []string{file, inlineFile}
+	case how == "replace":
+		files = []string{inlineFile}
+	case how == "merge" && file != "":
+		files = []string{inlineFile, file}
+	default:
+		return nil, fmt.Errorf("valuesMerge: found %q, allowed: override, replace, or merge with a valuesFile", how)
+	}
+	for _, name := range append(files, entry.Texts("additionalValuesFiles")...) {
+		switch {
+		case name == "":
+		case name == inlineFile:
+			request.Values = append(request.Values, inline)
+		case remoteName.MatchString(name) || isFileOutside(dir, name):
+			return nil, fmt.Errorf("its values %s are not in or below the directory of the kustomization", name)
+		default:
+			data, err := r.readLimited(filepath.Join(dir, name))
+			if err != nil {
+				return nil, brokenError{err}
+			}
+			request.Values = append(request.Values, data)
+		}
+	}
+	return request, refuseFields(entry, "nameTemplate")
+}
+
+// inflate returns the objects of an entry of helmCharts.
+func (r *renderer) inflate(dir string, k, entry plan.Fields) ([]byte, error) {
+	request, err := r.requestOf(dir, k, entry)
+	if err != nil {
+		return nil, err
+	}
+	reply := r.ask(request)
+	if reply.Broken {
+		return nil, brokenError{errors.New(reply.Error)}
+	} else if reply.Error != "" {
+		return nil, errors.New(reply.Error)
+	}
+	r.read[reply.Path] = true
+	r.distinct.Add(int64(len(reply.YAML)))
+	return reply.YAML, r.budget.Spend(reply.YAML)
+}
+
+// answer renders a chart for the renderer.
+func (s *Set) answer(request *chartRequest) chartReply {
+	var entry plan.Fields
+	_ = json.Unmarshal(request.Entry, &entry) // the renderer has written it
+	c := remoteChart{entry.Text("repo"), entry.Text("name"), entry.Text("version")}
+	dir := filepath.Join(request.Home, c.name)
+	if c.repository != "" && c.version != "" { // kustomize keeps each version of a downloaded chart apart
+		dir = filepath.Join(request.Home, c.name+"-"+c.version, c.name)
+	}
+	var err error
+	if inWorkTree := s.inWorkTree(dir); inWorkTree != "" {
+		s.atRevision(inWorkTree)
+		if c.repository != "" && c.version != "" && !isChart(dir) { // a download that git ignores
+			dir = inWorkTree
+		}
+	}
+	if !isChart(dir) && c.repository == "" {
+		return chartReply{Broken: true, Error: fmt.Sprintf("it has no repo, and %s is no chart", dir)}
+	} else if !isChart(dir) {
+		if dir, err = s.findChart(c); err != nil {
+			return chartReply{Error: err.Error()}
+		}
+	}
+	release := Release{Name: entry.Text("releaseName"), Namespace: entry.Text("namespace"), values: request.Values}
+	for _, version := range entry.Texts("apiVersions") {
+		release.flags = append(release.flags, "--api-versions="+version)
+	}
+	if version := strings.TrimSpace(entry.Text("kubeVersion")); version != "" {
+		release.flags = append(release.flags, "--kube-version="+version)
+	}
+	if entry["skipHooks"] == true {
+		release.flags = append(release.flags, "--no-hooks")
+	}
+	data, err := s.renderChart(dir, release)
+	if err != nil {
+		return chartReply{Error: err.Error(), Broken: isBroken(err)}
+	}
+	return chartReply{YAML: data, Path: resolved(dir)}
+}

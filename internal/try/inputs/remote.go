@@ -1,0 +1,110 @@
+package inputs
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// remoteChart is a chart in a Helm repository or an OCI registry. The repository is "" if the input does not name it.
+type remoteChart struct{ repository, name, version string }
+
+func (c remoteChart) String() string { return strings.TrimSpace(c.name + " " + c.version) }
+
+// errNotPulled is the error for a chart that was neither found nor asked for.
+var errNotPulled = errors.New("add --pull, or name a directory that has it with --charts")
+
+var (
+	chartName    = regexp.MustCompile(`^\w[\w.-]*$`)
+	exactVersion = regexp.MustCompile(`^v?\d+\.\d+\.\d+([-+][\w.+-]+)?$`)
+)
+
+// stored returns where Options.Pull keeps a chart. Two repositories may have different charts of the same name.
+func (c remoteChart) stored() string {
+	u, err := url.Parse(c.repository)
+	if err != nil || u.Host == "" || !slices.Contains([]string{"http", "https", "oci"}, u.Scheme) {
+		return ""
+	}
+	repository := "@" + url.QueryEscape(u.Host+strings.TrimSuffix(u.Path, "/"))
+	return filepath.Join(repository, c.name+"-"+url.QueryEscape(c.version)+".tgz")
+}
+
+// findChart returns the path of a remote chart. Only Options.Pull lets it download one.
+func (s *Set) findChart(c remoteChart) (string, error) {
+	if dir, name := path.Split(c.name); dir != "" {
+		c.repository, c.name = strings.TrimSuffix(c.repository, "/")+"/"+strings.TrimSuffix(dir, "/"), name
+	}
+	if !chartName.MatchString(c.name) {
+		return "", fmt.Errorf("found the chart name %q, allowed: letters, digits, -, _ and dots", c.name)
+	}
+	dir := s.options.ChartDirectory
+	files := []string{c.name + "-" + c.version + ".tgz", c.name}
+	if exactVersion.MatchString(c.version) || !s.options.Pull { // a range may have a newer chart by now
+		files = slices.Insert(files, 0, c.stored())
+	}
+	for _, file := range files {
+		if dir == "" || !filepath.IsLocal(file) {
+			continue
+		}
+		for _, at := range []string{s.atRevision(filepath.Join(dir, file)), filepath.Join(dir, file)} {
+			if info, err := os.Stat(at); err == nil && (!info.IsDir() || isChart(at)) {
+				return resolved(at), nil
+			}
+		}
+	}
+	switch {
+	case !s.options.Pull:
+		return "", fmt.Errorf("the chart %s is remote; %w", c, errNotPulled)
+	case c.stored() == "":
+		return "", fmt.Errorf("the input has no http, https or oci URL for the chart %s; name a directory that has "+
+			"it with --charts", c)
+	}
+	to := resolved(filepath.Join(dir, c.stored()))
+	err, tried := s.pulled[to]
+	if !tried {
+		if err = pull(c, to); err != nil {
+			err = fmt.Errorf("cannot pull the chart %s: %w", c, err)
+			s.Failed = append(s.Failed, Failure{Name: c.String(), Err: err})
+		}
+		s.pulled[to] = err
+	}
+	return resolved(to), err
+}
+
+// pull has the user's helm download a chart, with the user's credentials and proxy.
+func pull(c remoteChart, to string) error {
+	helm, err := exec.LookPath("helm")
+	if err != nil {
+		return errNoHelm
+	}
+	if err := os.MkdirAll(filepath.Dir(to), 0o750); err != nil {
+		return err
+	}
+	scratch, err := os.MkdirTemp(filepath.Dir(to), ".pull-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(scratch) //nolint:errcheck // the result does not depend on it
+	args := []string{"pull", "--destination=" + scratch, "--version=" + c.version}
+	if strings.HasPrefix(c.repository, "oci://") {
+		args = append(args, strings.TrimSuffix(c.repository, "/")+"/"+c.name)
+	} else {
+		args = append(args, "--repo="+c.repository, c.name)
+	}
+	command := exec.Command(helm, args...)
+	if said, err := command.CombinedOutput(); err != nil {
+		return fmt.Errorf("helm pull: %w: %s", err, strings.TrimSpace(string(said)))
+	}
+	archives, err := os.ReadDir(scratch)
+	if err != nil || len(archives) != 1 {
+		return errors.Join(errors.New("helm pull has not stored one archive"), err)
+	}
+	return os.Rename(filepath.Join(scratch, archives[0].Name()), to)
+}
