@@ -29,7 +29,7 @@ func TestTryRendersHelmChartsOfAKustomization(t *testing.T) {
 	rewrite(t, "chart/templates/service.yaml", "")
 	expectTry(t, "app --against main", 1, "Service shop/p-api is gone")
 	rewrite(t, "chart/templates/service.yaml", "{{ fail `no database` }}")
-	expectTry(t, "app", 2, "helmCharts[0]", "no database")
+	expectTry(t, "app", 2, "helmCharts", "no database")
 }
 
 // Each way of naming a remote chart gets it from a repository on loopback, but only with --pull.

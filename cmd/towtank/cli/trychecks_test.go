@@ -32,12 +32,21 @@ func TestTryFindsCommonMistakes(t *testing.T) {
 	}
 	prometheus := object("Pod", "p, labels: {app: p, app.kubernetes.io/name: prometheus}", "spec: {"+at81+"}")
 	route := object("HTTPRoute", "r", "spec: {rules: [{backendRefs: [{name: api, port: 80}]}]}")
+	ofCilium := resource("networking.k8s.io/v1", "Ingress", "i",
+		"ingressClassName: cilium, defaultBackend: {service: {name: api, port: {number: 80}}}")
 	operated := service("api", "") + object("Kafka", "api", "spec: {replicas: 1}") + dialling("api:80")
 	release := resource("helm.toolkit.fluxcd.io/v2", "HelmRelease", "r", "targetNamespace: ___")
 	idle := workload("Deployment", "api", "replicas: 0,", at81) + service("api", "")
 	for _, c := range []struct{ input, wrong, right, finding string }{
 		{api + admitting("ports: [{port: 81, protocol: ___}]"), "UDP", "TCP", "port-open-to-nobody"},
 		{api + route + admitting("___"), fromApp("api"), "", "route-blocked"},
+		{api + ofCilium + resource("cilium.io/v2", "CiliumNetworkPolicy", "p", "endpointSelector: {}, ingress: [{"+
+			"fromEntities: [___]}]"), "world", "ingress", "route-blocked"},
+		{api + resource("projectcalico.org/v3", "NetworkPolicy", "p", "ingress: [{action: Allow, destination: {"+
+			"services: {name: ___}}}]"), "old", "api", "selector-matches-nothing"},
+		{operated + admitting(fromApp("___")) + deployment("api"), "other", "kafka", "selector-matches-nothing"},
+		{monitor("Service", "___", "m") + resource("monitoring.coreos.com/v1", "Prometheus", "p", "replicas: 1"),
+			"prometheus-sidecar", "prometheus-operated", "monitor-finds-nothing"},
 		{monitor("Service", "___", "m"), "other", "api", "monitor-finds-nothing"},
 		{monitor("Service", "api", "___"), "other", "m", "monitor-finds-nothing"},
 		{metered + resource("monitoring.coreos.com/v1", "ServiceMonitor", "m, namespace: monitoring",

@@ -53,7 +53,7 @@ func TestTryFollowsArgoAndReleases(t *testing.T) {
 	files["flux/release.yaml"] = deployment("db") + resource("helm.toolkit.fluxcd.io/v2", "HelmRelease", "r",
 		"targetNamespace: shop, values: {served: true}, chart: {spec: {chart: chart}}")
 	repository(t, files)
-	expectTry(t, "flux --strict", 1, "name a directory that has it with --charts")
+	expectTry(t, "flux --strict", 1, "add --pull or --charts")
 	expectTry(t, "flux --strict --charts .", 0, "Service shop/api:80", "shop/c-shop-r-c")
 	expectTry(t, "argo --strict", 0, "Service shop/api:80", "shop/c-chart-c")
 	rewrite(t, "prod.yaml", "served: false\n")

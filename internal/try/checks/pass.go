@@ -66,7 +66,8 @@ func (p *Pass) reportMistakes(kind netpol.MistakeKind) {
 		p.policyMistakes = new(p.Policies.Mistakes(p.Namespace, served))
 	}
 	for _, m := range *p.policyMistakes {
-		if m.Kind == kind {
+		isOperated := kind == netpol.MatchesNothing && p.Plan != nil && p.Plan.SelectsOperated[m.Policy+" "+m.Field]
+		if m.Kind == kind && !isOperated {
 			p.Report(m.Policy, m.Field, m.Value, "%s: %s: %s", m.Policy, m.Field, m.Text)
 		}
 	}

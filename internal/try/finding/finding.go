@@ -68,6 +68,7 @@ const (
 	UnknownProbePort   = "probe-port-unknown"
 	UndeclaredProbe    = "probe-port-undeclared"
 	UnusualNodePort    = "node-port-out-of-range"
+	MatchesNothing     = "selector-matches-nothing"
 	PortClosed         = "port-open-to-nobody"
 	InvalidSettings    = "settings-invalid"
 	UnusedSettings     = "settings-unused"

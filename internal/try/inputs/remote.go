@@ -18,9 +18,6 @@ type remoteChart struct{ repository, name, version string }
 
 func (c remoteChart) String() string { return strings.TrimSpace(c.name + " " + c.version) }
 
-// errNotPulled is the error for a chart that was neither found nor asked for.
-var errNotPulled = errors.New("add --pull, or name a directory that has it with --charts")
-
 var (
 	chartName    = regexp.MustCompile(`^\w[\w.-]*$`)
 	exactVersion = regexp.MustCompile(`^v?\d+\.\d+\.\d+([-+][\w.+-]+)?$`)
@@ -61,7 +58,7 @@ func (s *Set) findChart(c remoteChart) (string, error) {
 	}
 	switch {
 	case !s.options.Pull:
-		return "", fmt.Errorf("the chart %s is remote; %w", c, errNotPulled)
+		return "", fmt.Errorf("the chart %s is remote; add --pull or --charts", c)
 	case c.stored() == "":
 		return "", fmt.Errorf("the input has no http, https or oci URL for the chart %s; name a directory that has "+
 			"it with --charts", c)

@@ -50,7 +50,7 @@ func (r *renderer) ReadFile(path string) ([]byte, error) {
 		}
 		objects, err := r.inflate(dir, k, chart)
 		if err != nil {
-			skip(fmt.Sprintf("helmCharts[%d]", i), err)
+			skip("helmCharts", err)
 			continue
 		}
 		name := fmt.Sprintf("helmCharts[%d]", i)

@@ -137,6 +137,9 @@ func (c *Dialler) resembles(n *model.Neighbour, route plan.Route) policy.Match {
 // fromControllers returns what becomes of the connections from the controller of a route to the endpoints of a Service
 // port. If several Pods of the input may be that controller, they must agree.
 func (c *Dialler) fromControllers(route plan.Route, sp *facts.ServicePort) *facts.Outcome {
+	if o := c.fromCiliumProxy(route, sp); o != nil {
+		return o
+	}
 	var o *facts.Outcome
 	given := c.Controllers(route)
 	for _, from := range given {
@@ -170,6 +173,23 @@ func (c *Dialler) fromControllers(route plan.Route, sp *facts.ServicePort) *fact
 				"from which address its controller or load balancer dials", sp.ID))
 	}
 	return o
+}
+
+// fromCiliumProxy returns nil unless Cilium serves a route, and its policies decide at every endpoint.
+func (c *Dialler) fromCiliumProxy(route plan.Route, sp *facts.ServicePort) *facts.Outcome {
+	isOther := func(class string) bool { return !slices.Contains(wordsOf(class), "cilium") }
+	if !c.Plan.RunsCilium || route.Classes == nil || slices.ContainsFunc(route.Classes, isOther) {
+		return nil
+	}
+	var outcomes []*facts.Outcome
+	for _, d := range sp.Destinations() {
+		if !d.Pod.IsComputed(policy.Ingress) {
+			return nil
+		}
+		proxy := c.Sets.Decide(judge.Link{To: d}, func(model.End) policy.Endpoint { return policy.Endpoint{IsProxy: true} })
+		outcomes = append(outcomes, facts.Only(cmp.Or(proxy.Blocked, proxy.Doubt)))
+	}
+	return facts.Merge(outcomes)
 }
 
 func uncertain(o *facts.Outcome, why *facts.Cause) *facts.Outcome {

@@ -1,11 +1,15 @@
 package plan
 
 import (
+	"cmp"
 	"encoding/json"
+	"fmt"
 	"slices"
 	"strings"
 
+	"towtank/internal/try/finding"
 	"towtank/internal/try/policy"
+	"towtank/sim/kube"
 )
 
 // computeForeign translates the policies of Cilium or Calico. It translates none if the input does not show which
@@ -41,5 +45,35 @@ func (p *Plan) computeForeign() {
 		}
 		p.assume("the policies of %s are enforced with the plugin's default settings; their verdicts are computed, "+
 			"and no packet confirms them", o.group())
+	}
+}
+
+// checkNamedServices warns about the rules of Cilium and Calico that name a Service which the input lacks, although it
+// has others in that namespace.
+func (p *Plan) checkNamedServices() {
+	for _, f := range p.Foreign {
+		o := p.sources[f.ID]
+		check := func(field, namespace, name string) {
+			namespace = cmp.Or(namespace, o.namespace)
+			isBeside := func(s *object) bool { return s.is(kube.KindService) && s.namespace == namespace }
+			isOfSystem := namespace == "kube-system" || namespace == "default" && name == "kubernetes"
+			if name != "" && !isOfSystem && p.named["Service "+namespace+"/"+name] == nil &&
+				slices.ContainsFunc(p.kept, isBeside) && p.creatorOf(kube.KindService, namespace, Fields{"name": name}) == "" {
+				p.warn(finding.MatchesNothing, o, field, "%s: %s: matches nothing: there is no Service %s/%s", f.ID,
+					field, namespace, name)
+				p.Findings[len(p.Findings)-1].Key = namespace + "/" + name
+			}
+		}
+		for _, direction := range []string{"ingress", "egress"} {
+			for i, rule := range o.Maps("spec", direction) {
+				at := fmt.Sprintf("spec.%s[%d].", direction, i)
+				for _, end := range []string{"source", "destination"} {
+					check(at+end+".services", rule.Text(end, "services", "namespace"), rule.Text(end, "services", "name"))
+				}
+				for _, to := range rule.Maps("toServices") {
+					check(at+"toServices", to.Text("k8sService", "namespace"), to.Text("k8sService", "serviceName"))
+				}
+			}
+		}
 	}
 }

@@ -30,6 +30,7 @@ func (p *Plan) observe() {
 		return o.group() == antreaAPI || strings.Contains(o.name, agentName)
 	})
 	p.computeForeign()
+	p.checkNamedServices()
 	bound := p.boundAccounts()
 	for _, o := range p.kept {
 		spec := o.pod().Map("spec")

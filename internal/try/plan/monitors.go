@@ -11,6 +11,8 @@ import (
 	"towtank/sim/kube"
 )
 
+const monitoringAPI = "monitoring.coreos.com"
+
 // Monitor is a ServiceMonitor or a PodMonitor of the Prometheus operator.
 type Monitor struct {
 	ID, Namespace string
@@ -35,8 +37,7 @@ func (m Monitor) looksIn(namespace string) bool {
 }
 
 func (p *Plan) findMonitors() {
-	const group = "monitoring.coreos.com"
-	for _, o := range slices.Concat(p.ofKind("ServiceMonitor", group), p.ofKind("PodMonitor", group)) {
+	for _, o := range slices.Concat(p.ofKind("ServiceMonitor", monitoringAPI), p.ofKind("PodMonitor", monitoringAPI)) {
 		spec := o.Map("spec")
 		selector, err := metav1.LabelSelectorAsSelector(typed[metav1.LabelSelector](spec.Map("selector")))
 		if err != nil {
@@ -61,7 +62,7 @@ func (p *Plan) findMonitors() {
 		isElsewhere := m.namespaces == nil || slices.ContainsFunc(m.namespaces, func(namespace string) bool {
 			runsThere := func(w *object) bool { return w.namespace == namespace && w.pod() != nil }
 			return namespace != o.namespace && !slices.ContainsFunc(p.kept, runsThere) ||
-				p.creatorOf(namespace, asked) != ""
+				p.creatorOf(m.Kind, namespace, asked) != ""
 		})
 		isIdle := func(t Template) bool { return m.Selects(kube.KindPod, t.Namespace, t.Labels) }
 		m.MayFindMore = isElsewhere || isOfSystem(asked) ||

@@ -23,6 +23,7 @@ func (p *Plan) findUnknowable() {
 			p.operated = append(p.operated, o)
 		}
 	}
+	p.findOperatedSelectors()
 	for _, o := range p.kept {
 		selector := o.Map("spec", "selector")
 		switch selects := len(selector) > 0; {
@@ -32,16 +33,52 @@ func (p *Plan) findUnknowable() {
 		case selects && o.live && !pods:
 			p.Unknowable[o.key()] = "the dump has no Pods: kubectl get pods, too"
 		case selects && !o.live:
-			if creator := p.creatorOf(o.namespace, selector); creator != "" && !p.nearlySelects(o) {
+			if creator := p.creatorOf(kube.KindPod, o.namespace, selector); creator != "" && !p.nearlySelects(o) {
 				p.Unknowable[o.key()] = "its Pods may be those of " + creator
 			}
 		}
 	}
 }
 
+// findOperatedSelectors notes the selectors of NetworkPolicies that describe the Pods of an operator.
+func (p *Plan) findOperatedSelectors() {
+	p.SelectsOperated = map[string]bool{}
+	for _, o := range p.kept {
+		if !o.is(kube.KindNetworkPolicy) {
+			continue
+		}
+		note := func(field string, selector Fields) {
+			describes := func(resource *object) bool {
+				for key, value := range selector {
+					if !mentions(Fields{key: value}, resource) &&
+						resource.Text("spec", "podMetadata", "labels", key) != selector.Text(key) {
+						return false
+					}
+				}
+				return resource.namespace == o.namespace && mentions(selector, resource)
+			}
+			p.SelectsOperated[o.id()+" "+field] = slices.ContainsFunc(p.operated, describes)
+		}
+		note("spec.podSelector", o.Map("spec", "podSelector", "matchLabels"))
+		for _, names := range [][2]string{{"ingress", "from"}, {"egress", "to"}} {
+			for i, rule := range o.Maps("spec", names[0]) {
+				for k, peer := range rule.Maps(names[1]) {
+					if peer["namespaceSelector"] == nil {
+						note(fmt.Sprintf("spec.%s[%d].%s[%d]", names[0], i, names[1], k), peer.Map("podSelector", "matchLabels"))
+					}
+				}
+			}
+		}
+	}
+}
+
 // creatorOf names what may create objects with some labels that the input does not show, or returns "".
-func (p *Plan) creatorOf(namespace string, selector Fields) string {
+func (p *Plan) creatorOf(kind kube.Kind, namespace string, selector Fields) string {
 	for _, o := range p.operated {
+		// The Prometheus operator creates one Service for each of its kinds, with a label such as operated-prometheus.
+		if kind == kube.KindService && o.group() == monitoringAPI && !strings.Contains(fmt.Sprint(selector), "operate") {
+			continue
+		}
 		if o.namespace == namespace && mentions(selector, o) {
 			return o.id() + ", which an operator starts"
 		}

@@ -38,6 +38,8 @@ type World struct {
 	DNSCache netip.Addr
 	// DNSCacheAddresses also has the others on which it listens, such as the ClusterIP of the cluster's DNS.
 	DNSCacheAddresses []netip.Addr
+	// SelectsOperated has the selectors that describe the Pods of an operator, by a policy's ID, a space and the field.
+	SelectsOperated map[string]bool
 	// RunsCilium is set if the input has Cilium's agents or one of its resources.
 	RunsCilium bool
 	// RunsTowtank is set if the input has Towtank's settings or one of its resources.

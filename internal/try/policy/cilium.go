@@ -90,6 +90,10 @@ func (o Origin) ciliumSelector(s metav1.LabelSelector) *Selector {
 	for _, e := range s.MatchExpressions {
 		terms = append(terms, term{key: e.Key, op: operators[e.Operator], values: e.Values})
 	}
+	// Every Pod has the name of its cluster as a label.
+	terms = slices.DeleteFunc(terms, func(t term) bool {
+		return strings.TrimPrefix(t.key, "k8s:") == "io.cilium.k8s.policy.cluster" && t.op == selection.Exists
+	})
 	namespace := o.Namespace
 	for i := range terms {
 		t := &terms[i]
@@ -169,6 +173,7 @@ func (o Origin) ciliumRule(d Direction, data []byte) (r *Rule, blocks []Block) {
 
 // addEntity adds an entity to the peers of a rule, or returns its networks.
 func (o Origin) addEntity(r *Rule, entity string) []netip.Prefix {
+	r.proxy = r.proxy || entity == "ingress" || entity == "cluster"
 	switch entity {
 	case "all":
 		r.Everybody = true

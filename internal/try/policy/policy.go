@@ -97,8 +97,8 @@ type Rule struct {
 	// if it names that, and Conditional if it has further conditions that are not translated.
 	MayMatch               Peers
 	APIServer, Conditional bool
-	// skipsPods is set if its networks match no Pod.
-	skipsPods bool
+	// skipsPods is set if its networks match no Pod, and proxy if it matches Cilium's proxy for routes.
+	skipsPods, proxy bool
 
 	// Ports is empty if the rule matches all ports.
 	Ports []PortRange
@@ -120,7 +120,7 @@ const (
 
 func (e Endpoint) kind() Peers {
 	switch {
-	case e.Pod != nil:
+	case e.Pod != nil, e.IsProxy: // only a peer that is not understood may match these
 		return Anybody
 	case e.Node != nil || e.MayBeNode:
 		return Machines
@@ -195,6 +195,8 @@ type Endpoint struct {
 	MayBeNode bool
 	// Names are those for which the client has received the address from DNS.
 	Names []string
+	// IsProxy is set for Cilium's proxy for routes, which only an entity can match.
+	IsProxy bool
 }
 
 // Matches says whether an endpoint is among the peers of the rule.
@@ -214,7 +216,9 @@ func (r *Rule) matchesPeers(peer Endpoint) Match {
 	isPod := func(s *Selector) bool { return peer.Pod != nil && s.Matches(peer.Pod) }
 	isNode := func(s labels.Selector) bool { return peer.Node != nil && s.Matches(peer.Node) }
 	switch {
-	case r.Everybody, slices.ContainsFunc(r.Pods, isPod), slices.ContainsFunc(r.Nodes, isNode),
+	case peer.IsProxy && !r.Everybody && !r.proxy:
+		return No
+	case peer.IsProxy, r.Everybody, slices.ContainsFunc(r.Pods, isPod), slices.ContainsFunc(r.Nodes, isNode),
 		slices.ContainsFunc(peer.Names, r.HasDomain), r.APIServer && peer.MayBeNode:
 		return Yes
 	case r.skipsPods && peer.kind() == Machines: // it depends on Cilium's setting policyCIDRMatchMode
