@@ -61,7 +61,9 @@ type Cluster struct {
 	events    []RecordedEvent
 	eventAt   map[recordedKey]int
 	following *Following // nil unless it is the copy of a real cluster
-	queued    bool       // a stream has a new event since the last Wake
+	// respectsSpread is set by RespectSpread.
+	respectsSpread bool
+	queued         bool // a stream has a new event since the last Wake
 }
 
 // New returns a cluster that has the Namespaces default and kube-system and nothing else.

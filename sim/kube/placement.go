@@ -130,13 +130,7 @@ func (a *affinities) of(pod *corev1.Pod) (near, far []*term) {
 }
 
 func (a *affinities) term(of *corev1.Pod, t *corev1.PodAffinityTerm) *term {
-	pods, namespaces := selectorOf(t.LabelSelector), t.Namespaces
-	for _, key := range t.MatchLabelKeys {
-		if value, ok := of.Labels[key]; ok {
-			same, _ := labels.SelectorFromValidatedSet(labels.Set{key: value}).Requirements()
-			pods = pods.Add(same...)
-		}
-	}
+	pods, namespaces := withLabelsOf(of, selectorOf(t.LabelSelector), t.MatchLabelKeys), t.Namespaces
 	if len(namespaces) == 0 && t.NamespaceSelector == nil {
 		namespaces = []string{of.Namespace}
 	}

@@ -56,7 +56,7 @@ const notSelected = "not selected"
 
 // obstacles returns a function that says what a node has that keeps a Pod from it, "" if it has nothing.
 func (c *Cluster) obstacles(pod *corev1.Pod, a *affinities) func(*corev1.Node) string {
-	ports, byAffinity := hostPorts(&pod.Spec), a.against(pod)
+	ports, byAffinity, bySpread := hostPorts(&pod.Spec), a.against(pod), c.bySpread(pod)
 	cordon := &corev1.Taint{Key: corev1.TaintNodeUnschedulable, Effect: corev1.TaintEffectNoSchedule}
 	return func(node *corev1.Node) string {
 		if !nodeReady(node) || !selectsNode(&pod.Spec, node) {
@@ -71,7 +71,7 @@ func (c *Cluster) obstacles(pod *corev1.Pod, a *affinities) func(*corev1.Node) s
 		if port := c.takenPort(ports, node.Name); port != 0 {
 			return fmt.Sprint("another Pod at its hostPort ", port)
 		}
-		return byAffinity(node)
+		return cmp.Or(byAffinity(node), bySpread(node))
 	}
 }
 

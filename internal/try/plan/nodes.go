@@ -107,6 +107,9 @@ func (p *Plan) makeUpNodes(unplaced []*object, add func(name string) *node) {
 		n := needs[asked.String()]
 		n.pods += o.replicas()
 		far := spec.Maps("affinity", "podAntiAffinity", required)
+		if p.rollout {
+			far = append(far, hardSpread(spec)...)
+		}
 		if len(far) > 0 || takesHostPorts(spec) {
 			n.apart, n.all = max(n.apart, o.replicas()), n.all+o.replicas()
 		}
@@ -140,6 +143,9 @@ func (p *Plan) makeUpNodes(unplaced []*object, add func(name string) *node) {
 				p.assume("the input has no Nodes: the cluster has at least %d, one more than its Pods need", n.apart+1)
 			}
 		}
+		if p.rollout && topology[corev1.LabelTopologyZone] { // and that within its zone
+			count = min(MaxNodes, zones*max(2, (n.apart+zones-1)/zones+1))
+		}
 		var names []string
 		for range count {
 			made := add(n.labels[corev1.LabelHostname])
@@ -149,6 +155,10 @@ func (p *Plan) makeUpNodes(unplaced []*object, add func(name string) *node) {
 		if names = slices.Compact(names); asked != "" && len(names) > 0 {
 			p.assume("the input has no Nodes: %s is assumed to have %s", strings.Join(names, ", "), asked)
 		}
+	}
+	if p.rollout && topology[corev1.LabelTopologyZone] {
+		delete(topology, corev1.LabelTopologyZone)
+		p.putIntoZones()
 	}
 	for _, key := range slices.Sorted(maps.Keys(topology)) {
 		for _, n := range p.nodes {

@@ -59,9 +59,10 @@ type Plan struct {
 	Routes map[string]Route
 	// Budgets are the PodDisruptionBudgets. Only ForRollout keeps them.
 	Budgets []Fields
-	// Autoscaler has the HorizontalPodAutoscaler of a workload, and Exclusive a claim of its Pods that two nodes cannot
-	// mount at once. Only ForRollout sets them.
-	Autoscaler, Exclusive map[string]string
+	// Autoscaler has what sets the fewest replicas of a workload, and Exclusive a claim of its Pods that two nodes
+	// cannot mount. Only a plan for a rollout has them.
+	Autoscaler map[string]Minimum
+	Exclusive  map[string]string
 	// SetsAlone is set if the cluster enforces its policies, but was built with switches that do not. Agents need a
 	// time for policies that grows with the product of rules and Pods, so a large cluster is built like this.
 	SetsAlone bool

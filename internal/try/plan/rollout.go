@@ -3,16 +3,20 @@ package plan
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"math"
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/try/lists"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 )
 
 // Fields that decide how Pods start and stop. Only a plan for a rollout keeps them.
 var (
-	lifeOfPod       = []string{"terminationGracePeriodSeconds"}
+	lifeOfPod       = []string{"terminationGracePeriodSeconds", "topologySpreadConstraints"}
 	lifeOfContainer = []string{"readinessProbe", "livenessProbe", "startupProbe", "lifecycle"}
 )
 
@@ -28,7 +32,7 @@ func (p *Plan) keepForRollout() {
 	if !p.rollout {
 		return
 	}
-	p.Autoscaler, p.Exclusive = map[string]string{}, map[string]string{}
+	p.Autoscaler, p.Exclusive = map[string]Minimum{}, map[string]string{}
 	for _, o := range p.all {
 		p.scaleDown(o)
 		p.noteLimitsOfRollout(o)
@@ -84,6 +88,9 @@ func (p *Plan) wake() {
 	}
 }
 
+// Minimum is the field of an autoscaler that has its fewest replicas.
+type Minimum struct{ Object, Field string }
+
 // scaleDown gives the workload of an autoscaler the fewest replicas with which it serves.
 func (p *Plan) scaleDown(o *object) {
 	w, fewest := p.scaledBy(o)
@@ -92,7 +99,10 @@ func (p *Plan) scaleDown(o *object) {
 	}
 	fewest = max(1, fewest)
 	w.make("spec")["replicas"] = float64(fewest)
-	p.Autoscaler[w.id()] = o.id()
+	p.Autoscaler[w.id()] = Minimum{o.id(), "spec.minReplicas"}
+	if o.kind == "ScaledObject" {
+		p.Autoscaler[w.id()] = Minimum{o.id(), "spec.minReplicaCount"}
+	}
 	p.assume("%s has the fewest replicas that %s allows: %d", w.id(), o.id(), fewest)
 }
 
@@ -112,6 +122,9 @@ func (p *Plan) noteLimitsOfRollout(o *object) {
 			p.assume("each image has the program that its preStop hook runs, such as sleep")
 		}
 	}
+	if len(pod.List("topologySpreadConstraints")) > len(hardSpread(pod)) {
+		p.assume("topologySpreadConstraints with ScheduleAnyway have no effect")
+	}
 	if len(pod.List("readinessGates")) > 0 {
 		p.assume("the readiness gates of %s open at once", o.id())
 	}
@@ -125,6 +138,32 @@ func (p *Plan) noteLimitsOfRollout(o *object) {
 			p.Exclusive[o.id()] = claim.id()
 		}
 	}
+}
+
+// hardSpread returns the topologySpreadConstraints that a scheduler must obey.
+func hardSpread(pod Fields) []Fields {
+	isSoft := func(c Fields) bool { return c.Text("whenUnsatisfiable") != string(corev1.DoNotSchedule) }
+	return slices.DeleteFunc(pod.Maps("topologySpreadConstraints"), isSoft)
+}
+
+// zones is how many a cloud region usually has.
+const zones = 3
+
+// putIntoZones gives each made-up node a zone, in turn. It prefers the zones that Pods ask for.
+func (p *Plan) putIntoZones() {
+	var names []string
+	for _, n := range p.nodes {
+		if zone := n.labels[corev1.LabelTopologyZone]; zone != "" {
+			names = lists.Union(names, zone)
+		}
+	}
+	for i := 1; len(names) < zones; i++ {
+		names = lists.Union(names, fmt.Sprint("zone-", i))
+	}
+	for i, n := range p.nodes {
+		n.labels[corev1.LabelTopologyZone] = cmp.Or(n.labels[corev1.LabelTopologyZone], names[i%len(names)])
+	}
+	p.assume("the input has no Nodes: the cluster has %d zones, each with several nodes", len(names))
 }
 
 // cleanPod removes the fields of a Pod's spec that are not to go into the cluster.

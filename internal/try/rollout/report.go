@@ -9,6 +9,7 @@ import (
 	"towtank/internal/try/checks"
 	"towtank/internal/try/finding"
 	"towtank/internal/try/format"
+	"towtank/internal/try/lists"
 )
 
 // Kind is what goes wrong.
@@ -69,6 +70,8 @@ type Report struct {
 	Checks []finding.Finding `json:"checks,omitempty"`
 
 	input checks.Input // without the Findings
+	// workloadOf has the first workload behind each of Services.
+	workloadOf map[string]string
 }
 
 // add keeps one finding for each cause.
@@ -80,6 +83,23 @@ func (r *Report) add(f Finding) {
 
 func (f Finding) hasSameCause(o Finding) bool {
 	return o.Service == f.Service && o.Kind == f.Kind && o.Object == f.Object && o.Field == f.Field
+}
+
+// cause stands for the findings that differ only in their Service. It is old if all of them are.
+type cause struct {
+	Finding
+	services []string // as in "Service shop/web"
+}
+
+func causesOf(findings []Finding) (out []*cause) {
+	for _, f := range findings {
+		i := slices.IndexFunc(out, func(c *cause) bool { return c.Kind == f.Kind && c.Object == f.Object && c.Field == f.Field })
+		if i < 0 {
+			i, out = len(out), append(out, &cause{Finding: f})
+		}
+		out[i].services, out[i].Old = append(out[i].services, "Service "+f.Service), out[i].Old && f.Old
+	}
+	return out
 }
 
 // Compare lets only the findings fail that an earlier version does not have.
@@ -104,13 +124,13 @@ func (r *Report) finish(in checks.Input, with checks.Options) {
 
 func (r *Report) judge(earlier checks.Input, with checks.Options) {
 	in := r.input
-	for _, f := range r.Findings {
-		if f.Old {
+	for _, c := range causesOf(r.Findings) {
+		if c.Old {
 			continue
 		}
-		in.Found = append(in.Found, finding.Finding{Check: checkOf[f.Kind], Object: f.Object, Field: f.Field,
-			Others: []string{"Service " + f.Service}, File: f.File, Line: f.Line,
-			Text: plain.Line(fmt.Sprintf("Service %s: %s: %s: %s.", f.Service, f.headline(), f.Object, f.Reason))})
+		text := fmt.Sprintf("%s: %s: %s: %s.", strings.Join(c.services, ", "), c.headline(), c.Object, c.Reason)
+		in.Found = append(in.Found, finding.Finding{Check: checkOf[c.Kind], Object: c.Object, Field: c.Field,
+			Others: c.services, File: c.File, Line: c.Line, Text: plain.Line(text)})
 	}
 	r.Checks = checks.Run(in, earlier, with)
 	r.OK, r.Warnings = with.Passes(r.Checks), r.Notes().Warnings
@@ -156,14 +176,25 @@ func (f Finding) headline() string {
 func (r *Report) String() string {
 	var b strings.Builder
 	line := func(format string, a ...any) { b.WriteString(plain.Line(fmt.Sprintf(format, a...)) + "\n") }
+	printed := map[string]bool{}
 	for _, svc := range r.Services {
-		findings := slices.DeleteFunc(slices.Clone(r.Findings), func(f Finding) bool { return f.Service != svc })
-		if len(findings) == 0 {
+		workload := r.workloadOf[svc]
+		if !slices.ContainsFunc(r.Findings, func(f Finding) bool { return f.Service == svc }) {
 			line("✓ Service %s", svc)
 			continue
+		} else if printed[workload] {
+			continue
 		}
-		line("✗ Service %s", svc)
+		printed[workload] = true
+		findings := slices.DeleteFunc(slices.Clone(r.Findings), func(f Finding) bool { return r.workloadOf[f.Service] != workload })
+		var services []string
 		for _, f := range findings {
+			services = lists.Union(services, f.Service)
+		}
+		for _, service := range services {
+			line("✗ Service %s", service)
+		}
+		for _, f := range causesOf(findings) {
 			if f.Old {
 				line("    %s, as in the earlier version", f.headline())
 				continue
@@ -172,7 +203,11 @@ func (r *Report) String() string {
 			if f.File != "" {
 				place = fmt.Sprintf("%s:%d: %s", f.File, f.Line, place)
 			}
-			line("    %s [%s]", f.headline(), checkOf[f.Kind])
+			if len(f.services) < len(services) {
+				line("    %s: %s [%s]", strings.Join(f.services, ", "), f.headline(), checkOf[f.Kind])
+			} else {
+				line("    %s [%s]", f.headline(), checkOf[f.Kind])
+			}
 			line("      %s", strings.TrimSuffix(place+": "+f.Field, ": "))
 			line("      %s.", strings.ToUpper(f.Reason[:1])+f.Reason[1:])
 		}

@@ -60,7 +60,12 @@ type run struct {
 // Run tries the rollouts in the cluster of a plan from plan.ForRollout. If namespace is set, it tests only the Services
 // there. The cluster is of no use afterwards.
 func Run(w *sim.World, p *plan.Plan, namespace string, with checks.Options) (*Report, error) {
-	r := &run{world: w, plan: p, report: &Report{Assumed: p.Assumed, Left: p.Left}}
+	r := &run{world: w, plan: p, report: &Report{Left: p.Left, workloadOf: map[string]string{}}}
+	r.report.Assumed = append(slices.Clone(p.Assumed),
+		fmt.Sprintf("a new Pod needs %s before it listens, unless it has the annotation %s", assumedStart,
+			kube.StartAfterAnnotation),
+		"an evicted Pod moves to a node that is still to be drained, if it fits there")
+	w.Kube.RespectSpread()
 	if err := r.readBudgets(); err != nil {
 		return nil, err
 	}
@@ -116,6 +121,7 @@ func (r *run) findWorkloads(namespace string) {
 			r.report.WithoutPods = append(r.report.WithoutPods, svc.key())
 		} else {
 			r.report.Services = append(r.report.Services, svc.key())
+			r.report.workloadOf[svc.key()] = svc.workloads[0].id()
 			if !svc.dialled() {
 				r.report.Headless = append(r.report.Headless, svc.key())
 			}
@@ -288,8 +294,8 @@ func (r *run) found(f Finding) {
 		f.Field = "spec.template.spec.volumes"
 		f.Reason = "only one node can mount " + claim + ", so a Pod must stop before its successor starts. " +
 			"To avoid the outage, give each of several Pods its own claim in a StatefulSet"
-	} else if autoscaler := r.plan.Autoscaler[given]; autoscaler != "" && f.Field == "spec.replicas" {
-		f.Object, f.Field = autoscaler, "spec.minReplicas"
+	} else if minimum, scaled := r.plan.Autoscaler[given]; scaled && f.Field == "spec.replicas" {
+		f.Object, f.Field = minimum.Object, minimum.Field
 	}
 	f.File, f.Line = r.plan.Place(f.Object, f.Field)
 	f.Object = cmp.Or(r.plan.Workload[f.Object], f.Object)

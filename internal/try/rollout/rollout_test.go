@@ -29,7 +29,34 @@ func TestFindings(t *testing.T) {
 		claim = "      volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]\n---\n" +
 			"{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data}, spec: {accessModes: [%s]}}\n---"
 	)
+	const (
+		pod      = "      containers:"
+		budget   = "maxUnavailable: 1\n  selector:\n    matchLabels: {app: web}"
+		selected = "labelSelector: {matchLabels: {app: web}}, topologyKey: "
+		zone     = "topology.kubernetes.io/zone"
+		keda     = "---\n{apiVersion: keda.sh/v1alpha1, kind: ScaledObject, metadata: {name: web}, " +
+			"spec: {minReplicaCount: %d, scaleTargetRef: {name: web}}}\n---"
+	)
+	spread := func(key, how string) string {
+		return "      topologySpreadConstraints: [{maxSkew: 1, whenUnsatisfiable: " + how + ", " + selected + key + "}]\n" + pod
+	}
+	apart := "      affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{" + selected + zone +
+		"}]}}\n" + pod
+	// These cases need a second change.
+	also := map[string][2]string{
+		"spread over nodes": {budget, "maxUnavailable: 1"}, "spread over zones": {budget, "maxUnavailable: 1"},
+		"spread if possible": {budget, "maxUnavailable: 1"}, "one Pod in each zone": {"replicas: 2", "replicas: 3"},
+		"spread with a budget": {"replicas: 2", "replicas: 4"},
+	}
 	for _, c := range []struct{ name, old, new, want string }{
+		{"spread over nodes", pod, spread("kubernetes.io/hostname", "DoNotSchedule"), ""},
+		{"spread over zones", pod, spread(zone, "DoNotSchedule"), ""},
+		{"spread with a budget", pod, spread(zone, "DoNotSchedule"), ""},
+		{"spread if possible", pod, spread(zone, "ScheduleAnyway"), "loses-endpoints spec.selector"},
+		{"a zone to spare", pod, apart, ""},
+		{"one Pod in each zone", pod, apart, "stuck "},
+		{"KEDA", "---", fmt.Sprintf(keda, 1), "loses-endpoints spec.minReplicaCount"},
+		{"KEDA with two", "---", fmt.Sprintf(keda, 2), ""},
 		{"good", "", "", ""},
 		{"sleep in a shell", sleep, "exec: {command: [sh, -c, 'sleep 5; quit']}", ""},
 		{"no preStop", "preStop:", "postStart:", preStop},
@@ -63,6 +90,7 @@ func TestFindings(t *testing.T) {
 			t.Parallel()
 			text := strings.Replace(string(chart), "{{ .Values.image }}", "web", 1)
 			text = strings.Replace(text, c.old, c.new, 1)
+			text = strings.Replace(text, also[c.name][0], also[c.name][1], 1)
 			for seed := range uint64(2) {
 				p, err := plan.ForRollout(plan.Real{}, "", lang.Manifest{Name: "web.yaml", Data: []byte(text)})
 				if err != nil {
@@ -89,5 +117,31 @@ func TestFindings(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestACauseIsReportedOnceForAllServices(t *testing.T) {
+	text := `{apiVersion: apps/v1, kind: Deployment, metadata: {name: web}, spec: {selector: {matchLabels: {app: web}},
+  template: {metadata: {labels: {app: web}}, spec: {containers: [{name: c, image: web}]}}}}`
+	for _, name := range []string{"a", "b"} {
+		text += "\n---\n{apiVersion: v1, kind: Service, metadata: {name: " + name +
+			"}, spec: {selector: {app: web}, ports: [{port: 80}]}}"
+	}
+	p, err := plan.ForRollout(plan.Real{}, "", lang.Manifest{Name: "web.yaml", Data: []byte(text)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	live, err := reach.Build(p, 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	report, err := rollout.Run(live.World(), p, "", checks.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	out := report.String()
+	if !strings.HasPrefix(out, "✗ Service default/a\n✗ Service default/b\n") || strings.Count(out, ": spec.replicas") != 1 ||
+		2*len(report.Checks) != len(report.Findings) {
+		t.Errorf("%d checks for %d findings:\n%s", len(report.Checks), len(report.Findings), out)
 	}
 }
