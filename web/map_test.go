@@ -179,6 +179,41 @@ func TestReportHasThePacketsOfArrows(t *testing.T) {
 	}
 }
 
+// behindBoxes counts the arrows that pass behind a box.
+const behindBoxes = `[...document.querySelectorAll('#map .link .line')].filter((line) => {
+	const boxes = [...document.querySelectorAll('#map .box rect')].map((e) => e.getBBox());
+	return Array.from({length: line.getTotalLength() / 10}, (_, i) => line.getPointAtLength(10 * i)).some(({x, y}) =>
+		boxes.some((b) => x > b.x + 1 && x < b.x + b.width - 1 && y > b.y + 1 && y < b.y + b.height - 1));
+}).length`
+
+// Forty clients reach a port that is open to other namespaces, and one of them reaches another port. Their names differ
+// only in the middle.
+func TestMapOfAnOpenPort(t *testing.T) {
+	graph := &format.Map{Nodes: []format.Node{
+		{ID: "a/db", Name: "db", Namespace: "a", Kind: "workload"},
+		{ID: "stranger", Name: "pod", Namespace: "other", Kind: "workload", Assumed: true, Anyone: true},
+	}, Edges: []format.Edge{{From: "stranger", To: "a/db", Ports: []string{"9100/tcp"}, Verdict: facts.Reached}}}
+	for i := range 40 {
+		name := fmt.Sprintf("a-very-long-release-name-%d-of-a-controller", i)
+		graph.Nodes = append(graph.Nodes, format.Node{ID: "a/" + name, Name: name, Namespace: "a", Kind: "workload"})
+		graph.Edges = append(graph.Edges,
+			format.Edge{From: "a/" + name, To: "a/db", Ports: []string{"9100/tcp"}, Verdict: facts.Reached})
+	}
+	graph.Edges[1].Ports = []string{"5432/tcp", "9100/tcp"}
+	table, err := json.Marshal(format.Table{Clients: []format.Client{}, Rows: []format.Row{}, Map: graph})
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := open(t)
+	p.ok(p.Open("file://" + report(t, "try", []*record.Run{{File: "open.yaml", Table: table}})))
+	p.wait("document.querySelector('#map .box')")
+	p.wantTitles("#map .link", "a-very-long-release-name-0-of-a-controller → db on 5432, 9100: allowed")
+	p.want("[...document.querySelectorAll('#map .badge text')].map((e) => e.textContent)", "from any namespace: 9100")
+	p.want("new Set([...document.querySelectorAll('#map .box > text')].map((e) => e.textContent)).size", "42")
+	p.mouse("#map [data-node='a/db'] text")
+	p.want("document.querySelector('#details h3').textContent", "Connections from (41)")
+}
+
 // A report draws a hundred workloads offline: no box covers another, names stay text, and the filter keeps the peers.
 func TestMapOfManyWorkloads(t *testing.T) {
 	const markup = "<img src=x>"
@@ -207,6 +242,15 @@ func TestMapOfManyWorkloads(t *testing.T) {
 	p := open(t)
 	p.ok(p.Open("file://" + report(t, "try", []*record.Run{{File: "many.yaml", Table: table}})))
 	p.wait("document.querySelector('#map .box')")
+	p.want("['.box', '.link'].map((s) => document.querySelectorAll('#map ' + s).length)", "11,9")
+	p.wantTitles("#map .badge", markup+": ? unknown: 1", "ns5: ✗ fails: 1")
+	newAxe(t).check(p, "an overview")
+	p.mouse("#map [data-node='namespace ns5'] text")
+	p.want("[document.getElementById('map-namespace').value, document.querySelectorAll('#map .link').length]", "ns5,11")
+	p.do("document.getElementById('map-namespace').value = ''")
+	p.do("document.getElementById('map-namespace').onchange()")
+	p.mouse("#map-collapse")
+	p.want(behindBoxes, "0")
 	p.want("['.box', '.link', 'img'].map((s) => document.querySelectorAll('#map ' + s).length)", "101,99,0")
 	p.want("document.querySelector('#map [data-node=outside] text').textContent", markup)
 	p.want("[...document.querySelectorAll('#map .badge text')].map((e) => e.textContent)",

@@ -58,7 +58,7 @@ func Commands() []byte {
 // modules are the page's own, each after those that it needs.
 var modules = []string{
 	"dom", "tank", "link", "frames", "way", "board", "hint", "editor", "details", "table", "graph", "layout", "drawing",
-	"viewport", "map", "reach", "paste", "main",
+	"viewport", "overview", "map", "reach", "paste", "main",
 }
 
 var (

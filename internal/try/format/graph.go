@@ -29,6 +29,8 @@ type Node struct {
 	Kind string `json:"kind"`
 	// Assumed is set for a workload that is not in the input.
 	Assumed bool `json:"assumed,omitempty"`
+	// Anyone is set for the assumed Pod that has no labels, and is in a namespace without labels.
+	Anyone bool `json:"anyone,omitempty"`
 	// Address names it in a probe, as the client or as the target; "" if no packet can be sent from it or to it.
 	Address string `json:"address,omitempty"`
 	// Ports are those at which it is dialled, as a probe writes them: "8080/tcp".
@@ -135,7 +137,7 @@ func (m *mapping) workload(w *model.Workload) string {
 		return w.Name
 	}
 	n := Node{ID: w.Name, Name: w.Name[strings.LastIndexByte(w.Name, '/')+1:], Kind: workloadNode,
-		Assumed: w.Assumed != nil}
+		Assumed: w.Assumed != nil, Anyone: w.IsStranger()}
 	if len(w.Pods) > 0 {
 		n.Namespace = w.Pods[0].Namespace
 	}

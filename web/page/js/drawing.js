@@ -1,6 +1,6 @@
 // The SVG of the map, and its legend. Names come from users, so they are only ever text.
 import { el, svg } from "./dom.js";
-import { looks, lookOf, urgency, edgeLabel, boxTitle, shortened, isFromMany } from "./graph.js";
+import { looks, lookOf, urgency, edgeLabel, boxTitle, isFromMany } from "./graph.js";
 import { titleHeight, badgeHeight, labelWidth } from "./layout.js";
 
 /**
@@ -43,14 +43,14 @@ export function nodeKind(node) {
 export function paint(drawing, connections, matches) {
   const picture = { boxes: new Map(), edges: new Map(), frames: new Map() };
   const frames = drawing.frames.map(({ name, ...place }) => {
-    const title = shape("text", { x: place.x + 10, y: place.y + 14 }, shortened(name),
+    const title = shape("text", { x: place.x + 10, y: place.y + 14 }, name,
       shape("title", {}, `Show only namespace ${name}`));
     picture.frames.set(title, name);
     return shape("g", { class: "frame" }, svg("rect", { ...place, rx: 10 }), title);
   });
   const forEdge = (edge, kind, attributes, ...children) => {
     const element = shape("g", { class: `${kind} ${lookOf(edge)}`, ...attributes },
-      shape("title", {}, connections.describe(edge)), ...children);
+      shape("title", {}, edge.about ?? connections.describe(edge)), ...children);
     picture.edges.set(element, edge);
     return element;
   };
@@ -67,7 +67,7 @@ export function paint(drawing, connections, matches) {
       !matches.has(node) && "peer"];
     const element = shape("g", {
       class: classes.filter(Boolean).join(" "), role: "button", tabindex: i === 0 ? 0 : -1, "data-node": node.id,
-    }, shape("title", {}, `${connections.name(node)}: ${nodeKind(node)}`),
+    }, shape("title", {}, node.about ?? `${connections.name(node)}: ${nodeKind(node)}`),
     svg("rect", { x, y, width, height, rx: box.side ? 14 : 6 }),
     shape("text", { x: x + width / 2, y: y + (box.badges.length > 0 ? titleHeight : height) / 2 }, boxTitle(node)));
     picture.boxes.set(element, box);
@@ -95,6 +95,9 @@ export function legendOf({ nodes, edges }) {
     ...arrows,
     edges.some(isFromMany) && entry(58, "every workload reaches it",
       shape("g", { class: "badge reached" }, ...pill("from all", { x: 29, y: 9 }, 56))),
+    edges.some((edge) => edge.open) && entry(132, "a Pod without labels in another namespace reaches it",
+      shape("g", { class: "badge reached" }, ...pill("from any namespace", { x: 66, y: 9 }, 130))),
+    nodes.some((node) => node.opens) && box("", "a namespace; click to open it"),
     nodes.some((node) => node.assumed) && box("assumed", "assumed"),
     nodes.some((node) => node.change === "lost") && box("lost", "− removed"),
     nodes.some((node) => node.change === "gained") && box("gained", "+ new"),

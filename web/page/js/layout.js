@@ -1,6 +1,6 @@
 // Where the boxes and arrows of the map go. All sizes are pixels at the scale of 1.
 /* global dagre */
-import { isBadge, edgeLabel, boxTitle, shortened, lookOf, urgency } from "./graph.js";
+import { isBadge, edgeLabel, boxTitle, lookOf, urgency } from "./graph.js";
 
 /**
  * @typedef {{x: number, y: number}} Point
@@ -12,7 +12,7 @@ import { isBadge, edgeLabel, boxTitle, shortened, lookOf, urgency } from "./grap
  * @property {Box} from
  * @property {Box} to
  * @property {Point[]} via where it passes the layers between its ends
- * @property {number} [run] the length of its straight end, if room is kept there for the label
+ * @property {number} [run] the length of its straight end, which has room for the label
  * @property {boolean} [far] set if it crosses whatever lies between its ends
  * @property {string} [path]
  * @property {Point} [label]
@@ -35,8 +35,6 @@ const spacing = {
   block: { nodesep: 8, edgesep: 2, ranksep: 30 },
 };
 
-// A larger graph is laid out by namespace, because one set of layers would be mostly empty space.
-const mostLayered = 30;
 // dagre takes seconds for more arrows than these.
 const mostRouted = 160;
 
@@ -72,12 +70,12 @@ function around(list) {
  */
 function piecesOf({ nodes, edges }) {
   const into = Map.groupBy(edges, (edge) => edge.to);
-  const dials = new Set(edges.map((edge) => edge.from));
+  const dials = new Set(edges.filter((edge) => !isBadge(edge)).map((edge) => edge.from));
   const widest = new Map(nodes.map((node) => [node.namespace, node])); // it makes room for the namespace's title
   const boxes = nodes.flatMap((node) => {
     const box = (side) => {
       const badges = side === "clients" ? [] : (into.get(node.id) ?? []).filter(isBadge);
-      const least = widest.get(node.namespace) === node ? textWidth(shortened(node.namespace ?? ""), 13) : 0;
+      const least = widest.get(node.namespace) === node ? textWidth(node.namespace ?? "", 13) : 0;
       const width = Math.max(least, textWidth(boxTitle(node), 13) + 16, ...badges.map((b) => labelWidth(b) + 10));
       const height = titleHeight + badges.length * badgeHeight + (badges.length > 0 ? 2 : 0);
       return { node, side, badges, x: 0, y: 0, width, height };
@@ -153,7 +151,7 @@ function layer(boxes, arrows, { whole, room }) {
       const runs = (back) => (into.get(first) ?? []).filter((a) => isBack(a) === back).map((a) => a.run);
       Object.assign(unit, { left: Math.max(0, ...runs(false)), right: Math.max(0, ...runs(true)) });
       g.setNode(unit.key, { width: unit.left + unit.width + unit.right, height: unit.height });
-      if (!whole || first.side) continue;
+      if (!whole || !first.node.namespace) continue;
       g.setNode(`namespace ${first.node.namespace}`, {});
       g.setParent(unit.key, `namespace ${first.node.namespace}`);
     }
@@ -181,13 +179,17 @@ function layer(boxes, arrows, { whole, room }) {
     const forward = isBack(arrow) ? -1 : 1;
     arrow.via = g.edge(ends(arrow, i)).points.slice(1, -1).filter(({ x }) => layers.has(Math.round(x)))
       .flatMap(({ x, y }) => [-forward, forward].map((side) => ({ x: x + side * layers.get(Math.round(x)), y })));
+    // It turns before the layer of its target, in which other boxes may be wider.
+    const { x } = unitOf.get(arrow.to);
+    arrow.run = Math.max(headLength, layers.get(x) + forward * (centre(arrow.to).x - x) - arrow.to.width / 2);
     arrow.far = false;
   });
 }
 
 /** @type {(boxes: Box[]) => Drawing["frames"]} */
 function framesAround(boxes) {
-  return [...Map.groupBy(boxes.filter((box) => !box.side), (box) => box.node.namespace ?? "")].map(([name, list]) => {
+  const inside = boxes.filter((box) => box.node.namespace);
+  return [...Map.groupBy(inside, (box) => box.node.namespace)].map(([name, list]) => {
     const { x, y, width, height } = around(list);
     return { name, x: x - framePadding, y: y - frameTitle, width: width + 2 * framePadding,
       height: height + frameTitle + framePadding };
@@ -261,11 +263,12 @@ function blockOf(list, own) {
  */
 function inLayers(part, room) {
   const { boxes, arrows } = piecesOf(part);
-  const linked = new Set(arrows.flatMap((arrow) => [groupOf(arrow.from), groupOf(arrow.to)]));
-  const layered = boxes.filter((box) => linked.has(groupOf(box)));
+  const linked = new Set(arrows.flatMap(({ from, to }) => [from, to]).map((box) => box.node.namespace || box));
+  const isLayered = (box) => linked.has(box.node.namespace || box);
+  const layered = boxes.filter(isLayered);
   layer(layered, arrows, { whole: true, room });
   const above = extent(layered, arrows);
-  const loose = boxes.filter((box) => !linked.has(groupOf(box))).sort((a, b) => Boolean(a.side) - Boolean(b.side));
+  const loose = boxes.filter((box) => !isLayered(box)).sort((a, b) => Boolean(a.side) - Boolean(b.side));
   const blocks = [...Map.groupBy(loose, groupOf).values()].map((list) => {
     grid(list, room);
     return blockOf(list, []);
@@ -353,7 +356,7 @@ function inColumn(part, room) {
   boxes.forEach((box, i) => {
     const before = boxes[i - 1];
     if (before?.node.namespace !== box.node.namespace) {
-      y += (before?.node.namespace ? framePadding : 0) + (box.side ? 0 : frameTitle);
+      y += (before?.node.namespace ? framePadding : 0) + (box.node.namespace ? frameTitle : 0);
     }
     const slots = [...into.get(box) ?? [], ...outOf.get(box) ?? []];
     Object.assign(box, { x: left, y, width, height: Math.max(box.height, slots.length * slotHeight + 2) });
@@ -395,8 +398,8 @@ export const isNarrow = (room) => room.width < 560;
  */
 export function layOut(part, room) {
   if (isNarrow(room)) return inColumn(part, room);
-  const small = part.nodes.length <= mostLayered && part.edges.length <= 3 * mostLayered &&
-    !part.edges.every(isBadge);
+  const arrows = part.edges.filter((edge) => !isBadge(edge)).length;
+  const small = arrows > 0 && arrows <= mostRouted;
   try {
     return small ? inLayers(part, room) : inBlocks(part, room, true);
   } catch (e) {

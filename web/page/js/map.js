@@ -2,6 +2,7 @@
 import { el, byId, fill } from "./dom.js";
 import { Connections, isClient, looks, lookOf, urgency, portsText } from "./graph.js";
 import { layOut, scaleToFit, isNarrow } from "./layout.js";
+import { needsOverview, overviewOf } from "./overview.js";
 import { paint, legendOf, nodeKind } from "./drawing.js";
 import { Viewport } from "./viewport.js";
 
@@ -51,6 +52,7 @@ export class ConnectionMap {
     this.#frame.addEventListener("pointerover", (e) => this.#hover(e.target));
     this.#frame.addEventListener("pointerleave", () => this.#hover(this.#frame));
     byId("map-namespace").onchange = byId("map-notable").onchange = () => this.#draw();
+    byId("map-collapse").onchange = () => this.#draw();
     let typing;
     byId("map-name").oninput = () => {
       clearTimeout(typing);
@@ -72,6 +74,8 @@ export class ConnectionMap {
       namespaces.map((name) => el("option", { value: name }, name)));
     byId("map-name").value = "";
     byId("map-notable").checked = false;
+    byId("map-collapse").checked = needsOverview(this.connections);
+    byId("map-collapse").parentNode.hidden = !needsOverview(this.connections);
     byId("map-notable").parentNode.hidden = edges.every((edge) => lookOf(edge) === "reached");
     this.refresh();
   }
@@ -83,10 +87,12 @@ export class ConnectionMap {
   update(graph) {
     const filter = [byId("map-namespace").value, byId("map-name").value, byId("map-notable").checked];
     const selected = this.#selected?.id;
+    const expanded = this.connections.nodes.length > 0 && !byId("map-collapse").checked;
     this.set(graph);
+    if (expanded) byId("map-collapse").checked = false;
     [byId("map-namespace").value, byId("map-name").value, byId("map-notable").checked] = filter;
     this.#selected = this.connections.byID.get(selected) ?? null;
-    if (filter.some(Boolean)) this.#draw();
+    if (filter.some(Boolean) || (expanded && needsOverview(this.connections))) this.#draw();
     else this.#highlight();
   }
 
@@ -104,9 +110,10 @@ export class ConnectionMap {
 
   #draw() {
     const { room } = this.#viewport;
-    const part = this.connections.part({
-      namespace: byId("map-namespace").value, name: byId("map-name").value, notable: byId("map-notable").checked,
-    });
+    const [namespace, name] = [byId("map-namespace").value, byId("map-name").value];
+    let part = this.connections.part({ namespace, name, notable: byId("map-notable").checked });
+    byId("map-collapse").disabled = Boolean(namespace || name);
+    if (byId("map-collapse").checked && !namespace && !name) part = overviewOf(part);
     this.#width = room.width;
     fill(byId("map-legend"), legendOf(part));
     if (part.nodes.length === 0) {
@@ -134,12 +141,14 @@ export class ConnectionMap {
   #click(target) {
     const box = this.#picture?.boxes.get(target.closest(".box"));
     const edge = this.#edgeAt(target);
-    const namespace = this.#picture?.frames.get(target);
-    if (box) return this.#pick(box.node);
-    if (edge) return this.#chooseEdge(edge);
-    if (namespace === undefined) return this.#select(null);
+    const namespace = (box?.node ?? edge)?.opens ?? this.#picture?.frames.get(target);
+    if (namespace === undefined) {
+      if (box) return this.#pick(box.node);
+      return edge ? this.#chooseEdge(edge) : this.#select(null);
+    }
     byId("map-namespace").value = byId("map-namespace").value === namespace ? "" : namespace;
     this.#draw();
+    if (box) this.#focus(this.#picture.boxes.keys().next().value); // the box that had the focus is gone
   }
 
   #hover(target) {
@@ -215,13 +224,15 @@ export class ConnectionMap {
     const ends = new Set([node, this.#chosen?.from, this.#chosen?.to].filter(Boolean));
     const peers = new Set([...lit].flatMap((edge) => [edge.from, edge.to]));
     const fromMany = [...lit].filter((edge) => edge.to === node?.id && edge.from.endsWith("*"));
+    const hasEnd = (own) => own.opens && [...ends].some(({ namespace }) => namespace === own.opens);
     this.#picture.element.classList.toggle("focused", ends.size > 0);
     for (const [element, edge] of this.#picture.edges) {
       element.classList.toggle("lit", lit.has(edge));
       if (lit.has(edge) && element.matches(".link")) element.parentNode.append(element); // above others in its lane
     }
     for (const [element, { node: own }] of this.#picture.boxes) {
-      element.classList.toggle("lit", ends.has(own) || peers.has(own.id) || fromMany.some((e) => isClient(e, own)));
+      element.classList.toggle("lit",
+        ends.has(own) || hasEnd(own) || peers.has(own.id) || fromMany.some((e) => isClient(e, own)));
       element.setAttribute("aria-pressed", String(ends.has(own)));
     }
   }
