@@ -19,7 +19,7 @@ import (
 
 // towtank trace scenarios/tour/first.scenario default/client svc/default/web:80
 func newTrace(t *terminal) *cobra.Command {
-	o, cluster, all := lookOptions{}, clusterOptions{}, false
+	o, cluster, detail := lookOptions{}, clusterOptions{}, traceDetail{}
 	// real reports whether a real cluster stands in place of the file.
 	real := func(args []string) bool { return cluster != clusterOptions{} || asPlugin() && !beginsWithFile(args) }
 	words := func(args []string) []string {
@@ -33,8 +33,8 @@ func newTrace(t *terminal) *cobra.Command {
 		Short: "Show the path of one packet, and why it was dropped",
 		Long: `Run a scenario, then send one packet and print every table, flow, rule and route on its path, node
 by node. Each flow is shown with the Kubernetes object that it belongs to. The last line is the
-verdict; for a drop, it says where and why. FILE may also be manifests or a bundle, as for towtank
-try.
+verdict; for a drop, it says where and why. --brief prints one line for each machine. FILE may
+also be manifests or a bundle, as for towtank try, and FROM and TO may then name workloads.
 
 To trace in a real cluster, leave out FILE and give --kubeconfig or --context, or run kubectl
 towtank trace. No real packet is sent: trace reads the current flows of the nodes on the path and
@@ -69,7 +69,7 @@ file's changes; 3 no cluster, no agent, or missing permissions.`,
 				return err
 			}
 			if !real(args) {
-				return t.trace(cmd.Context(), &o, nil, all, words(args))
+				return t.trace(cmd.Context(), &o, nil, detail, words(args))
 			}
 			if beginsWithFile(args) || o.line > 0 {
 				return wrongf("%s: found FILE or --line beside a real cluster, allowed: FROM TO", cmd.CommandPath())
@@ -78,7 +78,7 @@ file's changes; 3 no cluster, no agent, or missing permissions.`,
 			if err != nil {
 				return err
 			}
-			return t.trace(cmd.Context(), &o, s, all, words(args))
+			return t.trace(cmd.Context(), &o, s, detail, words(args))
 		},
 	}
 	o.flags(c)
@@ -87,7 +87,9 @@ file's changes; 3 no cluster, no agent, or missing permissions.`,
 	c.Flags().BoolVar(&t.input.mode.Enforce, "enforce", false,
 		"enforce the policies of manifests or a bundle, even if Towtank's setting networkPolicy is audit or off")
 	t.input.chartFlags(c)
-	c.Flags().BoolVar(&all, "all", false, "also show the packets that follow the reply")
+	c.Flags().BoolVar(&detail.all, "all", false, "also show the packets that follow the reply")
+	c.Flags().BoolVar(&detail.brief, "brief", false, "print one line for each machine on the path, without flows")
+	c.MarkFlagsMutuallyExclusive("all", "brief")
 	return c
 }
 
@@ -124,11 +126,15 @@ func wantWords(cmd *cobra.Command, args []string, n int) error {
 	return nil
 }
 
+// traceDetail says how much of a path is printed.
+type traceDetail struct{ all, brief bool }
+
 // verdictUnknown replaces the verdict of a trace if a real connection may get another one.
 const verdictUnknown = "unknown"
 
 // trace explains a packet in a file or, if cluster is set, in a real cluster. The first of the words is the file.
-func (t *terminal) trace(ctx context.Context, o *lookOptions, cluster *bundle.Source, all bool, words []string) error {
+func (t *terminal) trace(ctx context.Context, o *lookOptions, cluster *bundle.Source, detail traceDetail,
+	words []string) error {
 	r := tracing.Request{From: words[1], To: words[2], Options: words[3:], Namespace: o.namespace}
 	var x *traced
 	var err error
@@ -151,7 +157,7 @@ func (t *terminal) trace(ctx context.Context, o *lookOptions, cluster *bundle.So
 			withRealNodes(x.plan, o.seed, &s, live)
 		}
 		s.Detail = strings.TrimSpace(strings.Join(x.Notes, "\n") + "\n" + s.Detail)
-		path := report.Path{All: all, Drop: s.Got.Verdict == "drop", Mark: report.Mark(t.color)}
+		path := report.Path{All: detail.all, Drop: s.Got.Verdict == "drop", Mark: report.Mark(t.color)}
 		if x.Unknown != "" {
 			s.Got, s.Why = scenarios.Got{Verdict: verdictUnknown}, x.Unknown
 			s.Detail = strings.TrimSpace("A real packet may not take the path above.\n" + s.Detail)
@@ -159,7 +165,7 @@ func (t *terminal) trace(ctx context.Context, o *lookOptions, cluster *bundle.So
 		if o.json {
 			(&report.JSON{W: t.out}).Step(s)
 		} else {
-			t.printTrace(s, path)
+			t.printTrace(s, path, detail.brief)
 		}
 		if x.Unknown != "" {
 			return &status{code: exitFailed}
@@ -168,12 +174,16 @@ func (t *terminal) trace(ctx context.Context, o *lookOptions, cluster *bundle.So
 	})
 }
 
-func (t *terminal) printTrace(s scenarios.Step, path report.Path) {
+func (t *terminal) printTrace(s scenarios.Step, path report.Path, brief bool) {
 	fmt.Fprintln(t.out, s.Text)
 	if s.Why != "" {
 		fmt.Fprintf(t.out, "  %s\n", report.Sentence(s.Why))
 	}
-	path.Write(t.out, s.Trace)
+	if brief {
+		writeStops(t.out, s.Trace, path)
+	} else {
+		path.Write(t.out, s.Trace)
+	}
 	if s.Detail != "" {
 		fmt.Fprintln(t.out, s.Detail)
 	}

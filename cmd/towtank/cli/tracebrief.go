@@ -1,0 +1,66 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"towtank/internal/try/lists"
+	"towtank/scenarios"
+	"towtank/scenarios/report"
+	"towtank/sim/packet"
+)
+
+// steering matches the owners of flows and rules that users write to steer or filter packets.
+var steering = regexp.MustCompile(`^(Service|Egress|\w*NetworkPolicy) `)
+
+// writeStops prints one line for each machine on a packet's way. The way ends where the packet arrives or, if the
+// connection is dropped, at the last drop.
+func writeStops(w io.Writer, lines []scenarios.TraceLine, path report.Path) {
+	if len(lines) == 0 {
+		return
+	}
+	end := len(report.Legs(lines)[0])
+	for i, l := range lines {
+		if l.Drop && path.Drop {
+			end = i + 1
+		}
+	}
+	way := slices.DeleteFunc(slices.Clone(lines[:end]), func(l scenarios.TraceLine) bool {
+		_, isForAnother := l.Event.(packet.OtherMAC)
+		return (isForAnother || l.Node == "fabric") && l != lines[end-1]
+	})
+	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	var words []string
+	for i, l := range way {
+		if steering.MatchString(l.Owner) {
+			words = lists.Union(words, l.Owner)
+		}
+		isLast := i == len(way)-1
+		switch e := l.Event.(type) {
+		case packet.Tunnelled:
+			words = lists.Union(words, "through the tunnel "+e.String())
+		case packet.Delivered:
+			if !e.Outer {
+				words = append(words, e.String())
+			}
+		}
+		if l.Drop && isLast {
+			words = append(words, path.Mark("✗ dropped in "+l.Where))
+		}
+		if !isLast && way[i+1].Node == l.Node {
+			continue
+		}
+		if words == nil && l.Node == way[0].Node {
+			words = []string{"sends"}
+		} else if words == nil {
+			words = []string{"passes it on"}
+		}
+		fmt.Fprintf(table, "  %s\t%s\n", l.Node, strings.Join(words, "; "))
+		words = nil
+	}
+	_ = table.Flush() // the terminal keeps the errors of its output
+}
