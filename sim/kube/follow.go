@@ -15,6 +15,13 @@ type Following struct {
 	Controllers, Scheduler bool
 	// Schedules reports whether the scheduler places a Pod.
 	Schedules func(*corev1.Pod) bool
+	// Holds reports whether a kubelet must not start a Pod yet. It may be nil.
+	Holds func(*corev1.Pod) bool
+}
+
+// Holds reports whether a Pod waits for something in the real cluster before it starts.
+func (c *Cluster) Holds(pod *corev1.Pod) bool {
+	return c.following != nil && c.following.Holds != nil && c.following.Holds(pod)
 }
 
 // Follow makes the Cluster the copy of a real one, whose objects Put brings. The real API server allocates and

@@ -1,6 +1,7 @@
 package kube
 
 import (
+	"cmp"
 	"fmt"
 	"path"
 	"slices"
@@ -41,6 +42,8 @@ const (
 // Life is what a Pod's containers do. The times count from their start.
 type Life struct {
 	ListensAfter, ReadyAfter time.Duration
+	// NeverReady says why a probe cannot succeed. It is "" if all can.
+	NeverReady string
 	// Exits is set if the processes exit by themselves, after RunsFor and with ExitCode.
 	Exits    bool
 	RunsFor  time.Duration
@@ -56,6 +59,7 @@ func LifeOf(pod *corev1.Pod) Life {
 	for _, c := range Running(&pod.Spec) {
 		started := firstSuccess(c.StartupProbe, 0, l.ListensAfter)
 		l.ReadyAfter = max(l.ReadyAfter, firstSuccess(c.ReadinessProbe, started, l.ListensAfter))
+		l.NeverReady = cmp.Or(l.NeverReady, UnknownProbePort(c))
 	}
 	owner := metav1.GetControllerOfNoCopy(pod)
 	batch := owner != nil && owner.Kind == string(KindJob) || pod.Annotations[helmHook] != ""
@@ -73,6 +77,30 @@ func LifeOf(pod *corev1.Pod) Life {
 		l.Exits, l.RunsFor, l.ExitCode, l.Overdue = true, limit, 137, true
 	}
 	return l
+}
+
+// UnknownProbePort describes a startup or readiness probe that names a port which its container does not have. Such a
+// probe never succeeds. The result is "" if there is none.
+func UnknownProbePort(c *corev1.Container) string {
+	for _, p := range []struct {
+		field string
+		*corev1.Probe
+	}{{"readinessProbe", c.ReadinessProbe}, {"startupProbe", c.StartupProbe}} {
+		var how, name string
+		switch {
+		case p.Probe == nil:
+		case p.HTTPGet != nil:
+			how, name = "httpGet", p.HTTPGet.Port.StrVal
+		case p.TCPSocket != nil:
+			how, name = "tcpSocket", p.TCPSocket.Port.StrVal
+		}
+		declared := slices.ContainsFunc(c.Ports, func(port corev1.ContainerPort) bool { return port.Name == name })
+		if _, err := strconv.Atoi(name); name != "" && err != nil && !declared {
+			const format = "%s.%s.port is %q, and container %q has no port of that name"
+			return fmt.Sprintf(format, p.field, how, name, c.Name)
+		}
+	}
+	return ""
 }
 
 // firstSuccess returns when a probe that may not run before from first succeeds. Without a probe that is from.

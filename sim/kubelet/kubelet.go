@@ -202,8 +202,12 @@ func (k *Kubelet[N]) Look(key string) {
 	if !up || r.manual || r.options.NoAdd || r.sandbox != nil || r.starting || r.timer != nil {
 		return
 	}
+	held := false
+	k.shell.API(func(c *kube.Cluster) { held = c.Holds(object) })
 	switch {
 	case object.Status.Phase == corev1.PodSucceeded, object.Status.Phase == corev1.PodFailed:
+	case held:
+		r.timer = k.later(firstRetry, "retry "+key, func() { k.retry(r) })
 	case object.Spec.HostNetwork:
 		k.startOnHost(r, object)
 	default:
@@ -347,12 +351,14 @@ func (k *Kubelet[N]) failed(r *pod[N], s *Sandbox[N]) {
 	r.sandbox = nil
 	k.remove(s)
 	r.backoff = min(max(2*r.backoff, firstRetry), lastRetry)
-	r.timer = k.shell.After(r.backoff, "retry "+r.key, func() {
-		r.timer = nil
-		if k.pods[r.key] == r {
-			k.Look(r.key)
-		}
-	})
+	r.timer = k.shell.After(r.backoff, "retry "+r.key, func() { k.retry(r) })
+}
+
+func (k *Kubelet[N]) retry(r *pod[N]) {
+	r.timer = nil
+	if k.pods[r.key] == r {
+		k.Look(r.key)
+	}
 }
 
 // stop takes a Pod's sandbox down.

@@ -51,11 +51,9 @@ func (k *Kubelet[N]) Busy() bool { return k.awaited > 0 }
 // after calls f after d, unless the Pod's processes end before. Awaited timers count for Busy.
 func (k *Kubelet[N]) after(r *pod[N], d time.Duration, awaited bool, what string, f func()) {
 	awaited = awaited && !k.RealTime
-	t, start := &lifeTimer{awaited: awaited}, k.shell.After
-	if w, ok := k.shell.(Watcher); ok && !awaited {
-		start = w.Later
-	}
+	t, start := &lifeTimer{awaited: awaited}, k.later
 	if awaited {
+		start = k.shell.After
 		k.awaited++
 	}
 	r.life.timers = append(r.life.timers, t)
@@ -66,6 +64,14 @@ func (k *Kubelet[N]) after(r *pod[N], d time.Duration, awaited bool, what string
 			f()
 		}
 	})
+}
+
+// later starts a timer that nobody waits for, if the shell has such timers.
+func (k *Kubelet[N]) later(d time.Duration, what string, f func()) boundary.Timer {
+	if w, ok := k.shell.(Watcher); ok {
+		return w.Later(d, what, f)
+	}
+	return k.shell.After(d, what, f)
 }
 
 func (k *Kubelet[N]) release(t *lifeTimer) {
@@ -99,8 +105,10 @@ func (k *Kubelet[N]) run(r *pod[N], ips []netip.Addr, mayBeReady func() bool) {
 	} else {
 		ports.gap = nil
 	}
-	k.report(r.key, ips, mayBeReady() && l.ReadyAfter == 0)
-	if l.ReadyAfter > 0 {
+	k.report(r.key, ips, mayBeReady() && l.ReadyAfter == 0 && l.NeverReady == "")
+	if l.NeverReady != "" {
+		k.event(r.node, r.key, "Unhealthy", l.NeverReady)
+	} else if l.ReadyAfter > 0 {
 		k.after(r, l.ReadyAfter, first, "ready", func() { k.report(r.key, ips, mayBeReady()) })
 	}
 	if l.Exits {

@@ -21,6 +21,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
+	"towtank/e2e/remote"
 	"towtank/internal/ground/plain"
 	"towtank/internal/serve/controlplane"
 	"towtank/internal/serve/join"
@@ -33,6 +34,7 @@ type serveOptions struct {
 	settings            []string
 	beside, standIn     bool
 	volumes, balancers  bool
+	strict              bool
 }
 
 // towtank serve --nodes 3
@@ -85,6 +87,7 @@ Exit status: the status of COMMAND, or 0 without one; 2 invalid arguments; 3 ser
 	f.BoolVar(&o.volumes, "volumes", true, "bind PersistentVolumeClaims; with --kubeconfig only if given")
 	f.BoolVar(&o.balancers, "load-balancers", true,
 		"give LoadBalancer Services an address; with --kubeconfig only if given")
+	f.BoolVar(&o.strict, "strict", false, "do not start a Pod while a Secret or ConfigMap that it needs is missing")
 	return c
 }
 
@@ -149,7 +152,7 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 		o.kubeconfig = file
 	}
 	joining := join.Options{Settings: o.settings, Seed: 1, Beside: o.beside, Own: own, Endless: true,
-		Volumes: o.volumes, LoadBalancers: o.balancers,
+		Volumes: o.volumes, LoadBalancers: o.balancers, Strict: o.strict,
 		Warn: func(text string) { fmt.Fprintln(t.err, plain.Text(text)) }}
 	for i := range o.nodes {
 		joining.Nodes = append(joining.Nodes, fmt.Sprint("n", i+1))
@@ -168,7 +171,11 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 		}
 	}()
 	key := rand.Text()
-	handler, err := servedPage(nodes, key)
+	cluster, err := remote.Connect(o.kubeconfig)
+	if err != nil {
+		return &status{exitCannot, err}
+	}
+	handler, err := servedPage(nodes, cluster, key)
 	if err != nil {
 		return err
 	}

@@ -7,7 +7,10 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"time"
 
+	"towtank/e2e/remote"
+	"towtank/internal/serve/addons"
 	"towtank/internal/serve/join"
 	"towtank/internal/try/inputs"
 	"towtank/internal/try/plan"
@@ -16,7 +19,11 @@ import (
 	"towtank/web"
 )
 
-const maxFaultBytes = 64 << 10
+const (
+	maxFaultBytes = 64 << 10
+	// listCallersEvery is how soon the page sees a change of routes and webhooks, which are not watched.
+	listCallersEvery = 3 * time.Second
+)
 
 // withSteps adds lines to the commands of a scenario, which end where its first file begins.
 func withSteps(scenario string, lines []string) string {
@@ -33,10 +40,17 @@ func withSteps(scenario string, lines []string) string {
 // servedPage is the page of towtank serve. It, try and trace get the objects of the cluster, and make a tank of their
 // own of them. Only the steps that are sent to faultPath act on the cluster. The key keeps out the machine's
 // other users.
-func servedPage(nodes *join.Nodes, key string) (http.Handler, error) {
+func servedPage(nodes *join.Nodes, cluster *remote.Cluster, key string) (http.Handler, error) {
+	manifests := func(r *http.Request) (list []byte, changed <-chan struct{}, err error) {
+		callers, err := inputs.Callers(r.Context(), cluster, addons.AsWritten)
+		if err != nil {
+			return nil, nil, err
+		}
+		return nodes.Manifests(callers...)
+	}
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET "+inputs.ServedPath, func(w http.ResponseWriter, _ *http.Request) {
-		list, _, err := nodes.Manifests()
+	mux.HandleFunc("GET "+inputs.ServedPath, func(w http.ResponseWriter, r *http.Request) {
+		list, _, err := manifests(r)
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
@@ -61,12 +75,14 @@ func servedPage(nodes *join.Nodes, key string) (http.Handler, error) {
 	// It answers when the cluster is another than the one with the tag "after".
 	mux.HandleFunc("GET /cluster.json", func(w http.ResponseWriter, r *http.Request) {
 		for {
-			list, changed, err := nodes.Manifests()
+			list, changed, err := manifests(r)
 			faults := nodes.Faults()
 			tag := fmt.Sprintf("%x", sha256.Sum256(fmt.Append(list, faults)))
 			if err == nil && tag == r.FormValue("after") {
 				select {
 				case <-changed:
+					continue
+				case <-time.After(listCallersEvery):
 					continue
 				case <-r.Context().Done():
 					return

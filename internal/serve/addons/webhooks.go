@@ -12,6 +12,7 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 )
@@ -46,6 +47,15 @@ var callers = []caller{
 		"A conversion changes only the apiVersion."},
 	{apiServices, withoutFields([]string{"service"}, "service", "caBundle", "insecureSkipTLSVerify"),
 		"Its resources do not exist."},
+}
+
+// AsWritten puts back the fields that were removed from an APIService to pass it over. It changes no other object.
+func AsWritten(o *unstructured.Unstructured) {
+	for _, c := range callers {
+		if c.resource == apiServices && o.GetKind() == "APIService" {
+			c.adjust(o, func(fields) bool { return false })
+		}
+	}
 }
 
 func adjustWebhooks(o object, skip func(service fields) bool) {

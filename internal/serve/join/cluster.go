@@ -49,7 +49,7 @@ func (n *Nodes) look(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	n.StandsIn = kube.Following{Now: time.Now, Scheduler: !scheduler, Controllers: !account && !manager,
-		Schedules: n.schedules}
+		Schedules: n.schedules, Holds: n.holds}
 	switch {
 	case n.o.Beside && !n.o.Own: // a cluster that was scaled to zero will have real nodes again
 		n.cluster = shared

@@ -31,15 +31,17 @@ func (n *Nodes) Connections(name string, q seen.Query) (seen.Page, error) {
 		n.settle()
 	}
 	p, err := node.Connections(q)
-	offset := time.Since(p.Now)
+	n.clock.note(n.world.Now(), time.Now())
+	agentNow := p.Now
 	move := func(times ...*time.Time) {
 		for _, t := range times {
 			if !t.IsZero() {
-				*t = t.Add(offset)
+				*t = n.clock.at(n.world.Now() - agentNow.Sub(*t))
 			}
 		}
 	}
-	move(&p.Now, &p.Since)
+	move(&p.Since)
+	p.Now = time.Now()
 	for i := range p.Records {
 		move(&p.Records[i].Time)
 	}

@@ -48,6 +48,8 @@ type Options struct {
 	// Endless is for a cluster that people use, and not a test. Pods start and terminate in real time, and the history
 	// that only assertions read is dropped, so that memory does not grow.
 	Endless bool
+	// Strict keeps a Pod from starting while a Secret or a ConfigMap that it needs is missing.
+	Strict bool
 	// Observer hears of the steps of Live; nil: nobody does.
 	Observer scenarios.Observer
 	// Warn is told what goes wrong, each text once.
@@ -82,14 +84,16 @@ type Nodes struct {
 	observer   lastStep
 	pairs      map[name]*pair
 	served     map[kube.Kind]dynamic.NamespaceableResourceInterface
-	seen       map[kube.Kind]uint64 // the resource version up to which the watch has delivered
-	writer     party                // whose change the simulated API is storing
-	writes     uint64               // how many changes the simulator has made
-	unassigned int                  // changes of Services that need a load balancer, since the last assignment
-	missed     map[string]int       // for how many seconds a node has been offline
-	started    map[string]bool      // Pods whose command is about to run
-	outputs    map[string]output    // of the commands of Pods
-	changed    chan struct{}        // closed at the next change of an object or fault
+	seen       map[kube.Kind]uint64    // the resource version up to which the watch has delivered
+	writer     party                   // whose change the simulated API is storing
+	writes     uint64                  // how many changes the simulator has made
+	unassigned int                     // changes of Services that need a load balancer, since the last assignment
+	missed     map[string]int          // for how many seconds a node has been offline
+	started    map[string]bool         // Pods whose command is about to run
+	outputs    map[string]output       // of the commands of Pods
+	unchecked  map[string]*[]reference // by Pod, until checkReferences lets it start
+	clock      clock
+	changed    chan struct{} // closed at the next change of an object or fault
 }
 
 // How many requests write at once, and how long one may take.
@@ -104,7 +108,8 @@ func Start(ctx context.Context, config *rest.Config, o Options) (_ *Nodes, err e
 	config.QPS, config.WarningHandler = -1, rest.NoWarnings{}
 	n := &Nodes{o: o, wake: make(chan struct{}, 1), pairs: map[name]*pair{}, changed: make(chan struct{}),
 		served: map[kube.Kind]dynamic.NamespaceableResourceInterface{}, seen: map[kube.Kind]uint64{},
-		missed: map[string]int{}, started: map[string]bool{}, outputs: map[string]output{}, writer: simulator}
+		missed: map[string]int{}, started: map[string]bool{}, outputs: map[string]output{}, writer: simulator,
+		unchecked: map[string]*[]reference{}}
 	if n.objects, err = dynamic.NewForConfig(config); err != nil {
 		return nil, err
 	}
@@ -157,6 +162,7 @@ func (n *Nodes) start(ctx, life context.Context) (err error) {
 		n.running.Go(func() { n.push(life) })
 	}
 	n.running.Go(func() { n.reportEvents(life) })
+	n.running.Go(func() { every(life, checkReferencesEvery, func() { n.checkReferences(life) }) })
 	if err := n.registered(ctx); err != nil {
 		return err
 	}
@@ -204,7 +210,10 @@ func (n *Nodes) Lock() {
 }
 
 // Unlock gives the simulator back.
-func (n *Nodes) Unlock() { n.mu.Unlock() }
+func (n *Nodes) Unlock() {
+	n.clock.note(n.world.Now(), time.Now())
+	n.mu.Unlock()
+}
 
 func (n *Nodes) settle() {
 	n.world.Kube.Sync()

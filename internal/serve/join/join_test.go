@@ -1,6 +1,7 @@
 package join
 
 import (
+	"encoding/json"
 	"flag"
 	"fmt"
 	"net/http"
@@ -13,6 +14,9 @@ import (
 
 	. "github.com/onsi/gomega"
 	"k8s.io/client-go/rest"
+
+	"towtank/internal/plugin/seen"
+	"towtank/scenarios/lang"
 )
 
 const pods = "/api/v1/namespaces/default/pods"
@@ -215,4 +219,60 @@ func TestDeletedPodsAreForgotten(t *testing.T) {
 	after := heapAfter(*churn / batch)
 	t.Logf("the heap had %d kB before %d Pods, and %d kB after them", before/1000, *churn, after/1000)
 	j.Expect(after - before).To(BeNumerically("<", limitBytes))
+}
+
+// A Pod lacks a Secret, and then its key. Only a strict kubelet waits for them.
+func TestMissingSecret(t *testing.T) {
+	t.Parallel() // it waits for the kubelet's retries
+	const secrets, events = "/api/v1/namespaces/default/secrets", "/api/v1/namespaces/default/events"
+	for strict, phase := range map[bool]string{false: "Running", true: "<nil>"} {
+		j := joinWith(t, Options{Own: true, Endless: true, Strict: strict})
+		j.must(t, "POST", pods, `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"a"},"spec":{"nodeName":"n1",
+			"volumes":[{"name":"v","configMap":{"name":"absent","optional":true}}],"containers":[{"name":"c",
+			"env":[{"name":"P","valueFrom":{"secretKeyRef":{"name":"db","key":"password"}}}]}]}}`)
+		reported := func() string {
+			_, list := j.do("GET", events, nil)
+			data, _ := json.Marshal(list) // it came from JSON
+			return strings.ReplaceAll(string(data), `\"`, `"`)
+		}
+		j.Eventually(reported).Should(ContainSubstring(`secret "db" not found`))
+		j.sync()
+		j.Expect(j.phase("a")).To(Equal(phase))
+		if !strict {
+			continue
+		}
+		j.must(t, "POST", secrets, `{"apiVersion":"v1","kind":"Secret","metadata":{"name":"db"},"data":{"user":""}}`)
+		j.Eventually(reported).Should(ContainSubstring(`secret "db" has no key "password"`))
+		j.must(t, "PATCH", secrets+"/db", `{"data":{"password":""}}`)
+		j.Eventually(j.phase).WithArguments("a").Should(Equal("Running"))
+	}
+}
+
+func TestAProbeOnAnUnknownPortNeverSucceeds(t *testing.T) {
+	j := joinFake(t)
+	for port, ready := range map[string]string{"http": "True", "htpp": "False"} {
+		j.must(t, "POST", pods, `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"`+port+`"},"spec":{"nodeName":"n1",
+			"containers":[{"name":"c","ports":[{"name":"http","containerPort":80}],
+			"readinessProbe":{"httpGet":{"port":"`+port+`"}}}]}}`)
+		j.sync()
+		j.Expect(j.field(pods+"/"+port, "status", "conditions")).To(ContainSubstring("status:" + ready + " type:Ready"))
+	}
+}
+
+// A connection is recorded, and then virtual time jumps ahead by minutes.
+func TestConnectionsKeepTheirTimes(t *testing.T) {
+	j := joinFake(t)
+	j.create("a")
+	j.create("b")
+	j.sync()
+	j.Expect(j.nodes.Connections("n1", seen.Query{Watch: true})).Error().NotTo(HaveOccurred())
+	before := time.Now()
+	j.nodes.Lock()
+	step, _ := lang.ParseStep("probe default/a -> default/b:8080 expect ok")
+	j.Expect(j.nodes.Live.Do(lang.Line{Number: 1, Step: step})).To(Succeed())
+	j.Expect(j.nodes.world.Advance(5 * time.Minute)).To(Succeed())
+	j.nodes.Unlock()
+	page, err := j.nodes.Connections("n1", seen.Query{})
+	j.Expect(page.Records, err).NotTo(BeEmpty())
+	j.Expect(page.Records[0].Time).To(BeTemporally("~", before, time.Second+time.Since(before)))
 }

@@ -2,6 +2,7 @@ package join
 
 import (
 	"encoding/json"
+	"slices"
 
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
@@ -10,10 +11,10 @@ import (
 )
 
 // Manifests returns the objects that decide what packets experience, as kubectl get -o json prints them, and a channel
-// that is closed when one changes.
-func (n *Nodes) Manifests() (list []byte, changed <-chan struct{}, err error) {
+// that is closed when one changes. The list also has the given objects, which the simulator does not follow.
+func (n *Nodes) Manifests(others ...runtime.Object) (list []byte, changed <-chan struct{}, err error) {
 	n.Lock()
-	var all []runtime.Object
+	all := slices.Clone(others)
 	for _, kind := range ofNetwork {
 		if kind == kube.KindStatefulSet || kind == kube.KindEgressGroup {
 			continue

@@ -94,6 +94,9 @@ func (n *Nodes) own() {
 				n.warn("Test Pod %s tests nothing: its command is not simulated.", e.Key)
 			}
 		}
+		if pod, is := e.Object.(*corev1.Pod); is {
+			n.noteReferences(e, pod)
+		}
 		select {
 		case n.wake <- struct{}{}:
 		default:

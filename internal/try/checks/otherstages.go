@@ -38,7 +38,7 @@ var ofOtherStages = []*Check{
 		Doc:    "The serviceName of a StatefulSet names no Service, so its Pods have no DNS names.",
 		Remedy: "Add the headless Service, or correct the name."},
 	{ID: finding.UnknownProbePort, Level: finding.Warning,
-		Doc:    "A readiness probe names a port that its container does not have.",
+		Doc:    "A readiness or startup probe names a port that its container does not have.",
 		Remedy: "Correct the name, or declare the port."},
 	{ID: finding.UndeclaredProbe, Level: finding.Note,
 		Doc:    "A container declares ports, and its probe uses another one that its configuration does not mention.",

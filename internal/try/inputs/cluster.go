@@ -79,13 +79,18 @@ var resources = slices.Concat(
 	inGroup("apps", "Pods may be grouped under the wrong workload", "replicasets"),
 	inGroup("batch", "Pods may be grouped under the wrong workload", "jobs"),
 	inGroup("discovery.k8s.io", "Services without a selector are not tested", "endpointslices"),
+	inGroup("crd.antrea.io", "source addresses may differ", "egresses", "externalippools", "ippools"),
+	callers,
+)
+
+// callers are the resources that make a controller or the API server connect to a Service.
+var callers = slices.Concat(
 	inGroup("networking.k8s.io", "their backends are not tested", "ingresses"),
 	inGroup("gateway.networking.k8s.io", "their backends are not tested",
 		"httproutes", "grpcroutes", "tlsroutes", "tcproutes", "udproutes"),
 	onlyWith("ingresses", inGroup("networking.k8s.io", "their controllers may not be known", "ingressclasses")),
 	onlyWith("routes", inGroup("gateway.networking.k8s.io", "the controllers and backends of routes may not be known",
 		"gateways", "gatewayclasses", "referencegrants")),
-	inGroup("crd.antrea.io", "source addresses may differ", "egresses", "externalippools", "ippools"),
 	inGroup("admissionregistration.k8s.io", "the API server's calls are not tested",
 		"validatingwebhookconfigurations", "mutatingwebhookconfigurations"),
 	inGroup("apiregistration.k8s.io", "the API server's calls are not tested", "apiservices"),
@@ -102,15 +107,47 @@ type listing struct {
 	unread     []finding.Finding
 	owners     map[string]bool // of Pods, by UID
 	configMaps map[string]bool // that Pods refer to, by namespace/name
+	// each is called with each object that is listed.
+	each func(*unstructured.Unstructured) error
 }
 
 // FromCluster lists the objects that decide who can reach whom in a cluster. It sends only GET requests.
 func FromCluster(ctx context.Context, c *remote.Cluster) (*Set, error) {
 	l := &listing{Cluster: c, versions: map[string][]string{}, served: map[string][]metav1.APIResource{},
 		owners: map[string]bool{}, configMaps: map[string]bool{}}
+	l.each = l.add
+	if err := l.readAll(ctx, resources); err != nil {
+		return nil, err
+	}
+	if err := l.readConfigMaps(ctx); err != nil {
+		return nil, err
+	}
+	return &Set{Files: []lang.Manifest{{Name: clusterName, Data: l.objects}}, Left: l.left, Unread: l.unread,
+		AllPolicies: true}, nil
+}
+
+// Callers lists a cluster's routes, webhooks and APIServices. It calls restore with each, which may change the object.
+func Callers(ctx context.Context, c *remote.Cluster, restore func(*unstructured.Unstructured)) (
+	all []runtime.Object, err error,
+) {
+	l := &listing{Cluster: c, versions: map[string][]string{}, served: map[string][]metav1.APIResource{}}
+	l.each = func(o *unstructured.Unstructured) error {
+		restore(o)
+		size := len(l.objects)
+		err := l.add(o)
+		if len(l.objects) > size {
+			all = append(all, o)
+		}
+		return err
+	}
+	err = l.readAll(ctx, callers)
+	return all, err
+}
+
+func (l *listing) readAll(ctx context.Context, resources []resource) error {
 	var groups metav1.APIGroupList
 	if err := l.discover(ctx, answerWithin, "/apis", &groups); err != nil {
-		return nil, fmt.Errorf("cannot read the cluster at %s: %w", c.Config.Host, err)
+		return fmt.Errorf("cannot read the cluster at %s: %w", l.Config.Host, err)
 	}
 	for _, g := range groups.Groups {
 		for _, v := range g.Versions {
@@ -131,7 +168,7 @@ func FromCluster(ctx context.Context, c *remote.Cluster) (*Set, error) {
 		switch {
 		case err == nil:
 		case !apierrors.IsForbidden(err):
-			return nil, fmt.Errorf("listing %s: %w", name, err)
+			return fmt.Errorf("listing %s: %w", name, err)
 		case r.without == required:
 			missing = append(missing, name)
 		default:
@@ -140,14 +177,10 @@ func FromCluster(ctx context.Context, c *remote.Cluster) (*Set, error) {
 		}
 	}
 	if len(missing) > 0 {
-		return nil, fmt.Errorf("missing rights: you may not list %s in all namespaces; without them, a blocked "+
+		return fmt.Errorf("missing rights: you may not list %s in all namespaces; without them, a blocked "+
 			"connection could be shown as working", strings.Join(missing, ", "))
 	}
-	if err := l.readConfigMaps(ctx); err != nil {
-		return nil, err
-	}
-	return &Set{Files: []lang.Manifest{{Name: clusterName, Data: l.objects}}, Left: l.left, Unread: l.unread,
-		AllPolicies: true}, nil
+	return nil
 }
 
 func (l *listing) discover(ctx context.Context, within time.Duration, path string, into any) error {
@@ -212,7 +245,7 @@ func (l *listing) list(ctx context.Context, at schema.GroupVersionResource) erro
 			return err
 		}
 		for i := range page.Items {
-			if err := l.add(&page.Items[i]); err != nil {
+			if err := l.each(&page.Items[i]); err != nil {
 				return err
 			}
 		}

@@ -191,7 +191,7 @@ func (p *Plan) listen() {
 					declare(c, at)
 				}
 			}
-			p.checkReadiness(o, c)
+			p.checkReadiness(o, &spec.Containers[i])
 		}
 		if p.rollout || kube.DeclaresPorts(spec) {
 			continue
@@ -237,17 +237,11 @@ func converted[T any](from Fields, names ...string) *T {
 	return out
 }
 
-// checkReadiness notes a readiness probe that names a port which its container does not have.
-func (p *Plan) checkReadiness(o *object, container Fields) {
-	for _, how := range []string{"httpGet", "tcpSocket"} {
-		name := container.Text("readinessProbe", how, "port")
-		if _, err := strconv.Atoi(name); name == "" || err == nil || o.live && o.is(kube.KindPod) ||
-			slices.Contains(each(container.Maps("ports"), "name"), name) {
-			continue
-		}
-		p.NeverReady[o.id()] = fmt.Sprintf("readinessProbe.%s.port is %q, and container %q has no port of that name",
-			how, name, container.Text("name"))
-		p.warn(finding.UnknownProbePort, o, "", "%s: %s", o.id(), p.NeverReady[o.id()])
+// checkReadiness notes a probe that keeps a Pod from getting ready. A Pod of a cluster shows itself whether it is.
+func (p *Plan) checkReadiness(o *object, c *corev1.Container) {
+	if why := kube.UnknownProbePort(c); why != "" && !(o.live && o.is(kube.KindPod)) {
+		p.NeverReady[o.id()] = why
+		p.warn(finding.UnknownProbePort, o, "", "%s: %s", o.id(), why)
 	}
 }
 

@@ -1,0 +1,53 @@
+package join
+
+import (
+	"slices"
+	"sort"
+	"time"
+)
+
+// clock translates virtual time into the machine's. Both run at the same speed, except that virtual time jumps ahead
+// while agents have work. The clock has a mark for the end of each jump.
+type clock struct{ marks []mark }
+
+type mark struct {
+	virtual time.Duration
+	// unixNanos is the wall clock, which goes on while a laptop sleeps.
+	unixNanos int64
+}
+
+const (
+	// maxDrift is how far the clocks may move apart without a new mark.
+	maxDrift = 100 * time.Millisecond
+	// maxMarks bounds the memory. Beyond it, the oldest times become less exact.
+	maxMarks = 4096
+)
+
+// project returns the machine's time for a virtual time, if there was no jump after the mark.
+func (m mark) project(virtual time.Duration) int64 { return m.unixNanos + int64(virtual-m.virtual) }
+
+// note records what both clocks show.
+func (c *clock) note(virtual time.Duration, now time.Time) {
+	if n := len(c.marks); n > 0 && time.Duration(c.marks[n-1].project(virtual)-now.UnixNano()).Abs() < maxDrift {
+		return
+	}
+	if len(c.marks) == maxMarks {
+		for i := range maxMarks / 4 { // keep every second mark of the older half
+			c.marks[i] = c.marks[2*i]
+		}
+		c.marks = slices.Delete(c.marks, maxMarks/4, maxMarks/2)
+	}
+	c.marks = append(c.marks, mark{virtual, now.UnixNano()})
+}
+
+// at returns when the virtual clock has passed a time. There must be a mark.
+func (c *clock) at(virtual time.Duration) time.Time {
+	next := sort.Search(len(c.marks), func(i int) bool { return c.marks[i].virtual >= virtual })
+	switch next {
+	case 0:
+		return time.Unix(0, c.marks[0].unixNanos)
+	case len(c.marks):
+		return time.Unix(0, c.marks[next-1].project(virtual))
+	}
+	return time.Unix(0, min(c.marks[next-1].project(virtual), c.marks[next].unixNanos))
+}

@@ -1,0 +1,168 @@
+package join
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/utils/ptr"
+
+	"towtank/agent/boundary"
+	"towtank/sim/kube"
+)
+
+// dataSource is a Secret or a ConfigMap.
+type dataSource struct{ kind, namespace, name string }
+
+// reference is something without which a real kubelet does not start a Pod.
+type reference struct {
+	dataSource
+	// key is "" if the Pod uses whatever keys there are.
+	key string
+	// reason is that of the kubelet's Event.
+	reason string
+}
+
+const (
+	secret    = "secret"
+	configMap = "configmap"
+	// rootCA is mounted by nearly every Pod, and only a controller manager creates it.
+	rootCA = "kube-root-ca.crt"
+)
+
+// referencesOf returns the references of a Pod that are not optional.
+func referencesOf(pod *corev1.Pod) (all []reference) {
+	add := func(reason, kind, name, key string, optional *bool) {
+		if !ptr.Deref(optional, false) && name != rootCA {
+			all = append(all, reference{dataSource{kind, pod.Namespace, name}, key, reason})
+		}
+	}
+	mount := func(kind, name string, items []corev1.KeyToPath, optional *bool) {
+		add("FailedMount", kind, name, "", optional)
+		for _, item := range items {
+			add("FailedMount", kind, name, item.Key, optional)
+		}
+	}
+	for _, v := range pod.Spec.Volumes {
+		if s := v.Secret; s != nil {
+			mount(secret, s.SecretName, s.Items, s.Optional)
+		}
+		if m := v.ConfigMap; m != nil {
+			mount(configMap, m.Name, m.Items, m.Optional)
+		}
+		for _, projected := range ptr.Deref(v.Projected, corev1.ProjectedVolumeSource{}).Sources {
+			if s := projected.Secret; s != nil {
+				mount(secret, s.Name, s.Items, s.Optional)
+			}
+			if m := projected.ConfigMap; m != nil {
+				mount(configMap, m.Name, m.Items, m.Optional)
+			}
+		}
+	}
+	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+		for _, e := range c.EnvFrom {
+			if s := e.SecretRef; s != nil {
+				add("Failed", secret, s.Name, "", s.Optional)
+			}
+			if m := e.ConfigMapRef; m != nil {
+				add("Failed", configMap, m.Name, "", m.Optional)
+			}
+		}
+		for _, e := range c.Env {
+			from := ptr.Deref(e.ValueFrom, corev1.EnvVarSource{})
+			if s := from.SecretKeyRef; s != nil {
+				add("Failed", secret, s.Name, s.Key, s.Optional)
+			}
+			if m := from.ConfigMapKeyRef; m != nil {
+				add("Failed", configMap, m.Name, m.Key, m.Optional)
+			}
+		}
+	}
+	return all
+}
+
+// noteReferences queues a new Pod for checkReferences, and forgets one that is deleted.
+func (n *Nodes) noteReferences(e kube.Event, pod *corev1.Pod) {
+	if e.Type == kube.Deleted {
+		delete(n.unchecked, e.Key)
+	} else if e.Type == kube.Added {
+		if all := referencesOf(pod); all != nil {
+			n.unchecked[e.Key] = &all
+		}
+	}
+}
+
+// holds reports whether a Pod must wait for checkReferences.
+func (n *Nodes) holds(pod *corev1.Pod) bool {
+	return n.o.Strict && n.unchecked[nameOf(kube.KindPod, pod).key] != nil
+}
+
+const checkReferencesEvery = 500 * time.Millisecond
+
+// checkReferences reports what the Pods on simulated nodes lack. Like a kubelet, it reads only what those Pods name.
+func (n *Nodes) checkReferences(ctx context.Context) {
+	n.mu.Lock()
+	pods := maps.Clone(n.unchecked)
+	maps.DeleteFunc(pods, func(key string, _ *[]reference) bool { return n.pod(key).Spec.NodeName == "" })
+	n.mu.Unlock()
+	read := map[dataSource]*unstructured.Unstructured{}
+	for key, references := range pods {
+		missing, text, err := n.firstMissing(ctx, *references, read)
+		if err != nil {
+			if apierrors.IsForbidden(err) {
+				n.warn("checking the Secrets and ConfigMaps of Pods: %v", err)
+			}
+			return
+		}
+		n.mu.Lock()
+		if n.unchecked[key] == references { // and not those of a later Pod with this name
+			if text != "" {
+				pod := n.pod(key)
+				about := boundary.Ref{Kind: string(kube.KindPod), Namespace: pod.Namespace, Name: pod.Name}
+				kubelet := "kubelet/" + pod.Spec.NodeName
+				n.world.Kube.RecordEvent(kubelet, about, corev1.EventTypeWarning, missing.reason, text)
+				n.warn("A real kubelet would not start a Pod in namespace %s: %s.", pod.Namespace, text)
+			}
+			if text == "" || !n.o.Strict {
+				delete(n.unchecked, key)
+			}
+		}
+		n.mu.Unlock()
+	}
+}
+
+// firstMissing returns the first reference that leads nowhere, and a text that says so. The text is "" if there is
+// none. read has the objects that were asked for before, with nil for those that do not exist.
+func (n *Nodes) firstMissing(ctx context.Context, all []reference, read map[dataSource]*unstructured.Unstructured) (
+	_ reference, text string, err error,
+) {
+	ctx, cancel := context.WithTimeout(ctx, requestLimit)
+	defer cancel()
+	for _, r := range all {
+		o, known := read[r.dataSource]
+		if !known {
+			client := n.objects.Resource(corev1.SchemeGroupVersion.WithResource(r.kind + "s")).Namespace(r.namespace)
+			if o, err = client.Get(ctx, r.name, metav1.GetOptions{}); err != nil && !apierrors.IsNotFound(err) {
+				return r, "", err
+			}
+			read[r.dataSource] = o
+		}
+		has := func(field string) bool {
+			_, found, _ := unstructured.NestedFieldNoCopy(o.Object, field, r.key)
+			return found
+		}
+		switch what := fmt.Sprintf("%s %q", r.kind, r.name); {
+		case o == nil:
+			return r, what + " not found", nil
+		case r.key != "" && !has("data") && !has("binaryData"):
+			return r, fmt.Sprintf("%s has no key %q", what, r.key), nil
+		}
+	}
+	return reference{}, "", nil
+}
