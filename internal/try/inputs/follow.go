@@ -208,7 +208,8 @@ func (f *follower) take(r reference, p *part) error {
 	if p.Skipped == nil { // a chart may have failed without its values
 		f.Failed = slices.DeleteFunc(f.Failed, isSame)
 	} else if !slices.ContainsFunc(f.Failed, isSame) {
-		f.Failed = append(f.Failed, Failure{name, fmt.Errorf("%s: %s", name, p.describeSkipped()), true, p.namespaces()})
+		skipped := fmt.Errorf("%s: %s", name, p.describeSkipped())
+		f.Failed = append(f.Failed, Failure{name, skipped, true, p.namespaces()})
 	}
 	if p.Broken {
 		f.broken[r.id] = f.renamed(errors.New(p.describeSkipped()))

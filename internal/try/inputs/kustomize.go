@@ -49,8 +49,8 @@ func (s *Set) kustomization(dir string) error {
 	return s.add(dir+Rendered, made.YAML)
 }
 
-// kustomize renders a directory, as kubectl kustomize does. No resource is fetched, and no plugin runs. If only some entries
-// are missing, it returns the rest together with an error.
+// kustomize renders a directory, as kubectl kustomize does. No resource is fetched, and no plugin runs. If only
+// some entries are missing, it returns the rest together with an error.
 func (s *Set) kustomize(dir string) (*rendered, error) {
 	absolute := resolved(dir) // kustomize treats some relative paths as git URLs
 	made := s.kustomized[absolute]

@@ -181,12 +181,13 @@ func (c *Dialler) fromCiliumProxy(route plan.Route, sp *facts.ServicePort) *fact
 	if !c.Plan.RunsCilium || route.Classes == nil || slices.ContainsFunc(route.Classes, isOther) {
 		return nil
 	}
+	asProxy := func(model.End) policy.Endpoint { return policy.Endpoint{IsProxy: true} }
 	var outcomes []*facts.Outcome
 	for _, d := range sp.Destinations() {
 		if !d.Pod.IsComputed(policy.Ingress) {
 			return nil
 		}
-		proxy := c.Sets.Decide(judge.Link{To: d}, func(model.End) policy.Endpoint { return policy.Endpoint{IsProxy: true} })
+		proxy := c.Sets.Decide(judge.Link{To: d}, asProxy)
 		outcomes = append(outcomes, facts.Only(cmp.Or(proxy.Blocked, proxy.Doubt)))
 	}
 	return facts.Merge(outcomes)

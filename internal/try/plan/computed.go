@@ -58,7 +58,8 @@ func (p *Plan) checkNamedServices() {
 			isBeside := func(s *object) bool { return s.is(kube.KindService) && s.namespace == namespace }
 			isOfSystem := namespace == "kube-system" || namespace == "default" && name == "kubernetes"
 			if name != "" && !isOfSystem && p.named["Service "+namespace+"/"+name] == nil &&
-				slices.ContainsFunc(p.kept, isBeside) && p.creatorOf(kube.KindService, namespace, Fields{"name": name}) == "" {
+				slices.ContainsFunc(p.kept, isBeside) &&
+				p.creatorOf(kube.KindService, namespace, Fields{"name": name}) == "" {
 				p.warn(finding.MatchesNothing, o, field, "%s: %s: matches nothing: there is no Service %s/%s", f.ID,
 					field, namespace, name)
 				p.Findings[len(p.Findings)-1].Key = namespace + "/" + name
@@ -68,7 +69,8 @@ func (p *Plan) checkNamedServices() {
 			for i, rule := range o.Maps("spec", direction) {
 				at := fmt.Sprintf("spec.%s[%d].", direction, i)
 				for _, end := range []string{"source", "destination"} {
-					check(at+end+".services", rule.Text(end, "services", "namespace"), rule.Text(end, "services", "name"))
+					service := rule.Map(end, "services")
+					check(at+end+".services", service.Text("namespace"), service.Text("name"))
 				}
 				for _, to := range rule.Maps("toServices") {
 					check(at+"toServices", to.Text("k8sService", "namespace"), to.Text("k8sService", "serviceName"))

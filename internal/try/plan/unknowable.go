@@ -64,7 +64,8 @@ func (p *Plan) findOperatedSelectors() {
 			for i, rule := range o.Maps("spec", names[0]) {
 				for k, peer := range rule.Maps(names[1]) {
 					if peer["namespaceSelector"] == nil {
-						note(fmt.Sprintf("spec.%s[%d].%s[%d]", names[0], i, names[1], k), peer.Map("podSelector", "matchLabels"))
+						field := fmt.Sprintf("spec.%s[%d].%s[%d]", names[0], i, names[1], k)
+						note(field, peer.Map("podSelector", "matchLabels"))
 					}
 				}
 			}
@@ -76,7 +77,8 @@ func (p *Plan) findOperatedSelectors() {
 func (p *Plan) creatorOf(kind kube.Kind, namespace string, selector Fields) string {
 	for _, o := range p.operated {
 		// The Prometheus operator creates one Service for each of its kinds, with a label such as operated-prometheus.
-		if kind == kube.KindService && o.group() == monitoringAPI && !strings.Contains(fmt.Sprint(selector), "operate") {
+		if kind == kube.KindService && o.group() == monitoringAPI &&
+			!strings.Contains(fmt.Sprint(selector), "operate") {
 			continue
 		}
 		if o.namespace == namespace && mentions(selector, o) {

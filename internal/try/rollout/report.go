@@ -93,7 +93,8 @@ type cause struct {
 
 func causesOf(findings []Finding) (out []*cause) {
 	for _, f := range findings {
-		i := slices.IndexFunc(out, func(c *cause) bool { return c.Kind == f.Kind && c.Object == f.Object && c.Field == f.Field })
+		isSame := func(c *cause) bool { return c.Kind == f.Kind && c.Object == f.Object && c.Field == f.Field }
+		i := slices.IndexFunc(out, isSame)
 		if i < 0 {
 			i, out = len(out), append(out, &cause{Finding: f})
 		}
@@ -186,7 +187,8 @@ func (r *Report) String() string {
 			continue
 		}
 		printed[workload] = true
-		findings := slices.DeleteFunc(slices.Clone(r.Findings), func(f Finding) bool { return r.workloadOf[f.Service] != workload })
+		isOfAnother := func(f Finding) bool { return r.workloadOf[f.Service] != workload }
+		findings := slices.DeleteFunc(slices.Clone(r.Findings), isOfAnother)
 		var services []string
 		for _, f := range findings {
 			services = lists.Union(services, f.Service)
@@ -196,7 +198,7 @@ func (r *Report) String() string {
 		}
 		for _, f := range causesOf(findings) {
 			if f.Old {
-				line("    %s, as in the earlier version", f.headline())
+				line("    %s", strings.TrimSuffix(f.headline()+", as in the earlier version: "+f.Field, ": "))
 				continue
 			}
 			place := f.Object

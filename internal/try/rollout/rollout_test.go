@@ -38,7 +38,8 @@ func TestFindings(t *testing.T) {
 			"spec: {minReplicaCount: %d, scaleTargetRef: {name: web}}}\n---"
 	)
 	spread := func(key, how string) string {
-		return "      topologySpreadConstraints: [{maxSkew: 1, whenUnsatisfiable: " + how + ", " + selected + key + "}]\n" + pod
+		return "      topologySpreadConstraints: [{maxSkew: 1, whenUnsatisfiable: " + how + ", " +
+			selected + key + "}]\n" + pod
 	}
 	apart := "      affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{" + selected + zone +
 		"}]}}\n" + pod
@@ -140,8 +141,8 @@ func TestACauseIsReportedOnceForAllServices(t *testing.T) {
 		t.Fatal(err)
 	}
 	out := report.String()
-	if !strings.HasPrefix(out, "✗ Service default/a\n✗ Service default/b\n") || strings.Count(out, ": spec.replicas") != 1 ||
-		2*len(report.Checks) != len(report.Findings) {
+	if !strings.HasPrefix(out, "✗ Service default/a\n✗ Service default/b\n") ||
+		strings.Count(out, ": spec.replicas") != 1 || 2*len(report.Checks) != len(report.Findings) {
 		t.Errorf("%d checks for %d findings:\n%s", len(report.Checks), len(report.Findings), out)
 	}
 }
