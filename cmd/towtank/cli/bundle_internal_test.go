@@ -217,8 +217,8 @@ func TestBundleNamesWhatDiffers(t *testing.T) {
 			for to, broken := range map[string]bool{"web": true, "db": false} {
 				var out bytes.Buffer
 				*read = nil
-				g.Expect((&terminal{out: &out, err: &out}).trace(t.Context(), &lookOptions{seed: 1}, s, false,
-					[]string{"the cluster", "default/client", "svc/default/" + to})).To(Succeed())
+				g.Expect((&terminal{out: &out, err: &out}).trace(t.Context(), &lookOptions{seed: 1}, s,
+					traceDetail{}, []string{"the cluster", "default/client", "svc/default/" + to})).To(Succeed())
 				g.Expect(*read).To(ConsistOf("n1", "n2"), "only the nodes on the way are read")
 				reason := strings.Split(out.String(), "\n")[1]
 				g.Expect(strings.Contains(reason, c.says)).To(Equal(broken), out.String())
@@ -281,7 +281,7 @@ func TestBundleSaysWhatItLacks(t *testing.T) {
 	s, _ := realShop(t, "pod-ready default/db false\nsettle\n"+
 		"host n2 : ovs-ofctl add-flow br-int priority=9,ip,actions=drop")
 	var out bytes.Buffer
-	g.Expect((&terminal{out: &out, err: &out}).trace(t.Context(), &lookOptions{seed: 1}, s, false,
+	g.Expect((&terminal{out: &out, err: &out}).trace(t.Context(), &lookOptions{seed: 1}, s, traceDetail{},
 		[]string{"the cluster", "default/client", "svc/default/db"})).To(Succeed())
 	g.Expect(out.String()).To(And(ContainSubstring("default/db is not ready"), ContainSubstring("n2 has a flow")))
 
