@@ -55,13 +55,21 @@ func Decisive(w *sim.World, p *plan.Plan, same func() bool) string {
 		return fmt.Sprintf("the switches differ in %d flows and groups from what their agents should have written",
 			len(all))
 	}
+	// One repair may be needed only beside another one, as when a release has replaced a flow. So the search is
+	// repeated until it can leave out no more.
+	needed := slices.Clone(all)
+	for before := 0; len(needed) != before; {
+		before = len(needed)
+		needed = slices.DeleteFunc(needed, func(d *plan.Difference) bool {
+			repaired[d] = false
+			repair(w, all, repaired)
+			repaired[d] = same()
+			return !repaired[d]
+		})
+	}
 	var names []string
-	for _, d := range all {
-		repaired[d] = false
-		repair(w, all, repaired)
-		if repaired[d] = same(); repaired[d] {
-			names = append(names, d.String())
-		}
+	for _, d := range needed {
+		names = append(names, d.String())
 	}
 	return strings.Join(names, "; and ")
 }
