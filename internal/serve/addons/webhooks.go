@@ -176,6 +176,11 @@ func (a *Addons) passOver(ctx context.Context, c caller, o object) (err error) {
 	if a.converting[o.GetUID()] {
 		return nil
 	}
+	// The API server registers a placeholder's group as soon as the user's APIService is deleted. That can be so soon
+	// that the deletion is never seen here.
+	if c.resource == apiServices && o.GetLabels()["kube-aggregator.kubernetes.io/automanaged"] == "true" {
+		return a.removePlaceholder(ctx, o.GetName())
+	}
 	adjusted, skipped := o.DeepCopy(), ""
 	c.adjust(adjusted, func(service fields) bool {
 		simulated, failed := a.simulated(ctx, service)
