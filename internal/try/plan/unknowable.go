@@ -2,9 +2,11 @@ package plan
 
 import (
 	"cmp"
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
+	"unicode"
 
 	"towtank/internal/ground/spelling"
 	"towtank/sim/kube"
@@ -21,6 +23,7 @@ func (p *Plan) findUnknowable() {
 			p.operated = append(p.operated, o)
 		}
 	}
+	p.findOperatedSelectors()
 	for _, o := range p.kept {
 		selector := o.Map("spec", "selector")
 		switch selects := len(selector) > 0; {
@@ -30,16 +33,54 @@ func (p *Plan) findUnknowable() {
 		case selects && o.live && !pods:
 			p.Unknowable[o.key()] = "the dump has no Pods: kubectl get pods, too"
 		case selects && !o.live:
-			if creator := p.creatorOf(o.namespace, selector); creator != "" && !p.nearlySelects(o) {
+			if creator := p.creatorOf(kube.KindPod, o.namespace, selector); creator != "" && !p.nearlySelects(o) {
 				p.Unknowable[o.key()] = "its Pods may be those of " + creator
 			}
 		}
 	}
 }
 
+// findOperatedSelectors notes the selectors of NetworkPolicies that describe the Pods of an operator.
+func (p *Plan) findOperatedSelectors() {
+	p.SelectsOperated = map[string]bool{}
+	for _, o := range p.kept {
+		if !o.is(kube.KindNetworkPolicy) {
+			continue
+		}
+		note := func(field string, selector Fields) {
+			describes := func(resource *object) bool {
+				for key, value := range selector {
+					if !mentions(Fields{key: value}, resource) &&
+						resource.Text("spec", "podMetadata", "labels", key) != selector.Text(key) {
+						return false
+					}
+				}
+				return resource.namespace == o.namespace && mentions(selector, resource)
+			}
+			p.SelectsOperated[o.id()+" "+field] = slices.ContainsFunc(p.operated, describes)
+		}
+		note("spec.podSelector", o.Map("spec", "podSelector", "matchLabels"))
+		for _, names := range [][2]string{{"ingress", "from"}, {"egress", "to"}} {
+			for i, rule := range o.Maps("spec", names[0]) {
+				for k, peer := range rule.Maps(names[1]) {
+					if peer["namespaceSelector"] == nil {
+						field := fmt.Sprintf("spec.%s[%d].%s[%d]", names[0], i, names[1], k)
+						note(field, peer.Map("podSelector", "matchLabels"))
+					}
+				}
+			}
+		}
+	}
+}
+
 // creatorOf names what may create objects with some labels that the input does not show, or returns "".
-func (p *Plan) creatorOf(namespace string, selector Fields) string {
+func (p *Plan) creatorOf(kind kube.Kind, namespace string, selector Fields) string {
 	for _, o := range p.operated {
+		// The Prometheus operator creates one Service for each of its kinds, with a label such as operated-prometheus.
+		if kind == kube.KindService && o.group() == monitoringAPI &&
+			!strings.Contains(fmt.Sprint(selector), "operate") {
+			continue
+		}
 		if o.namespace == namespace && mentions(selector, o) {
 			return o.id() + ", which an operator starts"
 		}
@@ -47,24 +88,47 @@ func (p *Plan) creatorOf(namespace string, selector Fields) string {
 	if namespace == "kube-system" && isOfSystem(selector) {
 		return "Kubernetes itself"
 	}
-	return p.UnreadIn(namespace)
+	var values []string
+	for key := range selector {
+		values = append(values, selector.Text(key))
+	}
+	return p.UnreadIn(namespace, values...)
 }
 
-// UnreadIn names a part of the input that was not read, and that may create objects in a namespace, or returns "".
-func (p *Plan) UnreadIn(namespace string) string {
+// UnreadIn names a part of the input that was not read, and that may create an object in a namespace, or returns "".
+// The names, if any, are that of the object, or the values of its labels.
+func (p *Plan) UnreadIn(namespace string, names ...string) string {
 	for _, o := range p.unread {
 		target := cmp.Or(o.Text("spec", "targetNamespace"), o.Text("spec", "destination", "namespace"))
 		if o.kind == "HelmRelease" {
 			target = cmp.Or(target, o.namespace)
 		}
-		if target == "" || target == namespace {
+		if (target == "" || target == namespace) && (names == nil || mayName(o, names)) {
 			return o.id() + ", which was not rendered"
 		}
 	}
-	if p.Real.Incomplete {
+	if slices.Contains(p.Real.Incomplete, "") || slices.Contains(p.Real.Incomplete, namespace) {
 		return "a part of the input that was not rendered"
 	}
 	return ""
+}
+
+// mayName reports whether a release may give an object one of some names. Charts build names and labels from their own
+// name, that of the release, and the values, so one word of a name must be among those.
+func mayName(release *object, names []string) bool {
+	spec := release.Map("spec")
+	chart := cmp.Or(spec.Text("chart", "spec", "chart"), spec.Text("chartRef", "name"), spec.Text("source", "chart"))
+	if chart == "" {
+		return true
+	}
+	values := fmt.Sprint(spec["values"], spec.Map("source")["helm"])
+	known := []string{release.name, spec.Text("releaseName"), chart, values}
+	words := func(texts []string) []string {
+		isSeparator := func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }
+		return strings.FieldsFunc(strings.ToLower(strings.Join(texts, " ")), isSeparator)
+	}
+	known = words(known)
+	return slices.ContainsFunc(words(names), func(word string) bool { return slices.Contains(known, word) })
 }
 
 var systemComponents = []string{"kube-apiserver", "apiserver", "kube-controller-manager", "kube-scheduler", "etcd",
