@@ -107,6 +107,38 @@ func TestTryHidesNoChangeBehindAReference(t *testing.T) {
 		rewrite(t, "apps.yaml", web+app("a", "path: b"))
 		expectTry(t, "apps.yaml --against main", 2, "the repository has no b")
 	})
+	t.Run("a change in a release that is not read", func(t *testing.T) {
+		release := func(port string) string {
+			return web + resource("helm.toolkit.fluxcd.io/v2", "HelmRelease", "cache",
+				"chart: {spec: {chart: redis}}, values: {port: "+port+"}")
+		}
+		repository(t, map[string]string{"apps.yaml": release("1")})
+		rewrite(t, "apps.yaml", "# a comment\n"+release("1"))
+		expectTry(t, "apps.yaml --strict --against main", 0)
+		rewrite(t, "apps.yaml", release("2"))
+		expectTry(t, "apps.yaml --strict --against main", 1, "HelmRelease default/cache only refers to manifests")
+	})
+	t.Run("a new path that is broken", func(t *testing.T) {
+		repository(t, map[string]string{"apps.yaml": web})
+		rewrite(t, "apps.yaml", web+app("a", "path: typo"))
+		expectTry(t, "apps.yaml --against main", 2, "Application default/a is new, and cannot be rendered")
+	})
+	t.Run("a path with a remote resource or a plugin", func(t *testing.T) {
+		const resources = "resources: [a.yaml, 'https://example.com/more.yaml']\n"
+		repository(t, map[string]string{"apps.yaml": web + app("a", "path: a") + app("b", "path: b"),
+			"a/kustomization.yaml": resources, "a/a.yaml": deployment("job"),
+			"b/kustomization.yaml": "resources: [b.yaml]", "b/b.yaml": resource("v1", "Service", "b", "clusterIP: None"),
+			"b/secrets.yaml": "{apiVersion: example.com/v1, kind: Secrets, metadata: {name: s}}"})
+		rewrite(t, "b/kustomization.yaml", "resources: [b.yaml]\ngenerators: [secrets.yaml]")
+		expectTry(t, "apps.yaml --against main", 0, "plugins disabled")
+		rewrite(t, "a/kustomization.yaml", resources+"patches: [{path: gone.yaml}]")
+		expectTry(t, "apps.yaml --against main", 2, "Application default/a can no longer be rendered")
+	})
+	t.Run("a wrapper with the name of its dependency", func(t *testing.T) {
+		repository(t, map[string]string{"web.yaml": web, "charts/redis/Chart.yaml": "{apiVersion: v2, name: redis, " +
+			"version: 1.0.0, dependencies: [{name: redis, version: 2.0.0, repository: 'https://example.com'}]}"})
+		expectTry(t, "web.yaml charts/redis --charts charts", 2, "is remote; add --pull or --charts")
+	})
 	t.Run("a wrong selector beside a release", func(t *testing.T) {
 		release := resource("helm.toolkit.fluxcd.io/v2", "HelmRelease", "cache", "chart: {spec: {chart: redis}}")
 		selecting := func(app string) string {

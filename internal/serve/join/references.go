@@ -114,10 +114,10 @@ func (n *Nodes) checkReferences(ctx context.Context) {
 	read := map[dataSource]*unstructured.Unstructured{}
 	for key, references := range pods {
 		missing, text, err := n.firstMissing(ctx, *references, read)
-		if err != nil {
-			if apierrors.IsForbidden(err) {
-				n.warn("checking the Secrets and ConfigMaps of Pods: %v", err)
-			}
+		if apierrors.IsForbidden(err) { // the Pod starts unchecked
+			n.warn("checking the Secrets and ConfigMaps of Pods: %v", err)
+			text = ""
+		} else if err != nil {
 			return
 		}
 		n.mu.Lock()

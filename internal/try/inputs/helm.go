@@ -166,10 +166,11 @@ func (s *Set) unbuilt(chart string) (found map[string]string, missing error) {
 		case dir != "":
 			found[d.Name] = filepath.Join(chart, dir)
 		default:
-			path := filepath.Join(cmp.Or(s.inWorkTree(chart), chart), "charts", archive)
+			inWorkTree := cmp.Or(s.inWorkTree(chart), chart)
+			path := filepath.Join(inWorkTree, "charts", archive)
 			_, err := os.Stat(path)
 			if err != nil {
-				path, err = s.findChart(remoteChart{d.Repository, d.Name, d.Version})
+				path, err = s.findChart(remoteChart{d.Repository, d.Name, d.Version}, resolved(chart), resolved(inWorkTree))
 			}
 			if err != nil {
 				missing = cmp.Or(missing, err)

@@ -134,10 +134,13 @@ func isBroken(err error) bool {
 	return is
 }
 
-// BrokenSince returns the mistakes behind the references that an earlier version could render.
+// BrokenSince returns the mistakes behind the references that are new, or that an earlier version could render.
 func (s *Set) BrokenSince(earlier *Set) (errs []error) {
 	for _, id := range lists.Sorted(s.broken) {
-		if err, had := earlier.Referred[id]; had && err == nil && earlier.broken[id] == nil {
+		switch err, had := earlier.Referred[id]; {
+		case !had:
+			errs = append(errs, fmt.Errorf("%s is new, and cannot be rendered: %w", id, s.broken[id]))
+		case err == nil && earlier.broken[id] == nil:
 			errs = append(errs, fmt.Errorf("%s can no longer be rendered: %w", id, s.broken[id]))
 		}
 	}

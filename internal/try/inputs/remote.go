@@ -33,8 +33,9 @@ func (c remoteChart) stored() string {
 	return filepath.Join(repository, c.name+"-"+url.QueryEscape(c.version)+".tgz")
 }
 
-// findChart returns the path of a remote chart. Only Options.Pull lets it download one.
-func (s *Set) findChart(c remoteChart) (string, error) {
+// findChart returns the path of a remote chart. Only Options.Pull lets it download one. wrappers are the paths of the
+// chart that depends on it, which often has the same name.
+func (s *Set) findChart(c remoteChart, wrappers ...string) (string, error) {
 	if dir, name := path.Split(c.name); dir != "" {
 		c.repository, c.name = strings.TrimSuffix(c.repository, "/")+"/"+strings.TrimSuffix(dir, "/"), name
 	}
@@ -51,7 +52,8 @@ func (s *Set) findChart(c remoteChart) (string, error) {
 			continue
 		}
 		for _, at := range []string{s.atRevision(filepath.Join(dir, file)), filepath.Join(dir, file)} {
-			if info, err := os.Stat(at); err == nil && (!info.IsDir() || isChart(at)) {
+			info, err := os.Stat(at)
+			if err == nil && (!info.IsDir() || isChart(at) && !slices.Contains(wrappers, resolved(at))) {
 				return resolved(at), nil
 			}
 		}

@@ -6,6 +6,7 @@ import (
 	"encoding/gob"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/http"
 	"os"
 	"os/exec"
@@ -18,6 +19,7 @@ import (
 
 	jsonpatch "gopkg.in/evanphx/json-patch.v4"
 	"sigs.k8s.io/kustomize/api/krusty"
+	"sigs.k8s.io/kustomize/api/types"
 	"sigs.k8s.io/kustomize/kyaml/filesys"
 
 	"towtank/internal/ground/reader"
@@ -43,6 +45,8 @@ type rendered struct {
 	YAML  []byte
 	Read  map[string]bool // the files that were read, by their absolute paths
 	Error string
+	// Mistake is set if kustomize itself would fail with that error.
+	Mistake bool
 	// Skipped are the entries that YAML lacks. Broken is set if kustomize itself would fail on one of them.
 	Skipped []string
 	Broken  bool
@@ -89,12 +93,16 @@ func (s *Set) render(dir string) (*rendered, error) {
 		reason, _, _ := strings.Cut(said.String(), "\n\n") // without the stack trace
 		return nil, fmt.Errorf("kustomize failed: %w: %s", err, strings.TrimSpace(reason))
 	}
-	if r.Error != "" && r.Skipped != nil {
-		return nil, fmt.Errorf("without %s: %s", someOf(r.Skipped), r.Error)
-	} else if r.Error != "" {
-		return nil, brokenError{errors.New(r.Error)}
+	if r.Error == "" {
+		return r, nil
 	}
-	return r, nil
+	if err = errors.New(r.Error); r.Skipped != nil {
+		err = fmt.Errorf("without %s: %w", someOf(r.Skipped), err)
+	}
+	if r.Mistake || r.Broken {
+		err = brokenError{err}
+	}
+	return nil, err
 }
 
 // renderer is kustomize's file system and HTTP transport.
@@ -128,7 +136,9 @@ func (r *renderer) run(dir string) {
 	}()
 	made, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(r, dir)
 	if err != nil {
-		r.refuse("%v", err)
+		// What was skipped may explain any error but a missing file. Plugins are disabled only here.
+		excused := r.skipped != nil && !errors.Is(err, fs.ErrNotExist) || types.IsErrOnlyBuiltinPluginsAllowed(err)
+		r.exit(rendered{Error: err.Error(), Mistake: !excused})
 	}
 	data, err := made.AsYaml()
 	if err != nil {

@@ -262,6 +262,9 @@ func (p *Plan) Untriable() error {
 	for _, o := range p.all {
 		counts[o.kind]++
 		if how := renderers[o.kind+" "+o.group()]; how != "" && advice[o.kind] == "" {
+			if failure := p.Real.Referred[o.id()]; failure != nil {
+				how = failure.Error()
+			}
 			advice[o.kind] = plain.Line(fmt.Sprintf("%s:%d: %s: %s", o.from.File, o.from.Line(""), o.id(), how))
 		}
 	}

@@ -167,6 +167,8 @@ func (p *Plan) leave(o *object) {
 		}
 		p.unread = append(p.unread, o)
 		p.warn(finding.InputNotRead, o, "", "%s only refers to manifests, which are not tested: %s", o.id(), how)
+		// A change of the object is not tested either, so it makes the finding a new one.
+		p.Findings[len(p.Findings)-1].Key = fmt.Sprint(o.Map("spec"))
 	}
 	p.findBackends(o)
 	p.findForeign(o)

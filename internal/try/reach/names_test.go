@@ -417,7 +417,9 @@ func TestAnswersThatMayNotCount(t *testing.T) {
 	trusted := web + dns("coredns") + settings("resolvers: [kube-system/coredns]")
 	both := settings("resolvers: [169.254.25.10, kube-system/kube-dns]")
 	for _, c := range []struct{ name, input, unmet, warning string }{
-		{"another DNS Service", web + dns("coredns"), "kube-system/coredns, which is " + advice, "may allow nothing"},
+		{"another DNS Service", web + dns("coredns") + settings("resolvers: [kube-system/kube-dns]"),
+			"kube-system/coredns, which is " + advice, "may allow nothing"},
+		{"coredns stands in by default", web + dns("coredns"), "", "!may allow nothing"},
 		{"that Service is trusted", trusted, "", "!may allow nothing"},
 		{"kube-dns is not trusted", trusted + dns("kube-dns"), "kube-dns, which is " + advice, "may allow nothing"},
 		{"a cache that is blocked", web + cache + both, "169.254.25.10, which policies block", "may allow nothing"},
