@@ -47,6 +47,9 @@ type Finding struct {
 	Reason string `json:"reason"`
 	// Old is set if the earlier version of a comparison has the same finding. It does not fail then.
 	Old bool `json:"old,omitempty"`
+
+	// tooFew is the workload, if the cause is its number of replicas, whichever object sets that.
+	tooFew string
 }
 
 // Report is the result of Run.
@@ -82,7 +85,8 @@ func (r *Report) add(f Finding) {
 }
 
 func (f Finding) hasSameCause(o Finding) bool {
-	return o.Service == f.Service && o.Kind == f.Kind && o.Object == f.Object && o.Field == f.Field
+	samePlace := o.Object == f.Object && o.Field == f.Field || f.tooFew != "" && o.tooFew == f.tooFew
+	return o.Service == f.Service && o.Kind == f.Kind && samePlace
 }
 
 // cause stands for the findings that differ only in their Service. It is old if all of them are.

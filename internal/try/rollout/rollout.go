@@ -294,8 +294,11 @@ func (r *run) found(f Finding) {
 		f.Field = "spec.template.spec.volumes"
 		f.Reason = "only one node can mount " + claim + ", so a Pod must stop before its successor starts. " +
 			"To avoid the outage, give each of several Pods its own claim in a StatefulSet"
-	} else if minimum, scaled := r.plan.Autoscaler[given]; scaled && f.Field == "spec.replicas" {
-		f.Object, f.Field = minimum.Object, minimum.Field
+	} else if f.Field == "spec.replicas" {
+		f.tooFew = given
+		if minimum, scaled := r.plan.Autoscaler[given]; scaled {
+			f.Object, f.Field = minimum.Object, minimum.Field
+		}
 	}
 	f.File, f.Line = r.plan.Place(f.Object, f.Field)
 	f.Object = cmp.Or(r.plan.Workload[f.Object], f.Object)

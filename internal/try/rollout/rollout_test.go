@@ -121,13 +121,17 @@ func TestFindings(t *testing.T) {
 	}
 }
 
-func TestACauseIsReportedOnceForAllServices(t *testing.T) {
-	text := `{apiVersion: apps/v1, kind: Deployment, metadata: {name: web}, spec: {selector: {matchLabels: {app: web}},
+const onePod = `{apiVersion: apps/v1, kind: Deployment, metadata: {name: web},
+  spec: {selector: {matchLabels: {app: web}},
   template: {metadata: {labels: {app: web}}, spec: {containers: [{name: c, image: web}]}}}}`
-	for _, name := range []string{"a", "b"} {
-		text += "\n---\n{apiVersion: v1, kind: Service, metadata: {name: " + name +
-			"}, spec: {selector: {app: web}, ports: [{port: 80}]}}"
-	}
+
+func serviceFor(name string) string {
+	return "\n---\n{apiVersion: v1, kind: Service, metadata: {name: " + name +
+		"}, spec: {selector: {app: web}, ports: [{port: 80}]}}"
+}
+
+func reportOf(t *testing.T, text string) *rollout.Report {
+	t.Helper()
 	p, err := plan.ForRollout(plan.Real{}, "", lang.Manifest{Name: "web.yaml", Data: []byte(text)})
 	if err != nil {
 		t.Fatal(err)
@@ -140,6 +144,21 @@ func TestACauseIsReportedOnceForAllServices(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	return report
+}
+
+func TestRemovingAnAutoscalerIsNoNewFinding(t *testing.T) {
+	const autoscaler = "\n---\n{apiVersion: autoscaling/v2, kind: HorizontalPodAutoscaler, metadata: {name: web}, " +
+		"spec: {minReplicas: 1, maxReplicas: 5, scaleTargetRef: {kind: Deployment, name: web}}}"
+	report := reportOf(t, onePod+serviceFor("a"))
+	failed := !report.OK
+	if report.Compare(reportOf(t, onePod+serviceFor("a")+autoscaler), checks.Options{}); !failed || !report.OK {
+		t.Errorf("failed alone: %t; compared:\n%s", failed, report)
+	}
+}
+
+func TestACauseIsReportedOnceForAllServices(t *testing.T) {
+	report := reportOf(t, onePod+serviceFor("a")+serviceFor("b"))
 	out := report.String()
 	if !strings.HasPrefix(out, "✗ Service default/a\n✗ Service default/b\n") ||
 		strings.Count(out, ": spec.replicas") != 1 || 2*len(report.Checks) != len(report.Findings) {
