@@ -10,8 +10,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// newInbox returns the way from the switch to an agent. No packet moves while a loop runs, so the loop is free to handle
-// each one at once. When the switch delivers a packet is decided before that.
+// newInbox returns the way from the switch to an agent. No packet moves while a loop runs, so the loop is free to
+// handle each one at once. When the switch delivers a packet is decided before that.
 func (n *Node) newInbox(loop *agent.Loop) *agent.Inbox {
 	return &agent.Inbox{Post: func(drain func()) { drain() }, Handle: loop.Handle, Encryption: n.encryption.running}
 }

@@ -116,7 +116,8 @@ func (n *Node) SubnetService(l *List, ip netip.Addr, mark uint16, s *Subnet) {
 	rule(l, v6, "mangle", chainMark, bandSave+21,
 		"%s -m conntrack --ctstate NEW -j CONNMARK --save-mark --nfmask %#x --ctmask %#[2]x", request, MarkMask)
 	rule(l, v6, "mangle", chainMark, bandSave+22,
-		"! -i %s -m connmark --mark %s -m conntrack --ctstate RELATED,ESTABLISHED --ctdir REPLY -j MARK --set-xmark %[2]s",
+		"! -i %s -m connmark --mark %s -m conntrack --ctstate RELATED,ESTABLISHED --ctdir REPLY "+
+			"-j MARK --set-xmark %[2]s",
 		dev, value)
 	hook(l, family(v6), "mangle", "FORWARD", chainForward)
 	rule(l, v6, "mangle", chainForward, bandSave, "-i %s -m mark --mark %s -j MARK --set-xmark 0x0/%#x", dev, value,

@@ -249,7 +249,8 @@ func (c *Checker) pickedAgain(d *dial, a *reference.Answer) bool {
 		return n == nil || n.Unquiet() != "" || !n.Idle()
 	}
 	return a.Nested && c.mayLeave(d) || slices.ContainsFunc(a.Via, lags) ||
-		(c.opts.DSR || a.Direct) && slices.ContainsFunc(a.Backends, func(b netip.AddrPort) bool { return c.silent(b, d) })
+		(c.opts.DSR || a.Direct) &&
+			slices.ContainsFunc(a.Backends, func(b netip.AddrPort) bool { return c.silent(b, d) })
 }
 
 // mayLeave reports whether a client is a Pod that an Egress applies to.

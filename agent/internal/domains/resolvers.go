@@ -60,8 +60,8 @@ func deriveResolvers(s *state.State) func() []pipeline.Resolver {
 			for _, port := range svc.Spec.Ports {
 				isDNS := port.Port == dns.Port && port.Protocol != corev1.ProtocolSCTP
 				if err == nil && isDNS && (named || slices.Contains(addresses, a)) {
-					list = append(list,
-						pipeline.Resolver{Address: a, Proto: rule.Protocol(port.Protocol), Service: key, PortName: port.Name})
+					list = append(list, pipeline.Resolver{Address: a, Proto: rule.Protocol(port.Protocol), Service: key,
+						PortName: port.Name})
 				}
 			}
 		}

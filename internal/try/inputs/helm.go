@@ -170,7 +170,8 @@ func (s *Set) unbuilt(chart string) (found map[string]string, missing error) {
 			path := filepath.Join(inWorkTree, "charts", archive)
 			_, err := os.Stat(path)
 			if err != nil {
-				path, err = s.findChart(remoteChart{d.Repository, d.Name, d.Version}, resolved(chart), resolved(inWorkTree))
+				path, err = s.findChart(remoteChart{d.Repository, d.Name, d.Version},
+					resolved(chart), resolved(inWorkTree))
 			}
 			if err != nil {
 				missing = cmp.Or(missing, err)
