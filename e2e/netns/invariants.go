@@ -90,10 +90,19 @@ func (i invariants) restarted() []check.Result {
 	if err != nil {
 		return fail("after a restart: " + err.Error())
 	}
+	if i.c.opts.ResolveNames {
+		list.Writes = slices.DeleteFunc(list.Writes, isOfLookup)
+	}
 	if wrote := repairs(list.Writes); len(wrote) > 0 {
 		return fail("a restart wrote:\n  " + strings.Join(wrote[:min(len(wrote), maxTold)], "\n  "))
 	}
 	return nil
+}
+
+// isOfLookup reports whether a write only allows addresses from DNS. With resolveNames, a new agent asks for them.
+func isOfLookup(w shell.Write) bool {
+	return len(w.Units) > 0 &&
+		!slices.ContainsFunc(w.Units, func(u string) bool { return unit.KindOf(u).Name != unit.PolicyDomain.Name })
 }
 
 // repairs are the writes to the node itself, as text. The listeners of health ports end with their process.

@@ -58,7 +58,7 @@ func (v *View) SaysHeld(a netip.Addr, node string) bool {
 
 // HasOwnSubnet reports whether a Service has an address from a pool with subnetInfo.
 func (v *View) HasOwnSubnet(a netip.Addr) bool {
-	for _, s := range v.Services { //determinism:ignore it is an or
+	for _, s := range v.Services {
 		if ip, pool := BalancerOf(s); ip == a && v.Pools[pool] != nil && v.Pools[pool].Spec.SubnetInfo != nil {
 			return true
 		}

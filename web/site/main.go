@@ -124,6 +124,8 @@ var seldom = []string{
 	"towtank/agent/...", "towtank/sim/kube/...", "towtank/sim/kubelet/...", "fmt", "time",
 	"towtank/scenarios/...", "towtank/internal/...", "towtank/sim", "towtank/sim/host", "towtank/datapath/...",
 	"towtank/sim/dryrun", "towtank/sim/dns", "towtank/sim/fabric", "towtank/sim/ovs", "gopkg.in/...",
+	"towtank/sim/internal/...", "towtank/sim/ovs/cli", "towtank/sim/gossip", "towtank/sim/effects",
+	"towtank/sim/hostlocal", "towtank/cmd/...", "go/...", "mime/...", "os/...", "flag", "bufio", "context",
 }
 
 // program builds the simulator for a browser, and packs it: not every server does.
