@@ -18,7 +18,7 @@ type slowPeer struct {
 }
 
 func (p slowPeer) Transfer(peer.Flow, int64) (sent, received string, err error) {
-	time.Sleep(p.takes)
+	time.Sleep(p.takes) // the transfer is slow
 	return "intact", p.received, nil
 }
 

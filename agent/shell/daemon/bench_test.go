@@ -132,7 +132,7 @@ func BenchmarkServiceUpdate(b *testing.B) {
 			// The agent lets a second pass between changes of Services: one is measured, not a queue of them.
 			time.Sleep(1100 * time.Millisecond)
 			audits.begin()
-			time.Sleep(delay)
+			time.Sleep(delay) // the change meets that phase of the audit
 			began := time.Now()
 			done, ops := watched.change(b, admin, benchSlice(777, benchEndpoints+1-changes%2))
 			changes++

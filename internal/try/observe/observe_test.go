@@ -31,7 +31,7 @@ func (c scalingCluster) Pages(_ context.Context, node string, _ seen.Query, leng
 		return errors.New("it has no agent")
 	}
 	each(&seen.Page{})
-	time.Sleep(length)
+	time.Sleep(length) // a real agent is watched for that long
 	return nil
 }
 
