@@ -175,11 +175,8 @@ func readSets() (map[string]*liveSet, error) {
 	return out, nil
 }
 
-func (h *Host) dumpSets(map[int]string) ([]datapath.Object, error) {
-	live, err := readSets()
-	if err != nil {
-		return nil, err
-	}
+// ownSets returns our sets and their members, and reports what only has a name of ours.
+func (h *Host) ownSets(live map[string]*liveSet) []datapath.Object {
 	var out []datapath.Object
 	for _, name := range slices.Sorted(maps.Keys(live)) {
 		s := live[name]
@@ -195,7 +192,7 @@ func (h *Host) dumpSets(map[int]string) ([]datapath.Object, error) {
 			h.foreign(text)
 		}
 	}
-	return out, nil
+	return out
 }
 
 // foreign tells of what has our name and is not ours, once.

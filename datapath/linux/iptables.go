@@ -78,7 +78,7 @@ func readTables(f host.Family, text string) map[string]liveTable {
 	return out
 }
 
-func dumpTables(map[int]string) ([]datapath.Object, error) {
+func dumpTables() ([]datapath.Object, error) {
 	var out []datapath.Object
 	for _, f := range families() {
 		tables, err := save(f, tool(f))

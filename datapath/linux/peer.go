@@ -170,7 +170,11 @@ func (h *Host) Check(o datapath.Object, done func(error)) {
 }
 
 func (h *Host) check(o datapath.Object) error {
-	objects, err := h.dump()
+	filters, err := readNetfilter()
+	if err != nil {
+		return fmt.Errorf("check %s: %w", o, err)
+	}
+	objects, err := h.dump(filters)
 	if err != nil {
 		return fmt.Errorf("check %s: %w", o, err)
 	}

@@ -1,0 +1,84 @@
+//go:build linux
+
+package linux
+
+import (
+	"fmt"
+
+	"github.com/vishvananda/netlink"
+
+	"towtank/datapath"
+)
+
+// Dump implements datapath.Host. It shows all writes that were requested before it, and may show later ones. Those do
+// not wait while it reads netfilter, which takes seconds beside a kube-proxy with many Services.
+func (h *Host) Dump(done func([]datapath.Object, error)) {
+	h.do(func() {
+		go func() {
+			var filters netfilter
+			err := h.enterForGood()
+			if err == nil {
+				filters, err = readNetfilter()
+			}
+			h.do(func() {
+				var objects []datapath.Object
+				if err == nil {
+					err = uninterrupted(func() (err error) {
+						objects, err = h.dump(filters)
+						return err
+					})
+				}
+				h.cfg.Post(func() { done(objects, err) })
+			})
+		}()
+	})
+}
+
+// netfilter is the part of a dump that only other programs can read.
+type netfilter struct {
+	rules []datapath.Object
+	sets  map[string]*liveSet
+}
+
+func readNetfilter() (n netfilter, err error) {
+	if n.rules, err = dumpTables(); err == nil {
+		n.sets, err = readSets()
+	}
+	return n, err
+}
+
+// linkList returns all links, and their names by index.
+func linkList() ([]netlink.Link, map[int]string, error) {
+	links, err := netlink.LinkList()
+	if err != nil {
+		return nil, nil, fmt.Errorf("links: %w", err)
+	}
+	names := map[int]string{}
+	for _, l := range links {
+		names[l.Attrs().Index] = l.Attrs().Name
+	}
+	return links, names, nil
+}
+
+// dump reads the rest of the host. Only the worker calls it.
+func (h *Host) dump(filters netfilter) ([]datapath.Object, error) {
+	var out []datapath.Object
+	links, names, err := linkList()
+	if err != nil {
+		return nil, err
+	}
+	for _, part := range []func(names map[int]string) ([]datapath.Object, error){
+		func(names map[int]string) ([]datapath.Object, error) { return h.dumpLinks(links, names) },
+		h.dumpAddresses, dumpNeighbours, dumpRoutes, dumpRules,
+		func(map[int]string) ([]datapath.Object, error) { return filters.rules, nil },
+		func(map[int]string) ([]datapath.Object, error) { return h.ownSets(filters.sets), nil },
+		h.dumpSysctls, h.dumpHealth, h.dumpLeftovers,
+	} {
+		o, err := part(names)
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, o...)
+	}
+	return out, nil
+}
