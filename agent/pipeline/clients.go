@@ -34,7 +34,7 @@ func (n *Node) clientRules(l *List, v6 bool) {
 	// A Pod always reaches itself, also by way of the host. Another machine must not forge such a packet.
 	for _, cidr := range n.Cfg.PodCIDRs {
 		if cidr.Addr().Is6() == v6 {
-			rule(l, v6, "filter", chainForward, bandNodes, "-s %s -d %[1]s ! -i %[2]s -j DROP", cidr.Masked(), gateway)
+			rule(l, v6, "filter", chainForward, bandForged, "-s %s -d %[1]s ! -i %[2]s -j DROP", cidr.Masked(), gateway)
 		}
 	}
 	// portmap and kube-proxy masquerade the packets that they have marked, and may insert their chains before ours. The
@@ -49,7 +49,8 @@ func (n *Node) clientRules(l *List, v6 bool) {
 			gateway, NodePortVIP(v6))
 	}
 	rule(l, v6, "mangle", chainPostrouting, bandOurs+10,
-		"-o %s %s-m addrtype ! --src-type LOCAL -j MARK --set-xmark 0x0/%#x", gateway, keepsAddress, ^uint32(MarkMask))
+		"-o %s -m conntrack --ctstate NEW %s-m addrtype ! --src-type LOCAL -j MARK --set-xmark 0x0/%#x", gateway,
+		keepsAddress, ^uint32(MarkMask))
 }
 
 // clientFlows gives the gateway's address, after the verdict of the policies, to the clients that a Pod of this node

@@ -33,6 +33,8 @@ const (
 	bandUntracked  = 100 // raw: tunnels
 	bandTracked    = 150 // raw: exceptions to the next
 	bandDirect     = 200 // raw: direct server return
+	bandForged     = 30  // filter: what other machines send in the name of a Pod of this node
+	bandFrequent   = 40  // filter: what most packets match, see acceptEarly
 	bandNodes      = 50  // filter, nat: what only nodes may reach
 	bandMarkMAC    = 100 // mangle: source MAC to mark
 	bandSave       = 200 // mangle: mark to and from the connection
@@ -235,6 +237,7 @@ func (n *Node) netfilter(l *List, v6 bool) {
 	rule(l, v6, "nat", chainPostrouting, bandOurs, "-o %s %s -j ACCEPT", n.Cfg.ToHost.Name, unmarked)
 	rule(l, v6, "nat", chainPostrouting, bandOurs, "%s -m set --match-set %s dst -j ACCEPT", unmarked,
 		setName(setPods, v6))
+	n.acceptEarly(l, v6)
 	n.betweenNodes(l, v6)
 	n.untrackedTunnels(l, v6)
 	n.dsrHost(l, v6)
@@ -259,6 +262,18 @@ func (n *Node) netfilter(l *List, v6 bool) {
 	// Without a tunnel answers to Pods of other nodes pass by, from link to link.
 	rule(l, v6, "filter", chainForward, bandMasquerade, "-m set --match-set %s src -j ACCEPT", setName(setPods, v6))
 	rule(l, v6, "filter", chainForward, bandMasquerade, "-m set --match-set %s dst -j ACCEPT", setName(setPods, v6))
+}
+
+// acceptEarly accepts the most frequent packets at the top of their chains, because a packet pays for every rule that
+// it passes. Later rules would accept them too. A rule that may drop one of them needs a band before bandFrequent.
+func (n *Node) acceptEarly(l *List, v6 bool) {
+	gateway := n.Cfg.ToHost.Name
+	rule(l, v6, "filter", chainForward, bandFrequent, "-i %s -m conntrack --ctstate ESTABLISHED -j ACCEPT", gateway)
+	rule(l, v6, "filter", chainForward, bandFrequent, "! -i %s -o %[1]s -j ACCEPT", gateway)
+	if n.Cfg.HasTunnel() {
+		rule(l, v6, "filter", chainInput, bandFrequent, "! -i %s %s -j ACCEPT", gateway,
+			toPort("udp", n.Cfg.TunnelPort()))
+	}
 }
 
 // saveMark has conntrack keep the mark of a connection's first packet: it says which connections an Egress began.

@@ -9,6 +9,7 @@
 package ovs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -161,6 +162,10 @@ func (s *Switch) connect(ctx context.Context) (err error) {
 		db.Close()
 		return err
 	}
+	kind := cmp.Or(db.DatapathType(), "system")
+	if kind == "system" {
+		enlargeMaskCache(ctl)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
@@ -169,10 +174,7 @@ func (s *Switch) connect(ctx context.Context) (err error) {
 	}
 	s.db, s.of, s.ctl = db, of, ctl
 	s.underlay = db.HasBridge(s.cfg.NeighbourBridge)
-	if s.kind = db.DatapathType(); s.kind == "" {
-		s.kind = "system"
-	}
-	s.version = version
+	s.kind, s.version = kind, version
 	return nil
 }
 

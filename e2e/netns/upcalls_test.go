@@ -5,6 +5,7 @@ package netns
 import (
 	"net/netip"
 	"os"
+	"strings"
 	"testing"
 	"time"
 )
@@ -20,6 +21,12 @@ func TestLoadUpcalls(t *testing.T) {
 			t.Error("want under 0.2")
 		}
 	}
+	t.Run("CacheOfMasks", func(t *testing.T) {
+		text, err := bed.cluster.machines[0].ovs.Call("dpctl/cache-get-size")
+		if err != nil || !strings.Contains(text, "size:4096") {
+			t.Errorf("got %q, %v, want size:4096", text, err)
+		}
+	})
 	t.Run("NodePortBesideAffinity", func(t *testing.T) {
 		clients := load{from: bed.hosts["ext"], to: always(affinityNodePort), source: fresh}
 		if err := clients.run(2000, 0); err != nil {
