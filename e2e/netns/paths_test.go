@@ -81,10 +81,10 @@ const (
 	warmingConnections  = 200
 	measuredConnections = 1000
 	bulkConnections     = 4
-	bulkChunks          = 48
+	bulkChunks          = 128
 )
 
-// measure measures a load. It warms the caches for the short connections. The throughput of UDP is not measured.
+// measure measures a load. It warms the caches before each figure. The throughput of UDP is not measured.
 func (t *testbed) measure(tb testing.TB, l load) (s sample) {
 	tb.Helper()
 	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // the heap is mostly the API server's
@@ -97,6 +97,7 @@ func (t *testbed) measure(tb testing.TB, l load) (s sample) {
 		return time.Since(began).Seconds()
 	}
 	if !l.udp { // first, because the switch goes on revalidating after many learned flows
+		timed(parallelConnections, 1)
 		s.bitsPerSecond = 8 * bulkConnections * bulkChunks * chunkBytes / timed(bulkConnections, bulkChunks)
 	}
 	timed(warmingConnections, 0)
