@@ -10,10 +10,12 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	. "github.com/onsi/gomega"
+	"golang.org/x/net/dns/dnsmessage"
 )
 
 const freshNames = `nodes n1 n2
@@ -146,6 +148,16 @@ func TestRealResolvers(t *testing.T) {
 	g.Expect(shell(connect + "connect 11.cached.allowed.example +cd")).To(Equal("198.18.11.4\n"))
 	g.Expect(retransmitted()).To(Equal("0"))
 
+	// New names work while the Pod gets almost as many replies as the default of domainRepliesPerSecond allows.
+	busy, err := dial("udp", "10.96.0.10:53", time.Minute)
+	g.Expect(err).NotTo(HaveOccurred())
+	stop := keepLookingUp(t, busy, 2400)
+	for i := range 200 {
+		time.Sleep(25 * time.Millisecond) // five seconds outlast the meter's burst
+		g.Expect(byGo(fmt.Sprintf("60-%d.allowed.example", 1+i), 10*time.Second)).To(Succeed())
+	}
+	g.Expect(stop()).To(BeNumerically(">", 20000), "replies beside these lookups")
+
 	// Without a cache, the agent gets another address than the Pod, and allows neither.
 	g.Expect(shell("dig +tcp +short +qid=1234 12.uncached.allowed.example")).To(Equal("198.18.12.4\n"))
 	for _, address := range []string{"198.18.12.4:8080", "198.18.12.1:8080"} {
@@ -160,4 +172,43 @@ func TestRealResolvers(t *testing.T) {
 	g.Expect(shell("getent ahostsv4 7-1.allowed.example")).To(HavePrefix("198.18.7.1 "))
 	g.Expect(shell("dig +tcp +short 7-2.allowed.example")).To(Equal("198.18.7.2\n"))
 	g.Expect(byGo("4-200.allowed.example", time.Minute)).To(Succeed())
+}
+
+// keepLookingUp asks for the A and AAAA records of 100 allowed names, at a steady rate. The function that it returns
+// ends that, and returns the number of replies.
+func keepLookingUp(t *testing.T, resolver net.Conn, lookupsPerSecond int) (stop func() int) {
+	var all sync.WaitGroup
+	var replies int
+	all.Go(func() {
+		for buffer := make([]byte, 512); ; replies++ {
+			if _, err := resolver.Read(buffer); err != nil {
+				return
+			}
+		}
+	})
+	all.Go(func() {
+		began := time.Now()
+		for i := 0; ; i++ {
+			time.Sleep(time.Until(began.Add(time.Duration(i) * time.Second / time.Duration(lookupsPerSecond))))
+			name := dnsmessage.MustNewName(fmt.Sprintf("61-%d.allowed.example.", i%100))
+			for _, kind := range []dnsmessage.Type{dnsmessage.TypeA, dnsmessage.TypeAAAA} {
+				query := dnsmessage.Message{Header: dnsmessage.Header{ID: uint16(i)},
+					Questions: []dnsmessage.Question{{Name: name, Type: kind, Class: dnsmessage.ClassINET}}}
+				packed, err := query.Pack()
+				if err == nil {
+					_, err = resolver.Write(packed)
+				}
+				if err != nil {
+					return
+				}
+			}
+		}
+	})
+	stop = func() int {
+		_ = resolver.Close()
+		all.Wait()
+		return replies
+	}
+	t.Cleanup(func() { stop() })
+	return stop
 }
