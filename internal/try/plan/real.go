@@ -94,10 +94,17 @@ func (d *Difference) String() string {
 	if d.For != "" {
 		owner = " of " + d.For
 	}
-	text := fmt.Sprintf("%s has a %s that its agent should have removed: %s", d.Node, kind, d.Is)
+	if d.Object().Kind() == datapath.KindIPTables {
+		kind += " rule"
+	}
+	one := "a " + kind
+	if strings.ContainsAny(kind[:1], "aeiou") {
+		one = "an " + kind
+	}
+	text := fmt.Sprintf("%s has %s that its agent should have removed: %s", d.Node, one, d.Is)
 	switch f, isFlow := d.Is.(*openflow.Flow); {
 	case d.Is == nil:
-		text = fmt.Sprintf("%s lacks a %s%s: %s", d.Node, kind, owner, d.Should)
+		text = fmt.Sprintf("%s lacks %s%s: %s", d.Node, one, owner, d.Should)
 	case d.Should != nil:
 		text = fmt.Sprintf("%s has a changed %s%s: %s, in place of %s", d.Node, kind, owner, d.Is, d.Should)
 	case isFlow && !openflow.OurCookie(f.Cookie()):
