@@ -92,14 +92,17 @@ func (c *Checker) serviceDial(f sim.Flow, quiet map[string]bool) (dial, bool) {
 	if t == nil && inCIDRs(c.opts.ServiceCIDRs, f.To) {
 		t = &Target{At: at, Proto: f.Proto, Inner: true}
 	}
-	if t == nil || f.From.Ext != nil && t.Node == "" && (f.Next == nil || f.From.Ext.Net() != "") {
+	if t == nil {
 		return dial{}, false
 	}
 	d, ok := c.dialOf(f.From, *t, quiet, 0)
-	if ok && f.From.Ext != nil && t.Node == "" {
-		if !quiet[f.Next.Name()] || !c.w.Reachable(f.From.Name, f.Next.Name()) || len(c.w.Holders(f.To)) > 0 {
-			return d, false
-		}
+	switch {
+	case !ok || f.From.Ext == nil || t.Node != "":
+	case d.next == nil: // a node holds the address
+		ok = f.Next == nil || f.Next == d.decider
+	case f.Next == nil || !c.w.Reachable(f.From.Name, f.Next.Name()):
+		return d, false
+	default:
 		d.next, d.decider = f.Next, f.Next
 	}
 	return d, ok && quiet[d.decider.Name()]

@@ -97,10 +97,12 @@ func (c *Checker) dialOf(src *sim.Source, t Target, quiet map[string]bool, turn 
 		if t.Inner || !c.opts.ProxyAll {
 			return d, false
 		}
-		if t.Node == "" && src.Ext.Net() != "" {
+		held := c.w.Holders(t.At.Addr())
+		inVLAN := len(held) > 0 && c.view(c.w.Node(held[0])).HasOwnSubnet(t.At.Addr())
+		if t.Node == "" && src.Ext.Net() != "" && !inVLAN {
 			return d, false // who is asked is what its router knows
 		}
-		if held := c.w.Holders(t.At.Addr()); t.Node == "" && len(held) > 0 {
+		if t.Node == "" && len(held) > 0 {
 			// The host asks who has the address, or knows it from an announcement. In another network its router does.
 			if len(held) > 1 || !inCIDRs(src.NS.Addresses(), t.At.Addr()) || !quiet[held[0]] || !c.w.GossipSettled() ||
 				!c.w.NetworkSettled() {

@@ -27,9 +27,9 @@ func (g *generator) ordinaryNodes() {
 // pool may be in a VLAN, and the nodes may have a strict firewall, a strict reverse path filter, or the device of IPVS.
 func (g *generator) balancerOnOrdinaryNodes() {
 	address, _ := g.stageAddresses()
-	client, subnet, next := "ext", "", "next=owner/"+address
+	client, subnet := "ext", ""
 	if g.dmz && g.chance(60) {
-		address, client, next = "172.20.0.80", "vext", ""
+		address, client = "172.20.0.80", "vext"
 		subnet = "subnetInfo: {gateway: 172.20.0.1, prefixLength: 16, vlan: 20}"
 	}
 	g.stageObject("ExternalIPPool", "front", "", "spec: {"+
@@ -42,7 +42,10 @@ func (g *generator) balancerOnOrdinaryNodes() {
 		"spec: {type: LoadBalancer, selector: {app: front}, ports: [{port: 80, targetPort: 8080}]}")
 	g.settle()
 	if g.chance(50) {
-		rule := g.inFamily("iptables", "ip6tables") + " %s FORWARD -m conntrack --ctstate INVALID -j DROP"
+		// In the filter table, the agent moves its own rules ahead of this one, and they accept the packets. The mangle
+		// table stands for a firewall with its own table of nftables, which sees them anyway.
+		rule := g.inFamily("iptables", "ip6tables") + " -t " + pick(g, "filter", "mangle", "mangle") +
+			" %s FORWARD -m conntrack --ctstate INVALID -j DROP"
 		g.onAllNodes(fmt.Sprintf(rule, "-I"), fmt.Sprintf(rule, "-D"))
 	}
 	if g.chance(40) && g.opts.IPv4() {
@@ -56,7 +59,7 @@ func (g *generator) balancerOnOrdinaryNodes() {
 	}
 	for range 2 {
 		g.settle()
-		g.add("probe %s -> lb/%s/front %s", client, stage, next)
+		g.add("probe %s -> lb/%s/front", client, stage)
 		g.add("advance %s", gossipTime) // an audit passes
 	}
 }
