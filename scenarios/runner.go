@@ -342,6 +342,9 @@ func (r *Runner) do(in *lang.Instance, s *Step) error {
 	if err := r.makeTank(); err != nil {
 		return err
 	}
+	if tank, simulated := r.tank.(simulator); simulated {
+		defer tank.check.AfterStep()
+	}
 	if goOn, err := r.lookUpTarget(in.Step, s); !goOn {
 		return err
 	}

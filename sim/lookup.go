@@ -66,6 +66,9 @@ func (n *Node) copyAnswer(in ovs.PacketIn) {
 	if w.peek != nil || p == nil || p.dead || p.loop == nil {
 		return
 	}
+	if f := w.traffic.cur; f != nil && f.id == in.Packet.Trace {
+		f.result.Copied = true
+	}
 	frame, err := packet.MarshalData(in.Packet, []byte(in.Packet.Payload))
 	if err != nil {
 		return

@@ -65,8 +65,10 @@ type Result struct {
 	ReplyVia   string // the same of the answer
 	// Encrypted and Clear say how its packets crossed between nodes, in both directions. Only the simulator sets them.
 	Encrypted, Clear bool
-	HTTP             int
-	Note             string // why the verdict is what it is, where that is not plain
+	// Copied is set if a switch has copied the reply to its agent, as an answer of DNS.
+	Copied bool
+	HTTP   int
+	Note   string // why the verdict is what it is, where that is not plain
 	// Cause is the typed form of Note. Programs compare it, and only print Note.
 	Cause Cause
 	// Denied is the connection as the node saw it whose policies dropped it, or nil. Note has its text.

@@ -64,6 +64,7 @@ type Checker struct {
 
 	policing
 	answering
+	delays
 	recording
 	moves
 }
@@ -112,6 +113,8 @@ func New(w *sim.World) *Checker {
 	w.OnFrame, w.BeforeTold, w.OnArrival = c.frame, c.beforeTold, c.arrived
 	c.answering = answering{received: map[*host.Netns]received{}, everTrusted: map[netip.Addr]bool{},
 		calmAtSettle: map[*sim.Node]bool{}}
+	c.delays = delays{podEdits: map[string]int{}, baselines: map[*sim.Node]baseline{},
+		starts: map[*sim.Node]agentStart{}}
 	w.OnAnswer, w.OnQuery = c.answered, c.queried
 	c.switchLost = map[*sim.Node]time.Duration{}
 	w.Kube.AddObserver(c.objectChanged)
@@ -135,6 +138,7 @@ func (c *Checker) of(n *sim.Node) *seen {
 // AfterSettle checks invariants 9 and 10 on all nodes, and 1, 2, 3, 5, 8, 11 and 12 on quiet ones. Where nothing
 // happened since the last call, nothing is checked again.
 func (c *Checker) AfterSettle() []Result {
+	c.followDelays(true)
 	out := c.noticed()
 	now := c.moment()
 	if now == c.last {
@@ -153,6 +157,9 @@ func (c *Checker) AfterSettle() []Result {
 		c.healthy(n, true)
 		c.followAnswers(n)
 		c.calmAtSettle[n] = calm(n)
+		if c.calmAtSettle[n] {
+			c.noteBaseline(n, now.hand)
+		}
 		if n.Unquiet() != "" {
 			continue
 		}

@@ -28,6 +28,7 @@ type answer struct {
 	node      *sim.Node
 	sandbox   *host.Netns
 	client    netpol.End
+	server    string // the Pod that has sent it, or ""
 	name      string
 	addresses []dns.Address // their TTLs are at least minDomainTTL
 	at, skew  time.Duration
@@ -39,6 +40,8 @@ type answer struct {
 	since time.Duration
 	// longest is set after a restart of the agent: the lifetimes may then be twice as long as any before.
 	longest bool
+	// delay is set while the agent may still have to judge the answer, see delays.go.
+	delay *delay
 }
 
 // epochs counts what interrupts an agent, and what empties its switch.
@@ -121,7 +124,16 @@ func (c *Checker) queried(n *sim.Node, client, resolver netip.Addr, x dns.Exchan
 }
 
 // answered notes a reply that has reached its client.
-func (c *Checker) answered(f sim.Flow, x dns.Exchange, r sim.Result) { c.noteAnswer(f, x, r, true) }
+func (c *Checker) answered(f sim.Flow, x dns.Exchange, r sim.Result) {
+	trusted := c.everTrusted[f.To] || slices.Contains(c.resolvers(), f.To.String())
+	if r.Copied && !trusted && c.enforced && f.From.Node != nil {
+		c.policyFailure(f.From.Node, f, "copy", "has its answer read by the agent, though the server is not trusted")
+	}
+	if x.Cached != nil {
+		c.replaced(x, r)
+	}
+	c.noteAnswer(f, x, r, true)
+}
 
 func (c *Checker) noteAnswer(f sim.Flow, x dns.Exchange, r sim.Result, arrived bool) {
 	n, o := f.From.Node, c.w.Options()
@@ -135,7 +147,7 @@ func (c *Checker) noteAnswer(f sim.Flow, x dns.Exchange, r sim.Result, arrived b
 	h := c.statesOf(n)
 	a := &answer{node: n, sandbox: f.From.NS, name: x.Name, at: c.w.Now(), skew: n.Clock() - c.w.Now(), since: -1,
 		client: netpol.End{Addr: f.From.Addr(x.Addresses[0].Is6()), Pod: f.From.Pod, UID: h.added[f.From.Pod].uid},
-		seen:   epochsOf(n)}
+		server: c.podAt(r.To), seen: epochsOf(n)}
 	// The agent may already be busy with this answer, so it is judged by the last settle.
 	a.owed = arrived && must && n.Unquiet() == "" && c.last.set && c.last.events == c.w.Events() && c.calmAtSettle[n]
 	a.owed = a.owed && (x.Cached == nil || !c.w.Lossy()) // over TCP, the agent has to ask again
@@ -152,6 +164,10 @@ func (c *Checker) noteAnswer(f sim.Flow, x dns.Exchange, r sim.Result, arrived b
 	}
 	c.received[a.sandbox] = all
 	c.answers = append(c.answers, a)
+	if arrived && must && !a.owed {
+		c.beginDelay(a, f, x, r)
+		c.evictEarly(a)
+	}
 	crowded := len(all.pairs) > cmp.Or(o.Thresholds.DomainAddresses/4, addressesOfOneName) ||
 		len(all.names) > namesOfOneAddress
 	for _, other := range c.answers {
@@ -183,7 +199,10 @@ func (c *Checker) followAnswers(n *sim.Node) {
 		if restarted || now.pauses != a.seen.pauses {
 			a.since, a.longest = -1, a.longest || restarted
 		}
-		if isCalm {
+		if d := a.delay; d != nil && d.void {
+			d.void = !c.serves(n, d.endpoint)
+		}
+		if isCalm && a.delay == nil {
 			a.written, a.seen = true, now
 			c.expire(a)
 		}
@@ -212,7 +231,7 @@ func (c *Checker) namesOn(n *sim.Node) func(client, server netip.Addr) netpol.Na
 			if a.node != n || a.client.Addr != client || c.podAt(client) != "" && c.runningAt[client].NS != a.sandbox {
 				continue
 			}
-			due := a.written || c.awaited && n.Unquiet() == "" && a.seen == epochsOf(n)
+			due := a.written || c.awaited && a.delay == nil && n.Unquiet() == "" && a.seen == epochsOf(n)
 			for _, address := range a.addresses {
 				switch {
 				case address.Addr != server:
@@ -260,6 +279,7 @@ func (c *Checker) owesFirstPacket(f sim.Flow) bool {
 	}
 	return slices.ContainsFunc(c.answers, func(a *answer) bool {
 		has := slices.ContainsFunc(a.addresses, func(address dns.Address) bool { return address.Addr == f.To })
-		return has && a.owed && a.sandbox == f.From.NS && a.seen == epochsOf(n) && c.w.Now()-a.at < time.Second
+		owed := a.owed && a.delay == nil
+		return has && owed && a.sandbox == f.From.NS && a.seen == epochsOf(n) && c.w.Now()-a.at < time.Second
 	})
 }

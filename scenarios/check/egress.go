@@ -74,6 +74,7 @@ func (l *leaving) flow() sim.Flow {
 // AtStep checks what must hold after every effect of any agent: what was seen of frames meanwhile, and
 // with which address those Pods leave that the effect could matter to (invariant 4), and what policies do (8).
 func (c *Checker) AtStep() []Result {
+	c.followDelays(false)
 	out := c.noticed()
 	for _, n := range c.w.Nodes() {
 		s := c.of(n)

@@ -105,6 +105,7 @@ func (c *Checker) checkTenures() {
 
 // objectChanged forgets what a change in the API has made uncertain.
 func (c *Checker) objectChanged(e kube.Event) {
+	c.noteEdit(e)
 	maps.DeleteFunc(c.tenures, func(_ netip.Addr, t *tenure) bool {
 		switch e.Kind {
 		case kube.KindNode:

@@ -120,6 +120,7 @@ func (c *Checker) notePolicies(n *sim.Node, ev any) {
 	l := h.lives[len(h.lives)-1]
 	switch e := ev.(type) {
 	case boundary.SyncedEvent:
+		c.noteStart(n)
 		if e.Kind == boundary.KindPeerPod && l.peers == nil {
 			h.note(policyChange{})
 			l.peers, h.blindUntil = l.told().Peers, h.ended

@@ -17,6 +17,9 @@ import (
 // Service, 7 (Pods and nodes reach every Pod) for one straight to a Pod. Nothing is returned where the
 // model has nothing to say.
 func (c *Checker) Probed(f sim.Flow, r sim.Result) []Result {
+	if !f.Bind.IsValid() && f.To.IsValid() && f.From.NS != nil {
+		c.impersonates(f, r)
+	}
 	if c.moment() != c.last || f.HTTP || f.Bind.IsValid() || !f.To.IsValid() || f.From.NS == nil || !c.arrives(f) ||
 		!c.w.CanPeek() {
 		return nil

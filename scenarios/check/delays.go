@@ -1,0 +1,284 @@
+package check
+
+import (
+	"bytes"
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+
+	discoveryv1 "k8s.io/api/discovery/v1"
+
+	"towtank/agent/boundary"
+	"towtank/sim"
+	"towtank/sim/dns"
+	"towtank/sim/effects"
+	"towtank/sim/fabric"
+	"towtank/sim/kube"
+	"towtank/sim/packet"
+)
+
+// This file has the part of invariant 8 for answers of DNS that reach a node which has not just settled. Its agent may
+// be paused, wait for its watches after a restart, or lose packets to the resolver. That may delay an answer, but must
+// not lose it. Only the removal of the resolver's endpoint decides against the answer:
+//
+//	calm settle ── answer ── the agent cannot judge it ──┬── the agent can ── calm: the address must be allowed
+//	                                                     └── the switch has lost the endpoint ── calm: must be denied
+//
+// After any other disturbance since that settle, the address may be allowed or denied.
+
+const (
+	// readWithin is how long the switch may take to pass an answer to an agent that runs.
+	readWithin = time.Millisecond
+	// startsWithin is how long a restarted agent may need to find its Pods in the switch.
+	startsWithin = time.Second
+	// retriesSpan is the time from the first to the last of the agent's three tries to confirm an answer over TCP.
+	retriesSpan = 2 * time.Second
+	// writtenWithin is how long the removal of an endpoint may be under way. The agent does not trust it meanwhile.
+	writtenWithin = 500 * time.Millisecond
+	// earlyAnswers is how many answers to one Pod an agent keeps until it has read the policies.
+	earlyAnswers = 256
+)
+
+// delays is what the Checker keeps for that.
+type delays struct {
+	// edits numbers the changes in the API. lastEdit is the last one that may concern any answer.
+	edits, lastEdit int
+	podEdits        map[string]int
+	baselines       map[*sim.Node]baseline
+	starts          map[*sim.Node]agentStart
+}
+
+// baseline is a node at the last settle at which it was calm.
+type baseline struct{ edits, life, effects, hands int }
+
+// agentStart is when an agent completed its first list.
+type agentStart struct {
+	life, pauses int
+	at           time.Duration
+}
+
+// delay follows an answer until its node is calm.
+type delay struct {
+	baseline
+	query    sim.Flow
+	endpoint netip.Addr
+	cached   []byte // nil over UDP
+	// early is set if the agent has restarted since the baseline.
+	early bool
+	// judgeable is set from the moment at which the agent may have judged the answer.
+	judgeable bool
+	// void is set if the endpoint was removed before that.
+	void bool
+	// hindered is when the agent was last seen to be held up, and lossy when packets were first lost. Both are negative
+	// until that happens. heldUp and losing are what was seen last.
+	hindered, lossy time.Duration
+	heldUp, losing  bool
+}
+
+func (c *Checker) noteEdit(e kube.Event) {
+	c.edits++
+	switch e.Kind {
+	case kube.KindPod:
+		c.podEdits[e.Key] = c.edits
+		for _, a := range c.answers { // the agent may remove the endpoint before it reads the answer
+			a.owed = a.owed && (a.delay != nil || a.server != e.Key || c.w.Now()-a.at > readWithin)
+		}
+	case kube.KindEndpointSlice:
+		if s, ok := e.Object.(*discoveryv1.EndpointSlice); !ok || len(s.OwnerReferences) == 0 {
+			c.lastEdit = c.edits // the others follow from the Pods
+		}
+	case kube.KindService, kube.KindNamespace, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy:
+		c.lastEdit = c.edits
+	}
+}
+
+func (c *Checker) noteStart(n *sim.Node) {
+	if c.starts[n].life != n.Life() {
+		c.starts[n] = agentStart{n.Life(), n.Pauses(), c.w.Now()}
+	}
+}
+
+func (c *Checker) noteBaseline(n *sim.Node, hands int) {
+	c.baselines[n] = baseline{c.edits, n.Life(), n.Effects(), hands}
+}
+
+// undisturbed reports whether nothing has happened since a baseline that may keep the answers of a Pod from its agent.
+func (c *Checker) undisturbed(n *sim.Node, pod string, b baseline) bool {
+	hands := 0
+	for _, o := range c.w.Nodes() {
+		hands += o.HandVersion()
+	}
+	failed := func(e effects.Entry) bool { return e.Fault != "" }
+	return max(c.lastEdit, c.podEdits[pod]) <= b.edits && hands == b.hands && n.Up() && !n.TakenOver() &&
+		!slices.ContainsFunc(n.JournalSince(b.effects), failed)
+}
+
+// beginDelay makes an answer owed once its node is calm, if the switch has copied it to an agent that will read it.
+func (c *Checker) beginDelay(a *answer, f sim.Flow, x dns.Exchange, r sim.Result) {
+	n := a.node
+	b, known := c.baselines[n]
+	d := &delay{baseline: b, query: f, endpoint: r.To, cached: x.Cached,
+		early: n.Life() != b.life, hindered: -1, lossy: -1}
+	start := c.starts[n]
+	listens := !d.early || start.life == n.Life() && start.pauses == n.Pauses() && c.w.Now()-start.at >= startsWithin
+	if !known || !listens || !c.w.CanPeek() || d.cached != nil && (c.w.Lossy() || a.server == "") {
+		return
+	}
+	a.owed, a.delay = true, d
+	c.followDelay(a, false)
+}
+
+// replaced notes that a server has given another reply over TCP. It can no longer confirm the previous one.
+func (c *Checker) replaced(x dns.Exchange, r sim.Result) {
+	if len(x.Addresses) == 0 { // it may be forged, and take the room of other answers
+		c.edits++
+		c.lastEdit = c.edits
+		return
+	}
+	for _, a := range c.answers {
+		if d := a.delay; d != nil && d.cached != nil && a.server == r.Backend && a.name == x.Name &&
+			a.client.Addr.Is6() == x.Addresses[0].Is6() && !bytes.Equal(d.cached, x.Cached) {
+			a.owed = false
+		}
+	}
+}
+
+// evictEarly excuses the early answers of a sandbox for which the agent has no room. It has to keep the newest answer
+// to each question, as long as there is room for all of those.
+func (c *Checker) evictEarly(newest *answer) {
+	type question struct {
+		name               string
+		resolver, endpoint netip.Addr
+		v6, udp            bool
+	}
+	var early, repeated []*answer
+	asked := map[question]bool{}
+	for _, a := range slices.Backward(c.answers) {
+		if d := a.delay; d != nil && d.early && a.sandbox == newest.sandbox {
+			q := question{a.name, d.query.To, d.endpoint, a.client.Addr.Is6(), d.cached == nil}
+			if early = append(early, a); asked[q] {
+				repeated = append(repeated, a)
+			}
+			asked[q] = true
+		}
+	}
+	room := cmp.Or(c.w.Options().Thresholds.DomainAddresses/4, earlyAnswers)
+	if len(early) <= room {
+		return
+	}
+	if len(asked) > room {
+		repeated = early
+	}
+	for _, a := range repeated {
+		a.owed = false
+	}
+}
+
+// AfterStep lets the Checker see what a step of a scenario has changed, before time passes.
+func (c *Checker) AfterStep() { c.followDelays(false) }
+
+// followDelays may send packets, so it must not be called while an agent handles an event.
+func (c *Checker) followDelays(settled bool) {
+	if !slices.ContainsFunc(c.answers, func(a *answer) bool { return a.delay != nil }) {
+		return
+	}
+	for _, a := range slices.Clone(c.answers) {
+		if a.delay != nil {
+			c.followDelay(a, settled)
+		}
+	}
+}
+
+func (c *Checker) followDelay(a *answer, settled bool) {
+	n, d, now := a.node, a.delay, c.w.Now()
+	if epochsOf(n) != a.seen || !c.undisturbed(n, a.client.Pod, d.baseline) {
+		a.owed, a.delay = false, nil
+		return
+	}
+	h := c.statesOf(n)
+	blocked := !n.AgentRuns() || slices.Contains(h.lives[len(h.lives)-1].waiting, boundary.KindClusterNetworkPolicy)
+	if d.cached != nil {
+		c.followConfirmation(a)
+		blocked = blocked || c.cutOff(n, c.nodeOfPodAt(d.endpoint))
+	}
+	heldUp := blocked || d.losing || d.early && !calm(n)
+	if heldUp || d.heldUp {
+		d.hindered = now
+	}
+	d.heldUp, d.judgeable = heldUp, d.judgeable || !blocked
+	if c.podEdits[a.server] > d.edits {
+		c.followEndpoint(a)
+	}
+	// An agent that waits for its next try is calm.
+	if !calm(n) || d.cached != nil && d.hindered >= 0 && !settled && now-d.hindered < retriesSpan {
+		return
+	}
+	if a.delay = nil; d.void && !c.serves(n, d.endpoint) {
+		a.addresses = nil
+	}
+	c.followAnswers(n)
+}
+
+// followConfirmation excuses an answer over TCP if all tries to confirm it may have failed.
+func (c *Checker) followConfirmation(a *answer) {
+	d, now := a.delay, c.w.Now()
+	losing := c.w.Lossy()
+	if losing && d.lossy < 0 {
+		d.lossy = now
+	}
+	server := c.nodeOfPodAt(d.endpoint)
+	if (losing || d.losing) && now-d.lossy >= retriesSpan || server == nil ||
+		server != a.node && server.Unquiet() != "" {
+		a.owed = false
+	}
+	d.losing = losing
+}
+
+// cutOff reports whether all packets between two nodes are lost in some direction.
+func (c *Checker) cutOff(a, b *sim.Node) bool {
+	return b != nil && slices.ContainsFunc(c.w.Losses(), func(l fabric.LossyLink) bool {
+		return l.Percent == 100 && (l.A == a.Name() && l.B == b.Name() || l.A == b.Name() && l.B == a.Name())
+	})
+}
+
+// followEndpoint judges an answer whose endpoint has changed. An endpoint is trusted until the agent removes it from
+// the switch.
+func (c *Checker) followEndpoint(a *answer) {
+	d := a.delay
+	readAtOnce := d.hindered < 0 && d.cached == nil
+	a.owed = a.owed && readAtOnce && (c.w.Now()-a.at >= writtenWithin || c.sendsTo(d.query, d.endpoint))
+	if d.judgeable || d.void || c.serves(a.node, d.endpoint) {
+		return
+	}
+	overUDP, overTCP := d.query, d.query
+	overUDP.Proto, overTCP.Proto = packet.ProtoUDP, packet.ProtoTCP
+	d.void = !c.sendsTo(overUDP, d.endpoint) && !c.sendsTo(overTCP, d.endpoint)
+}
+
+// sendsTo reports whether a new connection may be sent to an endpoint.
+func (c *Checker) sendsTo(f sim.Flow, endpoint netip.Addr) bool {
+	f.Patient = false
+	branches, err := c.w.Branches(f)
+	if err != nil {
+		c.pending = append(c.pending, Result{ID: 8, Detail: err.Error()})
+	}
+	return slices.ContainsFunc(branches, func(b sim.Branch) bool { return b.Endpoint.Addr() == endpoint })
+}
+
+// serves reports whether a node has been told that an address is a serving endpoint of a trusted resolver.
+func (c *Checker) serves(n *sim.Node, endpoint netip.Addr) bool {
+	isServing := func(e discoveryv1.Endpoint) bool {
+		is := func(condition *bool) bool { return condition == nil || *condition }
+		return slices.Contains(parsed(e.Addresses), endpoint) && (is(e.Conditions.Ready) || is(e.Conditions.Serving))
+	}
+	t := n.Told()
+	for key, svc := range t.Services { //determinism:ignore it is any of them
+		for _, s := range t.Slices[key] { //determinism:ignore it is any of them
+			if len(c.resolverIPs(svc)) > 0 && slices.ContainsFunc(s.Endpoints, isServing) {
+				return true
+			}
+		}
+	}
+	return false
+}
