@@ -19,12 +19,17 @@ var (
 	domainClients = []string{"names/a", "names/b"}
 )
 
-// These rules surround those with domain names.
+// These rules allow names, and deny the hosts that no name has allowed.
 const (
-	allowDNS = `{action: Accept, to: [{networks: [0.0.0.0/0, "::/0"]}], protocols: [` +
-		"{udp: {destinationPort: {number: 53}}}, {tcp: {destinationPort: {number: 53}}}]}"
-	denyHosts = `{action: Deny, to: [{networks: [172.18.0.0/16, "fd00:18::/64"]}]}`
+	allowExample = `{action: Accept, to: [{domainNames: ["*.example.com"]}]}`
+	denyHosts    = `{action: Deny, to: [{networks: [172.18.0.0/16, "fd00:18::/64"]}]}`
 )
+
+// allowPort returns a rule that allows a port of UDP and TCP everywhere.
+func allowPort(port int) string {
+	return fmt.Sprintf(`{action: Accept, to: [{networks: [0.0.0.0/0, "::/0"]}], protocols: [`+
+		"{udp: {destinationPort: {number: %d}}}, {tcp: {destinationPort: {number: %[1]d}}}]}", port)
+}
 
 // domains weaves lookups and probes by name into the other steps and their faults. Like observe, it is called when
 // those are all there.
@@ -70,7 +75,7 @@ func (g *generator) domainLifetime(settle lang.Line) {
 	node := g.node()
 	g.add("external last ip=%s", g.inFamilies("172.18.0.192", "fd00:18::192"))
 	g.add("pod %s node=%s asks=yes", client, node)
-	g.applyDomainRules("Admin", 0, allowDNS, `{action: Accept, to: [{domainNames: ["*.example.com"]}]}`, denyHosts)
+	g.applyDomainRules("Admin", 0, allowPort(53), allowExample, denyHosts)
 	g.add("dns %s last ttl=100s %s", name, pick(g, "", "cname=edge.example.net", "pad=110", "pad=110"))
 	if g.chance(50) {
 		g.add("dns %s %s ttl=0s add", name, g.inFamilies("203.0.113.250", "2001:db8:113::250"))
@@ -130,7 +135,8 @@ func (g *generator) domainOptions(others []lang.Line) {
 		return is && o.Settings[0].Key == "thresholds"
 	})
 	if !lowered && g.chance(40) {
-		g.add("option thresholds=domainAddresses:%d", pick(g, 4, 8))
+		g.domainAddresses = pick(g, 4, 8)
+		g.add("option thresholds=domainAddresses:%d", g.domainAddresses)
 	}
 }
 
@@ -205,7 +211,7 @@ spec:
 
 // domainPolicy allows DNS and some names, and denies the rest of the nodes' network.
 func (g *generator) domainPolicy() {
-	rules := []string{allowDNS}
+	rules := []string{allowPort(53)}
 	for range g.between(1, 3) {
 		rules = append(rules, "{"+fields(", ", "action: Accept",
 			g.list("to", 1, 2, func() string { return "domainNames: [" + pick(g, domainPatterns...) + "]" }),

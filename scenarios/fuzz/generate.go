@@ -5,6 +5,7 @@
 //	objects.go, pods.go, policies.go, faults.go, traffic.go   the steps of one topic each
 //	episodes.go, races.go, hostile.go, contention.go, lasting.go   sequences of steps that aim at one kind of bug
 //	encryption.go           WireGuard between the nodes, and its rollout
+//	domains.go, resolvers.go   rules with domain names, and incidents around their lookups
 //	ordinary.go             firewalls, filters and devices that are common on nodes
 //	thresholds.go, sweep.go  lower thresholds for the agent, and its death at each write
 //	run.go, finding.go      a run, and what it has found
@@ -89,6 +90,7 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 		g.lines = slices.Insert(g.lines, 0, lang.Line{Only: []string{"sim"}, Step: option})
 	}
 	g.ordinaryNodes()
+	g.resolverIncidents()
 	if g.err != nil {
 		return nil, fmt.Errorf("seed %d: %w", seed, g.err)
 	}

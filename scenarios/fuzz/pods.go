@@ -21,6 +21,7 @@ type cluster struct {
 	networks                     bool              // CNI calls ask for other networks than the node's own
 	antrea                       bool              // Antrea's agent has left nodes
 	hasDomains                   bool              // some rules have domain names
+	domainAddresses              int               // the lowered threshold of that name, or 0
 	dirty                        bool              // nodes have what other software has left
 	statics                      map[string]string // addresses that an operator has put on a node, with the node
 	moved                        map[string]string // nodes that booted with another address, with the address

@@ -1,0 +1,193 @@
+package fuzz
+
+import (
+	"cmp"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+)
+
+// resolverStream decides what happens around the lookups at the end of a seed.
+const resolverStream stream = 101
+
+// farHosts is how many hosts have a name of their own. That is more than an agent confirms at a time.
+const farHosts = 12
+
+// resolverIncidents ends the seeds that have rules with domain names. In each incident, a new Pod looks up names while
+// its agent is held up, packets are lost, or an endpoint of the resolver leaves. These combine at random.
+func (g *generator) resolverIncidents() {
+	if !g.hasDomains {
+		return
+	}
+	g.rng = rand.New(rand.NewPCG(g.seed, uint64(resolverStream)<<32))
+	for i := range farHosts {
+		g.add("external far%d ip=%s", i, g.inFamilies(fmt.Sprint("172.18.0.", 200+i), fmt.Sprint("fd00:18::", 200+i)))
+		g.add("dns far%d.example.com far%[1]d ttl=100s", i)
+	}
+	port := pick(g, 53, 53, 5353)
+	g.apply("kube-dns", fmt.Sprintf(`apiVersion: v1
+kind: Service
+metadata: {name: kube-dns, namespace: kube-system}
+spec:
+  selector: {app: resolver}
+  ports: [{name: dns, port: 53, targetPort: %d, protocol: UDP}, {name: dns-tcp, port: 53, targetPort: %[1]d}]
+`, port))
+	g.applyDomainRules("Admin", 0, allowPort(port), allowExample, denyHosts)
+	for range g.between(3, 5) {
+		g.resolverIncident(port)
+		g.endEpisode()
+	}
+}
+
+func (g *generator) resolverIncident(port int) {
+	node := g.node()
+	client := g.podKey("names")
+	// A successor may get the same addresses. They are next to those of domainClient.
+	subnet := 1 + slices.Index(g.nodes, node)
+	clientOptions := fmt.Sprintf("node=%s asks=yes ip=%s", node,
+		g.inFamilies(fmt.Sprintf("10.10.%d.252", subnet), fmt.Sprintf("fd00:10:%d::252", subnet)))
+	g.add("pod %s %s", client, clientOptions)
+	options := fmt.Sprintf("app=resolver serve=%d/udp,%[1]d/tcp", port)
+	spare := g.stagePod("kube-system", g.node(), options+" ready=false")
+	endpoint := g.stagePod("kube-system", g.node(), options)
+	if g.chance(20) {
+		g.stagePod("kube-system", g.node(), options)
+	}
+	g.settle()
+
+	names := g.troubledLookups(client, node, endpoint, spare)
+	g.probeFarHosts(client, names+1)
+	// The agent's own connections to resolvers use the ports 224 to 239.
+	g.settle()
+	g.add("probe %s -> %s:%d %s%s", client, spare, port,
+		pick(g, fmt.Sprint("sport=", g.between(223, 240)), "size=3000"), g.family())
+	if g.chance(15) && g.mayHave(topicAgents) && g.mayHave(topicWatches) {
+		g.probeFarHosts(g.successor(client, node, clientOptions), names)
+		return
+	}
+	g.add("pod-delete %s", client)
+}
+
+// troubledLookups surrounds some lookups with faults, and returns how many names were looked up.
+func (g *generator) troubledLookups(client, node, endpoint, spare string) (names int) {
+	hindrance := pick(g, "", "pause", "restart", "restart")
+	if !g.mayHave(topicAgents) || !g.mayHave(topicWatches) {
+		hindrance = ""
+	}
+	overTCP, leaves := g.chance(50), pick(g, "never", "never", "before", "after")
+	if overTCP && g.chance(40) {
+		leaves = "last" // while the agent confirms the answers
+	}
+	switch hindrance {
+	case "pause":
+		g.add("agent %s pause", node)
+	case "restart":
+		g.add("agent %s %s", node, pick(g, "kill", "stop"))
+		g.startBehindWatch(node)
+	default:
+		leaves = pick(g, "before", "before", "after")
+		for i := range pick(g, 0, 2, 2) { // after two updates of Services, the agent paces the next one
+			g.add("pod-ready %s %t", spare, i == 0)
+			g.add("advance 100ms")
+		}
+	}
+	withdrawIf := func(moment string) {
+		if leaves == moment { // the Pod still answers
+			g.add(pick(g, "pod-ready %s false", `patch pod %s {"metadata":{"labels":{"app":null}}}`), endpoint)
+			g.add("advance 100ms")
+		}
+	}
+	withdrawIf("before")
+	names = g.lookups(client, overTCP, hindrance == "restart")
+	var endLoss []string
+	if g.chance(20) || overTCP && g.chance(60) {
+		endLoss = g.isolate(node)
+	}
+	withdrawIf("after")
+	switch hindrance {
+	case "pause":
+		g.add("agent %s resume", node)
+	case "restart":
+		g.add("watch %s release", node)
+	}
+	g.add("advance 10ms")
+	withdrawIf("last")
+	g.add("advance %s", pick(g, "100ms", "500ms", "500ms", "1500ms", "4s"))
+	for _, step := range endLoss {
+		g.add("%s", step)
+	}
+	return names
+}
+
+func (g *generator) probeFarHosts(client string, hosts int) {
+	g.settle()
+	for i := range min(hosts, farHosts) {
+		g.add("probe %s -> far%d%s", client, i, g.family())
+	}
+}
+
+// successor replaces a Pod while its agent is down, and returns the new Pod. The agent may restart once more during the
+// CNI ADD, which the runtime then repeats for the same container.
+func (g *generator) successor(pod, node, options string) string {
+	next := g.podKey("names")
+	container := fmt.Sprintf("c%d %s node=%s", g.counter, next, node)
+	g.add("agent %s stop", node)
+	g.add("pod-delete %s", pod)
+	g.add("pod %s %s add=no", next, options)
+	g.atEnd("delete pod %s", next)
+	g.startBehindWatch(node)
+	g.add("cni add %s", container)
+	g.atEnd("cni del %s", container)
+	if g.chance(70) {
+		g.add("advance %s", pick(g, "10ms", "1s", "5s"))
+		g.add("agent %s restart", node)
+		g.add("cni add %s", container)
+	}
+	g.add("watch %s release", node)
+	return next
+}
+
+// mayHave reports whether the profile has a topic at all. Incidents are too rare to follow the weights of a seed.
+func (g *generator) mayHave(t topic) bool {
+	weight, listed := profiles[g.cfg.Profile][t]
+	return !listed || weight > 0
+}
+
+// startBehindWatch starts an agent that has to wait for one kind of object.
+func (g *generator) startBehindWatch(node string) {
+	kind := "clusternetworkpolicy"
+	if g.chance(30) {
+		kind = pick(g, "endpointslice", "pod", "namespace")
+	}
+	g.add("watch %s hold %s", node, kind)
+	g.add("agent %s start", node)
+	g.add("advance 2s")
+}
+
+// isolate has a node lose packets to and from the other nodes. It returns the steps that end this.
+func (g *generator) isolate(node string) (end []string) {
+	percent := pick(g, 100, 100, 100, 50)
+	for _, other := range g.nodes {
+		if other != node && g.mayHave(topicNetwork) {
+			g.add("loss %s %s %d", node, other, percent)
+			end = append(end, fmt.Sprintf("loss %s %s 0", node, other))
+		}
+	}
+	return end
+}
+
+// lookups has a client look up the names of the first hosts, and returns how many. Before the agent has synced, the
+// client may repeat the last lookup until the agent has no room for more answers.
+func (g *generator) lookups(client string, overTCP, early bool) int {
+	transport, names, repeats := "", g.between(2, 3), 0
+	switch {
+	case overTCP:
+		transport, names = "tcp", pick(g, 1, 2, farHosts, farHosts)
+	case early && g.chance(50):
+		repeats = cmp.Or(g.domainAddresses, 1024) / 4
+	}
+	for i := range names + repeats {
+		g.add("lookup %s far%d.example.com %s", client, min(i, names-1), transport)
+	}
+	return names
+}
