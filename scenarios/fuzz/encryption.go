@@ -100,7 +100,8 @@ func (g *generator) routeToExt(node any) {
 	}
 }
 
-// unknownPod sends packets between a node and a Pod of another node, whose address it has not heard of.
+// unknownPod sends packets between a node and a Pod of another node, whose address it has not heard of. The
+// node may have lost its agent and one of its guards.
 func (g *generator) unknownPod() {
 	order := g.rng.Perm(len(g.nodes))
 	near, far := g.nodes[order[0]], g.nodes[order[1]]
@@ -123,9 +124,36 @@ spec: {nodeName: %s, containers: [{name: c, image: c}]}
 	g.insert("watch %s hold ippool", near)
 	start("far", far)
 	g.insert("advance 2s")
+	damaged := !g.canary && g.mayHave(topicAgents) && g.mayHave(topicHands) && g.chance(70)
+	if damaged {
+		g.insert("agent %s kill", near)
+		g.damageEncryption(near)
+		g.insert("forge ext -> default/near")
+	}
 	g.insert("probe %s -> default/far:8080/%s", pick(g, "default/near", "node/"+near), pick(g, "tcp", "udp"))
 	g.insert("probe default/far -> default/near:8080/udp")
 	g.insert("watch %s release ippool", near)
+	if damaged {
+		g.insert("agent %s start", near)
+		g.insert("settle within=15m")
+	}
 	g.insert("pod-delete default/near")
 	g.insert("pod-delete default/far")
+}
+
+// damageEncryption makes one change by hand to what keeps a node's packets encrypted. No single change may let a packet
+// in or out unencrypted.
+func (g *generator) damageEncryption(node string) {
+	ip, iptables := g.inFamily("ip", "ip -6"), g.inFamily("iptables", "ip6tables")
+	flush := []string{iptables + " -t mangle -F"}
+	if !g.dirty { // such a node drops everything without its own rules
+		flush = append(flush, iptables+" -t filter -F")
+	}
+	for _, command := range pick(g,
+		[]string{fmt.Sprintf("%s rule del priority %d", ip, pick(g, 114, 115, 116, 116))},
+		flush,
+		[]string{"ovs-vsctl del-port br-int tun0"},
+	) {
+		g.insert("host %s : %s", node, command)
+	}
 }
