@@ -84,6 +84,12 @@ func (g *generator) encrypt() {
 			}
 		}
 	}
+	if mode != "off" && g.lost == "" && g.chance(40) {
+		g.staleNode()
+	}
+	if g.chance(60) {
+		g.slowRollout(mode)
+	}
 }
 
 // insert adds a step that runs only in the simulator, as the option datapath does.

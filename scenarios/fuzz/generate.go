@@ -4,7 +4,7 @@
 //	generate.go             seed → scenario: phases, steps
 //	objects.go, pods.go, policies.go, faults.go, traffic.go   the steps of one topic each
 //	episodes.go, races.go, hostile.go, contention.go, lasting.go   sequences of steps that aim at one kind of bug
-//	encryption.go           WireGuard between the nodes, and its rollout
+//	encryption.go, rollout.go   WireGuard between the nodes, and its rollout
 //	domains.go, resolvers.go   rules with domain names, and incidents around their lookups
 //	ordinary.go             firewalls, filters and devices that are common on nodes
 //	thresholds.go, sweep.go  lower thresholds for the agent, and its death at each write

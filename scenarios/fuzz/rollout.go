@@ -1,0 +1,69 @@
+package fuzz
+
+import (
+	"fmt"
+	"slices"
+
+	"towtank/scenarios/lang"
+)
+
+// slowRollout changes the setting encryption a few times, while one node hears late of the others' keys. A connection
+// between two nodes must not lose a packet. Policies could deny it, so they rule this out.
+func (g *generator) slowRollout(mode string) {
+	if g.policed() || g.lost != "" || len(g.nodes) < 2 || g.opts.PodCIDRSize != lang.DefaultOptions().PodCIDRSize ||
+		!g.mayHave(topicAgents) || !g.mayHave(topicWatches) {
+		return
+	}
+	order := g.rng.Perm(len(g.nodes))
+	late := g.nodes[order[0]]
+	g.useNamespace(stage)
+	named := len(g.lines) // later steps use the namespace on every backend
+	from, to := g.stagePod(stage, late, ""), g.stagePod(stage, g.nodes[order[1]], "")
+	g.restartAgents(g.nodes)
+	g.add("stream rollout %s -> %s every=2s flow=one", from, to)
+	g.atEnd("stream-stop rollout expect lost<=0")
+	for range g.between(2, 3) {
+		mode = pick(g, neighbours[mode]...)
+		g.add("encryption * %s", mode)
+		others := remove(slices.Clone(g.nodes), late)
+		if g.chance(50) {
+			g.restartAgents([]string{late})
+		}
+		g.add("watch %s hold node", late)
+		for _, n := range others {
+			g.add("agent %s restart", n)
+			g.add("advance %s", pick(g, "1s", "10s"))
+		}
+		g.add("watch %s release", late)
+		g.restartAgents([]string{late})
+	}
+	g.endEpisode()
+	for i := named; i < len(g.lines); i++ {
+		g.lines[i].Only = []string{"sim"}
+	}
+}
+
+func (g *generator) restartAgents(nodes []string) {
+	for _, n := range nodes {
+		g.add("settle within=15m")
+		g.add("agent %s restart", n)
+	}
+	g.add("settle within=15m")
+}
+
+// staleNode adds the Node of a machine that was replaced, and whose address a running node has.
+func (g *generator) staleNode() {
+	heir := g.rng.IntN(len(g.nodes))
+	address := g.inFamily(fmt.Sprint("172.18.0.", 11+heir), fmt.Sprintf("fd00:18::%x", 11+heir))
+	g.apply("stale", fmt.Sprintf(`apiVersion: v1
+kind: Node
+metadata:
+  name: stale
+  annotations: {towtank.io/wireguard-public-key: "c3RhbGUgc3RhbGUgc3RhbGUgc3RhbGUgc3RhbGUgISE="}
+status: {addresses: [{type: InternalIP, address: %q}]}
+`, address))
+	g.lines[len(g.lines)-1].Only = []string{"sim"}
+	g.insert("settle within=15m")
+	g.insert("delete node stale")
+	g.insert("settle within=15m")
+}
