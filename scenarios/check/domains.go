@@ -10,6 +10,7 @@ import (
 
 	"towtank/agent/config"
 	"towtank/internal/netpol"
+	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/dns"
 	"towtank/sim/host"
@@ -125,14 +126,26 @@ func (c *Checker) queried(n *sim.Node, client, resolver netip.Addr, x dns.Exchan
 
 // answered notes a reply that has reached its client.
 func (c *Checker) answered(f sim.Flow, x dns.Exchange, r sim.Result) {
-	trusted := c.everTrusted[f.To] || slices.Contains(c.resolvers(), f.To.String())
-	if r.Copied && !trusted && c.enforced && f.From.Node != nil {
+	if r.Copied && c.enforced && f.From.Node != nil && !c.mayCopy(f, r) {
 		c.policyFailure(f.From.Node, f, "copy", "has its answer read by the agent, though the server is not trusted")
 	}
 	if x.Cached != nil {
 		c.replaced(x, r)
 	}
 	c.noteAnswer(f, x, r, true)
+}
+
+// mayCopy reports whether the client's switch may take the server of a flow for a resolver. It must notice if the
+// switch itself has sent the query to a Service that has taken the address.
+func (c *Checker) mayCopy(f sim.Flow, r sim.Result) bool {
+	if c.everTrusted[f.To] {
+		return true
+	}
+	n := f.From.Node
+	client := reference.Client{Addr: f.From.AddrTo(f.To), Kind: reference.LocalPod}
+	taken := r.To != f.To && c.opts.ProxyAll && n.Unquiet() == "" && n.Idle() &&
+		len(c.view(n).Dial(client, netip.AddrPortFrom(f.To, f.Port), f.Proto).Backends) > 0
+	return slices.Contains(c.resolvers(), f.To.String()) && !taken
 }
 
 func (c *Checker) noteAnswer(f sim.Flow, x dns.Exchange, r sim.Result, arrived bool) {

@@ -16,7 +16,8 @@ func (g *generator) ordinaryNodes() {
 		option := lang.Option{Settings: []lang.Setting{{Key: "resolveNames", Value: "true"}}}
 		g.lines = slices.Insert(g.lines, 0, lang.Line{Step: option})
 	}
-	if g.chance(40) && g.cfg.Profile != realProfile && g.cfg.Profile != SweepProfile && g.opts.ProxyAll && g.lost == "" {
+	possible := g.cfg.Profile != realProfile && g.cfg.Profile != SweepProfile && g.opts.ProxyAll && g.lost == ""
+	if g.chance(40) && possible {
 		g.useNamespace(stage)
 		g.balancerOnOrdinaryNodes()
 		g.endEpisode()
