@@ -10,6 +10,7 @@ import (
 
 	"towtank/agent/config"
 	"towtank/internal/netpol"
+	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/dns"
 	"towtank/sim/host"
@@ -28,6 +29,7 @@ type answer struct {
 	node      *sim.Node
 	sandbox   *host.Netns
 	client    netpol.End
+	server    string // the Pod that has sent it, or ""
 	name      string
 	addresses []dns.Address // their TTLs are at least minDomainTTL
 	at, skew  time.Duration
@@ -39,6 +41,8 @@ type answer struct {
 	since time.Duration
 	// longest is set after a restart of the agent: the lifetimes may then be twice as long as any before.
 	longest bool
+	// delay is set while the agent may still have to judge the answer, see delays.go.
+	delay *delay
 }
 
 // epochs counts what interrupts an agent, and what empties its switch.
@@ -121,7 +125,28 @@ func (c *Checker) queried(n *sim.Node, client, resolver netip.Addr, x dns.Exchan
 }
 
 // answered notes a reply that has reached its client.
-func (c *Checker) answered(f sim.Flow, x dns.Exchange, r sim.Result) { c.noteAnswer(f, x, r, true) }
+func (c *Checker) answered(f sim.Flow, x dns.Exchange, r sim.Result) {
+	if r.Copied && c.enforced && f.From.Node != nil && !c.mayCopy(f, r) {
+		c.policyFailure(f.From.Node, f, "copy", "has its answer read by the agent, though the server is not trusted")
+	}
+	if x.Cached != nil {
+		c.replaced(x, r)
+	}
+	c.noteAnswer(f, x, r, true)
+}
+
+// mayCopy reports whether the client's switch may take the server of a flow for a resolver. It must notice if the
+// switch itself has sent the query to a Service that has taken the address.
+func (c *Checker) mayCopy(f sim.Flow, r sim.Result) bool {
+	if c.everTrusted[f.To] {
+		return true
+	}
+	n := f.From.Node
+	client := reference.Client{Addr: f.From.AddrTo(f.To), Kind: reference.LocalPod}
+	taken := r.To != f.To && c.opts.ProxyAll && n.Unquiet() == "" && n.Idle() &&
+		len(c.view(n).Dial(client, netip.AddrPortFrom(f.To, f.Port), f.Proto).Backends) > 0
+	return slices.Contains(c.resolvers(), f.To.String()) && !taken
+}
 
 func (c *Checker) noteAnswer(f sim.Flow, x dns.Exchange, r sim.Result, arrived bool) {
 	n, o := f.From.Node, c.w.Options()
@@ -135,7 +160,7 @@ func (c *Checker) noteAnswer(f sim.Flow, x dns.Exchange, r sim.Result, arrived b
 	h := c.statesOf(n)
 	a := &answer{node: n, sandbox: f.From.NS, name: x.Name, at: c.w.Now(), skew: n.Clock() - c.w.Now(), since: -1,
 		client: netpol.End{Addr: f.From.Addr(x.Addresses[0].Is6()), Pod: f.From.Pod, UID: h.added[f.From.Pod].uid},
-		seen:   epochsOf(n)}
+		server: c.podAt(r.To), seen: epochsOf(n)}
 	// The agent may already be busy with this answer, so it is judged by the last settle.
 	a.owed = arrived && must && n.Unquiet() == "" && c.last.set && c.last.events == c.w.Events() && c.calmAtSettle[n]
 	a.owed = a.owed && (x.Cached == nil || !c.w.Lossy()) // over TCP, the agent has to ask again
@@ -152,6 +177,10 @@ func (c *Checker) noteAnswer(f sim.Flow, x dns.Exchange, r sim.Result, arrived b
 	}
 	c.received[a.sandbox] = all
 	c.answers = append(c.answers, a)
+	if arrived && must && !a.owed {
+		c.beginDelay(a, f, x, r)
+		c.evictEarly(a)
+	}
 	crowded := len(all.pairs) > cmp.Or(o.Thresholds.DomainAddresses/4, addressesOfOneName) ||
 		len(all.names) > namesOfOneAddress
 	for _, other := range c.answers {
@@ -183,7 +212,10 @@ func (c *Checker) followAnswers(n *sim.Node) {
 		if restarted || now.pauses != a.seen.pauses {
 			a.since, a.longest = -1, a.longest || restarted
 		}
-		if isCalm {
+		if d := a.delay; d != nil && d.void {
+			d.void = !c.serves(n, d.endpoint)
+		}
+		if isCalm && a.delay == nil {
 			a.written, a.seen = true, now
 			c.expire(a)
 		}
@@ -212,7 +244,7 @@ func (c *Checker) namesOn(n *sim.Node) func(client, server netip.Addr) netpol.Na
 			if a.node != n || a.client.Addr != client || c.podAt(client) != "" && c.runningAt[client].NS != a.sandbox {
 				continue
 			}
-			due := a.written || c.awaited && n.Unquiet() == "" && a.seen == epochsOf(n)
+			due := a.written || c.awaited && a.delay == nil && n.Unquiet() == "" && a.seen == epochsOf(n)
 			for _, address := range a.addresses {
 				switch {
 				case address.Addr != server:
@@ -260,6 +292,7 @@ func (c *Checker) owesFirstPacket(f sim.Flow) bool {
 	}
 	return slices.ContainsFunc(c.answers, func(a *answer) bool {
 		has := slices.ContainsFunc(a.addresses, func(address dns.Address) bool { return address.Addr == f.To })
-		return has && a.owed && a.sandbox == f.From.NS && a.seen == epochsOf(n) && c.w.Now()-a.at < time.Second
+		owed := a.owed && a.delay == nil
+		return has && owed && a.sandbox == f.From.NS && a.seen == epochsOf(n) && c.w.Now()-a.at < time.Second
 	})
 }
