@@ -222,6 +222,10 @@ func (a *antrea) host(objs []datapath.Object) {
 		}
 	}
 	for _, t := range sections[datapath.KindNeighbour] {
+		if strings.HasPrefix(t, "proxy ") { // Antrea's agent answers for such an address itself, and leaves nothing
+			a.add("ip neigh del %s", a.names(t))
+			continue
+		}
 		a.add("ip neigh replace %s", a.names(t))
 	}
 	for _, t := range sections[datapath.KindRoute] {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"time"
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
@@ -19,6 +20,8 @@ type encryption struct {
 	enforced      bool   // the node has booted with required
 	ready         bool   // an agent with required has been ready since the boot
 	ticking, ever bool
+	// readyAt is when ready was set.
+	readyAt time.Duration
 }
 
 // SetEncryption changes the setting encryption of a node. It takes effect when the node's agent starts next.
@@ -59,8 +62,17 @@ func (n *Node) HasEncrypted() bool { return n.encryption.ever }
 // it.
 func (n *Node) EnforcesEncryption() bool {
 	e := &n.encryption
-	e.ready = e.running == config.EncryptionRequired && (e.ready || n.Heard())
+	if !e.ready && e.running == config.EncryptionRequired && n.Heard() {
+		e.ready, e.readyAt = true, n.world.Now()
+	}
 	return e.enforced || e.ready
+}
+
+// SentBeforeEnforcing reports whether a packet may have waited for its next hop's MAC address since before the node
+// enforced encryption. Linux keeps such a packet for up to 3 s, and no rule sees it again.
+func (n *Node) SentBeforeEnforcing(p *packet.Packet) bool {
+	_, current := n.world.Exchange(p)
+	return p.Trace != 0 && !current && !n.encryption.enforced && n.world.Now()-n.encryption.readyAt <= 3*time.Second
 }
 
 // GuardsHost reports whether required encryption also covers what the node itself sends to Pods. After a boot, Linux

@@ -17,7 +17,7 @@ import (
 // invariants say nothing of connections with such a host at the other end.
 
 // isBalancer reports whether an external host has an address that some node serves for a Service. It counts also if the
-// address was a Service's at the last settle, as nodes may not have heard of the change yet.
+// address has been a Service's since all nodes were last quiet, as switches may not have followed the change yet.
 func (c *Checker) isBalancer(x *sim.External) bool { return c.balancers[x.Name()] || c.balancesNow(x) }
 
 func (c *Checker) balancesNow(x *sim.External) bool {
@@ -34,10 +34,18 @@ func (c *Checker) balancesNow(x *sim.External) bool {
 
 // noteBalancers notes which external hosts are load balancers by what the API says.
 func (c *Checker) noteBalancers() {
-	clear(c.balancers)
+	if !slices.ContainsFunc(c.w.Nodes(), func(n *sim.Node) bool { return n.Unquiet() != "" }) {
+		clear(c.balancers)
+	}
 	if len(c.w.Externals()) == 0 {
 		return
 	}
+	for _, o := range c.w.Kube.List(kube.KindService) {
+		c.noteBalancer(o.(*corev1.Service))
+	}
+}
+
+func (c *Checker) noteBalancer(svc *corev1.Service) {
 	note := func(text string) {
 		if ip, err := netip.ParseAddr(text); err == nil {
 			if x := c.externalAt(ip); x != nil {
@@ -45,15 +53,12 @@ func (c *Checker) noteBalancers() {
 			}
 		}
 	}
-	for _, o := range c.w.Kube.List(kube.KindService) {
-		svc := o.(*corev1.Service)
-		for _, ip := range svc.Spec.ExternalIPs {
-			note(ip)
-		}
-		for _, in := range svc.Status.LoadBalancer.Ingress {
-			if in.IPMode == nil || *in.IPMode != corev1.LoadBalancerIPModeProxy {
-				note(in.IP)
-			}
+	for _, ip := range svc.Spec.ExternalIPs {
+		note(ip)
+	}
+	for _, in := range svc.Status.LoadBalancer.Ingress {
+		if in.IPMode == nil || *in.IPMode != corev1.LoadBalancerIPModeProxy {
+			note(in.IP)
 		}
 	}
 }

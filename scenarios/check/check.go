@@ -58,7 +58,7 @@ type Checker struct {
 	sent      []sent
 	departed  map[podFamily]*departed
 	ways      map[way]*sim.Node // by which node exchanges without an end of their own left since nodes were quiet last
-	balancers map[string]bool   // external hosts that were load balancers as of the last settle
+	balancers map[string]bool   // external hosts that have been load balancers since all nodes were quiet
 
 	exchanges map[exchangeKey]exchange
 

@@ -35,7 +35,7 @@ func (c *Checker) inClear(from string, p *packet.Packet) {
 		return
 	}
 	for _, n := range c.w.Nodes() {
-		if n.Up() && n.Netns().HasAddress(tunnel.Src) && n.EnforcesEncryption() {
+		if n.Up() && n.Netns().HasAddress(tunnel.Src) && n.EnforcesEncryption() && !n.SentBeforeEnforcing(tunnel) {
 			c.unencrypted(n, from+" sends a tunnel packet of the node unencrypted", p)
 		}
 	}

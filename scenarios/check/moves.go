@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/datapath"
@@ -106,6 +108,9 @@ func (c *Checker) checkTenures() {
 // objectChanged forgets what a change in the API has made uncertain.
 func (c *Checker) objectChanged(e kube.Event) {
 	c.noteEdit(e)
+	if svc, is := e.Object.(*corev1.Service); is {
+		c.noteBalancer(svc)
+	}
 	maps.DeleteFunc(c.tenures, func(_ netip.Addr, t *tenure) bool {
 		switch e.Kind {
 		case kube.KindNode:
