@@ -132,9 +132,11 @@ func (c *Checker) noteMoves(n *sim.Node, ev any) {
 	case datapath.DisconnectEvent:
 		c.switchLost[n] = c.w.Now()
 	case boundary.MembersEvent:
-		if !slices.Contains(e.Alive, n.Name()) { // the agent is leaving
-			maps.DeleteFunc(c.tenures, func(_ netip.Addr, t *tenure) bool { return t.holder == n })
-		}
+		// The holder is leaving, or another agent takes it for dead and may take the address.
+		maps.DeleteFunc(c.tenures, func(_ netip.Addr, t *tenure) bool {
+			name := t.holder.Name()
+			return !slices.Contains(e.Alive, name) && (t.holder == n || slices.Contains(n.Told().Alive, name))
+		})
 	case datapath.AddressEvent:
 		if t := c.tenures[e.Addr]; t != nil && t.holder == n && !e.Present {
 			delete(c.tenures, e.Addr)
