@@ -83,6 +83,11 @@ func (p *Pods) HandleCNI(req *boundary.CNIRequest) {
 			"has no network device on the node: a container has it, or another driver", d.Representor))
 		return
 	}
+	if req.Verb == boundary.CNIAdd && req.Device != nil && p.addsToAnother(req) {
+		req.Reply(failed(boundary.CNIInvalidNetworkConfig, "network configuration: deviceID: the virtual function "+
+			"behind %s is being added to another container", req.Device.Representor))
+		return
+	}
 	if req.Verb == boundary.CNIAdd && req.Netns == "" {
 		req.Reply(failed(boundary.CNIInvalidEnv, "CNI_NETNS is empty"))
 		return
@@ -106,6 +111,17 @@ func (p *Pods) HandleCNI(req *boundary.CNIRequest) {
 		})
 	}
 	p.advanceAll()
+}
+
+// addsToAnother reports whether an ADD for another interface is under way with the device of a request.
+func (p *Pods) addsToAnother(req *boundary.CNIRequest) bool {
+	takes := func(c *call) bool {
+		return c.req.Verb == boundary.CNIAdd && c.phase != answered && c.failure == nil && c.req.Device != nil &&
+			c.req.Device.Representor == req.Device.Representor
+	}
+	return slices.ContainsFunc(p.active(), func(a boundary.Attachment) bool {
+		return a != req.Attachment && slices.ContainsFunc(p.calls[a], takes)
+	})
 }
 
 // has reports whether there is a sandbox, or what is on the node was not read yet.
