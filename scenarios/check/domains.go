@@ -163,6 +163,7 @@ func (c *Checker) noteAnswer(f sim.Flow, x dns.Exchange, r sim.Result, arrived b
 		server: c.podAt(r.To), seen: epochsOf(n)}
 	// The agent may already be busy with this answer, so it is judged by the last settle.
 	a.owed = arrived && must && n.Unquiet() == "" && c.last.set && c.last.events == c.w.Events() && c.calmAtSettle[n]
+	a.owed = a.owed && c.baselines[n].life == n.Life()
 	a.owed = a.owed && (x.Cached == nil || !c.w.Lossy()) // over TCP, the agent has to ask again
 	all := c.received[a.sandbox]
 	if all.pairs == nil {
