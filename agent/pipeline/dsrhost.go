@@ -11,7 +11,8 @@ const setDirect = "TOWTANK-DIRECT"
 
 // dsrHost keeps those connections out of the host's conntrack. It would call all packets after the SYN invalid, and
 // many firewalls drop invalid packets. UDP has no such problem. Clients on other links than the uplink stay tracked,
-// because the node may masquerade them, and so do the node's own connections.
+// because the node may masquerade them. So do the node's own connections, and those that a Service sends to such an
+// address: they come from a Pod or a virtual address.
 func (n *Node) dsrHost(l *List, v6 bool) {
 	if !n.Cfg.ProxyAll || !n.HasDSR() {
 		return
@@ -21,8 +22,9 @@ func (n *Node) dsrHost(l *List, v6 bool) {
 	rule(l, v6, "raw", chainRawIn, bandDirect, "-i %s ! -p udp -m set --match-set %s dst -j CT --notrack",
 		n.Cfg.Uplink, set)
 	rule(l, v6, "raw", chainRawIn, bandDirect,
-		"-i %s ! -p udp -m set --match-set %s src -m addrtype ! --dst-type LOCAL -j CT --notrack",
-		n.Cfg.ToHost.Name, set)
+		"! -d %s -i %s ! -p udp -m set --match-set %s src -m set ! --match-set %s dst "+
+			"-m addrtype ! --dst-type LOCAL -j CT --notrack",
+		virtualNet(v6), n.Cfg.ToHost.Name, set, setName(setPods, v6))
 }
 
 func (n *Node) directSet(l *List, v6 bool) string {
