@@ -23,7 +23,8 @@ func (n *Node) noteDenied(p *packet.Packet, wire *openflow.PacketIn) {
 		n.world.trace(packet.TraceStep{Node: n.name, Where: "policy", Text: "audit: " + drop.String()})
 		return
 	}
-	if f := n.world.traffic.cur; f != nil && f.id == p.Trace {
+	// In userspace, fragments follow the packet that the agent has sent ahead, and its denial is the cause.
+	if f := n.world.traffic.cur; f != nil && f.id == p.Trace && (f.result.Denied == nil || !p.Fragmented()) {
 		f.result.Cause, f.result.Note, f.result.Denied = CauseDenied, drop.String(), &drop
 		f.result.report = wire
 	}
