@@ -166,7 +166,7 @@ func (c *Checker) judgeMove(ip netip.Addr, t *tenure) {
 		}
 		open := slices.ContainsFunc(here,
 			func(o datapath.OpenConnection) bool { return !o.Closing && same(o.ConntrackEntry) })
-		if open && c.podNetwork(e.OrigSrc.Addr()) != nil && !slices.ContainsFunc(there, same) {
+		if open && c.podAt(e.OrigSrc.Addr()) != "" && !slices.ContainsFunc(there, same) {
 			fail(17, "%s has moved to %s without the connection from %s to %s", ip, next[0], e.OrigSrc, e.OrigDst)
 		}
 	}
