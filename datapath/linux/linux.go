@@ -361,4 +361,3 @@ func (h *Host) one(op datapath.Op) error {
 	}
 	return fmt.Errorf("kind %s is not a host object", object(op).Kind())
 }
-
