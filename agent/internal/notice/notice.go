@@ -115,6 +115,8 @@ func (n TunnelNeighbour) Plan(last Notice) []time.Duration {
 		return nil
 	case known && was.Node != n.Node:
 		return []time.Duration{0, letGo}
+	case known && n.Away && !was.Away && n.Contested:
+		return []time.Duration{letGo} // another node takes the Egress IP, and its status may never say so
 	case known && n.Away && !was.Away:
 		return nil
 	}

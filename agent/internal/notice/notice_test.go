@@ -1,0 +1,20 @@
+package notice
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+)
+
+// The userspace datapath may miss the gratuitous ARP of an Egress IP's next holder. Nobody takes a node's own address.
+func TestResolvingWhenANodeIsLost(t *testing.T) {
+	was := TunnelNeighbour{IP: netip.MustParseAddr("192.0.2.1"), Node: "n1"}
+	for contested, want := range map[bool][]time.Duration{true: {letGo}, false: nil} {
+		is := was
+		is.Away, is.Contested = true, contested
+		if got := is.Plan(was); !slices.Equal(got, want) {
+			t.Errorf("%s: resolved after %v, want %v", is, got, want)
+		}
+	}
+}
