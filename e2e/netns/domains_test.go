@@ -189,6 +189,7 @@ func keepLookingUp(t *testing.T, resolver net.Conn, lookupsPerSecond int) (stop 
 	all.Go(func() {
 		began := time.Now()
 		for i := 0; ; i++ {
+			// The queries keep a steady rate.
 			time.Sleep(time.Until(began.Add(time.Duration(i) * time.Second / time.Duration(lookupsPerSecond))))
 			name := dnsmessage.MustNewName(fmt.Sprintf("61-%d.allowed.example.", i%100))
 			for _, kind := range []dnsmessage.Type{dnsmessage.TypeA, dnsmessage.TypeAAAA} {
