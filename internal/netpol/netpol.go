@@ -84,7 +84,11 @@ type End struct {
 	// Pod is set if the address is known to be that of the Pod's sandbox. Otherwise Pods are found by their status.
 	Pod string
 	UID string // of the Pod that the sandbox was made for; "": any of its name
+	// Holder is the node that holds the address for an Egress or a load balancer. A Deny rule for that node covers it.
+	Holder string
 }
+
+func (e End) isHeldBy(node string) bool { return e.Holder != "" && e.Holder == node }
 
 // pod returns the Pod of a sandbox, nil if it is not known.
 func (s *State) pod(e End) *corev1.Pod {

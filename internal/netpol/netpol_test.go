@@ -89,3 +89,29 @@ func TestEgressVerdicts(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyADenyCoversTheAddressesThatANodeHolds(t *testing.T) {
+	toNodes := func(priority int, action string) string {
+		return strings.Replace(cluster("Admin", priority, action), "networks: [0.0.0.0/0]", "nodes: {}", 1)
+	}
+	const node = "---\n{apiVersion: v1, kind: Node, metadata: {name: n1}}\n"
+	for _, first := range []string{"Accept", "Pass"} {
+		k, err := kube.New(kube.Config{Now: func() time.Time { return time.Time{} }, IPv4: true})
+		if err == nil {
+			_, err = k.Apply([]byte(pods+node+toNodes(1, first)+toNodes(2, "Deny")), "in.yaml")
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		s := netpol.Read(k)
+		for _, holder := range []string{"", "n1"} {
+			c := netpol.Connection{From: s.EndAt(netip.MustParseAddr("10.0.0.2")),
+				To: netpol.End{Addr: netip.MustParseAddr("172.18.0.80"), Holder: holder}}
+			for _, v := range []netpol.Verdict{s.Judge(netpol.Egress, c), s.Past(netpol.Egress, c).Verdict()} {
+				if denied := holder != ""; v.Deny != denied || v.Allow == denied {
+					t.Errorf("%s before Deny, holder %q: found %+v", first, holder, v)
+				}
+			}
+		}
+	}
+}

@@ -136,7 +136,7 @@ func (p *Past) SetPeer(key string, pod *corev1.Pod) {
 
 // SetNode replaces a Node.
 func (p *Past) SetNode(name string, node *corev1.Node) {
-	if _, peer := p.c.ends(p.d); node != nil && !isAddressOf(node, peer.Addr) {
+	if _, peer := p.c.ends(p.d); node != nil && !isAddressOf(node, peer.Addr) && !peer.isHeldBy(name) {
 		node = nil
 	}
 	p.regroup = put(p.ends.Nodes, name, node) || p.regroup

@@ -250,7 +250,7 @@ func (j *judging) peerMatches(r *rule, pod *corev1.Pod) match {
 			m = max(m, j.domainMatches(p))
 		case p.nodes != nil:
 			for _, n := range j.s.Nodes {
-				if isAddressOf(n, j.peer.Addr) {
+				if isAddressOf(n, j.peer.Addr) || r.action == deny && j.peer.isHeldBy(n.Name) {
 					m = max(m, selects(p.nodes, n.Labels))
 				}
 			}

@@ -256,7 +256,7 @@ func (c *Checker) may(allow bool, n *sim.Node, d netpol.Direction, x netpol.Conn
 	c.followAnswers(n)
 	h, after := c.statesOf(n), 0
 	for _, e := range []*netpol.End{&x.From, &x.To} {
-		if *e = (netpol.End{Addr: e.Addr}); c.nodeOfPodAt(e.Addr) != n {
+		if *e = (netpol.End{Addr: e.Addr, Holder: e.Holder}); c.nodeOfPodAt(e.Addr) != n {
 			continue
 		}
 		e.Pod = c.podAt(e.Addr)

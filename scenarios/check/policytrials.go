@@ -131,14 +131,14 @@ func (c *Checker) blame(f sim.Flow, r sim.Result) {
 }
 
 // mayDenyHolder reports whether a connection goes to the address of an Egress or a load balancer, and a node may deny
-// the same connection to the holder of that address. A Deny rule for a node covers the addresses that it holds.
+// it by a rule for the holder of that address.
 func (c *Checker) mayDenyHolder(n *sim.Node, x netpol.Connection) bool {
 	to := x.To.Addr
 	return c.podAt(to) == "" && slices.ContainsFunc(c.w.Nodes(), func(holder *sim.Node) bool {
 		if !c.ever(n, func(v *reference.View) bool { return v.SaysHeld(to, holder.Name()) }) {
 			return false
 		}
-		x.To.Addr = holder.Transport(to.Is6())
+		x.To.Holder = holder.Name()
 		may, _, _ := c.may(false, n, netpol.Egress, x)
 		return may
 	})

@@ -177,10 +177,12 @@ func (c *Checker) misforwards(n *sim.Node) (why string) {
 	return why
 }
 
-// insist probes again while nothing answers, since the first packets on a path may be lost.
+// insist probes again while nothing answers, since the first packets on a path may be lost. It keeps the source port,
+// as a client that retransmits does: another port may lead to another endpoint, over another unused path.
 func insist(probe func(sim.Flow) (sim.Result, error), f sim.Flow) (sim.Result, error) {
 	r, err := probe(f)
 	for i := 0; i < firstPackets && err == nil && r.Verdict == sim.Drop; i++ {
+		f.SPort = r.SPort
 		r, err = probe(f)
 	}
 	return r, err
