@@ -12,8 +12,13 @@ cluster: helm ## Create the cluster, with network namespaces as nodes (NODES=2)
 cluster-down: ## Delete the cluster
 	@bash e2e/cluster/cluster.sh down
 
+# Agents that start again find the definition of ClusterNetworkPolicy at once.
+POLICY_CRD = $$($(GO) list -m -f '{{.Dir}}' sigs.k8s.io/network-policy-api)/config/crd/experimental
 cluster-run: ## Run SCENARIOS in the cluster
 	@$(GO) build -o bin/ ./cmd/towtank
+	@e2e/cluster/kubectl apply --server-side -f $(POLICY_CRD)/policy.networking.k8s.io_clusternetworkpolicies.yaml
+	@e2e/cluster/kubectl -n kube-system rollout restart daemonset/towtank-agent
+	@e2e/cluster/kubectl -n kube-system rollout status --timeout=3m daemonset/towtank-agent
 	@e2e/cluster/towtank run --backend cluster --free-addresses 192.168.77.20-192.168.77.199 $(SCENARIOS)
 
 OPERATOR = TOWTANK_CLUSTER=1 $(GO) test -count=1 -timeout 1h -v -exec "ip netns exec towtank-control" \

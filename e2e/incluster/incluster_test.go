@@ -161,3 +161,19 @@ func TestAddressWithAVariableIsNotTranslated(t *testing.T) {
 		}
 	}
 }
+
+func TestClusterPoliciesNeedTheirDefinition(t *testing.T) {
+	const text = "nodes n1\napply p.yaml\n-- p.yaml --\napiVersion: policy.networking.k8s.io/v1beta1\n" +
+		"kind: ClusterNetworkPolicy\nmetadata: {name: p}\n"
+	f, err := lang.Parse("x", []byte(text))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for version, skipped := range map[string]bool{"": true, "v1alpha2": false} {
+		s := twoNodes(t)
+		s.policyVersion = version
+		if _, why, err := s.translate(f); err != nil || (why != "") != skipped {
+			t.Errorf("version %q: skipped for %q, error %v", version, why, err)
+		}
+	}
+}

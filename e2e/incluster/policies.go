@@ -3,10 +3,41 @@
 package incluster
 
 import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
+
+	"towtank/sim/kube"
 )
+
+// findPolicyVersion asks for ClusterNetworkPolicies in the versions that the agents read.
+func (t *Site) findPolicyVersion(ctx context.Context) error {
+	for _, version := range []string{"v1beta1", "v1alpha2"} {
+		resource := kube.KindClusterNetworkPolicy.Resource().WithVersion(version)
+		switch _, err := t.Metadata.Resource(resource).List(ctx, metav1.ListOptions{Limit: 1}); {
+		case err == nil:
+			t.policyVersion = version
+			return nil
+		case !gone(err):
+			return fmt.Errorf("listing ClusterNetworkPolicies: %w", err)
+		}
+	}
+	return nil
+}
+
+// lacksPolicies says where a file has a ClusterNetworkPolicy, if the cluster has no such kind.
+func (t *Site) lacksPolicies(lines []string) (why string) {
+	has := func(line string) bool { return strings.Contains(line, "kind: ClusterNetworkPolicy") }
+	if i := slices.IndexFunc(lines, has); i >= 0 && t.policyVersion == "" {
+		return fmt.Sprintf("line %d: the cluster has no custom resource definition for ClusterNetworkPolicy", i+1)
+	}
+	return ""
+}
 
 // policyOfRun has a NetworkPolicy select Namespaces as the cluster names them.
 func (t *tank) policyOfRun(s *networkingv1.NetworkPolicySpec) {

@@ -54,7 +54,11 @@ func (o *object) String() string {
 	return strings.TrimPrefix(fmt.Sprintf("%s %s/%s", o.kind, o.namespace, o.name), "/")
 }
 
-func resourceOf(kind kube.Kind) schema.GroupVersionResource {
+// resourceOf returns the resource of a kind in the cluster. Its version is empty if the cluster lacks the kind.
+func (t *Site) resourceOf(kind kube.Kind) schema.GroupVersionResource {
+	if kind == kube.KindClusterNetworkPolicy {
+		return kind.Resource().WithVersion(t.policyVersion)
+	}
 	_, version, found := strings.Cut(kind.APIVersion(), "/")
 	if !found {
 		version = kind.APIVersion()
@@ -62,8 +66,10 @@ func resourceOf(kind kube.Kind) schema.GroupVersionResource {
 	return kind.Resource().WithVersion(version)
 }
 
+func (t *Site) serves(kind kube.Kind) bool { return t.resourceOf(kind).Version != "" }
+
 func (t *tank) client(o *object) dynamic.ResourceInterface {
-	r := t.Dynamic.Resource(resourceOf(o.kind))
+	r := t.Dynamic.Resource(t.resourceOf(o.kind))
 	if o.namespace == "" {
 		return r
 	}
@@ -168,7 +174,7 @@ func (t *tank) write(ctx context.Context, old, o *object) error {
 	client := t.client(o)
 	if old == nil {
 		tree := runtime.DeepCopyJSON(o.tree)
-		tree["apiVersion"], tree["kind"] = o.kind.APIVersion(), string(o.kind)
+		tree["apiVersion"], tree["kind"] = t.resourceOf(o.kind).GroupVersion().String(), string(o.kind)
 		began := time.Now()
 		for {
 			_, err := client.Create(ctx, &unstructured.Unstructured{Object: tree}, metav1.CreateOptions{})
@@ -265,9 +271,6 @@ func (t *tank) wish(kind kube.Kind, x runtime.Object) (*object, error) {
 	var status any
 	switch x := x.(type) {
 	case *corev1.Namespace:
-		if x.Name == "kube-system" {
-			return nil, nil // scenarios have nothing in it
-		}
 		delete(x.Labels, corev1.LabelMetadataName)
 		m.SetLabels(withLabels(x.Labels, "pod-security.kubernetes.io/enforce", "privileged"))
 		x.Spec = corev1.NamespaceSpec{}

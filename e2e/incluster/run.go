@@ -135,6 +135,8 @@ func (t *Site) unable(f *lang.File) (string, error) {
 			case st.NoAdd:
 				why = "a kubelet starts every Pod of its node"
 			}
+		case lang.DNS, lang.Lookup:
+			why = "the agents learn names only from the cluster's own DNS servers"
 		case lang.Host:
 			why = "nobody types commands on the nodes of a real cluster"
 		case lang.HostAddress:

@@ -97,7 +97,9 @@ func (t *tank) round(ctx context.Context, timers time.Time) (busy, state string,
 			return "", "", fmt.Errorf("the agent of node %s: %w", n.name, err)
 		}
 		for _, kind := range slices.Sorted(maps.Keys(kinds)) {
-			if told, want := r.Kinds[kind], kinds[kind]; told != want {
+			told, watched := r.Kinds[kind]
+			optional := kind == boundary.KindNetworkPolicy || kind == boundary.KindClusterNetworkPolicy
+			if want := kinds[kind]; told != want && (watched || !optional) {
 				return fmt.Sprintf("the agent of %s was told of %s %s, the API has %s", name, kind, told, want), "", nil
 			}
 		}
@@ -123,9 +125,12 @@ func (t *tank) kinds(ctx context.Context) (map[string]shell.Known, error) {
 	out := map[string]shell.Known{}
 	for _, kind := range []string{
 		boundary.KindService, boundary.KindEndpointSlice, boundary.KindNamespace, boundary.KindEgress,
-		boundary.KindExternalIPPool,
+		boundary.KindExternalIPPool, boundary.KindNetworkPolicy, boundary.KindClusterNetworkPolicy,
 	} {
-		list, err := t.Metadata.Resource(resourceOf(kube.Kind(kind))).List(ctx, metav1.ListOptions{})
+		if !t.serves(kube.Kind(kind)) {
+			continue
+		}
+		list, err := t.Metadata.Resource(t.resourceOf(kube.Kind(kind))).List(ctx, metav1.ListOptions{})
 		if err != nil {
 			return nil, err
 		}

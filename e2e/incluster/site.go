@@ -77,6 +77,8 @@ type Site struct {
 	services netip.Prefix // the IPv4 network of Services
 	first    netip.Addr   // of the free addresses
 	free     int          // how many there are
+	// policyVersion is the version in which the cluster serves ClusterNetworkPolicies, "" if it has no such kind.
+	policyVersion string
 
 	here    netip.Addr // the address of this machine that nodes see
 	outside *peer.Client
@@ -140,6 +142,9 @@ func Open(s Settings, c *remote.Cluster, r Reach) (*Site, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), startWithin)
 	defer cancel()
 	if err := t.find(ctx); err != nil {
+		return nil, err
+	}
+	if err := t.findPolicyVersion(ctx); err != nil {
 		return nil, err
 	}
 	t.removeOld(ctx)
@@ -398,9 +403,10 @@ func (t *Site) remove(run string) {
 	var errs []error
 	// Services and Pods would go with their Namespaces, but later: the next run wants the addresses of Services, and a
 	// scenario may have given a Pod an hour to end.
-	for _, kind := range []kube.Kind{kube.KindEgress, kube.KindExternalIPPool, kube.KindService, kube.KindPod,
-		kube.KindNamespace} {
-		errs = append(errs, t.removeAll(ctx, kind, of))
+	for _, kind := range slices.Backward(pushedKinds) {
+		if (!kind.Namespaced() || kind == kube.KindService || kind == kube.KindPod) && t.serves(kind) {
+			errs = append(errs, t.removeAll(ctx, kind, of))
+		}
 	}
 	if err := errors.Join(errs...); err != nil {
 		fmt.Fprintf(os.Stderr, "what has the label %s=%s stays: %v\n", label, run, err)
@@ -408,7 +414,7 @@ func (t *Site) remove(run string) {
 }
 
 func (t *Site) removeAll(ctx context.Context, kind kube.Kind, of metav1.ListOptions) error {
-	r := t.Dynamic.Resource(resourceOf(kind))
+	r := t.Dynamic.Resource(t.resourceOf(kind))
 	list, err := r.List(ctx, of)
 	if err != nil {
 		return err

@@ -99,7 +99,7 @@ func withVariable(lines []string) (why string) {
 // are none.
 func (t *Site) translate(f *lang.File) (*lang.File, string, error) {
 	lines := strings.Split(string(f.Format()), "\n")
-	if why := cmp.Or(withoutIPv6(lines), t.fewerNodes(lines), withVariable(lines)); why != "" {
+	if why := cmp.Or(withoutIPv6(lines), t.fewerNodes(lines), withVariable(lines), t.lacksPolicies(lines)); why != "" {
 		return f, why, nil
 	}
 	low, high, block, why := 255, 0, 1, "" // block is the size of the largest network of Egress IPs
