@@ -33,7 +33,7 @@ const (
 	Background
 )
 
-// Timer is a running timer; Stop is idempotent and may come too late.
+// Timer is a running timer; after Stop, which is idempotent, its function is not called.
 type Timer interface{ Stop() }
 
 // Kinds of Kubernetes objects that agents and the controller watch.

@@ -68,6 +68,13 @@ func (t *timer) Stop() {
 	t.fn = nil
 }
 
+// run does nothing if the timer was stopped while its event waited in the lane.
+func (t *timer) run() {
+	if t.fn != nil {
+		t.fn()
+	}
+}
+
 type timerHeap []*timer
 
 func (h timerHeap) Len() int { return len(h) }
@@ -179,9 +186,7 @@ func (q *Queue) fire() {
 			return
 		}
 		heap.Pop(&q.timers[t.class])
-		if t.fn != nil {
-			q.Post(t.lane, t.label, t.fn)
-		}
+		q.Post(t.lane, t.label, t.run)
 	}
 }
 

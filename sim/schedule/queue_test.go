@@ -5,7 +5,24 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"towtank/agent/boundary"
 )
+
+// A real agent's timer does not run after Stop either, even if its event is queued already.
+func TestStopOfATimerThatIsDue(t *testing.T) {
+	q := NewQueue(time.Time{}, rand.New(rand.NewPCG(1, 1)))
+	var second boundary.Timer
+	ran := 0
+	q.After(time.Second, boundary.Work, "agent", "first", func() {
+		ran++
+		second.Stop()
+	})
+	second = q.After(time.Second, boundary.Work, "agent", "second", func() { ran++ })
+	if err := q.Settle(time.Minute); err != nil || ran != 1 {
+		t.Errorf("%d timers ran, with the error %v; want one", ran, err)
+	}
+}
 
 // A Deployment makes its Pods while the world settles, and each of them causes events: that is no livelock. Events that
 // cause others without an end are one.
