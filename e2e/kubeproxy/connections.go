@@ -148,7 +148,15 @@ func (j *judge) judgeable(src *sim.Source, f frontend, all []frontend) bool {
 		return f.node != "" && sim.ClusterCIDR(v6).Contains(src.Addr(v6)) &&
 			(f.node == src.Node.Name() || len(j.world.Kube.List(kube.KindEgress)) == 0)
 	}
-	return f.node != "" || !sim.InFirstSubnet(f.at.Addr()) // otherwise it depends on which node holds the address
+	return f.node != "" || !j.onLink(f.at.Addr()) // otherwise it depends on which node holds the address
+}
+
+// onLink reports whether an address is in the nodes' subnet or in a VLAN, where its holder answers for it.
+func (j *judge) onLink(a netip.Addr) bool {
+	contains := func(p netip.Prefix) bool { return p.Masked().Contains(a) }
+	return sim.InFirstSubnet(a) || slices.ContainsFunc(j.world.Externals(), func(x *sim.External) bool {
+		return x.Net() != "" && slices.ContainsFunc(x.Netns().Addresses(), contains)
+	})
 }
 
 // borrows reports whether the address of f is an external IP that is also the load balancer's address of the Service
@@ -269,6 +277,9 @@ func (j *judge) explain(d *check.Dial, f frontend) bug {
 		if x.kernel.v6 == f.at.Addr().Is6() && !x.kernel.restored && x.kernel.failures > 0 {
 			return failedFirstSync
 		}
+	}
+	if j.unfiltered[d.View.Node] && (d.Answer.Allows(reference.Reject) || d.Answer.Allows(reference.Drop)) {
+		return natFlush // the rules that reject or drop are in the filter table
 	}
 	return unknown
 }

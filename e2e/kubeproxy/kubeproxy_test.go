@@ -92,6 +92,14 @@ func TestBesideTheAgent(t *testing.T) {
 	}
 }
 
+func TestFlushOfTheFilterTable(t *testing.T) {
+	k := &tank{}
+	passes(t, k, scenario(t, "filter-flush"), 1)
+	if got := k.bugs(); !slices.Equal(got, []bug{natFlush}) {
+		t.Errorf("found %v", got)
+	}
+}
+
 // The judge notices if a node drops what kube-proxy has forwarded, although the agent's invariants are off.
 func TestJudgeNoticesADrop(t *testing.T) {
 	f, k := scenario(t, "beside"), &tank{}

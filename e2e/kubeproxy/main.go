@@ -14,6 +14,7 @@ import (
 	"github.com/go-logr/logr"
 	"k8s.io/klog/v2"
 
+	"towtank/scenarios"
 	"towtank/scenarios/fuzz"
 	"towtank/scenarios/lang"
 )
@@ -117,7 +118,14 @@ func (t *tank) print(name string, run *fuzz.Run) bool {
 }
 
 func (t *tank) save(f *lang.File, seed uint64, dir string) error {
-	small, err := fuzz.Shrink(f, fuzz.ShrinkOptions{Seed: seed, On: t.run})
+	proxyAll := f.Options("sim").ProxyAll
+	on := func(smaller *lang.File, o scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
+		if smaller.Options("sim").ProxyAll != proxyAll {
+			return scenarios.End{}, fmt.Errorf("%w: the option proxyAll has to stay", scenarios.ErrCall)
+		}
+		return t.run(smaller, o, obs)
+	}
+	small, err := fuzz.Shrink(f, fuzz.ShrinkOptions{Seed: seed, On: on})
 	if err != nil {
 		return err
 	}

@@ -28,7 +28,7 @@ type tank struct {
 func (t *tank) run(f *lang.File, o scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
 	t.seen, t.judged = map[bug]bool{}, 0
 	j := &judge{Observer: obs, tank: t, proxies: map[*sim.Node]*kubeProxy{}, flows: map[*sim.Stream]*history{},
-		owners: map[socket]*owners{}, failuresAtSettle: map[*kubeProxy]int{}}
+		owners: map[socket]*owners{}, failuresAtSettle: map[*kubeProxy]int{}, unfiltered: map[string]bool{}}
 	o.LogTo = t.events
 	hook := o.Hook
 	o.Hook = func(w *sim.World) {
@@ -62,6 +62,8 @@ type judge struct {
 	dialled   int
 	flushed   bool // the scenario has flushed a nat table
 	flushedAt time.Duration
+	// unfiltered has the nodes whose filter table the scenario has flushed.
+	unfiltered map[string]bool
 	// failuresAtSettle has the failed writes of each kube-proxy up to the last quiet settle.
 	failuresAtSettle map[*kubeProxy]int
 }
@@ -99,8 +101,11 @@ func (j *judge) Step(s scenarios.Step) {
 	j.line = s.Line
 	j.followFlows()
 	step, _ := lang.ParseStep(s.Text)
-	if host, ok := step.(lang.Host); ok && host.Text == flushNAT {
+	switch host, _ := step.(lang.Host); host.Text {
+	case flushNAT:
 		j.flushed, j.flushedAt = true, j.world.Now()
+	case "iptables -t filter -F", "ip6tables -t filter -F":
+		j.unfiltered[host.Node.Name] = true
 	}
 	if _, settled := step.(lang.Settle); !settled || !j.world.NetworkSettled() || j.world.Lossy() {
 		return
