@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"towtank/agent/boundary"
@@ -130,7 +131,11 @@ func (t *tank) kinds(ctx context.Context) (map[string]shell.Known, error) {
 		if !t.serves(kube.Kind(kind)) {
 			continue
 		}
-		list, err := t.Metadata.Resource(t.resourceOf(kube.Kind(kind))).List(ctx, metav1.ListOptions{})
+		var watched metav1.ListOptions
+		if kind == boundary.KindEndpointSlice {
+			watched.LabelSelector = "!" + corev1.IsHeadlessService
+		}
+		list, err := t.Metadata.Resource(t.resourceOf(kube.Kind(kind))).List(ctx, watched)
 		if err != nil {
 			return nil, err
 		}
