@@ -177,3 +177,26 @@ func TestClusterPoliciesNeedTheirDefinition(t *testing.T) {
 		}
 	}
 }
+
+func TestFilesThatNeedTheClustersOwnObjectsAreSkipped(t *testing.T) {
+	const slice = "apply s.yaml\n-- s.yaml --\nendpoints: [{addresses: [%s]}]\n"
+	for text, skipped := range map[string]bool{
+		`patch node n1 {"spec":{"unschedulable":true}}`: true,
+		"dns example.com 203.0.113.1":                   true,
+		fmt.Sprintf(slice, "10.10.1.3"):                 true,
+		fmt.Sprintf(slice, "10.10.0.0/16"):              false,
+	} {
+		f, err := lang.Parse("x", []byte("nodes n1\n"+text))
+		if err != nil {
+			t.Fatal(err)
+		}
+		s := twoNodes(t)
+		why, err := s.unable(f)
+		if err == nil && why == "" {
+			_, why, err = s.translate(f)
+		}
+		if err != nil || (why != "") != skipped {
+			t.Errorf("%s: skipped for %q, error %v", text, why, err)
+		}
+	}
+}

@@ -126,12 +126,16 @@ func (t *Site) unable(f *lang.File) (string, error) {
 			if st.NotServing {
 				why = "a kubelet does not say any more that a Pod is not ready which is ending"
 			}
+		case lang.Patch:
+			if st.Object.Kind == "node" {
+				why = "the Nodes are the cluster's own"
+			}
 		case lang.Annotate:
 			why = "the nodes' annotations are the cluster's own"
 		case lang.Pod:
 			switch {
 			case len(st.IPs) > 0:
-				why = "Pods get the addresses that the cluster gives them"
+				why = givenAddresses
 			case st.NoAdd:
 				why = "a kubelet starts every Pod of its node"
 			}
@@ -150,6 +154,8 @@ func (t *Site) unable(f *lang.File) (string, error) {
 	}
 	return "", nil
 }
+
+const givenAddresses = "Pods get the addresses that the cluster gives them"
 
 const noFree = "no addresses are free for Egresses: --free-addresses says which are"
 

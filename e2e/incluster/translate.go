@@ -95,11 +95,26 @@ func withVariable(lines []string) (why string) {
 	return ""
 }
 
+// ofPod is an address of a Pod, and not a network.
+var ofPod = regexp.MustCompile(`^[^#]*\b10\.10\.\d+\.\d+($|[^/\d])`)
+
+// withPodAddress says where a manifest names the address of a Pod.
+func withPodAddress(lines []string) (why string) {
+	manifests := false
+	for i, l := range lines {
+		if manifests = manifests || strings.HasPrefix(l, "-- "); manifests && ofPod.MatchString(l) {
+			return fmt.Sprintf("line %d: %s", i+1, givenAddresses)
+		}
+	}
+	return ""
+}
+
 // translate returns a file with the addresses that this cluster has in place of those that are written, or why there
 // are none.
 func (t *Site) translate(f *lang.File) (*lang.File, string, error) {
 	lines := strings.Split(string(f.Format()), "\n")
-	if why := cmp.Or(withoutIPv6(lines), t.fewerNodes(lines), withVariable(lines), t.lacksPolicies(lines)); why != "" {
+	if why := cmp.Or(withoutIPv6(lines), t.fewerNodes(lines), withVariable(lines), withPodAddress(lines),
+		t.lacksPolicies(lines)); why != "" {
 		return f, why, nil
 	}
 	low, high, block, why := 255, 0, 1, "" // block is the size of the largest network of Egress IPs

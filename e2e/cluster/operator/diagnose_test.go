@@ -72,9 +72,9 @@ func TestDiagnose(t *testing.T) {
 	t.Log(out)
 	c.Expect(err).To(MatchError("exit status 1"))
 	out = strings.Join(strings.Fields(out), " ")
-	for _, x := range cases {
-		c.Expect(out).To(ContainSubstring(x.says))
-	}
+	c.Expect(out).To(ContainSubstring(cases[1].says))
+	c.Expect(out).To(ContainSubstring("no client can use port 80/TCP of Service shop/policy: " +
+		"its Pods are selected by NetworkPolicy shop/closed, and no rule admits 8080/TCP"))
 	c.Expect(out).To(ContainSubstring("Real nodes: " + cases[2].says + " node1: no difference"))
 }
 

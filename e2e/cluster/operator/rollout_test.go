@@ -26,8 +26,13 @@ func TestRollout(t *testing.T) {
 			c.Eventually(func() error { _, err := get(url); return err }, time.Minute).Should(Succeed())
 
 			const rollouts, replicas = 3, 2
-			got := request(url, func() {
-				for range rollouts {
+			got := request(url, func(reached func() int) {
+				for i := 0; ; i++ {
+					// A client waits for seconds on a lost connection, and could miss a whole rollout meanwhile.
+					c.Eventually(reached, time.Minute).Should(Equal((i+1)*replicas), "the traffic reaches each Pod")
+					if i == rollouts {
+						return
+					}
 					c.run("kubectl -n shop rollout restart deployment/web")
 					c.run("kubectl -n shop rollout status deployment/web --timeout=2m")
 					c.Eventually(c.run, time.Minute).WithArguments("kubectl -n shop get pods -l app=web -o name | wc -l").
@@ -35,7 +40,6 @@ func TestRollout(t *testing.T) {
 				}
 			})
 			t.Logf("%d Pods answered %d connections, and %d were lost", len(got.pods), got.answered, len(got.lost))
-			c.Expect(got.pods).To(HaveLen((rollouts+1)*replicas), "the traffic reached each Pod of each rollout")
 			if chart == "graceful" {
 				c.Expect(got.lost).To(BeEmpty())
 			} else {
@@ -51,8 +55,9 @@ type requests struct {
 	lost     []error
 }
 
-// request opens one connection after another to url, from several clients, until work returns.
-func request(url string, work func()) *requests {
+// request opens one connection after another to url, from several clients, until work returns. Work can ask how many
+// Pods have answered.
+func request(url string, work func(reached func() int)) *requests {
 	r := &requests{pods: map[string]bool{}}
 	var mu sync.Mutex
 	var clients sync.WaitGroup
@@ -74,7 +79,11 @@ func request(url string, work func()) *requests {
 			}
 		})
 	}
-	work()
+	work(func() int {
+		mu.Lock()
+		defer mu.Unlock()
+		return len(r.pods)
+	})
 	return r
 }
 
