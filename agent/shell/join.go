@@ -84,6 +84,14 @@ func (m *Members) tryPeers() {
 	m.tell(false)
 }
 
+// Rejoin has the missing peers tried now, and not only at the next interval. It does not wait for them.
+func (m *Members) Rejoin() {
+	select {
+	case m.retry <- struct{}{}:
+	default:
+	}
+}
+
 func (m *Members) rejoin() {
 	every := m.cfg.Rejoin
 	if every <= 0 {
@@ -94,6 +102,8 @@ func (m *Members) rejoin() {
 	for {
 		select {
 		case <-t.C:
+			m.join()
+		case <-m.retry:
 			m.join()
 		case <-m.stop:
 			return

@@ -51,6 +51,7 @@ type Members struct {
 	cleartext *memberlist.Memberlist
 
 	news    chan struct{} // there may be something to tell
+	retry   chan struct{} // see Rejoin
 	pinging chan struct{} // has an element for each ping of tryPings that is under way
 	handing chan struct{} // likewise for the messages of SendHandover
 	asking  chan struct{} // likewise for the joins of identify
@@ -90,7 +91,7 @@ func NewMembers(q *Queue, cfg MembersConfig, handle func(any), log klog.Logger) 
 		q: q, cfg: cfg, handle: handle, log: log, stop: make(chan struct{}), silences: map[string]*silence{},
 		pings: map[string]bool{}, members: map[string]bool{}, strangers: map[string]stranger{},
 		sharing: map[string]bool{}, news: make(chan struct{}, 1), pinging: make(chan struct{}, pingsAtOnce),
-		asking:  make(chan struct{}, askAtOnce),
+		asking: make(chan struct{}, askAtOnce), retry: make(chan struct{}, 1),
 		meeting: map[string]bool{}, earlier: map[string]bool{}, down: make(chan struct{}),
 		readiness: map[string]boundary.Readiness{}, own: cfg.Readiness, handing: make(chan struct{}, handoversAtOnce),
 	}
