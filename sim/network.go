@@ -301,6 +301,9 @@ func (w *World) networkChanged() {
 	w.lastNetwork = w.queue.Now()
 	w.members.Changed()
 	for _, n := range w.nodeOrder {
+		if n.awaitsAPI {
+			w.startAgent(n)
+		}
 		if n.agent == nil || n.agent.dead {
 			continue
 		}

@@ -70,6 +70,7 @@ type Node struct {
 	unanswered int
 	lives      int // see Life
 	pauses     int
+	awaitsAPI  bool            // its agent was started, and cannot read its Node yet
 	antrea     bool            // see TakenOver
 	ofAntrea   map[string]bool // ports that Antrea's agent left
 	ofPTP      map[string]bool // links that the plugin ptp made
