@@ -269,7 +269,7 @@ func (c *cluster) setLoss(a, b string, percent int) error {
 func (c *cluster) exec(name, command string) (string, error) {
 	var out string
 	err := c.onMachine(name, "host", func(m *machine) (err error) {
-		if m.quiet() {
+		if m.quiet() && !m.touched() {
 			c.find(m.owned(true)) // what comes after is not the agent's doing
 		}
 		m.byHand(true)

@@ -30,10 +30,11 @@ type containers struct {
 	kubelet *kubelet.Kubelet[*box]
 	closed  bool // emptyResult is begun any more
 
-	queue sync.Mutex // of what follows; taken after mu, and where the API tells of a Pod
-	work  []string   // Pods to look at, as they changed
-	busy  int        // calls and namespaces that are under way
-	later int        // retries that wait
+	queue sync.Mutex       // of what follows; taken after mu, and where the API tells of a Pod
+	work  []string         // Pods to look at, as they changed
+	busy  int              // calls and namespaces that are under way
+	later int              // retries that wait
+	calls map[*machine]int // those of busy that are CNI calls
 	wake  chan struct{}
 	quit  chan struct{}
 	ended chan struct{}
@@ -64,7 +65,8 @@ func (b *box) now() *space.Space {
 }
 
 func newContainers(c *cluster) *containers {
-	k := &containers{c: c, wake: make(chan struct{}, 1), quit: make(chan struct{}), ended: make(chan struct{})}
+	k := &containers{c: c, wake: make(chan struct{}, 1), quit: make(chan struct{}), ended: make(chan struct{}),
+		calls: map[*machine]int{}}
 	k.kubelet = kubelet.New[*box](k)
 	c.api.Do(func(cl *kube.Cluster) {
 		cl.AddObserver(func(e kube.Event) {
@@ -145,11 +147,24 @@ func (k *containers) async(f func()) {
 	}()
 }
 
-// idle reports whether nothing is under way, no call and no Pod to look at, and whether a retry waits.
-func (k *containers) idle() (idle, later bool) {
+func (k *containers) countCall(m *machine, delta int) {
 	k.queue.Lock()
 	defer k.queue.Unlock()
-	return k.busy == 0 && len(k.work) == 0, k.later > 0
+	k.calls[m] += delta
+}
+
+// idle reports whether nothing is under way, no call and no Pod to look at, and whether a retry waits. A call that
+// may hang because of a fault of the scenario counts as a retry: it ends only with its timeout.
+func (k *containers) idle() (idle, later bool) {
+	sound := func(m *machine) bool { return !m.away() && !k.c.api.Unspent(m.name) }
+	faulty := slices.DeleteFunc(slices.Clone(k.c.machines), sound)
+	k.queue.Lock()
+	defer k.queue.Unlock()
+	hanging := 0
+	for _, m := range faulty {
+		hanging += k.calls[m]
+	}
+	return k.busy == hanging && len(k.work) == 0, k.later+hanging > 0
 }
 
 func (k *containers) API(f func(k *kube.Cluster)) { k.c.api.Do(f) }
@@ -279,7 +294,9 @@ func (k *containers) Call(verb boundary.CNIVerb, s *sandbox, done func(boundary.
 		}
 		if reply.Err == nil {
 			wait()
+			k.countCall(m, 1)
 			reply = k.call(m, verb, &call, ips)
+			k.countCall(m, -1)
 		}
 		k.do(func(*kubelet.Kubelet[*box]) { done(reply) })
 	})
