@@ -184,7 +184,8 @@ func TestFilesThatNeedTheClustersOwnObjectsAreSkipped(t *testing.T) {
 		`patch node n1 {"spec":{"unschedulable":true}}`: true,
 		"dns example.com 203.0.113.1":                   true,
 		fmt.Sprintf(slice, "10.10.1.3"):                 true,
-		fmt.Sprintf(slice, "10.10.0.0/16"):              false,
+		fmt.Sprintf(slice, "10.10.1.0/24"):              true,
+		fmt.Sprintf(slice, "203.0.113.1"):               false,
 	} {
 		f, err := lang.Parse("x", []byte("nodes n1\n"+text))
 		if err != nil {

@@ -95,14 +95,14 @@ func withVariable(lines []string) (why string) {
 	return ""
 }
 
-// ofPod is an address of a Pod, and not a network.
-var ofPod = regexp.MustCompile(`^[^#]*\b10\.10\.\d+\.\d+($|[^/\d])`)
+// ofPods is an address or a network of Pods.
+var ofPods = regexp.MustCompile(`^[^#]*\b10\.10\.\d`)
 
-// withPodAddress says where a manifest names the address of a Pod.
+// withPodAddress says where a manifest names addresses of Pods.
 func withPodAddress(lines []string) (why string) {
 	manifests := false
 	for i, l := range lines {
-		if manifests = manifests || strings.HasPrefix(l, "-- "); manifests && ofPod.MatchString(l) {
+		if manifests = manifests || strings.HasPrefix(l, "-- "); manifests && ofPods.MatchString(l) {
 			return fmt.Sprintf("line %d: %s", i+1, givenAddresses)
 		}
 	}

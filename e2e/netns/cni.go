@@ -266,6 +266,9 @@ func (m *machine) request(ips []netip.Addr) (undo func(), err error) {
 		if at < 0 {
 			return undo, fmt.Errorf("address %s is in none of the Pod networks of %s", ip, m.name)
 		}
+		if ip == m.podCIDRs[at].Masked().Addr().Next() {
+			return undo, fmt.Errorf("address %s is the gateway of %s", ip, m.name)
+		}
 		if _, err := os.Stat(filepath.Join(dir, strings.ReplaceAll(ip.String(), ":", "_"))); err == nil {
 			return undo, fmt.Errorf("address %s is given out", ip)
 		}

@@ -148,7 +148,9 @@ func (m *machine) busy(r shell.Report, retries time.Time) error {
 	if behind := m.c.api.Behind(m.name, r.Kinds); len(behind) > 0 {
 		return fmt.Errorf("node %s: %s", m.name, strings.Join(behind, ", "))
 	}
-	if !r.Settled && !m.explained(r) {
+	// An agent whose effects get no answer has one in flight nearly all the time.
+	stuck := m.c.api.Unspent(m.name) && time.Now().After(retries)
+	if !r.Settled && !m.explained(r) && !stuck {
 		return fmt.Errorf("node %s: %s", m.name, unsettled(r))
 	}
 	if len(r.Due) > 0 && r.Due[0].Before(retries) {
