@@ -139,8 +139,8 @@ cyclonus-core: ## Run the 112 default cases of Cyclonus
 # The gossip tests on virtual time are skipped: with their many goroutines (testing/synctest), Go 1.26's runtime
 # sometimes crashes under the race detector.
 race: ## Run the race detector on packages that use goroutines
-	$(GO) test -race ./scenarios/fuzz -run SameHash
-	$(GO) test -race -skip ^TestGossip ./cmd/... ./agent/shell/... ./deploy \
+	CGO_ENABLED=1 $(GO) test -race ./scenarios/fuzz -run SameHash
+	CGO_ENABLED=1 $(GO) test -race -skip ^TestGossip ./cmd/... ./agent/shell/... ./deploy \
 		./e2e/apiserver ./e2e/faults ./internal/serve/join ./sim/kube/clients ./sim/fabric ./scenarios/spec ./datapath/...
 
 race-core: ## Run it only on the agent's shell and the drivers, which have the most goroutines
