@@ -114,7 +114,7 @@ func (w *statuses) want(base *v1beta1.Egress) (next *v1beta1.Egress, written fun
 	// A node whose view differs from that of another one must not undo its writes without a pause.
 	if split || slices.ContainsFunc(base.Status.Conditions, isOfAddress) {
 		now.conditions = gistOf(next.Status.Conditions)
-		if w.spoken(eg.Name) && m.said.conditions == now.conditions {
+		if w.spoken(eg.Name) && m.said.conditions == now.conditions && !addsHolders(&next.Status, &base.Status) {
 			w.speakAgain(eg.Name)
 			return nil, nil
 		}
