@@ -45,10 +45,14 @@ type memory struct {
 
 // statement is what this node wrote into a status, and when.
 type statement struct {
-	epoch      int
-	where      situation
-	conditions string // see gistOf; only of an Egress that is or was split
+	epoch int
+	where situation
+	// changes are all that it made in this epoch, if the Egress is or was split.
+	changes []change
 }
+
+// change is a write of conditions, as gistOf has them.
+type change struct{ from, to string }
 
 func newStatuses(env *tables.Env, v *view) *statuses {
 	s := state.Of(env)
@@ -111,13 +115,17 @@ func (w *statuses) want(base *v1beta1.Egress) (next *v1beta1.Egress, written fun
 	if sameStatus(&next.Status, &base.Status) && sameStandings(next, base) {
 		return nil, nil
 	}
-	// A node whose view differs from that of another one must not undo its writes without a pause.
+	if m.said.epoch == w.epoch {
+		now.changes = slices.Clip(m.said.changes)
+	}
+	// Nodes whose views differ must not undo each other's writes without a pause, so none makes a change twice.
 	if split || slices.ContainsFunc(base.Status.Conditions, isOfAddress) {
-		now.conditions = gistOf(next.Status.Conditions)
-		if w.spoken(eg.Name) && m.said.conditions == now.conditions && !addsHolders(&next.Status, &base.Status) {
+		c := change{gistOf(base.Status.Conditions), gistOf(next.Status.Conditions)}
+		if w.spoken(eg.Name) && slices.Contains(now.changes, c) {
 			w.speakAgain(eg.Name)
 			return nil, nil
 		}
+		now.changes = append(now.changes, c)
 	}
 	if m.sent != w.epoch {
 		m.sent, m.silence = w.epoch, 0
