@@ -70,7 +70,8 @@ type Node struct {
 	unanswered int
 	lives      int // see Life
 	pauses     int
-	awaitsAPI  bool            // its agent was started, and cannot read its Node yet
+	awaitsAPI  bool            // its agent was started, and has not reached the API server yet
+	heldBack   bool            // its agent is paused while it waits for that
 	antrea     bool            // see TakenOver
 	ofAntrea   map[string]bool // ports that Antrea's agent left
 	ofPTP      map[string]bool // links that the plugin ptp made

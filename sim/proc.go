@@ -69,8 +69,8 @@ func kindsOf(names []string) []kube.Kind {
 // byGroup reports whether agents read from EgressGroups which Pods an Egress applies to.
 func (w *World) byGroup() bool { return w.opts.Membership == "egressgroup" }
 
-// startAgent starts the agent of a node, if it does not run. Like a real agent, it does nothing before it can read its
-// Node from the API server.
+// startAgent starts the agent of a node, if it does not run. Like a real agent, it does nothing before it reaches the
+// API server.
 func (w *World) startAgent(n *Node) {
 	w.startProgram(n)
 	if w.alone() {
@@ -80,7 +80,7 @@ func (w *World) startAgent(n *Node) {
 	if (n.agent != nil && !n.agent.dead) || !n.up {
 		return
 	}
-	if n.awaitsAPI = !w.apiReachable(n.name); n.awaitsAPI {
+	if n.awaitsAPI = n.heldBack || !w.apiReachable(n.name); n.awaitsAPI {
 		return
 	}
 	n.takeEncryption(false)
@@ -303,7 +303,7 @@ func (p *proc) hear(ev any) {
 
 // killAgent ends an agent at once: what it has in flight and did not do is not done.
 func (w *World) killAgent(n *Node, why string) {
-	n.awaitsAPI = false
+	n.awaitsAPI, n.heldBack = false, false
 	p := n.agent
 	if p == nil || p.dead {
 		return
@@ -333,7 +333,7 @@ func (w *World) leave(n *Node) error {
 
 // stopAgent ends an agent on purpose.
 func (w *World) stopAgent(n *Node) {
-	n.awaitsAPI = false
+	n.awaitsAPI, n.heldBack = false, false
 	p := n.agent
 	if p == nil || p.dead {
 		return
@@ -363,6 +363,11 @@ func (w *World) endAgent(p *proc) {
 
 // pauseAgent stops an agent's process without ending it: memory and sockets stay.
 func (w *World) pauseAgent(n *Node, paused bool) {
+	if n.awaitsAPI {
+		n.heldBack = paused
+		w.startAgent(n)
+		return
+	}
 	p := n.agent
 	if p == nil || p.dead || p.paused == paused {
 		return

@@ -84,7 +84,7 @@ func (m *Members) tryPeers() {
 	m.tell(false)
 }
 
-// Rejoin has the missing peers tried now, and not only at the next interval. It does not wait for them.
+// Rejoin tries the missing peers now, and not only at the next interval. It does not wait for them.
 func (m *Members) Rejoin() {
 	select {
 	case m.retry <- struct{}{}:

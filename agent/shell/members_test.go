@@ -81,6 +81,25 @@ func TestGossipWithANodeThatAnswersPingsLater(t *testing.T) {
 	})
 }
 
+// A node that was cut off for long is missing until the next interval, unless its agent calls Rejoin.
+func TestGossipRejoinsOnRequest(t *testing.T) {
+	onNetwork(t, 2, func(w *network) {
+		cfg := shell.MembersConfig{Rejoin: time.Hour}
+		n1, n2 := w.start("n1", cfg), w.start("n2", cfg)
+		time.Sleep(time.Second)
+		uplink := w.linkTo(netip.AddrPortFrom(w.peers["n2"], gossipPort).String())
+		uplink.paused.Store(true)
+		time.Sleep(5 * time.Minute)
+		uplink.paused.Store(false)
+		time.Sleep(5 * time.Second)
+		n1.counts("n1")
+		n2.Rejoin()
+		time.Sleep(2 * time.Second)
+		n1.counts("n1 n2")
+		n2.counts("n1 n2")
+	})
+}
+
 // Members and all kinds of strangers find each other over real sockets, too, and under the race detector.
 func TestMembersOnLoopback(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")

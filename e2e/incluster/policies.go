@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	networkingv1 "k8s.io/api/networking/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
@@ -23,7 +24,7 @@ func (t *Site) findPolicyVersion(ctx context.Context) error {
 		case err == nil:
 			t.policyVersion = version
 			return nil
-		case !gone(err):
+		case !gone(err) && !apierrors.IsForbidden(err):
 			return fmt.Errorf("listing ClusterNetworkPolicies: %w", err)
 		}
 	}
@@ -34,7 +35,7 @@ func (t *Site) findPolicyVersion(ctx context.Context) error {
 func (t *Site) lacksPolicies(lines []string) (why string) {
 	has := func(line string) bool { return strings.Contains(line, "kind: ClusterNetworkPolicy") }
 	if i := slices.IndexFunc(lines, has); i >= 0 && t.policyVersion == "" {
-		return fmt.Sprintf("line %d: the cluster has no custom resource definition for ClusterNetworkPolicy", i+1)
+		return fmt.Sprintf("line %d: the cluster has no ClusterNetworkPolicy resource that this user may list", i+1)
 	}
 	return ""
 }

@@ -96,7 +96,7 @@ func withVariable(lines []string) (why string) {
 }
 
 // ofPods is an address or a network of Pods.
-var ofPods = regexp.MustCompile(`^[^#]*\b10\.10\.\d`)
+var ofPods = regexp.MustCompile(`^[^#]*[^#\d.]10\.10\.\d`)
 
 // withPodAddress says where a manifest names addresses of Pods.
 func withPodAddress(lines []string) (why string) {

@@ -274,12 +274,14 @@ func (j *judge) connect(src *sim.Source, d *check.Dial, probe func() (sim.Result
 // explain returns the known bug that explains a wrong connection.
 func (j *judge) explain(d *check.Dial, f frontend) bug {
 	for _, x := range j.proxies[j.world.Node(d.View.Node)].proxiers {
-		if x.kernel.v6 == f.at.Addr().Is6() && !x.kernel.restored && x.kernel.failures > 0 {
+		refused := d.Answer.Allows(reference.Reject) || d.Answer.Allows(reference.Drop)
+		switch {
+		case x.kernel.v6 != f.at.Addr().Is6():
+		case !x.kernel.restored && x.kernel.failures > 0:
 			return failedFirstSync
+		case refused && j.unfiltered[d.View.Node] && !x.kernel.filters():
+			return natFlush // the rules that reject or drop are in the filter table
 		}
-	}
-	if j.unfiltered[d.View.Node] && (d.Answer.Allows(reference.Reject) || d.Answer.Allows(reference.Drop)) {
-		return natFlush // the rules that reject or drop are in the filter table
 	}
 	return unknown
 }

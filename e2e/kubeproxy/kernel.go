@@ -57,6 +57,12 @@ func (k *kernel) hooked() bool {
 	return err == nil && strings.Contains(rules, "-j KUBE-SERVICES")
 }
 
+// filters reports whether the filter table jumps to kube-proxy's rules.
+func (k *kernel) filters() bool {
+	rules, err := k.iptables("-t", "filter", "-S", "FORWARD")
+	return err == nil && strings.Contains(rules, "-j KUBE-SERVICES")
+}
+
 func (k *kernel) write(text string, do func() (string, error)) error {
 	err := k.process.Write(effects.IPTables, text, func() error {
 		_, err := do()

@@ -204,6 +204,7 @@ func (c *Checker) services() []Result {
 			r, err := probe(f)
 			for range triesOf(&answer) {
 				if err == nil && r.Verdict == sim.Drop && !answer.Allows(reference.Drop) {
+					f.SPort = r.SPort // see insist
 					r, err = probe(f)
 				}
 			}

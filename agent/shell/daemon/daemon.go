@@ -205,10 +205,10 @@ func (n *node) leave() {
 // handle hands an event to the loop. It runs on the queue, which is run when the loop is there.
 func (n *node) handle(ev any) { n.hear(ev) }
 
-// switchChanged is handle for the connection to the switch. With the userspace datapath the uplink is a port of a
-// bridge, so the other nodes may have taken this one for dead while the switch was down.
+// switchChanged handles an event of the connection to the switch. With the userspace datapath the uplink is a port of a
+// bridge, so the other nodes may have considered this one dead while the switch was down.
 func (n *node) switchChanged(e datapath.DisconnectEvent) {
-	if gossip, ok := n.members.(*shell.Members); ok && e.Restarted {
+	if gossip, ok := n.members.(*shell.Members); ok && e.Connected {
 		gossip.Rejoin()
 	}
 	n.handle(e)
