@@ -184,7 +184,8 @@ func (c *Checker) entersAs(f sim.Flow, n *sim.Node, seen netip.Addr, at netip.Ad
 	if from := f.From.Node; from != nil && from != n {
 		out = append(out, connectionOf(from.Transport(seen.Is6()), at, f.Proto))
 	}
-	if at.Addr() != f.To && f.From.Pod == "" && c.w.Options().NoProxyAll {
+	if at.Addr() != f.To && (f.From.Pod == "" || f.From.Node != n && n.Netns().HasAddress(f.To)) &&
+		c.w.Options().NoProxyAll {
 		out = append(out, connectionOf(seen, at, f.Proto)) // kube-proxy has masqueraded the client before the verdict
 	}
 	if at.Addr() != f.To && c.nesting {

@@ -179,11 +179,15 @@ func (c *Checker) misforwards(n *sim.Node) (why string) {
 
 // insist probes again while nothing answers, since the first packets on a path may be lost. It keeps the source port,
 // as a client that retransmits does: another port may lead to another endpoint, over another unused path.
-func insist(probe func(sim.Flow) (sim.Result, error), f sim.Flow) (sim.Result, error) {
+func insist(probe func(sim.Flow) (sim.Result, error), f sim.Flow, times int) (sim.Result, error) {
 	r, err := probe(f)
-	for i := 0; i < firstPackets && err == nil && r.Verdict == sim.Drop; i++ {
+	for i := 0; i < times && err == nil && r.Verdict == sim.Drop; i++ {
 		f.SPort = r.SPort
 		r, err = probe(f)
+	}
+	if r.Verdict == sim.OK && !r.To.IsValid() {
+		f.SPort = 0
+		return probe(f) // a packet that had waited on the way was answered, and nobody saw by whom
 	}
 	return r, err
 }
@@ -197,7 +201,7 @@ func (c *Checker) unreachable(pod *sim.Source, probe func(sim.Flow) (sim.Result,
 	if c.podNetwork(f.To) == nil {
 		return "" // its address is from another IPAM plugin, and the node need not have a route to it
 	}
-	r, err := insist(probe, f)
+	r, err := insist(probe, f, firstPackets)
 	if err != nil {
 		return err.Error()
 	}
@@ -257,7 +261,7 @@ func (c *Checker) misdialled(d *dial, judged *Dial, probe func(sim.Flow) (sim.Re
 		return ""
 	}
 	metered := d.decider.Switch().Counters().Metered
-	r, err := insist(probe, sim.Flow{From: d.src, To: d.At.Addr(), Port: d.At.Port(), Proto: d.Proto})
+	r, err := insist(probe, sim.Flow{From: d.src, To: d.At.Addr(), Port: d.At.Port(), Proto: d.Proto}, firstPackets)
 	if err != nil {
 		return err.Error()
 	}

@@ -201,13 +201,11 @@ func (c *Checker) services() []Result {
 			c.count++
 			f := sim.Flow{From: src, To: t.At.Addr(), Port: t.At.Port(), Proto: t.Proto, Next: d.next}
 			metered := d.decider.Switch().Counters().Metered
-			r, err := probe(f)
-			for range triesOf(&answer) {
-				if err == nil && r.Verdict == sim.Drop && !answer.Allows(reference.Drop) {
-					f.SPort = r.SPort // see insist
-					r, err = probe(f)
-				}
+			tries := triesOf(&answer)
+			if answer.Allows(reference.Drop) {
+				tries = 0
 			}
+			r, err := insist(probe, f, tries)
 			if err != nil {
 				out = append(out, Result{ID: 5, Node: d.decider.Name(), Detail: err.Error()})
 				continue

@@ -178,7 +178,7 @@ func (c *Checker) disturbed(from *sim.Source, to asset, own []string, probe func
 		return "" // a Service of one of the two has the Pod's address
 	}
 	f := sim.Flow{From: from, To: to.At.Addr(), Port: to.At.Port(), Proto: to.Proto}
-	r, err := insist(probe, f)
+	r, err := insist(probe, f, firstPackets)
 	switch {
 	case err != nil:
 		return err.Error()
