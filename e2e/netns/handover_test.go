@@ -133,19 +133,23 @@ type pair struct {
 }
 
 // open opens 1,000 connections from some Pods in turn. Every 50th has the port of the one before, which is translated.
-func (m *moving) open(firstPort int, pods []*space.Space) []pair {
-	pairs := make([]pair, 1000)
+// No Pod uses a port that another one was translated to: docs/reference/egress.md has that limit.
+func (m *moving) open(port int, pods []*space.Space) []pair {
+	pairs, taken := make([]pair, 1000), map[int]bool{}
 	for i := range pairs {
-		port := firstPort + i
 		if i%50 == 49 {
-			port, pairs[i].shared, pairs[i-1].shared = port-1, true, true
+			pairs[i].shared, pairs[i-1].shared = true, true
+		} else {
+			for taken[port] {
+				port++
+			}
 		}
 		c, err := m.dial(pods[i%len(pods)], port, ":9000")
 		m.Expect(err).NotTo(HaveOccurred())
 		pairs[i].pod, pairs[i].server = c, <-m.accepted
 		seen := netip.MustParseAddrPort(pairs[i].server.RemoteAddr().String())
 		m.Expect(seen.Addr()).To(Equal(movingIP))
-		pairs[i].shared = pairs[i].shared || int(seen.Port()) != port
+		taken[int(seen.Port())] = true
 	}
 	return pairs
 }
@@ -222,7 +226,7 @@ func TestHandoverAfterDeaths(t *testing.T) {
 	for death := range 5 {
 		holder, standby := m.holders()
 		pods := m.pods("n1", "beside", standby)
-		pairs := m.open(10000+1000*death, pods)
+		pairs := m.open(10000+2000*death, pods)
 		stop := m.churn(pods)
 		m.do("advance 300ms")
 		m.Expect(m.c.fabric.SetUp(holder, false)).To(Succeed())

@@ -2,6 +2,7 @@ package handover
 
 import (
 	"maps"
+	"math"
 	"net/netip"
 	"slices"
 	"time"
@@ -40,6 +41,8 @@ type round struct {
 	timeout   boundary.Timer
 	// claims has the connection that was restored first for each pair of source and server, while recovering.
 	claims map[wire]claim
+	// spent has the last port that withUnusedPort has tried towards each server.
+	spent map[wire]uint16
 }
 
 // wire is a connection as its server knows it.
@@ -85,7 +88,7 @@ func (h *Handovers) enter(m *move, phase Phase) {
 	if m.round != nil {
 		m.round.timeout.Stop()
 	}
-	r := &round{awaited: map[string]bool{}, claims: map[wire]claim{}}
+	r := &round{awaited: map[string]bool{}, claims: map[wire]claim{}, spent: map[wire]uint16{}}
 	m.phase, m.round = phase, r
 	for _, ip := range m.ips {
 		h.phases.Put(ip, phase, phase != None)
@@ -251,11 +254,13 @@ func (r *round) settleClashes(list []boundary.EgressConnection, node string) (ou
 	return out, slices.Compact(wake)
 }
 
-// withUnusedPort gives a connection a port below those that Linux gives to clients.
+// withUnusedPort gives a connection the lowest port that no other one has. The dead holder may have translated a port
+// to any from 1024 on, and the server would not reset a connection with that port.
 func (r *round) withUnusedPort(c boundary.EgressConnection) boundary.EgressConnection {
-	const first, count = 1024, 31744
-	for i := range count {
-		as := netip.AddrPortFrom(c.As.Addr(), uint16(first+(len(r.claims)+i)%count))
+	server := wire{c.Proto, netip.AddrPortFrom(c.As.Addr(), 0), c.Server}
+	for r.spent[server] < math.MaxUint16 {
+		r.spent[server]++
+		as := netip.AddrPortFrom(c.As.Addr(), r.spent[server])
 		if _, taken := r.claims[wire{c.Proto, as, c.Server}]; !taken {
 			c.As = as
 			r.claims[wire{c.Proto, as, c.Server}] = claim{}
