@@ -119,9 +119,10 @@ func (w *statuses) want(base *v1beta1.Egress) (next *v1beta1.Egress, written fun
 		now.changes = slices.Clip(m.said.changes)
 	}
 	// Nodes whose views differ must not undo each other's writes without a pause, so none makes a change twice.
+	// Only a holder may always name itself where nobody is named, which gives it the last word.
 	if split || slices.ContainsFunc(base.Status.Conditions, isOfAddress) {
 		c := change{gistOf(base.Status.Conditions), gistOf(next.Status.Conditions)}
-		if w.spoken(eg.Name) && slices.Contains(now.changes, c) {
+		if w.spoken(eg.Name) && slices.Contains(now.changes, c) && !addsHolders(&next.Status, &base.Status) {
 			w.speakAgain(eg.Name)
 			return nil, nil
 		}

@@ -65,6 +65,19 @@ func isOfAddress(c v1beta1.EgressCondition) bool {
 	return strings.HasPrefix(string(c.Type), v1beta1.AddressCondition)
 }
 
+// addsHolders reports whether a status names all the holders of another one, and more.
+func addsHolders(next, base *v1beta1.EgressStatus) bool {
+	holders := func(st *v1beta1.EgressStatus) []v1beta1.EgressCondition {
+		return slices.DeleteFunc(slices.Clone(st.Conditions),
+			func(c v1beta1.EgressCondition) bool { return !isOfAddress(c) || c.Status != corev1.ConditionTrue })
+	}
+	replaced := func(was v1beta1.EgressCondition) bool {
+		is := conditionOf(next, was.Type)
+		return is.Status != was.Status || is.Node != was.Node
+	}
+	return len(holders(next)) > len(holders(base)) && !slices.ContainsFunc(holders(base), replaced)
+}
+
 // splitAssignment is assignment for an Egress that is split. Each holder writes the condition of its address, and the
 // spokesman those of the addresses without a holder. The rest of the status sums these conditions up.
 func (w *statuses) splitAssignment(eg, base *v1beta1.Egress) v1beta1.EgressStatus {
