@@ -43,11 +43,14 @@ var (
 		`0x[0-9a-f]+|[0-9a-f]{2}(:[0-9a-f]{2}){5}|[0-9a-f]*:[0-9a-f:]*:[0-9a-f:]*|\d+(\.\d+){3}|\d+`)
 	keys  = regexp.MustCompile(`peer \S{43}=`)
 	lists = regexp.MustCompile(`(,bucket=[^,]*(,[^,]*)*)+$`)
+	// A flow has a conjunction for each rule that shares it. Their number makes no other shape.
+	conjunctions = regexp.MustCompile(`(,conjunction\([^)]*\))+`)
 )
 
 func shapeOf(o datapath.Object) string {
 	text := lists.ReplaceAllString(strings.ReplaceAll(o.String(), "antrea-", ""), ",buckets")
 	text = keys.ReplaceAllString(text, "peer KEY")
+	text = conjunctions.ReplaceAllString(text, ",conjunctions")
 	if o.Kind() == datapath.KindPort || o.Kind() == datapath.KindLink {
 		text = regexp.MustCompile(`(dev |external_ids:towtank-[a-z-]+=|^|alias )\S+`).ReplaceAllString(text, "$1_")
 	}
@@ -110,6 +113,9 @@ func (c *corpus) kept(t *testing.T) map[string]string {
 func (c *corpus) write(t *testing.T, have map[string]string) map[string]string {
 	t.Helper()
 	all := map[string]string{}
+	if testing.Short() { // the largest files have not run
+		all = maps.Clone(have)
+	}
 	for shape, line := range c.shapes {
 		all[shape] = cmp.Or(have[shape], line)
 	}
