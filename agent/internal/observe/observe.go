@@ -33,7 +33,7 @@ type Observer struct {
 
 	started    time.Time
 	leased     *reads.Value[bool]
-	leaseEnds  time.Time
+	lease      boundary.Timer
 	switchDown bool
 	// recordingSince is zero unless the switch copies allowed connections now. recorded is for how long it did before,
 	// and first when it began.
@@ -105,20 +105,13 @@ func (o *Observer) noteRecording() {
 
 // watch begins or renews the lease.
 func (o *Observer) watch() {
-	o.leaseEnds = o.env.Clock.Now().Add(seen.Lease)
-	if !o.leased.Get() {
+	if o.leased.Get() {
+		o.lease.Stop()
+	} else {
 		o.leased.Set(true)
 		o.env.Wake()
-		o.awaitLease(seen.Lease)
 	}
-}
-
-func (o *Observer) awaitLease(d time.Duration) {
-	o.env.Clock.AfterFunc(d, boundary.Background, func() {
-		if left := o.leaseEnds.Sub(o.env.Clock.Now()); left > 0 {
-			o.awaitLease(min(left, seen.Lease))
-			return
-		}
+	o.lease = o.env.Clock.AfterFunc(seen.Lease, boundary.Background, func() {
 		o.leased.Set(false)
 		o.env.Wake()
 	})
