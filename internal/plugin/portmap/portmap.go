@@ -60,7 +60,9 @@ func Rules(ports []corev1.ContainerPort, ip netip.Prefix) (out []Rule) {
 		}
 		to := netip.AddrPortFrom(ip.Addr(), uint16(p.ContainerPort))
 		for _, chain := range []string{"PREROUTING", "OUTPUT"} {
-			add("-A", "%s -s %s %s -j MARK --set-xmark %s", chain, ip.Masked(), match, mark)
+			// The comment keeps the rule apart from that of another Pod with the same host port.
+			add("-A", "%s -s %s %s -m comment --comment %s -j MARK --set-xmark %s", chain, ip.Masked(), match,
+				ip.Addr(), mark)
 			add("-A", "%s %s -j DNAT --to-destination %s", chain, match, to)
 		}
 	}
