@@ -206,6 +206,9 @@ func (n *Node) DryRestart() ([]datapath.Op, error) {
 	if n.agent == nil || n.agent.loop == nil {
 		return nil, nil
 	}
+	if !n.agent.loop.Left() {
+		return nil, nil // it keeps an address for its next holder, and a dry run takes no part in a handover
+	}
 	cfg, t := n.config(), n.agent.told
 	if n.agent.loop.Observed() { // whoever observes the node asks the new agent, too
 		cfg.FlowLog = config.FlowLogAll
