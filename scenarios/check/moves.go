@@ -135,7 +135,8 @@ func (c *Checker) noteMoves(n *sim.Node, ev any) {
 		// The holder is leaving, or another agent takes it for dead and may take the address.
 		maps.DeleteFunc(c.tenures, func(_ netip.Addr, t *tenure) bool {
 			name := t.holder.Name()
-			return !slices.Contains(e.Alive, name) && (t.holder == n || slices.Contains(n.Told().Alive, name))
+			return !slices.Contains(e.Alive, name) &&
+				(t.holder == n || e.Joined || slices.Contains(n.Told().Alive, name))
 		})
 	case datapath.AddressEvent:
 		if t := c.tenures[e.Addr]; t != nil && t.holder == n && !e.Present {
