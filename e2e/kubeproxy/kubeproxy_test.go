@@ -94,6 +94,10 @@ func TestBesideTheAgent(t *testing.T) {
 
 func TestPolicyOfAMasqueradedPod(t *testing.T) { passes(t, &tank{}, scenario(t, "masqueraded-pod"), 1) }
 
+func TestPolicyOfAnIgnoredService(t *testing.T) {
+	passes(t, &tank{}, scenario(t, "ignored-service"), 1)
+}
+
 func TestFlushOfTheFilterTable(t *testing.T) {
 	k := &tank{}
 	passes(t, k, scenario(t, "filter-flush"), 1)

@@ -109,7 +109,8 @@ func New(w *sim.World) *Checker {
 	}
 	c.Cluster = simulated{c}
 	c.policing = policing{enforced: w.Options().NetworkPolicy == config.PolicyEnforce,
-		states: map[*sim.Node]*policyStates{}, leaked: map[string]bool{}, everExternal: map[Target]bool{}}
+		states: map[*sim.Node]*policyStates{}, leaked: map[string]bool{}, everExternal: map[Target]bool{},
+		everLeft: map[netip.Addr]bool{}}
 	w.OnFrame, w.BeforeTold, w.OnArrival = c.frame, c.beforeTold, c.arrived
 	c.answering = answering{received: map[*host.Netns]received{}, everTrusted: map[netip.Addr]bool{},
 		calmAtSettle: map[*sim.Node]bool{}}

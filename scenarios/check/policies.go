@@ -29,6 +29,8 @@ type policing struct {
 	leaked   map[string]bool
 	// everExternal has the externalPorts of all Services that any node was told of.
 	everExternal map[Target]bool
+	// everLeft has the ClusterIPs of all Services that were labelled for another proxy.
+	everLeft map[netip.Addr]bool
 
 	running   []*sim.Source
 	runningAt map[netip.Addr]*sim.Source
@@ -130,6 +132,8 @@ func (c *Checker) leavesAs(f sim.Flow, own netip.Addr, at netip.AddrPort) []netp
 	switch {
 	case a.Nested, (!a.Known || !n.Idle()) && c.nesting:
 		return nil
+	case c.w.Options().NoProxyAll && (!a.Known || c.everLeft[f.To] && !calm(n)):
+		// The agent ignores the Service, and a proxy on the host picks the endpoint.
 	case inCIDRs(c.opts.ServiceCIDRs, f.To) || a.Known && n.Idle():
 		return []netpol.Connection{endpoint}
 	}

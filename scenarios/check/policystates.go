@@ -144,6 +144,11 @@ func (c *Checker) notePolicies(n *sim.Node, ev any) {
 			for _, t := range externalPorts(svc) {
 				c.everExternal[t] = true
 			}
+			if _, left := svc.Labels["service.kubernetes.io/service-proxy-name"]; left {
+				for _, a := range parsed(svc.Spec.ClusterIPs) {
+					c.everLeft[a] = true
+				}
+			}
 		}
 		if s, ok := e.Object.(*discoveryv1.EndpointSlice); ok && s != nil && !c.nesting {
 			c.noteNesting(s)
