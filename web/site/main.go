@@ -126,6 +126,7 @@ var seldom = []string{
 	"towtank/sim/dryrun", "towtank/sim/dns", "towtank/sim/fabric", "towtank/sim/ovs", "gopkg.in/...",
 	"towtank/sim/internal/...", "towtank/sim/ovs/cli", "towtank/sim/gossip", "towtank/sim/effects",
 	"towtank/sim/hostlocal", "towtank/cmd/...", "go/...", "mime/...", "os/...", "flag", "bufio", "context",
+	"strconv", "strings", "bytes", "sort", "io/...", "path/...", "syscall/...", "internal/poll", "math/rand/...",
 }
 
 // program builds the simulator for a browser, and packs it: not every server does.
