@@ -73,10 +73,25 @@ func (l *Loop) heldByGuards() func(datapath.Op) bool {
 		refused = refused || !q.released && (unit.KindOf(name).Guard || l.outlivesGuards(name))
 	}
 	return func(op datapath.Op) bool {
-		if !refused && len(l.guards.unknown) == 0 || op.Kind() != datapath.KindFlow || len(op.Units) == 0 {
+		if len(l.quarantined) == 0 && len(l.guards.unknown) == 0 || op.Kind() != datapath.KindFlow ||
+			len(op.Units) == 0 {
 			return false
 		}
-		kind := unit.KindOf(op.Units[0])
-		return kind.Guard && refused || kind.Guarded && !op.Delete() && (refused || l.guards.unknown[op.Units[0]])
+		name := op.Units[0]
+		kind := unit.KindOf(name)
+		return kind.Guard && refused ||
+			kind.Guarded && !op.Delete() && (refused || l.guards.unknown[name] || l.lacksEgress(name))
 	}
+}
+
+// lacksEgress reports whether the Egress flows of a sandbox's Pod were refused. If the sandbox got its own flows
+// without them, as after a restart of the switch, the Pod would leave with its node's address.
+func (l *Loop) lacksEgress(sandbox string) bool {
+	s := l.state.Sandboxes.Peek(sandbox)
+	if s == nil || !s.First() {
+		return false
+	}
+	name := unit.PodEgress.Of(s.PodKey())
+	q := l.quarantined[name]
+	return q != nil && !q.released && l.env.Store.UnitPending(name, datapath.KindFlow)
 }

@@ -3,6 +3,8 @@ package agent
 import (
 	"testing"
 
+	"towtank/agent/config"
+	"towtank/agent/internal/state"
 	"towtank/agent/tables"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
@@ -20,7 +22,8 @@ func TestOneRefusedFlowHoldsAllPolicies(t *testing.T) {
 		ops := store.Pending(nil)
 		store.Answered(ops, datapath.AllResults(1, datapath.Done, nil))
 		store.Remove(sandbox) // its Pod is to stay isolated until that is done
-		l := &Loop{env: &tables.Env{Store: store}, quarantined: map[string]*quarantine{refused: {}},
+		env := &tables.Env{Tables: tables.New(&config.Config{}), Store: store}
+		l := &Loop{env: env, state: state.Of(env), quarantined: map[string]*quarantine{refused: {}},
 			guards: guards{kinds: []*queue{{Kind: unit.PolicyRule.Kind}}}}
 		for _, c := range []struct {
 			op   datapath.Op
