@@ -72,6 +72,7 @@ func Dirt(k int, podCIDRs, serviceCIDRs []netip.Prefix) []string {
 		}
 		add("%s -A INPUT -p tcp -j REJECT --reject-with tcp-reset", iptables)
 		add("%s -A INPUT -p udp -j REJECT", iptables)
+		add("%s -A INPUT -p sctp -j REJECT", iptables)
 		add("%s -A FORWARD -m conntrack --ctstate INVALID -j DROP", iptables)
 		add("%s -P INPUT DROP", iptables)
 		add("%s -P FORWARD DROP", iptables)
