@@ -102,7 +102,7 @@ func (v *View) leavesByFirst(egresses []*v1beta1.Egress, pod string, v6 bool) Le
 				}
 				fate = fates[ip].Fate
 			}
-			if fate == Unplaced {
+			if fate == Unplaced && !v.Unready { // Pods wait for a node that cannot forward, even if it has no room
 				continue
 			}
 			if out.Egress == "" {
