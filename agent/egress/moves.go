@@ -53,7 +53,7 @@ func (e *Egress) arrive(ip netip.Addr, newly bool) {
 		if v.IsAlive(rival) {
 			e.before.rivals.Delete(ip)
 			v.handovers.Cancel(ip)
-			v.handovers.Take(ip, rival, onNode)
+			v.handovers.Take(ip, rival, onNode || v.put.Peek(ip)) // an address that is being written stays
 		}
 		return
 	}
