@@ -276,9 +276,13 @@ func (c *Checker) may(allow bool, n *sim.Node, d netpol.Direction, x netpol.Conn
 	}
 	may, newest := c.inSomeState(allow, n, d, x, after)
 	// An address of a pool may have moved on while the agent was away: its flows still take it for the last Pod's.
-	if last := h.had[x.From.Addr]; !may && last != "" && x.From.Pod == "" && !n.AgentRuns() {
+	if !may && !n.AgentRuns() {
 		as := x
-		as.From.Pod, as.From.UID = last, h.added[last].uid
+		for _, e := range []*netpol.End{&as.From, &as.To} {
+			if last := h.had[e.Addr]; last != "" && e.Pod == "" {
+				e.Pod, e.UID = last, h.added[last].uid
+			}
+		}
 		may, _ = c.inSomeState(allow, n, d, as, after)
 	}
 	return may, newest, x
