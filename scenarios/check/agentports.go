@@ -24,7 +24,7 @@ func (c *Checker) impersonates(f sim.Flow, r sim.Result) {
 		return
 	}
 	h := c.statesOf(n)
-	client := netpol.End{Addr: own, Pod: f.From.Pod, UID: h.added[f.From.Pod].uid}
+	client := netpol.End{Addr: own, Pod: f.From.Pod, UID: h.sandboxOf(f.From).uid}
 	if len(h.lives[len(h.lives)-1].state(n.Name()).Domains(client)) == 0 {
 		return
 	}

@@ -159,7 +159,7 @@ func (c *Checker) noteAnswer(f sim.Flow, x dns.Exchange, r sim.Result, arrived b
 	}
 	h := c.statesOf(n)
 	a := &answer{node: n, sandbox: f.From.NS, name: x.Name, at: c.w.Now(), skew: n.Clock() - c.w.Now(), since: -1,
-		client: netpol.End{Addr: f.From.Addr(x.Addresses[0].Is6()), Pod: f.From.Pod, UID: h.added[f.From.Pod].uid},
+		client: netpol.End{Addr: f.From.Addr(x.Addresses[0].Is6()), Pod: f.From.Pod, UID: h.sandboxOf(f.From).uid},
 		server: c.podAt(r.To), seen: epochsOf(n)}
 	// The agent may already be busy with this answer, so it is judged by the last settle.
 	a.owed = arrived && must && n.Unquiet() == "" && c.last.set && c.last.events == c.w.Events() && c.calmAtSettle[n]

@@ -48,7 +48,7 @@ func (c *Checker) listRunning() {
 			c.running = append(c.running, src)
 			c.runningAt[src.Addr(false)], c.runningAt[src.Addr(true)] = src, src
 			if h := c.states[src.Node]; h != nil {
-				h.had[src.Addr(false)], h.had[src.Addr(true)] = src.Pod, src.Pod
+				h.had[src.Addr(false)], h.had[src.Addr(true)] = src, src
 			}
 		}
 	}

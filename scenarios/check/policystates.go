@@ -28,9 +28,10 @@ type policyStates struct {
 	ended int // how many states have ended
 	// blindUntil is how many states had ended when the list of all Pods last arrived.
 	blindUntil int
-	added      map[string]sandbox
+	// added is by network namespace, because two sandboxes may have the same Pod name.
+	added map[string]sandbox
 	// had is the last Pod of the node that had each address.
-	had map[netip.Addr]string
+	had map[netip.Addr]*sim.Source
 	// unknown is set until the agent is first done, if the node's flows may be another program's.
 	unknown bool
 }
@@ -39,6 +40,14 @@ type policyStates struct {
 type sandbox struct {
 	uid   string
 	after int
+}
+
+// sandboxOf returns what is known of the sandbox of a Pod.
+func (h *policyStates) sandboxOf(pod *sim.Source) sandbox {
+	if pod.NS == nil {
+		return sandbox{}
+	}
+	return h.added[pod.NS.Name()]
 }
 
 // policyLife is what one agent was told.
@@ -67,7 +76,7 @@ var policyKinds = []string{boundary.KindNetworkPolicy, boundary.KindClusterNetwo
 func (c *Checker) statesOf(n *sim.Node) *policyStates {
 	h := c.states[n]
 	if h == nil {
-		h = &policyStates{life: -1, added: map[string]sandbox{}, had: map[netip.Addr]string{}}
+		h = &policyStates{life: -1, added: map[string]sandbox{}, had: map[netip.Addr]*sim.Source{}}
 		c.states[n] = h
 	}
 	if h.life != n.Life() {
@@ -129,7 +138,7 @@ func (c *Checker) notePolicies(n *sim.Node, ev any) {
 	case *boundary.CNIRequest:
 		pod := e.PodNamespace + "/" + e.PodName
 		if e.Verb == boundary.CNIAdd && e.Ifname == boundary.FirstInterface && !c.w.PodRuns(pod) {
-			h.added[pod] = sandbox{e.PodUID, h.ended}
+			h.added[e.Netns] = sandbox{e.PodUID, h.ended}
 			if c.policed && !slices.Contains(c.starting, pod) {
 				c.starting = append(c.starting, pod)
 			}
@@ -265,7 +274,7 @@ func (c *Checker) may(allow bool, n *sim.Node, d netpol.Direction, x netpol.Conn
 			continue
 		}
 		e.Pod = c.podAt(e.Addr)
-		added := h.added[e.Pod]
+		added := h.sandboxOf(c.runningAt[e.Addr])
 		e.UID = added.uid
 		// A Pod may start while the node waits for the list of all Pods. As a peer it then meets the rules that are
 		// still in force, as a Pod of another node would.
@@ -279,8 +288,8 @@ func (c *Checker) may(allow bool, n *sim.Node, d netpol.Direction, x netpol.Conn
 	if !may && !n.AgentRuns() {
 		as := x
 		for _, e := range []*netpol.End{&as.From, &as.To} {
-			if last := h.had[e.Addr]; last != "" && e.Pod == "" {
-				e.Pod, e.UID = last, h.added[last].uid
+			if last := h.had[e.Addr]; last != nil && e.Pod == "" {
+				e.Pod, e.UID = last.Pod, h.sandboxOf(last).uid
 			}
 		}
 		may, _ = c.inSomeState(allow, n, d, as, after)
