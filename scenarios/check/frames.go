@@ -186,8 +186,10 @@ func (c *Checker) isForNoPod(n *sim.Node, p *packet.Packet) bool {
 	}
 	for _, o := range c.w.Kube.List(kube.KindIPPool) {
 		if slices.ContainsFunc(o.(*v1beta1.IPPool).Spec.IPRanges, has) {
-			home := c.view(n).NodeOf(a)
-			return home == "" || home == n.Name() && !c.listens(netip.AddrPortFrom(a, p.DstPort), p.Proto)
+			return c.ever(n, func(v *reference.View) bool {
+				home := v.NodeOf(a)
+				return home == "" || home == n.Name() && !c.listens(netip.AddrPortFrom(a, p.DstPort), p.Proto)
+			})
 		}
 	}
 	return false
