@@ -279,6 +279,11 @@ func (r *run) find(meta *ctMeta, a openflow.CT, zone uint16) {
 		// belong to (initial_conn_lookup).
 		ref, found = s.ct.byTuple[tp.reversed()]
 		ref.reply = !ref.reply
+		if !found && a.NAT == nil && r.ct.conn != nil && !r.ct.conn.gone {
+			// A flow has rewritten the packet since. OVS takes it for a packet of the earlier connection, in a
+			// direction that need not be the packet's (check_orig_tuple).
+			s.counters.Unmodelled++
+		}
 	}
 	if found && a.Force && ref.reply {
 		s.ct.remove(ref.c)

@@ -27,7 +27,8 @@ type run struct {
 	groupDepth int
 	recircs    int // how often the packet went through the datapath before this pass
 	aborted    bool
-	learned    []learned // flows that this pass has learned
+	learned    []learned  // flows that this pass has learned
+	cameTo     netip.Addr // the outer destination, if the packet came by a tunnel
 	shared     *shared
 }
 
@@ -55,7 +56,7 @@ func (s *Switch) ReceiveTunnel(port uint32, p *packet.Packet, tunSrc, tunDst net
 		return
 	}
 	r.recircs = 1 // it went through the datapath before, as a tunnel packet
-	r.k[wTunID] = tunID
+	r.k[wTunID], r.cameTo = tunID, tunDst
 	if tunSrc.Is6() || tunDst.Is6() {
 		r.k.setVal(openflow.TunIPv6Src, openflow.AddrValue(tunSrc))
 		r.k.setVal(openflow.TunIPv6Dst, openflow.AddrValue(tunDst))
@@ -481,6 +482,11 @@ func (r *run) emit(port uint32, rl *rule, t uint8, how string) {
 			r.drop(s.tableName(t), cookieOf(rl), "output %sto tunnel port %d %s: tun_dst is not set", how, port,
 				st.Name)
 			return
+		}
+		if dst == r.cameTo {
+			// OVS does not tunnel to its own address, and does not restore the source that it has cleared for the port.
+			r.k.setVal(openflow.TunSrc, openflow.Value{})
+			r.k.setVal(openflow.TunIPv6Src, openflow.Value{})
 		}
 		p := r.packet()
 		r.shared.left++

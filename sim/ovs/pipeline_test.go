@@ -218,6 +218,18 @@ func TestTunnels(t *testing.T) {
 	}
 }
 
+func TestOutputToOwnAddressClearsTunnelSource(t *testing.T) {
+	b := newBench(t, "p1", "tun0 type=geneve options:remote_ip=flow options:key=flow ofport_request=2")
+	b.must(`
+		table=0,priority=1,cookie=1,ip,actions=IN_PORT,goto_table:1
+		table=1,priority=1,cookie=1,ip,tun_src=0.0.0.0,actions=output:1`)
+	src, dst := netip.MustParseAddr("192.0.2.7"), netip.MustParseAddr("192.0.2.1")
+	b.s.ReceiveTunnel(2, udp("10.2.0.1:2", "10.1.0.1:1"), src, dst, 5)
+	if len(b.out) != 1 {
+		t.Errorf("left: %v", b.out)
+	}
+}
+
 func TestDecTTL(t *testing.T) {
 	b := newBench(t, "p1", "p2")
 	b.must("table=0,priority=0,cookie=1,ip,actions=dec_ttl,output:2")

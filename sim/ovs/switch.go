@@ -85,8 +85,8 @@ type Counters struct {
 	Stopped          uint64 // packets that came while the switch was stopped
 	ToMissingPort    uint64 // outputs to a port that is down or not there
 	TunnelWithoutDst uint64 // outputs to a tunnel port without tun_dst
-	// Unmodelled counts packets that real OVS may treat otherwise: with a second VLAN tag, or fragments that a meter
-	// has dropped in part.
+	// Unmodelled counts packets that real OVS may treat otherwise: with a second VLAN tag, fragments that a meter
+	// has dropped in part, or rewritten between two passes through a zone that has translated them.
 	Unmodelled uint64
 }
 
