@@ -3,6 +3,7 @@
 package fidelity
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
@@ -18,12 +19,7 @@ import (
 // Random routes, rules, ipsets and iptables, and random packets: what is refused and what leaves by which link is the
 // same for the model of the host and for Linux. TOWTANK_HOSTS and TOWTANK_SEED say how many, and where to begin.
 func TestModelIsAsLinux(t *testing.T) {
-	if err := rooted(); err != nil {
-		if os.Getenv("TOWTANK_ROOT") == "1" {
-			t.Fatal(err)
-		}
-		t.Skip(err) // a developer's machine; CI fails above
-	}
+	needRoot(t)
 	first, count := number("TOWTANK_SEED", 1), number("TOWTANK_HOSTS", 8)
 	met := map[string]int{}
 	differ := 0
@@ -41,6 +37,44 @@ func TestModelIsAsLinux(t *testing.T) {
 		if met[what] == 0 {
 			t.Errorf("%d hosts, and no packet or command was %s", count, what)
 		}
+	}
+}
+
+// The reset of a REJECT rule has the server's address. If the host rejects that too, the error goes to the server.
+func TestRejectedResetIsAsInLinux(t *testing.T) {
+	needRoot(t)
+	model, real := newModelRouter(), newKernelRouter(t)
+	defer real.close()
+	for _, c := range []string{
+		"ip -6 addr add fd01::1/64 dev r1 nodad", "ip -6 addr add fd02::1/64 dev r2 nodad",
+		fmt.Sprintf("ip -6 neigh add fd01::2 lladdr %s dev r1 nud permanent", peerMAC(0)),
+		fmt.Sprintf("ip -6 neigh add fd02::2 lladdr %s dev r2 nud permanent", peerMAC(1)),
+		"sysctl -w net.ipv6.conf.all.forwarding=1",
+		"ip6tables -t filter -A OUTPUT -s fd02::2 -j REJECT",
+		"ip6tables -t filter -A FORWARD -p tcp -j REJECT --reject-with tcp-reset",
+	} {
+		if err := errors.Join(model.do(c), real.do(c)); err != nil {
+			t.Fatalf("%s: %v", c, err)
+		}
+	}
+	p := udp("[fd01::2]:2000", "[fd02::2]:80")
+	p.EthSrc, p.EthDst, p.Proto, p.TCPFlags = peerMAC(0), routerMAC(0), packet.ProtoTCP, packet.SYN
+	frame, err := packet.Marshal(&p)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if a, b := texts(model.send(0, frame)), texts(real.send(0, frame)); len(b) != 1 || !slices.Equal(a, b) {
+		t.Errorf("out of the model: %q\nout of Linux: %q", a, b)
+	}
+}
+
+func needRoot(t *testing.T) {
+	t.Helper()
+	if err := rooted(); err != nil {
+		if os.Getenv("TOWTANK_ROOT") == "1" {
+			t.Fatal(err)
+		}
+		t.Skip(err) // a developer's machine; CI fails above
 	}
 }
 

@@ -31,7 +31,8 @@ func (n *Netns) icmpError(c *pkt, typ, code uint8) {
 	case c.in != nil && c.fi == 1:
 		e.Src = n.source6(c.in, p.Src) // an address of the link where the packet came in (net/ipv6/icmp.c)
 	}
-	if c.local {
+	inAnothersName := c.anySource && !n.isLocal(p.Src) // such as the reset of a REJECT rule
+	if c.local && !inAnothersName {
 		// The sender is this namespace: the socket gets the error, no packet is sent.
 		e.SetIPs(p.Src, p.Src)
 		e.Src = n.errorSource(p)
