@@ -8,6 +8,9 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/onsi/gomega"
 
 	"towtank/e2e/space"
 )
@@ -48,6 +51,11 @@ func TestNeighbourBehindARouter(t *testing.T) {
 		if out, err := c.in.Run(c.args...); err != nil {
 			t.Fatal(out, err)
 		}
+	}
+	// A link drops what it sends until the kernel has noticed its carrier, and ARP repeats a request after a second.
+	for _, end := range []*space.Space{s, router} {
+		gomega.NewWithT(t).Eventually(end.Run).WithArguments("ip", "link", "show", "eth0").WithTimeout(time.Minute).
+			Should(gomega.ContainSubstring("state UP"))
 	}
 	n := &neighbours{ns: name, uplink: "eth0"}
 	for _, ip := range []string{"172.18.0.1", "172.19.0.12", "172.19.0.13"} {
