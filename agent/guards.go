@@ -80,15 +80,15 @@ func (l *Loop) heldByGuards() func(datapath.Op) bool {
 		name := op.Units[0]
 		kind := unit.KindOf(name)
 		return kind.Guard && refused ||
-			kind.Guarded && !op.Delete() && (refused || l.guards.unknown[name] || l.lacksEgress(name))
+			kind.Guarded && (!op.Delete() && (refused || l.guards.unknown[name]) || l.lacksEgress(name))
 	}
 }
 
-// lacksEgress reports whether the Egress flows of a sandbox's Pod were refused. If the sandbox got its own flows
-// without them, as after a restart of the switch, the Pod would leave with its node's address.
+// lacksEgress reports whether a sandbox is to stay, and the Egress flows of its Pod were refused. The Pod would leave
+// with its node's address if the sandbox got its own flows, or lost the one that drops until the Egresses are known.
 func (l *Loop) lacksEgress(sandbox string) bool {
 	s := l.state.Sandboxes.Peek(sandbox)
-	if s == nil || !s.First() {
+	if s == nil || !s.First() || len(l.env.Store.Objects(sandbox)) == 0 {
 		return false
 	}
 	name := unit.PodEgress.Of(s.PodKey())

@@ -14,7 +14,7 @@ type queue struct {
 	*unit.Kind
 	concern *concern.Concern
 	dirty   []string
-	whole   bool // its first units are all rendered: from then on, all go in one Change
+	started bool // its first units are all rendered: from then on, all go in one Change
 }
 
 func (q *queue) ready() bool { return q.concern.Ready(q.Name) }
@@ -56,13 +56,13 @@ func (l *Loop) render() (more bool) {
 		due := q.dirty
 		slices.Sort(due)
 		portion := cmp.Or(l.env.Cfg.Thresholds.FirstPortion, firstPortion)
-		if q.dirty = nil; !q.whole && !q.Guard && len(due) > portion {
+		if q.dirty = nil; !q.started && !q.Whole && !q.Guard && len(due) > portion {
 			q.dirty, due = due[portion:], due[:portion]
 			l.pacing.urgent = l.pacing.urgent || q.Paced
 			l.turns.Wake()
 			more = true
 		} else {
-			q.whole = true
+			q.started = true
 		}
 		for _, u := range due {
 			l.renderUnit(q.concern, u)

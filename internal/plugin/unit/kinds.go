@@ -19,6 +19,8 @@ type Kind struct {
 	Cookie uint64
 	// Paced units are rendered in bursts of two Changes, then once a second.
 	Paced bool
+	// Whole is set if all dirty units of the kind are rendered in one turn, even while the agent starts.
+	Whole bool
 	// Awaited, if set, returns the key of the unit that the CNI ADD of an interface waits for, "" if there is none.
 	Awaited func(a boundary.Attachment, pod string) string
 	// Vital is set if no Pod and no Service works without the unit.
@@ -85,9 +87,10 @@ var (
 	EgressHop = keyed(address, Kind{Name: "egresshop", Owner: boundary.KindEgress, Host: HoldsNothing})
 	// EgressLocal is what all Egresses share, such as the exemption of the node's addresses. Its one key is Only.
 	EgressLocal = keyed(text, Kind{Name: "egresslocal", Cookie: CookieEgressIP})
-	// PodEgress is the source address of a Pod of this node.
+	// PodEgress is the source address of a Pod of this node. It is Whole, because every sandbox lets its Pod leave the
+	// cluster as soon as the Egresses are known.
 	PodEgress = keyed(text, Kind{Name: "podegress", Owner: boundary.KindPod, Cookie: CookiePodEgress,
-		Awaited: ofFirstInterface})
+		Whole: true, Awaited: ofFirstInterface})
 
 	// PolicyTables is what a node needs if policies apply to any of its Pods. Its one key is Only.
 	PolicyTables = keyed(text, Kind{Name: "policytables", Cookie: cookiePolicy, Guard: true})
