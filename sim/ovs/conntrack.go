@@ -280,7 +280,7 @@ func (r *run) find(meta *ctMeta, a openflow.CT, zone uint16) {
 		ref, found = s.ct.byTuple[tp.reversed()]
 		ref.reply = !ref.reply
 		if !found && a.NAT == nil && r.ct.conn != nil && !r.ct.conn.gone {
-			// A flow has rewritten the packet since. OVS takes it for a packet of the earlier connection, in a
+			// A flow has rewritten the packet since. OVS treats it as a packet of the earlier connection, in a
 			// direction that need not be the packet's (check_orig_tuple).
 			s.counters.Unmodelled++
 		}

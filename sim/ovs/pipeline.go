@@ -487,6 +487,9 @@ func (r *run) emit(port uint32, rl *rule, t uint8, how string) {
 			// OVS does not tunnel to its own address, and does not restore the source that it has cleared for the port.
 			r.k.setVal(openflow.TunSrc, openflow.Value{})
 			r.k.setVal(openflow.TunIPv6Src, openflow.Value{})
+			r.drop(s.tableName(t), cookieOf(rl), "output %sto tunnel port %d %s: %s is the node's own address", how,
+				port, st.Name, dst)
+			return
 		}
 		p := r.packet()
 		r.shared.left++

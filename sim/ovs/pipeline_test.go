@@ -212,8 +212,14 @@ func TestTunnels(t *testing.T) {
 	if len(b.out) != 1 || b.out[0] != "1 udp 10.2.0.1:2 -> 10.1.0.1:1" {
 		t.Errorf("left: %v", b.out)
 	}
-	// A frame that came from a tunnel goes back into it only by IN_PORT. tun_dst is then this node's own address.
-	if len(b.tun) != 1 || !strings.HasPrefix(b.tun[0], "tun0 to 192.0.2.1 ") {
+	// The tun_dst of a frame that came from a tunnel is this node's own address, to which OVS sends nothing.
+	if len(b.tun) != 0 {
+		t.Errorf("tunnelled: %v", b.tun)
+	}
+	// With another tun_dst, it goes back into the tunnel only by IN_PORT.
+	b.must("table=0,priority=3,cookie=1,tun_id=7,actions=set_field:192.0.2.8->tun_dst,output:2,IN_PORT")
+	b.s.ReceiveTunnel(2, udp("10.2.0.1:2", "10.1.0.1:1"), src, dst, 7)
+	if len(b.tun) != 1 || !strings.HasPrefix(b.tun[0], "tun0 to 192.0.2.8 ") {
 		t.Errorf("tunnelled: %v", b.tun)
 	}
 }

@@ -85,8 +85,8 @@ type Counters struct {
 	Stopped          uint64 // packets that came while the switch was stopped
 	ToMissingPort    uint64 // outputs to a port that is down or not there
 	TunnelWithoutDst uint64 // outputs to a tunnel port without tun_dst
-	// Unmodelled counts packets that real OVS may treat otherwise: with a second VLAN tag, fragments that a meter
-	// has dropped in part, or rewritten between two passes through a zone that has translated them.
+	// Unmodelled counts packets that real OVS may treat otherwise: packets with a second VLAN tag, fragments that a
+	// meter has dropped in part, and packets that are rewritten between two passes through a zone that translates them.
 	Unmodelled uint64
 }
 
