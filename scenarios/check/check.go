@@ -60,6 +60,8 @@ type Checker struct {
 	ways      map[way]*sim.Node // by which node exchanges without an end of their own left since nodes were quiet last
 	balancers map[string]bool   // external hosts that have been load balancers since all nodes were quiet
 
+	everPooled map[string]bool // addresses that an IPPool has ever given to a Pod
+
 	exchanges map[exchangeKey]exchange
 
 	policing
@@ -108,6 +110,7 @@ func New(w *sim.World) *Checker {
 		departed: map[podFamily]*departed{}, ways: map[way]*sim.Node{}, balancers: map[string]bool{},
 	}
 	c.Cluster = simulated{c}
+	c.everPooled = map[string]bool{}
 	c.policing = policing{enforced: w.Options().NetworkPolicy == config.PolicyEnforce,
 		states: map[*sim.Node]*policyStates{}, leaked: map[string]bool{}, everExternal: map[Target]bool{},
 		everLeft: map[netip.Addr]bool{}}

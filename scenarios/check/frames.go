@@ -108,7 +108,7 @@ func (c *Checker) outside(n *sim.Node, p *packet.Packet) string {
 	switch {
 	case known && p.Src == e.Dialled:
 		return "" // an answer, in the name of the address that was dialled
-	case home != nil && (p.Proto != packet.ProtoTCP || p.TCPFlags&packet.SYN == 0) && c.isForNoPod(n, p):
+	case home != nil && (p.Proto != packet.ProtoTCP || p.TCPFlags&packet.SYN == 0) && c.isOfDeletedPod(n, p.Dst):
 		return "" // the host did not masquerade the connection when it began, because a Pod had the destination
 	case home != nil && c.opts.Tunnelled:
 		return "an address of a Pod network leaves the node outside the tunnel"
@@ -174,25 +174,13 @@ func (c *Checker) podNetwork(a netip.Addr) *sim.Node {
 	return nil
 }
 
-// isForNoPod reports whether a packet is for an address of an IPPool that the node knows no Pod for, or whose Pod on
-// this node has gone. The host routes such an address like any foreign one.
-func (c *Checker) isForNoPod(n *sim.Node, p *packet.Packet) bool {
-	a := p.Dst
-	has := func(r v1beta1.IPRange) bool {
-		cidr, _ := netip.ParsePrefix(r.CIDR)
-		start, _ := netip.ParseAddr(r.Start)
-		end, _ := netip.ParseAddr(r.End)
-		return cidr.Contains(a) || start.Compare(a) <= 0 && a.Compare(end) <= 0
-	}
-	for _, o := range c.w.Kube.List(kube.KindIPPool) {
-		if slices.ContainsFunc(o.(*v1beta1.IPPool).Spec.IPRanges, has) {
-			return c.ever(n, func(v *reference.View) bool {
-				home := v.NodeOf(a)
-				return home == "" || home == n.Name() && !c.listens(netip.AddrPortFrom(a, p.DstPort), p.Proto)
-			})
-		}
-	}
-	return false
+// isOfDeletedPod reports whether a Pod once had an address from an IPPool, and a node knows no Pod with it now. The
+// host routes such an address like any foreign one.
+func (c *Checker) isOfDeletedPod(n *sim.Node, a netip.Addr) bool {
+	return c.everPooled[a.String()] && c.ever(n, func(v *reference.View) bool {
+		home := v.NodeOf(a)
+		return home == "" || home == n.Name() && !n.HasContainerAt(a)
+	})
 }
 
 func (c *Checker) isTransport(a netip.Addr) bool {

@@ -2,6 +2,7 @@ package check
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -53,6 +54,13 @@ func (c *Checker) listRunning() {
 		}
 	}
 	delete(c.runningAt, netip.Addr{})
+	for _, n := range c.w.Nodes() {
+		if h := c.states[n]; h != nil && n.AgentRuns() && n.Idle() {
+			maps.DeleteFunc(h.had, func(a netip.Addr, pod *sim.Source) bool {
+				return c.runningAt[a] != pod && !n.HasContainerAt(a)
+			})
+		}
+	}
 }
 
 // podAt returns the running Pod that has an address on its first interface, "" if none has.

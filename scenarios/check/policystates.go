@@ -30,7 +30,7 @@ type policyStates struct {
 	blindUntil int
 	// added is by network namespace, because two sandboxes may have the same Pod name.
 	added map[string]sandbox
-	// had is the last Pod of the node that had each address.
+	// had is the last Pod of the node that had each address, until the agent has removed its flows.
 	had map[netip.Addr]*sim.Source
 	// unknown is set until the agent is first done, if the node's flows may be another program's.
 	unknown bool
@@ -284,7 +284,7 @@ func (c *Checker) may(allow bool, n *sim.Node, d netpol.Direction, x netpol.Conn
 		}
 	}
 	may, newest := c.inSomeState(allow, n, d, x, after)
-	// An address of a pool may have moved on while the agent was away: its flows still take it for the last Pod's.
+	// An address of a pool may have moved on while the agent was away: its flows still treat it as the last Pod's.
 	if !may && !n.AgentRuns() {
 		as := x
 		for _, e := range []*netpol.End{&as.From, &as.To} {

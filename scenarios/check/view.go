@@ -43,6 +43,11 @@ func (c *Checker) viewOf(node string, t sim.Told) *reference.View {
 		Namespaces: t.Namespaces,
 		Egresses:   t.Egresses, Pools: t.Pools, IPPools: t.IPPools, Alive: t.Alive, Unready: len(t.Readiness) > 0,
 	}
+	for name, r := range t.Readiness { //determinism:ignore it is a set
+		if r == boundary.Unable {
+			v.Unable = append(v.Unable, name)
+		}
+	}
 	if c.byGroup() {
 		v.Groups = t.Groups
 	}
@@ -108,6 +113,11 @@ func (c *Checker) beforeTold(n *sim.Node, ev any) {
 		h.changes++
 		h.undo = append(h.undo, change{alive: h.told.Alive, readiness: h.told.Readiness})
 	case boundary.ObjectEvent:
+		if pool, ok := e.Object.(*v1beta1.IPPool); ok && pool != nil {
+			for _, s := range pool.Status.IPAddresses {
+				c.everPooled[s.IPAddress] = true
+			}
+		}
 		if before, relevant := current(h.told, e); relevant {
 			c.forgetMovedOf(n)
 			clear(h.leaving)

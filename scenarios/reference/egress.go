@@ -102,7 +102,7 @@ func (v *View) leavesByFirst(egresses []*v1beta1.Egress, pod string, v6 bool) Le
 				}
 				fate = fates[ip].Fate
 			}
-			if fate == Unplaced && !v.Unready { // Pods wait for a node that cannot forward, even if it has no room
+			if fate == Unplaced && !v.awaitsNode(e) {
 				continue
 			}
 			if out.Egress == "" {
@@ -118,6 +118,16 @@ func (v *View) leavesByFirst(egresses []*v1beta1.Egress, pod string, v6 bool) Le
 	}
 	out.Plain = true
 	return out
+}
+
+// awaitsNode reports whether a pool of an Egress selects a node that cannot forward. Pods wait for such a node, even if
+// the node has no room for the address.
+func (v *View) awaitsNode(e *v1beta1.Egress) bool {
+	return slices.ContainsFunc(v.Unable, func(name string) bool {
+		n := v.Nodes[name]
+		selects := func(w wish) bool { return v.allSelect([]string{w.pool}, n) }
+		return n != nil && slices.ContainsFunc(wishesOf(e), selects)
+	})
 }
 
 func (v *View) byAge() []*v1beta1.Egress {

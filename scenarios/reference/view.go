@@ -61,6 +61,8 @@ type View struct {
 	Alive  []string // members, this node included
 	// Unready is set while a member is not ready, which can change the order in which addresses get their places.
 	Unready bool
+	// Unable are the members whose agents run but cannot forward.
+	Unable []string
 
 	through int // how many Services have led the present connection on to another one
 }
