@@ -75,6 +75,7 @@ type cluster struct {
 	// changing is how many CNI calls are under way that change ports, portsChanged when the last one ended.
 	changing     int
 	portsChanged time.Time
+	routes       routeChanges
 	streams      []*traffic.Stream
 	traces       *[]dialled // what is dialled while a trace is on
 	timers       map[string]*time.Timer

@@ -165,6 +165,11 @@ func (m *machine) boot() error {
 	if err := m.c.wire.watch(m.name, s); err != nil {
 		return err
 	}
+	if !onKernel() && m.c.opts.Traffic != "noEncap" {
+		if err := m.c.routes.watch(s); err != nil {
+			return err
+		}
+	}
 	forwards, err := forwarding()
 	if err != nil {
 		return err

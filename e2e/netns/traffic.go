@@ -335,8 +335,8 @@ func (k *conn) Close() {
 	}
 }
 
-// Stream sends in real time. What Open vSwitch loses while it takes ports in or out (docs/development/backends.md) is
-// sent once more: what is lost for good is lost again.
+// Stream sends in real time. What Open vSwitch loses while ports or routes change (README.md) is sent once more: what
+// is lost for good is lost again.
 func (c *cluster) Stream(_ string, f scenarios.Flow, every time.Duration, one bool) scenarios.Stream {
 	var kept *conn
 	end := aborted
@@ -359,7 +359,7 @@ func (c *cluster) Stream(_ string, f scenarios.Flow, every time.Duration, one bo
 	s := traffic.NewStream(every, one, func() sim.Result {
 		began := time.Now()
 		r := ask()
-		if r.Verdict == sim.Drop && c.portsChangedSince(began) {
+		if r.Verdict == sim.Drop && (c.portsChangedSince(began) || c.routes.disturbed(began, began.Add(roundTrip))) {
 			r = ask()
 		}
 		return r
@@ -373,6 +373,9 @@ func (c *cluster) Stream(_ string, f scenarios.Flow, every time.Duration, one bo
 	c.streams = append(c.streams, s)
 	return s
 }
+
+// roundTrip is how long a packet and its reply may be under way on a busy machine.
+const roundTrip = 50 * time.Millisecond
 
 // changingPorts notes that ports of a switch come or go until the function that it returns is called.
 func (c *cluster) changingPorts() (done func()) {

@@ -17,8 +17,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vishvananda/netlink"
-
 	"towtank/e2e/peer"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
@@ -120,10 +118,8 @@ func rollOutAndBack(t *testing.T, release, current *programs, sameKeys, format1 
 	w := &updateWatch{t: t, ctx: ctx}
 	defer w.all.Wait()
 	defer stop()
-	if (format1 || !sameKeys) && !onKernel() {
-		for _, name := range updated {
-			w.watchRoutes(c.machine(name))
-		}
+	if format1 || !sameKeys {
+		w.routes = &c.routes
 	}
 	for i := range updated {
 		pod := podOf(t, c, fmt.Sprintf("default/p%d", i+1))
@@ -189,25 +185,9 @@ type updateWatch struct {
 	step string
 	// renumbered are the Egress IPs whose marks an agent of format 1 gives out anew.
 	renumbered []netip.Addr
-	// rerouted is when watchRoutes has last seen a change. retries counts the connections that this has excused.
-	rerouted time.Time
-	retries  int
-}
-
-// watchRoutes notes when the routes of a node change. ovs-vswitchd then empties its copy of the routing table and reads
-// it again. A revalidator that runs in between makes the userspace datapath drop tunnel packets for a moment.
-func (w *updateWatch) watchRoutes(m *machine) {
-	changes := make(chan netlink.RouteUpdate)
-	if err := m.netns().Do(func() error { return netlink.RouteSubscribe(changes, w.ctx.Done()) }); err != nil {
-		w.t.Fatal(err)
-	}
-	go func() {
-		for range changes {
-			w.mu.Lock()
-			w.rerouted = time.Now()
-			w.mu.Unlock()
-		}
-	}()
+	// routes is set if changed routes may excuse a delayed connection. retries counts those connections.
+	routes  *routeChanges
+	retries int
 }
 
 // mostRetries limits what changed routes can excuse. A gap at every start of this version's agent could stay below it,
@@ -218,7 +198,7 @@ const mostRetries = 6
 func (w *updateWatch) mayRetry(began time.Time) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.rerouted.Before(began.Add(-200 * time.Millisecond)) { // ovs-vswitchd may hear of it later than the test
+	if w.routes == nil || !w.routes.disturbed(began, time.Now()) {
 		return false
 	}
 	w.retries++

@@ -25,7 +25,7 @@ import (
 //	any frame          no address that exists between a bridge and its host only
 //	in a tunnel        from an address of the node; inside as above
 //	outside a tunnel   no Pod's address (with traffic=encap), but in an answer to who dialled it
-//	a first TCP packet from an address that the node has, or a client's that it passes on
+//	a first TCP packet from an address that the node has, or a client's or another node's that it passes on
 //	a Pod's question   to an external host, on a new connection: from an address that the Pod may leave with
 //
 // Other packets of connections go on with the address that the connection has, or die of it: as in the simulator.
@@ -39,9 +39,12 @@ type wire struct {
 	dialled map[netip.Addr]bool
 	clients map[netip.Addr]bool // addresses of external hosts
 	asked   map[string]asked    // by token
-	unsure  []suspect
-	told    check.BadFrames
-	found   []check.Result
+	// opened has the node that opened each connection from an address of its own. Another node, which has just given up
+	// the destination address, may pass the packet on.
+	opened map[opening]string
+	unsure []suspect
+	told   check.BadFrames
+	found  []check.Result
 
 	encrypted map[string]demand // by node, see requires
 }
@@ -64,6 +67,13 @@ type asked struct {
 	to   netip.Addr
 }
 
+// opening identifies the first packet of a TCP connection.
+type opening struct{ from, to netip.AddrPort }
+
+func openingOf(p *packet.Packet) opening {
+	return opening{netip.AddrPortFrom(p.Src, p.SrcPort), netip.AddrPortFrom(p.Dst, p.DstPort)}
+}
+
 // suspect is a first packet from an address that its node did not have, as far as was known.
 type suspect struct {
 	at   time.Time
@@ -81,7 +91,7 @@ const (
 func newWire(c *cluster) *wire {
 	w := &wire{c: c, stop: make(chan struct{}), held: map[string]map[netip.Addr]*span{}, dialled: map[netip.Addr]bool{},
 		clients: map[netip.Addr]bool{}, asked: map[string]asked{}, told: check.BadFrames{},
-		encrypted: map[string]demand{}}
+		encrypted: map[string]demand{}, opened: map[opening]string{}}
 	w.opts = &wireOptions{pods: []netip.Prefix{netip.MustParsePrefix("10.10.0.0/16"),
 		netip.MustParsePrefix("fd00:10::/32")}, tunnelled: c.opts.Traffic == "encap"}
 	c.fabric.Listen(w.hear)
@@ -219,7 +229,9 @@ func (w *wire) outside(from string, p *packet.Packet, frame []byte) {
 	case pod && first && !in(w.opts.pods, p.Dst) && !w.isTransport(p.Dst):
 		w.bad(from, "an address of a Pod network leaves the cluster", p)
 		return
-	case !pod && first && !w.isClient(p.Src) && !w.had(from, p.Src, time.Now()):
+	case first && w.had(from, p.Src, time.Now()):
+		w.opened[openingOf(p)] = from
+	case !pod && first && !w.isClient(p.Src):
 		w.unsure = append(w.unsure, suspect{time.Now(), from, p})
 	}
 	question, echoed := peer.Question(frame)
@@ -296,7 +308,8 @@ func (w *wire) noticed() []check.Result {
 			w.mu.Lock()
 		}
 		w.unsure = w.unsure[1:]
-		if !w.had(s.node, s.p.Src, s.at) && !w.dialled[s.p.Src] {
+		opener := w.opened[openingOf(s.p)]
+		if !w.had(s.node, s.p.Src, s.at) && !w.dialled[s.p.Src] && (opener == "" || opener == s.node) {
 			w.bad(s.node, "the node does not have the source address, and nobody dialled it", s.p)
 		}
 	}
