@@ -183,6 +183,11 @@ metadata: {name: bench}
 spec: {clusterIP: 10.96.0.99, selector: {app: b}, ports: [{port: 80, targetPort: 9000}]}
 `)
 		serveRequests(b, podOf(b, clusters[i], "default/b").space)
+		// Each round leaves 4,000 of the client's ports in TIME_WAIT.
+		morePorts := func() error { return space.Sysctl("net/ipv4/ip_local_port_range", "20000 65000") }
+		if err := podOf(b, clusters[i], "default/a").space.Do(morePorts); err != nil {
+			b.Fatal(err)
+		}
 	}
 	phases := [...]int{700, 3000} // connections
 	var took [len(phases)][2]time.Duration
