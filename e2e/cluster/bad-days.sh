@@ -271,8 +271,8 @@ scale() {
 }
 
 no_crowd() {
-  sleep 2 # to ask takes processor time from them
-  [ -z "$(./kubectl get pods -l app=crowd -o name)" ]
+  sleep 2 # to ask takes processor time from them, and a list of all of them takes much more
+  [[ $(./kubectl get --raw '/api/v1/namespaces/default/pods?labelSelector=app%3Dcrowd&limit=1') = *'"items":[]'* ]]
 }
 
 crowd() {
@@ -329,6 +329,23 @@ uses() {
     "$(./node "$there" ls "/proc/$pid/fd" | wc -l)"
 }
 
+# caught_up waits until both nodes serve a new Service, and so have applied all earlier changes to Services. After a
+# restart of the API server that can take a minute, which the next day would count as its own loss.
+caught_up() {
+  local i ip
+  ip=$(./kubectl create -o 'jsonpath={.spec.clusterIP}' -f - <<S
+apiVersion: v1
+kind: Service
+metadata: {name: latest}
+spec: {selector: {app: answer}, ports: [{port: 80, targetPort: 7000}]}
+S
+  )
+  for i in $here $there; do
+    within 180 "$day: node$i serves a new Service" ./node "$i" timeout 1 bash -c ">/dev/tcp/$ip/80" >/dev/null
+  done
+  ./kubectl delete service latest >/dev/null
+}
+
 # run DAY
 run() {
   day=$1
@@ -342,6 +359,7 @@ run() {
     to=$here
     ./kubectl patch service answer -p "$policy" >/dev/null
   fi
+  caught_up
   ask "$to"
   "$day"
   stop
