@@ -289,10 +289,10 @@ BUILD_KUBE_PROXY = $(GO) build -C e2e/cluster/kubernetes -o ../../../bin/kube-pr
 bench-real: build ## Compare the agent with kube-proxy and other baselines (root)
 	$(BUILD_KUBE_PROXY)
 	export TOWTANK_AGENT=$(CURDIR)/bin/towtank-agent TOWTANK_KUBE_PROXY=$(CURDIR)/bin/kube-proxy; { \
-	$(BENCH) ColdStart -benchtime 1x -count 3 ./agent/shell/daemon; \
-	$(BENCH) ServiceUpdate -benchtime 60x ./agent/shell/daemon; \
+	$(BENCH) BenchmarkColdStart -benchtime 1x -count 3 ./agent/shell/daemon; \
+	$(BENCH) ServiceUpdate -benchtime 200x ./agent/shell/daemon; \
 	$(BENCH) PolicyChange -benchtime 200x ./agent/shell/daemon; \
-	$(BENCH) PolicyColdStart -benchtime 1x ./agent/shell/daemon; \
+	$(BENCH) PolicyColdStart -benchtime 7x ./agent/shell/daemon; \
 	$(BENCH) PodsAtOnce -benchtime 5x ./e2e/netns; \
 	$(BENCH) SwitchRestart -benchtime 10x ./e2e/netns; \
 	$(BENCH) EgressDeath -benchtime 30x ./e2e/netns; } | tee bin/bench-real.txt

@@ -198,9 +198,10 @@ func flowsToPutBack(b *testing.B, m *machine) (put func()) {
 		_, text, _ = strings.Cut(text, "\n") // the first line names the reply
 		file := filepath.Join(dir, what)
 		if what == "meters" {
-			text = strings.ReplaceAll(text, "bands=\n", "bands=")
-			for line := range strings.Lines(text) {
-				fmt.Fprintf(&script, "ovs-ofctl -O OpenFlow15 add-meter %s '%s'\n", bridge, strings.TrimSpace(line))
+			// Each meter has several lines, and an empty line separates it from the next.
+			for meter := range strings.SplitSeq(strings.TrimSpace(text), "\n\n") {
+				fmt.Fprintf(&script, "ovs-ofctl -O OpenFlow15 add-meter %s '%s'\n", bridge,
+					strings.ReplaceAll(meter, "\n", ""))
 			}
 			continue
 		}

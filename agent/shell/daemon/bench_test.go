@@ -103,7 +103,7 @@ func benchSlice(i, endpoints int) *discoveryv1.EndpointSlice {
 // hears of it (heard): what is between is the API server's and the client library's. The floor is the same bundle sent
 // by a client that does nothing else, in turn with the agent: first what takes the change back, then the change again.
 // Each measured change meets an audit, and the floor meets none. Cold is the start of the agent until the last Service
-// is in OVS. Run it with -benchtime 60x: between two changes it waits for the agent's pacing.
+// is in OVS. Run it with -benchtime 200x: between two changes it waits for the agent's pacing.
 func BenchmarkServiceUpdate(b *testing.B) {
 	node := newNode(b, "bench")
 	createServices(b, node)

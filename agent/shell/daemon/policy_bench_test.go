@@ -214,6 +214,7 @@ func (node *realNode) megaflows(tb testing.TB, open []net.Conn) float64 {
 
 // BenchmarkPolicyColdStart starts the program TOWTANK_AGENT on a node with 110 Pods and an empty switch, until all is
 // in force, and reads the most memory that it had. The floor is a client that only receives the same objects.
+// They take turns, and the results are medians.
 func BenchmarkPolicyColdStart(b *testing.B) {
 	program := os.Getenv("TOWTANK_AGENT")
 	if program == "" {
@@ -229,10 +230,11 @@ func BenchmarkPolicyColdStart(b *testing.B) {
 			node.addPods(b)
 			stop()
 			node.receive(b, size[0], size[1]) // the API server has encoded them then
-			debug.FreeOSMemory()
-			floor := node.receive(b, size[0], size[1])
 			kubeconfig := node.serveAPI(b)
+			results := map[string][]float64{} // by unit
 			for b.Loop() {
+				debug.FreeOSMemory()
+				results["floor-s"] = append(results["floor-s"], node.receive(b, size[0], size[1]).Seconds())
 				node.run(b, "ovs-ofctl", "-O", "OpenFlow15", "del-flows", node.options.OpenFlow)
 				o := node.options
 				c := exec.Command(program, "--node", "n1", "--kubeconfig", kubeconfig, "--settings",
@@ -245,12 +247,14 @@ func BenchmarkPolicyColdStart(b *testing.B) {
 				// Each Pod here has ten policies with ten peers.
 				gomega.NewWithT(b).Eventually(func() int { return node.flows(b) }, "3m", "20ms").
 					Should(gomega.BeNumerically(">", podsOnNode*20))
-				took := time.Since(began)
-				b.ReportMetric(took.Seconds(), "s")
-				b.ReportMetric(floor.Seconds(), "floor-s")
-				b.ReportMetric(peakMB(b, c.Process.Pid), "MB")
+				results["s"] = append(results["s"], time.Since(began).Seconds())
+				results["MB"] = append(results["MB"], peakMB(b, c.Process.Pid))
 				_ = c.Process.Signal(syscall.SIGTERM)
 				_ = c.Wait() // how it ends is not what is measured
+			}
+			for unit, values := range results {
+				slices.Sort(values)
+				b.ReportMetric(values[len(values)/2], unit)
 			}
 		})
 	}
