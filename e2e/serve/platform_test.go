@@ -109,7 +109,10 @@ func TestPlatform(t *testing.T) {
 	})
 
 	run("uninstall", func(*testing.T) {
+		s.Expect(s.run("kubectl get apiservice v1.metrics.example.com -o jsonpath={.metadata.finalizers}")).
+			To(ContainSubstring("passed-over"))
 		s.run("helm uninstall platform --wait --timeout=2m")
+		s.Expect(s.run("kubectl get apiservice,crd -o name")).NotTo(ContainSubstring("metrics.example.com"))
 		s.Eventually(s.try, soon).WithArguments("kubectl get pv,crd -o name").
 			ShouldNot(Or(ContainSubstring("pvc-"), ContainSubstring("placeholder")))
 		s.Expect(connections.Load()).To(BeZero())

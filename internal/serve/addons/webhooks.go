@@ -1,6 +1,7 @@
 package addons
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -17,8 +18,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// passedOver names the match condition that turns a webhook off, and the annotation that keeps the fields which were
-// removed from a CustomResourceDefinition or an APIService.
+// passedOver names the match condition that turns a webhook off, the annotation that keeps the fields which were
+// removed from a CustomResourceDefinition or an APIService, and the finalizer of such an APIService.
 const passedOver = "towtank.io/passed-over"
 
 var (
@@ -45,8 +46,24 @@ var callers = []caller{
 	{mutating, adjustWebhooks, "Requests are admitted unchanged."},
 	{definitions, withoutFields([]string{"conversion", "webhook", "clientConfig", "service"}, "conversion"),
 		"A conversion changes only the apiVersion."},
-	{apiServices, withoutFields([]string{"service"}, "service", "caBundle", "insecureSkipTLSVerify"),
-		"Its resources do not exist."},
+	{apiServices, adjustAPIService, "Its resources do not exist."},
+}
+
+func adjustAPIService(o object, skip func(service fields) bool) {
+	withoutFields([]string{"service"}, "service", "caBundle", "insecureSkipTLSVerify")(o, skip)
+	setFinalizer(o, o.GetAnnotations()[passedOver] != "")
+}
+
+func setFinalizer(o object, wanted bool) {
+	all := o.GetFinalizers()
+	switch at := slices.Index(all, passedOver); {
+	case wanted && at < 0:
+		o.SetFinalizers(append(all, passedOver))
+	case !wanted && at >= 0 && len(all) == 1:
+		o.SetFinalizers(nil)
+	case !wanted && at >= 0:
+		o.SetFinalizers(slices.Delete(all, at, at+1))
+	}
 }
 
 // AsWritten puts back the fields that were removed from an APIService to pass it over. It changes no other object.
@@ -176,8 +193,11 @@ func (a *Addons) passOver(ctx context.Context, c caller, o object) (err error) {
 	if a.converting[o.GetUID()] {
 		return nil
 	}
-	// The API server registers a placeholder's group as soon as the user's APIService is deleted. That can be so soon
-	// that the deletion is never seen here.
+	if c.resource == apiServices && o.GetDeletionTimestamp() != nil {
+		return a.finalize(ctx, o)
+	}
+	// The API server registers a placeholder's group as soon as an APIService without the finalizer is deleted. That
+	// can be so soon that the deletion is never seen here.
 	if c.resource == apiServices && o.GetLabels()["kube-aggregator.kubernetes.io/automanaged"] == "true" {
 		return a.removePlaceholder(ctx, o.GetName())
 	}
@@ -267,6 +287,26 @@ func (a *Addons) removePlaceholder(ctx context.Context, apiService string) error
 		return nil
 	}
 	return err
+}
+
+// finalize lets an APIService go once its placeholder is gone. Otherwise the API server would create an APIService of
+// the same name for the placeholder, and helm uninstall --wait would report that the APIService still exists.
+func (a *Addons) finalize(ctx context.Context, apiService object) error {
+	if !slices.Contains(apiService.GetFinalizers(), passedOver) {
+		return nil
+	}
+	err := a.remove(ctx, reference{definitions, placeholderOf(apiService.GetName())})
+	if err != nil {
+		return err
+	}
+	_, err = a.client.Resource(definitions).Get(ctx, placeholderOf(apiService.GetName()), metav1.GetOptions{})
+	if !apierrors.IsNotFound(err) {
+		return cmp.Or(err, errLater)
+	}
+	released := apiService.DeepCopy()
+	setFinalizer(released, false)
+	_, err = a.update(ctx, apiServices, released)
+	return ignoreNotFound(err)
 }
 
 func placeholderOf(apiService string) string { return "placeholders-" + apiService }
