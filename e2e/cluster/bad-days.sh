@@ -202,11 +202,13 @@ certificates() {
   sleep 30
 }
 
+# api stops the controller manager too, and starts a new one afterwards, as its lost leader election does in a real
+# cluster. The old one could see the old Leases first, and would then mark all nodes and Pods as not ready.
 api() {
   local server net p took minutes=${MINUTES:-10}
   local end=$((SECONDS + minutes * 60))
   server=$(cat "$state/apiserver.pid")
-  kill -STOP "$server"
+  kill -STOP "$(cat "$state/controllers.pid")" "$server"
   # All processes of the Pod die, that which keeps its network, too.
   net=$(readlink "/proc/$(pgrep -xf "/programs/baddays serve mortal")/ns/net")
   for p in /proc/[0-9]*; do
@@ -217,6 +219,7 @@ api() {
   sleep $((end - SECONDS))
   kill -CONT "$server"
   within 60 "the API server" ./kubectl get --raw=/readyz >/dev/null
+  ./cluster.sh restart controllers
   sleep 20
 }
 

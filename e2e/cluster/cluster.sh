@@ -222,9 +222,14 @@ reboot() {
 
 # renew gives the API server a new certificate and a new key for tokens, and starts it and the controllers with them.
 renew() {
-  local name where=towtank-control program pid
   own_certificate
-  for name in apiserver controllers; do
+  restart apiserver controllers
+}
+
+# restart NAME… kills these programs of the control plane, and starts them again.
+restart() {
+  local name where=towtank-control program pid
+  for name in "$@"; do
     pid=$(cat "$state/$name.pid")
     [ "/proc/$pid/ns/net" -ef "/run/netns/$where" ] || fail "$name does not run"
     mapfile -d '' program <"/proc/$pid/cmdline"
@@ -330,6 +335,7 @@ up) up ;;
 down) down ;;
 reboot) reboot "$2" ;;
 renew) renew ;;
+restart) restart "$2" ;;
 *)
   sed -n '2,9p' "$0"
   exit 2
