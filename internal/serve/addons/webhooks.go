@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/util/retry"
 )
 
 // passedOver names the match condition that turns a webhook off, the annotation that keeps the fields which were
@@ -252,18 +253,32 @@ func (a *Addons) restoreCallers(ctx context.Context) error {
 		}
 		for i := range list.Items {
 			o := &list.Items[i]
-			restored := o.DeepCopy()
-			c.adjust(restored, func(fields) bool { return false })
-			err := a.save(ctx, c, o, restored)
+			err := ignoreNotFound(a.restore(ctx, c, o)) // a deleted APIService goes with its finalizer
 			if err == nil && c.resource == apiServices && o.GetAnnotations()[passedOver] != "" {
 				err = a.removePlaceholder(ctx, o.GetName())
 			}
-			if ignoreNotFound(err) != nil {
+			if err != nil {
 				errs = append(errs, fmt.Errorf("restoring %s %s: %w", o.GetKind(), o.GetName(), err))
 			}
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// restore undoes the changes to an object. Conflicts are usual, because the API server writes the status of an
+// APIService as soon as that has its Service again.
+func (a *Addons) restore(ctx context.Context, c caller, o object) error {
+	return retry.RetryOnConflict(retry.DefaultBackoff, func() error {
+		restored := o.DeepCopy()
+		c.adjust(restored, func(fields) bool { return false })
+		err := a.save(ctx, c, o, restored)
+		if !apierrors.IsConflict(err) {
+			return err
+		}
+		current, failed := a.client.Resource(c.resource).Get(ctx, o.GetName(), metav1.GetOptions{})
+		o = current
+		return cmp.Or(failed, err)
+	})
 }
 
 // addPlaceholder defines a resource in the group and version of an APIService. Without any resource there, discovery
