@@ -49,11 +49,7 @@ func (n *Netns) Receive(link string, p *packet.Packet) {
 }
 
 // catchUp does what became due since the last call. It is needed because virtual time moves in jumps.
-func (n *Netns) catchUp() {
-	if at, ok := n.neigh.nextDeadline(); ok && !at.After(n.now()) {
-		n.tickNeighbours()
-	}
-}
+func (n *Netns) catchUp() { n.tickNeighbours() }
 
 func (n *Netns) receive(link string, p *packet.Packet) {
 	l := n.links[link]

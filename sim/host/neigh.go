@@ -63,10 +63,13 @@ type neighbours struct {
 	entries map[neighKey]*neighbour
 	proxies map[neighKey]uint8      // `ip neigh add proxy`: who made the entry, as a protocol number
 	pending map[neighKey]*neighbour // entries with a deadline
+	// noneBefore is not later than any deadline. It spares each packet a walk through the pending entries.
+	noneBefore time.Time
 }
 
 func newNeighbours() neighbours {
-	return neighbours{map[neighKey]*neighbour{}, map[neighKey]uint8{}, map[neighKey]*neighbour{}}
+	return neighbours{entries: map[neighKey]*neighbour{}, proxies: map[neighKey]uint8{},
+		pending: map[neighKey]*neighbour{}}
 }
 
 // setState changes the state of an entry and its deadline; a zero time stands for none.
@@ -74,8 +77,11 @@ func (t *neighbours) setState(e *neighbour, s nudState, deadline time.Time) {
 	e.state, e.deadline = s, deadline
 	if deadline.IsZero() {
 		delete(t.pending, e.key)
-	} else {
-		t.pending[e.key] = e
+		return
+	}
+	t.pending[e.key] = e
+	if deadline.Before(t.noneBefore) {
+		t.noneBefore = deadline
 	}
 }
 
@@ -131,6 +137,10 @@ func (t *neighbours) nextDeadline() (time.Time, bool) {
 // drops what waits for them.
 func (n *Netns) tickNeighbours() {
 	now := n.now()
+	if len(n.neigh.pending) == 0 || now.Before(n.neigh.noneBefore) {
+		return
+	}
+	n.neigh.noneBefore, _ = n.neigh.nextDeadline()
 	var due []*neighbour
 	for _, e := range n.neigh.pending {
 		if !e.deadline.After(now) {
