@@ -19,31 +19,23 @@ func newMembers(w *World) *gossip.Members {
 		Runs: func(node string) bool { n := w.nodes[node]; return n != nil && n.AgentRuns() },
 		Tell: func(node string, e boundary.MembersEvent) {
 			if n := w.nodes[node]; n != nil && n.agent != nil {
-				n.agent.tellMembers(e)
+				p := n.agent
+				p.post("members", func() { p.hear(e) })
 			}
+		},
+		Postpone: func(node string, tell func()) bool {
+			if len(w.nodeOrder) <= fewNodes {
+				return false
+			}
+			w.queue.After(gatherNews, boundary.Work, "gossip", "news "+node, tell)
+			return true
 		},
 	})
 }
 
-// tellMembers tells an agent who is alive. In a large cluster, the joins and changes of readiness that it has not heard
-// of yet become one event: there is one for each pair of nodes.
-func (p *proc) tellMembers(e boundary.MembersEvent) {
-	joins := len(e.Alive) >= p.alive && len(p.node.world.nodeOrder) > fewNodes
-	if p.alive = len(e.Alive); joins && p.joins != nil {
-		e.Missed = e.Missed || p.joins.Missed
-		*p.joins = e
-		return
-	}
-	if p.joins = nil; joins {
-		p.joins = &e
-	}
-	p.post("members", func() {
-		if p.joins == &e {
-			p.joins = nil
-		}
-		p.hear(e)
-	})
-}
+// gatherNews is how long an agent in a large cluster waits for more joins and changes of readiness. A cluster that
+// starts has several of them for each pair of nodes, and each event lists all members.
+const gatherNews = 10 * time.Millisecond
 
 // disturbed notes that an agent or the network changed: it takes a while until every agent has noticed.
 func (w *World) disturbed() { w.lastDisturbance = w.queue.Now() }

@@ -44,9 +44,6 @@ type proc struct {
 	untold  int // events of the switch and the kernel that wait in its lane
 	// lateAnswers is how many of those are copies of DNS answers, which keep their order.
 	lateAnswers int
-	// alive is how many members it was told of last; joins is the newest such event while it waits, see tellMembers.
-	alive int
-	joins *boundary.MembersEvent
 }
 
 // agentKinds returns the kinds that an agent watches.

@@ -51,6 +51,38 @@ probe default/b -> ext expect ok source=172.18.96.91
 	}
 }
 
+// In a large cluster, agents hear late that a node has joined or is ready. They still agree on who holds an Egress IP.
+func TestEgressInLargeCluster(t *testing.T) {
+	mustPass(t, nodesLine(33)+`label node/n2 egress=yes
+label node/n33 egress=yes
+external ext
+pod default/client node=n1
+apply egress.yaml
+settle
+probe default/client -> ext expect ok source=172.18.0.50
+node-down owner/172.18.0.50
+advance 2s
+probe default/client -> ext expect ok source=172.18.0.50
+node-up n2
+node-up n33
+advance 30s
+settle
+probe default/client -> ext expect ok source=172.18.0.50
+-- egress.yaml --
+apiVersion: crd.antrea.io/v1beta1
+kind: ExternalIPPool
+metadata: {name: pool}
+spec:
+  ipRanges: [{start: 172.18.0.50, end: 172.18.0.59}]
+  nodeSelector: {matchLabels: {egress: "yes"}}
+---
+apiVersion: crd.antrea.io/v1beta1
+kind: Egress
+metadata: {name: all}
+spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}
+`, scenarios.Options{Seed: 1, NoEnd: true})
+}
+
 // BenchmarkLargeCluster starts a healthy cluster: one Deployment behind one Service. It must not end as a livelock.
 func BenchmarkLargeCluster(b *testing.B) {
 	for _, x := range []struct{ nodes, pods int }{{80, 1400}, {500, 5000}} {

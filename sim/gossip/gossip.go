@@ -31,6 +31,9 @@ type Config struct {
 	Reachable func(a, b string) bool
 	// Tell tells the agent of a node who is alive.
 	Tell func(node string, e boundary.MembersEvent)
+	// Postpone may put off telling an agent that members have joined or changed their readiness. It returns true if it
+	// will call tell later. The agent then hears of everything since in one event. Postpone can be nil.
+	Postpone func(node string, tell func()) bool
 }
 
 // NodeTimeout is how long after its last word a node is dropped that does not answer pings.
@@ -51,8 +54,10 @@ type view struct {
 	cutOff  map[string]bool       // members that did not answer while this node was cut off
 	rejoin  boundary.Timer
 	joined  bool // the peers were tried
-	// readiness has the members that are not ready. It is replaced, never changed, because events share it.
+	// readiness has the members that are not ready.
 	readiness map[string]boundary.Readiness
+	// postponed is set while the agent has news to hear. missed is for that event.
+	postponed, missed bool
 }
 
 // silence is a member that does not answer.
@@ -71,7 +76,7 @@ func (m *Members) Start(node string) { m.StartAs(node, boundary.Ready) }
 // StartAs is Start for an agent that reports its readiness.
 func (m *Members) StartAs(node string, r boundary.Readiness) {
 	v := &view{node: node, alive: map[string]bool{node: true}, failing: map[string]*silence{},
-		cutOff: map[string]bool{}}
+		cutOff: map[string]bool{}, readiness: map[string]boundary.Readiness{}}
 	v.note(node, r)
 	m.views[node] = v
 	m.rejoinLater(v)
@@ -93,13 +98,10 @@ func (v *view) note(name string, r boundary.Readiness) bool {
 	if v.readiness[name] == r {
 		return false
 	}
-	next := map[string]boundary.Readiness{}
-	maps.Copy(next, v.readiness)
-	next[name] = r
+	v.readiness[name] = r
 	if r == boundary.Ready {
-		delete(next, name)
+		delete(v.readiness, name)
 	}
-	v.readiness = next
 	return true
 }
 
@@ -277,29 +279,45 @@ func (m *Members) pings(a, b string) bool { return m.Up(b) && m.Reachable(a, b) 
 func (m *Members) add(v *view, name string) {
 	v.alive[name] = true
 	v.note(name, m.views[name].readiness[name])
-	m.noticed(v, name, v.cutOff[name])
-	delete(v.cutOff, name)
+	v.missed = v.missed || v.cutOff[name]
+	v.endSilence(name)
+	m.tell(v)
 }
 
 func (m *Members) drop(v *view, name string) {
 	delete(v.alive, name)
 	v.note(name, boundary.Ready)
-	delete(v.cutOff, name)
-	m.noticed(v, name, false)
+	v.endSilence(name)
+	m.tellNow(v)
 }
 
-// noticed ends the timeout of a member whose state in a view changed, and tells the view's agent.
-func (m *Members) noticed(v *view, name string, missed bool) {
+// endSilence ends the timeout of a member that has joined or was dropped.
+func (v *view) endSilence(name string) {
+	delete(v.cutOff, name)
 	if s := v.failing[name]; s != nil {
 		s.timer.Stop()
 		delete(v.failing, name)
 	}
-	m.tellOf(v, missed)
 }
 
-func (m *Members) tell(v *view) { m.tellOf(v, false) }
+// tell sends a view to its agent, now or when Config.Postpone says.
+func (m *Members) tell(v *view) {
+	if v.postponed {
+		return
+	}
+	v.postponed = m.Postpone != nil && m.Postpone(v.node, func() {
+		if v.postponed && m.views[v.node] == v {
+			m.tellNow(v)
+		}
+	})
+	if !v.postponed {
+		m.tellNow(v)
+	}
+}
 
-func (m *Members) tellOf(v *view, missed bool) {
-	m.Tell(v.node, boundary.MembersEvent{Alive: slices.Sorted(maps.Keys(v.alive)), Joined: v.joined, Missed: missed,
-		Readiness: v.readiness})
+func (m *Members) tellNow(v *view) {
+	e := boundary.MembersEvent{Alive: slices.Sorted(maps.Keys(v.alive)), Joined: v.joined, Missed: v.missed,
+		Readiness: maps.Clone(v.readiness)}
+	v.postponed, v.missed = false, false
+	m.Tell(v.node, e)
 }
