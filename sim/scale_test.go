@@ -57,8 +57,12 @@ func slice(service string, i, endpoints int) *discoveryv1.EndpointSlice {
 
 func scaleWorld(tb testing.TB) *World {
 	tb.Helper()
-	// Without audits: what a minute's audit costs is measured apart.
-	w, err := New(Options{Seed: 1, AuditEvery: 24 * time.Hour})
+	return auditedWorld(tb, 24*time.Hour) // BenchmarkAudit measures the audits
+}
+
+func auditedWorld(tb testing.TB, every time.Duration) *World {
+	tb.Helper()
+	w, err := New(Options{Seed: 1, AuditEvery: every})
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -153,6 +157,23 @@ func BenchmarkOneChange(b *testing.B) {
 			}
 		})
 	}
+}
+
+// BenchmarkAudit is a minute without changes, in which the agent compares the switch with what it wants once.
+func BenchmarkAudit(b *testing.B) {
+	const services = 10000
+	collectLikeTowtank(b)
+	w := auditedWorld(b, time.Minute)
+	addServices(b, w, services)
+	mustSettle(b, w)
+	runtime.GC()
+	began := cpuSeconds()
+	for b.Loop() {
+		if err := w.Advance(time.Minute); err != nil {
+			b.Fatal(err)
+		}
+	}
+	b.ReportMetric((cpuSeconds()-began)*1e6/float64(b.N)/services, "cpu-µs/service")
 }
 
 // The whole of 10,000 Services with 10 endpoints each fits: every Service port is served, and a packet
