@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -96,16 +97,22 @@ func BenchmarkTenTimes(b *testing.B) {
 		{"ports", func(n int) string { return apps(3, 1, 3, 100*n) }},
 	} {
 		b.Run(c.name, func(b *testing.B) {
-			var one, ten time.Duration
+			var ratios, seconds []float64
 			for b.Loop() {
-				for range 3 {
-					one += processorTime(b, c.of(1)) / 3
+				for range 5 { // a single ratio varies by a third
+					var one time.Duration
+					for range 3 {
+						one += processorTime(b, c.of(1)) / 3
+					}
+					ten := processorTime(b, c.of(10))
+					ratios, seconds = append(ratios, float64(ten)/float64(one)), append(seconds, ten.Seconds())
 				}
-				ten += processorTime(b, c.of(10))
 			}
-			ratio := float64(ten) / float64(one)
+			slices.Sort(ratios)
+			slices.Sort(seconds)
+			ratio := ratios[len(ratios)/2]
 			b.ReportMetric(ratio, "times")
-			b.ReportMetric(ten.Seconds()/float64(b.N), "cpu-s")
+			b.ReportMetric(seconds[len(seconds)/2], "cpu-s")
 			if ratio > 13 {
 				b.Errorf("found %.1f times the processor time, allowed: 13", ratio)
 			}
