@@ -43,6 +43,10 @@ echo @nft; nft list tables 2>/dev/null
 // functionName are the names that sim.Function gives.
 var functionName = regexp.MustCompile(`^(vf|rep)\d$`)
 
+// datapathDevice matches the links that ovs-vswitchd creates for all of its bridges and tunnels, a moment after the
+// first one appears in its database.
+var datapathDevice = regexp.MustCompile(`^(ovs-system|ovs-netdev|(genev|vxlan)_sys_\d+)$`)
+
 // Marks of ours on the host: of routes and rules, in names of chains and sets, of comments, of links and OVS ports.
 const (
 	ourProtocol = "proto 116"
@@ -105,6 +109,9 @@ func sortHost(out string, units []inspect.Unit) *hostDump {
 			name, _, _ := strings.Cut(strings.TrimSuffix(words[0], ":"), "@")
 			if name == sim.Spare || functionName.MatchString(name) {
 				continue // the agent borrows them
+			}
+			if datapathDevice.MatchString(name) {
+				continue // the ports that it serves are judged
 			}
 			mine = ours[name] || strings.Contains(rest, "alias "+ourMark+":")
 			ours[name] = mine
