@@ -17,7 +17,7 @@ type queue struct {
 	started bool // its first units are all rendered: from then on, all go in one Change
 }
 
-func (q *queue) ready() bool { return q.concern.Ready(q.Name) }
+func (q *queue) ready() bool { return concern.Missing(q.concern, q.Name) == "" }
 
 // queueOf returns the queue of a unit, nil for the name of an effect.
 func (l *Loop) queueOf(name string) *queue { return l.byKind[unit.KindOf(name).Name] }

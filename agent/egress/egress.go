@@ -62,12 +62,13 @@ func New(env *tables.Env) *Egress {
 
 	e.base = concern.New(env, concern.Hooks{Restore: e.restore, Event: e.event, Advance: e.advance, Holds: e.Holds})
 	concern.Bind(e.base, unit.EgressIP, concern.Units[netip.Addr]{
-		Keys: concern.In(v.holders, e.adopted), Needs: v.EgressSources(), Allocate: e.allocateIP, Render: v.renderIP,
+		Keys: concern.In(v.holders.Keyed, e.adopted.Keyed), Needs: v.EgressSources(), Allocate: e.allocateIP,
+		Render:   v.renderIP,
 		Realised: e.realisedIP, Refused: e.refusedIP,
 		About: func(ip netip.Addr) []string { return objectsOf(v.holders.Get(ip)) },
 	})
 	concern.Bind(e.base, unit.PodEgress, concern.Units[string]{
-		Keys: concern.In(v.SandboxesOf), Needs: v.EgressSources(), Allocate: e.allocatePod, Render: v.renderPod,
+		Keys: concern.In(v.SandboxesOf.Keyed), Needs: v.EgressSources(), Allocate: e.allocatePod, Render: v.renderPod,
 		Realised: e.realisedPod,
 		About:    func(pod string) []string { return append([]string{"pod/" + pod}, objectsOf(v.deciders(pod))...) },
 	})
@@ -76,7 +77,7 @@ func New(env *tables.Env) *Egress {
 	})
 	if env.Cfg.Encrypts() {
 		concern.Bind(e.base, unit.EgressHop, concern.Units[netip.Addr]{
-			Keys: concern.In(v.users), Needs: v.EgressSources(), Render: v.renderHop,
+			Keys: concern.In(v.users.Keyed), Needs: v.EgressSources(), Render: v.renderHop,
 			About: func(ip netip.Addr) []string { return objectsOf(v.users.Get(ip)) },
 		})
 	}

@@ -29,10 +29,11 @@ func New(env *tables.Env) *Nodes {
 		Keys: concern.Only(env), Needs: []string{state.Ports, state.Links}, Render: r.host,
 	})
 	concern.Bind(c, unit.Node, concern.Units[string]{
-		Keys: concern.In(v.Nodes), Needs: []string{boundary.KindNode, state.Ports, state.Links}, Render: r.peer,
+		Keys: concern.In(v.Nodes.Keyed), Needs: []string{boundary.KindNode, state.Ports, state.Links}, Render: r.peer,
 	})
 	concern.Bind(c, unit.PodIP, concern.Units[netip.Addr]{
-		Keys: concern.In(v.Pooled), Needs: []string{boundary.KindNode, state.Ports, state.Links, boundary.KindIPPool},
+		Keys:   concern.In(v.Pooled.Keyed),
+		Needs:  []string{boundary.KindNode, state.Ports, state.Links, boundary.KindIPPool},
 		Render: r.podIP,
 	})
 	tellPeers(env)

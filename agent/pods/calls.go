@@ -42,6 +42,7 @@ const (
 type call struct {
 	p     *Pods
 	req   *boundary.CNIRequest
+	unit  string // of its sandbox
 	phase phase
 	timer boundary.Timer
 	// failure is what an ADD that is being rolled back is answered with.
@@ -100,7 +101,7 @@ func (p *Pods) HandleCNI(req *boundary.CNIRequest) {
 		}
 	}
 	p.lastCall++
-	c := &call{p: p, req: req, number: p.lastCall}
+	c := &call{p: p, req: req, unit: tables.SandboxUnit(req.Attachment), number: p.lastCall}
 	p.calls[req.Attachment] = append(p.calls[req.Attachment], c)
 	p.called.Set(req.Attachment, true)
 	if req.Verb == boundary.CNIAdd || req.Verb == boundary.CNICheck {
@@ -202,7 +203,7 @@ func (c *call) fail(code int, format string, args ...any) {
 }
 
 func (c *call) sandbox() *state.Sandbox {
-	return c.p.wanted.Get(tables.SandboxUnit(c.req.Attachment))
+	return c.p.wanted.Get(c.unit)
 }
 
 // giveUp ends an ADD, or a CHECK, that is not done yet. What IPAM was asked for is rolled back when that has answered.
@@ -221,7 +222,7 @@ func (c *call) giveUp(why string) {
 
 // obstacle says what an ADD waits for.
 func (c *call) obstacle() string {
-	p, unit := c.p, tables.SandboxUnit(c.req.Attachment)
+	p, unit := c.p, c.unit
 	switch {
 	case !p.networkReady():
 		return "the node's network is not ready"
@@ -265,7 +266,7 @@ func (c *call) add() {
 	if c.phase == waiting {
 		if s := c.sandbox(); s != nil && s.Netns == c.req.Netns {
 			c.phase = wiring // a repeated ADD: the same result
-		} else if p.leaving.Has(tables.SandboxUnit(c.req.Attachment)) {
+		} else if p.leaving.Has(c.unit) {
 			return // what an earlier DEL left is still being removed
 		}
 	}
@@ -295,7 +296,7 @@ func (c *call) add() {
 			p.env.Wake()
 		}
 	}
-	unit := tables.SandboxUnit(c.req.Attachment)
+	unit := c.unit
 	if c.phase == wiring {
 		s := c.sandbox()
 		if p.view.OFPorts.Get(s.HostIf) == 0 || !p.env.Store.Has(unit) || !p.renderer.uplinkReady(s) || !p.inForce(s) {
@@ -388,7 +389,7 @@ func (p *Pods) result(s *state.Sandbox) *boundary.CNIResult {
 // because a process that was killed may have asked for it.
 func (c *call) del() {
 	p := c.p
-	unit := tables.SandboxUnit(c.req.Attachment)
+	unit := c.unit
 	if c.phase == waiting && p.dumpSeen() {
 		if s := c.sandbox(); s != nil {
 			p.takeOut(s)

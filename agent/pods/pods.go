@@ -73,7 +73,8 @@ func New(env *tables.Env) *Pods {
 		func(name string, s *state.Sandbox, add func(string, string)) { add(s.HostIf, name) })
 	p.byAddress = reads.Index(p.wanted.Table, strings.Compare, addressesOf)
 	concern.Bind(p.base, unit.Sandbox, concern.Units[boundary.Attachment]{
-		Keys: concern.In(attachments), Needs: needs, Render: p.renderer.sandbox, Refused: p.refused, About: p.about,
+		Keys: concern.In(attachments.Keyed), Needs: needs, Render: p.renderer.sandbox, Refused: p.refused,
+		About: p.about,
 	})
 	reads.Each(sandboxes, strings.Compare, p.watchPort)
 	s.Pods.OnKey(func(key string) { delete(p.toldLate, key) })

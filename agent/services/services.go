@@ -83,7 +83,7 @@ func New(env *tables.Env) *Services {
 			}
 		})
 	concern.Bind(s.base, unit.ServicePort, concern.Units[unit.Port]{
-		Keys: concern.In(ports), Needs: needs, Allocate: s.allocate, Render: r.port, Realised: s.realised,
+		Keys: concern.In(ports.Keyed), Needs: needs, Allocate: s.allocate, Render: r.port, Realised: s.realised,
 		Urgent: func() (urgent bool) { urgent, s.urgent = s.urgent, false; return urgent },
 	})
 	skipped := reads.Project(v.Services,
@@ -91,15 +91,15 @@ func New(env *tables.Env) *Services {
 			return true, hasClusterIP(svc) && state.IsSkipped(v.Cfg, svc)
 		})
 	concern.Bind(s.base, unit.ServiceSkip,
-		concern.Units[string]{Keys: concern.In(skipped), Needs: needs, Render: r.skipped})
+		concern.Units[string]{Keys: concern.In(skipped.Keyed), Needs: needs, Render: r.skipped})
 	concern.Bind(s.base, unit.ServiceHealth,
-		concern.Units[string]{Keys: concern.In(r.listeners), Needs: needs, Render: r.listener})
+		concern.Units[string]{Keys: concern.In(r.listeners.Keyed), Needs: needs, Render: r.listener})
 	relayed := reads.NewTable[netip.Addr, bool](g)
 	reads.Each(claims.at, netip.Addr.Compare, func(ip netip.Addr) {
 		relayed.Put(ip, true, slices.ContainsFunc(claims.at.Get(ip), v.Direct.Has))
 	})
 	concern.Bind(s.base, unit.ServiceRelay,
-		concern.Units[netip.Addr]{Keys: concern.In(relayed), Needs: needs, Render: r.relay})
+		concern.Units[netip.Addr]{Keys: concern.In(relayed.Keyed), Needs: needs, Render: r.relay})
 	concern.Bind(s.base, unit.ServiceRest, concern.Units[string]{Keys: concern.Only(env), Needs: needs, Render: r.rest})
 	return s
 }

@@ -73,6 +73,7 @@ type binding struct {
 	realised func(name string)
 	refused  func(name string, err error)
 	about    func(name string) []string
+	missing  missing
 }
 
 // New returns a concern without units.
@@ -132,7 +133,7 @@ func Only(env *tables.Env) []reads.Keyed[string] {
 	s := state.Of(env)
 	keys := reads.NewTable[string, bool](s.Graph)
 	s.Graph.Rule(func() { keys.Put(unit.Only, true, s.View.Synced(state.Restored)) })
-	return In(keys)
+	return In(keys.Keyed)
 }
 
 // Settled reports whether a unit is rendered and realised. The reader is told when it is realised or refused next.
@@ -171,18 +172,6 @@ func (c *Concern) Kinds() (names []string) {
 	return names
 }
 
-// Missing returns the source that the units of a kind wait for, "" if there is none.
-func Missing(c *Concern, kind string) string {
-	b := c.binding(kind)
-	if b == nil && len(c.kinds) > 0 {
-		b = c.kinds[0]
-	}
-	if b == nil {
-		return ""
-	}
-	return c.state.View.Missing(b.needs...)
-}
-
 // Waits returns what the units of a kind wait for besides, see Units.Waits.
 func Waits(c *Concern, kind string) string {
 	if b := c.binding(kind); b.waits != nil {
@@ -202,9 +191,6 @@ func Urgent(c *Concern, kind string) bool {
 	b := c.binding(kind)
 	return b.urgent != nil && b.urgent()
 }
-
-// Ready reports whether the sources of a kind are synced.
-func (c *Concern) Ready(kind string) bool { return Missing(c, kind) == "" }
 
 // Restore reads what is on the node at the start.
 func (c *Concern) Restore(dump []datapath.Object) {

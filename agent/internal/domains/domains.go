@@ -102,12 +102,12 @@ func New(env *tables.Env, caller Caller) *Domains {
 
 	if env.Cfg.HasPolicies() {
 		concern.Bind(d.base, unit.PodDomains, concern.Units[string]{
-			Keys: concern.In(s.Domains), Needs: sources, Render: d.renderPod})
+			Keys: concern.In(s.Domains.Keyed), Needs: sources, Render: d.renderPod})
 	}
 	observed := reads.NewTable[string, bool](s.Graph)
 	s.Graph.Rule(func() { observed.Put(unit.Only, true, s.Observed.Has(unit.Only) && len(d.resolvers()) > 0) })
 	concern.Bind(d.base, unit.Answers, concern.Units[string]{
-		Keys: concern.In(observed), Needs: []string{boundary.KindService, boundary.KindEndpointSlice},
+		Keys: concern.In(observed.Keyed), Needs: []string{boundary.KindService, boundary.KindEndpointSlice},
 		Render: func(l *pipeline.List, key string) (rank datapath.Precedence) {
 			if observed.Has(key) {
 				(&pipeline.Node{Cfg: env.Cfg}).AllAnswers(l, unit.CookieOf(unit.Answers.Of(key)), d.resolvers())

@@ -64,7 +64,7 @@ func New(env *tables.Env) *Observer {
 		wanted := env.Cfg.FlowLog == config.FlowLogAll || o.leased.Get()
 		s.Observed.Put(unit.Only, true, wanted && s.View.Synced(state.Restored))
 	})
-	concern.Bind(o.base, unit.Observe, concern.Units[string]{Keys: concern.In(s.Observed), Render: o.render})
+	concern.Bind(o.base, unit.Observe, concern.Units[string]{Keys: concern.In(s.Observed.Keyed), Render: o.render})
 	return o
 }
 

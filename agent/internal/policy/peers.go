@@ -39,7 +39,7 @@ func (e *enforcer) derivePeers() reads.Keyed[netip.Prefix] {
 		for _, a := range m.Addresses {
 			add(single(a), name)
 		}
-	})
+	}).Keyed
 }
 
 // watchPeers has the Pods of all nodes watched while a rule needs them.

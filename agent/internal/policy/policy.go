@@ -114,17 +114,17 @@ func Bind(c *concern.Concern, env *tables.Env) {
 	concern.Bind(c, unit.PolicyTables, concern.Units[string]{
 		Keys: concern.Only(env), Needs: sources, Waits: e.waits, Spares: e.spares, Render: e.renderTables})
 	concern.Bind(c, unit.PodPolicy, concern.Units[string]{
-		Keys: concern.In(e.judged), Needs: sources, Waits: e.waits, Render: e.renderPod})
+		Keys: concern.In(e.judged.Keyed), Needs: sources, Waits: e.waits, Render: e.renderPod})
 	concern.Bind(c, unit.PolicyRule, concern.Units[string]{
-		Keys: concern.In(e.rules), Needs: sources, Waits: e.waits, Render: e.renderRule, About: aboutRule})
+		Keys: concern.In(e.rules.Keyed), Needs: sources, Waits: e.waits, Render: e.renderRule, About: aboutRule})
 	concern.Bind(c, unit.PolicyPorts, concern.Units[string]{
-		Keys: concern.In(e.byPorts), Needs: sources, Waits: e.waits, Render: e.renderPorts})
+		Keys: concern.In(e.byPorts.Keyed), Needs: sources, Waits: e.waits, Render: e.renderPorts})
 	concern.Bind(c, unit.PolicyAddress, concern.Units[netip.Prefix]{
-		Keys: concern.In(e.byNetwork, addresses), Needs: sources, Waits: e.waits, Render: e.renderAddress,
+		Keys: concern.In(e.byNetwork.Keyed, addresses), Needs: sources, Waits: e.waits, Render: e.renderAddress,
 		Allocate: e.notePodMatched})
 	concern.Bind(c, unit.PolicyDomain, concern.Units[unit.Way]{
-		Keys: concern.In(e.openings), Needs: sources, Waits: e.waits, Render: e.renderDomain,
+		Keys: concern.In(e.openings.Keyed), Needs: sources, Waits: e.waits, Render: e.renderDomain,
 		Realised: func(way unit.Way) { s.Names.Opened(way) }})
-	concern.Bind(c, unit.PeerPod, concern.Units[netip.Addr]{Keys: concern.In(d.lives), Needs: sources,
+	concern.Bind(c, unit.PeerPod, concern.Units[netip.Addr]{Keys: concern.In(d.lives.Keyed), Needs: sources,
 		Render: d.render})
 }

@@ -5,7 +5,7 @@ import "slices"
 // Project returns a table that has a part of each row of another one, or leaves the row out. Its readers are not told
 // of changes in the other parts.
 func Project[K comparable, V, P any](from *Table[K, V], part func(K, V) (P, bool)) *Table[K, P] {
-	t := NewTable[K, P](from.watch.g)
+	t := NewTable[K, P](from.g)
 	from.Follow(func(k K, _, is V, _, has bool) {
 		var p P
 		if has {
@@ -26,7 +26,8 @@ func Index[K, I, E comparable, V any](
 		entry E
 	}
 	// A list is changed in place, so that it is never the same as before.
-	t := Over(from.watch.g, map[I][]E{}, func(_, _ []E) bool { return false })
+	rows := map[I][]E{}
+	t := Over(from.g, rows, func(_, _ []E) bool { return false })
 	find := func(list []E, e E) (at int, found bool) {
 		at, _ = slices.BinarySearchFunc(list, e, order)
 		for ; at < len(list) && order(list[at], e) == 0; at++ {
@@ -41,13 +42,13 @@ func Index[K, I, E comparable, V any](
 		if stays != nil {
 			stays[pair{key, e}] = true
 		}
-		if at, found := find(t.rows[key], e); !found {
-			t.Set(key, slices.Insert(t.rows[key], at, e))
+		if at, found := find(rows[key], e); !found {
+			t.Set(key, slices.Insert(rows[key], at, e))
 		}
 	}
 	remove := func(key I, e E) {
-		if at, found := find(t.rows[key], e); found && !stays[pair{key, e}] {
-			list := slices.Delete(t.rows[key], at, at+1)
+		if at, found := find(rows[key], e); found && !stays[pair{key, e}] {
+			list := slices.Delete(rows[key], at, at+1)
 			t.Put(key, list, len(list) > 0)
 		}
 	}

@@ -11,7 +11,8 @@ import (
 // A reader is told once of a change in what its last run read, also of a key that was absent, and of nothing else.
 func TestWhoIsTold(t *testing.T) {
 	g := &Graph{}
-	table := NewTable[string, int](g)
+	watch := NewWatch[string](g)
+	table := operations(&store[string, int]{rows: map[string]int{}, watch: watch, same: equal[int]})
 	told := 0
 	r := NewReader(func() { told++ })
 	for i, c := range []struct {
@@ -33,8 +34,8 @@ func TestWhoIsTold(t *testing.T) {
 			t.Errorf("case %d: told %d times, want %d", i, told, c.want)
 		}
 	}
-	if r.Forget(); len(table.watch.cells) != 0 {
-		t.Errorf("cells that nobody reads are kept: %v", table.watch.cells)
+	if r.Forget(); len(watch.cells) != 0 {
+		t.Errorf("cells that nobody reads are kept: %v", watch.cells)
 	}
 }
 

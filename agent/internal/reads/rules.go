@@ -1,10 +1,5 @@
 package reads
 
-import (
-	"maps"
-	"slices"
-)
-
 // Rules is a function that runs for each of some keys, and again when what it read for one has changed. It may write
 // tables: what follows from several rows, or from its own past, is derived so.
 type Rules[K comparable] struct {
@@ -18,7 +13,7 @@ type Rules[K comparable] struct {
 
 // Each has f run for each key of a table, and once more when the key has gone.
 func Each[K comparable, V any](t *Table[K, V], order func(a, b K) int, f func(K)) *Rules[K] {
-	r := newRules(t.watch.g, order, t.Holds, f)
+	r := newRules(t.g, order, t.Holds, f)
 	t.OnKey(r.Again)
 	return r
 }
@@ -51,7 +46,7 @@ func (r *Rules[K]) runDue() bool {
 	if len(r.due) == 0 {
 		return false
 	}
-	for _, k := range slices.SortedFunc(maps.Keys(r.due), r.order) {
+	for _, k := range sortedKeys(r.due, r.order) {
 		delete(r.due, k)
 		r.g.due--
 		reader := r.readers[k]

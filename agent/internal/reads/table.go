@@ -1,109 +1,69 @@
 package reads
 
 import (
-	"maps"
 	"reflect"
 	"slices"
 )
 
 // Table is a map that can only be read. Callers do not change what it returns.
+//
+// The operations of Table and Mutable are fields instead of methods. Go compiles the methods of a generic instance
+// again in every package that can reach its type, and every user of the agent can reach about 40 tables. That would
+// cost seconds for each package, including the tests of users.
 type Table[K comparable, V any] struct {
-	rows      map[K]V
-	watch     *Watch[K]
-	keys, all cell
-	followers []func(k K, was, is V, had, has bool)
-}
+	Keyed[K]
 
-// Get returns a row, the zero value if there is none.
-func (t *Table[K, V]) Get(k K) V {
-	t.watch.Read(k)
-	return t.rows[k]
-}
+	// Get returns a row, the zero value if there is none.
+	Get func(K) V
+	// Lookup returns a row, and whether there is one.
+	Lookup func(K) (V, bool)
+	// Has reports whether there is a row.
+	Has func(K) bool
+	// Len returns the number of rows. The reader depends on which keys there are, not on their rows.
+	Len func() int
+	// Keys returns the keys in an order. The reader depends on which there are, not on their rows.
+	Keys func(order func(a, b K) int) []K
+	// All returns the rows. The reader depends on every one.
+	All func() map[K]V
+	// Peek is Get for who follows the table: it is not recorded.
+	Peek func(K) V
+	// Follow calls f with each row that there is, in any order, and then within each write that changes one.
+	Follow func(f func(k K, was, is V, had, has bool))
 
-// Lookup returns a row, and whether there is one.
-func (t *Table[K, V]) Lookup(k K) (V, bool) {
-	t.watch.Read(k)
-	v, ok := t.rows[k]
-	return v, ok
-}
-
-// Has reports whether there is a row.
-func (t *Table[K, V]) Has(k K) bool {
-	_, ok := t.Lookup(k)
-	return ok
-}
-
-// Len returns the number of rows. The reader depends on which keys there are, not on their rows.
-func (t *Table[K, V]) Len() int {
-	t.watch.g.read(&t.keys)
-	return len(t.rows)
-}
-
-// Keys returns the keys in an order. The reader depends on which there are, not on their rows.
-func (t *Table[K, V]) Keys(order func(a, b K) int) []K {
-	t.watch.g.read(&t.keys)
-	return slices.SortedFunc(maps.Keys(t.rows), order)
-}
-
-// All returns the rows. The reader depends on every one.
-func (t *Table[K, V]) All() map[K]V {
-	t.watch.g.read(&t.all)
-	return t.rows
-}
-
-// Holds is Has for who is told by OnKey: it is not recorded.
-func (t *Table[K, V]) Holds(k K) bool {
-	_, ok := t.rows[k]
-	return ok
-}
-
-// Peek is Get for who follows the table: it is not recorded.
-func (t *Table[K, V]) Peek(k K) V { return t.rows[k] }
-
-// Follow calls f with each row that there is, in any order, and then within each write that changes one.
-func (t *Table[K, V]) Follow(f func(k K, was, is V, had, has bool)) {
-	t.followers = append(t.followers, f)
-	var none V
-	//determinism:ignore the caller is told that the order is any
-	for k, v := range t.rows {
-		f(k, none, v, false, true)
-	}
-}
-
-// OnKey calls f with each key that there is, in any order, and then with each that comes or goes.
-func (t *Table[K, V]) OnKey(f func(K)) {
-	t.Follow(func(k K, _, _ V, had, has bool) {
-		if had != has {
-			f(k)
-		}
-	})
+	g *Graph
 }
 
 // Keyed is a table, whatever its rows are.
-type Keyed[K comparable] interface {
-	OnKey(func(K))
-	Holds(K) bool
+type Keyed[K comparable] struct {
+	// OnKey calls f with each key that there is, in any order, and then with each that comes or goes.
+	OnKey func(f func(K))
+	// Holds is Has for who is told by OnKey: it is not recorded.
+	Holds func(K) bool
 }
 
 // Mutable is a table as its one writer has it.
 type Mutable[K comparable, V any] struct {
 	*Table[K, V]
-	same func(a, b V) bool
-	// keeps is set if a row stays when an equal one is written. Followers know it, and may have kept its pointers.
-	keeps bool
+
+	// Set writes a row.
+	Set func(K, V)
+	// Delete removes a row, if there is one.
+	Delete func(K)
+	// Put is Set if the row is to be there, else Delete.
+	Put func(k K, v V, there bool)
+	// Replace writes all rows, and removes the others.
+	Replace func(rows map[K]V)
 }
 
 // NewTable returns an empty table, whose rows are compared by all that they hold.
 func NewTable[K comparable, V any](g *Graph) Mutable[K, V] {
-	t := Over(g, map[K]V{}, equal[V])
-	t.keeps = true
-	return t
+	return operations(&store[K, V]{rows: map[K]V{}, watch: NewWatch[K](g), same: equal[V], keeps: true})
 }
 
 // Over returns a table that keeps its rows in a map. A row that is the same as the one before takes its place, and
 // nobody is told.
 func Over[K comparable, V any](g *Graph, rows map[K]V, same func(a, b V) bool) Mutable[K, V] {
-	return Mutable[K, V]{&Table[K, V]{rows: rows, watch: NewWatch[K](g)}, same, false}
+	return operations(&store[K, V]{rows: rows, watch: NewWatch[K](g), same: same})
 }
 
 func equal[V any](a, b V) bool { return reflect.DeepEqual(a, b) }
@@ -111,58 +71,123 @@ func equal[V any](a, b V) bool { return reflect.DeepEqual(a, b) }
 // Identical compares rows that are pointers to what nobody changes.
 func Identical[V comparable](a, b V) bool { return a == b }
 
-// Set writes a row.
-func (t Mutable[K, V]) Set(k K, v V) {
-	t.watch.g.writes()
-	was, had := t.rows[k]
-	if !had || !t.same(was, v) {
-		t.rows[k] = v
-		t.changed(k, was, v, had, true)
-	} else if !t.keeps {
-		t.rows[k] = v
-	}
+// store is the state behind a table.
+type store[K comparable, V any] struct {
+	rows      map[K]V
+	watch     *Watch[K]
+	keys, all cell
+	followers []func(k K, was, is V, had, has bool)
+	same      func(a, b V) bool
+	// keeps is set if a row stays when an equal one is written. Followers know it, and may have kept its pointers.
+	keeps bool
 }
 
-// Delete removes a row, if there is one.
-func (t Mutable[K, V]) Delete(k K) {
-	t.watch.g.writes()
-	if was, had := t.rows[k]; had {
-		var none V
-		delete(t.rows, k)
-		t.changed(k, was, none, true, false)
-	}
-}
-
-// Put is Set if the row is to be there, else Delete.
-func (t Mutable[K, V]) Put(k K, v V, there bool) {
-	if there {
-		t.Set(k, v)
-	} else {
-		t.Delete(k)
-	}
-}
-
-// Replace writes all rows, and removes the others.
-func (t Mutable[K, V]) Replace(rows map[K]V) {
-	//determinism:ignore readers run in the order of their keys, whatever order they were told in
-	for k := range t.rows {
-		if _, ok := rows[k]; !ok {
-			t.Delete(k)
+func operations[K comparable, V any](s *store[K, V]) Mutable[K, V] {
+	m := Mutable[K, V]{Table: reading(s)}
+	m.Set = func(k K, v V) { write(s, k, v, true) }
+	m.Put = func(k K, v V, there bool) { write(s, k, v, there) }
+	m.Delete = func(k K) { write(s, k, *new(V), false) }
+	m.Replace = func(rows map[K]V) {
+		//determinism:ignore readers run in the order of their keys, whatever order they were told in
+		for k := range s.rows {
+			if _, ok := rows[k]; !ok {
+				write(s, k, *new(V), false)
+			}
+		}
+		//determinism:ignore as above
+		for k, v := range rows {
+			write(s, k, v, true)
 		}
 	}
-	//determinism:ignore as above
-	for k, v := range rows {
-		t.Set(k, v)
-	}
+	return m
 }
 
-func (t *Table[K, V]) changed(k K, was, is V, had, has bool) {
-	t.watch.Changed(k)
-	t.watch.g.changed(&t.all)
-	if had != has {
-		t.watch.g.changed(&t.keys)
+func reading[K comparable, V any](s *store[K, V]) *Table[K, V] {
+	g := s.watch.g
+	t := &Table[K, V]{g: g}
+	t.Peek = func(k K) V { return s.rows[k] }
+	t.Holds = func(k K) bool {
+		_, ok := s.rows[k]
+		return ok
 	}
-	for _, f := range t.followers {
+	t.Get = func(k K) V {
+		s.watch.Read(k)
+		return s.rows[k]
+	}
+	t.Lookup = func(k K) (V, bool) {
+		s.watch.Read(k)
+		v, ok := s.rows[k]
+		return v, ok
+	}
+	t.Has = func(k K) bool {
+		s.watch.Read(k)
+		return t.Holds(k)
+	}
+	t.Len = func() int {
+		g.read(&s.keys)
+		return len(s.rows)
+	}
+	t.Keys = func(order func(a, b K) int) []K {
+		g.read(&s.keys)
+		return sortedKeys(s.rows, order)
+	}
+	t.All = func() map[K]V {
+		g.read(&s.all)
+		return s.rows
+	}
+	t.Follow = func(f func(k K, was, is V, had, has bool)) {
+		s.followers = append(s.followers, f)
+		//determinism:ignore the caller is told that the order is any
+		for k, v := range s.rows {
+			f(k, *new(V), v, false, true)
+		}
+	}
+	t.OnKey = func(f func(K)) {
+		t.Follow(func(k K, _, _ V, had, has bool) {
+			if had != has {
+				f(k)
+			}
+		})
+	}
+	return t
+}
+
+// sortedKeys does without iterators, which take long to compile for each type of table.
+func sortedKeys[K comparable, V any](rows map[K]V, order func(a, b K) int) (keys []K) {
+	keys = slices.Grow(keys, len(rows))
+	//determinism:ignore the keys are sorted
+	for k := range rows {
+		keys = append(keys, k)
+	}
+	slices.SortFunc(keys, order)
+	return keys
+}
+
+// write sets a row if has is true, and otherwise removes it.
+func write[K comparable, V any](s *store[K, V], k K, is V, has bool) {
+	g := s.watch.g
+	g.writes()
+	was, had := s.rows[k]
+	switch {
+	case !had && !has:
+		return
+	case !has:
+		is = *new(V)
+		delete(s.rows, k)
+	case had && s.same(was, is):
+		if !s.keeps {
+			s.rows[k] = is
+		}
+		return
+	default:
+		s.rows[k] = is
+	}
+	s.watch.Changed(k)
+	g.changed(&s.all)
+	if had != has {
+		g.changed(&s.keys)
+	}
+	for _, f := range s.followers {
 		f(k, was, is, had, has)
 	}
 }
