@@ -26,6 +26,7 @@ import (
 	"towtank/agent/tables"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
+	"towtank/internal/plugin/flowcache"
 	"towtank/internal/plugin/unit"
 )
 
@@ -59,6 +60,8 @@ type Seams struct {
 	// the move of an Egress IP only with this seam, Connections, PacketOut and Random.
 	SendHandover func(node string, m boundary.Handover)
 	Connections  datapath.KernelConnections
+	// Flows, if set, is shared by the agents of a simulated cluster, to save memory.
+	Flows *flowcache.Cache
 }
 
 // Loop is the agent's one state machine.
@@ -144,6 +147,7 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 	}
 	l.pacing.tokens = pacingBurst
 	l.state, l.notices = state.Of(l.env), notice.NewSender(l.env)
+	l.state.Flows = seams.Flows
 	l.state.PeersWanted.Follow(func(_ string, _, _, _, wanted bool) { seams.WatchPeers(wanted) })
 	if seams.SendHandover != nil && seams.Connections != nil && seams.PacketOut != nil && seams.Random != nil {
 		l.state.Handover = &state.HandoverSeams{KernelConnections: seams.Connections, Send: seams.SendHandover,

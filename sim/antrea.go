@@ -299,7 +299,7 @@ func (w *World) leaveToAntrea(n *Node) error {
 	for _, p := range n.sw.Ports() {
 		n.ofAntrea[p.Name] = true
 	}
-	for _, s := range w.kubelet.Sandboxes() {
+	for _, s := range kubeletOf(w).Sandboxes() {
 		if s.Node == n.name && s.Runs() {
 			if _, err := s.Net.Exec(AntreaInPod); err != nil {
 				return err

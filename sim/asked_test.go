@@ -43,7 +43,7 @@ func TestAskingAnAgentChangesNothing(t *testing.T) {
 	expect("172.18.0.60")
 	apply("172.18.0.61", "b")
 	for w.Step(1) > 0 {
-		w.Node("n1").agent.loop.About("podegress/default/a")
+		loopOf(w.Node("n1").agent).About("podegress/default/a")
 	}
 	expect("172.18.0.11")
 }

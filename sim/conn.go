@@ -215,10 +215,11 @@ func (c *Conn) exchange(p *packet.Packet) *flight {
 	if r.Denied != nil && !fl.at.IsValid() {
 		c.endpoint = r.Denied.To
 	}
-	t.w.log.Add(t.w.queue.Now(), "packet", c.flow.From.Name,
-		fmt.Sprintf("%s %s:%d %s backend=%s source=%s", packet.ProtoName(c.flow.Proto), c.flow.To, c.flow.Port,
-			r.Verdict,
-			r.Backend, r.Source))
+	if t.w.peek == nil { // the log of a peek is discarded
+		line := fmt.Sprintf("%s %s:%d %s backend=%s source=%s", packet.ProtoName(c.flow.Proto), c.flow.To, c.flow.Port,
+			r.Verdict, r.Backend, r.Source)
+		t.w.log.Add(t.w.queue.Now(), "packet", c.flow.From.Name, line)
+	}
 	return fl
 }
 

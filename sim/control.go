@@ -121,7 +121,7 @@ func (w *World) NodeDown(n *Node, silent bool) {
 	if err := w.fabric.SetDown(n.name, true); err != nil {
 		w.problem(err.Error())
 	}
-	w.kubelet.NodeDown(n.name)
+	kubeletOf(w).NodeDown(n.name)
 	w.networkChanged()
 	n.downTimer = w.queue.After(notReadyAfter, boundary.Background, "node-controller", "not ready "+n.name, func() {
 		if err := w.Kube.SetNodeReady(n.name, false); err != nil {
@@ -181,7 +181,7 @@ func (w *World) NodeUp(n *Node, ips []netip.Addr) error {
 	}
 	w.startAgent(n)
 	w.networkChanged()
-	for _, key := range w.kubelet.NodeUp(n.name) {
+	for _, key := range kubeletOf(w).NodeUp(n.name) {
 		w.podChanged(key)
 	}
 	w.wakeKubelet()
@@ -277,14 +277,14 @@ func (n *Node) Journal() []effects.Entry { return slices.Clone(n.journal) }
 
 // CNI makes a bare CNI call for a container of the scenario; the Pod object is made if there is none.
 func (w *World) CNI(n *Node, c kubelet.Bare, done func(boundary.CNIReply)) error {
-	return w.kubelet.Call(n.name, c, done)
+	return kubeletOf(w).Call(n.name, c, done)
 }
 
 // CNIGC makes a GC call for a network: keep are the container ids that stay. conf is its configuration, "" that of the
 // nodes.
 func (w *World) CNIGC(n *Node, conf string, keep []string, done func(boundary.CNIReply)) {
 	req := &boundary.CNIRequest{
-		Verb: boundary.CNIGC, Network: kubelet.DefaultNetwork, Valid: w.kubelet.Collect(n.name, conf, keep),
+		Verb: boundary.CNIGC, Network: kubelet.DefaultNetwork, Valid: kubeletOf(w).Collect(n.name, conf, keep),
 	}
 	ipam, err := n.plugin(conf, boundary.CNIGC, req)
 	if err != nil {
@@ -305,11 +305,11 @@ func (w *World) CNIStatus(n *Node, done func(boundary.CNIReply)) {
 }
 
 // PreparePod notes what a Pod is to get, before its object is made.
-func (w *World) PreparePod(key string, o kubelet.Options) { w.kubelet.Prepare(key, o) }
+func (w *World) PreparePod(key string, o kubelet.Options) { kubeletOf(w).Prepare(key, o) }
 
 // StartPod has the kubelet start a Pod (ADD).
 func (w *World) StartPod(key string) error {
-	if err := w.kubelet.Start(key); err != nil {
+	if err := kubeletOf(w).Start(key); err != nil {
 		return err
 	}
 	w.podChanged(key)
@@ -318,11 +318,11 @@ func (w *World) StartPod(key string) error {
 }
 
 // StopPod has the kubelet stop a Pod (DEL); its object stays.
-func (w *World) StopPod(key string) error { return w.kubelet.Stop(key) }
+func (w *World) StopPod(key string) error { return kubeletOf(w).Stop(key) }
 
 // PodNetns returns the name of the network namespace of a Pod's newest sandbox, "" if none runs.
 func (w *World) PodNetns(key string) string {
-	if s := w.kubelet.SandboxOf(key); s != nil {
+	if s := kubeletOf(w).SandboxOf(key); s != nil {
 		return s.ID
 	}
 	return ""

@@ -160,7 +160,7 @@ func (n *Node) aboutUnits(units []string) []string {
 		if n.agent == nil || n.agent.loop == nil {
 			continue
 		}
-		if now := n.agent.loop.About(u); len(now) > 0 && !slices.Equal(now, last) {
+		if now := loopOf(n.agent).About(u); len(now) > 0 && !slices.Equal(now, last) {
 			n.about[u] = now
 			out = append(out, now...)
 		}
@@ -184,13 +184,14 @@ func unitsOf(ops []datapath.Op) []string {
 	return out
 }
 
-// maxOpsText is up to how many ops the journal and the log have in full.
-const maxOpsText = 500
+// maxOpsText is up to how many ops the journal and the log have in full. The journals of a large cluster would take
+// much memory.
+const maxOpsText, maxOpsTextIfLarge = 500, 20
 
 // opsText renders ops for the journal and the log. The log's hash covers what was written either way: of
 // many ops the text is a hash.
-func opsText(ops []datapath.Op) string {
-	if len(ops) > maxOpsText {
+func (w *World) opsText(ops []datapath.Op) string {
+	if len(ops) > maxOpsText || w.isLarge() && len(ops) > maxOpsTextIfLarge {
 		h := fnv.New64a()
 		var text []byte
 		for _, op := range ops {

@@ -34,7 +34,7 @@ func (n *Node) renames() *strings.Replacer {
 	if n.agent == nil || n.agent.loop == nil {
 		return strings.NewReplacer()
 	}
-	env := n.agent.loop.Env()
+	env := loopOf(n.agent).Env()
 	for _, unit := range slices.Sorted(maps.Keys(env.Sandboxes)) {
 		s := env.Sandboxes[unit]
 		pod := s.PodKey()

@@ -41,7 +41,7 @@ func (h hostSeam) part(lane string, ops []datapath.Op, results []datapath.OpResu
 		h.part(lane, rest, results, done)
 	}
 	h.p.effect(effect{
-		class: class, units: unitsOf(part), text: opsText(part), lane: lane,
+		class: class, units: unitsOf(part), text: h.p.node.world.opsText(part), lane: lane,
 		do: func() { got = n.ns.Apply(part) },
 		refuse: func(err error, unknown bool) {
 			got = datapath.AllResults(len(part), outcome(unknown), err)

@@ -34,7 +34,7 @@ func (f *flight) noteError(p *packet.Packet) {
 }
 
 // Containers returns the containers of all nodes, with those whose Pod is gone.
-func (w *World) Containers() []*kubelet.Sandbox[*host.Netns] { return w.kubelet.Sandboxes() }
+func (w *World) Containers() []*kubelet.Sandbox[*host.Netns] { return kubeletOf(w).Sandboxes() }
 
 // SetOneWayLoss drops a share of the frames from one machine to another, in percent.
 func (w *World) SetOneWayLoss(from, to string, percent int) error {

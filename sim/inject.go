@@ -79,7 +79,7 @@ func (w *World) neighbours() map[string]string {
 	for _, x := range w.extOrder {
 		add(x.name, x.ns)
 	}
-	for _, s := range w.kubelet.Sandboxes() {
+	for _, s := range kubeletOf(w).Sandboxes() {
 		add(s.Pod, s.Net)
 	}
 	return out

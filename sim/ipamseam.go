@@ -18,7 +18,7 @@ func (s ipamSeam) Add(a boundary.Attachment, done func([]netip.Prefix, error)) {
 	s.p.effect(effect{
 		class: effects.IPAM, units: []string{unit.Sandbox.Of(a)}, text: "add " + a.ContainerID,
 		lane:   "ipam " + a.ContainerID,
-		do:     func() { ips, err = n.ipam.Add(a, n.world.kubelet.Requested(a.ContainerID)) },
+		do:     func() { ips, err = n.ipam.Add(a, kubeletOf(n.world).Requested(a.ContainerID)) },
 		refuse: func(e error, _ bool) { done(nil, e) },
 		answer: func() { done(ips, err) },
 	})

@@ -83,7 +83,7 @@ func (s nodeSwitch) ApplyPorts(ops []datapath.Op) []datapath.OpResult { return s
 
 // ExecPod has somebody type a command in a Pod.
 func (w *World) ExecPod(key, command string) (string, error) {
-	s := w.kubelet.SandboxOf(key)
+	s := kubeletOf(w).SandboxOf(key)
 	if s == nil || s.Lost() {
 		return "", fmt.Errorf("pod %s does not run", key)
 	}
@@ -107,7 +107,7 @@ func (w *World) DumpText(n *Node, what string) string {
 	}
 	if (what == "store" || what == "") && n.agent != nil && n.agent.loop != nil {
 		fmt.Fprintf(&b, "# %s: store\n", n.name)
-		for _, u := range inspect.Units(n.agent.loop) {
+		for _, u := range inspect.Units(loopOf(n.agent)) {
 			u.Print(&b, n.describe(u.Name))
 		}
 	}
@@ -123,7 +123,7 @@ func (n *Node) Service(of string, client netip.Addr) (inspect.Service, error) {
 	if err != nil {
 		return inspect.Service{}, err
 	}
-	return question.Ask(n.agent.loop, client), nil
+	return question.Ask(loopOf(n.agent), client), nil
 }
 
 // UnitBelongs reports whether a unit of an agent, or what it is about, is one of an object: pod, service,
@@ -153,11 +153,11 @@ func (n *Node) ObjectsOf(match func(unit string) bool) []datapath.Object {
 	for _, o := range n.Dump() {
 		there[o.Key()] = true
 	}
-	env := n.agent.loop.Env()
+	env := loopOf(n.agent).Env()
 	seen := map[datapath.Key]bool{}
 	var out []datapath.Object
 	for _, u := range env.Store.Units() {
-		if !match(u) && !slices.ContainsFunc(n.agent.loop.About(u), match) {
+		if !match(u) && !slices.ContainsFunc(loopOf(n.agent).About(u), match) {
 			continue
 		}
 		for _, o := range env.Store.Objects(u) {
@@ -177,14 +177,14 @@ func (n *Node) Dump() []datapath.Object {
 
 // SetPodReady sets the readiness of a Pod; one that the kubelet starts anew keeps it.
 func (w *World) SetPodReady(key string, ready bool) error {
-	w.kubelet.SetReady(key, ready)
+	kubeletOf(w).SetReady(key, ready)
 	ns, name, _ := strings.Cut(key, "/")
 	return w.Kube.SetPodReady(ns, name, ready)
 }
 
 // EndServers ends the processes of a Pod, whose network stays until it is deleted: its ports are refused.
 func (w *World) EndServers(key string) {
-	w.kubelet.EndServers(key)
+	kubeletOf(w).EndServers(key)
 }
 
 // SetEndpoints gives a Service without selector endpoints that answer, spread over nodes.
@@ -206,11 +206,11 @@ func (n *Node) DryRestart() ([]datapath.Op, error) {
 	if n.agent == nil || n.agent.loop == nil {
 		return nil, nil
 	}
-	if !n.agent.loop.Left() {
+	if !loopOf(n.agent).Left() {
 		return nil, nil // it keeps an address for its next holder, and a dry run takes no part in a handover
 	}
 	cfg, t := n.config(), n.agent.told
-	if n.agent.loop.Observed() { // whoever observes the node asks the new agent, too
+	if loopOf(n.agent).Observed() { // whoever observes the node asks the new agent, too
 		cfg.FlowLog = config.FlowLogAll
 	}
 	return dryrun.Restart(dryrun.Node{
@@ -230,5 +230,5 @@ func (n *Node) Desired() []datapath.Object {
 	if n.agent == nil || n.agent.loop == nil {
 		return nil
 	}
-	return n.agent.loop.Env().Store.Desired()
+	return loopOf(n.agent).Env().Store.Desired()
 }

@@ -80,7 +80,7 @@ func (n *Node) copyAnswer(in ovs.PacketIn) {
 	wire := onWire(in)
 	deliver := func() {
 		for _, wire.Packet = range frames {
-			n.report(p.inbox.Take(&wire, n.replyBy(in, wire.Packet)))
+			n.report(inboxOf(p).Take(&wire, n.replyBy(in, wire.Packet)))
 		}
 	}
 	if !n.isLate(in.Packet) {
@@ -103,7 +103,7 @@ func (n *Node) copyAnswer(in ovs.PacketIn) {
 func (n *Node) isLate(copied *packet.Packet) bool {
 	w, p := n.world, n.agent
 	// Records would lack the name, so it happens only where no record depends on it.
-	mayBeLate := w.opts.NetworkPolicy == config.PolicyEnforce && !p.loop.Observed()
+	mayBeLate := w.opts.NetworkPolicy == config.PolicyEnforce && !loopOf(p).Observed()
 	switch {
 	case p.paused:
 		return true
@@ -196,7 +196,7 @@ func (n *Node) hold(in ovs.PacketIn, wire *openflow.PacketIn) {
 	}
 	sender.heldBy = p
 	p.post("held", func() {
-		n.report(p.inbox.Take(wire, func(actions []openflow.Action, _ []byte) error {
+		n.report(inboxOf(p).Take(wire, func(actions []openflow.Action, _ []byte) error {
 			w.queue.Post(n.name+"/packet-out", "release", func() {
 				sender.heldBy = nil
 				// An error says that the switch has stopped, and then the packet is lost.

@@ -24,7 +24,7 @@ func newMembers(w *World) *gossip.Members {
 			}
 		},
 		Postpone: func(node string, tell func()) bool {
-			if len(w.nodeOrder) <= fewNodes {
+			if !w.isLarge() {
 				return false
 			}
 			w.queue.After(gatherNews, boundary.Work, "gossip", "news "+node, tell)

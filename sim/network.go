@@ -437,7 +437,7 @@ func (w *World) answersFor(x *External, dst netip.Addr) bool {
 			return true
 		}
 	}
-	return w.opts.SecondNIC && slices.ContainsFunc(w.kubelet.Sandboxes(), func(s *sandbox) bool {
+	return w.opts.SecondNIC && slices.ContainsFunc(kubeletOf(w).Sandboxes(), func(s *sandbox) bool {
 		return s.Net.HasAddress(dst) && !slices.Contains(s.Addresses(), dst) // on a secondary interface
 	})
 }

@@ -454,7 +454,7 @@ func (n *Node) unsettled() error {
 		!n.world.apiReachable(n.name) || n.world.Kube.Faulted(n.name) {
 		return nil
 	}
-	if why := n.agent.loop.Unsettled(); len(why) > 0 {
+	if why := loopOf(n.agent).Unsettled(); len(why) > 0 {
 		return fmt.Errorf("node %s: %s", n.name, strings.Join(why, ", "))
 	}
 	return nil

@@ -12,7 +12,7 @@ import (
 
 // newInbox returns the way from the switch to an agent. No packet moves while a loop runs, so the loop is free to
 // handle each one at once. When the switch delivers a packet is decided before that.
-func (n *Node) newInbox(loop *agent.Loop) *agent.Inbox {
+func newInbox(n *Node, loop *agent.Loop) *agent.Inbox {
 	return &agent.Inbox{Post: func(drain func()) { drain() }, Handle: loop.Handle, Encryption: n.encryption.running}
 }
 
@@ -35,10 +35,10 @@ func (n *Node) packetIn(in ovs.PacketIn) {
 		n.hold(in, &wire)
 	case !n.answers():
 	case n.world.peek != nil: // it must leave no trace in the agent
-		_, err := n.agent.inbox.Reply(&wire, send)
+		_, err := inboxOf(n.agent).Reply(&wire, send)
 		n.report(err)
 	default:
-		n.report(n.agent.inbox.Take(&wire, send))
+		n.report(inboxOf(n.agent).Take(&wire, send))
 	}
 }
 

@@ -34,8 +34,15 @@ type externalDst struct {
 // counters are afterwards as they were, and no client's next source port is another. Within f a probe
 // finds what an earlier one left. Nothing but probes may happen in f.
 func (w *World) Peek(f func(probe func(Flow) (Result, error))) error {
-	return w.peekAt(w.spaces(), true, func() {
+	spaces := w.spaces
+	if w.isLarge() { // a Pod joins the peek with its first packet
+		spaces = w.machines
+	}
+	return w.peekAt(spaces(), true, func() {
 		f(func(fl Flow) (Result, error) {
+			if fl.From.NS != nil {
+				w.joinPeek(fl.From.NS)
+			}
 			if fl.SPort == 0 {
 				fl.SPort = w.nextPeekPort()
 			}
@@ -98,7 +105,7 @@ func (w *World) peekAt(spaces []*host.Netns, tick bool, f func()) error {
 // spaces returns every network namespace of the world, in a fixed order.
 func (w *World) spaces() []*host.Netns {
 	out := w.machines()
-	for _, s := range w.kubelet.Sandboxes() {
+	for _, s := range kubeletOf(w).Sandboxes() {
 		out = append(out, s.Net)
 	}
 	return out

@@ -25,7 +25,7 @@ func everything(w *World) string {
 	for _, x := range w.Externals() {
 		b.WriteString(x.name + "\n" + x.ns.DumpText() + x.ns.ConntrackText())
 	}
-	for _, s := range w.kubelet.Sandboxes() {
+	for _, s := range kubeletOf(w).Sandboxes() {
 		b.WriteString(s.ID + "\n" + s.Net.DumpText() + s.Net.ConntrackText())
 	}
 	return b.String()

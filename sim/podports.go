@@ -29,7 +29,7 @@ func podPort(proto uint8, port uint16) kube.PodPort {
 // portsOfPod returns the host.Gate of a sandbox.
 func (w *World) portsOfPod(s *sandbox) host.Gate {
 	return func(proto uint8, port uint16, listener host.Handler) host.Handler {
-		open, gap := w.kubelet.Listens(s, podPort(proto, port), listener != nil)
+		open, gap := kubeletOf(w).Listens(s, podPort(proto, port), listener != nil)
 		switch {
 		case !open:
 			w.traffic.closedBy(gap)
@@ -47,7 +47,7 @@ func (w *World) portsOfNode(n *Node) host.Gate {
 		if proto == packet.ProtoUDP && port == n.tunnels.port() {
 			return listener
 		}
-		switch pod, gap := w.kubelet.ListensOnHost(n.name, podPort(proto, port)); {
+		switch pod, gap := kubeletOf(w).ListensOnHost(n.name, podPort(proto, port)); {
 		case gap != nil:
 			w.traffic.closedBy(gap)
 			return nil
@@ -83,17 +83,17 @@ var errPodsBusy = errors.New("some Pods are still starting or terminating after 
 // A within that is shorter than settleGrace asks for a look at an unfinished state, and is kept.
 func (w *World) settleQueue(within time.Duration) error {
 	for limit := w.Now() + maxPodWait; ; {
-		waited := w.kubelet.Busy()
+		waited := kubeletOf(w).Busy()
 		if err := w.queue.Settle(within); err != nil {
 			return err
 		}
-		if !waited && !w.kubelet.Busy() || within < settleGrace {
+		if !waited && !kubeletOf(w).Busy() || within < settleGrace {
 			return nil
 		}
 		if w.Now() > limit {
 			return errPodsBusy
 		}
-		if w.kubelet.Busy() {
+		if kubeletOf(w).Busy() {
 			// The next timer of a Pod is further away than within.
 			if err := w.queue.Advance(time.Second); err != nil {
 				return err

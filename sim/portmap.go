@@ -34,7 +34,7 @@ func (n *Node) portmap(verb boundary.CNIVerb, s *sandbox, prev *boundary.CNIResu
 		}
 		return n.remapped(m)
 	}
-	pod := n.world.kubelet.Pod(s.Pod)
+	pod := kubeletOf(n.world).Pod(s.Pod)
 	if verb != boundary.CNIAdd || i >= 0 || pod == nil || prev == nil || s.Lost() {
 		return nil
 	}

@@ -22,17 +22,17 @@ type proc struct {
 	// auditAwaited is the number of the first audit that can find what was changed by hand, see noteUnannounced.
 	auditAwaited uint64
 
-	node   *Node
-	loop   *agent.Loop // nil for the controller
-	inbox  *agent.Inbox
-	handle func(ev any)
-	stop   func()
-	kinds  []kube.Kind
-	stream *kube.Stream
-	peers  *kube.Stream // of all Pods, while the agent asks for them
-	lane   string
-	dead   bool
-	paused bool
+	node *Node
+	// loop and inbox are nil for the controller. See hidden.go.
+	loop, inbox any
+	handle      func(ev any)
+	stop        func()
+	kinds       []kube.Kind
+	stream      *kube.Stream
+	peers       *kube.Stream // of all Pods, while the agent asks for them
+	lane        string
+	dead        bool
+	paused      bool
 	// sawSwitch is set once it has read the switch. Before that, an agent changes nothing on the host either.
 	sawSwitch bool
 	pumped    map[kube.Kind]bool // kinds whose next event is on its way
@@ -87,12 +87,13 @@ func (w *World) startAgent(n *Node) {
 		Clock: clockSeam{p}, WatchPeers: p.watchPeers, PacketOut: p.packetOut, Random: p.sequenceNumber,
 		Post: func(f func()) { p.post("turn", f) }, Log: w.agentLog, Decision: w.decision(),
 		SetReadiness: membersSeam{p}.setReadiness, SendHandover: p.sendHandover, Connections: connectionsSeam{p},
+		Flows: &w.flows,
 	})
 	if err != nil {
 		w.problem(fmt.Sprintf("agent of %s: %v", n.name, err))
 		return
 	}
-	p.loop, p.inbox, p.handle, p.stop = loop, n.newInbox(loop), loop.Handle, loop.Stop
+	p.loop, p.inbox, p.handle, p.stop = loop, newInbox(n, loop), loop.Handle, loop.Stop
 	n.agent = p
 	n.lives++
 	n.countLosses()
@@ -322,10 +323,10 @@ func (w *World) leave(n *Node) error {
 	w.members.Stop(n.name, true)
 	told := false
 	p.post("members", func() { // after what it was told of the members before
-		p.hear(p.loop.Leaving())
+		p.hear(loopOf(p).Leaving())
 		told = true
 	})
-	return w.queue.Until(leaveTime, func() bool { return p.dead || told && p.loop.Left() })
+	return w.queue.Until(leaveTime, func() bool { return p.dead || told && loopOf(p).Left() })
 }
 
 // stopAgent ends an agent on purpose.

@@ -23,7 +23,7 @@ func TestNotReadyWhileRefused(t *testing.T) {
 	}
 	w.AddFault(n, effects.Fault{Effect: effects.Switch, Count: 1000})
 	w.Advance(2 * time.Minute)
-	loop := n.agent.loop
+	loop := loopOf(n.agent)
 	if why := loop.Unready(); loop.Ready() || !strings.Contains(why, "refused: flow ") &&
 		!strings.Contains(why, "refused: group ") {
 		t.Errorf("ready %v: %q", loop.Ready(), why)
@@ -62,7 +62,7 @@ func TestNotReadyWhileAnythingIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.Advance(time.Minute)
-	loop := n.agent.loop
+	loop := loopOf(n.agent)
 	if why := loop.Unready(); !strings.HasPrefix(why, "node/n2 was refused: ") || loop.NotServing() != "" {
 		t.Errorf("unready: %q, not serving: %q", why, loop.NotServing())
 	}
@@ -87,12 +87,12 @@ func TestNotReadyWhileADeleteIsRefused(t *testing.T) {
 	exec("ipset create TOWTANK-OLD hash:ip")
 	exec("iptables -A " + rule)
 	w.Advance(5 * time.Minute)
-	if why := n.agent.loop.Unready(); !strings.HasSuffix(why, "TOWTANK-OLD could not be deleted") {
+	if why := loopOf(n.agent).Unready(); !strings.HasSuffix(why, "TOWTANK-OLD could not be deleted") {
 		t.Errorf("unready: %q", why)
 	}
 	exec("iptables -D " + rule)
 	w.Advance(10 * time.Minute)
-	if why := n.agent.loop.Unready(); why != "" {
+	if why := loopOf(n.agent).Unready(); why != "" {
 		t.Errorf("still not ready: %s", why)
 	}
 }
@@ -110,7 +110,7 @@ spec: {type: LoadBalancer, externalTrafficPolicy: Local, healthCheckNodePort: 32
 		t.Fatal(err)
 	}
 	w.Advance(time.Minute)
-	if status := n.agent.loop.Status(); len(status.Quarantined) != 1 || !n.agent.loop.Ready() {
-		t.Errorf("quarantined: %v, unready: %q", status.Quarantined, n.agent.loop.Unready())
+	if status := loopOf(n.agent).Status(); len(status.Quarantined) != 1 || !loopOf(n.agent).Ready() {
+		t.Errorf("quarantined: %v, unready: %q", status.Quarantined, loopOf(n.agent).Unready())
 	}
 }

@@ -52,7 +52,7 @@ func (n *Node) answers() bool {
 // countLosses shows the meters to the agent. A real agent reads them once a second.
 func (n *Node) countLosses() {
 	if model, ok := n.sw.(*ovs.Switch); ok && n.ovsUp {
-		n.agent.inbox.CountLosses(model.MeterCounts())
+		inboxOf(n.agent).CountLosses(model.MeterCounts())
 	}
 }
 
@@ -62,5 +62,5 @@ func (n *Node) Connections(q seen.Query) (seen.Page, error) {
 		return seen.Page{}, fmt.Errorf("the agent of %s does not run", n.name)
 	}
 	n.countLosses()
-	return n.agent.loop.Connections(q), nil
+	return loopOf(n.agent).Connections(q), nil
 }

@@ -47,7 +47,7 @@ func (w *World) EndFaults() error {
 
 // RemoveContainers has the runtime take down every container that is left: those of bare CNI calls go
 // with no Pod.
-func (w *World) RemoveContainers() { w.kubelet.RemoveAll() }
+func (w *World) RemoveContainers() { kubeletOf(w).RemoveAll() }
 
 // AddNodeAt adds the next node with transport addresses of its own; those that are not valid are given by
 // position.

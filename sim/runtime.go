@@ -36,7 +36,7 @@ func (w *World) wakeKubelet() {
 		keys := w.changedPods
 		w.changedPods, w.isChanged = nil, map[string]bool{}
 		for _, k := range keys {
-			w.kubelet.Look(k)
+			kubeletOf(w).Look(k)
 		}
 	})
 }

@@ -16,7 +16,7 @@ func (n *Node) Unready() string {
 	if !n.AgentRuns() || n.agent.loop == nil {
 		return "the agent does not run"
 	}
-	return n.agent.loop.Unready()
+	return loopOf(n.agent).Unready()
 }
 
 // Status returns the error with which CNI STATUS would fail now, or nil.
@@ -24,7 +24,7 @@ func (n *Node) Status() *boundary.CNIError {
 	err := &boundary.CNIError{Code: boundary.CNITryAgainLater, Msg: "the agent does not answer"}
 	if n.AgentRuns() && n.agent.loop != nil {
 		reply := func(r boundary.CNIReply) { err = r.Err }
-		n.agent.loop.Handle(&boundary.CNIRequest{Verb: boundary.CNIStatus, Reply: reply})
+		loopOf(n.agent).Handle(&boundary.CNIRequest{Verb: boundary.CNIStatus, Reply: reply})
 	}
 	return n.pluginStatus(err)
 }
@@ -59,7 +59,7 @@ func (n *Node) Explain(r Result) (Explanation, bool) {
 		return Explanation{}, false
 	}
 	drop, _ := pipeline.Denied(r.report)
-	reason, ok := n.agent.loop.ExplainDrop(drop)
+	reason, ok := loopOf(n.agent).ExplainDrop(drop)
 	return Explanation{FromPod: reason.From, ToPod: reason.To, Policies: reason.Policies, Why: reason.Why,
 		Name: reason.Name}, ok
 }

@@ -189,7 +189,7 @@ func TestTenThousandServices(t *testing.T) {
 	if got := strings.Count(text, "group_id="); got != 10000 {
 		t.Errorf("%d groups, want 10000", got)
 	}
-	if left := w.Node("n1").agent.loop.Unsettled(); len(left) > 0 {
+	if left := loopOf(w.Node("n1").agent).Unsettled(); len(left) > 0 {
 		t.Errorf("unsettled: %v", left[:min(len(left), 5)])
 	}
 }

@@ -21,10 +21,10 @@ func (w *World) AddAPIServer(port uint16) (*External, error) {
 }
 
 // PodsInRealTime keeps Settle from waiting for Pods to start or terminate. Their time passes only with Advance.
-func (w *World) PodsInRealTime() { w.kubelet.RealTime = true }
+func (w *World) PodsInRealTime() { kubeletOf(w).RealTime = true }
 
 // ExitPod ends the processes of a running Pod for good, with an exit code.
-func (w *World) ExitPod(key string, code int32) error { return w.kubelet.Exit(key, code) }
+func (w *World) ExitPod(key string, code int32) error { return kubeletOf(w).Exit(key, code) }
 
 // Online reports whether the node is powered on and reaches the API server.
 func (n *Node) Online() bool { return n.up && n.world.apiReachable(n.name) }
@@ -47,6 +47,6 @@ func (w *World) Forget() {
 	}
 	forget(w.Controller())
 	maps.DeleteFunc(w.traffic.ports, func(source string, _ uint16) bool {
-		return strings.Contains(source, "/") && !strings.HasPrefix(source, "node/") && w.kubelet.Pod(source) == nil
+		return strings.Contains(source, "/") && !strings.HasPrefix(source, "node/") && kubeletOf(w).Pod(source) == nil
 	})
 }

@@ -55,11 +55,11 @@ func (w *World) ExternalSource(x *External) *Source {
 // PodSource returns the newest running sandbox of a Pod as a source, or the node for a Pod that uses
 // its node's network.
 func (w *World) PodSource(key string) (*Source, error) {
-	node, known, hostNet := w.kubelet.NodeOf(key)
+	node, known, hostNet := kubeletOf(w).NodeOf(key)
 	if hostNet {
 		return w.NodeSource(w.nodes[node]), nil
 	}
-	s := w.kubelet.SandboxOf(key)
+	s := kubeletOf(w).SandboxOf(key)
 	if s == nil {
 		if !known {
 			return nil, fmt.Errorf("pod %s is not known", key)

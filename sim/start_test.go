@@ -13,7 +13,7 @@ import (
 func ready(t *testing.T, w *World, n *Node, limit time.Duration) time.Duration {
 	t.Helper()
 	from := w.Now()
-	if err := w.Await(func() bool { return n.agent.loop.Ready() && n.agent.loop.Idle() }, limit); err != nil {
+	if err := w.Await(func() bool { return loopOf(n.agent).Ready() && loopOf(n.agent).Idle() }, limit); err != nil {
 		t.Fatal(err)
 	}
 	return w.Now() - from
@@ -35,7 +35,7 @@ func TestGatewayGoesDownAtStart(t *testing.T) {
 				t.Fatal(err)
 			}
 			w.Advance(at)
-			idle = n.agent.loop.Idle()
+			idle = loopOf(n.agent).Idle()
 			run := func(command string) {
 				if _, err := w.Exec(n, command); err != nil {
 					t.Fatal(err)
@@ -86,7 +86,7 @@ func TestReadyAfterTheLastSource(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.Advance(40 * time.Second)
-		if n.agent.loop.Ready() && n.agent.loop.Idle() {
+		if loopOf(n.agent).Ready() && loopOf(n.agent).Idle() {
 			t.Errorf("%s: the node was ready without", late.what)
 		}
 		if err := late.give(w, n); err != nil {

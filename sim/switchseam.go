@@ -36,7 +36,7 @@ func (s switchSeam) Apply(stage datapath.Stage, ops []datapath.Op, done func([]d
 	class := effects.ClassOf(ops[0].Kind())
 	var results []datapath.OpResult
 	s.p.effect(effect{
-		class: class, units: unitsOf(ops), text: opsText(ops), lane: "switch",
+		class: class, units: unitsOf(ops), text: s.p.node.world.opsText(ops), lane: "switch",
 		cost: effects.Latency(class, len(ops)),
 		do: func() {
 			if !n.ovsUp {

@@ -63,7 +63,7 @@ func (n *Node) Store() *datapath.Store {
 	if n.agent == nil || n.agent.loop == nil {
 		return nil
 	}
-	return n.agent.loop.Env().Store
+	return loopOf(n.agent).Env().Store
 }
 
 // PodOfSandbox returns the namespace/name of the Pod of a sandbox unit, "" if the agent has no such
@@ -72,7 +72,7 @@ func (n *Node) PodOfSandbox(unit string) string {
 	if n.agent == nil || n.agent.loop == nil {
 		return ""
 	}
-	if s := n.agent.loop.Env().Sandboxes[unit]; s != nil {
+	if s := loopOf(n.agent).Env().Sandboxes[unit]; s != nil {
 		return s.PodKey()
 	}
 	return ""
@@ -84,20 +84,20 @@ func (n *Node) Identifiers() (groups int, marks []netip.Addr) {
 	if n.agent == nil || n.agent.loop == nil {
 		return 0, nil
 	}
-	t := n.agent.loop.Env().Tables
+	t := loopOf(n.agent).Env().Tables
 	return t.Groups.Len(), t.Marks.All()
 }
 
 // Idle reports whether the node's agent has nothing left to do for what it was told: it heard every
 // source, and nothing is dirty, pending, or on its way.
 func (n *Node) Idle() bool {
-	return n.agent != nil && !n.agent.dead && n.agent.loop != nil && n.agent.loop.Idle()
+	return n.agent != nil && !n.agent.dead && n.agent.loop != nil && loopOf(n.agent).Idle()
 }
 
 // Heard reports whether the node's agent has heard every source: before that, what is on the node is
 // what an earlier life of it was told.
 func (n *Node) Heard() bool {
-	return n.agent != nil && !n.agent.dead && n.agent.loop != nil && n.agent.loop.NotServing() == ""
+	return n.agent != nil && !n.agent.dead && n.agent.loop != nil && loopOf(n.agent).NotServing() == ""
 }
 
 // CaughtUp reports whether the watches of the node's agent have no event that they could deliver now.
@@ -229,17 +229,19 @@ func (w *World) Exchange(p *packet.Packet) (Exchange, bool) {
 
 // RunningPods returns the Pods that have a network of their own and whose ADD was answered, sorted by
 // name.
-func (w *World) RunningPods() []string { return w.kubelet.Running() }
+func (w *World) RunningPods() []string { return kubeletOf(w).Running() }
 
 // PodRuns reports whether a Pod is one of RunningPods.
-func (w *World) PodRuns(key string) bool { return w.kubelet.Runs(key) }
+func (w *World) PodRuns(key string) bool { return kubeletOf(w).Runs(key) }
 
 // SecondaryInterfaces returns those that Pods use.
-func (w *World) SecondaryInterfaces() []*kubelet.Sandbox[*host.Netns] { return w.kubelet.Secondary() }
+func (w *World) SecondaryInterfaces() []*kubelet.Sandbox[*host.Netns] {
+	return kubeletOf(w).Secondary()
+}
 
 // HasContainerAt reports whether a node has a container with an address, whether or not its Pod still exists.
 func (n *Node) HasContainerAt(a netip.Addr) bool {
-	return slices.ContainsFunc(n.world.kubelet.Sandboxes(), func(s *sandbox) bool {
+	return slices.ContainsFunc(kubeletOf(n.world).Sandboxes(), func(s *sandbox) bool {
 		return s.Node == n.name && !s.Lost() && s.Net.HasAddress(a)
 	})
 }
@@ -252,7 +254,7 @@ func (w *World) Answers(at netip.AddrPort, proto uint8) (machine string, ok bool
 			return n.name, n.up && n.ns.Listens(at, proto)
 		}
 	}
-	for _, s := range w.kubelet.Sandboxes() {
+	for _, s := range kubeletOf(w).Sandboxes() {
 		if s.Net.HasAddress(at.Addr()) {
 			return s.Node, s.Runs() && s.Net.Listens(at, proto)
 		}

@@ -76,7 +76,7 @@ func (w *World) setTracers(t packet.Tracer) {
 	for _, x := range w.extOrder {
 		x.ns.SetTracer(t, x.name)
 	}
-	for _, s := range w.kubelet.Sandboxes() {
+	for _, s := range kubeletOf(w).Sandboxes() {
 		s.Net.SetTracer(t, s.Pod)
 	}
 	w.fabric.SetTracer(t)
@@ -93,7 +93,7 @@ func (n *Node) Owner(cookie uint64) string {
 	if cookie>>56 == pipeline.CookieAddress {
 		return "a Service address"
 	}
-	store := n.agent.loop.Env().Store
+	store := loopOf(n.agent).Env().Store
 	if u, ok := n.units[cookie]; !ok || len(store.Objects(u)) == 0 {
 		n.units = map[uint64]string{}
 		for _, u := range slices.Backward(store.Units()) { // the first of those that share a cookie counts
@@ -111,7 +111,7 @@ func (n *Node) describe(u string) string {
 	kind, rest := unit.Split(u)
 	switch kind {
 	case unit.Sandbox.Kind:
-		if s := n.agent.loop.Env().Sandboxes[u]; s != nil {
+		if s := loopOf(n.agent).Env().Sandboxes[u]; s != nil {
 			return "Pod " + s.PodKey()
 		}
 		return "container " + rest
@@ -122,7 +122,7 @@ func (n *Node) describe(u string) string {
 	case unit.PodIP.Kind:
 		return "the way to Pod address " + rest
 	case unit.EgressIP.Kind:
-		about := n.agent.loop.About(u)
+		about := loopOf(n.agent).About(u)
 		if of := namesOf("egress", about); of != "" {
 			return "Egress " + of + " (" + rest + ")"
 		}
@@ -138,7 +138,7 @@ func (n *Node) describe(u string) string {
 		at := strings.LastIndexByte(rest, '/')
 		return strings.Replace(rest[:at], "/", " ", 1) + ", " + rest[at+1:]
 	case unit.PodEgress.Kind:
-		if of := namesOf("egress", n.agent.loop.About(u)); of != "" {
+		if of := namesOf("egress", loopOf(n.agent).About(u)); of != "" {
 			return "Egress " + of + " of Pod " + rest
 		}
 		return "Egress of Pod " + rest

@@ -241,7 +241,7 @@ func (t *traffic) owner(a netip.Addr) string {
 			return x.name
 		}
 	}
-	for _, s := range t.w.kubelet.Sandboxes() {
+	for _, s := range kubeletOf(t.w).Sandboxes() {
 		if s.Net.HasAddress(a) {
 			return s.Pod
 		}
@@ -254,7 +254,7 @@ func (t *traffic) nodeOf(backend string) string {
 	if len(backend) > 5 && backend[:5] == "node/" {
 		return backend[5:]
 	}
-	if node, known, _ := t.w.kubelet.NodeOf(backend); known {
+	if node, known, _ := kubeletOf(t.w).NodeOf(backend); known {
 		return node
 	}
 	return backend

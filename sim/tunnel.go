@@ -69,13 +69,10 @@ func (t *tunnels) resolve(peer netip.Addr) bool {
 	return true
 }
 
-// fewNodes is up to how many nodes the simulator spells out what costs the cube of their number.
-const fewNodes = 32
-
 // tunnelPeer returns the only node that gets an ARP request or neighbour solicitation; "" if all machines do. Each
 // node asks for each other one, so in a large cluster these requests are not flooded.
 func (w *World) tunnelPeer(asked netip.Addr) string {
-	if asked != w.resolving || len(w.nodeOrder) <= fewNodes {
+	if asked != w.resolving || !w.isLarge() {
 		return ""
 	}
 	for _, n := range w.nodeOrder {

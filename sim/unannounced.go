@@ -19,7 +19,7 @@ func (n *Node) noteUnannounced(before []datapath.Object) {
 		delete(now, o.Key())
 	}
 	if silent || len(now) > 0 { // nobody tells of what is added in the agent's name
-		n.agent.auditAwaited = n.agent.loop.Stats().Audits + 1
+		n.agent.auditAwaited = loopOf(n.agent).Stats().Audits + 1
 	}
 }
 
@@ -41,5 +41,5 @@ func announced(was, is datapath.Object) bool {
 
 // awaitsAudit reports whether the running agent has not read its node since an unannounced change.
 func (n *Node) awaitsAudit() bool {
-	return n.agent.auditAwaited > 0 && n.agent.loop.Stats().Audits < n.agent.auditAwaited
+	return n.agent.auditAwaited > 0 && loopOf(n.agent).Stats().Audits < n.agent.auditAwaited
 }

@@ -23,11 +23,11 @@ func TestTunnelsThatLeadNowhere(t *testing.T) {
 		return n
 	}
 	n1 := add("n1")
-	if why := n1.agent.loop.Unready(); why != "" {
+	if why := loopOf(n1.agent).Unready(); why != "" {
 		t.Errorf("a node alone is not ready: %s", why)
 	}
 	add("n2")
-	if why := n1.agent.loop.Unready(); !strings.Contains(why, "no bridge of Open vSwitch") {
+	if why := loopOf(n1.agent).Unready(); !strings.Contains(why, "no bridge of Open vSwitch") {
 		t.Errorf("not ready because %q", why)
 	}
 	found := false

@@ -20,6 +20,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"towtank/agent/config"
+	"towtank/internal/plugin/flowcache"
 	"towtank/sim/dns"
 	"towtank/sim/fabric"
 	"towtank/sim/gossip"
@@ -120,10 +121,11 @@ type World struct {
 	chance *schedule.Chance
 	// agentLog is where agents log to: nowhere. What they do is in the event log and the API.
 	agentLog logr.Logger
+	flows    flowcache.Cache
 	packets  *packet.Queue
 	fabric   *fabric.Fabric
 	members  *gossip.Members
-	kubelet  *kubelet.Kubelet[*host.Netns]
+	kubelet  any // see hidden.go
 	// kubeletWoken is set while the kubelet is about to look at changedPods.
 	kubeletWoken bool
 
@@ -214,7 +216,7 @@ func New(opts Options) (*World, error) {
 	var err error
 	w.Kube, err = kube.New(kube.Config{
 		Now: w.queue.Now, IPv4: opts.V4, IPv6: opts.V6, ServiceCIDRs: opts.ServiceCIDRs, Wake: w.pump,
-		NodePorts: opts.NodePorts,
+		NodePorts: opts.NodePorts, PostponeSlices: w.postponeSlices,
 	})
 	if err != nil {
 		return nil, err
@@ -284,7 +286,7 @@ func (w *World) Step(n int) int {
 func (w *World) Settle(within time.Duration) error {
 	for _, n := range w.nodeOrder {
 		if n.agent != nil {
-			n.agent.loop.CountDirty()
+			loopOf(n.agent).CountDirty()
 		}
 	}
 	if err := w.settleQueue(within); err != nil {
@@ -308,7 +310,7 @@ const (
 )
 
 func (w *World) mostEvents() int {
-	pods, nodes := w.kubelet.Len(), len(w.nodeOrder)
+	pods, nodes := kubeletOf(w).Len(), len(w.nodeOrder)
 	return eventsOfPod*pods + eventsOnNode*nodes*(pods+len(w.Kube.List(kube.KindService))+nodes)
 }
 
@@ -337,7 +339,7 @@ func (w *World) busiest() string {
 		if n.agent == nil {
 			continue
 		}
-		times := n.agent.loop.Stats().DirtyTimes
+		times := loopOf(n.agent).Stats().DirtyTimes
 		for _, u := range slices.Sorted(maps.Keys(times)) {
 			list = append(list, count{n.name + " " + u, times[u]})
 		}

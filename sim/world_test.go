@@ -110,7 +110,7 @@ func TestKilledAgentIsForgotten(t *testing.T) {
 	addServices(t, w, 20)
 	mustSettle(t, w)
 	forgotten := make(chan struct{})
-	runtime.AddCleanup(w.Node("n1").agent.loop, func(int) { close(forgotten) }, 0)
+	runtime.AddCleanup(loopOf(w.Node("n1").agent), func(int) { close(forgotten) }, 0)
 	w.killAgent(w.Node("n1"), "test")
 	w.startAgent(w.Node("n1"))
 	mustSettle(t, w)

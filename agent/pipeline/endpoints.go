@@ -6,12 +6,17 @@ import (
 	"slices"
 
 	of "towtank/datapath/openflow"
+	"towtank/internal/plugin/flowcache"
 )
 
 // Endpoints are what was made of the endpoints of a Service port when it was rendered last. One that is still there
 // is not made anew: an EndpointSlice that changes by one endpoint costs one endpoint, and what the Store holds of
 // the others stays the same objects.
 type Endpoints struct {
+	// Shared, if set, has what other agents of this process have made.
+	Shared *flowcache.Cache
+
+	cookie    uint64
 	proto     uint8
 	next      uint8 // the table of nextTable
 	old, made []endpoint
@@ -37,12 +42,12 @@ func (e *endpoint) compare(o endpoint) int {
 
 // begin starts a rendering. What does not depend on the endpoint alone makes the old ones useless.
 // n is how many there are now, in all groups.
-func (e *Endpoints) begin(proto, next uint8, n int) {
+func (e *Endpoints) begin(cookie uint64, proto, next uint8, n int) {
 	e.old, e.made = e.made, nil
 	if e.proto != proto || e.next != next {
 		e.old = nil
 	}
-	e.proto, e.next = proto, next
+	e.cookie, e.proto, e.next = cookie, proto, next
 	e.made = make([]endpoint, 0, n)
 }
 
@@ -58,7 +63,13 @@ func (e *Endpoints) before(group uint32, b Backend) endpoint {
 	if i, ok := slices.BinarySearchFunc(e.old, want, func(x, y endpoint) int { return x.compare(y) }); ok {
 		return e.old[i]
 	}
+	shared := e.Shared.Get(e.key(&want))
+	want.flow, want.actions = shared.Flow, shared.Actions
 	return want
+}
+
+func (e *Endpoints) key(x *endpoint) flowcache.Key {
+	return flowcache.Key{Cookie: e.cookie, Group: x.group, Proto: e.proto, NextTable: e.next, Backend: x.backend}
 }
 
 // bucket returns the actions of an endpoint's bucket.
@@ -83,5 +94,6 @@ func (e *Endpoints) add(l *List, s *Service, cookie uint64, i int, b Backend) {
 	}
 	f, err := s.endpoint(cookie, uint64(x.group), b)
 	x.flow = f
+	e.Shared.Put(e.key(x), flowcache.Endpoint{Flow: f, Actions: x.actions})
 	Add(l, f, err)
 }

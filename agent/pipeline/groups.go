@@ -71,11 +71,11 @@ func (s *Service) group(l *List, cookie uint64, id uint32, backends []Backend) {
 	}
 	switch n := len(buckets); {
 	case n == 0:
-		addGroup(l, id, noEndpoint())
+		s.addGroup(l, id, noEndpoint())
 	case s.ByClient:
 		s.hashed(l, id, buckets, []of.Field{s.clientField()})
 	case n <= s.limits.slots() && n&(n-1) == 0: // a power of two divides the slots that OVS takes
-		addGroup(l, id, buckets)
+		s.addGroup(l, id, buckets)
 	default:
 		s.spread(l, cookie, id, buckets)
 	}
@@ -105,15 +105,15 @@ func (s *Service) spread(l *List, cookie uint64, id uint32, endpoints []of.Bucke
 		}
 	}
 	if len(parts) == 1 {
-		addGroup(l, id, parts[0])
+		s.addGroup(l, id, parts[0])
 		return
 	}
 	width := uint8(bits.Len(uint(len(parts) - 1)))
 	next := of.Move(of.DPHash.Range(s.limits.bits, s.limits.bits+width-1), regPart.Field.Range(0, width-1))
-	addGroup(l, id, only(regPart.Set(0), next, of.Resubmit(tableServicePart))) // the group has the hash computed
+	s.addGroup(l, id, only(regPart.Set(0), next, of.Resubmit(tableServicePart))) // the group has the hash computed
 	for i, part := range parts {
 		partID := s.SubGroups(id, i)
-		addGroup(l, partID, part)
+		s.addGroup(l, partID, part)
 		flow(l, cookie, tableServicePart, 200, terms(regService.Is(uint64(id)), regPart.Is(uint64(i))),
 			of.ToGroup(partID))
 	}
@@ -122,7 +122,7 @@ func (s *Service) spread(l *List, cookie uint64, id uint32, endpoints []of.Bucke
 // hashed adds a group that picks by a hash of header fields. It has two levels if one message cannot hold its buckets.
 func (s *Service) hashed(l *List, id uint32, endpoints []of.Bucket, fields []of.Field) {
 	if len(endpoints) <= s.limits.buckets {
-		addGroup(l, id, endpoints, fields...)
+		s.addGroup(l, id, endpoints, fields...)
 		return
 	}
 	var parts []of.Bucket
@@ -135,11 +135,11 @@ func (s *Service) hashed(l *List, id uint32, endpoints []of.Bucket, fields []of.
 			some[i].ID += 10000 // OVS hashes the ids with the packet, and the two choices must be independent
 		}
 		partID := s.SubGroups(id, part)
-		addGroup(l, partID, some, fields...)
+		s.addGroup(l, partID, some, fields...)
 		parts = append(parts, of.Bucket{ID: firstID + uint32(part), Weight: uint16(len(some)),
 			Actions: []of.Action{of.ToGroup(partID)}})
 	}
-	addGroup(l, id, parts, fields...)
+	s.addGroup(l, id, parts, fields...)
 }
 
 func (s *Service) clientField() of.Field {
@@ -150,11 +150,14 @@ func (s *Service) clientField() of.Field {
 }
 
 // addGroup adds a select group that hashes the fields, or uses dp_hash if there are none.
-func addGroup(l *List, id uint32, buckets []of.Bucket, fields ...of.Field) {
+func (s *Service) addGroup(l *List, id uint32, buckets []of.Bucket, fields ...of.Field) {
 	spec := of.GroupSpec{ID: id, Type: of.GroupSelect, SelectionMethod: "dp_hash", Buckets: buckets}
 	if len(fields) > 0 {
 		spec.SelectionMethod, spec.HashFields = "hash", fields
 	}
 	g, err := of.NewGroup(spec)
+	if err == nil && s.Made != nil {
+		g = s.Made.Shared.Group(g)
+	}
 	Add(l, g, err)
 }

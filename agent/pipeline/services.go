@@ -72,7 +72,7 @@ func (n *Node) ServiceFlows(l *List, s *Service) {
 	if s.Made == nil {
 		s.Made = &Endpoints{}
 	}
-	s.Made.begin(s.Proto, s.nextTable(), len(s.Cluster)+len(s.Local)+len(s.Node))
+	s.Made.begin(c, s.Proto, s.nextTable(), len(s.Cluster)+len(s.Local)+len(s.Node))
 	for _, g := range []struct {
 		id       uint32
 		backends []Backend

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/agent/tables"
 	"towtank/datapath"
@@ -31,7 +32,7 @@ func (s *Services) allocate(key unit.Port) {
 		return
 	}
 	if s.renderer.made[key] == nil {
-		s.renderer.made[key] = &pipeline.Endpoints{}
+		s.renderer.made[key] = &pipeline.Endpoints{Shared: state.Of(s.env).Flows}
 	}
 	roles := []string{roleCluster}
 	if internal, external := onlyLocal(svc); internal || external {

@@ -72,6 +72,7 @@ func (v *View) Dial(c Client, to netip.AddrPort, proto uint8) Answer {
 	if who := v.needs(to, proto); who != "" {
 		return Answer{Why: to.String() + " is the port of " + who}
 	}
+	v = v.withParsedNodes()
 	var found []candidate
 	known := false   // some Service has the address with all ports
 	machine := false // some Service leaves its other ports to a machine
@@ -302,12 +303,7 @@ func (v *View) balances(svc *corev1.Service, a netip.Addr) bool {
 }
 
 func (v *View) isNodeAddress(a netip.Addr) bool {
-	for _, n := range v.Nodes { // is it in any: the order does not matter
-		if slices.Contains(addresses(n), a) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(v.parsedNodes(), func(n parsedNode) bool { return slices.Contains(n.addresses, a) })
 }
 
 func contains(texts []string, a netip.Addr) bool {

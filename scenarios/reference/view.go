@@ -64,7 +64,8 @@ type View struct {
 	// Unable are the members whose agents run but cannot forward.
 	Unable []string
 
-	through int // how many Services have led the present connection on to another one
+	parsed  []parsedNode // nil, or the Nodes while one connection is decided
+	through int          // how many Services have led the present connection on to another one
 }
 
 // addresses returns the InternalIP and ExternalIP addresses of a node.
@@ -113,13 +114,37 @@ func podNetworks(n *corev1.Node) []netip.Prefix {
 	return out
 }
 
-// nodeOfPodAddress returns the node whose Pod network an address is in, "" if none.
+// parsedNode has the addresses of a Node, which are texts there.
+type parsedNode struct {
+	name        string
+	addresses   []netip.Addr
+	podNetworks []netip.Prefix
+}
+
+// parsedNodes returns the Nodes in any order.
+func (v *View) parsedNodes() []parsedNode {
+	if v.parsed != nil {
+		return v.parsed
+	}
+	out := make([]parsedNode, 0, len(v.Nodes))
+	for name, n := range v.Nodes { //determinism:ignore the caller is told that the order is any
+		out = append(out, parsedNode{name, addresses(n), podNetworks(n)})
+	}
+	return out
+}
+
+// withParsedNodes returns a view for many questions about addresses, while the Nodes do not change.
+func (v *View) withParsedNodes() *View {
+	fixed := *v
+	fixed.parsed = v.parsedNodes()
+	return &fixed
+}
+
+// nodeOfPodAddress returns the node whose Pod network an address is in, "" if none. These networks do not overlap.
 func (v *View) nodeOfPodAddress(a netip.Addr) string {
-	for name, n := range v.Nodes { //determinism:ignore the Pod networks of nodes do not overlap
-		for _, p := range podNetworks(n) {
-			if p.Contains(a) {
-				return name
-			}
+	for _, n := range v.parsedNodes() {
+		if inPrefixes(n.podNetworks, a) {
+			return n.name
 		}
 	}
 	return ""

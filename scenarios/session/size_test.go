@@ -86,7 +86,7 @@ spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}
 
 // BenchmarkLargeCluster starts a healthy cluster: one Deployment behind one Service. It must not end as a livelock.
 func BenchmarkLargeCluster(b *testing.B) {
-	defer debug.SetMemoryLimit(debug.SetMemoryLimit(12 << 30)) // garbage would double what the largest case keeps
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(4500 << 20)) // garbage would double what the largest case keeps
 	for _, x := range []struct{ nodes, pods int }{{80, 1400}, {500, 5000}} {
 		b.Run(fmt.Sprintf("nodes=%d,pods=%d", x.nodes, x.pods), func(b *testing.B) {
 			text := nodesLine(x.nodes) + fmt.Sprintf(`external ext

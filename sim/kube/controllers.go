@@ -41,15 +41,33 @@ func (c *Cluster) round() (worked bool) {
 		worked, d.schedule = true, false
 		c.schedulePods()
 	}
-	for _, key := range takeSet(&d.services) {
+	if len(d.services) > 0 && !c.postponeSlices() {
 		worked = true
-		c.syncEndpointSlices(key)
+		c.syncServices()
 	}
 	for _, key := range takeSet(&d.endpoints) {
 		worked = true
 		c.syncMirror(key)
 	}
 	return worked
+}
+
+func (c *Cluster) syncServices() {
+	for _, key := range takeSet(&c.dirty.services) {
+		c.syncEndpointSlices(key)
+	}
+}
+
+// postponeSlices reports whether the dirty Services are synced later.
+func (c *Cluster) postponeSlices() bool {
+	if !c.slicesWait && c.cfg.PostponeSlices != nil {
+		c.slicesWait = c.cfg.PostponeSlices(func() {
+			c.slicesWait = false
+			c.syncServices()
+			c.done()
+		})
+	}
+	return c.slicesWait
 }
 
 func takeSet(s *set) []string {

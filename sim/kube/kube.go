@@ -11,8 +11,9 @@
 //	                                  │ dirty                                        for each client and kind
 //	             controllers: workload.go, scheduler.go, slices.go, mirror.go
 //
-// Every call that writes runs the controllers until they have nothing left to do, and only then returns. Stored objects
-// are shared by all readers: nobody may change them. A Cluster is for one goroutine.
+// Every call that writes runs the controllers until they have nothing left to do, and only then returns; only
+// Config.PostponeSlices changes that. Stored objects are shared by all readers: nobody may change them. A Cluster is
+// for one goroutine.
 package kube
 
 import (
@@ -37,6 +38,9 @@ type Config struct {
 	NodePorts [2]uint16
 	// Wake, if set, is called when an event was queued on a stream.
 	Wake func()
+	// PostponeSlices, if set, is called when Services need new EndpointSlices. If it returns true it must call sync
+	// later, and the slices of all Services that change until then are written together.
+	PostponeSlices func(sync func()) bool
 }
 
 // Cluster is the API server and its controllers.
@@ -63,6 +67,7 @@ type Cluster struct {
 	following *Following // nil unless it is the copy of a real cluster
 	// respectsSpread is set by RespectSpread.
 	respectsSpread bool
+	slicesWait     bool // see Config.PostponeSlices
 	queued         bool // a stream has a new event since the last Wake
 }
 

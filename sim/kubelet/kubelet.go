@@ -45,9 +45,11 @@ type Shell[N comparable] interface {
 type Kubelet[N comparable] struct {
 	shell Shell[N]
 	pods  map[string]*pod[N]
-	byID  map[string]*Sandbox[N]
-	next  int // of the ids
-	made  int // how many sandboxes there were
+	// sorted has the keys of pods, or is nil if they have changed.
+	sorted []string
+	byID   map[string]*Sandbox[N]
+	next   int // of the ids
+	made   int // how many sandboxes there were
 	// onHost has the running Pods with hostNetwork, by node.
 	onHost map[string][]*pod[N]
 	// RealTime makes no timer of a Pod's life count as work, so that settling does not skip ahead to it.
@@ -146,9 +148,17 @@ func (k *Kubelet[N]) of(key string) *pod[N] {
 	r := k.pods[key]
 	if r == nil {
 		r = &pod[N]{key: key}
-		k.pods[key] = r
+		k.pods[key], k.sorted = r, nil
 	}
 	return r
+}
+
+// keys returns the keys of all Pods in order. Callers do not change the list.
+func (k *Kubelet[N]) keys() []string {
+	if k.sorted == nil {
+		k.sorted = slices.Sorted(maps.Keys(k.pods))
+	}
+	return k.sorted
 }
 
 // Pod returns the object of a Pod, nil if there is none.
@@ -170,6 +180,7 @@ func (k *Kubelet[N]) Look(key string) {
 		if r != nil {
 			k.stop(r)
 			delete(k.pods, key)
+			k.sorted = nil
 		}
 		return
 	}
@@ -222,7 +233,7 @@ func (k *Kubelet[N]) replaced(old *pod[N]) *pod[N] {
 	if old.prepared {
 		r.options = old.options
 	}
-	k.pods[r.key] = r
+	k.pods[r.key], k.sorted = r, nil
 	return r
 }
 
@@ -246,7 +257,7 @@ func (k *Kubelet[N]) closeOnHost(r *pod[N]) {
 	k.shell.Serve(r.node, "", r.open)
 	r.open = nil
 	k.leaveHost(r)
-	for _, key := range slices.Sorted(maps.Keys(k.pods)) {
+	for _, key := range k.keys() {
 		if o := k.pods[key]; o.node == r.node && len(o.open) > 0 {
 			k.shell.Serve(o.node, o.key, o.open)
 		}
@@ -455,7 +466,7 @@ func (k *Kubelet[N]) NodeDown(node string) {
 			s.Net, s.deleting = none, false
 		}
 	}
-	for _, key := range slices.Sorted(maps.Keys(k.pods)) {
+	for _, key := range k.keys() {
 		if r := k.pods[key]; r.node == node {
 			k.stopTimer(r)
 			k.cancel(r)
@@ -474,7 +485,7 @@ func (k *Kubelet[N]) NodeUp(node string) (pods []string) {
 			k.remove(s)
 		}
 	}
-	for _, key := range slices.Sorted(maps.Keys(k.pods)) {
+	for _, key := range k.keys() {
 		if k.pods[key].node == node {
 			pods = append(pods, key)
 		}

@@ -285,7 +285,7 @@ func (k *Kubelet[N]) Sandboxes() []*Sandbox[N] {
 // Running returns the Pods that have a network of their own, sorted by name. A second interface alone is none.
 func (k *Kubelet[N]) Running() []string {
 	var out []string
-	for _, key := range slices.Sorted(maps.Keys(k.pods)) {
+	for _, key := range k.keys() {
 		if k.Runs(key) {
 			out = append(out, key)
 		}

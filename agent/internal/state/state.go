@@ -17,6 +17,7 @@ import (
 	"towtank/agent/internal/reads"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
+	"towtank/internal/plugin/flowcache"
 	"towtank/internal/plugin/unit"
 )
 
@@ -64,6 +65,9 @@ type State struct {
 
 	// Handover is nil if the agent lacks one of those seams.
 	Handover *HandoverSeams
+
+	// Flows is nil outside the simulator.
+	Flows *flowcache.Cache
 
 	// Observed has the key unit.Only while new connections are copied to the agent.
 	Observed reads.Mutable[string, bool]
