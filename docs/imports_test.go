@@ -20,7 +20,7 @@ var layers = [][]string{
 	{"datapath"},
 	{"agent", "internal/plugin"},
 	{"cmd/internal", "cmd/towtank-agent", "cmd/towtank-cni", "cmd/towtank-controller"},
-	{"sim/kube", "sim/packet"},
+	{"sim/kube", "sim/packet", "internal/reactors"},
 	{"internal/belief", "internal/netpol"},
 	{"sim"},
 	{"scenarios", "internal/backend"},

@@ -10,7 +10,6 @@ import (
 	"k8s.io/client-go/discovery"
 	fakediscovery "k8s.io/client-go/discovery/fake"
 	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/kubernetes/fake"
 	typedapps "k8s.io/client-go/kubernetes/typed/apps/v1"
 	typedcore "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/openapi"
@@ -30,30 +29,33 @@ type refusing struct{}
 
 func (refusing) RoundTrip(*http.Request) (*http.Response, error) { return nil, errUnsupported }
 
-// safeClient replaces the calls of client-go's fake that bypass its reactors, and would panic or invent an answer, with
-// those of a real client whose every request fails.
-type safeClient struct {
-	*fake.Clientset
-	refuser kubernetes.Interface
+// notFound is a transport that answers as an API server does for a group or a version that it does not have.
+type notFound struct{}
+
+func (notFound) RoundTrip(r *http.Request) (*http.Response, error) {
+	return &http.Response{StatusCode: http.StatusNotFound, Body: http.NoBody, Request: r}, nil
 }
 
-func newSafeClient(simulated *fake.Clientset) kubernetes.Interface {
+// safeClient has client-go's fakes for the API groups of the simulator, see groups.go. The calls that bypass their
+// reactors would panic or invent an answer, so they go to a real client whose every request fails.
+type safeClient struct {
+	kubernetes.Interface // for the other groups
+	fake                 *testing.Fake
+	refuser              kubernetes.Interface
+}
+
+func newSafeClient(simulated *testing.Fake) kubernetes.Interface {
 	simulated.PrependProxyReactor("*", func(testing.Action) (bool, rest.ResponseWrapper, error) {
 		return true, noProxy{}, nil
 	})
-	return safeClient{simulated, kubernetes.NewForConfigOrDie(&rest.Config{Host: "tank", Transport: refusing{}})}
-}
-
-func (c safeClient) CoreV1() typedcore.CoreV1Interface {
-	return safeCore{c.Clientset.CoreV1(), c.refuser.CoreV1()}
-}
-
-func (c safeClient) AppsV1() typedapps.AppsV1Interface {
-	return safeApps{c.Clientset.AppsV1(), c.refuser.AppsV1().RESTClient()}
+	over := func(transport http.RoundTripper) kubernetes.Interface {
+		return kubernetes.NewForConfigOrDie(&rest.Config{Host: "tank", Transport: transport, QPS: -1})
+	}
+	return safeClient{Interface: over(notFound{}), fake: simulated, refuser: over(refusing{})}
 }
 
 func (c safeClient) Discovery() discovery.DiscoveryInterfaces {
-	return safeDiscovery{c.Clientset.Discovery().(*fakediscovery.FakeDiscovery), c.refuser.Discovery()}
+	return safeDiscovery{&fakediscovery.FakeDiscovery{Fake: c.fake}, c.refuser.Discovery()}
 }
 
 type safeDiscovery struct {

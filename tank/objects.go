@@ -13,15 +13,14 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/kubernetes/fake"
 	"k8s.io/client-go/testing"
 	"sigs.k8s.io/yaml"
 
 	crdfake "towtank/agent/apis/crd/v1beta1/clientset/fake"
 	"towtank/internal/ground/dedent"
+	"towtank/internal/reactors"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
-	"towtank/sim/kube/clients"
 )
 
 // Apply creates or updates objects, as kubectl apply does. Each is a typed object such as *corev1.Service, the text of
@@ -144,8 +143,8 @@ func fieldsOf(o runtime.Object) (map[string]any, error) {
 func (k *Tank) Client() kubernetes.Interface { return k.client }
 
 func (k *Tank) newClient() kubernetes.Interface {
-	var inner *fake.Clientset
-	k.live.API(func(c *kube.Cluster) { inner = clients.New(c).Kubernetes.(*fake.Clientset) })
+	inner := &testing.Fake{}
+	k.live.API(func(c *kube.Cluster) { reactors.Add(inner, c) })
 	alone := func(f func()) {
 		k.lock.Lock()
 		defer k.lock.Unlock()
@@ -153,7 +152,7 @@ func (k *Tank) newClient() kubernetes.Interface {
 		inner.ClearActions()
 	}
 	generated := 0
-	outer := fake.NewSimpleClientset() // for its Discovery
+	outer := &testing.Fake{}
 	outer.PrependReactor("*", "*", func(a testing.Action) (_ bool, o runtime.Object, err error) {
 		if a.GetResource().Version == "" { // Discovery asks
 			return true, nil, nil
@@ -176,7 +175,7 @@ func (k *Tank) newClient() kubernetes.Interface {
 		alone(func() { w, err = inner.InvokesWatch(a) })
 		return true, w, err
 	})
-	k.crds = &crdfake.Clientset{Fake: &outer.Fake}
+	k.crds = &crdfake.Clientset{Fake: outer}
 	return newSafeClient(outer)
 }
 

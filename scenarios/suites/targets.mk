@@ -11,6 +11,7 @@ SUITES_SEED = $(if $(filter file undefined,$(origin SEED)),1,$(SEED))
 SUITES_JOBS = $(or $(JOBS),$$(($(if $(filter netns,$(BACKEND)),3,1) * $$(getconf _NPROCESSORS_ONLN))))
 
 SUITE_PACKAGES = $(addprefix ./scenarios/suites/,podchurn egress services)
+SUITES_TAGS = $(if $(filter sim,$(BACKEND)),,towtank_real)
 SUITES_ENV = TOWTANK_BACKEND=$(BACKEND) TOWTANK_PROGRAMS=$(CURDIR)/bin
 
 # make suites BACKEND=netns LABELS=core FOCUS=Replay SEED=7 JUNIT=bin/suites.xml JOBS=4
@@ -24,12 +25,12 @@ endif
 ifeq ($(BACKEND),kernel)
 	$(if $(JUNIT),$(error JUNIT does not work with BACKEND=kernel, because a guest cannot write files here))
 	$(GO) build -o bin/ ./internal/real/guest/exec
-	$(SUITES_ENV) $(GO) test -count=1 -v -p $(or $(JOBS),1) -timeout 6h \
+	$(SUITES_ENV) $(GO) test -tags towtank_real -count=1 -v -p $(or $(JOBS),1) -timeout 6h \
 		-exec "$(CURDIR)/bin/exec -openvswitch $(OPENVSWITCH) $(KERNEL)" $(SUITE_PACKAGES) -ginkgo.v -ginkgo.no-color \
 		-ginkgo.timeout 6h -ginkgo.seed $(SUITES_SEED) -ginkgo.label-filter '$(LABELS)' -ginkgo.focus '$(FOCUS)'
 else
 	$(SUITES_ENV) $(GO) tool ginkgo run -r -v --no-color --keep-going --silence-skips --procs $(SUITES_JOBS) \
-		--seed $(SUITES_SEED) --label-filter '$(LABELS)' --focus '$(FOCUS)' \
+		--tags '$(SUITES_TAGS)' --seed $(SUITES_SEED) --label-filter '$(LABELS)' --focus '$(FOCUS)' \
 		$(if $(JUNIT),--output-dir $(abspath $(dir $(JUNIT))) --junit-report $(notdir $(JUNIT))) ./scenarios/suites
 endif
 

@@ -27,7 +27,7 @@ import (
 // DefaultScope are the packages that must be deterministic; "/..." adds those below, "-" takes away
 // again. What is not in it is the edge: the production shell, which turns goroutines into events.
 const DefaultScope = "towtank/agent/...,-towtank/agent/shell/...,towtank/sim/...,towtank/scenarios/reference/...,towtank/scenarios/check/...," +
-	"towtank/datapath,towtank/datapath/openflow,towtank/datapath/ovsdb,towtank/datapath/host"
+	"towtank/internal/reactors,towtank/datapath,towtank/datapath/openflow,towtank/datapath/ovsdb,towtank/datapath/host"
 
 // Analyzer reports what can make two runs with one seed differ.
 var Analyzer = &analysis.Analyzer{

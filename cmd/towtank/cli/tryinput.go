@@ -16,6 +16,7 @@ import (
 	"towtank/internal/try/bundle"
 	"towtank/internal/try/finding"
 	"towtank/internal/try/inputs"
+	_ "towtank/internal/try/kustomize" // the command must render without Go
 	"towtank/internal/try/plan"
 	"towtank/scenarios/lang"
 )

@@ -12,7 +12,6 @@ import (
 	"slices"
 	"strings"
 
-	"sigs.k8s.io/kustomize/api/konfig"
 	"sigs.k8s.io/yaml"
 
 	"towtank/internal/ground/plain"
@@ -20,7 +19,7 @@ import (
 	"towtank/scenarios/lang"
 )
 
-var kustomizations = konfig.RecognizedKustomizationFileNames()
+var kustomizations = []string{"kustomization.yaml", "kustomization.yml", "Kustomization"}
 
 // kustomizationIn returns the file that makes a directory a kustomization, "" if there is none.
 func kustomizationIn(dir string) string {

@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"net/http"
 	"os"
-	"os/exec"
 	"runtime/debug"
 	"runtime/metrics"
 	"strings"
@@ -18,19 +17,15 @@ import (
 	"time"
 
 	jsonpatch "gopkg.in/evanphx/json-patch.v4"
-	"sigs.k8s.io/kustomize/api/krusty"
-	"sigs.k8s.io/kustomize/api/types"
-	"sigs.k8s.io/kustomize/kyaml/filesys"
 
 	"towtank/internal/ground/reader"
 )
 
-// The renderer is a second process of this program, which runs kustomize. Kustomize has no option to stay offline, and
-// any of its fields may become a URL through a patch. It reaches the network in two ways: through
-// http.DefaultTransport, and by running git from the PATH. The renderer has neither. It can also be stopped when it
-// needs too much memory.
+// The renderer is a second process, which runs kustomize. Kustomize has no option to stay offline, and any of its
+// fields may become a URL through a patch. It reaches the network in two ways: through http.DefaultTransport, and by
+// running git from the PATH. The renderer has neither. It can also be stopped when it needs too much memory.
 
-// rendererVariable names the directory to render. It is the whole environment of the renderer.
+// rendererVariable names the directory to render.
 const rendererVariable = "TOWTANK_INTERNAL_KUSTOMIZE"
 
 // The renderer may use baseMemory, and memoryPerByte for each byte of its files, up to maxMemory.
@@ -58,24 +53,14 @@ func (r *rendered) describeSkipped() string {
 	return "it is read without " + someOf(r.Skipped)
 }
 
-// This is in init, so that it works in every program that links the package, including tests.
-func init() {
-	if dir := os.Getenv(rendererVariable); dir != "" {
-		r := &renderer{FileSystem: filesys.MakeFsOnDisk(), read: map[string]bool{}, inflated: map[string][]byte{},
-			parent: gob.NewEncoder(os.Stdout), replies: make(chan chartReply)}
-		r.run(dir)
-	}
-}
-
 // render starts the renderer for an absolute path.
 func (s *Set) render(dir string) (*rendered, error) {
-	self, err := os.Executable()
+	command, err := rendererCommand()
 	if err != nil {
 		return nil, err
 	}
 	var said bytes.Buffer
-	command := exec.Command(self)
-	command.Env, command.Stderr = []string{rendererVariable + "=" + dir}, &said
+	command.Env, command.Stderr = append(command.Env, rendererVariable+"="+dir), &said
 	in, errIn := command.StdinPipe() // it is closed if this process dies
 	out, errOut := command.StdoutPipe()
 	if err := cmp.Or(errIn, errOut, command.Start()); err != nil {
@@ -107,7 +92,6 @@ func (s *Set) render(dir string) (*rendered, error) {
 
 // renderer is kustomize's file system and HTTP transport.
 type renderer struct {
-	filesys.FileSystem
 	read     map[string]bool
 	budget   reader.Budget // counts a file each time that it is read
 	distinct atomic.Int64  // the size of the files
@@ -121,6 +105,7 @@ type renderer struct {
 }
 
 func (r *renderer) run(dir string) {
+	os.Clearenv()
 	http.DefaultTransport = r
 	jsonpatch.AccumulatedCopySizeLimit = reader.MaxAliasBytes
 	debug.SetMaxStack(baseMemory)
@@ -134,15 +119,11 @@ func (r *renderer) run(dir string) {
 			r.replies <- reply
 		}
 	}()
-	made, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(r, dir)
+	data, isMistake, err := linked.Build(dir, r)
 	if err != nil {
-		// What was skipped may explain any error but a missing file. Plugins are disabled only here.
-		excused := r.skipped != nil && !errors.Is(err, fs.ErrNotExist) || types.IsErrOnlyBuiltinPluginsAllowed(err)
-		r.exit(rendered{Error: err.Error(), Mistake: !excused})
-	}
-	data, err := made.AsYaml()
-	if err != nil {
-		r.refuse("%v", err)
+		// What was skipped may explain any error but a missing file.
+		excused := r.skipped != nil && !errors.Is(err, fs.ErrNotExist)
+		r.exit(rendered{Error: err.Error(), Mistake: isMistake && !excused})
 	}
 	r.exit(rendered{YAML: data, Read: r.read})
 }

@@ -9,8 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"sigs.k8s.io/kustomize/kyaml/filesys"
-	"sigs.k8s.io/kustomize/kyaml/kio"
 	"sigs.k8s.io/yaml"
 
 	"towtank/internal/ground/reader"
@@ -77,12 +75,10 @@ func (r *renderer) ReadFile(path string) ([]byte, error) {
 	return yaml.Marshal(k)
 }
 
-// CleanedAbs lets kustomize find the files that have the objects of helmCharts.
-func (r *renderer) CleanedAbs(path string) (filesys.ConfirmedDir, string, error) {
-	if _, ok := r.inflated[path]; ok {
-		return filesys.ConfirmedDir(filepath.Dir(path)), filepath.Base(path), nil
-	}
-	return r.FileSystem.CleanedAbs(path)
+// IsVirtual reports whether a file has the objects of helmCharts.
+func (r *renderer) IsVirtual(path string) bool {
+	_, ok := r.inflated[path]
+	return ok
 }
 
 var errRemote = errors.New(nothingFetched)
@@ -107,7 +103,7 @@ func (r *renderer) checkEntry(dir, name string) error {
 	if len(problems) == 0 || slices.ContainsFunc(problems, func(p reader.Problem) bool { return p.Limit }) {
 		return nil
 	}
-	if _, err := kio.FromBytes(data); err == nil { // kustomize's parser decides
+	if linked.Parses(data) {
 		return nil
 	}
 	return brokenError{fmt.Errorf("%s:%d: %s", path, problems[0].Line, problems[0].Text)}

@@ -9,9 +9,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/watch"
-	"k8s.io/client-go/informers"
+	"k8s.io/client-go/tools/cache"
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/sim/kube"
@@ -149,20 +150,22 @@ func TestInformers(t *testing.T) {
 		if _, err := services.Create(ctx, service("a"), metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		factory := informers.NewSharedInformerFactory(cl.Kubernetes, 0)
-		lister := factory.Core().V1().Services().Lister()
-		factory.Start(ctx.Done())
-		factory.WaitForCacheSync(ctx.Done())
+		// As a generated informer does it. Those take over a minute to compile.
+		source := cache.ToListWatcherWithWatchListSemantics(&cache.ListWatch{
+			ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+				return services.List(ctx, o)
+			},
+			WatchFuncWithContext: services.Watch,
+		}, cl.Kubernetes)
+		informer := cache.NewSharedInformer(source, &corev1.Service{}, 0)
+		go informer.RunWithContext(ctx)
+		cache.WaitForCacheSync(ctx.Done(), informer.HasSynced)
 		_, _ = services.Create(ctx, service("b"), metav1.CreateOptions{})
 		_ = services.Delete(ctx, "a", metav1.DeleteOptions{})
 		synctest.Wait()
-		if _, err := lister.Services("default").Get("b"); err != nil {
-			t.Error(err)
-		}
-		if _, err := lister.Services("default").Get("a"); !apierrors.IsNotFound(err) {
-			t.Errorf("a: %v", err)
+		if keys := informer.GetStore().ListKeys(); len(keys) != 1 || keys[0] != "default/b" {
+			t.Errorf("the informer has %q, want only default/b", keys)
 		}
 		cancel()
-		factory.Shutdown()
 	})
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/onsi/ginkgo/v2"
 	"github.com/onsi/gomega"
 
-	"towtank/e2e/suites"
 	"towtank/internal/backend"
 	"towtank/internal/ground/mutant"
 	"towtank/scenarios"
@@ -24,7 +23,6 @@ var Core = ginkgo.Label("core")
 
 // Run runs the specs of a package on the backend that TOWTANK_BACKEND names. Ginkgo's seed is 1 unless a flag sets it.
 func Run(t *testing.T, name string) {
-	suites.Use()
 	gomega.RegisterFailHandler(ginkgo.Fail)
 	if os.Getenv(mutant.Variable) != "" {
 		leaveToAssertions(t)

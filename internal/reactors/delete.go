@@ -1,4 +1,4 @@
-package clients
+package reactors
 
 import (
 	"errors"
@@ -14,8 +14,8 @@ import (
 )
 
 // delete deletes an object. It returns an error for an option that would make a difference and is not modelled.
-func (cl *Clients) delete(kind kube.Kind, a testing.DeleteActionImpl) error {
-	o, err := cl.c.Get(kind, a.Namespace, a.Name)
+func (s *server) delete(kind kube.Kind, a testing.DeleteActionImpl) error {
+	o, err := s.c.Get(kind, a.Namespace, a.Name)
 	if err != nil {
 		return err
 	}
@@ -31,9 +31,9 @@ func (cl *Clients) delete(kind kube.Kind, a testing.DeleteActionImpl) error {
 	switch grace := options.GracePeriodSeconds; {
 	case !isPod || grace == nil:
 	case *grace == 0:
-		return cl.c.RemovePod(a.Namespace, a.Name)
+		return s.c.RemovePod(a.Namespace, a.Name)
 	case kube.Lingers(pod) > 0:
 		return fmt.Errorf("delete of a Pod that terminates slowly, with a grace period of %d s, is not modelled", *grace)
 	}
-	return cl.c.Delete(kind, a.Namespace, a.Name)
+	return s.c.Delete(kind, a.Namespace, a.Name)
 }

@@ -1,4 +1,4 @@
-package clients
+package reactors
 
 import (
 	"fmt"
@@ -36,8 +36,8 @@ func unsupported(action testing.Action) error {
 }
 
 // scale reads the scale subresource of a workload. If wanted is not nil, it writes that first.
-func (cl *Clients) scale(kind kube.Kind, namespace, name string, wanted *autoscalingv1.Scale) (runtime.Object, error) {
-	o, err := cl.c.Get(kind, namespace, name)
+func (s *server) scale(kind kube.Kind, namespace, name string, wanted *autoscalingv1.Scale) (runtime.Object, error) {
+	o, err := s.c.Get(kind, namespace, name)
 	if err != nil {
 		return nil, err
 	}
@@ -59,10 +59,10 @@ func (cl *Clients) scale(kind kube.Kind, namespace, name string, wanted *autosca
 	}
 	if wanted != nil {
 		*replicas, m.ResourceVersion = wanted.Spec.Replicas, wanted.ResourceVersion
-		if _, err := cl.c.Update(o); err != nil {
+		if _, err := s.c.Update(o); err != nil {
 			return nil, err
 		}
-		return cl.scale(kind, namespace, name, nil)
+		return s.scale(kind, namespace, name, nil)
 	}
 	return &autoscalingv1.Scale{
 		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, UID: m.UID, ResourceVersion: m.ResourceVersion},

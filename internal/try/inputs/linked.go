@@ -1,0 +1,92 @@
+package inputs
+
+import (
+	"encoding/gob"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"sync"
+)
+
+// This package does not import kustomize. Kustomize imports Go's package plugin, which more than doubles the time to
+// link every test that uses package tank. A program that imports internal/try/kustomize is its own renderer. Any other
+// program has the go command build one when it first meets a kustomization.
+
+// Kustomize is the part of the kustomize library that the renderer uses.
+type Kustomize interface {
+	// Build renders a directory. With an error, isMistake reports whether kubectl kustomize would fail too.
+	Build(dir string, files Files) (yaml []byte, isMistake bool, err error)
+	// Parses reports whether kustomize can parse the text of a file.
+	Parses(data []byte) bool
+}
+
+// Files are the files as kustomize is to see them.
+type Files interface {
+	ReadFile(path string) ([]byte, error)
+	// IsVirtual reports whether ReadFile has a file that is not on the disk.
+	IsVirtual(path string) bool
+}
+
+// linked is nil unless this program contains kustomize.
+var linked Kustomize
+
+// Link makes this program its own renderer, and must be called from an init function. It does not return in a process
+// that was started as a renderer.
+func Link(k Kustomize) {
+	linked = k
+	if dir := os.Getenv(rendererVariable); dir != "" {
+		r := &renderer{read: map[string]bool{}, inflated: map[string][]byte{}, parent: gob.NewEncoder(os.Stdout),
+			replies: make(chan chartReply)}
+		r.run(dir)
+	}
+}
+
+// rendererPackage is the program that only renders.
+const rendererPackage = "towtank/internal/try/kustomize/renderer"
+
+// These are taken at the start, because tests change the directory and the environment.
+var (
+	startDir, _ = os.Getwd()
+	startEnv    = os.Environ()
+	goProgram   = exec.Command("go").Path
+)
+
+func rendererCommand() (*exec.Cmd, error) {
+	if linked != nil {
+		self, err := os.Executable()
+		return exec.Command(self), err
+	}
+	dir, err := moduleDir()
+	if err != nil {
+		return nil, fmt.Errorf("rendering a kustomization needs the go command and the test's module, or a test that "+
+			"is built with -tags towtank_kustomize: %w", err)
+	}
+	return goCommand(dir, "run", "-tags", "kustomize_disable_go_plugin_support", rendererPackage), nil
+}
+
+// moduleDir returns a directory in which the go command finds the renderer: that of the test, or else of this file.
+var moduleDir = sync.OnceValues(func() (string, error) {
+	dirs := []string{startDir}
+	if _, file, _, _ := runtime.Caller(0); filepath.IsAbs(file) {
+		dirs = append(dirs, filepath.Dir(file))
+	}
+	var errs []error
+	for _, dir := range dirs {
+		out, err := goCommand(dir, "list", rendererPackage).CombinedOutput()
+		if err == nil {
+			return dir, nil
+		}
+		errs = append(errs, fmt.Errorf("in %s: %w: %s", dir, err, strings.TrimSpace(string(out))))
+	}
+	return "", errors.Join(errs...)
+})
+
+func goCommand(dir string, args ...string) *exec.Cmd {
+	c := exec.Command(goProgram, args...)
+	c.Dir, c.Env = dir, append([]string{}, startEnv...)
+	return c
+}
