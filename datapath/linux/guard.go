@@ -28,18 +28,22 @@ const guardPriority = -500
 // nfDrop is NF_DROP of linux/netfilter.h.
 const nfDrop = 0
 
-// guards returns the links that have a guard.
+// guards returns the links that have a guard. It asks the kernel, because nft list tables reads all rules too.
 func guards() (map[string]bool, error) {
-	text, err := command("", "nft", "list", "tables", "netdev")
+	req := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_GETTABLE, unix.NLM_F_DUMP)
+	req.AddData(&nl.Nfgenmsg{NfgenFamily: unix.NFPROTO_NETDEV, Version: unix.NFNETLINK_V0})
+	tables, err := req.Execute(unix.NETLINK_NETFILTER, 0)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("listing the tables of nftables: %w", err)
 	}
 	out := map[string]bool{}
-	for line := range strings.Lines(text) {
-		if w := strings.Fields(line); len(w) == 3 {
-			if link, ok := strings.CutPrefix(w[2], guardTable); ok {
-				out[link] = true
-			}
+	for _, table := range tables {
+		attrs, err := nl.ParseRouteAttrAsMap(table[nl.SizeofNfgenmsg:])
+		if err != nil {
+			return nil, fmt.Errorf("listing the tables of nftables: %w", err)
+		}
+		if link, ok := strings.CutPrefix(unix.ByteSliceToString(attrs[unix.NFTA_TABLE_NAME].Value), guardTable); ok {
+			out[link] = true
 		}
 	}
 	return out, nil

@@ -5,7 +5,7 @@
 //
 //	caller's loop ──Apply, Dump, …──▶ queue ──▶ worker (one OS thread, inside the namespace)
 //	      ▲                                       ├── rtnetlink, conntrack, AF_PACKET
-//	      └────────────── Post ◀──────────────────┴── iptables-restore, ipset, nft
+//	      └────────────── Post ◀──────────────────┴── iptables-restore, ipset
 //
 // It deletes only what carries our mark (see package host). What the kernel cannot carry a mark on, the
 // former values of sysctls and the MACs that were set, is in Config.StateFile until the next boot.
