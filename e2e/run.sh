@@ -23,5 +23,5 @@ if [ ${#missing[@]} -gt 0 ]; then
 fi
 
 echo "e2e: building the programs; the first build takes several minutes"
-go build -o bin/ ./cmd/... && go build -o bin/tools/ ./tools/e2e || exit 1
+make --silent build && go build -o bin/tools/ ./tools/e2e || exit 1
 exec bin/tools/e2e "$@"

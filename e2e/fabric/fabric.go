@@ -14,6 +14,8 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
 	"towtank/e2e/peer"
@@ -39,6 +41,8 @@ type Fabric struct {
 	synced uint64 // the last frame of sync that was seen
 	asked  uint64
 	tick   *sync.Cond
+	// filtered is set once the table is needed.
+	filtered bool
 }
 
 // Way is where the packets of a token were seen last.
@@ -55,13 +59,14 @@ func New(name string) (*Fabric, error) {
 	f := &Fabric{space: s, sniff: -1, quit: make(chan struct{}), ended: make(chan struct{}), ports: map[int]string{},
 		names: map[string]string{}, loss: map[[2]string]int{}, frames: map[string]*Way{}}
 	f.tick = sync.NewCond(&f.mu)
+	attributes := netlink.NewLinkAttrs()
+	attributes.Name, attributes.MTU = bridge, 1500
 	err = s.Do(func() error {
 		// The fabric is a wire: it has no address of its own, and does not learn for longer than a test lives.
 		return errors.Join(
-			space.Command("", "ip", "link", "add", bridge, "type", "bridge", "stp_state", "0", "forward_delay", "0",
-				"mcast_snooping", "0"),
+			netlink.LinkAdd(&netlink.Bridge{LinkAttrs: attributes, MulticastSnooping: new(false)}),
 			space.Sysctl("net/ipv6/conf/all/disable_ipv6", "1"),
-			space.Command("", "ip", "link", "set", bridge, "mtu", "1500", "up"),
+			space.SetUp(bridge),
 			bypassIPTables(),
 			f.openSniffer(),
 		)
@@ -91,25 +96,9 @@ func (f *Fabric) Plug(machine string, s *space.Space, device, mac string) error 
 		port = old // the machine boots again
 	}
 	f.mu.Unlock()
-	_, _ = f.space.Run("ip", "link", "del", port) // that of the last boot may not be gone yet
-	_, err := f.space.Run("ip", "link", "add", port, "type", "veth", "peer", "name", device, "address", mac, "netns",
-		s.Name)
+	index, err := f.addPort(port, s, device, mac)
 	if err != nil {
 		return err
-	}
-	if _, err := f.space.Run("ip", "link", "set", port, "master", bridge, "up"); err != nil {
-		return err
-	}
-	var index int
-	err = f.space.Do(func() error {
-		l, err := net.InterfaceByName(port)
-		if err == nil {
-			index = l.Index
-		}
-		return err
-	})
-	if err != nil {
-		return fmt.Errorf("port %s: %w", port, err)
 	}
 	f.mu.Lock()
 	f.ports[index], f.names[machine] = machine, port
@@ -119,15 +108,41 @@ func (f *Fabric) Plug(machine string, s *space.Space, device, mac string) error 
 
 // PlugSpare gives the k-th node a second network card, which is down. What it sends is not looked at.
 func (f *Fabric) PlugSpare(k int, s *space.Space, device, mac string) error {
-	port := fmt.Sprintf("spare%d", k)
-	_, _ = f.space.Run("ip", "link", "del", port) // see Plug
-	_, err := f.space.Run("ip", "link", "add", port, "type", "veth", "peer", "name", device, "address", mac, "netns",
-		s.Name)
-	if err != nil {
-		return err
-	}
-	_, err = f.space.Run("ip", "link", "set", port, "master", bridge, "up")
+	_, err := f.addPort(fmt.Sprintf("spare%d", k), s, device, mac)
 	return err
+}
+
+// addPort adds a port to the bridge, whose other end is a device in a namespace. It returns the port's index.
+func (f *Fabric) addPort(port string, s *space.Space, device, mac string) (index int, err error) {
+	address, err := net.ParseMAC(mac)
+	if err != nil {
+		return 0, err
+	}
+	other, err := netns.GetFromName(s.Name)
+	if err != nil {
+		return 0, fmt.Errorf("port %s: %w", port, err)
+	}
+	defer other.Close()
+	veth := netlink.NewVeth(netlink.NewLinkAttrs())
+	veth.Name, veth.PeerName, veth.PeerHardwareAddr, veth.PeerNamespace = port, device, address, netlink.NsFd(other)
+	err = f.space.Do(func() error {
+		if old, err := netlink.LinkByName(port); err == nil {
+			_ = netlink.LinkDel(old) // that of the last boot may be going by itself
+		}
+		master, err := netlink.LinkByName(bridge)
+		if err != nil {
+			return err
+		}
+		veth.MasterIndex = master.Attrs().Index
+		if err := netlink.LinkAdd(veth); err != nil {
+			return err
+		}
+		return netlink.LinkSetUp(veth)
+	})
+	if err != nil {
+		return 0, fmt.Errorf("port %s: %w", port, err)
+	}
+	return veth.Index, nil
 }
 
 // SetUp cuts or connects the link of a machine.
@@ -183,6 +198,10 @@ func (f *Fabric) Lossless() error {
 // filter writes the table anew.
 func (f *Fabric) filter() error {
 	f.mu.Lock()
+	if f.filtered = f.filtered || len(f.groups) > 0 || len(f.loss) > 0; !f.filtered {
+		f.mu.Unlock()
+		return nil
+	}
 	var b strings.Builder
 	b.WriteString("table bridge towtank\ndelete table bridge towtank\ntable bridge towtank {\nchain forward {\ntype filter hook forward priority 0; policy accept;\n")
 	rule := func(a, b string, what string) string {

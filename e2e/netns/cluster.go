@@ -48,6 +48,7 @@ type cluster struct {
 	programs      *programs
 	prefix        string // of the names of namespaces
 	dir           string
+	lot           int // differs between files, and picks the node on which to restart an agent
 	began         time.Time
 	api           *apiserver.Server
 	fabric        *fabric.Fabric

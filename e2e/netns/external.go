@@ -80,14 +80,9 @@ func (x *external) plug() error {
 		return err
 	}
 	err := x.space.Do(func() error {
-		errs := []error{space.Command("", "ip", "link", "set", uplink, "up"),
-			// Open vSwitch's userspace datapath takes frames as they are: they need their checksums.
-			space.Command("", "ethtool", "-K", uplink, "tx", "off")}
-		for _, a := range x.addrs {
-			errs = append(errs, space.Command("", "ip", "addr", "add", netip.PrefixFrom(a, transportBits(a)).String(),
-				"dev", uplink))
-		}
-		return errors.Join(errs...)
+		// Open vSwitch's userspace datapath takes frames as they are: they need their checksums.
+		return errors.Join(space.Command("", "ethtool", "-K", uplink, "tx", "off"),
+			space.SetUp(uplink, onSubnet(x.addrs)...))
 	})
 	return errors.Join(err, x.c.routeToNetworks(x.space, nil))
 }

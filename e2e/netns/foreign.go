@@ -3,49 +3,24 @@
 package netns
 
 import (
-	"errors"
-	"fmt"
 	"net/netip"
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"towtank/agent/inspect"
 	"towtank/datapath"
 	"towtank/datapath/ovsdb"
-	"towtank/scenarios/check"
 	"towtank/sim"
 )
 
 // Invariant 2 on a real node: no flow or group of ours names what is not there, everything on the node that carries
 // our mark is wanted by somebody, and what is not ours is as people left it. The switch is read on a connection of its
-// own after each settle; the host in the words of its own programs, which costs a quarter of a second for each node:
-// once to begin with, before somebody types something, and at the end. What changed in between shows there, too.
-
-// hostText prints what is on the host, one thing a line, with the kind before those of it. The ports of Open vSwitch
-// are read after the links and printed before them: they say whose a link is that is just being made.
-const hostText = `
-links=$(ip -o link)
-echo @ovsport; ovs-vsctl -f csv --no-headings --columns=name,external_ids list Port
-echo @link; printf '%s\n' "$links"
-echo @address; ip -o addr
-echo @route; ip route show table all
-echo @route6; ip -6 route show table all
-echo @rule; ip -d rule
-echo @rule6; ip -d -6 rule
-echo @iptables; iptables-save
-echo @ip6tables; ip6tables-save
-echo @ipset; ipset save
-echo @nft; nft list tables 2>/dev/null
-`
+// own after each settle. The host is read in the words of its own programs, which costs more: once to begin with,
+// before somebody types something, and at the end. What changed in between shows there, too.
 
 // functionName are the names that sim.Function gives.
 var functionName = regexp.MustCompile(`^(vf|rep)\d$`)
-
-// datapathDevice matches the links that ovs-vswitchd creates for all of its bridges and tunnels, a moment after the
-// first one appears in its database.
-var datapathDevice = regexp.MustCompile(`^(ovs-system|ovs-netdev|(genev|vxlan)_sys_\d+)$`)
 
 // Marks of ours on the host: of routes and rules, in names of chains and sets, of comments, of links and OVS ports.
 const (
@@ -59,7 +34,7 @@ type hostDump struct{ foreign, unowned []string }
 
 // dumpHost reads the host of a node; units is what its agent wants.
 func (m *machine) dumpHost(units []inspect.Unit) (*hostDump, error) {
-	out, err := m.exec(hostText)
+	out, err := m.hostText()
 	if err != nil {
 		return nil, err
 	}
@@ -88,7 +63,7 @@ func sortHost(out string, units []inspect.Unit) *hostDump {
 		return slices.ContainsFunc(wanted[kind], match)
 	}
 	d := &hostDump{}
-	ours := map[string]bool{} // links; a port of ours is one from the start, and gets its alias a moment later
+	ours := map[string]bool{} // links
 	kind, table := "", ""
 	for rest := range strings.SplitSeq(out, "\n") {
 		words := strings.Fields(rest)
@@ -110,9 +85,6 @@ func sortHost(out string, units []inspect.Unit) *hostDump {
 			if name == sim.Spare || functionName.MatchString(name) {
 				continue // the agent borrows them
 			}
-			if datapathDevice.MatchString(name) {
-				continue // the ports that it serves are judged
-			}
 			mine = ours[name] || strings.Contains(rest, "alias "+ourMark+":")
 			ours[name] = mine
 			owned = has(datapath.KindLink, func(t string) bool { return strings.HasPrefix(t, "dev "+name+" ") })
@@ -125,7 +97,7 @@ func sortHost(out string, units []inspect.Unit) *hostDump {
 			}
 			mine = ours[words[0]] || addrs[a]
 			line = "address " + words[2] + " dev " + words[0]
-		case "route", "route6":
+		case "route":
 			if strings.Contains(rest, "proto kernel") || strings.Contains(rest, "proto ra") {
 				continue // they come and go with addresses and links
 			}
@@ -179,106 +151,4 @@ func sortHost(out string, units []inspect.Unit) *hostDump {
 	slices.Sort(d.foreign)
 	slices.Sort(d.unowned)
 	return d
-}
-
-// A difference that is gone when it is looked again is a change under way: agents have audits and timers of their own.
-const lookAgain = 500 * time.Millisecond
-
-// owned checks invariant 2 of a quiet node; host: the host, too, which is known then.
-func (m *machine) owned(host bool) []check.Result {
-	wrong := m.wrongObjects(host)
-	if len(wrong) > 0 {
-		time.Sleep(lookAgain)
-		wrong = m.wrongObjects(host)
-	}
-	var out []check.Result
-	for _, w := range wrong {
-		out = append(out, check.Result{ID: 2, Node: m.name, Detail: w})
-	}
-	return out
-}
-
-// wrongObjects returns what is wrong with the objects on the node: ours that nobody wants, flows that lead nowhere, and
-// changes to those of others.
-func (m *machine) wrongObjects(host bool) []string {
-	fail := func(err error) []string { return []string{err.Error()} }
-	units, err := m.store()
-	if err != nil {
-		return fail(err)
-	}
-	wanted := map[string]bool{}
-	for _, u := range units {
-		for _, o := range u.Objects {
-			wanted[string(o.Kind)+" "+o.Text] = true
-		}
-	}
-	sw, err := m.dumpSwitch()
-	if err != nil {
-		return fail(err)
-	}
-	objs, unowned := sw.ours()
-	for _, o := range objs {
-		if !wanted[text(o)] {
-			unowned = append(unowned, text(o))
-		}
-	}
-	var out []string
-	say := func(what string, list []string) {
-		if len(list) > 0 {
-			out = append(out, what+":\n  "+strings.Join(list[:min(len(list), maxTold)], "\n  "))
-		}
-	}
-	say("flows and groups that name what is not there", sw.dangling(objs))
-	if host {
-		h, err := m.dumpHost(units)
-		if err != nil {
-			return fail(err)
-		}
-		unowned = append(unowned, h.unowned...)
-		now := append(h.foreign, sw.foreign()...)
-		m.mu.Lock()
-		before := m.foreign
-		if before == nil {
-			m.foreign = now
-		}
-		m.mu.Unlock()
-		if before != nil {
-			say("foreign objects changed", check.Changes(before, now))
-		}
-	}
-	say("objects of ours that nobody wants", unowned)
-	return out
-}
-
-// maxTold is how many objects of one sort are told.
-const maxTold = 8
-
-// knowForeign notes what is foreign on a node, if that is not known: what is there later must be the same.
-func (m *machine) knowForeign() error {
-	m.mu.Lock()
-	known := m.foreign != nil
-	m.mu.Unlock()
-	if known {
-		return nil
-	}
-	units, err := m.store()
-	if err != nil {
-		return err
-	}
-	h, err := m.dumpHost(units)
-	sw, err2 := m.dumpSwitch()
-	if err := errors.Join(err, err2); err != nil {
-		return fmt.Errorf("node %s: what is foreign there: %w", m.name, err)
-	}
-	m.mu.Lock()
-	m.foreign = append(append([]string{}, h.foreign...), sw.foreign()...)
-	m.mu.Unlock()
-	return nil
-}
-
-// forgetForeign is called when somebody else changes the node, or it starts anew.
-func (m *machine) forgetForeign() {
-	m.mu.Lock()
-	m.foreign = nil
-	m.mu.Unlock()
 }

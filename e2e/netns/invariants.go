@@ -32,7 +32,7 @@ import (
 //
 //	1  an audit, in which the agent reads its node anew, writes nothing; nor does an agent that starts anew, and a
 //	   bundle shows no difference
-//	2  nothing of ours dangles or is unwanted, nothing of others has changed: see foreign.go
+//	2  nothing of ours dangles or is unwanted, nothing of others has changed: see picture.go
 //	3  an address of a pool is on at most one node
 //	4  no frame leaves a node with a source that it may not have: see wire.go
 //	5  connections to Services experience what the reference model says: see services.go
@@ -74,7 +74,7 @@ func (i invariants) restarted() []check.Result {
 	if _, retries := i.c.containers.idle(); retries || !i.c.calm() || len(i.c.machines) == 0 {
 		return nil
 	}
-	m := i.c.machines[int(runs.Load())%len(i.c.machines)]
+	m := i.c.machines[i.c.lot%len(i.c.machines)]
 	fail := func(why string) []check.Result { return []check.Result{{ID: 1, Node: m.name, Detail: why}} }
 	if m.isWatched() { // the next agent has no lease, and removes the flows that copy connections
 		return nil

@@ -128,8 +128,14 @@ func (m *machine) hasAddress(ip netip.Addr) bool {
 	if s == nil {
 		return false
 	}
-	out, err := s.Run("ip", "-o", "addr", "show", "to", ip.String())
-	return err == nil && strings.TrimSpace(out) != "" || m.isProxyFor(ip)
+	var addrs []netlink.Addr
+	_ = s.Do(func() error { // a node that is just being powered off has none
+		for err := error(netlink.ErrDumpInterrupted); errors.Is(err, netlink.ErrDumpInterrupted); {
+			addrs, err = netlink.AddrList(nil, netlink.FAMILY_ALL)
+		}
+		return nil
+	})
+	return slices.ContainsFunc(addrs, func(a netlink.Addr) bool { return a.IP.Equal(ip.AsSlice()) }) || m.isProxyFor(ip)
 }
 
 // isProxyFor reports whether the node answers for an address that it does not have.
@@ -209,14 +215,8 @@ func (m *machine) boot() error {
 	if err != nil {
 		return fmt.Errorf("node %s: %w", m.name, err)
 	}
-	for _, a := range m.addresses() {
-		if _, err := s.Run("ip", "addr", "add", netip.PrefixFrom(a, transportBits(a)).String(), "dev",
-			uplink); err != nil {
-			return err
-		}
-	}
-	if _, err := s.Run("ip", "link", "set", uplink, "up"); err != nil {
-		return err
+	if err := s.Do(func() error { return space.SetUp(uplink, onSubnet(m.addresses())...) }); err != nil {
+		return fmt.Errorf("node %s: %w", m.name, err)
 	}
 	if err := errors.Join(m.c.routeToNetworks(s, nil), m.leaveDirt(s)); err != nil {
 		return err
@@ -332,6 +332,14 @@ func transportBits(a netip.Addr) int {
 		return transportBits6
 	}
 	return transportBits4
+}
+
+// onSubnet returns addresses with the length of the nodes' subnet.
+func onSubnet(addrs []netip.Addr) (prefixes []netip.Prefix) {
+	for _, a := range addrs {
+		prefixes = append(prefixes, netip.PrefixFrom(a, transportBits(a)))
+	}
+	return prefixes
 }
 
 // macOf returns the address of a machine on the fabric, made from its name.

@@ -25,7 +25,9 @@ func ourPrograms() (*programs, error) {
 	if err != nil {
 		return nil, err
 	}
-	return programsIn(dir), nil
+	p := programsIn(dir)
+	p.agent += "-faults" // towtank-agent --faults would only execute it
+	return p, nil
 }
 
 // Programs returns an error if our programs are not there and cannot be built: Run needs them.

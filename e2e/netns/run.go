@@ -5,12 +5,14 @@ package netns
 import (
 	"cmp"
 	"fmt"
+	"hash/crc32"
 	"net/netip"
 	"slices"
 	"sync"
 	"time"
 
 	"towtank/e2e/vswitchd"
+	"towtank/internal/real/pressure"
 	"towtank/scenarios"
 	"towtank/scenarios/check"
 	"towtank/scenarios/lang"
@@ -42,7 +44,10 @@ var supportedOptions = []string{
 	"traffic", "tunnel",
 }
 
-var swept sync.Once
+var (
+	swept sync.Once
+	gate  pressure.Gate // of the files of this process
+)
 
 // Run runs a file as scenarios.Run does, on real nodes.
 func Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
@@ -73,11 +78,13 @@ func (s Settings) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observ
 			fmt.Errorf("%w: %w", scenarios.ErrTank, err)
 	}
 	if opts.Live == nil { // a Go test may hold several clusters open, and would wait for itself
-		defer admit()()
+		defer gate.Admit()()
 	}
 	var c *cluster
 	opts.NewTank = func(o lang.Options, _ func([]check.Result)) (t scenarios.Tank, err error) {
-		c, err = newCluster(o, p)
+		if c, err = newCluster(o, p); err == nil {
+			c.lot = int(crc32.ChecksumIEEE([]byte(f.Name))>>1) + int(opts.Seed%64)
+		}
 		return c, err
 	}
 	defer func() {

@@ -20,6 +20,7 @@ import (
 
 	"towtank/e2e/cleanup"
 	"towtank/e2e/peer"
+	"towtank/internal/real/pressure"
 )
 
 // Space is a network namespace, with a thread inside it: what that starts is inside too, and ends with it
@@ -39,6 +40,9 @@ type Space struct {
 // prepared is whether /run/netns is a mount of its own. The first "ip netns add" on a machine makes it one, and takes
 // what is mounted below along: what is made before that, and removed after it, stays below for good.
 var prepared = sync.OnceValue(func() error {
+	if mounts, _ := os.ReadFile("/proc/self/mountinfo"); bytes.Contains(mounts, []byte(" /run/netns ")) {
+		return nil
+	}
 	name := cleanup.Prefix(os.Getpid()) + "first"
 	return errors.Join(Command("", "ip", "netns", "add", name), Command("", "ip", "netns", "delete", name))
 })
@@ -75,8 +79,7 @@ func New(name string) (*Space, error) {
 	}
 	// Ports that the kernel chooses are none that scenarios use.
 	err := s.Do(func() error {
-		return errors.Join(noDetection(), Sysctl("net/ipv4/ip_local_port_range", "20000 29999"),
-			Command("", "ip", "link", "set", "lo", "up"))
+		return errors.Join(noDetection(), Sysctl("net/ipv4/ip_local_port_range", "20000 29999"), SetUp("lo"))
 	})
 	if err != nil {
 		s.Close()
@@ -111,10 +114,13 @@ func (s *Space) Do(f func() error) error {
 }
 
 // Run runs a program inside and returns what it prints.
-func (s *Space) Run(args ...string) (string, error) {
+func (s *Space) Run(args ...string) (string, error) { return s.Filter("", args...) }
+
+// Filter is Run with a standard input.
+func (s *Space) Filter(input string, args ...string) (string, error) {
 	var out string
 	err := s.Do(func() (err error) {
-		out, err = output("", args...)
+		out, err = output(input, args...)
 		return err
 	})
 	if err != nil {
@@ -162,13 +168,19 @@ type Process struct {
 
 // Start starts a program inside. Its standard error is kept for people.
 func (s *Space) Start(env []string, in io.Reader, out io.Writer, args ...string) (*Process, error) {
+	return s.start((*exec.Cmd).Start, env, in, out, args...)
+}
+
+func (s *Space) start(launch func(*exec.Cmd) error, env []string, in io.Reader, out io.Writer, args ...string) (
+	*Process, error,
+) {
 	p := &Process{Ended: make(chan struct{}), Log: &Tail{}}
 	c := exec.Command(args[0], args[1:]...)
 	c.Env = append(os.Environ(), env...)
 	c.Stdin, c.Stdout, c.Stderr = in, out, p.Log
 	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true} // a Ctrl-C is for us alone
 	p.cmd = c
-	if err := s.Do(c.Start); err != nil {
+	if err := s.Do(func() error { return launch(c) }); err != nil {
 		return nil, fmt.Errorf("in %s: %s: %w", s.Name, args[0], err)
 	}
 	go func() {
@@ -242,7 +254,8 @@ func (s *Space) StartPeer(program string) error {
 	if err != nil {
 		return errors.Join(err, inR.Close(), inW.Close())
 	}
-	s.Proc, err = s.Start(nil, inR, outW, program)
+	urgently := func(c *exec.Cmd) error { return pressure.Urgently(c.Start) }
+	s.Proc, err = s.start(urgently, nil, inR, outW, program)
 	_, _ = inR.Close(), outW.Close()
 	if err != nil {
 		return errors.Join(err, inW.Close(), outR.Close())

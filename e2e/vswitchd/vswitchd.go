@@ -19,6 +19,7 @@ import (
 	"towtank/datapath/ovsdb/database"
 	"towtank/datapath/unixctl"
 	"towtank/e2e/cleanup"
+	"towtank/internal/real/pressure"
 	"towtank/scenarios/lang"
 )
 
@@ -239,7 +240,11 @@ func (s *Server) run(name string, args ...string) (*exec.Cmd, error) {
 		"--no-chdir")...)
 	c.Env = s.env()
 	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true} // a Ctrl-C is for us alone
-	if err := c.Start(); err != nil {
+	start := c.Start
+	if s.real {
+		start = func() error { return pressure.Urgently(c.Start) }
+	}
+	if err := start(); err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	return c, nil

@@ -3,45 +3,79 @@
 package main
 
 import (
-	"errors"
+	"context"
+	"encoding/xml"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/onsi/ginkgo/v2/reporters"
 	. "github.com/onsi/gomega"
+
+	"towtank/internal/real/pressure"
 )
 
-const goTestOutput = `{"Action":"run","Test":"TestA"}
-{"Action":"pass","Test":"TestA","Elapsed":2}
-{"Action":"output","Test":"TestB","Output":"want 1, got 2\n"}
-{"Action":"fail","Test":"TestB"}
-{"Action":"skip","Test":"TestC"}
-{"Action":"fail"}
-`
+// scripted returns a test whose runs have these verdicts, in turn.
+func scripted(name string, estimate time.Duration, verdicts ...verdict) test {
+	return test{part: "files", name: name, estimate: estimate, run: func(context.Context) outcome {
+		v := verdicts[0]
+		verdicts = verdicts[1:]
+		return outcome{verdict: v, reason: "the reason of " + name}
+	}}
+}
 
-func TestFailureReachesSummaryAndJUnit(t *testing.T) {
+// runAll returns the results, what was printed while the tests ran, the summary, and whether the run passed.
+func runAll(t *testing.T, stalls []pressure.Stall, tests ...test) (_ []result, progress, summary string, ok bool) {
+	var running, end strings.Builder
+	q := &queue{out: &running, jobs: 1, admit: func() func() { return func() {} },
+		stalls: func(_, _ time.Time) []pressure.Stall { return stalls }}
+	results := q.run(t.Context(), tests)
+	ok = summarize(&end, results, 0, stalls)
+	return results, running.String(), end.String(), ok
+}
+
+func TestFailureWithoutAStallIsFinal(t *testing.T) {
 	g := NewWithT(t)
-	var out strings.Builder
-	s, err := followGoTest(strings.NewReader(goTestOutput), &out)
-	g.Expect(err).NotTo(HaveOccurred())
-	results := []result{resultOf("node tests", []suite{s}, errors.New("exit status 1"), 0)}
-	g.Expect(summarize(&out, results)).To(BeFalse())
-	g.Expect(out.String()).To(ContainSubstring("want 1, got 2"))
-	g.Expect(out.String()).To(HaveSuffix("FAIL TestB\ne2e: 1 passed, 1 failed, 1 skipped\n"))
+	results, progress, summary, ok := runAll(t, nil, scripted("a", 1, passed), scripted("b", 3, failed, passed),
+		scripted("c", 2, skipped))
+	g.Expect(ok).To(BeFalse())
+	g.Expect(progress).To(MatchRegexp(`FAIL b .*\n +the reason of b\n +The machine did not stall`))
+	g.Expect(summary).To(ContainSubstring("FAIL b\n    the reason of b\n"))
+	g.Expect(summary).To(HaveSuffix("e2e: 1 passed, 1 failed, 1 skipped\n"))
 
 	path := filepath.Join(t.TempDir(), "e2e.xml")
 	g.Expect(writeJUnit(path, results)).To(Succeed())
 	var back reporters.JUnitTestSuites
-	g.Expect(readXML(path, &back)).To(Succeed())
+	g.Expect(readReport(path, xml.Unmarshal, &back)).To(Succeed())
 	g.Expect(back).To(And(HaveField("Tests", 3), HaveField("Failures", 1)))
 }
 
-func TestPartWithoutResultsFails(t *testing.T) {
-	g := NewWithT(t)
-	passing := []suite{{TestCases: []testCase{{Name: "a"}}}}
-	skipping := []suite{{TestCases: []testCase{{Name: "a", Skipped: &reporters.JUnitSkipped{}}}}}
-	g.Expect(resultOf("part", passing, nil, 0).failed).To(BeEmpty())
-	g.Expect(resultOf("part", passing, errors.New("killed"), 0).failed).To(ConsistOf("part: killed"))
-	g.Expect(resultOf("part", skipping, nil, 0).failed).To(ConsistOf("part: nothing ran"))
+func TestFailureDuringAStallIsRepeatedOnce(t *testing.T) {
+	stalls := []pressure.Stall{{From: time.Unix(0, 0), To: time.Unix(2, 0)}}
+	for second, want := range map[verdict]bool{passed: true, failed: false, skipped: false} {
+		g := NewWithT(t)
+		_, _, summary, ok := runAll(t, stalls, scripted("a", 1, passed), scripted("b", 1, failed, second, passed))
+		g.Expect(ok).To(Equal(want), "the second run: %s", second)
+		g.Expect(summary).To(MatchRegexp(`REPEATED b: .*\n +the reason of b\n +The machine stalled.*fired 2s late`))
+	}
+}
+
+func TestRunThatSkipsAWholePartFails(t *testing.T) {
+	spec := scripted("spec", 1, passed)
+	spec.part = "specs"
+	_, _, summary, ok := runAll(t, nil, spec, scripted("a", 1, skipped))
+	NewWithT(t).Expect(ok).To(BeFalse(), summary)
+}
+
+func TestProgramWithoutAReportFails(t *testing.T) {
+	reasons := map[string]string{"exit 0": "no result", "kill -9 $$": "killed", "echo why; false": "why"}
+	for script, want := range reasons {
+		g, bin := NewWithT(t), t.TempDir()
+		g.Expect(os.WriteFile(filepath.Join(bin, "towtank"), []byte("#!/bin/sh\n"+script), 0o755)).To(Succeed())
+		got := (&finder{bin: bin, dir: bin}).file("a.scenario").run(t.Context())
+		g.Expect(got.verdict).To(Equal(failed))
+		g.Expect(got.reason).To(ContainSubstring(want))
+	}
 }

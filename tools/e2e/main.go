@@ -1,8 +1,8 @@
 //go:build linux
 
 // Command e2e is make e2e: it runs the Ginkgo suites, the scenario files and the tests of whole nodes on the backend
-// netns. It shows their progress, and ends with one summary. It runs in the root of a checkout, with the programs in
-// bin/.
+// netns, each test in its own process. It prints each result when the test ends, and ends with one summary. It runs in
+// the root of a checkout, with the programs in bin/.
 //
 //	e2e [-long] [-jobs N] [-junit FILE] [-core] [SCENARIO...]
 package main
@@ -16,11 +16,12 @@ import (
 	"runtime"
 	"syscall"
 	"time"
+
+	"towtank/internal/real/pressure"
 )
 
-// jobsPerProcessor is high because a scenario waits for nine tenths of its time. The backend starts fewer while the
-// processors are busy.
-const jobsPerProcessor = 8
+// jobsPerProcessor is high because a test waits for nine tenths of its time. Fewer start while the processors are busy.
+const jobsPerProcessor = 16
 
 type options struct {
 	long, core bool
@@ -33,7 +34,7 @@ func main() {
 	var o options
 	flag.BoolVar(&o.long, "long", false, "also run the files that sleep for between a minute and an hour")
 	flag.BoolVar(&o.core, "core", false, "run only the specs with the label core, and no tests of whole nodes")
-	flag.IntVar(&o.jobs, "jobs", jobsPerProcessor*runtime.GOMAXPROCS(0), "how many files to run at once, at most")
+	flag.IntVar(&o.jobs, "jobs", jobsPerProcessor*runtime.GOMAXPROCS(0), "how many tests to run at once, at most")
 	flag.StringVar(&o.junit, "junit", "", "write all results to this `file` as JUnit XML")
 	flag.Parse()
 	if o.scenarios = flag.Args(); len(o.scenarios) == 0 {
@@ -51,6 +52,9 @@ func main() {
 }
 
 func run(ctx context.Context, o options) (passed bool, err error) {
+	if o.jobs < 1 {
+		return false, fmt.Errorf("-jobs: found %d, allowed: 1 and more", o.jobs)
+	}
 	if err := writeJUnit(o.junit, nil); err != nil { // do not find out at the end that it cannot be written
 		return false, err
 	}
@@ -59,17 +63,18 @@ func run(ctx context.Context, o options) (passed bool, err error) {
 		return false, err
 	}
 	defer os.RemoveAll(dir)
-	var results []result
-	for _, p := range parts(o, dir) {
-		fmt.Printf("e2e: running the %s\n", p.name)
-		began := time.Now()
-		suites, err := p.run(ctx)
-		if ctx.Err() != nil {
-			return false, context.Cause(ctx)
-		}
-		results = append(results, resultOf(p.name, suites, err, time.Since(began)))
+	tests, err := findTests(ctx, o, dir)
+	if err != nil {
+		return false, err
 	}
-	passed = summarize(os.Stdout, results)
+	fmt.Printf("e2e: running %d tests\n", len(tests))
+	began, control := time.Now(), pressure.StartControl(ctx)
+	q := &queue{out: os.Stdout, jobs: o.jobs, admit: new(pressure.Gate).Admit, stalls: control.During}
+	results := q.run(ctx, tests)
+	if ctx.Err() != nil {
+		return false, context.Cause(ctx)
+	}
+	passed = summarize(os.Stdout, results, time.Since(began), control.During(began, time.Now()))
 	if err := writeJUnit(o.junit, results); err != nil {
 		return false, err
 	}

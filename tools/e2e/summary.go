@@ -3,86 +3,121 @@
 package main
 
 import (
+	"cmp"
 	"encoding/xml"
-	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
+	"regexp"
+	"slices"
+	"strings"
 	"text/tabwriter"
 	"time"
 
 	"github.com/onsi/ginkgo/v2/reporters"
+
+	"towtank/internal/real/pressure"
 )
 
-// result is the outcome of a part.
-type result struct {
-	name            string
-	suites          []suite
-	passed, skipped int
-	failed          []string
-	took            time.Duration
+// tally counts the results of a part.
+type tally struct {
+	verdicts map[verdict]int
+	cpu      time.Duration
 }
 
-// resultOf counts the cases. A program that failed without a failed case, or that ran nothing, gets a failed case, so
-// that neither the summary nor the JUnit file can pass.
-func resultOf(name string, suites []suite, err error, took time.Duration) result {
-	r := result{name: name, took: took}
-	for _, s := range suites {
-		r.add(s)
+func tallyOf(results []result) tally {
+	t := tally{verdicts: map[verdict]int{}}
+	for _, r := range results {
+		t.verdicts[r.verdict]++
+		t.cpu += r.cpu
 	}
-	if err == nil && r.passed == 0 {
-		err = errors.New("nothing ran")
-	}
-	if err != nil && len(r.failed) == 0 {
-		broken := testCase{Name: fmt.Sprintf("%s: %v", name, err), Error: &reporters.JUnitError{Message: err.Error()}}
-		r.add(suite{Name: name, TestCases: []testCase{broken}})
-	}
-	return r
+	return t
 }
 
-func (r *result) add(s suite) {
-	s.Tests, s.Failures, s.Errors, s.Skipped = len(s.TestCases), 0, 0, 0
-	for _, c := range s.TestCases {
-		switch {
-		case c.Failure != nil:
-			s.Failures++
-			r.failed = append(r.failed, c.Name)
-		case c.Error != nil:
-			s.Errors++
-			r.failed = append(r.failed, c.Name)
-		case c.Skipped != nil:
-			s.Skipped++
-			r.skipped++
-		default:
-			r.passed++
+// byPart groups the results, and sorts each group by name.
+func byPart(results []result) map[string][]result {
+	parts := map[string][]result{}
+	for _, r := range results {
+		parts[r.part] = append(parts[r.part], r)
+	}
+	for _, list := range parts {
+		slices.SortFunc(list, func(a, b result) int { return cmp.Compare(a.name, b.name) })
+	}
+	return parts
+}
+
+// summarize prints the results, and reports whether no test failed and each part has a test that passed.
+func summarize(w io.Writer, results []result, took time.Duration, stalls []pressure.Stall) bool {
+	for _, r := range results {
+		if r.first != nil {
+			fmt.Fprintf(w, "\nREPEATED %s: %s when run alone. Its first run failed:\n", r.name, r.verdict)
+			printReason(w, *r.first)
+		}
+		if r.verdict == failed {
+			fmt.Fprintf(w, "\nFAIL %s\n", r.name)
+			printReason(w, r)
 		}
 	}
-	r.suites = append(r.suites, s)
+	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
+	row := func(name string, t tally) {
+		v := t.verdicts
+		fmt.Fprintf(table, "%s\t%d\t%d\t%d\t%s\n", name, v[passed], v[failed], v[skipped], t.cpu.Round(time.Second))
+	}
+	fmt.Fprint(table, "\nPART\tPASSED\tFAILED\tSKIPPED\tCPU\n")
+	var idle []string
+	parts := byPart(results)
+	for _, name := range slices.Sorted(maps.Keys(parts)) {
+		t := tallyOf(parts[name])
+		row(name, t)
+		if t.verdicts[skipped] == len(parts[name]) {
+			idle = append(idle, name)
+		}
+	}
+	all := tallyOf(results)
+	row("all", all)
+	table.Flush()
+	printSkipped(w, results)
+	for _, name := range idle {
+		fmt.Fprintf(w, "FAIL all %s were skipped\n", name)
+	}
+	var stalled time.Duration
+	for _, s := range stalls {
+		stalled += s.To.Sub(s.From)
+	}
+	fmt.Fprintf(w, "The tests took %s, and the machine stalled for %.1fs.\n", took.Round(time.Second), stalled.Seconds())
+	fmt.Fprintf(w, "e2e: %d passed, %d failed, %d skipped\n", all.verdicts[passed], all.verdicts[failed],
+		all.verdicts[skipped])
+	return all.verdicts[failed] == 0 && all.verdicts[passed] > 0 && len(idle) == 0
 }
 
-// summarize prints the results, and reports whether all passed.
-func summarize(w io.Writer, results []result) bool {
-	total := result{name: "all"}
-	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
-	row := func(r result) {
-		took := r.took.Round(time.Second)
-		fmt.Fprintf(table, "%s\t%d\t%d\t%d\t%s\n", r.name, r.passed, len(r.failed), r.skipped, took)
-	}
-	fmt.Fprint(table, "\nPART\tPASSED\tFAILED\tSKIPPED\tTIME\n")
+// lineOfReason is left out where the reasons of several files are counted.
+var lineOfReason = regexp.MustCompile(`^line \d+: `)
+
+func printSkipped(w io.Writer, results []result) {
+	counts := map[string]int{}
 	for _, r := range results {
-		row(r)
-		total.passed += r.passed
-		total.skipped += r.skipped
-		total.took += r.took
-		total.failed = append(total.failed, r.failed...)
+		if r.verdict == skipped {
+			counts[lineOfReason.ReplaceAllString(r.reason, "")]++
+		}
 	}
-	row(total)
-	table.Flush()
-	for _, name := range total.failed {
-		fmt.Fprintln(w, "FAIL", name)
+	for _, reason := range slices.Sorted(maps.Keys(counts)) {
+		fmt.Fprintf(w, "  %d skipped: %s\n", counts[reason], reason)
 	}
-	fmt.Fprintf(w, "e2e: %d passed, %d failed, %d skipped\n", total.passed, len(total.failed), total.skipped)
-	return len(total.failed) == 0
+}
+
+func printReason(w io.Writer, r result) {
+	for line := range strings.Lines(strings.TrimRight(r.reason, "\n") + "\n") {
+		fmt.Fprint(w, "    ", line)
+	}
+	if len(r.stalls) == 0 {
+		fmt.Fprintln(w, "    The machine did not stall during this test.")
+		return
+	}
+	longest := slices.MaxFunc(r.stalls, func(a, b pressure.Stall) int {
+		return cmp.Compare(a.To.Sub(a.From), b.To.Sub(b.From))
+	})
+	fmt.Fprintf(w, "    The machine stalled during this test: %s.\n", longest)
 }
 
 // writeJUnit does nothing if path is empty.
@@ -91,14 +126,18 @@ func writeJUnit(path string, results []result) error {
 		return nil
 	}
 	var all reporters.JUnitTestSuites
-	for _, r := range results {
-		all.Time += r.took.Seconds()
-		for _, s := range r.suites {
-			all.TestSuites = append(all.TestSuites, s)
-			all.Tests += s.Tests
-			all.Failures += s.Failures
-			all.Errors += s.Errors
+	parts := byPart(results)
+	for _, name := range slices.Sorted(maps.Keys(parts)) {
+		v := tallyOf(parts[name]).verdicts
+		s := reporters.JUnitTestSuite{Name: name, Tests: len(parts[name]), Failures: v[failed], Skipped: v[skipped]}
+		for _, r := range parts[name] {
+			s.TestCases = append(s.TestCases, junitCase(r))
+			s.Time += r.took.Seconds()
 		}
+		all.TestSuites = append(all.TestSuites, s)
+		all.Tests += s.Tests
+		all.Failures += s.Failures
+		all.Time += s.Time
 	}
 	data, err := xml.MarshalIndent(all, "", "  ")
 	if err == nil {
@@ -108,4 +147,21 @@ func writeJUnit(path string, results []result) error {
 		return fmt.Errorf("writing the JUnit file: %w", err)
 	}
 	return nil
+}
+
+func junitCase(r result) reporters.JUnitTestCase {
+	c := reporters.JUnitTestCase{Name: r.name, Classname: r.part, Time: r.took.Seconds()}
+	switch r.verdict {
+	case failed:
+		first, _, _ := strings.Cut(r.reason, "\n")
+		c.Failure = &reporters.JUnitFailure{Message: first, Description: r.reason}
+	case skipped:
+		c.Skipped = &reporters.JUnitSkipped{Message: r.reason}
+	}
+	if r.first != nil {
+		var text strings.Builder
+		printReason(&text, *r.first)
+		c.SystemOut = "The test was repeated alone. Its first run failed:\n" + text.String()
+	}
+	return c
 }

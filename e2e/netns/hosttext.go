@@ -1,0 +1,107 @@
+//go:build linux
+
+package netns
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"regexp"
+	"strings"
+
+	"towtank/datapath/jsonrpc"
+	"towtank/datapath/ovsdb/database"
+)
+
+// hostText returns what is on the host, one thing a line. A line "@KIND" comes before the things of that kind. It runs
+// few programs, because starting them is much of the cost of a short scenario.
+func (m *machine) hostText() (string, error) {
+	s := m.netns()
+	if s == nil {
+		return "", fmt.Errorf("node %s is off", m.name)
+	}
+	ports, err := m.portsText()
+	if err != nil {
+		return "", fmt.Errorf("the ports of Open vSwitch: %w", err)
+	}
+	ip, err := s.Filter("link\naddr\nroute show table all\nrule\n", "ip", "-oneline", "-batch", "-")
+	if err != nil {
+		return "", err
+	}
+	text := "@ovsport\n" + ports + withKinds(ip)
+	for _, part := range [][]string{
+		{"rule6", "ip", "-6", "rule"}, {"iptables", "iptables-save"}, {"ip6tables", "ip6tables-save"},
+		{"ipset", "ipset", "save"}, {"nft", "nft", "list", "tables"},
+	} {
+		out, err := s.Run(part[1:]...)
+		if err != nil {
+			return "", err
+		}
+		text += "@" + part[0] + "\n" + out
+	}
+	return text, nil
+}
+
+// These match the lines of ip -oneline. All others are routes, of both families.
+var (
+	linkLine    = regexp.MustCompile(`^\d+: \S+: <`)
+	addressLine = regexp.MustCompile(`^\d+: \S+\s+inet6? `)
+	ruleLine    = regexp.MustCompile(`^\d+:\t`)
+)
+
+// withKinds puts its kind before each line of ip -oneline.
+func withKinds(out string) string {
+	var text strings.Builder
+	for line := range strings.Lines(out) {
+		kind := "route"
+		switch {
+		case linkLine.MatchString(line):
+			kind = "link"
+		case addressLine.MatchString(line):
+			kind = "address"
+		case ruleLine.MatchString(line):
+			kind = "rule"
+		}
+		text.WriteString("@" + kind + "\n" + line)
+	}
+	return text.String()
+}
+
+// portsText returns a line "NAME,KEY=VALUE …" for each port of Open vSwitch, with its external IDs.
+func (m *machine) portsText() (string, error) {
+	conn, err := net.Dial("unix", m.ovs.Database())
+	if err != nil {
+		return "", err
+	}
+	rpc := jsonrpc.New(conn, nil)
+	defer rpc.Close()
+	raw, err := rpc.Call("transact", []any{database.Name, map[string]any{
+		"op": "select", "table": "Port", "where": []any{}, "columns": []string{"name", "external_ids"},
+	}})
+	if err != nil {
+		return "", err
+	}
+	var results []struct {
+		Rows []struct {
+			Name string
+			IDs  [2]json.RawMessage `json:"external_ids"` // "map", and the pairs (RFC 7047, section 5.1)
+		}
+	}
+	if err := json.Unmarshal(raw, &results); err != nil || len(results) != 1 || len(results[0].Rows) == 0 {
+		return "", errors.Join(fmt.Errorf("unexpected answer %s", raw), err) // a bridge is a port of itself
+	}
+	var text strings.Builder
+	for _, row := range results[0].Rows {
+		var pairs [][2]string
+		if err := json.Unmarshal(row.IDs[1], &pairs); err != nil {
+			return "", err
+		}
+		text.WriteString(row.Name + ",")
+		for _, pair := range pairs {
+			text.WriteString(pair[0] + "=" + pair[1] + " ")
+		}
+		text.WriteString("\n")
+	}
+	return text.String(), nil
+}

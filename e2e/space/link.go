@@ -1,0 +1,30 @@
+//go:build linux
+
+package space
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+
+	"github.com/vishvananda/netlink"
+)
+
+// SetUp sets a link up where the thread is, after it has given it some addresses.
+func SetUp(name string, addrs ...netip.Prefix) error {
+	link, err := netlink.LinkByName(name)
+	if err != nil {
+		return fmt.Errorf("link %s: %w", name, err)
+	}
+	for _, a := range addrs {
+		network := &net.IPNet{IP: a.Addr().AsSlice(), Mask: net.CIDRMask(a.Bits(), a.Addr().BitLen())}
+		// Without a broadcast address, as ip addr add does it.
+		if err := netlink.AddrAdd(link, &netlink.Addr{IPNet: network, Broadcast: net.IPv4zero}); err != nil {
+			return fmt.Errorf("link %s: address %s: %w", name, a, err)
+		}
+	}
+	if err := netlink.LinkSetUp(link); err != nil {
+		return fmt.Errorf("link %s: setting it up: %w", name, err)
+	}
+	return nil
+}

@@ -1,0 +1,133 @@
+//go:build linux
+
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+	"time"
+
+	"towtank/internal/real/pressure"
+)
+
+// test is one spec, scenario file or Go test.
+type test struct {
+	part, name string
+	// estimate is about how long it takes.
+	estimate time.Duration
+	// alone is set if no other test may run meanwhile.
+	alone bool
+	run   func(context.Context) outcome
+}
+
+type verdict string
+
+const (
+	passed  verdict = "pass"
+	failed  verdict = "FAIL"
+	skipped verdict = "skip"
+)
+
+// outcome is the result of one run of a test.
+type outcome struct {
+	verdict verdict
+	reason  string // why it failed or was skipped
+	cpu     time.Duration
+}
+
+// result is what became of a test.
+type result struct {
+	test
+	outcome
+	took time.Duration
+	// stalls are those of the machine while the test ran.
+	stalls []pressure.Stall
+	// first is the failed run, if the test was repeated.
+	first *result
+}
+
+// queue runs tests side by side.
+type queue struct {
+	out    io.Writer
+	jobs   int
+	admit  func() (done func())
+	stalls func(from, to time.Time) []pressure.Stall
+}
+
+// run returns a result for each test. A test that failed while the machine stalled is repeated once, alone. Any other
+// failure is final.
+func (q *queue) run(ctx context.Context, tests []test) []result {
+	shared := slices.DeleteFunc(slices.Clone(tests), func(t test) bool { return t.alone })
+	results := q.runTogether(ctx, shared, len(tests))
+	for _, t := range tests {
+		if t.alone && ctx.Err() == nil {
+			results = append(results, q.runOne(ctx, t))
+			q.print(ctx, fmt.Sprintf("%d/%d", len(results), len(tests)), results[len(results)-1])
+		}
+	}
+	for i, first := range results {
+		if first.verdict == failed && len(first.stalls) > 0 && ctx.Err() == nil {
+			results[i] = q.runOne(ctx, first.test)
+			results[i].first = &first
+			if results[i].verdict == skipped { // that is no pass
+				results[i].outcome = first.outcome
+			}
+			q.print(ctx, "again", results[i])
+		}
+	}
+	return results
+}
+
+// runTogether starts the longest tests first, so that none of them is left to run by itself at the end.
+func (q *queue) runTogether(ctx context.Context, tests []test, total int) []result {
+	slices.SortStableFunc(tests, func(a, b test) int { return cmp.Compare(b.estimate, a.estimate) })
+	var (
+		mu      sync.Mutex
+		results []result
+		running sync.WaitGroup
+	)
+	slots := make(chan struct{}, q.jobs)
+	for _, t := range tests {
+		slots <- struct{}{}
+		done := func() {}
+		if t.estimate > 0 { // a file that is skipped starts no nodes
+			done = q.admit()
+		}
+		if ctx.Err() != nil {
+			break
+		}
+		running.Go(func() {
+			r := q.runOne(ctx, t)
+			done()
+			<-slots
+			mu.Lock()
+			defer mu.Unlock()
+			results = append(results, r)
+			q.print(ctx, fmt.Sprintf("%d/%d", len(results), total), r)
+		})
+	}
+	running.Wait()
+	return results
+}
+
+func (q *queue) runOne(ctx context.Context, t test) result {
+	began := time.Now()
+	o := t.run(ctx)
+	return result{test: t, outcome: o, took: time.Since(began), stalls: q.stalls(began, time.Now())}
+}
+
+// print prints nothing after a signal, because tests then fail only as they are being stopped.
+func (q *queue) print(ctx context.Context, position string, r result) {
+	if ctx.Err() != nil {
+		return
+	}
+	fmt.Fprintf(q.out, "[%s] %s %s (%.1fs, %.1fs of CPU)\n", position, r.verdict, r.name, r.took.Seconds(),
+		r.cpu.Seconds())
+	if r.verdict == failed {
+		printReason(q.out, r)
+	}
+}

@@ -1,0 +1,246 @@
+//go:build linux
+
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"encoding/xml"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/onsi/ginkgo/v2/reporters"
+	"github.com/onsi/ginkgo/v2/types"
+
+	"towtank/internal/ground/reader"
+	"towtank/scenarios/lang"
+)
+
+// The packages whose tests run on real nodes.
+const (
+	suitePackages = "scenarios/suites/*/*_test.go"
+	nodePackage   = "e2e/netns"
+)
+
+// Estimates of how long tests take.
+const (
+	perStep = 200 * time.Millisecond
+	perSpec = 20 * time.Second
+)
+
+// finder lists the tests. They write their reports into dir.
+type finder struct {
+	options
+	bin, dir string
+	reports  int
+}
+
+func findTests(ctx context.Context, o options, dir string) ([]test, error) {
+	bin, err := filepath.Abs("bin")
+	if err != nil {
+		return nil, err
+	}
+	f := &finder{options: o, bin: bin, dir: dir}
+	tests, err := f.files()
+	if err != nil {
+		return nil, err
+	}
+	packages := suiteDirs()
+	if !o.core {
+		packages = append(packages, nodePackage)
+	}
+	build := []string{"go", "test", "-c", "-vet=off", "-tags", "towtank_real", "-o", bin + "/tests/"}
+	for _, p := range packages {
+		build = append(build, "./"+p)
+	}
+	if built := execute(ctx, ".", nil, build...); built.err != nil {
+		return nil, fmt.Errorf("building the tests: %w\n%s", built.err, built.output)
+	}
+	for _, p := range packages {
+		list := f.specs
+		if p == nodePackage {
+			list = f.nodeTests
+		}
+		more, err := list(ctx, p)
+		if err == nil && len(more) == 0 {
+			err = errors.New("there are none")
+		}
+		if err != nil {
+			return nil, fmt.Errorf("listing the tests of %s: %w", p, err)
+		}
+		tests = append(tests, more...)
+	}
+	return tests, nil
+}
+
+func suiteDirs() (dirs []string) {
+	files, _ := filepath.Glob(suitePackages) // the pattern is valid
+	for _, file := range files {
+		if dir := filepath.Dir(file); len(dirs) == 0 || dirs[len(dirs)-1] != dir {
+			dirs = append(dirs, dir)
+		}
+	}
+	return dirs
+}
+
+// report returns the name for another report.
+func (f *finder) report() string {
+	f.reports++
+	return filepath.Join(f.dir, fmt.Sprint(f.reports))
+}
+
+// goTest runs the compiled test of a package.
+func (f *finder) goTest(ctx context.Context, pkg string, args ...string) execution {
+	program := filepath.Join(f.bin, "tests", filepath.Base(pkg)+".test")
+	env := []string{"TOWTANK_BACKEND=netns", "TOWTANK_E2E=1", "TOWTANK_PROGRAMS=" + f.bin}
+	args = append([]string{program, "-test.timeout=30m"}, args...)
+	if pkg == nodePackage {
+		return execute(ctx, pkg, env, args...)
+	}
+	return executeShared(ctx, pkg, env, args...)
+}
+
+// files returns the scenario files that the arguments name or contain.
+func (f *finder) files() (tests []test, err error) {
+	for _, root := range f.scenarios {
+		err = errors.Join(err, filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
+			switch {
+			case err != nil:
+				return err
+			case e.IsDir() && e.Name() == "testdata" && path != root:
+				return fs.SkipDir
+			case !e.IsDir() && (path == root || filepath.Ext(path) == ".scenario"):
+				tests = append(tests, f.file(path))
+			}
+			return nil
+		}))
+	}
+	if err == nil && len(tests) == 0 {
+		err = fmt.Errorf("there is no scenario in %s", strings.Join(f.scenarios, ", "))
+	}
+	return tests, err
+}
+
+func (f *finder) file(path string) test {
+	maxAdvance, report := time.Minute, f.report()
+	if f.long {
+		maxAdvance = time.Hour
+	}
+	run := func(ctx context.Context) outcome {
+		e := executeShared(ctx, ".", nil, filepath.Join(f.bin, "towtank"), "run", "--backend", "netns",
+			"--max-advance", maxAdvance.String(), "--junit", report, path)
+		var suite reporters.JUnitTestSuite
+		if readReport(report, xml.Unmarshal, &suite) != nil || len(suite.TestCases) != 1 {
+			return e.failure()
+		}
+		switch c := suite.TestCases[0]; {
+		case c.Skipped != nil:
+			return outcome{skipped, c.Skipped.Message, e.cpu}
+		case e.err != nil || c.Failure != nil || c.Error != nil:
+			return e.failure()
+		}
+		return outcome{verdict: passed, cpu: e.cpu}
+	}
+	return test{part: "scenarios", name: path, estimate: estimate(path, maxAdvance), run: run}
+}
+
+// estimate returns how long a file takes, or 0 if it is invalid or sleeps for too long to be run.
+func estimate(path string, maxAdvance time.Duration) time.Duration {
+	data, _ := reader.ReadFile(path) // towtank run reports all errors
+	file, err := lang.Parse(path, data)
+	if err != nil {
+		return 0
+	}
+	steps, _ := file.Expand()
+	var work, sleep time.Duration
+	for _, s := range steps {
+		if !s.RunsOn("netns") {
+			continue
+		}
+		work += perStep
+		if advance, is := s.Step.(lang.Advance); is {
+			sleep += advance.Duration
+		}
+	}
+	if sleep > maxAdvance {
+		return 0
+	}
+	return work + sleep
+}
+
+func (f *finder) specs(ctx context.Context, pkg string) (tests []test, err error) {
+	labels, list := "", f.report()
+	if f.core {
+		labels = "core"
+	}
+	e := f.goTest(ctx, pkg, "-ginkgo.dry-run", "-ginkgo.label-filter="+labels, "-ginkgo.json-report="+list)
+	var suites []types.Report
+	if err := cmp.Or(e.err, readReport(list, json.Unmarshal, &suites)); err != nil {
+		return nil, fmt.Errorf("%w\n%s", err, e.output)
+	}
+	for _, suite := range suites {
+		for _, spec := range suite.SpecReports.WithLeafNodeType(types.NodeTypeIt).WithState(types.SpecStatePassed) {
+			tests = append(tests, f.spec(pkg, suite.SuiteDescription, spec.FullText()))
+		}
+	}
+	return tests, nil
+}
+
+func (f *finder) spec(pkg, suite, text string) test {
+	report := f.report()
+	run := func(ctx context.Context) outcome {
+		focus := "-ginkgo.focus=^" + regexp.QuoteMeta(suite+" "+text) + "$"
+		e := f.goTest(ctx, pkg, focus, "-ginkgo.no-color", "-ginkgo.silence-skips", "-ginkgo.json-report="+report)
+		var suites []types.Report
+		if cmp.Or(e.err, readReport(report, json.Unmarshal, &suites)) != nil || len(suites) != 1 {
+			return e.failure()
+		}
+		for _, spec := range suites[0].SpecReports {
+			switch {
+			case spec.FullText() != text:
+			case spec.State == types.SpecStatePassed:
+				return outcome{verdict: passed, cpu: e.cpu}
+			case spec.State == types.SpecStateSkipped && spec.Failure.Message != "": // and not left out by the focus
+				return outcome{skipped, spec.Failure.Message, e.cpu}
+			}
+		}
+		return e.failure()
+	}
+	return test{part: "specs", name: suite + ": " + text, estimate: perSpec, run: run}
+}
+
+// nodeTests returns the Go tests of what only real nodes can show, such as large transfers. They flood the
+// machine or measure time, so they run alone.
+func (f *finder) nodeTests(ctx context.Context, pkg string) (tests []test, err error) {
+	list := f.goTest(ctx, pkg, "-test.list=^TestShow")
+	if list.err != nil {
+		return nil, fmt.Errorf("%w\n%s", list.err, list.output)
+	}
+	for _, name := range strings.Fields(list.output) {
+		run := func(ctx context.Context) outcome {
+			e := f.goTest(ctx, pkg, "-test.v", "-test.run=^"+name+"$")
+			if e.err != nil || !strings.Contains(e.output, "--- PASS: "+name+" ") { // none of them may skip
+				return e.failure()
+			}
+			return outcome{verdict: passed, cpu: e.cpu}
+		}
+		tests = append(tests, test{part: "node tests", name: name, alone: true, run: run})
+	}
+	return tests, nil
+}
+
+// readReport removes the file, so that a repeated test cannot pass with an earlier report.
+func readReport(path string, unmarshal func([]byte, any) error, into any) error {
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(unmarshal(data, into), os.Remove(path))
+}
