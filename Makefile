@@ -7,12 +7,17 @@ export PATH := $(PATH):/usr/local/go/bin:$(CURDIR)/bin/tools
 SCENARIOS ?= scenarios/
 GO ?= go
 
+# Compilers and simulations keep little memory, so they save time by collecting garbage less often. The tag leaves out
+# kustomize's Go plugins, which Towtank never loads, and halves the time to link.
+QUICK_GO = GOGC=400 $(GO)
+TAGS = -tags kustomize_disable_go_plugin_support
+
 # Pinned, so that a new release cannot fail an old commit.
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
 HELM = helm.sh/helm/v4/cmd/helm@v4.3.2
 
 # The last release. The upgrade tests start from it, and test-changed runs the scenarios that differ from it.
-RELEASED = efb23363
+RELEASED = f31c1351
 
 # The scripts of this commit are older than lint-scripts, and are left out of it.
 LINT_BASELINE = 3c1e34c
@@ -29,21 +34,21 @@ FRESH := $(shell echo $$(($$(date +%s) / 3600)))
 .PHONY: cyclonus cyclonus-core race readme test-page test-serve conformance-serve test-chart crds compat compat-source
 .PHONY: compat-programs test-ovs test-nodes e2e e2e-core e2e-kernel test-kernel fidelity fuzz-real behaviours
 .PHONY: test-encryption kube-proxy kube-proxy-old soak-kube-proxy test-resolvers
-.PHONY: test-handover test-load test-changed race-core release-check
+.PHONY: test-handover test-load test-changed race-core release-check test-fresh
 .PHONY: kernel-tools bench bench-real bench-kernel bench-paths dist push test-dist manifests helm
 
 ##@ Build and run
 
 # Other files or flags: make run SCENARIOS="-v scenarios/tour/first.scenario"
 run: ## Run the scenarios in the simulator (the default target)
-	@$(GO) run ./cmd/towtank run $(SCENARIOS)
+	@$(QUICK_GO) run $(TAGS) ./cmd/towtank run $(SCENARIOS)
 
 build: ## Build all programs into bin/
-	$(GO) build -o bin/ ./cmd/...
+	$(QUICK_GO) build $(TAGS) -o bin/ ./cmd/...
 
 BINDIR ?= $(if $(filter 0,$(shell id -u)),/usr/local/bin,$(HOME)/.local/bin)
 install: ## Install towtank and kubectl-towtank into BINDIR
-	GOBIN="$(abspath $(BINDIR))" $(GO) install ./cmd/towtank
+	GOBIN="$(abspath $(BINDIR))" $(QUICK_GO) install $(TAGS) ./cmd/towtank
 	ln -sf towtank "$(BINDIR)/kubectl-towtank"
 	@case ":$$PATH:" in *":$(abspath $(BINDIR)):"*) ;; *) echo "Add $(abspath $(BINDIR)) to your PATH.";; esac
 
@@ -59,29 +64,32 @@ help: ## List the targets
 
 ##@ Test every change
 
-# The timeout only catches tests that hang. A higher GOGC saves time because simulations keep little memory. Some
-# packages only wait for timers, so one more package than there are processors runs at a time. The tag halves the link
-# time of the command line's tests. test-nodes and test-long run what this leaves out.
+# The timeout only catches tests that hang. Some packages only wait for timers, so one more package than there are
+# processors runs at a time. make lint runs vet. test-nodes, test-chart and test-long run what this leaves out.
 test: ## Run the unit tests and the scenarios
-	GOGC=400 $(GO) test -short -timeout 1h -tags kustomize_disable_go_plugin_support \
-		-p $$(($$(getconf _NPROCESSORS_ONLN) + 1)) \
+	$(QUICK_GO) test $(TAGS) -short -vet=off -timeout 1h -p $$(($$(getconf _NPROCESSORS_ONLN) + 1)) \
 		$$($(GO) list ./... | grep -v /e2e/ | grep -vxF "$$($(GO) list $(ON_NODES))")
+
+test-fresh: ## Run make run and make test without root, and with only the programs that the README names (Debian)
+	$(GO) run ./tools/fresh run test
 
 check: lint tidy compat-source test test-datapath fuzz ## Run lint, tidy, compat-source, test, test-datapath and fuzz
 
 fmt: ## Format Go code and scenarios
 	gofmt -w $$(git ls-files '*.go')
-	$(GO) run ./cmd/towtank fmt -w scenarios/
+	$(GO) run $(TAGS) ./cmd/towtank fmt -w scenarios/
 
 # staticcheck analyzes every dependency too, which is faster with fewer garbage collections.
 RUN_STATICCHECK = GOGC=400 GOMEMLIMIT=4GiB $(GO) run $(STATICCHECK) ./...
 lint: ## Run gofmt, vet, staticcheck and the determinism analyzer
 	@out=$$(gofmt -l $$(git ls-files '*.go')); test -z "$$out" || { echo "gofmt would change:"; echo "$$out"; exit 1; }
 	$(GO) vet ./...
+	$(GO) vet -tags towtank_real,towtank_kustomize ./scenarios/suites/internal/suite ./tank ./deploy
 	$(RUN_STATICCHECK)
 	for m in $(SUITES); do (cd $$m && $(GO) vet ./... && $(RUN_STATICCHECK)) || exit; done
 	$(GO) run ./tools/determinism/cmd/determinism ./...
-	@out=$$($(GO) run ./cmd/towtank fmt --check scenarios/) || { echo "towtank fmt -w would change:"; echo "$$out"; exit 1; }
+	@out=$$($(GO) run $(TAGS) ./cmd/towtank fmt --check scenarios/) || \
+		{ echo "towtank fmt -w would change:"; echo "$$out"; exit 1; }
 
 new = $(shell git ls-files --cached --others --exclude-standard $(1) \
 	| grep -vxF "$$(git ls-tree -r --name-only $(LINT_BASELINE))")
@@ -98,7 +106,7 @@ tidy: ## Check that the go.mod files are tidy
 ##@ More tests in the simulator
 
 test-datapath: ## Run all scenarios on the model of the kernel datapath
-	GOGC=400 $(GO) run ./cmd/towtank run --datapath kernel scenarios/
+	GOGC=400 $(GO) run $(TAGS) ./cmd/towtank run --datapath kernel scenarios/
 
 test-long: ## Run scenarios under all their options, and kill agents at every write
 	$(GO) test -timeout 2h ./agent/shell ./sim ./scenarios/fuzz ./scenarios/suites/...
@@ -109,7 +117,7 @@ seeds: ## Run every scenario twice with each of 20 seeds, and compare the event 
 
 FUZZ ?= 1..100
 fuzz: ## Run generated scenarios (FUZZ=A..B selects the seeds)
-	$(GO) run ./cmd/towtank fuzz --seeds $(FUZZ)
+	$(GO) run $(TAGS) ./cmd/towtank fuzz --seeds $(FUZZ)
 
 SOAK ?= $(FRESH)0000..$(FRESH)4999
 soak: ## Run 5,000 fresh seeds, save shrunk failures in soak/, and list unreached code
@@ -140,7 +148,7 @@ cyclonus-core: ## Run the 112 default cases of Cyclonus
 # sometimes crashes under the race detector.
 race: ## Run the race detector on packages that use goroutines
 	CGO_ENABLED=1 $(GO) test -race ./scenarios/fuzz -run SameHash
-	CGO_ENABLED=1 $(GO) test -race -skip ^TestGossip ./cmd/... ./agent/shell/... ./deploy \
+	CGO_ENABLED=1 $(GO) test -race -tags towtank_real -skip ^TestGossip ./cmd/... ./agent/shell/... ./deploy \
 		./e2e/apiserver ./e2e/faults ./internal/serve/join ./sim/kube/clients ./sim/fabric ./scenarios/spec ./datapath/...
 
 race-core: ## Run it only on the agent's shell and the drivers, which have the most goroutines
@@ -157,21 +165,22 @@ test-page: ## Test the web page (needs Chromium)
 
 # The PATH must have etcd, kube-apiserver, kube-controller-manager, kubectl and helm.
 test-serve: ## Test towtank serve and examples/ (needs etcd, Kubernetes programs and Helm)
-	$(GO) build -o bin/ ./cmd/towtank
+	$(GO) build $(TAGS) -o bin/ ./cmd/towtank
 	TOWTANK_SERVE=$(CURDIR)/bin $(GO) test -count=1 -timeout 1h ./e2e/serve
 	TEST_ASSET_ETCD=$$(command -v etcd) TEST_ASSET_KUBE_APISERVER=$$(command -v kube-apiserver) \
 		$(GO) test -C examples -count=1 -timeout 1h ./...
 
 # The first run takes long, because it compiles Kubernetes' tests.
 conformance-serve: ## Run upstream's policy tests against towtank serve (needs the same)
-	$(GO) build -o bin/ ./cmd/towtank
+	$(GO) build $(TAGS) -o bin/ ./cmd/towtank
 	CGO_ENABLED=0 $(GO) test -C e2e/cluster/kubernetes -c -vet=off -trimpath -ldflags='-s -w' -o bin/ ./conformance
 	CGO_ENABLED=0 $(GO) build -C e2e/cluster/kubernetes -trimpath -o ../../../bin/ github.com/onsi/ginkgo/v2/ginkgo
 	$(GO) test -C e2e/cluster/policyapi -c -vet=off -o ../../../bin/policyapi.test
 	bin/towtank serve --nodes 3 -- bash e2e/serve/conformance.sh
 
-test-chart: ## Test the Helm chart (needs Helm and promtool)
+test-chart: ## Test the Helm chart, and try with charts (needs Helm and promtool)
 	TOWTANK_CHART=1 $(GO) test -count=1 ./deploy -run Chart
+	TOWTANK_CHART=1 $(GO) test $(TAGS) -count=1 ./cmd/towtank/cli -run Helm
 
 # This is a separate module because the API server has many dependencies.
 crds: ## Compare the CRDs, in the API server's own code, with the simulator
@@ -194,21 +203,23 @@ OVS_SCENARIOS ?= $(shell grep ^scenarios e2e/core.txt) scenarios/egress/E-029-ba
 	$(patsubst %,scenarios/services/%.scenario,S-060-affinity-and-policies S-073-direct-server-return SV-17-hairpin \
 	bug-061-udp-endpoint-removed fragments)
 test-ovs: ## Run selected scenarios with real Open vSwitch in the simulator
-	$(GO) run ./cmd/towtank run --backend ovsdummy $(OVS_SCENARIOS)
+	$(GO) run $(TAGS) ./cmd/towtank run --backend ovsdummy $(OVS_SCENARIOS)
 
-# This includes all tests that need root, Open vSwitch or tshark, except those of make fidelity.
+# This includes all tests that need root, Open vSwitch or tshark, except those of make fidelity. It also has those of the
+# controller, whose leader election takes over a minute to compile.
 ON_NODES = ./datapath/linux ./datapath/ovs ./agent/shell/daemon ./cmd/towtank-agent ./cmd/towtank-cni \
-	./cmd/towtank-controller ./cmd/internal/agentcmd
+	./cmd/towtank-controller ./cmd/internal/agentcmd ./agent/shell/controller
 test-nodes: build ## Test the drivers and node programs
 	TOWTANK_PROGRAMS=$(CURDIR)/bin $(GO) test -timeout 1h -skip 'OpenVSwitch|Linux' ./e2e/...
 	$(GO) test -timeout 1h $(ON_NODES) ./scenarios/capture
-	$(GO) test -timeout 1h -tags kustomize_disable_go_plugin_support -run TestDiff ./cmd/towtank/cli
+	$(GO) test $(TAGS) -timeout 1h -run 'TestDiff|TestPingsHaveOneID' ./cmd/towtank/cli ./agent/shell
+	$(GO) test -tags towtank_real -timeout 1h -run 'TestOVSScript|TestControllerRights' ./deploy
 
 COREDNS ?= coredns
 test-resolvers: build ## Test domainNames with real resolvers and CoreDNS (needs dig, and COREDNS)
 	TOWTANK_PROGRAMS=$(CURDIR)/bin TOWTANK_COREDNS=$(COREDNS) $(GO) test -count=1 -v -run RealResolvers ./e2e/netns
 
-# LONG=1 also runs the files that sleep for over a minute. JOBS is the number of files that run at once.
+# LONG=1 also runs the files that sleep for over a minute. JOBS limits the number of tests that run at once.
 e2e: ## Run the suites and all scenarios with network namespaces as nodes
 	@rm -f $(or $(JUNIT),bin/e2e.xml)
 	@bash e2e/run.sh $(if $(LONG),-long) $(if $(JOBS),-jobs $(JOBS)) -junit $(or $(JUNIT),bin/e2e.xml)

@@ -461,7 +461,7 @@ spec:
       - {operator: Exists}
       containers:
       - name: ovsdb
-        image: towtank-ovs:0.4.0
+        image: towtank-ovs:0.5.0
         imagePullPolicy: IfNotPresent
         args: [db]
         livenessProbe:
@@ -477,7 +477,7 @@ spec:
         - {name: run, mountPath: /run/openvswitch}
         - {name: db, mountPath: /var/lib/openvswitch}
       - name: ovs-vswitchd
-        image: towtank-ovs:0.4.0
+        image: towtank-ovs:0.5.0
         imagePullPolicy: IfNotPresent
         args: [switch]
         env:
@@ -617,7 +617,7 @@ spec:
       - {operator: Exists}
       initContainers:
       - name: install-cni
-        image: towtank:0.4.0
+        image: towtank:0.5.0
         imagePullPolicy: IfNotPresent
         command: [/bin/sh, -ec]
         args:
@@ -659,7 +659,7 @@ spec:
         - {name: ovs-run, mountPath: /run/openvswitch}
       containers:
       - name: agent
-        image: towtank:0.4.0
+        image: towtank:0.5.0
         imagePullPolicy: IfNotPresent
         command: [towtank-agent]
         args:
@@ -997,7 +997,7 @@ spec:
                 matchLabels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}
       containers:
       - name: controller
-        image: towtank:0.4.0
+        image: towtank:0.5.0
         imagePullPolicy: IfNotPresent
         command: [towtank-controller]
         args:

@@ -22,8 +22,8 @@ var (
 		"(?ms)\\sas\\s+`([^`]+)`:\n\n```(?:yaml)?\n(.*?)^```|^```console\n\\$ (.*?)\n(.*?)^```")
 )
 
-// runElsewhere is the README's command that CI already runs, as part of make check.
-const runElsewhere = "make test"
+// runElsewhere are the README's commands that make test-fresh runs.
+var runElsewhere = []string{"make run", "make test"}
 
 // serves is the command that runs until it is stopped.
 const serves = "towtank view"
@@ -48,7 +48,7 @@ func TestReadmeAndTutorial(t *testing.T) {
 		t.Fatalf("the README's commands are %q", commands)
 	}
 	for _, line := range commands {
-		if line == runElsewhere {
+		if slices.Contains(runElsewhere, line) {
 			continue
 		}
 		t.Run(line, func(t *testing.T) {

@@ -20,6 +20,7 @@ var releases = []release{
 	{commit: "3c1e34c", upgrade: gnostic},
 	{commit: "72f57327"},
 	{commit: "efb23363"},
+	{commit: "f31c1351"},
 }
 
 // gnostic is imported by most of client-go. The first releases have version 0.7.0.

@@ -33,7 +33,7 @@ func TestTryRendersHelmChartsOfAKustomization(t *testing.T) {
 }
 
 // Each way of naming a remote chart gets it from a repository on loopback, but only with --pull.
-func TestTryPullsChartsOnlyIfAsked(t *testing.T) {
+func TestTryPullsHelmChartsOnlyIfAsked(t *testing.T) {
 	files, served := shopChart(t), t.TempDir()
 	for _, name := range []string{"HELM_CACHE_HOME", "HELM_CONFIG_HOME", "XDG_CACHE_HOME"} {
 		t.Setenv(name, t.TempDir())

@@ -44,7 +44,7 @@ func TestTryFollowsFlux(t *testing.T) {
 	expectTry(t, "prod --strict", 1, "the repository has no ..")
 }
 
-func TestTryFollowsArgoAndReleases(t *testing.T) {
+func TestTryFollowsArgoAndHelmReleases(t *testing.T) {
 	files := shopChart(t)
 	files["argo/set.yaml"] = deployment("db") + resource("argoproj.io/v1alpha1", "ApplicationSet", "all",
 		"generators: [{git: {directories: [{path: 'ch*'}]}}], template: {metadata: {name: '{{path.basename}}'}, "+
@@ -134,11 +134,6 @@ func TestTryHidesNoChangeBehindAReference(t *testing.T) {
 		rewrite(t, "a/kustomization.yaml", resources+"patches: [{path: gone.yaml}]")
 		expectTry(t, "apps.yaml --against main", 2, "Application default/a can no longer be rendered")
 	})
-	t.Run("a wrapper with the name of its dependency", func(t *testing.T) {
-		repository(t, map[string]string{"web.yaml": web, "charts/redis/Chart.yaml": "{apiVersion: v2, name: redis, " +
-			"version: 1.0.0, dependencies: [{name: redis, version: 2.0.0, repository: 'https://example.com'}]}"})
-		expectTry(t, "web.yaml charts/redis --charts charts", 2, "is remote; add --pull or --charts")
-	})
 	t.Run("a wrong selector beside a release", func(t *testing.T) {
 		release := resource("helm.toolkit.fluxcd.io/v2", "HelmRelease", "cache", "chart: {spec: {chart: redis}}")
 		selecting := func(app string) string {
@@ -170,15 +165,24 @@ func TestTryHidesNoChangeBehindAReference(t *testing.T) {
 				"patch: '[{\"op\": \"replace\", \"path\": \"/spec/ports/0/targetPort\", \"value\": 82}]'}]"})
 		expectTry(t, "apps.yaml prod", 1, "port 82")
 	})
-	t.Run("values and charts", func(t *testing.T) {
-		files := shopChart(t)
-		files["argo/a.yaml"] = app("a", "path: chart")
-		files["flux/r.yaml"] = deployment("db") + resource("helm.toolkit.fluxcd.io/v2", "HelmRelease", "r",
-			"chart: {spec: {chart: chart}}")
-		files["chart/values.yaml"] = "served: true\n"
-		repository(t, files)
-		expectTry(t, "argo chart --values prod.yaml", 2, "found no Helm chart")
-		rewrite(t, "chart/values.yaml", "served: false\n")
-		expectTry(t, "flux --charts . --against main", 1, "is gone")
-	})
+}
+
+func TestTryHidesNoChangeBehindHelmValuesOrCharts(t *testing.T) {
+	files := shopChart(t)
+	files["argo/a.yaml"] = resource("argoproj.io/v1alpha1", "Application", "a", "source: {path: chart}")
+	files["flux/r.yaml"] = deployment("db") + resource("helm.toolkit.fluxcd.io/v2", "HelmRelease", "r",
+		"chart: {spec: {chart: chart}}")
+	files["chart/values.yaml"] = "served: true\n"
+	repository(t, files)
+	expectTry(t, "argo chart --values prod.yaml", 2, "found no Helm chart")
+	rewrite(t, "chart/values.yaml", "served: false\n")
+	expectTry(t, "flux --charts . --against main", 1, "is gone")
+}
+
+func TestTryTellsAHelmWrapperFromItsDependency(t *testing.T) {
+	needHelm(t)
+	repository(t, map[string]string{"web.yaml": deployment("web"), "charts/redis/Chart.yaml": "{apiVersion: v2, " +
+		"name: redis, version: 1.0.0, " +
+		"dependencies: [{name: redis, version: 2.0.0, repository: 'https://example.com'}]}"})
+	expectTry(t, "web.yaml charts/redis --charts charts", 2, "is remote; add --pull or --charts")
 }

@@ -145,10 +145,8 @@ func TestTryFetchesNothingInAPartialClone(t *testing.T) {
 	expectTry(t, ". --against HEAD~1", 2, "HEAD~1:web.yaml: this clone lacks the file's content")
 }
 
-func TestTryRendersChartsOffline(t *testing.T) {
-	if _, err := exec.LookPath("helm"); err != nil {
-		t.Skip("helm is not installed") // make test needs only Go; CI has Helm
-	}
+func TestTryRendersHelmChartsOffline(t *testing.T) {
+	needHelm(t)
 	chart := func(name, more string) string { return "apiVersion: v2\nversion: 1.0.0\nname: " + name + "\n" + more }
 	needs := func(name string) string {
 		return "dependencies: [{name: " + name + ", version: 1.0.0, repository: 'file://../" + name + "'}]\n"

@@ -1,16 +1,25 @@
 package cli_test
 
 import (
-	"os/exec"
+	"os"
 	"strings"
 	"testing"
 )
 
+// needHelm leaves a test to make test-chart, which has Helm and runs the tests with Helm in their names.
+func needHelm(t *testing.T) {
+	t.Helper()
+	if name, _, _ := strings.Cut(t.Name(), "/"); !strings.Contains(name, "Helm") {
+		t.Fatalf("make test-chart would not run %s: add Helm to its name", name)
+	}
+	if os.Getenv("TOWTANK_CHART") == "" {
+		t.Skip("part of make test-chart") // make test needs only Go
+	}
+}
+
 // shopChart returns the files of a chart in the directory chart. Its Service needs the value served.
 func shopChart(t *testing.T) map[string]string {
-	if _, err := exec.LookPath("helm"); err != nil {
-		t.Skip("helm is not installed")
-	}
+	needHelm(t)
 	return map[string]string{
 		"chart/Chart.yaml": "apiVersion: v2\nversion: 1.0.0\nname: shop\n", "prod.yaml": "served: true\n",
 		"chart/templates/pods.yaml": deployment("api") + deployment("c-{{ .Release.Name }}-c"),
@@ -19,7 +28,7 @@ func shopChart(t *testing.T) map[string]string {
 	}
 }
 
-func TestTryReadsValuesAtBothRevisions(t *testing.T) {
+func TestTryReadsHelmValuesAtBothRevisions(t *testing.T) {
 	files := shopChart(t)
 	checkout := dir(t, files)
 	repository(t, files)
@@ -37,7 +46,7 @@ func TestTryReadsValuesAtBothRevisions(t *testing.T) {
 	expectOf(t, api, "--set a=b", 2, "found no Helm chart")
 }
 
-func TestSARIFPointsToAChangedLineOfAChart(t *testing.T) {
+func TestSARIFPointsToAChangedLineOfAHelmChart(t *testing.T) {
 	files := shopChart(t)
 	repository(t, files)
 	const line, template = "chart --values prod.yaml --against main --format sarif", "chart/templates/service.yaml"

@@ -1,0 +1,59 @@
+//go:build linux
+
+package main
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// named are the programs that the README names, the parts of the C compiler, and awk, which Debian's packages provide
+// under other names.
+var named = []string{"go", "make", "git", "gcc", "cc", "as", "ld", "awk"}
+
+// linkPrograms creates a directory with the named programs and those of Debian's base system.
+func linkPrograms(dir string) error {
+	programs, err := basePrograms()
+	if err != nil {
+		return err
+	}
+	for _, name := range named {
+		path, err := exec.LookPath(name)
+		if err != nil {
+			return err
+		}
+		programs = append(programs, path)
+	}
+	if err := os.Mkdir(dir, 0o755); err != nil {
+		return err
+	}
+	for _, path := range programs {
+		if err := os.Symlink(path, filepath.Join(dir, filepath.Base(path))); err != nil && !errors.Is(err, fs.ErrExist) {
+			return err
+		}
+	}
+	return nil
+}
+
+// basePrograms returns the programs of the essential packages, which every Debian machine has in every user's PATH.
+func basePrograms() ([]string, error) {
+	packages, err := output("dpkg-query", "--show", "--showformat=${Essential} ${binary:Package}\n")
+	if err != nil {
+		return nil, err
+	}
+	args := []string{"--listfiles"}
+	for _, line := range packages {
+		if name, ok := strings.CutPrefix(line, "yes "); ok {
+			args = append(args, name)
+		}
+	}
+	files, err := output("dpkg-query", args...)
+	return slices.DeleteFunc(files, func(path string) bool {
+		return filepath.Dir(path) != "/bin" && filepath.Dir(path) != "/usr/bin"
+	}), err
+}
