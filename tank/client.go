@@ -54,6 +54,9 @@ func newSafeClient(simulated *testing.Fake) kubernetes.Interface {
 	return safeClient{Interface: over(notFound{}), fake: simulated, refuser: over(refusing{})}
 }
 
+// IsWatchListSemanticsUnSupported makes informers list before they watch, as they do with client-go's fake clientset.
+func (safeClient) IsWatchListSemanticsUnSupported() bool { return true }
+
 func (c safeClient) Discovery() discovery.DiscoveryInterfaces {
 	return safeDiscovery{&fakediscovery.FakeDiscovery{Fake: c.fake}, c.refuser.Discovery()}
 }

@@ -1,16 +1,20 @@
 package tank_test
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
 	"runtime"
+	"sync"
 	"testing"
 
 	. "github.com/onsi/gomega"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	apiruntime "k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/tools/cache"
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/tank"
@@ -40,6 +44,23 @@ func TestScaleAndEgresses(t *testing.T) {
 	g.Expect(pods.ProxyGet("http", "web-0", "80", "/", nil).DoRaw(ctx)).Error().To(HaveOccurred())
 	g.Expect(k.Client().CoreV1().RESTClient().Get().Do(ctx).Error()).To(HaveOccurred())
 	g.Expect(pods.Delete(ctx, "web-0", metav1.DeleteOptions{DryRun: []string{"All"}})).NotTo(Succeed())
+}
+
+// The informer is put together as a generated one is. Those take over a minute to compile.
+func TestInformerSyncs(t *testing.T) {
+	g, client := NewWithT(t), tank.Start(t).Apply(deployment(2)).Settle().Client()
+	pods := client.CoreV1().Pods("default")
+	informer := cache.NewSharedInformer(cache.ToListWatcherWithWatchListSemantics(&cache.ListWatch{
+		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (apiruntime.Object, error) {
+			return pods.List(ctx, o)
+		},
+		WatchFuncWithContext: pods.Watch,
+	}, client), &corev1.Pod{}, 0)
+	var running sync.WaitGroup
+	running.Go(func() { informer.RunWithContext(t.Context()) })
+	t.Cleanup(running.Wait)
+	g.Eventually(informer.HasSynced, "30s").Should(BeTrue())
+	g.Expect(informer.GetStore().ListKeys()).To(ConsistOf("default/web-0", "default/web-1"))
 }
 
 func TestManifestsByPath(t *testing.T) {

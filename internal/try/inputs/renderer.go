@@ -106,6 +106,7 @@ type renderer struct {
 
 func (r *renderer) run(dir string) {
 	os.Clearenv()
+	debug.SetGCPercent(100) // watchMemory learns of growth only at a collection
 	http.DefaultTransport = r
 	jsonpatch.AccumulatedCopySizeLimit = reader.MaxAliasBytes
 	debug.SetMaxStack(baseMemory)

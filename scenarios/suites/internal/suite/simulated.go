@@ -7,11 +7,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"syscall"
 
 	"towtank/internal/backend"
+	"towtank/scenarios/lang"
 )
 
 // The real backends take long to compile and link, so only a test with the tag towtank_real has them. If another
@@ -20,6 +22,12 @@ func init() {
 	if backend.Requested() == "" {
 		return
 	}
+	if !slices.Contains(lang.Backends, backend.Requested()) {
+		fmt.Fprintf(os.Stderr, "%s: found %q, allowed: sim, ovsdummy, netns, kernel\n", backend.Variable,
+			backend.Requested())
+		os.Exit(2)
+	}
+	fmt.Fprintln(os.Stderr, "Building this test again with the real backends; -tags towtank_real saves that.")
 	err := execWithRealBackends()
 	fmt.Fprintf(os.Stderr, "%s=%s needs a test that is built with -tags towtank_real: %v\n", backend.Variable,
 		backend.Requested(), err)
@@ -48,9 +56,26 @@ func buildWithRealBackends() (*os.File, error) {
 	}
 	defer os.RemoveAll(dir)
 	path := filepath.Join(dir, "suite.test")
-	build := exec.Command("go", "test", "-c", "-vet=off", "-tags", "towtank_real", "-o", path)
+	build := exec.Command("go", "test", "-c", "-vet=off", "-o", path)
+	build.Args = append(build.Args, buildFlags()...)
 	if out, err := build.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("%w\n%s", err, out)
 	}
 	return os.Open(path)
+}
+
+// buildFlags returns the flags that this test was built with, such as -race, and the tag.
+func buildFlags() (flags []string) {
+	tags := "towtank_real"
+	if info, ok := debug.ReadBuildInfo(); ok {
+		for _, s := range info.Settings {
+			switch s.Key {
+			case "-tags":
+				tags += "," + s.Value
+			case "-race", "-asan", "-msan", "-cover", "-gcflags", "-trimpath":
+				flags = append(flags, s.Key+"="+s.Value)
+			}
+		}
+	}
+	return append(flags, "-tags="+tags)
 }
