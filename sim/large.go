@@ -15,9 +15,25 @@ func (w *World) isLarge() bool { return len(w.nodeOrder) > fewNodes }
 // kube-controller-manager does with --endpointslice-updates-batch-period. Each write of a slice wakes every agent.
 const slicesBatch = 100 * time.Millisecond
 
+// sliceBatching is the state of postponeSlices.
+type sliceBatching struct {
+	kubeletWrites bool // at this moment
+	timerRuns     bool
+}
+
+// postponeSlices postpones only what follows from the writes of kubelets. A step of a scenario or a test sees the
+// effect of its own write at once, as in a small cluster.
 func (w *World) postponeSlices(sync func()) bool {
-	if w.isLarge() {
-		w.queue.After(slicesBatch, boundary.Work, "controllers", "slices", sync)
+	b := &w.batching
+	if !w.isLarge() || !b.kubeletWrites {
+		return false
 	}
-	return w.isLarge()
+	if !b.timerRuns {
+		b.timerRuns = true
+		w.queue.After(slicesBatch, boundary.Work, "controllers", "slices", func() {
+			b.timerRuns = false
+			sync()
+		})
+	}
+	return true
 }

@@ -41,7 +41,11 @@ func (w *World) wakeKubelet() {
 	})
 }
 
-func (c containers) API(f func(k *kube.Cluster)) { f(c.w.Kube) }
+func (c containers) API(f func(k *kube.Cluster)) {
+	c.w.batching.kubeletWrites = true
+	f(c.w.Kube)
+	c.w.batching.kubeletWrites = false
+}
 
 func (c containers) Node(name string) (there, up, online bool) {
 	n := c.w.nodes[name]

@@ -126,6 +126,7 @@ type World struct {
 	fabric   *fabric.Fabric
 	members  *gossip.Members
 	kubelet  any // see hidden.go
+	batching sliceBatching
 	// kubeletWoken is set while the kubelet is about to look at changedPods.
 	kubeletWoken bool
 

@@ -6,9 +6,12 @@ import (
 	"strings"
 	"testing"
 
+	discoveryv1 "k8s.io/api/discovery/v1"
+
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/sim"
+	"towtank/sim/kube"
 )
 
 func nodesLine(n int) string {
@@ -49,6 +52,36 @@ probe default/b -> ext expect ok source=172.18.96.91
 	_, err := lang.Parse("x", []byte(nodesLine(1001)))
 	if err == nil || !strings.Contains(err.Error(), "at most 1000") {
 		t.Errorf("1,001 nodes: found %v", err)
+	}
+}
+
+// A large cluster writes what kubelets report in batches, but a step sees the effect of its own write at once.
+func TestLargeClusterBatchesEndpointSlices(t *testing.T) {
+	const text = `apply web.yaml
+settle
+probe default/web-0 -> svc/default/web expect ok
+patch service default/web {"spec":{"selector":{"app":"none"}}}
+-- web.yaml --
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web}
+spec:
+  replicas: 30
+  selector: {matchLabels: {app: web}}
+  template: {metadata: {labels: {app: web}}, spec: {containers: [{name: c, image: web}]}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {selector: {app: web}, ports: [{port: 8080}]}}
+`
+	var endpoints []int // of each version of the slice
+	observe := func(e kube.Event) {
+		if s, is := e.Object.(*discoveryv1.EndpointSlice); is {
+			endpoints = append(endpoints, len(s.Endpoints))
+		}
+	}
+	hook := func(w *sim.World) { w.Kube.AddObserver(observe) }
+	mustPass(t, nodesLine(33)+text, scenarios.Options{Seed: 1, NoEnd: true, Hook: hook})
+	if n := len(endpoints); n < 2 || n > 10 || endpoints[n-2] != 30 || endpoints[n-1] != 0 {
+		t.Errorf("the slice had %v endpoints in turn; want a few steps up to 30, and then none", endpoints)
 	}
 }
 

@@ -60,14 +60,10 @@ func (c *Cluster) syncServices() {
 
 // postponeSlices reports whether the dirty Services are synced later.
 func (c *Cluster) postponeSlices() bool {
-	if !c.slicesWait && c.cfg.PostponeSlices != nil {
-		c.slicesWait = c.cfg.PostponeSlices(func() {
-			c.slicesWait = false
-			c.syncServices()
-			c.done()
-		})
-	}
-	return c.slicesWait
+	return c.cfg.PostponeSlices != nil && c.cfg.PostponeSlices(func() {
+		c.syncServices()
+		c.done()
+	})
 }
 
 func takeSet(s *set) []string {

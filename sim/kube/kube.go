@@ -38,8 +38,8 @@ type Config struct {
 	NodePorts [2]uint16
 	// Wake, if set, is called when an event was queued on a stream.
 	Wake func()
-	// PostponeSlices, if set, is called when Services need new EndpointSlices. If it returns true it must call sync
-	// later, and the slices of all Services that change until then are written together.
+	// PostponeSlices, if set, is called when Services need new EndpointSlices. If it returns true, they wait until it
+	// calls sync, or until it returns false.
 	PostponeSlices func(sync func()) bool
 }
 
@@ -67,7 +67,6 @@ type Cluster struct {
 	following *Following // nil unless it is the copy of a real cluster
 	// respectsSpread is set by RespectSpread.
 	respectsSpread bool
-	slicesWait     bool // see Config.PostponeSlices
 	queued         bool // a stream has a new event since the last Wake
 }
 
