@@ -62,6 +62,13 @@ func TestFailureDuringAStallIsRepeatedOnce(t *testing.T) {
 	}
 }
 
+func TestTestThatRunsAloneCannotExcuseItself(t *testing.T) {
+	flood := scripted("flood", 1, failed, passed)
+	flood.alone = true
+	_, _, summary, ok := runAll(t, []pressure.Stall{{Queue: 50}}, scripted("a", 1, passed), flood)
+	NewWithT(t).Expect(ok).To(BeFalse(), summary)
+}
+
 func TestRunThatSkipsAWholePartFails(t *testing.T) {
 	spec := scripted("spec", 1, passed)
 	spec.part = "specs"

@@ -41,12 +41,11 @@ func executeShared(ctx context.Context, dir string, env []string, args ...string
 	return execute(ctx, dir, append(env, oneThread), args...)
 }
 
-// execute runs a program in its own session. Where the kernel shares processors among sessions, a test that boots nodes
-// then cannot crowd out one that waits for a packet.
+// execute runs a program in its own process group, which gets a signal when ctx ends.
 func execute(ctx context.Context, dir string, env []string, args ...string) execution {
 	c := exec.CommandContext(ctx, args[0], args[1:]...)
 	c.Dir, c.Env = dir, append(os.Environ(), env...)
-	c.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	c.Cancel = func() error { return syscall.Kill(-c.Process.Pid, syscall.SIGTERM) }
 	c.WaitDelay = stopLimit
 	out, err := c.CombinedOutput()

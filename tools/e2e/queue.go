@@ -114,10 +114,19 @@ func (q *queue) runTogether(ctx context.Context, tests []test, total int) []resu
 	return results
 }
 
+// evidenceWindow is how long before the end of a test a stall counts. A test that takes an hour would always meet one.
+const evidenceWindow = time.Minute
+
 func (q *queue) runOne(ctx context.Context, t test) result {
 	began := time.Now()
 	o := t.run(ctx)
-	return result{test: t, outcome: o, took: time.Since(began), stalls: q.stalls(began, time.Now())}
+	ended := time.Now()
+	took := ended.Sub(began)
+	stalls := q.stalls(ended.Add(-min(took, evidenceWindow)), ended)
+	if t.alone { // it may have caused the queue itself
+		stalls = slices.DeleteFunc(slices.Clone(stalls), func(s pressure.Stall) bool { return s.Queue > 0 })
+	}
+	return result{test: t, outcome: o, took: took, stalls: stalls}
 }
 
 // print prints nothing after a signal, because tests then fail only as they are being stopped.

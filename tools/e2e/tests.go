@@ -151,12 +151,12 @@ func (f *finder) file(path string) test {
 	return test{part: "scenarios", name: path, estimate: estimate(path, maxAdvance), run: run}
 }
 
-// estimate returns how long a file takes, or 0 if it is invalid or sleeps for too long to be run.
+// estimate returns how long a file takes, or 0 if it sleeps for too long to be run.
 func estimate(path string, maxAdvance time.Duration) time.Duration {
 	data, _ := reader.ReadFile(path) // towtank run reports all errors
 	file, err := lang.Parse(path, data)
 	if err != nil {
-		return 0
+		return perStep
 	}
 	steps, _ := file.Expand()
 	var work, sleep time.Duration

@@ -21,6 +21,9 @@ import (
 // nobody is the user and group that root runs make as.
 const nobody = 65534
 
+// inherited are settings of the go command that may be in a file of the caller's, which the new user lacks.
+var inherited = []string{"GOFLAGS", "GOPROXY", "GOSUMDB", "GONOSUMDB", "GONOPROXY", "GOINSECURE"}
+
 func main() {
 	signal.Notify(make(chan os.Signal, 1), os.Interrupt, syscall.SIGTERM) // make gets it too, and then run cleans up
 	if err := run(os.Args[1:]); err != nil {
@@ -47,6 +50,13 @@ func run(targets []string) error {
 	c.Dir, c.Stdout, c.Stderr = checkout, os.Stdout, os.Stderr
 	c.Env = append(slices.DeleteFunc(os.Environ(), isOurs), "PATH="+bin, "HOME="+home, "GOCACHE="+caches[0],
 		"GOMODCACHE="+caches[1])
+	for _, name := range inherited {
+		value, err := output("go", "env", name)
+		if err != nil {
+			return err
+		}
+		c.Env = append(c.Env, name+"="+value[0])
+	}
 	if os.Geteuid() == 0 {
 		if _, err := output("chown", append([]string{"-R", fmt.Sprint(nobody), home}, caches...)...); err != nil {
 			return err

@@ -5,7 +5,6 @@ package pressure
 import (
 	"context"
 	"fmt"
-	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -51,7 +50,7 @@ type beat struct {
 
 // StartControl returns a Control that measures until ctx ends.
 func StartControl(ctx context.Context) *Control {
-	c := &Control{processors: runtime.NumCPU()}
+	c := &Control{processors: processors()}
 	go func() {
 		for ; ctx.Err() == nil; time.Sleep(beatEvery) { // the sleep is what is measured
 			c.note(beat{time.Now(), runnable()})

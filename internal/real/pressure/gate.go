@@ -16,6 +16,9 @@ const (
 	gateWindow         = 400 * time.Millisecond
 	gateWindows        = 4
 	maxBusy            = 0.88
+	// maxWaiting limits the threads that want each processor. Niced programs do not give way if they are in another
+	// scheduling group, and then only this shows the load.
+	maxWaiting = 4
 )
 
 // Gate lets tests start one at a time. The zero value is ready.
@@ -34,7 +37,8 @@ func (g *Gate) Admit() (done func()) {
 		before := readTicks()
 		time.Sleep(gateWindow) // to measure over this time
 		g.recent = append(g.recent[max(0, len(g.recent)+1-gateWindows):], before)
-		if now := readTicks(); now.busySince(before) < maxBusy && now.busySince(g.recent[0]) < maxBusy {
+		now := readTicks()
+		if max(now.busySince(before), now.busySince(g.recent[0])) < maxBusy && runnable() <= maxWaiting*processors() {
 			break
 		}
 	}

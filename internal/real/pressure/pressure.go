@@ -10,8 +10,10 @@ package pressure
 import (
 	"fmt"
 	"os"
+	"runtime"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 )
 
@@ -65,3 +67,10 @@ func runnable() int {
 	n, _ := strconv.Atoi(running)
 	return n
 }
+
+// processors returns how many the whole machine has. This process may be limited to fewer, but the kernel's figures are
+// not.
+var processors = sync.OnceValue(func() int {
+	text, _ := os.ReadFile("/proc/stat")
+	return max(strings.Count(string(text), "\ncpu"), runtime.NumCPU())
+})
