@@ -213,7 +213,7 @@ test-nodes: build ## Test the drivers and node programs
 	TOWTANK_PROGRAMS=$(CURDIR)/bin $(GO) test -timeout 1h -skip 'OpenVSwitch|Linux' ./e2e/...
 	$(GO) test -timeout 1h $(ON_NODES) ./scenarios/capture
 	$(GO) test $(TAGS) -timeout 1h -run 'TestDiff|TestPingsHaveOneID' ./cmd/towtank/cli ./agent/shell
-	$(GO) test -tags towtank_real -timeout 1h -run 'TestOVSScript|TestControllerRights' ./deploy
+	$(GO) test -tags towtank_real -timeout 1h -run 'TestOVSScript|Rights' ./deploy
 
 COREDNS ?= coredns
 test-resolvers: build ## Test domainNames with real resolvers and CoreDNS (needs dig, and COREDNS)

@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/onsi/gomega"
 )
 
 // script runs towtank-ovs in a network namespace of its own, with its files in a directory.
@@ -142,4 +144,9 @@ func ovsAvailable() error {
 		}
 	}
 	return nil
+}
+
+func within20s(t *testing.T, what string, ok func() bool) {
+	t.Helper()
+	gomega.NewWithT(t).Eventually(ok, "20s", "10ms").Should(gomega.BeTrue(), what)
 }

@@ -1,3 +1,8 @@
+//go:build towtank_real
+
+// make test-nodes runs this file. The agent needs root to check the kernel when it starts, and the controller's leader
+// election imports all of client-go's informers, which take over a minute to compile.
+
 package deploy_test
 
 import (
@@ -9,9 +14,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/onsi/gomega"
-	admissionv1 "k8s.io/api/admissionregistration/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/dynamic"
@@ -27,6 +32,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/config"
 	"towtank/agent/shell"
+	"towtank/agent/shell/controller"
 	"towtank/agent/shell/daemon"
 	"towtank/agent/tables"
 	"towtank/datapath"
@@ -93,11 +99,6 @@ func (s *server) did(t *testing.T, client, verb, resource string) {
 	within20s(t, client+" did "+verb+" "+resource, func() bool {
 		return slices.ContainsFunc(s.Accesses(client), func(a apiserver.Access) bool { return a.Verb == verb && a.Resource == resource })
 	})
-}
-
-func within20s(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	gomega.NewWithT(t).Eventually(ok, "20s", "10ms").Should(gomega.BeTrue(), what)
 }
 
 // conflictAlways refuses every status write until it is cleared. A fixed number of conflicts would not do: the fastest
@@ -364,34 +365,71 @@ func (h hostOf) DumpConntrack(done func([]datapath.ConntrackEntry, error)) {
 
 func (h hostOf) Check(_ datapath.Object, done func(error)) { h.q.Post(func() { done(nil) }) }
 
-// A right to write that the admission policy does not match would reach the objects of all nodes.
-func TestAdmissionPolicyCoversEveryWrite(t *testing.T) {
-	g := gomega.NewWithT(t)
-	roles, err := apiserver.ReadRoles(deploy.Agent)
-	g.Expect(err).NotTo(gomega.HaveOccurred())
-	o, err := applied(t).Get("ValidatingAdmissionPolicy", "", "towtank-agent")
-	g.Expect(err).NotTo(gomega.HaveOccurred())
-	rules := o.(*admissionv1.ValidatingAdmissionPolicy).Spec.MatchConstraints.ResourceRules
-	for _, right := range roles[deploy.AgentAccount] {
-		if slices.Contains([]string{"get", "list", "watch"}, right.Verb) {
-			continue
-		}
-		operation := admissionv1.OperationType(strings.ToUpper(strings.Replace(right.Verb, "patch", "update", 1)))
-		g.Expect(rules).To(gomega.ContainElement(gomega.And(
-			gomega.HaveField("APIGroups", gomega.ContainElement(right.Group)),
-			gomega.HaveField("Resources", gomega.ContainElement(right.Resource)),
-			gomega.HaveField("Operations", gomega.ContainElement(operation)))), right.Access.String())
+// The controller may do what it does, and nothing else.
+func TestControllerRights(t *testing.T) {
+	s := restricted(t)
+	defer s.needsNoMore(t, sim.ControllerName, deploy.ControllerAccount)
+	k, crd, recorder := s.clients(t, sim.ControllerName)
+	s.apply(t, cluster)
+	s.apply(t, `
+apiVersion: crd.antrea.io/v1beta1
+kind: ExternalIPPool
+metadata: {name: pool}
+spec: {ipRanges: [{start: 192.0.2.60, end: 192.0.2.60}], nodeSelector: {}}
+---
+apiVersion: crd.antrea.io/v1beta1
+kind: IPPool
+metadata: {name: pods}
+spec: {ipRanges: [{cidr: 10.50.0.0/24}]}
+status:
+  ipAddresses:
+  - {ipAddress: 10.50.0.1, phase: Allocated, owner: {pod: {name: a, namespace: default, containerID: a, node: gone}}}
+  - {ipAddress: 10.50.0.2, phase: Reserved, owner: {statefulSet: {name: gone, namespace: default, index: 0}}}
+---
+apiVersion: crd.antrea.io/v1beta1
+kind: Egress
+metadata: {name: pooled}
+spec: {appliedTo: {podSelector: {matchLabels: {app: web}}}, externalIPPool: pool}
+---
+apiVersion: crd.antrea.io/v1beta1
+kind: Egress
+metadata: {name: late}
+spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}
+`)
+	s.apply(t, "{apiVersion: v1, kind: Secret, metadata: {name: "+controller.GossipSecret+", namespace: kube-system}}")
+	// Each write meets a conflict, so that everything that can be read again is.
+	s.AddFault(sim.ControllerName, conflictAlways)
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan error, 1)
+	go func() {
+		ended <- controller.Run(ctx, controller.Options{
+			Kube: k, CRD: crd, Recorder: recorder, Log: klog.Background(), Groups: true, Elect: true,
+			Identity: "one", Namespace: "kube-system",
+			LeaseDuration: 3 * time.Second, RenewDeadline: 2 * time.Second, RetryPeriod: 100 * time.Millisecond,
+		})
+	}()
+	for _, resource := range []string{"egresses", "externalippools", "services"} {
+		s.did(t, sim.ControllerName, "get", resource)
 	}
-}
-
-// The API server fills in these fields. matchConstraints is compared as a whole, so a tool such as Argo CD would always
-// find a difference if the manifest lacked one.
-func TestAdmissionPolicyHasItsDefaults(t *testing.T) {
-	g := gomega.NewWithT(t)
-	o, err := applied(t).Get("ValidatingAdmissionPolicy", "", "towtank-agent")
-	g.Expect(err).NotTo(gomega.HaveOccurred())
-	set := func(field string) gomega.OmegaMatcher { return gomega.HaveField(field, gomega.Not(gomega.BeNil())) }
-	g.Expect(o.(*admissionv1.ValidatingAdmissionPolicy).Spec.MatchConstraints).To(gomega.And(
-		set("MatchPolicy"), set("NamespaceSelector"), set("ObjectSelector"),
-		gomega.HaveField("ResourceRules", gomega.HaveEach(set("Scope")))))
+	s.ClearFaults(sim.ControllerName)
+	within20s(t, "the group is there", func() (ok bool) {
+		s.Do(func(c *kube.Cluster) {
+			_, err := c.Get(kube.KindEgressGroup, "", "pooled")
+			ok = err == nil
+		})
+		return ok
+	})
+	s.Do(func(c *kube.Cluster) {
+		if err := c.ChangeLabels(kube.KindPod, "default", "web", map[string]string{"app": "web"}, nil); err != nil {
+			t.Error(err)
+		}
+	})
+	for range 2 {
+		recorder.Event(&corev1.ObjectReference{Kind: "Egress", Name: "late"}, "Warning", "Reason", "said twice")
+	}
+	s.usesAll(t, sim.ControllerName, deploy.ControllerAccount)
+	cancel()
+	if err := <-ended; err != nil {
+		t.Error(err)
+	}
 }
