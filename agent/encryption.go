@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"towtank/agent/config"
+	"towtank/agent/internal/reads"
 	"towtank/datapath"
 )
 
@@ -47,7 +48,7 @@ func (l *Loop) encryption() *Encryption {
 	for _, h := range v.WireGuardFacts().Handshakes {
 		handshakes[h.PublicKey] = h
 	}
-	for _, name := range v.Nodes.Keys(strings.Compare) {
+	for _, name := range reads.Keys(v.Nodes.Keyed, strings.Compare) {
 		if name == v.Cfg.NodeName || v.NodeTraits.Get(name).Windows() {
 			continue
 		}

@@ -7,6 +7,7 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
+	"towtank/agent/internal/reads"
 	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/internal/plugin/unit"
@@ -164,7 +165,7 @@ func (v *view) renderLocal(l *pipeline.List, key string) (rank datapath.Preceden
 	if v.Egresses.Len() == 0 {
 		return rank
 	}
-	own := slices.DeleteFunc(v.Addresses.Keys(netip.Addr.Compare), func(a netip.Addr) bool {
+	own := slices.DeleteFunc(reads.Keys(v.Addresses.Keyed, netip.Addr.Compare), func(a netip.Addr) bool {
 		transport, _ := v.Cfg.Transport(a.Is6())
 		return a == transport || !a.IsGlobalUnicast() || v.Cfg.IsPodAddress(a) || v.put.Has(a)
 	})

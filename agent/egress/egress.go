@@ -195,7 +195,7 @@ func (e *Egress) addressChanged(t datapath.AddressEvent) {
 // Holds reports whether the node has an address that another node is to have.
 func (e *Egress) Holds() bool {
 	v := e.view
-	return slices.ContainsFunc(v.put.Keys(netip.Addr.Compare), func(ip netip.Addr) bool {
+	return slices.ContainsFunc(reads.Keys(v.put.Keyed, netip.Addr.Compare), func(ip netip.Addr) bool {
 		return v.Addresses.Has(ip) && (state.Of(e.env).Graph.Due() || v.nodes.Get(ip) != v.Cfg.NodeName)
 	})
 }

@@ -85,7 +85,7 @@ func (e *Egress) followMoves() {
 		}
 	}
 	holders := map[netip.Addr]string{}
-	for _, ip := range v.nodes.Keys(netip.Addr.Compare) {
+	for _, ip := range reads.Keys(v.nodes.Keyed, netip.Addr.Compare) {
 		holders[ip] = e.before.holders[ip]
 		if node := v.nodes.Get(ip); node != me {
 			holders[ip] = cmp.Or(node, holders[ip])

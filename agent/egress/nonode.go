@@ -7,6 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/internal/reads"
 	"towtank/agent/internal/state"
 	"towtank/agent/serviceip"
 )
@@ -14,7 +15,7 @@ import (
 // whyNoNode says why schedule finds no node for the addresses that an Egress has from pools: the first thing that
 // leaves none.
 func whyNoNode(t *state.View, eg *v1beta1.Egress) string {
-	all := t.NodeTraits.Keys(strings.Compare)
+	all := reads.Keys(t.NodeTraits.Keyed, strings.Compare)
 	var pools []string
 	for _, s := range sourcesOf(t, eg) {
 		if s.pool == "" || slices.Contains(pools, s.pool) {

@@ -56,12 +56,12 @@ func (e *Egress) place() {
 		}
 		chosen[eg.Name] = nearest(v.View, eg, given[eg.Name], nodes)
 	}
-	v.nodes.Replace(nodes)
-	v.given.Replace(given)
-	v.chosen.Replace(chosen)
-	v.users.Replace(users)
-	v.holders.Replace(holders)
-	v.ofServices.Replace(held)
+	reads.Replace(v.nodes, nodes)
+	reads.Replace(v.given, given)
+	reads.Replace(v.chosen, chosen)
+	reads.Replace(v.users, users)
+	reads.Replace(v.holders, holders)
+	reads.Replace(v.ofServices, held)
 }
 
 // awaitsHolder reports whether the Pods of an Egress keep using an address that is placed on no node. Their packets

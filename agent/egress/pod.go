@@ -10,6 +10,7 @@ import (
 
 	"towtank/agent/config"
 	"towtank/agent/internal/notice"
+	"towtank/agent/internal/reads"
 	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/datapath"
@@ -115,7 +116,7 @@ func (v *view) renderOrphan(l *pipeline.List, name string, s *state.Sandbox) {
 // mayBeSelected reports whether an Egress selects any Pods of a namespace.
 func (v *view) mayBeSelected(namespace string) bool {
 	set, known := v.Namespaces.Lookup(namespace)
-	return slices.ContainsFunc(v.Egresses.Keys(strings.Compare), func(name string) bool {
+	return slices.ContainsFunc(reads.Keys(v.Egresses.Keyed, strings.Compare), func(name string) bool {
 		to := v.Egresses.Get(name).Spec.AppliedTo
 		if to.NamespaceSelector == nil {
 			return to.PodSelector != nil

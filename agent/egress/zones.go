@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/internal/reads"
 	"towtank/agent/internal/state"
 )
 
@@ -16,7 +17,7 @@ import (
 func isSplit(t *state.View, e *v1beta1.Egress) bool {
 	pools := e.Spec.ExternalIPPools
 	return slices.ContainsFunc(pools, func(p string) bool { return p != pools[0] }) && !t.Members().HashOnly &&
-		len(poolIPs(t, e)) > 1 && len(selectedOf(t, e, t.NodeTraits.Keys(strings.Compare))) == 0
+		len(poolIPs(t, e)) > 1 && len(selectedOf(t, e, reads.Keys(t.NodeTraits.Keyed, strings.Compare))) == 0
 }
 
 // partsOf returns the Egress itself, or if it is split, a copy for each address.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
+	"towtank/agent/internal/reads"
 	"towtank/agent/internal/state"
 	"towtank/datapath"
 )
@@ -73,7 +74,7 @@ func (p *Pods) gc(req *boundary.CNIRequest) {
 	var lost []boundary.Attachment
 	first, others := false, false // whether first interfaces are on this network, and on others
 	all := p.sandboxes()
-	for _, unit := range p.leaving.Keys(strings.Compare) {
+	for _, unit := range reads.Keys(p.leaving.Keyed, strings.Compare) {
 		all = append(all, p.leaving.Get(unit))
 	}
 	for _, s := range all {

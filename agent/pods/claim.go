@@ -16,6 +16,7 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
+	"towtank/agent/internal/reads"
 	"towtank/agent/internal/state"
 	"towtank/agent/pools"
 	"towtank/agent/tables"
@@ -273,7 +274,7 @@ func (p *Pods) rest(unit string) {
 // restAll delays the release of all addresses whose containers went while the agent was away, or just before: nobody
 // knows when.
 func (p *Pods) restAll() {
-	for _, name := range p.state.IPPools.Keys(strings.Compare) {
+	for _, name := range reads.Keys(p.state.IPPools.Keyed, strings.Compare) {
 		for _, a := range p.state.IPPools.Get(name).Status.IPAddresses {
 			if o := a.Owner.Pod; o != nil && p.gone(o) {
 				p.rest(unitOf(o))

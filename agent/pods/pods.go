@@ -135,7 +135,7 @@ func (p *Pods) takeOut(s *state.Sandbox) {
 
 // seeOff forgets the sandboxes of which nothing is left. IPAM takes their addresses back, unless a call sees to that.
 func (p *Pods) seeOff() {
-	for _, name := range p.leaving.Keys(strings.Compare) {
+	for _, name := range reads.Keys(p.leaving.Keyed, strings.Compare) {
 		s := p.leaving.Get(name)
 		if p.wanted.Get(name) != nil || !p.env.IsClean(name) || p.env.Store.Has(name) || p.flushing(s) {
 			continue

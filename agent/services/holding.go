@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"towtank/agent/internal/reads"
 	"towtank/agent/internal/state"
 	"towtank/datapath"
 	"towtank/internal/plugin/unit"
@@ -20,7 +21,7 @@ func (s *Services) markServed() {
 		return !s.env.IsClean(name) || !s.renderer.refusals.Has(name) &&
 			s.env.Store.UnitPending(name, datapath.KindRoute, datapath.KindIPSetEntry, datapath.KindIPTables)
 	}
-	for _, ip := range s.view.Held.Keys(netip.Addr.Compare) {
+	for _, ip := range reads.Keys(s.view.Held.Keyed, netip.Addr.Compare) {
 		if !slices.ContainsFunc(s.renderer.claims.at.Get(ip), func(key string) bool {
 			return slices.ContainsFunc(portsOf(s.view.Cfg, key, s.view.Services.Get(key)), behind)
 		}) {

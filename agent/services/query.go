@@ -31,7 +31,7 @@ func At(t *tables.Tables, dst netip.AddrPort, proto corev1.Protocol) (Port, bool
 		standIn:  func(ip netip.Addr) netip.Addr { return nth(ip.Is6(), hashOf(ip)) }}
 	v6 := dst.Addr().Is6()
 	toNode := slices.Contains(v.NodePortAddresses(), dst.Addr())
-	for _, key := range v.Services.Keys(strings.Compare) {
+	for _, key := range reads.Keys(v.Services.Keyed, strings.Compare) {
 		svc := t.Services[key]
 		if !isServed(t.Cfg, svc, v6) {
 			continue

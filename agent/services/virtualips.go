@@ -49,7 +49,7 @@ const virtualIPsMost = 1 << 14
 // more than it does, and all nodes agree on which addresses they serve.
 func (s *virtualIPs) share(services *reads.Table[string, *corev1.Service]) {
 	if s.wanted.Len() <= s.most {
-		s.beyond.Replace(nil)
+		reads.Replace(s.beyond, nil)
 		return
 	}
 	type want struct {
@@ -84,7 +84,7 @@ func (s *virtualIPs) share(services *reads.Table[string, *corev1.Service]) {
 			delete(beyond, w.ip)
 		}
 	}
-	s.beyond.Replace(beyond)
+	reads.Replace(s.beyond, beyond)
 	for _, w := range wants {
 		if beyond[w.ip] {
 			delete(s.taken, s.of.Peek(w.ip))

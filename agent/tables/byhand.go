@@ -41,19 +41,19 @@ func (t *Tables) viewOfFields() *state.View {
 
 // copyFields writes the objects and facts of the exported fields to a state.
 func (t *Tables) copyFields(s *state.State) {
-	s.Services.Replace(t.Services)
-	s.Nodes.Replace(t.Nodes)
-	s.Pods.Replace(t.Pods)
-	s.Namespaces.Replace(t.Namespaces)
-	s.Egresses.Replace(t.Egresses)
-	s.EgressGroups.Replace(t.EgressGroups)
-	s.Pools.Replace(t.Pools)
-	s.IPPools.Replace(t.IPPools)
-	s.NetworkPolicies.Replace(t.NetworkPolicies)
-	s.Synced.Replace(t.Synced)
-	s.Ports.Replace(t.Ports)
-	s.Links.Replace(t.Links)
-	s.Addresses.Replace(t.Addresses)
+	reads.Replace(s.Services, t.Services)
+	reads.Replace(s.Nodes, t.Nodes)
+	reads.Replace(s.Pods, t.Pods)
+	reads.Replace(s.Namespaces, t.Namespaces)
+	reads.Replace(s.Egresses, t.Egresses)
+	reads.Replace(s.EgressGroups, t.EgressGroups)
+	reads.Replace(s.Pools, t.Pools)
+	reads.Replace(s.IPPools, t.IPPools)
+	reads.Replace(s.NetworkPolicies, t.NetworkPolicies)
+	reads.Replace(s.Synced, t.Synced)
+	reads.Replace(s.Ports, t.Ports)
+	reads.Replace(s.Links, t.Links)
+	reads.Replace(s.Addresses, t.Addresses)
 	//determinism:ignore each has a row of its own
 	for name, sandbox := range t.Sandboxes {
 		s.Sandboxes.Set(name, (*state.Sandbox)(sandbox))

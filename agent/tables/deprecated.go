@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/internal/reads"
 	"towtank/agent/internal/state"
 )
 
@@ -28,7 +29,7 @@ func (t *Tables) ServiceOf(slice string) string {
 // Deprecated: use NodeOfPooled.
 func (t *Tables) PooledAt(node string) []netip.Addr {
 	v := t.View()
-	return slices.DeleteFunc(v.Pooled.Keys(netip.Addr.Compare),
+	return slices.DeleteFunc(reads.Keys(v.Pooled.Keyed, netip.Addr.Compare),
 		func(a netip.Addr) bool { return v.NodeOfPooled(a) != node })
 }
 

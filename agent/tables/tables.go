@@ -15,6 +15,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/agent/config"
+	"towtank/agent/internal/reads"
 	"towtank/agent/internal/state"
 	"towtank/datapath"
 	"towtank/internal/plugin/unit"
@@ -164,4 +165,6 @@ func (t *Tables) SandboxesOf(pod string) (list []*Sandbox) {
 }
 
 // PodsWithSandbox returns the keys of all Pods that have a sandbox, sorted.
-func (t *Tables) PodsWithSandbox() []string { return t.view().SandboxesOf.Keys(strings.Compare) }
+func (t *Tables) PodsWithSandbox() []string {
+	return reads.Keys(t.view().SandboxesOf.Keyed, strings.Compare)
+}

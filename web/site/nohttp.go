@@ -39,7 +39,7 @@ func Diagnose([]byte) (string, error) { return "", errors.ErrUnsupported }
 `
 
 // withoutHTTP writes a go.mod below dir with which k8s.io/apimachinery comes without its HTTP client and CBOR, and
-// returns its name.
+// k8s.io/api without its String methods. It returns the file's name.
 func withoutHTTP(dir string) (string, error) {
 	const module = "k8s.io/apimachinery"
 	where := func(args ...string) (string, error) {
@@ -75,13 +75,21 @@ func withoutHTTP(dir string) (string, error) {
 	if err := onlyConstants(module, to, goroot); err != nil {
 		return "", err
 	}
+	const api = "k8s.io/api"
+	types, err := where("list", "-m", "-f", "{{.Dir}}", api)
+	if err == nil {
+		err = withoutStrings(types, filepath.Join(dir, "api"))
+	}
+	if err != nil {
+		return "", fmt.Errorf("copying %s: %w", api, err)
+	}
 	for _, name := range []string{"go.mod", "go.sum"} {
 		data, err := os.ReadFile(filepath.Join(root, name))
 		if err != nil {
 			return "", err
 		}
 		if name == "go.mod" {
-			data = fmt.Appendf(data, "\nreplace %s => %s\n", module, to)
+			data = fmt.Appendf(data, "\nreplace %s => %s\nreplace %s => %s\n", module, to, api, filepath.Join(dir, "api"))
 		}
 		if err := os.WriteFile(filepath.Join(dir, name), data, 0o644); err != nil {
 			return "", err

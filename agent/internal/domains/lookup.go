@@ -9,6 +9,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/internal/dns"
+	"towtank/agent/internal/reads"
 	"towtank/agent/internal/rule"
 	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
@@ -52,7 +53,7 @@ type lookingUp struct {
 
 // noteRestored notes the sandboxes whose answers no agent has read for a while.
 func (d *Domains) noteRestored() {
-	for _, name := range d.state.Sandboxes.Keys(strings.Compare) {
+	for _, name := range reads.Keys(d.state.Sandboxes.Keyed, strings.Compare) {
 		s := d.state.Sandboxes.Peek(name)
 		d.restored[s.Unit()], d.unheard[s.PodKey()] = true, nil
 	}

@@ -68,7 +68,7 @@ func deriveResolvers(s *state.State) func() []pipeline.Resolver {
 		return list, len(list) > 0
 	})
 	return reads.Derive(s.Graph, func() (all []pipeline.Resolver) {
-		keys := services.Keys(cmp.Compare)
+		keys := reads.Keys(services.Keyed, cmp.Compare)
 		if len(cfg.Resolvers) == 0 && services.Has(config.DefaultResolver) {
 			keys = names
 		}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
+	"towtank/agent/internal/reads"
 	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/datapath"
@@ -149,7 +150,8 @@ func changes(before, now []boundary.EgressConnection) []boundary.EgressConnectio
 // their Egresses yet waits until it is asked again.
 func (h *Handovers) answerForPods(m boundary.Handover) {
 	unknown := func(pod netip.Addr) bool { return h.env.Store.Wanted(datapath.SourceKey(pod)) == nil }
-	if !h.view.Synced(state.Restored) || slices.ContainsFunc(h.view.SandboxesAt.Keys(netip.Addr.Compare), unknown) {
+	if !h.view.Synced(state.Restored) ||
+		slices.ContainsFunc(reads.Keys(h.view.SandboxesAt.Keyed, netip.Addr.Compare), unknown) {
 		return
 	}
 	a := h.answerTo(m)
@@ -167,7 +169,7 @@ func (h *Handovers) answerForPods(m boundary.Handover) {
 func (h *Handovers) readOfPods(ips []netip.Addr, then func([]datapath.OpenConnection, []boundary.EgressConnection)) {
 	moves := func(r conntrack.Route) bool { return slices.Contains(ips, r.As) }
 	sources := map[netip.Addr]*conntrack.Source{}
-	for _, pod := range h.view.SandboxesAt.Keys(netip.Addr.Compare) {
+	for _, pod := range reads.Keys(h.view.SandboxesAt.Keyed, netip.Addr.Compare) {
 		s, ok := h.env.Store.Wanted(datapath.SourceKey(pod)).(*conntrack.Source)
 		if ok && (slices.Contains(ips, s.As) || slices.ContainsFunc(s.Routes, moves)) {
 			sources[pod] = s

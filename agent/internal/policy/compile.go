@@ -75,7 +75,7 @@ func (e *enforcer) compile(name string) *rule.Policy {
 // selectNodes returns the names of the Nodes that a selector matches, sorted.
 func (e *enforcer) selectNodes(s rule.Selector) []string {
 	selector, _ := metav1.LabelSelectorAsSelector(s.Labels) // the rule has read it
-	return slices.DeleteFunc(e.View.NodeTraits.Keys(strings.Compare), func(name string) bool {
+	return slices.DeleteFunc(reads.Keys(e.View.NodeTraits.Keyed, strings.Compare), func(name string) bool {
 		return !selector.Matches(labels.Set(e.View.NodeTraits.Get(name).Labels))
 	})
 }
@@ -107,7 +107,7 @@ func (e *enforcer) otherWaysToNodes(sorted []string) (list []netip.Prefix) {
 		_, found := slices.BinarySearch(sorted, node)
 		return found
 	}
-	for _, a := range e.View.EgressesAt.Keys(netip.Addr.Compare) {
+	for _, a := range reads.Keys(e.View.EgressesAt.Keyed, netip.Addr.Compare) {
 		for _, at := range e.View.EgressesAt.Get(a) {
 			if selected(at.Holder) {
 				list = append(list, single(a))

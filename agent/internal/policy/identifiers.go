@@ -44,13 +44,13 @@ func newIdentifiers(g *reads.Graph, policies *reads.Table[string, *rule.Policy],
 	})
 	g.Rule(func() {
 		rows := map[string]uint32{}
-		for _, hash := range crowded.Keys(func(a, b uint32) int { return int(a) - int(b) }) {
+		for _, hash := range reads.Keys(crowded.Keyed, func(a, b uint32) int { return int(a) - int(b) }) {
 			for _, name := range ids.alike.Get(hash)[ids.perHash:] {
 				n := uint32(len(rows))
 				rows[name] = (n/rule.FirstID+1)<<8 | n%rule.FirstID
 			}
 		}
-		ids.overflow.Replace(rows)
+		reads.Replace(ids.overflow, rows)
 	})
 	return ids
 }

@@ -59,7 +59,7 @@ func (e *enforcer) watchPeers() {
 				watching, end = false, nil
 				e.PeersWanted.Delete(unit.Only)
 				e.Synced.Delete(boundary.KindPeerPod)
-				e.Peers.Replace(nil)
+				reads.Replace(e.Peers, nil)
 			})
 		}
 	})

@@ -26,8 +26,7 @@ func Index[K, I, E comparable, V any](
 		entry E
 	}
 	// A list is changed in place, so that it is never the same as before.
-	rows := map[I][]E{}
-	t := Over(from.g, rows, func(_, _ []E) bool { return false })
+	t := Over(from.g, map[I][]E{}, func(_, _ []E) bool { return false })
 	find := func(list []E, e E) (at int, found bool) {
 		at, _ = slices.BinarySearchFunc(list, e, order)
 		for ; at < len(list) && order(list[at], e) == 0; at++ {
@@ -42,13 +41,13 @@ func Index[K, I, E comparable, V any](
 		if stays != nil {
 			stays[pair{key, e}] = true
 		}
-		if at, found := find(rows[key], e); !found {
-			t.Set(key, slices.Insert(rows[key], at, e))
+		if at, found := find(t.rows[key], e); !found {
+			t.Set(key, slices.Insert(t.rows[key], at, e))
 		}
 	}
 	remove := func(key I, e E) {
-		if at, found := find(rows[key], e); found && !stays[pair{key, e}] {
-			list := slices.Delete(rows[key], at, at+1)
+		if at, found := find(t.rows[key], e); found && !stays[pair{key, e}] {
+			list := slices.Delete(t.rows[key], at, at+1)
 			t.Put(key, list, len(list) > 0)
 		}
 	}

@@ -24,7 +24,7 @@ func TestWhoIsTold(t *testing.T) {
 		{func() { table.Get("b") }, func() { table.Delete("a") }, 0},
 		{func() { table.Get("b") }, func() { table.Delete("b") }, 1},
 		{func() { table.Len() }, func() { table.Set("c", 1) }, 1},
-		{func() { table.Keys(cmp.Compare) }, func() { table.Set("c", 2) }, 0},
+		{func() { Keys(table.Keyed, cmp.Compare) }, func() { table.Set("c", 2) }, 0},
 		{func() { table.All() }, func() { table.Set("c", 3) }, 1},
 		{func() { table.Set("c", table.Get("c")+1) }, func() {}, 0},
 	} {
@@ -73,7 +73,7 @@ func TestDerivedTables(t *testing.T) {
 		}
 		rows.Put(random.IntN(6), list, random.IntN(4) > 0)
 		want, full, changed := map[int][]int{}, 0, 0
-		for _, k := range rows.Keys(cmp.Compare) {
+		for _, k := range Keys(rows.Keyed, cmp.Compare) {
 			for _, v := range slices.Compact(slices.Sorted(slices.Values(rows.Get(k)))) {
 				want[v] = append(want[v], k)
 			}

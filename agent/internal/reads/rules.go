@@ -1,5 +1,7 @@
 package reads
 
+import "slices"
+
 // Rules is a function that runs for each of some keys, and again when what it read for one has changed. It may write
 // tables: what follows from several rows, or from its own past, is derived so.
 type Rules[K comparable] struct {
@@ -46,7 +48,9 @@ func (r *Rules[K]) runDue() bool {
 	if len(r.due) == 0 {
 		return false
 	}
-	for _, k := range sortedKeys(r.due, r.order) {
+	due := keysOf(r.due)
+	slices.SortFunc(due, r.order)
+	for _, k := range due {
 		delete(r.due, k)
 		r.g.due--
 		reader := r.readers[k]

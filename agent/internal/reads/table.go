@@ -21,8 +21,6 @@ type Table[K comparable, V any] struct {
 	Has func(K) bool
 	// Len returns the number of rows. The reader depends on which keys there are, not on their rows.
 	Len func() int
-	// Keys returns the keys in an order. The reader depends on which there are, not on their rows.
-	Keys func(order func(a, b K) int) []K
 	// All returns the rows. The reader depends on every one.
 	All func() map[K]V
 	// Peek is Get for who follows the table: it is not recorded.
@@ -30,7 +28,8 @@ type Table[K comparable, V any] struct {
 	// Follow calls f with each row that there is, in any order, and then within each write that changes one.
 	Follow func(f func(k K, was, is V, had, has bool))
 
-	g *Graph
+	g    *Graph
+	rows map[K]V
 }
 
 // Keyed is a table, whatever its rows are.
@@ -39,6 +38,17 @@ type Keyed[K comparable] struct {
 	OnKey func(f func(K))
 	// Holds is Has for who is told by OnKey: it is not recorded.
 	Holds func(K) bool
+
+	keys func() []K // in any order
+}
+
+// Keys returns the keys of a table in an order. The reader depends on which there are, not on their rows.
+//
+// Keys and Replace are functions, so that only the tables that use them have their code.
+func Keys[K comparable](t Keyed[K], order func(a, b K) int) []K {
+	keys := t.keys()
+	slices.SortFunc(keys, order)
+	return keys
 }
 
 // Mutable is a table as its one writer has it.
@@ -51,8 +61,20 @@ type Mutable[K comparable, V any] struct {
 	Delete func(K)
 	// Put is Set if the row is to be there, else Delete.
 	Put func(k K, v V, there bool)
-	// Replace writes all rows, and removes the others.
-	Replace func(rows map[K]V)
+}
+
+// Replace writes all rows of a table, and removes the others.
+func Replace[K comparable, V any](t Mutable[K, V], rows map[K]V) {
+	//determinism:ignore readers run in the order of their keys, whatever order they were told in
+	for k := range t.rows {
+		if _, ok := rows[k]; !ok {
+			t.Delete(k)
+		}
+	}
+	//determinism:ignore as above
+	for k, v := range rows {
+		t.Set(k, v)
+	}
 }
 
 // NewTable returns an empty table, whose rows are compared by all that they hold.
@@ -87,24 +109,12 @@ func operations[K comparable, V any](s *store[K, V]) Mutable[K, V] {
 	m.Set = func(k K, v V) { write(s, k, v, true) }
 	m.Put = func(k K, v V, there bool) { write(s, k, v, there) }
 	m.Delete = func(k K) { write(s, k, *new(V), false) }
-	m.Replace = func(rows map[K]V) {
-		//determinism:ignore readers run in the order of their keys, whatever order they were told in
-		for k := range s.rows {
-			if _, ok := rows[k]; !ok {
-				write(s, k, *new(V), false)
-			}
-		}
-		//determinism:ignore as above
-		for k, v := range rows {
-			write(s, k, v, true)
-		}
-	}
 	return m
 }
 
 func reading[K comparable, V any](s *store[K, V]) *Table[K, V] {
 	g := s.watch.g
-	t := &Table[K, V]{g: g}
+	t := &Table[K, V]{g: g, rows: s.rows}
 	t.Peek = func(k K) V { return s.rows[k] }
 	t.Holds = func(k K) bool {
 		_, ok := s.rows[k]
@@ -127,9 +137,9 @@ func reading[K comparable, V any](s *store[K, V]) *Table[K, V] {
 		g.read(&s.keys)
 		return len(s.rows)
 	}
-	t.Keys = func(order func(a, b K) int) []K {
+	t.keys = func() []K {
 		g.read(&s.keys)
-		return sortedKeys(s.rows, order)
+		return keysOf(s.rows)
 	}
 	t.All = func() map[K]V {
 		g.read(&s.all)
@@ -152,14 +162,15 @@ func reading[K comparable, V any](s *store[K, V]) *Table[K, V] {
 	return t
 }
 
-// sortedKeys does without iterators, which take long to compile for each type of table.
-func sortedKeys[K comparable, V any](rows map[K]V, order func(a, b K) int) (keys []K) {
-	keys = slices.Grow(keys, len(rows))
-	//determinism:ignore the keys are sorted
+// keysOf returns the keys in any order. It does without iterators, which take long to compile for each type of table.
+func keysOf[K comparable, V any](rows map[K]V) (keys []K) {
+	if len(rows) > 0 {
+		keys = make([]K, 0, len(rows))
+	}
+	//determinism:ignore the caller is told that the order is any
 	for k := range rows {
 		keys = append(keys, k)
 	}
-	slices.SortFunc(keys, order)
 	return keys
 }
 

@@ -35,7 +35,7 @@ func (s *State) deriveNodePorts() {
 				out = append(out, a)
 			}
 		}
-		for _, a := range candidates.Keys(netip.Addr.Compare) {
+		for _, a := range reads.Keys(candidates.Keyed, netip.Addr.Compare) {
 			// Until Egresses and Services are synced, any address may be one of theirs.
 			if v.Synced(boundary.KindEgress, boundary.KindService) && !v.EgressesAt.Has(a) && !leaving.Has(a) &&
 				!slices.Contains(out, a) {

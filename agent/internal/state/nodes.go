@@ -118,7 +118,7 @@ func (v *View) OwnAddresses() []netip.Addr {
 
 // NodeOfPods returns the Node in whose Pod network an address is, "" if it is in none.
 func (v *View) NodeOfPods(a netip.Addr) string {
-	for _, bits := range v.podNetBits.Keys(cmp.Compare) {
+	for _, bits := range reads.Keys(v.podNetBits.Keyed, cmp.Compare) {
 		if p, err := a.Prefix(bits); err == nil && v.podNets.Has(p) {
 			return v.podNets.Get(p)[0]
 		}

@@ -56,7 +56,7 @@ func (s *State) applyWireGuard(e datapath.WireGuardEvent) {
 	}
 	w.facts.Set(e)
 	w.ownKey.Set(e.PublicKey)
-	w.live.Replace(live)
+	reads.Replace(w.live, live)
 }
 
 // WireGuardFacts returns what was last reported of the WireGuard link. It changes with every handshake.
