@@ -27,7 +27,10 @@ import (
 // DefaultScope are the packages that must be deterministic; "/..." adds those below, "-" takes away
 // again. What is not in it is the edge: the production shell, which turns goroutines into events.
 const DefaultScope = "towtank/agent/...,-towtank/agent/shell/...,towtank/sim/...,towtank/scenarios/reference/...,towtank/scenarios/check/...," +
-	"towtank/internal/reactors,towtank/datapath,towtank/datapath/openflow,towtank/datapath/ovsdb,towtank/datapath/host"
+	"towtank/datapath,towtank/datapath/openflow,towtank/datapath/ovsdb,towtank/datapath/host"
+
+// internalScope has the packages under internal/ that are checked too.
+const internalScope = ",towtank/internal/reactors,towtank/internal/plugin/flowcache"
 
 // Analyzer reports what can make two runs with one seed differ.
 var Analyzer = &analysis.Analyzer{
@@ -39,7 +42,7 @@ var Analyzer = &analysis.Analyzer{
 var scope string
 
 func init() {
-	Analyzer.Flags.StringVar(&scope, "scope", DefaultScope,
+	Analyzer.Flags.StringVar(&scope, "scope", DefaultScope+internalScope,
 		"comma list of packages to check; PATH/... means PATH and all below, -PATH not PATH")
 }
 
