@@ -205,8 +205,8 @@ OVS_SCENARIOS ?= $(shell grep ^scenarios e2e/core.txt) scenarios/egress/E-029-ba
 test-ovs: ## Run selected scenarios with real Open vSwitch in the simulator
 	$(GO) run $(TAGS) ./cmd/towtank run --backend ovsdummy $(OVS_SCENARIOS)
 
-# This includes all tests that need root, Open vSwitch or tshark, except those of make fidelity. It also has those of the
-# controller, whose leader election takes over a minute to compile.
+# This includes all tests that need root, Open vSwitch or tshark, except those of make fidelity. It also has those of
+# the controller, whose leader election takes over a minute to compile.
 ON_NODES = ./datapath/linux ./datapath/ovs ./agent/shell/daemon ./cmd/towtank-agent ./cmd/towtank-cni \
 	./cmd/towtank-controller ./cmd/internal/agentcmd ./agent/shell/controller
 test-nodes: build ## Test the drivers and node programs

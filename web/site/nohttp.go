@@ -89,7 +89,8 @@ func withoutHTTP(dir string) (string, error) {
 			return "", err
 		}
 		if name == "go.mod" {
-			data = fmt.Appendf(data, "\nreplace %s => %s\nreplace %s => %s\n", module, to, api, filepath.Join(dir, "api"))
+			data = fmt.Appendf(data, "\nreplace %s => %s\n", module, to)
+			data = fmt.Appendf(data, "replace %s => %s\n", api, filepath.Join(dir, "api"))
 		}
 		if err := os.WriteFile(filepath.Join(dir, name), data, 0o644); err != nil {
 			return "", err

@@ -1,6 +1,7 @@
 package inputs
 
 import (
+	"cmp"
 	"encoding/gob"
 	"errors"
 	"fmt"
@@ -80,7 +81,7 @@ var moduleDir = sync.OnceValues(func() (string, error) {
 		if err == nil {
 			return dir, nil
 		}
-		errs = append(errs, fmt.Errorf("in %s: %w: %s", dir, err, strings.TrimSpace(string(out))))
+		errs = append(errs, fmt.Errorf("in %s: %s", dir, cmp.Or(strings.TrimSpace(string(out)), err.Error())))
 	}
 	return "", errors.Join(errs...)
 })
