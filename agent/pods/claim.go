@@ -37,6 +37,8 @@ type claim struct {
 	done  func([]netip.Prefix, error)
 	// conflicts counts the writes that were refused because another node was faster.
 	conflicts int
+	// turnOf is the pool that it is reading or writing, or "".
+	turnOf string
 }
 
 // poolsKnown reports whether a Pod's addresses can be looked for now: if they come from IPPools, the agent has to know
@@ -62,7 +64,11 @@ func (c *call) addresses(done func(ips []netip.Prefix, pooled bool, err error)) 
 		return
 	}
 	k := &claim{call: c, wish: wish, owner: pools.OwnerOf(c.pod(), c.req.Attachment, c.p.env.Cfg.NodeName),
-		left: c.p.env.Cfg.Families(), done: func(ips []netip.Prefix, err error) { done(ips, true, err) }}
+		left: c.p.env.Cfg.Families()}
+	k.done = func(ips []netip.Prefix, err error) {
+		k.endTurn()
+		done(ips, true, err)
+	}
 	// Where it had an address it gets that again, also if an earlier pool has a free one now.
 	slices.SortStableFunc(k.wish.Pools, func(a, b string) int { return k.had(b) - k.had(a) })
 	k.next()
@@ -111,19 +117,13 @@ func (k *claim) had(pool string) int {
 
 // next asks the next pool for the families that are left.
 func (k *claim) next() {
+	k.endTurn()
 	switch {
 	case len(k.left) > 0 && len(k.wish.Pools) > 0 && k.failure == nil:
 		name := k.wish.Pools[0]
-		k.p.env.Cluster.Get(boundary.KindIPPool, "", name, func(o runtime.Object, err error) {
-			p, ok := o.(*v1beta1.IPPool)
-			if err != nil || !ok {
-				k.why = append(k.why, fmt.Errorf("IPPool %s: %w", name, err))
-				k.wish.Pools = k.wish.Pools[1:]
-				k.next()
-				return
-			}
-			k.take(p)
-		})
+		if k.p.claims[name] = append(k.p.claims[name], k); len(k.p.claims[name]) == 1 {
+			k.read(name)
+		}
 	case len(k.got) == 0 || len(k.why) > 0 && len(k.left) > 0 || len(k.missing()) > 0:
 		if len(k.why) == 0 && len(k.missing()) > 0 {
 			k.why = append(k.why, fmt.Errorf("annotation %s: found %s, allowed: addresses of the Pod's IPPools",
@@ -137,6 +137,38 @@ func (k *claim) next() {
 		slices.SortFunc(k.got, func(a, b netip.Prefix) int { return a.Addr().Compare(b.Addr()) })
 		k.done(k.got, nil)
 	}
+}
+
+// read begins the claim's turn at a pool. The claims of a node take turns, so that they cause each other no conflicts:
+// a node then repeats at most one write for each write of another node.
+func (k *claim) read(name string) {
+	k.turnOf = name
+	k.p.env.Cluster.Get(boundary.KindIPPool, "", name, func(o runtime.Object, err error) {
+		p, ok := o.(*v1beta1.IPPool)
+		if err != nil || !ok {
+			k.why = append(k.why, fmt.Errorf("IPPool %s: %w", name, err))
+			k.wish.Pools = k.wish.Pools[1:]
+			k.next()
+			return
+		}
+		k.take(p)
+	})
+}
+
+// endTurn lets the next claim of this node read the pool.
+func (k *claim) endTurn() {
+	name := k.turnOf
+	if name == "" {
+		return
+	}
+	k.turnOf = ""
+	waiting := k.p.claims[name][1:]
+	if len(waiting) == 0 {
+		delete(k.p.claims, name)
+		return
+	}
+	k.p.claims[name] = waiting
+	waiting[0].read(name)
 }
 
 // missing returns the addresses that the Pod is to have and no pool gave.
@@ -190,6 +222,7 @@ func (k *claim) take(p *v1beta1.IPPool) {
 				then()
 			case apierrors.IsConflict(err):
 				k.conflicts++
+				k.endTurn()
 				k.p.env.Clock.AfterFunc(k.pause(), boundary.Work, k.next)
 			default:
 				k.done(nil, fmt.Errorf("IPPool %s: %w", p.Name, err))

@@ -48,7 +48,8 @@ type Pods struct {
 	lastCall int
 	noSwitch bool // there is no connection to Open vSwitch
 	freeing  pools.Freeing
-	tidied   bool // sandboxes of Pods that went while the agent was away were looked for
+	claims   map[string][]*claim // by IPPool, in order; only the first one reads and writes it
+	tidied   bool                // sandboxes of Pods that went while the agent was away were looked for
 }
 
 type base = concern.Concern
@@ -64,6 +65,7 @@ func New(env *tables.Env) *Pods {
 		calls: map[boundary.Attachment][]*call{}, called: reads.NewTable[boundary.Attachment, bool](s.Graph),
 		leaving: reads.Over(s.Graph, map[string]*state.Sandbox{}, reads.Identical),
 		resting: reads.NewTable[string, bool](s.Graph), late: map[string]*lateness{}, toldLate: map[string]bool{},
+		claims: map[string][]*claim{},
 	}
 	p.base = concern.New(env, concern.Hooks{Restore: p.restore, Event: p.event, Advance: p.advance})
 	sandboxes := s.View.Sandboxes
