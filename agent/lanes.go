@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/datapath/host"
 	"towtank/internal/plugin/unit"
@@ -122,6 +123,8 @@ func (l *Loop) dispatchDatapath() {
 			}
 		case datapath.IsEffect(op.Kind()):
 			return l.effectMayGo(op)
+		case op.Delete() && !l.connected && pipeline.DropsUnknownMarks(op.Old):
+			return false // the switch may come back with its flows, which still set marks
 		}
 		// A port follows its link: a unit's stage order holds across lanes.
 		if op.Kind() == datapath.KindPort && !op.Delete() && len(op.Units) > 0 {

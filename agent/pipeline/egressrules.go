@@ -3,7 +3,9 @@ package pipeline
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 
+	"towtank/datapath"
 	"towtank/datapath/host"
 )
 
@@ -23,6 +25,13 @@ const (
 	egressUnmarked = bandEgress - 1
 )
 
+// The places of the rules that drop new connections with a mark that no Egress IP has.
+const (
+	marksNotNew  = bandClosed + 20
+	marksKnown   = bandClosed + 30
+	marksUnknown = bandClosed + 40
+)
+
 // EgressRules adds the host's part of an Egress IP that is local: the rule that reads the mark and
 // the one that sets the source.
 func (n *Node) EgressRules(l *List, ip netip.Addr, mark uint16) {
@@ -34,7 +43,7 @@ func (n *Node) EgressRules(l *List, ip netip.Addr, mark uint16) {
 			gateway, MarkMAC(mark), value)
 	} else {
 		n.dropUnknownMarks(l, v6)
-		rule(l, v6, "mangle", chainMark, bandClosed+30, "-m connmark --mark %s -j RETURN", value)
+		rule(l, v6, "mangle", chainMark, marksKnown, "-m connmark --mark %s -j RETURN", value)
 	}
 	both := "-m mark --mark " + value + " -m connmark --mark " + value
 	if from := n.fromTunnelPort(); from != "" {
@@ -51,9 +60,16 @@ func (n *Node) EgressRules(l *List, ip netip.Addr, mark uint16) {
 // a mark. Among the node's own rules it would come before the Egresses are known, and cut them off in an update.
 func (n *Node) dropUnknownMarks(l *List, v6 bool) {
 	n.saveMark(l, v6)
-	rule(l, v6, "mangle", chainMark, bandClosed+20, "-m conntrack ! --ctstate NEW -j RETURN")
-	rule(l, v6, "mangle", chainMark, bandClosed+40,
+	rule(l, v6, "mangle", chainMark, marksNotNew, "-m conntrack ! --ctstate NEW -j RETURN")
+	rule(l, v6, "mangle", chainMark, marksUnknown,
 		"-i %s -m mark ! --mark 0x0/%#x -m connmark ! --mark 0x0/%#[2]x -j DROP", n.Cfg.ToHost.Name, MarkMask)
+}
+
+// DropsUnknownMarks reports whether an object is one of the rules that keep a connection with an unknown mark from
+// leaving with the node's address. They must outlive every flow that sets a mark.
+func DropsUnknownMarks(o datapath.Object) bool {
+	t, ok := o.(host.IPTables)
+	return ok && t.Chain == chainMark && slices.Contains([]int{bandSave, marksNotNew, marksUnknown}, t.Priority)
 }
 
 // EgressMarkOf reads IP and mark from a rule that EgressRules made, of this agent or an earlier one.
