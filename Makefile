@@ -33,7 +33,7 @@ FRESH := $(shell echo $$(($$(date +%s) / 3600)))
 .PHONY: run build install site test check fmt lint lint-scripts tidy test-datapath test-long seeds fuzz soak museum
 .PHONY: cyclonus cyclonus-core race readme test-page test-serve conformance-serve test-chart crds compat compat-source
 .PHONY: compat-programs test-ovs test-nodes e2e e2e-core e2e-kernel test-kernel fidelity fuzz-real behaviours
-.PHONY: test-encryption kube-proxy kube-proxy-old soak-kube-proxy test-resolvers
+.PHONY: try-museum test-encryption kube-proxy kube-proxy-old soak-kube-proxy test-resolvers
 .PHONY: test-handover test-load test-changed race-core release-check test-fresh
 .PHONY: kernel-tools bench bench-real bench-kernel bench-paths dist push test-dist manifests helm
 
@@ -120,12 +120,15 @@ fuzz: ## Run generated scenarios (FUZZ=A..B selects the seeds)
 	$(GO) run $(TAGS) ./cmd/towtank fuzz --seeds $(FUZZ)
 
 SOAK ?= $(FRESH)0000..$(FRESH)4999
-soak: ## Run 5,000 fresh seeds, save shrunk failures in soak/, and list unreached code
+soak: ## Run 5,000 fresh seeds, save shrunk failures in soak/, and list what they did not test
 	$(GO) run ./scenarios/soak -- --seeds $(SOAK) --steps 300 --nodes 3 --out soak/ --shrink --json soak.jsonl
 
 # For some of them only: MUSEUM="-only 45,61..99"
 museum: ## Plant known bugs one at a time, and check that tests catch them
 	$(GO) run ./scenarios/museum $(MUSEUM)
+
+try-museum: ## Plant known bugs in towtank try, and check that its laws catch them
+	$(GO) test -count=1 -timeout 1h ./internal/try/reach -run TestPlantedBugs -mutants
 
 kube-proxy: ## Run scenarios and fixed seeds with Kubernetes' own kube-proxy code
 	$(GO) test -C e2e/kubeproxy -count=1 -timeout 1h .
@@ -274,6 +277,7 @@ HOSTS ?= 500
 fidelity: ## Compare the models with real Open vSwitch and Linux on random input
 	TOWTANK_OVS=1 TOWTANK_PIPELINES=$(PIPELINES) TOWTANK_SEED=$(SEED) $(GO) test -count=1 -timeout 4h -run OpenVSwitch ./e2e/fidelity
 	TOWTANK_ROOT=1 TOWTANK_HOSTS=$(HOSTS) TOWTANK_SEED=$(SEED) $(GO) test -count=1 -timeout 4h -run Linux ./e2e/fidelity
+	TOWTANK_LINUX=1 $(GO) test -count=1 -run TestLikeLinux ./sim/host
 
 REAL ?= $(FRESH)0..$(FRESH)9
 fuzz-real: build ## Run ten fresh seeds with network namespaces as nodes

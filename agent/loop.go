@@ -60,6 +60,8 @@ type Seams struct {
 	// the move of an Egress IP only with this seam, Connections, PacketOut and Random.
 	SendHandover func(node string, m boundary.Handover)
 	Connections  datapath.KernelConnections
+	// Rejoin, if set, has the membership try its missing peers now, and not only at its next interval.
+	Rejoin func()
 	// Flows, if set, is shared by the agents of a simulated cluster, to save memory.
 	Flows *flowcache.Cache
 }

@@ -178,6 +178,11 @@ func (l *Loop) connection(d datapath.DisconnectEvent) {
 	if !d.Connected {
 		return
 	}
+	// With the userspace datapath the uplink is a port of a bridge, so the other nodes may have considered this one
+	// dead.
+	if l.seams.Rejoin != nil {
+		l.seams.Rejoin()
+	}
 	l.reread = true // a dump under way may show what was on the switch before
 	// The host is read, too: its routes went if Open vSwitch made the gateway port anew. That takes longer than to
 	// write all flows, and until those are there nothing is forwarded.

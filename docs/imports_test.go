@@ -21,9 +21,9 @@ var layers = [][]string{
 	{"agent", "internal/plugin"},
 	{"cmd/internal", "cmd/towtank-agent", "cmd/towtank-cni", "cmd/towtank-controller"},
 	{"sim/kube", "sim/packet", "internal/reactors"},
-	{"internal/belief", "internal/netpol"},
+	{"internal/belief", "internal/netpol", "internal/journey"},
 	{"sim"},
-	{"scenarios", "internal/backend"},
+	{"scenarios", "internal/backend", "internal/invariant"},
 	{"internal/try", "internal/serve", "internal/real", "e2e", "scenarios/session", "scenarios/suites", "tank", "web"},
 	{"cmd", "tools", "examples"},
 }

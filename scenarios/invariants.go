@@ -10,6 +10,11 @@ import (
 // maxInvariantReports is how many failures of one invariant are told after one step.
 const maxInvariantReports = 5
 
+type reportedFailure struct {
+	id           int
+	node, detail string
+}
+
 // checkInvariants checks what must hold whenever things have settled.
 func (r *Runner) checkInvariants() { r.report(r.tank.Invariants().AfterSettle()) }
 
@@ -17,6 +22,11 @@ func (r *Runner) report(results []check.Result) {
 	told := map[int]int{}
 	for _, c := range results {
 		if !c.OK {
+			failure := reportedFailure{c.ID, c.Node, c.Detail}
+			if r.reported[failure] {
+				continue
+			}
+			r.reported[failure] = true
 			r.failed++
 			if told[c.ID]++; told[c.ID] > maxInvariantReports {
 				continue

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"towtank/internal/ground/plain"
+	"towtank/internal/invariant"
 	"towtank/scenarios/check"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -48,6 +49,8 @@ type Options struct {
 	// CheckProbes compares the results of probes without an expectation with the reference model. It does so only where
 	// nothing has changed since a settle: in between, several results are right.
 	CheckProbes bool
+	// Judge, if set, counts the observations of the invariants. Package fuzz sets it.
+	Judge *invariant.Judge
 	// Hook, if set, is called with the world once it exists.
 	Hook func(*sim.World)
 	// Sent, if set, is called with each new connection and the way of its packets. The run is the same without it.
@@ -84,6 +87,8 @@ type Runner struct {
 	unsettled int
 	// refused are the changes that the API did not take. The file goes on, and has not run as it is written.
 	refused []error
+	// reported has the failures of invariants so far. One that lasts is reported only once.
+	reported map[reportedFailure]bool
 }
 
 // named is who answered a probe or connection with a name last: later steps can dial the same backend, or expect it.
@@ -145,7 +150,7 @@ func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 	r := &Runner{
 		file: file, opts: opts, obs: obs, place: cmp.Or(opts.Backend, "sim"), named: map[string]*named{},
 		conns: map[string]Conn{}, stream: map[string]Stream{},
-		cannot: map[string]string{},
+		cannot: map[string]string{}, reported: map[reportedFailure]bool{},
 	}
 	datapath := cmp.Or(file.Options(r.place).Datapath, opts.Datapath)
 	if r.place == "sim" && datapath == lang.Kernel {
@@ -342,7 +347,7 @@ func (r *Runner) do(in *lang.Instance, s *Step) error {
 	if err := r.makeTank(); err != nil {
 		return err
 	}
-	if tank, simulated := r.tank.(simulator); simulated {
+	if tank, simulated := r.tank.(simulator); simulated && tank.check != nil {
 		defer tank.check.AfterStep()
 	}
 	if goOn, err := r.lookUpTarget(in.Step, s); !goOn {

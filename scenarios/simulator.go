@@ -1,11 +1,16 @@
 package scenarios
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"time"
 
 	"towtank/agent/inspect"
+	"towtank/internal/invariant"
+	"towtank/internal/invariant/history"
+	"towtank/internal/invariant/node"
+	rules "towtank/internal/invariant/simulator"
 	"towtank/scenarios/check"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -20,8 +25,10 @@ func (r *Runner) simulate(o lang.Options, found func([]check.Result)) (Tank, err
 	if err != nil {
 		return nil, err
 	}
-	c := check.New(w)
+	var c *rules.Checker
 	if !r.opts.NoInvariants {
+		c = rules.New(w, cmp.Or(r.opts.Judge, &invariant.Judge{}))
+		c.Connections.Thorough = r.opts.CheckProbes
 		w.AfterEffect = func() { found(c.AtStep()) }
 	}
 	if r.opts.Hook != nil {
@@ -56,7 +63,7 @@ func worldOptions(o lang.Options, run Options) sim.Options {
 // simulator is a sim.World as a Tank. Methods that are not here are the world's own.
 type simulator struct {
 	*sim.World
-	check *check.Checker
+	check *rules.Checker // nil with Options.NoInvariants
 }
 
 // machineOf returns what the Runner knows of a source of traffic.
@@ -72,21 +79,47 @@ func machineOf(name string, addr func(v6 bool) netip.Addr) Machine {
 
 func (s simulator) API(f func(k *kube.Cluster)) { f(s.Kube) }
 
-func (s simulator) Invariants() Invariants { return simInvariants{s.check, s} }
+func (s simulator) Invariants() Invariants { return simInvariants{s} }
 
-type simInvariants struct {
-	*check.Checker
-	s simulator
+// simInvariants finds nothing with Options.NoInvariants, except in Clean, for which a step has asked.
+type simInvariants struct{ s simulator }
+
+func (i simInvariants) AfterSettle() []check.Result {
+	if i.s.check == nil {
+		return nil
+	}
+	return i.s.check.AfterSettle()
 }
 
-func (i simInvariants) Clean(node string) []string { return i.Checker.Clean(i.s.node(node)) }
+func (i simInvariants) End(keep bool) []check.Result {
+	if i.s.check == nil {
+		return nil
+	}
+	return i.s.check.End(keep)
+}
+
+func (i simInvariants) Clean(name string) []string {
+	return node.Clean(history.New(i.s.World), i.s.node(name))
+}
 
 func (i simInvariants) Probed(f Flow, r sim.Result) []check.Result {
 	flow, err := i.s.flow(f)
-	if err != nil {
-		return nil // its machine is gone
+	if err != nil || i.s.check == nil { // its machine may be gone
+		return nil
 	}
-	return i.Checker.Probed(flow, r)
+	return i.s.check.Probed(flow, r)
+}
+
+// judging is called before a probe is sent, and returns the function to call with its result.
+func (s simulator) judging(f sim.Flow) func(sim.Result) {
+	if s.check == nil {
+		return func(sim.Result) {}
+	}
+	recorded := s.check.Recording(f)
+	return func(r sim.Result) {
+		recorded(r)
+		s.check.Awaited(f, r)
+	}
 }
 
 // node finds a node, or the pool allocation.
@@ -147,10 +180,9 @@ func (s simulator) Probe(f Flow) (sim.Result, error) {
 	if err != nil {
 		return sim.Result{}, err
 	}
-	recorded := s.check.Recording(flow)
+	judge := s.judging(flow)
 	r, err := s.World.Probe(patient(flow))
-	recorded(r)
-	s.check.Awaited(flow, r)
+	judge(r)
 	return r, err
 }
 
@@ -169,13 +201,12 @@ func (s simulator) Open(f Flow) (Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	recorded := s.check.Recording(flow)
+	judge := s.judging(flow)
 	c, err := s.World.Open(patient(flow))
 	if err != nil {
 		return nil, err
 	}
-	recorded(c.Last())
-	s.check.Awaited(flow, c.Last())
+	judge(c.Last())
 	return simConn{c}, nil
 }
 

@@ -12,7 +12,7 @@ const (
 	CauseSendFailed  Cause = "send-failed"  // the client's kernel refused to send, for example for lack of a route
 	CauseDenied      Cause = "denied"       // policies dropped it; see Result.Denied
 	CauseTooBig      Cause = "too-big"      // the client was told that the packet is too big for the path
-	CauseWrongSource Cause = "wrong-source" // the reply came from an address that was not dialled
+	CauseWrongSource Cause = "wrong-source" // the reply came from an address or a port that was not dialled
 	CauseNoResponse  Cause = "no-response"  // the connection was accepted, but its HTTP request got no response
 	CausePortClosed  Cause = "port-closed"  // the Pod is starting or has stopped; see Result.Gap
 	CauseLostFIN     Cause = "lost-fin"     // the verdict is Unclosed

@@ -1,17 +1,11 @@
 package sim
 
-import (
-	"slices"
-
-	"towtank/datapath"
-	"towtank/datapath/openflow"
-	"towtank/sim/packet"
-)
+import "towtank/sim/packet"
 
 // finish closes the TCP connection of a probe in order: FIN, FIN, ACK. If a FIN is lost, the verdict is Unclosed.
 //
-// The model sends nothing again, so it does not judge where TCP would have to: on links with a loss, and behind a
-// meter. Nor in a peek, whose connections are undone.
+// The model sends nothing again, so it does not judge where TCP would have to: on links with a loss, and if a meter
+// drops a FIN. Nor in a peek, whose connections are undone.
 func (c *Conn) finish() {
 	w := c.t.w
 	if !c.open || !c.established || w.peek != nil || w.fabric.Lossy() {
@@ -26,7 +20,7 @@ func (c *Conn) finish() {
 	switch a := c.answer; {
 	case a != nil && a.Src == c.flow.To && !a.IsICMPError() && a.TCPFlags&packet.FIN != 0:
 		c.established = false
-	case w.limitsRate(c.last.Via):
+	case isMetered(fl.journey.End):
 	case a != nil && refusal(a):
 		lost = "the client's FIN was refused"
 	case fl.at != c.at:
@@ -43,11 +37,7 @@ func (c *Conn) finish() {
 	c.last.Verdict, c.last.Cause, c.last.Note = Unclosed, CauseLostFIN, lost
 }
 
-// limitsRate reports whether a node has the meter of an Egress.
-func (w *World) limitsRate(node string) bool {
-	n := w.nodes[node]
-	return n != nil && slices.ContainsFunc(n.sw.Dump(), func(o datapath.Object) bool {
-		m, ok := o.(*openflow.Meter)
-		return ok && !m.PktPS
-	})
+func isMetered(end packet.Event) bool {
+	_, metered := end.(packet.Metered)
+	return metered
 }

@@ -83,6 +83,7 @@ func (t *traffic) dial(f *Flow) (*Conn, error) {
 
 func (c *Conn) dial() error {
 	t, f := c.t, &c.flow
+	t.landed(&flight{}) // it may send nothing
 	if !f.To.IsValid() {
 		c.last = Result{Verdict: Drop, Cause: CauseNoAddress, Note: "the other end has no address"}
 		return nil
@@ -166,6 +167,10 @@ func (c *Conn) Send() Result {
 		c.last = Result{Verdict: Drop, Cause: CauseClosed, Note: "the connection is closed"}
 		return c.last
 	}
+	if c.Reset {
+		c.last = Result{Verdict: Reject, SPort: c.sport} // the socket reports the reset, and sends nothing
+		return c.last
+	}
 	p := c.packet()
 	if c.flow.Proto == packet.ProtoTCP {
 		p.TCPFlags = packet.ACK | packet.PSH
@@ -209,6 +214,7 @@ func (c *Conn) exchange(p *packet.Packet) *flight {
 	var r Result
 	c.answer = nil
 	fl, err := c.send(p, &r)
+	t.landed(fl)
 	r.SPort = c.sport
 	c.judge(&r, fl, err)
 	c.last, c.at, c.endpoint = r, fl.at, cmp.Or(fl.at, fl.endpoint)
@@ -238,7 +244,11 @@ func (c *Conn) send(p *packet.Packet, r *Result) (*flight, error) {
 	}
 	prev := t.cur
 	fl := &flight{id: p.Trace, result: r, from: c.flow.From, src: c.src, sport: c.sport, dialled: c.flow.To,
-		size: p.Size, reply: c.reply}
+		port: p.DstPort, size: p.Size, reply: c.reply}
+	fl.journey.Start = c.flow.From.Name
+	if n := c.flow.From.Node; n != nil {
+		fl.journey.Start = n.name
+	}
 	t.cur = fl
 	err := c.flow.From.NS.Send(p)
 	t.cur = prev
@@ -265,6 +275,12 @@ func (c *Conn) judge(r *Result, fl *flight, err error) {
 	switch {
 	case err != nil && a == nil:
 		r.explain(CauseSendFailed, err.Error())
+		return
+	case a == nil && fl.stray.IsValid() && fl.stray.Addr() == f.To:
+		r.explain(CauseWrongSource, fmt.Sprintf("an answer came from port %d, not from %d", fl.stray.Port(), f.Port))
+		return
+	case a == nil && fl.stray.IsValid():
+		r.explain(CauseWrongSource, "an answer came from "+fl.stray.Addr().String()+", not from "+f.To.String())
 		return
 	case a == nil:
 		return

@@ -60,20 +60,44 @@ func (w *World) AgentOp(n *Node, op string) error {
 }
 
 // OVSOp restarts, kills or starts the vswitchd of a node. Flows, groups and meters are lost, and in userspace
-// conntrack; the database stays.
+// conntrack; the database stays. The op restore is start with the flows, groups and meters from before the kill.
 func (w *World) OVSOp(n *Node, op string) error {
+	wasDown := w.uplinkDown(n.name)
 	switch op {
 	case "restart":
 		w.ovsDown(n)
-		w.ovsUp(n)
+		w.ovsUp(n, nil)
 	case "kill":
 		w.ovsDown(n)
 	case "start":
-		w.ovsUp(n)
+		w.ovsUp(n, nil)
+	case "restore":
+		w.ovsUp(n, n.lostObjects)
 	default:
-		return fmt.Errorf("ovs %s: want restart, kill or start", op)
+		return fmt.Errorf("ovs %s: want restart, kill, start or restore", op)
+	}
+	if wasDown != w.uplinkDown(n.name) {
+		w.uplinkChanged(n)
 	}
 	return nil
+}
+
+// Times that the membership may take to follow a userspace switch. A node that is cut off needs Options.MemberTimeout
+// more to notice that. A node whose switch is back rejoins at once.
+const (
+	followsLostUplink = 5 * time.Second
+	followsNewUplink  = 2 * time.Second
+)
+
+// uplinkChanged is called when a node has lost or regained its network together with its switch.
+func (w *World) uplinkChanged(n *Node) {
+	w.lastNetwork = w.queue.Now()
+	if w.uplinkDown(n.name) {
+		w.disturbedFor(w.opts.MemberTimeout + followsLostUplink)
+	} else {
+		w.disturbedFor(followsNewUplink)
+	}
+	w.members.Changed()
 }
 
 func (w *World) ovsDown(n *Node) {
@@ -82,27 +106,49 @@ func (w *World) ovsDown(n *Node) {
 	}
 	n.ovsUp = false
 	n.ByHand()
+	n.lostObjects = n.sw.DumpAll()
 	n.sw.Stop()
 	n.sw.Restart()
-	n.tunnels.forget()
+	n.tunnels.neighbours.forget()
 	n.tell("disconnected", datapath.DisconnectEvent{})
 }
 
-func (w *World) ovsUp(n *Node) {
+// ovsUp starts a switch. It has some flows, groups and meters before the agent connects.
+func (w *World) ovsUp(n *Node, restored []datapath.Object) {
 	if n.ovsUp || !n.up {
 		return
 	}
-	n.ovsUp = true
+	n.ovsUp, n.lostObjects = true, nil
 	n.ByHand()
 	n.sw.Start()
 	n.internalDevices()
+	hasFlows := n.restore(restored)
 	// A new connection brings the ports there are: an agent that started meanwhile does not know them.
 	for _, st := range n.sw.Ports() {
 		if st.OFPort != 0 && st.Port != nil {
 			n.tell("port", datapath.PortEvent{Name: st.Name, OFPort: st.OFPort, Up: st.Up})
 		}
 	}
-	n.tell("connected", datapath.DisconnectEvent{Connected: true, Restarted: true})
+	n.tell("connected", datapath.DisconnectEvent{Connected: true, Restarted: !hasFlows})
+}
+
+// restore puts the meters, groups and flows among some objects on the switch, and reports whether there are flows.
+func (n *Node) restore(objects []datapath.Object) (hasFlows bool) {
+	ops := map[datapath.Kind][]datapath.Op{}
+	for _, o := range objects {
+		ops[o.Kind()] = append(ops[o.Kind()], datapath.Op{New: o})
+	}
+	if len(ops[datapath.KindFlow]) == 0 {
+		return false
+	}
+	results := n.sw.ApplyMeters(ops[datapath.KindMeter])
+	results = append(results, n.sw.ApplyBundle(slices.Concat(ops[datapath.KindGroup], ops[datapath.KindFlow]))...)
+	for _, r := range results {
+		if r.Outcome == datapath.Refused {
+			n.world.problem(fmt.Sprintf("%s: the switch does not take its flows back: %v", n.name, r.Err))
+		}
+	}
+	return true
 }
 
 // NodeDown powers a node off, or with silent ends only its agent: kernel, addresses and flows stay.
@@ -148,7 +194,7 @@ func (w *World) NodeUp(n *Node, ips []netip.Addr) error {
 	if n.world.opts.SecondNIC {
 		n.spareDown()
 	}
-	n.tunnels.forget()
+	n.tunnels.neighbours.forget()
 	for _, ip := range ips {
 		if ip.Is6() {
 			n.v6 = ip

@@ -107,7 +107,7 @@ func (n *Node) leftSwitch(p *packet.Packet) {
 		n.world.OnUnauthenticated(n, p)
 	}
 	p.Unauthenticated = false
-	n.world.traffic.leftSwitch(p)
+	n.world.traffic.leftSwitch(n.name, p)
 }
 
 // isPodSource reports whether an address is in the Pod network of a node.

@@ -14,7 +14,7 @@ import (
 func (p *proc) sendHandover(node string, m boundary.Handover) {
 	from, w := p.node, p.node.world
 	w.queue.After(time.Millisecond, boundary.Work, from.name+"/handover", "to "+node, func() {
-		if to := w.nodes[node]; to != nil && to.agent != nil && (to == from || w.reachable(from.name, node)) {
+		if to := w.nodes[node]; to != nil && to.agent != nil && (to == from || w.connected(from.name, node)) {
 			receiver := to.agent
 			receiver.post("handover", func() { receiver.handle(m) })
 		}

@@ -22,6 +22,7 @@ func (w *World) Refused(f Flow) (r Result, told bool, err error) {
 		return c.last, false, nil
 	}
 	fl, err := c.send(c.packet(), &Result{})
+	w.traffic.landed(fl)
 	return c.last, fl.told, err
 }
 

@@ -195,12 +195,11 @@ func gatewayOf(src *Source, v6 bool) netip.Addr {
 	return netip.Addr{}
 }
 
+// resolve has the source look up the MAC of a neighbour, by sending it a packet that expires on the way.
 func (s *Source) resolve(ip netip.Addr) {
-	if s.Node != nil {
-		s.Node.world.resolve(s.NS, ip)
-	} else if s.Ext != nil {
-		s.Ext.world.resolve(s.NS, ip)
-	}
+	p := &packet.Packet{Proto: packet.ProtoUDP, SrcPort: 1, DstPort: 1, TTL: 1, Payload: "resolve"}
+	p.SetIPs(netip.Addr{}, ip)
+	_ = s.NS.Send(p) // whether it can be sent does not matter: that the neighbour was asked for does
 }
 
 func setField(p *packet.Packet, f Field) error {

@@ -11,7 +11,7 @@ import (
 // newMembers returns the membership of the world's agents.
 func newMembers(w *World) *gossip.Members {
 	return gossip.New(gossip.Config{
-		Timeout: w.opts.MemberTimeout, Rejoin: w.opts.MemberRejoin, Reachable: w.reachable,
+		Timeout: w.opts.MemberTimeout, Rejoin: w.opts.MemberRejoin, Reachable: w.connected,
 		After: func(d time.Duration, label string, f func()) boundary.Timer {
 			return w.queue.After(d, boundary.Background, "gossip", label, f)
 		},
@@ -37,13 +37,31 @@ func newMembers(w *World) *gossip.Members {
 // starts has several of them for each pair of nodes, and each event lists all members.
 const gatherNews = 10 * time.Millisecond
 
+// uplinkDown reports whether a machine is a node whose uplink is a port of a userspace switch that does not run.
+func (w *World) uplinkDown(machine string) bool {
+	if w.kernel() || w.opts.PlainUplinks {
+		return false
+	}
+	n := w.nodes[machine]
+	return n != nil && n.up && !n.ovsUp
+}
+
+// connected reports whether the network carries the messages between the agents of two nodes.
+func (w *World) connected(a, b string) bool {
+	return w.reachable(a, b) && !w.uplinkDown(a) && !w.uplinkDown(b)
+}
+
 // disturbed notes that an agent or the network changed: it takes a while until every agent has noticed.
-func (w *World) disturbed() { w.lastDisturbance = w.queue.Now() }
+func (w *World) disturbed() { w.disturbedFor(w.opts.MemberTimeout + w.opts.MemberRejoin) }
+
+func (w *World) disturbedFor(d time.Duration) {
+	if until := w.queue.Now().Add(d); until.After(w.gossipSettlesAt) {
+		w.gossipSettlesAt = until
+	}
+}
 
 // GossipSettled reports whether every agent has had the time to notice who is alive.
-func (w *World) GossipSettled() bool {
-	return w.queue.Now().Sub(w.lastDisturbance) >= w.opts.MemberTimeout+w.opts.MemberRejoin
-}
+func (w *World) GossipSettled() bool { return !w.queue.Now().Before(w.gossipSettlesAt) }
 
 // membersSeam is the boundary.Members of one agent.
 type membersSeam struct{ p *proc }
@@ -58,6 +76,15 @@ func (m membersSeam) SetPeers(peers map[string]netip.Addr) {
 }
 
 func (m membersSeam) Leave() { m.p.node.world.members.Stop(m.p.node.name, true) }
+
+func (m membersSeam) rejoin() {
+	n := m.p.node
+	n.world.queue.Post("gossip", "rejoin "+n.name, func() {
+		if !m.p.dead {
+			n.world.members.Retry(n.name)
+		}
+	})
+}
 
 func (m membersSeam) setReadiness(r boundary.Readiness) {
 	n := m.p.node

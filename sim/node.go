@@ -51,6 +51,9 @@ type Node struct {
 	agent    *proc
 	process  *Process // see World.SetProgram
 
+	// lostObjects are the flows, groups and meters that the switch had when it was killed.
+	lostObjects []datapath.Object
+
 	up, ovsUp     bool
 	skew          int64 // nanoseconds that the agent's clock is ahead
 	faults        effects.Faults
@@ -221,7 +224,7 @@ func (n *Node) build() {
 	w.routes(n.ns)
 	n.sw = w.newSwitch(n, ovs.Config{
 		Name: Bridge, Now: w.queue.Now, Datapath: w.opts.Datapath, Output: n.output, Tunnel: n.tunnels.send,
-		PacketIn:    n.packetIn,
+		PacketIn: n.packetIn, Lost: n.lostInSwitch,
 		PortChanged: n.portChanged, Device: func(name string) bool { return n.ns.Link(name) != nil },
 		Late: func(string) bool { return n.withholdPorts }, HashSeed: w.opts.Seed<<8 | uint64(n.index),
 		TableName: pipeline.TableName, Numbers: givenPorts(w.givenNode(n.name)),

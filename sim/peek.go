@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"towtank/internal/journey"
 	"towtank/sim/host"
 	"towtank/sim/schedule"
 )
@@ -22,7 +23,8 @@ type peeking struct {
 	via map[externalDst]netip.Addr // routes of externals as they were; invalid: none
 	log *schedule.Log
 	// joined are the namespaces of Pods that packets came to, if the peek began without them.
-	joined []*host.Netns
+	joined  []*host.Netns
+	journey journey.Journey // of its last probe
 }
 
 type externalDst struct {
@@ -75,7 +77,7 @@ func (w *World) peekAt(spaces []*host.Netns, tick bool, f func()) error {
 	for i, n := range w.nodeOrder {
 		ins[i] = n.packetIns
 		n.sw.(peeker).BeginPeek()
-		n.tunnels.peek = map[netip.Addr]tunnelUse{}
+		n.tunnels.neighbours.beginPeek()
 	}
 	for _, ns := range spaces {
 		ns.BeginPeek()
@@ -89,7 +91,7 @@ func (w *World) peekAt(spaces []*host.Netns, tick bool, f func()) error {
 	for i, n := range w.nodeOrder {
 		n.packetIns = ins[i]
 		n.sw.(peeker).EndPeek()
-		n.tunnels.endPeek()
+		n.tunnels.neighbours.endPeek()
 	}
 	p := w.peek
 	w.peek, w.log = nil, p.log

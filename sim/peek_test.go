@@ -17,8 +17,8 @@ func everything(w *World) string {
 			b.WriteString(a + "\n")
 		}
 		for _, p := range w.nodeOrder {
-			if at, ok := n.tunnels.used[p.v4]; ok {
-				b.WriteString("tunnel " + p.name + " " + at.String() + "\n")
+			if e, ok := n.tunnels.neighbours.entries.of[p.v4]; ok {
+				b.WriteString("tunnel " + p.name + " " + e.mac.String() + " " + e.used.String() + "\n")
 			}
 		}
 	}

@@ -31,7 +31,9 @@ func (w *World) EndFaults() error {
 				return fmt.Errorf("node %s: %w", n.name, err)
 			}
 		}
-		w.ovsUp(n)
+		if err := w.OVSOp(n, "start"); err != nil {
+			return err
+		}
 		// The kubelet reports its node again, whatever somebody did to the object.
 		if err := w.Kube.RegisterNode(n.registration()); err != nil {
 			return fmt.Errorf("node %s: %w", n.name, err)

@@ -149,6 +149,11 @@ func (n *Node) UnquietHost() string {
 	return ""
 }
 
+// Faulty reports whether a node is not quiet for a reason other than a partition.
+func (n *Node) Faulty() bool {
+	return !n.AgentRuns() || !n.ovsUp || n.world.Kube.Faulted(n.name) || n.faulted() || n.awaitsAudit()
+}
+
 // neighboursSettle is how long neighbour tables take to find out that somebody is there again, or not any
 // more: the kernel's delay_first_probe_time of 5 s, three questions of 1 s each, and one more.
 const neighboursSettle = 9 * time.Second

@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/datapath/openflow"
+	"towtank/internal/journey"
 	"towtank/internal/netpol"
 	"towtank/sim/dns"
 	"towtank/sim/fabric"
@@ -86,6 +87,8 @@ type traffic struct {
 	next  uint64
 	ports map[string]uint16 // next source port by source name
 	cur   *flight
+	// journey is that of the last exchange outside a peek.
+	journey journey.Journey
 	// given counts the addresses of endpoints, and endpointNS answers for them.
 	given      int
 	endpointNS *host.Netns
@@ -110,8 +113,11 @@ type flight struct {
 	answered bool
 	// src is the client's own address, dialled the one that it sends to.
 	src, dialled netip.Addr
-	sport        uint16
+	sport, port  uint16
 	from         *Source
+	journey      journey.Journey
+	// stray is the sender of a reply that the client's socket does not accept.
+	stray netip.AddrPort
 	// told is set once the receiver got an ICMP error about its answer.
 	told bool
 	// switched is set once it left a switch.
@@ -157,15 +163,27 @@ func (t *traffic) delivered(p *packet.Packet) {
 	f := t.cur
 	if f != nil && p.Trace == f.id {
 		f.noteError(p)
+		f.noteStray(p)
+		f.journey.End = nil
 	}
 	// What a tunnel carries is not there yet when the packet around it is.
 	if f == nil || p.Trace != f.id || f.delivered || p.Inner != nil || p.Sealed != nil {
 		return
 	}
+	f.noteDestination("", p)
 	f.delivered, f.seenSrc, f.seenDst, f.seenPort = true, p.Src, p.Dst, p.SrcPort
 	if !refusal(p) {
 		f.at = netip.AddrPortFrom(p.Dst, p.DstPort)
 		f.reached = f.reached || p.TCPFlags&packet.FIN != 0 // the kernel answers it
+	}
+}
+
+// noteStray notes a reply to the client's port that is not from the address and port that were dialled.
+func (f *flight) noteStray(p *packet.Packet) {
+	from := netip.AddrPortFrom(p.Src, p.SrcPort)
+	isReply := p.Inner == nil && p.DstPort == f.sport && (f.delivered || refusal(p))
+	if isReply && !f.stray.IsValid() && from != netip.AddrPortFrom(f.dialled, f.port) {
+		f.stray = from
 	}
 }
 
@@ -180,6 +198,7 @@ func (t *traffic) left(from string, p *packet.Packet) {
 	if f == nil || p.Trace != f.id {
 		return
 	}
+	f.journey.End = nil
 	// What a router only passes on left the node before it.
 	if t.w.nets[strings.TrimSuffix(from, fabric.VLANPort)] != nil {
 		return
@@ -199,9 +218,13 @@ func (t *traffic) left(from string, p *packet.Packet) {
 }
 
 // leftSwitch hears of a packet that leaves a switch by a port.
-func (t *traffic) leftSwitch(p *packet.Packet) {
+func (t *traffic) leftSwitch(node string, p *packet.Packet) {
 	if f := t.cur; f != nil && p.Trace == f.id {
 		f.switched = true
+		if p.IsIP() {
+			f.noteDestination(node, p)
+			f.journey.End = nil
+		}
 		if !f.delivered && !refusal(p) && p.Inner == nil && p.Dst != f.dialled && p.Src != f.dialled {
 			f.endpoint = netip.AddrPortFrom(p.Dst, p.DstPort)
 		}

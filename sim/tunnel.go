@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
-	"time"
 
 	"towtank/sim/ovs"
 	"towtank/sim/packet"
@@ -16,25 +15,17 @@ const (
 	portVXLAN  = 4789
 )
 
-// tunnelIdle is how long OVS keeps a tunnel neighbour that is not used (tnl-neigh-cache.c: 15 minutes).
-const tunnelIdle = 15 * time.Minute
-
-// tunnels sends and receives the tunnel packets of a node's switch. In userspace it has a neighbour cache of its
-// own: a packet to a neighbour that is not in the cache is lost, and the neighbour asked for. The kernel's tunnel
+// tunnels sends and receives the tunnel packets of a node's switch. In userspace it has a neighbour table of its
+// own: a packet to a neighbour that is not in the table is lost, and the neighbour asked for. The kernel's tunnel
 // packets are the host's like any other.
 type tunnels struct {
-	n    *Node
-	used map[netip.Addr]time.Time // known neighbours, and when they were used last
-	peek map[netip.Addr]tunnelUse // while set: what was used before
+	n          *Node
+	neighbours tunnelNeighbours
 }
 
-// tunnelUse is when a neighbour was used, if it was known.
-type tunnelUse struct {
-	at    time.Time
-	known bool
+func newTunnels(n *Node) *tunnels {
+	return &tunnels{n: n, neighbours: tunnelNeighbours{now: n.world.queue.Now}}
 }
-
-func newTunnels(n *Node) *tunnels { return &tunnels{n: n, used: map[netip.Addr]time.Time{}} }
 
 func (t *tunnels) port() uint16 {
 	if t.n.world.opts.Tunnel == "vxlan" {
@@ -53,20 +44,16 @@ func (t *tunnels) hop(peer netip.Addr) netip.Addr {
 	return peer
 }
 
-// resolve asks the network for a neighbour.
+// resolve has the kernel confirm a neighbour, and gives the result to the switch. The daemon does the same.
 func (t *tunnels) resolve(peer netip.Addr) bool {
-	n := t.n
-	hop := t.hop(peer)
-	if _, ok := n.ns.Neighbour(Uplink, hop); !ok {
-		n.world.resolving = hop
-		n.world.resolve(n.ns, hop)
-		n.world.resolving = netip.Addr{}
+	n, hop := t.n, t.hop(peer)
+	n.world.resolving = hop
+	mac, found := n.ns.Confirm(Uplink, hop)
+	n.world.resolving = netip.Addr{}
+	if found {
+		t.neighbours.set(hop, mac)
 	}
-	if _, ok := n.ns.Neighbour(Uplink, hop); !ok {
-		return false
-	}
-	t.use(peer)
-	return true
+	return found
 }
 
 // tunnelPeer returns the only node that gets an ARP request or neighbour solicitation; "" if all machines do. Each
@@ -99,21 +86,21 @@ func (t *tunnels) send(port *ovs.PortState, p *packet.Packet, dst, src netip.Add
 		t.sendByKernel(port, p, dst, src, id)
 		return
 	}
-	now := n.world.queue.Now()
-	last, known := t.used[dst]
-	// The kernel's table does not matter: it gives an entry up that the switch goes on with.
-	if !known || now.Sub(last) > tunnelIdle {
-		t.resolve(dst)
-		n.world.trace(packet.TraceStep{Node: n.name, Where: "tunnel",
-			Text: "no tunnel neighbour for " + dst.String() +
-				": the packet is lost, the neighbour is asked for", Drop: true})
+	hop := t.hop(dst)
+	mac, known := t.neighbours.lookup(hop)
+	if !known {
+		lost := packet.NoTunnelNeighbour{Addr: hop}
+		n.world.trace(packet.StepOf(n.name, "tunnel", lost, true))
+		n.world.traffic.lost(p, lost)
+		n.world.resolving = hop
+		n.ns.Solicit(Uplink, hop)
 		return
 	}
-	t.use(dst)
 	if gateway := n.Gateway(dst.Is6()); !src.IsValid() && n.ns.SourceTo(dst) != gateway {
 		src = n.transport(dst.Is6()) // else the route leads into the bridge, and the host picks its gateway's address
 	}
-	t.transmit(t.around(p, dst, src, id)) // in userspace nobody tells the sender of a packet that does not fit
+	// In userspace nobody tells the sender of a packet that does not fit.
+	t.transmit(t.around(p, dst, src, id), func(p *packet.Packet) error { return n.ns.SendUnfilteredTo(Uplink, mac, p) })
 }
 
 // around returns the tunnel packet that carries a frame. Open vSwitch sets DF (df_default).
@@ -125,13 +112,9 @@ func (t *tunnels) around(p *packet.Packet, dst, src netip.Addr, id uint64) *pack
 	return outer
 }
 
-func (t *tunnels) transmit(outer *packet.Packet) {
+func (t *tunnels) transmit(outer *packet.Packet, send func(*packet.Packet) error) {
 	n, to := t.n, packet.Tunnelled(outer.Dst.String())
 	n.world.trace(packet.StepOf(n.name, "tunnel", to, false))
-	send := n.ns.SendUnfiltered
-	if n.world.kernel() {
-		send = n.ns.Send
-	}
 	if err := send(outer); err != nil {
 		n.world.trace(packet.TraceStep{Node: n.name, Where: "tunnel", Text: fmt.Sprintf("%s: %v", to, err), Drop: true})
 	}
@@ -146,7 +129,7 @@ func (t *tunnels) sendByKernel(port *ovs.PortState, p *packet.Packet, dst, src n
 	over := outer.Length() - n.ns.Link(Uplink).MTU()
 	if over <= 0 || p.IsICMPError() || p.EthType != packet.EthIPv6 && !p.DF {
 		n.world.resolving = dst
-		t.transmit(outer)
+		t.transmit(outer, n.ns.Send)
 		return
 	}
 	e := &packet.Packet{
@@ -171,9 +154,25 @@ func (t *tunnels) endsInBridge(p *packet.Packet) bool {
 	return !t.n.world.kernel() && p.Proto == packet.ProtoUDP && p.DstPort == t.port() && t.n.ns.HasAddress(p.Dst)
 }
 
-// take drops what comes to the tunnel port and is no tunnel packet.
+// snoop shows a frame from the uplink to the neighbour table of a userspace switch.
+func (t *tunnels) snoop(p *packet.Packet) {
+	if t.n.world.kernel() || p.VLAN != 0 || !p.EthDst.IsMulticast() && p.EthDst != t.n.ns.Link(Uplink).MAC() {
+		return
+	}
+	switch {
+	case p.EthType == packet.EthARP && (p.ARPOp == 2 || p.ARPSPA == p.ARPTPA):
+		t.neighbours.snoop(uplinkFlow{p.EthSrc, p.ARPSPA, p.ARPTPA}, p.ARPSPA, p.ARPSHA)
+	case p.Proto == packet.ProtoICMPv6 && p.ICMPType == packet.ICMPv6NeighAdvert && p.NDTLL != packet.MAC{}:
+		t.neighbours.snoop(uplinkFlow{p.EthSrc, p.NDTarget, p.Dst}, p.NDTarget, p.NDTLL)
+	case p.Inner != nil && t.endsInBridge(p):
+		t.neighbours.snoop(uplinkFlow{from: p.EthSrc, dst: p.Dst}, p.Src, p.EthSrc)
+	}
+}
+
+// take sees every frame from the uplink. It drops what comes to the tunnel port and is no tunnel packet.
 func (t *tunnels) take(p *packet.Packet) bool {
 	n := t.n
+	t.snoop(p)
 	if p.Inner != nil || !t.endsInBridge(p) {
 		return false
 	}
@@ -205,29 +204,3 @@ func (t *tunnels) receive(in *packet.Packet) *packet.Packet {
 	n.world.packets.Add(func() { n.sw.ReceiveTunnel(st.OFPort, inner, in.Src, in.Dst, in.TunnelID) })
 	return nil
 }
-
-// use notes that a neighbour was used.
-func (t *tunnels) use(peer netip.Addr) {
-	if t.peek != nil {
-		if _, noted := t.peek[peer]; !noted {
-			at, known := t.used[peer]
-			t.peek[peer] = tunnelUse{at, known}
-		}
-	}
-	t.used[peer] = t.n.world.queue.Now()
-}
-
-// endPeek puts back what was noted.
-func (t *tunnels) endPeek() {
-	for peer, u := range t.peek {
-		if u.known {
-			t.used[peer] = u.at
-		} else {
-			delete(t.used, peer)
-		}
-	}
-	t.peek = nil
-}
-
-// forget loses the cache, as a restart of vswitchd does.
-func (t *tunnels) forget() { clear(t.used) }

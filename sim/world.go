@@ -140,7 +140,7 @@ type World struct {
 
 	program *Program // see SetProgram
 
-	lastDisturbance time.Time
+	gossipSettlesAt time.Time
 	lastNetwork     time.Time // when a partition, or its end, last changed who reaches whom
 	partition       *partition
 	tracer          *tracer
@@ -208,12 +208,14 @@ func New(opts Options) (*World, error) {
 	w.log = schedule.NewLog(epoch, opts.LogTo)
 	w.queue.OnEvent = func(lane, label string) { w.log.Add(w.queue.Now(), "event", lane, label) }
 	w.packets = &packet.Queue{OnLoop: func(err error) { w.problem(err.Error()) }}
+	w.traffic = newTraffic(w)
+	w.packets.OnWait = w.traffic.lost
 	w.fabric = fabric.New(fabric.Config{
 		Rand: w.chance.Network, Queue: w.packets, OnFrame: w.onFrame, Owner: w.tunnelPeer,
+		OnUnicast: w.traffic.crossed, SwitchDown: w.uplinkDown,
 	})
 	w.members = newMembers(w)
 	w.kubelet = kubelet.New[*host.Netns](containers{w})
-	w.traffic = newTraffic(w)
 	var err error
 	w.Kube, err = kube.New(kube.Config{
 		Now: w.queue.Now, IPv4: opts.V4, IPv6: opts.V6, ServiceCIDRs: opts.ServiceCIDRs, Wake: w.pump,
@@ -407,12 +409,5 @@ func (w *World) Externals() []*External { return w.extOrder }
 
 // External returns an external host by name, nil if there is none.
 func (w *World) External(name string) *External { return w.externals[name] }
-
-// resolve has a namespace look up the MAC of a neighbour, by sending it a packet that expires on the way.
-func (w *World) resolve(ns *host.Netns, peer netip.Addr) {
-	p := &packet.Packet{Proto: packet.ProtoUDP, SrcPort: 1, DstPort: 1, TTL: 1, Payload: "resolve"}
-	p.SetIPs(netip.Addr{}, peer)
-	_ = ns.Send(p) // whether it can be sent does not matter: that the neighbour was asked for does
-}
 
 func mustAddr(s string) netip.Addr { return netip.MustParseAddr(s) }

@@ -9,7 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
-	"towtank/scenarios/check"
+	"towtank/internal/invariant/connection"
+	"towtank/internal/invariant/trials"
 	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -115,9 +116,9 @@ func (j *judge) clients() []*sim.Source {
 }
 
 // dial returns what the reference model expects of a new connection. An external client sends it to the node next.
-func (j *judge) dial(src *sim.Source, f frontend, next *sim.Node) *check.Dial {
+func (j *judge) dial(src *sim.Source, f frontend, next *sim.Node) *connection.Dial {
 	v6 := f.at.Addr().Is6()
-	caller := check.Caller{Addr: src.Addr(v6), Pod: src.Pod != ""}
+	caller := connection.Caller{Addr: src.Addr(v6), Pod: src.Pod != ""}
 	if src.Node != nil {
 		caller.Node, caller.NodeAddr = src.Node.Name(), src.Node.Transport(v6)
 	}
@@ -125,12 +126,7 @@ func (j *judge) dial(src *sim.Source, f frontend, next *sim.Node) *check.Dial {
 	v := j.view(node)
 	dropDuplicates(v, f)
 	answer := v.Dial(client, f.at, f.proto)
-	absent := func(at netip.AddrPort) bool {
-		_, ok := j.world.Answers(at, f.proto)
-		return !ok
-	}
-	return &check.Dial{From: src.Name, At: f.at, Proto: f.proto, Client: client, View: v, Answer: &answer,
-		Refuses: absent, Silent: absent}
+	return &connection.Dial{From: src.Name, At: f.at, Proto: f.proto, Client: client, View: v, Answer: &answer}
 }
 
 // judgeable reports whether kube-proxy decides a connection, and Kubernetes says how.
@@ -169,7 +165,7 @@ func borrows(f, o frontend) bool {
 }
 
 // passes reports whether a connection may pass a node.
-func (j *judge) passes(src *sim.Source, d *check.Dial, n *sim.Node) bool {
+func (j *judge) passes(src *sim.Source, d *connection.Dial, n *sim.Node) bool {
 	onNode := func(at netip.AddrPort) bool {
 		machine, _ := j.world.Answers(at, d.Proto)
 		return machine == n.Name()
@@ -198,7 +194,7 @@ func (j *judge) checkConnections(unquiet []*sim.Node) {
 			}
 			j.judged++
 			flow := sim.Flow{From: src, To: f.at.Addr(), Port: f.at.Port(), Proto: f.proto, Next: next}
-			if wrong := j.connect(src, d, func() (sim.Result, error) { return probe(flow) }); wrong != "" {
+			if wrong := j.connect(flow, d, probe); wrong != "" {
 				n := w.Node(d.View.Node)
 				reports = append(reports, func() { j.report(j.explain(d, f), n, wrong) })
 			}
@@ -213,7 +209,7 @@ func (j *judge) checkConnections(unquiet []*sim.Node) {
 }
 
 // differs reports whether a connection meets one of the listed differences between kube-proxy and the reference model.
-func differs(d *check.Dial, f frontend) bool {
+func differs(d *connection.Dial, f frontend) bool {
 	if d.Client.Kind == reference.ThisNode && !f.inner && f.node == "" && d.Answer.Allows(reference.Reject) {
 		return true // no rule rejects the node's own connections to an external address
 	}
@@ -236,43 +232,59 @@ func differs(d *check.Dial, f frontend) bool {
 }
 
 // connect makes a connection, and says what is wrong with it, or "".
-func (j *judge) connect(src *sim.Source, d *check.Dial, probe func() (sim.Result, error)) string {
-	r, err := probe()
+func (j *judge) connect(f sim.Flow, d *connection.Dial, probe func(sim.Flow) (sim.Result, error)) string {
+	r, err := probe(f)
+	o := trials.Observation{Flow: f, Result: r, Journey: j.world.LastJourney()}
 	// The first packet in each direction may be lost while a tunnel's neighbour is resolved.
-	for try := 0; try < 2 && err == nil && r.Verdict == sim.Drop && !d.Answer.Allows(reference.Drop); try++ {
-		r, err = probe()
+	for try := 0; try < 2 && err == nil && o.LacksNeighbour(); try++ {
+		r, err = probe(f)
+		o.Result, o.Journey = r, j.world.LastJourney()
 	}
 	if err != nil {
 		return err.Error()
+	}
+	if r.Verdict == sim.Drop && r.Denied != nil {
+		return j.denials.wrong(d, o)
 	}
 	// kube-proxy masquerades more often than the agent. Kubernetes promises the source only for the policy Local.
 	anySource := *d.Answer
 	anySource.Nested = true
 	relaxed := *d
 	relaxed.Answer = &anySource
-	relaxed.Lossy = r.Denied != nil && j.mayDeny(src, d, *r.Denied)
-	if wrong := relaxed.Judge(r); wrong != nil {
+	if wrong := relaxed.Judge(r, j.closedEndpoint(d, &o)); wrong != nil {
 		return wrong.Detail
 	}
 	if r.Verdict != sim.OK {
 		return ""
 	}
 	toPod := sim.ClusterCIDR(r.To.Is6()).Contains(r.To)
-	if d.Answer.Local && toPod && src.Ext != nil && r.Source != d.Client.Addr {
+	if d.Answer.Local && toPod && f.From.Ext != nil && r.Source != d.Client.Addr {
 		return fmt.Sprintf("%s -> %s: the policy is Local, but %s sees the source %s", d.From, d.At, r.To, r.Source)
 	}
 	if !d.Answer.Sticky {
 		return ""
 	}
-	if again, err := probe(); err == nil && again.Verdict == sim.OK && again.To != r.To {
+	if again, err := probe(f); err == nil && again.Verdict == sim.OK && again.To != r.To {
 		return fmt.Sprintf("%s -> %s: answered by %s and then by %s, in spite of session affinity", d.From, d.At, r.To,
 			again.To)
 	}
 	return ""
 }
 
+// closedEndpoint returns the chosen endpoint if nothing listens there. No switch sees kube-proxy's choice of an address
+// that no machine has, so any closed endpoint then counts.
+func (j *judge) closedEndpoint(d *connection.Dial, o *trials.Observation) netip.AddrPort {
+	chosen := o.Journey.Endpoint()
+	for _, at := range d.Answer.Backends {
+		if _, listens := j.world.Answers(at, d.Proto); !listens && (at == chosen || !chosen.IsValid()) {
+			return at
+		}
+	}
+	return netip.AddrPort{}
+}
+
 // explain returns the known bug that explains a wrong connection.
-func (j *judge) explain(d *check.Dial, f frontend) bug {
+func (j *judge) explain(d *connection.Dial, f frontend) bug {
 	for _, x := range j.proxies[j.world.Node(d.View.Node)].proxiers {
 		refused := d.Answer.Allows(reference.Reject) || d.Answer.Allows(reference.Drop)
 		switch {

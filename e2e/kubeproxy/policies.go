@@ -1,47 +1,43 @@
 package main
 
 import (
-	"net/netip"
-	"slices"
-
-	"towtank/agent/config"
-	"towtank/internal/netpol"
-	"towtank/scenarios/check"
+	"towtank/internal/invariant"
+	"towtank/internal/invariant/connection"
+	"towtank/internal/invariant/dns"
+	"towtank/internal/invariant/history"
+	"towtank/internal/invariant/policy"
+	"towtank/internal/invariant/trials"
 	"towtank/sim"
 )
 
-// mayDeny reports whether the policies of a node were right to drop a connection that kube-proxy serves.
-func (j *judge) mayDeny(src *sim.Source, d *check.Dial, drop netpol.Drop) bool {
-	n := j.world.Node(drop.Node)
-	if j.world.Options().NetworkPolicy != config.PolicyEnforce || !slices.Contains(j.sources(src, d, drop), drop.From) {
-		return false
-	}
-	t := n.Told()
-	s := &netpol.State{Node: n.Name(), Policies: t.Policies, ClusterPolicies: t.ClusterPolicies,
-		Namespaces: t.Namespaces, Nodes: t.Nodes, Pods: t.Pods, Peers: t.Peers}
-	c := netpol.Connection{From: j.endAt(n, drop.From), To: j.endAt(n, drop.To.Addr()), Proto: drop.Proto,
-		Port: drop.To.Port()}
-	return s.Judge(drop.Direction, c).Deny || s.MayExceedBudget(drop.Direction, c)
+// denials applies the agent's rule for policies to the connections that kube-proxy serves.
+type denials struct {
+	judge    invariant.Judge
+	policies *policy.Checker
 }
 
-// sources returns the addresses under which a node's policies may see a client (docs/reference/policies.md).
-func (j *judge) sources(src *sim.Source, d *check.Dial, drop netpol.Drop) []netip.Addr {
-	v6, entry := d.At.Addr().Is6(), j.world.Node(d.View.Node)
-	switch local := src.Node == entry && entry.Name() == drop.Node; {
-	case drop.Direction == netpol.Egress, local && src.Pod != "":
-		return []netip.Addr{src.Addr(v6)}
-	case local:
-		return nil // a Pod always accepts connections from its node
-	}
-	return []netip.Addr{d.Client.Addr, entry.Gateway(v6), entry.Transport(v6)}
-}
-
-// endAt returns an end of a connection, with its Pod if a container of the node has the address.
-func (j *judge) endAt(n *sim.Node, a netip.Addr) netpol.End {
-	for _, s := range j.world.Containers() {
-		if s.Node == n.Name() && s.Net.HasAddress(a) {
-			return netpol.End{Addr: a, Pod: s.Pod, UID: string(s.UID)}
+func newDenials(w *sim.World) *denials {
+	d, h := &denials{}, history.New(w)
+	sender := trials.NewSender(h, &d.judge)
+	d.policies = policy.New(h, sender, &d.judge)
+	dns.New(h, sender, &d.judge, d.policies)
+	others := w.BeforeTold
+	w.BeforeTold = func(n *sim.Node, ev any) {
+		if others != nil {
+			others(n, ev)
 		}
+		d.policies.BeforeTold(n, ev)
 	}
-	return netpol.End{Addr: a}
+	return d
+}
+
+// wrong says why policies should not have dropped a connection, or returns "".
+func (d *denials) wrong(dial *connection.Dial, o trials.Observation) string {
+	way := policy.WayOf(o.Flow)
+	way.Entry, way.Kept = dial.View.Node, true
+	d.policies.Denied(&o, &way)
+	for _, failure := range d.judge.Take() {
+		return failure.Detail
+	}
+	return ""
 }

@@ -37,9 +37,7 @@ func (t *tank) run(f *lang.File, o scenarios.Options, obs scenarios.Observer) (s
 			Name: "kube-proxy", Alone: t.alone, Start: j.start,
 			Kinds: []kube.Kind{kube.KindService, kube.KindEndpointSlice, kube.KindNode},
 		})
-		if t.alone { // these hooks check the agent
-			w.OnFrame, w.BeforeTold, w.OnArrival, w.OnProgramWrite = nil, nil, nil, nil
-		}
+		j.denials = newDenials(w)
 		if hook != nil {
 			hook(w)
 		}
@@ -55,6 +53,7 @@ type judge struct {
 	scenarios.Observer
 	*tank
 	world     *sim.World
+	denials   *denials
 	proxies   map[*sim.Node]*kubeProxy
 	flows     map[*sim.Stream]*history
 	owners    map[socket]*owners

@@ -32,6 +32,7 @@ import (
 	"towtank/e2e/fabric"
 	"towtank/e2e/space"
 	"towtank/e2e/traffic"
+	"towtank/internal/invariant"
 	"towtank/internal/netpol"
 	"towtank/scenarios"
 	"towtank/scenarios/check"
@@ -54,6 +55,7 @@ type cluster struct {
 	fabric        *fabric.Fabric
 	wire          *wire
 	egressSources *egressSources
+	invariants    *invariant.Judge
 	containers    *containers
 	// machines, externals and endpoints are written by the goroutine that runs the scenario, before anything that
 	// reads them from another one is started.
@@ -119,7 +121,7 @@ func (c *cluster) start() (err error) {
 		return err
 	}
 	c.wire, c.egressSources = newWire(c), newEgressSources(c)
-	c.containers = newContainers(c)
+	c.containers, c.invariants = newContainers(c), &invariant.Judge{}
 	return c.controller.start(c)
 }
 

@@ -78,6 +78,9 @@ func (o *controller) op(op string) error {
 }
 
 func (c *cluster) switchOp(t lang.OVS) error {
+	if t.Op == "restore" {
+		return errors.New("only the simulator can restore the flows of a switch")
+	}
 	return c.onMachine(t.Node.Name, "ovs", func(m *machine) error {
 		m.forgetForeign() // flows that people added go with it
 		if t.Op == "kill" || t.Op == "restart" {

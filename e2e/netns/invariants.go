@@ -19,6 +19,7 @@ import (
 	"towtank/agent/shell"
 	"towtank/datapath"
 	"towtank/e2e/units"
+	"towtank/internal/invariant/addresses"
 	"towtank/internal/plugin/unit"
 	"towtank/scenarios"
 	"towtank/scenarios/check"
@@ -64,7 +65,8 @@ func (i invariants) AfterSettle() []check.Result {
 		}
 		i.c.problem(m.knowForeign())
 	}
-	return append(append(out, i.Common.AfterSettle()...), i.c.wire.noticed()...)
+	addresses.Check(i.Cluster, i.c.invariants)
+	return slices.Concat(out, i.c.invariants.Take(), i.c.wire.noticed())
 }
 
 // restarted restarts one agent, another one in each file, and says what the new one wrote: a start from what is on

@@ -3,16 +3,11 @@
 package netns
 
 import (
-	"fmt"
 	"net/netip"
-	"slices"
 
 	"towtank/agent/config"
 	"towtank/internal/netpol"
 	"towtank/scenarios"
-	"towtank/scenarios/check"
-	"towtank/scenarios/reference"
-	"towtank/sim"
 	"towtank/sim/kube"
 )
 
@@ -35,28 +30,4 @@ func (c *cluster) wayOf(f scenarios.Flow, from *source, entry *machine) netpol.W
 		w.Entry = entry.name
 	}
 	return w
-}
-
-// mayDeny reports whether policies may drop a connection to a Service.
-func mayDeny(s *netpol.State, w netpol.Way, a *reference.Answer) bool {
-	return s != nil && (a.Nested || s.Denials(w) != nil ||
-		slices.ContainsFunc(a.Backends, func(b netip.AddrPort) bool { return s.Denials(s.To(w, b)) != nil }))
-}
-
-// leaked returns a failure of invariant 8 if policies forbid a connection that has arrived.
-func leaked(s *netpol.State, w netpol.Way, from string, r sim.Result) *check.Result {
-	if s == nil || !r.Arrived || !r.To.IsValid() || r.To == w.Client.Addr {
-		return nil
-	}
-	w = s.To(w, netip.AddrPortFrom(r.To, r.Port))
-	why := s.Forbids(w)
-	if why == nil {
-		return nil
-	}
-	node := w.ServerNode
-	if why.Direction == netpol.Egress {
-		node = w.ClientNode
-	}
-	return &check.Result{ID: 8, Node: node,
-		Detail: fmt.Sprintf("%s -> %s passes, though %s", from, w.Dialled, why.Text)}
 }

@@ -84,6 +84,7 @@ func (s Settings) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observ
 	opts.NewTank = func(o lang.Options, _ func([]check.Result)) (t scenarios.Tank, err error) {
 		if c, err = newCluster(o, p); err == nil {
 			c.lot = int(crc32.ChecksumIEEE([]byte(f.Name))>>1) + int(opts.Seed%64)
+			c.invariants = cmp.Or(opts.Judge, c.invariants)
 		}
 		return c, err
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"towtank/internal/invariant/connection"
 	"towtank/scenarios"
 	"towtank/scenarios/check"
 	"towtank/scenarios/reference"
@@ -67,9 +68,8 @@ func (c *cluster) decides(f scenarios.Flow, from *source) (*machine, reference.C
 	return c.machine(name), client
 }
 
-// probed compares what a new connection experienced with the reference model; nil if it is as it should be, or if the
-// model has nothing to say.
-func (c *cluster) probed(f scenarios.Flow, r sim.Result) *check.Result {
+// observe returns a probe as the rules for Services and policies judge it, or nil if they have nothing to say.
+func (c *cluster) observe(f scenarios.Flow, r sim.Result) *connection.Remote {
 	from, err := c.source(f.From)
 	plain := !f.HTTP && f.Size == 0 && f.SPort == 0 && (f.Proto == packet.ProtoTCP || f.Proto == packet.ProtoUDP)
 	if err != nil || from.space == nil || !plain || !c.calm() {
@@ -79,36 +79,23 @@ func (c *cluster) probed(f scenarios.Flow, r sim.Result) *check.Result {
 	if decider == nil || !client.Addr.IsValid() {
 		return nil
 	}
-	var v *reference.View
-	alive := c.alive()
-	c.api.Do(func(k *kube.Cluster) { v = withServices(k, viewOf(k, decider.name, c.opts, alive)) })
-	at := netip.AddrPortFrom(f.To, f.Port)
+	v, at := seen{c}.Told(decider.name), netip.AddrPortFrom(f.To, f.Port)
 	a := v.Dial(client, at, f.Proto)
-	policies := c.policies()
-	if !a.Known {
-		if r.To != f.To || from.m == nil || !c.calm() {
-			return nil
-		}
-		return leaked(policies, c.wayOf(f, from, nil), from.name, r)
-	}
-	if from.x != nil && (v.Serves(client.Addr) || c.external(c.owner(f.To)) != nil) {
+	probe := &connection.Remote{Result: r, Policies: c.policies(), Way: c.wayOf(f, from, nil),
+		Listens: func(b netip.AddrPort) bool { return c.serves(b, f.Proto) }}
+	switch {
+	case !a.Known && (r.To != f.To || from.m == nil):
+		return nil
+	case !a.Known:
+	case from.x != nil && (v.Serves(client.Addr) || c.external(c.owner(f.To)) != nil):
 		return nil // the host is the Service's load balancer: whose its address is on the nodes is the Service
+	default:
+		probe.Way = c.wayOf(f, from, decider)
+		// The node's kernel may answer with the dialled address, and with direct server return its holder does.
+		probe.Dial = &connection.Dial{From: from.name, At: at, Proto: f.Proto, Client: client, View: v, Answer: &a,
+			Itself: true}
 	}
-	// Endpoints outside the Pod networks may be behind an Egress whose address no node has.
-	unserved := func(b netip.AddrPort) bool { return !c.serves(b, f.Proto) }
-	way := c.wayOf(f, from, decider)
-	if wrong := leaked(policies, way, from.name, r); wrong != nil && !a.Nested && c.calm() {
-		return wrong
-	}
-	d := check.Dial{
-		From: from.name, At: at, Proto: f.Proto, Client: client, View: v, Answer: &a,
-		Itself:  true, // the kernel of the node, or with loadBalancerMode=dsr who has the address
-		Refuses: unserved, Silent: unserved, Lossy: mayDeny(policies, way, &a),
-	}
-	if wrong := d.Judge(r); wrong != nil && c.calm() {
-		return wrong
-	}
-	return nil
+	return probe
 }
 
 // serves reports whether a Pod with that address serves a port: what else is an endpoint need not answer.
@@ -122,23 +109,22 @@ func (c *cluster) serves(at netip.AddrPort, proto uint8) bool {
 	})
 }
 
-// redial dials anew what was silent and should not have been: first packets of a path may be lost.
-func (c *cluster) redial(f scenarios.Flow) *check.Result {
-	k, err := c.dial(f, finished)
-	if err != nil {
-		return &check.Result{ID: 5, Detail: err.Error()}
-	}
-	return c.probed(f, k.last)
-}
-
-// judgeProbe notes it if a probe of the scenario was not as it should be.
+// judgeProbe applies the rules to a probe. It sends a silent one again, because first packets of a path may be lost.
 func (c *cluster) judgeProbe(f scenarios.Flow, r sim.Result) {
-	wrong := c.probed(f, r)
-	if wrong != nil && r.Verdict == sim.Drop {
-		wrong = c.redial(f)
+	probe := c.observe(f, r)
+	for try := 1; try < firstPackets && probe != nil && probe.Result.Verdict == sim.Drop && probe.Unexplained(); try++ {
+		k, err := c.dial(f, finished)
+		if err != nil {
+			c.find([]check.Result{{ID: 5, Detail: err.Error()}})
+			return
+		}
+		if probe = c.observe(f, k.last); probe != nil {
+			probe.Retried = true
+		}
 	}
-	if wrong != nil {
-		c.find([]check.Result{*wrong})
+	if probe != nil && c.calm() {
+		probe.Judge(c.invariants, f.From.Name)
+		c.find(c.invariants.Take())
 	}
 }
 
@@ -161,26 +147,20 @@ func (c *cluster) tryServices() []check.Result {
 			}
 		}
 	}
-	wrong := make([]*check.Result, min(len(flows), triedAtEnd))
 	var all sync.WaitGroup
-	for i := range wrong {
-		f := flows[i*len(flows)/len(wrong)]
+	count := min(len(flows), triedAtEnd)
+	for i := range count {
+		f := flows[i*len(flows)/count]
 		all.Go(func() {
-			for range firstPackets {
-				if wrong[i] = c.redial(f); wrong[i] == nil {
-					return
-				}
+			if k, err := c.dial(f, finished); err != nil {
+				c.find([]check.Result{{ID: 5, Detail: err.Error()}})
+			} else {
+				c.judgeProbe(f, k.last)
 			}
 		})
 	}
 	all.Wait()
-	var out []check.Result
-	for _, w := range wrong {
-		if w != nil {
-			out = append(out, *w)
-		}
-	}
-	return out
+	return c.noticed()
 }
 
 // firstPackets is how often a connection is tried before it counts.

@@ -161,9 +161,9 @@ func TestHoldsThroughLifeAndEnd(t *testing.T) {
 // anyOp returns an op that deletes the first object of a kind whose text has the given part.
 func anyOp(t *testing.T, n *sim.Node, kind datapath.Kind, has string) datapath.Op {
 	t.Helper()
-	for _, i := range dump(n) {
-		if i.key.Kind == kind && strings.Contains(i.obj.String(), has) {
-			return datapath.Op{Old: i.obj}
+	for _, o := range n.Dump() {
+		if o.Kind() == kind && strings.Contains(o.String(), has) {
+			return datapath.Op{Old: o}
 		}
 	}
 	t.Fatalf("node %s has no %s with %q", n.Name(), kind, has)

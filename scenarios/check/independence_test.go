@@ -20,6 +20,7 @@ import (
 // judges are the packages that decide what is right, each with the files that do so; none stands for all.
 var judges = map[string][]string{
 	"internal/belief": nil, "internal/netpol": nil, "scenarios/check": nil, "scenarios/reference": nil,
+	"internal/invariant": nil, "internal/journey": nil,
 	"sim": {"belief.go", "heard.go"},
 }
 
@@ -70,6 +71,11 @@ func TestJudgeSharesNoCodeWithAgent(t *testing.T) {
 	for line := range strings.Lines(string(listing)) {
 		words := strings.Fields(line)
 		listed[words[0]] = words[1:]
+	}
+	for path := range listed {
+		if strings.HasPrefix(path, "towtank/internal/invariant/") {
+			judges[strings.TrimPrefix(path, "towtank/")] = nil
+		}
 	}
 	fset := token.NewFileSet()
 	imports := importer.ForCompiler(fset, "gc", func(path string) (io.ReadCloser, error) {

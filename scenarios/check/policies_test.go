@@ -2,7 +2,6 @@ package check
 
 import (
 	"fmt"
-	"net/netip"
 	"strings"
 	"testing"
 
@@ -45,8 +44,8 @@ func without(n *sim.Node, table uint8, keep func(*openflow.Flow) bool) {
 const ingressNetworkPolicy = 95
 
 func tryAll(c *Checker) []Result {
-	c.tryPolicies(200, nil)
-	return c.noticed()
+	c.rules.Policies.Try(200, nil)
+	return c.rules.Judge.Take()
 }
 
 func TestLeak(t *testing.T) {
@@ -116,14 +115,16 @@ func TestCostIsLinearInPolicies(t *testing.T) {
 		w.AfterEffect = nil
 		apply(t, w, manifests.String())
 		settle(t, w)
-		if states := len(c.statesOf(n).lives[0].undo); states < policies {
+		if states := c.rules.Policies.EarlierStates(n); states < policies {
 			t.Fatalf("the node has %d earlier states, want %d", states, policies)
 		}
 		from, _ := w.PodSource("default/x")
 		to, _ := w.PodSource("default/b")
-		x := connectionOf(from.Addr(false), netip.AddrPortFrom(to.Addr(false), 8080), packet.ProtoTCP)
+		x := netpol.Connection{From: netpol.End{Addr: from.Addr(false)}, To: netpol.End{Addr: to.Addr(false)},
+			Port:  8080,
+			Proto: netpol.Protocol(packet.ProtoTCP)}
 		return testing.AllocsPerRun(1, func() {
-			if may, _, _ := c.may(true, n, netpol.Ingress, x); may {
+			if c.rules.Policies.MayAllow(n, netpol.Ingress, x) {
 				t.Error("a state allows what none of the policies does")
 			}
 		})
@@ -131,6 +132,13 @@ func TestCostIsLinearInPolicies(t *testing.T) {
 	if few, many := cost(40), cost(160); many > 5*few {
 		t.Errorf("one verdict takes %.0f allocations with 40 policies, and %.0f with 160", few, many)
 	}
+}
+
+// restarted returns what a dry restart of every agent finds.
+func restarted(w *sim.World, c *Checker) []Result {
+	w.Node("n1").ByHand()
+	c.rules.Nodes.AfterSettle(len(w.Nodes()))
+	return c.rules.Judge.Take()
 }
 
 // The running agent has lost an event. Its tables agree with its flows, so only a restart with what it was sent
@@ -141,13 +149,11 @@ func TestRestartIsFedWhatWasSent(t *testing.T) {
 	lost := told.Services["default/plain"].DeepCopy()
 	lost.Spec.Ports[0].Port = 81
 	told.Services["default/plain"] = lost
-	c.restarts, c.last, c.of(w.Node("n1")).dry = 3, moment{}, cause{}
-	fails(t, c.state(w.Node("n1")), 1, "n1", "a restart would write")
+	fails(t, restarted(w, c), 1, "n1", "a restart would write")
 }
 
 func TestBeliefIsComparedWithAPI(t *testing.T) {
 	w, c := quiet(t)
 	delete(w.Node("n1").Told().Pods, "default/x")
-	c.restarts, c.of(w.Node("n1")).dry = 1, cause{}
-	fails(t, c.state(w.Node("n1")), 1, "n1", "is not what the API server has")
+	fails(t, restarted(w, c), 1, "n1", "is not what the API server has")
 }

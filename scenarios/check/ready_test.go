@@ -24,9 +24,9 @@ func TestReadyWithoutForwarding(t *testing.T) {
 		}
 		look := func() []Result {
 			for range 20 {
-				c.healthy(n, true)
+				c.rules.Nodes.Healthy(n, true)
 			}
-			return c.noticed()
+			return c.rules.Judge.Take()
 		}
 		none(t, "with a held watch", look())
 		without(n, table, isTableMiss)
@@ -45,9 +45,9 @@ func TestWrongStatus(t *testing.T) {
 	// The true answer has to pass, and the opposite one has to be found.
 	only := func(n *sim.Node, planted *boundary.CNIError, want string) {
 		t.Helper()
-		c.healthy(n, true)
-		none(t, want, c.noticed())
-		if got := c.wrongStatus(n, planted); !strings.Contains(got, want) {
+		c.rules.Nodes.Healthy(n, true)
+		none(t, want, c.rules.Judge.Take())
+		if got := c.rules.Nodes.WrongStatus(n, planted); !strings.Contains(got, want) {
 			t.Errorf("%s: found %q, want %q", n.Name(), got, want)
 		}
 	}
@@ -101,11 +101,11 @@ func TestOtherNamespaceTakesAddress(t *testing.T) {
 ---
 {apiVersion: v1, kind: Service, metadata: {name: thief, namespace: tenant}, spec: {ports: [{port: 80}]}}`)
 	settle(t, w)
-	look := func() (found []Result) {
+	look := func() []Result {
 		for range 20 {
-			found = append(found, c.tenants()...)
+			c.rules.Connections.Tenants()
 		}
-		return found
+		return c.rules.Judge.Take()
 	}
 	none(t, "with a harmless tenant", look())
 	services := w.Node("n1").Told().Services

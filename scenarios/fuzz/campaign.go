@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"towtank/internal/invariant"
 	"towtank/sim"
 )
 
@@ -47,6 +48,8 @@ type Seed struct {
 	Kill string `json:"kill,omitempty"`
 	// Reached is what no earlier seed of the campaign has reached.
 	Reached []string `json:"reached,omitempty"`
+	// Tally says for each rule of the invariants what became of its observations.
+	Tally invariant.Tally `json:"tally,omitempty"`
 }
 
 // Failed reports whether something does not hold.
@@ -73,8 +76,9 @@ func try(seed uint64, cfg Config, o RunOptions) (*Seed, []string) {
 		out.Wrong = err.Error()
 		return out, nil
 	}
-	o.Seed = seed
+	o.Seed, o.Without = seed, cfg.Without
 	run := Do(f, o)
+	out.Tally = run.Tally
 	out.Steps, out.Virtual, out.Hash, out.Findings = run.Steps, int64(run.Virtual), run.Hash, run.Findings
 	if run.Wrong != nil {
 		out.Wrong = run.Wrong.Error()

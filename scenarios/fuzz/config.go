@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"towtank/internal/ground/spelling"
+	"towtank/internal/invariant"
 	"towtank/scenarios/lang"
 )
 
@@ -17,6 +18,8 @@ type Config struct {
 	Datapath string
 	// Kill, as NODE:WRITES:die or NODE:WRITES:die-after, kills an agent after so many writes. It needs SweepProfile.
 	Kill string
+	// Without names exemptions of the invariants that are switched off, with commas. It does not change the scenarios.
+	Without string
 }
 
 // Bounds of the fields of a Config.
@@ -46,6 +49,9 @@ func (c Config) check() error {
 	if d := c.Datapath; d != "" && d != lang.Kernel && d != lang.Userspace {
 		return fmt.Errorf("datapath: found %q, allowed: %s, %s", d, lang.Kernel, lang.Userspace)
 	}
+	if err := invariant.CheckExemptions(c.Without); err != nil {
+		return fmt.Errorf("without: %w", err)
+	}
 	if c.Kill == "" {
 		return nil
 	}
@@ -73,6 +79,9 @@ func (c Config) Args() string {
 	}
 	if c.Kill != "" {
 		out += " --kill " + c.Kill
+	}
+	if c.Without != "" {
+		out += " --without " + c.Without
 	}
 	return out
 }

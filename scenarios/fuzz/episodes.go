@@ -99,7 +99,7 @@ func (g *generator) stagePod(namespace, node, options string) string {
 func (g *generator) stageObject(kind, key, metadata, rest string) {
 	versions := map[string]string{
 		"Service": "v1", "Pod": "v1", "NetworkPolicy": "networking.k8s.io/v1", "Egress": "crd.antrea.io/v1beta1",
-		"Deployment": "apps/v1", "Job": "batch/v1",
+		"Deployment": "apps/v1", "Job": "batch/v1", "EndpointSlice": "discovery.k8s.io/v1",
 		"ExternalIPPool": "crd.antrea.io/v1beta1", "ClusterNetworkPolicy": "policy.networking.k8s.io/v1beta1",
 	}
 	names := "name: " + key

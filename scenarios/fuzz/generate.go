@@ -7,6 +7,7 @@
 //	encryption.go, rollout.go   WireGuard between the nodes, and its rollout
 //	domains.go, resolvers.go   rules with domain names, and incidents around their lookups
 //	ordinary.go             firewalls, filters and devices that are common on nodes
+//	failovers.go, chains.go   holders that fail, and Services that lead to the outside or to each other
 //	thresholds.go, sweep.go  lower thresholds for the agent, and its death at each write
 //	run.go, finding.go      a run, and what it has found
 //	shrink.go, simplify.go  the smallest scenario that fails in the same way
@@ -46,6 +47,8 @@ const (
 	domainStream
 	moveStream // where Egress IPs go, and for which destinations
 	ordinaryStream
+	failoverStream
+	chainStream
 )
 
 // generator makes one scenario.
@@ -57,6 +60,8 @@ type generator struct {
 	files   []lang.Manifest
 	weights map[topic]float64
 	rng     *rand.Rand // for the present step, see begin
+	// fewClusterIPs is set if the Service CIDRs are so small that every address may be taken.
+	fewClusterIPs bool
 	cluster
 	broken
 	err error
@@ -91,6 +96,8 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	}
 	g.ordinaryNodes()
 	g.resolverIncidents()
+	g.chains()
+	g.failovers()
 	if g.err != nil {
 		return nil, fmt.Errorf("seed %d: %w", seed, g.err)
 	}
@@ -376,6 +383,7 @@ func (g *generator) drawOptions() {
 	}
 	if g.chance(30) {
 		set("serviceCIDR", "10.96.0.0/28,fd00:96::/124") // the same with cluster IPs
+		g.fewClusterIPs = true
 	}
 	if g.chance(10) {
 		set("skipServices", "default/s1")

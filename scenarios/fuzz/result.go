@@ -9,6 +9,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"towtank/internal/invariant"
 )
 
 // Summary sums up the results of many seeds.
@@ -18,6 +20,7 @@ type Summary struct {
 	Virtual, Wall time.Duration     // sums
 	Findings      map[string]*Sort  // by Finding.Key
 	Reached       map[string]uint64 // what was reached, with the seed that reached it first
+	Tally         invariant.Tally   // of all seeds
 	done          map[string]bool   // seeds with their options, so that none counts twice
 }
 
@@ -31,7 +34,8 @@ type Sort struct {
 
 // NewSummary returns a summary of no seeds.
 func NewSummary() *Summary {
-	return &Summary{Findings: map[string]*Sort{}, Reached: map[string]uint64{}, done: map[string]bool{}}
+	return &Summary{Findings: map[string]*Sort{}, Reached: map[string]uint64{}, done: map[string]bool{},
+		Tally: invariant.Tally{}}
 }
 
 // add counts a seed. What it is the first to reach is added to r.Reached.
@@ -42,6 +46,7 @@ func (s *Summary) add(r *Seed, reached []string) {
 	}
 	s.done[key] = true
 	s.Seeds++
+	s.Tally.Add(r.Tally)
 	s.Steps += r.Steps
 	s.Virtual += time.Duration(r.Virtual)
 	s.Wall += time.Duration(r.Wall)
@@ -120,6 +125,9 @@ func (s *Summary) Sorts() []*Sort {
 
 // Write prints the summary for people. wall is how long the campaign took, 0 if that is not known.
 func (s *Summary) Write(w io.Writer, wall time.Duration) {
+	if len(s.Tally) > 0 {
+		s.Tally.Write(w)
+	}
 	for _, f := range s.Sorts() {
 		fmt.Fprintf(w, "FOUND by %d seeds: %s\n  first: towtank replay --seed %d%s\n", f.Seeds, f.Example.String(),
 			f.Seed, f.Args)

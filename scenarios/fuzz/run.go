@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"towtank/internal/invariant"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -23,6 +24,8 @@ type Run struct {
 	// Wrong is set if the scenario cannot be run as it is written. WrongLines are the lines that are wrong.
 	Wrong      error
 	WrongLines []int
+	// Tally says for each rule of the invariants what became of its observations.
+	Tally invariant.Tally
 }
 
 // RunOptions says how a scenario is run.
@@ -41,6 +44,8 @@ type RunOptions struct {
 	With func(scenarios.Options) scenarios.Options
 	// On runs the scenario; nil: the simulator.
 	On Backend
+	// Without is as in Config.
+	Without string
 }
 
 // Backend runs a scenario.
@@ -53,7 +58,9 @@ func Do(f *lang.File, o RunOptions) (run *Run) {
 	if o.Coverage {
 		w.cover = newCoverage()
 	}
+	judge := &invariant.Judge{Without: invariant.Names(o.Without)}
 	defer func() {
+		run.Tally = judge.Tally()
 		if r := recover(); r != nil {
 			if r != errEnough {
 				run.Findings = append(run.Findings, panicked(r, debug.Stack(), w))
@@ -64,7 +71,7 @@ func Do(f *lang.File, o RunOptions) (run *Run) {
 		}
 	}()
 	opts := scenarios.Options{
-		Seed: o.Seed, CheckProbes: true, StopAfter: o.Stop, NoEnd: o.Stop > 0,
+		Seed: o.Seed, CheckProbes: true, StopAfter: o.Stop, NoEnd: o.Stop > 0, Judge: judge,
 		Hook: func(world *sim.World) {
 			w.world = world
 			if w.cover != nil {

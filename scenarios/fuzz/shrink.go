@@ -20,6 +20,8 @@ type ShrinkOptions struct {
 	// Progress, if set, is called after each candidate, with the number of runs so far and the steps of the smallest
 	// scenario.
 	Progress func(runs, steps int)
+	// Without is as in Config.
+	Without string
 }
 
 // DefaultShrink is how long Shrink may take by default.
@@ -48,8 +50,7 @@ func Shrink(f *lang.File, o ShrinkOptions) (*Shrunk, error) {
 		return nil, err
 	}
 	s.best = flat
-	run := Do(flat,
-		RunOptions{On: o.On, Seed: o.Seed, Until: func(x *Finding) bool { return o.Target == nil || x.Same(o.Target) }})
+	run := s.do(flat, o.Seed, func(x *Finding) bool { return o.Target == nil || x.Same(o.Target) })
 	if len(run.Findings) == 0 {
 		if run.Wrong != nil {
 			return nil, run.Wrong
@@ -175,8 +176,7 @@ func (s *shrinker) try(f *lang.File) bool {
 			return false
 		}
 		s.runs++
-		run := Do(f,
-			RunOptions{On: s.opts.On, Seed: s.opts.Seed, Until: func(x *Finding) bool { return x.Same(&s.finding) }})
+		run := s.do(f, s.opts.Seed, func(x *Finding) bool { return x.Same(&s.finding) })
 		if s.opts.Progress != nil {
 			s.opts.Progress(s.runs, len(s.best.Lines))
 		}
@@ -266,7 +266,7 @@ func (s *shrinker) expectation() {
 	}
 	f := s.with(s.best.Lines)
 	f.Lines[last].Step = step
-	run := Do(f, RunOptions{On: s.opts.On, Seed: s.opts.Seed})
+	run := s.do(f, s.opts.Seed, nil)
 	for _, x := range run.Findings {
 		if x.Line == last+1 && x.What == "expectation of probe" {
 			s.best, s.finding = f, x
@@ -282,11 +282,14 @@ const commonSeeds = 8
 // with.
 func (s *shrinker) commonSeed() {
 	for seed := uint64(1); seed <= commonSeeds && seed < s.opts.Seed; seed++ {
-		run := Do(s.best,
-			RunOptions{On: s.opts.On, Seed: seed, Until: func(x *Finding) bool { return x.Same(&s.finding) }})
+		run := s.do(s.best, seed, func(x *Finding) bool { return x.Same(&s.finding) })
 		if n := len(run.Findings); n > 0 && run.Findings[n-1].Same(&s.finding) {
 			s.opts.Seed = seed
 			return
 		}
 	}
+}
+
+func (s *shrinker) do(f *lang.File, seed uint64, until func(*Finding) bool) *Run {
+	return Do(f, RunOptions{On: s.opts.On, Without: s.opts.Without, Seed: seed, Until: until})
 }

@@ -36,7 +36,7 @@ func (s OVS) String() string { return text(s) }
 func (s OVS) syntax(x *syntax) Step {
 	x.command("ovs", "controls ovs-vswitchd; a restart loses flows, groups and meters, but keeps the database")
 	x.arg(node("N", &s.Node))
-	x.verb(&s.Op, "restart|kill|start")
+	x.verb(&s.Op, "restart|kill|start|restore")
 	return s
 }
 

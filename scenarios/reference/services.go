@@ -54,6 +54,8 @@ type Answer struct {
 	// Direct is set if the Service's external addresses are to use direct server return.
 	Direct bool
 	Why    string
+	// Model names the function that has decided, for the report of a failure.
+	Model string
 }
 
 // Allows reports whether a verdict may be.
@@ -124,9 +126,11 @@ func (v *View) Dial(c Client, to netip.AddrPort, proto uint8) Answer {
 	case known && machine: // it depends on whether the older Service has left the other one any port
 		return Answer{Why: "Services differ on the other ports of " + to.Addr().String()}
 	case known:
-		return Answer{Known: true, Verdicts: []Verdict{Reject}, Why: "no Service port is " + to.String()}
+		return Answer{Known: true, Verdicts: []Verdict{Reject}, Why: "no Service port is " + to.String(),
+			Model: "reference.View.hasAllPorts"}
 	case inPrefixes(v.Options.ServiceCIDRs, to.Addr()):
-		return Answer{Known: true, Verdicts: []Verdict{Drop}, Why: "no Service has " + to.Addr().String()}
+		return Answer{Known: true, Verdicts: []Verdict{Drop}, Why: "no Service has " + to.Addr().String(),
+			Model: "reference.View.roleOf"}
 	}
 	return Answer{Why: "no Service has " + to.String()}
 }
@@ -211,6 +215,9 @@ func oldest(found []candidate) Answer {
 			}
 		}
 		out.Backends = append(slices.Clone(out.Backends), f.answer.Backends...)
+	}
+	if len(found) > 1 {
+		out.Model = "reference.oldest"
 	}
 	slices.SortFunc(out.Backends, netip.AddrPort.Compare)
 	return out
@@ -347,7 +354,7 @@ func (v *View) decide(svc *corev1.Service, key string, p *corev1.ServicePort, r 
 			return Answer{Why: what + " has source ranges"}
 		case !inRanges(svc.Spec.LoadBalancerSourceRanges, c.Addr):
 			return Answer{Known: true, Verdicts: []Verdict{Drop},
-				Why: what + ": the client is outside the source ranges"}
+				Why: what + ": the client is outside the source ranges", Model: "reference.inRanges"}
 		}
 	}
 	local := false
@@ -359,18 +366,22 @@ func (v *View) decide(svc *corev1.Service, key string, p *corev1.ServicePort, r 
 	}
 	all := v.endpoints(key, p, a.Is6())
 	use, exists := v.usable(all, local)
+	model := "reference.View.usable"
+	if !local && len(use) < len(readyElseDraining(all)) {
+		model = "reference.View.hinted"
+	}
 	if v.IsDirect(svc) && c.Kind == Outside && r != roleCluster && !local {
-		use = onNodesOf(use, all)
+		use, model = onNodesOf(use, all), "reference.onNodesOf"
 	}
 	switch {
 	case len(use) == 0 && exists:
 		return Answer{Known: true, Verdicts: []Verdict{Drop},
-			Why: what + ": the policy is Local, and there are endpoints elsewhere only"}
+			Why: what + ": the policy is Local, and there are endpoints elsewhere only", Model: model}
 	case len(use) == 0:
-		return Answer{Known: true, Verdicts: []Verdict{Reject}, Why: what + " has no endpoint"}
+		return Answer{Known: true, Verdicts: []Verdict{Reject}, Why: what + " has no endpoint", Model: model}
 	}
 	out := Answer{Known: true, Local: local && r != roleCluster, Why: what, Direct: v.IsDirect(svc),
-		Sticky: svc.Spec.SessionAffinity == corev1.ServiceAffinityClientIP}
+		Sticky: svc.Spec.SessionAffinity == corev1.ServiceAffinityClientIP, Model: model}
 	may := func(verdict Verdict) {
 		if !out.Allows(verdict) {
 			out.Verdicts = append(out.Verdicts, verdict)
@@ -383,7 +394,7 @@ func (v *View) decide(svc *corev1.Service, key string, p *corev1.ServicePort, r 
 			}
 			out.Nested, out.Via = true, append(out.Via, next.Via...)
 			out.Backends = append(out.Backends, next.Backends...)
-			out.Why += ", which leads on to " + next.Why
+			out.Why, out.Model = out.Why+", which leads on to "+next.Why, "reference.View.leadsOn"
 			for _, verdict := range next.Verdicts {
 				may(verdict)
 			}

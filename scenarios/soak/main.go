@@ -1,5 +1,6 @@
 // Command soak runs towtank fuzz with Go's coverage of the agent, and then lists the functions that no seed has
-// reached. Each of them needs a reason in scenarios/soak/unreached.txt, or the run fails.
+// reached. Each of them needs a reason in scenarios/soak/unreached.txt, or the run fails. It also fails if a rule of
+// the invariants has judged too little, or if no seed has needed an exemption.
 //
 //	go run ./scenarios/soak -- --seeds 1..1000
 //
@@ -56,7 +57,9 @@ func run(counters string, args []string) error {
 		"./cmd/towtank"); err != nil {
 		return err
 	}
+	args, results := withResults(args, tmp)
 	failed := command(program, append([]string{"fuzz"}, args...)...)
+	failed = errors.Join(failed, checkTally(results, counters))
 	text := filepath.Join(tmp, "profile.txt")
 	if err := command("go", "tool", "covdata", "textfmt", "-i", counters, "-pkg", "towtank/agent/...", "-o",
 		text); err != nil {

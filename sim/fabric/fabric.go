@@ -21,6 +21,11 @@ type Config struct {
 	// OnFrame, if set, sees every frame that a port sends, before partitions and losses: by it one
 	// knows from which node a packet left. The frame must not be kept or changed.
 	OnFrame func(from string, p *packet.Packet)
+	// OnUnicast, if set, sees every frame on its way to the port that has its destination MAC address. lost is nil if
+	// the frame arrives.
+	OnUnicast func(from, to string, p *packet.Packet, lost packet.Event)
+	// SwitchDown, if set, reports whether a port's device passes no frames because the machine's switch does not run.
+	SwitchDown func(port string) bool
 	// MTU of the links that Attach makes, in bytes; 0 is 1500.
 	MTU int
 	// Owner, if set, may name the only port that gets an ARP request or neighbour solicitation for an address.
@@ -241,9 +246,31 @@ func (f *Fabric) drop(from, to *port, why string) {
 	}
 }
 
-// end is drop with a typed event.
+// switchDown reports whether a port's own switch drops its frames.
+func (f *Fabric) switchDown(p *port) bool { return f.cfg.SwitchDown != nil && f.cfg.SwitchDown(p.name) }
+
+// fate returns why a frame does not get from one port to another, or nil if it does.
+func (f *Fabric) fate(from, to *port) packet.Event {
+	switch percent := f.loss[[2]string{from.name, to.name}]; {
+	case to.down:
+		return packet.PoweredOff{Machine: to.name}
+	case f.cut(from.name, to.name):
+		return packet.Partitioned{From: from.name, To: to.name}
+	case f.switchDown(to):
+		return packet.SwitchDown{}
+	case percent > 0 && f.rand.IntN(100) < percent:
+		return packet.FrameLost{From: from.name, To: to.name}
+	}
+	return nil
+}
+
+// end records why a frame ends between two ports.
 func (f *Fabric) end(from, to *port, e packet.Event) {
-	if f.tracer != nil {
+	switch {
+	case f.tracer == nil:
+	case e == packet.SwitchDown{}:
+		f.tracer.Step(packet.StepOf(to.name, "link "+to.link, e, true))
+	default:
 		f.tracer.Step(packet.StepOf("fabric", from.name+" -> "+to.name, e, true))
 	}
 }
@@ -252,6 +279,10 @@ func (f *Fabric) end(from, to *port, e packet.Event) {
 func (f *Fabric) input(from *port, p *packet.Packet) {
 	if from.down || f.byName[from.name] != from {
 		f.drop(from, from, "no power")
+		return
+	}
+	if f.switchDown(from) {
+		f.end(from, from, packet.SwitchDown{})
 		return
 	}
 	if f.cfg.OnFrame != nil {
@@ -315,16 +346,14 @@ func (f *Fabric) lastFirst(p *packet.Packet) bool {
 }
 
 func (f *Fabric) output(from, to *port, vlan uint16, p *packet.Packet) {
-	switch {
-	case to.down:
-		f.end(from, to, packet.PoweredOff{Machine: to.name})
-		return
-	case f.cut(from.name, to.name):
-		f.end(from, to, packet.Partitioned{From: from.name, To: to.name})
-		return
+	lost := f.fate(from, to)
+	if f.cfg.OnUnicast != nil && p.Trace != 0 {
+		if l := to.ns.Link(to.link); l != nil && l.MAC() == p.EthDst {
+			f.cfg.OnUnicast(from.name, to.name, p, lost)
+		}
 	}
-	if percent := f.loss[[2]string{from.name, to.name}]; percent > 0 && f.rand.IntN(100) < percent {
-		f.drop(from, to, "lost")
+	if lost != nil {
+		f.end(from, to, lost)
 		return
 	}
 	out := p.Clone()

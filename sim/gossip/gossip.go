@@ -115,6 +115,13 @@ func (m *Members) rejoinLater(v *view) {
 	})
 }
 
+// Retry has an agent try its missing peers now, and not only at the next interval.
+func (m *Members) Retry(node string) {
+	if v := m.views[node]; v != nil {
+		m.join(v)
+	}
+}
+
 // Stop ends the view of an agent. With leave it tells the others, as an agent that is stopped does; one that is killed
 // does not.
 func (m *Members) Stop(node string, leave bool) {

@@ -11,6 +11,8 @@ import (
 
 // pkt is a packet on its way through the namespace, with what the kernel knows of it (struct sk_buff).
 type pkt struct {
+	via nextHop // chosen by the sender; zero: by the neighbour table
+
 	p       *packet.Packet
 	fi      int // index of the family
 	in, out *Link
@@ -341,6 +343,10 @@ func (n *Netns) postrouting(c *pkt) {
 		n.sendTo(c, packet.Broadcast)
 		return
 	}
+	if c.via.link == c.out.name {
+		n.sendTo(c, c.via.mac)
+		return
+	}
 	n.resolve(c, c.route.nextHop(c.p.Dst))
 }
 
@@ -368,18 +374,29 @@ func (n *Netns) deliver(c *pkt) {
 
 // Send sends a packet from the namespace: OUTPUT, routing, POSTROUTING. Without Src, the route decides the source
 // address. The error is the one that the system call returns; a packet can be lost later without one.
-func (n *Netns) Send(p *packet.Packet) error { return n.sendCopy(p, false) }
+func (n *Netns) Send(p *packet.Packet) error { return n.sendCopy(p, false, nextHop{}) }
 
-// SendUnfiltered is Send without netfilter and conntrack. Open vSwitch in userspace sends its tunnel packets that way:
-// it follows the routes of the namespace, but writes to the device itself.
-func (n *Netns) SendUnfiltered(p *packet.Packet) error { return n.sendCopy(p, true) }
+// SendUnfiltered is Send without netfilter and conntrack.
+func (n *Netns) SendUnfiltered(p *packet.Packet) error { return n.sendCopy(p, true, nextHop{}) }
 
-func (n *Netns) sendCopy(p *packet.Packet, unfiltered bool) error {
+// SendUnfilteredTo is SendUnfiltered to a MAC address, if the route leads to the link. Open vSwitch in userspace sends
+// its tunnel packets that way: it follows the routes of the namespace, but has its own neighbour table.
+func (n *Netns) SendUnfilteredTo(link string, mac packet.MAC, p *packet.Packet) error {
+	return n.sendCopy(p, true, nextHop{link, mac})
+}
+
+// nextHop is a MAC address on a link.
+type nextHop struct {
+	link string
+	mac  packet.MAC
+}
+
+func (n *Netns) sendCopy(p *packet.Packet, unfiltered bool, via nextHop) error {
 	var err error
 	n.q.Run(func() {
 		n.catchUp()
 		c := n.newPkt(p.Clone())
-		c.unfiltered = unfiltered
+		c.unfiltered, c.via = unfiltered, via
 		err = n.send(c)
 	})
 	return err
@@ -415,6 +432,7 @@ func (n *Netns) send(c *pkt) error {
 		return fmt.Errorf("send from %s: Cannot assign requested address", p.Src)
 	}
 	p.SetIPs(p.Src, p.Dst)
+	n.socks.noteSource(p)
 	n.setRoute(c, r)
 	if n.tracer != nil {
 		text := routeText(r)

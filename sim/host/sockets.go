@@ -26,6 +26,7 @@ type session struct {
 // end.
 type client struct {
 	remote netip.AddrPort // invalid: not connected
+	local  netip.Addr     // the source of its packets; invalid until a connected socket has sent one
 	take   func(*packet.Packet)
 }
 
@@ -93,7 +94,7 @@ func (n *Netns) Connect(proto uint8, port uint16, remote netip.AddrPort,
 				n.Name())
 		}
 	}
-	made := &client{remote, fn}
+	made := &client{remote: remote, take: fn}
 	n.socks.clients[k] = append(n.socks.clients[k], made)
 	return func() bool {
 		all := n.socks.clients[k]
@@ -105,22 +106,38 @@ func (n *Netns) Connect(proto uint8, port uint16, remote netip.AddrPort,
 	}, nil
 }
 
-// client returns the function of the client socket that gets a packet from remote to a port; nil if no client has the
-// port.
-//
-// Unlike in Linux, a packet from an end that no socket is connected to goes to the newest socket on the port: so a
-// probe can report that the answer came from the wrong address.
-func (s *sockets) client(proto uint8, port uint16, remote netip.AddrPort) func(*packet.Packet) {
-	list := s.clients[listenKey{proto: proto, port: port}]
-	if len(list) == 0 {
-		return nil
-	}
-	for _, c := range list {
-		if c.remote == remote {
+// client returns the function of the client socket that gets a packet from remote to local, or nil. A connected socket
+// accepts only its own five-tuple.
+func (s *sockets) client(proto uint8, local, remote netip.AddrPort) func(*packet.Packet) {
+	for _, c := range s.clients[listenKey{proto: proto, port: local.Port()}] {
+		if !c.remote.IsValid() || c.remote == remote && (!c.local.IsValid() || c.local == local.Addr()) {
 			return c.take
 		}
 	}
-	return list[len(list)-1].take
+	return nil
+}
+
+// pinger returns the function of the socket that gets an echo reply, or nil. Linux compares only the identifier.
+func (s *sockets) pinger(p *packet.Packet) func(*packet.Packet) {
+	if take := s.client(p.Proto, netip.AddrPortFrom(p.Dst, p.ICMPID), netip.AddrPortFrom(p.Src, 0)); take != nil {
+		return take
+	}
+	if list := s.clients[listenKey{proto: p.Proto, port: p.ICMPID}]; len(list) > 0 {
+		return list[len(list)-1].take
+	}
+	return nil
+}
+
+// noteSource gives a connected socket the source address of a packet that it sends.
+func (s *sockets) noteSource(p *packet.Packet) {
+	if p.TCPFlags&packet.RST != 0 {
+		return // it may refuse a packet that was for another address
+	}
+	for _, c := range s.clients[listenKey{proto: p.Proto, port: p.SrcPort}] {
+		if c.remote == netip.AddrPortFrom(p.Dst, p.DstPort) {
+			c.local = p.Src
+		}
+	}
 }
 
 func (s *sockets) listener(proto uint8, port uint16, addr netip.Addr) Handler {
@@ -150,7 +167,8 @@ func (n *Netns) socket(c *pkt) {
 	case packet.ProtoTCP:
 		n.tcpSocket(c)
 	case packet.ProtoUDP, packet.ProtoSCTP:
-		if fn := n.socks.client(p.Proto, p.DstPort, netip.AddrPortFrom(p.Src, p.SrcPort)); fn != nil {
+		local, remote := netip.AddrPortFrom(p.Dst, p.DstPort), netip.AddrPortFrom(p.Src, p.SrcPort)
+		if fn := n.socks.client(p.Proto, local, remote); fn != nil {
 			fn(p)
 			return
 		}
@@ -188,7 +206,8 @@ func (n *Netns) icmpSocket(c *pkt) {
 		if p.Inner.Proto == packet.ProtoICMP || p.Inner.Proto == packet.ProtoICMPv6 {
 			port, remote = p.Inner.ICMPID, 0
 		}
-		if fn := n.socks.client(p.Inner.Proto, port, netip.AddrPortFrom(p.Inner.Dst, remote)); fn != nil {
+		local := netip.AddrPortFrom(p.Inner.Src, port)
+		if fn := n.socks.client(p.Inner.Proto, local, netip.AddrPortFrom(p.Inner.Dst, remote)); fn != nil {
 			fn(p)
 		}
 	case p.ICMPType == packet.ICMPEchoRequest && c.fi == 0, p.ICMPType == packet.ICMPv6EchoRequest && c.fi == 1:
@@ -205,7 +224,7 @@ func (n *Netns) icmpSocket(c *pkt) {
 		}
 		n.respond(a)
 	case p.ICMPType == packet.ICMPEchoReply && c.fi == 0, p.ICMPType == packet.ICMPv6EchoReply && c.fi == 1:
-		if fn := n.socks.client(p.Proto, p.ICMPID, netip.AddrPortFrom(p.Src, 0)); fn != nil {
+		if fn := n.socks.pinger(p); fn != nil {
 			fn(p)
 		}
 	}
@@ -214,8 +233,7 @@ func (n *Netns) icmpSocket(c *pkt) {
 func (n *Netns) tcpSocket(c *pkt) {
 	p := c.p
 	s := session{netip.AddrPortFrom(p.Dst, p.DstPort), netip.AddrPortFrom(p.Src, p.SrcPort)}
-	if fn := n.socks.client(p.Proto, p.DstPort, netip.AddrPortFrom(p.Src, p.SrcPort)); fn != nil &&
-		p.TCPFlags&(packet.SYN|packet.ACK) != packet.SYN {
+	if fn := n.socks.client(p.Proto, s.local, s.remote); fn != nil && p.TCPFlags&(packet.SYN|packet.ACK) != packet.SYN {
 		fn(p)
 		// The model has no windows. An empty acknowledgement that belongs to no exchange counts as outside the window.
 		stray := p.TCPFlags == packet.ACK && p.Trace == 0 && p.Ack == 0 && p.Payload == ""

@@ -38,6 +38,11 @@ type shared struct {
 	left    int   // how many frames have left the switch, or gone to the controller
 	ended   bool  // the trace says why the packet went nowhere
 	dropped *rule // the last flow without actions: it ended the packet only if nothing has left
+	// These are for Config.Lost: how many of the frames went to the controller, the meter that has dropped the packet,
+	// and the packet's fields at its last lookup.
+	toController int
+	overRate     packet.Event
+	last         key
 }
 
 // Receive handles a frame that arrives at a port.
@@ -90,6 +95,9 @@ func (s *Switch) PacketOut(inPort uint32, p *packet.Packet, actions ...openflow.
 func (s *Switch) begin(inPort uint32, p *packet.Packet) (*run, bool) {
 	if s = s.forwarder(); s.stopped {
 		s.counters.Stopped++
+		if s.cfg.Lost != nil {
+			s.cfg.Lost(p, packet.SwitchDown{})
+		}
 		s.dropf("in_port "+openflow.PortName(inPort), 0, "the switch is not running")
 		return nil, false
 	}
@@ -113,6 +121,7 @@ func (s *Switch) newRun(inPort uint32, p *packet.Packet) *run {
 		r.k.setNum(openflow.PktMark, uint64(p.Mark))
 		r.k[wCT] = uint64(p.CTState)<<32 | uint64(p.CTMark)
 	}
+	r.shared.last = r.k
 	return r
 }
 
@@ -127,6 +136,7 @@ func (r *run) start() {
 func (r *run) end() {
 	r.passed()
 	r.s.silent = false
+	r.reportLoss()
 	if r.s.tracer == nil || r.shared.left > 0 || r.shared.ended {
 		return
 	}
@@ -135,6 +145,19 @@ func (r *run) end() {
 		return
 	}
 	r.s.record("end", packet.NoOutput{}, 0, true)
+}
+
+// reportLoss calls Config.Lost if no frame has left by a port.
+func (r *run) reportLoss() {
+	if r.s.cfg.Lost == nil || r.pkt.Trace == 0 || r.shared.left > r.shared.toController {
+		return
+	}
+	why := r.shared.overRate
+	if why == nil {
+		why = packet.NoOutput{}
+	}
+	r.k = r.shared.last
+	r.s.cfg.Lost(r.packet(), why)
 }
 
 // drop records in the trace why this copy of the packet was dropped.
@@ -178,6 +201,7 @@ func (r *run) match(t uint8) *rule {
 // lookup runs the actions of the flow that the packet matches in a table, and goes on in the table of a goto_table.
 func (r *run) lookup(t uint8) {
 	s := r.s
+	r.shared.last = r.k
 	for {
 		rl := r.match(t)
 		if rl == nil {
@@ -339,7 +363,11 @@ func (r *run) meter(id uint32, rl *rule, t uint8) {
 		return
 	}
 	r.s.counters.Metered++
-	r.drop(r.s.tableName(t), cookieOf(rl), "meter %d: over the rate", id)
+	r.shared.overRate = packet.Metered{Meter: *m.m}
+	if r.s.tracer != nil {
+		r.shared.ended = true
+		r.s.record(r.s.tableName(t), r.shared.overRate, cookieOf(rl), true)
+	}
 	r.shared.metered = true
 	r.s.silent = true
 }
@@ -392,13 +420,15 @@ func (r *run) controller(a openflow.Controller, rl *rule, t uint8) {
 	}
 	if m := s.meters[a.MeterID]; a.MeterID != 0 && m != nil && !r.pass(m) {
 		s.counters.Metered++
+		r.shared.overRate = packet.Unreported{Table: t, Meter: a.MeterID}
 		if s.tracer != nil {
 			r.shared.ended = true
-			s.record(s.tableName(t), packet.Unreported{Table: t, Meter: a.MeterID}, cookieOf(rl), true)
+			s.record(s.tableName(t), r.shared.overRate, cookieOf(rl), true)
 		}
 		return
 	}
 	r.shared.left++
+	r.shared.toController++
 	in := PacketIn{
 		Packet: r.packet(), InPort: r.k.inPort(), Userdata: a.Userdata, Cookie: cookieOf(rl), TableID: t,
 		Reason:  a.Reason,

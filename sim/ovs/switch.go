@@ -43,6 +43,8 @@ type Config struct {
 	PickBucket func(groupID uint32, n int, hash uint32) int
 	// HashSeed varies the hashes of select groups.
 	HashSeed uint64
+	// Lost, if set, is told of each packet of a probe that leaves by no port, with the addresses that it had last.
+	Lost func(p *packet.Packet, why packet.Event)
 	// TableName names a table in traces; nil: the number alone.
 	TableName func(table uint8) string
 	// LocalMAC is the Ethernet address of the local port.

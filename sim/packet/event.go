@@ -2,6 +2,7 @@ package packet
 
 import (
 	"fmt"
+	"net/netip"
 
 	"towtank/datapath/openflow"
 )
@@ -33,7 +34,7 @@ type NoOutput struct{}
 
 func (NoOutput) String() string { return "no action sent the packet anywhere" }
 
-// SwitchDown means that a tunnel packet came to a node whose switch does not run.
+// SwitchDown means that a packet had to pass a switch that does not run.
 type SwitchDown struct{}
 
 func (SwitchDown) String() string { return "Open vSwitch is down" }
@@ -106,6 +107,28 @@ func (Partitioned) String() string { return "partition" }
 type PoweredOff struct{ Machine string }
 
 func (e PoweredOff) String() string { return e.Machine + " has no power" }
+
+// Metered means that the packet was over the rate of a meter.
+type Metered struct{ Meter openflow.Meter }
+
+func (e Metered) String() string { return fmt.Sprintf("meter %d: over the rate", e.Meter.ID) }
+
+// FrameLost means that a lossy link between two machines has dropped the frame.
+type FrameLost struct{ From, To string }
+
+func (FrameLost) String() string { return "lost" }
+
+// NoNeighbour means that a host keeps the packet until it learns the MAC address of its next hop.
+type NoNeighbour struct{ Addr netip.Addr }
+
+func (e NoNeighbour) String() string { return "no neighbour has replied for " + e.Addr.String() }
+
+// NoTunnelNeighbour means that a userspace switch dropped a tunnel packet, and asked for its next hop's MAC address.
+type NoTunnelNeighbour struct{ Addr netip.Addr }
+
+func (e NoTunnelNeighbour) String() string {
+	return "no tunnel neighbour for " + e.Addr.String() + ": the packet is lost, the neighbour is asked for"
+}
 
 // Observed is a line of the trace of a real switch. It does not say which policy denied a packet.
 type Observed string

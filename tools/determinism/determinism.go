@@ -30,7 +30,8 @@ const DefaultScope = "towtank/agent/...,-towtank/agent/shell/...,towtank/sim/...
 	"towtank/datapath,towtank/datapath/openflow,towtank/datapath/ovsdb,towtank/datapath/host"
 
 // internalScope has the packages under internal/ that are checked too.
-const internalScope = ",towtank/internal/reactors,towtank/internal/plugin/flowcache"
+const internalScope = ",towtank/internal/reactors,towtank/internal/plugin/flowcache,towtank/internal/journey," +
+	"towtank/internal/invariant/..."
 
 // Analyzer reports what can make two runs with one seed differ.
 var Analyzer = &analysis.Analyzer{

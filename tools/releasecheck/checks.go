@@ -32,6 +32,7 @@ var checks = []check{
 	{name: "soak"},
 	{name: "museum"},
 	{name: "suites-museum"},
+	{name: "try-museum"},
 	{name: "bench"},
 
 	{name: "e2e", make: []string{"e2e", "LONG=1"}},

@@ -205,15 +205,6 @@ func (n *node) leave() {
 // handle hands an event to the loop. It runs on the queue, which is run when the loop is there.
 func (n *node) handle(ev any) { n.hear(ev) }
 
-// switchChanged handles an event of the connection to the switch. With the userspace datapath the uplink is a port of a
-// bridge, so the other nodes may have considered this one dead while the switch was down.
-func (n *node) switchChanged(e datapath.DisconnectEvent) {
-	if gossip, ok := n.members.(*shell.Members); ok && e.Connected {
-		gossip.Rejoin()
-	}
-	n.handle(e)
-}
-
 // synced tells the loop that what there was of kinds of facts at the start has been told.
 func (n *node) synced(facts ...string) {
 	n.q.Post(func() {
@@ -295,6 +286,7 @@ func (n *node) assemble(ctx context.Context, cfg *config.Config) (err error) {
 	}
 	if gossip, ok := n.members.(*shell.Members); ok {
 		seams.SetReadiness, seams.SendHandover, seams.Connections = gossip.SetReadiness, gossip.SendHandover, n.kernel
+		seams.Rejoin = gossip.Rejoin
 	}
 	if cfg.HasPolicies() {
 		seams.WatchPeers = n.cluster.WatchPolicies(ctx, n.o.Dynamic)
@@ -386,7 +378,7 @@ func (n *node) connect(ctx context.Context, uplink string) (*ovs.Switch, error) 
 			Bridge: o.Bridge, Database: o.Database, OpenFlow: o.OpenFlow, Control: o.Control, Post: n.q.Post,
 			Offload:    o.Settings.HardwareOffload,
 			Port:       func(e datapath.PortEvent) { n.handle(e) },
-			Disconnect: n.switchChanged,
+			Disconnect: func(e datapath.DisconnectEvent) { n.handle(e) },
 			PacketIn:   n.packetIn,
 			Strange: func(err error) {
 				o.Log.Error(err, "Entries of conntrack are not understood: connections of UDP and SCTP among them are not flushed")

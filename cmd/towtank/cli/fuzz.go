@@ -52,6 +52,9 @@ expectation, a cluster that never settles, or a panic. A scenario runs in rounds
 objects change and faults occur at the same time; then the faults are healed, and all traffic must
 work.
 
+The summary shows for each rule of the invariants how many observations passed, how many an
+exemption accepted, and how many could not be judged.
+
 With --out, each failing seed is saved as a scenario file. --shrink also reduces it to the fewest
 steps that still fail. See docs/development/fuzzing.md for what to do next.
 
@@ -94,6 +97,7 @@ func configFlags(c *cobra.Command, cfg *fuzz.Config) {
 	f.StringVar(&cfg.Datapath, "datapath", cfg.Datapath,
 		"datapath to simulate: kernel or userspace (default: kernel for even seeds, userspace for odd)")
 	f.StringVar(&cfg.Kill, "kill", "", "kill one agent at `NODE:WRITES:die[-after]` (needs --profile sweep)")
+	f.StringVar(&cfg.Without, "without", "", "switch off these `exemptions` of the invariants, separated by commas")
 }
 
 // seedRange reads A..B, or one seed.
@@ -244,7 +248,7 @@ func (t *terminal) keep(o *fuzzOptions, s *fuzz.Seed, shrunk map[string]bool) er
 		return nil
 	}
 	shrunk[first.Key()] = true
-	small, err := fuzz.Shrink(f, fuzz.ShrinkOptions{Seed: s.Seed, Target: &first})
+	small, err := fuzz.Shrink(f, fuzz.ShrinkOptions{Seed: s.Seed, Target: &first, Without: cfg.Without})
 	if err != nil {
 		return err
 	}

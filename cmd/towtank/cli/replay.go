@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"towtank/internal/invariant"
 	"towtank/scenarios"
 	"towtank/scenarios/fuzz"
 	"towtank/scenarios/lang"
@@ -80,6 +81,9 @@ func onlyDrawn(cmd *cobra.Command, args []string) error {
 // scenario returns the scenario that is meant, the seed to run it with, and the seed that drew it (0: it is
 // a file).
 func (t *terminal) scenario(o *replayOptions, args []string) (f *lang.File, seed, drawn uint64, err error) {
+	if err := invariant.CheckExemptions(o.cfg.Without); err != nil {
+		return nil, 0, 0, wrongf("--without: %w", err)
+	}
 	if len(args) == 0 {
 		if !o.seedSet {
 			return nil, 0, 0, wrongf("give a FILE, or --seed N")
@@ -126,7 +130,7 @@ func (t *terminal) replay(o *replayOptions, args []string) error {
 		text.Max = maxFailures
 	}
 	var obs scenarios.Observer = &withoutEnd{text}
-	with := fuzz.RunOptions{Seed: seed, Stop: o.step}
+	with := fuzz.RunOptions{Seed: seed, Stop: o.step, Without: o.cfg.Without}
 	var rec *record.Recorder
 	if o.report != "" {
 		source := ""
@@ -265,7 +269,8 @@ Exit status: 0 the scenario was shrunk; 1 it does not fail; 2 invalid file or ar
 				return err
 			}
 			var w io.Writer = t.out
-			small, err := fuzz.Shrink(f, fuzz.ShrinkOptions{Seed: seed, Within: within, Progress: t.shrinking()})
+			small, err := fuzz.Shrink(f,
+				fuzz.ShrinkOptions{Seed: seed, Within: within, Progress: t.shrinking(), Without: o.cfg.Without})
 			if t.live {
 				fmt.Fprint(t.err, "\r\x1b[K")
 			}

@@ -1,31 +1,54 @@
-package check
+package addresses
 
 import (
-	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
-
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/datapath"
+	"towtank/internal/invariant"
+	"towtank/internal/invariant/history"
 	"towtank/sim"
 	"towtank/sim/kube"
 	"towtank/sim/packet"
 )
 
-// moves is the memory of invariants 15 to 17, which say when an Egress IP moves and what it takes along.
-type moves struct {
+var (
+	switchRule = invariant.NewRule(15, "holder-has-switch",
+		"A node whose switch has been down for 20 s holds no address.")
+	failbackRule = invariant.NewRule(16, "no-failback",
+		"With `failback: false`, an address stays on a healthy holder unless its Node, pool or Egress changes.")
+	handoverRule = invariant.NewRule(17, "handover",
+		"On the kernel datapath, the next holder of an address has its open TCP connections, unless a node has a "+
+			"fault.")
+)
+
+// Moves checks when an Egress IP moves, and what it takes along.
+type Moves struct {
+	world   *sim.World
+	cluster *history.Cluster
+	judge   *invariant.Judge
 	// switchLost has the time at which each running agent was told that its switch is gone.
 	switchLost map[*sim.Node]time.Duration
-	// tenures are the addresses that had one holder at the last settle, and whose Egresses are unchanged since.
-	tenures map[netip.Addr]*tenure
+	// holdings are the addresses that had one holder at the last settle, and whose Egresses are unchanged since.
+	holdings map[netip.Addr]*holding
 }
 
-type tenure struct {
+// NewMoves returns a checker.
+func NewMoves(c *history.Cluster, j *invariant.Judge) *Moves {
+	return &Moves{world: c.World, cluster: c, judge: j, switchLost: map[*sim.Node]time.Duration{}}
+}
+
+// AfterSettle checks the nodes without a switch, and records the holders.
+func (c *Moves) AfterSettle() {
+	c.withoutSwitch()
+	c.noteHoldings()
+}
+
+type holding struct {
 	holder     *sim.Node
 	life, hand int
 	egress     string
@@ -40,64 +63,73 @@ type tenure struct {
 const switchPatience = 15*time.Second + 5*time.Second
 
 // withoutSwitch checks that no node holds the address of a pool long after its switch has died (invariant 15).
-func (c *Checker) withoutSwitch() (out []Result) {
-	for _, n := range c.w.Nodes() {
+func (c *Moves) withoutSwitch() {
+	for _, n := range c.world.Nodes() {
 		since, lost := c.switchLost[n]
-		if !lost || !n.Told().SwitchDown || n.UnquietHost() != "" || c.w.Now()-since < switchPatience {
+		if !lost || !n.Told().SwitchDown || n.UnquietHost() != "" || c.world.Now()-since < switchPatience {
 			continue
 		}
-		c.count++
-		for _, ip := range slices.SortedFunc(maps.Keys(c.view(n).Schedule()), netip.Addr.Compare) {
-			if agentHasPut(n, ip) {
-				out = append(out, Result{ID: 15, Node: n.Name(),
-					Detail: fmt.Sprintf("it holds %s, although its switch has been down for %s", ip, c.w.Now()-since)})
+		for _, ip := range slices.SortedFunc(maps.Keys(c.cluster.View(n).Schedule()), netip.Addr.Compare) {
+			var failure *invariant.Failure
+			if history.AgentHasPut(n, ip) {
+				failure = invariant.Failf(n.Name(), "it holds %s, although its switch has been down for %s", ip,
+					c.world.Now()-since)
+				failure.Cause = ip.String()
 			}
+			c.judge.Decide(switchRule, failure)
 		}
 	}
-	return out
 }
 
-// noteTenures records the holders after a settle.
-func (c *Checker) noteTenures() {
-	if c.checkTenures(); !c.w.GossipSettled() || c.anyFault() {
+// noteHoldings records the holders after a settle.
+func (c *Moves) noteHoldings() {
+	if c.forgetUncertain(); !c.world.GossipSettled() || c.anyFault() {
 		return
 	}
-	c.tenures = map[netip.Addr]*tenure{}
-	for _, o := range c.list(kube.KindEgress) {
+	for _, t := range c.holdings { //determinism:ignore they are only counted
+		if t.stays {
+			c.judge.Pass(failbackRule)
+		}
+	}
+	c.holdings = map[netip.Addr]*holding{}
+	for _, o := range invariant.List(c.cluster, kube.KindEgress) {
 		eg := o.(*v1beta1.Egress)
 		ip, err := netip.ParseAddr(eg.Spec.EgressIP)
-		n := c.w.Node(eg.Status.EgressNode)
+		n := c.world.Node(eg.Status.EgressNode)
 		if err != nil || eg.Spec.ExternalIPPool == "" || n == nil || n.Unquiet() != "" || !n.Idle() ||
-			!slices.Equal(c.w.Holders(ip), []string{n.Name()}) || slices.ContainsFunc(eg.Status.Conditions, isOfNode) {
+			!slices.Equal(c.world.Holders(ip), []string{n.Name()}) ||
+			slices.ContainsFunc(eg.Status.Conditions, isOfNode) {
 			continue
 		}
 		node := n.Told().Nodes[n.Name()]
-		t := &tenure{holder: n, life: n.Life(), hand: n.HandVersion(), egress: eg.Name, generation: eg.Generation,
-			stays: c.opts.NoFailback && node != nil && !node.Spec.Unschedulable}
-		if o := c.w.Options(); o.Datapath == "system" && o.Traffic != "noEncap" {
+		t := &holding{holder: n, life: n.Life(), hand: n.HandVersion(), egress: eg.Name, generation: eg.Generation,
+			stays: c.cluster.Options.NoFailback && node != nil && !node.Spec.Unschedulable}
+		if o := c.world.Options(); o.Datapath == "system" && o.Traffic != "noEncap" {
 			t.open = slices.DeleteFunc(n.Netns().OpenConnections(), func(e datapath.OpenConnection) bool {
 				return e.Proto != packet.ProtoTCP || !e.Replied || e.ReplyDst.Addr() != ip ||
-					c.externalAt(e.ReplySrc.Addr()) == nil
+					c.cluster.ExternalAt(e.ReplySrc.Addr()) == nil
 			})
 		}
 		if t.stays || len(t.open) > 0 {
-			c.tenures[ip] = t
+			c.holdings[ip] = t
 		}
 	}
 }
 
 // anyFault reports whether an agent that runs may have a wrong picture of the cluster, or may fail to act.
-func (c *Checker) anyFault() bool {
-	return slices.ContainsFunc(c.w.Nodes(), func(n *sim.Node) bool { return n.AgentRuns() && n.UnquietHost() != "" })
+func (c *Moves) anyFault() bool {
+	return slices.ContainsFunc(c.world.Nodes(), func(n *sim.Node) bool {
+		return n.AgentRuns() && n.UnquietHost() != ""
+	})
 }
 
-// checkTenures forgets what a fault has made uncertain.
-func (c *Checker) checkTenures() {
-	if len(c.tenures) == 0 {
+// forgetUncertain forgets what a fault has made uncertain.
+func (c *Moves) forgetUncertain() {
+	if len(c.holdings) == 0 {
 		return
 	}
-	fault, quiet := c.anyFault(), c.Quiet()
-	maps.DeleteFunc(c.tenures, func(_ netip.Addr, t *tenure) bool {
+	fault, quiet := c.anyFault(), invariant.Quiet(c.cluster)
+	maps.DeleteFunc(c.holdings, func(_ netip.Addr, t *holding) bool {
 		if !quiet {
 			t.open = nil
 		}
@@ -105,13 +137,9 @@ func (c *Checker) checkTenures() {
 	})
 }
 
-// objectChanged forgets what a change in the API has made uncertain.
-func (c *Checker) objectChanged(e kube.Event) {
-	c.noteEdit(e)
-	if svc, is := e.Object.(*corev1.Service); is {
-		c.noteBalancer(svc)
-	}
-	maps.DeleteFunc(c.tenures, func(_ netip.Addr, t *tenure) bool {
+// ObjectChanged forgets what a change in the API has made uncertain.
+func (c *Moves) ObjectChanged(e kube.Event) {
+	maps.DeleteFunc(c.holdings, func(_ netip.Addr, t *holding) bool {
 		switch e.Kind {
 		case kube.KindNode:
 			t.stays = t.stays && e.Key != t.holder.Name()
@@ -121,26 +149,26 @@ func (c *Checker) objectChanged(e kube.Event) {
 			return e.Key == t.egress && (e.Type == kube.Deleted || eg.Generation != t.generation ||
 				slices.ContainsFunc(eg.Status.Conditions, isOfNode))
 		}
-		return e.Kind == kube.KindExternalIPPool || e.Kind == kube.KindService && fromPool(e.Object)
+		return e.Kind == kube.KindExternalIPPool || e.Kind == kube.KindService && history.FromPool(e.Object)
 	})
 }
 
-// noteMoves follows what an agent is told.
-func (c *Checker) noteMoves(n *sim.Node, ev any) {
-	c.checkTenures()
+// BeforeTold follows what an agent is told.
+func (c *Moves) BeforeTold(n *sim.Node, ev any) {
+	c.forgetUncertain()
 	switch e := ev.(type) {
 	case datapath.DisconnectEvent:
-		c.switchLost[n] = c.w.Now()
+		c.switchLost[n] = c.world.Now()
 	case boundary.MembersEvent:
 		// The holder is leaving, or another agent takes it for dead and may take the address.
-		maps.DeleteFunc(c.tenures, func(_ netip.Addr, t *tenure) bool {
+		maps.DeleteFunc(c.holdings, func(_ netip.Addr, t *holding) bool {
 			name := t.holder.Name()
 			return !slices.Contains(e.Alive, name) &&
 				(t.holder == n || e.Joined || slices.Contains(n.Told().Alive, name))
 		})
 	case datapath.AddressEvent:
-		if t := c.tenures[e.Addr]; t != nil && t.holder == n && !e.Present {
-			delete(c.tenures, e.Addr)
+		if t := c.holdings[e.Addr]; t != nil && t.holder == n && !e.Present {
+			delete(c.holdings, e.Addr)
 			c.judgeMove(e.Addr, t)
 		}
 	}
@@ -148,27 +176,30 @@ func (c *Checker) noteMoves(n *sim.Node, ev any) {
 
 // judgeMove checks that an address had a reason to leave its holder (invariant 16), and that the next holder has its
 // connections by then (invariant 17).
-func (c *Checker) judgeMove(ip netip.Addr, t *tenure) {
-	fail := func(id int, format string, args ...any) {
-		c.pending = append(c.pending, Result{ID: id, Node: t.holder.Name(), Detail: fmt.Sprintf(format, args...)})
-	}
-	c.count++
+func (c *Moves) judgeMove(ip netip.Addr, t *holding) {
 	if t.stays {
-		fail(16, "it has given up %s, although it is healthy and failback is off", ip)
+		c.judge.Decide(failbackRule,
+			invariant.Failf(t.holder.Name(), "it has given up %s, although it is healthy and failback is off", ip))
 	}
-	next := c.w.Holders(ip)
+	next := c.world.Holders(ip)
 	if len(next) != 1 {
 		return
 	}
-	here, there := t.holder.Netns().OpenConnections(), c.w.Node(next[0]).Netns().DumpConntrack()
+	here, there := t.holder.Netns().OpenConnections(), c.world.Node(next[0]).Netns().DumpConntrack()
 	for _, e := range t.open {
 		same := func(o datapath.ConntrackEntry) bool {
 			return o.OrigSrc == e.OrigSrc && o.OrigDst == e.OrigDst && o.ReplyDst == e.ReplyDst
 		}
 		open := slices.ContainsFunc(here,
 			func(o datapath.OpenConnection) bool { return !o.Closing && same(o.ConntrackEntry) })
-		if open && c.podAt(e.OrigSrc.Addr()) != "" && !slices.ContainsFunc(there, same) {
-			fail(17, "%s has moved to %s without the connection from %s to %s", ip, next[0], e.OrigSrc, e.OrigDst)
+		if !open || c.cluster.PodAt(e.OrigSrc.Addr()) == "" {
+			continue
 		}
+		var failure *invariant.Failure
+		if !slices.ContainsFunc(there, same) {
+			failure = invariant.Failf(t.holder.Name(), "%s has moved to %s without the connection from %s to %s", ip,
+				next[0], e.OrigSrc, e.OrigDst)
+		}
+		c.judge.Decide(handoverRule, failure)
 	}
 }

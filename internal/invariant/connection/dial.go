@@ -1,11 +1,13 @@
-package check
+package connection
 
 import (
 	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 
+	"towtank/internal/invariant"
 	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/packet"
@@ -33,7 +35,7 @@ func (c Caller) Decider(at, next string) (node string, client reference.Client) 
 	return c.Node, reference.Client{Addr: c.Addr, Kind: reference.ThisNode}
 }
 
-// Dial is a new connection to an address of a Service (invariant 5), and what is known of who may answer.
+// Dial is a new connection to an address of a Service, and what the reference model expects of it.
 type Dial struct {
 	From   string
 	At     netip.AddrPort
@@ -41,56 +43,71 @@ type Dial struct {
 	Client reference.Client
 	View   *reference.View // of the node that decides
 	Answer *reference.Answer
-	// Lossy is set if packets may be lost on the way: silence says nothing then.
-	Lossy bool
 	// Itself is set if who answers may have the address that was dialled.
 	Itself bool
-	// Refuses and Silent report whether an endpoint need not answer: nobody listens there, or its machine is away.
-	Refuses, Silent func(endpoint netip.AddrPort) bool
 }
 
-// Judge compares what the connection experienced with the reference model, nil if it is as it should be.
-func (d *Dial) Judge(r sim.Result) *Result {
-	why := d.wrong(r)
+// Judge compares what the connection has experienced with the reference model, and returns nil if it is right. closed
+// is the endpoint that was chosen, if that is known and nothing listens there: it may then refuse, or stay silent.
+func (d *Dial) Judge(r sim.Result, closed netip.AddrPort) *invariant.Failure {
+	a, why, model := d.Answer, "", d.Answer.Model
+	at := netip.AddrPortFrom(r.To, r.Port)
+	switch r.Verdict {
+	case sim.OK:
+		switch {
+		case !a.Allows(reference.OK):
+			why = "answered by " + r.Backend
+		case r.To == d.At.Addr() && d.Itself:
+		case !slices.Contains(a.Backends, at):
+			why = fmt.Sprintf("answered by %s (%s)", at, r.Backend)
+		case !a.Nested && !d.View.SourceAt(d.Client, at, r.Source, a.Local):
+			why, model = fmt.Sprintf("%s sees the source %s", at, r.Source), "reference.View.SourceAt"
+		}
+	case sim.Unclosed:
+		why = "answered, but " + r.Note
+	case sim.Reject:
+		if !a.Allows(reference.Reject) && !slices.Contains(a.Backends, closed) {
+			why = "refused"
+		}
+	default:
+		if !a.Allows(reference.Drop) && !slices.Contains(a.Backends, closed) {
+			why = "silence" + note(r)
+		}
+	}
 	if why == "" {
 		return nil
 	}
-	want := fmt.Sprint(d.Answer.Verdicts)
-	if len(d.Answer.Backends) > 0 {
-		want += fmt.Sprintf(" from one of %v", d.Answer.Backends)
+	want := fmt.Sprint(a.Verdicts)
+	if len(a.Backends) > 0 {
+		want += fmt.Sprintf(" from one of %v", a.Backends)
 	}
-	return &Result{ID: 5, Node: d.View.Node, Detail: fmt.Sprintf(
-		"%s -> %s/%s: %s; %s: want %s", d.From, d.At, packet.ProtoName(d.Proto), why, d.Answer.Why, want)}
+	failure := invariant.Failf(d.View.Node, "%s -> %s/%s: %s; %s: want %s", d.From, d.At, packet.ProtoName(d.Proto),
+		why,
+		a.Why, want)
+	failure.Model = model
+	return failure
 }
 
-// wrong says what is wrong, "" if nothing is.
-func (d *Dial) wrong(r sim.Result) string {
-	a := d.Answer
-	switch r.Verdict {
-	case sim.OK:
-		if !a.Allows(reference.OK) {
-			return "answered by " + r.Backend
-		}
-		if r.To == d.At.Addr() && d.Itself {
-			return ""
-		}
-		at := netip.AddrPortFrom(r.To, r.Port)
-		if !slices.Contains(a.Backends, at) {
-			return fmt.Sprintf("answered by %s (%s)", at, r.Backend)
-		}
-		if !a.Nested && !d.View.SourceAt(d.Client, at, r.Source, a.Local) {
-			return fmt.Sprintf("%s sees the source %s", at, r.Source)
-		}
-	case sim.Unclosed:
-		return "answered, but " + r.Note
-	case sim.Reject:
-		if !a.Allows(reference.Reject) && !slices.ContainsFunc(a.Backends, d.Refuses) {
-			return "refused"
-		}
-	default:
-		if !a.Allows(reference.Drop) && !d.Lossy && !slices.ContainsFunc(a.Backends, d.Silent) {
-			return "silence (" + r.Note + ")"
-		}
+// note returns the note of a result in parentheses, or "".
+func note(r sim.Result) string {
+	if r.Note == "" {
+		return ""
 	}
-	return ""
+	return " (" + r.Note + ")"
+}
+
+// expectation writes what the reference model expects as a scenario does.
+func (d *Dial) expectation() string {
+	if len(d.Answer.Verdicts) != 1 {
+		return ""
+	}
+	text := "expect " + string(d.Answer.Verdicts[0])
+	var at []string
+	for _, b := range d.Answer.Backends {
+		at = append(at, b.String())
+	}
+	if len(at) > 0 {
+		text += " backend=" + strings.Join(at, "|")
+	}
+	return text
 }

@@ -1,4 +1,4 @@
-package check
+package connection
 
 import (
 	"fmt"
@@ -6,12 +6,13 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/invariant"
+	"towtank/internal/invariant/addresses"
+	"towtank/internal/invariant/trials"
 	"towtank/internal/plugin/unit"
 	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/effects"
-	"towtank/sim/kube"
 	"towtank/sim/packet"
 )
 
@@ -22,18 +23,57 @@ const (
 	egressPerStep   = 2
 )
 
-// leaving is a new connection from a Pod to an external host.
-type leaving struct {
-	pod   string
-	src   *sim.Source
-	ext   *sim.External
-	v6    bool
-	at    uint16
-	proto uint8
+// leavings lists the connections that can be tried: of some Pods, to every external host.
+func (c *Checker) leavings(pods []string) (out []sim.Flow) {
+	for _, key := range pods {
+		src, err := c.world.PodSource(key)
+		if err != nil || src.NS == nil || src.Node == nil {
+			continue
+		}
+		for _, x := range c.world.Externals() {
+			port := servedPort(x)
+			for _, v6 := range []bool{false, true} {
+				to, own := x.Addr(v6), src.Addr(v6)
+				if port != 0 && to.IsValid() && own.IsValid() && src.AddrTo(to) == own { // not by a secondary interface
+					out = append(out, sim.Flow{From: src, To: to, Port: port, Proto: packet.ProtoTCP})
+				}
+			}
+		}
+	}
+	return out
 }
 
-// to is the address that is dialled.
-func (l leaving) to() netip.Addr { return l.ext.Addr(l.v6) }
+// AtEffect checks the source of connections of the Pods that an agent's write could matter to.
+func (c *Checker) AtEffect(e effects.Entry) {
+	if len(c.world.Externals()) == 0 {
+		return
+	}
+	switch e.Class {
+	case effects.Switch, effects.Ports, effects.Meters, effects.IPTables, effects.Address, effects.Route, effects.IPSet:
+	default:
+		return
+	}
+	var pods []string
+	for _, u := range e.Units {
+		if kind, pod := unit.Split(u); kind == unit.PodEgress.Kind && c.world.PodRuns(pod) {
+			pods = append(pods, pod)
+		}
+	}
+	if len(pods) == 0 && c.affordsTrial() {
+		pods = c.anyPod()
+	}
+	list := c.some(c.leavings(pods), egressPerStep)
+	if len(list) == 0 {
+		return
+	}
+	c.trials.Peek(sourceRule, func(p trials.Prober) {
+		for _, f := range list {
+			if o, ok := p.Send(f); ok {
+				c.judgeSource(c.attempt(o))
+			}
+		}
+	})
+}
 
 // servedPort returns a TCP port that an external host serves, 0 if there is none.
 func servedPort(x *sim.External) uint16 {
@@ -46,83 +86,11 @@ func servedPort(x *sim.External) uint16 {
 	return 0
 }
 
-// leavings lists the connections that can be tried: of every Pod, to every external host.
-func (c *Checker) leavings(pods []string) []leaving {
-	var out []leaving
-	for _, key := range pods {
-		src, err := c.w.PodSource(key)
-		if err != nil || src.NS == nil || src.Node == nil {
-			continue
-		}
-		for _, x := range c.w.Externals() {
-			port := servedPort(x)
-			for _, v6 := range []bool{false, true} {
-				to, own := x.Addr(v6), src.Addr(v6)
-				if port != 0 && to.IsValid() && own.IsValid() && src.AddrTo(to) == own { // not by a secondary interface
-					out = append(out, leaving{key, src, x, v6, port, packet.ProtoTCP})
-				}
-			}
-		}
-	}
-	return out
-}
-
-func (l *leaving) flow() sim.Flow {
-	return sim.Flow{From: l.src, To: l.ext.Addr(l.v6), Port: l.at, Proto: l.proto}
-}
-
-// AtStep checks what must hold after every effect of any agent: what was seen of frames meanwhile, and
-// with which address those Pods leave that the effect could matter to (invariant 4), and what policies do (8).
-func (c *Checker) AtStep() []Result {
-	c.followDelays(false)
-	out := c.noticed()
-	for _, n := range c.w.Nodes() {
-		s := c.of(n)
-		if s.effects == n.Effects() {
-			continue
-		}
-		s.effects = n.Effects()
-		if e, ok := n.LastEffect(); ok {
-			out = append(out, c.atEffect(n, e)...)
-			c.policiesAtEffect(n, e)
-			c.healthy(n, false)
-		}
-	}
-	c.policiesAtStart()
-	return append(out, c.noticed()...)
-}
-
-// atEffect tries connections of Pods that an effect could matter to.
-func (c *Checker) atEffect(n *sim.Node, e effects.Entry) []Result {
-	if len(c.w.Externals()) == 0 {
-		return nil
-	}
-	switch e.Class {
-	case effects.Switch, effects.Ports, effects.Meters, effects.IPTables, effects.Address, effects.Route, effects.IPSet:
-	default:
-		return nil
-	}
-	var pods []string
-	for _, u := range e.Units {
-		if kind, pod := unit.Split(u); kind == unit.PodEgress.Kind && c.w.PodRuns(pod) {
-			pods = append(pods, pod)
-		}
-	}
-	if len(pods) == 0 && c.affordsTrial() {
-		pods = c.anyPod()
-	}
-	list := c.leavings(pods)
-	if len(list) == 0 {
-		return nil
-	}
-	return c.tryLeaving(c.some(list, egressPerStep), nil)
-}
-
-// affordsTrial reports whether an effect that concerns no Pod's Egress gets a trial connection. A trial costs as much as
-// the cluster is large, so a cluster with more than spacesPerTrial nodes and Pods gets fewer trials.
+// affordsTrial reports whether an effect that concerns no Pod's Egress gets a trial connection. A trial costs as much
+// as the cluster is large, so a cluster with more than spacesPerTrial nodes and Pods gets fewer trials.
 func (c *Checker) affordsTrial() bool {
 	const spacesPerTrial = 100
-	if c.credit += spacesPerTrial; c.credit < len(c.w.Nodes())+len(c.pods) {
+	if c.credit += spacesPerTrial; c.credit < len(c.world.Nodes())+len(c.pods) {
 		return false
 	}
 	c.credit = 0
@@ -135,24 +103,24 @@ const listedPerEffect = 64
 // anyPod returns a running Pod, another one each time, or none. A long list of them serves for many calls.
 func (c *Checker) anyPod() []string {
 	if c.podsAge++; c.podsAge*listedPerEffect >= len(c.pods) {
-		c.pods, c.podsAge = c.w.RunningPods(), 0
+		c.pods, c.podsAge = c.world.RunningPods(), 0
 	}
 	if len(c.pods) == 0 {
 		return nil
 	}
 	c.turn++
-	if pod := c.pods[c.turn%len(c.pods)]; c.w.PodRuns(pod) {
+	if pod := c.pods[c.turn%len(c.pods)]; c.world.PodRuns(pod) {
 		return []string{pod}
 	}
 	return nil
 }
 
 // some returns at most k of a list, other ones each time.
-func (c *Checker) some(list []leaving, k int) []leaving {
+func (c *Checker) some(list []sim.Flow, k int) []sim.Flow {
 	if len(list) <= k {
 		return list
 	}
-	out := make([]leaving, k)
+	out := make([]sim.Flow, k)
 	for i := range out {
 		c.turn++
 		out[i] = list[c.turn%len(list)]
@@ -160,120 +128,137 @@ func (c *Checker) some(list []leaving, k int) []leaving {
 	return out
 }
 
-// tryLeaving tries connections and compares their sources with what the Pods' nodes were told. With
-// holders, which node holds which Egress IP now, the connections must also arrive, from there.
-func (c *Checker) tryLeaving(list []leaving, holders map[netip.Addr][]string) []Result {
-	if !c.w.CanPeek() {
-		return nil
+// egress tries some of the connections that Pods can open to the outside.
+func (c *Checker) egress() {
+	if len(c.world.Externals()) == 0 {
+		return
 	}
-	var out []Result
-	err := c.w.Peek(func(probe func(sim.Flow) (sim.Result, error)) {
-		for _, l := range list {
-			c.count++
-			r, err := probe(l.flow())
-			for range firstPackets {
-				if err == nil && !r.Arrived && holders != nil {
-					r, err = probe(l.flow())
-				}
-			}
-			if err != nil {
-				out = append(out, Result{ID: 4, Node: l.src.Node.Name(), Detail: err.Error()})
-				continue
-			}
-			if res := c.judgeLeaving(l, r, holders); res != nil && !c.isBalancer(l.ext) {
-				f := l.flow()
-				res.Flow = &f
-				out = append(out, *res)
+	list := c.some(c.leavings(c.world.RunningPods()), egressPerSettle)
+	if len(list) == 0 {
+		return
+	}
+	c.trials.Peek(egressRule, func(p trials.Prober) {
+		for _, f := range list {
+			if o, ok := p.Insist(f); ok {
+				a := c.attempt(o)
+				c.judgeSource(a)
+				c.judgeLeaving(a)
 			}
 		}
 	})
-	if err != nil {
-		out = append(out, Result{ID: 4, Detail: err.Error()})
-	}
-	return out
 }
 
-func (c *Checker) judgeLeaving(l leaving, r sim.Result, holders map[netip.Addr][]string) *Result {
-	n := l.src.Node
-	what := fmt.Sprintf("a new connection from Pod %s to %s", l.pod, l.ext.Name())
-	if r.Arrived {
-		allowed := func(v *reference.View) bool {
-			a := v.LeavesFor(l.pod, l.to())
-			return slices.Contains(a.IPs, r.Source) || a.Plain && r.Source == n.Transport(l.v6)
+// Arrived checks the source of a connection of the scenario that has come to a socket.
+func (c *Checker) Arrived(f sim.Flow, seen netip.Addr, at netip.AddrPort) {
+	if c.trials.Sending() || f.From.Pod == "" || f.Bind.IsValid() {
+		return
+	}
+	o := trials.Observation{Flow: f, Journey: c.world.LastJourney()}
+	o.Result = sim.Result{Arrived: true, Source: seen, To: at.Addr(), Port: at.Port()}
+	for _, h := range o.Journey.Hops {
+		if !h.Reply && c.world.Node(h.From) != nil {
+			o.Result.Via = h.From
 		}
-		if !c.ever(n, allowed) {
-			return &Result{ID: 4, Node: n.Name(), Detail: fmt.Sprintf("%s has source %s; %s", what, r.Source,
-				c.wantSource(l))}
-		}
 	}
-	if holders == nil {
-		return nil
-	}
-	a := c.view(n).LeavesFor(l.pod, l.to())
-	if !r.Arrived {
-		if c.mayVanish(a, holders) || c.denied(l.flow()) {
-			return nil
-		}
-		return &Result{ID: 3, Node: n.Name(), Detail: fmt.Sprintf("%s does not arrive (%s); %s", what, r.Note,
-			c.wantSource(l))}
-	}
-	if h := holders[r.Source]; slices.Contains(a.IPs, r.Source) && len(h) > 0 && !slices.Contains(h, r.Via) {
-		return &Result{ID: 3, Node: n.Name(), Detail: fmt.Sprintf("%s leaves from node %s, the Egress IP %s is on %s",
-			what, r.Via, r.Source, strings.Join(h, " and "))}
-	}
-	return nil
+	c.judgeSource(c.attempt(o))
 }
 
-// mayVanish reports whether a connection may be dropped: its Pod waits for a group, or it is to have an
-// Egress IP that no node holds, which cannot be reached without a tunnel, or which is limited.
-func (c *Checker) mayVanish(a reference.Leaving, holders map[netip.Addr][]string) bool {
-	if a.Awaited || len(a.IPs) == 0 {
-		return a.Awaited
+// judgeSource checks the source of a Pod's connection that has arrived outside the cluster, whatever was dialled.
+func (c *Checker) judgeSource(a *Attempt) {
+	from, r := a.Flow.From, a.Result
+	if from.Pod == "" || !r.Arrived || !r.To.IsValid() || c.cluster.PodNetwork(r.To) != nil ||
+		c.world.Node(c.cluster.MachineWith(r.To)) != nil || from.AddrTo(a.Flow.To) != from.Addr(r.To.Is6()) {
+		return
 	}
-	for _, o := range c.w.Kube.List(kube.KindEgress) {
-		if eg := o.(*v1beta1.Egress); eg.Name == a.Egress && (eg.Spec.Bandwidth != nil || c.hasNoPeer(eg)) {
-			return true
-		}
+	n := from.Node
+	// A node port of another node is a proxy: without an Egress, the connection leaves as that node's.
+	proxied := c.cluster.IsTransport(a.Flow.To) || len(a.Journey.Translations) > 0 &&
+		a.Journey.Translations[len(a.Journey.Translations)-1].Node != n.Name()
+	allowed := func(v *reference.View) bool {
+		l := v.LeavesFor(from.Pod, r.To)
+		return slices.Contains(l.IPs, r.Source) ||
+			l.Plain && (r.Source == n.Transport(r.To.Is6()) || proxied && a.leftAsNodeOnPath())
 	}
+	if c.cluster.Ever(n, allowed) {
+		c.judge.Pass(sourceRule)
+		return
+	}
+	failure := c.leavingFailure(a, r.To, "has source "+r.Source.String())
+	failure.Cause = from.Pod + " " + r.Source.String()
+	sources.Decide(c.judge, a, failure)
+}
+
+// judgeLeaving checks that a Pod's connection to an external host arrives, from the node that holds its source address.
+func (c *Checker) judgeLeaving(a *Attempt) {
+	c.judgeOnTheWay(a)
+	if !c.cluster.Settled(a.Flow.From.Node) {
+		c.judge.Skip(egressRule, invariant.Unsettled)
+		return
+	}
+	var failure *invariant.Failure
+	r := a.Result
+	switch holders := c.world.Holders(r.Source); {
+	case !r.Arrived && !c.awaitsHolder(a):
+		failure = c.leavingFailure(a, a.Flow.To, "does not arrive"+note(r))
+	case r.Arrived && len(holders) > 0 && !slices.Contains(holders, r.Via):
+		failure = c.leavingFailure(a, a.Flow.To, fmt.Sprintf("leaves from node %s, though %s is on %s", r.Via, r.Source,
+			strings.Join(holders, " and ")))
+	case r.Arrived && r.Verdict != sim.OK && c.Thorough:
+		failure = c.leavingFailure(a, a.Flow.To, fmt.Sprintf("arrives, but its result is %s%s", r.Verdict, note(r)))
+	}
+	c.decide(egresses, a, failure)
+}
+
+// awaitsHolder reports whether a Pod's connection has to be dropped: its Egress has no address or group yet, or no node
+// holds the address. If the Pod has several addresses and a tunnel packet shows which it has got, that one counts.
+func (c *Checker) awaitsHolder(a *Attempt) bool {
+	l := a.leaving()
+	if a.Result.Arrived || !l.Awaited && len(l.IPs) == 0 {
+		return false
+	}
+	holders := addresses.Holders(c.cluster)
 	unheld := func(ip netip.Addr) bool { return len(holders[ip]) == 0 }
-	return a.Undecided || slices.ContainsFunc(a.IPs, unheld) || !c.opts.Tunnelled
+	chosen := a.Journey.AwaitedNeighbour()
+	if len(a.Journey.Hops) > 0 {
+		chosen = a.Journey.Hops[0].Dst
+	}
+	if slices.Contains(l.IPs, chosen) {
+		return unheld(chosen)
+	}
+	return l.Awaited || slices.ContainsFunc(l.IPs, unheld)
 }
 
-func (c *Checker) wantSource(l leaving) string {
-	a := c.view(l.src.Node).LeavesFor(l.pod, l.to())
+// leavingFailure returns the failure of a Pod's connection to an address outside the cluster.
+func (c *Checker) leavingFailure(a *Attempt, to netip.Addr, what string) *invariant.Failure {
+	from, server := a.Flow.From, to.String()
+	if x := c.cluster.ExternalAt(to); x != nil {
+		server = x.Name()
+	}
+	if to != a.Flow.To {
+		server += " through " + a.way.Dialled.String()
+	}
+	failure := invariant.Failf(from.Node.Name(), "a new connection from Pod %s to %s %s; %s", from.Pod, server, what,
+		c.wantSource(from, to))
+	l := c.cluster.View(from.Node).LeavesFor(from.Pod, to)
+	var sources []string
+	for _, ip := range l.IPs {
+		sources = append(sources, ip.String())
+	}
+	if l.Plain {
+		sources = append(sources, from.Node.Transport(to.Is6()).String())
+	}
+	failure.Flow, failure.Model = &a.Flow, "reference.View.LeavesFor"
+	failure.Want = "expect ok source=" + strings.Join(sources, "|")
+	return failure
+}
+
+func (c *Checker) wantSource(pod *sim.Source, to netip.Addr) string {
+	l, own := c.cluster.View(pod.Node).LeavesFor(pod.Pod, to), pod.Node.Transport(to.Is6())
 	switch {
-	case a.Egress == "":
-		return fmt.Sprintf("no Egress applies: want %s", l.src.Node.Transport(l.v6))
-	case a.Plain:
-		return fmt.Sprintf("Egress %s may apply: want %v or %s", a.Egress, a.IPs, l.src.Node.Transport(l.v6))
+	case l.Egress == "":
+		return fmt.Sprintf("no Egress applies: want %s", own)
+	case l.Plain:
+		return fmt.Sprintf("Egress %s may apply: want %v or %s", l.Egress, l.IPs, own)
 	}
-	return fmt.Sprintf("Egress %s applies: want %v", a.Egress, a.IPs)
-}
-
-// egress tries some of the connections that Pods can make to the outside (invariants 3 and 4).
-func (c *Checker) egress() []Result {
-	holders := c.knownHolders(c.Quiet())
-	var list []leaving
-	if len(c.w.Externals()) > 0 {
-		list = c.leavings(c.w.RunningPods())
-	}
-	if holders != nil {
-		list = slices.DeleteFunc(list, func(l leaving) bool {
-			return slices.ContainsFunc(c.w.Nodes(),
-				func(n *sim.Node) bool { return !c.w.Reachable(n.Name(), l.ext.Name()) })
-		})
-	}
-	if len(list) == 0 {
-		return nil
-	}
-	return c.tryLeaving(c.some(list, egressPerSettle), holders)
-}
-
-// knownHolders is holders, nil if what arrives cannot be told from who holds which address: not
-// every node is quiet, or packets are lost.
-func (c *Checker) knownHolders(quiet bool) map[netip.Addr][]string {
-	if !quiet || c.w.Lossy() {
-		return nil
-	}
-	return c.holders()
+	return fmt.Sprintf("Egress %s applies: want %v", l.Egress, l.IPs)
 }

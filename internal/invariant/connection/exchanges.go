@@ -1,8 +1,6 @@
-package check
+package connection
 
 import (
-	"cmp"
-	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -12,7 +10,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"towtank/scenarios/reference"
+	"towtank/internal/invariant"
+	"towtank/internal/invariant/history"
+	"towtank/internal/invariant/trials"
 	"towtank/sim"
 	"towtank/sim/kube"
 	"towtank/sim/packet"
@@ -28,11 +28,11 @@ type exchangeKey struct {
 	proto uint8
 }
 
-// exchange is what the last probe of an exchangeKey experienced.
+// exchange is the last probe of an exchangeKey.
 type exchange struct {
-	result sim.Result
-	at     time.Duration
-	facts  string // see factsOf
+	*Attempt
+	at    time.Duration
+	facts string // see factsOf
 }
 
 // exchangeIdle is how long a UDP exchange may pause. Conntrack forgets it after 30 s.
@@ -40,51 +40,44 @@ const exchangeIdle = 25 * time.Second
 
 // keepsEndpoint checks that a client stays with an endpoint that has been ready all along, whatever other endpoints
 // did.
-func (c *Checker) keepsEndpoint(d *dial, a *reference.Answer, f sim.Flow, r sim.Result) *Result {
-	key := exchangeKey{netip.AddrPortFrom(f.From.Addr(f.To.Is6()), r.SPort), d.At, d.Proto}
+func (c *Checker) keepsEndpoint(p *plan, a *Attempt) {
+	f, r, answer := a.Flow, a.Result, a.dial.Answer
+	key := exchangeKey{netip.AddrPortFrom(f.From.Addr(f.To.Is6()), r.SPort), p.At, p.Proto}
 	why := "the UDP exchange is open"
 	// Affinity ends at a fixed time after it was learned, which may have been at any time since the start.
-	sticky := a.Sticky && c.w.Now() < c.shortestAffinity()
+	sticky := answer.Sticky && c.world.Now() < c.shortestAffinity()
 	switch {
 	case sticky:
 		key.from, why = netip.AddrPortFrom(key.from.Addr(), 0), "the Service has session affinity"
 	case f.Proto != packet.ProtoUDP:
-		return nil
+		return
 	}
 	was, known := c.exchanges[key]
 	delete(c.exchanges, key)
-	if r.Verdict != sim.OK || a.Nested {
-		return nil
+	if r.Verdict != sim.OK || a.Retries > 0 { // a retransmission is a trial, which the nodes forget
+		return
 	}
-	if c.exchanges == nil {
-		c.exchanges = map[exchangeKey]exchange{}
+	if facts := c.factsOf(p, r.Backend); facts != "" && !a.metUnsettledNode() {
+		c.exchanges[key] = exchange{a, c.world.Now(), facts}
 	}
-	if facts := c.factsOf(d, r.Backend); facts != "" {
-		c.exchanges[key] = exchange{r, c.w.Now(), facts}
+	if !known || !sticky && c.world.Now()-was.at > exchangeIdle || was.facts != c.factsOf(p, was.Result.Backend) ||
+		!slices.Contains(answer.Backends, netip.AddrPortFrom(was.Result.To, was.Result.Port)) {
+		return
 	}
-	if !known || !sticky && c.w.Now()-was.at > exchangeIdle || was.facts != c.factsOf(d, was.result.Backend) ||
-		!slices.Contains(a.Backends, netip.AddrPortFrom(was.result.To, was.result.Port)) {
-		return nil
-	}
-	c.count++
+	var failure *invariant.Failure
 	switch {
-	case r.Backend != was.result.Backend:
-		return d.failure("moved from %s to %s, though %s", was.result.Backend, r.Backend, why)
-	case r.Source != was.result.Source:
-		return d.failure("changed its source from %s to %s, though %s", was.result.Source, r.Source, why)
+	case r.Backend != was.Result.Backend:
+		failure = a.failf("moved from %s to %s, though %s", was.Result.Backend, r.Backend, why)
+	case r.Source != was.Result.Source:
+		failure = a.failf("changed its source from %s to %s, though %s", was.Result.Source, r.Source, why)
 	}
-	return nil
-}
-
-func (d *dial) failure(format string, args ...any) *Result {
-	return &Result{ID: 5, Node: d.decider.Name(), Detail: fmt.Sprintf("%s -> %s/%s: %s", d.src.Name, d.At,
-		packet.ProtoName(d.Proto), fmt.Sprintf(format, args...))}
+	sticks.Decide(c.judge, a, failure)
 }
 
 // shortestAffinity returns the shortest time for which any Service remembers a client.
 func (c *Checker) shortestAffinity() time.Duration {
 	seconds := corev1.DefaultClientIPServiceAffinitySeconds
-	for _, o := range c.w.Kube.List(kube.KindService) {
+	for _, o := range c.world.Kube.List(kube.KindService) {
 		if config := o.(*corev1.Service).Spec.SessionAffinityConfig; config != nil && config.ClientIP != nil &&
 			config.ClientIP.TimeoutSeconds != nil {
 			seconds = min(seconds, *config.ClientIP.TimeoutSeconds)
@@ -94,40 +87,30 @@ func (c *Checker) shortestAffinity() time.Duration {
 }
 
 // factsOf returns a text that changes with everything that may move a client away from a Pod. It is empty if the Pod
-// is not ready, or if a node on the way is not quiet.
-func (c *Checker) factsOf(d *dial, backend string) string {
+// is not ready, or if an address may be moving.
+func (c *Checker) factsOf(p *plan, backend string) string {
 	namespace, name, _ := strings.Cut(backend, "/")
-	pod, _ := c.get(kube.KindPod, namespace, name).(*corev1.Pod)
+	pod, _ := invariant.Get(c.cluster, kube.KindPod, namespace, name).(*corev1.Pod)
 	isReady := func(x corev1.PodCondition) bool { return x.Type == corev1.PodReady && x.Status == corev1.ConditionTrue }
 	if pod == nil || pod.DeletionTimestamp != nil || !slices.ContainsFunc(pod.Status.Conditions, isReady) ||
-		!c.quietFor(d, pod.Spec.NodeName) || c.w.Lossy() {
+		!c.cluster.MembersSettled() {
 		return ""
 	}
-	facts := []any{d.decider.Name(), pod.ResourceVersion}
+	facts := []any{p.decider.Name(), pod.ResourceVersion}
 	for _, kind := range []kube.Kind{kube.KindService, kube.KindNode, kube.KindEgress} {
-		for _, o := range c.w.Kube.List(kind) {
+		for _, o := range c.world.Kube.List(kind) {
 			facts = append(facts, o.(metav1.Object).GetResourceVersion())
 		}
 	}
-	for _, o := range c.w.Kube.List(kube.KindEndpointSlice) {
+	for _, o := range c.world.Kube.List(kube.KindEndpointSlice) {
 		if slice := o.(metav1.Object); len(slice.GetOwnerReferences()) == 0 { // the others follow from the Pods
 			facts = append(facts, slice.GetResourceVersion())
 		}
 	}
-	for _, n := range c.w.Nodes() {
+	for _, n := range c.world.Nodes() {
 		facts = append(facts, n.Life(), n.HandVersion(), n.Unquiet())
 	}
 	return fmt.Sprintln(facts...)
-}
-
-// quietFor reports whether the nodes are quiet that a connection passes on its way to a Pod of a node. With an Egress
-// or direct server return, that may be any node.
-func (c *Checker) quietFor(d *dial, server string) bool {
-	if c.mayLeave(d) || c.mayBeDirect(d) {
-		return c.Quiet()
-	}
-	unquiet := func(n *sim.Node) bool { return n != nil && n.Unquiet() != "" }
-	return c.MembersSettled() && !slices.ContainsFunc([]*sim.Node{d.src.Node, d.decider, c.w.Node(server)}, unquiet)
 }
 
 // burst is how many connections a browser opens at once.
@@ -136,120 +119,82 @@ const burst = 6
 // parallel checks that the first connections of a client under session affinity reach one endpoint if they open at
 // the same time. Each has a peek of its own, so none of them sees what the switch has learned from another. The
 // clients are others than the probe's, which the switch knows by now.
-func (c *Checker) parallel(t Target, quiet map[string]bool) *Result {
-	clients := c.clients(quiet)
-	d, ok := c.dialOf(clients[c.draw(len(clients))], t, quiet, 0)
-	if !ok || !quiet[d.decider.Name()] {
-		return nil
+func (c *Checker) parallel(t trials.Target) {
+	clients := c.trials.Clients()
+	src := clients[c.trials.Draw(len(clients))]
+	if !c.canDial(src, t) {
+		return
 	}
-	if d.src.Pod == "" && d.decider.Process() != nil {
-		return nil // kube-proxy serves this client, and chooses at random until it has recorded a connection
+	p, d, why := c.expect(src, t, c.world.Nodes()[0])
+	if why != "" || !d.Answer.Sticky || d.Answer.Nested {
+		return
 	}
-	if a := c.view(d.decider).Dial(d.client, d.At, d.Proto); !a.Sticky || a.Nested || c.pickedAgain(&d, &a) {
-		return nil
+	if src.Pod == "" && p.decider.Process() != nil {
+		return // kube-proxy serves this client, and chooses at random until it has recorded a connection
 	}
-	c.count++
-	first := ""
+	var first *Attempt
 	for range burst {
-		var r sim.Result
-		var sendErr error
-		err := c.w.Peek(func(probe func(sim.Flow) (sim.Result, error)) {
-			r, sendErr = probe(sim.Flow{From: d.src, To: t.At.Addr(), Port: t.At.Port(), Proto: t.Proto, Next: d.next})
+		c.trials.Peek(stickyRule, func(prober trials.Prober) {
+			switch o, ok := prober.Send(p.flow()); {
+			case !ok || o.Result.Verdict != sim.OK:
+			case first == nil:
+				first = c.dialledBy(&p, d, o)
+			default:
+				c.judgeSecond(first, o, "reached %s and %s, though parallel connections have session affinity")
+			}
 		})
-		switch {
-		case err != nil || sendErr != nil:
-			return d.failure("%v", errors.Join(err, sendErr))
-		case r.Verdict != sim.OK:
-		case first == "":
-			first = r.Backend
-		case r.Backend != first:
-			return d.failure("reached %s and %s, though parallel connections have session affinity", first, r.Backend)
-		}
 	}
-	return nil
 }
 
 // errorArrives checks that an ICMP error from the client reaches the Pod whose reply it is about. Path MTU discovery
 // depends on that.
-func (c *Checker) errorArrives(d *dial, f sim.Flow) *Result {
-	if f.Proto != packet.ProtoUDP || c.w.Lossy() || !c.w.NetworkSettled() {
-		return nil
+func (c *Checker) errorArrives(p *plan, probe *Attempt) {
+	f := probe.Flow
+	if f.Proto != packet.ProtoUDP {
+		return
 	}
-	f.Size, f.DF = 0, false
-	var r sim.Result
-	var sendErr error
-	told := false
-	err := c.w.Peek(func(func(sim.Flow) (sim.Result, error)) {
-		for try := 0; try <= firstPackets && !told && sendErr == nil; try++ {
-			r, told, sendErr = c.w.Refused(f)
+	f.Size, f.DF, f.Patient = 0, false, false
+	c.trials.Peek(errorRule, func(prober trials.Prober) {
+		o, told, ok := prober.Refuse(f)
+		if !ok || o.Result.Verdict != sim.OK || c.cluster.PodAt(o.Result.To) == "" {
+			return
 		}
+		a := c.dialledBy(p, probe.dial, o)
+		var failure *invariant.Failure
+		if !told {
+			failure = a.failf("the client's ICMP error is lost, though %s has sent the reply that it quotes",
+				o.Result.Backend)
+		}
+		c.decide(icmpErrors, a, failure)
 	})
-	if err = errors.Join(err, sendErr); err != nil {
-		return d.failure("%v", err)
-	}
-	if r.Verdict != sim.OK || c.podAt(r.To) == "" || !c.quietFor(d, c.nodeOfPodAt(r.To).Name()) {
-		return nil
-	}
-	c.count++
-	if told {
-		return nil
-	}
-	return d.failure("the client's ICMP error is lost, though %s has sent the reply that it quotes", r.Backend)
-}
-
-// mayBeDirect reports whether the setting or the Service's annotation asks for direct server return.
-func (c *Checker) mayBeDirect(d *dial) bool {
-	return c.opts.DSR || c.view(d.decider).Dial(d.client, d.At, d.Proto).Direct
 }
 
 // keepsSource checks that with direct server return a Pod sees the address of a client outside. The reference model
 // also allows NAT, which some addresses need; a load balancer's address that no machine can have does not, and neither
 // does one from a pool in the nodes' subnet.
-func (c *Checker) keepsSource(d *dial, a *reference.Answer, r sim.Result) *Result {
-	direct := a.Direct && c.opts.Tunnelled && d.src.Ext != nil && d.Node == "" && !d.Each
-	if !direct || c.podAt(r.To) == "" || c.needsNAT(d) || r.Source == d.client.Addr {
-		return nil
+func (c *Checker) keepsSource(p *plan, a *Attempt) {
+	direct := a.dial.Answer.Direct && c.cluster.Options.Tunnelled && p.src.Ext != nil && p.Node == "" && !p.Each
+	if !direct || c.cluster.PodAt(a.Result.To) == "" || c.needsNAT(p) {
+		return
 	}
-	return d.failure("%s sees the source %s, in spite of direct server return", r.Backend, r.Source)
+	var failure *invariant.Failure
+	if a.Result.Source != p.client.Addr {
+		failure = a.failf("%s sees the source %s, in spite of direct server return", a.Result.Backend, a.Result.Source)
+	}
+	directSources.Decide(c.judge, a, failure)
 }
 
 // needsNAT reports whether the dialled address is an Egress IP, is from a pool with a subnet of its own, or was put on
 // the node by other software.
-func (c *Checker) needsNAT(d *dial) bool {
-	ip, copies := d.At.Addr(), 0
-	for _, p := range d.decider.Netns().Addresses() {
-		if p.Addr() == ip {
+func (c *Checker) needsNAT(p *plan) bool {
+	ip, copies := p.At.Addr(), 0
+	for _, own := range p.decider.Netns().Addresses() {
+		if own.Addr() == ip {
 			copies++
 		}
 	}
-	if agentHasPut(d.decider, ip) {
+	if history.AgentHasPut(p.decider, ip) {
 		copies--
 	}
-	return copies > 0 || c.isEgressIP(ip) || c.view(d.decider).HasOwnSubnet(ip)
-}
-
-// anyDirect reports whether a node believes that some Service uses direct server return.
-func (c *Checker) anyDirect(node string) bool {
-	v := c.view(c.w.Node(node))
-	for _, svc := range v.Services { //determinism:ignore it is an or
-		if v.IsDirect(svc) {
-			return true
-		}
-	}
-	return false
-}
-
-// beyondOneConnection makes the checks of this file for a probe to a Service.
-func (c *Checker) beyondOneConnection(d *dial, f sim.Flow, r sim.Result, quiet map[string]bool) *Result {
-	a := c.view(d.decider).Dial(d.client, d.At, d.Proto)
-	if !a.Known || c.pickedAgain(d, &a) || c.meetsBalancer(d, &a) {
-		return nil
-	}
-	if wrong := c.keepsEndpoint(d, &a, f, r); wrong != nil || r.Verdict != sim.OK || a.Nested {
-		return wrong
-	}
-	if wrong := cmp.Or(c.keepsSource(d, &a, r), c.errorArrives(d, f)); wrong != nil || !a.Sticky {
-		return wrong
-	}
-	return c.parallel(d.Target, quiet)
+	return copies > 0 || c.cluster.IsEgressIP(ip) || c.cluster.View(p.decider).HasOwnSubnet(ip)
 }

@@ -1,86 +1,86 @@
-package check
+package connection
 
 import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"towtank/internal/invariant"
+	"towtank/internal/invariant/trials"
 	"towtank/internal/netpol"
 	"towtank/scenarios/reference"
 	"towtank/sim"
-	"towtank/sim/fabric"
 	"towtank/sim/kube"
 	"towtank/sim/packet"
 )
 
-// probedHostPort checks that a probe to a host port reaches the port's Pod, unless a policy denies the real client
-// (invariant 7). A probe that passes although it is denied violates invariant 8.
-func (c *Checker) probedHostPort(f sim.Flow, r sim.Result, quiet map[string]bool) *Result {
+// JudgePod applies a check to a connection of a Pod or a node straight to a Pod. A failure begins with the prefix.
+func (c *Checker) JudgePod(check invariant.Check[*Attempt], pod *sim.Source, o trials.Observation, prefix string) bool {
+	a, f, r := c.attempt(o), o.Flow, o.Result
+	c.judgeOnTheWay(a)
+	want, text := sim.OK, "expect ok backend="+pod.Pod
+	if !isPing(f) && !pod.NS.Listens(a.way.Dialled, f.Proto) {
+		want, text = sim.Reject, "expect reject" // a refusal by the Pod shows that the connection came through
+	}
+	from, why := f.From.Addr(f.To.Is6()), ""
+	switch {
+	case r.Verdict != want:
+		why = fmt.Sprintf("got %s%s", r.Verdict, note(r))
+	case want == sim.OK && r.Backend != pod.Pod:
+		why = "answered by " + r.Backend
+	case f.From.Pod != "" && want == sim.OK && r.Source.IsValid() && r.Source != from &&
+		c.cluster.PodNetwork(from) != nil:
+		why = "it sees the source " + r.Source.String()
+	default:
+		return c.decide(check, a, nil)
+	}
+	failure := invariant.Failf(f.From.Node.Name(), "%s%s, Pod %s: %s; want %s", prefix, a, pod.Pod, why, want)
+	failure.Want = text
+	return c.decide(check, a, failure)
+}
+
+// hostPortOf returns the Pod whose host port a flow dials, and its address and port. The Pod is nil if there is none.
+func (c *Checker) hostPortOf(f sim.Flow) (*sim.Source, netip.AddrPort) {
 	protocols := map[uint8]corev1.Protocol{packet.ProtoTCP: corev1.ProtocolTCP, packet.ProtoUDP: corev1.ProtocolUDP}
-	for _, n := range c.w.Nodes() {
+	for _, n := range c.world.Nodes() {
 		pod, to, mapped := n.HostPort(f.Port, protocols[f.Proto], f.To.Is6())
-		if !mapped || n.Transport(f.To.Is6()) != f.To || c.podAt(to.Addr()) != pod {
-			continue
+		if mapped && n.Transport(f.To.Is6()) == f.To && c.cluster.PodAt(to.Addr()) == pod {
+			return c.cluster.SourceAt(to.Addr()), to
 		}
-		machine, client := f.From.Name, f.From.Addr(f.To.Is6())
-		if from := f.From.Node; from != nil {
-			machine = from.Name()
-			if from != n {
-				client = from.Netns().SourceTo(f.To) // what leaves a node for another node's address is masqueraded
-			}
-		}
-		if !quiet[n.Name()] || !c.w.Reachable(machine, n.Name()) || c.lossy(machine, n.Name()) ||
-			!c.w.NetworkSettled() || c.isExternalIPOf(pod, f.To) {
-			return nil
-		}
-		c.count++
-		if r.Verdict == sim.Drop && c.hostPortDenied(f, n, client, to) {
-			return nil
-		}
-		if r.Verdict == sim.Drop {
-			r = c.again(f, r, firstPackets)
-		}
-		if r.Verdict == sim.OK && r.Backend == pod || r.Verdict == sim.Reject && !c.listens(to, f.Proto) {
-			return nil
-		}
-		return &Result{ID: 7, Node: n.Name(), Want: "expect ok backend=" + pod, Detail: fmt.Sprintf(
-			"%s -> host port %s/%s of Pod %s: got %s from %q (%s)", f.From.Name, netip.AddrPortFrom(f.To, f.Port),
-			packet.ProtoName(f.Proto), pod, r.Verdict, r.Backend, r.Note)}
 	}
-	return nil
+	return nil, netip.AddrPort{}
 }
 
-// hostPortDenied reports whether policies may drop a connection to a host port of a node.
-func (c *Checker) hostPortDenied(f sim.Flow, n *sim.Node, client netip.Addr, to netip.AddrPort) bool {
-	if f.From.Pod != "" {
-		asDialled := connectionOf(f.From.AddrTo(f.To), netip.AddrPortFrom(f.To, f.Port), f.Proto)
-		if denied, _, _ := c.may(false, f.From.Node, netpol.Egress, asDialled); denied {
-			return true
-		}
+// probedHostPort checks that a probe to a host port reaches the port's Pod, unless a policy denies the real client.
+func (c *Checker) probedHostPort(pod *sim.Source, at netip.AddrPort, o trials.Observation) {
+	a, f, r := c.attempt(o), o.Flow, o.Result
+	if c.isExternalIPOf(pod.Pod, f.To) {
+		c.judge.Skip(podRule, invariant.NoExpectation)
+		return
 	}
-	if f.From.Node == n && f.From.Pod == "" {
-		return false // a Pod always accepts connections from its node
+	if a.way.Entry = pod.Node.Name(); f.From.Node != nil && f.From.Node != pod.Node {
+		// What leaves a node for another node's address is masqueraded.
+		a.way = netpol.Way{Client: netpol.End{Addr: f.From.Node.Netns().SourceTo(f.To)}, Dialled: a.way.Dialled,
+			Proto: a.way.Proto}
 	}
-	denied, _, _ := c.may(false, n, netpol.Ingress, connectionOf(client, to, f.Proto))
-	return denied
-}
-
-// lossy reports whether frames are lost between two machines, in either direction.
-func (c *Checker) lossy(a, b string) bool {
-	return slices.ContainsFunc(c.w.Losses(), func(l fabric.LossyLink) bool {
-		return l.A == a && l.B == b || l.A == b && l.B == a
-	})
+	var failure *invariant.Failure
+	reached := r.Verdict == sim.OK && r.Backend == pod.Pod || r.Verdict == sim.Reject && !c.cluster.Listens(at, f.Proto)
+	if !reached {
+		failure = invariant.Failf(pod.Node.Name(), "%s, a host port of Pod %s: got %s from %q%s", a, pod.Pod, r.Verdict,
+			r.Backend, note(r))
+		failure.Want = "expect ok backend=" + pod.Pod
+	}
+	c.decide(pods, a, failure)
 }
 
 // isExternalIPOf reports whether a Service of a Pod's own namespace names an address. It may then take the Pod's host
 // ports there.
 func (c *Checker) isExternalIPOf(pod string, a netip.Addr) bool {
-	return slices.ContainsFunc(c.w.Kube.List(kube.KindService), func(o runtime.Object) bool {
+	return slices.ContainsFunc(c.world.Kube.List(kube.KindService), func(o runtime.Object) bool {
 		svc := o.(*corev1.Service)
-		return strings.HasPrefix(pod, svc.Namespace+"/") && reference.HasExternal(svc, a)
+		return namespaceOf(pod) == svc.Namespace && reference.HasExternal(svc, a)
 	})
 }

@@ -1,11 +1,12 @@
-package check
+package connection
 
 import (
 	"encoding/json"
-	"fmt"
 	"net/netip"
 	"slices"
 
+	"towtank/internal/invariant"
+	"towtank/internal/invariant/trials"
 	"towtank/sim"
 	"towtank/sim/host"
 	"towtank/sim/kubelet"
@@ -16,7 +17,7 @@ type secondary = kubelet.Sandbox[*host.Netns]
 
 // secondaryAt returns the secondary interface that has an address, or nil.
 func (c *Checker) secondaryAt(a netip.Addr) *secondary {
-	for _, s := range c.w.SecondaryInterfaces() {
+	for _, s := range c.world.SecondaryInterfaces() {
 		if slices.Contains(s.Addresses(), a) {
 			return s
 		}
@@ -39,26 +40,27 @@ func segmentOf(s *secondary) (seg segment) {
 	return seg
 }
 
-// probedSecondary judges a probe from one secondary interface to another (invariant 7): it is answered if they are on
-// the same segment, and does not arrive if they are not.
-func (c *Checker) probedSecondary(to *secondary, f sim.Flow, r sim.Result, quiet map[string]bool) *Result {
+// probedSecondary judges a probe from one secondary interface to another: it is answered if they are on the same
+// segment, and does not arrive if they are not.
+func (c *Checker) probedSecondary(to *secondary, o trials.Observation) {
+	f, r := o.Flow, o.Result
 	from := c.secondaryAt(f.From.AddrTo(f.To))
-	if from == nil || from.Net == to.Net || !quiet[to.Node] ||
-		!to.Net.Listens(netip.AddrPortFrom(f.To, f.Port), f.Proto) {
-		return nil
+	if from == nil || from.Net == to.Net || !to.Net.Listens(netip.AddrPortFrom(f.To, f.Port), f.Proto) {
+		return
 	}
-	c.count++
+	if !c.cluster.Calm(c.world.Node(to.Node)) || !c.cluster.Calm(f.From.Node) {
+		c.judge.Skip(segmentRule, invariant.Unsettled)
+		return
+	}
 	want, ok := "drop", !r.Arrived
 	if segmentOf(from) == segmentOf(to) {
-		r = c.again(f, r, firstPackets)
 		want, ok = "ok backend="+to.Pod, r.Verdict == sim.OK && r.Backend == to.Pod
 	}
-	if ok {
-		return nil
+	var failure *invariant.Failure
+	if !ok {
+		failure = invariant.Failf(to.Node, "%s of %s -> %s of %s, %s: got %s%s; want %s", from.Ifname, from.Pod,
+			to.Ifname, to.Pod, f.To, r.Verdict, note(r), want)
+		failure.Flow, failure.Want = &f, "expect "+want
 	}
-	return &Result{
-		ID: 7, Node: to.Node, Want: "expect " + want,
-		Detail: fmt.Sprintf("%s of %s -> %s of %s, %s: got %s (%s); want %s", from.Ifname, from.Pod, to.Ifname, to.Pod,
-			f.To, r.Verdict, r.Note, want),
-	}
+	c.judge.Decide(segmentRule, failure)
 }

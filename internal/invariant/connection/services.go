@@ -1,299 +1,234 @@
-package check
+package connection
 
 import (
-	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
 
-	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/invariant"
+	"towtank/internal/invariant/trials"
 	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/kube"
-	"towtank/sim/packet"
 )
 
 // servicesPerSettle is how many new connections to addresses of Services are tried after a settle. What
 // is not tried now is tried after another one.
 const servicesPerSettle = 32
 
-// dial is a new connection to be tried: a client, an address, and the node that decides what becomes
-// of it.
-type dial struct {
-	Target
+// plan is a new connection to be tried: a client, an address, and the node that decides what becomes of it.
+type plan struct {
+	trials.Target
 	src     *sim.Source
 	client  reference.Client
 	decider *sim.Node
 	next    *sim.Node // of an external client
 }
 
-// firstPackets is how many packets may be lost on a path that was not used for long: one each way asks for a neighbour.
-const firstPackets = 2
-
-// triesOf is how often a connection is tried again: a Service that leads on to others has further paths behind it.
-func triesOf(a *reference.Answer) int {
-	if a.Nested {
-		return 3 * firstPackets
-	}
-	return firstPackets
+func (p *plan) flow() sim.Flow {
+	return sim.Flow{From: p.src, To: p.At.Addr(), Port: p.At.Port(), Proto: p.Proto, Next: p.next}
 }
 
-// targets lists what can be dialled now.
-func (c *Checker) targets() []Target {
-	var nodes []Host
-	for _, n := range c.w.Nodes() {
-		h := Host{Name: n.Name()}
-		for _, v6 := range []bool{false, true} {
-			if a := n.Transport(v6); a.IsValid() {
-				h.Addrs = append(h.Addrs, a)
-			}
-		}
-		nodes = append(nodes, h)
+// canDial reports whether a connection of a client to a target exists, and is the agent's to serve.
+func (c *Checker) canDial(src *sim.Source, t trials.Target) bool {
+	proxyAll := c.cluster.Options.ProxyAll
+	switch {
+	case !src.Addr(t.At.Addr().Is6()).IsValid():
+		return false
+	case src.Ext != nil:
+		return proxyAll && !t.Inner && !t.At.Addr().IsLoopback()
+	case src.Pod != "":
+		return !t.At.Addr().IsLoopback()
 	}
-	out := c.Targets(nodes, c.opts.ServiceCIDRs)
-	for _, t := range out {
-		if len(nodes) > 0 && t.Node == nodes[0].Name && t.At.Addr().Is4() { // once for each node port
-			t.At, t.Node = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), t.At.Port()), ""
-			out = append(out, t)
-		}
-	}
-	return out
+	return proxyAll || src.Node.Process() == nil // else e2e/kubeproxy judges it by kube-proxy's rules
 }
 
-// clients lists who can dial: Pods and nodes where all is quiet, and external hosts.
-func (c *Checker) clients(quiet map[string]bool) []*sim.Source {
-	var out []*sim.Source
-	for _, key := range c.w.RunningPods() {
-		if src, err := c.w.PodSource(key); err == nil && src.NS != nil && src.Node != nil && quiet[src.Node.Name()] {
-			out = append(out, src)
-		}
+// planOf says which node decides a connection, or why that is not known. next is the node to which an external client
+// sends what no machine holds.
+func (c *Checker) planOf(src *sim.Source, t trials.Target, next *sim.Node) (plan, invariant.Reason) {
+	to := t.At.Addr()
+	p, at := plan{Target: t, src: src}, t.Node
+	caller := Caller{Addr: src.Addr(to.Is6()), Pod: src.Pod != ""}
+	holders := c.world.Holders(to)
+	if src.Node != nil {
+		caller.Node, caller.NodeAddr = src.Node.Name(), src.Node.Transport(to.Is6())
 	}
-	for _, n := range c.w.Nodes() {
-		if quiet[n.Name()] {
-			out = append(out, c.w.NodeSource(n))
+	switch {
+	case at != "" && src.Ext != nil:
+		p.next = c.world.Node(at)
+	case src.Ext != nil && len(holders) == 0:
+		if p.next = next; next == nil || src.Ext.Net() != "" { // its router decides
+			return p, unknownEntry
 		}
-	}
-	for _, x := range c.w.Externals() {
-		out = append(out, c.w.ExternalSource(x))
-	}
-	return out
-}
-
-// dialOf says how a client dials a target, false if it cannot, or if nothing is said about it. turn
-// chooses the node by which an external host goes.
-func (c *Checker) dialOf(src *sim.Source, t Target, quiet map[string]bool, turn int) (dial, bool) {
-	v6 := t.At.Addr().Is6()
-	d := dial{Target: t, src: src}
-	caller := Caller{Addr: src.Addr(v6), Pod: src.Pod != ""}
-	if !caller.Addr.IsValid() || t.Node != "" && !quiet[t.Node] ||
-		t.At.Addr().IsLoopback() && (src.Node == nil || src.Pod != "") {
-		return d, false
-	}
-	if src.Pod == "" && src.Node != nil && src.Node.Process() != nil && !c.opts.ProxyAll {
-		return d, false // kube-proxy serves the node, and e2e/kubeproxy judges that by kube-proxy's rules
-	}
-	at, next := t.Node, ""
-	if src.Ext != nil {
-		if t.Inner || !c.opts.ProxyAll {
-			return d, false
+		at = next.Name()
+	case src.Ext != nil:
+		// The host asks who has the address, or knows it from an announcement.
+		inVLAN := c.cluster.View(c.world.Node(holders[0])).HasOwnSubnet(to)
+		if src.Ext.Net() != "" && !inVLAN || !invariant.InPrefixes(src.NS.Addresses(), to) ||
+			!c.world.Reachable(src.Name, holders[0]) {
+			return p, unknownEntry
 		}
-		held := c.w.Holders(t.At.Addr())
-		inVLAN := len(held) > 0 && c.view(c.w.Node(held[0])).HasOwnSubnet(t.At.Addr())
-		if t.Node == "" && src.Ext.Net() != "" && !inVLAN {
-			return d, false // who is asked is what its router knows
-		}
-		if t.Node == "" && len(held) > 0 {
-			// The host asks who has the address, or knows it from an announcement. In another network its router does.
-			if len(held) > 1 || !inCIDRs(src.NS.Addresses(), t.At.Addr()) || !quiet[held[0]] || !c.w.GossipSettled() ||
-				!c.w.NetworkSettled() {
-				return d, false
-			}
-			at = held[0]
-		} else {
-			d.next = c.w.Node(t.Node)
-			for i := 0; i < len(c.w.Nodes()) && d.next == nil; i++ {
-				if n := c.w.Nodes()[(turn+i)%len(c.w.Nodes())]; quiet[n.Name()] {
-					d.next = n
-				}
-			}
-			if d.next == nil {
-				return d, false
-			}
-			next = d.next.Name()
-		}
-		if !c.w.Reachable(src.Name, cmp.Or(at, next)) {
-			return d, false
-		}
-	} else {
-		caller.Node, caller.NodeAddr = src.Node.Name(), src.Node.Transport(v6)
-		if a := src.NS.SourceTo(t.At.Addr()); src.Pod == "" && a.IsValid() {
+		at = holders[0]
+	case src.Pod == "":
+		if a := src.NS.SourceTo(to); a.IsValid() {
 			caller.NodeAddr = a // in IPv6 it may be another one of the node's
 		}
-	}
-	if src.Ext == nil && src.Pod == "" && t.Node == "" && c.isEgressIP(t.At.Addr()) {
 		// An Egress IP that is a load balancer's address, too, is answered where it is.
-		holders := c.w.Holders(t.At.Addr())
 		switch {
-		case len(holders) == 0, t.Each && !c.opts.DSR && !c.anyDirect(caller.Node):
-		case t.Each: // by direct server return it depends on externalTrafficPolicy
-			return d, false
-		default:
-			if at = holders[0]; at != caller.Node && (len(holders) > 1 || !quiet[at]) {
-				return d, false
-			}
+		case at != "" || len(holders) == 0 || !c.cluster.IsEgressIP(to):
+		case !t.Each:
+			at = holders[0]
+		case c.cluster.Options.DSR || c.anyDirect(src.Node):
+			return p, unknownEntry // it depends on externalTrafficPolicy
 		}
 	}
-	name, client := caller.Decider(at, next)
-	d.decider, d.client = c.w.Node(name), client
-	return d, true
+	if t.Node == "" && at != "" && at != caller.Node && len(holders) > 1 {
+		return p, unknownEntry
+	}
+	name, client := caller.Decider(at, "")
+	p.decider, p.client = c.world.Node(name), client
+	return p, ""
 }
 
-// isEgressIP reports whether an Egress has an address on some node.
-func (c *Checker) isEgressIP(ip netip.Addr) bool {
-	for _, o := range c.w.Kube.List(kube.KindEgress) {
-		e, ok := o.(*v1beta1.Egress)
-		if ok && e.Status.EgressNode != "" && reference.Names(e, ip) {
+// anyDirect reports whether a node believes that some Service uses direct server return.
+func (c *Checker) anyDirect(n *sim.Node) bool {
+	v := c.cluster.View(n)
+	for _, svc := range v.Services { //determinism:ignore it is an or
+		if v.IsDirect(svc) {
 			return true
 		}
 	}
 	return false
 }
 
-func (c *Checker) quietNodes() map[string]bool {
-	quiet := map[string]bool{}
-	for _, n := range c.w.Nodes() {
-		quiet[n.Name()] = n.Unquiet() == ""
-	}
-	return quiet
+// dialOf returns what the reference model expects of a plan, from a view of the node that decides.
+func (c *Checker) dialOf(p *plan, v *reference.View) *Dial {
+	a := v.Dial(p.client, p.At, p.Proto)
+	return &Dial{From: p.src.Name, At: p.At, Proto: p.Proto, Client: p.client, View: v, Answer: &a,
+		Itself: c.cluster.Options.DSR || a.Direct}
 }
 
-// services checks invariant 5 with some of the connections that could be made.
-func (c *Checker) services() []Result {
-	quiet := c.quietNodes()
-	clients, targets := c.clients(quiet), c.targets()
+// expect returns the plan of a connection with its expectation, or why it cannot be judged.
+func (c *Checker) expect(src *sim.Source, t trials.Target, next *sim.Node) (plan, *Dial, invariant.Reason) {
+	p, why := c.planOf(src, t, next)
+	if why != "" {
+		return p, nil, why
+	}
+	if !c.cluster.Settled(p.decider) {
+		return p, nil, invariant.Unsettled
+	}
+	d := c.dialOf(&p, c.cluster.View(p.decider))
+	if !d.Answer.Known {
+		return p, nil, invariant.NoExpectation
+	}
+	return p, d, ""
+}
+
+// services tries some of the connections to Services that could be opened.
+func (c *Checker) services() {
+	if len(c.world.Kube.List(kube.KindService)) == 0 {
+		return
+	}
+	clients, targets, nodes := c.trials.Clients(), c.trials.Targets(), c.world.Nodes()
 	total := len(clients) * len(targets)
-	if total == 0 || len(c.w.Kube.List(kube.KindService)) == 0 || !c.w.CanPeek() {
-		return nil
+	if total == 0 || len(nodes) == 0 {
+		return
 	}
-	views := map[*sim.Node]*reference.View{}
-	for _, n := range c.w.Nodes() {
-		views[n] = c.view(n)
-	}
-	var out []Result
-	err := c.w.Peek(func(probe func(sim.Flow) (sim.Result, error)) {
+	c.trials.Peek(serviceRule, func(prober trials.Prober) {
 		for range min(total, servicesPerSettle) {
 			c.dialled++
 			// Neighbours in the list have another client and another target.
 			i := c.dialled % total
 			src, t := clients[i%len(clients)], targets[(i/len(clients)+i)%len(targets)]
-			d, ok := c.dialOf(src, t, quiet, c.dialled)
+			if !c.canDial(src, t) {
+				continue
+			}
+			p, d, why := c.expect(src, t, nodes[c.dialled%len(nodes)])
+			if why != "" {
+				c.judge.Skip(serviceRule, why)
+				continue
+			}
+			o, ok := prober.Insist(p.flow())
 			if !ok {
 				continue
 			}
-			v := views[d.decider]
-			answer := v.Dial(d.client, t.At, t.Proto)
-			if !answer.Known {
-				continue
-			}
-			if c.pickedAgain(&d, &answer) {
-				continue
-			}
-			c.count++
-			f := sim.Flow{From: src, To: t.At.Addr(), Port: t.At.Port(), Proto: t.Proto, Next: d.next}
-			metered := d.decider.Switch().Counters().Metered
-			tries := triesOf(&answer)
-			if answer.Allows(reference.Drop) {
-				tries = 0
-			}
-			r, err := insist(probe, f, tries)
-			if err != nil {
-				out = append(out, Result{ID: 5, Node: d.decider.Name(), Detail: err.Error()})
-				continue
-			}
-			if d.decider.Switch().Counters().Metered != metered {
-				continue // a scenario has used up what refusals are limited to
-			}
-			wrong := c.judged(&d, v, &answer).Judge(r)
-			if wrong == nil && r.Verdict == sim.OK && answer.Sticky && !answer.Nested {
-				wrong = c.sticks(&d, f, r, probe)
-			}
-			if wrong != nil && !c.meetsBalancer(&d, &answer) {
-				wrong.Flow = &f
-				out = append(out, *wrong)
+			a := c.dialledBy(&p, d, o)
+			if c.judgeDial(services, a, "") && o.Result.Verdict == sim.OK && d.Answer.Sticky && !d.Answer.Nested {
+				if again, ok := prober.Insist(p.flow()); ok {
+					c.judgeSecond(a, again, "answered by %s, and then by %s, though the Service has session affinity")
+				}
 			}
 		}
 	})
-	if err != nil {
-		out = append(out, Result{ID: 5, Detail: err.Error()})
+}
+
+// dialledBy returns the attempt of a plan.
+func (c *Checker) dialledBy(p *plan, d *Dial, o trials.Observation) *Attempt {
+	a := c.attempt(o)
+	a.dial, a.way.Entry, a.way.Kept = d, p.decider.Name(), d.Answer.Local || d.Itself
+	if p.src.Pod == "" && p.src.Node != nil && p.src.Node != p.decider {
+		a.way.Client.Addr = p.client.Addr
 	}
-	return out
+	return a
 }
 
-// sticks checks that a client has the same endpoint the next time, as session affinity promises.
-func (c *Checker) sticks(d *dial, f sim.Flow, first sim.Result, probe func(sim.Flow) (sim.Result, error)) *Result {
-	r, err := probe(f)
-	if err != nil || r.Verdict != sim.OK || r.Backend == first.Backend {
-		return nil
+// judgeDial applies a check to a connection to a Service. A failure begins with the prefix.
+func (c *Checker) judgeDial(check invariant.Check[*Attempt], a *Attempt, prefix string) bool {
+	var closed netip.AddrPort
+	if to := a.destination(); a.dropped() && (!c.cluster.Listens(to, a.Flow.Proto) || c.awaitsHolder(a)) {
+		closed = to
 	}
-	return &Result{ID: 5, Node: d.decider.Name(), Detail: fmt.Sprintf(
-		"%s -> %s/%s: answered by %s, and then by %s, though the Service has session affinity", d.src.Name, d.At,
-		packet.ProtoName(d.Proto), first.Backend, r.Backend)}
-}
-
-// pickedAgain reports whether a node that may know other endpoints has a say: with direct server return that of the
-// endpoint picks again, and that of a Pod's Egress IP if one Service leads on to another
-// (docs/reference/services.md). So does one
-// whose node port is the endpoint.
-func (c *Checker) pickedAgain(d *dial, a *reference.Answer) bool {
-	lags := func(name string) bool {
-		n := c.w.Node(name)
-		return n == nil || n.Unquiet() != "" || !n.Idle()
+	failure := a.dial.Judge(a.Result, closed)
+	if failure != nil {
+		failure.Detail, failure.Want = prefix+failure.Detail, a.dial.expectation()
 	}
-	return a.Nested && c.mayLeave(d) || slices.ContainsFunc(a.Via, lags) ||
-		(c.opts.DSR || a.Direct) &&
-			slices.ContainsFunc(a.Backends, func(b netip.AddrPort) bool { return c.silent(b, d) })
+	c.judgeOnTheWay(a)
+	c.judgeSource(a)
+	return c.decide(check, a, failure)
 }
 
-// mayLeave reports whether a client is a Pod that an Egress applies to.
-func (c *Checker) mayLeave(d *dial) bool {
-	if d.src.Pod == "" {
-		return false
+// judgeSecond checks that a client's second connection has reached the endpoint of the first. The format has the two.
+func (c *Checker) judgeSecond(first *Attempt, second trials.Observation, format string) {
+	if second.Result.Verdict != sim.OK {
+		return
 	}
-	a := c.view(d.decider).Leaves(d.src.Pod, d.At.Addr().Is6())
-	return a.Awaited || len(a.IPs) > 0
-}
-
-// judged is a dial as it is judged.
-func (c *Checker) judged(d *dial, v *reference.View, a *reference.Answer) *Dial {
-	return &Dial{
-		From: d.src.Name, At: d.At, Proto: d.Proto, Client: d.client, View: v, Answer: a,
-		Itself:  c.opts.DSR || a.Direct,
-		Refuses: func(b netip.AddrPort) bool { return !c.listens(b, d.Proto) },
-		Silent:  func(b netip.AddrPort) bool { return c.silent(b, d) },
-		Lossy:   !c.w.NetworkSettled() || c.w.Lossy() || c.dialDenied(d, a),
+	both := *first
+	both.Journey.Hops = slices.Concat(first.Journey.Hops, second.Journey.Hops)
+	var failure *invariant.Failure
+	if second.Result.Backend != first.Result.Backend {
+		failure = both.failf(format, first.Result.Backend, second.Result.Backend)
 	}
+	sticks.Decide(c.judge, &both, failure)
 }
 
-func (c *Checker) listens(at netip.AddrPort, proto uint8) bool {
-	_, ok := c.w.Answers(at, proto)
-	return ok
+// failf returns a failure of a connection to a Service.
+func (a *Attempt) failf(format string, args ...any) *invariant.Failure {
+	failure := invariant.Failf(a.way.Entry, "%s: %s", a, fmt.Sprintf(format, args...))
+	failure.Flow = &a.Flow
+	return failure
 }
 
-// silent reports whether an endpoint need not answer: it does not exist, or its machine is off, cut off,
-// or not quiet.
-func (c *Checker) silent(at netip.AddrPort, d *dial) bool {
-	machine, ok := c.w.Answers(at, d.Proto)
+// TryClusterIP opens a connection from a Pod to a ClusterIP, whatever state its node is in, and applies a check to it.
+func (c *Checker) TryClusterIP(check invariant.Check[*Attempt], prober trials.Prober, pod *sim.Source, t trials.Target,
+	prefix string,
+) {
+	p, why := c.planOf(pod, t, nil)
+	if !c.canDial(pod, t) || why != "" || pod.AddrTo(t.At.Addr()) != p.client.Addr {
+		return
+	}
+	d := c.dialOf(&p, c.cluster.View(pod.Node))
+	if !d.Answer.Known || d.Answer.Nested { // the addresses behind it need not be served yet
+		c.judge.Skip(check.Rule, invariant.NoExpectation)
+		return
+	}
+	o, ok := prober.Insist(p.flow())
 	if !ok {
-		return true
+		return
 	}
-	if n := c.w.Node(machine); n != nil && n.Unquiet() != "" {
-		return true
+	a := c.dialledBy(&p, d, o)
+	if len(a.leaving().IPs) > 0 && !pod.Node.Idle() {
+		c.judge.Skip(check.Rule, moving) // the agent may be taking or giving up the Pod's Egress IP
+		return
 	}
-	if d.client.Kind == reference.LocalPod && c.podNetwork(at.Addr()) == nil && c.mayLeave(d) {
-		return true // by an Egress, whose address may be on no node
-	}
-	if d.src.Ext != nil && machine != "" && !c.w.Reachable(machine, d.src.Name) && c.mayBeDirect(d) {
-		return true // its node answers the client itself
-	}
-	return machine != "" && !c.w.Reachable(machine, d.decider.Name())
+	c.judgeDial(check, a, prefix)
 }

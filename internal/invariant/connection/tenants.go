@@ -1,7 +1,6 @@
-package check
+package connection
 
 import (
-	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
@@ -10,6 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"towtank/internal/invariant"
+	"towtank/internal/invariant/trials"
 	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -25,64 +26,49 @@ const tenantTrials = 4
 
 // asset is an address and port that belongs to a namespace.
 type asset struct {
-	Target
+	trials.Target
 	namespace string
 	pod       *sim.Source // nil for a Service
 }
 
-// tenants checks invariant 12. Every other trial goes to an address that another namespace has tried to claim.
-func (c *Checker) tenants() (out []Result) {
-	if !c.w.CanPeek() || c.w.Lossy() || !c.w.NetworkSettled() {
-		return nil
-	}
+// Tenants checks invariant 12. Every other trial goes to an address that another namespace has tried to claim.
+func (c *Checker) Tenants() {
 	var active []string // the namespaces with Services or policies
-	for _, o := range slices.Concat(c.list(kube.KindService), c.list(kube.KindNetworkPolicy)) {
+	for _, o := range slices.Concat(invariant.List(c.cluster, kube.KindService),
+		invariant.List(c.cluster, kube.KindNetworkPolicy)) {
 		active = append(active, o.(metav1.Object).GetNamespace())
 	}
 	slices.Sort(active)
 	active = slices.Compact(active)
-	c.listRunning()
-	pods := slices.DeleteFunc(slices.Clone(c.running), func(p *sim.Source) bool {
-		return !c.intact(p) || p.Node.Unquiet() != "" || !p.Node.Idle() || !c.trusted(p.Node)
-	})
-	if len(pods) == 0 || len(active) == 0 {
-		return nil
+	if len(active) == 0 {
+		return
 	}
+	pods := slices.DeleteFunc(slices.Clone(c.cluster.Running()), func(p *sim.Source) bool {
+		return !c.cluster.Intact(p) || !c.cluster.Settled(p.Node) || !c.cluster.Trusted(p.Node)
+	})
 	all, claimed := c.assets(pods)
-	if len(all) == 0 {
-		return nil
+	if len(pods) == 0 || len(all) == 0 {
+		return
 	}
-	var trials []func(probe func(sim.Flow) (sim.Result, error))
+	var chosen []func(trials.Prober)
 	for i := range tenantTrials {
-		from, to := pods[c.draw(len(pods))], all[c.draw(len(all))]
+		from, to := pods[c.trials.Draw(len(pods))], all[c.trials.Draw(len(all))]
 		if i%2 == 0 && len(claimed) > 0 {
-			to = claimed[c.draw(len(claimed))]
+			to = claimed[c.trials.Draw(len(claimed))]
 		}
-		own := []string{namespaceOf(from.Pod), to.namespace}
-		if !slices.ContainsFunc(active, func(ns string) bool { return !slices.Contains(own, ns) }) {
-			continue
+		own := slices.Compact([]string{namespaceOf(from.Pod), to.namespace})
+		if slices.ContainsFunc(active, func(ns string) bool { return !slices.Contains(own, ns) }) {
+			chosen = append(chosen, func(p trials.Prober) { c.tryTenant(p, from, to, own) })
 		}
-		trials = append(trials, func(probe func(sim.Flow) (sim.Result, error)) {
-			c.count++
-			if why := c.disturbed(from, to, own, probe); why != "" && len(out) == 0 {
-				f := sim.Flow{From: from, To: to.At.Addr(), Port: to.At.Port(), Proto: to.Proto}
-				out = append(out, Result{ID: 12, Node: from.Node.Name(), Flow: &f, Detail: fmt.Sprintf(
-					"judged by the objects of %s alone: %s", strings.Join(slices.Compact(own), " and "), why)})
-			}
-		})
 	}
-	if len(trials) == 0 {
-		return nil
+	if len(chosen) == 0 {
+		return
 	}
-	err := c.w.Peek(func(probe func(sim.Flow) (sim.Result, error)) {
-		for _, trial := range trials {
-			trial(probe)
+	c.trials.Peek(tenantRule, func(p trials.Prober) {
+		for _, trial := range chosen {
+			trial(p)
 		}
 	})
-	if err != nil {
-		out = append(out, Result{ID: 12, Detail: err.Error()})
-	}
-	return out
 }
 
 func namespaceOf(key string) string {
@@ -94,30 +80,30 @@ func namespaceOf(key string) string {
 // namespace has as an external IP.
 func (c *Checker) assets(pods []*sim.Source) (all, claimed []asset) {
 	givenTo, wantedBy := map[netip.Addr][]string{}, map[netip.Addr][]string{}
-	for _, o := range c.list(kube.KindService) {
+	for _, o := range invariant.List(c.cluster, kube.KindService) {
 		svc := o.(*corev1.Service)
 		given := slices.Clone(svc.Spec.ClusterIPs)
 		for _, in := range svc.Status.LoadBalancer.Ingress {
 			given = append(given, in.IP)
 		}
-		for _, a := range parsed(given) {
+		for _, a := range invariant.Addresses(given) {
 			givenTo[a] = append(givenTo[a], svc.Namespace)
 			for _, p := range svc.Spec.Ports {
-				t := Target{At: netip.AddrPortFrom(a, uint16(p.Port)), Proto: kube.ProtocolNumber(p.Protocol)}
+				t := trials.Target{At: netip.AddrPortFrom(a, uint16(p.Port)), Proto: kube.ProtocolNumber(p.Protocol)}
 				all = append(all, asset{Target: t, namespace: svc.Namespace})
 			}
 		}
-		for _, a := range parsed(svc.Spec.ExternalIPs) {
+		for _, a := range invariant.Addresses(svc.Spec.ExternalIPs) {
 			wantedBy[a] = append(wantedBy[a], svc.Namespace)
 		}
 	}
 	for _, pod := range pods {
 		for _, a := range []netip.Addr{pod.Addr(false), pod.Addr(true)} {
-			if !a.IsValid() || c.podNetwork(a) == nil {
+			if !a.IsValid() || c.cluster.PodNetwork(a) == nil {
 				continue
 			}
 			// Nobody need listen on the port: a refusal by the Pod shows that the connection came through.
-			t := Target{At: netip.AddrPortFrom(a, unserved), Proto: packet.ProtoTCP}
+			t := trials.Target{At: netip.AddrPortFrom(a, trials.Unserved), Proto: packet.ProtoTCP}
 			if port := listenedPort(pod); port != 0 {
 				t.At = netip.AddrPortFrom(a, port)
 			}
@@ -136,15 +122,6 @@ func (c *Checker) assets(pods []*sim.Source) (all, claimed []asset) {
 	return all, claimed
 }
 
-func parsed(texts []string) (out []netip.Addr) {
-	for _, text := range texts {
-		if a, err := netip.ParseAddr(text); err == nil {
-			out = append(out, a)
-		}
-	}
-	return out
-}
-
 // listenedPort returns a TCP port on which a Pod listens, or 0.
 func listenedPort(pod *sim.Source) uint16 {
 	for _, container := range pod.Node.Told().Pods[pod.Pod].Spec.Containers {
@@ -157,38 +134,36 @@ func listenedPort(pod *sim.Source) uint16 {
 	return 0
 }
 
-// disturbed makes a connection, and describes how it differs from what the objects of its own namespaces call for.
-func (c *Checker) disturbed(from *sim.Source, to asset, own []string, probe func(sim.Flow) (sim.Result, error)) string {
-	d, ok := c.dialOf(from, to.Target, nil, 0)
-	if !ok || from == to.pod || from.AddrTo(to.At.Addr()) != d.client.Addr {
-		return ""
+// tryTenant opens a connection, and compares it with what the objects of its own namespaces call for.
+func (c *Checker) tryTenant(prober trials.Prober, from *sim.Source, to asset, own []string) {
+	p, why := c.planOf(from, to.Target, nil)
+	if !c.canDial(from, to.Target) || why != "" || from == to.pod || from.AddrTo(to.At.Addr()) != p.client.Addr {
+		return
 	}
-	whole := c.view(from.Node)
+	whole := c.cluster.View(from.Node)
 	v := *whole
 	v.Services = maps.Clone(v.Services)
 	maps.DeleteFunc(v.Services, func(_ string, s *corev1.Service) bool { return !slices.Contains(own, s.Namespace) })
-	answer := v.Dial(d.client, to.At, to.Proto)
-	if to.pod == nil {
-		if answer.Known && (whole.Dial(d.client, to.At, to.Proto).Nested || leadsOutside(whole, answer.Backends, own)) {
-			return ""
-		}
-		return c.misdialled(&d, c.judged(&d, &v, &answer), probe)
-	}
-	if answer.Known {
-		return "" // a Service of one of the two has the Pod's address
-	}
-	f := sim.Flow{From: from, To: to.At.Addr(), Port: to.At.Port(), Proto: to.Proto}
-	r, err := insist(probe, f, firstPackets)
+	d := c.dialOf(&p, &v)
 	switch {
-	case err != nil:
-		return err.Error()
-	case r.Verdict == sim.Drop && c.denied(f):
-		return ""
-	case r.Verdict == sim.OK && r.Backend == to.pod.Pod, r.Verdict == sim.Reject && !c.listens(to.At, to.Proto):
-		return ""
+	case to.pod != nil && d.Answer.Known:
+		return // a Service of one of the two has the Pod's address
+	case to.pod != nil:
+	case !d.Answer.Known:
+		c.judge.Skip(tenantRule, invariant.NoExpectation)
+		return
+	case whole.Dial(p.client, to.At, to.Proto).Nested || leadsOutside(whole, d.Answer.Backends, own):
+		return // the owner has chosen an endpoint that is another Service's address
 	}
-	return fmt.Sprintf("%s -> Pod %s, %s/tcp: got %s, answered by %q (%s)", from.Pod, to.pod.Pod, to.At, r.Verdict,
-		r.Backend, r.Note)
+	o, ok := prober.Insist(p.flow())
+	prefix := "judged by the objects of " + strings.Join(own, " and ") + " alone: "
+	switch {
+	case !ok:
+	case to.pod != nil:
+		c.JudgePod(tenants, to.pod, o, prefix)
+	default:
+		c.judgeDial(tenants, c.dialledBy(&p, d, o), prefix)
+	}
 }
 
 // leadsOutside reports whether an endpoint is an external address of a Service in a namespace other than own. The

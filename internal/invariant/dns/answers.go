@@ -1,4 +1,4 @@
-package check
+package dns
 
 import (
 	"cmp"
@@ -9,20 +9,17 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/config"
+	"towtank/internal/invariant"
+	"towtank/internal/invariant/policy"
+	"towtank/internal/invariant/trials"
 	"towtank/internal/netpol"
 	"towtank/scenarios/reference"
 	"towtank/sim"
-	"towtank/sim/dns"
+	simdns "towtank/sim/dns"
 	"towtank/sim/host"
 	"towtank/sim/kube"
 	"towtank/sim/packet"
 )
-
-// For invariant 8, the Checker keeps the answers that Pods have received from trusted resolvers. It sees them at the
-// client, and not through the switch. For each address there are three periods:
-//
-//	answer ├── must be allowed ──┤ may be allowed ──────────┤ must be denied
-//	                     TTL, or minDomainTTL      the agent has had time to notice that
 
 // answer is one reply to one sandbox.
 type answer struct {
@@ -31,10 +28,13 @@ type answer struct {
 	client    netpol.End
 	server    string // the Pod that has sent it, or ""
 	name      string
-	addresses []dns.Address // their TTLs are at least minDomainTTL
+	addresses []simdns.Address // their TTLs are at least minDomainTTL
 	at, skew  time.Duration
-	// owed is set while the agent has no excuse to lack the answer. written is set once it has had time for its flows.
-	owed, written bool
+	// binding is set if the answer has reached the Pod from a resolver that its node must trust.
+	binding bool
+	// doubt is why the agent may lack a binding answer. written is set once it has had time for its flows.
+	doubt   policy.Doubt
+	written bool
 	// seen is the node when it was last calm, or at the answer.
 	seen epochs
 	// since is when the agent has started the lifetimes at the latest. It is negative until that is known.
@@ -45,23 +45,20 @@ type answer struct {
 	delay *delay
 }
 
+// owed reports whether the agent has no excuse to lack the answer.
+func (a *answer) owed() bool { return a.binding && a.doubt == policy.NoDoubt }
+
+// doubtIf notes a doubt if a condition is true, unless the answer has one.
+func (a *answer) doubtIf(condition bool, d policy.Doubt) {
+	if condition && a.doubt == policy.NoDoubt {
+		a.doubt = d
+	}
+}
+
 // epochs counts what interrupts an agent, and what empties its switch.
 type epochs struct{ lives, pauses, hand int }
 
 func epochsOf(n *sim.Node) epochs { return epochs{n.Life(), n.Pauses(), n.HandVersion()} }
-
-// answering is what the Checker keeps for that.
-type answering struct {
-	answers []*answer
-	// received has all that each sandbox has received, and the longest TTL in that.
-	received map[*host.Netns]received
-	// everTrusted has the ClusterIPs that any node may have taken for a resolver's.
-	everTrusted map[netip.Addr]bool
-	// calmAtSettle has the nodes that were calm after the last settle.
-	calmAtSettle map[*sim.Node]bool
-	// awaited is set while a probe is judged that has waited for the flows.
-	awaited bool
-}
 
 type received struct {
 	pairs   map[string]bool // a name and an address
@@ -72,22 +69,20 @@ type received struct {
 // policies.md promises to keep at least so many.
 const addressesOfOneName, namesOfOneAddress = 256, 32
 
-func calm(n *sim.Node) bool { return n.Unquiet() == "" && n.Idle() && n.Informed() && n.Heard() }
-
 func (c *Checker) resolvers() []string {
-	if list := c.w.Options().Resolvers; len(list) > 0 {
+	if list := c.world.Options().Resolvers; len(list) > 0 {
 		return list
 	}
 	return []string{config.DefaultResolver}
 }
 
-// standsIn reports whether a Service is trusted by default in a cluster without kube-dns.
+// standsIn reports whether a Service is trusted by default in a cluster without kube-simdns.
 func (c *Checker) standsIn(svc *corev1.Service) bool {
 	isDNS := svc.Name == "coredns" || svc.Labels["k8s-app"] == "kube-dns"
-	if !isDNS || svc.Namespace != "kube-system" || len(c.w.Options().Resolvers) > 0 {
+	if !isDNS || svc.Namespace != "kube-system" || len(c.world.Options().Resolvers) > 0 {
 		return false
 	}
-	_, err := c.w.Kube.Get(kube.KindService, "kube-system", "kube-dns")
+	_, err := c.world.Kube.Get(kube.KindService, "kube-system", "kube-dns")
 	return err != nil
 }
 
@@ -108,26 +103,33 @@ func (c *Checker) trusts(n *sim.Node, f sim.Flow, r sim.Result) (may, must bool)
 	if slices.Contains(c.resolvers(), f.To.String()) && r.To == f.To {
 		return true, true
 	}
-	hasPort := func(p corev1.ServicePort) bool { return p.Port == dns.Port && p.Protocol == netpol.Protocol(f.Proto) }
+	hasPort := func(p corev1.ServicePort) bool {
+		return p.Port == simdns.Port && p.Protocol == netpol.Protocol(f.Proto)
+	}
 	for _, svc := range n.Told().Services { //determinism:ignore it is any of them
 		must = must || slices.Contains(c.resolverIPs(svc), f.To) && slices.ContainsFunc(svc.Spec.Ports, hasPort)
 	}
-	return must || c.everTrusted[f.To] && !calm(n), must
+	return must || c.everTrusted[f.To] && !c.cluster.Calm(n), must
 }
 
-// queried notes a query that an agent sends for a Pod. The reply may be lost, so its addresses need not be allowed.
-func (c *Checker) queried(n *sim.Node, client, resolver netip.Addr, x dns.Exchange) {
-	if c.podAt(client) == "" || c.runningAt[client].Node != n || !c.w.Options().ResolveNames {
+// Queried notes a query that an agent sends for a Pod. The reply may be lost, so its addresses need not be allowed.
+func (c *Checker) Queried(n *sim.Node, client, resolver netip.Addr, x simdns.Exchange) {
+	if c.cluster.PodAt(client) == "" || c.cluster.SourceAt(client).Node != n || !c.world.Options().ResolveNames {
 		return
 	}
-	f := sim.Flow{From: c.runningAt[client], To: resolver, Port: dns.Port, Proto: packet.ProtoUDP}
+	f := sim.Flow{From: c.cluster.SourceAt(client), To: resolver, Port: simdns.Port, Proto: packet.ProtoUDP}
 	c.noteAnswer(f, x, sim.Result{To: resolver}, false)
 }
 
-// answered notes a reply that has reached its client.
-func (c *Checker) answered(f sim.Flow, x dns.Exchange, r sim.Result) {
-	if r.Copied && c.enforced && f.From.Node != nil && !c.mayCopy(f, r) {
-		c.policyFailure(f.From.Node, f, "copy", "has its answer read by the agent, though the server is not trusted")
+// Answered notes a reply that has reached its client.
+func (c *Checker) Answered(f sim.Flow, x simdns.Exchange, r sim.Result) {
+	if r.Copied && c.policies.Enforced() && f.From.Node != nil {
+		var failure *invariant.Failure
+		if !c.mayCopy(f, r) {
+			failure = policy.Failure(f.From.Node, f,
+				"has its answer read by the agent, though the server is not trusted")
+		}
+		c.judge.Decide(copyRule, failure)
 	}
 	if x.Cached != nil {
 		c.replaced(x, r)
@@ -143,28 +145,28 @@ func (c *Checker) mayCopy(f sim.Flow, r sim.Result) bool {
 	}
 	n := f.From.Node
 	client := reference.Client{Addr: f.From.AddrTo(f.To), Kind: reference.LocalPod}
-	taken := r.To != f.To && c.opts.ProxyAll && n.Unquiet() == "" && n.Idle() &&
-		len(c.view(n).Dial(client, netip.AddrPortFrom(f.To, f.Port), f.Proto).Backends) > 0
+	taken := r.To != f.To && c.cluster.Options.ProxyAll && n.Unquiet() == "" && n.Idle() &&
+		len(c.cluster.View(n).Dial(client, netip.AddrPortFrom(f.To, f.Port), f.Proto).Backends) > 0
 	return slices.Contains(c.resolvers(), f.To.String()) && !taken
 }
 
-func (c *Checker) noteAnswer(f sim.Flow, x dns.Exchange, r sim.Result, arrived bool) {
-	n, o := f.From.Node, c.w.Options()
-	if !c.enforced || f.From.Pod == "" || len(x.Addresses) == 0 {
+func (c *Checker) noteAnswer(f sim.Flow, x simdns.Exchange, r sim.Result, arrived bool) {
+	n, o := f.From.Node, c.world.Options()
+	if !c.policies.Enforced() || f.From.Pod == "" || len(x.Addresses) == 0 {
 		return
 	}
 	may, must := c.trusts(n, f, r)
 	if !may {
 		return
 	}
-	h := c.statesOf(n)
-	a := &answer{node: n, sandbox: f.From.NS, name: x.Name, at: c.w.Now(), skew: n.Clock() - c.w.Now(), since: -1,
-		client: netpol.End{Addr: f.From.Addr(x.Addresses[0].Is6()), Pod: f.From.Pod, UID: h.sandboxOf(f.From).uid},
-		server: c.podAt(r.To), seen: epochsOf(n)}
+	a := &answer{node: n, sandbox: f.From.NS, name: x.Name, at: c.world.Now(), skew: n.Clock() - c.world.Now(),
+		since:  -1,
+		client: c.policies.Client(f.From, f.From.Addr(x.Addresses[0].Is6())),
+		server: c.cluster.PodAt(r.To), seen: epochsOf(n), binding: arrived && must}
 	// The agent may already be busy with this answer, so it is judged by the last settle.
-	a.owed = arrived && must && n.Unquiet() == "" && c.last.set && c.last.events == c.w.Events() && c.calmAtSettle[n]
-	a.owed = a.owed && c.baselines[n].life == n.Life()
-	a.owed = a.owed && (x.Cached == nil || !c.w.Lossy()) // over TCP, the agent has to ask again
+	settled := n.Unquiet() == "" && c.settledAt == c.world.Events() && c.calmAtSettle[n]
+	a.doubtIf(!settled || c.baselines[n].life != n.Life(), policy.Unread)
+	a.doubtIf(x.Cached != nil && c.world.Lossy(), policy.Unread) // over TCP, the agent has to ask again
 	all := c.received[a.sandbox]
 	if all.pairs == nil {
 		all.pairs, all.names = map[string]bool{}, map[string]bool{}
@@ -178,37 +180,36 @@ func (c *Checker) noteAnswer(f sim.Flow, x dns.Exchange, r sim.Result, arrived b
 	}
 	c.received[a.sandbox] = all
 	c.answers = append(c.answers, a)
-	if arrived && must && !a.owed {
+	if a.binding && !a.owed() {
 		c.beginDelay(a, f, x, r)
 		c.evictEarly(a)
 	}
 	crowded := len(all.pairs) > cmp.Or(o.Thresholds.DomainAddresses/4, addressesOfOneName) ||
 		len(all.names) > namesOfOneAddress
 	for _, other := range c.answers {
-		if other.sandbox == a.sandbox && (crowded || other.skew != a.skew) {
-			other.owed, a.owed = false, false
+		if other.sandbox == a.sandbox {
+			other.doubtIf(crowded, policy.Evicted)
+			other.doubtIf(other.skew != a.skew, policy.Unread)
+			a.doubtIf(other.skew != a.skew, policy.Unread)
 		}
 	}
 }
 
-// followAnswers brings the answers of a node in line with what has happened to it.
-func (c *Checker) followAnswers(n *sim.Node) {
+// Follow brings the answers of a node in line with what has happened to it.
+func (c *Checker) Follow(n *sim.Node) {
 	if len(c.answers) == 0 {
 		return
 	}
-	h, now, isCalm := c.statesOf(n), epochsOf(n), calm(n)
-	life := h.lives[len(h.lives)-1]
+	hasLists, now, isCalm := len(c.policies.Awaited(n)) == 0, epochsOf(n), c.cluster.Calm(n)
 	for _, a := range c.answers {
 		if a.node != n {
 			continue
 		}
 		restarted := now.lives != a.seen.lives
-		if restarted && (!a.written || now.hand != a.seen.hand) { // neither the agent nor the switch has it
-			a.owed = false
-		}
+		a.doubtIf(restarted && (!a.written || now.hand != a.seen.hand), policy.Forgotten)
 		matches := func(entry string) bool { return netpol.DomainMatches(entry, a.name) }
-		if a.owed && len(life.waiting) == 0 {
-			a.owed = slices.ContainsFunc(life.state(n.Name()).Domains(a.client), matches)
+		if a.owed() && hasLists {
+			a.doubtIf(!slices.ContainsFunc(c.policies.Domains(n, a.client), matches), policy.BeforeRule)
 		}
 		if restarted || now.pauses != a.seen.pauses {
 			a.since, a.longest = -1, a.longest || restarted
@@ -227,29 +228,47 @@ func (c *Checker) followAnswers(n *sim.Node) {
 // expire removes the addresses that a calm node must have closed.
 func (c *Checker) expire(a *answer) {
 	if a.since < 0 {
-		a.since = c.w.Now()
+		a.since = c.world.Now()
 	}
-	a.addresses = slices.DeleteFunc(a.addresses, func(address dns.Address) bool {
+	a.addresses = slices.DeleteFunc(a.addresses, func(address simdns.Address) bool {
 		lifetime := address.TTL
 		if a.longest {
 			lifetime = 2 * c.received[a.sandbox].longest
 		}
-		return c.w.Now() > a.since+lifetime+time.Second
+		return c.world.Now() > a.since+lifetime+time.Second
 	})
 }
 
-// namesOn returns netpol.State.Names for a node.
-func (c *Checker) namesOn(n *sim.Node) func(client, server netip.Addr) netpol.Names {
+// isOf reports whether an answer was for the present client with an address on a node.
+func (c *Checker) isOf(a *answer, n *sim.Node, client netip.Addr) bool {
+	if a.node != n || a.client.Addr != client {
+		return false
+	}
+	pod := c.cluster.SourceAt(client)
+	return pod == nil || pod.NS == a.sandbox
+}
+
+// doubtOf returns why the flows of an answer may be missing now.
+func (c *Checker) doubtOf(a *answer) policy.Doubt {
+	due := a.written || c.awaited && a.delay == nil && a.node.Unquiet() == "" && a.seen == epochsOf(a.node)
+	if a.doubt == policy.NoDoubt && !due {
+		return policy.Unread
+	}
+	return a.doubt
+}
+
+// NamesOn implements policy.Answers.
+func (c *Checker) NamesOn(n *sim.Node) func(client, server netip.Addr) netpol.Names {
 	return func(client, server netip.Addr) (names netpol.Names) {
 		for _, a := range c.answers {
-			if a.node != n || a.client.Addr != client || c.podAt(client) != "" && c.runningAt[client].NS != a.sandbox {
+			if !c.isOf(a, n, client) {
 				continue
 			}
-			due := a.written || c.awaited && a.delay == nil && n.Unquiet() == "" && a.seen == epochsOf(n)
 			for _, address := range a.addresses {
 				switch {
 				case address.Addr != server:
-				case a.owed && due && c.w.Now() < a.at+address.TTL:
+				case a.binding && c.world.Now() < a.at+address.TTL &&
+					(c.withoutDoubt || c.doubtOf(a) == policy.NoDoubt):
 					names.Sure = append(names.Sure, a.name)
 				default:
 					names.Maybe = append(names.Maybe, a.name)
@@ -260,40 +279,68 @@ func (c *Checker) namesOn(n *sim.Node) func(client, server netip.Addr) netpol.Na
 	}
 }
 
+// Doubt implements policy.Answers. It returns the doubt about the newest such answer that has one.
+func (c *Checker) Doubt(n *sim.Node, client, server netip.Addr) policy.Doubt {
+	for _, a := range slices.Backward(c.answers) {
+		lasts := func(x simdns.Address) bool { return x.Addr == server && c.world.Now() < a.at+x.TTL }
+		if a.binding && c.isOf(a, n, client) && slices.ContainsFunc(a.addresses, lasts) &&
+			c.doubtOf(a) != policy.NoDoubt {
+			return c.doubtOf(a)
+		}
+	}
+	return policy.NoDoubt
+}
+
+// WithoutDoubt implements policy.Answers.
+func (c *Checker) WithoutDoubt(f func()) {
+	c.withoutDoubt = true
+	f()
+	c.withoutDoubt = false
+}
+
 // Awaited judges a probe that has waited until the agent sent its first packet again. An answer counts for that packet
 // from the moment at which the Pod has it.
-func (c *Checker) Awaited(f sim.Flow, r sim.Result) {
-	if len(c.answers) == 0 || !c.policed || c.w.AfterEffect == nil || f.Size > 0 || f.From.Pod == "" {
+func (c *Checker) Awaited(o trials.Observation) {
+	f, r := o.Flow, o.Result
+	if len(c.answers) == 0 || !c.policies.InUse() || f.Size > 0 || f.From.Pod == "" {
 		return
 	}
 	if r.Denied != nil && r.Denied.Direction == netpol.Egress {
-		c.count++
 		c.awaited = true
-		c.blame(f, r)
+		c.policies.Denied(&o, nil)
 		c.awaited = false
 	}
-	if r.Denied == nil && r.Verdict == sim.Drop && !r.Arrived && c.owesFirstPacket(f) {
-		c.count++
-		if c.again(f, r, 1).Arrived {
-			c.policyFailure(f.From.Node, f, "first", "loses its first packet after an answer of DNS, and not the next")
-		}
+	if r.Denied != nil || !c.owesFirstPacket(f) {
+		return
 	}
+	var failure *invariant.Failure
+	if r.Verdict == sim.Drop && !r.Arrived {
+		f.SPort = 0
+		c.trials.Peek(firstPacketRule, func(p trials.Prober) {
+			if again, _ := p.Send(f); again.Result.Arrived {
+				failure = policy.Failure(f.From.Node, f,
+					"loses its first packet after an answer of DNS, and not the next")
+			}
+		})
+	}
+	c.judge.Decide(firstPacketRule, failure)
 }
 
 // owesFirstPacket reports whether a Pod has just received the address of an external host, and nothing but its agent
 // can lose a first packet on the way there. A tunnel to an Egress node can.
 func (c *Checker) owesFirstPacket(f sim.Flow) bool {
-	n, x := f.From.Node, c.externalAt(f.To)
-	if n == nil || x == nil || !c.w.CanPeek() || n.Unquiet() != "" || c.w.Lossy() || !c.w.NetworkSettled() ||
-		c.isBalancer(x) {
+	n, x := f.From.Node, c.cluster.ExternalAt(f.To)
+	if n == nil || x == nil || !c.world.CanPeek() || n.Unquiet() != "" || c.world.Lossy() ||
+		!c.world.NetworkSettled() ||
+		c.cluster.IsBalancer(x) {
 		return false
 	}
-	if leaves := c.view(n).Leaves(f.From.Pod, f.To.Is6()); leaves.Awaited || len(leaves.IPs) > 0 {
+	if leaves := c.cluster.View(n).Leaves(f.From.Pod, f.To.Is6()); leaves.Awaited || len(leaves.IPs) > 0 {
 		return false
 	}
 	return slices.ContainsFunc(c.answers, func(a *answer) bool {
-		has := slices.ContainsFunc(a.addresses, func(address dns.Address) bool { return address.Addr == f.To })
-		owed := a.owed && a.delay == nil
-		return has && owed && a.sandbox == f.From.NS && a.seen == epochsOf(n) && c.w.Now()-a.at < time.Second
+		has := slices.ContainsFunc(a.addresses, func(address simdns.Address) bool { return address.Addr == f.To })
+		owed := a.owed() && a.delay == nil
+		return has && owed && a.sandbox == f.From.NS && a.seen == epochsOf(n) && c.world.Now()-a.at < time.Second
 	})
 }

@@ -1,4 +1,4 @@
-package check
+package dns
 
 import (
 	"bytes"
@@ -10,10 +10,11 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"towtank/agent/boundary"
+	"towtank/internal/invariant"
+	"towtank/internal/invariant/policy"
 	"towtank/sim"
-	"towtank/sim/dns"
+	simdns "towtank/sim/dns"
 	"towtank/sim/effects"
-	"towtank/sim/fabric"
 	"towtank/sim/kube"
 	"towtank/sim/packet"
 )
@@ -39,15 +40,6 @@ const (
 	// earlyAnswers is how many answers to one Pod an agent keeps until it has read the policies.
 	earlyAnswers = 256
 )
-
-// delays is what the Checker keeps for that.
-type delays struct {
-	// edits numbers the changes in the API. lastEdit is the last one that may concern any answer.
-	edits, lastEdit int
-	podEdits        map[string]int
-	baselines       map[*sim.Node]baseline
-	starts          map[*sim.Node]agentStart
-}
 
 // baseline is a node at the last settle at which it was calm.
 type baseline struct{ edits, life, effects, hands int }
@@ -76,13 +68,14 @@ type delay struct {
 	heldUp, losing  bool
 }
 
-func (c *Checker) noteEdit(e kube.Event) {
+// ObjectChanged notes a change in the API.
+func (c *Checker) ObjectChanged(e kube.Event) {
 	c.edits++
 	switch e.Kind {
 	case kube.KindPod:
 		c.podEdits[e.Key] = c.edits
 		for _, a := range c.answers { // the agent may remove the endpoint before it reads the answer
-			a.owed = a.owed && (a.delay != nil || a.server != e.Key || c.w.Now()-a.at > readWithin)
+			a.doubtIf(a.delay == nil && a.server == e.Key && c.world.Now()-a.at <= readWithin, policy.Unread)
 		}
 	case kube.KindEndpointSlice:
 		if s, ok := e.Object.(*discoveryv1.EndpointSlice); !ok || len(s.OwnerReferences) == 0 {
@@ -93,44 +86,31 @@ func (c *Checker) noteEdit(e kube.Event) {
 	}
 }
 
-func (c *Checker) noteStart(n *sim.Node) {
-	if c.starts[n].life != n.Life() {
-		c.starts[n] = agentStart{n.Life(), n.Pauses(), c.w.Now()}
-	}
-}
-
-func (c *Checker) noteBaseline(n *sim.Node, hands int) {
-	c.baselines[n] = baseline{c.edits, n.Life(), n.Effects(), hands}
-}
-
 // undisturbed reports whether nothing has happened since a baseline that may keep the answers of a Pod from its agent.
 func (c *Checker) undisturbed(n *sim.Node, pod string, b baseline) bool {
-	hands := 0
-	for _, o := range c.w.Nodes() {
-		hands += o.HandVersion()
-	}
 	failed := func(e effects.Entry) bool { return e.Fault != "" }
-	return max(c.lastEdit, c.podEdits[pod]) <= b.edits && hands == b.hands && n.Up() && !n.TakenOver() &&
+	return max(c.lastEdit, c.podEdits[pod]) <= b.edits && c.hands() == b.hands && n.Up() && !n.TakenOver() &&
 		!slices.ContainsFunc(n.JournalSince(b.effects), failed)
 }
 
 // beginDelay makes an answer owed once its node is calm, if the switch has copied it to an agent that will read it.
-func (c *Checker) beginDelay(a *answer, f sim.Flow, x dns.Exchange, r sim.Result) {
+func (c *Checker) beginDelay(a *answer, f sim.Flow, x simdns.Exchange, r sim.Result) {
 	n := a.node
 	b, known := c.baselines[n]
 	d := &delay{baseline: b, query: f, endpoint: r.To, cached: x.Cached,
 		early: n.Life() != b.life, hindered: -1, lossy: -1}
 	start := c.starts[n]
-	listens := !d.early || start.life == n.Life() && start.pauses == n.Pauses() && c.w.Now()-start.at >= startsWithin
-	if !known || !listens || !c.w.CanPeek() || d.cached != nil && (c.w.Lossy() || a.server == "") {
+	listens := !d.early || start.life == n.Life() && start.pauses == n.Pauses() &&
+		c.world.Now()-start.at >= startsWithin
+	if !known || !listens || !c.world.CanPeek() || d.cached != nil && (c.world.Lossy() || a.server == "") {
 		return
 	}
-	a.owed, a.delay = true, d
+	a.doubt, a.delay = policy.NoDoubt, d
 	c.followDelay(a, false)
 }
 
 // replaced notes that a server has given another reply over TCP. It can no longer confirm the previous one.
-func (c *Checker) replaced(x dns.Exchange, r sim.Result) {
+func (c *Checker) replaced(x simdns.Exchange, r sim.Result) {
 	if len(x.Addresses) == 0 { // it may be forged, and take the room of other answers
 		c.edits++
 		c.lastEdit = c.edits
@@ -139,7 +119,7 @@ func (c *Checker) replaced(x dns.Exchange, r sim.Result) {
 	for _, a := range c.answers {
 		if d := a.delay; d != nil && d.cached != nil && a.server == r.Backend && a.name == x.Name &&
 			a.client.Addr.Is6() == x.Addresses[0].Is6() && !bytes.Equal(d.cached, x.Cached) {
-			a.owed = false
+			a.doubtIf(true, policy.Unread)
 		}
 	}
 }
@@ -163,7 +143,7 @@ func (c *Checker) evictEarly(newest *answer) {
 			asked[q] = true
 		}
 	}
-	room := cmp.Or(c.w.Options().Thresholds.DomainAddresses/4, earlyAnswers)
+	room := cmp.Or(c.world.Options().Thresholds.DomainAddresses/4, earlyAnswers)
 	if len(early) <= room {
 		return
 	}
@@ -171,15 +151,13 @@ func (c *Checker) evictEarly(newest *answer) {
 		repeated = early
 	}
 	for _, a := range repeated {
-		a.owed = false
+		a.doubtIf(true, policy.Evicted)
 	}
 }
 
-// AfterStep lets the Checker see what a step of a scenario has changed, before time passes.
-func (c *Checker) AfterStep() { c.followDelays(false) }
-
-// followDelays may send packets, so it must not be called while an agent handles an event.
-func (c *Checker) followDelays(settled bool) {
+// FollowDelays updates the answers that agents have not judged yet. It may send packets, so it must not be called while
+// an agent handles an event.
+func (c *Checker) FollowDelays(settled bool) {
 	if !slices.ContainsFunc(c.answers, func(a *answer) bool { return a.delay != nil }) {
 		return
 	}
@@ -191,18 +169,18 @@ func (c *Checker) followDelays(settled bool) {
 }
 
 func (c *Checker) followDelay(a *answer, settled bool) {
-	n, d, now := a.node, a.delay, c.w.Now()
+	n, d, now := a.node, a.delay, c.world.Now()
 	if epochsOf(n) != a.seen || !c.undisturbed(n, a.client.Pod, d.baseline) {
-		a.owed, a.delay = false, nil
+		a.doubtIf(true, policy.Unread)
+		a.delay = nil
 		return
 	}
-	h := c.statesOf(n)
-	blocked := !n.AgentRuns() || slices.Contains(h.lives[len(h.lives)-1].waiting, boundary.KindClusterNetworkPolicy)
+	blocked := !n.AgentRuns() || slices.Contains(c.policies.Awaited(n), boundary.KindClusterNetworkPolicy)
 	if d.cached != nil {
 		c.followConfirmation(a)
-		blocked = blocked || c.cutOff(n, c.nodeOfPodAt(d.endpoint))
+		blocked = blocked || c.cutOff(n, c.cluster.NodeOfPodAt(d.endpoint))
 	}
-	heldUp := blocked || d.losing || d.early && !calm(n)
+	heldUp := blocked || d.losing || d.early && !c.cluster.Calm(n)
 	if heldUp || d.heldUp {
 		d.hindered = now
 	}
@@ -211,35 +189,31 @@ func (c *Checker) followDelay(a *answer, settled bool) {
 		c.followEndpoint(a)
 	}
 	// An agent that waits for its next try is calm.
-	if !calm(n) || d.cached != nil && d.hindered >= 0 && !settled && now-d.hindered < retriesSpan {
+	if !c.cluster.Calm(n) || d.cached != nil && d.hindered >= 0 && !settled && now-d.hindered < retriesSpan {
 		return
 	}
 	if a.delay = nil; d.void && !c.serves(n, d.endpoint) {
 		a.addresses = nil
 	}
-	c.followAnswers(n)
+	c.Follow(n)
 }
 
 // followConfirmation excuses an answer over TCP if all tries to confirm it may have failed.
 func (c *Checker) followConfirmation(a *answer) {
-	d, now := a.delay, c.w.Now()
-	losing := c.w.Lossy()
+	d, now := a.delay, c.world.Now()
+	losing := c.world.Lossy()
 	if losing && d.lossy < 0 {
 		d.lossy = now
 	}
-	server := c.nodeOfPodAt(d.endpoint)
-	if (losing || d.losing) && now-d.lossy >= retriesSpan || server == nil ||
-		server != a.node && server.Unquiet() != "" {
-		a.owed = false
-	}
+	server := c.cluster.NodeOfPodAt(d.endpoint)
+	a.doubtIf((losing || d.losing) && now-d.lossy >= retriesSpan, policy.Unread)
+	a.doubtIf(server == nil || server != a.node && server.Unquiet() != "", policy.Unread)
 	d.losing = losing
 }
 
 // cutOff reports whether all packets between two nodes are lost in some direction.
 func (c *Checker) cutOff(a, b *sim.Node) bool {
-	return b != nil && slices.ContainsFunc(c.w.Losses(), func(l fabric.LossyLink) bool {
-		return l.Percent == 100 && (l.A == a.Name() && l.B == b.Name() || l.A == b.Name() && l.B == a.Name())
-	})
+	return b != nil && c.cluster.Loss(a.Name(), b.Name()) == 100
 }
 
 // followEndpoint judges an answer whose endpoint has changed. An endpoint is trusted until the agent removes it from
@@ -247,7 +221,9 @@ func (c *Checker) cutOff(a, b *sim.Node) bool {
 func (c *Checker) followEndpoint(a *answer) {
 	d := a.delay
 	readAtOnce := d.hindered < 0 && d.cached == nil
-	a.owed = a.owed && readAtOnce && (c.w.Now()-a.at >= writtenWithin || c.sendsTo(d.query, d.endpoint))
+	if a.owed() {
+		a.doubtIf(!readAtOnce || c.world.Now()-a.at < writtenWithin && !c.sendsTo(d.query, d.endpoint), policy.Unread)
+	}
 	if d.judgeable || d.void || c.serves(a.node, d.endpoint) {
 		return
 	}
@@ -259,9 +235,9 @@ func (c *Checker) followEndpoint(a *answer) {
 // sendsTo reports whether a new connection may be sent to an endpoint.
 func (c *Checker) sendsTo(f sim.Flow, endpoint netip.Addr) bool {
 	f.Patient = false
-	branches, err := c.w.Branches(f)
+	branches, err := c.world.Branches(f)
 	if err != nil {
-		c.pending = append(c.pending, Result{ID: 8, Detail: err.Error()})
+		c.judge.Decide(copyRule, invariant.Failf("", "a trial could not be sent: %v", err))
 	}
 	return slices.ContainsFunc(branches, func(b sim.Branch) bool { return b.Endpoint.Addr() == endpoint })
 }
@@ -270,7 +246,8 @@ func (c *Checker) sendsTo(f sim.Flow, endpoint netip.Addr) bool {
 func (c *Checker) serves(n *sim.Node, endpoint netip.Addr) bool {
 	isServing := func(e discoveryv1.Endpoint) bool {
 		is := func(condition *bool) bool { return condition == nil || *condition }
-		return slices.Contains(parsed(e.Addresses), endpoint) && (is(e.Conditions.Ready) || is(e.Conditions.Serving))
+		return slices.Contains(invariant.Addresses(e.Addresses), endpoint) &&
+			(is(e.Conditions.Ready) || is(e.Conditions.Serving))
 	}
 	t := n.Told()
 	for key, svc := range t.Services { //determinism:ignore it is any of them

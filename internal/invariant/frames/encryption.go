@@ -1,14 +1,9 @@
-package check
+package frames
 
 import (
 	"fmt"
-	"net/netip"
-	"slices"
 
-	"towtank/agent/apis/crd/v1beta1"
-	"towtank/agent/config"
-	"towtank/datapath"
-	"towtank/datapath/host"
+	"towtank/internal/invariant"
 	"towtank/sim"
 	"towtank/sim/packet"
 )
@@ -31,87 +26,39 @@ func readableTunnel(p *packet.Packet) *packet.Packet {
 func (c *Checker) inClear(from string, p *packet.Packet) {
 	tunnel := readableTunnel(p)
 	if tunnel == nil {
-		c.pastTheTunnel(c.w.Node(from), p)
+		c.pastTheTunnel(c.world.Node(from), p)
 		return
 	}
-	for _, n := range c.w.Nodes() {
-		if n.Up() && n.Netns().HasAddress(tunnel.Src) && n.EnforcesEncryption() && !n.SentBeforeEnforcing(tunnel) {
-			c.unencrypted(n, from+" sends a tunnel packet of the node unencrypted", p)
+	for _, n := range c.world.Nodes() {
+		if n.Up() && n.Netns().HasAddress(tunnel.Src) && n.EnforcesEncryption() {
+			failure := ClearTextFailure(n.Name(), from+" sends a tunnel packet of the node unencrypted", p)
+			encrypted.Decide(c.judge, frame{Packet: tunnel, cluster: c.cluster, node: n}, failure)
 		}
 	}
 }
 
 // pastTheTunnel checks a frame that is no tunnel packet. It does not use the setting clusterCIDRs, but where Pods are.
 func (c *Checker) pastTheTunnel(n *sim.Node, p *packet.Packet) {
-	if n == nil || !p.IsIP() || !n.EnforcesEncryption() || c.podNetwork(p.Dst) == nil {
+	if n == nil || !p.IsIP() || !n.EnforcesEncryption() {
 		return
 	}
-	e, known := c.w.Exchange(p)
-	if n.GuardsHost() || known && c.podNetwork(e.Src) != nil {
-		c.unencrypted(n, "a packet for a Pod leaves the node outside the tunnel", p)
+	var failure *invariant.Failure
+	if c.cluster.PodNetwork(p.Dst) != nil {
+		failure = ClearTextFailure(n.Name(), "a packet for a Pod leaves the node outside the tunnel", p)
 	}
+	encrypted.Decide(c.judge, frame{Packet: p, cluster: c.cluster, node: n}, failure)
 }
 
-// unauthenticated checks a packet that leaves a node's switch, and came out of an unencrypted tunnel packet or
+// Unauthenticated checks a packet that leaves a node's switch, and came out of an unencrypted tunnel packet or
 // from an external host that used a Pod's address.
-func (c *Checker) unauthenticated(n *sim.Node, p *packet.Packet) {
+func (c *Checker) Unauthenticated(n *sim.Node, p *packet.Packet) {
+	const why = "the switch delivers what came unencrypted, in a tunnel packet or from a Pod's address"
 	if n.EnforcesEncryption() {
-		c.unencrypted(n, "the switch delivers what came unencrypted, in a tunnel packet or from a Pod's address", p)
+		c.judge.Decide(EncryptionRule, ClearTextFailure(n.Name(), why, p))
 	}
 }
 
-func (c *Checker) unencrypted(n *sim.Node, why string, p *packet.Packet) {
-	c.pending = append(c.pending, c.badFrames.Unencrypted(n.Name(), why, p)...)
-}
-
-// Unencrypted returns a failure of invariant 14, once for each node and reason.
-func (b BadFrames) Unencrypted(node, why string, p *packet.Packet) []Result {
-	k := badFrame{node: node, why: why}
-	if b[k] {
-		return nil
-	}
-	b[k] = true
-	return []Result{{ID: 14, Node: node, Detail: fmt.Sprintf("%s: %s", why, p)}}
-}
-
-// hasNoPeer reports whether encryption is required, and no node has all the static addresses of an Egress. Its status
-// then names no node for which the others could encrypt.
-func (c *Checker) hasNoPeer(eg *v1beta1.Egress) bool {
-	requires := func(n *sim.Node) bool { return n.Encryption() == config.EncryptionRequired }
-	hasAll := func(n *sim.Node) bool {
-		return !slices.ContainsFunc(eg.Spec.EgressIPs, func(text string) bool {
-			a, err := netip.ParseAddr(text)
-			return err == nil && !n.Netns().HasAddress(a)
-		})
-	}
-	nodes := c.w.Nodes()
-	return len(eg.Spec.ExternalIPPools) == 0 && slices.ContainsFunc(nodes, requires) &&
-		!slices.ContainsFunc(nodes, hasAll)
-}
-
-// withoutKeys is dump with the names of nodes in place of their current public keys, which change with every boot.
-func withoutKeys(n *sim.Node, nodes []*sim.Node) []item {
-	owner := func(key string) string {
-		i := slices.IndexFunc(nodes, func(o *sim.Node) bool { return o.Netns().WireGuard().PublicKey == key })
-		if i < 0 {
-			return key
-		}
-		return "of-" + nodes[i].Name()
-	}
-	items := dump(n)
-	for i := range items {
-		var renamed datapath.Object
-		switch o := items[i].obj.(type) {
-		case host.WireGuardPeer:
-			o.PublicKey = owner(o.PublicKey)
-			renamed = o
-		case host.AllowedIP:
-			o.PublicKey = owner(o.PublicKey)
-			renamed = o
-		default:
-			continue
-		}
-		items[i] = item{renamed.Key(), renamed}
-	}
-	return items
+// ClearTextFailure returns the failure of an unencrypted packet. It is reported once for each reason.
+func ClearTextFailure(node, why string, p *packet.Packet) *invariant.Failure {
+	return &invariant.Failure{Node: node, Detail: fmt.Sprintf("%s: %s", why, p), Cause: why}
 }

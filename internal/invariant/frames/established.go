@@ -1,4 +1,4 @@
-package check
+package frames
 
 import (
 	"fmt"
@@ -7,22 +7,17 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/scenarios/reference"
+	"towtank/internal/invariant"
+	"towtank/internal/invariant/history"
 	"towtank/sim"
 	"towtank/sim/packet"
 )
 
-// podFamily is one family of one Pod.
-type podFamily struct {
-	pod string
-	v6  bool
-}
-
-func compareFamilies(a, b podFamily) int {
-	if c := strings.Compare(a.pod, b.pod); c != 0 || a.v6 == b.v6 {
+func compareFamilies(a, b history.PodFamily) int {
+	if c := strings.Compare(a.Pod, b.Pod); c != 0 || a.V6 == b.V6 {
 		return c
 	}
-	if b.v6 {
+	if b.V6 {
 		return -1
 	}
 	return 1
@@ -34,9 +29,9 @@ func compareFamilies(a, b podFamily) int {
 type departed struct {
 	node   *sim.Node
 	life   int
-	leaves string                    // the Egress, as text
-	first  map[connection]netip.Addr // with which address each left first
-	moved  map[connection]bool       // connections of before
+	leaves string // the Egress, as text
+	first  map[connection]departure
+	moved  map[connection]bool // connections of before
 }
 
 // connection names a TCP connection as its Pod knows it.
@@ -45,90 +40,69 @@ type connection struct {
 	dst netip.AddrPort
 }
 
-// standing says what is known of a connection.
-type standing int
+// departure is how a connection has left the cluster first.
+type departure struct {
+	source netip.Addr
+	node   *sim.Node
+}
 
-const (
-	unknown standing = iota
-	known            // it left with an address, and must keep it
-	moved            // it may go on with any address
-)
-
-// left notes the address with which a TCP connection of a Pod leaves the cluster, and returns the one that it left with
-// first. UDP, SCTP and ICMP don't count: the agent flushes those on purpose.
-func (c *Checker) left(p *packet.Packet) (netip.Addr, standing) {
-	if p.Proto != packet.ProtoTCP {
-		return netip.Addr{}, unknown
+// keepsSource checks that a packet of a Pod's TCP connection leaves the cluster with the address that its first packet
+// had. UDP, SCTP and ICMP don't count: the agent flushes those on purpose. It reports whether the other rules apply.
+func (c *Checker) keepsSource(f frame) bool {
+	if f.Proto != packet.ProtoTCP {
+		return true
 	}
-	e, ok := c.w.Exchange(p)
-	if !ok || e.Peek || e.From.Pod == "" || e.From.Node == nil || p.Dst != e.Dialled || c.podNetwork(e.Src) == nil ||
-		c.isTransport(p.Dst) {
-		return netip.Addr{}, unknown
+	e, ok := c.world.Exchange(f.Packet)
+	if !ok || e.Peek || e.From.Pod == "" || e.From.Node == nil || f.Dst != e.Dialled ||
+		c.cluster.PodNetwork(e.Src) == nil || c.cluster.IsTransport(f.Dst) {
+		return true
 	}
-	f := podFamily{e.From.Pod, e.Src.Is6()}
-	k := connection{netip.AddrPortFrom(e.Src, e.SrcPort), netip.AddrPortFrom(p.Dst, p.DstPort)}
-	d := c.departed[f]
+	pod := history.PodFamily{Pod: e.From.Pod, V6: e.Src.Is6()}
+	k := connection{netip.AddrPortFrom(e.Src, e.SrcPort), netip.AddrPortFrom(f.Dst, f.DstPort)}
+	d := c.departed[pod]
 	if d == nil || d.node != e.From.Node {
-		d = &departed{node: e.From.Node, life: e.From.Node.Life(), leaves: c.leaves(e.From.Node, f),
-			first: map[connection]netip.Addr{}, moved: map[connection]bool{}}
-		c.departed[f] = d
+		d = &departed{node: e.From.Node, life: e.From.Node.Life(), leaves: c.leaves(e.From.Node, pod),
+			first: map[connection]departure{}, moved: map[connection]bool{}}
+		c.departed[pod] = d
 	}
-	c.forgetMoved(f, d)
-	if p.TCPFlags&packet.SYN != 0 {
-		delete(d.moved, k)
-		if !d.node.Heard() || !d.node.Idle() {
-			// It may leave as the Pod's did before what the agent just heard.
-			delete(d.first, k)
-			return netip.Addr{}, unknown
-		}
-		d.first[k] = p.Src
-		return p.Src, known
-	}
-	if d.moved[k] {
-		return netip.Addr{}, moved
-	}
-	first, ok := d.first[k]
+	c.forgetMoved(pod, d)
+	first, known := d.first[k]
 	switch {
-	case !ok:
-		return netip.Addr{}, unknown
-	case first != p.Src && !c.opts.Tunnelled:
-		// Without tunnels answers come to the Pod's node by another way than its packets leave, and its
-		// kernel takes the connection for one of the other end's.
-		return first, moved
-	case first != p.Src && c.leaving(d.node, f).Plain:
-		// No node may have room for the Egress IP: it goes while the connection is open.
-		return first, moved
+	case f.TCPFlags&packet.SYN != 0:
+		delete(d.moved, k)
+		delete(d.first, k)
+		if d.node.Heard() && d.node.Idle() { // else it may leave as the Pod's did before what the agent just heard
+			d.first[k] = departure{f.Src, f.node}
+		}
+	case d.moved[k]:
+		c.judge.Skip(establishedRule, egressChanged)
+		return invariant.Unroutable(f.Src)
+	case known && first.source == f.Src:
+		c.judge.Pass(establishedRule)
+		if f.node != first.node {
+			d.first[k] = departure{f.Src, nil} // it has left by two nodes
+		}
+	case known:
+		f.leftByAnother = first.node != f.node
+		why := fmt.Sprintf("an established connection changed its address from %s", first.source)
+		established.Decide(c.judge, f, SourceFailure(f.node.Name(), why, f.Packet))
+		return invariant.Unroutable(f.Src)
 	}
-	return first, known
+	return true
 }
 
 // leaves is how a Pod's connections may leave now, as text.
-func (c *Checker) leaves(n *sim.Node, f podFamily) string {
-	l := c.leaving(n, f)
-	if v := c.view(n); l.Undecided || len(l.IPs) > 1 && v.IsSplit(v.Egresses[l.Egress]) {
+func (c *Checker) leaves(n *sim.Node, f history.PodFamily) string {
+	l := c.cluster.Leaving(n, f)
+	if v := c.cluster.View(n); l.Undecided || len(l.IPs) > 1 && v.IsSplit(v.Egresses[l.Egress]) {
 		// Which address a connection gets depends on destinations, zones and holders too.
-		return fmt.Sprint(l, c.historyOf(n).changes)
+		return fmt.Sprint(l, c.cluster.PlacementChanges(n))
 	}
 	return fmt.Sprint(l)
 }
 
-// leaving is how a Pod's connections may leave now. Every frame asks, and the answer costs as much as there are Egress
-// IPs: it is kept until the node is told something that can change it.
-func (c *Checker) leaving(n *sim.Node, f podFamily) reference.Leaving {
-	h := c.historyOf(n)
-	l, ok := h.leaving[f]
-	if !ok {
-		if h.leaving == nil {
-			h.leaving = map[podFamily]reference.Leaving{}
-		}
-		l = c.view(n).Leaves(f.pod, f.v6)
-		h.leaving[f] = l
-	}
-	return l
-}
-
 // forgetMoved forgets the connections of a Pod if another Egress applies to it now.
-func (c *Checker) forgetMoved(f podFamily, d *departed) {
+func (c *Checker) forgetMoved(f history.PodFamily, d *departed) {
 	if len(d.first) == 0 {
 		d.leaves, d.life = c.leaves(d.node, f), d.node.Life()
 		return
@@ -161,8 +135,9 @@ type way struct {
 
 // wayOf returns the exchange of a Pod that a packet is the question of.
 func (c *Checker) wayOf(p *packet.Packet) (way, bool) {
-	e, ok := c.w.Exchange(p)
-	if !ok || e.Peek || e.Answered || e.From.Pod == "" || p.Proto == packet.ProtoTCP || c.podNetwork(e.Src) == nil {
+	e, ok := c.world.Exchange(p)
+	if !ok || e.Peek || e.Answered || e.From.Pod == "" || p.Proto == packet.ProtoTCP ||
+		c.cluster.PodNetwork(e.Src) == nil {
 		return way{}, false
 	}
 	return way{p.Proto, connection{netip.AddrPortFrom(e.Src, e.SrcPort), netip.AddrPortFrom(p.Dst, p.DstPort)}}, true
@@ -173,14 +148,14 @@ func (c *Checker) wayOf(p *packet.Packet) (way, bool) {
 // the packets left. Its kernel then took the answers for new connections to the Pod, until the agent had it forget
 // them.
 func (c *Checker) leftBy(n *sim.Node, p *packet.Packet) (byAnother bool) {
-	if c.opts.Tunnelled {
+	if c.cluster.Options.Tunnelled {
 		return false
 	}
 	w, ok := c.wayOf(p)
 	if !ok {
 		return false
 	}
-	if c.podNetwork(p.Src) == nil {
+	if c.cluster.PodNetwork(p.Src) == nil {
 		c.ways[w] = n
 		return false
 	}

@@ -1,20 +1,12 @@
-package check
+package frames
 
 import (
 	"fmt"
 	"net/netip"
-	"slices"
 
+	"towtank/internal/invariant"
 	"towtank/sim/packet"
 )
-
-// unroutable are the networks of addresses that exist only between a bridge and its host.
-var unroutable = []netip.Prefix{netip.MustParsePrefix("169.254.0.0/16"), netip.MustParsePrefix("fc01::/16")}
-
-// Unroutable reports whether an address exists only between a bridge and its host.
-func Unroutable(a netip.Addr) bool {
-	return slices.ContainsFunc(unroutable, func(p netip.Prefix) bool { return p.Contains(a) })
-}
 
 // sentTTL is with which TTL nodes send tunnel packets; those with less were sent by another node.
 const sentTTL = 64
@@ -25,38 +17,28 @@ const sentTTL = 64
 func BadSource(p *packet.Packet, has, isTransport func(netip.Addr) bool) string {
 	switch {
 	case p.EthType == packet.EthARP:
-		if Unroutable(p.ARPSPA) {
+		if invariant.Unroutable(p.ARPSPA) {
 			return "it asks by ARP in the name of an address that exists between bridge and host only"
 		}
-	case Unroutable(p.Src):
+	case invariant.Unroutable(p.Src):
 		return "the source exists between bridge and host only"
 	case p.Inner == nil || p.IsICMPError():
 	case !has(p.Src) && !(isTransport(p.Src) && p.TTL < sentTTL):
 		return "a tunnel packet has another source than the node's transport address"
-	case p.Inner.IsIP() && Unroutable(p.Inner.Src):
+	case p.Inner.IsIP() && invariant.Unroutable(p.Inner.Src):
 		return "the source inside the tunnel exists between bridge and host only"
 	}
 	return ""
 }
 
-// BadFrames are the sorts of frames that were seen and must not be.
-type BadFrames map[badFrame]bool
-
-type badFrame struct {
-	node, why string
-	src       netip.Addr
-}
-
-// Note returns the failure, once for each sort; nothing if why is "".
-func (b BadFrames) Note(node, why string, p *packet.Packet) []Result {
+// SourceFailure returns the failure of a frame with a wrong source. It is reported once for each reason and address.
+func SourceFailure(node, why string, p *packet.Packet) *invariant.Failure {
+	if why == "" {
+		return nil
+	}
 	src := p.Src
 	if p.EthType == packet.EthARP {
 		src = p.ARPSPA
 	}
-	k := badFrame{node, why, src}
-	if why == "" || b[k] {
-		return nil
-	}
-	b[k] = true
-	return []Result{{ID: 4, Node: node, Detail: fmt.Sprintf("%s: %s", why, p)}}
+	return &invariant.Failure{Node: node, Detail: fmt.Sprintf("%s: %s", why, p), Cause: why + " " + src.String()}
 }

@@ -1,4 +1,4 @@
-package check
+package history
 
 import (
 	"net/netip"
@@ -6,23 +6,22 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"towtank/scenarios/reference"
+	"towtank/internal/invariant"
 	"towtank/sim"
 	"towtank/sim/kube"
 )
 
 // An external host of a scenario may have the address of a Service's load balancer, or an external IP. It then plays
 // the load balancer. The nodes serve that address themselves: what they send to it reaches an endpoint, not the host,
-// and so do their answers to the host. Everybody else reaches the host or a node, as the network has it. So the
-// invariants say nothing of connections with such a host at the other end.
+// and so do their answers to the host.
 
-// isBalancer reports whether an external host has an address that some node serves for a Service. It counts also if the
+// IsBalancer reports whether an external host has an address that some node serves for a Service. It counts also if the
 // address has been a Service's since all nodes were last quiet, as switches may not have followed the change yet.
-func (c *Checker) isBalancer(x *sim.External) bool { return c.balancers[x.Name()] || c.balancesNow(x) }
+func (c *Cluster) IsBalancer(x *sim.External) bool { return c.balancers[x.Name()] || c.balancesNow(x) }
 
-func (c *Checker) balancesNow(x *sim.External) bool {
-	for _, n := range c.w.Nodes() {
-		v := c.view(n)
+func (c *Cluster) balancesNow(x *sim.External) bool {
+	for _, n := range c.World.Nodes() {
+		v := c.View(n)
 		for _, v6 := range []bool{false, true} {
 			if a := x.Addr(v6); a.IsValid() && v.Serves(a) {
 				return true
@@ -32,23 +31,36 @@ func (c *Checker) balancesNow(x *sim.External) bool {
 	return false
 }
 
+// AfterSettle notes which addresses load balancers and machines have now.
+func (c *Cluster) AfterSettle() {
+	c.noteBalancers()
+	c.noteMachines()
+}
+
+// ObjectChanged notes a change in the API.
+func (c *Cluster) ObjectChanged(e kube.Event) {
+	if svc, is := e.Object.(*corev1.Service); is {
+		c.noteBalancer(svc)
+	}
+}
+
 // noteBalancers notes which external hosts are load balancers by what the API says.
-func (c *Checker) noteBalancers() {
-	if !slices.ContainsFunc(c.w.Nodes(), func(n *sim.Node) bool { return n.Unquiet() != "" }) {
+func (c *Cluster) noteBalancers() {
+	if !slices.ContainsFunc(c.World.Nodes(), func(n *sim.Node) bool { return n.Unquiet() != "" }) {
 		clear(c.balancers)
 	}
-	if len(c.w.Externals()) == 0 {
+	if len(c.World.Externals()) == 0 {
 		return
 	}
-	for _, o := range c.w.Kube.List(kube.KindService) {
+	for _, o := range c.World.Kube.List(kube.KindService) {
 		c.noteBalancer(o.(*corev1.Service))
 	}
 }
 
-func (c *Checker) noteBalancer(svc *corev1.Service) {
+func (c *Cluster) noteBalancer(svc *corev1.Service) {
 	note := func(text string) {
 		if ip, err := netip.ParseAddr(text); err == nil {
-			if x := c.externalAt(ip); x != nil {
+			if x := c.ExternalAt(ip); x != nil {
 				c.balancers[x.Name()] = true
 			}
 		}
@@ -64,24 +76,13 @@ func (c *Checker) noteBalancer(svc *corev1.Service) {
 }
 
 // noteMachines tells the reference model where machines have addresses.
-func (c *Checker) noteMachines() {
-	c.opts.Machines = nil
-	for _, n := range c.w.Nodes() {
+func (c *Cluster) noteMachines() {
+	c.Options.Machines = nil
+	for _, n := range c.World.Nodes() {
 		for _, p := range n.Netns().Link(sim.Uplink).Addresses() {
-			if !inCIDRs(c.opts.Machines, p.Addr()) {
-				c.opts.Machines = append(c.opts.Machines, p.Masked())
+			if !invariant.InPrefixes(c.Options.Machines, p.Addr()) {
+				c.Options.Machines = append(c.Options.Machines, p.Masked())
 			}
 		}
 	}
-}
-
-// meetsBalancer reports whether a connection has a load balancer at the other end: it dials, it is dialled from
-// outside, or it may be the endpoint.
-func (c *Checker) meetsBalancer(d *dial, a *reference.Answer) bool {
-	is := func(at netip.Addr) bool {
-		x := c.externalAt(at)
-		return x != nil && c.isBalancer(x)
-	}
-	return d.src.Ext != nil && (c.isBalancer(d.src.Ext) || is(d.At.Addr())) ||
-		slices.ContainsFunc(a.Backends, func(b netip.AddrPort) bool { return is(b.Addr()) })
 }

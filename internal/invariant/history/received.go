@@ -1,4 +1,4 @@
-package check
+package history
 
 import (
 	"maps"
@@ -17,64 +17,24 @@ import (
 	"towtank/sim/kube"
 )
 
-func optionsOf(w *sim.World) *reference.Options {
-	o := w.Options()
-	r := &reference.Options{
-		ProxyAll: !o.NoProxyAll, ProxyLoadBalancerIPs: !o.NoProxyLoadBalancers, SkipServices: o.SkipServices,
-		NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs,
-		MaxEgressIPsPerNode: max(o.MaxEgressIPsPerNode, 0),
-		Tunnelled:           o.Traffic == "encap", DSR: o.LoadBalancerMode == "dsr",
-		MostAddresses: o.Thresholds.StandIns, NoFailback: o.NoFailback, StrictEgress: o.StrictEgress,
-	}
-	for _, p := range o.ServiceCIDRs {
-		if p.Addr().Is6() && o.V6 || !p.Addr().Is6() && o.V4 {
-			r.ServiceCIDRs = append(r.ServiceCIDRs, p)
-		}
-	}
-	return r
-}
-
-// view returns what a node was told so far, as the reference model reads it.
-func (c *Checker) view(n *sim.Node) *reference.View { return c.viewOf(n.Name(), n.Told()) }
-
-func (c *Checker) viewOf(node string, t sim.Told) *reference.View {
-	v := &reference.View{
-		Node: node, Options: c.opts, Services: t.Services, Slices: t.Slices, Nodes: t.Nodes, Pods: t.Pods,
-		Namespaces: t.Namespaces,
-		Egresses:   t.Egresses, Pools: t.Pools, IPPools: t.IPPools, Alive: t.Alive, Unready: len(t.Readiness) > 0,
-	}
-	for name, r := range t.Readiness { //determinism:ignore it is a set
-		if r == boundary.Unable {
-			v.Unable = append(v.Unable, name)
-		}
-	}
-	if c.byGroup() {
-		v.Groups = t.Groups
-	}
-	return v
-}
-
-// byGroup reports whether agents read EgressGroups in place of selectors.
-func (c *Checker) byGroup() bool { return c.w.Options().Membership == "egressgroup" }
-
-// history has what a node was told since its agent was last done with everything. Until the agent is done again, a
+// log has what a node has received since its agent was last done with everything. Until the agent is done again, a
 // packet may be handled as any state in between asks for.
-type history struct {
+type log struct {
 	life int
 	told sim.Told // of the present life, as of the last event: live maps
 	now  func() sim.Told
 	// undo leads from the present state back, the newest last.
 	undo []change
 	// lives are earlier lives of the agent, which the present one has not replaced yet.
-	lives []history
+	lives []log
 	// lost are addresses that went from the node meanwhile; hand is its HandVersion as of when the agent
 	// was last done.
 	lost []netip.Addr
 	hand int
 	// changes counts the events that can change the placement or the destinations of an Egress.
 	changes int
-	// leaving has the answers of Checker.leaving for the present state.
-	leaving map[podFamily]reference.Leaving
+	// leaving has the results of Cluster.Leaving for the present state.
+	leaving map[PodFamily]reference.Leaving
 }
 
 // change is an event of the past: how things were before it.
@@ -86,30 +46,23 @@ type change struct {
 	readiness map[string]boundary.Readiness
 }
 
-// beforeTold notes what an event is about to replace.
-func (c *Checker) beforeTold(n *sim.Node, ev any) {
-	c.notePolicies(n, ev)
-	c.noteHealth(n, ev)
-	c.noteMoves(n, ev)
+// BeforeTold notes what an event is about to replace.
+func (c *Cluster) BeforeTold(n *sim.Node, ev any) {
 	switch ev.(type) {
 	case boundary.SyncedEvent, *boundary.CNIRequest, runtime.Object:
 		return
 	}
-	h := c.historyOf(n)
+	h := c.logOf(n)
 	if n.Idle() {
 		h.undo, h.lives, h.lost, h.hand = nil, nil, nil, n.HandVersion()
 	}
 	switch e := ev.(type) {
-	case datapath.PortEvent, datapath.LinkEvent:
-		c.of(n).facts++
 	case datapath.AddressEvent:
-		c.of(n).facts++
 		if !e.Present {
 			h.lost = append(h.lost, e.Addr)
 		}
 	case boundary.MembersEvent:
-		c.forgetMovedOf(n)
-		clear(h.leaving)
+		c.egressChanges(n, h)
 		h.changes++
 		h.undo = append(h.undo, change{alive: h.told.Alive, readiness: h.told.Readiness})
 	case boundary.ObjectEvent:
@@ -118,9 +71,8 @@ func (c *Checker) beforeTold(n *sim.Node, ev any) {
 				c.everPooled[s.IPAddress] = true
 			}
 		}
-		if before, relevant := current(h.told, e); relevant {
-			c.forgetMovedOf(n)
-			clear(h.leaving)
+		if before, relevant := Current(h.told, e); relevant {
+			c.egressChanges(n, h)
 			if e.Kind != boundary.KindPod {
 				h.changes++
 			}
@@ -129,21 +81,53 @@ func (c *Checker) beforeTold(n *sim.Node, ev any) {
 	}
 }
 
-// historyOf returns a node's history, brought in line with the life of its agent.
-func (c *Checker) historyOf(n *sim.Node) *history {
-	h := c.histories[n.Name()]
+func (c *Cluster) egressChanges(n *sim.Node, h *log) {
+	if c.BeforeEgressChange != nil {
+		c.BeforeEgressChange(n)
+	}
+	clear(h.leaving)
+}
+
+// PodFamily is one IP family of one Pod.
+type PodFamily struct {
+	Pod string
+	V6  bool
+}
+
+// Leaving returns how a Pod's connections may leave now. That costs as much as there are Egress IPs, and is asked for
+// every frame, so the result is kept until the node receives something that can change it.
+func (c *Cluster) Leaving(n *sim.Node, f PodFamily) reference.Leaving {
+	h := c.logOf(n)
+	l, ok := h.leaving[f]
+	if !ok {
+		if h.leaving == nil {
+			h.leaving = map[PodFamily]reference.Leaving{}
+		}
+		l = c.View(n).Leaves(f.Pod, f.V6)
+		h.leaving[f] = l
+	}
+	return l
+}
+
+// PlacementChanges returns how many events the node's agent has received that can move an address or change the
+// destinations of an Egress.
+func (c *Cluster) PlacementChanges(n *sim.Node) int { return c.logOf(n).changes }
+
+// logOf returns a node's log, brought in line with the life of its agent.
+func (c *Cluster) logOf(n *sim.Node) *log {
+	h := c.logs[n.Name()]
 	switch {
 	case h == nil:
-		h = &history{life: n.Life()}
-		c.histories[n.Name()] = h
+		h = &log{life: n.Life()}
+		c.logs[n.Name()] = h
 	case h.life != n.Life():
 		// What the earlier lives left stays until this one is done. The last one has heard more than when it was looked
 		// at.
 		h.told = h.now()
-		past := append(h.lives, history{told: h.told, undo: h.undo})
+		past := append(h.lives, log{told: h.told, undo: h.undo})
 		// It may have been killed before it heard that an address went.
 		lost := append(h.lost, slices.SortedFunc(maps.Keys(h.told.Addresses), netip.Addr.Compare)...)
-		*h = history{life: n.Life(), lives: past, lost: lost, hand: h.hand}
+		*h = log{life: n.Life(), lives: past, lost: lost, hand: h.hand}
 	}
 	if h.now == nil {
 		h.now = n.Hearing()
@@ -152,12 +136,12 @@ func (c *Checker) historyOf(n *sim.Node) *history {
 	return h
 }
 
-// mayHave reports whether a node's agent may still use an address that somebody took away by hand: it did not hear of
+// MayHave reports whether a node's agent may still use an address that somebody took away by hand: it did not hear of
 // it yet, or has not finished. Addresses from pools don't count, as the agent takes those away itself.
-func (c *Checker) mayHave(n *sim.Node, a netip.Addr) bool {
-	h := c.historyOf(n)
+func (c *Cluster) MayHave(n *sim.Node, a netip.Addr) bool {
+	h := c.logOf(n)
 	if h.hand == n.HandVersion() {
-		for _, o := range c.w.Kube.List(kube.KindEgress) {
+		for _, o := range c.World.Kube.List(kube.KindEgress) {
 			if reference.HasFromPool(o.(*v1beta1.Egress), a) {
 				return false
 			}
@@ -166,30 +150,30 @@ func (c *Checker) mayHave(n *sim.Node, a netip.Addr) bool {
 	return len(h.told.Addresses[a]) > 0 || slices.Contains(h.lost, a)
 }
 
-// current returns the object that a node was told of, if objects of the kind matter to Egress.
-func current(t sim.Told, e boundary.ObjectEvent) (o runtime.Object, relevant bool) {
+// Current returns the object that a node was told of, if objects of the kind matter to Egress.
+func Current(t sim.Told, e boundary.ObjectEvent) (o runtime.Object, relevant bool) {
 	key := e.Key
 	switch e.Kind {
 	case boundary.KindService: // one with an address from a pool takes the place of an Egress IP
-		o := lookup(t.Services, key)
-		return o, fromPool(o) || fromPool(e.Object)
+		o := Lookup(t.Services, key)
+		return o, FromPool(o) || FromPool(e.Object)
 	case boundary.KindEndpointSlice: // with policy Local it decides where such an address may be
 		svc := serviceOf(t, e)
-		return lookup(t.Slices[svc], key), fromPool(lookup(t.Services, svc))
+		return Lookup(t.Slices[svc], key), FromPool(Lookup(t.Services, svc))
 	case boundary.KindEgress:
-		return lookup(t.Egresses, key), true
+		return Lookup(t.Egresses, key), true
 	case boundary.KindExternalIPPool:
-		return lookup(t.Pools, key), true
+		return Lookup(t.Pools, key), true
 	case boundary.KindIPPool:
-		return lookup(t.IPPools, key), true
+		return Lookup(t.IPPools, key), true
 	case boundary.KindEgressGroup:
-		return lookup(t.Groups, key), true
+		return Lookup(t.Groups, key), true
 	case boundary.KindNode:
-		return lookup(t.Nodes, key), true
+		return Lookup(t.Nodes, key), true
 	case boundary.KindPod:
-		return lookup(t.Pods, key), true
+		return Lookup(t.Pods, key), true
 	case boundary.KindNamespace:
-		return lookup(t.Namespaces, key), true
+		return Lookup(t.Namespaces, key), true
 	}
 	return nil, false
 }
@@ -211,7 +195,8 @@ func serviceOf(t sim.Told, e boundary.ObjectEvent) string {
 	return ""
 }
 
-func fromPool(o runtime.Object) bool {
+// FromPool reports whether an object is a Service with an address from a pool.
+func FromPool(o runtime.Object) bool {
 	svc, ok := o.(*corev1.Service)
 	if !ok || svc == nil {
 		return false
@@ -220,7 +205,8 @@ func fromPool(o runtime.Object) bool {
 	return ip.IsValid()
 }
 
-func lookup[T any, P interface {
+// Lookup returns the object with a key, or an interface that is nil.
+func Lookup[T any, P interface {
 	*T
 	runtime.Object
 }](m map[string]P, key string,
@@ -231,12 +217,12 @@ func lookup[T any, P interface {
 	return nil
 }
 
-// ever reports whether a condition held in the present state or in any since the agent was last done.
-func (c *Checker) ever(n *sim.Node, holds func(*reference.View) bool) bool {
-	if holds(c.view(n)) {
+// Ever reports whether a condition held in the present state or in any since the agent was last done.
+func (c *Cluster) Ever(n *sim.Node, holds func(*reference.View) bool) bool {
+	if holds(c.View(n)) {
 		return true
 	}
-	h := c.historyOf(n)
+	h := c.logOf(n)
 	if c.back(n.Name(), h.told, h.undo, holds) {
 		return true
 	}
@@ -250,7 +236,7 @@ func (c *Checker) ever(n *sim.Node, holds func(*reference.View) bool) bool {
 }
 
 // back goes back from a state, event by event.
-func (c *Checker) back(node string, t sim.Told, undo []change, holds func(*reference.View) bool) bool {
+func (c *Cluster) back(node string, t sim.Told, undo []change, holds func(*reference.View) bool) bool {
 	if len(undo) == 0 {
 		return false
 	}

@@ -1,15 +1,15 @@
-package check
+package node
 
 import (
 	"towtank/datapath"
+	"towtank/internal/invariant"
 	"towtank/sim"
 )
 
 // Clean returns what is wrong with a node that is to be clean: what is wanted equals the dump, nothing is
 // pending, and every object of ours belongs to a Service, Egress, Pod or Node that exists in Kubernetes
 // now, or to the node itself.
-func (c *Checker) Clean(n *sim.Node) []string {
-	c.count++
+func Clean(c invariant.Cluster, n *sim.Node) []string {
 	s := n.Store()
 	if s == nil {
 		return []string{"no agent ever ran"}
@@ -26,7 +26,7 @@ func (c *Checker) Clean(n *sim.Node) []string {
 	owned := map[datapath.Key]bool{} // by a unit whose object exists
 	stale := map[datapath.Key]string{}
 	for _, u := range s.Units() {
-		why := c.Orphaned(u, n.PodOfSandbox(u))
+		why := Owners{c}.Orphaned(u, n.PodOfSandbox(u))
 		for _, o := range s.Objects(u) {
 			if why == "" {
 				owned[o.Key()] = true

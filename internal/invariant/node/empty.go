@@ -1,4 +1,4 @@
-package check
+package node
 
 import (
 	"fmt"
@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"towtank/datapath"
+	"towtank/datapath/host"
+	"towtank/internal/invariant"
 	"towtank/sim"
 	"towtank/sim/kube"
 )
@@ -19,62 +21,76 @@ const (
 	endSettle  = 30 * time.Second
 )
 
-// End checks invariant 6. The world is not of use any more after it: unless keep is set, everything in it
-// is deleted.
-func (c *Checker) End(keep bool) []Result { return c.Common.End(c, keep) }
-
+// EndFaults ends what a scenario did to the machinery, and lets the nodes find one another.
 func (c *Checker) EndFaults() error {
-	if err := c.w.EndFaults(); err != nil {
+	if err := c.world.EndFaults(); err != nil {
 		return err
 	}
-	if err := c.w.Advance(endAdvance); err != nil {
+	if err := c.world.Advance(endAdvance); err != nil {
 		return err
 	}
-	if slices.ContainsFunc(c.w.Nodes(), func(n *sim.Node) bool { return n.Unquiet() != "" }) {
+	if slices.ContainsFunc(c.world.Nodes(), func(n *sim.Node) bool { return n.Unquiet() != "" }) {
 		// What was changed by hand waits for the next audit.
-		if err := c.w.Advance(c.w.Options().AuditEvery); err != nil {
+		if err := c.world.Advance(c.world.Options().AuditEvery); err != nil {
 			return err
 		}
 	}
-	if slices.ContainsFunc(c.w.Nodes(), func(n *sim.Node) bool { return n.Netns().WireGuard().PublicKey != "" }) {
+	if slices.ContainsFunc(c.world.Nodes(), func(n *sim.Node) bool { return n.Netns().WireGuard().PublicKey != "" }) {
 		// A link that is no longer wanted stays until its sessions have expired.
-		if err := c.w.Advance(datapath.SessionLife); err != nil {
+		if err := c.world.Advance(datapath.SessionLife); err != nil {
 			return err
 		}
 	}
-	c.restarts = len(c.w.Nodes())
-	c.last = moment{}
 	return nil
 }
 
-func (c *Checker) Settle() error { return c.w.Settle(endSettle) }
+// Settle lets the world settle at the end of a file.
+func (c *Checker) Settle() error { return c.world.Settle(endSettle) }
 
-func (c *Checker) Last() []Result { return c.AfterSettle() }
-
-func (c *Checker) RemoveContainers() { c.w.RemoveContainers() }
-
-// Empty implements Ender: every node is compared with one of a world in which nothing ever was.
-func (c *Checker) Empty() []Result {
-	out := c.noticed()
+// Empty compares every node with one of a world in which nothing ever was.
+func (c *Checker) Empty() {
 	fresh, err := c.fresh()
 	if err != nil {
-		return append(out, Result{ID: 6, Detail: fmt.Sprintf("a fresh world could not be made: %v", err)})
+		c.judge.Decide(emptyRule, invariant.Failf("", "a fresh world could not be made: %v", err))
+		return
 	}
-	for i, n := range c.w.Nodes() {
-		c.count++
-		wrong := differ(fresh[i], withoutKeys(n, c.w.Nodes()))
+	for i, n := range c.world.Nodes() {
+		wrong := differ(fresh[i], withoutKeys(n, c.world.Nodes()))
 		if groups, marks := n.Identifiers(); groups > 0 || len(marks) > 0 {
 			wrong = append(wrong, fmt.Sprintf("%d group ids are given out, marks of %v", groups, marks))
 		}
 		if k := n.IPAMCount(); k > 0 {
 			wrong = append(wrong, fmt.Sprintf("%d addresses are given out", k))
 		}
-		if len(wrong) > 0 {
-			out = append(out,
-				Result{ID: 6, Node: n.Name(), Detail: "after everything was deleted:\n  " + listed(wrong)})
-		}
+		c.judge.Decide(emptyRule, invariant.Listed(n.Name(), "after everything was deleted", wrong))
 	}
-	return out
+}
+
+// withoutKeys is dump with the names of nodes in place of their current public keys, which change with every boot.
+func withoutKeys(n *sim.Node, nodes []*sim.Node) []item {
+	owner := func(key string) string {
+		i := slices.IndexFunc(nodes, func(o *sim.Node) bool { return o.Netns().WireGuard().PublicKey == key })
+		if i < 0 {
+			return key
+		}
+		return "of-" + nodes[i].Name()
+	}
+	items := dump(n)
+	for i := range items {
+		var renamed datapath.Object
+		switch o := items[i].obj.(type) {
+		case host.WireGuardPeer:
+			o.PublicKey = owner(o.PublicKey)
+			renamed = o
+		case host.AllowedIP:
+			o.PublicKey = owner(o.PublicKey)
+			renamed = o
+		default:
+			continue
+		}
+		items[i] = item{renamed.Key(), renamed}
+	}
+	return items
 }
 
 // freshDumps are what fresh worlds look like, by options and nodes: many files have the same. Objects are
@@ -90,10 +106,10 @@ const maxFresh = 64
 // fresh returns the dumps of the nodes of a settled world with the same options and nodes, and nothing
 // else. They don't depend on the seed.
 func (c *Checker) fresh() ([][]item, error) {
-	o := c.w.Options()
+	o := c.world.Options()
 	o.LogTo, o.Seed = nil, 0
 	key := fmt.Sprintf("%+v", o)
-	for _, n := range c.w.Nodes() {
+	for _, n := range c.world.Nodes() {
 		key += fmt.Sprintf(" %s %s %s %v %t %v", n.Name(), n.Transport(false), n.Transport(true), c.served(n),
 			n.TakenOver(), n.PodCIDRs())
 	}
@@ -106,7 +122,7 @@ func (c *Checker) fresh() ([][]item, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, n := range c.w.Nodes() {
+	for _, n := range c.world.Nodes() {
 		// A Node that was applied before its machine has Pod networks of its own.
 		if err := w.Kube.CreateNode(kube.NodeConfig{Name: n.Name(), PodCIDRs: n.PodCIDRs()}); err != nil {
 			return nil, err
@@ -124,7 +140,7 @@ func (c *Checker) fresh() ([][]item, error) {
 	if err := w.Settle(endSettle); err != nil {
 		return nil, err
 	}
-	for i, n := range c.w.Nodes() {
+	for i, n := range c.world.Nodes() {
 		for _, op := range []string{"antrea", "start"} {
 			if !n.TakenOver() {
 				continue
@@ -151,7 +167,7 @@ func (c *Checker) fresh() ([][]item, error) {
 // served returns the addresses that somebody put on a node and that NodePorts are served on: something of each is there
 // also without a Service.
 func (c *Checker) served(n *sim.Node) []netip.Prefix {
-	if len(c.w.Options().NodePortAddresses) == 0 {
+	if len(c.world.Options().NodePortAddresses) == 0 {
 		return nil
 	}
 	return slices.DeleteFunc(n.Netns().Link(sim.Uplink).Addresses(), func(p netip.Prefix) bool {

@@ -1,4 +1,4 @@
-package check
+package node
 
 import (
 	"fmt"
@@ -7,6 +7,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"towtank/internal/invariant"
 	"towtank/sim/kube"
 )
 
@@ -16,16 +17,18 @@ type Ender interface {
 	EndFaults() error
 	Settle() error
 	// Last checks everything once more, before all is deleted.
-	Last() []Result
+	Last() []invariant.Result
 	// RemoveContainers takes down those that go with no Pod.
 	RemoveContainers()
 	// Empty says what is left on the nodes.
-	Empty() []Result
+	Empty() []invariant.Result
 }
 
 // End ends a file (invariant 6): faults end, everything is deleted, and nothing may be left, unless keep is set.
-func (c *Common) End(e Ender, keep bool) []Result {
-	fail := func(what string, err error) []Result { return []Result{{ID: 6, Detail: what + ": " + err.Error()}} }
+func End(c invariant.Cluster, e Ender, keep bool) []invariant.Result {
+	fail := func(what string, err error) []invariant.Result {
+		return []invariant.Result{{ID: 6, Detail: what + ": " + err.Error()}}
+	}
 	if keep {
 		return nil
 	}
@@ -36,7 +39,7 @@ func (c *Common) End(e Ender, keep bool) []Result {
 		return fail("after the faults ended", err)
 	}
 	out := e.Last()
-	if err := c.deleteAll(); err != nil {
+	if err := deleteAll(c); err != nil {
 		return append(out, fail("deleting everything", err)...)
 	}
 	e.RemoveContainers()
@@ -56,9 +59,9 @@ var deletable = []kube.Kind{
 // lasting are the Namespaces that every cluster has.
 var lasting = []string{"default", "kube-system", "kube-public"}
 
-func (c *Common) deleteAll() error {
+func deleteAll(c invariant.Cluster) error {
 	for _, kind := range deletable {
-		for _, o := range c.list(kind) {
+		for _, o := range invariant.List(c, kind) {
 			m, ok := o.(metav1.Object)
 			if !ok || kind == kube.KindNamespace && slices.Contains(lasting, m.GetName()) {
 				continue

@@ -1,9 +1,10 @@
-package check
+package node
 
 import (
 	"maps"
 	"slices"
 
+	"towtank/internal/invariant"
 	"towtank/sim"
 )
 
@@ -24,8 +25,8 @@ func setOf(lines []string) map[string]bool {
 	return set
 }
 
-// programWrites makes a write of the program, and notes what it changes.
-func (c *Checker) programWrites(n *sim.Node, write func() error) error {
+// ProgramWrites makes a write of the program, and notes what it changes.
+func (c *Checker) ProgramWrites(n *sim.Node, write func() error) error {
 	s, before := c.of(n), setOf(n.Foreign())
 	c.keptForProgram(n, before)
 	err := write()
@@ -53,8 +54,7 @@ func (c *Checker) keptForProgram(n *sim.Node, now map[string]bool) {
 	})
 	if len(gone) > 0 && p.hand == n.HandVersion() {
 		slices.Sort(gone)
-		c.pending = append(c.pending, Result{ID: 2, Node: n.Name(),
-			Detail: "foreign objects changed:\n  " + listed(gone)})
+		c.judge.Decide(foreignRule, invariant.Listed(n.Name(), "foreign objects changed", gone))
 	}
 	p.hand = n.HandVersion()
 }

@@ -1,4 +1,4 @@
-package check
+package node
 
 import (
 	"fmt"
@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"towtank/datapath"
+	"towtank/internal/invariant"
 	"towtank/sim"
 	"towtank/sim/kube"
 )
@@ -32,40 +33,23 @@ func dump(n *sim.Node) []item {
 	return out
 }
 
-// state checks invariants 1 and 2 of a quiet node, as far as anything happened to it since the last time.
-func (c *Checker) state(n *sim.Node) []Result {
-	var out []Result
-	fail := func(id int, format string, args ...any) {
-		out = append(out, Result{ID: id, Node: n.Name(), Detail: fmt.Sprintf(format, args...)})
-	}
+// state checks a node if anything has happened to it since the last time. It reports whether the node has the desired
+// state: if not, a restart would repair it.
+func (c *Checker) state(n *sim.Node) bool {
 	s := c.of(n)
 	now := nodeVersion{life: n.Life(), effects: n.Effects(), hand: n.HandVersion(), facts: s.facts,
 		pending: n.Store().PendingCount()}
-	if !s.known || now != s.state {
-		s.state = now
-		c.count += 3
-		have := dump(n)
-		differences, unowned := compare(n.Store(), have)
-		if len(differences) > 0 {
-			fail(1, "the dump is not what is wanted:\n  %s", listed(differences))
-		}
-		if len(unowned) > 0 {
-			fail(2, "objects of ours without an owner:\n  %s", listed(unowned))
-		}
-		if broken := dangling(n, have); len(broken) > 0 {
-			fail(2, "flows and groups that name what is not there:\n  %s", listed(broken))
-		}
-		if changed := c.foreign(n); len(changed) > 0 {
-			fail(2, "foreign objects changed:\n  %s", listed(changed))
-		}
-		if len(differences)+len(unowned) > 0 {
-			return out // a restart would repair that
-		}
+	if s.known && now == s.state {
+		return true
 	}
-	if why := c.restart(n, now); why != "" {
-		fail(1, "%s", why)
-	}
-	return out
+	s.state = now
+	have, name := dump(n), n.Name()
+	differences, unowned := compare(n.Store(), have)
+	c.judge.Decide(desiredRule, invariant.Listed(name, "the dump is not what is wanted", differences))
+	c.judge.Decide(ownerRule, invariant.Listed(name, "objects of ours without an owner", unowned))
+	c.judge.Decide(ownerRule, invariant.Listed(name, "flows and groups that name what is not there", dangling(n, have)))
+	c.foreign(n)
+	return len(differences)+len(unowned) == 0
 }
 
 // compare compares what a Store wants with a dump. A dump that equals what is wanted and known is one
@@ -122,45 +106,51 @@ func dangling(n *sim.Node, have []item) []string {
 }
 
 // foreign compares what is foreign on a node with what was there when somebody last changed it by hand.
-func (c *Checker) foreign(n *sim.Node) []string {
+func (c *Checker) foreign(n *sim.Node) {
 	s := c.of(n)
 	now := c.withoutProgram(n, n.Foreign())
-	defer func() { s.foreign, s.hand, s.known = now, n.HandVersion(), true }()
-	if !s.known || s.hand != n.HandVersion() || slices.Equal(s.foreign, now) {
-		return nil
+	switch {
+	case !s.known:
+	case s.hand != n.HandVersion():
+		c.judge.Skip(foreignRule, typedCommand)
+	case slices.Equal(s.foreign, now):
+		c.judge.Pass(foreignRule)
+	default:
+		changes := Changes(s.foreign, now)
+		if len(changes) == 0 {
+			changes = append(changes, "they are in another order")
+		}
+		c.judge.Decide(foreignRule, invariant.Listed(n.Name(), "foreign objects changed", changes))
 	}
-	out := Changes(s.foreign, now)
-	if len(out) == 0 {
-		out = append(out, "they are in another order")
-	}
-	return out
+	s.foreign, s.hand, s.known = now, n.HandVersion(), true
 }
 
-// restart says what a restart of the agent would write, if anything happened since that was asked last.
-func (c *Checker) restart(n *sim.Node, state nodeVersion) string {
+// restart checks what a restart of the agent would write, if anything has happened since the last check. It reports
+// whether it has.
+func (c *Checker) restart(n *sim.Node) bool {
 	s := c.of(n)
-	now := cause{nodeVersion: state, version: c.w.Kube.Version(), alive: strings.Join(n.Told().Alive, ",")}
-	if now == s.dry || c.restarts == 0 {
-		return ""
+	now := cause{nodeVersion: s.state, version: c.world.Kube.Version(), alive: strings.Join(n.Told().Alive, ",")}
+	if now == s.dry || n.Unquiet() != "" {
+		return false
 	}
-	c.restarts--
-	c.count++
 	s.dry = now
+	c.judge.Decide(restartRule, c.wouldWrite(n))
+	return true
+}
+
+func (c *Checker) wouldWrite(n *sim.Node) *invariant.Failure {
 	if wrong := c.misbelief(n); len(wrong) > 0 {
-		return "what the node has received is not what the API server has:\n  " + listed(wrong)
+		return invariant.Listed(n.Name(), "what the node has received is not what the API server has", wrong)
 	}
 	ops, err := n.DryRestart()
 	if err != nil {
-		return "a restart would fail: " + err.Error()
-	}
-	if len(ops) == 0 {
-		return ""
+		return invariant.Failf(n.Name(), "a restart would fail: %v", err)
 	}
 	lines := make([]string, len(ops))
 	for i, op := range ops {
 		lines[i] = op.String()
 	}
-	return "a restart would write:\n  " + listed(lines)
+	return invariant.Listed(n.Name(), "a restart would write", lines)
 }
 
 // misbelief compares the Pods and Namespaces that a quiet node has to believe in with those of the API. The other
@@ -173,12 +163,12 @@ func (c *Checker) misbelief(n *sim.Node) []string {
 	text := func(o metav1.Object) string {
 		return path.Join(o.GetNamespace(), o.GetName()) + " " + string(o.GetUID()) + " at " + o.GetResourceVersion()
 	}
-	for _, o := range c.w.Kube.List(kube.KindPod) {
+	for _, o := range c.world.Kube.List(kube.KindPod) {
 		if pod := o.(*corev1.Pod); pod.Spec.NodeName == n.Name() {
 			want = append(want, text(pod))
 		}
 	}
-	for _, o := range c.w.Kube.List(kube.KindNamespace) {
+	for _, o := range c.world.Kube.List(kube.KindNamespace) {
 		want = append(want, text(o.(*corev1.Namespace)))
 	}
 	for _, pod := range n.Told().Pods { //determinism:ignore they are sorted below

@@ -1,8 +1,6 @@
-package check
+package policy
 
 import (
-	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 
@@ -10,44 +8,41 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"towtank/internal/invariant"
+	"towtank/internal/invariant/trials"
 	"towtank/sim"
 	"towtank/sim/kube"
-	"towtank/sim/packet"
 )
 
-// orphans checks that a container whose Pod was deleted by force accepts no new connection from a client Pod, if its
+// Orphans checks that a container whose Pod was deleted by force accepts no new connection from a client Pod, if its
 // namespace has a NetworkPolicy (invariant 8). That holds also if another Pod has taken the name. A scenario cannot
 // name such a container, so each probe of a Pod is followed by a ping to all of them.
-func (c *Checker) orphans(client *sim.Source, quiet map[string]bool) *Result {
+func (c *Checker) Orphans(client *sim.Source) {
 	if !c.enforced || client.Pod == "" {
-		return nil
+		return
 	}
-	for _, s := range c.w.Containers() {
+	for _, s := range c.world.Containers() {
 		// The deletion of a Pod may still be on its way to the node, since no time has passed.
-		if !s.Runs() || s.UID == "" || s.Net == client.NS || !quiet[s.Node] || !c.w.Node(s.Node).CaughtUp() {
+		n := c.world.Node(s.Node)
+		if !s.Runs() || s.UID == "" || s.Net == client.NS || !c.cluster.Settled(n) || !n.CaughtUp() {
 			continue
 		}
 		namespace, name, _ := strings.Cut(s.Pod, "/")
-		pod, _ := c.get(kube.KindPod, namespace, name).(*corev1.Pod)
+		pod, _ := invariant.Get(c.cluster, kube.KindPod, namespace, name).(*corev1.Pod)
 		inNamespace := func(o runtime.Object) bool { return o.(*networkingv1.NetworkPolicy).Namespace == namespace }
 		if pod != nil && (pod.UID == s.UID || pod.Annotations[corev1.MirrorPodAnnotationKey] != "") ||
-			!slices.ContainsFunc(c.w.Kube.List(kube.KindNetworkPolicy), inNamespace) {
+			!slices.ContainsFunc(c.world.Kube.List(kube.KindNetworkPolicy), inNamespace) {
 			continue
 		}
-		for _, a := range s.Addresses() {
-			c.count++
-			if r := c.again(ping(client, a), sim.Result{Verdict: sim.Drop}, firstPackets); r.Backend == s.Pod {
-				return &Result{ID: 8, Node: s.Node, Detail: fmt.Sprintf(
-					"%s -> %s passes, though it is a container whose Pod is gone: %s", client.Name, a, s.Pod)}
+		c.trials.Peek(orphanRule, func(p trials.Prober) {
+			for _, a := range s.Addresses() {
+				var failure *invariant.Failure
+				if o, _ := p.Insist(trials.Ping(client, a)); o.Result.Backend == s.Pod {
+					failure = invariant.Failf(s.Node, "%s -> %s passes, though it is a container whose Pod is gone: %s",
+						client.Name, a, s.Pod)
+				}
+				c.judge.Decide(orphanRule, failure)
 			}
-		}
+		})
 	}
-	return nil
-}
-
-func ping(from *sim.Source, to netip.Addr) sim.Flow {
-	if to.Is6() {
-		return sim.Flow{From: from, To: to, Proto: packet.ProtoICMPv6}
-	}
-	return sim.Flow{From: from, To: to, Proto: packet.ProtoICMP}
 }

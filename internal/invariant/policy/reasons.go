@@ -1,10 +1,10 @@
-package check
+package policy
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
+	"towtank/internal/invariant"
 	"towtank/internal/netpol"
 	"towtank/sim"
 )
@@ -15,14 +15,15 @@ func (c *Checker) explained(n *sim.Node, f sim.Flow, r sim.Result, x netpol.Conn
 	h, d := c.statesOf(n), r.Denied.Direction
 	l := h.lives[len(h.lives)-1]
 	if !n.AgentRuns() || !n.Idle() || n.Unquiet() != "" || len(h.lives) > 1 || len(l.undo) > 0 || blind(l) {
+		c.judge.Skip(reasonRule, invariant.Unsettled)
 		return
 	}
 	s := l.state(n.Name())
 	causes := s.Causes(d, x)
 	if len(causes) == 0 || s.Judge(d, x).Blind || s.MayExceedBudget(d, x) {
-		return // whether it may be dropped at all is for invariant 8 to say
+		c.judge.Skip(reasonRule, invariant.NoExpectation) // invariant 8 says whether it may be dropped at all
+		return
 	}
-	c.count++
 	stated, ok := n.Explain(r)
 	subject, named := x.To.Pod, stated.ToPod
 	if d == netpol.Egress {
@@ -40,12 +41,13 @@ func (c *Checker) explained(n *sim.Node, f sim.Flow, r sim.Result, x netpol.Conn
 		}
 		return named == subject && strings.HasPrefix(stated.Why, subject+" is isolated")
 	}
-	key := n.Name() + " reason"
-	if ok && slices.ContainsFunc(causes, agrees) || c.leaked[key] {
+	if ok && slices.ContainsFunc(causes, agrees) {
+		c.judge.Pass(reasonRule)
 		return
 	}
-	c.leaked[key], f.SPort = true, 0
-	c.pending = append(c.pending, Result{ID: 11, Node: n.Name(), Flow: &f, Detail: fmt.Sprintf(
-		"%s; the agent names Pod %q and %q, and says %q; want: %s", r.Denied, named, stated.Policies, stated.Why,
-		s.Denial(d, x).Text)})
+	failure := invariant.Failf(n.Name(), "%s; the agent names Pod %q and %q, and says %q; want: %s", r.Denied, named,
+		stated.Policies, stated.Why, s.Denial(d, x).Text)
+	f.SPort = 0
+	failure.Flow, failure.Cause, failure.Model = &f, "reason", "netpol.State.Causes"
+	c.judge.Decide(reasonRule, failure)
 }

@@ -1,4 +1,6 @@
-package check
+// Package records checks that the nodes' records say what a probe has experienced (invariant 13). It uses only the
+// agents' answers, and what the simulated client and server saw.
+package records
 
 import (
 	"cmp"
@@ -16,17 +18,32 @@ import (
 
 	"towtank/agent/config"
 	"towtank/datapath"
+	"towtank/internal/invariant"
+	"towtank/internal/invariant/history"
+	"towtank/internal/invariant/trials"
 	record "towtank/internal/plugin/seen"
 	"towtank/sim"
 	"towtank/sim/kube"
 	"towtank/sim/packet"
 )
 
-// This file has invariant 13: the nodes' records say what a probe experienced. It uses only the agents' answers, and
-// what the simulated client and server saw.
+var recordRule = invariant.NewRule(13, "records",
+	"The nodes of a probe's client and server have exactly one record of it, which says what it has experienced.")
 
-// recording is what the checker remembers for invariant 13.
-type recording struct {
+// reusedPort is why a probe may have no record: a node may treat it as an earlier connection.
+const reusedPort invariant.Reason = "reused-port"
+
+// New returns a checker.
+func New(c *history.Cluster, s *trials.Sender, j *invariant.Judge) *Checker {
+	return &Checker{world: c.World, cluster: c, trials: s, judge: j}
+}
+
+// Checker checks the records of one world.
+type Checker struct {
+	world   *sim.World
+	cluster *history.Cluster
+	trials  *trials.Sender
+	judge   *invariant.Judge
 	// ports has when a client port was last used with a protocol. A node may treat another connection from that port as
 	// the same one, also if a new Pod has the address.
 	ports map[clientPort]time.Duration
@@ -39,9 +56,9 @@ type clientPort struct {
 
 // Recording is called before a probe is sent, and returns the function to call with its result.
 func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
-	events := c.w.Events()
+	events := c.world.Events()
 	before, metered := map[string]record.Page{}, map[string]uint64{}
-	for _, n := range c.w.Nodes() {
+	for _, n := range c.world.Nodes() {
 		if p, err := n.Connections(record.Query{Last: -1}); err == nil {
 			before[n.Name()], metered[n.Name()] = p, n.Switch().Counters().Metered
 		}
@@ -54,7 +71,7 @@ func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
 			reports: map[string]bool{}}
 		x.client = cmp.Or(f.Bind, f.From.AddrTo(f.To))
 		x.fresh = c.freshPort(clientPort{f.Proto, netip.AddrPortFrom(x.client, r.SPort)}) && f.SPort == 0
-		for _, n := range c.w.Nodes() {
+		for _, n := range c.world.Nodes() {
 			first, known := before[n.Name()]
 			if !known {
 				continue
@@ -62,22 +79,36 @@ func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
 			p, err := n.Connections(record.Query{}.Following(&first))
 			x.made[n.Name()] = p.Records
 			// A node that must record has to do so, whatever its agent says about that.
-			records := first.Recording || c.w.Options().FlowLog == config.FlowLogAll
+			records := first.Recording || c.world.Options().FlowLog == config.FlowLogAll
 			x.reports[n.Name()] = err == nil && n.Switch().Counters().Metered == metered[n.Name()] && n.Unquiet() == ""
 			x.complete[n.Name()] = x.reports[n.Name()] && records && n.Idle()
-			if c.w.Events() != events { // the probe has waited for an agent, and other clients have sent meanwhile
+			if c.world.Events() != events { // the probe has waited for an agent, and other clients have sent meanwhile
 				isOther := func(r record.Record) bool { return r.Client.Address != x.client }
 				x.made[n.Name()] = slices.DeleteFunc(p.Records, isOther)
 				x.complete[n.Name()] = x.complete[n.Name()] && n == f.From.Node
 			}
 		}
-		if node, why := x.judge(); why != "" {
-			f.SPort = 0
-			c.pending = append(c.pending, Result{ID: 13, Node: node, Flow: &f, Detail: fmt.Sprintf(
-				"%s -> %s/%s, %s: %s%s", f.From.Name, netip.AddrPortFrom(f.To, f.Port), packet.ProtoName(f.Proto),
-				r.Verdict, why, recordLines(x.made[node]))})
+		switch node, why := x.judge(); {
+		case why != "":
+			failure := invariant.Failf(node, "%s -> %s/%s, %s: %s%s", f.From.Name, netip.AddrPortFrom(f.To, f.Port),
+				packet.ProtoName(f.Proto), r.Verdict, why, recordLines(x.made[node]))
+			f.SPort, failure.Flow = 0, &f
+			c.judge.Decide(recordRule, failure)
+		case x.counted:
+			c.judge.Pass(recordRule)
+		case !x.isToBeRecorded():
+		case !x.fresh:
+			c.judge.Skip(recordRule, reusedPort)
+		default:
+			c.judge.Skip(recordRule, invariant.Unsettled)
 		}
 	}
+}
+
+// isToBeRecorded reports whether a policy has denied the probe, or a Pod takes part in it while all nodes record.
+func (x *recorded) isToBeRecorded() bool {
+	withPod := x.f.From.Pod != "" || x.c.cluster.PodAt(x.r.To) != ""
+	return x.r.Denied != nil || x.r.Arrived && withPod && x.c.world.Options().FlowLog == config.FlowLogAll
 }
 
 func (c *Checker) freshPort(p clientPort) bool {
@@ -86,8 +117,8 @@ func (c *Checker) freshPort(p clientPort) bool {
 		c.ports = map[clientPort]time.Duration{}
 	}
 	at, used := c.ports[p]
-	c.ports[p] = c.w.Now()
-	return !used || c.w.Now()-at > longerThanAnyEntry
+	c.ports[p] = c.world.Now()
+	return !used || c.world.Now()-at > longerThanAnyEntry
 }
 
 func recordLines(list []record.Record) (text string) {
@@ -105,13 +136,15 @@ type recorded struct {
 	r      sim.Result
 	client netip.Addr
 	fresh  bool
-	made   map[string][]record.Record
+	// counted is set once a node had to have exactly one record.
+	counted bool
+	made    map[string][]record.Record
 	// reports has the quiet nodes whose meters have dropped nothing. Those in complete also record allowed connections.
 	reports, complete map[string]bool
 }
 
 func (x *recorded) judge() (node, why string) {
-	for _, n := range x.c.w.Nodes() {
+	for _, n := range x.c.world.Nodes() {
 		if why := cmp.Or(x.invented(n), x.atClient(n), x.atServer(n), x.atDropper(n)); why != "" {
 			return n.Name(), why
 		}
@@ -133,7 +166,7 @@ func (x *recorded) invented(n *sim.Node) string {
 			return "it has a record of another protocol"
 		case x.r.Verdict == sim.OK && !r.Verdict.Delivered():
 			return "a connection that works is recorded as " + string(r.Verdict)
-		case r.Verdict == record.Audited && x.c.w.Options().NetworkPolicy != config.PolicyAudit:
+		case r.Verdict == record.Audited && x.c.world.Options().NetworkPolicy != config.PolicyAudit:
 			return "it is recorded as audited, but policies are not audited"
 		case x.complete[n.Name()] && n.CaughtUp():
 			if why := x.wrongNames(&r); why != "" {
@@ -151,7 +184,7 @@ func (x *recorded) wrongNames(r *record.Record) string {
 	if r.Direction == "egress" {
 		end = r.Client
 	}
-	o, err := x.c.w.Kube.Get(kube.KindPod, end.Namespace, end.Pod)
+	o, err := x.c.world.Kube.Get(kube.KindPod, end.Namespace, end.Pod)
 	if err != nil || end.Workload == "" {
 		return "" // its container has outlived the Pod
 	}
@@ -168,7 +201,7 @@ func (x *recorded) wrongNames(r *record.Record) string {
 		if kind == "" {
 			continue
 		}
-		o, err := x.c.w.Kube.Get(kube.Kind(kind), namespace, name)
+		o, err := x.c.world.Kube.Get(kube.Kind(kind), namespace, name)
 		if err != nil {
 			return "there is no " + policy
 		}
@@ -185,7 +218,7 @@ func (x *recorded) wrongNames(r *record.Record) string {
 // one returns the only record of a node that matches. A probe can release the packets of earlier ones that have waited
 // for a neighbour, so records with another client port count only if a translation may have changed the port.
 func (x *recorded) one(n *sim.Node, match func(*record.Record) bool) (found *record.Record, why string) {
-	x.c.count++
+	x.counted = true
 	list := slices.DeleteFunc(slices.Clone(x.made[n.Name()]), func(r record.Record) bool { return !match(&r) })
 	otherPort := func(r record.Record) bool { return r.ClientPort != x.r.SPort }
 	if same := slices.DeleteFunc(slices.Clone(list), otherPort); len(same) > 0 {
@@ -231,7 +264,7 @@ func (x *recorded) atClient(n *sim.Node) string {
 	if !again && (r.Server.Address != x.r.To || x.r.Port != 0 && r.Port != x.r.Port) {
 		return fmt.Sprintf("it arrived at %s", netip.AddrPortFrom(x.r.To, x.r.Port))
 	}
-	if x.c.externalAt(x.r.To) != nil && r.Server.Address == x.r.To {
+	if x.c.cluster.ExternalAt(x.r.To) != nil && r.Server.Address == x.r.To {
 		if r.EgressIP.IsValid() && r.EgressIP != x.r.Source ||
 			!r.EgressIP.IsValid() && !n.Netns().HasAddress(x.r.Source) && x.r.Source != x.client {
 			return "it arrived from " + x.r.Source.String()
@@ -246,12 +279,12 @@ func (x *recorded) atServer(n *sim.Node) string {
 		x.r.Backend == x.f.From.Pod && x.f.To == x.client {
 		return ""
 	}
-	if server, _ := x.c.w.PodSource(x.r.Backend); server.Node != n {
+	if server, _ := x.c.world.PodSource(x.r.Backend); server.Node != n {
 		return ""
 	}
 	// An address of an IPPool may also belong to a container that was left on a node which is not quiet.
 	unquiet := func(other *sim.Node) bool { return other.Unquiet() != "" }
-	if !inCIDRs(n.PodCIDRs(), x.r.To) && slices.ContainsFunc(x.c.w.Nodes(), unquiet) {
+	if !invariant.InPrefixes(n.PodCIDRs(), x.r.To) && slices.ContainsFunc(x.c.world.Nodes(), unquiet) {
 		return ""
 	}
 	if x.f.From.Node != n && x.r.Source != x.client && !x.c.freshPort(clientPort{x.f.Proto,
@@ -290,22 +323,22 @@ func (x *recorded) atDropper(n *sim.Node) string {
 
 // isFirstAddress reports whether an address is that of a running Pod's first interface, and of no other Pod.
 func (x *recorded) isFirstAddress(pod string, a netip.Addr) bool {
-	if !slices.Contains(x.c.w.RunningPods(), pod) {
+	if !slices.Contains(x.c.world.RunningPods(), pod) {
 		return false
 	}
-	s, err := x.c.w.PodSource(pod)
-	return err == nil && s.Pod == pod && s.Addr(a.Is6()) == a && !x.c.w.Tampered(pod)
+	s, err := x.c.world.PodSource(pod)
+	return err == nil && s.Pod == pod && s.Addr(a.Is6()) == a && !x.c.world.Tampered(pod)
 }
 
 // isMachineOrService reports whether an address is a node's or a Service's.
 func (c *Checker) isMachineOrService(a netip.Addr) bool {
-	return len(c.w.Holders(a)) > 0 || inCIDRs(c.opts.ServiceCIDRs, a) ||
-		slices.ContainsFunc(c.targets(), func(t Target) bool { return t.At.Addr() == a })
+	return len(c.world.Holders(a)) > 0 || invariant.InPrefixes(c.cluster.Options.ServiceCIDRs, a) ||
+		slices.ContainsFunc(c.trials.Targets(), func(t trials.Target) bool { return t.At.Addr() == a })
 }
 
 // serviceWith returns the Service with a ClusterIP, or "" if there is none.
 func (c *Checker) serviceWith(a netip.Addr) string {
-	for _, o := range c.w.Kube.List(kube.KindService) {
+	for _, o := range c.world.Kube.List(kube.KindService) {
 		if s := o.(*corev1.Service); slices.Contains(s.Spec.ClusterIPs, a.String()) {
 			return s.Namespace + "/" + s.Name
 		}
@@ -320,8 +353,7 @@ func AgainstConntrack(records []record.Record, entries []datapath.ConntrackEntry
 	matches := func(r *record.Record, e *datapath.ConntrackEntry) bool {
 		server := netip.AddrPortFrom(r.Server.Address, r.Port)
 		dialled := cmp.Or(r.Dialled, server)
-		standIn := e.OrigDst.Addr().IsLinkLocalUnicast() ||
-			netip.MustParsePrefix("fc01::/16").Contains(e.OrigDst.Addr())
+		standIn := e.OrigDst.Addr().IsLinkLocalUnicast() || invariant.Unroutable(e.OrigDst.Addr())
 		same := r.Verdict.Delivered() && r.Client.Address == e.OrigSrc.Addr() && server.Addr() == e.ReplySrc.Addr() &&
 			(standIn || dialled.Addr() == e.OrigDst.Addr())
 		if e.Proto == packet.ProtoICMP || e.Proto == packet.ProtoICMPv6 {

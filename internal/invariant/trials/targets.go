@@ -1,11 +1,13 @@
-package check
+package trials
 
 import (
 	"net/netip"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"towtank/internal/invariant"
 	"towtank/scenarios/reference"
+	"towtank/sim"
 	"towtank/sim/kube"
 	"towtank/sim/packet"
 )
@@ -27,15 +29,15 @@ type Host struct {
 	Addrs []netip.Addr
 }
 
-// unserved is a port that no Service of a scenario has.
-const unserved = 9
+// Unserved is a port that no Service of a scenario has.
+const Unserved = 9
 
 // Targets lists what can be dialled: every port of every Service on each of its addresses, on each address also a port
 // that no Service has, and in each Service network an address that no Service has.
-func (c *Common) Targets(nodes []Host, cidrs []netip.Prefix) []Target {
+func Targets(c invariant.Cluster, nodes []Host, cidrs []netip.Prefix) []Target {
 	var out []Target
 	used := map[netip.Addr]bool{}
-	for _, o := range c.list(kube.KindService) {
+	for _, o := range invariant.List(c, kube.KindService) {
 		svc := o.(*corev1.Service)
 		add := func(text string, inner, each bool) {
 			ip, err := netip.ParseAddr(text)
@@ -47,7 +49,7 @@ func (c *Common) Targets(nodes []Host, cidrs []netip.Prefix) []Target {
 				out = append(out, Target{At: netip.AddrPortFrom(ip, uint16(p.Port)),
 					Proto: kube.ProtocolNumber(p.Protocol), Inner: inner, Each: each})
 			}
-			out = append(out, Target{At: netip.AddrPortFrom(ip, unserved), Proto: packet.ProtoTCP, Inner: inner})
+			out = append(out, Target{At: netip.AddrPortFrom(ip, Unserved), Proto: packet.ProtoTCP, Inner: inner})
 		}
 		for _, ip := range svc.Spec.ClusterIPs {
 			add(ip, true, false)
@@ -58,7 +60,8 @@ func (c *Common) Targets(nodes []Host, cidrs []netip.Prefix) []Target {
 		pooled, _ := reference.BalancerOf(svc)
 		for _, in := range svc.Status.LoadBalancer.Ingress {
 			ip, _ := netip.ParseAddr(in.IP)
-			add(in.IP, false, ip != pooled && len(nodes) > 0 && inCIDRs(c.Told(nodes[0].Name).Options.Machines, ip))
+			add(in.IP, false, ip != pooled && len(nodes) > 0 &&
+				invariant.InPrefixes(c.Told(nodes[0].Name).Options.Machines, ip))
 		}
 		for _, p := range svc.Spec.Ports {
 			if p.NodePort == 0 {
@@ -80,6 +83,47 @@ func (c *Common) Targets(nodes []Host, cidrs []netip.Prefix) []Target {
 		if cidr.Contains(a) {
 			out = append(out, Target{At: netip.AddrPortFrom(a, 80), Proto: packet.ProtoTCP, Inner: true})
 		}
+	}
+	return out
+}
+
+// Targets lists what can be dialled now, with each node port on the loopback address too.
+func (s *Sender) Targets() []Target {
+	var nodes []Host
+	for _, n := range s.cluster.World.Nodes() {
+		h := Host{Name: n.Name()}
+		for _, v6 := range []bool{false, true} {
+			if a := n.Transport(v6); a.IsValid() {
+				h.Addrs = append(h.Addrs, a)
+			}
+		}
+		nodes = append(nodes, h)
+	}
+	out := Targets(s.cluster, nodes, s.cluster.Options.ServiceCIDRs)
+	for _, t := range out {
+		if len(nodes) > 0 && t.Node == nodes[0].Name && t.At.Addr().Is4() { // once for each node port
+			t.At, t.Node = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), t.At.Port()), ""
+			out = append(out, t)
+		}
+	}
+	return out
+}
+
+// Clients lists the settled nodes, their Pods, and the external hosts.
+func (s *Sender) Clients() (out []*sim.Source) {
+	w := s.cluster.World
+	for _, pod := range s.cluster.Running() {
+		if w.PodRuns(pod.Pod) && s.cluster.Settled(pod.Node) {
+			out = append(out, pod)
+		}
+	}
+	for _, n := range w.Nodes() {
+		if s.cluster.Settled(n) {
+			out = append(out, w.NodeSource(n))
+		}
+	}
+	for _, x := range w.Externals() {
+		out = append(out, w.ExternalSource(x))
 	}
 	return out
 }

@@ -189,7 +189,7 @@ func (n *Nodes) simulate(settings []string) error {
 	}
 	_, err = scenarios.Run(f, scenarios.Options{Seed: n.o.Seed, NoEnd: true, NoInvariants: true,
 		Hook: func(w *sim.World) {
-			n.world, w.BeforeTold, w.OwnPodsOnly = w, nil, true
+			n.world, w.OwnPodsOnly = w, true
 			w.Kube.Follow(n.StandsIn)
 			if n.o.Endless {
 				w.PodsInRealTime()

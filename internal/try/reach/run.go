@@ -37,7 +37,7 @@ func build(p *plan.Plan, f *lang.File, seed uint64, log io.Writer) (*scenarios.L
 	// Nothing happens to this cluster that the invariants are there to watch.
 	_, err := scenarios.Run(f, scenarios.Options{
 		Seed: seed, LogTo: log, NoEnd: true, NoInvariants: true, Live: func(l *scenarios.Live) { live = l },
-		Hook: func(w *sim.World) { w.BeforeTold, w.OwnPodsOnly = nil, true },
+		Hook: func(w *sim.World) { w.OwnPodsOnly = true },
 	}, &failed)
 	switch {
 	case errors.Is(err, scenarios.ErrCall):

@@ -1,0 +1,44 @@
+//go:build linux
+
+package netns
+
+import (
+	"os"
+	"testing"
+
+	"towtank/internal/invariant"
+	"towtank/scenarios"
+	"towtank/scenarios/fuzz"
+	"towtank/scenarios/lang"
+)
+
+// internal/invariant/simulator has this test for the exemptions of the simulator.
+func TestEachExemptionIsNeeded(t *testing.T) {
+	if err := Available(); err != nil && os.Getenv("TOWTANK_ROOT") == "1" && os.Getenv("TOWTANK_OVS") == "1" {
+		t.Fatal(err)
+	} else if err != nil {
+		t.Skip(err)
+	}
+	for _, e := range invariant.Exemptions() {
+		if e.Backend != "netns" {
+			continue
+		}
+		name := "../../scenarios/" + e.Scenario + ".scenario"
+		data, err := os.ReadFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		f, err := lang.Parse(name, data)
+		if err != nil {
+			t.Fatal(err)
+		}
+		run := fuzz.Do(f, fuzz.RunOptions{Seed: 1, Without: e.Name, On: Run,
+			With: func(o scenarios.Options) scenarios.Options {
+				o.Backend = "netns"
+				return o
+			}})
+		if c := run.Tally[e.Rules()[0].Name]; c == nil || c.Failed == 0 {
+			t.Errorf("%s passes without %s: %v %v", name, e.Name, run.Wrong, run.Findings)
+		}
+	}
+}

@@ -1,0 +1,255 @@
+package connection
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+
+	"k8s.io/apimachinery/pkg/api/resource"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/config"
+	"towtank/internal/invariant"
+	"towtank/internal/invariant/history"
+	"towtank/internal/invariant/policy"
+	"towtank/internal/journey"
+	"towtank/scenarios/reference"
+	"towtank/sim"
+	"towtank/sim/kube"
+	"towtank/sim/packet"
+)
+
+// This file has the tests for the causes that the exemptions accept. Each looks at the path of one connection.
+
+func (a *Attempt) dropped() bool { return a.Result.Verdict != sim.OK }
+
+// neighbours returns the machines that have the address for which the last packet has waited.
+func (a *Attempt) neighbours() []string {
+	if hop := a.Journey.AwaitedNeighbour(); hop.IsValid() {
+		return a.cluster.MachinesWith(hop)
+	}
+	return nil
+}
+
+func (a *Attempt) endedOnLossyLink() bool {
+	_, lost := a.Journey.End.(packet.FrameLost)
+	return lost || slices.ContainsFunc(a.neighbours(), func(m string) bool {
+		return a.cluster.Loss(a.Journey.At(), m) > 0
+	})
+}
+
+// endedBeforeUnreachable does not accept a frame for the MAC address of a machine that never had its destination.
+func (a *Attempt) endedBeforeUnreachable() bool {
+	w := a.cluster.World
+	switch a.Journey.End.(type) {
+	case packet.PoweredOff, packet.Partitioned:
+		last := a.Journey.Hops[len(a.Journey.Hops)-1]
+		return !a.cluster.IsTransport(last.Dst) || slices.Contains(a.cluster.MachinesWith(last.Dst), last.To)
+	}
+	return slices.ContainsFunc(a.neighbours(), func(m string) bool {
+		n := w.Node(m)
+		return n != nil && !n.Up() || !w.Reachable(a.Journey.At(), m)
+	})
+}
+
+// leaving returns how the client may leave the cluster for the connection's destination, if it is a Pod that does so.
+func (a *Attempt) leaving() (l reference.Leaving) {
+	from, to := a.Flow.From, a.destination().Addr()
+	if from.Pod == "" || a.cluster.PodNetwork(to) != nil {
+		return l
+	}
+	return a.cluster.View(from.Node).LeavesFor(from.Pod, to)
+}
+
+// stayedOnNode reports whether no packet has left the client's machine.
+func (a *Attempt) stayedOnNode() bool { return a.dropped() && len(a.Journey.Hops) == 0 }
+
+// nodes returns the nodes that the connection depends on: those that its packets were sent to or waited for. If it has
+// not left the client's node, they are those that it would have gone to.
+func (a *Attempt) nodes() (list []*sim.Node) {
+	names := a.neighbours()
+	for _, h := range a.Journey.Hops {
+		names = append(names, h.To)
+	}
+	if !slices.ContainsFunc(a.Journey.Hops, func(h journey.Hop) bool { return h.Tunnel }) && a.dropped() &&
+		!a.Result.Arrived {
+		names = append(names, a.cluster.MachineWith(a.destination().Addr()))
+		for _, ip := range a.leaving().IPs {
+			names = append(names, a.cluster.MachinesWith(ip)...)
+		}
+	}
+	for _, name := range names {
+		if n := a.cluster.World.Node(name); n != nil && n != a.Flow.From.Node {
+			list = append(list, n)
+		}
+	}
+	return list
+}
+
+func (a *Attempt) metUnsettledNode() bool {
+	return slices.ContainsFunc(a.nodes(), func(n *sim.Node) bool { return !a.cluster.Settled(n) })
+}
+
+func (a *Attempt) metTamperedPod() bool {
+	w := a.cluster.World
+	return a.dropped() && (w.Tampered(a.Flow.From.Pod) || w.Tampered(a.cluster.PodAt(a.destination().Addr())))
+}
+
+func (a *Attempt) metTypedCommand() bool {
+	pod := a.cluster.SourceAt(a.destination().Addr())
+	return pod != nil && !a.cluster.Intact(pod) ||
+		slices.ContainsFunc(a.nodes(), func(n *sim.Node) bool { return !a.cluster.Trusted(n) })
+}
+
+func (a *Attempt) endpointMovedUnheard() bool {
+	to, own := a.destination().Addr(), a.Flow.From.Node
+	n := a.cluster.NodeOfPodAt(to)
+	return a.dropped() && n != nil && n != own && a.cluster.View(own).NodeOf(to) != n.Name()
+}
+
+// tunnelHop is a frame between two machines.
+type tunnelHop struct {
+	cluster *history.Cluster
+	journey.Hop
+}
+
+// relearnedWithin is how long a userspace switch may keep the MAC address of a holder that is no member any more: the
+// new holder's announcement and the agent's confirmation each come every 5 s.
+const relearnedWithin = 10 * time.Second
+
+// wentToSecondHolder reports whether a frame went to one of two nodes that have its address, one of which cannot know
+// that.
+func (h tunnelHop) wentToSecondHolder() bool {
+	holders := h.cluster.World.Holders(h.Dst)
+	cannotKnow := func(name string) bool { return h.cluster.World.Node(name).UnquietHost() != "" }
+	return len(holders) > 1 && slices.Contains(holders, h.To) && slices.ContainsFunc(holders, cannotKnow) &&
+		h.CachedFor <= relearnedWithin && h.cluster.World.Reachable(h.From, h.To)
+}
+
+func (a *Attempt) metSecondHolder() bool {
+	return slices.ContainsFunc(a.Journey.Hops, func(h journey.Hop) bool {
+		return tunnelHop{a.cluster, h}.wentToSecondHolder() ||
+			len(a.cluster.World.Holders(h.Dst)) > 1 && !a.cluster.AnnouncementsArrived()
+	})
+}
+
+// missedUnannounced reports whether a frame went past a holder that has announced nothing: the agent has not put the
+// address there, and it is not on the uplink.
+func (h tunnelHop) missedUnannounced() bool {
+	holders := h.cluster.World.Holders(h.Dst)
+	if len(holders) != 1 || holders[0] == h.To {
+		return false
+	}
+	n := h.cluster.World.Node(holders[0])
+	has := func(p netip.Prefix) bool { return p.Addr() == h.Dst }
+	return !history.AgentHasPut(n, h.Dst) && !slices.ContainsFunc(n.Netns().Link(sim.Uplink).Addresses(), has)
+}
+
+func (a *Attempt) missedUnannounced() bool {
+	return slices.ContainsFunc(a.Journey.Hops, func(h journey.Hop) bool {
+		return tunnelHop{a.cluster, h}.missedUnannounced()
+	})
+}
+
+// lostUntunnelledReply reports whether the host of the Pod's node, which has not seen the request, has dropped the
+// reply.
+func (a *Attempt) lostUntunnelledReply() bool {
+	hops, own := a.Journey.Hops, a.Flow.From.Node
+	if a.cluster.World.Options().Traffic != "hybrid" || !a.Result.Arrived || len(hops) == 0 || own == nil {
+		return false
+	}
+	last := hops[len(hops)-1]
+	return hops[0].Tunnel && last.Reply && !last.Tunnel && last.To == own.Name() && !a.Journey.EndedInSwitch() &&
+		own.Commands() > 0
+}
+
+func (a *Attempt) wasNotReported() bool {
+	if _, unreported := a.Journey.End.(packet.Unreported); !unreported {
+		return false
+	}
+	return a.dial != nil && a.dial.Answer.Allows(reference.Reject) ||
+		a.policies.MayDeny(a.cluster.World.Node(a.Journey.At()), a.way, a.destination())
+}
+
+func (a *Attempt) wasOverBandwidth() bool {
+	end, metered := a.Journey.End.(packet.Metered)
+	return metered && !end.Meter.PktPS &&
+		slices.ContainsFunc(a.cluster.World.Kube.List(kube.KindEgress), func(o runtime.Object) bool {
+			limit := o.(*v1beta1.Egress).Spec.Bandwidth
+			return limit != nil && atLeast(end.Meter.Rate, limit.Rate) && atLeast(end.Meter.BurstSize, limit.Burst)
+		})
+}
+
+// atLeast reports whether so many kilobits are a quantity of bits, rounded down, or more.
+func atLeast(kilobits uint32, quantity string) bool {
+	bits, err := resource.ParseQuantity(quantity)
+	return err == nil && int64(kilobits) >= bits.Value()/1000
+}
+
+func (a *Attempt) lackedTunnel() bool {
+	if a.cluster.World.Options().Traffic != "noEncap" || !a.stayedOnNode() || !a.Journey.EndedInSwitch() {
+		return false
+	}
+	return slices.ContainsFunc(a.leaving().IPs, func(ip netip.Addr) bool { return !a.Flow.From.Node.Netns().Holds(ip) })
+}
+
+// lackedPeer reports whether the status of a static Egress can name no node for which the others could encrypt.
+func (a *Attempt) lackedPeer() bool {
+	eg, _ := invariant.Get(a.cluster, kube.KindEgress, "", a.leaving().Egress).(*v1beta1.Egress)
+	if eg == nil || len(eg.Spec.ExternalIPPools) > 0 || !a.stayedOnNode() {
+		return false
+	}
+	requires := func(n *sim.Node) bool { return n.Encryption() == config.EncryptionRequired }
+	hasAll := func(n *sim.Node) bool {
+		lacks := func(ip netip.Addr) bool { return !n.Netns().HasAddress(ip) }
+		return !slices.ContainsFunc(invariant.Addresses(eg.Spec.EgressIPs), lacks)
+	}
+	nodes := a.cluster.World.Nodes()
+	return slices.ContainsFunc(nodes, requires) && !slices.ContainsFunc(nodes, hasAll)
+}
+
+func (a *Attempt) metCapturedHost() bool {
+	captured := func(x *sim.External) bool { return x != nil && a.cluster.IsBalancer(x) }
+	return captured(a.Flow.From.Ext) || captured(a.cluster.ExternalAt(a.destination().Addr())) ||
+		(a.dial == nil || a.Flow.From.Ext != nil) && captured(a.cluster.ExternalAt(a.Flow.To))
+}
+
+// wasChainedAtHolder reports whether the first Service's endpoint is the address of another Service, and the Pod's
+// node has treated it as a destination outside the cluster.
+func (a *Attempt) wasChainedAtHolder() bool {
+	from := a.Flow.From
+	if a.dial == nil || !a.dial.Answer.Nested || from.Pod == "" || len(a.Journey.Translations) == 0 {
+		return false
+	}
+	l := a.cluster.View(from.Node).LeavesFor(from.Pod, a.Journey.Translations[0].To.Addr())
+	return l.Awaited || len(l.IPs) > 0
+}
+
+// wasMasqueradedBehindServices reports whether a connection has left with an address of a node on its path, after
+// more than the Pod's own switch has translated it.
+func (a *Attempt) wasMasqueradedBehindServices() bool {
+	path := &a.Journey
+	if len(path.Translations) == 0 {
+		return false
+	}
+	direct := policy.ServicesOn(path) == 1 && path.Translations[len(path.Translations)-1].Node == path.Start
+	return !direct && a.leftAsNodeOnPath()
+}
+
+// leftAsNodeOnPath reports whether the server saw the transport address of the last node that the request has passed.
+func (a *Attempt) leftAsNodeOnPath() bool {
+	n := a.cluster.World.Node(a.Result.Via)
+	return n != nil && n.Transport(a.Result.Source.Is6()) == a.Result.Source
+}
+
+// wasTooBigForPod reports whether a node has made a packet for its uplink, which no router may fragment for the Pod.
+func (a *Attempt) wasTooBigForPod() bool {
+	f := a.Flow
+	return a.Result.Cause == sim.CauseTooBig && f.From.Pod == "" && f.To.Is6() && f.Size > podMTU(a.cluster.World)
+}
+
+func (a *Attempt) wasUnrefusedFragment() bool {
+	return a.Flow.Size > 0 && !a.Flow.DF && a.Journey.EndedInSwitch() && a.dial != nil &&
+		a.dial.Answer.Allows(reference.Reject)
+}

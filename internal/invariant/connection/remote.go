@@ -1,0 +1,74 @@
+package connection
+
+import (
+	"net/netip"
+	"slices"
+
+	"towtank/internal/invariant"
+	"towtank/internal/invariant/policy"
+	"towtank/internal/netpol"
+	"towtank/sim"
+)
+
+// Remote is a probe on real nodes, while all of them have settled. Their backend cannot see which endpoint a lost
+// connection was sent to, or where it ended.
+type Remote struct {
+	Result sim.Result
+	// Retried is set if an earlier packet of the probe was lost.
+	Retried bool
+	// Dial is nil unless the probe is to a Service.
+	Dial *Dial
+	// Way has no endpoint. Policies are those of the API, or nil if none are enforced.
+	Way      netpol.Way
+	Policies *netpol.State
+	// Listens reports whether an endpoint is known to serve its port.
+	Listens func(endpoint netip.AddrPort) bool
+}
+
+var (
+	unseenEndpoint = invariant.NewExemption(invariant.Exemption{
+		Name: "unseen-endpoint", Kind: invariant.Gap, Backend: "netns", NotGenerated: "It applies on real nodes only.",
+		Scenario: "check/testdata/unseen-endpoint",
+		Accepts: "On real nodes, a probe has failed, and one of the eligible endpoints is closed or denied by a " +
+			"policy.",
+	})
+	remoteServices = invariant.Allow(serviceRule,
+		invariant.When(FirstPacket, func(r *Remote) bool { return r.Retried && r.wrong() == nil }),
+		invariant.When(unseenEndpoint, (*Remote).hasFailingEndpoint))
+)
+
+func (r *Remote) wrong() *invariant.Failure { return r.Dial.Judge(r.Result, netip.AddrPort{}) }
+
+func (r *Remote) hasFailingEndpoint() bool {
+	a, s := r.Dial.Answer, r.Policies
+	closed := func(b netip.AddrPort) bool { return !r.Listens(b) }
+	denied := func(b netip.AddrPort) bool { return s.Denials(s.To(r.Way, b)) != nil }
+	switch r.Result.Verdict {
+	case sim.Reject:
+		return slices.ContainsFunc(a.Backends, closed)
+	case sim.Drop:
+		return slices.ContainsFunc(a.Backends, closed) ||
+			s != nil && (a.Nested || s.Denials(r.Way) != nil || slices.ContainsFunc(a.Backends, denied))
+	}
+	return false
+}
+
+// Unexplained reports whether a probe to a Service has a wrong result for which no cause is known.
+func (r *Remote) Unexplained() bool {
+	return r.Dial != nil && r.wrong() != nil && !r.hasFailingEndpoint()
+}
+
+// Judge applies the rules for policies and Services to the probe.
+func (r *Remote) Judge(j *invariant.Judge, client string) {
+	if r.Dial == nil || !r.Dial.Answer.Nested {
+		policy.ArrivedRemotely(j, r.Policies, r.Way, client, r.Result)
+	}
+	if r.Dial == nil {
+		return
+	}
+	failure := r.wrong()
+	if failure == nil && r.Retried {
+		failure = invariant.Failf(r.Dial.View.Node, "%s -> %s: its first packet is lost", client, r.Dial.At)
+	}
+	remoteServices.Decide(j, r, failure)
+}

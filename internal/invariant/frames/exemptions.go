@@ -1,0 +1,120 @@
+package frames
+
+import (
+	"towtank/internal/invariant"
+	"towtank/internal/invariant/history"
+	"towtank/scenarios/reference"
+	"towtank/sim"
+	"towtank/sim/packet"
+)
+
+// frame is a packet that a node sends.
+type frame struct {
+	*packet.Packet
+	cluster *history.Cluster
+	node    *sim.Node
+	// leftByAnother is set if earlier packets of its connection have left the cluster by another node.
+	leftByAnother bool
+}
+
+var (
+	asymmetricPath = invariant.NewExemption(invariant.Exemption{
+		Name: "asymmetric-path", Kind: invariant.Limit, Doc: "reference/egress.md#during-a-failover",
+		Scenario: "check/testdata/asymmetric-path", Mutant: 2503,
+		NotGenerated: "Seeds rarely move an open connection without tunnels.",
+		Accepts: "Without `encap`, an open connection has changed its node, and a kernel has taken a reply for " +
+			"a new one.",
+	})
+	removedAddress = invariant.NewExemption(invariant.Exemption{
+		Name: "address-removed-by-hand", Kind: invariant.Fault,
+		Scenario: "egress/bug-018-stale-status", Mutant: 2503,
+		NotGenerated: "Seeds rarely send in that moment.",
+		Accepts:      "The source address was removed from the node, and the agent has not finished following that.",
+	})
+	deletedPod = invariant.NewExemption(invariant.Exemption{
+		Name: "connection-to-a-deleted-pod", Kind: invariant.Gap,
+		Scenario: "check/testdata/connection-to-a-deleted-pod", Mutant: 2109,
+		NotGenerated: "Simulated nodes have no default route.",
+		Accepts: "An open connection goes to an address of an IPPool that no Pod has now, so the host routes it " +
+			"outside.",
+	})
+	kernelSource = invariant.NewExemption(invariant.Exemption{
+		Name: "kernel-picks-tunnel-source", Kind: invariant.Limit, Doc: "reference/nodes.md#limits-on-the-host",
+		Scenario: "check/testdata/kernel-picks-tunnel-source", Mutant: 2706,
+		NotGenerated: "Seeds add only deprecated IPv6 addresses.",
+		Accepts: "In IPv6, the kernel has given a tunnel packet an address that other software has added to the " +
+			"node.",
+	})
+	queuedInClear = invariant.NewExemption(invariant.Exemption{
+		Name: "queued-before-encryption", Kind: invariant.Limit, Doc: "reference/encryption.md#limits",
+		Scenario: "encryption/queued-before-required", Mutant: 2104,
+		NotGenerated: "Seeds rarely have a packet waiting in that moment.",
+		Accepts:      "A tunnel packet has waited for a neighbour since before `required` applied, for at most 3 s.",
+	})
+	hostBeforeAgent = invariant.NewExemption(invariant.Exemption{
+		Name: "host-before-its-agent", Kind: invariant.Limit, Doc: "reference/encryption.md#limits",
+		Scenario: "check/testdata/host-before-its-agent", Mutant: 2110,
+		NotGenerated: "Seeds rarely send from a host in that moment.",
+		Accepts:      "The packet is not from a Pod, and no agent has been ready since the node booted.",
+	})
+)
+
+var (
+	sources = invariant.Allow(SourceRule,
+		invariant.When(deletedPod, frame.goesToDeletedPod),
+		invariant.When(asymmetricPath, frame.wasTakenForNew),
+		invariant.When(removedAddress, func(f frame) bool { return f.isForeign() && f.cluster.MayHave(f.node, f.Src) }),
+		invariant.When(kernelSource, frame.hasKernelsSource))
+	established = invariant.Allow(establishedRule,
+		invariant.When(asymmetricPath, func(f frame) bool { return !f.cluster.Options.Tunnelled && f.leftByAnother }))
+	encrypted = invariant.Allow(EncryptionRule,
+		invariant.When(queuedInClear, func(f frame) bool {
+			return f.isTunnel() && f.node.SentBeforeEnforcing(f.Packet)
+		}),
+		invariant.When(hostBeforeAgent, frame.isOfUnguardedHost))
+)
+
+func (f frame) isTunnel() bool { return f.Inner != nil && !f.IsICMPError() }
+
+// isOpen reports whether the packet may belong to a connection that has begun earlier.
+func (f frame) isOpen() bool { return f.Proto != packet.ProtoTCP || f.TCPFlags&packet.SYN == 0 }
+
+func (f frame) isFromPod() bool {
+	return f.IsIP() && !f.isTunnel() && f.cluster.PodNetwork(f.Src) != nil
+}
+
+// isForeign reports whether the packet is in no tunnel, and has a source that other machines could use.
+func (f frame) isForeign() bool {
+	return f.IsIP() && !f.isTunnel() && !f.isFromPod() && !invariant.Unroutable(f.Src)
+}
+
+// goesToDeletedPod reports whether the host did not masquerade the connection when it began, because a Pod had the
+// destination then.
+func (f frame) goesToDeletedPod() bool {
+	n := f.node
+	return f.isFromPod() && f.isOpen() && f.cluster.EverPooled(f.Dst) &&
+		f.cluster.Ever(n, func(v *reference.View) bool {
+			home := v.NodeOf(f.Dst)
+			return home == "" || home == n.Name() && !n.HasContainerAt(f.Dst)
+		})
+}
+
+// wasTakenForNew reports whether a kernel may have taken the replies of the connection for a new connection to the Pod.
+// Without tunnels they come to the Pod's node by another way than its packets leave. The agent flushes such entries,
+// except those of TCP.
+func (f frame) wasTakenForNew() bool {
+	return !f.cluster.Options.Tunnelled && f.isFromPod() && f.isOpen() &&
+		(f.Proto == packet.ProtoTCP || f.leftByAnother || !f.node.Idle())
+}
+
+// hasKernelsSource does not accept an address of the agent, which the kernel must never choose (RFC 6724).
+func (f frame) hasKernelsSource() bool {
+	return f.isTunnel() && f.Src.Is6() && f.cluster.World.Options().Datapath == "system" &&
+		f.Src != f.node.Transport(true) && f.node.Netns().HasAddress(f.Src) && !history.AgentHasPut(f.node, f.Src) &&
+		!(f.Inner.IsIP() && invariant.Unroutable(f.Inner.Src))
+}
+
+func (f frame) isOfUnguardedHost() bool {
+	e, known := f.cluster.World.Exchange(f.Packet)
+	return !f.isTunnel() && !f.node.GuardsHost() && !(known && f.cluster.PodNetwork(e.Src) != nil)
+}

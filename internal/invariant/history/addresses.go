@@ -1,0 +1,177 @@
+package history
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+
+	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/invariant"
+	"towtank/scenarios/reference"
+	"towtank/sim"
+	"towtank/sim/fabric"
+	"towtank/sim/kube"
+)
+
+// runningPods are the running Pods as of one event of the world.
+type runningPods struct {
+	all      []*sim.Source
+	at       map[netip.Addr]*sim.Source
+	listedAt uint64
+	// last has the last Pod of each node that had each address, until the agent has removed its flows.
+	last map[*sim.Node]map[netip.Addr]*sim.Source
+}
+
+// Running returns the running Pods that have a network of their own. The caller must not change the list.
+func (c *Cluster) Running() []*sim.Source {
+	w, p := c.World, &c.pods
+	if p.at != nil && p.listedAt == w.Events() {
+		return p.all
+	}
+	p.all, p.at, p.listedAt = nil, map[netip.Addr]*sim.Source{}, w.Events()
+	if p.last == nil {
+		p.last = map[*sim.Node]map[netip.Addr]*sim.Source{}
+	}
+	for _, key := range w.RunningPods() {
+		if src, err := w.PodSource(key); err == nil && src.NS != nil && src.Pod != "" {
+			p.all = append(p.all, src)
+			p.at[src.Addr(false)], p.at[src.Addr(true)] = src, src
+			if p.last[src.Node] == nil {
+				p.last[src.Node] = map[netip.Addr]*sim.Source{}
+			}
+			p.last[src.Node][src.Addr(false)], p.last[src.Node][src.Addr(true)] = src, src
+		}
+	}
+	delete(p.at, netip.Addr{})
+	for _, n := range w.Nodes() {
+		if len(p.last[n]) > 0 && n.AgentRuns() && n.Idle() {
+			maps.DeleteFunc(p.last[n], func(a netip.Addr, pod *sim.Source) bool {
+				return p.at[a] != pod && !n.HasContainerAt(a)
+			})
+		}
+	}
+	return p.all
+}
+
+// SourceAt returns the running Pod that has an address on its first interface, or nil.
+func (c *Cluster) SourceAt(a netip.Addr) *sim.Source {
+	c.Running()
+	if pod := c.pods.at[a]; pod != nil && c.World.PodRuns(pod.Pod) {
+		return pod
+	}
+	return nil
+}
+
+// PodAt returns the name of that Pod, or "".
+func (c *Cluster) PodAt(a netip.Addr) string {
+	if pod := c.SourceAt(a); pod != nil {
+		return pod.Pod
+	}
+	return ""
+}
+
+// NodeOfPodAt returns the node of that Pod, or nil.
+func (c *Cluster) NodeOfPodAt(a netip.Addr) *sim.Node {
+	if pod := c.SourceAt(a); pod != nil {
+		return pod.Node
+	}
+	return nil
+}
+
+// LastPodAt returns the Pod that a node's flows may still connect with an address, or nil.
+func (c *Cluster) LastPodAt(n *sim.Node, a netip.Addr) *sim.Source { return c.pods.last[n][a] }
+
+// Intact reports whether a Pod runs with the network that it was given, and its node knows it.
+func (c *Cluster) Intact(pod *sim.Source) bool {
+	return c.World.PodRuns(pod.Pod) && !c.World.Tampered(pod.Pod) && pod.Node.Told().Pods[pod.Pod] != nil
+}
+
+// InTransit reports whether an address is that of a sandbox of the node that is being created or removed, or that its
+// Pod has replaced.
+func (c *Cluster) InTransit(n *sim.Node, a netip.Addr) bool {
+	if c.PodAt(a) != "" || n.Netns().HasAddress(a) {
+		return false
+	}
+	return c.MachineWith(a) == n.Name()
+}
+
+// MachineWith returns the first node or external host that has an address, itself or in a container, or "".
+func (c *Cluster) MachineWith(a netip.Addr) string {
+	machine, _ := c.World.Answers(netip.AddrPortFrom(a, 0), 0)
+	return machine
+}
+
+// MachinesWith returns the nodes and external hosts that reply to ARP for an address if they are up.
+func (c *Cluster) MachinesWith(a netip.Addr) (out []string) {
+	for _, n := range c.World.Nodes() {
+		if n.Netns().Holds(a) {
+			out = append(out, n.Name())
+		}
+	}
+	if x := c.ExternalAt(a); x != nil {
+		out = append(out, x.Name())
+	}
+	return out
+}
+
+// Listens reports whether a process listens on an address and port.
+func (c *Cluster) Listens(at netip.AddrPort, proto uint8) bool {
+	_, ok := c.World.Answers(at, proto)
+	return ok
+}
+
+// PodNetwork returns the node whose Pod network an address is in, or whose Pod has it from an IPPool; nil if none.
+func (c *Cluster) PodNetwork(a netip.Addr) *sim.Node {
+	for _, n := range c.World.Nodes() {
+		if invariant.InPrefixes(n.PodCIDRs(), a) {
+			return n
+		}
+	}
+	for _, o := range c.World.Kube.List(kube.KindIPPool) {
+		for _, s := range o.(*v1beta1.IPPool).Status.IPAddresses {
+			if s.Owner.Pod != nil && s.IPAddress == a.String() {
+				return c.World.Node(s.Owner.Pod.Node)
+			}
+		}
+	}
+	return nil
+}
+
+// EverPooled reports whether any node has received an IPPool that gave an address to a Pod.
+func (c *Cluster) EverPooled(a netip.Addr) bool { return c.everPooled[a.String()] }
+
+// IsTransport reports whether an address is the one by which a node is reached.
+func (c *Cluster) IsTransport(a netip.Addr) bool {
+	return slices.ContainsFunc(c.World.Nodes(), func(n *sim.Node) bool { return n.Transport(a.Is6()) == a })
+}
+
+// IsEgressIP reports whether an Egress has an address on some node.
+func (c *Cluster) IsEgressIP(ip netip.Addr) bool {
+	for _, o := range c.World.Kube.List(kube.KindEgress) {
+		if e := o.(*v1beta1.Egress); e.Status.EgressNode != "" && reference.Names(e, ip) {
+			return true
+		}
+	}
+	return false
+}
+
+// ExternalAt returns the external host that has an address, or nil.
+func (c *Cluster) ExternalAt(a netip.Addr) *sim.External {
+	for _, x := range c.World.Externals() {
+		if x.Addr(a.Is6()) == a {
+			return x
+		}
+	}
+	return nil
+}
+
+// Loss returns the largest share of frames that is lost between two machines in either direction, in percent.
+func (c *Cluster) Loss(a, b string) (percent int) {
+	between := func(l fabric.LossyLink) bool { return l.A == a && l.B == b || l.A == b && l.B == a }
+	for _, l := range c.World.Losses() {
+		if between(l) {
+			percent = max(percent, l.Percent)
+		}
+	}
+	return percent
+}

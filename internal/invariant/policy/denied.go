@@ -1,0 +1,119 @@
+package policy
+
+import (
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/invariant"
+	"towtank/internal/invariant/trials"
+	"towtank/internal/journey"
+	"towtank/internal/netpol"
+	"towtank/scenarios/reference"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+// WayOf returns the way of a flow, without an endpoint.
+func WayOf(f sim.Flow) netpol.Way {
+	w := netpol.Way{Client: netpol.End{Addr: f.From.AddrTo(f.To), Pod: f.From.Pod},
+		Dialled: netip.AddrPortFrom(f.To, f.Port), Proto: netpol.Protocol(f.Proto)}
+	if f.From.Node != nil {
+		w.ClientNode = f.From.Node.Name()
+	}
+	return w
+}
+
+// Denied judges a connection that policies have dropped. One of the node's states must deny it as the node saw it. If
+// the way is known, one must also deny the client under an address that it should have had there.
+func (c *Checker) Denied(o *trials.Observation, way *netpol.Way) {
+	f, d := o.Flow, o.Result.Denied
+	q := question{node: c.world.Node(d.Node), direction: d.Direction, Connection: connectionOf(d.From, d.To, f.Proto)}
+	subject := q.To.Addr
+	if d.Direction == netpol.Egress {
+		subject = q.From.Addr
+	}
+	if c.cluster.NodeOfPodAt(subject) != q.node || c.cluster.InTransit(q.node, q.To.Addr) {
+		c.judge.Skip(denyRule, inTransit)
+		return
+	}
+	q.FromNode = f.From.Pod == "" && f.From.Node == q.node && f.To == q.To.Addr
+	if d.Direction == netpol.Egress && c.mayDenyHolder(q) {
+		c.judge.Pass(denyRule)
+		return
+	}
+	found := c.ask(q)
+	c.explained(q.node, f, o.Result, found.Connection)
+	v := verdict{support: found.support}
+	if found.support == byState && d.Direction == netpol.Egress {
+		if doubt := c.Answers.Doubt(q.node, d.From, d.To.Addr()); doubt != NoDoubt {
+			c.Answers.WithoutDoubt(func() { v = verdict{support: c.ask(q).support, doubt: doubt} })
+		}
+	}
+	if v.support == byState && way != nil && d.Direction == netpol.Ingress {
+		v.support = c.deniesClient(q.node, *way, d.To)
+		v.chained = ServicesOn(&o.Journey) > 1 || invariant.Unroutable(d.From)
+	}
+	switch v.support {
+	case byState:
+		c.judge.Pass(denyRule)
+	case byOtherFlows:
+		c.judge.Skip(denyRule, otherFlows)
+	default:
+		failure := Failure(q.node, f, "is dropped, though every state that the node was told of allows it: "+d.String())
+		failure.Model = "netpol.State.Judge"
+		if found.support == byState && v.doubt == NoDoubt {
+			failure.Model = "netpol.Way.Ingress"
+		}
+		denies.Decide(c.judge, v, failure)
+	}
+}
+
+// ServicesOn returns how many Services have chosen an endpoint for a request.
+func ServicesOn(path *journey.Journey) (count int) {
+	for _, t := range path.Translations {
+		if !invariant.Unroutable(t.To.Addr()) {
+			count++
+		}
+	}
+	return count
+}
+
+// deniesClient says what supports a denial by the endpoint's node, for any address that the client may have there.
+func (c *Checker) deniesClient(n *sim.Node, w netpol.Way, endpoint netip.AddrPort) (best support) {
+	w.Server.Addr, w.Port, w.ServerNode = endpoint.Addr(), endpoint.Port(), n.Name()
+	nodes := map[string]*corev1.Node{}
+	for _, name := range []string{w.ClientNode, w.Entry} {
+		nodes[name], _ = invariant.Get(c.cluster, kube.KindNode, "", name).(*corev1.Node)
+	}
+	for _, x := range w.Ingress(nodes) {
+		best = max(best, c.ask(question{false, n, netpol.Ingress, x}).support)
+	}
+	return best
+}
+
+// MayDeny reports whether the policies of a node may drop a connection to an endpoint.
+func (c *Checker) MayDeny(n *sim.Node, w netpol.Way, endpoint netip.AddrPort) bool {
+	if w.Client.Pod != "" && w.ClientNode == n.Name() {
+		x := netpol.Connection{From: w.Client, To: netpol.End{Addr: endpoint.Addr()}, Port: endpoint.Port(),
+			Proto: w.Proto}
+		if c.ask(question{false, n, netpol.Egress, x}).support != unsupported {
+			return true
+		}
+	}
+	return c.cluster.NodeOfPodAt(endpoint.Addr()) == n && c.deniesClient(n, w, endpoint) != unsupported
+}
+
+// mayDenyHolder reports whether a connection goes to the address of an Egress or a load balancer, and a node may deny
+// it by a rule for the holder of that address.
+func (c *Checker) mayDenyHolder(q question) bool {
+	to := q.To.Addr
+	return c.cluster.PodAt(to) == "" && slices.ContainsFunc(c.world.Nodes(), func(holder *sim.Node) bool {
+		if !c.cluster.Ever(q.node, func(v *reference.View) bool { return v.SaysHeld(to, holder.Name()) }) {
+			return false
+		}
+		q.To.Holder = holder.Name()
+		return c.ask(q).support == byState
+	})
+}

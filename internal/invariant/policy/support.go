@@ -1,0 +1,189 @@
+package policy
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+
+	"towtank/agent/boundary"
+	"towtank/internal/netpol"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+// rewind reports whether the verdict on a connection satisfies a condition in one of the states that some changes have
+// ended. It begins with the newest of those.
+func rewind(past *netpol.Past, undo []change, agrees func(netpol.Verdict) bool) bool {
+	for _, u := range slices.Backward(undo) {
+		switch u.kind {
+		case "":
+			past.SetPeers(u.peers)
+		case boundary.KindNetworkPolicy:
+			undoWith(past.SetPolicy, u)
+		case boundary.KindClusterNetworkPolicy:
+			undoWith(past.SetClusterPolicy, u)
+		case boundary.KindPod:
+			undoWith(past.SetPod, u)
+		case boundary.KindPeerPod:
+			undoWith(past.SetPeer, u)
+		case boundary.KindNamespace:
+			undoWith(past.SetNamespace, u)
+		case boundary.KindNode:
+			undoWith(past.SetNode, u)
+		}
+		if agrees(past.Verdict()) {
+			return true
+		}
+	}
+	return false
+}
+
+func undoWith[T any](set func(key string, o T), u change) {
+	before, _ := u.before.(T)
+	set(u.key, before)
+}
+
+// largest returns a State that has the NetworkPolicies and Pods of a State, and those that some changes have replaced.
+// None of the states in between needs more of a budget.
+func largest(s *netpol.State, undo []change) *netpol.State {
+	if len(undo) == 0 {
+		return s
+	}
+	all := &netpol.State{Node: s.Node, Policies: maps.Clone(s.Policies), Pods: maps.Clone(s.Pods),
+		Peers: map[string]*corev1.Pod{}}
+	maps.Copy(all.Peers, s.Peers)
+	for i, u := range undo {
+		maps.Copy(all.Peers, u.peers)
+		switch before := u.before.(type) {
+		case *networkingv1.NetworkPolicy:
+			all.Policies[u.key+"/"+strconv.Itoa(i)] = before
+		case *corev1.Pod:
+			if u.kind == boundary.KindPod {
+				all.Pods[u.key] = before
+			} else {
+				all.Peers[u.key] = before
+			}
+		}
+	}
+	return all
+}
+
+// support says what may have made a node allow or deny a connection. Larger values are better reasons.
+type support int
+
+const (
+	unsupported  support = iota
+	byFormerPod          // a state does, if an address still belongs to the Pod that had it
+	byBudget             // the policies of the namespace may be over their budget
+	byOtherFlows         // the flows may be another program's
+	byState
+)
+
+// question asks whether a node may allow a connection in a direction, or else whether it may deny it.
+type question struct {
+	allow     bool
+	node      *sim.Node
+	direction netpol.Direction
+	netpol.Connection
+}
+
+// finding is the reply to a question. newest is the node's last state, and Connection has the Pods that it sees.
+type finding struct {
+	support support
+	newest  *netpol.State
+	netpol.Connection
+}
+
+// ask looks for a state of the node that has the verdict.
+func (c *Checker) ask(q question) finding {
+	if !c.policed {
+		if q.allow {
+			return finding{support: byState, Connection: q.Connection}
+		}
+		return finding{Connection: q.Connection}
+	}
+	n := q.node
+	c.Answers.Follow(n)
+	h, after := c.statesOf(n), 0
+	for _, e := range []*netpol.End{&q.From, &q.To} {
+		*e = netpol.End{Addr: e.Addr, Holder: e.Holder}
+		pod := c.cluster.SourceAt(e.Addr)
+		if pod == nil || pod.Node != n {
+			continue
+		}
+		added := h.sandboxOf(pod)
+		e.Pod, e.UID = pod.Pod, added.uid
+		// A Pod may start while the node waits for the list of all Pods. As a peer it then meets the rules that are
+		// still in force, as a Pod of another node would.
+		isSubject := (e == &q.From) == (q.direction == netpol.Egress)
+		if isSubject || !blind(h.present()) && added.after >= h.blindUntil {
+			after = max(after, added.after)
+		}
+	}
+	found := c.inSomeState(q, after)
+	if found.support == unsupported && !n.AgentRuns() {
+		for _, e := range []*netpol.End{&q.From, &q.To} {
+			if last := c.cluster.LastPodAt(n, e.Addr); last != nil && e.Pod == "" {
+				e.Pod, e.UID = last.Pod, h.sandboxOf(last).uid
+			}
+		}
+		found.support = min(c.inSomeState(q, after).support, byFormerPod)
+	}
+	return found
+}
+
+// MayAllow reports whether one of a node's states allows a connection.
+func (c *Checker) MayAllow(n *sim.Node, d netpol.Direction, x netpol.Connection) bool {
+	return c.ask(question{true, n, d, x}).support == byState
+}
+
+// inSomeState is ask for a connection whose ends are known, and for the states that ended after a number.
+func (c *Checker) inSomeState(q question, after int) finding {
+	n, d, x := q.node, q.direction, q.Connection
+	h, found := c.statesOf(n), finding{Connection: x}
+	seen, isolated := false, false
+	agrees := func(v netpol.Verdict) bool {
+		seen, isolated = seen || !v.Blind, isolated || !v.Blind && !v.Open
+		return !v.Blind && (q.allow && v.Allow || !q.allow && v.Deny)
+	}
+	for i, l := range slices.Backward(h.lives) {
+		if len(l.waiting) > 0 || l.end != 0 && l.end <= after {
+			continue
+		}
+		s := l.state(n.Name())
+		if i == len(h.lives)-1 && l.told().Peers == nil && n.Idle() && s.Judge(d, x).Blind {
+			s.Peers = c.allPods() // the agent holds that they don't matter
+		}
+		if found.newest == nil {
+			found.newest = s
+		}
+		isolated = false
+		undo := l.since(after)
+		if agrees(s.Judge(d, x)) || len(undo) > 0 && rewind(l.state(n.Name()).Past(d, x), undo, agrees) {
+			found.support = byState
+			return found
+		}
+		if !q.allow && isolated && largest(s, undo).MayExceedBudget(d, x) {
+			found.support = byBudget
+		}
+	}
+	switch {
+	case !seen && !q.allow: // a node that knows no state yet must deny
+		found.support = byState
+	case h.unknown || n.TakenOver() && !n.AgentRuns():
+		found.support = byOtherFlows
+	}
+	return found
+}
+
+func (c *Checker) allPods() map[string]*corev1.Pod {
+	all := map[string]*corev1.Pod{}
+	for _, o := range c.world.Kube.List(kube.KindPod) {
+		pod := o.(*corev1.Pod)
+		all[pod.Namespace+"/"+pod.Name] = pod
+	}
+	return all
+}

@@ -1,0 +1,195 @@
+// Package simulator applies all rules to a simulated world. It passes the world's events to each family of rules, and
+// says when they check.
+package simulator
+
+import (
+	"net/netip"
+
+	"towtank/internal/invariant"
+	"towtank/internal/invariant/addresses"
+	"towtank/internal/invariant/connection"
+	"towtank/internal/invariant/dns"
+	"towtank/internal/invariant/frames"
+	"towtank/internal/invariant/history"
+	"towtank/internal/invariant/node"
+	"towtank/internal/invariant/policy"
+	"towtank/internal/invariant/records"
+	"towtank/internal/invariant/trials"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+// Checker checks one world. It is for one goroutine, as the world is.
+type Checker struct {
+	Cluster     *history.Cluster
+	Judge       *invariant.Judge
+	Policies    *policy.Checker
+	Connections *connection.Checker
+	Nodes       *node.Checker
+
+	world   *sim.World
+	answers *dns.Checker
+	frames  *frames.Checker
+	moves   *addresses.Moves
+	records *records.Checker
+
+	effects  map[*sim.Node]int // as of the last step
+	restarts int               // how many agents the next settle may restart dry
+	last     moment            // of the last AfterSettle
+}
+
+// moment changes whenever anything happens in the world.
+type moment struct {
+	events  uint64
+	hand    int
+	unquiet string // why each node is not quiet: one that is again has not heard yet what it missed
+	set     bool
+}
+
+// New returns a checker that gets the frames and events of a world from now on. The caller sets World.AfterEffect.
+func New(w *sim.World, j *invariant.Judge) *Checker {
+	h := history.New(w)
+	sender := trials.NewSender(h, j)
+	c := &Checker{Cluster: h, Judge: j, Policies: policy.New(h, sender, j), world: w, frames: frames.New(h, j),
+		moves: addresses.NewMoves(h, j), records: records.New(h, sender, j), effects: map[*sim.Node]int{}}
+	c.answers = dns.New(h, sender, j, c.Policies)
+	c.Connections = connection.New(h, sender, j, c.Policies)
+	c.Nodes = node.New(h, sender, j, c.Connections)
+
+	w.BeforeTold = func(n *sim.Node, ev any) {
+		c.Policies.BeforeTold(n, ev)
+		c.answers.BeforeTold(n, ev)
+		c.Nodes.BeforeTold(n, ev)
+		c.moves.BeforeTold(n, ev)
+		h.BeforeTold(n, ev)
+	}
+	w.Kube.AddObserver(func(e kube.Event) {
+		c.answers.ObjectChanged(e)
+		h.ObjectChanged(e)
+		c.moves.ObjectChanged(e)
+	})
+	w.OnFrame, w.OnUnauthenticated, w.OnArrival = c.frames.Frame, c.frames.Unauthenticated, c.arrived
+	w.OnAnswer, w.OnQuery = c.answers.Answered, c.answers.Queried
+	w.OnProgramWrite, w.BeforeEffect = c.Nodes.ProgramWrites, c.Nodes.BeforeEffect
+	return c
+}
+
+func (c *Checker) arrived(f sim.Flow, seen netip.Addr, at netip.AddrPort) {
+	if c.world.AfterEffect == nil {
+		return
+	}
+	c.Policies.Arrived(f, seen, at)
+	if c.Connections.Thorough {
+		c.Connections.Arrived(f, seen, at)
+	}
+}
+
+// AtStep checks what must hold after every write of any agent.
+func (c *Checker) AtStep() []invariant.Result {
+	c.answers.FollowDelays(false)
+	for _, n := range c.world.Nodes() {
+		if c.effects[n] == n.Effects() {
+			continue
+		}
+		c.effects[n] = n.Effects()
+		if e, ok := n.LastEffect(); ok {
+			c.Connections.AtEffect(e)
+			c.Policies.AtEffect(n, e)
+			c.Nodes.Healthy(n, false)
+		}
+	}
+	c.Policies.AtStart()
+	return c.Judge.Take()
+}
+
+// AfterStep notes what a step of a scenario has changed, before time passes.
+func (c *Checker) AfterStep() {
+	c.Cluster.AfterStep()
+	c.answers.FollowDelays(false)
+}
+
+// AfterSettle checks the nodes, the addresses, and a sample of connections, unless nothing has happened since the last
+// call.
+func (c *Checker) AfterSettle() []invariant.Result {
+	c.answers.FollowDelays(true)
+	if now := c.moment(); now != c.last {
+		c.last = now
+		c.frames.AfterSettle()
+		c.Cluster.AfterSettle()
+		c.answers.AfterSettle()
+		c.Nodes.AfterSettle(max(c.restarts, 1))
+		c.restarts = 0
+		addresses.Check(c.Cluster, c.Judge)
+		c.moves.AfterSettle()
+		c.Connections.AfterSettle()
+		c.Policies.AfterSettle()
+	}
+	return c.Judge.Take()
+}
+
+func (c *Checker) moment() moment {
+	now := moment{events: c.world.Events(), set: true}
+	for _, n := range c.world.Nodes() {
+		now.hand += n.HandVersion()
+		now.unquiet += n.Unquiet() + "\n"
+	}
+	return now
+}
+
+// Recording is called before a probe is sent, and returns the function to call with its result.
+func (c *Checker) Recording(f sim.Flow) func(sim.Result) { return c.records.Recording(f) }
+
+// lastProbe returns the observation of the probe that the world has sent last.
+func (c *Checker) lastProbe(f sim.Flow, r sim.Result) trials.Observation {
+	return trials.Observation{Flow: f, Result: r, Journey: c.world.LastJourney()}
+}
+
+// Awaited judges the last probe, which has waited until the agent sent its first packet again.
+func (c *Checker) Awaited(f sim.Flow, r sim.Result) {
+	if c.world.AfterEffect != nil {
+		c.answers.Awaited(c.lastProbe(f, r))
+	}
+}
+
+// Probed compares the last probe with the reference model, if nothing has happened since the last AfterSettle.
+func (c *Checker) Probed(f sim.Flow, r sim.Result) []invariant.Result {
+	if f.Bind.IsValid() || !f.To.IsValid() || f.From.NS == nil {
+		return nil
+	}
+	c.answers.Impersonates(f, r)
+	switch o := c.lastProbe(f, r); {
+	case f.HTTP || dns.MayBeAgents(f) || !c.world.CanPeek():
+	case c.moment() != c.last:
+		c.Connections.ProbedTooEarly(o)
+	default:
+		c.Connections.Probed(o)
+		c.Policies.Orphans(f.From)
+	}
+	return c.Judge.Take()
+}
+
+// End checks invariant 6. Unless keep is set, it deletes everything in the world.
+func (c *Checker) End(keep bool) []invariant.Result { return node.End(c.Cluster, c, keep) }
+
+// EndFaults implements node.Ender.
+func (c *Checker) EndFaults() error {
+	c.restarts, c.last = len(c.world.Nodes()), moment{}
+	c.world.ClearLoss()
+	c.Cluster.AfterStep()
+	return c.Nodes.EndFaults()
+}
+
+// Settle implements node.Ender.
+func (c *Checker) Settle() error { return c.Nodes.Settle() }
+
+// Last implements node.Ender.
+func (c *Checker) Last() []invariant.Result { return c.AfterSettle() }
+
+// RemoveContainers implements node.Ender.
+func (c *Checker) RemoveContainers() { c.world.RemoveContainers() }
+
+// Empty implements node.Ender.
+func (c *Checker) Empty() []invariant.Result {
+	c.Nodes.Empty()
+	return c.Judge.Take()
+}

@@ -1,0 +1,155 @@
+package invariant
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"text/tabwriter"
+)
+
+// Tally has the counts of each rule, by its name.
+type Tally map[string]*Count
+
+// Count says what became of the observations of one rule.
+type Count struct {
+	Passed int `json:"passed"`
+	Failed int `json:"failed,omitempty"`
+	// Exempt is by the name of the exemption, and Unjudged by the Reason.
+	Exempt   Counts `json:"exempt,omitempty"`
+	Unjudged Counts `json:"unjudged,omitempty"`
+}
+
+// Counts are numbers by name.
+type Counts map[string]int
+
+func (c *Counts) add(name string, n int) {
+	if *c == nil {
+		*c = Counts{}
+	}
+	(*c)[name] += n
+}
+
+func (c *Counts) addAll(other Counts) {
+	for _, name := range slices.Sorted(maps.Keys(other)) {
+		c.add(name, other[name])
+	}
+}
+
+func (c Counts) sum() (n int) {
+	for _, each := range c {
+		n += each
+	}
+	return n
+}
+
+// String lists the numbers, the largest first.
+func (c Counts) String() string {
+	names := slices.Sorted(maps.Keys(c))
+	slices.SortStableFunc(names, func(a, b string) int { return cmp.Compare(c[b], c[a]) })
+	for i, name := range names {
+		names[i] = fmt.Sprintf("%s %d", name, c[name])
+	}
+	return strings.Join(names, ", ")
+}
+
+// Judged returns how many observations were compared with the rule.
+func (c *Count) Judged() int { return c.Passed + c.Failed + c.Exempt.sum() }
+
+// onSettledNodes returns how many observations were made on nodes that could have been judged.
+func (c *Count) onSettledNodes() int {
+	return c.Judged() + c.Unjudged.sum() - c.Unjudged[string(Unsettled)]
+}
+
+func (c *Count) add(other *Count) {
+	c.Passed, c.Failed = c.Passed+other.Passed, c.Failed+other.Failed
+	c.Exempt.addAll(other.Exempt)
+	c.Unjudged.addAll(other.Unjudged)
+}
+
+func (t Tally) of(rule string) *Count {
+	c := t[rule]
+	if c == nil {
+		c = &Count{}
+		t[rule] = c
+	}
+	return c
+}
+
+// Add adds the counts of another tally.
+func (t Tally) Add(other Tally) {
+	for _, rule := range slices.Sorted(maps.Keys(other)) {
+		if other[rule] != nil {
+			t.of(rule).add(other[rule])
+		}
+	}
+}
+
+// Total returns the sum of the counts of all rules.
+func (t Tally) Total() *Count {
+	all := &Count{}
+	for _, rule := range slices.Sorted(maps.Keys(t)) {
+		all.add(t[rule])
+	}
+	return all
+}
+
+// Write prints a line for each rule, and how often each exemption was needed.
+func (t Tally) Write(w io.Writer) {
+	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(table, "RULE\tOBSERVED\tPASSED\tEXEMPT\tFAILED\tNOT JUDGED")
+	for _, r := range Rules() {
+		c := cmp.Or(t[r.Name], &Count{})
+		all := c.Judged() + c.Unjudged.sum()
+		share := func(n int) string {
+			if n == 0 {
+				return "0"
+			}
+			return fmt.Sprintf("%.2f%%", 100*float64(n)/float64(all))
+		}
+		unjudged := share(c.Unjudged.sum())
+		if len(c.Unjudged) > 0 {
+			unjudged += " (" + c.Unjudged.String() + ")"
+		}
+		fmt.Fprintf(table, "%2d %s\t%d\t%s\t%s\t%d\t%s\n", r.Number, r.Name, all, share(c.Passed),
+			share(c.Exempt.sum()),
+			c.Failed, unjudged)
+	}
+	_ = table.Flush() // as for the other lines, nobody could be told
+	if exempt := t.Total().Exempt; len(exempt) > 0 {
+		fmt.Fprintln(w, "Exemptions:", exempt)
+	}
+}
+
+// Limits below which a long campaign has tested too little.
+const (
+	// seedsPerObservation is how many seeds may pass for each observation that a rule judges.
+	seedsPerObservation = 20
+	// leastStrictPercent is the share of a rule's observations on settled nodes that must be judged without exemption.
+	leastStrictPercent = 50
+)
+
+// Shortfalls returns the rules that have judged too little in so many seeds, and the exemptions that were not needed.
+func (t Tally) Shortfalls(seeds int) (out []string) {
+	for _, r := range Rules() {
+		c := cmp.Or(t[r.Name], &Count{})
+		switch strict := c.Passed + c.Failed; {
+		case strict == 0 || strict < seeds/seedsPerObservation:
+			out = append(out, fmt.Sprintf("the rule %s has judged only %d observations in %d "+
+				"seeds", r.Name, strict, seeds))
+		case 100*strict < leastStrictPercent*c.onSettledNodes():
+			out = append(out, fmt.Sprintf("the rule %s has strictly judged only %d of %d observations on settled nodes",
+				r.Name, strict, c.onSettledNodes()))
+		}
+	}
+	needed := t.Total().Exempt
+	for _, e := range Exemptions() {
+		if needed[e.Name] == 0 && e.NotGenerated == "" {
+			out = append(out, fmt.Sprintf("no seed has needed the exemption %s: delete it, or extend the "+
+				"generator", e.Name))
+		}
+	}
+	return out
+}

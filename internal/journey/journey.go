@@ -1,0 +1,95 @@
+// Package journey records where the packets of one exchange went in the simulator, and where the last one ended. Unlike
+// a trace it is always recorded, so the invariants can ask for the cause of any loss.
+package journey
+
+import (
+	"fmt"
+	"net/netip"
+	"time"
+
+	"towtank/sim/packet"
+)
+
+// Journey is the path of a request and of its reply.
+type Journey struct {
+	// Start is the machine of the client: an external host, or the node of a Pod.
+	Start string
+	Hops  []Hop
+	// Translations are the destinations that the request was given, in order.
+	Translations []Translation
+	// End is why the last packet went no further. It is nil if a host's routes, rules or sockets took the packet.
+	End packet.Event
+}
+
+// Hop is a frame that one machine has sent to the MAC address of another.
+type Hop struct {
+	From, To string
+	// Dst is the destination address of the frame's outermost IP packet.
+	Dst           netip.Addr
+	Tunnel, Reply bool
+	// Lost is set if the frame did not arrive. Journey.End says why.
+	Lost bool
+	// CachedFor is how long a userspace switch has used this MAC address for Dst. It is 0 if a kernel chose the
+	// address.
+	CachedFor time.Duration
+}
+
+// Translation is a destination other than the one that the request had before.
+type Translation struct {
+	// Node is the node in whose switch the destination first appeared. It is empty if no switch saw it.
+	Node string
+	To   netip.AddrPort
+}
+
+// At returns the machine that had the last packet.
+func (j *Journey) At() string {
+	for i := len(j.Hops) - 1; i >= 0; i-- {
+		if !j.Hops[i].Lost {
+			return j.Hops[i].To
+		}
+	}
+	return j.Start
+}
+
+// Endpoint returns the last destination that the request was given. It is invalid if the request kept its own.
+func (j *Journey) Endpoint() netip.AddrPort {
+	if len(j.Translations) == 0 {
+		return netip.AddrPort{}
+	}
+	return j.Translations[len(j.Translations)-1].To
+}
+
+// EndedInSwitch reports whether the flows of a switch sent the last packet to no port.
+func (j *Journey) EndedInSwitch() bool {
+	switch j.End.(type) {
+	case packet.NoOutput, packet.Unreported:
+		return true
+	}
+	return false
+}
+
+// AwaitedNeighbour returns the address whose MAC address the last packet lacked. It is invalid after any other end.
+func (j *Journey) AwaitedNeighbour() netip.Addr {
+	switch e := j.End.(type) {
+	case packet.NoNeighbour:
+		return e.Addr
+	case packet.NoTunnelNeighbour:
+		return e.Addr
+	}
+	return netip.Addr{}
+}
+
+// String describes the path and its end, as in "n1 > n2, ended on n2: Open vSwitch is down".
+func (j *Journey) String() string {
+	text := j.Start
+	for _, h := range j.Hops {
+		text += " > " + h.To
+	}
+	if to := j.Endpoint(); to.IsValid() {
+		text += ", endpoint " + to.String()
+	}
+	if j.End == nil {
+		return fmt.Sprintf("%s, ended on %s outside the switch", text, j.At())
+	}
+	return fmt.Sprintf("%s, ended on %s: %s", text, j.At(), j.End)
+}

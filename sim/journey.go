@@ -1,0 +1,77 @@
+package sim
+
+import (
+	"net/netip"
+
+	"towtank/internal/journey"
+	"towtank/sim/packet"
+)
+
+// LastJourney returns where the packets of the last probe went, for the invariants. Inside Peek that is the last probe
+// of the peek, and otherwise the last one that has left a trace.
+func (w *World) LastJourney() journey.Journey {
+	if w.peek != nil {
+		return w.peek.journey
+	}
+	return w.traffic.journey
+}
+
+// landed makes a flight the last one.
+func (t *traffic) landed(f *flight) {
+	if t.w.peek != nil {
+		t.w.peek.journey = f.journey
+		return
+	}
+	t.journey = f.journey
+}
+
+// flightOf returns the flight that a packet belongs to, or nil.
+func (t *traffic) flightOf(p *packet.Packet) *flight {
+	if f := t.cur; f != nil && p.Trace == f.id && p.IsIP() {
+		return f
+	}
+	return nil
+}
+
+// lost notes why a packet goes no further. A packet that waits for a neighbour may still go on.
+func (t *traffic) lost(p *packet.Packet, why packet.Event) {
+	if f := t.flightOf(p); f != nil {
+		f.journey.End = why
+	}
+}
+
+// lostInSwitch notes that a node's switch has sent a packet to no port.
+func (n *Node) lostInSwitch(p *packet.Packet, why packet.Event) {
+	if f := n.world.traffic.flightOf(p); f != nil {
+		f.noteDestination(n.name, p)
+		f.journey.End = why
+	}
+}
+
+// crossed notes a frame on its way to the machine that has its MAC address. lost is nil if it arrives.
+func (t *traffic) crossed(from, to string, p *packet.Packet, lost packet.Event) {
+	f := t.flightOf(p)
+	if f == nil {
+		return
+	}
+	hop := journey.Hop{From: from, To: to, Dst: p.Dst, Reply: f.delivered, Lost: lost != nil}
+	hop.Tunnel = p.Sealed != nil || p.Inner != nil && !p.IsICMPError()
+	if n := t.w.nodes[from]; n != nil && hop.Tunnel {
+		hop.CachedFor = n.tunnels.neighbours.age(p.Dst, p.EthDst)
+	}
+	f.journey.Hops, f.journey.End = append(f.journey.Hops, hop), lost
+}
+
+// noteDestination notes it if a request has another destination than before.
+func (f *flight) noteDestination(node string, p *packet.Packet) {
+	if f.delivered || refusal(p) || p.Inner != nil || p.Src == f.dialled && p.DstPort == f.sport {
+		return
+	}
+	to, was := netip.AddrPortFrom(p.Dst, p.DstPort), f.journey.Endpoint()
+	if !was.IsValid() {
+		was = netip.AddrPortFrom(f.dialled, f.port)
+	}
+	if to != was {
+		f.journey.Translations = append(f.journey.Translations, journey.Translation{Node: node, To: to})
+	}
+}
