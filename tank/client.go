@@ -19,7 +19,8 @@ import (
 	"towtank/agent/apis/crd/v1beta1/clientset"
 )
 
-// CRDClient returns a client for Egresses, ExternalIPPools, EgressGroups and IPPools. It works as [Tank.Client] does.
+// CRDClient returns a client for Towtank's custom resources: Egresses, ExternalIPPools, EgressGroups and IPPools. It
+// has the same features and limits as [Tank.Client].
 func (k *Tank) CRDClient() clientset.Interface { return k.crds }
 
 var errUnsupported = errors.New("the simulated API server does not support this call; tank.Join has a real one")

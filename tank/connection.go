@@ -10,42 +10,49 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// Connection is one that can be made: each matcher, and each call of Try, makes it anew.
+// A Connection describes a client and a target. Each matcher, and each call of [Connection.Try], opens a new connection
+// between them.
 type Connection struct {
 	k    *Tank
 	text string
 }
 
-// Connection names a connection, and sends nothing. The words are those of the step probe: it is from NAMESPACE/POD,
-// node/NODE or an external host, to the same or to svc/NAMESPACE/NAME, lb/…, nodeport/NODE/… or an address, with an
-// optional :PORT/PROTOCOL. Options are such as "count=10" and "family=v6".
+// Connection describes a connection, without sending any packet.
 //
-// Without a port, the connection goes to the target's only port. If the target has several, it goes to 8080/tcp.
+// The client, from, is a Pod (NAMESPACE/NAME), a node (node/NAME), or the name of an external host. The target, to, is
+// one of these, an IP address, or a Service: svc/NAMESPACE/NAME for its ClusterIP, lb/NAMESPACE/NAME for its
+// load-balancer IP, or nodeport/NODE/NAMESPACE/NAME. The options are those of the scenario command probe, such as
+// "count=10" and "family=v6".
+//
+// The target may end in :PORT or :PORT/PROTOCOL. You can leave the port out if the target has only one, if it listens
+// on 8080/tcp, or if policies deny all its ports.
 func (k *Tank) Connection(from, to string, options ...string) Connection {
 	return Connection{k, strings.Join(append([]string{from, "->", to}, options...), " ")}
 }
 
-// String returns it as a probe has it.
+// String returns the connection in the syntax of the scenario command probe: "FROM -> TO", followed by any options.
 func (c Connection) String() string { return c.text }
 
-// GomegaString keeps Gomega from printing the whole tank.
+// GomegaString returns the short description that Gomega prints in failure messages.
 func (c Connection) GomegaString() string { return c.text }
 
-// Result is what a connection has experienced; with count, the last.
+// A Result is the outcome of [Connection.Try]. If the option count opened several connections, Verdict, Source and Why
+// describe the last one.
 type Result struct {
-	// Verdict is ok, drop or reject.
+	// Verdict is "ok" if a reply arrived, "reject" if the connection was refused, and "drop" if nothing arrived.
 	Verdict string
-	// Backends are all that have answered, each as NAMESPACE/POD:PORT, sorted.
+	// Backends is the sorted list of the endpoints that replied. A Pod appears as NAMESPACE/NAME:PORT.
 	Backends []string
-	// Source is the address that the receiver has seen.
+	// Source is the client address that the server saw.
 	Source string
-	// Why says why there was no answer, in Kubernetes' words.
+	// Why explains a failed connection in terms of Kubernetes objects.
 	Why string
-	// Verdicts counts all connections by their verdicts.
+	// Verdicts is the number of connections with each verdict.
 	Verdicts map[string]int
 }
 
-// Try makes the connection. Unlike a matcher, it sees only the endpoints that its connections happen to be sent to.
+// Try opens the connection, closes it, and returns the result. Unlike a matcher, it reaches only the endpoints that
+// load balancing happens to choose.
 func (c Connection) Try() Result {
 	c.k.t.Helper()
 	c.k.settleOrWarn()
@@ -60,14 +67,15 @@ func (c Connection) Try() Result {
 	}
 }
 
-// Socket is a connection that stays open. Each matcher sends a packet on it.
+// A Socket is an open connection. Each matcher sends a packet on it, so a test can check that the connection survives a
+// change.
 type Socket struct {
 	of   Connection
 	name string
 	dial dial
 }
 
-// Open makes the connection, and keeps it open. The test ends if it gets no reply.
+// Open opens the connection and keeps it open. It fails the test if the connection gets no reply.
 func (c Connection) Open() Socket {
 	c.k.t.Helper()
 	c.k.settleOrWarn()
@@ -76,7 +84,7 @@ func (c Connection) Open() Socket {
 	return s
 }
 
-// GomegaString keeps Gomega from printing the whole tank.
+// GomegaString returns the short description that Gomega prints in failure messages.
 func (s Socket) GomegaString() string { return s.of.text }
 
 func (c Connection) mustDial() dial {

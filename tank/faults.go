@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// KillAgent ends a node's agent without warning. The node keeps forwarding, and keeps its addresses.
+// KillAgent kills a node's agent, as SIGKILL does. The node keeps its addresses, and continues to forward packets.
 func (k *Tank) KillAgent(node string) *Tank {
 	k.t.Helper()
 	return k.Do("agent " + node + " kill")
@@ -29,48 +29,51 @@ func (k *Tank) RestartAgent(node string) *Tank {
 	return k.Do("agent " + node + " restart")
 }
 
-// RestartOVS restarts Open vSwitch on a node, which loses its flows.
+// RestartOVS restarts ovs-vswitchd on a node. The switch loses its flows, and the agent has to reinstall them.
 func (k *Tank) RestartOVS(node string) *Tank {
 	k.t.Helper()
 	return k.Do("ovs " + node + " restart")
 }
 
-// PowerOff cuts the power of a node.
+// PowerOff cuts the power of a node. Call [Tank.Advance] afterwards, so that the cluster can detect the failure. The
+// Node becomes NotReady after 40 s, and its Pods are not replaced.
 func (k *Tank) PowerOff(node string) *Tank {
 	k.t.Helper()
 	return k.Do("node-down " + node)
 }
 
-// PowerOn boots a node, and restarts its Pods.
+// PowerOn boots a node that is powered off, and restarts its Pods.
 func (k *Tank) PowerOn(node string) *Tank {
 	k.t.Helper()
 	return k.Do("node-up " + node)
 }
 
-// Isolate cuts these nodes off from all other machines and from the API server, until [Tank.Heal].
+// Isolate disconnects the given nodes from all other machines and from the API server, until [Tank.Heal] is called.
+// They can still reach each other. A second call replaces the first partition.
 func (k *Tank) Isolate(nodes ...string) *Tank {
 	k.t.Helper()
 	return k.Do("partition " + strings.Join(nodes, ",") + " | *")
 }
 
-// Heal ends a partition of the network.
+// Heal ends a network partition, such as that of [Tank.Isolate].
 func (k *Tank) Heal() *Tank {
 	k.t.Helper()
 	return k.Do("heal")
 }
 
-// Fault describes an operation of an agent that fails once. The command fail in docs/reference/scenarios.md lists the
-// operations and modes.
+// A Fault describes a single failure of an agent's operation, for [Tank.InjectFault]. The command fail in
+// docs/reference/scenarios.md lists the operations and modes.
 type Fault struct {
 	// Operation is the type of the operation, such as "switch", "link" or "any".
 	Operation string
-	// Mode is how it fails, such as "lost-reply" or "die-after". The default is "refuse".
+	// Mode is how the operation fails, such as "lost-reply" or "die-after". The default is "refuse".
 	Mode string
-	// Skip is the number of such operations that succeed first.
+	// Skip is the number of operations of this type that succeed before one fails.
 	Skip int
 }
 
-// InjectFault makes a later operation of a node's agent fail.
+// InjectFault makes a future operation of a node's agent fail. Use [Tank.PendingFaults] to check that the failure has
+// occurred.
 func (k *Tank) InjectFault(node string, f Fault) *Tank {
 	k.t.Helper()
 	k.settleIfAuto() // so that the fault does not hit the work of earlier changes
@@ -84,8 +87,8 @@ func (k *Tank) InjectFault(node string, f Fault) *Tank {
 	return k.Do(line)
 }
 
-// PendingFaults describes the injected faults that no operation has met yet. A test whose fault is still pending has
-// not tested it.
+// PendingFaults describes the injected faults that have not occurred yet. Expect it to be empty at the end of a test,
+// because a fault that never occurred has tested nothing.
 func (k *Tank) PendingFaults() []string {
 	k.t.Helper()
 	k.settleIfAuto()

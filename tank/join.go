@@ -16,22 +16,26 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// BesideRealNodes lets [Join] join a cluster that has nodes of its own. Pods there and in the tank do not reach each
-// other.
+// BesideRealNodes allows [Join] to join a cluster that already has real nodes. Real and simulated Pods cannot reach
+// each other.
 func BesideRealNodes() Option { return func(s *setup) { s.beside = true } }
 
-// Volumes makes [Join] add a default StorageClass, and bind PersistentVolumeClaims.
+// Volumes makes [Join] create a default StorageClass, and bind PersistentVolumeClaims to volumes that store nothing.
 func Volumes() Option { return func(s *setup) { s.volumes = true } }
 
-// LoadBalancers makes [Join] give an address to each Service of type LoadBalancer.
+// LoadBalancers makes [Join] assign addresses to Services of type LoadBalancer, as a cloud provider would.
 func LoadBalancers() Option { return func(s *setup) { s.balancers = true } }
 
-// Join adds simulated nodes to the cluster of a real API server, such as envtest's, until the test ends. The tank is
-// their kubelet, and stands in for a controller manager and a scheduler that do not run. The configuration needs an
-// administrator's rights.
+// Join adds simulated nodes to a real API server, such as that of envtest, and removes them when the test ends. It
+// simulates their kubelets. If no controller manager or scheduler is running, it also creates and schedules the Pods of
+// workloads. The config must have administrator rights.
 //
-// Apply, Delete and Settle wait for the API server. For what other programs write, use Gomega's Eventually.
-// Such a test is not deterministic, and has no scenario that replays it.
+// [Tank.Apply], [Tank.Delete], [Tank.Do] and [Tank.Settle] return when the simulated nodes have seen the change. Apply
+// uses server-side apply. To wait for changes by other programs, such as your operator, use Gomega's Eventually. If the
+// test uses Egresses or address pools, first apply [towtank/deploy.CRDs].
+//
+// The cluster runs in real time, so the test is not deterministic and cannot be replayed as a scenario. Join skips the
+// test if TOWTANK_BACKEND names a real backend.
 func Join(t T, config *rest.Config, options ...Option) *Tank {
 	t.Helper()
 	if name := backend.Requested(); name != "" {

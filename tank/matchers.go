@@ -14,43 +14,45 @@ import (
 	"towtank/sim"
 )
 
-// BeAnswered succeeds for a [Connection] or [Socket] that gets a reply.
+// BeAnswered succeeds if a [Connection] or [Socket] gets a reply.
 func BeAnswered() types.GomegaMatcher { return &matcher{expect: "ok"} }
 
-// BeAnsweredBy succeeds for a [Connection] or [Socket] that gets a reply of one of these, each as NAMESPACE/POD or with
-// :PORT. It stops a [Stream], and succeeds if that is true of all its connections.
+// BeAnsweredBy succeeds if a [Connection] or [Socket] gets a reply from one of the given backends. Write a Pod as
+// NAMESPACE/NAME or NAMESPACE/NAME:PORT.
+//
+// Given a [Stream], the matcher stops it, and succeeds if every connection got such a reply.
 func BeAnsweredBy(backends ...string) types.GomegaMatcher {
 	field := "backend=" + strings.Join(backends, "|")
 	return &matcher{expect: "ok " + field, ofStream: "lost=0 " + field}
 }
 
-// BeSpreadOver succeeds if exactly these backends answer a [Connection], each at least once. The Connection needs an
-// option such as "count=30".
+// BeSpreadOver succeeds if each of the given backends replies to a [Connection] at least once, and no other backend
+// does. Give the Connection an option such as "count=30", so that it can reach them all.
 func BeSpreadOver(backends ...string) types.GomegaMatcher {
 	return &matcher{expect: "ok backends=" + strings.Join(backends, ",")}
 }
 
-// ArriveFrom succeeds for a [Connection] or [Socket] that gets a reply, and whose receiver sees this source: an IP
-// address, a Pod, node/NODE, egress/NAME. It stops a [Stream], and succeeds if that is true of all its connections.
+// ArriveFrom succeeds if a [Connection] or [Socket] gets a reply, and the server sees the given source address. The
+// source is an IP address, a Pod (NAMESPACE/NAME), a node (node/NAME) or an Egress (egress/NAME).
+//
+// Given a [Stream], the matcher stops it, and succeeds if this is true of every connection.
 func ArriveFrom(source string) types.GomegaMatcher {
 	return &matcher{expect: "ok source=" + source, ofStream: "lost=0 source=" + source}
 }
 
-// BeDenied succeeds for a [Connection] that gets no reply, and that a network policy denies at every endpoint.
+// BeDenied succeeds if a [Connection] gets no reply, and a network policy denies it at every endpoint.
 func BeDenied() types.GomegaMatcher { return &matcher{expect: "drop", denied: true} }
 
-// BeDropped succeeds for a [Connection] or [Socket] that gets no reply, whatever the reason. To test a policy, use
+// BeDropped succeeds if a [Connection] or [Socket] gets no reply, for any reason. To test a network policy, use
 // [BeDenied].
 func BeDropped() types.GomegaMatcher { return &matcher{expect: "drop"} }
 
-// BeRejected succeeds for a [Connection] that is refused, as by a closed port or a Service without endpoints.
+// BeRejected succeeds if a [Connection] is refused, for example by a closed port or a Service without endpoints.
 func BeRejected() types.GomegaMatcher { return &matcher{expect: "reject"} }
 
-// Experience succeeds for a [Connection] that meets an expectation of the step probe: "ok via=n2 sticky". For a
-// [Socket], the expectation is one of the step send.
-//
-// This matcher and those above try every endpoint that the connection can be sent to. If the endpoints differ, both To
-// and NotTo fail. Both also fail if the result would prove nothing, for example about a Pod that never existed.
+// Experience succeeds if a [Connection] meets an expectation of the scenario command probe, such as "ok via=n2 sticky".
+// For a [Socket], it takes an expectation of the command send. Unlike the other matchers, it accepts a target address
+// that nothing in the cluster has ever had.
 func Experience(expectation string) types.GomegaMatcher {
 	return &matcher{expect: expectation, anyAddress: true}
 }

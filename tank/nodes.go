@@ -5,7 +5,8 @@ import (
 	"strings"
 )
 
-// AddExternal adds a host outside the cluster, which listens on TCP and UDP port 8080.
+// AddExternal adds a host outside the cluster, which listens on TCP and UDP port 8080. Use its name as the client or
+// the target of a [Connection].
 func (k *Tank) AddExternal(name string) *Tank {
 	k.t.Helper()
 	return k.Do("external " + name)
@@ -23,13 +24,14 @@ func (k *Tank) UnlabelNode(node string, keys ...string) *Tank {
 	return k.Patch("node", node, labelPatch(nil, keys))
 }
 
-// Cordon marks a node as unschedulable, as kubectl cordon does.
+// Cordon marks a node as unschedulable, as kubectl cordon does. Addresses from pools then move to other nodes, if any
+// can take them.
 func (k *Tank) Cordon(node string) *Tank {
 	k.t.Helper()
 	return k.Patch("node", node, `{"spec":{"unschedulable":true}}`)
 }
 
-// Uncordon marks a node as schedulable.
+// Uncordon marks a node as schedulable again.
 func (k *Tank) Uncordon(node string) *Tank {
 	k.t.Helper()
 	return k.Patch("node", node, `{"spec":{"unschedulable":false}}`)
@@ -47,8 +49,8 @@ func (k *Tank) RemoveAddress(node, ip string) *Tank {
 	return k.Do("address " + node + " del " + ip)
 }
 
-// Holders returns the nodes that are powered on and have an IP address on one of their interfaces. It looks at the
-// nodes, not at the status of an Egress or a Service.
+// Holders returns the names of the running nodes that have an IP address, such as an Egress IP, on one of their
+// interfaces. It inspects the nodes, and ignores the status of Egresses and Services.
 func (k *Tank) Holders(ip string) []string {
 	k.t.Helper()
 	address, err := netip.ParseAddr(ip)
@@ -61,7 +63,8 @@ func (k *Tank) Holders(ip string) []string {
 	return k.live.Holders(address)
 }
 
-// Holder returns the one node of [Tank.Holders]. The test ends if there are none, or several.
+// Holder returns the name of the node that has an IP address. It fails the test unless [Tank.Holders] finds exactly one
+// node.
 func (k *Tank) Holder(ip string) string {
 	k.t.Helper()
 	holders := k.Holders(ip)

@@ -23,24 +23,38 @@ import (
 	"towtank/sim/kube"
 )
 
-// Apply creates or updates objects, as kubectl apply does. Each is a typed object such as *corev1.Service, the text of
-// manifests as a string or []byte, or the path of a file, a directory, a kustomization or a Helm chart.
-// What the API server would refuse ends the test.
+// Apply creates or updates objects, as kubectl apply does. It fails the test if the API server rejects one. Each
+// argument is one of these:
 //
-// After [Start], Apply treats missing Namespaces and custom resources as towtank try does. It creates the Namespaces,
-// enforces AdminNetworkPolicies, starts the Pods of custom workloads, and leaves the other custom resources out.
+//   - a pointer to a typed object, such as *corev1.Service;
+//   - YAML or JSON manifests, as a string or []byte;
+//   - the path of a file, a directory, a kustomization or a Helm chart.
+//
+// In a cluster from [Start], Apply creates missing Namespaces, and starts the Pods of custom resources that have a Pod
+// template. It ignores other custom resources. The policies of other network plugins are not enforced, so matchers fail
+// for the connections that they may affect.
+//
+// Towtank's plugin ignores AdminNetworkPolicies and the BaselineAdminNetworkPolicy. In a cluster from Start, Apply
+// converts them to ClusterNetworkPolicies, which are enforced, and logs a warning. Such a test shows what a plugin that
+// supports them would do, not what Towtank does in a real cluster.
+//
+// To render a kustomization, Apply runs the go command in the test's module. If a compiled test must run without them,
+// build it with -tags towtank_kustomize.
 func (k *Tank) Apply(objects ...any) *Tank {
 	k.t.Helper()
 	return k.withManifest("apply", objects)
 }
 
-// Delete deletes objects, which are as for Apply.
+// Delete deletes objects. It takes the same arguments as [Tank.Apply].
 func (k *Tank) Delete(objects ...any) *Tank {
 	k.t.Helper()
 	return k.withManifest("delete", objects)
 }
 
-// Patch changes an object by a JSON merge patch: k.Patch("service", "default/web", `{"spec":{"type":"NodePort"}}`).
+// Patch applies a JSON merge patch to an object. The kind is written as for kubectl, and the name as NAMESPACE/NAME or
+// NAME.
+//
+//	k.Patch("service", "default/web", `{"spec":{"type":"NodePort"}}`)
 func (k *Tank) Patch(kind, name, patch string) *Tank {
 	k.t.Helper()
 	var line bytes.Buffer
@@ -138,8 +152,11 @@ func fieldsOf(o runtime.Object) (map[string]any, error) {
 	return fields, nil
 }
 
-// Client returns client-go's way to the cluster. Its writes are steps of the scenario, too. It has informers' lists and
-// watches, conflicts and the status subresource; of patches, JSON merge patches only.
+// Client returns a client-go client for the cluster.
+//
+// In a cluster from [Start], the client supports lists, watches, informers, update conflicts, and the status and scale
+// subresources. The only patch type is JSON merge patch. Calls and options that are not simulated return an error. Do
+// not use RESTClient, which is nil in most API groups. The client's writes are recorded in [Tank.Scenario].
 func (k *Tank) Client() kubernetes.Interface { return k.client }
 
 func (k *Tank) newClient() kubernetes.Interface {

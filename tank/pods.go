@@ -12,7 +12,7 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// PodOption is a property of a Pod: [Labels], [TCP], [UDP] or [PodIP].
+// A PodOption configures the Pod that [Tank.CreatePod] creates. It is one of [Labels], [TCP], [UDP] and [PodIP].
 type PodOption interface{ set(*lang.Pod) error }
 
 // Labels are the labels of a Pod or a node.
@@ -25,7 +25,7 @@ func (l Labels) set(p *lang.Pod) error {
 	return nil
 }
 
-// TCP is a port on which a Pod listens.
+// TCP is a [PodOption] that makes the Pod listen on a TCP port.
 type TCP uint16
 
 func (port TCP) set(p *lang.Pod) error {
@@ -33,7 +33,7 @@ func (port TCP) set(p *lang.Pod) error {
 	return nil
 }
 
-// UDP is a port on which a Pod listens.
+// UDP is a [PodOption] that makes the Pod listen on a UDP port.
 type UDP uint16
 
 func (port UDP) set(p *lang.Pod) error {
@@ -41,7 +41,7 @@ func (port UDP) set(p *lang.Pod) error {
 	return nil
 }
 
-// PodIP is the address that a Pod gets. It must be in the Pod CIDR of its node.
+// PodIP is a [PodOption] that sets the Pod's IP address. The address must be in the Pod CIDR of the Pod's node.
 type PodIP string
 
 func (text PodIP) set(p *lang.Pod) error {
@@ -50,7 +50,8 @@ func (text PodIP) set(p *lang.Pod) error {
 	return err
 }
 
-// CreatePod creates the Pod NAMESPACE/NAME on a node. Without ports, the Pod listens on TCP and UDP port 8080.
+// CreatePod creates and starts a Pod on a node. Write the Pod as NAMESPACE/NAME. Unless the options name ports, the Pod
+// listens on TCP and UDP port 8080.
 //
 //	k.CreatePod("default/db", "n1", tank.Labels{"app": "db"}, tank.TCP(5432))
 func (k *Tank) CreatePod(pod, node string, options ...PodOption) *Tank {
@@ -104,7 +105,9 @@ func labelPatch(set Labels, remove []string) string {
 	return fmt.Sprintf(`{"metadata":{"labels":%s}}`, data)
 }
 
-// Restart replaces the Pods of a workload, as kubectl rollout restart does: k.Restart("deployment", "default/web").
+// Restart replaces the Pods of a workload, as kubectl rollout restart does.
+//
+//	k.Restart("deployment", "default/web")
 func (k *Tank) Restart(kind, name string) *Tank {
 	k.t.Helper()
 	k.lock.Lock()

@@ -6,9 +6,11 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// AutoSettle makes matchers, and the other calls and steps that look at the cluster, call [Tank.Settle] first if
-// anything has happened since the last time. Without it they see the cluster as it is, and log a warning if that is
-// unsettled. [Tank.Client] never settles.
+// AutoSettle makes the cluster call [Tank.Settle] before each matcher, and before other calls that inspect the cluster,
+// if anything has changed since it last settled. Requests of [Tank.Client] never settle the cluster.
+//
+// Without this option, these calls see the cluster as it is, and log a warning if it has not settled since the last
+// change.
 func AutoSettle() Option { return func(s *setup) { s.autoSettle = true } }
 
 // settling is what has happened since the cluster last settled.
@@ -54,27 +56,32 @@ func looks(step lang.Step) bool {
 	return false
 }
 
-// Settle lets the agents do all that is to be done, and checks the invariants. Nothing happens between two calls but
-// what they do.
+// Settle runs the cluster until the agents have no work left, and then checks the invariants, such as that each node
+// has exactly the state that its agent wants. It fails the test if an invariant is violated, or if work remains after
+// 30 s that no injected fault explains.
 func (k *Tank) Settle() *Tank {
 	k.t.Helper()
 	return k.Do("settle")
 }
 
-// SettleWithin is Settle for work that takes longer than 30 s, such as a retry after a timeout.
+// SettleWithin is like [Tank.Settle], with a different time limit. Use it for work that takes longer than 30 s, such as
+// a retry after a timeout.
 func (k *Tank) SettleWithin(limit time.Duration) *Tank {
 	k.t.Helper()
 	return k.Do("settle within=" + limit.String())
 }
 
-// Advance lets virtual time pass. On real nodes it sleeps.
+// Advance runs the cluster for the given virtual time. On real nodes, it sleeps for that time.
 func (k *Tank) Advance(d time.Duration) *Tank {
 	k.t.Helper()
 	return k.Do("advance " + d.String())
 }
 
-// AdvanceUntil lets time pass until a condition is true, for at most limit, and reports whether it became true. Use it
-// for what a timer causes, such as a failover: Settle does not wait for that. The condition never settles the cluster.
+// AdvanceUntil runs the cluster until the condition returns true or the limit has passed, and reports whether the
+// condition was met. It calls the condition every 250 ms of the cluster's time. Calls inside the condition do not
+// settle the cluster, even with [AutoSettle].
+//
+// Use it to wait for something that a timer causes, such as a failover. [Tank.Settle] does not wait for that.
 func (k *Tank) AdvanceUntil(limit time.Duration, condition func() bool) bool {
 	k.t.Helper()
 	const interval = 250 * time.Millisecond

@@ -15,7 +15,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// Stream opens connections in the background while the test changes the cluster. A matcher stops it.
+// A Stream opens connections in the background while the test changes the cluster. Check it with [LoseNothing],
+// [NeverArrive], [OnlyArriveFrom], [BeAnsweredBy] or [ArriveFrom], each of which stops it. A failure says why a
+// connection was lost. A stream without losses still fails if a rollout of [Tank.Restart] is stuck on a Pending Pod.
 type Stream struct {
 	k          *Tank
 	name, text string
@@ -24,8 +26,11 @@ type Stream struct {
 	changes    int // of the cluster, before the stream began
 }
 
-// Stream starts to make the connection every 10 ms of virtual time, and after every change on a node. Options are those
-// of the step stream, such as "every=1s" and "flow=one". Time passes only during Settle and Advance.
+// Stream starts opening the connection every 10 ms. The simulator also opens it after every write by an agent, so that
+// it finds even the shortest outage. Virtual time passes only while the cluster settles or advances.
+//
+// The options are those of the scenario command stream. For example, "every=1s" changes the interval, and "flow=one"
+// sends all packets on one connection.
 func (c Connection) Stream(options ...string) Stream {
 	c.k.t.Helper()
 	c.k.settleIfAuto()
@@ -50,17 +55,17 @@ func (c Connection) Stream(options ...string) Stream {
 	return s
 }
 
-// GomegaString keeps Gomega from printing the whole tank.
+// GomegaString returns the short description that Gomega prints in failure messages.
 func (s Stream) GomegaString() string { return s.text }
 
-// LoseNothing stops a [Stream], and succeeds if all of its connections were answered.
+// LoseNothing stops a [Stream], and succeeds if every connection got a reply.
 func LoseNothing() types.GomegaMatcher { return &streamMatcher{expect: "lost=0"} }
 
 // NeverArrive stops a [Stream], and succeeds if none of its connections reached a server.
 func NeverArrive() types.GomegaMatcher { return &streamMatcher{expect: "arrived=0"} }
 
-// OnlyArriveFrom stops a [Stream], and succeeds if some of its connections were answered, and all that arrived had one
-// of these sources. Unlike [ArriveFrom], it accepts losses, such as those of a failover.
+// OnlyArriveFrom stops a [Stream], and succeeds if at least one connection got a reply, and the server saw only the
+// given source addresses. Unlike [ArriveFrom], it accepts lost connections, such as those during a failover.
 func OnlyArriveFrom(sources ...string) types.GomegaMatcher {
 	return &streamMatcher{expect: "source=" + strings.Join(sources, "|"), strict: true}
 }

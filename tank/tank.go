@@ -1,13 +1,3 @@
-// Package tank gives a Go test a simulated Kubernetes cluster with a network: it applies objects, breaks things, and
-// asks what a packet experiences. It runs on virtual time, needs no root, and does the same every time.
-//
-//	k := tank.Start(t, tank.AutoSettle())
-//	k.Apply(deployment, service).CreatePod("default/client", "n1")
-//	g.Expect(k.Connection("default/client", "svc/default/web")).To(tank.BeAnswered())
-//
-// Each call is a step of the scenario language (docs/reference/scenarios.md), so a test that fails prints a file that
-// replays it.
-// [Join] puts the same nodes under a real API server, such as envtest's. docs/simulator/go.md is the guide.
 package tank
 
 import (
@@ -26,7 +16,7 @@ import (
 	"towtank/scenarios/report"
 )
 
-// T is what a test has to be: *testing.T, or GinkgoT().
+// T is the part of a test that this package uses. Both *testing.T and the result of GinkgoT() implement it.
 type T interface {
 	Helper()
 	Cleanup(func())
@@ -37,7 +27,7 @@ type T interface {
 	Skipf(format string, args ...any)
 }
 
-// Option changes how a tank starts.
+// An Option configures the cluster of [Start] or [Join].
 type Option func(*setup)
 
 type setup struct {
@@ -49,15 +39,16 @@ type setup struct {
 	autoSettle         bool
 }
 
-// Nodes names the nodes. Without it they are n1 and n2.
+// Nodes sets the names of the nodes. The default is two nodes, n1 and n2.
 func Nodes(names ...string) Option { return func(s *setup) { s.nodes = names } }
 
-// With sets options of the scenario language: "ip=dual", "networkPolicy=audit".
+// With sets cluster options of the scenario language, such as "ip=dual" or "networkPolicy=audit".
+// docs/reference/scenarios.md lists them.
 func With(settings ...string) Option {
 	return func(s *setup) { s.settings = append(s.settings, settings...) }
 }
 
-// Seed picks the order of what happens at the same time. Without it, it is 1.
+// Seed sets the random seed, which decides the order of simultaneous events. The default is 1.
 func Seed(seed uint64) Option { return func(s *setup) { s.seed = seed } }
 
 func setupOf(options []Option) setup {
@@ -68,8 +59,8 @@ func setupOf(options []Option) setup {
 	return s
 }
 
-// Tank is a running cluster. Its methods are for the test's goroutine, and end the test if a step fails. Its Client is
-// for any goroutine.
+// A Tank is a running cluster. Its methods fail the test if they cannot do their work, so call them only from the
+// test's goroutine. The clients that [Tank.Client] and [Tank.CRDClient] return are safe for concurrent use.
 type Tank struct {
 	t      T
 	lock   sync.Locker
@@ -87,8 +78,11 @@ type Tank struct {
 // fileName is the name of the scenario in reports.
 const fileName = "test.scenario"
 
-// Start starts a cluster that ends with the test. Then all is deleted, and the test fails if something is left on a
-// node. After suites.Use or spec.On it runs on that backend.
+// Start starts a cluster, and waits until its nodes are ready. When the test ends, the cluster deletes all objects, and
+// fails the test if any of their state remains on a node.
+//
+// The cluster is simulated, unless the environment variable TOWTANK_BACKEND names another backend. In that case the
+// test must first call Use from package [towtank/e2e/suites], or Start fails.
 func Start(t T, options ...Option) *Tank {
 	t.Helper()
 	if err := backend.Check(); err != nil {
@@ -153,8 +147,9 @@ func (k *Tank) end(seed uint64) {
 	}
 }
 
-// Do does steps of the scenario language, one a line: "agent n1 kill", "pod default/a node=n1 app=web". There are no
-// loops: Go has them.
+// Do runs commands of the scenario language, one per line. It does not support the language's loops.
+//
+//	k.Do("agent n1 kill", "loss n1 n2 10")
 func (k *Tank) Do(lines ...string) *Tank {
 	k.t.Helper()
 	// The body of a loop over an iterator would be a function that is no test helper, and failures would point at it.
@@ -203,14 +198,14 @@ func (k *Tank) onDisk(name string) bool {
 	return !embedded
 }
 
-// Read does a step that shows something, and returns the text: "get service", "dump n1 switch".
+// Read runs one command of the scenario language, such as "get service" or "dump n1 switch", and returns its output.
 func (k *Tank) Read(line string) string {
 	k.t.Helper()
 	k.settleIfAuto()
 	return k.must(line).Detail
 }
 
-// Scenario returns all that was done so far, as a scenario file.
+// Scenario returns the text of a scenario file that repeats the test's calls so far.
 func (k *Tank) Scenario() string {
 	k.lock.Lock()
 	defer k.lock.Unlock()
