@@ -55,11 +55,15 @@ install: ## Install towtank and kubectl-towtank into BINDIR
 site: ## Write the web page and the simulator to site/, for any file server
 	$(GO) run ./web/site -o site -bugs
 
-# "##@" starts a group of targets, and "##" describes a target.
+# "##@" starts a group of targets, and "##" describes a target. The help begins with the targets in COMMON.
+COMMON = install build run test suites fmt check fuzz test-ovs e2e
 .PHONY: help
 help: ## List the targets
-	@awk -F ':.*## ' '/^##@ / { printf "\n%s:\n", substr($$0, 5) } \
-		/^[a-z0-9-]+:.*## / { printf "  %-24s%s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' -v common='$(COMMON)' '/^##@ / { all = all sprintf("\n%s:\n", substr($$0, 5)) } \
+		/^[a-z0-9-]+:.*## / { line[$$1] = sprintf("  %-24s%s\n", $$1, $$2); all = all line[$$1] } \
+		END { print "Start with these:"; n = split(common, names, " "); \
+			for (i = 1; i <= n; i++) printf "%s", line[names[i]]; \
+			printf "\nAll targets follow, by topic.\n%s", all }' $(MAKEFILE_LIST)
 	@printf '\ndocs/development/testing.md says when to run which test.\n'
 
 ##@ Test every change
