@@ -65,6 +65,36 @@ func TestLinks(t *testing.T) {
 	}
 }
 
+// TestEveryPageIsListed checks that a reader can find each page in the index for its directory.
+func TestEveryPageIsListed(t *testing.T) {
+	repo := os.DirFS("..")
+	for pattern, index := range map[string]string{
+		"docs/*.md":             "README.md",
+		"docs/plugin/*.md":      "README.md",
+		"docs/simulator/*.md":   "README.md",
+		"docs/reference/*.md":   "docs/reference/README.md",
+		"docs/development/*.md": "CONTRIBUTING.md",
+	} {
+		text, err := fs.ReadFile(repo, index)
+		if err != nil {
+			t.Fatal(err)
+		}
+		listed := map[string]bool{index: true}
+		for _, m := range markdownLink.FindAllStringSubmatch(string(text), -1) {
+			listed[path.Join(path.Dir(index), m[1])] = true
+		}
+		pages, err := fs.Glob(repo, pattern)
+		if err != nil || len(pages) == 0 {
+			t.Fatalf("found no pages for %s: %v", pattern, err)
+		}
+		for _, page := range pages {
+			if !listed[page] {
+				t.Errorf("%s does not list %s", index, page)
+			}
+		}
+	}
+}
+
 // checkLink fails the test if a link in the file from leads to no file, or to no heading in it.
 func checkLink(t *testing.T, repo fs.FS, from, link string) {
 	t.Helper()
