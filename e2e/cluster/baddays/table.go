@@ -126,6 +126,10 @@ const (
 
 var noise = map[string]float64{"s": 5, "MiB": 24, "files": 10}
 
+// inBenchmarks is checked like the other measures, but has no row: docs/reference/benchmarks.md has the time that 180
+// Pods take to start, from three rounds instead of one.
+var inBenchmarks = limit{"crowd", "until all are ready"}
+
 // earlier returns the rows of a day, by its name, in both tables of the list as it was.
 func earlier(old, day string) (streams, measured string) {
 	rows := func(text string) (found string) {
@@ -222,7 +226,9 @@ func table(both [2]network, old string) (text string, worse []failure) {
 			}
 			was, compared := reference.measured[key]
 			now, ran := towtank.measured[key]
-			fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", day.name, what, value(was, compared), value(now, ran))
+			if (limit{day.name, what}) != inBenchmarks {
+				fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", day.name, what, value(was, compared), value(now, ran))
+			}
 			base := max(was.value, 0)
 			// What the agent uses must not grow, whether or not kube-proxy was measured.
 			if ran && (compared || now.unit != "s") && now.value > base+base/noisePart+noise[now.unit] {
@@ -286,7 +292,8 @@ if they exceed the bounds in ´e2e/cluster/baddays/known.go´:
 - The day ´crowd´ stays within the limit for loss, but its Pods take too long to start and to be deleted. The day
   ´churn´ loses too much traffic. Both days saturate the cores. Open vSwitch in userspace uses a third of the CPU time,
   polls every port for each packet, and stops forwarding while it adds or removes a port. With kube-proxy, the kernel
-  forwards packets and has none of these costs.
+  forwards packets and has none of these costs. The [benchmarks](benchmarks.md#starting-pods) have the time that the
+  Pods take to start without traffic.
 - On the day ´ovs_pod´, nothing is forwarded until the new Pod is running. This day needs a cluster with ´OVS=pod´,
   which has no tunnels and therefore no Egress stream.
 
