@@ -70,6 +70,10 @@ func (k *Tank) standIns(verb string, data []byte, kinds map[string]bool) (object
 		}
 		if o.GetKind() == string(kube.KindClusterNetworkPolicy) {
 			o.SetName(strings.ToLower(kind) + "." + name) // a policy of another kind may have the same name
+			if verb == "apply" {
+				k.t.Logf("tank: warning: %s %s is enforced in this test, but Towtank's plugin ignores that kind. "+
+					"For a cluster that runs Towtank, write a ClusterNetworkPolicy.", kind, name)
+			}
 		}
 		objects = append(objects, o)
 		delete(ignored, kind)

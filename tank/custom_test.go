@@ -63,6 +63,23 @@ func TestCustomResources(t *testing.T) {
 	g.Expect(replay(t, k.Scenario())).To(BeEmpty())
 }
 
+func TestAdminNetworkPoliciesWarn(t *testing.T) {
+	e, g := &ended{T: t}, NewWithT(t)
+	k := tank.Start(e)
+	defer e.cleanup()
+	k.Apply(closed, monitor)
+	g.Expect(e.said).NotTo(ContainSubstring("warning"))
+
+	k.Apply(admin, baseline)
+	for _, kind := range []string{"AdminNetworkPolicy", "BaselineAdminNetworkPolicy"} {
+		g.Expect(e.said).To(ContainSubstring("warning: %s default is enforced in this test, but", kind))
+	}
+
+	e.said = ""
+	k.Delete(admin, baseline)
+	g.Expect(e.said).To(BeEmpty())
+}
+
 func TestForeignPolicyMakesResultsUnknown(t *testing.T) {
 	g, k := NewWithT(t), withClient(t).Apply(deployment(1), service(), cilium)
 	c := k.Connection("default/client", "svc/default/web")
