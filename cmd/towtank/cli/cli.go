@@ -138,18 +138,22 @@ func asPlugin() bool { return filepath.Base(os.Args[0]) == "kubectl-towtank" }
 func newRoot(t *terminal) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "towtank",
-		Short: "Test Kubernetes networking in a simulated cluster, and debug a real one",
-		Long: `towtank shows who can reach whom in a Kubernetes cluster, and why a connection fails. Most commands
-run Towtank's network plugin in a simulator, so they need neither a cluster nor root.
+		Short: "Test Pod networking, Services and Egress in a simulator and on real Open vSwitch",
+		Long: `Towtank is a Kubernetes network plugin for Open vSwitch, and a testbed that replays Pod churn,
+Egress migration and Service updates against its node agent.
 
-The input is Kubernetes manifests or a scenario: a text file that lists what happens to a cluster
-and what must then happen to its packets. Names that start with builtin: are files built into this
-program.`,
-		Example: `  towtank try builtin:tour/shop.yaml    show who can reach whom in an example
-  towtank try web.yaml                  do the same for your own manifests
-  towtank init                          write first.scenario, an example to edit
-  towtank run -v first.scenario         run it and print every step
-  towtank trace first.scenario default/client svc/default/web`,
+This command runs scenarios: text files that list what happens to a cluster, and what must then
+happen to its packets. They run in a deterministic simulator, which needs neither a cluster nor
+root. With run --backend, the same files run on real Open vSwitch. To write such tests in Go, with
+Ginkgo or go test, use the package towtank/tank.
+
+The command also debugs a cluster that runs Towtank, and checks who can reach whom in Kubernetes
+manifests. Names that start with builtin: are files built into this program.`,
+		Example: `  towtank run -v builtin:gallery/03-egress.scenario   move an Egress IP by powering off its node
+  towtank init                                        write first.scenario, an example to edit
+  towtank run -v first.scenario                       run it and print every step
+  towtank trace first.scenario default/client ext     show the path of one packet
+  towtank try builtin:tour/shop.yaml                  show who can reach whom in some manifests`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		Args:          cobra.ArbitraryArgs,
@@ -168,11 +172,12 @@ program.`,
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		return wrongf("%s: %s; see %s --help", cmd.CommandPath(), flagError(cmd, err), cmd.CommandPath())
 	})
-	addGroup(root, "Test manifests and charts:", newTry(t), newSuggest(t), newTrace(t), newView(t), newServe(t),
-		newFault(t))
-	addGroup(root, "Write and run scenarios:", newRun(t), newInit(t), newGet(t), newDump(t), newLanguage(t), newFmt(t))
+	addGroup(root, "Write and run scenarios:", newRun(t), newInit(t), newTrace(t), newView(t), newGet(t), newDump(t),
+		newLanguage(t), newFmt(t))
+	addGroup(root, "Find bugs in the agent:", newFuzz(t), newReplay(t), newShrink(t), newCompare(t))
 	addGroup(root, "Debug a real cluster (trace works there too):", newCheck(t), newObserve(t), newBundle(t))
-	addGroup(root, "Find bugs in Towtank:", newFuzz(t), newReplay(t), newShrink(t), newCompare(t))
+	addGroup(root, "Check manifests and charts (trace and view read them too):", newTry(t), newSuggest(t), newServe(t),
+		newFault(t))
 	root.AddCommand(newVersion(t))
 	root.AddCommand(hiddenCommands(t)...)
 	for _, c := range root.Commands() {
