@@ -21,6 +21,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onsi/gomega"
+
 	"towtank/scenarios"
 	"towtank/scenarios/gallery"
 	"towtank/scenarios/lang"
@@ -366,6 +368,61 @@ func TestEditorKnowsTheLanguage(t *testing.T) {
 	}
 	hint("partition G | G…")
 	newAxe(t).check(p, "a hint")
+}
+
+const moving = `option failback=false
+nodes n1 n2
+settle
+label node/n1 egress=yes
+apply pool.yaml
+settle
+label node/n2 egress=yes
+node-down n1
+namespace unrelated
+advance 5s
+node-up n1
+settle
+label node/n2 egress-
+advance 5s
+probe node/n1 -> node/n2 count=2 family=v4 size=100 expect ok source=node/n1 to=node/n2 via=n1
+-- pool.yaml --
+apiVersion: crd.antrea.io/v1beta1
+kind: ExternalIPPool
+metadata: {name: pool}
+spec: {ipRanges: [{start: 172.18.0.50, end: 172.18.0.59}], nodeSelector: {matchLabels: {egress: "yes"}}}
+---
+apiVersion: crd.antrea.io/v1beta1
+kind: Egress
+metadata: {name: all}
+spec: {appliedTo: {namespaceSelector: {}}, externalIPPool: pool, egressIP: 172.18.0.50}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: web, annotations: {service.antrea.io/external-ip-pool: pool}}
+spec: {type: LoadBalancer, loadBalancerIP: 172.18.0.51, ports: [{port: 80}]}
+`
+
+// The timeline lists the moves of an Egress IP and a load-balancer IP, and the editor shows the whole of a long line.
+func TestPageShowsMovesAndLongLines(t *testing.T) {
+	g, p := gomega.NewWithT(t), served(t, "x.scenario", moving)
+	var moves []string
+	p.ok(p.Eval("[...document.querySelectorAll('#moves button')].map((b) => b.textContent)", &moves))
+	const failover = ` moved from n1 to n2, (\d{3} ms|1\.\d+ s) after line 8 \(node-down\)$`
+	const planned = ` moved from n2 to n1, [\d.]+ m?s after line 13 \(label\)$`
+	g.Expect(moves).To(gomega.ConsistOf(
+		gomega.MatchRegexp(`s · 172.18.0.50`+failover), gomega.MatchRegexp(`s · 172.18.0.51`+failover),
+		gomega.MatchRegexp(`s · 172.18.0.50`+planned), gomega.MatchRegexp(`s · 172.18.0.51`+planned)))
+	p.do("[...document.querySelectorAll('#moves button')].find((b) => b.textContent.includes('.50 ')).click()")
+	g.Expect(p.text("towtankPage.things.get('egress/all').node")).To(gomega.Equal("n2"))
+
+	// In a low window the text scrolls, so its height can be compared with that of the line numbers.
+	p.ok(p.Size(1440, 400, false))
+	p.wait("innerHeight === 400")
+	const source, gutter = "document.getElementById('source')", "document.getElementById('gutter')"
+	g.Expect(p.text(source + ".scrollWidth")).To(gomega.Equal(p.text(source + ".clientWidth")))
+	g.Expect(p.text(source + ".scrollHeight > " + source + ".clientHeight")).To(gomega.Equal("true"))
+	difference := "Math.abs(" + gutter + ".scrollHeight - " + source + ".scrollHeight)"
+	g.Expect(p.text(difference + " < 5")).To(gomega.Equal("true"))
 }
 
 const failing = `nodes n1 n2

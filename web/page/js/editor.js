@@ -83,7 +83,7 @@ export class Editor {
     const start = lines.slice(0, line - 1).join("\n").length + (line > 1 ? 1 : 0);
     area.focus({ preventScroll: true });
     area.setSelectionRange(start, start + (lines[line - 1] ?? "").length);
-    area.scrollTop = Math.max(0, (line - 6) * parseFloat(getComputedStyle(area).lineHeight));
+    area.scrollTop = (gutter.children[line - 1]?.offsetTop ?? 0) - 5 * parseFloat(getComputedStyle(area).lineHeight);
   }
 
   #show() {
@@ -108,13 +108,15 @@ export class Editor {
   #gutter() {
     const file = this.#files[this.#open];
     const wrong = new Set(this.#marks.errors.filter((e) => (e.file ?? "") === file.name).map((e) => e.line));
-    const count = area.value.split("\n").length;
-    gutter.replaceChildren(...Array.from({ length: count }, (_, i) => {
+    const texts = area.value.split("\n");
+    gutter.parentElement.style.setProperty("--digits", Math.max(2, String(texts.length).length));
+    gutter.replaceChildren(...texts.map((text, i) => {
       const line = i + 1;
       const result = file.name ? undefined : this.#marks.lines.get(line);
       const bad = wrong.has(line) || result === "fail";
       const name = [bad && "bad", !file.name && line === this.#marks.now && "now"].filter(Boolean).join(" ") || null;
-      return el("div", { class: name, onclick: file.name ? null : () => this.goTo(line) }, `${bad ? "✗ " : ""}${line}`);
+      const onclick = file.name ? null : () => this.goTo(line);
+      return el("div", { class: name, "data-text": text, onclick }, `${bad ? "✗ " : ""}${line}`);
     }));
     gutter.scrollTop = area.scrollTop;
   }

@@ -31,6 +31,53 @@ export function thingsAt(run, upTo) {
   return latest.things;
 }
 
+// holdersOf returns the addresses of an Egress or a Service, each with the node that its status names, or "".
+function holdersOf(thing, nodes) {
+  const status = thing.object?.status ?? {};
+  if (thing.kind === "egress") {
+    const placed = (ip) => status.conditions?.find((c) => c.type === `Address/${ip}`)?.node;
+    return (thing.ips ?? []).map((ip) => [ip, thing.node ?? placed(ip) ?? ""]);
+  }
+  // A Service names its holder in the hostname, with a prefix if the node's name is an IP address.
+  const nodeOf = (name = "") => [name, name.replace(/^node-/, "")].find((n) => nodes.has(n)) ?? "";
+  return (status.loadBalancer?.ingress ?? []).filter((i) => i.ip).map((i) => [i.ip, nodeOf(i.hostname)]);
+}
+
+// These commands only wait or look, so they do not cause an address to move.
+const passive = /^(\[\S+\] )*(settle|advance|step|probe|open|send|close|stream|lookup|trace|get|dump|mark|expect)\b/;
+
+// movesOf returns the moves of Egress IPs and load-balancer IPs from one node to another. A move ends when the status
+// names the new node. It starts with the step that made the old node unhealthy, or else with the last change before it.
+export function movesOf(run, frames) {
+  const nodes = new Set();
+  const holders = new Map(); // by the ID of an Egress or a Service: the last node of each address
+  const failedAt = new Map(); // by the name of an unhealthy node: the index of a step
+  const moves = [];
+  run.moments.forEach((moment, i) => {
+    for (const id of moment.gone ?? []) holders.delete(id);
+    for (const thing of moment.set ?? []) {
+      if (thing.kind === "node") nodes.add(thing.name);
+      if (thing.kind === "node" && !thing.wrong) failedAt.delete(thing.name);
+      if (thing.kind === "node" && thing.wrong && !failedAt.has(thing.name)) failedAt.set(thing.name, moment.step);
+      if (thing.kind !== "egress" && thing.kind !== "service") continue;
+      const before = holders.get(thing.id) ?? new Map();
+      const now = holdersOf(thing, nodes);
+      // The status may name no node, or no address, in the middle of a move.
+      holders.set(thing.id, new Map([...before, ...now.filter(([, node]) => node)]));
+      for (const [ip, to] of now) {
+        const from = before.get(ip);
+        if (!from || !to || from === to) continue;
+        const latest = failedAt.get(from) ?? moment.step;
+        const index = run.steps.findLastIndex((s, n) => n <= latest && s.result !== "skip" && !passive.test(s.text));
+        const took = moment.t_ns - (run.steps[index - 1]?.t_ns ?? 0);
+        const frame = frames.findIndex((f) => f.upTo > i);
+        moves.push({ ip, from, to, time: moment.t_ns, took, cause: run.steps[index], frame });
+      }
+    }
+  });
+  return moves;
+}
+
 const faults = /^(agent|ovs|node-down|node-up|partition|heal|loss|clock|watch|fail|host|address|inject)\b/;
 
 // sortOf says what a step is to the eye: fail, fault, packet, or "".

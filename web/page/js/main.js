@@ -2,7 +2,7 @@
 import { el, byId, fill, clock } from "./dom.js";
 import { openTank, recorded } from "./tank.js";
 import { toLink, fromLink } from "./link.js";
-import { framesOf, thingsAt, sortOf } from "./frames.js";
+import { framesOf, movesOf, thingsAt, sortOf } from "./frames.js";
 import { stopsOf } from "./way.js";
 import { drawBoard, showWay, clearWay, mark, reveal, onResize } from "./board.js";
 import { Editor } from "./editor.js";
@@ -214,8 +214,19 @@ const failure = (step) => `Line ${step.line} failed: ${reasonOf(step)}`;
 function ticks() {
   byId("clock").max = Math.max(0, page.frames.length - 1);
   const last = Math.max(1, page.frames.length - 1);
-  byId("ticks").replaceChildren(...page.frames.map((f, i) => [sortOf(page.run, f), i]).filter(([sort]) => sort)
+  const moves = page.run ? movesOf(page.run, page.frames) : [];
+  const steps = page.frames.map((f, i) => [sortOf(page.run, f), i]).filter(([sort]) => sort);
+  fill(byId("ticks"), [...steps, ...moves.map((move) => ["move", move.frame])]
     .map(([sort, i]) => el("i", { class: sort, style: `left:${(100 * i) / last}%` })));
+  fill(byId("moves"), moves.map((move) => el("li", {}, moveButton(move))));
+}
+
+// moveButton describes the move of an address, and goes to the moment at which it ended.
+function moveButton({ ip, from, to, time, took, cause, frame }) {
+  const onclick = () => { pause(); goTo(frame); };
+  return el("button", { onclick, title: `line ${cause.line}: ${cause.text}` },
+    `${clock(time)} · `, el("b", {}, `${ip} moved from ${from} to ${to}`),
+    `, ${clock(took)} after line ${cause.line} (${cause.text.replace(/^(\[\S+\] )*(\S+).*/, "$2")})`);
 }
 
 function goTo(at, quietly) {
