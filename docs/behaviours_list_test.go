@@ -1,6 +1,6 @@
 package docs_test
 
-// behaviour is a row of behaviours.md.
+// behaviour is an entry of behaviours.md.
 type behaviour struct {
 	id, what string
 	// scenarios show it without its id in their names: names below scenarios/, without .scenario.

@@ -20,7 +20,7 @@ import (
 
 var update = flag.Bool("update", false, "write behaviours.md anew")
 
-// shown are the backends that the table tells of. What a real cluster has differs from one to the next.
+// shown are the backends whose results are recorded. What a real cluster has differs from one to the next.
 var shown = []string{"sim", "ovsdummy", "netns"}
 
 // scenario is a file that shows a behaviour.
@@ -34,30 +34,25 @@ func TestBehaviours(t *testing.T) {
 	files := scenarioFiles(t)
 	passed := readPassed(t)
 	inTable, due := map[string]bool{}, map[string]bool{}
-	var rows bytes.Buffer
+	var entries bytes.Buffer
 	whole, partly, missing := 0, 0, 0
 	for _, b := range behaviours {
-		var by []string
-		on := map[string]bool{}
+		if prefix, first := strings.CutSuffix(b.id, "-01"); first {
+			fmt.Fprintf(&entries, "\n## %s\n\n", subjects[prefix])
+		}
+		var examples []string
+		onRealNodes := false
 		for _, s := range showing(t, b, files, passed) {
 			inTable[s.name] = true
 			if want := ableOn(t, s.name); !slices.Equal(s.on, want) {
 				t.Errorf("%s can run on %v and has passed on %v", s.name, want, s.on)
 				due["scenarios/"+s.name+".scenario"] = true
 			}
-			text := fmt.Sprintf("[%s](../../scenarios/%s.scenario)", filepath.Base(s.name), s.name)
-			if len(s.on) < len(shown) {
-				text += " (" + strings.Join(s.on, ", ") + ")"
-			}
-			by = append(by, text)
-			for _, name := range s.on {
-				on[name] = true
-			}
-		}
-		var where []string
-		for _, name := range shown {
-			if on[name] {
-				where = append(where, name)
+			link := fmt.Sprintf("[scenario](../../scenarios/%s.scenario)", s.name)
+			if !onRealNodes && slices.Contains(s.on, "netns") {
+				examples, onRealNodes = slices.Insert(examples, 0, link), true
+			} else {
+				examples = append(examples, link)
 			}
 		}
 		for _, name := range b.tests {
@@ -65,30 +60,34 @@ func TestBehaviours(t *testing.T) {
 			if err != nil {
 				t.Errorf("%s: %v", b.id, err)
 			}
-			by = append(by, fmt.Sprintf("[%s](../../%s)", name[strings.LastIndex(name, ".")+1:], file))
+			examples = append(examples, fmt.Sprintf("[%s](../../%s)", name[strings.LastIndex(name, ".")+1:], file))
 		}
-		if len(b.tests) > 0 {
-			where = append(where, "Go test")
-		}
-		what := b.what
+		words := strings.Fields(fmt.Sprintf("**%s** %s.", b.id, b.what))
 		switch {
-		case len(by) > 0 && b.lacks == "":
+		case len(examples) > 0 && b.lacks == "":
 			whole++
-		case len(by) > 0:
+		case len(examples) > 0:
 			partly++
-			what += ". **Not there:** " + b.lacks
+			words = append(words, strings.Fields("**Not implemented:** "+b.lacks)...)
 		case b.missing != "":
 			missing++
-			what += ". **Missing:** " + b.missing
+			words = append(words, strings.Fields("**Missing:** "+b.missing)...)
 		default:
-			t.Errorf("%s: nothing shows it. Name a scenario scenarios/…/%s-….scenario, or say here what does, or why it is missing", b.id, b.id)
+			t.Errorf("%s: nothing shows it. Name a scenario scenarios/…/%[1]s-….scenario, "+
+				"or say here what does, or why it is missing", b.id)
 		}
-		fmt.Fprintf(&rows, "| %s | %s | %s | %s |\n", b.id, what, strings.Join(by, "<br>"), strings.Join(where, ", "))
+		if len(examples) > 0 {
+			if strings.HasPrefix(examples[0], "[scenario]") && !onRealNodes {
+				examples[0] += ", not on real nodes"
+			}
+			words = append(words, "("+examples[0]+")")
+		}
+		entries.WriteString(listItem(words))
 	}
 	if len(due) > 0 {
 		t.Errorf("sudo make behaviours SCENARIOS=%q", strings.Join(slices.Sorted(maps.Keys(due)), " "))
 	}
-	want := fmt.Appendf(nil, head, len(behaviours), whole, partly, missing, rows.Bytes())
+	want := fmt.Appendf(nil, head, len(behaviours), whole, partly, missing, entries.Bytes())
 	if *update {
 		writePassed(t, passed, inTable)
 		if err := os.WriteFile("development/behaviours.md", want, 0o644); err != nil {
@@ -105,20 +104,30 @@ func TestBehaviours(t *testing.T) {
 	}
 }
 
+// subjects are the headings of the page, by the prefix of an ID.
+var subjects = map[string]string{"EG": "Egress", "PD": "Pod interfaces", "SV": "Services"}
+
+// listItem returns words as an item of a Markdown list, wrapped at 120 columns.
+func listItem(words []string) string {
+	text, line := "", "-"
+	for _, word := range words {
+		if len(line)+1+len(word) > 120 {
+			text, line = text+line+"\n", " "
+		}
+		line += " " + word
+	}
+	return text + line + "\n"
+}
+
 const head = `# Behaviours
 
-This page lists what the agent must do for Egresses (EG), Pod interfaces (PD) and Services (SV), and the tests that show
-it. Of the %d behaviours, %d are implemented, %d are partly implemented, and %d are missing.
+This page lists what the agent must do. Of the %d behaviours, %d are implemented, %d are partly implemented, and %d are
+missing.
 
-Each scenario has passed on the [backends](backends.md) in the last column, or on those in brackets after its name. The
-backends are the simulator (sim), the simulator with real Open vSwitch (ovsdummy), and real nodes (netns). The last two
-may skip individual steps.
-
-` + "`sudo make behaviours`" + ` runs the scenarios and generates this page. It finds a scenario by the ID at the start
-of its name, or by an entry in [behaviours_list_test.go](../behaviours_list_test.go).
-
-| ID | Behaviour | Shown by | Runs on |
-|---|---|---|---|
+Each entry links to one test. Unless noted, a linked scenario has passed on [real nodes](backends.md#netns), which may
+skip individual steps. The other tests of a behaviour are the scenarios whose names start with its ID, and those in
+[behaviours_list_test.go](../behaviours_list_test.go). [passed.txt](../testdata/passed.txt) lists the backends on which
+each has passed. ` + "`sudo make behaviours`" + ` runs them and generates this page.
 %s`
 
 var idOfFile = regexp.MustCompile(`^(EG|PD|SV)-\d+`)
