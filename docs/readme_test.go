@@ -19,7 +19,7 @@ var (
 	shellBlock = regexp.MustCompile("(?ms)^```sh\n(.*?)^```")
 	// tutorialBlock is a file that the reader is told to save, or a command and its output.
 	tutorialBlock = regexp.MustCompile(
-		"(?ms)\\sas\\s+`([^`]+)`:\n\n```(?:yaml)?\n(.*?)^```|^```console\n\\$ (.*?)\n(.*?)^```")
+		"(?ms)\\sas\\s+`([^`]+)`:\n\n```(?:yaml|go)?\n(.*?)^```|^```console\n\\$ (.*?)\n(.*?)^```")
 )
 
 // runElsewhere are the README's commands that make test-fresh runs.
@@ -62,8 +62,26 @@ func TestReadmeAndTutorial(t *testing.T) {
 			}
 		})
 	}
-	t.Run("examples of the README", func(t *testing.T) { follow(t, readme) })
-	t.Run("tutorial", func(t *testing.T) { follow(t, readPage(t, "simulator/tutorial.md")) })
+	t.Run("examples of the README", func(t *testing.T) { follow(t, t.TempDir(), readme) })
+	t.Run("tutorial", func(t *testing.T) { follow(t, dirInCheckout(t), readPage(t, "simulator/tutorial.md")) })
+}
+
+// dirInCheckout returns an empty directory in Towtank's module. Git and the pattern ./... both ignore it.
+func dirInCheckout(t *testing.T) string {
+	t.Helper()
+	if err := os.MkdirAll("../bin", 0o755); err != nil {
+		t.Fatal(err)
+	}
+	dir, err := os.MkdirTemp("../bin", "_tutorial")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := os.RemoveAll(dir); err != nil {
+			t.Error(err)
+		}
+	})
+	return dir
 }
 
 func readPage(t *testing.T, name string) string {
@@ -76,8 +94,8 @@ func readPage(t *testing.T, name string) string {
 }
 
 // follow does what a reader does in an empty directory: it saves the page's files and runs its console blocks.
-func follow(t *testing.T, page string) {
-	dir, ran := t.TempDir(), 0
+func follow(t *testing.T, dir, page string) {
+	ran := 0
 	for _, m := range tutorialBlock.FindAllStringSubmatch(page, -1) {
 		name, content, command, shown := m[1], m[2], m[3], m[4]
 		if name != "" {
