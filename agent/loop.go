@@ -1,9 +1,3 @@
-// Package agent is the node agent, as a state machine. An event changes tables, and the units that read what it changed
-// become dirty: a unit is what is rendered and applied together, such as a Service port. A turn renders the dirty units
-// to objects, and sends off the difference between wanted and known objects as a Change, in stages.
-//
-// The agent has no goroutine, clock or I/O of its own: the shell around it (the simulator, or the production process)
-// calls Handle with events and runs what it posts, one at a time. README.md has the picture.
 package agent
 
 import (

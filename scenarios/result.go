@@ -1,5 +1,3 @@
-// Package scenarios runs scenario files: it takes the typed steps of package lang, does them in a
-// tank, and compares what packets, objects and nodes show with what the file expects.
 package scenarios
 
 import (

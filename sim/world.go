@@ -1,9 +1,3 @@
-// Package sim is the simulated cluster in which agents run: nodes, Pods, external hosts and a Kubernetes API, on
-// virtual time. One seed decides the order of all that has no order of its own. README.md says what is where.
-//
-//	scenario ──▶ World ──▶ schedule.Queue ──▶ agent.Loop ──▶ seams ──▶ effects ──▶ ovs.Switch, host.Netns, kube.Cluster
-//	               │                              ▲                                          │
-//	               └── kubelet, gossip, fabric    └── events: watches, ports, links, results ◀┘
 package sim
 
 import (
