@@ -191,7 +191,7 @@ func (l *Loop) Leaving() boundary.MembersEvent {
 		func(n string) bool { return n == l.env.Cfg.NodeName }), HashOnly: l.env.HashOnly, Readiness: l.env.Readiness}
 }
 
-// Left reports whether an agent that leaves may end: others answer for all that they took over.
+// Left reports whether a leaving agent has finished: other nodes answer for all the addresses that they took over.
 func (l *Loop) Left() bool {
 	return !l.heard() || !slices.ContainsFunc(l.concerns, concern.Holds)
 }

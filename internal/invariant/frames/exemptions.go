@@ -19,7 +19,7 @@ type frame struct {
 
 var (
 	asymmetricPath = invariant.NewExemption(invariant.Exemption{
-		Name: "asymmetric-path", Kind: invariant.Limit, Doc: "reference/egress.md#during-a-failover",
+		Name: "asymmetric-path", Kind: invariant.Limit, Doc: "reference/egress.md#pods-leave-with-another-address",
 		Scenario: "check/testdata/asymmetric-path", Mutant: 2503,
 		NotGenerated: "Seeds rarely move an open connection without tunnels.",
 		Accepts: "Without `encap`, an open connection has changed its node, and a kernel has taken a reply for " +
