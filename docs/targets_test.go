@@ -14,7 +14,7 @@ import (
 // prints or writes, or with what it runs.
 var onlyOptions = []string{
 	"TOWTANK_HOURS", "TOWTANK_SCENARIOS", "TOWTANK_TEST_VIEW", "TOWTANK_CACHE",
-	"before-sctp", "churn", "datapath", "picture", "results", "seeds", "shots", "soak", "soak-first",
+	"before-sctp", "churn", "datapath", "ipv6", "picture", "results", "seeds", "shots", "soak", "soak-first",
 	"update", "update-corpus", "update-docs",
 }
 

@@ -50,7 +50,17 @@ func (a *Attempt) endedBeforeUnreachable() bool {
 	return slices.ContainsFunc(a.neighbours(), func(m string) bool {
 		n := w.Node(m)
 		return n != nil && !n.Up() || !w.Reachable(a.Journey.At(), m)
-	})
+	}) || a.awaitedMissingGateway()
+}
+
+// awaitedMissingGateway reports whether the packet has waited for the gateway of a pool, which no machine is.
+func (a *Attempt) awaitedMissingGateway() bool {
+	hop := a.Journey.AwaitedNeighbour()
+	return hop.IsValid() && len(a.neighbours()) == 0 &&
+		slices.ContainsFunc(a.cluster.World.Kube.List(kube.KindExternalIPPool), func(o runtime.Object) bool {
+			subnet := o.(*v1beta1.ExternalIPPool).Spec.SubnetInfo
+			return subnet != nil && slices.Contains(invariant.Addresses([]string{subnet.Gateway}), hop)
+		})
 }
 
 // leaving returns how the client may leave the cluster for the connection's destination, if it is a Pod that does so.

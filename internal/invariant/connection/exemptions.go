@@ -23,7 +23,7 @@ var (
 	unreachable = invariant.NewExemption(invariant.Exemption{
 		Name: "unreachable-machine", Kind: invariant.Fault,
 		Scenario: "egress/dies-after-members-came-back", Mutant: 2707,
-		Accepts: "The machine that has the packet's next address is off or cut off.",
+		Accepts: "The machine that has the packet's next address is off or cut off, or a pool's gateway is missing.",
 	})
 	unsettledNode = invariant.NewExemption(invariant.Exemption{
 		Name: "unsettled-node", Kind: invariant.Fault,
