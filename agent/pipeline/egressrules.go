@@ -69,7 +69,8 @@ func (n *Node) dropUnknownMarks(l *List, v6 bool) {
 // leaving with the node's address. They must outlive every flow that sets a mark.
 func DropsUnknownMarks(o datapath.Object) bool {
 	t, ok := o.(host.IPTables)
-	return ok && t.Chain == chainMark && slices.Contains([]int{bandSave, marksNotNew, marksUnknown}, t.Priority)
+	return ok && t.Table == "mangle" && t.Chain == chainMark &&
+		slices.Contains([]int{bandSave, marksNotNew, marksUnknown}, t.Priority)
 }
 
 // EgressMarkOf reads IP and mark from a rule that EgressRules made, of this agent or an earlier one.

@@ -143,6 +143,10 @@ func (k *claim) next() {
 // a node then repeats at most one write for each write of another node.
 func (k *claim) read(name string) {
 	k.turnOf = name
+	if k.failure != nil { // its ADD has ended while it waited
+		k.next()
+		return
+	}
 	k.p.env.Cluster.Get(boundary.KindIPPool, "", name, func(o runtime.Object, err error) {
 		p, ok := o.(*v1beta1.IPPool)
 		if err != nil || !ok {
