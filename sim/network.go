@@ -77,6 +77,16 @@ func (nw *network) address(number int) netip.Addr {
 	return a
 }
 
+// RouterAt returns the VLAN on which the router of a network has an address, and whether there is such a router.
+func (w *World) RouterAt(a netip.Addr) (vlan int, found bool) {
+	for _, name := range slices.Sorted(maps.Keys(w.nets)) {
+		if n := w.nets[name]; n.cidr.Addr().Next() == a {
+			return int(n.vlan), true
+		}
+	}
+	return 0, false
+}
+
 // AddNetwork adds a VLAN with a router at its first address.
 func (w *World) AddNetwork(name string, cidr netip.Prefix, vlan int) error {
 	if w.nets[name] != nil {

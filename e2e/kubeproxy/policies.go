@@ -35,9 +35,13 @@ func newDenials(w *sim.World) *denials {
 func (d *denials) wrong(dial *connection.Dial, o trials.Observation) string {
 	way := policy.WayOf(o.Flow)
 	way.Entry, way.Kept = dial.View.Node, true
+	before := d.judge.Tally().Total().Failed
 	d.policies.Denied(&o, &way)
 	for _, failure := range d.judge.Take() {
 		return failure.Detail
+	}
+	if d.judge.Tally().Total().Failed > before { // the judge describes each cause only once
+		return "policies drop it, although they allow it: " + o.Result.Denied.String()
 	}
 	return ""
 }

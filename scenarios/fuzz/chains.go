@@ -56,7 +56,7 @@ func (g *generator) policyBehindServices() {
 	g.stagePod(stage, home, "app=store")
 	g.stageObject("Service", stage+"/store", "", fmt.Sprintf(
 		"spec: {clusterIP: %q, selector: {app: store}, ports: [{port: 80, targetPort: 8080}]}", g.innerAddress()))
-	g.stageChain("detour", "", g.innerAddress(), 80)
+	g.stageChain("detour", "type: NodePort", g.innerAddress(), 80)
 	if g.policed() {
 		g.stageObject("NetworkPolicy", stage+"/store", "", "spec: {podSelector: {matchLabels: {app: store}}, "+
 			"ingress: [{from: [{podSelector: {matchLabels: {app: buyer}}}]}]}")
@@ -65,5 +65,8 @@ func (g *generator) policyBehindServices() {
 	g.add("settle")
 	for _, from := range clients {
 		g.add("probe %s -> svc/stage/detour", from)
+	}
+	for _, from := range append(clients, "ext") {
+		g.add("probe %s -> nodeport/%s/stage/detour", from, home)
 	}
 }

@@ -59,7 +59,7 @@ func TestText(t *testing.T) {
   reply
     b
     ✗ route               no route
-x.scenario:4 FAIL invariant 3 on n1: an Egress IP is held once, and where it should be
+x.scenario:4 FAIL invariant 3 on n1: each Egress IP has the right holder, and connections to the outside arrive
   172.18.0.50 is on n1 and n2
   request
     b

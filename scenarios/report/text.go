@@ -171,7 +171,7 @@ func (t *Text) Invariant(i scenarios.Invariant) {
 var InvariantTitles = map[int]string{
 	1:  "what the agent wants is what the node has",
 	2:  "nothing of ours dangles or is without an owner, nothing of others is changed",
-	3:  "an Egress IP is held once, and where it should be",
+	3:  "each Egress IP has the right holder, and connections to the outside arrive",
 	4:  "a packet that leaves carries a source address that it may have",
 	5:  "a Service answers with an eligible endpoint, or refuses as it should",
 	6:  "after everything is deleted, nothing is left",

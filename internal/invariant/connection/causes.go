@@ -50,17 +50,27 @@ func (a *Attempt) endedBeforeUnreachable() bool {
 	return slices.ContainsFunc(a.neighbours(), func(m string) bool {
 		n := w.Node(m)
 		return n != nil && !n.Up() || !w.Reachable(a.Journey.At(), m)
-	}) || a.awaitedMissingGateway()
+	}) || a.lackedRouter()
 }
 
-// awaitedMissingGateway reports whether the packet has waited for the gateway of a pool, which no machine is.
-func (a *Attempt) awaitedMissingGateway() bool {
-	hop := a.Journey.AwaitedNeighbour()
-	return hop.IsValid() && len(a.neighbours()) == 0 &&
-		slices.ContainsFunc(a.cluster.World.Kube.List(kube.KindExternalIPPool), func(o runtime.Object) bool {
-			subnet := o.(*v1beta1.ExternalIPPool).Spec.SubnetInfo
-			return subnet != nil && slices.Contains(invariant.Addresses([]string{subnet.Gateway}), hop)
-		})
+// lackedRouter reports whether the scenario's network has no way for an Egress IP: the Pod's node has no route to it,
+// or the packet has waited for a neighbour in a pool's subnet, whose gateway is missing or on another VLAN.
+func (a *Attempt) lackedRouter() bool {
+	unrouted := func(ip netip.Addr) bool { return !a.Flow.From.Node.Netns().SourceTo(ip).IsValid() }
+	if a.stayedOnNode() && !a.Journey.EndedInSwitch() && slices.ContainsFunc(a.leaving().IPs, unrouted) {
+		return true
+	}
+	return slices.ContainsFunc(a.cluster.World.Kube.List(kube.KindExternalIPPool), func(o runtime.Object) bool {
+		subnet := o.(*v1beta1.ExternalIPPool).Spec.SubnetInfo
+		if subnet == nil {
+			return false
+		}
+		gateway, _ := netip.ParseAddr(subnet.Gateway)
+		vlan, routed := a.cluster.World.RouterAt(gateway)
+		routed = routed || len(a.cluster.MachinesWith(gateway)) > 0
+		return netip.PrefixFrom(gateway, int(subnet.PrefixLength)).Contains(a.Journey.AwaitedNeighbour()) &&
+			(!routed || vlan != int(subnet.VLAN))
+	})
 }
 
 // leaving returns how the client may leave the cluster for the connection's destination, if it is a Pod that does so.
@@ -101,9 +111,13 @@ func (a *Attempt) metUnsettledNode() bool {
 	return slices.ContainsFunc(a.nodes(), func(n *sim.Node) bool { return !a.cluster.Settled(n) })
 }
 
-func (a *Attempt) metTamperedPod() bool {
+// endedAtTypedCommand reports whether a command was typed in one of the connection's Pods, or on the node where it
+// ended. The generator types nothing on a node that may stop a connection.
+func (a *Attempt) endedAtTypedCommand() bool {
 	w := a.cluster.World
-	return a.dropped() && (w.Tampered(a.Flow.From.Pod) || w.Tampered(a.cluster.PodAt(a.destination().Addr())))
+	last := w.Node(a.Journey.At())
+	return a.dropped() && (w.Tampered(a.Flow.From.Pod) || w.Tampered(a.cluster.PodAt(a.destination().Addr())) ||
+		!a.thorough && last != nil && last.Commands() > 0)
 }
 
 func (a *Attempt) metTypedCommand() bool {
@@ -157,9 +171,9 @@ func (h tunnelHop) missedUnannounced() bool {
 }
 
 func (a *Attempt) missedUnannounced() bool {
-	return slices.ContainsFunc(a.Journey.Hops, func(h journey.Hop) bool {
-		return tunnelHop{a.cluster, h}.missedUnannounced()
-	})
+	missed := func(h journey.Hop) bool { return tunnelHop{a.cluster, h}.missedUnannounced() }
+	awaited := a.Journey.AwaitedNeighbour()
+	return slices.ContainsFunc(a.Journey.Hops, missed) || awaited.IsValid() && missed(journey.Hop{Dst: awaited})
 }
 
 // lostUntunnelledReply reports whether the host of the Pod's node, which has not seen the request, has dropped the

@@ -87,6 +87,8 @@ type Attempt struct {
 	trials.Observation
 	// retried is set, and nothing else, for the first packet of a connection whose retransmission has passed.
 	retried bool
+	// thorough is Checker.Thorough.
+	thorough bool
 	// dial is nil unless the connection is to a Service.
 	dial     *Dial
 	way      netpol.Way
@@ -95,7 +97,8 @@ type Attempt struct {
 }
 
 func (c *Checker) attempt(o trials.Observation) *Attempt {
-	return &Attempt{Observation: o, way: policy.WayOf(o.Flow), cluster: c.cluster, policies: c.policies}
+	return &Attempt{Observation: o, way: policy.WayOf(o.Flow), cluster: c.cluster, policies: c.policies,
+		thorough: c.Thorough}
 }
 
 // destination returns the endpoint that was chosen for the connection, or else what was dialled.

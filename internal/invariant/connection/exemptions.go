@@ -23,7 +23,7 @@ var (
 	unreachable = invariant.NewExemption(invariant.Exemption{
 		Name: "unreachable-machine", Kind: invariant.Fault,
 		Scenario: "egress/dies-after-members-came-back", Mutant: 2707,
-		Accepts: "The machine that has the packet's next address is off or cut off, or a pool's gateway is missing.",
+		Accepts: "The machine that has the packet's next address is off or cut off, or a pool has no router.",
 	})
 	unsettledNode = invariant.NewExemption(invariant.Exemption{
 		Name: "unsettled-node", Kind: invariant.Fault,
@@ -128,11 +128,11 @@ var (
 		excuse(addressesApart, (*Attempt).lackedPeer),
 		excuse(capturedHost, (*Attempt).metCapturedHost),
 		excuse(unannounced, (*Attempt).missedUnannounced),
+		excuse(typedCommand, (*Attempt).endedAtTypedCommand),
 		excuse(untunnelledReply, (*Attempt).lostUntunnelledReply),
 	}
 	toServices = append(slices.Clone(toTheOutside),
 		excuse(behindServices, (*Attempt).wasChainedAtHolder),
-		excuse(typedCommand, (*Attempt).metTamperedPod),
 		excuse(unrefusedFragment, (*Attempt).wasUnrefusedFragment))
 
 	// OnUnsettledNodes are the excuses for a connection to a Service whose client's node is not settled.

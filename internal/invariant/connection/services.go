@@ -139,7 +139,7 @@ func (c *Checker) services() {
 			c.dialled++
 			// Neighbours in the list have another client and another target.
 			i := c.dialled % total
-			src, t := clients[i%len(clients)], targets[(i/len(clients)+i)%len(targets)]
+			src, t := clients[i%len(clients)], targets[(i/len(clients)+i%len(clients))%len(targets)]
 			if !c.canDial(src, t) {
 				continue
 			}
@@ -184,7 +184,18 @@ func (c *Checker) judgeDial(check invariant.Check[*Attempt], a *Attempt, prefix 
 	}
 	c.judgeOnTheWay(a)
 	c.judgeSource(a)
+	if a.choseIneligible() {
+		check = invariant.Allow[*Attempt](check.Rule) // what the packet has met afterwards is not the cause
+	}
 	return c.decide(check, a, failure)
+}
+
+// choseIneligible reports whether a settled node has sent the connection to an address that is no eligible endpoint.
+func (a *Attempt) choseIneligible() bool {
+	chosen, decider := a.Journey.Translations, a.dial.View.Node
+	return len(chosen) == 1 && chosen[0].Node == decider && !invariant.Unroutable(chosen[0].To.Addr()) &&
+		!a.dial.Answer.Nested && !a.dial.Itself && !slices.Contains(a.dial.Answer.Backends, chosen[0].To) &&
+		a.cluster.Settled(a.cluster.World.Node(decider))
 }
 
 // judgeSecond checks that a client's second connection has reached the endpoint of the first. The format has the two.

@@ -34,8 +34,15 @@ func (c *Checker) Denied(o *trials.Observation, way *netpol.Way) {
 	if d.Direction == netpol.Egress {
 		subject = q.From.Addr
 	}
-	if c.cluster.NodeOfPodAt(subject) != q.node || c.cluster.InTransit(q.node, q.To.Addr) {
+	own := c.cluster.NodeOfPodAt(subject) == q.node
+	switch {
+	case c.cluster.InTransit(q.node, q.To.Addr),
+		!own && (c.cluster.InTransit(q.node, subject) || c.cluster.LastPodAt(q.node, subject) != nil):
 		c.judge.Skip(denyRule, inTransit)
+		return
+	case !own:
+		c.judge.Decide(denyRule, Failure(q.node, f, "is dropped by a node that has no Pod with the address "+
+			subject.String()+": "+d.String()))
 		return
 	}
 	q.FromNode = f.From.Pod == "" && f.From.Node == q.node && f.To == q.To.Addr

@@ -13,7 +13,6 @@ import (
 	"towtank/internal/ground/mutant"
 	"towtank/internal/invariant"
 	"towtank/scenarios/fuzz"
-	"towtank/scenarios/lang"
 )
 
 const root = "../../.."
@@ -29,14 +28,7 @@ func TestEachExemptionIsNeeded(t *testing.T) {
 		t.Run(e.Name, func(t *testing.T) {
 			t.Parallel()
 			name := filepath.Join(root, "scenarios", e.Scenario+".scenario")
-			data, err := os.ReadFile(name)
-			if err != nil {
-				t.Fatal(err)
-			}
-			f, err := lang.ParseBeside(name, data, lang.FilesIn(filepath.Dir(name)))
-			if err != nil {
-				t.Fatal(err)
-			}
+			f := parse(t, name)
 			if with := fuzz.Do(f, fuzz.RunOptions{Seed: 1}); with.Wrong != nil || len(with.Findings) > 0 {
 				t.Fatalf("%s fails with all exemptions: %v %v", name, with.Wrong, with.Findings)
 			}

@@ -169,7 +169,9 @@ func (c *Checker) Probed(f sim.Flow, r sim.Result) []invariant.Result {
 }
 
 // End checks invariant 6. Unless keep is set, it deletes everything in the world.
-func (c *Checker) End(keep bool) []invariant.Result { return node.End(c.Cluster, c, keep) }
+func (c *Checker) End(keep bool) []invariant.Result {
+	return append(node.End(c.Cluster, c, keep), c.Judge.Take()...)
+}
 
 // EndFaults implements node.Ender.
 func (c *Checker) EndFaults() error {

@@ -1,0 +1,44 @@
+package simulator_test
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"towtank/scenarios"
+	"towtank/scenarios/fuzz"
+	"towtank/scenarios/lang"
+)
+
+func parse(t *testing.T, name string) *lang.File {
+	t.Helper()
+	data, err := os.ReadFile(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f, err := lang.ParseBeside(name, data, lang.FilesIn(filepath.Dir(name)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return f
+}
+
+// The files in testdata/fails imitate bugs of the agent. Those in testdata/passes have mistakes of their author, which
+// are no business of the invariants.
+func TestVerdicts(t *testing.T) {
+	names, err := filepath.Glob("testdata/*/*.scenario")
+	if err != nil || len(names) == 0 {
+		t.Fatal(names, err)
+	}
+	byHand := func(o scenarios.Options) scenarios.Options {
+		o.CheckProbes = false
+		return o
+	}
+	for _, name := range names {
+		run := fuzz.Do(parse(t, name), fuzz.RunOptions{Seed: 1, With: byHand})
+		wantFailure := filepath.Base(filepath.Dir(name)) == "fails"
+		if run.Wrong != nil || (run.Tally.Total().Failed > 0) != wantFailure || (len(run.Findings) > 0) != wantFailure {
+			t.Errorf("%s: %v %v", name, run.Wrong, run.Findings)
+		}
+	}
+}
