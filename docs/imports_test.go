@@ -24,7 +24,8 @@ var layers = [][]string{
 	{"internal/belief", "internal/netpol"},
 	{"sim"},
 	{"scenarios", "internal/backend"},
-	{"internal/try", "internal/serve", "internal/real", "e2e", "scenarios/session", "scenarios/suites", "tank", "web"},
+	{"internal/try", "internal/diagnose", "internal/serve", "internal/real", "e2e", "scenarios/session",
+		"scenarios/suites", "tank", "web"},
 	{"cmd", "tools", "examples"},
 }
 

@@ -5,8 +5,8 @@ import (
 	"net/netip"
 	"testing"
 
+	"towtank/internal/diagnose/observe"
 	"towtank/internal/plugin/seen"
-	"towtank/internal/try/observe"
 	"towtank/web"
 )
 

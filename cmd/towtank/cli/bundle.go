@@ -15,9 +15,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"towtank/e2e/remote"
+	"towtank/internal/diagnose/bundle"
 	"towtank/internal/ground/plain"
 	"towtank/internal/ground/spelling"
-	"towtank/internal/try/bundle"
 )
 
 // clusterOptions say which real cluster a command is about.

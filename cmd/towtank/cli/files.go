@@ -9,10 +9,10 @@ import (
 	"slices"
 	"strings"
 
+	"towtank/internal/diagnose/bundle"
 	"towtank/internal/ground/dedent"
 	"towtank/internal/ground/plain"
 	"towtank/internal/ground/reader"
-	"towtank/internal/try/bundle"
 	"towtank/internal/try/inputs"
 	"towtank/internal/try/plan"
 	"towtank/scenarios/lang"

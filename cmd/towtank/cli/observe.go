@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"towtank/e2e/remote"
+	"towtank/internal/diagnose/observe"
 	"towtank/internal/ground/plain"
 	"towtank/internal/plugin/seen"
-	"towtank/internal/try/observe"
 )
 
 type observeOptions struct {

@@ -10,9 +10,9 @@ import (
 	"slices"
 	"time"
 
+	"towtank/internal/diagnose/observe"
 	"towtank/internal/ground/plain"
 	"towtank/internal/plugin/seen"
-	"towtank/internal/try/observe"
 	"towtank/web"
 )
 

@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"towtank/internal/try/bundle"
+	"towtank/internal/diagnose/bundle"
+	"towtank/internal/diagnose/tracing"
 	"towtank/internal/try/plan"
-	"towtank/internal/try/tracing"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"towtank/e2e/remote"
+	"towtank/internal/diagnose/bundle"
 	"towtank/internal/ground/plain"
-	"towtank/internal/try/bundle"
 	"towtank/internal/try/finding"
 	"towtank/internal/try/inputs"
 	_ "towtank/internal/try/kustomize" // the command must render without Go

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"slices"
 
-	"towtank/internal/try/bundle"
+	"towtank/internal/diagnose/bundle"
 	"towtank/internal/try/plan"
 	"towtank/internal/try/reach"
 	"towtank/internal/try/rollout"

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/try/bundle"
+	"towtank/internal/diagnose/bundle"
 	"towtank/internal/try/inputs"
 	"towtank/internal/try/paths"
 	"towtank/internal/try/plan"

@@ -15,8 +15,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"towtank/internal/diagnose/observe"
 	"towtank/internal/plugin/seen"
-	"towtank/internal/try/observe"
 )
 
 // agents is a real cluster as an observe.Cluster.
