@@ -50,7 +50,7 @@ func (t *terminal) prepareCluster(ctx context.Context, o *lookOptions, s *bundle
 // guessedPorts says of the Pod that a packet came to that its ports are a guess, if they are.
 func guessedPorts(p *plan.Plan, s *scenarios.Step, from lang.Address) []string {
 	for _, l := range s.Trace {
-		if l.Node != from.String() && p.Undeclared["Pod "+l.Node] {
+		if l.Node != from.String() && p.Workload("Pod "+l.Node).Undeclared {
 			return []string{l.Node + " declares no ports: it is assumed to listen only on its Services' target ports"}
 		}
 	}

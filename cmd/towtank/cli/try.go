@@ -136,8 +136,8 @@ const softLimit = 2400 << 20
 func (o *tryOptions) limitMemory(p *plan.Plan) {
 	const perClass, least = 800 << 10, 800 << 20
 	isAlone := len(o.against) == 0 && (o.expect == "" || !p.NeedsBothModes()) // no second simulation follows
-	if len(p.Folded) > 0 && isAlone && os.Getenv("GOMEMLIMIT") == "" {
-		debug.SetMemoryLimit(min(softLimit, max(least, perClass*int64(len(p.Folded)))))
+	if p.FoldedClasses > 0 && isAlone && os.Getenv("GOMEMLIMIT") == "" {
+		debug.SetMemoryLimit(min(softLimit, max(least, perClass*int64(p.FoldedClasses))))
 	}
 }
 

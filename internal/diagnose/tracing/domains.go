@@ -36,7 +36,7 @@ func (x *preparation) client() *sim.Source {
 
 // stored returns the answers that the real node of a Pod has stored for it.
 func (x *preparation) stored(client *sim.Source) []plan.Answer {
-	own := x.plan.Addresses["Pod "+client.Pod]
+	own := x.plan.Workload("Pod " + client.Pod).Addresses
 	return slices.DeleteFunc(slices.Clone(x.plan.Real.Answers),
 		func(a plan.Answer) bool { return !slices.Contains(own, a.Client) })
 }

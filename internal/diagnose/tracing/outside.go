@@ -71,8 +71,13 @@ func (x *preparation) isOutside(ip netip.Addr) bool {
 
 // ownerOf returns the Node or the Pod that has an address according to the input, or "".
 func (x *preparation) ownerOf(ip netip.Addr) string {
-	for _, id := range slices.Sorted(maps.Keys(x.plan.Addresses)) {
-		if slices.Contains(x.plan.Addresses[id], ip) {
+	for _, name := range slices.Sorted(maps.Keys(x.plan.NodeAddresses)) {
+		if slices.Contains(x.plan.NodeAddresses[name], ip) {
+			return "Node " + name
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(x.plan.Objects)) {
+		if slices.Contains(x.plan.Workload(id).Addresses, ip) {
 			return id
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"towtank/internal/try/facts"
 	"towtank/internal/try/finding"
 	"towtank/internal/try/lists"
-	"towtank/internal/try/model"
 )
 
 var apiServerBlocked = &Check{
@@ -18,7 +17,7 @@ var apiServerBlocked = &Check{
 			return
 		}
 		for _, w := range p.Tested() {
-			bound, _ := model.OfPod(p.Plan.Bound, w.Clients[0])
+			bound := w.Clients[0].Input.Bound
 			o := api.Of(w.Client)
 			if blocking := facts.Blockers(o.Why(w.Client)); bound && o.Verdict() == facts.Blocked && len(blocking) > 0 {
 				p.ReportFor(w, blocking[0],

@@ -3,7 +3,6 @@ package checks
 import (
 	"towtank/internal/try/finding"
 	"towtank/internal/try/lists"
-	"towtank/internal/try/model"
 )
 
 var domainPinned = &Check{
@@ -16,7 +15,7 @@ var domainPinned = &Check{
 			return
 		}
 		for _, w := range p.Tested() {
-			pinned, _ := model.OfPod(p.Plan.HostAliases, w.Clients[0])
+			pinned := w.Clients[0].Input.HostAliases
 			for _, host := range lists.Sorted(pinned) {
 				if p.AllowedName(host).Has(w.Clients[0].Index) {
 					p.Report(w.ID, "", host,

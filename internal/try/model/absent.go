@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"towtank/internal/try/lists"
+	"towtank/internal/try/plan"
 	"towtank/internal/try/policy"
 )
 
@@ -124,7 +125,8 @@ func (c *Cluster) ExampleOf(a *AbsentClass) *Pod {
 	w := &Workload{ID: a.Title, Name: a.ID, Assumed: &Neighbour{Namespace: view.Namespace, Labels: view.Labels,
 		Title: a.Title, Class: a}}
 	object := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: view.Namespace, Labels: view.Labels}}
-	w.Pods = []*Pod{{Pod: object, Index: len(c.EveryPod) + 1, Key: a.ID, Of: w, View: &view, Weight: 1}}
+	w.Pods = []*Pod{{Pod: object, Index: len(c.EveryPod) + 1, Key: a.ID, Of: w, View: &view, Weight: 1,
+		Input: &plan.Workload{}}}
 	return w.Pods[0]
 }
 

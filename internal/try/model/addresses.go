@@ -51,7 +51,7 @@ func (c *Cluster) findRealAddresses() {
 			c.ofGateways[family] = policy.Address{In: policy.AddrsOf(gateways...)}
 		}
 		for _, name := range c.NodeNames {
-			if a := OfFamily(c.Plan.Addresses["Node "+name], family); a.IsValid() {
+			if a := OfFamily(c.Plan.NodeAddresses[name], family); a.IsValid() {
 				nodes = append(nodes, policy.Host(a))
 			}
 		}
@@ -121,7 +121,7 @@ func (c *Cluster) Real(e End) policy.Endpoint {
 	case e.Pod != nil && !e.Pod.Network.Pooled:
 		out.Address, given = c.ofPods[family], e.Pod.Given
 	case node != "":
-		out.Address, given = c.ofNodes[family], c.Plan.Addresses["Node "+node]
+		out.Address, given = c.ofNodes[family], c.Plan.NodeAddresses[node]
 	case c.GatewayOf[e.Addr] != "" && c.Plan.PodNetworks == nil:
 		out.Address = c.ofGateways[family]
 	}

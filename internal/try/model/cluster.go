@@ -35,7 +35,7 @@ func (c *Cluster) GivenAs(id string) string {
 	if c.Plan == nil {
 		return id
 	}
-	return cmp.Or(c.Plan.Workload[id], id)
+	return cmp.Or(c.Plan.GivenAs[id], id)
 }
 
 // Source is what a model is read from.
@@ -216,7 +216,7 @@ func (c *Cluster) findSenders() {
 		n := c.machineOf[c.NodeNames[0]]
 		w := &Workload{ID: "Node " + n.Name, Name: "node/" + n.Name}
 		p := &Pod{Index: len(c.EveryPod), Key: w.Name, Of: w, Node: n.Name, Address: n.Address,
-			Network: Network{HostNetwork: true}, Weight: 1}
+			Network: Network{HostNetwork: true}, Weight: 1, Input: &plan.Workload{}}
 		for _, ip := range n.Addrs {
 			if ip.IsValid() {
 				p.has(ip, n)

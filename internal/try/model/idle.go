@@ -19,7 +19,8 @@ func (c *Cluster) IdlePods() (out []*Neighbour) {
 		})
 		if c.Tried(t.Namespace) && !isGuest {
 			out = append(out, &Neighbour{Namespace: t.Namespace, Name: fmt.Sprint("idle-assumed-", len(out)),
-				Labels: t.Labels, Title: t.ID, StandsFor: newWorkload(t.ID, nil, named).Name, Server: true, idle: &t})
+				Labels: t.Pod.Labels, Title: t.ID(), StandsFor: newWorkload(t.ID(), nil, named).Name, Server: true,
+				idle: t})
 		}
 	}
 	return out

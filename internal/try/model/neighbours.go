@@ -33,7 +33,7 @@ type Neighbour struct {
 	twin bool
 	// StandsFor names the workload that the Pod is there for: one of a recording, or with idle, one of the input.
 	StandsFor string
-	idle      *plan.Template
+	idle      *plan.Workload
 	// IsReplica is set if it is there as a second Pod of such a workload.
 	IsReplica bool
 	// Class is set if the Pod is not started, and only the sets know it.
@@ -285,7 +285,7 @@ func (n *Neighbour) Manifest(node string) any {
 	}
 	spec := corev1.PodSpec{NodeName: node}
 	if n.idle != nil {
-		ports, spec.HostNetwork = n.idle.Ports, n.idle.HostNetwork
+		ports, spec.HostNetwork = kube.ServedPorts(n.idle.Pod), n.idle.Pod.Spec.HostNetwork
 	} else if n.Name == DNSName || n.StandsFor != "" && n.Labels["k8s-app"] == DNSLabels["k8s-app"] {
 		ports = append(ports, kube.PodPort{Name: "dns", Port: 53, Protocol: corev1.ProtocolUDP},
 			kube.PodPort{Name: "dns-tcp", Port: 53, Protocol: corev1.ProtocolTCP})

@@ -21,7 +21,7 @@ const (
 )
 
 func (c *Cluster) placementOf(p *Pod) Placement {
-	if c.Plan == nil || p.Pod == nil || c.Plan.Placed["Pod "+p.Key] || c.Plan.Placed[p.Object()] {
+	if c.Plan == nil || p.Pod == nil || p.Input.Placed {
 		return Placed
 	}
 	switch a := p.Spec.Affinity; {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -105,11 +104,9 @@ func FindRegions(clusters []*Cluster, rules [2][]*policy.Rule) (out []*Region) {
 	var families [2]bool
 	for _, c := range clusters {
 		var given []netip.Prefix
-		for id, addrs := range c.Plan.Addresses {
+		for _, addrs := range c.Plan.NodeAddresses { // a large simulation leaves some nodes out
 			for _, a := range addrs {
-				if strings.HasPrefix(id, "Node ") { // it may be left out of a large simulation
-					given = append(given, policy.Host(a))
-				}
+				given = append(given, policy.Host(a))
 			}
 		}
 		inside, taken = inside.Union(policy.AddrsOf(c.inside()...)), taken.Union(policy.AddrsOf(c.Taken()...))

@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"towtank/internal/try/plan"
 	"towtank/internal/try/policy"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
@@ -41,6 +42,8 @@ type Pod struct {
 	Ports       []kube.PodPort
 	Address     lang.Address // as a scenario names it
 	Network     Network
+	// Input is what the input says about the Pod, or else about its controller.
+	Input *plan.Workload
 	// Weight is how many Pods it stands for, and Given has the addresses that it has in the input.
 	Weight    int
 	Given     []netip.Addr
@@ -68,6 +71,7 @@ func (c *Cluster) findPods() {
 		}
 		p := &Pod{Pod: o, Index: len(c.EveryPod), Key: Key(o), Node: o.Spec.NodeName, Ports: kube.ServedPorts(o),
 			Network: Network{HostNetwork: o.Spec.HostNetwork}, Weight: 1}
+		p.Input = c.Plan.Workload("Pod "+p.Key, p.Object())
 		p.Address = lang.Address{Kind: lang.AddrPod, Namespace: o.Namespace, Name: o.Name}
 		for _, text := range o.Status.PodIPs {
 			if ip, err := netip.ParseAddr(text.IP); err == nil {
@@ -124,20 +128,18 @@ func (w *Workload) Rank() int {
 
 // readWorld notes at each Pod what the input says of it.
 func (c *Cluster) readWorld() {
-	last := map[string]*Pod{}
+	last := map[*plan.Workload]*Pod{}
 	for _, p := range c.EveryPod {
-		last[p.Object()], last["Pod "+p.Key] = p, p
-		p.Placement, p.Given = c.placementOf(p), c.Plan.Addresses["Pod "+p.Key]
+		last[p.Input] = p
+		p.Placement, p.Given = c.placementOf(p), p.Input.Addresses
 		if p.Network.HostNetwork {
 			if p.Given = nil; p.Placement == Placed || p.Placement == onEach {
-				p.Given = c.Plan.Addresses["Node "+p.Node]
+				p.Given = c.Plan.NodeAddresses[p.Node]
 			}
 		}
 	}
-	for id, more := range c.Plan.Folded {
-		if p := last[id]; p != nil {
-			p.Weight += more
-		}
+	for w, p := range last {
+		p.Weight += w.Folded
 	}
 }
 
@@ -179,30 +181,13 @@ const (
 
 // OwnResolver reports whether a workload does not use the cluster's DNS.
 func (c *Cluster) OwnResolver(w *Workload) (servers []netip.Addr, own bool) {
-	if c.Plan == nil {
-		return nil, false
-	}
-	return OfPod(c.Plan.Resolvers, w.Clients[0])
-}
-
-// OfPod returns what a map of a plan has for a Pod, or else for its controller.
-func OfPod[T any](m map[string]T, p *Pod) (value T, found bool) {
-	if p.Pod == nil || len(m) == 0 {
-		return value, false
-	}
-	if value, found = m["Pod "+p.Key]; !found {
-		value, found = m[p.Object()]
-	}
-	return value, found
+	return w.Clients[0].Input.Resolvers, w.Clients[0].Input.OwnResolver
 }
 
 func Serves(p *Pod, port uint16, protocol corev1.Protocol) bool {
 	return slices.ContainsFunc(p.Ports,
 		func(q kube.PodPort) bool { return q.Port == port && q.Protocol == protocol })
 }
-
-// Undeclared reports whether a Pod is only taken to listen where Services dial it.
-func (c *Cluster) Undeclared(p *Pod) bool { return c.Plan != nil && c.Plan.Undeclared[p.Object()] }
 
 func (c *Cluster) PodOf(e *discoveryv1.Endpoint) *Pod {
 	ips := Addresses(e.Addresses) // Kubernetes uses the first alone
@@ -235,8 +220,7 @@ func (w *Workload) Labels() labels.Set {
 
 // Pinned returns the addresses that the hostAliases of a Pod have for a name.
 func (c *Cluster) Pinned(p *Pod, host string) []netip.Addr {
-	aliases, _ := OfPod(c.Plan.HostAliases, p)
-	return aliases[host]
+	return p.Input.HostAliases[host]
 }
 
 // IsReady reports whether a Pod is ready and not terminating.

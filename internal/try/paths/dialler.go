@@ -164,5 +164,5 @@ type Listener struct {
 // NeedsSwitches reports whether the sets alone cannot tell what the policies do: a node may refuse their rules, or they
 // depend on lookups.
 func (c *Dialler) NeedsSwitches() bool {
-	return len(c.OverBudget)+len(c.ToDomains)+len(c.Plan.AsksOverTCP) > 0
+	return len(c.OverBudget)+len(c.ToDomains) > 0 || c.Plan.AsksOverTCP
 }

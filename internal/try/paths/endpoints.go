@@ -14,7 +14,7 @@ func (c *Dialler) neverReady(sp *facts.ServicePort) (why *facts.Cause) {
 		return nil
 	}
 	for _, p := range sp.Pods {
-		switch wrong := c.Plan.NeverReady[p.Object()]; {
+		switch wrong := p.Input.NeverReady; {
 		case wrong == "" && len(p.Spec.ReadinessGates) == 0:
 			return nil
 		case wrong == "":

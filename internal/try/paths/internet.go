@@ -93,7 +93,7 @@ func (o outsider) source(to netip.Addr) netip.Addr {
 // end is at one that no rule names, or else at the host beside the nodes.
 func (c *Dialler) StandIn(a netip.Addr) model.End {
 	has := func(a netip.Addr) bool { return c.internet != nil && c.internet.Netns().HasAddress(a) }
-	if c.NodeNameAt[a] != "" && slices.Contains(c.Plan.Addresses["Node "+c.NodeNameAt[a]], a) {
+	if c.NodeNameAt[a] != "" && slices.Contains(c.Plan.NodeAddresses[c.NodeNameAt[a]], a) {
 		return model.End{Addr: a}
 	}
 	for _, at := range []netip.Addr{a, c.unnamed(policy.Family(a))} {

@@ -95,7 +95,7 @@ func (c *Dialler) resolver() *resolver {
 		if c.usesOtherResolver(p) {
 			others.Add(p.Index)
 		}
-		if c.asksOverTCP(p) {
+		if p.Input.AsksOverTCP {
 			overTCP.Add(p.Index)
 		}
 	}
@@ -154,7 +154,7 @@ func (c *Dialler) untrusted(p *model.Pod) *facts.Cause {
 		"add Towtank's ConfigMap to the input"
 	r, cache := c.resolver(), c.Plan.DNSCache
 	isUntrusted := func(a netip.Addr) bool { return !slices.Contains(r.trusted, a.String()) }
-	switch servers, _ := model.OfPod(c.Plan.Resolvers, p); {
+	switch servers := p.Input.Resolvers; {
 	case c.usesOtherResolver(p) && (len(servers) == 0 || slices.ContainsFunc(servers, isUntrusted)):
 		return otherResolver()
 	case c.usesOtherResolver(p), r.service == nil:
@@ -204,7 +204,7 @@ func (c *Dialler) assumeDNSService(servers []*model.Pod) {
 
 // usesOtherResolver reports whether the dnsPolicy of a Pod leads to other servers than the cluster's DNS.
 func (c *Dialler) usesOtherResolver(p *model.Pod) bool {
-	servers, own := model.OfPod(c.Plan.Resolvers, p)
+	servers, own := p.Input.Resolvers, p.Input.OwnResolver
 	svc := c.dns.service
 	return own && (svc == nil || len(servers) == 0 || !slices.Contains(svc.Spec.ClusterIPs, servers[0].String()))
 }

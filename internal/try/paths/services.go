@@ -224,7 +224,7 @@ func (c *Dialler) findEndpoints(sp *facts.ServicePort, sets []endpointSet, other
 			case p != nil && c.Unknown[p.Node] != "":
 				sp.Foreign = cmp.Or(sp.Foreign, c.onUnknownNode(p))
 			case p != nil:
-				if sp.Pods, sp.Within = append(sp.Pods, p), sp.Within+1; sp.Declared == nil && !c.Undeclared(p) {
+				if sp.Pods, sp.Within = append(sp.Pods, p), sp.Within+1; sp.Declared == nil && !p.Input.Undeclared {
 					sp.Declared = p
 				}
 			case others[ips[0]] || len(c.World.Holders(ips[0])) > 0 ||
@@ -328,7 +328,7 @@ func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *fa
 			why = c.onUnknownNode(p)
 		case p != nil && isEndpoint && b.Verdict != sim.Drop &&
 			c.Listening[Listener{p.Of.Name, policy.Port(b.At.Port(), sp.Port.Protocol)}]:
-		case answered && p != nil && isEndpoint && c.Undeclared(p) && sp.Declared != nil:
+		case answered && p != nil && isEndpoint && p.Input.Undeclared && sp.Declared != nil:
 			why = facts.Because(facts.Unknown,
 				"%s is selected by %s and declares no port, unlike %s: whether it listens on %d "+
 					"is not known",

@@ -73,10 +73,5 @@ func (c *Dialler) tcpIsBlocked(p *model.Pod) bool {
 
 // lacksTCP reports whether a Pod's dnsConfig has the option use-vc, and a policy blocks its queries over TCP.
 func (c *Dialler) lacksTCP(p *model.Pod) bool {
-	return c.asksOverTCP(p) && !p.Network.HostNetwork && !c.usesOtherResolver(p) && c.tcpIsBlocked(p)
-}
-
-func (c *Dialler) asksOverTCP(p *model.Pod) bool {
-	_, found := model.OfPod(c.Plan.AsksOverTCP, p)
-	return found
+	return p.Input.AsksOverTCP && !p.Network.HostNetwork && !c.usesOtherResolver(p) && c.tcpIsBlocked(p)
 }

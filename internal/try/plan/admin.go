@@ -70,7 +70,7 @@ func (p *Plan) translate(o *object) {
 		}
 	}
 	made := &object{from: o.from, kind: string(kube.KindClusterNetworkPolicy), name: o.name, live: o.live}
-	for n := 2; p.named[made.id()] != nil || p.Workload[made.id()] != ""; n++ {
+	for n := 2; p.named[made.id()] != nil || p.GivenAs[made.id()] != ""; n++ {
 		const room = 240 // a name has at most 253 characters
 		made.name = fmt.Sprint(strings.TrimRight(o.name[:min(len(o.name), room)], "."), "-", n)
 	}
@@ -79,7 +79,7 @@ func (p *Plan) translate(o *object) {
 		"metadata": map[string]any{"annotations": map[string]any{kube.TranslatedAnnotation: o.kind}},
 	}
 	p.kept = append(p.kept, made)
-	p.Workload[made.id()] = o.id()
+	p.GivenAs[made.id()] = o.id()
 	tier := spec.Text("tier")
 	p.assume("each %s is enforced as a ClusterNetworkPolicy of the %s tier", o.kind, tier)
 }

@@ -12,19 +12,17 @@ import (
 
 // observeDNS notes what the input says about how a Pod or a workload resolves names, or serves them.
 func (p *Plan) observeDNS(o *object, spec Fields) {
-	if servers, own := resolvers(spec); own {
-		p.Resolvers[o.id()] = servers
-	}
-	if slices.Contains(each(spec.Maps("dnsConfig", "options"), "name"), "use-vc") {
-		p.AsksOverTCP[o.id()] = true
-	}
+	w := p.workloadOf(o)
+	w.Resolvers, w.OwnResolver = resolvers(spec)
+	w.AsksOverTCP = slices.Contains(each(spec.Maps("dnsConfig", "options"), "name"), "use-vc")
+	p.AsksOverTCP = p.AsksOverTCP || w.AsksOverTCP
 	for _, alias := range spec.Maps("hostAliases") {
 		for _, host := range alias.Texts("hostnames") {
 			for _, a := range parse(alias.Text("ip")) {
-				if p.HostAliases[o.id()] == nil {
-					p.HostAliases[o.id()] = map[string][]netip.Addr{}
+				if w.HostAliases == nil {
+					w.HostAliases = map[string][]netip.Addr{}
 				}
-				p.HostAliases[o.id()][dns.Key(host)] = append(p.HostAliases[o.id()][dns.Key(host)], a)
+				w.HostAliases[dns.Key(host)] = append(w.HostAliases[dns.Key(host)], a)
 			}
 		}
 	}

@@ -40,15 +40,12 @@ func (p *Plan) observe() {
 		p.observeWorkload(o, spec)
 		p.observeDNS(o, spec)
 		account := cmp.Or(spec.Text("serviceAccountName"), spec.Text("serviceAccount"), "default")
-		if bound[o.namespace+"/"+account] && spec["automountServiceAccountToken"] != false {
-			p.Bound[o.id()] = true
-		}
-		if spec.Text("nodeName") != "" || spec.Text("nodeSelector", corev1.LabelHostname) != "" {
-			p.Placed[o.id()] = true
-		}
+		w := p.workloadOf(o)
+		w.Bound = bound[o.namespace+"/"+account] && spec["automountServiceAccountToken"] != false
+		w.Placed = spec.Text("nodeName") != "" || spec.Text("nodeSelector", corev1.LabelHostname) != ""
 		if o.is(kube.KindPod) {
-			p.noteAddresses(o.id(), o.Text("status", "podIP"))
-			p.noteAddresses(o.id(), each(o.Maps("status", "podIPs"), "ip")...)
+			w.Addresses = distinctAddresses(append([]string{o.Text("status", "podIP")},
+				each(o.Maps("status", "podIPs"), "ip")...))
 		}
 	}
 	p.observeNodes()
@@ -72,6 +69,7 @@ func (p *Plan) boundAccounts() map[string]bool {
 
 // observeWorkload notes what try --seen and suggest need to know of a Pod or a workload.
 func (p *Plan) observeWorkload(o *object, spec Fields) {
+	w := p.workloadOf(o)
 	for _, c := range slices.Concat(spec.Maps("containers"), spec.Maps("initContainers")) {
 		for _, action := range []Fields{c.Map("readinessProbe"), c.Map("livenessProbe"), c.Map("startupProbe"),
 			c.Map("lifecycle", "postStart"), c.Map("lifecycle", "preStop")} {
@@ -83,21 +81,21 @@ func (p *Plan) observeWorkload(o *object, spec Fields) {
 					}
 				}
 				if port > 0 {
-					p.Probed[o.id()] = append(p.Probed[o.id()], port)
+					w.Probed = append(w.Probed, port)
 				}
 			}
 		}
 	}
-	owners := []string{cmp.Or(p.Workload[o.id()], o.id())}
+	owners := []string{cmp.Or(p.GivenAs[o.id()], o.id())}
 	if o.is(kube.KindPod) {
 		owners = p.ownersOf(o)
 		if created, err := time.Parse(time.RFC3339, o.Text("metadata", "creationTimestamp")); err == nil {
-			p.Started[o.id()] = created
+			w.Started = created
 		}
 	}
 	for _, id := range owners {
-		if owner := cmp.Or(p.named[id], p.sources[id]); owner != nil && p.Selected[o.id()] == nil {
-			p.Selected[o.id()] = owner.Map("spec", "selector", "matchLabels")
+		if owner := cmp.Or(p.named[id], p.sources[id]); owner != nil && w.Selected == nil {
+			w.Selected = owner.Map("spec", "selector", "matchLabels")
 		}
 	}
 }
@@ -115,13 +113,14 @@ func resolvers(spec Fields) (servers []netip.Addr, own bool) {
 	return nil, spec["hostNetwork"] == true
 }
 
-func (p *Plan) noteAddresses(id string, texts ...string) {
+func distinctAddresses(texts []string) (out []netip.Addr) {
 	const most = 16 // more than any Pod or node has
 	for _, a := range parse(texts...) {
-		if known := p.Addresses[id]; len(known) < most && !slices.Contains(known, a) {
-			p.Addresses[id] = append(known, a)
+		if len(out) < most && !slices.Contains(out, a) {
+			out = append(out, a)
 		}
 	}
+	return out
 }
 
 func (p *Plan) observeNodes() {
@@ -131,17 +130,20 @@ func (p *Plan) observeNodes() {
 		if n.object != nil {
 			given = n.object.Fields
 		}
-		id := "Node " + n.name
+		var addresses []string
 		for _, wanted := range []corev1.NodeAddressType{corev1.NodeInternalIP, corev1.NodeExternalIP} {
 			for _, a := range given.Maps("status", "addresses") {
 				if a.Text("type") == string(wanted) {
-					p.noteAddresses(id, a.Text("address"))
+					addresses = append(addresses, a.Text("address"))
 				}
 			}
 		}
 		for _, pod := range n.pods {
-			p.noteAddresses(id, pod.Text("status", "hostIP"))
-			p.noteAddresses(id, each(pod.Maps("status", "hostIPs"), "ip")...)
+			addresses = append(addresses, pod.Text("status", "hostIP"))
+			addresses = append(addresses, each(pod.Maps("status", "hostIPs"), "ip")...)
+		}
+		if found := distinctAddresses(addresses); found != nil {
+			p.NodeAddresses[n.name] = found
 		}
 		texts := given.Texts("spec", "podCIDRs")
 		if len(texts) == 0 {

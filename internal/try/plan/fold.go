@@ -3,7 +3,6 @@ package plan
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -55,15 +54,16 @@ func (p *Plan) fold(above int) {
 		homes, networks = s.homes(true), nil
 		staying, left = s.chooseDumped(homes)
 	}
-	maps.Copy(p.Folded, left)
 	before := len(p.nodes)
-	s.foldWorkloads(homes)
+	s.foldWorkloads(homes, left)
 	s.foldDumped(staying)
 	s.foldNodes(homes, networks)
 	out := 0
-	for _, n := range p.Folded {
+	for id, n := range left {
+		p.workloads[id].Folded = n
 		out += n
 	}
+	p.FoldedClasses = len(left)
 	if out > 0 || len(p.nodes) < before {
 		p.assume("%d Pods and %d nodes are not simulated: others with the same labels, ports and state stand for them",
 			out, before-len(p.nodes))
@@ -201,7 +201,8 @@ func (o *object) edit() Fields {
 	return o.Fields
 }
 
-func (s *survey) foldWorkloads(homes map[*node]*node) {
+// foldWorkloads lowers the replicas of workloads, and adds to left how many Pods each loses.
+func (s *survey) foldWorkloads(homes map[*node]*node, left map[string]int) {
 	for _, w := range s.scheduled {
 		more := w.replicas() - w.kept
 		if more > 0 {
@@ -214,7 +215,7 @@ func (s *survey) foldWorkloads(homes map[*node]*node) {
 			}
 		}
 		if more > 0 {
-			s.Folded[w.id()] = more
+			left[w.id()] = more
 		}
 	}
 }

@@ -203,8 +203,8 @@ func TestFoldingKeepsVerdicts(t *testing.T) {
 			}
 		}
 		counted := folded.pods
-		for _, n := range p.Folded {
-			counted += n
+		for id := range p.Objects {
+			counted += p.Workload(id).Folded
 		}
 		if counted != whole.pods {
 			wrong = append(wrong, fmt.Sprintf("the Pods stand for %d, want %d", counted, whole.pods))

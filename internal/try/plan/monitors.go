@@ -64,7 +64,7 @@ func (p *Plan) findMonitors() {
 			return namespace != o.namespace && !slices.ContainsFunc(p.kept, runsThere) ||
 				p.creatorOf(m.Kind, namespace, asked) != ""
 		})
-		isIdle := func(t Template) bool { return m.Selects(kube.KindPod, t.Namespace, t.Labels) }
+		isIdle := func(w *Workload) bool { return m.Selects(kube.KindPod, w.Namespace, w.Pod.Labels) }
 		m.MayFindMore = isElsewhere || isOfSystem(asked) ||
 			m.Kind == kube.KindPod && slices.ContainsFunc(p.Templates(nil), isIdle)
 		p.Monitors = append(p.Monitors, m)

@@ -13,7 +13,6 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"time"
 	"unicode"
 
 	"towtank/internal/ground/plain"
@@ -44,13 +43,9 @@ type Plan struct {
 
 	// Objects are those that something follows from, as far as it does.
 	Objects map[string]Fields
-	// Workload has, of a Pod or a workload of the cluster, the object of the manifests that it is there for, if that is
-	// another one.
-	Workload map[string]string
-	// Undeclared has the Pods and workloads that declare no ports, and are taken to listen where Services dial them.
-	Undeclared map[string]bool
-	// NeverReady says of a Pod or a workload why its readiness probe cannot succeed.
-	NeverReady map[string]string
+	// GivenAs has, for an object of the cluster, the object of the manifests that it is there for, if that is another
+	// one.
+	GivenAs map[string]string
 	// Unknowable says of a Service why it may have endpoints of which the manifests show none.
 	Unknowable map[string]string
 	// Backends are the Services that Ingresses and routes lead to.
@@ -59,10 +54,6 @@ type Plan struct {
 	Routes map[string]Route
 	// Budgets are the PodDisruptionBudgets. Only ForRollout keeps them.
 	Budgets []Fields
-	// Autoscaler has what sets the fewest replicas of a workload, and Exclusive a claim of its Pods that two nodes
-	// cannot mount. Only a plan for a rollout has them.
-	Autoscaler map[string]Minimum
-	Exclusive  map[string]string
 	// SetsAlone is set if the cluster enforces its policies, but was built with switches that do not. Agents need a
 	// time for policies that grows with the product of rules and Pods, so a large cluster is built like this.
 	SetsAlone bool
@@ -74,6 +65,8 @@ type Plan struct {
 	all    []*object
 	named  map[string]*object
 	byKind map[string][]*object // see ofKind
+	// workloads has each Workload by its ID in the input, and by that in the cluster.
+	workloads map[string]*Workload
 	// sources has the objects that the simulated API server does not know, by the IDs that the Plan uses for them.
 	sources  map[string]*object
 	kept     []*object
@@ -139,7 +132,7 @@ func OfReal(real Real, namespace string, files ...lang.Manifest) (*Plan, error) 
 }
 
 // FoldedOfReal is OfReal for a cluster that only has to give the same verdicts. Of more than 100 Pods it simulates two
-// of each class, on few nodes, except where placement matters. World.Folded counts the Pods that are left out.
+// of each class, on few nodes, except where placement matters. Workload.Folded counts the Pods that are left out.
 func FoldedOfReal(real Real, namespace string, files ...lang.Manifest) (*Plan, error) {
 	return lay(real, few, false, namespace, files)
 }
@@ -149,15 +142,10 @@ func lay(real Real, foldAbove int, rollout bool, namespace string, files []lang.
 	p := &Plan{
 		rollout: rollout,
 		Real:    real, options: slices.Clone(real.Settings), Ignored: map[string][]string{},
-		Objects: map[string]Fields{}, Workload: map[string]string{}, Undeclared: map[string]bool{},
-		Unknowable: map[string]string{}, NeverReady: map[string]string{}, Routes: map[string]Route{},
+		Objects: map[string]Fields{}, GivenAs: map[string]string{}, Unknowable: map[string]string{},
+		Routes: map[string]Route{}, workloads: map[string]*Workload{},
 		named: map[string]*object{}, sources: map[string]*object{}, left: map[string]int{},
-		World: World{
-			Resolvers: map[string][]netip.Addr{}, Placed: map[string]bool{}, Addresses: map[string][]netip.Addr{},
-			Folded: map[string]int{}, Probed: map[string][]int{}, Selected: map[string]Fields{},
-			Started: map[string]time.Time{}, HostAliases: map[string]map[string][]netip.Addr{},
-			ServedNames: map[string]string{}, Bound: map[string]bool{}, AsksOverTCP: map[string]bool{},
-		},
+		World: World{NodeAddresses: map[string][]netip.Addr{}, ServedNames: map[string]string{}},
 	}
 	for _, text := range real.Doubts {
 		p.Findings = append(p.Findings, finding.Finding{Check: finding.BundleIncomplete, Text: text, Key: text})
@@ -168,7 +156,7 @@ func lay(real Real, foldAbove int, rollout bool, namespace string, files []lang.
 		p.assumeNoPolicies,
 		func() { verbatim = p.unchanged(files) },
 		p.keepForRollout,
-		p.borrowTemplates, p.wake, p.take, p.listen, p.findNodes, p.observe, p.address, p.clean,
+		p.borrowTemplates, p.labelJobs, p.wake, p.take, p.listen, p.findNodes, p.observe, p.address, p.clean,
 		func() { p.fold(foldAbove) },
 		func() { p.write(files[0].Name, verbatim()) },
 	} {
@@ -269,7 +257,7 @@ const IgnoreAnnotation = "towtank/ignore"
 func (p *Plan) warn(check string, o *object, field, format string, a ...any) {
 	f := finding.Finding{Check: check, Field: field, Text: plain.Line(fmt.Sprintf(format, a...))}
 	if o != nil {
-		f.Object, f.File, f.Line = cmp.Or(p.Workload[o.id()], o.id()), o.from.File, o.from.Line(field)
+		f.Object, f.File, f.Line = cmp.Or(p.GivenAs[o.id()], o.id()), o.from.File, o.from.Line(field)
 	}
 	p.Findings = append(p.Findings, f)
 }
@@ -334,7 +322,7 @@ func (p *Plan) Where(id, field string) string {
 // Place returns the file and the line of a field of an object, "" and 0 if the manifests do not have the object. For
 // an object that stands for one of the manifests, it returns the place of that one.
 func (p *Plan) Place(id, field string) (file string, line int) {
-	for _, id := range []string{id, p.Workload[id]} {
+	for _, id := range []string{id, p.GivenAs[id]} {
 		if o := cmp.Or(p.named[id], p.sources[id]); o != nil {
 			return o.from.File, o.from.Line(o.original(field))
 		}
@@ -406,10 +394,10 @@ func leaves(err error) (out []error) {
 
 func (p *Plan) located(e kube.InvalidError) error {
 	id := e.Object
-	if p.named[id] == nil && p.Workload[id] == "" {
+	if p.named[id] == nil && p.GivenAs[id] == "" {
 		id = strings.Replace(id, " ", " default/", 1)
 	}
-	if of := p.Workload[id]; of != "" && p.named[id] == nil {
+	if of := p.GivenAs[id]; of != "" && p.named[id] == nil {
 		id, e.Object = of, of
 	}
 	o := p.named[id]

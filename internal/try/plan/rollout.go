@@ -32,7 +32,6 @@ func (p *Plan) keepForRollout() {
 	if !p.rollout {
 		return
 	}
-	p.Autoscaler, p.Exclusive = map[string]Minimum{}, map[string]string{}
 	for _, o := range p.all {
 		p.scaleDown(o)
 		p.noteLimitsOfRollout(o)
@@ -99,9 +98,9 @@ func (p *Plan) scaleDown(o *object) {
 	}
 	fewest = max(1, fewest)
 	w.make("spec")["replicas"] = float64(fewest)
-	p.Autoscaler[w.id()] = Minimum{o.id(), "spec.minReplicas"}
+	p.workloadOf(w).Autoscaler = Minimum{o.id(), "spec.minReplicas"}
 	if o.kind == "ScaledObject" {
-		p.Autoscaler[w.id()] = Minimum{o.id(), "spec.minReplicaCount"}
+		p.workloadOf(w).Autoscaler = Minimum{o.id(), "spec.minReplicaCount"}
 	}
 	p.assume("%s has the fewest replicas that %s allows: %d", w.id(), o.id(), fewest)
 }
@@ -135,7 +134,7 @@ func (p *Plan) noteLimitsOfRollout(o *object) {
 		}
 		modes := claim.Texts("spec", "accessModes")
 		if !slices.Contains(modes, "ReadWriteMany") && !slices.Contains(modes, "ReadOnlyMany") {
-			p.Exclusive[o.id()] = claim.id()
+			p.workloadOf(o).Exclusive = claim.id()
 		}
 	}
 }

@@ -87,7 +87,7 @@ func newSurvey(p *Plan) *survey {
 }
 
 func (s *survey) giveUp(o *object, why string) {
-	s.obstacle = cmp.Or(s.obstacle, cmp.Or(s.Workload[o.id()], o.id())+" "+why)
+	s.obstacle = cmp.Or(s.obstacle, cmp.Or(s.GivenAs[o.id()], o.id())+" "+why)
 }
 
 func asJSON(parts ...any) string {
@@ -373,7 +373,7 @@ func (s *survey) findSeats() {
 				t.pinned = t.pinned || network.Contains(a)
 			}
 		}
-		for _, a := range s.Addresses["Node "+n.name] {
+		for _, a := range s.NodeAddresses[n.name] {
 			t.hostSeat += " " + s.blocks.of(a).String()
 			serves := slices.ContainsFunc(s.APIServer, func(at netip.AddrPort) bool { return at.Addr() == a })
 			if serves || s.addressed[a] {
@@ -390,7 +390,7 @@ func (s *survey) findSeats() {
 
 // identity is equal for dumped Pods that differ only in their names, nodes and addresses.
 func (s *survey) identity(pod *object) string {
-	id, owner := pod.id(), s.Workload[pod.id()]
+	id, owner := pod.id(), s.GivenAs[pod.id()]
 	has, spec := maps.Clone(pod.Map("metadata", "labels")), maps.Clone(pod.Map("spec"))
 	if owner != "" && !s.perPod {
 		has.without(perPodLabels...)
@@ -401,13 +401,13 @@ func (s *survey) identity(pod *object) string {
 	spec.without("nodeName", "hostname", "affinity")
 	notes := maps.Clone(pod.Map("metadata", "annotations"))
 	notes.without(kubelet.AddressesAnnotation)
-	servers, own := s.Resolvers[id]
+	w := s.Workload(id)
 	var blocks []netip.Prefix
-	for _, a := range s.Addresses[id] {
+	for _, a := range w.Addresses {
 		blocks = append(blocks, s.blocks.of(a))
 	}
-	return asJSON(pod.namespace, owner, has, spec, fmt.Sprint(notes), s.facts[id], servers, own, blocks,
-		s.Undeclared[id], s.NeverReady[id])
+	return asJSON(pod.namespace, owner, has, spec, fmt.Sprint(notes), s.facts[id], w.Resolvers, w.OwnResolver, blocks,
+		w.Undeclared, w.NeverReady)
 }
 
 func (s *survey) findClasses() {
@@ -415,12 +415,13 @@ func (s *survey) findClasses() {
 	pods := slices.SortedFunc(maps.Keys(s.nodeOf), func(a, b *object) int {
 		return cmp.Or(strings.Compare(a.namespace, b.namespace), strings.Compare(a.name, b.name))
 	})
+	isAddressed := func(a netip.Addr) bool { return s.addressed[a] }
 	for _, pod := range pods {
 		n, spec := s.nodeOf[pod], pod.Map("spec")
 		t := s.traits[n]
 		key := s.identity(pod) + t.seat
 		if s.local[pod].hinted || spec["hostNetwork"] != true &&
-			slices.ContainsFunc(s.Addresses[pod.id()], func(a netip.Addr) bool { return s.addressed[a] }) {
+			slices.ContainsFunc(s.Workload(pod.id()).Addresses, isAddressed) {
 			key, t.pinned = pod.id(), true
 		}
 		c := byKey[key]
@@ -496,7 +497,7 @@ func (s *survey) onlyItself(o *object, term Fields, owners map[string]string) bo
 	if term["namespaces"] != nil || term["namespaceSelector"] != nil {
 		return false
 	}
-	ownerOf := func(o *object) string { return cmp.Or(s.Workload[o.id()], o.id()) }
+	ownerOf := func(o *object) string { return cmp.Or(s.GivenAs[o.id()], o.id()) }
 	var asked []string
 	for key := range term.Map("labelSelector", "matchLabels") {
 		asked = append(asked, labelKey(o.namespace, key, term.Text("labelSelector", "matchLabels", key)))

@@ -52,7 +52,7 @@ func (p *Plan) take() {
 					p.assume("the dumped Pods of %s are replaced by those of %s", owner, w.from.File)
 					continue
 				}
-				running[owner], p.Workload[o.id()] = true, owner
+				running[owner], p.GivenAs[o.id()] = true, owner
 			}
 		}
 	}
@@ -62,7 +62,7 @@ func (p *Plan) take() {
 		o.isPart = o.isPart || owned
 		switch {
 		case replaced[o]:
-			delete(p.Workload, o.id())
+			delete(p.GivenAs, o.id())
 			delete(p.named, o.id())
 		case o.is(kube.KindPod):
 			p.takePod(o)

@@ -89,7 +89,7 @@ func (p *Plan) takeWorkload(o *object, dumped bool) {
 		p.left[idleJob]++
 		return
 	}
-	given := o.id()
+	given, w := o.id(), p.workloadOf(o)
 	if name := o.Text("spec", "serviceName"); o.is(kube.KindStatefulSet) && name != "" && !o.live &&
 		p.named["Service "+o.namespace+"/"+name] == nil {
 		p.warn(finding.NoGoverningService, o, "spec.serviceName", "%s: spec.serviceName is %q, and the input has no "+
@@ -98,9 +98,6 @@ func (p *Plan) takeWorkload(o *object, dumped bool) {
 	if !o.is(native...) {
 		template, replicas := o.template(), o.replicas()
 		labels := template.make("metadata", "labels")
-		if o.is(kindJob) {
-			labels["job-name"], labels["batch.kubernetes.io/job-name"] = o.name, o.name
-		}
 		if len(labels) == 0 {
 			labels["towtank/workload"] = strings.ToLower(o.kind)
 		}
@@ -119,7 +116,7 @@ func (p *Plan) takeWorkload(o *object, dumped bool) {
 		o.name += "-" + strings.ToLower(kind)
 	}
 	if o.id() != given {
-		p.Workload[o.id()] = given
+		p.GivenAs[o.id()], p.workloads[o.id()] = given, w
 	}
 	p.kept, p.pods = append(p.kept, o), p.pods+o.replicas()
 	if p.pods > MaxPods && len(p.errs) == 0 {
@@ -135,7 +132,7 @@ func (p *Plan) nameTaken(o *object, given string) bool {
 	for _, kind := range []string{"StatefulSet ", "Deployment ", "ReplicaSet "} {
 		if id := kind + o.key(); id == given {
 			break
-		} else if p.named[id] != nil || p.Workload[id] != "" {
+		} else if p.named[id] != nil || p.GivenAs[id] != "" {
 			return true
 		}
 	}
@@ -204,7 +201,7 @@ func (p *Plan) listen() {
 				}
 				for _, at := range kube.TargetPorts(converted[corev1.ServiceSpec](svc.Map("spec"), "ports")) {
 					if declare(containers[0], at) {
-						p.Undeclared[o.id()] = true
+						p.workloadOf(o).Undeclared = true
 					}
 				}
 			}
@@ -240,7 +237,7 @@ func converted[T any](from Fields, names ...string) *T {
 // checkReadiness notes a probe that keeps a Pod from getting ready. A Pod of a cluster shows itself whether it is.
 func (p *Plan) checkReadiness(o *object, c *corev1.Container) {
 	if why := kube.UnknownProbePort(c); why != "" && !(o.live && o.is(kube.KindPod)) {
-		p.NeverReady[o.id()] = why
+		p.workloadOf(o).NeverReady = why
 		p.warn(finding.UnknownProbePort, o, "", "%s: %s", o.id(), why)
 	}
 }

@@ -2,15 +2,11 @@ package plan
 
 import (
 	"net/netip"
-	"time"
 
 	"towtank/internal/try/policy"
 )
 
-// World is what the manifests say about connections, besides the objects that go into the cluster.
-//
-// Its maps are keyed by the ID that a Pod or a workload has in the cluster, such as "Pod shop/web-0" or
-// "Deployment shop/web".
+// World is what the manifests say about connections, besides their workloads and the objects that go into the cluster.
 type World struct {
 	// Called are the Services that the API server calls: webhooks, APIServices and conversions of custom resources.
 	Called []Backend
@@ -27,13 +23,8 @@ type World struct {
 	// Dangling are the names that look like those of Services, and that no Service of the input has.
 	Dangling []Need
 	Monitors []Monitor
-	// Resolvers has the Pods and workloads that do not use the cluster's DNS, with the name servers that they name. The
-	// list is empty if they use those of their node.
-	Resolvers map[string][]netip.Addr
-	// AsksOverTCP has the Pods and workloads whose dnsConfig has the option use-vc.
-	AsksOverTCP map[string]bool
-	// HostAliases has the names that a Pod or a workload resolves without DNS, with their addresses.
-	HostAliases map[string]map[string][]netip.Addr
+	// AsksOverTCP is set if any Workload does.
+	AsksOverTCP bool
 	// DNSCache is the address of NodeLocal DNSCache, if the input has it.
 	DNSCache netip.Addr
 	// DNSCacheAddresses also has the others on which it listens, such as the ClusterIP of the cluster's DNS.
@@ -46,25 +37,12 @@ type World struct {
 	RunsTowtank bool
 	// ServedNames has the Ingress, route or Service that is published under a name. A name may have a wildcard.
 	ServedNames map[string]string
-	// Bound has the Pods and workloads whose service account has a RoleBinding or a ClusterRoleBinding.
-	Bound map[string]bool
-
-	// Probed has the ports to which the kubelet connects for probes and lifecycle hooks.
-	Probed map[string][]int
-	// Selected has the labels in the selector of a Pod's controller, which no release can change.
-	Selected map[string]Fields
-	// Started says when a Pod of a real cluster was created.
-	Started map[string]time.Time
-
-	// Placed has the Pods and workloads whose node the input names.
-	Placed map[string]bool
-	// Addresses has the addresses that the input gives for a Pod, or for a node ("Node NAME"). The simulation may use
-	// others.
-	Addresses map[string][]netip.Addr
+	// NodeAddresses has the addresses that the input gives for a node, by its name. The simulation may use others.
+	NodeAddresses map[string][]netip.Addr
 	// PodNetworks are the Pod CIDRs of all Nodes. It is nil unless the input has them for every node.
 	PodNetworks []netip.Prefix
-	// Folded says how many more Pods a Pod or a workload stands for, which are not simulated.
-	Folded map[string]int
+	// FoldedClasses is how many Workloads stand for Pods that are not simulated.
+	FoldedClasses int
 }
 
 // Foreign is a policy of Cilium, Calico or Antrea. The simulator does not enforce it.

@@ -48,9 +48,12 @@ func TestWorldHasWhatTheInputSaysOfAddresses(t *testing.T) {
 			"subsets: [{addresses: [{ip: 192.168.0.1}], ports: [{port: 6443}]}]"),
 		manifest("discovery.k8s.io/v1", "EndpointSlice", "name: k, labels: {kubernetes.io/service-name: kubernetes}",
 			"ports: [{port: 6443}], endpoints: [{addresses: [192.168.0.1]}, {addresses: [192.168.0.2]}]"))
-	expect(t, "Resolvers", p.Resolvers, "map[Pod default/default:[] Pod default/host:[] Pod default/own:[192.0.2.53]]")
-	expect(t, "Placed", p.Placed, "map[Pod default/dumped:true]")
-	expect(t, "Addresses", p.Addresses, "map[Node a:[192.168.0.1] Pod default/dumped:[10.9.0.7]]")
+	for name, want := range map[string]string{"dumped": "false [] true [10.9.0.7]", "own": "true [192.0.2.53] false []",
+		"default": "true [] false []", "host": "true [] false []", "both": "false [] false []"} {
+		w := p.Workload("Pod default/" + name)
+		expect(t, name, []any{w.OwnResolver, w.Resolvers, w.Placed, w.Addresses}, "["+want+"]")
+	}
+	expect(t, "NodeAddresses", p.NodeAddresses, "map[a:[192.168.0.1]]")
 	expect(t, "PodNetworks", p.PodNetworks, "[10.1.0.0/24]")
 	expect(t, "APIServer", p.APIServer, "[192.168.0.1:6443 192.168.0.2:6443]")
 	expect(t, "APIServerIPs", p.APIServerIPs, "[10.96.0.1]")

@@ -126,7 +126,7 @@ func (r *replayer) redirected(u *use, sp *facts.ServicePort) *facts.Outcome {
 	switch {
 	case i < 0:
 		return unsure("%s no longer leads to %s. It leads to %s", sp.ID, u.Server, backends[0].Of.ID)
-	case backends[i].Port != u.port() && r.Undeclared(backends[i].Of.Pods[0]):
+	case backends[i].Port != u.port() && backends[i].Of.Pods[0].Input.Undeclared:
 		return unsure("%s answered on port %d, and declares no port. If it now listens on %d, declare that port",
 			u.Server, u.Port, backends[i].Port.First)
 	}
@@ -191,7 +191,7 @@ func (r *replayer) running(w *model.Workload) []*model.Pod {
 // notListening is the doubt about a port that a workload does not declare although it declares others, or nil.
 func (r *replayer) notListening(w *model.Workload, port policy.PortRange) *facts.Outcome {
 	p := w.Pods[0]
-	if r.asIs || !recording.HasPorts(string(port.Protocol)) || len(p.Ports) == 0 || r.Undeclared(p) ||
+	if r.asIs || !recording.HasPorts(string(port.Protocol)) || len(p.Ports) == 0 || p.Input.Undeclared ||
 		model.Serves(p, port.First, port.Protocol) || r.Listening[paths.Listener{Workload: w.Name, Port: port}] {
 		return nil
 	}

@@ -368,7 +368,7 @@ func (r *replayer) findProbes() {
 		}
 		if w := r.byName[u.to.name]; w != nil {
 			p := w.Pods[0]
-			probed := slices.Concat(r.Plan.Probed[p.Object()], r.Plan.Probed["Pod "+p.Key])
+			probed := p.Input.Probed
 			u.isProbe = slices.Contains(probed, int(u.Port)) || !model.Serves(p, u.Port, corev1.Protocol(u.Protocol))
 		}
 	}

@@ -170,7 +170,7 @@ func (n *Needs) findWorkloads() error {
 		}
 		out.Fixed = labels.Set{}
 		for key, value := range out.Labels {
-			if r.Plan.Selected[p.Object()][key] != nil || r.Plan.Selected["Pod "+p.Key][key] != nil {
+			if p.Input.Selected[key] != nil {
 				out.Fixed[key] = value
 			}
 		}
@@ -366,10 +366,8 @@ func (n *Needs) toNodes(from Peer, port policy.PortRange, used ...netip.Addr) {
 	for _, node := range n.before.rec.Nodes {
 		nodes = lists.Union(nodes, node.Addresses...)
 	}
-	for _, id := range lists.Sorted(n.before.Plan.Addresses) {
-		if strings.HasPrefix(id, "Node ") {
-			nodes = lists.Union(nodes, n.before.Plan.Addresses[id]...)
-		}
+	for _, name := range lists.Sorted(n.before.Plan.NodeAddresses) {
+		nodes = lists.Union(nodes, n.before.Plan.NodeAddresses[name]...)
 	}
 	if len(nodes) == 0 || len(nodes) > manyAddresses {
 		n.add(from, Peer{}, port, whyHost)

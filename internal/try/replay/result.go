@@ -229,8 +229,8 @@ func (r *replayer) olderPods() []finding.Finding {
 	}
 	var old []string
 	for _, p := range r.EveryPod {
-		started, known := r.Plan.Started["Pod "+p.Key]
-		if known && started.Before(since[p.Node]) && !p.Network.HostNetwork && (r.only == "" || p.Namespace == r.only) {
+		isOlder := !p.Input.Started.IsZero() && p.Input.Started.Before(since[p.Node])
+		if isOlder && !p.Network.HostNetwork && (r.only == "" || p.Namespace == r.only) {
 			old = lists.Union(old, p.Of.Name)
 		}
 	}

@@ -164,7 +164,7 @@ func (r *run) unready(w *workload) string {
 
 // isUp reports a workload that does not work even before its rollout.
 func (r *run) isUp(w *workload) bool {
-	why := cmp.Or(r.plan.NeverReady[w.id()], r.unready(w))
+	why := cmp.Or(r.plan.Workload(w.id()).NeverReady, r.unready(w))
 	if why != "" {
 		r.foundForAll(w, Finding{Kind: NotTested, During: Start, Reason: why})
 	}
@@ -214,7 +214,7 @@ func (r *run) checkClaim(w *workload) {
 	d, isDeployment := r.object(w).(*appsv1.Deployment)
 	surges := isDeployment && d.Spec.Strategy.RollingUpdate != nil &&
 		scaled(d.Spec.Strategy.RollingUpdate.MaxSurge, 100, true) > 0
-	if claim := r.plan.Exclusive[r.given(w)]; claim != "" && (surges || r.replicas(w) > 1) {
+	if claim := r.plan.Workload(w.id()).Exclusive; claim != "" && (surges || r.replicas(w) > 1) {
 		r.foundForAll(w, Finding{Kind: Stuck, During: Restart, Field: w.field("volumes"),
 			Reason: "two of its Pods run at once, but only one node or Pod can mount " + claim + ", so the second may " +
 				"never start. Give each Pod its own claim in a StatefulSet, or use one replica and Recreate"})
@@ -278,7 +278,7 @@ func scaled(v *intstr.IntOrString, total int, roundUp bool) int {
 }
 
 // given returns the name that the input has for a workload.
-func (r *run) given(w *workload) string { return cmp.Or(r.plan.Workload[w.id()], w.id()) }
+func (r *run) given(w *workload) string { return cmp.Or(r.plan.GivenAs[w.id()], w.id()) }
 
 func (r *run) foundForAll(w *workload, f Finding) {
 	for _, svc := range w.services {
@@ -289,19 +289,19 @@ func (r *run) foundForAll(w *workload, f Finding) {
 
 // found adds a finding, with the place of its field in the input.
 func (r *run) found(f Finding) {
-	given := cmp.Or(r.plan.Workload[f.Object], f.Object)
-	if claim := r.plan.Exclusive[given]; claim != "" && f.Kind == LosesEndpoints {
+	given := cmp.Or(r.plan.GivenAs[f.Object], f.Object)
+	if claim := r.plan.Workload(given).Exclusive; claim != "" && f.Kind == LosesEndpoints {
 		f.Field = "spec.template.spec.volumes"
 		f.Reason = "only one node can mount " + claim + ", so a Pod must stop before its successor starts. " +
 			"To avoid the outage, give each of several Pods its own claim in a StatefulSet"
 	} else if f.Field == "spec.replicas" {
 		f.tooFew = given
-		if minimum, scaled := r.plan.Autoscaler[given]; scaled {
+		if minimum := r.plan.Workload(given).Autoscaler; minimum.Object != "" {
 			f.Object, f.Field = minimum.Object, minimum.Field
 		}
 	}
 	f.File, f.Line = r.plan.Place(f.Object, f.Field)
-	f.Object = cmp.Or(r.plan.Workload[f.Object], f.Object)
+	f.Object = cmp.Or(r.plan.GivenAs[f.Object], f.Object)
 	f.Reason = strings.TrimSuffix(f.Reason, ".")
 	r.report.add(f)
 }
