@@ -185,6 +185,10 @@ func (p *Plan) read(namespace string, files []lang.Manifest) {
 		}
 	}
 	for _, f := range files {
+		if err := refuseLongList(f); err != nil {
+			p.errs = append(p.errs, err)
+			continue
+		}
 		list, err := kube.ReadManifests(f.Data, f.Name)
 		if p.errs = append(p.errs, leaves(err)...); err != nil {
 			continue
