@@ -20,6 +20,8 @@ type Mistake struct {
 	Field, Text string
 	// Value is what the field says, wherever in the policy it stands.
 	Value string
+	// Namespaces and Pods are the selectors of a peer in other namespaces that matches nothing. Both may be nil.
+	Namespaces, Pods *metav1.LabelSelector
 }
 
 // MistakeKind says what is wrong with a field.
@@ -90,7 +92,11 @@ func (s *State) Mistakes(namespace string, services []ServicePort) (out []Mistak
 	for _, w := range s.written(namespace) {
 		note := func(kind MistakeKind, field string, value fmt.Stringer, text string) {
 			if text != "" {
-				out = append(out, Mistake{kind, w.id, field, text, value.String()})
+				m := Mistake{Kind: kind, Policy: w.id, Field: field, Text: text, Value: value.String()}
+				if p, isPeer := value.(*peer); isPeer && p != w.subject {
+					m.Namespaces, m.Pods = p.namespaces, p.pods
+				}
+				out = append(out, m)
 			}
 		}
 		note(MatchesNothing, w.subjectField, w.subject, s.nobody(w.subject))

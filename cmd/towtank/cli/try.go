@@ -83,7 +83,7 @@ annotation towtank/ignore of the object.`,
 	c.Flags().StringArrayVar(&o.seen, "seen", nil,
 		"test only the connections that this `file` of towtank observe, bundle or Hubble shows in use")
 	c.Flags().BoolVar(&o.checks.Strict, "strict", false,
-		"also fail on a warning, a BROKEN connection or unread input; with --against, only on new ones")
+		"also fail on a warning or a change that is not checked; with --against, only on new warnings")
 	c.Flags().StringSliceVar(&o.checks.Disabled, "disable", nil, "turn off the checks with these `IDs`")
 	c.Flags().BoolVar(&o.allowGaps, "allow-gaps", false, "with --seen: accept a recording that is incomplete")
 	c.Flags().BoolVar(&t.input.mode.Enforce, "enforce", false,

@@ -118,8 +118,8 @@ func TestTryWarnsOfTheUsualMistakes(t *testing.T) {
 		"policies see that of its Pods, 8080 [policy-names-service-port]\n" +
 		"  stdin:61: NetworkPolicy default/wbe: spec.podSelector: matches nothing: there are no Pods with app=wbe " +
 		"in namespace default [selector-matches-nothing]\n" +
-		"  stdin:62: NetworkPolicy default/wbe: spec.ingress[0].from[0]: matches nothing: there are no Pods in " +
-		"namespaces with team=x [selector-matches-nothing]\n"
+		"\nNotes:\n  stdin:62: NetworkPolicy default/wbe: spec.ingress[0].from[0]: matches nothing: there are no " +
+		"Pods in namespaces with team=x [selector-matches-nothing]\n"
 	if warnings != want {
 		t.Errorf("found\n%s\nwant\n%s", warnings, want)
 	}
@@ -190,7 +190,7 @@ func TestTryWritesAndChecksExpectations(t *testing.T) {
 		{twoTiers + fromWeb(8080), []string{"--expect", file}, 0, "Service default/db"},
 		{twoTiers + fromWeb(8080), []string{"--expect", file, "--against", open}, 0, "EXPECTED "},
 		{twoTiers + fromWeb(9090), []string{"--expect", file}, 1,
-			"allow default/web -> default/db:8080: web -> Service"},
+			"allow default/web -> svc/default/db:80: web -> Service"},
 		{twoTiers, []string{"--expect", file, "--format", "sarif"}, 1, "expectation-not-met"},
 		{twoTiers, []string{"--expect", write(t, "bad.txt", "\nalow a/b -> c/d")}, 2, `bad.txt:2: found "alow"`},
 		{twoTiers, []string{"--expect", write(t, "empty.txt", "# nothing\n")}, 2, "found no expectation"},

@@ -88,11 +88,6 @@ func TestTryComparesWithoutNoise(t *testing.T) {
 	expectOf(t, api+dialling("http://backend"), old, 1, "args named Service default/api, and now names no Service")
 	expectOf(t, api+dialling("http://api.example.com"), old, 0)
 
-	shop := api + deployment("worker")
-	for was, code := range map[string]int{"wroker": 0, "worker2": 1, "backup": 1} {
-		expectOf(t, shop+admitting(fromApp("worker")), against(shop+admitting(fromApp(was))), code, "GAINED")
-	}
-
 	operated := deployment("web") + service("api", "") + object("Kafka", "api", "spec: {replicas: 1}")
 	labelled := strings.Replace(operated, "name: api", "name: api, labels: {version: v2}", 1)
 	expectOf(t, labelled, against(operated), 0, "Nobody loses or gains")

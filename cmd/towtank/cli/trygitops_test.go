@@ -94,7 +94,7 @@ func TestTryHidesNoChangeBehindAReference(t *testing.T) {
 			"b/a.yaml": api})
 		expectTry(t, "apps.yaml", 0, "both create")
 		rewrite(t, "b/a.yaml", broken)
-		expectTry(t, "apps.yaml --strict --against main", 1, "the environment of Application default/test")
+		expectTry(t, "apps.yaml --strict --against main", 1, "b/a.yaml belongs to Application default/test")
 	})
 	t.Run("a path that breaks", func(t *testing.T) {
 		repository(t, map[string]string{"apps.yaml": web + app("a", "path: a") + app("stale", "path: gone"),

@@ -176,7 +176,7 @@ func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Pl
 	mode := t.input.mode
 	build := func(files ...lang.Manifest) (*plan.Plan, error) {
 		real := plan.Real{AllPolicies: found.AllPolicies, Mode: mode, Referred: found.Referred,
-			Incomplete: incomplete(found)}
+			Incomplete: incomplete(found), NamespaceLabels: found.NamespaceLabels}
 		return lay(real, namespace, files...)
 	}
 	if len(bundles) > 0 {
@@ -196,7 +196,7 @@ func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Pl
 			return nil, &status{exitWrong, err}
 		}
 		p.Left, p.Findings = append(p.Left, found.Left...), append(p.Findings, found.Unread...)
-		p.Left = append(p.Left, coverage(found)...)
+		p.Left, p.Unchecked = append(p.Left, coverage(found)...), append(p.Unchecked, found.Unchecked...)
 		return p, nil
 	}, nil
 }

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"crypto/sha256"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -58,11 +57,11 @@ func (in *tryInput) dropInvalid(err error) bool {
 			continue
 		}
 		f := inputs.Failure{Name: invalid.File, Err: invalid, Tolerated: found.Unresolved[invalid.File]}
-		digest := fmt.Sprintf(" %x", sha256.Sum256(found.Files[i].Data))
+		found.Unchecked = append(found.Unchecked, plan.Unchecked{Key: filepath.Base(f.Name),
+			Check: finding.InputNotRead, Why: f.Name + " was not read completely",
+			Content: string(found.Files[i].Data)})
 		found.Files, found.Failed = slices.Delete(found.Files, i, i+1), append(found.Failed, f)
 		_ = in.without(found, f) // the command is partial
-		// A change inside the part is not tested, so it makes the finding a new one.
-		found.Unread[len(found.Unread)-1].Key += digest
 	}
 	return len(found.Files) < before
 }

@@ -57,7 +57,7 @@ func TestTryFollowsTheModeOfPolicies(t *testing.T) {
 		{"a generated name", enforce + agents + agentSettings("towtank-agent-5f7", "kube-system", ""), "", 1, "is ✓"},
 		{"agents with their settings", agents + mounted, "", 0, "All expectations are met"},
 		{"agents without settings", agents, "", 1, "default/db: the input lacks ConfigMap " + missing},
-		{"agents without settings, with the flag", agents, "--enforce", 0, "Warnings: the input lacks ConfigMap"},
+		{"agents without settings, with the flag", agents, "--enforce", 0, "Notes: the input lacks ConfigMap"},
 		{"a DaemonSet without settings", daemonSet, "", 1, missing},
 		{"agents with other settings", agents + enforce, "", 1, missing},
 		{"some agents without settings", newer + enforce + agents, "", 1, missing},

@@ -5,6 +5,7 @@
 package checks
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -26,6 +27,8 @@ type Check struct {
 	Doc, Remedy string
 	// Rule is the ID of its rule in SARIF. It is "" for the rule that all warnings share.
 	Rule string
+	// Acceptable is set for an error that the annotation of an object can turn off.
+	Acceptable bool
 	// Run is nil if another stage reports the findings.
 	Run func(*Pass)
 }
@@ -37,7 +40,8 @@ func All() []*Check {
 		egressNeverApplies,
 		dnsOnlyUDP, dnsUntrusted, domainsInDeny, domainNeverMatches, domainPinned, enginesDisagree, headlessPort,
 		ignoreUnused, podsNotAssumed, selectorMatchesNothing, servicePortInPolicy, webhookBlocked,
-		configuredServiceMissing, monitorBlocked, monitorFindsNothing, portClosed, routeBlocked,
+		configuredServiceMissing, monitorBlocked, monitorFindsNothing, portClosed, routeBlocked, changeNotChecked,
+		nothingReached,
 	}, ofOtherStages...)
 	slices.SortFunc(all, func(a, b *Check) int { return strings.Compare(a.ID, b.ID) })
 	return all
@@ -54,8 +58,10 @@ var byID = sync.OnceValue(func() map[string]*Check {
 // Of returns the check that a finding belongs to.
 func Of(f finding.Finding) *Check { return byID()[f.Check] }
 
-// IsWarning reports whether a finding is listed among the warnings, and not among the connections.
-func IsWarning(f finding.Finding) bool { return Of(f).Rule == "" }
+// IsListed reports whether a finding is listed among the warnings or the notes, and not among the connections.
+func IsListed(f finding.Finding) bool {
+	return Of(f).Rule == "" || Of(f).Acceptable && f.Level == finding.Note
+}
 
 // CanTurnOff returns an error unless a check exists and may be turned off.
 func CanTurnOff(id string) error {
@@ -114,7 +120,11 @@ func Run(now, earlier Input, o Options) []finding.Finding {
 		if seen[id] {
 			continue
 		}
-		seen[id], f.Old = true, old[f.ID()]
+		seen[id], f.Old = true, old[f.ID()] && !f.NotChecked
+		// A probe that has lost its port is probably left behind by a change of the port.
+		if f.Check == finding.UndeclaredProbe && !f.Old && earlier.Plan.Workload(f.Object).Probed != nil {
+			f.Level = finding.Warning
+		}
 		if f.Wording == nil {
 			out = append(out, f)
 			continue
@@ -148,13 +158,18 @@ func (in Input) findings(o Options, earlier *plan.Plan) (out []finding.Finding) 
 		}
 	}
 	if in.Facts != nil {
-		p.reportUnusedIgnores(ignored)
+		p.reportUnusedIgnores(ignored, o.OnlyWarnings)
 	}
 	for _, f := range p.found {
 		ignores := func(object string) bool { return slices.Contains(ignored[object], f.Check) }
-		f.Level = Of(f).Level
-		if f.Level != finding.Error &&
-			(slices.Contains(o.Disabled, f.Check) || ignores(f.Object) || slices.ContainsFunc(f.Others, ignores)) {
+		f.Level = cmp.Or(f.Level, Of(f).Level)
+		isOff := slices.Contains(o.Disabled, f.Check) || ignores(f.Object) || slices.ContainsFunc(f.Others, ignores)
+		switch {
+		case isOff && f.NotChecked: // the summary must still count it
+			f.Level = finding.Note
+		case isOff && f.Level == finding.Error && Of(f).Acceptable && f.Check != finding.ConnectionLost:
+			f.Level, f.Text = finding.Note, "accepted: "+f.Text
+		case isOff && f.Level != finding.Error:
 			continue
 		}
 		if f.File == "" && in.Plan != nil {

@@ -1,9 +1,11 @@
 package checks
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
 	"towtank/internal/try/facts"
@@ -19,6 +21,7 @@ var configuredBlocked = &Check{
 	Doc:    "A container is configured to connect to a Service or to an outside host, and a policy blocks that.",
 	Remedy: "Allow the connection, or remove the setting.",
 	Run: func(p *Pass) {
+		reportBlockedHosts(p)
 		for _, n := range p.Needs {
 			var blocking []string
 			open := false
@@ -45,6 +48,39 @@ var configuredBlocked = &Check{
 				by)
 		}
 	},
+}
+
+// reportBlockedHosts reports the hosts whose port is closed to every address outside the cluster. The workloads that
+// have rules with domain names dial their hosts, and so have facts about them.
+func reportBlockedHosts(p *Pass) {
+	if p.Plan == nil || len(p.Plan.Hosts) == 0 || len(p.Regions) == 0 {
+		return
+	}
+	workloads := p.ByObject()
+	for _, n := range p.Plan.Hosts {
+		w := workloads[n.Of]
+		isDialled := func(other facts.Need) bool { return other.Need == n }
+		if w == nil || w.Rank() > 0 || n.Port == 0 || !p.IsOutsideName(n.Host) || p.Plan.ServedNames[n.Host] != "" ||
+			slices.ContainsFunc(p.Needs, isDialled) {
+			continue
+		}
+		from := w.Clients[0]
+		isOpen := func(r *model.Region) bool {
+			host := policy.Endpoint{Address: policy.Exactly(r.Addr)}
+			ports := policy.Evaluate(policy.Egress, from.View, host).Possible
+			return ports.Has(uint16(n.Port), corev1.ProtocolTCP) || ports.Has(uint16(n.Port), corev1.ProtocolUDP)
+		}
+		if slices.ContainsFunc(p.Regions, isOpen) {
+			continue
+		}
+		var blocking []string
+		for _, q := range from.Policies(policy.Egress) {
+			blocking = lists.Union(blocking, p.GivenAs(q.ID))
+		}
+		name := fmt.Sprint(n.Host, ":", n.Port)
+		p.Report(n.Of, n.Field, name, "%s is configured to dial %s (%s), which is blocked by %s", w.ID, name, n.Source,
+			strings.Join(blocking, " and "))
+	}
 }
 
 // blockingUnseen returns the policies that keep a client from the Pods of a Service that the input lacks. These Pods

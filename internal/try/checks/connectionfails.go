@@ -7,35 +7,50 @@ import (
 )
 
 var connectionFails = &Check{
-	ID:     finding.ConnectionFails,
-	Level:  finding.Error,
-	Rule:   finding.ConnectionFails,
-	Doc:    "A connection fails, and no policy is the reason.",
-	Remedy: "Change the field that the message names.",
+	ID:         finding.ConnectionFails,
+	Level:      finding.Error,
+	Rule:       finding.ConnectionFails,
+	Acceptable: true,
+	Doc:        "A connection fails, and no policy is the reason.",
+	Remedy:     "Change the field that the message names.",
 	Run: func(p *Pass) {
-		var reasons facts.Reasons
-		var objects []string
-		note := func(object string, why *facts.Cause) {
-			if why.Verdict == facts.Unreached && reasons.Number(why) > len(objects) {
-				objects = append(objects, object)
+		// An object that accepts its failures must not hide those of others with the same cause.
+		var others []*facts.Line
+		for _, l := range p.Lines {
+			if p.Plan.Ignores(l.Object, finding.ConnectionFails) {
+				reportFailures(p, []*facts.Line{l}, nil)
+			} else {
+				others = append(others, l)
 			}
 		}
-		for _, l := range p.Lines {
-			for _, g := range l.Groups {
-				if l.IsShown() && g.Broken && hasColumn(p, l, g) {
-					for _, why := range g.Causes {
-						note(l.Object, why)
-					}
+		reportFailures(p, others, p.General)
+	},
+}
+
+// reportFailures reports each cause once, for the first target that has it.
+func reportFailures(p *Pass, lines []*facts.Line, general []*facts.Cause) {
+	var reasons facts.Reasons
+	var objects []string
+	note := func(object string, why *facts.Cause) {
+		if why.Verdict == facts.Unreached && reasons.Number(why) > len(objects) {
+			objects = append(objects, object)
+		}
+	}
+	for _, l := range lines {
+		for _, g := range l.Groups {
+			if l.IsShown() && g.Broken && hasColumn(p, l, g) {
+				for _, why := range g.Causes {
+					note(l.Object, why)
 				}
 			}
 		}
-		for _, why := range p.General {
-			note("", why)
-		}
-		for i, text := range reasons.Sentences()[:len(objects)] {
-			p.Report(objects[i], "", "", "%s", text)
-		}
-	},
+	}
+	for _, why := range general {
+		note("", why)
+	}
+	for i, text := range reasons.Sentences()[:len(objects)] {
+		p.Report(objects[i], "", "", "%s", text)
+	}
 }
 
 // hasColumn reports whether a group has a client whose connections must work: a workload of the input, or a client

@@ -16,7 +16,7 @@ var ignoreUnused = &Check{
 
 // reportUnusedIgnores must run after all checks. The findings of other stages depend on the options, so it does not
 // miss those.
-func (p *Pass) reportUnusedIgnores(ignored map[string][]string) {
+func (p *Pass) reportUnusedIgnores(ignored map[string][]string, withoutErrors bool) {
 	used := map[[2]string]bool{}
 	for _, f := range p.found {
 		for _, object := range append([]string{f.Object}, f.Others...) {
@@ -27,7 +27,11 @@ func (p *Pass) reportUnusedIgnores(ignored map[string][]string) {
 	for _, object := range lists.Sorted(ignored) {
 		for _, id := range ignored[object] {
 			const field = "metadata.annotations"
-			if err := CanTurnOff(id); err != nil {
+			isError := byID()[id] != nil && byID()[id].Acceptable
+			if isError && withoutErrors {
+				continue
+			}
+			if err := CanTurnOff(id); err != nil && !isError {
 				p.Report(object, field, id, "%s: %s: %v", object, plan.IgnoreAnnotation, err)
 			} else if !used[[2]string{object, id}] && byID()[id].Run != nil && p.Namespace == "" {
 				p.Report(object, field, id, "%s: %s: %s has no finding about this object", object,

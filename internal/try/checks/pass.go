@@ -69,6 +69,9 @@ func (p *Pass) reportMistakes(kind netpol.MistakeKind) {
 		isOperated := kind == netpol.MatchesNothing && p.Plan != nil && p.Plan.SelectsOperated[m.Policy+" "+m.Field]
 		if m.Kind == kind && !isOperated {
 			p.Report(m.Policy, m.Field, m.Value, "%s: %s: %s", m.Policy, m.Field, m.Text)
+			if kind == netpol.MatchesNothing && p.isOfOtherNamespace(m) {
+				p.found[len(p.found)-1].Level = finding.Note
+			}
 		}
 	}
 }

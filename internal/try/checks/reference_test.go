@@ -22,7 +22,7 @@ Each finding of [~towtank try~](../simulator/try.md) ends with the ID of its che
 
 | Level | Exit status 1 | Can be turned off |
 |---|---|---|
-| error | always | no |
+| error | always | ~connection-fails~, ~connection-lost~ and ~rollout-…~, only by the annotation of their object |
 | warning | with ~--strict~; with ~--against~, only if the finding is new | yes |
 | note | never | yes |
 

@@ -1,15 +1,51 @@
 package checks
 
 import (
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"towtank/internal/ground/spelling"
 	"towtank/internal/netpol"
 	"towtank/internal/try/finding"
+	"towtank/internal/try/model"
+	"towtank/internal/try/policy"
 )
 
 var selectorMatchesNothing = &Check{
 	ID:    finding.MatchesNothing,
 	Level: finding.Warning,
-	Doc:   "A selector of a policy matches no Pod or node of the input, or a rule names a Service that it lacks.",
+	Doc: "A selector of a policy matches no Pod or node of the input, or a rule names a Service that it lacks. " +
+		"It is a note if the selector is for a namespace that the input does not have.",
 	Remedy: "Correct the labels, or add the Pods to the input. If they are deployed separately, ignore this " +
 		"check.",
 	Run: func(p *Pass) { p.reportMistakes(netpol.MatchesNothing) },
+}
+
+// isOfOtherNamespace reports whether a peer is a neighbour that is deployed separately: nothing suggests that its
+// selectors mean a namespace or a Pod of the input.
+func (p *Pass) isOfOtherNamespace(m netpol.Mistake) bool {
+	if m.Namespaces == nil || p.Plan == nil {
+		return false
+	}
+	peer, names := policy.PodsOf(m.Namespaces, m.Pods), p.Plan.Namespaces()
+	for _, name := range names {
+		if peer.InNamespace(name, p.Namespaces[name]) {
+			return false
+		}
+	}
+	// Another namespace of the input may only lack the label.
+	isName := func(r labels.Requirement) bool { return r.Key() == corev1.LabelMetadataName || r.Key() == "name" }
+	if needs, _ := peer.Namespaces.Requirements(); len(names) > 1 && !slices.ContainsFunc(needs, isName) {
+		return false
+	}
+	for _, value := range m.Namespaces.MatchLabels {
+		if slices.Contains(names, value) || spelling.Hint(value, names) != "" {
+			return false
+		}
+	}
+	return peer.Pods.Empty() || !slices.ContainsFunc(p.EveryPod, func(pod *model.Pod) bool {
+		return pod.Of.Assumed == nil && peer.Pods.Matches(labels.Set(pod.Labels))
+	})
 }

@@ -24,7 +24,7 @@ import (
 
 // Expectations say which connections must work and which must not. Each line of their file is
 //
-//	allow|deny|ignore CLIENT, … -> TARGET[:PORT], …
+//	allow|deny|partial|keep|ignore CLIENT, … -> TARGET[:PORT], … [as SOURCE, …]
 //
 // and the first line that matches a connection decides. docs/reference/gate.md describes the names.
 type Expectations struct {
@@ -48,16 +48,30 @@ const (
 	Allow  Verb = "allow"
 	Deny   Verb = "deny"
 	Ignore Verb = "ignore"
+	// Partial is for connections that work only in part, or may not work. Keep checks nothing. Unlike Ignore, neither
+	// accepts a loss.
+	Partial Verb = "partial"
+	Keep    Verb = "keep"
 )
+
+// AcceptsLoss reports whether a connection may be lost or closed if its first line has this verb.
+func (v Verb) AcceptsLoss() bool { return v == Deny || v == Ignore }
 
 // Expectation is one client and one target of a line of the file.
 type Expectation struct {
 	Number   int
 	Verb     Verb
 	From, To Pattern
+	// As has the sources with which the client may leave the cluster, as in facts.Outcome. It is nil for any.
+	As []string
 }
 
-func (e *Expectation) String() string { return fmt.Sprint(e.Verb, " ", e.From, " -> ", e.To) }
+func (e *Expectation) String() string { return fmt.Sprint(e.Verb, " ", e.From, " -> ", e.Target()) }
+
+// Target returns what follows the arrow.
+func (e *Expectation) Target() string {
+	return strings.TrimSuffix(e.To.String()+" as "+strings.Join(e.As, ", "), " as ")
+}
 
 // Pattern is a name with wildcards, a network, or a domain name. Only a target has a port or a domain name.
 type Pattern struct {
@@ -114,12 +128,19 @@ func (x *Expectations) parseLine(number int, text string) error {
 		return nil
 	}
 	word, rest, _ := strings.Cut(text, " ")
-	if verbs := []string{string(Allow), string(Deny), string(Ignore)}; !slices.Contains(verbs, word) {
-		return fmt.Errorf("found %.40q, allowed: allow, deny or ignore%s", word, spelling.Hint(word, verbs))
+	verbs := []string{string(Allow), string(Deny), string(Partial), string(Keep), string(Ignore)}
+	if !slices.Contains(verbs, word) {
+		return fmt.Errorf("found %.40q, allowed: allow, deny, partial, keep or ignore%s", word,
+			spelling.Hint(word, verbs))
 	}
 	clients, targets, found := strings.Cut(rest, "->")
 	if !found {
 		return fmt.Errorf("found no ->, allowed: %s CLIENT -> TARGET, as in %[1]s shop/web -> shop/db:5432", word)
+	}
+	targets, sources, hasSources := strings.Cut(targets, " as ")
+	as, err := parseSources(sources)
+	if hasSources && err != nil {
+		return err
 	}
 	var sides [2][]Pattern
 	for i, side := range []string{clients, targets} {
@@ -130,6 +151,9 @@ func (x *Expectations) parseLine(number int, text string) error {
 				return err
 			case i == 0 && p.Port.Protocol != "":
 				return fmt.Errorf("found the client %q, allowed: a port only after a target", p)
+			case i == 1 && hasSources && (word != string(Allow) || p.Exits() == nil):
+				return fmt.Errorf("found as after %s %s, allowed: only in an allow line for outside or a network",
+					word, p)
 			case i == 0 && p.Domain != "":
 				return fmt.Errorf("found the client %q, allowed: a domain name only as a target", p)
 			}
@@ -143,10 +167,23 @@ func (x *Expectations) parseLine(number int, text string) error {
 	}
 	for _, from := range sides[0] {
 		for _, to := range sides[1] {
-			x.Lines = append(x.Lines, &Expectation{Number: number, Verb: Verb(word), From: from, To: to})
+			x.Lines = append(x.Lines, &Expectation{Number: number, Verb: Verb(word), From: from, To: to, As: as})
 		}
 	}
 	return nil
+}
+
+func parseSources(text string) (out []string, _ error) {
+	for source := range strings.SplitSeq(text, ",") {
+		source = strings.TrimSpace(source)
+		if address, err := netip.ParseAddr(source); err == nil {
+			source = address.String()
+		} else if source != facts.NodeSource && !strings.HasPrefix(source, facts.EgressPrefix) {
+			return nil, fmt.Errorf("found the source %.40q, allowed: an address, egress/NAME or node", source)
+		}
+		out = append(out, source)
+	}
+	return out, nil
 }
 
 func parsePattern(text string) (p Pattern, err error) {
@@ -199,5 +236,6 @@ func parsePorts(text string, p *policy.PortRange) bool {
 
 // IsMetBy reports whether an outcome is certain to be as the verb demands.
 func (v Verb) IsMetBy(o *facts.Outcome) bool {
-	return v == Ignore || v == Allow && o.IsOpen() || v == Deny && o.IsClosed()
+	return v == Ignore || v == Keep || v == Allow && o.IsOpen() || v == Deny && o.IsClosed() ||
+		v == Partial && (!o.IsOpen() || o.OnlyItself())
 }

@@ -74,7 +74,8 @@ func (e *Expectation) IsAbout(l facts.Part) bool {
 		return l.Domain != nil && policy.DomainMatches(p.Domain, l.Domain.Host) && p.HasPort(l.Port)
 	case l.Domain != nil && l.Domain.Alias != nil && p.IsService(l.Domain.Alias):
 		declared := names.PortsOf(l.Domain.Alias)
-		return p.HasPort(l.Port) && (p.Port.Protocol != "" || declared == nil || slices.Contains(declared, l.Port))
+		return e.Verb != Keep && p.HasPort(l.Port) &&
+			(p.Port.Protocol != "" || declared == nil || slices.Contains(declared, l.Port))
 	case l.IsAPI && p.Name == model.APIServerID:
 		return true
 	case l.Domain != nil && p.Network.IsValid():
@@ -91,8 +92,9 @@ func (e *Expectation) IsAbout(l facts.Part) bool {
 		return p.Port.Protocol == "" && (p.Name == model.Anything ||
 			p.Names(l.PatternName()) && !strings.HasPrefix(p.Name, model.Anything))
 	case l.Kind == facts.ToPods:
-		return p.IsWorkload(l.Workload) && p.HasPort(l.Port) || e.Verb != Ignore && slices.ContainsFunc(l.Services,
+		isBehind := (e.Verb == Allow || e.Verb == Deny) && slices.ContainsFunc(l.Services,
 			func(s *facts.Line) bool { return isService(s, cmp.Or(s.Port, l.Port)) })
+		return p.IsWorkload(l.Workload) && p.HasPort(l.Port) || isBehind
 	}
 	return isService(l.Line, l.Port) || p.Name == model.Anything && l.Backend == nil && p.HasPort(l.Port)
 }
@@ -192,7 +194,7 @@ func (x *Expectations) Excuser(was, is *facts.Line) func(*model.Client, *facts.O
 			i := slices.IndexFunc(list, func(e *Expectation) bool { return e.From.IsClient(c) })
 			switch p := parts[k]; {
 			case now != nil && !now.At(p.Backend).Stopped && len(p.Backends) > 1: // this backend is not lost
-			case i >= 0 && list[i].Verb == Allow, i < 0 && p.Line == was:
+			case i >= 0 && !list[i].Verb.AcceptsLoss(), i < 0 && p.Line == was:
 				return false
 			default:
 				excused = excused || i >= 0
@@ -208,7 +210,19 @@ func (e *Expectation) IsMetBy(o *facts.Outcome) bool {
 	if e.To.Exits() != nil {
 		o = o.AsSimulated()
 	}
-	return e.Verb.IsMetBy(o)
+	return e.Verb.IsMetBy(o) && e.HasSources(o)
+}
+
+// IsMetAt is IsMetBy for one backend, which may be nil. A load balancer blocks connections before they have a backend.
+func (e *Expectation) IsMetAt(o *facts.Outcome, b *facts.Backend) bool {
+	return e.IsMetBy(o.At(b)) || e.Verb == Partial && e.IsMetBy(o)
+}
+
+// HasSources reports whether the client of an outcome leaves only as the expectation says.
+func (e *Expectation) HasSources(o *facts.Outcome) bool {
+	return e.As == nil || !slices.ContainsFunc(o.Sources, func(s facts.Source) bool {
+		return !slices.Contains(e.As, s.Name) && !slices.Contains(e.As, s.Address)
+	})
 }
 
 // IsBehind reports whether a target is a domain name, or another Service, to which an ExternalName Service leads.

@@ -124,6 +124,8 @@ type Line struct {
 	Backends []Backend
 	Services []*Line
 
+	// Leads has the same by request. A Service has one.
+	Leads []Lead
 	// Groups are disjoint. There is no fact about a client that is in none.
 	Groups []Group
 
@@ -138,6 +140,14 @@ type Line struct {
 type Backend struct {
 	Of   *model.Workload
 	Port policy.PortRange
+}
+
+// Lead is where some requests of a Service or a route go.
+type Lead struct {
+	plan.Match
+	Backends []Backend
+	// Others names what it leads to besides the Pods of the input: hosts, addresses, and Services without such Pods.
+	Others []string
 }
 
 // Group is the clients whose connections have one outcome.

@@ -1,6 +1,7 @@
 package facts
 
 import (
+	"cmp"
 	"slices"
 
 	"towtank/internal/try/lists"
@@ -24,6 +25,8 @@ type Outcome struct {
 	Anyone bool
 	// As and Seen are as in Cell.
 	As, Seen []string
+	// Sources are those with which the client leaves the cluster.
+	Sources []Source
 	// Opens are the places of a name in which only the name allows the connection.
 	Opens []names.Place
 
@@ -35,6 +38,20 @@ type Outcome struct {
 	// Dead is how many backends of a route or a webhook cannot be reached.
 	Dead int
 }
+
+// Source is how a connection leaves the cluster, in the words of a file of expectations.
+type Source struct {
+	// Name is NodeSource, or an Egress after EgressPrefix. Address is "" unless the input has it.
+	Name, Address string
+}
+
+// The names of sources.
+const (
+	NodeSource   = "node"
+	EgressPrefix = "egress/"
+)
+
+func (s Source) String() string { return cmp.Or(s.Address, s.Name) }
 
 // Door is where a connection came to, in words that stay when Pods and addresses are others.
 type Door struct {
@@ -148,6 +165,7 @@ func Sum(list []*Outcome) *Outcome {
 		all.Certain = all.Certain || o.Certain
 		all.Open, all.Shut = lists.Union(all.Open, o.Open...), lists.Union(all.Shut, o.Shut...)
 		all.As, all.Seen = lists.Union(all.As, o.As...), lists.Union(all.Seen, o.Seen...)
+		all.Sources = lists.Union(all.Sources, o.Sources...)
 		all.Doubts, all.Opens = lists.Union(all.Doubts, o.Doubts...), lists.Union(all.Opens, o.Opens...)
 		for _, why := range o.Causes {
 			if !told[why] {

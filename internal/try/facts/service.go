@@ -64,6 +64,17 @@ func (sp *ServicePort) Backends() (out []Backend) {
 	return out
 }
 
+// Lead returns where a Service port leads.
+func (sp *ServicePort) Lead() Lead {
+	lead := Lead{Backends: sp.Backends()}
+	for _, d := range sp.Destinations() {
+		if d.Pod == nil {
+			lead.Others = append(lead.Others, d.At().String())
+		}
+	}
+	return lead
+}
+
 func Usable(e discoveryv1.Endpoint) bool {
 	return ptr.Deref(e.Conditions.Ready, true) ||
 		ptr.Deref(e.Conditions.Serving, true) && ptr.Deref(e.Conditions.Terminating, false)

@@ -19,7 +19,7 @@ const (
 
 // Finding is something that a reviewer should see beside a line of the input.
 type Finding struct {
-	// Check is the ID of a check, and Level is that of the check.
+	// Check is the ID of a check, and Level is usually that of the check.
 	Check string `json:"check"`
 	Level Level  `json:"level"`
 	// Object is what to change, as in "Service shop/db", and Others are the objects that suffer from it.
@@ -33,6 +33,8 @@ type Finding struct {
 	// Old is set if the earlier version of a comparison has the same finding.
 	Old bool `json:"old,omitempty"`
 
+	// NotChecked is set if the finding is about a change that was not evaluated.
+	NotChecked bool `json:"notChecked,omitempty"`
 	// Key tells apart the findings that a check has about the same objects. It must stay the same if lines or rules
 	// move, and if other objects change.
 	Key string `json:"-"`
@@ -46,7 +48,7 @@ func (f Finding) ID() string { return fmt.Sprintf("%s %q %q %q", f.Check, f.Obje
 // String returns the place, the text and the check.
 func (f Finding) String() string {
 	place := ""
-	if f.File != "" && !strings.HasPrefix(f.Text, f.File+":") {
+	if f.File != "" && f.Line > 0 && !strings.HasPrefix(f.Text, f.File+":") {
 		place = fmt.Sprintf("%s:%d: ", f.File, f.Line)
 	}
 	return fmt.Sprintf("%s%s [%s]", place, f.Text, f.Check)
@@ -57,10 +59,13 @@ const (
 	ConnectionFails    = "connection-fails"
 	ConnectionLost     = "connection-lost"
 	ConnectionBroken   = "connection-broken"
+	ConnectionRerouted = "connection-rerouted"
 	ConnectionChanged  = "connection-changed"
 	ExpectationNotMet  = "expectation-not-met"
 	UndeclaredIsOpen   = "undeclared-connection-open"
 	InputNotRead       = "input-not-read"
+	ChangeNotChecked   = "change-not-checked"
+	NothingReached     = "nothing-reached"
 	InputInvalid       = "input-incomplete"
 	DuplicateKey       = "duplicate-key"
 	DuplicateObject    = "duplicate-object"

@@ -75,7 +75,7 @@ func whyOf(c *gate.Change) []string {
 // Summary counts the changes.
 func (c *Changes) Summary() string {
 	conclusion := c.Conclusion(c.OK, c.table.gated)
-	if len(c.Changes) == 0 {
+	if len(c.Changes)+len(c.NotChecked) == 0 {
 		return conclusion + "Nobody loses or gains a connection, or is seen with another address."
 	}
 	count, lostIfEnforced := map[string]int{}, 0
@@ -91,11 +91,17 @@ func (c *Changes) Summary() string {
 	text := fmt.Sprintf("%d lost, %d gained, %d with another address, %d now unknown, %d new and broken",
 		count[gate.Lost],
 		count[gate.Gained], count[gate.Address], count[gate.Unsure], count[gate.Broken])
+	if n := count[gate.Rerouted]; n > 0 {
+		text += fmt.Sprintf(", %d rerouted", n)
+	}
 	if n := count["expected"]; n > 0 {
 		text += fmt.Sprintf(", %d lost as expected", n)
 	}
 	if lostIfEnforced > 0 {
 		text += fmt.Sprintf(", %d lost %s", lostIfEnforced, gate.IfEnforced)
+	}
+	if n := len(c.NotChecked); n > 0 {
+		text += fmt.Sprintf(", %d not checked", n)
 	}
 	return conclusion + text + "."
 }
@@ -134,13 +140,14 @@ func (c *Changes) String() string {
 			out.Paragraph(indent, indent+why)
 		}
 	}
-	if len(c.Changes) == 0 {
+	isQuiet := len(c.Changes)+len(c.NotChecked) == 0
+	if isQuiet {
 		out.Paragraph("", c.Summary())
 	}
 	c.news().Write(&out, nil)
-	if len(c.Changes) > 0 {
+	if !isQuiet {
 		out.WriteString("\n")
 		out.Paragraph("", c.Summary())
 	}
-	return out.String()
+	return strings.TrimPrefix(out.String(), "\n")
 }

@@ -2,6 +2,7 @@ package format
 
 import (
 	"cmp"
+	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -27,6 +28,8 @@ type Connection struct {
 	Unknown []string `json:"unknown,omitempty"`
 
 	outside bool
+	// open is set for a target in the cluster that every workload reaches, and no client outside.
+	open bool
 }
 
 // String returns a connection as in "cart:7070 ← checkout, frontend".
@@ -43,6 +46,38 @@ func (c Connection) String() string {
 		text += " (Service " + strings.Join(c.Services, ", ") + ")"
 	}
 	return text + " ← " + cmp.Or(strings.TrimPrefix(strings.Join(parts, "; "), "; "), "nobody")
+}
+
+// manyOpen is up to how many targets that are open to every workload get a line each.
+const manyOpen = 20
+
+// allowedLines describes some connections. Many open targets would hide the others, so they share a line.
+func allowedLines(all []Connection) (lines []string) {
+	var open []string
+	for _, c := range all {
+		if c.open {
+			open = append(open, c.To)
+		}
+	}
+	for _, c := range all {
+		if !c.open || len(open) <= manyOpen {
+			lines = append(lines, c.String())
+		}
+	}
+	if len(open) > manyOpen {
+		lines = append(lines, fmt.Sprintf("%d ports ← every workload: %s; --json lists them", len(open),
+			lists.Some(open)))
+	}
+	return lines
+}
+
+func (c *view) isOpen(a arrow) bool {
+	others := c.Given
+	if self := a.line.Self(); self != nil {
+		others = others.Without(bitset.Of(self.Index))
+	}
+	return a.clients[wholly].Contains(others) && a.clients[partly].Empty() && a.clients[perhaps].Empty() &&
+		a.line.Of(c.Anybody) == nil && !a.line.Workload.IsGuarded()
 }
 
 // way says how a client gets to a target.
@@ -248,7 +283,7 @@ func (c *view) connections(arrows []arrow) []Connection {
 		case l.Kind == facts.ToService:
 			conn.To = "Service " + c.ShortName(l.Name, "") + ":" + a.label
 		case w != nil:
-			conn.To = c.ShortName(w.Name, "")
+			conn.To, conn.open = c.ShortName(w.Name, ""), w.Assumed == nil && c.isOpen(a)
 			if w.Assumed != nil {
 				conn.To = w.Assumed.Heading()
 			}

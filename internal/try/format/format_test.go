@@ -57,7 +57,7 @@ func TestMarkdown(t *testing.T) {
 	const escaped = `&lt;img src=x&gt;\[a\](b)@&#8203;team\|`
 	contains(t, format.MarkdownChanges(changes), "connections failed", "| **LOST** | Pod default/web, ",
 		"| Pods of Pod default/db on 5432/tcp | ✓ | blocked | NetworkPolicy default/shut", escaped)
-	contains(t, format.Markdown(table), "connections passed", "- db:5432 ← nobody\n", escaped)
+	contains(t, format.Markdown(table), "connections is incomplete", "- db:5432 ← nobody\n", escaped)
 
 	changes.Left = strings.Fields(strings.Repeat(strings.Repeat("w", 999)+" ", 100))
 	if text := format.MarkdownChanges(changes); len(text) > 65536 ||

@@ -89,7 +89,7 @@ func (c *view) graph(arrows []arrow, changes []gate.Change) *Map {
 	var fresh bitset.Set
 	for _, change := range changes {
 		what, a := change.What, arrow{line: change.Line, label: labelOf(change.Line)}
-		if what == gate.Broken || what == gate.Address {
+		if what == gate.Broken || what == gate.Address || what == gate.Rerouted {
 			continue
 		}
 		a.clients[wholly] = change.Clients

@@ -63,10 +63,12 @@ func (c *comment) end() string {
 	return c.String()
 }
 
-func begin(ok bool, summary string) *comment {
-	c, verdict := &comment{}, "failed"
-	if ok {
-		verdict = "passed"
+func begin(ok bool, summary string, n Notes) *comment {
+	c, verdict := &comment{}, "passed"
+	if !ok {
+		verdict = "failed"
+	} else if len(n.NotChecked) > 0 || n.confirmsNothing() {
+		verdict = "is incomplete"
 	}
 	fmt.Fprintf(c, "### Towtank: the check of connections %s\n\n%s\n", verdict, escape(summary))
 	return c
@@ -74,7 +76,7 @@ func begin(ok bool, summary string) *comment {
 
 // Markdown returns a table as a comment: what fails first, then who reaches whom.
 func Markdown(t *Table) string {
-	c := begin(t.OK, t.Summary())
+	c := begin(t.OK, t.Summary(), t.Notes)
 	c.list("Expectations that are not met", t.Unmet)
 	problems := map[facts.Verdict][]string{}
 	for _, p := range t.Problems() {
@@ -86,12 +88,9 @@ func Markdown(t *Table) string {
 	}
 	c.list("Failing connections", problems[facts.Unreached])
 	c.list("Not known", problems[facts.Unknown])
-	c.list("Warnings", append(problems[facts.None], t.Warnings...))
-	var allowed []string
-	for _, connection := range t.Connections {
-		allowed = append(allowed, connection.String())
-	}
-	c.list("Allowed connections (target ← clients)", allowed)
+	c.list("Warnings", t.Warnings)
+	c.list("Notes", append(problems[facts.None], t.Remarks...))
+	c.list("Allowed connections (target ← clients)", allowedLines(t.Connections))
 	c.folded("Real nodes", t.RealNodes)
 	c.folded("Assumed", t.Assumed)
 	c.folded("Left out", t.Left)
@@ -100,7 +99,7 @@ func Markdown(t *Table) string {
 
 // MarkdownChanges returns changes as a comment.
 func MarkdownChanges(changes *Changes) string {
-	c := begin(changes.OK, changes.Summary())
+	c := begin(changes.OK, changes.Summary(), changes.Notes)
 	c.list("Expectations that are not met", changes.Unmet)
 	if len(changes.Changes) > 0 {
 		c.WriteString("\n| Change | Client | Target | Before | After | Why |\n|---|---|---|---|---|---|\n")
@@ -119,7 +118,9 @@ func MarkdownChanges(changes *Changes) string {
 			strings.Join(targets, "<br>"), before, after, strings.Join(why, "<br>")))
 	}
 	notes := changes.news()
+	c.list("Not checked", notes.NotChecked)
 	c.list("Warnings", notes.Warnings)
+	c.list("Notes", notes.Remarks)
 	c.folded("Assumed", notes.Assumed)
 	c.folded("Left out", notes.Left)
 	return c.end()
@@ -127,7 +128,7 @@ func MarkdownChanges(changes *Changes) string {
 
 // MarkdownFindings returns a result that consists of findings as a comment.
 func MarkdownFindings(ok bool, summary string, n Notes) string {
-	c := begin(ok, summary)
+	c := begin(ok, summary, n)
 	var errors []string
 	for _, f := range n.Findings {
 		if f.Level == finding.Error {
@@ -136,6 +137,7 @@ func MarkdownFindings(ok bool, summary string, n Notes) string {
 	}
 	c.list("Errors", errors)
 	c.list("Warnings", n.Warnings)
+	c.list("Notes", n.Remarks)
 	c.folded("Assumed", n.Assumed)
 	c.folded("Left out", n.Left)
 	return c.end()

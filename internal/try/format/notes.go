@@ -16,10 +16,13 @@ import (
 // Notes are what every result has besides its connections.
 type Notes struct {
 	// Unmet are the expectations that are not met.
-	Unmet    []string `json:"unmet,omitempty"`
-	Warnings []string `json:"warnings,omitempty"`
-	Assumed  []string `json:"assumed,omitempty"`
-	Left     []string `json:"leftOut,omitempty"`
+	Unmet []string `json:"unmet,omitempty"`
+	// NotChecked are the changes that were not evaluated.
+	NotChecked []string `json:"notChecked,omitempty"`
+	Warnings   []string `json:"warnings,omitempty"`
+	Remarks    []string `json:"notes,omitempty"`
+	Assumed    []string `json:"assumed,omitempty"`
+	Left       []string `json:"leftOut,omitempty"`
 	// Findings are those of all checks, with their places in the input.
 	Findings []finding.Finding `json:"checks,omitempty"`
 }
@@ -31,7 +34,11 @@ func NewNotes(findings []finding.Finding) Notes {
 		switch {
 		case f.Check == finding.ExpectationNotMet:
 			n.Unmet = append(n.Unmet, fmt.Sprintf("%s:%d: %s", f.File, f.Line, f.Text))
-		case checks.IsWarning(f):
+		case f.NotChecked:
+			n.NotChecked = append(n.NotChecked, f.String())
+		case checks.IsListed(f) && f.Level == finding.Note:
+			n.Remarks = append(n.Remarks, f.String())
+		case checks.IsListed(f):
 			n.Warnings = append(n.Warnings, f.String())
 		}
 	}
@@ -61,7 +68,9 @@ func NotesOf(f *facts.Facts, findings []finding.Finding) Notes {
 func (n Notes) Write(out *Text, realNodes []string) {
 	out.Section("Expectations that are not met", n.Unmet)
 	out.Section("Real nodes", realNodes)
+	out.Section("Not checked", n.NotChecked)
 	out.Section("Warnings", n.Warnings)
+	out.Section("Notes", n.Remarks)
 	out.Section("Assumed", n.Assumed)
 	out.Section("Left out", n.Left)
 }
@@ -84,8 +93,16 @@ func (n Notes) Conclusion(ok, gated bool) string {
 		return "The check fails because --strict accepts no warning: " + lists.Some(ids) + ". "
 	case gated && !ok:
 		return "The check fails, but not because of an expectation. "
+	case n.confirmsNothing():
+		return "No target is known to be reached. "
 	case gated:
 		return "All expectations are met. "
 	}
 	return ""
+}
+
+func (n Notes) confirmsNothing() bool {
+	return slices.ContainsFunc(n.Findings, func(f finding.Finding) bool {
+		return f.Check == finding.NothingReached && f.Level == finding.Warning
+	})
 }

@@ -96,13 +96,9 @@ func (t *Table) large(out *Text) {
 			}
 		}
 	}
-	var allowed []string
-	for _, c := range t.Connections {
-		if len(c.From)+len(c.Partly) > 0 || len(c.Unknown) == 0 { // the others are told above
-			allowed = append(allowed, c.String())
-		}
-	}
-	start.Section("Allowed connections (target ← clients)", allowed)
+	isToldAbove := func(c Connection) bool { return len(c.From)+len(c.Partly) == 0 && len(c.Unknown) > 0 }
+	start.Section("Allowed connections (target ← clients)",
+		allowedLines(slices.DeleteFunc(slices.Clone(t.Connections), isToldAbove)))
 	out.WriteString(strings.TrimPrefix(start.String(), "\n"))
 	t.notes(out)
 	out.WriteString("\n")

@@ -17,6 +17,8 @@ const (
 	Unsure  = "unknown" // it may have changed, and depends on what is not simulated
 	Address = "address" // the target sees the client with another address
 	Gained  = "gained"
+	// Rerouted connections still work, but lead to another workload or host.
+	Rerouted = "rerouted"
 )
 
 // Change is what becomes of the connections of some clients to a target.
@@ -35,7 +37,7 @@ type Change struct {
 	Reasons []string `json:"reasons,omitempty"`
 	// Causes are the objects that differ and have to do with it.
 	Causes []string `json:"causes"`
-	// Expected is set for a loss that the file of expectations asks for.
+	// Expected is set for a loss that the file of expectations asks for, and for a change that its target accepts.
 	Expected bool `json:"expected,omitempty"`
 	// IfEnforced is set for a loss that was found with enforced policies, in a cluster that does not enforce them.
 	IfEnforced bool `json:"ifEnforced,omitempty"`
@@ -89,8 +91,10 @@ func ChangeFindings(changes []Change) (out []finding.Finding) {
 			Key:    c.Label() + " " + c.Who, Text: plain.Line(c.sentences())}
 		if c.fails() {
 			f.Check = finding.ConnectionLost
-		} else if c.What == Broken {
+		} else if c.What == Broken && !c.Expected {
 			f.Check = finding.ConnectionBroken
+		} else if c.What == Rerouted && !c.Expected {
+			f.Check = finding.ConnectionRerouted
 		}
 		if !c.Echo {
 			out = append(out, f)

@@ -102,7 +102,7 @@ func (c *checker) checkPart(p facts.Part) (warnings []finding.Finding) {
 		}
 		for _, g := range p.Groups {
 			wrong := g.Clients.And(left).And(judged)
-			if wrong.Empty() || e.IsMetBy(g.At(p.Backend)) {
+			if wrong.Empty() || e.IsMetAt(g.Outcome, p.Backend) {
 				continue
 			}
 			tolerated := c.tolerates(e, p.Line, g.Outcome, wrong)
@@ -135,6 +135,9 @@ func (c *checker) checkPart(p facts.Part) (warnings []finding.Finding) {
 func (c *checker) describe(e *expect.Expectation, p facts.Part, g facts.Group, wrong bitset.Set) string {
 	text := fmt.Sprintf("%s -> %s%s is %s.", strings.Join(c.Names(wrong, p.Line), ", "), p.Target, p.Detail(), g.Sign())
 	why := facts.Explain(g.At(p.Backend).Why(c.Clients[wrong.First()]))
+	if !e.HasSources(g.Outcome) {
+		why = append(why, "It leaves as "+strings.Join(sourcesOf(g.Outcome), " or ")+".")
+	}
 	if p.IsAPI && e.Verb == expect.Deny && e.To.Exits() != nil {
 		why = append(why, "That is the API server. To accept it, first allow the target "+model.APIServerID+".")
 	}
@@ -247,7 +250,8 @@ func BlockedDNS(x *expect.Expectations, c *facts.Facts, from *model.Client, acce
 // cannotLookUp describes the clients that DNS is closed to, although no expectation says anything about that.
 func (c *checker) cannotLookUp(clients bitset.Set) (out []string) {
 	for i := range clients.All() {
-		if BlockedDNS(c.Expect, c.Facts, c.Clients[i], expect.Allow, expect.Deny, expect.Ignore) != nil {
+		if BlockedDNS(c.Expect, c.Facts, c.Clients[i], expect.Allow, expect.Deny, expect.Partial, expect.Keep,
+			expect.Ignore) != nil {
 			out = append(out, fmt.Sprintf("%s cannot look up the Service, because policies block DNS. If it needs no "+
 				"DNS, add: ignore %[1]s -> dns", c.Clients[i].ID))
 		}

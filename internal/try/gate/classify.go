@@ -2,11 +2,8 @@ package gate
 
 import (
 	"slices"
-	"strings"
 
-	"towtank/internal/ground/spelling"
 	"towtank/internal/try/facts"
-	"towtank/internal/try/model"
 )
 
 // This file says what has become of the connections of some clients, from their outcomes in two clusters.
@@ -21,7 +18,7 @@ func (c *comparison) classify(p pair, l *facts.Line) string {
 			return Lost
 		}
 	}
-	if (p.absent || p.misspelt) && what == Lost {
+	if (p.absent || p.replaced) && what == Lost {
 		return Unsure
 	}
 	if l.Workload.IsAbsent() {
@@ -86,38 +83,4 @@ func (c *comparison) difference(p pair) string {
 		return Address
 	}
 	return ""
-}
-
-// isCorrected reports whether a client is a Pod that was assumed for a misspelt selector: a workload with nearly its
-// labels gains the line that is being compared.
-func (c *comparison) isCorrected(from *model.Client) bool {
-	assumed := from.Workload.Assumed
-	for i := range c.staying.All() {
-		pod := c.after.Clients[i].Workload.Clients[0]
-		gains := c.is[i].Level() > c.was[c.earlier[i].Index].Level()
-		if gains && pod.Pod != nil && pod.Namespace == assumed.Namespace && hasOneTypo(assumed.Labels, pod.Labels) {
-			return true
-		}
-	}
-	return false
-}
-
-// hasOneTypo reports whether some labels differ from a Pod's in one letter of one word. Short words and numbers, as in
-// web-a or shard1, rather name another workload.
-func hasOneTypo(asked, has map[string]string) bool {
-	const shortestWord = 5
-	typos := 0
-	for key := range asked {
-		a, b := strings.Split(asked[key], "-"), strings.Split(has[key], "-")
-		if len(a) != len(b) {
-			return false
-		}
-		for i := range a {
-			if a[i] != b[i] && (len(b[i]) < shortestWord || strings.ContainsAny(a[i]+b[i], "0123456789")) {
-				return false
-			}
-			typos += spelling.Distance(a[i], b[i])
-		}
-	}
-	return typos == 1
 }

@@ -9,6 +9,7 @@ import (
 	"towtank/internal/try/bitset"
 	"towtank/internal/try/expect"
 	"towtank/internal/try/facts"
+	"towtank/internal/try/finding"
 	"towtank/internal/try/lists"
 	"towtank/internal/try/model"
 	"towtank/internal/try/policy"
@@ -26,16 +27,16 @@ type comparison struct {
 	was, is            []*facts.Outcome
 	out                []Change
 	// changed has the clients of which a change at a workload was noted.
-	changed map[string]bitset.Set
-	merged  map[string]int // the index in out, by what a change says
+	changed  map[string]bitset.Set
+	replaced map[replacement]bool
+	merged   map[string]int // the index in out, by what a change says
 }
 
 // Compare says who loses or gains a connection from one cluster to the other, or is seen with another address. The
-// expectations, which may be nil, say which losses are intended. It adds to after the clients outside that only before
-// has.
+// expectations, which may be nil, say which losses are intended.
 func Compare(before, after *facts.Facts, x *expect.Expectations) []Change {
 	c := &comparison{before: before, after: after, expect: x, edits: findEdits(before, after),
-		merged: map[string]int{}, changed: map[string]bitset.Set{}}
+		merged: map[string]int{}, changed: map[string]bitset.Set{}, replaced: findReplacements(before, after)}
 	c.pairClients()
 	for _, l := range after.Lines {
 		c.line(before.ByID[l.ID], l)
@@ -45,7 +46,7 @@ func Compare(before, after *facts.Facts, x *expect.Expectations) []Change {
 			c.line(l, nil)
 		}
 	}
-	order := []string{Lost, Broken, Unsure, Address, Gained}
+	order := []string{Lost, Rerouted, Broken, Unsure, Address, Gained}
 	rank := func(change Change) int {
 		if change.Expected {
 			return len(order)
@@ -65,14 +66,8 @@ func Compare(before, after *facts.Facts, x *expect.Expectations) []Change {
 	return c.out
 }
 
-// pairClients finds each client of the newer cluster in the older one. Clients that are no Pods are never gone.
+// pairClients finds each client of the newer cluster in the older one.
 func (c *comparison) pairClients() {
-	for _, old := range c.before.Clients {
-		if old.Workload == nil && c.after.ClientByID[old.ID] == nil {
-			same := *old
-			c.after.AddClient(&same)
-		}
-	}
 	for _, from := range c.after.Clients {
 		old := running(c.before, from.ID)
 		if c.earlier = append(c.earlier, old); old == nil || from.Workload == nil {
@@ -120,8 +115,8 @@ type pair struct {
 	expected                  bool
 	// absent is set if the client or the target is a class of absent Pods.
 	absent bool
-	// misspelt is set if the client was assumed for a selector that is now corrected.
-	misspelt bool
+	// replaced is set if the client or the target was assumed for a selector that is now corrected.
+	replaced bool
 }
 
 // line compares the facts about a port of a target. One of the two lines may be nil.
@@ -189,6 +184,7 @@ func (c *comparison) line(was, is *facts.Line) {
 	}
 	if !alone {
 		c.doors(was, is)
+		c.leads(was, is)
 	}
 }
 
@@ -204,7 +200,7 @@ func (c *comparison) pairOf(from *model.Client, was, is *facts.Line) (pair, bool
 	if old != nil {
 		p.was = c.was[old.Index]
 	}
-	p.misspelt = from.Kind == model.FromAssumed && p.is.Level() < p.was.Level() && c.isCorrected(from)
+	p.replaced = len(c.replaced) > 0 && p.is.Level() < p.was.Level() && c.isReplaced(from, there)
 	// If no workload stays, a new one stands for whoever dialled a target that is gone or broken.
 	if c.staying.Empty() && from.Index == c.after.Given.First() && was != nil && (is == nil || p.is.IsBroken()) {
 		for i := range c.before.Given.All() {
@@ -319,7 +315,7 @@ func (c *comparison) note(what string, p pair, clients bitset.Set, was, is *fact
 	}
 	if what == Unsure && !p.is.Doubtful() && p.was.Doubtful() {
 		change.Reasons = append(change.Reasons, facts.Explain(p.was.Why(c.earlier[clients.First()]))...)
-	} else if what == Unsure && (p.absent || p.misspelt) && !p.is.Doubtful() {
+	} else if what == Unsure && (p.absent || p.replaced) && !p.is.Doubtful() {
 		change.Reasons = append(change.Reasons, "The input has no such Pod, so the connection may be unused.")
 	} else if what == Unsure && there.Guessed() && !p.is.Doubtful() {
 		change.Reasons = append(change.Reasons, "The Pods do not declare such a port, so it may be unused.")
@@ -342,6 +338,9 @@ func (c *comparison) note(what string, p pair, clients bitset.Set, was, is *fact
 
 // add adds a change, or its clients to one that says the same. Clients that are apart are not listed with workloads.
 func (c *comparison) add(change Change, apart bool) {
+	accepts := map[string]string{Lost: finding.ConnectionLost, Broken: finding.ConnectionFails,
+		Rerouted: finding.ConnectionRerouted}
+	change.Expected = change.Expected || c.after.Plan.Ignores(change.Line.Object, accepts[change.What])
 	change.Causes = []string{}
 	for _, id := range change.edited {
 		change.Causes = append(change.Causes, c.how[id])

@@ -24,7 +24,9 @@ func (c *checker) tolerates(e *expect.Expectation, l *facts.Line, o *facts.Outco
 	if !c.Expect.Sampled {
 		return out
 	}
-	isTargetNew, isWildcard := !hasPort && isUnsampledTarget(l, o), strings.HasSuffix(e.From.Name, model.Anything)
+	// The last line of such a file was not chosen by anybody, so it also tolerates a port that only a policy names.
+	isTargetNew := !hasPort && (isUnsampledTarget(l, o) || l.Undeclared && e.To.Name == model.Anything)
+	isWildcard := strings.HasSuffix(e.From.Name, model.Anything)
 	for i := range clients.All() {
 		if isTargetNew || isWildcard && isUnsampledClient(c.Clients[i]) {
 			out.Add(i)

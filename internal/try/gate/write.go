@@ -15,9 +15,11 @@ import (
 	"towtank/internal/try/policy"
 )
 
-// Write returns a file that expects what the facts show: it allows what works, ignores what is not known or works in
-// part, and denies the rest. The facts must have been found with expectations, if only empty ones, so that they have
-// the neighbours and ports which a file is checked with.
+// Write returns a file that expects what the facts show: it allows what works, marks what is not known or works in
+// part, and denies the rest. It has no ignore line, which would accept a loss.
+//
+// The facts must have been found with expectations, if only empty ones, so that they have the neighbours and ports
+// which a file is checked with.
 func Write(c *facts.Facts) string {
 	w := &writing{Facts: c, clientsOf: expect.ClientsOf(c), sets: judge.New(c.Zones),
 		newPods: map[string]*model.Pod{}}
@@ -41,9 +43,15 @@ func Write(c *facts.Facts) string {
 	})
 	// A line of the file may match more than it is meant to, such as an exception within a network. The second round
 	// corrects that, and the third gives up on what is still wrong.
-	for _, onlyIgnore := range []bool{false, false, true} {
+	for _, giveUp := range []bool{false, false, true} {
 		for _, l := range lines {
-			w.cover(l, onlyIgnore)
+			w.cover(l, giveUp)
+		}
+	}
+	for _, l := range lines {
+		if l.Kind == facts.ToService && l.Where((*facts.Outcome).Judged).Empty() && len(l.Groups) > 0 {
+			// It has only a name, so no line is about it yet, and the last one would accept its loss.
+			w.put(expect.Expectation{Verb: expect.Keep, To: patternOf(l)}, expect.Pattern{Name: model.Anything})
 		}
 	}
 	out := expect.Header + "\n"
@@ -53,7 +61,7 @@ func Write(c *facts.Facts) string {
 		for ; i < len(w.rules) && w.rules[i].Number == e.Number; i++ {
 			clients = append(clients, w.rules[i].From.String())
 		}
-		out += fmt.Sprintf("%-6s %s -> %s\n", e.Verb, strings.Join(clients, ", "), e.To)
+		out += fmt.Sprintf("%-6s %s -> %s\n", e.Verb, strings.Join(clients, ", "), e.Target())
 	}
 	return out
 }
@@ -78,8 +86,8 @@ type writing struct {
 	newPods map[string]*model.Pod
 }
 
-// cover adds lines for the facts of a target that the file does not meet yet. With onlyIgnore, it gives up on them.
-func (w *writing) cover(l *facts.Line, onlyIgnore bool) {
+// cover adds lines for the facts of a target that the file does not state yet. With giveUp, it only keeps what fails.
+func (w *writing) cover(l *facts.Line, giveUp bool) {
 	all := l.Where((*facts.Outcome).Judged)
 	var wrong bitset.Set
 	for _, p := range l.Parts() {
@@ -87,8 +95,9 @@ func (w *writing) cover(l *facts.Line, onlyIgnore bool) {
 		for _, e := range expect.About(w.rules, p) {
 			clients := w.clientsOf(e.From).And(left)
 			if !clients.Empty() {
-				unmet := l.Where(func(o *facts.Outcome) bool { return !e.IsMetBy(o.At(p.Backend)) })
-				wrong = wrong.Or(clients.And(unmet))
+				wrong = wrong.Or(clients.And(l.Where(func(o *facts.Outcome) bool {
+					return !e.IsMetAt(o, p.Backend) || !giveUp && understates(e, l, o)
+				})))
 			}
 			left = left.Without(clients)
 		}
@@ -96,34 +105,74 @@ func (w *writing) cover(l *facts.Line, onlyIgnore bool) {
 	for _, o := range openedByName(w.rules, l, w.clientsOf) {
 		wrong = wrong.Or(o.clients)
 	}
-	for _, v := range []expect.Verb{expect.Allow, expect.Deny, expect.Ignore} {
-		// What is denied at a Service is denied at its Pods too, where a connection may work that is broken here.
-		if v == expect.Ignore || !onlyIgnore && (v != expect.Deny || len(l.Backends) == 0) {
-			clients := wrong.And(l.Where(v.IsMetBy))
-			w.add(v, clients, l)
-			wrong = wrong.Without(clients)
+	if giveUp {
+		w.add(expect.Expectation{Verb: expect.Keep}, wrong, l)
+		return
+	}
+	open, closed := wrong.And(l.Where(expect.Allow.IsMetBy)), wrong.And(l.Where(expect.Deny.IsMetBy))
+	// What is denied at a Service is denied at its Pods too, where a connection may work that is broken here.
+	if closed = closed.Without(open); len(l.Backends) > 0 {
+		closed = nil
+	}
+	// The client outside also matches the networks, so the line for it must stand below theirs.
+	w.add(expect.Expectation{Verb: expect.Partial}, wrong.Without(open).Without(closed), l)
+	for _, g := range l.Groups {
+		as := egressSources(g.Outcome)
+		same := open.And(l.Where(func(o *facts.Outcome) bool { return slices.Equal(egressSources(o), as) }))
+		w.add(expect.Expectation{Verb: expect.Allow, As: as}, same, l)
+		if open = open.Without(same); open.Empty() {
+			break
 		}
 	}
+	w.add(expect.Expectation{Verb: expect.Deny}, closed, l)
 }
 
-// add puts a line at the top of the file.
-func (w *writing) add(v expect.Verb, clients bitset.Set, l *facts.Line) {
+// understates reports whether an expectation that is met says less about an outcome than a line of its own would.
+func understates(e *expect.Expectation, l *facts.Line, o *facts.Outcome) bool {
+	if e.Verb == expect.Partial {
+		return o.IsClosed() && len(l.Backends) == 0
+	}
+	isIndirect := len(l.Leads) > 0 && e.To != patternOf(l) // a Service or a route can break while its Pods work
+	return e.Verb == expect.Allow && (isIndirect || e.As == nil && egressSources(o) != nil)
+}
+
+// egressSources returns the sources of an outcome if an Egress gives one of them, and else nil.
+func egressSources(o *facts.Outcome) []string {
+	if !slices.ContainsFunc(o.Sources, func(s facts.Source) bool { return s.Name != facts.NodeSource }) {
+		return nil
+	}
+	return sourcesOf(o)
+}
+
+func sourcesOf(o *facts.Outcome) (out []string) {
+	for _, s := range o.Sources {
+		out = append(out, s.String())
+	}
+	slices.Sort(out)
+	return out
+}
+
+// add puts lines for some clients of a target at the top of the file. e has their verb and their sources.
+func (w *writing) add(e expect.Expectation, clients bitset.Set, l *facts.Line) {
 	if clients.Empty() {
 		return
 	}
-	from := w.patternsFor(v, clients, l)
-	targets := []expect.Pattern{patternOf(l)}
+	from := w.patternsFor(e.Verb, clients, l)
 	if l.Region != nil {
-		for _, network := range l.Region.Alike {
-			targets = append(targets, expect.Pattern{Network: network, Port: l.Port})
+		for _, network := range slices.Backward(l.Region.Alike) {
+			e.To = expect.Pattern{Network: network, Port: l.Port}
+			w.put(e, from...)
 		}
 	}
+	e.To = patternOf(l)
+	w.put(e, from...)
+}
+
+func (w *writing) put(e expect.Expectation, clients ...expect.Pattern) {
+	w.written++
 	var added []*expect.Expectation
-	for _, to := range targets {
-		w.written++
-		for _, p := range from {
-			added = append(added, &expect.Expectation{Number: w.written, Verb: v, From: p, To: to})
-		}
+	for _, from := range clients {
+		added = append(added, &expect.Expectation{Number: w.written, Verb: e.Verb, From: from, To: e.To, As: e.As})
 	}
 	w.rules = append(added, w.rules...)
 }

@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 
 	"towtank/internal/ground/reader"
@@ -22,8 +24,7 @@ func (f *follower) application(r reference) (out []source, err error) {
 		all = []plan.Fields{r.Map("spec", "source")}
 	}
 	for _, s := range all {
-		from := source{namespace: r.Text("spec", "destination", "namespace"),
-			flat: s.Map("directory")["recurse"] != true, overlays: []plan.Fields{overlayOf(s.Map("kustomize"))}}
+		from := source{namespace: r.Text("spec", "destination", "namespace")}
 		switch {
 		case s.Text("chart") != "":
 			url := s.Text("repoURL")
@@ -32,11 +33,19 @@ func (f *follower) application(r reference) (out []source, err error) {
 			}
 			from.dir, err = f.findChart(remoteChart{url, s.Text("chart"), s.Text("targetRevision")})
 		case s.Text("path") != "":
-			from.dir, err = f.locate(s.Text("repoURL"), s.Text("path"))
+			if from.dir, err = f.locate(s.Text("repoURL"), s.Text("path")); err == nil {
+				s, err = f.overridden(s, r.Text("metadata", "name"))
+			}
 		case s.Text("ref") != "": // it has only values
 			continue
 		default:
 			err = errors.New("its source has neither a path nor a chart")
+		}
+		from.flat, from.edit = s.Map("directory")["recurse"] != true, overlayOf(s.Map("kustomize"))
+		for _, replicas := range from.edit.Maps("replicas") {
+			if count, err := strconv.Atoi(replicas.Text("count")); err == nil { // Argo CD also takes a text
+				replicas["count"] = count
+			}
 		}
 		// Such plugins mostly exist to pass an option, as in kustomize build --enable-helm.
 		if name := s.Text("plugin", "name"); strings.Contains(name, "kustomize") && kustomizationIn(from.dir) != "" {
@@ -49,7 +58,7 @@ func (f *follower) application(r reference) (out []source, err error) {
 		if err == nil && (s.Text("chart") != "" || isChart(from.dir)) {
 			name := cmp.Or(s.Text("helm", "releaseName"), r.Text("metadata", "name"))
 			from.release = &Release{Name: name, Namespace: cmp.Or(s.Text("helm", "namespace"), from.namespace)}
-			err = f.argoValues(from.release, s, all)
+			err = f.argoValues(from.release, r, s, all)
 		}
 		if err != nil {
 			return nil, err
@@ -60,7 +69,7 @@ func (f *follower) application(r reference) (out []source, err error) {
 }
 
 // argoValues adds the values of one of an Application's sources.
-func (f *follower) argoValues(to *Release, s plan.Fields, all []plan.Fields) error {
+func (f *follower) argoValues(to *Release, r reference, s plan.Fields, all []plan.Fields) error {
 	helm := s.Map("helm")
 	for _, file := range helm.Texts("valueFiles") {
 		of := s
@@ -71,6 +80,10 @@ func (f *follower) argoValues(to *Release, s plan.Fields, all []plan.Fields) err
 		}
 		if of.Text("chart") != "" {
 			return refuseFields(s, "helm.valueFiles")
+		}
+		file, err := withBuildEnvironment(file, r, s)
+		if err != nil {
+			return err
 		}
 		if !strings.HasPrefix(file, "/") {
 			file = filepath.Join(s.Text("path"), file)
@@ -83,9 +96,12 @@ func (f *follower) argoValues(to *Release, s plan.Fields, all []plan.Fields) err
 		to.values = append(to.values, []byte(helm.Text("values")))
 	}
 	for _, p := range helm.Maps("parameters") {
-		value := p.Text("value")
-		if !strings.HasPrefix(value, "{") { // a list
-			value = strings.ReplaceAll(value, ",", `\,`)
+		value, err := withBuildEnvironment(p.Text("value"), r, s)
+		if err != nil {
+			return err
+		}
+		if !strings.HasPrefix(value, "{") || !strings.HasSuffix(value, "}") { // a list
+			value = strings.ReplaceAll(strings.ReplaceAll(value, `\,`, ","), ",", `\,`)
 		}
 		if p["forceString"] == true {
 			to.flags = append(to.flags, "--set-string="+p.Text("name")+"="+value)
@@ -93,7 +109,70 @@ func (f *follower) argoValues(to *Release, s plan.Fields, all []plan.Fields) err
 			to.Set = append(to.Set, p.Text("name")+"="+value)
 		}
 	}
+	for _, version := range helm.Texts("apiVersions") {
+		to.flags = append(to.flags, "--api-versions="+version)
+	}
+	if version := helm.Text("kubeVersion"); version != "" {
+		to.flags = append(to.flags, "--kube-version="+version)
+	}
 	return nil
+}
+
+// overridden returns a source with the overrides that its directory has for all Applications, and for one of them.
+func (f *follower) overridden(s plan.Fields, application string) (plan.Fields, error) {
+	for _, name := range []string{".argocd-source.yaml", ".argocd-source-" + application + ".yaml"} {
+		file, err := f.locate("", filepath.Join(s.Text("path"), name))
+		if err != nil {
+			continue
+		}
+		data, err := reader.ReadFile(file)
+		if problems := reader.Read(data).Errors; err == nil && len(problems) > 0 {
+			err = brokenError{fmt.Errorf("%s:%d: %s", f.shortPath(file), problems[0].Line, problems[0].Text)}
+		}
+		if err != nil {
+			return s, err
+		}
+		for _, patch := range objectsIn(data) {
+			for _, fixed := range []string{"repoURL", "path", "chart", "targetRevision"} {
+				delete(patch, fixed)
+			}
+			s = mergePatch(s, patch)
+		}
+	}
+	return s, nil
+}
+
+// mergePatch returns an object with a patch of RFC 7386.
+func mergePatch(o, patch plan.Fields) map[string]any {
+	out := map[string]any{}
+	maps.Copy(out, o)
+	for name, value := range patch {
+		if out[name] = value; patch.Map(name) != nil {
+			out[name] = mergePatch(o.Map(name), patch.Map(name))
+		}
+	}
+	return out
+}
+
+// withBuildEnvironment replaces the variables of Argo CD in a text. Both versions get the same made-up commit.
+func withBuildEnvironment(text string, r reference, s plan.Fields) (_ string, err error) {
+	commit := strings.Repeat("a", 40)
+	known := map[string]string{"NAME": r.Text("metadata", "name"), "PROJECT_NAME": r.Text("spec", "project"),
+		"NAMESPACE": r.Text("spec", "destination", "namespace"), "SOURCE_PATH": s.Text("path"),
+		"SOURCE_REPO_URL": s.Text("repoURL"), "SOURCE_TARGET_REVISION": s.Text("targetRevision"),
+		"REVISION": commit, "REVISION_SHORT": commit[:7], "REVISION_SHORT_8": commit[:8]}
+	text = os.Expand(text, func(name string) string {
+		switch rest, isOfApplication := strings.CutPrefix(name, "ARGOCD_APP_"); {
+		case isOfApplication:
+			return known[rest]
+		case name == "$":
+			return name
+		case name == "KUBE_VERSION", name == "KUBE_API_VERSIONS":
+			err = fmt.Errorf("the value of $%s is not known; render it with argocd app manifests", name)
+		}
+		return ""
+	})
+	return text, err
 }
 
 var (

@@ -8,9 +8,11 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 
 	"towtank/internal/ground/reader"
+	"towtank/internal/try/lists"
 	"towtank/internal/try/plan"
 )
 
@@ -25,12 +27,18 @@ func (f *follower) fluxSource(r reference, ref plan.Fields) plan.Fields {
 
 func (f *follower) fluxKustomization(r reference) ([]source, error) {
 	spec, ref := r.Map("spec"), r.Map("spec", "sourceRef")
+	path, only, err := r.path, []string(nil), error(nil)
+	if generator, artifact := f.artifactOf(r); artifact != nil {
+		if ref, path, only, err = f.inRepository(generator, artifact, r.path); err != nil {
+			return nil, err
+		}
+	}
 	url := f.fluxURL(r, ref)
 	// Every repository has a root, so that path does not show that the source is this one.
-	if ref.Text("kind") != "GitRepository" || url == "" && filepath.Join(".", r.path) == "." {
+	if ref.Text("kind") != "GitRepository" || url == "" && filepath.Join(".", path) == "." {
 		return nil, errors.New("its source is not known to be this repository; render it with flux build kustomization")
 	}
-	dir, err := f.locate(url, r.path)
+	dir, err := f.locate(url, path)
 	overlay := overlayOf(spec)
 	if namespace := spec.Text("targetNamespace"); namespace != "" {
 		overlay["namespace"] = namespace
@@ -38,7 +46,16 @@ func (f *follower) fluxKustomization(r reference) ([]source, error) {
 	if pairs := spec.Map("commonMetadata", "labels"); pairs != nil {
 		overlay["labels"] = []plan.Fields{{"pairs": pairs}}
 	}
-	from := source{dir: dir, overlays: []plan.Fields{overlay}}
+	if spec["ignoreMissingComponents"] == true {
+		overlay["components"] = slices.DeleteFunc(slices.Clone(spec.List("components")), func(name any) bool {
+			_, err := f.locate("", filepath.Join(path, fmt.Sprint(name)))
+			return err != nil
+		})
+	}
+	isIgnored := f.sourceIgnore(f.fluxSource(r, ref))
+	from := source{dir: dir, edit: overlay, only: only, skips: func(file string) bool {
+		return filepath.Ext(file) != ".yaml" && filepath.Ext(file) != ".yml" || isIgnored(file)
+	}}
 	if post := spec.Map("postBuild"); post != nil {
 		from.variables = &variables{values: plan.Fields{}}
 		for _, ref := range post.Maps("substituteFrom") {
@@ -58,10 +75,12 @@ type variables struct {
 	values plan.Fields
 	// incomplete is set if there may be more, as in a Secret. unresolved is set once a variable was left as it is.
 	incomplete, unresolved bool
+	// undefined is as in part.
+	undefined []string
 }
 
-// variable matches ${NAME} and ${NAME:=DEFAULT}, and the escaped $${NAME}.
-var variable = regexp.MustCompile(`\$?\$\{(\w+)(?::?[=-]([^}]*))?\}`)
+// variable matches ${NAME}, ${NAME:=DEFAULT}, other forms such as ${NAME/a/b}, and the escaped $${NAME}.
+var variable = regexp.MustCompile(`\$?\$\{(\w+)(?::?[=-]([^}]*)|([:/#%^,][^}]*))?\}`)
 
 // substitute replaces the variables in the text of an object.
 func (v *variables) substitute(o plan.Fields, text []byte) []byte {
@@ -75,12 +94,17 @@ func (v *variables) substitute(o plan.Fields, text []byte) []byte {
 		switch value := v.values.Text(string(m[1])); {
 		case found[1] == '$', size > reader.MaxBytes: // the caller refuses what is too large
 			return found[1:]
+		case m[3] != nil:
+			v.unresolved, v.undefined = true, lists.Union(v.undefined, string(m[1]))
+			return found
 		case value != "":
 			size += len(value)
 			return []byte(value)
 		case v.incomplete:
 			v.unresolved = true
 			return found
+		case m[2] == nil && v.values[string(m[1])] == nil:
+			v.undefined = lists.Union(v.undefined, string(m[1]))
 		}
 		return m[2]
 	})
@@ -99,6 +123,7 @@ func (f *follower) helmRelease(r reference) ([]source, error) {
 		for _, file := range chart.Texts("valuesFiles") {
 			err = cmp.Or(err, f.addFile(from.release, url, file, chart["ignoreMissingValuesFiles"] == true))
 		}
+		from.release.withoutDefaults = from.release.values != nil
 	case chart.Text("chart") != "":
 		url := f.fluxURL(r, chart.Map("sourceRef"))
 		from.dir, err = f.findChart(remoteChart{url, chart.Text("chart"), chart.Text("version")})

@@ -2,10 +2,10 @@ package inputs
 
 import (
 	"cmp"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -17,6 +17,7 @@ import (
 
 	"towtank/internal/ground/plain"
 	"towtank/internal/ground/reader"
+	"towtank/internal/try/finding"
 	"towtank/internal/try/lists"
 	"towtank/internal/try/plan"
 	"towtank/scenarios/lang"
@@ -37,7 +38,9 @@ type reference struct {
 	// origin is that of its file, or "" if another reference has led to it.
 	origin string
 	// path is that of its first source in the repository, or "".
-	path    string
+	path string
+	// cluster is as destination returns it. An object that names none has that of the reference that has applied it.
+	cluster string
 	sources func(*follower, reference) ([]source, error)
 }
 
@@ -48,14 +51,20 @@ var referring = map[string]func(*follower, reference) ([]source, error){
 	"ApplicationSet argoproj.io":                (*follower).applicationSet,
 }
 
+// appliedManifest is what a reference has led to.
+type appliedManifest struct {
+	lang.Manifest
+	by reference
+}
+
 type follower struct {
 	*Set
 	// root is the directory of the repository, and remotes has its names.
-	root    string
-	remotes []string
-	pending []reference
-	applied []lang.Manifest        // what the references have led to
-	objects map[string]plan.Fields // by ID
+	root              string
+	remotes           []string
+	pending, followed []reference
+	applied           []appliedManifest
+	objects           map[string]plan.Fields // by ID
 	// covered has the real paths of the files and directories that references have led to.
 	covered map[string]bool
 	// dirs are the directories that references name, and owners has the reference of each workload and Service.
@@ -65,15 +74,16 @@ type follower struct {
 
 var mayRefer = regexp.MustCompile(`toolkit\.fluxcd\.io/|argoproj\.io/v`)
 
-func (s *Set) follow(args []string) error {
+// follow returns the root of the repository, or "" if the input has no reference.
+func (s *Set) follow(args []string) (root string, _ error) {
 	f := &follower{Set: s, objects: map[string]plan.Fields{}, covered: map[string]bool{},
 		owners: map[[4]string]string{}}
 	refers := func(m lang.Manifest) bool { return mayRefer.Match(m.Data) }
 	if !slices.ContainsFunc(s.Files, refers) || !f.findRoot(args) {
-		return nil
+		return "", nil
 	}
 	for _, m := range s.Files {
-		f.index(m, s.origins[m.Name])
+		f.index(m, s.origins[m.Name], "")
 	}
 	for len(f.pending) > 0 && len(s.Referred) < maxReferences {
 		r := f.next()
@@ -87,10 +97,13 @@ func (s *Set) follow(args []string) error {
 		if err != nil {
 			parts, err = nil, s.renamed(err)
 		}
-		s.Referred[r.id] = err
+		s.Referred[r.id], f.followed = err, append(f.followed, r)
+		if err != nil || slices.ContainsFunc(parts, func(p *part) bool { return p.Skipped != nil }) {
+			f.noteFilesOf(r)
+		}
 		for _, p := range parts {
 			if err := f.take(r, p); err != nil {
-				return err
+				return "", err
 			}
 		}
 		f.pending = slices.DeleteFunc(f.pending, func(r reference) bool {
@@ -98,11 +111,13 @@ func (s *Set) follow(args []string) error {
 			return done || f.covered[r.origin]
 		})
 	}
+	f.keepOneCluster()
 	f.merge(args)
 	for why, names := range s.passed {
 		s.passed[why] = slices.DeleteFunc(names, func(name string) bool { return f.covered[resolved(name)] })
 	}
-	return nil
+	maps.Copy(s.used, f.covered)
+	return f.root, nil
 }
 
 // findRoot finds the git repository of the first argument that is a path. Without one, a directory is its own root.
@@ -147,7 +162,7 @@ func objectsIn(data []byte) (out []plan.Fields) {
 }
 
 // index notes the objects of a file.
-func (f *follower) index(m lang.Manifest, origin string) {
+func (f *follower) index(m lang.Manifest, origin, cluster string) {
 	for _, o := range objectsIn(m.Data) {
 		namespace := cmp.Or(o.Text("metadata", "namespace"), f.options.Release.Namespace, "default")
 		id := o.Text("kind") + " " + namespace + "/" + o.Text("metadata", "name")
@@ -155,7 +170,8 @@ func (f *follower) index(m lang.Manifest, origin string) {
 		f.objects[id] = o
 		if sources := referring[o.Text("kind")+" "+group]; sources != nil {
 			path := cmp.Or(o.Text("spec", "path"), o.Text("spec", "source", "path"))
-			f.pending = append(f.pending, reference{o, id, namespace, m.Name, origin, path, sources})
+			to := cmp.Or(destination(o), cluster)
+			f.pending = append(f.pending, reference{o, id, namespace, m.Name, origin, path, to, sources})
 		}
 	}
 }
@@ -214,6 +230,11 @@ func (f *follower) take(r reference, p *part) error {
 	if p.Broken {
 		f.broken[r.id] = f.renamed(errors.New(p.describeSkipped()))
 	}
+	for _, name := range p.undefined {
+		f.Unread = append(f.Unread, finding.Finding{Check: finding.InputNotRead, Object: r.id, Key: name,
+			Text: fmt.Sprintf("%s: the variable %s has no value, or a form that is not supported. Without a value, "+
+				"Flux either fails or uses an empty text", r.id, name)})
+	}
 	if p.dir != "" {
 		f.dirs = append(f.dirs, p.dir)
 	}
@@ -225,8 +246,8 @@ func (f *follower) take(r reference, p *part) error {
 		if err := f.budget.Spend(m.Data); err != nil {
 			return fmt.Errorf("%s: %w", m.Name, err)
 		}
-		f.applied, f.Unresolved[m.Name] = append(f.applied, m), p.unresolved
-		f.index(m, "")
+		f.applied, f.Unresolved[m.Name] = append(f.applied, appliedManifest{m, r}), p.unresolved
+		f.index(m, "", r.cluster)
 	}
 	return nil
 }
@@ -242,14 +263,9 @@ func (f *follower) own(r reference, parts []*part) error {
 	for _, p := range parts {
 		all = append(all, p.YAML...)
 	}
-	objects := slices.DeleteFunc(objectsIn(all), func(o plan.Fields) bool {
-		return !slices.Contains([]string{"Deployment", "StatefulSet", "DaemonSet", "Service"}, o.Text("kind"))
-	})
+	objects := slices.DeleteFunc(objectsIn(all), func(o plan.Fields) bool { return !isTarget(o) })
 	for _, o := range objects {
 		if other := f.owners[objectKey(o)]; other != "" && other != r.id {
-			// A change inside the parts is not tested, so it makes the finding a new one.
-			f.Unread = append(f.Unread, unread("the environment of "+r.id, fmt.Sprintf("%x", sha256.Sum256(all)),
-				"pass it without the other environments"))
 			return fmt.Errorf("%s and %s both create %s %s; if they are for different clusters, name only one of them",
 				other, r.id, o.Text("kind"), o.Text("metadata", "name"))
 		}
@@ -269,8 +285,8 @@ func (f *follower) isReferred(file string) bool {
 }
 
 // shortPath returns a path of the work tree relative to the working directory.
-func (f *follower) shortPath(path string) string {
-	if relative, err := filepath.Rel(resolved("."), path); err == nil && f.inWorkTree(path) == "" {
+func (s *Set) shortPath(path string) string {
+	if relative, err := filepath.Rel(resolved("."), path); err == nil && s.inWorkTree(path) == "" {
 		return relative
 	}
 	return path
@@ -280,7 +296,9 @@ func (f *follower) shortPath(path string) string {
 // kustomizations that include them, such as one that lists all applications.
 func (f *follower) merge(args []string) {
 	applied := map[[4]string]bool{}
+	var manifests []lang.Manifest
 	for _, m := range f.applied {
+		manifests = append(manifests, m.Manifest)
 		for _, o := range objectsIn(m.Data) {
 			applied[objectKey(o)] = true
 		}
@@ -313,7 +331,7 @@ func (f *follower) merge(args []string) {
 			stray = append(stray, m)
 		}
 	}
-	f.Files = slices.Concat(stray, f.applied, named)
+	f.Files = slices.Concat(stray, manifests, named)
 }
 
 // locate returns the real path of a file in the repository at a URL, which is "" if it is not known.

@@ -69,11 +69,14 @@ func (s *Set) renderChart(path string, r Release) ([]byte, error) {
 	defer remove(scratch)
 	complete := path
 	unbuilt, missing := s.unbuilt(path)
-	if len(unbuilt) > 0 {
+	if len(unbuilt) > 0 || r.withoutDefaults {
 		complete = filepath.Join(scratch.Name(), "chart")
 		if err := s.assemble(path, complete, new(int)); err != nil {
 			return nil, err
 		}
+	}
+	if r.withoutDefaults {
+		_ = scratch.Remove(filepath.Join("chart", "values.yaml")) // it is a link, and the chart need not have the file
 	}
 	args, err := s.helmArguments(complete, r, scratch)
 	if err != nil {
@@ -90,6 +93,7 @@ func (s *Set) renderChart(path string, r Release) ([]byte, error) {
 	} else if err != nil {
 		return nil, brokenError{fmt.Errorf("helm template: %w: %s", err, said)}
 	}
+	s.used[resolved(path)] = true
 	return data, nil
 }
 
@@ -204,6 +208,7 @@ func (s *Set) assemble(chart, to string, count *int) error {
 	} else if !info.IsDir() {
 		return os.Symlink(chart, to)
 	}
+	s.used[resolved(chart)] = *count > 1 || s.used[resolved(chart)] // a dependency
 	if err := os.MkdirAll(filepath.Join(to, "charts"), 0o700); err != nil {
 		return err
 	}

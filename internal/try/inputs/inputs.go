@@ -20,6 +20,7 @@ import (
 	"towtank/internal/ground/reader"
 	"towtank/internal/try/finding"
 	"towtank/internal/try/lists"
+	"towtank/internal/try/plan"
 	"towtank/scenarios/lang"
 )
 
@@ -47,6 +48,8 @@ type Set struct {
 	Left []string
 	// Unread are the manifests that may matter, and that could not be read.
 	Unread []finding.Finding
+	// Unchecked are the files that may become manifests, and that were not read or only in part.
+	Unchecked []plan.Unchecked
 	// AllPolicies is set if the files have all NetworkPolicies of the cluster that their Pods come from.
 	AllPolicies bool
 
@@ -61,6 +64,8 @@ type Set struct {
 	Referred map[string]error
 	// broken has the references that Flux or Argo CD could not render either.
 	broken map[string]error
+	// NamespaceLabels are those that Argo CD adds, by namespace.
+	NamespaceLabels map[string]plan.Fields
 	// Unresolved has the names of the Files in which some variables of Flux have no value.
 	Unresolved map[string]bool
 
@@ -73,8 +78,12 @@ type Set struct {
 	// references have led to.
 	origins    map[string]string
 	kustomized map[string]*rendered // by directory
-	copies     []*revisionCopy
-	pulled     map[string]error // by the path of the archive
+	// used has the real paths of the files and charts that were read. unreadFiles has those of Unchecked, each with
+	// the reference that it belongs to, or "".
+	used        map[string]bool
+	unreadFiles map[string]string
+	copies      []*revisionCopy
+	pulled      map[string]error // by the path of the archive
 }
 
 // Options say how the input is rendered.
@@ -98,7 +107,7 @@ type Options struct {
 func Find(args []string, stdin io.Reader, o Options) (*Set, error) {
 	s := newSet(o)
 	for _, name := range o.ValueFiles {
-		if err := s.options.Release.addValues(name); err != nil {
+		if err := s.addValues(&s.options.Release, name); err != nil {
 			return nil, fmt.Errorf("--values: %w", err)
 		}
 	}
@@ -113,7 +122,8 @@ func Find(args []string, stdin io.Reader, o Options) (*Set, error) {
 func newSet(o Options) *Set {
 	return &Set{options: o, passed: map[string][]string{}, seen: map[string]bool{},
 		origins: map[string]string{}, kustomized: map[string]*rendered{}, Referred: map[string]error{},
-		Unresolved: map[string]bool{}, broken: map[string]error{}, pulled: map[string]error{}}
+		Unresolved: map[string]bool{}, broken: map[string]error{}, pulled: map[string]error{},
+		used: map[string]bool{}, unreadFiles: map[string]string{}, NamespaceLabels: map[string]plan.Fields{}}
 }
 
 // Failure is a part of the input that is missing from the result.
@@ -159,9 +169,11 @@ func (s *Set) fail(path string, err error) error {
 // finish follows the references in what the arguments have led to.
 func (s *Set) finish(args []string) error {
 	if s.options.Repository {
-		if err := s.follow(args); err != nil {
+		root, err := s.follow(args)
+		if err != nil {
 			return err
 		}
+		s.findUnchecked(args, root)
 	}
 	if len(s.Files) == 0 && len(s.Failed) > 0 {
 		return s.Failed[0].Err
@@ -252,6 +264,7 @@ func (s *Set) add(name string, data []byte) error {
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	s.origins[filepath.ToSlash(name)] = resolved(strings.TrimSuffix(name, Rendered))
+	s.used[resolved(name)] = true
 	s.Files = append(s.Files, lang.Manifest{Name: filepath.ToSlash(name), Data: data})
 	return nil
 }

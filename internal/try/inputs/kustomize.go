@@ -16,6 +16,7 @@ import (
 
 	"towtank/internal/ground/plain"
 	"towtank/internal/ground/reader"
+	"towtank/internal/try/plan"
 	"towtank/scenarios/lang"
 )
 
@@ -33,7 +34,7 @@ func kustomizationIn(dir string) string {
 
 // kustomization reads one that the arguments name or contain.
 func (s *Set) kustomization(dir string) error {
-	made, err := s.kustomize(dir)
+	made, err := s.kustomize(dir, nil)
 	if err != nil {
 		if err = fmt.Errorf("%s: %w", dir, err); s.inWorkTree(dir) == "" {
 			err = fmt.Errorf("%w\nwhat kubectl makes of it is read, too: kubectl kustomize %s | towtank try -", err,
@@ -48,20 +49,26 @@ func (s *Set) kustomization(dir string) error {
 	return s.add(dir+Rendered, made.YAML)
 }
 
-// kustomize renders a directory, as kubectl kustomize does. No resource is fetched, and no plugin runs. If only
-// some entries are missing, it returns the rest together with an error.
-func (s *Set) kustomize(dir string) (*rendered, error) {
+// kustomize renders a directory, as kubectl kustomize does after an edit, which may be nil. No resource is fetched, and
+// no plugin runs. If only some entries are missing, it returns the rest together with an error.
+func (s *Set) kustomize(dir string, edit plan.Fields) (*rendered, error) {
 	absolute := resolved(dir) // kustomize treats some relative paths as git URLs
 	made := s.kustomized[absolute]
-	if made == nil {
-		_, err := (&counter{known: map[string]int{}}).of(dir)
+	if made == nil || len(edit) > 0 {
+		var err error
+		for _, name := range append(edit.Texts("components"), ".") {
+			_, tooMany := (&counter{known: map[string]int{}}).of(filepath.Join(dir, name))
+			err = cmp.Or(err, tooMany)
+		}
 		if err == nil {
-			made, err = s.render(absolute)
+			made, err = s.render(absolute, edit)
 		}
 		if err != nil {
 			return nil, err
 		}
-		s.kustomized[absolute] = made
+		if maps.Copy(s.used, made.Read); len(edit) == 0 {
+			s.kustomized[absolute] = made
+		}
 	}
 	if made.Skipped != nil {
 		return made, errors.New(made.describeSkipped())

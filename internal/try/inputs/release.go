@@ -19,9 +19,11 @@ type Release struct {
 	Set, flags []string
 	// values are the contents of files. Later ones override earlier ones.
 	values [][]byte
+	// withoutDefaults is set if the values replace the chart's own values.yaml.
+	withoutDefaults bool
 }
 
-func (r *Release) addValues(file string) error {
+func (s *Set) addValues(r *Release, file string) error {
 	if info, err := os.Stat(file); err == nil && !info.Mode().IsRegular() { // a comparison reads it twice
 		return fmt.Errorf("%s: found a directory or a pipe, allowed: a file", file)
 	}
@@ -32,7 +34,7 @@ func (r *Release) addValues(file string) error {
 	if problems := reader.Read(data).Errors; len(problems) > 0 {
 		return fmt.Errorf("%s:%d: %s", file, problems[0].Line, problems[0].Text)
 	}
-	r.values = append(r.values, data)
+	r.values, s.used[resolved(file)] = append(r.values, data), true
 	return nil
 }
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/gob"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -19,6 +20,7 @@ import (
 	jsonpatch "gopkg.in/evanphx/json-patch.v4"
 
 	"towtank/internal/ground/reader"
+	"towtank/internal/try/plan"
 )
 
 // The renderer is a second process, which runs kustomize. Kustomize has no option to stay offline, and any of its
@@ -53,8 +55,8 @@ func (r *rendered) describeSkipped() string {
 	return "it is read without " + someOf(r.Skipped)
 }
 
-// render starts the renderer for an absolute path.
-func (s *Set) render(dir string) (*rendered, error) {
+// render starts the renderer for an absolute path. edit is merged into the directory's kustomization, and may be nil.
+func (s *Set) render(dir string, edit plan.Fields) (*rendered, error) {
 	command, err := rendererCommand()
 	if err != nil {
 		return nil, err
@@ -67,6 +69,8 @@ func (s *Set) render(dir string) (*rendered, error) {
 		return nil, err
 	}
 	r, from, to := &rendered{}, gob.NewDecoder(out), gob.NewEncoder(in)
+	text, _ := json.Marshal(edit) // it came from JSON
+	_ = to.Encode(text)           // if the renderer has ended, there is no answer
 	for err = from.Decode(r); err == nil && r.Chart != nil; err = from.Decode(r) {
 		_ = to.Encode(s.answer(r.Chart)) // if the renderer has ended, there is no answer
 		r.Chart = nil
@@ -100,8 +104,11 @@ type renderer struct {
 	broken   bool
 	// inflated has the objects of helmCharts, by the paths of files that exist only here.
 	inflated map[string][]byte
-	parent   *gob.Encoder
-	replies  chan chartReply
+	// edit is for the kustomization in the directory root.
+	root    string
+	edit    plan.Fields
+	parent  *gob.Encoder
+	replies chan chartReply
 }
 
 func (r *renderer) run(dir string) {
@@ -111,8 +118,12 @@ func (r *renderer) run(dir string) {
 	jsonpatch.AccumulatedCopySizeLimit = reader.MaxAliasBytes
 	debug.SetMaxStack(baseMemory)
 	go r.watchMemory()
+	from, edit := gob.NewDecoder(os.Stdin), []byte(nil)
+	if r.root = dir; from.Decode(&edit) != nil || json.Unmarshal(edit, &r.edit) != nil {
+		os.Exit(1)
+	}
 	go func() {
-		for from := gob.NewDecoder(os.Stdin); ; {
+		for {
 			var reply chartReply
 			if from.Decode(&reply) != nil {
 				os.Exit(1)

@@ -83,7 +83,7 @@ func (s *Set) valuesAt(revision, name, input string) error {
 			s.NewValues = append(s.NewValues, name)
 		}
 	}
-	return s.options.Release.addValues(cmp.Or(at, name))
+	return s.addValues(&s.options.Release, cmp.Or(at, name))
 }
 
 // resolved returns the absolute path of a file, without links if it exists.
@@ -274,7 +274,8 @@ func (c *revisionCopy) copy(name string, whole bool) error {
 		case e.mode == modeLink:
 			err = c.link(e, "", whole)
 		case inside:
-			err = c.file(e, whole || onTheWay || isManifestName(e.path) || marksDirectory(e.path))
+			err = c.file(e, whole || onTheWay || isManifestName(e.path) || mayConfigure(e.path) ||
+				marksDirectory(e.path))
 		}
 		if err != nil {
 			return err

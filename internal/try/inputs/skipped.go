@@ -3,6 +3,7 @@ package inputs
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -29,6 +30,10 @@ func (r *renderer) ReadFile(path string) ([]byte, error) {
 	}
 	var skipped []string
 	dir, broken := filepath.Dir(path), false
+	isEdited := dir == r.root && len(r.edit) > 0
+	if isEdited {
+		k = edited(k, r.edit)
+	}
 	skip := func(what string, why error) {
 		skipped = append(skipped, fmt.Sprintf("%s (%v)", what, why))
 		broken = broken || isBroken(why)
@@ -69,10 +74,29 @@ func (r *renderer) ReadFile(path string) ([]byte, error) {
 	if skipped != nil {
 		k["patches"] = r.targetPatches(dir, k)
 		k["resources"] = append([]any{}, k.List("resources")...) // an empty kustomization is an error
-	} else if charts == nil {
+	} else if charts == nil && !isEdited {
 		return data, nil
 	}
 	return yaml.Marshal(k)
+}
+
+// edited changes a kustomization as Flux and Argo CD do: they append to its lists, add to its maps, and replace its
+// other fields. A later entry of replicas wins.
+func edited(k, edit plan.Fields) plan.Fields {
+	out := plan.Fields{}
+	maps.Copy(out, k)
+	for name, value := range edit {
+		switch has := k.Map(name); {
+		case value == nil:
+		case edit.List(name) != nil:
+			out[name] = append(k.List(name), edit.List(name)...)
+		case has != nil:
+			maps.Copy(has, edit.Map(name))
+		default:
+			out[name] = value
+		}
+	}
+	return out
 }
 
 // IsVirtual reports whether a file has the objects of helmCharts.

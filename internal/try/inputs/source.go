@@ -1,6 +1,7 @@
 package inputs
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"maps"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 
 	"sigs.k8s.io/yaml"
@@ -27,12 +29,18 @@ type source struct {
 	release *Release
 	// flat is set if the directories below a plain directory do not count.
 	flat bool
-	// overlays are kustomizations without resources, which are applied in turn.
+	// skips reports whether a file of a plain directory is left out. It may be nil.
+	skips func(path string) bool
+	// edit is merged into the kustomization of the directory, or into one that lists its files.
+	edit plan.Fields
+	// overlays are kustomizations without resources, which are applied in turn to a rendered chart.
 	overlays []plan.Fields
 	// namespace is that of the objects that have none.
 	namespace string
 	// variables is nil if none are substituted.
 	variables *variables
+	// only has the directories that its artifact contains. It is nil if it has the whole repository.
+	only []string
 	// plugin is the name of a plugin of Argo CD, in whose place kustomize is run.
 	plugin string
 }
@@ -42,17 +50,23 @@ type part struct {
 	rendered
 	dir        string
 	unresolved bool
+	// undefined are the variables that it uses, and that have no value or a form that is not supported.
+	undefined []string
 	// files are set if its objects are exactly those of some plain files. Findings then keep their lines.
 	files []lang.Manifest
 }
 
 func (f *follower) render(from source) (p *part, err error) {
 	p = &part{dir: from.dir, rendered: rendered{YAML: from.generated, Read: map[string]bool{}}}
-	if from.release != nil {
+	switch {
+	case from.release != nil:
 		p.Read[from.dir] = true
 		p.YAML, err = f.renderChart(from.dir, *from.release)
-	} else if from.dir != "" {
-		err = f.collect(p, from.dir, from.flat)
+	case from.dir == "":
+	case kustomizationIn(from.dir) != "":
+		err = f.addKustomization(p, from.dir, from.edit)
+	default:
+		err, from.overlays = f.collect(p, from), []plan.Fields{from.edit}
 	}
 	for _, overlay := range from.overlays {
 		if err == nil && len(overlay) > 0 {
@@ -61,6 +75,12 @@ func (f *follower) render(from source) (p *part, err error) {
 	}
 	if err != nil {
 		return nil, err
+	}
+	for _, file := range lists.Sorted(p.Read) {
+		has := func(dir string) bool { return isBelow(filepath.ToSlash(file), filepath.ToSlash(dir)) }
+		if inside, ok := within(f.root, file); ok && from.only != nil && !slices.ContainsFunc(from.only, has) {
+			return nil, brokenError{fmt.Errorf("it needs %s, which its artifact does not have", inside)}
+		}
 	}
 	if problems := reader.Read(p.YAML).Errors; len(problems) > 0 {
 		return nil, brokenError{errors.New(problems[0].Text)}
@@ -76,7 +96,7 @@ func (f *follower) render(from source) (p *part, err error) {
 		data, _ := yaml.Marshal(o) // it came from JSON
 		if from.variables != nil {
 			data = from.variables.substitute(o, data)
-			p.unresolved = from.variables.unresolved
+			p.unresolved, p.undefined = from.variables.unresolved, from.variables.undefined
 		}
 		if out = append(append(out, "---\n"...), data...); len(out) > reader.MaxBytes {
 			return nil, reader.ErrTooLarge
@@ -93,23 +113,36 @@ func (f *follower) render(from source) (p *part, err error) {
 	return p, nil
 }
 
-// collect adds the objects of a kustomization or of a plain directory.
-func (f *follower) collect(p *part, dir string, flat bool) error {
-	return filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
+// addKustomization adds the objects of a kustomization.
+func (f *follower) addKustomization(p *part, dir string, edit plan.Fields) error {
+	inside, _ := within(f.root, dir)
+	for _, name := range edit.Texts("components") {
+		if _, err := f.locate("", filepath.Join(inside, name)); err != nil {
+			return err
+		}
+	}
+	made, err := f.kustomize(dir, edit)
+	if made == nil {
+		return err
+	}
+	p.add(made)
+	return nil
+}
+
+// collect adds the objects of a plain directory.
+func (f *follower) collect(p *part, from source) error {
+	return filepath.WalkDir(from.dir, func(path string, e fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
 			return err
 		case len(p.YAML) > reader.MaxBytes:
 			return reader.ErrTooLarge
-		case e.IsDir() && path != dir && (flat || strings.HasPrefix(e.Name(), ".")):
+		case e.IsDir() && path != from.dir && (from.flat || strings.HasPrefix(e.Name(), ".")):
 			return fs.SkipDir
 		case e.IsDir() && kustomizationIn(path) != "":
-			made, err := f.kustomize(path)
-			if made == nil {
-				return err
-			}
-			p.add(made)
-			return fs.SkipDir
+			return cmp.Or(f.addKustomization(p, path, nil), fs.SkipDir)
+		case !e.IsDir() && from.skips != nil && from.skips(path):
+			p.Read[resolved(path)] = true // it must not count as a stray manifest either
 		case filepath.Ext(path) == ".jsonnet":
 			return fmt.Errorf("%s needs Jsonnet", e.Name())
 		case !e.IsDir() && isManifestName(path):
@@ -158,7 +191,7 @@ func (f *follower) overlay(p *part, k plan.Fields) error {
 	if err != nil {
 		return err
 	}
-	made, err := f.kustomize(scratch.Name())
+	made, err := f.kustomize(scratch.Name(), nil)
 	if made == nil {
 		return err
 	}
@@ -194,7 +227,7 @@ func refuseFields(o plan.Fields, paths ...string) error {
 func (f *follower) addFile(to *Release, url, name string, isOptional bool) error {
 	path, err := f.locate(url, name)
 	if err == nil {
-		return to.addValues(path)
+		return f.addValues(to, path)
 	} else if isOptional {
 		return nil
 	}

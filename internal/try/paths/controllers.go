@@ -123,10 +123,16 @@ func (c *Dialler) resembles(n *model.Neighbour, route plan.Route) policy.Match {
 	isGeneric := func(word string) bool {
 		return strings.HasPrefix(word, "ingress") || strings.HasPrefix(word, "gateway")
 	}
+	// A label that was made for the controller has such a word in its key, or as its value. An application may have one
+	// in its name, as payment-gateway has.
+	isMarked := slices.ContainsFunc(lists.Sorted(n.Labels), func(key string) bool {
+		value := n.Labels[key]
+		return slices.ContainsFunc(wordsOf(key), isGeneric) || isGeneric(value) || strings.Contains(value, "ingress")
+	})
 	isOfGateway := func(key string) bool { return slices.Contains(route.Gateways, n.Labels[key]) }
 	switch {
 	case slices.ContainsFunc(named, isWanted), slices.ContainsFunc(gatewayLabels, isOfGateway),
-		named == nil && slices.ContainsFunc(wordsOf(ofNamespace), isGeneric):
+		named == nil && (slices.ContainsFunc(wordsOf(ofNamespace), isGeneric) || isMarked):
 		return best
 	case named == nil && slices.ContainsFunc(wordsOf(ofPod), isGeneric):
 		return policy.Maybe
@@ -175,24 +181,6 @@ func (c *Dialler) fromControllers(route plan.Route, sp *facts.ServicePort) *fact
 	return o
 }
 
-// fromCiliumProxy returns nil unless Cilium serves a route, and its policies decide at every endpoint.
-func (c *Dialler) fromCiliumProxy(route plan.Route, sp *facts.ServicePort) *facts.Outcome {
-	isOther := func(class string) bool { return !slices.Contains(wordsOf(class), "cilium") }
-	if !c.Plan.RunsCilium || route.Classes == nil || slices.ContainsFunc(route.Classes, isOther) {
-		return nil
-	}
-	asProxy := func(model.End) policy.Endpoint { return policy.Endpoint{IsProxy: true} }
-	var outcomes []*facts.Outcome
-	for _, d := range sp.Destinations() {
-		if !d.Pod.IsComputed(policy.Ingress) {
-			return nil
-		}
-		proxy := c.Sets.Decide(judge.Link{To: d}, asProxy)
-		outcomes = append(outcomes, facts.Only(cmp.Or(proxy.Blocked, proxy.Doubt)))
-	}
-	return facts.Merge(outcomes)
-}
-
 func uncertain(o *facts.Outcome, why *facts.Cause) *facts.Outcome {
 	o.Certain, o.Doubts = false, lists.Union(o.Doubts, why)
 	return o
@@ -215,9 +203,12 @@ func (c *Dialler) fromAssumedController(route plan.Route, sp *facts.ServicePort)
 		}
 		o := c.fromController(w.Pods[0], sp)
 		if match == policy.Maybe && o.Passed {
-			uncertain(o, facts.Because(facts.Unknown,
-				"The Pods of %s admit %s, which may or may not be the controller of the route. If the controller "+
-					"runs in another namespace, select that with a namespaceSelector", sp.ID, w.Assumed.Title))
+			advice := "Add the controller to the input"
+			if w.Assumed.Namespace == sp.Namespace {
+				advice = "If the controller runs in another namespace, select that with a namespaceSelector"
+			}
+			uncertain(o, facts.Because(facts.Unknown, "The Pods of %s admit %s, which may or may not be the "+
+				"controller of the route. %s", sp.ID, w.Assumed.Title, advice))
 		}
 		if best == nil || rank(o) > rank(best) {
 			best = o

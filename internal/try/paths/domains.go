@@ -69,7 +69,7 @@ func (c *Dialler) aliasRules() (out []*policy.Rule) {
 		isTested := isAllowed || hasRules && c.Tried(svc.Namespace)
 		for _, e := range cmp.Or(c.Expect, &expect.Expectations{}).Lines {
 			matches := hasRules && e.To.IsBehind(chain) || e.To.IsService(svc) && c.Tried(svc.Namespace)
-			isTested = isTested || matches
+			isTested = isTested || matches && e.Verb != expect.Keep
 			if matches && e.To.Port.Protocol != "" {
 				out = append(out, &policy.Rule{Domains: full, Ports: []policy.PortRange{e.To.Port}})
 			}
@@ -136,7 +136,7 @@ func (c *Dialler) domainLine(l *facts.Line) {
 	q.dial = func(p *model.Pod) *facts.Outcome {
 		o := c.dialDomain(p, d, l.Dialled)
 		c.Sets.DoubtAddress(o, p, d, l.Dialled, c.mayUseName(p, d, l.Dialled))
-		o.As, o.Seen = nil, nil // the lines of the outside have them
+		o.As, o.Seen, o.Sources = nil, nil, nil // the lines of the outside have them
 		return o
 	}
 	c.fromInside(l, q)

@@ -174,11 +174,11 @@ func (c *Dialler) Leave(o *facts.Outcome, p *model.Pod, d model.Destination, ofN
 			continue
 		}
 		for _, source := range possibleSources(p, b.Source, applied) {
-			seen := c.seenAs(source, applied)
+			seen, by := c.seenAs(source, applied)
 			if seen != facts.NodesAddress || ofNode {
 				o.As = lists.Union(o.As, source.String())
 			}
-			o.Seen = lists.Union(o.Seen, seen)
+			o.Seen, o.Sources = lists.Union(o.Seen, seen), lists.Union(o.Sources, by)
 		}
 	}
 }
@@ -220,7 +220,7 @@ func (c *Dialler) apiServer() {
 		c.AddLine(l)
 		c.dialOut(l, to...)
 		for _, g := range l.Groups {
-			g.As, g.Seen, g.Open, g.Shut = nil, nil, nil, nil
+			g.As, g.Seen, g.Sources, g.Open, g.Shut = nil, nil, nil, nil, nil
 		}
 	}
 }
@@ -252,12 +252,13 @@ func (t testedPods) List(kind kube.Kind) []runtime.Object {
 }
 
 // seenAs says with which address a Pod leaves. One that a pool has given is another one in another cluster.
-func (c *Dialler) seenAs(source netip.Addr, applied []model.Exit) string {
+func (c *Dialler) seenAs(source netip.Addr, applied []model.Exit) (string, facts.Source) {
 	for _, e := range applied {
 		for i, a := range e.Spec.Addresses() {
 			if ip, _ := netip.ParseAddr(a.IP); ip != source {
 				continue
 			}
+			by := facts.Source{Name: facts.EgressPrefix + e.Name}
 			if c.Plan != nil {
 				given := c.Plan.Objects["Egress "+e.Name].Map("spec")
 				if given.Text("egressIP") == "" && len(given.Texts("egressIPs")) <= i {
@@ -265,16 +266,17 @@ func (c *Dialler) seenAs(source netip.Addr, applied []model.Exit) string {
 					for _, r := range c.Plan.Objects["ExternalIPPool "+a.Pool].Maps("spec", "ipRanges") {
 						ranges = append(ranges, cmp.Or(r.Text("cidr"), r.Text("start")+"-"+r.Text("end")))
 					}
-					return fmt.Sprintf("of Egress %s from pool %s, %s", e.Name, a.Pool, lists.Some(ranges))
+					return fmt.Sprintf("of Egress %s from pool %s, %s", e.Name, a.Pool, lists.Some(ranges)), by
 				}
 			}
-			return source.String()
+			by.Address = source.String()
+			return by.Address, by
 		}
 	}
 	if c.NodeNameAt[source] != "" {
-		return facts.NodesAddress
+		return facts.NodesAddress, facts.Source{Name: facts.NodeSource}
 	}
-	return source.String()
+	return source.String(), facts.Source{Name: facts.NodeSource} // a Pod's own address is as little its choice
 }
 
 // byGateway is the cause where Pods leave by the gateway of a pool, and the simulation has no router there; else nil.

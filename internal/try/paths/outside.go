@@ -15,6 +15,7 @@ import (
 	"towtank/internal/try/judge"
 	"towtank/internal/try/lists"
 	"towtank/internal/try/model"
+	"towtank/internal/try/plan"
 	"towtank/internal/try/policy"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -141,15 +142,20 @@ func (c *Dialler) fromOutside(e entering, l *facts.Line) *facts.Outcome {
 
 // GivesNodePort reports whether the manifests say which node port a port has.
 func (c *Dialler) GivesNodePort(sp *facts.ServicePort) bool {
+	return c.givenPort(sp)["nodePort"] != nil
+}
+
+// givenPort returns a port as the manifests have it, without defaults, or nil.
+func (c *Dialler) givenPort(sp *facts.ServicePort) plan.Fields {
 	if c.Plan == nil {
-		return false
+		return nil
 	}
 	ports := c.Plan.Objects[sp.ID].List("spec", "ports")
 	if sp.Index >= len(ports) {
-		return false
+		return nil
 	}
 	port, _ := ports[sp.Index].(map[string]any)
-	return port["nodePort"] != nil
+	return port
 }
 
 // sourceRanges returns the networks that the load balancer of a Service admits. It is empty if it admits everybody.

@@ -26,14 +26,23 @@ func (c *Dialler) routes() {
 		if strings.HasPrefix(b.Of, "UDPRoute ") {
 			protocol = corev1.ProtocolUDP
 		}
+		route := c.Plan.Routes[b.Of]
+		if route.Refusal != "" {
+			return facts.Only(facts.Because(facts.Unreached, "No Gateway accepts %s: %s", b.Of, route.Refusal))
+		}
 		if why := notGranted(b); why != nil {
 			return facts.Only(why)
 		}
 		sp, why := c.portOf(b, protocol)
-		if why = cmp.Or(why, c.LeadsNowhere(sp)); why != nil || sp == nil || !c.HasPolicies {
-			return facts.Only(why)
+		why = cmp.Or(why, c.LeadsNowhere(sp))
+		o := facts.Only(why)
+		if why == nil && sp != nil && c.HasPolicies {
+			o = c.fromControllers(route, sp)
 		}
-		return c.fromControllers(c.Plan.Routes[b.Of], sp)
+		if route.Doubt != "" && o.Passed {
+			uncertain(o, c.Sets.Once("It is not known whether a Gateway accepts %s: %s", b.Of, route.Doubt))
+		}
+		return o
 	})
 }
 
@@ -113,13 +122,18 @@ func (c *Dialler) callers(kind facts.TargetKind, backends []plan.Backend, from *
 		}
 		l := lines[b.Of]
 		if l == nil {
-			l = &facts.Line{Kind: kind, Target: b.Of, Object: b.Of, ID: b.Of, Name: name, Related: []string{b.Of}}
+			route := c.Plan.Routes[b.Of]
+			l = &facts.Line{Kind: kind, Target: b.Of, Object: b.Of, ID: b.Of, Name: name, Doors: route.Doors,
+				Related: append([]string{b.Of}, route.Parents...)}
 			lines[b.Of], order = l, append(order, l)
 		}
 		l.Related = append(l.Related, "Service "+b.Namespace+"/"+b.Service)
-		if sp, _ := c.portOf(b, ""); sp != nil {
-			l.Backends = lists.Union(l.Backends, sp.Backends()...)
+		lead := facts.Lead{Others: []string{"Service " + b.Namespace + "/" + b.Service}}
+		if sp, _ := c.portOf(b, ""); sp != nil && len(sp.At) > 0 {
+			lead = sp.Lead()
 		}
+		l.Backends = lists.Union(l.Backends, lead.Backends...)
+		addLead(l, b.Matches, lead)
 		outcomes[l] = append(outcomes[l], dial(b))
 	}
 	for _, l := range order {
@@ -135,6 +149,21 @@ func (c *Dialler) callers(kind facts.TargetKind, backends []plan.Backend, from *
 		l.Add(from, o)
 		c.asAnybody(l)
 		c.AddLine(l)
+	}
+}
+
+// addLead notes that some requests of a line go to a backend. A webhook has no matches.
+func addLead(l *facts.Line, matches []plan.Match, to facts.Lead) {
+	if matches == nil {
+		matches = []plan.Match{{}}
+	}
+	for _, m := range matches {
+		i := slices.IndexFunc(l.Leads, func(lead facts.Lead) bool { return lead.Match == m })
+		if i < 0 {
+			i, l.Leads = len(l.Leads), append(l.Leads, facts.Lead{Match: m})
+		}
+		lead := &l.Leads[i]
+		lead.Backends, lead.Others = lists.Union(lead.Backends, to.Backends...), lists.Union(lead.Others, to.Others...)
 	}
 }
 

@@ -92,6 +92,7 @@ func (c *Dialler) service(svc *facts.Service) {
 			}
 		}
 	}
+	l.Leads = []facts.Lead{{Backends: l.Backends, Others: strings.Fields(svc.Spec.ExternalName)}}
 	o := facts.Only(why)
 	for _, w := range c.Dialling {
 		l.Add(w.Client, o)
@@ -258,7 +259,7 @@ func (c *Dialler) servicePort(sp *facts.ServicePort, related []string) *facts.Li
 	to, port := sp.Target(lang.AddrService), policy.Port(uint16(sp.Port.Port), sp.Port.Protocol)
 	l := &facts.Line{Kind: facts.ToService, Target: sp.ID + ":" + port.String(), Object: sp.ID, Name: model.Key(sp),
 		Port:    port,
-		Dialled: port, Related: related, Backends: sp.Backends()}
+		Dialled: port, Related: related, Backends: sp.Backends(), Leads: []facts.Lead{sp.Lead()}}
 	l.ID = l.Target
 	local := ptr.Deref(sp.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal
 	ips := model.Addresses(sp.Spec.ClusterIPs)
@@ -407,7 +408,7 @@ func (c *Dialler) closed(sp *facts.ServicePort, p *model.Pod, port uint16, isEnd
 					model.Serves(o, port, sp.Port.Protocol)
 			}):
 				return fmt.Sprintf("%s. Change spec.selector of %s, which selects %s, too", text, sp.ID, p.Of.ID)
-			case int32(port) == sp.Port.Port:
+			case int32(port) == sp.Port.Port && c.givenPort(sp)["targetPort"] == nil:
 				return fmt.Sprintf("%s. Set %s.targetPort of %s: without one it is the same as port", text, field,
 					sp.ID)
 			}

@@ -85,6 +85,14 @@ func Survey(clusters ...*Dialler) error {
 			return c.Err
 		}
 	}
+	// A client that is no Pod is never gone, so the newest cluster has those of all.
+	for _, c := range clusters[1:] {
+		for _, old := range c.Clients {
+			if same := *old; old.Workload == nil && first.ClientByID[old.ID] == nil {
+				first.AddClient(&same)
+			}
+		}
+	}
 	return nil
 }
 

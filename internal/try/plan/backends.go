@@ -18,6 +18,8 @@ type Backend struct {
 	Port     int
 	PortName string
 	Grant    Grant
+	// Matches are the requests that it gets.
+	Matches []Match
 }
 
 // Grant says whether a route may use a Service.
@@ -38,6 +40,15 @@ type Route struct {
 	Classes []string
 	// HasController is set if the input has each class, and so names the controller.
 	HasController bool
+
+	// Parents are the IDs of all objects that it names as parents. HasAbsentParent is set if one may be elsewhere.
+	Parents         []string
+	HasAbsentParent bool
+	// Doors names the Gateways and the listeners that serve it, and Ports are those of these listeners.
+	Doors []string
+	Ports []uint16
+	// Refusal says why no listener accepts it, and Doubt why one may or may not.
+	Refusal, Doubt string
 }
 
 // ofKind returns the objects of a kind that the simulated API server need not know.
@@ -69,10 +80,8 @@ func (p *Plan) routeOf(o *object) (r Route) {
 	}
 	for _, parent := range o.Maps("spec", "parentRefs") {
 		r.Gateways = append(r.Gateways, parent.Text("name"))
-		for _, gateway := range p.ofKind("Gateway", gatewayAPI) {
-			if gateway.name == parent.Text("name") && gateway.namespace == cmp.Or(parent.Text("namespace"), o.namespace) {
-				add(gateway.Text("spec", "gatewayClassName"), p.ofKind("GatewayClass", gatewayAPI), "controllerName")
-			}
+		if gateway := p.gatewayOf(o, parent); gateway != nil {
+			add(gateway.Text("spec", "gatewayClassName"), p.ofKind("GatewayClass", gatewayAPI), "controllerName")
 		}
 	}
 	return r
@@ -100,39 +109,68 @@ func (p *Plan) grantFor(route *object, namespace, service string) Grant {
 	return NotGranted
 }
 
-// findBackends notes where an object leads, if it is an Ingress or a route.
-func (p *Plan) findBackends(o *object) {
-	first := len(p.Backends)
-	ingress := func(field string, backend Fields) {
+// findRoutes notes where the Ingresses and routes lead. It needs to know all releases that were not read.
+func (p *Plan) findRoutes() {
+	for _, o := range p.all {
+		first := len(p.Backends)
+		switch {
+		case o.is("Ingress"):
+			p.Routes[o.id()] = p.routeOf(o)
+			p.findIngressBackends(o)
+		case o.group() == gatewayAPI && strings.HasSuffix(o.kind, "Route"):
+			route := p.routeOf(o)
+			p.findRouteBackends(o, p.attach(o, &route))
+			p.Routes[o.id()] = route
+		case o.group() == gatewayAPI:
+			p.Objects[o.id()] = Fields{"spec": o.Fields["spec"]}
+		}
+		if len(p.Backends) > first {
+			p.Objects[o.id()] = Fields{"spec": o.Fields["spec"]}
+		} else {
+			delete(p.Routes, o.id())
+		}
+	}
+}
+
+func (p *Plan) findIngressBackends(o *object) {
+	add := func(field string, backend Fields, m Match) {
 		// Amazon's controller has actions in the place of Services.
 		if s := backend.Map("service"); s != nil && s.Text("port", "name") != "use-annotation" {
 			p.Backends = append(p.Backends, Backend{Of: o.id(), Field: field + ".service", Namespace: o.namespace,
-				Service: s.Text("name"), Port: s.Number("port", "number"), PortName: s.Text("port", "name")})
+				Service: s.Text("name"), Port: s.Number("port", "number"), PortName: s.Text("port", "name"),
+				Matches: []Match{m}})
 		}
 	}
-	if o.is("Ingress") {
-		ingress("spec.defaultBackend", o.Map("spec", "defaultBackend"))
-	}
+	add("spec.defaultBackend", o.Map("spec", "defaultBackend"), Match{Host: AnyHost})
 	for i, rule := range o.Maps("spec", "rules") {
 		for j, path := range rule.Maps("http", "paths") {
-			if o.is("Ingress") {
-				ingress(fmt.Sprintf("spec.rules[%d].http.paths[%d].backend", i, j), path.Map("backend"))
-			}
+			add(fmt.Sprintf("spec.rules[%d].http.paths[%d].backend", i, j), path.Map("backend"),
+				newMatch(rule.Text("host"), path.Text("path"), path.Text("pathType")))
 		}
+	}
+}
+
+func (p *Plan) findRouteBackends(o *object, hosts []string) {
+	for i, rule := range o.Maps("spec", "rules") {
+		const most = 64 // the limit of the API for matches, and more than that for hosts
+		if n := max(len(o.List("spec", "hostnames")), len(rule.List("matches"))); n > most {
+			p.refuse(o, fmt.Sprintf("spec.rules[%d]", i), "found %d hosts or matches, allowed: at most %d", n, most)
+			return
+		}
+		matches := matchesOf(rule, hosts)
 		for j, ref := range rule.Maps("backendRefs") {
-			if o.group() == gatewayAPI && strings.HasSuffix(o.kind, "Route") && ref.Text("group") == "" &&
-				cmp.Or(ref.Text("kind"), "Service") == "Service" {
-				b := Backend{Of: o.id(), Field: fmt.Sprintf("spec.rules[%d].backendRefs[%d]", i, j),
-					Namespace: cmp.Or(ref.Text("namespace"), o.namespace), Service: ref.Text("name"), Port: ref.Number("port")}
-				b.Grant = p.grantFor(o, b.Namespace, b.Service)
-				p.Backends = append(p.Backends, b)
+			if !isService(ref) || ref["weight"] == float64(0) {
+				continue
 			}
+			b := Backend{Of: o.id(), Field: fmt.Sprintf("spec.rules[%d].backendRefs[%d]", i, j), Matches: matches,
+				Namespace: cmp.Or(ref.Text("namespace"), o.namespace), Service: ref.Text("name"),
+				Port: ref.Number("port")}
+			b.Grant = p.grantFor(o, b.Namespace, b.Service)
+			p.Backends = append(p.Backends, b)
 		}
 	}
-	if len(p.Backends) > first {
-		p.Routes[o.id()] = p.routeOf(o)
-	}
-	if len(p.Backends) > first || o.kind == "ReferenceGrant" && o.group() == gatewayAPI {
-		p.Objects[o.id()] = Fields{"spec": o.Fields["spec"]}
-	}
+}
+
+func isService(backendRef Fields) bool {
+	return backendRef.Text("group") == "" && cmp.Or(backendRef.Text("kind"), "Service") == "Service"
 }

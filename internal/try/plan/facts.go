@@ -249,6 +249,19 @@ func (p *Plan) HasPolicies() bool {
 		func(o *object) bool { return o.is(kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy) })
 }
 
+// Namespaces returns those that the input describes, or in which it has workloads or Services.
+func (p *Plan) Namespaces() []string {
+	has := map[string]bool{}
+	for _, o := range p.all {
+		if o.is(kube.KindNamespace) {
+			has[o.name] = true
+		} else if o.pod() != nil || o.is(kube.KindService) {
+			has[o.namespace] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(has))
+}
+
 // IsFromCluster reports whether an object of the input was read from a cluster, and not from a manifest.
 func (p *Plan) IsFromCluster(id string) bool {
 	o := cmp.Or(p.named[id], p.sources[id])

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -72,6 +73,31 @@ func roleOf(name string) role {
 		return hostValue
 	}
 	return anyValue
+}
+
+// ofHost matches a setting such as DB_HOST or --db-host. A plain HOST is usually where the program itself listens.
+var ofHost = regexp.MustCompile(`(?i)^(.*[a-z0-9].*?)(host|hostname|addr|address|server)$`)
+
+// portSetting returns the name of the setting that has the port for a host, as DB_PORT has for DB_HOST, or "".
+func portSetting(name string) string {
+	m := ofHost.FindStringSubmatch(name)
+	switch {
+	case m == nil:
+		return ""
+	case m[2] == strings.ToUpper(m[2]):
+		return m[1] + "PORT"
+	case m[2] == strings.ToLower(m[2]):
+		return m[1] + "port"
+	}
+	return m[1] + "Port"
+}
+
+// withPort adds the port in another setting, if the host has none.
+func (d dial) withPort(text string) dial {
+	if port, err := strconv.ParseUint(strings.TrimSpace(text), 10, 16); err == nil && d.port == 0 {
+		d.port = int(port)
+	}
+	return d
 }
 
 func inName(r rune) bool {

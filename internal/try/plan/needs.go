@@ -45,12 +45,10 @@ func (p *Plan) findNeeds() {
 			f.links[o.namespace+"/"+strings.ToUpper(strings.ReplaceAll(o.name, "-", "_"))] = o
 		}
 	}
-	// Only such a policy can have a rule for a name outside the cluster.
-	hasClusterPolicy := slices.ContainsFunc(p.kept, func(o *object) bool { return o.is(kube.KindClusterNetworkPolicy) })
-	f.hosts.outside = hasClusterPolicy
+	f.hosts.outside = p.HasPolicies() || p.Foreign != nil // nothing else can block a host outside the cluster
 	for _, o := range p.kept {
 		spec, field := o.pod().Map("spec"), "spec"
-		if spec == nil || len(f.links) == 0 && !hasClusterPolicy {
+		if spec == nil || len(f.links) == 0 && !f.hosts.outside {
 			continue
 		}
 		if !o.is(kube.KindPod) {
@@ -110,6 +108,9 @@ func (f *needFinder) scan(part configPart) []configured {
 	seen := map[dial]bool{}
 	for _, key := range keys {
 		for _, d := range f.hosts.find(part.configMap.namespace, cmp.Or(part.as, key), data.Text(key)) {
+			if part.as == "" {
+				d = d.withPort(data.Text(portSetting(key)))
+			}
 			if !seen[d] {
 				seen[d] = true
 				found = append(found, configured{d, key})
@@ -127,6 +128,13 @@ func (f *needFinder) noteConfigured(c configured, configMap *object, field strin
 // variables reads the env, envFrom, command and args of a container.
 func (f *needFinder) variables(field string, container Fields) {
 	env := environment{finder: f, from: container.Maps("envFrom"), values: map[string]string{}}
+	var later []func() // a port may be set after its host
+	noteVariable := func(d dial, at, name string) {
+		later = append(later, func() {
+			port, _ := env.lookUp(portSetting(name))
+			f.note(d.withPort(port), at, "env "+name)
+		})
+	}
 	for i, v := range container.Maps("env") {
 		name, at := v.Text("name"), fmt.Sprintf("%s.env[%d]", field, i)
 		ref := v.Map("valueFrom", "configMapKeyRef")
@@ -134,7 +142,7 @@ func (f *needFinder) variables(field string, container Fields) {
 		case configMap != nil && ref.Text("key") != "":
 			env.values[name] = configMap.Text("data", ref.Text("key"))
 			for _, c := range f.scan(configPart{configMap, ref.Text("key"), name}) {
-				f.note(c.dial, at, "env "+name)
+				noteVariable(c.dial, at, name)
 			}
 		case v.Text("valueFrom", "fieldRef", "fieldPath") == "metadata.namespace":
 			env.values[name] = f.of.namespace
@@ -143,9 +151,12 @@ func (f *needFinder) variables(field string, container Fields) {
 		default:
 			env.values[name] = env.expand(v.Text("value"))
 			for _, d := range f.hosts.find(f.of.namespace, name, env.values[name]) {
-				f.note(d, at, "env "+name)
+				noteVariable(d, at, name)
 			}
 		}
+	}
+	for _, note := range later {
+		note()
 	}
 	for i, from := range env.from {
 		configMap := f.configMap(from.Text("configMapRef", "name"))
@@ -159,7 +170,9 @@ func (f *needFinder) variables(field string, container Fields) {
 	for _, list := range []string{"command", "args"} {
 		for i, word := range container.Texts(list) {
 			for _, d := range f.hosts.find(f.of.namespace, flag, env.expand(word)) {
-				f.note(d, fmt.Sprintf("%s.%s[%d]", field, list, i), list)
+				name, _, _ := strings.Cut(cmp.Or(flag, word), "=")
+				port := env.expand(valueOfFlag(container.Texts(list), portSetting(name)))
+				f.note(d.withPort(port), fmt.Sprintf("%s.%s[%d]", field, list, i), list)
 			}
 			flag = ""
 			if strings.HasPrefix(word, "-") && !strings.Contains(word, "=") {
@@ -167,6 +180,18 @@ func (f *needFinder) variables(field string, container Fields) {
 			}
 		}
 	}
+}
+
+// valueOfFlag returns the value that follows a flag, or "".
+func valueOfFlag(words []string, flag string) string {
+	for i, word := range words {
+		if value, ok := strings.CutPrefix(word, flag+"="); ok && flag != "" {
+			return value
+		} else if word == flag && flag != "" && i+1 < len(words) {
+			return words[i+1]
+		}
+	}
+	return ""
 }
 
 // mounts reads the ConfigMaps that a container mounts.

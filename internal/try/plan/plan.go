@@ -9,6 +9,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"net/netip"
 	"slices"
@@ -38,6 +39,8 @@ type Plan struct {
 	Left, Assumed []string
 	// Findings say what is doubtful in them.
 	Findings []finding.Finding
+	// Unchecked are the parts of the input that may affect the network, and that are not evaluated.
+	Unchecked []Unchecked
 	// Ignored has the checks that the annotation IgnoreAnnotation of an object turns off.
 	Ignored map[string][]string
 
@@ -68,7 +71,9 @@ type Plan struct {
 	// workloads has each Workload by its ID in the input, and by that in the cluster.
 	workloads map[string]*Workload
 	// sources has the objects that the simulated API server does not know, by the IDs that the Plan uses for them.
-	sources  map[string]*object
+	sources map[string]*object
+	// parents has the Gateways that a route names.
+	parents  map[*object]bool
 	kept     []*object
 	left     map[string]int
 	nodes    []*node
@@ -143,7 +148,7 @@ func lay(real Real, foldAbove int, rollout bool, namespace string, files []lang.
 		rollout: rollout,
 		Real:    real, options: slices.Clone(real.Settings), Ignored: map[string][]string{},
 		Objects: map[string]Fields{}, GivenAs: map[string]string{}, Unknowable: map[string]string{},
-		Routes: map[string]Route{}, workloads: map[string]*Workload{},
+		Routes: map[string]Route{}, workloads: map[string]*Workload{}, parents: map[*object]bool{},
 		named: map[string]*object{}, sources: map[string]*object{}, left: map[string]int{},
 		World: World{NodeAddresses: map[string][]netip.Addr{}, ServedNames: map[string]string{}},
 	}
@@ -156,7 +161,8 @@ func lay(real Real, foldAbove int, rollout bool, namespace string, files []lang.
 		p.assumeNoPolicies,
 		func() { verbatim = p.unchanged(files) },
 		p.keepForRollout,
-		p.borrowTemplates, p.labelJobs, p.wake, p.take, p.listen, p.findNodes, p.observe, p.address, p.clean,
+		p.borrowTemplates, p.labelJobs, p.wake, p.take, p.listen, p.findNodes, p.observe, p.findUnchecked,
+		p.address, p.clean,
 		func() { p.fold(foldAbove) },
 		func() { p.write(files[0].Name, verbatim()) },
 	} {
@@ -197,6 +203,7 @@ func (p *Plan) read(namespace string, files []lang.Manifest) {
 			p.add(&list[i], namespace)
 		}
 	}
+	p.labelNamespaces()
 	p.all = slices.DeleteFunc(p.all, func(o *object) bool { return o.Fields == nil })
 	switch {
 	case len(files) == 0:
@@ -204,6 +211,23 @@ func (p *Plan) read(namespace string, files []lang.Manifest) {
 	case len(p.all)+len(p.errs) == 0:
 		p.errs = append(p.errs, fmt.Errorf(
 			"%s: found no Kubernetes object, allowed: manifests, or the output of %s", files[0].Name, DumpCommand))
+	}
+}
+
+// labelNamespaces applies Real.NamespaceLabels.
+func (p *Plan) labelNamespaces() {
+	for _, name := range slices.Sorted(maps.Keys(p.Real.NamespaceLabels)) {
+		if p.named["Namespace "+name] == nil {
+			text := asJSON(Fields{"apiVersion": "v1", "kind": "Namespace", "metadata": Fields{"name": name}})
+			list, _ := kube.ReadManifests([]byte(text), "managedNamespaceMetadata") // it is valid JSON
+			p.add(&list[0], "")
+		}
+		has := p.named["Namespace "+name].make("metadata", "labels")
+		for key, value := range p.Real.NamespaceLabels[name] {
+			if has[key] == nil {
+				has[key] = value
+			}
+		}
 	}
 }
 
@@ -238,6 +262,7 @@ func (p *Plan) add(m *kube.Manifest, namespace string) {
 	p.hostEndpoints = p.hostEndpoints || o.kind == "HostEndpoint" && strings.HasSuffix(o.group(), calicoAPI)
 	if before := p.named[id]; before != nil && o.name != "" {
 		p.replaces(o, before)
+		p.hide(before, o)
 		if before.Fields = nil; o.is(acting...) || o.template() != nil || o.is("Ingress") ||
 			o.group() == gatewayAPI || o.isAdmin() {
 			p.warn(finding.DuplicateObject, o, "", "%s is in %s:%d, too: the last one counts", o.id(), before.from.File,
@@ -256,6 +281,11 @@ func (p *Plan) add(m *kube.Manifest, namespace string) {
 
 // IgnoreAnnotation lists the checks that do not report an object, separated by commas.
 const IgnoreAnnotation = "towtank/ignore"
+
+// Ignores reports whether an object has turned off a check. p may be nil.
+func (p *Plan) Ignores(id, check string) bool {
+	return p != nil && slices.Contains(p.Ignored[id], check)
+}
 
 // warn adds a finding about a field of an object, which may be nil.
 func (p *Plan) warn(check string, o *object, field, format string, a ...any) {

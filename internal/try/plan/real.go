@@ -35,6 +35,8 @@ type Real struct {
 	Referred map[string]error
 	// Incomplete has the namespaces for which a part of the input could not be rendered. "" stands for all.
 	Incomplete []string
+	// NamespaceLabels has, by namespace, the labels that it gets unless its manifest has others.
+	NamespaceLabels map[string]Fields
 	// NotEnforcing are the nodes whose agents do not enforce policies, if those of other nodes do.
 	NotEnforcing []string
 	Mode

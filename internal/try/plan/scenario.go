@@ -31,7 +31,7 @@ func (p *Plan) unchanged(files []lang.Manifest) func() []byte {
 		data, _ := json.Marshal(all) // they came from JSON
 		return data
 	}
-	if len(files) > 1 || len(p.all) > few || len(p.Findings) > 0 ||
+	if len(files) > 1 || len(p.all) > few || len(p.Findings)+len(p.Real.NamespaceLabels) > 0 ||
 		slices.ContainsFunc(p.all, func(o *object) bool { return o.from.InList }) {
 		return func() []byte { return nil }
 	}

@@ -82,6 +82,7 @@ func (p *Plan) take() {
 			p.leave(o)
 		}
 	}
+	p.findRoutes()
 	p.findUnknowable()
 }
 
@@ -161,17 +162,20 @@ func (p *Plan) leave(o *object) {
 		return
 	}
 	p.left[o.leftAs()]++
-	if how := renderers[o.kind+" "+o.group()]; how != "" {
-		if failure != nil {
-			how = failure.Error()
-		}
+	if renderers[o.kind+" "+o.group()] != "" {
 		p.unread = append(p.unread, o)
-		p.warn(finding.InputNotRead, o, "", "%s only refers to manifests, which are not tested: %s", o.id(), how)
-		// A change of the object is not tested either, so it makes the finding a new one.
-		p.Findings[len(p.Findings)-1].Key = fmt.Sprint(o.Map("spec"))
+		p.warn(finding.InputNotRead, o, "", "%s", p.whyUnread(o))
 	}
-	p.findBackends(o)
 	p.findForeign(o)
+}
+
+// whyUnread describes an object whose manifests the input lacks.
+func (p *Plan) whyUnread(o *object) string {
+	how := renderers[o.kind+" "+o.group()]
+	if failure := p.Real.Referred[o.id()]; failure != nil {
+		how = failure.Error()
+	}
+	return o.id() + " only refers to manifests, which are not tested: " + how
 }
 
 // leftAs names the kind of an object in the list of what is left out.

@@ -72,9 +72,10 @@ func TestCalled(t *testing.T) {
 		manifest("apiregistration.k8s.io/v1", "APIService", "name: local", "spec: {}"),
 		manifest("apiextensions.k8s.io/v1", "CustomResourceDefinition", "name: c",
 			"spec: {conversion: {strategy: Webhook, webhook: {clientConfig: {service: {name: c, namespace: ops}}}}}"))
-	expect(t, "Called", p.Called, "[{MutatingWebhookConfiguration m webhooks[1].clientConfig.service ops hook 443  0} "+
-		"{APIService s spec.service ops metrics 4443  0} "+
-		"{CustomResourceDefinition c spec.conversion.webhook.clientConfig.service ops c 443  0}]")
+	expect(t, "Called", p.Called,
+		"[{MutatingWebhookConfiguration m webhooks[1].clientConfig.service ops hook 443  0 []} "+
+			"{APIService s spec.service ops metrics 4443  0 []} "+
+			"{CustomResourceDefinition c spec.conversion.webhook.clientConfig.service ops c 443  0 []}]")
 	expect(t, "Left", p.Left, "[1 APIService (no effect on the network)]")
 	expect(t, "Where", p.Where(p.Called[0].Of, p.Called[0].Field), "in:3: ")
 	expect(t, "Objects", len(p.Objects), "3")
@@ -202,7 +203,7 @@ func TestAdminPoliciesBecomeClusterPolicies(t *testing.T) {
   ingress: [{action: Allow, from: [{namespaces: {}}],
     ports: [{portNumber: {port: 80}}, {namedPort: a}, {portRange: {protocol: UDP, start: 1, end: 2}}]}]}`),
 		manifest(api, "BaselineAdminNetworkPolicy", "name: default", "spec: {subject: {namespaces: {}}}"))
-	expect(t, "Workload", p.Workload, "map[ClusterNetworkPolicy default:AdminNetworkPolicy default "+
+	expect(t, "GivenAs", p.GivenAs, "map[ClusterNetworkPolicy default:AdminNetworkPolicy default "+
 		"ClusterNetworkPolicy default-2:BaselineAdminNetworkPolicy default]")
 	expect(t, "rules", p.Objects["ClusterNetworkPolicy default"].List("spec", "ingress"),
 		"[map[action:Accept from:[map[namespaces:map[]]] protocols:[map[tcp:map[destinationPort:map[number:80]]] "+
@@ -222,7 +223,7 @@ func TestRolloutBorrowsTheTemplateOfItsDeployment(t *testing.T) {
 		"spec: {replicas: 2, workloadRef: {kind: Deployment, name: web}}"),
 		manifest("apps/v1", "Deployment", "name: web",
 			"spec: {replicas: 0, template: {metadata: {labels: {a: b}}, spec: {containers: [{name: c, image: x}]}}}"))
-	expect(t, "Workload", p.Workload, "map[ReplicaSet default/web-rollout:Rollout default/web]")
+	expect(t, "GivenAs", p.GivenAs, "map[ReplicaSet default/web-rollout:Rollout default/web]")
 	expect(t, "Pods", p.pods, "2")
 	expect(t, "Untriable", p.Untriable(), "<nil>")
 }

@@ -96,7 +96,7 @@ func (p *Policy) addComputed(d Direction, action Action, r *Rule, blocks []Block
 	}
 	// Whether a client outside keeps its address or gets that of a node differs between plugins.
 	if d == Ingress && (blocks != nil || r.MayMatch > Nobody) {
-		r.MayMatch = max(r.MayMatch, NonPods)
+		r.dependsOnMasquerade, r.MayMatch = r.MayMatch < NonPods, max(r.MayMatch, NonPods)
 	}
 	r.Action = action
 	p.add(d, r, blocks)

@@ -99,6 +99,8 @@ type Rule struct {
 	APIServer, Conditional bool
 	// skipsPods is set if its networks match no Pod, and proxy if it matches Cilium's proxy for routes.
 	skipsPods, proxy bool
+	// dependsOnMasquerade is set if it may match a client outside only because a node may replace its address.
+	dependsOnMasquerade bool
 
 	// Ports is empty if the rule matches all ports.
 	Ports []PortRange
@@ -197,6 +199,8 @@ type Endpoint struct {
 	Names []string
 	// IsProxy is set for Cilium's proxy for routes, which only an entity can match.
 	IsProxy bool
+	// KeepsAddress is set for a client outside the cluster that is certain to be seen with its own address.
+	KeepsAddress bool
 }
 
 // Matches says whether an endpoint is among the peers of the rule.
@@ -205,6 +209,8 @@ func (r *Rule) Matches(peer Endpoint) Match {
 		peer.Address = Address{}
 	}
 	switch match := r.matchesPeers(peer); {
+	case match == No && peer.KeepsAddress && r.dependsOnMasquerade:
+		return No
 	case match == No && r.MayMatch >= peer.kind(), match == Yes && r.Conditional:
 		return Maybe
 	default:

@@ -74,6 +74,8 @@ func TestLinesCoverAllThatTheyMatch(t *testing.T) {
 
 		{"a controller without its namespace", site + policy("site", from(app("ingress-nginx"))), route, "is ?"},
 		{"a controller in any namespace", site + policy("site", from(appAnywhere("ingress-nginx"))), route, ""},
+		{"a label for the controller", site + policy("site", from("{namespaceSelector: {}, podSelector: "+
+			"{matchLabels: {example.org/ingress: allowed}}}")), route, ""},
 		{"another kind of gateway", site + policy("site", from(appAnywhere("payment-gateway"))), route, "is ?"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -185,6 +187,8 @@ func TestFilesWrittenFromSamples(t *testing.T) {
 		{db + idle + policy("db", from(app("web"))), "allow default/* -> default/db:81", true},
 		{db + idle, "allow default/web, assumed/other-namespace/pod -> default/db:81\ndeny * -> default/db", true},
 		{db + onPort22("{ipBlock: {cidr: 10.10.0.0/16}}"), "deny default/web -> default/db", true},
+		{db + onPort22(app("web")), "ignore * -> outside, api-server, dns, assumed/*/*, default/web\ndeny * -> *",
+			true},
 		{db + onPort22(app("web")), "deny * -> default/db", false},
 		{db, "deny outside -> default/db", false},
 	} {

@@ -108,7 +108,8 @@ func (r *result) format(o Options) (*format.Table, *format.Changes) {
 			return slices.Contains(ids, f.Check)
 		})
 	}
-	ofTable := without(finding.ConnectionLost, finding.ConnectionBroken, finding.ConnectionChanged)
+	ofTable := without(finding.ConnectionLost, finding.ConnectionBroken, finding.ConnectionRerouted,
+		finding.ConnectionChanged)
 	table := format.NewTable(r.after, ofTable, o.Checks.Passes(ofTable), o.Expect != nil)
 	if r.before == nil {
 		return table, nil

@@ -60,7 +60,7 @@ func (p promise) isRejected(x *expect.Expectations) bool {
 	return slices.ContainsFunc(p.Parts(), func(part facts.Part) bool {
 		rules := expect.About(x.Lines, part)
 		i := slices.IndexFunc(rules, func(e *expect.Expectation) bool { return e.From.IsClient(p.from) })
-		return i >= 0 && rules[i].Verb != expect.Allow
+		return i >= 0 && rules[i].Verb.AcceptsLoss()
 	})
 }
 

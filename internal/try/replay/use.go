@@ -72,9 +72,9 @@ func (u *use) target() string {
 	return service + " (" + server + ")"
 }
 
-// verbFor returns the verb of the first expectation that is about a use, or allow if there is none.
+// verbFor returns the verb of the first expectation that is about a use, if that is deny or ignore, and else allow.
 func (r *replayer) verbFor(u *use) expect.Verb {
-	if e := r.expectationFor(u); e != nil {
+	if e := r.expectationFor(u); e != nil && e.Verb.AcceptsLoss() {
 		return e.Verb
 	}
 	return expect.Allow
@@ -127,7 +127,7 @@ func (r *replayer) expectationFor(u *use) *expect.Expectation {
 			}
 		}
 		if isTarget && isEnd(e.From, u.Client, u.from) {
-			r.recorded.Matched[e] = e.Verb != expect.Allow
+			r.recorded.Matched[e] = e.Verb.AcceptsLoss()
 			return e
 		}
 	}

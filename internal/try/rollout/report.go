@@ -67,6 +67,7 @@ type Report struct {
 	Connections int       `json:"connections"`
 	Findings    []Finding `json:"findings"`
 	Warnings    []string  `json:"warnings,omitempty"`
+	Remarks     []string  `json:"notes,omitempty"`
 	Assumed     []string  `json:"assumed,omitempty"`
 	Left        []string  `json:"left,omitempty"`
 	// Checks has the Findings and the Warnings as all modes of towtank try report them.
@@ -138,7 +139,8 @@ func (r *Report) judge(earlier checks.Input, with checks.Options) {
 			Others: c.services, File: c.File, Line: c.Line, Text: plain.Line(text)})
 	}
 	r.Checks = checks.Run(in, earlier, with)
-	r.OK, r.Warnings = with.Passes(r.Checks), r.Notes().Warnings
+	notes := r.Notes()
+	r.OK, r.Warnings, r.Remarks = with.Passes(r.Checks), notes.Warnings, notes.Remarks
 }
 
 // Notes returns the findings of all checks, with what is assumed and left out.
@@ -230,6 +232,9 @@ func (r *Report) String() string {
 	}
 	for _, text := range r.Warnings {
 		line("Warning: %s", text)
+	}
+	for _, text := range r.Remarks {
+		line("Note: %s", text)
 	}
 	for _, text := range r.Assumed {
 		line("Assumed: %s.", text)

@@ -7,7 +7,7 @@ import { el, byId, fill } from "./dom.js";
  * @typedef {{to: string, inside: Cell, except?: Object<string, Cell>, outside: Cell}} Row
  * @typedef {{ok: boolean, clients: {name: string, workload: string}[], outside?: string, rows: Row[],
  *   reasons: string[], realNodes?: string[], warnings?: string[], assumed?: string[], leftOut?: string[],
- *   unmet?: string[]}} Table
+ *   unmet?: string[], notChecked?: string[], notes?: string[]}} Table
  * @typedef {(from: string, cell: Cell) => void} Follow
  */
 
@@ -59,7 +59,8 @@ export function cellTo(table, client, isTarget) {
 /** @type {(table: Table) => {text: string, grave: boolean}[]} what the results do not say */
 export const notesOf = (table) =>
   [["Not as expected", table.unmet, true], ["Real nodes", table.realNodes, true], ["Warning", table.warnings, true],
-    ["Left out", table.leftOut, false], ["Assumed", table.assumed, false]]
+    ["Not checked", table.notChecked, true], ["Note", table.notes, false], ["Left out", table.leftOut, false],
+    ["Assumed", table.assumed, false]]
     .flatMap(([title, list, grave]) => (list ?? []).map((text) => ({ text: `${title}: ${text}`, grave })));
 
 /** @type {(text: string) => (HTMLElement | string)[]} a name that is broken only after a space or a slash */

@@ -1,0 +1,109 @@
+package gate
+
+import (
+	"slices"
+	"strings"
+
+	"towtank/internal/try/bitset"
+	"towtank/internal/try/facts"
+	"towtank/internal/try/model"
+	"towtank/internal/try/plan"
+)
+
+// leads notes the requests of a Service or a route that go elsewhere, and the paths that come or go.
+func (c *comparison) leads(was, is *facts.Line) {
+	if len(is.Leads) == 0 {
+		return
+	}
+	var clients bitset.Set
+	mayWork := func(o *facts.Outcome) bool { return o.MayPass() || o.IsEmpty() }
+	for _, from := range c.after.Clients {
+		old, now := was.Of(c.earlier[from.Index]), is.Of(from)
+		// A connection that starts or stops to work is a change of its own.
+		if mayWork(old) && mayWork(now) && old.Broken == now.Broken && from.Kind != model.FromAssumed {
+			clients.Add(from.Index)
+		}
+	}
+	if clients.Empty() {
+		return
+	}
+	excuse := c.expect.Excuser(was, is)
+	note := func(what string, m plan.Match, before, after string, reasons ...string) {
+		change := Change{What: what, To: is.Target, Before: before, After: after, Line: is, Clients: clients,
+			Reasons: reasons, edited: c.causes(false, nil, slices.Concat(was.Related, is.Related), nil)}
+		if m.Host != "" {
+			change.To += " at " + m.String()
+		}
+		change.Target = change.To
+		change.Expected = (what == Lost || what == Rerouted) && excuse != nil &&
+			excuse(c.after.Clients[clients.First()], nil)
+		c.add(change, true)
+	}
+	for _, old := range was.Leads {
+		switch now := c.leadFor(old.Match, is); {
+		case now == nil:
+			note(Lost, old.Match, "✓", "-")
+		case c.isRerouted(old, *now):
+			note(Rerouted, old.Match, describeLead(old), describeLead(*now))
+		case now.Match != old.Match:
+			why := "The rule is gone, and the rule for " + now.Match.String() + " takes its requests."
+			note(Unsure, old.Match, "✓", "✓", why)
+		}
+	}
+	for _, now := range is.Leads {
+		if !slices.ContainsFunc(was.Leads, func(old facts.Lead) bool { return old.Match == now.Match }) {
+			note(Gained, now.Match, "-", "✓")
+		}
+	}
+}
+
+// leadFor returns the most specific lead of the newer cluster that takes some requests of a line, or nil. Another route
+// counts only if it names the host, because a route for any host may belong to another controller.
+func (c *comparison) leadFor(m plan.Match, l *facts.Line) (best *facts.Lead) {
+	if i := slices.IndexFunc(l.Leads, func(lead facts.Lead) bool { return lead.Match == m }); i >= 0 {
+		return &l.Leads[i]
+	}
+	for _, other := range c.after.Lines {
+		for i, lead := range other.Leads {
+			isBeside := other == l || other.Kind == facts.ToRoute && lead.Host == m.Host && m.Host != plan.AnyHost
+			if isBeside && lead.Covers(m) && (best == nil || best.Covers(lead.Match)) {
+				best = &other.Leads[i]
+			}
+		}
+	}
+	return best
+}
+
+// isRerouted reports whether requests go to another program. A workload that is renamed, or whose port moves, is the
+// same program: its old port is gone, and its new one is new.
+func (c *comparison) isRerouted(was, is facts.Lead) bool {
+	// movesTo reports whether a lead has a backend that another one lacks, although that one's cluster has it.
+	movesTo := func(lead, other facts.Lead, of *facts.Facts) bool {
+		return slices.ContainsFunc(lead.Backends, func(b facts.Backend) bool {
+			isSame := func(o facts.Backend) bool { return o.Of.Name == b.Of.Name && o.Port == b.Port }
+			from := running(of, b.Of.Name)
+			return !slices.ContainsFunc(other.Backends, isSame) && from != nil && from.Kind != model.FromAssumed &&
+				slices.ContainsFunc(from.Workload.Pods, func(p *model.Pod) bool {
+					isOtherWorkload := !slices.ContainsFunc(other.Backends,
+						func(o facts.Backend) bool { return o.Of.Name == b.Of.Name })
+					return model.IsReady(p.Pod) && (isOtherWorkload || model.Serves(p, b.Port.First, b.Port.Protocol))
+				})
+		})
+	}
+	switch {
+	case len(was.Backends)+len(was.Others) == 0, len(is.Backends)+len(is.Others) == 0:
+		return false
+	case len(was.Others) > 0 && len(is.Others) > 0 && describeLead(was) != describeLead(is):
+		return true
+	}
+	return movesTo(was, is, c.after) || movesTo(is, was, c.before)
+}
+
+func describeLead(lead facts.Lead) string {
+	names := slices.Clone(lead.Others)
+	for _, b := range lead.Backends {
+		names = append(names, strings.TrimSuffix(b.Of.Name+":"+b.Port.Short(), ":"))
+	}
+	slices.Sort(names)
+	return "to " + strings.Join(names, ", ")
+}

@@ -1,0 +1,88 @@
+package gate
+
+import (
+	"slices"
+
+	"towtank/internal/try/facts"
+	"towtank/internal/try/model"
+	"towtank/internal/try/policy"
+)
+
+// A Pod is assumed for each selector that matches nothing. If a change makes the rule select a real workload instead,
+// the selector was wrong, and the Pod that was assumed for it loses nothing.
+
+// replacement is an assumed Pod whose place in a rule of a policy a real workload has taken.
+type replacement struct {
+	assumed, policy string
+	direction       policy.Direction
+}
+
+func findReplacements(before, after *facts.Facts) map[replacement]bool {
+	out, now := map[replacement]bool{}, map[string][]*policy.Policy{}
+	for _, p := range after.Enforced {
+		now[p.ID] = append(now[p.ID], p)
+	}
+	for _, p := range before.Enforced {
+		for d, rules := range p.Rules {
+			for _, was := range rules {
+				assumed := assumedIn(before, was)
+				for _, q := range now[p.ID] {
+					isSuccessor := func(is *policy.Rule) bool { return takesRealPod(after, was, is) }
+					if assumed == nil || !slices.ContainsFunc(q.Rules[d], isSuccessor) {
+						continue
+					}
+					for _, name := range assumed {
+						out[replacement{name, p.ID, policy.Direction(d)}] = true
+					}
+				}
+			}
+		}
+	}
+	return out
+}
+
+// assumedIn returns the names of the assumed Pods that a rule allows by a selector that matches no real Pod.
+func assumedIn(f *facts.Facts, r *policy.Rule) (names []string) {
+	for _, s := range r.Pods {
+		var found []string
+		for i := range f.SelectedBy(&policy.Rule{Pods: []*policy.Selector{s}}).All() {
+			w := f.EveryPod[i].Of
+			if w.Assumed == nil || w.IsStranger() || w.IsDNS() || r.Action != policy.Allow {
+				found = nil
+				break
+			}
+			found = append(found, w.Name)
+		}
+		names = append(names, found...)
+	}
+	return names
+}
+
+// takesRealPod reports whether a rule is a later version of another one, and selects a real Pod that the other did not.
+// Rules have no names, so it must have the same index or the same ports.
+func takesRealPod(after *facts.Facts, was, is *policy.Rule) bool {
+	hasSamePorts := len(is.Ports) > 0 && slices.Equal(is.Ports, was.Ports)
+	if is.Action != was.Action || is.Index != was.Index && !hasSamePorts {
+		return false
+	}
+	for i := range after.SelectedBy(is).All() {
+		p := after.EveryPod[i]
+		isSelected := func(s *policy.Selector) bool { return s.Matches(p.View) }
+		if p.Of.Assumed == nil && !slices.ContainsFunc(was.Pods, isSelected) {
+			return true
+		}
+	}
+	return false
+}
+
+// isReplaced reports whether one end of some connections is an assumed Pod that a policy of the other end has replaced.
+func (c *comparison) isReplaced(from *model.Client, l *facts.Line) bool {
+	has := func(assumed, subject *model.Workload, d policy.Direction) bool {
+		return assumed != nil && subject != nil && len(subject.Pods) > 0 &&
+			slices.ContainsFunc(subject.Pods[0].Policies(d), func(p *policy.Policy) bool {
+				return c.replaced[replacement{assumed.Name, p.ID, d}]
+			})
+	}
+	return has(from.Workload, l.Workload, policy.Ingress) || has(l.Workload, from.Workload, policy.Egress) ||
+		slices.ContainsFunc(l.Backends, func(b facts.Backend) bool { return has(from.Workload, b.Of, policy.Ingress) })
+}

@@ -1,0 +1,102 @@
+package inputs
+
+import (
+	"cmp"
+	"errors"
+	"maps"
+	"path"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"towtank/internal/ground/reader"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/plan"
+)
+
+// Flux builds from artifacts, which may have only a part of a repository.
+
+// artifactOf returns the ArtifactGenerator of a reference's source, and its entry for that source. Both may be nil.
+func (f *follower) artifactOf(r reference) (generator, artifact plan.Fields) {
+	ref := r.Map("spec", "sourceRef")
+	for _, id := range lists.Sorted(f.objects) {
+		if ref.Text("kind") != "ExternalArtifact" ||
+			!strings.HasPrefix(id, "ArtifactGenerator "+cmp.Or(ref.Text("namespace"), r.namespace)+"/") {
+			continue
+		}
+		for _, artifact := range f.objects[id].Maps("spec", "artifacts") {
+			if artifact.Text("name") == ref.Text("name") {
+				return f.objects[id], artifact
+			}
+		}
+	}
+	return nil, nil
+}
+
+// copyOfDirectory matches the source of a copy that takes a whole directory.
+var copyOfDirectory = regexp.MustCompile(`^@([^/]+)/((?:[^*?[{]+/)?)\*\*$`)
+
+// inRepository returns the source and the path that a path of an artifact was copied from, and the directories that the
+// artifact has. All of these must keep their places relative to each other, so that they can be read where they are.
+func (f *follower) inRepository(generator, artifact plan.Fields, name string) (
+	ref plan.Fields, inside string, dirs []string, err error,
+) {
+	var origins [][2]string // the alias of a source, and the directory in it that becomes the root
+	for _, step := range artifact.Maps("copy") {
+		from := copyOfDirectory.FindStringSubmatch(step.Text("from"))
+		to := strings.TrimSuffix(path.Clean(strings.TrimPrefix(step.Text("to"), "@artifact")+"/"), "/") + "/"
+		if from == nil || !strings.HasSuffix("/"+from[2], to) || step["exclude"] != nil || step["strategy"] != nil {
+			origins = nil
+			break
+		}
+		origins = lists.Union(origins, [2]string{from[1], strings.TrimSuffix("/"+from[2], to)})
+		dirs = append(dirs, filepath.Join(f.root, from[2]))
+	}
+	for _, source := range generator.Maps("spec", "sources") {
+		if len(origins) == 1 && source.Text("alias") == origins[0][0] {
+			ref = maps.Clone(source)
+			ref["namespace"] = cmp.Or(source.Text("namespace"), generator.Text("metadata", "namespace"))
+			return ref, filepath.Join(".", origins[0][1], name), dirs, nil
+		}
+	}
+	return nil, "", nil, errors.New("its ArtifactGenerator does more than copy directories of one source; render it " +
+		"with flux build kustomization")
+}
+
+// sourceIgnore returns a function that reports whether a GitRepository leaves a file out, by the patterns of the
+// repository's .sourceignore and of spec.ignore.
+func (f *follower) sourceIgnore(repository plan.Fields) func(file string) bool {
+	var text []byte
+	if file, err := f.locate("", ".sourceignore"); err == nil {
+		text, _ = reader.ReadFile(file) // a directory has no patterns
+	}
+	patterns := strings.Split(string(text)+"\n"+repository.Text("spec", "ignore"), "\n")
+	return func(file string) (ignored bool) {
+		inside, _ := within(f.root, file)
+		for _, pattern := range patterns {
+			pattern, isException := strings.CutPrefix(strings.TrimSpace(pattern), "!")
+			if pattern = strings.TrimSuffix(pattern, "/"); pattern == "" || pattern[0] == '#' {
+				continue
+			} else if !strings.Contains(pattern, "/") {
+				pattern = "**/" + pattern
+			}
+			steps := strings.Split(strings.TrimPrefix(pattern, "/"), "/")
+			if matchesStart(steps, strings.Split(filepath.ToSlash(inside), "/")) {
+				ignored = !isException
+			}
+		}
+		return ignored
+	}
+}
+
+// matchesStart reports whether a pattern of .gitignore matches a path, or one of the directories above it.
+func matchesStart(pattern, names []string) bool {
+	if len(pattern) == 0 || len(names) == 0 {
+		return len(pattern) == 0
+	}
+	if pattern[0] == "**" {
+		return matchesStart(pattern[1:], names) || matchesStart(pattern, names[1:])
+	}
+	matches, _ := path.Match(pattern[0], names[0]) // a malformed pattern matches nothing, as in git
+	return matches && matchesStart(pattern[1:], names[1:])
+}

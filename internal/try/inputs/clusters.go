@@ -1,0 +1,70 @@
+package inputs
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"towtank/internal/try/plan"
+)
+
+// References may deploy to several clusters, and only one cluster is simulated.
+
+// destination names the cluster of a reference. It is "" for the cluster in which Flux or Argo CD runs.
+func destination(o plan.Fields) string {
+	to, kubeConfig := o.Map("spec", "destination"), o.Map("spec", "kubeConfig")
+	name := cmp.Or(to.Text("name"), strings.TrimSuffix(to.Text("server"), "/"),
+		kubeConfig.Text("secretRef", "name"), kubeConfig.Text("configMapRef", "name"))
+	if name == "in-cluster" || strings.HasPrefix(name, "https://kubernetes.default.svc") {
+		return ""
+	}
+	return name
+}
+
+// keepOneCluster chooses the first cluster that gets a workload or a Service. The references that apply anything but
+// further references to another cluster count as not read. It also notes the labels that Argo CD gives to Namespaces.
+func (f *follower) keepOneCluster() {
+	chosen := ""
+	if slices.ContainsFunc(f.followed, func(r reference) bool { return r.cluster != "" }) {
+		chosen = f.dropOtherClusters()
+	}
+	for _, r := range f.followed {
+		syncPolicy, namespace := r.Map("spec", "syncPolicy"), r.Text("spec", "destination", "namespace")
+		has := syncPolicy.Map("managedNamespaceMetadata", "labels")
+		if r.cluster == chosen && has != nil && slices.Contains(syncPolicy.Texts("syncOptions"),
+			"CreateNamespace=true") {
+			f.NamespaceLabels[namespace] = mergePatch(f.NamespaceLabels[namespace], has)
+		}
+	}
+}
+
+func (f *follower) dropOtherClusters() (chosen string) {
+	has := func(m appliedManifest, is func(plan.Fields) bool) bool {
+		return slices.ContainsFunc(objectsIn(m.Data), is)
+	}
+	isOther := func(o plan.Fields) bool {
+		group, _, _ := strings.Cut(o.Text("apiVersion"), "/")
+		return referring[o.Text("kind")+" "+group] == nil
+	}
+	for _, is := range []func(plan.Fields) bool{isOther, isTarget} {
+		if i := slices.IndexFunc(f.applied, func(m appliedManifest) bool { return has(m, is) }); i >= 0 {
+			chosen = f.applied[i].by.cluster
+		}
+	}
+	f.applied = slices.DeleteFunc(f.applied, func(m appliedManifest) bool {
+		if m.by.cluster == chosen || !has(m, isOther) {
+			return false
+		}
+		f.Referred[m.by.id] = fmt.Errorf("it deploys to the cluster %s, and only %s is tested; name only one of them",
+			cmp.Or(m.by.cluster, "in-cluster"), cmp.Or(chosen, "in-cluster"))
+		f.noteFilesOf(m.by)
+		return true
+	})
+	return chosen
+}
+
+// isTarget reports whether an object is a workload or a Service.
+func isTarget(o plan.Fields) bool {
+	return slices.Contains([]string{"Deployment", "StatefulSet", "DaemonSet", "Service"}, o.Text("kind"))
+}

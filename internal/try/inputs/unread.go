@@ -1,0 +1,167 @@
+package inputs
+
+import (
+	"cmp"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"towtank/internal/ground/reader"
+	"towtank/internal/try/finding"
+	"towtank/internal/try/lists"
+	"towtank/internal/try/plan"
+)
+
+// A comparison must not be silent about a file that may become manifests, and that was not read. This file finds such
+// files below the arguments, and behind the references that were not followed to the end.
+
+// configuration has the extensions of manifests, of values, and of the languages that generate manifests.
+var configuration = []string{".yaml", ".yml", ".json", ".jsonnet", ".libsonnet", ".cue", ".tpl", ".tmpl", ".gotmpl",
+	".j2", ".ytt", ".dhall", ".pkl", ".tf", ".tfvars"}
+
+// ofOtherTools matches the names of files that configure nothing in a cluster.
+var ofOtherTools = regexp.MustCompile(`(?i)^(renovate|package(-lock)?|[jt]sconfig.*|mkdocs|taskfile|.*\.schema|` +
+	`(docker-)?compose|pnpm-lock|artifacthub-.*|ct|cr)\.(json|ya?ml)$`)
+
+func mayConfigure(name string) bool {
+	return slices.Contains(configuration, strings.ToLower(filepath.Ext(name))) &&
+		!ofOtherTools.MatchString(filepath.Base(name))
+}
+
+// walkConfiguration calls a function for each directory and each file of configuration at or below a path.
+func walkConfiguration(root string, visit func(path string, isDir bool) error) {
+	_ = filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error { // other stages report errors
+		name := filepath.Base(path)
+		isHidden := path != root && (strings.HasPrefix(name, ".") || name == "node_modules")
+		switch {
+		case err != nil, isHidden && !e.IsDir():
+		case isHidden:
+			return fs.SkipDir
+		case e.IsDir() || mayConfigure(path):
+			return visit(path, e.IsDir())
+		}
+		return nil
+	})
+}
+
+// findUnchecked fills in Set.Unchecked. root is that of the repository, or "".
+func (s *Set) findUnchecked(args []string, root string) {
+	var dirs []string
+	for _, arg := range args {
+		if info, err := os.Stat(arg); err == nil && info.IsDir() {
+			dirs = append(dirs, resolved(arg))
+		} else if err == nil && marksDirectory(filepath.ToSlash(arg)) {
+			dirs = append(dirs, filepath.Dir(resolved(arg)))
+		}
+	}
+	for _, dir := range dirs {
+		walkConfiguration(dir, s.noteIfUnused)
+	}
+	for _, path := range lists.Sorted(s.unreadFiles) {
+		data, err := reader.ReadFile(path)
+		if err == nil && len(data) == 0 {
+			continue
+		}
+		// Two checkouts have a file at the same place below an argument, or else below their roots.
+		key := path
+		for _, dir := range append(dirs, root) {
+			if inside, ok := within(dir, path); ok {
+				key = inside
+				break
+			}
+		}
+		u := plan.Unchecked{Key: "file " + key, Check: finding.InputNotRead, Object: s.unreadFiles[path],
+			File: filepath.ToSlash(s.shown(s.shortPath(path))), Line: 1, Content: string(data) + "\n"}
+		if err != nil {
+			u.Content = s.shown(err.Error())
+		}
+		if u.Why = u.File + " was not read"; u.Object != "" {
+			u.Why = u.File + " belongs to " + u.Object + ", which was not read completely"
+		}
+		s.Unchecked = append(s.Unchecked, u)
+	}
+}
+
+// noteIfUnused notes a file that nothing has read. A rendered chart has used all its files, except for other values.
+func (s *Set) noteIfUnused(path string, isDir bool) error {
+	switch _, known := s.unreadFiles[path]; {
+	case isDir && s.used[path] && isChart(path):
+		others, _ := filepath.Glob(filepath.Join(path, "*values*")) // the pattern is valid
+		for _, other := range others {
+			if filepath.Base(other) != "values.yaml" && s.options.ValueFiles == nil {
+				walkConfiguration(other, s.noteIfUnused)
+			}
+		}
+		return fs.SkipDir
+	case !isDir && !known && !s.used[resolved(path)]:
+		s.unreadFiles[path] = ""
+	}
+	return nil
+}
+
+// noteFilesOf notes the files of the repository that a reference may use, if it was not read or only in part.
+func (f *follower) noteFilesOf(r reference) {
+	seen := map[string]bool{f.root: true} // every repository has a root, so that path says nothing
+	var note func(name string)
+	note = func(name string) {
+		if i := strings.IndexAny(name, "{*?["); i >= 0 {
+			name = filepath.Dir(name[:i] + "_")
+		}
+		if filepath.Join(".", name) == "." {
+			return
+		}
+		path, err := f.locate("", name)
+		if err != nil || seen[path] {
+			return
+		}
+		seen[path] = true
+		walkConfiguration(path, func(file string, isDir bool) error {
+			if isDir {
+				return nil
+			}
+			f.unreadFiles[file] = cmp.Or(f.unreadFiles[file], r.id)
+			if inside, _ := within(f.root, file); marksDirectory(filepath.ToSlash(file)) {
+				data, _ := reader.ReadFile(file) // findUnchecked keeps the error
+				for _, other := range includedBy(data) {
+					note(filepath.Join(inside, "..", other))
+				}
+				for _, d := range dependenciesIn(data) {
+					note(filepath.Join(inside, "..", d.directory()))
+				}
+			}
+			return nil
+		})
+	}
+	eachPath(r.Map("spec"), "", note)
+	if _, artifact := f.artifactOf(r); artifact != nil {
+		eachPath(artifact, "", note)
+	}
+}
+
+// eachPath calls a function with every text of an object that may be a path, relative to the repository or to a source.
+func eachPath(o plan.Fields, base string, note func(name string)) {
+	base = cmp.Or(o.Text("path"), base)
+	for _, key := range lists.Sorted(o) {
+		switch key {
+		case "path", "chart", "valueFiles", "valuesFiles", "components", "from":
+			for _, name := range append(o.Texts(key), o.Text(key)) {
+				if strings.HasPrefix(name, "$") || strings.HasPrefix(name, "@") { // the alias of a source
+					_, name, _ = strings.Cut(name, "/")
+				}
+				if note(name); name != "" {
+					note(filepath.Join(base, name))
+				}
+			}
+		case "values", "valuesObject", "patches", "postRenderers", "ignoreDifferences":
+			continue
+		}
+		for _, inner := range append(o.Maps(key), o.Map(key)) {
+			if inner != nil {
+				eachPath(inner, base, note)
+			}
+		}
+	}
+}

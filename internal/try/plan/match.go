@@ -1,0 +1,63 @@
+package plan
+
+import (
+	"cmp"
+	"maps"
+	"strings"
+
+	"towtank/internal/try/policy"
+)
+
+// AnyHost is the host of a rule that names none.
+const AnyHost = "*"
+
+// Match is the requests that a rule of an Ingress or a route takes.
+type Match struct {
+	// Host may start with a wildcard. Path is a prefix without a final slash, unless Type is set.
+	Host, Path string
+	// Type is Exact or RegularExpression, and Conditions has the other fields, such as headers, as JSON.
+	Type, Conditions string
+}
+
+func (m Match) String() string {
+	return strings.Join(strings.Fields(m.Host+cmp.Or(m.Path, "/")+" "+m.Type+" "+m.Conditions), " ")
+}
+
+// Covers reports whether a match is certain to take all requests of another one.
+func (m Match) Covers(other Match) bool {
+	hasPath := m.Type == "" && strings.HasPrefix(other.Path+"/", m.Path+"/") ||
+		m.Type == other.Type && m.Path == other.Path
+	return hasHost(m.Host, other.Host) && hasPath && (m.Conditions == "" || m.Conditions == other.Conditions)
+}
+
+func hasHost(pattern, host string) bool {
+	return pattern == AnyHost || policy.DomainMatches(pattern, host)
+}
+
+func newMatch(host, path, pathType string) Match {
+	m := Match{Host: cmp.Or(host, AnyHost), Path: strings.TrimSuffix(path, "/")}
+	if pathType == "Exact" || pathType == "RegularExpression" {
+		m.Path, m.Type = path, pathType
+	}
+	return m
+}
+
+// matchesOf returns those of a rule of the Gateway API.
+func matchesOf(rule Fields, hosts []string) (out []Match) {
+	all := rule.Maps("matches")
+	if all == nil {
+		all = []Fields{nil}
+	}
+	for _, host := range hosts {
+		for _, fields := range all {
+			m, rest := newMatch(host, fields.Text("path", "value"), fields.Text("path", "type")), maps.Clone(fields)
+			if rest.without("path"); len(rest) > 0 {
+				// An API server fills in this default.
+				text := strings.ReplaceAll(asJSON(rest), `"type":"Exact",`, "")
+				m.Conditions = text[1 : len(text)-1]
+			}
+			out = append(out, m)
+		}
+	}
+	return out
+}

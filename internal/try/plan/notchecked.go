@@ -1,0 +1,156 @@
+package plan
+
+import (
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+
+	"towtank/internal/ground/plain"
+	"towtank/internal/ground/reader"
+	"towtank/internal/try/finding"
+	"towtank/internal/try/lists"
+)
+
+// NotCheckedSince returns a finding for each unchecked part of the input that differs from an earlier version.
+func (p *Plan) NotCheckedSince(earlier *Plan) (out []finding.Finding) {
+	parts := map[string][2][]Unchecked{}
+	for side, list := range [][]Unchecked{earlier.Unchecked, p.Unchecked} {
+		for _, u := range list {
+			both := parts[u.Key]
+			both[side] = append(both[side], u)
+			parts[u.Key] = both
+		}
+	}
+	for _, key := range lists.Sorted(parts) {
+		was, is := parts[key][0], parts[key][1]
+		if !slices.ContainsFunc(slices.Concat(was, is), func(u Unchecked) bool { return !u.isRedundant }) {
+			continue
+		}
+		for i := range max(len(was), len(is)) {
+			if f, differs := notChecked(was[min(i, len(was)):], is[min(i, len(is)):]); differs {
+				out = append(out, f)
+			}
+		}
+	}
+	return out
+}
+
+// notChecked compares the first parts of two lists, one of which may be empty.
+func notChecked(was, is []Unchecked) (f finding.Finding, differs bool) {
+	u, how := slices.Concat(is, was)[0], "is new"
+	f = finding.Finding{Check: u.Check, Object: u.Object, Key: u.Key, File: u.File, Line: u.Line, NotChecked: true}
+	switch {
+	case len(was) > 0 && len(is) > 0:
+		fields := changedFields(was[0].Content, u.Content, was[0].live && !u.live)
+		how, differs = "has changed", len(fields) > 0
+		if differs && fields[0] != "" {
+			how, f.Field = how+" in "+lists.Some(fields), fields[0]
+		}
+		if was[0].Check == finding.InputNotRead && u.onlyEdits { // the earlier version of it was not read
+			f.Check, u.Why, differs = finding.InputNotRead, u.Object+" was not read in the earlier version", true
+			how = "is read now"
+		}
+	case u.onlyEdits:
+	case len(is) == 0:
+		how, differs, f.File, f.Line = "is gone", true, "", 0
+	default:
+		differs = true
+	}
+	f.Text = plain.Line(u.Why + ". It " + how)
+	return f, differs
+}
+
+// changedFields returns the paths at which two values differ in more than images and comments. With merged, the second
+// value is applied to the first, so a field that it lacks stays.
+func changedFields(a, b any, merged bool) (out []string) {
+	if reflect.DeepEqual(a, b) {
+		return nil
+	}
+	var compare func(path string, a, b any)
+	compare = func(path string, a, b any) {
+		was, wasMap := a.(map[string]any)
+		is, isMap := b.(map[string]any)
+		switch {
+		case merged && b == nil:
+		case (wasMap || a == nil) && (isMap || b == nil) && len(was)+len(is) > 0:
+			for _, key := range lists.Union(lists.Sorted(was), lists.Sorted(is)...) {
+				compare(strings.Replace(path+"."+key, ".[", "[", 1), was[key], is[key])
+			}
+		case !reflect.DeepEqual(a, b):
+			out = append(out, strings.TrimPrefix(path, "."))
+		}
+	}
+	compare("", withoutImages("", a), withoutImages("", b))
+	return out
+}
+
+var (
+	// imageKey matches the names of the values that only choose an image, and imageLine the same in a template.
+	imageKey  = regexp.MustCompile(`(?i)(image|image\.?(name|tag)|(^|\.)(tag|newTag|digest|appVersion))$`)
+	imageLine = regexp.MustCompile(`(?m)^\s*(#.*|//.*|(- )?(image|tag):.*)?\n`)
+)
+
+// withoutImages returns a copy of a value without the names of images. It parses texts of several lines, and so removes
+// their comments. The result is nil if nothing is left of a map.
+func withoutImages(parent string, v any) any {
+	switch v := v.(type) {
+	case Fields:
+		return withoutImages(parent, map[string]any(v))
+	case []any:
+		entries := map[string]any{}
+		for i, entry := range v {
+			entries[fmt.Sprintf("[%d]", i)] = entry
+		}
+		return withoutImages(parent, entries)
+	case map[string]any:
+		out := map[string]any{}
+		isParameter := imageKey.MatchString(Fields(v).Text("name")) && v["value"] != nil
+		for key, value := range v {
+			if value == nil {
+				value = "null" // it removes a default of a chart
+			}
+			_, isMap := value.(map[string]any)
+			isImage := !isMap && (imageKey.MatchString(key) && parent != "ref" || imageKey.MatchString(parent))
+			if rest := withoutImages(key, value); rest != nil && !isImage && !isParameter && key != "images" {
+				out[key] = rest
+			}
+		}
+		if len(out) == 0 && len(v) > 0 {
+			return nil
+		}
+		return out
+	case string:
+		if strings.Contains(v, "\n") {
+			return parsed(v)
+		}
+	}
+	return v
+}
+
+// parsed returns the documents of a file without their images, or else its text without comments.
+func parsed(text string) any {
+	file := reader.Read([]byte(text))
+	var documents []any
+	for _, o := range file.Objects {
+		var document Fields
+		if json.Unmarshal(o.JSON, &document) != nil {
+			break
+		}
+		if document["apiVersion"] != nil && document["kind"] == nil { // a Chart.yaml
+			document.without("version")
+		}
+		documents = append(documents, document)
+	}
+	switch {
+	case len(file.Errors) > 0 || len(documents) < len(file.Objects):
+		return imageLine.ReplaceAllString(string(reader.Text([]byte(text))), "")
+	case len(documents) == 0:
+		return nil
+	case len(documents) == 1:
+		return withoutImages("", documents[0])
+	}
+	return withoutImages("", documents)
+}
