@@ -12,7 +12,7 @@ import (
 
 func (c *Dialler) absentPod(a *model.AbsentClass) *model.Pod {
 	if c.examples[a] == nil {
-		c.examples[a] = c.ExampleOf(a)
+		c.examples[a] = c.Cluster.ExampleOf(a)
 	}
 	return c.examples[a]
 }
@@ -53,7 +53,7 @@ func (c *Dialler) fromAbsent(l *facts.Line) {
 			open[a] = open[a.Wider] || add(a).MayPass()
 		}
 	}
-	for _, namespace := range c.Expect.DeniedTo(l, c.NamespaceOrder) {
+	for _, namespace := range c.Expect.DeniedTo(l, c.Cluster.NamespaceOrder) {
 		if a := c.asked.absent.Plain[namespace]; a != nil && l.Workload.IsGuarded() {
 			add(a)
 		}
@@ -67,7 +67,7 @@ func (c *Dialler) absentClient(a *model.AbsentClass) *model.Client {
 	}
 	w := c.absentPod(a).Of
 	if w.Client == nil {
-		w.Client = c.AddClient(&model.Client{Kind: model.FromAbsent, ID: a.ID, Title: a.Title, Workload: w})
+		w.Client = c.Facts.AddClient(&model.Client{Kind: model.FromAbsent, ID: a.ID, Title: a.Title, Workload: w})
 	}
 	return w.Client
 }
@@ -76,7 +76,7 @@ func (c *Dialler) absentClient(a *model.AbsentClass) *model.Client {
 func (c *Dialler) toAbsent() {
 	for _, a := range c.asked.absent.Servers {
 		p := c.absentPod(a)
-		for _, x := range c.ToPods {
+		for _, x := range c.Cluster.ToPods {
 			if x.Matches(policy.Endpoint{Pod: p.View}) == policy.Yes {
 				p.Entries = append(p.Entries, x)
 			}
@@ -110,7 +110,7 @@ func (c *Dialler) absentLine(l *facts.Line) {
 	a := w.Assumed.Class
 	l.Kind, l.Target, l.ID = facts.ToPods, w.ID, w.Name+" "+l.Port.String()
 	l.Undeclared, l.Optional = true, true
-	c.AddLine(l)
+	c.Facts.AddLine(l)
 	at := func(a *model.AbsentClass, family int) model.Destination {
 		return c.absentPod(a).At(model.FarAway[family], l.Dialled) // only the family of the address counts
 	}

@@ -41,15 +41,15 @@ type attempt struct {
 // arrival returns where a branch came to, or where it was going when a policy dropped it.
 func (c *Dialler) arrival(b sim.Branch, protocol corev1.Protocol) model.Destination {
 	if b.Denied != nil {
-		return c.DestinationAt(b.Denied.To, protocol)
+		return c.Cluster.DestinationAt(b.Denied.To, protocol)
 	}
-	return c.DestinationAt(b.At, protocol)
+	return c.Cluster.DestinationAt(b.At, protocol)
 }
 
 // Record adds a connection to an outcome.
 func (c *Dialler) Record(o *facts.Outcome, a attempt) {
 	doubt := c.ownNode(&a)
-	if a.to.Addr.IsValid() && c.Plan != nil && len(c.Enforced)+len(c.ForeignPolicies) > 0 {
+	if a.to.Addr.IsValid() && c.Plan != nil && len(c.Cluster.Enforced)+len(c.Cluster.ForeignPolicies) > 0 {
 		doubt = cmp.Or(doubt, c.settle(&a))
 	}
 	c.tally(o, a.from, a.to, judge.Decision{Blocked: a.why, Doubt: doubt}, a.probe, a.Verdict)
@@ -57,7 +57,7 @@ func (c *Dialler) Record(o *facts.Outcome, a attempt) {
 
 // Compute adds a connection to an outcome without sending a packet.
 func (c *Dialler) Compute(o *facts.Outcome, k judge.Link) {
-	c.tally(o, k.Client, k.To, c.Sets.Decide(k, c.Real), lang.Probe{}, "")
+	c.tally(o, k.Client, k.To, c.Sets.Decide(k, c.Cluster.Real), lang.Probe{}, "")
 }
 
 func (c *Dialler) tally(o *facts.Outcome, from *model.Pod, to model.Destination, result judge.Decision,
@@ -109,11 +109,11 @@ func (c *Dialler) linkSeen(a *attempt) judge.Link {
 			k.From.StandsFor = a.source
 		}
 	case a.from == nil || a.from.Network.HostNetwork:
-		k.From.Addr = cmp.Or(seen, c.Gateway(f.From.Node.Name(), family))
+		k.From.Addr = cmp.Or(seen, c.Cluster.Gateway(f.From.Node.Name(), family))
 		k.Local = a.to.Pod != nil && a.to.Pod.Node == f.From.Node.Name()
 	default:
 		k.From.Addr = cmp.Or(seen, own)
-		k.From.Pod = c.PodAt[k.From.Addr]
+		k.From.Pod = c.Cluster.PodAt[k.From.Addr]
 		if c.dns != nil {
 			k.Names = c.dns.received.Sure(own, a.to.Addr).Sure
 		}
@@ -125,13 +125,13 @@ func (c *Dialler) linkSeen(a *attempt) judge.Link {
 // what puts the verdict in doubt, or nil.
 func (c *Dialler) settle(a *attempt) *facts.Cause {
 	k := c.linkSeen(a)
-	real := c.Sets.Decide(k, c.Real)
+	real := c.Sets.Decide(k, c.Cluster.Real)
 	if k.Client.IsComputed(policy.Egress) || k.To.Pod.IsComputed(policy.Ingress) {
 		return c.settleComputed(a, k, real)
 	}
 	simulated := real
-	if c.NamesAddresses {
-		simulated = c.Sets.Decide(k, c.Simulated)
+	if c.Cluster.NamesAddresses {
+		simulated = c.Sets.Decide(k, c.Cluster.Simulated)
 	}
 	if c.Plan.SetsAlone && simulated.Blocked != nil { // as the switches would
 		a.why, a.closed, a.Verdict = simulated.Blocked, a.why, sim.Drop
@@ -141,7 +141,8 @@ func (c *Dialler) settle(a *attempt) *facts.Cause {
 	switch denied := simulated.Blocked != nil; {
 	case (dropped || a.why == nil) && dropped != denied && !isTie:
 		if !c.isSampled(k) {
-			c.Disagreements = lists.Union(c.Disagreements, fmt.Sprintf("%s -> %s", a.probe.From, a.probe.To))
+			c.Facts.Disagreements = lists.Union(c.Facts.Disagreements,
+				fmt.Sprintf("%s -> %s", a.probe.From, a.probe.To))
 			return c.Sets.Once("The simulated switch and the computed policies disagree. This is a bug in Towtank")
 		}
 	case denied != (real.Blocked != nil):
@@ -151,7 +152,7 @@ func (c *Dialler) settle(a *attempt) *facts.Cause {
 	if a.why != nil && a.why.Verdict != facts.Blocked && !a.why.Leaves {
 		return nil
 	}
-	if c.NamesAddresses && !c.podsByAddress && real == (judge.Decision{}) {
+	if c.Cluster.NamesAddresses && !c.podsByAddress && real == (judge.Decision{}) {
 		c.podsByAddress = c.Sets.IsAllowedByNetwork(k)
 	}
 	return cmp.Or(real.Doubt, c.byProxy(a, k))
@@ -176,22 +177,22 @@ func (c *Dialler) settleComputed(a *attempt, k judge.Link, real judge.Decision) 
 // isSampled reports whether the switches may rightly differ from the sets. Then the packet decides.
 func (c *Dialler) isSampled(k judge.Link) bool {
 	// A trace has looked up its name before, and its answers are not known here.
-	if c.tracing && len(c.ToDomains) > 0 {
+	if c.tracing && len(c.Cluster.ToDomains) > 0 {
 		return true
 	}
 	// Whether a client is masqueraded before or after the policies see it depends on its path.
 	isMasqueraded := k.Client == nil || k.From.Pod != k.Client
-	return !c.alike() || isMasqueraded || c.MayBeOverBudget(k.Client) || c.MayBeOverBudget(k.To.Pod)
+	return !c.alike() || isMasqueraded || c.Cluster.MayBeOverBudget(k.Client) || c.Cluster.MayBeOverBudget(k.To.Pod)
 }
 
 // byProxy is the doubt about a client outside whose address the simulated agent has kept, where kube-proxy would put
 // that of the node in its place, if policies treat the two differently. Otherwise it is nil.
 func (c *Dialler) byProxy(a *attempt, k judge.Link) *facts.Cause {
-	if a.proxy == "" || c.GatewayOf[k.From.Addr] != "" || !judge.AdmitsByAddress(k.To) {
+	if a.proxy == "" || c.Cluster.GatewayOf[k.From.Addr] != "" || !judge.AdmitsByAddress(k.To) {
 		return nil
 	}
-	k.From = model.End{Addr: c.Gateway(k.To.Pod.Node, policy.Family(k.To.Addr))}
-	if asNode := c.Sets.Decide(k, c.Real); asNode.Doubt == nil && (asNode.Blocked == nil) == (a.why == nil) {
+	k.From = model.End{Addr: c.Cluster.Gateway(k.To.Pod.Node, policy.Family(k.To.Addr))}
+	if asNode := c.Sets.Decide(k, c.Cluster.Real); asNode.Doubt == nil && (asNode.Blocked == nil) == (a.why == nil) {
 		return nil
 	}
 	return c.Sets.Once("The Pods of %s admit clients by their addresses, but kube-proxy hides the address of a client "+
@@ -209,7 +210,7 @@ func (c *Dialler) ownNode(a *attempt) (doubt *facts.Cause) {
 	}
 	far, ok := c.fromAnotherNode(a.to)
 	if !ok || far.why != nil && far.why.Verdict != facts.Blocked ||
-		c.Sets.Decide(c.linkSeen(&far), c.Real) == (judge.Decision{}) {
+		c.Sets.Decide(c.linkSeen(&far), c.Cluster.Real) == (judge.Decision{}) {
 		return nil
 	}
 	far.from = from
@@ -237,7 +238,7 @@ func (c *Dialler) blocked(b sim.Branch) *facts.Cause {
 	if b.Denied == nil || b.Verdict != sim.Drop {
 		return nil
 	}
-	block := c.Policies.Block(b.Denied.Direction, c.Policies.Connection(*b.Denied))
+	block := c.Cluster.Policies.Block(b.Denied.Direction, c.Cluster.Policies.Connection(*b.Denied))
 	if block != nil && block.Isolated && b.Denied.Direction == netpol.Egress {
 		return c.Sets.ByOwnPolicies
 	}
@@ -248,11 +249,11 @@ func (c *Dialler) blocked(b sim.Branch) *facts.Cause {
 // returns "" if there is no such reason.
 func Doubt(live *scenarios.Live, p *plan.Plan, f sim.Flow) string {
 	c, o := New(live, Options{Plan: p}), &facts.Outcome{}
-	if c.Policies == nil && p.Foreign == nil {
+	if c.Cluster.Policies == nil && p.Foreign == nil {
 		return ""
 	}
 	c.tracing = true
-	from := c.Pods[f.From.Pod]
+	from := c.Cluster.Pods[f.From.Pod]
 	for _, b := range c.dial(f) {
 		if why := c.blocked(b); why != nil || b.Verdict == sim.OK {
 			c.Record(o, attempt{from: from, flow: f, Branch: b, to: c.arrival(b, netpol.Protocol(f.Proto)), why: why})

@@ -21,7 +21,7 @@ func (c *Dialler) fromCiliumProxy(route plan.Route, sp *facts.ServicePort) *fact
 		return nil
 	}
 	proxy := &model.Pod{View: &policy.Pod{}}
-	for _, p := range c.Enforced {
+	for _, p := range c.Cluster.Enforced {
 		if p.Computed && c.Plan.RunsCilium && p.Subject.Namespace == "" && p.Subject.Matches(proxy.View) {
 			proxy.View.Add(p)
 		}
@@ -30,7 +30,7 @@ func (c *Dialler) fromCiliumProxy(route plan.Route, sp *facts.ServicePort) *fact
 		if e.Pod == proxy {
 			return policy.Endpoint{IsProxy: true}
 		}
-		return c.Real(e)
+		return c.Cluster.Real(e)
 	}
 	entry := c.toCiliumProxy(proxy, route.Ports)
 	var outcomes []*facts.Outcome

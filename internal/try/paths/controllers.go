@@ -79,8 +79,8 @@ func isController(p *model.Pod, route plan.Route) policy.Match {
 // Controllers returns a Pod of each workload of the input that may be the controller of a route.
 func (c *Dialler) Controllers(route plan.Route) []*model.Pod {
 	var by [policy.Yes + 1][]*model.Pod
-	for _, p := range c.EveryPod {
-		if p == p.Of.Pods[0] && p.Of.Assumed == nil && len(p.Addresses) > 0 && c.Unknown[p.Node] == "" {
+	for _, p := range c.Cluster.EveryPod {
+		if p == p.Of.Pods[0] && p.Of.Assumed == nil && len(p.Addresses) > 0 && c.Cluster.Unknown[p.Node] == "" {
 			match := isController(p, route)
 			by[match] = append(by[match], p)
 		}
@@ -99,7 +99,7 @@ func (c *Dialler) Controllers(route plan.Route) []*model.Pod {
 }
 
 func (c *Dialler) isExposed(p *model.Pod) bool {
-	for _, svc := range c.ServiceAt {
+	for _, svc := range c.Facts.ServiceAt {
 		if svc.Spec.Type != corev1.ServiceTypeClusterIP &&
 			slices.ContainsFunc(svc.Ports, func(sp *facts.ServicePort) bool { return slices.Contains(sp.Pods, p) }) {
 			return true
@@ -114,8 +114,9 @@ func (c *Dialler) resembles(n *model.Neighbour, route plan.Route) policy.Match {
 	if n.Name == model.StrangerName {
 		return policy.Yes
 	}
-	ofPod, ofNamespace, best := n.Labels.String(), n.Namespace+" "+c.Namespaces[n.Namespace].String(), policy.Yes
-	if slices.ContainsFunc(c.ByNamespace[n.Namespace], func(p *model.Pod) bool { return p.Of.Assumed == nil }) {
+	ofPod, ofNamespace := n.Labels.String(), n.Namespace+" "+c.Cluster.Namespaces[n.Namespace].String()
+	best := policy.Yes
+	if slices.ContainsFunc(c.Cluster.ByNamespace[n.Namespace], func(p *model.Pod) bool { return p.Of.Assumed == nil }) {
 		ofNamespace, best = "", policy.Maybe
 	}
 	wanted, named := productsIn(route.Classes...), productsIn(ofPod, ofNamespace)
@@ -165,8 +166,8 @@ func (c *Dialler) fromControllers(route plan.Route, sp *facts.ServicePort) *fact
 			if !d.Pod.IsComputed(policy.Ingress) || productsIn(route.Classes...) != nil {
 				continue
 			}
-			node := model.End{Addr: c.Gateway(d.Pod.Node, policy.Family(d.Addr))}
-			proxy := c.Sets.Decide(judge.Link{From: node, To: d}, c.Real)
+			node := model.End{Addr: c.Cluster.Gateway(d.Pod.Node, policy.Family(d.Addr))}
+			proxy := c.Sets.Decide(judge.Link{From: node, To: d}, c.Cluster.Real)
 			if proxy.Doubt != nil || (proxy.Blocked == nil) != o.Passed {
 				return uncertain(o, facts.Because(facts.Unknown, "The input does not say whether the controller "+
 					"of the route to %s is a Pod, or a proxy on the nodes such as Cilium's", sp.ID))
@@ -188,12 +189,12 @@ func uncertain(o *facts.Outcome, why *facts.Cause) *facts.Outcome {
 
 // fromAssumedController returns the outcome of the assumed Pod that gets furthest, of those that may be the controller.
 func (c *Dialler) fromAssumedController(route plan.Route, sp *facts.ServicePort) *facts.Outcome {
-	c.Assumptions = lists.Union(c.Assumptions,
+	c.Facts.Assumptions = lists.Union(c.Facts.Assumptions,
 		"the input has no ingress or gateway controller for the class of a route: it is "+
 			"assumed to run in another namespace, or to be the Pod that a policy admits under such a name")
 	var best *facts.Outcome
 	rank := func(o *facts.Outcome) int { return 2*int(o.Level()) - min(1, len(o.Doubts)) }
-	for _, w := range c.Workloads {
+	for _, w := range c.Cluster.Workloads {
 		if w.Assumed == nil || w.IsIdle() || len(w.Pods[0].Addresses) == 0 {
 			continue
 		}
@@ -227,7 +228,8 @@ func (c *Dialler) fromController(from *model.Pod, sp *facts.ServicePort) *facts.
 	o := &facts.Outcome{}
 	source := c.socketOf(from)
 	for _, d := range sp.Destinations() {
-		if source == nil || d.Pod == nil || d.Pod == from || c.Unknown[d.Pod.Node] != "" || !from.HasFamily(d.Addr) {
+		if source == nil || d.Pod == nil || d.Pod == from || c.Cluster.Unknown[d.Pod.Node] != "" ||
+			!from.HasFamily(d.Addr) {
 			continue
 		}
 		a := c.dialPod(sim.Flow{From: source}, from.Address, d)

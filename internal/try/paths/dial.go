@@ -30,7 +30,8 @@ const eachPod = 50
 
 // classes sorts the Pods that can dial into classes that get one outcome on any one node.
 func (c *Dialler) classes(q *dialling) (classes []bitset.Set, near bitset.Set) {
-	classes = bitset.Refine(bitset.Refine(slices.Clone(c.Kinds), c.UnderForeign), c.UnderClusterNames)
+	classes = bitset.Refine(bitset.Refine(slices.Clone(c.Cluster.Kinds), c.Cluster.UnderForeign),
+		c.Zones.UnderClusterNames)
 	for _, s := range q.splits {
 		classes = bitset.Refine(classes, s)
 	}
@@ -52,7 +53,7 @@ func (c *Dialler) classes(q *dialling) (classes []bitset.Set, near bitset.Set) {
 	}
 	classes = bitset.Refine(classes, near)
 	for _, w := range order {
-		if len(c.Enforced) > 0 {
+		if len(c.Cluster.Enforced) > 0 {
 			classes = bitset.Refine(classes, ofWorkload[w])
 		}
 	}
@@ -62,9 +63,9 @@ func (c *Dialler) classes(q *dialling) (classes []bitset.Set, near bitset.Set) {
 // witnesses returns two Pods of a class, which may be the same one. Of the target's own Pods these are the first and
 // the last. Of others, the first is on the target's node and the second is not, as far as the class has such Pods.
 func (c *Dialler) witnesses(class bitset.Set, home string, near bool) (one, two *model.Pod) {
-	one = c.SenderAt[class.First()]
+	one = c.Cluster.SenderAt[class.First()]
 	for i := range class.All() {
-		switch p := c.SenderAt[i]; {
+		switch p := c.Cluster.SenderAt[i]; {
 		case near, two == nil && p.Node != home:
 			two = p
 		case p.Node == home && one.Node != home, one == two && p.Node != two.Node:
@@ -103,7 +104,7 @@ func (c *Dialler) fromInside(l *facts.Line, q dialling) {
 		}
 	}
 	for k, class := range classes {
-		first := c.SenderAt[class.First()]
+		first := c.Cluster.SenderAt[class.First()]
 		isNear := near.Has(first.Index)
 		dial := func(p *model.Pod) *facts.Outcome {
 			if first.Network.Plain() {
@@ -135,10 +136,10 @@ func (c *Dialler) fromInside(l *facts.Line, q dialling) {
 			if of[i] = agreed; agreed != nil {
 				continue
 			}
-			p := c.SenderAt[i]
+			p := c.Cluster.SenderAt[i]
 			where := p.Node
-			if !c.alike() && len(c.Pods) <= eachPod || c.differs(p.Node) || isNear && len(c.Enforced) > 0 &&
-				class.Len() <= eachPod {
+			if !c.alike() && len(c.Cluster.Pods) <= eachPod || c.differs(p.Node) ||
+				isNear && len(c.Cluster.Enforced) > 0 && class.Len() <= eachPod {
 				where = "Pod " + p.Key
 			}
 			if byNode[where] == nil {
@@ -152,12 +153,12 @@ func (c *Dialler) fromInside(l *facts.Line, q dialling) {
 
 // addOutcomes gives each workload the outcome of its Pods. That is in c.scratch for the visited Pods.
 func (c *Dialler) addOutcomes(l *facts.Line, visited bitset.Set, usual *facts.Outcome) {
-	clients := c.Given
+	clients := c.Cluster.Given
 	if !l.IsElsewhere() {
-		clients = clients.Or(c.OfAssumed)
+		clients = clients.Or(c.Cluster.OfAssumed)
 	}
 	if l.IsTested() {
-		clients = clients.Or(c.OfElsewhere)
+		clients = clients.Or(c.Cluster.OfElsewhere)
 	}
 	of := func(p *model.Pod) *facts.Outcome {
 		if visited.Has(p.Index) {
@@ -167,13 +168,13 @@ func (c *Dialler) addOutcomes(l *facts.Line, visited bitset.Set, usual *facts.Ou
 	}
 	var special bitset.Set
 	for i := range visited.All() {
-		special.Add(c.SenderAt[i].Of.Client.Index)
+		special.Add(c.Cluster.SenderAt[i].Of.Client.Index)
 	}
 	if rest := clients.Without(special); !rest.Empty() && usual.Tried > 0 {
 		l.Groups = append(l.Groups, facts.Group{Clients: rest, Outcome: usual})
 	}
 	for i := range special.And(clients).All() {
-		w := c.Dialling[i]
+		w := c.Cluster.Dialling[i]
 		o := of(w.Clients[0])
 		if slices.ContainsFunc(w.Clients[1:], func(p *model.Pod) bool { return of(p) != o }) {
 			var each []*facts.Outcome

@@ -30,11 +30,11 @@ const maxTraced = 100
 func (c *Dialler) byTrace(key string, probe lang.Probe, b sim.Branch) *facts.Cause {
 	got := b.Verdict
 	if d := b.Denied; d != nil {
-		subject := c.PodAt[d.To.Addr()]
+		subject := c.Cluster.PodAt[d.To.Addr()]
 		if d.Direction == netpol.Egress {
-			subject = c.PodAt[d.From]
+			subject = c.Cluster.PodAt[d.From]
 		}
-		if c.MayBeOverBudget(subject) {
+		if c.Cluster.MayBeOverBudget(subject) {
 			return facts.Because(facts.Unreached, "policies deny %s although a rule allows it: the NetworkPolicies of "+
 				"namespace %s may be over their budget. The Event OverBudget confirms that",
 				d.Direction, subject.Namespace)
@@ -63,7 +63,12 @@ type Options struct {
 
 // Dialler sends packets through a simulation, and collects the facts.
 type Dialler struct {
-	*facts.Facts
+	// Plan may be nil. Cluster and Zones are what is dialled, and Facts is the result.
+	Plan    *plan.Plan
+	Cluster *model.Cluster
+	Zones   *names.Zones
+	Facts   *facts.Facts
+
 	Expect *expect.Expectations
 	Sets   *judge.Judge
 	asked  *asked
@@ -101,7 +106,7 @@ type Dialler struct {
 // New returns a dialler for a simulation.
 func New(live *scenarios.Live, o Options) *Dialler {
 	w := live.World()
-	c := &Dialler{Facts: &facts.Facts{}, Expect: o.Expect, asked: &asked{}, live: live, World: w,
+	c := &Dialler{Plan: o.Plan, Facts: &facts.Facts{}, Expect: o.Expect, asked: &asked{}, live: live, World: w,
 		differences: simulated(o.Plan), examples: map[*model.AbsentClass]*model.Pod{}}
 	from := model.Source{Plan: o.Plan, Namespace: o.Namespace, API: w.Kube, Assumed: map[string]*model.Neighbour{},
 		Families: [2]bool{w.Options().V4, w.Options().V6}, ServiceNetworks: w.Options().ServiceCIDRs,
@@ -126,12 +131,13 @@ func New(live *scenarios.Live, o Options) *Dialler {
 // Read takes the census. It must be called again whenever Pods or namespaces were added.
 func (c *Dialler) Read(from model.Source) {
 	c.Cluster = model.Read(from)
-	c.ExceptCIDRs = c.World.Options().ExceptCIDRs
+	c.Cluster.ExceptCIDRs = c.World.Options().ExceptCIDRs
 	c.Zones = names.FindZones(c.Cluster)
+	c.Facts.Cluster, c.Facts.Zones = c.Cluster, c.Zones
 	c.Sets, c.sources, c.Nodes = judge.New(c.Zones), map[*model.Pod]*sim.Source{}, nil
 	c.why = &reason.Cluster{Objects: c.Cluster, StrictEgress: c.World.Options().StrictEgress}
-	c.scratch = make([]*facts.Outcome, len(c.EveryPod)+1)
-	for _, name := range c.NodeNames {
+	c.scratch = make([]*facts.Outcome, len(c.Cluster.EveryPod)+1)
+	for _, name := range c.Cluster.NodeNames {
 		c.Nodes = append(c.Nodes, c.World.Node(name))
 	}
 }
@@ -164,5 +170,5 @@ type Listener struct {
 // NeedsSwitches reports whether the sets alone cannot tell what the policies do: a node may refuse their rules, or they
 // depend on lookups.
 func (c *Dialler) NeedsSwitches() bool {
-	return len(c.OverBudget)+len(c.ToDomains) > 0 || c.Plan.AsksOverTCP
+	return len(c.Cluster.OverBudget)+len(c.Cluster.ToDomains) > 0 || c.Plan.AsksOverTCP
 }

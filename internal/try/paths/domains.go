@@ -23,7 +23,7 @@ import (
 func findDomains(q *asked, clusters []*Dialler, rules []*policy.Rule, regions []*model.Region) {
 	rules = slices.Clone(rules)
 	for _, c := range clusters {
-		for _, need := range c.HostNeeds() {
+		for _, need := range c.Zones.HostNeeds() {
 			r := &policy.Rule{Domains: []string{need.Host}}
 			if need.Port != 0 {
 				r.Ports = []policy.PortRange{policy.Port(uint16(need.Port), corev1.ProtocolTCP)}
@@ -36,7 +36,7 @@ func findDomains(q *asked, clusters []*Dialler, rules []*policy.Rule, regions []
 	entries := map[string]bool{}
 	for _, r := range rules {
 		for _, entry := range r.Domains {
-			entries[entry] = names.IsDomain(entry) && !first.IsClusterName(entry)
+			entries[entry] = names.IsDomain(entry) && !first.Zones.IsClusterName(entry)
 		}
 	}
 	if len(entries) == 0 {
@@ -47,8 +47,8 @@ func findDomains(q *asked, clusters []*Dialler, rules []*policy.Rule, regions []
 		if !entries[entry] {
 			continue
 		}
-		d := first.NewDomain(entry)
-		first.FindPlaces(d, regions, first.SeenNames, first.Expect.DeniesName(d))
+		d := first.Zones.NewDomain(entry)
+		first.Zones.FindPlaces(d, regions, first.SeenNames, first.Expect.DeniesName(d))
 		for family := range model.FarAway {
 			if a := spare.Take(family); a.IsValid() {
 				d.Addrs = append(d.Addrs, a)
@@ -62,13 +62,13 @@ func findDomains(q *asked, clusters []*Dialler, rules []*policy.Rule, regions []
 // aliasRules returns the full names of the ExternalName Services as rules, so that they are dialled. Without rules for
 // domain names, nothing tells these hosts from the rest of the outside, so only those that an expectation names are.
 func (c *Dialler) aliasRules() (out []*policy.Rule) {
-	hasRules := len(c.ToDomains) > 0
-	for _, svc := range c.Aliases() {
-		full, chain := c.FullNames(svc), c.ChainOf(svc)
-		isAllowed := slices.ContainsFunc(full, func(name string) bool { return !c.AllowedName(name).Empty() })
-		isTested := isAllowed || hasRules && c.Tried(svc.Namespace)
+	hasRules := len(c.Cluster.ToDomains) > 0
+	for _, svc := range c.Zones.Aliases() {
+		full, chain := c.Zones.FullNames(svc), c.Zones.ChainOf(svc)
+		isAllowed := slices.ContainsFunc(full, func(name string) bool { return !c.Zones.AllowedName(name).Empty() })
+		isTested := isAllowed || hasRules && c.Cluster.Tried(svc.Namespace)
 		for _, e := range cmp.Or(c.Expect, &expect.Expectations{}).Lines {
-			matches := hasRules && e.To.IsBehind(chain) || e.To.IsService(svc) && c.Tried(svc.Namespace)
+			matches := hasRules && e.To.IsBehind(chain) || e.To.IsService(svc) && c.Cluster.Tried(svc.Namespace)
 			isTested = isTested || matches && e.Verb != expect.Keep
 			if matches && e.To.Port.Protocol != "" {
 				out = append(out, &policy.Rule{Domains: full, Ports: []policy.PortRange{e.To.Port}})
@@ -83,13 +83,13 @@ func (c *Dialler) aliasRules() (out []*policy.Rule) {
 
 // dialDomains adds the lines of the names: one for each port that is named, and one for the others.
 func (c *Dialler) dialDomains() {
-	if len(c.Domains) == 0 || c.internet == nil {
+	if len(c.Facts.Domains) == 0 || c.internet == nil {
 		return
 	}
-	c.Assumptions = append(c.Assumptions,
+	c.Facts.Assumptions = append(c.Facts.Assumptions,
 		"no two domain names share an address, and no public name has an address in a "+
 			"link-local network or in the cluster, or in a private network unless a deny line has the name")
-	for _, d := range c.Domains {
+	for _, d := range c.Facts.Domains {
 		for _, piece := range d.Region.Ports {
 			c.domainLine(&facts.Line{Domain: d, Port: piece, Dialled: policy.Port(piece.First, piece.Protocol)})
 		}
@@ -102,26 +102,26 @@ func (c *Dialler) dialDomains() {
 func (c *Dialler) domainLine(l *facts.Line) {
 	d := l.Domain
 	l.Kind, l.Region, l.Target, l.ID = facts.ToOutside, d.Region, d.Entry, "name "+d.Entry+" "+l.Port.String()
-	c.AddLine(l)
+	c.Facts.AddLine(l)
 	q := dialling{splits: slices.Clone(c.resolver().splits), byNode: c.resolver().byNode}
 	for _, a := range d.Addrs {
 		q.to = append(q.to, model.Destination{End: model.End{Addr: a}, Port: l.Dialled.First,
 			Protocol: l.Dialled.Protocol})
 	}
-	for _, x := range c.ToDomains {
+	for _, x := range c.Cluster.ToDomains {
 		if x.HasDomain(d.Host) {
 			q.splits = append(q.splits, x.Subjects)
 		}
 	}
-	for _, x := range c.ToAddresses {
+	for _, x := range c.Cluster.ToAddresses {
 		if x.HasPort(l.Dialled.First, l.Dialled.Protocol, nil) && d.MayMatch(x.Rule) {
 			q.splits = append(q.splits, x.Subjects)
 		}
 	}
-	for _, w := range c.Dialling {
+	for _, w := range c.Cluster.Dialling {
 		var pinning bitset.Set
 		for _, p := range w.Clients {
-			if c.Pinned(p, d.Host) != nil {
+			if c.Cluster.Pinned(p, d.Host) != nil {
 				pinning.Add(p.Index)
 			}
 		}
@@ -129,7 +129,7 @@ func (c *Dialler) domainLine(l *facts.Line) {
 			q.splits = append(q.splits, pinning)
 		}
 	}
-	for _, e := range c.Exits {
+	for _, e := range c.Cluster.Exits {
 		q.splits = append(q.splits, e.Pods)
 	}
 	c.publish(d)

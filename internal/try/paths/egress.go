@@ -31,7 +31,7 @@ func (c *Dialler) egress() {
 		c.usualWayOut(&facts.Line{Dialled: policy.Port(policy.UsualPort, corev1.ProtocolTCP)})
 		return
 	}
-	for _, r := range c.Regions {
+	for _, r := range c.Facts.Regions {
 		if !c.Outside.Addr(r.Addr.Is6()).IsValid() {
 			continue
 		}
@@ -50,7 +50,7 @@ func (c *Dialler) egress() {
 
 // namesOutsideHost reports whether a rule names the made-up address of the host beside the nodes.
 func (c *Dialler) namesOutsideHost() bool {
-	return slices.ContainsFunc(c.Regions, func(r *model.Region) bool {
+	return slices.ContainsFunc(c.Facts.Regions, func(r *model.Region) bool {
 		return r.Network.Bits() > 0 && (len(r.Alike) > 0 || r.Network.Contains(c.Outside.Addr(r.Addr.Is6())))
 	})
 }
@@ -60,7 +60,7 @@ func (c *Dialler) addWayOut(l *facts.Line) {
 	if l.ID = facts.OutsideTarget + " " + l.Port.String(); l.Region != nil {
 		l.ID += l.Region.Network.String()
 	}
-	c.AddLine(l)
+	c.Facts.AddLine(l)
 }
 
 // usualWayOut has every Pod dial the host beside the nodes, to learn the address with which each one leaves.
@@ -69,7 +69,7 @@ func (c *Dialler) usualWayOut(l *facts.Line) {
 	if l.Region != nil {
 		l.To = []model.Destination{{End: c.StandIn(l.Region.Addr), Port: l.Dialled.First, Protocol: l.Dialled.Protocol}}
 	}
-	for _, w := range c.Dialling {
+	for _, w := range c.Cluster.Dialling {
 		if w.Elsewhere {
 			continue
 		}
@@ -126,7 +126,7 @@ func (c *Dialler) dialOut(l *facts.Line, to ...model.Destination) {
 		}
 		return o
 	}}
-	for _, e := range c.Exits {
+	for _, e := range c.Cluster.Exits {
 		q.splits = append(q.splits, e.Pods)
 		if len(e.Status.Holders()) > 1 { // the address depends on each Pod's placement
 			for i := range e.Pods.All() {
@@ -139,21 +139,21 @@ func (c *Dialler) dialOut(l *facts.Line, to ...model.Destination) {
 
 // Leave has a Pod dial an address outside. With ofNode it notes the source address even if that is its node's.
 func (c *Dialler) Leave(o *facts.Outcome, p *model.Pod, d model.Destination, ofNode bool) {
-	to, applied := d.Addr, c.ExitsOf(p, d.Addr)
+	to, applied := d.Addr, c.Cluster.ExitsOf(p, d.Addr)
 	isSame := func(a, b model.Exit) bool { return a.Egress == b.Egress }
-	isStoodIn := d.StandsFor.IsValid() && !slices.EqualFunc(applied, c.ExitsOf(p, d.StandsFor), isSame)
+	isStoodIn := d.StandsFor.IsValid() && !slices.EqualFunc(applied, c.Cluster.ExitsOf(p, d.StandsFor), isSame)
 	probe := lang.Probe{From: p.Address, To: podTarget(lang.Address{Kind: lang.AddrIP, IP: to}, d.Port,
 		d.Protocol)}
 	usual := to == c.Outside.Addr(to.Is6()) && d.Port == policy.UsualPort && d.Protocol == corev1.ProtocolTCP
 	if usual {
-		probe.To = lang.Target{Address: lang.Address{Kind: lang.AddrExternal, Name: c.OutsideName}}
+		probe.To = lang.Target{Address: lang.Address{Kind: lang.AddrExternal, Name: c.Cluster.OutsideName}}
 		if to.Is6() && c.Outside.Addr(false).IsValid() {
 			probe.Flow.Family = "v6"
 		}
 	}
 	f := sim.Flow{From: c.socketOf(p), To: to, Port: d.Port, Proto: kube.ProtocolNumber(d.Protocol)}
 	branches := []sim.Branch{{Result: sim.Result{Verdict: sim.OK}}} // the sets block it, so it needs no packet
-	if k := c.Sets.LinkOf(p, d); !c.alike() || !c.Plan.SetsAlone || c.Sets.Decide(k, c.Real).Blocked == nil {
+	if k := c.Sets.LinkOf(p, d); !c.alike() || !c.Plan.SetsAlone || c.Sets.Decide(k, c.Cluster.Real).Blocked == nil {
 		branches = c.dial(f)
 	}
 	for _, b := range branches {
@@ -165,7 +165,7 @@ func (c *Dialler) Leave(o *facts.Outcome, p *model.Pod, d model.Destination, ofN
 			}
 		}
 		failed := o.Failed
-		if c.Record(o, a); b.Verdict != sim.OK || o.Failed > failed || c.NodeNameAt[to] != "" {
+		if c.Record(o, a); b.Verdict != sim.OK || o.Failed > failed || c.Cluster.NodeNameAt[to] != "" {
 			continue
 		}
 		if isStoodIn {
@@ -204,20 +204,20 @@ func (c *Dialler) apiServer() {
 	}
 	var to []model.Destination
 	for _, at := range c.Plan.APIServer {
-		if c.PodAt[at.Addr()] == nil && c.Outside.Addr(at.Addr().Is6()).IsValid() {
-			to = append(to, c.DestinationAt(at, corev1.ProtocolTCP))
+		if c.Cluster.PodAt[at.Addr()] == nil && c.Outside.Addr(at.Addr().Is6()).IsValid() {
+			to = append(to, c.Cluster.DestinationAt(at, corev1.ProtocolTCP))
 		}
 	}
-	i := slices.IndexFunc(c.Regions, func(r *model.Region) bool { return c.Outside.Addr(r.Addr.Is6()).IsValid() })
+	i := slices.IndexFunc(c.Facts.Regions, func(r *model.Region) bool { return c.Outside.Addr(r.Addr.Is6()).IsValid() })
 	if len(to) == 0 && i >= 0 {
-		api := model.End{Addr: c.StandIn(c.Regions[i].Addr).Addr, IsAPIServer: true}
+		api := model.End{Addr: c.StandIn(c.Facts.Regions[i].Addr).Addr, IsAPIServer: true}
 		for _, port := range []uint16{6443, 443} {
 			to = append(to, model.Destination{End: api, Port: port, Protocol: corev1.ProtocolTCP})
 		}
 	}
 	if len(to) > 0 {
 		l := &facts.Line{Kind: facts.ToAPIServer, Target: facts.APITarget, ID: facts.APITarget}
-		c.AddLine(l)
+		c.Facts.AddLine(l)
 		c.dialOut(l, to...)
 		for _, g := range l.Groups {
 			g.As, g.Seen, g.Sources, g.Open, g.Shut = nil, nil, nil, nil, nil
@@ -230,11 +230,11 @@ func (c *Dialler) findIdleEgresses() {
 	tested := &reason.Cluster{Objects: testedPods{c.Cluster}, StrictEgress: c.why.StrictEgress}
 	withoutNode, withoutPod := tested.Egresses()
 	for _, why := range withoutNode {
-		c.General = append(c.General, facts.Because(facts.Unreached, "%s", why))
+		c.Facts.General = append(c.Facts.General, facts.Because(facts.Unreached, "%s", why))
 	}
 	for _, why := range withoutPod {
-		if c.Namespace == "" {
-			c.General = append(c.General, facts.Because(facts.None, "%s", why))
+		if c.Cluster.Namespace == "" {
+			c.Facts.General = append(c.Facts.General, facts.Because(facts.None, "%s", why))
 		}
 	}
 }
@@ -273,7 +273,7 @@ func (c *Dialler) seenAs(source netip.Addr, applied []model.Exit) (string, facts
 			return by.Address, by
 		}
 	}
-	if c.NodeNameAt[source] != "" {
+	if c.Cluster.NodeNameAt[source] != "" {
 		return facts.NodesAddress, facts.Source{Name: facts.NodeSource}
 	}
 	return source.String(), facts.Source{Name: facts.NodeSource} // a Pod's own address is as little its choice

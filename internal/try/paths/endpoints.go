@@ -31,17 +31,17 @@ func (c *Dialler) neverReady(sp *facts.ServicePort) (why *facts.Cause) {
 // byLuck returns the clients for which it is mere luck whether their node has an endpoint of a Service port, and the
 // doubt that follows under the policy Local.
 func (c *Dialler) byLuck(sp *facts.ServicePort) (clients bitset.Set, doubt *facts.Cause) {
-	if c.Plan == nil || len(sp.Pods) == 0 || len(c.Open) < 2 {
+	if c.Plan == nil || len(sp.Pods) == 0 || len(c.Cluster.Open) < 2 {
 		return nil, nil
 	}
 	is := func(how model.Placement) bool {
 		return slices.ContainsFunc(sp.Pods, func(p *model.Pod) bool { return p.Placement == how })
 	}
 	if is(model.Attracted) || !is(model.Floating) &&
-		!slices.ContainsFunc(c.Open, func(n string) bool { return !sp.On[n] }) {
+		!slices.ContainsFunc(c.Cluster.Open, func(n string) bool { return !sp.On[n] }) {
 		return nil, nil
 	}
-	for _, p := range c.Senders {
+	for _, p := range c.Cluster.Senders {
 		if p.Placement == model.Floating || p.Placement == model.Placed && is(model.Floating) {
 			clients.Add(p.Index)
 		}

@@ -19,7 +19,7 @@ import (
 
 // hostPorts returns the ports at which a running Pod is reached on its node.
 func (c *Dialler) hostPorts(p *model.Pod) (out []corev1.ContainerPort) {
-	if len(p.Addresses) == 0 || c.Unknown[p.Node] != "" || !c.World.Node(p.Node).Up() {
+	if len(p.Addresses) == 0 || c.Cluster.Unknown[p.Node] != "" || !c.World.Node(p.Node).Up() {
 		return nil
 	}
 	if p.Spec.HostNetwork {
@@ -64,7 +64,7 @@ func (c *Dialler) atHostPorts(l *facts.Line, pods []*model.Pod) {
 			}
 		}
 	}
-	l.Add(c.Anybody, o)
+	l.Add(c.Facts.Anybody, o)
 }
 
 func (c *Dialler) dialHostPort(o *facts.Outcome, p *model.Pod, q corev1.ContainerPort, door string, to netip.Addr) {
@@ -85,7 +85,7 @@ func (c *Dialler) dialHostPort(o *facts.Outcome, p *model.Pod, q corev1.Containe
 		switch {
 		case b.Verdict != sim.OK:
 			why = cmp.Or(c.stopped(f, b), c.byTrace(door+" of "+p.Of.ID, probe, b))
-		case p.Spec.HostNetwork && c.Pods[b.Backend] != nil && c.Pods[b.Backend].Spec.HostNetwork:
+		case p.Spec.HostNetwork && c.Cluster.Pods[b.Backend] != nil && c.Cluster.Pods[b.Backend].Spec.HostNetwork:
 		case b.Backend != p.Key:
 			why = facts.Because(facts.Unreached, "%s of node %s leads to %s, not to %s: change the hostPort of %s",
 				door, p.Node,

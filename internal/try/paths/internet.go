@@ -16,12 +16,13 @@ import (
 
 // connectInternet adds the host that has an address in each region, and those of the API server.
 func (c *Dialler) connectInternet(regions []*model.Region) {
-	c.Regions = regions
+	c.Facts.Regions = regions
 	var own []netip.Addr
 	serve := []policy.PortRange{policy.Port(443, corev1.ProtocolTCP), policy.Port(6443, corev1.ProtocolTCP)}
 	has, serves := map[netip.Addr]bool{}, map[policy.PortRange]bool{}
 	add := func(a netip.Addr) {
-		if !has[a] && c.NodeNameAt[a] == "" && a != c.Outside.Addr(a.Is6()) && c.Outside.Addr(a.Is6()).IsValid() {
+		if !has[a] && c.Cluster.NodeNameAt[a] == "" && a != c.Outside.Addr(a.Is6()) &&
+			c.Outside.Addr(a.Is6()).IsValid() {
 			own, has[a] = append(own, a), true
 		}
 	}
@@ -31,14 +32,14 @@ func (c *Dialler) connectInternet(regions []*model.Region) {
 		}
 		serve = append(append(serve, r.Ports...), r.Other)
 	}
-	for _, d := range c.Domains {
+	for _, d := range c.Facts.Domains {
 		for _, a := range d.Addrs {
 			add(a)
 		}
 		serve = append(append(serve, d.Region.Ports...), d.Region.Other)
 	}
 	for _, at := range c.Plan.APIServer {
-		if c.PodAt[at.Addr()] == nil {
+		if c.Cluster.PodAt[at.Addr()] == nil {
 			add(at.Addr())
 			serve = append(serve, policy.Port(at.Port(), corev1.ProtocolTCP))
 		}
@@ -93,7 +94,7 @@ func (o outsider) source(to netip.Addr) netip.Addr {
 // end is at one that no rule names, or else at the host beside the nodes.
 func (c *Dialler) StandIn(a netip.Addr) model.End {
 	has := func(a netip.Addr) bool { return c.internet != nil && c.internet.Netns().HasAddress(a) }
-	if c.NodeNameAt[a] != "" && slices.Contains(c.Plan.NodeAddresses[c.NodeNameAt[a]], a) {
+	if c.Cluster.NodeNameAt[a] != "" && slices.Contains(c.Plan.NodeAddresses[c.Cluster.NodeNameAt[a]], a) {
 		return model.End{Addr: a}
 	}
 	for _, at := range []netip.Addr{a, c.unnamed(policy.Family(a))} {
@@ -106,7 +107,7 @@ func (c *Dialler) StandIn(a netip.Addr) model.End {
 
 // unnamed returns an address of a family that no rule names. It is invalid if there is none, or no rule names any.
 func (c *Dialler) unnamed(family int) netip.Addr {
-	for _, r := range c.Regions[:min(len(c.Regions), len(model.FarAway))] {
+	for _, r := range c.Facts.Regions[:min(len(c.Facts.Regions), len(model.FarAway))] {
 		if r.Network == policy.Everywhere[family] {
 			return r.Addr
 		}
@@ -132,7 +133,7 @@ func (o outsider) flow(c *Dialler, to netip.Addr) (f sim.Flow, from lang.Address
 	}
 	return f, lang.Address{Kind: lang.AddrExternal, Name: o.host.Name()},
 		o.host == c.Outside && o.host.Addr(to.Is6()).IsValid() &&
-			(o.Client == c.Anybody || o.real[policy.Family(to)].IsValid())
+			(o.Client == c.Facts.Anybody || o.real[policy.Family(to)].IsValid())
 }
 
 // outsiders returns the clients outside that the ingress rules of some workloads tell apart. The first one stands for
@@ -141,11 +142,11 @@ func (c *Dialler) outsiders(named []netip.Prefix) []outsider {
 	if c.Outside == nil {
 		return nil
 	}
-	out := []outsider{{Client: c.Anybody, host: c.Outside, real: [2]netip.Addr{c.unnamed(0), c.unnamed(1)}}}
+	out := []outsider{{Client: c.Facts.Anybody, host: c.Outside, real: [2]netip.Addr{c.unnamed(0), c.unnamed(1)}}}
 	// The host beside the nodes has a made-up address, which a rule may name by chance.
 	chance := slices.ContainsFunc(named,
 		func(p netip.Prefix) bool { return p.Contains(c.Outside.Addr(p.Addr().Is6())) })
-	for _, r := range c.Regions {
+	for _, r := range c.Facts.Regions {
 		switch {
 		case r.Network.Bits() == 0 && chance && c.internet != nil:
 			out[0].host, out[0].bind[policy.Family(r.Addr)] = c.internet, r.Addr
@@ -164,12 +165,13 @@ func (c *Dialler) outsiders(named []netip.Prefix) []outsider {
 }
 
 func (c *Dialler) hasRegion(p netip.Prefix) bool {
-	return slices.ContainsFunc(c.Regions, func(r *model.Region) bool { return r.Network == p })
+	return slices.ContainsFunc(c.Facts.Regions, func(r *model.Region) bool { return r.Network == p })
 }
 
 func (c *Dialler) clientOf(r *model.Region) *model.Client {
-	if known := c.ClientByID[r.Network.String()]; known != nil {
+	if known := c.Facts.ClientByID[r.Network.String()]; known != nil {
 		return known
 	}
-	return c.AddClient(&model.Client{Kind: model.FromNetwork, ID: r.Network.String(), Title: r.String(), Region: r})
+	return c.Facts.AddClient(&model.Client{Kind: model.FromNetwork, ID: r.Network.String(), Title: r.String(),
+		Region: r})
 }

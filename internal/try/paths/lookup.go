@@ -133,7 +133,7 @@ func (c *Dialler) dialDomain(p *model.Pod, d *names.Domain, port policy.PortRang
 					false)
 			}
 		}
-		if query := r.queries[p]; query.Level() == facts.AllWays && c.Pinned(p, d.Host) == nil &&
+		if query := r.queries[p]; query.Level() == facts.AllWays && c.Cluster.Pinned(p, d.Host) == nil &&
 			model.Key(r.service) == model.DNSService && o.Got != "" {
 			if o.Probe.To.IP.Is6() && p.Network.V4 {
 				o.Probe.Flow.Family = "v6"
@@ -150,7 +150,7 @@ func (c *Dialler) WithLookup(p *model.Pod, d *names.Domain, port policy.PortRang
 	r, o := c.resolver(), &facts.Outcome{}
 	query, hasRule := &facts.Outcome{}, c.hasRuleFor(p, d, port)
 	// No policy applies to a Pod on its node's network, and it asks the servers of its node.
-	if !p.Network.HostNetwork && c.Pinned(p, d.Host) == nil {
+	if !p.Network.HostNetwork && c.Cluster.Pinned(p, d.Host) == nil {
 		query = c.query(p)
 	}
 	answered := query.Level() == facts.AllWays
@@ -158,7 +158,7 @@ func (c *Dialler) WithLookup(p *model.Pod, d *names.Domain, port policy.PortRang
 	needsAnswer := func(a netip.Addr) bool { return p.HasFamily(a) && !p.Allows(a, port) }
 	switch open := o.Passed; {
 	case !open && !hasRule: // no answer would allow the connection
-	case query.Tried == 0 && !hasRule && !c.Restricted.Has(p.Index) && !c.lacksTCP(p): // no query is blocked
+	case query.Tried == 0 && !hasRule && !c.Cluster.Restricted.Has(p.Index) && !c.lacksTCP(p): // no query is blocked
 	case len(query.Doubts) > 0:
 		o.Doubts, o.Certain = lists.Union(o.Doubts, query.Doubts...), false
 	case answered && hasRule && c.untrusted(p) != nil && slices.ContainsFunc(d.Addrs, needsAnswer):
@@ -181,12 +181,12 @@ func (c *Dialler) WithLookup(p *model.Pod, d *names.Domain, port policy.PortRang
 }
 
 func (c *Dialler) hasNameRules(p *model.Pod) bool {
-	return slices.ContainsFunc(c.ToDomains, func(x *model.ExitRule) bool { return x.Subjects.Has(p.Index) })
+	return slices.ContainsFunc(c.Cluster.ToDomains, func(x *model.ExitRule) bool { return x.Subjects.Has(p.Index) })
 }
 
 // hasRuleFor reports whether a Pod looks up a name, and has a rule for that name and a port.
 func (c *Dialler) hasRuleFor(p *model.Pod, d *names.Domain, port policy.PortRange) bool {
-	return c.Pinned(p, d.Host) == nil && slices.ContainsFunc(c.ToDomains, func(x *model.ExitRule) bool {
+	return c.Cluster.Pinned(p, d.Host) == nil && slices.ContainsFunc(c.Cluster.ToDomains, func(x *model.ExitRule) bool {
 		return x.Subjects.Has(p.Index) && x.HasPort(port.First, port.Protocol, nil) && x.HasDomain(d.Host)
 	})
 }
@@ -244,27 +244,27 @@ func (l Lookup) Doubt(f sim.Flow) string {
 func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Addr, v6 bool) (Lookup, error) {
 	c := New(live, Options{Plan: p})
 	out := Lookup{Address: at}
-	rules := [2][]*policy.Rule{policy.Egress: c.Rules(policy.Egress)}
+	rules := [2][]*policy.Rule{policy.Egress: c.Cluster.Rules(policy.Egress)}
 	if !at.IsValid() {
 		out.Address = names.NewSpares([]*model.Cluster{c.Cluster}, rules[policy.Egress],
 			nil).Take(map[bool]int{true: 1}[v6])
 	}
-	from := c.Pods[client]
+	from := c.Cluster.Pods[client]
 	if from == nil || from.Network.HostNetwork || c.socketOf(from) == nil || !out.Address.IsValid() {
 		return out, nil
 	}
-	for _, a := range c.Pinned(from, name) {
+	for _, a := range c.Cluster.Pinned(from, name) {
 		if a.Is6() == v6 && (!at.IsValid() || at == a) {
 			return Lookup{Address: a, Pinned: true}, nil
 		}
 	}
-	if n := c.AssumedDNS(); n != nil && c.alike() {
+	if n := c.Cluster.AssumedDNS(); n != nil && c.alike() {
 		c.MoveIn(n)
-		from = c.Pods[client]
+		from = c.Cluster.Pods[client]
 	}
 	c.publish(&names.Domain{Host: name, Addrs: []netip.Addr{out.Address}})
 	query := c.query(from)
-	if len(query.Doubts) > 0 && (c.Restricted.Has(from.Index) || c.lacksTCP(from)) {
+	if len(query.Doubts) > 0 && (c.Cluster.Restricted.Has(from.Index) || c.lacksTCP(from)) {
 		out.Unknown = query.Doubts[0].Text()
 	}
 	if query.Tried > 0 && len(query.Doubts) == 0 {
@@ -275,12 +275,12 @@ func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Ad
 			out.Unknown = c.dns.cutOff.Text()
 		}
 	}
-	if why := c.untrusted(from); why != nil && !out.Failed && c.AllowedName(name).Has(from.Index) {
+	if why := c.untrusted(from); why != nil && !out.Failed && c.Zones.AllowedName(name).Has(from.Index) {
 		out.Unknown = why.Text()
 	}
 	if !at.IsValid() && !out.Failed {
-		d := c.NewDomain(name)
-		c.FindPlaces(d, model.FindRegions([]*model.Cluster{c.Cluster}, rules), nil, false)
+		d := c.Zones.NewDomain(name)
+		c.Zones.FindPlaces(d, model.FindRegions([]*model.Cluster{c.Cluster}, rules), nil, false)
 		d.Addrs = []netip.Addr{out.Address}
 		out.doubtAddress = func(o *facts.Outcome, port policy.PortRange) {
 			c.Sets.DoubtAddress(o, from, d, port, c.mayUseName(from, d, port))
@@ -295,23 +295,23 @@ func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Ad
 			if d.Object().Kind() == datapath.KindFlow { // the agent may have written it for the answer
 				step := lang.Host{Node: Ref(c.World.Node(d.Node)), Text: d.Command()}
 				c.Err = cmp.Or(c.Err, live.Do(lang.Line{Step: step}))
-				c.Setup = append(c.Setup, step)
+				c.Facts.Setup = append(c.Facts.Setup, step)
 			}
 		}
 	}
-	out.Setup, out.Files, out.Notes = c.Setup, c.Files, c.Assumptions
+	out.Setup, out.Files, out.Notes = c.Facts.Setup, c.Facts.Files, c.Facts.Assumptions
 	return out, c.Err
 }
 
 // IsOutsideName reports whether a name is treated as that of a host outside the cluster.
 func IsOutsideName(live *scenarios.Live, p *plan.Plan, name string) bool {
-	return !strings.HasPrefix(name, "*") && New(live, Options{Plan: p}).IsOutsideName(name)
+	return !strings.HasPrefix(name, "*") && New(live, Options{Plan: p}).Zones.IsOutsideName(name)
 }
 
 // AliasName returns the name that clients look up for an ExternalName Service. It is "" if that leads into the cluster.
 func AliasName(live *scenarios.Live, p *plan.Plan, svc *corev1.Service) string {
-	if c := New(live, Options{Plan: p}); c.IsAlias(svc) {
-		return c.FullName(svc)
+	if c := New(live, Options{Plan: p}); c.Zones.IsAlias(svc) {
+		return c.Zones.FullName(svc)
 	}
 	return ""
 }
@@ -321,11 +321,11 @@ func (c *Dialler) findLookups() {
 	if c.dns == nil {
 		return
 	}
-	c.Lookups = facts.Lookups{Untrusted: map[*model.Workload]*facts.Cause{}, CutOff: c.dns.cutOff}
-	for _, w := range c.Dialling {
+	c.Facts.Lookups = facts.Lookups{Untrusted: map[*model.Workload]*facts.Cause{}, CutOff: c.dns.cutOff}
+	for _, w := range c.Cluster.Dialling {
 		if p := w.Clients[0]; w.Rank() == 0 && c.hasNameRules(p) {
-			if c.Lookups.Untrusted[w] = c.untrusted(p); c.query(p).Passed && c.tcpIsBlocked(p) {
-				c.Lookups.OnlyUDP = append(c.Lookups.OnlyUDP, w)
+			if c.Facts.Lookups.Untrusted[w] = c.untrusted(p); c.query(p).Passed && c.tcpIsBlocked(p) {
+				c.Facts.Lookups.OnlyUDP = append(c.Facts.Lookups.OnlyUDP, w)
 			}
 		}
 	}

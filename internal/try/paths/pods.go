@@ -131,7 +131,7 @@ func (c *Dialler) podLine(l *facts.Line, pods []*model.Pod) {
 	var to []model.Destination
 	for _, p := range pods {
 		switch {
-		case c.Unknown[p.Node] != "":
+		case c.Cluster.Unknown[p.Node] != "":
 			known[p] = c.onUnknownNode(p)
 		case len(p.Addresses) == 0 && p.DeletionTimestamp == nil && w.Assumed == nil:
 			why := c.why.Unready(p.Pod)
@@ -152,7 +152,7 @@ func (c *Dialler) podLine(l *facts.Line, pods []*model.Pod) {
 			l.Services = append(l.Services, part.Line)
 		}
 	}
-	c.AddLine(l)
+	c.Facts.AddLine(l)
 	c.fromInside(l, dialling{to: to, near: w.Clients, dial: func(from *model.Pod) *facts.Outcome {
 		o := &facts.Outcome{}
 		for _, p := range pods {
@@ -187,9 +187,9 @@ func (c *Dialler) fromNetworks(l *facts.Line) {
 		return
 	}
 	for _, x := range c.outsiders(slices.Concat(c.asked.networks[l.Workload.Name], c.Expect.NetworksTo(l))) {
-		if x.Client != c.Anybody {
+		if x.Client != c.Facts.Anybody {
 			l.Add(x.Client, c.fromNetwork(x, l.To, c.isComputed(l)))
-		} else if routed := c.ClientByID[model.RoutedID]; routed != nil {
+		} else if routed := c.Facts.ClientByID[model.RoutedID]; routed != nil {
 			l.Add(routed, c.fromNetwork(x, l.To, true))
 		}
 	}
@@ -198,8 +198,8 @@ func (c *Dialler) fromNetworks(l *facts.Line) {
 // asAnybody adds the networks that expectations name to a line that treats all clients outside the cluster alike.
 func (c *Dialler) asAnybody(l *facts.Line) {
 	for _, x := range c.outsiders(c.Expect.NetworksTo(l)) {
-		if x.Client != c.Anybody {
-			l.Add(x.Client, l.Of(c.Anybody))
+		if x.Client != c.Facts.Anybody {
+			l.Add(x.Client, l.Of(c.Facts.Anybody))
 		}
 	}
 }

@@ -48,21 +48,21 @@ func (c *Dialler) resolver() *resolver {
 	r := &resolver{queries: map[*model.Pod]*facts.Outcome{}, latest: map[*model.Pod]*names.Domain{},
 		published: map[*names.Domain]bool{}}
 	c.dns = r
-	c.Policies.WithNames(r.received.Sure)
+	c.Cluster.Policies.WithNames(r.received.Sure)
 	r.trusted = (&config.Config{Resolvers: c.World.Options().Resolvers}).TrustedResolvers()
 	r.service = c.findDNSService()
 	if r.service != nil && len(c.World.Options().Resolvers) == 0 && clusterdns.StandsIn(r.service) {
 		r.trusted = []string{model.Key(r.service)}
 	}
 	var servers []*model.Pod
-	for i := range c.DNSPods().All() {
-		if p := c.EveryPod[i]; len(p.Addresses) > 0 {
+	for i := range c.Cluster.DNSPods().All() {
+		if p := c.Cluster.EveryPod[i]; len(p.Addresses) > 0 {
 			servers = append(servers, p)
 		}
 	}
 	switch {
 	case r.service != nil:
-		c.Assumptions = append(c.Assumptions, "Pods look up domain names at Service "+model.Key(r.service))
+		c.Facts.Assumptions = append(c.Facts.Assumptions, "Pods look up domain names at Service "+model.Key(r.service))
 		r.byNode = ptr.Deref(r.service.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal
 	case len(servers) > 0 && c.alike():
 		c.assumeDNSService(servers)
@@ -71,27 +71,27 @@ func (c *Dialler) resolver() *resolver {
 	var to []model.Destination
 	for _, p := range servers {
 		for _, a := range p.Addresses {
-			to = append(to, c.DestinationAt(netip.AddrPortFrom(a, dns.Port), corev1.ProtocolUDP))
+			to = append(to, c.Cluster.DestinationAt(netip.AddrPortFrom(a, dns.Port), corev1.ProtocolUDP))
 		}
 	}
-	if r.service != nil && c.ServiceAt[model.Key(r.service)] != nil {
-		for _, sp := range c.ServiceAt[model.Key(r.service)].Ports {
+	if r.service != nil && c.Facts.ServiceAt[model.Key(r.service)] != nil {
+		for _, sp := range c.Facts.ServiceAt[model.Key(r.service)].Ports {
 			to = append(to, sp.Destinations()...)
 		}
 	}
 	if cache := c.Plan.DNSCache; cache.IsValid() {
-		to = append(to, c.DestinationAt(netip.AddrPortFrom(cache, dns.Port), corev1.ProtocolUDP))
+		to = append(to, c.Cluster.DestinationAt(netip.AddrPortFrom(cache, dns.Port), corev1.ProtocolUDP))
 	}
 	for _, d := range to {
 		r.splits = append(r.splits, c.Sets.Splits(d)...)
-		if server := c.PodAt[d.Addr]; server != nil {
+		if server := c.Cluster.PodAt[d.Addr]; server != nil {
 			r.splits = append(r.splits, bitset.Of(server.Index))
 			servers = lists.Union(servers, server)
 		}
 	}
 	r.cutOff = c.findUpstream(servers)
 	var others, overTCP bitset.Set
-	for _, p := range c.Senders {
+	for _, p := range c.Cluster.Senders {
 		if c.usesOtherResolver(p) {
 			others.Add(p.Index)
 		}
@@ -99,7 +99,7 @@ func (c *Dialler) resolver() *resolver {
 			overTCP.Add(p.Index)
 		}
 	}
-	r.splits = append(r.splits, others, overTCP, c.Restricted)
+	r.splits = append(r.splits, others, overTCP, c.Cluster.Restricted)
 	return r
 }
 
@@ -171,7 +171,7 @@ func (c *Dialler) untrusted(p *model.Pod) *facts.Cause {
 // cacheIsBlocked returns a doubt if the input has NodeLocal DNSCache, and policies keep a Pod from it, or else nil.
 func (c *Dialler) cacheIsBlocked(p *model.Pod) *facts.Cause {
 	cache := c.Plan.DNSCache
-	if !cache.IsValid() || c.IsServiceAddress(cache) || p.Allows(cache, model.DNSPorts[0]) {
+	if !cache.IsValid() || c.Cluster.IsServiceAddress(cache) || p.Allows(cache, model.DNSPorts[0]) {
 		return nil
 	}
 	return facts.Because(facts.Unknown,
@@ -198,7 +198,7 @@ func (c *Dialler) assumeDNSService(servers []*model.Pod) {
 		"ports": served, "endpoints": endpoints, "metadata": object{"namespace": model.DNSNamespace,
 			"name": model.DNSName, "labels": object{"kubernetes.io/service-name": name}}}
 	c.Apply("assumed-dns.yaml", service, slice)
-	c.Assumptions = append(c.Assumptions,
+	c.Facts.Assumptions = append(c.Facts.Assumptions,
 		"Pods look up domain names at Service "+model.DNSService+", which is not in the input")
 }
 

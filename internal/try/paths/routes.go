@@ -18,10 +18,10 @@ import (
 // routes adds a line for each Ingress and each route of the Gateway API. No controller runs here: a route works if its
 // Services have the ports that it names, and policies let a controller reach their Pods.
 func (c *Dialler) routes() {
-	if c.Plan == nil || c.Anybody == nil {
+	if c.Plan == nil || c.Facts.Anybody == nil {
 		return
 	}
-	c.callers(facts.ToRoute, c.Plan.Backends, c.Anybody, func(b plan.Backend) *facts.Outcome {
+	c.callers(facts.ToRoute, c.Plan.Backends, c.Facts.Anybody, func(b plan.Backend) *facts.Outcome {
 		protocol := corev1.ProtocolTCP
 		if strings.HasPrefix(b.Of, "UDPRoute ") {
 			protocol = corev1.ProtocolUDP
@@ -36,7 +36,7 @@ func (c *Dialler) routes() {
 		sp, why := c.portOf(b, protocol)
 		why = cmp.Or(why, c.LeadsNowhere(sp))
 		o := facts.Only(why)
-		if why == nil && sp != nil && c.HasPolicies {
+		if why == nil && sp != nil && c.Facts.HasPolicies {
 			o = c.fromControllers(route, sp)
 		}
 		if route.Doubt != "" && o.Passed {
@@ -84,12 +84,13 @@ func (c *Dialler) webhooks() {
 		return
 	}
 	called := slices.DeleteFunc(slices.Clone(c.Plan.Called), func(b plan.Backend) bool {
-		return c.ServiceAt[b.Namespace+"/"+b.Service] == nil || !c.Tried(b.Namespace)
+		return c.Facts.ServiceAt[b.Namespace+"/"+b.Service] == nil || !c.Cluster.Tried(b.Namespace)
 	})
 	if len(called) == 0 {
 		return
 	}
-	caller := c.AddClient(&model.Client{Kind: model.FromAPIServer, ID: model.APIServerID, Title: "the API server"})
+	caller := c.Facts.AddClient(&model.Client{Kind: model.FromAPIServer, ID: model.APIServerID,
+		Title: "the API server"})
 	c.callers(facts.ToWebhook, called, caller, func(b plan.Backend) *facts.Outcome {
 		sp, why := c.portOf(b, corev1.ProtocolTCP)
 		if why = cmp.Or(why, c.LeadsNowhere(sp)); why != nil || sp == nil {
@@ -97,7 +98,7 @@ func (c *Dialler) webhooks() {
 		}
 		o := &facts.Outcome{}
 		for _, d := range sp.Destinations() {
-			if p := d.Pod; p != nil && c.Unknown[p.Node] == "" {
+			if p := d.Pod; p != nil && c.Cluster.Unknown[p.Node] == "" {
 				if a, ok := c.fromAnotherNode(d); ok && (a.why == nil || a.why.Verdict == facts.Blocked) {
 					c.Record(o, a)
 				}
@@ -117,7 +118,7 @@ func (c *Dialler) callers(kind facts.TargetKind, backends []plan.Backend, from *
 	lines, outcomes := map[string]*facts.Line{}, map[*facts.Line][]*facts.Outcome{}
 	for _, b := range backends {
 		_, name, _ := strings.Cut(b.Of, " ")
-		if namespace, _, _ := strings.Cut(name, "/"); kind == facts.ToRoute && !c.Tried(namespace) {
+		if namespace, _, _ := strings.Cut(name, "/"); kind == facts.ToRoute && !c.Cluster.Tried(namespace) {
 			continue
 		}
 		l := lines[b.Of]
@@ -148,7 +149,7 @@ func (c *Dialler) callers(kind facts.TargetKind, backends []plan.Backend, from *
 		}
 		l.Add(from, o)
 		c.asAnybody(l)
-		c.AddLine(l)
+		c.Facts.AddLine(l)
 	}
 }
 
@@ -170,15 +171,15 @@ func addLead(l *facts.Line, matches []plan.Match, to facts.Lead) {
 // portOf returns the port of a Service that a backend names, or why the input has none. Both are nil if the backend
 // is right and leads to no Pod here. The protocol may be "" for any.
 func (c *Dialler) portOf(b plan.Backend, protocol corev1.Protocol) (*facts.ServicePort, *facts.Cause) {
-	id, svc := "Service "+b.Namespace+"/"+b.Service, c.ServiceAt[b.Namespace+"/"+b.Service]
+	id, svc := "Service "+b.Namespace+"/"+b.Service, c.Facts.ServiceAt[b.Namespace+"/"+b.Service]
 	switch {
 	case id == "Service default/kubernetes":
 		return nil, nil
 	case svc == nil:
 		var names []string
-		for _, name := range lists.Sorted(c.ServiceAt) {
-			if c.ServiceAt[name].Namespace == b.Namespace {
-				names = append(names, c.ServiceAt[name].Name)
+		for _, name := range lists.Sorted(c.Facts.ServiceAt) {
+			if c.Facts.ServiceAt[name].Namespace == b.Namespace {
+				names = append(names, c.Facts.ServiceAt[name].Name)
 			}
 		}
 		// A chart may give a Service any name, but the release that has this one is the best guess.

@@ -32,7 +32,7 @@ type endpointSet struct {
 
 func (c *Dialler) dialServices() {
 	slicesOf := map[string][]*discoveryv1.EndpointSlice{}
-	c.ServiceAt = map[string]*facts.Service{}
+	c.Facts.ServiceAt = map[string]*facts.Service{}
 	for _, s := range model.List[*discoveryv1.EndpointSlice](c.Cluster, kube.KindEndpointSlice) {
 		name := s.Namespace + "/" + s.Labels[discoveryv1.LabelServiceName]
 		slicesOf[name] = append(slicesOf[name], s)
@@ -64,7 +64,7 @@ func (c *Dialler) dialServices() {
 			c.findEndpoints(sp, sets[portKey(sp.Port.Name, sp.Port.Protocol)], others)
 			svc.Ports = append(svc.Ports, sp)
 		}
-		if c.ServiceAt[model.Key(o)] = svc; c.Tried(o.Namespace) {
+		if c.Facts.ServiceAt[model.Key(o)] = svc; c.Cluster.Tried(o.Namespace) {
 			c.service(svc)
 		}
 	}
@@ -79,7 +79,7 @@ func (c *Dialler) service(svc *facts.Service) {
 			sp.Unready = c.neverReady(sp)
 			l := c.servicePort(sp, related)
 			svc.Lines = append(svc.Lines, l)
-			c.AddLine(l)
+			c.Facts.AddLine(l)
 		}
 		return
 	}
@@ -87,18 +87,18 @@ func (c *Dialler) service(svc *facts.Service) {
 		Related: related}
 	for _, s := range svc.Slices {
 		for i := range s.Endpoints {
-			if p := c.PodOf(&s.Endpoints[i]); p != nil {
+			if p := c.Cluster.PodOf(&s.Endpoints[i]); p != nil {
 				l.Backends = lists.Union(l.Backends, facts.Backend{Of: p.Of})
 			}
 		}
 	}
 	l.Leads = []facts.Lead{{Backends: l.Backends, Others: strings.Fields(svc.Spec.ExternalName)}}
 	o := facts.Only(why)
-	for _, w := range c.Dialling {
+	for _, w := range c.Cluster.Dialling {
 		l.Add(w.Client, o)
 	}
 	svc.Lines = []*facts.Line{l}
-	c.AddLine(l)
+	c.Facts.AddLine(l)
 }
 
 func portKey(name string, protocol corev1.Protocol) string { return name + "/" + string(protocol) }
@@ -111,7 +111,7 @@ func (c *Dialler) related(svc *facts.Service) []string {
 	for _, s := range svc.Slices {
 		out = append(out, "EndpointSlice "+model.Key(s))
 		for i := range s.Endpoints {
-			if p := c.PodOf(&s.Endpoints[i]); p != nil && !seen[p.Of] {
+			if p := c.Cluster.PodOf(&s.Endpoints[i]); p != nil && !seen[p.Of] {
 				seen[p.Of], out = true, append(out, p.Of.Objects()...)
 			}
 		}
@@ -180,7 +180,7 @@ func (c *Dialler) mismatch(svc *facts.Service, port *corev1.ServicePort, index i
 			return fmt.Sprintf("spec.ports[%d].name is %q (%s), and the ports of its endpoints are named %s: name and "+
 				"protocol have to be the same", index, port.Name, port.Protocol, cmp.Or(lists.Some(has), "nothing"))
 		}
-		if p := c.PodOf(&s.Endpoints[i]); p != nil {
+		if p := c.Cluster.PodOf(&s.Endpoints[i]); p != nil {
 			for _, has := range kube.ServedPorts(p.Pod) {
 				if has.Name != "" && has.Name == port.TargetPort.StrVal && has.Protocol != port.Protocol {
 					return fmt.Sprintf("spec.ports[%d].protocol is %s, and port %s of %s is %s", index, port.Protocol,
@@ -191,7 +191,7 @@ func (c *Dialler) mismatch(svc *facts.Service, port *corev1.ServicePort, index i
 		return ""
 	}
 	selector := labels.SelectorFromValidatedSet(svc.Spec.Selector)
-	for _, o := range slices.Concat(c.List(kube.KindDeployment), c.List(kube.KindStatefulSet)) {
+	for _, o := range slices.Concat(c.Cluster.List(kube.KindDeployment), c.Cluster.List(kube.KindStatefulSet)) {
 		var id string
 		var replicas *int32
 		var template *corev1.PodTemplateSpec
@@ -203,7 +203,7 @@ func (c *Dialler) mismatch(svc *facts.Service, port *corev1.ServicePort, index i
 		}
 		if *replicas == 0 && strings.Contains(id, " "+svc.Namespace+"/") && !selector.Empty() &&
 			selector.Matches(labels.Set(template.Labels)) {
-			return "spec.replicas of " + c.GivenAs(id) + " is 0"
+			return "spec.replicas of " + c.Cluster.GivenAs(id) + " is 0"
 		}
 	}
 	return ""
@@ -218,11 +218,11 @@ func (c *Dialler) findEndpoints(sp *facts.ServicePort, sets []endpointSet, other
 			if len(ips) == 0 || !facts.Usable(*e) {
 				continue
 			}
-			p, node := c.PodOf(e), ptr.Deref(e.NodeName, "")
+			p, node := c.Cluster.PodOf(e), ptr.Deref(e.NodeName, "")
 			sp.At[netip.AddrPortFrom(ips[0], set.port)], sp.On[node] = p, true
 			sp.Hinted = sp.Hinted || e.Hints != nil
 			switch {
-			case p != nil && c.Unknown[p.Node] != "":
+			case p != nil && c.Cluster.Unknown[p.Node] != "":
 				sp.Foreign = cmp.Or(sp.Foreign, c.onUnknownNode(p))
 			case p != nil:
 				if sp.Pods, sp.Within = append(sp.Pods, p), sp.Within+1; sp.Declared == nil && !p.Input.Undeclared {
@@ -242,7 +242,8 @@ func (c *Dialler) findEndpoints(sp *facts.ServicePort, sets []endpointSet, other
 }
 
 func (c *Dialler) onUnknownNode(p *model.Pod) *facts.Cause {
-	why := facts.Because(facts.Unknown, "%s is on node %s, which %s: not tested", p.Key, p.Node, c.Unknown[p.Node])
+	why := facts.Because(facts.Unknown, "%s is on node %s, which %s: not tested", p.Key, p.Node,
+		c.Cluster.Unknown[p.Node])
 	why.Key, why.Subject = "on "+p.Node, p.Key
 	return why
 }
@@ -301,7 +302,7 @@ func (c *Dialler) servicePort(sp *facts.ServicePort, related []string) *facts.Li
 
 // dialService dials each endpoint that a node leads a connection to. The attempt has no branch yet.
 func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *facts.Outcome {
-	if sp.Foreign != nil && sp.Within == 0 && !c.HasPolicies {
+	if sp.Foreign != nil && sp.Within == 0 && !c.Facts.HasPolicies {
 		return facts.Only(sp.Foreign)
 	}
 	if sp.Unready != nil {
@@ -312,11 +313,11 @@ func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *fa
 	o, branches := &facts.Outcome{}, c.dial(f)
 	for _, b := range branches {
 		p, isEndpoint := sp.At[b.At]
-		p = cmp.Or(p, c.PodAt[b.At.Addr()])
+		p = cmp.Or(p, c.Cluster.PodAt[b.At.Addr()])
 		// Simulated nodes have a port of their own, for scenarios, as have Pods that declare none.
 		answered := b.Verdict == sim.OK &&
-			(c.Plan == nil || c.NodeNameAt[b.At.Addr()] == "" ||
-				c.OnHost[model.HostPort{At: b.At, Protocol: sp.Port.Protocol}])
+			(c.Plan == nil || c.Cluster.NodeNameAt[b.At.Addr()] == "" ||
+				c.Cluster.OnHost[model.HostPort{At: b.At, Protocol: sp.Port.Protocol}])
 		why, shown := c.stopped(f, b), probe
 		switch {
 		case why != nil:
@@ -325,7 +326,7 @@ func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *fa
 				"%s of %s leads to %s: an older Service has the same address and port. Change "+
 					"spec.ports[%d].port, or the address", netip.AddrPortFrom(f.To, f.Port), sp.ID, p.Key, sp.Index)
 			why.Key = fmt.Sprint(sp.ID, sp.Index, " is taken")
-		case p != nil && c.Unknown[p.Node] != "":
+		case p != nil && c.Cluster.Unknown[p.Node] != "":
 			why = c.onUnknownNode(p)
 		case p != nil && isEndpoint && b.Verdict != sim.Drop &&
 			c.Listening[Listener{p.Of.Name, policy.Port(b.At.Port(), sp.Port.Protocol)}]:
@@ -345,7 +346,7 @@ func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *fa
 				shown = lang.Probe{From: probe.From, To: podTarget(p.Address, b.At.Port(), sp.Port.Protocol),
 					Flow: lang.FlowOptions{Family: family(f.To, p.Addresses)}}
 			}
-		case c.Plan != nil && c.NodeNameAt[b.At.Addr()] != "" && isEndpoint:
+		case c.Plan != nil && c.Cluster.NodeNameAt[b.At.Addr()] != "" && isEndpoint:
 			why = facts.Because(facts.Unknown, "%s leads to %s, a process of a node that is no Pod: not tested", sp.ID,
 				b.At)
 			why.Key, why.Subject = sp.ID+" leads to nodes", b.At.String()

@@ -15,11 +15,11 @@ import (
 // MoveIn starts the assumed Pods, on the nodes that have the fewest.
 func (c *Dialler) MoveIn(pods ...*model.Neighbour) {
 	count := map[string]int{}
-	for _, p := range c.EveryPod {
+	for _, p := range c.Cluster.EveryPod {
 		count[p.Node]++
 	}
 	var objects []any
-	there := maps.Clone(c.Namespaces)
+	there := maps.Clone(c.Cluster.Namespaces)
 	for _, n := range pods {
 		if there[n.Namespace] == nil {
 			there[n.Namespace] = labels.Merge(n.NamespaceLabels, nil)
@@ -34,13 +34,13 @@ func (c *Dialler) MoveIn(pods ...*model.Neighbour) {
 		}
 		count[node]++
 		objects = append(objects, n.Manifest(node))
-		c.Assumed[n.Key()] = n
+		c.Cluster.Assumed[n.Key()] = n
 	}
 	c.Apply("assumed.yaml", objects...)
-	c.Read(c.Source)
+	c.Read(c.Cluster.Source)
 	for _, n := range pods {
-		if p := c.Pods[n.Key()]; p == nil || len(p.Addresses) == 0 {
-			c.NotAssumed++
+		if p := c.Cluster.Pods[n.Key()]; p == nil || len(p.Addresses) == 0 {
+			c.Facts.NotAssumed++
 		}
 	}
 }
@@ -55,7 +55,7 @@ func (c *Dialler) Do(step lang.Step, files ...lang.Manifest) {
 		err = c.live.Do(lang.Line{Step: step}, files...)
 	}
 	c.Err = cmp.Or(c.Err, err)
-	c.Setup = append(c.Setup, step)
+	c.Facts.Setup = append(c.Facts.Setup, step)
 }
 
 // Apply adds a file with some objects to the scenario, and lets the cluster settle.
@@ -65,7 +65,7 @@ func (c *Dialler) Apply(name string, objects ...any) {
 		text, _ := json.Marshal(o) // it is plain data
 		file.Data = fmt.Appendf(file.Data, "---\n%s\n", text)
 	}
-	c.Files = append(c.Files, file)
+	c.Facts.Files = append(c.Facts.Files, file)
 	c.Do(lang.Apply{File: name}, file)
 	c.Do(lang.Settle{})
 }

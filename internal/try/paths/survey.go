@@ -23,9 +23,9 @@ func Survey(clusters ...*Dialler) error {
 		pairBarePods(clusters[0], clusters[1])
 	}
 	first := clusters[0]
-	if first.Namespace != "" &&
-		!slices.ContainsFunc(clusters, func(c *Dialler) bool { return c.Namespaces[c.Namespace] != nil }) {
-		return fmt.Errorf("--namespace: found %q, in which there is nothing", first.Namespace)
+	hasNamespace := func(c *Dialler) bool { return c.Cluster.Namespaces[c.Cluster.Namespace] != nil }
+	if first.Cluster.Namespace != "" && !slices.ContainsFunc(clusters, hasNamespace) {
+		return fmt.Errorf("--namespace: found %q, in which there is nothing", first.Cluster.Namespace)
 	}
 	every := func(is func(*Dialler) bool) bool {
 		return !slices.ContainsFunc(clusters, func(c *Dialler) bool { return !is(c) })
@@ -34,25 +34,27 @@ func Survey(clusters ...*Dialler) error {
 		networks: map[string][]netip.Prefix{},
 		ruled:    map[string][]policy.PortRange{}, everyPort: first.Expect != nil || len(clusters) > 1}
 	planned := every(func(c *Dialler) bool { return c.Plan != nil && len(c.Nodes) > 0 && c.Outside != nil })
-	q.policies = !every(func(c *Dialler) bool { return c.Policies == nil && (c.Plan == nil || c.Plan.Foreign == nil) })
+	q.policies = !every(func(c *Dialler) bool {
+		return c.Cluster.Policies == nil && (c.Plan == nil || c.Plan.Foreign == nil)
+	})
 	// Time passes while Pods start, in which agents would repair the differences of a bundle.
 	if planned && (q.policies || first.Expect != nil) && every((*Dialler).alike) {
 		pods, beyond := model.FindNeighbours(censuses(clusters), first.Expect != nil)
 		for _, c := range clusters {
-			c.Across = q.policies
-			c.NotAssumed += beyond
+			c.Cluster.Across = q.policies
+			c.Facts.NotAssumed += beyond
 			if c.Expect == nil {
 				c.MoveIn(pods...)
 			} else {
-				c.MoveIn(slices.Concat(pods, c.IdlePods())...)
+				c.MoveIn(slices.Concat(pods, c.Cluster.IdlePods())...)
 			}
 		}
 	}
 	rules := first.Expect.Rules()
 	for _, c := range clusters {
 		c.ask(q)
-		q.egress = q.egress || c.RestrictsEgress() || c.ExitNetworks() != nil
-		rules[policy.Egress] = append(rules[policy.Egress], c.ExitNetworks()...)
+		q.egress = q.egress || c.Cluster.RestrictsEgress() || c.Cluster.ExitNetworks() != nil
+		rules[policy.Egress] = append(rules[policy.Egress], c.Cluster.ExitNetworks()...)
 		for _, svc := range model.List[*corev1.Service](c.Cluster, kube.KindService) {
 			if admitted := sourceRanges(svc); !admitted.IsEmpty() {
 				id := "Service " + model.Key(svc)
@@ -61,7 +63,7 @@ func Survey(clusters ...*Dialler) error {
 			}
 		}
 		for d := range rules {
-			rules[d] = append(rules[d], c.Rules(policy.Direction(d))...)
+			rules[d] = append(rules[d], c.Cluster.Rules(policy.Direction(d))...)
 		}
 	}
 	q.egress = planned && (q.egress || first.Expect != nil)
@@ -77,7 +79,7 @@ func Survey(clusters ...*Dialler) error {
 		findDomains(q, clusters, rules[policy.Egress], regions)
 	}
 	for _, c := range clusters {
-		c.asked, c.Domains, c.HasPolicies = q, q.domains, q.policies
+		c.asked, c.Facts.Domains, c.Facts.HasPolicies = q, q.domains, q.policies
 		if regions != nil {
 			c.connectInternet(regions)
 		}
@@ -87,9 +89,9 @@ func Survey(clusters ...*Dialler) error {
 	}
 	// A client that is no Pod is never gone, so the newest cluster has those of all.
 	for _, c := range clusters[1:] {
-		for _, old := range c.Clients {
-			if same := *old; old.Workload == nil && first.ClientByID[old.ID] == nil {
-				first.AddClient(&same)
+		for _, old := range c.Facts.Clients {
+			if same := *old; old.Workload == nil && first.Facts.ClientByID[old.ID] == nil {
+				first.Facts.AddClient(&same)
 			}
 		}
 	}
@@ -115,8 +117,8 @@ type asked struct {
 }
 
 func (c *Dialler) ask(q *asked) {
-	q.singlePods = q.singlePods || c.SinglePods
-	for _, w := range c.Workloads {
+	q.singlePods = q.singlePods || c.Cluster.SinglePods
+	for _, w := range c.Cluster.Workloads {
 		var ports, ruled []policy.PortRange
 		for _, r := range w.IngressRules() {
 			ports = append(ports, r.Ports...)
@@ -154,8 +156,8 @@ func (c *Dialler) ask(q *asked) {
 // seen, and marks the others.
 func (c *Dialler) portsByAddress(p *model.Pod, seen map[*model.ExitRule]bool) (out []policy.PortRange) {
 	for _, ip := range p.Addresses {
-		peer := c.Real(model.End{Addr: ip, Pod: p})
-		for _, x := range c.ToAddresses {
+		peer := c.Cluster.Real(model.End{Addr: ip, Pod: p})
+		for _, x := range c.Cluster.ToAddresses {
 			if !seen[x] && x.Matches(peer) != policy.No {
 				seen[x], out = true, append(out, x.Ports...)
 			}
@@ -166,38 +168,39 @@ func (c *Dialler) portsByAddress(p *model.Pod, seen map[*model.ExitRule]bool) (o
 
 // findFacts dials every target.
 func (c *Dialler) findFacts() {
-	c.ClientByID, c.ByID, c.LinesOf = map[string]*model.Client{}, map[string]*facts.Line{},
+	c.Facts.ClientByID, c.Facts.ByID, c.Facts.LinesOf = map[string]*model.Client{}, map[string]*facts.Line{},
 		map[*model.Workload][]*facts.Line{}
-	for _, w := range c.Dialling {
-		c.AddClient(w.Client)
+	for _, w := range c.Cluster.Dialling {
+		c.Facts.AddClient(w.Client)
 	}
 	if c.Outside != nil {
-		c.Anybody = c.AddClient(&model.Client{Kind: model.FromOutside, ID: model.OutsideID, Title: c.OutsideName})
+		c.Facts.Anybody = c.Facts.AddClient(&model.Client{Kind: model.FromOutside, ID: model.OutsideID,
+			Title: c.Cluster.OutsideName})
 	}
-	if c.Expect != nil && c.Regions != nil {
-		c.AddClient(&model.Client{Kind: model.FromRouted, ID: model.RoutedID,
+	if c.Expect != nil && c.Facts.Regions != nil {
+		c.Facts.AddClient(&model.Client{Kind: model.FromRouted, ID: model.RoutedID,
 			Title: "outside hosts with a route to Pods"})
 	}
 	c.meetOutside()
 	c.dialServices()
-	c.servedBy, c.Exposed = map[*model.Workload][]facts.Part{}, map[*model.Workload]bool{}
-	for _, l := range c.Lines {
+	c.servedBy, c.Facts.Exposed = map[*model.Workload][]facts.Part{}, map[*model.Workload]bool{}
+	for _, l := range c.Facts.Lines {
 		for i, b := range l.Backends {
 			c.servedBy[b.Of] = append(c.servedBy[b.Of], facts.Part{Line: l, Backend: &l.Backends[i]})
 		}
 	}
 	c.routes()
 	c.webhooks()
-	for _, w := range c.Workloads {
+	for _, w := range c.Cluster.Workloads {
 		if w.Assumed == nil || w.Assumed.Server {
 			c.workload(w)
 		}
 	}
-	for _, l := range c.Lines {
-		if l.Of(c.Anybody) != nil {
-			c.Exposed[l.Workload] = true
+	for _, l := range c.Facts.Lines {
+		if l.Of(c.Facts.Anybody) != nil {
+			c.Facts.Exposed[l.Workload] = true
 			for _, b := range l.Backends {
-				c.Exposed[b.Of] = true
+				c.Facts.Exposed[b.Of] = true
 			}
 		}
 	}
@@ -209,8 +212,9 @@ func (c *Dialler) findFacts() {
 	c.findNeeds()
 	c.findLookups()
 	if c.podsByAddress {
-		c.Assumptions = append(c.Assumptions, "an ipBlock or a network matches the addresses of Pods, too, and some "+
-			"connections between Pods are allowed by that alone; Cilium does not match Pods that way")
+		c.Facts.Assumptions = append(c.Facts.Assumptions,
+			"an ipBlock or a network matches the addresses of Pods, too, and some "+
+				"connections between Pods are allowed by that alone; Cilium does not match Pods that way")
 	}
 	c.noteOnlyIPv4()
 }
@@ -219,16 +223,17 @@ func (c *Dialler) findFacts() {
 func pairBarePods(a, b *Dialler) {
 	labelsOf := func(c *Dialler) map[string]labels.Set {
 		out := map[string]labels.Set{}
-		for _, p := range c.EveryPod {
-			if p.Object() == "Pod "+p.Key && c.GivenAs(p.Object()) == p.Object() {
+		for _, p := range c.Cluster.EveryPod {
+			if p.Object() == "Pod "+p.Key && c.Cluster.GivenAs(p.Object()) == p.Object() {
 				out[p.Key] = p.Labels
 			}
 		}
 		return out
 	}
-	if a.OtherLabels, b.OtherLabels = labelsOf(b), labelsOf(a); len(a.OtherLabels)+len(b.OtherLabels) > 0 {
-		a.Read(a.Source)
-		b.Read(b.Source)
+	a.Cluster.OtherLabels, b.Cluster.OtherLabels = labelsOf(b), labelsOf(a)
+	if len(a.Cluster.OtherLabels)+len(b.Cluster.OtherLabels) > 0 {
+		a.Read(a.Cluster.Source)
+		b.Read(b.Cluster.Source)
 	}
 }
 
@@ -237,21 +242,22 @@ func (c *Dialler) findNeeds() {
 	if c.Plan == nil {
 		return
 	}
-	of := c.ByObject()
+	of := c.Cluster.ByObject()
 	for _, n := range c.Plan.Needs {
-		if w, svc := of[n.Of], c.ServiceAt[n.Namespace+"/"+n.Service]; w != nil && svc != nil {
-			c.Needs = append(c.Needs, facts.Need{Need: n, From: w, To: svc, Lines: c.Needed(svc, n.Port)})
+		if w, svc := of[n.Of], c.Facts.ServiceAt[n.Namespace+"/"+n.Service]; w != nil && svc != nil {
+			c.Facts.Needs = append(c.Facts.Needs, facts.Need{Need: n, From: w, To: svc,
+				Lines: c.Facts.Needed(svc, n.Port)})
 		}
 	}
-	for _, n := range c.HostNeeds() {
+	for _, n := range c.Zones.HostNeeds() {
 		isOther := func(l *facts.Line) bool {
 			return l.Domain == nil || l.Domain.Entry != n.Host ||
 				n.Port != 0 && !l.Port.Has(uint16(n.Port), corev1.ProtocolTCP)
 		}
-		c.Needs = append(c.Needs, facts.Need{Need: n.Need, From: n.From,
-			Lines: slices.DeleteFunc(slices.Clone(c.Lines), isOther)})
+		c.Facts.Needs = append(c.Facts.Needs, facts.Need{Need: n.Need, From: n.From,
+			Lines: slices.DeleteFunc(slices.Clone(c.Facts.Lines), isOther)})
 	}
-	for _, n := range c.Needs {
+	for _, n := range c.Facts.Needs {
 		for _, l := range n.Lines {
 			if n.Port != 0 || n.To != nil && len(n.Lines) == 1 {
 				l.Needing.Add(n.From.Client.Index)
@@ -263,7 +269,7 @@ func (c *Dialler) findNeeds() {
 // noteOnlyIPv4 notes that IPv6 was not tested, if a policy denies all of IPv4 and leaves IPv6 open.
 func (c *Dialler) noteOnlyIPv4() {
 	var ids []string
-	for _, p := range c.Enforced {
+	for _, p := range c.Cluster.Enforced {
 		denies := func(all netip.Prefix) bool {
 			isAll := func(b policy.Block) bool { return b.CIDR == all }
 			return slices.ContainsFunc(p.Rules[policy.Egress],
@@ -271,12 +277,13 @@ func (c *Dialler) noteOnlyIPv4() {
 					return r.Action == policy.Deny && slices.ContainsFunc(r.Networks.Blocks, isAll)
 				})
 		}
-		if !c.Families[1] && denies(policy.Everywhere[0]) && !denies(policy.Everywhere[1]) {
+		if !c.Cluster.Families[1] && denies(policy.Everywhere[0]) && !denies(policy.Everywhere[1]) {
 			ids = append(ids, p.ID)
 		}
 	}
 	if ids != nil && c.Plan != nil {
-		c.Assumptions = append(c.Assumptions, "the cluster has no IPv6, so only IPv4 was tested; the Deny for "+
-			"0.0.0.0/0 in "+lists.Some(ids)+" does not cover ::/0")
+		c.Facts.Assumptions = append(c.Facts.Assumptions,
+			"the cluster has no IPv6, so only IPv4 was tested; the Deny for "+
+				"0.0.0.0/0 in "+lists.Some(ids)+" does not cover ::/0")
 	}
 }

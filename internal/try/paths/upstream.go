@@ -20,11 +20,11 @@ var dnsOverTLS = policy.Port(853, corev1.ProtocolTCP)
 // findUpstream returns a doubt if policies keep a Pod of the cluster's DNS from every server outside the cluster, or
 // else nil. If they leave it only some networks, it notes the assumption that its upstream server is there.
 func (c *Dialler) findUpstream(servers []*model.Pod) *facts.Cause {
-	servers = slices.DeleteFunc(servers, func(p *model.Pod) bool { return !c.Restricted.Has(p.Index) })
+	servers = slices.DeleteFunc(servers, func(p *model.Pod) bool { return !c.Cluster.Restricted.Has(p.Index) })
 	if len(servers) == 0 || c.Plan.DNSCache.IsValid() { // NodeLocal DNSCache asks the upstream servers itself
 		return nil
 	}
-	rules := [2][]*policy.Rule{policy.Egress: c.Rules(policy.Egress)}
+	rules := [2][]*policy.Rule{policy.Egress: c.Cluster.Rules(policy.Egress)}
 	regions := slices.DeleteFunc(model.FindRegions([]*model.Cluster{c.Cluster}, rules), func(r *model.Region) bool {
 		return slices.ContainsFunc(c.Plan.APIServer, func(at netip.AddrPort) bool { return at.Addr() == r.Addr })
 	})
@@ -37,7 +37,7 @@ func (c *Dialler) findUpstream(servers []*model.Pod) *facts.Cause {
 		i := firstOpen(model.DNSPorts[0])
 		if i < 0 {
 			if i = firstOpen(dnsOverTLS); i >= 0 {
-				c.Assumptions = lists.Union(c.Assumptions,
+				c.Facts.Assumptions = lists.Union(c.Facts.Assumptions,
 					"the cluster's DNS is configured for DNS over TLS, because its "+
 						"policies block port 53/udp of every server outside the cluster")
 			}
@@ -48,7 +48,7 @@ func (c *Dialler) findUpstream(servers []*model.Pod) *facts.Cause {
 					"every server outside the cluster. Allow them port 53 of their upstream servers")
 		}
 		if regions[i].Network.Bits() > 0 {
-			c.Assumptions = lists.Union(c.Assumptions,
+			c.Facts.Assumptions = lists.Union(c.Facts.Assumptions,
 				"the cluster's DNS has an upstream server in a network that its "+
 					"policies allow, such as "+regions[i].Network.String())
 		}

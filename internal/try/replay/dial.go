@@ -51,11 +51,11 @@ func (r *replayer) dialUse(u *use) (*facts.Outcome, *model.Client) {
 	} else if !u.Client.IsNode() && r.isPodAddress(u.Client.Address) {
 		return r.nameless(u.Client), nil
 	}
-	svc := r.ServiceAt[u.Service]
+	svc := r.Facts.ServiceAt[u.Service]
 	namespace, _, _ := strings.Cut(u.Service, "/")
 	switch {
 	case u.Service == seen.APIService && from != nil:
-		return r.ByID[facts.APITarget].Of(from), from
+		return r.Facts.ByID[facts.APITarget].Of(from), from
 	case u.Service == seen.APIService:
 		return facts.Only(nil), nil // no policy applies to either end
 	case svc != nil:
@@ -185,7 +185,7 @@ func (r *replayer) direct(u *use, from *model.Client) *facts.Outcome {
 
 func (r *replayer) running(w *model.Workload) []*model.Pod {
 	return slices.DeleteFunc(slices.Clone(w.Pods),
-		func(p *model.Pod) bool { return len(p.Addresses) == 0 || r.Unknown[p.Node] != "" })
+		func(p *model.Pod) bool { return len(p.Addresses) == 0 || r.Cluster.Unknown[p.Node] != "" })
 }
 
 // notListening is the doubt about a port that a workload does not declare although it declares others, or nil.
@@ -204,8 +204,8 @@ func (r *replayer) hiddenService(u *use, from *model.Client) *facts.Outcome {
 	if !r.rec.HidesServices || u.Service != "" || r.asIs {
 		return nil
 	}
-	for _, name := range lists.Sorted(r.ServiceAt) {
-		svc := r.ServiceAt[name]
+	for _, name := range lists.Sorted(r.Facts.ServiceAt) {
+		svc := r.Facts.ServiceAt[name]
 		if svc.Namespace != u.Server.Namespace || svc.IsNameOnly() {
 			continue
 		}
@@ -225,7 +225,7 @@ func (r *replayer) hiddenService(u *use, from *model.Client) *facts.Outcome {
 func (r *replayer) toWorkload(from *model.Client, w *model.Workload, port policy.PortRange) *facts.Outcome {
 	pods, o := r.running(w), &facts.Outcome{}
 	lacks := func(p *model.Pod) bool { return !model.Serves(p, port.First, port.Protocol) }
-	for _, l := range r.LinesOf[w] {
+	for _, l := range r.Facts.LinesOf[w] {
 		if l.Port == port && len(pods) == len(w.Pods) && !slices.ContainsFunc(pods, lacks) {
 			return l.Of(from)
 		}
@@ -255,11 +255,11 @@ func (r *replayer) fromAddress(client seen.End, w *model.Workload, port policy.P
 // tests the lookup.
 func (r *replayer) toHost(from *model.Client, u *use) *facts.Outcome {
 	to := model.Destination{End: r.StandIn(u.Server.Address), Port: u.Port, Protocol: corev1.Protocol(u.Protocol)}
-	if r.isGateway(u.Server.Address) && r.GatewayOf[u.Server.Address] != "" {
+	if r.isGateway(u.Server.Address) && r.Cluster.GatewayOf[u.Server.Address] != "" {
 		to.End = model.End{Addr: u.Server.Address}
 	}
 	namesNodes := func(x *model.ExitRule) bool { return len(x.Nodes) > 0 }
-	if u.Server.IsNode() && to.StandsFor.IsValid() && slices.ContainsFunc(r.ToAddresses, namesNodes) {
+	if u.Server.IsNode() && to.StandsFor.IsValid() && slices.ContainsFunc(r.Cluster.ToAddresses, namesNodes) {
 		return unsure("A rule names %s, and the simulation has no machine with such an address. %s", u.Server.Address,
 			judge.AddNodes)
 	}
@@ -267,7 +267,7 @@ func (r *replayer) toHost(from *model.Client, u *use) *facts.Outcome {
 	for _, p := range from.Workload.Clients {
 		o := &facts.Outcome{}
 		switch {
-		case u.name() != "" && r.AllowedName(u.name()).Has(p.Index):
+		case u.name() != "" && r.Zones.AllowedName(u.name()).Has(p.Index):
 			d := &names.Domain{Entry: u.name(), Host: u.name(), Addrs: []netip.Addr{u.Server.Address}}
 			o = r.WithLookup(p, d, u.port(), func(o *facts.Outcome, answered bool) {
 				k := r.Sets.LinkOf(p, to)

@@ -77,7 +77,7 @@ func newReplay(live *scenarios.Live, o paths.Options, rec *recording.Recording, 
 	if len(r.Nodes) == 0 || r.Outside == nil {
 		return nil, fmt.Errorf("%s: the input has no node that is ready", o.Plan.File.Name)
 	}
-	for _, w := range r.Workloads {
+	for _, w := range r.Cluster.Workloads {
 		r.inhabited[w.Pods[0].Namespace] = true
 	}
 	r.choose()
@@ -96,7 +96,7 @@ func newReplay(live *scenarios.Live, o paths.Options, rec *recording.Recording, 
 		return nil, err
 	}
 	r.byName = map[string]*model.Workload{}
-	for _, w := range r.Workloads {
+	for _, w := range r.Cluster.Workloads {
 		r.byName[w.Name] = w
 	}
 	r.findProbes()
@@ -110,7 +110,7 @@ func (r *replayer) choose() {
 		governed[svc.Namespace] = true
 	}
 	everywhere := len(r.Plan.Foreign) > 0
-	for _, p := range r.Enforced {
+	for _, p := range r.Cluster.Enforced {
 		governed[p.Subject.Namespace], everywhere = true, everywhere || !p.IsNetworkPolicy()
 	}
 	concerns := func(namespace string) bool {
@@ -140,11 +140,11 @@ func (r *replayer) choose() {
 
 // usesNames reports whether the domain names of a recording matter to a rule, an expectation or a suggestion.
 func (r *replayer) usesNames() bool {
-	aliases := r.Aliases()
+	aliases := r.Zones.Aliases()
 	hasName := func(e *expect.Expectation) bool {
 		return e.To.Domain != "" || slices.ContainsFunc(aliases, e.To.IsService)
 	}
-	return r.suggestsNames || len(r.ToDomains) > 0 || slices.ContainsFunc(r.Expect.Lines, hasName)
+	return r.suggestsNames || len(r.Cluster.ToDomains) > 0 || slices.ContainsFunc(r.Expect.Lines, hasName)
 }
 
 func (r *replayer) matchOf(e seen.End) *match {
@@ -166,7 +166,7 @@ func (r *replayer) matchAll() {
 		}
 	}
 	named, inNamespace := map[string]*model.Workload{}, map[string][]*model.Workload{}
-	for _, w := range r.Workloads {
+	for _, w := range r.Cluster.Workloads {
 		namespace := w.Pods[0].Namespace
 		kind, name, _ := strings.Cut(w.ID, " ")
 		kind, name = seen.Owner(kind, strings.TrimPrefix(name, namespace+"/"), "")
@@ -196,7 +196,7 @@ func (r *replayer) matchAll() {
 		}
 	}
 	suspects := map[string][]string{}
-	for _, w := range r.Workloads {
+	for _, w := range r.Cluster.Workloads {
 		p := w.Pods[0]
 		if !taken[w.Name] && !p.Network.HostNetwork && !r.isRunning(w) {
 			suspects[p.Namespace] = append(suspects[p.Namespace], w.Name)
@@ -281,7 +281,7 @@ func (r *replayer) labelNamespaces() {
 	}
 	if objects != nil {
 		r.Apply("namespaces.yaml", objects...)
-		r.Read(r.Source)
+		r.Read(r.Cluster.Source)
 	}
 }
 
@@ -320,11 +320,11 @@ func (r *replayer) addReplicas() {
 		if m == nil || m != u.to || m.replica != nil {
 			continue
 		}
-		i := slices.IndexFunc(r.Workloads, func(w *model.Workload) bool { return w.Name == m.name })
+		i := slices.IndexFunc(r.Cluster.Workloads, func(w *model.Workload) bool { return w.Name == m.name })
 		if i < 0 {
 			continue
 		}
-		w := r.Workloads[i]
+		w := r.Cluster.Workloads[i]
 		p := w.Pods[0]
 		isFixed := strings.HasPrefix(w.ID, "Pod ") || r.isRunning(w) ||
 			r.Plan.Objects[p.Object()].Map("spec")["replicas"] != nil
@@ -345,7 +345,7 @@ func (r *replayer) addReplicas() {
 // findListeners notes the ports on which the recording shows that Pods listen, whatever their manifests declare.
 func (r *replayer) findListeners() {
 	running := map[string]bool{}
-	for _, w := range r.Workloads {
+	for _, w := range r.Cluster.Workloads {
 		running[w.Name] = r.isRunning(w)
 	}
 	r.Listening = map[paths.Listener]bool{}

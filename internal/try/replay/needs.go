@@ -158,7 +158,7 @@ func (n *Needs) dropReleaseLabels(w *Workload) error {
 func (n *Needs) findWorkloads() error {
 	r := n.before
 	var all, written []string
-	for _, w := range r.Workloads {
+	for _, w := range r.Cluster.Workloads {
 		p := w.Pods[0]
 		if p.Network.HostNetwork || w.Assumed != nil && w.Assumed.StandsFor == "" {
 			continue
@@ -227,14 +227,14 @@ func (n *Needs) addDNS() {
 			}
 		}
 		n.add(Peer{}, dns, port, "this is the cluster's DNS")
-		for _, w := range r.Dialling {
-			servers, own := r.OwnResolver(w)
+		for _, w := range r.Cluster.Dialling {
+			servers, own := r.Cluster.OwnResolver(w)
 			if !own || !n.isCovered(w) {
 				continue
 			}
 			from := Peer{Workload: n.byName[w.Name]}
 			if len(servers) == 0 || slices.ContainsFunc(servers,
-				func(a netip.Addr) bool { return r.IsServiceAddress(a) }) {
+				func(a netip.Addr) bool { return r.Cluster.IsServiceAddress(a) }) {
 				n.add(from, Peer{}, port, "it has its own dnsPolicy, and its name servers are not known")
 			}
 			for _, a := range servers {
@@ -256,7 +256,7 @@ func (u *use) isOtherDNS() bool {
 func (n *Needs) usingAPIServer(r *replayer) (out []*model.Workload, all bool) {
 	all = true
 	rules := expect.About(r.Expect.Lines, facts.Part{Line: &facts.Line{Kind: facts.ToAPIServer}})
-	for _, w := range r.Dialling {
+	for _, w := range r.Cluster.Dialling {
 		if !n.isCovered(w) {
 			continue
 		}
@@ -433,7 +433,7 @@ func (n *Needs) addUse(u *use) {
 		from, why = Peer{Namespace: u.Client.Namespace}, "this is the cluster's DNS"
 	}
 	var sp *facts.ServicePort
-	if svc := r.ServiceAt[u.Service]; svc != nil {
+	if svc := r.Facts.ServiceAt[u.Service]; svc != nil {
 		sp = u.portOf(svc)
 	}
 	if sp != nil {
@@ -464,7 +464,7 @@ func (n *Needs) addUse(u *use) {
 
 // goesByName reports whether the rule for a use has the name of its server, and not the address.
 func (n *Needs) goesByName(u *use) bool {
-	return n.sources.DomainNames && u.name() != "" && u.Service == "" && !n.before.IsClusterName(u.name())
+	return n.sources.DomainNames && u.name() != "" && u.Service == "" && !n.before.Zones.IsClusterName(u.name())
 }
 
 func (n *Needs) addDomain(from Peer, name string, port policy.PortRange, why string) {
@@ -483,7 +483,7 @@ func (n *Needs) addDomain(from Peer, name string, port policy.PortRange, why str
 
 // addAlias needs the full name of an ExternalName Service, on a port or else on those of the Service.
 func (n *Needs) addAlias(from Peer, svc *corev1.Service, port policy.PortRange) {
-	name := n.before.FullName(svc)
+	name := n.before.Zones.FullName(svc)
 	switch {
 	case port.Protocol != "":
 		n.addDomain(from, name, port, "")

@@ -29,14 +29,14 @@ type promise struct {
 func (n *Needs) promises(r *replayer) []promise {
 	var out []promise
 	clientsOf := expect.ClientsOf(r.Facts)
-	for _, l := range r.Lines {
+	for _, l := range r.Facts.Lines {
 		for _, p := range l.Parts() {
 			left := l.Where((*facts.Outcome).Judged)
 			for _, e := range expect.About(r.Expect.Lines, p) {
 				clients := clientsOf(e.From).And(left)
 				left = left.Without(clients)
 				for i := range clients.All() {
-					from := r.Clients[i]
+					from := r.Facts.Clients[i]
 					if e.Verb == expect.Allow && e.Judges(r.Facts, l) && !from.Workload.IsReplica() &&
 						from.Kind != model.FromAbsent && e.Demands(r.Facts, from, l) {
 						out = append(out, promise{from: from, Part: p, expected: true})
@@ -80,7 +80,7 @@ func (n *Needs) configured(r *replayer) (out []promise) {
 			}
 		}
 	}
-	for _, need := range r.Needs {
+	for _, need := range r.Facts.Needs {
 		w, svc := need.From, need.To
 		if svc == nil {
 			continue
@@ -93,17 +93,19 @@ func (n *Needs) configured(r *replayer) (out []promise) {
 		case svc.IsNameOnly():
 			add(w, svc.Lines, "")
 		}
-		if n.sources.DomainNames && r.IsAlias(svc.Service) {
+		if n.sources.DomainNames && r.Zones.IsAlias(svc.Service) {
 			e := expect.Expectation{To: expect.Pattern{Name: model.ServicePrefix + model.Key(svc)}}
-			add(w, slices.DeleteFunc(slices.Clone(r.Lines), func(l *facts.Line) bool { return !e.Touches(l) }), "")
+			isOther := func(l *facts.Line) bool { return !e.Touches(l) }
+			add(w, slices.DeleteFunc(slices.Clone(r.Facts.Lines), isOther), "")
 		}
 	}
-	for _, name := range lists.Sorted(r.ServiceAt) {
-		if svc := r.ServiceAt[name]; svc.IsNameOnly() {
+	for _, name := range lists.Sorted(r.Facts.ServiceAt) {
+		if svc := r.Facts.ServiceAt[name]; svc.IsNameOnly() {
 			for _, b := range svc.Lines[0].Backends {
 				if b.Of.Client != nil && strings.HasPrefix(b.Of.ID, "StatefulSet ") &&
 					(len(b.Of.Pods) > 1 || b.Of.Pods[0].Weight > 1) {
-					add(b.Of, r.served(svc, r.LinesOf[b.Of]), "these are the replicas behind the headless "+svc.ID)
+					add(b.Of, r.served(svc, r.Facts.LinesOf[b.Of]),
+						"these are the replicas behind the headless "+svc.ID)
 				}
 			}
 		}
@@ -125,8 +127,8 @@ func (r *replayer) served(svc *facts.Service, lines []*facts.Line) []*facts.Line
 
 // exposed returns the ways in from outside: load balancers, node ports, host ports, routes and webhooks.
 func (n *Needs) exposed(r *replayer) (out []promise) {
-	for _, l := range r.Lines {
-		for _, from := range []*model.Client{r.Anybody, r.ClientByID[model.APIServerID]} {
+	for _, l := range r.Facts.Lines {
+		for _, from := range []*model.Client{r.Facts.Anybody, r.Facts.ClientByID[model.APIServerID]} {
 			if l.Of(from) != nil && n.touches(l) {
 				out = append(out, promise{from: from, Part: facts.Part{Line: l}})
 			}
@@ -161,7 +163,7 @@ func (n *Needs) addPromise(p promise) {
 }
 
 func (n *Needs) toPart(from Peer, p facts.Part, why string) {
-	svc := n.before.ServiceAt[p.Name]
+	svc := n.before.Facts.ServiceAt[p.Name]
 	switch {
 	case p.Kind == facts.ToPods:
 		n.toWorkload(from, p.Workload, p.Port, why)
@@ -173,7 +175,7 @@ func (n *Needs) toPart(from Peer, p facts.Part, why string) {
 		}
 	case !svc.IsNameOnly():
 		n.toService(from, svc.Ports[slices.Index(svc.Lines, p.Line)], why)
-	case n.sources.DomainNames && from.Workload != nil && n.before.IsAlias(svc.Service):
+	case n.sources.DomainNames && from.Workload != nil && n.before.Zones.IsAlias(svc.Service):
 		n.addAlias(from, svc.Service, policy.PortRange{})
 	case svc.Spec.Type == corev1.ServiceTypeExternalName:
 		for _, sp := range svc.Ports {
@@ -190,8 +192,8 @@ func (n *Needs) toPart(from Peer, p facts.Part, why string) {
 // addExpectedExits adds the names and networks that expectations allow, without those that an earlier line denies.
 func (n *Needs) addExpectedExits() {
 	r := n.before
-	aliases := r.Aliases()
-	for _, w := range r.Dialling {
+	aliases := r.Zones.Aliases()
+	for _, w := range r.Cluster.Dialling {
 		if !n.isCovered(w) {
 			continue
 		}
@@ -204,7 +206,7 @@ func (n *Needs) addExpectedExits() {
 				denied = append(denied, e.To)
 				continue
 			}
-			if e.To.Domain != "" && r.IsOutsideName(e.To.Domain+e.To.Dot) &&
+			if e.To.Domain != "" && r.Zones.IsOutsideName(e.To.Domain+e.To.Dot) &&
 				!slices.ContainsFunc(denied, e.To.IsWithin) {
 				n.addDomain(Peer{Workload: n.byName[w.Name]}, e.To.Domain, e.To.Port, "")
 			}

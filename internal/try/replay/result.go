@@ -179,7 +179,7 @@ func (r *replayer) gaps(namespaces []string) []string {
 	}
 	out := slices.Clone(r.rec.Gaps)
 	var silent []string
-	for _, p := range r.EveryPod {
+	for _, p := range r.Cluster.EveryPod {
 		if len(p.Given) > 0 && !p.Network.HostNetwork && (r.only == "" || p.Namespace == r.only) &&
 			!slices.ContainsFunc(r.rec.Nodes, func(n seen.Node) bool { return n.Name == p.Node }) {
 			silent = lists.Union(silent, p.Node)
@@ -212,7 +212,7 @@ func (r *replayer) unseen() (out []string) {
 			active[u.to.name] = true
 		}
 	}
-	for _, w := range r.Workloads {
+	for _, w := range r.Cluster.Workloads {
 		if p := w.Pods[0]; len(r.uses) > 0 && !active[w.Name] && w.Assumed == nil && !p.Network.HostNetwork &&
 			(r.only == "" || p.Namespace == r.only) {
 			out = append(out, w.Name)
@@ -228,7 +228,7 @@ func (r *replayer) olderPods() []finding.Finding {
 		since[n.Name] = n.Since
 	}
 	var old []string
-	for _, p := range r.EveryPod {
+	for _, p := range r.Cluster.EveryPod {
 		isOlder := !p.Input.Started.IsZero() && p.Input.Started.Before(since[p.Node])
 		if isOlder && !p.Network.HostNetwork && (r.only == "" || p.Namespace == r.only) {
 			old = lists.Union(old, p.Of.Name)
@@ -272,12 +272,12 @@ func (r *replayer) changed() (out []string) {
 	if r.only != "" {
 		return []string{r.only}
 	}
-	for _, w := range r.Workloads {
+	for _, w := range r.Cluster.Workloads {
 		if w.Assumed == nil && !w.Pods[0].Network.HostNetwork && !r.isRunning(w) {
 			out = lists.Union(out, w.Pods[0].Namespace)
 		}
 	}
-	for _, p := range r.Enforced {
+	for _, p := range r.Cluster.Enforced {
 		if p.Tier == policy.Namespaced && !r.Plan.IsFromCluster(p.ID) {
 			out = lists.Union(out, p.Subject.Namespace)
 		}

@@ -138,7 +138,7 @@ func (p promise) outcome() *facts.Outcome {
 // basics returns the promises about DNS and the API server. If one of them cannot be tested, it notes that in a trial.
 func (n *Needs) basics(r *replayer, t *Trial) (out []promise) {
 	var dns []*facts.Line
-	for _, l := range r.Lines {
+	for _, l := range r.Facts.Lines {
 		if l.Workload.IsDNS() && slices.Contains(model.DNSPorts, l.Port) {
 			dns = append(dns, l)
 		}
@@ -146,15 +146,15 @@ func (n *Needs) basics(r *replayer, t *Trial) (out []promise) {
 	if dns == nil {
 		t.Connections = append(t.Connections, r.used("every Pod", model.DNSID, nil, nil))
 	}
-	for _, w := range r.Dialling {
-		if _, own := r.OwnResolver(w); own || !n.isCovered(w) {
+	for _, w := range r.Cluster.Dialling {
+		if _, own := r.Cluster.OwnResolver(w); own || !n.isCovered(w) {
 			continue
 		}
 		for _, l := range dns {
 			out = append(out, promise{from: w.Client, Part: facts.Part{Line: l}})
 		}
 	}
-	api := r.ByID[facts.APITarget]
+	api := r.Facts.ByID[facts.APITarget]
 	if api == nil {
 		t.Connections = append(t.Connections, r.used("every Pod", model.APIServerID, nil, nil))
 		return out
@@ -206,7 +206,7 @@ func (n *Needs) withoutClient() (out []Used) {
 	for _, need := range n.List {
 		reached[need.To.Workload] = reached[need.To.Workload] || need.From.Workload != need.To.Workload
 	}
-	for _, l := range n.before.Lines {
+	for _, l := range n.before.Facts.Lines {
 		isOpen := func(b facts.Backend) bool { return !n.isCovered(b.Of) || reached[n.byName[b.Of.Name]] }
 		if l.Kind == facts.ToService && len(l.Backends) > 0 && !slices.ContainsFunc(l.Backends, isOpen) &&
 			(out == nil || out[len(out)-1].To != l.Object) {
@@ -220,7 +220,7 @@ func (n *Needs) withoutClient() (out []Used) {
 // existing warns of NetworkPolicies that the input already has.
 func (n *Needs) existing() []string {
 	var ids []string
-	for _, p := range n.before.Enforced {
+	for _, p := range n.before.Cluster.Enforced {
 		if p.Tier == policy.Namespaced && n.covers(p.Subject.Namespace) {
 			ids = append(ids, p.ID)
 		}
@@ -235,21 +235,22 @@ func (n *Needs) existing() []string {
 func (n *Needs) closed(after *replayer) (out []string) {
 	var open, shut, exits, toStrangers int
 	var unused, ways, forStrangers, leaving []string
-	for _, was := range n.before.Lines {
-		is := after.ByID[was.ID]
+	for _, was := range n.before.Facts.Lines {
+		is := after.Facts.ByID[was.ID]
 		used := false
-		for _, from := range n.before.Clients {
+		for _, from := range n.before.Facts.Clients {
 			o := was.Of(from)
 			if o.Level() < facts.SomeWays || !o.Judged() || o.OnlyItself() || was.Undeclared ||
 				from.Kind == model.FromAbsent || from.Kind == model.FromRouted {
 				continue
 			}
-			now := is.Of(after.ClientByID[from.ID])
+			now := is.Of(after.Facts.ClientByID[from.ID])
 			isShut := now.Level() == facts.NoWay
 			used = used || !isShut
 			switch w := from.Workload; {
 			case was.Kind == facts.ToOutside:
-				if was.Region != nil && was.Region == n.before.Regions[0] && was.Port.Protocol == "" && n.isCovered(w) {
+				if was.Region != nil && was.Region == n.before.Facts.Regions[0] && was.Port.Protocol == "" &&
+					n.isCovered(w) {
 					if exits++; !isShut {
 						leaving = append(leaving, w.Name)
 					}
@@ -306,11 +307,11 @@ func (n *Needs) closed(after *replayer) (out []string) {
 
 // openToAnyAddress returns the ports on which some covered workload may reach any address. It skips some workloads.
 func (n *Needs) openToAnyAddress(after *replayer, skipped []string) (out []string) {
-	for _, l := range after.Lines {
+	for _, l := range after.Facts.Lines {
 		if l.Region == nil || l.Domain != nil || l.Region.Network.Bits() > 0 || l.Port.Protocol == "" {
 			continue
 		}
-		for _, w := range after.Dialling {
+		for _, w := range after.Cluster.Dialling {
 			if n.isCovered(w) && !slices.Contains(skipped, w.Name) && l.Of(w.Client).Level() >= facts.SomeWays {
 				out = lists.Union(out, l.Port.Short())
 			}

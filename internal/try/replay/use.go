@@ -122,7 +122,7 @@ func (r *replayer) expectationFor(u *use) *expect.Expectation {
 		} else if strings.HasPrefix(e.To.Name, model.ServicePrefix) {
 			isTarget = u.Service != "" && e.To.Names(model.ServicePrefix+u.Service) &&
 				e.To.HasPort(policy.Port(u.ServicePort, corev1.Protocol(u.Protocol)))
-			if alias := r.AliasNamed(u.name()); alias != nil {
+			if alias := r.Zones.AliasNamed(u.name()); alias != nil {
 				isTarget = e.To.IsService(alias) && e.To.HasPort(u.port())
 			}
 		}
