@@ -38,6 +38,11 @@ func TestTryListsWhatItDidNotCheck(t *testing.T) {
 	values := api + release("valuesFrom: [{kind: ConfigMap, name: v}]") +
 		object("ConfigMap", "v", `data: {values.yaml: "___\n"}`)
 	mesh := func(name string) string { return resource("policy.linkerd.io/v1beta3", "Server", name, "port: 81") }
+	dnsRule := func(pattern string) string {
+		return resource("cilium.io/v2", "CiliumNetworkPolicy", "p",
+			"endpointSelector: {}, egress: [{toEntities: [all]}, "+
+				"{toEntities: [all], toPorts: [{ports: [{port: '53'}], rules: {dns: [{matchPattern: '"+pattern+"'}]}}]}]")
+	}
 	expectEdits(t, []edit{
 		{"values in a ConfigMap", values, "port: 1", "port: 2", 1,
 			`values.yaml.port \[input-not-read\].* 1 not checked`},
@@ -54,6 +59,8 @@ func TestTryListsWhatItDidNotCheck(t *testing.T) {
 		{"an unknown kind", api + "___", "", mesh("s"), 1, `Server default/s is not evaluated.* is new`},
 		{"an accepted kind", api + "___", "", mesh("s, annotations: {towtank/ignore: change-not-checked}"), 0,
 			`1 not checked`},
+		{"a rule for all names", api + "___", "", dnsRule("*"), 0, quiet},
+		{"a rule for some names", api + dnsRule("___"), "*.example", "a.example", 1, `rules.dns\[0\].matchPattern`},
 		{"a kind without effect", api + "___", "", object("Secret", "s", "stringData: {a: b}"), 0, quiet},
 		{"a probe that is left behind", workload("Deployment", "api", "", "containers: [{name: c, image: x, ports: "+
 			"[{containerPort: ___}], livenessProbe: {tcpSocket: {port: 81}}}]"), "81", "82", 1,
@@ -146,6 +153,9 @@ func TestTryAttachesRoutesToListeners(t *testing.T) {
 		{"all hosts", input(http+all+", hostname: '___'", parent, ""), "*.example", "*.org", 1, lost + `only for`},
 		{"one host", input(http+all+", hostname: '___'", parent, ""), "*.example", "a.example", 1, lost + `b.example`},
 		{"a parent", input(http+all, "___", ""), parent, "name: g", 1, lost + `Gateway default/g, which is not`},
+		{"the first route", api + resource("gateway.networking.k8s.io/v1", "Gateway", "g",
+			"listeners: [{name: web, "+http+"}]") + "___", "", httpRoute("parentRefs: [{name: g}], " + toAPI), 0,
+			`GAINED`},
 		{"a Gateway elsewhere", api + httpRoute("parentRefs: [{name: g, sectionName: ___}], "+toAPI), "a", "b", 1,
 			`spec.parentRefs.* 1 not checked`},
 	})

@@ -43,6 +43,7 @@ func notChecked(was, is []Unchecked) (f finding.Finding, differs bool) {
 	u, how := slices.Concat(is, was)[0], "is new"
 	f = finding.Finding{Check: u.Check, Object: u.Object, Key: u.Key, File: u.File, Line: u.Line, NotChecked: true}
 	switch {
+	case len(was) > 0 && len(is) > 0 && u.whole != nil && reflect.DeepEqual(u.whole, was[0].whole):
 	case len(was) > 0 && len(is) > 0:
 		fields := changedFields(was[0].Content, u.Content, was[0].live && !u.live)
 		how, differs = "has changed", len(fields) > 0

@@ -35,6 +35,8 @@ type Unchecked struct {
 	// onlyEdits is set if the connections show that the object comes or goes.
 	onlyEdits bool
 	live      bool
+	// whole is the object itself, if other objects decide which of its fields are unchecked.
+	whole Fields
 }
 
 func setOf(words string) map[string]bool {
@@ -101,6 +103,9 @@ func (p *Plan) findUnchecked() {
 		if content == nil {
 			continue
 		}
+		if o.group() == gatewayAPI {
+			u.whole = o.Fields
+		}
 		u.File, u.Content = o.from.File, map[string]any(content)
 		p.Unchecked = append(p.Unchecked, u)
 	}
@@ -143,7 +148,9 @@ func (p *Plan) uncheckedFields(o *object, u *Unchecked) Fields {
 	case o.is("ConfigMap") && ofNetwork.MatchString(o.name):
 		return body
 	case p.isComputed(o):
-		return unlessEmpty(pick(body, untranslated))
+		return unlessEmpty(filter(body, func(_, name string, v any) (keep, drop bool) {
+			return untranslated[name], name == "rules" && asJSON(v) == `[{"dns":[{"matchPattern":"*"}]}]`
+		}))
 	case o.isInert(), o.is(acting...), o.translatable():
 		return nil
 	}
