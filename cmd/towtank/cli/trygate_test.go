@@ -40,8 +40,9 @@ func TestTryListsWhatItDidNotCheck(t *testing.T) {
 	mesh := func(name string) string { return resource("policy.linkerd.io/v1beta3", "Server", name, "port: 81") }
 	dnsRule := func(pattern string) string {
 		return resource("cilium.io/v2", "CiliumNetworkPolicy", "p",
-			"endpointSelector: {}, egress: [{toEntities: [all]}, "+
-				"{toEntities: [all], toPorts: [{ports: [{port: '53'}], rules: {dns: [{matchPattern: '"+pattern+"'}]}}]}]")
+			"endpointSelector: {}, egress: [{toEntities: "+
+				"[all]}, {toEntities: [all], toPorts: [{ports: [{port: '53'}], "+
+				"rules: {dns: [{matchPattern: '"+pattern+"'}]}}]}]")
 	}
 	expectEdits(t, []edit{
 		{"values in a ConfigMap", values, "port: 1", "port: 2", 1,
@@ -258,7 +259,7 @@ func TestTryWritesAFileThatWeakensNothing(t *testing.T) {
 	for _, e := range []edit{
 		{"ranges are removed", client + service("api", "___"), ranges, "type: LoadBalancer,", 1, "partial outside"},
 		{"ranges are replaced", client + service("api", "___"), ranges, strings.Replace(ranges, "198", "199", 1), 1,
-			"allow  198.51.100.0/24 -> svc/default/api:80"},
+			"198.51.100.0/24 -> svc/default/api:80\npartial outside"},
 		{"a load balancer is removed", client + service("api", "___"), ranges, "", 1, "svc/default/api:80"},
 		{"a Service's port", client + strings.Replace(service("api", ""), "80", "___", 1), "80", "8", 1,
 			"svc/default/api:80"},

@@ -166,12 +166,13 @@ func (c *checker) checkNames(e *expect.Expectation, earlier *facts.Facts) {
 	if e.To.Domain != "" && !c.IsOutsideName(e.To.Domain+e.To.Dot) {
 		hasTarget = earlier != nil && e.Verb != expect.Allow && earlier.IsOutsideName(e.To.Domain+e.To.Dot)
 	}
+	needsConnection := e.Verb == expect.Allow || e.Verb == expect.Partial
 	switch {
 	case !hasClient:
 		c.unmet[e] = []string{fmt.Sprintf("the input has no client %s%s", e.From, c.hint(e.From))}
 	case !hasTarget:
 		c.unmet[e] = []string{fmt.Sprintf("the input has no target %s%s", e.To, c.hint(e.To))}
-	case !c.hasFact[e] && (e.Verb == expect.Allow || e.Verb == expect.Deny && e.To.Domain != "" && !clients.Empty()):
+	case !c.hasFact[e] && (needsConnection || e.Verb == expect.Deny && e.To.Domain != "" && !clients.Empty()):
 		c.unmet[e] = []string{"nothing leads from that client to that target."}
 	default:
 		c.fail(e, c.untestedAliases(e, c.hasFact[e], c.clientsOf)...)

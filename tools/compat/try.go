@@ -1,0 +1,60 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+)
+
+// compareTry returns the inputs of our tests for which towtank try passes in only one of a release and the working
+// tree.
+func compareTry(r release) ([]string, error) {
+	differences, err := tryDifferences()
+	return differences[r.commit], err
+}
+
+// tryDifferences runs the tests once for all releases. cmd/towtank/cli/released_test.go writes the differences.
+var tryDifferences = sync.OnceValues(func() (map[string][]string, error) {
+	dir, err := os.MkdirTemp("", "compat-")
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(dir)
+	for _, r := range releases {
+		tree, err := r.source()
+		if err != nil {
+			return nil, err
+		}
+		bin, err := build(tree)
+		if err == nil {
+			err = os.Symlink(filepath.Join(bin, "towtank"), filepath.Join(dir, r.commit))
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	out, err := run(".", "env", "TOWTANK_RELEASES="+dir, "go", "test", "-count=1", "-timeout=1h", "-skip=TestLimits",
+		"./cmd/towtank/cli")
+	if err != nil {
+		return nil, fmt.Errorf("%w%s", err, out)
+	}
+	differences := map[string][]string{}
+	for _, r := range releases {
+		text, err := os.ReadFile(filepath.Join(dir, r.commit+".txt"))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
+		count := map[string]int{}
+		for line := range strings.Lines(string(text)) {
+			count[strings.TrimSpace(line)]++
+		}
+		for line, n := range count {
+			differences[r.commit] = append(differences[r.commit], fmt.Sprintf("try of %s: %d %s", r.commit, n, line))
+		}
+	}
+	return differences, nil
+})
