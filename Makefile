@@ -188,7 +188,7 @@ crds: ## Compare the CRDs, in the API server's own code, with the simulator
 
 # docs/compatibility.md describes the promises that this checks.
 compat: ## Check source, programs and rolling updates against the releases (root)
-	$(GO) run ./tools/compat source programs nodes
+	$(GO) run ./tools/compat source programs try nodes
 
 compat-source: ## Check only the Go API, JSON keys, routes and metrics
 	$(GO) run ./tools/compat source

@@ -3,6 +3,7 @@
 //
 //	compat source     reads the sources: Go API, JSON keys and settings, routes, metrics
 //	compat programs   runs the programs: commands and flags; the releases' scenario files, records and page links
+//	compat try        runs the tests of towtank try, and compares each exit status with that of the releases
 //	compat nodes      updates real nodes one by one and rolls them back, under traffic; as root
 package main
 
@@ -33,13 +34,13 @@ var accepted string
 
 // parts return what a release has and the working tree lacks, one line for each.
 var parts = map[string]func(r release) (breaks []string, err error){
-	"source": compareSource, "programs": comparePrograms, "nodes": updateNodes,
+	"source": compareSource, "programs": comparePrograms, "try": compareTry, "nodes": updateNodes,
 }
 
 func main() {
 	unknown := func(name string) bool { return parts[name] == nil }
 	if len(os.Args) < 2 || slices.ContainsFunc(os.Args[1:], unknown) {
-		fmt.Fprintln(os.Stderr, "usage: compat [source] [programs] [nodes]")
+		fmt.Fprintln(os.Stderr, "usage: compat [source] [programs] [try] [nodes]")
 		os.Exit(2)
 	}
 	status := 0

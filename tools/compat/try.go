@@ -37,7 +37,9 @@ var tryDifferences = sync.OnceValues(func() (map[string][]string, error) {
 			return nil, err
 		}
 	}
-	out, err := run(".", "env", "TOWTANK_RELEASES="+dir, "go", "test", "-count=1", "-timeout=1h", "-skip=TestLimits",
+	// Earlier releases would run out of memory in the first test, and fetch from the server of the second.
+	const skip = "-skip=TestLimits|TestTryFetchesNothingForAKustomization"
+	out, err := run(".", "env", "TOWTANK_RELEASES="+dir, "go", "test", "-count=1", "-timeout=1h", skip,
 		"./cmd/towtank/cli")
 	if err != nil {
 		return nil, fmt.Errorf("%w%s", err, out)

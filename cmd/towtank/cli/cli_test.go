@@ -65,6 +65,7 @@ func file(t *testing.T, text string) string {
 func call(stdin string, args ...string) (code int, out, errs string) {
 	var o, e bytes.Buffer
 	code = cli.Main(args, strings.NewReader(stdin), &o, &e)
+	compareWithReleases(stdin, args, code)
 	return code, o.String(), e.String()
 }
 

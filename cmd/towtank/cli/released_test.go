@@ -1,6 +1,7 @@
 package cli_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -10,6 +11,7 @@ import (
 	"runtime/debug"
 	"slices"
 	"strings"
+	"time"
 )
 
 // releasesVariable names a directory with the programs of the releases. make compat sets it.
@@ -27,12 +29,15 @@ func compareWithReleases(stdin string, args []string, code int) {
 	}
 	programs, _ := filepath.Glob(filepath.Join(dir, "*[0-9a-f]")) // the pattern is valid
 	for _, program := range programs {
-		command := exec.Command(program, args...)
+		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second) // 0.1.1 never ends on some inputs
+		command := exec.CommandContext(ctx, program, args...)
 		command.Stdin = strings.NewReader(stdin)
 		// An earlier release must not fetch the URLs in an input either.
 		const nowhere = "http://127.0.0.1:65536"
-		command.Env = append(os.Environ(), "HTTP_PROXY="+nowhere, "HTTPS_PROXY="+nowhere, "GIT_ALLOW_PROTOCOL=none")
+		command.Env = append(os.Environ(), "HTTP_PROXY="+nowhere, "HTTPS_PROXY="+nowhere, "NO_PROXY=", "no_proxy=",
+			"GIT_ALLOW_PROTOCOL=none")
 		_ = command.Run() // only the status counts
+		cancel()
 		how := "passed, and now fail"
 		switch was := command.ProcessState.ExitCode(); {
 		case was == 1 && code == 0:
