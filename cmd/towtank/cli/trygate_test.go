@@ -130,6 +130,11 @@ func TestTrySaysWhereConnectionsLead(t *testing.T) {
 		{"the order of rules", paths, rule("/a", "api") + rule("/b", "db"), rule("/b/", "db") + rule("/a", "api"), 0,
 			quiet},
 	})
+	to := func(app string) string { return strings.Replace(selecting("s"), "___", app, 1) }
+	for clients, code := range map[string]int{"default/blue": 1, "*": 0} {
+		file := write(t, "e.txt", "ignore "+clients+" -> svc/default/s")
+		expectOf(t, to("green"), "--strict --expect "+file+" --against "+write(t, "old.yaml", to("blue")), code)
+	}
 }
 
 func TestTryAttachesRoutesToListeners(t *testing.T) {

@@ -366,7 +366,6 @@ func (c *comparison) doors(was, is *facts.Line) {
 			clients.Add(from.Index)
 		}
 	}
-	excuse := c.expect.Excuser(was, is)
 	for _, door := range keysOf(was.Doors, is.Doors) {
 		change := Change{What: Lost, To: is.Target + " at " + door, Before: "✓", After: "-", Line: is, Clients: clients,
 			edited: c.causes(false, nil, slices.Concat(was.Related, is.Related), nil)}
@@ -376,10 +375,21 @@ func (c *comparison) doors(was, is *facts.Line) {
 		case slices.Contains(is.Doors, door):
 			change.What, change.Before, change.After = Gained, "-", "✓"
 		default:
-			change.Expected = excuse != nil && excuse(c.after.Clients[clients.First()], nil)
+			change.Expected = c.excusesAll(clients, was, is)
 		}
 		c.add(change, true)
 	}
+}
+
+// excusesAll reports whether the expectations accept that each of some clients loses a target.
+func (c *comparison) excusesAll(clients bitset.Set, was, is *facts.Line) bool {
+	excuse := c.expect.Excuser(was, is)
+	for i := range clients.All() {
+		if excuse == nil || !excuse(c.after.Clients[i], nil) {
+			return false
+		}
+	}
+	return true
 }
 
 func keysOf(a, b []string) []string { return lists.Union(slices.Clone(a), b...) }

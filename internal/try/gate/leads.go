@@ -27,7 +27,6 @@ func (c *comparison) leads(was, is *facts.Line) {
 	if clients.Empty() {
 		return
 	}
-	excuse := c.expect.Excuser(was, is)
 	note := func(what string, m plan.Match, before, after string, reasons ...string) {
 		change := Change{What: what, To: is.Target, Before: before, After: after, Line: is, Clients: clients,
 			Reasons: reasons, edited: c.causes(false, nil, slices.Concat(was.Related, is.Related), nil)}
@@ -35,8 +34,7 @@ func (c *comparison) leads(was, is *facts.Line) {
 			change.To += " at " + m.String()
 		}
 		change.Target = change.To
-		change.Expected = (what == Lost || what == Rerouted) && excuse != nil &&
-			excuse(c.after.Clients[clients.First()], nil)
+		change.Expected = (what == Lost || what == Rerouted) && c.excusesAll(clients, was, is)
 		c.add(change, true)
 	}
 	for _, old := range was.Leads {
