@@ -83,7 +83,7 @@ annotation towtank/ignore of the object.`,
 	c.Flags().StringArrayVar(&o.seen, "seen", nil,
 		"test only the connections that this `file` of towtank observe, bundle or Hubble shows in use")
 	c.Flags().BoolVar(&o.checks.Strict, "strict", false,
-		"also fail on a warning, a BROKEN connection or unread input; with --against, only on new ones")
+		"also fail on a warning or a change that is not checked; with --against, only on new warnings")
 	c.Flags().StringSliceVar(&o.checks.Disabled, "disable", nil, "turn off the checks with these `IDs`")
 	c.Flags().BoolVar(&o.allowGaps, "allow-gaps", false, "with --seen: accept a recording that is incomplete")
 	c.Flags().BoolVar(&t.input.mode.Enforce, "enforce", false,
@@ -136,8 +136,8 @@ const softLimit = 2400 << 20
 func (o *tryOptions) limitMemory(p *plan.Plan) {
 	const perClass, least = 800 << 10, 800 << 20
 	isAlone := len(o.against) == 0 && (o.expect == "" || !p.NeedsBothModes()) // no second simulation follows
-	if len(p.Folded) > 0 && isAlone && os.Getenv("GOMEMLIMIT") == "" {
-		debug.SetMemoryLimit(min(softLimit, max(least, perClass*int64(len(p.Folded)))))
+	if p.FoldedClasses > 0 && isAlone && os.Getenv("GOMEMLIMIT") == "" {
+		debug.SetMemoryLimit(min(softLimit, max(least, perClass*int64(p.FoldedClasses))))
 	}
 }
 

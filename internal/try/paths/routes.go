@@ -18,22 +18,31 @@ import (
 // routes adds a line for each Ingress and each route of the Gateway API. No controller runs here: a route works if its
 // Services have the ports that it names, and policies let a controller reach their Pods.
 func (c *Dialler) routes() {
-	if c.Plan == nil || c.Anybody == nil {
+	if c.Plan == nil || c.Facts.Anybody == nil {
 		return
 	}
-	c.callers(facts.ToRoute, c.Plan.Backends, c.Anybody, func(b plan.Backend) *facts.Outcome {
+	c.callers(facts.ToRoute, c.Plan.Backends, c.Facts.Anybody, func(b plan.Backend) *facts.Outcome {
 		protocol := corev1.ProtocolTCP
 		if strings.HasPrefix(b.Of, "UDPRoute ") {
 			protocol = corev1.ProtocolUDP
+		}
+		route := c.Plan.Routes[b.Of]
+		if route.Refusal != "" {
+			return facts.Only(facts.Because(facts.Unreached, "No Gateway accepts %s: %s", b.Of, route.Refusal))
 		}
 		if why := notGranted(b); why != nil {
 			return facts.Only(why)
 		}
 		sp, why := c.portOf(b, protocol)
-		if why = cmp.Or(why, c.LeadsNowhere(sp)); why != nil || sp == nil || !c.HasPolicies {
-			return facts.Only(why)
+		why = cmp.Or(why, c.LeadsNowhere(sp))
+		o := facts.Only(why)
+		if why == nil && sp != nil && c.Facts.HasPolicies {
+			o = c.fromControllers(route, sp)
 		}
-		return c.fromControllers(c.Plan.Routes[b.Of], sp)
+		if route.Doubt != "" && o.Passed {
+			uncertain(o, c.Sets.Once("It is not known whether a Gateway accepts %s: %s", b.Of, route.Doubt))
+		}
+		return o
 	})
 }
 
@@ -75,12 +84,13 @@ func (c *Dialler) webhooks() {
 		return
 	}
 	called := slices.DeleteFunc(slices.Clone(c.Plan.Called), func(b plan.Backend) bool {
-		return c.ServiceAt[b.Namespace+"/"+b.Service] == nil || !c.Tried(b.Namespace)
+		return c.Facts.ServiceAt[b.Namespace+"/"+b.Service] == nil || !c.Cluster.Tried(b.Namespace)
 	})
 	if len(called) == 0 {
 		return
 	}
-	caller := c.AddClient(&model.Client{Kind: model.FromAPIServer, ID: model.APIServerID, Title: "the API server"})
+	caller := c.Facts.AddClient(&model.Client{Kind: model.FromAPIServer, ID: model.APIServerID,
+		Title: "the API server"})
 	c.callers(facts.ToWebhook, called, caller, func(b plan.Backend) *facts.Outcome {
 		sp, why := c.portOf(b, corev1.ProtocolTCP)
 		if why = cmp.Or(why, c.LeadsNowhere(sp)); why != nil || sp == nil {
@@ -88,7 +98,7 @@ func (c *Dialler) webhooks() {
 		}
 		o := &facts.Outcome{}
 		for _, d := range sp.Destinations() {
-			if p := d.Pod; p != nil && c.Unknown[p.Node] == "" {
+			if p := d.Pod; p != nil && c.Cluster.Unknown[p.Node] == "" {
 				if a, ok := c.fromAnotherNode(d); ok && (a.why == nil || a.why.Verdict == facts.Blocked) {
 					c.Record(o, a)
 				}
@@ -108,18 +118,23 @@ func (c *Dialler) callers(kind facts.TargetKind, backends []plan.Backend, from *
 	lines, outcomes := map[string]*facts.Line{}, map[*facts.Line][]*facts.Outcome{}
 	for _, b := range backends {
 		_, name, _ := strings.Cut(b.Of, " ")
-		if namespace, _, _ := strings.Cut(name, "/"); kind == facts.ToRoute && !c.Tried(namespace) {
+		if namespace, _, _ := strings.Cut(name, "/"); kind == facts.ToRoute && !c.Cluster.Tried(namespace) {
 			continue
 		}
 		l := lines[b.Of]
 		if l == nil {
-			l = &facts.Line{Kind: kind, Target: b.Of, Object: b.Of, ID: b.Of, Name: name, Related: []string{b.Of}}
+			route := c.Plan.Routes[b.Of]
+			l = &facts.Line{Kind: kind, Target: b.Of, Object: b.Of, ID: b.Of, Name: name, Doors: route.Doors,
+				Related: append([]string{b.Of}, route.Parents...)}
 			lines[b.Of], order = l, append(order, l)
 		}
 		l.Related = append(l.Related, "Service "+b.Namespace+"/"+b.Service)
-		if sp, _ := c.portOf(b, ""); sp != nil {
-			l.Backends = lists.Union(l.Backends, sp.Backends()...)
+		lead := facts.Lead{Others: []string{"Service " + b.Namespace + "/" + b.Service}}
+		if sp, _ := c.portOf(b, ""); sp != nil && len(sp.At) > 0 {
+			lead = sp.Lead()
 		}
+		l.Backends = lists.Union(l.Backends, lead.Backends...)
+		addLead(l, b.Matches, lead)
 		outcomes[l] = append(outcomes[l], dial(b))
 	}
 	for _, l := range order {
@@ -134,22 +149,37 @@ func (c *Dialler) callers(kind facts.TargetKind, backends []plan.Backend, from *
 		}
 		l.Add(from, o)
 		c.asAnybody(l)
-		c.AddLine(l)
+		c.Facts.AddLine(l)
+	}
+}
+
+// addLead notes that some requests of a line go to a backend. A webhook has no matches.
+func addLead(l *facts.Line, matches []plan.Match, to facts.Lead) {
+	if matches == nil {
+		matches = []plan.Match{{}}
+	}
+	for _, m := range matches {
+		i := slices.IndexFunc(l.Leads, func(lead facts.Lead) bool { return lead.Match == m })
+		if i < 0 {
+			i, l.Leads = len(l.Leads), append(l.Leads, facts.Lead{Match: m})
+		}
+		lead := &l.Leads[i]
+		lead.Backends, lead.Others = lists.Union(lead.Backends, to.Backends...), lists.Union(lead.Others, to.Others...)
 	}
 }
 
 // portOf returns the port of a Service that a backend names, or why the input has none. Both are nil if the backend
 // is right and leads to no Pod here. The protocol may be "" for any.
 func (c *Dialler) portOf(b plan.Backend, protocol corev1.Protocol) (*facts.ServicePort, *facts.Cause) {
-	id, svc := "Service "+b.Namespace+"/"+b.Service, c.ServiceAt[b.Namespace+"/"+b.Service]
+	id, svc := "Service "+b.Namespace+"/"+b.Service, c.Facts.ServiceAt[b.Namespace+"/"+b.Service]
 	switch {
 	case id == "Service default/kubernetes":
 		return nil, nil
 	case svc == nil:
 		var names []string
-		for _, name := range lists.Sorted(c.ServiceAt) {
-			if c.ServiceAt[name].Namespace == b.Namespace {
-				names = append(names, c.ServiceAt[name].Name)
+		for _, name := range lists.Sorted(c.Facts.ServiceAt) {
+			if c.Facts.ServiceAt[name].Namespace == b.Namespace {
+				names = append(names, c.Facts.ServiceAt[name].Name)
 			}
 		}
 		// A chart may give a Service any name, but the release that has this one is the best guess.

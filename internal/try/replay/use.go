@@ -72,9 +72,9 @@ func (u *use) target() string {
 	return service + " (" + server + ")"
 }
 
-// verbFor returns the verb of the first expectation that is about a use, or allow if there is none.
+// verbFor returns the verb of the first expectation that is about a use, if that is deny or ignore, and else allow.
 func (r *replayer) verbFor(u *use) expect.Verb {
-	if e := r.expectationFor(u); e != nil {
+	if e := r.expectationFor(u); e != nil && e.Verb.AcceptsLoss() {
 		return e.Verb
 	}
 	return expect.Allow
@@ -122,12 +122,12 @@ func (r *replayer) expectationFor(u *use) *expect.Expectation {
 		} else if strings.HasPrefix(e.To.Name, model.ServicePrefix) {
 			isTarget = u.Service != "" && e.To.Names(model.ServicePrefix+u.Service) &&
 				e.To.HasPort(policy.Port(u.ServicePort, corev1.Protocol(u.Protocol)))
-			if alias := r.AliasNamed(u.name()); alias != nil {
+			if alias := r.Zones.AliasNamed(u.name()); alias != nil {
 				isTarget = e.To.IsService(alias) && e.To.HasPort(u.port())
 			}
 		}
 		if isTarget && isEnd(e.From, u.Client, u.from) {
-			r.recorded.Matched[e] = e.Verb != expect.Allow
+			r.recorded.Matched[e] = e.Verb.AcceptsLoss()
 			return e
 		}
 	}
