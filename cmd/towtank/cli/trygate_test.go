@@ -52,6 +52,24 @@ func TestTryListsWhatItDidNotCheck(t *testing.T) {
 		{"a default that is removed", api + release("values: {___}"), "", "policy: null", 1, `spec.values.policy`},
 		{"the tag of a chart", api + release("chartRef: {kind: OCIRepository, name: o}") +
 			resource("source.toolkit.fluxcd.io/v1", "OCIRepository", "o", "ref: {tag: ___}"), "a", "b", 1, `ref.tag`},
+		{"the version of a chart", api + resource("helm.cattle.io/v1", "HelmChart", "r", "chart: c, version: ___"),
+			"1.0.0", "9.0.0", 1, `spec.version`},
+		{"a list of images", api + release("values: {images: {a: {repository: r___, tag: t___}, b: x___}}"), "1", "2",
+			0,
+			quiet},
+		{"an application named images", api + release("values: {images: {service: {port: ___}}}"), "1", "2", 1,
+			`images.service.port`},
+		{"the port of a domain name", api + resource("cilium.io/v2", "CiliumNetworkPolicy", "p",
+			"endpointSelector: {}, egress: [{toEntities: [cluster]}, {toFQDNs: [{matchName: a.example}], "+
+				"toPorts: [{ports: [{port: '___'}]}]}]"), "443", "4430", 1, `spec.egress\[1\].toPorts.* 1 not checked`},
+		{"a selector that is not understood", api + resource("projectcalico.org/v3", "NetworkPolicy", "p",
+			`selector: all(), ingress: [{action: Allow, source: {selector: "(app == '___') && has(app)"}}]`), "a", "b",
+			1,
+			`source.selector.* 1 not checked`},
+		{"a rule without a backend", api + httpRoute("rules: [{backendRefs: [{name: api, port: 80}]}, ___]"), "",
+			"{matches: [{path: {value: /pay}}], backendRefs: [{name: api, port: 80, weight: 0}]}", 1,
+			`spec.rules\[1\].* 1 not checked`},
+		{"a name like that of a mesh", api + object("ConfigMap", "uptime-kuma", "data: {TZ: ___}"), "a", "b", 0, quiet},
 		{"a deleted release", api + "___", release(""), "", 1, `HelmRelease default/r .* is gone`},
 		{"a hidden copy", deployment("api") + service("api", "___") + service("api", ""), "", "type: NodePort,", 1,
 			`copy of Service default/api is hidden.* spec.type \[duplicate-object\]`},
@@ -86,6 +104,17 @@ func TestTryListsFilesThatItDidNotRead(t *testing.T) {
 			expectTry(t, "apps --strict --against main", min(1, len(c.want)), cmp.Or(c.want, "Nobody loses"))
 		})
 	}
+}
+
+func TestTryListsAnApplicationWhoseManifestsStay(t *testing.T) {
+	app := func(name string) string {
+		return resource("argoproj.io/v1alpha1", "Application", name, "source: {repoURL: example.com, path: apps/api}")
+	}
+	repository(t, map[string]string{"apps/api/all.yaml": api, "argo/api.yaml": app("api")})
+	rewrite(t, "argo/api.yaml", app("renamed"))
+	expectTry(t, ". --strict --against main", 0, "Nobody loses")
+	rewrite(t, "argo/api.yaml", "")
+	expectTry(t, ". --strict --against main", 1, "Application default/api applied manifests that are still")
 }
 
 func TestTryThatReachesNothingIsNoPass(t *testing.T) {
@@ -193,6 +222,8 @@ func TestTryAcceptsTheRepairOfASelector(t *testing.T) {
 		{"a client", shop + admitting(fromApp("___")), "old", "worker", 0, `GAINED Deployment default/worker`},
 		{"a server", shop + exit, "old", "api", 0, `GAINED Deployment default/worker`},
 		{"no real workload", shop + admitting(fromApp("___")), "old", "older", 1, `LOST a Pod with app=old `},
+		{"the next rule moves up", shop + admitting("___"+fromApp("worker")+", ports: [{port: 81}]"),
+			fromApp("old") + ", ports: [{port: 81}]}, {", "", 1, `LOST a Pod with app=old `},
 		{"another rule", shop + admitting("___"), fromApp("old") + ", ports: [{port: 81}]",
 			"ports: [{port: 9}]}, {" + fromApp("worker"), 1, `LOST a Pod with app=old `},
 	})

@@ -27,7 +27,7 @@ func findReplacements(before, after *facts.Facts) map[replacement]bool {
 			for _, was := range rules {
 				assumed := assumedIn(before, was)
 				for _, q := range now[p.ID] {
-					isSuccessor := func(is *policy.Rule) bool { return takesRealPod(after, was, is) }
+					isSuccessor := func(is *policy.Rule) bool { return takesRealPod(after, rules, was, is) }
 					if assumed == nil || !slices.ContainsFunc(q.Rules[d], isSuccessor) {
 						continue
 					}
@@ -59,8 +59,9 @@ func assumedIn(f *facts.Facts, r *policy.Rule) (names []string) {
 }
 
 // takesRealPod reports whether a rule is a later version of another one, and selects a real Pod that the other did not.
-// Rules have no names, so it must have the same index or the same ports.
-func takesRealPod(after *facts.Facts, was, is *policy.Rule) bool {
+// Rules have no names, so it must have the same index or the same ports. A Pod that one of the earlier rules selected
+// for these ports does not count: that rule may only have moved.
+func takesRealPod(after *facts.Facts, earlier []*policy.Rule, was, is *policy.Rule) bool {
 	hasSamePorts := len(is.Ports) > 0 && slices.Equal(is.Ports, was.Ports)
 	if is.Action != was.Action || is.Index != was.Index && !hasSamePorts {
 		return false
@@ -68,7 +69,10 @@ func takesRealPod(after *facts.Facts, was, is *policy.Rule) bool {
 	for i := range after.SelectedBy(is).All() {
 		p := after.EveryPod[i]
 		isSelected := func(s *policy.Selector) bool { return s.Matches(p.View) }
-		if p.Of.Assumed == nil && !slices.ContainsFunc(was.Pods, isSelected) {
+		hadIt := func(r *policy.Rule) bool {
+			return (r == was || slices.Equal(r.Ports, is.Ports)) && slices.ContainsFunc(r.Pods, isSelected)
+		}
+		if p.Of.Assumed == nil && !slices.ContainsFunc(earlier, hadIt) {
 			return true
 		}
 	}

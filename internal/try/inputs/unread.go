@@ -85,14 +85,21 @@ func (s *Set) findUnchecked(args []string, root string) {
 	}
 }
 
+// The files and directories of a chart that may have values for other environments, and those that have none.
+var (
+	mayHaveValues = regexp.MustCompile(`values|^(envs?|environments?|overrides|stages|clusters|[^.].*\.ya?ml)$`)
+	ofEveryChart  = regexp.MustCompile(`^(values|Chart|requirements)\.yaml$`)
+)
+
 // noteIfUnused notes a file that nothing has read. A rendered chart has used all its files, except for other values.
 func (s *Set) noteIfUnused(path string, isDir bool) error {
 	switch _, known := s.unreadFiles[path]; {
 	case isDir && s.used[path] && isChart(path):
-		others, _ := filepath.Glob(filepath.Join(path, "*values*")) // the pattern is valid
-		for _, other := range others {
-			if filepath.Base(other) != "values.yaml" && s.options.ValueFiles == nil {
-				walkConfiguration(other, s.noteIfUnused)
+		entries, _ := os.ReadDir(path) // Helm has read it
+		for _, entry := range entries {
+			if name := entry.Name(); mayHaveValues.MatchString(name) && !ofEveryChart.MatchString(name) &&
+				s.options.ValueFiles == nil {
+				walkConfiguration(filepath.Join(path, name), s.noteIfUnused)
 			}
 		}
 		return fs.SkipDir

@@ -59,7 +59,13 @@ func (p *Plan) attach(o *object, r *Route) (hosts []string) {
 				listener.Text("protocol"), id))
 		}
 		if !isServed && reasons == nil {
-			reasons = []string{fmt.Sprintf("no listener of %s has the sectionName and the port of %s", id, field)}
+			var listeners []string
+			for _, l := range gateway.Maps("spec", "listeners") {
+				listeners = append(listeners, fmt.Sprintf("%s on port %d", l.Text("name"), l.Number("port")))
+			}
+			reasons = []string{fmt.Sprintf("no listener of %s has the sectionName or port that %s names (it has %s)",
+				id,
+				field, cmp.Or(lists.Some(listeners), "none"))}
 		}
 		refusals = append(refusals, reasons...)
 	}

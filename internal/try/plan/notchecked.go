@@ -3,6 +3,7 @@ package plan
 import (
 	"encoding/json"
 	"fmt"
+	"path/filepath"
 	"reflect"
 	"regexp"
 	"slices"
@@ -29,6 +30,10 @@ func (p *Plan) NotCheckedSince(earlier *Plan) (out []finding.Finding) {
 		if !slices.ContainsFunc(slices.Concat(was, is), func(u Unchecked) bool { return !u.isRedundant }) {
 			continue
 		}
+		if len(is) == 0 && slices.ContainsFunc(was[0].applies, p.hasUnapplied) {
+			was = slices.Clone(was)
+			was[0].onlyEdits, was[0].Why = false, was[0].Object+" applied manifests that are still in the input"
+		}
 		for i := range max(len(was), len(is)) {
 			if f, differs := notChecked(was[min(i, len(was)):], is[min(i, len(is)):]); differs {
 				out = append(out, f)
@@ -36,6 +41,16 @@ func (p *Plan) NotCheckedSince(earlier *Plan) (out []finding.Finding) {
 		}
 	}
 	return out
+}
+
+// hasUnapplied reports whether objects were read from a directory that no reference of Flux or Argo CD names. They are
+// in the simulated cluster, although the real one may lose them.
+func (p *Plan) hasUnapplied(dir string) bool {
+	isInside := func(o *object) bool {
+		return strings.Contains("/"+strings.ReplaceAll(filepath.ToSlash(o.from.File), " (", "/")+"/", "/"+dir+"/")
+	}
+	return slices.ContainsFunc(p.all, isInside) &&
+		!slices.ContainsFunc(p.Unchecked, func(u Unchecked) bool { return slices.Contains(u.applies, dir) })
 }
 
 // notChecked compares the first parts of two lists, one of which may be empty.
@@ -115,7 +130,10 @@ func withoutImages(parent string, v any) any {
 			}
 			_, isMap := value.(map[string]any)
 			isImage := !isMap && (imageKey.MatchString(key) && parent != "ref" || imageKey.MatchString(parent))
-			if rest := withoutImages(key, value); rest != nil && !isImage && !isParameter && key != "images" {
+			if key == "images" {
+				value = besideImages(value)
+			}
+			if rest := withoutImages(key, value); rest != nil && !isImage && !isParameter {
 				out[key] = rest
 			}
 		}
@@ -129,6 +147,24 @@ func withoutImages(parent string, v any) any {
 		}
 	}
 	return v
+}
+
+// besideImages returns what a value with the name "images" has besides images. It may be an application of that name.
+func besideImages(v any) any {
+	images, _ := v.(map[string]any)
+	rest := map[string]any{}
+	for name, entry := range images {
+		fields, isMap := entry.(map[string]any)
+		_, isText := entry.(string)
+		if !isText && !(isMap && slices.ContainsFunc([]string{"repository", "tag", "digest"},
+			func(key string) bool { return fields[key] != nil })) {
+			rest[name] = entry
+		}
+	}
+	if len(rest) == 0 {
+		return nil
+	}
+	return rest
 }
 
 // parsed returns the documents of a file without their images, or else its text without comments.

@@ -197,7 +197,7 @@ func meaning(what string) string {
 	case strings.Contains(what+" ", "NetworkPolicy "):
 		return "not enforced here; in your cluster it may block connections"
 	case what == "Ingress", strings.HasPrefix(what, "IngressClass"), strings.HasSuffix(what, " of "+gatewayAPI):
-		return "no traffic is sent through it here"
+		return "no proxy runs here; its backends are tested directly"
 	case what == string(kube.KindServiceCIDR), what == clusterIP:
 		return "Services may get other addresses here"
 	case what == endedPod, what == idleJob:

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"maps"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"towtank/internal/try/finding"
+	"towtank/internal/try/policy"
 	"towtank/sim/kube"
 )
 
@@ -34,7 +36,9 @@ type Unchecked struct {
 	isRedundant bool
 	// onlyEdits is set if the connections show that the object comes or goes.
 	onlyEdits bool
-	live      bool
+	// applies has the directories of the repository that a followed reference of Flux or Argo CD applies.
+	applies []string
+	live    bool
 	// whole is the object itself, if other objects decide which of its fields are unchecked.
 	whole Fields
 }
@@ -54,7 +58,7 @@ var (
 		snapshot.storage.k8s.io flowcontrol.apiserver.k8s.io velero.io volsync.backube grafana.integreatly.org
 		source.toolkit.fluxcd.io image.toolkit.fluxcd.io notification.toolkit.fluxcd.io kustomize.config.k8s.io`)
 	inertKinds = setOf(`AppProject AnalysisTemplate PrometheusRule AlertmanagerConfig ServiceMonitor PodMonitor
-		ReferenceGrant`)
+		ReferenceGrant ScheduledBackup SecretProviderClass`)
 )
 
 // The fields that are unchecked in kinds whose other fields are all evaluated, or have no effect.
@@ -65,7 +69,14 @@ var (
 	untranslated = setOf(`toFQDNs toServices toGroups fromGroups toNodes fromNodes icmps rules authentication
 		serverNames listener http icmp notICMP notNets notPorts notProtocol notSelector
 		serviceAccounts services domains`)
+	ruleLists = setOf("ingress egress ingressDeny egressDeny")
 )
+
+// forOperators has what operators, Flux and Argo CD need to know, and no packet notices.
+const forOperators = `spec.resources spec.interval spec.retryInterval spec.timeout spec.install spec.upgrade
+	spec.rollback spec.uninstall spec.test spec.maxHistory spec.driftDetection spec.dependsOn spec.wait
+	spec.healthChecks spec.chart.spec.interval spec.syncPolicy.automated spec.syncPolicy.retry spec.info
+	spec.ignoreDifferences spec.revisionHistoryLimit spec.podMetadata.labels.app.kubernetes.io/version`
 
 // The fields that are evaluated, or have no effect, in kinds whose other fields are unchecked.
 var (
@@ -75,19 +86,17 @@ var (
 		spec.rules.matches spec.rules.backendRefs spec.parentRefs`)
 	knownOfGateway = setOf(`spec.listeners.name spec.listeners.port spec.listeners.protocol spec.listeners.hostname
 		spec.listeners.allowedRoutes`)
-	// knownOfOther has what operators, Flux and Argo CD need to know, and no packet notices.
-	knownOfOther = setOf(`spec.version spec.resources spec.interval spec.retryInterval spec.timeout spec.install
-		spec.upgrade spec.rollback spec.uninstall spec.test spec.maxHistory spec.driftDetection spec.dependsOn spec.wait
-		spec.healthChecks spec.chart.spec.interval spec.syncPolicy.automated spec.syncPolicy.retry spec.info
-		spec.ignoreDifferences spec.revisionHistoryLimit spec.podMetadata.labels.app.kubernetes.io/version`)
+	// The version of a release chooses a chart. That of an operator's resource only chooses an image.
+	knownOfRelease  = setOf(forOperators)
+	knownOfOther    = setOf(forOperators + " spec.version")
 	knownOfSettings = setOf("networkPolicy resolvers strictEgress failback exceptCIDRs maxEgressIPsPerNode")
 )
 
 var (
 	// ofNetwork matches the names of the labels, annotations and ConfigMaps that configure a mesh, a network plugin,
 	// DNS or a proxy.
-	ofNetwork = regexp.MustCompile(`istio|linkerd|consul\.|kuma|cilium|calico|\bcni\b|bandwidth|metallb|coredns|` +
-		`kube-dns|node-local-dns|kube-proxy|ingress-nginx|traefik|(tcp|udp)-services`)
+	ofNetwork = regexp.MustCompile(`istio|linkerd|consul\.|kuma\.io|^kuma-|cilium|calico|\bcni\b|bandwidth|` +
+		`metallb|coredns|kube-dns|node-local-dns|kube-proxy|ingress-nginx|traefik|(tcp|udp)-services`)
 	// inertAnnotation matches the annotations of Services and routes that no proxy or load balancer reads.
 	inertAnnotation = regexp.MustCompile(`^[^/]*$|(helm\.sh|argoproj\.io|fluxcd\.io|checksum|` +
 		`(kubectl|config)\.kubernetes\.io|cert-manager\.io|prometheus\.io|gethomepage\.dev|towtank)/|` +
@@ -121,11 +130,11 @@ func (p *Plan) uncheckedFields(o *object, u *Unchecked) Fields {
 	case o.live && (o.isPart || o.is(kube.KindPod)):
 		return nil
 	case renderers[o.kind+" "+o.group()] != "" && isReferred && failure == nil:
-		u.onlyEdits = true
+		u.onlyEdits, u.applies = true, directoriesOf(o)
 		return p.ofFollowed(o)
 	case renderers[o.kind+" "+o.group()] != "":
 		u.Check, u.Why = finding.InputNotRead, p.whyUnread(o)
-		return p.withSources(o, except(body, knownOfOther))
+		return p.withSources(o, except(body, knownOfRelease))
 	case o.pod() != nil:
 		u.onlyEdits = true
 		return ofWorkload(o, body)
@@ -148,9 +157,7 @@ func (p *Plan) uncheckedFields(o *object, u *Unchecked) Fields {
 	case o.is("ConfigMap") && ofNetwork.MatchString(o.name):
 		return body
 	case p.isComputed(o):
-		return unlessEmpty(filter(body, func(_, name string, v any) (keep, drop bool) {
-			return untranslated[name], name == "rules" && asJSON(v) == `[{"dns":[{"matchPattern":"*"}]}]`
-		}))
+		return unlessEmpty(ofComputed(body))
 	case o.isInert(), o.is(acting...), o.translatable():
 		return nil
 	}
@@ -177,6 +184,25 @@ func (p *Plan) isComputed(o *object) bool {
 		slices.ContainsFunc(p.Foreign, func(f Foreign) bool { return f.Computed != nil && p.sources[f.ID] == o })
 }
 
+// ofComputed returns the rules of a policy of Cilium or Calico that are not translated completely. Such a rule is
+// unchecked as a whole. A rule that lets Cilium see all DNS traffic matters only beside rules with domain names.
+func ofComputed(body Fields) Fields {
+	hasNames := len(pick(body, setOf("toFQDNs"))) > 0
+	isUntranslated := func(_, name string, v any) (keep, drop bool) {
+		text, isText := v.(string)
+		isSelector := isText && (name == "selector" || name == "namespaceSelector")
+		return untranslated[name] || isSelector && !policy.IsCalicoSelectorUnderstood(text, name != "selector"),
+			name == "rules" && !hasNames && asJSON(v) == `[{"dns":[{"matchPattern":"*"}]}]`
+	}
+	return filter(body, func(path, name string, v any) (keep, drop bool) {
+		if rule, isMap := v.(map[string]any); isMap && ruleLists[name] && strings.Count(path, ".") == 1 {
+			keep = len(filter(rule, isUntranslated)) > 0
+			return keep, !keep
+		}
+		return isUntranslated(path, name, v)
+	})
+}
+
 func ofWorkload(o *object, body Fields) Fields {
 	pod, out := ofMetadata(o.pod()), Fields{}
 	spec := maps.Clone(o.pod().Map("spec"))
@@ -199,7 +225,7 @@ func ofMetadata(o Fields) Fields {
 	out := Fields{}
 	for _, field := range []string{"labels", "annotations"} {
 		for key, value := range o.Map("metadata", field) {
-			if ofNetwork.MatchString(key) {
+			if ofNetwork.MatchString(key) && !strings.HasPrefix(key, "checksum/") {
 				out.make("metadata", field)[key] = value
 			}
 		}
@@ -224,8 +250,13 @@ func ofRoute(body Fields, route Route) Fields {
 		out.make("spec")["parentRefs"] = body.List("spec", "parentRefs")
 	}
 	for i, rule := range body.Maps("spec", "rules") {
+		// A rule without a backend still takes its requests, and the Gateway answers them with an error.
+		if !slices.ContainsFunc(rule.Maps("backendRefs"),
+			func(ref Fields) bool { return ref["weight"] != float64(0) }) {
+			out.make("spec")[fmt.Sprintf("rules[%d]", i)] = map[string]any(rule)
+		}
 		for k, ref := range rule.Maps("backendRefs") {
-			if at := fmt.Sprintf("rules[%d].backendRefs[%d]", i, k); !isService(ref) {
+			if at := fmt.Sprintf("rules[%d].backendRefs[%d]", i, k); !isService(ref) || ref["port"] == nil {
 				out.make("spec")[at] = map[string]any(ref)
 			} else if ref["filters"] != nil {
 				out.make("spec")[at+".filters"] = ref["filters"]
@@ -249,6 +280,16 @@ func (p *Plan) ofFollowed(o *object) Fields {
 	for _, source := range p.sourcesOf(o) {
 		if source.kind == "GitRepository" || source.kind == "Secret" {
 			out[source.id()] = contentOf(source)
+		}
+	}
+	return out
+}
+
+// directoriesOf returns the paths that a Kustomization or an Application names, apart from the repository's root.
+func directoriesOf(o *object) (out []string) {
+	for _, source := range append(o.Maps("spec", "sources"), o.Map("spec", "source"), o.Map("spec")) {
+		if dir := strings.Trim(path.Clean("/"+source.Text("path")), "/"); dir != "" {
+			out = append(out, dir)
 		}
 	}
 	return out
@@ -287,7 +328,7 @@ func contentOf(o *object) any {
 	if o.kind == "Secret" {
 		return fmt.Sprintf("%x", sha256.Sum256([]byte(asJSON(o.Fields["data"], o.Fields["stringData"]))))
 	}
-	return map[string]any(except(Fields{"spec": o.Fields["spec"], "data": o.Fields["data"]}, knownOfOther))
+	return map[string]any(except(Fields{"spec": o.Fields["spec"], "data": o.Fields["data"]}, knownOfRelease))
 }
 
 // hide notes that an object replaces another one with the same name.

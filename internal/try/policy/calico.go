@@ -173,6 +173,11 @@ func calicoTerms(text string, ofNamespace bool) (out [][]term) {
 	return out
 }
 
+// IsCalicoSelectorUnderstood reports whether a selector for Pods, or for namespaces, can be translated.
+func IsCalicoSelectorUnderstood(text string, ofNamespace bool) bool {
+	return calicoTerms(text, ofNamespace) != nil
+}
+
 // calicoTerm returns the zero value for a text that is not understood.
 func calicoTerm(text string) (t term) {
 	if m := calicoHas.FindStringSubmatch(text); m != nil && m[1] == "!" {

@@ -57,6 +57,8 @@ var everyKind = object("v1", "Namespace", "shop, labels: {team: red, istio-injec
 	"v1 Secret cache", "stringData: {values.yaml: 'password: a'}",
 	"v1 ConfigMap coredns", "data: {Corefile: 'forward . 192.0.2.53'}",
 	"security.istio.io/v1 AuthorizationPolicy db", "spec: {action: DENY, rules: [{to: [{operation: {ports: ['1']}}]}]}",
+	"cilium.io/v2 CiliumNetworkPolicy backup", `spec: {endpointSelector: {matchLabels: {app: backup}}, egress: [
+		{toEntities: [cluster]}, {toFQDNs: [{matchName: s3.example}], toPorts: [{ports: [{port: "443"}]}]}]}`,
 	"policy/v1 PodDisruptionBudget web", "spec: {maxUnavailable: 1}",
 )
 
@@ -64,7 +66,12 @@ var everyKind = object("v1", "Namespace", "shop, labels: {team: red, istio-injec
 // knows nothing about a program but its ports and the hosts in its settings.
 var withoutEffect = regexp.MustCompile(
 	`^PodDisruptionBudget |^(Deployment|StatefulSet|NetworkPolicy) \.metadata\.name$|` +
-		`\.(image|image\.tag|replicas|schedule|interval|weight|containers\.name|httpGet\.path|env\.name)$`)
+		`\.(image|image\.tag|replicas|schedule|interval|weight|containers\.name|httpGet\.path|env\.name)( removed)?$`)
+
+// onlyWidens matches the fields of everyKind without which the same connections work: they declare a port that a
+// Service names too, are a need or a probe, or restrict the routes of a listener.
+var onlyWidens = regexp.MustCompile(
+	`\.(containers\.(env|readinessProbe|ports)|listeners\.(allowedRoutes|hostname)|parentRefs\.sectionName).* removed$`)
 
 // inShop returns objects from pairs of "VERSION KIND NAME" and their other fields.
 func inShop(pairs ...string) (text string) {
@@ -81,13 +88,18 @@ type mutation struct {
 	apply func() (undo func())
 }
 
-// mutations returns one for each value below a map or a list, which set replaces.
+// mutations returns one for each value below a map or a list, which set replaces, and one that removes each field.
 func mutations(path string, value any, set func(any)) (out []mutation) {
 	var other any
 	switch v := value.(type) {
 	case map[string]any:
 		for _, key := range slices.Sorted(maps.Keys(v)) {
 			out = append(out, mutations(path+"."+key, v[key], func(to any) { v[key] = to })...)
+			out = append(out, mutation{path + "." + key + " removed", func() func() {
+				was := v[key]
+				delete(v, key)
+				return func() { v[key] = was }
+			}})
 		}
 		return out
 	case []any:
@@ -127,7 +139,7 @@ func notices(t *testing.T, before, after string) bool {
 }
 
 // A change of any value is refused, changes a fact, or is listed as not checked, unless it is in withoutEffect. The
-// seeds choose the values; with -seeds 60 or more, all are changed.
+// seeds choose the values; with -seeds 150 or more, all are changed.
 func TestLawEveryChangeIsAccountedFor(t *testing.T) {
 	t.Parallel()
 	var objects []map[string]any
@@ -149,13 +161,14 @@ func TestLawEveryChangeIsAccountedFor(t *testing.T) {
 		return string(data)
 	}
 	before := text()
-	if len(objects) != 18 || notices(t, before, before) {
+	if len(objects) != 19 || notices(t, before, before) {
 		t.Fatalf("the %d objects are invalid, or differ from themselves", len(objects))
 	}
 	order := rand.New(rand.NewPCG(*seeds, 76)).Perm(len(all))
 	for _, i := range order[:min(len(all), 4*int(*seeds))] {
 		undo := all[i].apply()
-		if !notices(t, before, text()) && !withoutEffect.MatchString(all[i].path) {
+		if !notices(t, before, text()) && !withoutEffect.MatchString(all[i].path) &&
+			!onlyWidens.MatchString(all[i].path) {
 			t.Errorf("a change of %s passes in silence", all[i].path)
 		}
 		undo()
