@@ -68,6 +68,9 @@ func withoutHTTP(dir string) (string, error) {
 			return "", err
 		}
 	}
+	if err := os.Remove(filepath.Join(to, "pkg/apis/meta/v1", fieldDocs)); err != nil {
+		return "", err
+	}
 	goroot, err := where("env", "GOROOT")
 	if err != nil {
 		return "", fmt.Errorf("go env GOROOT: %w", err)

@@ -10,6 +10,9 @@ import (
 // generatedString matches the start of a String method that protobuf's generator has written.
 var generatedString = regexp.MustCompile(`(?m)^func \(this \*(\w+)\) String\(\) string \{$`)
 
+// fieldDocs has the descriptions of a package's fields. They are in variables, which the linker keeps.
+const fieldDocs = "types_swagger_doc_generated.go"
+
 // withoutStrings copies the module k8s.io/api, with String methods that return only the name of the type. The linker
 // keeps every String method, and these print all fields, which the simulator never asks for.
 func withoutStrings(from, to string) error {
@@ -21,6 +24,8 @@ func withoutStrings(from, to string) error {
 			return fs.SkipDir
 		case e.IsDir():
 			return os.MkdirAll(filepath.Join(to, name), 0o755)
+		case e.Name() == fieldDocs:
+			return nil
 		}
 		text, err := os.ReadFile(filepath.Join(from, name))
 		if err != nil {
