@@ -83,7 +83,7 @@ var (
 		Name: "unannounced-address", Kind: invariant.Fault,
 		Scenario: "foreign/address-by-hand-that-is-refused", Mutant: 2705,
 		NotGenerated: "Seeds put static addresses on the uplink.",
-		Accepts: "The Egress IP was put on another link than the uplink by hand, so frames do not find it.",
+		Accepts:      "The Egress IP was put on another link than the uplink by hand, so frames do not find it.",
 	})
 	untunnelledReply = invariant.NewExemption(invariant.Exemption{
 		Name: "reply-outside-the-tunnel", Kind: invariant.Limit, Doc: "plugin/egress.md#limits",
