@@ -4,7 +4,7 @@ import (
 	"towtank/internal/invariant"
 	"towtank/internal/invariant/connection"
 	"towtank/internal/invariant/dns"
-	"towtank/internal/invariant/history"
+	received "towtank/internal/invariant/history"
 	"towtank/internal/invariant/policy"
 	"towtank/internal/invariant/trials"
 	"towtank/sim"
@@ -17,7 +17,7 @@ type denials struct {
 }
 
 func newDenials(w *sim.World) *denials {
-	d, h := &denials{}, history.New(w)
+	d, h := &denials{}, received.New(w)
 	sender := trials.NewSender(h, &d.judge)
 	d.policies = policy.New(h, sender, &d.judge)
 	dns.New(h, sender, &d.judge, d.policies)
