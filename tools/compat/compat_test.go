@@ -26,10 +26,14 @@ func Open(path string) {
 }
 `
 
-func moduleOf(t *testing.T, source string) *module {
+func moduleOf(t *testing.T, source string, internal ...string) *module {
 	t.Helper()
 	dir := t.TempDir()
-	for name, text := range map[string]string{"go.mod": "module towtank\ngo 1.26\n", "node.go": source} {
+	if err := os.Mkdir(filepath.Join(dir, "internal"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for name, text := range map[string]string{"go.mod": "module towtank\ngo 1.26\n", "node.go": source,
+		"internal/moved.go": "package internal\n" + strings.Join(internal, "\n")} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(strings.ReplaceAll(text, "~", "`")), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -58,6 +62,18 @@ func TestBreaksInTheSource(t *testing.T) {
 		got := append(compareModules(released, current), compareGoAPI(released, current)...)
 		if c.want == "" && len(got) > 0 || c.want != "" && (len(got) != 1 || !strings.HasPrefix(got[0], c.want)) {
 			t.Errorf("%q in place of %q: %q, want %q", c.new, c.old, got, c.want)
+		}
+	}
+}
+
+func TestATypeMayMoveBehindAnAlias(t *testing.T) {
+	const use = "\nfunc Last() Result { return Result{} }"
+	released := moduleOf(t, "package towtank\ntype Result struct{ ID int }"+use)
+	for fields, breaks := range map[string]int{"ID int; More bool": 0, "ID string": 1, "Number int": 1} {
+		current := moduleOf(t, "package towtank\nimport \"towtank/internal\"\ntype Result = internal.Moved"+use,
+			"type Moved struct{ "+fields+" }")
+		if got := compareGoAPI(released, current); len(got) != breaks {
+			t.Errorf("with %s: %q, want %d breaks", fields, got, breaks)
 		}
 	}
 }
