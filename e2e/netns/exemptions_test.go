@@ -17,7 +17,7 @@ func TestEachExemptionIsNeeded(t *testing.T) {
 	if err := Available(); err != nil && os.Getenv("TOWTANK_ROOT") == "1" && os.Getenv("TOWTANK_OVS") == "1" {
 		t.Fatal(err)
 	} else if err != nil {
-		t.Skip(err)
+		t.Skip("real nodes need root and Open vSwitch; in CI their absence fails above:", err)
 	}
 	for _, e := range invariant.Exemptions() {
 		if e.Backend != "netns" {
