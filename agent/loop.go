@@ -56,6 +56,9 @@ type Seams struct {
 	Connections  datapath.KernelConnections
 	// Rejoin, if set, has the membership try its missing peers now, and not only at its next interval.
 	Rejoin func()
+	// Claim, if set, sends claims and releases to all members, including this one. Without it, agents know the holder
+	// of an address only from its status.
+	Claim func([]boundary.Claim)
 	// Flows, if set, is shared by the agents of a simulated cluster, to save memory.
 	Flows *flowcache.Cache
 }
@@ -143,7 +146,7 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 	}
 	l.pacing.tokens = pacingBurst
 	l.state, l.notices = state.Of(l.env), notice.NewSender(l.env)
-	l.state.Flows = seams.Flows
+	l.state.Flows, l.state.Claim = seams.Flows, seams.Claim
 	l.state.PeersWanted.Follow(func(_ string, _, _, _, wanted bool) { seams.WatchPeers(wanted) })
 	if seams.SendHandover != nil && seams.Connections != nil && seams.PacketOut != nil && seams.Random != nil {
 		l.state.Handover = &state.HandoverSeams{KernelConnections: seams.Connections, Send: seams.SendHandover,
@@ -188,7 +191,8 @@ func (l *Loop) Stop() {
 // it. Left reports whether nothing of that is on the node any more.
 func (l *Loop) Leaving() boundary.MembersEvent {
 	return boundary.MembersEvent{Alive: slices.DeleteFunc(slices.Clone(l.env.Alive),
-		func(n string) bool { return n == l.env.Cfg.NodeName }), HashOnly: l.env.HashOnly, Readiness: l.env.Readiness}
+		func(n string) bool { return n == l.env.Cfg.NodeName }), HashOnly: l.env.HashOnly, Readiness: l.env.Readiness,
+		Claims: l.env.Claims, WithoutClaims: l.env.WithoutClaims}
 }
 
 // Left reports whether a leaving agent has finished: other nodes answer for all the addresses that they took over.

@@ -221,6 +221,8 @@ func (n *Node) DryRestart() ([]datapath.Op, error) {
 			Egresses: t.Egresses, Pools: t.Pools, IPPools: t.IPPools, EgressGroups: t.Groups,
 			NetworkPolicies: t.Policies, Alive: t.Alive, MembersKnown: t.members.Joined,
 			EarlierRelease: t.members.EarlierRelease, FirstRelease: t.members.FirstRelease, Readiness: t.Readiness,
+			Claims: t.members.Claims, Isolated: t.members.Isolated, Unattended: t.members.Unattended,
+			WithoutClaims: t.members.WithoutClaims, HashOnly: t.members.HashOnly,
 		},
 	})
 }

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"net/netip"
+	"slices"
 	"time"
 
 	"towtank/agent/boundary"
@@ -15,6 +16,10 @@ func newMembers(w *World) *gossip.Members {
 		After: func(d time.Duration, label string, f func()) boundary.Timer {
 			return w.queue.After(d, boundary.Background, "gossip", label, f)
 		},
+		Starting: func(d time.Duration, label string, f func()) boundary.Timer {
+			return w.queue.After(d, boundary.Work, "gossip", label, f)
+		},
+		Now: w.queue.Now, Witness: w.reachesWitness,
 		Up:   func(node string) bool { n := w.nodes[node]; return n != nil && n.up },
 		Runs: func(node string) bool { n := w.nodes[node]; return n != nil && n.AgentRuns() },
 		Tell: func(node string, e boundary.MembersEvent) {
@@ -49,6 +54,12 @@ func (w *World) uplinkDown(machine string) bool {
 // connected reports whether the network carries the messages between the agents of two nodes.
 func (w *World) connected(a, b string) bool {
 	return w.reachable(a, b) && !w.uplinkDown(a) && !w.uplinkDown(b)
+}
+
+// reachesWitness reports whether a node reaches the API server or its router. External hosts stand for the router.
+func (w *World) reachesWitness(node string) bool {
+	return w.connected(node, apiServer) ||
+		slices.ContainsFunc(w.extOrder, func(x *External) bool { return w.connected(node, x.name) })
 }
 
 // disturbed notes that an agent or the network changed: it takes a while until every agent has noticed.
@@ -91,6 +102,15 @@ func (m membersSeam) setReadiness(r boundary.Readiness) {
 	n.world.queue.Post("gossip", "readiness "+n.name, func() {
 		if !m.p.dead {
 			n.world.members.SetReadiness(n.name, r)
+		}
+	})
+}
+
+func (m membersSeam) claim(claims []boundary.Claim) {
+	n := m.p.node
+	n.world.queue.Post("gossip", "claims "+n.name, func() {
+		if !m.p.dead {
+			n.world.members.Claim(n.name, claims)
 		}
 	})
 }

@@ -87,7 +87,7 @@ func (w *World) startAgent(n *Node) {
 		Clock: clockSeam{p}, WatchPeers: p.watchPeers, PacketOut: p.packetOut, Random: p.sequenceNumber,
 		Post: func(f func()) { p.post("turn", f) }, Log: w.agentLog, Decision: w.decision(),
 		SetReadiness: membersSeam{p}.setReadiness, SendHandover: p.sendHandover, Connections: connectionsSeam{p},
-		Rejoin: membersSeam{p}.rejoin, Flows: &w.flows,
+		Rejoin: membersSeam{p}.rejoin, Claim: membersSeam{p}.claim, Flows: &w.flows,
 	})
 	if err != nil {
 		w.problem(fmt.Sprintf("agent of %s: %v", n.name, err))

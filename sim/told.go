@@ -154,6 +154,9 @@ func (n *Node) Faulty() bool {
 	return !n.AgentRuns() || !n.ovsUp || n.world.Kube.Faulted(n.name) || n.faulted() || n.awaitsAudit()
 }
 
+// HasFault reports whether the node's switch is down, or a fault or a change by hand may hinder its agent.
+func (n *Node) HasFault() bool { return !n.ovsUp || n.faulted() || n.awaitsAudit() }
+
 // neighboursSettle is how long neighbour tables take to find out that somebody is there again, or not any
 // more: the kernel's delay_first_probe_time of 5 s, three questions of 1 s each, and one more.
 const neighboursSettle = 9 * time.Second

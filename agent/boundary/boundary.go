@@ -304,4 +304,14 @@ type MembersEvent struct {
 	HashOnly bool `json:",omitempty"`
 	// Readiness has the members that are not Ready. It is empty if HashOnly is set.
 	Readiness map[string]Readiness `json:",omitempty"`
+	// Claims has the winning claim for each address, sorted by address.
+	Claims []Claim `json:",omitempty"`
+	// WithoutClaims is set while a member may be older than version 0.5. Such an agent knows the holder of an address
+	// only from its status, and ignores the taints of autoscalers.
+	WithoutClaims bool `json:",omitempty"`
+	// Isolated is set while this node has no network, and until it has received the claims of another member again.
+	Isolated bool `json:",omitempty"`
+	// Unattended has the nodes that are not alive because their agents have been away for too long, but that still
+	// reply to pings, sorted.
+	Unattended []string `json:",omitempty"`
 }

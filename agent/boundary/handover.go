@@ -5,7 +5,7 @@ import "net/netip"
 // HandoverStep is the type of a Handover. The numbers are a stored format.
 type HandoverStep uint8
 
-// The steps. The new holder of some Egress IPs sends all but Answer.
+// The steps. The new holder of some Egress IPs sends all but Answer and Forget.
 const (
 	// AskAll asks the old holder for the connections of the addresses.
 	AskAll HandoverStep = 1 + iota
@@ -17,6 +17,9 @@ const (
 	Answer
 	// Wake has a node test the connections with which it has answered AskPods.
 	Wake
+	// Forget has a holder flush the connections of Pods that have stopped using its addresses. Each of Connections
+	// selects them by the addresses of Pod and As. TCP is flushed only if that is its Proto. The holder sends an Answer.
+	Forget
 )
 
 // MaxHandoverConnections is how many connections one Handover carries at most. It equals the default size of conntrack
@@ -32,6 +35,11 @@ type Handover struct {
 	ID          uint32
 	IPs         []netip.Addr
 	Connections []EgressConnection
+	// Attempt numbers the requests of a move, from 1, and an Answer repeats the number. It is 0 in the messages of agents
+	// before version 0.5, which send and expect an answer in one piece.
+	Attempt uint32
+	// Part numbers the messages of an Answer from 0, and Parts is how many there are.
+	Part, Parts int
 }
 
 // EgressConnection is a TCP or UDP connection from a Pod to a server, which knows the Pod by the address As.

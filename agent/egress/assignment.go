@@ -143,6 +143,8 @@ func (w *statuses) whyMoved(eg, base *v1beta1.Egress) string {
 		return "; its pool does not select node " + was
 	case len(poolIPs(t, eg)) > 0 && t.NodeTraits.Get(was).Cordoned:
 		return "; node " + was + " is cordoned"
+	case len(poolIPs(t, eg)) > 0 && t.IsCordoned(was):
+		return "; an autoscaler is removing node " + was
 	}
 	return "; it was on node " + was
 }

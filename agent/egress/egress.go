@@ -4,6 +4,7 @@ package egress
 
 import (
 	"net/netip"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -29,10 +30,13 @@ type Egress struct {
 	view   *view
 	status *statuses
 	rivals *rivals
+	claims *claims
+	exits  *remoteExits
 	// placed is the last result of place. contradicted is set if a status has made place due since.
 	placed       map[netip.Addr]string
 	contradicted bool
 	before       past
+	lastMembers  boundary.MembersEvent
 	// adopted are the addresses that had a mark at the start. They are units until it is given back.
 	adopted     reads.Mutable[netip.Addr, bool]
 	keepTimers  map[netip.Addr]boundary.Timer
@@ -51,14 +55,18 @@ func New(env *tables.Env) *Egress {
 		keepTimers: map[netip.Addr]boundary.Timer{}, pods: map[string]bool{},
 	}
 	v.handovers = handover.New(env, forHandovers{e}, v.pipeline)
-	e.before.rivals = reads.NewTable[netip.Addr, string](g)
-	state.Of(env).Egresses.Follow(e.noteRival)
+	e.before.rivals = reads.NewTable[netip.Addr, rival](g)
+	e.exits = &remoteExits{view: v, of: map[string][]handover.Exit{}}
+	state.Of(env).Egresses.Follow(e.noteRivalStatus)
+	v.Claims.Follow(e.noteRivalClaim)
 	// In this order: each rule reads what those before it derive.
+	v.deriveOwners()
 	e.followHolders(g.Rule(e.place))
 	e.deriveHeld()
 	g.Rule(e.followMoves)
 	reads.Each(v.put.Table, netip.Addr.Compare, e.keep)
 	e.status = newStatuses(env, v)
+	e.claims = newClaims(env, v, e.status.holds)
 
 	e.base = concern.New(env, concern.Hooks{Restore: e.restore, Event: e.event, Advance: e.advance, Holds: e.Holds})
 	concern.Bind(e.base, unit.EgressIP, concern.Units[netip.Addr]{
@@ -139,6 +147,7 @@ func (e *Egress) restore(dump []datapath.Object) {
 			// with the Pod's other flows.
 			e.env.Store.Set(name, datapath.Precedence{}, list)
 			e.view.unheard.Set(key, list)
+			e.exits.restore(key, list)
 		}
 	}
 }
@@ -147,22 +156,37 @@ func (e *Egress) advance() {
 	e.followProxies()
 	e.settleMarks()
 	e.view.handovers.Advance()
+	e.claims.send()
 }
 
 func (e *Egress) event(ev any, _ runtime.Object) {
 	switch t := ev.(type) {
 	case boundary.MembersEvent:
-		e.status.newEpoch()
-		// A member that cannot forward may also be unable to remove its addresses, like one whose agent is dead.
-		able := slices.DeleteFunc(slices.Clone(t.Alive),
-			func(n string) bool { return t.Readiness[n] == boundary.Unable })
-		e.rivals.membersChanged(able, t.Missed)
+		e.membersChanged(t)
 	case boundary.Handover:
 		e.view.handovers.Receive(t)
 	case datapath.AddressEvent:
 		if t.Link != ipvsLink {
 			e.addressChanged(t)
 		}
+	}
+}
+
+func (e *Egress) membersChanged(members boundary.MembersEvent) {
+	last := e.lastMembers
+	e.lastMembers = members
+	if !slices.Equal(last.Claims, members.Claims) {
+		if last.Claims, last.Missed = members.Claims, false; reflect.DeepEqual(last, members) {
+			return
+		}
+	}
+	e.status.newEpoch()
+	// A member that cannot forward may also be unable to remove its addresses, like one whose agent is dead.
+	able := slices.DeleteFunc(slices.Clone(members.Alive),
+		func(n string) bool { return members.Readiness[n] == boundary.Unable })
+	e.rivals.membersChanged(able, members.Missed, members.Isolated)
+	if members.Isolated {
+		reads.Replace(e.view.found, nil)
 	}
 }
 

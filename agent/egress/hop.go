@@ -26,7 +26,7 @@ func (v *view) renderHop(l *pipeline.List, ip netip.Addr) (rank datapath.Precede
 func (v *view) holderOf(ip netip.Addr) string {
 	named, placed := v.named(ip), v.nodes.Get(ip)
 	// Any agent can name its own node in a status, but only the nodes of the pool can hold the address.
-	if v.nodes.Has(ip) {
+	if v.nodes.Has(ip) && v.users.Has(ip) {
 		named = slices.DeleteFunc(named, func(node string) bool { return !v.NodeTraits.Has(node) })
 		for _, part := range partsOf(v.View, v.Egresses.Get(v.users.Get(ip)[0])) {
 			if slices.Contains(poolIPs(v.View, part), ip) {

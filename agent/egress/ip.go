@@ -74,7 +74,7 @@ func (v *view) renderIP(l *pipeline.List, ip netip.Addr) (rank datapath.Preceden
 	if !v.isLocal(ip) {
 		return rank
 	}
-	if !v.keeps(ip) { // else its next holder does
+	if !v.keeps(ip) && !v.rivalry.Get().isolated { // else another node does
 		pipeline.Add(l, v.announcement(ip), nil)
 	}
 	mark := v.marks.of(ip)

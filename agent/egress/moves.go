@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/boundary"
 	"towtank/agent/internal/handover"
 	"towtank/agent/internal/reads"
 	"towtank/agent/internal/state"
@@ -19,6 +20,8 @@ type forHandovers struct{ e *Egress }
 func (a forHandovers) IsOurs(ip netip.Addr) bool { return a.e.view.isOurs(ip) }
 func (a forHandovers) IsUp(ip netip.Addr) bool   { return a.e.status.isUp(ip) }
 
+func (a forHandovers) HolderOf(ip netip.Addr) string { return a.e.view.holderOf(ip) }
+
 // past is what followMoves remembers.
 type past struct {
 	// nodes and chosen are those tables as it saw them last.
@@ -27,38 +30,63 @@ type past struct {
 	// holders has the last node on which each address was placed, "" if there was none. This node counts only once
 	// it has had the address and lost it.
 	holders map[netip.Addr]string
-	// rivals has the nodes that have taken an address of this one while the two could not hear each other.
-	rivals reads.Mutable[netip.Addr, string]
+	// rivals has the nodes that may have held an address of this one while the two could not hear each other.
+	rivals reads.Mutable[netip.Addr, rival]
 }
 
-// noteRival follows the statuses. The condition still names a holder that has taken its name back.
-func (e *Egress) noteRival(_ string, was, is *v1beta1.Egress, had, has bool) {
-	me := e.env.Cfg.NodeName
+// rival is another holder of an address.
+type rival struct {
+	node string
+	// earlier is set if this node took the address from it, so that this node's connections are the newer ones.
+	earlier bool
+}
+
+// noteRivalStatus follows the statuses. The condition still names a holder that has taken its name back.
+func (e *Egress) noteRivalStatus(_ string, was, is *v1beta1.Egress, had, has bool) {
 	if !had || !has || was.Status.EgressNode == is.Status.EgressNode {
 		return
 	}
-	rival := cmp.Or(is.Status.EgressNode, holderOf(assigned(&is.Status)), me)
 	for _, ip := range state.EgressAddresses(is) {
-		if rival != me && e.view.nodes.Peek(ip) == me && e.view.handovers.Phase(ip) == handover.None {
-			e.before.rivals.Set(ip, rival)
-		}
+		e.noteRival(ip, cmp.Or(is.Status.EgressNode, holderOf(assigned(&is.Status))))
+	}
+}
+
+func (e *Egress) noteRivalClaim(ip netip.Addr, was, is boundary.Claim, _, _ bool) {
+	if was.Holder != is.Holder {
+		e.noteRival(ip, is.Holder)
+	}
+}
+
+func (e *Egress) noteRival(ip netip.Addr, node string) {
+	me := e.env.Cfg.NodeName
+	if node != "" && node != me && e.view.nodes.Peek(ip) == me && e.view.handovers.Phase(ip) == handover.None &&
+		e.before.rivals.Peek(ip).node != node {
+		e.before.rivals.Set(ip, rival{node: node})
 	}
 }
 
 // arrive fetches the connections of an address that is placed on this node, if another node may have some.
 func (e *Egress) arrive(ip netip.Addr, newly bool) {
 	v, me := e.view, e.env.Cfg.NodeName
-	onNode, rival := v.Addresses.Holds(ip), e.before.rivals.Get(ip)
+	onNode, other := v.Addresses.Holds(ip), e.before.rivals.Get(ip)
 	if !newly {
-		if v.IsAlive(rival) {
+		if v.IsAlive(other.node) {
 			e.before.rivals.Delete(ip)
+			if unable(v.View, other.node) && other.earlier {
+				return // it has booted
+			}
 			v.handovers.Cancel(ip)
-			v.handovers.Take(ip, rival, onNode || v.put.Peek(ip)) // an address that is being written stays
+			e.claims.renew(ip)
+			if other.earlier && onNode {
+				v.handovers.TakeMissing(ip, other.node)
+			} else {
+				v.handovers.Take(ip, other.node, onNode || v.put.Peek(ip)) // an address that is being written stays
+			}
 		}
 		return
 	}
 	from, known := e.before.holders[ip]
-	switch named := v.reported.Peek(ip); {
+	switch named := v.owners.Peek(ip); {
 	case named == me:
 		known = true // if the address is not on the node, the node has booted
 	case v.IsAlive(named), !known && named != "":
@@ -67,6 +95,9 @@ func (e *Egress) arrive(ip netip.Addr, newly bool) {
 	// An address that is new has no connections, and one that was last on this node has lost none.
 	if known && from != me && (!onNode || v.IsAlive(from)) {
 		v.handovers.Take(ip, from, onNode)
+	}
+	if known && from != me && from != "" && !v.IsAlive(from) { // it may only be cut off, and go on forwarding
+		e.before.rivals.Set(ip, rival{node: from, earlier: true})
 	}
 }
 

@@ -12,13 +12,14 @@ import (
 	"towtank/agent/serviceip"
 )
 
-// followHolders has the addresses placed again if a status contradicts the placement. Most statuses only confirm it,
-// and must not cost a schedule of all addresses each.
+// followHolders has the addresses placed again if a claim or a status contradicts the placement. Most of them only
+// confirm it, and must not cost a schedule of all addresses each.
 func (e *Egress) followHolders(placement *reads.Rules[struct{}]) {
 	v := e.view
-	v.reported.Follow(func(ip netip.Addr, was, is string, _, _ bool) {
+	v.owners.Follow(func(ip netip.Addr, was, is string, _, _ bool) {
 		placed := v.nodes.Peek(ip)
-		if (v.Cfg.NoFailback || len(e.env.Readiness) > 0) && is != placed && (is != "" || was == placed) {
+		if (v.Cfg.NoFailback || len(e.env.Readiness) > 0 || len(e.env.Unattended) > 0) &&
+			is != placed && (is != "" || was == placed) {
 			e.contradicted = true
 			placement.Again(struct{}{})
 		}
@@ -32,7 +33,7 @@ func (e *Egress) place() {
 		return
 	}
 	sorted := sortedEgresses(v.View)
-	nodes := schedule(v.View, sorted, v.reported.Peek)
+	nodes := schedule(v.View, sorted, v.owners.Peek)
 	// A status alone must not let this node write again, or two nodes that cannot hear each other would never stop.
 	if !e.contradicted || !maps.Equal(nodes, e.placed) {
 		e.status.newEpoch()
@@ -54,7 +55,7 @@ func (e *Egress) place() {
 				held[s.ip] = true
 			}
 		}
-		chosen[eg.Name] = nearest(v.View, eg, given[eg.Name], nodes)
+		chosen[eg.Name] = v.nearest(eg, given[eg.Name], nodes)
 	}
 	reads.Replace(v.nodes, nodes)
 	reads.Replace(v.given, given)
@@ -90,7 +91,7 @@ type keeping struct {
 }
 
 // keep derives which addresses this node still has for others: an address that moves between two live nodes stays where
-// it is, and in use, until the status names the new holder, which has announced it by then. Meanwhile both have it;
+// it is, and in use, until the new holder has claimed it, or the status names that node. Meanwhile both have it;
 // only the new one announces it. A node that is leaving, hears nobody or cannot forward keeps nothing.
 func (e *Egress) keep(ip netip.Addr) {
 	v, me := e.view, e.env.Cfg.NodeName
@@ -100,7 +101,7 @@ func (e *Egress) keep(ip netip.Addr) {
 	was, is := v.kept.Get(ip), keeping{to: v.nodes.Get(ip)}
 	takenOver := func(node string) bool { return node != me && v.IsAlive(node) }
 	is.on = (was.on || was.to != is.to) && is.to != "" && is.to != me && v.put.Has(ip) && v.Addresses.Has(ip) &&
-		v.IsAlive(me) && !unable(v.View, me) && !slices.ContainsFunc(v.named(ip), takenOver)
+		v.IsAlive(me) && !unable(v.View, me) && !slices.ContainsFunc(append(v.inStatuses(ip), v.claimed.Get(ip)), takenOver)
 	if v.kept.Put(ip, is, v.put.Has(ip)); is == was {
 		return
 	}

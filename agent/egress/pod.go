@@ -34,6 +34,7 @@ func (e *Egress) allocatePod(key string) {
 }
 
 func (e *Egress) realisedPod(key string) {
+	e.exits.update(key)
 	if !e.view.SandboxesOf.Has(key) {
 		delete(e.pods, key)
 	}

@@ -13,6 +13,8 @@ import (
 type rivalry struct {
 	round     int
 	contested bool
+	// isolated is set while this node cannot know whether another one has taken its addresses.
+	isolated bool
 }
 
 // rivals derives the rivalry from how members come and go.
@@ -29,7 +31,7 @@ func newRivals(env *tables.Env, to *reads.Value[rivalry]) *rivals {
 	state.Of(env).View.Nodes.OnKey(func(node string) {
 		if r.lost[node] { // nobody waits for a node that was deleted
 			delete(r.lost, node)
-			to.Set(rivalry{to.Get().round, len(r.lost) > 0})
+			to.Set(rivalry{to.Get().round, len(r.lost) > 0, to.Get().isolated})
 		}
 	})
 	return r
@@ -41,7 +43,7 @@ const joinGrace = 5 * time.Second
 // membersChanged begins a new round if a member is back: a node that was cut off may have claimed the addresses of this
 // one meanwhile. So may one that comes late after a start: this node may have been cut off when its agent started. And
 // so may all, if they missed this node.
-func (r *rivals) membersChanged(alive []string, missed bool) {
+func (r *rivals) membersChanged(alive []string, missed, isolated bool) {
 	back := missed
 	late := r.env.Clock.Now().Sub(r.since) > joinGrace
 	for _, n := range alive {
@@ -56,7 +58,7 @@ func (r *rivals) membersChanged(alive []string, missed bool) {
 		}
 	}
 	r.alive = alive
-	next := rivalry{r.rivalry.Get().round, len(r.lost) > 0}
+	next := rivalry{r.rivalry.Get().round, len(r.lost) > 0, isolated}
 	if back {
 		next.round++
 	}

@@ -71,7 +71,7 @@ func ranked(t *state.View, c claim, placed map[netip.Addr]string) []string {
 		case rank != rankNeutral:
 		case members.Readiness[node] != boundary.Ready && node != c.holder:
 			rank = rankRecovering
-		case t.NodeTraits.Get(node).Cordoned:
+		case t.IsCordoned(node):
 			rank = rankCordoned
 		}
 		return rank, refused

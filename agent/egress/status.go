@@ -99,7 +99,7 @@ func (w *statuses) problem(ip netip.Addr, err error) {
 
 // want returns base with the status that this node says, nil if it has nothing to say or it is there.
 func (w *statuses) want(base *v1beta1.Egress) (next *v1beta1.Egress, written func()) {
-	if !w.Synced(w.placeAfter...) {
+	if !w.Synced(w.placeAfter...) || w.rivalry.Get().isolated {
 		return nil, nil
 	}
 	eg, m, now := w.Egresses.Get(base.Name), w.memoryOf(base.Name), statement{epoch: w.epoch}

@@ -30,6 +30,8 @@ type view struct {
 	ofServices reads.Mutable[netip.Addr, bool]
 	// reported has the holder of an address, as a status says.
 	reported *reads.Table[netip.Addr, string]
+	// claimed has the live node whose claim for an address has won. owners has that node, or else the reported one.
+	claimed, owners reads.Mutable[netip.Addr, string]
 	// nodes has the node that is to hold an address from a pool, "" if none can.
 	nodes reads.Mutable[netip.Addr, string]
 	// given has the addresses that the Pods of an Egress may leave with.
@@ -69,8 +71,9 @@ func newView(env *tables.Env) *view {
 		Addresses: reads.NewTable[netip.Addr, []string](g), proxies: map[netip.Addr]bool{},
 		ofServices: reads.NewTable[netip.Addr, bool](g),
 		reported:   reported, chosen: reads.NewTable[string, []netip.Addr](g),
-		users: reads.NewTable[netip.Addr, []string](g),
-		View:  v, pipeline: concern.Pipeline(env),
+		users: reads.NewTable[netip.Addr, []string](g), claimed: reads.NewTable[netip.Addr, string](g),
+		owners: reads.NewTable[netip.Addr, string](g),
+		View:   v, pipeline: concern.Pipeline(env),
 		placeAfter: append(slices.DeleteFunc(v.EgressSources(), func(s string) bool { return s == boundary.KindPod }),
 			state.Restored),
 		nodes: reads.NewTable[netip.Addr, string](g), given: reads.NewTable[string, []netip.Addr](g),
@@ -125,8 +128,16 @@ func (v *view) linkOf(ip netip.Addr) string {
 	return v.Cfg.Uplink
 }
 
-// named returns the nodes that the statuses of an address's Egresses name.
-func (v *view) named(ip netip.Addr) (nodes []string) {
+// named returns the node that has claimed an address, or else the nodes that statuses name.
+func (v *view) named(ip netip.Addr) []string {
+	if node := v.claimed.Get(ip); node != "" && v.nodes.Has(ip) {
+		return []string{node}
+	}
+	return v.inStatuses(ip)
+}
+
+// inStatuses returns the nodes that the statuses of an address's Egresses name.
+func (v *view) inStatuses(ip netip.Addr) (nodes []string) {
 	for _, name := range v.users.Get(ip) {
 		if node := cmp.Or(v.EgressNodes.Get(name), v.reported.Get(ip)); node != "" {
 			nodes = append(nodes, node)

@@ -1,6 +1,7 @@
 package egress
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
@@ -39,11 +40,14 @@ func partOf(e *v1beta1.Egress, s source) *v1beta1.Egress {
 
 // nearest returns the addresses of an Egress that the Pods of this node use. In each family those are the addresses in
 // this node's zone, or else all that have a holder, or else all.
-func nearest(t *state.View, e *v1beta1.Egress, ips []netip.Addr, nodes map[netip.Addr]string) []netip.Addr {
+func (v *view) nearest(e *v1beta1.Egress, ips []netip.Addr, nodes map[netip.Addr]string) []netip.Addr {
 	const sameZone, otherZone, noHolder = 0, 1, 2
-	split := isSplit(t, e)
+	t, split := v.View, isSplit(v.View, e)
 	distance := func(ip netip.Addr) int {
 		node, pooled := nodes[ip]
+		if pooled && node == "" {
+			node = v.unattendedHolder(ip)
+		}
 		switch {
 		case pooled && node == "":
 			return noHolder
@@ -56,6 +60,16 @@ func nearest(t *state.View, e *v1beta1.Egress, ips []netip.Addr, nodes map[netip
 		nearer := func(o netip.Addr) bool { return o.Is6() == ip.Is6() && distance(o) < distance(ip) }
 		return slices.ContainsFunc(ips, nearer)
 	})
+}
+
+// unattendedHolder returns the last holder of an address if only its agent is gone, and otherwise "". With strictEgress,
+// Pods keep using such a node as long as no other one can take the address.
+func (v *view) unattendedHolder(ip netip.Addr) string {
+	holder := cmp.Or(v.Claims.Get(ip).Holder, v.reported.Get(ip))
+	if v.Cfg.StrictEgress && v.NodeTraits.Has(holder) && slices.Contains(v.Members().Unattended, holder) {
+		return holder
+	}
+	return ""
 }
 
 func addressCondition(ip netip.Addr) v1beta1.EgressConditionType {

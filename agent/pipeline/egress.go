@@ -20,10 +20,43 @@ func (n *Node) EgressIP(l *List, unit string, ip netip.Addr, mark uint16) {
 	here := terms(of.IPFamily(ip.Is6()), tunDst(ip).IsAddr(ip), regSource.Is(fromTunnel))
 	flow(l, c, TableEgressMark, 200, here, n.marked(mark)...)
 	if n.Cfg.Traffic == config.Hybrid {
-		// Answers reach a Pod in the same subnet without the bridge. Of a TCP connection whose answers it does not see,
-		// Linux takes all but the first packet for invalid.
+		n.repliesByTunnel(l, ip)
+		// Agents up to 0.4.0 route the replies past the bridge, so it may have seen only one side of an open connection.
 		flow(l, c, TableState, 210, append(here, of.CTStateText("+inv+trk")), of.Goto(TableL3Forwarding))
 	}
+}
+
+// In hybrid mode, the replies to an Egress IP go back to the Pod by the tunnel, although the host has a direct route.
+// The host of the Pod's node would otherwise see only one side of the connection. It would take that for a new
+// connection, which clashes with its own entry if it holds the address before or afterwards. The mark and the table are
+// those of encryption, which hybrid mode does not have.
+const (
+	replyMark  = 1 << encryptedBit
+	replyTable = host.WireGuardTable
+)
+
+func (n *Node) repliesByTunnel(l *List, ip netip.Addr) {
+	rule(l, ip.Is6(), "mangle", chainMark, bandSave+30,
+		"! -i %s -m connmark ! --mark 0x0/%#x -m conntrack --ctstate RELATED,ESTABLISHED --ctdir REPLY "+
+			"-j MARK --set-xmark %#x/%#[3]x", n.Cfg.ToHost.Name, MarkMask, replyMark)
+	r, err := host.NewRule(host.Rule{Family: family(ip.Is6()), Priority: priorityHost - 1, FwMark: replyMark,
+		FwMask: replyMark, Table: replyTable})
+	Add(l, r, err)
+}
+
+// ByHolder reads the addresses of the Pod and the Egress from a flow of LeaveByHolder.
+func ByHolder(o datapath.Object) (pod, as netip.Addr, ok bool) {
+	if f, isFlow := o.(*of.Flow); isFlow && f.Table() == TableEgressMark {
+		for _, a := range f.Actions() {
+			switch set, _ := a.(of.SetFieldAction); set.Field {
+			case of.TunDst:
+				return f.Match().Get(of.IPSrc).Value.Addr4(), set.Value.Addr4(), true
+			case of.TunIPv6Dst:
+				return f.Match().Get(of.IPv6Src).Value.Addr6(), set.Value.Addr6(), true
+			}
+		}
+	}
+	return pod, as, false
 }
 
 // EgressMeter adds the rate limit of an Egress IP; rate in kbit/s, burst in kbit.

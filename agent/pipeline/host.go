@@ -417,6 +417,11 @@ func (n *Node) PeerRoutes(l *List, cidr netip.Prefix, peer netip.Addr) {
 		n.viaBridge(l, cidr)
 		return
 	}
+	if n.Cfg.Traffic == config.Hybrid { // see repliesByTunnel
+		r, err := host.NewRoute(host.Route{Dst: cidr, Via: ServiceVIP(v6), Dev: n.Cfg.ToHost.Name, Onlink: true,
+			Table: replyTable})
+		Add(l, r, err)
+	}
 	if peer.Is6() != v6 || !n.Cfg.TransportSubnet(v6).Contains(peer) {
 		return // the network between the nodes knows the way, or nobody does
 	}

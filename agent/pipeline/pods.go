@@ -3,6 +3,7 @@ package pipeline
 import (
 	"net/netip"
 
+	"towtank/agent/config"
 	"towtank/datapath/host"
 	of "towtank/datapath/openflow"
 )
@@ -137,6 +138,11 @@ func (n *Node) PeerFlows(l *List, unit string, cidr netip.Prefix, peer netip.Add
 		flow(l, c, TableL3Forwarding, 200, terms(ip, of.Dst(cidr)), append(n.toTunnel(peer), of.Goto(TableDecTTL))...)
 		n.dsrPeer(l, c, cidr, peer)
 		return
+	}
+	if n.Cfg.Traffic == config.Hybrid { // see repliesByTunnel
+		flow(l, c, TableL3Forwarding, 202,
+			terms(ip, of.Dst(cidr), of.CTStateText("+rpl+trk"), ctSource.Is(fromTunnel), regSource.Is(fromGateway)),
+			append(n.toTunnel(peer), of.Goto(TableDecTTL))...)
 	}
 	flow(l, c, TableL3Forwarding, 200, terms(ip, of.Dst(cidr)), of.EthDst.SetMAC(n.GWMAC), regDest.Set(toGateway),
 		of.Goto(TableDecTTL))

@@ -32,6 +32,7 @@ type Pods struct {
 	// byHostIf and byAddress have the units of wanted by their host interfaces, and by their addresses and next hops.
 	byHostIf  *reads.Table[string, []string]
 	byAddress *reads.Table[netip.Addr, []string]
+	pooled    *reads.Table[string, bool] // the units of wanted that have addresses of IPPools
 	// noSwitchSince is when noSwitch was set.
 	noSwitchSince time.Time
 	// calls are the CNI calls of an attachment, in order; only the first one runs.
@@ -79,6 +80,9 @@ func New(env *tables.Env) *Pods {
 		About: p.about,
 	})
 	reads.Each(sandboxes, strings.Compare, p.watchPort)
+	reads.Each(sandboxes, strings.Compare, p.takeOutIfVanished)
+	p.pooled = reads.Project(p.wanted.Table, func(_ string, s *state.Sandbox) (bool, bool) { return true, s.Pooled })
+	p.keepRecorded()
 	s.Pods.OnKey(func(key string) { delete(p.toldLate, key) })
 	release := s.Graph.Rule(p.giveBack)
 	p.freeing = pools.Freeing{Cluster: env.Cluster, Clock: env.Clock, Log: env.Log,

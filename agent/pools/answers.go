@@ -1,6 +1,7 @@
 package pools
 
 import (
+	"reflect"
 	"slices"
 	"strings"
 
@@ -30,12 +31,16 @@ func (c *Controller) answer(k *claim) {
 		eg = eg.DeepCopy()
 		eg.Spec.SetIPs(ips)
 		if !serviceip.IsService(eg) {
+			k.annotate(eg)
 			c.send("egress/"+eg.Name, boundary.KindEgress, eg.Name, eg, c.s.Cluster.Update)
 			return
 		}
 		eg.Status.EgressNode, eg.Status.EgressIP = "", "" // which had the address before
 	}
 	if len(k.wrong) > 0 {
+		for _, a := range k.last { // a controller that starts later gives them back
+			k.fail("last allocation: %s%s", allocation(a), a.Pool)
+		}
 		c.report(eg, corev1.ConditionFalse, v1beta1.ReasonAllocationError, strings.Join(k.wrong, "; "))
 		return
 	}
@@ -111,10 +116,25 @@ func (c *Controller) usage(p *v1beta1.ExternalIPPool, pl *pool, n int) {
 		}
 	}
 	total := int(pl.total())
-	if p.Status.Usage.Total == total && p.Status.Usage.Used == n {
+	addresses := c.addressesOf(p.Name, pl)
+	if p.Status.Usage.Total == total && p.Status.Usage.Used == n &&
+		(reflect.DeepEqual(p.Status.Addresses, addresses) || c.dropsAddresses(p)) {
 		return
 	}
 	next := p.DeepCopy()
+	next.Status.Addresses = addresses
 	next.Status.Usage.Total, next.Status.Usage.Used = total, n
 	c.send("pool/"+p.Name, boundary.KindExternalIPPool, p.Name, next, c.s.Cluster.UpdateStatus)
+}
+
+// dropsAddresses reports whether the API server has dropped status.addresses from the last write, because it has an
+// earlier definition of ExternalIPPools, or Antrea's.
+func (c *Controller) dropsAddresses(p *v1beta1.ExternalIPPool) bool {
+	w := c.writes["pool/"+p.Name]
+	if w == nil {
+		return false
+	}
+	answer, ok := w.latest.(*v1beta1.ExternalIPPool)
+	sent, _ := w.sent.(*v1beta1.ExternalIPPool)
+	return ok && answer.UID == p.UID && answer.Status.Addresses == nil && sent != nil && w.tries == 0
 }

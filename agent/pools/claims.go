@@ -17,26 +17,28 @@ func fromPool(a v1beta1.EgressAddress) bool { return a.Pool != "" }
 
 // claim is what an Egress is to have from pools.
 type claim struct {
-	eg       *v1beta1.Egress
-	want     []v1beta1.EgressAddress // with what was given
-	wrong    []string                // why some have no address, or a wrong one
-	moved    bool                    // want has other addresses than the Egress
-	families []bool                  // those that the addresses can be of, see network.families
-	dual     bool                    // it is for a Service of both families
-	given    []string                // see Controller.given
-	known    bool                    // the controller looked at the Egress before
-	has      []string                // what is given now
+	eg        *v1beta1.Egress
+	want      []v1beta1.EgressAddress // with what was given
+	wrong     []string                // why some have no address, or a wrong one
+	moved     bool                    // want has other addresses than the Egress
+	families  []bool                  // those that the addresses can be of, see network.families
+	dual      bool                    // it is for a Service of both families
+	given     []string                // see Controller.given
+	known     bool                    // the controller looked at the Egress before
+	has       []string                // what is given now
+	requested string                  // spec.loadBalancerIP of a Service
+	last      []v1beta1.EgressAddress // see Controller.lastOwn
 }
 
 // claim returns what an Egress is to have, where Pods have addresses of some families.
 func (c *Controller) claim(eg *v1beta1.Egress, want []v1beta1.EgressAddress, families []bool) *claim {
-	k := &claim{eg: eg, want: want, families: families}
+	k := &claim{eg: eg, want: want, families: families, last: c.lastOwn(eg)}
 	k.given, k.known = c.given[eg.Name]
 	if ip := lostAddress(eg); ip != "" {
 		k.set(0, ip)
 	}
 	if svc := c.network.Services[eg.Name]; serviceip.IsService(eg) && svc != nil && len(svc.Spec.IPFamilies) > 0 {
-		k.dual = len(svc.Spec.IPFamilies) > 1
+		k.dual, k.requested = len(svc.Spec.IPFamilies) > 1, svc.Spec.LoadBalancerIP
 		k.families = slices.DeleteFunc([]bool{false, true}, func(v6 bool) bool {
 			return !slices.Contains(svc.Spec.IPFamilies, ipFamily(v6))
 		})
@@ -65,6 +67,12 @@ type user struct{ egress, pool string }
 
 func (k *claim) set(i int, ip string) { k.want[i].IP, k.moved = ip, true }
 
+func (k *claim) take(i int, ip netip.Addr, used map[netip.Addr]user) {
+	used[ip] = user{k.eg.Name, k.want[i].Pool}
+	k.set(i, ip.String())
+	k.has = append(k.has, ip.String())
+}
+
 func (k *claim) fail(format string, args ...any) {
 	k.wrong = append(k.wrong, fmt.Sprintf(format, args...))
 }
@@ -74,8 +82,7 @@ func (k *claim) fail(format string, args ...any) {
 // written another address into the Egress since.
 func (k *claim) was(a v1beta1.EgressAddress) bool {
 	last := condition(k.eg)
-	return slices.Contains(k.given, a.IP) ||
-		last.Status == corev1.ConditionTrue && strings.Contains(last.Message, allocation(a)) ||
+	return slices.Contains(k.given, a.IP) || strings.Contains(last.Message, allocation(a)) ||
 		last.Status == corev1.ConditionFalse && !k.known && len(k.want) > 1 &&
 			!strings.Contains(last.Message, field(k.eg, a)+" ")
 }
@@ -101,9 +108,9 @@ func (c *Controller) keep(k *claim, had bool, pools map[string]*pool, used map[n
 		switch {
 		case err != nil:
 			k.fail("%s %q is not an IP address", field(k.eg, a), a.IP)
-		case (p == nil || !p.contains(ip)) && was:
+		case (p == nil || !p.contains(ip)) && was && k.mayErase(a):
 			k.set(i, "") // the pool it came from is gone, or is another one now: the address goes with it
-		case (own != "" || !fits) && was:
+		case (own != "" || !fits) && was && k.mayErase(a):
 			k.set(i, "") // a Node, Pod network or Service came to it: the Egress gets another one
 		case p == nil:
 			// It may be heard of later: the address that a user asked for is kept for it.
@@ -150,12 +157,10 @@ func (c *Controller) give(k *claim, pools map[string]*pool, broken map[string]er
 			k.fail("pool %s does not exist", a.Pool)
 		} else if !p.has(k.families) && len(p.spans) > 0 {
 			k.fail("pool %s has no %s address: %s", a.Pool, ipFamily(k.families[0]), k.only())
-		} else if ip, own := p.firstFree(k.families, used, c.network); !ip.IsValid() {
+		} else if ip, own := c.nextFree(p, k.families, used); !ip.IsValid() {
 			k.fail("pool %s has no free address%s", a.Pool, own)
 		} else {
-			used[ip] = user{k.eg.Name, a.Pool}
-			k.set(i, ip.String())
-			k.has = append(k.has, ip.String())
+			k.take(i, ip, used)
 		}
 	}
 }

@@ -25,8 +25,8 @@ type Seams struct {
 	Log     klog.Logger
 }
 
-// Controller allocates. What an Egress has in spec.egressIP is its allocation; the controller has no
-// other store. Nothing is given before all Egresses and pools that exist are known. A Service is an Egress, too, see
+// Controller allocates. What an Egress has in spec.egressIP is its allocation.
+// Nothing is given before all Egresses and pools that exist are known. A Service is an Egress, too, see
 // agent/serviceip.
 type Controller struct {
 	s        Seams
@@ -41,6 +41,10 @@ type Controller struct {
 	told     map[string]string   // last message of the condition, by Egress
 	refusals map[string]string   // last message of what the API refused, by Egress
 	overlaps map[string]string   // what was told of addresses in a pool that are the cluster's own, by pool
+
+	used     map[netip.Addr]user      // as of the last turn; nil before the first
+	released []release                // the oldest first
+	last     map[string]lastAddresses // by Egress
 }
 
 // New returns a controller.
@@ -51,7 +55,7 @@ func New(s Seams) *Controller {
 		pools: map[string]*v1beta1.ExternalIPPool{}, synced: map[string]bool{},
 		network: newNetwork(), overlaps: map[string]string{},
 		writes: map[string]*write{}, given: map[string][]string{}, told: map[string]string{},
-		refusals: map[string]string{},
+		refusals: map[string]string{}, last: map[string]lastAddresses{},
 	}
 	c.turns = boundary.NewTurns(s.Post, c.turn)
 	return c
@@ -112,6 +116,7 @@ func (c *Controller) egressChanged(name string, eg *v1beta1.Egress) {
 	delete(c.writes, "egress/"+name)
 	delete(c.given, name)
 	delete(c.told, name)
+	delete(c.last, name)
 	delete(c.refusals, name)
 }
 
@@ -189,16 +194,28 @@ func (c *Controller) turn() {
 	})
 	used := map[netip.Addr]user{}
 	// Who asks for an address does not take it from one that has it, however young that is.
-	for _, had := range []bool{true, false} {
-		for _, k := range list {
-			c.keep(k, had, pools, used)
+	for _, k := range list {
+		c.keep(k, true, pools, used)
+	}
+	for _, k := range list {
+		c.giveBack(k, k.last, pools, used)
+	}
+	for _, k := range list {
+		c.keep(k, false, pools, used)
+	}
+	c.noteReleases(used)
+	for _, k := range list {
+		if slices.ContainsFunc(k.want, func(a v1beta1.EgressAddress) bool { return a.IP == "" }) {
+			c.giveBack(k, c.ofNamesake(k.eg), pools, used)
 		}
 	}
 	for _, k := range list {
 		c.give(k, pools, broken, used)
 		c.given[k.eg.Name] = k.has
+		c.remember(k)
 		c.answer(k)
 	}
+	c.noteReleases(used)
 	count := map[string]int{}
 	for _, u := range used {
 		count[u.pool]++

@@ -87,16 +87,11 @@ func lastOf(p netip.Prefix) netip.Addr {
 	return a
 }
 
-func (p *pool) contains(ip netip.Addr) bool {
-	if ip == p.gateway {
-		return false
-	}
-	for _, s := range p.spans {
-		if s.contains(ip) {
-			return true
-		}
-	}
-	return false
+func (p *pool) contains(ip netip.Addr) bool { return ip != p.gateway && p.spanOf(ip) >= 0 }
+
+// spanOf returns the index of the range that has an address, or -1.
+func (p *pool) spanOf(ip netip.Addr) int {
+	return slices.IndexFunc(p.spans, func(s span) bool { return s.contains(ip) })
 }
 
 // total returns the number of addresses that can be given.
@@ -116,15 +111,15 @@ func (p *pool) has(families []bool) bool {
 	return slices.ContainsFunc(p.spans, func(s span) bool { return slices.Contains(families, s.first.Is6()) })
 }
 
-// firstFree returns the first address in range order that is of one of the families, not used and not the cluster's
+// firstFree returns the first address in range order that is of one of the families, not taken and not the cluster's
 // own. If there is none it is invalid, and own says which one, if any, is the cluster's.
-func (p *pool) firstFree(families []bool, used map[netip.Addr]user, n *network) (free netip.Addr, own string) {
+func (p *pool) firstFree(families []bool, n *network, taken func(netip.Addr) bool) (free netip.Addr, own string) {
 	for _, s := range p.spans {
 		if !slices.Contains(families, s.first.Is6()) {
 			continue
 		}
 		for ip := s.first; s.contains(ip); ip = ip.Next() {
-			if _, taken := used[ip]; !taken && ip != p.gateway {
+			if !taken(ip) && ip != p.gateway {
 				owner := n.owner(ip, false)
 				if owner == "" {
 					return ip, ""

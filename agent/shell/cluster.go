@@ -1,11 +1,13 @@
 package shell
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -217,9 +219,28 @@ func (t told) slim(whole any) object {
 		x.Annotations = nil // kubectl apply keeps a copy there
 	case *unstructured.Unstructured:
 		o = clusterPolicy(x)
+	case *v1beta1.Egress:
+		noteAllocated(x)
 	}
 	o.SetManagedFields(nil)
 	return o
+}
+
+// noteAllocated sets v1beta1.AnnotationAllocated on an Egress whose addresses were chosen by a controller that does not
+// write the annotation: one before version 0.5, or Antrea's.
+func noteAllocated(eg *v1beta1.Egress) {
+	byController := func(f metav1.ManagedFieldsEntry) bool {
+		return (f.Manager == "towtank-controller" || f.Manager == "antrea-controller") && f.Subresource == "" &&
+			f.FieldsV1 != nil && bytes.Contains(f.FieldsV1.Raw, []byte(`"f:egressIP`))
+	}
+	if _, has := eg.Annotations[v1beta1.AnnotationAllocated]; has || !slices.ContainsFunc(eg.ManagedFields, byController) {
+		return
+	}
+	var ips []string
+	for _, a := range eg.Spec.Addresses() {
+		ips = append(ips, a.IP)
+	}
+	metav1.SetMetaDataAnnotation(&eg.ObjectMeta, v1beta1.AnnotationAllocated, strings.Join(ips, ","))
 }
 
 // knownObject is what is kept of an object that the loop was told of.

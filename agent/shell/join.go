@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"towtank/agent/boundary"
 )
 
 // To join a peer is to exchange the state of all members with it. So an agent that starts joins a few, and then only
@@ -33,6 +35,14 @@ func (m *Members) SetPeers(peers map[string]netip.Addr) {
 	m.mu.Lock()
 	before, joined := m.peers, m.joined
 	m.peers, m.named, m.owed = maps.Clone(peers), named, m.owed || joined
+	m.detector.SetPeers(m.peers)
+	for name, addr := range before {
+		if now, known := peers[name]; !known && !m.members[name] && !m.detector.IsWatched(name) {
+			m.forget(name)
+		} else if known && now != addr && !m.members[name] {
+			delete(m.heardAt, name)
+		}
+	}
 	m.mu.Unlock()
 	if before == nil {
 		go m.tryPeers()
@@ -44,14 +54,14 @@ func (m *Members) SetPeers(peers map[string]netip.Addr) {
 		}
 	}
 	if joined {
-		m.tell(false)
+		m.tell()
 	}
 }
 
 // welcome tries a new peer. If its agent does not run yet, that will try this node.
 func (m *Members) welcome(name string, addr netip.Addr) {
 	m.mu.Lock()
-	turn := m.turn()
+	turn := m.detector.IsMyTurn()
 	m.mu.Unlock()
 	m.meetSoon(name)
 	if turn {
@@ -77,11 +87,31 @@ func (m *Members) tryPeers() {
 	case <-m.stop:
 		return
 	}
-	m.awaitAbsent()
-	m.mu.Lock()
-	m.joined, m.owed = true, true
-	m.mu.Unlock()
-	m.tell(false)
+	m.locked(m.begin)
+}
+
+// begin tells the loop who is alive. A ready member has told this agent which members are silent. Without one, or among
+// strangers, the detector must find that out. The caller holds mu.
+func (m *Members) begin() {
+	done := func() {
+		m.joined, m.owed = true, true
+		m.tell()
+	}
+	informed := false
+	for name := range m.members {
+		informed = informed || name != m.cfg.Node && m.readiness[name] == boundary.Ready
+	}
+	if m.joined || informed && len(m.strangers) == 0 {
+		done()
+		return
+	}
+	known := m.detector.Silent()
+	m.detector.Await(done)
+	for _, name := range m.detector.Silent() {
+		if _, is := slices.BinarySearch(known, name); !is && len(m.strangers) == 0 {
+			m.readiness[name] = boundary.Recovering
+		}
+	}
 }
 
 // Rejoin tries the missing peers now, and not only at the next interval. It does not wait for them.

@@ -6,6 +6,7 @@ import (
 	"io"
 	"maps"
 	"net/netip"
+	"reflect"
 	"slices"
 	"strconv"
 	"sync"
@@ -15,6 +16,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"towtank/agent/boundary"
+	"towtank/internal/plugin/membership"
 )
 
 // MembersConfig says how a node takes part in the membership.
@@ -32,6 +34,9 @@ type MembersConfig struct {
 	// Ping reports whether a node answers; nil: Ping. Transport carries the gossip; nil: TCP and UDP.
 	Ping      func(netip.Addr) bool
 	Transport memberlist.Transport
+	// Witness reports whether the node reaches a machine that is no node, such as its router, and whether it knows of
+	// one that should reply. It may block for a moment. If it is nil, there is none.
+	Witness func() (replied, exists bool)
 	// Rejoin is how often members that are missing are joined again; 0: a minute.
 	Rejoin time.Duration
 	// Readiness is what the node reports until SetReadiness is called.
@@ -52,7 +57,7 @@ type Members struct {
 
 	news    chan struct{} // there may be something to tell
 	retry   chan struct{} // see Rejoin
-	pinging chan struct{} // has an element for each ping of tryPings that is under way
+	pinging chan struct{} // has an element for each ping that is under way
 	handing chan struct{} // likewise for the messages of SendHandover
 	asking  chan struct{} // likewise for the joins of identify
 
@@ -61,19 +66,21 @@ type Members struct {
 	named   map[netip.Addr][]string // the peers by address: a Node and its replacement may have the same
 	joined  bool                    // the peers were tried
 	leaving bool
-	// missed is for the next MembersEvent; owed is set if that is due even if it is like the last.
-	missed, owed bool
-	members      map[string]bool // as memberlist has notified
-	sharing      map[string]bool // members that take turns to ping, see turn
-	earlier      map[string]bool // members, also silent ones, whose agents have no level
+	// owed is set if the next MembersEvent is due even if it is like the last.
+	owed       bool
+	detector   *membership.Detector
+	claims     membership.Claims
+	broadcasts *memberlist.TransmitLimitedQueue
+	heardAt    map[string]netip.Addr // where members and strangers have answered last
+	claimless  map[string]bool       // members, also silent ones, whose agents have a level without claims
+	members    map[string]bool       // as memberlist has notified
+	sharing    map[string]bool       // members that take turns to ping, see membership.Detector
+	earlier    map[string]bool       // members, also silent ones, whose agents have no level
 	// readiness is what the members, also silent ones, have reported last. It lacks the agents that report none.
 	readiness map[string]boundary.Readiness
 	own       boundary.Readiness
-	// silences are the members and strangers that stopped answering.
-	silences  map[string]*silence
 	strangers map[string]stranger
 	meeting   map[string]bool // see meetSoon
-	pings     map[string]bool // nodes that have answered a ping
 	stop      chan struct{}   // closed when this agent begins to end
 	down      chan struct{}   // closed when its memberlists have ended
 	once      sync.Once
@@ -88,13 +95,19 @@ func NewMembers(q *Queue, cfg MembersConfig, handle func(any), log klog.Logger) 
 		cfg.Ping = Ping
 	}
 	m := &Members{
-		q: q, cfg: cfg, handle: handle, log: log, stop: make(chan struct{}), silences: map[string]*silence{},
-		pings: map[string]bool{}, members: map[string]bool{}, strangers: map[string]stranger{},
+		q: q, cfg: cfg, handle: handle, log: log, stop: make(chan struct{}), claimless: map[string]bool{},
+		heardAt: map[string]netip.Addr{}, members: map[string]bool{}, strangers: map[string]stranger{},
 		sharing: map[string]bool{}, news: make(chan struct{}, 1), pinging: make(chan struct{}, pingsAtOnce),
 		asking: make(chan struct{}, askAtOnce), retry: make(chan struct{}, 1),
 		meeting: map[string]bool{}, earlier: map[string]bool{}, down: make(chan struct{}),
 		readiness: map[string]boundary.Readiness{}, own: cfg.Readiness, handing: make(chan struct{}, handoversAtOnce),
 	}
+	m.detector = membership.NewDetector(cfg.Node, cfg.timeout(), m.detectorSeams())
+	m.broadcasts = &memberlist.TransmitLimitedQueue{RetransmitMult: 4, NumNodes: func() int {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		return len(m.members)
+	}}
 	if err := m.start(); err != nil {
 		return nil, fmt.Errorf("membership on %s: %w", cfg.Bind, err)
 	}
@@ -188,6 +201,16 @@ func (n notify) note(o *memberlist.Node, member bool) {
 	m := n.m
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	defer m.tell()
+	switch {
+	case member:
+		m.heardAt[o.Name] = addrOf(o)
+		m.detector.Heard(o.Name)
+	case string(o.Meta) == leaving:
+		m.detector.Left(o.Name)
+	default:
+		m.detector.Lost(o.Name)
+	}
 	if meta := string(o.Meta); member && meta != "" && meta != levelAlone && meta != leaving {
 		m.sharing[o.Name] = true
 	} else {
@@ -214,39 +237,21 @@ func (n notify) note(o *memberlist.Node, member bool) {
 	}
 }
 
-func (n notify) NotifyJoin(o *memberlist.Node) {
-	n.note(o, true)
-	if o.Name == n.m.cfg.Node {
-		n.m.tell(false)
-		return
-	}
-	n.m.tell(n.m.heard(o.Name, addrOf(o)))
-}
+func (n notify) NotifyJoin(o *memberlist.Node) { n.note(o, true) }
 
 func (n notify) NotifyLeave(o *memberlist.Node) {
-	if string(o.Meta) == leaving {
-		n.note(o, false)
-		n.m.tell(false)
-		return
-	}
-	n.m.silent(o.Name, addrOf(o)) // first, so that it counts all along
 	n.note(o, false)
-	n.m.tell(false)
-	n.m.meetSoon(o.Name) // its agent may run with another key now
+	if string(o.Meta) != leaving {
+		n.m.meetSoon(o.Name) // its agent may run with another key now
+	}
 }
 
 // NotifyUpdate is how an agent shows that was replaced, by another release, before anybody missed it.
-func (n notify) NotifyUpdate(o *memberlist.Node) {
-	n.note(o, true)
-	n.m.tell(false)
-}
+func (n notify) NotifyUpdate(o *memberlist.Node) { n.note(o, true) }
 
 // tell has the loop told who is alive, if that has changed. It does not wait: memberlist holds its lock while it
 // notifies.
-func (m *Members) tell(missed bool) {
-	m.mu.Lock()
-	m.missed = m.missed || missed
-	m.mu.Unlock()
+func (m *Members) tell() {
 	select {
 	case m.news <- struct{}{}:
 	default:
@@ -267,10 +272,9 @@ func (m *Members) tellChanges() {
 			return
 		}
 		e, owed := m.takeEvent()
-		if owed || e.Missed || e.EarlierRelease != last.EarlierRelease || e.FirstRelease != last.FirstRelease ||
-			e.HashOnly != last.HashOnly || !maps.Equal(e.Readiness, last.Readiness) ||
-			!slices.Equal(e.Alive, last.Alive) {
+		if owed || e.Missed || !reflect.DeepEqual(e, last) {
 			last = e
+			last.Missed = false
 			m.q.Post(func() { m.handle(e) })
 			time.Sleep(time.Duration(len(e.Alive)) * tellGap)
 		}
@@ -280,14 +284,17 @@ func (m *Members) tellChanges() {
 // takeEvent returns who is alive now.
 func (m *Members) takeEvent() (e boundary.MembersEvent, owed bool) {
 	m.mu.Lock()
-	e = boundary.MembersEvent{Alive: m.strangersOf(deaf), Joined: m.joined, Missed: m.missed,
+	e = boundary.MembersEvent{Alive: m.strangersOf(deaf), Joined: m.joined, Claims: m.claims.All(),
 		FirstRelease: len(m.strangersOf(cleartext)) > 0}
+	m.detector.Describe(&e)
 	if len(e.Alive) == 0 {
-		e.Alive = slices.AppendSeq(append(m.stillCount(), m.strangersOf(counting, cleartext)...), maps.Keys(m.members))
+		e.Alive = append(m.detector.Silent(), m.strangersOf(counting, cleartext)...)
+		e.Alive = slices.AppendSeq(e.Alive, maps.Keys(m.members))
 	}
 	e.EarlierRelease = e.FirstRelease || slices.ContainsFunc(e.Alive, func(n string) bool { return m.earlier[n] })
 	e.Readiness, e.HashOnly = m.readinessOf(e.Alive)
-	owed, m.owed, m.missed = m.owed, false, false
+	e.WithoutClaims = e.HashOnly || slices.ContainsFunc(e.Alive, func(n string) bool { return m.claimless[n] })
+	owed, m.owed = m.owed, false
 	m.mu.Unlock()
 	slices.Sort(e.Alive)
 	e.Alive = slices.Compact(e.Alive)

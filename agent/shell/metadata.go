@@ -15,9 +15,11 @@ type metadata struct{ m *Members }
 const (
 	leaving = "leaving"
 	// level counts the changes of what agents rely on in each other. Earlier releases have no metadata. From levelAlone
-	// on they place shared addresses alike, and after it they take turns to ping. Level 3 adds the readiness.
-	level      = "3"
-	levelAlone = "1"
+	// on they place shared addresses alike, and after it they take turns to ping. Level 3 adds the readiness,
+	// and level 4 the claims.
+	level          = "4"
+	levelClaimless = "3"
+	levelAlone     = "1"
 )
 
 func metadataOf(r boundary.Readiness) string { return level + ":" + string(r) }
@@ -43,8 +45,8 @@ func (m *Members) SetReadiness(r boundary.Readiness) {
 
 // noteReadiness reads the metadata of a member. The caller holds mu.
 func (m *Members) noteReadiness(name, meta string) {
-	if _, readiness, reported := strings.Cut(meta, ":"); reported {
-		m.readiness[name] = boundary.Readiness(readiness)
+	if its, readiness, reported := strings.Cut(meta, ":"); reported {
+		m.readiness[name], m.claimless[name] = boundary.Readiness(readiness), its == levelClaimless
 	} else if meta != leaving {
 		delete(m.readiness, name)
 	}
@@ -79,49 +81,71 @@ func (m *Members) forgetReadinessSoon(name string) {
 			delete(m.readiness, name)
 		}
 		m.mu.Unlock()
-		m.tell(false)
+		m.tell()
 	})
 }
 
-// NotifyMsg takes what SendHandover and warnAll send.
+// NotifyMsg takes what SendHandover, warnAll and mergeClaims send.
 func (w metadata) NotifyMsg(b []byte) {
 	if data, ok := bytes.CutPrefix(b, []byte(handoverPrefix)); ok {
 		w.m.receiveHandover(data)
 	} else if name, ok := strings.CutPrefix(string(b), noAnswer); ok {
-		w.m.warned(name)
+		w.m.locked(func() { w.m.detector.Warned(name) })
+	} else if text, ok := strings.CutPrefix(string(b), claimsPrefix); ok {
+		w.m.receiveClaims(text)
 	}
 }
 
-func (metadata) GetBroadcasts(int, int) [][]byte { return nil }
+func (w metadata) GetBroadcasts(overhead, limit int) [][]byte {
+	return w.m.broadcasts.GetBroadcasts(overhead, limit)
+}
 
-// LocalState tells who joins which members are silent and still count: memberlist tells it only of the others. Each is
-// listed as NAME=METADATA, which earlier releases ignore, and as NAME.
+// unattendedPrefix begins a word of LocalState.
+const unattendedPrefix = "unattended:"
+
+// LocalState has what memberlist does not tell another agent, as words. Releases ignore the words that they do not know.
+//
+//	NAME=METADATA NAME   a member that is silent and still counts
+//	unattended:NAME      see boundary.MembersEvent
+//	claims:JSON          all claims
 func (w metadata) LocalState(bool) []byte {
 	w.m.mu.Lock()
 	defer w.m.mu.Unlock()
-	var words []string
-	for _, name := range w.m.stillCount() {
-		if r, reported := w.m.readiness[name]; reported {
+	words := []string{encodeClaims(w.m.claims.All())}
+	for _, name := range w.m.detector.Silent() {
+		if r, reported := w.m.readiness[name]; reported && w.m.claimless[name] {
+			words = append(words, name+"="+levelClaimless+":"+string(r))
+		} else if reported {
 			words = append(words, name+"="+metadataOf(r))
 		}
 		words = append(words, name)
 	}
+	for _, name := range w.m.detector.Unattended() {
+		words = append(words, unattendedPrefix+name)
+	}
 	return []byte(strings.Join(words, " "))
 }
 
-// MergeRemoteState has an agent that starts wait for those, too. Later it hears itself who falls silent.
+// MergeRemoteState takes the claims. Only an agent that starts takes the members: later it hears itself who falls
+// silent.
 func (w metadata) MergeRemoteState(state []byte, _ bool) {
-	for _, word := range strings.Fields(string(state)) {
+	m := w.m
+	for word := range strings.FieldsSeq(string(state)) {
+		if text, ok := strings.CutPrefix(word, claimsPrefix); ok {
+			m.receiveClaims(text)
+			continue
+		}
+		word, unattended := strings.CutPrefix(word, unattendedPrefix)
 		name, meta, hasMeta := strings.Cut(word, "=")
-		w.m.mu.Lock()
-		addr, known := w.m.peers[name]
-		known = known && !w.m.joined && name != w.m.cfg.Node
-		if known && hasMeta && !w.m.members[name] {
-			w.m.noteReadiness(name, meta)
-		}
-		w.m.mu.Unlock()
-		if known {
-			w.m.silent(name, addr)
-		}
+		m.locked(func() {
+			if _, known := m.peers[name]; !known || m.joined || m.members[name] {
+				return
+			}
+			if hasMeta {
+				m.noteReadiness(name, meta)
+			}
+			m.detector.Adopt(name, unattended)
+		})
 	}
+	m.locked(m.detector.Exchanged)
 }

@@ -39,7 +39,7 @@ func Ping(to netip.Addr) bool {
 		var err error
 		next := time.Now().Add(pingEvery)
 		if c == nil {
-			c, err = net.DialIP(network, nil, &net.IPAddr{IP: to.AsSlice()})
+			c, err = net.DialIP(network, nil, &net.IPAddr{IP: to.AsSlice(), Zone: to.Zone()})
 		}
 		if err == nil {
 			_, err = c.Write(message)

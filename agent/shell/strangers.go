@@ -23,7 +23,7 @@ import (
 //	none, and it joins     cleartext   as long as it hears of it   counts it, and answers its probes in clear text
 //	an encrypted error     deaf        never                       takes no address of a pool: the deaf may have them
 //
-// A stranger that stops answering is silent like a member, see silence, and keeps its kind meanwhile.
+// A stranger that stops answering is silent like a member, see membership.Detector, and keeps its kind meanwhile.
 type stranger struct {
 	addr netip.Addr
 	kind strangerKind
@@ -75,7 +75,7 @@ func (m *Members) identify(name string, addr netip.Addr) strangerKind {
 		}
 	case errors.Is(err, io.EOF) && m.cleartext != nil:
 		m.mu.Lock()
-		verified := m.strangers[name].kind == cleartext && m.silences[name] == nil
+		verified := m.strangers[name].kind == cleartext && !m.detector.IsWatched(name)
 		m.mu.Unlock()
 		if verified {
 			return cleartext
@@ -93,30 +93,34 @@ func (m *Members) meet(name string, addr netip.Addr) {
 	kind := m.identify(name, addr)
 	m.mu.Lock()
 	_, isPeer := m.peers[name]
-	was, silent := m.strangers[name].kind, m.silences[name] != nil
+	was, silent := m.strangers[name].kind, m.detector.IsWatched(name)
 	if m.members[name] || !isPeer {
 		delete(m.strangers, name)
+		if !m.members[name] && was != noStranger {
+			m.detector.Left(name)
+		}
 		m.mu.Unlock()
 		if was != noStranger {
-			m.tell(false)
+			m.tell()
 		}
 		return
 	}
 	if kind != noStranger {
 		m.strangers[name] = stranger{addr, kind}
+		m.heardAt[name] = addr
+		m.detector.Heard(name)
 		delete(m.earlier, name)
 		if _, reported := m.readiness[name]; !reported && kind == counting && was == noStranger && m.joined {
 			m.readiness[name] = boundary.Recovering // it is probably about to join
 		}
+	} else if was != noStranger {
+		m.detector.Lost(name)
 	}
 	m.mu.Unlock()
-	switch {
-	case kind == noStranger && was != noStranger && !silent:
-		m.silent(name, addr)
-	case kind != noStranger && (kind != was || silent):
+	if kind != noStranger && (kind != was || silent) {
 		m.log.Info(strangerMessages[kind], "peer", name)
 		m.forgetReadinessSoon(name)
-		m.tell(m.heard(name, addr))
+		m.tell()
 	}
 }
 
@@ -165,7 +169,7 @@ func (m *Members) absent() map[string]netip.Addr {
 func (m *Members) calledBy(from netip.Addr) {
 	m.mu.Lock()
 	callers := slices.DeleteFunc(slices.Clone(m.named[from]), func(name string) bool {
-		return m.members[name] || m.strangers[name].kind != noStranger && m.silences[name] == nil
+		return m.members[name] || m.strangers[name].kind != noStranger && !m.detector.IsWatched(name)
 	})
 	m.mu.Unlock()
 	for _, name := range callers {
@@ -182,7 +186,7 @@ func (m *Members) watchStrangers() {
 		for name, s := range strangers {
 			go func() {
 				if s.kind == counting {
-					m.joinSome(name, s.addr)
+					m.locked(func() { m.detector.JoinByTurn(name) })
 				}
 				m.meet(name, s.addr)
 			}()
@@ -193,26 +197,6 @@ func (m *Members) watchStrangers() {
 			return
 		}
 	}
-}
-
-// awaitAbsent has an agent that starts among strangers wait for the peers whose nodes answer pings. Their agents may be
-// restarting, which only members would tell it.
-func (m *Members) awaitAbsent() {
-	m.mu.Lock()
-	among := !m.joined && len(m.strangers) > 0
-	m.mu.Unlock()
-	if !among {
-		return
-	}
-	var pinged sync.WaitGroup
-	for name, addr := range m.absent() {
-		pinged.Go(func() {
-			if m.cfg.Ping(addr) {
-				m.silent(name, addr)
-			}
-		})
-	}
-	pinged.Wait()
 }
 
 // strangersOf returns the strangers of some kinds. The caller holds mu.

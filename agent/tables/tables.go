@@ -52,6 +52,9 @@ type Tables struct {
 	EarlierRelease, FirstRelease bool
 	HashOnly                     bool
 	Readiness                    map[string]boundary.Readiness
+	Claims                       []boundary.Claim
+	WithoutClaims, Isolated      bool
+	Unattended                   []string
 
 	// Sandboxes by unit name.
 	Sandboxes map[string]*Sandbox
@@ -129,7 +132,19 @@ func (t *Tables) Apply(ev any) (old runtime.Object) {
 	m := v.Members()
 	t.Alive, t.Keyless, t.EarlierRelease, t.FirstRelease = m.Alive, m.Keyless, m.EarlierRelease, m.FirstRelease
 	t.MembersKnown, t.HashOnly, t.Readiness = v.Synced(state.Gossip), m.HashOnly, m.Readiness
+	if e, ok := ev.(boundary.MembersEvent); ok {
+		t.Claims, t.WithoutClaims, t.Isolated, t.Unattended = e.Claims, e.WithoutClaims, e.Isolated, e.Unattended
+	}
 	return old
+}
+
+// Members returns the event that would tell an agent what these tables say about the members.
+func (t *Tables) Members() boundary.MembersEvent {
+	return boundary.MembersEvent{
+		Alive: slices.Clone(t.Alive), Joined: t.MembersKnown, EarlierRelease: t.EarlierRelease,
+		FirstRelease: t.FirstRelease, HashOnly: t.HashOnly, Readiness: t.Readiness, Claims: t.Claims,
+		WithoutClaims: t.WithoutClaims, Isolated: t.Isolated, Unattended: t.Unattended,
+	}
 }
 
 // Sandbox is one interface of one container: what was asked for and what was given.

@@ -23,7 +23,13 @@ func conntrackRequest(operation, flags, family int) *nl.NetlinkRequest {
 
 // eachEntry visits the entries of a family, with the attributes that each was read from.
 func eachEntry(family int, visit func(e datapath.ConntrackEntry, attrs []byte)) error {
+	return eachSelected(family, nil, visit)
+}
+
+// eachSelected is eachEntry with the attributes of a filter.
+func eachSelected(family int, filter []byte, visit func(e datapath.ConntrackEntry, attrs []byte)) error {
 	r := conntrackRequest(nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP, family)
+	r.AddRawData(filter)
 	return r.ExecuteIter(unix.NETLINK_NETFILTER, 0, func(m []byte) bool {
 		if len(m) > nl.SizeofNfgenmsg {
 			visit(entryOf(m[nl.SizeofNfgenmsg:]), m[nl.SizeofNfgenmsg:])

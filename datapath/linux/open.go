@@ -42,6 +42,14 @@ func (h *Host) aside(task func() error, done func(error)) {
 
 // OpenConnections implements datapath.KernelConnections.
 func (h *Host) OpenConnections(done func([]datapath.OpenConnection, error)) {
+	h.OpenConnectionsAs(nil, done)
+}
+
+// filteredMost is the number of addresses up to which the kernel filters. It walks its whole table for each one.
+const filteredMost = 4
+
+// OpenConnectionsAs implements datapath.FilteredConnections.
+func (h *Host) OpenConnectionsAs(as []netip.Addr, done func([]datapath.OpenConnection, error)) {
 	var list []datapath.OpenConnection
 	add := func(e datapath.ConntrackEntry, attrs []byte) {
 		tcp := attribute(attribute(attrs, nl.CTA_PROTOINFO), nl.CTA_PROTOINFO_TCP)
@@ -54,7 +62,33 @@ func (h *Host) OpenConnections(done func([]datapath.OpenConnection, error)) {
 			})
 		}
 	}
-	h.aside(func() error { return eachEntry(unix.AF_UNSPEC, add) }, func(err error) { done(list, err) })
+	h.aside(func() error {
+		// Some kernels invert the filter for IPv6 addresses.
+		if len(as) == 0 || len(as) > filteredMost || slices.ContainsFunc(as, netip.Addr.Is6) {
+			return eachEntry(unix.AF_UNSPEC, add)
+		}
+		for _, ip := range as {
+			if err := eachEntryAs(ip, add); err != nil {
+				return err
+			}
+		}
+		return nil
+	}, func(err error) { done(list, err) })
+}
+
+// eachEntryAs is eachEntry for the entries whose replies go to an address. Kernels before 5.8 ignore the filter.
+func eachEntryAs(ip netip.Addr, visit func(e datapath.ConntrackEntry, attrs []byte)) error {
+	const ctaFilter, ctaFilterReplyFlags, byDestination = 25, 2, 1 << 1
+	var b requests
+	b.nest(nl.CTA_TUPLE_REPLY, func() {
+		b.nest(nl.CTA_TUPLE_IP, func() { b.address(nl.CTA_IP_V4_DST, nl.CTA_IP_V6_DST, ip) })
+	})
+	b.nest(ctaFilter, func() { b.bytes(ctaFilterReplyFlags, binary.NativeEndian.AppendUint32(nil, byDestination)...) })
+	return eachSelected(family(ip), b.data, func(e datapath.ConntrackEntry, attrs []byte) {
+		if e.ReplyDst.Addr() == ip {
+			visit(e, attrs)
+		}
+	})
 }
 
 // RestoreConnections implements datapath.KernelConnections. It goes on after an entry is refused.

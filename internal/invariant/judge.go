@@ -10,7 +10,7 @@ import (
 
 // Result is what became of one check. Only failures are returned.
 type Result struct {
-	ID     int    // of the invariant, 1 to 17
+	ID     int    // of the invariant, 1 to 18
 	Node   string // "" if it is about no single node
 	OK     bool
 	Detail string

@@ -49,6 +49,7 @@ const (
 	ordinaryStream
 	failoverStream
 	chainStream
+	ownerStream
 )
 
 // generator makes one scenario.
@@ -98,6 +99,7 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	g.resolverIncidents()
 	g.chains()
 	g.failovers()
+	g.ownership()
 	if g.err != nil {
 		return nil, fmt.Errorf("seed %d: %w", seed, g.err)
 	}

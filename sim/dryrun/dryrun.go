@@ -88,8 +88,7 @@ func feed(t *tables.Tables, handle func(any)) {
 	if t.Cfg.ByGroup() {
 		tell(t.EgressGroups, boundary.KindEgressGroup, handle)
 	}
-	handle(boundary.MembersEvent{Alive: t.Alive, Joined: t.MembersKnown, EarlierRelease: t.EarlierRelease,
-		FirstRelease: t.FirstRelease, HashOnly: t.HashOnly, Readiness: t.Readiness})
+	handle(t.Members())
 }
 
 func tell[T runtime.Object](m map[string]T, kind string, handle func(any)) {

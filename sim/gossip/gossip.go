@@ -1,12 +1,12 @@
-// Package gossip is the membership of agents as hashicorp/memberlist behaves: each agent has a view of who is alive.
+// Package gossip simulates the membership of agents. It models what hashicorp/memberlist and pings do, and gives each
+// agent the failure detector and the table of claims that real agents have.
 //
-//   - Who starts joins every peer that it is told of, at once.
-//   - Who does not answer is dropped from the views of others after Config.Timeout: its agent may be restarting.
-//   - If its node does not answer pings either, that is after NodeTimeout. An agent whose pings nobody answers is itself
-//     cut off, and waits for Config.Timeout. Others may drop it meanwhile: it is told when they take it back.
-//   - Who was dropped is found again when either side tries to rejoin, every Config.Rejoin.
-//   - Who leaves says so, and is dropped at once.
-//   - The readiness of a member reaches the agents that can hear it. The others remember what they heard last.
+//   - An agent that starts joins every peer that it is told of, at once.
+//   - An agent that does not answer is reported to the detectors of the others after 600 ms. They drop it after
+//     NodeTimeout if its node does not answer pings, and otherwise after Config.Timeout.
+//   - An agent that was dropped is found again when either side tries to join, at the latest after Config.Rejoin.
+//   - An agent that leaves says so, and is dropped at once.
+//   - Readiness and claims reach the agents that can hear them. The others remember what they heard last.
 package gossip
 
 import (
@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
+	"towtank/internal/plugin/membership"
 )
 
 // Config is what the membership knows of the world around it.
@@ -34,37 +35,46 @@ type Config struct {
 	// Postpone may put off telling an agent that members have joined or changed their readiness. It returns true if it
 	// will call tell later. The agent then hears of everything since in one event. Postpone can be nil.
 	Postpone func(node string, tell func()) bool
+	// Starting is After for the timers that an agent waits for at its start. If it is nil, After is used.
+	Starting func(d time.Duration, label string, f func()) boundary.Timer
+	// Now returns the time. If it is nil, the time is that of the last timer that has run.
+	Now func() time.Time
+	// Witness reports whether a node reaches its router or the API server. If it is nil, nodes have neither.
+	Witness func(node string) bool
 }
 
-// NodeTimeout is how long after its last word a node is dropped that does not answer pings.
-const NodeTimeout = 800 * time.Millisecond
+const (
+	// NodeTimeout is how long after its last word a node is dropped that does not answer pings.
+	NodeTimeout = missedAfter + pingTime
+
+	// missedAfter is how long memberlist takes to give up an agent, and pingTime how long pings are tried.
+	missedAfter, pingTime = 600 * time.Millisecond, 200 * time.Millisecond
+)
 
 // Members has the views of all agents.
 type Members struct {
 	Config
 	views map[string]*view // by node
+	now   time.Time        // see Config.Now
 }
 
-// view is what one agent believes.
+// view is the gossip of one agent.
 type view struct {
-	node    string
-	alive   map[string]bool
-	peers   map[string]netip.Addr // the nodes that there are, as Kubernetes says
-	failing map[string]*silence   // members that do not answer, until they are dropped
-	cutOff  map[string]bool       // members that did not answer while this node was cut off
-	rejoin  boundary.Timer
-	joined  bool // the peers were tried
+	node     string
+	detector *membership.Detector
+	claims   membership.Claims
+	heard    map[string]bool           // the members of memberlist, without this node
+	peers    map[string]netip.Addr     // the nodes that there are, as Kubernetes says
+	missing  map[string]boundary.Timer // heard members that do not answer, until memberlist gives them up
+	rejoin   boundary.Timer
+	// started is set when the peers are known, and joined when they were tried.
+	started, joined bool
 	// readiness has the members that are not ready.
 	readiness map[string]boundary.Readiness
-	// postponed is set while the agent has news to hear. missed is for that event.
-	postponed, missed bool
-}
-
-// silence is a member that does not answer.
-type silence struct {
-	timer   boundary.Timer
-	timeout time.Duration
-	cutOff  bool // nobody answers this node
+	// news is set if the agent has something to hear. urgent news is not postponed.
+	news, urgent, postponed bool
+	// replies are results for the detector that take no time. paused has what was due while the agent was paused.
+	replies, paused []func()
 }
 
 // New returns a membership without members.
@@ -75,43 +85,65 @@ func (m *Members) Start(node string) { m.StartAs(node, boundary.Ready) }
 
 // StartAs is Start for an agent that reports its readiness.
 func (m *Members) StartAs(node string, r boundary.Readiness) {
-	v := &view{node: node, alive: map[string]bool{node: true}, failing: map[string]*silence{},
-		cutOff: map[string]bool{}, readiness: map[string]boundary.Readiness{}}
+	v := &view{node: node, heard: map[string]bool{}, missing: map[string]boundary.Timer{},
+		readiness: map[string]boundary.Readiness{}, news: true}
+	v.detector = membership.NewDetector(node, max(m.Timeout-missedAfter, 0), m.seams(v))
 	v.note(node, r)
 	m.views[node] = v
 	m.rejoinLater(v)
-	m.tell(v)
 	m.Changed()
 }
 
 // SetReadiness spreads what an agent reports about its node.
 func (m *Members) SetReadiness(node string, r boundary.Readiness) {
 	for _, v := range m.sorted() {
-		if (v.node == node || v.alive[node] && m.connected(v.node, node)) && v.note(node, r) {
+		if v.node == node || v.heard[node] && m.connected(v.node, node) {
+			v.note(node, r)
 			m.tell(v)
 		}
 	}
 }
 
-// note records the readiness of a member, and reports whether it has changed.
-func (v *view) note(name string, r boundary.Readiness) bool {
+// note records the readiness of a member.
+func (v *view) note(name string, r boundary.Readiness) {
 	if v.readiness[name] == r {
-		return false
+		return
 	}
-	v.readiness[name] = r
+	v.readiness[name], v.news = r, true
 	if r == boundary.Ready {
 		delete(v.readiness, name)
 	}
-	return true
+}
+
+// Claim spreads the claims and releases of an agent.
+func (m *Members) Claim(node string, claims []boundary.Claim) {
+	if v := m.views[node]; v != nil {
+		m.spread(v, claims)
+		m.tellAll()
+	}
+}
+
+// spread gives claims to an agent, which passes the new ones on.
+func (m *Members) spread(to *view, claims []boundary.Claim) {
+	news := to.claims.Merge(claims)
+	if len(news) == 0 {
+		return
+	}
+	to.news = true
+	for reached := []*view{to}; len(reached) > 0; reached = reached[1:] {
+		for _, name := range slices.Sorted(maps.Keys(reached[0].heard)) {
+			if o := m.views[name]; m.connected(reached[0].node, name) && len(o.claims.Merge(news)) > 0 {
+				o.news, reached = true, append(reached, o)
+			}
+		}
+	}
 }
 
 func (m *Members) rejoinLater(v *view) {
-	v.rejoin = m.After(m.Rejoin, "rejoin "+v.node, func() {
-		if m.views[v.node] != v {
-			return
-		}
+	v.rejoin = m.after(v, m.Rejoin, "rejoin", func() {
 		m.join(v)
 		m.rejoinLater(v)
+		m.tellAll()
 	})
 }
 
@@ -119,6 +151,7 @@ func (m *Members) rejoinLater(v *view) {
 func (m *Members) Retry(node string) {
 	if v := m.views[node]; v != nil {
 		m.join(v)
+		m.tellAll()
 	}
 }
 
@@ -130,16 +163,10 @@ func (m *Members) Stop(node string, leave bool) {
 		return
 	}
 	v.rejoin.Stop()
-	//determinism:ignore each timer is stopped by itself
-	for _, s := range v.failing {
-		s.timer.Stop()
-	}
 	delete(m.views, node)
-	if leave {
-		for _, o := range m.sorted() {
-			if m.Reachable(node, o.node) && o.alive[node] {
-				m.drop(o, node)
-			}
+	for _, o := range m.sorted() {
+		if leave && m.Reachable(node, o.node) {
+			o.drop(node)
 		}
 	}
 	m.Changed()
@@ -159,49 +186,126 @@ func (m *Members) SetPeers(node string, peers map[string]netip.Addr) {
 	if v == nil {
 		return
 	}
-	v.peers = peers
-	for _, name := range slices.Sorted(maps.Keys(v.alive)) {
+	for _, name := range slices.Sorted(maps.Keys(v.peers)) {
 		if _, known := peers[name]; !known && name != v.node {
-			m.drop(v, name)
+			v.drop(name)
+			v.claims.Forget(name)
 		}
 	}
+	v.peers, v.news = peers, true
+	v.detector.SetPeers(peers)
 	m.join(v)
-	if !v.joined {
-		m.adopt(v)
+	if !v.started {
+		v.started = true
+		m.begin(v)
 	}
-	v.joined = true
-	m.tell(v)
+	m.tellAll()
 }
 
-// adopt has an agent that starts wait for whom the others wait for.
-func (m *Members) adopt(v *view) {
-	for _, o := range m.sorted() {
-		if o == v || !v.alive[o.node] {
+// begin has an agent that starts learn from the others which members are silent.
+func (m *Members) begin(v *view) {
+	informed := false
+	for _, name := range slices.Sorted(maps.Keys(v.heard)) {
+		o := m.views[name]
+		if !m.connected(v.node, name) {
 			continue
 		}
-		//determinism:ignore each member is noted by itself
-		for name := range o.alive {
-			if _, known := v.peers[name]; known && !v.alive[name] {
-				v.alive[name] = true
-				v.note(name, o.readiness[name])
+		informed = informed || v.readiness[name] == boundary.Ready
+		others := slices.AppendSeq(o.detector.Silent(), maps.Keys(o.heard))
+		others = slices.DeleteFunc(others, func(name string) bool { return v.heard[name] || name == v.node })
+		slices.Sort(others)
+		for _, other := range others {
+			switch _, known := v.peers[other]; {
+			case !known:
+			case o.heard[other]: // memberlist has not missed it yet
+				v.hear(other, o.readiness[other])
+			default:
+				v.note(other, o.readiness[other])
+				v.detector.Adopt(other, false)
+			}
+		}
+		for _, other := range o.detector.Unattended() {
+			v.detector.Adopt(other, true)
+		}
+	}
+	if informed {
+		v.joined = true
+	} else {
+		known := v.detector.Silent()
+		v.detector.Await(func() { v.joined, v.news = true, true })
+		for _, name := range v.detector.Silent() {
+			if _, is := slices.BinarySearch(known, name); !is {
+				v.note(name, boundary.Recovering)
 			}
 		}
 	}
 	m.Changed()
 }
 
-// join tries every peer that is not a member. Who answers adds the one that asked, if it knows that node.
+// join tries every peer that is not a member. An agent that answers adds the one that asked, if it knows that node.
 func (m *Members) join(v *view) {
+	const exchanges = 3 // the further peers are learned by gossip
+	joined := 0
 	for _, name := range slices.Sorted(maps.Keys(v.peers)) {
-		if name == v.node || v.alive[name] || !m.connected(v.node, name) {
+		if name == v.node || v.heard[name] || !m.connected(v.node, name) {
 			continue
 		}
-		m.add(v, name)
-		if o := m.views[name]; o != nil {
-			if _, known := o.peers[v.node]; known {
-				m.add(o, v.node)
-			}
+		m.meet(v, m.views[name])
+		if joined++; joined <= exchanges {
+			m.exchange(v, m.views[name])
 		}
+	}
+}
+
+func (m *Members) meet(v, o *view) {
+	v.hear(o.node, o.readiness[o.node])
+	if _, known := o.peers[v.node]; known {
+		o.hear(v.node, v.readiness[v.node])
+	}
+}
+
+func (m *Members) exchange(v, o *view) {
+	m.spread(v, o.claims.All())
+	m.spread(o, v.claims.All())
+	v.detector.Exchanged()
+	o.detector.Exchanged()
+}
+
+// joinOne joins a peer. If that is news, gossip tells the members of both agents about each other.
+func (m *Members) joinOne(v *view, name string) {
+	if !m.connected(v.node, name) {
+		return
+	}
+	o, news := m.views[name], !v.heard[name]
+	m.meet(v, o)
+	m.exchange(v, o)
+	for _, other := range m.sorted() {
+		if news && (v.heard[other.node] || o.heard[other.node]) {
+			m.join(other)
+		}
+	}
+	m.tellAll()
+}
+
+func (v *view) hear(name string, r boundary.Readiness) {
+	v.heard[name] = true
+	v.note(name, r)
+	v.stopMissing(name)
+	v.detector.Heard(name)
+}
+
+func (v *view) drop(name string) {
+	v.urgent = v.urgent || v.heard[name]
+	delete(v.heard, name)
+	v.note(name, boundary.Ready)
+	v.stopMissing(name)
+	v.detector.Left(name)
+}
+
+func (v *view) stopMissing(name string) {
+	if t := v.missing[name]; t != nil {
+		t.Stop()
+		delete(v.missing, name)
 	}
 }
 
@@ -216,43 +320,35 @@ func (m *Members) answers(node string) bool { return m.views[node] != nil && m.R
 // answer any more, and stops that of each one that answers again.
 func (m *Members) Changed() {
 	for _, v := range m.sorted() {
-		for _, name := range m.doubtful(v) {
-			s := v.failing[name]
-			if m.connected(v.node, name) {
-				if s != nil {
-					s.timer.Stop()
-					delete(v.failing, name)
-					v.cutOff[name] = v.cutOff[name] || s.cutOff
-				}
-				if v.note(name, m.views[name].readiness[name]) {
-					m.tell(v)
-				}
-				continue
+		if !m.Runs(v.node) {
+			continue
+		}
+		for _, f := range v.paused {
+			m.soon(v, f)
+		}
+		v.paused = nil
+		for _, name := range m.changed(v) {
+			switch o := m.views[name]; {
+			case !m.connected(v.node, name):
+				m.miss(v, name)
+			case o.heard[v.node] || !o.started:
+				v.hear(name, o.readiness[name])
+				m.spread(v, o.claims.All()) // as the next periodic exchange would
+				m.spread(o, v.claims.All())
+			default: // the other agent has given this one up, which hears of that and objects
+				m.meet(v, o)
+				m.exchange(v, o)
 			}
-			timeout, cutOff := m.timeout(v, name)
-			if s != nil && s.timeout == timeout {
-				s.cutOff = s.cutOff || cutOff
-				continue
-			}
-			if s != nil {
-				s.timer.Stop()
-			}
-			v.failing[name] = &silence{timeout: timeout, cutOff: cutOff,
-				timer: m.After(timeout, "fail "+v.node+" "+name, func() {
-					if m.views[v.node] == v && v.alive[name] && !m.connected(v.node, name) {
-						m.drop(v, name)
-					}
-					delete(v.failing, name)
-				})}
 		}
 	}
+	m.tellAll()
 }
 
-// doubtful returns the members of a view that do not answer, or did not, sorted.
-func (m *Members) doubtful(v *view) (out []string) {
-	//determinism:ignore they are sorted below
-	for name := range v.alive {
-		if name != v.node && (v.failing[name] != nil || !m.connected(v.node, name)) {
+// changed returns the heard members of a view that have stopped or begun to answer, or that do not hear it, sorted.
+func (m *Members) changed(v *view) (out []string) {
+	for name := range v.heard { //determinism:ignore they are sorted below
+		connected := m.connected(v.node, name)
+		if connected == (v.missing[name] != nil) || connected && m.views[name].hasDropped(v.node) {
 			out = append(out, name)
 		}
 	}
@@ -260,59 +356,32 @@ func (m *Members) doubtful(v *view) (out []string) {
 	return out
 }
 
-// timeout returns how long a member may be silent, and whether this node is cut off: nobody answers its pings.
-func (m *Members) timeout(v *view, name string) (d time.Duration, cutOff bool) {
-	if m.pings(v.node, name) {
-		return m.Timeout, false
-	}
-	for _, o := range slices.Sorted(maps.Keys(v.alive)) {
-		if o == v.node || o == name {
-			continue
+func (v *view) hasDropped(name string) bool {
+	_, known := v.peers[name]
+	return known && !v.heard[name]
+}
+
+func (m *Members) miss(v *view, name string) {
+	v.missing[name] = m.after(v, missedAfter, "misses "+name, func() {
+		if v.stopMissing(name); v.heard[name] && !m.connected(v.node, name) {
+			delete(v.heard, name)
+			v.detector.Lost(name)
 		}
-		if m.pings(v.node, o) {
-			return NodeTimeout, false
-		}
-		cutOff = true
-	}
-	if cutOff {
-		return m.Timeout, true
-	}
-	return NodeTimeout, false // of two nodes, neither can tell
+	})
 }
 
-// pings reports whether node b answers a ping of node a.
-func (m *Members) pings(a, b string) bool { return m.Up(b) && m.Reachable(a, b) }
-
-func (m *Members) add(v *view, name string) {
-	v.alive[name] = true
-	v.note(name, m.views[name].readiness[name])
-	v.missed = v.missed || v.cutOff[name]
-	v.endSilence(name)
-	m.tell(v)
-}
-
-func (m *Members) drop(v *view, name string) {
-	delete(v.alive, name)
-	v.note(name, boundary.Ready)
-	v.endSilence(name)
-	m.tellNow(v)
-}
-
-// endSilence ends the timeout of a member that has joined or was dropped.
-func (v *view) endSilence(name string) {
-	delete(v.cutOff, name)
-	if s := v.failing[name]; s != nil {
-		s.timer.Stop()
-		delete(v.failing, name)
+func (m *Members) tellAll() {
+	for _, v := range m.sorted() {
+		m.tell(v)
 	}
 }
 
-// tell sends a view to its agent, now or when Config.Postpone says.
+// tell sends the news of a view to its agent, now or when Config.Postpone says.
 func (m *Members) tell(v *view) {
-	if v.postponed {
+	if !v.news || v.postponed && !v.urgent {
 		return
 	}
-	v.postponed = m.Postpone != nil && m.Postpone(v.node, func() {
+	v.postponed = !v.urgent && m.Postpone != nil && m.Postpone(v.node, func() {
 		if v.postponed && m.views[v.node] == v {
 			m.tellNow(v)
 		}
@@ -323,8 +392,10 @@ func (m *Members) tell(v *view) {
 }
 
 func (m *Members) tellNow(v *view) {
-	e := boundary.MembersEvent{Alive: slices.Sorted(maps.Keys(v.alive)), Joined: v.joined, Missed: v.missed,
-		Readiness: maps.Clone(v.readiness)}
-	v.postponed, v.missed = false, false
+	alive := slices.AppendSeq(append(v.detector.Silent(), v.node), maps.Keys(v.heard))
+	slices.Sort(alive)
+	e := boundary.MembersEvent{Alive: alive, Joined: v.joined, Readiness: maps.Clone(v.readiness), Claims: v.claims.All()}
+	v.detector.Describe(&e)
+	v.news, v.urgent, v.postponed = false, false, false
 	m.Tell(v.node, e)
 }

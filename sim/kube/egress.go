@@ -192,13 +192,26 @@ func (c *Cluster) admitPool(old, pool *v1beta1.ExternalIPPool) []Problem {
 	p := &problems{}
 	validateLabelSelector(p, "spec.nodeSelector", &pool.Spec.NodeSelector)
 	var before []v1beta1.IPRange
-	if old != nil {
+	if old != nil && old.Status.Addresses == nil {
 		before = old.Spec.IPRanges
 	}
+	var ranges []ipRange
 	admitRanges(p, before, pool.Spec.IPRanges, pool.Spec.SubnetInfo,
 		func(field string, r v1beta1.IPRange, parsed ipRange) {
 			c.overlapsOthers(p, pool.Name, field, r, parsed)
+			ranges = append(ranges, parsed)
 		})
+	removed := func(r v1beta1.IPRange) bool { return !slices.Contains(pool.Spec.IPRanges, r) }
+	if old == nil || old.Status.Addresses == nil || !slices.ContainsFunc(old.Spec.IPRanges, removed) {
+		return p.list
+	}
+	for _, allocated := range old.Status.Addresses.Allocated {
+		a, err := parseRange(allocated)
+		has := func(r ipRange) bool { return r.overlaps(a) && !a.first.Less(r.wholeFirst) && !r.wholeLast.Less(a.last) }
+		if err == nil && !slices.ContainsFunc(ranges, has) {
+			p.textf("spec.ipRanges", "no range has the allocated addresses %s", rangeText(allocated))
+		}
+	}
 	return p.list
 }
 

@@ -22,15 +22,28 @@ type request struct {
 
 // answer is what this node has sent for a move.
 type answer struct {
-	step     boundary.HandoverStep // of the last request
+	step boundary.HandoverStep // of the last request
+	// reading is set while conntrack is read for that request. sent is the reply, once there is one.
+	reading  bool
+	sent     *sentReply
 	asHolder []boundary.EgressConnection
 	ofPods   []datapath.OpenConnection
 }
 
+// sentReply is kept, because a message may be lost and the next request asks only for what has changed since.
+type sentReply struct {
+	list []boundary.EgressConnection
+	// again is when it may be sent again. A request that comes earlier has probably crossed it.
+	again time.Time
+}
+
+// partSize is how many connections one message has. The receiver must get each message within 2 s.
+const partSize = 8192
+
 // forgetAfter is when a move has certainly ended, and its old holder has removed the addresses.
 const forgetAfter = 30 * time.Second
 
-// answerTo returns the record of a move, or nil if the request is a repetition.
+// answerTo returns the record of a move, or nil if conntrack need not be read for the request.
 func (h *Handovers) answerTo(m boundary.Handover) *answer {
 	key := request{m.From, m.ID}
 	a := h.answers[key]
@@ -42,10 +55,16 @@ func (h *Handovers) answerTo(m boundary.Handover) *answer {
 			h.expire(a.asHolder)
 		})
 	}
-	if m.Step <= a.step {
+	switch {
+	case m.Step < a.step, m.Step == a.step && a.reading:
+		return nil
+	case m.Step == a.step && a.sent != nil:
+		if !h.env.Clock.Now().Before(a.sent.again) {
+			h.reply(a, m, a.sent.list)
+		}
 		return nil
 	}
-	a.step = m.Step
+	a.step, a.reading, a.sent = m.Step, true, nil
 	return a
 }
 
@@ -77,24 +96,37 @@ func connectionOf(e datapath.OpenConnection, pod, as netip.AddrPort) boundary.Eg
 		Closing: e.Closing, Seconds: e.Seconds}
 }
 
-// read lists conntrack. After an error this node does not answer, and the other one goes on after its timeout.
-func (h *Handovers) read(then func([]datapath.OpenConnection)) {
-	h.seams.OpenConnections(func(all []datapath.OpenConnection, err error) {
+// read lists conntrack. If some addresses are given, it may leave out the entries that are not translated to them. After
+// an error it reports false: this node then does not answer, and the other one asks again.
+func (h *Handovers) read(as []netip.Addr, then func([]datapath.OpenConnection, bool)) {
+	done := func(all []datapath.OpenConnection, err error) {
 		if err != nil {
 			h.env.Log.Error(err, "The connections of Egress IPs could not be read")
-			return
 		}
-		then(all)
-	})
+		then(all, err == nil)
+	}
+	if f, ok := h.seams.KernelConnections.(datapath.FilteredConnections); ok && len(as) > 0 {
+		f.OpenConnectionsAs(as, done)
+	} else {
+		h.seams.OpenConnections(done)
+	}
 }
 
-func (h *Handovers) reply(to boundary.Handover, list []boundary.EgressConnection) {
+func (h *Handovers) reply(a *answer, to boundary.Handover, list []boundary.EgressConnection) {
 	if len(list) > boundary.MaxHandoverConnections {
 		h.env.Log.Info("Only some connections of Egress IPs are handed over", "addresses", to.IPs,
 			"connections", len(list), "limit", boundary.MaxHandoverConnections)
 		list = list[:boundary.MaxHandoverConnections]
 	}
-	h.send(to.From, boundary.Handover{Step: boundary.Answer, ID: to.ID, Connections: list})
+	parts := slices.Collect(slices.Chunk(list, partSize))
+	a.sent = &sentReply{list, h.env.Clock.Now().Add(askAgain/2 + time.Duration(len(list)/partSize)*askAgain/4)}
+	if to.Attempt == 0 || len(parts) == 0 {
+		parts = [][]boundary.EgressConnection{list}
+	}
+	for i, part := range parts {
+		h.send(to.From, boundary.Handover{Step: boundary.Answer, ID: to.ID, Connections: slices.Clone(part),
+			Attempt: to.Attempt, Part: i, Parts: len(parts)})
+	}
 }
 
 // answerAsHolder sends the connections that the host translates to some addresses, as far as they differ from what it
@@ -104,21 +136,33 @@ func (h *Handovers) answerAsHolder(m boundary.Handover) {
 	if a == nil {
 		return
 	}
-	h.read(func(all []datapath.OpenConnection) {
-		list := make([]boundary.EgressConnection, 0, len(all)/2)
-		for _, e := range all {
-			if e.Zone == 0 && e.Mark&pipeline.MarkMask != 0 && e.OrigDst == e.ReplySrc &&
-				slices.Contains(m.IPs, e.ReplyDst.Addr()) {
-				list = append(list, connectionOf(e, e.OrigSrc, e.ReplyDst))
-			}
+	h.read(m.IPs, func(all []datapath.OpenConnection, ok bool) {
+		if a.step != m.Step {
+			return
 		}
-		h.reply(m, changes(a.asHolder, list))
+		if a.reading = false; !ok {
+			return
+		}
+		list := leavingAs(m.IPs, all)
+		h.reply(a, m, changes(a.asHolder, list))
 		a.asHolder = list
 	})
 }
 
+// leavingAs returns the connections that the host translates to some addresses.
+func leavingAs(ips []netip.Addr, all []datapath.OpenConnection) []boundary.EgressConnection {
+	list := make([]boundary.EgressConnection, 0, len(all))
+	for _, e := range all {
+		if e.Zone == 0 && e.Mark&pipeline.MarkMask != 0 && e.OrigDst == e.ReplySrc &&
+			slices.Contains(ips, e.ReplyDst.Addr()) {
+			list = append(list, connectionOf(e, e.OrigSrc, e.ReplyDst))
+		}
+	}
+	return list
+}
+
 // changes returns the TCP connections that have ended, and then the connections that are new, have another state, or
-// were about to expire and have been used since.
+// were about to expire and have been used since. No two of them share a tuple, so they can be restored in any order.
 func changes(before, now []boundary.EgressConnection) []boundary.EgressConnection {
 	if len(before) == 0 {
 		return slices.Clone(now)
@@ -138,8 +182,12 @@ func changes(before, now []boundary.EgressConnection) []boundary.EgressConnectio
 		}
 		changed = append(changed, c)
 	}
+	replaced := make(map[wire]bool, len(changed))
+	for _, c := range changed {
+		replaced[wire{c.Proto, c.Pod, c.Server}] = true
+	}
 	for i, c := range before {
-		if !stays[i] && c.Proto == openflow.ProtoTCP {
+		if !stays[i] && c.Proto == openflow.ProtoTCP && !replaced[wire{c.Proto, c.Pod, c.Server}] {
 			gone = append(gone, ended(c))
 		}
 	}
@@ -158,15 +206,18 @@ func (h *Handovers) answerForPods(m boundary.Handover) {
 	if a == nil {
 		return
 	}
-	h.readOfPods(m.IPs, func(entries []datapath.OpenConnection, list []boundary.EgressConnection) {
-		a.ofPods = entries
-		h.reply(m, list)
+	h.readOfPods(m.IPs, func(entries []datapath.OpenConnection, list []boundary.EgressConnection, ok bool) {
+		if a.reading = false; ok {
+			a.ofPods = entries
+			h.reply(a, m, list)
+		}
 	})
 }
 
 // readOfPods lists the connections of this node's Pods that leave with some addresses, as the switch tracks them and as
 // a holder would. It judges by the Egresses that the Pods have at the time of the call.
-func (h *Handovers) readOfPods(ips []netip.Addr, then func([]datapath.OpenConnection, []boundary.EgressConnection)) {
+func (h *Handovers) readOfPods(ips []netip.Addr,
+	then func([]datapath.OpenConnection, []boundary.EgressConnection, bool)) {
 	moves := func(r conntrack.Route) bool { return slices.Contains(ips, r.As) }
 	sources := map[netip.Addr]*conntrack.Source{}
 	for _, pod := range reads.Keys(h.view.SandboxesAt.Keyed, netip.Addr.Compare) {
@@ -176,10 +227,10 @@ func (h *Handovers) readOfPods(ips []netip.Addr, then func([]datapath.OpenConnec
 		}
 	}
 	if len(sources) == 0 {
-		then(nil, nil)
+		then(nil, nil, true)
 		return
 	}
-	h.read(func(all []datapath.OpenConnection) {
+	h.read(nil, func(all []datapath.OpenConnection, ok bool) {
 		// A connection that is older than its Pod's Egress may still leave with the node's address.
 		older := map[wire]bool{}
 		for _, e := range all {
@@ -199,6 +250,6 @@ func (h *Handovers) readOfPods(ips []netip.Addr, then func([]datapath.OpenConnec
 				list = append(list, connectionOf(e, pod, netip.AddrPortFrom(as, pod.Port())))
 			}
 		}
-		then(entries, list)
+		then(entries, list, ok)
 	})
 }

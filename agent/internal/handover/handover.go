@@ -23,6 +23,7 @@
 package handover
 
 import (
+	"maps"
 	"net/netip"
 
 	"towtank/agent/boundary"
@@ -49,6 +50,8 @@ type Addresses interface {
 	IsOurs(netip.Addr) bool
 	// IsUp reports whether this node forwards for an address, and has announced it.
 	IsUp(netip.Addr) bool
+	// HolderOf returns the node that most likely holds an address, or "".
+	HolderOf(netip.Addr) string
 }
 
 // Handovers are the moves in which this node takes part.
@@ -63,7 +66,8 @@ type Handovers struct {
 	moves  []*move
 	writes []func() // the first is running
 	// answers has what this node has sent, for the request that follows.
-	answers map[request]*answer
+	answers     map[request]*answer
+	forgettings map[Exit]*forgetting
 }
 
 // New returns a value that has no moves yet.
@@ -72,6 +76,7 @@ func New(env *tables.Env, addresses Addresses, pipeline func() *pipeline.Node) *
 	return &Handovers{
 		env: env, view: s.View, seams: s.Handover, addresses: addresses, pipeline: pipeline,
 		phases: reads.NewTable[netip.Addr, Phase](s.Graph), answers: map[request]*answer{},
+		forgettings: map[Exit]*forgetting{},
 	}
 }
 
@@ -94,7 +99,10 @@ func (h *Handovers) Receive(m boundary.Handover) {
 	case boundary.AskPods:
 		h.answerForPods(m)
 	case boundary.Answer:
+		maps.DeleteFunc(h.forgettings, func(_ Exit, f *forgetting) bool { return f.id == m.ID })
 		h.restore(m)
+	case boundary.Forget:
+		h.flush(m)
 	case boundary.Wake:
 		if a := h.answers[request{m.From, m.ID}]; a != nil {
 			h.wake(a.ofPods)

@@ -29,16 +29,21 @@ type move struct {
 	ips   []netip.Addr
 	from  string
 	phase Phase
+	// onlyMissing is set if this node's own entries are newer than those of the other node.
+	onlyMissing bool
+	attempts    uint32
 	// round is replaced with each phase, so that late results of an earlier phase change nothing.
 	round *round
 }
 
 // round is one request to some nodes, and their answers.
 type round struct {
-	asked     bool
-	awaited   map[string]bool
-	restoring int
-	timeout   boundary.Timer
+	asked bool
+	// firstAttempt is that of its first request. awaited has the parts that each node has sent so far.
+	firstAttempt uint32
+	awaited      map[string]map[int]bool
+	restoring    int
+	timeout      boundary.Timer
 	// claims has the connection that was restored first for each pair of source and server, while recovering.
 	claims map[wire]claim
 	// spent has the last port that withUnusedPort has tried towards each server.
@@ -66,9 +71,18 @@ func (h *Handovers) Take(ip netip.Addr, from string, onNode bool) {
 	case onNode:
 		phase = Completing
 	}
-	i := slices.IndexFunc(h.moves, func(m *move) bool { return m.from == from && m.phase == phase && !m.round.asked })
+	h.begin(ip, from, phase, false)
+}
+
+// TakeMissing fetches the connections that an earlier holder has forwarded while it was cut off.
+func (h *Handovers) TakeMissing(ip netip.Addr, from string) { h.begin(ip, from, Completing, true) }
+
+func (h *Handovers) begin(ip netip.Addr, from string, phase Phase, onlyMissing bool) {
+	i := slices.IndexFunc(h.moves, func(m *move) bool {
+		return m.from == from && m.phase == phase && m.onlyMissing == onlyMissing && !m.round.asked
+	})
 	if i < 0 {
-		i, h.moves = len(h.moves), append(h.moves, &move{id: h.seams.Random(), from: from})
+		i, h.moves = len(h.moves), append(h.moves, &move{id: h.seams.Random(), from: from, onlyMissing: onlyMissing})
 		h.enter(h.moves[i], phase)
 	}
 	h.moves[i].ips = append(h.moves[i].ips, ip)
@@ -88,7 +102,8 @@ func (h *Handovers) enter(m *move, phase Phase) {
 	if m.round != nil {
 		m.round.timeout.Stop()
 	}
-	r := &round{awaited: map[string]bool{}, claims: map[wire]claim{}, spent: map[wire]uint16{}}
+	r := &round{firstAttempt: m.attempts + 1, awaited: map[string]map[int]bool{}, claims: map[wire]claim{},
+		spent: map[wire]uint16{}}
 	m.phase, m.round = phase, r
 	for _, ip := range m.ips {
 		h.phases.Put(ip, phase, phase != None)
@@ -117,6 +132,7 @@ func (h *Handovers) giveUp(m *move) {
 
 // Advance sends the requests that are due. It is called at the end of each turn.
 func (h *Handovers) Advance() {
+	h.sendForgettings()
 	for _, m := range slices.Clone(h.moves) {
 		r := m.round
 		switch {
@@ -143,9 +159,12 @@ func (h *Handovers) Advance() {
 
 func (h *Handovers) ask(m *move, step boundary.HandoverStep, nodes ...string) {
 	m.round.asked = true
-	request := boundary.Handover{Step: step, ID: m.id, IPs: slices.Clone(m.ips)}
+	m.attempts++
+	request := boundary.Handover{Step: step, ID: m.id, IPs: slices.Clone(m.ips), Attempt: m.attempts}
 	for _, node := range nodes {
-		m.round.awaited[node] = true
+		if m.round.awaited[node] == nil {
+			m.round.awaited[node] = map[int]bool{}
+		}
 		h.send(node, request)
 	}
 	r := m.round
@@ -158,19 +177,29 @@ func (h *Handovers) ask(m *move, step boundary.HandoverStep, nodes ...string) {
 
 // restore writes the connections of an answer into conntrack. It ignores answers that this node has not asked for.
 func (h *Handovers) restore(answer boundary.Handover) {
-	i := slices.IndexFunc(h.moves, func(m *move) bool { return m.id == answer.ID && m.round.awaited[answer.From] })
+	i := slices.IndexFunc(h.moves, func(m *move) bool {
+		parts := m.round.awaited[answer.From]
+		return m.id == answer.ID && parts != nil && !parts[answer.Part] &&
+			(answer.Attempt == 0 || answer.Attempt >= m.round.firstAttempt)
+	})
 	if i < 0 {
 		return
 	}
 	m, r := h.moves[i], h.moves[i].round
-	delete(r.awaited, answer.From)
+	if r.awaited[answer.From][answer.Part] = true; len(r.awaited[answer.From]) >= answer.Parts {
+		delete(r.awaited, answer.From)
+	}
 	list := slices.DeleteFunc(answer.Connections, func(c boundary.EgressConnection) bool { return !h.accepts(m, c) })
 	var wake []string
 	if m.phase == Recovering && len(list) > 0 {
 		list, wake = r.settleClashes(list, answer.From)
 	}
 	r.restoring++
-	h.write(list, func(err error) {
+	write := h.write
+	if m.onlyMissing {
+		write = func(list []boundary.EgressConnection, done func(error)) { h.writeMissing(m.ips, list, done) }
+	}
+	write(list, func(err error) {
 		if err != nil {
 			h.env.Log.Error(err, "Connections of Egress IPs were not restored", "addresses", m.ips)
 		}
@@ -185,6 +214,23 @@ func (h *Handovers) restore(answer boundary.Handover) {
 		default:
 			h.enter(m, None)
 		}
+	})
+}
+
+// writeMissing writes the connections that clash with none of this node's.
+func (h *Handovers) writeMissing(ips []netip.Addr, list []boundary.EgressConnection, done func(error)) {
+	if len(list) == 0 {
+		done(nil)
+		return
+	}
+	h.read(ips, func(all []datapath.OpenConnection, ok bool) {
+		taken := map[wire]bool{}
+		for _, c := range leavingAs(ips, all) {
+			taken[wire{c.Proto, c.As, c.Server}], taken[wire{c.Proto, c.Pod, c.Server}] = true, true
+		}
+		h.write(slices.DeleteFunc(list, func(c boundary.EgressConnection) bool {
+			return !ok || taken[wire{c.Proto, c.As, c.Server}] || taken[wire{c.Proto, c.Pod, c.Server}]
+		}), done)
 	})
 }
 

@@ -19,7 +19,9 @@ const (
 // Abandon is called when this node's Pods are about to stop using some addresses, because those have no holder or a
 // nearer one has appeared. Their connections then leave with another address, so the servers reset them when woken.
 func (h *Handovers) Abandon(ips []netip.Addr) {
-	h.readOfPods(ips, func(entries []datapath.OpenConnection, _ []boundary.EgressConnection) { h.wake(entries) })
+	h.readOfPods(ips, func(entries []datapath.OpenConnection, _ []boundary.EgressConnection, _ bool) {
+		h.wake(entries)
+	})
 }
 
 // wake makes Pods send an acknowledgement on some connections. It does so twice, in case a packet is lost or the first

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"hash/fnv"
 	"net/netip"
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -26,6 +27,20 @@ type Traits struct {
 	Labels       map[string]string
 	Cordoned     bool
 	MaxEgressIPs string // the text of MaxEgressIPsAnnotation
+	// Doomed is set if an autoscaler has announced that it will remove the node.
+	Doomed bool
+}
+
+// announcesRemoval reports whether a taint is one that the cluster autoscaler or Karpenter sets before it drains a node.
+func announcesRemoval(t corev1.Taint) bool {
+	return t.Key == "ToBeDeletedByClusterAutoscaler" || t.Key == "karpenter.sh/disrupted" ||
+		t.Key == "karpenter.sh/disruption" && t.Value == "disrupting"
+}
+
+// IsCordoned reports whether addresses should leave a node. Earlier agents must agree, and know only the cordon.
+func (v *View) IsCordoned(node string) bool {
+	t := v.NodeTraits.Get(node)
+	return t.Cordoned || t.Doomed && !v.Members().WithoutClaims
 }
 
 // MaxEgressIPsAnnotation overrides maxEgressIPsPerNode on one node; the name is Antrea's.
@@ -76,7 +91,8 @@ func (s *State) indexNodes() {
 	v, nodes := s.View, s.Nodes.Table
 	v.Nodes = reads.Project(nodes, func(_ string, n *corev1.Node) (*Node, bool) { return NodeOf(n), true })
 	v.NodeTraits = reads.Project(nodes, func(_ string, n *corev1.Node) (*Traits, bool) {
-		return &Traits{n.Labels, n.Spec.Unschedulable, n.Annotations[MaxEgressIPsAnnotation]}, true
+		return &Traits{n.Labels, n.Spec.Unschedulable, n.Annotations[MaxEgressIPsAnnotation],
+			slices.ContainsFunc(n.Spec.Taints, announcesRemoval)}, true
 	})
 	v.zones = reads.Project(nodes, func(name string, n *corev1.Node) (string, bool) {
 		return n.Labels[corev1.LabelTopologyZone], name == v.Cfg.NodeName

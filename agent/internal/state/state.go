@@ -66,6 +66,9 @@ type State struct {
 	// Handover is nil if the agent lacks one of those seams.
 	Handover *HandoverSeams
 
+	// Claim is nil if the agent lacks that seam.
+	Claim func([]boundary.Claim)
+
 	// Flows is nil outside the simulator.
 	Flows *flowcache.Cache
 
@@ -79,6 +82,8 @@ type State struct {
 	Opened  reads.Mutable[unit.Way, bool]
 
 	alive, reached reads.Mutable[string, bool]
+	claims         reads.Mutable[netip.Addr, boundary.Claim]
+	lastClaims     []boundary.Claim
 	livePods       live[*corev1.Pod]
 	liveNamespaces live[*corev1.Namespace]
 }
@@ -120,6 +125,7 @@ func New(cfg *config.Config, features *datapath.Features) *State {
 		Answers: reads.Over(g, map[unit.Way][]Answer{}, slices.Equal), Opened: reads.NewTable[unit.Way, bool](g),
 		alive: reads.NewTable[string, bool](g), reached: reads.NewTable[string, bool](g),
 		PeersWanted: reads.NewTable[string, bool](g),
+		claims:      reads.Over(g, map[netip.Addr]boundary.Claim{}, reads.Identical),
 	}
 	s.View = &View{
 		Cfg: cfg, Services: s.Services.Table, Addresses: s.Addresses.Table, Held: s.Held.Table, Served: s.Served.Table,
@@ -127,7 +133,7 @@ func New(cfg *config.Config, features *datapath.Features) *State {
 			func(_ string, p datapath.PortEvent) (uint32, bool) { return p.OFPort, true }),
 		Links:  reads.Project(s.Links.Table, func(string, datapath.LinkEvent) (bool, bool) { return true, true }),
 		synced: s.Synced.Table, reached: s.reached.Table, alive: s.alive.Table, features: reads.NewValue(g, features),
-		members: reads.NewValue(g, &Members{}), local: reads.NewValue(g, new([]netip.Prefix)),
+		members: reads.NewValue(g, &Members{}), local: reads.NewValue(g, new([]netip.Prefix)), Claims: s.claims.Table,
 	}
 	s.livePods.table, s.liveNamespaces.table = s.Pods, s.Namespaces
 	s.Held.OnKey(s.Served.Delete)
@@ -266,9 +272,29 @@ func (s *State) applyMembers(e boundary.MembersEvent) {
 		}
 	}
 	keyless := e.Joined && !s.alive.Get(s.View.Cfg.NodeName)
-	s.View.members.Set(Members{e.Alive, keyless, e.EarlierRelease, e.FirstRelease, e.HashOnly, e.Readiness})
+	s.View.members.Set(Members{e.Alive, keyless, e.EarlierRelease, e.FirstRelease, e.HashOnly, e.Readiness,
+		e.WithoutClaims || e.HashOnly || e.EarlierRelease || e.FirstRelease, e.Isolated, e.Unattended})
+	s.applyClaims(e.Claims)
 	if e.Joined {
 		s.reached.Set(Gossip, true)
+	}
+}
+
+// applyClaims takes all claims, sorted by address.
+func (s *State) applyClaims(claims []boundary.Claim) {
+	was := s.lastClaims
+	s.lastClaims = claims
+	for _, c := range claims {
+		for ; len(was) > 0 && was[0].IP.Less(c.IP); was = was[1:] {
+			s.claims.Delete(was[0].IP)
+		}
+		if len(was) > 0 && was[0].IP == c.IP {
+			was = was[1:]
+		}
+		s.claims.Set(c.IP, c)
+	}
+	for _, c := range was {
+		s.claims.Delete(c.IP)
 	}
 }
 

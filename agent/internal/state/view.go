@@ -56,6 +56,8 @@ type View struct {
 	// EgressesAt has the Egresses that have an address or are to have it.
 	EgressesAt *reads.Table[netip.Addr, []EgressAt]
 	Pools      *reads.Table[string, *v1beta1.ExternalIPPoolSpec]
+	// Claims has the winning claim for each address from a pool.
+	Claims *reads.Table[netip.Addr, boundary.Claim]
 	// Pooled has the nodes of the Pods with an address from IPPools, by the name of the pool.
 	Pooled *reads.Table[netip.Addr, []PooledAt]
 
@@ -98,6 +100,8 @@ type Members struct {
 	EarlierRelease, FirstRelease bool
 	HashOnly                     bool
 	Readiness                    map[string]boundary.Readiness
+	WithoutClaims, Isolated      bool
+	Unattended                   []string // sorted
 }
 
 // Members returns the members. A reader that asks of one node has IsAlive.

@@ -62,6 +62,9 @@ type Options struct {
 	GossipKey  []byte
 	GossipKeys string
 
+	// APIServer is where the clients connect to, if that is known as an IP address.
+	APIServer netip.AddrPort
+
 	Kube     kubernetes.Interface
 	CRD      clientset.Interface
 	Dynamic  dynamic.Interface // nil: there are no ClusterNetworkPolicies
@@ -164,6 +167,7 @@ type node struct {
 	localRoutes []netip.Prefix          // as the loop was told last
 	wireGuard   datapath.WireGuardEvent // the same
 	members     boundary.Members
+	witnesses   *witnesses
 	cluster     *shell.Cluster
 	clock       *shell.Clock
 	journal     *shell.Journal
@@ -265,8 +269,9 @@ func (n *node) openKernel() (err error) {
 // join joins the other nodes.
 func (n *node) join(cfg *config.Config) (err error) {
 	cfg.GossipPort = n.o.GossipPort
+	n.witnesses = newWitnesses(n.o, cfg)
 	var leave func()
-	if n.members, leave, err = membership(n.o, cfg, n.q, n.handle); err != nil {
+	if n.members, leave, err = n.membership(cfg); err != nil {
 		return err
 	}
 	n.closers = append(n.closers, leave)
@@ -286,7 +291,7 @@ func (n *node) assemble(ctx context.Context, cfg *config.Config) (err error) {
 	}
 	if gossip, ok := n.members.(*shell.Members); ok {
 		seams.SetReadiness, seams.SendHandover, seams.Connections = gossip.SetReadiness, gossip.SendHandover, n.kernel
-		seams.Rejoin = gossip.Rejoin
+		seams.Rejoin, seams.Claim = gossip.Rejoin, gossip.Claim
 	}
 	if cfg.HasPolicies() {
 		seams.WatchPeers = n.cluster.WatchPolicies(ctx, n.o.Dynamic)
@@ -304,6 +309,7 @@ func (n *node) assemble(ctx context.Context, cfg *config.Config) (err error) {
 	loop := n.hear
 	n.hear = func(ev any) {
 		calls.observe(ev)
+		n.witnesses.observe(ev)
 		if err := outdated(cfg, ev, func(ip netip.Addr) (place, error) { return find(n.o.Netns, ip) }); err != nil {
 			n.stop(err)
 			return
@@ -409,8 +415,8 @@ func unguessable() uint32 {
 }
 
 // membership joins the others; leave ends that, and tells them that this node goes if the settings say so.
-func membership(o Options, cfg *config.Config, q *shell.Queue, handle func(any)) (m boundary.Members, leave func(),
-	err error) {
+func (n *node) membership(cfg *config.Config) (m boundary.Members, leave func(), err error) {
+	o, q, handle := n.o, n.q, n.handle
 	if o.GossipPort == 0 {
 		return alone(func() {
 			q.Post(func() {
@@ -429,7 +435,7 @@ func membership(o Options, cfg *config.Config, q *shell.Queue, handle func(any))
 	}
 	list, err := shell.NewMembers(q, shell.MembersConfig{
 		Node: o.Node, Bind: netip.AddrPortFrom(addr, o.GossipPort), Key: o.GossipKey, Keys: o.GossipKeys,
-		Timeout: timeout, Rejoin: rejoin, Readiness: boundary.Recovering,
+		Timeout: timeout, Rejoin: rejoin, Readiness: boundary.Recovering, Witness: n.witnesses.ask,
 	}, handle, o.Log)
 	if err != nil {
 		return nil, nil, err

@@ -7,6 +7,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
+	"net/url"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -200,6 +202,9 @@ func run(ctx context.Context, f flags, inject Injector) error {
 	defer api.Close()
 	log := klog.Background()
 	o := f.options()
+	if server, err := url.Parse(api.Config.Host); err == nil {
+		o.APIServer, _ = netip.ParseAddrPort(server.Host) // it stays invalid for a name
+	}
 	if f.faults {
 		if o.Thresholds, err = readThresholds(); err != nil {
 			return err

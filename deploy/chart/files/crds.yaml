@@ -206,6 +206,27 @@ spec:
         type: object
         description: ExternalIPPool is a set of addresses for Egresses, and the nodes that may hold them.
         required: [spec]
+        x-kubernetes-validations:
+        # CEL cannot order IP addresses, so the rule compares their texts, with every group padded to four digits.
+        - rule: >-
+            oldSelf.spec.ipRanges.all(r, r in self.spec.ipRanges) || has(oldSelf.status) && has(oldSelf.status.addresses) &&
+            (!has(oldSelf.status.addresses.allocated) || oldSelf.status.addresses.allocated.all(a,
+            self.spec.ipRanges.exists(r, has(r.cidr) ? cidr(r.cidr).containsIP(a.start) && cidr(r.cidr).containsIP(a.end) :
+           
+            r.start.findAll('[^.:]+|::', 8).map(g, g == '::' ?
+            '0000000000000000000000000000'.substring(4 * size(r.start.findAll('[^:]+')) - 4) :
+            ('0000' + g).substring(size(g))).join().lowerAscii() <=
+            a.start.findAll('[^.:]+|::', 8).map(g, g == '::' ?
+            '0000000000000000000000000000'.substring(4 * size(a.start.findAll('[^:]+')) - 4) :
+            ('0000' + g).substring(size(g))).join().lowerAscii() &&
+            a.end.findAll('[^.:]+|::', 8).map(g, g == '::' ?
+            '0000000000000000000000000000'.substring(4 * size(a.end.findAll('[^:]+')) - 4) :
+            ('0000' + g).substring(size(g))).join().lowerAscii() <=
+            r.end.findAll('[^.:]+|::', 8).map(g, g == '::' ?
+            '0000000000000000000000000000'.substring(4 * size(r.end.findAll('[^:]+')) - 4) :
+            ('0000' + g).substring(size(g))).join().lowerAscii())))
+          message: the ranges must keep every allocated address, as listed in status.addresses.allocated
+          fieldPath: .spec.ipRanges
         properties:
           apiVersion: {type: string}
           kind: {type: string}
@@ -218,9 +239,6 @@ spec:
                 type: array
                 minItems: 1
                 maxItems: 100
-                x-kubernetes-validations:
-                - rule: oldSelf.all(r, r in self)
-                  message: ranges cannot be changed or removed
                 items:
                   type: object
                   properties:
@@ -280,6 +298,23 @@ spec:
                 properties:
                   total: {type: integer}
                   used: {type: integer}
+              addresses:
+                type: object
+                properties:
+                  allocated:
+                    type: array
+                    description: Ranges that cover the addresses in use.
+                    maxItems: 32
+                    items:
+                      type: object
+                      required: [start, end]
+                      properties:
+                        start: {type: string, maxLength: 45}
+                        end: {type: string, maxLength: 45}
+                  released:
+                    type: array
+                    description: Free addresses that were used before, the oldest first. They are allocated last.
+                    items: {type: string}
   # What old manifests say. It has the same fields, so that the API server needs no help to convert objects.
   - name: v1alpha2
     served: true

@@ -1,5 +1,5 @@
 // Package addresses checks which nodes hold the addresses of pools, what the statuses say about that (invariant 3), and
-// when the addresses move (15 to 17).
+// when the addresses change their node or their tenant (15 to 18).
 package addresses
 
 import (
@@ -165,7 +165,7 @@ func (s *snapshot) cordoned() {
 			continue
 		}
 		holder := s.holders[ips[0]][0]
-		if n := s.told.Nodes[holder]; n == nil || !n.Spec.Unschedulable {
+		if n := s.told.Nodes[holder]; n == nil || !isCordoned(n) {
 			continue
 		}
 		if slices.ContainsFunc(eg.Status.Conditions, isOfNode) {
@@ -174,12 +174,19 @@ func (s *snapshot) cordoned() {
 		}
 		var failure *invariant.Failure
 		for _, n := range s.places[ips[0]].Nodes {
-			if failure == nil && !s.told.Nodes[n].Spec.Unschedulable && held[n]+len(ips) <= s.told.Capacity(n) {
+			if failure == nil && !isCordoned(s.told.Nodes[n]) && held[n]+len(ips) <= s.told.Capacity(n) {
 				failure = placementFailure("Egress IP %s is on %s, which is cordoned; %s has room", ips[0], holder, n)
 			}
 		}
 		s.judge.Decide(placeRule, failure)
 	}
+}
+
+// isCordoned reports whether a Node is unschedulable, or an autoscaler has announced its removal.
+func isCordoned(n *corev1.Node) bool {
+	return n.Spec.Unschedulable || slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool {
+		return t.Key == "ToBeDeletedByClusterAutoscaler" || strings.HasPrefix(t.Key, "karpenter.sh/disrupt")
+	})
 }
 
 // isOfNode reports whether a condition is what a node says of itself as the holder of an address.
@@ -204,7 +211,7 @@ func (s *snapshot) evenlySpread() {
 	for _, nodes := range slices.Sorted(maps.Keys(addresses)) {
 		names := strings.Split(nodes, ", ")
 		spread := slices.DeleteFunc(slices.Clone(names),
-			func(n string) bool { return told.Nodes[n].Spec.Unschedulable })
+			func(n string) bool { return isCordoned(told.Nodes[n]) })
 		if len(spread) == 0 {
 			spread = names
 		}

@@ -19,8 +19,6 @@ import (
 var (
 	switchRule = invariant.NewRule(15, "holder-has-switch",
 		"A node whose switch has been down for 20 s holds no address.")
-	failbackRule = invariant.NewRule(16, "no-failback",
-		"With `failback: false`, an address stays on a healthy holder unless its Node, pool or Egress changes.")
 	handoverRule = invariant.NewRule(17, "handover",
 		"On the kernel datapath, the next holder of an address has its open TCP connections, unless a node has a "+
 			"fault.")
@@ -53,8 +51,6 @@ type holding struct {
 	life, hand int
 	egress     string
 	generation int64
-	// stays is set while nothing has happened that lets the address move with failback=false.
-	stays bool
 	// open has the holder's TCP connections. It is emptied by any fault, which may make a handover fail.
 	open []datapath.OpenConnection
 }
@@ -86,11 +82,6 @@ func (c *Moves) noteHoldings() {
 	if c.forgetUncertain(); !c.world.GossipSettled() || c.anyFault() {
 		return
 	}
-	for _, t := range c.holdings { //determinism:ignore they are only counted
-		if t.stays {
-			c.judge.Pass(failbackRule)
-		}
-	}
 	c.holdings = map[netip.Addr]*holding{}
 	for _, o := range invariant.List(c.cluster, kube.KindEgress) {
 		eg := o.(*v1beta1.Egress)
@@ -101,16 +92,14 @@ func (c *Moves) noteHoldings() {
 			slices.ContainsFunc(eg.Status.Conditions, isOfNode) {
 			continue
 		}
-		node := n.Told().Nodes[n.Name()]
-		t := &holding{holder: n, life: n.Life(), hand: n.HandVersion(), egress: eg.Name, generation: eg.Generation,
-			stays: c.cluster.Options.NoFailback && node != nil && !node.Spec.Unschedulable}
+		t := &holding{holder: n, life: n.Life(), hand: n.HandVersion(), egress: eg.Name, generation: eg.Generation}
 		if o := c.world.Options(); o.Datapath == "system" && o.Traffic != "noEncap" {
 			t.open = slices.DeleteFunc(n.Netns().OpenConnections(), func(e datapath.OpenConnection) bool {
 				return e.Proto != packet.ProtoTCP || !e.Replied || e.ReplyDst.Addr() != ip ||
 					c.cluster.ExternalAt(e.ReplySrc.Addr()) == nil
 			})
 		}
-		if t.stays || len(t.open) > 0 {
+		if len(t.open) > 0 {
 			c.holdings[ip] = t
 		}
 	}
@@ -142,7 +131,6 @@ func (c *Moves) ObjectChanged(e kube.Event) {
 	maps.DeleteFunc(c.holdings, func(_ netip.Addr, t *holding) bool {
 		switch e.Kind {
 		case kube.KindNode:
-			t.stays = t.stays && e.Key != t.holder.Name()
 			return e.Type == kube.Deleted
 		case kube.KindEgress:
 			eg := e.Object.(*v1beta1.Egress)
@@ -174,13 +162,8 @@ func (c *Moves) BeforeTold(n *sim.Node, ev any) {
 	}
 }
 
-// judgeMove checks that an address had a reason to leave its holder (invariant 16), and that the next holder has its
-// connections by then (invariant 17).
+// judgeMove checks that the next holder of an address has its connections when it leaves (invariant 17).
 func (c *Moves) judgeMove(ip netip.Addr, t *holding) {
-	if t.stays {
-		c.judge.Decide(failbackRule,
-			invariant.Failf(t.holder.Name(), "it has given up %s, although it is healthy and failback is off", ip))
-	}
 	next := c.world.Holders(ip)
 	if len(next) != 1 {
 		return

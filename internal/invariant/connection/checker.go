@@ -26,7 +26,7 @@ var (
 	sourceRule = invariant.NewRule(4, "egress-source",
 		"A Pod's connection reaches the outside from its Egress IP, or from its node's address if it has no Egress.")
 	keptRule = invariant.NewRule(4, "flushed-flows",
-		"An open UDP, SCTP or ICMP flow leaves its Pod's node with the address that a new one would have.")
+		"An open UDP, SCTP or ICMP flow leaves the cluster with the address that a new one would have.")
 	serviceRule = invariant.NewRule(5, "service",
 		"A connection to a Service reaches an eligible endpoint with the right source, or is rejected or dropped.")
 	stickyRule = invariant.NewRule(5, "same-endpoint",

@@ -12,9 +12,10 @@ import (
 // keptFlows checks that old connections leave the cluster with the address that new ones would have.
 //
 // The kernel translates a connection for its whole life as it began. So when another Egress applies to a Pod, the agent
-// has to flush its UDP, SCTP and ICMP connections; TCP keeps its address. Only Pods of the node itself are checked: an
-// agent does not know which Pods of other nodes leave through it (docs/reference/egress.md).
+// has to flush its UDP, SCTP and ICMP connections; TCP keeps its address. The holder of an Egress IP does so for the
+// Pods of other nodes when their agents tell it to, which is checked while all nodes are quiet.
 func (c *Checker) keptFlows() {
+	quiet := invariant.Quiet(c.cluster) && c.world.GossipSettled()
 	for _, n := range c.world.Nodes() {
 		if n.Unquiet() != "" {
 			continue
@@ -23,18 +24,21 @@ func (c *Checker) keptFlows() {
 			if e.Proto == packet.ProtoTCP || c.cluster.ExternalAt(e.OrigDst.Addr()) == nil {
 				continue
 			}
-			if pod := c.cluster.SourceAt(e.OrigSrc.Addr()); pod != nil && pod.Node == n {
-				c.judgeKept(pod, e)
+			if pod := c.cluster.SourceAt(e.OrigSrc.Addr()); pod != nil && (pod.Node == n || quiet) {
+				c.judgeKept(n, pod, e)
 			}
 		}
 	}
 }
 
-func (c *Checker) judgeKept(pod *sim.Source, e datapath.ConntrackEntry) {
+func (c *Checker) judgeKept(at *sim.Node, pod *sim.Source, e datapath.ConntrackEntry) {
 	n, to := pod.Node, e.OrigDst.Addr()
 	l := c.cluster.View(n).LeavesFor(pod.Pod, to)
 	want := l.IPs
 	switch {
+	case at != n && (len(want) == 0 || !at.Netns().HasAddress(want[0])):
+		return // its packets do not come to this node
+	case at != n:
 	case l.Plain:
 		want = append(slices.Clone(want), n.Transport(to.Is6()))
 	case len(want) == 0, !n.Netns().HasAddress(want[0]):

@@ -17,6 +17,7 @@ import (
 	"towtank/internal/invariant/trials"
 	"towtank/sim"
 	"towtank/sim/kube"
+	"towtank/sim/packet"
 )
 
 // Checker checks one world. It is for one goroutine, as the world is.
@@ -31,6 +32,8 @@ type Checker struct {
 	answers *dns.Checker
 	frames  *frames.Checker
 	moves   *addresses.Moves
+	owners  *addresses.Owners
+	tenants *addresses.Tenants
 	records *records.Checker
 
 	effects  map[*sim.Node]int // as of the last step
@@ -52,6 +55,7 @@ func New(w *sim.World, j *invariant.Judge) *Checker {
 	sender := trials.NewSender(h, j)
 	c := &Checker{Cluster: h, Judge: j, Policies: policy.New(h, sender, j), world: w, frames: frames.New(h, j),
 		moves: addresses.NewMoves(h, j), records: records.New(h, sender, j), effects: map[*sim.Node]int{}}
+	c.owners, c.tenants = addresses.NewOwners(h, j), addresses.NewTenants(h, j)
 	c.answers = dns.New(h, sender, j, c.Policies)
 	c.Connections = connection.New(h, sender, j, c.Policies)
 	c.Nodes = node.New(h, sender, j, c.Connections)
@@ -61,14 +65,21 @@ func New(w *sim.World, j *invariant.Judge) *Checker {
 		c.answers.BeforeTold(n, ev)
 		c.Nodes.BeforeTold(n, ev)
 		c.moves.BeforeTold(n, ev)
+		c.owners.BeforeTold(n, ev)
 		h.BeforeTold(n, ev)
 	}
 	w.Kube.AddObserver(func(e kube.Event) {
 		c.answers.ObjectChanged(e)
 		h.ObjectChanged(e)
 		c.moves.ObjectChanged(e)
+		c.owners.ObjectChanged(e)
+		c.tenants.ObjectChanged(e)
 	})
-	w.OnFrame, w.OnUnauthenticated, w.OnArrival = c.frames.Frame, c.frames.Unauthenticated, c.arrived
+	w.OnFrame = func(from string, p *packet.Packet) {
+		c.frames.Frame(from, p)
+		c.owners.Frame(from, p)
+	}
+	w.OnUnauthenticated, w.OnArrival = c.frames.Unauthenticated, c.arrived
 	w.OnAnswer, w.OnQuery = c.answers.Answered, c.answers.Queried
 	w.OnProgramWrite, w.BeforeEffect = c.Nodes.ProgramWrites, c.Nodes.BeforeEffect
 	return c
@@ -105,6 +116,7 @@ func (c *Checker) AtStep() []invariant.Result {
 // AfterStep notes what a step of a scenario has changed, before time passes.
 func (c *Checker) AfterStep() {
 	c.Cluster.AfterStep()
+	c.owners.AfterStep()
 	c.answers.FollowDelays(false)
 }
 
@@ -121,6 +133,8 @@ func (c *Checker) AfterSettle() []invariant.Result {
 		c.restarts = 0
 		addresses.Check(c.Cluster, c.Judge)
 		c.moves.AfterSettle()
+		c.owners.AfterSettle()
+		c.tenants.AfterSettle()
 		c.Connections.AfterSettle()
 		c.Policies.AfterSettle()
 	}

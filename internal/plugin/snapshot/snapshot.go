@@ -49,10 +49,7 @@ type Object struct {
 
 // Of returns the snapshot of a node with these objects, whose agent has these tables.
 func Of(t *tables.Tables, objects []datapath.Object) *Node {
-	n := &Node{Version: version.Source(), Config: *t.Cfg, Features: t.Features, Members: boundary.MembersEvent{
-		Alive: slices.Clone(t.Alive), Joined: t.MembersKnown, EarlierRelease: t.EarlierRelease,
-		FirstRelease: t.FirstRelease, HashOnly: t.HashOnly, Readiness: t.Readiness,
-	}}
+	n := &Node{Version: version.Source(), Config: *t.Cfg, Features: t.Features, Members: t.Members()}
 	for _, name := range slices.Sorted(maps.Keys(t.Ports)) {
 		n.Ports = append(n.Ports, t.Ports[name])
 	}

@@ -107,6 +107,9 @@ func (in *EgressList) DeepCopyObject() runtime.Object {
 // DeepCopyInto copies the receiver into out.
 func (in *ExternalIPPool) DeepCopyInto(out *ExternalIPPool) {
 	*out = *in
+	if a := in.Status.Addresses; a != nil {
+		out.Status.Addresses = &ExternalIPPoolAddresses{slices.Clone(a.Allocated), slices.Clone(a.Released)}
+	}
 	in.ObjectMeta.DeepCopyInto(&out.ObjectMeta)
 	in.Spec.DeepCopyInto(&out.Spec)
 }

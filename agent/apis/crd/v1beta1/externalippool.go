@@ -43,7 +43,21 @@ type SubnetInfo struct {
 // ExternalIPPoolStatus is what is observed.
 type ExternalIPPoolStatus struct {
 	Usage ExternalIPPoolUsage `json:"usage,omitempty"`
+	// Addresses is nil until a controller of version 0.5 or later has seen the pool.
+	Addresses *ExternalIPPoolAddresses `json:"addresses,omitempty"`
 }
+
+// ExternalIPPoolAddresses says which addresses of a pool are used, and which were.
+type ExternalIPPoolAddresses struct {
+	// Allocated covers the addresses that are used. The API server rejects ranges that do not contain them.
+	Allocated []IPRange `json:"allocated,omitempty"`
+	// Released has free addresses that were used before, in the order of their release. They are allocated last.
+	Released []string `json:"released,omitempty"`
+}
+
+// AnnotationAllocated lists the addresses in the spec of an Egress that the controller has chosen, separated by commas.
+// The controller never removes any other address from the spec.
+const AnnotationAllocated = "towtank.io/allocated-addresses"
 
 // ExternalIPPoolUsage counts the addresses of a pool.
 type ExternalIPPoolUsage struct {

@@ -1,0 +1,82 @@
+package pods
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/boundary"
+	"towtank/agent/internal/reads"
+	"towtank/agent/internal/state"
+	"towtank/agent/internal/status"
+	"towtank/agent/pools"
+)
+
+// takeOutIfVanished takes out a sandbox that has lost both its interface and its Pod. A runtime that has lost a
+// container sends no DEL for it, and some runtimes never send a GC.
+func (p *Pods) takeOutIfVanished(unit string) {
+	s := p.wanted.Get(unit)
+	if s == nil || s.PodName == "" || !p.view.Synced(needs...) || p.called.Has(s.Attachment) ||
+		p.view.Links.Has(s.HostIf) || p.view.IsOfItsPod(s) {
+		return
+	}
+	p.takeOutIfGone(s)
+}
+
+// keepRecorded writes the addresses of running Pods into the status of an IPPool again if it has lost them, as after a
+// restore of etcd. No other node reaches such a Pod, and another Pod could get its address.
+func (p *Pods) keepRecorded() {
+	status.NewWriter(p.env, status.Statuses[*v1beta1.IPPool]{
+		Kind: boundary.KindIPPool, Objects: p.state.IPPools.Table,
+		Want: func(pool *v1beta1.IPPool) (*v1beta1.IPPool, func()) { return p.withRunning(pool), nil },
+	})
+}
+
+// withRunning returns a pool with the missing addresses of this node's Pods, or nil if none is missing.
+func (p *Pods) withRunning(pool *v1beta1.IPPool) (next *v1beta1.IPPool) {
+	if !p.view.Synced(needs...) || !p.view.Synced(state.Restored, boundary.KindIPPool) {
+		return nil
+	}
+	for _, unit := range reads.Keys(p.pooled.Keyed, strings.Compare) {
+		s := p.wanted.Get(unit)
+		for _, prefix := range s.IPs {
+			ip := prefix.Addr()
+			if p.view.Pooled.Has(ip) || !p.view.IsOfItsPod(s) || p.called.Has(s.Attachment) || !p.isNewest(s) {
+				continue
+			}
+			if with := p.recorded(pool, s, ip); with != nil {
+				pool, next = with, with
+			}
+		}
+	}
+	return next
+}
+
+// isNewest reports whether a sandbox is the one whose addresses its Pod uses.
+func (p *Pods) isNewest(s *state.Sandbox) bool {
+	all := p.view.SandboxesOf.Get(s.PodKey())
+	return len(all) > 0 && all[0].Attachment == s.Attachment
+}
+
+// recorded returns a pool whose status gives an address to a sandbox, or nil if the pool cannot or need not.
+func (p *Pods) recorded(pool *v1beta1.IPPool, s *state.Sandbox, ip netip.Addr) *v1beta1.IPPool {
+	if slices.ContainsFunc(pool.Status.IPAddresses, func(a v1beta1.IPAddressState) bool {
+		return a.IPAddress == ip.String() && a.Owner.Pod != nil
+	}) {
+		return nil
+	}
+	var others []*v1beta1.IPPool
+	for _, name := range reads.Keys(p.state.IPPools.Keyed, strings.Compare) {
+		others = append(others, p.state.IPPools.Get(name))
+	}
+	owner := pools.OwnerOf(p.state.Pods.Get(s.PodKey()), s.Attachment, p.env.Cfg.NodeName)
+	if slices.ContainsFunc(pool.Status.IPAddresses, func(a v1beta1.IPAddressState) bool {
+		return pools.Same(a.Owner, owner) && a.Owner.Pod != nil && a.Owner.Pod.Node != owner.Pod.Node
+	}) {
+		return nil // a later Pod of that name runs on another node
+	}
+	with, _, _ := pools.Take(pool, pools.Claim{Owner: owner, V6: ip.Is6(), IP: ip,
+		Usable: func(a netip.Addr) error { return pools.Before(pool, others, a) }}) // an error means that it cannot
+	return with
+}

@@ -1,0 +1,218 @@
+package pools
+
+import (
+	"maps"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/boundary"
+	"towtank/agent/serviceip"
+)
+
+// External firewalls know a tenant by its address. So an Egress or a Service that has lost its address gets the same one
+// back if it can, and an address that was released is given to another tenant only if no other one is free.
+
+// release is an address that was used and is not any more.
+type release struct {
+	ip netip.Addr
+	user
+}
+
+// mostReleased is how many released addresses the controller remembers for each pool.
+const mostReleased = 256
+
+// noteReleases compares the used addresses with those of the last turn.
+func (c *Controller) noteReleases(used map[netip.Addr]user) {
+	if c.used == nil {
+		c.readStatuses()
+	}
+	c.released = slices.DeleteFunc(c.released, func(r release) bool { _, is := used[r.ip]; return is })
+	for _, ip := range slices.SortedFunc(maps.Keys(c.used), netip.Addr.Compare) {
+		if _, is := used[ip]; !is {
+			c.released = append(c.released, release{ip, c.used[ip]})
+		}
+	}
+	c.used = maps.Clone(used)
+	newer := map[string]int{}
+	for i, r := range slices.Backward(c.released) {
+		if newer[r.pool]++; newer[r.pool] > mostReleased {
+			c.released = slices.Delete(c.released, i, i+1)
+		}
+	}
+}
+
+// readStatuses recalls what an earlier controller has used and released.
+func (c *Controller) readStatuses() {
+	c.used = map[netip.Addr]user{}
+	for _, name := range slices.Sorted(maps.Keys(c.pools)) {
+		status := c.pools[name].Status.Addresses
+		if status == nil {
+			continue
+		}
+		for _, text := range status.Released {
+			if ip, err := netip.ParseAddr(text); err == nil {
+				c.released = append(c.released, release{ip, user{pool: name}})
+			}
+		}
+		allocated, err := readPool(&v1beta1.ExternalIPPool{Spec: v1beta1.ExternalIPPoolSpec{IPRanges: status.Allocated}})
+		if err != nil || allocated.total() > int64(c.pools[name].Status.Usage.Used) {
+			continue // the ranges were merged, and have free addresses too
+		}
+		for _, s := range allocated.spans {
+			for ip := s.first; s.contains(ip); ip = ip.Next() {
+				c.used[ip] = user{pool: name}
+			}
+		}
+	}
+}
+
+// inCondition finds what allocation has written. The condition of a Service has no field for an address.
+var inCondition = regexp.MustCompile(allocationPrefix + `(\S+) of pool ([^\s,;]+)`)
+
+// lastOwn returns the addresses that an object has had last, from any pool.
+func (c *Controller) lastOwn(eg *v1beta1.Egress) (list []v1beta1.EgressAddress) {
+	if last := c.last[eg.Name]; last.uid == eg.UID {
+		return last.addresses
+	}
+	for _, m := range inCondition.FindAllStringSubmatch(condition(eg).Message, -1) {
+		list = append(list, v1beta1.EgressAddress{IP: m[1], Pool: m[2]})
+	}
+	return list
+}
+
+// lastAddresses is what lastOwn returns for an object that the controller has seen.
+type lastAddresses struct {
+	uid       types.UID
+	addresses []v1beta1.EgressAddress
+}
+
+// remember notes the addresses that an object has now, and the last one of each pool that gives it none.
+func (c *Controller) remember(k *claim) {
+	var list []v1beta1.EgressAddress
+	for _, a := range k.want {
+		if a.Pool != "" && slices.Contains(k.has, a.IP) {
+			list = append(list, a)
+		}
+	}
+	for _, a := range k.want {
+		for _, last := range k.last {
+			listed := slices.ContainsFunc(list, func(o v1beta1.EgressAddress) bool { return o.IP == last.IP })
+			if a.IP == "" && last.Pool == a.Pool && !listed {
+				list = append(list, last)
+			}
+		}
+	}
+	k.last, c.last[k.eg.Name] = list, lastAddresses{k.eg.UID, list}
+}
+
+// ofNamesake returns the addresses that a deleted object with the same name has released, the latest first.
+func (c *Controller) ofNamesake(eg *v1beta1.Egress) (list []v1beta1.EgressAddress) {
+	for _, r := range slices.Backward(c.released) {
+		if r.egress == eg.Name {
+			list = append(list, v1beta1.EgressAddress{IP: r.ip.String(), Pool: r.pool})
+		}
+	}
+	return list
+}
+
+// giveBack fills missing addresses with earlier ones that are free.
+func (c *Controller) giveBack(k *claim, earlier []v1beta1.EgressAddress, pools map[string]*pool,
+	used map[netip.Addr]user) {
+	for i := range k.want {
+		for _, last := range earlier {
+			ip, err := boundary.ParseAddr(last.IP)
+			_, taken := used[ip]
+			if a, p := k.want[i], pools[last.Pool]; a.IP == "" && a.Pool == last.Pool && p != nil && err == nil &&
+				!taken && p.contains(ip) && slices.Contains(k.families, ip.Is6()) && c.network.owner(ip, true) == "" {
+				k.take(i, ip, used)
+			}
+		}
+	}
+}
+
+// nextFree returns the first free address that was not released, or else the one that was released longest ago.
+func (c *Controller) nextFree(p *pool, families []bool, used map[netip.Addr]user) (free netip.Addr, own string) {
+	released := make(map[netip.Addr]bool, len(c.released))
+	for _, r := range c.released {
+		released[r.ip] = true
+	}
+	free, own = p.firstFree(families, c.network, func(ip netip.Addr) bool {
+		_, taken := used[ip]
+		return taken || released[ip]
+	})
+	for _, r := range c.released {
+		if _, taken := used[r.ip]; !free.IsValid() && !taken && p.contains(r.ip) &&
+			slices.Contains(families, r.ip.Is6()) && c.network.owner(r.ip, false) == "" {
+			free = r.ip
+		}
+	}
+	return free, own
+}
+
+// chosen returns the addresses in the spec of an Egress that the controller has chosen. The user wrote the others.
+func chosen(eg *v1beta1.Egress) []string {
+	return strings.FieldsFunc(eg.Annotations[v1beta1.AnnotationAllocated], comma)
+}
+
+// mayErase reports whether the controller may take an address away. It may not if the user wrote it.
+func (k *claim) mayErase(a v1beta1.EgressAddress) bool {
+	if serviceip.IsService(k.eg) {
+		return a.IP != k.requested
+	}
+	return slices.Contains(chosen(k.eg), a.IP)
+}
+
+// annotate records in a copy of the claim's Egress which of the wanted addresses the controller has chosen.
+func (k *claim) annotate(eg *v1beta1.Egress) {
+	var ours []string
+	for i, a := range k.eg.Spec.Addresses() {
+		if now := k.want[i].IP; now != "" && (now != a.IP || k.mayErase(a)) {
+			ours = append(ours, now)
+		}
+	}
+	if eg.Annotations == nil {
+		eg.Annotations = map[string]string{}
+	}
+	eg.Annotations[v1beta1.AnnotationAllocated] = strings.Join(ours, ",")
+}
+
+// mostAllocated is the limit of status.addresses.allocated in the definition of ExternalIPPools.
+const mostAllocated = 32
+
+// addressesOf returns status.addresses for a pool.
+func (c *Controller) addressesOf(name string, p *pool) *v1beta1.ExternalIPPoolAddresses {
+	status := &v1beta1.ExternalIPPoolAddresses{}
+	for _, r := range c.released {
+		if r.pool == name && p.contains(r.ip) {
+			status.Released = append(status.Released, r.ip.String())
+		}
+	}
+	var spans []span
+	for _, ip := range slices.SortedFunc(maps.Keys(c.used), netip.Addr.Compare) {
+		switch last := len(spans) - 1; {
+		case c.used[ip].pool != name:
+		case last >= 0 && spans[last].last.Next() == ip && p.spanOf(ip) == p.spanOf(spans[last].last):
+			spans[last].last = ip
+		default:
+			spans = append(spans, span{ip, ip})
+		}
+	}
+	// Too many are merged, within each range of the pool first. The API server then rejects more changes than it must.
+	for _, anywhere := range []bool{false, true} {
+		for i := len(spans) - 1; i > 0 && len(spans) > mostAllocated; i-- {
+			if a, b := spans[i-1], spans[i]; p.spanOf(a.first) == p.spanOf(b.last) ||
+				anywhere && a.first.Is6() == b.last.Is6() {
+				spans = slices.Replace(spans, i-1, i+1, span{a.first, b.last})
+			}
+		}
+	}
+	for _, s := range spans {
+		status.Allocated = append(status.Allocated, v1beta1.IPRange{Start: s.first.String(), End: s.last.String()})
+	}
+	return status
+}

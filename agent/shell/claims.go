@@ -1,0 +1,68 @@
+package shell
+
+import (
+	"encoding/json"
+	"slices"
+
+	"github.com/hashicorp/memberlist"
+
+	"towtank/agent/boundary"
+)
+
+// claimsPrefix begins a list of boundary.Claim in JSON. It is a gossip message, or a word of LocalState. Earlier
+// releases ignore both.
+const claimsPrefix = "claims:"
+
+// claimsPerMessage keeps a message within one UDP packet if node names have a usual length.
+const claimsPerMessage = 6
+
+// Claim is agent.Seams.Claim.
+func (m *Members) Claim(claims []boundary.Claim) { m.mergeClaims(claims) }
+
+// mergeClaims records claims, and passes the new ones on by gossip.
+func (m *Members) mergeClaims(claims []boundary.Claim) {
+	m.mu.Lock()
+	news := m.claims.Merge(claims)
+	m.mu.Unlock()
+	if len(news) == 0 {
+		return
+	}
+	m.tell()
+	for some := range slices.Chunk(news, claimsPerMessage) {
+		m.queueClaims(some)
+	}
+}
+
+func (m *Members) queueClaims(claims []boundary.Claim) {
+	const largest = 1100 // memberlist's packets have 1,400 bytes, and a larger message would never be sent
+	if text := encodeClaims(claims); len(text) <= largest || len(claims) == 1 {
+		m.broadcasts.QueueBroadcast(broadcast(text))
+		return
+	}
+	m.queueClaims(claims[:len(claims)/2])
+	m.queueClaims(claims[len(claims)/2:])
+}
+
+// encodeClaims returns a text without spaces.
+func encodeClaims(claims []boundary.Claim) string {
+	data, _ := json.Marshal(claims) // it cannot fail for these types
+	return claimsPrefix + string(data)
+}
+
+// receiveClaims takes the text that follows claimsPrefix.
+func (m *Members) receiveClaims(text string) {
+	var claims []boundary.Claim
+	if err := json.Unmarshal([]byte(text), &claims); err != nil {
+		m.log.Error(err, "The claims of another agent could not be read")
+		return
+	}
+	m.mergeClaims(claims)
+}
+
+// broadcast is a memberlist.UniqueBroadcast.
+type broadcast string
+
+func (b broadcast) Message() []byte                     { return []byte(b) }
+func (broadcast) Invalidates(memberlist.Broadcast) bool { return false }
+func (broadcast) UniqueBroadcast()                      {}
+func (broadcast) Finished()                             {}

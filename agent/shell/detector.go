@@ -1,0 +1,114 @@
+package shell
+
+import (
+	"math/rand/v2"
+	"net/netip"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+
+	"towtank/internal/plugin/membership"
+)
+
+// pingsAtOnce limits the pings that are under way, because each has a socket.
+const pingsAtOnce = 64
+
+// noAnswer begins a warning; the name of the node follows.
+const noAnswer = "no answer "
+
+// detectorSeams connects the failure detector to the real clock and network. The detector runs under mu.
+func (m *Members) detectorSeams() membership.Seams {
+	return membership.Seams{
+		Now: time.Now, Random: rand.IntN, Changed: m.tell,
+		After: func(d time.Duration, f func()) { time.AfterFunc(d, func() { m.locked(f) }) },
+		Ping: func(name string, done func(bool)) {
+			addr := m.addressOf(name)
+			go func() {
+				m.pinging <- struct{}{}
+				replied := !m.stopped() && m.cfg.Ping(addr)
+				<-m.pinging
+				m.locked(func() { done(replied) })
+			}()
+		},
+		Witness: func(done func(membership.Testimony)) {
+			go func() {
+				testimony := m.askWitness()
+				m.locked(func() { done(testimony) })
+			}()
+		},
+		Join: func(name string) {
+			if addr, known := m.peers[name]; known && m.list != nil {
+				// It fails at once if no agent listens there; one that is only late is asked again.
+				go func() { _, _ = m.list.Join([]string{m.portOf(addr)}) }()
+			}
+		},
+		Warn:    func(name string) { go m.warnAll(name) },
+		Sharing: func() int { return len(m.sharing) },
+		Dead: func(name string) {
+			delete(m.strangers, name)
+			if _, known := m.peers[name]; !known {
+				m.forget(name)
+			}
+		},
+	}
+}
+
+// locked runs f under mu, unless this agent is ending.
+func (m *Members) locked(f func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.stopped() {
+		f()
+	}
+}
+
+// addressOf returns where a node was heard last, or else where its Node says that it is. The caller holds mu.
+func (m *Members) addressOf(name string) netip.Addr {
+	if addr, heard := m.heardAt[name]; heard {
+		return addr
+	}
+	return m.peers[name]
+}
+
+// forget drops what is known about a node that is neither a peer nor a member. The caller holds mu.
+func (m *Members) forget(name string) {
+	delete(m.earlier, name)
+	delete(m.readiness, name)
+	delete(m.claimless, name)
+	delete(m.heardAt, name)
+	m.claims.Forget(name)
+}
+
+func (m *Members) askWitness() membership.Testimony {
+	if m.cfg.Witness == nil {
+		return membership.NoWitness
+	}
+	switch replied, exists := m.cfg.Witness(); {
+	case replied:
+		return membership.WitnessReplied
+	case exists:
+		return membership.WitnessSilent
+	}
+	return membership.NoWitness
+}
+
+// warnAll tells the agents that take turns that a node does not answer pings any more. Gossip would take longer, and
+// pass by agents of earlier releases, which drop it.
+func (m *Members) warnAll(name string) {
+	var to []memberlist.Address
+	m.mu.Lock()
+	for other := range m.sharing {
+		if addr, known := m.peers[other]; known && other != m.cfg.Node {
+			to = append(to, memberlist.Address{Addr: m.portOf(addr), Name: other})
+		}
+	}
+	m.mu.Unlock()
+	for _, a := range to {
+		_ = m.list.SendToAddress(a, []byte(noAnswer+name)) // the others whose turn it is send it, too
+	}
+}
+
+func addrOf(n *memberlist.Node) netip.Addr {
+	a, _ := netip.AddrFromSlice(n.Addr)
+	return a.Unmap()
+}

@@ -1,0 +1,151 @@
+package addresses
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/invariant"
+	"towtank/internal/invariant/history"
+	"towtank/scenarios/reference"
+	"towtank/sim/kube"
+)
+
+var tenantRule = invariant.NewRule(18, "same-tenant",
+	"An Egress or a Service keeps its address from a pool, or gets it back, unless it has given the address up.")
+
+// Tenants checks that an address changes its tenant only after that tenant gave it up.
+type Tenants struct {
+	cluster *history.Cluster
+	judge   *invariant.Judge
+	leases  map[netip.Addr]lease
+}
+
+// lease is an address that a tenant had at a settle.
+type lease struct {
+	uid        types.UID
+	name, pool string
+	// index is the position among the tenant's addresses.
+	index int
+}
+
+// tenant is what an Egress or a Service asks for, and has.
+type tenant struct {
+	uid  types.UID
+	name string
+	// addresses has a pool for each address that it wants, and the address if it has or names one.
+	addresses []v1beta1.EgressAddress
+	// named has those that the user wrote.
+	named     []string
+	allocated bool
+}
+
+func tenantOf(object any) (t tenant, ok bool) {
+	switch o := object.(type) {
+	case *v1beta1.Egress:
+		t = tenant{uid: o.UID, name: "Egress " + o.Name, addresses: o.Spec.Addresses()}
+		for _, a := range t.addresses {
+			if !slices.Contains(strings.Split(o.Annotations["towtank.io/allocated-addresses"], ","), a.IP) {
+				t.named = append(t.named, a.IP)
+			}
+		}
+		t.allocated = slices.ContainsFunc(o.Status.Conditions, func(c v1beta1.EgressCondition) bool {
+			return c.Type == v1beta1.IPAllocated && c.Status == corev1.ConditionTrue
+		})
+		return t, true
+	case *corev1.Service:
+		t = tenant{uid: o.UID, name: "Service " + o.Namespace + "/" + o.Name, named: []string{o.Spec.LoadBalancerIP}}
+		a := v1beta1.EgressAddress{Pool: o.Annotations["service.antrea.io/external-ip-pool"], IP: o.Spec.LoadBalancerIP}
+		if ip, _ := reference.BalancerOf(o); ip.IsValid() && (a.IP == "" || a.IP == ip.String()) {
+			a.IP, t.allocated = ip.String(), true
+		}
+		if o.Spec.Type == corev1.ServiceTypeLoadBalancer {
+			t.addresses = []v1beta1.EgressAddress{a}
+		}
+		return t, true
+	}
+	return t, false
+}
+
+// NewTenants returns a checker.
+func NewTenants(c *history.Cluster, j *invariant.Judge) *Tenants {
+	return &Tenants{cluster: c, judge: j, leases: map[netip.Addr]lease{}}
+}
+
+// ObjectChanged ends the leases that a change gives up.
+func (c *Tenants) ObjectChanged(e kube.Event) {
+	t, isTenant := tenantOf(e.Object)
+	pool, isPool := e.Object.(*v1beta1.ExternalIPPool)
+	if !isTenant && !isPool {
+		return
+	}
+	maps.DeleteFunc(c.leases, func(ip netip.Addr, l lease) bool {
+		switch {
+		case isPool:
+			return pool.Name == l.pool && !kube.PoolContains(pool, ip) || pool.Name != l.pool && kube.PoolContains(pool, ip)
+		case t.uid != l.uid:
+			return false
+		case e.Type == kube.Deleted || l.index >= len(t.addresses):
+			return true
+		}
+		a := t.addresses[l.index]
+		return a.Pool != l.pool || a.IP != "" && a.IP != ip.String() && slices.Contains(t.named, a.IP)
+	})
+}
+
+// AfterSettle compares the addresses of the tenants with their leases, and notes new leases.
+func (c *Tenants) AfterSettle() {
+	w := c.cluster.World
+	if len(w.Nodes()) == 0 || len(w.Kube.List(kube.KindExternalIPPool)) == 0 || w.Controller().Unquiet() != "" {
+		return
+	}
+	cluster := &reference.View{Options: c.cluster.Options, Nodes: map[string]*corev1.Node{}}
+	for _, o := range w.Kube.List(kube.KindNode) {
+		cluster.Nodes[o.(*corev1.Node).Name] = o.(*corev1.Node)
+	}
+	maps.DeleteFunc(c.leases, func(ip netip.Addr, _ lease) bool { return cluster.Belongs(ip, "") })
+	tenants := map[types.UID]tenant{}
+	var all []tenant
+	for _, o := range slices.Concat(w.Kube.List(kube.KindEgress), w.Kube.List(kube.KindService)) {
+		if t, _ := tenantOf(o); len(t.addresses) > 0 {
+			tenants[t.uid], all = t, append(all, t)
+		}
+	}
+	for _, ip := range slices.SortedFunc(maps.Keys(c.leases), netip.Addr.Compare) {
+		l := c.leases[ip]
+		has := tenants[l.uid].addresses[l.index].IP
+		switch {
+		case has == ip.String():
+			c.judge.Pass(tenantRule)
+		case has != "":
+			delete(c.leases, ip)
+			c.judge.Decide(tenantRule, invariant.Failf("", "%s has %s in place of %s, which it has not given up", l.name,
+				has, ip))
+		}
+	}
+	for _, t := range all {
+		for i, a := range t.addresses {
+			if ip, err := netip.ParseAddr(a.IP); err == nil && t.allocated && a.Pool != "" {
+				c.note(ip, lease{t.uid, t.name, a.Pool, i}, tenants)
+			}
+		}
+	}
+}
+
+func (c *Tenants) note(ip netip.Addr, l lease, tenants map[types.UID]tenant) {
+	pool, _ := invariant.Get(c.cluster, kube.KindExternalIPPool, "", l.pool).(*v1beta1.ExternalIPPool)
+	was, leased := c.leases[ip]
+	switch {
+	case pool == nil || !kube.PoolContains(pool, ip):
+	case !leased:
+		c.leases[ip] = l
+	case was.uid != l.uid && tenants[was.uid].addresses[was.index].IP != ip.String(): // Services may share one
+		c.leases[ip] = l
+		c.judge.Decide(tenantRule, invariant.Failf("", "%s has %s, which %s has not given up", l.name, ip, was.name))
+	}
+}

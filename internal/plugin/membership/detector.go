@@ -1,0 +1,361 @@
+// Package membership decides which nodes are alive, and keeps the claims for addresses. Like the agent's loop, it has
+// no goroutine, clock or I/O of its own, so real agents (agent/shell) and simulated ones (sim/gossip) run the same code.
+//
+// The gossip library reports only that an agent does not answer. That agent may be restarting while its node forwards,
+// its node may be off, or this node may have lost its network. Pings tell these cases apart:
+//
+//	          Lost              no ping reply
+//	heard ──────────▶ silent ──────────────────▶ dead
+//	  ▲                 │ Timeout                 ▲ no ping reply, or after 5 minutes
+//	  │                 └────────▶ unattended ────┘
+//	  └──────── Heard, in any state
+//
+// Heard and silent members count as alive. A missing reply is evidence only if this node reaches others, see survey.
+package membership
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"towtank/agent/boundary"
+)
+
+// Seams are the effects of a Detector. No seam may call the Detector, or a function that it was given, before it has
+// returned.
+type Seams struct {
+	Now   func() time.Time
+	After func(d time.Duration, f func())
+	// Ping sends echo requests to a node until it replies, for at most 200 ms.
+	Ping func(node string, done func(replied bool))
+	// Witness tests whether this node reaches its router, or an API server outside the nodes.
+	Witness func(done func(Testimony))
+	// Join tries to exchange the state of the gossip with the agent of a node.
+	Join func(node string)
+	// Warn has the other agents call Warned.
+	Warn func(node string)
+	// Sharing returns how many members take turns to ping.
+	Sharing func() int
+	// Random returns a number from 0 to n-1.
+	Random func(n int) int
+	// Changed is called when Describe has something new. Dead is called first for a member that stops counting.
+	Changed func()
+	Dead    func(node string)
+}
+
+type state int
+
+const (
+	dead state = iota
+	heard
+	silent
+	unattended
+)
+
+// member is what a Detector knows about another node.
+type member struct {
+	name  string
+	state state
+	// pingable is set once the node has replied to a ping. A firewall may block pings for good.
+	pingable bool
+	// deadline ends a silence, and then the time as unattended. A dead member is joined until then.
+	deadline time.Time
+	// busy is set while a ping or a survey for this member is under way.
+	busy bool
+	// due is set if the next tick must ping it, whosever turn that is.
+	due bool
+	// doubted is set if this node has reached no other one during the silence, so that others may count it as dead.
+	doubted bool
+}
+
+const (
+	tickEvery = 200 * time.Millisecond
+	// slowTick is used while no member is silent.
+	slowTick = time.Second
+	// unattendedMost bounds how long a node without an agent is assumed to forward.
+	unattendedMost = 5 * time.Minute
+	// About this many agents ping a silent member in each tick, and try to join it.
+	pingersAim, joinersAim = 10, 2
+)
+
+// Detector is the failure detector of one agent.
+type Detector struct {
+	seams   Seams
+	self    string
+	timeout time.Duration
+	peers   map[string]netip.Addr
+	// members has the heard and the watched members. watched has those that are silent, unattended or recently dead.
+	members, watched map[string]*member
+	// nextTick is when tick runs, or zero.
+	nextTick time.Time
+	network  network
+	missed   bool
+}
+
+// NewDetector returns a detector that knows no members. An agent may be away for timeout while its node replies.
+func NewDetector(self string, timeout time.Duration, seams Seams) *Detector {
+	return &Detector{seams: seams, self: self, timeout: timeout, members: map[string]*member{},
+		watched: map[string]*member{}}
+}
+
+// SetPeers says which Nodes exist. The Detector keeps the map.
+func (d *Detector) SetPeers(peers map[string]netip.Addr) { d.peers = peers }
+
+// Heard records that the agent of a node answers.
+func (d *Detector) Heard(name string) {
+	was := d.members[name]
+	if name == d.self || was != nil && was.state == heard {
+		return
+	}
+	m := &member{name: name, state: heard} // a new value, so that late replies about the old one change nothing
+	d.members[name] = m
+	delete(d.watched, name)
+	if was != nil {
+		m.pingable, d.missed = was.pingable, d.missed || was.doubted
+	}
+	if was == nil || was.state != silent || !m.pingable {
+		d.tryPings(m, time.Second)
+	}
+	d.seams.Changed()
+}
+
+// tryPings finds out whether a node replies to pings. One that has just booted may do so only after its agent has let
+// them in.
+func (d *Detector) tryPings(m *member, retryAfter time.Duration) {
+	d.seams.Ping(m.name, func(replied bool) {
+		m.pingable = m.pingable || replied
+		if replied || retryAfter >= time.Minute {
+			return
+		}
+		d.seams.After(retryAfter, func() {
+			if d.members[m.name] == m && m.state == heard {
+				d.tryPings(m, 2*retryAfter)
+			}
+		})
+	})
+}
+
+// Left records that an agent has said that it leaves, or that its Node is gone.
+func (d *Detector) Left(name string) {
+	if d.members[name] != nil {
+		delete(d.members, name)
+		delete(d.watched, name)
+		d.seams.Changed()
+	}
+}
+
+// Lost records that the agent of a member has stopped answering.
+func (d *Detector) Lost(name string) {
+	if m := d.members[name]; m != nil && m.state == heard {
+		d.watch(m, silent)
+		m.due = true
+		d.look(m)
+	}
+}
+
+// Adopt has an agent that starts watch a member that another agent reports as silent, or as unattended.
+func (d *Detector) Adopt(name string, isUnattended bool) {
+	if d.members[name] != nil || name == d.self {
+		return
+	}
+	m := &member{name: name, state: silent, pingable: isUnattended}
+	if isUnattended {
+		m.state = unattended
+	}
+	d.watch(m, m.state)
+	d.tryPings(m, time.Minute)
+}
+
+// Await is for an agent that starts and finds no agent that could tell it who is alive. Not having heard of a node is
+// no evidence, so all other peers count as silent until pings show that they are dead. Await calls done after the first
+// ping of each, which may be at once.
+func (d *Detector) Await(done func()) {
+	pending := 1
+	finish := func() {
+		if pending--; pending == 0 {
+			done()
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(d.peers)) {
+		if d.members[name] != nil || name == d.self {
+			continue
+		}
+		m := &member{name: name, busy: true}
+		d.watch(m, silent)
+		pending++
+		d.seams.Ping(name, func(replied bool) {
+			if m.pingable = replied; replied || !d.watches(m) {
+				m.busy = false
+				finish()
+				return
+			}
+			d.survey(name, false, func(r reach) {
+				if m.busy = false; r == connected && d.watches(m) {
+					d.declare(m, dead)
+				}
+				finish()
+			})
+		})
+	}
+	finish()
+}
+
+// Warned has a silent member pinged now, because another agent got no reply. No node is dead by hearsay.
+func (d *Detector) Warned(name string) {
+	if m := d.watched[name]; m != nil && m.state == silent && !d.network.isolated {
+		m.due = true
+		d.look(m)
+	}
+}
+
+// IsWatched reports whether a member has stopped answering recently.
+func (d *Detector) IsWatched(name string) bool { return d.watched[name] != nil }
+
+// Silent returns the members that do not answer, and still count as alive, sorted.
+func (d *Detector) Silent() []string { return d.namesIn(silent) }
+
+// Unattended returns the nodes that reply to pings, and whose agents have been away for longer than the timeout, sorted.
+func (d *Detector) Unattended() []string { return d.namesIn(unattended) }
+
+func (d *Detector) namesIn(s state) (names []string) {
+	for _, name := range slices.Sorted(maps.Keys(d.watched)) {
+		if d.watched[name].state == s {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// Describe sets the fields Isolated, Unattended and Missed of an event. It reports Missed only once.
+func (d *Detector) Describe(e *boundary.MembersEvent) {
+	e.Isolated, e.Unattended = d.network.outdated, d.Unattended()
+	e.Missed, d.missed = d.missed, false
+}
+
+// IsMyTurn reports whether this agent is, this time, one of the few that do something for all.
+func (d *Detector) IsMyTurn() bool { return d.seams.Random(max(d.seams.Sharing(), 1)) < pingersAim }
+
+// JoinByTurn tries to join a peer if it is this agent's turn. The others hear of the result by gossip.
+func (d *Detector) JoinByTurn(name string) {
+	if _, known := d.peers[name]; known && d.seams.Random(len(d.peers)+1) <= joinersAim {
+		d.seams.Join(name)
+	}
+}
+
+func (d *Detector) watches(m *member) bool { return d.watched[m.name] == m }
+
+func (d *Detector) watch(m *member, s state) {
+	m.state, m.deadline = s, d.seams.Now().Add(d.timeout)
+	d.members[m.name], d.watched[m.name] = m, m
+	if s == unattended {
+		m.deadline = d.seams.Now().Add(unattendedMost)
+		d.tickIn(slowTick)
+	} else {
+		d.tickIn(tickEvery)
+	}
+}
+
+// tickIn has tick run after a time, unless it runs earlier.
+func (d *Detector) tickIn(wait time.Duration) {
+	at := d.seams.Now().Add(wait)
+	if !d.nextTick.IsZero() && !at.Before(d.nextTick) {
+		return
+	}
+	d.nextTick = at
+	d.seams.After(wait, func() {
+		if d.nextTick.Equal(at) {
+			d.nextTick = time.Time{}
+			d.tick()
+		}
+	})
+}
+
+func (d *Detector) tick() {
+	if d.network.outdated {
+		d.reconnect()
+		d.tickIn(tickEvery)
+	}
+	if d.network.isolated {
+		return
+	}
+	for _, name := range slices.Sorted(maps.Keys(d.watched)) {
+		m := d.watched[name]
+		if m.state != silent && !d.seams.Now().Before(m.deadline) {
+			d.forget(m)
+			continue
+		}
+		d.look(m)
+		d.JoinByTurn(name) // the gossip library forgets a member that it has given up
+		if m.state == unattended {
+			d.tickIn(slowTick)
+		} else {
+			d.tickIn(tickEvery)
+		}
+	}
+}
+
+func (d *Detector) forget(m *member) {
+	delete(d.members, m.name)
+	delete(d.watched, m.name)
+	if m.state == unattended {
+		d.seams.Changed()
+	}
+}
+
+// look pings a watched member, if that is due. All agents ping when a silence begins and ends. In between they take
+// turns, and the one that gets no reply warns the others.
+func (d *Detector) look(m *member) {
+	if m.busy || m.state == dead || d.network.isolated {
+		return
+	}
+	late := !d.seams.Now().Before(m.deadline)
+	byTurn := !m.due && !late
+	if !late && (!m.pingable || byTurn && m.state == silent && !m.doubted && !d.IsMyTurn()) {
+		return
+	}
+	m.busy, m.due = true, false
+	d.seams.Ping(m.name, func(replied bool) {
+		m.busy = false
+		switch {
+		case !d.watches(m) || d.network.isolated:
+		case !replied:
+			d.judge(m, late, byTurn)
+		case late && m.state == silent:
+			m.pingable = true
+			d.declare(m, unattended)
+		}
+	})
+}
+
+// judge decides about a member whose node has not replied.
+func (d *Detector) judge(m *member, late, warn bool) {
+	m.busy = true
+	d.survey(m.name, late, func(r reach) {
+		m.busy = false
+		switch {
+		case !d.watches(m) || d.network.isolated:
+		case r == isolated:
+			d.isolate()
+		case r == alone && !late:
+			m.doubted = true
+		default:
+			if warn && m.state == silent {
+				d.seams.Warn(m.name)
+			}
+			d.declare(m, dead)
+		}
+	})
+}
+
+// declare ends a silence.
+func (d *Detector) declare(m *member, s state) {
+	if s == unattended {
+		d.watch(m, s)
+	} else if m.state == unattended {
+		m.deadline = time.Time{}
+	}
+	m.state = s
+	d.seams.Dead(m.name)
+	d.seams.Changed()
+}

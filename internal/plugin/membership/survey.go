@@ -1,0 +1,163 @@
+package membership
+
+import (
+	"maps"
+	"slices"
+	"time"
+)
+
+// Testimony is the result of Seams.Witness.
+type Testimony int
+
+// The results.
+const (
+	// NoWitness means that the node has nobody to ask.
+	NoWitness Testimony = iota
+	WitnessSilent
+	WitnessReplied
+)
+
+// reach is how much of the network this node reaches.
+type reach int
+
+const (
+	// isolated: this node reaches at most a minority of the nodes, and no witness. Its own network has failed, so it
+	// declares no member dead.
+	isolated reach = iota
+	// alone: it reaches a witness, but none of several other nodes. It waits for the timeout.
+	alone
+	// unsure: there is nobody to ask, as in a cluster of two nodes without a witness.
+	unsure
+	connected
+)
+
+// network is what a Detector knows about this node's own network.
+type network struct {
+	isolated bool
+	// outdated is set from the isolation until this node has exchanged state with another one, or has tried to for the
+	// timeout. Other nodes may have taken its addresses meanwhile.
+	outdated bool
+	giveUp   time.Time
+	// surveying is set while reconnect waits for a survey.
+	surveying bool
+}
+
+// sampleSize is how many other nodes a survey asks.
+const sampleSize = 4
+
+// survey finds out what this node reaches, apart from a suspect. A node that blocks pings is asked only if the survey
+// is late, because it takes the gossip a while to miss all members.
+func (d *Detector) survey(suspect string, late bool, done func(reach)) {
+	sample := slices.DeleteFunc(slices.Sorted(maps.Keys(d.members)), func(name string) bool {
+		m := d.members[name]
+		return name == suspect || m.state != heard && m.state != silent || !m.pingable && !late
+	})
+	for i := range min(len(sample), sampleSize) {
+		j := i + d.seams.Random(len(sample)-i)
+		sample[i], sample[j] = sample[j], sample[i]
+	}
+	t := tally{asked: min(len(sample), sampleSize), pending: 1, hasSuspect: suspect != ""}
+	count := func() {
+		t.pending--
+		if r := t.reach(); done != nil && (t.pending == 0 || r == connected) {
+			report := done
+			done = nil
+			report(r)
+		}
+	}
+	for _, name := range sample[:t.asked] {
+		if m := d.members[name]; !m.pingable {
+			if m.state == heard {
+				t.replies++
+			}
+			continue
+		}
+		t.pending++
+		d.seams.Ping(name, func(replied bool) {
+			if replied {
+				t.replies++
+			}
+			count()
+		})
+	}
+	t.witness = WitnessSilent
+	d.seams.Witness(func(w Testimony) {
+		t.witness = w
+		count()
+	})
+}
+
+// tally has the replies to a survey.
+type tally struct {
+	asked, replies, pending int
+	hasSuspect              bool
+	witness                 Testimony
+}
+
+func (t *tally) reach() reach {
+	nodes := t.asked + 1
+	if t.hasSuspect {
+		nodes++
+	}
+	switch {
+	case 2*(t.replies+1) > nodes, t.replies > 0 && t.witness != WitnessSilent:
+		return connected
+	case t.witness == WitnessReplied && t.asked == 0:
+		return connected
+	case t.witness == WitnessReplied:
+		return alone
+	case t.witness == NoWitness && t.asked == 0:
+		return unsure
+	}
+	return isolated
+}
+
+func (d *Detector) isolate() {
+	d.network.isolated, d.network.outdated = true, true
+	d.tickIn(tickEvery)
+	d.seams.Changed()
+}
+
+// reconnect runs in each tick while the network is outdated.
+func (d *Detector) reconnect() {
+	n := &d.network
+	switch {
+	case !n.isolated && d.seams.Now().After(n.giveUp):
+		d.Exchanged()
+	case !n.isolated:
+		d.joinAny()
+	case !n.surveying:
+		n.surveying = true
+		d.survey("", true, func(r reach) {
+			if n.surveying = false; r != isolated {
+				d.endIsolation()
+			}
+		})
+	}
+}
+
+// endIsolation gives all members their whole timeout again, because the time without a network says nothing about them.
+func (d *Detector) endIsolation() {
+	d.network.isolated, d.network.giveUp = false, d.seams.Now().Add(d.timeout)
+	for _, m := range d.watched { //determinism:ignore each is changed by itself
+		if m.state == silent {
+			m.deadline, m.due = d.network.giveUp, true
+		}
+	}
+	d.joinAny()
+}
+
+// joinAny tries to join a member.
+func (d *Detector) joinAny() {
+	if names := slices.Sorted(maps.Keys(d.members)); len(names) > 0 {
+		d.seams.Join(names[d.seams.Random(len(names))])
+	}
+}
+
+// Exchanged records that this node has received the whole state of another agent, with its claims.
+func (d *Detector) Exchanged() {
+	if n := &d.network; n.outdated && !n.isolated {
+		n.outdated, d.missed = false, true
+		d.seams.Changed()
+	}
+}

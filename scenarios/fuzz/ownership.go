@@ -1,0 +1,191 @@
+package fuzz
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+
+	"towtank/scenarios/lang"
+)
+
+// ownership ends some scenarios with incidents that must not take an address from its holder or from its tenant.
+func (g *generator) ownership() {
+	g.rng = rand.New(rand.NewPCG(g.seed, uint64(ownerStream)<<32))
+	faults := []topic{topicEgress, topicAgents, topicPower, topicNetwork}
+	if g.lost != "" || len(g.nodes) < 2 || slices.ContainsFunc(faults, func(t topic) bool { return !g.mayUse(t) }) ||
+		!g.chance(g.ownershipChance()) {
+		return
+	}
+	g.useNamespace(stage)
+	o := ownership{failover: failover{generator: g, order: slices.Clone(g.nodes)}}
+	g.rng.Shuffle(len(o.order), func(i, j int) { o.order[i], o.order[j] = o.order[j], o.order[i] })
+	if g.chance(25) {
+		o.zoneGatewayIsSlow()
+		g.endEpisode()
+		return
+	}
+	g.stagePool()
+	g.stageEgress("")
+	o.pod = g.stagePod(stage, o.order[len(o.order)-1], "app=victim")
+	incidents := []func(){o.standbyIsCutOff, o.allAgentsRestart, o.cableIsPulled, o.holderBootsWithoutAPI,
+		o.autoscalerRemovesHolder, o.poolIsReplaced, o.nextPodHasAnotherEgress}
+	for _, i := range g.rng.Perm(len(incidents))[:3] {
+		o.placeOn(o.order[0])
+		incidents[i]()
+	}
+	g.endEpisode()
+}
+
+// ownershipChance is higher if addresses stay with their holders, because most of these rules apply only then.
+func (g *generator) ownershipChance() int {
+	sticky := func(l lang.Line) bool {
+		o, ok := l.Step.(lang.Option)
+		return ok && slices.Contains(o.Settings, lang.Setting{Key: "failback", Value: "false"})
+	}
+	if slices.ContainsFunc(g.lines, sticky) {
+		return 60
+	}
+	return 15
+}
+
+// ownership is such an episode. The first node of order is the holder, and the last one has the Pod.
+type ownership struct {
+	failover
+	pod string
+}
+
+// placeOn moves the address to a node, and lets all nodes take it again.
+func (o ownership) placeOn(holder string) {
+	o.moveTo(holder)
+	for _, n := range o.nodes {
+		o.add(`patch node %s {"spec":{"unschedulable":null}}`, n)
+	}
+	o.calmDown()
+}
+
+func (o ownership) calmDown() {
+	o.add("advance %s", gossipTime)
+	o.add("settle")
+}
+
+// withConnection keeps a connection of the Pod open during an incident.
+func (o ownership) withConnection(incident func()) {
+	o.counter++
+	name := fmt.Sprint("owned", o.counter)
+	o.add("stream %s %s -> ext every=5s flow=one", name, o.pod)
+	o.add("advance 6s")
+	o.add("settle")
+	incident()
+	o.calmDown()
+	o.add("stream-stop %s", name)
+}
+
+func (o ownership) standbyIsCutOff() {
+	o.withConnection(func() {
+		o.add("partition %s | *", o.order[1])
+		o.add("advance %s", pick(o.generator, "3s", "35s"))
+		o.add("heal")
+	})
+}
+
+func (o ownership) allAgentsRestart() {
+	o.withConnection(func() {
+		for _, n := range o.nodes {
+			o.add("agent %s kill", n)
+		}
+		o.add("advance 2s")
+		for _, n := range slices.Backward(o.order) {
+			o.add("agent %s start", n)
+			o.add("advance 500ms")
+		}
+	})
+}
+
+// cableIsPulled moves the address, which must then stay where it is.
+func (o ownership) cableIsPulled() {
+	o.add("partition %s | *", o.order[0])
+	o.calmDown()
+	o.withConnection(func() { o.add("heal") })
+}
+
+// holderBootsWithoutAPI moves the address while no status can say so.
+func (o ownership) holderBootsWithoutAPI() {
+	o.add("partition api | %s", strings.Join(o.nodes, ","))
+	o.add("node-down %s", o.order[0])
+	o.calmDown()
+	o.add("node-up %s", o.order[0])
+	o.add("heal")
+	o.calmDown()
+}
+
+func (o ownership) autoscalerRemovesHolder() {
+	key := pick(o.generator, "ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted")
+	o.withConnection(func() {
+		o.add(`patch node %s {"spec":{"taints":[{"key":%q,"effect":"NoSchedule"}]}}`, o.order[0], key)
+	})
+	o.add(`patch node %s {"spec":{"taints":null}}`, o.order[0])
+}
+
+// poolIsReplaced has an older Egress without an address wait for the pool.
+func (o ownership) poolIsReplaced() {
+	outer := o.undo
+	o.undo = nil
+	o.secondEgress()
+	o.add("settle")
+	o.add("delete egress stage")
+	o.add("settle")
+	o.add("%s", pick(o.generator, "delete externalippool stage", `patch egress second {"spec":{"egressIP":null}}`))
+	o.add("settle")
+	if o.chance(50) {
+		o.add("agent controller restart")
+	}
+	inner := o.undo
+	o.stagePool()
+	o.add("settle")
+	o.stageEgress("")
+	o.undo = inner
+	o.endEpisode()
+	o.undo = outer
+}
+
+func (o ownership) secondEgress() {
+	o.stageObject("Egress", "second", "",
+		"spec: {appliedTo: {podSelector: {matchLabels: {app: second}}}, externalIPPool: stage}")
+}
+
+// nextPodHasAnotherEgress keeps a UDP flow while its Pod changes between two Egresses that have the same holder.
+func (o ownership) nextPodHasAnotherEgress() {
+	outer := o.undo
+	o.undo = nil
+	o.secondEgress()
+	o.placeOn(o.order[0])
+	for _, app := range []string{"second", "victim"} {
+		o.add("probe %s -> ext:8080/udp sport=514", o.pod)
+		o.add("label pod/%s app=%s", o.pod, app)
+		o.add("settle")
+	}
+	o.endEpisode()
+	o.undo = outer
+}
+
+// zoneGatewayIsSlow has the agent of the only node of a pool stay away for longer than the timeout.
+func (o ownership) zoneGatewayIsSlow() {
+	o.stageZones()
+	const zone = "topology.kubernetes.io/zone"
+	client := o.nodes[len(o.nodes)-1]
+	for _, n := range []string{"n1", client} {
+		o.add("label node/%s %s=owned", n, zone)
+	}
+	if len(o.nodes) > 2 {
+		o.add(`patch node %s {"spec":{"unschedulable":true}}`, client)
+		o.atEnd(`patch node %s {"spec":{"unschedulable":null}}`, client)
+	}
+	o.pod = o.stagePod(stage, client, "app=victim")
+	o.calmDown()
+	o.withConnection(func() {
+		o.add("agent n1 kill")
+		o.add("advance 25s")
+		o.add("agent n1 start")
+	})
+}

@@ -1,0 +1,104 @@
+package gossip
+
+import (
+	"hash/fnv"
+	"math/rand/v2"
+	"time"
+
+	"towtank/agent/boundary"
+	"towtank/internal/plugin/membership"
+)
+
+// seams connects the detector of an agent to the simulated network.
+func (m *Members) seams(v *view) membership.Seams {
+	name := fnv.New64a()
+	_, _ = name.Write([]byte(v.node))
+	return membership.Seams{
+		Now:   m.time,
+		After: func(d time.Duration, f func()) { m.after(v, d, "timer", f) },
+		Ping: func(node string, done func(bool)) {
+			m.ask(v, func() bool { return m.Up(node) && m.Reachable(v.node, node) }, done)
+		},
+		Witness: func(done func(membership.Testimony)) {
+			if m.Witness == nil {
+				m.soon(v, func() { done(membership.NoWitness) })
+				return
+			}
+			m.ask(v, func() bool { return m.Witness(v.node) }, func(replied bool) {
+				if replied {
+					done(membership.WitnessReplied)
+				} else {
+					done(membership.WitnessSilent)
+				}
+			})
+		},
+		Join: func(node string) {
+			if m.connected(v.node, node) {
+				m.soon(v, func() { m.joinOne(v, node) })
+			}
+		},
+		Warn: func(node string) {
+			for _, o := range m.sorted() {
+				if v.heard[o.node] && m.connected(v.node, o.node) {
+					m.soon(o, func() { o.detector.Warned(node) })
+				}
+			}
+		},
+		Sharing: func() int { return len(v.heard) + 1 },
+		Random:  rand.New(rand.NewPCG(name.Sum64(), uint64(m.time().UnixNano()))).IntN,
+		Changed: func() { v.news = true },
+		Dead: func(node string) {
+			v.note(node, boundary.Ready)
+			v.urgent = true
+		},
+	}
+}
+
+func (m *Members) time() time.Time {
+	if m.Now != nil {
+		return m.Now()
+	}
+	return m.now.Add(time.Hour) // the detector takes the zero time for none
+}
+
+// ask reports a reply at once, and its absence after pingTime.
+func (m *Members) ask(v *view, replies func() bool, done func(bool)) {
+	if replies() {
+		m.soon(v, func() { done(true) })
+	} else {
+		m.after(v, pingTime, "no reply", func() { done(replies()) })
+	}
+}
+
+// soon runs f in the next event. All functions until then share that event, because a large cluster that starts has a
+// ping for each pair of nodes.
+func (m *Members) soon(v *view, f func()) {
+	if v.replies = append(v.replies, f); len(v.replies) > 1 {
+		return
+	}
+	m.after(v, 0, "replies", func() {
+		replies := v.replies
+		v.replies = nil
+		for _, f := range replies {
+			f()
+		}
+	})
+}
+
+// after runs f when d has passed and the agent is not paused, unless it has ended. Then the agent hears the news.
+func (m *Members) after(v *view, d time.Duration, label string, f func()) boundary.Timer {
+	after, due := m.After, m.now.Add(d)
+	if m.Starting != nil && v.started && !v.joined && d <= pingTime && label != "timer" {
+		after = m.Starting
+	}
+	return after(d, v.node+" "+label, func() {
+		switch m.now = due; {
+		case m.views[v.node] != v:
+		case !m.Runs(v.node):
+			v.paused = append(v.paused, f)
+		default:
+			f()
+			m.tell(v)
+		}
+	})
+}
