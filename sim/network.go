@@ -395,6 +395,16 @@ func (x *External) prepare(dst netip.Addr, next *Node) error {
 	return x.route(dst, via)
 }
 
+// foundOnLink is called when a node gets an address. External hosts stop sending its packets to their next hop, which
+// they did only because no machine had it.
+func (w *World) foundOnLink(a netip.Addr) {
+	for _, x := range w.extOrder {
+		if x.onLink(a) {
+			_ = x.route(a, netip.Addr{}) // removing a route has no error
+		}
+	}
+}
+
 // inNetwork reports whether an address is in a VLAN, to which the routes of all machines lead.
 func (w *World) inNetwork(a netip.Addr) bool {
 	return slices.ContainsFunc(slices.Sorted(maps.Keys(w.nets)),

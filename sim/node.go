@@ -235,8 +235,8 @@ func (n *Node) build() {
 	n.listen()
 }
 
-// Function returns the PCI address of the i-th virtual function of a node's card, and the names of its device and of its
-// representor.
+// Function returns the PCI address of the i-th virtual function of a node's card, and the names of its device and of
+// its representor.
 func Function(i int) (address, device, representor string) {
 	return fmt.Sprintf("0000:03:00.%d", i+1), fmt.Sprintf("vf%d", i), fmt.Sprintf("rep%d", i)
 }
@@ -391,6 +391,9 @@ func (n *Node) hostEvent(ev any) {
 	if _, ok := ev.(datapath.WireGuardEvent); ok {
 		n.tickWireGuard()
 	}
+	if a, ok := ev.(datapath.AddressEvent); ok && a.Present {
+		n.world.foundOnLink(a.Addr)
+	}
 	n.tell("host", ev)
 }
 
@@ -419,7 +422,8 @@ func (n *Node) config() *config.Config {
 		ProxyAll: !o.NoProxyAll, ProxyLoadBalancerIPs: !o.NoProxyLoadBalancers, SkipServices: o.SkipServices,
 		NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs, LoadBalancerMode: o.LoadBalancerMode,
 		MaxEgressIPsPerNode: max(o.MaxEgressIPsPerNode, 0),
-		Membership:          o.Membership, AuditEvery: o.AuditEvery, GossipPort: gossipPort, NetworkPolicy: o.NetworkPolicy,
+		Membership:          o.Membership, AuditEvery: o.AuditEvery, GossipPort: gossipPort,
+		NetworkPolicy: o.NetworkPolicy,
 	}
 	c.Thresholds, c.FlowLog = o.Thresholds, o.FlowLog
 	c.Encryption, c.ClusterCIDRs = n.encryption.running, ClusterCIDRsWith(n.encryption.running, o.ClusterCIDRs)

@@ -18,7 +18,8 @@ const (
 	// Wake has a node test the connections with which it has answered AskPods.
 	Wake
 	// Forget has a holder flush the connections of Pods that have stopped using its addresses. Each of Connections
-	// selects them by the addresses of Pod and As. TCP is flushed only if that is its Proto. The holder sends an Answer.
+	// selects them by the addresses of Pod and As. TCP is flushed only if that is its Proto. The holder sends an
+	// Answer.
 	Forget
 )
 
@@ -35,8 +36,8 @@ type Handover struct {
 	ID          uint32
 	IPs         []netip.Addr
 	Connections []EgressConnection
-	// Attempt numbers the requests of a move, from 1, and an Answer repeats the number. It is 0 in the messages of agents
-	// before version 0.5, which send and expect an answer in one piece.
+	// Attempt numbers the requests of a move, from 1, and an Answer repeats the number. It is 0 in the messages of
+	// agents before version 0.5, which send and expect an answer in one piece.
 	Attempt uint32
 	// Part numbers the messages of an Answer from 0, and Parts is how many there are.
 	Part, Parts int

@@ -40,7 +40,8 @@ type claims struct {
 	env   *tables.Env
 	holds func([]netip.Addr) bool
 	rules *reads.Rules[netip.Addr]
-	// holding has the addresses that this node has claimed since they were placed on it, with the time of the last claim.
+	// holding has the addresses that this node has claimed since they were placed on it, with the time of the last
+	// claim.
 	holding map[netip.Addr]*holding
 	unsent  []boundary.Claim
 }
@@ -82,8 +83,8 @@ func (c *claims) claim(ip netip.Addr) {
 	}
 }
 
-// raise claims an address. The term is at least the time, so that it also beats a claim that this node has not heard of.
-// An address that was on the node at the start has not changed its holder, and gets the lowest term.
+// raise claims an address. The term is at least the time, so that it also beats a claim that this node has not heard
+// of. An address that was on the node at the start has not changed its holder, and gets the lowest term.
 func (c *claims) raise(ip netip.Addr, known boundary.Claim) {
 	claim := boundary.Claim{IP: ip, Holder: c.Cfg.NodeName, Term: known.Term + 1}
 	if known.Holder != "" || !c.found.Holds(ip) {

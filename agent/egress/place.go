@@ -101,7 +101,8 @@ func (e *Egress) keep(ip netip.Addr) {
 	was, is := v.kept.Get(ip), keeping{to: v.nodes.Get(ip)}
 	takenOver := func(node string) bool { return node != me && v.IsAlive(node) }
 	is.on = (was.on || was.to != is.to) && is.to != "" && is.to != me && v.put.Has(ip) && v.Addresses.Has(ip) &&
-		v.IsAlive(me) && !unable(v.View, me) && !slices.ContainsFunc(append(v.inStatuses(ip), v.claimed.Get(ip)), takenOver)
+		v.IsAlive(me) && !unable(v.View, me) &&
+		!slices.ContainsFunc(append(v.inStatuses(ip), v.claimed.Get(ip)), takenOver)
 	if v.kept.Put(ip, is, v.put.Has(ip)); is == was {
 		return
 	}

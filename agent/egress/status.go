@@ -23,8 +23,8 @@ type statuses struct {
 	problems reads.Mutable[netip.Addr, string] // why an address of this node is not realised
 	refusals reads.Mutable[netip.Addr, int]    // how often in a row it was refused here
 	// epoch counts what may change who holds an address: members, placements, addresses. A node contradicts another
-	// one once per epoch, and again after a while, see speakAgain: two that cannot hear each other would write without a
-	// pause.
+	// one once per epoch, and again after a while, see speakAgain: two that cannot hear each other would write without
+	// a pause.
 	epoch     int
 	epochEnds *reads.Watch[int]
 	memories  map[string]*memory
@@ -99,7 +99,7 @@ func (w *statuses) problem(ip netip.Addr, err error) {
 
 // want returns base with the status that this node says, nil if it has nothing to say or it is there.
 func (w *statuses) want(base *v1beta1.Egress) (next *v1beta1.Egress, written func()) {
-	if !w.Synced(w.placeAfter...) || w.rivalry.Get().isolated {
+	if !w.Synced(w.placeAfter...) || w.rivalry.Get().isolated && len(poolIPs(w.View, base)) > 0 {
 		return nil, nil
 	}
 	eg, m, now := w.Egresses.Get(base.Name), w.memoryOf(base.Name), statement{epoch: w.epoch}

@@ -38,8 +38,8 @@ type view struct {
 	given reads.Mutable[string, []netip.Addr]
 	// chosen has those of them that the Pods of this node use.
 	chosen reads.Mutable[string, []netip.Addr]
-	// users has the names of the Egresses that give an address, the oldest first. holders has the same, but only for the
-	// addresses that are static or placed on a node.
+	// users has the names of the Egresses that give an address, the oldest first. holders has the same, but only for
+	// the addresses that are static or placed on a node.
 	users, holders reads.Mutable[netip.Addr, []string]
 	// put are the addresses that this agent, or one before it, put on the node, until they are gone.
 	put  reads.Mutable[netip.Addr, bool]

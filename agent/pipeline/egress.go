@@ -21,7 +21,8 @@ func (n *Node) EgressIP(l *List, unit string, ip netip.Addr, mark uint16) {
 	flow(l, c, TableEgressMark, 200, here, n.marked(mark)...)
 	if n.Cfg.Traffic == config.Hybrid {
 		n.repliesByTunnel(l, ip)
-		// Agents up to 0.4.0 route the replies past the bridge, so it may have seen only one side of an open connection.
+		// Agents up to 0.4.0 route the replies past the bridge, so it may have seen only one side of an open
+		// connection.
 		flow(l, c, TableState, 210, append(here, of.CTStateText("+inv+trk")), of.Goto(TableL3Forwarding))
 	}
 }

@@ -207,7 +207,8 @@ func (n *Node) netfilter(l *List, v6 bool) {
 		// Only the first packet brings its mark as a source MAC. What comes with a carrier that is not known has no
 		// mark, and must not leave (it would leave with the node's address).
 		rule(l, v6, "mangle", chainMark, bandSave+10,
-			"-i %s -m conntrack --ctstate RELATED,ESTABLISHED --ctdir ORIGINAL -j CONNMARK --restore-mark --nfmask %#x --ctmask %#x",
+			"-i %s -m conntrack --ctstate RELATED,ESTABLISHED --ctdir ORIGINAL -j CONNMARK --restore-mark --nfmask "+
+				"%#x --ctmask %#x",
 			n.Cfg.ToHost.Name, MarkMask, MarkMask)
 		rule(l, v6, "mangle", chainMark, bandClosed,
 			"-i %s -m mac ! --mac-source %s -m conntrack --ctstate NEW -m connmark --mark 0x0/%#x -j DROP",

@@ -43,6 +43,7 @@ type Pods struct {
 	resting  reads.Mutable[string, bool] // sandboxes that had addresses of IPPools and went a short time ago, see rest
 	rested   bool                        // those that went before the start are among them
 	late     map[string]*lateness        // by unit
+	links    map[string]linkHistory      // by unit
 	toldLate map[string]bool             // Pods of which an Event says that they are not connected
 	lastAge  int64
 	early    []*early // GCs before what is on the node was read
@@ -66,7 +67,7 @@ func New(env *tables.Env) *Pods {
 		calls: map[boundary.Attachment][]*call{}, called: reads.NewTable[boundary.Attachment, bool](s.Graph),
 		leaving: reads.Over(s.Graph, map[string]*state.Sandbox{}, reads.Identical),
 		resting: reads.NewTable[string, bool](s.Graph), late: map[string]*lateness{}, toldLate: map[string]bool{},
-		claims: map[string][]*claim{},
+		claims: map[string][]*claim{}, links: map[string]linkHistory{},
 	}
 	p.base = concern.New(env, concern.Hooks{Restore: p.restore, Event: p.event, Advance: p.advance})
 	sandboxes := s.View.Sandboxes

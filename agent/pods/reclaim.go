@@ -13,15 +13,33 @@ import (
 	"towtank/agent/pools"
 )
 
+// linkHistory is what has happened to the link of a sandbox since its ADD, or since the agent started.
+type linkHistory int
+
+const (
+	linkAwaited linkHistory = iota
+	linkSeen
+	linkLost // the agent may have created it again
+)
+
 // takeOutIfVanished takes out a sandbox that has lost both its interface and its Pod. A runtime that has lost a
 // container sends no DEL for it, and some runtimes never send a GC.
 func (p *Pods) takeOutIfVanished(unit string) {
 	s := p.wanted.Get(unit)
-	if s == nil || s.PodName == "" || !p.view.Synced(needs...) || p.called.Has(s.Attachment) ||
-		p.view.Links.Has(s.HostIf) || p.view.IsOfItsPod(s) {
+	if s == nil {
+		delete(p.links, unit)
 		return
 	}
-	p.takeOutIfGone(s)
+	switch has := p.view.Links.Has(s.HostIf); {
+	case has && p.links[unit] == linkAwaited:
+		p.links[unit] = linkSeen
+	case !has && p.links[unit] == linkSeen:
+		p.links[unit] = linkLost
+	}
+	if p.links[unit] == linkLost && s.PodName != "" && p.view.Synced(needs...) && !p.called.Has(s.Attachment) &&
+		!p.view.IsOfItsPod(s) {
+		p.takeOutIfGone(s)
+	}
 }
 
 // keepRecorded writes the addresses of running Pods into the status of an IPPool again if it has lost them, as after a

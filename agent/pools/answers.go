@@ -39,7 +39,9 @@ func (c *Controller) answer(k *claim) {
 	}
 	if len(k.wrong) > 0 {
 		for _, a := range k.last { // a controller that starts later gives them back
-			k.fail("last allocation: %s%s", allocation(a), a.Pool)
+			if !slices.Contains(ips, a.IP) {
+				k.fail("last allocation: %s%s", allocation(a), a.Pool)
+			}
 		}
 		c.report(eg, corev1.ConditionFalse, v1beta1.ReasonAllocationError, strings.Join(k.wrong, "; "))
 		return

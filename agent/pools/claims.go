@@ -92,8 +92,8 @@ func allocation(a v1beta1.EgressAddress) string { return allocationPrefix + a.IP
 
 const allocationPrefix = "address "
 
-// keep takes the addresses that an Egress had and may keep, or those that its user asks for, and says what is wrong with
-// them.
+// keep takes the addresses that an Egress had and may keep, or those that its user asks for, and says what is wrong
+// with them.
 func (c *Controller) keep(k *claim, had bool, pools map[string]*pool, used map[netip.Addr]user) {
 	for i, a := range k.want {
 		was := k.was(a)
@@ -157,7 +157,7 @@ func (c *Controller) give(k *claim, pools map[string]*pool, broken map[string]er
 			k.fail("pool %s does not exist", a.Pool)
 		} else if !p.has(k.families) && len(p.spans) > 0 {
 			k.fail("pool %s has no %s address: %s", a.Pool, ipFamily(k.families[0]), k.only())
-		} else if ip, own := c.nextFree(p, k.families, used); !ip.IsValid() {
+		} else if ip, own := c.nextFree(a.Pool, p, k.families, used); !ip.IsValid() {
 			k.fail("pool %s has no free address%s", a.Pool, own)
 		} else {
 			k.take(i, ip, used)

@@ -1,5 +1,6 @@
-// Package pools gives Egresses, and Services of type LoadBalancer, their addresses from ExternalIPPools. It is a process
-// of its own, with the same kind of loop as the agent: events in, writes out, no goroutine and no clock of its own.
+// Package pools gives Egresses, and Services of type LoadBalancer, their addresses from ExternalIPPools. It is a
+// process of its own, with the same kind of loop as the agent: events in, writes out, no goroutine and no clock of its
+// own.
 package pools
 
 import (
@@ -190,7 +191,8 @@ func (c *Controller) turn() {
 		}
 	}
 	slices.SortFunc(list, func(a, b *claim) int {
-		return cmp.Or(a.eg.CreationTimestamp.Time.Compare(b.eg.CreationTimestamp.Time), cmp.Compare(a.eg.Name, b.eg.Name))
+		return cmp.Or(a.eg.CreationTimestamp.Time.Compare(b.eg.CreationTimestamp.Time),
+			cmp.Compare(a.eg.Name, b.eg.Name))
 	})
 	used := map[netip.Addr]user{}
 	// Who asks for an address does not take it from one that has it, however young that is.

@@ -14,8 +14,8 @@ import (
 	"towtank/agent/serviceip"
 )
 
-// External firewalls know a tenant by its address. So an Egress or a Service that has lost its address gets the same one
-// back if it can, and an address that was released is given to another tenant only if no other one is free.
+// External firewalls know a tenant by its address. So an Egress or a Service that has lost its address gets the same
+// one back if it can, and an address that was released is given to another tenant only if no other one is free.
 
 // release is an address that was used and is not any more.
 type release struct {
@@ -136,10 +136,11 @@ func (c *Controller) giveBack(k *claim, earlier []v1beta1.EgressAddress, pools m
 }
 
 // nextFree returns the first free address that was not released, or else the one that was released longest ago.
-func (c *Controller) nextFree(p *pool, families []bool, used map[netip.Addr]user) (free netip.Addr, own string) {
+func (c *Controller) nextFree(name string, p *pool, families []bool, used map[netip.Addr]user) (free netip.Addr,
+	own string) {
 	released := make(map[netip.Addr]bool, len(c.released))
 	for _, r := range c.released {
-		released[r.ip] = true
+		released[r.ip] = r.pool == name
 	}
 	free, own = p.firstFree(families, c.network, func(ip netip.Addr) bool {
 		_, taken := used[ip]

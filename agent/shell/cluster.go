@@ -233,7 +233,8 @@ func noteAllocated(eg *v1beta1.Egress) {
 		return (f.Manager == "towtank-controller" || f.Manager == "antrea-controller") && f.Subresource == "" &&
 			f.FieldsV1 != nil && bytes.Contains(f.FieldsV1.Raw, []byte(`"f:egressIP`))
 	}
-	if _, has := eg.Annotations[v1beta1.AnnotationAllocated]; has || !slices.ContainsFunc(eg.ManagedFields, byController) {
+	if _, has := eg.Annotations[v1beta1.AnnotationAllocated]; has ||
+		!slices.ContainsFunc(eg.ManagedFields, byController) {
 		return
 	}
 	var ips []string

@@ -103,7 +103,8 @@ func (w metadata) GetBroadcasts(overhead, limit int) [][]byte {
 // unattendedPrefix begins a word of LocalState.
 const unattendedPrefix = "unattended:"
 
-// LocalState has what memberlist does not tell another agent, as words. Releases ignore the words that they do not know.
+// LocalState has what memberlist does not tell another agent, as words. Releases ignore the words that they do not
+// know.
 //
 //	NAME=METADATA NAME   a member that is silent and still counts
 //	unattended:NAME      see boundary.MembersEvent

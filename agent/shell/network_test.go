@@ -31,11 +31,12 @@ type network struct {
 	lossPercent int
 	log         klog.Logger // of the agents that start from now on
 
-	mu     sync.Mutex
-	random *rand.Rand
-	at     map[netip.Addr]*link
-	off    map[netip.Addr]bool // nodes that answer no pings
-	ends   []func()
+	mu        sync.Mutex
+	random    *rand.Rand
+	at        map[netip.Addr]*link
+	off       map[netip.Addr]bool // nodes that answer no pings
+	unplugged map[string]bool     // nodes whose own pings are lost
+	ends      []func()
 	// pinged counts the pings to a node, dialled the connections from it.
 	pinged, dialled tally
 }
@@ -49,7 +50,8 @@ const (
 func onNetwork(t *testing.T, nodes int, test func(w *network)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &network{t: t, random: rand.New(rand.NewPCG(1, 2)), at: map[netip.Addr]*link{},
-			peers: map[string]netip.Addr{}, off: map[netip.Addr]bool{}, log: klog.Background()}
+			peers: map[string]netip.Addr{}, off: map[netip.Addr]bool{}, unplugged: map[string]bool{},
+			log: klog.Background()}
 		w.pinged, w.dialled = tally{w, map[netip.Addr]int{}}, tally{w, map[netip.Addr]int{}}
 		for i := range byte(nodes) {
 			w.peers[fmt.Sprint("n", i+1)] = netip.AddrFrom4([4]byte{10, 0, 0, i + 1})
@@ -84,7 +86,12 @@ func (w *network) start(name string, cfg shell.MembersConfig) *member {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	go q.Run(ctx)
 	cfg.Node, cfg.Bind, cfg.Transport = name, netip.AddrPortFrom(w.peers[name], gossipPort), w.listen(name)
-	cfg.Ping = w.ping
+	cfg.Ping = func(to netip.Addr) bool {
+		replied := w.ping(to)
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		return replied && !w.unplugged[name]
+	}
 	m := &member{t: w.t, name: name}
 	var err error
 	m.Members, err = shell.NewMembers(q, cfg, func(ev any) {
@@ -173,6 +180,15 @@ func (w *network) answersPings(name string, answers bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.off[w.peers[name]] = !answers
+}
+
+// plug connects a node to the network, or disconnects it.
+func (w *network) plug(name string, in bool) {
+	w.answersPings(name, in)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.unplugged[name] = !in
+	w.at[w.peers[name]].paused.Store(!in)
 }
 
 // link is memberlist.Transport of one agent.

@@ -48,7 +48,8 @@ func definitions(t *testing.T) map[string]*resource {
 		v1.SetDefaults_CustomResourceDefinition(&crd)
 		v1.SetDefaults_CustomResourceDefinitionSpec(&crd.Spec)
 		var internal apiextensions.CustomResourceDefinition
-		if err := v1.Convert_v1_CustomResourceDefinition_To_apiextensions_CustomResourceDefinition(&crd, &internal, nil); err != nil {
+		if err := v1.Convert_v1_CustomResourceDefinition_To_apiextensions_CustomResourceDefinition(&crd, &internal,
+			nil); err != nil {
 			t.Fatal(err)
 		}
 		internal.Status.StoredVersions = []string{"v1beta1"} // the server's to fill in
@@ -129,7 +130,8 @@ var cases = []struct {
 }{
 	{"static address", egress("appliedTo: {}, egressIP: 1.2.3.4"), true},
 	{"IPv6", egress("appliedTo: {podSelector: {matchLabels: {a: b}}}, egressIP: 'fd00::1'"), true},
-	{"expressions", egress("appliedTo: {namespaceSelector: {matchExpressions: [{key: x.y/z, operator: In, values: [a, b]}, {key: q, operator: Exists}]}}, egressIP: 1.2.3.4"), true},
+	{"expressions", egress("appliedTo: {namespaceSelector: {matchExpressions: [{key: x.y/z, operator: In, values: " +
+		"[a, b]}, {key: q, operator: Exists}]}}, egressIP: 1.2.3.4"), true},
 	{"bandwidth", egress("appliedTo: {}, egressIP: 1.2.3.4, bandwidth: {rate: 500k, burst: 10M}"), true},
 	{"neither address nor pool", egress("appliedTo: {}"), false},
 	{"no appliedTo", egress("egressIP: 1.2.3.4"), false},
@@ -153,20 +155,27 @@ var cases = []struct {
 	{"17 pools", egress("appliedTo: {}, externalIPPools: [a, a, a, a, a, a, a, a, a, a, a, a, a, a, a, a, a]"), false},
 	{"destinations", egress("appliedTo: {}, egressIP: 1.2.3.4, to: [{cidr: 10.0.0.0/8, except: [10.1.0.0/16]}]"), true},
 	{"destination without a length", egress("appliedTo: {}, egressIP: 1.2.3.4, to: [{cidr: 10.0.0.1}]"), false},
-	{"exception outside", egress("appliedTo: {}, egressIP: 1.2.3.4, to: [{cidr: 10.0.0.0/8, except: ['::/9']}]"), false},
+	{"exception outside", egress("appliedTo: {}, egressIP: 1.2.3.4, to: [{cidr: 10.0.0.0/8, except: ['::/9']}]"),
+		false},
 	{"rate 0", egress("appliedTo: {}, egressIP: 1.2.3.4, bandwidth: {rate: '0', burst: 1M}"), false},
 	{"rate below 0", egress("appliedTo: {}, egressIP: 1.2.3.4, bandwidth: {rate: -1k, burst: 1M}"), false},
 	{"no quantity", egress("appliedTo: {}, egressIP: 1.2.3.4, bandwidth: {rate: fast, burst: 1M}"), false},
 	{"no burst", egress("appliedTo: {}, egressIP: 1.2.3.4, bandwidth: {rate: 1M}"), false},
-	{"In without values", egress("appliedTo: {podSelector: {matchExpressions: [{key: x, operator: In}]}}, egressIP: 1.2.3.4"), false},
-	{"Exists with values", egress("appliedTo: {podSelector: {matchExpressions: [{key: x, operator: Exists, values: [a]}]}}, egressIP: 1.2.3.4"), false},
-	{"unknown operator", egress("appliedTo: {podSelector: {matchExpressions: [{key: x, operator: Like, values: [a]}]}}, egressIP: 1.2.3.4"), false},
-	{"a label value that is none", egress("appliedTo: {podSelector: {matchLabels: {a: 'b c'}}}, egressIP: 1.2.3.4"), false},
+	{"In without values", egress("appliedTo: {podSelector: {matchExpressions: [{key: x, operator: In}]}}, egressIP: " +
+		"1.2.3.4"), false},
+	{"Exists with values", egress("appliedTo: {podSelector: {matchExpressions: [{key: x, operator: Exists, values: " +
+		"[a]}]}}, egressIP: 1.2.3.4"), false},
+	{"unknown operator", egress("appliedTo: {podSelector: {matchExpressions: [{key: x, operator: Like, values: " +
+		"[a]}]}}, egressIP: 1.2.3.4"), false},
+	{"a label value that is none", egress("appliedTo: {podSelector: {matchLabels: {a: 'b c'}}}, egressIP: 1.2.3.4"),
+		false},
 	{"a selector that is a list", egress("appliedTo: {podSelector: [a]}, egressIP: 1.2.3.4"), false},
 
 	{"CIDR", pool("ipRanges: [{cidr: 10.0.0.0/24}], nodeSelector: {}"), true},
-	{"range", pool("ipRanges: [{start: 10.0.0.1, end: 10.0.0.9}, {cidr: 'fd00::/64'}], nodeSelector: {matchLabels: {a: b}}"), true},
-	{"subnet", pool("ipRanges: [{start: 10.0.0.5, end: 10.0.0.9}], nodeSelector: {}, subnetInfo: {gateway: 10.0.0.1, prefixLength: 24, vlan: 5}"), true},
+	{"range", pool("ipRanges: [{start: 10.0.0.1, end: 10.0.0.9}, {cidr: 'fd00::/64'}], nodeSelector: {matchLabels: " +
+		"{a: b}}"), true},
+	{"subnet", pool("ipRanges: [{start: 10.0.0.5, end: 10.0.0.9}], nodeSelector: {}, subnetInfo: {gateway: 10.0.0.1, " +
+		"prefixLength: 24, vlan: 5}"), true},
 	{"no ranges", pool("ipRanges: [], nodeSelector: {}"), false},
 	{"ranges missing", pool("nodeSelector: {}"), false},
 	{"no selector", pool("ipRanges: [{cidr: 10.0.0.0/24}]"), false},
@@ -176,9 +185,12 @@ var cases = []struct {
 	{"no network", pool("ipRanges: [{cidr: 10.0.0.0}], nodeSelector: {}"), false},
 	{"no address in a range", pool("ipRanges: [{start: a, end: b}], nodeSelector: {}"), false},
 	{"no gateway", pool("ipRanges: [{cidr: 10.0.0.0/24}], nodeSelector: {}, subnetInfo: {prefixLength: 24}"), false},
-	{"length of an address", pool("ipRanges: [{start: 10.0.0.5, end: 10.0.0.9}], nodeSelector: {}, subnetInfo: {gateway: 10.0.0.5, prefixLength: 32}"), false},
-	{"length 0", pool("ipRanges: [{cidr: 10.0.0.0/24}], nodeSelector: {}, subnetInfo: {gateway: 10.0.0.1, prefixLength: 0}"), false},
-	{"VLAN 4095", pool("ipRanges: [{cidr: 10.0.0.0/24}], nodeSelector: {}, subnetInfo: {gateway: 10.0.0.1, prefixLength: 24, vlan: 4095}"), false},
+	{"length of an address", pool("ipRanges: [{start: 10.0.0.5, end: 10.0.0.9}], nodeSelector: {}, subnetInfo: " +
+		"{gateway: 10.0.0.5, prefixLength: 32}"), false},
+	{"length 0", pool("ipRanges: [{cidr: 10.0.0.0/24}], nodeSelector: {}, subnetInfo: {gateway: 10.0.0.1, " +
+		"prefixLength: 0}"), false},
+	{"VLAN 4095", pool("ipRanges: [{cidr: 10.0.0.0/24}], nodeSelector: {}, subnetInfo: {gateway: 10.0.0.1, " +
+		"prefixLength: 24, vlan: 4095}"), false},
 }
 
 // The schemas and the simulated Kubernetes agree about new objects.
@@ -204,9 +216,12 @@ func TestChanged(t *testing.T) {
 		name, old, text string
 		valid           bool
 	}{
-		{"another range", pool("ipRanges: [" + one + "], nodeSelector: {}"), pool("ipRanges: [" + two + ", " + one + "], nodeSelector: {}"), true},
-		{"one range less", pool("ipRanges: [" + one + ", " + two + "], nodeSelector: {}"), pool("ipRanges: [" + one + "], nodeSelector: {}"), false},
-		{"a range changed", pool("ipRanges: [" + one + "], nodeSelector: {}"), pool("ipRanges: [{cidr: 10.0.0.0/25}], nodeSelector: {}"), false},
+		{"another range", pool("ipRanges: [" + one + "], nodeSelector: {}"),
+			pool("ipRanges: [" + two + ", " + one + "], nodeSelector: {}"), true},
+		{"one range less", pool("ipRanges: [" + one + ", " + two + "], nodeSelector: {}"),
+			pool("ipRanges: [" + one + "], nodeSelector: {}"), false},
+		{"a range changed", pool("ipRanges: [" + one + "], nodeSelector: {}"),
+			pool("ipRanges: [{cidr: 10.0.0.0/25}], nodeSelector: {}"), false},
 		{"address cleared", egress("appliedTo: {}, egressIP: 1.2.3.4"), egress("appliedTo: {}"), true},
 	} {
 		k := newCluster(t)
@@ -219,6 +234,45 @@ func TestChanged(t *testing.T) {
 		o := parse(t, c.text)
 		if list := defs[o["kind"].(string)].validate(t, o, parse(t, c.old)); (len(list) == 0) != c.valid {
 			t.Errorf("%s: the schema says %v, want valid %v", c.name, list.ToAggregate(), c.valid)
+		}
+	}
+}
+
+// Once the controller has listed the allocated addresses, the ranges may change in any way that keeps them.
+func TestRangesKeepAllocatedAddresses(t *testing.T) {
+	defs := definitions(t)
+	const before = "{cidr: 10.0.0.0/16}, {cidr: 'fd00::/64'}"
+	const four, six = "{start: 10.0.1.9, end: 10.0.1.10}", "{start: 'fd00::1:f', end: 'fd00::1:10'}"
+	for _, c := range []struct {
+		allocated, ranges string
+		valid             bool
+	}{
+		{"", "{cidr: 10.9.0.0/24}", true},
+		{four, "{cidr: 10.0.1.0/24}", true},
+		{four, "{cidr: 10.0.2.0/24}", false},
+		{four, four, true},
+		{four, "{start: 10.0.0.200, end: 10.0.10.1}", true},
+		{four, "{start: 10.0.1.10, end: 10.0.1.99}", false},
+		{four, "{start: 10.0.1.1, end: 10.0.1.9}", false},
+		{four + ", " + six, "{cidr: 10.0.1.0/24}", false},
+		{four + ", " + six, "{cidr: 'fd00::/96'}, {cidr: 10.0.1.0/24}", true},
+		{six, "{start: 'fd00::1:2', end: 'fd00::1:100'}", true},
+		{six, "{start: 'fd00::1', end: 'fd00::2:1'}", false}, // the schema cannot compare these
+		{six, "{start: 'fd00::2:1', end: 'fd00::3:1'}", false},
+		{six, "{start: 'fd00::1', end: 'fd00::1:f'}", false},
+	} {
+		status := "status: {addresses: {allocated: [" + c.allocated + "]}}, spec:"
+		old := strings.Replace(pool("ipRanges: ["+before+"], nodeSelector: {}"), "spec:", status, 1)
+		now := pool("ipRanges: [" + c.ranges + "], nodeSelector: {}")
+		if list := defs["ExternalIPPool"].validate(t, parse(t, now), parse(t, old)); (len(list) == 0) != c.valid {
+			t.Errorf("%s for %s: the schema says %v, want valid %v", c.ranges, c.allocated, list.ToAggregate(), c.valid)
+		}
+		k := newCluster(t)
+		if _, err := k.Apply([]byte(old), "old.yaml"); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := k.Apply([]byte(now), "case.yaml"); (err == nil) != c.valid {
+			t.Errorf("%s for %s: the simulator says %v, want valid %v", c.ranges, c.allocated, err, c.valid)
 		}
 	}
 }

@@ -173,7 +173,8 @@ func (g *generator) hostPort() {
 	}
 	g.add("settle")
 	for _, from := range clients {
-		g.add("probe %s -> node/%s:4318/%s%s", from, n, pick(g, "tcp", "udp"), g.family())
+		// All clients begin with the same port, and conntrack may still lead that to an earlier Pod with the host port.
+		g.add("probe %s -> node/%s:4318/%s sport=%d%s", from, n, pick(g, "tcp", "udp"), 20000+len(g.lines), g.family())
 	}
 }
 

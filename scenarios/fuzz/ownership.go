@@ -162,7 +162,7 @@ func (o ownership) nextPodHasAnotherEgress() {
 	o.placeOn(o.order[0])
 	for _, app := range []string{"second", "victim"} {
 		o.add("probe %s -> ext:8080/udp sport=514", o.pod)
-		o.add("label pod/%s app=%s", o.pod, app)
+		o.add(`patch pod %s {"metadata":{"labels":{"app":%q}}}`, o.pod, app)
 		o.add("settle")
 	}
 	o.endEpisode()

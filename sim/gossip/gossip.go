@@ -35,7 +35,8 @@ type Config struct {
 	// Postpone may put off telling an agent that members have joined or changed their readiness. It returns true if it
 	// will call tell later. The agent then hears of everything since in one event. Postpone can be nil.
 	Postpone func(node string, tell func()) bool
-	// Starting is After for the timers that an agent waits for at its start. If it is nil, After is used.
+	// Starting is After for the timers that an agent waits for at its start, or when its network is back.
+	// If it is nil, After is used.
 	Starting func(d time.Duration, label string, f func()) boundary.Timer
 	// Now returns the time. If it is nil, the time is that of the last timer that has run.
 	Now func() time.Time
@@ -327,6 +328,9 @@ func (m *Members) Changed() {
 			m.soon(v, f)
 		}
 		v.paused = nil
+		if v.detector.IsIsolated() && m.Starting != nil && m.Witness != nil && m.Witness(v.node) {
+			m.Starting(NodeTimeout, v.node+" reconnects", func() {})
+		}
 		for _, name := range m.changed(v) {
 			switch o := m.views[name]; {
 			case !m.connected(v.node, name):
@@ -394,7 +398,12 @@ func (m *Members) tell(v *view) {
 func (m *Members) tellNow(v *view) {
 	alive := slices.AppendSeq(append(v.detector.Silent(), v.node), maps.Keys(v.heard))
 	slices.Sort(alive)
-	e := boundary.MembersEvent{Alive: alive, Joined: v.joined, Readiness: maps.Clone(v.readiness), Claims: v.claims.All()}
+	e := boundary.MembersEvent{Alive: alive, Joined: v.joined, Readiness: maps.Clone(v.readiness),
+		Claims: v.claims.All()}
+	maps.DeleteFunc(e.Readiness, func(name string, _ boundary.Readiness) bool {
+		_, counts := slices.BinarySearch(alive, name)
+		return !counts
+	})
 	v.detector.Describe(&e)
 	v.news, v.urgent, v.postponed = false, false, false
 	m.Tell(v.node, e)

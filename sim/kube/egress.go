@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"k8s.io/apimachinery/pkg/api/resource"
 
@@ -44,10 +45,12 @@ func admitLists(p *problems, s *v1beta1.EgressSpec) {
 	switch {
 	case ips+pools == 0:
 	case s.EgressIP != "" || s.ExternalIPPool != "":
-		p.textf("spec", "found egressIP or externalIPPool beside egressIPs or externalIPPools, allowed: either the single "+
+		p.textf("spec", "found egressIP or externalIPPool beside egressIPs or externalIPPools, allowed: either the "+
+			"single "+
 			"fields or the lists")
 	case pools > 0 && ips > pools:
-		p.textf("spec.egressIPs", "found %d addresses and %d externalIPPools, allowed: at most one address for each pool",
+		p.textf("spec.egressIPs", "found %d addresses and %d externalIPPools, allowed: at most one address for each "+
+			"pool",
 			ips, pools)
 	case max(ips, pools) > maxEgressIPs:
 		p.textf("spec", "found %d addresses, allowed: at most %d", max(ips, pools), maxEgressIPs)
@@ -195,11 +198,9 @@ func (c *Cluster) admitPool(old, pool *v1beta1.ExternalIPPool) []Problem {
 	if old != nil && old.Status.Addresses == nil {
 		before = old.Spec.IPRanges
 	}
-	var ranges []ipRange
 	admitRanges(p, before, pool.Spec.IPRanges, pool.Spec.SubnetInfo,
 		func(field string, r v1beta1.IPRange, parsed ipRange) {
 			c.overlapsOthers(p, pool.Name, field, r, parsed)
-			ranges = append(ranges, parsed)
 		})
 	removed := func(r v1beta1.IPRange) bool { return !slices.Contains(pool.Spec.IPRanges, r) }
 	if old == nil || old.Status.Addresses == nil || !slices.ContainsFunc(old.Spec.IPRanges, removed) {
@@ -207,12 +208,21 @@ func (c *Cluster) admitPool(old, pool *v1beta1.ExternalIPPool) []Problem {
 	}
 	for _, allocated := range old.Status.Addresses.Allocated {
 		a, err := parseRange(allocated)
-		has := func(r ipRange) bool { return r.overlaps(a) && !a.first.Less(r.wholeFirst) && !r.wholeLast.Less(a.last) }
-		if err == nil && !slices.ContainsFunc(ranges, has) {
+		has := func(r v1beta1.IPRange) bool {
+			n, err := parseRange(r)
+			return err == nil && n.overlaps(a) && !a.first.Less(n.wholeFirst) && !n.wholeLast.Less(a.last) &&
+				(r.CIDR != "" || sameGroups(r.Start, allocated.Start) && sameGroups(r.End, allocated.End))
+		}
+		if err == nil && !slices.ContainsFunc(pool.Spec.IPRanges, has) {
 			p.textf("spec.ipRanges", "no range has the allocated addresses %s", rangeText(allocated))
 		}
 	}
 	return p.list
+}
+
+// sameGroups reports whether the schema can order two addresses: they are of IPv4, or differ only in their last group.
+func sameGroups(a, b string) bool {
+	return a[:strings.LastIndex(a, ":")+1] == b[:strings.LastIndex(b, ":")+1]
 }
 
 // admitIPPool validates an IPPool as the schema does. Nobody looks whether another pool has the same addresses.

@@ -96,8 +96,8 @@ func connectionOf(e datapath.OpenConnection, pod, as netip.AddrPort) boundary.Eg
 		Closing: e.Closing, Seconds: e.Seconds}
 }
 
-// read lists conntrack. If some addresses are given, it may leave out the entries that are not translated to them. After
-// an error it reports false: this node then does not answer, and the other one asks again.
+// read lists conntrack. If some addresses are given, it may leave out the entries that are not translated to them.
+// After an error it reports false: this node then does not answer, and the other one asks again.
 func (h *Handovers) read(as []netip.Addr, then func([]datapath.OpenConnection, bool)) {
 	done := func(all []datapath.OpenConnection, err error) {
 		if err != nil {

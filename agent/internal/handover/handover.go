@@ -7,7 +7,7 @@
 //	Completing    adds and announces the address
 //	              AskRest ─────────────────────────────────▶ lists those that are new since
 //	              restores them ◀─────────────────── Answer
-//	              writes the status ───────────────────────▶ removes the address
+//	              claims the address ──────────────────────▶ removes the address
 //
 // If the old holder is dead or does not answer, the nodes of the Pods know the connections, but not their translated
 // source ports. Linux keeps a port unless it is taken, so the new holder assumes that it was kept.

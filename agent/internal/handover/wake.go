@@ -42,7 +42,8 @@ func (h *Handovers) sendStrayAcks(entries []datapath.OpenConnection, seq uint32)
 		}
 		mac, err := openflow.ParseMAC(sandboxes[0].MAC)
 		if port, ok := h.view.OFPorts.Lookup(sandboxes[0].HostIf); ok && err == nil {
-			h.seams.PacketOut(p.GW, []openflow.Action{openflow.Output(port)}, p.StrayAck(mac, e.OrigSrc, e.OrigDst, seq))
+			h.seams.PacketOut(p.GW, []openflow.Action{openflow.Output(port)},
+				p.StrayAck(mac, e.OrigSrc, e.OrigDst, seq))
 		}
 	}
 	if rest := entries[batch:]; len(rest) > 0 {

@@ -31,7 +31,8 @@ type Traits struct {
 	Doomed bool
 }
 
-// announcesRemoval reports whether a taint is one that the cluster autoscaler or Karpenter sets before it drains a node.
+// announcesRemoval reports whether a taint is one that the cluster autoscaler or Karpenter sets before it drains a
+// node.
 func announcesRemoval(t corev1.Taint) bool {
 	return t.Key == "ToBeDeletedByClusterAutoscaler" || t.Key == "karpenter.sh/disrupted" ||
 		t.Key == "karpenter.sh/disruption" && t.Value == "disrupting"

@@ -387,7 +387,8 @@ func (n *node) connect(ctx context.Context, uplink string) (*ovs.Switch, error) 
 			Disconnect: func(e datapath.DisconnectEvent) { n.handle(e) },
 			PacketIn:   n.packetIn,
 			Strange: func(err error) {
-				o.Log.Error(err, "Entries of conntrack are not understood: connections of UDP and SCTP among them are not flushed")
+				o.Log.Error(err, "Entries of conntrack are not understood: connections of UDP and SCTP among them "+
+					"are not flushed")
 			},
 			LearnedTables: []uint8{pipeline.TableAffinity}, MostLearned: n.mostLearned,
 			// The device of the node's address is the local port of the bridge that tunnels leave by, of the same name.

@@ -207,24 +207,25 @@ spec:
         description: ExternalIPPool is a set of addresses for Egresses, and the nodes that may hold them.
         required: [spec]
         x-kubernetes-validations:
-        # CEL cannot order IP addresses, so the rule compares their texts, with every group padded to four digits.
+        # CEL cannot order IP addresses. IPv4 addresses are compared as numbers. IPv6 addresses are compared as texts,
+        # which works only if they differ in the last group alone.
         - rule: >-
             oldSelf.spec.ipRanges.all(r, r in self.spec.ipRanges) || has(oldSelf.status) && has(oldSelf.status.addresses) &&
             (!has(oldSelf.status.addresses.allocated) || oldSelf.status.addresses.allocated.all(a,
-            self.spec.ipRanges.exists(r, has(r.cidr) ? cidr(r.cidr).containsIP(a.start) && cidr(r.cidr).containsIP(a.end) :
-           
-            r.start.findAll('[^.:]+|::', 8).map(g, g == '::' ?
-            '0000000000000000000000000000'.substring(4 * size(r.start.findAll('[^:]+')) - 4) :
-            ('0000' + g).substring(size(g))).join().lowerAscii() <=
-            a.start.findAll('[^.:]+|::', 8).map(g, g == '::' ?
-            '0000000000000000000000000000'.substring(4 * size(a.start.findAll('[^:]+')) - 4) :
-            ('0000' + g).substring(size(g))).join().lowerAscii() &&
-            a.end.findAll('[^.:]+|::', 8).map(g, g == '::' ?
-            '0000000000000000000000000000'.substring(4 * size(a.end.findAll('[^:]+')) - 4) :
-            ('0000' + g).substring(size(g))).join().lowerAscii() <=
-            r.end.findAll('[^.:]+|::', 8).map(g, g == '::' ?
-            '0000000000000000000000000000'.substring(4 * size(r.end.findAll('[^:]+')) - 4) :
-            ('0000' + g).substring(size(g))).join().lowerAscii())))
+            self.spec.ipRanges.exists(r,
+            has(r.cidr) ? cidr(r.cidr).containsIP(a.start) && cidr(r.cidr).containsIP(a.end) :
+            r.start.contains(':') || a.start.contains(':') ?
+              r.start.find('.*:') == a.start.find('.*:') && r.end.find('.*:') == a.end.find('.*:') &&
+              (size(r.start) == size(a.start) ? r.start <= a.start : size(r.start) < size(a.start)) &&
+              (size(a.end) == size(r.end) ? a.end <= r.end : size(a.end) < size(r.end)) :
+            ((int(r.start.split('.')[0]) * 256 + int(r.start.split('.')[1])) * 256 +
+              int(r.start.split('.')[2])) * 256 + int(r.start.split('.')[3]) <=
+            ((int(a.start.split('.')[0]) * 256 + int(a.start.split('.')[1])) * 256 +
+              int(a.start.split('.')[2])) * 256 + int(a.start.split('.')[3]) &&
+            ((int(a.end.split('.')[0]) * 256 + int(a.end.split('.')[1])) * 256 +
+              int(a.end.split('.')[2])) * 256 + int(a.end.split('.')[3]) <=
+            ((int(r.end.split('.')[0]) * 256 + int(r.end.split('.')[1])) * 256 +
+              int(r.end.split('.')[2])) * 256 + int(r.end.split('.')[3]))))
           message: the ranges must keep every allocated address, as listed in status.addresses.allocated
           fieldPath: .spec.ipRanges
         properties:

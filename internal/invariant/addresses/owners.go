@@ -224,7 +224,8 @@ func (c *Owners) ObjectChanged(e kube.Event) {
 	}
 }
 
-// servicesChanged stops judging when a Service with an address from a pool is created or edited. It may share an address.
+// servicesChanged stops judging when a Service with an address from a pool is created or edited. It may share an
+// address.
 func (c *Owners) servicesChanged(e kube.Event, key string) {
 	svc := e.Object.(*corev1.Service)
 	ip, pool := reference.BalancerOf(svc)

@@ -87,7 +87,8 @@ func (c *Tenants) ObjectChanged(e kube.Event) {
 	maps.DeleteFunc(c.leases, func(ip netip.Addr, l lease) bool {
 		switch {
 		case isPool:
-			return pool.Name == l.pool && !kube.PoolContains(pool, ip) || pool.Name != l.pool && kube.PoolContains(pool, ip)
+			return pool.Name == l.pool && !kube.PoolContains(pool, ip) || pool.Name != l.pool &&
+				kube.PoolContains(pool, ip)
 		case t.uid != l.uid:
 			return false
 		case e.Type == kube.Deleted || l.index >= len(t.addresses):
@@ -124,7 +125,8 @@ func (c *Tenants) AfterSettle() {
 			c.judge.Pass(tenantRule)
 		case has != "":
 			delete(c.leases, ip)
-			c.judge.Decide(tenantRule, invariant.Failf("", "%s has %s in place of %s, which it has not given up", l.name,
+			c.judge.Decide(tenantRule, invariant.Failf("", "%s has %s in place of %s, which it has not given "+
+				"up", l.name,
 				has, ip))
 		}
 	}

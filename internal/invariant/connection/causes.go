@@ -176,18 +176,6 @@ func (a *Attempt) missedUnannounced() bool {
 	return slices.ContainsFunc(a.Journey.Hops, missed) || awaited.IsValid() && missed(journey.Hop{Dst: awaited})
 }
 
-// lostUntunnelledReply reports whether the host of the Pod's node, which has not seen the request, has dropped the
-// reply.
-func (a *Attempt) lostUntunnelledReply() bool {
-	hops, own := a.Journey.Hops, a.Flow.From.Node
-	if a.cluster.World.Options().Traffic != "hybrid" || !a.Result.Arrived || len(hops) == 0 || own == nil {
-		return false
-	}
-	last := hops[len(hops)-1]
-	return hops[0].Tunnel && last.Reply && !last.Tunnel && last.To == own.Name() && !a.Journey.EndedInSwitch() &&
-		own.Commands() > 0
-}
-
 func (a *Attempt) wasNotReported() bool {
 	if _, unreported := a.Journey.End.(packet.Unreported); !unreported {
 		return false

@@ -85,11 +85,6 @@ var (
 		NotGenerated: "Seeds put static addresses on the uplink.",
 		Accepts:      "The Egress IP was put on another link than the uplink by hand, so frames do not find it.",
 	})
-	untunnelledReply = invariant.NewExemption(invariant.Exemption{
-		Name: "reply-outside-the-tunnel", Kind: invariant.Limit, Doc: "plugin/egress.md#limits",
-		Scenario: "check/testdata/reply-outside-the-tunnel", Mutant: 2701,
-		Accepts: "In `hybrid` mode, a rule that was typed on the Pod's node has dropped a reply from the holder.",
-	})
 	pathMTU = invariant.NewExemption(invariant.Exemption{
 		Name: "path-mtu", Kind: invariant.Gap,
 		Scenario: "check/testdata/path-mtu", Mutant: 2023,
@@ -128,7 +123,6 @@ var (
 		excuse(capturedHost, (*Attempt).metCapturedHost),
 		excuse(unannounced, (*Attempt).missedUnannounced),
 		excuse(typedCommand, (*Attempt).endedAtTypedCommand),
-		excuse(untunnelledReply, (*Attempt).lostUntunnelledReply),
 	}
 	toServices = append(slices.Clone(toTheOutside),
 		excuse(behindServices, (*Attempt).wasChainedAtHolder),

@@ -30,7 +30,7 @@ type departed struct {
 	node   *sim.Node
 	life   int
 	leaves string // the Egress, as text
-	first  map[connection]departure
+	first  map[connection]netip.Addr
 	moved  map[connection]bool // connections of before
 }
 
@@ -38,12 +38,6 @@ type departed struct {
 type connection struct {
 	src netip.AddrPort
 	dst netip.AddrPort
-}
-
-// departure is how a connection has left the cluster first.
-type departure struct {
-	source netip.Addr
-	node   *sim.Node
 }
 
 // keepsSource checks that a packet of a Pod's TCP connection leaves the cluster with the address that its first packet
@@ -62,7 +56,7 @@ func (c *Checker) keepsSource(f frame) bool {
 	d := c.departed[pod]
 	if d == nil || d.node != e.From.Node {
 		d = &departed{node: e.From.Node, life: e.From.Node.Life(), leaves: c.leaves(e.From.Node, pod),
-			first: map[connection]departure{}, moved: map[connection]bool{}}
+			first: map[connection]netip.Addr{}, moved: map[connection]bool{}}
 		c.departed[pod] = d
 	}
 	c.forgetMoved(pod, d)
@@ -72,20 +66,16 @@ func (c *Checker) keepsSource(f frame) bool {
 		delete(d.moved, k)
 		delete(d.first, k)
 		if d.node.Heard() && d.node.Idle() { // else it may leave as the Pod's did before what the agent just heard
-			d.first[k] = departure{f.Src, f.node}
+			d.first[k] = f.Src
 		}
 	case d.moved[k]:
 		c.judge.Skip(establishedRule, egressChanged)
 		return invariant.Unroutable(f.Src)
-	case known && first.source == f.Src:
+	case known && first == f.Src:
 		c.judge.Pass(establishedRule)
-		if f.node != first.node {
-			d.first[k] = departure{f.Src, nil} // it has left by two nodes
-		}
 	case known:
-		f.leftByAnother = first.node != f.node
-		why := fmt.Sprintf("an established connection changed its address from %s", first.source)
-		established.Decide(c.judge, f, SourceFailure(f.node.Name(), why, f.Packet))
+		why := fmt.Sprintf("an established connection changed its address from %s", first)
+		c.judge.Decide(establishedRule, SourceFailure(f.node.Name(), why, f.Packet))
 		return invariant.Unroutable(f.Src)
 	}
 	return true
@@ -125,40 +115,4 @@ func (c *Checker) forgetMovedOf(n *sim.Node) {
 			c.forgetMoved(f, d)
 		}
 	}
-}
-
-// way names an exchange without an end of its own, as its Pod knows it.
-type way struct {
-	proto uint8
-	connection
-}
-
-// wayOf returns the exchange of a Pod that a packet is the question of.
-func (c *Checker) wayOf(p *packet.Packet) (way, bool) {
-	e, ok := c.world.Exchange(p)
-	if !ok || e.Peek || e.Answered || e.From.Pod == "" || p.Proto == packet.ProtoTCP ||
-		c.cluster.PodNetwork(e.Src) == nil {
-		return way{}, false
-	}
-	return way{p.Proto, connection{netip.AddrPortFrom(e.Src, e.SrcPort), netip.AddrPortFrom(p.Dst, p.DstPort)}}, true
-}
-
-// leftBy notes by which node a UDP, SCTP or ICMP exchange leaves the cluster, and reports whether it left by another
-// node since all nodes were quiet. If so, and without tunnels, the answers reached the Pod's node on another way than
-// the packets left. Its kernel then took the answers for new connections to the Pod, until the agent had it forget
-// them.
-func (c *Checker) leftBy(n *sim.Node, p *packet.Packet) (byAnother bool) {
-	if c.cluster.Options.Tunnelled {
-		return false
-	}
-	w, ok := c.wayOf(p)
-	if !ok {
-		return false
-	}
-	if c.cluster.PodNetwork(p.Src) == nil {
-		c.ways[w] = n
-		return false
-	}
-	by := c.ways[w]
-	return by != nil && by != n
 }

@@ -13,18 +13,9 @@ type frame struct {
 	*packet.Packet
 	cluster *history.Cluster
 	node    *sim.Node
-	// leftByAnother is set if earlier packets of its connection have left the cluster by another node.
-	leftByAnother bool
 }
 
 var (
-	asymmetricPath = invariant.NewExemption(invariant.Exemption{
-		Name: "asymmetric-path", Kind: invariant.Limit, Doc: "reference/egress.md#pods-leave-with-another-address",
-		Scenario: "check/testdata/asymmetric-path", Mutant: 2503,
-		NotGenerated: "Seeds rarely move an open connection without tunnels.",
-		Accepts: "Without `encap`, an open connection has changed its node, and a kernel has taken a reply for " +
-			"a new one.",
-	})
 	removedAddress = invariant.NewExemption(invariant.Exemption{
 		Name: "address-removed-by-hand", Kind: invariant.Fault,
 		Scenario: "egress/bug-018-stale-status", Mutant: 2503,
@@ -62,11 +53,8 @@ var (
 var (
 	sources = invariant.Allow(SourceRule,
 		invariant.When(deletedPod, frame.goesToDeletedPod),
-		invariant.When(asymmetricPath, frame.wasTakenForNew),
 		invariant.When(removedAddress, func(f frame) bool { return f.isForeign() && f.cluster.MayHave(f.node, f.Src) }),
 		invariant.When(kernelSource, frame.hasKernelsSource))
-	established = invariant.Allow(establishedRule,
-		invariant.When(asymmetricPath, func(f frame) bool { return !f.cluster.Options.Tunnelled && f.leftByAnother }))
 	encrypted = invariant.Allow(EncryptionRule,
 		invariant.When(queuedInClear, func(f frame) bool {
 			return f.isTunnel() && f.node.SentBeforeEnforcing(f.Packet)
@@ -97,14 +85,6 @@ func (f frame) goesToDeletedPod() bool {
 			home := v.NodeOf(f.Dst)
 			return home == "" || home == n.Name() && !n.HasContainerAt(f.Dst)
 		})
-}
-
-// wasTakenForNew reports whether a kernel may have taken the replies of the connection for a new connection to the Pod.
-// Without tunnels they come to the Pod's node by another way than its packets leave. The agent flushes such entries,
-// except those of TCP.
-func (f frame) wasTakenForNew() bool {
-	return !f.cluster.Options.Tunnelled && f.isFromPod() && f.isOpen() &&
-		(f.Proto == packet.ProtoTCP || f.leftByAnother || !f.node.Idle())
 }
 
 // hasKernelsSource does not accept an address of the agent, which the kernel must never choose (RFC 6724).

@@ -37,19 +37,14 @@ type Checker struct {
 	trace    uint64 // of the exchange that sent is about
 	sent     []sent
 	departed map[history.PodFamily]*departed
-	ways     map[way]*sim.Node // by which node exchanges without an end of their own have left since the last settle
 }
 
 // New returns a checker.
 func New(h *history.Cluster, j *invariant.Judge) *Checker {
-	c := &Checker{world: h.World, cluster: h, judge: j, departed: map[history.PodFamily]*departed{},
-		ways: map[way]*sim.Node{}}
+	c := &Checker{world: h.World, cluster: h, judge: j, departed: map[history.PodFamily]*departed{}}
 	h.BeforeEgressChange = c.forgetMovedOf
 	return c
 }
-
-// AfterSettle forgets the paths that the nodes have had the time to flush.
-func (c *Checker) AfterSettle() { clear(c.ways) }
 
 // Frame checks a frame that a machine sends on the fabric.
 func (c *Checker) Frame(from string, p *packet.Packet) {
@@ -66,11 +61,8 @@ func (c *Checker) Frame(from string, p *packet.Packet) {
 		return
 	}
 	f := frame{cluster: c.cluster, node: n, Packet: p}
-	if p.IsIP() && p.Inner == nil {
-		if !c.keepsSource(f) {
-			return
-		}
-		f.leftByAnother = c.leftBy(n, p)
+	if p.IsIP() && p.Inner == nil && !c.keepsSource(f) {
+		return
 	}
 	has := func(a netip.Addr) bool { return a == n.Transport(a.Is6()) }
 	why, judged := BadSource(p, has, c.cluster.IsTransport), true

@@ -126,7 +126,6 @@ func (c *Checker) AfterSettle() []invariant.Result {
 	c.answers.FollowDelays(true)
 	if now := c.moment(); now != c.last {
 		c.last = now
-		c.frames.AfterSettle()
 		c.Cluster.AfterSettle()
 		c.answers.AfterSettle()
 		c.Nodes.AfterSettle(max(c.restarts, 1))

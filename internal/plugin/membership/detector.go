@@ -1,5 +1,6 @@
 // Package membership decides which nodes are alive, and keeps the claims for addresses. Like the agent's loop, it has
-// no goroutine, clock or I/O of its own, so real agents (agent/shell) and simulated ones (sim/gossip) run the same code.
+// no goroutine, clock or I/O of its own, so real agents (agent/shell) and simulated ones (sim/gossip) run the same
+// code.
 //
 // The gossip library reports only that an agent does not answer. That agent may be restarting while its node forwards,
 // its node may be off, or this node may have lost its network. Pings tell these cases apart:
@@ -177,8 +178,17 @@ func (d *Detector) Await(done func()) {
 			done()
 		}
 	}
+	taken := map[netip.Addr]bool{d.peers[d.self]: true}
+	for name, m := range d.members { //determinism:ignore it is a set
+		taken[d.peers[name]] = taken[d.peers[name]] || m.state == heard
+	}
 	for _, name := range slices.Sorted(maps.Keys(d.peers)) {
-		if d.members[name] != nil || name == d.self {
+		was := d.members[name]
+		if name == d.self || was != nil && (was.state != silent || was.pingable) {
+			continue
+		}
+		if taken[d.peers[name]] { // a Node that was replaced: the replies would be those of its successor
+			d.Left(name)
 			continue
 		}
 		m := &member{name: name, busy: true}
@@ -212,10 +222,14 @@ func (d *Detector) Warned(name string) {
 // IsWatched reports whether a member has stopped answering recently.
 func (d *Detector) IsWatched(name string) bool { return d.watched[name] != nil }
 
+// IsIsolated reports whether this node has lost its network, and has not caught up with another agent since.
+func (d *Detector) IsIsolated() bool { return d.network.outdated }
+
 // Silent returns the members that do not answer, and still count as alive, sorted.
 func (d *Detector) Silent() []string { return d.namesIn(silent) }
 
-// Unattended returns the nodes that reply to pings, and whose agents have been away for longer than the timeout, sorted.
+// Unattended returns the nodes that reply to pings, and whose agents have been away for longer than the timeout,
+// sorted.
 func (d *Detector) Unattended() []string { return d.namesIn(unattended) }
 
 func (d *Detector) namesIn(s state) (names []string) {

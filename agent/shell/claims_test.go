@@ -1,0 +1,96 @@
+package shell_test
+
+import (
+	"net/netip"
+	"testing"
+	"time"
+
+	. "github.com/onsi/gomega"
+
+	"towtank/agent/boundary"
+	"towtank/agent/shell"
+)
+
+// Sleeps here are on virtual time: each is how long the agents are given.
+
+// A holder loses its network for much longer than the timeout. It declares nobody dead. When it is back, it has the
+// claim of its successor before it stops being isolated.
+func TestGossipOfAnIsolatedNode(t *testing.T) {
+	onNetwork(t, 3, func(w *network) {
+		g, cfg := NewWithT(w.t), shell.MembersConfig{Rejoin: time.Hour}
+		n1, n2, n3 := w.start("n1", cfg), w.start("n2", cfg), w.start("n3", cfg)
+		time.Sleep(time.Second)
+		first := boundary.Claim{IP: netip.MustParseAddr("10.0.0.50"), Holder: "n1", Term: 1}
+		n1.Claim([]boundary.Claim{first})
+		time.Sleep(time.Second)
+		g.Expect(n3.last().Claims).To(ConsistOf(first))
+
+		w.plug("n1", false)
+		time.Sleep(2 * time.Second)
+		n2.counts("n2 n3")
+		second := boundary.Claim{IP: first.IP, Holder: "n2", Term: 2}
+		n2.Claim([]boundary.Claim{second})
+		time.Sleep(5 * time.Minute)
+		g.Expect(n1.last().Isolated).To(BeTrue())
+		before := len(n1.told)
+
+		w.plug("n1", true)
+		time.Sleep(5 * time.Second)
+		n1.alwaysCounted("n1 n2 n3")
+		n3.counts("n1 n2 n3")
+		g.Expect(n1.last().Isolated).To(BeFalse())
+		for _, e := range n1.told[before:] {
+			g.Expect(e).To(Or(HaveField("Isolated", true), HaveField("Claims", ConsistOf(second))))
+		}
+
+		second.Released = true
+		n2.Claim([]boundary.Claim{second})
+		time.Sleep(time.Second)
+		g.Expect(n1.last().Claims).To(BeEmpty())
+	})
+}
+
+// Of two nodes, the one that reaches its router takes over.
+func TestGossipAsksAWitness(t *testing.T) {
+	onNetwork(t, 2, func(w *network) {
+		n1 := w.start("n1", shell.MembersConfig{Witness: func() (bool, bool) { return false, true }})
+		n2 := w.start("n2", shell.MembersConfig{Witness: func() (bool, bool) { return true, true }})
+		time.Sleep(time.Second)
+		w.plug("n1", false)
+		time.Sleep(time.Minute)
+		n1.alwaysCounted("n1 n2")
+		n2.counts("n2")
+	})
+}
+
+// The first agent that starts counts the nodes that reply to pings, and does not fall back to the placement of earlier
+// releases for them.
+func TestGossipAwaitsAgentsThatStartLater(t *testing.T) {
+	onNetwork(t, 3, func(w *network) {
+		w.answersPings("n3", false)
+		n1 := w.start("n1", shell.MembersConfig{})
+		time.Sleep(10 * time.Second)
+		n1.alwaysCounted("n1 n2")
+		g := NewWithT(w.t)
+		g.Expect(n1.last()).To(And(HaveField("WithoutClaims", false), HaveField("Readiness", HaveKey("n2"))))
+		time.Sleep(10 * time.Second)
+		n1.counts("n1")
+		g.Expect(n1.last().Unattended).To(ConsistOf("n2"))
+	})
+}
+
+// A node with hundreds of addresses needs many gossip messages for them.
+func TestGossipSpreadsManyClaims(t *testing.T) {
+	onNetwork(t, 3, func(w *network) {
+		cfg := shell.MembersConfig{}
+		n1, _, n3 := w.start("n1", cfg), w.start("n2", cfg), w.start("n3", cfg)
+		time.Sleep(time.Second)
+		var claims []boundary.Claim
+		for ip := netip.MustParseAddr("10.1.0.0"); len(claims) < 255; ip = ip.Next() {
+			claims = append(claims, boundary.Claim{IP: ip, Holder: "n1", Term: 1})
+		}
+		n1.Claim(claims)
+		time.Sleep(3 * time.Second)
+		NewWithT(w.t).Expect(n3.last().Claims).To(Equal(claims))
+	})
+}
