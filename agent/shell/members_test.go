@@ -87,10 +87,9 @@ func TestGossipRejoinsOnRequest(t *testing.T) {
 		cfg := shell.MembersConfig{Rejoin: time.Hour}
 		n1, n2 := w.start("n1", cfg), w.start("n2", cfg)
 		time.Sleep(time.Second)
-		uplink := w.linkTo(netip.AddrPortFrom(w.peers["n2"], gossipPort).String())
-		uplink.paused.Store(true)
+		w.plug("n2", false)
 		time.Sleep(5 * time.Minute)
-		uplink.paused.Store(false)
+		w.plug("n2", true)
 		time.Sleep(5 * time.Second)
 		n1.counts("n1")
 		n2.Rejoin()
