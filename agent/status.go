@@ -39,6 +39,8 @@ type Status struct {
 	// Readiness is what this node tells the other members, and NotReady has the members that it knows not to be ready.
 	Readiness boundary.Readiness            `json:"readiness,omitempty"`
 	NotReady  map[string]boundary.Readiness `json:"notReady,omitempty"`
+	// Isolated is set while this node reaches no other one, and until it has their claims again.
+	Isolated bool `json:"isolated,omitempty"`
 	// Encryption is nil if encryption is off and the node has no WireGuard link.
 	Encryption *Encryption `json:"encryption,omitempty"`
 }
@@ -69,6 +71,7 @@ func (l *Loop) Status() Status {
 		Restoring: !l.restoring.IsZero(), Readiness: l.readiness.told, NotReady: maps.Clone(l.env.Readiness),
 		InFlight: InFlight{Change: l.change != nil, Links: len(l.wiring), Reading: l.dumping || l.auditing != nil},
 		Objects:  l.env.Store.Len(), Alive: slices.Clone(l.env.Alive), Encryption: l.encryption(),
+		Isolated: l.env.Isolated,
 	}
 	for _, c := range l.concerns {
 		for _, k := range c.Kinds() {

@@ -19,7 +19,7 @@ func newMembers(w *World) *gossip.Members {
 		Starting: func(d time.Duration, label string, f func()) boundary.Timer {
 			return w.queue.After(d, boundary.Work, "gossip", label, f)
 		},
-		Now: w.queue.Now, Witness: w.reachesWitness,
+		Now: w.queue.Now, Witness: w.reachesWitness, HasRouter: func() bool { return len(w.extOrder) > 0 },
 		Up:   func(node string) bool { n := w.nodes[node]; return n != nil && n.up },
 		Runs: func(node string) bool { n := w.nodes[node]; return n != nil && n.AgentRuns() },
 		Tell: func(node string, e boundary.MembersEvent) {

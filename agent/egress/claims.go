@@ -87,7 +87,7 @@ func (c *claims) claim(ip netip.Addr) {
 // of. An address that was on the node at the start has not changed its holder, and gets the lowest term.
 func (c *claims) raise(ip netip.Addr, known boundary.Claim) {
 	claim := boundary.Claim{IP: ip, Holder: c.Cfg.NodeName, Term: known.Term + 1}
-	if known.Holder != "" || !c.found.Holds(ip) {
+	if known.Holder != "" || !c.found.Holds(ip) || c.holding[ip] != nil {
 		claim.Term = max(claim.Term, uint64(c.env.Clock.Now().UnixMilli()))
 	}
 	c.holding[ip] = &holding{claim: claim}

@@ -56,6 +56,7 @@ func New(env *tables.Env) *Egress {
 	}
 	v.handovers = handover.New(env, forHandovers{e}, v.pipeline)
 	e.before.rivals = reads.NewTable[netip.Addr, rival](g)
+	e.before.fetched = map[netip.Addr]string{}
 	e.exits = &remoteExits{view: v, of: map[string][]handover.Exit{}}
 	state.Of(env).Egresses.Follow(e.noteRivalStatus)
 	v.Claims.Follow(e.noteRivalClaim)
@@ -181,6 +182,7 @@ func (e *Egress) membersChanged(members boundary.MembersEvent) {
 		}
 	}
 	e.status.newEpoch()
+	clear(e.before.fetched)
 	// A member that cannot forward may also be unable to remove its addresses, like one whose agent is dead.
 	able := slices.DeleteFunc(slices.Clone(members.Alive),
 		func(n string) bool { return members.Readiness[n] == boundary.Unable })

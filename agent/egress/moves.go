@@ -32,6 +32,9 @@ type past struct {
 	holders map[netip.Addr]string
 	// rivals has the nodes that may have held an address of this one while the two could not hear each other.
 	rivals reads.Mutable[netip.Addr, rival]
+	// fetched has the rivals whose connections were fetched since the members last changed. Two nodes whose views differ
+	// both keep the address, and must not hand it over without a pause.
+	fetched map[netip.Addr]string
 }
 
 // rival is another holder of an address.
@@ -60,7 +63,7 @@ func (e *Egress) noteRivalClaim(ip netip.Addr, was, is boundary.Claim, _, _ bool
 func (e *Egress) noteRival(ip netip.Addr, node string) {
 	me := e.env.Cfg.NodeName
 	if node != "" && node != me && e.view.nodes.Peek(ip) == me && e.view.handovers.Phase(ip) == handover.None &&
-		e.before.rivals.Peek(ip).node != node {
+		e.before.rivals.Peek(ip).node != node && e.before.fetched[ip] != node {
 		e.before.rivals.Set(ip, rival{node: node})
 	}
 }
@@ -77,6 +80,7 @@ func (e *Egress) arrive(ip netip.Addr, newly bool) {
 			}
 			v.handovers.Cancel(ip)
 			e.claims.renew(ip)
+			e.before.fetched[ip] = other.node
 			if other.earlier && onNode {
 				v.handovers.TakeMissing(ip, other.node)
 			} else {
@@ -110,6 +114,7 @@ func (e *Egress) followMoves() {
 		if was[ip] == me && v.nodes.Get(ip) != me {
 			v.handovers.Cancel(ip)
 			e.before.rivals.Delete(ip)
+			delete(e.before.fetched, ip)
 			if v.Addresses.Holds(ip) {
 				e.before.holders[ip] = me
 			}

@@ -105,17 +105,18 @@ func (c *Controller) keep(k *claim, had bool, pools map[string]*pool, used map[n
 		o, taken := used[ip]
 		own := c.network.owner(ip, was)
 		fits := slices.Contains(k.families, ip.Is6())
+		inPool := p != nil && (p.contains(ip) || was && p.covers(ip))
 		switch {
 		case err != nil:
 			k.fail("%s %q is not an IP address", field(k.eg, a), a.IP)
-		case (p == nil || !p.contains(ip)) && was && k.mayErase(a):
+		case !inPool && was && k.mayErase(a):
 			k.set(i, "") // the pool it came from is gone, or is another one now: the address goes with it
 		case (own != "" || !fits) && was && k.mayErase(a):
 			k.set(i, "") // a Node, Pod network or Service came to it: the Egress gets another one
 		case p == nil:
 			// It may be heard of later: the address that a user asked for is kept for it.
 			k.fail("%s %s: pool %s does not exist", field(k.eg, a), ip, a.Pool)
-		case !p.contains(ip):
+		case !inPool:
 			k.fail("%s %s is not in pool %s", field(k.eg, a), ip, a.Pool)
 		case own != "":
 			k.fail("%s %s is %s", field(k.eg, a), ip, own)
@@ -129,7 +130,10 @@ func (c *Controller) keep(k *claim, had bool, pools map[string]*pool, used map[n
 			}
 			was = true
 		}
-		if was && (k.want[i].IP != "" || !serviceip.IsService(k.eg)) { // a Service goes on asking for what was taken from it
+		if _, taken := used[ip]; was && !taken && k.want[i].IP != "" && !serviceip.IsService(k.eg) {
+			used[ip] = user{egress: k.eg.Name} // agents go on using it, although it is in no pool
+		}
+		if was && (k.want[i].IP != "" || !serviceip.IsService(k.eg)) { // a Service goes on asking for a lost one
 			k.has = append(k.has, a.IP)
 		}
 	}

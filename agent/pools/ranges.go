@@ -29,8 +29,9 @@ func (s span) size() int64 {
 
 // pool is what can be allocated of an ExternalIPPool.
 type pool struct {
-	spans   []span
-	gateway netip.Addr // of the subnet: never given
+	spans    []span
+	networks []netip.Prefix // the ranges that are CIDRs
+	gateway  netip.Addr     // of the subnet: never given
 }
 
 // readPool reads the ranges. A CIDR gives neither its first address nor, for IPv4, its last: they are
@@ -52,7 +53,7 @@ func readPool(p *v1beta1.ExternalIPPool) (*pool, error) {
 					s.last = s.last.Prev()
 				}
 			}
-			out.spans = append(out.spans, s)
+			out.spans, out.networks = append(out.spans, s), append(out.networks, c)
 		default:
 			a, err := netip.ParseAddr(r.Start)
 			if err != nil {
@@ -88,6 +89,11 @@ func lastOf(p netip.Prefix) netip.Addr {
 }
 
 func (p *pool) contains(ip netip.Addr) bool { return ip != p.gateway && p.spanOf(ip) >= 0 }
+
+// covers reports whether a CIDR has an address, also as its first or last one. A range may shrink to that.
+func (p *pool) covers(ip netip.Addr) bool {
+	return ip != p.gateway && slices.ContainsFunc(p.networks, func(n netip.Prefix) bool { return n.Contains(ip) })
+}
 
 // spanOf returns the index of the range that has an address, or -1.
 func (p *pool) spanOf(ip netip.Addr) int {

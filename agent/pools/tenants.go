@@ -5,8 +5,10 @@ import (
 	"net/netip"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"towtank/agent/apis/crd/v1beta1"
@@ -59,7 +61,8 @@ func (c *Controller) readStatuses() {
 				c.released = append(c.released, release{ip, user{pool: name}})
 			}
 		}
-		allocated, err := readPool(&v1beta1.ExternalIPPool{Spec: v1beta1.ExternalIPPoolSpec{IPRanges: status.Allocated}})
+		spec := v1beta1.ExternalIPPoolSpec{IPRanges: status.Allocated}
+		allocated, err := readPool(&v1beta1.ExternalIPPool{Spec: spec})
 		if err != nil || allocated.total() > int64(c.pools[name].Status.Usage.Used) {
 			continue // the ranges were merged, and have free addresses too
 		}
@@ -165,7 +168,8 @@ func (k *claim) mayErase(a v1beta1.EgressAddress) bool {
 	if serviceip.IsService(k.eg) {
 		return a.IP != k.requested
 	}
-	return slices.Contains(chosen(k.eg), a.IP)
+	pinned := strings.Contains(k.eg.Annotations[corev1.LastAppliedConfigAnnotation], strconv.Quote(a.IP))
+	return slices.Contains(chosen(k.eg), a.IP) && !pinned
 }
 
 // annotate records in a copy of the claim's Egress which of the wanted addresses the controller has chosen.

@@ -3,6 +3,7 @@ package shell
 import (
 	"encoding/json"
 	"slices"
+	"time"
 
 	"github.com/hashicorp/memberlist"
 
@@ -17,12 +18,12 @@ const claimsPrefix = "claims:"
 const claimsPerMessage = 6
 
 // Claim is agent.Seams.Claim.
-func (m *Members) Claim(claims []boundary.Claim) { m.mergeClaims(claims) }
+func (m *Members) Claim(claims []boundary.Claim) { m.mergeClaims(m.claims.Own, claims) }
 
-// mergeClaims records claims, and passes the new ones on by gossip.
-func (m *Members) mergeClaims(claims []boundary.Claim) {
+// mergeClaims records claims, and passes the news on by gossip.
+func (m *Members) mergeClaims(merge func([]boundary.Claim, time.Time) []boundary.Claim, claims []boundary.Claim) {
 	m.mu.Lock()
-	news := m.claims.Merge(claims)
+	news := merge(claims, time.Now())
 	m.mu.Unlock()
 	if len(news) == 0 {
 		return
@@ -56,7 +57,7 @@ func (m *Members) receiveClaims(text string) {
 		m.log.Error(err, "The claims of another agent could not be read")
 		return
 	}
-	m.mergeClaims(claims)
+	m.mergeClaims(m.claims.Merge, claims)
 }
 
 // broadcast is a memberlist.UniqueBroadcast.

@@ -2,6 +2,7 @@ package shell_test
 
 import (
 	"net/netip"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -53,8 +54,10 @@ func TestGossipOfAnIsolatedNode(t *testing.T) {
 // Of two nodes, the one that reaches its router takes over.
 func TestGossipAsksAWitness(t *testing.T) {
 	onNetwork(t, 2, func(w *network) {
-		n1 := w.start("n1", shell.MembersConfig{Witness: func() (bool, bool) { return false, true }})
-		n2 := w.start("n2", shell.MembersConfig{Witness: func() (bool, bool) { return true, true }})
+		var replies atomic.Bool
+		replies.Store(true)
+		n1 := w.start("n1", shell.MembersConfig{Witness: router(new(atomic.Bool))})
+		n2 := w.start("n2", shell.MembersConfig{Witness: router(&replies)})
 		time.Sleep(time.Second)
 		w.plug("n1", false)
 		time.Sleep(time.Minute)
@@ -93,4 +96,45 @@ func TestGossipSpreadsManyClaims(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		NewWithT(w.t).Expect(n3.last().Claims).To(Equal(claims))
 	})
+}
+
+// After an outage, the neighbours become reachable one by one. A node that reaches its router first must not take the
+// others for dead.
+func TestGossipWaitsWhileTheNetworkRecovers(t *testing.T) {
+	onNetwork(t, 2, func(w *network) {
+		var replies atomic.Bool
+		n1 := w.start("n1", shell.MembersConfig{Witness: router(&replies)})
+		w.start("n2", shell.MembersConfig{})
+		time.Sleep(time.Second)
+		w.plug("n1", false)
+		time.Sleep(time.Minute)
+		replies.Store(true)
+		time.Sleep(2 * time.Second)
+		w.plug("n1", true)
+		time.Sleep(5 * time.Second)
+		n1.alwaysCounted("n1 n2")
+	})
+}
+
+// A survivor without a witness cannot tell that the others are dead, until their Nodes are deleted.
+func TestGossipForgetsDeletedNodes(t *testing.T) {
+	onNetwork(t, 3, func(w *network) {
+		n1 := w.start("n1", shell.MembersConfig{})
+		for _, name := range []string{"n2", "n3"} {
+			w.start(name, shell.MembersConfig{})
+		}
+		time.Sleep(time.Second)
+		w.plug("n2", false)
+		w.plug("n3", false)
+		time.Sleep(time.Minute)
+		n1.counts("n1 n2 n3")
+		n1.SetPeers(map[string]netip.Addr{"n1": w.peers["n1"]})
+		time.Sleep(time.Minute)
+		n1.counts("n1")
+		NewWithT(w.t).Expect(n1.last().Isolated).To(BeFalse())
+	})
+}
+
+func router(replies *atomic.Bool) func() shell.Witnesses {
+	return func() shell.Witnesses { return shell.Witnesses{Replied: replies.Load(), HasRouter: true} }
 }

@@ -226,15 +226,20 @@ func (t told) slim(whole any) object {
 	return o
 }
 
-// noteAllocated sets v1beta1.AnnotationAllocated on an Egress whose addresses were chosen by a controller that does not
-// write the annotation: one before version 0.5, or Antrea's.
+// noteAllocated corrects v1beta1.AnnotationAllocated by the managers of an Egress's addresses. Controllers before version
+// 0.5, and Antrea's, do not write the annotation. And a user may have pinned a chosen address with server-side apply.
 func noteAllocated(eg *v1beta1.Egress) {
-	byController := func(f metav1.ManagedFieldsEntry) bool {
-		return (f.Manager == "towtank-controller" || f.Manager == "antrea-controller") && f.Subresource == "" &&
-			f.FieldsV1 != nil && bytes.Contains(f.FieldsV1.Raw, []byte(`"f:egressIP`))
+	byController, byUser := false, false
+	for _, f := range eg.ManagedFields {
+		if f.Subresource == "" && f.FieldsV1 != nil && bytes.Contains(f.FieldsV1.Raw, []byte(`"f:egressIP`)) {
+			byController = byController || f.Manager == "towtank-controller" || f.Manager == "antrea-controller"
+			byUser = byUser || f.Operation == metav1.ManagedFieldsOperationApply
+		}
 	}
-	if _, has := eg.Annotations[v1beta1.AnnotationAllocated]; has ||
-		!slices.ContainsFunc(eg.ManagedFields, byController) {
+	if byUser {
+		delete(eg.Annotations, v1beta1.AnnotationAllocated)
+	}
+	if _, has := eg.Annotations[v1beta1.AnnotationAllocated]; has || byUser || !byController {
 		return
 	}
 	var ips []string

@@ -83,10 +83,12 @@ func (m *Members) askWitness() membership.Testimony {
 	if m.cfg.Witness == nil {
 		return membership.NoWitness
 	}
-	switch replied, exists := m.cfg.Witness(); {
-	case replied:
+	switch w := m.cfg.Witness(); {
+	case w.Replied:
 		return membership.WitnessReplied
-	case exists:
+	case w.HasRouter:
+		return membership.RouterSilent
+	case w.HasServer:
 		return membership.WitnessSilent
 	}
 	return membership.NoWitness

@@ -37,7 +37,9 @@ func (m *Members) SetPeers(peers map[string]netip.Addr) {
 	m.peers, m.named, m.owed = maps.Clone(peers), named, m.owed || joined
 	m.detector.SetPeers(m.peers)
 	for name, addr := range before {
-		if now, known := peers[name]; !known && !m.members[name] && !m.detector.IsWatched(name) {
+		if now, known := peers[name]; !known && !m.members[name] {
+			m.detector.Left(name)
+			delete(m.strangers, name)
 			m.forget(name)
 		} else if known && now != addr && !m.members[name] {
 			delete(m.heardAt, name)

@@ -34,13 +34,21 @@ type MembersConfig struct {
 	// Ping reports whether a node answers; nil: Ping. Transport carries the gossip; nil: TCP and UDP.
 	Ping      func(netip.Addr) bool
 	Transport memberlist.Transport
-	// Witness reports whether the node reaches a machine that is no node, such as its router, and whether it knows of
-	// one that should reply. It may block for a moment. If it is nil, there is none.
-	Witness func() (replied, exists bool)
+	// Witness tests whether the node reaches machines that are no nodes. It may block for a moment. If it is nil, there
+	// are none.
+	Witness func() Witnesses
 	// Rejoin is how often members that are missing are joined again; 0: a minute.
 	Rejoin time.Duration
 	// Readiness is what the node reports until SetReadiness is called.
 	Readiness boundary.Readiness
+}
+
+// Witnesses is the result of MembersConfig.Witness.
+type Witnesses struct {
+	// Replied is set if any of them has replied.
+	Replied bool
+	// HasRouter is set if the node has a router that usually replies, and HasServer if it knows an API server.
+	HasRouter, HasServer bool
 }
 
 // Members is boundary.Members over hashicorp/memberlist.

@@ -88,7 +88,7 @@ func TestGossipRejoinsOnRequest(t *testing.T) {
 		n1, n2 := w.start("n1", cfg), w.start("n2", cfg)
 		time.Sleep(time.Second)
 		w.plug("n2", false)
-		time.Sleep(5 * time.Minute)
+		time.Sleep(16 * time.Minute)
 		w.plug("n2", true)
 		time.Sleep(5 * time.Second)
 		n1.counts("n1")

@@ -15,6 +15,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/config"
 	"towtank/agent/shell"
+	"towtank/internal/real/pressure"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -30,6 +31,8 @@ const (
 	minRetries = time.Second
 	// settleGrace is how much longer something may take that began just before the time was up.
 	settleGrace = 3 * time.Second
+	// contendedGrace replaces it while programs wait for a processor, because the nodes then work more slowly.
+	contendedGrace = 3 * time.Minute
 )
 
 // errRetry says that the kubelet will try a Pod again. That is no failure while there is time.
@@ -61,7 +64,7 @@ func (c *cluster) settle(within time.Duration) error {
 			c.mu.Unlock()
 			return c.revalidated()
 		}
-		if time.Now().After(deadline.Add(settleGrace)) {
+		if late := time.Since(deadline); late > settleGrace && (late > contendedGrace || !pressure.Contended()) {
 			if why == nil {
 				why = errors.New("the API goes on changing")
 			}
@@ -109,6 +112,9 @@ func (c *cluster) busy(retries time.Time) error {
 		}
 		if err := m.busy(r, retries); err != nil {
 			return err
+		}
+		if r.Isolated {
+			return fmt.Errorf("node %s: it has not caught up with the other agents yet", m.name)
 		}
 		reports[m.name] = r
 	}

@@ -42,6 +42,8 @@ type Config struct {
 	Now func() time.Time
 	// Witness reports whether a node reaches its router or the API server. If it is nil, nodes have neither.
 	Witness func(node string) bool
+	// HasRouter reports whether the nodes have a router. If it is nil, they have none.
+	HasRouter func() bool
 }
 
 const (
@@ -119,21 +121,29 @@ func (v *view) note(name string, r boundary.Readiness) {
 // Claim spreads the claims and releases of an agent.
 func (m *Members) Claim(node string, claims []boundary.Claim) {
 	if v := m.views[node]; v != nil {
-		m.spread(v, claims)
+		m.passOn(v, v.claims.Own(claims, m.time()))
 		m.tellAll()
 	}
 }
 
 // spread gives claims to an agent, which passes the new ones on.
 func (m *Members) spread(to *view, claims []boundary.Claim) {
-	news := to.claims.Merge(claims)
+	m.passOn(to, to.claims.Merge(claims, m.time()))
+}
+
+func (m *Members) passOn(from *view, news []boundary.Claim) {
 	if len(news) == 0 {
 		return
 	}
-	to.news = true
-	for reached := []*view{to}; len(reached) > 0; reached = reached[1:] {
+	from.news = true
+	seen := map[*view]bool{from: true}
+	for reached := []*view{from}; len(reached) > 0 && len(seen) < len(m.views); reached = reached[1:] {
 		for _, name := range slices.Sorted(maps.Keys(reached[0].heard)) {
-			if o := m.views[name]; m.connected(reached[0].node, name) && len(o.claims.Merge(news)) > 0 {
+			o := m.views[name]
+			if seen[o] || !m.connected(reached[0].node, name) {
+				continue
+			}
+			if seen[o] = true; len(o.claims.Merge(news, m.time())) > 0 {
 				o.news, reached = true, append(reached, o)
 			}
 		}

@@ -25,9 +25,12 @@ func (m *Members) seams(v *view) membership.Seams {
 				return
 			}
 			m.ask(v, func() bool { return m.Witness(v.node) }, func(replied bool) {
-				if replied {
+				switch {
+				case replied:
 					done(membership.WitnessReplied)
-				} else {
+				case m.HasRouter != nil && m.HasRouter():
+					done(membership.RouterSilent)
+				default:
 					done(membership.WitnessSilent)
 				}
 			})

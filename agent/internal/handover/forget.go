@@ -64,6 +64,9 @@ func (h *Handovers) sendForgettings() {
 		if messages[holder] == nil {
 			messages[holder] = &boundary.Handover{Step: boundary.Forget, ID: h.seams.Random() | 1}
 		}
+		if h.view.Members().WithoutClaims { // an earlier agent never answers
+			delete(h.forgettings, x)
+		}
 		m := messages[holder]
 		c := boundary.EgressConnection{Pod: netip.AddrPortFrom(x.Pod, 0), As: netip.AddrPortFrom(x.As, 0)}
 		if f.withTCP {

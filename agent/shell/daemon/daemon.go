@@ -119,6 +119,7 @@ func Run(ctx context.Context, o Options) error {
 	if err := n.join(cfg); err != nil {
 		return err
 	}
+	go n.witnesses.watchRouters(ctx)
 	if err := n.assemble(ctx, cfg); err != nil {
 		return err
 	}

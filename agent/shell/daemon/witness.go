@@ -3,6 +3,7 @@
 package daemon
 
 import (
+	"context"
 	"net"
 	"net/netip"
 	"slices"
@@ -30,24 +31,46 @@ type witnesses struct {
 	servers []netip.AddrPort
 	dialled netip.AddrPort
 	nodes   map[string][]netip.Addr
-	// routerReplies is set once a router has replied to a ping. Some never do.
-	routerReplies bool
+	// routerReplies is set if a router has replied to a recent ping. Some never do. isolated is as in the last
+	// boundary.MembersEvent.
+	routerReplies, isolated bool
 }
 
-// dialTimeout allows for an API server in another region.
-const dialTimeout = 400 * time.Millisecond
+const (
+	// dialTimeout allows for an API server in another region.
+	dialTimeout = 400 * time.Millisecond
+	// A router stops being a witness after mostMissed pings without a reply, one every routerEvery.
+	routerEvery, mostMissed = 30 * time.Second, 2
+)
 
 func newWitnesses(o Options, cfg *config.Config) *witnesses {
-	w := &witnesses{netns: o.Netns, uplink: cfg.Uplink, services: cfg.ServiceCIDRs, dialled: o.APIServer,
+	return &witnesses{netns: o.Netns, uplink: cfg.Uplink, services: cfg.ServiceCIDRs, dialled: o.APIServer,
 		nodes: map[string][]netip.Addr{}}
-	for _, router := range w.routers() {
-		go w.pingRouter(router)
-	}
-	return w
 }
 
-// observe follows the Nodes and the endpoints of the API server.
+// watchRouters keeps routerReplies up to date until ctx ends. Pings during an isolation say nothing about the router.
+func (w *witnesses) watchRouters(ctx context.Context) {
+	for missed := 0; ; {
+		replied := slices.ContainsFunc(w.routers(), shell.Ping)
+		w.mu.Lock()
+		if missed++; replied || w.isolated {
+			missed = 0
+		}
+		w.routerReplies = replied || w.routerReplies && missed < mostMissed
+		w.mu.Unlock()
+		if !sleep(ctx, routerEvery) {
+			return
+		}
+	}
+}
+
+// observe follows the members, the Nodes and the endpoints of the API server.
 func (w *witnesses) observe(ev any) {
+	if e, ok := ev.(boundary.MembersEvent); ok {
+		w.mu.Lock()
+		w.isolated = e.Isolated
+		w.mu.Unlock()
+	}
 	e, ok := ev.(boundary.ObjectEvent)
 	if !ok || e.Kind != boundary.KindNode && (e.Kind != boundary.KindEndpointSlice || e.Key != "default/kubernetes") {
 		return
@@ -72,11 +95,11 @@ func (w *witnesses) observe(ev any) {
 }
 
 // ask is shell.MembersConfig.Witness.
-func (w *witnesses) ask() (replied, exists bool) {
+func (w *witnesses) ask() shell.Witnesses {
 	routers, servers := w.routers(), w.outsideServers()
 	replies := make(chan bool, len(routers)+len(servers))
 	for _, router := range routers {
-		go func() { replies <- w.pingRouter(router) }()
+		go func() { replies <- shell.Ping(router) }()
 	}
 	for _, server := range servers {
 		go func() {
@@ -89,20 +112,12 @@ func (w *witnesses) ask() (replied, exists bool) {
 	}
 	for range cap(replies) {
 		if <-replies {
-			return true, true
+			return shell.Witnesses{Replied: true}
 		}
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return false, w.routerReplies || len(servers) > 0
-}
-
-func (w *witnesses) pingRouter(router netip.Addr) bool {
-	replied := shell.Ping(router)
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.routerReplies = w.routerReplies || replied
-	return replied
+	return shell.Witnesses{HasRouter: w.routerReplies, HasServer: len(servers) > 0}
 }
 
 // outsideServers returns the API servers that run on no node. Nodes are asked anyway, and this node's own API server

@@ -22,7 +22,7 @@ import (
 
 var (
 	failbackRule = invariant.NewRule(16, "no-failback",
-		"With `failback: false`, no other node takes the address of a healthy holder, whatever happens to other nodes.")
+		"No other node takes the address of a healthy holder, except its preferred node with `failback: true`.")
 	resetRule = invariant.NewRule(16, "no-reset",
 		"A TCP connection through a healthy holder is never reset, whatever happens to other nodes.")
 )
@@ -70,7 +70,7 @@ func NewOwners(c *history.Cluster, j *invariant.Judge) *Owners {
 // AfterSettle records the holders.
 func (c *Owners) AfterSettle() {
 	c.forgetUnhealthy()
-	if !c.cluster.Options.NoFailback || !c.world.GossipSettled() || len(c.world.Nodes()) == 0 {
+	if !c.world.GossipSettled() || len(c.world.Nodes()) == 0 {
 		return
 	}
 	for range c.owners {
@@ -80,7 +80,7 @@ func (c *Owners) AfterSettle() {
 	if invariant.Quiet(c.cluster) && !slices.ContainsFunc(c.world.Nodes(), busy) && c.cluster.AnnouncementsArrived() {
 		c.calm, c.pods = true, true
 	}
-	if !c.calm {
+	if !c.calm || !c.cluster.Options.NoFailback && !c.allArePreferred() {
 		return
 	}
 	was := c.owners
@@ -99,6 +99,14 @@ func (c *Owners) AfterSettle() {
 			}
 		}
 	}
+}
+
+// allArePreferred reports whether every address is on its preferred node, and no other address can displace it.
+func (c *Owners) allArePreferred() bool {
+	view := c.cluster.View(c.world.Nodes()[0])
+	addresses := len(view.Schedule())
+	small := func(n *sim.Node) bool { return view.Capacity(n.Name()) < addresses }
+	return invariant.Quiet(c.cluster) && !slices.ContainsFunc(c.world.Nodes(), small)
 }
 
 // ownerOf returns the one connected node that has an address and runs its agent, or nil.
@@ -251,7 +259,7 @@ func (c *Owners) BeforeTold(n *sim.Node, ev any) {
 		case t.node == n && !e.Present:
 			delete(c.owners, e.Addr)
 			c.judge.Decide(failbackRule,
-				invariant.Failf(n.Name(), "it has given up %s, although it is healthy and failback is off", e.Addr))
+				invariant.Failf(n.Name(), "it has given up %s, although it is healthy", e.Addr))
 		case t.node != n && e.Present && !history.AgentHasPut(n, e.Addr):
 			c.calm, c.owners = false, nil // somebody has added it by hand
 		case t.node != n && e.Present && slices.Contains(t.node.Told().Alive, t.node.Name()):

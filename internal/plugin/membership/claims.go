@@ -4,6 +4,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"time"
 
 	"towtank/agent/boundary"
 )
@@ -12,28 +13,53 @@ import (
 // gets them from any other one. The zero value is empty.
 type Claims struct {
 	rows map[netip.Addr]boundary.Claim
+	// releases has the last release for each address, for a while. It keeps a late message from bringing the claim back.
+	releases map[netip.Addr]release
 	// sorted is nil after a change. Events share it, so it is never modified.
 	sorted []boundary.Claim
 }
 
-// Merge records claims and releases. It returns those that were new, which the caller passes on to other agents.
-//
-// A release leaves no record. If a late message brings the claim back, its holder releases it again.
-func (c *Claims) Merge(list []boundary.Claim) (news []boundary.Claim) {
-	if c.rows == nil {
-		c.rows = map[netip.Addr]boundary.Claim{}
-	}
-	for _, claim := range list {
-		have, known := c.rows[claim.IP]
-		switch {
-		case claim.Released && known && claim.Compare(have) >= 0:
-			delete(c.rows, claim.IP)
-		case !claim.Released && claim.IP.IsValid() && claim.Compare(have) > 0:
-			c.rows[claim.IP] = claim
-		default:
-			continue
+type release struct {
+	boundary.Claim
+	at time.Time
+}
+
+// releasesLast is much longer than gossip takes. A claim that comes back later is released again by its holder.
+const releasesLast = 10 * time.Minute
+
+// Own is Merge for the claims of this node. The agent does not know released claims, so this raises terms above those.
+func (c *Claims) Own(list []boundary.Claim, now time.Time) []boundary.Claim {
+	list = slices.Clone(list)
+	for i, claim := range list {
+		if !claim.Released {
+			list[i].Term = max(claim.Term, c.releases[claim.IP].Term+1)
 		}
-		news, c.sorted = append(news, claim), nil
+	}
+	return c.Merge(list, now)
+}
+
+// Merge records claims and releases. It returns what the caller must pass on to other agents: those that were new, and
+// the release of each claim that the sender should have dropped.
+func (c *Claims) Merge(list []boundary.Claim, now time.Time) (news []boundary.Claim) {
+	if c.rows == nil {
+		c.rows, c.releases = map[netip.Addr]boundary.Claim{}, map[netip.Addr]release{}
+	}
+	maps.DeleteFunc(c.releases, func(_ netip.Addr, r release) bool { return now.Sub(r.at) > releasesLast })
+	for _, claim := range list {
+		have := c.rows[claim.IP]
+		switch r, released := c.releases[claim.IP]; {
+		case !claim.IP.IsValid():
+		case released && claim.Compare(r.Claim) <= 0:
+			if !claim.Released {
+				news = append(news, r.Claim)
+			}
+		case claim.Released && claim.Compare(have) >= 0:
+			delete(c.rows, claim.IP)
+			c.releases[claim.IP], news, c.sorted = release{claim, now}, append(news, claim), nil
+		case !claim.Released && claim.Compare(have) > 0:
+			delete(c.releases, claim.IP)
+			c.rows[claim.IP], news, c.sorted = claim, append(news, claim), nil
+		}
 	}
 	return news
 }

@@ -73,9 +73,12 @@ type member struct {
 const (
 	tickEvery = 200 * time.Millisecond
 	// slowTick is used while no member is silent.
-	slowTick = time.Second
+	slowTick = 500 * time.Millisecond
 	// unattendedMost bounds how long a node without an agent is assumed to forward.
 	unattendedMost = 5 * time.Minute
+	// searchFor is how long agents keep trying to join a dead member in each tick. If it was only cut off, two nodes
+	// hold its addresses until the agents have found each other.
+	searchFor = 15 * time.Minute
 	// About this many agents ping a silent member in each tick, and try to join it.
 	pingersAim, joinersAim = 10, 2
 )
@@ -200,7 +203,7 @@ func (d *Detector) Await(done func()) {
 				finish()
 				return
 			}
-			d.survey(name, false, func(r reach) {
+			d.survey(name, true, func(r reach) {
 				if m.busy = false; r == connected && d.watches(m) {
 					d.declare(m, dead)
 				}
@@ -259,14 +262,19 @@ func (d *Detector) JoinByTurn(name string) {
 
 func (d *Detector) watches(m *member) bool { return d.watched[m.name] == m }
 
+// watch begins a state other than heard.
 func (d *Detector) watch(m *member, s state) {
-	m.state, m.deadline = s, d.seams.Now().Add(d.timeout)
+	length := map[state]time.Duration{silent: d.timeout, unattended: unattendedMost, dead: searchFor}[s]
+	m.state, m.deadline = s, d.seams.Now().Add(length)
 	d.members[m.name], d.watched[m.name] = m, m
-	if s == unattended {
-		m.deadline = d.seams.Now().Add(unattendedMost)
-		d.tickIn(slowTick)
-	} else {
+	d.tickFor(m)
+}
+
+func (d *Detector) tickFor(m *member) {
+	if m.state == silent {
 		d.tickIn(tickEvery)
+	} else {
+		d.tickIn(slowTick)
 	}
 }
 
@@ -295,17 +303,14 @@ func (d *Detector) tick() {
 	}
 	for _, name := range slices.Sorted(maps.Keys(d.watched)) {
 		m := d.watched[name]
-		if m.state != silent && !d.seams.Now().Before(m.deadline) {
+		_, isPeer := d.peers[name]
+		if m.state != silent && (!isPeer || !d.seams.Now().Before(m.deadline)) {
 			d.forget(m)
 			continue
 		}
 		d.look(m)
 		d.JoinByTurn(name) // the gossip library forgets a member that it has given up
-		if m.state == unattended {
-			d.tickIn(slowTick)
-		} else {
-			d.tickIn(tickEvery)
-		}
+		d.tickFor(m)
 	}
 }
 
@@ -351,7 +356,7 @@ func (d *Detector) judge(m *member, late, warn bool) {
 		case !d.watches(m) || d.network.isolated:
 		case r == isolated:
 			d.isolate()
-		case r == alone && !late:
+		case !late && (r == alone || d.seams.Now().Before(d.network.recovered)):
 			m.doubted = true
 		default:
 			if warn && m.state == silent {
@@ -364,12 +369,7 @@ func (d *Detector) judge(m *member, late, warn bool) {
 
 // declare ends a silence.
 func (d *Detector) declare(m *member, s state) {
-	if s == unattended {
-		d.watch(m, s)
-	} else if m.state == unattended {
-		m.deadline = time.Time{}
-	}
-	m.state = s
+	d.watch(m, s)
 	d.seams.Dead(m.name)
 	d.seams.Changed()
 }

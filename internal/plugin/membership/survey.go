@@ -13,7 +13,10 @@ type Testimony int
 const (
 	// NoWitness means that the node has nobody to ask.
 	NoWitness Testimony = iota
+	// WitnessSilent means that no API server has replied, and the router is not known to reply at all.
 	WitnessSilent
+	// RouterSilent means that not even the router has replied, although it usually does.
+	RouterSilent
 	WitnessReplied
 )
 
@@ -21,7 +24,7 @@ const (
 type reach int
 
 const (
-	// isolated: this node reaches at most a minority of the nodes, and no witness. Its own network has failed, so it
+	// isolated: this node reaches no witness, and has lost its router or most nodes. Its own network has failed, so it
 	// declares no member dead.
 	isolated reach = iota
 	// alone: it reaches a witness, but none of several other nodes. It waits for the timeout.
@@ -38,19 +41,25 @@ type network struct {
 	// timeout. Other nodes may have taken its addresses meanwhile.
 	outdated bool
 	giveUp   time.Time
+	// recovered is when a missing reply is evidence again.
+	recovered time.Time
 	// surveying is set while reconnect waits for a survey.
 	surveying bool
 }
 
+// recovery is how long some nodes may stay unreachable after an isolation has ended. Linux repeats an ARP request once a
+// second, for each neighbour by itself.
+const recovery = 3 * time.Second
+
 // sampleSize is how many other nodes a survey asks.
 const sampleSize = 4
 
-// survey finds out what this node reaches, apart from a suspect. A node that blocks pings is asked only if the survey
-// is late, because it takes the gossip a while to miss all members.
-func (d *Detector) survey(suspect string, late bool, done func(reach)) {
+// survey finds out what this node reaches, apart from a suspect. A node that has never replied to a ping counts by
+// its gossip, and only with all set, because it takes the gossip a while to miss all members.
+func (d *Detector) survey(suspect string, all bool, done func(reach)) {
 	sample := slices.DeleteFunc(slices.Sorted(maps.Keys(d.members)), func(name string) bool {
 		m := d.members[name]
-		return name == suspect || m.state != heard && m.state != silent || !m.pingable && !late
+		return name == suspect || m.state != heard && m.state != silent || !m.pingable && !all
 	})
 	for i := range min(len(sample), sampleSize) {
 		j := i + d.seams.Random(len(sample)-i)
@@ -80,7 +89,7 @@ func (d *Detector) survey(suspect string, late bool, done func(reach)) {
 			count()
 		})
 	}
-	t.witness = WitnessSilent
+	t.witness = RouterSilent // until the reply is there
 	d.seams.Witness(func(w Testimony) {
 		t.witness = w
 		count()
@@ -100,6 +109,7 @@ func (t *tally) reach() reach {
 		nodes++
 	}
 	switch {
+	case t.witness == RouterSilent:
 	case 2*(t.replies+1) > nodes, t.replies > 0 && t.witness != WitnessSilent:
 		return connected
 	case t.witness == WitnessReplied && t.asked == 0:
@@ -139,6 +149,7 @@ func (d *Detector) reconnect() {
 // endIsolation gives all members their whole timeout again, because the time without a network says nothing about them.
 func (d *Detector) endIsolation() {
 	d.network.isolated, d.network.giveUp = false, d.seams.Now().Add(d.timeout)
+	d.network.recovered = d.seams.Now().Add(recovery)
 	for _, m := range d.watched { //determinism:ignore each is changed by itself
 		if m.state == silent {
 			m.deadline, m.due = d.network.giveUp, true

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+	"time"
 )
 
 // ticks are the times that all processors have spent since the machine booted, in units of 10 ms.
@@ -74,3 +75,14 @@ var processors = sync.OnceValue(func() int {
 	text, _ := os.ReadFile("/proc/stat")
 	return max(strings.Count(string(text), "\ncpu"), runtime.NumCPU())
 })
+
+// Contended reports whether more threads want a processor than the machine has, in at least one of a few samples.
+func Contended() bool {
+	for range 10 {
+		if runnable() > processors() {
+			return true
+		}
+		time.Sleep(10 * time.Millisecond) // to sample another moment
+	}
+	return false
+}
