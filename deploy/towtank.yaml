@@ -208,6 +208,28 @@ spec:
         type: object
         description: ExternalIPPool is a set of addresses for Egresses, and the nodes that may hold them.
         required: [spec]
+        x-kubernetes-validations:
+        # CEL cannot order IP addresses. IPv4 addresses are compared as numbers. IPv6 addresses are compared as texts,
+        # which works only if they differ in the last group alone.
+        - rule: >-
+            oldSelf.spec.ipRanges.all(r, r in self.spec.ipRanges) || has(oldSelf.status) && has(oldSelf.status.addresses) &&
+            (!has(oldSelf.status.addresses.allocated) || oldSelf.status.addresses.allocated.all(a,
+            self.spec.ipRanges.exists(r,
+            has(r.cidr) ? cidr(r.cidr).containsIP(a.start) && cidr(r.cidr).containsIP(a.end) :
+            r.start.contains(':') || a.start.contains(':') ?
+              r.start.find('.*:') == a.start.find('.*:') && r.end.find('.*:') == a.end.find('.*:') &&
+              (size(r.start) == size(a.start) ? r.start <= a.start : size(r.start) < size(a.start)) &&
+              (size(a.end) == size(r.end) ? a.end <= r.end : size(a.end) < size(r.end)) :
+            ((int(r.start.split('.')[0]) * 256 + int(r.start.split('.')[1])) * 256 +
+              int(r.start.split('.')[2])) * 256 + int(r.start.split('.')[3]) <=
+            ((int(a.start.split('.')[0]) * 256 + int(a.start.split('.')[1])) * 256 +
+              int(a.start.split('.')[2])) * 256 + int(a.start.split('.')[3]) &&
+            ((int(a.end.split('.')[0]) * 256 + int(a.end.split('.')[1])) * 256 +
+              int(a.end.split('.')[2])) * 256 + int(a.end.split('.')[3]) <=
+            ((int(r.end.split('.')[0]) * 256 + int(r.end.split('.')[1])) * 256 +
+              int(r.end.split('.')[2])) * 256 + int(r.end.split('.')[3]))))
+          message: the ranges must keep every allocated address, as listed in status.addresses.allocated
+          fieldPath: .spec.ipRanges
         properties:
           apiVersion: {type: string}
           kind: {type: string}
@@ -220,9 +242,6 @@ spec:
                 type: array
                 minItems: 1
                 maxItems: 100
-                x-kubernetes-validations:
-                - rule: oldSelf.all(r, r in self)
-                  message: ranges cannot be changed or removed
                 items:
                   type: object
                   properties:
@@ -282,6 +301,23 @@ spec:
                 properties:
                   total: {type: integer}
                   used: {type: integer}
+              addresses:
+                type: object
+                properties:
+                  allocated:
+                    type: array
+                    description: Ranges that cover the addresses in use.
+                    maxItems: 32
+                    items:
+                      type: object
+                      required: [start, end]
+                      properties:
+                        start: {type: string, maxLength: 45}
+                        end: {type: string, maxLength: 45}
+                  released:
+                    type: array
+                    description: Free addresses that were used before, the oldest first. They are allocated last.
+                    items: {type: string}
   # What old manifests say. It has the same fields, so that the API server needs no help to convert objects.
   - name: v1alpha2
     served: true

@@ -17,6 +17,10 @@ const claimsPrefix = "claims:"
 // claimsPerMessage keeps a message within one UDP packet if node names have a usual length.
 const claimsPerMessage = 6
 
+// claimRetransmits is twice memberlist's default. In a long queue, each copy of a message goes to a random node, and
+// with the default about one message in 250 would miss one of three nodes until the next exchange of states.
+const claimRetransmits = 8
+
 // Claim is agent.Seams.Claim.
 func (m *Members) Claim(claims []boundary.Claim) { m.mergeClaims(m.claims.Own, claims) }
 

@@ -226,8 +226,8 @@ func (t told) slim(whole any) object {
 	return o
 }
 
-// noteAllocated corrects v1beta1.AnnotationAllocated by the managers of an Egress's addresses. Controllers before version
-// 0.5, and Antrea's, do not write the annotation. And a user may have pinned a chosen address with server-side apply.
+// noteAllocated corrects v1beta1.AnnotationAllocated by the managers of an Egress's addresses. Earlier controllers and
+// Antrea's do not write the annotation. And a user may have pinned a chosen address with server-side apply.
 func noteAllocated(eg *v1beta1.Egress) {
 	byController, byUser := false, false
 	for _, f := range eg.ManagedFields {

@@ -111,7 +111,7 @@ func NewMembers(q *Queue, cfg MembersConfig, handle func(any), log klog.Logger) 
 		readiness: map[string]boundary.Readiness{}, own: cfg.Readiness, handing: make(chan struct{}, handoversAtOnce),
 	}
 	m.detector = membership.NewDetector(cfg.Node, cfg.timeout(), m.detectorSeams())
-	m.broadcasts = &memberlist.TransmitLimitedQueue{RetransmitMult: 4, NumNodes: func() int {
+	m.broadcasts = &memberlist.TransmitLimitedQueue{RetransmitMult: claimRetransmits, NumNodes: func() int {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		return len(m.members)

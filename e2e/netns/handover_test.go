@@ -34,12 +34,12 @@ type moving struct {
 
 var movingIP = netip.MustParseAddr("172.18.0.50")
 
-func newMoving(t testing.TB) *moving {
+func newMoving(t testing.TB, traffic string) *moving {
 	if !onKernel() {
 		t.Skip("for the kernel's datapath: make test-handover")
 	}
 	m := &moving{WithT: NewWithT(t), accepted: make(chan net.Conn)}
-	m.c = nodesOf(t, `option failback=false strictEgress=true memberRejoin=1s
+	m.c = nodesOf(t, `option failback=false strictEgress=true memberRejoin=1s traffic=`+traffic+`
 nodes n1 n2 n3
 for N in n2,n3 { label node/$N egress=yes }
 external ext
@@ -199,8 +199,15 @@ func (m *moving) churn(pods []*space.Space) (stop func() []error) {
 }
 
 // Ten planned moves break no connection of Pods on the old holder, on the new one, or elsewhere.
-func TestHandoverInPlannedMoves(t *testing.T) {
-	m := newMoving(t)
+func TestHandoverInPlannedMoves(t *testing.T) { inEachMode(t, plannedMoves) }
+
+func inEachMode(t *testing.T, test func(*testing.T, *moving)) {
+	for _, traffic := range []string{"encap", "hybrid"} {
+		t.Run(traffic, func(t *testing.T) { test(t, newMoving(t, traffic)) })
+	}
+}
+
+func plannedMoves(t *testing.T, m *moving) {
 	pods := m.pods("n1", "n2", "n3")
 	pairs := m.open(10000, pods)
 	for move := range 10 {
@@ -221,8 +228,9 @@ func TestHandoverInPlannedMoves(t *testing.T) {
 }
 
 // After each of five deaths, every connection goes on or its Pod has been reset, although neither end has sent.
-func TestHandoverAfterDeaths(t *testing.T) {
-	m := newMoving(t)
+func TestHandoverAfterDeaths(t *testing.T) { inEachMode(t, deaths) }
+
+func deaths(t *testing.T, m *moving) {
 	for death := range 5 {
 		holder, standby := m.holders()
 		pods := m.pods("n1", "beside", standby)
@@ -253,7 +261,7 @@ func TestHandoverAfterDeaths(t *testing.T) {
 // BenchmarkHandover drains the holder of an Egress IP that has 100,000 UDP flows. It reports how long the move
 // takes, also relative to a move without flows, and the longest pause of a Pod that sends a datagram every 5 ms.
 func BenchmarkHandover(b *testing.B) {
-	m := newMoving(b)
+	m := newMoving(b, "encap")
 	m.Expect(space.Sysctl("net/netfilter/nf_conntrack_max", "1000000")).To(Succeed())
 	for _, node := range m.c.machines {
 		m.do("host %s : sysctl -w net.netfilter.nf_conntrack_udp_timeout=3600", node.name)

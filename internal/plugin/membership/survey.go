@@ -47,8 +47,8 @@ type network struct {
 	surveying bool
 }
 
-// recovery is how long some nodes may stay unreachable after an isolation has ended. Linux repeats an ARP request once a
-// second, for each neighbour by itself.
+// recovery is how long some nodes may stay unreachable after an isolation has ended. Linux repeats an ARP request once
+// a second, for each neighbour by itself.
 const recovery = 3 * time.Second
 
 // sampleSize is how many other nodes a survey asks.
