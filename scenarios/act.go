@@ -110,10 +110,18 @@ func (r *Runner) refuse(st lang.Step) error {
 	case lang.External:
 		return r.checkUnused(t.IPs, "")
 	case lang.NodeUp:
-		if err := r.checkSubnet(t); err != nil {
+		if err := r.checkSubnet(t.Node.Name, t.IPs); err != nil {
 			return err
 		}
 		return r.checkUnused(t.IPs, t.Node.Name)
+	case lang.NodeJoin:
+		return r.checkJoin(t)
+	case lang.NodeChange:
+		return r.checkAddresses(t.Node.Name, t.IPs)
+	case lang.NodeRemove:
+		if len(r.tank.Nodes()) == 1 {
+			return callErrorf("%s is the last node: add another one first", t.Node)
+		}
 	case lang.Pod:
 		// Addresses that the node cannot give are for its address management to refuse, as in a cluster.
 		if len(t.IPs) > 0 && t.HostNetwork {
@@ -130,11 +138,11 @@ func (r *Runner) refuse(st lang.Step) error {
 
 // checkSubnet returns an error if a node moves to another subnet and there are no tunnels: no router between subnets
 // knows the Pod networks.
-func (r *Runner) checkSubnet(t lang.NodeUp) error {
+func (r *Runner) checkSubnet(node string, ips []netip.Addr) error {
 	for _, n := range r.tank.Nodes() {
-		for _, ip := range t.IPs {
+		for _, ip := range ips {
 			a := n.Addr(ip.Is6())
-			if r.lopts.Traffic == "noEncap" && n.Name != t.Node.Name && a.IsValid() && !sim.Subnet(a).Contains(ip) {
+			if r.lopts.Traffic == "noEncap" && n.Name != node && a.IsValid() && !sim.Subnet(a).Contains(ip) {
 				return callErrorf("ip: found %s, allowed with traffic=noEncap: an address in %s, the subnet of node %s",
 					ip, sim.Subnet(a), n.Name)
 			}

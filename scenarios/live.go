@@ -30,6 +30,9 @@ func (l *Live) Machines() []Machine { return slices.Concat(l.r.tank.Nodes(), l.r
 // Holders returns the nodes that are up and have an address.
 func (l *Live) Holders(ip netip.Addr) []string { return l.r.tank.Holders(ip) }
 
+// WhyHeld explains the result of Holders in terms of Kubernetes objects.
+func (l *Live) WhyHeld(ip netip.Addr) string { return l.r.whyHeld(ip) }
+
 // Addresses returns what an address of the language stands for at this moment.
 func (l *Live) Addresses(a lang.Address) ([]netip.Addr, error) { return l.r.addresses(a) }
 

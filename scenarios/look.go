@@ -249,6 +249,7 @@ func (r *Runner) expectOwner(t lang.ExpectOwner, s *Step) error {
 		return errCall{unresolved}
 	}
 	s.fail("want %s to hold %s, got: %s", strings.Join(names, " or "), t.IP, orNobody(holders))
+	s.Why = r.whyHeld(t.IP)
 	return nil
 }
 

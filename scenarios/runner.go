@@ -21,6 +21,8 @@ type Options struct {
 	Seed uint64
 	// LogTo, if set, gets the event log.
 	LogTo io.Writer
+	// AgentLog, if set, gets what simulated agents and the controller log. It does not change the log hash.
+	AgentLog func(sim.LogEntry)
 	// StopAfter, if positive, ends the run after that many steps, without the checks of the end of file, to look
 	// around.
 	StopAfter int
@@ -43,8 +45,8 @@ type Options struct {
 	// Cannot, if set, returns why the backend cannot carry some traffic, "" if it can. Steps with such traffic are
 	// skipped.
 	Cannot func(to lang.Address, f Flow) (reason string)
-	// Unseen, if set, returns why the backend leaves out a step that only looks at something, "" if it does not. It is set
-	// by backends that do not see by which node packets go: via and reply-via are not compared there.
+	// Unseen, if set, returns why the backend leaves out a step that only looks at something, "" if it does not. It is
+	// set by backends that do not see by which node packets go: via and reply-via are not compared there.
 	Unseen func(lang.Step) (reason string)
 	// CheckProbes compares the results of probes without an expectation with the reference model. It does so only where
 	// nothing has changed since a settle: in between, several results are right.
@@ -367,6 +369,8 @@ func (r *Runner) do(in *lang.Instance, s *Step) error {
 		return r.objects(in, st, s)
 	case lang.Pod, lang.PodDelete, lang.PodReady, lang.PodTerminate:
 		return r.pods(st, s)
+	case lang.NodeDrain, lang.NodeShutdown, lang.NamespaceTerminate, lang.APIBackup:
+		return r.lifecycle(st, s)
 	case lang.CNI:
 		return r.cni(in, st, s)
 	case lang.Settle, lang.Advance, lang.StepEvents:

@@ -54,6 +54,14 @@ var simulated = NewSteps(
 		return nil
 	}),
 	Does(func(s simulator, t lang.NodeUp) error { return s.NodeUp(s.node(t.Node.Name), t.IPs) }),
+	Does(func(s simulator, t lang.NodeJoin) error {
+		_, err := s.JoinNode(NodeOf(t))
+		return err
+	}),
+	Does(func(s simulator, t lang.NodeRemove) error { return s.RemoveNode(s.node(t.Node.Name), t.DeleteAfter) }),
+	Does(func(s simulator, t lang.NodeChange) error { return s.ChangeNode(s.node(t.Node.Name), t.IPs, t.MTU) }),
+	Does(func(s simulator, _ lang.APIRestore) error { return s.RestoreAPI() }),
+	Does(func(s simulator, t lang.ConntrackFill) error { return s.FillConntrack(s.node(t.Node.Name), t.Count) }),
 	Does(func(s simulator, t lang.Partition) error { return s.SetPartition(GroupsOf(t)) }),
 	Does(func(s simulator, _ lang.Heal) error {
 		s.Heal()

@@ -21,6 +21,17 @@ var ForTank = []lang.Step{
 	lang.Watch{}, lang.Fail{}, lang.Host{}, lang.Encryption{},
 }
 
+// optional are further kinds of steps that a Tank does. They were added after ForTank was released, so a backend may
+// leave them out, and then cannot do them.
+var optional = []lang.Step{
+	lang.NodeJoin{}, lang.NodeRemove{}, lang.NodeChange{}, lang.APIRestore{}, lang.ConntrackFill{},
+}
+
+// UnableError is the error of a step that the backend cannot do.
+type UnableError struct{ Command, Why string }
+
+func (e *UnableError) Error() string { return e.Command + ": " + e.Why }
+
 // Steps has what a backend does for each kind of step, or why it cannot. T is its Tank.
 type Steps[T any] map[reflect.Type]Deed[T]
 
@@ -49,6 +60,9 @@ func Cannot[T any, S lang.Step](why string) Deed[T] {
 // NewSteps panics if a kind of step is forgotten: it is called when the program starts.
 func NewSteps[T any](list ...Deed[T]) Steps[T] {
 	s := Steps[T]{}
+	for _, st := range optional {
+		s[reflect.TypeOf(st)] = Deed[T]{of: reflect.TypeOf(st), cannot: "this backend does not have the command"}
+	}
 	for _, d := range list {
 		s[d.of] = d
 	}
@@ -70,7 +84,7 @@ func (s Steps[T]) Do(t T, st lang.Step) (string, error) {
 	case !known:
 		return "", fmt.Errorf("%s: neither the runner nor this backend knows the step", lang.Command(st))
 	case d.do == nil:
-		return "", fmt.Errorf("%s: %s", lang.Command(st), d.cannot)
+		return "", &UnableError{lang.Command(st), d.cannot}
 	}
 	return d.do(t, st)
 }

@@ -112,6 +112,20 @@ func (r *Runner) addUnsettled(why string) string {
 		r.unsettled)
 }
 
+// whyHeld says why the nodes that have an address have it, and others do not.
+func (r *Runner) whyHeld(ip netip.Addr) (why string) {
+	held := reason.Held{IP: ip, By: r.tank.Holders(ip), Failback: !r.lopts.NoFailback}
+	if tank, ok := r.tank.(simulator); ok {
+		for _, n := range tank.World.Nodes() {
+			if !n.AgentRuns() {
+				held.WithoutAgent = append(held.WithoutAgent, n.Name())
+			}
+		}
+	}
+	r.tank.API(func(k *kube.Cluster) { why = (&reason.Cluster{Objects: k}).WhyHeld(held) })
+	return r.addUnsettled(why)
+}
+
 // wantedPods returns the Pods that should have answered.
 func (r *Runner) wantedPods(e *lang.Expect) []string {
 	if e == nil {
@@ -136,7 +150,8 @@ func (r *Runner) wantedPods(e *lang.Expect) []string {
 func changes(st lang.Step) bool {
 	switch st.(type) {
 	case lang.Nodes, lang.Label, lang.Apply, lang.Delete, lang.Patch, lang.Namespace, lang.Endpoints, lang.Pod,
-		lang.PodStart, lang.PodStop,
+		lang.PodStart, lang.PodStop, lang.NodeJoin, lang.NodeDrain, lang.NodeRemove, lang.NodeChange, lang.APIRestore,
+		lang.NamespaceTerminate,
 		lang.PodDelete, lang.PodReady, lang.PodTerminate:
 		return true
 	}

@@ -36,7 +36,11 @@ func (p *proc) believeWatch(k kube.Kind, e kube.Event) {
 
 // believeList records the end of a list, which the process gets next.
 func (p *proc) believeList(k kube.Kind, version uint64) {
-	for _, key := range p.beliefs.of(k).Listed(version) {
+	r := p.beliefs.of(k)
+	if r == nil {
+		return
+	}
+	for _, key := range r.Listed(version) {
 		p.record(boundary.ObjectEvent{Kind: string(k), Key: key})
 	}
 }

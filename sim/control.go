@@ -196,11 +196,7 @@ func (w *World) NodeUp(n *Node, ips []netip.Addr) error {
 	}
 	n.tunnels.neighbours.forget()
 	for _, ip := range ips {
-		if ip.Is6() {
-			n.v6 = ip
-		} else {
-			n.v4 = ip
-		}
+		n.setTransport(ip)
 	}
 	if err := w.fabric.SetDown(n.name, false); err != nil {
 		return err
@@ -226,12 +222,17 @@ func (w *World) NodeUp(n *Node, ips []netip.Addr) error {
 		return err
 	}
 	w.startAgent(n)
+	w.cameUp(n)
+	return nil
+}
+
+// cameUp is called after a machine has booted and registered. Its kubelet starts the Pods that are bound to it.
+func (w *World) cameUp(n *Node) {
 	w.networkChanged()
 	for _, key := range kubeletOf(w).NodeUp(n.name) {
 		w.podChanged(key)
 	}
 	w.wakeKubelet()
-	return nil
 }
 
 // AddFault sets a fault on a node.
@@ -257,9 +258,14 @@ func (w *World) UnusedFaults() []string {
 		nodes = append(slices.Clip(nodes), w.control)
 	}
 	for _, n := range nodes {
-		for _, f := range n.faults.Unused() {
-			out = append(out, n.name+" "+f)
-		}
+		out = append(out, n.unusedFaults()...)
+	}
+	return out
+}
+
+func (n *Node) unusedFaults() (out []string) {
+	for _, f := range n.faults.Unused() {
+		out = append(out, n.name+" "+f)
 	}
 	return out
 }

@@ -1,8 +1,6 @@
 package sim
 
 import (
-	"github.com/go-logr/logr"
-
 	"towtank/agent/boundary"
 	"towtank/agent/groups"
 	"towtank/agent/pools"
@@ -32,7 +30,7 @@ func (w *World) startController() {
 	}
 	p := newProc(n, w.controllerKinds())
 	seams := pools.Seams{
-		Cluster: clusterSeam{p}, Clock: clockSeam{p}, Post: func(f func()) { p.post("turn", f) }, Log: logr.Discard(),
+		Cluster: clusterSeam{p}, Clock: clockSeam{p}, Post: func(f func()) { p.post("turn", f) }, Log: n.logger(),
 	}
 	allocation, owners := pools.New(seams), pools.NewOwners(seams)
 	p.handle = func(ev any) {
@@ -49,7 +47,7 @@ func (w *World) startController() {
 			Cluster: clusterSeam{p}, Clock: clockSeam{p}, Post: func(f func()) {
 				p.post("groups",
 					f)
-			}, Log: logr.Discard(),
+			}, Log: n.logger(),
 		})
 		p.handle = func(ev any) {
 			handle(ev)
@@ -60,6 +58,7 @@ func (w *World) startController() {
 			g.Stop()
 		}
 	}
+	p.restartWhenOutdated(nil)
 	n.agent = p
 	p.resumeLanes()
 	p.post("start", func() { p.watch() })

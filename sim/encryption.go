@@ -120,7 +120,7 @@ func (w *World) isPodSource(a netip.Addr) bool {
 // betweenNodes reports whether a frame on the fabric is a tunnel packet, or goes from one node to another.
 func (w *World) betweenNodes(from string, p *packet.Packet) bool {
 	return p.Inner != nil && !p.IsICMPError() || w.Node(from) != nil &&
-		slices.ContainsFunc(w.nodeOrder, func(n *Node) bool { return macOf(n.name) == p.EthDst })
+		slices.ContainsFunc(w.nodeOrder, func(n *Node) bool { return n.mac == p.EthDst })
 }
 
 // closedPort returns the kernel's reply to a decrypted tunnel packet for which no tunnel port listens. The error quotes

@@ -30,6 +30,11 @@ func givenAddress(node *corev1.Node, v6 bool) netip.Addr {
 	return netip.Addr{}
 }
 
+// givenNetworks returns the Pod networks of a Node, by familyIndex.
+func givenNetworks(node *corev1.Node) [2]netip.Prefix {
+	return [2]netip.Prefix{givenNetwork(node, false), givenNetwork(node, true)}
+}
+
 // givenNetwork returns the Pod network of a family that a Node has; invalid if it has none.
 func givenNetwork(node *corev1.Node, v6 bool) netip.Prefix {
 	spec := &cmp.Or(node, &corev1.Node{}).Spec

@@ -184,7 +184,7 @@ func (w *World) AddExternal(c ExternalConfig) (*External, error) {
 	if nw := w.nets[c.Net]; nw != nil {
 		vlan = nw.vlan
 	}
-	w.attach(c.Name, x.ns, vlan, x.addrs)
+	w.attach(c.Name, x.ns, macOf(c.Name), vlan, x.addrs)
 	if nw := w.nets[c.Net]; nw != nil {
 		anywhere := netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 		if nw.cidr.Addr().Is6() {
@@ -209,8 +209,8 @@ func (w *World) AddExternal(c ExternalConfig) (*External, error) {
 }
 
 // attach gives a namespace an uplink to the fabric, with addresses.
-func (w *World) attach(name string, ns *host.Netns, vlan uint16, addrs []netip.Addr) {
-	ns.AddLink(Uplink, macOf(name), 1500, nil)
+func (w *World) attach(name string, ns *host.Netns, mac packet.MAC, vlan uint16, addrs []netip.Addr) {
+	ns.AddLink(Uplink, mac, 1500, nil)
 	if err := w.fabric.Attach(name, vlan, ns, Uplink); err != nil {
 		w.problem(name + ": " + err.Error())
 		return
@@ -359,7 +359,7 @@ func (w *World) onFrame(from string, p *packet.Packet) {
 // nextHop returns the node that the host sends to what nobody on its link answers for; nil if there is
 // no node.
 func (x *External) nextHop() *Node {
-	if x.next == nil && !x.alone && len(x.world.nodeOrder) > 0 {
+	if (x.next == nil || x.next.gone) && !x.alone && len(x.world.nodeOrder) > 0 {
 		return x.world.nodeOrder[0]
 	}
 	return x.next
@@ -474,6 +474,11 @@ func (w *World) routes(ns *host.Netns) {
 	for _, name := range slices.Sorted(maps.Keys(w.nets)) {
 		w.routeTo(ns, w.nets[name], Uplink)
 	}
+	w.onLinkRoutes(ns)
+}
+
+// onLinkRoutes gives a machine the routes to all networks on the nodes' link.
+func (w *World) onLinkRoutes(ns *host.Netns) {
 	for _, p := range w.opts.OnLink {
 		if _, err := ns.Exec(ipCommand(p.Addr()) + " route replace " + p.String() + " dev " + Uplink); err != nil {
 			w.problem("onLink: " + err.Error())

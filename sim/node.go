@@ -40,6 +40,8 @@ type Node struct {
 
 	v4, v6   netip.Addr
 	podCIDRs []netip.Prefix
+	mac      packet.MAC // of the uplink
+	learned  *learned   // by the last agent, nil before the first
 	ns       *host.Netns
 	sw       Switch
 	internal []string // devices of internal ports, sorted
@@ -59,26 +61,29 @@ type Node struct {
 	faults        effects.Faults
 	withholdPorts bool // ports that are added now get no number
 
-	effects   int
-	journal   []effects.Entry
-	marked    int                 // length of the journal at the last mark
-	about     map[string][]string // what a unit was about at its last effect
-	packetIns int                 // since the last mark
-	downTimer interface{ Stop() }
-	hand      int // see HandVersion
-	commands  int // see Commands
+	effects     int
+	journal     []effects.Entry
+	marked      int                 // length of the journal at the last mark
+	about       map[string][]string // what a unit was about at its last effect
+	packetIns   int                 // since the last mark
+	downTimer   interface{ Stop() }
+	deleteTimer interface{ Stop() } // see RemoveNode
+	gone        bool                // the machine was removed
+	hand        int                 // see HandVersion
+	commands    int                 // see Commands
 	// units are the names of units by their cookies, as of the last time that Owner missed one.
 	units map[uint64]string
 	// unanswered is how many effects wait for an answer that a fault has swallowed.
-	unanswered int
-	lives      int // see Life
-	pauses     int
-	awaitsAPI  bool            // its agent was started, and has not reached the API server yet
-	heldBack   bool            // its agent is paused while it waits for that
-	antrea     bool            // see TakenOver
-	ofAntrea   map[string]bool // ports that Antrea's agent left
-	ofPTP      map[string]bool // links that the plugin ptp made
-	encryption encryption
+	unanswered   int
+	lives        int // see Life
+	pauses       int
+	awaitsAPI    bool            // its agent was started, and has not got its configuration from the API server yet
+	unconfigured bool            // that agent has found a Node or links with which it cannot start
+	heldBack     bool            // its agent is paused while it waits for that
+	antrea       bool            // see TakenOver
+	ofAntrea     map[string]bool // ports that Antrea's agent left
+	ofPTP        map[string]bool // links that the plugin ptp made
+	encryption   encryption
 }
 
 // Name returns the node's name.
@@ -101,6 +106,14 @@ func (n *Node) transport(v6 bool) netip.Addr {
 	return n.v4
 }
 
+func (n *Node) setTransport(ip netip.Addr) {
+	if ip.Is6() {
+		n.v6 = ip
+	} else {
+		n.v4 = ip
+	}
+}
+
 // Transport returns the node's transport address of the family, invalid if it has none.
 func (n *Node) Transport(v6 bool) netip.Addr { return n.transport(v6) }
 
@@ -113,6 +126,9 @@ func (n *Node) Gateway(v6 bool) netip.Addr {
 	}
 	return netip.Addr{}
 }
+
+// UplinkMTU returns the MTU of the node's uplink, in bytes.
+func (n *Node) UplinkMTU() int { return n.ns.Link(Uplink).MTU() }
 
 // PodCIDRs returns the node's Pod networks.
 func (n *Node) PodCIDRs() []netip.Prefix { return n.podCIDRs }
@@ -128,33 +144,44 @@ func (w *World) AddNode(name string) (*Node, error) {
 }
 
 func (w *World) addNode(name string, v4, v6 netip.Addr) (*Node, error) {
-	if w.nodes[name] != nil {
-		return nil, fmt.Errorf("node %s exists", name)
-	}
-	k := len(w.nodeOrder) + 1
-	n := &Node{world: w, name: name, index: k, up: true, ovsUp: true, about: map[string][]string{},
-		ofPTP: map[string]bool{}}
-	if w.opts.V4 {
-		if n.v4 = v4; !v4.IsValid() {
-			n.v4 = nodeAddress(k, false)
-		}
-	}
-	if w.opts.V6 {
-		if n.v6 = v6; !v6.IsValid() {
-			n.v6 = nodeAddress(k, true)
-		}
-	}
 	given := w.givenNode(name)
-	for _, a := range n.addresses() {
-		cidr, err := PodCIDR(k, w.opts.PodCIDRSize, a.Is6())
+	n, err := w.addMachine(name, [2]netip.Addr{v4, v6}, givenNetworks(given))
+	if err != nil {
+		return nil, err
+	}
+	if err := n.register(given); err != nil {
+		return nil, err
+	}
+	w.startAgent(n)
+	return n, nil
+}
+
+// addMachine boots the next machine. Its addresses and Pod CIDRs are by familyIndex; the address plan gives those that
+// are not valid.
+func (w *World) addMachine(name string, ips [2]netip.Addr, cidrs [2]netip.Prefix) (*Node, error) {
+	n, err := w.successor(name)
+	if err != nil {
+		return nil, err
+	}
+	w.machinesMade++
+	n.index, n.up, n.ovsUp, n.about, n.ofPTP = w.machinesMade, true, true, map[string][]string{}, map[string]bool{}
+	for i, wanted := range []bool{w.opts.V4, w.opts.V6} {
+		if !wanted {
+			continue
+		}
+		cidr, err := PodCIDR(n.index, w.opts.PodCIDRSize, i == 1)
 		if err != nil {
 			return nil, err
 		}
-		n.podCIDRs = append(n.podCIDRs, cmp.Or(givenNetwork(given, a.Is6()), cidr))
+		n.setTransport(cmp.Or(ips[i], nodeAddress(n.index, i == 1)))
+		n.podCIDRs = append(n.podCIDRs, cmp.Or(cidrs[i], cidr))
 	}
 	n.ipam, n.networks = hostlocal.New(n.podCIDRs), map[string]*hostlocal.Store{}
 	n.tunnels = newTunnels(n)
 	n.encryption.next = w.opts.Encryption
+	if len(w.nodeOrder) > 0 { // the setting may have changed since the cluster began
+		n.encryption.next = w.nodeOrder[0].encryption.next
+	}
 	n.takeEncryption(true)
 	n.build()
 	if err := n.leaveDirt(); err != nil {
@@ -169,10 +196,6 @@ func (w *World) addNode(name string, v4, v6 netip.Addr) (*Node, error) {
 	if slices.ContainsFunc(n.addresses(), w.opensSubnet) {
 		w.newSubnet()
 	}
-	if err := n.register(given); err != nil {
-		return nil, err
-	}
-	w.startAgent(n)
 	return n, nil
 }
 
@@ -208,10 +231,10 @@ func (n *Node) build() {
 	w := n.world
 	n.ns = host.New(host.Config{
 		Name: n.name, Now: w.queue.Now, Queue: w.packets, Events: n.hostEvent, Delivered: w.traffic.delivered,
-		Seen: w.seen(n.name), KernelSwitch: w.kernel(),
+		Seen: w.seen(n.name), KernelSwitch: w.kernel(), SwitchConnections: n.switchConnections,
 		Netns: func(name string) (*host.Netns, bool) { ns := w.namespaces[name]; return ns, ns != nil },
 	})
-	w.attach(n.name, n.ns, 0, n.addresses())
+	w.attach(n.name, n.ns, n.mac, 0, n.addresses())
 	if w.opts.SecondNIC {
 		n.plugSpare()
 	}
@@ -224,7 +247,7 @@ func (n *Node) build() {
 	w.routes(n.ns)
 	n.sw = w.newSwitch(n, ovs.Config{
 		Name: Bridge, Now: w.queue.Now, Datapath: w.opts.Datapath, Output: n.output, Tunnel: n.tunnels.send,
-		PacketIn: n.packetIn, Lost: n.lostInSwitch,
+		PacketIn: n.packetIn, Lost: n.lostInSwitch, ConntrackFull: n.ns.ConntrackFull,
 		PortChanged: n.portChanged, Device: func(name string) bool { return n.ns.Link(name) != nil },
 		Late: func(string) bool { return n.withholdPorts }, HashSeed: w.opts.Seed<<8 | uint64(n.index),
 		TableName: pipeline.TableName, Numbers: givenPorts(w.givenNode(n.name)),
@@ -391,8 +414,11 @@ func (n *Node) hostEvent(ev any) {
 	if _, ok := ev.(datapath.WireGuardEvent); ok {
 		n.tickWireGuard()
 	}
-	if a, ok := ev.(datapath.AddressEvent); ok && a.Present {
-		n.world.foundOnLink(a.Addr)
+	if a, ok := ev.(datapath.AddressEvent); ok {
+		if a.Present {
+			n.world.foundOnLink(a.Addr)
+		}
+		n.retryStart()
 	}
 	n.tell("host", ev)
 }
@@ -409,39 +435,6 @@ func (n *Node) tell(label string, ev any) {
 			p.hear(ev)
 		})
 	}
-}
-
-// gossipPort is the port that real agents have unless they are told another one. Here the membership is a model.
-const gossipPort = 10351
-
-// config returns the configuration of the node's agent.
-func (n *Node) config() *config.Config {
-	o := n.world.opts
-	c := &config.Config{
-		NodeName: n.name, PodCIDRs: n.podCIDRs, Uplink: Uplink, Traffic: config.Traffic(o.Traffic), Tunnel: o.Tunnel,
-		ProxyAll: !o.NoProxyAll, ProxyLoadBalancerIPs: !o.NoProxyLoadBalancers, SkipServices: o.SkipServices,
-		NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs, LoadBalancerMode: o.LoadBalancerMode,
-		MaxEgressIPsPerNode: max(o.MaxEgressIPsPerNode, 0),
-		Membership:          o.Membership, AuditEvery: o.AuditEvery, GossipPort: gossipPort,
-		NetworkPolicy: o.NetworkPolicy,
-	}
-	c.Thresholds, c.FlowLog = o.Thresholds, o.FlowLog
-	c.Encryption, c.ClusterCIDRs = n.encryption.running, ClusterCIDRsWith(n.encryption.running, o.ClusterCIDRs)
-	c.Resolvers, c.MinDomainTTL, c.ResolveNames = o.Resolvers, o.MinDomainTTL, o.ResolveNames
-	c.NoFailback, c.StrictEgress = o.NoFailback, o.StrictEgress
-	c.UsePorts(n.ports())
-	if n.v4.IsValid() {
-		c.TransportV4 = netip.PrefixFrom(n.v4, Subnet(n.v4).Bits())
-	}
-	if n.v6.IsValid() {
-		c.TransportV6 = netip.PrefixFrom(n.v6, Subnet(n.v6).Bits())
-	}
-	for _, s := range o.ServiceCIDRs {
-		if (s.Addr().Is6() && o.V6) || (!s.Addr().Is6() && o.V4) {
-			c.ServiceCIDRs = append(c.ServiceCIDRs, s)
-		}
-	}
-	return c
 }
 
 // ports returns the ports in the database.

@@ -67,7 +67,7 @@ func kindsOf(names []string) []kube.Kind {
 func (w *World) byGroup() bool { return w.opts.Membership == "egressgroup" }
 
 // startAgent starts the agent of a node, if it does not run. Like a real agent, it does nothing before it reaches the
-// API server.
+// API server, and finds its Node there with addresses that the machine has.
 func (w *World) startAgent(n *Node) {
 	w.startProgram(n)
 	if w.alone() {
@@ -80,12 +80,18 @@ func (w *World) startAgent(n *Node) {
 	if n.awaitsAPI = n.heldBack || !w.apiReachable(n.name); n.awaitsAPI {
 		return
 	}
+	if err := n.learn(); err != nil {
+		n.logger().Error(err, "The node is not ready to be configured")
+		n.awaitsAPI, n.unconfigured = true, true
+		return
+	}
 	n.takeEncryption(false)
-	p := newProc(n, w.agentKinds())
-	loop, err := agent.New(n.config(), agent.Seams{
+	n.tuneConntrack()
+	p, cfg := newProc(n, w.agentKinds()), n.config()
+	loop, err := agent.New(cfg, agent.Seams{
 		Switch: switchSeam{p}, Host: hostSeam{p}, Cluster: clusterSeam{p}, IPAM: ipamSeam{p}, Members: membersSeam{p},
 		Clock: clockSeam{p}, WatchPeers: p.watchPeers, PacketOut: p.packetOut, Random: p.sequenceNumber,
-		Post: func(f func()) { p.post("turn", f) }, Log: w.agentLog, Decision: w.decision(),
+		Post: func(f func()) { p.post("turn", f) }, Log: n.logger(), Decision: w.decision(),
 		SetReadiness: membersSeam{p}.setReadiness, SendHandover: p.sendHandover, Connections: connectionsSeam{p},
 		Rejoin: membersSeam{p}.rejoin, Claim: membersSeam{p}.claim, Flows: &w.flows,
 	})
@@ -94,6 +100,7 @@ func (w *World) startAgent(n *Node) {
 		return
 	}
 	p.loop, p.inbox, p.handle, p.stop = loop, newInbox(n, loop), loop.Handle, loop.Stop
+	p.restartWhenOutdated(cfg)
 	n.agent = p
 	n.lives++
 	n.countLosses()
@@ -140,6 +147,7 @@ func (p *proc) watch() {
 		return
 	}
 	p.stream = stream
+	stream.ReportRestores()
 	if p.loop != nil {
 		stream.ReportLists(kube.KindPod)
 		stream.ReportLists(kube.KindNamespace)
@@ -314,10 +322,10 @@ func (w *World) killAgent(n *Node, why string) {
 // leaveTime is how long an agent that leaves has to give up what others take over; agent/shell/daemon has the same.
 const leaveTime = 2 * time.Second
 
-// leave has an agent leave the membership, and give up what others take over.
+// leave has an agent leave the membership, and give up what others take over, if it has leaveOnStop.
 func (w *World) leave(n *Node) error {
 	p := n.agent
-	if n == w.control || p == nil || p.dead || p.paused {
+	if w.opts.NoLeaveOnStop || n == w.control || p == nil || p.dead || p.paused {
 		return nil
 	}
 	w.members.Stop(n.name, true)

@@ -5,8 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-logr/logr/funcr"
-
 	"towtank/sim/effects"
 	"towtank/sim/packet"
 )
@@ -16,7 +14,7 @@ import (
 func TestNotReadyWhileRefused(t *testing.T) {
 	w := newWorld(t, 1)
 	var lines []string
-	w.agentLog = funcr.New(func(_, args string) { lines = append(lines, args) }, funcr.Options{})
+	w.opts.AgentLog = func(e LogEntry) { lines = append(lines, e.Text) }
 	n, err := w.AddNode("n1")
 	if err != nil {
 		t.Fatal(err)

@@ -14,6 +14,7 @@ func (w *World) EndFaults() error {
 	w.unused = w.UnusedFaults()
 	w.ClearLoss()
 	w.Heal()
+	w.deleteRemovedNodes()
 	for _, n := range append(slices.Clone(w.nodeOrder), w.Controller()) {
 		n.skew = 0
 		n.faults = nil

@@ -49,7 +49,7 @@ func (c containers) API(f func(k *kube.Cluster)) {
 
 func (c containers) Node(name string) (there, up, online bool) {
 	n := c.w.nodes[name]
-	return n != nil, n != nil && n.up, c.w.apiReachable(name)
+	return n != nil && !n.gone, n != nil && n.up, c.w.apiReachable(name)
 }
 
 func (c containers) Addresses(node string) []netip.Addr { return c.w.nodes[node].addresses() }
@@ -112,7 +112,8 @@ func (c containers) Call(verb boundary.CNIVerb, s *sandbox, done func(boundary.C
 	}
 	plugins, err := netconf.Plugins(conf)
 	if err != nil {
-		c.answer(verb, s, boundary.CNIReply{Err: &boundary.CNIError{Code: boundary.CNIInvalidNetworkConfig, Msg: err.Error()}},
+		c.answer(verb, s, boundary.CNIReply{Err: &boundary.CNIError{Code: boundary.CNIInvalidNetworkConfig,
+			Msg: err.Error()}},
 			done)
 		return
 	}

@@ -80,3 +80,11 @@ func (n *Node) powerOff() {
 	}
 	n.sw.Stop()
 }
+
+// switchConnections returns how many entries the node's switch has in the kernel's conntrack table.
+func (n *Node) switchConnections() int {
+	if model, ok := n.sw.(*ovs.Switch); ok {
+		return model.KernelConnections()
+	}
+	return 0
+}

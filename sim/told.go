@@ -120,6 +120,8 @@ func (n *Node) Unquiet() string {
 		return "its vswitchd does not run"
 	case n.awaitsAudit():
 		return "a change by hand waits for the next audit"
+	case n.ns != nil && n.ns.ConntrackFull(): // the controller has no host
+		return "its conntrack table is full"
 	}
 	return ""
 }
@@ -151,7 +153,8 @@ func (n *Node) UnquietHost() string {
 
 // Faulty reports whether a node is not quiet for a reason other than a partition.
 func (n *Node) Faulty() bool {
-	return !n.AgentRuns() || !n.ovsUp || n.world.Kube.Faulted(n.name) || n.faulted() || n.awaitsAudit()
+	return !n.AgentRuns() || !n.ovsUp || n.world.Kube.Faulted(n.name) || n.faulted() || n.awaitsAudit() ||
+		n.ns.ConntrackFull()
 }
 
 // HasFault reports whether the node's switch is down, or a fault or a change by hand may hinder its agent.

@@ -315,7 +315,7 @@ func (t *traffic) endpoints(namespace, service string, count int, on []*Node) er
 	if t.endpointNS == nil {
 		t.endpointNS = host.New(host.Config{Name: endpointHost, Now: w.queue.Now, Queue: w.packets,
 			Delivered: w.traffic.delivered})
-		w.attach(endpointHost, t.endpointNS, 0, nil)
+		w.attach(endpointHost, t.endpointNS, macOf(endpointHost), 0, nil)
 	}
 	var list []kube.SliceEndpoint
 	for i := range count {

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/go-logr/logr"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
@@ -40,6 +39,8 @@ type Options struct {
 	MaxEgressIPsPerNode  int // default 255; -1 for none
 	NoFailback           bool
 	StrictEgress         bool
+	NoLeaveOnStop        bool
+	NoTuneConntrack      bool
 	SkipServices         []string
 	LoadBalancerMode     string
 	NodePortAddresses    []netip.Prefix
@@ -66,6 +67,8 @@ type Options struct {
 	Dirty bool
 	// LogTo, if set, gets every line of the event log.
 	LogTo io.Writer
+	// AgentLog, if set, gets what the agents and the controller log.
+	AgentLog func(LogEntry)
 	// NewSwitch makes the switch of a node; nil: the model. Only the model can take packets back: see CanPeek.
 	NewSwitch func(node string, c ovs.Config) (Switch, error)
 	// RestartAfterDeath, if positive, is how long after a fault has killed an agent it is started again.
@@ -112,9 +115,7 @@ type World struct {
 	log   *schedule.Log
 	Kube  *kube.Cluster
 
-	chance *schedule.Chance
-	// agentLog is where agents log to: nowhere. What they do is in the event log and the API.
-	agentLog logr.Logger
+	chance   *schedule.Chance
 	flows    flowcache.Cache
 	packets  *packet.Queue
 	fabric   *fabric.Fabric
@@ -125,12 +126,14 @@ type World struct {
 	kubeletWoken bool
 
 	nodes      map[string]*Node
-	nodeOrder  []*Node
+	nodeOrder  []*Node // without those that were removed
 	externals  map[string]*External
 	extOrder   []*External
 	nets       map[string]*network
 	namespaces map[string]*host.Netns // by name: those of containers
 	control    *Node                  // the machine of the pool allocation
+
+	machinesMade int // counts the nodes that there have been
 
 	program *Program // see SetProgram
 
@@ -195,7 +198,7 @@ func New(opts Options) (*World, error) {
 	w := &World{
 		opts: opts, nodes: map[string]*Node{}, externals: map[string]*External{}, nets: map[string]*network{},
 		namespaces: map[string]*host.Netns{}, onNode: map[string][]func(*Node){}, isChanged: map[string]bool{},
-		chance: schedule.NewChance(opts.Seed), agentLog: logr.Discard(),
+		chance: schedule.NewChance(opts.Seed),
 	}
 	w.queue = schedule.NewQueue(epoch, w.chance.Order)
 	w.queue.Limit = w.mostEvents
@@ -382,6 +385,9 @@ func (w *World) observe(e kube.Event) {
 		w.podChanged(e.Key)
 		w.wakeKubelet()
 	}
+	if n := w.nodes[e.Key]; n != nil && e.Kind == kube.KindNode {
+		n.retryStart()
+	}
 }
 
 // podChanged notes a Pod for the kubelet to look at.
@@ -395,7 +401,7 @@ func (w *World) podChanged(key string) {
 // Nodes returns the nodes in the order in which they were made.
 func (w *World) Nodes() []*Node { return w.nodeOrder }
 
-// Node returns a node by name, nil if there is none.
+// Node returns a node by name, nil if there has never been one. A node that was removed is off.
 func (w *World) Node(name string) *Node { return w.nodes[name] }
 
 // Externals returns the external hosts in the order in which they were made.

@@ -17,6 +17,7 @@ import (
 	"towtank/agent/shell"
 	"towtank/agent/shell/controller"
 	"towtank/cmd/internal/logflag"
+	"towtank/cmd/internal/reexec"
 	"towtank/internal/ground/version"
 )
 
@@ -46,7 +47,7 @@ func command() *cobra.Command {
 			"A replica that loses the lead exits with status 1, so that it is restarted.",
 		Version: version.String(),
 		Args:    cobra.NoArgs, SilenceUsage: true, SilenceErrors: true,
-		RunE: func(c *cobra.Command, _ []string) error { return run(c.Context(), f) },
+		RunE: func(c *cobra.Command, _ []string) error { return reexec.IfNeeded(c.Context(), run(c.Context(), f)) },
 	}
 	p := c.Flags()
 	logflag.Add(p)

@@ -180,6 +180,33 @@ func (s *Server) Disconnect(client string) {
 	}
 }
 
+// Restore restores the last kube.Cluster.Backup, and breaks all connections. No watch can be resumed, even if the
+// cluster has passed the watch's resource version again by then.
+func (s *Server) Restore() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := s.cluster.Restore(); err != nil {
+		return err
+	}
+	for _, k := range kube.AllKinds() {
+		s.histories[k] = newHistory(s.cfg.History, s.cluster.List(k))
+	}
+	for _, c := range s.clients {
+		for _, g := range c.gates {
+			g.expired = 0
+			g.closings++
+		}
+		for _, v := range c.views {
+			*v = view{selection: v.selection, watched: v.watched, mustList: true}
+		}
+		for conn := range c.conns {
+			_ = conn.Close() // it may be gone already
+		}
+	}
+	s.tell()
+	return nil
+}
+
 // connKey is where a request's context has its connection.
 type connKey struct{}
 

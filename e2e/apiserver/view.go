@@ -15,6 +15,7 @@ type view struct {
 	selection kube.Selection
 	watched   bool
 	delivered uint64 // everything up to this version was sent
+	mustList  bool   // the server was restored since the client's last list
 	// wanted is what Wanted returns as long as nothing of the kind is written after version.
 	wanted  shell.Known
 	version uint64
@@ -51,6 +52,7 @@ func kindOfView(view kube.Kind) kube.Kind {
 
 func (v *view) saw(sel kube.Selection, version uint64) {
 	v.selection, v.delivered, v.counted = sel, max(v.delivered, version), false
+	v.mustList = false
 }
 
 func (v *view) watching(sel kube.Selection) {
@@ -119,6 +121,8 @@ func (s *Server) Behind(client string, applied map[string]shell.Known) []string 
 		}
 		switch g := s.gateOf(client, kindOfView(kube.Kind(k))); {
 		case g.held || g.closed:
+		case s.mustList(client, kube.Kind(k)):
+			out = append(out, fmt.Sprintf("%s: it has not listed again since the restore", k))
 		case got != wanted[k]:
 			out = append(out, fmt.Sprintf("%s: it has applied %s, written are %s", k, got, wanted[k]))
 		case delivered[kube.Kind(k)] < g.expired:
@@ -127,6 +131,19 @@ func (s *Server) Behind(client string, applied map[string]shell.Known) []string 
 		}
 	}
 	return out
+}
+
+// mustList reports whether a client has yet to list a kind again. The kind is as client.named returns it.
+func (s *Server) mustList(client string, k kube.Kind) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c := s.client(client)
+	for name, v := range c.views {
+		if c.named(name) == k && v.mustList {
+			return true
+		}
+	}
+	return false
 }
 
 // gateOf returns a copy.

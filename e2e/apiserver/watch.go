@@ -72,7 +72,8 @@ func (r *request) query() (query, error) {
 func (q *query) setInitial(v url.Values) error {
 	q.initial = v.Get("sendInitialEvents") == "true"
 	if q.initial && (v.Get("resourceVersionMatch") != string(metav1.ResourceVersionMatchNotOlderThan) || !q.bookmarks) {
-		return errors.New("sendInitialEvents: allowed only with resourceVersionMatch=NotOlderThan and allowWatchBookmarks=true")
+		return errors.New("sendInitialEvents: allowed only with resourceVersionMatch=NotOlderThan and " +
+			"allowWatchBookmarks=true")
 	}
 	return nil
 }
@@ -135,8 +136,12 @@ func (s *Server) list(r *request) {
 func (q query) listable(version uint64) error {
 	switch {
 	case q.version > version:
-		return apierrors.NewTimeoutError(fmt.Sprintf("Too large resource version: %d, current: %d", q.version, version),
+		err := apierrors.NewTimeoutError(fmt.Sprintf("Too large resource version: %d, current: %d", q.version, version),
 			1)
+		err.ErrStatus.Details.Causes = []metav1.StatusCause{
+			{Type: metav1.CauseTypeResourceVersionTooLarge, Message: "Too large resource version"},
+		}
+		return err
 	case q.exact && q.version != version:
 		return apierrors.NewResourceExpired(fmt.Sprintf("the list of version %d is not kept, only the one of %d is",
 			q.version, version))
@@ -276,7 +281,7 @@ func (s *Server) begin(wt *watcher) bool {
 			}
 		case wt.q.version > s.cluster.Version():
 			err = wt.q.listable(s.cluster.Version())
-		case wt.q.version < h.forgotten || wt.q.version < g.expired:
+		case wt.q.version < h.forgotten || wt.q.version < g.expired || r.client.view(r.kind, wt.q.selection).mustList:
 			err = expired(wt.q.version)
 		}
 		if err == nil {
@@ -373,7 +378,7 @@ func (s *Server) takeInitial(wt *watcher, g *gate) [][]byte {
 	g.passed(1)
 	wt.marked = true
 	v := wt.r.client.view(wt.r.kind, wt.q.selection)
-	v.delivered = max(v.delivered, wt.at)
+	v.delivered, v.mustList = max(v.delivered, wt.at), false
 	if wt.q.initial {
 		lines = append(lines, bookmarkLine(wt, true))
 	}

@@ -158,6 +158,15 @@ func (f *Fabric) SetUp(machine string, up bool) error {
 	return err
 }
 
+// SetMTU sets the MTU of a machine's port, in bytes.
+func (f *Fabric) SetMTU(machine string, mtu int) error {
+	f.mu.Lock()
+	port := f.names[machine]
+	f.mu.Unlock()
+	_, err := f.space.Run("ip", "link", "set", port, "mtu", fmt.Sprint(mtu))
+	return err
+}
+
 // Partition says who is cut off from whom: members of different groups are. nil: nobody.
 func (f *Fabric) Partition(groups [][]string) error {
 	f.mu.Lock()
@@ -203,7 +212,8 @@ func (f *Fabric) filter() error {
 		return nil
 	}
 	var b strings.Builder
-	b.WriteString("table bridge towtank\ndelete table bridge towtank\ntable bridge towtank {\nchain forward {\ntype filter hook forward priority 0; policy accept;\n")
+	b.WriteString("table bridge towtank\ndelete table bridge towtank\ntable bridge towtank {\nchain forward {\ntype " +
+		"filter hook forward priority 0; policy accept;\n")
 	rule := func(a, b string, what string) string {
 		return fmt.Sprintf("iifname %q oifname %q %s\niifname %q oifname %q %s\n", f.names[a], f.names[b], what,
 			f.names[b],

@@ -37,7 +37,7 @@ func generate(seed uint64, alone bool) (*lang.File, error) {
 		}
 	}
 	a := &adapter{file: f, rand: rand.New(rand.NewPCG(seed, 0))}
-	lines := f.Lines
+	lines := beforeLifecycle(f.Lines)
 	f.Lines = nil
 	if !alone {
 		a.add("option proxyAll=false")
@@ -59,6 +59,18 @@ func generate(seed uint64, alone bool) (*lang.File, error) {
 		f.Lines[i].Number = i + 1
 	}
 	return f, a.err
+}
+
+// beforeLifecycle returns the lines before the first event in the life of the cluster, which end a scenario. The model
+// does not restart kube-proxy after a change of its node.
+func beforeLifecycle(lines []lang.Line) []lang.Line {
+	for i, l := range lines {
+		switch l.Step.(type) {
+		case lang.NodeJoin, lang.NodeRemove, lang.NodeChange, lang.APIBackup, lang.ConntrackFill:
+			return lines[:i]
+		}
+	}
+	return lines
 }
 
 // adapter rewrites a scenario.

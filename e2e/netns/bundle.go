@@ -21,7 +21,7 @@ func (i invariants) bundled() (out []check.Result) {
 	if _, retries := i.c.containers.idle(); retries || !i.c.calm() {
 		return nil
 	}
-	for _, m := range i.c.machines {
+	for _, m := range i.c.nodes() {
 		if why := m.asInBundle(); why != "" {
 			out = append(out, check.Result{ID: 1, Node: m.name, Detail: why})
 		}

@@ -27,6 +27,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"k8s.io/apimachinery/pkg/runtime"
+
 	"towtank/e2e/apiserver"
 	"towtank/e2e/cleanup"
 	"towtank/e2e/fabric"
@@ -39,8 +41,6 @@ import (
 	"towtank/scenarios/lang"
 	"towtank/sim"
 	"towtank/sim/kube"
-
-	"k8s.io/apimachinery/pkg/runtime"
 )
 
 // cluster is what a scenario runs in.
@@ -57,9 +57,13 @@ type cluster struct {
 	egressSources *egressSources
 	invariants    *invariant.Judge
 	containers    *containers
-	// machines, externals and endpoints are written by the goroutine that runs the scenario, before anything that
-	// reads them from another one is started.
-	machines   []*machine
+	// machines is replaced as a whole, because nodes join and leave while other goroutines read it. See nodes.
+	machines atomic.Pointer[[]*machine]
+	made     int      // counts the machines that there have been
+	removed  []string // the names of those that were removed
+
+	// externals and endpoints are written by the goroutine that runs the scenario, before anything that reads them
+	// from another one is started.
 	externals  []*external
 	networks   []*network
 	endpoints  *external // the machine behind Services without selector
@@ -143,7 +147,7 @@ func (c *cluster) takeDown() {
 		if c.containers != nil {
 			c.containers.close()
 		}
-		for _, m := range c.machines {
+		for _, m := range c.nodes() {
 			m.close()
 		}
 		for _, x := range c.externals {
@@ -240,26 +244,35 @@ func (c *cluster) families() []bool {
 	return out
 }
 
-// addNode boots a node and has it register.
-func (c *cluster) addNode(name string) error {
-	if c.machine(name) != nil {
-		return fmt.Errorf("node %s exists", name)
+// addNode boots a node and has it register. The address plan gives the addresses and Pod CIDRs that n lacks.
+func (c *cluster) addNode(n kube.NodeConfig) error {
+	if c.machine(n.Name) != nil {
+		return fmt.Errorf("node %s exists", n.Name)
 	}
-	k := len(c.machines) + 1
-	m := &machine{c: c, name: name, index: k, dir: filepath.Join(c.dir, fmt.Sprint(k))}
+	c.made++
+	k := c.made
+	m := &machine{c: c, name: n.Name, index: k, mac: macOf(n.Name), dir: filepath.Join(c.dir, fmt.Sprint(k))}
+	if slices.Contains(c.removed, n.Name) {
+		m.mac = macOf(fmt.Sprint(n.Name, " ", k))
+	}
+	if others := c.nodes(); len(others) > 0 { // the setting may have changed since the cluster began
+		m.encryption = others[0].encryption
+	}
 	for _, v6 := range c.families() {
 		cidr, err := sim.PodCIDR(k, c.opts.PodCIDRSize, v6)
 		if err != nil {
 			return err
 		}
-		m.podCIDRs = append(m.podCIDRs, cidr)
-		if v6 {
-			m.v6 = addressOf(offsetNodes, k, true)
-		} else {
-			m.v4 = addressOf(offsetNodes, k, false)
+		for _, given := range n.PodCIDRs {
+			if given.Addr().Is6() == v6 {
+				cidr = given
+			}
 		}
+		m.podCIDRs = append(m.podCIDRs, cidr)
+		m.setTransport(addressOf(offsetNodes, k, v6))
 	}
-	c.machines = append(c.machines, m)
+	m.setTransport(n.IPs...)
+	c.setNodes(append(slices.Clip(c.nodes()), m))
 	err := errors.Join(os.MkdirAll(m.stateDir(), 0o755), os.MkdirAll(m.addressDir(), 0o755))
 	if err == nil {
 		err = m.boot()
@@ -267,10 +280,8 @@ func (c *cluster) addNode(name string) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
 	}
-	err = c.do(func(k *kube.Cluster) error {
-		return k.CreateNode(m.registration())
-	})
-	if err != nil {
+	n.IPs, n.PodCIDRs = m.addresses(), m.podCIDRs
+	if err := c.do(func(k *kube.Cluster) error { return k.RegisterNode(n) }); err != nil {
 		return err
 	}
 	return m.startAgent()
@@ -317,7 +328,7 @@ func (c *cluster) addExternal(e sim.ExternalConfig) error {
 
 func (c *cluster) Nodes() []scenarios.Machine {
 	var out []scenarios.Machine
-	for _, m := range c.machines {
+	for _, m := range c.nodes() {
 		out = append(out, m.described())
 	}
 	return out
@@ -332,8 +343,10 @@ func (c *cluster) Externals() []scenarios.Machine {
 }
 
 func (c *cluster) machine(name string) *machine {
-	if i := slices.IndexFunc(c.machines, func(m *machine) bool { return m.name == name }); i >= 0 {
-		return c.machines[i]
+	for _, m := range c.nodes() {
+		if m.name == name {
+			return m
+		}
 	}
 	return nil
 }

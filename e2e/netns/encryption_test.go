@@ -165,7 +165,7 @@ func plainWireGuard(b *testing.B, c *cluster) {
 		}
 	}
 	port := 51820
-	for i, m := range c.machines {
+	for i, m := range c.nodes() {
 		const script = `ip link add plain mtu 1420 up type wireguard; ip addr add $0/30 dev plain`
 		own := netip.AddrFrom4([4]byte{192, 0, 2, byte(1 + i)})
 		if _, err := m.netns().Run("sh", "-ec", script, own.String()); err != nil {
@@ -173,7 +173,7 @@ func plainWireGuard(b *testing.B, c *cluster) {
 		}
 		other := wgtypes.PeerConfig{
 			PublicKey:  keys[1-i].PublicKey(),
-			Endpoint:   &net.UDPAddr{IP: c.machines[1-i].addresses()[0].AsSlice(), Port: port},
+			Endpoint:   &net.UDPAddr{IP: c.nodes()[1-i].addresses()[0].AsSlice(), Port: port},
 			AllowedIPs: []net.IPNet{{IP: net.IPv4(192, 0, 2, 0).To4(), Mask: net.CIDRMask(30, 32)}},
 		}
 		settings := wgtypes.Config{PrivateKey: &keys[i], ListenPort: &port, Peers: []wgtypes.PeerConfig{other}}

@@ -56,7 +56,7 @@ func (c *cluster) startEndpoints() (err error) {
 		return err
 	}
 	text := strings.Join(routes, "\n") + "\n"
-	for _, m := range c.machines {
+	for _, m := range c.nodes() {
 		if s := m.netns(); s != nil {
 			if err := s.Feed(text, "ip", "-batch", "-"); err != nil {
 				return err

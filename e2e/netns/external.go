@@ -119,8 +119,8 @@ func (x *external) prepare(dst netip.Addr, next *machine) (mark int, err error) 
 	if next == nil {
 		next = x.next
 	}
-	if next == nil && !x.alone && len(x.c.machines) > 0 {
-		next = x.c.machines[0]
+	if next == nil && !x.alone && len(x.c.nodes()) > 0 {
+		next = x.c.nodes()[0]
 	}
 	if next == nil || !next.transport(dst.Is6()).IsValid() {
 		return 0, nil
@@ -185,7 +185,7 @@ func (x *external) by(via netip.Addr) (int, error) {
 // answersFor reports whether a machine answers ARP for an address, or is known to own it while it is off or cut
 // off.
 func (c *cluster) answersFor(x *external, dst netip.Addr) bool {
-	for _, m := range c.machines {
+	for _, m := range c.nodes() {
 		if slices.Contains(m.addresses(), dst) {
 			return true
 		}

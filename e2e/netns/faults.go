@@ -160,18 +160,8 @@ func (c *cluster) nodeUp(t lang.NodeUp) error {
 		if m.isUp() {
 			return m.startAgent() // after a silent death only that has to start
 		}
-		if notReady := c.timers[m.name]; notReady != nil {
-			notReady.Stop()
-		}
-		m.mu.Lock()
-		for _, ip := range t.IPs {
-			if ip.Is6() {
-				m.v6 = ip
-			} else {
-				m.v4 = ip
-			}
-		}
-		m.mu.Unlock()
+		c.stopTimers(m.name)
+		m.setTransport(t.IPs...)
 		if err := m.boot(); err != nil {
 			return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
 		}
@@ -196,7 +186,7 @@ func (c *cluster) setPartition(groups [][]string) error {
 		named = append(named, g...)
 	}
 	everybody := []string{apiServer}
-	for _, m := range c.machines {
+	for _, m := range c.nodes() {
 		everybody = append(everybody, m.name)
 	}
 	for _, x := range c.externals {
@@ -234,7 +224,7 @@ func (c *cluster) partition(groups [][]string) error {
 	for _, g := range groups {
 		machines = append(machines, slices.DeleteFunc(slices.Clone(g), func(m string) bool { return m == apiServer }))
 	}
-	for _, m := range c.machines {
+	for _, m := range c.nodes() {
 		c.api.SetReachable(m.name, c.reachable(m.name, apiServer))
 	}
 	if err := c.fabric.Partition(machines); err != nil {

@@ -263,7 +263,7 @@ func deaths(t *testing.T, m *moving) {
 func BenchmarkHandover(b *testing.B) {
 	m := newMoving(b, "encap")
 	m.Expect(space.Sysctl("net/netfilter/nf_conntrack_max", "1000000")).To(Succeed())
-	for _, node := range m.c.machines {
+	for _, node := range m.c.nodes() {
 		m.do("host %s : sysctl -w net.netfilter.nf_conntrack_udp_timeout=3600", node.name)
 	}
 	socket := func(in *space.Space, port int) (c *net.UDPConn) {

@@ -133,7 +133,7 @@ spec:
     spec: {hostNetwork: true, containers: [{name: agent, image: towtank, ports: [{containerPort: 10351}]}]}
 `
 	for _, name := range []string{"one", "two"} {
-		if err := c.addNode(name); err != nil {
+		if err := c.addNode(kube.NodeConfig{Name: name}); err != nil {
 			t.Fatal(err)
 		}
 	}

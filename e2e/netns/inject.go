@@ -53,8 +53,8 @@ func (c *cluster) Inject(from scenarios.Machine, fields []sim.Field) (sim.Inject
 	if err != nil {
 		return out, fmt.Errorf("%w: %w", scenarios.ErrTank, err)
 	}
-	// Each pass through conntrack has actions of its own: the last ones say where the packet goes. A trace says drop where
-	// the packet goes into a tunnel, too.
+	// Each pass through conntrack has actions of its own: the last ones say where the packet goes. A trace says drop
+	// where the packet goes into a tunnel, too.
 	last := text[strings.LastIndex(text, "bridge("):]
 	_, actions, _ := strings.Cut(last, "Datapath actions: ")
 	toAgent := strings.Contains(actions, "controller(")
@@ -121,7 +121,7 @@ func (c *cluster) neighbours() map[string]string {
 			}
 		}
 	}
-	for _, m := range c.machines {
+	for _, m := range c.nodes() {
 		note(m.name, m.netns())
 	}
 	for _, x := range c.externals {

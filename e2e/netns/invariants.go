@@ -51,7 +51,7 @@ func newInvariants(c *cluster) invariants { return invariants{check.Common{Clust
 
 func (i invariants) AfterSettle() []check.Result {
 	out := i.c.noticed()
-	for _, m := range i.c.machines {
+	for _, m := range i.c.nodes() {
 		if !m.quiet() {
 			continue
 		}
@@ -73,10 +73,10 @@ func (i invariants) AfterSettle() []check.Result {
 // the node is to find it as it wants it. It is done where nothing comes after that it could disturb, and where no Pod
 // is still tried by its kubelet: a call that the new agent takes is written, too.
 func (i invariants) restarted() []check.Result {
-	if _, retries := i.c.containers.idle(); retries || !i.c.calm() || len(i.c.machines) == 0 {
+	if _, retries := i.c.containers.idle(); retries || !i.c.calm() || len(i.c.nodes()) == 0 {
 		return nil
 	}
-	m := i.c.machines[i.c.lot%len(i.c.machines)]
+	m := i.c.nodes()[i.c.lot%len(i.c.nodes())]
 	fail := func(why string) []check.Result { return []check.Result{{ID: 1, Node: m.name, Detail: why}} }
 	if m.isWatched() { // the next agent has no lease, and removes the flows that copy connections
 		return nil
@@ -226,9 +226,10 @@ func (i invariants) EndFaults() error { return i.c.endFaults() }
 // endFaults ends what a scenario did, and has everybody run.
 func (c *cluster) endFaults() error {
 	errs := []error{c.partition(nil), c.fabric.Lossless(), c.controller.op("resume"), c.controller.op("start")}
+	c.deleteRemovedNodes()
 	c.api.ClearFaults(sim.ControllerName)
 	errs = append(errs, c.api.Watch(sim.ControllerName, "release", nil, 0))
-	for _, m := range c.machines {
+	for _, m := range c.nodes() {
 		c.api.ClearFaults(m.name)
 		n := lang.NodeRef{Name: m.name}
 		errs = append(errs, c.api.Watch(m.name, "release", nil, 0), c.agentOp(m.name, "resume"),
@@ -248,7 +249,7 @@ func (i invariants) RemoveContainers() {
 // Empty checks that nothing is left on any node but what the nodes themselves need.
 func (i invariants) Empty() []check.Result {
 	var out []check.Result
-	for _, m := range i.c.machines {
+	for _, m := range i.c.nodes() {
 		out = append(out, m.owned(true)...)
 		var wrong []string
 		units, err := m.store()

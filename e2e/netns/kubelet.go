@@ -157,7 +157,7 @@ func (k *containers) countCall(m *machine, delta int) {
 // may hang because of a fault of the scenario counts as a retry: it ends only with its timeout.
 func (k *containers) idle() (idle, later bool) {
 	sound := func(m *machine) bool { return !m.away() && !k.c.api.Unspent(m.name) }
-	faulty := slices.DeleteFunc(slices.Clone(k.c.machines), sound)
+	faulty := slices.DeleteFunc(slices.Clone(k.c.nodes()), sound)
 	k.queue.Lock()
 	defer k.queue.Unlock()
 	hanging := 0
@@ -243,24 +243,34 @@ func (k *containers) Serve(node, pod string, ports []kube.PodPort) {
 	k.c.problem(err)
 }
 
-// retry is a timer of the kubelet. While it runs, the cluster is not settled.
+// retry is a timer of the kubelet.
 type retry struct {
-	k     *containers
-	timer *time.Timer
-	over  bool // under the lock of the Kubelet
+	k      *containers
+	timer  *time.Timer
+	weight int  // 1 if the cluster is not settled while it runs, else 0
+	over   bool // under the lock of the Kubelet
 }
 
 func (r *retry) Stop() {
 	if !r.over {
 		r.over = true
 		r.timer.Stop()
-		r.k.count(0, -1)
+		r.k.count(0, -r.weight)
 	}
 }
 
 func (k *containers) After(d time.Duration, _ string, f func()) boundary.Timer {
-	r := &retry{k: k}
-	k.count(0, 1)
+	return k.startTimer(d, 1, f)
+}
+
+// Later is After for a timer that settling does not wait for, such as the end of a Job.
+func (k *containers) Later(d time.Duration, _ string, f func()) boundary.Timer {
+	return k.startTimer(d, 0, f)
+}
+
+func (k *containers) startTimer(d time.Duration, weight int, f func()) boundary.Timer {
+	r := &retry{k: k, weight: weight}
+	k.count(0, weight)
 	r.timer = time.AfterFunc(d, func() {
 		k.do(func(*kubelet.Kubelet[*box]) {
 			if !r.over {

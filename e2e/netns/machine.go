@@ -59,6 +59,8 @@ type machine struct {
 	name     string
 	index    int // of the nodes, from 1
 	podCIDRs []netip.Prefix
+	mac      string // of the uplink
+	mtu      int    // of the uplink, in bytes; 0 unless a step has changed it
 	dir      string
 	last     chan struct{} // closed when the last that asked for an address is done
 	adding   sync.RWMutex  // written while an ADD asks for a certain address
@@ -97,6 +99,19 @@ func (m *machine) transport(v6 bool) netip.Addr {
 		return m.v6
 	}
 	return m.v4
+}
+
+// setTransport replaces the addresses of the given families.
+func (m *machine) setTransport(ips ...netip.Addr) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, ip := range ips {
+		if ip.Is6() {
+			m.v6 = ip
+		} else {
+			m.v4 = ip
+		}
+	}
 }
 
 // registration is the node as its kubelet registers it.
@@ -180,7 +195,7 @@ func (m *machine) boot() error {
 	if err != nil {
 		return err
 	}
-	mac := macOf(m.name)
+	mac := m.mac
 	if err := m.c.fabric.Plug(m.name, s, uplinkDevice(), mac); err != nil {
 		return err
 	}
@@ -227,7 +242,7 @@ func (m *machine) boot() error {
 	m.mu.Lock()
 	m.up = true
 	m.mu.Unlock()
-	return m.listen()
+	return errors.Join(m.setMTU(), m.listen())
 }
 
 // leaveDirt leaves the dirt of others on the node, if the scenario is to have it.

@@ -188,7 +188,7 @@ func (l *egressSources) allows(f podFamily, src netip.Addr) (bool, string) {
 // alive are the nodes whose agents run.
 func (c *cluster) alive() []string {
 	out := []string{}
-	for _, m := range c.machines {
+	for _, m := range c.nodes() {
 		if m.agentRuns() {
 			out = append(out, m.name)
 		}

@@ -68,7 +68,7 @@ func (c *cluster) startRouter(n *network) error {
 			space.Sysctl("net/ipv4/ip_forward", "1"), space.Sysctl("net/ipv6/conf/all/forwarding", "1"),
 			space.Sysctl("net/ipv4/conf/"+uplink+"/proxy_arp", "1"))
 	}), c.routeToNetworks(n.space, n)}
-	for _, m := range c.machines {
+	for _, m := range c.nodes() {
 		if s := m.netns(); s != nil {
 			errs = append(errs, n.routeFrom(s))
 			m.forgetForeign()

@@ -24,10 +24,6 @@ import (
 func settings(o lang.Options) ([]byte, error) {
 	most := o.MaxEgressIPsPerNode
 	proxy := o.ProxyLoadBalancerIPs
-	var failback *bool // released agents do not know the setting
-	if o.NoFailback {
-		failback = new(bool)
-	}
 	return json.Marshal(daemon.Settings{ // YAML reads JSON
 		ServiceCIDRs: o.ServiceCIDRs, TrafficMode: o.Traffic, TunnelType: o.Tunnel, ProxyAll: o.ProxyAll,
 		ProxyLoadBalancerIPs: &proxy,
@@ -40,9 +36,18 @@ func settings(o lang.Options) ([]byte, error) {
 		Encryption:    policyMode(o.Encryption),
 		ClusterCIDRs:  sim.ClusterCIDRsWith(o.Encryption, o.ClusterCIDRs),
 		Resolvers:     o.Resolvers, MinDomainTTL: unlessZero(o.MinDomainTTL),
-		Failback: failback, StrictEgress: o.StrictEgress, ResolveNames: o.ResolveNames,
-		LeaveOnStop: true, // agent N stop; agent N restart kills
+		Failback: falseIf(o.NoFailback), TuneConntrack: falseIf(o.NoTuneConntrack),
+		StrictEgress: o.StrictEgress, ResolveNames: o.ResolveNames,
+		LeaveOnStop: !o.NoLeaveOnStop, // for agent N stop; agent N restart kills
 	})
+}
+
+// falseIf turns off a setting that is on by default. Otherwise it leaves it out, as released agents do not know it.
+func falseIf(off bool) *bool {
+	if off {
+		return new(bool)
+	}
+	return nil
 }
 
 // unlessZero leaves out a setting that released agents do not know.

@@ -48,12 +48,15 @@ func (m *machine) harvest() error {
 	m.mu.Lock()
 	l := m.ledger
 	m.mu.Unlock()
-	var list shell.WriteList
-	if err := m.ask(fmt.Sprintf("/writes?after=%d", l.since), &list); err != nil {
-		return err
-	}
 	var r shell.Report
 	if err := m.ask("/status", &r); err != nil {
+		return err
+	}
+	if r.LastWrite < l.since || r.Refused+r.Denied < l.refused { // the agent has started itself again
+		l.since, l.refused = 0, 0
+	}
+	var list shell.WriteList
+	if err := m.ask(fmt.Sprintf("/writes?after=%d", l.since), &list); err != nil {
 		return err
 	}
 	l.writes = append(l.writes[:len(l.writes):len(l.writes)], list.Writes...)
@@ -72,7 +75,7 @@ func (m *machine) harvest() error {
 // mark begins a new count of writes on every node, and of the controller's.
 func (c *cluster) mark(lang.Mark) error {
 	c.api.Mark()
-	for _, m := range c.machines {
+	for _, m := range c.nodes() {
 		if m.agentRuns() {
 			c.problem(m.harvest())
 		}
@@ -145,7 +148,7 @@ func (c *cluster) Objects(node string, match func(unit string) bool) ([]string, 
 
 func (c *cluster) Holders(ip netip.Addr) []string {
 	var out []string
-	for _, m := range c.machines {
+	for _, m := range c.nodes() {
 		if m.hasAddress(ip) {
 			out = append(out, m.name)
 		}

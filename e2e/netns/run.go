@@ -41,7 +41,7 @@ var supportedOptions = []string{
 	"ip", "loadBalancerMode", "maxEgressIPsPerNode", "memberRejoin", "memberTimeout", "membership", "minDomainTTL",
 	"networkPolicy", "nics", "nodePortAddresses", "nodePortRange", "openvswitch", "podCIDRSize", "proxyAll",
 	"proxyLoadBalancerIPs", "resolveNames", "resolvers", "serviceCIDR", "skipServices", "strictEgress", "thresholds",
-	"traffic", "tunnel",
+	"traffic", "tunnel", "leaveOnStop", "tuneConntrack",
 }
 
 var (
@@ -152,13 +152,23 @@ func (s Settings) unable(f *lang.File) (string, error) {
 					"(--max-advance)", s.maxAdvance())
 			}
 		case lang.NodeUp:
-			if i := slices.IndexFunc(step.IPs, func(a netip.Addr) bool { return !sim.InFirstSubnet(a) }); i >= 0 {
-				why = fmt.Sprintf("%s is in another subnet, and real nodes have no router", step.IPs[i])
-			}
+			why = needsRouter(step.IPs)
+		case lang.NodeJoin:
+			why = needsRouter(step.IPs)
+		case lang.NodeChange:
+			why = needsRouter(step.IPs)
 		}
 		if why != "" {
 			return fmt.Sprintf("line %d: %s", in.Line.Number, why), nil
 		}
 	}
 	return "", nil
+}
+
+// needsRouter says why a real node cannot have one of these addresses, or returns "".
+func needsRouter(ips []netip.Addr) string {
+	if i := slices.IndexFunc(ips, func(a netip.Addr) bool { return !sim.InFirstSubnet(a) }); i >= 0 {
+		return fmt.Sprintf("%s is in another subnet, and real nodes have no router", ips[i])
+	}
+	return ""
 }

@@ -25,7 +25,7 @@ func (s seen) Told(node string) (v *reference.View) {
 
 func (s seen) Holders(ip netip.Addr) []string {
 	var out []string
-	for _, m := range s.c.machines {
+	for _, m := range s.c.nodes() {
 		if m.isUp() && (s.c.wire.has(m.name, ip) || m.isProxyFor(ip)) {
 			out = append(out, m.name)
 		}
@@ -35,7 +35,7 @@ func (s seen) Holders(ip netip.Addr) []string {
 
 func (s seen) State() []check.NodeState {
 	var out []check.NodeState
-	for _, m := range s.c.machines {
+	for _, m := range s.c.nodes() {
 		n := check.NodeState{Name: m.name, UnquietHost: m.unquiet()}
 		if n.Unquiet = n.UnquietHost; n.Unquiet == "" && !m.ovs.Running() {
 			n.Unquiet = "its vswitchd does not run"
@@ -70,7 +70,7 @@ func (m *machine) unquiet() string {
 	case m.c.api.Unspent(m.name):
 		return "a fault is not spent"
 	}
-	for _, o := range m.c.machines {
+	for _, o := range m.c.nodes() {
 		if o.isUp() && !m.c.reachable(m.name, o.name) {
 			return "it does not reach node " + o.name
 		}

@@ -31,7 +31,7 @@ func (c *cluster) calm() bool {
 	at := c.settled
 	c.mu.Unlock()
 	return at != 0 && at == c.version() && !c.wasCut() &&
-		!slices.ContainsFunc(c.machines, func(m *machine) bool { return !m.quiet() || m.touched() })
+		!slices.ContainsFunc(c.nodes(), func(m *machine) bool { return !m.quiet() || m.touched() })
 }
 
 // touched reports whether somebody changed the machine since the last audit.
@@ -46,7 +46,7 @@ func (c *cluster) decides(f scenarios.Flow, from *source) (*machine, reference.C
 	v6 := f.To.Is6()
 	caller := check.Caller{Addr: from.addr(v6), Pod: from.pod != ""}
 	at, next := "", f.Next
-	for _, m := range c.machines {
+	for _, m := range c.nodes() {
 		if m.transport(v6) == f.To {
 			at = m.name
 		}
@@ -57,12 +57,12 @@ func (c *cluster) decides(f scenarios.Flow, from *source) (*machine, reference.C
 	switch {
 	case from.m != nil:
 		caller.Node, caller.NodeAddr = from.m.name, from.m.transport(v6)
-	case in(referenceOptions(c.opts).ServiceCIDRs, f.To) || !c.opts.ProxyAll || len(c.machines) == 0:
+	case in(referenceOptions(c.opts).ServiceCIDRs, f.To) || !c.opts.ProxyAll || len(c.nodes()) == 0:
 		return nil, reference.Client{}
 	case next == "" && from.x.next != nil:
 		next = from.x.next.name
 	case next == "":
-		next = c.machines[0].name
+		next = c.nodes()[0].name
 	}
 	name, client := caller.Decider(at, next)
 	return c.machine(name), client
@@ -134,7 +134,7 @@ func (c *cluster) tryServices() []check.Result {
 		return nil
 	}
 	var nodes []check.Host
-	for _, m := range c.machines {
+	for _, m := range c.nodes() {
 		nodes = append(nodes, check.Host{Name: m.name, Addrs: m.addresses()})
 	}
 	common := check.Common{Cluster: seen{c}}

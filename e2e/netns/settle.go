@@ -80,7 +80,7 @@ func (c *cluster) settle(within time.Duration) error {
 
 // undisturbed reports whether every node is done with everything, and nothing keeps it from that.
 func (c *cluster) undisturbed() bool {
-	return !slices.ContainsFunc(c.machines, func(m *machine) bool { return !m.quiet() })
+	return !slices.ContainsFunc(c.nodes(), func(m *machine) bool { return !m.quiet() })
 }
 
 func (c *cluster) version() (v uint64) {
@@ -102,7 +102,7 @@ func (c *cluster) busy(retries time.Time) error {
 		return err
 	}
 	reports := map[string]shell.Report{}
-	for _, m := range c.machines {
+	for _, m := range c.nodes() {
 		if m.away() {
 			continue
 		}
@@ -183,7 +183,7 @@ func (m *machine) unknownMembers(alive []string) error {
 	if m.c.wasCut() {
 		return nil
 	}
-	for _, o := range m.c.machines {
+	for _, o := range m.c.nodes() {
 		if !o.away() && !slices.Contains(alive, o.name) {
 			return fmt.Errorf("node %s: it does not know yet that %s is alive", m.name, o.name)
 		}
@@ -214,9 +214,9 @@ func (c *cluster) revalidated() error { return c.onSwitches("revalidator/wait") 
 
 // onSwitches sends a command to all switches that run, in parallel.
 func (c *cluster) onSwitches(command string) error {
-	errs := make([]error, len(c.machines))
+	errs := make([]error, len(c.nodes()))
 	var all sync.WaitGroup
-	for i, m := range c.machines {
+	for i, m := range c.nodes() {
 		if m.isUp() && m.ovs.Running() && !m.waitsForFlows() {
 			all.Go(func() { _, errs[i] = m.ovs.Call(command) })
 		}

@@ -324,7 +324,7 @@ func TestShowInvariantsFail(t *testing.T) {
 		{
 			id: 1, what: "a flow is deleted, and the agent starts anew", with: "a restart wrote",
 			do: func() {
-				for _, m := range c.machines {
+				for _, m := range c.nodes() {
 					run(m.name, "ovs-ofctl del-flows "+bridge+" table=41")
 				}
 			},

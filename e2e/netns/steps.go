@@ -8,6 +8,7 @@ import (
 
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
+	"towtank/sim/kube"
 	"towtank/sim/kubelet"
 )
 
@@ -15,7 +16,7 @@ import (
 var steps = scenarios.NewSteps(
 	scenarios.Does(func(c *cluster, t lang.Nodes) error {
 		for _, name := range t.Names {
-			if err := c.addNode(name); err != nil {
+			if err := c.addNode(kube.NodeConfig{Name: name}); err != nil {
 				return err
 			}
 		}
@@ -65,6 +66,11 @@ var steps = scenarios.NewSteps(
 	scenarios.Does((*cluster).switchOp),
 	scenarios.Does((*cluster).nodeDown),
 	scenarios.Does((*cluster).nodeUp),
+	scenarios.Does((*cluster).joinNode),
+	scenarios.Does((*cluster).removeNode),
+	scenarios.Does((*cluster).changeNode),
+	scenarios.Does((*cluster).restoreAPI),
+	scenarios.Cannot[*cluster, lang.ConntrackFill]("Linux has one nf_conntrack_max for all namespaces of a machine"),
 	scenarios.Does(func(c *cluster, t lang.Partition) error { return c.setPartition(scenarios.GroupsOf(t)) }),
 	scenarios.Does(func(c *cluster, _ lang.Heal) error { return c.partition(nil) }),
 	scenarios.Does(func(c *cluster, t lang.Loss) error {

@@ -112,7 +112,7 @@ func (c *cluster) captured(do func()) (seen []sighting) {
 			taps = append(taps, t)
 		}
 	}
-	for _, m := range c.machines {
+	for _, m := range c.nodes() {
 		open(m.name, m.netns())
 	}
 	for _, x := range c.externals {

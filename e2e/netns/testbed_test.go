@@ -150,7 +150,7 @@ func newTestbed(tb testing.TB) *testbed {
 	}
 	c := loadedNodes(tb, text+testbedObjects)
 	t := &testbed{name: "towtank", cluster: c, hosts: map[string]*space.Space{"ext": c.external("ext").space}}
-	for _, m := range c.machines {
+	for _, m := range c.nodes() {
 		t.nodes = append(t.nodes, m.netns())
 	}
 	for _, p := range testbedPods {
@@ -168,7 +168,7 @@ func loadedNodes(tb testing.TB, text string) *cluster {
 	script(tb, nil, "modprobe br_netfilter") // a baseline needs it, and all fabrics must pay the same for it
 	c := nodesOf(tb, text)
 	c.fabric.StopCapture()
-	for _, m := range c.machines {
+	for _, m := range c.nodes() {
 		// On Linux, each thread has a priority of its own.
 		threads, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", m.ovs.PID()))
 		for _, thread := range threads {
@@ -252,7 +252,7 @@ func (t *testbed) upcalls(tb testing.TB) (sum int) {
 	if t.cluster == nil {
 		return 0
 	}
-	for _, m := range t.cluster.machines {
+	for _, m := range t.cluster.nodes() {
 		text, err := m.ovs.Call("dpctl/show")
 		_, count, _ := strings.Cut(text, " missed:")
 		var missed int
@@ -279,7 +279,7 @@ func (t *testbed) entries(tb testing.TB) (sum int) {
 
 // switchTime returns the processor time that ovs-vswitchd has used on all nodes.
 func (t *testbed) switchTime(tb testing.TB) (sum time.Duration) {
-	for _, m := range t.cluster.machines {
+	for _, m := range t.cluster.nodes() {
 		var used unix.Timespec
 		clock := ^int32(m.ovs.PID())<<3 | 2 // as clock_getcpuclockid(3) computes it
 		if err := unix.ClockGettime(clock, &used); err != nil {

@@ -235,7 +235,7 @@ func (c *cluster) judge(f scenarios.Flow, from *source, r peer.Result, w fabric.
 
 // owner names the machine or Pod that has an address.
 func (c *cluster) owner(a netip.Addr) string {
-	for _, m := range c.machines {
+	for _, m := range c.nodes() {
 		if m.hasAddress(a) {
 			return "node/" + m.name
 		}

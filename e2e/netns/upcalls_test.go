@@ -22,7 +22,7 @@ func TestLoadUpcalls(t *testing.T) {
 		}
 	}
 	t.Run("CacheOfMasks", func(t *testing.T) {
-		text, err := bed.cluster.machines[0].ovs.Call("dpctl/cache-get-size")
+		text, err := bed.cluster.nodes()[0].ovs.Call("dpctl/cache-get-size")
 		if err != nil || !strings.Contains(text, "size:4096") {
 			t.Errorf("got %q, %v, want size:4096", text, err)
 		}

@@ -2,9 +2,6 @@ package fuzz
 
 import (
 	"fmt"
-	"math"
-	"regexp"
-	"strconv"
 	"strings"
 
 	"towtank/scenarios/lang"
@@ -42,19 +39,5 @@ func stepAt(f *lang.File, line int) string {
 	return "the end of the file"
 }
 
-var seedComment = regexp.MustCompile(`^# seed=(\S*)$`)
-
 // SeedOf returns the seed that a comment in a file names, see Text; false if there is no such comment.
-func SeedOf(f *lang.File) (seed uint64, ok bool, err error) {
-	for i := range f.Lines {
-		if m := seedComment.FindStringSubmatch(f.Lines[i].Comment); m != nil {
-			seed, err := strconv.ParseUint(m[1], 10, 64)
-			if err != nil {
-				return 0, false, fmt.Errorf("%s:%d: seed: found %q, allowed: 0 to %d", f.Name, f.Lines[i].Number, m[1],
-					uint64(math.MaxUint64))
-			}
-			return seed, true, nil
-		}
-	}
-	return 0, false, nil
-}
+func SeedOf(f *lang.File) (seed uint64, ok bool, err error) { return f.Seed() }

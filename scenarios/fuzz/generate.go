@@ -8,6 +8,7 @@
 //	domains.go, resolvers.go   rules with domain names, and incidents around their lookups
 //	ordinary.go             firewalls, filters and devices that are common on nodes
 //	failovers.go, chains.go   holders that fail, and Services that lead to the outside or to each other
+//	lifecycle.go            nodes that come, go and change, and a restore of the API server
 //	thresholds.go, sweep.go  lower thresholds for the agent, and its death at each write
 //	run.go, finding.go      a run, and what it has found
 //	shrink.go, simplify.go  the smallest scenario that fails in the same way
@@ -50,6 +51,7 @@ const (
 	failoverStream
 	chainStream
 	ownerStream
+	lifecycleStream
 )
 
 // generator makes one scenario.
@@ -100,6 +102,7 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	g.chains()
 	g.failovers()
 	g.ownership()
+	g.lifecycle()
 	if g.err != nil {
 		return nil, fmt.Errorf("seed %d: %w", seed, g.err)
 	}

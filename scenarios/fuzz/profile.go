@@ -47,10 +47,11 @@ var profiles = map[string]map[topic]float64{
 	"services": {topicServices: 4, topicPods: 2, topicEgress: 0},
 	"faults": {topicAgents: 3, topicOVS: 3, topicPower: 3, topicNetwork: 3, topicWatches: 3, topicEffects: 3,
 		topicHands: 3, topicController: 3},
-	policyProfile: {topicPods: 1.5},
-	"calm":        calm,
-	realProfile:   calm,
-	SweepProfile:  calm,
+	policyProfile:    {topicPods: 1.5},
+	lifecycleProfile: {topicEgress: 2},
+	"calm":           calm,
+	realProfile:      calm,
+	SweepProfile:     calm,
 }
 
 // realProfile has only steps that real nodes can do, and that take them little time.

@@ -184,6 +184,15 @@ func (v *nameVisitor) declare() {
 			}
 			c.nodes[n] = true
 		}
+	case NodeJoin:
+		if c.nodes == nil {
+			v.failf("must come after nodes")
+			c.nodes = map[string]bool{}
+		}
+		if c.externals[s.Name] {
+			v.failf("%s is the name of an external host", s.Name)
+		}
+		c.nodes[s.Name] = true
 	case External:
 		if c.externals[s.Name] || c.nodes[s.Name] {
 			v.failf("there is already a node or an external host %s", s.Name)

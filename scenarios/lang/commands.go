@@ -34,6 +34,10 @@ var groups = []struct {
 		Agent{}, OVS{}, NodeDown{}, NodeUp{}, Partition{}, Heal{}, Loss{}, Clock{}, Watch{}, Fail{}, Host{},
 		HostAddress{}, Encryption{},
 	}},
+	{"The life of a cluster", []Step{
+		NodeJoin{}, NodeDrain{}, NodeShutdown{}, NodeRemove{}, NodeChange{}, NamespaceTerminate{}, APIBackup{},
+		APIRestore{}, ConntrackFill{},
+	}},
 	{"Looking and asserting", []Step{
 		ExpectOwner{}, ExpectStatus{}, ExpectEvent{}, Mark{}, ExpectWrites{}, ExpectClean{}, ExpectObjects{},
 		ExpectDump{}, Observe{}, ExpectRecords{},

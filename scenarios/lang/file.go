@@ -3,8 +3,11 @@ package lang
 import (
 	"bytes"
 	"fmt"
+	"math"
 	"net/netip"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"golang.org/x/tools/txtar"
@@ -202,4 +205,21 @@ func prefixes(only, except []string) string {
 
 func joinBlank(words ...string) string {
 	return strings.Join(slices.DeleteFunc(words, func(w string) bool { return w == "" }), " ")
+}
+
+var seedComment = regexp.MustCompile(`^# seed=(\S*)$`)
+
+// Seed returns the seed that a comment "# seed=N" names, as in the files of the fuzzer; false if there is none.
+func (f *File) Seed() (seed uint64, ok bool, err error) {
+	for i := range f.Lines {
+		if m := seedComment.FindStringSubmatch(f.Lines[i].Comment); m != nil {
+			seed, err := strconv.ParseUint(m[1], 10, 64)
+			if err != nil {
+				return 0, false, fmt.Errorf("%s:%d: seed: found %q, allowed: 0 to %d", f.Name, f.Lines[i].Number, m[1],
+					uint64(math.MaxUint64))
+			}
+			return seed, true, nil
+		}
+	}
+	return 0, false, nil
 }

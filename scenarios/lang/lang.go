@@ -6,7 +6,7 @@
 // to the same tree. Expand unrolls the loops into the Instances that a runner runs in order. Steps are plain structs,
 // so that Go tests and random generators can build scenarios, too.
 //
-//	topology.go, kube.go, time.go, traffic.go, faults.go, looking.go        the commands
+//	topology.go, kube.go, time.go, traffic.go, faults.go, lifecycle.go, looking.go   the commands
 //	syntax.go    how commands describe themselves  parts.go   the parts of commands
 //	address.go, values.go, expect.go, options.go              the values in them
 //	file.go      the tree and its text          lex.go, parse.go, args.go   text to tree

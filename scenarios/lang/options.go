@@ -23,6 +23,8 @@ type Options struct {
 	MaxEgressIPsPerNode int
 	// NoFailback stands for failback=false, and StrictEgress for strictEgress=true.
 	NoFailback, StrictEgress bool
+	// NoLeaveOnStop stands for leaveOnStop=false, and NoTuneConntrack for tuneConntrack=false.
+	NoLeaveOnStop, NoTuneConntrack bool
 	// SkipServices are Services that the agents leave alone, as NS/NAME or ClusterIP.
 	SkipServices []string
 	// LoadBalancerMode is nat or dsr.
@@ -59,11 +61,11 @@ type Options struct {
 	MinDomainTTL time.Duration
 	// ResolveNames has agents look up the exact names of rules themselves.
 	ResolveNames bool
-	// MemberTimeout is how long an agent may be away before its node is taken for dead, MemberRejoin how often dead ones
-	// are tried again, and AuditEvery how often agents compare the whole node with what they want.
+	// MemberTimeout is how long an agent may be away before its node is taken for dead, MemberRejoin how often dead
+	// ones are tried again, and AuditEvery how often agents compare the whole node with what they want.
 	MemberTimeout, MemberRejoin, AuditEvery time.Duration
-	// OpenVSwitch is the oldest version that the file runs on, such as 3.3; empty stands for all. The simulator has what
-	// the newest have.
+	// OpenVSwitch is the oldest version that the file runs on, such as 3.3; empty stands for all. The simulator has
+	// what the newest have.
 	OpenVSwitch string
 	// Dirty: other software has left routes, rules, devices and a firewall on every node.
 	Dirty bool
@@ -113,6 +115,8 @@ func (o *Options) parts() []part {
 		number("maxEgressIPsPerNode", &o.MaxEgressIPsPerNode, 0, 8191),
 		either("failback", &o.NoFailback, false, "true", "false"),
 		either("strictEgress", &o.StrictEgress, true, "true", "false"),
+		either("leaveOnStop", &o.NoLeaveOnStop, false, "true", "false"),
+		either("tuneConntrack", &o.NoTuneConntrack, false, "true", "false"),
 		servicesOrIPs("skipServices", "NS/NAME,…", &o.SkipServices),
 		choice("loadBalancerMode", &o.LoadBalancerMode, "nat", "dsr"),
 		networks("nodePortAddresses", "CIDR,…", &o.NodePortAddresses),

@@ -84,6 +84,9 @@ func addresses(n *corev1.Node) []netip.Addr {
 	return out
 }
 
+// Transport returns the address of a family that the node's own Node names, which is invalid if there is none.
+func (v *View) Transport(v6 bool) netip.Addr { return transport(v.Nodes[v.Node], v6) }
+
 // transport returns the first InternalIP of a family.
 func transport(n *corev1.Node, v6 bool) netip.Addr {
 	if n != nil {

@@ -250,6 +250,15 @@ func (n *Netns) Holds(a netip.Addr) bool {
 // HasAddress reports whether an address is on any link.
 func (n *Netns) HasAddress(a netip.Addr) bool { return len(n.local[a]) > 0 }
 
+// LinksWith returns the links that have an address, in the order of their indexes.
+func (n *Netns) LinksWith(ip netip.Addr) (links []*Link) {
+	for _, a := range n.local[ip] {
+		links = append(links, a.link)
+	}
+	slices.SortFunc(links, func(a, b *Link) int { return a.index - b.index })
+	return slices.Compact(links)
+}
+
 func (n *Netns) sortedAddresses() []*address {
 	var out []*address
 	for _, ip := range slices.SortedFunc(maps.Keys(n.local), netip.Addr.Compare) {

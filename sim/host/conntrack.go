@@ -85,6 +85,7 @@ type conntrack struct {
 	serial  uint64
 	// sweepAt is the size of byTuple at which expired entries are removed.
 	sweepAt int
+	idle    idle
 }
 
 func newConntrack() conntrack { return conntrack{byTuple: map[tuple]*conn{}, sweepAt: 1024} }
@@ -141,8 +142,8 @@ func (t *conntrack) live(now time.Time) []*conn {
 	return slices.DeleteFunc(t.all(), func(c *conn) bool { return !c.expires.After(now) })
 }
 
-// track finds or makes the conntrack entry of a packet, as nf_conntrack_in does. It returns true: an invalid packet
-// goes on as well, and rules decide about it.
+// track finds or makes the conntrack entry of a packet, as nf_conntrack_in does. It returns false only if the table
+// is full: an invalid packet goes on, and rules decide about it.
 func (n *Netns) track(c *pkt) bool {
 	if c.state != 0 {
 		return true // untracked, or an entry came with it
@@ -164,6 +165,10 @@ func (n *Netns) track(c *pkt) bool {
 	if verdict == netfilter.Reopens {
 		verdict = netfilter.Invalid
 		if netfilter.Opens(p, n.conf["net.netfilter.nf_conntrack_tcp_loose"] != 0) {
+			if n.ConntrackFull() {
+				n.record("conntrack", packet.ConntrackFull{}, true)
+				return false
+			}
 			n.ct.serial++
 			e, reply = &conn{orig: k, reply: k.invert(), created: now, serial: n.ct.serial, fi: c.fi}, false
 			verdict = n.refresh(e, p, reply)

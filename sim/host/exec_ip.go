@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"towtank/datapath"
 	"towtank/datapath/host"
 	"towtank/sim/packet"
 )
@@ -295,6 +296,7 @@ func (n *Netns) execLinkSet(l *Link, a *args) error {
 				return said("Error: mtu less than device minimum.")
 			}
 			l.mtu = int(m)
+			n.event(datapath.LinkEvent{Name: l.name, Up: l.running(), Present: true})
 		case "address":
 			m, err := packet.ParseMAC(v)
 			if err != nil {

@@ -557,18 +557,19 @@ func (n *Netns) Announce(ip netip.Addr, link string) error {
 	case !n.isLocal(ip) && !n.isProxied(ip):
 		return fmt.Errorf("announce %s on %s: not an address of %s", ip, link, n.Name())
 	}
-	p := &packet.Packet{EthSrc: l.mac, EthDst: packet.Broadcast, EthType: packet.EthARP, ARPOp: 1, ARPSHA: l.mac,
-		ARPSPA: ip, ARPTPA: ip}
-	if ip.Is6() {
-		p = &packet.Packet{
-			EthSrc: l.mac, EthDst: allNodesMAC, EthType: packet.EthIPv6, Src: ip, Dst: allNodes,
-			Proto:    packet.ProtoICMPv6,
-			TTL:      255,
-			ICMPType: packet.ICMPv6NeighAdvert, NDTarget: ip, NDTLL: l.mac,
-		}
-	}
+	p := Announcement(ip, l.mac)
 	n.q.Run(func() { n.emit(l, p) })
 	return nil
+}
+
+// Announcement returns a gratuitous ARP request or an unsolicited neighbour advertisement.
+func Announcement(ip netip.Addr, mac packet.MAC) *packet.Packet {
+	if ip.Is6() {
+		return &packet.Packet{EthSrc: mac, EthDst: allNodesMAC, EthType: packet.EthIPv6, Src: ip, Dst: allNodes,
+			Proto: packet.ProtoICMPv6, TTL: 255, ICMPType: packet.ICMPv6NeighAdvert, NDTarget: ip, NDTLL: mac}
+	}
+	return &packet.Packet{EthSrc: mac, EthDst: packet.Broadcast, EthType: packet.EthARP, ARPOp: 1, ARPSHA: mac,
+		ARPSPA: ip, ARPTPA: ip}
 }
 
 func (n *Netns) isProxied(ip netip.Addr) bool {

@@ -31,6 +31,8 @@ type Config struct {
 	// KernelSwitch is set where the switch is in the kernel: it takes the frames of its ports for itself. One in
 	// userspace reads copies.
 	KernelSwitch bool
+	// SwitchConnections, if set, returns how many entries of the conntrack table a switch in the kernel has.
+	SwitchConnections func() int
 	// Delivered, if set, gets every packet for the namespace's sockets before they do.
 	Delivered func(*packet.Packet)
 	// Seen, if set, gets every frame that comes in or leaves by a link, as tcpdump does. It must neither keep nor

@@ -33,6 +33,7 @@ var (
 		"net.netfilter.nf_conntrack_tcp_loose":      1,
 		"net.netfilter.nf_conntrack_tcp_be_liberal": 0,
 		"net.netfilter.nf_conntrack_max":            262144,
+		"net.netfilter.nf_conntrack_buckets":        262144,
 	}
 )
 

@@ -23,6 +23,9 @@ func New(cidrs []netip.Prefix) *Store {
 	return &Store{cidrs: cidrs, given: map[netip.Addr]boundary.Attachment{}, last: map[bool]netip.Addr{}}
 }
 
+// SetNetworks replaces the networks from which addresses are given. Those that are given out stay.
+func (s *Store) SetNetworks(cidrs []netip.Prefix) { s.cidrs = cidrs }
+
 // Add gives an attachment an address of each network: the one that it has, or the one in want, or the next free one
 // after the address given last.
 func (s *Store) Add(a boundary.Attachment, want []netip.Addr) ([]netip.Prefix, error) {

@@ -27,6 +27,7 @@ func (c *Cluster) round() (worked bool) {
 		c.leaveToOthers()
 	}
 	d := &c.dirty
+	worked = c.finishNamespaces()
 	for _, k := range takeOwned(&d.orphans) {
 		worked = true
 		if o, ok := c.tables[k.kind].objects[k.key]; ok {

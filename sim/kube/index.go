@@ -53,6 +53,8 @@ type index struct {
 	rolledOut map[types.UID]*corev1.PodTemplateSpec
 	// terminating has the Pods that were deleted with a grace period.
 	terminating map[types.UID]bool
+	// closing has the Namespaces that terminate.
+	closing set
 	// packed has the large Services, as the EndpointSlice controller has left them.
 	packed map[string]*packed
 }
@@ -69,7 +71,7 @@ func newIndex() index {
 		daemonSets: make(set),
 		unbound:    make(set), affine: make(set), resting: make(map[types.UID]*rest),
 		rolledOut: make(map[types.UID]*corev1.PodTemplateSpec), terminating: make(map[types.UID]bool),
-		packed: make(map[string]*packed),
+		packed: make(map[string]*packed), closing: make(set),
 	}
 }
 
@@ -134,6 +136,8 @@ func (c *Cluster) indexed(kind Kind, typ EventType, key string, old, o object) {
 		if !gone {
 			c.index.slicesByService.add(o.GetNamespace()+"/"+o.GetLabels()[discoveryv1.LabelServiceName], key)
 		}
+	case KindNamespace:
+		c.indexNamespace(o.(*corev1.Namespace), gone)
 	case KindNode:
 		oldNode, _ := old.(*corev1.Node)
 		c.indexNode(oldNode, o.(*corev1.Node), gone)

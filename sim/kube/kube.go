@@ -65,6 +65,7 @@ type Cluster struct {
 	events    []RecordedEvent
 	eventAt   map[recordedKey]int
 	following *Following // nil unless it is the copy of a real cluster
+	backup    *backup    // see Backup
 	// respectsSpread is set by RespectSpread.
 	respectsSpread bool
 	queued         bool // a stream has a new event since the last Wake

@@ -72,6 +72,14 @@ func (c *Cluster) RegisterNode(n NodeConfig) error {
 	return c.SetNodeReady(n.Name, true)
 }
 
+// ReportNode brings a Node up to date with its machine. The Node of a machine that is off becomes unready.
+func (c *Cluster) ReportNode(n NodeConfig, up bool) error {
+	if up {
+		return c.RegisterNode(n)
+	}
+	return c.SetNodeReady(n.Name, false)
+}
+
 // SetNodeReady sets the condition Ready of a Node; without the Node it does nothing. If it is not ready, neither are
 // its Pods, as the node controller has it. If it is ready again, its Pods stay as they are until their kubelet calls
 // SetPodReady.

@@ -199,7 +199,8 @@ func (c *Cluster) notify(t *table, typ EventType, key string, old, o object) {
 }
 
 // errModified has the text of the API server for a conflict.
-var errModified = errors.New("the object has been modified; please apply your changes to the latest version and try again")
+var errModified = errors.New("the object has been modified; please apply your changes to the latest version and try " +
+	"again")
 
 // current returns the stored object that a client wants to replace with o. The error is NotFound if there is none, and
 // Conflict if it has another UID or resource version than o.
@@ -253,6 +254,10 @@ func (c *Cluster) create(info *kindInfo, o object) (object, error) {
 	if info.Namespaced {
 		if _, ok := c.tables[KindNamespace].objects[o.GetNamespace()]; !ok {
 			return nil, c.tables[KindNamespace].info.notFound(o.GetNamespace())
+		}
+		if c.closing(o.GetNamespace()) {
+			return nil, apierrors.NewForbidden(info.resource(), o.GetName(), fmt.Errorf(
+				"unable to create new content in namespace %s because it is being terminated", o.GetNamespace()))
 		}
 	}
 	if p := c.admit(info, nil, o); len(p) > 0 {
@@ -333,8 +338,7 @@ var immortal = []string{"default", "kube-system", "kube-public"}
 func (c *Cluster) delete(t *table, o object) error {
 	if t.info.kind == KindNamespace {
 		if slices.Contains(immortal, o.GetName()) {
-			return apierrors.NewForbidden(t.info.resource(), o.GetName(),
-				errors.New("this namespace may not be deleted"))
+			return errImmortal(o.GetName())
 		}
 		for _, info := range kinds {
 			if info.Namespaced {

@@ -46,6 +46,8 @@ type Stream struct {
 	stopped bool
 	// suspended: the API server cannot be reached, see Suspend.
 	suspended bool
+	// reportsRestores is set by ReportRestores.
+	reportsRestores bool
 }
 
 // queue has the events of one kind that were not delivered yet.

@@ -28,7 +28,7 @@ const labelTemplate = "pod-template-hash"
 func (c *Cluster) syncWorkload(k ownedKey) {
 	t := c.tables[k.kind]
 	w, ok := t.objects[k.key]
-	if !ok {
+	if !ok || c.closing(w.GetNamespace()) {
 		return
 	}
 	if r := c.index.resting[w.GetUID()]; r != nil && r.generation == w.GetGeneration() {

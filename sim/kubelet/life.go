@@ -26,6 +26,11 @@ type Watcher interface {
 	PortsClosed()
 }
 
+// patient is a Shell that has such timers, whether or not it is a Watcher.
+type patient interface {
+	Later(d time.Duration, what string, f func()) boundary.Timer
+}
+
 // The backoff of containers that keep exiting, as in Kubernetes.
 const (
 	firstRestart = 10 * time.Second
@@ -68,7 +73,7 @@ func (k *Kubelet[N]) after(r *pod[N], d time.Duration, awaited bool, what string
 
 // later starts a timer that nobody waits for, if the shell has such timers.
 func (k *Kubelet[N]) later(d time.Duration, what string, f func()) boundary.Timer {
-	if w, ok := k.shell.(Watcher); ok {
+	if w, ok := k.shell.(patient); ok {
 		return w.Later(d, what, f)
 	}
 	return k.shell.After(d, what, f)

@@ -211,7 +211,11 @@ func (r *run) process(a openflow.CT, zone uint16, rl *rule, t uint8) bool {
 	if !s.kernel() {
 		r.find(&meta, a, zone)
 	} else if !r.findInKernel(&meta, a, zone) {
-		r.drop(s.tableName(t), cookieOf(rl), "ct commit zone %d: another connection has the reply tuple", zone)
+		if s.tableFull() {
+			r.drop(s.tableName(t), cookieOf(rl), "%s", packet.ConntrackFull{})
+		} else {
+			r.drop(s.tableName(t), cookieOf(rl), "ct commit zone %d: another connection has the reply tuple", zone)
+		}
 		return false
 	}
 	meta.after = tuple{}

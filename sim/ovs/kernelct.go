@@ -20,6 +20,8 @@ import (
 // kernel reports whether the switch has the kernel's datapath.
 func (s *Switch) kernel() bool { return s.cfg.Datapath == "system" }
 
+func (s *Switch) tableFull() bool { return s.cfg.ConntrackFull != nil && s.cfg.ConntrackFull() }
+
 // findInKernel is find on the kernel's datapath. It reports whether the packet goes on.
 func (r *run) findInKernel(meta *ctMeta, a openflow.CT, zone uint16) bool {
 	tp, related, ok := r.tuple(zone)
@@ -90,6 +92,9 @@ func (r *run) openInKernel(meta *ctMeta, a openflow.CT) bool {
 	if !netfilter.Opens(r.pkt, true) {
 		return true
 	}
+	if s.tableFull() { // Linux allocates the entry even without commit
+		return false
+	}
 	if meta.state = openflow.CTNew; !a.Commit {
 		return true
 	}
@@ -123,6 +128,14 @@ func (m *ctMeta) translatedBy(a openflow.CT) bool {
 
 // kernelStateNames are the states of TCP that dump-conntrack calls otherwise than Linux does.
 var kernelStateNames = map[string]string{"SYN_SENT2": "SYN_SENT", "FIN_WAIT": "FIN_WAIT_1", "CLOSE": "CLOSING"}
+
+// KernelConnections returns how many entries the switch has in the kernel's conntrack table.
+func (s *Switch) KernelConnections() int {
+	if !s.kernel() {
+		return 0
+	}
+	return (len(s.ct.byTuple) + 1) / 2
+}
 
 // OpenConnections is that method of datapath.KernelConnections, for the zones of the switch.
 func (s *Switch) OpenConnections() (list []datapath.OpenConnection) {

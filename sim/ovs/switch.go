@@ -34,6 +34,9 @@ type Config struct {
 	// Device reports whether the host has a network device; nil: it has all. A port of type "" gets no number without
 	// its device.
 	Device func(name string) bool
+	// ConntrackFull reports whether the kernel's conntrack table is full; nil: it never is. The userspace datapath has
+	// a table of its own.
+	ConntrackFull func() bool
 	// Late reports whether a new port gets no number before ReleaseLate, which is a fault; nil: none.
 	Late func(name string) bool
 	// Numbers are those that ports of these names get, unless they request one. No other port gets them.

@@ -108,6 +108,11 @@ type PoweredOff struct{ Machine string }
 
 func (e PoweredOff) String() string { return e.Machine + " has no power" }
 
+// ConntrackFull means that the kernel's conntrack table has no room for a new connection.
+type ConntrackFull struct{}
+
+func (ConntrackFull) String() string { return "nf_conntrack: table full, dropping packet" }
+
 // Metered means that the packet was over the rate of a meter.
 type Metered struct{ Meter openflow.Meter }
 

@@ -20,6 +20,7 @@ import (
 	"towtank/agent/groups"
 	"towtank/agent/pools"
 	"towtank/agent/shell"
+	"towtank/internal/plugin/restart"
 )
 
 // LeaseName is the name of the Lease that the leader holds.
@@ -73,11 +74,21 @@ type controller struct {
 	leading bool               // the queue's goroutine's
 }
 
-// Run runs the controller until ctx ends, then it returns nil; or until it does not lead any more.
+// Run runs the controller until ctx ends, then it returns nil; or until it does not lead any more, or the API
+// server was restored from a backup.
 func Run(ctx context.Context, o Options) error {
 	o.defaults()
 	c := &controller{o: o, q: shell.NewQueue()}
-	c.cluster = shell.NewCluster(c.q, o.Kube, o.CRD, o.Recorder, c.handle, o.Log)
+	work, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	var versions restart.Versions
+	c.cluster = shell.NewCluster(c.q, o.Kube, o.CRD, o.Recorder, func(ev any) {
+		if err := versions.Check(ev); err != nil {
+			stop(err)
+		} else {
+			c.handle(ev)
+		}
+	}, o.Log)
 	clock, journal := shell.NewClock(c.q), shell.NewJournal(func(string) []string { return nil })
 	seams := pools.Seams{Cluster: journal.Cluster(c.cluster), Clock: clock, Post: c.q.Post, Log: o.Log}
 	c.pools, c.owners = pools.New(seams), pools.NewOwners(seams)
@@ -91,8 +102,6 @@ func Run(ctx context.Context, o Options) error {
 	if err != nil {
 		return err
 	}
-	work, stop := context.WithCancelCause(ctx)
-	defer stop(nil)
 	// The Lease is held a little longer than the work lasts, so that nobody else begins before it has ended.
 	election, resign := context.WithCancel(context.WithoutCancel(ctx))
 	defer resign()

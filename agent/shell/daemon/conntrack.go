@@ -1,30 +1,15 @@
 package daemon
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"runtime"
-	"strconv"
 	"strings"
 
 	"github.com/vishvananda/netns"
-)
 
-// The defaults of kube-proxy's configuration, section conntrack.
-const (
-	conntrackPerCore       = 32768
-	conntrackMin           = 131072
-	tcpEstablishedSeconds  = 24 * 60 * 60
-	tcpCloseWaitSeconds    = 60 * 60
-	conntrackPerHashBucket = 4
-)
-
-// The defaults of Linux (nf_conntrack_proto_tcp.c).
-const (
-	linuxEstablishedSeconds = 5 * 24 * 60 * 60
-	linuxCloseWaitSeconds   = 60
+	"towtank/internal/plugin/conntrack"
 )
 
 // tuneConntrack does for conntrack what kube-proxy would do, if the agent replaces it. A failure is only logged: in a
@@ -33,49 +18,27 @@ func tuneConntrack(o Options) {
 	if !o.Settings.ProxyAll || o.Settings.TuneConntrack != nil && !*o.Settings.TuneConntrack {
 		return
 	}
-	err := inNamespace(o.Netns, func() error { return setConntrack("/proc/sys/net/netfilter", runtime.NumCPU()) })
+	const files = sysctlFiles("/proc/sys/net/netfilter")
+	err := inNamespace(o.Netns, func() error { return conntrack.Tune(files, runtime.NumCPU()) })
 	if err != nil {
 		o.Log.Info("Some conntrack sysctls keep their values; set them on the machine if you need them", "err", err)
 	}
 }
 
-// setConntrack writes the sysctls in dir. It never lowers a size, and keeps a timeout that someone has changed.
-func setConntrack(dir string, cores int) error {
-	entries := max(conntrackMin, conntrackPerCore*cores)
-	atLeast := func(least int) func(int) int { return func(now int) int { return max(now, least) } }
-	replace := func(old, with int) func(int) int {
-		return func(now int) int {
-			if now == old {
-				return with
-			}
-			return now
-		}
-	}
-	update := func(name string, next func(int) int) error {
-		return updateSysctl(filepath.Join(dir, "nf_conntrack_"+name), next)
-	}
-	return errors.Join(
-		update("max", atLeast(entries)),
-		update("buckets", atLeast(entries/conntrackPerHashBucket)),
-		update("tcp_timeout_established", replace(linuxEstablishedSeconds, tcpEstablishedSeconds)),
-		update("tcp_timeout_close_wait", replace(linuxCloseWaitSeconds, tcpCloseWaitSeconds)),
-	)
+// sysctlFiles is the directory that has the sysctls of conntrack.
+type sysctlFiles string
+
+func (dir sysctlFiles) path(name string) string {
+	return filepath.Join(string(dir), strings.TrimPrefix(name, "net.netfilter."))
 }
 
-// updateSysctl writes a number only if it changes. It keeps 0, which means that nf_conntrack_max sets no limit.
-func updateSysctl(path string, next func(now int) int) error {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return err
-	}
-	now, err := strconv.Atoi(strings.TrimSpace(string(text)))
-	if err != nil {
-		return fmt.Errorf("reading %s: %w", path, err)
-	}
-	if now == 0 || next(now) == now {
-		return nil
-	}
-	return os.WriteFile(path, []byte(strconv.Itoa(next(now))), 0o644)
+func (dir sysctlFiles) Sysctl(name string) (string, error) {
+	text, err := os.ReadFile(dir.path(name))
+	return string(text), err
+}
+
+func (dir sysctlFiles) SetSysctl(name, value string) error {
+	return os.WriteFile(dir.path(name), []byte(value), 0o644)
 }
 
 // inNamespace calls f in a named network namespace; "" is that of the process.

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/onsi/gomega"
+
+	"towtank/internal/plugin/conntrack"
 )
 
 func TestSetConntrack(t *testing.T) {
@@ -29,7 +31,7 @@ func TestSetConntrack(t *testing.T) {
 			for i, value := range strings.Fields(c.have) {
 				g.Expect(os.WriteFile(path(i), []byte(value+"\n"), 0o600)).To(gomega.Succeed())
 			}
-			if err := setConntrack(dir, c.cores); (err != nil) != c.fails {
+			if err := conntrack.Tune(sysctlFiles(dir), c.cores); (err != nil) != c.fails {
 				t.Errorf("got the error %v, want one: %t", err, c.fails)
 			}
 			for i, want := range strings.Fields(c.want) {

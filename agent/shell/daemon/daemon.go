@@ -18,13 +18,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"k8s.io/client-go/dynamic"
-	"k8s.io/client-go/tools/record"
-	"k8s.io/klog/v2"
-
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/tools/record"
+	"k8s.io/klog/v2"
 
 	"towtank/agent"
 	"towtank/agent/apis/crd/v1beta1/clientset"
@@ -83,7 +82,7 @@ type Options struct {
 const retryEvery = time.Second
 
 // Run runs the agent until ctx ends; what is on the node stays as it is, but for what others take over if it leaves. It
-// returns nil if ctx ended it.
+// returns nil if ctx ended it. After any other error, such as a change of the node's address, call it again.
 func Run(ctx context.Context, o Options) error {
 	lacks := shell.NewLacks(o.Recorder, o.Node)
 	if o.CNIConfDir != "" {
@@ -92,7 +91,7 @@ func Run(ctx context.Context, o Options) error {
 	if err := awaitKernel(ctx, o, lacks, kernelLacks); err != nil {
 		return ifRunning(ctx, err)
 	}
-	cfg, err := nodeConfig(ctx, o, lacks)
+	cfg, nodeVersion, err := nodeConfig(ctx, o, lacks)
 	if err != nil {
 		return ifRunning(ctx, err)
 	}
@@ -101,7 +100,7 @@ func Run(ctx context.Context, o Options) error {
 	defer cancel(nil)
 
 	n := &node{o: o, q: shell.NewQueue(), mostLearned: pipeline.MostLearned, lacks: lacks, stop: cancel,
-		runs: make(chan struct{})}
+		runs: make(chan struct{}), nodeVersion: nodeVersion}
 	loop := func() *agent.Loop { return n.loop }
 	n.connections = shell.NewConnections(n.q, loop)
 	n.connections.Drops, n.connections.Inbox.Encryption = shell.NewDrops(n.q, loop), cfg.Encryption
@@ -173,6 +172,8 @@ type node struct {
 	clock       *shell.Clock
 	journal     *shell.Journal
 	runs        chan struct{} // closed when the queue runs
+	nodeVersion uint64        // of the Node from which the configuration comes
+	restarts    bool          // the agent stops only to start again, so it keeps its addresses
 	// closers are called in the opposite order.
 	closers []func()
 }
@@ -271,11 +272,15 @@ func (n *node) openKernel() (err error) {
 func (n *node) join(cfg *config.Config) (err error) {
 	cfg.GossipPort = n.o.GossipPort
 	n.witnesses = newWitnesses(n.o, cfg)
-	var leave func()
-	if n.members, leave, err = n.membership(cfg); err != nil {
+	var closeMembers func()
+	if n.members, closeMembers, err = n.membership(cfg); err != nil {
 		return err
 	}
-	n.closers = append(n.closers, leave)
+	n.closers = append(n.closers, closeMembers, func() {
+		if n.o.Settings.LeaveOnStop && !n.restarts {
+			n.members.Leave()
+		}
+	})
 	return nil
 }
 
@@ -307,14 +312,10 @@ func (n *node) assemble(ctx context.Context, cfg *config.Config) (err error) {
 	if n.o.CNIConfDir != "" {
 		go calls.report(ctx, n.lacks)
 	}
-	loop := n.hear
+	loop := n.whileCurrent(cfg, n.hear)
 	n.hear = func(ev any) {
 		calls.observe(ev)
 		n.witnesses.observe(ev)
-		if err := outdated(cfg, ev, func(ip netip.Addr) (place, error) { return find(n.o.Netns, ip) }); err != nil {
-			n.stop(err)
-			return
-		}
 		loop(ev)
 	}
 	n.loop, err = agent.New(cfg, seams)
@@ -416,8 +417,8 @@ func unguessable() uint32 {
 	return binary.BigEndian.Uint32(b[:])
 }
 
-// membership joins the others; leave ends that, and tells them that this node goes if the settings say so.
-func (n *node) membership(cfg *config.Config) (m boundary.Members, leave func(), err error) {
+// membership joins the others; end stops the gossip without telling them.
+func (n *node) membership(cfg *config.Config) (m boundary.Members, end func(), err error) {
 	o, q, handle := n.o, n.q, n.handle
 	if o.GossipPort == 0 {
 		return alone(func() {
@@ -442,12 +443,7 @@ func (n *node) membership(cfg *config.Config) (m boundary.Members, leave func(),
 	if err != nil {
 		return nil, nil, err
 	}
-	return list, func() {
-		if o.Settings.LeaveOnStop {
-			list.Leave()
-		}
-		list.Close()
-	}, nil
+	return list, func() { list.Close() }, nil
 }
 
 // alone is the membership of a node without others: it posts that this node is alive.

@@ -3,7 +3,6 @@
 package daemon
 
 import (
-	"errors"
 	"net/netip"
 	"strings"
 	"testing"
@@ -13,18 +12,29 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
+	"towtank/internal/plugin/nodeconfig"
 )
 
 // machine has an IPv4 and an IPv6 address on eth0, and one of each on eth1.
-func machine(ip netip.Addr) (place, error) {
-	at, ok := map[string]place{
-		"172.18.0.11": {netip.MustParsePrefix("172.18.0.11/16"), "eth0", 1500}, "fd00:18::11": {netip.MustParsePrefix("fd00:18::11/64"), "eth0", 1500},
-		"10.0.0.11": {netip.MustParsePrefix("10.0.0.11/24"), "eth1", 9000}, "fd00:99::11": {netip.MustParsePrefix("fd00:99::11/64"), "eth1", 9000},
-	}[ip.String()]
-	if !ok {
-		return at, errors.New("no link of this machine has it")
+func machine(ip netip.Addr) (places []nodeconfig.Place, _ error) {
+	for _, at := range []nodeconfig.Place{
+		{Subnet: netip.MustParsePrefix("172.18.0.11/16"), Link: "eth0", MTU: 1500},
+		{Subnet: netip.MustParsePrefix("fd00:18::11/64"), Link: "eth0", MTU: 1500},
+		{Subnet: netip.MustParsePrefix("10.0.0.11/24"), Link: "eth1", MTU: 9000},
+		{Subnet: netip.MustParsePrefix("fd00:99::11/64"), Link: "eth1", MTU: 9000},
+	} {
+		if at.Subnet.Addr() == ip {
+			places = append(places, at)
+		}
 	}
-	return at, nil
+	return places, nil
+}
+
+// outdated returns the reason for which an agent restarts after an event, or nil.
+func outdated(c *config.Config, ev any, find nodeconfig.Find) (reason error) {
+	w := nodeconfig.Watcher{Config: c, Find: find, Restart: func(err error) { reason = err }}
+	w.Handle(ev)
+	return reason
 }
 
 func nodeOf(cidrs, ips string) *corev1.Node {
@@ -32,7 +42,8 @@ func nodeOf(cidrs, ips string) *corev1.Node {
 	for _, ip := range strings.Fields(ips) {
 		n.Status.Addresses = append(n.Status.Addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: ip})
 	}
-	n.Status.Addresses = append(n.Status.Addresses, corev1.NodeAddress{Type: corev1.NodeExternalIP, Address: "192.0.2.1"}, corev1.NodeAddress{Type: corev1.NodeHostName, Address: "n1"})
+	n.Status.Addresses = append(n.Status.Addresses, corev1.NodeAddress{Type: corev1.NodeExternalIP,
+		Address: "192.0.2.1"}, corev1.NodeAddress{Type: corev1.NodeHostName, Address: "n1"})
 	return n
 }
 
@@ -52,14 +63,21 @@ func TestUplinkAndMTU(t *testing.T) {
 	}{
 		{name: "IPv4", cidrs: v4, ips: "172.18.0.11", v4: "172.18.0.11/16", uplink: "eth0", mtu: 1450},
 		{name: "IPv6", cidrs: v6, ips: "fd00:18::11", v6: "fd00:18::11/64", uplink: "eth0", mtu: 1430},
-		{name: "both", cidrs: v4 + " " + v6, ips: "172.18.0.11 fd00:18::11", v4: "172.18.0.11/16", v6: "fd00:18::11/64", uplink: "eth0", mtu: 1430},
-		{name: "both, Pods of IPv4 only", cidrs: v4, ips: "172.18.0.11 fd00:18::11", v4: "172.18.0.11/16", v6: "fd00:18::11/64", uplink: "eth0", mtu: 1450},
-		{name: "no tunnels", cidrs: v4 + " " + v6, ips: "172.18.0.11 fd00:18::11", mode: "noEncap", v4: "172.18.0.11/16", v6: "fd00:18::11/64", uplink: "eth0", mtu: 1500},
-		{name: "two of a family", cidrs: v4, ips: "172.18.0.11 10.0.0.11", v4: "172.18.0.11/16", uplink: "eth0", mtu: 1450},
+		{name: "both", cidrs: v4 + " " + v6, ips: "172.18.0.11 fd00:18::11", v4: "172.18.0.11/16", v6: "fd00:18::11/64",
+			uplink: "eth0", mtu: 1430},
+		{name: "both, Pods of IPv4 only", cidrs: v4, ips: "172.18.0.11 fd00:18::11", v4: "172.18.0.11/16",
+			v6: "fd00:18::11/64", uplink: "eth0", mtu: 1450},
+		{name: "no tunnels", cidrs: v4 + " " + v6, ips: "172.18.0.11 fd00:18::11", mode: "noEncap",
+			v4: "172.18.0.11/16", v6: "fd00:18::11/64", uplink: "eth0", mtu: 1500},
+		{name: "two of a family", cidrs: v4, ips: "172.18.0.11 10.0.0.11", v4: "172.18.0.11/16", uplink: "eth0",
+			mtu: 1450},
 		{name: "jumbo frames", cidrs: v4, ips: "10.0.0.11 172.18.0.11", v4: "10.0.0.11/24", uplink: "eth1", mtu: 8950},
-		{name: "the first is not on the machine", cidrs: v4, ips: "172.18.0.99 172.18.0.11", v4: "172.18.0.11/16", uplink: "eth0", mtu: 1450},
-		{name: "the other family on another link", cidrs: v4, ips: "172.18.0.11 fd00:99::11", v4: "172.18.0.11/16", uplink: "eth0", mtu: 1450},
-		{name: "the other family of Pods on another link", cidrs: v4 + " " + v6, ips: "172.18.0.11 fd00:99::11", err: "InternalIP fd00:99::11: it is on eth1, not on eth0"},
+		{name: "the first is not on the machine", cidrs: v4, ips: "172.18.0.99 172.18.0.11", v4: "172.18.0.11/16",
+			uplink: "eth0", mtu: 1450},
+		{name: "the other family on another link", cidrs: v4, ips: "172.18.0.11 fd00:99::11", v4: "172.18.0.11/16",
+			uplink: "eth0", mtu: 1450},
+		{name: "the other family of Pods on another link", cidrs: v4 + " " + v6, ips: "172.18.0.11 fd00:99::11",
+			err: "InternalIP fd00:99::11: it is on eth1, not on eth0"},
 		{name: "none on the machine", cidrs: v4, ips: "172.18.0.99", err: "InternalIP 172.18.0.99: no link"},
 		{name: "no Pod CIDR", ips: "172.18.0.11", err: "no spec.podCIDRs"},
 	} {
@@ -80,8 +98,10 @@ func TestUplinkAndMTU(t *testing.T) {
 				}
 				return p.String()
 			}
-			if text(got.TransportV4) != c.v4 || text(got.TransportV6) != c.v6 || got.Uplink != c.uplink || got.MTU != c.mtu {
-				t.Errorf("%v %v on %s, MTU %d, want %s %s on %s, MTU %d", got.TransportV4, got.TransportV6, got.Uplink, got.MTU, c.v4, c.v6, c.uplink, c.mtu)
+			if text(got.TransportV4) != c.v4 || text(got.TransportV6) != c.v6 || got.Uplink != c.uplink ||
+				got.MTU != c.mtu {
+				t.Errorf("%v %v on %s, MTU %d, want %s %s on %s, MTU %d", got.TransportV4, got.TransportV6, got.Uplink,
+					got.MTU, c.v4, c.v6, c.uplink, c.mtu)
 			}
 		})
 	}
@@ -91,7 +111,8 @@ func TestUplinkAndMTU(t *testing.T) {
 // a Node that has neither yet are not.
 func TestOutdated(t *testing.T) {
 	c := &config.Config{
-		NodeName: "n1", PodCIDRs: []netip.Prefix{netip.MustParsePrefix(v4)}, TransportV4: netip.MustParsePrefix("172.18.0.11/16"),
+		NodeName: "n1", PodCIDRs: []netip.Prefix{netip.MustParsePrefix(v4)},
+		TransportV4: netip.MustParsePrefix("172.18.0.11/16"),
 	}
 	event := func(n *corev1.Node) any { return boundary.ObjectEvent{Kind: boundary.KindNode, Key: n.Name, Object: n} }
 	other := nodeOf("10.10.7.0/24", "172.18.0.17")
@@ -117,8 +138,8 @@ func TestOutdated(t *testing.T) {
 	}
 	c.PodCIDRs = append(c.PodCIDRs, netip.MustParsePrefix(v6))
 	c.Uplink = "eth0"
-	on := func(link string) func(netip.Addr) (place, error) {
-		return func(netip.Addr) (place, error) { return place{link: link}, nil }
+	on := func(link string) nodeconfig.Find {
+		return func(netip.Addr) ([]nodeconfig.Place, error) { return []nodeconfig.Place{{Link: link}}, nil }
 	}
 	if err := outdated(c, event(nodeOf(v4+" "+v6, "172.18.0.11")), on("eth0")); err != nil {
 		t.Errorf("one transport address for both families: %v", err)
@@ -143,7 +164,7 @@ func TestSettingsAreCheckedFirst(t *testing.T) {
 		{Settings{MemberTimeout: "5"}, `memberTimeout "5"`},
 		{Settings{AuditEvery: "1ms"}, "auditEvery"},
 	} {
-		_, err := nodeConfig(t.Context(), Options{Node: "n1", Settings: &c.s}, nil)
+		_, _, err := nodeConfig(t.Context(), Options{Node: "n1", Settings: &c.s}, nil)
 		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%+v: %v, want %q", c.s, err, c.want)
 		}

@@ -24,6 +24,7 @@ import (
 	"towtank/agent/shell"
 	"towtank/agent/shell/daemon"
 	"towtank/cmd/internal/logflag"
+	"towtank/cmd/internal/reexec"
 	"towtank/internal/ground/version"
 )
 
@@ -62,7 +63,7 @@ func command(inject Injector) *cobra.Command {
 			if f.faults && inject == nil {
 				return execFaults(c.Context())
 			}
-			return run(c.Context(), f, inject)
+			return reexec.IfNeeded(c.Context(), run(c.Context(), f, inject))
 		},
 	}
 	p := c.Flags()

@@ -176,8 +176,8 @@ func (c *Checker) judgeSource(a *Attempt) {
 		a.Journey.Translations[len(a.Journey.Translations)-1].Node != n.Name()
 	allowed := func(v *reference.View) bool {
 		l := v.LeavesFor(from.Pod, r.To)
-		return slices.Contains(l.IPs, r.Source) ||
-			l.Plain && (r.Source == n.Transport(r.To.Is6()) || proxied && a.leftAsNodeOnPath())
+		own := r.Source == n.Transport(r.To.Is6()) || r.Source == v.Transport(r.To.Is6()) // it may have just changed
+		return slices.Contains(l.IPs, r.Source) || l.Plain && (own || proxied && a.leftAsNodeOnPath())
 	}
 	if c.cluster.Ever(n, allowed) {
 		c.judge.Pass(sourceRule)

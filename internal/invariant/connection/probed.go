@@ -76,7 +76,10 @@ func (c *Checker) fits(f sim.Flow) bool {
 // podMTU returns the longest packet that fits between the nodes with a tunnel's headers around it: Ethernet 14 bytes,
 // tunnel 8, UDP 8, and IPv4 20 or IPv6 40.
 func podMTU(w *sim.World) int {
-	longest := trials.WireMTU
+	longest := w.Nodes()[0].UplinkMTU()
+	for _, n := range w.Nodes() {
+		longest = min(longest, n.UplinkMTU())
+	}
 	if o := w.Options(); o.Traffic != "noEncap" && o.V6 {
 		longest -= 70
 	} else if o.Traffic != "noEncap" {

@@ -147,7 +147,8 @@ func (c *Cluster) MayHave(n *sim.Node, a netip.Addr) bool {
 			}
 		}
 	}
-	return len(h.told.Addresses[a]) > 0 || slices.Contains(h.lost, a)
+	wasOwn := func(v *reference.View) bool { return v.Transport(a.Is6()) == a }
+	return len(h.told.Addresses[a]) > 0 || slices.Contains(h.lost, a) || c.Ever(n, wasOwn)
 }
 
 // Current returns the object that a node was told of, if objects of the kind matter to Egress.

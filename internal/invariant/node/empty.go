@@ -1,6 +1,7 @@
 package node
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -107,11 +108,11 @@ const maxFresh = 64
 // else. They don't depend on the seed.
 func (c *Checker) fresh() ([][]item, error) {
 	o := c.world.Options()
-	o.LogTo, o.Seed = nil, 0
+	o.LogTo, o.AgentLog, o.Seed = nil, nil, 0
 	key := fmt.Sprintf("%+v", o)
 	for _, n := range c.world.Nodes() {
-		key += fmt.Sprintf(" %s %s %s %v %t %v", n.Name(), n.Transport(false), n.Transport(true), c.served(n),
-			n.TakenOver(), n.PodCIDRs())
+		key += fmt.Sprintf(" %s %s %s %v %t %v %d", n.Name(), n.Transport(false), n.Transport(true), c.served(n),
+			n.TakenOver(), n.PodCIDRs(), n.UplinkMTU())
 	}
 	freshDumps.Lock()
 	defer freshDumps.Unlock()
@@ -130,6 +131,11 @@ func (c *Checker) fresh() ([][]item, error) {
 		made, err := w.AddNodeAt(n.Name(), n.Transport(false), n.Transport(true))
 		if err != nil {
 			return nil, err
+		}
+		if mtu := n.UplinkMTU(); mtu != made.UplinkMTU() {
+			if err := errors.Join(w.ChangeNode(made, nil, mtu), w.AgentOp(made, "restart")); err != nil {
+				return nil, err
+			}
 		}
 		for _, p := range c.served(n) {
 			if err := made.Netns().AddAddress(sim.Uplink, p); err != nil {

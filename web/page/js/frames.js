@@ -78,7 +78,7 @@ export function movesOf(run, frames) {
   return moves;
 }
 
-const faults = /^(agent|ovs|node-down|node-up|partition|heal|loss|clock|watch|fail|host|address|inject)\b/;
+const faults = /^(agent|ovs|node-[a-z]+|api-restore|conntrack-fill|partition|heal|loss|clock|watch|fail|host|address|inject)\b/;
 
 // sortOf says what a step is to the eye: fail, fault, packet, or "".
 export function sortOf(run, frame) {

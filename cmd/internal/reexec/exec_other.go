@@ -1,0 +1,9 @@
+//go:build !linux
+
+package reexec
+
+import (
+	"errors"
+)
+
+func execSelf() error { return errors.ErrUnsupported }

@@ -1,0 +1,182 @@
+//go:build linux
+
+package netns
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+	"towtank/sim/host"
+	"towtank/sim/kube"
+	"towtank/sim/kubelet"
+	"towtank/sim/packet"
+)
+
+// nodes returns the machines of the cluster, in the order in which they joined. The caller must not change the list.
+func (c *cluster) nodes() []*machine {
+	if list := c.machines.Load(); list != nil {
+		return *list
+	}
+	return nil
+}
+
+func (c *cluster) setNodes(list []*machine) { c.machines.Store(&list) }
+
+// joinNode boots a new machine in a running cluster, as sim.World.JoinNode does.
+func (c *cluster) joinNode(t lang.NodeJoin) error {
+	n := scenarios.NodeOf(t)
+	if node, exists := c.get(kube.KindNode, "", t.Name).(*corev1.Node); exists {
+		for _, text := range node.Spec.PodCIDRs {
+			if cidr, err := netip.ParsePrefix(text); err == nil {
+				n.PodCIDRs = append(slices.Clip(n.PodCIDRs), cidr)
+			}
+		}
+	}
+	if c.machine(t.Name) == nil {
+		c.stopTimers(t.Name)
+	}
+	if err := c.addNode(n); err != nil {
+		return err
+	}
+	c.containers.do(func(k *kubelet.Kubelet[*box]) { c.containers.changed(k.NodeUp(t.Name)...) })
+	return c.machine(t.Name).announce()
+}
+
+// deletionOf is the key in cluster.timers of the timer that deletes a Node.
+func deletionOf(node string) string { return "delete " + node }
+
+func (c *cluster) stopTimers(node string) {
+	for _, key := range []string{node, deletionOf(node)} {
+		if t := c.timers[key]; t != nil {
+			t.Stop()
+		}
+	}
+}
+
+func (c *cluster) removeNode(t lang.NodeRemove) error {
+	return c.onMachine(t.Node.Name, "node-remove", func(m *machine) error {
+		if err := c.nodeDown(lang.NodeDown{Node: t.Node}); err != nil {
+			return err
+		}
+		c.setNodes(slices.DeleteFunc(slices.Clone(c.nodes()), func(o *machine) bool { return o == m }))
+		c.removed = append(c.removed, m.name)
+		m.close()
+		c.containers.do(func(k *kubelet.Kubelet[*box]) { k.NodeGone(m.name) })
+		remove := func() { c.api.Do(func(k *kube.Cluster) { k.RemoveNode(m.name) }) }
+		if t.DeleteAfter == 0 {
+			remove()
+		} else {
+			c.timers[deletionOf(m.name)] = time.AfterFunc(t.DeleteAfter, remove)
+		}
+		c.api.ClearFaults(m.name)
+		return c.api.Watch(m.name, "release", nil, 0)
+	})
+}
+
+// deleteRemovedNodes deletes the Nodes and Pods of all removed machines now.
+func (c *cluster) deleteRemovedNodes() {
+	for _, name := range c.removed {
+		if c.machine(name) == nil {
+			c.api.Do(func(k *kube.Cluster) { k.RemoveNode(name) })
+		}
+	}
+}
+
+func (c *cluster) changeNode(t lang.NodeChange) error {
+	return c.onMachine(t.Node.Name, "node-change", func(m *machine) error {
+		if !m.isUp() {
+			return fmt.Errorf("node %s is off", m.name)
+		}
+		defer m.forgetForeign()
+		var errs []error
+		if t.MTU != 0 {
+			m.mtu = t.MTU
+			errs = append(errs, m.setMTU())
+		}
+		for _, ip := range t.IPs {
+			errs = append(errs, m.replaceAddress(ip))
+		}
+		if err := errors.Join(errs...); err != nil {
+			return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+		}
+		if len(t.IPs) == 0 {
+			return nil
+		}
+		err := c.do(func(k *kube.Cluster) error { return k.RegisterNode(m.registration()) })
+		c.containers.do(func(k *kubelet.Kubelet[*box]) { k.NodeMoved(m.name) })
+		return errors.Join(err, m.announce())
+	})
+}
+
+// setMTU gives the uplink of a running machine its MTU, if a step has changed that.
+func (m *machine) setMTU() error {
+	if m.mtu == 0 {
+		return nil
+	}
+	command := fmt.Sprintf("ip link set %s mtu %d", uplink, m.mtu)
+	if !onKernel() { // both devices are ports of a bridge
+		command = fmt.Sprintf("ovs-vsctl set interface %s mtu_request=%d -- set interface %s mtu_request=%[2]d",
+			physical, m.mtu, uplink)
+	}
+	if err := m.c.fabric.SetMTU(m.name, m.mtu); err != nil {
+		return err
+	}
+	_, err := m.exec(command)
+	return err
+}
+
+func (m *machine) replaceAddress(address netip.Addr) error {
+	old, s := m.transport(address.Is6()), m.netns()
+	m.setTransport(address)
+	onLink := func(a netip.Addr) string { return netip.PrefixFrom(a, transportBits(a)).String() }
+	if m.hasAddress(old) { // it may have been deleted by hand
+		if _, err := s.Run(ip(old, "address", "del", onLink(old), "dev", uplink)...); err != nil {
+			return err
+		}
+	}
+	if _, err := s.Run(ip(address, "address", "add", onLink(address), "dev", uplink)...); err != nil {
+		return err
+	}
+	for _, n := range m.c.networks {
+		_ = n.routeFrom(s) // the route exists, unless it went with the link's last IPv4 address
+	}
+	return nil
+}
+
+// announce tells the neighbours where the machine's addresses are, as network managers do. Another machine may have had
+// them a moment ago.
+func (m *machine) announce() error {
+	mac, err := packet.ParseMAC(m.mac)
+	for _, ip := range m.addresses() {
+		frame, failed := packet.Marshal(host.Announcement(ip, mac))
+		err = errors.Join(err, failed, m.netns().Peer.Transmit(uplink, frame))
+	}
+	if err != nil {
+		return fmt.Errorf("%w: announcing node %s: %w", scenarios.ErrTank, m.name, err)
+	}
+	return nil
+}
+
+// restoreAPI is sim.World.RestoreAPI.
+func (c *cluster) restoreAPI(lang.APIRestore) (err error) {
+	// The kubelet must not look at a Pod before it knows of the restore.
+	c.containers.do(func(l *kubelet.Kubelet[*box]) {
+		if err = c.api.Restore(); err != nil {
+			return
+		}
+		c.deleteRemovedNodes()
+		for _, m := range c.nodes() {
+			registration, up := m.registration(), m.isUp()
+			err = errors.Join(err, c.do(func(k *kube.Cluster) error { return k.ReportNode(registration, up) }))
+		}
+		l.Resync()
+	})
+	return err
+}

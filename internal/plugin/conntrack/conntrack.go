@@ -1,0 +1,69 @@
+// Package conntrack has the values with which an agent that replaces kube-proxy tunes the kernel's connection table.
+// Real and simulated agents both use it.
+package conntrack
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+)
+
+// The defaults of kube-proxy's configuration, section conntrack.
+const (
+	entriesPerCore        = 32768
+	leastEntries          = 131072
+	tcpEstablishedSeconds = 24 * 60 * 60
+	tcpCloseWaitSeconds   = 60 * 60
+	entriesPerHashBucket  = 4
+)
+
+// The defaults of Linux (nf_conntrack_proto_tcp.c).
+const (
+	linuxEstablishedSeconds = 5 * 24 * 60 * 60
+	linuxCloseWaitSeconds   = 60
+)
+
+// Sysctls reads and writes sysctls by names such as net.netfilter.nf_conntrack_max.
+type Sysctls interface {
+	Sysctl(name string) (string, error)
+	SetSysctl(name, value string) error
+}
+
+// Tune sets the size and the timeouts of the table. It never lowers a size, and keeps a timeout that someone has
+// changed. One failure does not stop the other writes.
+func Tune(s Sysctls, cores int) error {
+	entries := max(leastEntries, entriesPerCore*cores)
+	atLeast := func(least int) func(int) int { return func(now int) int { return max(now, least) } }
+	replace := func(old, with int) func(int) int {
+		return func(now int) int {
+			if now == old {
+				return with
+			}
+			return now
+		}
+	}
+	return errors.Join(
+		update(s, "max", atLeast(entries)),
+		update(s, "buckets", atLeast(entries/entriesPerHashBucket)),
+		update(s, "tcp_timeout_established", replace(linuxEstablishedSeconds, tcpEstablishedSeconds)),
+		update(s, "tcp_timeout_close_wait", replace(linuxCloseWaitSeconds, tcpCloseWaitSeconds)),
+	)
+}
+
+// update writes a number only if it changes. It keeps 0, which means that nf_conntrack_max sets no limit.
+func update(s Sysctls, suffix string, next func(now int) int) error {
+	name := "net.netfilter.nf_conntrack_" + suffix
+	text, err := s.Sysctl(name)
+	if err != nil {
+		return err
+	}
+	now, err := strconv.Atoi(strings.TrimSpace(text))
+	if err != nil {
+		return fmt.Errorf("reading %s: %w", name, err)
+	}
+	if now == 0 || next(now) == now {
+		return nil
+	}
+	return s.SetSysctl(name, strconv.Itoa(next(now)))
+}

@@ -1,0 +1,103 @@
+// Package nodeconfig finds the part of an agent's configuration that differs from node to node: the Pod CIDRs, the
+// transport addresses, and the uplink with its MTU. It also notices when they change. Real and simulated agents both
+// use it.
+package nodeconfig
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/agent/boundary"
+	"towtank/agent/config"
+)
+
+// Place is where an address is on the machine.
+type Place struct {
+	Subnet netip.Prefix // the address with the length of its subnet
+	Link   string
+	MTU    int // of the link, in bytes
+}
+
+// Find returns all places of an address, in the order of the links' indexes.
+type Find func(netip.Addr) ([]Place, error)
+
+// Learn completes a configuration. The transport addresses are the first InternalIP of each family, as far as it is on
+// the link of the first of all: that is the uplink. After an error, the caller waits and tries again.
+func Learn(c *config.Config, node *corev1.Node, find Find) error {
+	c.NodeName = node.Name
+	cidrs := node.Spec.PodCIDRs
+	if len(cidrs) == 0 && node.Spec.PodCIDR != "" {
+		cidrs = []string{node.Spec.PodCIDR}
+	}
+	if len(cidrs) == 0 {
+		return fmt.Errorf("node %s has no spec.podCIDRs, which the agent needs even if others give Pods their "+
+			"addresses: the node's gateway has the first one, and other nodes know the node by it", node.Name)
+	}
+	for _, s := range cidrs {
+		p, err := boundary.ParsePrefix(s)
+		if err != nil {
+			return fmt.Errorf("node %s: spec.podCIDRs: %w", node.Name, err)
+		}
+		c.PodCIDRs = append(c.PodCIDRs, p)
+	}
+	ips := InternalIPs(node)
+	var missing []error
+	for _, ip := range ips {
+		if _, has := c.Transport(ip.Is6()); has {
+			continue
+		}
+		if err := useAddress(c, ip, find); err != nil {
+			missing = append(missing, fmt.Errorf("node %s: InternalIP %s: %w", node.Name, ip, err))
+		}
+	}
+	for _, p := range c.PodCIDRs {
+		// An address of the family may come a moment later than the other.
+		if _, has := c.Transport(p.Addr().Is6()); !has && hasFamily(ips, p.Addr().Is6()) {
+			return errors.Join(missing...)
+		}
+	}
+	if c.UplinkMTU == 0 {
+		return errors.Join(append(missing, fmt.Errorf("node %s has no transport address", node.Name))...)
+	}
+	return nil
+}
+
+// useAddress makes an address the transport address of its family.
+func useAddress(c *config.Config, ip netip.Addr, find Find) error {
+	places, err := find(ip)
+	if err != nil {
+		return err
+	}
+	if len(places) == 0 {
+		return errors.New("no link of this machine has it")
+	}
+	at := places[0]
+	if c.UplinkMTU != 0 && at.Link != c.Uplink {
+		return fmt.Errorf("it is on %s, not on %s as the first", at.Link, c.Uplink)
+	}
+	c.Uplink, c.UplinkMTU = at.Link, at.MTU
+	if ip.Is6() {
+		c.TransportV6 = at.Subnet
+	} else {
+		c.TransportV4 = at.Subnet
+	}
+	return nil
+}
+
+// InternalIPs returns the addresses of that type in a Node's status.
+func InternalIPs(node *corev1.Node) (ips []netip.Addr) {
+	for _, a := range node.Status.Addresses {
+		if ip, err := boundary.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeInternalIP {
+			ips = append(ips, ip)
+		}
+	}
+	return ips
+}
+
+func hasFamily(ips []netip.Addr, v6 bool) bool {
+	return slices.ContainsFunc(ips, func(ip netip.Addr) bool { return ip.Is6() == v6 })
+}

@@ -1,0 +1,135 @@
+package nodeconfig
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/agent/boundary"
+	"towtank/agent/config"
+	"towtank/agent/tables"
+	"towtank/datapath"
+	"towtank/internal/plugin/restart"
+)
+
+// linkPatience is how long a change of the uplink must last before the agent follows it. A network manager that renews
+// a lease may remove the address, or reset the MTU, for a moment.
+const linkPatience = 10 * time.Second
+
+// Watcher notices that the result of Learn is outdated. Pods, routes, rules and the membership all depend on that
+// result, so the agent then starts again.
+//
+// It watches the links as well as the Node, because the agent's connection to the API server does not survive the loss
+// of its source address.
+type Watcher struct {
+	Config *config.Config
+	// Version is the resource version of the Node that Learn has read. The first list of a watch may be older.
+	Version uint64
+	Find    Find
+	Clock   boundary.Clock
+	// Restart is called with an error that wraps restart.ErrNeeded.
+	Restart func(error)
+
+	waiting bool // for linkPatience
+}
+
+// Handle takes each event before the agent does. It returns false if it has called Restart.
+func (w *Watcher) Handle(ev any) bool {
+	switch e := ev.(type) {
+	case boundary.ObjectEvent:
+		node, _ := e.Object.(*corev1.Node)
+		if node == nil || node.Name != w.Config.NodeName || boundary.VersionOf(node) < w.Version {
+			return true
+		}
+		return w.accept(w.nodeChange(node))
+	case datapath.LinkEvent:
+		if e.Name == w.Config.Uplink {
+			w.checkUplink()
+		}
+	case datapath.AddressEvent:
+		if own, _ := w.Config.Transport(e.Addr.Is6()); e.Addr == own {
+			w.checkUplink()
+		}
+	}
+	return true
+}
+
+// accept restarts the agent unless the description of a change is empty, which it reports.
+func (w *Watcher) accept(change string) bool {
+	if change != "" {
+		w.Restart(fmt.Errorf("node %s: %s: %w", w.Config.NodeName, change, restart.ErrNeeded))
+	}
+	return change == ""
+}
+
+func (w *Watcher) checkUplink() {
+	if w.waiting {
+		return
+	}
+	if change, err := w.uplinkChange(); change == "" && err == nil {
+		return
+	}
+	w.waiting = true
+	w.Clock.AfterFunc(linkPatience, boundary.Work, func() {
+		w.waiting = false
+		if change, err := w.uplinkChange(); err != nil {
+			w.checkUplink()
+		} else {
+			w.accept(change)
+		}
+	})
+}
+
+// uplinkChange describes how the links differ from the configuration, or returns "".
+func (w *Watcher) uplinkChange() (string, error) {
+	c := w.Config
+	for _, own := range []netip.Prefix{c.TransportV4, c.TransportV6} {
+		if !own.IsValid() {
+			continue
+		}
+		switch places, err := w.Find(own.Addr()); {
+		case err != nil:
+			return "", err
+		case len(places) == 0:
+			return fmt.Sprintf("no link has its address %s any more", own.Addr()), nil
+		case !slices.Contains(places, Place{own, c.Uplink, c.UplinkMTU}):
+			now := places[0]
+			return fmt.Sprintf("it has %s on %s with MTU %d now, and had %s on %s with MTU %d",
+				now.Subnet, now.Link, now.MTU, own, c.Uplink, c.UplinkMTU), nil
+		}
+	}
+	return "", nil
+}
+
+// nodeChange describes how the Node differs from the configuration, or returns "". A Node that has just registered may
+// lack Pod CIDRs and addresses; that is no change.
+func (w *Watcher) nodeChange(node *corev1.Node) string {
+	c := w.Config
+	var was []netip.Prefix
+	for _, p := range c.PodCIDRs {
+		was = append(was, p.Masked())
+	}
+	if now := tables.NodePodCIDRs(node); len(now) > 0 && !slices.Equal(now, was) {
+		return fmt.Sprintf("spec.podCIDRs are %v now, and were %v", now, was)
+	}
+	ips := InternalIPs(node)
+	for _, v6 := range []bool{false, true} {
+		if ip, has := c.Transport(v6); has && hasFamily(ips, v6) && !slices.Contains(ips, ip) {
+			return fmt.Sprintf("its InternalIPs are %v now, and not %s any more", ips, ip)
+		}
+	}
+	// A cloud's controller may add the address of the second family after the agent has started.
+	for _, ip := range ips {
+		_, has := c.Transport(ip.Is6())
+		if _, needed := c.Gateway(ip.Is6()); has || !needed {
+			continue
+		}
+		if places, _ := w.Find(ip); len(places) > 0 && places[0].Link == c.Uplink {
+			return fmt.Sprintf("it has the InternalIP %s now, for its Pod CIDRs %v", ip, c.PodCIDRs)
+		}
+	}
+	return ""
+}

@@ -1,0 +1,139 @@
+package lang
+
+import (
+	"fmt"
+	"net/netip"
+	"time"
+)
+
+// NodeJoin adds a node to a running cluster.
+type NodeJoin struct {
+	Name string
+	// IPs and PodCIDRs are its addresses and Pod networks. What is missing is the next of the address plan.
+	IPs      []netip.Addr
+	PodCIDRs []netip.Prefix
+	// Labels are those with which its Node is created.
+	Labels []KeyValue
+}
+
+func (s NodeJoin) String() string { return text(s) }
+
+func (s NodeJoin) syntax(x *syntax) Step {
+	x.command("node-join", "boots a new machine, which may have the name, address or Pod CIDR of a removed one")
+	x.arg(hostName("NAME", "", &s.Name))
+	x.options(ips("ip", &s.IPs), fields("podCIDR", "CIDR[,CIDR]", ",", &s.PodCIDRs, parsePodCIDRs), labels(&s.Labels))
+	return s
+}
+
+// parsePodCIDRs reads one network, or one of each family.
+func parsePodCIDRs(w string) ([]netip.Prefix, error) {
+	list, err := splitList(w, parsePrefix)
+	if len(list) > 2 || len(list) == 2 && list[0].Addr().Is4() == list[1].Addr().Is4() {
+		return nil, fmt.Errorf("found %q, allowed: one network, or one of each family", w)
+	}
+	return list, err
+}
+
+// NodeDrain cordons a node and evicts its Pods.
+type NodeDrain struct{ Node NodeRef }
+
+func (s NodeDrain) String() string { return text(s) }
+
+func (s NodeDrain) syntax(x *syntax) Step {
+	x.command("node-drain", "cordons a node, and deletes its Pods gracefully, except those of DaemonSets")
+	x.arg(node("N", &s.Node))
+	return s
+}
+
+// NodeShutdown shuts a node down in order.
+type NodeShutdown struct{ Node NodeRef }
+
+func (s NodeShutdown) String() string { return text(s) }
+
+func (s NodeShutdown) syntax(x *syntax) Step {
+	x.command("node-shutdown", "makes a node unready, waits for its Pods to end, stops its agent and powers it off")
+	x.arg(node("N", &s.Node))
+	return s
+}
+
+// NodeRemove takes a machine away for good.
+type NodeRemove struct {
+	Node NodeRef
+	// DeleteAfter is how long its Node and Pods stay in the API.
+	DeleteAfter time.Duration
+}
+
+func (s NodeRemove) String() string { return text(s) }
+
+func (s NodeRemove) syntax(x *syntax) Step {
+	x.command("node-remove", "takes a machine away for good; its Node and Pods are deleted at once, or after D")
+	x.arg(node("N", &s.Node))
+	x.options(length("delete-after", "D", &s.DeleteAfter, time.Second))
+	return s
+}
+
+// NodeChange changes the uplink of a running node.
+type NodeChange struct {
+	Node NodeRef
+	// IPs replace its transport addresses of their families.
+	IPs []netip.Addr
+	// MTU is in bytes; 0 keeps it.
+	MTU int
+}
+
+func (s NodeChange) String() string { return text(s) }
+
+func (s NodeChange) syntax(x *syntax) Step {
+	x.command("node-change", "changes the address or the MTU of a running node")
+	x.arg(node("N", &s.Node))
+	x.options(ips("ip", &s.IPs), number("mtu", &s.MTU, 1280, 9216))
+	x.require(len(s.IPs) > 0 || s.MTU != 0, "ip=A or mtu=N")
+	return s
+}
+
+// APIBackup takes a backup of the API server's data.
+type APIBackup struct{}
+
+func (s APIBackup) String() string { return text(s) }
+
+func (s APIBackup) syntax(x *syntax) Step {
+	x.command("api-backup", "takes a backup of all objects, which replaces an earlier one")
+	return s
+}
+
+// APIRestore restores the API server from the last backup.
+type APIRestore struct{}
+
+func (s APIRestore) String() string { return text(s) }
+
+func (s APIRestore) syntax(x *syntax) Step {
+	x.command("api-restore", "restores the last backup, so that objects and resource versions go back")
+	return s
+}
+
+// NamespaceTerminate begins the deletion of a Namespace.
+type NamespaceTerminate struct{ Name string }
+
+func (s NamespaceTerminate) String() string { return text(s) }
+
+func (s NamespaceTerminate) syntax(x *syntax) Step {
+	x.command("namespace-terminate", "deletes the Pods of a Namespace gracefully, and then the rest of it")
+	x.arg(word("NAME", "", &s.Name, checkName))
+	return s
+}
+
+// ConntrackFill has other software use entries of a node's conntrack table.
+type ConntrackFill struct {
+	Node NodeRef
+	// Count replaces that of an earlier step.
+	Count int
+}
+
+func (s ConntrackFill) String() string { return text(s) }
+
+func (s ConntrackFill) syntax(x *syntax) Step {
+	const most = 100_000_000
+	x.command("conntrack-fill", "has COUNT idle TCP connections of other software use the kernel's conntrack table")
+	x.arg(node("N", &s.Node), number("COUNT", &s.Count, 0, most))
+	return s
+}

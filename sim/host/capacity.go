@@ -1,0 +1,34 @@
+package host
+
+import (
+	"time"
+)
+
+// idle are connections of other software. They have no packets, and only take room in the conntrack table.
+type idle struct {
+	count   int
+	expires time.Time
+}
+
+// FillConntrack has so many idle TCP connections use the table, in place of those of an earlier call. They expire as
+// established connections do. If they are more than fit, they take every entry that becomes free.
+func (n *Netns) FillConntrack(count int) {
+	life := time.Duration(n.conf["net.netfilter.nf_conntrack_tcp_timeout_established"]) * time.Second
+	n.ct.idle = idle{count, n.now().Add(life)}
+}
+
+// ConntrackFull reports whether the table has nf_conntrack_max entries, so that new connections are dropped. Linux may
+// then evict an entry that is not assured; the model never does.
+func (n *Netns) ConntrackFull() bool {
+	limit, others := n.conf["net.netfilter.nf_conntrack_max"], 0
+	if n.cfg.SwitchConnections != nil {
+		others = n.cfg.SwitchConnections()
+	}
+	if n.ct.idle.count > 0 && n.ct.idle.expires.After(n.now()) {
+		others += n.ct.idle.count
+	}
+	if limit == 0 || others+len(n.ct.byTuple) < limit { // an upper bound, which needs no counting
+		return false
+	}
+	return others+len(n.ct.live(n.now())) >= limit
+}

@@ -1,0 +1,122 @@
+package kube
+
+import (
+	"errors"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
+)
+
+// This file has what happens to Pods when their node or their Namespace goes away.
+
+// DrainNode cordons a node and deletes its Pods gracefully, as kubectl drain --force --ignore-daemonsets does.
+func (c *Cluster) DrainNode(name string) error {
+	defer c.done()
+	if err := change(c, KindNode, name, func(n *corev1.Node) { n.Spec.Unschedulable = true }); err != nil {
+		return err
+	}
+	c.evict(name)
+	return nil
+}
+
+// ShutDownNode does what a kubelet does when its machine begins to shut down: the Node becomes unready, and its Pods
+// terminate. Unlike in Kubernetes, they are deleted and do not stay as failed Pods.
+func (c *Cluster) ShutDownNode(name string) error {
+	defer c.done()
+	if err := c.SetNodeReady(name, false); err != nil {
+		return err
+	}
+	c.evict(name)
+	return nil
+}
+
+// evict deletes the Pods of a node gracefully, except static Pods and those of DaemonSets.
+func (c *Cluster) evict(node string) {
+	for _, key := range c.index.podsByNode[node].sorted() {
+		pod, _ := get[*corev1.Pod](c, KindPod, key)
+		owner := metav1.GetControllerOfNoCopy(pod)
+		if pod.Annotations[corev1.MirrorPodAnnotationKey] == "" &&
+			(owner == nil || owner.Kind != string(KindDaemonSet)) {
+			c.removeGracefully(c.tables[KindPod], pod)
+		}
+	}
+}
+
+// RemoveNode deletes a Node, if it exists, and its Pods. A cloud controller and the Pod garbage collector do that after
+// a machine has gone.
+func (c *Cluster) RemoveNode(name string) {
+	defer c.done()
+	if node, ok := c.tables[KindNode].objects[name]; ok {
+		c.remove(c.tables[KindNode], node)
+	}
+	for _, key := range c.index.podsByNode[name].sorted() {
+		c.remove(c.tables[KindPod], c.tables[KindPod].objects[key])
+	}
+}
+
+// TerminateNamespace deletes a Namespace as Kubernetes 1.34 does (KEP-5080). It takes no new objects, and its Pods
+// terminate. Its other objects, such as policies, stay until the last Pod is gone.
+func (c *Cluster) TerminateNamespace(name string) error {
+	defer c.done()
+	if slices.Contains(immortal, name) {
+		return errImmortal(name)
+	}
+	err := change(c, KindNamespace, name, func(ns *corev1.Namespace) {
+		if ns.DeletionTimestamp == nil {
+			ns.DeletionTimestamp, ns.Status.Phase = ptr.To(c.now()), corev1.NamespaceTerminating
+		}
+	})
+	if err != nil {
+		return err
+	}
+	for _, pod := range c.podsIn(name) {
+		c.removeGracefully(c.tables[KindPod], pod)
+	}
+	return nil
+}
+
+func errImmortal(namespace string) error {
+	return apierrors.NewForbidden(kindByName[KindNamespace].resource(), namespace,
+		errors.New("this namespace may not be deleted"))
+}
+
+func (c *Cluster) podsIn(namespace string) (pods []object) {
+	t := c.tables[KindPod]
+	for _, key := range t.keys() {
+		if pod := t.objects[key]; pod.GetNamespace() == namespace {
+			pods = append(pods, pod)
+		}
+	}
+	return pods
+}
+
+// indexNamespace notes whether a Namespace terminates. A real control plane finishes its own Namespaces.
+func (c *Cluster) indexNamespace(ns *corev1.Namespace, gone bool) {
+	delete(c.index.closing, ns.Name)
+	if !gone && c.following == nil && ns.DeletionTimestamp != nil && ns.Status.Phase == corev1.NamespaceTerminating {
+		c.index.closing[ns.Name] = struct{}{}
+	}
+}
+
+// closing reports whether a Namespace terminates, and takes no new objects.
+func (c *Cluster) closing(namespace string) bool {
+	_, closing := c.index.closing[namespace]
+	return closing
+}
+
+// finishNamespaces deletes the terminating Namespaces that have no Pods left, and reports whether there were any.
+func (c *Cluster) finishNamespaces() (worked bool) {
+	if len(c.index.closing) == 0 {
+		return false
+	}
+	t := c.tables[KindNamespace]
+	for _, name := range c.index.closing.sorted() {
+		if len(c.podsIn(name)) == 0 && c.delete(t, t.objects[name]) == nil {
+			worked = true
+		}
+	}
+	return worked
+}

@@ -1,0 +1,48 @@
+package kubelet
+
+import (
+	"maps"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/sim/kube"
+)
+
+// NodeGone forgets the containers of a node that is down and will not come back. They get no DEL.
+func (k *Kubelet[N]) NodeGone(node string) {
+	maps.DeleteFunc(k.byID, func(_ string, s *Sandbox[N]) bool { return s.Node == node })
+}
+
+// NodeMoved reports a node's new addresses for the Pods that use its network.
+func (k *Kubelet[N]) NodeMoved(node string) {
+	for _, key := range k.keys() {
+		if r, object := k.pods[key], k.Pod(key); r.node == node && r.hostNet && object != nil {
+			ips := k.shell.Addresses(node)
+			// An error means that the Pod was deleted meanwhile.
+			k.shell.API(func(c *kube.Cluster) { _ = c.SetPodIPs(object.Namespace, object.Name, ips) })
+		}
+	}
+}
+
+// Resync reports the status of all Pods again, after the API server was restored from a backup. Look handles the Pods
+// that the restore has created or deleted.
+func (k *Kubelet[N]) Resync() {
+	for _, key := range k.keys() {
+		r, object := k.pods[key], k.Pod(key)
+		if _, up, _ := k.shell.Node(r.node); !up || object == nil || object.UID != r.uid {
+			continue
+		}
+		ready := !r.options.NotReady && (r.ports == nil || r.ports.gap == nil) && kube.LifeOf(object).NeverReady == ""
+		switch s := k.SandboxOf(key); {
+		case r.life.terminating && object.DeletionTimestamp == nil:
+			k.stop(r) // its containers are stopping, so it needs new ones
+			k.Look(key)
+		case r.hostNet:
+			k.report(key, k.shell.Addresses(r.node), ready)
+		case s != nil && s.Runs():
+			k.report(key, s.Addresses(), ready)
+		case object.Status.Phase == corev1.PodRunning:
+			k.report(key, nil, false)
+		}
+	}
+}

@@ -1,0 +1,188 @@
+package sim
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"towtank/agent/boundary"
+	"towtank/sim/kube"
+)
+
+// This file has what happens to the machines of a running cluster: they join, leave for good, and change their uplinks.
+
+// JoinNode boots a new machine, and has its kubelet register it. Addresses and Pod CIDRs that the configuration lacks
+// are the next ones of the address plan. If a Node of that name exists, the machine takes over its Pod CIDRs and Pods.
+func (w *World) JoinNode(c kube.NodeConfig) (*Node, error) {
+	var ips [2]netip.Addr
+	for _, ip := range c.IPs {
+		ips[familyIndex(ip)] = ip
+	}
+	cidrs := givenNetworks(w.givenNode(c.Name))
+	for _, p := range c.PodCIDRs {
+		cidrs[familyIndex(p.Addr())] = cmp.Or(cidrs[familyIndex(p.Addr())], p)
+	}
+	n, err := w.addMachine(c.Name, ips, cidrs)
+	if err != nil {
+		return nil, err
+	}
+	c.IPs, c.PodCIDRs = n.addresses(), n.podCIDRs
+	if err := errors.Join(w.Kube.RegisterNode(c), n.announce()); err != nil {
+		return nil, err
+	}
+	w.startAgent(n)
+	w.cameUp(n)
+	return n, nil
+}
+
+func familyIndex(ip netip.Addr) int {
+	if ip.Is6() {
+		return 1
+	}
+	return 0
+}
+
+// announce tells the neighbours where the node's addresses are, as network managers do. Another machine may have had
+// them a moment ago.
+func (n *Node) announce() (err error) {
+	for _, ip := range n.addresses() {
+		err = errors.Join(err, n.ns.Announce(ip, Uplink))
+	}
+	return err
+}
+
+// RemoveNode takes a machine away for good. Its Node and Pods are deleted after a delay, which may be 0, unless a
+// machine of the same name has joined by then. World.Nodes no longer has the node.
+func (w *World) RemoveNode(n *Node, deleteAfter time.Duration) error {
+	w.NodeDown(n, false)
+	w.unused = append(w.unused, n.unusedFaults()...)
+	n.gone, n.faults = true, nil
+	w.nodeOrder = slices.DeleteFunc(slices.Clone(w.nodeOrder), func(o *Node) bool { return o == n })
+	kubeletOf(w).NodeGone(n.name)
+	if deleteAfter == 0 {
+		w.Kube.RemoveNode(n.name)
+	} else {
+		n.deleteTimer = w.queue.After(deleteAfter, boundary.Background, "node-controller", "delete "+n.name,
+			func() { w.Kube.RemoveNode(n.name) })
+	}
+	return w.Watch(n, "release", nil, 0)
+}
+
+// deleteRemovedNodes deletes the Nodes and Pods of all removed machines now.
+func (w *World) deleteRemovedNodes() {
+	for _, name := range slices.Sorted(maps.Keys(w.nodes)) {
+		if w.nodes[name].gone {
+			w.Kube.RemoveNode(name)
+		}
+	}
+}
+
+// successor returns the Node for a new machine. It reuses that of a removed machine with the same name, because the
+// lives of agents and their effects are counted by name.
+func (w *World) successor(name string) (*Node, error) {
+	n := w.nodes[name]
+	switch {
+	case n == nil:
+		return &Node{world: w, name: name, mac: macOf(name)}, nil
+	case !n.gone:
+		return nil, fmt.Errorf("node %s exists", name)
+	}
+	for _, t := range []interface{ Stop() }{n.downTimer, n.deleteTimer} {
+		if t != nil {
+			t.Stop()
+		}
+	}
+	*n = Node{
+		world: w, name: name, mac: macOf(fmt.Sprint(name, " ", w.machinesMade+1)), agent: n.agent, lives: n.lives,
+		effects: n.effects, journal: n.journal, marked: n.marked, hand: n.hand + 1, commands: n.commands,
+		unanswered: n.unanswered, pauses: n.pauses, learned: n.learned,
+		encryption: encryption{ticking: n.encryption.ticking},
+	}
+	if spare := name + "/" + Spare; slices.Contains(w.fabric.Ports(), spare) {
+		if err := w.fabric.Detach(spare); err != nil {
+			return nil, err
+		}
+	}
+	return n, w.fabric.Detach(name)
+}
+
+// ChangeNode replaces the transport addresses of a running node, and sets the MTU of its uplink unless that is 0. The
+// kubelet reports the new addresses. The agent has to notice both changes by itself.
+func (w *World) ChangeNode(n *Node, ips []netip.Addr, mtu int) error {
+	if !n.up {
+		return fmt.Errorf("node %s is off", n.name)
+	}
+	n.ByHand()
+	if mtu != 0 {
+		if _, err := n.ns.Exec(fmt.Sprintf("ip link set %s mtu %d", Uplink, mtu)); err != nil {
+			return err
+		}
+	}
+	if len(ips) == 0 {
+		return nil
+	}
+	for _, ip := range ips {
+		if err := n.replaceAddress(ip); err != nil {
+			return err
+		}
+	}
+	w.onLinkRoutes(n.ns)
+	w.newSubnet()
+	w.networkChanged()
+	if err := errors.Join(n.announce(), w.Kube.RegisterNode(n.registration())); err != nil {
+		return err
+	}
+	kubeletOf(w).NodeMoved(n.name)
+	return nil
+}
+
+func (n *Node) replaceAddress(ip netip.Addr) error {
+	w, old := n.world, n.transport(ip.Is6())
+	n.setTransport(ip)
+	if n.ns.HasAddress(old) { // it may have been deleted by hand
+		if err := n.ns.DelAddress(Uplink, netip.PrefixFrom(old, w.bitsOf(old))); err != nil {
+			return err
+		}
+	}
+	if err := n.ns.AddAddress(Uplink, netip.PrefixFrom(ip, w.bitsOf(ip))); err != nil {
+		return err
+	}
+	// A link loses its routes with its last IPv4 address.
+	for _, name := range slices.Sorted(maps.Keys(w.nets)) {
+		if nw := w.nets[name]; !n.ns.SourceTo(nw.cidr.Addr().Next()).IsValid() && ip.Is4() && nw.router.Is4() {
+			w.routeTo(n.ns, nw, Uplink)
+		}
+	}
+	return nil
+}
+
+// RestoreAPI restores the API server from the last kube.Cluster.Backup. The kubelets then report their nodes and Pods
+// again, and the Nodes of removed machines are deleted again.
+func (w *World) RestoreAPI() error {
+	if err := w.Kube.Restore(); err != nil {
+		return err
+	}
+	w.deleteRemovedNodes()
+	for _, n := range w.nodeOrder {
+		if err := w.Kube.ReportNode(n.registration(), n.up); err != nil {
+			return err
+		}
+	}
+	kubeletOf(w).Resync()
+	return nil
+}
+
+// FillConntrack has idle connections of other software use so many entries of a node's conntrack table.
+func (w *World) FillConntrack(n *Node, count int) error {
+	if !n.up {
+		return fmt.Errorf("node %s is off", n.name)
+	}
+	n.ByHand()
+	n.commands++
+	n.ns.FillConntrack(count)
+	return nil
+}
