@@ -27,8 +27,8 @@ type Peer struct {
 	// TxOffload leaves transmit checksum offload on. It must be off towards a userspace OVS: packets
 	// without a checksum are +inv there.
 	TxOffload bool
-	// RouteMTU, unless 0, is the MTU of the default routes in bytes. It is set when a route is created, and not
-	// checked.
+	// RouteMTU, unless 0, is the MTU of the default routes in bytes. It is set when a route is created and
+	// when the interface's MTU changes, and is not checked.
 	RouteMTU int
 }
 

@@ -34,12 +34,13 @@ func adaptPeer(p host.Peer) error {
 // configurePeer makes the container's side as the object says, in the namespace of the thread. What the Pod or another
 // plugin has added or changed there since is left alone.
 func configurePeer(p host.Peer) error {
-	if err := adaptPeer(p); err != nil {
-		return err
-	}
 	l, err := netlink.LinkByName(p.Name)
 	if err != nil {
 		return fmt.Errorf("%s in %s: %w", p.Name, p.Netns, err)
+	}
+	resized := l.Attrs().MTU != p.MTU
+	if err := adaptPeer(p); err != nil {
+		return err
 	}
 	if p.MAC != (host.MAC{}) && host.MAC(l.Attrs().HardwareAddr) != p.MAC {
 		if err := netlink.LinkSetHardwareAddr(l, p.MAC[:]); err != nil {
@@ -84,7 +85,11 @@ func configurePeer(p host.Peer) error {
 		}
 	}
 	for _, want := range p.AllRoutes() {
-		if slices.ContainsFunc(before, func(r host.Route) bool { return r.Dst == want.Dst && r.Table == host.TableMain }) {
+		stays := func(r host.Route) bool {
+			outdated := resized && want.Dst.Bits() == 0 && r.Via == want.Via
+			return r.Dst == want.Dst && r.Table == host.TableMain && !outdated
+		}
+		if slices.ContainsFunc(before, stays) {
 			continue
 		}
 		r := &netlink.Route{LinkIndex: l.Attrs().Index, Dst: ipNet(want.Dst), Protocol: unix.RTPROT_BOOT}

@@ -261,6 +261,7 @@ func (n *Netns) configure(l *Link, o host.Link) {
 
 // configurePeer configures the container's side of a veth. What the Pod has added or changed there since is left alone.
 func (n *Netns) configurePeer(l *Link, p host.Peer) error {
+	resized := l.mtu != p.MTU
 	l.mtu, l.noTx = p.MTU, !p.TxOffload
 	if p.MAC != (host.MAC{}) {
 		l.mac, l.macSet = packet.MAC(p.MAC), true
@@ -278,7 +279,10 @@ func (n *Netns) configurePeer(l *Link, p host.Peer) error {
 		}
 	}
 	for _, want := range p.AllRoutes() {
-		if again && len(n.ip[famIndex(want.Dst.Addr())].table(host.TableMain).bucket(want.Dst)) > 0 {
+		if have := n.ip[famIndex(want.Dst.Addr())].table(host.TableMain).bucket(want.Dst); again && len(have) > 0 {
+			if resized && want.Dst.Bits() == 0 && have[0].Via == want.Via {
+				have[0].mtu = p.RouteMTU
+			}
 			continue
 		}
 		r, err := host.NewRoute(host.Route{
