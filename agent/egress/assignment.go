@@ -107,6 +107,10 @@ func (w *statuses) assignment(eg, base *v1beta1.Egress) (v1beta1.EgressStatus, s
 		st.EgressNode = ""
 		setIPs(&st, nil)
 	case nowhere:
+		if st.EgressNode != "" { // its Node was deleted
+			st.EgressNode = ""
+			setIPs(&st, nil)
+		}
 		message := "no Node has the address " + join(a.ips)
 		for _, ip := range a.ips {
 			if own := w.OwnAddress(ip, ""); own != "" {

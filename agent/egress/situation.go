@@ -143,13 +143,16 @@ func (w *statuses) situation(s *sight) situation {
 		return otherFamily
 	case len(s.ips) == 0 && !s.pooled && s.base.Status.EgressIP != "" && spokesman():
 		return noAddress
-	case len(s.ips) > 0 && !s.pooled && named == "" && !s.blockedElsewhere && spokesman():
+	case len(s.ips) > 0 && !s.pooled && (named == "" || w.isGone(named)) && !s.blockedElsewhere && spokesman():
 		return nowhere
 	case !s.pooled && named != "" && !w.IsAlive(named) && spokesman():
 		return silentNode
 	}
 	return elsewhere
 }
+
+// isGone reports whether a node has left the cluster for good.
+func (w *statuses) isGone(node string) bool { return !w.Nodes.Has(node) && !w.IsAlive(node) }
 
 // holds reports whether this node has addresses, and all that belongs to them. That includes the last connections of
 // the old holder, which removes an address as soon as the status names this node.
