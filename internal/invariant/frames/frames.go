@@ -93,7 +93,8 @@ func (c *Checker) outside(n *sim.Node, p *packet.Packet) (why string, judged boo
 		return "", true
 	}
 	e, known := c.world.Exchange(p)
-	isPooled := func(v *reference.View) bool { return v.IsPooled(p.Dst) }
+	// The agent may not have heard yet that the pool or the Node of a Pod is gone.
+	isOfPod := func(v *reference.View) bool { return v.IsPooled(p.Dst) || v.NodeOf(p.Dst) != "" }
 	switch {
 	case known && p.Src == e.Dialled: // an answer, in the name of the address that was dialled
 	case ofPod && c.cluster.Options.Tunnelled:
@@ -103,7 +104,7 @@ func (c *Checker) outside(n *sim.Node, p *packet.Packet) (why string, judged boo
 	case !known:
 		return "", false
 	case ofPod && refuses(p):
-	case ofPod && c.cluster.PodNetwork(p.Dst) == nil && !c.cluster.IsTransport(p.Dst) && !c.cluster.Ever(n, isPooled):
+	case ofPod && c.cluster.PodNetwork(p.Dst) == nil && !c.cluster.IsTransport(p.Dst) && !c.cluster.Ever(n, isOfPod):
 		return "an address of a Pod network leaves the cluster", true
 	case ofPod && p.Src != e.Src && p.Src != n.Gateway(p.Src.Is6()):
 		return "it is another Pod's address than the client's", true
