@@ -204,7 +204,8 @@ func TestStatusOfCalls(t *testing.T) {
 	}{
 		{[]string{"run", skipped}, 3, ""},
 		{[]string{"run", "--backend", "cluster", "--kubeconfig", "no-such-file", path}, 3, "no-such-file"},
-		{[]string{"run", "--kubeconfig", "f", path}, 2, "--kubeconfig, --image and --free-addresses are for --backend cluster"},
+		{[]string{"run", "--kubeconfig", "f", path}, 2,
+			"--kubeconfig, --image and --free-addresses are for --backend cluster"},
 		{[]string{"run", "--backend", "ovsdumy", path}, 2, `did you mean "ovsdummy"?`},
 		{[]string{"run", "no-such.scenario"}, 2, "no-such.scenario: no such file"},
 		{[]string{"run", t.TempDir()}, 2, "there is no .scenario file below it"},
@@ -352,6 +353,20 @@ func TestSameSeedSameEvents(t *testing.T) {
 	}
 	if logs[0] != logs[1] || strings.Count(logs[0], "\n") < 20 {
 		t.Errorf("the logs have %d and %d bytes", len(logs[0]), len(logs[1]))
+	}
+}
+
+func TestAgentLogKeepsTheHash(t *testing.T) {
+	path := file(t, "nodes n1\nsettle\nfail n1 switch\npod default/a node=n1\nsettle\n")
+	for _, command := range []string{"run", "replay"} {
+		code, _, log := call("", command, "--agent-log", path)
+		if code != 0 || !regexp.MustCompile(`(?m)^ +[\d.]+s n1 E .*refused`).MatchString(log) {
+			t.Errorf("%s: status %d, log %q", command, code, log)
+		}
+	}
+	_, with, _ := call("", "replay", "--agent-log", path)
+	if _, without, _ := call("", "replay", path); with != without || !strings.Contains(with, "hash=") {
+		t.Errorf("with the log: %s\nwithout: %s", with, without)
 	}
 }
 

@@ -18,15 +18,16 @@ import (
 
 // replayOptions say which scenario is meant: a file, or the one of a seed.
 type replayOptions struct {
-	cfg     fuzz.Config
-	seed    uint64
-	seedSet bool
-	step    int
-	trace   string
-	dump    string
-	print   bool
-	verbose bool
-	report  string
+	cfg      fuzz.Config
+	seed     uint64
+	seedSet  bool
+	step     int
+	trace    string
+	dump     string
+	print    bool
+	verbose  bool
+	report   string
+	agentLog bool
 }
 
 // towtank replay --seed 4711 --step 120 --dump n1
@@ -63,6 +64,7 @@ Exit status: 0 everything passed; 1 something failed; 2 invalid file or argument
 	f.StringVar(&o.trace, "trace", "", "then show the path of a packet: `'FROM -> TO'`")
 	f.StringVar(&o.dump, "dump", "", "then show the state of a node: `'NODE [switch|host|store]'`")
 	f.StringVar(&o.report, "report", "", "write a self-contained HTML report to this `file`")
+	f.BoolVar(&o.agentLog, "agent-log", false, agentLogUsage)
 	f.BoolVar(&o.print, "print", false, "print the scenario instead of running it")
 	f.BoolVarP(&o.verbose, "verbose", "v", false, "show every step, not only what failed")
 	return c
@@ -138,7 +140,14 @@ func (t *terminal) replay(o *replayOptions, args []string) error {
 			source = sourceOf(args[0])
 		}
 		rec = record.New(f, source)
-		obs, with.With = both{obs, rec}, rec.Watch
+		obs = both{obs, rec}
+	}
+	with.With = func(opts scenarios.Options) scenarios.Options {
+		opts.AgentLog = agentLog(o.agentLog, t.err)
+		if rec != nil {
+			return rec.Watch(opts)
+		}
+		return opts
 	}
 	with.Observer = obs
 	run := fuzz.Do(f, with)
@@ -192,7 +201,7 @@ func (t *terminal) replayLook(o *replayOptions, f *lang.File, seed uint64) error
 	}
 	list, _ = f.Expand()
 	obs := &onlyLast{text: &report.Text{W: t.out, Verbose: true, Color: t.color}, from: len(list) - looks}
-	_, err = scenarios.Run(f, scenarios.Options{Seed: seed, NoEnd: true}, obs)
+	_, err = scenarios.Run(f, scenarios.Options{Seed: seed, NoEnd: true, AgentLog: agentLog(o.agentLog, t.err)}, obs)
 	if errors.Is(err, scenarios.ErrCall) {
 		return wrongCall(err)
 	}

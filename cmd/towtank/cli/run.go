@@ -22,6 +22,7 @@ import (
 	"towtank/scenarios"
 	"towtank/scenarios/record"
 	"towtank/scenarios/report"
+	"towtank/sim"
 )
 
 // runOptions are the options of towtank run.
@@ -32,6 +33,7 @@ type runOptions struct {
 	verbose  bool
 	jobs     int
 	events   string
+	agentLog bool
 	junit    string
 	dirty    bool
 	datapath string
@@ -96,6 +98,7 @@ the backend cannot run here, or every file was skipped.`,
 	f.StringVar(&o.pcap, "pcap", "",
 		"capture all packets in this `file`, for Wireshark (one scenario only, in the simulator)")
 	f.StringVar(&o.events, "events", "", "write the event log of the run to this `file` (one scenario only)")
+	f.BoolVar(&o.agentLog, "agent-log", false, agentLogUsage+" (one scenario only)")
 	o.others.flags(f)
 	_ = c.RegisterFlagCompletionFunc("backend", cobra.FixedCompletions(slices.Sorted(maps.Keys(backends)),
 		cobra.ShellCompDirectiveNoFileComp))
@@ -155,6 +158,10 @@ func (t *terminal) run(o *runOptions, args []string) error {
 	}
 	if o.events != "" && inRealTime(o.backend) {
 		fmt.Fprintf(t.err, "--events: the backend %s has no event log, so %s will be empty\n", o.backend, o.events)
+	}
+	if o.agentLog && (len(paths) != 1 || inRealTime(o.backend)) {
+		return wrongf("--agent-log: want one scenario file and the backend sim or ovsdummy, found %d and %s",
+			len(paths), o.backend)
 	}
 	if o.pcap != "" && (len(paths) != 1 || o.backend != "sim") {
 		return wrongf("--pcap: want one scenario file and the backend sim, found %d and %s", len(paths), o.backend)
@@ -239,6 +246,16 @@ func sameFile(a, b string) bool {
 	return err1 == nil && err2 == nil && os.SameFile(x, y)
 }
 
+const agentLogUsage = "print the agents' log to standard error, with node and virtual time"
+
+// agentLog returns the option AgentLog of a run.
+func agentLog(wanted bool, to io.Writer) func(sim.LogEntry) {
+	if !wanted {
+		return nil
+	}
+	return func(e sim.LogEntry) { fmt.Fprintln(to, e) }
+}
+
 // maxFailures is how many failures of a file are shown in full without -v.
 const maxFailures = 10
 
@@ -274,7 +291,8 @@ func (t *terminal) runFile(b backend, o *runOptions, path string, x *outcome, p 
 	if o.junit != "" {
 		obs.Observer = both{obs.Observer, &report.Text{W: &x.told, Max: maxFailures}}
 	}
-	opts := scenarios.Options{Seed: o.seed, Dirty: o.dirty, Datapath: o.datapath}
+	opts := scenarios.Options{Seed: o.seed, Dirty: o.dirty, Datapath: o.datapath,
+		AgentLog: agentLog(o.agentLog, p.over(t.err))}
 	if o.report != "" {
 		r := record.New(f, sourceOf(path))
 		x.run, opts = r.Run, r.Watch(opts)
