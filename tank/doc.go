@@ -15,8 +15,8 @@
 // If a method cannot do its work, it fails the test immediately.
 //
 //   - Objects: [Tank.Apply], [Tank.Delete], [Tank.Patch], and the clients [Tank.Client] and [Tank.CRDClient].
-//   - Pods: [Tank.CreatePod], [Tank.DeletePod], [Tank.SetPodReady], [Tank.LabelPod] and [Tank.Restart].
-//   - Machines: [Tank.LabelNode], [Tank.Cordon], [Tank.AddAddress] and [Tank.AddExternal].
+//   - Pods: [Tank.CreatePod], [Tank.DeletePod], [Tank.TerminatePod], [Tank.LabelPod] and [Tank.Restart].
+//   - Machines: [Tank.AddNode], [Tank.LabelNode], [Tank.DrainNode], [Tank.RemoveNode] and [Tank.AddExternal].
 //   - Failures: [Tank.KillAgent], [Tank.RestartOVS], [Tank.PowerOff], [Tank.Isolate] and [Tank.InjectFault].
 //
 // [Tank.Do] runs any other command of the scenario language, which docs/reference/scenarios.md describes.
@@ -26,8 +26,10 @@
 // The cluster runs on a virtual clock, which stands still between calls. [Tank.Settle] runs the cluster until the
 // agents have no work left. With the option [AutoSettle], each matcher calls it for you.
 //
-// Settle does not wait for periodic timers, such as those that detect a dead node. Use [Tank.Advance] or
-// [Tank.AdvanceUntil] to let that time pass. Gomega's Eventually and Consistently do not advance the virtual clock.
+// Settle does not wait for periodic timers, such as those that detect a dead node. Use [Tank.Advance] to let that
+// time pass, or the matchers [Tank.Within] and [Tank.Throughout]. They take the place of Gomega's Eventually and
+// Consistently, which cannot advance the virtual clock. If one of those polls a cluster that stands still, the test
+// fails at once.
 //
 // # Checking connections
 //
@@ -50,7 +52,9 @@
 //
 // A test behaves the same on every run with the same [Seed]. Each call is recorded as a command of the scenario
 // language, and a failed test prints these commands as a file. Use that file with towtank run, towtank trace or towtank
-// view.
+// view. [Tank.AgentLog] returns the log of the agents, whose errors a failed test prints too.
+//
+// Package [towtank/tank/suite] adds what a Ginkgo suite needs.
 //
 // # Real nodes and real API servers
 //

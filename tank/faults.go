@@ -11,7 +11,8 @@ func (k *Tank) KillAgent(node string) *Tank {
 	return k.Do("agent " + node + " kill")
 }
 
-// StopAgent stops a node's agent gracefully.
+// StopAgent stops a node's agent gracefully. It gives up its Egress IPs, unless the cluster has the option
+// leaveOnStop=false, as with [Installed].
 func (k *Tank) StopAgent(node string) *Tank {
 	k.t.Helper()
 	return k.Do("agent " + node + " stop")

@@ -13,19 +13,21 @@ import (
 	"towtank/sim/kube"
 )
 
-// history has the Pods and addresses that have existed during the test. A test may check that a deleted Pod or Service
-// no longer answers, but one that never existed is a mistake in the test.
+// history has the machines, Pods and addresses that have existed during the test. A test may check that a deleted Pod
+// or Service no longer answers, but one that never existed is a mistake in the test.
 type history struct {
 	version   uint64                 // of the API at the last update
 	pods      map[string]*corev1.Pod // the latest version, by namespace/name
 	addresses map[netip.Addr]bool
+	machines  map[string]bool
 }
 
 func (h *history) update(live *scenarios.Live) {
 	if h.pods == nil {
-		h.pods, h.addresses = map[string]*corev1.Pod{}, map[netip.Addr]bool{}
+		h.pods, h.addresses, h.machines = map[string]*corev1.Pod{}, map[netip.Addr]bool{}, map[string]bool{}
 	}
 	for _, m := range live.Machines() {
+		h.machines[m.Name] = true
 		for _, ip := range slices.Concat(m.Addrs, m.Gateways) {
 			h.addresses[ip] = true
 		}

@@ -41,7 +41,7 @@ func Join(t T, config *rest.Config, options ...Option) *Tank {
 	if name := backend.Requested(); name != "" {
 		t.Skipf("%s is %q, but tank.Join has only simulated nodes", backend.Variable, name)
 	}
-	s := setupOf(options)
+	s := setupOf(t, options)
 	config = rest.CopyConfig(config)
 	config.QPS = -1 // discovery alone exceeds the default limit
 	client, err := kubernetes.NewForConfig(config)

@@ -69,6 +69,9 @@ type matcher struct {
 	step lang.Step // with the expectation
 }
 
+// GomegaString is what matchers such as Or and HaveEach print of this one.
+func (m *matcher) GomegaString() string { return m.expect }
+
 func (m *matcher) Match(actual any) (bool, error) {
 	switch a := actual.(type) {
 	case Connection:

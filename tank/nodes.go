@@ -1,10 +1,5 @@
 package tank
 
-import (
-	"net/netip"
-	"strings"
-)
-
 // AddExternal adds a host outside the cluster, which listens on TCP and UDP port 8080. Use its name as the client or
 // the target of a [Connection].
 func (k *Tank) AddExternal(name string) *Tank {
@@ -15,13 +10,27 @@ func (k *Tank) AddExternal(name string) *Tank {
 // LabelNode adds labels to a node, or changes their values.
 func (k *Tank) LabelNode(node string, labels Labels) *Tank {
 	k.t.Helper()
-	return k.Patch("node", node, labelPatch(labels, nil))
+	return k.Patch("node", node, metadataPatch("labels", labels, nil))
 }
 
 // UnlabelNode removes labels from a node.
 func (k *Tank) UnlabelNode(node string, keys ...string) *Tank {
 	k.t.Helper()
-	return k.Patch("node", node, labelPatch(nil, keys))
+	return k.Patch("node", node, metadataPatch("labels", nil, keys))
+}
+
+// AnnotateNode sets an annotation of a node.
+//
+//	k.AnnotateNode("n2", "node.antrea.io/max-egress-ips", "0")
+func (k *Tank) AnnotateNode(node, key, value string) *Tank {
+	k.t.Helper()
+	return k.Patch("node", node, metadataPatch("annotations", map[string]string{key: value}, nil))
+}
+
+// UnannotateNode removes annotations from a node.
+func (k *Tank) UnannotateNode(node string, keys ...string) *Tank {
+	k.t.Helper()
+	return k.Patch("node", node, metadataPatch("annotations", nil, keys))
 }
 
 // Cordon marks a node as unschedulable, as kubectl cordon does. Addresses from pools then move to other nodes, if any
@@ -47,29 +56,4 @@ func (k *Tank) AddAddress(node, ip string) *Tank {
 func (k *Tank) RemoveAddress(node, ip string) *Tank {
 	k.t.Helper()
 	return k.Do("address " + node + " del " + ip)
-}
-
-// Holders returns the names of the running nodes that have an IP address, such as an Egress IP, on one of their
-// interfaces. It inspects the nodes, and ignores the status of Egresses and Services.
-func (k *Tank) Holders(ip string) []string {
-	k.t.Helper()
-	address, err := netip.ParseAddr(ip)
-	if err != nil {
-		k.t.Fatalf("%v", err)
-	}
-	k.settleOrWarn()
-	k.lock.Lock()
-	defer k.lock.Unlock()
-	return k.live.Holders(address)
-}
-
-// Holder returns the name of the node that has an IP address. It fails the test unless [Tank.Holders] finds exactly one
-// node.
-func (k *Tank) Holder(ip string) string {
-	k.t.Helper()
-	holders := k.Holders(ip)
-	if len(holders) != 1 {
-		k.t.Fatalf("want one node to hold %s, found [%s]", ip, strings.Join(holders, " "))
-	}
-	return holders[0]
 }

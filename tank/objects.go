@@ -174,6 +174,9 @@ func (k *Tank) newClient() kubernetes.Interface {
 		if a.GetResource().Version == "" { // Discovery asks
 			return true, nil, nil
 		}
+		if a.GetVerb() == "get" || a.GetVerb() == "list" {
+			k.refusePolling()
+		}
 		alone(func() {
 			if create, is := a.(testing.CreateActionImpl); is {
 				if m, err := meta.Accessor(create.Object); err == nil && m.GetName() == "" &&
@@ -189,7 +192,10 @@ func (k *Tank) newClient() kubernetes.Interface {
 		return true, o, err
 	})
 	outer.PrependWatchReactor("*", func(a testing.Action) (_ bool, w watch.Interface, err error) {
-		alone(func() { w, err = inner.InvokesWatch(a) })
+		alone(func() {
+			k.watched = true
+			w, err = inner.InvokesWatch(a)
+		})
 		return true, w, err
 	})
 	k.crds = &crdfake.Clientset{Fake: outer}

@@ -18,10 +18,15 @@ type PodOption interface{ set(*lang.Pod) error }
 // Labels are the labels of a Pod or a node.
 type Labels map[string]string
 
-func (l Labels) set(p *lang.Pod) error {
+func (l Labels) sorted() (list []lang.KeyValue) {
 	for _, key := range slices.Sorted(maps.Keys(l)) {
-		p.Labels = append(p.Labels, lang.KeyValue{Key: key, Value: l[key]})
+		list = append(list, lang.KeyValue{Key: key, Value: l[key]})
 	}
+	return list
+}
+
+func (l Labels) set(p *lang.Pod) error {
+	p.Labels = append(p.Labels, l.sorted()...)
 	return nil
 }
 
@@ -75,6 +80,25 @@ func (k *Tank) DeletePod(pod string) *Tank {
 	return k.Do("pod-delete " + pod)
 }
 
+// TerminatePod begins the grace period of a Pod, which lasts until [Tank.DeletePod]. Meanwhile the Pod still answers,
+// and its Services list it as a terminating endpoint.
+func (k *Tank) TerminatePod(pod string) *Tank {
+	k.t.Helper()
+	return k.Do("pod-terminate " + pod)
+}
+
+// StopPod removes the sandbox of a Pod with CNI DEL, and keeps the Pod object.
+func (k *Tank) StopPod(pod string) *Tank {
+	k.t.Helper()
+	return k.Do("pod-stop " + pod)
+}
+
+// StartPod gives a stopped Pod a new sandbox with CNI ADD. The Pod usually gets another address.
+func (k *Tank) StartPod(pod string) *Tank {
+	k.t.Helper()
+	return k.Do("pod-start " + pod)
+}
+
 // SetPodReady sets the result of a Pod's readiness probe.
 func (k *Tank) SetPodReady(pod string, ready bool) *Tank {
 	k.t.Helper()
@@ -84,25 +108,26 @@ func (k *Tank) SetPodReady(pod string, ready bool) *Tank {
 // LabelPod adds labels to a Pod, or changes their values.
 func (k *Tank) LabelPod(pod string, labels Labels) *Tank {
 	k.t.Helper()
-	return k.Patch("pod", pod, labelPatch(labels, nil))
+	return k.Patch("pod", pod, metadataPatch("labels", labels, nil))
 }
 
 // UnlabelPod removes labels from a Pod.
 func (k *Tank) UnlabelPod(pod string, keys ...string) *Tank {
 	k.t.Helper()
-	return k.Patch("pod", pod, labelPatch(nil, keys))
+	return k.Patch("pod", pod, metadataPatch("labels", nil, keys))
 }
 
-func labelPatch(set Labels, remove []string) string {
-	labels := map[string]*string{}
+// metadataPatch returns a merge patch of the labels or the annotations.
+func metadataPatch(field string, set map[string]string, remove []string) string {
+	values := map[string]*string{}
 	for key, value := range set {
-		labels[key] = &value
+		values[key] = &value
 	}
 	for _, key := range remove {
-		labels[key] = nil
+		values[key] = nil
 	}
-	data, _ := json.Marshal(labels) // a map of strings always has a JSON form
-	return fmt.Sprintf(`{"metadata":{"labels":%s}}`, data)
+	data, _ := json.Marshal(values) // a map of strings always has a JSON form
+	return fmt.Sprintf(`{"metadata":{%q:%s}}`, field, data)
 }
 
 // Restart replaces the Pods of a workload, as kubectl rollout restart does.

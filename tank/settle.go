@@ -21,15 +21,18 @@ type settling struct {
 	due     bool      // there is a change, or time has passed
 	warned  bool      // about this change
 	changes int       // counts all changes
+	moves   int       // counts the changes, and the steps that let the cluster run
 }
 
 func (s *settling) after(step lang.Step) {
 	switch step.(type) {
 	case lang.Settle:
 		s.change, s.due, s.warned = nil, false, false
+		s.moves++
 	case lang.Advance, lang.StepEvents:
 		s.due = true
-	case lang.Close, lang.Stream, lang.DNS, lang.Mark, lang.Keep:
+		s.moves++
+	case lang.Close, lang.Stream, lang.DNS, lang.Mark, lang.Keep, lang.APIBackup:
 	default:
 		if !looks(step) {
 			s.changed(step)
@@ -40,6 +43,7 @@ func (s *settling) after(step lang.Step) {
 func (s *settling) changed(step lang.Step) {
 	s.due = true
 	s.changes++
+	s.moves++
 	if s.change == nil {
 		s.change = step
 	}
@@ -77,6 +81,9 @@ func (k *Tank) Advance(d time.Duration) *Tank {
 	return k.Do("advance " + d.String())
 }
 
+// pollInterval is how often AdvanceUntil tests its condition.
+const pollInterval = 250 * time.Millisecond
+
 // AdvanceUntil runs the cluster until the condition returns true or the limit has passed, and reports whether the
 // condition was met. It calls the condition every 250 ms of the cluster's time. Calls inside the condition do not
 // settle the cluster, even with [AutoSettle].
@@ -84,18 +91,18 @@ func (k *Tank) Advance(d time.Duration) *Tank {
 // Use it to wait for something that a timer causes, such as a failover. [Tank.Settle] does not wait for that.
 func (k *Tank) AdvanceUntil(limit time.Duration, condition func() bool) bool {
 	k.t.Helper()
-	const interval = 250 * time.Millisecond
+	defer func(was bool) { k.waiting = was }(k.waiting)
 	k.waiting = true
-	defer func() { k.waiting = false }()
-	for ; !condition(); limit -= interval {
+	for ; !condition(); limit -= pollInterval {
 		if limit <= 0 {
 			return false
 		}
-		k.Advance(min(interval, limit))
+		k.Advance(min(pollInterval, limit))
 	}
 	return true
 }
 
+// settleIfAuto is called before the test inspects the cluster.
 func (k *Tank) settleIfAuto() {
 	k.t.Helper()
 	k.lock.Lock()
@@ -104,6 +111,7 @@ func (k *Tank) settleIfAuto() {
 	if due {
 		k.Settle()
 	}
+	k.refusePolling()
 }
 
 // settleOrWarn is called before a result is judged. The nodes of a joined cluster run on their own, so there is nothing

@@ -78,6 +78,9 @@ type streamMatcher struct {
 	last   done
 }
 
+// GomegaString is what matchers such as Or and HaveEach print of this one.
+func (m *streamMatcher) GomegaString() string { return m.expect }
+
 func (m *streamMatcher) Match(actual any) (bool, error) {
 	s, is := actual.(Stream)
 	if !is {

@@ -3,7 +3,9 @@ package tank
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
+	"net/netip"
 	"strings"
 	"sync"
 
@@ -14,6 +16,7 @@ import (
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
+	"towtank/tank/internal/agentlog"
 )
 
 // T is the part of a test that this package uses. Both *testing.T and the result of GinkgoT() implement it.
@@ -37,6 +40,7 @@ type setup struct {
 	beside             bool
 	volumes, balancers bool
 	autoSettle         bool
+	installed          bool
 }
 
 // Nodes sets the names of the nodes. The default is two nodes, n1 and n2.
@@ -51,10 +55,14 @@ func With(settings ...string) Option {
 // Seed sets the random seed, which decides the order of simultaneous events. The default is 1.
 func Seed(seed uint64) Option { return func(s *setup) { s.seed = seed } }
 
-func setupOf(options []Option) setup {
+func setupOf(t T, options []Option) setup {
+	t.Helper()
 	s := setup{nodes: []string{"n1", "n2"}, seed: 1}
 	for _, o := range options {
 		o(&s)
+	}
+	if s.installed {
+		s.addInstallation(t)
 	}
 	return s
 }
@@ -73,6 +81,15 @@ type Tank struct {
 	settling
 	history history
 	foreign map[string]foreignPolicy // by kind and name
+
+	polls      map[string]poll // by their stacks
+	watched    bool            // a client has a watch, so another goroutine may change the cluster at any time
+	violations int             // counts the steps that have violated an invariant
+
+	seed     uint64
+	log      agentlog.Log
+	asked    netip.Addr // whose holders the test has asked for since its last step
+	reported bool       // the test has called Report
 }
 
 // fileName is the name of the scenario in reports.
@@ -88,7 +105,7 @@ func Start(t T, options ...Option) *Tank {
 	if err := backend.Check(); err != nil {
 		t.Fatalf("%v", err)
 	}
-	s := setupOf(options)
+	s := setupOf(t, options)
 	text := "nodes " + strings.Join(s.nodes, " ") + "\nsettle\n"
 	if len(s.settings) > 0 {
 		text = "option " + strings.Join(s.settings, " ") + "\n" + text
@@ -98,6 +115,7 @@ func Start(t T, options ...Option) *Tank {
 		t.Fatalf("%v", err)
 	}
 	k := &Tank{t: t, lock: &sync.Mutex{}, heard: &results{}, file: *f, settling: settling{auto: s.autoSettle}}
+	k.seed, k.polls = s.seed, map[string]poll{}
 	run := backend.Run
 	if run == nil {
 		run = scenarios.Run
@@ -106,10 +124,11 @@ func Start(t T, options ...Option) *Tank {
 	started, over, ended := make(chan *scenarios.Live), make(chan struct{}), make(chan error, 1)
 	go func() {
 		defer close(started)
-		_, err := run(f, scenarios.Options{Seed: s.seed, NoEnd: true, Live: func(l *scenarios.Live) {
+		live := func(l *scenarios.Live) {
 			started <- l
 			<-over
-		}}, k.heard)
+		}
+		_, err := run(f, scenarios.Options{Seed: s.seed, NoEnd: true, Live: live, AgentLog: k.log.Add}, k.heard)
 		ended <- err
 	}()
 	if k.live = <-started; k.live == nil {
@@ -121,7 +140,7 @@ func Start(t T, options ...Option) *Tank {
 	t.Cleanup(func() {
 		t.Helper()
 		defer func() { close(over); <-ended }()
-		k.end(s.seed)
+		k.end()
 	})
 	if failed := k.heard.take(); failed != "" || k.heard.end.Err != nil {
 		t.Fatalf("%s%v", failed, k.heard.end.Err)
@@ -130,20 +149,26 @@ func Start(t T, options ...Option) *Tank {
 	return k
 }
 
-func (k *Tank) end(seed uint64) {
+func (k *Tank) end() {
 	k.t.Helper()
-	k.lock.Lock()
-	defer k.lock.Unlock()
-	if !k.t.Failed() {
-		if err := k.live.End(); err != nil {
-			k.t.Errorf("%v", err)
-		} else if left := k.heard.take(); left != "" {
-			k.t.Errorf("at the end of the test:\n%s", left)
+	defer func() { // Ginkgo's Errorf does not return
+		k.t.Helper()
+		if k.t.Failed() && !k.reported {
+			k.logFailure()
 		}
-	}
+	}()
 	if k.t.Failed() {
-		k.t.Logf("To replay, save the text below as %s and run: towtank run --seed %d %[1]s\n\n%[3]s", fileName, seed,
-			k.file.Format())
+		return
+	}
+	k.lock.Lock()
+	k.asked = netip.Addr{}
+	err := k.live.End()
+	left := k.heard.take()
+	k.lock.Unlock()
+	if err != nil {
+		k.t.Errorf("%v", err)
+	} else if left != "" {
+		k.t.Errorf("at the end of the test:\n%s", left)
 	}
 }
 
@@ -212,11 +237,13 @@ func (k *Tank) Scenario() string {
 	return string(k.file.Format())
 }
 
-// must does a step, and ends the test if that fails.
+// must does a step, and ends the test if that fails, or if the backend cannot do it.
 func (k *Tank) must(line string) scenarios.Step {
 	k.t.Helper()
 	done, err := k.step(line)
-	if err != nil {
+	if unable := new(scenarios.UnableError); errors.As(err, &unable) {
+		k.t.Skipf("%v", unable)
+	} else if err != nil {
 		k.t.Fatalf("%v", err)
 	} else if done.report != "" {
 		k.t.Fatalf("%s", done.report)
@@ -253,6 +280,9 @@ func (k *Tank) step(text string) (done, error) {
 	}
 	k.history.update(k.live)
 	broken := k.heard.broken || k.heard.last.ModelFailed
+	if broken {
+		k.violations++
+	}
 	return done{k.heard.last, k.heard.take(), broken, line.Number - 1}, nil
 }
 
@@ -261,6 +291,7 @@ func (k *Tank) note(step lang.Step) lang.Line {
 	line := lang.Line{Number: len(k.file.Lines) + 1, Step: step}
 	k.file.Lines = append(k.file.Lines, line)
 	k.settling.after(step)
+	k.asked = netip.Addr{}
 	return line
 }
 

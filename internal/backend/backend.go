@@ -31,3 +31,6 @@ func Check() error {
 	return fmt.Errorf("%s is %q, but the test would run in the simulator: call Use of package towtank/e2e/suites "+
 		"first, or unset the variable", Variable, Requested())
 }
+
+// LacksKernelDatapath reports whether the requested backend has only the userspace datapath of Open vSwitch.
+func LacksKernelDatapath() bool { return Requested() == "netns" || Requested() == "ovsdummy" }

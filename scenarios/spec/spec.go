@@ -1,19 +1,8 @@
-// Package spec builds scenarios in Go: the same steps as in a .scenario file, run by the same runner,
-// with the same report when one fails. It works in plain tests and, with GinkgoT(), in Ginkgo specs.
+// Package spec runs scenario files in Go tests, see [RunFile], and selects their backend, see [On].
 //
-// For a new test, prefer package [towtank/tank], which runs each step at once and has Gomega matchers.
-//
-//	s := spec.New(t)
-//	s.Options("ip=dual").Nodes("n1", "n2").External("ext")
-//	s.Pod("default/a", "n1", "app=web").Pod("default/c", "n2")
-//	s.Apply(web).Settle()
-//	s.Probe("default/c", "svc/default/web:80", spec.Count(10), spec.OK, spec.Backend("default/a"))
-//	s.Run()
-//
-// Nothing happens before Run: it prints the scenario, reads it back, and runs it once for every seed.
-// So what failed can be kept as a file, word for word: the report ends with its text.
-//
-// Two traps: [File] only parses, and [RunFile] runs files. A Probe without a verdict such as [OK] asserts nothing.
+// Its builder of scenarios, [New], is deprecated in favour of package [towtank/tank], which runs each step at once and
+// has Gomega matchers. The builder does nothing before Run, which prints the scenario, reads it back, and runs it once
+// for every seed. A Probe without a verdict such as [OK] asserts nothing.
 package spec
 
 import (
@@ -38,6 +27,8 @@ type T interface {
 }
 
 // Scenario collects steps. Its methods add one each and return it.
+//
+// Deprecated: Use package [towtank/tank].
 type Scenario struct {
 	t     T
 	file  lang.File
@@ -52,6 +43,8 @@ type Scenario struct {
 var DefaultSeeds = []uint64{1, 2, 3}
 
 // New starts a scenario. A scenario that is never run fails its test.
+//
+// Deprecated: Use Start of package [towtank/tank].
 func New(t T) *Scenario {
 	t.Helper()
 	s := &Scenario{t: t, seeds: DefaultSeeds}

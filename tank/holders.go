@@ -1,0 +1,126 @@
+package tank
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/onsi/gomega/types"
+
+	"towtank/scenarios/lang"
+	"towtank/scenarios/report"
+)
+
+// Holders returns the names of the running nodes that have an IP address, such as an Egress IP, on one of their
+// interfaces. It inspects the nodes, and ignores the status of Egresses and Services. If the test fails before its next
+// step, [Tank.Report] says why these nodes have the address.
+func (k *Tank) Holders(ip string) []string {
+	k.t.Helper()
+	a := k.Address(ip)
+	holders := a.holders()
+	k.lock.Lock()
+	defer k.lock.Unlock()
+	k.asked = a.ip
+	return holders
+}
+
+// Holder returns the name of the node that has an IP address. It fails the test unless [Tank.Holders] finds exactly one
+// node.
+func (k *Tank) Holder(ip string) string {
+	k.t.Helper()
+	holders := k.Holders(ip)
+	if len(holders) != 1 {
+		k.t.Fatalf("want one node to hold %s, found [%s]", ip, strings.Join(holders, " "))
+	}
+	return holders[0]
+}
+
+// An Address is an IP address that nodes may hold, such as an Egress IP. Check it with [BeHeldBy].
+type Address struct {
+	k  *Tank
+	ip netip.Addr
+}
+
+// Address describes an IP address, without looking at the nodes.
+func (k *Tank) Address(ip string) Address {
+	k.t.Helper()
+	address, err := netip.ParseAddr(ip)
+	if err != nil {
+		k.t.Fatalf("%v", err)
+	}
+	return Address{k, address}
+}
+
+// GomegaString returns the short description that Gomega prints in failure messages.
+func (a Address) GomegaString() string { return a.ip.String() }
+
+func (a Address) holders() []string {
+	a.k.t.Helper()
+	a.k.settleOrWarn()
+	a.k.lock.Lock()
+	defer a.k.lock.Unlock()
+	return a.k.live.Holders(a.ip)
+}
+
+func (a Address) why() string {
+	a.k.lock.Lock()
+	defer a.k.lock.Unlock()
+	return report.Sentence(a.k.live.WhyHeld(a.ip))
+}
+
+// BeHeldBy succeeds if exactly one node has an [Address], and that is one of the given nodes. Without arguments, it
+// succeeds if no node has the address. A failure says why the holders have it.
+func BeHeldBy(nodes ...string) types.GomegaMatcher { return &holderMatcher{nodes: nodes} }
+
+type holderMatcher struct{ nodes, holders []string }
+
+func (m *holderMatcher) Match(actual any) (bool, error) {
+	a, is := actual.(Address)
+	if !is {
+		return false, fmt.Errorf("found %T, want a tank.Address", actual)
+	}
+	a.k.t.Helper()
+	m.holders = a.holders()
+	for _, node := range m.nodes {
+		if !a.k.hasHadNode(node) {
+			return false, fmt.Errorf("there has never been a node %s", node)
+		}
+	}
+	if len(m.nodes) == 0 {
+		return len(m.holders) == 0, nil
+	}
+	return len(m.holders) == 1 && slices.Contains(m.nodes, m.holders[0]), nil
+}
+
+func (k *Tank) hasHadNode(name string) bool {
+	k.lock.Lock()
+	defer k.lock.Unlock()
+	k.history.update(k.live)
+	return k.history.machines[name]
+}
+
+func (m *holderMatcher) FailureMessage(actual any) string {
+	a := actual.(Address)
+	step := lang.ExpectOwner{IP: a.ip} // so that a replay fails as well
+	for _, node := range m.nodes {
+		step.Of = append(step.Of, lang.NodeRef{Name: node})
+	}
+	if len(step.Of) == 0 {
+		step.Of = []lang.NodeRef{{Name: lang.NoNode}}
+	}
+	a.k.lock.Lock()
+	a.k.note(step)
+	a.k.lock.Unlock()
+	return m.explain(a, "")
+}
+
+func (m *holderMatcher) NegatedFailureMessage(actual any) string {
+	return m.explain(actual.(Address), "not ")
+}
+
+func (m *holderMatcher) explain(a Address, not string) string {
+	return fmt.Sprintf("the holder of %s\n  want  %s%s\n  got   %s\n  %s\n", a.ip, not,
+		cmp.Or(strings.Join(m.nodes, " or "), "no node"), cmp.Or(strings.Join(m.holders, " and "), "no node"), a.why())
+}

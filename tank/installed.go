@@ -1,0 +1,43 @@
+package tank
+
+import (
+	"slices"
+	"strings"
+
+	"towtank/internal/backend"
+)
+
+// kernelDatapath is the one option of the installation that not every backend has.
+const kernelDatapath = "datapath=kernel"
+
+// installation has the cluster options in which the documented installation differs from a scenario without options.
+// TestInstalledIsAsDocumented compares it with the README and the chart.
+var installation = []string{
+	kernelDatapath, "proxyAll=false", "leaveOnStop=false", "failback=false", "strictEgress=true",
+}
+
+// Installed configures the cluster as the documented installation does: it has the kernel datapath, the chart's
+// settings, failback=false and strictEgress=true. [With] overrides single options.
+//
+// That installation leaves node ports, and connections from nodes to Services, to kube-proxy, which does not run here.
+// A test that needs them adds With("proxyAll=true").
+//
+// The backends netns and ovsdummy have only the userspace datapath. They use it, and the test's log says so.
+func Installed() Option { return func(s *setup) { s.installed = true } }
+
+// addInstallation adds those options of the installation that the test has not set itself.
+func (s *setup) addInstallation(t T) {
+	t.Helper()
+	own := strings.Fields(strings.Join(s.settings, " "))
+	for _, option := range installation {
+		key, _, _ := strings.Cut(option, "=")
+		switch {
+		case slices.ContainsFunc(own, func(o string) bool { return strings.HasPrefix(o, key+"=") }):
+		case option == kernelDatapath && backend.LacksKernelDatapath():
+			t.Logf("tank: the backend %s has no kernel datapath, so this test uses the userspace datapath",
+				backend.Requested())
+		default:
+			s.settings = append(s.settings, option)
+		}
+	}
+}

@@ -1,0 +1,44 @@
+// Package agentlog keeps what simulated agents log during a test.
+package agentlog
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"towtank/sim"
+)
+
+// maxErrors is how many errors a failed test shows.
+const maxErrors = 10
+
+// Log has the entries in the order of their time.
+type Log []sim.LogEntry
+
+// Add appends an entry.
+func (l *Log) Add(e sim.LogEntry) { *l = append(*l, e) }
+
+// Text returns one line for each entry of the given nodes, or of all nodes if none is given.
+func (l Log) Text(nodes ...string) string {
+	var b strings.Builder
+	for _, e := range l {
+		if len(nodes) == 0 || slices.Contains(nodes, e.Node) {
+			fmt.Fprintln(&b, e)
+		}
+	}
+	return b.String()
+}
+
+// Errors returns a paragraph with the last errors, or "" if there are none.
+func (l Log) Errors() string {
+	all := slices.DeleteFunc(slices.Clone(l), func(e sim.LogEntry) bool { return !e.Error })
+	if len(all) == 0 {
+		return ""
+	}
+	title := "The agents logged these errors:"
+	if len(all) > maxErrors {
+		title = fmt.Sprintf("The agents logged %d errors, of which these are the last:", len(all))
+		all = all[len(all)-maxErrors:]
+	}
+	return title + "\n" + all.Text() + "\n"
+}

@@ -1,0 +1,70 @@
+package tank
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	"towtank/scenarios/report"
+)
+
+// AgentLog returns what the agents of the given nodes have logged so far, by default those of all nodes and the
+// controller. Each line has the virtual time, the node, and I or E for the severity. The log is empty on real nodes and
+// in a cluster from [Join].
+func (k *Tank) AgentLog(nodes ...string) string {
+	k.lock.Lock()
+	defer k.lock.Unlock()
+	return k.log.Text(nodes...)
+}
+
+// Report returns what helps to understand a failure: the errors that agents have logged, and the test's steps as a
+// scenario file. A failed test logs this when it ends, unless it has called Report. Package [towtank/tank/suite]
+// appends it to the message of a failed assertion.
+func (k *Tank) Report() string {
+	k.lock.Lock()
+	defer k.lock.Unlock()
+	k.reported = true
+	return fmt.Sprintf("%sTo replay, save the text below as %s and run: towtank run --seed %d %[2]s\n\n%[4]s",
+		k.clues(), fileName, k.seed, k.file.Format())
+}
+
+// clues returns the part of the report that comes before the scenario. The caller holds the lock.
+func (k *Tank) clues() string {
+	if !k.asked.IsValid() {
+		return k.log.Errors()
+	}
+	holders := cmp.Or(strings.Join(k.live.Holders(k.asked), " and "), "no node")
+	return fmt.Sprintf("%s is on %s. %s\n\n%s", k.asked, holders, report.Sentence(k.live.WhyHeld(k.asked)),
+		k.log.Errors())
+}
+
+// ginkgoT is what tells the result of GinkgoT() from a *testing.T.
+type ginkgoT interface {
+	AddReportEntryVisibilityAlways(name string, args ...any)
+}
+
+// logFailure logs the report of a failed test. Ginkgo prints a spec's log before its failure, where a long scenario
+// would bury the assertion. So there the scenario goes to a file.
+func (k *Tank) logFailure() {
+	k.t.Helper()
+	if _, is := k.t.(ginkgoT); is {
+		if path, err := saveScenario(k.Scenario()); err == nil {
+			k.lock.Lock()
+			defer k.lock.Unlock()
+			k.t.Logf("%sTo replay, run: towtank run --seed %d %s", k.clues(), k.seed, path)
+			return
+		}
+	}
+	k.t.Logf("%s", k.Report())
+}
+
+func saveScenario(text string) (path string, err error) {
+	f, err := os.CreateTemp("", "towtank-*.scenario")
+	if err != nil {
+		return "", err
+	}
+	_, err = f.WriteString(text)
+	return f.Name(), errors.Join(err, f.Close())
+}

@@ -1,0 +1,77 @@
+package suite
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+
+	"github.com/onsi/ginkgo/v2"
+
+	"towtank/internal/backend"
+	"towtank/scenarios"
+	"towtank/scenarios/report"
+	"towtank/scenarios/spec"
+	"towtank/tank/internal/agentlog"
+)
+
+// maxFailures is how many failures of a file are shown in full.
+const maxFailures = 5
+
+// Scenarios adds a spec for each scenario file that a pattern of filepath.Glob matches, or a failing spec if it matches
+// none. The specs run on the same backend as those that call [Start], but with the file's own options. The arguments
+// are Ginkgo decorators, such as labels.
+//
+// A file from towtank shrink runs as with towtank replay: with its own seed, and the reference model judges its probes.
+// Other files run with Ginkgo's seed.
+func Scenarios(pattern string, decorators ...any) bool {
+	add := func(name string, body func()) {
+		ginkgo.It("Scenario "+name, append([]any{ginkgo.Offset(2), body}, decorators...)...)
+	}
+	names, err := filepath.Glob(pattern)
+	switch {
+	case err != nil:
+		add(pattern, func() { ginkgo.Fail(fmt.Sprintf("%s: %v", pattern, err)) })
+	case len(names) == 0:
+		add(pattern, func() { ginkgo.Fail(pattern + ": no file matches") })
+	}
+	for _, name := range names {
+		add(name, func() { runFile(ginkgo.GinkgoT(), name, uint64(ginkgo.GinkgoRandomSeed())) })
+	}
+	return true
+}
+
+// fileT is the part of a test that runFile uses.
+type fileT interface {
+	spec.T
+	Skipf(format string, args ...any)
+}
+
+func runFile(t fileT, name string, seed uint64) {
+	f := spec.File(t, name)
+	own, generated, err := f.Seed()
+	if err == nil {
+		err = backend.Check()
+	}
+	if err != nil {
+		t.Fatalf("%v", err)
+	}
+	if generated {
+		seed = own
+	}
+	run := backend.Run
+	if run == nil {
+		run = scenarios.Run
+	}
+	var log agentlog.Log
+	var text strings.Builder
+	end, err := run(f, scenarios.Options{Seed: seed, CheckProbes: generated, AgentLog: log.Add},
+		&report.Text{W: &text, Max: maxFailures})
+	switch {
+	case err != nil:
+		t.Fatalf("%s%v", &text, err)
+	case end.Outcome == scenarios.Skip:
+		t.Skipf("%s", end.Why)
+	case end.Outcome == scenarios.Fail:
+		t.Fatalf("%s\n%s", &text, log.Errors())
+	}
+}

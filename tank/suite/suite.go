@@ -1,0 +1,121 @@
+// Package suite adapts package [towtank/tank] to Ginkgo. Its clusters are configured as the documented installation,
+// and follow Ginkgo's seed. Towtank's own suites are written with it, and docs/simulator/suites.md is a guide.
+//
+//	func TestShop(t *testing.T) { suite.Run(t, "Shop") }
+//
+//	var _ = It("connects two Pods", func() {
+//		k := suite.Start().CreatePod("default/a", "n1").CreatePod("default/b", "n2")
+//		Expect(k.Connection("default/a", "default/b")).To(tank.BeAnswered())
+//	})
+//
+//	var _ = suite.Scenarios("testdata/*.scenario")
+package suite
+
+import (
+	"flag"
+	"fmt"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/onsi/ginkgo/v2"
+	"github.com/onsi/gomega"
+
+	"towtank/internal/backend"
+	"towtank/tank"
+)
+
+// ReleasedDefaults is the label of the specs for which [Start] leaves out [tank.Installed]. Their clusters have the
+// options of a scenario that sets none.
+const ReleasedDefaults = "released-defaults"
+
+// HasReleasedDefaults reports whether the current spec has the label [ReleasedDefaults].
+func HasReleasedDefaults() bool {
+	return slices.Contains(ginkgo.CurrentSpecReport().Labels(), ReleasedDefaults)
+}
+
+// Run runs the specs of a package, with [Fail] as Gomega's fail handler. Ginkgo's seed is 1 unless a flag sets it.
+func Run(t *testing.T, name string) {
+	gomega.RegisterFailHandler(Fail)
+	config, reporter := ginkgo.GinkgoConfiguration()
+	seeded := false
+	flag.Visit(func(f *flag.Flag) { seeded = seeded || f.Name == "ginkgo.seed" })
+	if !seeded {
+		config.RandomSeed = 1
+	}
+	if backend.LacksKernelDatapath() {
+		name += fmt.Sprintf(" (on the userspace datapath, because %s has no kernel datapath)", backend.Requested())
+	}
+	ginkgo.RunSpecs(t, name, config, reporter)
+}
+
+// running are the clusters of the current spec. A process runs one spec at a time.
+var running []*tank.Tank
+
+// Fail is like Ginkgo's Fail, and appends the [tank.Tank.Report] of each cluster that the spec has started.
+func Fail(message string, callerSkip ...int) {
+	for _, k := range running {
+		message = strings.TrimRight(message, "\n") + "\n\n" + k.Report()
+	}
+	ginkgo.Fail(message, append(callerSkip, 0)[0]+1)
+}
+
+// specT has the failures of a cluster's own calls go through Fail.
+type specT struct{ ginkgo.FullGinkgoTInterface }
+
+func (specT) Fatalf(format string, args ...any) { Fail(fmt.Sprintf(format, args...), skipToSpec()) }
+func (specT) Errorf(format string, args ...any) { Fail(fmt.Sprintf(format, args...), skipToSpec()) }
+
+// skipToSpec returns how many frames lie between its caller and the spec's own code. Helper is not enough for that,
+// because a cluster also fails inside of Gomega's assertions.
+func skipToSpec() (skip int) {
+	var callers [64]uintptr
+	frames := runtime.CallersFrames(callers[:runtime.Callers(2, callers[:])])
+	for ; ; skip++ {
+		f, more := frames.Next()
+		in := func(prefix string) bool { return strings.HasPrefix(f.Function, prefix) }
+		if !more || !in("towtank/tank.") && !in("towtank/tank/suite.") && !in("github.com/onsi/gomega") {
+			return skip
+		}
+	}
+}
+
+// Start starts a cluster for the current spec, with [tank.Installed], [tank.AutoSettle] and Ginkgo's seed.
+func Start(options ...tank.Option) *tank.Tank {
+	ginkgo.GinkgoHelper()
+	defaults := []tank.Option{tank.AutoSettle(), tank.Seed(uint64(ginkgo.GinkgoRandomSeed()))}
+	if !HasReleasedDefaults() {
+		defaults = append(defaults, tank.Installed())
+	}
+	var k *tank.Tank
+	ginkgo.DeferCleanup(func() { // runs after the cluster's own cleanup
+		running = slices.DeleteFunc(running, func(other *tank.Tank) bool { return other == k })
+	})
+	k = tank.Start(specT{ginkgo.GinkgoT()}, append(defaults, options...)...)
+	running = append(running, k)
+	return k
+}
+
+// Describe is like Ginkgo's Describe. In the simulator, it adds the specs a second time with the label
+// [ReleasedDefaults].
+func Describe(text string, args ...any) bool {
+	ginkgo.Describe(text, append([]any{ginkgo.Offset(1)}, args...)...)
+	if Simulated() {
+		ginkgo.Describe("With the released defaults:", ginkgo.Offset(1), ginkgo.Label(ReleasedDefaults), func() {
+			ginkgo.Describe(text, args...)
+		})
+	}
+	return true
+}
+
+// ExpectEach expects each of some values to satisfy a matcher. Unlike HaveEach, it fails with that matcher's message.
+func ExpectEach[T any](values []T, m gomega.OmegaMatcher) {
+	ginkgo.GinkgoHelper()
+	for _, v := range values {
+		gomega.Expect(v).To(m)
+	}
+}
+
+// Simulated reports whether the specs run in the simulator. On the other backends, nodes and time are expensive.
+func Simulated() bool { return backend.Requested() == "" }

@@ -1,0 +1,85 @@
+package suite_test
+
+import (
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	. "github.com/onsi/ginkgo/v2"
+	. "github.com/onsi/gomega"
+
+	"towtank/tank"
+	"towtank/tank/suite"
+)
+
+// failing is the variable with which TestFailures adds the specs that must fail. It names a directory.
+const failing = "SUITE_TEST_FAILING"
+
+func TestSuite(t *testing.T) { suite.Run(t, "Package suite") }
+
+var _ = suite.Scenarios("testdata/*.scenario")
+
+var _ = suite.Describe("Start", func() {
+	It("uses the installation, unless the spec has the released defaults", func() {
+		k := suite.Start().AddExternal("ext").CreatePod("default/web", "n1", tank.Labels{"app": "web"})
+		k.Apply("{apiVersion: v1, kind: Service, metadata: {name: web}, " +
+			"spec: {type: NodePort, selector: {app: web}, ports: [{port: 8080}]}}")
+		want := tank.BeRejected()
+		if suite.HasReleasedDefaults() {
+			want = tank.BeAnswered()
+		}
+		Expect(k.Connection("ext", "nodeport/n1/default/web")).To(want)
+	})
+})
+
+var _ = It("A Replay makes each change once per round, and checks after several", func() {
+	replay, checks := suite.NewReplay(suite.Start()), 0
+	var made []int
+	var changes []func()
+	for i := range 12 {
+		changes = append(changes, func() { made = append(made, i) })
+	}
+	replay.Play(func() { checks++ }, changes...)
+	Expect(made).To(HaveLen(12 * replay.Rounds))
+	for round := range slices.Chunk(made, 12) {
+		Expect(round).To(ConsistOf(0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11))
+	}
+	Expect(checks).To(BeNumerically("~", 4.5*float64(replay.Rounds), 1.5*float64(replay.Rounds)))
+})
+
+var _ = os.Getenv(failing) != "" && Describe("Failing", func() {
+	fail := func(k *tank.Tank) {
+		k.InjectFault("n1", tank.Fault{Operation: "switch"}).CreatePod("default/a", "n1")
+		Expect(k.Connection("node/n2", "default/a")).To(tank.BeDropped())
+	}
+	It("assertion", func() { fail(suite.Start()) })
+	It("call", func() { suite.Start().Cordon("n9") })
+	It("matcher", func() { Eventually(suite.Start().Address("192.0.2.1")).Should(tank.BeHeldBy("n1")) })
+	It("plain", func() { fail(tank.Start(GinkgoT(), tank.AutoSettle())) })
+	suite.Scenarios(filepath.Join(os.Getenv(failing), "*.scenario"))
+	suite.Scenarios("nothing")
+})
+
+func TestFailures(t *testing.T) {
+	g, dir := NewWithT(t), t.TempDir()
+	const wrong = "# seed=7\nnodes n1 n2\nsettle\nprobe node/n1 -> node/n2 expect drop\n"
+	g.Expect(os.WriteFile(filepath.Join(dir, "wrong.scenario"), []byte(wrong), 0o600)).To(Succeed())
+	for focus, want := range map[string]string{
+		"assertion": `(?s)\[FAILED\] test.scenario:\d+ FAIL probe.*agents logged.*refused.*To replay.*nodes n1 n2` +
+			`.*In \[It\] at: \S*suite_test.go`,
+		"call":    `(?s)\[FAILED\] [^\n]*n9.*To replay.*In \[It\] at: \S*suite_test.go`,
+		"matcher": `(?s)\[FAILED\] Eventually and Consistently.*In \[It\] at: \S*suite_test.go`,
+		"plain":   `(?s)agents logged.*towtank run --seed 1 \S+\.scenario\n.*\[FAILED\] test.scenario:\d+ FAIL probe`,
+		"wrong":   `(?s)wrong.scenario:4 FAIL probe.*--seed 7`,
+		"nothing": `nothing: no file matches`,
+	} {
+		test := exec.Command(os.Args[0], "-test.run=TestSuite", "-ginkgo.no-color", "-ginkgo.focus=Failing .*"+focus)
+		test.Env = append(os.Environ(), failing+"="+dir, "TMPDIR="+dir)
+		out, err := test.CombinedOutput()
+		g.Expect(errors.As(err, new(*exec.ExitError))).To(BeTrue(), "%s has not failed: %v", focus, err)
+		g.Expect(string(out)).To(MatchRegexp(want), focus)
+	}
+}

@@ -1,0 +1,165 @@
+package tank
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"runtime"
+	"strings"
+	"time"
+
+	"github.com/onsi/gomega/format"
+	"github.com/onsi/gomega/types"
+
+	"towtank/scenarios/lang"
+)
+
+// Within is Gomega's Eventually for the cluster's clock. It succeeds if a matcher succeeds before the limit has passed,
+// and tries it as often as [Tank.AdvanceUntil] does. The actual value is a [Connection], a [Socket], an [Address], or a
+// function without arguments that returns one value.
+//
+//	Expect(k.Address("172.18.0.50")).To(k.Within(5*time.Second, tank.BeHeldBy("n3")))
+func (k *Tank) Within(limit time.Duration, m types.GomegaMatcher) types.GomegaMatcher {
+	return &timedMatcher{k: k, span: limit, inner: m, stopAt: true}
+}
+
+// Throughout is Gomega's Consistently for the cluster's clock. It succeeds if a matcher keeps succeeding while that
+// time passes. It takes the same values as [Tank.Within], and with [AutoSettle] it settles first. Use a [Stream] to
+// find outages that are shorter than its interval.
+func (k *Tank) Throughout(d time.Duration, m types.GomegaMatcher) types.GomegaMatcher {
+	return &timedMatcher{k: k, span: d, inner: m}
+}
+
+// timedMatcher repeats a matcher while time passes.
+type timedMatcher struct {
+	k      *Tank
+	span   time.Duration
+	inner  types.GomegaMatcher
+	stopAt bool // the result that ends the wait
+
+	last   any // the value of the last attempt
+	passed time.Duration
+}
+
+// GomegaString is what matchers such as Or and HaveEach print of this one.
+func (m *timedMatcher) GomegaString() string { return format.Object(m.inner, 0) }
+
+func (m *timedMatcher) Match(actual any) (met bool, err error) {
+	k := m.k
+	k.t.Helper()
+	if _, is := actual.(Stream); is {
+		return false, errors.New("a matcher stops a Stream, so it cannot be repeated: call Advance, and then match")
+	}
+	if !m.stopAt {
+		k.settleIfAuto()
+	}
+	attempts := 0
+	k.AdvanceUntil(m.span, func() bool {
+		k.t.Helper()
+		m.passed = min(time.Duration(attempts)*pollInterval, m.span)
+		attempts++
+		first, violations := k.progress()
+		m.last = valueOf(actual)
+		met, err = m.inner.Match(m.last)
+		met = met && err == nil
+		if _, now := k.progress(); now != violations {
+			met = false
+			return true
+		}
+		if err != nil && m.stopAt && m.passed < m.span { // such as a Service of which only some endpoints answer yet
+			k.dropExpectations(first)
+		}
+		return met == m.stopAt
+	})
+	if err != nil {
+		err = fmt.Errorf("after %s: %w", m.passed, err)
+	}
+	return met, err
+}
+
+// valueOf returns the result of a function that has no arguments and one result, and any other value as it is.
+func valueOf(actual any) any {
+	f := reflect.ValueOf(actual)
+	if f.Kind() != reflect.Func || f.Type().NumIn() != 0 || f.Type().NumOut() != 1 {
+		return actual
+	}
+	return f.Call(nil)[0].Interface()
+}
+
+func (m *timedMatcher) FailureMessage(any) string {
+	return fmt.Sprintf("After %s: %s", m.passed, m.inner.FailureMessage(m.last))
+}
+
+func (m *timedMatcher) NegatedFailureMessage(any) string {
+	return fmt.Sprintf("After %s: %s", m.passed, m.inner.NegatedFailureMessage(m.last))
+}
+
+// progress returns the number of steps so far, and of those that have violated an invariant.
+func (k *Tank) progress() (steps, violations int) {
+	k.lock.Lock()
+	defer k.lock.Unlock()
+	return len(k.file.Lines), k.violations
+}
+
+// dropExpectations keeps the steps from an index on from failing in a replay.
+func (k *Tank) dropExpectations(from int) {
+	k.lock.Lock()
+	defer k.lock.Unlock()
+	for i := range k.file.Lines[from:] {
+		switch line := &k.file.Lines[from+i]; line.Step.(type) {
+		case lang.Probe, lang.Send:
+			line.Step, _ = split(line.Step)
+		}
+	}
+}
+
+// pollingFunction is the method in which Gomega's Eventually and Consistently call a function or a matcher.
+const pollingFunction = "github.com/onsi/gomega/internal.(*AsyncAssertion).match"
+
+// poll is a call that an Eventually or a Consistently has made.
+type poll struct {
+	firstLine int // of pollingFunction: Gomega makes the first attempt in one place, and all others in another
+	moves     int // of the cluster, at the latest attempt
+}
+
+// refusePolling fails the test if Eventually or Consistently repeats a call although the cluster cannot have changed.
+// The former would wait in vain, and the latter would pass without a test.
+func (k *Tank) refusePolling() {
+	k.t.Helper()
+	if k.remote != nil || k.live.World() == nil { // these run in real time
+		return
+	}
+	site, line := pollingSite()
+	if line == 0 {
+		return
+	}
+	k.lock.Lock()
+	last, repeated := k.polls[site]
+	if !repeated {
+		last.firstLine = line
+	}
+	inVain := line != last.firstLine && last.moves == k.moves && !k.watched
+	k.polls[site] = poll{last.firstLine, k.moves}
+	k.lock.Unlock()
+	if inVain {
+		k.t.Fatalf("Eventually and Consistently wait in real time, while the simulated cluster stands still. " +
+			"Write Expect(x).To(k.Within(limit, matcher)) or Expect(x).To(k.Throughout(duration, matcher)).")
+	}
+}
+
+// pollingSite returns the caller's stack without pollingFunction, and the line in that function, or 0 if the stack does
+// not have it.
+func pollingSite() (site string, line int) {
+	var callers [64]uintptr
+	var b strings.Builder
+	frames := runtime.CallersFrames(callers[:runtime.Callers(2, callers[:])])
+	for more := true; more; {
+		var f runtime.Frame
+		if f, more = frames.Next(); f.Function == pollingFunction && line == 0 {
+			line = f.Line
+		} else {
+			fmt.Fprintln(&b, f.Function, f.Line)
+		}
+	}
+	return b.String(), line
+}

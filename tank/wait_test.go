@@ -1,0 +1,116 @@
+package tank_test
+
+import (
+	"testing"
+	"time"
+
+	. "github.com/onsi/gomega"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"towtank/tank"
+)
+
+const egressIP = "172.18.0.50"
+
+const pooledEgress = `
+apiVersion: crd.antrea.io/v1beta1
+kind: ExternalIPPool
+metadata: {name: pool}
+spec: {ipRanges: [{start: 172.18.0.50, end: 172.18.0.59}], nodeSelector: {matchLabels: {egress: "yes"}}}
+---
+apiVersion: crd.antrea.io/v1beta1
+kind: Egress
+metadata: {name: all}
+spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}
+`
+
+// withEgress returns a cluster whose Egress IP is on n2, and may move to n3.
+func withEgress(t tank.T) *tank.Tank {
+	mayHold := tank.Labels{"egress": "yes"}
+	k := tank.Start(t, tank.Nodes("n1", "n2", "n3"), tank.Installed(), tank.AutoSettle()).AddExternal("ext")
+	return k.CreatePod("default/a", "n1").LabelNode("n2", mayHold).Apply(pooledEgress).Settle().LabelNode("n3", mayHold)
+}
+
+// failureOf returns the message with which a matcher fails.
+func failureOf(actual any, m OmegaMatcher) (message string) {
+	NewGomega(func(text string, _ ...int) { message = text }).Expect(actual).To(m)
+	return message
+}
+
+func TestWithinAndThroughout(t *testing.T) {
+	g, k := NewWithT(t), withEgress(t)
+	outside := k.Connection("default/a", "ext")
+	g.Expect(k.Address(egressIP)).To(k.Throughout(time.Minute, tank.BeHeldBy("n2")))
+
+	k.PowerOff("n2")
+	g.Expect(outside).NotTo(k.Within(100*time.Millisecond, tank.BeAnswered()))
+	g.Expect(outside).To(k.Within(30*time.Second, tank.Experience("via=n3")))
+	g.Expect(replay(t, k.Scenario())).To(BeEmpty())
+
+	k.KillAgent("n3").PowerOn("n2")
+	holders := func() []string { return k.Holders(egressIP) }
+	g.Expect(failureOf(holders, k.Throughout(time.Minute, ConsistOf("n3")))).To(MatchRegexp(`^After [\d.]+s: `))
+	g.Expect(failureOf(outside.Stream(), k.Within(time.Second, tank.LoseNothing()))).To(ContainSubstring("Advance"))
+}
+
+func TestPollingAStillClusterFails(t *testing.T) {
+	for name, poll := range map[string]func(Gomega, *tank.Tank){
+		"Eventually": func(g Gomega, k *tank.Tank) {
+			g.Eventually(k.Connection("default/a", "ext"), time.Hour).Should(tank.BeDropped())
+		},
+		"Consistently": func(g Gomega, k *tank.Tank) {
+			g.Consistently(k.Holders).WithArguments(egressIP).Should(HaveLen(1))
+		},
+		"a client": func(g Gomega, k *tank.Tank) {
+			g.Eventually(func() error {
+				return errorOf(k.Client().CoreV1().Pods("default").Get(t.Context(), "b", metav1.GetOptions{}))
+			}, time.Hour).Should(Succeed())
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			e, g := &ended{T: t}, NewWithT(t)
+			k := withEgress(e)
+			g.Expect(func() { poll(g, k) }).To(PanicWith(e))
+			g.Expect(e.said).To(ContainSubstring("k.Within("))
+		})
+	}
+}
+
+func TestPollingThatCanSucceedIsAllowed(t *testing.T) {
+	g, k := NewWithT(t), withEgress(t)
+	for range 3 {
+		g.Eventually(k.Address(egressIP)).Should(tank.BeHeldBy("n2"))
+	}
+	k.PowerOff("n2")
+	g.Eventually(func() []string { return k.Advance(200 * time.Millisecond).Holders(egressIP) }, time.Hour).
+		Should(ConsistOf("n3"))
+}
+
+func TestFailuresExplainTheHolder(t *testing.T) {
+	g, k := NewWithT(t), withEgress(t)
+	g.Expect(failureOf(k.Address(egressIP), tank.BeHeldBy("n3"))).To(ContainSubstring("present holder keeps"))
+	g.Expect(replay(t, k.Scenario())).To(ContainSubstring("Egress all has 172.18.0.50 from pool pool"))
+	g.Expect(failureOf(k.Address(egressIP), Not(tank.BeHeldBy("n9")))).To(ContainSubstring("never been a node n9"))
+
+	k.AnnotateNode("n2", "node.antrea.io/max-egress-ips", "0")
+	g.Expect(k.Holder(egressIP)).To(Equal("n3"))
+	g.Expect(k.Report()).To(HavePrefix("172.18.0.50 is on n3. "))
+	g.Expect(k.Report()).To(ContainSubstring("Node n2 has the annotation"))
+	g.Expect(k.UnannotateNode("n2", "node.antrea.io/max-egress-ips").Report()).To(HavePrefix("To replay"))
+}
+
+func TestAgentLog(t *testing.T) {
+	g, k := NewWithT(t), tank.Start(t, tank.AutoSettle())
+	k.InjectFault("n2", tank.Fault{Operation: "switch"}).CreatePod("default/a", "n2").Settle()
+	const refusal = `(?m)^ +\d+\.\d+s n2 E .*refused`
+	g.Expect(k.AgentLog("n2")).To(MatchRegexp(refusal))
+	g.Expect(k.AgentLog("n1")).NotTo(ContainSubstring("refused"))
+	g.Expect(k.Report()).To(MatchRegexp(refusal + `(?s:.*)To replay`))
+}
+
+// The suites use the other calls for the life of a cluster.
+func TestFillConntrack(t *testing.T) {
+	g, k := NewWithT(t), withEgress(t)
+	g.Expect(k.FillConntrack("n1", 300_000).Connection("default/a", "ext")).To(tank.BeDropped())
+	g.Expect(k.FillConntrack("n1", 0).Connection("default/a", "ext")).To(tank.BeAnswered())
+}
