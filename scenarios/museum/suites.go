@@ -83,11 +83,12 @@ func byAssertion(r types.SpecReport) bool {
 		slices.ContainsFunc(r.ReportEntries, func(e types.ReportEntry) bool { return e.Name == mutant.Assertion })
 }
 
-// run runs the spec with a bug, or with none for 0.
+// run runs the spec in the documented installation with a bug, or with none for 0.
 func (c catch) run(ctx context.Context, dir string, bug int) (types.SpecReport, error) {
 	file := filepath.Join(dir, fmt.Sprintf("%s-%d-%d.json", c.suite, c.bug, bug))
 	test := exec.CommandContext(ctx, filepath.Join(dir, c.suite+".test"),
-		"-ginkgo.focus", regexp.QuoteMeta(c.spec), "-ginkgo.json-report", file)
+		"-ginkgo.focus", regexp.QuoteMeta(c.spec), "-ginkgo.label-filter", "!released-defaults",
+		"-ginkgo.json-report", file)
 	test.Env = append(os.Environ(), fmt.Sprint(mutant.Variable, "=", bug))
 	output, failed := test.CombinedOutput() // the report says whether the spec has failed
 	var reports []types.Report

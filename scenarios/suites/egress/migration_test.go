@@ -6,14 +6,21 @@ import (
 
 	. "github.com/onsi/ginkgo/v2"
 	. "github.com/onsi/gomega"
+	"github.com/onsi/gomega/types"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"towtank/internal/backend"
-	"towtank/scenarios/suites/internal/suite"
+	"towtank/scenarios/suites/internal/harness"
 	"towtank/tank"
+	"towtank/tank/suite"
 )
 
 const ip, staticIP = "172.18.0.50", "172.18.0.60"
+
+// external is a host that finds an Egress IP only by ARP, so replies depend on the holder's announcements.
+const external = "external ext next=none"
+
+// maxEgressIPs is the annotation that limits the addresses of a node. With 0, it drains the node.
+const maxEgressIPs = "node.antrea.io/max-egress-ips"
 
 const pool = `
 	apiVersion: crd.antrea.io/v1beta1
@@ -79,7 +86,7 @@ var quickTimers = []string{"memberTimeout=4s", "memberRejoin=1s"}
 //	web-n1,other  web-n2         web-n3
 func cluster(settings ...string) *tank.Tank {
 	GinkgoHelper()
-	k := suite.Start(tank.Nodes(nodes...), tank.With(settings...)).AddExternal("ext")
+	k := suite.Start(tank.Nodes(nodes...), tank.With(settings...)).Do(external)
 	for _, node := range nodes {
 		k.CreatePod("default/web-"+node, node, selected)
 	}
@@ -97,45 +104,53 @@ func statusNode(k *tank.Tank) string {
 	return e.Status.EgressNode
 }
 
+func annotate(k *tank.Tank, node string) *tank.Tank   { return k.AnnotateNode(node, maxEgressIPs, "0") }
+func unannotate(k *tank.Tank, node string) *tank.Tank { return k.UnannotateNode(node, maxEgressIPs) }
+func unlabel(k *tank.Tank, node string) *tank.Tank    { return k.UnlabelNode(node, "egress") }
+
 // awaitFailover lets time pass until a node has taken an address over.
 func awaitFailover(k *tank.Tank, address, node string) {
 	GinkgoHelper()
-	moved := func() bool { return slices.Contains(k.Holders(address), node) && statusNode(k) == node }
-	Expect(k.AdvanceUntil(failover, moved)).To(BeTrue(), "%s has not taken %s over", node, address)
+	Expect(func() string { return statusNode(k) }).To(k.Within(failover, Equal(node)))
+	Expect(k.Holders(address)).To(ContainElement(node))
+}
+
+// leave matches a connection that leaves the cluster through a node and with an address.
+func leave(k *tank.Tank, address, holder string) types.GomegaMatcher {
+	m := tank.Experience("source=" + address + " via=" + holder)
+	if suite.Simulated() {
+		return m
+	}
+	// A real old holder may answer an ARP request after the new one's first announcement. The next one corrects it.
+	return k.Within(contested, m)
 }
 
 // expectLeaving expects the selected Pods to leave through a node and with an address, and the other Pod with the
 // address of its own node. It leaves out the Pods of the nodes that are down.
 func expectLeaving(k *tank.Tank, address, holder string, down ...string) {
 	GinkgoHelper()
-	if backend.Requested() != "" {
-		// A real old holder may answer an ARP request after the new one's first announcement. The next one corrects it.
-		outside := k.Settle().Connection("default/web-n1", "ext")
-		k.AdvanceUntil(contested, func() bool { return outside.Try().Verdict == "ok" })
-	}
+	Expect(k.Connection("default/other", "ext")).To(tank.ArriveFrom("node/n1"))
 	for _, node := range nodes {
 		if !slices.Contains(down, node) {
-			Expect(k.Connection("default/web-"+node, "ext")).To(tank.Experience("source=" + address + " via=" + holder))
+			Expect(k.Connection("default/web-"+node, "ext")).To(leave(k, address, holder))
 		}
 	}
-	Expect(k.Connection("default/other", "ext")).To(tank.ArriveFrom("node/n1"))
 	Expect(statusNode(k)).To(Equal(holder))
 }
 
-var _ = Describe("An Egress IP from a pool", func() {
+var _ = suite.Describe("An Egress IP from a pool", func() {
 	DescribeTable("moves to the other node",
 		func(cause func(k *tank.Tank, holder string) *tank.Tank) {
 			k := cluster().Apply(pool, web)
 			holder := k.Holder(ip)
 			expectLeaving(k, ip, holder)
 			cause(k, holder)
-			Expect(k.Holders(ip)).To(ConsistOf(standby(holder)))
+			Expect(k.Address(ip)).To(tank.BeHeldBy(standby(holder)))
 			expectLeaving(k, ip, standby(holder))
 		},
 		Entry("when its node is cordoned", (*tank.Tank).Cordon),
-		Entry("when its node loses the label", func(k *tank.Tank, node string) *tank.Tank {
-			return k.UnlabelNode(node, "egress")
-		}),
+		Entry("when its node loses the label", unlabel),
+		Entry("when its node gets the drain annotation", annotate),
 	)
 
 	DescribeTable("fails over when its node is powered off, and other Pods lose nothing",
@@ -149,7 +164,7 @@ var _ = Describe("An Egress IP from a pool", func() {
 			expectLeaving(k, address, standby(holder), holder)
 			Expect(other).To(tank.ArriveFrom("node/n1"))
 		},
-		Entry("with IPv4", suite.Core, "ip=v4", pool, ip),
+		Entry("with IPv4", harness.Core, "ip=v4", pool, ip),
 		Entry("with IPv6", "ip=v6", poolV6, "fd00:18::50"),
 	)
 
@@ -164,12 +179,12 @@ var _ = Describe("An Egress IP from a pool", func() {
 		expectLeaving(k, ip, standby(holder), holder)
 	})
 
-	It("moves long before the timeout when its agent stops gracefully", func() {
-		k := cluster("memberTimeout=10m").Apply(pool, web)
+	It("moves long before the timeout when its agent stops with leaveOnStop", func() {
+		k := cluster("memberTimeout=10m", "leaveOnStop=true").Apply(pool, web)
 		holder := k.Holder(ip)
 		k.StopAgent(holder)
 		awaitFailover(k, ip, standby(holder))
-		Expect(k.Holders(ip)).To(ConsistOf(standby(holder)))
+		Expect(k.Address(ip)).To(tank.BeHeldBy(standby(holder)))
 		expectLeaving(k, ip, standby(holder), holder)
 	})
 
@@ -179,15 +194,15 @@ var _ = Describe("An Egress IP from a pool", func() {
 		stream := k.Connection("default/web-n1", "ext").Stream("every=100ms")
 		k.RestartAgent(holder)
 		Expect(stream).To(tank.ArriveFrom(ip))
-		Expect(k.Holders(ip)).To(ConsistOf(holder))
+		Expect(k.Address(ip)).To(tank.BeHeldBy(holder))
 		expectLeaving(k, ip, holder)
 	})
 
-	It("is on no node while none may hold it, and Pods then leave with their node's address", func() {
-		k := cluster().Apply(pool, web)
+	It("is on no node while none may hold it, and without strictEgress Pods use their node's address", func() {
+		k := cluster("strictEgress=false").Apply(pool, web)
 		expectLeaving(k, ip, k.Holder(ip))
 		k.UnlabelNode("n2", "egress").UnlabelNode("n3", "egress")
-		Expect(k.Holders(ip)).To(BeEmpty())
+		Expect(k.Address(ip)).To(tank.BeHeldBy())
 		Expect(statusNode(k)).To(BeEmpty())
 		for _, node := range nodes {
 			Expect(k.Connection("default/web-"+node, "ext")).To(tank.ArriveFrom("node/" + node))
@@ -203,10 +218,37 @@ var _ = Describe("An Egress IP from a pool", func() {
 		awaitFailover(k, ip, standby(holder))
 		expectLeaving(k, ip, standby(holder), holder)
 		k.Heal()
-		// The same node wins as before the partition.
-		returned := func() bool { return slices.Equal(k.Holders(ip), []string{holder}) && statusNode(k) == holder }
-		Expect(k.AdvanceUntil(2*failover, returned)).To(BeTrue(), "%s is not back on %s alone", ip, holder)
-		expectLeaving(k, ip, holder)
+		Expect(k.Address(ip)).To(k.Within(2*failover, tank.BeHeldBy("n2", "n3")))
+		k.Advance(contested)
+		expectLeaving(k, ip, k.Holder(ip))
+	})
+
+	DescribeTable("after a reboot of its first holder",
+		func(failback string, wanted func(first string) string) {
+			k := cluster(append([]string{failback}, quickTimers...)...).Apply(pool, web)
+			first := k.Holder(ip)
+			awaitFailover(k.PowerOff(first), ip, standby(first))
+			k.PowerOn(first).Settle().Advance(3 * time.Second)
+			Expect(k.Address(ip)).To(tank.BeHeldBy(wanted(first)))
+			expectLeaving(k, ip, wanted(first))
+		},
+		Entry("stays with the second", "failback=false", standby),
+		Entry("returns with failback", "failback=true", func(first string) string { return first }),
+	)
+
+	It("keeps a selected Pod silent with strictEgress, while no node may hold it", func() {
+		k := cluster("strictEgress=true").Apply(pool, web)
+		stream := k.Connection("default/web-n1", "ext").Stream("every=100ms")
+		k.UnlabelNode("n2", "egress").UnlabelNode("n3", "egress")
+		Expect(k.Connection("default/web-n1", "ext")).To(tank.BeDropped())
+		Expect(k.Connection("default/other", "ext")).To(tank.ArriveFrom("node/n1"))
+		Expect(stream).To(tank.OnlyArriveFrom(ip))
+	})
+
+	It("moves to a node that joins the pool later", func() {
+		k := cluster().Apply(pool, web).Settle().AddNode("n4", mayHold).Settle().Cordon("n2").Cordon("n3")
+		awaitFailover(k, ip, "n4")
+		expectLeaving(k, ip, "n4")
 	})
 
 	It("is used by a Pod only while the Pod has the label", func() {
@@ -225,11 +267,11 @@ var _ = Describe("An Egress IP from a pool", func() {
 		Expect(k.Connection("default/other", "ext")).To(tank.ArriveFrom(staticIP))
 		k.Delete(web)
 		Expect(k.Connection("default/web-n1", "ext")).To(tank.ArriveFrom(staticIP))
-		Expect(k.Holders(ip)).To(BeEmpty())
+		Expect(k.Address(ip)).To(tank.BeHeldBy())
 	})
 })
 
-var _ = Describe("A static Egress IP", func() {
+var _ = suite.Describe("A static Egress IP", func() {
 	It("follows the administrator from node to node, and Pods' traffic is dropped in between", func() {
 		k := cluster().Apply(static)
 		for _, node := range []string{"n1", "n3", "n1"} {

@@ -1,56 +1,135 @@
 package egress
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
 	. "github.com/onsi/ginkgo/v2"
 	. "github.com/onsi/gomega"
 
-	"towtank/scenarios/suites/internal/suite"
+	"towtank/internal/backend"
+	"towtank/scenarios/suites/internal/harness"
 	"towtank/tank"
+	"towtank/tank/suite"
 )
 
-// Each change takes the address from its holder, and then repairs that node. A move breaks the connections that are
-// being opened at that moment, so the selected Pod may lose some. But none may leave with another address.
-var _ = It("Replay: Pods keep their Egress IP while it moves", suite.Core, Label("replay"), SpecPriority(1), func() {
-	k, replay := cluster(quickTimers...).Apply(pool, web), suite.NewReplay()
-	withEgress := k.Connection("default/web-n1", "ext").Stream("every=100ms")
-	without := k.Connection("default/other", "ext").Stream("every=100ms")
+// outage is a way to take a node out of the pool, with its repair.
+type outage struct {
+	name        string
+	begin, end  func(k *tank.Tank, node string) *tank.Tank
+	endsTheNode bool // its Pods cannot use the Egress meanwhile
+}
 
-	drain := func() {
-		node := k.Holder(ip)
-		By("draining " + node)
-		k.Cordon(node).DeletePod("default/web-" + node)
-		Expect(k.Holders(ip)).To(ConsistOf(standby(node)))
-		expectLeaving(k, ip, standby(node), node)
-		k.Uncordon(node).CreatePod("default/web-"+node, node, selected)
+var outages = []outage{
+	{"cordoning", (*tank.Tank).Cordon, (*tank.Tank).Uncordon, false},
+	{"annotating", annotate, unannotate, false},
+	{"unlabelling", unlabel, func(k *tank.Tank, node string) *tank.Tank { return k.LabelNode(node, mayHold) }, false},
+	{"killing the agent of", (*tank.Tank).KillAgent, (*tank.Tank).StartAgent, true},
+	{"powering off", (*tank.Tank).PowerOff, (*tank.Tank).PowerOn, true},
+}
+
+// moving is an Egress whose pool has all nodes but n1. One of them always stays healthy.
+type moving struct {
+	k      *tank.Tank
+	replay *suite.Replay
+
+	holder  string            // at the last check
+	healthy []string          // since the last check
+	out     map[string]outage // by node
+	extra   int               // the number of the Pod that is replaced again and again
+	picked  bool              // whether the Egress selects that Pod
+	open    []tank.Socket
+	port    int // their source port
+}
+
+// takeOut returns a change that hits the holder, or else another healthy node.
+func (m *moving) takeOut(o outage) func() {
+	return func() {
+		if len(m.healthy) == 1 {
+			m.repair()
+			m.check()
+		}
+		node := m.holder
+		if !slices.Contains(m.healthy, node) {
+			node = suite.Pick(m.replay, m.healthy...)
+		}
+		By(o.name + " " + node)
+		m.healthy, m.out[node] = slices.DeleteFunc(m.healthy, func(n string) bool { return n == node }), o
+		o.begin(m.k, node)
 	}
-	relabel := func() {
-		node := k.Holder(ip)
-		By("removing the label of " + node)
-		k.UnlabelNode(node, "egress")
-		Expect(k.Holders(ip)).To(ConsistOf(standby(node)))
-		expectLeaving(k, ip, standby(node))
-		k.LabelNode(node, mayHold)
-	}
-	death := func(what string, fail, repair func(node string) *tank.Tank, wait time.Duration) func() {
-		return func() {
-			node := k.Holder(ip)
-			By(what + node)
-			fail(node)
-			awaitFailover(k, ip, standby(node))
-			k.Advance(wait)
-			expectLeaving(k, ip, standby(node), node)
-			repair(node)
-			back := func() bool { return slices.Equal(k.Holders(ip), []string{node}) && statusNode(k) == node }
-			Expect(k.AdvanceUntil(failover, back)).To(BeTrue(), "%s has not returned to %s", ip, node)
+}
+
+func (m *moving) repair() {
+	for _, node := range suite.Nodes() {
+		if o, is := m.out[node]; is {
+			By("repairing " + node)
+			delete(m.out, node)
+			o.end(m.k, node)
 		}
 	}
-	replay.Play(func() { expectLeaving(k, ip, k.Holder(ip)) }, drain, relabel,
-		death("killing the agent of ", k.KillAgent, k.StartAgent, contested),
-		death("powering off ", k.PowerOff, k.PowerOn, time.Millisecond))
+}
 
-	Expect(withEgress).To(tank.OnlyArriveFrom(ip))
-	Expect(without).To(tank.ArriveFrom("node/n1"))
+func (m *moving) extraPod() string { return fmt.Sprint("default/extra", m.extra) }
+
+// replacePod replaces a Pod with one that has its address, and that the Egress selects only if it did not before.
+func (m *moving) replacePod() {
+	m.k.DeletePod(m.extraPod())
+	m.extra, m.picked = m.extra+1, !m.picked
+	m.k.CreatePod(m.extraPod(), "n1", tank.Labels{"app": map[bool]string{true: "web", false: "other"}[m.picked]},
+		tank.PodIP("10.10.1.200"))
+}
+
+func (m *moving) check() {
+	k := m.k
+	m.healthy = slices.DeleteFunc(suite.Nodes()[1:], func(node string) bool { return m.out[node].name != "" })
+	k.Advance(time.Second).SettleWithin(2 * time.Minute)
+	inStatus := func() string { return statusNode(k) }
+	Expect(inStatus).To(k.Within(failover, BeElementOf(m.healthy)))
+	k.Advance(contested).Settle()
+	m.holder = inStatus()
+	Expect(m.holder).To(BeElementOf(m.healthy))
+
+	throughHolder := leave(k, ip, m.holder)
+	if len(k.Holders(ip)) > 1 { // the node of a dead agent answers ARP requests too, until the next announcement
+		throughHolder = k.Within(contested, tank.Experience("source="+ip+" via="+m.holder))
+	}
+	for _, node := range suite.Nodes() {
+		if !m.out[node].endsTheNode {
+			Expect(k.Connection("default/web-"+node, "ext")).To(throughHolder)
+		}
+	}
+	suite.ExpectEach(m.open, throughHolder)
+	if backend.LacksKernelDatapath() { // there a real TCP connection does not survive a return to a former holder
+		m.port++
+		m.open = openBoth(k, "default/web-n1", m.port)
+	}
+	source := map[bool]string{true: ip, false: "node/n1"}[m.picked]
+	Expect(k.Connection(m.extraPod(), "ext:8080/udp", "sport=3100")).To(tank.ArriveFrom(source))
+}
+
+// A move breaks the connections that are being opened at that moment, so the selected Pod may lose some. But none may
+// leave with another address, and those that are open continue.
+var _ = suite.Describe("Replay:", harness.Core, Label("replay"), SpecPriority(1), func() {
+	It("Pods keep their Egress IP while it moves", func() {
+		k := suite.Start(tank.Nodes(suite.Nodes()...), tank.With(quickTimers...)).Do(external)
+		m := &moving{k: k, replay: suite.NewReplay(k), out: map[string]outage{}, port: 3000}
+		for _, node := range suite.Nodes() {
+			k.CreatePod("default/web-"+node, node, selected).LabelNode(node, mayHold)
+		}
+		k.UnlabelNode("n1", "egress").CreatePod("default/other", "n1").CreatePod(m.extraPod(), "n1").Apply(pool, web)
+		m.open = openBoth(k, "default/web-n1", m.port)
+		withEgress := k.Connection("default/web-n1", "ext").Stream("every=500ms")
+		without := k.Connection("default/other", "ext").Stream("every=500ms")
+
+		changes := []func(){m.repair, m.repair, m.replacePod, func() { k.RestartAgent("n1") }}
+		for _, o := range outages {
+			changes = append(changes, m.takeOut(o))
+		}
+		m.check()
+		m.replay.Play(m.check, changes...)
+
+		Expect(withEgress).To(tank.OnlyArriveFrom(ip))
+		Expect(without).To(tank.ArriveFrom("node/n1"))
+	})
 })

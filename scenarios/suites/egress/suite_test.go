@@ -5,7 +5,7 @@ package egress
 import (
 	"testing"
 
-	"towtank/scenarios/suites/internal/suite"
+	"towtank/scenarios/suites/internal/harness"
 )
 
-func TestEgressMigration(t *testing.T) { suite.Run(t, "Egress migration") }
+func TestEgressMigration(t *testing.T) { harness.Run(t, "Egress migration") }

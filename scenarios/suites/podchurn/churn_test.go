@@ -9,8 +9,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"towtank/scenarios/suites/internal/suite"
+	"towtank/scenarios/suites/internal/harness"
 	"towtank/tank"
+	"towtank/tank/suite"
 )
 
 // cluster is two nodes, an external host, and a Pod that stays on each node.
@@ -20,17 +21,20 @@ func cluster(settings ...string) *tank.Tank {
 	return k.CreatePod("default/s1", "n1").CreatePod("default/s2", "n2").Settle()
 }
 
-// expectWired expects a Pod to reach both nodes' Pods and the outside, and to be reached.
+// expectWired expects a Pod to reach both nodes' Pods and the outside, and Pods and nodes to reach it.
 func expectWired(k *tank.Tank, pod string, options ...string) {
 	GinkgoHelper()
 	for _, peer := range []string{"default/s1", "default/s2"} {
 		Expect(k.Connection(pod, peer, options...)).To(tank.ArriveFrom(pod))
 		Expect(k.Connection(peer, pod, options...)).To(tank.BeAnsweredBy(pod))
 	}
+	for _, node := range []string{"node/n1", "node/n2"} {
+		Expect(k.Connection(node, pod, options...)).To(tank.BeAnsweredBy(pod))
+	}
 	Expect(k.Connection(pod, "ext", options...)).To(tank.BeAnswered())
 }
 
-var _ = Describe("A new Pod", func() {
+var _ = suite.Describe("A new Pod", func() {
 	DescribeTable("reaches all others, and is reached",
 		func(setting string, families ...string) {
 			k := cluster(setting).CreatePod("default/a", "n1").CreatePod("default/b", "n2")
@@ -39,7 +43,7 @@ var _ = Describe("A new Pod", func() {
 				expectWired(k, "default/b", "family="+family)
 			}
 		},
-		Entry("in both IP families", suite.Core, "ip=dual", "v4", "v6"),
+		Entry("in both IP families", harness.Core, "ip=dual", "v4", "v6"),
 		Entry("without tunnels", "traffic=noEncap", "v4"),
 	)
 
@@ -118,7 +122,7 @@ var _ = Describe("A new Pod", func() {
 	})
 })
 
-var _ = Describe("A deleted Pod", func() {
+var _ = suite.Describe("A deleted Pod", func() {
 	It("leaves no flow behind, even if the agent was down", func() {
 		k := cluster().CreatePod("default/a", "n1", tank.PodIP("10.10.1.200")).CreatePod("default/b", "n1")
 		Expect(k.Read("dump n1 switch")).To(ContainSubstring("10.10.1.200"))
@@ -129,17 +133,19 @@ var _ = Describe("A deleted Pod", func() {
 	})
 })
 
-var _ = DescribeTable("A running Pod has its network again",
-	func(fault func(*tank.Tank)) {
-		k := cluster().CreatePod("default/a", "n1")
-		expectWired(k, "default/a")
-		fault(k)
-		expectWired(k, "default/a")
-	},
-	Entry("after Open vSwitch has restarted", func(k *tank.Tank) { k.RestartOVS("n1") }),
-	Entry("after its node has rebooted", func(k *tank.Tank) {
-		k.PowerOff("n1")
-		Expect(k.Connection("default/s2", "default/a")).To(tank.BeDropped())
-		k.Advance(2 * time.Second).PowerOn("n1")
-	}),
-)
+var _ = suite.Describe("A running Pod", func() {
+	DescribeTable("has its network again",
+		func(fault func(*tank.Tank)) {
+			k := cluster().CreatePod("default/a", "n1")
+			expectWired(k, "default/a")
+			fault(k)
+			expectWired(k, "default/a")
+		},
+		Entry("after Open vSwitch has restarted", func(k *tank.Tank) { k.RestartOVS("n1") }),
+		Entry("after its node has rebooted", func(k *tank.Tank) {
+			k.PowerOff("n1")
+			Expect(k.Connection("default/s2", "default/a")).To(tank.BeDropped())
+			k.Advance(2 * time.Second).PowerOn("n1")
+		}),
+	)
+})

@@ -4,116 +4,159 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	. "github.com/onsi/ginkgo/v2"
 	. "github.com/onsi/gomega"
 
-	"towtank/scenarios/suites/internal/suite"
+	"towtank/scenarios/suites/internal/harness"
 	"towtank/tank"
+	"towtank/tank/suite"
 )
-
-const onlyClients = `
-	apiVersion: networking.k8s.io/v1
-	kind: NetworkPolicy
-	metadata: {name: only-clients}
-	spec:
-	  podSelector: {matchLabels: {role: db}}
-	  ingress: [{from: [{podSelector: {matchLabels: {role: client}}}]}]
-`
 
 // churn has the Pods that come and go, by name.
 type churn struct {
 	k       *tank.Tank
-	replay  suite.Replay
-	pods    map[string]pod
+	replay  *suite.Replay
+	nodes   []string // the k-th has the Pod CIDR 10.10.k.0/24
+	pods    map[string]*pod
 	created int
-	last    string // the Pod that was last created or changed
 }
 
-type pod struct{ role, node, ip string }
+type pod struct {
+	role    string
+	node    int // an index of nodes
+	ip      string
+	checked bool          // since it has last changed
+	open    []tank.Socket // to the db, if it is a client
+}
 
 var roles = []string{"client", "stranger", "db"}
 
-func (c *churn) create(p pod) {
+func (c *churn) create(name string, p pod) {
+	By(fmt.Sprintf("creating %s as a %s at %s", name, p.role, p.ip))
+	c.pods[name] = &pod{role: p.role, node: p.node, ip: p.ip}
+	c.k.CreatePod(name, c.nodes[p.node], tank.Labels{"role": p.role}, tank.PodIP(p.ip))
+}
+
+func (c *churn) newName() string {
 	c.created++
-	c.last = fmt.Sprint("default/p", c.created)
-	By(fmt.Sprintf("creating %s as a %s at %s", c.last, p.role, p.ip))
-	c.pods[c.last] = p
-	c.k.CreatePod(c.last, p.node, tank.Labels{"role": p.role}, tank.PodIP(p.ip))
+	return fmt.Sprint("default/p", c.created)
 }
 
-func (c *churn) add(role string) {
-	node := suite.Pick(c.replay, 1, 2)
-	c.create(pod{role, fmt.Sprint("n", node), fmt.Sprintf("10.10.%d.%d", node, 100+c.created)})
+// newPod returns a Pod with an address that none has had.
+func (c *churn) newPod(role string, node int) pod {
+	c.created++
+	return pod{role: role, node: node, ip: fmt.Sprintf("10.10.%d.%d", node+1, 100+c.created)}
 }
 
-func (c *churn) pick() string { return suite.Pick(c.replay, slices.Sorted(maps.Keys(c.pods))...) }
+func (c *churn) add() {
+	c.create(c.newName(), c.newPod(suite.Pick(c.replay, roles...), c.replay.IntN(len(c.nodes))))
+}
 
-func (c *churn) remove() pod {
-	name := c.pick()
+func (c *churn) names() []string { return slices.Sorted(maps.Keys(c.pods)) }
+
+func (c *churn) remove() (string, pod) {
+	name := suite.Pick(c.replay, c.names()...)
 	By("deleting " + name)
 	p := c.pods[name]
 	delete(c.pods, name)
-	c.k.DeletePod(name).Settle()
-	c.last = c.pick()
-	return p
+	c.k.DeletePod(name)
+	return name, *p
 }
 
-func (c *churn) otherRole(p pod) pod {
-	p.role = roles[(slices.Index(roles, p.role)+1+c.replay.IntN(2))%len(roles)]
-	return p
+func (c *churn) otherRole(role string) string {
+	return roles[(slices.Index(roles, role)+1+c.replay.IntN(2))%len(roles)]
 }
 
 // replace gives a Pod's address to a new Pod, which must not inherit the old one's permissions.
-func (c *churn) replace() { c.create(c.otherRole(c.remove())) }
+func (c *churn) replace() {
+	_, p := c.remove()
+	p.role = c.otherRole(p.role)
+	c.create(c.newName(), p)
+}
+
+// move starts a Pod again under its name on the next node, as a StatefulSet does.
+func (c *churn) move() {
+	name, p := c.remove()
+	c.create(name, c.newPod(p.role, (p.node+1)%len(c.nodes)))
+}
 
 func (c *churn) relabel() {
-	c.last = c.pick()
-	c.pods[c.last] = c.otherRole(c.pods[c.last])
-	By("relabelling " + c.last + " as a " + c.pods[c.last].role)
-	c.k.LabelPod(c.last, tank.Labels{"role": c.pods[c.last].role})
+	name := suite.Pick(c.replay, c.names()...)
+	p := c.pods[name]
+	p.role, p.checked, p.open = c.otherRole(p.role), false, nil
+	By("relabelling " + name + " as a " + p.role)
+	c.k.LabelPod(name, tank.Labels{"role": p.role})
 }
 
 func (c *churn) restartAgent() {
-	node := suite.Pick(c.replay, "n1", "n2")
+	node := suite.Pick(c.replay, c.nodes...)
 	By("restarting the agent of " + node)
 	c.k.RestartAgent(node)
 }
 
-// check tests what must be allowed for all Pods, and what must be denied for the last one: on real nodes, each denied
-// connection takes a second.
-func (c *churn) check() {
-	for _, name := range slices.Sorted(maps.Keys(c.pods)) {
-		Expect(c.k.Connection("default/client", name)).To(tank.BeAnsweredBy(name))
-		toDB, fromStranger := c.k.Connection(name, "default/db"), c.k.Connection("default/stranger", name)
-		if c.pods[name].role == "client" {
-			Expect(toDB).To(tank.ArriveFrom(name))
-		} else if name == c.last {
-			Expect(toDB).To(tank.BeDenied())
-		}
-		if c.pods[name].role != "db" {
-			Expect(fromStranger).To(tank.BeAnsweredBy(name))
-		} else if name == c.last {
-			Expect(fromStranger).To(tank.BeDenied())
+// replaceNode does what an autoscaler does. The new machine has the Pod CIDR of the last node, and takes over its Pods.
+func (c *churn) replaceNode() {
+	last := len(c.nodes) - 1
+	old := c.nodes[last]
+	c.created++
+	c.nodes[last] = fmt.Sprint("spot", c.created)
+	By("replacing " + old + " with " + c.nodes[last])
+	c.k.RemoveNode(old).AddNode(c.nodes[last], tank.PodCIDR(fmt.Sprintf("10.10.%d.0/24", last+1)))
+	for _, name := range c.names() {
+		if p := c.pods[name]; p.node == last {
+			c.create(name, *p)
 		}
 	}
 }
 
-var _ = It("Replay: a policy holds while Pods come and go", suite.Core, Label("replay"), SpecPriority(1), func() {
-	k := suite.Start().Apply(onlyClients).CreatePod("default/db", "n1", tank.Labels{"role": "db"})
-	k.CreatePod("default/client", "n2", tank.Labels{"role": "client"}).CreatePod("default/stranger", "n2")
-	allowed := k.Connection("default/client", "default/db").Stream("every=100ms")
-	open := k.Connection("default/client", "default/db").Open()
-	denied := k.Connection("default/stranger", "default/db").Stream("every=100ms")
-
-	c := &churn{k: k, replay: suite.NewReplay(), pods: map[string]pod{}}
-	for _, role := range roles {
-		c.add(role)
+// check tests what must be allowed for all Pods, and what must be denied for those that have changed: on real nodes,
+// each denied connection takes a second.
+func (c *churn) check() {
+	c.k.SettleWithin(2 * time.Minute) // kubelet backs off if an ADD meets a restarting agent
+	for _, name := range c.names() {
+		p := c.pods[name]
+		Expect(c.k.Connection("default/client", name)).To(tank.BeAnsweredBy(name))
+		toDB, fromStranger := c.k.Connection(name, "default/db"), c.k.Connection("default/stranger", name)
+		if p.role == "client" {
+			Expect(toDB).To(tank.ArriveFrom(name))
+		} else if !p.checked {
+			Expect(toDB).To(tank.BeDenied())
+		}
+		if p.role != "db" {
+			Expect(fromStranger).To(tank.BeAnsweredBy(name))
+		} else if !p.checked {
+			Expect(fromStranger).To(tank.BeDenied())
+		}
+		if p.role == "client" && !p.checked {
+			p.open = []tank.Socket{toDB.Open(), c.k.Connection(name, "default/db:8080/udp").Open()}
+		}
+		suite.ExpectEach(p.open, tank.ArriveFrom(name))
+		p.checked = true
 	}
-	add := func() { c.add(suite.Pick(c.replay, roles...)) }
-	c.replay.Play(c.check, add, add, func() { c.remove() }, c.replace, c.replace, c.relabel, c.relabel, c.restartAgent)
+}
 
-	Expect(allowed).To(tank.ArriveFrom("default/client"))
-	Expect(open).To(tank.BeAnswered())
-	Expect(denied).To(tank.NeverArrive())
+var _ = suite.Describe("Replay:", harness.Core, Label("replay"), SpecPriority(1), func() {
+	It("a policy holds while Pods and nodes come and go", func() {
+		k := suite.Start(tank.Nodes(suite.Nodes()...)).Apply(onlyClients).CreatePod("default/db", "n1", dbRole)
+		k.CreatePod("default/client", "n2", clientRole).CreatePod("default/stranger", "n2")
+		allowed := k.Connection("default/client", "default/db").Stream("every=200ms")
+		flow := k.Connection("default/client", "default/db:8080/udp").Stream("every=200ms", "flow=one")
+		open := k.Connection("default/client", "default/db").Open()
+		denied := k.Connection("default/stranger", "default/db").Stream("every=200ms")
+
+		c := &churn{k: k, replay: suite.NewReplay(k), nodes: suite.Nodes(), pods: map[string]*pod{}}
+		for node := range c.nodes {
+			c.create(c.newName(), c.newPod(roles[node%len(roles)], node))
+		}
+		c.check()
+		c.replay.Play(c.check, c.add, c.add, func() { c.remove() }, c.replace, c.replace, c.move, c.relabel, c.relabel,
+			c.restartAgent, c.replaceNode)
+
+		Expect(allowed).To(tank.ArriveFrom("default/client"))
+		Expect(flow).To(tank.LoseNothing())
+		Expect(open).To(tank.BeAnswered())
+		Expect(denied).To(tank.NeverArrive())
+	})
 })

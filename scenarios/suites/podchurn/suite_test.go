@@ -5,7 +5,7 @@ package podchurn
 import (
 	"testing"
 
-	"towtank/scenarios/suites/internal/suite"
+	"towtank/scenarios/suites/internal/harness"
 )
 
-func TestPodChurn(t *testing.T) { suite.Run(t, "Pod churn") }
+func TestPodChurn(t *testing.T) { harness.Run(t, "Pod churn") }

@@ -9,12 +9,11 @@ import (
 	. "github.com/onsi/ginkgo/v2"
 	. "github.com/onsi/gomega"
 
-	"towtank/scenarios/spec"
-	"towtank/scenarios/suites/internal/suite"
 	"towtank/tank"
+	"towtank/tank/suite"
 )
 
-// variants are specs of one Service. Every one is reached from every other.
+// variants are specs of one Service.
 var variants = []struct{ name, spec, status string }{
 	{name: "plain", spec: selector + ", " + port80},
 	{name: "another port", spec: selector + ", ports: [{port: 81, targetPort: 8080}]"},
@@ -54,7 +53,8 @@ var variants = []struct{ name, spec, status string }{
 		status: "status: {loadBalancer: {ingress: [{ip: 192.0.2.11}]}}",
 	},
 	{name: "dual stack",
-		spec: "ipFamilyPolicy: RequireDualStack, ipFamilies: [IPv4, IPv6], clusterIPs: [10.96.0.100, 'fd00:96::100'], " + selector + ", " + port80},
+		spec: "ipFamilyPolicy: RequireDualStack, ipFamilies: [IPv4, IPv6], clusterIPs: [10.96.0.100, " +
+			"'fd00:96::100'], " + selector + ", " + port80},
 }
 
 func manifest(i int) string {
@@ -71,18 +71,24 @@ func state(k *tank.Tank) []string {
 	return slices.Sorted(strings.Lines(k.Read("dump n1 store") + k.Read("dump n2 store")))
 }
 
+// leadsTo reports whether this run updates one variant to another. It tries the next variant, and in the simulator a
+// third of the others, so three consecutive seeds try all pairs.
+func leadsTo(from, to int) bool {
+	inThisRun := suite.Simulated() && !testing.Short() && (from+to+int(GinkgoRandomSeed()))%3 == 0
+	return from != to && (from == (to+1)%len(variants) || inThisRun)
+}
+
 // The variants are split among specs, so that real nodes can run them in parallel.
 var _ = DescribeTable("Updating a Service gives what creating it gives", SpecPriority(1),
 	func(first, last int) {
-		k := suite.Start(tank.With("ip=dual", "loadBalancerMode=dsr")).AddExternal("ext")
+		k := suite.Start(tank.With(proxyAll, "ip=dual", "loadBalancerMode=dsr")).AddExternal("ext")
 		k.CreatePod("default/a", "n1", server...).CreatePod("default/b", "n2", server...)
 		for to := first; to <= last; to++ {
 			created := state(k.Apply(manifest(to)))
 			Expect(created).To(ContainElement(ContainSubstring(vip)))
 			k.Delete(manifest(to)).Settle()
 			for from := range variants {
-				// On the slower backends, and in a short run, one update leads to each variant.
-				if from == to || (spec.Elsewhere() || testing.Short()) && from != (to+1)%len(variants) {
+				if !leadsTo(from, to) {
 					continue
 				}
 				By("updating from " + variants[from].name + " to " + variants[to].name)

@@ -3,23 +3,28 @@ package services
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	. "github.com/onsi/ginkgo/v2"
 	. "github.com/onsi/gomega"
 
-	"towtank/scenarios/suites/internal/suite"
+	"towtank/scenarios/suites/internal/harness"
 	"towtank/tank"
+	"towtank/tank/suite"
 )
 
 // changing is a Service with the ports 80 and port. Port 80 is always there, and always has an endpoint.
 type changing struct {
 	k      *tank.Tank
-	replay suite.Replay
+	replay *suite.Replay
 
 	kind           string
 	port, oldPort  int
 	target         int // of both ports
 	endpoints      []string
+	ready          int         // how many of the first endpoints were ready at the last check
+	flow           tank.Socket // to the UDP port
+	terminating    []string    // these still serve their flows
 	createdServers int
 }
 
@@ -34,8 +39,8 @@ func (s *changing) apply() {
 	if s.kind == "LoadBalancer" {
 		status = "status: {loadBalancer: {ingress: [{ip: 192.0.2.10}]}}\n"
 	}
-	ports := fmt.Sprintf("[{name: fixed, port: 80, targetPort: %d%s}, {name: moving, port: %d, targetPort: %[1]d}]",
-		s.target, exposed, s.port)
+	ports := fmt.Sprintf("[{name: fixed, port: 80, targetPort: %d%s}, {name: moving, port: %d, targetPort: %[1]d}, "+
+		"{name: udp, port: 53, protocol: UDP, targetPort: 8080}]", s.target, exposed, s.port)
 	s.k.Apply(service("type: "+s.kind+", "+selector+", ports: "+ports) + status)
 }
 
@@ -58,30 +63,46 @@ func (s *changing) changeTarget() {
 
 func (s *changing) addEndpoint() {
 	s.createdServers++
-	pod, node := fmt.Sprint("default/server", s.createdServers), suite.Pick(s.replay, "n1", "n2", "n3")
+	pod, node := fmt.Sprint("default/server", s.createdServers), suite.Pick(s.replay, suite.Nodes()...)
 	By("creating " + pod + " on " + node)
 	s.k.CreatePod(pod, node, server...)
 	s.endpoints = append(s.endpoints, pod)
 }
 
-// removeEndpoint leaves the Pod running, as in a graceful shutdown.
-func (s *changing) removeEndpoint() string {
-	i := s.replay.IntN(len(s.endpoints))
-	pod := s.endpoints[i]
-	s.endpoints = slices.Delete(s.endpoints, i, i+1)
-	By("removing " + pod + " from the endpoints")
-	return pod
+// removeEndpoint returns a change that leaves the Pod running, as in a graceful shutdown.
+func (s *changing) removeEndpoint(remove func(pod string)) func() {
+	return func() {
+		if s.ready == 1 { // the others may still be starting
+			if len(s.endpoints) == 1 {
+				s.addEndpoint()
+			}
+			s.check()
+		}
+		i := s.replay.IntN(s.ready)
+		By("removing " + s.endpoints[i] + " from the endpoints")
+		remove(s.endpoints[i])
+		s.endpoints, s.ready = slices.Delete(s.endpoints, i, i+1), s.ready-1
+	}
+}
+
+func (s *changing) restartAgent() {
+	node := suite.Pick(s.replay, suite.Nodes()...)
+	By("restarting the agent of " + node)
+	s.k.RestartAgent(node)
 }
 
 func (s *changing) check() {
+	s.k.SettleWithin(2 * time.Minute) // kubelet backs off if an ADD meets a restarting agent
+	s.ready = len(s.endpoints)
 	var backends []string
 	for _, pod := range s.endpoints {
 		backends = append(backends, fmt.Sprint(pod, ":", s.target))
 	}
-	// With five endpoints, 100 connections miss one of them once in a billion runs.
-	Expect(s.k.Connection("default/c1", fmt.Sprint(vip, ":", s.port), "count=100")).To(tank.BeSpreadOver(backends...))
+	// With six endpoints, 130 connections miss one of them once in three billion runs.
+	Expect(s.k.Connection("default/c1", fmt.Sprint(vip, ":", s.port), "count=130")).To(tank.BeSpreadOver(backends...))
 	Expect(s.k.Connection("node/n2", vip+":80")).To(tank.BeAnsweredBy(backends...))
 	Expect(s.k.Connection("default/c2", fmt.Sprint(vip, ":", s.oldPort))).To(tank.BeRejected())
+	Expect(s.flow).To(tank.BeAnsweredBy(slices.Concat(s.endpoints, s.terminating)...))
 	if s.kind == "ClusterIP" {
 		Expect(s.k.Connection("ext", nodePort)).To(tank.BeRejected())
 	} else {
@@ -92,21 +113,33 @@ func (s *changing) check() {
 	}
 }
 
-var _ = It("Replay: a Service loses no connection while its ports, type and endpoints change",
-	suite.Core, Label("replay"), SpecPriority(1), func() {
-		k := cluster()
-		s := &changing{k: k, replay: suite.NewReplay(), kind: "ClusterIP", oldPort: 81, port: 82, target: 8080,
+var _ = suite.Describe("Replay:", harness.Core, Label("replay"), SpecPriority(1), func() {
+	It("a Service loses no connection while its ports, type and endpoints change", func() {
+		k := populate(suite.Start(tank.Nodes(suite.Nodes()...), tank.With(proxyAll)))
+		s := &changing{k: k, replay: suite.NewReplay(k), kind: "ClusterIP", oldPort: 81, port: 82, target: 8080,
 			endpoints: []string{"default/a", "default/b"}}
 		s.addEndpoint()
 		s.apply()
 		fromPod := k.Connection("default/c3", vip+":80").Stream("every=100ms")
 		fromNode := k.Connection("node/n1", vip+":80").Stream("every=100ms")
 		open := k.Connection("default/c2", vip+":80").Open()
+		s.flow = k.Connection("default/c1", vip+":53/udp").Open()
 
-		s.replay.Play(s.check, s.changeType, s.changeType, s.changePort, s.changeTarget, s.addEndpoint, s.addEndpoint,
-			func() { k.SetPodReady(s.removeEndpoint(), false) }, func() { k.UnlabelPod(s.removeEndpoint(), "app") })
+		terminate := func(pod string) {
+			k.TerminatePod(pod)
+			s.terminating = append(s.terminating, pod)
+		}
+		check := func() {
+			s.check()
+			Expect(open).To(tank.BeAnswered())
+		}
+		check()
+		s.replay.Play(check, s.changeType, s.changeType, s.changePort, s.changeTarget, s.restartAgent,
+			s.addEndpoint, s.addEndpoint, s.addEndpoint, s.removeEndpoint(terminate),
+			s.removeEndpoint(func(pod string) { k.SetPodReady(pod, false) }),
+			s.removeEndpoint(func(pod string) { k.UnlabelPod(pod, "app") }))
 
 		Expect(fromPod).To(tank.ArriveFrom("default/c3"))
 		Expect(fromNode).To(tank.LoseNothing())
-		Expect(open).To(tank.BeAnswered())
 	})
+})

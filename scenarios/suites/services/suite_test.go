@@ -5,7 +5,7 @@ package services
 import (
 	"testing"
 
-	"towtank/scenarios/suites/internal/suite"
+	"towtank/scenarios/suites/internal/harness"
 )
 
-func TestServiceUpdates(t *testing.T) { suite.Run(t, "Service updates") }
+func TestServiceUpdates(t *testing.T) { harness.Run(t, "Service updates") }

@@ -9,14 +9,18 @@ import (
 	"github.com/onsi/gomega/types"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"towtank/scenarios/suites/internal/suite"
+	"towtank/scenarios/suites/internal/harness"
 	"towtank/tank"
+	"towtank/tank/suite"
 )
 
 const (
-	selector = "selector: {app: web}"
-	port80   = "ports: [{port: 80, targetPort: 8080}]"
-	udp80    = "ports: [{port: 80, protocol: UDP, targetPort: 8080}]"
+	selector  = "selector: {app: web}"
+	port80    = "ports: [{port: 80, targetPort: 8080}]"
+	udp80     = "ports: [{port: 80, protocol: UDP, targetPort: 8080}]"
+	tcpAndUDP = "[{name: tcp, port: 80, targetPort: 8080}, {name: udp, port: 53, protocol: UDP, targetPort: 8080}]"
+	// proxyAll is for the specs whose clients are nodes or external hosts. The installation leaves those to kube-proxy.
+	proxyAll = "proxyAll=true"
 	vip      = "10.96.0.100"
 	// many connections miss one of two endpoints once in 500 million runs.
 	many = "count=30"
@@ -32,8 +36,12 @@ var server = []tank.PodOption{tank.Labels{"app": "web"}, tank.TCP(8080), tank.UD
 //	a,c1   b,c2   c3
 func cluster(settings ...string) *tank.Tank {
 	GinkgoHelper()
-	k := suite.Start(tank.Nodes("n1", "n2", "n3"), tank.With(settings...)).AddExternal("ext")
-	k.CreatePod("default/a", "n1", server...).CreatePod("default/b", "n2", server...)
+	return populate(suite.Start(tank.Nodes("n1", "n2", "n3"), tank.With(settings...)))
+}
+
+func populate(k *tank.Tank) *tank.Tank {
+	GinkgoHelper()
+	k.AddExternal("ext").CreatePod("default/a", "n1", server...).CreatePod("default/b", "n2", server...)
 	return k.CreatePod("default/c1", "n1").CreatePod("default/c2", "n2").CreatePod("default/c3", "n3")
 }
 
@@ -50,16 +58,20 @@ func patch(k *tank.Tank, json string) {
 
 func reachBoth() types.GomegaMatcher { return tank.BeSpreadOver("default/a", "default/b") }
 
-// expectInside expects the same of the connections of all kinds of clients in the cluster.
+// expectInside expects the same of the connections of all kinds of Pods, and with the released defaults of nodes too.
 func expectInside(k *tank.Tank, to string, matcher types.GomegaMatcher, options ...string) {
 	GinkgoHelper()
-	for _, from := range []string{"default/a", "default/c1", "default/c2", "default/c3", "node/n1", "node/n3"} {
+	clients := []string{"default/b", "default/c1", "default/c2", "default/c3"}
+	if suite.HasReleasedDefaults() {
+		clients = append(clients, "node/n1", "node/n3")
+	}
+	for _, from := range clients {
 		Expect(k.Connection(from, to, options...)).To(matcher)
 	}
 }
 
-var _ = Describe("A Service", func() {
-	It("serves a changed port or protocol, and rejects the old one", suite.Core, func() {
+var _ = suite.Describe("A Service", func() {
+	It("serves a changed port or protocol, and rejects the old one", harness.Core, func() {
 		k := cluster().Apply(service(selector + ", " + port80))
 		expectInside(k, vip+":80", reachBoth(), many)
 		k.Apply(service(selector + ", ports: [{port: 81, targetPort: 8080}]"))
@@ -80,7 +92,7 @@ var _ = Describe("A Service", func() {
 
 	It("moves its node port, and closes the old one", func() {
 		const spec = "type: NodePort, " + selector + ", ports: [{port: 80, targetPort: 8080, nodePort: %d}]"
-		k := cluster().Apply(service(fmt.Sprintf(spec, 30001)))
+		k := cluster(proxyAll).Apply(service(fmt.Sprintf(spec, 30001)))
 		Expect(k.Connection("ext", "node/n3:30001", many)).To(reachBoth())
 		stream := k.Connection("default/c3", vip+":80").Stream("every=100ms")
 		k.Apply(service(fmt.Sprintf(spec, 30002)))
@@ -114,7 +126,7 @@ var _ = Describe("A Service", func() {
 	DescribeTable("uses only local endpoints while its external policy is Local",
 		func(affinity string) {
 			const spec = "type: NodePort, " + selector + ", " + port80
-			k := cluster().Apply(service(spec + ", sessionAffinity: " + affinity))
+			k := cluster(proxyAll).Apply(service(spec + ", sessionAffinity: " + affinity))
 			at := func(node string) tank.Connection {
 				return k.Connection("ext", "nodeport/"+node+"/default/web", "count=6")
 			}
@@ -143,7 +155,7 @@ var _ = Describe("A Service", func() {
 	})
 
 	It("replaces one load-balancer address, and the other loses nothing", func() {
-		k := cluster().Apply(service("type: LoadBalancer, "+selector+", "+port80) +
+		k := cluster(proxyAll).Apply(service("type: LoadBalancer, "+selector+", "+port80) +
 			"status: {loadBalancer: {ingress: [{ip: 192.0.2.10}, {ip: 192.0.2.11}]}}\n")
 		Expect(k.Connection("ext", "192.0.2.11:80")).To(tank.BeAnswered())
 		stream := k.Connection("ext", "192.0.2.10:80").Stream("every=100ms")
@@ -154,7 +166,7 @@ var _ = Describe("A Service", func() {
 	})
 
 	It("narrows and widens its source ranges", func() {
-		k := cluster().Do("external far ip=172.18.5.5").Apply(service("type: LoadBalancer, "+selector+", "+port80) +
+		k := cluster(proxyAll).Do("external far ip=172.18.5.5").Apply(service("type: LoadBalancer, "+selector+", "+port80) +
 			"status: {loadBalancer: {ingress: [{ip: 192.0.2.10}]}}\n")
 		near, far := k.Connection("ext", "lb/default/web"), k.Connection("far", "lb/default/web")
 		Expect(far).To(tank.BeAnswered())
@@ -166,8 +178,33 @@ var _ = Describe("A Service", func() {
 		Expect(near).To(tank.BeAnswered())
 	})
 
-	It("goes through all types without losing a connection to its ClusterIP", func() {
+	It("is left alone while it names another proxy", func() {
 		k := cluster().Apply(service(selector + ", " + port80))
+		patch(k, `{"metadata":{"labels":{"service.kubernetes.io/service-proxy-name":"mesh"}}}`)
+		Expect(k.Connection("default/c3", vip+":80")).To(tank.BeDropped())
+		patch(k, `{"metadata":{"labels":null}}`)
+		expectInside(k, vip+":80", reachBoth(), many)
+	})
+
+	It("with the external policy Local still serves Pods of a node without an endpoint", func() {
+		k := cluster(proxyAll).Apply(service(fmt.Sprintf(localBalancer, 32000)) +
+			"status: {loadBalancer: {ingress: [{ip: 192.0.2.10}]}}\n")
+		Expect(k.Connection("ext", "192.0.2.10:80", "next=n3")).To(tank.BeDropped())
+		for _, to := range []string{vip + ":80", "192.0.2.10:80", "node/n3:30080"} {
+			Expect(k.Connection("default/c3", to, many)).To(reachBoth())
+		}
+	})
+
+	It("is gone if it was deleted while the agent was down", func() {
+		k := cluster(proxyAll).Apply(service(fmt.Sprintf(localBalancer, 32000)))
+		Expect(k.Connection("ext", "node/n1:30080")).To(tank.BeAnswered())
+		k.KillAgent("n1").Delete(service(selector)).Advance(time.Second).StartAgent("n1")
+		Expect(k.Connection("default/c1", vip+":80")).To(tank.BeDropped())
+		Expect(k.Connection("ext", "node/n1:30080")).To(tank.BeRejected())
+	})
+
+	It("goes through all types without losing a connection to its ClusterIP", func() {
+		k := cluster(proxyAll).Apply(service(selector + ", " + port80))
 		web := k.Connection("default/c3", vip+":80")
 		stream, open := web.Stream("every=100ms"), web.Open()
 		for _, t := range []string{"NodePort", "LoadBalancer", "NodePort", "ClusterIP", "LoadBalancer", "ClusterIP"} {
@@ -202,7 +239,7 @@ var _ = Describe("A Service", func() {
 
 	DescribeTable("is served in its new form if it changed while the agent was",
 		func(end func(*tank.Tank, string) *tank.Tank) {
-			k := cluster().Apply(service("type: NodePort, " + selector + ", " + port80))
+			k := cluster(proxyAll).Apply(service("type: NodePort, " + selector + ", " + port80))
 			Expect(k.Connection("default/c1", vip+":80")).To(tank.BeAnswered())
 			end(k, "n1").Apply(service("type: NodePort, externalTrafficPolicy: Local, " + selector +
 				", ports: [{port: 81, targetPort: 8080}]"))

@@ -1,6 +1,6 @@
 //go:build towtank_real
 
-package suite
+package harness
 
 import "towtank/e2e/suites"
 

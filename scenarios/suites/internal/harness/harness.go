@@ -1,0 +1,50 @@
+// Package harness has what Towtank's own Ginkgo suites need besides package [towtank/tank/suite]: the real backends,
+// and runs with planted bugs.
+package harness
+
+import (
+	"os"
+	"runtime/debug"
+	"testing"
+
+	"github.com/onsi/ginkgo/v2"
+	"github.com/onsi/gomega"
+
+	"towtank/internal/ground/mutant"
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+	"towtank/scenarios/spec"
+	"towtank/tank/suite"
+)
+
+// Core labels the specs that CI runs on real nodes.
+var Core = ginkgo.Label("core")
+
+// Run runs the specs of a package on the backend that TOWTANK_BACKEND names.
+func Run(t *testing.T, name string) {
+	if os.Getenv(mutant.Variable) != "" {
+		leaveToAssertions(t)
+	}
+	if os.Getenv("GOGC") == "" { // this saves a third of the time
+		defer debug.SetGCPercent(debug.SetGCPercent(400))
+	}
+	suite.Run(t, name)
+}
+
+// leaveToAssertions prepares a run with a planted bug. It turns the invariants off, because they would find the bug
+// first, and marks each failure of a Gomega assertion in the report.
+func leaveToAssertions(t *testing.T) {
+	if !suite.Simulated() {
+		t.Fatalf("%s works only in the simulator", mutant.Variable)
+	}
+	spec.On(func(f *lang.File, o scenarios.Options, observer scenarios.Observer) (scenarios.End, error) {
+		o.NoInvariants = true
+		return scenarios.Run(f, o, observer)
+	}, true)
+	ginkgo.BeforeSuite(func() {
+		gomega.RegisterFailHandler(func(message string, callerSkip ...int) {
+			ginkgo.AddReportEntry(mutant.Assertion)
+			suite.Fail(message, append(callerSkip, 0)[0]+1)
+		})
+	})
+}
