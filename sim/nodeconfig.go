@@ -115,7 +115,7 @@ func (n *Node) config() *config.Config {
 	c.Thresholds, c.FlowLog = o.Thresholds, o.FlowLog
 	c.Encryption, c.ClusterCIDRs = n.encryption.running, ClusterCIDRsWith(n.encryption.running, o.ClusterCIDRs)
 	c.Resolvers, c.MinDomainTTL, c.ResolveNames = o.Resolvers, o.MinDomainTTL, o.ResolveNames
-	c.NoFailback, c.StrictEgress = o.NoFailback, o.StrictEgress
+	c.NoFailback, c.StrictEgress, c.HostRulesFirst = o.NoFailback, o.StrictEgress, o.HostRulesFirst
 	c.UsePorts(n.ports())
 	for _, s := range o.ServiceCIDRs {
 		if (s.Addr().Is6() && o.V6) || (!s.Addr().Is6() && o.V4) {

@@ -39,6 +39,7 @@ type Options struct {
 	MaxEgressIPsPerNode  int // default 255; -1 for none
 	NoFailback           bool
 	StrictEgress         bool
+	HostRulesFirst       bool
 	NoLeaveOnStop        bool
 	NoTuneConntrack      bool
 	SkipServices         []string

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"towtank/internal/backend"
+	"towtank/internal/plugin/defaults"
 )
 
 // kernelDatapath is the one option of the installation that not every backend has.
@@ -13,11 +14,11 @@ const kernelDatapath = "datapath=kernel"
 // installation has the cluster options in which the documented installation differs from a scenario without options.
 // TestInstalledIsAsDocumented compares it with the README and the chart.
 var installation = []string{
-	kernelDatapath, "proxyAll=false", "leaveOnStop=false", "failback=false", "strictEgress=true",
+	kernelDatapath, "proxyAll=false", "leaveOnStop=false", "defaults=" + defaults.Latest,
 }
 
 // Installed configures the cluster as the documented installation does: it has the kernel datapath, the chart's
-// settings, failback=false and strictEgress=true. [With] overrides single options.
+// settings, and the recommended ones of defaults=0.5. [With] overrides single options.
 //
 // That installation leaves node ports, and connections from nodes to Services, to kube-proxy, which does not run here.
 // A test that needs them adds With("proxyAll=true").

@@ -51,6 +51,8 @@ type Config struct {
 	NoFailback bool `json:",omitempty"`
 	// StrictEgress keeps the Pods of an Egress that has no holder from leaving with another address.
 	StrictEgress bool `json:",omitempty"`
+	// HostRulesFirst applies the host's own rules in the iptables chain FORWARD to Pod traffic.
+	HostRulesFirst bool `json:",omitempty"`
 	// DropAntreaProtection lets the agent replace Antrea's flows even if policies or encryption end with them.
 	DropAntreaProtection bool `json:",omitempty"`
 	// FlowLog says which connections are logged: dropped or all. Any other allowed value means none.

@@ -34,7 +34,7 @@ const (
 	bandTracked    = 150 // raw: exceptions to the next
 	bandDirect     = 200 // raw: direct server return
 	bandForged     = 30  // filter: what other machines send in the name of a Pod of this node
-	bandFrequent   = 40  // filter: what most packets match, see acceptEarly
+	bandFrequent   = 40  // filter: what most packets match, and later rules would accept too
 	bandNodes      = 50  // filter, nat: what only nodes may reach
 	bandMarkMAC    = 100 // mangle: source MAC to mark
 	bandSave       = 200 // mangle: mark to and from the connection
@@ -79,10 +79,12 @@ func toPort(proto string, port uint16) string {
 }
 
 // hook adds a chain of ours, and the jump to it from a built-in one.
-func hook(l *List, f host.Family, table, builtin, name string) {
+func hook(l *List, f host.Family, table, builtin, name string) { hookAt(l, f, table, builtin, name, 0) }
+
+func hookAt(l *List, f host.Family, table, builtin, name string, priority int) {
 	c, err := host.NewChain(f, table, name)
 	Add(l, c, err)
-	jump, err := host.NewJump(f, table, builtin, name, 0)
+	jump, err := host.NewJump(f, table, builtin, name, priority)
 	Add(l, jump, err)
 }
 
@@ -184,7 +186,6 @@ func (n *Node) netfilter(l *List, v6 bool) {
 	hook(l, f, "nat", "POSTROUTING", chainEgress)
 	hook(l, f, "nat", "POSTROUTING", chainPostrouting)
 	hook(l, f, "filter", "INPUT", chainInput)
-	hook(l, f, "filter", "FORWARD", chainForward)
 	for _, of := range []struct {
 		name string
 		typ  host.SetType
@@ -238,7 +239,11 @@ func (n *Node) netfilter(l *List, v6 bool) {
 	rule(l, v6, "nat", chainPostrouting, bandOurs, "-o %s %s -j ACCEPT", n.Cfg.ToHost.Name, unmarked)
 	rule(l, v6, "nat", chainPostrouting, bandOurs, "%s -m set --match-set %s dst -j ACCEPT", unmarked,
 		setName(setPods, v6))
-	n.acceptEarly(l, v6)
+	n.forward(l, v6)
+	if n.Cfg.HasTunnel() {
+		rule(l, v6, "filter", chainInput, bandFrequent, "! -i %s %s -j ACCEPT", n.Cfg.ToHost.Name,
+			toPort("udp", n.Cfg.TunnelPort()))
+	}
 	n.betweenNodes(l, v6)
 	n.untrackedTunnels(l, v6)
 	n.dsrHost(l, v6)
@@ -251,30 +256,6 @@ func (n *Node) netfilter(l *List, v6 bool) {
 		rule(l, v6, "filter", chainInput, bandOurs, "%s", ping) // by which others tell a dead node from a silent agent
 	}
 	n.masquerade(l, v6, podCIDR)
-	// What the kernel does not know as a connection is not translated: it would leave with the address of a Pod, or
-	// with one that exists only between bridge and host.
-	for _, src := range fromPods(v6) {
-		rule(l, v6, "filter", chainForward, bandClosed-bandMasquerade,
-			"-i %s -m conntrack --ctstate INVALID %s -m set ! --match-set %s dst -j DROP", n.Cfg.ToHost.Name, src,
-			setName(setPods, v6))
-	}
-	rule(l, v6, "filter", chainForward, bandMasquerade, "-i %s -j ACCEPT", n.Cfg.ToHost.Name)
-	rule(l, v6, "filter", chainForward, bandMasquerade, "-o %s -j ACCEPT", n.Cfg.ToHost.Name)
-	// Without a tunnel answers to Pods of other nodes pass by, from link to link.
-	rule(l, v6, "filter", chainForward, bandMasquerade, "-m set --match-set %s src -j ACCEPT", setName(setPods, v6))
-	rule(l, v6, "filter", chainForward, bandMasquerade, "-m set --match-set %s dst -j ACCEPT", setName(setPods, v6))
-}
-
-// acceptEarly accepts the most frequent packets at the top of their chains, because a packet pays for every rule that
-// it passes. Later rules would accept them too. A rule that may drop one of them needs a band before bandFrequent.
-func (n *Node) acceptEarly(l *List, v6 bool) {
-	gateway := n.Cfg.ToHost.Name
-	rule(l, v6, "filter", chainForward, bandFrequent, "-i %s -m conntrack --ctstate ESTABLISHED -j ACCEPT", gateway)
-	rule(l, v6, "filter", chainForward, bandFrequent, "! -i %s -o %[1]s -j ACCEPT", gateway)
-	if n.Cfg.HasTunnel() {
-		rule(l, v6, "filter", chainInput, bandFrequent, "! -i %s %s -j ACCEPT", gateway,
-			toPort("udp", n.Cfg.TunnelPort()))
-	}
 }
 
 // saveMark has conntrack keep the mark of a connection's first packet: it says which connections an Egress began.

@@ -40,10 +40,52 @@ func Arrange[T any](table, chain string, old []T, spec func(T) *RuleSpec, del ma
 	}
 	slices.SortStableFunc(ours, func(a, b mine) int { return a.o.Compare(b.o) })
 	out := make([]T, 0, len(ours)+len(foreign))
+	var last []T
 	for _, m := range ours {
-		out = append(out, m.r)
+		if m.o.Priority == Last {
+			last = append(last, m.r)
+		} else {
+			out = append(out, m.r)
+		}
 	}
-	return append(out, foreign...)
+	end := slices.IndexFunc(foreign, func(r T) bool { return spec(r).isFinal() })
+	if end < 0 {
+		end = len(foreign)
+	}
+	return slices.Concat(out, foreign[:end], last, foreign[end:])
+}
+
+// isFinal reports whether a rule drops or rejects every packet. A nil rule, which could not be parsed, does not.
+func (r *RuleSpec) isFinal() bool {
+	if r == nil {
+		return false
+	}
+	bare := *r
+	bare.Matches = slices.DeleteFunc(slices.Clone(r.Matches), func(m Match) bool {
+		_, isComment := m.(MatchComment)
+		return isComment
+	})
+	text := bare.String()
+	return text == "-j DROP" || strings.HasPrefix(text, "-j REJECT")
+}
+
+// misplacedLast says what is wrong with the place of the i-th rule, which has the priority Last. It is "" if nothing is.
+func misplacedLast(table, chain string, rules []*RuleSpec, i int) string {
+	if at := slices.IndexFunc(rules[:i], (*RuleSpec).isFinal); at >= 0 {
+		return rules[at].word()
+	}
+	for _, later := range rules[i+1:] {
+		if later.isFinal() {
+			break
+		}
+		if later == nil {
+			return "too-few-rules"
+		}
+		if _, ours := FromSpec(table, chain, later); !ours {
+			return "too-few-rules"
+		}
+	}
+	return ""
 }
 
 // DumpChain returns our rules among those of a chain, in their order; a nil one cannot be parsed. A
@@ -53,7 +95,7 @@ func DumpChain(table, chain string, rules []*RuleSpec) []IPTables {
 	behind := ""
 	var last *IPTables
 	seen := map[string]bool{}
-	for _, spec := range rules {
+	for i, spec := range rules {
 		if spec == nil {
 			if behind == "" {
 				behind = "a-rule"
@@ -67,8 +109,10 @@ func DumpChain(table, chain string, rules []*RuleSpec) []IPTables {
 			}
 			continue
 		}
-		o.Behind = behind
-		if last != nil && last.Compare(o) >= 0 && o.Priority != Unmarked && behind == "" {
+		if o.Behind = behind; o.Priority == Last {
+			o.Behind = misplacedLast(table, chain, rules, i)
+		}
+		if last != nil && last.Compare(o) >= 0 && o.Priority != Unmarked && o.Behind == "" {
 			o.Behind = "itself"
 			if last.Rule != o.Rule {
 				o.Behind = "a-later-rule"

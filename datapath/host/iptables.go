@@ -13,12 +13,17 @@ import (
 // somebody typed it there. It is never desired.
 const Unmarked = -1
 
+// Last is the Priority of a rule in a built-in chain that comes after the rules of others. If one of those drops or
+// rejects every packet, it comes right before that one.
+const Last = 65535
+
 // IPTables is one rule of ours, or with an empty Rule the declaration of a chain of ours.
 //
 // A chain of ours (TOWTANK-…) exists if and only if it is declared; a rule in an undeclared chain is
 // refused, and so is the deletion of a chain that still has rules or is jumped to. Its rules are
 // sorted by (Priority, Rule). In a built-in chain our rules are in front of all others, sorted the
-// same way. The comment towtank-PRIORITY marks each rule and carries its priority.
+// same way, except those with the priority Last. The comment towtank-PRIORITY marks each rule and
+// carries its priority.
 type IPTables struct {
 	Family   Family
 	Table    string // raw, mangle, nat, filter
@@ -101,7 +106,7 @@ func NewChain(f Family, table, chain string) (IPTables, error) {
 	return NewIPTables(IPTables{Family: f, Table: table, Chain: chain})
 }
 
-// NewJump returns the rule that sends a built-in chain to a chain of ours, before all others.
+// NewJump returns the rule that sends a built-in chain to a chain of ours.
 func NewJump(f Family, table, builtin, chain string, priority int) (IPTables, error) {
 	return NewIPTables(IPTables{Family: f, Table: table, Chain: builtin, Priority: priority, Rule: "-j " + chain})
 }

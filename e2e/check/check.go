@@ -151,6 +151,7 @@ func (c *cluster) check(ctx context.Context, o Options) (*Report, error) {
 	asking, asked := context.WithTimeout(ctx, within.answer)
 	say(c.encryption(asking, facts, nodes)...)
 	say(c.egressAdvice(asking, facts)...)
+	say(c.firewallAdvice(asking, facts, nodes)...)
 	asked()
 
 	tries := s.tries(clients, nodes, facts, o.Outside)

@@ -24,6 +24,7 @@ import (
 	"towtank/e2e/remote"
 	"towtank/internal/ground/version"
 	"towtank/internal/netpol"
+	"towtank/internal/plugin/settings"
 )
 
 // facts are what the API says, with which a failure is explained.
@@ -42,6 +43,7 @@ type facts struct {
 		DropAntreaProtection bool           `json:"dropAntreaProtection"`
 		Failback             *bool          `json:"failback"`
 		StrictEgress         bool           `json:"strictEgress"`
+		HostRulesFirst       bool           `json:"hostRulesFirst"`
 	}
 	egress    []v1beta1.Egress
 	api       []netip.AddrPort            // of the Service default/kubernetes
@@ -91,7 +93,9 @@ func (c *cluster) facts(ctx context.Context) (*facts, error) {
 	if f.noAgent == nil {
 		m, err := core.ConfigMaps(f.anAgent("").Namespace).Get(ctx, "towtank-agent", metav1.GetOptions{})
 		if err == nil {
-			_ = yaml.Unmarshal([]byte(m.Data["settings.yaml"]), &f.settings)
+			file := []byte(m.Data["settings.yaml"])
+			settings.Preset(file, &f.settings)
+			_ = yaml.Unmarshal(file, &f.settings)
 		}
 	}
 	// Agents write Events about Nodes here. One in another namespace may be a tenant's.

@@ -37,7 +37,7 @@ func settings(o lang.Options) ([]byte, error) {
 		ClusterCIDRs:  sim.ClusterCIDRsWith(o.Encryption, o.ClusterCIDRs),
 		Resolvers:     o.Resolvers, MinDomainTTL: unlessZero(o.MinDomainTTL),
 		Failback: falseIf(o.NoFailback), TuneConntrack: falseIf(o.NoTuneConntrack),
-		StrictEgress: o.StrictEgress, ResolveNames: o.ResolveNames,
+		StrictEgress: o.StrictEgress, ResolveNames: o.ResolveNames, HostRulesFirst: o.HostRulesFirst,
 		LeaveOnStop: !o.NoLeaveOnStop, // for agent N stop; agent N restart kills
 	})
 }

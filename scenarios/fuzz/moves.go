@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"towtank/internal/plugin/defaults"
 	"towtank/scenarios/lang"
 )
 
@@ -30,13 +31,17 @@ func (g *generator) destinations() (field string) {
 	return field
 }
 
-// placementOptions sets failback and strictEgress in some seeds.
+// placementOptions sets failback, strictEgress or all recommended defaults in some seeds.
 func (g *generator) placementOptions() {
 	g.begin(moveStream)
 	for _, s := range []lang.Setting{{Key: "failback", Value: "false"}, {Key: "strictEgress", Value: "true"}} {
 		if g.chance(40) {
 			g.lines = slices.Insert(g.lines, 0, lang.Line{Step: lang.Option{Settings: []lang.Setting{s}}})
 		}
+	}
+	if g.chance(25) {
+		recommended := lang.Option{Settings: []lang.Setting{{Key: "defaults", Value: defaults.Latest}}}
+		g.lines = slices.Insert(g.lines, 0, lang.Line{Step: recommended})
 	}
 }
 

@@ -11,6 +11,8 @@ import (
 	"strings"
 
 	"golang.org/x/tools/txtar"
+
+	"towtank/internal/plugin/defaults"
 )
 
 // File is a parsed scenario.
@@ -87,14 +89,16 @@ func (f *File) RunsOn(backend string) bool {
 func (f *File) Options(backend string) Options {
 	o := DefaultOptions()
 	services := o.ServiceCIDRs
+	var own []Setting
 	for i := range f.Lines {
 		l := &f.Lines[i]
 		if s, ok := l.Step.(Option); ok && slices.Contains(limit(places, l.Only, l.Except), backend) {
-			for _, setting := range s.Settings {
-				// It cannot fail: Parse and Check refuse wrong settings.
-				_ = o.set(setting)
-			}
+			own = append(own, s.Settings...)
 		}
+	}
+	for _, setting := range append(presets(own), own...) {
+		// It cannot fail: Parse and Check refuse wrong settings.
+		_ = o.set(setting)
 	}
 	// A file can give the network of one family only.
 	for _, c := range services {
@@ -105,11 +109,21 @@ func (f *File) Options(backend string) Options {
 	return o
 }
 
+// presets returns the settings that the option defaults stands for, if it is in the list.
+func presets(list []Setting) (out []Setting) {
+	if i := slices.IndexFunc(list, func(s Setting) bool { return s.Key == "defaults" }); i >= 0 {
+		for _, s := range defaults.Of(list[i].Value) {
+			out = append(out, Setting{Key: s.Name, Value: strconv.FormatBool(s.On)})
+		}
+	}
+	return out
+}
+
 // Sets reports whether the file sets an option.
 func (f *File) Sets(key string) bool {
 	for i := range f.Lines {
 		if s, ok := f.Lines[i].Step.(Option); ok &&
-			slices.ContainsFunc(s.Settings, func(x Setting) bool { return x.Key == key }) {
+			slices.ContainsFunc(append(presets(s.Settings), s.Settings...), func(x Setting) bool { return x.Key == key }) {
 			return true
 		}
 	}

@@ -9,10 +9,13 @@ import (
 	"time"
 
 	"towtank/agent/config"
+	"towtank/internal/plugin/defaults"
 )
 
 // Options are the settings of the cluster and its agents.
 type Options struct {
+	// Defaults is the version whose recommended settings apply unless the file sets them itself; empty stands for none.
+	Defaults string
 	// IP is v4, v6 or dual.
 	IP string
 	// Traffic is encap, noEncap or hybrid; Tunnel is geneve or vxlan.
@@ -23,6 +26,8 @@ type Options struct {
 	MaxEgressIPsPerNode int
 	// NoFailback stands for failback=false, and StrictEgress for strictEgress=true.
 	NoFailback, StrictEgress bool
+	// HostRulesFirst applies the rules of a node's own chain FORWARD to Pod traffic.
+	HostRulesFirst bool
 	// NoLeaveOnStop stands for leaveOnStop=false, and NoTuneConntrack for tuneConntrack=false.
 	NoLeaveOnStop, NoTuneConntrack bool
 	// SkipServices are Services that the agents leave alone, as NS/NAME or ClusterIP.
@@ -107,6 +112,7 @@ func (o *Options) parts() []part {
 		return err
 	}
 	return []part{
+		choice("defaults", &o.Defaults, defaults.Latest),
 		choice("ip", &o.IP, "v4", "v6", "dual"),
 		choice("traffic", &o.Traffic, "encap", "noEncap", "hybrid"),
 		choice("tunnel", &o.Tunnel, "geneve", "vxlan"),
@@ -115,6 +121,7 @@ func (o *Options) parts() []part {
 		number("maxEgressIPsPerNode", &o.MaxEgressIPsPerNode, 0, 8191),
 		either("failback", &o.NoFailback, false, "true", "false"),
 		either("strictEgress", &o.StrictEgress, true, "true", "false"),
+		either("hostRulesFirst", &o.HostRulesFirst, true, "true", "false"),
 		either("leaveOnStop", &o.NoLeaveOnStop, false, "true", "false"),
 		either("tuneConntrack", &o.NoTuneConntrack, false, "true", "false"),
 		servicesOrIPs("skipServices", "NS/NAME,…", &o.SkipServices),

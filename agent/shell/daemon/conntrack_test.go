@@ -1,12 +1,14 @@
 package daemon
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/onsi/gomega"
+	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/internal/plugin/conntrack"
 )
@@ -20,7 +22,8 @@ func TestSetConntrack(t *testing.T) {
 		fails      bool
 	}{
 		{"a small node", 2, "65536 16384 432000 60", "131072 32768 86400 3600", false},
-		{"a large node", 64, "262144 262144 432000 60", "2097152 524288 86400 3600", false},
+		{"a large node", 16, "262144 65536 432000 60", "524288 131072 86400 3600", false},
+		{"kube-proxy's cap", 64, "262144 65536 432000 60", "1048576 262144 86400 3600", false},
 		{"the owner's values", 2, "1000000 65536 600000 30", "1000000 65536 600000 30", false},
 		{"no limit", 2, "0 65536 432000 60", "0 65536 86400 3600", false},
 		{"one failure does not stop the rest", 2, "many 16384 432000 60", "many 32768 86400 3600", true},
@@ -39,4 +42,13 @@ func TestSetConntrack(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestProcessorsOfTheNode(t *testing.T) {
+	g, dir, online := gomega.NewWithT(t), t.TempDir(), runtime.NumCPU()+3
+	for i := range online {
+		g.Expect(os.MkdirAll(filepath.Join(dir, fmt.Sprint("cpu", i), "topology"), 0o700)).To(gomega.Succeed())
+	}
+	g.Expect(os.Mkdir(filepath.Join(dir, fmt.Sprint("cpu", online)), 0o700)).To(gomega.Succeed())
+	g.Expect(processors(dir)).To(gomega.Equal(online))
 }

@@ -13,6 +13,7 @@ import (
 
 	"towtank/agent/config"
 	"towtank/internal/ground/plain"
+	"towtank/internal/plugin/settings"
 	"towtank/scenarios/lang"
 )
 
@@ -29,6 +30,7 @@ func (b *Bundle) configured() *config.Config {
 		MinDomainTTL  string
 		Failback      *bool
 	}{Config: config.Config{ProxyLoadBalancerIPs: true, MaxEgressIPsPerNode: 255}}
+	settings.Preset(b.settings, &s)
 	if b.settings == nil || yaml.Unmarshal(b.settings, &s) != nil {
 		return nil
 	}

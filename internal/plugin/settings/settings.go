@@ -15,6 +15,7 @@ import (
 
 	"towtank/agent/config"
 	"towtank/internal/ground/spelling"
+	"towtank/internal/plugin/defaults"
 )
 
 // Settings is the file as the tools read it.
@@ -23,6 +24,9 @@ type Settings = File[Mode]
 // File is the configuration file, the same for all nodes. What is left out has the default of config.Config. M is the
 // type of the settings that can be off. It is a parameter because the daemon's API has a type of its own for them.
 type File[M ~string] struct {
+	// Defaults selects the recommended settings of a version, such as "0.5". They are filled in when the file is read.
+	Defaults string `json:"defaults,omitempty"`
+
 	ServiceCIDRs         []netip.Prefix `json:"serviceCIDRs,omitempty"`
 	TrafficMode          string         `json:"trafficMode,omitempty"` // encap, noEncap or hybrid
 	TunnelType           string         `json:"tunnelType,omitempty"`  // geneve or vxlan
@@ -68,6 +72,8 @@ type File[M ~string] struct {
 	Failback *bool `json:"failback,omitempty"`
 	// StrictEgress keeps the Pods of an Egress that has no holder from leaving with another address.
 	StrictEgress bool `json:"strictEgress,omitempty"`
+	// HostRulesFirst applies the host's own rules in the iptables chain FORWARD to Pod traffic.
+	HostRulesFirst bool `json:"hostRulesFirst,omitempty"`
 	// TuneConntrack has an agent with ProxyAll set conntrack's size and timeouts. It is true if left out.
 	TuneConntrack *bool `json:"tuneConntrack,omitempty"`
 	// DropAntreaProtection lets an agent take over a node from Antrea even if policies or encryption end with that.
@@ -90,6 +96,7 @@ func (m *Mode) UnmarshalJSON(data []byte) error {
 // Parse reads the content of the file. A field that it does not know is an error.
 func Parse[M ~string](data []byte) (*File[M], error) {
 	s := &File[M]{}
+	Preset(data, s)
 	if err := yaml.UnmarshalStrict(data, s); err != nil {
 		if m := unknownField.FindStringSubmatch(err.Error()); m != nil {
 			err = fmt.Errorf("unknown setting %q%s", m[1], spelling.Hint(m[1], settingNames()))
@@ -98,6 +105,9 @@ func Parse[M ~string](data []byte) (*File[M], error) {
 			err = fmt.Errorf("setting %s: allowed are true, false", wrong.Field)
 		}
 		return nil, err
+	}
+	if s.Defaults != "" && defaults.Of(s.Defaults) == nil {
+		return nil, fmt.Errorf("setting defaults: found %q, allowed is %q", s.Defaults, defaults.Latest)
 	}
 	return s, nil
 }
@@ -138,7 +148,7 @@ func (s *File[M]) Config() (*config.Config, error) {
 		ExceptCIDRs: s.ExceptCIDRs, MTU: s.MTU, Membership: s.Membership, NetworkPolicy: string(s.NetworkPolicy),
 		DropAntreaProtection: s.DropAntreaProtection, FlowLog: string(s.FlowLog), RecordsPerSecond: s.RecordsPerSecond,
 		Encryption: string(s.Encryption), ClusterCIDRs: s.ClusterCIDRs, Resolvers: s.Resolvers,
-		NoFailback: s.Failback != nil && !*s.Failback, StrictEgress: s.StrictEgress,
+		NoFailback: s.Failback != nil && !*s.Failback, StrictEgress: s.StrictEgress, HostRulesFirst: s.HostRulesFirst,
 		DomainRepliesPerSecond: s.DomainRepliesPerSecond, ResolveNames: s.ResolveNames,
 	}
 	if c.Encrypts() && s.HardwareOffload {

@@ -87,6 +87,7 @@ func parseSettings(o *object) (*settings.Settings, error) {
 	}
 	var fields map[string]json.RawMessage
 	s = &settings.Settings{}
+	settings.Preset([]byte(text), s)
 	_ = yaml.Unmarshal([]byte(text), &fields) // err reports the mistake
 	for name, field := range map[string]any{"networkPolicy": &s.NetworkPolicy, "resolvers": &s.Resolvers,
 		"serviceCIDRs": &s.ServiceCIDRs, "clusterCIDRs": &s.ClusterCIDRs, "encryption": &s.Encryption,

@@ -89,7 +89,7 @@ var (
 	// The version of a release chooses a chart. That of an operator's resource only chooses an image.
 	knownOfRelease  = setOf(forOperators)
 	knownOfOther    = setOf(forOperators + " spec.version")
-	knownOfSettings = setOf("networkPolicy resolvers strictEgress failback exceptCIDRs maxEgressIPsPerNode")
+	knownOfSettings = setOf("defaults networkPolicy resolvers strictEgress failback exceptCIDRs maxEgressIPsPerNode")
 )
 
 var (

@@ -1,0 +1,93 @@
+package check
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/datapath/host"
+)
+
+// firewallAdvice warns about the rules of nodes that would drop forwarded packets if Towtank's did not come first. A node
+// that does not answer gets no advice; the other checks report it.
+func (c *cluster) firewallAdvice(ctx context.Context, f *facts, nodes []corev1.Node) (out []Check) {
+	if f.settings.HostRulesFirst {
+		return nil
+	}
+	answers := make([]chan []string, len(nodes))
+	for i, n := range nodes {
+		answers[i] = make(chan []string, 1)
+		go func() {
+			agent := f.agents[n.Name]
+			answers[i] <- append(overridden(c.filterOf(agent, "iptables")), overridden(c.filterOf(agent, "ip6tables"))...)
+		}()
+	}
+	for i, n := range nodes {
+		select {
+		case rules := <-answers[i]:
+			if len(rules) > 0 {
+				out = append(out, Check{What: "Advice", OK: true, Advice: true, To: fmt.Sprintf(
+					"on %s, Pod traffic bypasses the rule %q (1 of %d); set hostRulesFirst: true to apply such rules",
+					n.Name, rules[0], len(rules))})
+			}
+		case <-ctx.Done():
+		}
+	}
+	return out
+}
+
+// filterOf returns the table filter of an agent's node, or as much of it as could be read.
+func (c *cluster) filterOf(agent *corev1.Pod, program string) string {
+	if agent == nil {
+		return ""
+	}
+	in, out, err := c.Exec(agent.Namespace, agent.Name, program+"-save", "-t", "filter")
+	if err != nil {
+		return ""
+	}
+	defer func() { _ = in.Close() }()
+	text, _ := io.ReadAll(out)
+	return string(text)
+}
+
+// overridden returns the rules that drop or reject in the chain FORWARD, or in a chain that it leads to. It leaves out
+// final rules, rules for invalid packets, and the chains that Kubernetes and Docker keep for their own traffic.
+func overridden(saved string) (out []string) {
+	chains := map[string][][]string{}
+	for line := range strings.Lines(saved) {
+		if words, err := host.SplitWords(strings.TrimSpace(line)); err == nil && len(words) > 3 && words[0] == "-A" {
+			chains[words[1]] = append(chains[words[1]], words)
+		}
+	}
+	var walk func(chain string, everything bool)
+	walk = func(chain string, everything bool) {
+		rules := chains[chain]
+		delete(chains, chain)
+		for _, words := range rules {
+			at := slices.IndexFunc(words[:len(words)-1], func(w string) bool { return w == "-j" || w == "-g" })
+			if at < 0 {
+				continue
+			}
+			final := everything && (at == 2 || at == 6 && words[3] == "comment")
+			switch target := words[at+1]; {
+			case target == "DROP" || target == "REJECT":
+				if !final && !slices.Contains(words, "INVALID") {
+					out = append(out, strings.Join(words, " "))
+				}
+			case !isManaged(target):
+				walk(target, final)
+			}
+		}
+	}
+	walk("FORWARD", true)
+	return out
+}
+
+func isManaged(chain string) bool {
+	return chain != "DOCKER-USER" && slices.ContainsFunc([]string{host.SetPrefix, "KUBE-", "DOCKER"},
+		func(prefix string) bool { return strings.HasPrefix(chain, prefix) })
+}

@@ -1,0 +1,28 @@
+package check
+
+import (
+	"testing"
+
+	. "github.com/onsi/gomega"
+)
+
+func TestOverriddenRules(t *testing.T) {
+	NewWithT(t).Expect(overridden(`*filter
+:FORWARD DROP [0:0]
+-A INPUT -s 192.0.2.9/32 -j DROP
+-A FORWARD -m comment --comment towtank-0 -j TOWTANK-FORWARD
+-A FORWARD -m comment --comment "kubernetes forwarding rules" -j KUBE-FORWARD
+-A FORWARD -m conntrack --ctstate INVALID -j DROP
+-A FORWARD -d 192.0.2.1/32 -j DROP
+-A FORWARD -j DOCKER-USER
+-A FORWARD -d 192.0.2.3/32 -j LOGDROP
+-A FORWARD -m comment --comment "the rest" -j REJECT --reject-with icmp-host-prohibited
+-A DOCKER-USER -d 192.0.2.2/32 -j REJECT
+-A KUBE-FORWARD -d 10.96.0.9/32 -j DROP
+-A LOGDROP -j LOG
+-A LOGDROP -j DROP
+-A TOWTANK-FORWARD -i gw0 -m comment --comment towtank-50 -j DROP
+COMMIT
+`)).To(HaveExactElements(
+		"-A FORWARD -d 192.0.2.1/32 -j DROP", "-A DOCKER-USER -d 192.0.2.2/32 -j REJECT", "-A LOGDROP -j DROP"))
+}

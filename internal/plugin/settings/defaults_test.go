@@ -1,0 +1,28 @@
+package settings
+
+import (
+	"testing"
+
+	. "github.com/onsi/gomega"
+)
+
+func TestDefaults(t *testing.T) {
+	for file, want := range map[string][3]bool{
+		"":                {},
+		`defaults: "0.5"`: {true, true, true},
+		"defaults: 0.5":   {true, true, true},
+		"strictEgress: false\ndefaults: 0.5\nfailback: true": {false, false, true},
+	} {
+		g := NewWithT(t)
+		s, err := Parse[Mode]([]byte(file))
+		g.Expect(err).NotTo(HaveOccurred())
+		c, err := s.Config()
+		g.Expect(err).NotTo(HaveOccurred())
+		g.Expect([3]bool{c.NoFailback, c.StrictEgress, c.HostRulesFirst}).To(Equal(want), file)
+	}
+}
+
+func TestDefaultsOfAnUnknownVersion(t *testing.T) {
+	_, err := Parse[Mode]([]byte("defaults: 0.9"))
+	NewWithT(t).Expect(err).To(MatchError(`setting defaults: found "0.9", allowed is "0.5"`))
+}
