@@ -207,7 +207,7 @@ func New(opts Options) (*World, error) {
 	w.queue.OnEvent = func(lane, label string) { w.log.Add(w.queue.Now(), "event", lane, label) }
 	w.packets = &packet.Queue{OnLoop: func(err error) { w.problem(err.Error()) }}
 	w.traffic = newTraffic(w)
-	w.packets.OnWait = w.traffic.lost
+	w.packets.OnStop = w.traffic.lost
 	w.fabric = fabric.New(fabric.Config{
 		Rand: w.chance.Network, Queue: w.packets, OnFrame: w.onFrame, Owner: w.tunnelPeer,
 		OnUnicast: w.traffic.crossed, SwitchDown: w.uplinkDown,

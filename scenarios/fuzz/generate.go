@@ -52,6 +52,7 @@ const (
 	chainStream
 	ownerStream
 	lifecycleStream
+	firewallStream
 )
 
 // generator makes one scenario.
@@ -102,6 +103,7 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	g.chains()
 	g.failovers()
 	g.ownership()
+	g.hostFirewall()
 	g.lifecycle()
 	if g.err != nil {
 		return nil, fmt.Errorf("seed %d: %w", seed, g.err)

@@ -39,11 +39,7 @@ func (g *generator) ownership() {
 
 // ownershipChance is higher if addresses stay with their holders, because most of these rules apply only then.
 func (g *generator) ownershipChance() int {
-	sticky := func(l lang.Line) bool {
-		o, ok := l.Step.(lang.Option)
-		return ok && slices.Contains(o.Settings, lang.Setting{Key: "failback", Value: "false"})
-	}
-	if slices.ContainsFunc(g.lines, sticky) {
+	if file := (lang.File{Lines: g.lines}); file.Options("sim").NoFailback {
 		return 60
 	}
 	return 15

@@ -68,6 +68,16 @@ func (n *Netns) applied(t *nfTable, ch *chain, r *rule, hook string, drop bool) 
 	}
 }
 
+// filtered reports that a rule has dropped or rejected the packet.
+func (n *Netns) filtered(t *nfTable, ch *chain, r *rule, c *pkt, hook string) {
+	n.applied(t, ch, r, hook, true)
+	if n.q.OnStop != nil {
+		_, ours := host.FromSpec(t.name, ch.name, r.spec)
+		named := r.spec.Src.Prefix.IsValid() || r.spec.Dst.Prefix.IsValid()
+		n.q.OnStop(c.p, packet.Filtered{Rule: "-A " + ch.name + " " + r.text, Blocklist: !ours && named})
+	}
+}
+
 func (n *Netns) target(t *nfTable, ch *chain, r *rule, c *pkt, hook string) verdict {
 	switch tg := r.spec.Target.(type) {
 	case host.TargetVerdict:
@@ -77,7 +87,7 @@ func (n *Netns) target(t *nfTable, ch *chain, r *rule, c *pkt, hook string) verd
 		case "RETURN":
 			return returned
 		default:
-			n.applied(t, ch, r, hook, true)
+			n.filtered(t, ch, r, c, hook)
 			return dropped
 		}
 	case host.TargetJump:
@@ -90,7 +100,7 @@ func (n *Netns) target(t *nfTable, ch *chain, r *rule, c *pkt, hook string) verd
 		}
 		return v
 	case host.TargetReject:
-		n.applied(t, ch, r, hook, true)
+		n.filtered(t, ch, r, c, hook)
 		n.reject(c, tg.With)
 		return dropped
 	case host.TargetMark:

@@ -213,8 +213,8 @@ func (n *Netns) resolve(c *pkt, hop netip.Addr) {
 		n.sendTo(c, e.mac)
 		return
 	}
-	if n.q.OnWait != nil {
-		n.q.OnWait(c.p, packet.NoNeighbour{Addr: hop})
+	if n.q.OnStop != nil {
+		n.q.OnStop(c.p, packet.NoNeighbour{Addr: hop})
 	}
 	if e == nil {
 		e = &neighbour{key: k, probes: 1, used: now}

@@ -108,6 +108,16 @@ type PoweredOff struct{ Machine string }
 
 func (e PoweredOff) String() string { return e.Machine + " has no power" }
 
+// Filtered means that an iptables rule has dropped or rejected the packet.
+type Filtered struct {
+	// Rule is the rule as iptables-save prints it.
+	Rule string
+	// Blocklist is set if the rule is not the agent's, and names a source or a destination.
+	Blocklist bool
+}
+
+func (e Filtered) String() string { return e.Rule }
+
 // ConntrackFull means that the kernel's conntrack table has no room for a new connection.
 type ConntrackFull struct{}
 

@@ -17,8 +17,8 @@ type Queue struct {
 	OnLoop func(error)
 	// Hosts is how many hear a broadcast. Each may send a few at one instant, which is no loop.
 	Hosts int
-	// OnWait, if set, is told of each packet that a host keeps until it knows the next hop's MAC address.
-	OnWait func(p *Packet, why Event)
+	// OnStop, if set, is told of each packet that a host's rule drops, or that waits for the next hop's MAC address.
+	OnStop func(p *Packet, why Event)
 }
 
 // Add appends a delivery; if no drain is running, it runs it and all that follows from it.

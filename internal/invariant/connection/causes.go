@@ -120,6 +120,11 @@ func (a *Attempt) endedAtTypedCommand() bool {
 		!a.thorough && last != nil && last.Commands() > 0)
 }
 
+func (a *Attempt) endedAtBlocklist() bool {
+	end, _ := a.Journey.End.(packet.Filtered)
+	return end.Blocklist && a.cluster.World.Options().HostRulesFirst
+}
+
 func (a *Attempt) metTypedCommand() bool {
 	pod := a.cluster.SourceAt(a.destination().Addr())
 	return pod != nil && !a.cluster.Intact(pod) ||

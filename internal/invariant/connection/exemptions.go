@@ -43,6 +43,11 @@ var (
 		NotGenerated: "Seeds type no command that breaks a Pod.",
 		Accepts:      "A command was typed in the client or the endpoint, or on a node that has not forwarded since.",
 	})
+	hostFirewall = invariant.NewExemption(invariant.Exemption{
+		Name: "host-firewall", Kind: invariant.Fault,
+		Scenario: "pods/host-rules-come-first", Mutant: 2901,
+		Accepts: "With `hostRulesFirst`, a node's own rule for certain addresses has dropped the packet.",
+	})
 	overBandwidth = invariant.NewExemption(invariant.Exemption{
 		Name: "over-bandwidth", Kind: invariant.Limit, Doc: "reference/egress.md#bandwidth",
 		Scenario: "check/testdata/over-bandwidth", Mutant: 2710,
@@ -122,6 +127,7 @@ var (
 		excuse(addressesApart, (*Attempt).lackedPeer),
 		excuse(capturedHost, (*Attempt).metCapturedHost),
 		excuse(unannounced, (*Attempt).missedUnannounced),
+		excuse(hostFirewall, (*Attempt).endedAtBlocklist),
 		excuse(typedCommand, (*Attempt).endedAtTypedCommand),
 	}
 	toServices = append(slices.Clone(toTheOutside),

@@ -1,0 +1,51 @@
+package egress
+
+import (
+	"time"
+
+	. "github.com/onsi/ginkgo/v2"
+	. "github.com/onsi/gomega"
+
+	"towtank/tank"
+	"towtank/tank/suite"
+)
+
+const other = `
+	apiVersion: crd.antrea.io/v1beta1
+	kind: Egress
+	metadata: {name: other}
+	spec: {appliedTo: {podSelector: {matchLabels: {app: other}}}, externalIPPool: pool}
+`
+
+var _ = suite.Describe("The owner of an Egress IP", func() {
+	It("keeps it and its connections while the other node loses its network and returns", func() {
+		k := cluster(append([]string{"failback=false"}, quickTimers...)...).Apply(pool, web)
+		holder := k.Holder(ip)
+		open := openBoth(k, "default/web-n1", 3000)
+
+		k.Isolate(standby(holder)).Advance(6 * time.Second)
+		Expect(k.Address(ip)).To(tank.BeHeldBy(holder))
+		k.Heal().Advance(3 * time.Second)
+		Expect(k.Address(ip)).To(tank.BeHeldBy(holder))
+		suite.ExpectEach(open, leave(k, ip, holder))
+	})
+
+	It("hands it over with its connections when the cluster autoscaler announces a removal", func() {
+		k := cluster().Apply(pool, web)
+		holder := k.Holder(ip)
+		open := openBoth(k, "default/web-n1", 3000)
+
+		k.Patch("node", holder, `{"spec":{"taints":[{"key":"ToBeDeletedByClusterAutoscaler","effect":"NoSchedule"}]}}`)
+		Expect(k.Address(ip)).To(tank.BeHeldBy(standby(holder)))
+		suite.ExpectEach(open, leave(k, ip, standby(holder)))
+	})
+
+	It("gets the same address back when the pool is deleted and applied again", func() {
+		const second = "172.18.0.51"
+		k := cluster().Apply(pool, other).Settle().Apply(web)
+		Expect(k.Connection("default/web-n1", "ext")).To(tank.ArriveFrom(second))
+
+		k.Delete(other).Settle().Delete(pool).Settle().Apply(pool)
+		Expect(k.Connection("default/web-n1", "ext")).To(tank.ArriveFrom(second))
+	})
+})
