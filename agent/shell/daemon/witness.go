@@ -132,8 +132,8 @@ func (w *witnesses) outsideServers() []netip.AddrPort {
 				return true
 			}
 		}
-		_, err := find(w.netns, ip)
-		return !ip.IsGlobalUnicast() || err == nil ||
+		here, _ := (&Options{Netns: w.netns}).find(ip)
+		return !ip.IsGlobalUnicast() || len(here) > 0 ||
 			slices.ContainsFunc(w.services, func(p netip.Prefix) bool { return p.Contains(ip) })
 	})
 }
