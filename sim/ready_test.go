@@ -14,7 +14,11 @@ import (
 func TestNotReadyWhileRefused(t *testing.T) {
 	w := newWorld(t, 1)
 	var lines []string
-	w.opts.AgentLog = func(e LogEntry) { lines = append(lines, e.Text) }
+	w.opts.AgentLog = func(e LogEntry) {
+		if e.Error {
+			lines = append(lines, e.Text)
+		}
+	}
 	n, err := w.AddNode("n1")
 	if err != nil {
 		t.Fatal(err)
