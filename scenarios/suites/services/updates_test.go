@@ -166,7 +166,8 @@ var _ = suite.Describe("A Service", func() {
 	})
 
 	It("narrows and widens its source ranges", func() {
-		k := cluster(proxyAll).Do("external far ip=172.18.5.5").Apply(service("type: LoadBalancer, "+selector+", "+port80) +
+		k := cluster(proxyAll).Do("external far ip=172.18.5.5")
+		k.Apply(service("type: LoadBalancer, "+selector+", "+port80) +
 			"status: {loadBalancer: {ingress: [{ip: 192.0.2.10}]}}\n")
 		near, far := k.Connection("ext", "lb/default/web"), k.Connection("far", "lb/default/web")
 		Expect(far).To(tank.BeAnswered())
