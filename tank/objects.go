@@ -175,7 +175,7 @@ func (k *Tank) newClient() kubernetes.Interface {
 			return true, nil, nil
 		}
 		if a.GetVerb() == "get" || a.GetVerb() == "list" {
-			k.refusePolling()
+			k.refusePolling(clientPatience)
 		}
 		alone(func() {
 			if create, is := a.(testing.CreateActionImpl); is {

@@ -111,7 +111,7 @@ func (k *Tank) settleIfAuto() {
 	if due {
 		k.Settle()
 	}
-	k.refusePolling()
+	k.refusePolling(0)
 }
 
 // settleOrWarn is called before a result is judged. The nodes of a joined cluster run on their own, so there is nothing

@@ -50,6 +50,9 @@ func (m *timedMatcher) Match(actual any) (met bool, err error) {
 	if _, is := actual.(Stream); is {
 		return false, errors.New("a matcher stops a Stream, so it cannot be repeated: call Advance, and then match")
 	}
+	if !isLive(actual) {
+		return false, fmt.Errorf("a value of type %T cannot change while time passes: pass a function instead", actual)
+	}
 	if !m.stopAt {
 		k.settleIfAuto()
 	}
@@ -75,6 +78,15 @@ func (m *timedMatcher) Match(actual any) (met bool, err error) {
 		err = fmt.Errorf("after %s: %w", m.passed, err)
 	}
 	return met, err
+}
+
+// isLive reports whether a matcher looks at the cluster again each time that it gets the value.
+func isLive(actual any) bool {
+	switch actual.(type) {
+	case Connection, Socket, Address:
+		return true
+	}
+	return reflect.ValueOf(actual).Kind() == reflect.Func
 }
 
 // valueOf returns the result of a function that has no arguments and one result, and any other value as it is.
@@ -120,11 +132,13 @@ const pollingFunction = "github.com/onsi/gomega/internal.(*AsyncAssertion).match
 type poll struct {
 	firstLine int // of pollingFunction: Gomega makes the first attempt in one place, and all others in another
 	moves     int // of the cluster, at the latest attempt
+	inVain    int // counts the attempts since the cluster has last moved
 }
 
 // refusePolling fails the test if Eventually or Consistently repeats a call although the cluster cannot have changed.
-// The former would wait in vain, and the latter would pass without a test.
-func (k *Tank) refusePolling() {
+// The former would wait in vain, and the latter would pass without a test. If another goroutine may change
+// the cluster, it only logs that: while a client has a watch, and for as many attempts as patience says.
+func (k *Tank) refusePolling(patience int) {
 	k.t.Helper()
 	if k.remote != nil || k.live.World() == nil { // these run in real time
 		return
@@ -138,14 +152,23 @@ func (k *Tank) refusePolling() {
 	if !repeated {
 		last.firstLine = line
 	}
-	inVain := line != last.firstLine && last.moves == k.moves && !k.watched
-	k.polls[site] = poll{last.firstLine, k.moves}
+	if last.inVain++; line == last.firstLine || last.moves != k.moves {
+		last.inVain = 0
+	}
+	k.polls[site] = poll{last.firstLine, k.moves, last.inVain}
+	watched := k.watched
 	k.lock.Unlock()
-	if inVain {
-		k.t.Fatalf("Eventually and Consistently wait in real time, while the simulated cluster stands still. " +
-			"Write Expect(x).To(k.Within(limit, matcher)) or Expect(x).To(k.Throughout(duration, matcher)).")
+	const remedy = "Eventually and Consistently wait in real time, while the simulated cluster stands still. " +
+		"Write Expect(x).To(k.Within(limit, matcher)) or Expect(x).To(k.Throughout(duration, matcher))."
+	if last.inVain > patience && !watched {
+		k.t.Fatalf(remedy)
+	} else if last.inVain == 1 {
+		k.t.Logf(remedy)
 	}
 }
+
+// clientPatience is how many reads through a client may be in vain. That is a second with Gomega's default interval.
+const clientPatience = 100
 
 // pollingSite returns the caller's stack without pollingFunction, and the line in that function, or 0 if the stack does
 // not have it.

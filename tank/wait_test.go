@@ -53,6 +53,12 @@ func TestWithinAndThroughout(t *testing.T) {
 	g.Expect(failureOf(outside.Stream(), k.Within(time.Second, tank.LoseNothing()))).To(ContainSubstring("Advance"))
 }
 
+func TestThroughoutRefusesASnapshot(t *testing.T) {
+	g, k := NewWithT(t), withEgress(t)
+	g.Expect(k.Throughout(time.Second, ConsistOf("n2")).Match(k.Holders(egressIP))).Error().
+		To(MatchError(ContainSubstring("pass a function")))
+}
+
 func TestPollingAStillClusterFails(t *testing.T) {
 	for name, poll := range map[string]func(Gomega, *tank.Tank){
 		"Eventually": func(g Gomega, k *tank.Tank) {

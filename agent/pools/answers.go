@@ -39,7 +39,7 @@ func (c *Controller) answer(k *claim) {
 	}
 	if len(k.wrong) > 0 {
 		for _, a := range k.last { // a controller that starts later gives them back
-			if !slices.Contains(ips, a.IP) {
+			if ip, _ := boundary.ParseAddr(a.IP); !slices.Contains(ips, a.IP) && c.network.owner(ip, true) == "" {
 				k.fail("last allocation: %s%s", allocation(a), a.Pool)
 			}
 		}

@@ -150,9 +150,14 @@ func (c *Controller) nextFree(name string, p *pool, families []bool, used map[ne
 		return taken || released[ip]
 	})
 	for _, r := range c.released {
-		if _, taken := used[r.ip]; !free.IsValid() && !taken && p.contains(r.ip) &&
-			slices.Contains(families, r.ip.Is6()) && c.network.owner(r.ip, false) == "" {
+		if _, taken := used[r.ip]; free.IsValid() || taken || !p.contains(r.ip) ||
+			!slices.Contains(families, r.ip.Is6()) {
+			continue
+		}
+		if owner := c.network.owner(r.ip, false); owner == "" {
 			free = r.ip
+		} else if own == "" {
+			own = ": " + r.ip.String() + " is " + owner
 		}
 	}
 	return free, own

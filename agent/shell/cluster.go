@@ -105,6 +105,9 @@ func (c *Cluster) source(kind string, k apiKind, narrow func(string, *metav1.Lis
 			return answered(ctx, c.outage, kind, func() (watch.Interface, error) { return k.watch(ctx, c, o) })
 		},
 	}
+	if kind == boundary.KindNode { // one kind is enough, because the process then restarts
+		lw.WatchFuncWithContext = resumeIfCurrent(lw.ListWithContextFunc, lw.WatchFuncWithContext)
+	}
 	// A client that cannot stream lists, such as a fake one, says so.
 	return cache.ToListWatcherWithWatchListSemantics(lw, c.kube)
 }

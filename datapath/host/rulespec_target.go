@@ -67,7 +67,7 @@ var (
 		"admin-prohib": "icmp-admin-prohibited", "tcp-rst": "tcp-reset",
 	}
 	rejectNames4 = []string{"icmp-net-unreachable", "icmp-host-unreachable", "icmp-port-unreachable",
-		"icmp-host-prohibited", "icmp-admin-prohibited", "tcp-reset"}
+		"icmp-host-prohibited", "icmp-admin-prohibited", "tcp-reset", "icmp-net-prohibited", "icmp-proto-unreachable"}
 	rejectNames6 = []string{"icmp6-no-route", "icmp6-adm-prohibited", "icmp6-addr-unreachable",
 		"icmp6-port-unreachable", "tcp-reset"}
 )

@@ -295,48 +295,53 @@ func (b *tableBatch) write(program string, live liveTable, ops []datapath.Op, er
 	return nftCommit(removals...) // last: a jump that moves is never missing
 }
 
-// rewrite returns the lines that take a chain from one list of rules to another, of which ours come first and the
-// rest is old's. Others write to the chain, too, between our reading and our writing: what goes is named by its text,
-// so that it is never somebody else's, and indexes only say where ours are put. Rules with a handle go by that.
+// rewrite returns the lines that take a chain from one list of rules to another. Both have the same rules of others, in
+// the same order. Others write to the chain, too, between our reading and our writing: what goes is named by its text,
+// so that it is never somebody else's, and indexes only say where ours are put. Rules with a handle go by that, after
+// the lines have been applied.
 func rewrite(table, chain string, old, want []liveRule) (lines []string, handles []uint64) {
-	// What stays must keep its order: rules that would have to pass others go and come again. Of two with one text
-	// the text cannot say which: both go.
-	gone := map[string]bool{}
-	next, behind := 0, false
-	for _, r := range old {
-		if !ours(table, chain, r) {
-			behind = true
-			continue
-		}
-		at := -1
-		if !behind {
-			at = slices.IndexFunc(want[next:], func(w liveRule) bool { return w.text == r.text })
-		}
-		if at < 0 {
-			gone[r.text] = true
-			continue
-		}
-		next += at + 1
-	}
-	var stay []liveRule
+	gone := misplaced(table, chain, old, want)
+	var left []liveRule // what the chain has while ours are inserted
 	for _, r := range old {
 		switch {
 		case !gone[r.text]:
-			stay = append(stay, r)
+			left = append(left, r)
 		case r.handle != 0:
-			handles = append(handles, r.handle)
+			left, handles = append(left, r), append(handles, r.handle)
 		default:
 			lines = append(lines, fmt.Sprintf("-D %s %s", chain, r.text))
 		}
 	}
-	for i, r := range want {
-		if len(stay) > 0 && stay[0].text == r.text {
-			stay = stay[1:]
+	index := 0
+	for _, r := range want {
+		for len(left) > 0 && gone[left[0].text] {
+			left, index = left[1:], index+1
+		}
+		if index++; len(left) > 0 && left[0].text == r.text {
+			left = left[1:]
 			continue
 		}
-		lines = append(lines, fmt.Sprintf("-I %s %d %s", chain, i+1, r.text))
+		lines = append(lines, fmt.Sprintf("-I %s %d %s", chain, index, r.text))
 	}
 	return lines, handles
+}
+
+// misplaced returns the texts of our rules that cannot stay: they are not wanted, or would have to pass another rule.
+// Of two with one text, the text cannot say which is meant, so both go.
+func misplaced(table, chain string, old, want []liveRule) map[string]bool {
+	gone, foreign := map[string]bool{}, map[string]bool{}
+	for _, r := range old {
+		foreign[r.text] = !ours(table, chain, r)
+	}
+	for _, r := range old {
+		at := slices.IndexFunc(want, func(w liveRule) bool { return w.text == r.text || foreign[w.text] })
+		if at >= 0 && want[at].text == r.text {
+			want = want[at+1:]
+		} else if !foreign[r.text] {
+			gone[r.text] = true
+		}
+	}
+	return gone
 }
 
 func ours(table, chain string, r liveRule) bool {

@@ -4,6 +4,7 @@ package linux
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -45,5 +46,35 @@ func BenchmarkReadTablesOfKubeProxy(b *testing.B) {
 	text := kubeProxy(30_000)
 	for b.Loop() {
 		readTables(host.V4, text)
+	}
+}
+
+func TestRewriteKeepsAJumpLast(t *testing.T) {
+	const (
+		first = "-m comment --comment towtank-0 -j TOWTANK-FORWARD"
+		last  = "-m comment --comment towtank-65535 -j TOWTANK-ACCEPT"
+		drop  = "-d 192.0.2.1/32 -j DROP"
+	)
+	for name, c := range map[string]struct {
+		old     []string
+		handles bool
+		want    []string
+	}{
+		"in place":  {old: []string{first, drop, last, "-j DROP"}},
+		"too early": {old: []string{first, last, drop}, want: []string{"-D FORWARD " + last, "-I FORWARD 3 " + last}},
+		"too late": {old: []string{first, "-j DROP", last},
+			want: []string{"-D FORWARD " + last, "-I FORWARD 2 " + last}},
+		"deleted afterwards": {old: []string{first, last, drop}, handles: true, want: []string{"-I FORWARD 4 " + last}},
+	} {
+		old := readTables(host.V4, "*filter\n-A FORWARD "+strings.Join(c.old, "\n-A FORWARD "))["filter"]["FORWARD"]
+		for i := range old {
+			if c.handles {
+				old[i].handle = uint64(i + 1)
+			}
+		}
+		want := host.Arrange("filter", "FORWARD", old, func(r liveRule) *host.RuleSpec { return r.spec }, nil, nil, nil)
+		if got, _ := rewrite("filter", "FORWARD", old, want); !slices.Equal(got, c.want) {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
 	}
 }

@@ -12,32 +12,43 @@ import (
 	"towtank/datapath/host"
 )
 
-// firewallAdvice warns about the rules of nodes that would drop forwarded packets if Towtank's did not come first. A node
-// that does not answer gets no advice; the other checks report it.
+// firewallAdvice warns about the rules of nodes that would drop forwarded packets if Towtank's did not come first.
 func (c *cluster) firewallAdvice(ctx context.Context, f *facts, nodes []corev1.Node) (out []Check) {
 	if f.settings.HostRulesFirst {
 		return nil
 	}
-	answers := make([]chan []string, len(nodes))
+	answers := make([]chan string, len(nodes))
 	for i, n := range nodes {
-		answers[i] = make(chan []string, 1)
+		answers[i] = make(chan string, 1)
 		go func() {
 			agent := f.agents[n.Name]
-			answers[i] <- append(overridden(c.filterOf(agent, "iptables")), overridden(c.filterOf(agent, "ip6tables"))...)
+			answers[i] <- adviceOn(n.Name, c.filterOf(agent, "iptables"), c.filterOf(agent, "ip6tables"))
 		}()
 	}
 	for i, n := range nodes {
+		advice := adviceOn(n.Name, "", "")
 		select {
-		case rules := <-answers[i]:
-			if len(rules) > 0 {
-				out = append(out, Check{What: "Advice", OK: true, Advice: true, To: fmt.Sprintf(
-					"on %s, Pod traffic bypasses the rule %q (1 of %d); set hostRulesFirst: true to apply such rules",
-					n.Name, rules[0], len(rules))})
-			}
+		case advice = <-answers[i]:
 		case <-ctx.Done():
+		}
+		if advice != "" {
+			out = append(out, Check{What: "Advice", OK: true, Advice: true, To: advice})
 		}
 	}
 	return out
+}
+
+// adviceOn takes the tables filter of a node, and returns "" if no rule is bypassed. The agent has a chain in the table
+// of each family that the cluster uses.
+func adviceOn(node, v4, v6 string) string {
+	if rules := append(overridden(v4), overridden(v6)...); len(rules) > 0 {
+		return fmt.Sprintf("on %s, Pod traffic bypasses the rule %q (1 of %d); hostRulesFirst: true applies such "+
+			"rules, even if they then drop all of it", node, rules[0], len(rules))
+	}
+	if !strings.Contains(v4+v6, host.SetPrefix) {
+		return fmt.Sprintf("the firewall of %s could not be read; Pod traffic bypasses its FORWARD rules", node)
+	}
+	return ""
 }
 
 // filterOf returns the table filter of an agent's node, or as much of it as could be read.
@@ -55,7 +66,7 @@ func (c *cluster) filterOf(agent *corev1.Pod, program string) string {
 }
 
 // overridden returns the rules that drop or reject in the chain FORWARD, or in a chain that it leads to. It leaves out
-// final rules, rules for invalid packets, and the chains that Kubernetes and Docker keep for their own traffic.
+// the final rule of FORWARD, rules for invalid packets, and the chains of Kubernetes and Docker themselves.
 func overridden(saved string) (out []string) {
 	chains := map[string][][]string{}
 	for line := range strings.Lines(saved) {
@@ -63,8 +74,8 @@ func overridden(saved string) (out []string) {
 			chains[words[1]] = append(chains[words[1]], words)
 		}
 	}
-	var walk func(chain string, everything bool)
-	walk = func(chain string, everything bool) {
+	var walk func(chain string)
+	walk = func(chain string) {
 		rules := chains[chain]
 		delete(chains, chain)
 		for _, words := range rules {
@@ -72,18 +83,18 @@ func overridden(saved string) (out []string) {
 			if at < 0 {
 				continue
 			}
-			final := everything && (at == 2 || at == 6 && words[3] == "comment")
+			final := chain == "FORWARD" && (at == 2 || at == 6 && words[3] == "comment")
 			switch target := words[at+1]; {
 			case target == "DROP" || target == "REJECT":
 				if !final && !slices.Contains(words, "INVALID") {
 					out = append(out, strings.Join(words, " "))
 				}
 			case !isManaged(target):
-				walk(target, final)
+				walk(target)
 			}
 		}
 	}
-	walk("FORWARD", true)
+	walk("FORWARD")
 	return out
 }
 

@@ -15,7 +15,7 @@ func TestOverriddenRules(t *testing.T) {
 -A FORWARD -m conntrack --ctstate INVALID -j DROP
 -A FORWARD -d 192.0.2.1/32 -j DROP
 -A FORWARD -j DOCKER-USER
--A FORWARD -d 192.0.2.3/32 -j LOGDROP
+-A FORWARD -j LOGDROP
 -A FORWARD -m comment --comment "the rest" -j REJECT --reject-with icmp-host-prohibited
 -A DOCKER-USER -d 192.0.2.2/32 -j REJECT
 -A KUBE-FORWARD -d 10.96.0.9/32 -j DROP
@@ -25,4 +25,10 @@ func TestOverriddenRules(t *testing.T) {
 COMMIT
 `)).To(HaveExactElements(
 		"-A FORWARD -d 192.0.2.1/32 -j DROP", "-A DOCKER-USER -d 192.0.2.2/32 -j REJECT", "-A LOGDROP -j DROP"))
+}
+
+func TestUnreadFirewallIsReported(t *testing.T) {
+	g := NewWithT(t)
+	g.Expect(adviceOn("n1", "# Table `filter' is incompatible, use 'nft' tool.", "")).To(ContainSubstring("not be read"))
+	g.Expect(adviceOn("n1", "-A FORWARD -j TOWTANK-FORWARD", "")).To(BeEmpty())
 }

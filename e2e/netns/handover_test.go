@@ -210,6 +210,11 @@ func inEachMode(t *testing.T, test func(*testing.T, *moving)) {
 func plannedMoves(t *testing.T, m *moving) {
 	pods := m.pods("n1", "n2", "n3")
 	pairs := m.open(10000, pods)
+	defer func() {
+		for _, p := range pairs {
+			_, _ = p.pod.Close(), p.server.Close()
+		}
+	}()
 	for move := range 10 {
 		holder, standby := m.holders()
 		stop := m.churn(pods)

@@ -149,8 +149,8 @@ func (n *Netns) reject(c *pkt, with string) {
 	}
 	codes := map[string]uint8{
 		"icmp-net-unreachable": 0, "icmp-host-unreachable": 1, "icmp-port-unreachable": 3, "icmp-host-prohibited": 10,
-		"icmp-admin-prohibited": 13,
-		"icmp6-no-route":        0, "icmp6-adm-prohibited": 1, "icmp6-addr-unreachable": 3, "icmp6-port-unreachable": 4,
+		"icmp-admin-prohibited": 13, "icmp-net-prohibited": 9, "icmp-proto-unreachable": 2,
+		"icmp6-no-route": 0, "icmp6-adm-prohibited": 1, "icmp6-addr-unreachable": 3, "icmp6-port-unreachable": 4,
 	}
 	typ := packet.ICMPUnreachable
 	if c.fi == 1 {

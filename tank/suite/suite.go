@@ -112,6 +112,7 @@ func Describe(text string, args ...any) bool {
 // ExpectEach expects each of some values to satisfy a matcher. Unlike HaveEach, it fails with that matcher's message.
 func ExpectEach[T any](values []T, m gomega.OmegaMatcher) {
 	ginkgo.GinkgoHelper()
+	gomega.Expect(values).NotTo(gomega.BeEmpty())
 	for _, v := range values {
 		gomega.Expect(v).To(m)
 	}

@@ -83,9 +83,10 @@ func (w *Watcher) checkUplink() {
 	})
 }
 
-// uplinkChange describes how the links differ from the configuration, or returns "".
+// uplinkChange describes how the links differ from the configuration, or returns "". The loss of one of two addresses is
+// no change yet: the agent still serves the other family, whereas a new one would wait for both.
 func (w *Watcher) uplinkChange() (string, error) {
-	c := w.Config
+	c, change := w.Config, "no link has its address any more"
 	for _, own := range []netip.Prefix{c.TransportV4, c.TransportV6} {
 		if !own.IsValid() {
 			continue
@@ -94,14 +95,15 @@ func (w *Watcher) uplinkChange() (string, error) {
 		case err != nil:
 			return "", err
 		case len(places) == 0:
-			return fmt.Sprintf("no link has its address %s any more", own.Addr()), nil
-		case !slices.Contains(places, Place{own, c.Uplink, c.UplinkMTU}):
+		case slices.Contains(places, Place{own, c.Uplink, c.UplinkMTU}):
+			change = ""
+		default:
 			now := places[0]
 			return fmt.Sprintf("it has %s on %s with MTU %d now, and had %s on %s with MTU %d",
 				now.Subnet, now.Link, now.MTU, own, c.Uplink, c.UplinkMTU), nil
 		}
 	}
-	return "", nil
+	return change, nil
 }
 
 // nodeChange describes how the Node differs from the configuration, or returns "". A Node that has just registered may
