@@ -50,6 +50,9 @@ type holding struct {
 	claim boundary.Claim
 	// waiting is set while the timer of reclaimAfter runs, and due if the next look may raise the term.
 	waiting, due bool
+	// interrupted is set once the address was placed elsewhere. If it returns before its release, the other node may
+	// have used it already, and a new term tells the neighbours so.
+	interrupted bool
 }
 
 func newClaims(env *tables.Env, v *view, holds func([]netip.Addr) bool) *claims {
@@ -64,15 +67,19 @@ func newClaims(env *tables.Env, v *view, holds func([]netip.Addr) bool) *claims 
 func (c *claims) claim(ip netip.Addr) {
 	me, h := c.Cfg.NodeName, c.holding[ip]
 	if c.nodes.Get(ip) != me || !c.Addresses.Has(ip) {
-		delete(c.holding, ip)
+		if h != nil && c.Addresses.Has(ip) && c.Claims.Get(ip).Holder == me {
+			h.interrupted = true
+		} else {
+			delete(c.holding, ip)
+		}
 		return
 	}
 	known := c.Claims.Get(ip)
 	switch {
-	case known.Holder == me:
+	case known.Holder == me && (h == nil || !h.interrupted):
 		c.holding[ip] = &holding{claim: known}
 	case c.rivalry.Get().isolated || !c.holds([]netip.Addr{ip}):
-	case h == nil || h.due:
+	case h == nil || h.due || h.interrupted:
 		c.raise(ip, known)
 	case !h.waiting && (known.Compare(h.claim) > 0 || known.Holder == ""):
 		h.waiting = true

@@ -86,6 +86,8 @@ type TunnelNeighbour struct {
 	IP netip.Addr
 	// Node has the address; "" if none is known to.
 	Node string
+	// Term is that of the claim for an Egress IP.
+	Term uint64
 	// Away is set while that node is no member: it may come back with another MAC.
 	Away bool
 	// Contested is as in Announcement. The switch does not learn from a repeated announcement, because a cached flow
@@ -104,7 +106,8 @@ func (n TunnelNeighbour) Kind() datapath.Kind { return datapath.KindTunnelNeighb
 func (n TunnelNeighbour) Key() datapath.Key { return datapath.Key{Kind: n.Kind(), Name: n.IP.String()} }
 
 func (n TunnelNeighbour) String() string {
-	return n.IP.String() + word(" node="+n.Node, n.Node != "") + word(" away", n.Away) + word(" contested", n.Contested)
+	return n.IP.String() + word(" node="+n.Node, n.Node != "") + word(fmt.Sprint(" term=", n.Term), n.Term != 0) +
+		word(" away", n.Away) + word(" contested", n.Contested)
 }
 
 // Plan implements Notice. The switch may miss the gratuitous ARP of a node that has taken the address.
@@ -113,7 +116,7 @@ func (n TunnelNeighbour) Plan(last Notice) []time.Duration {
 	switch {
 	case n.Node == "":
 		return nil
-	case known && was.Node != n.Node:
+	case known && (was.Node != n.Node || was.Term != 0 && was.Term < n.Term):
 		return []time.Duration{0, letGo}
 	case known && n.Away && !was.Away && n.Contested:
 		return []time.Duration{letGo} // another node takes the Egress IP, and its status may never say so

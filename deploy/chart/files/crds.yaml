@@ -312,6 +312,7 @@ spec:
                       properties:
                         start: {type: string, maxLength: 45}
                         end: {type: string, maxLength: 45}
+                        cidr: {type: string, maxLength: 49}
                   released:
                     type: array
                     description: Free addresses that were used before, the oldest first. They are allocated last.

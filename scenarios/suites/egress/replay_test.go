@@ -112,13 +112,7 @@ func (m *moving) check() {
 // leave with another address, and those that are open continue.
 var _ = suite.Describe("Replay:", harness.Core, Label("replay"), SpecPriority(1), func() {
 	It("Pods keep their Egress IP while it moves", func() {
-		settings := slices.Clone(quickTimers)
-		if suite.HasReleasedDefaults() {
-			// With failback, the address may leave a node and return within milliseconds. A userspace switch then keeps
-			// the other node's MAC address, because it does not learn from an announcement that it has just seen.
-			settings = append(settings, "datapath=kernel")
-		}
-		k := suite.Start(tank.Nodes(suite.Nodes()...), tank.With(settings...)).Do(external)
+		k := suite.Start(tank.Nodes(suite.Nodes()...), tank.With(quickTimers...)).Do(external)
 		m := &moving{k: k, replay: suite.NewReplay(k), out: map[string]outage{}, port: 3000}
 		for _, node := range suite.Nodes() {
 			k.CreatePod("default/web-"+node, node, selected).LabelNode(node, mayHold)
