@@ -82,6 +82,7 @@ func startWithoutKey(t *testing.T, room bool, pool ...string) {
 	expect("controller", OK, "172.18.0.11")
 	expect("client", Drop, "") // not with the address of its node
 
+	w.members.Tell = tell
 	for _, n := range all {
 		tell(n, boundary.MembersEvent{Alive: all, Joined: true})
 	}

@@ -82,7 +82,7 @@ func (v *view) renderIP(l *pipeline.List, ip netip.Addr) (rank datapath.Preceden
 		return rank
 	}
 	p.EgressRules(l, ip, mark)
-	pipeline.Add(l, &conntrack.EgressIP{IP: ip}, nil)
+	pipeline.Add(l, &conntrack.EgressIP{IP: ip, EndsTCP: !v.InKernel()}, nil)
 	if subnet != nil {
 		p.SubnetRoutes(l, ip, mark, subnet)
 		if slices.ContainsFunc(v.holders.Get(ip), isService) {

@@ -211,11 +211,18 @@ func (c *Controller) turn() {
 			c.giveBack(k, c.ofNamesake(k.eg), pools, used)
 		}
 	}
+	// A pool's status waits for the tenant's spec. The next controller would take the address for a released one.
+	unwritten := map[string]bool{}
 	for _, k := range list {
 		c.give(k, pools, broken, used)
 		c.given[k.eg.Name] = k.has
 		c.remember(k)
 		c.answer(k)
+		if w := c.writes["egress/"+k.eg.Name]; k.moved && w != nil && w.flight {
+			for _, a := range k.want {
+				unwritten[a.Pool] = true
+			}
+		}
 	}
 	c.noteReleases(used)
 	count := map[string]int{}
@@ -227,7 +234,9 @@ func (c *Controller) turn() {
 			if c.look {
 				c.overlap(name, pools[name])
 			}
-			c.usage(c.pools[name], pools[name], count[name])
+			if !unwritten[name] {
+				c.usage(c.pools[name], pools[name], count[name])
+			}
 		}
 	}
 	c.look = false

@@ -11,6 +11,9 @@ import (
 // those of other nodes' Pods, which this node does not know. The kernel would go on to use the address when it is gone.
 type EgressIP struct {
 	IP netip.Addr
+	// EndsTCP is set if no handover replaces the entries of TCP when the address returns. Such an entry has missed the
+	// data in between, so the kernel would call the connection's packets invalid.
+	EndsTCP bool
 }
 
 // Kind returns datapath.KindConntrack.
@@ -37,6 +40,9 @@ func (e *EgressIP) Outdated(datapath.Object) []datapath.Tuple { return nil }
 func (e *EgressIP) Ended() (tuples []datapath.Tuple) {
 	for _, proto := range withoutEnd(e.IP) {
 		tuples = append(tuples, datapath.Tuple{Proto: proto, As: e.IP})
+	}
+	if e.EndsTCP {
+		tuples = append(tuples, datapath.Tuple{Proto: openflow.ProtoTCP, As: e.IP})
 	}
 	return tuples
 }

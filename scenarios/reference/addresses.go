@@ -65,3 +65,13 @@ func (v *View) HasOwnSubnet(a netip.Addr) bool {
 	}
 	return false
 }
+
+// Wishes returns the addresses in the spec of an Egress, each with its pool. Either may be empty.
+func Wishes(e *v1beta1.Egress) (out []v1beta1.EgressAddress) {
+	for _, w := range wishesOf(e) {
+		if w != (wish{}) {
+			out = append(out, v1beta1.EgressAddress{IP: w.ip, Pool: w.pool})
+		}
+	}
+	return out
+}

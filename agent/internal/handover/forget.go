@@ -96,10 +96,7 @@ func (h *Handovers) flush(m boundary.Handover) {
 		if node != m.From || !pod.IsValid() || pod.BitLen() != as.BitLen() {
 			continue
 		}
-		some := (&conntrack.EgressIP{IP: as}).Ended()
-		if c.Proto == openflow.ProtoTCP {
-			some = append(some, datapath.Tuple{Proto: c.Proto, As: as})
-		}
+		some := (&conntrack.EgressIP{IP: as, EndsTCP: c.Proto == openflow.ProtoTCP}).Ended()
 		for _, t := range some {
 			t.Source = pod
 			tuples = append(tuples, t)

@@ -87,7 +87,7 @@ func (c *Owners) AfterSettle() {
 	c.owners = map[netip.Addr]*owner{}
 	for _, o := range invariant.List(c.cluster, kube.KindEgress) {
 		eg := o.(*v1beta1.Egress)
-		for _, a := range eg.Spec.Addresses() {
+		for _, a := range reference.Wishes(eg) {
 			ip, err := netip.ParseAddr(a.IP)
 			if err != nil || a.Pool == "" || slices.ContainsFunc(eg.Status.Conditions, isOfNode) {
 				continue

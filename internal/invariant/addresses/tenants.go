@@ -48,7 +48,7 @@ type tenant struct {
 func tenantOf(object any) (t tenant, ok bool) {
 	switch o := object.(type) {
 	case *v1beta1.Egress:
-		t = tenant{uid: o.UID, name: "Egress " + o.Name, addresses: o.Spec.Addresses()}
+		t = tenant{uid: o.UID, name: "Egress " + o.Name, addresses: reference.Wishes(o)}
 		for _, a := range t.addresses {
 			if !slices.Contains(strings.Split(o.Annotations["towtank.io/allocated-addresses"], ","), a.IP) {
 				t.named = append(t.named, a.IP)

@@ -8,7 +8,6 @@ import (
 	. "github.com/onsi/ginkgo/v2"
 	. "github.com/onsi/gomega"
 
-	"towtank/internal/backend"
 	"towtank/scenarios/suites/internal/harness"
 	"towtank/tank"
 	"towtank/tank/suite"
@@ -40,7 +39,6 @@ type moving struct {
 	extra   int               // the number of the Pod that is replaced again and again
 	picked  bool              // whether the Egress selects that Pod
 	open    []tank.Socket
-	port    int // their source port
 }
 
 // takeOut returns a change that hits the holder, or else another healthy node.
@@ -100,10 +98,6 @@ func (m *moving) check() {
 		}
 	}
 	suite.ExpectEach(m.open, throughHolder)
-	if backend.LacksKernelDatapath() { // there a real TCP connection does not survive a return to a former holder
-		m.port++
-		m.open = openBoth(k, "default/web-n1", m.port)
-	}
 	source := map[bool]string{true: ip, false: "node/n1"}[m.picked]
 	Expect(k.Connection(m.extraPod(), "ext:8080/udp", "sport=3100")).To(tank.ArriveFrom(source))
 }
@@ -113,12 +107,12 @@ func (m *moving) check() {
 var _ = suite.Describe("Replay:", harness.Core, Label("replay"), SpecPriority(1), func() {
 	It("Pods keep their Egress IP while it moves", func() {
 		k := suite.Start(tank.Nodes(suite.Nodes()...), tank.With(quickTimers...)).Do(external)
-		m := &moving{k: k, replay: suite.NewReplay(k), out: map[string]outage{}, port: 3000}
+		m := &moving{k: k, replay: suite.NewReplay(k), out: map[string]outage{}}
 		for _, node := range suite.Nodes() {
 			k.CreatePod("default/web-"+node, node, selected).LabelNode(node, mayHold)
 		}
 		k.UnlabelNode("n1", "egress").CreatePod("default/other", "n1").CreatePod(m.extraPod(), "n1").Apply(pool, web)
-		m.open = openBoth(k, "default/web-n1", m.port)
+		m.open = openBoth(k, "default/web-n1", 3000)
 		withEgress := k.Connection("default/web-n1", "ext").Stream("every=500ms")
 		without := k.Connection("default/other", "ext").Stream("every=500ms")
 

@@ -132,7 +132,9 @@ func (c *churn) check() {
 		if p.role == "client" && !p.checked {
 			p.open = []tank.Socket{toDB.Open(), c.k.Connection(name, "default/db:8080/udp").Open()}
 		}
-		suite.ExpectEach(p.open, tank.ArriveFrom(name))
+		if p.role == "client" || p.open != nil {
+			suite.ExpectEach(p.open, tank.ArriveFrom(name))
+		}
 		p.checked = true
 	}
 }
