@@ -90,10 +90,10 @@ func (f failover) nodeMissesMove() {
 	f.moveTo(holder)
 	f.add("stream relayed %s -> ext every=1s", f.pods[client])
 	f.moveTo(former)
-	f.add("watch %s hold egress", client)
+	f.add("agent %s pause", client)
 	f.moveTo(holder)
 	f.add("advance 1s")
-	f.add("watch %s release", client)
+	f.add("agent %s resume", client)
 	f.probeAll()
 	f.add("stream-stop relayed")
 }

@@ -27,7 +27,7 @@ var (
 // TwoHolders also applies to connections that meet such an address.
 var TwoHolders = invariant.NewExemption(invariant.Exemption{
 	Name: "two-holders", Kind: invariant.Limit, Doc: "plugin/egress.md#limits",
-	Scenario: "egress/agent-starts-without-its-switch", Mutant: 2708,
+	Scenario: "egress/agent-starts-without-its-switch", Mutant: 2808,
 	Accepts: "Two nodes have the address, and one of them has a fault or is cut off. A frame may go to either, but a " +
 		"userspace switch must follow within 10 s.",
 })
