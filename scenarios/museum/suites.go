@@ -27,6 +27,16 @@ var catches = []catch{
 	{"podchurn", 99, "keeps its network when the old sandbox of the same name is deleted"},
 	{"podchurn", 904, "Replay: a policy holds"},
 	{"podchurn", 110, "after Open vSwitch has restarted"},
+	{"podchurn", 3001, "Replay: a policy holds"},
+	{"podchurn", 3004, "Replay: a policy holds"},
+	{"egress", 3002, "repeats the addresses and ports of a deleted Pod's flow"},
+	{"egress", 3005, "while the old one awaits its deletion"},
+	{"egress", 3006, "leaves the traffic to Pods, Services, nodes"},
+	{"egress", 3009, "for a network wins over an older one"},
+	{"services", 3011, "moves off a removed endpoint at once"},
+	{"services", 3012, "while that terminates and still serves"},
+	{"services", 3013, "serves from a terminating endpoint, and asks"},
+	{"services", 3015, "moves a client with session affinity off"},
 	{"egress", 32, "moves when its agent dies"},
 	{"egress", 3, "Replay: Pods keep their Egress IP"},
 	{"egress", 905, "is released with its Egress"},
@@ -88,7 +98,7 @@ func (c catch) run(ctx context.Context, dir string, bug int) (types.SpecReport, 
 	file := filepath.Join(dir, fmt.Sprintf("%s-%d-%d.json", c.suite, c.bug, bug))
 	test := exec.CommandContext(ctx, filepath.Join(dir, c.suite+".test"),
 		"-ginkgo.focus", regexp.QuoteMeta(c.spec), "-ginkgo.label-filter", "!released-defaults",
-		"-ginkgo.json-report", file)
+		"-ginkgo.seed", "1", "-ginkgo.json-report", file)
 	test.Env = append(os.Environ(), fmt.Sprint(mutant.Variable, "=", bug))
 	output, failed := test.CombinedOutput() // the report says whether the spec has failed
 	var reports []types.Report

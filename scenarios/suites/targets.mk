@@ -34,5 +34,5 @@ else
 		$(if $(JUNIT),--output-dir $(abspath $(dir $(JUNIT))) --junit-report $(notdir $(JUNIT))) ./scenarios/suites
 endif
 
-suites-museum: ## Plant three bugs for each suite, and check that an assertion of a spec catches each
+suites-museum: ## Plant some bugs for each suite, and check that an assertion of a spec catches each
 	$(GO) run ./scenarios/museum -suites

@@ -17,7 +17,7 @@ metadata: {name: partner}
 spec:
   appliedTo: {podSelector: {matchLabels: {app: web}}}
   egressIP: 172.18.0.60
-  to: [{cidr: 172.18.0.0/24, except: [172.18.0.101/32]}]
+  to: [{cidr: 172.18.0.0/24, except: [172.18.0.101/32, 172.18.0.103/32]}]
 `
 
 const paying = `
@@ -49,6 +49,20 @@ var _ = suite.Describe("An Egress", func() {
 		expectLeaving(k, ip, k.Holder(ip))
 	})
 
+	It("applies to a UDP flow that repeats the addresses and ports of a deleted Pod's flow", func() {
+		k := cluster().AddAddress("n1", staticIP).Apply(static).CreatePod("default/a", "n1", tank.PodIP("10.10.1.200"))
+		Expect(k.Connection("default/a", "ext:8080/udp", "sport=3000")).To(tank.ArriveFrom("node/n1"))
+		k.DeletePod("default/a").Settle().CreatePod("default/b", "n1", selected, tank.PodIP("10.10.1.200"))
+		Expect(k.Connection("default/b", "ext:8080/udp", "sport=3000")).To(tank.ArriveFrom(staticIP))
+	})
+
+	It("applies to a Pod's new sandbox while the old one awaits its deletion", func() {
+		k := cluster().AddAddress("n1", staticIP).Apply(wholeCluster).Settle()
+		k.Do("cni add old default/db-0 node=n1 expect ok", "cni add new default/db-0 node=n1 expect ok")
+		Expect(k.Connection("default/db-0", "ext")).To(tank.ArriveFrom(staticIP))
+		k.Do("cni del old default/db-0 node=n1 expect ok")
+	})
+
 	It("leaves the traffic to Pods, Services, nodes and excepted networks alone", func() {
 		k := cluster("exceptCIDRs=172.18.0.102/32").AddExternal("near").Apply(pool, web, `
 			apiVersion: v1
@@ -64,10 +78,12 @@ var _ = suite.Describe("An Egress", func() {
 	})
 
 	It("for a network wins over an older one for all destinations", func() {
-		k := cluster().AddExternal("bank").AddAddress("n1", staticIP).Apply(pool, web).Settle()
+		k := cluster().AddExternal("bank").AddExternal("shop").AddAddress("n1", staticIP).Apply(pool, web).Settle()
 		k.Advance(2 * time.Second).Apply(partner)
 		Expect(k.Connection("default/web-n2", "bank")).To(tank.ArriveFrom(staticIP))
-		Expect(k.Connection("default/web-n2", "ext")).To(tank.ArriveFrom(ip))
+		for _, excepted := range []string{"ext", "shop"} {
+			Expect(k.Connection("default/web-n2", excepted)).To(tank.ArriveFrom(ip))
+		}
 	})
 
 	It("follows its pool to other nodes and other addresses", func() {

@@ -61,6 +61,15 @@ var _ = suite.Describe("A UDP flow to any address of a Service", func() {
 		suite.ExpectEach(senders(k), tank.BeAnsweredBy("default/b"))
 	})
 
+	It("keeps its endpoint while that terminates and still serves", func() {
+		k := cluster(proxyAll).Apply(fmt.Sprintf(dns, "Cluster")).SetPodReady("default/b", false)
+		suite.ExpectEach(senders(k), tank.BeAnsweredBy("default/a"))
+		k.SetPodReady("default/b", true).TerminatePod("default/a")
+		suite.ExpectEach(senders(k), tank.BeAnsweredBy("default/a"))
+		k.DeletePod("default/a")
+		suite.ExpectEach(senders(k), tank.BeAnsweredBy("default/b"))
+	})
+
 	It("ends when its node port or its external address is taken away", func() {
 		k := cluster(proxyAll).Apply(fmt.Sprintf(dns, "Cluster"))
 		all := senders(k)
