@@ -134,13 +134,27 @@ func (c *Conn) dial() error {
 	}
 	fl := c.exchange(first)
 	c.server, c.serverAt, c.seenAs = t.w.External(c.last.Backend), fl.at, netip.AddrPortFrom(fl.seenSrc, fl.seenPort)
-	// A peek gives its probes ports that no connection has.
-	if w := t.w; w.OnArrival != nil && fl.at.IsValid() &&
-		(f.SPort == 0 || w.peek != nil && f.SPort-peekPortFirst < peekPorts) {
-		w.OnArrival(*f, fl.seenSrc, fl.at)
+	if t.takePort(f.SPort) && t.w.OnArrival != nil && fl.at.IsValid() {
+		t.w.OnArrival(*f, fl.seenSrc, fl.at)
 	}
 	return nil
 }
+
+// takePort notes the source port that a flow has asked for, and reports whether no earlier connection can have it.
+func (t *traffic) takePort(port uint16) bool {
+	if port == 0 {
+		return true
+	}
+	if t.w.peek != nil { // it gives its probes ports that no connection has
+		return port-peekPortFirst < peekPorts
+	}
+	fresh := !t.chosenPorts[port] && port < firstEphemeralPort
+	t.chosenPorts[port] = true
+	return fresh
+}
+
+// firstEphemeralPort is the lowest source port that a host or the simulator gives to a connection by itself.
+const firstEphemeralPort = 32768
 
 func (c *Conn) packet() *packet.Packet {
 	f := &c.flow

@@ -87,6 +87,8 @@ type traffic struct {
 	next  uint64
 	ports map[string]uint16 // next source port by source name
 	cur   *flight
+	// chosenPorts has the source ports that flows have asked for.
+	chosenPorts map[uint16]bool
 	// journey is that of the last exchange outside a peek.
 	journey journey.Journey
 	// given counts the addresses of endpoints, and endpointNS answers for them.
@@ -132,7 +134,7 @@ type flight struct {
 }
 
 func newTraffic(w *World) *traffic {
-	return &traffic{w: w, ports: map[string]uint16{}, caches: map[string]dns.Cache{}}
+	return &traffic{w: w, ports: map[string]uint16{}, chosenPorts: map[uint16]bool{}, caches: map[string]dns.Cache{}}
 }
 
 // server returns what a process does that serves a port: it answers, and notes what it saw.
