@@ -234,10 +234,12 @@ e2e: ## Run the suites and all scenarios with network namespaces as nodes
 e2e-core: ## Run only the specs with the label core, and the scenarios in e2e/core.txt, that way
 	@bash e2e/run.sh $(if $(JOBS),-jobs $(JOBS)) -core $(shell grep ^scenarios e2e/core.txt)
 
-# The first file keeps the list from being empty.
-CHANGED = $(sort scenarios/tour/first.scenario \
-	$(shell git diff --name-only --diff-filter=d $(RELEASED) -- 'scenarios/*.scenario' ':!*/testdata/*') \
-	$(shell git ls-files --others --exclude-standard 'scenarios/*.scenario' ':!*/testdata/*'))
+# The first file keeps the list from being empty. NEWEST=10 takes only the ten that were committed last.
+SCENARIO_PATHS = 'scenarios/*.scenario' ':!*/testdata/*'
+CHANGED = $(sort scenarios/tour/first.scenario $(wildcard \
+	$(shell git log --format= --name-only $(RELEASED).. -- $(SCENARIO_PATHS) | head -n $(or $(NEWEST),100000)) \
+	$(shell git diff --name-only HEAD -- $(SCENARIO_PATHS)) \
+	$(shell git ls-files --others --exclude-standard $(SCENARIO_PATHS))))
 test-changed: build ## Run the scenarios that differ from the last release: with five seeds, and on netns
 	git cat-file -e $(RELEASED)
 	for seed in 1 2 3 4 5; do bin/towtank run --seed $$seed $(CHANGED) || exit; done
