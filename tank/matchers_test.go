@@ -174,9 +174,7 @@ func TestBackendIsNotIgnored(t *testing.T) {
 	t.Setenv("TOWTANK_BACKEND", "netns")
 	for _, start := range []func(*ended){
 		func(e *ended) { tank.Start(e) },
-		//lint:ignore SA1019 released programs use the builder
 		func(e *ended) { spec.New(e).Nodes("n1").Run() },
-		//lint:ignore SA1019 released programs use the builder
 		func(e *ended) { spec.New(e).Nodes("n1").Inspect(1, nil) },
 	} {
 		e, g := &ended{T: t}, NewWithT(t)

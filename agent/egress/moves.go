@@ -32,8 +32,8 @@ type past struct {
 	holders map[netip.Addr]string
 	// rivals has the nodes that may have held an address of this one while the two could not hear each other.
 	rivals reads.Mutable[netip.Addr, rival]
-	// fetched has the rivals whose connections were fetched since the members last changed. Two nodes whose views differ
-	// both keep the address, and must not hand it over without a pause.
+	// fetched has the rivals whose connections were fetched since the members last changed. Two nodes whose views
+	// differ both keep the address, and must not hand it over without a pause.
 	fetched map[netip.Addr]string
 }
 

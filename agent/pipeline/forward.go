@@ -18,8 +18,8 @@ func (n *Node) forward(l *List, v6 bool) {
 		accepting, early = chainAccept, "RETURN"
 		hookAt(l, family(v6), "filter", "FORWARD", chainAccept, host.Last)
 	}
-	// A packet pays for every rule that it passes, so the most frequent ones leave the chain at its top. A rule that may
-	// drop one of them needs a band before bandFrequent.
+	// A packet pays for every rule that it passes, so the most frequent ones leave the chain at its top. A rule that
+	// may drop one of them needs a band before bandFrequent.
 	rule(l, v6, "filter", chainForward, bandFrequent, "-i %s -m conntrack --ctstate ESTABLISHED -j %s", gateway, early)
 	rule(l, v6, "filter", chainForward, bandFrequent, "! -i %s -o %[1]s -j %s", gateway, early)
 	// What the kernel does not know as a connection is not translated: it would leave with the address of a Pod, or

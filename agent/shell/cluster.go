@@ -234,7 +234,7 @@ func (t told) slim(whole any) object {
 func noteAllocated(eg *v1beta1.Egress) {
 	byController, byUser := false, false
 	for _, f := range eg.ManagedFields {
-		if f.Subresource == "" && f.FieldsV1 != nil && bytes.Contains(f.FieldsV1.Raw, []byte(`"f:egressIP`)) {
+		if f.Subresource == "" && f.FieldsV1 != nil && bytes.Contains(f.FieldsV1.GetRawBytes(), []byte(`"f:egressIP`)) {
 			byController = byController || f.Manager == "towtank-controller" || f.Manager == "antrea-controller"
 			byUser = byUser || f.Operation == metav1.ManagedFieldsOperationApply
 		}

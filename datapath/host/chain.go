@@ -69,7 +69,8 @@ func (r *RuleSpec) isFinal() bool {
 	return text == "-j DROP" || strings.HasPrefix(text, "-j REJECT")
 }
 
-// misplacedLast says what is wrong with the place of the i-th rule, which has the priority Last. It is "" if nothing is.
+// misplacedLast says what is wrong with the place of the i-th rule, which has the priority Last. It is "" if nothing
+// is.
 func misplacedLast(table, chain string, rules []*RuleSpec, i int) string {
 	if at := slices.IndexFunc(rules[:i], (*RuleSpec).isFinal); at >= 0 {
 		return rules[at].word()

@@ -29,6 +29,6 @@ COMMIT
 
 func TestUnreadFirewallIsReported(t *testing.T) {
 	g := NewWithT(t)
-	g.Expect(adviceOn("n1", "# Table `filter' is incompatible, use 'nft' tool.", "")).To(ContainSubstring("not be read"))
+	g.Expect(adviceOn("n1", "# Table `filter' is incompatible", "")).To(ContainSubstring("not be read"))
 	g.Expect(adviceOn("n1", "-A FORWARD -j TOWTANK-FORWARD", "")).To(BeEmpty())
 }

@@ -122,8 +122,9 @@ func presets(list []Setting) (out []Setting) {
 // Sets reports whether the file sets an option.
 func (f *File) Sets(key string) bool {
 	for i := range f.Lines {
-		if s, ok := f.Lines[i].Step.(Option); ok &&
-			slices.ContainsFunc(append(presets(s.Settings), s.Settings...), func(x Setting) bool { return x.Key == key }) {
+		s, _ := f.Lines[i].Step.(Option)
+		all := append(presets(s.Settings), s.Settings...)
+		if slices.ContainsFunc(all, func(x Setting) bool { return x.Key == key }) {
 			return true
 		}
 	}

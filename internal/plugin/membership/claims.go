@@ -13,7 +13,8 @@ import (
 // gets them from any other one. The zero value is empty.
 type Claims struct {
 	rows map[netip.Addr]boundary.Claim
-	// releases has the last release for each address, for a while. It keeps a late message from bringing the claim back.
+	// releases has the last release for each address, for a while. It keeps a late message from bringing the claim
+	// back.
 	releases map[netip.Addr]release
 	// sorted is nil after a change. Events share it, so it is never modified.
 	sorted []boundary.Claim

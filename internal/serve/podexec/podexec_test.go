@@ -40,7 +40,6 @@ const objects = `
 `
 
 func TestCommands(t *testing.T) {
-	//lint:ignore SA1019 tank does not hand out its world
 	s := spec.New(t).Nodes("n1", "n2").Pod("default/web", "n1", "app=web", "ip=10.10.1.9").Pod("default/a", "n1")
 	s.Pod("default/mute", "n1", "app=mute").Pod("kube-system/dns", "n1", "app=dns", "serve=53/udp")
 	s.Apply(objects).Settle().Inspect(1, func(w *sim.World) {
@@ -100,7 +99,6 @@ func TestPoliciesCutOffNamesWithoutADNSService(t *testing.T) {
 	    egress: [{ports: [{port: 53, protocol: UDP}],
 	      to: [{namespaceSelector: {}, podSelector: {matchLabels: {k8s-app: kube-dns}}}]}]}}
 `
-	//lint:ignore SA1019 tank does not hand out its world
 	s := spec.New(t).Nodes("n1").Pod("default/open", "n1", "app=open").Pod("default/mute", "n1")
 	s.Apply(objects).Settle().Inspect(1, func(w *sim.World) {
 		for pod, status := range map[string]int{"default/open": 0, "default/mute": 1} {
@@ -119,7 +117,6 @@ func TestRulesWithDomainNamesAreNotSimulated(t *testing.T) {
 	    {action: Accept, to: [{domainNames: [api.example.com]}]},
 	    {action: Deny, to: [{networks: [172.18.0.0/16]}]}]}}
 `
-	//lint:ignore SA1019 tank does not hand out its world
 	s := spec.New(t).Nodes("n1").External("api.example.com").External("www.example.com").Pod("default/a", "n1")
 	s.Apply(policy).Settle().Inspect(1, func(w *sim.World) {
 		for host, want := range map[string]string{"api.example.com": "not simulated", "www.example.com": "(28)"} {
