@@ -222,7 +222,7 @@ func (m *Members) begin(v *view) {
 			continue
 		}
 		informed = informed || v.readiness[name] == boundary.Ready
-		others := slices.AppendSeq(o.detector.Silent(), maps.Keys(o.heard))
+		others := slices.AppendSeq(o.detector.Silent(), maps.Keys(o.heard)) //determinism:ignore it is sorted
 		others = slices.DeleteFunc(others, func(name string) bool { return v.heard[name] || name == v.node })
 		slices.Sort(others)
 		for _, other := range others {
@@ -406,7 +406,7 @@ func (m *Members) tell(v *view) {
 }
 
 func (m *Members) tellNow(v *view) {
-	alive := slices.AppendSeq(append(v.detector.Silent(), v.node), maps.Keys(v.heard))
+	alive := slices.AppendSeq(append(v.detector.Silent(), v.node), maps.Keys(v.heard)) //determinism:ignore it is sorted
 	slices.Sort(alive)
 	e := boundary.MembersEvent{Alive: alive, Joined: v.joined, Readiness: maps.Clone(v.readiness),
 		Claims: v.claims.All()}

@@ -44,7 +44,7 @@ func (h *Handovers) Keep(x Exit) { delete(h.forgettings, x) }
 // sendForgettings sends the requests that are due, in one message for each holder.
 func (h *Handovers) sendForgettings() {
 	var due []Exit
-	for x, f := range h.forgettings { //determinism:ignore they are sorted below
+	for x, f := range h.forgettings {
 		if f.id == 0 {
 			due = append(due, x)
 		}

@@ -226,7 +226,7 @@ func (c *Owners) ObjectChanged(e kube.Event) {
 		}
 	case kube.KindPod, kube.KindNamespace, kube.KindEgressGroup, kube.KindIPPool:
 		c.pods = false
-		for _, t := range c.owners { //determinism:ignore each is changed by itself
+		for _, t := range c.owners {
 			t.open = nil
 		}
 	}
