@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 
 	"github.com/klauspost/compress/zstd"
@@ -54,6 +55,9 @@ func write(dir string, bugs bool) error {
 		data, err := fs.ReadFile(page, path)
 		if err != nil {
 			return err
+		}
+		if strings.HasPrefix(path, "js/") || strings.HasSuffix(path, ".css") {
+			data = unneeded.ReplaceAll(data, nil)
 		}
 		return put(path, data)
 	}); err != nil {
@@ -116,7 +120,15 @@ func write(dir string, bugs bool) error {
 	return nil
 }
 
-// seldom are packages in which a run spends little time: without inlining their code is a tenth smaller.
+// unneeded matches the indentation and the comment lines of the page's own scripts and styles. A template literal must
+// therefore not depend on its indentation.
+var unneeded = regexp.MustCompile(`(?m)^[ \t]*//.*\n|^[ \t]+`)
+
+// parsers read what users type, and keep their bounds checks.
+var parsers = []string{"sigs.k8s.io/...", "go.yaml.in/...", "gopkg.in/...", "encoding/...", "towtank/scenarios/lang"}
+
+// seldom are packages in which a run spends little time: without inlining their code is a tenth smaller. They also lose
+// their bounds checks, which every other build has. The browser confines the program to its own memory.
 var seldom = []string{
 	"k8s.io/...", "sigs.k8s.io/...", "go.yaml.in/...", "github.com/...", "golang.org/...", "crypto/...", "net/...",
 	"vendor/...", "math/big",
@@ -139,6 +151,9 @@ func program() ([]byte, error) {
 	file := filepath.Join(tmp, "towtank.wasm")
 	args := []string{"build", "-trimpath", "-ldflags=-s -w", "-o", file}
 	for _, p := range seldom {
+		args = append(args, "-gcflags="+p+"=-l -B")
+	}
+	for _, p := range parsers { // the last match wins
 		args = append(args, "-gcflags="+p+"=-l")
 	}
 	modules, err := withoutHTTP(tmp)
