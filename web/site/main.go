@@ -125,7 +125,7 @@ func write(dir string, bugs bool) error {
 var unneeded = regexp.MustCompile(`(?m)^[ \t]*//.*\n|^[ \t]+`)
 
 // parsers read what users type, and keep their bounds checks.
-var parsers = []string{"sigs.k8s.io/...", "go.yaml.in/...", "gopkg.in/...", "encoding/...", "towtank/scenarios/lang"}
+var parsers = []string{"go.yaml.in/...", "towtank/scenarios/lang"}
 
 // seldom are packages in which a run spends little time: without inlining their code is a tenth smaller. They also lose
 // their bounds checks, which every other build has. The browser confines the program to its own memory.
@@ -139,6 +139,7 @@ var seldom = []string{
 	"towtank/sim/internal/...", "towtank/sim/ovs/cli", "towtank/sim/gossip", "towtank/sim/effects",
 	"towtank/sim/hostlocal", "towtank/cmd/...", "go/...", "mime/...", "os/...", "flag", "bufio", "context",
 	"strconv", "strings", "bytes", "sort", "io/...", "path/...", "syscall/...", "internal/poll", "math/rand/...",
+	"towtank/sim/packet", "html/...", "hash/...", "container/...", "unicode",
 }
 
 // program builds the simulator for a browser, and packs it: not every server does.
