@@ -12,7 +12,8 @@ import (
 	"towtank/agent/shell"
 )
 
-// Sleeps here are on virtual time.
+// These tests run in a synctest bubble. A sleep advances its virtual clock, and its length is the time that the agents
+// are allowed.
 
 // A holder loses its network for much longer than the timeout. It declares nobody dead. When it is back, it has the
 // claim of its successor before it stops being isolated.
@@ -20,23 +21,23 @@ func TestGossipOfAnIsolatedNode(t *testing.T) {
 	onNetwork(t, 3, func(w *network) {
 		g, cfg := NewWithT(w.t), shell.MembersConfig{Rejoin: time.Hour}
 		n1, n2, n3 := w.start("n1", cfg), w.start("n2", cfg), w.start("n3", cfg)
-		time.Sleep(time.Second) // the agents join
+		time.Sleep(time.Second) // virtual time, so this cannot flake: the agents join
 		first := boundary.Claim{IP: netip.MustParseAddr("10.0.0.50"), Holder: "n1", Term: 1}
 		n1.Claim([]boundary.Claim{first})
-		time.Sleep(time.Second) // the claim spreads
+		time.Sleep(time.Second) // virtual time, so this cannot flake: the claim spreads
 		g.Expect(n3.last().Claims).To(ConsistOf(first))
 
 		w.plug("n1", false)
-		time.Sleep(2 * time.Second) // the others declare n1 dead
+		time.Sleep(2 * time.Second) // virtual time, so this cannot flake: the others declare n1 dead
 		n2.counts("n2 n3")
 		second := boundary.Claim{IP: first.IP, Holder: "n2", Term: 2}
 		n2.Claim([]boundary.Claim{second})
-		time.Sleep(5 * time.Minute) // far longer than the timeout
+		time.Sleep(5 * time.Minute) // virtual time, so this cannot flake: far longer than the timeout
 		g.Expect(n1.last().Isolated).To(BeTrue())
 		before := len(n1.told)
 
 		w.plug("n1", true)
-		time.Sleep(5 * time.Second) // n1 rejoins and learns the claims
+		time.Sleep(5 * time.Second) // virtual time, so this cannot flake: n1 rejoins and learns the claims
 		n1.alwaysCounted("n1 n2 n3")
 		n3.counts("n1 n2 n3")
 		g.Expect(n1.last().Isolated).To(BeFalse())
@@ -46,7 +47,7 @@ func TestGossipOfAnIsolatedNode(t *testing.T) {
 
 		second.Released = true
 		n2.Claim([]boundary.Claim{second})
-		time.Sleep(time.Second) // the release spreads
+		time.Sleep(time.Second) // virtual time, so this cannot flake: the release spreads
 		g.Expect(n1.last().Claims).To(BeEmpty())
 	})
 }
@@ -58,9 +59,9 @@ func TestGossipAsksAWitness(t *testing.T) {
 		replies.Store(true)
 		n1 := w.start("n1", shell.MembersConfig{Witness: router(new(atomic.Bool))})
 		n2 := w.start("n2", shell.MembersConfig{Witness: router(&replies)})
-		time.Sleep(time.Second) // the agents join
+		time.Sleep(time.Second) // virtual time, so this cannot flake: the agents join
 		w.plug("n1", false)
-		time.Sleep(time.Minute) // far longer than the timeout
+		time.Sleep(time.Minute) // virtual time, so this cannot flake: far longer than the timeout
 		n1.alwaysCounted("n1 n2")
 		n2.counts("n2")
 	})
@@ -72,11 +73,11 @@ func TestGossipAwaitsAgentsThatStartLater(t *testing.T) {
 	onNetwork(t, 3, func(w *network) {
 		w.answersPings("n3", false)
 		n1 := w.start("n1", shell.MembersConfig{})
-		time.Sleep(10 * time.Second) // less than the timeout
+		time.Sleep(10 * time.Second) // virtual time, so this cannot flake: less than the timeout
 		n1.alwaysCounted("n1 n2")
 		g := NewWithT(w.t)
 		g.Expect(n1.last()).To(And(HaveField("WithoutClaims", false), HaveField("Readiness", HaveKey("n2"))))
-		time.Sleep(10 * time.Second) // the timeout passes
+		time.Sleep(10 * time.Second) // virtual time, so this cannot flake: the timeout passes
 		n1.counts("n1")
 		g.Expect(n1.last().Unattended).To(ConsistOf("n2"))
 	})
@@ -87,13 +88,13 @@ func TestGossipSpreadsManyClaims(t *testing.T) {
 	onNetwork(t, 3, func(w *network) {
 		cfg := shell.MembersConfig{}
 		n1, _, n3 := w.start("n1", cfg), w.start("n2", cfg), w.start("n3", cfg)
-		time.Sleep(time.Second) // the agents join
+		time.Sleep(time.Second) // virtual time, so this cannot flake: the agents join
 		var claims []boundary.Claim
 		for ip := netip.MustParseAddr("10.1.0.0"); len(claims) < 255; ip = ip.Next() {
 			claims = append(claims, boundary.Claim{IP: ip, Holder: "n1", Term: 1})
 		}
 		n1.Claim(claims)
-		time.Sleep(3 * time.Second) // the claims spread
+		time.Sleep(3 * time.Second) // virtual time, so this cannot flake: the claims spread
 		NewWithT(w.t).Expect(n3.last().Claims).To(Equal(claims))
 	})
 }
@@ -105,13 +106,13 @@ func TestGossipWaitsWhileTheNetworkRecovers(t *testing.T) {
 		var replies atomic.Bool
 		n1 := w.start("n1", shell.MembersConfig{Witness: router(&replies)})
 		w.start("n2", shell.MembersConfig{})
-		time.Sleep(time.Second) // the agents join
+		time.Sleep(time.Second) // virtual time, so this cannot flake: the agents join
 		w.plug("n1", false)
-		time.Sleep(time.Minute) // n1 becomes isolated
+		time.Sleep(time.Minute) // virtual time, so this cannot flake: n1 becomes isolated
 		replies.Store(true)
-		time.Sleep(2 * time.Second) // only the router replies so far
+		time.Sleep(2 * time.Second) // virtual time, so this cannot flake: only the router replies so far
 		w.plug("n1", true)
-		time.Sleep(5 * time.Second) // n1 rejoins
+		time.Sleep(5 * time.Second) // virtual time, so this cannot flake: n1 rejoins
 		n1.alwaysCounted("n1 n2")
 	})
 }
@@ -123,13 +124,13 @@ func TestGossipForgetsDeletedNodes(t *testing.T) {
 		for _, name := range []string{"n2", "n3"} {
 			w.start(name, shell.MembersConfig{})
 		}
-		time.Sleep(time.Second) // the agents join
+		time.Sleep(time.Second) // virtual time, so this cannot flake: the agents join
 		w.plug("n2", false)
 		w.plug("n3", false)
-		time.Sleep(time.Minute) // far longer than the timeout
+		time.Sleep(time.Minute) // virtual time, so this cannot flake: far longer than the timeout
 		n1.counts("n1 n2 n3")
 		n1.SetPeers(map[string]netip.Addr{"n1": w.peers["n1"]})
-		time.Sleep(time.Minute) // n1 surveys the nodes again
+		time.Sleep(time.Minute) // virtual time, so this cannot flake: n1 surveys the nodes again
 		n1.counts("n1")
 		NewWithT(w.t).Expect(n1.last().Isolated).To(BeFalse())
 	})
