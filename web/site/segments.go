@@ -16,8 +16,8 @@ const (
 
 var errFormat = errors.New("the simulator's data section is not as Go's linker used to write it")
 
-// joinSegments returns a WebAssembly module with the same initial memory in a single data segment. Go's linker leaves
-// out runs of zeros, which takes up to 100,000 segments. Their addresses compress far worse than the zeros do.
+// joinSegments returns a WebAssembly module with its initial memory in a single data segment. Go's linker leaves out
+// runs of zeros, which takes up to 100,000 segments. Their addresses compress far worse than the zeros do.
 func joinSegments(module []byte) ([]byte, error) {
 	r := &wasmReader{rest: module}
 	out := slices.Clone(r.bytes(headerBytes))
@@ -29,6 +29,7 @@ func joinSegments(module []byte) ([]byte, error) {
 			if err != nil {
 				return nil, err
 			}
+			blankTypeArguments(memory)
 			oneSegmentAtZero := []byte{1, 0, opI32Const, 0, opEnd}
 			body = appendSized(oneSegmentAtZero, memory)
 		}
