@@ -2,9 +2,23 @@
 
 package main
 
+// A lane says what may run beside a check.
+type lane int
+
+const (
+	// realTime checks run one at a time. They mostly wait, but fail if the machine is slow.
+	realTime lane = iota
+	// background checks run beside those, at the lowest priority. They only compute, or run in a guest whose clock
+	// counts instructions.
+	background
+	// alone checks measure time, so they run after all others.
+	alone
+)
+
 // check is one row of the table.
 type check struct {
 	name string
+	lane lane
 	// make are the arguments of make. If it is empty, the name is the target.
 	make []string
 	// cluster is set if the targets create the cluster of make cluster, which is deleted afterwards.
@@ -19,21 +33,21 @@ func inCluster(target string) check {
 
 // checks are the long tests of docs/development/testing.md. Those that need the least come first.
 var checks = []check{
-	{name: "check"},
-	{name: "readme"},
-	{name: "crds"},
+	{name: "check", lane: background},
+	{name: "readme", lane: background},
+	{name: "crds", lane: background},
 	{name: "race", needs: []string{"gcc"}},
-	{name: "test-long"},
-	{name: "seeds"},
-	{name: "cyclonus"},
-	{name: "kube-proxy"},
-	{name: "kube-proxy-old"},
-	{name: "soak-kube-proxy"},
-	{name: "soak"},
-	{name: "museum"},
-	{name: "suites-museum"},
-	{name: "try-museum"},
-	{name: "bench"},
+	{name: "test-long", lane: background},
+	{name: "seeds", lane: background},
+	{name: "cyclonus", lane: background},
+	{name: "kube-proxy", lane: background},
+	{name: "kube-proxy-old", lane: background},
+	{name: "soak-kube-proxy", lane: background},
+	{name: "soak", lane: background},
+	{name: "museum", lane: background},
+	{name: "suites-museum", lane: background},
+	{name: "try-museum", lane: background},
+	{name: "bench", lane: alone},
 
 	{name: "e2e", make: []string{"e2e", "LONG=1"}},
 	{name: "test-ovs", make: []string{"test-ovs", "OVS_SCENARIOS=scenarios/"}},
@@ -44,15 +58,15 @@ var checks = []check{
 	{name: "test-resolvers", needs: []string{"dig", "coredns"}},
 	{name: "conformance-serve", needs: []string{"etcd", "kube-apiserver", "kubectl"}},
 	{name: "test-dist", make: []string{"test-dist", "DIST_TESTS=."}},
-	{name: "bench-real"},
+	{name: "bench-real", lane: alone},
 
-	{name: "e2e-kernel", make: []string{"e2e-kernel", "LIST=e2e/kernel.txt"}},
-	{name: "e2e-kernel-3.1", make: []string{"e2e-kernel", "OPENVSWITCH=3.1"}},
-	{name: "suites-kernel", make: []string{"suites", "BACKEND=kernel"}},
-	{name: "test-encryption"},
-	{name: "test-handover"},
-	{name: "test-load"},
-	{name: "bench-kernel"},
+	{name: "e2e-kernel", lane: background, make: []string{"e2e-kernel", "LIST=e2e/kernel.txt"}},
+	{name: "e2e-kernel-3.1", lane: background, make: []string{"e2e-kernel", "OPENVSWITCH=3.1"}},
+	{name: "suites-kernel", lane: background, make: []string{"suites", "BACKEND=kernel"}},
+	{name: "test-encryption", lane: background},
+	{name: "test-handover", lane: background},
+	{name: "test-load", lane: background},
+	{name: "bench-kernel", lane: background},
 	{name: "cluster-kubeadm", needs: []string{"etcd", "kube-apiserver", "kubeadm", "kubelet"}},
 
 	{name: "cluster-upgrade", make: []string{"cluster-upgrade", "conformance", "cluster-uninstall"}, cluster: true},

@@ -11,6 +11,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	. "github.com/onsi/gomega"
@@ -26,7 +28,7 @@ func TestContinuesAndResumes(t *testing.T) {
 		results, err := openResults(dir)
 		g.Expect(err).NotTo(HaveOccurred())
 		r := runner{results: results, out: io.Discard, commit: func() string { return commit }}
-		r.make = func(_ context.Context, _ io.Writer, args ...string) error {
+		r.make = func(_ context.Context, _ lane, _ io.Writer, args ...string) error {
 			ran = append(ran, args[0])
 			switch args[0] {
 			case interrupts:
@@ -58,6 +60,31 @@ func TestContinuesAndResumes(t *testing.T) {
 	ran, _, passed = release("third", "a", "", "a")
 	g.Expect(ran).To(HaveExactElements("a"))
 	g.Expect(passed).To(BeFalse())
+}
+
+func TestLanes(t *testing.T) {
+	g := NewWithT(t)
+	results, err := openResults(t.TempDir())
+	g.Expect(err).NotTo(HaveOccurred())
+	r := runner{results: results, out: io.Discard, commit: func() string { return "head" }, workers: 2}
+	var started sync.WaitGroup
+	var ended atomic.Int32
+	started.Add(3)
+	r.make = func(_ context.Context, in lane, _ io.Writer, _ ...string) error {
+		if in == alone && ended.Load() != 3 {
+			return errors.New("a benchmark runs beside another check")
+		}
+		if in != alone { // each waits for the other two, so they must run side by side
+			started.Done()
+			started.Wait()
+			ended.Add(1)
+		}
+		return nil
+	}
+	all := []check{{name: "bench", lane: alone}, {name: "e2e"}, {name: "soak", lane: background},
+		{name: "museum", lane: background}}
+	g.Expect(r.run(t.Context(), all)).To(Succeed())
+	g.Expect(results.print(io.Discard, all, "head")).To(BeTrue())
 }
 
 // Every target that testing.md lists for particular changes is a check, and make knows every check's targets.

@@ -1,0 +1,140 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// clusterState exists while there is a cluster of make cluster.
+const clusterState = "/var/lib/towtank-cluster"
+
+// runner runs checks, and records their results.
+type runner struct {
+	make    func(ctx context.Context, in lane, log io.Writer, args ...string) error
+	commit  func() string
+	workers int // of the background lane
+
+	mu      sync.Mutex // guards results and out
+	results results
+	out     io.Writer
+}
+
+// due returns the named checks, or without names those that have not passed.
+func (r *runner) due(all []check, names []string) ([]check, error) {
+	for _, name := range names {
+		if !slices.ContainsFunc(all, func(c check) bool { return c.name == name }) {
+			return nil, fmt.Errorf("-only: there is no check %q; -table lists them", name)
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(all), func(c check) bool {
+		if len(names) > 0 {
+			return !slices.Contains(names, c.name)
+		}
+		return r.results.byName[c.name].Passed
+	}), nil
+}
+
+// run returns an error if it was interrupted, or cannot record a result.
+func (r *runner) run(ctx context.Context, due []check) error {
+	both, shared := errgroup.WithContext(ctx)
+	both.Go(func() error { return r.runLane(shared, due, realTime, 1) })
+	both.Go(func() error { return r.runLane(shared, due, background, r.workers) })
+	if err := both.Wait(); err != nil {
+		return err
+	}
+	return r.runLane(ctx, due, alone, 1)
+}
+
+func (r *runner) runLane(ctx context.Context, due []check, in lane, workers int) error {
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(workers)
+	for _, c := range due {
+		if c.lane == in {
+			group.Go(func() error { return r.record(ctx, c) })
+		}
+	}
+	return group.Wait()
+}
+
+// record runs a check, and stores its result unless it was interrupted.
+func (r *runner) record(ctx context.Context, c check) error {
+	if err := context.Cause(ctx); err != nil {
+		return err
+	}
+	// The last result goes first, because its log is about to be replaced.
+	started := fmt.Sprintf("make %s > %s", strings.Join(c.arguments(), " "), r.results.log(c.name))
+	if err := r.report(c, nil, started); err != nil {
+		return err
+	}
+	log, err := os.Create(r.results.log(c.name))
+	if err != nil {
+		return err
+	}
+	commit, began := r.commit(), time.Now()
+	failure, outcome := r.one(ctx, c, log), "ok   "+c.name
+	if failure != nil {
+		outcome = fmt.Sprintf("FAIL %s: %v", c.name, failure)
+		fmt.Fprintln(log, outcome)
+	}
+	if err := errors.Join(log.Close(), context.Cause(ctx)); err != nil {
+		return err
+	}
+	return r.report(c, &result{Passed: failure == nil, Commit: commit, Took: time.Since(began)}, outcome)
+}
+
+// report prints a line, and replaces the result of a check. nil means that it has none.
+func (r *runner) report(c check, latest *result, line string) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	fmt.Fprintln(r.out, line)
+	delete(r.results.byName, c.name)
+	if latest != nil {
+		r.results.byName[c.name] = *latest
+	}
+	return r.results.save()
+}
+
+func (r *runner) one(ctx context.Context, c check, log io.Writer) error {
+	if !c.cluster {
+		return r.make(ctx, c.lane, log, c.arguments()...)
+	}
+	if _, err := os.Stat(clusterState); err == nil {
+		return errors.New("there is a cluster already: make cluster-down removes it")
+	}
+	err := r.make(ctx, c.lane, log, c.arguments()...)
+	return errors.Join(err, r.make(context.WithoutCancel(ctx), c.lane, log, "cluster-down"))
+}
+
+func runMake(ctx context.Context, in lane, log io.Writer, args ...string) error {
+	command := append([]string{"make"}, args...)
+	if in == background {
+		command = append([]string{"nice", "-n", "19"}, command...)
+	}
+	c := exec.CommandContext(ctx, command[0], command[1:]...)
+	// With these, a test that lacks root, Open vSwitch or tshark fails, and is not skipped.
+	c.Env = append(os.Environ(), "TOWTANK_ROOT=1", "TOWTANK_OVS=1", "TOWTANK_TSHARK=1")
+	c.Stdout, c.Stderr = log, log
+	c.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	c.Cancel = func() error { return syscall.Kill(-c.Process.Pid, syscall.SIGINT) }
+	if err := c.Start(); err != nil {
+		return err
+	}
+	if in == background {
+		// If the kernel has this file, it shares the processors among sessions, and nice applies only within one.
+		_ = os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", c.Process.Pid), []byte("19"), 0)
+	}
+	return c.Wait()
+}
