@@ -352,8 +352,13 @@ func AppendCookieDumpRequest(b []byte, xid uint32, cookie, mask uint64) []byte {
 
 // AppendGroupDescRequest asks for all groups.
 func AppendGroupDescRequest(b []byte, xid uint32) []byte {
+	return AppendOneGroupRequest(b, xid, allGroups)
+}
+
+// AppendOneGroupRequest asks for the group with an id. The reply is empty if there is none.
+func AppendOneGroupRequest(b []byte, xid, id uint32) []byte {
 	start := len(b)
-	return short(append(be.AppendUint32(multipart(b, xid, multipartGroupDesc), allGroups), 0, 0, 0, 0), start)
+	return short(append(be.AppendUint32(multipart(b, xid, multipartGroupDesc), id), 0, 0, 0, 0), start)
 }
 
 // AppendMeterStatsRequest asks for the counters of all meters.

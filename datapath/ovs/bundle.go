@@ -59,7 +59,11 @@ func (p part) append(b []byte, xid, bundle uint32) ([]byte, error) {
 // bundle, and the rest committed.
 func (ch *channel) applyBundle(ops []datapath.Op, done func([]datapath.OpResult)) {
 	ch.size.Add(uint64(len(ops)))
-	b := &bundle{ch: ch, ops: ops, parts: parts(ops), done: done}
+	ch.noteGroups(ops, nil)
+	b := &bundle{ch: ch, ops: ops, parts: parts(ops), done: func(results []datapath.OpResult) {
+		ch.noteGroups(ops, results)
+		done(results)
+	}}
 	b.first = ch.newBatch(len(b.parts), func(i int, e *openflow.Error) { b.refuse(b.parts[i].op, e) })
 	b.id = ch.newXIDs(4)
 	b.waitForAll()

@@ -47,6 +47,8 @@ type channel struct {
 	err     error
 	drained bool // nobody waits any more, and nobody may
 	heard   time.Time
+	// groups has the ids of the groups that were dumped or written, and not deleted. It is nil before the first dump.
+	groups map[uint32]bool
 }
 
 // batch is a run of messages of which the switch answers only those that it refuses.

@@ -1,6 +1,8 @@
 package ovs
 
 import (
+	"cmp"
+	"maps"
 	"math/bits"
 	"slices"
 
@@ -23,35 +25,107 @@ type Tables struct {
 // by the last bits of their cookies. It searches all flows for each request, which limits their number.
 const flowsPerRequest, mostRequests = 2000, 64
 
-// dumpTables reads all flows, groups and meters. Messages that are sent meanwhile wait for one request at most.
-func (ch *channel) dumpTables(done func(Tables, error)) {
-	go func() { done(ch.readTables()) }()
+// No request selects some groups. So if the switch has more than fewGroups, a dump asks for those that the connection
+// knows by their ids, groupsAtOnce at a time. It then misses a group that somebody else has added, unless a flow uses
+// it.
+const fewGroups, groupsAtOnce = 1000, 100
+
+// request appends a multipart request.
+type request = func(b []byte, xid uint32) []byte
+
+// dumpTables reads all flows, groups and meters. Messages that are sent meanwhile wait for one request at most, unless
+// the dump has to find all groups.
+func (ch *channel) dumpTables(allGroups bool, done func(Tables, error)) {
+	go func() { done(ch.readTables(allGroups)) }()
 }
 
-func (ch *channel) readTables() (t Tables, err error) {
-	requests := []func([]byte, uint32) []byte{openflow.AppendGroupDescRequest, openflow.AppendMeterConfigRequest}
+func (ch *channel) readTables(allGroups bool) (t Tables, err error) {
+	rounds := [][]request{{openflow.AppendMeterConfigRequest}}
 	parts := min(uint64(1)<<bits.Len64(ch.size.Load()/flowsPerRequest), mostRequests)
 	for cookie := range parts {
-		requests = append(requests, func(b []byte, xid uint32) []byte {
+		rounds = append(rounds, []request{func(b []byte, xid uint32) []byte {
 			return openflow.AppendCookieDumpRequest(b, xid, cookie, parts-1)
-		})
+		}})
 	}
-	for _, request := range requests {
-		replies, err := ch.multipart(request)
+	if err := ch.readInto(&t, rounds); err != nil {
+		return Tables{}, err
+	}
+	ch.size.Store(uint64(len(t.Flows)))
+	known := ch.knownGroups(t.Flows)
+	rounds = [][]request{{openflow.AppendGroupDescRequest}}
+	if len(known) > fewGroups && !allGroups {
+		var requests []request
+		for _, id := range known {
+			requests = append(requests, func(b []byte, xid uint32) []byte {
+				return openflow.AppendOneGroupRequest(b, xid, id)
+			})
+		}
+		rounds = slices.Collect(slices.Chunk(requests, groupsAtOnce))
+	}
+	if err := ch.readInto(&t, rounds); err != nil {
+		return Tables{}, err
+	}
+	ch.addGroups(t.Groups)
+	return t, nil
+}
+
+// readInto adds the replies to requests. Those of one round are sent together.
+func (ch *channel) readInto(t *Tables, rounds [][]request) error {
+	for _, requests := range rounds {
+		replies, err := ch.multipart(requests...)
 		if err != nil {
-			return Tables{}, err
+			return err
 		}
 		for _, raw := range replies {
 			_, m, err := openflow.Decode(raw)
 			if err != nil {
 				ch.close(err) // what follows cannot be trusted
-				return Tables{}, err
+				return err
 			}
 			t.add(m)
 		}
 	}
-	ch.size.Store(uint64(len(t.Flows)))
-	return t, nil
+	return nil
+}
+
+// knownGroups returns the ids of the groups that the connection has seen or written, and of those that flows use. There
+// are none before the first dump.
+func (ch *channel) knownGroups(flows []*openflow.Flow) []uint32 {
+	ch.mu.Lock()
+	ids := slices.Collect(maps.Keys(ch.groups))
+	ch.mu.Unlock()
+	if len(ids) == 0 {
+		return nil
+	}
+	for _, f := range flows {
+		ids = f.Groups(ids)
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
+func (ch *channel) addGroups(groups []*openflow.Group) {
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	if ch.groups == nil {
+		ch.groups = map[uint32]bool{}
+	}
+	for _, g := range groups {
+		ch.groups[g.ID()] = true
+	}
+}
+
+// noteGroups is called before a bundle is sent, and again with its results.
+func (ch *channel) noteGroups(ops []datapath.Op, results []datapath.OpResult) {
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	for i, op := range ops {
+		if g, is := op.New.(*openflow.Group); is && ch.groups != nil {
+			ch.groups[g.ID()] = true
+		} else if g, is := op.Old.(*openflow.Group); is && results != nil && results[i].Outcome == datapath.Done {
+			delete(ch.groups, g.ID())
+		}
+	}
 }
 
 func (t *Tables) add(m openflow.Message) {
@@ -80,31 +154,41 @@ func (t *Tables) add(m openflow.Message) {
 	}
 }
 
-// multipart sends a request, and returns the messages of its reply. They are not decoded, because that would keep the
-// reading goroutine from the replies behind them.
-func (ch *channel) multipart(request func(b []byte, xid uint32) []byte) (replies [][]byte, err error) {
+// multipart sends requests, and returns the messages of their replies. They are not decoded, because that would keep
+// the reading goroutine from the replies behind them.
+func (ch *channel) multipart(requests ...request) (replies [][]byte, err error) {
 	const flagsEnd, replyMore = 12, 1 // OpenFlow 1.5, section 7.3.5
-	xid, ended := ch.newXIDs(1), make(chan error, 1)
-	end := func(err error) {
-		ch.forget(xid)
-		ended <- err
+	first, ended := ch.newXIDs(len(requests)), make(chan error, len(requests))
+	for i := range requests {
+		xid := first + uint32(i)
+		end := func(err error) {
+			ch.forget(xid)
+			ended <- err
+		}
+		ch.collect(xid, func(raw []byte) {
+			replies = append(replies, raw)
+			if len(raw) < flagsEnd || raw[flagsEnd-1]&replyMore == 0 {
+				end(nil)
+			}
+		})
+		ch.wait(xid, func(m openflow.Message, err error) {
+			if refused, is := m.(*openflow.Error); is {
+				err = refused
+			}
+			if err != nil {
+				end(err)
+			}
+		})
 	}
-	ch.collect(xid, func(raw []byte) {
-		replies = append(replies, raw)
-		if len(raw) < flagsEnd || raw[flagsEnd-1]&replyMore == 0 {
-			end(nil)
+	_ = ch.send(func(b []byte) ([]byte, error) {
+		for i, request := range requests {
+			b = request(b, first+uint32(i))
 		}
+		return b, nil
 	})
-	ch.wait(xid, func(m openflow.Message, err error) {
-		if refused, is := m.(*openflow.Error); is {
-			err = refused
-		}
-		if err != nil {
-			end(err)
-		}
-	})
-	_ = ch.send(func(b []byte) ([]byte, error) { return request(b, xid), nil })
-	err = <-ended
+	for range requests {
+		err = cmp.Or(err, <-ended)
+	}
 	return replies, err
 }
 

@@ -24,6 +24,7 @@ var ratios = map[string][]string{
 	"Cold start, compared with OVS alone":              {"ColdStart/agent cold/floor"},
 	"Endpoint change, from the watch event":            {"ServiceUpdate heard/floor-median"},
 	"Endpoint change, from the watch event, p99":       {"ServiceUpdate heard/floor-p99"},
+	"Endpoint change without an audit, p99":            {"ServiceUpdate calm/floor-p99"},
 	"Endpoint change, from the API write":              {"ServiceUpdate written/floor-median"},
 	"Endpoint change, from the API write, p99":         {"ServiceUpdate written/floor-p99"},
 	"Label change of a peer, 30,000 Pods and policies": {"PolicyChange label/floor-median"},

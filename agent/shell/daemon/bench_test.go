@@ -102,8 +102,9 @@ func benchSlice(i, endpoints int) *discoveryv1.EndpointSlice {
 // of an EndpointSlice at the API server to the bundle that OVS has committed for it (written), and from when the agent
 // hears of it (heard): what is between is the API server's and the client library's. The floor is the same bundle sent
 // by a client that does nothing else, in turn with the agent: first what takes the change back, then the change again.
-// Each measured change meets an audit, and the floor meets none. Cold is the start of the agent until the last Service
-// is in OVS. Run it with -benchtime 200x: between two changes it waits for the agent's pacing.
+// Each of these changes meets an audit, and the floor meets none. Calm is heard for a change without an audit. Cold is
+// the start of the agent until the last Service is in OVS. Run it with -benchtime 200x: between two changes it waits
+// for the agent's pacing.
 func BenchmarkServiceUpdate(b *testing.B) {
 	node := newNode(b, "bench")
 	createServices(b, node)
@@ -124,8 +125,12 @@ func BenchmarkServiceUpdate(b *testing.B) {
 	audits.begin()
 	length := audits.end(b).Sub(began)
 
-	var written, heard, floor []time.Duration
+	var written, heard, calm, floor []time.Duration
 	for changes := 0; b.Loop(); {
+		time.Sleep(1100 * time.Millisecond) // see below
+		done, _ := watched.change(b, admin, benchSlice(777, benchEndpoints+1-changes%2))
+		changes++
+		calm = append(calm, done.Sub(watched.heard))
 		// The golden ratio spreads the changes evenly over the phases of an audit.
 		_, phase := math.Modf(float64(len(heard)) * math.Phi)
 		for delay := time.Duration(phase * float64(length)); ; delay /= 2 {
@@ -146,7 +151,7 @@ func BenchmarkServiceUpdate(b *testing.B) {
 			}
 		}
 	}
-	for _, d := range [][]time.Duration{written, heard, floor} {
+	for _, d := range [][]time.Duration{written, heard, calm, floor} {
 		slices.Sort(d)
 	}
 	at := func(d []time.Duration, percent int) float64 {
@@ -158,6 +163,8 @@ func BenchmarkServiceUpdate(b *testing.B) {
 	b.ReportMetric(at(written, 99), "written-µs-p99")
 	b.ReportMetric(at(heard, 50), "heard-µs-median")
 	b.ReportMetric(at(heard, 99), "heard-µs-p99")
+	b.ReportMetric(at(calm, 99), "calm-µs-p99")
+	b.ReportMetric(at(calm, 99)/at(floor, 99), "calm/floor-p99")
 	b.ReportMetric(at(floor, 50), "floor-µs-median")
 	b.ReportMetric(at(floor, 99), "floor-µs-p99")
 	b.ReportMetric(at(heard, 50)/at(floor, 50), "heard/floor-median")
