@@ -176,13 +176,16 @@ var _ = suite.Describe("A Namespace that is deleted", func() {
 	It("takes its Pods along, and a new one of that name does not inherit its policy", func() {
 		const closed = "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, " +
 			"metadata: {name: closed, namespace: shop}, spec: {podSelector: {}}}"
-		k := cluster().Apply(closed).CreatePod("shop/web", "n1", tank.PodIP("10.10.1.200"))
-		Expect(k.Connection("default/s2", "shop/web")).To(tank.BeDenied())
-		denied := k.Connection("default/s2", "10.10.1.200").Stream("every=100ms")
+		const slowToStop = "{apiVersion: v1, kind: Pod, metadata: {name: web, namespace: shop}, spec: {nodeName: n1, " +
+			"containers: [{name: c, image: c, ports: [{containerPort: 8080}], " +
+			"lifecycle: {preStop: {sleep: {seconds: 1}}}}]}}"
+		k := cluster().Apply(closed).Apply(slowToStop).Settle()
+		Expect(k.Connection("default/s2", "shop/web:8080")).To(tank.BeDenied())
+		denied := k.Connection("default/s2", "shop/web:8080").Stream("every=100ms")
 
-		k.TerminateNamespace("shop").Advance(2 * time.Second)
+		k.TerminateNamespace("shop").Advance(3 * time.Second)
 		Expect(denied).To(tank.NeverArrive())
-		k.Do("namespace shop").CreatePod("shop/web", "n1", tank.PodIP("10.10.1.200"))
+		k.Do("namespace shop").CreatePod("shop/web", "n1")
 		expectWired(k, "shop/web")
 	})
 })
