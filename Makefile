@@ -324,13 +324,15 @@ bench-kernel: bench-paths ## Run bench-paths, and the other benchmarks of the ke
 	TOWTANK_PROGRAMS=$(CURDIR)/bin $(BENCH) Handover -benchtime 1x $(GUEST) ./e2e/netns
 
 # For one path, against the floor only: make bench-paths PATHS=NodePort KUBE_PROXY=
+# PROFILE=1 also prints the kernel functions in which each network spends its time.
 # KUBE_PROXY may also be the absolute path of a kube-proxy, which is then not compiled.
 PATHS ?= .
 KUBE_PROXY ?= $(CURDIR)/bin/kube-proxy
 bench-paths: build kernel-tools ## Compare each path on the kernel datapath with a floor and with kube-proxy (root)
 	$(if $(filter file,$(origin KUBE_PROXY)),CGO_ENABLED=0 $(BUILD_KUBE_PROXY))
 	$(GO) build -o bin/ ./internal/real/guest/exec
-	TOWTANK_PROGRAMS=$(CURDIR)/bin TOWTANK_KUBE_PROXY=$(KUBE_PROXY) $(BENCH) 'Paths/$(PATHS)' -benchtime 3x \
+	TOWTANK_PROGRAMS=$(CURDIR)/bin TOWTANK_KUBE_PROXY=$(KUBE_PROXY) TOWTANK_PROFILE=$(PROFILE) \
+		$(BENCH) 'Paths/$(PATHS)' -benchtime 3x \
 		-exec "$(CURDIR)/bin/exec -openvswitch $(OPENVSWITCH) $(addprefix -with ,$(KUBE_PROXY))" ./e2e/netns
 
 ##@ Release

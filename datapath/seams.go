@@ -13,6 +13,9 @@ type Features struct {
 	// gives it another port only if its own is taken. Open vSwitch before 3.3 ends in userspace with a failed assertion
 	// when such a connection is over, and its ports are used again before conntrack was swept.
 	KeepsPorts bool
+	// Recirculates is set if the kernel's flows must match the result of conntrack for every packet. Linux before 5.11
+	// does not translate a TCP packet outside the window, and network cards offload only such flows.
+	Recirculates bool
 }
 
 // Tuple selects conntrack entries of a zone: those whose original direction goes to Frontend and

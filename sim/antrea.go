@@ -30,6 +30,7 @@ const (
 var antreaTables = map[int]int{
 	0: 0, 1: 1, 2: 2, 3: 4, 10: 3, 20: 5, 21: 6, 22: 7, 30: 8, 31: 9, 32: 10, 33: 11, 35: 12, 36: 13, 40: 17, 41: 18,
 	42: 19, 43: 20, 50: 21, 51: 22, 60: 23, 61: 28, 70: 29,
+	23: 14, 24: 15, 34: 34, 37: 37, 38: 38, // Antrea has nothing like these, so they get numbers that it does not use
 }
 
 var (

@@ -93,6 +93,9 @@ func (v *view) renderFamily(l *pipeline.List, key string, sandboxes []*state.San
 				continue // this goes with the Pod's other flows, in one bundle
 			}
 			from := pipeline.Leaving{Unit: unit.PodEgress.Of(key), MAC: mac, Pod: a.Addr()}
+			if slices.ContainsFunc(all, func(r route) bool { return r.how != notSelected }) {
+				v.pipeline().StrictSource(l, unit.CookieOf(from.Unit), mac, a.Addr())
+			}
 			for _, r := range all {
 				from.To = r.to
 				v.leavesBy(l, from, r.exit)
@@ -109,6 +112,7 @@ func (v *view) renderOrphan(l *pipeline.List, name string, s *state.Sandbox) {
 	for _, ip := range s.IPs {
 		if closed {
 			v.pipeline().PodEgressNone(l, name, mac, ip.Addr())
+			v.pipeline().StrictSource(l, unit.CookieOf(name), mac, ip.Addr())
 		}
 		v.leavesAs(l, ip.Addr(), exit{}, nil)
 	}

@@ -24,33 +24,47 @@ func (n *Node) ownMark() uint32 {
 	return 1 << 31
 }
 
-// clientRules adds the host's rules for the table above.
+// clientRules adds the host's rules for the table above that every node has.
 func (n *Node) clientRules(l *List, v6 bool) {
 	if !n.Cfg.HasPolicies() {
 		return
 	}
 	gateway := n.Cfg.ToHost.Name
-	hook(l, family(v6), "mangle", "POSTROUTING", chainPostrouting)
 	// A Pod always reaches itself, also by way of the host. Another machine must not forge such a packet.
 	for _, cidr := range n.Cfg.PodCIDRs {
 		if cidr.Addr().Is6() == v6 {
 			rule(l, v6, "filter", chainForward, bandForged, "-s %s -d %[1]s ! -i %[2]s -j DROP", cidr.Masked(), gateway)
 		}
 	}
-	// portmap and kube-proxy masquerade the packets that they have marked, and may insert their chains before ours. The
-	// mangle table always comes first. The bridge returns replies to the host, so they need no masquerading.
-	keepsAddress := ""
-	if mark := n.ownMark(); mark != 0 {
-		rule(l, v6, "mangle", chainPostrouting, bandOurs,
-			"-o %s -m addrtype --src-type LOCAL -j MARK --set-xmark %#x/%#[2]x", gateway, mark)
-		keepsAddress = fmt.Sprintf("-m set --match-set %s src ", setName(setPods, v6))
-	} else {
+	if n.ownMark() == 0 {
 		rule(l, v6, "nat", chainPostrouting, bandMasquerade+15, "-s %s -o %s -j SNAT --to-source %s", ServiceVIP(v6),
 			gateway, NodePortVIP(v6))
+		n.keepClients(l, v6, "")
 	}
+}
+
+// ClientMarks adds the other rules of the kernel's datapath. Every packet through the host pays for them, so a node has
+// them only while policies select one of its Pods, or while it is observed.
+func (n *Node) ClientMarks(l *List) {
+	mark := n.ownMark()
+	if mark == 0 {
+		return
+	}
+	for _, v6 := range n.Cfg.Families() {
+		rule(l, v6, "mangle", chainPostrouting, bandOurs,
+			"-o %s -m addrtype --src-type LOCAL -j MARK --set-xmark %#x/%#[2]x", n.Cfg.ToHost.Name, mark)
+		n.keepClients(l, v6, fmt.Sprintf("-m set --match-set %s src ", setName(setPods, v6)))
+	}
+}
+
+// keepClients keeps others from masquerading some clients. portmap and kube-proxy do that to the packets that they have
+// marked, and may insert their chains before ours. The mangle table always comes first. The bridge returns replies to
+// the host, so they need no masquerading.
+func (n *Node) keepClients(l *List, v6 bool, match string) {
+	hook(l, family(v6), "mangle", "POSTROUTING", chainPostrouting)
 	rule(l, v6, "mangle", chainPostrouting, bandOurs+10,
-		"-o %s -m conntrack --ctstate NEW %s-m addrtype ! --src-type LOCAL -j MARK --set-xmark 0x0/%#x", gateway,
-		keepsAddress, ^uint32(MarkMask))
+		"-o %s -m conntrack --ctstate NEW %s-m addrtype ! --src-type LOCAL -j MARK --set-xmark 0x0/%#x",
+		n.Cfg.ToHost.Name, match, ^uint32(MarkMask))
 }
 
 // clientFlows gives the gateway's address, after the verdict of the policies, to the clients that a Pod of this node
@@ -59,15 +73,8 @@ func (n *Node) clientFlows(l *List, c uint64, v6 bool) {
 	if !n.Cfg.HasPolicies() {
 		return
 	}
-	// The node's own connections to its Pods are not in the SNAT zone, so their source ports have to be avoided.
-	gw, _ := n.Cfg.Gateway(v6)
-	nat := of.SNAT(gw)
-	nat.Port, nat.MaxPort = 1024, 32767
+	n.toLocalPodAsGateway(l, c, v6)
 	ip, source := of.IPFamily(v6), of.SrcAddr(NodePortVIP(v6))
-	flow(l, c, TableSNAT, 192,
-		terms(ip, of.CTStateText("+new+trk"), regSource.Is(fromGateway), regDest.Is(0), ctSNAT.Is(1)),
-		of.CT{Commit: true, Zone: zoneSNAT(v6), Table: of.ToTable(TableL2Forwarding), NAT: nat,
-			Exec: []of.Action{ctService.Set(1), ctSNAT.Set(1)}})
 	if n.ownMark() != 0 {
 		return
 	}
@@ -75,6 +82,18 @@ func (n *Node) clientFlows(l *List, c uint64, v6 bool) {
 		n.fromHost(regFromLocal.Set(1), regRouted.Set(1), of.Goto(TableUnSNAT))...)
 	flow(l, c, TableSNATMark, 180, terms(ip, of.CTStateText("+new+trk"), regSource.Is(fromGateway), source),
 		n.track(v6, TableSNAT, ctSNAT.Set(1)))
+}
+
+// toLocalPodAsGateway adds the flow that translates such a client. The node's own connections to its Pods are not in
+// the SNAT zone, so their source ports have to be avoided.
+func (n *Node) toLocalPodAsGateway(l *List, c uint64, v6 bool) {
+	gw, _ := n.Cfg.Gateway(v6)
+	nat := of.SNAT(gw)
+	nat.Port, nat.MaxPort = 1024, 32767
+	flow(l, c, TableSNAT, 192,
+		terms(of.IPFamily(v6), of.CTStateText("+new+trk"), regSource.Is(fromGateway), regDest.Is(0), ctSNAT.Is(1)),
+		of.CT{Commit: true, Zone: zoneSNAT(v6), Table: of.ToTable(TableL2Forwarding), NAT: nat,
+			Exec: []of.Action{ctService.Set(1), ctSNAT.Set(1)}})
 }
 
 // ownConnections matches what the processes of the node send.

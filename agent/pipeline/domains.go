@@ -112,6 +112,7 @@ func (n *Node) DomainSubject(l *List, c uint64, ofport uint32, ips []netip.Prefi
 	for _, ip := range ips {
 		reserveAgentPorts(l, c, ip.Addr())
 		v6, toPod := ip.Addr().Is6(), of.DstAddr(ip.Addr())
+		n.exclude(l, c, of.IPFamily(v6), toPod)
 		flow(l, c, TableZone, 210, terms(of.IPFamily(v6), toPod, anyFragment), noteSender(v6, 0)...)
 		for _, r := range resolvers {
 			if r.Address.Is6() != v6 {

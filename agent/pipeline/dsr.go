@@ -15,9 +15,9 @@ import (
 //	   ▲                                                              │
 //	   └──────────────── answer, from the address dialled ────────────┘
 //
-// The first node sees one direction only, so it tracks nothing: every packet of the connection is new
-// to it, and a learned flow for the five-tuple keeps it on its way. The flow ends when nothing came for
-// dsrIdleSeconds; then the group picks again, and by the same hash the same node, if the endpoints are the same.
+// The first node sees one direction only, so the main zone tracks nothing: every packet of the connection is new to it,
+// and a learned flow for the five-tuple keeps it on its way. The flow ends when nothing came for dsrIdleSeconds.
+// dsrtracked.go says what replaces it for TCP in the kernel, and dsrsearch.go what happens to TCP when it is lost.
 //
 // The first node does not know which endpoint has the connection. The address in its learned flows only names a node,
 // by that node's Pod CIDR, so the flows stay valid when the Pod with that address leaves.
@@ -69,6 +69,9 @@ func (s *Service) dsrFrontend(l *List, c uint64, base []of.Term, f *Frontend) {
 		flow(l, c, TableState, 205, append(terms(invalid, regSource.Is(fromGateway), regFromLocal.Is(0)), base...),
 			of.Goto(TablePreRouting))
 	}
+	if s.tracksDSR {
+		s.dsrLookUp(l, c, base)
+	}
 	// Any change to this flow, also by an update of the agent, makes the switch forget the open connections.
 	flow(l, c, TableDSR, 200, append(terms(regDSRKnown.Is(0)), base...),
 		of.Learn{
@@ -89,7 +92,9 @@ func (s *Service) dsrEntry(l *List, c uint64, match []of.Term, to func(group uin
 	with := func(t ...of.Term) []of.Term { return append(match[:len(match):len(match)], t...) }
 	outside := with(regSource.Is(fromGateway), regFromLocal.Is(0))
 	pick := append([]of.Action{regDSR.Set(1), regDSRKnown.Set(0)}, to(s.ClusterGroup)...)
-	if s.DSRGroup != 0 {
+	if s.hasSlots() {
+		pick[len(pick)-1] = of.Resubmit(tableServicePart)
+	} else if s.DSRGroup != 0 {
 		pick[len(pick)-1] = of.ToGroup(s.DSRGroup) // its endpoints are those of ClusterGroup
 	}
 	flow(l, c, TableServiceLB, 205, outside, pick...)
@@ -116,12 +121,8 @@ const dsrBucketIDs = 1 << 20
 // be a cached flow of its own, which OVS runs again when the group changes: it would overwrite what it has learned.
 func (s *Service) dsrGroup(l *List, cluster []endpoint) {
 	buckets := make([]of.Bucket, len(cluster))
-	for i, b := range s.Cluster {
-		actions := cluster[i].actions
-		if b.Via.IsValid() && !b.Via.Contains(b.Addr()) { // an IPPool's address does not name its node for good
-			actions = append([]of.Action{s.regEndpoint().SetAddr(b.Via.Addr())}, actions[1:]...)
-		}
-		buckets[i] = of.Bucket{ID: dsrBucketIDs + uint32(i), Weight: 100, Actions: actions}
+	for i := range cluster {
+		buckets[i] = of.Bucket{ID: dsrBucketIDs + uint32(i), Weight: 100, Actions: s.toNodeOf(i, cluster)}
 	}
 	if len(buckets) == 0 {
 		buckets = noEndpoint()
@@ -131,6 +132,15 @@ func (s *Service) dsrGroup(l *List, cluster []endpoint) {
 		fields = append(fields, of.SrcPortField(s.Proto))
 	}
 	s.hashed(l, s.DSRGroup, buckets, fields)
+}
+
+// toNodeOf returns the actions that pick the i-th endpoint of ClusterGroup, or its node.
+func (s *Service) toNodeOf(i int, cluster []endpoint) []of.Action {
+	actions := cluster[i].actions
+	if b := s.Cluster[i]; b.Via.IsValid() && !b.Via.Contains(b.Addr()) { // an IPPool's address may change its node
+		return append([]of.Action{s.regEndpoint().SetAddr(b.Via.Addr())}, actions[1:]...)
+	}
+	return actions
 }
 
 // dsrNodes adds the ways to other nodes. New connections go to those of ClusterGroup. Open ones stay with a node that
@@ -175,6 +185,10 @@ func (n *Node) dsrStatic(l *List, c uint64, v6 bool) {
 		flow(l, c, TableDSR, 0, terms(of.IPFamily(v6)), regDSR.Set(0), of.Resubmit(TableEndpointDNAT))
 		relayStatic(l, c, v6)
 		n.dsrFragments(l, c, v6)
+		n.dsrSearchStatic(l, c, v6)
+		if !n.MarkInMAC {
+			n.dsrConnections(l, c, v6)
+		}
 	}
 }
 
@@ -188,6 +202,8 @@ func (n *Node) dsrPeer(l *List, c uint64, cidr netip.Prefix, peer netip.Addr) {
 	if v6 {
 		endpoint = regEndpoint6.Field
 	}
+	// A ct action clears the state of the main zone, so it has to wait until the packet is sure to take the tunnel.
+	actions := append(n.toTunnel(peer), of.Resubmit(tableDSRCommit))
 	flow(l, c, TableDSR, 210, terms(of.IPFamily(v6), regDSRKnown.Is(1), endpoint.IsPrefix(cidr)),
-		append(n.toTunnel(peer), withMark(n.Cfg, 1, of.Output(n.TUN))...)...)
+		append(actions, withMark(n.Cfg, 1, of.Output(n.TUN))...)...)
 }

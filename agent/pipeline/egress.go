@@ -37,7 +37,7 @@ const (
 )
 
 func (n *Node) repliesByTunnel(l *List, ip netip.Addr) {
-	rule(l, ip.Is6(), "mangle", chainMark, bandSave+30,
+	markRule(l, ip.Is6(), bandSave+30,
 		"! -i %s -m connmark ! --mark 0x0/%#x -m conntrack --ctstate RELATED,ESTABLISHED --ctdir REPLY "+
 			"-j MARK --set-xmark %#x/%#[3]x", n.Cfg.ToHost.Name, MarkMask, replyMark)
 	r, err := host.NewRule(host.Rule{Family: family(ip.Is6()), Priority: priorityHost - 1, FwMark: replyMark,
@@ -146,8 +146,14 @@ func (n *Node) StayOnNode(l *List, unit string, own []netip.Addr) {
 // next packet looks like a new connection from the tunnel, and the Pod's packets like replies to it.
 func (n *Node) RepliesByEgress(l *List, unit string) {
 	for _, v6 := range n.Cfg.Families() {
-		flow(l, CookieOf(unit), TableL3Forwarding, 185, terms(of.IPFamily(v6), of.CTStateText("+rpl+trk"),
-			regSource.Is(fromPod), ctSource.Is(fromTunnel), ctService.Is(0)), of.Goto(TableEgressMark))
+		sources := []uint64{fromTunnel}
+		if n.hasShortcuts() { // they do not write the source
+			sources = append(sources, 0)
+		}
+		for _, source := range sources {
+			flow(l, CookieOf(unit), TableL3Forwarding, 185, terms(of.IPFamily(v6), of.CTStateText("+rpl+trk"),
+				regSource.Is(fromPod), ctSource.Is(source), ctService.Is(0)), of.Goto(TableEgressMark))
+		}
 	}
 }
 
@@ -165,6 +171,7 @@ func (n *Node) PodEgressRemote(l *List, unit string, mac of.MAC, pod, ip netip.A
 // Egress then says.
 func (n *Node) PodEgressUnknown(l *List, unit string, mac of.MAC, pod netip.Addr) {
 	flow(l, Cookie(CookieSandbox, unit), TableEgressMark, 195, ofPod(mac, pod))
+	n.strictSource(l, Cookie(CookieSandbox, unit), 200, mac, pod)
 }
 
 // PodEgressNone is LeaveNowhere for all destinations.

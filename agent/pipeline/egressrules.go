@@ -38,12 +38,12 @@ func (n *Node) EgressRules(l *List, ip netip.Addr, mark uint16) {
 	v6, gateway := ip.Is6(), n.Cfg.ToHost.Name
 	value := fmt.Sprintf("%#x/%#x", mark, MarkMask)
 	if n.MarkInMAC {
-		rule(l, v6, "mangle", chainMark, bandMarkMAC,
+		markRule(l, v6, bandMarkMAC,
 			"-i %s -m mac --mac-source %s -m conntrack --ctstate NEW -j MARK --set-xmark %s",
 			gateway, MarkMAC(mark), value)
 	} else {
 		n.dropUnknownMarks(l, v6)
-		rule(l, v6, "mangle", chainMark, marksKnown, "-m connmark --mark %s -j RETURN", value)
+		markRule(l, v6, marksKnown, "-m connmark --mark %s -j RETURN", value)
 	}
 	both := "-m mark --mark " + value + " -m connmark --mark " + value
 	if from := n.fromTunnelPort(); from != "" {
@@ -60,17 +60,17 @@ func (n *Node) EgressRules(l *List, ip netip.Addr, mark uint16) {
 // a mark. Among the node's own rules it would come before the Egresses are known, and cut them off in an update.
 func (n *Node) dropUnknownMarks(l *List, v6 bool) {
 	n.saveMark(l, v6)
-	rule(l, v6, "mangle", chainMark, marksNotNew, "-m conntrack ! --ctstate NEW -j RETURN")
-	rule(l, v6, "mangle", chainMark, marksUnknown,
+	markRule(l, v6, marksNotNew, "-m conntrack ! --ctstate NEW -j RETURN")
+	markRule(l, v6, marksUnknown,
 		"-i %s -m mark ! --mark 0x0/%#x -m connmark ! --mark 0x0/%#[2]x -j DROP", n.Cfg.ToHost.Name, MarkMask)
 }
 
 // DropsUnknownMarks reports whether an object is one of the rules that keep a connection with an unknown mark from
-// leaving with the node's address. They must outlive every flow that sets a mark.
+// leaving with the node's address, or their chain. They must outlive every flow that sets a mark.
 func DropsUnknownMarks(o datapath.Object) bool {
 	t, ok := o.(host.IPTables)
-	return ok && t.Table == "mangle" && t.Chain == chainMark &&
-		slices.Contains([]int{bandSave, marksNotNew, marksUnknown}, t.Priority)
+	needed := t.Rule == "" || slices.Contains([]int{bandSave, marksNotNew, marksUnknown}, t.Priority)
+	return ok && t.Table == "mangle" && (t.Chain == chainMark && needed || t.Chain == "PREROUTING")
 }
 
 // EgressMarkOf reads IP and mark from a rule that EgressRules made, of this agent or an earlier one.

@@ -77,8 +77,9 @@ func (n *Node) dsrFragments(l *List, c uint64, v6 bool) {
 	write := of.CT{Commit: true, Zone: zoneDSR(v6),
 		Exec: []of.Action{of.Move(regService, of.CTMark.All()), of.Move(endpoint, label)}}
 	udp := of.L4(v6, of.ProtoUDP)
-	flow(l, c, TableDSR, 205, terms(udp, regDSRKnown.Is(0), regDSRZone.Is(0)), write, regDSRZone.Set(1),
+	flow(l, c, TableDSR, 205, terms(udp, regDSRKnown.Is(0), regDSRZone.Is(0)), regDSRPicked.Set(1), regDSRZone.Set(1),
 		of.Resubmit(TableDSR))
+	flow(l, c, tableDSRCommit, 200, terms(udp, regDSRPicked.Is(1)), write)
 	flow(l, c, TableDSR, 215, terms(udp, regDSRKnown.Is(1), regOpener.Is(1)), write)
 
 	fragment := func(more ...of.Term) []of.Term {

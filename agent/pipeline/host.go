@@ -33,7 +33,7 @@ const (
 	bandUntracked  = 100 // raw: tunnels
 	bandTracked    = 150 // raw: exceptions to the next
 	bandDirect     = 200 // raw: direct server return
-	bandForged     = 30  // filter: what other machines send in the name of a Pod of this node
+	bandForged     = 30  // raw, filter: what other machines send in the name of this node or its Pods
 	bandFrequent   = 40  // filter: what most packets match, and later rules would accept too
 	bandNodes      = 50  // filter, nat: what only nodes may reach
 	bandMarkMAC    = 100 // mangle: source MAC to mark
@@ -73,9 +73,19 @@ func rule(l *List, v6 bool, table, chain string, priority int, format string, ar
 	Add(l, r, err)
 }
 
+// markRule adds a rule to chainMark. Every packet pays for that chain, so it exists only while it has rules.
+func markRule(l *List, v6 bool, priority int, format string, args ...any) {
+	hook(l, family(v6), "mangle", "PREROUTING", chainMark)
+	rule(l, v6, "mangle", chainMark, priority, format, args...)
+}
+
 // toPort matches a protocol and a destination port.
 func toPort(proto string, port uint16) string {
 	return fmt.Sprintf("-p %s -m multiport --dports %d", proto, port)
+}
+
+func fromPort(proto string, port uint16) string {
+	return fmt.Sprintf("-p %s -m multiport --sports %d", proto, port)
 }
 
 // hook adds a chain of ours, and the jump to it from a built-in one.
@@ -180,7 +190,6 @@ func (n *Node) Netfilter(l *List) {
 
 func (n *Node) netfilter(l *List, v6 bool) {
 	f := family(v6)
-	hook(l, f, "mangle", "PREROUTING", chainMark)
 	hook(l, f, "nat", "PREROUTING", chainPrerouting)
 	hook(l, f, "nat", "OUTPUT", chainOutput)
 	hook(l, f, "nat", "POSTROUTING", chainEgress)
@@ -203,21 +212,22 @@ func (n *Node) netfilter(l *List, v6 bool) {
 	pods, err := host.NetEntry(setName(setPods, v6), podCIDR)
 	Add(l, pods, err)
 
-	n.saveMark(l, v6)
 	if n.MarkInMAC {
+		n.saveMark(l, v6)
 		// Only the first packet brings its mark as a source MAC. What comes with a carrier that is not known has no
 		// mark, and must not leave (it would leave with the node's address).
-		rule(l, v6, "mangle", chainMark, bandSave+10,
+		markRule(l, v6, bandSave+10,
 			"-i %s -m conntrack --ctstate RELATED,ESTABLISHED --ctdir ORIGINAL -j CONNMARK --restore-mark --nfmask "+
 				"%#x --ctmask %#x",
 			n.Cfg.ToHost.Name, MarkMask, MarkMask)
-		rule(l, v6, "mangle", chainMark, bandClosed,
+		markRule(l, v6, bandClosed,
 			"-i %s -m mac ! --mac-source %s -m conntrack --ctstate NEW -m connmark --mark 0x0/%#x -j DROP",
 			n.Cfg.ToHost.Name, VirtualMAC, MarkMask)
 	}
 	if !v6 && n.Cfg.LoopbackNodePorts() {
 		// Nobody else reaches what the node serves on 127.0.0.1. Answers have another destination here.
-		rule(l, v6, "mangle", chainMark, bandClosed+10, "-d 127.0.0.0/8 ! -i lo -j DROP")
+		hook(l, f, "raw", "PREROUTING", chainRawIn)
+		rule(l, v6, "raw", chainRawIn, bandForged, "-d 127.0.0.0/8 ! -i lo -j DROP")
 	}
 	if n.Cfg.ProxyAll {
 		for _, c := range n.Cfg.ServiceCIDRs {
@@ -246,6 +256,7 @@ func (n *Node) netfilter(l *List, v6 bool) {
 	}
 	n.betweenNodes(l, v6)
 	n.untrackedTunnels(l, v6)
+	n.untrackedGossip(l, v6)
 	n.dsrHost(l, v6)
 	n.relayedTunnels(l, v6)
 	if n.Cfg.GossipPort != 0 {
@@ -260,7 +271,7 @@ func (n *Node) netfilter(l *List, v6 bool) {
 
 // saveMark has conntrack keep the mark of a connection's first packet: it says which connections an Egress began.
 func (n *Node) saveMark(l *List, v6 bool) {
-	rule(l, v6, "mangle", chainMark, bandSave,
+	markRule(l, v6, bandSave,
 		"-i %s -m conntrack --ctstate NEW -m mark ! --mark 0x0/%#x -j CONNMARK --save-mark --nfmask %#x --ctmask %#x",
 		n.Cfg.ToHost.Name, MarkMask, MarkMask, MarkMask)
 }
@@ -318,6 +329,26 @@ func (n *Node) untrackedTunnels(l *List, v6 bool) {
 	rule(l, v6, "filter", chainLeaving, bandOurs, "%s -m conntrack --ctstate UNTRACKED -j ACCEPT", port)
 }
 
+// untrackedGossip keeps the gossip port from every translation. The rules of betweenNodes do not apply to other tables
+// of nftables, such as kube-proxy's. The TCP connections that the agent opens stay tracked, because a firewall would
+// not let their replies in.
+func (n *Node) untrackedGossip(l *List, v6 bool) {
+	own, ok := n.Cfg.Transport(v6)
+	if !ok || n.Cfg.GossipPort == 0 {
+		return
+	}
+	hook(l, family(v6), "raw", "PREROUTING", chainRawIn)
+	hook(l, family(v6), "raw", "OUTPUT", chainRawOut)
+	hook(l, family(v6), "filter", "OUTPUT", chainLeaving)
+	for _, proto := range []string{"tcp", "udp"} {
+		from := fmt.Sprintf("-s %s ! -o lo %s", single(own), fromPort(proto, n.Cfg.GossipPort))
+		rule(l, v6, "raw", chainRawIn, bandUntracked+10, "-d %s ! -i %s %s -j CT --notrack", single(own),
+			n.Cfg.ToHost.Name, toPort(proto, n.Cfg.GossipPort))
+		rule(l, v6, "raw", chainRawOut, bandUntracked+10, "%s -j CT --notrack", from)
+		rule(l, v6, "filter", chainLeaving, bandOurs+10, "%s -j ACCEPT", from)
+	}
+}
+
 // relayedTunnels gives this node's address to the tunnel packets that it forwards because an Egress IP has just left
 // it. The userspace datapath learns the MAC of a tunnel's far end from its packets. The new holder would otherwise
 // reach their sender through this node, even after this node is switched off.
@@ -357,7 +388,14 @@ func (n *Node) byUplink(l *List, v6 bool, order int, from any, match string) {
 	if !ok {
 		return
 	}
+	var ports []string // replies to these would not be translated back
 	if port := n.fromTunnelPort(); port != "" {
+		ports = append(ports, port)
+	}
+	if port := n.Cfg.GossipPort; port != 0 {
+		ports = append(ports, fromPort("tcp", port), fromPort("udp", port))
+	}
+	for _, port := range ports {
 		rule(l, v6, "nat", chainPostrouting, bandMasquerade-40+order, "-s %s -o %s %s %s-j SNAT --to-source %s", from,
 			n.Cfg.Uplink, port, match, withOtherPorts(own))
 	}
@@ -379,7 +417,7 @@ func (n *Node) fromTunnelPort() string {
 	if !n.Cfg.HasTunnel() {
 		return ""
 	}
-	return fmt.Sprintf("-p udp -m multiport --sports %d", n.Cfg.TunnelPort())
+	return fromPort("udp", n.Cfg.TunnelPort())
 }
 
 // withOtherPorts is an address with the ports that it leaves with instead: those that Linux gives to clients

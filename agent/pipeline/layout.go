@@ -10,6 +10,7 @@ import (
 //	 0 Root ──arp──▶ 1 ARPGuard ──▶ 3 Neighbours ◀── 2 NDGuard ◀──nd── 0
 //	   │ip
 //	10 Classifier: who sent it, and may it ──▶ 20 UnSNAT ──▶ 21 Zone (ct) ──▶ 22 State
+//	   20 ──▶ 23 Shortcut ──▶ 40, or back to 20: see shortcuts.go
 //	   22 new ──▶ 30 PreRouting: resubmit to 31 NodePortMark, 33 ServiceLB
 //	              33 ──▶ 32 Affinity (learned only) ──▶ 33   (affinity and DSR)
 //	              33 ──group──▶ 35 EndpointDNAT ──▶ 40      (DSR: 35 ──▶ 36 DSR ──▶ tunnel)
@@ -19,31 +20,35 @@ import (
 //	 0 Root ──from a secondary interface of a Pod──▶ 80 Segment
 //	35, 40 ──new, if policies apply──▶ 90 to 98: see policy.go
 const (
-	TableRoot         = 0
-	TableARPGuard     = 1
-	TableNDGuard      = 2
-	TableNeighbours   = 3
-	TableClassifier   = 10
-	TableUnSNAT       = 20
-	TableZone         = 21
-	TableState        = 22
-	TablePreRouting   = 30
-	TableNodePortMark = 31
-	TableAffinity     = 32 // learned flows only
-	TableServiceLB    = 33
-	tableServicePart  = 34 // see spread
-	TableEndpointDNAT = 35
-	TableDSR          = 36
-	TableL3Forwarding = 40
-	TableEgressMark   = 41
-	TableEgressQoS    = 42
-	TableDecTTL       = 43
-	TableSNATMark     = 50
-	TableSNAT         = 51
-	TableL2Forwarding = 60
-	TableCommit       = 61
-	TableOutput       = 70
-	TableSegment      = 80 // secondary interfaces of Pods
+	TableRoot          = 0
+	TableARPGuard      = 1
+	TableNDGuard       = 2
+	TableNeighbours    = 3
+	TableClassifier    = 10
+	TableUnSNAT        = 20
+	TableZone          = 21
+	TableState         = 22
+	tableShortcut      = 23 // see Shortcuts
+	tableDSRConnection = 24 // see dsrConnections
+	TablePreRouting    = 30
+	TableNodePortMark  = 31
+	TableAffinity      = 32 // learned flows only
+	TableServiceLB     = 33
+	tableServicePart   = 34 // see spread
+	TableEndpointDNAT  = 35
+	TableDSR           = 36
+	tableDSRSearch     = 37 // see Search
+	tableDSRCommit     = 38
+	TableL3Forwarding  = 40
+	TableEgressMark    = 41
+	TableEgressQoS     = 42
+	TableDecTTL        = 43
+	TableSNATMark      = 50
+	TableSNAT          = 51
+	TableL2Forwarding  = 60
+	TableCommit        = 61
+	TableOutput        = 70
+	TableSegment       = 80 // secondary interfaces of Pods
 
 	tablePolicyStart   = 90
 	tableEgressAdmin   = 91 // the first of six, see tableOf
@@ -56,7 +61,8 @@ var tableNames = map[uint8]string{
 	TableNeighbours: "Neighbours", TableClassifier: "Classifier",
 	TableUnSNAT: "UnSNAT", TableZone: "Zone", TableState: "State", TablePreRouting: "PreRouting",
 	TableNodePortMark: "NodePortMark", TableAffinity: "Affinity", TableServiceLB: "ServiceLB",
-	tableServicePart:  "ServicePart",
+	tableServicePart: "ServicePart", tableShortcut: "Shortcut",
+	tableDSRConnection: "DSRConnection", tableDSRSearch: "DSRSearch", tableDSRCommit: "DSRCommit",
 	TableEndpointDNAT: "EndpointDNAT", TableDSR: "DSR", TableL3Forwarding: "L3Forwarding",
 	TableEgressMark: "EgressMark",
 	TableEgressQoS:  "EgressQoS", TableDecTTL: "DecTTL", TableSNATMark: "SNATMark", TableSNAT: "SNAT",
@@ -77,7 +83,11 @@ var (
 	regSource     = openflow.Reg(0).Range(0, 3)
 	regDest       = openflow.Reg(0).Range(4, 7)
 	regRouted     = openflow.Reg(0).Range(9, 9)   // MAC addresses are to be rewritten
+	regTrackLater = openflow.Reg(0).Range(10, 11) // see Shortcuts
+	regTried      = openflow.Reg(0).Range(12, 12) // tableShortcut has been searched
+	regViaHost    = openflow.Reg(0).Range(13, 13) // see viaHost
 	regNoEndpoint = openflow.Reg(0).Range(14, 14) // refuse
+	regStrict     = openflow.Reg(0).Range(15, 15) // see StrictSource
 	regMarkInMAC  = openflow.Reg(0).Range(18, 18) // the source MAC carries a mark already
 	regToPort     = openflow.Reg(0).Range(21, 21) // reg1 is where it goes
 	regHandled    = openflow.Reg(0).Range(22, 22) // from the agent, which did what it can: see fragments
@@ -102,6 +112,8 @@ var (
 	regDSRKnown   = openflow.Reg(4).Range(23, 23) // and was picked for this connection before
 	regDSRZone    = openflow.Reg(4).Range(24, 24) // the packet has passed zoneDSR
 	regLookedUp   = openflow.Reg(4).Range(25, 25) // TableAffinity has been searched
+	regDSRPicked  = openflow.Reg(4).Range(26, 26) // the node was picked for this packet, and is to be committed
+	regSearched   = openflow.Reg(4).Range(27, 27) // no node has the connection, see Search
 	regFromLocal  = openflow.Reg(4).Range(28, 28) // from a Pod of this node, or from the node
 	regMark       = openflow.Reg(5).All()         // Egress mark
 	regSegment    = openflow.Reg(6).All()         // see Segment
@@ -127,8 +139,9 @@ const (
 )
 
 // MostLearned is how many flows TableAffinity may have: one for each client of a Service with session affinity, and one
-// for each connection by direct server return. That is a new client every 0.2 s for the three hours of Kubernetes'
-// default, and some 200 MB of memory at the most. For a client whose flow had to go, an endpoint is picked anew.
+// for each connection by direct server return that conntrack cannot remember. That is a new client every 0.2 s for the
+// three hours of Kubernetes' default, and some 200 MB of memory at the most. For a client whose flow had to go, an
+// endpoint is picked anew.
 const MostLearned = 50_000
 
 // Values of regLB.

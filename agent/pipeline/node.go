@@ -68,7 +68,8 @@ type Node struct {
 	// KeepsPorts is datapath.Features.KeepsPorts.
 	KeepsPorts bool
 
-	view *state.View // nil if the Node was not made by Of
+	recirculates bool        // datapath.Features.Recirculates
+	view         *state.View // nil if the Node was not made by Of
 }
 
 // Of returns the node that the tables describe.
@@ -81,7 +82,7 @@ func Of(t *tables.Tables) *Node {
 	n := &Node{
 		Cfg: t.Cfg, GW: t.OFPort(t.Cfg.ToHost.Name), TUN: t.OFPort(t.Cfg.ToNodes.Name),
 		GWMAC: GatewayMAC(t.Cfg), MarkInMAC: features.Datapath != "system",
-		KeepsPorts: features.KeepsPorts, view: view,
+		KeepsPorts: features.KeepsPorts, recirculates: features.Recirculates, view: view,
 	}
 	if n.requiresEncryption() && n.MarkInMAC {
 		n.TUN = 0 // Open vSwitch came back with the userspace datapath, whose tunnels would bypass WireGuard
@@ -135,7 +136,8 @@ func zoneMain(v6 bool) uint16 {
 
 func zoneSNAT(v6 bool) uint16 { return zoneMain(v6) + 1 }
 
-// zoneDSR has the nodes of UDP exchanges, see dsrFragments. Its entries translate nothing, and are never flushed.
+// zoneDSR has the nodes of connections by direct server return, see dsrConnections and dsrFragments. Its entries
+// translate nothing, and are never flushed.
 func zoneDSR(v6 bool) uint16 { return zoneMain(v6) + 2 }
 
 // Zones returns every conntrack zone in which the pipeline tracks connections of the families.

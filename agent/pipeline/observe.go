@@ -33,6 +33,8 @@ func (n *Node) Observe(l *List, c uint64, audit bool) {
 	rate := uint32(cmp.Or(n.Cfg.RecordsPerSecond, observedPerSecond))
 	m, err := of.NewMeter(of.Meter{ID: MeterObserved, PktPS: true, Burst: true, Rate: rate, BurstSize: observedBurst})
 	Add(l, m, err)
+	n.exclude(l, c)
+	n.ClientMarks(l)
 	report := []of.Action{
 		of.Controller{MaxLen: headerBytes, Userdata: []byte{userdataObserved}, MeterID: MeterObserved},
 		regReported.Set(1), of.Resubmit(TableCommit),

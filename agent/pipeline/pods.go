@@ -40,6 +40,7 @@ func (n *Node) Sandbox(l *List, unit string, ofport uint32, mac of.MAC, ips []ne
 		if !n.Cfg.IsPodAddress(a) {
 			reached = terms(ip, of.DstAddr(a)) // and so has what others send it
 			n.PodAddress(l, a)
+			n.exclude(l, c, ip, of.DstAddr(a))
 			if !known {
 				n.fromAlone(l, c, a)
 			}
@@ -137,6 +138,7 @@ func (n *Node) PeerFlows(l *List, unit string, cidr netip.Prefix, peer netip.Add
 	if n.Cfg.NeedsTunnel(peer) {
 		flow(l, c, TableL3Forwarding, 200, terms(ip, of.Dst(cidr)), append(n.toTunnel(peer), of.Goto(TableDecTTL))...)
 		n.dsrPeer(l, c, cidr, peer)
+		n.viaHost(l, c, cidr)
 		return
 	}
 	if n.Cfg.Traffic == config.Hybrid { // see repliesByTunnel
@@ -176,6 +178,8 @@ func (n *Node) fromAlone(l *List, c uint64, a netip.Addr) {
 	here := func(state string) []of.Term {
 		return terms(of.IPFamily(v6), of.CTStateText(state), of.SrcAddr(a), regDest.Is(toTunnel))
 	}
+	gw, _ := n.Cfg.Gateway(v6)
+	n.exclude(l, c, of.IPFamily(v6), of.DstAddr(gw)) // only conntrack knows whether a reply is for the Pod or the host
 	flow(l, c, TableSNATMark, 185, here("+new+trk"), n.track(v6, TableSNAT, ctSNAT.Set(1)))
 	flow(l, c, TableSNAT, 195, here("-rpl+trk"), of.CT{
 		Commit: true, Zone: zoneSNAT(v6), Table: of.ToTable(TableL2Forwarding), NAT: n.asGateway(v6),

@@ -167,6 +167,7 @@ func (n *Node) PolicySubject(l *List, c uint64, a netip.Addr, d policy.Direction
 		unjudged = append(unjudged[:3], regSource.Is(fromPod), of.SrcAddr(a))
 	}
 	flow(l, c, TableL3Forwarding, 230+uint16(d), unjudged, regJudged.Set(1), of.Goto(tablePolicyStart))
+	n.exclude(l, c, between(single(a), d == policy.Ingress)...)
 	for _, source := range []uint64{fromPod, fromGateway} { // by the gateway: through one of its host ports
 		flow(l, c, tableOf(d, policy.Admin), priorityToItself,
 			append(between(single(a), true), regSource.Is(source), of.SrcAddr(a)), allowed(d))

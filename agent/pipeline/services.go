@@ -22,6 +22,8 @@ type Frontend struct {
 	DSR bool
 	// Sources are the only clients that may use the address; empty: everybody.
 	Sources []netip.Prefix
+	// OnlyStrict is set if the address is served only to the Pods of StrictSource.
+	OnlyStrict bool
 }
 
 // picksNode reports whether new connections of clients outside are sent to the node of an endpoint.
@@ -63,31 +65,27 @@ type Service struct {
 	Made *Endpoints
 	// LocalOnlyElsewhere is set if there are endpoints, but none for the Local policy: drop.
 	LocalOnlyElsewhere bool
+	PodGroups          []PodGroup // the strict one of a policy comes last
+	Search             Search
+	tracksDSR          bool // see dsrConnections
 }
 
 // ServiceFlows adds the groups and flows of a Service port.
 func (n *Node) ServiceFlows(l *List, s *Service) {
 	c := Cookie(CookieService, s.Unit)
-	s.limits = limitsOf(n.Cfg)
+	s.limits, s.tracksDSR = limitsOf(n.Cfg), !n.MarkInMAC && s.Proto == of.ProtoTCP
 	if s.Made == nil {
 		s.Made = &Endpoints{}
 	}
 	s.Made.begin(c, s.Proto, s.nextTable(), len(s.Cluster)+len(s.Local)+len(s.Node))
-	for _, g := range []struct {
-		id       uint32
-		backends []Backend
-	}{{s.ClusterGroup, s.Cluster}, {s.LocalGroup, s.Local}, {s.NodeGroup, s.Node}} {
-		if g.id == 0 {
-			continue
-		}
-		first := len(s.Made.made)
-		s.group(l, c, g.id, g.backends)
-		for i, b := range g.backends {
-			s.Made.add(l, s, c, first+i, b)
-		}
-	}
+	s.groupWithEndpoints(l, c, s.ClusterGroup, s.Cluster)
+	s.groupWithEndpoints(l, c, s.LocalGroup, s.Local)
+	s.groupWithEndpoints(l, c, s.NodeGroup, s.Node)
+	s.podGroups(l, c)
 	if slices.ContainsFunc(s.Frontends, func(f Frontend) bool { return f.picksNode() }) {
-		if s.DSRGroup != 0 {
+		if s.hasSlots() {
+			s.dsrSlots(l, c, s.Made.made[:len(s.Cluster)])
+		} else if s.DSRGroup != 0 {
 			s.dsrGroup(l, s.Made.made[:len(s.Cluster)])
 		}
 		s.dsrNodes(l, c)
@@ -96,9 +94,27 @@ func (n *Node) ServiceFlows(l *List, s *Service) {
 	for i := range s.Frontends {
 		f := &s.Frontends[i]
 		s.frontend(l, c, f)
+		if f.OnlyStrict && n.view.NodeOfPods(f.Addr) != "" { // a shortcut would lead straight to that gateway
+			n.exclude(l, c, of.L4(s.V6, s.Proto), of.DstPort(s.Proto, f.Port), of.DstAddr(f.Addr))
+		}
 		if n.MarkInMAC && s.Proto == of.ProtoUDP && f.picksNode() {
 			s.dsrFragmentsTo(l, c, f)
 		}
+		if s.Proto == of.ProtoTCP && f.picksNode() {
+			n.dsrSearch(l, c, s.Search, s.matchOf(f))
+		}
+	}
+}
+
+// groupWithEndpoints adds a group and the translations of its endpoints, unless the id is 0.
+func (s *Service) groupWithEndpoints(l *List, c uint64, id uint32, backends []Backend) {
+	if id == 0 {
+		return
+	}
+	first := len(s.Made.made)
+	s.group(l, c, id, backends)
+	for i, b := range backends {
+		s.Made.add(l, s, c, first+i, b)
 	}
 }
 
@@ -139,14 +155,21 @@ func (s *Service) regEndpoint() of.Field {
 	return regEndpoint4.Field
 }
 
+// matchOf matches the packets to a frontend.
+func (s *Service) matchOf(f *Frontend) []of.Term {
+	match := terms(of.L4(s.V6, s.Proto), of.DstPort(s.Proto, f.Port))
+	if f.OnlyStrict {
+		match = append(match, regStrict.Is(1))
+	}
+	if f.NodePort {
+		return append(match, of.IPFamily(s.V6), regNodePort.Is(1))
+	}
+	return append(match, of.DstAddr(f.Addr))
+}
+
 // frontend adds the flows of one address: who may come in, to which group, and what is remembered.
 func (s *Service) frontend(l *List, c uint64, f *Frontend) {
-	base := terms(of.L4(s.V6, s.Proto), of.DstPort(s.Proto, f.Port))
-	if f.NodePort {
-		base = append(base, of.IPFamily(s.V6), regNodePort.Is(1))
-	} else {
-		base = append(base, of.DstAddr(f.Addr))
-	}
+	base := s.matchOf(f)
 	load := []of.Action{routed, selected}
 	if s.AffinitySeconds > 0 {
 		load[1] = regLB.Set(lbLearn)
@@ -179,6 +202,7 @@ func (s *Service) frontend(l *List, c uint64, f *Frontend) {
 		if f.picksNode() {
 			s.dsrEntry(l, c, match, to)
 		}
+		s.podEntries(l, c, f, match, to)
 		if f.Local && f.External {
 			// Clients inside the cluster are not subject to the external policy.
 			flow(l, c, TableServiceLB, 210, append(match[:len(match):len(match)], regFromLocal.Is(1)),

@@ -17,7 +17,7 @@ func terms(t ...of.Term) []of.Term { return t }
 
 // track commits a connection with the marks and with who began it. If its answers would be those of another connection,
 // it gets another source port: what goes to an endpoint directly is like what a Service sends there.
-func (n *Node) track(v6 bool, next uint8, marks ...of.Action) of.Action {
+func (n *Node) track(v6 bool, next uint8, marks ...of.Action) of.CT {
 	ct := of.CT{Commit: true, Zone: zoneMain(v6), Table: of.ToTable(next), Exec: append(marks, of.Move(regSource, ctSource))}
 	if !n.KeepsPorts {
 		ct.NAT = of.FreePort()
@@ -121,6 +121,9 @@ func (n *Node) Static(l *List) {
 	flow(l, c, TableCommit, 0, nil, of.Goto(TableOutput))
 	flow(l, c, TableOutput, 200, terms(regToPort.Is(1)), of.OutputReg(regOut))
 	n.fragments(l, c)
+	if !n.Cfg.HasPolicies() {
+		n.Shortcuts(l, c)
+	}
 	for _, v6 := range n.Cfg.Families() {
 		n.staticFamily(l, c, v6)
 	}
@@ -236,7 +239,12 @@ func (n *Node) staticFamily(l *List, c uint64, v6 bool) {
 	}
 	flow(l, c, TableSNAT, 200, terms(ip, of.CTStateText("-new-rpl+trk"), ctSNAT.Is(1)), of.CT{Zone: snat, Table: toL2, NAT: of.StoredNAT()})
 
-	flow(l, c, TableCommit, 200, terms(ip, newConn, ctSNAT.Is(0)), n.track(v6, TableOutput))
+	commit := []of.Action{n.track(v6, TableOutput)}
+	if !n.MarkInMAC { // TableOutput does not need the result, so the packet is not recirculated
+		ct := n.track(v6, TableOutput)
+		commit = []of.Action{of.CT{Commit: true, Zone: main, NAT: ct.NAT, Exec: ct.Exec}, of.Goto(TableOutput)}
+	}
+	flow(l, c, TableCommit, 200, terms(ip, newConn, ctSNAT.Is(0)), commit...)
 	flow(l, c, TableOutput, 210, terms(ip, regToPort.Is(1), ctHairpin.Is(1)), of.OutputInPort())
 }
 

@@ -78,7 +78,7 @@ func (n *Node) SubnetDevice(l *List, v6 bool, s *Subnet) {
 		// Where the node has one for all devices, the mark of the connection leads back to this one.
 		sysctl(l, host.SysctlName("ipv4", dev, "rp_filter"), "0")
 		sysctl(l, host.SysctlName("ipv4", dev, "src_valid_mark"), "1")
-		rule(l, false, "mangle", chainMark, bandSave,
+		markRule(l, false, bandSave,
 			"-i %s -m conntrack --ctstate RELATED,ESTABLISHED --ctdir REPLY -j CONNMARK --restore-mark --nfmask %#x --ctmask %#x",
 			dev, MarkMask, MarkMask)
 		sysctl(l, host.SysctlName("ipv4", dev, "promote_secondaries"), "1")
@@ -112,10 +112,10 @@ func (n *Node) SubnetRoutes(l *List, ip netip.Addr, mark uint16, s *Subnet) {
 func (n *Node) SubnetService(l *List, ip netip.Addr, mark uint16, s *Subnet) {
 	v6, dev, value := ip.Is6(), n.subnetLink(s), fmt.Sprintf("%#x/%#x", mark, MarkMask)
 	request := fmt.Sprintf("-d %s -i %s", single(ip), dev)
-	rule(l, v6, "mangle", chainMark, bandSave+20, "%s -j MARK --set-xmark %s", request, value)
-	rule(l, v6, "mangle", chainMark, bandSave+21,
+	markRule(l, v6, bandSave+20, "%s -j MARK --set-xmark %s", request, value)
+	markRule(l, v6, bandSave+21,
 		"%s -m conntrack --ctstate NEW -j CONNMARK --save-mark --nfmask %#x --ctmask %#[2]x", request, MarkMask)
-	rule(l, v6, "mangle", chainMark, bandSave+22,
+	markRule(l, v6, bandSave+22,
 		"! -i %s -m connmark --mark %s -m conntrack --ctstate RELATED,ESTABLISHED --ctdir REPLY "+
 			"-j MARK --set-xmark %[2]s",
 		dev, value)

@@ -178,11 +178,10 @@ func (n *Node) wireGuardFilter(l *List, v6 bool) {
 	if !n.Cfg.Encrypts() {
 		return
 	}
-	hook(l, f, "mangle", "PREROUTING", chainMark)
-	rule(l, v6, "mangle", chainMark, bandEncrypted, "-i %s -j MARK --set-xmark %#x/%#[2]x", WireGuardLink,
+	markRule(l, v6, bandEncrypted, "-i %s -j MARK --set-xmark %#x/%#[2]x", WireGuardLink,
 		1<<encryptedBit)
 	// The second guard against forwarding. The first one is a policy rule.
-	rule(l, v6, "mangle", chainMark, bandEncrypted, "-i %s -m addrtype ! --dst-type LOCAL -j DROP", WireGuardLink)
+	markRule(l, v6, bandEncrypted, "-i %s -m addrtype ! --dst-type LOCAL -j DROP", WireGuardLink)
 	if !n.requiresEncryption() {
 		return
 	}

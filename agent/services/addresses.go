@@ -167,6 +167,11 @@ func (r *renderer) inServiceNetwork(ip netip.Addr) bool {
 // routes and NodePort set entries.
 func (r *renderer) addresses(l *pipeline.List, p *pipeline.Node, sp *servicePort) {
 	p.ServiceAddress(l, sp.Frontends[0].Addr)
+	for _, f := range sp.Frontends {
+		if f.OnlyStrict && sp.Proto == openflow.ProtoUDP {
+			p.FragmentsTo(l, f.Addr)
+		}
+	}
 	hostReady := r.HasGateway()
 	for _, x := range sp.external {
 		if !x.shared {

@@ -39,6 +39,8 @@ type claims struct {
 	at *reads.Table[netip.Addr, []string]
 	// owners has the Services that an address was given to, see ownedBy.
 	owners *reads.Table[netip.Addr, []string]
+	// nodePorts has the Services with a node port, whoever serves it.
+	nodePorts *reads.Table[claim, []string]
 }
 
 // title is the right by which a Service claims an address. The lowest wins.
@@ -74,6 +76,13 @@ func newClaims(cfg *config.Config, services *reads.Table[string, *corev1.Service
 		owners: reads.Index(services, cmp.Compare, func(key string, svc *corev1.Service, add func(netip.Addr, string)) {
 			for _, a := range ownedBy(svc) {
 				add(a, key)
+			}
+		}),
+		nodePorts: reads.Index(services, cmp.Compare, func(key string, svc *corev1.Service, add func(claim, string)) {
+			for i := range svc.Spec.Ports {
+				if p := &svc.Spec.Ports[i]; p.NodePort != 0 {
+					add(claim{netip.AddrPortFrom(netip.Addr{}, uint16(p.NodePort)), protoNumber(protocolOf(p))}, key)
+				}
 			}
 		}),
 	}

@@ -2,6 +2,7 @@ package services
 
 import (
 	"net/netip"
+	"slices"
 
 	"towtank/agent/pipeline"
 	"towtank/datapath"
@@ -19,12 +20,20 @@ func (r *renderer) connections(l *pipeline.List, sp *servicePort) {
 	for _, b := range sp.Serving {
 		backends = append(backends, b.AddrPort)
 	}
+	for _, e := range sp.behind {
+		backends = append(backends, e.AddrPort)
+	}
 	add := func(zone uint16, to netip.AddrPort, backends ...netip.AddrPort) {
 		d, err := conntrack.NewDestination(zone, sp.Proto, to, backends)
 		pipeline.Add(l, d, err)
 	}
 	for _, f := range sp.Frontends {
-		add(pipeline.ServiceZone(sp.V6), netip.AddrPortFrom(f.Addr, f.Port), backends...)
+		at := netip.AddrPortFrom(f.Addr, f.Port)
+		if f.OnlyStrict { // other Pods reach the address itself
+			add(pipeline.ServiceZone(sp.V6), at, append(slices.Clip(backends), at)...)
+			continue
+		}
+		add(pipeline.ServiceZone(sp.V6), at, backends...)
 		if !f.NodePort {
 			continue
 		}
@@ -34,7 +43,7 @@ func (r *renderer) connections(l *pipeline.List, sp *servicePort) {
 				// Pods and the node itself dial the node's own address.
 				add(pipeline.ServiceZone(sp.V6), to, backends...)
 			}
-			add(0, to, netip.AddrPortFrom(f.Addr, f.Port))
+			add(0, to, at)
 		}
 	}
 	for _, x := range sp.external {

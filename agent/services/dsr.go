@@ -11,9 +11,9 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// answersFrom returns the Pod CIDR and the tunnel address of the other node that answers for an endpoint by direct
-// server return. Both are invalid if no tunnel leads to the endpoint.
-func (r *renderer) answersFrom(endpoint netip.Addr) (via netip.Prefix, peer netip.Addr) {
+// nodeOf returns the Pod CIDR and the transport address of the other node that has an endpoint. Both are invalid if
+// the endpoint is no Pod of another node.
+func (r *renderer) nodeOf(endpoint netip.Addr) (via netip.Prefix, peer netip.Addr) {
 	name := cmp.Or(r.NodeOfPooled(endpoint), r.NodeOfPods(endpoint))
 	if name == "" || name == r.Cfg.NodeName {
 		return via, peer
@@ -24,10 +24,45 @@ func (r *renderer) answersFrom(endpoint netip.Addr) (via netip.Prefix, peer neti
 	}
 	way := r.WayTo(node, endpoint.Is6())
 	i := slices.IndexFunc(node.PodCIDRs, func(p netip.Prefix) bool { return p.Addr().Is6() == endpoint.Is6() })
-	if i < 0 || !way.IsValid() || !r.Cfg.NeedsTunnel(way) {
+	if i < 0 || !way.IsValid() {
 		return via, peer
 	}
 	return node.PodCIDRs[i], way
+}
+
+// answersFrom is nodeOf if that node answers for the endpoint by direct server return, which needs a tunnel to it.
+func (r *renderer) answersFrom(endpoint netip.Addr) (netip.Prefix, netip.Addr) {
+	if via, peer := r.nodeOf(endpoint); peer.IsValid() && r.Cfg.NeedsTunnel(peer) {
+		return via, peer
+	}
+	return netip.Prefix{}, netip.Addr{}
+}
+
+// search returns this node's place in the ring of the nodes that have serving endpoints, ordered by their Pod CIDRs.
+func (r *renderer) search(serving []Endpoint, v6 bool) (s pipeline.Search) {
+	own, _ := r.Cfg.Gateway(v6)
+	// after reports whether the ring comes to one Pod CIDR after another, starting at this node.
+	after := func(a, b netip.Addr) bool {
+		if wraps := a.Less(own); wraps != b.Less(own) {
+			return wraps
+		}
+		return b.Less(a)
+	}
+	var next netip.Addr
+	tunnelled := false
+	for _, e := range serving {
+		s.Member = s.Member || r.answersHere(e.Addr())
+		if via, peer := r.nodeOf(e.Addr()); peer.IsValid() {
+			tunnelled = tunnelled || r.Cfg.NeedsTunnel(peer)
+			if !next.IsValid() || after(next, via.Addr()) {
+				next, s.Next = via.Addr(), peer
+			}
+		}
+	}
+	if !tunnelled {
+		return pipeline.Search{}
+	}
+	return s
 }
 
 // setVia notes which nodes answer for the backends.

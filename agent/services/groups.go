@@ -2,6 +2,7 @@ package services
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"towtank/agent/internal/state"
@@ -21,12 +22,17 @@ const (
 	roleDSR     = "dsr"
 )
 
+// roleOf returns the role of a group for Pods.
+func roleOf(g pipeline.PodGroup) string {
+	return fmt.Sprintf("pods local=%t strict=%t", g.Local, g.Strict)
+}
+
 // partOf is the role of a part of a group, see pipeline.Parts.
 func partOf(group uint32, i int) string { return fmt.Sprintf("%d/%d", group, i) }
 
 // allocate gives a Service port the ids of the groups that it may need. It keeps them until it is gone.
 func (s *Services) allocate(key unit.Port) {
-	svc, _ := find(s.view, key)
+	svc, port := find(s.view, key)
 	if svc == nil {
 		delete(s.renderer.made, key)
 		return
@@ -47,11 +53,23 @@ func (s *Services) allocate(key unit.Port) {
 	}
 	name := unit.ServicePort.Of(key)
 	cookie := unit.CookieOf(name)
-	for _, role := range roles {
+	reserve := func(role string, endpoints int) {
 		group := s.env.Groups.ID(name, role, cookie)
 		for i := range s.renderer.pipeline().Parts(endpoints) {
 			s.env.Groups.ID(name, partOf(group, i), cookie)
 		}
+	}
+	for _, role := range roles {
+		reserve(role, endpoints)
+	}
+	if !s.renderer.hasManualEndpoints(key.Service) {
+		return
+	}
+	_, sel := selection(s.view, svc, port, key.V6, func(netip.Addr) bool { return false })
+	proto := protoNumber(protocolOf(port))
+	cluster := s.renderer.podGroups(key, proto, false, sel.Cluster)
+	for _, g := range append(cluster, s.renderer.podGroups(key, proto, true, sel.Local)...) {
+		reserve(roleOf(g), len(g.Backends))
 	}
 }
 

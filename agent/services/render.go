@@ -41,6 +41,9 @@ func (r *renderer) skipped(l *pipeline.List, key string) (rank datapath.Preceden
 	for _, v6 := range r.Cfg.Families() {
 		if ip := clusterIP(svc, v6); ip.IsValid() {
 			r.pipeline().SkippedAddress(l, unit.ServiceSkip.Of(key), ip)
+			if r.Cfg.StrictEgress && r.hasManualEndpoints(key) {
+				r.refuseStrictPods(l, key, svc, ip)
+			}
 		}
 	}
 	return oldestFirst(svc)
@@ -68,6 +71,7 @@ type servicePort struct {
 	nodePort uint16
 	port     uint16
 	external []external // load-balancer and external addresses
+	behind   []Endpoint // the serving endpoints of the Services that its own endpoints lead to
 }
 
 // external is a load-balancer or external address.
@@ -99,6 +103,11 @@ func (r *renderer) build(l *pipeline.List, key unit.Port, svc *corev1.Service, p
 	internalLocal, externalLocal := onlyLocal(svc)
 	r.frontends(l, sp, svc, port, internalLocal, externalLocal)
 
+	manual := r.hasManualEndpoints(key.Service)
+	if manual {
+		r.serveStrictPods(sp, port, sel)
+	}
+
 	needLocal, needCluster, dsr := false, false, false
 	for _, f := range sp.Frontends {
 		needLocal = needLocal || f.Local
@@ -125,6 +134,12 @@ func (r *renderer) build(l *pipeline.List, key unit.Port, svc *corev1.Service, p
 		sp.DSRGroup = r.group(name, roleDSR)
 		r.setVia(sp.Cluster)
 		r.setVia(sp.Serving)
+		if sp.Proto == openflow.ProtoTCP {
+			sp.Search = r.search(sel.Serving, v6)
+		}
+	}
+	if manual {
+		r.chained(sp, key, sel)
 	}
 	sp.Made = r.made[key]
 	sp.SubGroups = func(group uint32, i int) uint32 { return r.group(name, partOf(group, i)) }

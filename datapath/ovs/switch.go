@@ -60,6 +60,8 @@ type Config struct {
 	NeighbourBridge string
 	// Offload has ovs-vswitchd give flows to network cards that take some, see Switch.Offloaded.
 	Offload bool
+	// ChecksWindows is set if the kernel's datapath treats TCP packets outside the window as invalid.
+	ChecksWindows bool
 	// RetryEvery is how long a lost connection waits before each attempt at the most; 0: a second. See retryAfter.
 	RetryEvery time.Duration
 	// EchoEvery is how long the database server may be silent until it is asked whether it is there; it is given
@@ -248,7 +250,7 @@ func (s *Switch) resume() error {
 		return err
 	}
 	answer := make(chan error, 1)
-	of.dumpTables(func(t Tables, err error) {
+	of.dumpTables(true, func(t Tables, err error) {
 		if err == nil {
 			s.disconnected(datapath.DisconnectEvent{Connected: true, Restarted: !hasOurFlows(t)})
 		}
@@ -309,7 +311,7 @@ func (s *Switch) Features() datapath.Features {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.kind == "system" {
-		return datapath.Features{Datapath: "system"}
+		return datapath.Features{Datapath: "system", Recirculates: s.cfg.Offload || s.cfg.ChecksWindows}
 	}
 	f := datapath.Features{Datapath: "netdev", KeepsPorts: s.version.KeepsPorts()}
 	if link := s.cfg.NeighbourBridge; link != "" && !s.underlay {
@@ -350,7 +352,7 @@ func (s *Switch) Dump(done func([]datapath.Object, error)) {
 		s.cfg.Post(func() { done(nil, err) })
 		return
 	}
-	of.dumpTables(func(t Tables, err error) {
+	of.dumpTables(false, func(t Tables, err error) {
 		if err != nil {
 			s.cfg.Post(func() { done(nil, err) })
 			return
@@ -397,7 +399,7 @@ func (s *Switch) DumpAll(done func(Tables, []*ovsdb.Port, error)) {
 		s.cfg.Post(func() { done(Tables{}, nil, err) })
 		return
 	}
-	of.dumpTables(func(t Tables, err error) {
+	of.dumpTables(true, func(t Tables, err error) {
 		ports := db.Ports()
 		s.cfg.Post(func() { done(t, ports, err) })
 	})

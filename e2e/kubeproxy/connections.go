@@ -248,7 +248,7 @@ func (j *judge) connect(f sim.Flow, d *connection.Dial, probe func(sim.Flow) (si
 	}
 	// kube-proxy masquerades more often than the agent. Kubernetes promises the source only for the policy Local.
 	anySource := *d.Answer
-	anySource.Nested = true
+	anySource.Nested, anySource.HidesClient = true, true
 	relaxed := *d
 	relaxed.Answer = &anySource
 	if wrong := relaxed.Judge(r, j.closedEndpoint(d, &o)); wrong != nil {

@@ -129,14 +129,14 @@ nftables: {syncPeriod: 1h}
 
 // newKubeProxy creates what most clusters run: a bridge on each node, VXLAN, and kube-proxy in one of its modes.
 // kube-proxy reads the Services of the cluster c, whose Pods have the same addresses.
-func newKubeProxy(tb testing.TB, c *cluster, program, mode string) *testbed {
-	t := newBaseline(tb, c, mode, bridgedPods)
+func newKubeProxy(tb testing.TB, c *cluster, program, name, mode string) *testbed {
+	t := newBaseline(tb, c, name, bridgedPods)
 	for i, node := range t.nodes {
 		dir := tb.TempDir()
 		config, kubeconfig := filepath.Join(dir, "config"), filepath.Join(dir, "kubeconfig")
 		l, err := c.serveAPI(node)
 		if err == nil {
-			err = c.api.WriteKubeconfig(kubeconfig, fmt.Sprint(mode, i), "https://"+l.Addr().String())
+			err = c.api.WriteKubeconfig(kubeconfig, fmt.Sprint(name, i), "https://"+l.Addr().String())
 		}
 		if err == nil {
 			err = os.WriteFile(config, fmt.Appendf(nil, kubeProxyConfig, mode, i+1, kubeconfig), 0o600)
@@ -155,6 +155,17 @@ func newKubeProxy(tb testing.TB, c *cluster, program, mode string) *testbed {
 			}
 		}
 		proxy.Kill() // its rules stay, and it cannot disturb a measurement
+	}
+	return t
+}
+
+// withUntrackedTunnel exempts a baseline's tunnel from conntrack, as Towtank and Calico do.
+func (t *testbed) withUntrackedTunnel(tb testing.TB) *testbed {
+	for _, node := range t.nodes {
+		for _, hook := range []string{"prerouting", "output"} {
+			script(tb, node, "nft 'add chain ip pods raw-%s { type filter hook %[1]s priority raw; }; "+
+				"add rule ip pods raw-%[1]s udp dport 8472 notrack'", hook)
+		}
 	}
 	return t
 }

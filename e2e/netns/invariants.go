@@ -257,8 +257,7 @@ func (i invariants) Empty() []check.Result {
 			wrong = append(wrong, err.Error())
 		}
 		for _, u := range units {
-			stay := []*unit.Kind{unit.Host.Kind, unit.Node.Kind, unit.ServiceRest.Kind, unit.Observe.Kind}
-			if !slices.Contains(stay, unit.KindOf(u.Name)) && len(u.Objects) > 0 {
+			if kind := unit.KindOf(u.Name); !kind.Permanent && kind != unit.Node.Kind && len(u.Objects) > 0 {
 				wrong = append(wrong, fmt.Sprintf("%s still wants %d objects", u.Name, len(u.Objects)))
 			}
 		}

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"towtank/sim/kube"
 )
 
 // loadPath is one way through a testbed.
@@ -25,22 +27,30 @@ type loadPath struct {
 	learns bool
 }
 
-// loadPaths returns the paths. Those that change the cluster come last.
+// loadPaths returns the paths. EgressRemote is last, because its routing rule slows a baseline for good: Linux keeps
+// looking at rules even after the last one is deleted.
 func loadPaths() []loadPath {
 	fresh := newAddresses()
 	ext := always("172.18.0.101:9000")
-	egresses := func(tb testing.TB, all []*testbed) {
-		applyManifest(tb, all[0].cluster,
-			fmt.Sprintf(testbedEgress, "egress-local", 1)+"---\n"+fmt.Sprintf(testbedEgress, "egress-remote", 2))
+	localEgress := func(tb testing.TB, all []*testbed) {
+		applyManifest(tb, all[0].cluster, fmt.Sprintf(testbedEgress, "egress-local", 1))
+	}
+	remoteEgress := func(tb testing.TB, all []*testbed) {
+		applyManifest(tb, all[0].cluster, fmt.Sprintf(testbedEgress, "egress-remote", 2))
 		for _, t := range all[1:] {
-			script(tb, t.nodes[0], "ip rule | grep -q 'lookup 100' || { %s; }", routeToEgressNode)
+			script(tb, t.nodes[0], routeToEgressNode)
 		}
 	}
-	policy := func(tb testing.TB, all []*testbed) { applyManifest(tb, all[0].cluster, largeNetworkPolicy) }
-	dsr := func(tb testing.TB, all []*testbed) {
-		all[0].cluster.opts.LoadBalancerMode = "dsr"
-		doSteps(tb, all[0].cluster, "agent n1 restart", "agent n2 restart", "settle")
+	policy := func(tb testing.TB, all []*testbed) {
+		applyManifest(tb, all[0].cluster, largeNetworkPolicy)
+		tb.Cleanup(func() {
+			change(tb, all[0].cluster, func(k *kube.Cluster) error {
+				return k.Delete(kube.KindNetworkPolicy, "default", "restricted")
+			})
+			doSteps(tb, all[0].cluster, "settle")
+		})
 	}
+	dsr := func(tb testing.TB, all []*testbed) { all[0].useDSR(tb) }
 	return []loadPath{
 		{name: "PodToPod", client: "client", load: load{to: always("10.10.2.21:9000")}},
 		{name: "ClusterIPLocal", client: "client", load: load{to: clusterIPs(groupLocal, 80)}},
@@ -48,16 +58,27 @@ func loadPaths() []loadPath {
 		{name: "DNS", client: "client", load: load{to: clusterIPs(groupDNS, 53), udp: true}},
 		{name: "Outside", client: "client", load: load{to: ext, seenAs: netip.MustParsePrefix("172.18.0.11/32")}},
 		{name: "NodePort", client: "ext", load: load{to: always(plainNodePort), source: fresh}},
-		{name: "EgressLocal", client: "egress-local", prepare: egresses,
-			load: load{to: ext, seenAs: netip.MustParsePrefix("172.18.0.51/32")}},
-		{name: "EgressRemote", client: "egress-remote", prepare: egresses,
-			load: load{to: ext, seenAs: netip.MustParsePrefix("172.18.0.52/32")}},
 		{name: "Policy", client: "restricted", prepare: policy,
 			load: load{to: func() netip.AddrPort { return netip.AddrPortFrom(fresh(), loadPort) }}},
 		{name: "Affinity", client: "ext", learns: true, load: load{to: always(affinityNodePort), source: fresh}},
-		{name: "DSR", client: "ext", learns: true, prepare: dsr,
+		{name: "DSR", client: "ext", prepare: dsr,
 			load: load{to: always(externalIP + ":80"), source: fresh, seenAs: outside}},
+		{name: "EgressLocal", client: "egress-local", prepare: localEgress,
+			load: load{to: ext, seenAs: netip.MustParsePrefix("172.18.0.51/32")}},
+		{name: "EgressRemote", client: "egress-remote", prepare: remoteEgress,
+			load: load{to: ext, seenAs: netip.MustParsePrefix("172.18.0.52/32")}},
 	}
+}
+
+// useDSR turns direct server return on until the end of a test.
+func (t *testbed) useDSR(tb testing.TB) {
+	restartWith := func(mode string) {
+		t.cluster.opts.LoadBalancerMode = mode
+		doSteps(tb, t.cluster, "agent n1 restart", "agent n2 restart", "settle")
+	}
+	before := t.cluster.opts.LoadBalancerMode
+	restartWith("dsr")
+	tb.Cleanup(func() { restartWith(before) })
 }
 
 func (p loadPath) on(t *testbed) load {
@@ -110,6 +131,19 @@ func (t *testbed) measure(tb testing.TB, l load) (s sample) {
 	return s
 }
 
+// profile prints where the processor's time goes during a load.
+func (t *testbed) profile(tb testing.TB, l load) {
+	defer debug.SetGCPercent(debug.SetGCPercent(-1))
+	defer t.forget(tb)
+	run := func(connections int) {
+		if err := l.run(connections, 0); err != nil {
+			tb.Fatalf("%s: %v", t.name, err)
+		}
+	}
+	run(warmingConnections)
+	profile(tb, tb.Name()+" in "+t.name, func() { run(measuredConnections) })
+}
+
 // forget removes what a measurement has left, so that the next one does not pay for it.
 func (t *testbed) forget(tb testing.TB) {
 	time.Sleep(100 * time.Millisecond) // the last connections close
@@ -134,16 +168,17 @@ func medianOf(samples []sample, figure func(sample) float64) float64 {
 }
 
 // BenchmarkPaths measures each path in Towtank and in the baselines, in turn, and reports medians. A ratio above 1
-// means that Towtank is faster. If TOWTANK_KUBE_PROXY names that program, two of its modes are baselines too, and the
-// cluster has 1,000 Services. make bench-kernel runs it in a guest.
+// means that Towtank is faster. If TOWTANK_KUBE_PROXY names that program, it gives three more baselines, and the
+// cluster has 1,000 Services. With TOWTANK_PROFILE, it prints profiles too. make bench-paths runs it in a guest.
 func BenchmarkPaths(b *testing.B) {
 	ours := newTestbed(b)
 	all := []*testbed{ours, newFloor(b, ours.cluster)}
 	if program := os.Getenv("TOWTANK_KUBE_PROXY"); program != "" {
 		addServices(b, ours.cluster, 1000)
 		for _, mode := range []string{"iptables", "nftables"} {
-			all = append(all, newKubeProxy(b, ours.cluster, program, mode))
+			all = append(all, newKubeProxy(b, ours.cluster, program, mode, mode))
 		}
+		all = append(all, newKubeProxy(b, ours.cluster, program, "notrack", "nftables").withUntrackedTunnel(b))
 	}
 	for _, p := range loadPaths() {
 		b.Run(p.name, func(b *testing.B) { benchmarkPath(b, p, all) })
@@ -163,6 +198,11 @@ func benchmarkPath(b *testing.B, p loadPath, all []*testbed) {
 		}
 		for _, t := range all {
 			samples[t.name] = append(samples[t.name], t.measure(b, p.on(t)))
+		}
+	}
+	if os.Getenv("TOWTANK_PROFILE") != "" {
+		for _, t := range all {
+			t.profile(b, p.on(t))
 		}
 	}
 	rate := func(s sample) float64 { return s.connectionsPerSecond }

@@ -94,6 +94,10 @@ func (c *cluster) observe(f scenarios.Flow, r sim.Result) *connection.Remote {
 		// The node's kernel may answer with the dialled address, and with direct server return its holder does.
 		probe.Dial = &connection.Dial{From: from.name, At: at, Proto: f.Proto, Client: client, View: v, Answer: &a,
 			Itself: true}
+		if from.pod != "" {
+			own := seen{c}.Told(from.m.name)
+			probe.Dial.ForPod(from.pod, from.addr(f.To.Is6()), own)
+		}
 	}
 	return probe
 }

@@ -36,6 +36,10 @@ func TestLoadUpcalls(t *testing.T) {
 		clients.to = always(plainNodePort)
 		expectFew(t, clients)
 	})
+	t.Run("DirectServerReturn", func(t *testing.T) {
+		bed.useDSR(t)
+		expectFew(t, load{from: bed.hosts["ext"], to: always(externalIP + ":80"), source: fresh, seenAs: outside})
+	})
 	t.Run("PolicyWithLargeNetwork", func(t *testing.T) {
 		applyManifest(t, bed.cluster, largeNetworkPolicy)
 		pod := bed.hosts["restricted"]

@@ -4,6 +4,7 @@ package netns
 
 import (
 	"maps"
+	"net"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -14,15 +15,7 @@ import (
 // direct server return and clients with session affinity, begun under either agent, keep their endpoints. An endpoint
 // is added after each beginning, so that a new pick would differ for many of them.
 func TestRollingUpdateKeepsLearnedFlows(t *testing.T) {
-	dir := os.Getenv("TOWTANK_RELEASE")
-	if dir == "" {
-		t.Skip("part of make compat, which builds the releases")
-	}
-	current, release := *currentPrograms(t), *programsIn(dir)
-	if err := exec.Command(release.agent, "--version").Run(); err != nil {
-		t.Skipf("version 0.1 has no --version, and does not report all that settle asks for: %v", err)
-	}
-	current.agentFlags, release.agentFlags, release.peer = nil, nil, current.peer
+	current, release := currentAndRelease(t)
 	for _, affinity := range []string{"None", "ClientIP"} {
 		t.Run(affinity, func(t *testing.T) {
 			c := raceNodes(t, &release, `option loadBalancerMode=dsr ip=dual
@@ -51,14 +44,7 @@ settle
 				askAll(t, exchanges, 1)
 				setReady(t, c, []string{"b", "c"}[round], true)
 				c.programs = to
-				for _, name := range []string{"n1", "n2", "n3"} {
-					c.machine(name).killAgent()
-					if err := c.machine(name).startAgent(); err != nil {
-						t.Fatal(err)
-					}
-					mustSettle(t, c)
-					askAll(t, exchanges, 1)
-				}
+				replaceAgents(t, c, func() { askAll(t, exchanges, 1) })
 				if n := moved(exchanges); n > 0 {
 					t.Errorf("round %d: %d of %d exchanges changed their endpoint", round, n, len(exchanges))
 				}
@@ -73,5 +59,67 @@ settle
 				}
 			}
 		})
+	}
+}
+
+// TestRollingUpdateKeepsDirectConnections does the same with TCP connections by direct server return. On the kernel's
+// datapath it does not roll back, because a release cannot read the entries that conntrack has for them.
+func TestRollingUpdateKeepsDirectConnections(t *testing.T) {
+	current, release := currentAndRelease(t)
+	c := raceNodes(t, &release, `option loadBalancerMode=dsr ip=dual
+nodes n1 n2 n3
+external ext
+pod default/a node=n2 app=web
+pod default/b node=n3 app=web
+pod default/c node=n1 app=web
+apply web.yaml
+pod-ready default/c false
+settle
+`+balancedService("None"))
+	for _, pod := range []string{"a", "b", "c"} {
+		serveLoad(t, podOf(t, c, "default/"+pod).space)
+	}
+	rounds := []*programs{&current, &release}
+	if onKernel() {
+		rounds = rounds[:1]
+	}
+	var open []net.Conn
+	for round, to := range rounds {
+		for range 16 {
+			open = append(open, dialLoad(t, c.external("ext").space, netip.AddrPortFrom(balancers[0], 80).String()))
+		}
+		setReady(t, c, "c", round == 0)
+		c.programs = to
+		replaceAgents(t, c, func() {
+			for _, conn := range open {
+				askLoad(t, conn)
+			}
+		})
+	}
+}
+
+// currentAndRelease returns the programs of the working tree, and those in the directory TOWTANK_RELEASE.
+func currentAndRelease(t *testing.T) (current, release programs) {
+	dir := os.Getenv("TOWTANK_RELEASE")
+	if dir == "" {
+		t.Skip("part of make compat, which builds the releases")
+	}
+	current, release = *currentPrograms(t), *programsIn(dir)
+	if err := exec.Command(release.agent, "--version").Run(); err != nil {
+		t.Skipf("version 0.1 has no --version, and does not report all that settle asks for: %v", err)
+	}
+	current.agentFlags, release.agentFlags, release.peer = nil, nil, current.peer
+	return current, release
+}
+
+// replaceAgents restarts the agents one by one with the cluster's present programs, and calls check after each.
+func replaceAgents(t *testing.T, c *cluster, check func()) {
+	for _, m := range c.nodes() {
+		m.killAgent()
+		if err := m.startAgent(); err != nil {
+			t.Fatal(err)
+		}
+		mustSettle(t, c)
+		check()
 	}
 }

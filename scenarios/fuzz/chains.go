@@ -34,12 +34,21 @@ func (g *generator) stageChain(name, spec, endpoint string, port int) {
 // innerAddress returns a ClusterIP that no other Service gets.
 func (g *generator) innerAddress() string { return g.inFamily("10.96.200.1", "fd00:96::c801") }
 
+// innerAffinity returns a further field for the second Service of a chain. With affinity, a Pod's switch cannot skip
+// that Service.
+func (g *generator) innerAffinity() string {
+	if g.seed%3 == 0 {
+		return ", sessionAffinity: ClientIP"
+	}
+	return ""
+}
+
 // egressThroughServices has a Pod with an Egress reach the external host by every way, and exceed its bandwidth.
 func (g *generator) egressThroughServices() {
 	g.stagePool()
 	g.stageEgress(pick(g, "", "bandwidth: {rate: 20k, burst: 20k}"))
 	pod := g.stagePod(stage, g.node(), "app=victim")
-	g.stageChain("outside", fmt.Sprintf("type: NodePort, clusterIP: %q", g.innerAddress()),
+	g.stageChain("outside", fmt.Sprintf("type: NodePort, clusterIP: %q", g.innerAddress())+g.innerAffinity(),
 		g.inFamily("172.18.0.101", "fd00:18::65"), 8080)
 	g.stageChain("detour", "", g.innerAddress(), 80)
 	g.add("settle")
@@ -55,7 +64,8 @@ func (g *generator) policyBehindServices() {
 	home := g.node()
 	g.stagePod(stage, home, "app=store")
 	g.stageObject("Service", stage+"/store", "", fmt.Sprintf(
-		"spec: {clusterIP: %q, selector: {app: store}, ports: [{port: 80, targetPort: 8080}]}", g.innerAddress()))
+		"spec: {clusterIP: %q, selector: {app: store}, ports: [{port: 80, targetPort: 8080}]%s}", g.innerAddress(),
+		g.innerAffinity()))
 	g.stageChain("detour", "type: NodePort", g.innerAddress(), 80)
 	if g.policed() {
 		g.stageObject("NetworkPolicy", stage+"/store", "", "spec: {podSelector: {matchLabels: {app: store}}, "+

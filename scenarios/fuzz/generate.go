@@ -53,6 +53,7 @@ const (
 	ownerStream
 	lifecycleStream
 	firewallStream
+	directStream
 )
 
 // generator makes one scenario.
@@ -103,6 +104,7 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	g.chains()
 	g.failovers()
 	g.ownership()
+	g.directConnections()
 	g.hostFirewall()
 	g.lifecycle()
 	if g.err != nil {

@@ -47,6 +47,13 @@ type Answer struct {
 	// Nested is set if an endpoint is the address of another Service: with which source address the last endpoint sees
 	// the client is not said.
 	Nested bool
+	// HidesClient is set if such a Service does more than pick an endpoint on this node, so that a Pod's connection
+	// cannot keep its source: it has affinity, or it is the node port of another node.
+	HidesClient bool
+	// Outside is set if Egresses apply to an endpoint.
+	Outside bool
+	// Masquerades is set if every way hides the client, and may then lead outside.
+	Masquerades bool
 	// Via are the other nodes that have a say, as an endpoint is one of their node ports.
 	Via []string
 	// Sticky is set if the client has the same endpoint the next time.
@@ -56,6 +63,8 @@ type Answer struct {
 	Why    string
 	// Model names the function that has decided, for the report of a failure.
 	Model string
+
+	elsewhere bool // another node has decided
 }
 
 // Allows reports whether a verdict may be.
@@ -208,6 +217,8 @@ func oldest(found []candidate) Answer {
 		}
 		out.Local, out.Nested = out.Local && f.answer.Local, out.Nested || f.answer.Nested
 		out.Sticky, out.Via = out.Sticky && f.answer.Sticky, slices.Concat(out.Via, f.answer.Via)
+		out.HidesClient, out.Outside = out.HidesClient || f.answer.HidesClient, out.Outside || f.answer.Outside
+		out.Masquerades = out.Masquerades || f.answer.Masquerades
 		out.Why += "; or " + f.answer.Why
 		for _, verdict := range f.answer.Verdicts {
 			if !out.Allows(verdict) {
@@ -381,7 +392,7 @@ func (v *View) decide(svc *corev1.Service, key string, p *corev1.ServicePort, r 
 		return Answer{Known: true, Verdicts: []Verdict{Reject}, Why: what + " has no endpoint", Model: model}
 	}
 	out := Answer{Known: true, Local: local && r != roleCluster, Why: what, Direct: v.IsDirect(svc),
-		Sticky: svc.Spec.SessionAffinity == corev1.ServiceAffinityClientIP, Model: model}
+		Sticky: svc.Spec.SessionAffinity == corev1.ServiceAffinityClientIP, Model: model, Masquerades: true}
 	may := func(verdict Verdict) {
 		if !out.Allows(verdict) {
 			out.Verdicts = append(out.Verdicts, verdict)
@@ -393,6 +404,10 @@ func (v *View) decide(svc *corev1.Service, key string, p *corev1.ServicePort, r 
 				return Answer{Why: what + " leads on, and " + next.Why}
 			}
 			out.Nested, out.Via = true, append(out.Via, next.Via...)
+			hides := next.Sticky || next.elsewhere
+			out.HidesClient = out.HidesClient || next.HidesClient || hides
+			out.Masquerades = out.Masquerades && (next.Masquerades || hides && next.Outside)
+			out.Outside = out.Outside || next.Outside
 			out.Backends = append(out.Backends, next.Backends...)
 			out.Why, out.Model = out.Why+", which leads on to "+next.Why, "reference.View.leadsOn"
 			for _, verdict := range next.Verdicts {
@@ -401,12 +416,21 @@ func (v *View) decide(svc *corev1.Service, key string, p *corev1.ServicePort, r 
 			continue
 		}
 		may(OK)
+		out.Masquerades = false
 		if v.standsAlone(e) {
 			return Answer{Why: what + " leads to a Pod with an address of no node's Pod network"}
 		}
 		out.Backends = append(out.Backends, e.at)
 	}
+	// Another node may use endpoints that this one does not.
+	outside := func(e endpoint) bool { return (e.ready || e.draining) && v.isOutside(e.at.Addr()) }
+	out.Outside = out.Outside || slices.ContainsFunc(all, outside)
 	return out
+}
+
+func (v *View) isOutside(a netip.Addr) bool {
+	inside := v.isPodAddress(a) || v.IsPooled(a) || v.isNodeAddress(a) || inPrefixes(v.Options.ServiceCIDRs, a)
+	return !inside && !inPrefixes(v.Options.ExceptCIDRs, a) && !a.IsLinkLocalUnicast()
 }
 
 // leadsOn reports whether an endpoint is an address and port of a Service, and what happens to a connection there.
@@ -428,7 +452,7 @@ func (v *View) leadsOn(c Client, kept bool, to netip.AddrPort, proto uint8) (Ans
 			there := *v
 			there.Node = name
 			next := there.next(Client{Addr: transport(v.Nodes[v.Node], a.Is6()), Kind: Outside}, true, to, proto)
-			next.Via = append(next.Via, name)
+			next.Via, next.elsewhere = append(next.Via, name), true
 			return next, true
 		}
 	}

@@ -176,12 +176,11 @@ func (r *run) track(a openflow.CT, rl *rule, t uint8) {
 	if r.shared.metered {
 		return
 	}
-	if !recirc { // the packet is tracked and translated, but the flows that follow do not see the ct fields
-		fields := r.k
+	if !recirc { // the packet is tracked and translated, and the flows that follow see it as untracked
 		r.aborted = !r.process(a, zone, rl, t)
-		r.k[wCT], r.k[wCTLabel], r.k[wCTLabel+1] = fields[wCT], fields[wCTLabel], fields[wCTLabel+1]
-		r.k.setNum(openflow.CTZone, fields.num(openflow.CTZone))
-		copy(r.k[wCTIPv4:], fields[wCTIPv4:])
+		carried := r.ct
+		r.clearCT()
+		r.ct = carried
 		return
 	}
 	r.passed()

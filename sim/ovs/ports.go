@@ -183,14 +183,16 @@ func (s *Switch) Ports() []*PortState {
 }
 
 // tunnelEnds returns the outer addresses and the id of a frame that leaves by a tunnel port. They come from the options
-// of the port, or else from the fields that flows have set.
+// of the port, or else from the fields that flows have set. Without the option local_ip, the host picks the source.
 func (s *Switch) tunnelEnds(st *PortState, k *key) (dst, src netip.Addr, id uint64) {
 	id = k[wTunID]
 	if v := st.Port.Option("key"); v != "" && v != "flow" {
 		id, _ = strconv.ParseUint(v, 0, 64)
 	}
-	return optionAddr(st.Port.Option("remote_ip"), uint32(k[wTunIPv4]), k.val(openflow.TunIPv6Dst)),
-		optionAddr(st.Port.Option("local_ip"), uint32(k[wTunIPv4]>>32), k.val(openflow.TunIPv6Src)), id
+	if local := st.Port.Option("local_ip"); local != "" {
+		src = optionAddr(local, uint32(k[wTunIPv4]>>32), k.val(openflow.TunIPv6Src))
+	}
+	return optionAddr(st.Port.Option("remote_ip"), uint32(k[wTunIPv4]), k.val(openflow.TunIPv6Dst)), src, id
 }
 
 func optionAddr(option string, v4 uint32, v6 openflow.Value) netip.Addr {

@@ -144,16 +144,24 @@ func (p pair) scenarioFiles() (breaks []string, err error) {
 	return breaks, failed
 }
 
-// updateNodes has TestRollingUpdate of e2e/netns run with the programs of a release.
+// updateNodes has TestRollingUpdate of e2e/netns run with the programs of a release. For the last release, the test of
+// direct server return also runs in a guest, because the kernel's datapath remembers those connections differently.
 func updateNodes(r release) ([]string, error) {
 	p, err := r.build()
 	if err != nil {
 		return nil, err
 	}
-	out, err := run(".", "env", "TOWTANK_RELEASE="+p.releasedBin, "TOWTANK_PROGRAMS="+p.currentBin,
-		"go", "test", "-count=1", "-timeout=1h", "-run=RollingUpdate", "./e2e/netns")
-	if err != nil {
-		return []string{fmt.Sprintf("%v%s", err, out)}, nil
+	runs := [][]string{{"-run=RollingUpdate"}}
+	if r == releases[len(releases)-1] {
+		inGuest := "-exec=go run towtank/internal/real/guest/exec -with " + p.releasedBin
+		runs = append(runs, []string{"-run=RollingUpdateKeepsDirectConnections", inGuest})
+	}
+	for _, flags := range runs {
+		test := []string{"TOWTANK_RELEASE=" + p.releasedBin, "TOWTANK_PROGRAMS=" + p.currentBin,
+			"go", "test", "-count=1", "-timeout=1h"}
+		if out, err := run(".", "env", slices.Concat(test, flags, []string{"./e2e/netns"})...); err != nil {
+			return []string{fmt.Sprintf("%v%s", err, out)}, nil
+		}
 	}
 	return nil, nil
 }

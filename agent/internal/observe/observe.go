@@ -70,7 +70,7 @@ func New(env *tables.Env) *Observer {
 
 func (o *Observer) render(l *pipeline.List, key string) (rank datapath.Precedence) {
 	if o.state.Observed.Has(key) {
-		n := &pipeline.Node{Cfg: o.env.Cfg}
+		n := &pipeline.Node{Cfg: o.env.Cfg, MarkInMAC: !o.state.View.InKernel()}
 		n.Observe(l, unit.CookieOf(onlyUnit), o.env.Cfg.NetworkPolicy == config.PolicyAudit)
 	}
 	return rank

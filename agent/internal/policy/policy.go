@@ -113,6 +113,8 @@ func Bind(c *concern.Concern, env *tables.Env) {
 
 	concern.Bind(c, unit.PolicyTables, concern.Units[string]{
 		Keys: concern.Only(env), Needs: sources, Waits: e.waits, Spares: e.spares, Render: e.renderTables})
+	concern.Bind(c, unit.Shortcuts, concern.Units[string]{
+		Keys: concern.Only(env), Needs: sources, Waits: e.waits, Render: e.renderShortcuts})
 	concern.Bind(c, unit.PodPolicy, concern.Units[string]{
 		Keys: concern.In(e.judged.Keyed), Needs: sources, Waits: e.waits, Render: e.renderPod})
 	concern.Bind(c, unit.PolicyRule, concern.Units[string]{

@@ -16,10 +16,19 @@ import (
 )
 
 func (e *enforcer) renderTables(l *pipeline.List, key string) (rank datapath.Precedence) {
-	if e.applied.Len()+e.closed.Len() > 0 {
+	judges := e.applied.Len()+e.closed.Len() > 0
+	if judges {
 		audit := e.View.Cfg.NetworkPolicy == config.PolicyAudit
 		e.pipeline().PolicyTables(l, unit.CookieOf(unit.PolicyTables.Of(key)), audit)
 	}
+	if judges {
+		e.pipeline().ClientMarks(l)
+	}
+	return rank
+}
+
+func (e *enforcer) renderShortcuts(l *pipeline.List, key string) (rank datapath.Precedence) {
+	e.pipeline().Shortcuts(l, unit.CookieOf(unit.Shortcuts.Of(key)))
 	return rank
 }
 

@@ -135,12 +135,20 @@ func (v *View) OwnAddresses() []netip.Addr {
 
 // NodeOfPods returns the Node in whose Pod network an address is, "" if it is in none.
 func (v *View) NodeOfPods(a netip.Addr) string {
-	for _, bits := range reads.Keys(v.podNetBits.Keyed, cmp.Compare) {
-		if p, err := a.Prefix(bits); err == nil && v.podNets.Has(p) {
-			return v.podNets.Get(p)[0]
-		}
+	if p, ok := v.PodNetworkOf(a); ok {
+		return v.podNets.Get(p)[0]
 	}
 	return ""
+}
+
+// PodNetworkOf returns the Pod CIDR of a Node that contains an address.
+func (v *View) PodNetworkOf(a netip.Addr) (netip.Prefix, bool) {
+	for _, bits := range reads.Keys(v.podNetBits.Keyed, cmp.Compare) {
+		if p, err := a.Prefix(bits); err == nil && v.podNets.Has(p) {
+			return p, true
+		}
+	}
+	return netip.Prefix{}, false
 }
 
 // WayTo returns the transport address by which the Pods of a family are reached on another node: that of the Pods'

@@ -384,7 +384,7 @@ func (n *node) connect(ctx context.Context, uplink string) (*ovs.Switch, error) 
 	for {
 		sw, err := ovs.ConnectContext(ctx, ovs.Config{
 			Bridge: o.Bridge, Database: o.Database, OpenFlow: o.OpenFlow, Control: o.Control, Post: n.q.Post,
-			Offload:    o.Settings.HardwareOffload,
+			Offload: o.Settings.HardwareOffload, ChecksWindows: checksWindows(),
 			Port:       func(e datapath.PortEvent) { n.handle(e) },
 			Disconnect: func(e datapath.DisconnectEvent) { n.handle(e) },
 			PacketIn:   n.packetIn,

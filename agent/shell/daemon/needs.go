@@ -72,6 +72,17 @@ func kernelLacks() error {
 	return nil
 }
 
+// checksWindows reports whether Linux is older than 5.11, see ovs.Config.
+func checksWindows() bool {
+	var u unix.Utsname
+	var major, minor int
+	if err := unix.Uname(&u); err != nil {
+		return true
+	}
+	_, err := fmt.Sscanf(unix.ByteSliceToString(u.Release[:]), "%d.%d", &major, &minor)
+	return err != nil || major < 5 || major == 5 && minor < 11
+}
+
 // datapathLacks says what the kernel lacks for the tunnels of its own datapath. Without settings, the defaults count.
 func datapathLacks(s *Settings, f datapath.Features) error {
 	c, err := cmp.Or(s, &Settings{}).file().Config()

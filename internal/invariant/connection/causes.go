@@ -247,7 +247,8 @@ func (a *Attempt) wasChainedAtHolder() bool {
 // more than the Pod's own switch has translated it.
 func (a *Attempt) wasMasqueradedBehindServices() bool {
 	path := &a.Journey
-	if len(path.Translations) == 0 {
+	mayNotKnow := !a.cluster.Settled(a.Flow.From.Node) || a.metUnsettledNode()
+	if len(path.Translations) == 0 || a.cluster.Options.StrictEgress && !mayNotKnow {
 		return false
 	}
 	direct := policy.ServicesOn(path) == 1 && path.Translations[len(path.Translations)-1].Node == path.Start

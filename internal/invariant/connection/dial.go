@@ -45,6 +45,8 @@ type Dial struct {
 	Answer *reference.Answer
 	// Itself is set if who answers may have the address that was dialled.
 	Itself bool
+
+	otherwise *Dial // another expectation that the connection may meet, see ForPod
 }
 
 // Judge compares what the connection has experienced with the reference model, and returns nil if it is right. closed
@@ -60,7 +62,7 @@ func (d *Dial) Judge(r sim.Result, closed netip.AddrPort) *invariant.Failure {
 		case r.To == d.At.Addr() && d.Itself:
 		case !slices.Contains(a.Backends, at):
 			why = fmt.Sprintf("answered by %s (%s)", at, r.Backend)
-		case !a.Nested && !d.View.SourceAt(d.Client, at, r.Source, a.Local):
+		case d.keepsSource() && !d.View.SourceAt(d.Client, at, r.Source, a.Local):
 			why, model = fmt.Sprintf("%s sees the source %s", at, r.Source), "reference.View.SourceAt"
 		}
 	case sim.Unclosed:
@@ -74,7 +76,7 @@ func (d *Dial) Judge(r sim.Result, closed netip.AddrPort) *invariant.Failure {
 			why = "silence" + note(r)
 		}
 	}
-	if why == "" {
+	if why == "" || d.otherwise != nil && d.otherwise.Judge(r, closed) == nil {
 		return nil
 	}
 	want := fmt.Sprint(a.Verdicts)
@@ -86,6 +88,11 @@ func (d *Dial) Judge(r sim.Result, closed netip.AddrPort) *invariant.Failure {
 		a.Why, want)
 	failure.Model = model
 	return failure
+}
+
+// keepsSource reports whether the source is known that the endpoint should see. Only a Pod keeps it through a chain.
+func (d *Dial) keepsSource() bool {
+	return !d.Answer.Nested || d.Client.Kind == reference.LocalPod && !d.Answer.HidesClient
 }
 
 // note returns the note of a result in parentheses, or "".

@@ -77,7 +77,8 @@ var (
 		Name: "egress-behind-services", Kind: invariant.Limit,
 		Doc:      "reference/services.md#addresses-that-have-another-use",
 		Scenario: "check/testdata/egress-behind-services", Mutant: 2703,
-		Accepts: "A Pod with an Egress was led on by a second Service, another node's node port, or kube-proxy.",
+		Accepts: "A second Service, another node's node port or kube-proxy has led on a Pod with an Egress. With " +
+			"`strictEgress`, a node on the way is not settled.",
 	})
 	capturedHost = invariant.NewExemption(invariant.Exemption{
 		Name: "captured-host", Kind: invariant.Limit, Doc: "reference/services.md#addresses-that-have-another-use",

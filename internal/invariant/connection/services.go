@@ -104,8 +104,12 @@ func (c *Checker) anyDirect(n *sim.Node) bool {
 // dialOf returns what the reference model expects of a plan, from a view of the node that decides.
 func (c *Checker) dialOf(p *plan, v *reference.View) *Dial {
 	a := v.Dial(p.client, p.At, p.Proto)
-	return &Dial{From: p.src.Name, At: p.At, Proto: p.Proto, Client: p.client, View: v, Answer: &a,
+	d := &Dial{From: p.src.Name, At: p.At, Proto: p.Proto, Client: p.client, View: v, Answer: &a,
 		Itself: c.cluster.Options.DSR || a.Direct}
+	if p.src.Pod != "" && c.cluster.Options.StrictEgress && (a.HidesClient || v.Node != p.src.Node.Name()) {
+		d.ForPod(p.src.Pod, p.src.Addr(p.At.Addr().Is6()), c.cluster.View(p.src.Node))
+	}
+	return d
 }
 
 // expect returns the plan of a connection with its expectation, or why it cannot be judged.
@@ -166,6 +170,9 @@ func (c *Checker) services() {
 func (c *Checker) dialledBy(p *plan, d *Dial, o trials.Observation) *Attempt {
 	a := c.attempt(o)
 	a.dial, a.way.Entry, a.way.Kept = d, p.decider.Name(), d.Answer.Local || d.Itself
+	if chosen := o.Journey.Translations; d.otherwise != nil && len(chosen) > 0 && chosen[0].Node == o.Journey.Start {
+		a.dial, a.way.Entry, a.way.Kept = d.otherwise, o.Journey.Start, false
+	}
 	if p.src.Pod == "" && p.src.Node != nil && p.src.Node != p.decider {
 		a.way.Client.Addr = p.client.Addr
 	}

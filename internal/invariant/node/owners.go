@@ -22,9 +22,10 @@ type Owners struct{ invariant.Cluster }
 // sandbox, "" if the agent knows none.
 func (c Owners) Orphaned(u, pod string) string {
 	kind, rest := unit.Split(u)
-	switch kind {
-	case unit.Host.Kind, unit.ServiceRest.Kind, unit.Observe.Kind, unit.EgressLocal.Kind:
+	if kind.Permanent || kind == unit.EgressLocal.Kind {
 		return ""
+	}
+	switch kind {
 	case unit.Sandbox.Kind:
 		if pod == "" {
 			return "sandbox " + rest + " is known no more"

@@ -69,6 +69,9 @@ func (c *Checker) leavesAs(f sim.Flow, own netip.Addr, at netip.AddrPort, path *
 		if c.mayServe(n, trials.Target{At: dialled, Proto: f.Proto}) {
 			return []netpol.Connection{endpoint, asDialled}
 		}
+		if c.cluster.Options.StrictEgress && len(path.Translations) > 0 && path.Translations[0].Node == n.Name() {
+			return []netpol.Connection{endpoint} // the node has served the other one's node port itself
+		}
 		return []netpol.Connection{asDialled} // a node port or a host port, which the other node translates
 	}
 	a := c.cluster.View(n).Dial(reference.Client{Addr: own, Kind: reference.LocalPod}, dialled, f.Proto)

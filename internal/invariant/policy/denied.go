@@ -60,7 +60,7 @@ func (c *Checker) Denied(o *trials.Observation, way *netpol.Way) {
 	}
 	if v.support == byState && way != nil && d.Direction == netpol.Ingress {
 		v.support = c.deniesClient(q.node, *way, d.To)
-		v.chained = ServicesOn(&o.Journey) > 1 || invariant.Unroutable(d.From)
+		v.chained = (ServicesOn(&o.Journey) > 1 || invariant.Unroutable(d.From)) && c.mayHideClient(f)
 	}
 	switch v.support {
 	case byState:
@@ -75,6 +75,17 @@ func (c *Checker) Denied(o *trials.Observation, way *netpol.Way) {
 		}
 		denies.Decide(c.judge, v, failure)
 	}
+}
+
+// mayHideClient reports whether a chain of Services may replace the source of a connection. A Pod's own node follows a
+// plain chain to its end.
+func (c *Checker) mayHideClient(f sim.Flow) bool {
+	if f.From.Pod == "" || !c.cluster.Settled(f.From.Node) {
+		return true
+	}
+	client := reference.Client{Addr: f.From.AddrTo(f.To), Kind: reference.LocalPod}
+	a := c.cluster.View(f.From.Node).Dial(client, netip.AddrPortFrom(f.To, f.Port), f.Proto)
+	return !a.Known || a.HidesClient
 }
 
 // ServicesOn returns how many Services have chosen an endpoint for a request.

@@ -27,7 +27,8 @@ var (
 	chainedServices = invariant.NewExemption(invariant.Exemption{
 		Name: "client-behind-two-services", Kind: invariant.Limit, Doc: "reference/policies.md#services",
 		Scenario: "check/testdata/client-behind-two-services", Mutant: 2704,
-		Accepts: "One Service has led to another, and the policies deny the node's address that replaced the client's.",
+		Accepts: "One Service has led to another by way of the host, and the policies deny the node's address that " +
+			"replaced the client's.",
 	})
 	unreadAnswer = invariant.NewExemption(invariant.Exemption{
 		Name: "dns-answer-unread", Kind: invariant.Fault,

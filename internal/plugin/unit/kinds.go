@@ -23,6 +23,8 @@ type Kind struct {
 	Whole bool
 	// Awaited, if set, returns the key of the unit that the CNI ADD of an interface waits for, "" if there is none.
 	Awaited func(a boundary.Attachment, pod string) string
+	// Permanent is set if the unit has objects even in an empty cluster.
+	Permanent bool
 	// Vital is set if no Pod and no Service works without the unit.
 	Vital bool
 	// Guard is set if the flows of all units of such kinds are written together or not at all. A Guarded unit gets its
@@ -63,7 +65,7 @@ const (
 // The kinds.
 var (
 	// Host is what the node needs before any object of the API. Its one key is Only.
-	Host = keyed(text, Kind{Name: "host", Cookie: CookieHost, Vital: true, Host: HoldsFlows})
+	Host = keyed(text, Kind{Name: "host", Cookie: CookieHost, Permanent: true, Vital: true, Host: HoldsFlows})
 	// Node is the way to another node, PodIP that to a Pod there whose address is from an IPPool.
 	Node  = keyed(text, Kind{Name: "node", Owner: boundary.KindNode, Cookie: CookieNode, Host: HoldsNothing})
 	PodIP = keyed(address, Kind{Name: "podip", Cookie: CookieNode, Host: HoldsNothing})
@@ -80,7 +82,7 @@ var (
 	ServiceRelay = keyed(address, Kind{Name: "svcrelay", Owner: boundary.KindService, Cookie: CookieService,
 		Paced: true})
 	// ServiceRest flushes connections to addresses that are served no more. Its one key is Only.
-	ServiceRest = keyed(text, Kind{Name: "svcrest"})
+	ServiceRest = keyed(text, Kind{Name: "svcrest", Permanent: true})
 	// EgressIP is an address that this node holds or is to hold.
 	EgressIP = keyed(address, Kind{Name: "egressip", Owner: boundary.KindEgress, Cookie: CookieEgressIP})
 	// EgressHop encrypts the tunnel to an Egress IP of another node.
@@ -94,6 +96,8 @@ var (
 
 	// PolicyTables is what a node needs if policies apply to any of its Pods. Its one key is Only.
 	PolicyTables = keyed(text, Kind{Name: "policytables", Cookie: cookiePolicy, Guard: true})
+	// Shortcuts has the key Only. It is a guard because the Pods that policies select must not take them.
+	Shortcuts = keyed(text, Kind{Name: "shortcuts", Cookie: cookiePolicy, Permanent: true, Guard: true})
 	// PodPolicy has the connections of a Pod of this node judged, and isolates it.
 	PodPolicy = keyed(text, Kind{Name: "podpolicy", Owner: boundary.KindPod, Cookie: cookiePolicy, Guard: true,
 		Awaited: ofFirstInterface})
@@ -112,7 +116,7 @@ var (
 	PeerPod = keyed(address, Kind{Name: "peerpod"})
 
 	// Observe copies new connections to the agent. Its one key is Only, while the node is observed.
-	Observe = keyed(text, Kind{Name: "observe", Cookie: cookieObserve})
+	Observe = keyed(text, Kind{Name: "observe", Cookie: cookieObserve, Permanent: true})
 )
 
 func ofFirstInterface(a boundary.Attachment, pod string) string {

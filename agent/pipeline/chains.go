@@ -1,0 +1,88 @@
+package pipeline
+
+import (
+	"net/netip"
+	"slices"
+
+	of "towtank/datapath/openflow"
+)
+
+// An endpoint can be an address of another Service. The packet then passes the host and comes back, but no longer as a
+// Pod's: it gets the gateway's address towards other nodes, and the node's towards the outside. So Pods pick from
+// groups of their own, which have the endpoints at the end of such a chain.
+
+// A PodGroup is a group from which some Pods pick in place of ClusterGroup or LocalGroup.
+type PodGroup struct {
+	ID       uint32
+	Backends []Backend
+	// Local is set if it replaces LocalGroup.
+	Local bool
+	// Strict is set if it is only for the Pods of StrictSource. They are dropped if it is empty.
+	Strict bool
+}
+
+// clients returns the match of the Pods that use the group, and the priority that puts the narrower match first.
+func (g *PodGroup) clients() (match of.Term, rank uint16) {
+	if g.Strict {
+		return regStrict.Is(1), 1
+	}
+	return regSource.Is(fromPod), 0
+}
+
+// podGroups adds the groups for Pods. A Pod may have an affinity from before its group existed. If that names an
+// endpoint which the group does not have, another one is picked.
+func (s *Service) podGroups(l *List, c uint64) {
+	for i, g := range s.PodGroups {
+		s.groupWithEndpoints(l, c, g.ID, g.Backends)
+		usual := PodGroup{ID: s.ClusterGroup, Backends: s.Cluster}
+		if g.Local {
+			usual = PodGroup{ID: s.LocalGroup, Backends: s.Local, Local: true}
+		}
+		has := map[netip.AddrPort]bool{}
+		for _, b := range g.Backends {
+			has[b.AddrPort] = true
+		}
+		clients, _ := g.clients()
+		for _, wider := range append(s.PodGroups[:i:i], usual) {
+			for _, b := range wider.Backends {
+				if picked := s.picked(uint64(wider.ID), b); wider.Local == g.Local && !has[b.AddrPort] {
+					flow(l, c, TableEndpointDNAT, 204, append(picked[:], clients), regLB.Set(lbSelect),
+						of.Resubmit(TableServiceLB))
+				}
+			}
+		}
+	}
+}
+
+// podEntries adds the flows by which Pods reach their groups from a frontend.
+func (s *Service) podEntries(l *List, c uint64, f *Frontend, match []of.Term, to func(group uint32) []of.Action) {
+	for _, g := range s.PodGroups {
+		if g.Local != (f.Local && !f.External) {
+			continue
+		}
+		actions := to(g.ID)
+		if g.Strict && len(g.Backends) == 0 {
+			actions = nil
+		}
+		clients, rank := g.clients()
+		flow(l, c, TableServiceLB, 211+rank, append(slices.Clip(match), clients), actions...)
+	}
+}
+
+// StrictSource marks the new connections of a Pod that must not leave the cluster with the address of a node.
+func (n *Node) StrictSource(l *List, cookie uint64, mac of.MAC, pod netip.Addr) {
+	n.strictSource(l, cookie, 201, mac, pod)
+}
+
+func (n *Node) strictSource(l *List, cookie uint64, priority uint16, mac of.MAC, pod netip.Addr) {
+	if n.Cfg.StrictEgress {
+		flow(l, cookie, TablePreRouting, priority, ofPod(mac, pod), regStrict.Set(1), regLB.Set(lbSelect),
+			of.Resubmit(TableNodePortMark), of.Resubmit(TableServiceLB))
+	}
+}
+
+// NotForStrictSources drops what those Pods send to a port that another proxy leads outside.
+func (n *Node) NotForStrictSources(l *List, unit string, proto uint8, to netip.AddrPort) {
+	c, v6, match := Cookie(CookieService, unit), to.Addr().Is6(), terms(regStrict.Is(1), of.DstAddr(to.Addr()))
+	flow(l, c, TableServiceLB, 221, append(terms(of.L4(v6, proto), of.DstPort(proto, to.Port())), match...))
+}

@@ -1,0 +1,80 @@
+package pipeline
+
+import (
+	"net/netip"
+	"slices"
+
+	of "towtank/datapath/openflow"
+)
+
+// When a load-balancer address moves, or Open vSwitch restarts, the first node no longer knows the node of an open TCP
+// connection. If the endpoints have changed, it picks a wrong one. So the nodes with endpoints form a ring, and a node
+// passes on every packet without SYN that its conntrack does not know:
+//
+//	client ──▶ n1 ──▶ n2 (no entry) ──▶ n3 (no entry) ──▶ n4 (has the connection) ──▶ Pod
+//
+// The first node of the ring writes its name into the source MAC address. If the packet comes back there, no node has
+// the connection, and it goes to an endpoint like a new one. While nodes disagree about the ring, the TTL ends a loop.
+
+// Search is the place of a node in the ring of a Service port.
+type Search struct {
+	// Next is the tunnel address of the next node. It is invalid if there is no ring.
+	Next netip.Addr
+	// Member is set if the ring leads back to this node.
+	Member bool
+}
+
+// A source MAC address of a search is searchMAC, the regSource with which the search began, and a hash of the node.
+const searchMAC = 0x0e_02
+
+func (n *Node) searchFrom(source byte) of.MAC {
+	mac := localMAC(searchMAC>>8, "search/"+n.Cfg.NodeName)
+	mac[1] = searchMAC & 0xff
+	mac[2] = mac[2]&^3 | source
+	return mac
+}
+
+var isSearch = of.EthSrc.IsMasked(of.Num(searchMAC<<32), of.Num(0xffff<<32))
+
+// dsrSearchStatic adds the flows that send a packet to the next node, and those that end a search.
+func (n *Node) dsrSearchStatic(l *List, c uint64, v6 bool) {
+	tcp := of.L4(v6, of.ProtoTCP)
+	for source, output := range []of.Action{fromTunnel: of.OutputInPort(), fromGateway: of.Output(n.TUN)} {
+		if output == nil {
+			continue
+		}
+		flow(l, c, tableDSRSearch, 200, terms(tcp, regSource.Is(uint64(source))),
+			withMark(n.Cfg, 1, of.DecTTL(), of.EthDst.SetMAC(VirtualMAC), output)...)
+		own := of.EthSrc.IsMAC(n.searchFrom(byte(source)))
+		flow(l, c, TableServiceLB, 218, terms(tcp, regSource.Is(fromTunnel), regSearched.Is(0), own),
+			regSearched.Set(1), regSource.Set(uint64(source)), of.Resubmit(TableServiceLB))
+	}
+}
+
+// dsrSearch adds the flows that pass on the unknown packets for a frontend: those from a tunnel, and those from outside
+// for which this node has picked itself.
+func (n *Node) dsrSearch(l *List, c uint64, s Search, base []of.Term) {
+	if !s.Next.IsValid() {
+		return
+	}
+	unknown := func(more ...of.Term) []of.Term {
+		return slices.Concat(base, terms(tcpSYN.Is(0), regSearched.Is(0)), more)
+	}
+	pass := []of.Action{tunDst(s.Next).SetAddr(s.Next), of.Goto(tableDSRSearch)}
+	if s.Next.Is6() { // OVS would prefer the IPv4 address to which the packet has come
+		pass = slices.Insert(pass, 0, of.TunDst.SetAddr(netip.IPv4Unspecified()))
+	}
+	begin := func(source byte) []of.Action {
+		from := n.GWMAC // the next node is then the first of the ring
+		if s.Member {
+			from = n.searchFrom(source)
+		}
+		return append([]of.Action{of.EthSrc.SetMAC(from)}, pass...)
+	}
+	tunnelled := terms(regSource.Is(fromTunnel), regLB.Is(lbSelect))
+	flow(l, c, TableState, 205, append(terms(invalid, regSource.Is(fromTunnel)), base...), of.Goto(TablePreRouting))
+	flow(l, c, TableServiceLB, 217, unknown(append(tunnelled, isSearch)...), pass...)
+	flow(l, c, TableServiceLB, 216, unknown(tunnelled...), begin(fromTunnel)...)
+	flow(l, c, TableEndpointDNAT, 203, unknown(regSource.Is(fromGateway), regFromLocal.Is(0), regLB.Is(lbSelected)),
+		begin(fromGateway)...)
+}

@@ -1,0 +1,130 @@
+package pipeline
+
+import (
+	"net/netip"
+
+	of "towtank/datapath/openflow"
+)
+
+// To match the result of conntrack, the kernel has to look a packet up in its flow cache again. Often that result
+// cannot change the output port, because undoing a Service's translation changes only the source. Such a packet takes a
+// shortcut: it is routed by its header, and conntrack tracks and translates it as it leaves.
+//
+//	20 UnSNAT ──▶ 23 Shortcut ──▶ 40 L3Forwarding … 61 Commit: ct, without a table ──▶ 70 Output
+//	    ▲              │ all other packets    │ not to a Pod
+//	    └──────────────┴──────────────────────┘
+//
+// Every connection still has its entry, so a policy that arrives later finds it. Entries between Pods have no ctSource.
+//
+// A shortcut forwards invalid packets untranslated. Since version 5.11, Linux does not check the TCP window of the
+// switch's connections, so a late reply of an endpoint is valid. A reset takes no shortcut, so a client's reaction to
+// any other invalid packet is dropped.
+
+// Values of regTrackLater: what TableCommit has to do for a packet that has taken a shortcut.
+const (
+	laterCommit = 1 // track it in the main zone
+	laterReply  = 2 // undo the translations of both zones
+	laterSNAT   = 3 // apply the translation of the SNAT zone
+)
+
+// Priorities in tableShortcut.
+const (
+	priorityViaHost  = 210
+	priorityExcluded = 200
+)
+
+var (
+	tcpRST = of.TCPFlags.Range(2, 2)
+	tcpACK = of.TCPFlags.Range(4, 4)
+	// noShortcut continues in TableUnSNAT, below the flow that has led to tableShortcut.
+	noShortcut = of.Resubmit(TableUnSNAT)
+)
+
+func (n *Node) hasShortcuts() bool { return !n.MarkInMAC && !n.recirculates }
+
+// exclude adds the flow that keeps packets from all shortcuts.
+func (n *Node) exclude(l *List, c uint64, match ...of.Term) {
+	if n.hasShortcuts() {
+		flow(l, c, tableShortcut, priorityExcluded, match, noShortcut)
+	}
+}
+
+// Shortcuts adds the flows of the shortcuts. If the node enforces policies, they have to be those of a guard: they must
+// not be in the switch without the flows by which PolicySubject excludes a Pod, not even during an update or a
+// rollback.
+func (n *Node) Shortcuts(l *List, c uint64) {
+	if !n.hasShortcuts() {
+		return
+	}
+	flow(l, c, TableUnSNAT, 202, terms(regTried.Is(0)), regTried.Set(1), of.Resubmit(tableShortcut))
+	flow(l, c, tableShortcut, 0, nil, noShortcut)
+	for _, cidr := range n.Cfg.PodCIDRs {
+		n.betweenPods(l, c, cidr.Masked())
+		n.fromTheHost(l, c, cidr.Masked())
+		n.throughSNAT(l, c, cidr.Addr().Is6())
+	}
+}
+
+// whole matches the packets of a protocol that are no fragments.
+func whole(v6 bool, proto uint8, more ...of.Term) []of.Term {
+	return append(terms(of.L4(v6, proto), of.IPFrag.IsMasked(of.Num(0), of.Num(of.FragAny))), more...)
+}
+
+// betweenPods adds the shortcuts between the Pods of this node and those of others. Two local Pods have none, because
+// the host may have translated their connection, for example for a host port, and must then see its replies.
+func (n *Node) betweenPods(l *List, c uint64, pods netip.Prefix) {
+	v6 := pods.Addr().Is6()
+	ip, route := of.IPFamily(v6), []of.Action{regTrackLater.Set(laterCommit), of.Goto(TableL3Forwarding)}
+	n.exclude(l, c, of.L4(v6, of.ProtoTCP), tcpRST.Is(1))
+	n.exclude(l, c, ip, regSource.Is(fromPod), of.Dst(pods))
+	for _, proto := range []uint8{of.ProtoTCP, of.ProtoUDP} {
+		flow(l, c, tableShortcut, 100, whole(v6, proto, regSource.Is(fromPod), of.Src(pods)), route...)
+		flow(l, c, tableShortcut, 100, whole(v6, proto, regSource.Is(fromTunnel), of.Dst(pods)), route...)
+	}
+	flow(l, c, TableL3Forwarding, 196, terms(ip, regTrackLater.Is(laterCommit)), regTrackLater.Set(0), noShortcut)
+	flow(l, c, TableCommit, 205, terms(ip, regTrackLater.Is(laterCommit)),
+		of.CT{Commit: true, Zone: zoneMain(v6), NAT: of.FreePort()}, of.Goto(TableOutput))
+}
+
+// fromTheHost adds the shortcut for open TCP connections from the host to a Pod. It tracks them at once, because that
+// also clears the state that they bring from the host's conntrack.
+func (n *Node) fromTheHost(l *List, c uint64, pods netip.Prefix) {
+	v6 := pods.Addr().Is6()
+	ip := of.IPFamily(v6)
+	flow(l, c, tableShortcut, 100, whole(v6, of.ProtoTCP, tcpACK.Is(1), regSource.Is(fromGateway), of.Dst(pods)),
+		of.CT{Zone: zoneMain(v6), NAT: of.StoredNAT()}, of.Goto(TableL3Forwarding))
+	n.exclude(l, c, ip, regSource.Is(fromGateway), regFromLocal.Is(1)) // these may need the SNAT zone
+
+	flow(l, c, TableSNATMark, 181, terms(ip, of.CTStateText("+new+trk"), regViaHost.Is(1), regDest.Is(0)),
+		n.track(v6, TableSNAT, ctSNAT.Set(1)))
+	n.toLocalPodAsGateway(l, c, v6)
+}
+
+// viaHost adds the flow for the Pods behind a tunnel whose connections the host has translated to a Pod of this node.
+// That happens if they dial a port of the gateway's address, or leave by an Egress. Their replies would take the
+// shortcut past the host, so they get the gateway's address after the verdict of the policies.
+func (n *Node) viaHost(l *List, c uint64, pods netip.Prefix) {
+	if n.hasShortcuts() {
+		match := terms(of.IPFamily(pods.Addr().Is6()), regSource.Is(fromGateway), of.Src(pods))
+		flow(l, c, tableShortcut, priorityViaHost, match, regViaHost.Set(1), routed, noShortcut)
+	}
+}
+
+// throughSNAT adds the shortcuts for open connections from the host into the tunnel, such as those to a node port.
+func (n *Node) throughSNAT(l *List, c uint64, v6 bool) {
+	gw, _ := n.Cfg.Gateway(v6)
+	ip, toHost := of.IPFamily(v6), of.DstAddr(gw)
+	snat := of.CT{Zone: zoneSNAT(v6), NAT: of.StoredNAT()}
+	flow(l, c, TableSNAT, 201, terms(ip, of.CTStateText("-new-rpl+trk"), ctSNAT.Is(1), regDest.Is(toTunnel)),
+		regTrackLater.Set(laterSNAT), of.Goto(TableL2Forwarding))
+	flow(l, c, TableCommit, 205, terms(ip, regTrackLater.Is(laterSNAT)), snat, of.Goto(TableOutput))
+
+	flow(l, c, tableShortcut, 150, terms(ip, toHost), noShortcut)
+	flow(l, c, tableShortcut, 160, whole(v6, of.ProtoTCP, tcpACK.Is(1), regSource.Is(fromTunnel), toHost),
+		regTrackLater.Set(laterReply), of.Goto(TableL3Forwarding))
+	flow(l, c, TableCommit, 205, terms(ip, regTrackLater.Is(laterReply)), snat,
+		of.CT{Zone: zoneMain(v6), NAT: of.StoredNAT()}, of.Goto(TableOutput))
+	for _, port := range n.forNodesOnly(v6) {
+		n.exclude(l, c, append(port, toHost)...)
+	}
+}

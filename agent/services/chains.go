@@ -1,0 +1,266 @@
+package services
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+
+	"towtank/agent/boundary"
+	"towtank/agent/config"
+	"towtank/agent/internal/reads"
+	"towtank/agent/internal/state"
+	"towtank/agent/pipeline"
+	"towtank/internal/plugin/unit"
+)
+
+// An endpoint that was written by hand can be an address of another Service, or lie outside the cluster. This file
+// follows such endpoints, so that policies and Egresses still see which Pod has opened a connection.
+
+// longestChain is how many addresses of Services are followed from one port. It bounds the work that a tenant can
+// cause.
+const longestChain = 16
+
+// hasManualEndpoints reports whether a Service has an endpoint that is not a Pod. The address decides, because the
+// author of an EndpointSlice can write any targetRef.
+func (r *renderer) hasManualEndpoints(key string) bool {
+	manual := func(e discoveryv1.Endpoint) bool {
+		if len(e.Addresses) == 0 {
+			return false
+		}
+		ip, err := boundary.ParseAddr(e.Addresses[0])
+		return err == nil && !r.isPod(ip)
+	}
+	return slices.ContainsFunc(r.Slices.Get(key), func(s *discoveryv1.EndpointSlice) bool {
+		return slices.ContainsFunc(s.Endpoints, manual)
+	})
+}
+
+func (r *renderer) isPod(ip netip.Addr) bool {
+	if network, ok := r.PodNetworkOf(ip); ok {
+		return ip != config.GatewayOf(network)
+	}
+	return r.NodeOfPooled(ip) != ""
+}
+
+// isNodeAddress reports whether a node is known to have an address.
+func (r *renderer) isNodeAddress(ip netip.Addr) bool {
+	network, ok := r.PodNetworkOf(ip)
+	return ok && ip == config.GatewayOf(network) || r.NodesAt.Has(ip) || r.Addresses.Has(ip)
+}
+
+// mayHaveNodePorts reports whether some proxy may serve node ports at an address. The settings of kube-proxy are not
+// known, and by default it serves them at every address of a node.
+func (r *renderer) mayHaveNodePorts(ip netip.Addr) bool {
+	has := func(p netip.Prefix) bool { return p.Contains(ip) }
+	anyAddress := !r.Cfg.ProxyAll || slices.ContainsFunc(r.Cfg.NodePortAddresses, has)
+	return r.nodePortsAt(ip) || anyAddress && r.isNodeAddress(ip)
+}
+
+// hop is the Service port behind an endpoint.
+type hop struct {
+	unit.Port
+	// picks are the endpoints that it offers to a Pod, and serving those that may keep their connections.
+	picks, serving []Endpoint
+	// plain is set if this node only picks one of them. Otherwise it has affinity or source ranges, or another node or
+	// proxy serves it.
+	plain bool
+}
+
+// behind returns the Service port that has the address and port of an endpoint.
+func (r *renderer) behind(e Endpoint, proto uint8) (h hop, found bool) {
+	ip := e.Addr()
+	if r.isPod(ip) {
+		return h, false
+	}
+	keys := slices.Concat(r.claims.owners.Get(ip), r.claims.at.Get(ip))
+	if r.mayHaveNodePorts(ip) {
+		keys = append(keys, r.claims.nodePorts.Get(claim{netip.AddrPortFrom(netip.Addr{}, e.Port()), proto})...)
+	}
+	for _, key := range keys {
+		svc := r.Services.Get(key)
+		for i := range svc.Spec.Ports {
+			if p := &svc.Spec.Ports[i]; protoNumber(protocolOf(p)) == proto {
+				if h, found = r.hopAt(e.AddrPort, key, svc, p); found {
+					return h, true
+				}
+			}
+		}
+	}
+	return h, false
+}
+
+func (r *renderer) hopAt(at netip.AddrPort, key string, svc *corev1.Service, p *corev1.ServicePort) (h hop, is bool) {
+	v6 := at.Addr().Is6()
+	isNodePort := p.NodePort == int32(at.Port()) && r.mayHaveNodePorts(at.Addr())
+	if !isNodePort && p.Port != int32(at.Port()) || !clusterIP(svc, v6).IsValid() {
+		return h, false
+	}
+	h.Port = unit.Port{Service: key, Name: portName(p.Name, p.Protocol), V6: v6}
+	sp := &servicePort{Service: pipeline.Service{Unit: unit.ServicePort.Of(h.Port), V6: v6}}
+	if !state.IsSkipped(r.Cfg, svc) {
+		internalLocal, _ := onlyLocal(svc)
+		r.frontends(&pipeline.List{}, sp, svc, p, internalLocal, false)
+	}
+	i := slices.IndexFunc(sp.Frontends, func(f pipeline.Frontend) bool {
+		own := f.Addr == at.Addr() || f.NodePort && slices.Contains(r.NodePortAddresses(), at.Addr())
+		return own && f.Port == at.Port()
+	})
+	if i < 0 && !isNodePort && at.Addr() != clusterIP(svc, v6) {
+		return h, false
+	}
+	_, sel := selection(r.View, svc, p, v6, func(netip.Addr) bool { return false })
+	h.picks, h.serving = sel.Serving, sel.Serving
+	if i >= 0 {
+		h.plain = affinity(svc) == 0 && len(sp.Frontends[i].Sources) == 0
+		if h.picks = sel.Cluster; sp.Frontends[i].Local {
+			h.picks = sel.Local
+		}
+	}
+	return h, true
+}
+
+// chain is what Pods get for some endpoints.
+type chain struct {
+	ends, serving []Endpoint
+	// opaque are the ends behind which there is a Service.
+	opaque []Endpoint
+	// differs is set if an endpoint has been replaced by those behind it.
+	differs bool
+}
+
+// follow replaces the endpoints that are addresses of plain Service ports by what those offer.
+func (r *renderer) follow(from unit.Port, proto uint8, endpoints []Endpoint) (c chain) {
+	followed := map[netip.AddrPort]bool{}
+	for queue := slices.Clone(endpoints); len(queue) > 0; queue = queue[1:] {
+		e := queue[0]
+		switch h, found := r.behind(e, proto); {
+		case followed[e.AddrPort]:
+		case !found:
+			c.ends = append(c.ends, e)
+		case !h.plain || len(h.picks) == 0 || h.Port == from || len(followed) == longestChain:
+			c.ends, c.opaque = append(c.ends, e), append(c.opaque, e)
+		default:
+			followed[e.AddrPort] = true
+			c.differs, c.serving = true, append(c.serving, h.serving...)
+			queue = append(queue, h.picks...)
+		}
+	}
+	c.ends = bestOf(c.ends)
+	return c
+}
+
+// leadsOutside reports whether a connection to one of some endpoints may end at an address to which Egresses apply.
+func (r *renderer) leadsOutside(proto uint8, endpoints ...Endpoint) bool {
+	seen := map[netip.AddrPort]bool{}
+	for queue := slices.Clone(endpoints); len(queue) > 0; queue = queue[1:] {
+		e := queue[0]
+		switch h, found := r.behind(e, proto); {
+		case seen[e.AddrPort]:
+		case found && len(seen) < longestChain:
+			seen[e.AddrPort] = true
+			queue = append(queue, h.picks...)
+		case found || r.isOutside(e):
+			return true
+		}
+	}
+	return false
+}
+
+// isOutside reports whether Egresses apply to an endpoint.
+func (r *renderer) isOutside(e Endpoint) bool {
+	ip := e.Addr()
+	if r.NodeOfPods(ip) != "" || r.NodeOfPooled(ip) != "" {
+		return false
+	}
+	excepted := slices.ContainsFunc(r.Cfg.ExceptCIDRs, func(p netip.Prefix) bool { return p.Contains(ip) })
+	return !excepted && !r.isNodeAddress(ip) && !ip.IsLinkLocalUnicast() && !r.inServiceNetwork(ip)
+}
+
+// podGroups returns the groups from which Pods pick in place of the usual one with some endpoints, without their ids.
+func (r *renderer) podGroups(key unit.Port, proto uint8, local bool, endpoints []Endpoint) (list []pipeline.PodGroup) {
+	c := r.follow(key, proto, endpoints)
+	if c.differs {
+		list = append(list, pipeline.PodGroup{Local: local, Backends: backends(c.ends)})
+	}
+	if !r.Cfg.StrictEgress {
+		return list
+	}
+	masquerading := map[netip.AddrPort]bool{}
+	for _, e := range c.opaque {
+		masquerading[e.AddrPort] = r.leadsOutside(proto, e)
+	}
+	safe := filter(c.ends, func(e *Endpoint) bool { return !masquerading[e.AddrPort] })
+	if len(safe) < len(c.ends) {
+		list = append(list, pipeline.PodGroup{Local: local, Strict: true, Backends: backends(safe)})
+	}
+	return list
+}
+
+// chained adds what Pods need of a Service port that has manual endpoints.
+func (r *renderer) chained(sp *servicePort, key unit.Port, sel Selection) {
+	if sp.ClusterGroup != 0 {
+		sp.PodGroups = r.podGroups(key, sp.Proto, false, sel.Cluster)
+	}
+	if sp.LocalGroup != 0 {
+		sp.PodGroups = append(sp.PodGroups, r.podGroups(key, sp.Proto, true, sel.Local)...)
+	}
+	for i, g := range sp.PodGroups {
+		sp.PodGroups[i].ID = r.group(sp.Unit, roleOf(g))
+	}
+	if sp.Serving != nil {
+		for _, endpoints := range [][]Endpoint{sel.Serving, sel.Cluster, sel.Local} {
+			sp.behind = append(sp.behind, r.follow(key, sp.Proto, endpoints).serving...)
+		}
+	}
+}
+
+// strictNodePorts returns the addresses at which another node or kube-proxy would lead a Pod with a strict Egress
+// outside, by the node port of a Service. That connection would leave with a node's address.
+func (r *renderer) strictNodePorts(port *corev1.ServicePort, v6 bool, sel Selection) (list []netip.AddrPort) {
+	if !r.Cfg.StrictEgress || port.NodePort == 0 || !r.leadsOutside(protoNumber(protocolOf(port)), sel.Serving...) {
+		return nil
+	}
+	addresses := reads.Keys(r.Addresses.Keyed, netip.Addr.Compare)
+	for _, name := range reads.Keys(r.Nodes.Keyed, cmp.Compare) {
+		node := r.Nodes.Get(name)
+		addresses = append(addresses, node.Addresses...)
+		for _, network := range node.PodCIDRs {
+			addresses = append(addresses, config.GatewayOf(network))
+		}
+	}
+	slices.SortFunc(addresses, netip.Addr.Compare)
+	for _, a := range slices.Compact(addresses) {
+		if a.Is6() == v6 && a.IsGlobalUnicast() && r.mayHaveNodePorts(a) {
+			list = append(list, netip.AddrPortFrom(a, uint16(port.NodePort)))
+		}
+	}
+	return list
+}
+
+// serveStrictPods has the switch of such a Pod pick the endpoint itself.
+func (r *renderer) serveStrictPods(sp *servicePort, port *corev1.ServicePort, sel Selection) {
+	for _, at := range r.strictNodePorts(port, sp.V6, sel) {
+		if !r.Cfg.ProxyAll || sp.nodePort != 0 && !slices.Contains(r.NodePortAddresses(), at.Addr()) {
+			sp.Frontends = append(sp.Frontends,
+				pipeline.Frontend{Addr: at.Addr(), Port: at.Port(), External: true, OnlyStrict: true})
+		}
+	}
+}
+
+// refuseStrictPods keeps such a Pod from the ports of a skipped Service that lead outside.
+func (r *renderer) refuseStrictPods(l *pipeline.List, key string, svc *corev1.Service, ip netip.Addr) {
+	for i := range svc.Spec.Ports {
+		p := &svc.Spec.Ports[i]
+		proto := protoNumber(protocolOf(p))
+		_, sel := selection(r.View, svc, p, ip.Is6(), func(netip.Addr) bool { return false })
+		if !r.leadsOutside(proto, sel.Serving...) {
+			continue
+		}
+		for _, at := range append(r.strictNodePorts(p, ip.Is6(), sel), netip.AddrPortFrom(ip, uint16(p.Port))) {
+			r.pipeline().NotForStrictSources(l, unit.ServiceSkip.Of(key), proto, at)
+		}
+	}
+}

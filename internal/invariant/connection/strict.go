@@ -1,0 +1,34 @@
+package connection
+
+import (
+	"net/netip"
+	"slices"
+
+	"towtank/scenarios/reference"
+)
+
+// ForPod adds what strictEgress changes for a Pod with an Egress, given the view of the Pod's node. If a Service leads
+// outside, that node serves the node ports of all nodes itself, and drops if every way hides the Pod.
+func (d *Dial) ForPod(pod string, addr netip.Addr, own *reference.View) {
+	l := own.Leaves(pod, addr.Is6())
+	if !own.Options.StrictEgress || len(l.IPs) == 0 && !l.Awaited {
+		return
+	}
+	d.Answer = mayDropHidden(*d.Answer)
+	if d.View.Node == own.Node {
+		return
+	}
+	client := reference.Client{Addr: addr, Kind: reference.LocalPod}
+	a := own.Dial(client, netip.AddrPortFrom(own.Transport(addr.Is6()), d.At.Port()), d.Proto)
+	if a.Known && a.Outside {
+		d.otherwise = &Dial{From: d.From, At: d.At, Proto: d.Proto, Client: client, View: own,
+			Answer: mayDropHidden(a)}
+	}
+}
+
+func mayDropHidden(a reference.Answer) *reference.Answer {
+	if a.Masquerades {
+		a.Verdicts = append(slices.Clone(a.Verdicts), reference.Drop)
+	}
+	return &a
+}

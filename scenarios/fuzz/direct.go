@@ -1,0 +1,43 @@
+package fuzz
+
+import (
+	"fmt"
+	"math/rand/v2"
+)
+
+// directConnections ends some scenarios with TCP connections by direct server return. Their Service gets endpoints on
+// other nodes, and then the node at which they enter forgets them.
+func (g *generator) directConnections() {
+	g.rng = rand.New(rand.NewPCG(g.seed, uint64(directStream)<<32))
+	possible := g.lost == "" && g.cfg.Profile != realProfile && g.cfg.Profile != SweepProfile && g.opts.ProxyAll &&
+		g.opts.ProxyLoadBalancerIPs && g.opts.Traffic == "encap" && len(g.nodes) > 1 && !g.clusterPolicies
+	if !possible || g.opts.LoadBalancerMode != "dsr" && !g.chance(20) {
+		return
+	}
+	g.useNamespace(stage)
+	order := g.rng.Perm(len(g.nodes))
+	entry, home := g.nodes[order[0]], g.nodes[order[1]]
+	server := g.stagePod(stage, home, "app=direct")
+	g.stageObject("Service", stage+"/direct", "annotations: {service.antrea.io/load-balancer-mode: dsr}",
+		fmt.Sprintf("spec: {type: LoadBalancer, selector: {app: direct}, ports: [{port: 80, targetPort: 8080}]}\n"+
+			"status: {loadBalancer: {ingress: [{ip: %q}]}}", g.inFamily("192.0.2.41", "2001:db8::41")))
+	g.add("settle")
+	const connections = 4
+	for i := range connections {
+		g.add("open direct%d ext -> lb/%s/direct next=%s sport=%d", i, stage, entry, 21000+2*g.rng.IntN(50)+100*i)
+	}
+	for range g.between(1, 3) {
+		g.stagePod(stage, g.node(), "app=direct")
+	}
+	g.add("settle")
+	if g.chance(50) {
+		g.add("ovs %s restart", entry) // the userspace datapath forgets
+	} else {
+		g.add("advance 6m") // both do
+	}
+	g.add("settle")
+	for i := range connections {
+		g.add("send direct%d expect ok backend=%s", i, server)
+	}
+	g.endEpisode()
+}
