@@ -27,6 +27,38 @@ var (
 		"A TCP connection through a healthy holder is never reset, whatever happens to other nodes.")
 )
 
+var zoneReturns = invariant.NewExemption(invariant.Exemption{
+	Name: "zone-returns", Kind: invariant.Limit, Doc: "reference/egress.md#one-pool-for-each-zone",
+	Scenario: "check/testdata/zone-returns", Mutant: 2804,
+	Accepts:      "A Pod has changed from an address in another zone to one in its own zone.",
+	NotGenerated: "Few seeds open a connection while the Pod's zone has no holder.",
+})
+
+// reset is a connection that was reset, with the node that holds its address.
+type reset struct {
+	cluster *history.Cluster
+	datapath.OpenConnection
+	holder *sim.Node
+}
+
+var noReset = invariant.Allow(resetRule, invariant.When(zoneReturns, reset.podChangedToItsZone))
+
+func (r reset) podChangedToItsZone() bool {
+	pod := r.cluster.SourceAt(r.OrigSrc.Addr())
+	if pod == nil {
+		return false
+	}
+	view := r.cluster.View(pod.Node)
+	inZone := func(node string) bool {
+		a, b := view.Nodes[node], view.Nodes[pod.Node.Name()]
+		return a != nil && b != nil && a.Labels[corev1.LabelTopologyZone] == b.Labels[corev1.LabelTopologyZone]
+	}
+	heldInZone := func(ip netip.Addr) bool {
+		return ip != r.ReplyDst.Addr() && slices.ContainsFunc(r.cluster.World.Holders(ip), inZone)
+	}
+	return !inZone(r.holder.Name()) && slices.ContainsFunc(view.LeavesFor(pod.Pod, r.ReplySrc.Addr()).IPs, heldInZone)
+}
+
 // Owners checks that an address stays with a healthy holder. It judges only while no object has changed that could move
 // the address, because it computes no placement.
 type Owners struct {
@@ -288,7 +320,7 @@ func (c *Owners) Frame(from string, p *packet.Packet) {
 			case p.TCPFlags&packet.RST == 0:
 				c.judge.Pass(resetRule)
 			case toServer && from != t.node.Name(), fromServer && dst != e.ReplyDst:
-				c.judge.Decide(resetRule, invariant.Failf(t.node.Name(),
+				noReset.Decide(c.judge, reset{c.cluster, e, t.node}, invariant.Failf(t.node.Name(),
 					"%s has reset the connection from %s to %s, although its holder of %s is healthy", from, e.OrigSrc,
 					e.OrigDst, ip))
 			}
