@@ -65,7 +65,9 @@ func (v *view) nearest(e *v1beta1.Egress, ips []netip.Addr, nodes map[netip.Addr
 // unattendedHolder returns the last holder of an address if only its agent is gone, and otherwise "". With
 // strictEgress, Pods keep using such a node as long as no other one can take the address.
 func (v *view) unattendedHolder(ip netip.Addr) string {
-	holder := cmp.Or(v.Claims.Get(ip).Holder, v.reported.Get(ip))
+	// The placement does not depend on the status directly, see followHolders. Otherwise every write of another node
+	// would let this one contradict it again.
+	holder := cmp.Or(v.Claims.Get(ip).Holder, v.reported.Peek(ip))
 	if v.Cfg.StrictEgress && v.NodeTraits.Has(holder) && slices.Contains(v.Members().Unattended, holder) {
 		return holder
 	}
