@@ -22,6 +22,8 @@ type Search struct {
 	Next netip.Addr
 	// Member is set if the ring leads back to this node.
 	Member bool
+	// Down has the Pod CIDRs of the nodes that have died with their endpoints.
+	Down []netip.Prefix
 }
 
 // A source MAC address of a search is searchMAC, the regSource with which the search began, and a hash of the node.
@@ -54,6 +56,12 @@ func (n *Node) dsrSearchStatic(l *List, c uint64, v6 bool) {
 // dsrSearch adds the flows that pass on the unknown packets for a frontend: those from a tunnel, and those from outside
 // for which this node has picked itself.
 func (n *Node) dsrSearch(l *List, c uint64, s Search, base []of.Term) {
+	// A packet may have been sent to a node before its death was known. Retransmissions would keep that choice alive.
+	for _, pods := range s.Down {
+		chosen := append(terms(regDSRKnown.Is(1), regDestination(pods.Addr().Is6()).IsPrefix(pods)), base...)
+		flow(l, c, TableDSR, 213, append(slices.Clip(chosen), regLB.Is(0)), regDSRKnown.Set(0), of.Resubmit(TableZone))
+		flow(l, c, TableDSR, 212, chosen, regDSRKnown.Set(0), regLB.Set(lbSelect), of.Resubmit(TableServiceLB))
+	}
 	if !s.Next.IsValid() {
 		return
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"towtank/agent/boundary"
+	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/internal/plugin/unit"
@@ -38,8 +39,24 @@ func (r *renderer) answersFrom(endpoint netip.Addr) (netip.Prefix, netip.Addr) {
 	return netip.Prefix{}, netip.Addr{}
 }
 
-// search returns this node's place in the ring of the nodes that have serving endpoints, ordered by their Pod CIDRs.
-func (r *renderer) search(serving []Endpoint, v6 bool) (s pipeline.Search) {
+// isReachable reports whether gossip shows that a node forwards, and known whether there is gossip to ask.
+func (r *renderer) isReachable(node string) (is, known bool) {
+	if !r.Synced(state.Gossip) || !r.IsAlive(r.Cfg.NodeName) || r.Cfg.GossipPort == 0 {
+		return false, false
+	}
+	return r.IsAlive(node) || slices.Contains(r.Members().Unattended, node), true
+}
+
+// search returns this node's place in the ring of the nodes that may have connections, ordered by their Pod CIDRs.
+// An endpoint that is not serving keeps its TCP connections, unless the reason is that its node is down.
+func (r *renderer) search(all []Endpoint, v6 bool) (s pipeline.Search) {
+	serves := map[string]bool{}
+	home := func(e Endpoint) string { return cmp.Or(r.NodeOfPooled(e.Addr()), r.NodeOfPods(e.Addr())) }
+	for _, e := range all {
+		if e.Ready || e.Serving {
+			serves[home(e)] = true
+		}
+	}
 	own, _ := r.Cfg.Gateway(v6)
 	// after reports whether the ring comes to one Pod CIDR after another, starting at this node.
 	after := func(a, b netip.Addr) bool {
@@ -50,17 +67,27 @@ func (r *renderer) search(serving []Endpoint, v6 bool) (s pipeline.Search) {
 	}
 	var next netip.Addr
 	tunnelled := false
-	for _, e := range serving {
+	for _, e := range all {
 		s.Member = s.Member || r.answersHere(e.Addr())
-		if via, peer := r.nodeOf(e.Addr()); peer.IsValid() {
-			tunnelled = tunnelled || r.Cfg.NeedsTunnel(peer)
-			if !next.IsValid() || after(next, via.Addr()) {
-				next, s.Next = via.Addr(), peer
+		via, peer := r.nodeOf(e.Addr())
+		if !peer.IsValid() {
+			continue
+		}
+		if node := home(e); !serves[node] {
+			if reachable, known := r.isReachable(node); !reachable {
+				if known && !slices.Contains(s.Down, via) {
+					s.Down = append(s.Down, via)
+				}
+				continue
 			}
+		}
+		tunnelled = tunnelled || r.Cfg.NeedsTunnel(peer)
+		if !next.IsValid() || after(next, via.Addr()) {
+			next, s.Next = via.Addr(), peer
 		}
 	}
 	if !tunnelled {
-		return pipeline.Search{}
+		return pipeline.Search{Down: s.Down}
 	}
 	return s
 }

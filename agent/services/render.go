@@ -96,7 +96,7 @@ func refOf(svc *corev1.Service) boundary.Ref {
 func (r *renderer) build(l *pipeline.List, key unit.Port, svc *corev1.Service, port *corev1.ServicePort) *servicePort {
 	name, v6 := unit.ServicePort.Of(key), key.V6
 	sp := &servicePort{direct: r.Direct.Has(key.Service)}
-	_, sel := selection(r.View, svc, port, v6, func(a netip.Addr) bool { return sp.direct && r.answersHere(a) })
+	all, sel := selection(r.View, svc, port, v6, func(a netip.Addr) bool { return sp.direct && r.answersHere(a) })
 	sp.Unit, sp.V6, sp.Proto = name, v6, protoNumber(protocolOf(port))
 	sp.AffinitySeconds = affinity(svc)
 	sp.ByClient = sp.AffinitySeconds > 0
@@ -135,7 +135,7 @@ func (r *renderer) build(l *pipeline.List, key unit.Port, svc *corev1.Service, p
 		r.setVia(sp.Cluster)
 		r.setVia(sp.Serving)
 		if sp.Proto == openflow.ProtoTCP {
-			sp.Search = r.search(sel.Serving, v6)
+			sp.Search = r.search(all, v6)
 		}
 	}
 	if manual {

@@ -29,6 +29,9 @@ func (g *generator) directConnections() {
 	for range g.between(1, 3) {
 		g.stagePod(stage, g.node(), "app=direct")
 	}
+	if g.seed%2 == 0 {
+		g.add("pod-ready %s false", server)
+	}
 	g.add("settle")
 	if g.chance(50) {
 		g.add("ovs %s restart", entry) // the userspace datapath forgets
