@@ -14,6 +14,12 @@ import (
 // controller. Each line has the virtual time, the node, and I or E for the severity. The log is empty on real nodes and
 // in a cluster from [Join].
 func (k *Tank) AgentLog(nodes ...string) string {
+	k.t.Helper()
+	for _, node := range nodes {
+		if !k.hasHadNode(node) {
+			k.t.Fatalf("tank: AgentLog: there has never been a node %s", node)
+		}
+	}
 	k.lock.Lock()
 	defer k.lock.Unlock()
 	return k.log.Text(nodes...)

@@ -150,6 +150,8 @@ func purposeOf(f *openflow.Flow) string {
 		return ""
 	case m.Get(openflow.CTState).Value.Lo&uint64(openflow.CTInv) != 0:
 		return "it belongs to a connection that did not begin there"
+	case f.Table() == pipeline.TableServiceLB && slices.ContainsFunc(m.Fields(), isDstPort):
+		return "the Service's source ranges or traffic policy, or strictEgress, leave this client no endpoint"
 	case slices.ContainsFunc(m.Fields(), isDstPort):
 		return "the nodes' tunnels end at this port, and Pods may not send to it"
 	case f.Table() == pipeline.TableL3Forwarding:
