@@ -359,6 +359,13 @@ func (k *containers) exec(key, text string) (string, error) {
 	return s.Run("sh", "-c", strings.TrimSpace(text))
 }
 
+// StopServers is called by the kubelet when the containers of a deleted Pod have stopped.
+func (k *containers) StopServers(s *sandbox, ports []kube.PodPort) {
+	if sp := s.Net.now(); sp != nil {
+		k.c.problem(k.c.serve(sp, "", ports))
+	}
+}
+
 // endServers ends the processes of a Pod, whose network stays: its ports are refused.
 func (k *containers) endServers(key string) error {
 	var errs []error

@@ -172,7 +172,18 @@ func (k *Kubelet[N]) terminate(r *pod[N], object *corev1.Pod) {
 			k.portsClosed()
 		})
 	}
-	k.after(r, kube.Lingers(object), true, "remove", remove)
+	k.after(r, kube.Lingers(object), true, "remove", func() {
+		if shell, ok := k.shell.(realServers[N]); ok && r.sandbox != nil {
+			shell.StopServers(r.sandbox, Served(object))
+		}
+		remove()
+	})
+}
+
+// realServers is a Shell whose Pods have real sockets. They must be closed before the Pod's object goes, because its
+// policies may go with it.
+type realServers[N comparable] interface {
+	StopServers(s *Sandbox[N], ports []kube.PodPort)
 }
 
 // awaitAvailable tells the controllers when a ready Pod has been ready for minReadySeconds.
