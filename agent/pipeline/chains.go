@@ -85,4 +85,12 @@ func (n *Node) strictSource(l *List, cookie uint64, priority uint16, mac of.MAC,
 func (n *Node) NotForStrictSources(l *List, unit string, proto uint8, to netip.AddrPort) {
 	c, v6, match := Cookie(CookieService, unit), to.Addr().Is6(), terms(regStrict.Is(1), of.DstAddr(to.Addr()))
 	flow(l, c, TableServiceLB, 221, append(terms(of.L4(v6, proto), of.DstPort(proto, to.Port())), match...))
+	n.reachesServices(l, c, proto, to)
+}
+
+// reachesServices keeps a port of a gateway from the shortcuts, which would lead past the flows of Services.
+func (n *Node) reachesServices(l *List, c uint64, proto uint8, to netip.AddrPort) {
+	if n.view != nil && n.view.NodeOfPods(to.Addr()) != "" {
+		n.exclude(l, c, of.L4(to.Addr().Is6(), proto), of.DstPort(proto, to.Port()), of.DstAddr(to.Addr()))
+	}
 }

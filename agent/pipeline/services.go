@@ -94,8 +94,8 @@ func (n *Node) ServiceFlows(l *List, s *Service) {
 	for i := range s.Frontends {
 		f := &s.Frontends[i]
 		s.frontend(l, c, f)
-		if f.OnlyStrict && n.view.NodeOfPods(f.Addr) != "" { // a shortcut would lead straight to that gateway
-			n.exclude(l, c, of.L4(s.V6, s.Proto), of.DstPort(s.Proto, f.Port), of.DstAddr(f.Addr))
+		if f.OnlyStrict {
+			n.reachesServices(l, c, s.Proto, netip.AddrPortFrom(f.Addr, f.Port))
 		}
 		if n.MarkInMAC && s.Proto == of.ProtoUDP && f.picksNode() {
 			s.dsrFragmentsTo(l, c, f)

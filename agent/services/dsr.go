@@ -39,16 +39,16 @@ func (r *renderer) answersFrom(endpoint netip.Addr) (netip.Prefix, netip.Addr) {
 	return netip.Prefix{}, netip.Addr{}
 }
 
-// isReachable reports whether gossip shows that a node forwards, and known whether there is gossip to ask.
-func (r *renderer) isReachable(node string) (is, known bool) {
-	if !r.Synced(state.Gossip) || !r.IsAlive(r.Cfg.NodeName) || r.Cfg.GossipPort == 0 {
-		return false, false
-	}
-	return r.IsAlive(node) || slices.Contains(r.Members().Unattended, node), true
+// isDown reports whether gossip shows that a node does not forward. A node that hears nobody cannot tell.
+func (r *renderer) isDown(node string) bool {
+	members := r.Members()
+	hears := r.Synced(state.Gossip) && r.IsAlive(r.Cfg.NodeName) && !members.Isolated && !members.Keyless
+	return hears && !r.IsAlive(node) && !slices.Contains(members.Unattended, node)
 }
 
 // search returns this node's place in the ring of the nodes that may have connections, ordered by their Pod CIDRs.
-// An endpoint that is not serving keeps its TCP connections, unless the reason is that its node is down.
+// An endpoint that is not serving keeps its TCP connections, unless the reason is that its node is down. Without
+// gossip that is not known, and the ring leaves such a node out.
 func (r *renderer) search(all []Endpoint, v6 bool) (s pipeline.Search) {
 	serves := map[string]bool{}
 	home := func(e Endpoint) string { return cmp.Or(r.NodeOfPooled(e.Addr()), r.NodeOfPods(e.Addr())) }
@@ -68,18 +68,20 @@ func (r *renderer) search(all []Endpoint, v6 bool) (s pipeline.Search) {
 	var next netip.Addr
 	tunnelled := false
 	for _, e := range all {
+		node := home(e)
+		if !serves[node] && r.Cfg.GossipPort == 0 {
+			continue
+		}
 		s.Member = s.Member || r.answersHere(e.Addr())
 		via, peer := r.nodeOf(e.Addr())
 		if !peer.IsValid() {
 			continue
 		}
-		if node := home(e); !serves[node] {
-			if reachable, known := r.isReachable(node); !reachable {
-				if known && !slices.Contains(s.Down, via) {
-					s.Down = append(s.Down, via)
-				}
-				continue
+		if !serves[node] && r.isDown(node) {
+			if !slices.Contains(s.Down, via) {
+				s.Down = append(s.Down, via)
 			}
+			continue
 		}
 		tunnelled = tunnelled || r.Cfg.NeedsTunnel(peer)
 		if !next.IsValid() || after(next, via.Addr()) {
