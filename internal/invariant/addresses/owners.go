@@ -39,6 +39,7 @@ type reset struct {
 	cluster *history.Cluster
 	datapath.OpenConnection
 	holder *sim.Node
+	to     netip.Addr // the destination of the reset, which is the source that the server has seen
 }
 
 var noReset = invariant.Allow(resetRule, invariant.When(zoneReturns, reset.podChangedToItsZone))
@@ -53,10 +54,9 @@ func (r reset) podChangedToItsZone() bool {
 		a, b := view.Nodes[node], view.Nodes[pod.Node.Name()]
 		return a != nil && b != nil && a.Labels[corev1.LabelTopologyZone] == b.Labels[corev1.LabelTopologyZone]
 	}
-	heldInZone := func(ip netip.Addr) bool {
-		return ip != r.ReplyDst.Addr() && slices.ContainsFunc(r.cluster.World.Holders(ip), inZone)
-	}
-	return !inZone(r.holder.Name()) && slices.ContainsFunc(view.LeavesFor(pod.Pod, r.ReplySrc.Addr()).IPs, heldInZone)
+	wasElsewhere := view.Nodes[r.holder.Name()] != nil && !inZone(r.holder.Name())
+	return wasElsewhere && r.to != r.ReplyDst.Addr() && slices.ContainsFunc(r.cluster.World.Holders(r.to), inZone) &&
+		slices.Contains(view.LeavesFor(pod.Pod, r.ReplySrc.Addr()).IPs, r.to)
 }
 
 // Owners checks that an address stays with a healthy holder. It judges only while no object has changed that could move
@@ -320,7 +320,7 @@ func (c *Owners) Frame(from string, p *packet.Packet) {
 			case p.TCPFlags&packet.RST == 0:
 				c.judge.Pass(resetRule)
 			case toServer && from != t.node.Name(), fromServer && dst != e.ReplyDst:
-				noReset.Decide(c.judge, reset{c.cluster, e, t.node}, invariant.Failf(t.node.Name(),
+				noReset.Decide(c.judge, reset{c.cluster, e, t.node, p.Dst}, invariant.Failf(t.node.Name(),
 					"%s has reset the connection from %s to %s, although its holder of %s is healthy", from, e.OrigSrc,
 					e.OrigDst, ip))
 			}

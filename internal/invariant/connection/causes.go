@@ -214,10 +214,15 @@ func (a *Attempt) lackedTunnel() bool {
 // lackedPeer reports whether the status of a static Egress can name no node for which the others could encrypt.
 func (a *Attempt) lackedPeer() bool {
 	eg, _ := invariant.Get(a.cluster, kube.KindEgress, "", a.leaving().Egress).(*v1beta1.Egress)
-	if eg == nil || len(eg.Spec.ExternalIPPools) > 0 || !a.stayedOnNode() {
+	if eg == nil || len(eg.Spec.ExternalIPPools) > 0 {
 		return false
 	}
-	requires := func(n *sim.Node) bool { return n.Encryption() == config.EncryptionRequired }
+	requires := func(n *sim.Node) bool { return n != nil && n.Encryption() == config.EncryptionRequired }
+	_, filtered := a.Journey.End.(packet.Filtered)
+	refused := filtered && !requires(a.Flow.From.Node) && requires(a.cluster.World.Node(a.Journey.At()))
+	if !a.stayedOnNode() && !refused {
+		return false
+	}
 	hasAll := func(n *sim.Node) bool {
 		lacks := func(ip netip.Addr) bool { return !n.Netns().HasAddress(ip) }
 		return !slices.ContainsFunc(invariant.Addresses(eg.Spec.EgressIPs), lacks)

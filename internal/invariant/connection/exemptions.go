@@ -71,7 +71,7 @@ var (
 		Scenario: "check/testdata/static-addresses-apart", Mutant: 2701,
 		NotGenerated: "Seeds rarely combine several static addresses with encryption.",
 		Accepts: "Encryption is required, no node has all static addresses of the Egress, and the packet never " +
-			"left.",
+			"left, or was refused because its own node does not require encryption.",
 	})
 	behindServices = invariant.NewExemption(invariant.Exemption{
 		Name: "egress-behind-services", Kind: invariant.Limit,
