@@ -126,6 +126,7 @@ func runMake(ctx context.Context, in lane, log io.Writer, args ...string) error 
 	c := exec.CommandContext(ctx, command[0], command[1:]...)
 	// With these, a test that lacks root, Open vSwitch or tshark fails, and is not skipped.
 	c.Env = append(os.Environ(), "TOWTANK_ROOT=1", "TOWTANK_OVS=1", "TOWTANK_TSHARK=1")
+	c.Env = append(c.Env, "MAKEFLAGS=", "MFLAGS=") // make -i release-check must not hide failures
 	c.Stdout, c.Stderr = log, log
 	c.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	c.Cancel = func() error { return syscall.Kill(-c.Process.Pid, syscall.SIGINT) }
