@@ -11,6 +11,16 @@ import (
 	"testing"
 )
 
+// directCluster begins a scenario with direct server return, and an endpoint on each of three nodes.
+const directCluster = `option loadBalancerMode=dsr ip=dual
+nodes n1 n2 n3
+external ext
+pod default/a node=n2 app=web
+pod default/b node=n3 app=web
+pod default/c node=n1 app=web
+apply web.yaml
+`
+
 // TestRollingUpdateKeepsLearnedFlows updates the agents of a release one by one, and rolls them back. Exchanges by
 // direct server return and clients with session affinity, begun under either agent, keep their endpoints. An endpoint
 // is added after each beginning, so that a new pick would differ for many of them.
@@ -18,14 +28,7 @@ func TestRollingUpdateKeepsLearnedFlows(t *testing.T) {
 	current, release := currentAndRelease(t)
 	for _, affinity := range []string{"None", "ClientIP"} {
 		t.Run(affinity, func(t *testing.T) {
-			c := raceNodes(t, &release, `option loadBalancerMode=dsr ip=dual
-nodes n1 n2 n3
-external ext
-pod default/a node=n2 app=web
-pod default/b node=n3 app=web
-pod default/c node=n1 app=web
-apply web.yaml
-pod-ready default/b false
+			c := raceNodes(t, &release, directCluster+`pod-ready default/b false
 pod-ready default/c false
 settle
 `+balancedService(affinity), "a", "b", "c")
@@ -66,14 +69,7 @@ settle
 // datapath it does not roll back, because a release cannot read the entries that conntrack has for them.
 func TestRollingUpdateKeepsDirectConnections(t *testing.T) {
 	current, release := currentAndRelease(t)
-	c := raceNodes(t, &release, `option loadBalancerMode=dsr ip=dual
-nodes n1 n2 n3
-external ext
-pod default/a node=n2 app=web
-pod default/b node=n3 app=web
-pod default/c node=n1 app=web
-apply web.yaml
-pod-ready default/c false
+	c := raceNodes(t, &release, directCluster+`pod-ready default/c false
 settle
 `+balancedService("None"))
 	for _, pod := range []string{"a", "b", "c"} {
