@@ -75,10 +75,9 @@ func (d *Detector) survey(suspect string, all bool, done func(reach)) {
 		}
 	}
 	for _, name := range sample[:t.asked] {
-		if m := d.members[name]; !m.pingable {
-			if m.state == heard {
-				t.replies++
-			}
+		// A silent member is pinged in any case, because the reply to its first ping may still be under way.
+		if m := d.members[name]; !m.pingable && m.state == heard {
+			t.replies++
 			continue
 		}
 		t.pending++
