@@ -35,9 +35,36 @@ func (e *Egress) allocatePod(key string) {
 
 func (e *Egress) realisedPod(key string) {
 	e.exits.update(key)
+	e.noteStrict(key)
 	if !e.view.SandboxesOf.Has(key) {
 		delete(e.pods, key)
 	}
+}
+
+// noteStrict keeps a Pod's row in state.View.StrictPods.
+func (e *Egress) noteStrict(key string) {
+	v := e.view
+	if !v.Cfg.StrictEgress || v.unheard.Has(key) {
+		return
+	}
+	var addresses []netip.Addr
+	for _, s := range v.SandboxesOf.Get(key) {
+		for _, a := range s.IPs {
+			if isSelected(v.routesOf(key, a.Addr().Is6()).flatten(a.Addr().Is6())) {
+				addresses = append(addresses, a.Addr())
+			}
+		}
+	}
+	if strict := state.Of(e.env).StrictPods; len(addresses) > 0 {
+		strict.Set(key, addresses)
+	} else {
+		strict.Delete(key)
+	}
+}
+
+// isSelected reports whether an Egress applies to any destination of a Pod.
+func isSelected(usual exit, others routes) bool {
+	return usual.how != notSelected || slices.ContainsFunc(others, func(r route) bool { return r.how != notSelected })
 }
 
 func (v *view) renderPod(l *pipeline.List, key string) (rank datapath.Precedence) {
@@ -93,7 +120,7 @@ func (v *view) renderFamily(l *pipeline.List, key string, sandboxes []*state.San
 				continue // this goes with the Pod's other flows, in one bundle
 			}
 			from := pipeline.Leaving{Unit: unit.PodEgress.Of(key), MAC: mac, Pod: a.Addr()}
-			if slices.ContainsFunc(all, func(r route) bool { return r.how != notSelected }) {
+			if isSelected(usual, others) {
 				v.pipeline().StrictSource(l, unit.CookieOf(from.Unit), mac, a.Addr())
 			}
 			for _, r := range all {

@@ -13,6 +13,7 @@ import (
 	"towtank/agent/internal/reads"
 	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
+	"towtank/datapath/openflow"
 	"towtank/internal/plugin/unit"
 )
 
@@ -215,6 +216,13 @@ func (r *renderer) chained(sp *servicePort, key unit.Port, sel Selection) {
 			sp.behind = append(sp.behind, r.follow(key, sp.Proto, endpoints).serving...)
 		}
 	}
+	if sp.Serving != nil && r.Cfg.StrictEgress {
+		for _, e := range slices.Concat(sel.Serving, sp.behind) {
+			if _, isService := r.behind(e, sp.Proto); isService && r.leadsOutside(sp.Proto, e) {
+				sp.masquerading = append(sp.masquerading, e.AddrPort)
+			}
+		}
+	}
 }
 
 // strictNodePorts returns the addresses at which another node or kube-proxy would lead a Pod with a strict Egress
@@ -261,6 +269,9 @@ func (r *renderer) refuseStrictPods(l *pipeline.List, key string, svc *corev1.Se
 		}
 		for _, at := range append(r.strictNodePorts(p, ip.Is6(), sel), netip.AddrPortFrom(ip, uint16(p.Port))) {
 			r.pipeline().NotForStrictSources(l, unit.ServiceSkip.Of(key), proto, at)
+			if itself := []netip.AddrPort{at}; proto != openflow.ProtoTCP {
+				r.destination(l, pipeline.ServiceZone(ip.Is6()), proto, at, itself, itself)
+			}
 		}
 	}
 }

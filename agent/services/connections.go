@@ -1,9 +1,11 @@
 package services
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 
+	"towtank/agent/internal/reads"
 	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/datapath/conntrack"
@@ -24,13 +26,13 @@ func (r *renderer) connections(l *pipeline.List, sp *servicePort) {
 		backends = append(backends, e.AddrPort)
 	}
 	add := func(zone uint16, to netip.AddrPort, backends ...netip.AddrPort) {
-		d, err := conntrack.NewDestination(zone, sp.Proto, to, backends)
-		pipeline.Add(l, d, err)
+		r.destination(l, zone, sp.Proto, to, backends, sp.masquerading)
 	}
 	for _, f := range sp.Frontends {
 		at := netip.AddrPortFrom(f.Addr, f.Port)
 		if f.OnlyStrict { // other Pods reach the address itself
-			add(pipeline.ServiceZone(sp.V6), at, append(slices.Clip(backends), at)...)
+			r.destination(l, pipeline.ServiceZone(sp.V6), sp.Proto, at, append(slices.Clip(backends), at),
+				append(slices.Clip(sp.masquerading), at))
 			continue
 		}
 		add(pipeline.ServiceZone(sp.V6), at, backends...)
@@ -51,6 +53,22 @@ func (r *renderer) connections(l *pipeline.List, sp *servicePort) {
 			add(0, netip.AddrPortFrom(x.Addr, sp.port), netip.AddrPortFrom(x.standIn, sp.port))
 		}
 	}
+}
+
+// destination adds that the connections to an address may lead to some backends. Those of the Pods with a strict Egress
+// may not lead to the masquerading ones: a flow that is open already would leave the cluster with a node's address.
+func (r *renderer) destination(l *pipeline.List, zone uint16, proto uint8, to netip.AddrPort,
+	backends, masquerading []netip.AddrPort) {
+	d, err := conntrack.NewDestination(zone, proto, to, backends)
+	if err == nil && zone != 0 && len(masquerading) > 0 {
+		var strict []netip.Addr
+		for _, pod := range reads.Keys(r.StrictPods.Keyed, cmp.Compare) {
+			strict = append(strict, r.StrictPods.Get(pod)...)
+		}
+		strict = slices.DeleteFunc(strict, func(a netip.Addr) bool { return a.Is6() != to.Addr().Is6() })
+		d = d.Barring(strict, masquerading)
+	}
+	pipeline.Add(l, d, err)
 }
 
 // rest adds that nothing else is kept which was translated for a Service.

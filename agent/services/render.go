@@ -72,6 +72,8 @@ type servicePort struct {
 	port     uint16
 	external []external // load-balancer and external addresses
 	behind   []Endpoint // the serving endpoints of the Services that its own endpoints lead to
+	// masquerading are the serving endpoints, also of behind, that hide a Pod and lead outside. It needs strictEgress.
+	masquerading []netip.AddrPort
 }
 
 // external is a load-balancer or external address.

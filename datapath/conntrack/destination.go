@@ -18,6 +18,9 @@ type Destination struct {
 	backends []netip.AddrPort
 	key      datapath.Key
 	text     string
+	// The connections of barredSources may not lead to barredBackends.
+	barredSources  []netip.Addr
+	barredBackends []netip.AddrPort
 }
 
 // NewDestination returns the object for an address and port in a zone of conntrack; the order of backends does not
@@ -41,6 +44,22 @@ func NewDestination(zone uint16, proto uint8, to netip.AddrPort, backends []neti
 	return d, nil
 }
 
+// Barring returns a copy under which the connections of some sources may not lead to some backends.
+func (d *Destination) Barring(sources []netip.Addr, backends []netip.AddrPort) *Destination {
+	if len(sources) == 0 || len(backends) == 0 {
+		return d
+	}
+	c := *d
+	c.barredSources = slices.Compact(slices.SortedFunc(slices.Values(sources), netip.Addr.Compare))
+	c.barredBackends = slices.Compact(slices.SortedFunc(slices.Values(backends), netip.AddrPort.Compare))
+	c.text += fmt.Sprintf(" barred=%v to %v", c.barredSources, c.barredBackends)
+	return &c
+}
+
+func (d *Destination) bars(source netip.Addr, backend netip.AddrPort) bool {
+	return slices.Contains(d.barredBackends, backend) && slices.Contains(d.barredSources, source)
+}
+
 // Kind returns datapath.KindConntrack.
 func (d *Destination) Kind() datapath.Kind { return datapath.KindConntrack }
 
@@ -56,16 +75,25 @@ func (d *Destination) Zone() uint16 { return d.zone }
 // MadeByFlows returns false: rules of the host translate, too.
 func (d *Destination) MadeByFlows() bool { return false }
 
-// Outdated selects what leads to backends that are gone. Who sent to the address before it was served has an entry that
-// translates nothing: it would go on into nothing.
+// Outdated selects what leads to backends that are gone, and what is newly barred. Who sent to the address before it
+// was served has an entry that translates nothing: it would go on into nothing.
 func (d *Destination) Outdated(old datapath.Object) []datapath.Tuple {
-	if old == nil {
-		return []datapath.Tuple{d.leadingTo(d.to)}
-	}
 	var out []datapath.Tuple
-	for _, b := range old.(*Destination).backends {
+	was, _ := old.(*Destination)
+	if was == nil {
+		was, out = &Destination{}, append(out, d.leadingTo(d.to))
+	}
+	for _, b := range was.backends {
 		if !d.has(b) {
 			out = append(out, d.leadingTo(b))
+		}
+	}
+	for _, b := range d.barredBackends {
+		t := d.leadingTo(b)
+		for _, t.Source = range d.barredSources {
+			if !was.bars(t.Source, b) {
+				out = append(out, t)
+			}
 		}
 	}
 	return out
@@ -78,7 +106,7 @@ func (d *Destination) Ended() []datapath.Tuple {
 
 // Allows reports whether an entry leads to a backend. In the kernel others may translate the address: that is theirs.
 func (d *Destination) Allows(e datapath.ConntrackEntry) bool {
-	return d.has(e.ReplySrc) || d.zone == 0 && e.ReplySrc != d.to
+	return d.has(e.ReplySrc) && !d.bars(e.OrigSrc.Addr(), e.ReplySrc) || d.zone == 0 && e.ReplySrc != d.to
 }
 
 func (d *Destination) has(b netip.AddrPort) bool {

@@ -49,6 +49,7 @@ type State struct {
 	// Concerns write these: pods the first, egress and services the others, see View.Held.
 	Sandboxes    reads.Mutable[string, *Sandbox]
 	Held, Served reads.Mutable[netip.Addr, bool]
+	StrictPods   reads.Mutable[string, []netip.Addr] // written by egress
 
 	// Refusals has why the node refused a unit or an effect, until it is realised. Units changes when a unit is
 	// realised or refused.
@@ -125,6 +126,7 @@ func New(cfg *config.Config, features *datapath.Features) *State {
 		Answers: reads.Over(g, map[unit.Way][]Answer{}, slices.Equal), Opened: reads.NewTable[unit.Way, bool](g),
 		alive: reads.NewTable[string, bool](g), reached: reads.NewTable[string, bool](g),
 		PeersWanted: reads.NewTable[string, bool](g),
+		StrictPods:  reads.NewTable[string, []netip.Addr](g),
 		claims:      reads.Over(g, map[netip.Addr]boundary.Claim{}, reads.Identical),
 	}
 	s.View = &View{
@@ -134,6 +136,7 @@ func New(cfg *config.Config, features *datapath.Features) *State {
 		Links:  reads.Project(s.Links.Table, func(string, datapath.LinkEvent) (bool, bool) { return true, true }),
 		synced: s.Synced.Table, reached: s.reached.Table, alive: s.alive.Table, features: reads.NewValue(g, features),
 		members: reads.NewValue(g, &Members{}), local: reads.NewValue(g, new([]netip.Prefix)), Claims: s.claims.Table,
+		StrictPods: s.StrictPods.Table,
 	}
 	s.livePods.table, s.liveNamespaces.table = s.Pods, s.Namespaces
 	s.Held.OnKey(s.Served.Delete)

@@ -71,6 +71,8 @@ type View struct {
 	//
 	//	egress ──Held──▶ services: renders the rules ──Served──▶ egress: renders the address
 	Held, Served *reads.Table[netip.Addr, bool]
+	// StrictPods has the addresses of each local Pod whose flows include pipeline.Node.StrictSource.
+	StrictPods *reads.Table[string, []netip.Addr]
 
 	// NodePortAddresses returns the addresses of this node on which NodePorts are served.
 	NodePortAddresses func() []netip.Addr
