@@ -15,7 +15,8 @@ func (n *Netns) Solicit(link string, ip netip.Addr) {
 }
 
 // Confirm returns the MAC address of a neighbour after a new request. It first asks the machine that the table names,
-// and asks all machines only if that one does not reply. It must not be called while a packet is under way.
+// and asks all machines only if that one does not reply. No packet waits for the reply, so the request has the link's
+// own address as its sender. Confirm must not be called while a packet is under way.
 func (n *Netns) Confirm(link string, ip netip.Addr) (packet.MAC, bool) {
 	l := n.links[link]
 	if l == nil {
@@ -25,7 +26,7 @@ func (n *Netns) Confirm(link string, ip netip.Addr) (packet.MAC, bool) {
 	ask := func(e *neighbour, state nudState) bool {
 		e.used, e.probes = n.now(), 1
 		n.neigh.setState(e, state, n.now().Add(retransTime))
-		n.q.Run(func() { n.solicit(k, e.mac, n.SourceTo(ip)) })
+		n.q.Run(func() { n.solicit(k, e.mac, netip.Addr{}) })
 		return e.state != state
 	}
 	e := n.neigh.entry(k, n.now())
