@@ -273,6 +273,7 @@ func (a *Attempt) wasTooBigForPod() bool {
 }
 
 func (a *Attempt) wasUnrefusedFragment() bool {
-	return a.Flow.Size > 0 && !a.Flow.DF && a.Journey.EndedInSwitch() && a.dial != nil &&
+	_, towardsEgress := a.Journey.End.(packet.NoTunnelNeighbour) // the fragments go on like those to any other port
+	return a.Flow.Size > 0 && !a.Flow.DF && (a.Journey.EndedInSwitch() || towardsEgress) && a.dial != nil &&
 		a.dial.Answer.Allows(reference.Reject)
 }

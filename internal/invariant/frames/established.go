@@ -30,8 +30,9 @@ type departed struct {
 	node   *sim.Node
 	life   int
 	leaves string // the Egress, as text
-	first  map[connection]netip.Addr
-	moved  map[connection]bool // connections of before
+	// first is invalid for a connection that began while the agent was behind.
+	first map[connection]netip.Addr
+	moved map[connection]bool // connections of before
 }
 
 // connection names a TCP connection as its Pod knows it.
@@ -60,11 +61,12 @@ func (c *Checker) keepsSource(f frame) bool {
 		c.departed[pod] = d
 	}
 	c.forgetMoved(pod, d)
-	first, known := d.first[k]
+	first := d.first[k]
+	known := first.IsValid()
 	switch {
 	case f.TCPFlags&packet.SYN != 0:
 		delete(d.moved, k)
-		delete(d.first, k)
+		d.first[k] = netip.Addr{}
 		if d.node.Heard() && d.node.Idle() { // else it may leave as the Pod's did before what the agent just heard
 			d.first[k] = f.Src
 		}
