@@ -71,6 +71,7 @@ func (g *generator) stealAddresses() {
 		g.add("probe %s -> ext", pod)
 		g.add("probe %s -> %s:%d", pod, g.inFamily(first, "["+first+"]"), 80+i)
 	}
+	g.add("probe %s -> %s:%d/udp", pods[0], g.inFamily(second, "["+second+"]"), g.tunnelPort())
 }
 
 // floodAddresses has the intruder name more external IPs than nodes serve, before a Service of others gets one.
