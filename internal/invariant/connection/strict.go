@@ -19,7 +19,9 @@ func (d *Dial) ForPod(pod string, addr netip.Addr, own *reference.View) {
 		return
 	}
 	client := reference.Client{Addr: addr, Kind: reference.LocalPod}
-	a := own.Dial(client, netip.AddrPortFrom(own.Transport(addr.Is6()), d.At.Port()), d.Proto)
+	everywhere, options := *own, *own.Options // the dialled address has node ports, even if this node's own has none
+	everywhere.Options, options.NodePortAddresses = &options, nil
+	a := everywhere.Dial(client, netip.AddrPortFrom(own.Transport(addr.Is6()), d.At.Port()), d.Proto)
 	if a.Known && a.Outside {
 		d.otherwise = &Dial{From: d.From, At: d.At, Proto: d.Proto, Client: client, View: own,
 			Answer: mayDropHidden(a)}
