@@ -7,6 +7,7 @@ import (
 
 	"towtank/agent/internal/state"
 	"towtank/datapath"
+	"towtank/datapath/conntrack"
 )
 
 // effects begins the last stage of a Change, when everything else of it is done. The next Change does not wait for it.
@@ -65,7 +66,13 @@ func (l *Loop) flush(
 		}
 		l.flushed(ops, err)
 	}
-	tuples := datapath.Outdated(ops)
+	asked := slices.Clone(ops)
+	for i, op := range asked {
+		if d, ok := op.New.(*conntrack.Destination); ok && d.BarsMore(op.Old) {
+			asked[i].Unread = true
+		}
+	}
+	tuples := datapath.Outdated(asked)
 	last := func(read error) {
 		if len(tuples) == 0 {
 			done(read)
@@ -74,13 +81,13 @@ func (l *Loop) flush(
 		l.env.Decide("flush")
 		flush(tuples, func(err error) { done(errors.Join(read, err)) })
 	}
-	if !slices.ContainsFunc(ops, unread) {
+	if !slices.ContainsFunc(asked, unread) {
 		last(nil)
 		return
 	}
 	dump(func(entries []datapath.ConntrackEntry, err error) {
 		if err == nil {
-			tuples = append(tuples, datapath.Contradicting(ops, entries, l.env.Store.Wanted)...)
+			tuples = append(tuples, datapath.Contradicting(asked, entries, l.env.Store.Wanted)...)
 		}
 		last(err)
 	})

@@ -57,7 +57,8 @@ func (d *Destination) Barring(sources []netip.Addr, backends []netip.AddrPort) *
 }
 
 func (d *Destination) bars(source netip.Addr, backend netip.AddrPort) bool {
-	return slices.Contains(d.barredBackends, backend) && slices.Contains(d.barredSources, source)
+	_, found := slices.BinarySearchFunc(d.barredSources, source, netip.Addr.Compare)
+	return found && slices.Contains(d.barredBackends, backend)
 }
 
 // Kind returns datapath.KindConntrack.
@@ -75,25 +76,28 @@ func (d *Destination) Zone() uint16 { return d.zone }
 // MadeByFlows returns false: rules of the host translate, too.
 func (d *Destination) MadeByFlows() bool { return false }
 
-// Outdated selects what leads to backends that are gone, and what is newly barred. Who sent to the address before it
-// was served has an entry that translates nothing: it would go on into nothing.
-func (d *Destination) Outdated(old datapath.Object) []datapath.Tuple {
-	var out []datapath.Tuple
+// BarsMore reports whether it bars a connection that old did not. Old may be nil. Outdated does not select such
+// connections: there are rarely any, so the caller reads the entries and asks Allows.
+func (d *Destination) BarsMore(old datapath.Object) bool {
 	was, _ := old.(*Destination)
-	if was == nil {
-		was, out = &Destination{}, append(out, d.leadingTo(d.to))
-	}
-	for _, b := range was.backends {
-		if !d.has(b) {
-			out = append(out, d.leadingTo(b))
+	for _, b := range d.barredBackends {
+		if slices.ContainsFunc(d.barredSources, func(a netip.Addr) bool { return was == nil || !was.bars(a, b) }) {
+			return true
 		}
 	}
-	for _, b := range d.barredBackends {
-		t := d.leadingTo(b)
-		for _, t.Source = range d.barredSources {
-			if !was.bars(t.Source, b) {
-				out = append(out, t)
-			}
+	return false
+}
+
+// Outdated selects what leads to backends that are gone. Who sent to the address before it was served has an entry that
+// translates nothing: it would go on into nothing.
+func (d *Destination) Outdated(old datapath.Object) []datapath.Tuple {
+	if old == nil {
+		return []datapath.Tuple{d.leadingTo(d.to)}
+	}
+	var out []datapath.Tuple
+	for _, b := range old.(*Destination).backends {
+		if !d.has(b) {
+			out = append(out, d.leadingTo(b))
 		}
 	}
 	return out
