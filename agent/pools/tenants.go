@@ -40,6 +40,15 @@ func (c *Controller) noteReleases(used map[netip.Addr]user) {
 		}
 	}
 	c.used = maps.Clone(used)
+	for name, last := range c.last { //determinism:ignore each is changed by itself
+		// An address that has a new tenant goes back to that one, not to an earlier one.
+		last.addresses = slices.DeleteFunc(slices.Clone(last.addresses), func(a v1beta1.EgressAddress) bool {
+			ip, _ := boundary.ParseAddr(a.IP)
+			u, is := used[ip]
+			return is && u.egress != name
+		})
+		c.last[name] = last
+	}
 	newer := map[string]int{}
 	for i, r := range slices.Backward(c.released) {
 		if newer[r.pool]++; newer[r.pool] > mostReleased {

@@ -119,6 +119,11 @@ func (c *Tenants) AfterSettle() {
 	}
 	for _, ip := range slices.SortedFunc(maps.Keys(c.leases), netip.Addr.Compare) {
 		l := c.leases[ip]
+		same := func(a v1beta1.EgressAddress) bool { return a.IP == ip.String() }
+		if i := slices.IndexFunc(tenants[l.uid].addresses, same); i >= 0 { // a pool may be listed twice
+			l.index = i
+			c.leases[ip] = l
+		}
 		has := tenants[l.uid].addresses[l.index].IP
 		switch {
 		case has == ip.String():
