@@ -32,6 +32,14 @@ var TwoHolders = invariant.NewExemption(invariant.Exemption{
 		"userspace switch must follow within 10 s.",
 })
 
+// Removed applies to the frames that a node sends, and to the connections whose replies do not find it.
+var Removed = invariant.NewExemption(invariant.Exemption{
+	Name: "address-removed-by-hand", Kind: invariant.Fault,
+	Scenario: "egress/bug-018-stale-status", Mutant: 2503,
+	NotGenerated: "Seeds rarely send in that moment.",
+	Accepts:      "The source address was removed from the node, and the agent has not finished following that.",
+})
+
 // oneHolder is applied to the number of holders that could know of each other.
 var oneHolder = invariant.Allow(holderRule, invariant.When(TwoHolders, func(quiet int) bool { return quiet <= 1 }))
 

@@ -272,6 +272,12 @@ func (a *Attempt) wasTooBigForPod() bool {
 	return a.Result.Cause == sim.CauseTooBig && f.From.Pod == "" && f.To.Is6() && f.Size > podMTU(a.cluster.World)
 }
 
+// leftWithFormerAddress reports whether the reply has waited for an address that the client's node has just lost.
+func (a *Attempt) leftWithFormerAddress() bool {
+	n, ip := a.Flow.From.Node, a.Journey.AwaitedNeighbour()
+	return n != nil && ip.IsValid() && ip == a.Result.Source && !n.Netns().HasAddress(ip) && a.cluster.MayHave(n, ip)
+}
+
 func (a *Attempt) wasUnrefusedFragment() bool {
 	_, towardsEgress := a.Journey.End.(packet.NoTunnelNeighbour) // the fragments go on like those to any other port
 	return a.Flow.Size > 0 && !a.Flow.DF && (a.Journey.EndedInSwitch() || towardsEgress) && a.dial != nil &&

@@ -137,7 +137,8 @@ var (
 
 	// OnUnsettledNodes are the excuses for a connection to a Service whose client's node is not settled.
 	OnUnsettledNodes = append(slices.Clone(toServices),
-		excuse(laggingClient, (*Attempt).endpointMovedUnheard), excuse(typedCommand, (*Attempt).metTypedCommand))
+		excuse(laggingClient, (*Attempt).endpointMovedUnheard), excuse(typedCommand, (*Attempt).metTypedCommand),
+		excuse(addresses.Removed, (*Attempt).leftWithFormerAddress))
 
 	egresses   = Allow(egressRule, toTheOutside...)
 	services   = Allow(serviceRule, toServices...)

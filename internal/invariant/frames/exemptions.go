@@ -2,6 +2,7 @@ package frames
 
 import (
 	"towtank/internal/invariant"
+	"towtank/internal/invariant/addresses"
 	"towtank/internal/invariant/history"
 	"towtank/scenarios/reference"
 	"towtank/sim"
@@ -16,12 +17,6 @@ type frame struct {
 }
 
 var (
-	removedAddress = invariant.NewExemption(invariant.Exemption{
-		Name: "address-removed-by-hand", Kind: invariant.Fault,
-		Scenario: "egress/bug-018-stale-status", Mutant: 2503,
-		NotGenerated: "Seeds rarely send in that moment.",
-		Accepts:      "The source address was removed from the node, and the agent has not finished following that.",
-	})
 	deletedPod = invariant.NewExemption(invariant.Exemption{
 		Name: "connection-to-a-deleted-pod", Kind: invariant.Gap,
 		Scenario: "check/testdata/connection-to-a-deleted-pod", Mutant: 2109,
@@ -53,7 +48,8 @@ var (
 var (
 	sources = invariant.Allow(SourceRule,
 		invariant.When(deletedPod, frame.goesToDeletedPod),
-		invariant.When(removedAddress, func(f frame) bool { return f.isForeign() && f.cluster.MayHave(f.node, f.Src) }),
+		invariant.When(addresses.Removed,
+			func(f frame) bool { return f.isForeign() && f.cluster.MayHave(f.node, f.Src) }),
 		invariant.When(kernelSource, frame.hasKernelsSource))
 	encrypted = invariant.Allow(EncryptionRule,
 		invariant.When(queuedInClear, func(f frame) bool {
