@@ -21,6 +21,9 @@ func (l *Loop) effects(ops []datapath.Op) {
 			notices = append(notices, op)
 			continue
 		}
+		if d, ok := op.New.(*conntrack.Destination); ok && d.BarsMore(op.Old) {
+			op.Unread = true
+		}
 		z := c.Zone()
 		if z == 0 {
 			ofHost = append(ofHost, op)
@@ -66,13 +69,7 @@ func (l *Loop) flush(
 		}
 		l.flushed(ops, err)
 	}
-	asked := slices.Clone(ops)
-	for i, op := range asked {
-		if d, ok := op.New.(*conntrack.Destination); ok && d.BarsMore(op.Old) {
-			asked[i].Unread = true
-		}
-	}
-	tuples := datapath.Outdated(asked)
+	tuples := datapath.Outdated(ops)
 	last := func(read error) {
 		if len(tuples) == 0 {
 			done(read)
@@ -81,13 +78,13 @@ func (l *Loop) flush(
 		l.env.Decide("flush")
 		flush(tuples, func(err error) { done(errors.Join(read, err)) })
 	}
-	if !slices.ContainsFunc(asked, unread) {
+	if !slices.ContainsFunc(ops, unread) {
 		last(nil)
 		return
 	}
 	dump(func(entries []datapath.ConntrackEntry, err error) {
 		if err == nil {
-			tuples = append(tuples, datapath.Contradicting(asked, entries, l.env.Store.Wanted)...)
+			tuples = append(tuples, datapath.Contradicting(ops, entries, l.env.Store.Wanted)...)
 		}
 		last(err)
 	})

@@ -106,7 +106,10 @@ func (s switchSeam) DumpConntrack(zones []uint16, done func([]datapath.Conntrack
 		if !n.ovsUp {
 			return func() { done(nil, errOVSDown) }
 		}
-		entries := n.sw.DumpConntrack(zones)
+		var entries []datapath.ConntrackEntry
+		if len(zones) > 0 { // the model takes an empty list for all zones, and the real driver for none
+			entries = n.sw.DumpConntrack(zones)
+		}
 		return func() { done(entries, nil) }
 	}, func(err error) { done(nil, err) })
 }
