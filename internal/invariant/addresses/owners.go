@@ -319,6 +319,7 @@ func (c *Owners) Frame(from string, p *packet.Packet) {
 			case !toServer && !fromServer:
 			case p.TCPFlags&packet.RST == 0:
 				c.judge.Pass(resetRule)
+			case toServer && c.world.Node(from) == nil: // a router forwards what a node has sent
 			case toServer && from != t.node.Name(), fromServer && dst != e.ReplyDst:
 				noReset.Decide(c.judge, reset{c.cluster, e, t.node, p.Dst}, invariant.Failf(t.node.Name(),
 					"%s has reset the connection from %s to %s, although its holder of %s is healthy", from, e.OrigSrc,
