@@ -18,3 +18,13 @@ func TestResolvingWhenANodeIsLost(t *testing.T) {
 		}
 	}
 }
+
+// The former holder may still reply when a node first asks for an address that has moved.
+func TestResolvingAnAddressThatHasMoved(t *testing.T) {
+	for term, want := range map[uint64][]time.Duration{1: {0}, 2: {0, letGo}} {
+		is := TunnelNeighbour{IP: netip.MustParseAddr("192.0.2.1"), Node: "n1", Term: term}
+		if got := is.Plan(nil); !slices.Equal(got, want) {
+			t.Errorf("%s: resolved after %v, want %v", is, got, want)
+		}
+	}
+}
