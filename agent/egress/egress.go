@@ -186,7 +186,7 @@ func (e *Egress) membersChanged(members boundary.MembersEvent) {
 	// A member that cannot forward may also be unable to remove its addresses, like one whose agent is dead.
 	able := slices.DeleteFunc(slices.Clone(members.Alive),
 		func(n string) bool { return members.Readiness[n] == boundary.Unable })
-	e.rivals.membersChanged(able, members.Missed, members.Isolated)
+	e.rivals.membersChanged(able, members)
 	if members.Isolated {
 		reads.Replace(e.view.found, nil)
 	}

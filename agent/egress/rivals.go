@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"towtank/agent/boundary"
 	"towtank/agent/internal/reads"
 	"towtank/agent/internal/state"
 	"towtank/agent/tables"
@@ -43,8 +44,8 @@ const joinGrace = 5 * time.Second
 // membersChanged begins a new round if a member is back: a node that was cut off may have claimed the addresses of this
 // one meanwhile. So may one that comes late after a start: this node may have been cut off when its agent started. And
 // so may all, if they missed this node.
-func (r *rivals) membersChanged(alive []string, missed, isolated bool) {
-	back := missed
+func (r *rivals) membersChanged(alive []string, e boundary.MembersEvent) {
+	back := e.Missed
 	late := r.env.Clock.Now().Sub(r.since) > joinGrace
 	for _, n := range alive {
 		if _, was := slices.BinarySearch(r.alive, n); r.lost[n] || late && !was {
@@ -52,13 +53,13 @@ func (r *rivals) membersChanged(alive []string, missed, isolated bool) {
 			back = true
 		}
 	}
-	for _, n := range r.alive {
+	for _, n := range slices.Concat(r.alive, e.Unattended) { // their agents may have gone before this one started
 		if _, is := slices.BinarySearch(alive, n); !is && r.env.Nodes[n] != nil {
 			r.lost[n] = true
 		}
 	}
 	r.alive = alive
-	next := rivalry{r.rivalry.Get().round, len(r.lost) > 0, isolated}
+	next := rivalry{r.rivalry.Get().round, len(r.lost) > 0, e.Isolated}
 	if back {
 		next.round++
 	}
