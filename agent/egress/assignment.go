@@ -106,6 +106,10 @@ func (w *statuses) assignment(eg, base *v1beta1.Egress) (v1beta1.EgressStatus, s
 	case noAddress:
 		st.EgressNode = ""
 		setIPs(&st, nil)
+		if hasCondition(base) { // without an Event, because the controller says why
+			w.set(&st, v1beta1.EgressCondition{Type: v1beta1.IPAssigned, Status: corev1.ConditionFalse,
+				Reason: v1beta1.ReasonAssignmentError, Message: withoutAddress})
+		}
 	case nowhere:
 		if st.EgressNode != "" { // its Node was deleted
 			st.EgressNode = ""

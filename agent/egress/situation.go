@@ -24,7 +24,7 @@ import (
 //	noNode       no node of the pool can have it                      that, if it is the spokesman
 //	leftHere     the status names it, and it is not to have it        takes its name back
 //	otherFamily  Pods have no addresses of the family             that, if it is the spokesman
-//	noAddress    the Egress has lost its static address               takes the address back, if it is the spokesman
+//	noAddress    the Egress has lost its address                      takes the address back, if it is the spokesman
 //	nowhere      no node says that it has the static address          that, if it is the spokesman, after a while
 //	silentNode   the node with the static address does not answer     that, if it is the spokesman, after a while
 //	elsewhere    anything else                                        nothing
@@ -141,7 +141,7 @@ func (w *statuses) situation(s *sight) situation {
 		return leftHere
 	case len(s.ips) == 0 && !s.pooled && s.notUsed != "" && spokesman():
 		return otherFamily
-	case len(s.ips) == 0 && !s.pooled && s.base.Status.EgressIP != "" && spokesman():
+	case len(s.ips) == 0 && !s.pooled && tellsOfAddress(s.base) && spokesman():
 		return noAddress
 	case len(s.ips) > 0 && !s.pooled && (named == "" || w.isGone(named)) && !s.blockedElsewhere && spokesman():
 		return nowhere
@@ -149,6 +149,14 @@ func (w *statuses) situation(s *sight) situation {
 		return silentNode
 	}
 	return elsewhere
+}
+
+// withoutAddress is the message of the condition IPAssigned when an Egress has lost its address.
+const withoutAddress = "there is no address to assign"
+
+// tellsOfAddress reports whether a status still names an address, its holder, or why it has none.
+func tellsOfAddress(eg *v1beta1.Egress) bool {
+	return eg.Status.EgressIP != "" || hasCondition(eg) && assigned(&eg.Status).Message != withoutAddress
 }
 
 // isGone reports whether a node has left the cluster for good.
