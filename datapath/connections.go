@@ -51,7 +51,7 @@ func Outdated(ops []Op) (tuples []Tuple) {
 
 const protoTCP = 6
 
-// Contradicting returns what is to be flushed for ops of Connections whose Old is not known, by the entries that there
+// Contradicting returns what is to be flushed for the ops of Connections that are Unread, by the entries that there
 // are. Wanted tells what is wanted for a key: it is the object of the Store.
 func Contradicting(ops []Op, entries []ConntrackEntry, wanted func(Key) Object) (tuples []Tuple) {
 	asked := map[Key]Connections{}
@@ -76,7 +76,11 @@ func Contradicting(ops []Op, entries []ConntrackEntry, wanted func(Key) Object) 
 		if wanted(to) == nil {
 			to = RestKey(e.Zone)
 		}
-		judge(asked[to], e, t)
+		narrow, anyone := t, e
+		if anyone.OrigSrc = (netip.AddrPort{}); asked[to] != nil && asked[to].Allows(anyone) {
+			narrow.Source = e.OrigSrc.Addr() // only its source can be wrong
+		}
+		judge(asked[to], e, narrow)
 		if e.Zone == 0 {
 			t.Source = e.OrigSrc.Addr()
 			judge(asked[SourceKey(t.Source)], e, t)

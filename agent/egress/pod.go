@@ -49,8 +49,9 @@ func (e *Egress) noteStrict(key string) {
 	}
 	var addresses []netip.Addr
 	for _, s := range v.SandboxesOf.Get(key) {
+		closed := !v.IsOfItsPod(s) && v.mayBeSelected(s.PodNamespace) // see renderOrphan
 		for _, a := range s.IPs {
-			if isSelected(v.routesOf(key, a.Addr().Is6()).flatten(a.Addr().Is6())) {
+			if closed || isSelected(v.routesOf(key, a.Addr().Is6()).flatten(a.Addr().Is6())) {
 				addresses = append(addresses, a.Addr())
 			}
 		}

@@ -177,3 +177,24 @@ func TestSource(t *testing.T) {
 		}
 	}
 }
+
+// Only the entry of a barred source is flushed, not those of other clients of the same backend.
+func TestBarring(t *testing.T) {
+	strict, backend := at("10.10.1.2:4000"), at("10.96.0.51:53")
+	open := dns(t, backend.String())
+	barred := open.Barring([]netip.Addr{strict.Addr()}, []netip.AddrPort{backend})
+	if !barred.BarsMore(open) || !barred.BarsMore(nil) || barred.BarsMore(barred) || open.BarsMore(barred) {
+		t.Error("BarsMore must hold only if a connection is newly barred")
+	}
+	entry := func(from netip.AddrPort) datapath.ConntrackEntry {
+		return datapath.ConntrackEntry{Zone: open.zone, Proto: open.proto, OrigSrc: from, OrigDst: open.to,
+			ReplySrc: backend, ReplyDst: from}
+	}
+	got := datapath.Contradicting([]datapath.Op{{Old: open, New: barred, Unread: true}},
+		[]datapath.ConntrackEntry{entry(at("10.10.1.3:4000")), entry(strict)},
+		func(datapath.Key) datapath.Object { return barred })
+	want := open.leadingTo(backend)
+	if want.Source = strict.Addr(); !reflect.DeepEqual(got, []datapath.Tuple{want}) {
+		t.Errorf("flushed are %v, want %v", got, want)
+	}
+}
