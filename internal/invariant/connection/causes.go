@@ -279,7 +279,9 @@ func (a *Attempt) leftWithFormerAddress() bool {
 }
 
 func (a *Attempt) wasUnrefusedFragment() bool {
-	_, towardsEgress := a.Journey.End.(packet.NoTunnelNeighbour) // the fragments go on like those to any other port
+	end, inTunnel := a.Journey.End.(packet.NoTunnelNeighbour) // the fragments go on like those to any other port
+	towardsEgress := inTunnel && a.Flow.From.Pod != "" &&
+		slices.Contains(a.cluster.View(a.Flow.From.Node).LeavesFor(a.Flow.From.Pod, a.Flow.To).IPs, end.Addr)
 	return a.Flow.Size > 0 && !a.Flow.DF && (a.Journey.EndedInSwitch() || towardsEgress) && a.dial != nil &&
 		a.dial.Answer.Allows(reference.Reject)
 }

@@ -103,11 +103,13 @@ func (c *Checker) forgetMoved(f history.PodFamily, d *departed) {
 	if now == d.leaves && d.life == d.node.Life() {
 		return
 	}
-	d.leaves, d.life = now, d.node.Life()
-	for k := range d.first {
-		d.moved[k] = true
+	for k, first := range d.first {
+		if first.IsValid() || now != d.leaves {
+			d.moved[k] = true
+			delete(d.first, k)
+		}
 	}
-	clear(d.first)
+	d.leaves, d.life = now, d.node.Life()
 }
 
 // forgetMovedOf calls forgetMoved for all Pods of a node, before its agent hears something new.
