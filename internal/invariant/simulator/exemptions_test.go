@@ -76,7 +76,8 @@ func tables() string {
 		fmt.Fprintf(&b, "| %d | `%s` | %s |\n", r.Number, r.Name, r.Says)
 	}
 	b.WriteString("\n## Exemptions\n\nEach name links to a scenario that fails without the exemption. ")
-	b.WriteString("Seeds must still catch the planted bug.\n\n")
+	b.WriteString("The planted bug looks similar, and seeds must still\n" +
+		"catch it, which shows that the exemption is not too wide.\n\n")
 	b.WriteString("| Exemption | Kind | Accepted cause | Invariants | Planted bug |\n|---|---|---|---|---|\n")
 	for _, e := range invariant.Exemptions() {
 		kind, bug := string(e.Kind), ""
