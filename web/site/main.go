@@ -101,7 +101,8 @@ func write(dir string, bugs bool) error {
 	if err != nil {
 		return err
 	}
-	if err := put("js/wasm_exec.js", glue); err != nil {
+	licence, code, _ := bytes.Cut(glue, []byte("\n\n"))
+	if err := put("js/wasm_exec.js", fmt.Appendf(nil, "%s\n%s", licence, unneeded.ReplaceAll(code, nil))); err != nil {
 		return err
 	}
 	program, err := program()

@@ -30,6 +30,7 @@ func joinSegments(module []byte) ([]byte, error) {
 				return nil, err
 			}
 			blankTypeArguments(memory)
+			blankForeignFiles(memory)
 			oneSegmentAtZero := []byte{1, 0, opI32Const, 0, opEnd}
 			body = appendSized(oneSegmentAtZero, memory)
 		}
