@@ -37,7 +37,7 @@ type Egress struct {
 	contradicted bool
 	before       past
 	lastMembers  boundary.MembersEvent
-	// adopted are the addresses that had a mark at the start. They are units until it is given back.
+	// adopted are the addresses that had a mark at the start. They are units until they are first realised.
 	adopted     reads.Mutable[netip.Addr, bool]
 	keepTimers  map[netip.Addr]boundary.Timer
 	pods        map[string]bool // that have, or had, anything of an Egress on the node, until they are gone
@@ -72,8 +72,7 @@ func New(env *tables.Env) *Egress {
 	e.base = concern.New(env, concern.Hooks{Restore: e.restore, Event: e.event, Advance: e.advance, Holds: e.Holds})
 	concern.Bind(e.base, unit.EgressIP, concern.Units[netip.Addr]{
 		Keys: concern.In(v.holders.Keyed, e.adopted.Keyed), Needs: v.EgressSources(), Allocate: e.allocateIP,
-		Render:   v.renderIP,
-		Realised: e.realisedIP, Refused: e.refusedIP,
+		Render: e.renderIP, Realised: e.realisedIP, Refused: e.refusedIP,
 		About: func(ip netip.Addr) []string { return objectsOf(v.holders.Get(ip)) },
 	})
 	concern.Bind(e.base, unit.PodEgress, concern.Units[string]{

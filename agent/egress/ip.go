@@ -43,6 +43,19 @@ func (e *Egress) allocateIP(ip netip.Addr) {
 // rendered reports whether this node has anything to do with an address. No route table is taken for what others have.
 func (v *view) rendered(ip netip.Addr) bool { return v.isOurs(ip) && v.holders.Has(ip) }
 
+// renderIP also stands for the connections of an address that has left while no agent ran, so that they end with the
+// unit. Otherwise they would keep a mark that another address may have by the time theirs returns.
+func (e *Egress) renderIP(l *pipeline.List, ip netip.Addr) datapath.Precedence {
+	if e.adopted.Has(ip) && !e.view.isLocal(ip) {
+		pipeline.Add(l, e.view.connections(ip), nil)
+	}
+	return e.view.renderIP(l, ip)
+}
+
+func (v *view) connections(ip netip.Addr) *conntrack.EgressIP {
+	return &conntrack.EgressIP{IP: ip, EndsTCP: !v.InKernel()}
+}
+
 func (v *view) renderIP(l *pipeline.List, ip netip.Addr) (rank datapath.Precedence) {
 	if !v.rendered(ip) {
 		return rank
@@ -82,7 +95,7 @@ func (v *view) renderIP(l *pipeline.List, ip netip.Addr) (rank datapath.Preceden
 		return rank
 	}
 	p.EgressRules(l, ip, mark)
-	pipeline.Add(l, &conntrack.EgressIP{IP: ip, EndsTCP: !v.InKernel()}, nil)
+	pipeline.Add(l, v.connections(ip), nil)
 	if subnet != nil {
 		p.SubnetRoutes(l, ip, mark, subnet)
 		if slices.ContainsFunc(v.holders.Get(ip), isService) {
@@ -110,6 +123,7 @@ func (v *view) announcement(ip netip.Addr) notice.Announcement {
 }
 
 func (e *Egress) realisedIP(ip netip.Addr) {
+	e.adopted.Delete(ip)
 	switch v := e.view; {
 	case v.isLocal(ip):
 		e.status.refusals.Delete(ip)
@@ -117,7 +131,6 @@ func (e *Egress) realisedIP(ip netip.Addr) {
 		v.marks.free(ip)
 		e.marksSeen = 0
 		v.found.Delete(ip)
-		e.adopted.Delete(ip)
 		if !v.rendered(ip) { // else it only waits for the rules of its Service
 			v.subnets.free(ip)
 			if !v.Addresses.Has(ip) {
