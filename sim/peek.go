@@ -53,8 +53,13 @@ func (w *World) Peek(f func(probe func(Flow) (Result, error))) error {
 	})
 }
 
+// nextPeekPort skips the ports that flows have asked for, because a connection may still have one.
 func (w *World) nextPeekPort() uint16 {
-	w.peekPort = (w.peekPort + 1) % peekPorts
+	for range peekPorts {
+		if w.peekPort = (w.peekPort + 1) % peekPorts; !w.traffic.chosenPorts[peekPortFirst+uint16(w.peekPort)] {
+			break
+		}
+	}
 	return peekPortFirst + uint16(w.peekPort)
 }
 

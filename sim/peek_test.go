@@ -135,3 +135,26 @@ func BenchmarkPeek(b *testing.B) {
 		})
 	}
 }
+
+func TestPeekAvoidsThePortOfAnOpenConnection(t *testing.T) {
+	w := newWorld(t, 1, "n1")
+	x, err := w.AddExternal(ExternalConfig{Name: "ext"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	settle(t, w)
+	flow := Flow{From: w.ExternalSource(x), To: w.Node("n1").v4, Port: 8080, Proto: packet.ProtoTCP}
+	kept := flow
+	kept.SPort = peekPortFirst + 1
+	if _, err := w.Open(kept); err != nil {
+		t.Fatal(err)
+	}
+	err = w.Peek(func(probe func(Flow) (Result, error)) {
+		if r, err := probe(flow); err != nil || r.SPort == kept.SPort {
+			t.Errorf("the probe came from port %d, with error %v", r.SPort, err)
+		}
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
