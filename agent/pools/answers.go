@@ -1,6 +1,7 @@
 package pools
 
 import (
+	"net/netip"
 	"reflect"
 	"slices"
 	"strings"
@@ -109,16 +110,16 @@ func (c *Controller) overlap(name string, p *pool) {
 	c.overlaps[name] = found
 }
 
-// usage writes the numbers of a pool, of which n addresses are used.
-func (c *Controller) usage(p *v1beta1.ExternalIPPool, pl *pool, n int) {
+// usage writes the numbers of a pool, whose used addresses are sorted.
+func (c *Controller) usage(p *v1beta1.ExternalIPPool, pl *pool, used []netip.Addr) {
 	if w := c.writes["pool/"+p.Name]; w != nil {
 		if l, ok := w.latest.(*v1beta1.ExternalIPPool); ok && l.UID == p.UID &&
 			newer(l.ResourceVersion, p.ResourceVersion) {
 			p = l
 		}
 	}
-	total := int(pl.total())
-	addresses := c.addressesOf(p.Name, pl)
+	total, n := int(pl.total()), len(used)
+	addresses := c.addressesOf(p.Name, pl, used)
 	if p.Status.Usage.Total == total && p.Status.Usage.Used == n &&
 		(reflect.DeepEqual(p.Status.Addresses, addresses) || c.dropsAddresses(p)) {
 		return

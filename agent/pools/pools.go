@@ -225,9 +225,9 @@ func (c *Controller) turn() {
 		}
 	}
 	c.noteReleases(used)
-	count := map[string]int{}
-	for _, u := range used {
-		count[u.pool]++
+	usedOf := map[string][]netip.Addr{}
+	for _, ip := range slices.SortedFunc(maps.Keys(used), netip.Addr.Compare) {
+		usedOf[used[ip].pool] = append(usedOf[used[ip].pool], ip)
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.pools)) {
 		if pools[name] != nil {
@@ -235,7 +235,7 @@ func (c *Controller) turn() {
 				c.overlap(name, pools[name])
 			}
 			if !unwritten[name] {
-				c.usage(c.pools[name], pools[name], count[name])
+				c.usage(c.pools[name], pools[name], usedOf[name])
 			}
 		}
 	}

@@ -204,7 +204,7 @@ func (k *claim) annotate(eg *v1beta1.Egress) {
 const mostAllocated = 32
 
 // addressesOf returns status.addresses for a pool.
-func (c *Controller) addressesOf(name string, p *pool) *v1beta1.ExternalIPPoolAddresses {
+func (c *Controller) addressesOf(name string, p *pool, used []netip.Addr) *v1beta1.ExternalIPPoolAddresses {
 	status := &v1beta1.ExternalIPPoolAddresses{}
 	for _, r := range c.released {
 		if r.pool == name && p.contains(r.ip) {
@@ -212,12 +212,11 @@ func (c *Controller) addressesOf(name string, p *pool) *v1beta1.ExternalIPPoolAd
 		}
 	}
 	var spans []span
-	for _, ip := range slices.SortedFunc(maps.Keys(c.used), netip.Addr.Compare) {
-		switch last := len(spans) - 1; {
-		case c.used[ip].pool != name:
-		case last >= 0 && spans[last].last.Next() == ip && p.spanOf(ip) == p.spanOf(spans[last].last):
+	for _, ip := range used {
+		if last := len(spans) - 1; last >= 0 && spans[last].last.Next() == ip &&
+			p.spanOf(ip) == p.spanOf(spans[last].last) {
 			spans[last].last = ip
-		default:
+		} else {
 			spans = append(spans, span{ip, ip})
 		}
 	}
