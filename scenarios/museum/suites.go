@@ -110,7 +110,8 @@ func (c catch) run(ctx context.Context, dir string, bug int) (types.SpecReport, 
 		err = errors.Join(failed, err)
 		return types.SpecReport{}, fmt.Errorf("suite %s wrote no report: %w\n%s", c.suite, err, output)
 	}
-	ran := reports[0].SpecReports.WithState(types.SpecStatePassed | types.SpecStateFailureStates)
+	ran := reports[0].SpecReports.WithLeafNodeType(types.NodeTypeIt).
+		WithState(types.SpecStatePassed | types.SpecStateFailureStates)
 	if len(ran) != 1 {
 		return types.SpecReport{}, fmt.Errorf("suite %s: %d specs match %q, want 1", c.suite, len(ran), c.spec)
 	}
