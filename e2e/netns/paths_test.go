@@ -153,7 +153,11 @@ func (t *testbed) forget(tb testing.TB) {
 	if t.cluster == nil {
 		return
 	}
-	if err := t.cluster.onSwitches("revalidator/purge"); err != nil {
+	purge := func(m *machine) error {
+		_, err := m.ovs.Call("revalidator/purge")
+		return err
+	}
+	if err := t.cluster.onSwitches(purge); err != nil {
 		tb.Fatal(err)
 	}
 }

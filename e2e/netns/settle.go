@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"towtank/agent"
@@ -207,22 +206,6 @@ func unsettled(r shell.Report) string {
 	}
 	slices.Sort(out)
 	return strings.Join(out, "; ")
-}
-
-// revalidated waits until no switch forwards packets by flows that it cached before the last change.
-func (c *cluster) revalidated() error { return c.onSwitches("revalidator/wait") }
-
-// onSwitches sends a command to all switches that run, in parallel.
-func (c *cluster) onSwitches(command string) error {
-	errs := make([]error, len(c.nodes()))
-	var all sync.WaitGroup
-	for i, m := range c.nodes() {
-		if m.isUp() && m.ovs.Running() && !m.waitsForFlows() {
-			all.Go(func() { _, errs[i] = m.ovs.Call(command) })
-		}
-	}
-	all.Wait()
-	return errors.Join(errs...)
 }
 
 // busy returns what the controller has not done, nil if it has no work.

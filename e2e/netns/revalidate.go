@@ -1,0 +1,55 @@
+//go:build linux
+
+package netns
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+)
+
+// revalidated waits until no switch forwards packets by flows that it cached before the last change. That change must
+// be at least settleEvery old.
+func (c *cluster) revalidated() error { return c.onSwitches((*machine).awaitRevalidation) }
+
+// awaitRevalidation waits for a round of the revalidators that began after the last change. Open vSwitch can only wait
+// for the end of the present round, which on a busy machine may have begun before.
+func (m *machine) awaitRevalidation() error {
+	if _, err := m.ovs.Call("revalidator/wait"); err != nil {
+		return err
+	}
+	status, err := m.ovs.Call("upcall/show")
+	if err != nil {
+		return err
+	}
+	took, err := roundDuration(status)
+	if err == nil && took >= settleEvery {
+		_, err = m.ovs.Call("revalidator/wait")
+	}
+	return err
+}
+
+// roundDuration reads the duration of the revalidators' last round from the output of upcall/show.
+func roundDuration(status string) (time.Duration, error) {
+	for line := range strings.Lines(status) {
+		if name, value, _ := strings.Cut(line, ":"); strings.TrimSpace(name) == "dump duration" {
+			return time.ParseDuration(strings.TrimSpace(value))
+		}
+	}
+	return 0, fmt.Errorf("upcall/show has no dump duration: %q", status)
+}
+
+// onSwitches calls f for all nodes whose switch runs, in parallel.
+func (c *cluster) onSwitches(f func(*machine) error) error {
+	errs := make([]error, len(c.nodes()))
+	var all sync.WaitGroup
+	for i, m := range c.nodes() {
+		if m.isUp() && m.ovs.Running() && !m.waitsForFlows() {
+			all.Go(func() { errs[i] = f(m) })
+		}
+	}
+	all.Wait()
+	return errors.Join(errs...)
+}
