@@ -60,8 +60,10 @@ func (p part) append(b []byte, xid, bundle uint32) ([]byte, error) {
 func (ch *channel) applyBundle(ops []datapath.Op, done func([]datapath.OpResult)) {
 	ch.size.Add(uint64(len(ops)))
 	ch.noteGroups(ops, nil)
+	ch.noteCookies(ops, nil)
 	b := &bundle{ch: ch, ops: ops, parts: parts(ops), done: func(results []datapath.OpResult) {
 		ch.noteGroups(ops, results)
+		ch.noteCookies(ops, results)
 		done(results)
 	}}
 	b.first = ch.newBatch(len(b.parts), func(i int, e *openflow.Error) { b.refuse(b.parts[i].op, e) })

@@ -49,6 +49,9 @@ type channel struct {
 	heard   time.Time
 	// groups has the ids of the groups that were dumped or written, and not deleted. It is nil before the first dump.
 	groups map[uint32]bool
+	// cookies are those of the last audit, and of the bundles since. writes grows with each bundle.
+	cookies map[uint64]cookie
+	writes  uint64
 }
 
 // batch is a run of messages of which the switch answers only those that it refuses.
@@ -72,7 +75,7 @@ func dialOpenFlow(ctx context.Context, network, address string, unsolicited func
 	stop := context.AfterFunc(ctx, func() { c.Close() })
 	ch := &channel{c: c, unsolicit: unsolicited, waiting: map[uint32]func(openflow.Message, error){},
 		collecting: map[uint32]func([]byte){}, batches: map[uint32]batch{}, done: make(chan struct{}),
-		heard: time.Now()}
+		cookies: map[uint64]cookie{}, heard: time.Now()}
 	r := bufio.NewReaderSize(c, readBuffer)
 	err = ch.handshake(r)
 	if !stop() {

@@ -25,24 +25,38 @@ type Tables struct {
 // by the last bits of their cookies. It searches all flows for each request, which limits their number.
 const flowsPerRequest, mostRequests = 2000, 64
 
-// No request selects some groups. So if the switch has more than fewGroups, a dump asks for those that the connection
-// knows by their ids, groupsAtOnce at a time. It then misses a group that somebody else has added, unless a flow uses
-// it.
-const fewGroups, groupsAtOnce = 1000, 100
+// No request selects some groups. So if the switch has more than fewGroups, an audit asks for those that the
+// connection knows by their ids, groupsAtOnce at a time. It then misses a group that somebody else has added, unless a
+// flow uses it.
+const fewGroups, groupsAtOnce = 1000, 50
 
 // request appends a multipart request.
 type request = func(b []byte, xid uint32) []byte
 
-// dumpTables reads all flows, groups and meters. Messages that are sent meanwhile wait for one request at most, unless
-// the dump has to find all groups.
-func (ch *channel) dumpTables(allGroups bool, done func(Tables, error)) {
-	go func() { done(ch.readTables(allGroups)) }()
+// dumpTables reads all flows, groups and meters.
+func (ch *channel) dumpTables(done func(Tables, error)) {
+	go func() { done(ch.readTables(false, nil)) }()
 }
 
-func (ch *channel) readTables(allGroups bool) (t Tables, err error) {
-	rounds := [][]request{{openflow.AppendMeterConfigRequest}}
+// auditTables is dumpTables in short requests, which delay other messages less. It may leave out our flows in the
+// tables of learned flows.
+func (ch *channel) auditTables(learned []uint8, done func(Tables, error)) {
+	go func() { done(ch.readTables(true, learned)) }()
+}
+
+func (ch *channel) readTables(audit bool, learned []uint8) (t Tables, err error) {
+	ch.mu.Lock()
+	began := ch.writes
+	ch.mu.Unlock()
 	parts := min(uint64(1)<<bits.Len64(ch.size.Load()/flowsPerRequest), mostRequests)
-	for cookie := range parts {
+	rounds := [][]request{{openflow.AppendMeterConfigRequest}}
+	var complete bool
+	if audit && parts > 1 {
+		if complete, err = ch.readByCookies(&t, learned); err != nil {
+			return Tables{}, err
+		}
+	}
+	for cookie := uint64(0); cookie < parts && !complete; cookie++ {
 		rounds = append(rounds, []request{func(b []byte, xid uint32) []byte {
 			return openflow.AppendCookieDumpRequest(b, xid, cookie, parts-1)
 		}})
@@ -51,9 +65,12 @@ func (ch *channel) readTables(allGroups bool) (t Tables, err error) {
 		return Tables{}, err
 	}
 	ch.size.Store(uint64(len(t.Flows)))
+	if audit {
+		ch.setCookies(t.Flows, learned, began)
+	}
 	known := ch.knownGroups(t.Flows)
 	rounds = [][]request{{openflow.AppendGroupDescRequest}}
-	if len(known) > fewGroups && !allGroups {
+	if len(known) > fewGroups && audit {
 		var requests []request
 		for _, id := range known {
 			requests = append(requests, func(b []byte, xid uint32) []byte {
@@ -72,18 +89,26 @@ func (ch *channel) readTables(allGroups bool) (t Tables, err error) {
 // readInto adds the replies to requests. Those of one round are sent together.
 func (ch *channel) readInto(t *Tables, rounds [][]request) error {
 	for _, requests := range rounds {
-		replies, err := ch.multipart(requests...)
-		if err != nil {
+		if err := ch.exchange(requests, func(_ []byte, m openflow.Message) { t.add(m) }); err != nil {
 			return err
 		}
-		for _, raw := range replies {
-			_, m, err := openflow.Decode(raw)
-			if err != nil {
-				ch.close(err) // what follows cannot be trusted
-				return err
-			}
-			t.add(m)
+	}
+	return nil
+}
+
+// exchange sends requests together, and visits the messages of their replies.
+func (ch *channel) exchange(requests []request, visit func(raw []byte, m openflow.Message)) error {
+	replies, err := ch.multipart(requests...)
+	if err != nil {
+		return err
+	}
+	for _, raw := range replies {
+		_, m, err := openflow.Decode(raw)
+		if err != nil {
+			ch.close(err) // what follows cannot be trusted
+			return err
 		}
+		visit(raw, m)
 	}
 	return nil
 }

@@ -250,7 +250,7 @@ func (s *Switch) resume() error {
 		return err
 	}
 	answer := make(chan error, 1)
-	of.dumpTables(true, func(t Tables, err error) {
+	of.dumpTables(func(t Tables, err error) {
 		if err == nil {
 			s.disconnected(datapath.DisconnectEvent{Connected: true, Restarted: !hasOurFlows(t)})
 		}
@@ -352,7 +352,7 @@ func (s *Switch) Dump(done func([]datapath.Object, error)) {
 		s.cfg.Post(func() { done(nil, err) })
 		return
 	}
-	of.dumpTables(false, func(t Tables, err error) {
+	of.auditTables(s.cfg.LearnedTables, func(t Tables, err error) {
 		if err != nil {
 			s.cfg.Post(func() { done(nil, err) })
 			return
@@ -399,7 +399,7 @@ func (s *Switch) DumpAll(done func(Tables, []*ovsdb.Port, error)) {
 		s.cfg.Post(func() { done(Tables{}, nil, err) })
 		return
 	}
-	of.dumpTables(true, func(t Tables, err error) {
+	of.dumpTables(func(t Tables, err error) {
 		ports := db.Ports()
 		s.cfg.Post(func() { done(t, ports, err) })
 	})

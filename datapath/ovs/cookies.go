@@ -1,0 +1,144 @@
+package ovs
+
+import (
+	"encoding/binary"
+	"maps"
+	"math"
+	"slices"
+
+	"towtank/datapath"
+	"towtank/datapath/openflow"
+)
+
+// Open vSwitch has an index for whole cookies, so a request for one needs no search. A round has about flowsAtOnce
+// flows, and each request counts as one more.
+const flowsAtOnce = 200
+
+// cookie is what a connection knows about the flows with one cookie.
+type cookie struct {
+	flows int // about how many there are
+	// written is the value of channel.writes when a bundle last had one of them.
+	written uint64
+}
+
+// readByCookies adds the flows with the cookies that the connection knows, except learned ones. It adds nothing and
+// reports false if the switch has other flows too, or if too many have changed meanwhile.
+func (ch *channel) readByCookies(t *Tables, learned []uint8) (complete bool, err error) {
+	found := map[uint64][]openflow.FlowEntry{}
+	var total int
+	read := func(cookies []uint64, more ...request) error {
+		var requests []request
+		for _, c := range cookies {
+			delete(found, c)
+			requests = append(requests, func(b []byte, xid uint32) []byte {
+				return openflow.AppendCookieDumpRequest(b, xid, c, math.MaxUint64)
+			})
+		}
+		return ch.exchange(append(requests, more...), func(raw []byte, m openflow.Message) {
+			stats, _ := m.(openflow.FlowStats)
+			for _, f := range stats.Flows {
+				found[f.Cookie] = append(found[f.Cookie], f)
+			}
+			total += flowsInTables(raw, learned)
+		})
+	}
+	rounds, began := ch.cookieRounds(0)
+	for _, cookies := range rounds {
+		if err := read(cookies); err != nil {
+			return false, err
+		}
+	}
+	// What was written meanwhile is read again, together with the count.
+	if rounds, _ = ch.cookieRounds(began + 1); len(rounds) > 1 {
+		return false, nil
+	}
+	if err := read(slices.Concat(rounds...), appendTableStatsRequest); err != nil {
+		return false, err
+	}
+	var all []openflow.FlowEntry
+	for _, c := range slices.Sorted(maps.Keys(found)) {
+		for _, f := range found[c] {
+			if all = append(all, f); f.Flow == nil || !slices.Contains(learned, f.Flow.Table()) {
+				total--
+			}
+		}
+	}
+	if total == 0 {
+		t.add(openflow.FlowStats{Flows: all})
+	}
+	return total == 0, nil
+}
+
+// cookieRounds returns the cookies that were written at or after a value of ch.writes, and its present value.
+func (ch *channel) cookieRounds(since uint64) (rounds [][]uint64, now uint64) {
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	size := flowsAtOnce
+	for value, c := range ch.cookies {
+		if c.written < since {
+			continue
+		}
+		if size += 1 + c.flows; size > flowsAtOnce {
+			rounds, size = append(rounds, nil), 1+c.flows
+		}
+		rounds[len(rounds)-1] = append(rounds[len(rounds)-1], value)
+	}
+	return rounds, ch.writes
+}
+
+// noteCookies is called before a bundle is sent, and again with its results.
+func (ch *channel) noteCookies(ops []datapath.Op, results []datapath.OpResult) {
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	ch.writes++
+	note := func(o datapath.Object, change int) {
+		if f, is := o.(*openflow.Flow); is {
+			if results != nil {
+				change = 0
+			}
+			ch.cookies[f.Cookie()] = cookie{max(ch.cookies[f.Cookie()].flows+change, 0), ch.writes}
+		}
+	}
+	for _, op := range ops {
+		note(op.New, 1)
+		note(op.Old, -1)
+	}
+}
+
+// setCookies replaces the known cookies with those of a dump. It keeps those that were written after the dump began.
+func (ch *channel) setCookies(flows []*openflow.Flow, learned []uint8, began uint64) {
+	counts := map[uint64]int{}
+	for _, f := range flows {
+		if !openflow.OurCookie(f.Cookie()) || !slices.Contains(learned, f.Table()) {
+			counts[f.Cookie()]++
+		}
+	}
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	maps.DeleteFunc(ch.cookies, func(value uint64, c cookie) bool { return counts[value] == 0 && c.written <= began })
+	for value, n := range counts {
+		ch.cookies[value] = cookie{n, ch.cookies[value].written}
+	}
+}
+
+// multipartTableStats is OFPMP_TABLE_STATS of OpenFlow 1.5, section 7.3.5.
+const multipartTableStats = 3
+
+func appendTableStatsRequest(b []byte, xid uint32) []byte {
+	b = append(b, openflow.Version, byte(openflow.TypeMultipartRequest), 0, 16)
+	return append(binary.BigEndian.AppendUint32(b, xid), 0, multipartTableStats, 0, 0, 0, 0, 0, 0)
+}
+
+// flowsInTables returns the number of flows in a reply to that request, without some tables. Other replies have none.
+func flowsInTables(reply []byte, except []uint8) (n int) {
+	const headerSize, entrySize = 16, 24
+	if len(reply) < headerSize || binary.BigEndian.Uint16(reply[8:]) != multipartTableStats {
+		return 0
+	}
+	for entry := range slices.Chunk(reply[headerSize:], entrySize) {
+		if len(entry) == entrySize && !slices.Contains(except, entry[0]) {
+			n += int(binary.BigEndian.Uint32(entry[4:]))
+		}
+	}
+	return n
+}

@@ -1,0 +1,45 @@
+package ovs_test
+
+import (
+	"fmt"
+	"testing"
+
+	. "github.com/onsi/gomega"
+
+	"towtank/datapath"
+	"towtank/datapath/ovs"
+)
+
+func TestAuditOfALargeSwitch(t *testing.T) {
+	g, l := NewWithT(t), start(t)
+	numbered := func(table, n int) datapath.Object {
+		return flow(t, fmt.Sprintf("cookie=0x1%014x,table=%d,priority=%d,actions=drop", n/4, table, n))
+	}
+	var all []datapath.Object
+	for n := range 5000 {
+		all = append(all, numbered(n%3, n))
+	}
+	l.done(datapath.StageBundle, put(all...)...)
+	g.Expect(l.CookiesSuffice()).To(BeTrue())
+	written := l.dump()
+	g.Expect(written).To(HaveLen(len(all)))
+
+	other := *l
+	var err error
+	other.Switch, err = ovs.Connect(l.cfg)
+	g.Expect(err).NotTo(HaveOccurred())
+	defer other.Close()
+	other.done(datapath.StageBundle, put(numbered(200, 9000))...)
+	g.Expect(l.CookiesSuffice()).To(BeTrue(), "learned flows are no reason to search")
+	g.Expect(l.dump()).To(Equal(written))
+
+	// The number of flows stays the same, and the new one has a cookie that the first connection has never seen.
+	added, deleted := numbered(1, 6000), all[1]
+	other.done(datapath.StageBundle, datapath.Op{New: added}, datapath.Op{Old: deleted})
+	g.Expect(l.CookiesSuffice()).To(BeFalse())
+	for range 2 {
+		g.Expect(l.dump()).To(And(HaveLen(len(all)), ContainElement("flow "+added.String()),
+			Not(ContainElement("flow "+deleted.String()))))
+		g.Expect(l.CookiesSuffice()).To(BeTrue())
+	}
+}
