@@ -268,6 +268,8 @@ func deaths(t *testing.T, m *moving) {
 func BenchmarkHandover(b *testing.B) {
 	m := newMoving(b, "encap")
 	m.Expect(space.Sysctl("net/netfilter/nf_conntrack_max", "1000000")).To(Succeed())
+	// The nodes share the guest's hash table, whose size follows its small memory.
+	m.Expect(space.Sysctl("net/netfilter/nf_conntrack_buckets", "262144")).To(Succeed())
 	for _, node := range m.c.nodes() {
 		m.do("host %s : sysctl -w net.netfilter.nf_conntrack_udp_timeout=3600", node.name)
 	}
@@ -304,7 +306,8 @@ func BenchmarkHandover(b *testing.B) {
 				_, _ = from.WriteToUDPAddrPort([]byte{1}, netip.AddrPortFrom(server, port)) // counted below
 			}
 		}
-		full, pauseWhenFull := move()
+		var full, pauseWhenFull time.Duration
+		profileIfAsked(b, "the move", func() { full, pauseWhenFull = move() })
 		holder, _ := m.holders()
 		count, err := m.c.machine(holder).netns().Run("sysctl", "-n", "net.netfilter.nf_conntrack_count")
 		m.Expect(err).NotTo(HaveOccurred())

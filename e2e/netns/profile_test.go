@@ -4,10 +4,13 @@ package netns
 
 import (
 	"cmp"
+	"debug/elf"
+	"debug/gosym"
 	"encoding/binary"
 	"fmt"
 	"maps"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,16 +20,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// profile logs the kernel functions in which the first processor spends its time while a function runs. It samples
-// with the kernel's cpu-clock, which in a guest counts instructions. Guests have no perf program.
+// profileIfAsked calls run, under profile if TOWTANK_PROFILE is set.
+func profileIfAsked(tb testing.TB, name string, run func()) {
+	if os.Getenv("TOWTANK_PROFILE") == "" {
+		run()
+	} else {
+		profile(tb, name, run)
+	}
+}
+
+// profile logs the functions in which the first processor spends its time while run runs. It samples with the kernel's
+// cpu-clock, which in a guest counts instructions. Guests have no perf program.
 func profile(tb testing.TB, name string, run func()) {
 	const (
 		periodNanoseconds = 100_000
-		pages             = 512 // 131,072 samples
-		shown             = 25
+		pages             = 1024 // 174,762 samples
+		shown             = 40
 	)
 	attr := unix.PerfEventAttr{Type: unix.PERF_TYPE_SOFTWARE, Config: unix.PERF_COUNT_SW_CPU_CLOCK,
-		Sample: periodNanoseconds, Sample_type: unix.PERF_SAMPLE_IP}
+		Sample: periodNanoseconds, Sample_type: unix.PERF_SAMPLE_IP | unix.PERF_SAMPLE_TID}
 	attr.Size = uint32(unsafe.Sizeof(attr))
 	fd, err := unix.PerfEventOpen(&attr, -1, 0, -1, unix.PERF_FLAG_FD_CLOEXEC)
 	if err != nil {
@@ -43,11 +55,19 @@ func profile(tb testing.TB, name string, run func()) {
 		tb.Fatal(err)
 	}
 
-	symbols, samples, total := kernelSymbols(tb), map[string]int{}, 0
+	kernel, programs, samples, total := kernelSymbols(tb), map[uint32]symbolTable{}, map[string]int{}, 0
 	written := (*unix.PerfEventMmapPage)(unsafe.Pointer(&ring[0])).Data_head
 	for records := ring[os.Getpagesize():][:written]; len(records) > 0; {
 		if binary.NativeEndian.Uint32(records) == unix.PERF_RECORD_SAMPLE {
-			samples[symbols.at(binary.NativeEndian.Uint64(records[8:]))]++
+			address, pid := binary.NativeEndian.Uint64(records[8:]), binary.NativeEndian.Uint32(records[16:])
+			symbols := kernel
+			if address < kernel[0].address {
+				if programs[pid] == nil {
+					programs[pid] = programSymbols(pid)
+				}
+				symbols = programs[pid]
+			}
+			samples[symbols.at(address)]++
 			total++
 		}
 		records = records[binary.NativeEndian.Uint16(records[6:]):]
@@ -68,7 +88,7 @@ func profile(tb testing.TB, name string, run func()) {
 
 type symbol struct {
 	address uint64
-	name    string // followed by its module in brackets, if it has one
+	name    string // followed by its module or process in brackets, if it has one
 }
 
 type symbolTable []symbol
@@ -84,14 +104,44 @@ func kernelSymbols(tb testing.TB) (table symbolTable) {
 			table = append(table, symbol{address, strings.Join(fields[2:], " ")})
 		}
 	}
-	slices.SortFunc(table, func(a, b symbol) int { return cmp.Compare(a.address, b.address) })
-	return table
+	return table.sorted()
+}
+
+// programSymbols returns the functions of a process. A program that is not written in Go counts as one function.
+func programSymbols(pid uint32) symbolTable {
+	path, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", pid)) // the process may have ended
+	process := fmt.Sprintf(" [%s:%d]", filepath.Base(path), pid)
+	table := symbolTable{{0, "(userspace)" + process}}
+	program, err := elf.Open(path)
+	if err != nil {
+		return table
+	}
+	defer program.Close()
+	section := program.Section(".gopclntab")
+	if section == nil {
+		return table
+	}
+	data, err := section.Data()
+	if err != nil {
+		return table
+	}
+	symbols, err := gosym.NewTable(nil, gosym.NewLineTable(data, program.Section(".text").Addr))
+	if err != nil {
+		return table
+	}
+	for _, f := range symbols.Funcs {
+		name, _, _ := strings.Cut(f.Name, "[") // without type arguments
+		table = append(table, symbol{f.Entry, name + process})
+	}
+	return table.sorted()
+}
+
+func (t symbolTable) sorted() symbolTable {
+	slices.SortFunc(t, func(a, b symbol) int { return cmp.Compare(a.address, b.address) })
+	return t
 }
 
 func (t symbolTable) at(address uint64) string {
 	i, _ := slices.BinarySearchFunc(t, address+1, func(s symbol, a uint64) int { return cmp.Compare(s.address, a) })
-	if i == 0 {
-		return "(userspace)"
-	}
 	return t[i-1].name
 }

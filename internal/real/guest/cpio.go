@@ -80,7 +80,8 @@ func (a *archive) tree(name, from string, keep func(name string) bool) {
 	}
 }
 
-// file writes a regular file. A program goes without what only a debugger reads: a third of one of ours.
+// file writes a regular file. A program goes without what only a debugger reads: a third of one of ours. A profile
+// needs that part.
 func (a *archive) file(name, from string) error {
 	f, err := os.Open(from)
 	if err != nil {
@@ -92,7 +93,8 @@ func (a *archive) file(name, from string) error {
 		return err
 	}
 	size := info.Size()
-	if program, err := elf.NewFile(f); err == nil && program.Type == elf.ET_EXEC {
+	program, err := elf.NewFile(f)
+	if err == nil && program.Type == elf.ET_EXEC && os.Getenv("TOWTANK_PROFILE") == "" {
 		size = 0
 		for _, p := range program.Progs {
 			size = max(size, int64(p.Off+p.Filesz))
