@@ -3,6 +3,8 @@ package shell
 import (
 	"bytes"
 	"encoding/gob"
+	"errors"
+	"slices"
 
 	"github.com/hashicorp/memberlist"
 
@@ -10,7 +12,8 @@ import (
 )
 
 // handoverPrefix begins a message of memberlist that carries a boundary.Handover, which follows in gob's encoding.
-// memberlist encrypts it with the gossip key, and limits it to 20 MB.
+// memberlist encrypts it with the gossip key, and limits it to 20 MB. gob is slow, so the connections of an answer with
+// an Attempt come packed after the rest. Older agents never ask for such an answer.
 const handoverPrefix = "handover "
 
 // handoversAtOnce limits the TCP connections of a node that asks all members.
@@ -31,11 +34,10 @@ func (m *Members) SendHandover(node string, h boundary.Handover) {
 	go func() {
 		m.handing <- struct{}{}
 		defer func() { <-m.handing }()
-		b := bytes.NewBufferString(handoverPrefix)
-		err := gob.NewEncoder(b).Encode(h)
+		b, err := encodeHandover(h)
 		if err == nil {
 			to := &memberlist.Node{Name: node, Addr: addr.AsSlice(), Port: m.cfg.Bind.Port()}
-			err = m.list.SendReliable(to, b.Bytes())
+			err = m.list.SendReliable(to, b)
 		}
 		if err != nil {
 			m.log.Error(err, "A message about the connections of Egress IPs was not sent", "peer", node)
@@ -45,9 +47,31 @@ func (m *Members) SendHandover(node string, h boundary.Handover) {
 
 // receiveHandover posts a message of a member.
 func (m *Members) receiveHandover(data []byte) {
-	var h boundary.Handover
-	err := gob.NewDecoder(bytes.NewReader(data)).Decode(&h)
-	if err == nil && len(h.Connections) <= boundary.MaxHandoverConnections && m.isMember(h.From) {
+	if h, err := decodeHandover(data); err == nil && m.isMember(h.From) {
 		m.q.Post(func() { m.handle(h) })
 	}
+}
+
+func isPacked(h boundary.Handover) bool { return h.Step == boundary.Answer && h.Attempt != 0 }
+
+func encodeHandover(h boundary.Handover) ([]byte, error) {
+	var packed []boundary.EgressConnection
+	if isPacked(h) {
+		packed, h.Connections = h.Connections, nil
+	}
+	b := bytes.NewBufferString(handoverPrefix)
+	err := gob.NewEncoder(b).Encode(h)
+	return pack(slices.Grow(b.Bytes(), len(packed)*packedSize(4)), packed), err
+}
+
+func decodeHandover(data []byte) (h boundary.Handover, err error) {
+	b := bytes.NewBuffer(data)
+	switch err = gob.NewDecoder(b).Decode(&h); {
+	case err != nil:
+	case isPacked(h):
+		h.Connections, err = unpack(b.Bytes())
+	case len(h.Connections) > boundary.MaxHandoverConnections:
+		err = errors.New("the list of connections is too long")
+	}
+	return h, err
 }

@@ -5,6 +5,7 @@ package linux
 import (
 	"encoding/binary"
 	"errors"
+	"iter"
 	"net/netip"
 
 	"github.com/vishvananda/netlink/nl"
@@ -49,38 +50,65 @@ func deleteEntry(family int, attrs []byte) error {
 }
 
 func entryOf(attrs []byte) (e datapath.ConntrackEntry) {
-	e.Proto, e.OrigSrc, e.OrigDst = tupleOf(attribute(attrs, nl.CTA_TUPLE_ORIG))
-	_, e.ReplySrc, e.ReplyDst = tupleOf(attribute(attrs, nl.CTA_TUPLE_REPLY))
-	e.Zone, e.Mark = uint16(number(attribute(attrs, nl.CTA_ZONE))), number(attribute(attrs, nl.CTA_MARK))
+	for kind, value := range eachAttribute(attrs) {
+		switch kind {
+		case nl.CTA_TUPLE_ORIG:
+			e.Proto, e.OrigSrc, e.OrigDst = tupleOf(value)
+		case nl.CTA_TUPLE_REPLY:
+			_, e.ReplySrc, e.ReplyDst = tupleOf(value)
+		case nl.CTA_ZONE:
+			e.Zone = uint16(number(value))
+		case nl.CTA_MARK:
+			e.Mark = number(value)
+		}
+	}
 	return e
 }
 
 func tupleOf(attrs []byte) (proto uint8, src, dst netip.AddrPort) {
-	ip, l4 := attribute(attrs, nl.CTA_TUPLE_IP), attribute(attrs, nl.CTA_TUPLE_PROTO)
-	end := func(v4, v6, port uint16) netip.AddrPort {
-		a := attribute(ip, v4)
-		if a == nil {
-			a = attribute(ip, v6)
+	var from, to netip.Addr
+	for kind, value := range eachAttribute(attribute(attrs, nl.CTA_TUPLE_IP)) {
+		switch kind {
+		case nl.CTA_IP_V4_SRC, nl.CTA_IP_V6_SRC:
+			from = addrOf(value)
+		case nl.CTA_IP_V4_DST, nl.CTA_IP_V6_DST:
+			to = addrOf(value)
 		}
-		return netip.AddrPortFrom(addrOf(a), uint16(number(attribute(l4, port))))
 	}
-	return uint8(number(attribute(l4, nl.CTA_PROTO_NUM))),
-		end(nl.CTA_IP_V4_SRC, nl.CTA_IP_V6_SRC, nl.CTA_PROTO_SRC_PORT),
-		end(nl.CTA_IP_V4_DST, nl.CTA_IP_V6_DST, nl.CTA_PROTO_DST_PORT)
+	var fromPort, toPort uint32
+	for kind, value := range eachAttribute(attribute(attrs, nl.CTA_TUPLE_PROTO)) {
+		switch kind {
+		case nl.CTA_PROTO_NUM:
+			proto = uint8(number(value))
+		case nl.CTA_PROTO_SRC_PORT:
+			fromPort = number(value)
+		case nl.CTA_PROTO_DST_PORT:
+			toPort = number(value)
+		}
+	}
+	return proto, netip.AddrPortFrom(from, uint16(fromPort)), netip.AddrPortFrom(to, uint16(toPort))
 }
 
-// attribute returns the value of one attribute, nil if there is none. It allocates nothing: a table may have a million
-// entries.
+// eachAttribute yields the kinds and values of attributes. It allocates nothing: a table may have a million entries.
+func eachAttribute(attrs []byte) iter.Seq2[uint16, []byte] {
+	return func(yield func(uint16, []byte) bool) {
+		for rest := attrs; len(rest) >= unix.SizeofNlAttr; {
+			length, kind := int(binary.NativeEndian.Uint16(rest)), binary.NativeEndian.Uint16(rest[2:])
+			if length < unix.SizeofNlAttr || length > len(rest) ||
+				!yield(kind&nl.NLA_TYPE_MASK, rest[unix.SizeofNlAttr:length]) {
+				return
+			}
+			rest = rest[min((length+3)&^3, len(rest)):]
+		}
+	}
+}
+
+// attribute returns the value of one attribute, nil if there is none.
 func attribute(attrs []byte, kind uint16) []byte {
-	for len(attrs) >= unix.SizeofNlAttr {
-		length := int(binary.NativeEndian.Uint16(attrs))
-		if length < unix.SizeofNlAttr || length > len(attrs) {
-			break
+	for k, value := range eachAttribute(attrs) {
+		if k == kind {
+			return value
 		}
-		if binary.NativeEndian.Uint16(attrs[2:])&nl.NLA_TYPE_MASK == kind {
-			return attrs[unix.SizeofNlAttr:length]
-		}
-		attrs = attrs[min((length+3)&^3, len(attrs)):]
 	}
 	return nil
 }

@@ -52,15 +52,14 @@ const filteredMost = 4
 func (h *Host) OpenConnectionsAs(as []netip.Addr, done func([]datapath.OpenConnection, error)) {
 	var list []datapath.OpenConnection
 	add := func(e datapath.ConntrackEntry, attrs []byte) {
-		tcp := attribute(attribute(attrs, nl.CTA_PROTOINFO), nl.CTA_PROTOINFO_TCP)
-		state := number(attribute(tcp, nl.CTA_PROTOINFO_TCP_STATE))
-		ended := state == nl.TCP_CONNTRACK_TIME_WAIT || state == nl.TCP_CONNTRACK_CLOSE
-		if e.Proto == unix.IPPROTO_UDP || e.Proto == unix.IPPROTO_TCP && !ended {
-			list = append(list, datapath.OpenConnection{
-				ConntrackEntry: e, Replied: number(attribute(attrs, nl.CTA_STATUS))&statusReplied != 0,
-				Closing: state >= nl.TCP_CONNTRACK_FIN_WAIT, Seconds: number(attribute(attrs, nl.CTA_TIMEOUT)),
-			})
+		c, open := openConnectionOf(e, attrs)
+		if !open {
+			return
 		}
+		if len(list) == cap(list) { // append would grow a long list by only a quarter
+			list = slices.Grow(list, len(list))
+		}
+		list = append(list, c)
 	}
 	h.aside(func() error {
 		// Some kernels invert the filter for IPv6 addresses.
@@ -74,6 +73,24 @@ func (h *Host) OpenConnectionsAs(as []netip.Addr, done func([]datapath.OpenConne
 		}
 		return nil
 	}, func(err error) { done(list, err) })
+}
+
+// openConnectionOf reports false unless an entry is of UDP, or of a TCP connection that has not ended.
+func openConnectionOf(e datapath.ConntrackEntry, attrs []byte) (c datapath.OpenConnection, open bool) {
+	var state uint32
+	for kind, value := range eachAttribute(attrs) {
+		switch kind {
+		case nl.CTA_PROTOINFO:
+			state = number(attribute(attribute(value, nl.CTA_PROTOINFO_TCP), nl.CTA_PROTOINFO_TCP_STATE))
+		case nl.CTA_STATUS:
+			c.Replied = number(value)&statusReplied != 0
+		case nl.CTA_TIMEOUT:
+			c.Seconds = number(value)
+		}
+	}
+	c.ConntrackEntry, c.Closing = e, state >= nl.TCP_CONNTRACK_FIN_WAIT
+	ended := state == nl.TCP_CONNTRACK_TIME_WAIT || state == nl.TCP_CONNTRACK_CLOSE
+	return c, e.Proto == unix.IPPROTO_UDP || e.Proto == unix.IPPROTO_TCP && !ended
 }
 
 // eachEntryAs is eachEntry for the entries whose replies go to an address. Kernels before 5.8 ignore the filter.

@@ -1,6 +1,7 @@
 package handover
 
 import (
+	"encoding/binary"
 	"net/netip"
 	"slices"
 	"time"
@@ -165,15 +166,15 @@ func leavingAs(ips []netip.Addr, all []datapath.OpenConnection) []boundary.Egres
 // were about to expire and have been used since. No two of them share a tuple, so they can be restored in any order.
 func changes(before, now []boundary.EgressConnection) []boundary.EgressConnection {
 	if len(before) == 0 {
-		return slices.Clone(now)
+		return now
 	}
-	at, stays := make(map[wire]int, len(before)), make([]bool, len(before))
-	for i, c := range before {
-		at[wire{c.Proto, c.As, c.Server}] = i
+	at, stays := make(map[[37]byte]int, len(before)), make([]bool, len(before))
+	for i := range before {
+		at[wireBytes(&before[i])] = i
 	}
 	var gone, changed []boundary.EgressConnection
 	for _, c := range now {
-		if i, known := at[wire{c.Proto, c.As, c.Server}]; known {
+		if i, known := at[wireBytes(&c)]; known {
 			stays[i] = true
 			b := before[i]
 			if b.Pod == c.Pod && b.Replied == c.Replied && b.Closing == c.Closing && b.Seconds >= c.Seconds/2 {
@@ -192,6 +193,14 @@ func changes(before, now []boundary.EgressConnection) []boundary.EgressConnectio
 		}
 	}
 	return append(gone, changed...)
+}
+
+// wireBytes is a connection's wire without pointers, which is several times faster as the key of a large map.
+func wireBytes(c *boundary.EgressConnection) (b [37]byte) {
+	*(*[16]byte)(b[:]), *(*[16]byte)(b[16:]) = c.As.Addr().As16(), c.Server.Addr().As16()
+	binary.BigEndian.PutUint32(b[32:], uint32(c.As.Port())<<16|uint32(c.Server.Port()))
+	b[36] = c.Proto
+	return b
 }
 
 // answerForPods sends the connections of this node's Pods that leave with some addresses. An agent that does not know

@@ -114,7 +114,12 @@ func (h *Handovers) enter(m *move, phase Phase) {
 		return
 	}
 	r.timeout = h.env.Clock.AfterFunc(phaseTimeout, boundary.Work, func() {
-		if m.round == r {
+		switch {
+		case m.round != r:
+		case phase == Copying && r.restoring > 0 && len(r.awaited) == 0:
+			// The whole answer is being written. Recovering would replace its ports with guesses.
+			h.enter(m, Completing)
+		default:
 			h.giveUp(m)
 		}
 	})
@@ -189,7 +194,7 @@ func (h *Handovers) restore(answer boundary.Handover) {
 	if r.awaited[answer.From][answer.Part] = true; len(r.awaited[answer.From]) >= answer.Parts {
 		delete(r.awaited, answer.From)
 	}
-	list := slices.DeleteFunc(answer.Connections, func(c boundary.EgressConnection) bool { return !h.accepts(m, c) })
+	list := h.accepted(m, answer.Connections)
 	var wake []string
 	if m.phase == Recovering && len(list) > 0 {
 		list, wake = r.settleClashes(list, answer.From)
@@ -254,13 +259,29 @@ func (h *Handovers) write(list []boundary.EgressConnection, done func(error)) {
 	}
 }
 
-// accepts reports whether a connection leads from a Pod to the outside, with one of the addresses that move. Any other
+// accepted keeps the connections that lead from a Pod to the outside, with one of the addresses that move. Any other
 // entry could let packets pass a policy.
-func (h *Handovers) accepts(m *move, c boundary.EgressConnection) bool {
-	pod, server, as := c.Pod.Addr(), c.Server.Addr(), c.As.Addr()
-	return (c.Proto == openflow.ProtoTCP || c.Proto == openflow.ProtoUDP) && slices.Contains(m.ips, as) &&
-		pod.BitLen() == as.BitLen() && server.BitLen() == as.BitLen() &&
-		h.isPod(pod) && !h.isPod(server) && !h.view.Addresses.Has(server)
+func (h *Handovers) accepted(m *move, list []boundary.EgressConnection) []boundary.EgressConnection {
+	isPod := remembered(h.isPod)
+	isOutside := remembered(func(a netip.Addr) bool { return !h.isPod(a) && !h.view.Addresses.Has(a) })
+	return slices.DeleteFunc(list, func(c boundary.EgressConnection) bool {
+		pod, server, as := c.Pod.Addr(), c.Server.Addr(), c.As.Addr()
+		return c.Proto != openflow.ProtoTCP && c.Proto != openflow.ProtoUDP || !slices.Contains(m.ips, as) ||
+			pod.BitLen() != as.BitLen() || server.BitLen() != as.BitLen() || !isPod(pod) || !isOutside(server)
+	})
+}
+
+// remembered returns a function that calls test once for each address. Many connections have the same ends.
+func remembered(test func(netip.Addr) bool) func(netip.Addr) bool {
+	results := map[netip.Addr]bool{}
+	return func(a netip.Addr) bool {
+		result, known := results[a]
+		if !known {
+			result = test(a)
+			results[a] = result
+		}
+		return result
+	}
 }
 
 func (h *Handovers) entriesOf(list []boundary.EgressConnection) []datapath.OpenConnection {

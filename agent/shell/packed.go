@@ -1,0 +1,66 @@
+package shell
+
+import (
+	"encoding/binary"
+	"errors"
+	"net/netip"
+
+	"towtank/agent/boundary"
+)
+
+// A packed connection has a byte of these flags, the protocol, the seconds, and then the addresses and ports of Pod,
+// Server and As. Numbers are in network byte order.
+const (
+	packedReplied = 1 << iota
+	packedClosing
+	packedIPv6
+)
+
+// packedSize returns the size of a packed connection.
+func packedSize(addressSize int) int { return 6 + 3*(addressSize+2) }
+
+// pack appends connections. The addresses of each must be of one family.
+func pack(b []byte, list []boundary.EgressConnection) []byte {
+	for i := range list {
+		c, from := &list[i], 12
+		var flags byte
+		if c.Replied {
+			flags |= packedReplied
+		}
+		if c.Closing {
+			flags |= packedClosing
+		}
+		if c.As.Addr().Is6() {
+			flags, from = flags|packedIPv6, 0
+		}
+		b = binary.BigEndian.AppendUint32(append(b, flags, c.Proto), c.Seconds)
+		for _, end := range []*netip.AddrPort{&c.Pod, &c.Server, &c.As} {
+			address := end.Addr().As16()
+			b = binary.BigEndian.AppendUint16(append(b, address[from:]...), end.Port())
+		}
+	}
+	return b
+}
+
+// unpack is the reverse of pack.
+func unpack(b []byte) ([]boundary.EgressConnection, error) {
+	list := make([]boundary.EgressConnection, 0, min(len(b)/packedSize(4), boundary.MaxHandoverConnections))
+	for len(b) > 0 {
+		size := 4
+		if b[0]&packedIPv6 != 0 {
+			size = 16
+		}
+		if len(b) < packedSize(size) || len(list) == boundary.MaxHandoverConnections {
+			return nil, errors.New("the list of connections is cut off or too long")
+		}
+		c := boundary.EgressConnection{Replied: b[0]&packedReplied != 0, Closing: b[0]&packedClosing != 0, Proto: b[1],
+			Seconds: binary.BigEndian.Uint32(b[2:])}
+		b = b[6:]
+		for _, end := range []*netip.AddrPort{&c.Pod, &c.Server, &c.As} {
+			address, _ := netip.AddrFromSlice(b[:size]) // the size is valid
+			*end, b = netip.AddrPortFrom(address, binary.BigEndian.Uint16(b[size:])), b[size+2:]
+		}
+		list = append(list, c)
+	}
+	return list, nil
+}
