@@ -5,6 +5,7 @@ import (
 
 	"towtank/internal/invariant"
 	"towtank/internal/invariant/addresses"
+	"towtank/internal/invariant/policy"
 )
 
 var (
@@ -36,12 +37,6 @@ var (
 		Scenario: "services/pool-address-moves-unheard", Mutant: 2019,
 		NotGenerated: "Seeds rarely move an address of an IPPool while a watch is held.",
 		Accepts:      "The client's node is not settled, and has not heard on which node the chosen endpoint is.",
-	})
-	typedCommand = invariant.NewExemption(invariant.Exemption{
-		Name: "typed-command", Kind: invariant.Fault,
-		Scenario: "check/testdata/typed-command", Mutant: 2601,
-		NotGenerated: "Seeds type no command that breaks a Pod.",
-		Accepts:      "A command was typed in the client or the endpoint, or on a node that has not forwarded since.",
 	})
 	hostFirewall = invariant.NewExemption(invariant.Exemption{
 		Name: "host-firewall", Kind: invariant.Fault,
@@ -129,7 +124,7 @@ var (
 		excuse(capturedHost, (*Attempt).metCapturedHost),
 		excuse(unannounced, (*Attempt).missedUnannounced),
 		excuse(hostFirewall, (*Attempt).endedAtBlocklist),
-		excuse(typedCommand, (*Attempt).endedAtTypedCommand),
+		excuse(policy.TypedCommand, (*Attempt).endedAtTypedCommand),
 	}
 	toServices = append(slices.Clone(toTheOutside),
 		excuse(behindServices, (*Attempt).wasChainedAtHolder),
@@ -137,7 +132,7 @@ var (
 
 	// OnUnsettledNodes are the excuses for a connection to a Service whose client's node is not settled.
 	OnUnsettledNodes = append(slices.Clone(toServices),
-		excuse(laggingClient, (*Attempt).endpointMovedUnheard), excuse(typedCommand, (*Attempt).metTypedCommand),
+		excuse(laggingClient, (*Attempt).endpointMovedUnheard), excuse(policy.TypedCommand, (*Attempt).metTypedCommand),
 		excuse(addresses.Removed, (*Attempt).leftWithFormerAddress))
 
 	egresses   = Allow(egressRule, toTheOutside...)

@@ -10,6 +10,8 @@ type verdict struct {
 	doubt   Doubt
 	// chained is set if the node was right about the address that it saw, and several Services had handled the request.
 	chained bool
+	// unmarked is set if the node has dropped a connection of its own after a command, which may have removed its mark.
+	unmarked bool
 }
 
 var (
@@ -18,6 +20,13 @@ var (
 		Scenario: "policies/pool-address-moves", Mutant: 2004,
 		NotGenerated: "Seeds rarely move an address of an IPPool while an agent is down.",
 		Accepts:      "The node's agent is down, and its flows treat an address as that of the Pod that had it before.",
+	})
+	// TypedCommand also applies to the rules about connections.
+	TypedCommand = invariant.NewExemption(invariant.Exemption{
+		Name: "typed-command", Kind: invariant.Fault,
+		Scenario: "check/testdata/typed-command", Mutant: 2601,
+		NotGenerated: "Seeds type no command that breaks a Pod.",
+		Accepts:      "A command was typed in the client or the endpoint, or on a node that has not forwarded since.",
 	})
 	overBudget = invariant.NewExemption(invariant.Exemption{
 		Name: "policy-budget", Kind: invariant.Limit, Doc: "reference/policies.md#the-budget-of-a-namespace",
@@ -63,6 +72,7 @@ var (
 		invariant.When(formerPod, supportedBy(byFormerPod)),
 		invariant.When(overBudget, supportedBy(byBudget)),
 		invariant.When(chainedServices, func(v verdict) bool { return v.chained }),
+		invariant.When(TypedCommand, func(v verdict) bool { return v.unmarked }),
 		invariant.When(unreadAnswer, doubted(Unread)),
 		invariant.When(answerBeforeRule, doubted(BeforeRule)),
 		invariant.When(forgottenAnswer, doubted(Forgotten)),
