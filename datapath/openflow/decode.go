@@ -86,6 +86,7 @@ type FlowEntry struct {
 	Cookie uint64
 	Flow   *Flow
 	Err    error
+	Table  uint8
 }
 
 // GroupEntry is a group of a dump. Group is nil and Err set if it has parts that are not supported.
@@ -236,7 +237,7 @@ func (r *reader) flowEntry() FlowEntry {
 	b := NewFlow(table, e.u16(), 0)
 	b.Timeouts(e.u16(), e.u16())
 	e.take(4) // flags, importance
-	entry := FlowEntry{Cookie: e.u64()}
+	entry := FlowEntry{Cookie: e.u64(), Table: table}
 	b.f.cookie = entry.Cookie
 	b.Match(e.decodeMatch()...)
 	e.property(true) // statistics

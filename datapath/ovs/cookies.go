@@ -21,11 +21,14 @@ type cookie struct {
 	written uint64
 }
 
-// readByCookies adds the flows with the cookies that the connection knows, except learned ones. It adds nothing and
-// reports false if the switch has other flows too, or if too many have changed meanwhile.
-func (ch *channel) readByCookies(t *Tables, learned []uint8) (complete bool, err error) {
+// hiddenTable has flows of Open vSwitch itself. Only a request for their cookie, which is 0, returns them.
+const hiddenTable = 254
+
+// readByCookies returns the flows with the cookies that the connection knows. It reports false if the switch has others
+// outside the tables of learned flows, or if too many have changed meanwhile.
+func (ch *channel) readByCookies(learned []uint8) (flows []openflow.FlowEntry, complete bool, err error) {
 	found := map[uint64][]openflow.FlowEntry{}
-	var total int
+	var sizes [256]int // by table
 	read := func(cookies []uint64, more ...request) error {
 		var requests []request
 		for _, c := range cookies {
@@ -37,36 +40,41 @@ func (ch *channel) readByCookies(t *Tables, learned []uint8) (complete bool, err
 		return ch.exchange(append(requests, more...), func(raw []byte, m openflow.Message) {
 			stats, _ := m.(openflow.FlowStats)
 			for _, f := range stats.Flows {
-				found[f.Cookie] = append(found[f.Cookie], f)
+				if f.Table != hiddenTable {
+					found[f.Cookie] = append(found[f.Cookie], f)
+				}
 			}
-			total += flowsInTables(raw, learned)
+			readTableSizes(raw, &sizes)
 		})
 	}
 	rounds, began := ch.cookieRounds(0)
 	for _, cookies := range rounds {
 		if err := read(cookies); err != nil {
-			return false, err
+			return nil, false, err
 		}
 	}
-	// What was written meanwhile is read again, together with the count.
+	// What was written meanwhile is read again, together with the sizes of the tables.
 	if rounds, _ = ch.cookieRounds(began + 1); len(rounds) > 1 {
-		return false, nil
+		return nil, false, nil
 	}
 	if err := read(slices.Concat(rounds...), appendTableStatsRequest); err != nil {
-		return false, err
+		return nil, false, err
 	}
-	var all []openflow.FlowEntry
+	var seen [256]int
 	for _, c := range slices.Sorted(maps.Keys(found)) {
 		for _, f := range found[c] {
-			if all = append(all, f); f.Flow == nil || !slices.Contains(learned, f.Flow.Table()) {
-				total--
-			}
+			flows = append(flows, f)
+			seen[f.Table]++
 		}
 	}
-	if total == 0 {
-		t.add(openflow.FlowStats{Flows: all})
+	total := 0
+	for table, size := range sizes {
+		if total += size; size != seen[table] && !slices.Contains(learned, uint8(table)) {
+			return nil, false, nil
+		}
 	}
-	return total == 0, nil
+	ch.size.Store(uint64(total))
+	return flows, true, nil
 }
 
 // cookieRounds returns the cookies that were written at or after a value of ch.writes, and its present value.
@@ -106,11 +114,11 @@ func (ch *channel) noteCookies(ops []datapath.Op, results []datapath.OpResult) {
 }
 
 // setCookies replaces the known cookies with those of a dump. It keeps those that were written after the dump began.
-func (ch *channel) setCookies(flows []*openflow.Flow, learned []uint8, began uint64) {
+func (ch *channel) setCookies(flows []openflow.FlowEntry, learned []uint8, began uint64) {
 	counts := map[uint64]int{}
 	for _, f := range flows {
-		if !openflow.OurCookie(f.Cookie()) || !slices.Contains(learned, f.Table()) {
-			counts[f.Cookie()]++
+		if !openflow.OurCookie(f.Cookie) || !slices.Contains(learned, f.Table) {
+			counts[f.Cookie]++
 		}
 	}
 	ch.mu.Lock()
@@ -129,16 +137,13 @@ func appendTableStatsRequest(b []byte, xid uint32) []byte {
 	return append(binary.BigEndian.AppendUint32(b, xid), 0, multipartTableStats, 0, 0, 0, 0, 0, 0)
 }
 
-// flowsInTables returns the number of flows in a reply to that request, without some tables. Other replies have none.
-func flowsInTables(reply []byte, except []uint8) (n int) {
+// readTableSizes takes the number of flows in each table from a reply to that request. It ignores other replies.
+func readTableSizes(reply []byte, sizes *[256]int) {
 	const headerSize, entrySize = 16, 24
 	if len(reply) < headerSize || binary.BigEndian.Uint16(reply[8:]) != multipartTableStats {
-		return 0
+		return
 	}
-	for entry := range slices.Chunk(reply[headerSize:], entrySize) {
-		if len(entry) == entrySize && !slices.Contains(except, entry[0]) {
-			n += int(binary.BigEndian.Uint32(entry[4:]))
-		}
+	for entries := reply[headerSize:]; len(entries) >= entrySize; entries = entries[entrySize:] {
+		sizes[entries[0]] = int(binary.BigEndian.Uint32(entries[4:]))
 	}
-	return n
 }

@@ -21,8 +21,8 @@ type Tables struct {
 	Rounds []openflow.Round
 }
 
-// Open vSwitch answers nothing else while it builds a reply, so a dump asks for about flowsPerRequest flows at a time,
-// by the last bits of their cookies. It searches all flows for each request, which limits their number.
+// Open vSwitch answers nothing else while it builds a reply, so a search asks for about flowsPerRequest flows at a
+// time, by the last bits of their cookies. It visits all flows for each request, which limits their number.
 const flowsPerRequest, mostRequests = 2000, 64
 
 // No request selects some groups. So if the switch has more than fewGroups, an audit asks for those that the
@@ -48,28 +48,23 @@ func (ch *channel) readTables(audit bool, learned []uint8) (t Tables, err error)
 	ch.mu.Lock()
 	began := ch.writes
 	ch.mu.Unlock()
-	parts := min(uint64(1)<<bits.Len64(ch.size.Load()/flowsPerRequest), mostRequests)
-	rounds := [][]request{{openflow.AppendMeterConfigRequest}}
+	var flows []openflow.FlowEntry
 	var complete bool
-	if audit && parts > 1 {
-		if complete, err = ch.readByCookies(&t, learned); err != nil {
-			return Tables{}, err
-		}
+	if audit && ch.size.Load() >= flowsPerRequest {
+		flows, complete, err = ch.readByCookies(learned)
 	}
-	for cookie := uint64(0); cookie < parts && !complete; cookie++ {
-		rounds = append(rounds, []request{func(b []byte, xid uint32) []byte {
-			return openflow.AppendCookieDumpRequest(b, xid, cookie, parts-1)
-		}})
+	if err == nil && !complete {
+		flows, err = ch.searchFlows()
 	}
-	if err := ch.readInto(&t, rounds); err != nil {
+	if err != nil {
 		return Tables{}, err
 	}
-	ch.size.Store(uint64(len(t.Flows)))
 	if audit {
-		ch.setCookies(t.Flows, learned, began)
+		ch.setCookies(flows, learned, began)
 	}
+	t.add(openflow.FlowStats{Flows: flows})
 	known := ch.knownGroups(t.Flows)
-	rounds = [][]request{{openflow.AppendGroupDescRequest}}
+	rounds := [][]request{{openflow.AppendGroupDescRequest}}
 	if len(known) > fewGroups && audit {
 		var requests []request
 		for _, id := range known {
@@ -79,21 +74,30 @@ func (ch *channel) readTables(audit bool, learned []uint8) (t Tables, err error)
 		}
 		rounds = slices.Collect(slices.Chunk(requests, groupsAtOnce))
 	}
-	if err := ch.readInto(&t, rounds); err != nil {
-		return Tables{}, err
+	for _, requests := range append(rounds, []request{openflow.AppendMeterConfigRequest}) {
+		if err := ch.exchange(requests, func(_ []byte, m openflow.Message) { t.add(m) }); err != nil {
+			return Tables{}, err
+		}
 	}
 	ch.addGroups(t.Groups)
 	return t, nil
 }
 
-// readInto adds the replies to requests. Those of one round are sent together.
-func (ch *channel) readInto(t *Tables, rounds [][]request) error {
-	for _, requests := range rounds {
-		if err := ch.exchange(requests, func(_ []byte, m openflow.Message) { t.add(m) }); err != nil {
-			return err
+// searchFlows returns all flows.
+func (ch *channel) searchFlows() (flows []openflow.FlowEntry, err error) {
+	parts := min(uint64(1)<<bits.Len64(ch.size.Load()/flowsPerRequest), mostRequests)
+	for cookie := range parts {
+		part := func(b []byte, xid uint32) []byte { return openflow.AppendCookieDumpRequest(b, xid, cookie, parts-1) }
+		err := ch.exchange([]request{part}, func(_ []byte, m openflow.Message) {
+			stats, _ := m.(openflow.FlowStats)
+			flows = append(flows, stats.Flows...)
+		})
+		if err != nil {
+			return nil, err
 		}
 	}
-	return nil
+	ch.size.Store(uint64(len(flows)))
+	return flows, nil
 }
 
 // exchange sends requests together, and visits the messages of their replies.

@@ -2,6 +2,7 @@ package ovs_test
 
 import (
 	"fmt"
+	"os/exec"
 	"testing"
 
 	. "github.com/onsi/gomega"
@@ -32,6 +33,15 @@ func TestAuditOfALargeSwitch(t *testing.T) {
 	other.done(datapath.StageBundle, put(numbered(200, 9000))...)
 	g.Expect(l.CookiesSuffice()).To(BeTrue(), "learned flows are no reason to search")
 	g.Expect(l.dump()).To(Equal(written))
+
+	// Open vSwitch has hidden flows with the cookie 0 too, and the driver does not know write_metadata.
+	for _, foreign := range []string{"table=5,actions=drop", "cookie=7,table=6,actions=write_metadata:1"} {
+		out, err := exec.Command("ovs-ofctl", "-OOpenFlow15", "add-flow", l.cfg.OpenFlow, foreign).CombinedOutput()
+		g.Expect(err).NotTo(HaveOccurred(), string(out))
+		g.Expect(l.CookiesSuffice()).To(BeFalse())
+		g.Expect(l.dump()).To(Equal(written))
+		g.Expect(l.CookiesSuffice()).To(BeTrue(), foreign)
+	}
 
 	// The number of flows stays the same, and the new one has a cookie that the first connection has never seen.
 	added, deleted := numbered(1, 6000), all[1]

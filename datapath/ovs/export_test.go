@@ -6,5 +6,6 @@ func (s *Switch) CookiesSuffice() (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	return of.readByCookies(&Tables{}, s.cfg.LearnedTables)
+	_, complete, err := of.readByCookies(s.cfg.LearnedTables)
+	return complete, err
 }
