@@ -240,19 +240,21 @@ func (h *Handovers) writeMissing(ips []netip.Addr, list []boundary.EgressConnect
 }
 
 // write gives connections to conntrack. One write runs at a time, because a later one may correct an earlier one.
+// An empty write waits for its turn too, so that no phase ends before the writes of the phase before it.
 func (h *Handovers) write(list []boundary.EgressConnection, done func(error)) {
-	if len(list) == 0 {
-		done(nil)
-		return
+	next := func(err error) {
+		h.writes = slices.Delete(h.writes, 0, 1)
+		if len(h.writes) > 0 {
+			h.writes[0]()
+		}
+		done(err)
 	}
 	h.writes = append(h.writes, func() {
-		h.seams.RestoreConnections(h.entriesOf(list), func(err error) {
-			h.writes = slices.Delete(h.writes, 0, 1)
-			if len(h.writes) > 0 {
-				h.writes[0]()
-			}
-			done(err)
-		})
+		if len(list) == 0 {
+			next(nil)
+		} else {
+			h.seams.RestoreConnections(h.entriesOf(list), next)
+		}
 	})
 	if len(h.writes) == 1 {
 		h.writes[0]()
