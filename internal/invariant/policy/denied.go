@@ -62,7 +62,8 @@ func (c *Checker) Denied(o *trials.Observation, way *netpol.Way) {
 		v.support = c.deniesClient(q.node, *way, d.To)
 		v.chained = (ServicesOn(&o.Journey) > 1 || invariant.Unroutable(d.From)) && c.mayHideClient(f)
 	}
-	v.unmarked = q.FromNode && d.Direction == netpol.Ingress && !c.cluster.Trusted(q.node)
+	v.unmarked = q.FromNode && d.Direction == netpol.Ingress && !c.cluster.Trusted(q.node) &&
+		!c.cluster.Settled(q.node)
 	switch v.support {
 	case byState:
 		c.judge.Pass(denyRule)

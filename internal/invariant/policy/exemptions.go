@@ -10,7 +10,8 @@ type verdict struct {
 	doubt   Doubt
 	// chained is set if the node was right about the address that it saw, and several Services had handled the request.
 	chained bool
-	// unmarked is set if the node has dropped a connection of its own after a command, which may have removed its mark.
+	// unmarked is set if the node has dropped a connection of its own, and has not settled since a command that may
+	// have removed its mark.
 	unmarked bool
 }
 
