@@ -324,7 +324,7 @@ bench-kernel: bench-paths ## Run bench-paths, and the other benchmarks of the ke
 	TOWTANK_PROGRAMS=$(CURDIR)/bin $(BENCH) Handover -benchtime 1x $(GUEST) ./e2e/netns
 
 # For one path, against the floor only: make bench-paths PATHS=NodePort KUBE_PROXY=
-# PROFILE=1 also prints the kernel functions in which each network spends its time.
+# PROFILE=1 also prints the functions in which each network spends its time.
 # KUBE_PROXY may also be the absolute path of a kube-proxy, which is then not compiled.
 PATHS ?= .
 KUBE_PROXY ?= $(CURDIR)/bin/kube-proxy
