@@ -55,6 +55,12 @@ func (i invariants) AfterSettle() []check.Result {
 		if !m.quiet() {
 			continue
 		}
+		// The fault has been spent since. The agent's retry must not count as a write of the audit.
+		if m.excused.Swap(false) {
+			if err := m.finish("the work that a fault has delayed"); err != nil {
+				out = append(out, check.Result{ID: 1, Node: m.name, Detail: err.Error()})
+			}
+		}
 		if m.byHand(false) {
 			_ = m.auditOnce() // what people broke is repaired
 		}
@@ -136,14 +142,8 @@ func (m *machine) auditOnce() string {
 	if err == nil {
 		err = m.post("/audit")
 	}
-	for end := time.Now().Add(auditLimit); err == nil; time.Sleep(settleEvery) {
-		var r shell.Report
-		if err = m.ask("/status", &r); err == nil && r.Settled {
-			break
-		}
-		if time.Now().After(end) {
-			err = fmt.Errorf("an audit does not end: %s", unsettled(r))
-		}
+	if err == nil {
+		err = m.finish("an audit")
 	}
 	if err != nil {
 		return err.Error()
@@ -163,6 +163,19 @@ func (m *machine) auditOnce() string {
 	}
 	return "the dump is not what is wanted; an audit wrote:\n  " +
 		strings.Join(wrote[:min(len(wrote), maxTold)], "\n  ")
+}
+
+// finish waits until the agent is settled. work names what it is doing, for the error.
+func (m *machine) finish(work string) error {
+	for end := time.Now().Add(auditLimit); ; time.Sleep(settleEvery) {
+		var r shell.Report
+		if err := m.ask("/status", &r); err != nil || r.Settled {
+			return err
+		}
+		if time.Now().After(end) {
+			return fmt.Errorf("%s does not end: %s", work, unsettled(r))
+		}
+	}
 }
 
 // written returns the number of the agent's last write.

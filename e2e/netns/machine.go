@@ -66,6 +66,7 @@ type machine struct {
 	adding   sync.RWMutex  // written while an ADD asks for a certain address
 
 	restoring atomic.Bool // see waitsForFlows
+	excused   atomic.Bool // a fault explained why the agent had work left when the cluster last settled
 
 	mu     sync.Mutex // of what follows
 	v4, v6 netip.Addr

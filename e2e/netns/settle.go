@@ -158,6 +158,7 @@ func (m *machine) busy(r shell.Report, retries time.Time) error {
 	if !r.Settled && !m.explained(r) && !stuck {
 		return fmt.Errorf("node %s: %s", m.name, unsettled(r))
 	}
+	m.excused.Store(!r.Settled)
 	if len(r.Due) > 0 && r.Due[0].Before(retries) {
 		return fmt.Errorf("node %s: a retry is due at %s", m.name, r.Due[0].Format(time.TimeOnly))
 	}
