@@ -112,12 +112,14 @@ tidy: ## Check that the go.mod files are tidy
 test-datapath: ## Run all scenarios on the model of the kernel datapath
 	GOGC=400 $(GO) run $(TAGS) ./cmd/towtank run --datapath kernel scenarios/
 
+# SEEDS=20 includes what make seeds runs.
+SEEDS ?= 2
 test-long: ## Run scenarios under all their options, and kill agents at every write
-	$(GO) test -timeout 2h ./agent/shell ./sim ./scenarios/fuzz ./scenarios/suites/...
-	$(GO) test -count=1 -timeout 2h ./scenarios -run 'TestFiles|TestKillSweep' -all-options -seeds 2
+	$(QUICK_GO) test -timeout 2h ./agent/shell ./sim ./scenarios/fuzz ./scenarios/suites/...
+	$(QUICK_GO) test -count=1 -timeout 6h ./scenarios -run 'TestFiles|TestKillSweep' -all-options -seeds $(SEEDS)
 
 seeds: ## Run every scenario twice with each of 20 seeds, and compare the event logs
-	$(GO) test -count=1 -timeout 2h ./scenarios -run 'TestFiles|TestKillSweep' -seeds 20
+	$(QUICK_GO) test -count=1 -timeout 2h ./scenarios -run 'TestFiles|TestKillSweep' -seeds 20
 
 FUZZ ?= 1..100
 fuzz: ## Run generated scenarios (FUZZ=A..B selects the seeds)
@@ -261,11 +263,13 @@ test-kernel: ## Run five scenarios that way: switch restarts, direct server retu
 		restart/kernel-forwards-while-vswitchd-restarts restart/switch-waits-for-flows services/dsr-close \
 		observe/conntrack encryption/damage)"
 
+# ENCRYPTED= leaves out the scenarios, which make e2e-kernel LIST=e2e/kernel.txt also runs.
+ENCRYPTED ?= $(shell grep ^scenarios/encryption e2e/kernel.txt)
 test-encryption: build kernel-tools ## Test WireGuard that way: the driver, a capture of the wire, and the rollout
 	$(GO) build -o bin/ ./internal/real/guest/exec
 	TOWTANK_PROGRAMS=$(CURDIR)/bin $(GO) test -count=1 -p 1 -timeout 1h \
 		-run 'AllowedIPs|EncryptionOnTheWire|LongestDenied' $(GUEST) ./datapath/linux ./e2e/netns
-	$(MAKE) e2e-kernel KERNEL="--jobs 1" SCENARIOS="$(shell grep ^scenarios/encryption e2e/kernel.txt)"
+	$(if $(ENCRYPTED),$(MAKE) e2e-kernel KERNEL="--jobs 1" SCENARIOS="$(ENCRYPTED)")
 
 test-handover: build kernel-tools ## Move an Egress IP with 1,000 connections that way: ten drains and five deaths
 	$(GO) build -o bin/ ./internal/real/guest/exec
@@ -306,7 +310,7 @@ bench: ## Run the Go benchmarks
 
 # It fails if a ratio is 25% worse than in docs/reference/benchmarks.md.
 BENCH = $(GO) test -run '^$$' -timeout 1h -bench
-BUILD_KUBE_PROXY = $(GO) build -C e2e/cluster/kubernetes -o ../../../bin/kube-proxy k8s.io/kubernetes/cmd/kube-proxy
+BUILD_KUBE_PROXY = CGO_ENABLED=0 $(GO) build -C e2e/cluster/kubernetes -o ../../../bin/kube-proxy k8s.io/kubernetes/cmd/kube-proxy
 bench-real: build ## Compare the agent with kube-proxy and other baselines (root)
 	$(BUILD_KUBE_PROXY)
 	export TOWTANK_AGENT=$(CURDIR)/bin/towtank-agent TOWTANK_KUBE_PROXY=$(CURDIR)/bin/kube-proxy; { \
@@ -329,7 +333,7 @@ bench-kernel: bench-paths ## Run bench-paths, and the other benchmarks of the ke
 PATHS ?= .
 KUBE_PROXY ?= $(CURDIR)/bin/kube-proxy
 bench-paths: build kernel-tools ## Compare each path on the kernel datapath with a floor and with kube-proxy (root)
-	$(if $(filter file,$(origin KUBE_PROXY)),CGO_ENABLED=0 $(BUILD_KUBE_PROXY))
+	$(if $(filter file,$(origin KUBE_PROXY)),$(BUILD_KUBE_PROXY))
 	$(GO) build -o bin/ ./internal/real/guest/exec
 	TOWTANK_PROGRAMS=$(CURDIR)/bin TOWTANK_KUBE_PROXY=$(KUBE_PROXY) TOWTANK_PROFILE=$(PROFILE) \
 		$(BENCH) 'Paths/$(PATHS)' -benchtime 3x \
@@ -339,8 +343,7 @@ bench-paths: build kernel-tools ## Compare each path on the kernel datapath with
 
 # RELEASE_CHECK="-only soak,museum" repeats some targets, and "-fresh" forgets earlier results.
 release-check: ## Run all long tests, or those that have not passed yet, and print a table (root)
-	$(GO) build -o bin/tools/ ./tools/releasecheck
-	@bin/tools/releasecheck $(RELEASE_CHECK)
+	@. .ci/caches.sh && $(GO) build -o bin/tools/ ./tools/releasecheck && exec bin/tools/releasecheck $(RELEASE_CHECK)
 
 # The images need mmdebstrap. To build less: DIST="-parts cli -platforms linux/amd64"
 DIST_TOOL = $(GO) build -C tools/dist -o ../../bin/tools/ . && bin/tools/dist

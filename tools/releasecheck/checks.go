@@ -27,8 +27,9 @@ type check struct {
 	needs []string
 }
 
-func inCluster(target string) check {
-	return check{name: target, make: []string{"cluster", target}, cluster: true}
+// inCluster returns a check whose targets share one new cluster.
+func inCluster(name string, targets ...string) check {
+	return check{name: name, make: append([]string{"cluster"}, targets...), cluster: true}
 }
 
 // checks are the long tests of docs/development/testing.md. Those that need the least come first.
@@ -37,8 +38,7 @@ var checks = []check{
 	{name: "readme", lane: background},
 	{name: "crds", lane: background},
 	{name: "race", needs: []string{"gcc"}},
-	{name: "test-long", lane: background},
-	{name: "seeds", lane: background},
+	{name: "test-long", lane: background, make: []string{"test-long", "SEEDS=20"}},
 	{name: "cyclonus", lane: background},
 	{name: "kube-proxy", lane: background},
 	{name: "kube-proxy-old", lane: background},
@@ -60,22 +60,20 @@ var checks = []check{
 	{name: "test-dist", make: []string{"test-dist", "DIST_TESTS=."}},
 	{name: "bench-real", lane: alone},
 
+	// The first uses only one processor, for longer than the last four together.
+	{name: "suites-kernel", lane: background, make: []string{"suites", "BACKEND=kernel"}},
 	{name: "e2e-kernel", lane: background, make: []string{"e2e-kernel", "LIST=e2e/kernel.txt"}},
 	{name: "e2e-kernel-3.1", lane: background, make: []string{"e2e-kernel", "OPENVSWITCH=3.1"}},
-	{name: "suites-kernel", lane: background, make: []string{"suites", "BACKEND=kernel"}},
-	{name: "test-encryption", lane: background},
+	{name: "test-encryption", lane: background, make: []string{"test-encryption", "ENCRYPTED="}},
 	{name: "test-handover", lane: background},
 	{name: "test-load", lane: background},
 	{name: "bench-kernel", lane: background},
 	{name: "cluster-kubeadm", needs: []string{"etcd", "kube-apiserver", "kubeadm", "kubelet"}},
 
 	{name: "cluster-upgrade", make: []string{"cluster-upgrade", "conformance", "cluster-uninstall"}, cluster: true},
-	inCluster("cluster-run"),
-	inCluster("cluster-rollout"),
-	inCluster("cluster-diagnose"),
-	inCluster("cluster-default-deny"),
-	inCluster("conformance-policies"),
-	inCluster("conformance-policy-api"),
+	inCluster("cluster-run", "cluster-run"),
+	inCluster("cluster-operator", "cluster-rollout", "cluster-default-deny", "cluster-diagnose"),
+	inCluster("cluster-policies", "conformance-policies", "conformance-policy-api"),
 	{name: "bad-days", cluster: true},
 }
 
