@@ -78,12 +78,6 @@ func release(ctx context.Context, fresh, tableOnly bool, only []string) error {
 func findPrograms(due []check) error {
 	conda := filepath.Join(cmp.Or(os.Getenv("TOWTANK_CACHE"), "/var/cache/towtank"), "conda", "bin")
 	errs := []error{os.Setenv("PATH", os.Getenv("PATH")+":/usr/sbin:/sbin:"+conda)}
-	// With these programs, make cluster does not compile Kubernetes.
-	if _, chosen := os.LookupEnv("KUBERNETES"); !chosen {
-		if _, err := os.Stat(filepath.Join(conda, "kubelet")); err == nil {
-			errs = append(errs, os.Setenv("KUBERNETES", conda))
-		}
-	}
 	for _, c := range due {
 		for _, program := range c.needs {
 			if _, err := exec.LookPath(program); err != nil {
