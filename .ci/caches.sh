@@ -1,4 +1,4 @@
-# shellcheck shell=sh
+# shellcheck shell=sh disable=SC2089,SC2090 # the quotes in GOFLAGS are for the go command
 # .ci/run and make release-check source this file, so that each package is compiled once for all of their targets.
 
 # Everything compiles as a release does (tools/dist). The other flags save time: make lint runs vet, nothing needs debug
