@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
@@ -239,12 +240,21 @@ func (f *Fabric) filter() error {
 	return f.space.Feed(b.String(), "nft", "-f", "-")
 }
 
+// sniffBuffer is how many bytes of frames may wait for the reader. Linux's default holds only a few hundred frames.
+const sniffBuffer = 16 << 20
+
 // openSniffer opens the socket that sees what machines send. It runs inside the fabric's namespace.
 func (f *Fabric) openSniffer() (err error) {
 	all := binary.BigEndian.Uint16(binary.NativeEndian.AppendUint16(nil, unix.ETH_P_ALL))
 	f.sniff, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, int(all))
 	if err != nil {
 		return fmt.Errorf("socket for frames: %w", err)
+	}
+	if unix.SetsockoptInt(f.sniff, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, sniffBuffer) != nil {
+		// The root of a user namespace may only ask for as much as net.core.rmem_max.
+		if err := unix.SetsockoptInt(f.sniff, unix.SOL_SOCKET, unix.SO_RCVBUF, sniffBuffer); err != nil {
+			return fmt.Errorf("socket for frames: %w", err)
+		}
 	}
 	// The kernel starts to timestamp packets a moment after the first socket asks for it. This socket keeps that on, so
 	// that a short capture can order its first frames too.
@@ -311,25 +321,43 @@ const (
 	syncLength = 14 + 8
 )
 
+// syncRetry is how long Sync waits before it sends its frame again. The socket drops frames when its buffer is full.
+const syncRetry = 100 * time.Millisecond
+
 // Sync returns when every frame that passed before has been seen.
 func (f *Fabric) Sync() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.sniff < 0 {
-		return errors.New("fabric: the capture is stopped")
-	}
 	f.asked++
 	mine := f.asked
 	b := make([]byte, 60)
 	binary.BigEndian.PutUint16(b[12:], syncType)
 	binary.BigEndian.PutUint64(b[14:], mine)
-	if err := unix.Sendto(f.sniff, b, 0, &unix.SockaddrLinklayer{Ifindex: 1}); err != nil {
-		return fmt.Errorf("fabric: %w", err)
-	}
 	for f.synced < mine {
-		f.tick.Wait()
+		if f.sniff < 0 {
+			return errors.New("fabric: the capture is stopped")
+		}
+		if err := unix.Sendto(f.sniff, b, 0, &unix.SockaddrLinklayer{Ifindex: 1}); err != nil {
+			return fmt.Errorf("fabric: %w", err)
+		}
+		f.awaitSync(mine)
 	}
 	return nil
+}
+
+// awaitSync waits until the frame of Sync with that number is seen, but at most for syncRetry. The caller holds f.mu.
+func (f *Fabric) awaitSync(number uint64) {
+	expired := false
+	timer := time.AfterFunc(syncRetry, func() {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		expired = true
+		f.tick.Broadcast()
+	})
+	defer timer.Stop()
+	for f.synced < number && !expired {
+		f.tick.Wait()
+	}
 }
 
 // Listen has every frame that a machine sends handed over. Whoever hears it must not call the fabric.

@@ -1,0 +1,51 @@
+//go:build linux
+
+package fabric
+
+import (
+	"fmt"
+	"os"
+	"testing"
+	"time"
+
+	. "github.com/onsi/gomega"
+	"golang.org/x/sys/unix"
+
+	"towtank/e2e/cleanup"
+)
+
+func newFabric(t *testing.T) *Fabric {
+	t.Helper()
+	t.Cleanup(cleanup.Run)
+	f, err := New(fmt.Sprintf("tt%d-fabric", os.Getpid()))
+	if err != nil && os.Getenv("TOWTANK_ROOT") == "1" {
+		t.Fatal(err)
+	} else if err != nil {
+		t.Skip("a fabric needs root; in CI its absence fails above:", err)
+	}
+	t.Cleanup(f.Close)
+	return f
+}
+
+func TestSyncEndsIfItsFrameIsLost(t *testing.T) {
+	g, f := NewWithT(t), newFabric(t)
+	dropAll := &unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}
+	g.Expect(unix.SetsockoptSockFprog(f.sniff, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, dropAll)).To(Succeed())
+	ended := make(chan error, 1)
+	go func() { ended <- f.Sync() }()
+	g.Consistently(ended, 2*syncRetry).ShouldNot(Receive())
+
+	g.Expect(unix.SetsockoptInt(f.sniff, unix.SOL_SOCKET, unix.SO_DETACH_FILTER, 0)).To(Succeed())
+	g.Eventually(ended, time.Minute).Should(Receive(Succeed()))
+}
+
+func TestBurstWaitsForTheReader(t *testing.T) {
+	g, f := NewWithT(t), newFabric(t)
+	f.mu.Lock() // the reader stops at the first frame
+	defer f.mu.Unlock()
+	for range 2000 {
+		g.Expect(unix.Sendto(f.sniff, make([]byte, 1400), 0, &unix.SockaddrLinklayer{Ifindex: 1})).To(Succeed())
+	}
+	g.Expect(unix.GetsockoptTpacketStats(f.sniff, unix.SOL_PACKET, unix.PACKET_STATISTICS)).To(
+		And(HaveField("Packets", BeNumerically(">=", 2000)), HaveField("Drops", BeZero())))
+}
