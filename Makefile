@@ -310,7 +310,8 @@ bench: ## Run the Go benchmarks
 
 # It fails if a ratio is 25% worse than in docs/reference/benchmarks.md.
 BENCH = $(GO) test -run '^$$' -timeout 1h -bench
-BUILD_KUBE_PROXY = CGO_ENABLED=0 $(GO) build -C e2e/cluster/kubernetes -o ../../../bin/kube-proxy k8s.io/kubernetes/cmd/kube-proxy
+BUILD_KUBE_PROXY = CGO_ENABLED=0 $(GO) build -C e2e/cluster/kubernetes -o ../../../bin/kube-proxy \
+	k8s.io/kubernetes/cmd/kube-proxy
 bench-real: build ## Compare the agent with kube-proxy and other baselines (root)
 	$(BUILD_KUBE_PROXY)
 	export TOWTANK_AGENT=$(CURDIR)/bin/towtank-agent TOWTANK_KUBE_PROXY=$(CURDIR)/bin/kube-proxy; { \
