@@ -21,7 +21,7 @@ func newFabric(t *testing.T) *Fabric {
 	if err != nil && os.Getenv("TOWTANK_ROOT") == "1" {
 		t.Fatal(err)
 	} else if err != nil {
-		t.Skip("a fabric needs root; in CI its absence fails above:", err)
+		t.Skip("a fabric needs root:", err) // a developer may not be root; CI sets TOWTANK_ROOT and fails above
 	}
 	t.Cleanup(f.Close)
 	return f

@@ -125,7 +125,7 @@ func repairs(list []shell.Write) (out []string) {
 	return out
 }
 
-// auditLimit is how long an audit may take.
+// auditLimit is how long an audit, or the work before it, may take.
 const auditLimit = 20 * time.Second
 
 // audit has the agent compare its node with what it wants, and says what it repaired; what somebody had typed
@@ -167,7 +167,7 @@ func (m *machine) auditOnce() string {
 
 // finish waits until the agent is settled. work names what it is doing, for the error.
 func (m *machine) finish(work string) error {
-	for end := time.Now().Add(auditLimit); ; time.Sleep(settleEvery) {
+	for end := time.Now().Add(auditLimit); ; time.Sleep(settleEvery) { // it polls: the agent does not report the end
 		var r shell.Report
 		if err := m.ask("/status", &r); err != nil || r.Settled {
 			return err
