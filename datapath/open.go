@@ -21,12 +21,6 @@ type KernelConnections interface {
 	RestoreConnections(list []OpenConnection, done func(error))
 }
 
-// FilteredConnections is an optional part of KernelConnections.
-type FilteredConnections interface {
-	// OpenConnectionsAs lists the entries whose sources are translated to some addresses. It may list others too.
-	OpenConnectionsAs(as []netip.Addr, done func([]OpenConnection, error))
-}
-
 // NATUsage is how much the host's source translation is used.
 type NATUsage struct {
 	// Connections counts the entries that are translated to each address. One that has ended still takes up its port.

@@ -48,7 +48,7 @@ func (h *Host) OpenConnections(done func([]datapath.OpenConnection, error)) {
 // filteredMost is the number of addresses up to which the kernel filters. It walks its whole table for each one.
 const filteredMost = 4
 
-// OpenConnectionsAs implements datapath.FilteredConnections.
+// OpenConnectionsAs lists the entries whose sources are translated to some addresses. It may list others too.
 func (h *Host) OpenConnectionsAs(as []netip.Addr, done func([]datapath.OpenConnection, error)) {
 	var list []datapath.OpenConnection
 	add := func(e datapath.ConntrackEntry, attrs []byte) {

@@ -21,6 +21,7 @@ import (
 
 	"towtank/e2e/peer"
 	"towtank/e2e/space"
+	"towtank/internal/real/link"
 )
 
 // Fabric is the nodes' subnet: a bridge of the kernel in a namespace of its own, with a port for each machine.
@@ -67,7 +68,7 @@ func New(name string) (*Fabric, error) {
 		return errors.Join(
 			netlink.LinkAdd(&netlink.Bridge{LinkAttrs: attributes, MulticastSnooping: new(false)}),
 			space.Sysctl("net/ipv6/conf/all/disable_ipv6", "1"),
-			space.SetUp(bridge),
+			link.SetUp(bridge),
 			bypassIPTables(),
 			f.openSniffer(),
 		)

@@ -11,6 +11,7 @@ import (
 
 	"towtank/e2e/peer"
 	"towtank/e2e/space"
+	"towtank/internal/real/link"
 	"towtank/sim"
 	"towtank/sim/packet"
 )
@@ -82,7 +83,7 @@ func (x *external) plug() error {
 	err := x.space.Do(func() error {
 		// Open vSwitch's userspace datapath takes frames as they are: they need their checksums.
 		return errors.Join(space.Command("", "ethtool", "-K", uplink, "tx", "off"),
-			space.SetUp(uplink, onSubnet(x.addrs)...))
+			link.SetUp(uplink, onSubnet(x.addrs)...))
 	})
 	return errors.Join(err, x.c.routeToNetworks(x.space, nil))
 }

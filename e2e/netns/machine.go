@@ -20,6 +20,7 @@ import (
 	"towtank/e2e/peer"
 	"towtank/e2e/space"
 	"towtank/e2e/vswitchd"
+	"towtank/internal/real/link"
 	"towtank/scenarios"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -231,7 +232,7 @@ func (m *machine) boot() error {
 	if err != nil {
 		return fmt.Errorf("node %s: %w", m.name, err)
 	}
-	if err := s.Do(func() error { return space.SetUp(uplink, onSubnet(m.addresses())...) }); err != nil {
+	if err := s.Do(func() error { return link.SetUp(uplink, onSubnet(m.addresses())...) }); err != nil {
 		return fmt.Errorf("node %s: %w", m.name, err)
 	}
 	if err := errors.Join(m.c.routeToNetworks(s, nil), m.leaveDirt(s)); err != nil {

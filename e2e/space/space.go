@@ -20,6 +20,7 @@ import (
 
 	"towtank/e2e/cleanup"
 	"towtank/e2e/peer"
+	"towtank/internal/real/link"
 	"towtank/internal/real/pressure"
 )
 
@@ -79,7 +80,7 @@ func New(name string) (*Space, error) {
 	}
 	// Ports that the kernel chooses are none that scenarios use.
 	err := s.Do(func() error {
-		return errors.Join(noDetection(), Sysctl("net/ipv4/ip_local_port_range", "20000 29999"), SetUp("lo"))
+		return errors.Join(noDetection(), Sysctl("net/ipv4/ip_local_port_range", "20000 29999"), link.SetUp("lo"))
 	})
 	if err != nil {
 		s.Close()

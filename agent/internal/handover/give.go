@@ -97,6 +97,12 @@ func connectionOf(e datapath.OpenConnection, pod, as netip.AddrPort) boundary.Eg
 		Closing: e.Closing, Seconds: e.Seconds}
 }
 
+// filteredConnections is an optional part of datapath.KernelConnections.
+type filteredConnections interface {
+	// OpenConnectionsAs lists the entries whose sources are translated to some addresses. It may list others too.
+	OpenConnectionsAs(as []netip.Addr, done func([]datapath.OpenConnection, error))
+}
+
 // read lists conntrack. If some addresses are given, it may leave out the entries that are not translated to them.
 // After an error it reports false: this node then does not answer, and the other one asks again.
 func (h *Handovers) read(as []netip.Addr, then func([]datapath.OpenConnection, bool)) {
@@ -106,7 +112,7 @@ func (h *Handovers) read(as []netip.Addr, then func([]datapath.OpenConnection, b
 		}
 		then(all, err == nil)
 	}
-	if f, ok := h.seams.KernelConnections.(datapath.FilteredConnections); ok && len(as) > 0 {
+	if f, ok := h.seams.KernelConnections.(filteredConnections); ok && len(as) > 0 {
 		f.OpenConnectionsAs(as, done)
 	} else {
 		h.seams.OpenConnections(done)

@@ -1,6 +1,7 @@
 //go:build linux
 
-package space
+// Package link configures the links of real test nodes through netlink.
+package link
 
 import (
 	"fmt"
@@ -10,7 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// SetUp sets a link up where the thread is, after it has given it some addresses.
+// SetUp adds addresses to a link in the calling thread's network namespace, and sets the link up.
 func SetUp(name string, addrs ...netip.Prefix) error {
 	link, err := netlink.LinkByName(name)
 	if err != nil {
