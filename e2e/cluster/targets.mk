@@ -26,7 +26,7 @@ OPERATOR = TOWTANK_CLUSTER=1 $(GO) test -count=1 -timeout 1h -v -exec "ip netns 
 cluster-rollout: helm ## Check that the example charts lose connections in a rollout as the tank predicts
 	$(OPERATOR) -run Rollout
 
-cluster-upgrade: helm ## Create the cluster with the release RELEASED, and upgrade it under traffic
+cluster-upgrade: helm ## Create the cluster with the release RELEASED, then upgrade and roll back under traffic
 	@RELEASE=$(RELEASED) bash e2e/cluster/cluster.sh up
 	$(OPERATOR) -run Upgrade
 

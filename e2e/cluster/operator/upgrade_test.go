@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -17,12 +18,14 @@ import (
 	"towtank/internal/ground/version"
 )
 
-// Helm upgrades the last release. Meanwhile a Pod dials a Pod, a Service and, by an Egress, the outside, and the
-// outside dials a node port. No new connection is lost, and no open one.
+// Helm upgrades the last release, turns on the recommended defaults, rolls back and upgrades again, as the manual says.
+// Meanwhile a Pod dials a Pod, a Service and, by an Egress, the outside, and the outside dials a node port. No new
+// connection is lost, and no open one.
 func TestUpgrade(t *testing.T) {
 	c := shop(t, "web")
 	images := "kubectl -n kube-system get pods -l app.kubernetes.io/name=towtank -o jsonpath={..containers[*].image}"
 	c.Expect(c.run(images)).NotTo(ContainSubstring(version.Image), "make cluster RELEASE=… installs a release")
+	released := strings.Fields(c.run(images))[0]
 	egress := netip.MustParseAddr("192.168.77.151")
 	c.apply(fmt.Sprintf(`{apiVersion: crd.antrea.io/v1beta1, kind: ExternalIPPool, metadata: {name: shop},
   spec: {ipRanges: [{start: %s, end: %[1]s}], nodeSelector: {}}}
@@ -62,12 +65,22 @@ func TestUpgrade(t *testing.T) {
 	end := sync.OnceFunc(func() { close(stop); all.Wait() })
 	defer end()
 
-	c.run("helm upgrade towtank " + cache + "/dist/towtank-" + version.Release + ".tgz -n kube-system " +
-		"-f ../values.yaml")
-	c.run("kubectl -n kube-system rollout status --timeout=5m daemonset/towtank-agent deployment/towtank-controller")
-	c.Eventually(c.run, 2*time.Minute, time.Second).WithArguments(images).
-		Should(MatchRegexp(`^(%s ?)+$`, version.Image))
-	c.Expect(c.run("towtank check")).To(ContainSubstring(version.Image + " on 2 of 2 nodes"))
+	upgrade := "helm upgrade towtank " + cache + "/dist/towtank-" + version.Release + ".tgz -f ../values.yaml"
+	recommended := upgrade + " --set settings.defaults=0.5"
+	for _, step := range []struct{ command, image string }{
+		{upgrade, version.Image},
+		{recommended, version.Image},
+		{"helm rollback towtank 1", released},
+		{recommended, version.Image},
+	} {
+		t.Log(time.Now().Format(time.TimeOnly), step.command)
+		c.run(step.command + " -n kube-system")
+		c.run("kubectl -n kube-system rollout status --timeout=5m daemonset/towtank-agent " +
+			"deployment/towtank-controller")
+		c.Eventually(c.run, 2*time.Minute, time.Second).WithArguments(images).
+			Should(MatchRegexp(`^(%s ?)+$`, step.image))
+		c.Expect(c.run("towtank check")).To(ContainSubstring(step.image + " on 2 of 2 nodes"))
+	}
 
 	end()
 	for _, s := range streams {
