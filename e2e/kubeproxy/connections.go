@@ -147,6 +147,16 @@ func (j *judge) judgeable(src *sim.Source, f frontend, all []frontend) bool {
 	return f.node != "" || !j.onLink(f.at.Addr()) // otherwise it depends on which node holds the address
 }
 
+// servedStrictly reports whether the agent serves a node port in place of kube-proxy. With strictEgress it does so for
+// a Pod with an Egress, if the Service leads outside.
+func (j *judge) servedStrictly(src *sim.Source, d *connection.Dial) bool {
+	if j.alone || src.Pod == "" || !j.world.Options().StrictEgress || !d.Answer.Outside {
+		return false
+	}
+	leaves := j.received.View(src.Node).Leaves(src.Pod, d.At.Addr().Is6())
+	return len(leaves.IPs) > 0 || leaves.Awaited
+}
+
 // onLink reports whether an address is in the nodes' subnet or in a VLAN, where its holder answers for it.
 func (j *judge) onLink(a netip.Addr) bool {
 	contains := func(p netip.Prefix) bool { return p.Masked().Contains(a) }
@@ -188,7 +198,7 @@ func (j *judge) checkConnections(unquiet []*sim.Node) {
 			}
 			next := w.Nodes()[j.dialled%len(w.Nodes())]
 			d := j.dial(src, f, next)
-			if !d.Answer.Known || d.Answer.Nested || differs(d, f) ||
+			if !d.Answer.Known || d.Answer.Nested || differs(d, f) || j.servedStrictly(src, d) ||
 				slices.ContainsFunc(unquiet, func(n *sim.Node) bool { return j.passes(src, d, n) }) {
 				continue
 			}

@@ -94,6 +94,8 @@ func TestBesideTheAgent(t *testing.T) {
 
 func TestPolicyOfAMasqueradedPod(t *testing.T) { passes(t, &tank{}, scenario(t, "masqueraded-pod"), 1) }
 
+func TestNodePortOfAStrictPod(t *testing.T) { passes(t, &tank{}, scenario(t, "strict-egress"), 1) }
+
 func TestPolicyOfAnIgnoredService(t *testing.T) {
 	passes(t, &tank{}, scenario(t, "ignored-service"), 1)
 }

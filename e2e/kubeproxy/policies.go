@@ -16,8 +16,8 @@ type denials struct {
 	policies *policy.Checker
 }
 
-func newDenials(w *sim.World) *denials {
-	d, h := &denials{}, received.New(w)
+func newDenials(w *sim.World, h *received.Cluster) *denials {
+	d := &denials{}
 	sender := trials.NewSender(h, &d.judge)
 	d.policies = policy.New(h, sender, &d.judge)
 	dns.New(h, sender, &d.judge, d.policies)
@@ -34,7 +34,7 @@ func newDenials(w *sim.World) *denials {
 // wrong says why policies should not have dropped a connection, or returns "".
 func (d *denials) wrong(dial *connection.Dial, o trials.Observation) string {
 	way := policy.WayOf(o.Flow)
-	way.Entry, way.Kept = dial.View.Node, true
+	way.Entry, way.Kept, way.Masqueraded = dial.View.Node, true, !dial.Answer.Local
 	before := d.judge.Tally().Total().Failed
 	d.policies.Denied(&o, &way)
 	for _, failure := range d.judge.Take() {

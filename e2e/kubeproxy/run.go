@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	received "towtank/internal/invariant/history"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -37,7 +38,8 @@ func (t *tank) run(f *lang.File, o scenarios.Options, obs scenarios.Observer) (s
 			Name: "kube-proxy", Alone: t.alone, Start: j.start,
 			Kinds: []kube.Kind{kube.KindService, kube.KindEndpointSlice, kube.KindNode},
 		})
-		j.denials = newDenials(w)
+		j.received = received.New(w)
+		j.denials = newDenials(w, j.received)
 		if hook != nil {
 			hook(w)
 		}
@@ -53,6 +55,7 @@ type judge struct {
 	scenarios.Observer
 	*tank
 	world     *sim.World
+	received  *received.Cluster
 	denials   *denials
 	proxies   map[*sim.Node]*kubeProxy
 	flows     map[*sim.Stream]*history
