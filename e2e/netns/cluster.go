@@ -36,6 +36,7 @@ import (
 	"towtank/e2e/traffic"
 	"towtank/internal/invariant"
 	"towtank/internal/netpol"
+	"towtank/internal/real/link"
 	"towtank/scenarios"
 	"towtank/scenarios/check"
 	"towtank/scenarios/lang"
@@ -82,7 +83,7 @@ type cluster struct {
 	// changing is how many CNI calls are under way that change ports, portsChanged when the last one ended.
 	changing     int
 	portsChanged time.Time
-	routes       routeChanges
+	routes       link.Changes
 	streams      []*traffic.Stream
 	traces       *[]dialled // what is dialled while a trace is on
 	timers       map[string]*time.Timer

@@ -189,7 +189,7 @@ func (m *machine) boot() error {
 		return err
 	}
 	if !onKernel() && m.c.opts.Traffic != "noEncap" {
-		if err := m.c.routes.watch(s); err != nil {
+		if err := s.Do(func() error { return m.c.routes.WatchRoutes(s.Done()) }); err != nil {
 			return err
 		}
 	}

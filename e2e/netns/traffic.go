@@ -359,7 +359,7 @@ func (c *cluster) Stream(_ string, f scenarios.Flow, every time.Duration, one bo
 	s := traffic.NewStream(every, one, func() sim.Result {
 		began := time.Now()
 		r := ask()
-		if r.Verdict == sim.Drop && (c.portsChangedSince(began) || c.routes.disturbed(began, began.Add(roundTrip))) {
+		if r.Verdict == sim.Drop && (c.portsChangedSince(began) || c.routes.Disturbed(began, began.Add(roundTrip))) {
 			r = ask()
 		}
 		return r

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"towtank/e2e/peer"
+	"towtank/internal/real/link"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 )
@@ -186,7 +187,7 @@ type updateWatch struct {
 	// renumbered are the Egress IPs whose marks an agent of format 1 gives out anew.
 	renumbered []netip.Addr
 	// routes is set if changed routes may excuse a delayed connection. retries counts those connections.
-	routes  *routeChanges
+	routes  *link.Changes
 	retries int
 }
 
@@ -198,7 +199,7 @@ const mostRetries = 6
 func (w *updateWatch) mayRetry(began time.Time) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.routes == nil || !w.routes.disturbed(began, time.Now()) {
+	if w.routes == nil || !w.routes.Disturbed(began, time.Now()) {
 		return false
 	}
 	w.retries++

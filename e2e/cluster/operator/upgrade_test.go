@@ -16,11 +16,12 @@ import (
 	"towtank/e2e/peer"
 	"towtank/e2e/remote"
 	"towtank/internal/ground/version"
+	"towtank/internal/real/link"
 )
 
 // Helm upgrades the last release, turns on the recommended defaults, rolls back and upgrades again, as the manual says.
 // Meanwhile a Pod dials a Pod, a Service and, by an Egress, the outside, and the outside dials a node port. No new
-// connection is lost, and no open one.
+// connection is lost, and no open one. A few may need a second SYN, but only just as a Pod is created or deleted.
 func TestUpgrade(t *testing.T) {
 	c := shop(t, "web")
 	images := "kubectl -n kube-system get pods -l app.kubernetes.io/name=towtank -o jsonpath={..containers[*].image}"
@@ -58,9 +59,13 @@ func TestUpgrade(t *testing.T) {
 		c.Eventually(s.dial, 3*time.Minute, time.Second).Should(Succeed(), s.name)
 	}
 	stop := make(chan struct{})
+	var links link.Changes
+	for _, node := range []string{"towtank-node1", "towtank-node2"} {
+		c.Expect(links.WatchLinks(node, t.Context().Done())).To(Succeed())
+	}
 	var all sync.WaitGroup
 	for _, s := range streams {
-		all.Go(func() { s.run(stop) })
+		all.Go(func() { s.run(stop, &links) })
 	}
 	end := sync.OnceFunc(func() { close(stop); all.Wait() })
 	defer end()
@@ -84,7 +89,8 @@ func TestUpgrade(t *testing.T) {
 
 	end()
 	for _, s := range streams {
-		t.Logf("%s: %d new connections, and as many questions on an open one", s.name, s.rounds)
+		t.Logf("%s: %d new connections with %d retries, and as many requests on an open one", s.name, s.rounds,
+			s.retries)
 		c.Expect(s.rounds).To(BeNumerically(">", 0))
 		c.Expect(s.lost).To(BeEmpty(), s.name)
 	}
@@ -96,8 +102,9 @@ type stream struct {
 	to, seen netip.Addr
 	port     uint16
 
-	rounds int
-	lost   []error
+	rounds  int
+	retries int
+	lost    []error
 }
 
 func (s *stream) flow() peer.Flow {
@@ -113,7 +120,27 @@ func (s *stream) judge(r peer.Result, err error) error {
 
 func (s *stream) dial() error { return s.judge(s.from.Dial(s.flow())) }
 
-func (s *stream) run(stop <-chan struct{}) {
+const (
+	// dialInterval is the time between two connections of a stream, and more than one of them takes.
+	dialInterval = 50 * time.Millisecond
+	// mostRetries is less than the number of rollouts, so that a gap in each of them fails the test.
+	mostRetries = 2
+)
+
+// dialBeside repeats a connection that was dropped while a node's links changed, as TCP would after a second. That is
+// a limit of the userspace datapath (docs/reference/nodes.md), which a link of any other program triggers too.
+func (s *stream) dialBeside(links *link.Changes) error {
+	began := time.Now()
+	r, err := s.from.Dial(s.flow())
+	if err == nil && r.Verdict == peer.Drop && s.retries < mostRetries &&
+		links.Disturbed(began, began.Add(dialInterval)) {
+		s.retries++
+		return s.dial()
+	}
+	return s.judge(r, err)
+}
+
+func (s *stream) run(stop <-chan struct{}, links *link.Changes) {
 	note := func(what string, err error) {
 		if err != nil {
 			s.lost = append(s.lost, fmt.Errorf("%s connection: %w", what, err))
@@ -121,12 +148,12 @@ func (s *stream) run(stop <-chan struct{}) {
 	}
 	open, first, err := s.from.Open(s.flow())
 	note("the open", s.judge(first, err))
-	for tick := time.Tick(50 * time.Millisecond); ; s.rounds++ {
+	for tick := time.Tick(dialInterval); ; s.rounds++ {
 		select {
 		case <-stop:
 			return
 		case <-tick:
-			note("a new", s.dial())
+			note("a new", s.dialBeside(links))
 			note("the open", s.judge(s.from.Send(open, s.flow())))
 		}
 	}

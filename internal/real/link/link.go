@@ -1,6 +1,6 @@
 //go:build linux
 
-// Package link configures the links of real test nodes through netlink.
+// Package link configures and watches the links of real test nodes through netlink.
 package link
 
 import (
