@@ -112,7 +112,7 @@ func (r *Runner) explain(s *Step, f Flow, failed sim.Result) {
 		}
 	}
 	if failed.SPort == 0 {
-		s.Detail += "\nthe way of a later connection, which fared otherwise:"
+		s.Detail += "\nthis trace shows a later connection, which had a different result:"
 		return
 	}
 	f.SPort = failed.SPort

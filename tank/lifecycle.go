@@ -55,8 +55,8 @@ func (k *Tank) DrainNode(node string) *Tank {
 	return k.Do("node-drain " + node)
 }
 
-// ShutDown shuts a node down in order: it becomes unready, its Pods terminate, its agent stops, and it powers off. Let
-// time pass for that before you call [Tank.PowerOn].
+// ShutDown shuts a node down gracefully: it becomes unready, its Pods terminate, its agent stops, and it powers off.
+// Let time pass for that before you call [Tank.PowerOn].
 func (k *Tank) ShutDown(node string) *Tank {
 	k.t.Helper()
 	return k.Do("node-shutdown " + node)
@@ -86,8 +86,8 @@ func (k *Tank) SetMTU(node string, mtu int) *Tank {
 	return k.Do(fmt.Sprint("node-change ", node, " mtu=", mtu))
 }
 
-// FillConntrack has other software use so many entries of a node's conntrack table, in place of those of an earlier
-// call. On real nodes it skips the test.
+// FillConntrack simulates other software that uses a number of entries in a node's conntrack table. Each call replaces
+// the previous number. On real nodes it skips the test.
 func (k *Tank) FillConntrack(node string, entries int) *Tank {
 	k.t.Helper()
 	return k.Do(fmt.Sprint("conntrack-fill ", node, " ", entries))

@@ -38,8 +38,8 @@ import (
 // converts them to ClusterNetworkPolicies, which are enforced, and logs a warning. Such a test shows what a plugin that
 // supports them would do, not what Towtank does in a real cluster.
 //
-// To render a kustomization, Apply runs the go command in the test's module. If a compiled test must run without them,
-// build it with -tags towtank_kustomize.
+// To render a kustomization, Apply runs the go command in the test's module. If a compiled test must run without Go
+// or that module, build it with -tags towtank_kustomize.
 func (k *Tank) Apply(objects ...any) *Tank {
 	k.t.Helper()
 	return k.withManifest("apply", objects)

@@ -13,7 +13,7 @@ import (
 	"towtank/scenarios/spec"
 )
 
-// Use has the scenarios of this process run where TOWTANK_BACKEND says: sim (or nothing), ovsdummy, netns or
+// Use runs the tests of this process on the backend that TOWTANK_BACKEND names: sim (the default), ovsdummy, netns or
 // kernel. For kernel, the process must already run in a guest, as with make suites BACKEND=kernel.
 func Use() {
 	switch b := backend.Requested(); b {
