@@ -49,7 +49,7 @@ func (g *generator) egressThroughServices() {
 	g.stageEgress(pick(g, "", "bandwidth: {rate: 20k, burst: 20k}"))
 	pod := g.stagePod(stage, g.node(), "app=victim")
 	g.stageChain("outside", fmt.Sprintf("type: NodePort, clusterIP: %q", g.innerAddress())+g.innerAffinity(),
-		g.inFamily("172.18.0.101", "fd00:18::65"), 8080)
+		g.inFamily("172.18.0.101", "fd00:18::101"), 8080)
 	g.stageChain("detour", "", g.innerAddress(), 80)
 	g.add("settle")
 	for _, to := range []string{"ext", "svc/stage/outside", "svc/stage/detour",

@@ -401,7 +401,7 @@ func (g *generator) drawOptions() {
 		set("membership", "egressgroup")
 	}
 	if g.chance(10) {
-		set("nodePortAddresses", pick(g, "172.18.0.0/16", "172.18.0.11/32,fd00:18::b/128", "203.0.113.0/24"))
+		set("nodePortAddresses", pick(g, "172.18.0.0/16", "172.18.0.11/32,fd00:18::11/128", "203.0.113.0/24"))
 		return
 	}
 	// Only if the agent serves everything that kube-proxy did: else the rules that kube-proxy has left still matter.

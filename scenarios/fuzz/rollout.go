@@ -54,7 +54,7 @@ func (g *generator) restartAgents(nodes []string) {
 // staleNode adds the Node of a machine that was replaced, and whose address a running node has.
 func (g *generator) staleNode() {
 	heir := g.rng.IntN(len(g.nodes))
-	address := g.inFamily(fmt.Sprint("172.18.0.", 11+heir), fmt.Sprintf("fd00:18::%x", 11+heir))
+	address := g.inFamily(fmt.Sprint("172.18.0.", 11+heir), fmt.Sprint("fd00:18::", 11+heir))
 	g.apply("stale", fmt.Sprintf(`apiVersion: v1
 kind: Node
 metadata:
