@@ -182,6 +182,7 @@ func TestFilesThatNeedTheClustersOwnObjectsAreSkipped(t *testing.T) {
 	const slice = "apply s.yaml\n-- s.yaml --\nendpoints: [{addresses: [%s]}]\n"
 	for text, skipped := range map[string]bool{
 		`patch node n1 {"spec":{"unschedulable":true}}`: true,
+		"host n1 : ip addr del fd00:18::11/64 dev eth0": true,
 		"dns example.com 203.0.113.1":                   true,
 		fmt.Sprintf(slice, "10.10.1.3"):                 true,
 		fmt.Sprintf(slice, "10.10.1.0/24"):              true,

@@ -195,8 +195,9 @@ const only4 = "scenarios have IPv4 alone in a real cluster"
 
 // unseen says why a step is left out that only looks, or is for IPv6, "" if it is not.
 func unseen(st lang.Step) string {
-	if _, pod := st.(lang.Pod); pod {
-		return "" // with its addresses the file is skipped
+	switch st.(type) {
+	case lang.Pod, lang.Host:
+		return "" // later steps depend on these, so unable skips the whole file
 	}
 	if text := st.String(); strings.Contains(text, "family=v6") || strings.Contains(text, "fd00:") {
 		return only4
