@@ -14,6 +14,7 @@ import (
 	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/kube"
+	"towtank/sim/packet"
 )
 
 // connectionsPerSettle is how many pairs of client and frontend are tried after a settle.
@@ -256,6 +257,9 @@ func (j *judge) connect(f sim.Flow, d *connection.Dial, probe func(sim.Flow) (si
 	if r.Verdict == sim.Drop && r.Denied != nil {
 		return j.denials.wrong(d, o)
 	}
+	if r.Verdict == sim.Drop && j.endedAtHostFirewall(&o) {
+		return ""
+	}
 	// kube-proxy masquerades more often than the agent. Kubernetes promises the source only for the policy Local.
 	anySource := *d.Answer
 	anySource.Nested, anySource.HidesClient = true, true
@@ -279,6 +283,13 @@ func (j *judge) connect(f sim.Flow, d *connection.Dial, probe func(sim.Flow) (si
 			again.To)
 	}
 	return ""
+}
+
+// endedAtHostFirewall reports whether a rule for certain addresses, which the node's owner has put into FORWARD, has
+// dropped the connection. kube-proxy's own rules are in other chains.
+func (j *judge) endedAtHostFirewall(o *trials.Observation) bool {
+	end, _ := o.Journey.End.(packet.Filtered)
+	return end.Blocklist && end.Chain == "FORWARD" && j.world.Options().HostRulesFirst
 }
 
 // closedEndpoint returns the chosen endpoint if nothing listens there. No switch sees kube-proxy's choice of an address

@@ -96,6 +96,8 @@ func TestPolicyOfAMasqueradedPod(t *testing.T) { passes(t, &tank{}, scenario(t, 
 
 func TestNodePortOfAStrictPod(t *testing.T) { passes(t, &tank{}, scenario(t, "strict-egress"), 1) }
 
+func TestHostFirewall(t *testing.T) { passes(t, &tank{}, scenario(t, "host-firewall"), 1) }
+
 func TestPolicyOfAnIgnoredService(t *testing.T) {
 	passes(t, &tank{}, scenario(t, "ignored-service"), 1)
 }

@@ -74,7 +74,8 @@ func (n *Netns) filtered(t *nfTable, ch *chain, r *rule, c *pkt, hook string) {
 	if n.q.OnStop != nil {
 		_, ours := host.FromSpec(t.name, ch.name, r.spec)
 		named := r.spec.Src.Prefix.IsValid() || r.spec.Dst.Prefix.IsValid()
-		n.q.OnStop(c.p, packet.Filtered{Rule: "-A " + ch.name + " " + r.text, Blocklist: !ours && named})
+		text := "-A " + ch.name + " " + r.text
+		n.q.OnStop(c.p, packet.Filtered{Rule: text, Chain: ch.name, Blocklist: !ours && named})
 	}
 }
 

@@ -110,8 +110,8 @@ func (e PoweredOff) String() string { return e.Machine + " has no power" }
 
 // Filtered means that an iptables rule has dropped or rejected the packet.
 type Filtered struct {
-	// Rule is the rule as iptables-save prints it.
-	Rule string
+	// Rule is the rule as iptables-save prints it, and Chain the name of its chain.
+	Rule, Chain string
 	// Blocklist is set if the rule is not the agent's, and names a source or a destination.
 	Blocklist bool
 }
