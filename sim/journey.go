@@ -72,6 +72,7 @@ func (f *flight) noteDestination(node string, p *packet.Packet) {
 		was = netip.AddrPortFrom(f.dialled, f.port)
 	}
 	if to != was {
-		f.journey.Translations = append(f.journey.Translations, journey.Translation{Node: node, To: to})
+		t := journey.Translation{Node: node, To: to, AtStart: len(f.journey.Hops) == 0}
+		f.journey.Translations = append(f.journey.Translations, t)
 	}
 }

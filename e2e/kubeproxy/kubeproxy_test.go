@@ -92,14 +92,13 @@ func TestBesideTheAgent(t *testing.T) {
 	}
 }
 
-func TestPolicyOfAMasqueradedPod(t *testing.T) { passes(t, &tank{}, scenario(t, "masqueraded-pod"), 1) }
-
-func TestNodePortOfAStrictPod(t *testing.T) { passes(t, &tank{}, scenario(t, "strict-egress"), 1) }
-
-func TestHostFirewall(t *testing.T) { passes(t, &tank{}, scenario(t, "host-firewall"), 1) }
-
-func TestPolicyOfAnIgnoredService(t *testing.T) {
-	passes(t, &tank{}, scenario(t, "ignored-service"), 1)
+// The judge accepts what the manual documents for these cases. Each file states the result in its probes.
+func TestDocumentedCases(t *testing.T) {
+	for _, name := range []string{
+		"masqueraded-pod", "ignored-service", "node-port-leads-back", "strict-egress", "host-firewall",
+	} {
+		t.Run(name, func(t *testing.T) { passes(t, &tank{}, scenario(t, name), 1) })
+	}
 }
 
 func TestFlushOfTheFilterTable(t *testing.T) {

@@ -39,6 +39,8 @@ type Translation struct {
 	// Node is the node in whose switch the destination first appeared. It is empty if no switch saw it.
 	Node string
 	To   netip.AddrPort
+	// AtStart is set if the request had not left the machine of the client yet.
+	AtStart bool
 }
 
 // At returns the machine that had the last packet.

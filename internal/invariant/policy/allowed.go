@@ -59,8 +59,9 @@ func (c *Checker) leavesAs(f sim.Flow, own netip.Addr, at netip.AddrPort, path *
 		return []netpol.Connection{asDialled}
 	}
 	// If one Service leads to another, the node's policies see the last endpoint that the node itself has chosen.
+	chosenHere := func(t journey.Translation) bool { return t.AtStart && t.Node == n.Name() }
 	for _, t := range path.Translations {
-		if t.Node == n.Name() && !invariant.Unroutable(t.To.Addr()) {
+		if chosenHere(t) && !invariant.Unroutable(t.To.Addr()) {
 			at = t.To
 		}
 	}
@@ -69,7 +70,7 @@ func (c *Checker) leavesAs(f sim.Flow, own netip.Addr, at netip.AddrPort, path *
 		if c.mayServe(n, trials.Target{At: dialled, Proto: f.Proto}) {
 			return []netpol.Connection{endpoint, asDialled}
 		}
-		if c.cluster.Options.StrictEgress && len(path.Translations) > 0 && path.Translations[0].Node == n.Name() {
+		if c.cluster.Options.StrictEgress && len(path.Translations) > 0 && chosenHere(path.Translations[0]) {
 			return []netpol.Connection{endpoint} // the node has served the other one's node port itself
 		}
 		return []netpol.Connection{asDialled} // a node port or a host port, which the other node translates
