@@ -257,7 +257,7 @@ func (j *judge) connect(f sim.Flow, d *connection.Dial, probe func(sim.Flow) (si
 	if r.Verdict == sim.Drop && r.Denied != nil {
 		return j.denials.wrong(d, o)
 	}
-	if r.Verdict == sim.Drop && j.endedAtHostFirewall(&o) {
+	if r.Verdict == sim.Drop && j.endedAtHostFirewall(d, &o) {
 		return ""
 	}
 	// kube-proxy masquerades more often than the agent. Kubernetes promises the source only for the policy Local.
@@ -286,8 +286,12 @@ func (j *judge) connect(f sim.Flow, d *connection.Dial, probe func(sim.Flow) (si
 }
 
 // endedAtHostFirewall reports whether a rule for certain addresses, which the node's owner has put into FORWARD, has
-// dropped the connection. kube-proxy's own rules are in other chains.
-func (j *judge) endedAtHostFirewall(o *trials.Observation) bool {
+// dropped a connection to an eligible endpoint. kube-proxy's own rules are in other chains.
+func (j *judge) endedAtHostFirewall(d *connection.Dial, o *trials.Observation) bool {
+	chosen := o.Journey.Endpoint() // no switch sees an endpoint that is outside the cluster
+	if !d.Answer.Allows(reference.OK) || chosen.IsValid() && !slices.Contains(d.Answer.Backends, chosen) {
+		return false
+	}
 	end, _ := o.Journey.End.(packet.Filtered)
 	return end.Blocklist && end.Chain == "FORWARD" && j.world.Options().HostRulesFirst
 }

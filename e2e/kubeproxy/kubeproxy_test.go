@@ -134,6 +134,23 @@ func TestJudgeNoticesADrop(t *testing.T) {
 	}
 }
 
+// The judge notices if a client loses its address in spite of externalTrafficPolicy: Local, and is denied for that.
+func TestJudgeNoticesAWrongMasquerade(t *testing.T) {
+	f := scenario(t, "client-keeps-its-source")
+	passes(t, &tank{}, f, 1)
+	run := fuzz.Do(f, fuzz.RunOptions{On: (&tank{}).run, Hook: func(w *sim.World) {
+		w.OnNode("n1", func(n *sim.Node) {
+			const masquerade = "iptables -t mangle -A FORWARD -j MARK --set-xmark 0x4000/0x4000"
+			if _, err := n.Netns().Exec(masquerade); err != nil {
+				t.Error(err)
+			}
+		})
+	}})
+	if len(run.Findings) == 0 || run.Findings[0].What != "invariant 5" {
+		t.Errorf("found %v, want invariant 5", run.Findings)
+	}
+}
+
 // twice runs a seed, which has to pass and to give the same log hash again, although the proxier ranges over maps.
 func twice(t *testing.T, k *tank, seed uint64) {
 	t.Helper()

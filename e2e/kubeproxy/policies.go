@@ -12,12 +12,13 @@ import (
 
 // denials applies the agent's rule for policies to the connections that kube-proxy serves.
 type denials struct {
+	world    *sim.World
 	judge    invariant.Judge
 	policies *policy.Checker
 }
 
 func newDenials(w *sim.World, h *received.Cluster) *denials {
-	d := &denials{}
+	d := &denials{world: w}
 	sender := trials.NewSender(h, &d.judge)
 	d.policies = policy.New(h, sender, &d.judge)
 	dns.New(h, sender, &d.judge, d.policies)
@@ -33,10 +34,13 @@ func newDenials(w *sim.World, h *received.Cluster) *denials {
 
 // wrong says why policies should not have dropped a connection, or returns "".
 func (d *denials) wrong(dial *connection.Dial, o trials.Observation) string {
-	way := policy.WayOf(o.Flow)
-	way.Entry, way.Kept, way.Masqueraded = dial.View.Node, true, !dial.Answer.Local
+	way := new(policy.WayOf(o.Flow))
+	way.Entry, way.Kept = dial.View.Node, true
+	if !dial.Answer.Local && masqueraded(d.world.Node(dial.View.Node), &o) {
+		way = nil // the policies must deny the address that they saw
+	}
 	before := d.judge.Tally().Total().Failed
-	d.policies.Denied(&o, &way)
+	d.policies.Denied(&o, way)
 	for _, failure := range d.judge.Take() {
 		return failure.Detail
 	}
@@ -44,4 +48,15 @@ func (d *denials) wrong(dial *connection.Dial, o trials.Observation) string {
 		return "policies drop it, although they allow it: " + o.Result.Denied.String()
 	}
 	return ""
+}
+
+// masqueraded reports whether a denied connection had an address of the node whose kube-proxy served it, where
+// docs/reference/policies.md says so. A client and an endpoint that are both on that node are never such a case.
+func masqueraded(entry *sim.Node, o *trials.Observation) bool {
+	drop := o.Result.Denied
+	v6 := drop.From.Is6()
+	if drop.Node == entry.Name() {
+		return o.Flow.From.Node != entry && drop.From == entry.Gateway(v6)
+	}
+	return drop.From == entry.Gateway(v6) || drop.From == entry.Transport(v6)
 }

@@ -15,12 +15,10 @@ type Way struct {
 	// Entry is the node that picks the endpoint, or by which a client outside comes in; "" for the client's own.
 	Entry string
 	// Kept is set if a client that comes in by another node than the endpoint's may keep its address.
-	Kept bool
-	// Masqueraded is set if kube-proxy on the entry node may replace the client's address.
-	Masqueraded bool
-	Server      End // invalid if there is no endpoint
-	ServerNode  string
-	Port        uint16 // of the endpoint
+	Kept       bool
+	Server     End // invalid if there is no endpoint
+	ServerNode string
+	Port       uint16 // of the endpoint
 }
 
 // Egress returns the connection that the client's node judges. Another node's pick is not known there.
@@ -50,10 +48,6 @@ func (w Way) Ingress(nodes map[string]*corev1.Node) []Connection {
 		client = End{Addr: transport(nodes[w.ClientNode], v6)}
 	}
 	switch inside := w.ClientNode == entry; {
-	case w.Masqueraded && !(inside && entry == w.ServerNode):
-		from(End{Addr: Gateway(nodes[entry], v6)})
-		from(End{Addr: transport(nodes[entry], v6)})
-		from(client)
 	case inside && client.Pod != "":
 		from(client)
 	case inside && entry == w.ServerNode:

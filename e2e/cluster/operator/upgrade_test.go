@@ -19,9 +19,9 @@ import (
 	"towtank/internal/real/link"
 )
 
-// Helm upgrades the last release, turns on the recommended defaults, rolls back and upgrades again, as the manual says.
+// Helm upgrades the last release, turns on the recommended defaults, rolls back and upgrades again.
 // Meanwhile a Pod dials a Pod, a Service and, by an Egress, the outside, and the outside dials a node port. No new
-// connection is lost, and no open one. A few may need a second SYN, but only just as a Pod is created or deleted.
+// connection is lost, and no open one. Two may need a second SYN, but only while a node's links change.
 func TestUpgrade(t *testing.T) {
 	c := shop(t, "web")
 	images := "kubectl -n kube-system get pods -l app.kubernetes.io/name=towtank -o jsonpath={..containers[*].image}"
@@ -88,12 +88,15 @@ func TestUpgrade(t *testing.T) {
 	}
 
 	end()
+	retries := 0
 	for _, s := range streams {
 		t.Logf("%s: %d new connections with %d retries, and as many requests on an open one", s.name, s.rounds,
 			s.retries)
 		c.Expect(s.rounds).To(BeNumerically(">", 0))
 		c.Expect(s.lost).To(BeEmpty(), s.name)
+		retries += s.retries
 	}
+	c.Expect(retries).To(BeNumerically("<=", mostRetries), "retries")
 }
 
 type stream struct {
@@ -121,19 +124,18 @@ func (s *stream) judge(r peer.Result, err error) error {
 func (s *stream) dial() error { return s.judge(s.from.Dial(s.flow())) }
 
 const (
-	// dialInterval is the time between two connections of a stream, and more than one of them takes.
+	// dialInterval is the time between two connections of a stream. A successful connection takes less.
 	dialInterval = 50 * time.Millisecond
-	// mostRetries is less than the number of rollouts, so that a gap in each of them fails the test.
+	// mostRetries applies to all streams together, so that an outage of all of them fails the test.
 	mostRetries = 2
 )
 
-// dialBeside repeats a connection that was dropped while a node's links changed, as TCP would after a second. That is
+// dialWithRetry repeats a connection that was dropped while a node's links changed, as TCP would after a second. That is
 // a limit of the userspace datapath (docs/reference/nodes.md), which a link of any other program triggers too.
-func (s *stream) dialBeside(links *link.Changes) error {
+func (s *stream) dialWithRetry(links *link.Changes) error {
 	began := time.Now()
 	r, err := s.from.Dial(s.flow())
-	if err == nil && r.Verdict == peer.Drop && s.retries < mostRetries &&
-		links.Disturbed(began, began.Add(dialInterval)) {
+	if err == nil && r.Verdict == peer.Drop && links.Disturbed(began, began.Add(dialInterval)) {
 		s.retries++
 		return s.dial()
 	}
@@ -153,7 +155,7 @@ func (s *stream) run(stop <-chan struct{}, links *link.Changes) {
 		case <-stop:
 			return
 		case <-tick:
-			note("a new", s.dialBeside(links))
+			note("a new", s.dialWithRetry(links))
 			note("the open", s.judge(s.from.Send(open, s.flow())))
 		}
 	}

@@ -33,7 +33,7 @@ func (c *Changes) WatchRoutes(done <-chan struct{}) error {
 	return nil
 }
 
-// WatchLinks follows the links of the network namespace with a name until done is closed.
+// WatchLinks follows the links of the named network namespace until done is closed.
 func (c *Changes) WatchLinks(name string, done <-chan struct{}) error {
 	namespace, err := netns.GetFromName(name)
 	if err != nil {
