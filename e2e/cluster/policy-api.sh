@@ -34,8 +34,12 @@ done
 crd=$module/config/crd/experimental/policy.networking.k8s.io_clusternetworkpolicies.yaml
 ./kubectl apply --server-side -f "$crd" >/dev/null
 ./kubectl wait --for=condition=Established -f "$crd" >/dev/null
+# A running agent takes up to 90 s to notice the definition, which is longer than the first test waits.
+./kubectl -n kube-system rollout restart daemonset/towtank-agent >/dev/null
+./kubectl -n kube-system rollout status --timeout=3m daemonset/towtank-agent >/dev/null
 
 KUBECONFIG=/var/lib/towtank-cluster/admin.kubeconfig ip netns exec towtank-control "$out/policyapi.test" -test.v \
-  -test.timeout=2h -test.run="TestConformance/${1:-}" -before-sctp="$flush" >"$out/log" 2>&1 || true # the log decides
+  -test.timeout=2h -test.run="TestConformance/${1:-}" -before-sctp="$flush" >"$out/log" 2>&1 ||
+  cat "$out/log" # the log decides, but it is deleted with the cluster
 grep -E '^( {4})?--- ' "$out/log" || tail "$out/log"
 (cd ../.. && go run ./e2e/cluster/results "$out/log" e2e/cluster/results/specs.tsv docs/reference/conformance.md)
