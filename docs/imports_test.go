@@ -21,7 +21,7 @@ var layers = [][]string{
 	{"agent", "internal/plugin"},
 	{"cmd/internal", "cmd/towtank-agent", "cmd/towtank-cni", "cmd/towtank-controller"},
 	{"sim/kube", "sim/packet", "internal/reactors"},
-	{"internal/belief", "internal/netpol", "internal/journey", "internal/announce"},
+	{"internal/belief", "internal/netpol", "internal/journey"},
 	{"sim"},
 	{"scenarios", "internal/backend", "internal/invariant"},
 	{"internal/try", "internal/diagnose", "internal/serve", "internal/real", "e2e", "scenarios/session",

@@ -11,9 +11,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"towtank/internal/announce"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
+	"towtank/sim/host"
 	"towtank/sim/kube"
 	"towtank/sim/kubelet"
 	"towtank/sim/packet"
@@ -155,7 +155,7 @@ func (m *machine) replaceAddress(address netip.Addr) error {
 func (m *machine) announce() error {
 	mac, err := packet.ParseMAC(m.mac)
 	for _, ip := range m.addresses() {
-		frame, failed := packet.Marshal(announce.Packet(ip, mac))
+		frame, failed := packet.Marshal(host.Announcement(ip, mac))
 		err = errors.Join(err, failed, m.netns().Peer.Transmit(uplink, frame))
 	}
 	if err != nil {

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"towtank/datapath/host"
-	"towtank/internal/announce"
 	"towtank/sim/packet"
 )
 
@@ -305,6 +304,11 @@ func solicitedNode(a netip.Addr) (netip.Addr, packet.MAC) {
 	return netip.AddrFrom16(g), packet.MAC{0x33, 0x33, 0xff, x[13], x[14], x[15]}
 }
 
+var (
+	allNodes    = netip.MustParseAddr("ff02::1")
+	allNodesMAC = packet.MAC{0x33, 0x33, 0, 0, 0, 1}
+)
+
 // linkLocal returns the link-local address of a MAC, by EUI-64 (RFC 4291, appendix A).
 func linkLocal(m packet.MAC) netip.Addr {
 	return netip.AddrFrom16([16]byte{0: 0xfe, 1: 0x80, 8: m[0] ^ 2, 9: m[1], 10: m[2], 11: 0xff, 12: 0xfe, 13: m[3],
@@ -443,8 +447,11 @@ func (n *Netns) answerND(l *Link, p *packet.Packet) {
 	if !mine && !proxy || free && (p.NDSLL != (packet.MAC{}) || p.Dst != group) {
 		return
 	}
-	answer := announce.Packet(p.NDTarget, l.mac)
-	answer.Trace = p.Trace
+	answer := &packet.Packet{
+		EthSrc: l.mac, EthDst: allNodesMAC, EthType: packet.EthIPv6, Src: p.NDTarget, Dst: allNodes,
+		Proto: packet.ProtoICMPv6, TTL: 255,
+		ICMPType: packet.ICMPv6NeighAdvert, NDTarget: p.NDTarget, NDTLL: l.mac, Trace: p.Trace,
+	}
 	if free {
 		n.emit(l, answer)
 		return
@@ -550,9 +557,19 @@ func (n *Netns) Announce(ip netip.Addr, link string) error {
 	case !n.isLocal(ip) && !n.isProxied(ip):
 		return fmt.Errorf("announce %s on %s: not an address of %s", ip, link, n.Name())
 	}
-	p := announce.Packet(ip, l.mac)
+	p := Announcement(ip, l.mac)
 	n.q.Run(func() { n.emit(l, p) })
 	return nil
+}
+
+// Announcement returns a gratuitous ARP request or an unsolicited neighbour advertisement.
+func Announcement(ip netip.Addr, mac packet.MAC) *packet.Packet {
+	if ip.Is6() {
+		return &packet.Packet{EthSrc: mac, EthDst: allNodesMAC, EthType: packet.EthIPv6, Src: ip, Dst: allNodes,
+			Proto: packet.ProtoICMPv6, TTL: 255, ICMPType: packet.ICMPv6NeighAdvert, NDTarget: ip, NDTLL: mac}
+	}
+	return &packet.Packet{EthSrc: mac, EthDst: packet.Broadcast, EthType: packet.EthARP, ARPOp: 1, ARPSHA: mac,
+		ARPSPA: ip, ARPTPA: ip}
 }
 
 func (n *Netns) isProxied(ip netip.Addr) bool {

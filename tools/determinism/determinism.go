@@ -31,7 +31,7 @@ const DefaultScope = "towtank/agent/...,-towtank/agent/shell/...,towtank/sim/...
 
 // internalScope has the packages under internal/ that are checked too.
 const internalScope = ",towtank/internal/reactors,towtank/internal/plugin/flowcache,towtank/internal/journey," +
-	"towtank/internal/announce,towtank/internal/invariant/..."
+	"towtank/internal/invariant/..."
 
 // Analyzer reports what can make two runs with one seed differ.
 var Analyzer = &analysis.Analyzer{
