@@ -42,6 +42,7 @@ type Fabric struct {
 	hear   []func(from string, frame []byte)
 	synced uint64 // the last frame of sync that was seen
 	asked  uint64
+	lost   uint64 // frames that did not fit into the socket's buffer
 	tick   *sync.Cond
 	// filtered is set once the table is needed.
 	filtered bool
@@ -325,7 +326,7 @@ const (
 // syncRetry is how long Sync waits before it sends its frame again. The socket drops frames when its buffer is full.
 const syncRetry = 100 * time.Millisecond
 
-// Sync returns when every frame that passed before has been seen.
+// Sync returns when every frame that passed before has been seen. It fails if the capture has ever lost a frame.
 func (f *Fabric) Sync() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -342,6 +343,19 @@ func (f *Fabric) Sync() error {
 			return fmt.Errorf("fabric: %w", err)
 		}
 		f.awaitSync(mine)
+	}
+	return f.checkLoss()
+}
+
+// checkLoss returns an error if the socket's buffer has ever overflowed. The caller holds f.mu.
+func (f *Fabric) checkLoss() error {
+	stats, err := unix.GetsockoptTpacketStats(f.sniff, unix.SOL_PACKET, unix.PACKET_STATISTICS)
+	if err != nil {
+		return fmt.Errorf("fabric: %w", err)
+	}
+	f.lost += uint64(stats.Drops) // reading resets the kernel's counter
+	if f.lost > 0 {
+		return fmt.Errorf("fabric: the capture has lost %d frames, because they came faster than it could read", f.lost)
 	}
 	return nil
 }

@@ -39,13 +39,25 @@ func TestSyncEndsIfItsFrameIsLost(t *testing.T) {
 	g.Eventually(ended, time.Minute).Should(Receive(Succeed()))
 }
 
-func TestBurstWaitsForTheReader(t *testing.T) {
-	g, f := NewWithT(t), newFabric(t)
-	f.mu.Lock() // the reader stops at the first frame
+// burst sends frames while the reader is stopped.
+func burst(g *WithT, f *Fabric, frames int) {
+	f.mu.Lock()
 	defer f.mu.Unlock()
-	for range 2000 {
+	for range frames {
 		g.Expect(unix.Sendto(f.sniff, make([]byte, 1400), 0, &unix.SockaddrLinklayer{Ifindex: 1})).To(Succeed())
 	}
-	g.Expect(unix.GetsockoptTpacketStats(f.sniff, unix.SOL_PACKET, unix.PACKET_STATISTICS)).To(
-		And(HaveField("Packets", BeNumerically(">=", 2000)), HaveField("Drops", BeZero())))
+}
+
+func TestBurstWaitsForTheReader(t *testing.T) {
+	g, f := NewWithT(t), newFabric(t)
+	burst(g, f, 2000)
+	g.Expect(f.Sync()).To(Succeed())
+}
+
+// Follow ignores the error of its own Sync, so later calls must report the loss too.
+func TestSyncReportsLostFrames(t *testing.T) {
+	g, f := NewWithT(t), newFabric(t)
+	burst(g, f, 2*sniffBuffer/1400) // the kernel doubles the size that was set
+	f.Follow("token")()
+	g.Expect(f.Sync()).To(MatchError(ContainSubstring("the capture has lost")))
 }

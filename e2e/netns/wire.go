@@ -296,10 +296,14 @@ func (w *wire) bad(node, why string, p *packet.Packet) {
 	w.found = append(w.found, w.told.Note(node, why, p)...)
 }
 
-// noticed returns what was found since it was asked last.
+// noticed returns what was found since it was asked last. A frame that the capture has missed is a finding too.
 func (w *wire) noticed() []check.Result {
+	err := w.c.fabric.Sync()
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if err != nil {
+		w.found = append(w.found, check.Result{ID: 4, Detail: "not all frames could be checked: " + err.Error()})
+	}
 	for len(w.unsure) > 0 {
 		s := w.unsure[0]
 		if d := heldBefore - time.Since(s.at); d > 0 { // the news that the node has it may still come
