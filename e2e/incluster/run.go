@@ -148,6 +148,9 @@ func (t *Site) unable(f *lang.File) (string, error) {
 				why = noFree
 			}
 		}
+		if why == "" && namesIPv6(in.Step) {
+			why = only4
+		}
 		if why != "" {
 			return fmt.Sprintf("line %d: %s", in.Line.Number, why), nil
 		}
@@ -193,13 +196,25 @@ func (t *Site) otherSettings(o lang.Option) string {
 
 const only4 = "scenarios have IPv4 alone in a real cluster"
 
+func namesIPv6(st lang.Step) bool {
+	text := st.String()
+	return strings.Contains(text, "family=v6") || strings.Contains(text, "fd00:")
+}
+
+// onlyIPv6 reports whether a step is for IPv6, and cannot affect the steps for IPv4. Any other step that names an IPv6
+// address makes unable skip the whole file.
+func onlyIPv6(st lang.Step) bool {
+	switch st.(type) {
+	case lang.Probe, lang.Trace, lang.Open, lang.Send, lang.Stream, lang.StreamStop, lang.HostAddress,
+		lang.ExpectOwner, lang.ExpectStatus, lang.ExpectEvent, lang.ExpectDump:
+		return namesIPv6(st)
+	}
+	return false
+}
+
 // unseen says why a step is left out that only looks, or is for IPv6, "" if it is not.
 func unseen(st lang.Step) string {
-	switch st.(type) {
-	case lang.Pod, lang.Host:
-		return "" // later steps depend on these, so unable skips the whole file
-	}
-	if text := st.String(); strings.Contains(text, "family=v6") || strings.Contains(text, "fd00:") {
+	if onlyIPv6(st) {
 		return only4
 	}
 	switch s := st.(type) {
