@@ -44,6 +44,7 @@ func (p Path) Write(w io.Writer, lines []scenarios.TraceLine) {
 	if mark == nil {
 		mark = func(s string) string { return s }
 	}
+	lines = p.unmarkBystanders(lines)
 	wide := 0
 	for _, l := range lines {
 		wide = max(wide, utf8.RuneCountInString(l.Where))
@@ -80,6 +81,21 @@ func (p Path) Write(w io.Writer, lines []scenarios.TraceLine) {
 				strings.Repeat(" ", max(0, wide-utf8.RuneCountInString(l.Where))), text)
 		}
 	}
+}
+
+// unmarkBystanders returns lines in which a machine that ignores a flooded frame does not count as a drop. If nothing
+// else explains a lost packet, those machines stay marked, because the frame had a MAC address that none of them has.
+func (p Path) unmarkBystanders(lines []scenarios.TraceLine) []scenarios.TraceLine {
+	if p.Drop && scenarios.LastDrop(lines).Text == "" {
+		return lines
+	}
+	lines = slices.Clone(lines)
+	for i, l := range lines {
+		if _, ignored := l.Event.(packet.OtherMAC); ignored {
+			lines[i].Drop = false
+		}
+	}
+	return lines
 }
 
 var legNames = []string{"request", "reply", "the rest of the exchange"}

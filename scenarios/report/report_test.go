@@ -103,6 +103,24 @@ func TestTextShowsNoMoreThanAsked(t *testing.T) {
 	}
 }
 
+func TestOnlyTheRealDropIsMarked(t *testing.T) {
+	bystander := scenarios.TraceLine{Node: "n3", Where: "link eth0", Text: "other MAC", Event: packet.OtherMAC{},
+		Drop: true}
+	dropped := scenarios.TraceLine{Node: "n2", Where: "route", Text: "no route", Drop: true}
+	for want, trace := range map[string][]scenarios.TraceLine{
+		"✗ route":     {bystander, dropped, bystander},
+		"✗ link eth0": {bystander},
+	} {
+		for _, stages := range []bool{false, true} {
+			var b strings.Builder
+			report.Path{Drop: true, Stages: stages}.Write(&b, trace)
+			if strings.Count(b.String(), "✗") != 1 || !strings.Contains(b.String(), want) {
+				t.Errorf("want only %q, found:\n%s", want, b.String())
+			}
+		}
+	}
+}
+
 func TestColours(t *testing.T) {
 	var b strings.Builder
 	(&report.Text{W: &b, Color: true}).Step(failed)
