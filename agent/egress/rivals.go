@@ -1,6 +1,7 @@
 package egress
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -24,7 +25,8 @@ type rivals struct {
 	rivalry *reads.Value[rivalry]
 	since   time.Time       // when the agent started
 	alive   []string        // members at the last event
-	lost    map[string]bool // members that went and did not come back
+	lost    map[string]bool // nodes that have left, or were missing when the agent joined, and have not come back
+	joined  bool
 }
 
 func newRivals(env *tables.Env, to *reads.Value[rivalry]) *rivals {
@@ -38,7 +40,14 @@ func newRivals(env *tables.Env, to *reads.Value[rivalry]) *rivals {
 	return r
 }
 
-// joinGrace is how long after the start a join triggers no gratuitous ARP.
+// otherNodes returns the other nodes that can run an agent.
+func (r *rivals) otherNodes() []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(r.env.Nodes)), func(name string) bool {
+		return name == r.env.Cfg.NodeName || (&state.Traits{Labels: r.env.Nodes[name].Labels}).Windows()
+	})
+}
+
+// joinGrace is how long after the start a join triggers no gratuitous ARP, unless that node was lost.
 const joinGrace = 5 * time.Second
 
 // membersChanged begins a new round if a member is back: a node that was cut off may have claimed the addresses of this
@@ -53,7 +62,12 @@ func (r *rivals) membersChanged(alive []string, e boundary.MembersEvent) {
 			back = true
 		}
 	}
-	for _, n := range slices.Concat(r.alive, e.Unattended) { // their agents may have gone before this one started
+	expected := slices.Concat(r.alive, e.Unattended)
+	if e.Joined && !r.joined { // the agent of any node may have died before this one started
+		r.joined = true
+		expected = append(expected, r.otherNodes()...)
+	}
+	for _, n := range expected {
 		if _, is := slices.BinarySearch(alive, n); !is && r.env.Nodes[n] != nil {
 			r.lost[n] = true
 		}
