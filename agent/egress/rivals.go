@@ -43,7 +43,8 @@ func newRivals(env *tables.Env, to *reads.Value[rivalry]) *rivals {
 // otherNodes returns the other nodes that can run an agent.
 func (r *rivals) otherNodes() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(r.env.Nodes)), func(name string) bool {
-		return name == r.env.Cfg.NodeName || (&state.Traits{Labels: r.env.Nodes[name].Labels}).Windows()
+		_, gossips := state.GossipAddress(r.env.Nodes[name])
+		return !gossips || name == r.env.Cfg.NodeName
 	})
 }
 

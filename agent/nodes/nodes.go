@@ -48,12 +48,7 @@ func New(env *tables.Env) *Nodes {
 func tellPeers(env *tables.Env) {
 	s := state.Of(env)
 	peers := reads.Project(s.Nodes.Table, func(_ string, n *corev1.Node) (netip.Addr, bool) {
-		node := state.NodeOf(n)
-		a, ok := node.Transport(false)
-		if !ok {
-			a, ok = node.Transport(true)
-		}
-		return a, ok && !(&state.Traits{Labels: n.Labels}).Windows()
+		return state.GossipAddress(n)
 	})
 	s.Graph.Rule(func() {
 		if s.View.Synced(boundary.KindNode) {

@@ -31,6 +31,16 @@ type Traits struct {
 	Doomed bool
 }
 
+// GossipAddress returns the address at which the agent of a node gossips. It is false if the node cannot run an agent.
+func GossipAddress(n *corev1.Node) (netip.Addr, bool) {
+	node := NodeOf(n)
+	a, ok := node.Transport(false)
+	if !ok {
+		a, ok = node.Transport(true)
+	}
+	return a, ok && !(&Traits{Labels: n.Labels}).Windows()
+}
+
 // announcesRemoval reports whether a taint is one that the cluster autoscaler or Karpenter sets before it drains a
 // node.
 func announcesRemoval(t corev1.Taint) bool {
