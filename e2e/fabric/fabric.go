@@ -258,6 +258,10 @@ func (f *Fabric) openSniffer() (err error) {
 			return fmt.Errorf("socket for frames: %w", err)
 		}
 	}
+	// The bridge's copies of a frame would only fill the buffer.
+	if err := unix.SetsockoptInt(f.sniff, unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1); err != nil {
+		return fmt.Errorf("socket for frames: %w", err)
+	}
 	// The kernel starts to timestamp packets a moment after the first socket asks for it. This socket keeps that on, so
 	// that a short capture can order its first frames too.
 	if err := unix.SetsockoptInt(f.sniff, unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1); err != nil {
@@ -282,7 +286,7 @@ func (f *Fabric) watch() {
 			continue // nothing came for a while, or a device went down
 		}
 		l, ok := from.(*unix.SockaddrLinklayer)
-		if !ok || l.Pkttype == unix.PACKET_OUTGOING {
+		if !ok {
 			continue
 		}
 		f.saw(l.Ifindex, b[:n])

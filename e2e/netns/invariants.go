@@ -225,7 +225,10 @@ func (i invariants) Clean(node string) []string {
 // endSettle is how long the end of a file may take to settle, what gossip takes to find everybody included.
 const endSettle = 2 * time.Minute
 
-func (i invariants) End(keep bool) []check.Result { return i.Common.End(i, keep) }
+// End checks the frames since the last settle even with keep, which leaves out all other final checks.
+func (i invariants) End(keep bool) []check.Result {
+	return append(i.Common.End(i, keep), i.c.wire.noticed()...)
+}
 
 func (i invariants) Settle() error { return i.c.settle(endSettle) }
 
@@ -283,7 +286,7 @@ func (i invariants) Empty() []check.Result {
 				Detail: "after everything was deleted:\n  " + strings.Join(wrong, "\n  ")})
 		}
 	}
-	return append(append(out, i.c.wire.noticed()...), i.c.noticed()...)
+	return append(out, i.c.noticed()...)
 }
 
 // given returns the addresses that host-local has given out.
