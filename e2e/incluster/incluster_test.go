@@ -181,17 +181,18 @@ func TestClusterPoliciesNeedTheirDefinition(t *testing.T) {
 func TestFilesThatNeedTheClustersOwnObjectsAreSkipped(t *testing.T) {
 	const slice = "apply s.yaml\n-- s.yaml --\nendpoints: [{addresses: [%s]}]\n"
 	for text, skipped := range map[string]bool{
-		`patch node n1 {"spec":{"unschedulable":true}}`:          true,
-		"host n1 : ip addr del fd00:18::11/64 dev eth0":          true,
-		`patch service a/b {"spec":{"externalIPs":["fd00::9"]}}`: true,
-		"node-down owner/fd00:18::50":                            true,
-		"external far ip=172.18.5.5,fd00:18::5:5":                true,
-		"address n1 add fd00:18::60":                             false,
-		"probe node/n1 -> [fd00:18::60]:80 expect ok":            false,
-		"dns example.com 203.0.113.1":                            true,
-		fmt.Sprintf(slice, "10.10.1.3"):                          true,
-		fmt.Sprintf(slice, "10.10.1.0/24"):                       true,
-		fmt.Sprintf(slice, "203.0.113.1"):                        false,
+		`patch node n1 {"spec":{"unschedulable":true}}`:              true,
+		"host n1 : ip addr del fd00:18::11/64 dev eth0":              true,
+		`patch service a/b {"spec":{"externalIPs":["fd00::9"]}}`:     true,
+		`patch service a/b {"spec":{"externalIPs":["2001:db8::9"]}}`: true,
+		"node-down owner/fd00:18::50":                                true,
+		"external far ip=172.18.5.5,fd00:18::5:5":                    true,
+		"address n1 add fd00:18::60":                                 false,
+		"probe node/n1 -> [fd00:18::60]:80 expect ok":                false,
+		"dns example.com 203.0.113.1":                                true,
+		fmt.Sprintf(slice, "10.10.1.3"):                              true,
+		fmt.Sprintf(slice, "10.10.1.0/24"):                           true,
+		fmt.Sprintf(slice, "203.0.113.1"):                            false,
 	} {
 		f, err := lang.Parse("x", []byte("nodes n1\n"+text))
 		if err != nil {

@@ -4,6 +4,9 @@ package incluster
 
 import (
 	"fmt"
+	"net/netip"
+	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -196,17 +199,23 @@ func (t *Site) otherSettings(o lang.Option) string {
 
 const only4 = "scenarios have IPv4 alone in a real cluster"
 
+var hexAndColons = regexp.MustCompile(`[0-9a-fA-F:]+`)
+
 func namesIPv6(st lang.Step) bool {
 	text := st.String()
-	return strings.Contains(text, "family=v6") || strings.Contains(text, "fd00:")
+	isIPv6 := func(word string) bool {
+		_, err := netip.ParseAddr(word)
+		return err == nil
+	}
+	return strings.Contains(text, "family=v6") || slices.ContainsFunc(hexAndColons.FindAllString(text, -1), isIPv6)
 }
 
 // onlyIPv6 reports whether a step is for IPv6, and cannot affect the steps for IPv4. Any other step that names an IPv6
-// address makes unable skip the whole file.
+// address causes Site.unable to skip the whole file.
 func onlyIPv6(st lang.Step) bool {
 	switch st.(type) {
 	case lang.Probe, lang.Trace, lang.Open, lang.Send, lang.Stream, lang.StreamStop, lang.HostAddress,
-		lang.ExpectOwner, lang.ExpectStatus, lang.ExpectEvent, lang.ExpectDump:
+		lang.ExpectOwner, lang.ExpectStatus, lang.ExpectEvent, lang.ExpectDump, lang.ExpectRecords:
 		return namesIPv6(st)
 	}
 	return false
