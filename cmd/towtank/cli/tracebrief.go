@@ -24,14 +24,18 @@ func writeStops(w io.Writer, lines []scenarios.TraceLine, path report.Path) {
 		return
 	}
 	end := len(report.Legs(lines)[0])
+	isBystander := func(l scenarios.TraceLine) bool {
+		_, isForAnother := l.Event.(packet.OtherMAC)
+		return isForAnother
+	}
+	hasCause := scenarios.LastDrop(lines).Text != ""
 	for i, l := range lines {
-		if l.Drop && path.Drop {
+		if l.Drop && path.Drop && !(hasCause && isBystander(l)) {
 			end = i + 1
 		}
 	}
 	way := slices.DeleteFunc(slices.Clone(lines[:end]), func(l scenarios.TraceLine) bool {
-		_, isForAnother := l.Event.(packet.OtherMAC)
-		return (isForAnother || l.Node == "fabric") && l != lines[end-1]
+		return (isBystander(l) || l.Node == "fabric") && l != lines[end-1]
 	})
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	var words []string

@@ -1,6 +1,8 @@
 package cli_test
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -23,5 +25,24 @@ func TestBriefTraceBetweenWorkloads(t *testing.T) {
 	if code != 0 || !strings.Contains(brief, "✗ dropped in") || !strings.Contains(brief, "Policy shop/closed") ||
 		4*strings.Count(brief, "\n") > strings.Count(full, "\n") {
 		t.Errorf("status %d: %s%s\nwithout --brief:\n%s", code, errs, brief, full)
+	}
+}
+
+// The frame for a node without power is flooded, and n3 ignores it.
+func TestBriefTraceBlamesNoBystander(t *testing.T) {
+	const scenario = `nodes n1 n2 n3
+pod default/a node=n1
+pod default/b node=n2
+settle
+probe default/a -> default/b expect ok
+node-down n2
+`
+	file := filepath.Join(t.TempDir(), "down.scenario")
+	if err := os.WriteFile(file, []byte(scenario), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	_, brief, errs := call("", "trace", "--brief", file, "default/a", "default/b")
+	if !strings.Contains(brief, "✗ dropped in n1 -> n2") || strings.Contains(brief, "n3") {
+		t.Errorf("found:\n%s%s", errs, brief)
 	}
 }
