@@ -27,38 +27,6 @@ var (
 		"A TCP connection through a healthy holder is never reset, whatever happens to other nodes.")
 )
 
-var zoneReturns = invariant.NewExemption(invariant.Exemption{
-	Name: "zone-returns", Kind: invariant.Limit, Doc: "reference/egress.md#one-pool-for-each-zone",
-	Scenario: "check/testdata/zone-returns", Mutant: 2804,
-	Accepts:      "A Pod has changed from an address in another zone to one in its own zone.",
-	NotGenerated: "Few seeds open a connection while the Pod's zone has no holder.",
-})
-
-// reset is a connection that was reset, with the node that holds its address.
-type reset struct {
-	cluster *history.Cluster
-	datapath.OpenConnection
-	holder *sim.Node
-	to     netip.Addr // the destination of the reset, which is the source that the server has seen
-}
-
-var noReset = invariant.Allow(resetRule, invariant.When(zoneReturns, reset.podChangedToItsZone))
-
-func (r reset) podChangedToItsZone() bool {
-	pod := r.cluster.SourceAt(r.OrigSrc.Addr())
-	if pod == nil {
-		return false
-	}
-	view := r.cluster.View(pod.Node)
-	inZone := func(node string) bool {
-		a, b := view.Nodes[node], view.Nodes[pod.Node.Name()]
-		return a != nil && b != nil && a.Labels[corev1.LabelTopologyZone] == b.Labels[corev1.LabelTopologyZone]
-	}
-	wasElsewhere := view.Nodes[r.holder.Name()] != nil && !inZone(r.holder.Name())
-	return wasElsewhere && r.to != r.ReplyDst.Addr() && slices.ContainsFunc(r.cluster.World.Holders(r.to), inZone) &&
-		slices.Contains(view.LeavesFor(pod.Pod, r.ReplySrc.Addr()).IPs, r.to)
-}
-
 // Owners checks that an address stays with a healthy holder. It judges only while no object has changed that could move
 // the address, because it computes no placement.
 type Owners struct {
@@ -85,6 +53,8 @@ type owner struct {
 	named bool
 	life  int
 	open  []datapath.OpenConnection
+	// vacant has the other addresses of the Egress that no node had then.
+	vacant []netip.Addr
 }
 
 // The documented times for which an agent may be away, less a margin: in general, and with strictEgress if no other
@@ -165,6 +135,11 @@ func (c *Owners) ownerOf(eg *v1beta1.Egress, ip netip.Addr) *owner {
 	if c.cluster.Options.StrictEgress && invariant.Quiet(c.cluster) &&
 		slices.Equal(view.Schedule()[ip].Nodes, holders) {
 		t.patience = solePatience
+	}
+	for _, a := range reference.Wishes(eg) {
+		if other, err := netip.ParseAddr(a.IP); err == nil && len(c.world.Holders(other)) == 0 {
+			t.vacant = append(t.vacant, other)
+		}
 	}
 	if c.pods {
 		t.open = slices.DeleteFunc(n.Netns().OpenConnections(), func(e datapath.OpenConnection) bool {
@@ -321,7 +296,7 @@ func (c *Owners) Frame(from string, p *packet.Packet) {
 				c.judge.Pass(resetRule)
 			case toServer && c.world.Node(from) == nil: // a router forwards what a node has sent
 			case toServer && from != t.node.Name(), fromServer && dst != e.ReplyDst:
-				noReset.Decide(c.judge, reset{c.cluster, e, t.node, p.Dst}, invariant.Failf(t.node.Name(),
+				noReset.Decide(c.judge, reset{c.cluster, e, t, p.Dst}, invariant.Failf(t.node.Name(),
 					"%s has reset the connection from %s to %s, although its holder of %s is healthy", from, e.OrigSrc,
 					e.OrigDst, ip))
 			}

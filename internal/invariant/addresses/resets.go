@@ -1,0 +1,69 @@
+package addresses
+
+import (
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/datapath"
+	"towtank/internal/invariant"
+	"towtank/internal/invariant/history"
+)
+
+var (
+	zoneReturns = invariant.NewExemption(invariant.Exemption{
+		Name: "zone-returns", Kind: invariant.Limit, Doc: "reference/egress.md#one-pool-for-each-zone",
+		Scenario: "check/testdata/zone-returns", Mutant: 2804,
+		Accepts:      "A Pod has changed from an address in another zone to one in its own zone.",
+		NotGenerated: "Few seeds open a connection while the Pod's zone has no holder.",
+	})
+	addressReturns = invariant.NewExemption(invariant.Exemption{
+		Name: "address-returns", Kind: invariant.Limit, Doc: "reference/egress.md#one-pool-for-each-zone",
+		Scenario: "check/testdata/address-returns", Mutant: 2804,
+		Accepts: "A Pod has changed to an address of its Egress that had no holder before. Both addresses are in the " +
+			"Pod's zone, or neither is.",
+		NotGenerated: "Few seeds open a connection while an address has no holder.",
+	})
+
+	noReset = invariant.Allow(resetRule, invariant.When(zoneReturns, reset.podChangedToItsZone),
+		invariant.When(addressReturns, reset.podChangedToReturnedAddress))
+)
+
+// reset is a connection that was reset, with the holder of its address.
+type reset struct {
+	cluster *history.Cluster
+	datapath.OpenConnection
+	holder *owner
+	to     netip.Addr // the destination of the reset, which is the source that the server has seen
+}
+
+// addressChange says which of a Pod's old and new address is held in the Pod's zone.
+type addressChange struct{ fromOwnZone, toOwnZone bool }
+
+// change reports whether the connection's Pod has changed to another address of its Egress, which has a holder.
+func (r reset) change() (addressChange, bool) {
+	pod := r.cluster.SourceAt(r.OrigSrc.Addr())
+	if pod == nil {
+		return addressChange{}, false
+	}
+	view := r.cluster.View(pod.Node)
+	inZone := func(node string) bool {
+		a, b := view.Nodes[node], view.Nodes[pod.Node.Name()]
+		return a != nil && b != nil && a.Labels[corev1.LabelTopologyZone] == b.Labels[corev1.LabelTopologyZone]
+	}
+	old, holders := r.holder.node.Name(), r.cluster.World.Holders(r.to)
+	changed := view.Nodes[old] != nil && r.to != r.ReplyDst.Addr() && len(holders) > 0 &&
+		slices.Contains(view.LeavesFor(pod.Pod, r.ReplySrc.Addr()).IPs, r.to)
+	return addressChange{fromOwnZone: inZone(old), toOwnZone: slices.ContainsFunc(holders, inZone)}, changed
+}
+
+func (r reset) podChangedToItsZone() bool {
+	c, changed := r.change()
+	return changed && !c.fromOwnZone && c.toOwnZone
+}
+
+func (r reset) podChangedToReturnedAddress() bool {
+	c, changed := r.change()
+	return changed && c.fromOwnZone == c.toOwnZone && slices.Contains(r.holder.vacant, r.to)
+}
