@@ -41,6 +41,10 @@ type Owners struct {
 	owners map[netip.Addr]*owner
 	// placed has what places addresses, by kind and name. Most writes leave that as it is.
 	placed map[string]any
+	// configured has when a node last configured each address, and opened when each client last sent a SYN. Both are
+	// numbers of the world's events.
+	configured map[netip.Addr]uint64
+	opened     map[netip.AddrPort]uint64
 }
 
 // owner is the holder of an address at the last settle.
@@ -53,8 +57,6 @@ type owner struct {
 	named bool
 	life  int
 	open  []datapath.OpenConnection
-	// vacant has the other addresses of the Egress that no node had then.
-	vacant []netip.Addr
 }
 
 // The documented times for which an agent may be away, less a margin: in general, and with strictEgress if no other
@@ -66,7 +68,8 @@ const (
 
 // NewOwners returns a checker.
 func NewOwners(c *history.Cluster, j *invariant.Judge) *Owners {
-	return &Owners{world: c.World, cluster: c, judge: j, placed: map[string]any{}}
+	return &Owners{world: c.World, cluster: c, judge: j, placed: map[string]any{},
+		configured: map[netip.Addr]uint64{}, opened: map[netip.AddrPort]uint64{}}
 }
 
 // AfterSettle records the holders.
@@ -135,11 +138,6 @@ func (c *Owners) ownerOf(eg *v1beta1.Egress, ip netip.Addr) *owner {
 	if c.cluster.Options.StrictEgress && invariant.Quiet(c.cluster) &&
 		slices.Equal(view.Schedule()[ip].Nodes, holders) {
 		t.patience = solePatience
-	}
-	for _, a := range reference.Wishes(eg) {
-		if other, err := netip.ParseAddr(a.IP); err == nil && len(c.world.Holders(other)) == 0 {
-			t.vacant = append(t.vacant, other)
-		}
 	}
 	if c.pods {
 		t.open = slices.DeleteFunc(n.Netns().OpenConnections(), func(e datapath.OpenConnection) bool {
@@ -260,6 +258,9 @@ func (c *Owners) BeforeTold(n *sim.Node, ev any) {
 		})
 	case datapath.AddressEvent:
 		c.forgetUnhealthy()
+		if e.Present && n.Heard() { // a new agent is first told of the addresses that its node already has
+			c.configured[e.Addr] = c.world.Events()
+		}
 		t := c.owners[e.Addr]
 		switch {
 		case t == nil:
@@ -279,12 +280,19 @@ func (c *Owners) BeforeTold(n *sim.Node, ev any) {
 
 // Frame checks that a packet of an open connection is no reset that the path of the connection has caused.
 func (c *Owners) Frame(from string, p *packet.Packet) {
-	if len(c.owners) == 0 || p.Proto != packet.ProtoTCP || p.Inner != nil || p.TCPFlags&packet.SYN != 0 {
+	if p.Proto != packet.ProtoTCP || p.Inner != nil {
+		return
+	}
+	x, known := c.world.Exchange(p)
+	opens := p.TCPFlags&packet.SYN != 0
+	if opens && known && !x.Peek {
+		c.opened[netip.AddrPortFrom(x.Src, x.SrcPort)] = c.world.Events()
+	}
+	if opens || len(c.owners) == 0 {
 		return
 	}
 	c.forgetUnhealthy()
 	src, dst := netip.AddrPortFrom(p.Src, p.SrcPort), netip.AddrPortFrom(p.Dst, p.DstPort)
-	x, known := c.world.Exchange(p)
 	for _, ip := range slices.SortedFunc(maps.Keys(c.owners), netip.Addr.Compare) {
 		t := c.owners[ip]
 		for _, e := range t.open {
@@ -296,7 +304,8 @@ func (c *Owners) Frame(from string, p *packet.Packet) {
 				c.judge.Pass(resetRule)
 			case toServer && c.world.Node(from) == nil: // a router forwards what a node has sent
 			case toServer && from != t.node.Name(), fromServer && dst != e.ReplyDst:
-				noReset.Decide(c.judge, reset{c.cluster, e, t, p.Dst}, invariant.Failf(t.node.Name(),
+				r := reset{c.cluster, e, t.node, p.Dst, c.configured[p.Dst] > c.opened[e.OrigSrc]}
+				noReset.Decide(c.judge, r, invariant.Failf(t.node.Name(),
 					"%s has reset the connection from %s to %s, although its holder of %s is healthy", from, e.OrigSrc,
 					e.OrigDst, ip))
 			}

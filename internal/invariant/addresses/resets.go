@@ -9,6 +9,7 @@ import (
 	"towtank/datapath"
 	"towtank/internal/invariant"
 	"towtank/internal/invariant/history"
+	"towtank/sim"
 )
 
 var (
@@ -21,9 +22,9 @@ var (
 	addressReturns = invariant.NewExemption(invariant.Exemption{
 		Name: "address-returns", Kind: invariant.Limit, Doc: "reference/egress.md#one-pool-for-each-zone",
 		Scenario: "check/testdata/address-returns", Mutant: 2804,
-		Accepts: "A Pod has changed to an address of its Egress that had no holder before. Both addresses are in the " +
-			"Pod's zone, or neither is.",
-		NotGenerated: "Few seeds open a connection while an address has no holder.",
+		Accepts: "A Pod has changed to an address of its Egress that got a new holder after the connection was " +
+			"opened. Both addresses are in the Pod's zone, or neither is.",
+		NotGenerated: "In few seeds does a Pod have a choice between two addresses.",
 	})
 
 	noReset = invariant.Allow(resetRule, invariant.When(zoneReturns, reset.podChangedToItsZone),
@@ -34,8 +35,10 @@ var (
 type reset struct {
 	cluster *history.Cluster
 	datapath.OpenConnection
-	holder *owner
+	holder *sim.Node
 	to     netip.Addr // the destination of the reset, which is the source that the server has seen
+	// moved is set if a node has configured the address to since the connection was opened.
+	moved bool
 }
 
 // addressChange says which of a Pod's old and new address is held in the Pod's zone.
@@ -52,7 +55,7 @@ func (r reset) change() (addressChange, bool) {
 		a, b := view.Nodes[node], view.Nodes[pod.Node.Name()]
 		return a != nil && b != nil && a.Labels[corev1.LabelTopologyZone] == b.Labels[corev1.LabelTopologyZone]
 	}
-	old, holders := r.holder.node.Name(), r.cluster.World.Holders(r.to)
+	old, holders := r.holder.Name(), r.cluster.World.Holders(r.to)
 	changed := view.Nodes[old] != nil && r.to != r.ReplyDst.Addr() && len(holders) > 0 &&
 		slices.Contains(view.LeavesFor(pod.Pod, r.ReplySrc.Addr()).IPs, r.to)
 	return addressChange{fromOwnZone: inZone(old), toOwnZone: slices.ContainsFunc(holders, inZone)}, changed
@@ -65,5 +68,5 @@ func (r reset) podChangedToItsZone() bool {
 
 func (r reset) podChangedToReturnedAddress() bool {
 	c, changed := r.change()
-	return changed && c.fromOwnZone == c.toOwnZone && slices.Contains(r.holder.vacant, r.to)
+	return changed && c.fromOwnZone == c.toOwnZone && r.moved
 }
