@@ -278,10 +278,13 @@ func (a *Attempt) leftWithFormerAddress() bool {
 	return n != nil && ip.IsValid() && ip == a.Result.Source && !n.Netns().HasAddress(ip) && a.cluster.MayHave(n, ip)
 }
 
+// wasUnrefusedFragment reports whether a datagram that should have been rejected has ended in a switch. Only its first
+// fragment has a port, so the others may go on towards the dialled address, and wait for a neighbour on the way.
 func (a *Attempt) wasUnrefusedFragment() bool {
-	end, inTunnel := a.Journey.End.(packet.NoTunnelNeighbour) // the fragments go on like those to any other port
-	towardsEgress := inTunnel && a.Flow.From.Pod != "" &&
-		slices.Contains(a.cluster.View(a.Flow.From.Node).LeavesFor(a.Flow.From.Pod, a.Flow.To).IPs, end.Addr)
-	return a.Flow.Size > 0 && !a.Flow.DF && (a.Journey.EndedInSwitch() || towardsEgress) && a.dial != nil &&
+	from, awaited := a.Flow.From, a.Journey.AwaitedNeighbour()
+	_, inTunnel := a.Journey.End.(packet.NoTunnelNeighbour)
+	wentOn := from.Pod != "" && (awaited == a.Flow.To ||
+		inTunnel && slices.Contains(a.cluster.View(from.Node).LeavesFor(from.Pod, a.Flow.To).IPs, awaited))
+	return a.Flow.Size > 0 && !a.Flow.DF && (a.Journey.EndedInSwitch() || wentOn) && a.dial != nil &&
 		a.dial.Answer.Allows(reference.Reject)
 }

@@ -118,3 +118,11 @@ func TestManualIsCurrent(t *testing.T) {
 		t.Errorf("%s is not current. Run this test with -update.", name)
 	}
 }
+
+// towtank run does not judge a probe without an expectation, but a seed does.
+func TestLaterFragmentsMayLeaveForALoadBalancer(t *testing.T) {
+	f := parse(t, filepath.Join(root, "scenarios/check/testdata/fragment-to-a-load-balancer.scenario"))
+	if run := fuzz.Do(f, fuzz.RunOptions{Seed: 1}); run.Wrong != nil || len(run.Findings) > 0 {
+		t.Errorf("found %v %v", run.Wrong, run.Findings)
+	}
+}
