@@ -48,8 +48,7 @@ var (
 var (
 	sources = invariant.Allow(SourceRule,
 		invariant.When(deletedPod, frame.goesToDeletedPod),
-		invariant.When(addresses.Removed,
-			func(f frame) bool { return f.isForeign() && f.cluster.MayHave(f.node, f.Src) }),
+		invariant.When(addresses.Removed, frame.hasRemovedSource),
 		invariant.When(kernelSource, frame.hasKernelsSource))
 	encrypted = invariant.Allow(EncryptionRule,
 		invariant.When(queuedInClear, func(f frame) bool {
@@ -70,6 +69,14 @@ func (f frame) isFromPod() bool {
 // isForeign reports whether the packet is in no tunnel, and has a source that other machines could use.
 func (f frame) isForeign() bool {
 	return f.IsIP() && !f.isTunnel() && !f.isFromPod() && !invariant.Unroutable(f.Src)
+}
+
+// hasRemovedSource reports whether a rule that the agent has not updated yet gave the packet its source. Such rules
+// also translate the tunnel packets of other nodes that the node forwards, but never its own.
+func (f frame) hasRemovedSource() bool {
+	forwardedTunnel := f.isTunnel() && f.TTL < sentTTL && !f.node.Netns().HasAddress(f.Src) &&
+		!invariant.Unroutable(f.Src) && !(f.Inner.IsIP() && invariant.Unroutable(f.Inner.Src))
+	return (f.isForeign() || forwardedTunnel) && f.cluster.MayHave(f.node, f.Src)
 }
 
 // goesToDeletedPod reports whether the host did not masquerade the connection when it began, because a Pod had the
