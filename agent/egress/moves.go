@@ -72,6 +72,7 @@ func (e *Egress) noteRival(ip netip.Addr, node string) {
 func (e *Egress) arrive(ip netip.Addr, newly bool) {
 	v, me := e.view, e.env.Cfg.NodeName
 	onNode, other := v.Addresses.Holds(ip), e.before.rivals.Get(ip)
+	stays := onNode || v.put.Peek(ip) // an address that is being written is not removed again for the copy
 	if !newly {
 		if v.IsAlive(other.node) {
 			e.before.rivals.Delete(ip)
@@ -84,7 +85,7 @@ func (e *Egress) arrive(ip netip.Addr, newly bool) {
 			if other.earlier && onNode {
 				v.handovers.TakeMissing(ip, other.node)
 			} else {
-				v.handovers.Take(ip, other.node, onNode || v.put.Peek(ip)) // an address that is being written stays
+				v.handovers.Take(ip, other.node, stays)
 			}
 		}
 		return
@@ -98,7 +99,7 @@ func (e *Egress) arrive(ip netip.Addr, newly bool) {
 	}
 	// An address that is new has no connections, and one that was last on this node has lost none.
 	if known && from != me && (!onNode || v.IsAlive(from)) {
-		v.handovers.Take(ip, from, onNode)
+		v.handovers.Take(ip, from, stays)
 	}
 	if known && from != me && from != "" && !v.IsAlive(from) { // it may only be cut off, and go on forwarding
 		e.before.rivals.Set(ip, rival{node: from, earlier: true})
