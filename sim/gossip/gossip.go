@@ -335,7 +335,7 @@ func (m *Members) Changed() {
 			continue
 		}
 		for _, f := range v.paused {
-			m.soon(v, f)
+			m.after(v, 0, "resumes", f) // not soon, because f may be the event that empties its queue
 		}
 		v.paused = nil
 		if v.detector.IsIsolated() && m.Starting != nil && m.Witness != nil && m.Witness(v.node) {
