@@ -32,6 +32,9 @@ type lease struct {
 	name, pool string
 	// index is the position among the tenant's addresses.
 	index int
+	// instead has the addresses of the same pool that the tenant has given up since. If it lists a pool less often
+	// than before and names no address, it may keep any of those that it had.
+	instead []string
 }
 
 // tenant is what an Egress or a Service asks for, and has.
@@ -84,7 +87,7 @@ func (c *Tenants) ObjectChanged(e kube.Event) {
 	if !isTenant && !isPool {
 		return
 	}
-	maps.DeleteFunc(c.leases, func(ip netip.Addr, l lease) bool {
+	ends := func(ip netip.Addr, l lease) bool {
 		switch {
 		case isPool:
 			return pool.Name == l.pool && !kube.PoolContains(pool, ip) || pool.Name != l.pool &&
@@ -96,7 +99,28 @@ func (c *Tenants) ObjectChanged(e kube.Event) {
 		}
 		a := t.addresses[l.index]
 		return a.Pool != l.pool || a.IP != "" && a.IP != ip.String() && slices.Contains(t.named, a.IP)
-	})
+	}
+	var ended []netip.Addr
+	for ip, l := range c.leases { //determinism:ignore it is a set
+		if ends(ip, l) {
+			ended = append(ended, ip)
+		}
+	}
+	for _, ip := range ended {
+		c.end(ip, isTenant)
+	}
+}
+
+// end removes a lease. If the tenant has ended it, its other leases from that pool may get the address instead.
+func (c *Tenants) end(ip netip.Addr, byTenant bool) {
+	ended := c.leases[ip]
+	delete(c.leases, ip)
+	for other, l := range c.leases { //determinism:ignore each is changed by itself
+		if byTenant && l.uid == ended.uid && l.pool == ended.pool {
+			l.instead = append(l.instead, ip.String())
+			c.leases[other] = l
+		}
+	}
 }
 
 // AfterSettle compares the addresses of the tenants with their leases, and notes new leases.
@@ -121,12 +145,15 @@ func (c *Tenants) AfterSettle() {
 		l := c.leases[ip]
 		same := func(a v1beta1.EgressAddress) bool { return a.IP == ip.String() }
 		if i := slices.IndexFunc(tenants[l.uid].addresses, same); i >= 0 { // a pool may be listed twice
-			l.index = i
+			l.index, l.instead = i, nil
 			c.leases[ip] = l
 		}
 		has := tenants[l.uid].addresses[l.index].IP
 		switch {
 		case has == ip.String():
+			c.judge.Pass(tenantRule)
+		case slices.Contains(l.instead, has):
+			delete(c.leases, ip)
 			c.judge.Pass(tenantRule)
 		case has != "":
 			delete(c.leases, ip)
@@ -138,7 +165,7 @@ func (c *Tenants) AfterSettle() {
 	for _, t := range all {
 		for i, a := range t.addresses {
 			if ip, err := netip.ParseAddr(a.IP); err == nil && t.allocated && a.Pool != "" {
-				c.note(ip, lease{t.uid, t.name, a.Pool, i}, tenants)
+				c.note(ip, lease{uid: t.uid, name: t.name, pool: a.Pool, index: i}, tenants)
 			}
 		}
 	}
