@@ -107,9 +107,10 @@ var (
 	PolicyPorts   = keyed(text, Kind{Name: "policyports", Cookie: cookiePolicy, Guard: true})
 	// PolicyDomain allows a Pod an address that it has received from DNS.
 	PolicyDomain = keyed(way, Kind{Name: "policydomain", Cookie: cookiePolicy, Guard: true})
-	// PodDomains copies the DNS answers of a Pod that has rules with domain names, and holds its denied packets.
+	// PodDomains copies the DNS answers of a Pod that has rules with domain names, and holds its denied packets. It is
+	// Whole, because it shares a flow with PodPolicy, which a restart must not give to that unit and take back.
 	PodDomains = keyed(text, Kind{Name: "poddomains", Owner: boundary.KindPod, Cookie: cookieDomains,
-		Awaited: ofFirstInterface})
+		Whole: true, Awaited: ofFirstInterface})
 	// Answers copies the DNS answers of all Pods. Its one key is Only, while the node is observed.
 	Answers = keyed(text, Kind{Name: "answers", Cookie: cookieDomains})
 	// PeerPod flushes the connections of the address of a Pod of another node that rules have named.
