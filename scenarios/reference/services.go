@@ -42,6 +42,8 @@ type Answer struct {
 	Verdicts []Verdict
 	// Backends are the endpoints that may answer, sorted.
 	Backends []netip.AddrPort
+	// Serving are the endpoints of the Service port that are ready or draining. An open flow may stay with any of them.
+	Serving []netip.AddrPort
 	// Local is set if the policy Local decided: the client's address is kept.
 	Local bool
 	// Nested is set if an endpoint is the address of another Service: with which source address the last endpoint sees
@@ -226,6 +228,7 @@ func oldest(found []candidate) Answer {
 			}
 		}
 		out.Backends = append(slices.Clone(out.Backends), f.answer.Backends...)
+		out.Serving = slices.Concat(out.Serving, f.answer.Serving)
 	}
 	if len(found) > 1 {
 		out.Model = "reference.oldest"
@@ -393,6 +396,9 @@ func (v *View) decide(svc *corev1.Service, key string, p *corev1.ServicePort, r 
 	}
 	out := Answer{Known: true, Local: local && r != roleCluster, Why: what, Direct: v.IsDirect(svc),
 		Sticky: svc.Spec.SessionAffinity == corev1.ServiceAffinityClientIP, Model: model, Masquerades: true}
+	for _, e := range only(all, func(e endpoint) bool { return isReady(e) || isDraining(e) }) {
+		out.Serving = append(out.Serving, e.at)
+	}
 	may := func(verdict Verdict) {
 		if !out.Allows(verdict) {
 			out.Verdicts = append(out.Verdicts, verdict)

@@ -74,6 +74,20 @@ func (c *Checker) keepsEndpoint(p *plan, a *Attempt) {
 	sticks.Decide(c.judge, a, failure)
 }
 
+// allowFormerEndpoint lets a UDP or SCTP probe that continues a flow reach that flow's endpoint while it serves, even
+// if new connections go to others. A TCP probe is always a new connection.
+func (c *Checker) allowFormerEndpoint(p *plan, d *Dial, o trials.Observation) {
+	f := o.Flow
+	if f.SPort == 0 || f.Proto == packet.ProtoTCP {
+		return
+	}
+	key := exchangeKey{netip.AddrPortFrom(f.From.Addr(f.To.Is6()), f.SPort), p.At, p.Proto}
+	if former := c.answeredBy[key]; slices.Contains(d.Answer.Serving, former) {
+		d.Answer.Backends = append(slices.Clone(d.Answer.Backends), former)
+	}
+	c.answeredBy[key] = netip.AddrPortFrom(o.Result.To, o.Result.Port)
+}
+
 // shortestAffinity returns the shortest time for which any Service remembers a client.
 func (c *Checker) shortestAffinity() time.Duration {
 	seconds := corev1.DefaultClientIPServiceAffinitySeconds

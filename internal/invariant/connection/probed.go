@@ -119,6 +119,7 @@ func (c *Checker) probedService(t trials.Target, o trials.Observation) {
 		c.judge.Skip(serviceRule, why)
 		return
 	}
+	c.allowFormerEndpoint(&p, d, o)
 	a := c.dialledBy(&p, d, o)
 	if !c.judgeDial(services, a, "") || d.Answer.Nested {
 		return

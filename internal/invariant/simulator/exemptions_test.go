@@ -120,9 +120,11 @@ func TestManualIsCurrent(t *testing.T) {
 }
 
 // towtank run does not judge a probe without an expectation, but a seed does.
-func TestLaterFragmentsMayLeaveForALoadBalancer(t *testing.T) {
-	f := parse(t, filepath.Join(root, "scenarios/check/testdata/fragment-to-a-load-balancer.scenario"))
-	if run := fuzz.Do(f, fuzz.RunOptions{Seed: 1}); run.Wrong != nil || len(run.Findings) > 0 {
-		t.Errorf("found %v %v", run.Wrong, run.Findings)
+func TestProbesThatTheJudgeAccepts(t *testing.T) {
+	for _, name := range []string{"fragment-to-a-load-balancer", "flow-stays-with-a-draining-endpoint"} {
+		f := parse(t, filepath.Join(root, "scenarios/check/testdata", name+".scenario"))
+		if run := fuzz.Do(f, fuzz.RunOptions{Seed: 1}); run.Wrong != nil || len(run.Findings) > 0 {
+			t.Errorf("%s: found %v %v", name, run.Wrong, run.Findings)
+		}
 	}
 }
