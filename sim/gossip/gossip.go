@@ -335,7 +335,7 @@ func (m *Members) Changed() {
 			continue
 		}
 		for _, f := range v.paused {
-			m.after(v, 0, "resumes", f) // not soon, because f may be the event that empties its queue
+			m.after(v, 0, "resumes", f) // m.soon would hang if f is the event that empties its queue
 		}
 		v.paused = nil
 		if v.detector.IsIsolated() && m.Starting != nil && m.Witness != nil && m.Witness(v.node) {

@@ -29,7 +29,7 @@ type Announcement struct {
 	Named bool
 	// Round counts the times that another node may have claimed it, as the two could not hear each other.
 	Round int
-	// Contested is set while another node is not a member. If only its agent died, it still replies to ARP requests.
+	// Contested is set while another agent is missing or cannot forward. Its node may still reply to ARP requests.
 	Contested bool
 }
 

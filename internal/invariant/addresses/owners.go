@@ -41,10 +41,9 @@ type Owners struct {
 	owners map[netip.Addr]*owner
 	// placed has what places addresses, by kind and name. Most writes leave that as it is.
 	placed map[string]any
-	// configured has when a node last configured each address, and opened when each client last sent a SYN. Both are
-	// numbers of the world's events.
-	configured map[netip.Addr]uint64
-	opened     map[netip.AddrPort]uint64
+	// configured has when a node last configured each address, and active when each client's connection last worked.
+	configured map[netip.Addr]time.Duration
+	active     map[netip.AddrPort]time.Duration
 }
 
 // owner is the holder of an address at the last settle.
@@ -69,7 +68,7 @@ const (
 // NewOwners returns a checker.
 func NewOwners(c *history.Cluster, j *invariant.Judge) *Owners {
 	return &Owners{world: c.World, cluster: c, judge: j, placed: map[string]any{},
-		configured: map[netip.Addr]uint64{}, opened: map[netip.AddrPort]uint64{}}
+		configured: map[netip.Addr]time.Duration{}, active: map[netip.AddrPort]time.Duration{}}
 }
 
 // AfterSettle records the holders.
@@ -259,7 +258,7 @@ func (c *Owners) BeforeTold(n *sim.Node, ev any) {
 	case datapath.AddressEvent:
 		c.forgetUnhealthy()
 		if e.Present && n.Heard() { // a new agent is first told of the addresses that its node already has
-			c.configured[e.Addr] = c.world.Events()
+			c.configured[e.Addr] = c.world.Now()
 		}
 		t := c.owners[e.Addr]
 		switch {
@@ -286,7 +285,7 @@ func (c *Owners) Frame(from string, p *packet.Packet) {
 	x, known := c.world.Exchange(p)
 	opens := p.TCPFlags&packet.SYN != 0
 	if opens && known && !x.Peek {
-		c.opened[netip.AddrPortFrom(x.Src, x.SrcPort)] = c.world.Events()
+		c.active[netip.AddrPortFrom(x.Src, x.SrcPort)] = c.world.Now()
 	}
 	if opens || len(c.owners) == 0 {
 		return
@@ -301,10 +300,11 @@ func (c *Owners) Frame(from string, p *packet.Packet) {
 			switch {
 			case !toServer && !fromServer:
 			case p.TCPFlags&packet.RST == 0:
+				c.active[e.OrigSrc] = c.world.Now()
 				c.judge.Pass(resetRule)
 			case toServer && c.world.Node(from) == nil: // a router forwards what a node has sent
 			case toServer && from != t.node.Name(), fromServer && dst != e.ReplyDst:
-				r := reset{c.cluster, e, t.node, p.Dst, c.configured[p.Dst] > c.opened[e.OrigSrc]}
+				r := reset{c.cluster, e, t.node, p.Dst, c.movedSince(p.Dst, e.OrigSrc)}
 				noReset.Decide(c.judge, r, invariant.Failf(t.node.Name(),
 					"%s has reset the connection from %s to %s, although its holder of %s is healthy", from, e.OrigSrc,
 					e.OrigDst, ip))

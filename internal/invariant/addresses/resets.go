@@ -3,6 +3,7 @@ package addresses
 import (
 	"net/netip"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -22,8 +23,8 @@ var (
 	addressReturns = invariant.NewExemption(invariant.Exemption{
 		Name: "address-returns", Kind: invariant.Limit, Doc: "reference/egress.md#one-pool-for-each-zone",
 		Scenario: "check/testdata/address-returns", Mutant: 2804,
-		Accepts: "A Pod has changed to an address of its Egress that got a new holder after the connection was " +
-			"opened. Both addresses are in the Pod's zone, or neither is.",
+		Accepts: "A Pod has changed to an address of its Egress that a node has configured since the connection " +
+			"last worked. Both addresses are in the Pod's zone, or neither is.",
 		NotGenerated: "In few seeds does a Pod have a choice between two addresses.",
 	})
 
@@ -37,8 +38,18 @@ type reset struct {
 	datapath.OpenConnection
 	holder *sim.Node
 	to     netip.Addr // the destination of the reset, which is the source that the server has seen
-	// moved is set if a node has configured the address to since the connection was opened.
+	// moved is set if that destination has got its holder since the connection last worked.
 	moved bool
+}
+
+// followedWithin is how long after a node has configured an address the Pods of other nodes may change to it.
+const followedWithin = 2 * time.Second
+
+// movedSince reports whether a node has configured an address since a client's connection last worked.
+func (c *Owners) movedSince(ip netip.Addr, client netip.AddrPort) bool {
+	configured, known := c.configured[ip]
+	active, seen := c.active[client]
+	return known && seen && configured+followedWithin > active
 }
 
 // addressChange says which of a Pod's old and new address is held in the Pod's zone.

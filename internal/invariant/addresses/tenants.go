@@ -32,8 +32,7 @@ type lease struct {
 	name, pool string
 	// index is the position among the tenant's addresses.
 	index int
-	// instead has the addresses of the same pool that the tenant has given up since. If it lists a pool less often
-	// than before and names no address, it may keep any of those that it had.
+	// instead has the tenant's former addresses that may replace this one, see Tenants.end.
 	instead []string
 }
 
@@ -107,16 +106,20 @@ func (c *Tenants) ObjectChanged(e kube.Event) {
 		}
 	}
 	for _, ip := range ended {
-		c.end(ip, isTenant)
+		c.end(ip, t)
 	}
 }
 
-// end removes a lease. If the tenant has ended it, its other leases from that pool may get the address instead.
-func (c *Tenants) end(ip netip.Addr, byTenant bool) {
+// end removes a lease. If its tenant now takes that position from another pool or not at all, the tenant's other
+// positions in the pool may get the address, unless they name one.
+func (c *Tenants) end(ip netip.Addr, t tenant) {
 	ended := c.leases[ip]
 	delete(c.leases, ip)
+	if t.uid != ended.uid || ended.index < len(t.addresses) && t.addresses[ended.index].Pool == ended.pool {
+		return
+	}
 	for other, l := range c.leases { //determinism:ignore each is changed by itself
-		if byTenant && l.uid == ended.uid && l.pool == ended.pool {
+		if l.uid == t.uid && l.pool == ended.pool && l.index < len(t.addresses) && t.addresses[l.index].IP == "" {
 			l.instead = append(l.instead, ip.String())
 			c.leases[other] = l
 		}

@@ -283,7 +283,9 @@ func (a *Attempt) leftWithFormerAddress() bool {
 func (a *Attempt) wasUnrefusedFragment() bool {
 	from, awaited := a.Flow.From, a.Journey.AwaitedNeighbour()
 	_, inTunnel := a.Journey.End.(packet.NoTunnelNeighbour)
-	wentOn := from.Pod != "" && (awaited == a.Flow.To ||
+	o := a.cluster.World.Options()
+	byHost := awaited == a.Flow.To && o.NoProxyAll && o.Datapath != "system" && a.Flow.Size > podMTU(a.cluster.World)
+	wentOn := from.Pod != "" && (byHost ||
 		inTunnel && slices.Contains(a.cluster.View(from.Node).LeavesFor(from.Pod, a.Flow.To).IPs, awaited))
 	return a.Flow.Size > 0 && !a.Flow.DF && (a.Journey.EndedInSwitch() || wentOn) && a.dial != nil &&
 		a.dial.Answer.Allows(reference.Reject)

@@ -68,13 +68,13 @@ type Checker struct {
 	credit        int // see affordsTrial
 	exchanges     map[exchangeKey]exchange
 	// answeredBy has the endpoint that last answered each UDP or SCTP flow with a fixed source port.
-	answeredBy map[exchangeKey]netip.AddrPort
+	answeredBy map[exchangeKey]lastReply
 }
 
 // New returns a checker.
 func New(c *history.Cluster, s *trials.Sender, j *invariant.Judge, p *policy.Checker) *Checker {
 	return &Checker{world: c.World, cluster: c, trials: s, judge: j, policies: p,
-		exchanges: map[exchangeKey]exchange{}, answeredBy: map[exchangeKey]netip.AddrPort{}}
+		exchanges: map[exchangeKey]exchange{}, answeredBy: map[exchangeKey]lastReply{}}
 }
 
 // AfterSettle tries some of the connections that settled nodes could have.

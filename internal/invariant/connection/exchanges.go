@@ -74,6 +74,15 @@ func (c *Checker) keepsEndpoint(p *plan, a *Attempt) {
 	sticks.Decide(c.judge, a, failure)
 }
 
+// lastReply says which endpoint has last replied to a flow, and when.
+type lastReply struct {
+	endpoint netip.AddrPort
+	at       time.Duration
+}
+
+// flowIdle is the longest time for which a node remembers an idle flow. It is that of direct server return.
+const flowIdle = 300 * time.Second
+
 // allowFormerEndpoint lets a UDP or SCTP probe that continues a flow reach that flow's endpoint while it serves, even
 // if new connections go to others. A TCP probe is always a new connection.
 func (c *Checker) allowFormerEndpoint(p *plan, d *Dial, o trials.Observation) {
@@ -82,10 +91,11 @@ func (c *Checker) allowFormerEndpoint(p *plan, d *Dial, o trials.Observation) {
 		return
 	}
 	key := exchangeKey{netip.AddrPortFrom(f.From.Addr(f.To.Is6()), f.SPort), p.At, p.Proto}
-	if former := c.answeredBy[key]; slices.Contains(d.Answer.Serving, former) {
-		d.Answer.Backends = append(slices.Clone(d.Answer.Backends), former)
+	last, now := c.answeredBy[key], c.world.Now()
+	if now-last.at <= flowIdle && slices.Contains(d.Answer.Serving, last.endpoint) {
+		d.Answer.Backends = append(slices.Clone(d.Answer.Backends), last.endpoint)
 	}
-	c.answeredBy[key] = netip.AddrPortFrom(o.Result.To, o.Result.Port)
+	c.answeredBy[key] = lastReply{netip.AddrPortFrom(o.Result.To, o.Result.Port), now}
 }
 
 // shortestAffinity returns the shortest time for which any Service remembers a client.

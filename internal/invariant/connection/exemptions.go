@@ -94,7 +94,8 @@ var (
 	unrefusedFragment = invariant.NewExemption(invariant.Exemption{
 		Name: "fragment-not-rejected", Kind: invariant.Limit, Doc: "reference/services.md#other-limits",
 		Scenario: "check/testdata/fragment-not-rejected", Mutant: 2023,
-		Accepts: "A switch has dropped a fragmented datagram that should have been rejected.",
+		Accepts: "A fragmented datagram that should have been rejected has ended in a switch, or its last fragment " +
+			"has waited for a neighbour on the way to the dialled address.",
 	})
 )
 

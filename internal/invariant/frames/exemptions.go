@@ -72,7 +72,7 @@ func (f frame) isForeign() bool {
 }
 
 // hasRemovedSource reports whether a rule that the agent has not updated yet gave the packet its source. Such rules
-// also translate the tunnel packets of other nodes that the node forwards, but never its own.
+// also translate the tunnel packets of other nodes that the node forwards, but not those that it creates.
 func (f frame) hasRemovedSource() bool {
 	forwardedTunnel := f.isTunnel() && f.TTL < sentTTL && !f.node.Netns().HasAddress(f.Src) &&
 		!invariant.Unroutable(f.Src) && !(f.Inner.IsIP() && invariant.Unroutable(f.Inner.Src))
