@@ -118,7 +118,7 @@ func (c *Tenants) end(ip netip.Addr, t tenant) {
 	if t.uid != ended.uid || ended.index < len(t.addresses) && t.addresses[ended.index].Pool == ended.pool {
 		return
 	}
-	for other, l := range c.leases { //determinism:ignore each is changed by itself
+	for other, l := range c.leases {
 		if l.uid == t.uid && l.pool == ended.pool && l.index < len(t.addresses) && t.addresses[l.index].IP == "" {
 			l.instead = append(l.instead, ip.String())
 			c.leases[other] = l
