@@ -112,7 +112,7 @@ func (c *cluster) busy(retries time.Time) error {
 		if err := m.busy(r, retries); err != nil {
 			return err
 		}
-		if r.Isolated {
+		if r.Isolated && m.reachesAnotherNode() {
 			return fmt.Errorf("node %s: it has not caught up with the other agents yet", m.name)
 		}
 		reports[m.name] = r
@@ -130,6 +130,11 @@ func (c *cluster) unknownReadiness(reports map[string]shell.Report) error {
 		}
 	}
 	return nil
+}
+
+// reachesAnotherNode is false while a partition cuts a node off from all others, so that its agent cannot catch up.
+func (m *machine) reachesAnotherNode() bool {
+	return slices.ContainsFunc(m.c.nodes(), func(o *machine) bool { return o != m && m.c.reachable(m.name, o.name) })
 }
 
 // away reports whether the node's agent does not run, or is cut off from its switch or the API.
