@@ -59,6 +59,9 @@ func write(dir string, bugs bool) error {
 		if strings.HasPrefix(path, "js/") || strings.HasSuffix(path, ".css") {
 			data = unneeded.ReplaceAll(data, nil)
 		}
+		if filepath.Ext(path) == ".css" {
+			data = unneededInStyles.ReplaceAll(data, []byte("$1$2"))
+		}
 		return put(path, data)
 	}); err != nil {
 		return err
@@ -121,9 +124,12 @@ func write(dir string, bugs bool) error {
 	return nil
 }
 
-// unneeded matches the indentation and the comment lines of the page's own scripts and styles. A template literal must
-// therefore not depend on its indentation.
-var unneeded = regexp.MustCompile(`(?m)^[ \t]*//.*\n|^[ \t]+`)
+// unneeded matches the indentation, empty lines and comment lines of the page's own scripts and styles. A template
+// literal must therefore not depend on those.
+var unneeded = regexp.MustCompile(`(?m)^[ \t]*(//.*)?\n|^[ \t]+`)
+
+// unneededInStyles matches comments, and the space around braces and after semicolons and colons.
+var unneededInStyles = regexp.MustCompile(`(?s)/\*.*?\*/|\s*([{}])\s*|([;:])\s+`)
 
 // parsers read what users type, and keep their bounds checks.
 var parsers = []string{"go.yaml.in/...", "towtank/scenarios/lang"}
@@ -151,7 +157,7 @@ func program() ([]byte, error) {
 	}
 	defer os.RemoveAll(tmp)
 	file := filepath.Join(tmp, "towtank.wasm")
-	args := []string{"build", "-trimpath", "-ldflags=-s -w", "-o", file}
+	args := []string{"build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w -buildid=", "-o", file}
 	for _, p := range seldom {
 		args = append(args, "-gcflags="+p+"=-l -B")
 	}
