@@ -400,6 +400,7 @@ if [ -n "${KEEP:-}" ]; then
 elif [ -e "$state" ]; then
   fail "there is a cluster already: make cluster-down removes it, and with KEEP=1 it is taken as it is"
 fi
+./cluster.sh check # it installs the packages that the images need
 mkdir -p "$cache/kubernetes"
 tags=()
 if [[ ${NETWORKS:-towtank} = *towtank* ]]; then

@@ -331,6 +331,7 @@ down() {
 }
 
 case ${1:-} in
+check) check ;;
 up) up ;;
 down) down ;;
 reboot) reboot "$2" ;;
