@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/boundary"
 	"towtank/agent/config"
 	"towtank/internal/invariant"
 	"towtank/internal/invariant/history"
@@ -131,10 +132,21 @@ func (a *Attempt) metTypedCommand() bool {
 		slices.ContainsFunc(a.nodes(), func(n *sim.Node) bool { return !a.cluster.Trusted(n) })
 }
 
-func (a *Attempt) endpointMovedUnheard() bool {
+// endpointUnheard reports whether the client's node has not received what it needs to reach the endpoint's node.
+func (a *Attempt) endpointUnheard() bool {
 	to, own := a.destination().Addr(), a.Flow.From.Node
 	n := a.cluster.NodeOfPodAt(to)
-	return a.dropped() && n != nil && n != own && a.cluster.View(own).NodeOf(to) != n.Name()
+	return a.dropped() && n != nil && n != own && (a.cluster.View(own).NodeOf(to) != n.Name() || lacksKey(own, n))
+}
+
+// lacksKey reports whether a node has to encrypt for a peer, and has not received the key that the peer uses.
+func lacksKey(n, peer *sim.Node) bool {
+	known := ""
+	if node := n.Told().Nodes[peer.Name()]; node != nil {
+		known = node.Annotations[boundary.PublicKeyAnnotation]
+	}
+	encrypts := n.Encryption() == config.EncryptionRequired || n.Encryption() != config.EncryptionOff && known != ""
+	return encrypts && known != peer.Netns().WireGuard().PublicKey
 }
 
 // tunnelHop is a frame between two machines.

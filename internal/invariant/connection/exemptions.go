@@ -33,10 +33,11 @@ var (
 			"one.",
 	})
 	laggingClient = invariant.NewExemption(invariant.Exemption{
-		Name: "endpoint-moved-unheard", Kind: invariant.Fault,
+		Name: "endpoint-unheard", Kind: invariant.Fault,
 		Scenario: "services/pool-address-moves-unheard", Mutant: 2019,
-		NotGenerated: "Seeds rarely move an address of an IPPool while a watch is held.",
-		Accepts:      "The client's node is not settled, and has not heard on which node the chosen endpoint is.",
+		NotGenerated: "Seeds rarely move an address of an IPPool or replace a key while a node lags.",
+		Accepts: "The client's node is not settled, and has not received the chosen endpoint's node or its " +
+			"WireGuard key.",
 	})
 	hostFirewall = invariant.NewExemption(invariant.Exemption{
 		Name: "host-firewall", Kind: invariant.Fault,
@@ -133,7 +134,7 @@ var (
 
 	// OnUnsettledNodes are the excuses for a connection to a Service whose client's node is not settled.
 	OnUnsettledNodes = append(slices.Clone(toServices),
-		excuse(laggingClient, (*Attempt).endpointMovedUnheard), excuse(policy.TypedCommand, (*Attempt).metTypedCommand),
+		excuse(laggingClient, (*Attempt).endpointUnheard), excuse(policy.TypedCommand, (*Attempt).metTypedCommand),
 		excuse(addresses.Removed, (*Attempt).leftWithFormerAddress))
 
 	egresses   = Allow(egressRule, toTheOutside...)
