@@ -44,6 +44,20 @@ func TestEachExemptionIsNeeded(t *testing.T) {
 	}
 }
 
+// The shrinker writes a finding's Want into the last probe, which would then fail for another reason.
+func TestOnlyProbesHaveAWant(t *testing.T) {
+	f := parse(t, filepath.Join(root, "scenarios/encryption/new-key-unheard.scenario"))
+	run := fuzz.Do(f, fuzz.RunOptions{Seed: 1, Without: "endpoint-unheard"})
+	if len(run.Findings) == 0 {
+		t.Fatal("the judge's own connections have not failed")
+	}
+	for _, x := range run.Findings {
+		if x.Want != "" {
+			t.Errorf("%s: it wants %q of a probe", &x, x.Want)
+		}
+	}
+}
+
 func TestExemptionsAreComplete(t *testing.T) {
 	mutants, err := mutant.Load(filepath.Join(root, "scenarios/museum/mutants"))
 	if err != nil {

@@ -110,7 +110,16 @@ func (c *Checker) AtStep() []invariant.Result {
 		}
 	}
 	c.Policies.AtStart()
-	return c.Judge.Take()
+	return c.takeUnprobed()
+}
+
+// takeUnprobed returns failures that are not about a scenario's probe, and so say nothing about what one should expect.
+func (c *Checker) takeUnprobed() []invariant.Result {
+	results := c.Judge.Take()
+	for i := range results {
+		results[i].Want = ""
+	}
+	return results
 }
 
 // AfterStep notes what a step of a scenario has changed, before time passes.
@@ -137,7 +146,7 @@ func (c *Checker) AfterSettle() []invariant.Result {
 		c.Connections.AfterSettle()
 		c.Policies.AfterSettle()
 	}
-	return c.Judge.Take()
+	return c.takeUnprobed()
 }
 
 func (c *Checker) moment() moment {
@@ -183,7 +192,7 @@ func (c *Checker) Probed(f sim.Flow, r sim.Result) []invariant.Result {
 
 // End checks invariant 6. Unless keep is set, it deletes everything in the world.
 func (c *Checker) End(keep bool) []invariant.Result {
-	return append(node.End(c.Cluster, c, keep), c.Judge.Take()...)
+	return append(node.End(c.Cluster, c, keep), c.takeUnprobed()...)
 }
 
 // EndFaults implements node.Ender.
@@ -206,5 +215,5 @@ func (c *Checker) RemoveContainers() { c.world.RemoveContainers() }
 // Empty implements node.Ender.
 func (c *Checker) Empty() []invariant.Result {
 	c.Nodes.Empty()
-	return c.Judge.Take()
+	return c.takeUnprobed()
 }
