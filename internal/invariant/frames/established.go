@@ -9,6 +9,7 @@ import (
 
 	"towtank/internal/invariant"
 	"towtank/internal/invariant/history"
+	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/packet"
 )
@@ -69,6 +70,9 @@ func (c *Checker) keepsSource(f frame) bool {
 		d.first[k] = netip.Addr{}
 		if d.node.Heard() && d.node.Idle() { // else it may leave as the Pod's did before what the agent just heard
 			d.first[k] = f.Src
+		} else if c.usedUntilNow(d.node, pod, f.Src) {
+			delete(d.first, k)
+			d.moved[k] = true
 		}
 	case d.moved[k]:
 		c.judge.Skip(establishedRule, egressChanged)
@@ -81,6 +85,12 @@ func (c *Checker) keepsSource(f frame) bool {
 		return invariant.Unroutable(f.Src)
 	}
 	return true
+}
+
+// usedUntilNow reports whether a change that the agent is still working on takes an Egress IP away from a Pod.
+func (c *Checker) usedUntilNow(n *sim.Node, f history.PodFamily, ip netip.Addr) bool {
+	uses := func(v *reference.View) bool { return slices.Contains(v.Leaves(f.Pod, f.V6).IPs, ip) }
+	return !uses(c.cluster.View(n)) && c.cluster.Ever(n, uses)
 }
 
 // leaves is how a Pod's connections may leave now, as text.
