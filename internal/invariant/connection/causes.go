@@ -139,14 +139,13 @@ func (a *Attempt) endpointUnheard() bool {
 	return a.dropped() && n != nil && n != own && (a.cluster.View(own).NodeOf(to) != n.Name() || lacksKey(own, n))
 }
 
-// lacksKey reports whether a node has to encrypt for a peer, and has not received the key that the peer uses.
+// lacksKey reports whether a node requires encryption, and has not received the key that a peer uses.
 func lacksKey(n, peer *sim.Node) bool {
 	known := ""
 	if node := n.Told().Nodes[peer.Name()]; node != nil {
 		known = node.Annotations[boundary.PublicKeyAnnotation]
 	}
-	encrypts := n.Encryption() == config.EncryptionRequired || n.Encryption() != config.EncryptionOff && known != ""
-	return encrypts && known != peer.Netns().WireGuard().PublicKey
+	return n.Encryption() == config.EncryptionRequired && known != peer.Netns().WireGuard().PublicKey
 }
 
 // tunnelHop is a frame between two machines.

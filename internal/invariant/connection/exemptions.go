@@ -36,8 +36,8 @@ var (
 		Name: "endpoint-unheard", Kind: invariant.Fault,
 		Scenario: "services/pool-address-moves-unheard", Mutant: 2019,
 		NotGenerated: "Seeds rarely move an address of an IPPool or replace a key while a node lags.",
-		Accepts: "The client's node is not settled, and has not received the chosen endpoint's node or its " +
-			"WireGuard key.",
+		Accepts: "The client's node is not settled, and has not heard on which node the chosen endpoint is. With " +
+			"`required`, it may lack that node's key instead.",
 	})
 	hostFirewall = invariant.NewExemption(invariant.Exemption{
 		Name: "host-firewall", Kind: invariant.Fault,

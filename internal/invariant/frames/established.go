@@ -87,7 +87,8 @@ func (c *Checker) keepsSource(f frame) bool {
 	return true
 }
 
-// usedUntilNow reports whether a change that the agent is still working on takes an Egress IP away from a Pod.
+// usedUntilNow reports whether a change that the agent is still working on takes an Egress IP away from a Pod. A
+// restart counts as such a change until the agent has its lists.
 func (c *Checker) usedUntilNow(n *sim.Node, f history.PodFamily, ip netip.Addr) bool {
 	uses := func(v *reference.View) bool { return slices.Contains(v.Leaves(f.Pod, f.V6).IPs, ip) }
 	return !uses(c.cluster.View(n)) && c.cluster.Ever(n, uses)
