@@ -126,7 +126,7 @@ func write(dir string, bugs bool) error {
 
 // unneeded matches the indentation, empty lines and comment lines of the page's own scripts and styles. A template
 // literal must therefore not depend on those.
-var unneeded = regexp.MustCompile(`(?m)^[ \t]*(//.*)?\n|^[ \t]+`)
+var unneeded = regexp.MustCompile(`(?m)^[ \t]*(//.*|/\*([^*]|\*+[^*/])*\*+/)?\n|^[ \t]+`)
 
 // unneededInStyles matches comments, and the space around braces and after semicolons and colons.
 var unneededInStyles = regexp.MustCompile(`(?s)/\*.*?\*/|\s*([{}])\s*|([;:])\s+`)
