@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"towtank/agent"
 	"towtank/agent/services"
 	"towtank/datapath"
+	"towtank/datapath/openflow"
 )
 
 // Unit is what a unit wants, with what is known of it.
@@ -38,9 +40,13 @@ func Units(loop *agent.Loop) []Unit {
 	var out []Unit
 	st := loop.Env().Store
 	for _, name := range st.Units() {
-		u := Unit{Name: name, About: loop.About(name), Objects: objects(st, st.Objects(name))}
+		wanted := st.Objects(name)
+		u := Unit{Name: name, About: loop.About(name), Objects: objects(st, wanted)}
 		for _, k := range st.Waiting(name) {
-			u.Waiting = append(u.Waiting, k.String())
+			shared := func(o datapath.Object) bool { return o.Key() == k && sameEffect(st.Wanted(k), o) }
+			if !slices.ContainsFunc(wanted, shared) {
+				u.Waiting = append(u.Waiting, k.String())
+			}
 		}
 		out = append(out, u)
 	}
@@ -51,9 +57,19 @@ func objects(st *datapath.Store, list []datapath.Object) []Object {
 	out := make([]Object, 0, len(list))
 	for _, o := range list {
 		known := st.Known(o.Key())
-		out = append(out, Object{Kind: o.Kind(), Text: o.String(), Known: known != nil && datapath.Equal(known, o)})
+		there := datapath.Equal(known, o) || datapath.Equal(known, st.Wanted(o.Key())) && sameEffect(known, o)
+		out = append(out, Object{Kind: o.Kind(), Text: o.String(), Known: there})
 	}
 	return out
+}
+
+// sameEffect reports whether two objects are flows that differ at most in their cookies. Units that share a flow each
+// render it with their own cookie, and the switch has that of the first.
+func sameEffect(a, b datapath.Object) bool {
+	f, isFlow := a.(*openflow.Flow)
+	g, isFlowToo := b.(*openflow.Flow)
+	return isFlow && isFlowToo && f.Key() == g.Key() && f.IdleTimeout() == g.IdleTimeout() &&
+		f.HardTimeout() == g.HardTimeout() && openflow.ActionsText(f.Actions()) == openflow.ActionsText(g.Actions())
 }
 
 // Print writes a unit for people. Its title is its name and what it is about, unless another is given.
