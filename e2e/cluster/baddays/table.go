@@ -271,7 +271,7 @@ func value(m measure, there bool) string {
 var head = strings.ReplaceAll(`# Bad days
 
 This page shows how much traffic is lost when things go wrong in a cluster, with Towtank and with kube-proxy. Each kind
-of failure is a separate test. Such a test is called a *day* (as in "a bad day"), however long it takes.
+of failure is a separate test. Such a test is called a *day*, however long it takes.
 ´sudo make bad-days´ runs the measurements and updates this page.
 
 Each day runs once in the two-node [test cluster](../development/backends.md#a-cluster-on-one-machine), on
@@ -293,7 +293,7 @@ if they exceed the bounds in ´e2e/cluster/baddays/known.go´:
   ´churn´ loses too much traffic. Both days saturate the cores. Open vSwitch in userspace uses a third of the CPU time,
   polls every port for each packet, and stops forwarding while it adds or removes a port. With kube-proxy, the kernel
   forwards packets and has none of these costs. The [benchmarks](benchmarks.md#starting-pods) have the time that the
-  Pods take to start without traffic.
+  Pods take to start without traffic. Runs of ´crowd´ differ by a third.
 - On the day ´ovs_pod´, nothing is forwarded until the new Pod is running. This day needs a cluster with ´OVS=pod´,
   which has no tunnels and therefore no Egress stream.
 
