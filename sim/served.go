@@ -4,6 +4,7 @@ import (
 	"maps"
 	"strings"
 
+	"towtank/internal/plugin/flowcache"
 	"towtank/sim/packet"
 )
 
@@ -34,6 +35,7 @@ func (n *Node) Online() bool { return n.up && n.world.apiReachable(n.name) }
 func (w *World) Forget() {
 	w.Kube.Forget()
 	w.queue.ForgetIdle()
+	w.flows = flowcache.Cache{} // it has every former version of each group
 	forget := func(n *Node) {
 		n.journal, n.marked, n.units = nil, 0, nil
 		clear(n.about)

@@ -181,7 +181,7 @@ func TestThePluginWritesNothingBesideRealNodes(t *testing.T) {
 	}
 }
 
-var churn = flag.Int("churn", 300, "how many Pods come and go in TestDeletedPodsAreForgotten")
+var churn = flag.Int("churn", 900, "how many Pods come and go in TestDeletedPodsAreForgotten")
 
 // The limit is far below the size of the Pods, and above the noise of buffers.
 func TestDeletedPodsAreForgotten(t *testing.T) {
