@@ -190,6 +190,7 @@ func (v *view) resolve(l *pipeline.List, ip netip.Addr) {
 	if nodes := v.named(ip); len(nodes) > 0 {
 		n.Node, n.Away, n.Contested = nodes[0], !v.IsAlive(nodes[0]), v.rivalry.Get().contested
 		n.Term = v.Claims.Get(ip).Term
+		n.Successor = v.successor(ip)
 	} else if v.NodesAt.Has(ip) {
 		return // the unit of that Node has it resolved
 	}

@@ -2,6 +2,7 @@ package egress_test
 
 import (
 	"fmt"
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -53,4 +54,32 @@ spec: {appliedTo: {podSelector: {}}, egressIP: 172.18.0.50, bandwidth: {rate: 1M
 			t.Errorf("datapath %s: want %s, got:\n%s", datapath, want, text)
 		}
 	}
+}
+
+// The old holder lets go as soon as the status names the new one, whose claim may still be on its way by gossip.
+func TestStatusArrivesBeforeTheClaim(t *testing.T) {
+	n := rendertest.New(t, func(env *tables.Env) []tables.Concern { return []tables.Concern{egress.New(env)} })
+	n.Cfg.MaxEgressIPsPerNode = 1
+	n.Apply(t, `kind: Node
+metadata: {name: n3, labels: {gateway: "yes"}}
+status: {addresses: [{type: InternalIP, address: 172.18.0.13}]}
+---
+kind: ExternalIPPool
+metadata: {name: p}
+spec: {ipRanges: [{start: 172.18.0.60, end: 172.18.0.60}], nodeSelector: {matchLabels: {gateway: "yes"}}}`)
+	expect := func(claimed string, term uint64, inStatus, neighbour string) {
+		t.Helper()
+		n.Handle(boundary.MembersEvent{Alive: []string{"n1", "n2", "n3"}, Joined: true,
+			Claims: []boundary.Claim{{IP: netip.MustParseAddr("172.18.0.60"), Holder: claimed, Term: term}}})
+		n.Apply(t, `kind: Egress
+metadata: {name: moves}
+spec: {appliedTo: {podSelector: {matchLabels: {app: server}}}, externalIPPool: p, egressIP: 172.18.0.60}
+status: {egressIP: 172.18.0.60, egressNode: `+inStatus+`}`)
+		if text := n.Text(); !strings.Contains(text, " 172.18.0.60 "+neighbour+"\n") {
+			t.Errorf("want the tunnel neighbour %q, got:\n%s", neighbour, text)
+		}
+	}
+	expect("n2", 1, "n2", "node=n2 term=1")
+	expect("n2", 1, "n3", "node=n2 term=1 successor=n3")
+	expect("n3", 2, "n3", "node=n3 term=2")
 }

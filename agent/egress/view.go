@@ -136,6 +136,17 @@ func (v *view) named(ip netip.Addr) []string {
 	return v.inStatuses(ip)
 }
 
+// successor returns the node to which an address has moved according to a status, while the last known claim is still
+// the old holder's, which lets go as soon as it sees either. The status may also be stale, so this is only a reason to
+// ask the network again, and must not decide where traffic goes.
+func (v *view) successor(ip netip.Addr) string {
+	claimed, placed := v.claimed.Get(ip), v.nodes.Get(ip)
+	if claimed == "" || claimed == placed || !slices.Contains(v.inStatuses(ip), placed) {
+		return ""
+	}
+	return placed
+}
+
 // inStatuses returns the nodes that the statuses of an address's Egresses name.
 func (v *view) inStatuses(ip netip.Addr) (nodes []string) {
 	for _, name := range v.users.Get(ip) {

@@ -88,6 +88,8 @@ type TunnelNeighbour struct {
 	Node string
 	// Term is that of the claim for an Egress IP.
 	Term uint64
+	// Successor has taken the Egress IP according to the status, while Node's claim is still the last one known.
+	Successor string
 	// Away is set while that node is no member: it may come back with another MAC.
 	Away bool
 	// Contested is as in Announcement. The switch does not learn from a repeated announcement, because a cached flow
@@ -107,7 +109,7 @@ func (n TunnelNeighbour) Key() datapath.Key { return datapath.Key{Kind: n.Kind()
 
 func (n TunnelNeighbour) String() string {
 	return n.IP.String() + word(" node="+n.Node, n.Node != "") + word(fmt.Sprint(" term=", n.Term), n.Term != 0) +
-		word(" away", n.Away) + word(" contested", n.Contested)
+		word(" successor="+n.Successor, n.Successor != "") + word(" away", n.Away) + word(" contested", n.Contested)
 }
 
 // Plan implements Notice. The switch may miss the gratuitous ARP of a node that has taken the address.
@@ -116,7 +118,7 @@ func (n TunnelNeighbour) Plan(last Notice) []time.Duration {
 	switch {
 	case n.Node == "":
 		return nil
-	case known && (was.Node != n.Node || was.Term != 0 && was.Term < n.Term),
+	case known && (was.Node != n.Node || was.Successor != n.Successor || was.Term != 0 && was.Term < n.Term),
 		!known && n.Term > 1: // it may have moved just now
 		return []time.Duration{0, letGo}
 	case known && n.Away && !was.Away && n.Contested:

@@ -28,3 +28,12 @@ func TestResolvingAnAddressThatHasMoved(t *testing.T) {
 		}
 	}
 }
+
+func TestResolvingWhenOnlyTheStatusTellsOfAMove(t *testing.T) {
+	was := TunnelNeighbour{IP: netip.MustParseAddr("192.0.2.1"), Node: "n1", Term: 1}
+	is := was
+	is.Successor = "n2"
+	if got, want := is.Plan(was), []time.Duration{0, letGo}; !slices.Equal(got, want) {
+		t.Errorf("%s: resolved after %v, want %v", is, got, want)
+	}
+}
