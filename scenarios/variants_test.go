@@ -19,6 +19,7 @@ var tunnelled = []string{
 	"S-020-nodeport-source", "S-073-direct-server-return", "S-074-direct-server-return-and-local",
 	"S-090-service-with-external-endpoint-and-egress",
 	"dsr-behind-a-strict-firewall", "dsr-by-annotation", "dsr-with-a-pool-address", "dsr-with-a-pool-address-v6",
+	"dsr-holder-dies-with-an-endpoint", "dsr-move-with-an-unready-endpoint",
 }
 
 // handedOver counts every packet while an address goes from one Service to another. With direct server return two
