@@ -31,7 +31,8 @@ func (w *World) ExitPod(key string, code int32) error { return kubeletOf(w).Exit
 func (n *Node) Online() bool { return n.up && n.world.apiReachable(n.name) }
 
 // Forget drops the history that only the assertions of a scenario read: the nodes' journals, and what is remembered of
-// deleted objects. A world that runs without end calls it regularly, between events.
+// deleted objects. It also empties the cache of flows that the agents share. A world that runs without end calls it
+// regularly, between events.
 func (w *World) Forget() {
 	w.Kube.Forget()
 	w.queue.ForgetIdle()
