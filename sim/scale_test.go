@@ -15,6 +15,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
+
+	"towtank/internal/plugin/flowcache"
 )
 
 const endpointsPerService = 10
@@ -81,7 +83,39 @@ func mustSettle(tb testing.TB, w *World) {
 	}
 }
 
-var scales = []int{1000, 2000, 5000, 10000}
+// scale is one case of a benchmark.
+type scale struct {
+	services int
+	// manual leaves the endpoints outside every Pod network, so that the agent must look for a Service behind each.
+	manual bool
+}
+
+var scales = []scale{{1000, false}, {2000, false}, {5000, false}, {10000, false}, {10000, true}}
+
+func (s scale) String() string { return fmt.Sprintf("services=%d,manual=%t", s.services, s.manual) }
+
+// load adds the Services to a world, and waits until they are served.
+func (s scale) load(b *testing.B, w *World) {
+	b.Helper()
+	if !s.manual {
+		const network = "10.100.0.0/14" // contains the addresses that slice uses
+		if _, err := w.Kube.Create(&corev1.Node{
+			ObjectMeta: metav1.ObjectMeta{Name: "large"},
+			Spec:       corev1.NodeSpec{PodCIDR: network, PodCIDRs: []string{network}},
+		}); err != nil {
+			b.Fatal(err)
+		}
+	}
+	addServices(b, w, s.services)
+	mustSettle(b, w)
+}
+
+func liveBytes() float64 {
+	runtime.GC()
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return float64(m.HeapAlloc)
+}
 
 // collectLikeTowtank has garbage collected as cmd/towtank has it, unless GOGC says otherwise.
 func collectLikeTowtank(b *testing.B) {
@@ -96,14 +130,16 @@ func collectLikeTowtank(b *testing.B) {
 // diff, one bundle, the switch.
 func BenchmarkColdLoad(b *testing.B) {
 	collectLikeTowtank(b)
-	for _, n := range scales {
-		b.Run(fmt.Sprintf("services=%d", n), func(b *testing.B) {
-			w := scaleWorld(b)
-			addServices(b, w, n)
-			mustSettle(b, w)
+	for _, s := range scales {
+		b.Run(s.String(), func(b *testing.B) {
+			w, n := scaleWorld(b), s.services
+			before := liveBytes()
+			s.load(b, w)
+			live := liveBytes() - before
 			empty := func() {
 				w.killAgent(w.Node("n1"), "benchmark")
 				w.Node("n1").sw.Restart()
+				w.flows = flowcache.Cache{} // it would spare only the smaller cases the building of their flows
 				runtime.GC()
 			}
 			load := func() float64 {
@@ -126,9 +162,7 @@ func BenchmarkColdLoad(b *testing.B) {
 			b.ReportMetric(first*1e6/float64(n), "first-cpu-µs/service")
 			// Processor time: the machine is shared, and elapsed time says how busy it was.
 			b.ReportMetric(cpu*1e6/float64(b.N)/float64(n), "cpu-µs/service")
-			var m runtime.MemStats
-			runtime.ReadMemStats(&m)
-			b.ReportMetric(float64(m.HeapAlloc)/1e6, "MB-heap")
+			b.ReportMetric(live/1e3/float64(n), "live-kB/service")
 		})
 	}
 }
@@ -136,11 +170,10 @@ func BenchmarkColdLoad(b *testing.B) {
 // BenchmarkOneChange is one changed EndpointSlice among n Services, from the API to the switch.
 func BenchmarkOneChange(b *testing.B) {
 	collectLikeTowtank(b)
-	for _, n := range scales {
-		b.Run(fmt.Sprintf("services=%d", n), func(b *testing.B) {
+	for _, s := range scales {
+		b.Run(s.String(), func(b *testing.B) {
 			w := scaleWorld(b)
-			addServices(b, w, n)
-			mustSettle(b, w)
+			s.load(b, w)
 			// The writer's own work is done before: what is measured is the API, the agent and the switch.
 			updates := [2]*discoveryv1.EndpointSlice{slice("s00500", 500, endpointsPerService-1),
 				slice("s00500", 500, endpointsPerService)}
@@ -164,8 +197,7 @@ func BenchmarkAudit(b *testing.B) {
 	const services = 10000
 	collectLikeTowtank(b)
 	w := auditedWorld(b, time.Minute)
-	addServices(b, w, services)
-	mustSettle(b, w)
+	scale{services: services}.load(b, w)
 	runtime.GC()
 	began := cpuSeconds()
 	for b.Loop() {
