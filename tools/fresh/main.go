@@ -1,13 +1,18 @@
 //go:build linux
 
-// Command fresh runs make as a new user of a fresh Debian machine would: in a copy of the checkout without its history,
-// without root, and with only the programs that the README names. It runs in the root of a checkout.
+// Command fresh runs shell commands as a new user of a fresh Debian machine would. They run without root, in an empty
+// environment, and in a copy of the checkout that has no git history and has a space in its path. Start it in the root
+// of a checkout.
 //
-//	fresh TARGET...
+//	fresh [-installed COMMAND] COMMAND...
+//
+// A command finds only the programs that the README names. The command of -installed runs last, and finds all programs
+// of this machine, such as Open vSwitch.
 package main
 
 import (
 	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -18,75 +23,106 @@ import (
 	"syscall"
 )
 
-// nobody is the user and group that root runs make as.
+// nobody is the ID of the user and the group that run the commands if the caller is root.
 const nobody = 65534
 
-// inherited are settings of the go command that may be in a file of the caller's, which the new user lacks.
-var inherited = []string{"GOFLAGS", "GOPROXY", "GOSUMDB", "GONOSUMDB", "GONOPROXY", "GOINSECURE"}
+// systemPath has the directories in which Debian installs programs.
+const systemPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
+// command is a line for the shell.
+type command struct {
+	line string
+	// allPrograms adds systemPath to the command's PATH.
+	allPrograms bool
+}
 
 func main() {
-	signal.Notify(make(chan os.Signal, 1), os.Interrupt, syscall.SIGTERM) // make gets it too, and then run cleans up
-	if err := run(os.Args[1:]); err != nil {
+	installed := flag.String("installed", "", "run this `command` last, with all programs of this machine")
+	flag.Parse()
+	var commands []command
+	for _, line := range flag.Args() {
+		commands = append(commands, command{line: line})
+	}
+	if *installed != "" {
+		commands = append(commands, command{line: *installed, allPrograms: true})
+	}
+	if len(commands) == 0 {
+		fmt.Fprintln(os.Stderr, "usage: fresh [-installed COMMAND] COMMAND...")
+		os.Exit(2)
+	}
+	// The running command gets the signal too. When it exits, run removes the copy.
+	signal.Notify(make(chan os.Signal, 1), os.Interrupt, syscall.SIGTERM)
+	if err := run(commands); err != nil {
 		fmt.Fprintln(os.Stderr, "fresh:", err)
 		os.Exit(1)
 	}
 }
 
-func run(targets []string) error {
-	home, err := os.MkdirTemp("", "towtank-fresh-")
+// run runs the commands in one copy of the checkout, and stops at the first that fails.
+func run(commands []command) error {
+	cache, err := cacheDir()
 	if err != nil {
+		return err
+	}
+	// The path is always the same, because Go's build cache serves a package only if its directory is unchanged.
+	home := filepath.Join(cache, "fresh")
+	lock, err := lockFile(home + ".lock")
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	if err := os.RemoveAll(home); err != nil { // a killed run leaves it
 		return err
 	}
 	defer os.RemoveAll(home)
-	checkout, bin := filepath.Join(home, "towtank"), filepath.Join(home, "bin")
+	checkout := filepath.Join(home, "my projects", "towtank")
+	bin := filepath.Join(home, "bin")
 	if err := errors.Join(copyCheckout(checkout), linkPrograms(bin)); err != nil {
 		return err
 	}
-	caches, err := goCaches()
+	caches, err := findGoCaches(cache)
 	if err != nil {
 		return err
 	}
-	c := exec.Command(filepath.Join(bin, "make"), targets...)
-	c.Dir, c.Stdout, c.Stderr = checkout, os.Stdout, os.Stderr
-	c.Env = append(slices.DeleteFunc(os.Environ(), isOurs), "PATH="+bin, "HOME="+home, "GOCACHE="+caches[0],
-		"GOMODCACHE="+caches[1])
-	for _, name := range inherited {
-		value, err := output("go", "env", name)
-		if err != nil {
-			return err
-		}
-		c.Env = append(c.Env, name+"="+value[0])
+	env, err := userEnvironment(home, caches)
+	if err != nil {
+		return err
 	}
+	var user *syscall.Credential
 	if os.Geteuid() == 0 {
-		if _, err := output("chown", append([]string{"-R", fmt.Sprint(nobody), home}, caches...)...); err != nil {
+		user = &syscall.Credential{Uid: nobody, Gid: nobody}
+		if _, err := output("chown", "-R", fmt.Sprint(nobody), home, caches.build, caches.modules); err != nil {
 			return err
 		}
-		c.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
 	}
-	if err := c.Run(); err != nil {
-		return fmt.Errorf("make %s: %w", strings.Join(targets, " "), err)
+	for _, c := range commands {
+		path := bin
+		if c.allPrograms {
+			path += ":" + systemPath
+		}
+		shell := exec.Command("/bin/sh", "-c", c.line)
+		shell.Dir = checkout
+		shell.Env = append(slices.Clone(env), "PATH="+path)
+		shell.Stdout = os.Stdout
+		shell.Stderr = os.Stderr
+		shell.SysProcAttr = &syscall.SysProcAttr{Credential: user}
+		if err := shell.Run(); err != nil {
+			return fmt.Errorf("%s: %w", c.line, err)
+		}
 	}
 	return nil
 }
 
-// isOurs reports whether a variable is one that a new user has not set.
-func isOurs(variable string) bool {
-	return slices.ContainsFunc([]string{"TOWTANK_", "MAKE", "MFLAGS=", "XDG_", "GOPATH=", "KUBECONFIG="},
-		func(prefix string) bool { return strings.HasPrefix(variable, prefix) })
-}
-
-// goCaches returns the build cache and the module cache. Root's own are closed to other users, so root gets the ones
-// that .ci/run uses.
-func goCaches() ([]string, error) {
-	if os.Geteuid() != 0 {
-		return output("go", "env", "GOCACHE", "GOMODCACHE")
+// lockFile waits until no other process has locked the file. Closing the result releases the lock.
+func lockFile(name string) (*os.File, error) {
+	f, err := os.Create(name)
+	if err != nil {
+		return nil, err
 	}
-	dir := os.Getenv("TOWTANK_CACHE")
-	if dir == "" {
-		dir = "/var/cache/towtank"
+	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX); err != nil {
+		return nil, errors.Join(fmt.Errorf("locking %s: %w", name, err), f.Close())
 	}
-	caches := []string{filepath.Join(dir, "go-build"), filepath.Join(dir, "go-mod")}
-	return caches, errors.Join(os.MkdirAll(caches[0], 0o755), os.MkdirAll(caches[1], 0o755))
+	return f, nil
 }
 
 // copyCheckout copies the files that git would commit.
@@ -99,7 +135,7 @@ func copyCheckout(to string) error {
 		_, err := os.Lstat(name)
 		return err != nil
 	})
-	if err := os.Mkdir(to, 0o755); err != nil {
+	if err := os.MkdirAll(to, 0o755); err != nil {
 		return err
 	}
 	_, err = output("cp", append([]string{"--parents", "--no-dereference", "--target-directory", to}, files...)...)
@@ -114,5 +150,5 @@ func output(program string, args ...string) ([]string, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", program, err)
 	}
-	return strings.Split(strings.TrimSpace(string(out)), "\n"), nil
+	return strings.Split(strings.TrimSuffix(string(out), "\n"), "\n"), nil
 }

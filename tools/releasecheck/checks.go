@@ -32,13 +32,10 @@ func inCluster(name string, targets ...string) check {
 	return check{name: name, make: append([]string{"cluster"}, targets...), cluster: true}
 }
 
-// asUser returns arguments for make that compile with Go's default flags, instead of those of .ci/caches.sh.
-func asUser(args ...string) []string { return append(args, "GOFLAGS=", "CGO_ENABLED=") }
-
 // checks are the long tests of docs/development/testing.md. Those that need the least come first.
 var checks = []check{
 	{name: "check", lane: background},
-	{name: "readme", lane: background, make: asUser("readme")},
+	{name: "readme", lane: background},
 	{name: "crds", lane: background},
 	{name: "race", needs: []string{"gcc"}},
 	{name: "test-long-seeds", lane: background, make: []string{"test-long", "SEEDS=20"}},
@@ -60,7 +57,7 @@ var checks = []check{
 	{name: "compat"},
 	{name: "test-resolvers", needs: []string{"dig", "coredns"}},
 	{name: "conformance-serve", needs: []string{"etcd", "kube-apiserver", "kubectl"}},
-	{name: "test-dist", make: asUser("test-dist", "DIST_TESTS=.")},
+	{name: "test-dist", make: []string{"test-dist", "DIST_TESTS=."}},
 	{name: "bench-real", lane: alone},
 
 	// The first uses only one processor, for longer than the last four together.
