@@ -14,30 +14,37 @@ import (
 	"towtank/tank"
 )
 
-// Limits of what a small user of tank compiles. Raise them only for something that such a user needs.
-const (
-	maxPackages = 760 // including the standard library
-	// maxArchiveBytes is exceeded if the package compiles the methods of the agent's generic types again.
-	maxArchiveBytes = 4800 << 10
-)
+// maxPackages limits how many packages a small user of tank compiles besides the standard library, whose size depends on
+// the version of Go and on cgo. It leaves room for new packages, but not for another large dependency.
+const maxPackages = 600
 
-func goList(g Gomega, args ...string) []string {
-	out, err := exec.Command("go", append([]string{"list"}, args...)...).Output()
+// goLines runs the go command, and returns the lines that it prints.
+func goLines(g Gomega, args ...string) []string {
+	out, err := exec.Command("go", args...).Output()
 	g.Expect(err).NotTo(HaveOccurred())
 	return strings.Split(strings.TrimSpace(string(out)), "\n")
 }
 
 func TestSmallUserCompilesLittle(t *testing.T) {
 	g := NewWithT(t)
-	packages := goList(g, "-deps", "./testdata/small")
-	g.Expect(len(packages)).To(BeNumerically("<=", maxPackages))
+	const unlessStandard = "{{if not .Standard}}{{.ImportPath}}{{end}}"
+	g.Expect(len(goLines(g, "list", "-deps", "-f", unlessStandard, "./testdata/small"))).To(
+		BeNumerically("<=", maxPackages))
 	unwanted := MatchRegexp(`^plugin$|kustomize|/informers|kubernetes/fake$|netlink|e2e/netns|agent/shell`)
-	g.Expect(packages).NotTo(ContainElement(unwanted))
-	g.Expect(goList(g, "-deps", "-test", "../scenarios/suites/...")).NotTo(ContainElement(unwanted))
+	g.Expect(goLines(g, "list", "-deps", "./testdata/small")).NotTo(ContainElement(unwanted))
+	g.Expect(goLines(g, "list", "-deps", "-test", "../scenarios/suites/...")).NotTo(ContainElement(unwanted))
+}
 
-	archive, err := os.Stat(goList(g, "-export", "-f", "{{.Export}}", "./testdata/small")[0])
-	g.Expect(err).NotTo(HaveOccurred())
-	g.Expect(archive.Size()).To(BeNumerically("<=", maxArchiveBytes))
+// A package that can reach a generic type compiles its methods again, which takes long for the agent's tables.
+func TestSmallUserCompilesNoMethodOfTheAgent(t *testing.T) {
+	g := NewWithT(t)
+	symbols := func(pkg string) []string {
+		archive := goLines(g, "list", "-export", "-f", "{{.Export}}", pkg)[0]
+		return goLines(g, "tool", "nm", archive)
+	}
+	agentFunction := MatchRegexp(` T towtank/agent[/.]`)
+	g.Expect(symbols("towtank/agent/nodes")).To(ContainElement(agentFunction))
+	g.Expect(symbols("./testdata/small")).NotTo(ContainElement(agentFunction))
 }
 
 // The renderer is built by the go command, also if the test has changed its directory and its PATH.

@@ -44,7 +44,7 @@ CACHE = $(or $(TOWTANK_CACHE),/var/cache/towtank)
 KUBEADM = env PATH="$(KUBERNETES)$(if $(KUBERNETES),:)$$PATH:$(CACHE)/conda/bin"
 cluster-kubeadm: kubeadm-parts ## Install, test, upgrade and uninstall the chart on kubeadm, in virtual machines
 	$(KUBEADM) $(GO) test -count=1 -timeout 3h -v \
-		-exec "$(CURDIR)/bin/with-kubeadm -source $(CURDIR) -release $(RELEASED)" ./e2e/kubeadm
+		-exec "'$(CURDIR)/bin/with-kubeadm' -source '$(CURDIR)' -release $(RELEASED)" ./e2e/kubeadm
 
 cluster-kubeadm-shell: kubeadm-parts ## Start that cluster without Towtank, and a shell beside it
 	$(KUBEADM) bin/with-kubeadm -release $(RELEASED) bash

@@ -26,7 +26,7 @@ const podsAtOnce = 100
 // the last is answered. Then each Pod has to answer its neighbour. The floor is what a shell does for the same
 // namespaces, at once, too, on an Open vSwitch that has no agent: a link, an address, a route, a port.
 func BenchmarkPodsAtOnce(b *testing.B) {
-	c := benchNodes(b, fmt.Sprintf("nodes n1\nfor I in 1..%d {\n  pod default/p$I node=n1 add=no\n}\nsettle\n",
+	c := nodesOf(b, fmt.Sprintf("nodes n1\nfor I in 1..%d {\n  pod default/p$I node=n1 add=no\n}\nsettle\n",
 		podsAtOnce))
 	pods := make([]*sandbox, podsAtOnce)
 	for i := range pods {
@@ -73,15 +73,6 @@ func BenchmarkPodsAtOnce(b *testing.B) {
 		b.ReportMetric(floor.Seconds()*1000, fmt.Sprintf("bare-ms-p%d", percent))
 		b.ReportMetric(float64(add)/float64(floor), fmt.Sprintf("add/bare-p%d", percent))
 	}
-}
-
-// benchNodes runs a scenario and leaves its nodes for the benchmark.
-func benchNodes(b *testing.B, text string) *cluster {
-	b.Helper()
-	if err := Available(); err != nil {
-		b.Skip(err) // make bench, on a developer's machine
-	}
-	return nodesOf(b, text)
 }
 
 // percentile returns that of sorted values.

@@ -14,11 +14,7 @@ import (
 
 // internal/invariant/simulator has this test for the exemptions of the simulator.
 func TestEachExemptionIsNeeded(t *testing.T) {
-	if err := Available(); err != nil && os.Getenv("TOWTANK_ROOT") == "1" && os.Getenv("TOWTANK_OVS") == "1" {
-		t.Fatal(err)
-	} else if err != nil {
-		t.Skip("real nodes need root and Open vSwitch; in CI their absence fails above:", err)
-	}
+	requireNodes(t)
 	for _, e := range invariant.Exemptions() {
 		if e.Backend != "netns" {
 			continue

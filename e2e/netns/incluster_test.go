@@ -177,12 +177,7 @@ func openGates(c *cluster, quit <-chan struct{}) {
 // The backend for real clusters is tried on nodes of ours, by the API of Kubernetes alone. TOWTANK_SCENARIOS names
 // other files.
 func TestInACluster(t *testing.T) {
-	if err := Available(); err != nil {
-		if os.Getenv("TOWTANK_ROOT") == "1" && os.Getenv("TOWTANK_OVS") == "1" {
-			t.Fatal(err)
-		}
-		t.Skip(err) // a developer's machine without root or Open vSwitch; CI fails above
-	}
+	requireNodes(t)
 	c, in := likeACluster(t)
 	quit := make(chan struct{})
 	defer close(quit)

@@ -50,12 +50,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestTwoNodes(t *testing.T) {
-	if err := Available(); err != nil {
-		if os.Getenv("TOWTANK_ROOT") == "1" && os.Getenv("TOWTANK_OVS") == "1" {
-			t.Fatal(err)
-		}
-		t.Skip(err) // a developer's machine without root or Open vSwitch; CI fails above
-	}
+	requireNodes(t)
 	f, err := lang.Parse("two-nodes.scenario", []byte(twoNodes))
 	if err != nil {
 		t.Fatal(err)
@@ -77,12 +72,7 @@ func TestTwoNodes(t *testing.T) {
 
 // TestNothingIsLeftBehind ends a run of two scenarios at once in the middle of it: by a signal, and at once.
 func TestNothingIsLeftBehind(t *testing.T) {
-	if err := Available(); err != nil {
-		if os.Getenv("TOWTANK_ROOT") == "1" && os.Getenv("TOWTANK_OVS") == "1" {
-			t.Fatal(err)
-		}
-		t.Skip(err) // a developer's machine without root or Open vSwitch; CI fails above
-	}
+	requireNodes(t)
 	dir, bin := t.TempDir(), os.Getenv("TOWTANK_PROGRAMS")
 	if bin == "" {
 		bin = dir

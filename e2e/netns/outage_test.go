@@ -89,7 +89,7 @@ func (s *beats) end(b *testing.B) (silence time.Duration) {
 // flows, groups and meters back. Nothing half made may forward: what is answered is answered by who should, and the
 // outside sees the Egress IP.
 func BenchmarkSwitchRestart(b *testing.B) {
-	c := benchNodes(b, `nodes n1 n2 n3
+	c := nodesOf(b, `nodes n1 n2 n3
 label node/n2 egress=yes
 external ext
 pod default/a node=n1 app=web
@@ -225,7 +225,7 @@ const deathsMost = 20 * time.Second
 // the heir has detected the death. Then it does the same with a node that loses the pool's label at that moment: all
 // agents are told, and nobody has to find out. Run it with -benchtime 30x.
 func BenchmarkEgressDeath(b *testing.B) {
-	c := benchNodes(b, `option memberRejoin=1s
+	c := nodesOf(b, `option memberRejoin=1s
 nodes n1 n2 n3
 label node/n2 egress=yes
 label node/n3 egress=yes

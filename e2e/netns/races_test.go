@@ -52,12 +52,7 @@ func raceNodes(t *testing.T, p *programs, text string, pods ...string) *cluster 
 // currentPrograms returns those of the working tree.
 func currentPrograms(t *testing.T) *programs {
 	t.Helper()
-	if err := Available(); err != nil {
-		if os.Getenv("TOWTANK_ROOT") == "1" && os.Getenv("TOWTANK_OVS") == "1" {
-			t.Fatal(err)
-		}
-		t.Skip(err) // a developer's machine without root or Open vSwitch; CI fails above
-	}
+	requireNodes(t)
 	p, err := ourPrograms()
 	if err != nil {
 		t.Fatal(err)

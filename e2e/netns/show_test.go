@@ -34,9 +34,23 @@ func build(t *testing.T, text string) *cluster {
 	return nodesOf(t, text)
 }
 
+// requireNodes skips the test if this machine cannot run real nodes. In CI, the test fails instead.
+func requireNodes(t testing.TB) {
+	t.Helper()
+	err := Available()
+	if err == nil {
+		return
+	}
+	if os.Getenv("TOWTANK_ROOT") == "1" && os.Getenv("TOWTANK_OVS") == "1" {
+		t.Fatal(err)
+	}
+	t.Skip("cannot run real nodes:", err)
+}
+
 // nodesOf runs a scenario and leaves its nodes until the test ends.
 func nodesOf(t testing.TB, text string) *cluster {
 	t.Helper()
+	requireNodes(t)
 	p, err := ourPrograms()
 	if err != nil {
 		t.Fatal(err)

@@ -62,14 +62,14 @@ func borrowed(fset *token.FileSet, imports types.Importer, files []*ast.File, wa
 
 // A judge that calls the agent's code makes the agent's mistakes, and passes them.
 func TestJudgeSharesNoCodeWithAgent(t *testing.T) {
-	const format = "{{.ImportPath}} {{.Export}} {{range .GoFiles}} {{.}}{{end}}"
+	const format = "{{.ImportPath}}\t{{.Export}}{{range .GoFiles}}\t{{.}}{{end}}"
 	listing, err := osexec.Command("go", "list", "-export", "-deps", "-f", format, ".").Output()
 	if err != nil {
 		t.Fatalf("go list: %v", err)
 	}
 	listed := map[string][]string{}
 	for line := range strings.Lines(string(listing)) {
-		words := strings.Fields(line)
+		words := strings.Split(strings.TrimSuffix(line, "\n"), "\t")
 		listed[words[0]] = words[1:]
 	}
 	for path := range listed {

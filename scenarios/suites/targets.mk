@@ -12,7 +12,7 @@ SUITES_JOBS = $(or $(JOBS),$$(($(if $(filter netns,$(BACKEND)),3,1) * $$(getconf
 
 SUITE_PACKAGES = $(addprefix ./scenarios/suites/,podchurn egress services)
 SUITES_TAGS = $(if $(filter sim,$(BACKEND)),,towtank_real)
-SUITES_ENV = TOWTANK_BACKEND=$(BACKEND) TOWTANK_PROGRAMS=$(CURDIR)/bin
+SUITES_ENV = TOWTANK_BACKEND=$(BACKEND) TOWTANK_PROGRAMS="$(CURDIR)/bin"
 
 # make suites BACKEND=netns LABELS=core FOCUS=Replay SEED=7 JUNIT=bin/suites.xml JOBS=4
 suites: $(if $(filter netns kernel,$(BACKEND)),build) $(if $(filter kernel,$(BACKEND)),kernel-tools)
@@ -26,7 +26,7 @@ ifeq ($(BACKEND),kernel)
 	$(if $(JUNIT),$(error JUNIT does not work with BACKEND=kernel, because a guest cannot write files here))
 	$(GO) build -o bin/ ./internal/real/guest/exec
 	$(SUITES_ENV) $(GO) test -tags towtank_real -count=1 -v -p $(or $(JOBS),1) -timeout 6h \
-		-exec "$(CURDIR)/bin/exec -openvswitch $(OPENVSWITCH) $(KERNEL)" $(SUITE_PACKAGES) -ginkgo.v -ginkgo.no-color \
+		-exec "'$(CURDIR)/bin/exec' -openvswitch $(OPENVSWITCH) $(KERNEL)" $(SUITE_PACKAGES) -ginkgo.v -ginkgo.no-color \
 		-ginkgo.timeout 6h -ginkgo.seed $(SUITES_SEED) -ginkgo.label-filter '$(LABELS)' -ginkgo.focus '$(FOCUS)'
 else
 	$(SUITES_ENV) $(GO) tool ginkgo run -r -v --no-color --keep-going --silence-skips --procs $(SUITES_JOBS) \

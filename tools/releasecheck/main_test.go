@@ -89,6 +89,9 @@ func TestLanes(t *testing.T) {
 
 // Every target that testing.md lists for particular changes is a check, and make knows every check's targets.
 func TestChecksAreTheDocumentedTargets(t *testing.T) {
+	if _, err := exec.LookPath("make"); err != nil {
+		t.Skip(err) // go test ./... needs only Go; make test has make
+	}
 	g := NewWithT(t)
 	var targets []string
 	for _, c := range checks {
