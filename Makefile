@@ -34,7 +34,7 @@ FRESH := $(shell echo $$(($$(date +%s) / 3600)))
 .PHONY: cyclonus cyclonus-core race readme test-page test-serve conformance-serve test-chart crds compat compat-source
 .PHONY: compat-programs test-ovs test-nodes e2e e2e-core e2e-kernel test-kernel fidelity fuzz-real behaviours
 .PHONY: try-museum test-encryption kube-proxy kube-proxy-old soak-kube-proxy test-resolvers
-.PHONY: test-handover test-load test-changed race-core release-check test-fresh
+.PHONY: test-handover test-load test-changed race-core release-check test-fresh test-all
 .PHONY: kernel-tools bench bench-real bench-kernel bench-paths dist push test-dist manifests helm
 
 ##@ Build and run
@@ -69,15 +69,18 @@ help: ## List the targets
 ##@ Test every change
 
 # The timeout only catches tests that hang. Some packages only wait for timers, so one more package than there are
-# processors runs at a time. make lint runs vet. test-nodes, test-chart and test-long run what this leaves out.
-test: ## Run the unit tests and the scenarios
+# processors runs at a time. make lint runs vet. test-all runs what this leaves out.
+test: ## Run the unit tests and the scenarios, except the slow ones
 	$(QUICK_GO) test $(TAGS) -short -vet=off -timeout 1h -p $$(($$(getconf _NPROCESSORS_ONLN) + 1)) \
 		$$($(GO) list ./... | grep -v /e2e/ | grep -vxF "$$($(GO) list $(ON_NODES))")
 
-test-fresh: ## Run make run and make test without root, and with only the programs that the README names (Debian)
-	$(GO) run ./tools/fresh run test
+test-all: ## Run go test ./..., which includes the slow tests
+	$(QUICK_GO) test ./...
 
-check: lint tidy compat-source test test-datapath fuzz ## Run lint, tidy, compat-source, test, test-datapath and fuzz
+test-fresh: ## Run make run, make test and go test ./... as a new user does: without root or settings (Debian)
+	$(GO) run ./tools/fresh -installed 'go test ./...' 'make run' 'make test'
+
+check: lint tidy compat-source test-all test-datapath fuzz ## Run the linters, the API check, all tests and 100 seeds
 
 fmt: ## Format Go code and scenarios
 	gofmt -w $$(git ls-files '*.go')
@@ -115,7 +118,6 @@ test-datapath: ## Run all scenarios on the model of the kernel datapath
 # SEEDS=20 includes what make seeds runs.
 SEEDS ?= 2
 test-long: ## Run scenarios under all their options, and kill agents at every write
-	$(QUICK_GO) test -timeout 2h ./agent/shell ./sim ./scenarios/fuzz ./scenarios/suites/...
 	$(QUICK_GO) test -count=1 -timeout 6h ./scenarios -run 'TestFiles|TestKillSweep' -all-options -seeds $(SEEDS)
 
 seeds: ## Run every scenario twice with each of 20 seeds, and compare the event logs
@@ -144,7 +146,7 @@ kube-proxy-old: ## Check that a seed finds a bug of kube-proxy 1.36.1 that is fi
 
 BESIDE ?= $(FRESH)0000..$(FRESH)0499
 soak-kube-proxy: ## Run 500 fresh seeds beside kube-proxy (BESIDE=A..B selects the seeds)
-	$(GO) run -C e2e/kubeproxy . -seeds $(BESIDE) -out $(CURDIR)/soak
+	$(GO) run -C e2e/kubeproxy . -seeds $(BESIDE) -out "$(CURDIR)/soak"
 
 # For another kind of cluster: CYCLONUS="-ipv6 -datapath system"
 cyclonus: ## Run all 230 NetworkPolicy cases of Cyclonus
@@ -175,7 +177,7 @@ test-page: ## Test the web page (needs Chromium)
 # The PATH must have etcd, kube-apiserver, kube-controller-manager, kubectl and helm.
 test-serve: ## Test towtank serve and examples/ (needs etcd, Kubernetes programs and Helm)
 	$(GO) build $(TAGS) -o bin/ ./cmd/towtank
-	TOWTANK_SERVE=$(CURDIR)/bin $(GO) test -count=1 -timeout 1h ./e2e/serve
+	TOWTANK_SERVE="$(CURDIR)/bin" $(GO) test -count=1 -timeout 1h ./e2e/serve
 	TEST_ASSET_ETCD=$$(command -v etcd) TEST_ASSET_KUBE_APISERVER=$$(command -v kube-apiserver) \
 		$(GO) test -C examples -count=1 -timeout 1h ./...
 
@@ -219,14 +221,14 @@ test-ovs: ## Run selected scenarios with real Open vSwitch in the simulator
 ON_NODES = ./datapath/linux ./datapath/ovs ./agent/shell/daemon ./cmd/towtank-agent ./cmd/towtank-cni \
 	./cmd/towtank-controller ./cmd/internal/agentcmd ./agent/shell/controller
 test-nodes: build ## Test the drivers and node programs
-	TOWTANK_PROGRAMS=$(CURDIR)/bin $(GO) test -timeout 1h -skip 'OpenVSwitch|Linux' ./e2e/...
+	TOWTANK_PROGRAMS="$(CURDIR)/bin" $(GO) test -timeout 1h -skip 'OpenVSwitch|Linux' ./e2e/...
 	$(GO) test -timeout 1h $(ON_NODES) ./scenarios/capture
 	$(GO) test $(TAGS) -timeout 1h -run 'TestDiff|TestPingsHaveOneID' ./cmd/towtank/cli ./agent/shell
 	$(GO) test -tags towtank_real -timeout 1h -run 'TestOVSScript|Rights' ./deploy
 
 COREDNS ?= coredns
 test-resolvers: build ## Test domainNames with real resolvers and CoreDNS (needs dig, and COREDNS)
-	TOWTANK_PROGRAMS=$(CURDIR)/bin TOWTANK_COREDNS=$(COREDNS) $(GO) test -count=1 -v -run RealResolvers ./e2e/netns
+	TOWTANK_PROGRAMS="$(CURDIR)/bin" TOWTANK_COREDNS=$(COREDNS) $(GO) test -count=1 -v -run RealResolvers ./e2e/netns
 
 # LONG=1 also runs the files that sleep for over a minute. JOBS limits the number of tests that run at once.
 e2e: ## Run the suites and all scenarios with network namespaces as nodes
@@ -249,7 +251,7 @@ test-changed: build ## Run the scenarios that differ from the last release: with
 
 # Guests have the Open vSwitch of the image.
 OPENVSWITCH ?= 3.5
-GUEST = -exec "$(CURDIR)/bin/exec -openvswitch $(OPENVSWITCH)"
+GUEST = -exec "'$(CURDIR)/bin/exec' -openvswitch $(OPENVSWITCH)"
 
 # It runs the files named in LIST, or SCENARIOS. KERNEL takes more flags for towtank run:
 # make e2e-kernel LIST=e2e/kernel.txt KERNEL="--linux 5.10 --jobs 1"
@@ -267,17 +269,17 @@ test-kernel: ## Run five scenarios that way: switch restarts, direct server retu
 ENCRYPTED ?= $(shell grep ^scenarios/encryption e2e/kernel.txt)
 test-encryption: build kernel-tools ## Test WireGuard that way: the driver, a capture of the wire, and the rollout
 	$(GO) build -o bin/ ./internal/real/guest/exec
-	TOWTANK_PROGRAMS=$(CURDIR)/bin $(GO) test -count=1 -p 1 -timeout 1h \
+	TOWTANK_PROGRAMS="$(CURDIR)/bin" $(GO) test -count=1 -p 1 -timeout 1h \
 		-run 'AllowedIPs|EncryptionOnTheWire|LongestDenied' $(GUEST) ./datapath/linux ./e2e/netns
 	$(if $(ENCRYPTED),$(MAKE) e2e-kernel KERNEL="--jobs 1" SCENARIOS="$(ENCRYPTED)")
 
 test-handover: build kernel-tools ## Move an Egress IP with 1,000 connections that way: ten drains and five deaths
 	$(GO) build -o bin/ ./internal/real/guest/exec
-	TOWTANK_PROGRAMS=$(CURDIR)/bin $(GO) test -count=1 -v -timeout 2h -run TestHandover $(GUEST) ./e2e/netns
+	TOWTANK_PROGRAMS="$(CURDIR)/bin" $(GO) test -count=1 -v -timeout 2h -run TestHandover $(GUEST) ./e2e/netns
 
 test-load: build kernel-tools ## Put nodes under load that way: count upcalls, and change the cluster beside traffic
 	$(GO) build -o bin/ ./internal/real/guest/exec
-	TOWTANK_PROGRAMS=$(CURDIR)/bin $(GO) test -count=1 -v -timeout 1h -run TestLoad $(GUEST) ./e2e/netns
+	TOWTANK_PROGRAMS="$(CURDIR)/bin" $(GO) test -count=1 -v -timeout 1h -run TestLoad $(GUEST) ./e2e/netns
 
 # It tests PIPELINES random pipelines with 100 packets each, and HOSTS random hosts with 60 packets and 10 connections
 # each. Seeds start at SEED, which is fresh by default.
@@ -296,7 +298,7 @@ fuzz-real: build ## Run ten fresh seeds with network namespaces as nodes
 behaviours: ## Run scenarios on each backend, and update docs/development/behaviours.md
 	$(GO) build -o bin/ ./cmd/...
 	-for b in sim ovsdummy netns; do bin/towtank run --backend $$b --jobs $$((2 * $$(nproc))) --junit bin/$$b.xml $(SCENARIOS); done
-	$(GO) test ./docs -update -results $(CURDIR)/bin
+	$(GO) test ./docs -update -results "$(CURDIR)/bin"
 
 kernel-tools:
 	@for p in qemu-system-x86_64 mmdebstrap depmod xz; do PATH=$$PATH:/usr/sbin:/sbin command -v $$p >/dev/null || \
@@ -314,7 +316,7 @@ BUILD_KUBE_PROXY = CGO_ENABLED=0 $(GO) build -C e2e/cluster/kubernetes -o ../../
 	k8s.io/kubernetes/cmd/kube-proxy
 bench-real: build ## Compare the agent with kube-proxy and other baselines (root)
 	$(BUILD_KUBE_PROXY)
-	export TOWTANK_AGENT=$(CURDIR)/bin/towtank-agent TOWTANK_KUBE_PROXY=$(CURDIR)/bin/kube-proxy; { \
+	export TOWTANK_AGENT="$(CURDIR)/bin/towtank-agent" TOWTANK_KUBE_PROXY="$(CURDIR)/bin/kube-proxy"; { \
 	$(BENCH) BenchmarkColdStart -benchtime 1x -count 3 ./agent/shell/daemon; \
 	$(BENCH) ServiceUpdate -benchtime 200x ./agent/shell/daemon; \
 	$(BENCH) PolicyChange -benchtime 200x ./agent/shell/daemon; \
@@ -325,8 +327,8 @@ bench-real: build ## Compare the agent with kube-proxy and other baselines (root
 	$(GO) run ./tools/benchcheck docs/reference/benchmarks.md bin/bench-real.txt
 
 bench-kernel: bench-paths ## Run bench-paths, and the other benchmarks of the kernel datapath (root)
-	TOWTANK_PROGRAMS=$(CURDIR)/bin $(BENCH) Datapath -benchtime 3x $(GUEST) ./e2e/netns
-	TOWTANK_PROGRAMS=$(CURDIR)/bin $(BENCH) Handover -benchtime 1x $(GUEST) ./e2e/netns
+	TOWTANK_PROGRAMS="$(CURDIR)/bin" $(BENCH) Datapath -benchtime 3x $(GUEST) ./e2e/netns
+	TOWTANK_PROGRAMS="$(CURDIR)/bin" $(BENCH) Handover -benchtime 1x $(GUEST) ./e2e/netns
 
 # For one path, against the floor only: make bench-paths PATHS=NodePort KUBE_PROXY=
 # PROFILE=1 also prints the functions in which each network spends its time.
@@ -336,9 +338,9 @@ KUBE_PROXY ?= $(CURDIR)/bin/kube-proxy
 bench-paths: build kernel-tools ## Compare each path on the kernel datapath with a floor and with kube-proxy (root)
 	$(if $(filter file,$(origin KUBE_PROXY)),$(BUILD_KUBE_PROXY))
 	$(GO) build -o bin/ ./internal/real/guest/exec
-	TOWTANK_PROGRAMS=$(CURDIR)/bin TOWTANK_KUBE_PROXY=$(KUBE_PROXY) TOWTANK_PROFILE=$(PROFILE) \
+	TOWTANK_PROGRAMS="$(CURDIR)/bin" TOWTANK_KUBE_PROXY="$(KUBE_PROXY)" TOWTANK_PROFILE=$(PROFILE) \
 		$(BENCH) 'Paths/$(PATHS)' -benchtime 3x \
-		-exec "$(CURDIR)/bin/exec -openvswitch $(OPENVSWITCH) $(addprefix -with ,$(KUBE_PROXY))" ./e2e/netns
+		-exec "'$(CURDIR)/bin/exec' -openvswitch $(OPENVSWITCH) $(if $(KUBE_PROXY),-with '$(KUBE_PROXY)')" ./e2e/netns
 
 ##@ Release
 
@@ -365,7 +367,7 @@ manifests: ## Regenerate the manifests in deploy/ from the chart
 	$(GO) test -count=1 ./deploy -run AllIs -update
 
 helm:
-	@command -v helm >/dev/null || GOBIN=$(CURDIR)/bin/tools $(GO) install $(HELM)
+	@command -v helm >/dev/null || GOBIN="$(CURDIR)/bin/tools" $(GO) install $(HELM)
 
 include scenarios/suites/targets.mk
 include e2e/cluster/targets.mk

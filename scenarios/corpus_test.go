@@ -113,7 +113,7 @@ func (c *corpus) kept(t *testing.T) map[string]string {
 func (c *corpus) write(t *testing.T, have map[string]string) map[string]string {
 	t.Helper()
 	all := map[string]string{}
-	if testing.Short() { // the largest files have not run
+	if testing.Short() { // the slow files have not run
 		all = maps.Clone(have)
 	}
 	for shape, line := range c.shapes {

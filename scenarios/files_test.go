@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"towtank/internal/ground/slow"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
@@ -18,11 +19,14 @@ import (
 
 var seeds = flag.Uint64("seeds", 1, "how many seeds each scenario file, and the kill sweep, is run with")
 
-// largest are the files with hundreds of objects, which take seconds each.
-var largest = []string{
+// slowFiles take seconds each, because they have hundreds of objects or repeat their steps many times.
+var slowFiles = []string{
 	"egress/EG-02-more-than-255-on-a-node.scenario", "egress/bug-015-three-hundred.scenario",
-	"egress/subnets-of-other-nodes.scenario", "egress/twenty-addresses-move.scenario",
-	"policies/many-rules.scenario", "services/S-091-thousand-endpoints.scenario",
+	"egress/EG-10-failover-while-adding.scenario", "egress/subnets-of-other-nodes.scenario",
+	"egress/twenty-addresses-move.scenario", "domains/shared-address.scenario",
+	"policies/budget.scenario", "policies/many-rules.scenario",
+	"restart/after-antrea-killed.scenario", "restart/killed-at-each-kind-of-effect.scenario",
+	"services/S-091-thousand-endpoints.scenario",
 }
 
 // TestFiles runs every scenario file below this directory. Further runs are for make test-long and make seeds:
@@ -48,8 +52,8 @@ func TestFiles(t *testing.T) {
 			t.Run(strings.TrimSuffix(name, ".scenario"), func(t *testing.T) {
 				t.Parallel()
 				f := spec.File(t, name)
-				if testing.Short() && slices.Contains(largest, name) {
-					t.Skip("make run, make test-datapath and make test-long have it") // it takes seconds
+				if slices.Contains(slowFiles, name) {
+					slow.Test(t)
 				}
 				run(t, f, scenarios.Options{Seed: 1}, wanted)
 				if *allOptions {

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"towtank/internal/ground/slow"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 )
@@ -12,6 +13,7 @@ import (
 // The agent dies before and after its effects, and is started again: nobody may be able to tell afterwards. With -seeds
 // it dies at each of them, else at every fifth.
 func TestKillSweep(t *testing.T) {
+	slow.Test(t)
 	name := filepath.Join("restart", "kill-sweep.scenario")
 	data, err := os.ReadFile(name)
 	if err != nil {

@@ -4,12 +4,14 @@ import (
 	"regexp"
 	"testing"
 
+	"towtank/internal/ground/slow"
 	"towtank/scenarios/fuzz"
 )
 
 // The machine 172.18.0.11 is fd00:18::11, not fd00:18::b. A scenario that names the latter passes, but tests nothing.
 // So each IPv6 address with up to two digits must have an IPv4 counterpart in some seed.
 func TestIPv6AddressesFollowThePlan(t *testing.T) {
+	slow.Test(t)
 	address := regexp.MustCompile(`172\.18\.0\.(\d+)|fd00:18::([0-9a-f]{1,2})[^0-9a-f:]`)
 	v4, v6 := map[string]bool{}, map[string]uint64{}
 	for seed := uint64(1); seed <= 300; seed++ {

@@ -6,15 +6,14 @@ import (
 	"strings"
 	"testing"
 
+	"towtank/internal/ground/slow"
 	"towtank/scenarios/fuzz"
 )
 
 // The seeds of the corpus find no failure, and together they reach much. A change to the generator can turn a seed into
 // another scenario: if the seeds then reach too little, choose new ones.
 func TestCorpus(t *testing.T) {
-	if testing.Short() {
-		t.Skip("seeds of full length")
-	}
+	slow.Test(t)
 	data, err := os.ReadFile("testdata/corpus.txt")
 	if err != nil {
 		t.Fatal(err)

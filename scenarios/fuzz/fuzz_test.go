@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"towtank/internal/ground/slow"
 	"towtank/scenarios/fuzz"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -56,6 +57,7 @@ func TestSeeds(t *testing.T) {
 // beside a chained plugin, whose gateway must not get the same address. In 880145, a probe after a partition releases
 // the waiting packets of another client with the same port.
 func TestRareCombinations(t *testing.T) {
+	slow.Test(t)
 	for _, seed := range []uint64{770190, 770253, 880145} {
 		if r, _ := fuzz.Try(seed, fuzz.DefaultConfig(), false, nil); r.Failed() {
 			t.Errorf("%s\n%v\nreplay: towtank replay --seed %d%s", r.Wrong, r.Findings, seed, r.Args)
@@ -140,12 +142,10 @@ probe default/a -> node/n1 expect ok
 	}
 }
 
-// An agent of a generated scenario with policies dies at some of its writes. make test-long tries more of them.
+// An agent of a generated scenario with policies dies at every seventh of its writes.
 func TestSweep(t *testing.T) {
-	seeds, every := uint64(3), 7
-	if testing.Short() {
-		seeds, every = 1, 41
-	}
+	slow.Test(t)
+	const seeds, every = 3, 7
 	for seed := uint64(1); seed <= seeds; seed++ {
 		r, runs := fuzz.Sweep(seed, small(fuzz.SweepProfile), every)
 		if r.Failed() {
@@ -196,9 +196,10 @@ func hashes(t *testing.T) []string {
 
 const childVar = "TOWTANK_FUZZ_CHILD"
 
-// The same seed gives the same hash in 20 runs (4 in a short run), whatever GOMAXPROCS is, in other processes, and
-// under the race detector if the test runs under it.
+// The same seed gives the same hash in 20 runs, whatever GOMAXPROCS is, in other processes, and under the race detector
+// if the test runs under it.
 func TestSameHash(t *testing.T) {
+	slow.Test(t)
 	want := hashes(t)
 	if os.Getenv(childVar) != "" {
 		for _, h := range want {
@@ -208,10 +209,7 @@ func TestSameHash(t *testing.T) {
 	}
 	before := runtime.GOMAXPROCS(0)
 	defer runtime.GOMAXPROCS(before)
-	runs := 20
-	if testing.Short() {
-		runs = 4
-	}
+	const runs = 20
 	for i := range runs {
 		runtime.GOMAXPROCS(1 + i%2)
 		if got := hashes(t); !slices.Equal(got, want) {

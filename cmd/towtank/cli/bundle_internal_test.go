@@ -31,6 +31,7 @@ import (
 	"towtank/agent/config"
 	"towtank/datapath"
 	"towtank/internal/diagnose/bundle"
+	"towtank/internal/ground/slow"
 	"towtank/internal/ground/version"
 	"towtank/internal/plugin/snapshot"
 	"towtank/scenarios"
@@ -203,6 +204,7 @@ func says(t *testing.T, want int, args ...string) string {
 
 // What somebody typed on a real node is named as the reason for the connections that it breaks, and for no other.
 func TestBundleNamesWhatDiffers(t *testing.T) {
+	slow.Test(t)
 	for name, c := range map[string]struct{ typed, says string }{
 		"a flow by a port number": {"host n2 : ovs-ofctl add-flow br-int priority=999,in_port=1,actions=drop",
 			"has a flow that Towtank did not write: cookie=0x0, table=0, priority=999,in_port=1 actions=drop"},

@@ -9,12 +9,15 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+
+	"towtank/internal/ground/slow"
 )
 
 // TestExamplesWork runs the examples of --help as an installed user would: without a checkout, after towtank init.
 // (All built-in files run in package scenarios.) It skips examples that need other programs, the user's own files or
 // a real backend, and view and serve, which run until they are stopped.
 func TestExamplesWork(t *testing.T) {
+	slow.Test(t)
 	home := t.TempDir()
 	const manifest = "apiVersion: v1\nkind: Pod\nmetadata: {name: web}\nspec: {containers: [{name: c, image: nginx}]}\n"
 	if err := os.WriteFile(filepath.Join(home, "web.yaml"), []byte(manifest), 0o644); err != nil {

@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"towtank/internal/ground/slow"
 )
 
 var hashText = regexp.MustCompile(`hash=[0-9a-f]{16}`)
@@ -64,6 +66,7 @@ func TestFuzzMistakes(t *testing.T) {
 
 // The same seed, and the file that it draws, run the same way: one hash.
 func TestReplay(t *testing.T) {
+	slow.Test(t)
 	small := []string{"replay", "--seed", "3", "--steps", "40"}
 	code, first, errs := call("", small...)
 	if code != 0 {
@@ -97,6 +100,7 @@ func TestReplayStep(t *testing.T) {
 
 // A failing file is made small; the result fails in the same way, and says how.
 func TestShrink(t *testing.T) {
+	slow.Test(t)
 	small := filepath.Join(t.TempDir(), "small.scenario")
 	code, out, errs := call("", "shrink", file(t, unmet), "-o", small)
 	if code != 0 {

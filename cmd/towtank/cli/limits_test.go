@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"towtank/internal/ground/slow"
 )
 
 // aliases returns fields of a map that stand for a kilobyte, doubled so many times.
@@ -40,6 +42,7 @@ func inflating(t *testing.T, file string, announced int64, mebibytes int) string
 
 // Each input is small, and stands for far more work than any cluster.
 func TestLimits(t *testing.T) {
+	slow.Test(t)
 	list := func(item string, n int) string { return "[" + item + strings.Repeat(","+item, n-1) + "]" }
 	policy := func(spec string) string {
 		return `{"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "p"},` + "\n" +

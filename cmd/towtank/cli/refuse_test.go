@@ -4,6 +4,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"towtank/internal/ground/slow"
 )
 
 // What makes no sense is refused with what was found, before anything runs.
@@ -54,6 +56,7 @@ func TestRefused(t *testing.T) {
 
 // The last seed there is ends a campaign.
 func TestFuzzEndsAtTheLastSeed(t *testing.T) {
+	slow.Test(t)
 	code, out, errs := call("", "fuzz", "--steps", "30", "--nodes", "1", "--seeds",
 		"18446744073709551615..18446744073709551615")
 	if code != 0 {

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	. "github.com/onsi/gomega"
+
+	"towtank/internal/ground/slow"
 )
 
 // web runs on n2, and only client and 203.0.113.0/24 may connect to it. Service both also leads to db, which anyone may
@@ -82,6 +84,7 @@ func traces(t *testing.T, file string, want map[string]string) {
 
 // The sources are those of docs/reference/policies.md, for an agent without proxyAll.
 func TestTraceBesideKubeProxy(t *testing.T) {
+	slow.Test(t)
 	file := exposedShop(t, "proxyAll=false skipServices=default/db")
 	traces(t, file, map[string]string{
 		"default/client web":                         `verdict: ok source=10.10.1.2 `,

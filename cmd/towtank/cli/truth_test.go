@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf8"
+
+	"towtank/internal/ground/slow"
 )
 
 // object is one YAML document; rest is what it has besides its kind and metadata.
@@ -281,6 +283,7 @@ var truths = []struct {
 }
 
 func TestTryTellsTheTruth(t *testing.T) {
+	slow.Test(t)
 	for i, c := range truths {
 		t.Run(c.name, func(t *testing.T) {
 			code, out, errs := call(c.input, "try", "--seed", fmt.Sprint(i), "-")

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"towtank/internal/ground/slow"
 )
 
 func resource(version, kind, name, spec string) string {
@@ -23,6 +25,7 @@ func dialling(address string) string {
 
 // Each input has a blank. With the wrong text in it the output has a finding, and with the right text it has not.
 func TestTryFindsCommonMistakes(t *testing.T) {
+	slow.Test(t)
 	metered := workload("Deployment", "api", "", strings.Replace(at81, "81", "81, name: m", 1)) +
 		object("Service", "api, labels: {app: api}", "spec: {selector: {app: api}, ports: [{name: m, port: 81}]}")
 	monitor := func(kind, app, port string) string {

@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"towtank/internal/ground/slow"
 )
 
 // edit is an input with a blank, and the texts in that blank before and after a change.
@@ -285,6 +287,7 @@ func TestTryListsManyOpenTargetsInOneLine(t *testing.T) {
 
 // With the file that was written before it, each of these changes must fail, whether or not it is compared.
 func TestTryWritesAFileThatWeakensNothing(t *testing.T) {
+	slow.Test(t)
 	client := deployment("web") + deployment("api")
 	const ranges = "type: LoadBalancer, externalTrafficPolicy: Local, loadBalancerSourceRanges: [198.51.100.0/24],"
 	egress := func(spec string) string {

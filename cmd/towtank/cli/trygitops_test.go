@@ -3,9 +3,12 @@ package cli_test
 import (
 	"strings"
 	"testing"
+
+	"towtank/internal/ground/slow"
 )
 
 func TestTryGoesOnAfterAPartThatFails(t *testing.T) {
+	slow.Test(t)
 	t.Chdir(dir(t, map[string]string{
 		"web.yaml": deployment("web") + service("sql", ""), "lost/kustomization.yaml": "resources: [gone.yaml]",
 		"half/kustomization.yaml": "resources: [api.yaml, ../up.conf]\nhelmCharts: [{name: db}]" +
@@ -79,6 +82,7 @@ func TestTryReadsFollowedObjectsOnceAndInPlace(t *testing.T) {
 
 // Each of these changes breaks a connection, or cannot be tested. A reference must not hide that.
 func TestTryHidesNoChangeBehindAReference(t *testing.T) {
+	slow.Test(t)
 	app := func(name, source string) string {
 		return resource("argoproj.io/v1alpha1", "Application", name, "source: {"+source+"}")
 	}

@@ -11,10 +11,15 @@ import (
 	"testing"
 
 	. "github.com/onsi/gomega"
+
+	"towtank/internal/ground/slow"
 )
 
 // repository commits files to the branch main of a new repository, and makes it the working directory.
 func repository(t *testing.T, files map[string]string) string {
+	if _, err := exec.LookPath("git"); err != nil {
+		t.Skip(err) // go test ./... needs only Go; CI has git
+	}
 	t.Setenv("GIT_CONFIG_GLOBAL", os.DevNull)
 	t.Setenv("GIT_CONFIG_NOSYSTEM", "1")
 	root := dir(t, files)
@@ -63,6 +68,7 @@ func watchedServer(t *testing.T) string {
 }
 
 func TestTryAgainstARevision(t *testing.T) {
+	slow.Test(t)
 	g, open := NewWithT(t), deployment("client")+api
 	root := repository(t, map[string]string{
 		"deploy/web.yaml": open, "deploy/notes.txt": "", "wrong/web.yaml": open + "---\na: [\n",
@@ -164,6 +170,7 @@ func TestTryRendersHelmChartsOffline(t *testing.T) {
 
 // Each case names the test's server in another place. Some hide the URL from anything that only reads the files.
 func TestTryFetchesNothingForAKustomization(t *testing.T) {
+	slow.Test(t)
 	url := watchedServer(t)
 	builtin := func(kind, rest string) string {
 		return "{apiVersion: builtin, kind: " + kind + ", metadata: {name: t}, " + rest + "}"

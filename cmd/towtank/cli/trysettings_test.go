@@ -4,6 +4,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"towtank/internal/ground/slow"
 )
 
 func agentSettings(name, namespace, text string) string {
@@ -13,6 +15,7 @@ func agentSettings(name, namespace, text string) string {
 
 // A deny line passes only if the settings in the input enforce the policy, or if the user gives --enforce.
 func TestTryFollowsTheModeOfPolicies(t *testing.T) {
+	slow.Test(t)
 	const agents = "---\n{apiVersion: v1, kind: Pod, metadata: {name: agent, namespace: kube-system, labels: " +
 		"{app.kubernetes.io/component: agent}}, spec: {hostNetwork: true, containers: [{name: c, image: c}], " +
 		"volumes: [{name: v, configMap: {name: towtank-agent-5f7}}]}}\n"
@@ -158,6 +161,7 @@ func TestTryTakesIPv6FromTheSettings(t *testing.T) {
 
 // A gate still checks the policies of a cluster that does not enforce them, and says in which mode it has failed.
 func TestGateChecksBothModes(t *testing.T) {
+	slow.Test(t)
 	const marker = "if policies were enforced"
 	mode := func(name string) string {
 		return agentSettings("towtank-agent", "kube-system", "networkPolicy: "+name)
@@ -236,6 +240,7 @@ func checkGates(t *testing.T, cases ...gateCase) {
 
 // The earlier version may have delivered what its policies deny, so a change of the agents' settings can lose that.
 func TestEarlierModeIsNotKnown(t *testing.T) {
+	slow.Test(t)
 	const name, assumed = "towtank-agent", "so that version is simulated without enforcement"
 	good, bad := twoTiers+fromWeb(8080), twoTiers+fromWeb(9090)
 	canary := agentsIn(name+"-canary", "enforce")

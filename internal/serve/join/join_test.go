@@ -15,6 +15,7 @@ import (
 	. "github.com/onsi/gomega"
 	"k8s.io/client-go/rest"
 
+	"towtank/internal/ground/slow"
 	"towtank/internal/plugin/seen"
 	"towtank/scenarios/lang"
 )
@@ -185,6 +186,7 @@ var churn = flag.Int("churn", 900, "how many Pods come and go in TestDeletedPods
 
 // The limit is far below the size of the Pods, and above the noise of buffers.
 func TestDeletedPodsAreForgotten(t *testing.T) {
+	slow.Test(t)
 	j := joinFake(t)
 	j.must(t, "POST", "/api/v1/namespaces/default/services", `{"apiVersion":"v1","kind":"Service","metadata":{"name":"s"},
 		"spec":{"clusterIP":"10.96.0.2","clusterIPs":["10.96.0.2"],"ipFamilies":["IPv4"],"type":"ClusterIP",

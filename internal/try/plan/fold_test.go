@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"towtank/internal/ground/slow"
 	"towtank/internal/try/facts"
 	"towtank/internal/try/plan"
 	"towtank/internal/try/reach"
@@ -187,6 +188,7 @@ func simulate(t *testing.T, p *plan.Plan, err error) simulated {
 }
 
 func TestFoldingKeepsVerdicts(t *testing.T) {
+	slow.Test(t)
 	fewerPods, fewerNodes := 0, 0
 	for seed := range *seeds {
 		file := lang.Manifest{Name: fmt.Sprint("seed ", seed), Data: []byte(generate(seed))}

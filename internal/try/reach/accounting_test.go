@@ -164,8 +164,8 @@ func TestLawEveryChangeIsAccountedFor(t *testing.T) {
 	if len(objects) != 19 || notices(t, before, before) {
 		t.Fatalf("the %d objects are invalid, or differ from themselves", len(objects))
 	}
-	order := rand.New(rand.NewPCG(*seeds, 76)).Perm(len(all))
-	for _, i := range order[:min(len(all), 4*int(*seeds))] {
+	order := rand.New(rand.NewPCG(seeds(), 76)).Perm(len(all))
+	for _, i := range order[:min(len(all), 4*int(seeds()))] {
 		undo := all[i].apply()
 		if !notices(t, before, text()) && !withoutEffect.MatchString(all[i].path) &&
 			!onlyWidens.MatchString(all[i].path) {

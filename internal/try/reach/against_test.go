@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"towtank/internal/ground/slow"
 	"towtank/internal/netpol"
 	"towtank/internal/try/gate"
 	"towtank/internal/try/reach"
@@ -215,7 +216,7 @@ func tells(change gate.Change, from string, c connection) bool {
 // What --against reports is what the reference model says: no loss or gain is missed, and none is made up.
 func TestAgainstAgreesWithTheReferenceModel(t *testing.T) {
 	seen := map[string]int{}
-	for seed := range 3 * *seeds {
+	for seed := range 3 * seeds() {
 		before, after := drawPair(seed)
 		earlier, old := build(t, before, seed)
 		p, now := build(t, after, seed)
@@ -296,8 +297,9 @@ func undeclared(change gate.Change) bool {
 
 // A file that try writes is met by its input, and by no input that has lost one of the connections.
 func TestWrittenExpectationsHold(t *testing.T) {
+	slow.Test(t) // its coverage check needs several seeds
 	caught := 0
-	for seed := range *seeds {
+	for seed := range seeds() {
 		before, after := drawPair(seed)
 		file := expecting(t, before, "# nothing").Expectations()
 		// Of these inputs, only the address of the API server is not known.

@@ -2,10 +2,13 @@ package reach_test
 
 import (
 	"testing"
+
+	"towtank/internal/ground/slow"
 )
 
 // A connection is open if an allow line passes, closed if a deny line does, and unknown if neither does.
 func TestPoliciesOfCiliumAndCalico(t *testing.T) {
+	slow.Test(t)
 	const open, closed, unknown = "allow", "deny", ""
 	ofCilium := func(name, rest string) string {
 		return object("cilium.io/v2", "CiliumNetworkPolicy", name,

@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"towtank/internal/ground/slow"
 	"towtank/internal/netpol"
 )
 
@@ -35,6 +36,7 @@ func TestNetworksAreExactClientsOfAService(t *testing.T) {
 }
 
 func TestLinesCoverAllThatTheyMatch(t *testing.T) {
+	slow.Test(t)
 	db := client("web") + served("db", "")
 	admits := func(peers string) string { return db + policy("db", from(peers)) }
 	onPorts := func(ports string) string { return policy("db", "ingress: [{ports: ["+ports+"]}]") }
@@ -202,6 +204,7 @@ func TestFilesWrittenFromSamples(t *testing.T) {
 }
 
 func TestOverBudgetIsOneReason(t *testing.T) {
+	slow.Test(t)
 	var rules []string
 	for i := range 3500 {
 		rules = append(rules, fmt.Sprintf("{from: [{ipBlock: {cidr: 0.0.0.0/0, except: [127.0.%d.%d/32]}}]}",

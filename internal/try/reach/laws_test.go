@@ -10,6 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"towtank/internal/ground/slow"
 	"towtank/internal/netpol"
 	"towtank/internal/try/checks"
 	"towtank/internal/try/format"
@@ -134,7 +135,7 @@ func nameOf(p *corev1.Pod) string { return p.Namespace + "/" + p.Labels["app"] }
 func TestLawSetsPacketsAndModelAgree(t *testing.T) {
 	t.Parallel()
 	seen := map[string]int{}
-	for seed := range 5 * *seeds {
+	for seed := range 5 * seeds() {
 		g := newGenerator(seed, publicBlocks)
 		input := g.input()
 		pods, allows := oracle(t, input)
@@ -172,7 +173,7 @@ func TestLawSetsPacketsAndModelAgree(t *testing.T) {
 func TestLawEachPortAgrees(t *testing.T) {
 	t.Parallel()
 	ends := 0
-	for seed := range 3 * *seeds {
+	for seed := range 3 * seeds() {
 		input := newGenerator(seed, publicBlocks).input()
 		pods, allows := oracle(t, input)
 		var lines []string
@@ -202,10 +203,11 @@ func TestLawEachPortAgrees(t *testing.T) {
 
 // A line about workloads has the same result if one of them has no replicas.
 func TestLawScalingToZeroChangesNoLine(t *testing.T) {
+	slow.Test(t) // its coverage check needs several seeds
 	t.Parallel()
 	const running, idle = "{selector: {matchLabels: {app: w2}}", "{replicas: 0, selector: {matchLabels: {app: w2}}"
 	seen := map[bool]int{}
-	for seed := range 2 * *seeds {
+	for seed := range 2 * seeds() {
 		g := newGenerator(seed, publicBlocks)
 		// Its Service would fail without endpoints, so that leads to another workload.
 		input := strings.Replace(g.input(), "{selector: {app: w2}", "{selector: {app: w1}", 1)
@@ -226,7 +228,7 @@ func TestLawScalingToZeroChangesNoLine(t *testing.T) {
 func TestLawWideningNeverPasses(t *testing.T) {
 	t.Parallel()
 	failing := map[string]int{}
-	for seed := range 6 * *seeds {
+	for seed := range 6 * seeds() {
 		g := newGenerator(seed, slices.Concat(publicBlocks, privateBlocks))
 		input, order := g.input(), g.Perm(len(lawWorkloads))
 		from, to := lawWorkloads[order[0]], lawWorkloads[order[1]]
@@ -292,7 +294,7 @@ func sameAfter(t *testing.T, networks []string, replacements ...string) {
 	sorted := func(text string) []string {
 		return slices.Compact(slices.Sorted(slices.Values(strings.Split(text, "\n"))))
 	}
-	for seed := range 3 * *seeds {
+	for seed := range 3 * seeds() {
 		before, after := newGenerator(seed, networks).input(), newGenerator(seed+1000, networks).input()
 		want := sorted(r.Replace(outcomeOf(t, before, after)))
 		got := sorted(outcomeOf(t, r.Replace(before), r.Replace(after)))
@@ -335,7 +337,7 @@ func newcomers() (text string) {
 func TestLawDenyCoversPodsOfNewNamespaces(t *testing.T) {
 	t.Parallel()
 	seen := map[bool]int{}
-	for seed := range 8 * *seeds {
+	for seed := range 8 * seeds() {
 		input := newGenerator(seed, publicBlocks).input()
 		file := "ignore alpha/*, omega/*, outside -> */*\n"
 		for _, w := range lawWorkloads {
@@ -365,7 +367,7 @@ func TestLawDenyCoversPodsOfNewNamespaces(t *testing.T) {
 // A written file passes with --strict, and no longer does once a rule opens more ports.
 func TestLawWrittenFilesAreExact(t *testing.T) {
 	t.Parallel()
-	for seed := range 3 * *seeds {
+	for seed := range 3 * seeds() {
 		before, after := newGenerator(seed, privateBlocks).input(), newGenerator(seed, publicBlocks).input()
 		for _, input := range []string{before, after} {
 			file := gated(t, input, "#").Expectations()
@@ -399,7 +401,7 @@ func TestLawLargeClustersGetTheSameVerdicts(t *testing.T) {
 		idle += object("networking.k8s.io/v1", "NetworkPolicy", fmt.Sprint("idle", i), "spec: {podSelector: "+
 			"{matchExpressions: [{key: a, operator: Exists}, {key: a, operator: DoesNotExist}]}}")
 	}
-	for seed := range *seeds {
+	for seed := range seeds() {
 		input := crowd + newGenerator(seed, slices.Concat(publicBlocks, privateBlocks)).input()
 		input = strings.ReplaceAll(input, "spec: {selector: {app: w", "spec: {type: NodePort, selector: {app: w")
 		small, _ := build(t, input, 1)

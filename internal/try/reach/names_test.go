@@ -123,7 +123,7 @@ func TestRecordedAddressesOfNames(t *testing.T) {
 // is in doubt differs between addresses. Odd seeds have only IPv6.
 func TestDrawnNames(t *testing.T) {
 	found := map[facts.Verdict]bool{}
-	for seed := range max(*seeds/2, 2) {
+	for seed := range max(seeds()/2, 2) {
 		r := rand.New(rand.NewPCG(seed, 46))
 		one := func(of ...string) string { return of[r.IntN(len(of))] }
 		input, all, networks := twoNodes, "0.0.0.0/0", []string{"52.0.0.0/8", "52.1.0.0/16", "60.0.0.0/8"}

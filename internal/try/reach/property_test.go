@@ -17,13 +17,22 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"towtank/internal/ground/reader"
+	"towtank/internal/ground/slow"
 	"towtank/internal/try/facts"
 	"towtank/internal/try/format"
 	"towtank/sim"
 	"towtank/sim/kube"
 )
 
-var seeds = flag.Uint64("seeds", 8, "how many clusters TestDrawnManifests draws")
+var seedsFlag = flag.Uint64("seeds", 8, "how many inputs the property tests generate; some use a multiple of it")
+
+// seeds returns how many inputs a property test generates. A short run tries only the first.
+func seeds() uint64 {
+	if testing.Short() {
+		return 1
+	}
+	return *seedsFlag
+}
 
 // draw makes the manifests of a small cluster in which about half is wrong.
 func draw(seed uint64) string {
@@ -70,8 +79,9 @@ func draw(seed uint64) string {
 
 // Each verdict is that of dialling every pair often, whatever the seed; and the form of the input changes nothing.
 func TestDrawnManifests(t *testing.T) {
+	slow.Test(t) // its coverage check needs several seeds
 	seen := map[string]bool{}
-	for seed := range *seeds {
+	for seed := range seeds() {
 		manifests := draw(seed)
 		_, live := build(t, manifests, seed+1000)
 		// A dump says where each Pod runs, so each of its verdicts is certain.

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"towtank/internal/ground/slow"
 	"towtank/internal/try/checks"
 	"towtank/internal/try/plan"
 	"towtank/internal/try/reach"
@@ -16,6 +17,7 @@ import (
 
 // Each case changes the good example chart in one place, and expects exactly the fields that would undo the change.
 func TestFindings(t *testing.T) {
+	slow.Test(t)
 	chart, err := os.ReadFile("../../../examples/rollout/graceful/templates/web.yaml")
 	if err != nil {
 		t.Fatal(err)

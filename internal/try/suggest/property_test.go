@@ -17,6 +17,7 @@ import (
 	"k8s.io/utils/ptr"
 	"sigs.k8s.io/yaml"
 
+	"towtank/internal/ground/slow"
 	"towtank/internal/netpol"
 	"towtank/internal/plugin/seen"
 	"towtank/internal/try/replay"
@@ -255,6 +256,7 @@ func (w *world) stated(t *testing.T, s *suggest.Suggestion) func(connection) boo
 
 // Every pair of Pods and machines is judged on every port, including strangers with similar labels.
 func TestPoliciesAllowExactlyWhatIsNeeded(t *testing.T) {
+	slow.Test(t)
 	had := map[string]bool{}
 	for seed := range *seeds {
 		w := generate(seed)

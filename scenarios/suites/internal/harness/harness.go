@@ -28,7 +28,17 @@ func Run(t *testing.T, name string) {
 	if os.Getenv("GOGC") == "" { // this saves a third of the time
 		defer debug.SetGCPercent(debug.SetGCPercent(400))
 	}
+	if testing.Short() {
+		ginkgo.BeforeEach(skipReleasedDefaults)
+	}
 	suite.Run(t, name)
+}
+
+// skipReleasedDefaults skips the second run of each spec, which has the settings of the first releases.
+func skipReleasedDefaults() {
+	if suite.HasReleasedDefaults() {
+		ginkgo.Skip("specs with the released defaults run only without -short")
+	}
 }
 
 // leaveToAssertions prepares a run with a planted bug. It turns the invariants off, because they would find the bug
