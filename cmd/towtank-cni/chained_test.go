@@ -1,3 +1,5 @@
+//go:build linux
+
 package main
 
 import (
@@ -16,6 +18,7 @@ import (
 
 	"towtank/agent/cnicall"
 	"towtank/agent/shell"
+	"towtank/internal/real/namespace"
 )
 
 // Some plugins name neither the MAC address nor the host's end of the interface that they made, nor the next hops of
@@ -35,8 +38,14 @@ func TestResultThatSaysLittle(t *testing.T) {
 		}
 	}
 	for _, ns := range []string{node, pod} {
-		run("ip", "netns", "add", ns)
-		t.Cleanup(func() { run("ip", "netns", "delete", ns) })
+		if err := namespace.Add(ns); err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() {
+			if err := namespace.Delete(ns); err != nil {
+				t.Error(err)
+			}
+		})
 	}
 	run("ip", "-n", node, "link", "add", "cloud1", "type", "veth", "peer", "name", "eth0", "address", "0a:00:00:00:00:07",
 		"netns", pod)

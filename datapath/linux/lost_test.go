@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/vishvananda/netns"
+
+	"towtank/internal/real/namespace"
 )
 
 // A worker that cannot come back from a Pod's namespace would do to the Pod what is meant for the node. So the process
@@ -29,20 +31,11 @@ func TestThreadThatCannotReturnEndsTheProcess(t *testing.T) {
 		t.Skip("needs root") // a developer's machine; CI fails above
 	}
 	name := fmt.Sprintf("towtank-lost-%d", os.Getpid())
-	made := make(chan error)
-	go func() {
-		runtime.LockOSThread() // the thread is lost to the namespace that it makes: it is not unlocked
-		h, err := netns.NewNamed(name)
-		if err == nil {
-			err = h.Close()
-		}
-		made <- err
-	}()
-	if err := <-made; err != nil {
+	if err := namespace.Add(name); err != nil {
 		t.Fatal(err)
 	}
 	defer func() {
-		if err := netns.DeleteNamed(name); err != nil {
+		if err := namespace.Delete(name); err != nil {
 			t.Error(err)
 		}
 	}()

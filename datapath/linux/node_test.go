@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -21,6 +20,7 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/host"
 	"towtank/datapath/linux"
+	testns "towtank/internal/real/namespace"
 )
 
 // node is a Host in a network namespace of the test's own, with an uplink eth0 and a gateway gw0.
@@ -72,20 +72,11 @@ func need(t *testing.T) {
 // namespace makes a named network namespace that goes with the test.
 func namespace(t *testing.T, name string) string {
 	t.Helper()
-	done := make(chan error)
-	go func() {
-		runtime.LockOSThread() // the thread is lost to the namespace that it makes: it is not unlocked
-		h, err := netns.NewNamed(name)
-		if err == nil {
-			err = h.Close()
-		}
-		done <- err
-	}()
-	if err := <-done; err != nil {
+	if err := testns.Add(name); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if err := netns.DeleteNamed(name); err != nil {
+		if err := testns.Delete(name); err != nil {
 			t.Error(err)
 		}
 	})

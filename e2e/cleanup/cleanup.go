@@ -13,6 +13,8 @@ import (
 	"slices"
 	"sync"
 	"syscall"
+
+	"towtank/internal/real/marker"
 )
 
 // task is one thing to take down.
@@ -27,7 +29,8 @@ var pending struct {
 	guard  *os.File // closed by the end of this process
 }
 
-// Prefix begins the names of everything outside a process: directories in os.TempDir(), network namespaces.
+// Prefix begins the names of the directories in os.TempDir() and of the network namespaces that a process creates. The
+// guard deletes those that Towtank's own packages have created and marked. It leaves others with such a name alone.
 func Prefix(pid int) string { return fmt.Sprintf("tt%d-", pid) }
 
 // ErrEnding says that a signal is ending this process: nothing is started any more.
@@ -71,13 +74,22 @@ func OnSignal(do func()) (done func(), err error) {
 	}, nil
 }
 
-// sweep is what the guard runs: its standard input ends with the process that it guards.
+// sweep is the guard's script. Its standard input ends with the process that it guards. $0 is the Prefix of that
+// process, and $1 is os.TempDir(). It deletes only what has a marker, with the checks of marker.IsMarkedDir. It tries
+// three times, because programs that are still ending may write more files.
 const sweep = `cat >/dev/null
+tmp=$1
+set --
+for dir in "$tmp/$0"*; do
+  [ ! -L "$dir" ] && [ -O "$dir" ] && [ "$(cat "$dir/` + marker.File + `")" = "${dir##*/}" ] && set -- "$@" "$dir"
+done
 for round in 1 2 3; do
-  for space in /run/netns/"$0"*; do
-    [ -e "$space" ] && ip netns delete "${space##*/}"
+  for marker in ` + marker.NamespaceDir + `/"$0"*; do
+    [ -e "$marker" ] || continue
+    ip netns delete "${marker##*/}"
+    [ -e "/run/netns/${marker##*/}" ] || rm -f "$marker"
   done
-  rm -rf "$1/$0"*
+  rm -rf -- "$@"
   sleep 0.2
 done`
 

@@ -64,6 +64,7 @@ check() {
   declare -A package=(
     [containerd]=containerd [runc]=runc [etcd]=etcd-server [mmdebstrap]=mmdebstrap [ovs-vswitchd]=openvswitch-switch [ip]=iproute2
     [nft]=nftables [ethtool]=ethtool [openssl]=openssl [curl]=curl [iptables]=iptables [conntrack]=conntrack [catatonit]=catatonit
+    [sysctl]=procps
   )
   for p in "${!package[@]}"; do command -v "$p" >/dev/null || missing+=("${package[$p]}"); done
   [ -d /usr/lib/cni ] || missing+=(containernetworking-plugins)
@@ -86,16 +87,22 @@ install_packages() (
     DEBIAN_FRONTEND=noninteractive apt-get install -yqq --no-install-recommends "$@" >/dev/null
 )
 
+# add_namespace NAME creates a network namespace whose sysctls do not depend on those of the host.
+add_namespace() {
+  ip netns add "$1"
+  ip netns exec "$1" sysctl --quiet --ignore --load="$here/../../internal/real/namespace/sysctl.conf"
+}
+
 fabric() {
-  ip netns add towtank-control
-  ip netns add towtank-outside
+  add_namespace towtank-control
+  add_namespace towtank-outside
   ip -n towtank-control link set lo up
   ip -n towtank-control link add bridge type bridge
   ip -n towtank-control addr add "$control/24" dev bridge
   ip -n towtank-control link set bridge up
   plug towtank-outside "$network.200"
   for i in $(seq "$nodes"); do
-    ip netns add "towtank-node$i"
+    add_namespace "towtank-node$i"
     plug "towtank-node$i" "$network.$i"
   done
 }
@@ -214,7 +221,7 @@ reboot() {
   ip -n towtank-control link del "to-node$1"
   ip netns del "towtank-node$1"
   sleep 5 # a machine takes longer: within a second nobody would know that it was off
-  ip netns add "towtank-node$1"
+  add_namespace "towtank-node$1"
   plug "towtank-node$1" "$network.$1"
   node "$1"
   routes
@@ -319,7 +326,7 @@ T
 
 down() {
   local f i
-  for i in $(ip netns list | awk '/^towtank-(control|outside|node[0-9])/ {print $1}'); do
+  for i in $(ip netns list | awk '$1 ~ /^towtank-(control|outside|node[1-9])$/ {print $1}'); do
     end "$i"
     ip netns del "$i"
   done

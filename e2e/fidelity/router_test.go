@@ -18,6 +18,7 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
+	"towtank/internal/real/namespace"
 	"towtank/sim/host"
 	"towtank/sim/packet"
 )
@@ -97,7 +98,11 @@ func newKernelRouter(t *testing.T) *kernelRouter {
 	for i := range k.sockets {
 		k.sockets[i] = -1
 	}
-	setup := []string{"ip netns add " + k.name, "ip netns add " + k.far()}
+	if err := errors.Join(namespace.Add(k.name), namespace.Add(k.far())); err != nil {
+		k.close()
+		t.Fatal(err)
+	}
+	var setup []string
 	for i := range routerLinks {
 		setup = append(setup, fmt.Sprintf("ip -n %s link add %s address %s type veth peer name p%d netns %s address %s",
 			k.name, linkName(i), routerMAC(i), i+1, k.far(), peerMAC(i)),
@@ -203,7 +208,7 @@ func (k *kernelRouter) close() {
 		_ = k.shell.Wait() // the shell ends with its input
 	}
 	for _, n := range []string{k.name, k.far()} {
-		_ = exec.Command("ip", "netns", "del", n).Run() // it is not there if it was never made
+		_ = namespace.Delete(n)
 	}
 }
 

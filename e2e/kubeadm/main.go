@@ -39,6 +39,7 @@ import (
 	"towtank/e2e/space"
 	"towtank/internal/ground/version"
 	"towtank/internal/real/guest"
+	"towtank/internal/real/marker"
 )
 
 // outsideIP is the address of the namespace, and the nodes' default gateway.
@@ -127,12 +128,15 @@ func newCluster(source string) (*cluster, error) {
 		return nil, err
 	}
 	name := cleanup.Prefix(os.Getpid()) + "kubeadm"
-	c := &cluster{source: source, logs: filepath.Join(source, "bin/kubeadm"), work: filepath.Join(os.TempDir(), name)}
-	if _, err := cleanup.OnSignal(func() { _ = os.RemoveAll(c.work) }); err != nil {
+	c := &cluster{source: source, logs: filepath.Join(source, "bin/kubeadm")}
+	if err := os.MkdirAll(c.logs, 0o755); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(os.Mkdir(c.work, 0o700), os.MkdirAll(c.logs, 0o755)); err != nil {
+	if c.work, err = marker.MkdirTemp(name); err != nil {
 		return nil, err
+	}
+	if _, err := cleanup.OnSignal(func() { _ = os.RemoveAll(c.work) }); err != nil {
+		return nil, errors.Join(err, os.RemoveAll(c.work))
 	}
 	if c.space, err = space.New(name); err != nil {
 		return nil, err

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/vishvananda/netns"
+
+	"towtank/internal/real/namespace"
 )
 
 // The real kube-proxy, in network namespaces with a real API server, has the bugs that the simulator finds.
@@ -115,15 +117,15 @@ type realNode struct {
 func newRealNode(t *testing.T, program string) *realNode {
 	r := &realNode{t: t, dir: t.TempDir(), prefix: fmt.Sprintf("ttk%d", os.Getpid()), program: program}
 	for _, ns := range []string{"node", "client", "backend"} {
-		if out, err := exec.Command("ip", "netns", "add", r.prefix+ns).CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, out)
+		if err := namespace.Add(r.prefix + ns); err != nil {
+			t.Fatal(err)
 		}
-		t.Cleanup(func() { _ = exec.Command("ip", "netns", "del", r.prefix+ns).Run() })
+		t.Cleanup(func() { _ = namespace.Delete(r.prefix + ns) })
 	}
 	for i, ns := range []string{"client", "backend"} {
 		r.sh("node", fmt.Sprintf("ip link add %[1]s type veth peer name eth0 netns %[2]s%[1]s; "+
 			"ip addr add 10.%[3]d.0.1/24 dev %[1]s; ip link set %[1]s up", ns, r.prefix, i+1))
-		r.sh(ns, fmt.Sprintf("sysctl -w net.ipv4.ip_forward=0; ip addr add 10.%[1]d.0.2/24 dev eth0; "+
+		r.sh(ns, fmt.Sprintf("ip addr add 10.%[1]d.0.2/24 dev eth0; "+
 			"ip link set eth0 up; ip route add default via 10.%[1]d.0.1", i+1))
 	}
 	restore, err := exec.LookPath("iptables-restore")

@@ -37,6 +37,7 @@ import (
 	"towtank/internal/invariant"
 	"towtank/internal/netpol"
 	"towtank/internal/real/link"
+	"towtank/internal/real/marker"
 	"towtank/scenarios"
 	"towtank/scenarios/check"
 	"towtank/scenarios/lang"
@@ -112,7 +113,7 @@ func newCluster(o lang.Options, p *programs) (*cluster, error) {
 }
 
 func (c *cluster) start() (err error) {
-	if c.dir, err = os.MkdirTemp("", cleanup.Prefix(os.Getpid())); err != nil {
+	if c.dir, err = marker.MkdirTemp(cleanup.Prefix(os.Getpid())); err != nil {
 		return err
 	}
 	c.api, err = apiserver.New(apiserver.Config{

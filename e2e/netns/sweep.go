@@ -8,37 +8,37 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/vishvananda/netns"
+	"towtank/internal/real/marker"
+	"towtank/internal/real/namespace"
 )
 
+// ownName matches the names that begin with cleanup.Prefix, and captures the process ID.
 var ownName = regexp.MustCompile(`^tt([0-9]+)-`)
 
-// sweep removes the namespaces and directories of runs that were killed before they could. Their processes
-// ended with them.
+// sweep deletes the namespaces and directories of runs that were killed before they could clean up. It deletes only
+// what has our marker. The processes of such a run have ended with it.
 func sweep() {
-	for _, dir := range []string{"/run/netns", os.TempDir()} {
-		list, err := os.ReadDir(dir)
-		if err != nil {
-			continue
+	for _, name := range marker.Namespaces() {
+		if creatorHasEnded(name) {
+			_ = namespace.Delete(name) // the next run tries again
 		}
-		for _, e := range list {
-			m := ownName.FindStringSubmatch(e.Name())
-			if m == nil {
-				continue
-			}
-			if alive(m[1]) {
-				continue
-			}
-			if e.IsDir() {
-				_ = os.RemoveAll(filepath.Join(dir, e.Name()))
-			} else {
-				_ = netns.DeleteNamed(e.Name())
-			}
+	}
+	entries, _ := os.ReadDir(os.TempDir()) // if it is unusable, creating the cluster reports that
+	for _, e := range entries {
+		path := filepath.Join(os.TempDir(), e.Name())
+		if creatorHasEnded(e.Name()) && marker.IsMarkedDir(path) {
+			_ = os.RemoveAll(path)
 		}
 	}
 }
 
-// alive reports whether a process is there and has not ended: one that nobody has waited for has.
+// creatorHasEnded reports whether a name contains the ID of a process that no longer runs.
+func creatorHasEnded(name string) bool {
+	match := ownName.FindStringSubmatch(name)
+	return match != nil && !alive(match[1])
+}
+
+// alive reports whether a process exists and is no zombie.
 func alive(pid string) bool {
 	stat, err := os.ReadFile("/proc/" + pid + "/stat")
 	_, after, _ := strings.Cut(string(stat), ") ")

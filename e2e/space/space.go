@@ -16,11 +16,10 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/vishvananda/netns"
-
 	"towtank/e2e/cleanup"
 	"towtank/e2e/peer"
 	"towtank/internal/real/link"
+	"towtank/internal/real/namespace"
 	"towtank/internal/real/pressure"
 )
 
@@ -38,19 +37,9 @@ type Space struct {
 	once sync.Once
 }
 
-// prepared is whether /run/netns is a mount of its own. The first "ip netns add" on a machine makes it one, and takes
-// what is mounted below along: what is made before that, and removed after it, stays below for good.
-var prepared = sync.OnceValue(func() error {
-	if mounts, _ := os.ReadFile("/proc/self/mountinfo"); bytes.Contains(mounts, []byte(" /run/netns ")) {
-		return nil
-	}
-	name := cleanup.Prefix(os.Getpid()) + "first"
-	return errors.Join(Command("", "ip", "netns", "add", name), Command("", "ip", "netns", "delete", name))
-})
-
-// New makes a network namespace with that name below /run/netns.
+// New creates a network namespace with that name below /run/netns. Its sysctls do not depend on those of the host.
 func New(name string) (*Space, error) {
-	if err := errors.Join(cleanup.Ending(), prepared()); err != nil {
+	if err := cleanup.Ending(); err != nil {
 		return nil, err
 	}
 	s := &Space{Name: name, work: make(chan func()), quit: make(chan struct{}), done: make(chan struct{})}
@@ -58,10 +47,7 @@ func New(name string) (*Space, error) {
 	go func() {
 		defer close(s.done)
 		runtime.LockOSThread() // for good: the thread ends with the goroutine
-		h, err := netns.NewNamed(name)
-		if err == nil {
-			err = h.Close()
-		}
+		err := namespace.AddAndEnter(name)
 		made <- err
 		if err != nil {
 			return
@@ -277,6 +263,6 @@ func (s *Space) Close() {
 		}
 		close(s.quit)
 		<-s.done
-		_ = netns.DeleteNamed(s.Name)
+		_ = namespace.Delete(s.Name)
 	})
 }

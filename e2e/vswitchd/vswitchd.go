@@ -19,6 +19,7 @@ import (
 	"towtank/datapath/ovsdb/database"
 	"towtank/datapath/unixctl"
 	"towtank/e2e/cleanup"
+	"towtank/internal/real/marker"
 	"towtank/internal/real/pressure"
 	"towtank/scenarios/lang"
 )
@@ -119,7 +120,7 @@ func start(real bool) (*Server, error) {
 	if err := cleanup.Ending(); err != nil {
 		return nil, err
 	}
-	dir, err := os.MkdirTemp("", cleanup.Prefix(os.Getpid())) // the name says whose it is
+	dir, err := marker.MkdirTemp(cleanup.Prefix(os.Getpid())) // the name says whose it is
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,9 @@
+//go:build linux
+
 package host
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"regexp"
@@ -8,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"towtank/internal/real/namespace"
 	"towtank/sim/packet"
 )
 
@@ -109,11 +113,16 @@ func TestLikeLinux(t *testing.T) {
 			script.WriteString(s + " 2>/dev/null; echo " + mark + "\n")
 		}
 	}
-	cmd := exec.Command("unshare", "-n", "sh")
+	name := fmt.Sprintf("towtank-like-linux-%d", os.Getpid())
+	if err := namespace.Add(name); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = namespace.Delete(name) })
+	cmd := exec.Command("ip", "netns", "exec", name, "sh")
 	cmd.Stdin = strings.NewReader(script.String())
 	raw, err := cmd.Output()
 	if err != nil {
-		t.Fatalf("unshare: %v", err)
+		t.Fatalf("ip netns exec: %v", err)
 	}
 	parts := strings.Split(string(raw), mark+"\n")
 	n := New(Config{Name: "n"})

@@ -22,7 +22,6 @@ import (
 
 	"github.com/onsi/gomega"
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
-	"github.com/vishvananda/netns"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
@@ -41,6 +40,7 @@ import (
 	"towtank/e2e/apiserver/apitest"
 	"towtank/e2e/faults"
 	"towtank/e2e/vswitchd"
+	testns "towtank/internal/real/namespace"
 	"towtank/sim/effects"
 	"towtank/sim/kube"
 )
@@ -58,11 +58,7 @@ func namespace(t testing.TB, name string) *thread {
 	made := make(chan error)
 	go func() {
 		runtime.LockOSThread() // for good: the thread ends with the goroutine
-		h, err := netns.NewNamed(name)
-		if err == nil {
-			err = h.Close()
-		}
-		made <- err
+		made <- testns.AddAndEnter(name)
 		for f := range th.work {
 			f()
 		}
@@ -72,7 +68,7 @@ func namespace(t testing.TB, name string) *thread {
 	}
 	t.Cleanup(func() {
 		close(th.work)
-		if err := netns.DeleteNamed(name); err != nil {
+		if err := testns.Delete(name); err != nil {
 			t.Error(err)
 		}
 	})

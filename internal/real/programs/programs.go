@@ -11,6 +11,7 @@ import (
 	"sync"
 
 	"towtank/e2e/cleanup"
+	"towtank/internal/real/marker"
 )
 
 // Names are those of their files.
@@ -44,7 +45,7 @@ var Dir = sync.OnceValues(func() (string, error) {
 })
 
 func build(source string) (string, error) {
-	to, err := os.MkdirTemp("", cleanup.Prefix(os.Getpid()))
+	to, err := marker.MkdirTemp(cleanup.Prefix(os.Getpid()))
 	if err != nil {
 		return "", err
 	}
