@@ -231,6 +231,7 @@ test-resolvers: build ## Test domainNames with real resolvers and CoreDNS (needs
 	TOWTANK_PROGRAMS="$(CURDIR)/bin" TOWTANK_COREDNS=$(COREDNS) $(GO) test -count=1 -v -run RealResolvers ./e2e/netns
 
 # LONG=1 also runs the files that sleep for over a minute. JOBS limits the number of tests that run at once.
+# Tests that need the kernel datapath run if this machine has the openvswitch module.
 e2e: ## Run the suites and all scenarios with network namespaces as nodes
 	@rm -f $(or $(JUNIT),bin/e2e.xml)
 	@bash e2e/run.sh $(if $(LONG),-long) $(if $(JOBS),-jobs $(JOBS)) -junit $(or $(JUNIT),bin/e2e.xml)

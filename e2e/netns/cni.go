@@ -22,6 +22,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/netconf"
+	"towtank/internal/real/prereq"
 	"towtank/internal/real/sysfs"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
@@ -124,9 +125,6 @@ func (m *machine) settings(text string) (map[string]any, error) {
 	return conf, nil
 }
 
-// pluginPath is where Debian's and Kubernetes' packages have the reference plugins.
-const pluginPath = "/usr/lib/cni:/opt/cni/bin"
-
 // sysfs writes what the plugin is to find below /sys on a node with virtual functions. Pairs of links stand in for them.
 func (m *machine) sysfs() (dir string, err error) {
 	card := sysfs.Card{Address: "0000:03:00", Device: "card", Switch: "1"}
@@ -159,7 +157,7 @@ func emptyResult(path, ifname string) map[string]any {
 func (k *containers) plugin(m *machine, conf map[string]any, env ...string) ([]byte, error) {
 	program, run := k.c.programs.cni, func(f func() error) error { return f() }
 	if name, _ := conf["type"].(string); name != "" && name != agentPlugin {
-		found, err := invoke.FindInPath(name, filepath.SplitList(pluginPath))
+		found, err := invoke.FindInPath(name, filepath.SplitList(prereq.CNIPath))
 		if err != nil {
 			return nil, err
 		}
@@ -198,7 +196,7 @@ func (k *containers) plugin(m *machine, conf map[string]any, env ...string) ([]b
 		defer os.RemoveAll(dir) //nolint:errcheck // a few files below the directory for temporary ones
 		cmd = exec.CommandContext(ctx, "unshare", "--mount", "sh", "-c", `mount --bind "$0" /sys && exec "$1"`, dir, program)
 	}
-	cmd.Env = append(append(os.Environ(), "CNI_PATH="+pluginPath), env...)
+	cmd.Env = append(append(os.Environ(), "CNI_PATH="+prereq.CNIPath), env...)
 	cmd.Stdin = bytes.NewReader(in)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	var out, complaint bytes.Buffer

@@ -16,6 +16,7 @@ import (
 	"github.com/onsi/gomega"
 
 	"towtank/e2e/cleanup"
+	"towtank/internal/real/prereq"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
@@ -141,7 +142,7 @@ func TestReasonsToSkip(t *testing.T) {
 		"option onLink=192.0.2.0/24\nnodes n1\n":           "line 1: real nodes do not have the option onLink",
 		"option thresholds=standIns:2\nnodes n1\n":         "",
 		"nodes n1\nclock n1 skew=5s\n":                     "line 2: all nodes have the clock",
-		"network lan cidr=10.99.0.0/24 vlan=7\nnodes n1\n": "line 1: the kernel has no VLAN",
+		"network lan cidr=10.99.0.0/24 vlan=7\nnodes n1\n": "line 1: VLAN devices need the kernel datapath",
 	} {
 		f, err := lang.Parse("x.scenario", []byte(text))
 		if err != nil {
@@ -151,5 +152,21 @@ func TestReasonsToSkip(t *testing.T) {
 		if err != nil || !strings.HasPrefix(got, want) || (want == "") != (got == "") {
 			t.Errorf("%q: want %q, got %q, %v", text, want, got, err)
 		}
+	}
+}
+
+func TestFilesThatNeedAMissingKernelFeatureAreSkipped(t *testing.T) {
+	g := gomega.NewWithT(t)
+	bareKernel := platform{backend: "kernel", has: func(prereq.Feature) bool { return false }}
+	for text, want := range map[string]string{
+		"option datapath=kernel\nnodes n1\n":               "",
+		"network lan cidr=10.99.0.0/24 vlan=7\nnodes n1\n": "line 1: the kernel has no VLAN devices",
+		"option encryption=required\nnodes n1\n":           "line 1: the kernel has no WireGuard devices",
+		"nodes n1\nencryption n1 preferred\n":              "line 2: the kernel has no WireGuard devices",
+	} {
+		f, err := lang.Parse("x.scenario", []byte(text))
+		g.Expect(err).NotTo(gomega.HaveOccurred())
+		g.Expect(Settings{}.unable(f, bareKernel)).To(gomega.Equal(want), text)
+		g.Expect(Settings{}.unable(f, inGuest)).To(gomega.BeEmpty(), text)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 
 	"towtank/e2e/vswitchd"
+	"towtank/internal/real/prereq"
 	ours "towtank/internal/real/programs"
 )
 
@@ -46,10 +47,9 @@ func Available() error {
 	if os.Geteuid() != 0 {
 		return errors.New("it needs root")
 	}
-	for _, p := range []string{"ip", "ovs-vsctl", "ovs-ofctl", "iptables-restore", "ip6tables-restore", "ipset", "nft",
-		"ethtool", "conntrack"} {
-		if _, err := exec.LookPath(p); err != nil {
-			return fmt.Errorf("%w (make e2e installs what is missing)", err)
+	for _, p := range prereq.NodePrograms {
+		if _, err := exec.LookPath(p.Name); err != nil {
+			return fmt.Errorf("%w (Debian: %s)", err, p.Package)
 		}
 	}
 	return vswitchd.Available()

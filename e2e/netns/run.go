@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"towtank/e2e/vswitchd"
+	"towtank/internal/real/prereq"
 	"towtank/internal/real/pressure"
 	"towtank/scenarios"
 	"towtank/scenarios/check"
@@ -27,8 +28,8 @@ type Settings struct {
 	MaxAdvance time.Duration
 }
 
-func (s Settings) maxAdvance() time.Duration {
-	if onKernel() {
+func (s Settings) maxAdvance(p platform) time.Duration {
+	if p.backend == "kernel" {
 		return cmp.Or(s.MaxAdvance, 30*time.Minute)
 	}
 	return cmp.Or(s.MaxAdvance, time.Minute)
@@ -59,7 +60,7 @@ func (s Settings) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observ
 	swept.Do(sweep)
 	opts.Backend = backend()
 	opts.Cannot = cannot
-	why, err := s.unable(f)
+	why, err := s.unable(f, thisPlatform())
 	if err == nil && why == "" {
 		why, err = vswitchd.TooOld(f.Options(opts.Backend))
 	}
@@ -121,9 +122,9 @@ func cannot(_ lang.Address, f scenarios.Flow) string {
 const maxSegment = 1430
 
 // Unable says why a file cannot run on real nodes, "" if it can.
-func Unable(f *lang.File) (string, error) { return Settings{}.unable(f) }
+func Unable(f *lang.File) (string, error) { return Settings{}.unable(f, thisPlatform()) }
 
-func (s Settings) unable(f *lang.File) (string, error) {
+func (s Settings) unable(f *lang.File, p platform) (string, error) {
 	list, err := f.Expand()
 	if err != nil {
 		return "", err
@@ -131,7 +132,7 @@ func (s Settings) unable(f *lang.File) (string, error) {
 	var advance time.Duration
 	for i := range list {
 		in := &list[i]
-		if !in.RunsOn(backend()) {
+		if !in.RunsOn(p.backend) {
 			continue
 		}
 		why := steps.Cannot(in.Step)
@@ -142,14 +143,15 @@ func (s Settings) unable(f *lang.File) (string, error) {
 					why = fmt.Sprintf("real nodes do not have the option %s", setting.Key)
 				}
 			}
+			why = cmp.Or(why, p.lacksWireGuard(f.Options(p.backend).Encryption))
 		case lang.Network:
-			if !onKernel() {
-				why = "the kernel has no VLAN devices"
-			}
+			why = p.lacks(prereq.VLAN)
+		case lang.Encryption:
+			why = p.lacksWireGuard(step.Mode)
 		case lang.Advance:
-			if advance += step.Duration; advance > s.maxAdvance() {
+			if advance += step.Duration; advance > s.maxAdvance(p) {
 				why = fmt.Sprintf("more than %s pass in all advances of the file together, and real nodes sleep "+
-					"(--max-advance)", s.maxAdvance())
+					"(--max-advance)", s.maxAdvance(p))
 			}
 		case lang.NodeUp:
 			why = needsRouter(step.IPs)

@@ -86,3 +86,34 @@ func TestProgramWithoutAReportFails(t *testing.T) {
 		g.Expect(got.reason).To(ContainSubstring(want))
 	}
 }
+
+func TestSkippedFileRunsOnTheKernelDatapathIfThereIsOne(t *testing.T) {
+	// This towtank skips kernel.scenario in userspace, and fails any.scenario on the kernel datapath.
+	const towtank = `#!/bin/sh
+case $TOWTANK_DATAPATH:$8 in
+:kernel.scenario) result='<skipped message="for the kernel datapath"/>' ;;
+system:any.scenario) result='<failure/>' ;;
+*:sim.scenario) result='<skipped message="for sim only"/>' ;;
+esac
+echo "<testsuite><testcase>$result</testcase></testsuite>" >"$7"
+`
+	g, bin := NewWithT(t), t.TempDir()
+	t.Setenv("TOWTANK_DATAPATH", "")
+	g.Expect(os.WriteFile(filepath.Join(bin, "towtank"), []byte(towtank), 0o755)).To(Succeed())
+	for _, c := range []struct {
+		hasKernelDatapath bool
+		file              string
+		want              verdict
+		onKernel          bool
+	}{
+		{true, "any.scenario", passed, false},
+		{true, "kernel.scenario", passed, true},
+		{true, "sim.scenario", skipped, false},
+		{false, "kernel.scenario", skipped, false},
+	} {
+		f := &finder{bin: bin, dir: bin, hasKernelDatapath: c.hasKernelDatapath}
+		got := f.file(c.file).run(t.Context())
+		g.Expect(got.verdict).To(Equal(c.want), "%+v: %s", c, got.reason)
+		g.Expect(got.onKernel).To(Equal(c.onKernel), "%+v", c)
+	}
+}

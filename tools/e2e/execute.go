@@ -65,7 +65,7 @@ func (e execution) failure() outcome {
 	case reason == "" || !isExitStatus(e.err):
 		reason += fmt.Sprintln(e.err)
 	}
-	return outcome{failed, reason, e.cpu}
+	return outcome{verdict: failed, reason: reason, cpu: e.cpu}
 }
 
 // isExitStatus reports whether a program exited by itself, so that its output has the reason.

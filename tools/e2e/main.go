@@ -4,7 +4,11 @@
 // netns, each test in its own process. It prints each result when the test ends, and ends with one summary. It runs in
 // the root of a checkout, with the programs in bin/.
 //
-//	e2e [-long] [-jobs N] [-junit FILE] [-core] [SCENARIO...]
+// It first checks the machine, and installs missing software if there is apt-get. If the kernel has the openvswitch
+// module, the tests that are skipped on the userspace datapath run on the kernel datapath.
+//
+//	e2e [-long] [-jobs N] [-junit FILE] [-core] [-files] [SCENARIO...]
+//	e2e -check
 package main
 
 import (
@@ -25,6 +29,8 @@ const jobsPerProcessor = 16
 
 type options struct {
 	long, core bool
+	onlyCheck  bool
+	onlyFiles  bool
 	jobs       int
 	junit      string
 	scenarios  []string
@@ -34,6 +40,8 @@ func main() {
 	var o options
 	flag.BoolVar(&o.long, "long", false, "also run the files that sleep for between a minute and an hour")
 	flag.BoolVar(&o.core, "core", false, "run only the specs with the label core, and no tests of whole nodes")
+	flag.BoolVar(&o.onlyFiles, "files", false, "run only scenario files, for which Go need not be installed")
+	flag.BoolVar(&o.onlyCheck, "check", false, "check and install the requirements, and run no tests")
 	flag.IntVar(&o.jobs, "jobs", jobsPerProcessor*runtime.GOMAXPROCS(0), "how many tests to run at once, at most")
 	flag.StringVar(&o.junit, "junit", "", "write all results to this `file` as JUnit XML")
 	flag.Parse()
@@ -55,6 +63,13 @@ func run(ctx context.Context, o options) (passed bool, err error) {
 	if o.jobs < 1 {
 		return false, fmt.Errorf("-jobs: found %d, allowed: 1 and more", o.jobs)
 	}
+	if err := checkRequirements(ctx, os.Stdout); err != nil {
+		return false, err
+	}
+	if o.onlyCheck {
+		return true, nil
+	}
+	printOptionalFeatures(os.Stdout)
 	if err := writeJUnit(o.junit, nil); err != nil { // do not find out at the end that it cannot be written
 		return false, err
 	}

@@ -37,6 +37,8 @@ type outcome struct {
 	verdict verdict
 	reason  string // why it failed or was skipped
 	cpu     time.Duration
+	// onKernel is set if the test ran on the kernel datapath.
+	onKernel bool
 }
 
 // result is what became of a test.
@@ -134,8 +136,11 @@ func (q *queue) print(ctx context.Context, position string, r result) {
 	if ctx.Err() != nil {
 		return
 	}
-	fmt.Fprintf(q.out, "[%s] %s %s (%.1fs, %.1fs of CPU)\n", position, r.verdict, r.name, r.took.Seconds(),
-		r.cpu.Seconds())
+	name := r.name
+	if r.onKernel {
+		name += ", on the kernel datapath"
+	}
+	fmt.Fprintf(q.out, "[%s] %s %s (%.1fs, %.1fs of CPU)\n", position, r.verdict, name, r.took.Seconds(), r.cpu.Seconds())
 	if r.verdict == failed {
 		printReason(q.out, r)
 	}

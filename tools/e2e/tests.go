@@ -20,6 +20,7 @@ import (
 	"github.com/onsi/ginkgo/v2/types"
 
 	"towtank/internal/ground/reader"
+	"towtank/internal/real/prereq"
 	"towtank/scenarios/lang"
 )
 
@@ -40,6 +41,8 @@ type finder struct {
 	options
 	bin, dir string
 	reports  int
+	// hasKernelDatapath is set if the kernel has the openvswitch module.
+	hasKernelDatapath bool
 }
 
 func findTests(ctx context.Context, o options, dir string) ([]test, error) {
@@ -47,10 +50,10 @@ func findTests(ctx context.Context, o options, dir string) ([]test, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &finder{options: o, bin: bin, dir: dir}
+	f := &finder{options: o, bin: bin, dir: dir, hasKernelDatapath: prereq.KernelDatapath.Probe() == nil}
 	tests, err := f.files()
-	if err != nil {
-		return nil, err
+	if err != nil || o.onlyFiles {
+		return tests, err
 	}
 	packages := suiteDirs()
 	if !o.core {
@@ -97,9 +100,9 @@ func (f *finder) report() string {
 }
 
 // goTest runs the compiled test of a package.
-func (f *finder) goTest(ctx context.Context, pkg string, args ...string) execution {
+func (f *finder) goTest(ctx context.Context, d datapath, pkg string, args ...string) execution {
 	program := filepath.Join(f.bin, "tests", filepath.Base(pkg)+".test")
-	env := []string{"TOWTANK_BACKEND=netns", "TOWTANK_E2E=1", "TOWTANK_PROGRAMS=" + f.bin}
+	env := append([]string{"TOWTANK_BACKEND=" + d.backend, "TOWTANK_E2E=1", "TOWTANK_PROGRAMS=" + f.bin}, d.env...)
 	args = append([]string{program, "-test.timeout=30m"}, args...)
 	if pkg == nodePackage {
 		return execute(ctx, pkg, env, args...)
@@ -133,8 +136,8 @@ func (f *finder) file(path string) test {
 	if f.long {
 		maxAdvance = time.Hour
 	}
-	run := func(ctx context.Context) outcome {
-		e := executeShared(ctx, ".", nil, filepath.Join(f.bin, "towtank"), "run", "--backend", "netns",
+	run := func(ctx context.Context, d datapath) outcome {
+		e := executeShared(ctx, ".", d.env, filepath.Join(f.bin, "towtank"), "run", "--backend", "netns",
 			"--max-advance", maxAdvance.String(), "--junit", report, path)
 		var suite reporters.JUnitTestSuite
 		if readReport(report, xml.Unmarshal, &suite) != nil || len(suite.TestCases) != 1 {
@@ -142,13 +145,13 @@ func (f *finder) file(path string) test {
 		}
 		switch c := suite.TestCases[0]; {
 		case c.Skipped != nil:
-			return outcome{skipped, c.Skipped.Message, e.cpu}
+			return outcome{verdict: skipped, reason: c.Skipped.Message, cpu: e.cpu}
 		case e.err != nil || c.Failure != nil || c.Error != nil:
 			return e.failure()
 		}
 		return outcome{verdict: passed, cpu: e.cpu}
 	}
-	return test{part: "scenarios", name: path, estimate: estimate(path, maxAdvance), run: run}
+	return test{part: "scenarios", name: path, estimate: estimate(path, maxAdvance), run: f.onFirstDatapath(run)}
 }
 
 // estimate returns how long a file takes, or 0 if it sleeps for too long to be run.
@@ -180,7 +183,8 @@ func (f *finder) specs(ctx context.Context, pkg string) (tests []test, err error
 	if f.core {
 		labels = "core"
 	}
-	e := f.goTest(ctx, pkg, "-ginkgo.dry-run", "-ginkgo.label-filter="+labels, "-ginkgo.json-report="+list)
+	args := []string{"-ginkgo.dry-run", "-ginkgo.label-filter=" + labels, "-ginkgo.json-report=" + list}
+	e := f.goTest(ctx, userspaceDatapath, pkg, args...)
 	var suites []types.Report
 	if err := cmp.Or(e.err, readReport(list, json.Unmarshal, &suites)); err != nil {
 		return nil, fmt.Errorf("%w\n%s", err, e.output)
@@ -195,9 +199,9 @@ func (f *finder) specs(ctx context.Context, pkg string) (tests []test, err error
 
 func (f *finder) spec(pkg, suite, text string) test {
 	report := f.report()
-	run := func(ctx context.Context) outcome {
+	run := func(ctx context.Context, d datapath) outcome {
 		focus := "-ginkgo.focus=^" + regexp.QuoteMeta(suite+" "+text) + "$"
-		e := f.goTest(ctx, pkg, focus, "-ginkgo.no-color", "-ginkgo.silence-skips", "-ginkgo.json-report="+report)
+		e := f.goTest(ctx, d, pkg, focus, "-ginkgo.no-color", "-ginkgo.silence-skips", "-ginkgo.json-report="+report)
 		var suites []types.Report
 		if cmp.Or(e.err, readReport(report, json.Unmarshal, &suites)) != nil || len(suites) != 1 {
 			return e.failure()
@@ -208,24 +212,24 @@ func (f *finder) spec(pkg, suite, text string) test {
 			case spec.State == types.SpecStatePassed:
 				return outcome{verdict: passed, cpu: e.cpu}
 			case spec.State == types.SpecStateSkipped && spec.Failure.Message != "": // and not left out by the focus
-				return outcome{skipped, spec.Failure.Message, e.cpu}
+				return outcome{verdict: skipped, reason: spec.Failure.Message, cpu: e.cpu}
 			}
 		}
 		return e.failure()
 	}
-	return test{part: "specs", name: suite + ": " + text, estimate: perSpec, run: run}
+	return test{part: "specs", name: suite + ": " + text, estimate: perSpec, run: f.onFirstDatapath(run)}
 }
 
 // nodeTests returns the Go tests of what only real nodes can show, such as large transfers. They flood the
 // machine or measure time, so they run alone.
 func (f *finder) nodeTests(ctx context.Context, pkg string) (tests []test, err error) {
-	list := f.goTest(ctx, pkg, "-test.list=^TestShow")
+	list := f.goTest(ctx, userspaceDatapath, pkg, "-test.list=^TestShow")
 	if list.err != nil {
 		return nil, fmt.Errorf("%w\n%s", list.err, list.output)
 	}
 	for _, name := range strings.Fields(list.output) {
 		run := func(ctx context.Context) outcome {
-			e := f.goTest(ctx, pkg, "-test.v", "-test.run=^"+name+"$")
+			e := f.goTest(ctx, userspaceDatapath, pkg, "-test.v", "-test.run=^"+name+"$")
 			if e.err != nil || !strings.Contains(e.output, "--- PASS: "+name+" ") { // none of them may skip
 				return e.failure()
 			}

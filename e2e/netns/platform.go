@@ -1,0 +1,40 @@
+//go:build linux
+
+package netns
+
+import (
+	"towtank/agent/config"
+	"towtank/internal/real/prereq"
+)
+
+// platform is where real nodes run.
+type platform struct {
+	// backend is "kernel" on the kernel datapath, and "netns" on the userspace datapath.
+	backend string
+	// has reports whether the kernel has an optional feature. It is only called on the kernel datapath.
+	has func(prereq.Feature) bool
+}
+
+func thisPlatform() platform {
+	return platform{backend: backend(), has: func(f prereq.Feature) bool { return f.Probe() == nil }}
+}
+
+// lacks returns why a step that needs the kernel datapath and a feature cannot run, or "" if it can.
+func (p platform) lacks(f prereq.Feature) string {
+	switch {
+	case p.backend != "kernel":
+		return f.Name + " need the kernel datapath"
+	case !p.has(f):
+		return "the kernel has no " + f.Name
+	}
+	return ""
+}
+
+// lacksWireGuard returns why nodes cannot run with an encryption mode, or "" if they can. On the userspace datapath,
+// the agent refuses encryption before it needs WireGuard.
+func (p platform) lacksWireGuard(mode string) string {
+	if mode == "" || mode == config.EncryptionOff || p.backend != "kernel" {
+		return ""
+	}
+	return p.lacks(prereq.WireGuard)
+}

@@ -1,0 +1,35 @@
+//go:build linux
+
+package main
+
+import "context"
+
+// datapath selects the datapath of a test's nodes.
+type datapath struct {
+	// backend is the name under which scenarios and suites know these nodes.
+	backend string
+	env     []string
+}
+
+var (
+	userspaceDatapath = datapath{backend: "netns"}
+	kernelDatapath    = datapath{backend: "kernel", env: []string{"TOWTANK_DATAPATH=system"}}
+)
+
+// onFirstDatapath returns a function that runs a test on the userspace datapath. If the test is skipped there, and the
+// machine has the kernel datapath, the function runs it on the kernel datapath instead.
+func (f *finder) onFirstDatapath(run func(context.Context, datapath) outcome) func(context.Context) outcome {
+	return func(ctx context.Context) outcome {
+		first := run(ctx, userspaceDatapath)
+		if first.verdict != skipped || !f.hasKernelDatapath {
+			return first
+		}
+		second := run(ctx, kernelDatapath)
+		second.cpu += first.cpu
+		second.onKernel = second.verdict != skipped
+		if second.verdict == failed {
+			second.reason += "The test ran on the kernel datapath. To repeat it, set TOWTANK_DATAPATH=system.\n"
+		}
+		return second
+	}
+}
