@@ -140,7 +140,8 @@ func (q *queue) print(ctx context.Context, position string, r result) {
 	if r.onKernel {
 		name += ", on the kernel datapath"
 	}
-	fmt.Fprintf(q.out, "[%s] %s %s (%.1fs, %.1fs of CPU)\n", position, r.verdict, name, r.took.Seconds(), r.cpu.Seconds())
+	fmt.Fprintf(q.out, "[%s] %s %s (%.1fs, %.1fs of CPU)\n", position, r.verdict, name, r.took.Seconds(),
+		r.cpu.Seconds())
 	if r.verdict == failed {
 		printReason(q.out, r)
 	}

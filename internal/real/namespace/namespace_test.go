@@ -18,16 +18,18 @@ import (
 	"towtank/internal/real/marker"
 )
 
-// newName returns the name for a namespace, which is deleted when the test ends.
+// newName returns the name for a namespace, which is deleted when the test ends. It skips the test if this process
+// cannot create namespaces.
 func newName(t *testing.T) string {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		if os.Getenv("TOWTANK_ROOT") == "1" {
-			t.Fatal("needs root")
-		}
-		t.Skip("needs root") // a developer's machine; CI fails above
-	}
 	name := fmt.Sprintf("towtank-test-%d-%s", os.Getpid(), t.Name())
+	if err := Add(name); err != nil {
+		if os.Getenv("TOWTANK_ROOT") == "1" {
+			t.Fatal(err)
+		}
+		t.Skip("needs root and iproute2:", err) // a developer's machine or a container; CI fails above
+	}
+	NewWithT(t).Expect(Delete(name)).To(Succeed())
 	t.Cleanup(func() { NewWithT(t).Expect(Delete(name)).To(Succeed()) })
 	return name
 }
