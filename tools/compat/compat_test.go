@@ -78,6 +78,48 @@ func TestATypeMayMoveBehindAnAlias(t *testing.T) {
 	}
 }
 
+// Users cannot name these internal types, but they use their members.
+func TestExposedInternalTypesAreComparedByTheirMembers(t *testing.T) {
+	const public = `package towtank
+import "towtank/internal"
+type Tables struct{ Views map[string]*internal.View }
+`
+	const internal = `
+type View struct{ base; Reporter string; cache Private }
+func (*View) Rows() Table[Row] { return nil }
+type base struct{ Cluster Cluster }
+type Cluster struct{ Told bool }
+type Table[R any] []R
+func (Table[R]) Len() int { return 0 }
+type Row struct{ Name string }
+type Private struct{ Size int }
+`
+	released := moduleOf(t, public, internal)
+	for _, c := range []struct{ old, new, want string }{
+		{"Reporter", "Speaker", "View.Reporter: removed"},
+		{"Rows", "All", "Rows: removed"},
+		{"Told", "Notified", "Cluster.Told: removed"},
+		{"Len()", "Count()", "Len: removed"},
+		{"Name string", "Name []byte", "Row.Name: changed"},
+		{"internal.View", "internal.Row", "removed"},
+		// These are harmless.
+		{"internal.View|type View|*View", "internal.State|type State|*State", ""},
+		{"Row]|Row ", "Entry]|Entry ", ""},
+		{"Size", "Bytes", ""},
+		{"Told bool", "Told, More bool", ""},
+	} {
+		var replacements []string
+		for i, old := range strings.Split(c.old, "|") {
+			replacements = append(replacements, old, strings.Split(c.new, "|")[i])
+		}
+		edit := strings.NewReplacer(replacements...)
+		got := strings.Join(compareGoAPI(released, moduleOf(t, edit.Replace(public), edit.Replace(internal))), "\n")
+		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
+			t.Errorf("%q in place of %q: got %q, want %q", c.new, c.old, got, c.want)
+		}
+	}
+}
+
 func TestFlagsAreReadFromTheHelp(t *testing.T) {
 	lines, below := parseHelp("towtank", `In the table:
   blocked     not a command

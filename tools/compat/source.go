@@ -7,8 +7,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-
-	"golang.org/x/exp/apidiff"
 )
 
 var workingTree = sync.OnceValues(func() (*module, error) { return load(".") })
@@ -36,51 +34,6 @@ func compareSource(r release) ([]string, error) {
 
 func compareModules(released, current *module) []string {
 	return append(gone(released.served(), current.served()), compareJSON(released.shapes(), current.shapes())...)
-}
-
-func compareGoAPI(released, current *module) (breaks []string) {
-	defer released.renameBehindAliases()()
-	defer current.renameBehindAliases()()
-	for _, c := range apidiff.ModuleChanges(released.importable(), current.importable()).Changes {
-		if !c.Compatible {
-			breaks = append(breaks, "Go API "+c.Message)
-		}
-	}
-	return breaks
-}
-
-// renameBehindAliases gives each internal type the package and name of the alias by which users know it, and returns a
-// function that undoes that. apidiff then compares the fields and methods of a type that has moved behind an alias.
-func (m *module) renameBehindAliases() (undo func()) {
-	before := map[*types.TypeName]types.TypeName{}
-	for _, p := range m.importable().Packages {
-		for _, name := range p.Scope().Names() {
-			alias, isType := p.Scope().Lookup(name).(*types.TypeName)
-			if !isType || !alias.Exported() {
-				continue
-			}
-			named, ok := types.Unalias(alias.Type()).(*types.Named)
-			if ok && named.Obj().Pkg() != nil && isInternal(named.Obj().Pkg()) {
-				before[named.Obj()] = *named.Obj()
-				*named.Obj() = *types.NewTypeName(alias.Pos(), p, name, named)
-			}
-		}
-	}
-	return func() {
-		for object, was := range before {
-			*object = was
-		}
-	}
-}
-
-func isInternal(p *types.Package) bool {
-	return slices.Contains(strings.Split(p.Path(), "/"), "internal")
-}
-
-// importable returns the packages that other modules can import.
-func (m *module) importable() *apidiff.Module {
-	return &apidiff.Module{Path: "towtank", Packages: slices.DeleteFunc(slices.Clone(m.packages),
-		func(p *types.Package) bool { return p.Name() == "main" || isInternal(p) })}
 }
 
 // served returns the HTTP routes, and the metrics with their types and labels. They are found by the calls that make
