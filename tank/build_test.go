@@ -11,11 +11,12 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"towtank/internal/ground/slow"
 	"towtank/tank"
 )
 
-// maxPackages limits how many packages a small user of tank compiles besides the standard library, whose size depends on
-// the version of Go and on cgo. It leaves room for new packages, but not for another large dependency.
+// maxPackages limits how many packages a small user of tank compiles besides kustomize and the standard library, whose
+// size depends on the version of Go and on cgo. It leaves room for new packages, but not for another large dependency.
 const maxPackages = 600
 
 // goLines runs the go command, and returns the lines that it prints.
@@ -27,12 +28,17 @@ func goLines(g Gomega, args ...string) []string {
 
 func TestSmallUserCompilesLittle(t *testing.T) {
 	g := NewWithT(t)
-	const unlessStandard = "{{if not .Standard}}{{.ImportPath}}{{end}}"
-	g.Expect(len(goLines(g, "list", "-deps", "-f", unlessStandard, "./testdata/small"))).To(
-		BeNumerically("<=", maxPackages))
-	unwanted := MatchRegexp(`^plugin$|kustomize|/informers|kubernetes/fake$|netlink|e2e/netns|agent/shell`)
-	g.Expect(goLines(g, "list", "-deps", "./testdata/small")).NotTo(ContainElement(unwanted))
-	g.Expect(goLines(g, "list", "-deps", "-test", "../scenarios/suites/...")).NotTo(ContainElement(unwanted))
+	dependencies := func(args ...string) []string {
+		list := []string{"list", "-deps", "-f", "{{if not .Standard}}{{.ImportPath}}{{end}}"}
+		return goLines(g, append(list, args...)...)
+	}
+	const withoutKustomize = "-tags=towtank_no_kustomize"
+	g.Expect(len(dependencies(withoutKustomize, "./testdata/small"))).To(BeNumerically("<=", maxPackages))
+	g.Expect(dependencies(withoutKustomize, "./testdata/small")).NotTo(ContainElement(ContainSubstring("kustomize")))
+
+	unwanted := MatchRegexp(`/informers|kubernetes/fake$|netlink|e2e/netns|agent/shell`)
+	g.Expect(dependencies("./testdata/small")).NotTo(ContainElement(unwanted))
+	g.Expect(dependencies("-test", "../scenarios/suites/...")).NotTo(ContainElement(unwanted))
 }
 
 // A package that can reach a generic type compiles its methods again, which takes long for the agent's tables.
@@ -47,7 +53,7 @@ func TestSmallUserCompilesNoMethodOfTheAgent(t *testing.T) {
 	g.Expect(symbols("./testdata/small")).NotTo(ContainElement(agentFunction))
 }
 
-// The renderer is built by the go command, also if the test has changed its directory and its PATH.
+// Rendering also works if the test has changed its directory and its PATH.
 func TestApplyRendersAKustomization(t *testing.T) {
 	g, dir := NewWithT(t), t.TempDir()
 	for name, text := range map[string]string{
@@ -61,4 +67,20 @@ func TestApplyRendersAKustomization(t *testing.T) {
 	services := tank.Start(t).Apply(".").Client().CoreV1().Services("default")
 	g.Expect(errorOf(services.Get(t.Context(), "blue-web", metav1.GetOptions{}))).To(Succeed())
 	g.Expect(errorOf(services.Get(t.Context(), "web", metav1.GetOptions{}))).To(Satisfy(apierrors.IsNotFound))
+}
+
+// A test that is compiled in one place may run in another, such as a container image without Go.
+func TestCompiledTestRendersWithoutGo(t *testing.T) {
+	test := exec.Command(os.Args[0], "-test.v", "-test.run=^TestApplyRendersAKustomization$")
+	test.Dir = t.TempDir()
+	test.Env = []string{"PATH=" + t.TempDir()}
+	out, err := test.CombinedOutput()
+	NewWithT(t).Expect(string(out)).To(ContainSubstring("--- PASS"), "%v", err)
+}
+
+func TestRenderingWithoutLinkedKustomize(t *testing.T) {
+	slow.Test(t)
+	g := NewWithT(t)
+	out := goLines(g, "test", "-v", "-vet=off", "-tags=towtank_no_kustomize", "-run=^TestApplyRendersAKustomization$")
+	g.Expect(out).To(ContainElement(HavePrefix("--- PASS")))
 }

@@ -14,8 +14,8 @@ import (
 )
 
 // This package does not import kustomize. Kustomize imports Go's package plugin, which more than doubles the time to
-// link every test that uses package tank. A program that imports internal/try/kustomize is its own renderer. Any other
-// program has the go command build one when it first meets a kustomization.
+// link a program, so users of package tank can leave it out. A program that imports internal/try/kustomize is its own
+// renderer. Any other program builds a renderer with the go command when it first meets a kustomization.
 
 // Kustomize is the part of the kustomize library that the renderer uses.
 type Kustomize interface {
@@ -64,7 +64,7 @@ func rendererCommand() (*exec.Cmd, error) {
 	dir, err := moduleDir()
 	if err != nil {
 		return nil, fmt.Errorf("rendering a kustomization needs the go command and the test's module, or a test that "+
-			"is built with -tags towtank_kustomize: %w", err)
+			"is built without -tags towtank_no_kustomize: %w", err)
 	}
 	return goCommand(dir, "run", "-tags", "kustomize_disable_go_plugin_support", rendererPackage), nil
 }
