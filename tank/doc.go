@@ -29,7 +29,7 @@
 // Settle does not wait for periodic timers, such as those that detect a dead node. Use [Tank.Advance] to let that
 // time pass, or the matchers [Tank.Within] and [Tank.Throughout]. They take the place of Gomega's Eventually and
 // Consistently, which cannot advance the virtual clock. If one of those polls a cluster that stands still, the test
-// fails at once.
+// logs a hint, or fails with the option [StrictPolling].
 //
 // # Checking connections
 //

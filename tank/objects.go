@@ -16,6 +16,7 @@ import (
 	"k8s.io/client-go/testing"
 	"sigs.k8s.io/yaml"
 
+	crd "towtank/agent/apis/crd/v1beta1"
 	crdfake "towtank/agent/apis/crd/v1beta1/clientset/fake"
 	"towtank/internal/ground/dedent"
 	"towtank/internal/reactors"
@@ -38,8 +39,8 @@ import (
 // converts them to ClusterNetworkPolicies, which are enforced, and logs a warning. Such a test shows what a plugin that
 // supports them would do, not what Towtank does in a real cluster.
 //
-// To render a kustomization, Apply runs the go command in the test's module. If a compiled test must run without Go
-// or that module, build it with -tags towtank_kustomize.
+// A test that is built with -tags towtank_no_kustomize links faster, but needs the go command and its module to render
+// a kustomization.
 func (k *Tank) Apply(objects ...any) *Tank {
 	k.t.Helper()
 	return k.withManifest("apply", objects)
@@ -175,7 +176,8 @@ func (k *Tank) newClient() kubernetes.Interface {
 			return true, nil, nil
 		}
 		if a.GetVerb() == "get" || a.GetVerb() == "list" {
-			k.refusePolling(clientPatience)
+			afterRead := k.checkClientPolling(a.GetResource().Group == crd.GroupName)
+			defer afterRead()
 		}
 		alone(func() {
 			if create, is := a.(testing.CreateActionImpl); is {
@@ -193,7 +195,7 @@ func (k *Tank) newClient() kubernetes.Interface {
 	})
 	outer.PrependWatchReactor("*", func(a testing.Action) (_ bool, w watch.Interface, err error) {
 		alone(func() {
-			k.watched = true
+			k.polling.watched = true
 			w, err = inner.InvokesWatch(a)
 		})
 		return true, w, err

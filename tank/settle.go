@@ -111,7 +111,7 @@ func (k *Tank) settleIfAuto() {
 	if due {
 		k.Settle()
 	}
-	k.refusePolling(0)
+	k.checkPolling()
 }
 
 // settleOrWarn is called before a result is judged. The nodes of a joined cluster run on their own, so there is nothing

@@ -40,6 +40,7 @@ type setup struct {
 	beside             bool
 	volumes, balancers bool
 	autoSettle         bool
+	strictPolling      bool
 	installed          bool
 }
 
@@ -82,9 +83,8 @@ type Tank struct {
 	history history
 	foreign map[string]foreignPolicy // by kind and name
 
-	polls      map[string]poll // by their stacks
-	watched    bool            // a client has a watch, so another goroutine may change the cluster at any time
-	violations int             // counts the steps that have violated an invariant
+	polling    polling
+	violations int // counts the steps that have violated an invariant
 
 	seed     uint64
 	log      agentlog.Log
@@ -115,7 +115,8 @@ func Start(t T, options ...Option) *Tank {
 		t.Fatalf("%v", err)
 	}
 	k := &Tank{t: t, lock: &sync.Mutex{}, heard: &results{}, file: *f, settling: settling{auto: s.autoSettle}}
-	k.seed, k.polls = s.seed, map[string]poll{}
+	k.seed = s.seed
+	k.polling = polling{strict: s.strictPolling, byStack: map[string]*poll{}}
 	run := backend.Run
 	if run == nil {
 		run = scenarios.Run
@@ -140,6 +141,7 @@ func Start(t T, options ...Option) *Tank {
 	t.Cleanup(func() {
 		t.Helper()
 		defer func() { close(over); <-ended }()
+		k.failVacuousPolls()
 		k.end()
 	})
 	if failed := k.heard.take(); failed != "" || k.heard.end.Err != nil {

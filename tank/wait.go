@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
-	"runtime"
-	"strings"
 	"time"
 
 	"github.com/onsi/gomega/format"
@@ -123,66 +121,4 @@ func (k *Tank) dropExpectations(from int) {
 			line.Step, _ = split(line.Step)
 		}
 	}
-}
-
-// pollingFunction is the method in which Gomega's Eventually and Consistently call a function or a matcher.
-const pollingFunction = "github.com/onsi/gomega/internal.(*AsyncAssertion).match"
-
-// poll is a call that an Eventually or a Consistently has made.
-type poll struct {
-	firstLine int // of pollingFunction: Gomega makes the first attempt in one place, and all others in another
-	moves     int // of the cluster, at the latest attempt
-	inVain    int // counts the attempts since the cluster has last moved
-}
-
-// refusePolling fails the test if Eventually or Consistently repeats a call although the cluster cannot have changed.
-// The former would wait in vain, and the latter would pass without a test. If another goroutine may change
-// the cluster, it only logs that: while a client has a watch, and for as many attempts as patience says.
-func (k *Tank) refusePolling(patience int) {
-	k.t.Helper()
-	if k.remote != nil || k.live.World() == nil { // these run in real time
-		return
-	}
-	site, line := pollingSite()
-	if line == 0 {
-		return
-	}
-	k.lock.Lock()
-	last, repeated := k.polls[site]
-	if !repeated {
-		last.firstLine = line
-	}
-	if last.inVain++; line == last.firstLine || last.moves != k.moves {
-		last.inVain = 0
-	}
-	k.polls[site] = poll{last.firstLine, k.moves, last.inVain}
-	watched := k.watched
-	k.lock.Unlock()
-	const remedy = "Eventually and Consistently wait in real time, while the simulated cluster stands still. " +
-		"Write Expect(x).To(k.Within(limit, matcher)) or Expect(x).To(k.Throughout(duration, matcher))."
-	if last.inVain > patience && !watched {
-		k.t.Fatalf(remedy)
-	} else if last.inVain == 1 {
-		k.t.Logf(remedy)
-	}
-}
-
-// clientPatience is how many reads through a client may be in vain. That is a second with Gomega's default interval.
-const clientPatience = 100
-
-// pollingSite returns the caller's stack without pollingFunction, and the line in that function, or 0 if the stack does
-// not have it.
-func pollingSite() (site string, line int) {
-	var callers [64]uintptr
-	var b strings.Builder
-	frames := runtime.CallersFrames(callers[:runtime.Callers(2, callers[:])])
-	for more := true; more; {
-		var f runtime.Frame
-		if f, more = frames.Next(); f.Function == pollingFunction && line == 0 {
-			line = f.Line
-		} else {
-			fmt.Fprintln(&b, f.Function, f.Line)
-		}
-	}
-	return b.String(), line
 }

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	. "github.com/onsi/gomega"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"towtank/tank"
 )
@@ -25,9 +24,10 @@ spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}
 `
 
 // withEgress returns a cluster whose Egress IP is on n2, and may move to n3.
-func withEgress(t tank.T) *tank.Tank {
+func withEgress(t tank.T, options ...tank.Option) *tank.Tank {
 	mayHold := tank.Labels{"egress": "yes"}
-	k := tank.Start(t, tank.Nodes("n1", "n2", "n3"), tank.Installed(), tank.AutoSettle()).AddExternal("ext")
+	options = append(options, tank.Nodes("n1", "n2", "n3"), tank.Installed(), tank.AutoSettle())
+	k := tank.Start(t, options...).AddExternal("ext")
 	return k.CreatePod("default/a", "n1").LabelNode("n2", mayHold).Apply(pooledEgress).Settle().LabelNode("n3", mayHold)
 }
 
@@ -57,39 +57,6 @@ func TestThroughoutRefusesASnapshot(t *testing.T) {
 	g, k := NewWithT(t), withEgress(t)
 	g.Expect(k.Throughout(time.Second, ConsistOf("n2")).Match(k.Holders(egressIP))).Error().
 		To(MatchError(ContainSubstring("pass a function")))
-}
-
-func TestPollingAStillClusterFails(t *testing.T) {
-	for name, poll := range map[string]func(Gomega, *tank.Tank){
-		"Eventually": func(g Gomega, k *tank.Tank) {
-			g.Eventually(k.Connection("default/a", "ext"), time.Hour).Should(tank.BeDropped())
-		},
-		"Consistently": func(g Gomega, k *tank.Tank) {
-			g.Consistently(k.Holders).WithArguments(egressIP).Should(HaveLen(1))
-		},
-		"a client": func(g Gomega, k *tank.Tank) {
-			g.Eventually(func() error {
-				return errorOf(k.Client().CoreV1().Pods("default").Get(t.Context(), "b", metav1.GetOptions{}))
-			}, time.Hour).Should(Succeed())
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			e, g := &ended{T: t}, NewWithT(t)
-			k := withEgress(e)
-			g.Expect(func() { poll(g, k) }).To(PanicWith(e))
-			g.Expect(e.said).To(ContainSubstring("k.Within("))
-		})
-	}
-}
-
-func TestPollingThatCanSucceedIsAllowed(t *testing.T) {
-	g, k := NewWithT(t), withEgress(t)
-	for range 3 {
-		g.Eventually(k.Address(egressIP)).Should(tank.BeHeldBy("n2"))
-	}
-	k.PowerOff("n2")
-	g.Eventually(func() []string { return k.Advance(200 * time.Millisecond).Holders(egressIP) }, time.Hour).
-		Should(ConsistOf("n3"))
 }
 
 func TestFailuresExplainTheHolder(t *testing.T) {

@@ -81,10 +81,11 @@ func skipToSpec() (skip int) {
 	}
 }
 
-// Start starts a cluster for the current spec, with [tank.Installed], [tank.AutoSettle] and Ginkgo's seed.
+// Start starts a cluster for the current spec, with [tank.Installed], [tank.AutoSettle], [tank.StrictPolling] and
+// Ginkgo's seed.
 func Start(options ...tank.Option) *tank.Tank {
 	ginkgo.GinkgoHelper()
-	defaults := []tank.Option{tank.AutoSettle(), tank.Seed(uint64(ginkgo.GinkgoRandomSeed()))}
+	defaults := []tank.Option{tank.AutoSettle(), tank.StrictPolling(), tank.Seed(uint64(ginkgo.GinkgoRandomSeed()))}
 	if !HasReleasedDefaults() {
 		defaults = append(defaults, tank.Installed())
 	}

@@ -1,6 +1,7 @@
 package suite_test
 
 import (
+	"context"
 	"errors"
 	"os"
 	"os/exec"
@@ -10,6 +11,7 @@ import (
 
 	. "github.com/onsi/ginkgo/v2"
 	. "github.com/onsi/gomega"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"towtank/tank"
 	"towtank/tank/suite"
@@ -58,6 +60,11 @@ var _ = os.Getenv(failing) != "" && Describe("Failing", func() {
 	It("assertion", func() { fail(suite.Start()) })
 	It("call", func() { suite.Start().Cordon("n9") })
 	It("matcher", func() { Eventually(suite.Start().Address("192.0.2.1")).Should(tank.BeHeldBy("n1")) })
+	It("status", func() {
+		k := suite.Start().CreatePod("default/a", "n1")
+		Consistently(k.Client().CoreV1().Pods("default").Get, "1s", "50ms").
+			WithArguments(context.Background(), "a", metav1.GetOptions{}).Should(HaveField("Status.PodIP", ""))
+	})
 	It("plain", func() { fail(tank.Start(GinkgoT(), tank.AutoSettle())) })
 	suite.Scenarios(filepath.Join(os.Getenv(failing), "*.scenario"))
 	suite.Scenarios("nothing")
@@ -69,9 +76,10 @@ func TestFailures(t *testing.T) {
 	g.Expect(os.WriteFile(filepath.Join(dir, "wrong.scenario"), []byte(wrong), 0o600)).To(Succeed())
 	for focus, want := range map[string]string{
 		"assertion": `(?s)\[FAILED\] test.scenario:\d+ FAIL probe.*agents logged.*refused.*To replay.*nodes n1 n2` +
-			`.*In \[It\] at: \S*suite_test.go`,
-		"call":    `(?s)\[FAILED\] [^\n]*n9.*To replay.*In \[It\] at: \S*suite_test.go`,
-		"matcher": `(?s)\[FAILED\] Eventually and Consistently.*In \[It\] at: \S*suite_test.go`,
+			`.*In \[It\] at: [^\n]*suite_test.go`,
+		"call":    `(?s)\[FAILED\] [^\n]*n9.*To replay.*In \[It\] at: [^\n]*suite_test.go`,
+		"matcher": `(?s)\[FAILED\] Eventually and Consistently.*In \[It\] at: [^\n]*suite_test.go`,
+		"status":  `\[FAILED\] .*suite_test.go:\d+: Eventually and Consistently`,
 		"plain":   `(?s)agents logged.*towtank run --seed 1 \S+\.scenario\n.*\[FAILED\] test.scenario:\d+ FAIL probe`,
 		"wrong":   `(?s)wrong.scenario:4 FAIL probe.*--seed 7`,
 		"nothing": `nothing: no file matches`,

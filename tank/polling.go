@@ -1,0 +1,163 @@
+package tank
+
+import (
+	"fmt"
+	"maps"
+	"runtime"
+	"slices"
+	"strings"
+)
+
+// StrictPolling fails the test if Gomega's Eventually or Consistently polls a cluster that stands still. Without this
+// option, the test only logs a hint. Use [Tank.Within] and [Tank.Throughout] instead of those functions.
+//
+// A goroutine, such as your controller, may change the cluster while the test polls it through a client. Such polling
+// therefore fails only if the cluster does not change for 100 attempts, or has not changed when the polling ends. Once
+// a client has a watch, only the second rule applies, and only to Towtank's own resources, such as Egresses.
+func StrictPolling() Option { return func(s *setup) { s.strictPolling = true } }
+
+const pollingHint = "Eventually and Consistently wait in real time, while the simulated cluster stands still. " +
+	"Write Expect(x).To(k.Within(limit, matcher)) or Expect(x).To(k.Throughout(duration, matcher))."
+
+// pollingFunction is the method in which Gomega's Eventually and Consistently call a function or a matcher.
+const pollingFunction = "github.com/onsi/gomega/internal.(*AsyncAssertion).match"
+
+// maxIdleReads is how often a client may poll an unchanged cluster. That takes a second with Gomega's default interval.
+const maxIdleReads = 100
+
+// polling tracks the calls that Eventually and Consistently make. The tank's lock guards it.
+type polling struct {
+	strict bool
+	// watched is set once a client has a watch, because another goroutine may then change the cluster at any time.
+	watched bool
+	byStack map[string]*poll
+	// earlier has the positions of vacuous polls that are no longer in byStack, because their code ran again.
+	earlier []string
+}
+
+// poll is one Eventually or Consistently that calls the tank.
+type poll struct {
+	// position is the file and line of the assertion.
+	position string
+	// firstLine is a line of pollingFunction. Gomega makes the first attempt in one place, and all others in another.
+	firstLine int
+	// firstMoves and lastMoves are the cluster's count of moves before the first attempt and before the latest one.
+	firstMoves int
+	lastMoves  int
+	attempts   int
+	// idleAttempts counts the attempts since the cluster last moved.
+	idleAttempts int
+	// vacuous is set while all attempts of a client have seen the same cluster.
+	vacuous bool
+}
+
+// checkPolling is called before the test inspects the cluster. If Eventually or Consistently repeats that call although
+// the cluster cannot have changed, the former waits in vain, and the latter passes without testing anything.
+func (k *Tank) checkPolling() {
+	k.t.Helper()
+	k.recordAttempt(0)
+}
+
+// checkClientPolling is like checkPolling for a read through a client. Call the result after the read.
+func (k *Tank) checkClientPolling(isOwnResource bool) (afterRead func()) {
+	k.t.Helper()
+	p := k.recordAttempt(maxIdleReads)
+	if p == nil {
+		return func() {}
+	}
+	return func() {
+		k.lock.Lock()
+		defer k.lock.Unlock()
+		testsController := k.polling.watched && !isOwnResource
+		p.vacuous = p.attempts > 1 && p.firstMoves == k.moves && !testsController
+	}
+}
+
+// recordAttempt returns the poll that the caller is part of, or nil. It logs the hint at the first idle attempt. With
+// StrictPolling, it fails the test after more than maxIdle of them.
+func (k *Tank) recordAttempt(maxIdle int) *poll {
+	k.t.Helper()
+	if k.remote != nil || k.live.World() == nil { // these run in real time
+		return nil
+	}
+	site, isPolling := findPollingSite()
+	if !isPolling {
+		return nil
+	}
+	k.lock.Lock()
+	p := k.polling.attempt(site, k.moves)
+	idle := p.idleAttempts
+	mustFail := k.polling.strict && !k.polling.watched && idle > maxIdle
+	k.lock.Unlock()
+	if mustFail {
+		k.t.Fatalf(pollingHint)
+	} else if idle == 1 {
+		k.t.Logf(pollingHint)
+	}
+	return p
+}
+
+// attempt counts an attempt at a site, and returns its poll.
+func (s *polling) attempt(site pollingSite, moves int) *poll {
+	p := s.byStack[site.stack]
+	if p == nil || p.firstLine == site.line {
+		if p != nil && p.vacuous {
+			s.earlier = append(s.earlier, p.position)
+		}
+		p = &poll{position: site.position, firstLine: site.line, firstMoves: moves}
+		s.byStack[site.stack] = p
+	} else if p.lastMoves == moves {
+		p.idleAttempts++
+	} else {
+		p.idleAttempts = 0
+	}
+	p.attempts++
+	p.lastMoves = moves
+	return p
+}
+
+// failVacuousPolls is called when the test ends. Only then is it certain that a poll makes no further attempt.
+func (k *Tank) failVacuousPolls() {
+	k.t.Helper()
+	k.lock.Lock()
+	positions := slices.Clone(k.polling.earlier)
+	for p := range maps.Values(k.polling.byStack) {
+		if p.vacuous {
+			positions = append(positions, p.position)
+		}
+	}
+	k.lock.Unlock()
+	if k.polling.strict && len(positions) > 0 && !k.t.Failed() {
+		k.t.Errorf("%s: %s", slices.Min(positions), pollingHint)
+	}
+}
+
+// pollingSite is the place from which Eventually or Consistently calls the tank.
+type pollingSite struct {
+	// stack is the call stack without pollingFunction, and line is the line in that function.
+	stack string
+	line  int
+	// position is the file and line of the assertion.
+	position string
+}
+
+func findPollingSite() (site pollingSite, found bool) {
+	var callers [64]uintptr
+	var stack strings.Builder
+	frames := runtime.CallersFrames(callers[:runtime.Callers(2, callers[:])])
+	for more := true; more; {
+		var frame runtime.Frame
+		frame, more = frames.Next()
+		if frame.Function == pollingFunction && !found {
+			site.line = frame.Line
+			found = true
+			continue
+		}
+		fmt.Fprintln(&stack, frame.Function, frame.Line)
+		if found && site.position == "" && !strings.HasPrefix(frame.Function, "github.com/onsi/gomega") {
+			site.position = fmt.Sprintf("%s:%d", frame.File, frame.Line)
+		}
+	}
+	site.stack = stack.String()
+	return site, found
+}
