@@ -1,7 +1,7 @@
 # The images of the manifests here, from the root of the source:
 #
-#   docker build -f deploy/Dockerfile --target towtank     -t towtank:0.5.0 .
-#   docker build -f deploy/Dockerfile --target towtank-ovs -t towtank-ovs:0.5.0 .
+#   docker build -f deploy/Dockerfile --target towtank     -t towtank:0.6.0 .
+#   docker build -f deploy/Dockerfile --target towtank-ovs -t towtank-ovs:0.6.0 .
 FROM golang:1.26 AS build
 WORKDIR /src
 COPY go.mod go.sum ./

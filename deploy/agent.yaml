@@ -104,7 +104,7 @@ spec:
       - {operator: Exists}
       initContainers:
       - name: install-cni
-        image: towtank:0.5.0
+        image: towtank:0.6.0
         imagePullPolicy: IfNotPresent
         command: [/bin/sh, -ec]
         args:
@@ -146,7 +146,7 @@ spec:
         - {name: ovs-run, mountPath: /run/openvswitch}
       containers:
       - name: agent
-        image: towtank:0.5.0
+        image: towtank:0.6.0
         imagePullPolicy: IfNotPresent
         command: [towtank-agent]
         args:

@@ -98,7 +98,7 @@ spec:
                 matchLabels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}
       containers:
       - name: controller
-        image: towtank:0.5.0
+        image: towtank:0.6.0
         imagePullPolicy: IfNotPresent
         command: [towtank-controller]
         args:

@@ -498,7 +498,7 @@ spec:
       - {operator: Exists}
       containers:
       - name: ovsdb
-        image: towtank-ovs:0.5.0
+        image: towtank-ovs:0.6.0
         imagePullPolicy: IfNotPresent
         args: [db]
         livenessProbe:
@@ -514,7 +514,7 @@ spec:
         - {name: run, mountPath: /run/openvswitch}
         - {name: db, mountPath: /var/lib/openvswitch}
       - name: ovs-vswitchd
-        image: towtank-ovs:0.5.0
+        image: towtank-ovs:0.6.0
         imagePullPolicy: IfNotPresent
         args: [switch]
         env:
@@ -654,7 +654,7 @@ spec:
       - {operator: Exists}
       initContainers:
       - name: install-cni
-        image: towtank:0.5.0
+        image: towtank:0.6.0
         imagePullPolicy: IfNotPresent
         command: [/bin/sh, -ec]
         args:
@@ -696,7 +696,7 @@ spec:
         - {name: ovs-run, mountPath: /run/openvswitch}
       containers:
       - name: agent
-        image: towtank:0.5.0
+        image: towtank:0.6.0
         imagePullPolicy: IfNotPresent
         command: [towtank-agent]
         args:
@@ -1034,7 +1034,7 @@ spec:
                 matchLabels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}
       containers:
       - name: controller
-        image: towtank:0.5.0
+        image: towtank:0.6.0
         imagePullPolicy: IfNotPresent
         command: [towtank-controller]
         args:

@@ -22,6 +22,7 @@ var releases = []release{
 	{commit: "72f57327"},
 	{commit: "efb23363"},
 	{commit: "f31c1351"},
+	{commit: "013b43f8"},
 }
 
 // gnostic is imported by most of client-go. The first releases have version 0.7.0.

@@ -8,13 +8,13 @@ import (
 
 // Release is the version of the programs, the tag of the images and the version of the chart. A test holds deploy/ to
 // it.
-const Release = "0.5.0"
+const Release = "0.6.0"
 
 // Image is the agent's image in the manifests.
 const Image = "towtank:" + Release
 
 // Source is Release with the commit that Go noted when it built the program, and whether files were changed:
-// 0.5.0+3c1e34c01234.dirty.
+// 0.6.0+3c1e34c01234.dirty.
 func Source() string {
 	commit, dirty := "", ""
 	if info, ok := debug.ReadBuildInfo(); ok {
