@@ -50,12 +50,8 @@ var tryDifferences = sync.OnceValues(func() (map[string][]string, error) {
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}
-		count := map[string]int{}
 		for line := range strings.Lines(string(text)) {
-			count[strings.TrimSpace(line)]++
-		}
-		for line, n := range count {
-			differences[r.commit] = append(differences[r.commit], fmt.Sprintf("try of %s: %d %s", r.commit, n, line))
+			differences[r.commit] = append(differences[r.commit], "try of "+r.commit+": "+strings.TrimSpace(line))
 		}
 	}
 	return differences, nil

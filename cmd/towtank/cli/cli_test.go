@@ -62,10 +62,10 @@ func file(t *testing.T, text string) string {
 }
 
 // call runs the command line with some standard input.
-func call(stdin string, args ...string) (code int, out, errs string) {
+func call(t testing.TB, stdin string, args ...string) (code int, out, errs string) {
 	var o, e bytes.Buffer
 	code = cli.Main(args, strings.NewReader(stdin), &o, &e)
-	compareWithReleases(stdin, args, code)
+	compareWithReleases(t, stdin, args, code)
 	return code, o.String(), e.String()
 }
 
@@ -80,7 +80,7 @@ func contains(t *testing.T, what, text string, want ...string) {
 
 func TestRunPrintsTheResultOnly(t *testing.T) {
 	path := file(t, good)
-	code, out, errs := call("", "run", "--seed", "7", path)
+	code, out, errs := call(t, "", "run", "--seed", "7", path)
 	if code != 0 || errs != "" {
 		t.Errorf("status %d, stderr %q", code, errs)
 	}
@@ -91,13 +91,13 @@ func TestRunPrintsTheResultOnly(t *testing.T) {
 }
 
 func TestVerboseShowsEveryStep(t *testing.T) {
-	_, out, _ := call("", "run", "-v", file(t, good))
+	_, out, _ := call(t, "", "run", "-v", file(t, good))
 	contains(t, "stdout", out, ":2 ok nodes n1 n2\n", ":9 ok probe default/client -> 10.96.0.99:80 expect drop\n")
 }
 
 func TestUnmetExpectationShowsWhatWasSeenAndTheWay(t *testing.T) {
 	path := file(t, unmet)
-	code, out, errs := call("", "run", "--seed", "3", path)
+	code, out, errs := call(t, "", "run", "--seed", "3", path)
 	if code != 1 || errs != "" {
 		t.Errorf("status %d, stderr %q", code, errs)
 	}
@@ -111,13 +111,13 @@ func TestUnmetExpectationShowsWhatWasSeenAndTheWay(t *testing.T) {
 	if strings.Contains(out, " ok nodes") {
 		t.Errorf("steps that held are shown without -v:\n%s", out)
 	}
-	_, out, _ = call("", "run", "--seed", "3", "-v", path)
+	_, out, _ = call(t, "", "run", "--seed", "3", "-v", path)
 	contains(t, "stdout with -v", out, "table 22 State", "  reply\n", "    n2\n", "default via 10.10.2.1")
 }
 
 func TestBrokenFileNamesEveryLine(t *testing.T) {
 	path := file(t, broken)
-	code, out, errs := call("", "run", path)
+	code, out, errs := call(t, "", "run", path)
 	if code != 2 || out != "" {
 		t.Errorf("status %d, stdout %q", code, out)
 	}
@@ -126,7 +126,7 @@ func TestBrokenFileNamesEveryLine(t *testing.T) {
 
 func TestWhatOnlyTheRunShowsToBeWrong(t *testing.T) {
 	path := file(t, "nodes n1\nsettle\nprobe default/ghost -> node/n1 expect ok\n")
-	code, _, errs := call("", "run", path)
+	code, _, errs := call(t, "", "run", path)
 	if code != 2 || !strings.HasPrefix(errs, path+":3: ") {
 		t.Errorf("status %d, stderr %q", code, errs)
 	}
@@ -138,13 +138,13 @@ func TestDirectories(t *testing.T) {
 		"a/notes.txt": "", "a/testdata/x.scenario": broken, ".git/x.scenario": broken,
 	})
 	for _, jobs := range []string{"1", "4"} {
-		code, out, errs := call("", "run", "--jobs", jobs, d)
+		code, out, errs := call(t, "", "run", "--jobs", jobs, d)
 		if code != 1 || errs != "" || strings.Contains(out, "PASS sim") || strings.Contains(out, "SKIP sim") {
 			t.Errorf("status %d, stderr %q; want nothing of files that passed or were skipped:\n%s", code, errs, out)
 		}
 		contains(t, "stdout", out, "\n3 files: 1 passed, 1 failed, 1 skipped (sim, seed 1, ",
 			"  1 skipped: for netns only\n")
-		code, out, errs = call("", "run", "-v", "--jobs", jobs, d)
+		code, out, errs = call(t, "", "run", "-v", "--jobs", jobs, d)
 		if code != 1 || errs != "" {
 			t.Errorf("status %d, stderr %q", code, errs)
 		}
@@ -155,7 +155,7 @@ func TestDirectories(t *testing.T) {
 		}
 		contains(t, "stdout", out, "\n3 files: 1 passed, 1 failed, 1 skipped (sim, seed 1, ")
 	}
-	code, out, errs := call("", "run", filepath.Join(d, "a"), filepath.Join(d, "a", "testdata", "x.scenario"))
+	code, out, errs := call(t, "", "run", filepath.Join(d, "a"), filepath.Join(d, "a", "testdata", "x.scenario"))
 	if code != 2 {
 		t.Errorf("status %d, want 2: a file is broken", code)
 	}
@@ -167,7 +167,7 @@ func TestJUnit(t *testing.T) {
 	d := dir(t, map[string]string{"a.scenario": good, "b.scenario": unmet, "c.scenario": "backends netns\nnodes n1\n",
 		"d.scenario": broken})
 	results := filepath.Join(t.TempDir(), "results.xml")
-	if code, _, errs := call("", "run", "--junit", results, d); code != 2 {
+	if code, _, errs := call(t, "", "run", "--junit", results, d); code != 2 {
 		t.Errorf("status %d, stderr %q", code, errs)
 	}
 	data, err := os.ReadFile(results)
@@ -187,7 +187,7 @@ func TestJUnit(t *testing.T) {
 }
 
 func TestStandardInput(t *testing.T) {
-	code, out, _ := call(unmet, "run", "-")
+	code, out, _ := call(t, unmet, "run", "-")
 	if code != 1 {
 		t.Errorf("status %d", code)
 	}
@@ -226,7 +226,7 @@ func TestStatusOfCalls(t *testing.T) {
 		{[]string{"help", "run"}, 0, ""},
 		{[]string{"language"}, 0, ""},
 	} {
-		code, _, errs := call("", c.args...)
+		code, _, errs := call(t, "", c.args...)
 		if code != c.code || !strings.Contains(errs, c.errs) {
 			t.Errorf("towtank %s: status %d, stderr %q; want %d, %q", strings.Join(c.args, " "), code, errs, c.code,
 				c.errs)
@@ -238,7 +238,7 @@ func TestStatusOfCalls(t *testing.T) {
 func TestJSON(t *testing.T) {
 	looped := strings.Replace(unmet, "probe default/client -> 10.96.0.99:80 expect drop",
 		"for X in a,b {\n  label node/n1 k=$X\n}", 1)
-	code, out, _ := call("", "run", "--json", file(t, looped))
+	code, out, _ := call(t, "", "run", "--json", file(t, looped))
 	if code != 1 {
 		t.Errorf("status %d", code)
 	}
@@ -288,7 +288,7 @@ func TestJSON(t *testing.T) {
 // TestJSONWants checks that each expectation says what it wants, a stream how many it lost, and a fault that was not
 // reached what it was.
 func TestJSONWants(t *testing.T) {
-	_, out, _ := call("", "run", "--json", file(t, `nodes n1
+	_, out, _ := call(t, "", "run", "--json", file(t, `nodes n1
 external ext
 pod default/a node=n1
 settle
@@ -342,7 +342,7 @@ func TestSameSeedSameEvents(t *testing.T) {
 	logs := [2]string{}
 	for i := range logs {
 		name := filepath.Join(t.TempDir(), "events")
-		if code, _, errs := call("", "run", "--events", name, path); code != 0 {
+		if code, _, errs := call(t, "", "run", "--events", name, path); code != 0 {
 			t.Fatalf("status %d: %s", code, errs)
 		}
 		data, err := os.ReadFile(name)
@@ -359,13 +359,13 @@ func TestSameSeedSameEvents(t *testing.T) {
 func TestAgentLogKeepsTheHash(t *testing.T) {
 	path := file(t, "nodes n1\nsettle\nfail n1 switch\npod default/a node=n1\nsettle\n")
 	for _, command := range []string{"run", "replay"} {
-		code, _, log := call("", command, "--agent-log", path)
+		code, _, log := call(t, "", command, "--agent-log", path)
 		if code != 0 || !regexp.MustCompile(`(?m)^ +[\d.]+s n1 E .*refused`).MatchString(log) {
 			t.Errorf("%s: status %d, log %q", command, code, log)
 		}
 	}
-	_, with, _ := call("", "replay", "--agent-log", path)
-	if _, without, _ := call("", "replay", path); with != without || !strings.Contains(with, "hash=") {
+	_, with, _ := call(t, "", "replay", "--agent-log", path)
+	if _, without, _ := call(t, "", "replay", path); with != without || !strings.Contains(with, "hash=") {
 		t.Errorf("with the log: %s\nwithout: %s", with, without)
 	}
 }
@@ -373,21 +373,21 @@ func TestAgentLogKeepsTheHash(t *testing.T) {
 func TestFmt(t *testing.T) {
 	untidy := strings.Replace(good, "nodes n1 n2", "nodes   n1  n2", 1)
 	path := file(t, untidy)
-	if code, out, _ := call(untidy, "fmt"); code != 0 || out != good {
+	if code, out, _ := call(t, untidy, "fmt"); code != 0 || out != good {
 		t.Errorf("status %d, found:\n%s", code, out)
 	}
-	if code, out, _ := call("", "fmt", "--check", path); code != 1 || out != filepath.ToSlash(path)+"\n" {
+	if code, out, _ := call(t, "", "fmt", "--check", path); code != 1 || out != filepath.ToSlash(path)+"\n" {
 		t.Errorf("--check: status %d, found %q", code, out)
 	}
-	_, out, _ := call("", "fmt", "-d", path)
+	_, out, _ := call(t, "", "fmt", "-d", path)
 	contains(t, "diff", out, "\n-nodes   n1  n2\n", "\n+nodes n1 n2\n", "\n external ext\n")
-	if code, out, errs := call("", "fmt", "-w", path); code != 0 || out+errs != "" {
+	if code, out, errs := call(t, "", "fmt", "-w", path); code != 0 || out+errs != "" {
 		t.Errorf("-w: status %d, found %q", code, out+errs)
 	}
 	if data, err := os.ReadFile(path); err != nil || string(data) != good {
 		t.Errorf("the file is now %v\n%s", err, data)
 	}
-	if code, out, _ := call("", "fmt", "--check", path); code != 0 || out != "" {
+	if code, out, _ := call(t, "", "fmt", "--check", path); code != 0 || out != "" {
 		t.Errorf("--check after -w: status %d, found %q", code, out)
 	}
 }
@@ -397,7 +397,7 @@ func TestFmt(t *testing.T) {
 func TestRefusedChangeDoesNotEndTheScenario(t *testing.T) {
 	refused := strings.Replace(good, "settle\n",
 		"delete egress nosuch\nsettle\nprobe default/client -> default/web expect drop\n", 1)
-	code, out, errs := call("", "run", file(t, refused))
+	code, out, errs := call(t, "", "run", file(t, refused))
 	if code != 2 {
 		t.Errorf("exit status %d, want 2", code)
 	}
@@ -423,7 +423,7 @@ func needOVS(t *testing.T) {
 // what follows differs: first what is on a node, and without a settle what a probe experiences.
 func TestDiff(t *testing.T) {
 	needOVS(t)
-	code, out, errs := call("", "diff", file(t, good))
+	code, out, errs := call(t, "", "diff", file(t, good))
 	if code != 0 || !strings.Contains(out, "no difference between sim and ovsdummy") {
 		t.Errorf("exit status %d\n%s%s", code, out, errs)
 	}
@@ -438,13 +438,13 @@ func TestDiff(t *testing.T) {
 				":9 differs: probe default/client -> node/n2 expect ok", "verdict    drop", "ok", "on sim:",
 				"on ovsdummy:"}},
 	} {
-		code, out, errs := call("", "diff", file(t, strings.Replace(good, "settle\n", c.change, 1)))
+		code, out, errs := call(t, "", "diff", file(t, strings.Replace(good, "settle\n", c.change, 1)))
 		if code != 1 {
 			t.Errorf("exit status %d, want 1\n%s%s", code, out, errs)
 		}
 		contains(t, "the output", out, c.want...)
 	}
-	if code, _, errs := call("", "diff", "--backend", "sim", file(t, good)); code != 2 ||
+	if code, _, errs := call(t, "", "diff", "--backend", "sim", file(t, good)); code != 2 ||
 		!strings.Contains(errs, "ovsdummy") {
 		t.Errorf("--backend sim: exit status %d\n%s", code, errs)
 	}
@@ -456,16 +456,16 @@ func TestManifestBesideTheScenario(t *testing.T) {
 	scenario := strings.Replace(name, "apply web.yaml", "apply ../deploy/web.yaml", 1)
 	d := dir(t, map[string]string{"tests/a.scenario": scenario, "deploy/web.yaml": manifest})
 	path := filepath.Join(d, "tests", "a.scenario")
-	if code, out, errs := call("", "run", path); code != 0 {
+	if code, out, errs := call(t, "", "run", path); code != 0 {
 		t.Errorf("status %d\n%s%s", code, out, errs)
 	}
-	if code, out, errs := call("", "fmt", path); code != 0 || out != scenario {
+	if code, out, errs := call(t, "", "fmt", path); code != 0 || out != scenario {
 		t.Errorf("fmt: status %d, found\n%s%s\nwant\n%s", code, out, errs, scenario)
 	}
 	if err := os.Remove(filepath.Join(d, "deploy", "web.yaml")); err != nil {
 		t.Fatal(err)
 	}
-	code, _, errs := call("", "run", path)
+	code, _, errs := call(t, "", "run", path)
 	if code != 2 || !strings.Contains(errs, `a.scenario:6: apply: unknown file "../deploy/web.yaml"`) {
 		t.Errorf("status %d, stderr %q", code, errs)
 	}
@@ -475,12 +475,12 @@ func TestManifestBesideTheScenario(t *testing.T) {
 func TestPodsThatDoNotStart(t *testing.T) {
 	text := "option podCIDRSize=29\nnodes n1\nfor I in 1..8 {\n  pod default/p${I} node=n1\n}\nsettle\n"
 	path := file(t, text)
-	_, out, _ := call("", "run", path)
+	_, out, _ := call(t, "", "run", path)
 	contains(t, "run", out, "settle\n  Pod default/p6 has no address yet: ",
 		"no IP addresses available in range set: 10.10.1.0/29", "The same is true of 2 other Pods.", "PASS")
-	_, out, _ = call("", "get", path, "events")
+	_, out, _ = call(t, "", "get", path, "events")
 	contains(t, "get events", out, "Warning", "FailedCreatePodSandBox", "pod/default/p8", "no IP addresses available")
-	code, out, _ := call("", "try", path)
+	code, out, _ := call(t, "", "try", path)
 	contains(t, "try", out, "Pod default/p6 has no address yet")
 	if code != 1 {
 		t.Errorf("try: status %d, want 1: there are Pods that do not run", code)
@@ -489,7 +489,7 @@ func TestPodsThatDoNotStart(t *testing.T) {
 
 func TestReportThatCannotBeWritten(t *testing.T) {
 	for _, flag := range []string{"--report", "--junit"} {
-		code, out, errs := call("", "run", flag, filepath.Join(t.TempDir(), "no", "file"), file(t, good))
+		code, out, errs := call(t, "", "run", flag, filepath.Join(t.TempDir(), "no", "file"), file(t, good))
 		contains(t, "errors", errs, flag+": open ", "no such file or directory")
 		if code != 2 || out != "" {
 			t.Errorf("%s: status %d and %q, want 2 before anything ran", flag, code, out)

@@ -17,7 +17,7 @@ func TestFuzz(t *testing.T) {
 	d := t.TempDir()
 	lines := filepath.Join(d, "r.jsonl")
 	corpus := filepath.Join(d, "corpus.txt")
-	code, out, errs := call("", "fuzz", "--seeds", "1..3", "--steps", "40", "--jobs", "1", "--json", lines, "--corpus",
+	code, out, errs := call(t, "", "fuzz", "--seeds", "1..3", "--steps", "40", "--jobs", "1", "--json", lines, "--corpus",
 		corpus)
 	if code != 0 {
 		t.Fatalf("exit status %d\n%s%s", code, out, errs)
@@ -26,7 +26,7 @@ func TestFuzz(t *testing.T) {
 	if data, err := os.ReadFile(corpus); err != nil || !strings.HasPrefix(string(data), "1 --steps 40  # ") {
 		t.Errorf("corpus: %v\n%s", err, data)
 	}
-	code, out, _ = call("", "fuzz", "merge", lines, lines)
+	code, out, _ = call(t, "", "fuzz", "merge", lines, lines)
 	if code != 0 {
 		t.Errorf("merge: exit status %d", code)
 	}
@@ -57,7 +57,7 @@ func TestFuzzMistakes(t *testing.T) {
 		{[]string{"replay", "--seed", "1", "--trace", "a ->"}, "trace"},
 		{[]string{"shrink"}, "--seed N"},
 	} {
-		code, out, errs := call("", tc.args...)
+		code, out, errs := call(t, "", tc.args...)
 		if code != 2 || !strings.Contains(errs, tc.want) {
 			t.Errorf("%v: exit status %d, want 2 and %q\n%s%s", tc.args, code, tc.want, out, errs)
 		}
@@ -68,16 +68,16 @@ func TestFuzzMistakes(t *testing.T) {
 func TestReplay(t *testing.T) {
 	slow.Test(t)
 	small := []string{"replay", "--seed", "3", "--steps", "40"}
-	code, first, errs := call("", small...)
+	code, first, errs := call(t, "", small...)
 	if code != 0 {
 		t.Fatalf("exit status %d\n%s%s", code, first, errs)
 	}
 	want := hashText.FindString(first)
-	if _, again, _ := call("", small...); want == "" || hashText.FindString(again) != want {
+	if _, again, _ := call(t, "", small...); want == "" || hashText.FindString(again) != want {
 		t.Errorf("two runs: %s and %s", want, again)
 	}
-	_, text, _ := call("", append(small, "--print")...)
-	if _, out, _ := call("", "replay", file(t, text)); !strings.Contains(out, "seed=3") {
+	_, text, _ := call(t, "", append(small, "--print")...)
+	if _, out, _ := call(t, "", "replay", file(t, text)); !strings.Contains(out, "seed=3") {
 		t.Errorf("the file does not run with its seed:\n%s", out)
 	}
 }
@@ -85,7 +85,7 @@ func TestReplay(t *testing.T) {
 // A run can be stopped after any step, to look there.
 func TestReplayStep(t *testing.T) {
 	path := file(t, good)
-	code, out, errs := call("", "replay", path, "--step", "4", "--dump", "n1 store", "--trace",
+	code, out, errs := call(t, "", "replay", path, "--step", "4", "--dump", "n1 store", "--trace",
 		"default/client -> default/web")
 	if code != 0 {
 		t.Fatalf("exit status %d\n%s%s", code, out, errs)
@@ -94,7 +94,7 @@ func TestReplayStep(t *testing.T) {
 	if strings.Contains(out, "svc/default/web") {
 		t.Errorf("it did not stop:\n%s", out)
 	}
-	_, out, _ = call("", "replay", path, "--step", "4")
+	_, out, _ = call(t, "", "replay", path, "--step", "4")
 	contains(t, "the result", out, "steps=4")
 }
 
@@ -102,7 +102,7 @@ func TestReplayStep(t *testing.T) {
 func TestShrink(t *testing.T) {
 	slow.Test(t)
 	small := filepath.Join(t.TempDir(), "small.scenario")
-	code, out, errs := call("", "shrink", file(t, unmet), "-o", small)
+	code, out, errs := call(t, "", "shrink", file(t, unmet), "-o", small)
 	if code != 0 {
 		t.Fatalf("exit status %d\n%s%s", code, out, errs)
 	}
@@ -114,10 +114,10 @@ func TestShrink(t *testing.T) {
 	if strings.Contains(string(data), "10.96.0.99") {
 		t.Errorf("what comes after the failure is still there:\n%s", data)
 	}
-	if code, _, _ := call("", "run", small); code != 1 {
+	if code, _, _ := call(t, "", "run", small); code != 1 {
 		t.Errorf("the small file: exit status %d, want 1", code)
 	}
-	if code, _, errs := call("", "shrink", file(t, good)); code != 1 || !strings.Contains(errs, "nothing fails") {
+	if code, _, errs := call(t, "", "shrink", file(t, good)); code != 1 || !strings.Contains(errs, "nothing fails") {
 		t.Errorf("a file that passes: exit status %d: %s", code, errs)
 	}
 }

@@ -33,7 +33,7 @@ func records(t *testing.T, out string) (list []record) {
 // A file that cannot be read has a record that says why, as a consumer of --json does not see the standard error.
 func TestJSONOfABrokenFile(t *testing.T) {
 	d := dir(t, map[string]string{"a.scenario": broken, "b.scenario": good, "c.scenario": "# nothing\n"})
-	code, out, errs := call("", "run", "--json", d)
+	code, out, errs := call(t, "", "run", "--json", d)
 	if code != 2 || !strings.Contains(errs, "a.scenario:2: ") {
 		t.Errorf("status %d, stderr %q", code, errs)
 	}
@@ -51,7 +51,7 @@ func TestJSONOfABrokenFile(t *testing.T) {
 	if err := os.Symlink("nowhere", gone); err != nil {
 		t.Fatal(err)
 	}
-	_, out, _ = call("", "run", "--json", d)
+	_, out, _ = call(t, "", "run", "--json", d)
 	if list = records(t, out); list[len(list)-1].Kind != "broken" || list[len(list)-1].Errors[0].Line != 0 {
 		t.Errorf("of a link to nowhere: %+v", list[len(list)-1])
 	}
@@ -62,7 +62,7 @@ func TestJSONOfABrokenFile(t *testing.T) {
 func TestJSONOfAStepThatCannotBeDone(t *testing.T) {
 	path := file(t,
 		"nodes n1\npod default/a node=n1\ndelete egress nosuch\nsettle\nprobe default/a -> svc/default/x expect ok\nsettle\n")
-	code, out, errs := call("", "run", "--json", path)
+	code, out, errs := call(t, "", "run", "--json", path)
 	if code != 2 || !strings.Contains(errs, `x.scenario:5: probe `) {
 		t.Errorf("status %d, stderr %q", code, errs)
 	}
@@ -76,7 +76,7 @@ func TestJSONOfAStepThatCannotBeDone(t *testing.T) {
 		end.Errors[0].Line != 3 || end.Errors[1].Line != 5 || !strings.Contains(end.Errors[1].Text, `"x" not found`) {
 		t.Errorf("the end is %+v", end)
 	}
-	if _, out, _ = call("", "run", path); strings.Contains(out, ":5 ") {
+	if _, out, _ = call(t, "", "run", path); strings.Contains(out, ":5 ") {
 		t.Errorf("as text:\n%s", out)
 	}
 }

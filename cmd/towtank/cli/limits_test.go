@@ -120,6 +120,6 @@ func TestLimits(t *testing.T) {
 	} {
 		t.Run(input, func(t *testing.T) { expectTry(t, input, 2, want...) })
 	}
-	_, out, errs := call("", "try", "rules.scenario")
+	_, out, errs := call(t, "", "try", "rules.scenario")
 	contains(t, "a scenario", out+errs, "spec.egress: found 20001 rules, allowed: at most 20000")
 }

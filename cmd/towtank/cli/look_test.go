@@ -12,7 +12,7 @@ func TestTraceOfADelivery(t *testing.T) {
 		{"default/client", "svc/default/web:80/tcp"}, {"default/client", "->", "svc/default/web"},
 		{"default/client -> svc/default/web"},
 	} {
-		code, out, errs := call("", append([]string{"trace", file(t, good)}, args...)...)
+		code, out, errs := call(t, "", append([]string{"trace", file(t, good)}, args...)...)
 		if code != 0 || errs != "" {
 			t.Errorf("%q: status %d, stderr %q", args, code, errs)
 		}
@@ -25,7 +25,7 @@ func TestTraceOfADelivery(t *testing.T) {
 }
 
 func TestTraceOfADropSaysWhere(t *testing.T) {
-	code, out, _ := call("", "trace", file(t, good), "default/client", "10.96.0.99:80")
+	code, out, _ := call(t, "", "trace", file(t, good), "default/client", "10.96.0.99:80")
 	if code != 0 {
 		t.Errorf("status %d", code)
 	}
@@ -40,8 +40,8 @@ func TestTraceOfADropSaysWhere(t *testing.T) {
 
 func TestTraceBeforeALine(t *testing.T) {
 	path := file(t, good)
-	_, before, _ := call("", "trace", "--line", "5", path, "default/client", "10.96.0.2:80")
-	_, after, _ := call("", "trace", "--line", "7", path, "default/client", "10.96.0.2:80")
+	_, before, _ := call(t, "", "trace", "--line", "5", path, "default/client", "10.96.0.2:80")
+	_, after, _ := call(t, "", "trace", "--line", "7", path, "default/client", "10.96.0.2:80")
 	if strings.Contains(before, "verdict: ok") || !strings.Contains(after, "verdict: ok") {
 		t.Errorf("before the Service:\n%safter it:\n%s", before, after)
 	}
@@ -52,7 +52,7 @@ func TestTraceTellsWhatFailedBefore(t *testing.T) {
 	want := path +
 		":8 FAIL probe default/client -> svc/default/web expect ok backend=default/client\ntowtank run --seed 3 " +
 		path + " says why\n"
-	code, out, errs := call("", "trace", "--seed", "3", path, "default/client", "svc/default/web")
+	code, out, errs := call(t, "", "trace", "--seed", "3", path, "default/client", "svc/default/web")
 	if code != 0 || errs != want || !strings.Contains(out, "verdict: ok") {
 		t.Errorf("status %d, stderr %q, stdout:\n%s", code, errs, out)
 	}
@@ -76,7 +76,7 @@ func TestLookAfterARefusedChange(t *testing.T) {
 		{"table=33, ", []string{"dump", path, "n1", "switch"}},
 		{`"result":"info"`, []string{"trace", "--json", path, "default/client", "svc/default/web"}},
 	} {
-		code, out, errs := call("", c.args...)
+		code, out, errs := call(t, "", c.args...)
 		if code != 2 || errs != told {
 			t.Errorf("%v: status %d, stderr %q, want %q", c.args, code, errs, told)
 		}
@@ -87,11 +87,11 @@ func TestLookAfterARefusedChange(t *testing.T) {
 // A file that ends at a wrong line can be looked at before that.
 func TestLookAtAFileThatEndsEarly(t *testing.T) {
 	path := file(t, "nodes n1\npod default/a node=n1\nsettle\nprobe default/b -> default/a\nsettle\n")
-	if code, _, errs := call("", "get", path, "pods"); code != 2 || !strings.Contains(errs, path+":4: ") ||
+	if code, _, errs := call(t, "", "get", path, "pods"); code != 2 || !strings.Contains(errs, path+":4: ") ||
 		!strings.Contains(errs, "with --line 3 you see what is there before it") {
 		t.Errorf("status %d, stderr %q", code, errs)
 	}
-	if code, out, _ := call("", "get", "--line", "3", path, "pods"); code != 0 || !strings.Contains(out, "Running") {
+	if code, out, _ := call(t, "", "get", "--line", "3", path, "pods"); code != 0 || !strings.Contains(out, "Running") {
 		t.Errorf("--line 3: status %d\n%s", code, out)
 	}
 }
@@ -123,7 +123,7 @@ func TestLookNamesTheArgument(t *testing.T) {
 		{[]string{"trace", "--line", "0", path, "default/client", "ext"}, "--line: found 0, allowed: 1 and more"},
 		{[]string{"dump", "--line", "-3", path, "n1"}, "--line: found -3, allowed: 1 and more"},
 	} {
-		if code, out, errs := call("", c.args...); code != 2 || out != "" || errs != c.want+"\n" {
+		if code, out, errs := call(t, "", c.args...); code != 2 || out != "" || errs != c.want+"\n" {
 			t.Errorf("%v: status %d, stderr %q, want %q", c.args, code, errs, c.want)
 		}
 	}
@@ -131,8 +131,8 @@ func TestLookNamesTheArgument(t *testing.T) {
 
 func TestDump(t *testing.T) {
 	path := file(t, good)
-	_, all, _ := call("", "dump", path, "n1")
-	_, sw, _ := call("", "dump", path, "n1", "switch")
+	_, all, _ := call(t, "", "dump", path, "n1")
+	_, sw, _ := call(t, "", "dump", path, "n1", "switch")
 	contains(t, "dump", all, "# n1: store", "\nService default/web")
 	contains(t, "dump switch", sw, "table=33, ", "actions=")
 	if strings.Contains(sw, "# n1: host") {
@@ -158,13 +158,13 @@ func TestGet(t *testing.T) {
 		{[]string{"svc/10.96.0.2:80/tcp", "--on", "n1"},
 			[]string{"Service default/web\n", "✓ TCP 10.10.2.2:8080 on n2\n", "  on node flow "}},
 	} {
-		code, out, errs := call("", append([]string{"get", path}, c.args...)...)
+		code, out, errs := call(t, "", append([]string{"get", path}, c.args...)...)
 		if code != 0 || errs != "" {
 			t.Errorf("get %v: status %d, stderr %q", c.args, code, errs)
 		}
 		contains(t, fmt.Sprint("get ", c.args), out, c.want...)
 	}
-	code, _, errs := call("", "get", path, "svc", "default/wed")
+	code, _, errs := call(t, "", "get", path, "svc", "default/wed")
 	if code != 2 || !strings.Contains(errs, `did you mean "default/web"?`) {
 		t.Errorf("status %d, stderr %q", code, errs)
 	}
@@ -173,10 +173,10 @@ func TestGet(t *testing.T) {
 // The words of get may stand as kubectl has them.
 func TestGetAsKubectl(t *testing.T) {
 	path := file(t, good)
-	_, want, _ := call("", "get", path, "pods", "default/web")
+	_, want, _ := call(t, "", "get", path, "pods", "default/web")
 	contains(t, "get", want, "default", "web")
 	for _, args := range [][]string{{"pods", "default/web", path}, {"pod/default/web", path}, {path, "po/web"}} {
-		if code, out, errs := call("", append([]string{"get"}, args...)...); code != 0 || out != want {
+		if code, out, errs := call(t, "", append([]string{"get"}, args...)...); code != 0 || out != want {
 			t.Errorf("get %s: status %d, %s%s, want\n%s", args, code, out, errs, want)
 		}
 	}

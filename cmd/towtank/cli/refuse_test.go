@@ -43,7 +43,7 @@ func TestRefused(t *testing.T) {
 		{[]string{"replay", at("seed.scenario")}, `seed.scenario:1: seed: found "99999999999999999999999"`},
 		{[]string{"replay", at("x.scenario"), "--dump", "n1 frob"}, `--dump: `},
 	} {
-		code, out, errs := call("", c.args...)
+		code, out, errs := call(t, "", c.args...)
 		if code != 2 || out != "" {
 			t.Errorf("%v: exit status %d, want 2\n%s", c.args, code, out)
 		}
@@ -57,7 +57,7 @@ func TestRefused(t *testing.T) {
 // The last seed there is ends a campaign.
 func TestFuzzEndsAtTheLastSeed(t *testing.T) {
 	slow.Test(t)
-	code, out, errs := call("", "fuzz", "--steps", "30", "--nodes", "1", "--seeds",
+	code, out, errs := call(t, "", "fuzz", "--steps", "30", "--nodes", "1", "--seeds",
 		"18446744073709551615..18446744073709551615")
 	if code != 0 {
 		t.Errorf("exit status %d\n%s%s", code, out, errs)

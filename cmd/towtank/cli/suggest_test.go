@@ -25,7 +25,7 @@ func TestSuggestFitsTheRealCluster(t *testing.T) {
 		{shop + daemon("node-local-dns", ""), 0, "cidr: 169.254.20.10/32", "10.96.0.10"},
 		{shop + daemon("cilium", ""), 0, "port: 6443", "ipBlock"},
 	} {
-		code, out, errs := call(c.input, "suggest", "-", "--expect", needs)
+		code, out, errs := call(t, c.input, "suggest", "-", "--expect", needs)
 		if code != c.code || !strings.Contains(out+unwrapped(errs), c.want) || strings.Contains(out, c.not) {
 			t.Errorf("status %d, want %d with %q and without %q:\n%s%s", code, c.code, c.want, c.not, out, errs)
 		}

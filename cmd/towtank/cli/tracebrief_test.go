@@ -20,8 +20,8 @@ func TestBriefTraceBetweenWorkloads(t *testing.T) {
 {apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: closed, namespace: shop},
   spec: {podSelector: {}}}
 `
-	_, full, _ := call(manifests, "trace", "-", "shop/web", "shop/db:5432")
-	code, brief, errs := call(manifests, "trace", "--brief", "-", "shop/web", "shop/db:5432")
+	_, full, _ := call(t, manifests, "trace", "-", "shop/web", "shop/db:5432")
+	code, brief, errs := call(t, manifests, "trace", "--brief", "-", "shop/web", "shop/db:5432")
 	if code != 0 || !strings.Contains(brief, "✗ dropped in") || !strings.Contains(brief, "Policy shop/closed") ||
 		4*strings.Count(brief, "\n") > strings.Count(full, "\n") {
 		t.Errorf("status %d: %s%s\nwithout --brief:\n%s", code, errs, brief, full)
@@ -41,7 +41,7 @@ node-down n2
 	if err := os.WriteFile(file, []byte(scenario), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	_, brief, errs := call("", "trace", "--brief", file, "default/a", "default/b")
+	_, brief, errs := call(t, "", "trace", "--brief", file, "default/a", "default/b")
 	if !strings.Contains(brief, "✗ dropped in n1 -> n2") || strings.Contains(brief, "n3") {
 		t.Errorf("found:\n%s%s", errs, brief)
 	}

@@ -286,7 +286,7 @@ func TestTryTellsTheTruth(t *testing.T) {
 	slow.Test(t)
 	for i, c := range truths {
 		t.Run(c.name, func(t *testing.T) {
-			code, out, errs := call(c.input, "try", "--seed", fmt.Sprint(i), "-")
+			code, out, errs := call(t, c.input, "try", "--seed", fmt.Sprint(i), "-")
 			if code != c.code || !regexp.MustCompile(c.want).MatchString(unwrapped(out)+errs) ||
 				strings.Contains(out+errs, "\x1b") {
 				t.Fatalf("status %d, want %d and %s:\n%s%s", code, c.code, c.want, out, errs)
@@ -297,8 +297,8 @@ func TestTryTellsTheTruth(t *testing.T) {
 				}
 			}
 			// A scenario of the same has the same cluster, in which the probes fare as the table says.
-			if _, scenario, _ := call(c.input, "try", "--scenario", "-"); code != 2 {
-				if code, out, errs := call(scenario, "get", "-", "pods"); code != 0 || errs != "" {
+			if _, scenario, _ := call(t, c.input, "try", "--scenario", "-"); code != 2 {
+				if code, out, errs := call(t, scenario, "get", "-", "pods"); code != 0 || errs != "" {
 					t.Errorf("status %d of\n%s\n%s%s", code, scenario, out, errs)
 				}
 			}
@@ -308,7 +308,7 @@ func TestTryTellsTheTruth(t *testing.T) {
 
 // The agent's Pod declares ports that Pods may not send to.
 func TestTryOfTowtankItself(t *testing.T) {
-	if code, out, errs := call(api, "try", "-", "../../../deploy/towtank.yaml"); code != 0 {
+	if code, out, errs := call(t, api, "try", "-", "../../../deploy/towtank.yaml"); code != 0 {
 		t.Errorf("status %d, %s%s", code, out, errs)
 	}
 }
@@ -341,7 +341,7 @@ func TestTryOfDirectories(t *testing.T) {
 		{"kustomized", 0, []string{"Service default/prod-api:80/tcp   ✓                    -\ndefault/prod-api-0"}},
 		{"remote", 2, []string{"nothing is fetched here", "kubectl kustomize remote | towtank try -"}},
 	} {
-		code, out, errs := call("", "try", c.path)
+		code, out, errs := call(t, "", "try", c.path)
 		if contains(t, c.path, unwrapped(out)+errs, c.want...); code != c.code {
 			t.Errorf("%s: status %d, %s", c.path, code, errs)
 		}
@@ -350,7 +350,7 @@ func TestTryOfDirectories(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Setenv("PATH", filepath.Join(root, "bin"))
-	_, out, errs := call("", "try", "plain/chart")
+	_, out, errs := call(t, "", "try", "plain/chart")
 	contains(t, "with helm", out+errs, "Service default/db:80/tcp   ✗")
 }
 
@@ -411,7 +411,7 @@ func TestTryAgainst(t *testing.T) {
 			before + object("HTTPRoute", "r", "spec: {rules: [{backendRefs: [{name: api, port: 81}]}]}"), 1,
 			`^LOST +ext -> HTTPRoute default/r(?s).*Cause: HTTPRoute default/r: spec.rules\[0\].backendRefs\[0\].port`},
 	} {
-		code, out, errs := call(c.after, "try", "-", "--against", write(t, "old.yaml", c.before))
+		code, out, errs := call(t, c.after, "try", "-", "--against", write(t, "old.yaml", c.before))
 		if code != c.code || !regexp.MustCompile(c.want).MatchString(out) {
 			t.Errorf("%s: status %d, want %d and %s:\n%s%s", c.name, code, c.code, c.want, out, errs)
 		}
@@ -421,7 +421,7 @@ func TestTryAgainst(t *testing.T) {
 func TestTryOptions(t *testing.T) {
 	broken := api + strings.Replace(service("db", ""), "name: db", "name: db, namespace: data", 1)
 	page := filepath.Join(t.TempDir(), "page.html")
-	code, out, errs := call(broken, "try", "--json", "--report", page, "-")
+	code, out, errs := call(t, broken, "try", "--json", "--report", page, "-")
 	var table struct {
 		OK      bool
 		Reasons []string
@@ -442,7 +442,7 @@ func TestTryOptions(t *testing.T) {
 	if contains(t, "the page", string(html), "svc/data/db:80/tcp", "matches no Pod"); err != nil {
 		t.Error(err)
 	}
-	code, out, errs = call(broken, "try", "-n", "shop", "-")
+	code, out, errs = call(t, broken, "try", "-n", "shop", "-")
 	contains(t, "-n", out, "Service shop/api:80/tcp   ✓", "the Pods and Services of data (not tested)")
 	if code != 0 {
 		t.Errorf("status %d, %s", code, errs)
@@ -451,7 +451,7 @@ func TestTryOptions(t *testing.T) {
 		{"get - svc", "ClusterIP"}, {"trace - default/api-0 svc/default/api", "verdict: ok"}, {"dump - n1 switch",
 			"table=33"},
 	} {
-		code, out, errs := call(api, strings.Fields(c.args)...)
+		code, out, errs := call(t, api, strings.Fields(c.args)...)
 		if contains(t, c.args, out, c.want); code != 0 {
 			t.Errorf("%s: status %d, %s", c.args, code, errs)
 		}
@@ -462,6 +462,6 @@ func TestTryOptions(t *testing.T) {
 func TestReplayQuotesItsFile(t *testing.T) {
 	path := write(t, "a b;c.scenario", "nodes n1\npod default/a node=n1\nsettle\nprobe default/a -> node/n1:9 "+
 		"expect ok\n")
-	_, out, _ := call("", "run", path)
+	_, out, _ := call(t, "", "run", path)
 	contains(t, "stdout", out, "--seed 1 '"+path+"'")
 }

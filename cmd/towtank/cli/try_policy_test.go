@@ -59,7 +59,7 @@ func cellsOf(out, row string) (cells string) {
 }
 
 func TestTryShowsWhatPoliciesBlock(t *testing.T) {
-	code, out, errs := call(twoTiers+fromWeb(8080), "try", "-")
+	code, out, errs := call(t, twoTiers+fromWeb(8080), "try", "-")
 	if code != 0 || errs != "" || strings.Contains(out, "Warnings") || strings.Contains(out, "Left out") {
 		t.Errorf("status %d: %s%s", code, out, errs)
 	}
@@ -79,8 +79,8 @@ func TestTryShowsWhatPoliciesBlock(t *testing.T) {
 	office := policyOf("job", "egress: [{ports: [{port: 443}]}]") +
 		strings.Replace(policyOf("db", "ingress: [{from: [{ipBlock: {cidr: 198.51.100.0/24}}]}]"), "name: db",
 			"name: o", 1)
-	_, scenario, _ := call(twoTiers+fromWeb(8080)+office, "try", "--scenario", "-")
-	if code, out, errs := call("", "run", write(t, "tried.scenario", scenario)); code != 0 {
+	_, scenario, _ := call(t, twoTiers+fromWeb(8080)+office, "try", "--scenario", "-")
+	if code, out, errs := call(t, "", "run", write(t, "tried.scenario", scenario)); code != 0 {
 		t.Errorf("the table as a scenario: status %d: %s%s", code, out, errs)
 	}
 }
@@ -99,7 +99,7 @@ func TestAgainstShowsWhatAPolicyCutsOff(t *testing.T) {
 			"LOST      Deployment default/web -> Pods of Deployment default/db on 9090/tcp: was ✓, is blocked"},
 		{fromWeb(8080), "", 0, "Cause: NetworkPolicy default/db is gone."},
 	} {
-		code, out, errs := call(twoTiers+c.after, "try", "-", "--against", write(t, "old.yaml", twoTiers+c.before))
+		code, out, errs := call(t, twoTiers+c.after, "try", "-", "--against", write(t, "old.yaml", twoTiers+c.before))
 		if code != c.code || !strings.Contains(out, c.want) {
 			t.Errorf("status %d, want %d and %q:\n%s%s", code, c.code, c.want, out, errs)
 		}
@@ -161,7 +161,7 @@ func TestTraceDoubtsWhatTryDoubts(t *testing.T) {
 		"---\n{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: a}}\n": "CiliumNetworkPolicy",
 		policyOf("db", "ingress: [{from: [{ipBlock: {cidr: 10.0.0.0/8}}]}]"):                "made up the addresses",
 	} {
-		code, out, errs := call(twoTiers+policy, "trace", "-", "default/web-0", "svc/default/db")
+		code, out, errs := call(t, twoTiers+policy, "trace", "-", "default/web-0", "svc/default/db")
 		if contains(t, "stdout", strings.Join(strings.Fields(out), " "), "verdict: unknown", why); code != 1 {
 			t.Errorf("status %d: %s%s", code, out, errs)
 		}
@@ -171,14 +171,14 @@ func TestTraceDoubtsWhatTryDoubts(t *testing.T) {
 func TestTryRefusesWhatHasNothingToTry(t *testing.T) {
 	const release = "{apiVersion: helm.toolkit.fluxcd.io/v2, kind: HelmRelease, metadata: {name: site}, spec: {}}"
 	for _, args := range [][]string{{"try", "-"}, {"try", "-", "--against", write(t, "old.yaml", release)}} {
-		if code, out, errs := call(release, args...); code != 2 || out != "" || !strings.Contains(errs, "HelmRelease") {
+		if code, out, errs := call(t, release, args...); code != 2 || out != "" || !strings.Contains(errs, "HelmRelease") {
 			t.Errorf("%v: status %d: %s%s", args, code, out, errs)
 		}
 	}
 }
 
 func TestTryWritesAndChecksExpectations(t *testing.T) {
-	code, text, errs := call(twoTiers+fromWeb(8080), "try", "-", "--format", "expect")
+	code, text, errs := call(t, twoTiers+fromWeb(8080), "try", "-", "--format", "expect")
 	contains(t, "the file", text+errs, "\nallow  default/web -> default/db:8080\n", "\ndeny   * -> *\n")
 	file, open := write(t, "needs.txt", text), write(t, "open.yaml", twoTiers)
 	for _, c := range []struct {
@@ -196,7 +196,7 @@ func TestTryWritesAndChecksExpectations(t *testing.T) {
 		{twoTiers, []string{"--expect", write(t, "empty.txt", "# nothing\n")}, 2, "found no expectation"},
 		{twoTiers, []string{"--format", "html"}, 2, "allowed: text, json, markdown"},
 	} {
-		got, out, errs := call(c.input, append([]string{"try", "-"}, c.args...)...)
+		got, out, errs := call(t, c.input, append([]string{"try", "-"}, c.args...)...)
 		if code != 0 || got != c.code || !strings.Contains(unwrapped(out)+errs, c.want) {
 			t.Errorf("%v: status %d, want %d and %q:\n%s%s", c.args, got, c.code, c.want, out, errs)
 		}

@@ -27,7 +27,7 @@ spec:
 `
 
 func TestTryTellsWhoReachesWhomAndWhyNot(t *testing.T) {
-	code, out, errs := call(manifests, "try", "-")
+	code, out, errs := call(t, manifests, "try", "-")
 	if code != 1 || errs != "" {
 		t.Errorf("status %d, stderr %q", code, errs)
 	}
@@ -37,19 +37,19 @@ func TestTryTellsWhoReachesWhomAndWhyNot(t *testing.T) {
 		"(1) Service default/web has no ready endpoint: selector app=web matches no Pod; default/shop-0 has app=shop.\n")
 
 	whole := strings.Replace(manifests, "{app: web}", "{app: shop}", 1)
-	if code, out, errs := call(whole, "try", "-"); code != 0 || strings.Contains(out, "✗") {
+	if code, out, errs := call(t, whole, "try", "-"); code != 0 || strings.Contains(out, "✗") {
 		t.Errorf("status %d, %s%s", code, out, errs)
 	}
-	code, out, _ = call(manifests, "try", "--scenario", "-")
+	code, out, _ = call(t, manifests, "try", "--scenario", "-")
 	contains(t, "stdout", out, "nodes n1 n2 n3\n", "\nprobe default/shop-0 -> svc/default/shop:80/tcp expect ok\n",
 		"\nprobe default/shop-0 -> svc/default/web:80/tcp expect reject # Service default/web has no ready endpoint: ")
-	if ran, told, errs := call("", "run", file(t, out)); code != 0 || ran != 0 {
+	if ran, told, errs := call(t, "", "run", file(t, out)); code != 0 || ran != 0 {
 		t.Errorf("status %d, and of its run %d:\n%s%s", code, ran, told, errs)
 	}
-	if code, _, errs := call("kind: [", "try", "-"); code != 2 || !strings.HasPrefix(errs, "stdin:1: not YAML: ") {
+	if code, _, errs := call(t, "kind: [", "try", "-"); code != 2 || !strings.HasPrefix(errs, "stdin:1: not YAML: ") {
 		t.Errorf("status %d, %s", code, errs)
 	}
-	if code, _, errs := call(strings.Replace(manifests, "port: 80,", "port: 80000,", 1), "try", "-"); code != 2 ||
+	if code, _, errs := call(t, strings.Replace(manifests, "port: 80,", "port: 80000,", 1), "try", "-"); code != 2 ||
 		!strings.Contains(errs, "80000") {
 		t.Errorf("status %d, %s", code, errs)
 	}
@@ -59,7 +59,7 @@ func TestTryTellsWhoReachesWhomAndWhyNot(t *testing.T) {
 func TestTryIPv6(t *testing.T) {
 	for _, families := range []string{"ipFamilies: [IPv6]", "ipFamilyPolicy: RequireDualStack"} {
 		yaml := strings.Replace(manifests, "{selector: {app: web}", "{"+families+", selector: {app: shop}", 1)
-		if code, out, errs := call(yaml, "try", "-"); code != 0 || !strings.Contains(out, "fd00:96::") {
+		if code, out, errs := call(t, yaml, "try", "-"); code != 0 || !strings.Contains(out, "fd00:96::") {
 			t.Errorf("%s: status %d, %s%s", families, code, out, errs)
 		}
 	}
@@ -68,7 +68,7 @@ func TestTryIPv6(t *testing.T) {
 // tried returns the tables and the reasons of manifests.
 func tried(t *testing.T, yaml string) string {
 	t.Helper()
-	code, out, errs := call(yaml, "try", "-")
+	code, out, errs := call(t, yaml, "try", "-")
 	if code == 2 {
 		t.Errorf("status 2: %s", errs)
 	}
@@ -201,7 +201,7 @@ metadata: {name: k}
 	} {
 		t.Run(c.name, func(t *testing.T) { contains(t, "stdout", tried(t, c.yaml), c.want...) })
 	}
-	code, out, errs := call("", "try", write(t, "a.scenario", "nodes n1\npod default/a node=n1\nsettle\n"))
+	code, out, errs := call(t, "", "try", write(t, "a.scenario", "nodes n1\npod default/a node=n1\nsettle\n"))
 	if code != 0 || !strings.Contains(out, "TO \\ FROM   default/a\n") {
 		t.Errorf("a scenario without a host outside: status %d, %s%s", code, out, errs)
 	}
@@ -279,7 +279,7 @@ spec: {type: LoadBalancer, loadBalancerIP: 172.18.0.200, selector: {app: a}, por
 			"(1) Egress out applies to no Pod: the Namespaces with team=shop have none.\n"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			code, out, errs := call(c.yaml, "try", "-")
+			code, out, errs := call(t, c.yaml, "try", "-")
 			if code != c.code || errs != "" {
 				t.Errorf("status %d, want %d, %s%s", code, c.code, out, errs)
 			}
@@ -316,22 +316,22 @@ func TestTryNamesTheLineOfAMistake(t *testing.T) {
 		},
 	} {
 		path := write(t, "second.yaml", c.text)
-		if code, out, errs := call("", "try", "-f", first, "-f", path); code != 2 || out != "" ||
+		if code, out, errs := call(t, "", "try", "-f", first, "-f", path); code != 2 || out != "" ||
 			!strings.Contains("\n"+errs, "\n"+path+c.want) {
 			t.Errorf("%s\nstatus %d, %s%s\nwant %s", c.text, code, out, errs, c.want)
 		}
 		for _, args := range [][]string{{"run", first}, {"fmt", first}} {
-			if code, _, errs := call("", args...); code != 2 || !strings.Contains(errs, first+": this is a manifest") ||
+			if code, _, errs := call(t, "", args...); code != 2 || !strings.Contains(errs, first+": this is a manifest") ||
 				!strings.Contains(errs, "towtank try ") {
 				t.Errorf("%s: status %d, %s", args, code, errs)
 			}
 		}
 	}
-	if code, _, errs := call("", "try", "-"); code != 2 ||
+	if code, _, errs := call(t, "", "try", "-"); code != 2 ||
 		!strings.HasPrefix(errs, "stdin: found no Kubernetes object") {
 		t.Errorf("nothing: status %d, %s", code, errs)
 	}
-	if code, out, errs := call("", "try", filepath.Dir(first)); code != 0 || !strings.Contains(out, "default/a") {
+	if code, out, errs := call(t, "", "try", filepath.Dir(first)); code != 0 || !strings.Contains(out, "default/a") {
 		t.Errorf("a directory: status %d, %s%s", code, out, errs)
 	}
 }
@@ -349,7 +349,7 @@ func TestTryOfAKustomization(t *testing.T) {
 	if err := os.WriteFile(path, []byte("resources: [web.yaml]\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	code, _, errs := call("", "try", dir)
+	code, _, errs := call(t, "", "try", dir)
 	if code != 2 || !strings.Contains(errs, "kubectl kustomize "+dir+" | towtank try -") {
 		t.Errorf("status %d, %s", code, errs)
 	}

@@ -18,7 +18,7 @@ func TestTryRendersHelmChartsOfAKustomization(t *testing.T) {
 	files["app/kustomization.yaml"], files["app/values.yaml"] = overlay(""), "served: true\n"
 	repository(t, files)
 	expectTry(t, "app --strict", 0, "Service shop/p-api:80", "shop/p-c-blue-c")
-	if _, out, _ := call("", "try", ".", "--json"); strings.Contains(out, "release-name") {
+	if _, out, _ := call(t, "", "try", ".", "--json"); strings.Contains(out, "release-name") {
 		t.Errorf("the chart is also rendered without its values:\n%s", out)
 	}
 	rewrite(t, "app/kustomization.yaml", overlay("valuesInline: {served: false}, valuesMerge: merge"))

@@ -77,7 +77,7 @@ func TestTryFindsCommonMistakes(t *testing.T) {
 	} {
 		for text, want := range map[string]bool{c.wrong: true, c.right: false} {
 			input := strings.ReplaceAll(c.input, "___", text)
-			code, out, errs := call(input, "try", "-", "--format=sarif")
+			code, out, errs := call(t, input, "try", "-", "--format=sarif")
 			if code > 1 || strings.Contains(out, `"check": "`+c.finding+`"`) != want {
 				t.Errorf("status %d, want %s: %v\n%s%s", code, c.finding, want, input, errs)
 			}
@@ -97,6 +97,6 @@ func TestTryComparesWithoutNoise(t *testing.T) {
 }
 
 func TestTraceAcceptsTheNamesOfWorkloads(t *testing.T) {
-	_, out, errs := call(api+deployment("web"), "trace", "-", "web", "default/api:81")
+	_, out, errs := call(t, api+deployment("web"), "trace", "-", "web", "default/api:81")
 	contains(t, "trace", out+errs, "default/web-0 -> default/api-0:81", "backends=default/api-0")
 }

@@ -111,7 +111,7 @@ func (c *fakeCluster) try(t *testing.T, args ...string) (code int, said string) 
 		"contexts: [{name: fake, context: {cluster: c}}]\n", server.URL)
 	t.Setenv("KUBECONFIG", filepath.Join(dir(t, map[string]string{"config": config}), "config"))
 	c.asked = nil
-	code, out, errs := call("", append([]string{"try", "--context", "fake"}, args...)...)
+	code, out, errs := call(t, "", append([]string{"try", "--context", "fake"}, args...)...)
 	return code, unwrapped(out) + errs
 }
 
@@ -186,7 +186,7 @@ func TestTryWithFewRights(t *testing.T) {
 func TestTryNotesADumpWithoutPolicies(t *testing.T) {
 	pods := dumped("api", "", "n1", "") + service("api", "")
 	for input, want := range map[string]bool{pods: true, pods + denyAPI: false, api: false} {
-		_, out, errs := call(input, "try", "-")
+		_, out, errs := call(t, input, "try", "-")
 		if got := strings.Contains(unwrapped(out), "the cluster has no NetworkPolicy"); got != want || errs != "" {
 			t.Errorf("noted: %v, want %v:\n%s%s", got, want, out, errs)
 		}

@@ -22,7 +22,7 @@ func TestTryShowsTheSourceForEachDestination(t *testing.T) {
 		"outside, 198.51.100.128/25, as the node ← api", "outside, other than 198.51.100.0/24, as the node ← api")
 	expectOf(t, to("cidr: 198.51.100.0/24"), "--against "+input, 0, "ADDRESS", "at 198.51.100.128/25")
 	for address, byEgress := range map[string]bool{"198.51.100.1:443": true, "198.51.100.129:443": false} {
-		_, out, errs := call("", "trace", input, "default/api-0", address)
+		_, out, errs := call(t, "", "trace", input, "default/api-0", address)
 		if !strings.Contains(out, "source=") || strings.Contains(out, "source=172.18.0.60") != byEgress {
 			t.Errorf("trace to %s, by the Egress %v:\n%s%s", address, byEgress, out, errs)
 		}

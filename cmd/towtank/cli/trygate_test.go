@@ -24,7 +24,7 @@ func expectEdits(t *testing.T, edits []edit) {
 	for _, e := range edits {
 		t.Run(e.name, func(t *testing.T) {
 			old := write(t, "old.yaml", strings.ReplaceAll(e.input, "___", e.before))
-			code, out, errs := call(strings.ReplaceAll(e.input, "___", e.after), "try", "-", "--strict", "--against",
+			code, out, errs := call(t, strings.ReplaceAll(e.input, "___", e.after), "try", "-", "--strict", "--against",
 				old)
 			text := strings.Join(strings.Fields(out+errs), " ")
 			if code != e.code || !regexp.MustCompile(e.want).MatchString(text) ||
@@ -166,6 +166,37 @@ func TestTrySaysWhereConnectionsLead(t *testing.T) {
 		file := write(t, "e.txt", "ignore "+clients+" -> svc/default/s")
 		expectOf(t, to("green"), "--strict --expect "+file+" --against "+write(t, "old.yaml", to("blue")), code)
 	}
+}
+
+func TestTryEvaluatesTheRulesOfAnIngress(t *testing.T) {
+	ingress := func(spec string) string {
+		return api + deployment("db") + service("db", "") + resource("networking.k8s.io/v1", "Ingress", "i", spec)
+	}
+	path := func(path, name string) string {
+		return "{path: " + path + ", pathType: Prefix, backend: {service: {name: " + name + ", port: {number: 80}}}},"
+	}
+	rule := func(host, paths string) string { return "{host: " + host + ", http: {paths: [" + paths + "]}}," }
+	const bucket = "{path: /b, pathType: Prefix, backend: {resource: {kind: Bucket, name: b}}}"
+	a := path("/a", "api")
+	b := path("/b", "db")
+	first := rule("a.example", a)
+	paths := ingress("rules: [" + rule("a.example", "___") + "]")
+	rules := ingress("rules: [" + first + "___]")
+	action := strings.Replace(b, "number: 80", "name: use-annotation", 1)
+	expectEdits(t, []edit{
+		{"a path is added", paths, a, a + b, 0, `GAINED .* at a.example/b`},
+		{"a host is added", rules, "", rule("b.example", b), 0, `GAINED .* at b.example/b`},
+		{"the order of paths", paths, a + b, b + a, 0, quiet},
+		{"a path is removed", paths, a + b, a, 1, `LOST .* at a.example/b`},
+		{"another host", rules, rule("b.example", b), rule("c.example", b), 1, `LOST .* at b.example/b`},
+		{"another backend", paths, a, path("/a", "db"), 1, `REROUTED .* at a.example/a`},
+		{"a prefix becomes exact", paths, a, strings.Replace(a, "Prefix", "Exact", 1), 1, `LOST .* at a.example/a`},
+		{"a path to a resource", paths, a, a + bucket, 1, `spec.rules\[0\].*1 not checked`},
+		{"the host of a resource", rules, rule("b.example", bucket), rule("c.example", bucket), 1,
+			`spec.rules\[1\].host.*1 not checked`},
+		{"a path to an action", paths, a, a + action, 1, `spec.rules\[0\].*1 not checked`},
+		{"a host without paths", rules, "", "{host: b.example}", 1, `spec.rules\[1\].*1 not checked`},
+	})
 }
 
 func TestTryAttachesRoutesToListeners(t *testing.T) {
@@ -310,7 +341,7 @@ func TestTryWritesAFileThatWeakensNothing(t *testing.T) {
 	} {
 		t.Run(e.name, func(t *testing.T) {
 			before, after := strings.ReplaceAll(e.input, "___", e.before), strings.ReplaceAll(e.input, "___", e.after)
-			_, text, errs := call(before, "try", "-", "--format=expect")
+			_, text, errs := call(t, before, "try", "-", "--format=expect")
 			if contains(t, "the file", text+errs, e.want); strings.Contains(text, "\nignore") {
 				t.Errorf("the file accepts losses:\n%s", text)
 			}

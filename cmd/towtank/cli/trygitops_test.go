@@ -21,7 +21,7 @@ func TestTryGoesOnAfterAPartThatFails(t *testing.T) {
 	expectTry(t, ". --json --disable input-not-read", 2, `"ok":false`)
 	expectTry(t, "web.yaml half/api.yaml --against . --json", 2, `"ok":false`, "gone.yaml")
 	for _, args := range [][]string{{"suggest", "."}, {"try", ".", "--format=expect"}} {
-		if code, out, _ := call("", args...); code != 2 || out != "" {
+		if code, out, _ := call(t, "", args...); code != 2 || out != "" {
 			t.Errorf("%s: status %d, want 2 and no output:\n%s", args, code, out)
 		}
 	}

@@ -49,7 +49,7 @@ func rewrite(t *testing.T, name, text string) {
 
 func expectTry(t *testing.T, line string, code int, want ...string) {
 	t.Helper()
-	got, out, errs := call("", append([]string{"try"}, strings.Fields(line)...)...)
+	got, out, errs := call(t, "", append([]string{"try"}, strings.Fields(line)...)...)
 	if got != code {
 		t.Errorf("try %s: status %d, want %d\n%s%s", line, got, code, out, errs)
 	}

@@ -68,7 +68,7 @@ func TestTryFollowsTheModeOfPolicies(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			args := append([]string{"try", "-", "--expect", expect}, strings.Fields(c.flags)...)
-			code, out, errs := call(twoTiers+fromWeb(8080)+c.settings, args...)
+			code, out, errs := call(t, twoTiers+fromWeb(8080)+c.settings, args...)
 			if code != c.code {
 				t.Errorf("status %d, want %d: %s%s", code, c.code, out, errs)
 			}
@@ -78,9 +78,9 @@ func TestTryFollowsTheModeOfPolicies(t *testing.T) {
 
 	before := filepath.Join(dir(t, map[string]string{"old.yaml": twoTiers + fromWeb(8080) + audit}), "old.yaml")
 	trace := []string{"trace", before, "default/job-0", "default/db-0:8080"}
-	_, out, _ := call("", trace...)
+	_, out, _ := call(t, "", trace...)
 	contains(t, "the trace", out, "verdict: ok")
-	_, out, _ = call("", append(trace, "--enforce")...)
+	_, out, _ = call(t, "", append(trace, "--enforce")...)
 	contains(t, "the trace with the flag", out, "verdict: drop")
 
 	for _, c := range []struct {
@@ -95,7 +95,7 @@ func TestTryFollowsTheModeOfPolicies(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			args := append([]string{"try", "-", "--against", before}, strings.Fields(c.flags)...)
-			code, out, errs := call(twoTiers+c.input, args...)
+			code, out, errs := call(t, twoTiers+c.input, args...)
 			if code != c.code {
 				t.Errorf("status %d, want %d: %s%s", code, c.code, out, errs)
 			}
@@ -106,7 +106,7 @@ func TestTryFollowsTheModeOfPolicies(t *testing.T) {
 
 // Agents that do not start connect nothing, even if there are no policies.
 func TestTryRefusesWrongSettingsWithoutPolicies(t *testing.T) {
-	code, _, errs := call(twoTiers+agentSettings("towtank-agent", "kube-system", "encryption: requried"), "try", "-")
+	code, _, errs := call(t, twoTiers+agentSettings("towtank-agent", "kube-system", "encryption: requried"), "try", "-")
 	if code != 2 {
 		t.Errorf("status %d, want 2: %s", code, errs)
 	}
@@ -124,7 +124,7 @@ func TestGateAcceptsTheRepairOfSettings(t *testing.T) {
 		"networkPolicy: enfroce":                 1,
 	} {
 		before := filepath.Join(dir(t, map[string]string{"old.yaml": version(earlier)}), "old.yaml")
-		if code, out, errs := call(version("networkPolicy: enforce"), "try", "-", "--against", before); code != want {
+		if code, out, errs := call(t, version("networkPolicy: enforce"), "try", "-", "--against", before); code != want {
 			t.Errorf("%s: status %d, want %d: %s%s", earlier, code, want, out, errs)
 		}
 	}
@@ -151,7 +151,7 @@ func TestTryTakesIPv6FromTheSettings(t *testing.T) {
 	} {
 		settings := agentSettings("towtank-agent", "kube-system", "{networkPolicy: enforce, "+c.networks+"}")
 		args := append([]string{"try", "-", "--expect", expect}, strings.Fields(c.flags)...)
-		code, out, errs := call(twoTiers+policy+settings, args...)
+		code, out, errs := call(t, twoTiers+policy+settings, args...)
 		if code != c.code {
 			t.Errorf("%+v: status %d: %s%s", c, code, out, errs)
 		}
@@ -229,7 +229,7 @@ type gateCase struct {
 func checkGates(t *testing.T, cases ...gateCase) {
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			code, out, errs := call(c.input, append([]string{"try", "-"}, strings.Fields(c.flags)...)...)
+			code, out, errs := call(t, c.input, append([]string{"try", "-"}, strings.Fields(c.flags)...)...)
 			text := strings.Join(strings.Fields(out+errs), " ")
 			if code != c.code || !strings.Contains(text, c.want) || c.not != "" && strings.Contains(text, c.not) {
 				t.Errorf("status %d, want %d with %q and without %q:\n%s%s", code, c.code, c.want, c.not, out, errs)

@@ -62,7 +62,7 @@ func TestTryStrict(t *testing.T) {
 			if c.before != "" {
 				args = append(args, "--against", write(t, "old.yaml", c.before))
 			}
-			code, out, errs := call(c.after, args...)
+			code, out, errs := call(t, c.after, args...)
 			if code != c.code || !regexp.MustCompile(c.want).MatchString(unwrapped(out)+errs) {
 				t.Errorf("status %d, want %d and %s:\n%.3000s%s", code, c.code, c.want, out, errs)
 			}
@@ -79,7 +79,7 @@ func TestTrySeenAsFindings(t *testing.T) {
 	closed := "---\n{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: p}, " +
 		"spec: {podSelector: {}}}\n"
 	for format, want := range map[string]string{"sarif": `"ruleId": "connection-lost"`, "markdown": "LOST default/a"} {
-		code, out, errs := call(deployment("a")+api+closed, "try", "-", "--seen", write(t, "flows.json", flow),
+		code, out, errs := call(t, deployment("a")+api+closed, "try", "-", "--seen", write(t, "flows.json", flow),
 			"--format", format)
 		if contains(t, format, out+errs, want); code != 1 {
 			t.Errorf("%s: status %d", format, code)
@@ -89,7 +89,7 @@ func TestTrySeenAsFindings(t *testing.T) {
 
 // An unset variable in a script must not skip the gate.
 func TestTryRefusesAnEmptyExpect(t *testing.T) {
-	if code, _, errs := call(api, "try", "-", "--expect", ""); code != 2 || !strings.Contains(errs, "empty value") {
+	if code, _, errs := call(t, api, "try", "-", "--expect", ""); code != 2 || !strings.Contains(errs, "empty value") {
 		t.Errorf("status %d: %s", code, errs)
 	}
 }
@@ -98,7 +98,7 @@ func TestTryRefusesAnEmptyExpect(t *testing.T) {
 func TestTryStrictSaysWhyItFails(t *testing.T) {
 	file := write(t, "needs.txt", "allow default/a -> default/api:81\ndeny default/a -> default/api\n")
 	for _, format := range []string{"text", "markdown"} {
-		code, out, _ := call(deployment("a")+api, "try", "-", "--expect", file, "--strict", "--format", format)
+		code, out, _ := call(t, deployment("a")+api, "try", "-", "--expect", file, "--strict", "--format", format)
 		contains(t, format, out, "fails because --strict accepts no warning: undeclared-connection-open")
 		if code != 1 || strings.Contains(out, "All expectations are met") {
 			t.Errorf("status %d:\n%s", code, out)

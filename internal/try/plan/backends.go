@@ -134,8 +134,7 @@ func (p *Plan) findRoutes() {
 
 func (p *Plan) findIngressBackends(o *object) {
 	add := func(field string, backend Fields, m Match) {
-		// Amazon's controller has actions in the place of Services.
-		if s := backend.Map("service"); s != nil && s.Text("port", "name") != "use-annotation" {
+		if s := serviceOfIngress(backend); s != nil {
 			p.Backends = append(p.Backends, Backend{Of: o.id(), Field: field + ".service", Namespace: o.namespace,
 				Service: s.Text("name"), Port: s.Number("port", "number"), PortName: s.Text("port", "name"),
 				Matches: []Match{m}})
@@ -148,6 +147,15 @@ func (p *Plan) findIngressBackends(o *object) {
 				newMatch(rule.Text("host"), path.Text("path"), path.Text("pathType")))
 		}
 	}
+}
+
+// serviceOfIngress returns the field service of an Ingress' backend, or nil if the backend is no Service.
+func serviceOfIngress(backend Fields) Fields {
+	service := backend.Map("service")
+	if service.Text("port", "name") == "use-annotation" { // the name of an action of Amazon's controller
+		return nil
+	}
+	return service
 }
 
 func (p *Plan) findRouteBackends(o *object, hosts []string) {

@@ -81,9 +81,9 @@ const forOperators = `spec.resources spec.interval spec.retryInterval spec.timeo
 // The fields that are evaluated, or have no effect, in kinds whose other fields are unchecked.
 var (
 	knownOfWorkload = setOf("spec.template spec.replicas spec.selector spec.workloadRef spec.revisionHistoryLimit")
-	knownOfRoute    = setOf(`spec.defaultBackend.service spec.rules.host spec.rules.http.paths.path
-		spec.rules.http.paths.pathType spec.rules.http.paths.backend.service spec.hostnames spec.rules.name
-		spec.rules.matches spec.rules.backendRefs spec.parentRefs`)
+	knownOfIngress  = setOf(`spec.defaultBackend.service spec.rules.host spec.rules.http.paths.path
+		spec.rules.http.paths.pathType spec.rules.http.paths.backend.service`)
+	knownOfRoute   = setOf("spec.hostnames spec.rules.name spec.rules.matches spec.rules.backendRefs spec.parentRefs")
 	knownOfGateway = setOf(`spec.listeners.name spec.listeners.port spec.listeners.protocol spec.listeners.hostname
 		spec.listeners.allowedRoutes`)
 	// The version of a release chooses a chart. That of an operator's resource only chooses an image.
@@ -141,6 +141,9 @@ func (p *Plan) uncheckedFields(o *object, u *Unchecked) Fields {
 	case o.is(kube.KindService):
 		u.onlyEdits = true
 		return withAnnotations(o, pick(body, uncheckedOfService))
+	case isRoute && o.is("Ingress"):
+		u.onlyEdits = true
+		return withAnnotations(o, ofIngress(body))
 	case isRoute:
 		u.onlyEdits = true
 		return withAnnotations(o, ofRoute(body, route))
@@ -244,6 +247,29 @@ func withAnnotations(o *object, fields Fields) Fields {
 	return fields
 }
 
+// ofIngress returns the unchecked fields of an Ingress. They include each rule and path that leads to no Service, because
+// it still takes requests.
+func ofIngress(body Fields) Fields {
+	out := except(body, knownOfIngress)
+	if backend := body.Map("spec", "defaultBackend"); backend != nil && serviceOfIngress(backend) == nil {
+		out.make("spec")["defaultBackend"] = map[string]any(backend)
+	}
+	for i, rule := range body.Maps("spec", "rules") {
+		paths := rule.Maps("http", "paths")
+		if len(paths) == 0 {
+			out.make("spec")[fmt.Sprintf("rules[%d]", i)] = map[string]any(rule)
+		}
+		for k, path := range paths {
+			if serviceOfIngress(path.Map("backend")) == nil {
+				out.make("spec")[fmt.Sprintf("rules[%d].host", i)] = rule.Text("host")
+				out.make("spec")[fmt.Sprintf("rules[%d].http.paths[%d]", i, k)] = map[string]any(path)
+			}
+		}
+	}
+	return out
+}
+
+// ofRoute returns the unchecked fields of a route of the Gateway API.
 func ofRoute(body Fields, route Route) Fields {
 	out := except(body, knownOfRoute)
 	if route.HasAbsentParent {
