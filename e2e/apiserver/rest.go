@@ -208,6 +208,8 @@ func (r *request) class() string {
 		return effects.Record
 	case r.custom() && (r.verb == "create" || r.verb == "update" || r.verb == "patch"):
 		return effects.APIStatus
+	case r.kind == kube.KindNode && r.verb == "patch": // the WireGuard key and the conditions
+		return effects.APIStatus
 	case r.verb == "get" && (r.custom() || r.kind == kube.KindPod || r.kind == kube.KindNamespace):
 		return effects.APIGet
 	}
