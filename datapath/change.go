@@ -73,10 +73,12 @@ func (o Op) String() string { return string(o.AppendText(nil)) }
 
 // AppendText appends what String returns.
 func (o Op) AppendText(b []byte) []byte {
-	sign, of := "~ ", o.New
+	sign := "~ "
+	of := o.New
 	switch {
 	case o.New == nil:
-		sign, of = "- ", o.Old
+		sign = "- "
+		of = o.Old
 	case o.Old == nil:
 		sign = "+ "
 	}

@@ -28,7 +28,8 @@ func Part(ops []Op) (part, rest []Op) {
 	if len(ops) == 0 {
 		return nil, nil
 	}
-	class, n := ClassOf(ops[0].Kind()), 1
+	class := ClassOf(ops[0].Kind())
+	n := 1
 	for n < len(ops) && ClassOf(ops[n].Kind()) == class {
 		n++
 	}

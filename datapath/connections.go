@@ -76,8 +76,10 @@ func Contradicting(ops []Op, entries []ConntrackEntry, wanted func(Key) Object) 
 		if wanted(to) == nil {
 			to = RestKey(e.Zone)
 		}
-		narrow, anyone := t, e
-		if anyone.OrigSrc = (netip.AddrPort{}); asked[to] != nil && asked[to].Allows(anyone) {
+		narrow := t
+		anyone := e
+		anyone.OrigSrc = (netip.AddrPort{})
+		if asked[to] != nil && asked[to].Allows(anyone) {
 			narrow.Source = e.OrigSrc.Addr() // only its source can be wrong
 		}
 		judge(asked[to], e, narrow)

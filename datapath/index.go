@@ -42,7 +42,8 @@ func (x *index) getOrMake(k Key) *entry {
 	}
 	e := &entry{key: k}
 	if IsEffect(k.Kind) {
-		e.effect, e.state = true, x.effects
+		e.effect = true
+		e.state = x.effects
 	}
 	e.cands = e.one[:0]
 	if at == nil {

@@ -39,5 +39,5 @@ func Equal(a, b Object) bool {
 	if a == nil || b == nil {
 		return a == nil && b == nil
 	}
-	return a == b || a.Key() == b.Key() && a.String() == b.String()
+	return a == b || (a.Key() == b.Key() && a.String() == b.String())
 }

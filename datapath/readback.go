@@ -9,7 +9,7 @@ import (
 func (s *Store) Forget(group func(Kind) bool) {
 	for _, e := range s.of(group) {
 		e.state = notKnown
-		e.superseded = e.superseded || e.effect && e.flight
+		e.superseded = e.superseded || (e.effect && e.flight)
 		s.settle(e)
 	}
 }
@@ -88,7 +88,8 @@ func (s *Store) Answers() uint64 { return s.answers }
 // GiveOrphan makes an orphan something that a unit gave up: it goes with the unit's other changes, or waits with them.
 // It reports whether there is such an orphan and such a unit.
 func (s *Store) GiveOrphan(k Key, unit string) bool {
-	e, u := s.entries.get(k), s.units[unit]
+	e := s.entries.get(k)
+	u := s.units[unit]
 	if e == nil || u == nil || !s.isOrphan(e) {
 		return false
 	}

@@ -62,14 +62,20 @@ func (r *Reading) End(group func(Kind) bool) (changed int) {
 		case r.written[k]:
 		case e == nil:
 			e = s.entries.getOrMake(k)
-			e.known, e.orphan, e.unowned, e.leftover, e.read = o, true, true, true, r.number
-			s.orphans[e], s.unowned[e] = struct{}{}, struct{}{}
+			e.known = o
+			e.orphan = true
+			e.unowned = true
+			e.leftover = true
+			e.read = r.number
+			s.orphans[e] = struct{}{}
+			s.unowned[e] = struct{}{}
 			changed++
 		case group(k.Kind):
 			if found[e] == nil {
 				outdated = append(outdated, e)
 			}
-			e.read, found[e] = r.number, o
+			e.read = r.number
+			found[e] = o
 		}
 	}
 	for e := range s.entries.all() {
@@ -80,7 +86,8 @@ func (r *Reading) End(group func(Kind) bool) (changed int) {
 	}
 	slices.SortFunc(outdated, compareEntries)
 	for _, e := range outdated {
-		e.known, e.state = found[e], isKnown
+		e.known = found[e]
+		e.state = isKnown
 		s.settle(e)
 	}
 	return changed + len(outdated)

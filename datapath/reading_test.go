@@ -9,7 +9,8 @@ import (
 func TestReadingBesideWrites(t *testing.T) {
 	for seed := range uint64(2000) {
 		rng := rand.New(rand.NewPCG(seed, 2))
-		s, m := NewStore(), &told{rank: map[string]int64{}, want: map[string]map[Key]thing{}, node: map[Key]Object{}}
+		s := NewStore()
+		m := &told{rank: map[string]int64{}, want: map[string]map[Key]thing{}, node: map[Key]Object{}}
 		write := func() {
 			ops := s.Pending(nil)
 			s.Sent(ops)

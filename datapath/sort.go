@@ -9,12 +9,14 @@ import (
 // SortObjects sorts objects by their keys, each of which is made once; objects of one key stay in order.
 func SortObjects(list []Object) {
 	// Positions are sorted instead of the objects: they are cheaper to move.
-	keys, order := make([]Key, len(list)), make([]int32, len(list))
+	keys := make([]Key, len(list))
+	order := make([]int32, len(list))
 	for i, o := range list {
 		keys[i], order[i] = o.Key(), int32(i)
 	}
 	slices.SortFunc(order, func(a, b int32) int {
-		x, y := &keys[a], &keys[b]
+		x := &keys[a]
+		y := &keys[b]
 		if x.Kind != y.Kind {
 			return cmp.Compare(x.Kind, y.Kind)
 		}

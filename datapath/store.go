@@ -265,7 +265,7 @@ func sameText(a, b Object) bool {
 // units.
 func (s *Store) settle(e *entry) {
 	w := e.wanted()
-	e.superseded = e.superseded || e.effect && e.flight && !sameText(w, e.sent)
+	e.superseded = e.superseded || (e.effect && e.flight && !sameText(w, e.sent))
 	p := e.flight || e.state != isKnown || (w == nil) != (e.known == nil) || (w != nil && !sameText(w, e.known))
 	if e.orphan {
 		p = false
@@ -321,7 +321,8 @@ func (s *Store) settle(e *entry) {
 func (s *Store) link(e *entry) {
 	e.pending = true
 	s.pending++
-	e.prev, e.next = s.last, nil
+	e.prev = s.last
+	e.next = nil
 	if s.last == nil {
 		s.first = e
 	} else {
@@ -344,7 +345,8 @@ func (s *Store) unlink(e *entry) {
 	} else {
 		e.next.prev = e.prev
 	}
-	e.prev, e.next = nil, nil
+	e.prev = nil
+	e.next = nil
 }
 
 // noteRealised notes a unit that has nothing pending, and forgets one that wants nothing either.
@@ -463,7 +465,7 @@ func (s *Store) Known(k Key) Object {
 // Placed reports whether an object is wanted for a key, and one is on the node or an op for it is in flight.
 func (s *Store) Placed(k Key) bool {
 	e := s.entries.get(k)
-	return e != nil && e.wanted() != nil && (e.flight || e.state == isKnown && e.known != nil)
+	return e != nil && e.wanted() != nil && (e.flight || (e.state == isKnown && e.known != nil))
 }
 
 // Leaving reports whether no object is wanted for a key, and the deletion of one is not acknowledged yet.
@@ -588,7 +590,8 @@ func (s *Store) Sent(ops []Op) {
 			s.reading.written[op.entry.key] = true
 		}
 		if op.entry.effect {
-			op.entry.sent, op.entry.superseded = op.New, false
+			op.entry.sent = op.New
+			op.entry.superseded = false
 		}
 	}
 }
@@ -602,7 +605,8 @@ func (s *Store) Answered(ops []Op, results []OpResult) {
 		switch results[i].Outcome {
 		case Done:
 			e.known = op.New
-			if e.state = isKnown; e.superseded {
+			e.state = isKnown
+			if e.superseded {
 				e.state = notKnown
 			}
 		case Unknown:

@@ -64,7 +64,7 @@ func (m *told) answer(rng *rand.Rand, s *Store, ops []Op) {
 		if o == Refused || o == Unknown {
 			results[i].Err = errors.New("drawn")
 		}
-		if o == Done || o == Unknown && rng.IntN(2) == 0 {
+		if o == Done || (o == Unknown && rng.IntN(2) == 0) {
 			m.apply(op)
 		}
 	}
@@ -115,7 +115,8 @@ func (m *told) check(t *testing.T, s *Store) {
 func TestStoreConverges(t *testing.T) {
 	for seed := range uint64(2000) {
 		rng := rand.New(rand.NewPCG(seed, 1))
-		s, m := NewStore(), &told{rank: map[string]int64{}, want: map[string]map[Key]thing{}, node: map[Key]Object{}}
+		s := NewStore()
+		m := &told{rank: map[string]int64{}, want: map[string]map[Key]thing{}, node: map[Key]Object{}}
 		if seed%2 == 1 {
 			s.entries.hash = func(k Key) uint64 { return uint64(len(k.Name)) } // many names with one hash
 		}
@@ -209,7 +210,8 @@ func TestStoreWithholds(t *testing.T) {
 
 // An orphan that is given to a unit is an op of that unit, as if it had given it up.
 func TestStoreGivesOrphans(t *testing.T) {
-	old, now := thing{"flow", "old", "v0"}, thing{"flow", "now", "v0"}
+	old := thing{"flow", "old", "v0"}
+	now := thing{"flow", "now", "v0"}
 	s := NewStore()
 	s.Load([]Object{old}, all)
 	if s.GiveOrphan(old.Key(), "u") || s.GiveOrphan(now.Key(), "u") {

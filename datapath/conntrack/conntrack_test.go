@@ -25,7 +25,8 @@ func dns(t *testing.T, backends ...string) *Destination {
 }
 
 func TestDestinationText(t *testing.T) {
-	a, b := dns(t, "10.10.2.7:53", "10.10.1.5:53"), dns(t, "10.10.1.5:53", "10.10.2.7:53")
+	a := dns(t, "10.10.2.7:53", "10.10.1.5:53")
+	b := dns(t, "10.10.1.5:53", "10.10.2.7:53")
 	want := "zone=5 proto=17 to=10.96.0.10:53 backends=10.10.1.5:53,10.10.2.7:53"
 	if a.String() != want || b.String() != want {
 		t.Errorf("%s and %s, want %s", a, b, want)
@@ -127,11 +128,13 @@ func TestContradicting(t *testing.T) {
 
 // A Pod's connections leave with the address that is effective now. What no Egress applies to is left alone.
 func TestSource(t *testing.T) {
-	pod, node := netip.MustParseAddr("10.10.1.5"), netip.MustParseAddr("172.18.0.11")
+	pod := netip.MustParseAddr("10.10.1.5")
+	node := netip.MustParseAddr("172.18.0.11")
 	ip := netip.MustParseAddr("172.18.0.50")
 	except := func(to netip.Addr) bool { return to == netip.MustParseAddr("172.18.0.12") }
 	leaves := func(as netip.Addr) *Source { return &Source{From: pod, As: as, Mark: 0xff, Except: except} }
-	got, want := leaves(netip.Addr{}).String()+", "+leaves(ip).String(), "from=10.10.1.5 as=node, from=10.10.1.5 as=172.18.0.50"
+	got := leaves(netip.Addr{}).String() + ", " + leaves(ip).String()
+	want := "from=10.10.1.5 as=node, from=10.10.1.5 as=172.18.0.50"
 	if got != want {
 		t.Errorf("the texts are %s, want %s", got, want)
 	}
@@ -180,7 +183,8 @@ func TestSource(t *testing.T) {
 
 // Only the entry of a barred source is flushed, not those of other clients of the same backend.
 func TestBarring(t *testing.T) {
-	strict, backend := at("10.10.1.2:4000"), at("10.96.0.51:53")
+	strict := at("10.10.1.2:4000")
+	backend := at("10.96.0.51:53")
 	open := dns(t, backend.String())
 	barred := open.Barring([]netip.Addr{strict.Addr()}, []netip.AddrPort{backend})
 	if !barred.BarsMore(open) || !barred.BarsMore(nil) || barred.BarsMore(barred) || open.BarsMore(barred) {
@@ -194,7 +198,8 @@ func TestBarring(t *testing.T) {
 		[]datapath.ConntrackEntry{entry(at("10.10.1.3:4000")), entry(strict)},
 		func(datapath.Key) datapath.Object { return barred })
 	want := open.leadingTo(backend)
-	if want.Source = strict.Addr(); !reflect.DeepEqual(got, []datapath.Tuple{want}) {
+	want.Source = strict.Addr()
+	if !reflect.DeepEqual(got, []datapath.Tuple{want}) {
 		t.Errorf("flushed are %v, want %v", got, want)
 	}
 }

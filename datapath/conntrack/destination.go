@@ -110,7 +110,7 @@ func (d *Destination) Ended() []datapath.Tuple {
 
 // Allows reports whether an entry leads to a backend. In the kernel others may translate the address: that is theirs.
 func (d *Destination) Allows(e datapath.ConntrackEntry) bool {
-	return d.has(e.ReplySrc) && !d.bars(e.OrigSrc.Addr(), e.ReplySrc) || d.zone == 0 && e.ReplySrc != d.to
+	return (d.has(e.ReplySrc) && !d.bars(e.OrigSrc.Addr(), e.ReplySrc)) || (d.zone == 0 && e.ReplySrc != d.to)
 }
 
 func (d *Destination) has(b netip.AddrPort) bool {

@@ -74,7 +74,7 @@ func (s *Source) MadeByFlows() bool { return true }
 
 // Outdated selects all connections of the Pod if it left with another address. A new Pod has none.
 func (s *Source) Outdated(old datapath.Object) []datapath.Tuple {
-	if old == nil || old.(*Source).As == s.As && slices.Equal(old.(*Source).Routes, s.Routes) {
+	if old == nil || (old.(*Source).As == s.As && slices.Equal(old.(*Source).Routes, s.Routes)) {
 		return nil
 	}
 	return s.all()

@@ -110,7 +110,8 @@ func DumpChain(table, chain string, rules []*RuleSpec) []IPTables {
 			}
 			continue
 		}
-		if o.Behind = behind; o.Priority == Last {
+		o.Behind = behind
+		if o.Priority == Last {
 			o.Behind = misplacedLast(table, chain, rules, i)
 		}
 		if last != nil && last.Compare(o) >= 0 && o.Priority != Unmarked && o.Behind == "" {

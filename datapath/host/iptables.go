@@ -168,7 +168,7 @@ const commentPrefix = "towtank-"
 // PriorityOf returns the priority that a comment of ours carries; ok is false for other comments.
 func PriorityOf(comment string) (priority int, ok bool) {
 	digits, ours := strings.CutPrefix(comment, commentPrefix)
-	if !ours || len(digits) > 1 && digits[0] == '0' {
+	if !ours || (len(digits) > 1 && digits[0] == '0') {
 		return 0, false
 	}
 	n, err := strconv.ParseUint(digits, 10, 16)
@@ -235,7 +235,7 @@ func ParseIPTables(text string) (IPTables, error) {
 	if err != nil {
 		return IPTables{}, err
 	}
-	if len(w) < 5 || w[1] != "-t" || w[3] != "-A" && w[3] != "-N" {
+	if len(w) < 5 || w[1] != "-t" || (w[3] != "-A" && w[3] != "-N") {
 		return bad()
 	}
 	t := IPTables{Family: V4, Table: w[2], Chain: w[4]}

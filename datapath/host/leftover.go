@@ -38,7 +38,7 @@ var antreaSets = []string{
 // Route tables of Antrea's agent: of Egress IPs with a subnet of their own, and of answers to Pods of other nodes.
 func isAntreaTable(name string) bool {
 	n, err := strconv.Atoi(name)
-	return err == nil && (n >= 101 && n <= 120 || n == 141)
+	return err == nil && ((n >= 101 && n <= 120) || n == 141)
 }
 
 // Leftovers returns what Antrea's agent left on a host with these links, in the order in which it can be removed: what

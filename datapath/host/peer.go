@@ -112,11 +112,12 @@ func NewPeer(p Peer) (Peer, error) {
 		if err := checkPrefix("route", r.Dst); err != nil {
 			return bad(err)
 		}
-		if r.Dst != r.Dst.Masked() || r.Via.IsValid() && r.Via.Is6() != r.Dst.Addr().Is6() {
+		if r.Dst != r.Dst.Masked() || (r.Via.IsValid() && r.Via.Is6() != r.Dst.Addr().Is6()) {
 			return bad(fmt.Errorf("route %s via %s: want a network, and a next hop of its family", r.Dst, r.Via))
 		}
 	}
-	p.Addresses, p.Gateways = nil, nil
+	p.Addresses = nil
+	p.Gateways = nil
 	for i := range 2 {
 		if addrs[i].IsValid() {
 			p.Addresses = append(p.Addresses, addrs[i])

@@ -23,7 +23,9 @@ func (p *specParser) ports(opt string) error {
 	}
 	switch opt {
 	case "--syn":
-		m.FlagsMask, m.Flags, m.FlagsNot = 1|2|4|16, 2, n
+		m.FlagsMask = 1 | 2 | 4 | 16
+		m.Flags = 2
+		m.FlagsNot = n
 	case "--tcp-flags":
 		var err error
 		if m.FlagsMask, err = p.flags(opt); err != nil {
@@ -109,9 +111,11 @@ var icmp6Types = map[string]string{
 func (p *specParser) icmp(opt string) error {
 	n := p.negated()
 	six := opt == "--icmpv6-type"
-	want, names := ProtoMatch{Num: 1}, icmpTypes
+	want := ProtoMatch{Num: 1}
+	names := icmpTypes
 	if six {
-		want, names = ProtoMatch{Num: 58}, icmp6Types
+		want = ProtoMatch{Num: 58}
+		names = icmp6Types
 	}
 	if p.r.Proto != want {
 		return fmt.Errorf("%s needs -p %s", opt, protoName(want.Num))
@@ -194,7 +198,7 @@ func (p *specParser) set(opt string) error {
 	}
 	m.Dirs = strings.Split(v, ",")
 	for _, d := range m.Dirs {
-		if d != "src" && d != "dst" || len(m.Dirs) > 2 {
+		if (d != "src" && d != "dst") || len(m.Dirs) > 2 {
 			return fmt.Errorf("%s %s %s: want src or dst, one or two of them", opt, m.Name, v)
 		}
 	}
@@ -293,9 +297,11 @@ func (p *specParser) addrType(opt string) error {
 			return fmt.Errorf("%s %q: want LOCAL, UNICAST, BROADCAST or MULTICAST", opt, v)
 		}
 		if opt == "--src-type" {
-			m.Src, m.SrcNot = v, n
+			m.Src = v
+			m.SrcNot = n
 		} else {
-			m.Dst, m.DstNot = v, n
+			m.Dst = v
+			m.DstNot = n
 		}
 	}
 	if m.LimitIn && m.LimitOut {

@@ -13,7 +13,8 @@ func SplitWords(s string) ([]string, error) {
 	}
 	var out []string
 	var cur strings.Builder
-	in, quoted := false, rune(0)
+	in := false
+	quoted := rune(0)
 	esc := false
 	for _, r := range s {
 		switch {
@@ -21,7 +22,8 @@ func SplitWords(s string) ([]string, error) {
 			cur.WriteRune(r)
 			esc = false
 		case r == '\\' && quoted != '\'':
-			esc, in = true, true
+			esc = true
+			in = true
 		case quoted != 0:
 			if r == quoted {
 				quoted = 0
@@ -29,7 +31,8 @@ func SplitWords(s string) ([]string, error) {
 				cur.WriteRune(r)
 			}
 		case r == '"' || r == '\'':
-			quoted, in = r, true
+			quoted = r
+			in = true
 		case r == ' ' || r == '\t' || r == '\n':
 			if in {
 				out = append(out, cur.String())
@@ -246,7 +249,8 @@ func (p *specParser) matchModule(name string) error {
 		}
 		p.add(MatchPorts{Proto: num})
 	case "icmp", "icmp6":
-		num, six := uint8(1), name == "icmp6"
+		num := uint8(1)
+		six := name == "icmp6"
 		if six {
 			num = 58
 		}

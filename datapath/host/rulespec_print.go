@@ -65,7 +65,7 @@ func (p PortRange) String() string {
 }
 
 // Contains reports whether a port is inside, not looking at Not; unset contains every port.
-func (p PortRange) Contains(port uint16) bool { return !p.Set || p.First <= port && port <= p.Last }
+func (p PortRange) Contains(port uint16) bool { return !p.Set || (p.First <= port && port <= p.Last) }
 
 var tcpFlagNames = []string{"FIN", "SYN", "RST", "PSH", "ACK"}
 

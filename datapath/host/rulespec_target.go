@@ -76,7 +76,8 @@ func (p *specParser) reject() (Target, error) {
 	names := rejectNames4
 	with := "icmp-port-unreachable"
 	if p.r.Family == V6 {
-		names, with = rejectNames6, "icmp6-port-unreachable"
+		names = rejectNames6
+		with = "icmp6-port-unreachable"
 	}
 	for len(p.w) > 0 {
 		opt := p.w[0]
@@ -131,7 +132,8 @@ func (p *specParser) mark() (Target, error) {
 	if len(p.w) != 2 {
 		return nil, fmt.Errorf("want one of --set-xmark, --set-mark, --or-mark, --and-mark, --xor-mark and a value; found %q", strings.Join(p.w, " "))
 	}
-	opt, v := p.w[0], p.w[1]
+	opt := p.w[0]
+	v := p.w[1]
 	p.w = nil
 	switch opt {
 	case "--set-xmark", "--set-mark", "--or-mark", "--and-mark", "--xor-mark":
@@ -171,7 +173,7 @@ func (p *specParser) connmark() (Target, error) {
 			t.NFMask = 0
 		case "--nfmask", "--ctmask", "--mask":
 			m, err := strconv.ParseUint(v, 0, 32)
-			if err != nil || t.Op != "save" && t.Op != "restore" {
+			if err != nil || (t.Op != "save" && t.Op != "restore") {
 				return nil, fmt.Errorf("%s %q: want a mask of 32 bits, after --save-mark or --restore-mark", opt, v)
 			}
 			if opt != "--ctmask" {
@@ -238,11 +240,12 @@ func (p *specParser) nat(kind string) (Target, error) {
 // parseNATTo reads ADDR, ADDR:PORT, ADDR:FIRST-LAST, [ADDR6]:PORT or :PORT.
 func parseNATTo(s string) (netip.Addr, PortRange, error) {
 	var none PortRange
-	host, port := s, ""
+	host := s
+	port := ""
 	switch {
 	case strings.HasPrefix(s, "["):
 		h, rest, ok := strings.Cut(s[1:], "]")
-		if !ok || rest != "" && !strings.HasPrefix(rest, ":") {
+		if !ok || (rest != "" && !strings.HasPrefix(rest, ":")) {
 			return netip.Addr{}, none, fmt.Errorf("address %q: want [ADDRESS]:PORT", s)
 		}
 		host, port = h, strings.TrimPrefix(rest, ":")

@@ -216,8 +216,10 @@ func (ch *channel) waiter(xid uint32, m openflow.Message) func(openflow.Message,
 // drain tells everybody who waits that the connection ended, in the order in which they asked.
 func (ch *channel) drain() {
 	ch.mu.Lock()
-	waiting, err := ch.waiting, ch.err
-	ch.waiting, ch.drained = map[uint32]func(openflow.Message, error){}, true
+	waiting := ch.waiting
+	err := ch.err
+	ch.waiting = map[uint32]func(openflow.Message, error){}
+	ch.drained = true
 	ch.mu.Unlock()
 	for _, xid := range slices.Sorted(maps.Keys(waiting)) {
 		ch.calls.Lock()

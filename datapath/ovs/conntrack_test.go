@@ -17,7 +17,8 @@ func TestConntrackEntryThatCannotBeRead(t *testing.T) {
 	var strange []error
 	l.cfg.Strange = func(err error) { strange = append(strange, err) }
 	answerer(t, l.cfg.Control, func(c net.Conn) {
-		d, e := json.NewDecoder(c), json.NewEncoder(c)
+		d := json.NewDecoder(c)
+		e := json.NewEncoder(c)
 		for {
 			var ask struct {
 				ID     json.RawMessage
@@ -48,7 +49,8 @@ udp,orig=(src=10.0.0.2,dst=10.0.0.1,sport=8,dport=53),reply=(src=10.0.0.9,dst=10
 			if err != nil {
 				t.Error(err)
 			}
-			entries, done = e, true
+			entries = e
+			done = true
 		})
 		l.until("conntrack", func() bool { return done })
 		if len(entries) != 1 || entries[0].Proto != 17 {

@@ -54,7 +54,8 @@ func (ch *channel) readByCookies(learned []uint8) (flows []openflow.FlowEntry, c
 		}
 	}
 	// What was written meanwhile is read again, together with the sizes of the tables.
-	if rounds, _ = ch.cookieRounds(began + 1); len(rounds) > 1 {
+	rounds, _ = ch.cookieRounds(began + 1)
+	if len(rounds) > 1 {
 		return nil, false, nil
 	}
 	if err := read(slices.Concat(rounds...), appendTableStatsRequest); err != nil {
@@ -69,7 +70,8 @@ func (ch *channel) readByCookies(learned []uint8) (flows []openflow.FlowEntry, c
 	}
 	total := 0
 	for table, size := range sizes {
-		if total += size; size != seen[table] && !slices.Contains(learned, uint8(table)) {
+		total += size
+		if size != seen[table] && !slices.Contains(learned, uint8(table)) {
 			return nil, false, nil
 		}
 	}
@@ -86,8 +88,10 @@ func (ch *channel) cookieRounds(since uint64) (rounds [][]uint64, now uint64) {
 		if c.written < since {
 			continue
 		}
-		if size += 1 + c.flows; size > flowsAtOnce {
-			rounds, size = append(rounds, nil), 1+c.flows
+		size += 1 + c.flows
+		if size > flowsAtOnce {
+			rounds = append(rounds, nil)
+			size = 1 + c.flows
 		}
 		rounds[len(rounds)-1] = append(rounds[len(rounds)-1], value)
 	}

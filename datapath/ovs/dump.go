@@ -187,7 +187,8 @@ func (t *Tables) add(m openflow.Message) {
 // the reading goroutine from the replies behind them.
 func (ch *channel) multipart(requests ...request) (replies [][]byte, err error) {
 	const flagsEnd, replyMore = 12, 1 // OpenFlow 1.5, section 7.3.5
-	first, ended := ch.newXIDs(len(requests)), make(chan error, len(requests))
+	first := ch.newXIDs(len(requests))
+	ended := make(chan error, len(requests))
 	for i := range requests {
 		xid := first + uint32(i)
 		end := func(err error) {

@@ -12,7 +12,8 @@ import (
 )
 
 func TestAuditOfALargeSwitch(t *testing.T) {
-	g, l := NewWithT(t), start(t)
+	g := NewWithT(t)
+	l := start(t)
 	numbered := func(table, n int) datapath.Object {
 		return flow(t, fmt.Sprintf("cookie=0x1%014x,table=%d,priority=%d,actions=drop", n/4, table, n))
 	}
@@ -44,7 +45,8 @@ func TestAuditOfALargeSwitch(t *testing.T) {
 	}
 
 	// The number of flows stays the same, and the new one has a cookie that the first connection has never seen.
-	added, deleted := numbered(1, 6000), all[1]
+	added := numbered(1, 6000)
+	deleted := all[1]
 	other.done(datapath.StageBundle, datapath.Op{New: added}, datapath.Op{Old: deleted})
 	g.Expect(l.CookiesSuffice()).To(BeFalse())
 	for range 2 {

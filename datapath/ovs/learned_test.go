@@ -54,7 +54,8 @@ func TestFloodOfClientsTakesNothingFromOthers(t *testing.T) {
 				}
 			})
 			l.until("dump", func() bool { return flows != "" })
-			a, b := strings.Count(flows, ",tp_dst=80 "), strings.Count(flows, ",tp_dst=81 ")
+			a := strings.Count(flows, ",tp_dst=80 ")
+			b := strings.Count(flows, ",tp_dst=81 ")
 			if a == good && b == flooded {
 				return flows
 			}

@@ -217,7 +217,8 @@ func TestRefusedMessageRejectsTheBundle(t *testing.T) {
 		}
 	}
 	var spec openflow.GroupSpec
-	spec.ID, spec.Type = 9, openflow.GroupSelect
+	spec.ID = 9
+	spec.Type = openflow.GroupSelect
 	for i := range 3000 {
 		spec.Buckets = append(spec.Buckets, openflow.Bucket{ID: uint32(i), Weight: 1, Actions: []openflow.Action{openflow.Resubmit(33)}})
 	}
@@ -305,7 +306,8 @@ func TestPacketInAndConntrack(t *testing.T) {
 			if err != nil {
 				t.Error(err)
 			}
-			all, ready = e, true
+			all = e
+			ready = true
 		})
 		l.until("conntrack", func() bool { return ready })
 		return all
@@ -380,7 +382,8 @@ func TestFlushBySource(t *testing.T) {
 	}{{1, 6}, {17, 5}, {132, 4}} {
 		done := false
 		l.FlushConntrack([]datapath.Tuple{{Zone: 5, Proto: c.proto, Source: netip.MustParseAddr("10.0.0.2")}}, func(err error) {
-			if done = true; err != nil {
+			done = true
+			if err != nil {
 				t.Error(err)
 			}
 		})
@@ -421,7 +424,8 @@ func TestFlushOfMany(t *testing.T) {
 	done := false
 	all := datapath.Tuple{Zone: 5, Proto: 17, Frontend: netip.MustParseAddrPort("10.0.0.1:53")}
 	l.FlushConntrack([]datapath.Tuple{all}, func(err error) {
-		if done = true; err != nil {
+		done = true
+		if err != nil {
 			t.Error(err)
 		}
 	})

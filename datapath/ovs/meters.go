@@ -65,7 +65,8 @@ func (ch *channel) changeMeters(ops []datapath.Op, which []int, res []datapath.O
 func appendMeter(b []byte, xid uint32, op datapath.Op, c openflow.Command) []byte {
 	o := op.New
 	if op.Delete() {
-		o, c = op.Old, openflow.Delete
+		o = op.Old
+		c = openflow.Delete
 	}
 	if m, ok := o.(*openflow.Meter); ok {
 		return openflow.AppendMeterMod(b, xid, c, m)
@@ -87,7 +88,8 @@ func (s *Switch) MeterCounts(done func([]openflow.MeterCount, error)) {
 		if e, refused := m.(*openflow.Error); refused {
 			err = e
 		}
-		if all = append(all, stats.Meters...); !stats.More {
+		all = append(all, stats.Meters...)
+		if !stats.More {
 			ch.forget(xid)
 			s.cfg.Post(func() { done(all, err) })
 		}

@@ -18,7 +18,8 @@ import (
 // Open vSwitch is asked which endpoint it picks for each value of the hash's lowest bits, so the shares are exact.
 // A megaflow without the source port and the higher bits serves all connections that have the value.
 func TestSharesOfEndpoints(t *testing.T) {
-	megaflow, picked := regexp.MustCompile(`Megaflow: .*`), regexp.MustCompile(`set_field:(\w+)->reg3`)
+	megaflow := regexp.MustCompile(`Megaflow: .*`)
+	picked := regexp.MustCompile(`set_field:(\w+)->reg3`)
 	for _, c := range []struct{ endpoints, values int }{
 		{3, 32}, {9, 128}, {16, 256}, {17, 256}, {25, 256}, {26, 512}, {129, 2048}, {256, 1024}, {700, 8192},
 	} {

@@ -174,9 +174,12 @@ func (s *Switch) connect(ctx context.Context) (err error) {
 		db.Close()
 		return errNotConnected
 	}
-	s.db, s.of, s.ctl = db, of, ctl
+	s.db = db
+	s.of = of
+	s.ctl = ctl
 	s.underlay = db.HasBridge(s.cfg.NeighbourBridge)
-	s.kind, s.version = kind, version
+	s.kind = kind
+	s.version = version
 	return nil
 }
 
@@ -274,8 +277,12 @@ func (s *Switch) disconnected(e datapath.DisconnectEvent) {
 // drop closes the connections.
 func (s *Switch) drop() {
 	s.mu.Lock()
-	of, db, ctl := s.of, s.db, s.ctl
-	s.of, s.db, s.ctl = nil, nil, nil
+	of := s.of
+	db := s.db
+	ctl := s.ctl
+	s.of = nil
+	s.db = nil
+	s.ctl = nil
 	s.mu.Unlock()
 	if of != nil {
 		of.close(errors.New("given up"))
@@ -465,7 +472,9 @@ func (s *Switch) ResolveTunnel(peers []netip.Addr, done func(error)) {
 	go func() {
 		var all error
 		for _, a := range peers {
-			hop, mac, known := a, openflow.MAC{}, false
+			hop := a
+			mac := openflow.MAC{}
+			known := false
 			if s.cfg.Neighbour != nil {
 				hop, mac, known = s.cfg.Neighbour(a)
 			}

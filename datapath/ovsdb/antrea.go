@@ -35,8 +35,9 @@ func (p *Port) Role() string {
 
 // ofAntrea reports whether Antrea's agent made the port for a Pod, the host or other nodes: this agent takes it over.
 func (p *Port) ofAntrea() bool {
-	role, ids := p.Role(), p.spec.ExternalIDs
-	return role == RoleGateway || role == RoleTunnel || ids[antreaContainer] != "" && ids[antreaMAC] != ""
+	role := p.Role()
+	ids := p.spec.ExternalIDs
+	return role == RoleGateway || role == RoleTunnel || (ids[antreaContainer] != "" && ids[antreaMAC] != "")
 }
 
 // AntreaPod is a Pod's interface as Antrea's agent describes it by the external ids of its port.

@@ -183,7 +183,8 @@ func ParsePort(text string) (*Port, error) {
 		}
 		switch column, sub, _ := strings.Cut(key, ":"); column {
 		case "type":
-			if s.Type = val; val == "system" {
+			s.Type = val
+			if val == "system" {
 				s.Type = ""
 			}
 		case "mac":
@@ -209,7 +210,8 @@ func ParsePort(text string) (*Port, error) {
 // splitWords splits at blanks outside double quotes.
 func splitWords(s string) ([]string, error) {
 	var words []string
-	start, quoted := -1, false
+	start := -1
+	quoted := false
 	for i := 0; i < len(s); i++ {
 		switch c := s[i]; {
 		case quoted && c == '\\':

@@ -75,7 +75,8 @@ func (w *Writer) Queued() int {
 func (w *Writer) Stop() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.stopped, w.queue = true, nil
+	w.stopped = true
+	w.queue = nil
 	w.signal()
 }
 
@@ -89,7 +90,8 @@ func (w *Writer) signal() {
 func (w *Writer) run() {
 	for range w.wake {
 		w.mu.Lock()
-		pieces, stopped := w.queue, w.stopped
+		pieces := w.queue
+		stopped := w.stopped
 		w.queue = nil
 		w.mu.Unlock()
 		if stopped {
@@ -115,7 +117,8 @@ func (w *Writer) write(pieces [][]byte) error {
 			w.mu.Lock()
 			w.queued -= len(b)
 			w.mu.Unlock()
-			if written += len(b); written >= chunk && w.progress != nil {
+			written += len(b)
+			if written >= chunk && w.progress != nil {
 				w.progress()
 			}
 		}

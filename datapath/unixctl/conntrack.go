@@ -33,7 +33,8 @@ func (c *Client) DumpConntrack(zone uint16) (entries []datapath.ConntrackEntry, 
 // out, too, for whoever sends a packet decides what is in conntrack; strange is what is wrong with the first such line.
 func ParseConntrack(text string) (entries []datapath.ConntrackEntry, strange error) {
 	for line := range strings.Lines(text) {
-		if line = strings.TrimSpace(line); line == "" {
+		line = strings.TrimSpace(line)
+		if line == "" {
 			continue
 		}
 		e, err := parseEntry(line)
@@ -54,7 +55,8 @@ func parseEntry(line string) (e datapath.ConntrackEntry, err error) {
 		switch {
 		case i == 0:
 			var ok bool
-			if e.Proto, ok = protoNumbers[name]; !ok {
+			e.Proto, ok = protoNumbers[name]
+			if !ok {
 				n, err := strconv.ParseUint(name, 10, 8)
 				if err != nil {
 					return e, fmt.Errorf("protocol %q is not known", name)
@@ -106,7 +108,8 @@ func parseTuple(s string) (src, dst netip.AddrPort, err error) {
 // splitTop splits at commas outside parentheses.
 func splitTop(s string) []string {
 	var out []string
-	depth, start := 0, 0
+	depth := 0
+	start := 0
 	for i := range len(s) {
 		switch s[i] {
 		case '(':

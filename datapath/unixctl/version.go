@@ -10,7 +10,7 @@ func (v Version) KeepsPorts() bool { return v.Before(3, 3) }
 
 // Before reports whether a version is older than another.
 func (v Version) Before(major, minor int) bool {
-	return v.Major < major || v.Major == major && v.Minor < minor
+	return v.Major < major || (v.Major == major && v.Minor < minor)
 }
 
 // Version asks the program for its version.

@@ -331,7 +331,8 @@ func (c *Client) applyEach(ops []datapath.Op, results []datapath.OpResult, done 
 func (c *Client) transact(ops []datapath.Op, done func(error)) {
 	params := []any{Name}
 	c.mu.Lock()
-	there, hasBridge := c.ports(), c.bridgeRow() != nil
+	there := c.ports()
+	hasBridge := c.bridgeRow() != nil
 	c.mu.Unlock()
 	if !hasBridge {
 		done(fmt.Errorf("ovsdb: %s: %w", c.bridge, ErrNoBridge))
@@ -385,7 +386,8 @@ func (c *Client) put(p *ovsdb.Port, i int, old port, exists bool) []any {
 			map[string]any{"op": "update", "table": "Port", "where": where(old.portID), "row": prow},
 		}
 	}
-	ifaceName, portName := fmt.Sprintf("iface%d", i), fmt.Sprintf("port%d", i)
+	ifaceName := fmt.Sprintf("iface%d", i)
+	portName := fmt.Sprintf("port%d", i)
 	iface["name"], prow["name"], prow["interfaces"] = p.Name(), p.Name(), wireNamed(ifaceName)
 	return []any{
 		map[string]any{"op": "insert", "table": "Interface", "row": iface, "uuid-name": ifaceName},

@@ -26,7 +26,8 @@ func TestWaiterOfAConnectionThatEnded(t *testing.T) {
 			t.Fatalf("%s: waits on", what)
 		}
 	}
-	early, late := make(chan error, 1), make(chan error, 1)
+	early := make(chan error, 1)
+	late := make(chan error, 1)
 	c.await(1, func(err error) { early <- err })
 	c.Close()
 	told("who waited before", early)
