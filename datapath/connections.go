@@ -54,16 +54,16 @@ const protoTCP = 6
 // Contradicting returns what is to be flushed for the ops of Connections that are Unread, by the entries that there
 // are. Wanted tells what is wanted for a key: it is the object of the Store.
 func Contradicting(ops []Op, entries []ConntrackEntry, wanted func(Key) Object) (tuples []Tuple) {
-	asked := map[Key]Connections{}
+	unread := map[Key]Connections{}
 	for _, op := range ops {
 		if op.Unread && !op.Delete() {
-			asked[op.Key()] = op.New.(Connections)
+			unread[op.Key()] = op.New.(Connections)
 		}
 	}
-	found := map[Tuple]bool{}
-	judge := func(c Connections, e ConntrackEntry, t Tuple) {
-		if c != nil && !c.Allows(e) && !found[t] {
-			found[t] = true
+	selected := map[Tuple]bool{}
+	selectIfStale := func(c Connections, e ConntrackEntry, t Tuple) {
+		if c != nil && !c.Allows(e) && !selected[t] {
+			selected[t] = true
 			tuples = append(tuples, t)
 		}
 	}
@@ -77,15 +77,15 @@ func Contradicting(ops []Op, entries []ConntrackEntry, wanted func(Key) Object) 
 			to = RestKey(e.Zone)
 		}
 		narrow := t
-		anyone := e
-		anyone.OrigSrc = (netip.AddrPort{})
-		if asked[to] != nil && asked[to].Allows(anyone) {
+		withoutSource := e
+		withoutSource.OrigSrc = (netip.AddrPort{})
+		if unread[to] != nil && unread[to].Allows(withoutSource) {
 			narrow.Source = e.OrigSrc.Addr() // only its source can be wrong
 		}
-		judge(asked[to], e, narrow)
+		selectIfStale(unread[to], e, narrow)
 		if e.Zone == 0 {
 			t.Source = e.OrigSrc.Addr()
-			judge(asked[SourceKey(t.Source)], e, t)
+			selectIfStale(unread[SourceKey(t.Source)], e, t)
 		}
 	}
 	return tuples

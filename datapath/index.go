@@ -9,15 +9,15 @@ import (
 // index finds entries by key. Its maps grow without a look at the keys: a map of keys hashes every name again whenever
 // it grows, and with a hundred thousand objects no name is in a cache.
 type index struct {
-	byHash map[uint64]*entry // by the hash of the key
-	others map[Key]*entry    // those whose hash was taken
-	hash   func(Key) uint64
-	// effects is in which state an effect begins: not known, until entries of conntrack were read for the first time.
-	effects knownState
+	byHash     map[uint64]*entry // by the hash of the key
+	collisions map[Key]*entry    // those whose hash was taken
+	hash       func(Key) uint64
+	// newEffectState is in which state an effect begins: not known, until entries of conntrack were read for the first time.
+	newEffectState knownState
 }
 
 func newIndex() index {
-	return index{byHash: map[uint64]*entry{}, others: map[Key]*entry{}, hash: hashOf, effects: notKnown}
+	return index{byHash: map[uint64]*entry{}, collisions: map[Key]*entry{}, hash: hashOf, newEffectState: notKnown}
 }
 
 func hashOf(k Key) uint64 { return xxhash.Sum64String(k.Name) + 31*xxhash.Sum64String(string(k.Kind)) }
@@ -27,29 +27,29 @@ func (x *index) get(k Key) *entry {
 	if e := x.byHash[x.hash(k)]; e != nil && e.key == k {
 		return e
 	}
-	return x.others[k]
+	return x.collisions[k]
 }
 
-// getOrMake returns the entry of a key, an empty one if there was none.
-func (x *index) getOrMake(k Key) *entry {
+// getOrCreate returns the entry of a key, an empty one if there was none.
+func (x *index) getOrCreate(k Key) *entry {
 	h := x.hash(k)
 	at := x.byHash[h]
 	if at != nil && at.key == k {
 		return at
 	}
-	if e := x.others[k]; e != nil {
+	if e := x.collisions[k]; e != nil {
 		return e
 	}
 	e := &entry{key: k}
 	if IsEffect(k.Kind) {
 		e.effect = true
-		e.state = x.effects
+		e.state = x.newEffectState
 	}
-	e.cands = e.one[:0]
+	e.candidates = e.inlineCandidate[:0]
 	if at == nil {
 		x.byHash[h] = e
 	} else {
-		x.others[k] = e
+		x.collisions[k] = e
 	}
 	return e
 }
@@ -58,12 +58,12 @@ func (x *index) getOrMake(k Key) *entry {
 func (x *index) remove(e *entry) {
 	if h := x.hash(e.key); x.byHash[h] == e {
 		delete(x.byHash, h)
-	} else if x.others[e.key] == e {
-		delete(x.others, e.key)
+	} else if x.collisions[e.key] == e {
+		delete(x.collisions, e.key)
 	}
 }
 
-func (x *index) len() int { return len(x.byHash) + len(x.others) }
+func (x *index) len() int { return len(x.byHash) + len(x.collisions) }
 
 // all returns the entries in any order; the one that is given may be removed.
 func (x *index) all() iter.Seq[*entry] {
@@ -75,7 +75,7 @@ func (x *index) all() iter.Seq[*entry] {
 			}
 		}
 		//determinism:ignore the caller is told that the order is any
-		for _, e := range x.others {
+		for _, e := range x.collisions {
 			if !yield(e) {
 				return
 			}

@@ -14,31 +14,31 @@ type Kind string
 //
 // Flow, group and meter texts are in ovs-ofctl syntax, host texts in the syntax of ip, ipset, iptables-save and sysctl.
 var (
-	KindLink      = kind("link", StageHostAdd, StageHostDelete, ClassLink)       // network device
-	KindSysctl    = kind("sysctl", StageHostAdd, StageHostDelete, ClassSysctl)   // net.* setting
-	KindAddress   = kind("address", StageHostAdd, StageHostDelete, ClassAddress) // IP address on a link
-	KindNeighbour = kind("neigh", StageHostAdd, StageHostDelete, ClassRoute)     // permanent neighbour entry
+	KindLink      = registerKind("link", StageHostAdd, StageHostDelete, ClassLink)       // network device
+	KindSysctl    = registerKind("sysctl", StageHostAdd, StageHostDelete, ClassSysctl)   // net.* setting
+	KindAddress   = registerKind("address", StageHostAdd, StageHostDelete, ClassAddress) // IP address on a link
+	KindNeighbour = registerKind("neigh", StageHostAdd, StageHostDelete, ClassRoute)     // permanent neighbour entry
 
 	// A peer comes before its addresses, and those before the routes that lead packets to them.
-	KindWireGuardPeer = kind("wgpeer", StageHostAdd, StageHostDelete, ClassRoute)
-	KindAllowedIP     = kind("allowedip", StageHostAdd, StageHostDelete, ClassRoute)
+	KindWireGuardPeer = registerKind("wgpeer", StageHostAdd, StageHostDelete, ClassRoute)
+	KindAllowedIP     = registerKind("allowedip", StageHostAdd, StageHostDelete, ClassRoute)
 
-	KindRoute      = kind("route", StageHostAdd, StageHostDelete, ClassRoute)       // route
-	KindRule       = kind("rule", StageHostAdd, StageHostDelete, ClassRoute)        // policy routing rule
-	KindIPSet      = kind("ipset", StageHostAdd, StageHostDelete, ClassIPSet)       // ipset
-	KindIPSetEntry = kind("setentry", StageHostAdd, StageHostDelete, ClassIPSet)    // member of an ipset
-	KindIPTables   = kind("iptables", StageHostAdd, StageHostDelete, ClassIPTables) // one iptables or ip6tables rule
-	KindHealth     = kind("health", StageHostAdd, StageHostDelete, ClassHealth)     // health check listener of a Service
-	KindLeftover   = kind("leftover", StageHostAdd, StageHostDelete, ClassIPTables) // what Antrea left on the host
-	KindPort       = kind("port", StagePortAdd, StagePortDelete, ClassPorts)        // a row of OVSDB's Port and Interface
-	KindMeter      = kind("meter", StageMeterAdd, StageMeterDelete, ClassMeters)    // OpenFlow meter
-	KindGroup      = kind("group", StageBundle, StageBundle, ClassSwitch)           // OpenFlow group
-	KindFlow       = kind("flow", StageBundle, StageBundle, ClassSwitch)            // OpenFlow flow
-	KindRound      = kind("round", StageBundle, StageBundle, ClassSwitch)           // flows that Antrea left
-	KindConntrack  = kind("conntrack", StageEffects, StageEffects, ClassFlush)      // where connections may lead
+	KindRoute      = registerKind("route", StageHostAdd, StageHostDelete, ClassRoute)       // route
+	KindRule       = registerKind("rule", StageHostAdd, StageHostDelete, ClassRoute)        // policy routing rule
+	KindIPSet      = registerKind("ipset", StageHostAdd, StageHostDelete, ClassIPSet)       // ipset
+	KindIPSetEntry = registerKind("setentry", StageHostAdd, StageHostDelete, ClassIPSet)    // member of an ipset
+	KindIPTables   = registerKind("iptables", StageHostAdd, StageHostDelete, ClassIPTables) // one iptables or ip6tables rule
+	KindHealth     = registerKind("health", StageHostAdd, StageHostDelete, ClassHealth)     // health check listener of a Service
+	KindLeftover   = registerKind("leftover", StageHostAdd, StageHostDelete, ClassIPTables) // what Antrea left on the host
+	KindPort       = registerKind("port", StagePortAdd, StagePortDelete, ClassPorts)        // a row of OVSDB's Port and Interface
+	KindMeter      = registerKind("meter", StageMeterAdd, StageMeterDelete, ClassMeters)    // OpenFlow meter
+	KindGroup      = registerKind("group", StageBundle, StageBundle, ClassSwitch)           // OpenFlow group
+	KindFlow       = registerKind("flow", StageBundle, StageBundle, ClassSwitch)            // OpenFlow flow
+	KindRound      = registerKind("round", StageBundle, StageBundle, ClassSwitch)           // flows that Antrea left
+	KindConntrack  = registerKind("conntrack", StageEffects, StageEffects, ClassFlush)      // where connections may lead
 
-	KindAnnouncement    = kind("announce", StageEffects, StageEffects, ClassAnnounce) // gratuitous ARP
-	KindTunnelNeighbour = kind("resolve", StageEffects, StageEffects, ClassResolve)   // MAC of a tunnel's far end
+	KindAnnouncement    = registerKind("announce", StageEffects, StageEffects, ClassAnnounce) // gratuitous ARP
+	KindTunnelNeighbour = registerKind("resolve", StageEffects, StageEffects, ClassResolve)   // MAC of a tunnel's far end
 )
 
 // kindInfo is the line of a kind.
@@ -51,8 +51,8 @@ type kindInfo struct {
 
 var kinds = map[Kind]kindInfo{}
 
-// kind adds a line; it is only called above.
-func kind(name Kind, put, del Stage, class Class) Kind {
+// registerKind adds a line; it is only called above.
+func registerKind(name Kind, put, del Stage, class Class) Kind {
 	kinds[name] = kindInfo{kind: name, put: put, delete: del, class: class, rank: len(kinds) + 1}
 	return name
 }

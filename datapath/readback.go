@@ -7,15 +7,15 @@ import (
 
 // Forget makes everything of the kinds not known: it is read back before it is touched.
 func (s *Store) Forget(group func(Kind) bool) {
-	for _, e := range s.of(group) {
+	for _, e := range s.sortedEntriesOfKinds(group) {
 		e.state = notKnown
-		e.superseded = e.superseded || (e.effect && e.flight)
-		s.settle(e)
+		e.superseded = e.superseded || (e.effect && e.inFlight)
+		s.updatePending(e)
 	}
 }
 
-// of returns the entries of the kinds, sorted by key.
-func (s *Store) of(group func(Kind) bool) []*entry {
+// sortedEntriesOfKinds returns the entries of the kinds, sorted by key.
+func (s *Store) sortedEntriesOfKinds(group func(Kind) bool) []*entry {
 	var list []*entry
 	for e := range s.entries.all() {
 		if group(e.key.Kind) {
@@ -39,11 +39,11 @@ func (s *Store) Load(dump []Object, group func(Kind) bool) int {
 // wants, or is giving up, is left alone.
 func (s *Store) Withhold(k Key) {
 	e := s.entries.get(k)
-	if e == nil || e.known == nil || len(e.cands) > 0 || len(e.leaving) > 0 {
+	if e == nil || e.known == nil || len(e.candidates) > 0 || len(e.leaving) > 0 {
 		return
 	}
 	e.orphan = true
-	s.settle(e)
+	s.updatePending(e)
 }
 
 // Reclaim makes a withheld object an orphan again. It reports whether it is still there and nobody wants it.
@@ -83,7 +83,7 @@ func (s *Store) Unowned() []Object {
 }
 
 // Answers counts the results and dumps that were taken in: as long as it is the same, so is what is known of the node.
-func (s *Store) Answers() uint64 { return s.answers }
+func (s *Store) Answers() uint64 { return s.resultCount }
 
 // GiveOrphan makes an orphan something that a unit gave up: it goes with the unit's other changes, or waits with them.
 // It reports whether there is such an orphan and such a unit.
@@ -97,7 +97,7 @@ func (s *Store) GiveOrphan(k Key, unit string) bool {
 	e.orphan = false
 	e.leaving = append(e.leaving, u)
 	u.givenUp = append(u.givenUp, e)
-	s.settle(e)
+	s.updatePending(e)
 	return true
 }
 
@@ -113,7 +113,7 @@ func (s *Store) ReleaseOrphans(take func(Object) bool) int {
 		}
 		e.orphan = false
 		delete(s.orphans, e)
-		s.settle(e)
+		s.updatePending(e)
 		n++
 	}
 	return n

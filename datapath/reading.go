@@ -15,10 +15,10 @@ type Reading struct {
 
 // BeginReading must be called before the dump is requested. It cancels an earlier Reading.
 func (s *Store) BeginReading() *Reading {
-	s.readings++
-	s.reading = &Reading{store: s, written: map[Key]bool{}, number: s.readings}
-	for e := s.first; e != nil; e = e.next {
-		if e.flight {
+	s.readingCount++
+	s.reading = &Reading{store: s, written: map[Key]bool{}, number: s.readingCount}
+	for e := s.pendingHead; e != nil; e = e.next {
+		if e.inFlight {
 			s.reading.written[e.key] = true
 		}
 	}
@@ -37,7 +37,7 @@ func (r *Reading) Compare(part []Object) {
 	for _, o := range part {
 		e := r.store.entries.get(o.Key())
 		if e != nil {
-			e.read = r.number
+			e.lastReading = r.number
 		}
 		if e == nil || e.state != isKnown || !sameText(e.known, o) {
 			r.different = append(r.different, o)
@@ -53,7 +53,7 @@ func (r *Reading) End(group func(Kind) bool) (changed int) {
 		return 0
 	}
 	s.reading = nil
-	s.answers++
+	s.resultCount++
 	var outdated []*entry
 	found := map[*entry]Object{}
 	for _, o := range r.different {
@@ -61,12 +61,12 @@ func (r *Reading) End(group func(Kind) bool) (changed int) {
 		switch e := s.entries.get(k); {
 		case r.written[k]:
 		case e == nil:
-			e = s.entries.getOrMake(k)
+			e = s.entries.getOrCreate(k)
 			e.known = o
 			e.orphan = true
 			e.unowned = true
 			e.leftover = true
-			e.read = r.number
+			e.lastReading = r.number
 			s.orphans[e] = struct{}{}
 			s.unowned[e] = struct{}{}
 			changed++
@@ -74,12 +74,12 @@ func (r *Reading) End(group func(Kind) bool) (changed int) {
 			if found[e] == nil {
 				outdated = append(outdated, e)
 			}
-			e.read = r.number
+			e.lastReading = r.number
 			found[e] = o
 		}
 	}
 	for e := range s.entries.all() {
-		absent := e.read != r.number && (e.known != nil || e.state != isKnown)
+		absent := e.lastReading != r.number && (e.known != nil || e.state != isKnown)
 		if absent && group(e.key.Kind) && !r.written[e.key] {
 			outdated = append(outdated, e)
 		}
@@ -88,7 +88,7 @@ func (r *Reading) End(group func(Kind) bool) (changed int) {
 	for _, e := range outdated {
 		e.known = found[e]
 		e.state = isKnown
-		s.settle(e)
+		s.updatePending(e)
 	}
 	return changed + len(outdated)
 }

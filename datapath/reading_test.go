@@ -6,11 +6,11 @@ import (
 )
 
 // A Reading whose dump crosses writes undoes none of them, and still finds what was deleted by hand before it began.
-func TestReadingBesideWrites(t *testing.T) {
+func TestReadingConcurrentWithWrites(t *testing.T) {
 	for seed := range uint64(2000) {
 		rng := rand.New(rand.NewPCG(seed, 2))
 		s := NewStore()
-		m := &told{rank: map[string]int64{}, want: map[string]map[Key]thing{}, node: map[Key]Object{}}
+		m := &storeModel{rank: map[string]int64{}, want: map[string]map[Key]fakeObject{}, node: map[Key]Object{}}
 		write := func() {
 			ops := s.Pending(nil)
 			s.Sent(ops)
@@ -21,12 +21,12 @@ func TestReadingBesideWrites(t *testing.T) {
 		}
 		change := func() {
 			for range rng.IntN(4) {
-				m.draw(rng, s)
+				m.setRandom(rng, s)
 				write()
 			}
 		}
-		damaged := thing{"flow", "damaged", "v0"}
-		s.Load(nil, all)
+		damaged := fakeObject{"flow", "damaged", "v0"}
+		s.Load(nil, allKinds)
 		s.Set("damaged", Precedence{}, []Object{damaged})
 		write()
 		change()
@@ -38,7 +38,7 @@ func TestReadingBesideWrites(t *testing.T) {
 			r.Compare([]Object{o})
 			change()
 		}
-		if changed := r.End(all); changed != 1 {
+		if changed := r.End(allKinds); changed != 1 {
 			t.Fatalf("seed %d: the Reading has changed %d objects, want 1", seed, changed)
 		}
 		if ops := s.Pending(nil); len(ops) != 1 || !Equal(ops[0].New, damaged) {

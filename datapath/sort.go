@@ -45,16 +45,16 @@ func Arranged[T any](list []T, place func(T) int) []T {
 // It asks for the place of each thing once, in order, and returns nil if they are in order already.
 func Arrange(n int, place func(i int) int) []int {
 	var few [64]uint8
-	of := few[:0]
+	places := few[:0]
 	if n > len(few) {
-		of = make([]uint8, 0, n)
+		places = make([]uint8, 0, n)
 	}
 	var starts [128 + 1]int
 	sorted := true
 	for i := range n {
 		p := place(i)
-		sorted = sorted && (i == 0 || int(of[i-1]) <= p)
-		of = append(of, uint8(p))
+		sorted = sorted && (i == 0 || int(places[i-1]) <= p)
+		places = append(places, uint8(p))
 		starts[p+1]++
 	}
 	if sorted {
@@ -64,7 +64,7 @@ func Arrange(n int, place func(i int) int) []int {
 		starts[p+1] += starts[p]
 	}
 	out := make([]int, n)
-	for i, p := range of {
+	for i, p := range places {
 		out[starts[p]] = i
 		starts[p]++
 	}

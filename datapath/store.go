@@ -22,19 +22,19 @@ import (
 type Store struct {
 	entries index
 	units   map[string]*unit
-	// first and last are the ends of the list of pending entries, in the order in which they became so.
-	first, last *entry
-	pending     int
+	// pendingHead and last are the ends of the list of pending entries, in the order in which they became so.
+	pendingHead, pendingTail *entry
+	pending                  int
 	// orphans are entries that a dump showed and no unit ever wanted. They stay until ReleaseOrphans, which the loop
 	// calls when every source was heard: before that, the unit that wants them may just not be known yet.
 	orphans map[*entry]struct{}
 	// unowned are all entries that are on the node and belong to no unit, the orphans among them.
 	unowned map[*entry]struct{}
-	// answers counts the results and dumps that came from the node.
-	answers uint64
+	// resultCount counts the results and dumps that came from the node.
+	resultCount uint64
 	// reading is the dump that is under way, if any. readings counts them.
-	reading  *Reading
-	readings uint64
+	reading      *Reading
+	readingCount uint64
 	// realised collects, for TakeRealised, the units that have nothing pending any more.
 	realised map[string]bool
 }
@@ -51,25 +51,25 @@ type candidate struct {
 }
 
 type entry struct {
-	key   Key
-	cands []candidate  // sorted by rank; the first is what is wanted
-	one   [1]candidate // room for the one candidate that most entries have, to save an allocation
+	key             Key
+	candidates      []candidate  // sorted by rank; the first is what is wanted
+	inlineCandidate [1]candidate // room for the one candidate that most entries have, to save an allocation
 	// leaving are the units that gave the key up and wait for that to be known.
-	leaving []*unit
-	known   Object // what is on the node; nil: nothing is, if state is isKnown
-	state   knownState
-	flight  bool // an op for the key is in a Change that has no result yet
-	orphan  bool // held back: no unit wants it, and not all sources were heard or its deletion was refused
-	pending bool
-	unowned bool   // it is in the Store's unowned
-	named   bool   // only during Set: the unit still wants the key
-	effect  bool   // see IsEffect
-	sent    Object // what the op in flight wants, if it is an effect
+	leaving     []*unit
+	known       Object // what is on the node; nil: nothing is, if state is isKnown
+	state       knownState
+	inFlight    bool // an op for the key is in a Change that has no result yet
+	orphan      bool // held back: no unit wants it, and not all sources were heard or its deletion was refused
+	pending     bool
+	unowned     bool   // it is in the Store's unowned
+	stillWanted bool   // only during Set: the unit still wants the key
+	effect      bool   // see IsEffect
+	sent        Object // what the op in flight wants, if it is an effect
 	// superseded is set if an effect was changed or forgotten while its op was in flight: the answer does not settle
 	// it.
-	superseded bool
-	leftover   bool   // see Op.Leftover
-	read       uint64 // the number of the last Reading that has shown it
+	superseded  bool
+	leftover    bool   // see Op.Leftover
+	lastReading uint64 // the number of the last Reading that has shown it
 	// prev and next are the neighbours in the list of pending entries.
 	prev, next *entry
 }
@@ -82,13 +82,13 @@ const (
 )
 
 type unit struct {
-	name    string
-	alone   []string // just its name: Units of all ops that belong to no other unit, to save an allocation for each
-	rank    Precedence
-	keys    []*entry // wanted
-	givenUp []*entry // not wanted any more, but still on the node for the unit
-	pending int
-	gone    bool // it wants nothing: it is forgotten when nothing is pending
+	name      string
+	nameSlice []string // just its name: Units of all ops that belong to no other unit, to save an allocation for each
+	rank      Precedence
+	keys      []*entry // wanted
+	givenUp   []*entry // not wanted any more, but still on the node for the unit
+	pending   int
+	removed   bool // it wants nothing: it is forgotten when nothing is pending
 }
 
 // NewStore returns an empty Store: nothing wanted, nothing known to be there.
@@ -108,39 +108,39 @@ func (s *Store) Set(name string, rank Precedence, objs []Object) bool {
 			s.realised[name] = true
 			return false
 		}
-		u = &unit{name: name, alone: []string{name}}
+		u = &unit{name: name, nameSlice: []string{name}}
 		s.units[name] = u
 	}
 	reranked := u.rank != rank
 	u.rank = rank
-	u.gone = false
+	u.removed = false
 	next := make([]*entry, len(objs))
 	for i, o := range objs {
-		next[i] = s.entries.getOrMake(o.Key())
-		next[i].named = true
+		next[i] = s.entries.getOrCreate(o.Key())
+		next[i].stillWanted = true
 	}
 	var dropped []*entry
 	for _, e := range u.keys {
-		if !e.named {
+		if !e.stillWanted {
 			dropped = append(dropped, e)
 		}
 	}
 	for _, e := range next {
-		e.named = false
+		e.stillWanted = false
 	}
 	slices.SortFunc(dropped, compareEntries)
 	for _, e := range dropped {
-		s.drop(e, u)
+		s.removeCandidate(e, u)
 	}
 	changed := len(dropped) > 0
 	u.keys = next
 	for i, o := range objs {
-		if s.want(u, next[i], o, reranked) {
+		if s.addCandidate(u, next[i], o, reranked) {
 			changed = true
 		}
 	}
 	if len(u.keys) == 0 {
-		u.gone = true
+		u.removed = true
 	}
 	s.noteRealised(u)
 	return changed
@@ -149,94 +149,94 @@ func (s *Store) Set(name string, rank Precedence, objs []Object) bool {
 // Remove makes the unit want nothing.
 func (s *Store) Remove(name string) bool { return s.Set(name, Precedence{}, nil) }
 
-// want records one candidate.
-func (s *Store) want(u *unit, e *entry, o Object, reranked bool) bool {
+// addCandidate records one candidate.
+func (s *Store) addCandidate(u *unit, e *entry, o Object, reranked bool) bool {
 	if e.orphan {
 		e.orphan = false
 		delete(s.orphans, e)
 	}
 	e.leftover = false
 	changed := true
-	if i := e.find(u); i >= 0 {
-		changed = !sameText(e.cands[i].obj, o)
+	if i := e.candidateIndex(u); i >= 0 {
+		changed = !sameText(e.candidates[i].obj, o)
 		// Also if the text is the same: an object can carry more than its text (the far side of a link).
-		e.cands[i].obj = o
+		e.candidates[i].obj = o
 		if !changed {
 			if reranked {
-				e.sort()
-				s.settle(e)
+				e.sortCandidates()
+				s.updatePending(e)
 			}
 			return false
 		}
-		e.sort()
+		e.sortCandidates()
 	} else {
 		if l := slices.Index(e.leaving, u); l >= 0 {
 			e.leaving = slices.Delete(e.leaving, l, l+1)
-			u.settled(e)
+			u.removeGivenUp(e)
 			if e.pending {
-				e.count(u, -1)
+				e.addPending(u, -1)
 			}
 		}
-		e.cands = append(e.cands, candidate{u, o})
+		e.candidates = append(e.candidates, candidate{u, o})
 		if e.pending {
-			e.count(u, 1)
+			e.addPending(u, 1)
 		}
-		e.sort()
+		e.sortCandidates()
 	}
-	s.settle(e)
+	s.updatePending(e)
 	return changed
 }
 
-// drop makes the unit give a key up. If the unit's object was the one on the node, the unit stays attached to the key
+// removeCandidate makes the unit give a key up. If the unit's object was the one on the node, the unit stays attached to the key
 // until the object is gone or replaced.
-func (s *Store) drop(e *entry, u *unit) {
-	i := e.find(u)
+func (s *Store) removeCandidate(e *entry, u *unit) {
+	i := e.candidateIndex(u)
 	if i < 0 {
 		return
 	}
 	if i == 0 && e.effect && e.state == notKnown && e.known == nil {
-		e.known = e.cands[i].obj // says which connections are still to be read
+		e.known = e.candidates[i].obj // says which connections are still to be read
 	}
 	wasWinner := i == 0
-	e.cands = slices.Delete(e.cands, i, i+1)
+	e.candidates = slices.Delete(e.candidates, i, i+1)
 	if !wasWinner {
 		if e.pending {
-			e.count(u, -1)
+			e.addPending(u, -1)
 		}
 		return
 	}
 	e.leaving = append(e.leaving, u)
 	u.givenUp = append(u.givenUp, e)
-	s.settle(e)
+	s.updatePending(e)
 }
 
-// count adds n to the pending keys of a unit, unless the key is an effect.
-func (e *entry) count(u *unit, n int) {
+// addPending adds n to the pending keys of a unit, unless the key is an effect.
+func (e *entry) addPending(u *unit, n int) {
 	if !e.effect {
 		u.pending += n
 	}
 }
 
-func (u *unit) settled(e *entry) {
+func (u *unit) removeGivenUp(e *entry) {
 	if i := slices.Index(u.givenUp, e); i >= 0 {
 		u.givenUp = slices.Delete(u.givenUp, i, i+1)
 	}
 }
 
-func (e *entry) find(u *unit) int {
-	for i := range e.cands {
-		if e.cands[i].unit == u {
+func (e *entry) candidateIndex(u *unit) int {
+	for i := range e.candidates {
+		if e.candidates[i].unit == u {
 			return i
 		}
 	}
 	return -1
 }
 
-func (e *entry) sort() {
-	if len(e.cands) < 2 {
+func (e *entry) sortCandidates() {
+	if len(e.candidates) < 2 {
 		return
 	}
-	slices.SortFunc(e.cands, func(a, b candidate) int {
+	slices.SortFunc(e.candidates, func(a, b candidate) int {
 		if c := cmp.Compare(a.unit.rank.Age, b.unit.rank.Age); c != 0 {
 			return c
 		}
@@ -251,41 +251,41 @@ func sortedEntries(list []*entry) []*entry {
 }
 
 func (e *entry) wanted() Object {
-	if len(e.cands) == 0 {
+	if len(e.candidates) == 0 {
 		return nil
 	}
-	return e.cands[0].obj
+	return e.candidates[0].obj
 }
 
 func sameText(a, b Object) bool {
 	return a == b || (a != nil && b != nil && a.String() == b.String())
 }
 
-// settle finds out whether an entry is pending, now that wanted or known may have changed, and counts that for its
+// updatePending finds out whether an entry is pending, now that wanted or known may have changed, and counts that for its
 // units.
-func (s *Store) settle(e *entry) {
+func (s *Store) updatePending(e *entry) {
 	w := e.wanted()
-	e.superseded = e.superseded || (e.effect && e.flight && !sameText(w, e.sent))
-	p := e.flight || e.state != isKnown || (w == nil) != (e.known == nil) || (w != nil && !sameText(w, e.known))
+	e.superseded = e.superseded || (e.effect && e.inFlight && !sameText(w, e.sent))
+	pending := e.inFlight || e.state != isKnown || (w == nil) != (e.known == nil) || (w != nil && !sameText(w, e.known))
 	if e.orphan {
-		p = false
+		pending = false
 	}
-	if p && !e.pending {
-		s.link(e)
-		for _, c := range e.cands {
-			e.count(c.unit, 1)
+	if pending && !e.pending {
+		s.linkPending(e)
+		for _, c := range e.candidates {
+			e.addPending(c.unit, 1)
 		}
 		for _, u := range e.leaving {
-			e.count(u, 1)
+			e.addPending(u, 1)
 		}
 	}
-	if !p {
-		was := e.pending
-		if was {
-			s.unlink(e)
+	if !pending {
+		wasPending := e.pending
+		if wasPending {
+			s.unlinkPending(e)
 		}
-		for _, c := range e.cands {
-			if was && !e.effect {
+		for _, c := range e.candidates {
+			if wasPending && !e.effect {
 				c.unit.pending--
 				s.noteRealised(c.unit)
 			}
@@ -293,11 +293,11 @@ func (s *Store) settle(e *entry) {
 		leaving := e.leaving
 		e.leaving = nil
 		for _, u := range leaving {
-			u.settled(e)
+			u.removeGivenUp(e)
 			if e.effect {
 				continue
 			}
-			if was {
+			if wasPending {
 				u.pending--
 			}
 			s.noteRealised(u)
@@ -307,9 +307,9 @@ func (s *Store) settle(e *entry) {
 			delete(s.orphans, e)
 		}
 	}
-	if nobody := e.known != nil && len(e.cands) == 0 && len(e.leaving) == 0; nobody != e.unowned {
-		e.unowned = nobody
-		if nobody {
+	if unowned := e.known != nil && len(e.candidates) == 0 && len(e.leaving) == 0; unowned != e.unowned {
+		e.unowned = unowned
+		if unowned {
 			s.unowned[e] = struct{}{}
 		} else {
 			delete(s.unowned, e)
@@ -317,31 +317,31 @@ func (s *Store) settle(e *entry) {
 	}
 }
 
-// link appends an entry to the list of pending ones.
-func (s *Store) link(e *entry) {
+// linkPending appends an entry to the list of pending ones.
+func (s *Store) linkPending(e *entry) {
 	e.pending = true
 	s.pending++
-	e.prev = s.last
+	e.prev = s.pendingTail
 	e.next = nil
-	if s.last == nil {
-		s.first = e
+	if s.pendingTail == nil {
+		s.pendingHead = e
 	} else {
-		s.last.next = e
+		s.pendingTail.next = e
 	}
-	s.last = e
+	s.pendingTail = e
 }
 
-// unlink takes an entry out of the list of pending ones.
-func (s *Store) unlink(e *entry) {
+// unlinkPending takes an entry out of the list of pending ones.
+func (s *Store) unlinkPending(e *entry) {
 	e.pending = false
 	s.pending--
 	if e.prev == nil {
-		s.first = e.next
+		s.pendingHead = e.next
 	} else {
 		e.prev.next = e.next
 	}
 	if e.next == nil {
-		s.last = e.prev
+		s.pendingTail = e.prev
 	} else {
 		e.next.prev = e.prev
 	}
@@ -355,14 +355,14 @@ func (s *Store) noteRealised(u *unit) {
 		return
 	}
 	s.realised[u.name] = true
-	if u.gone && s.units[u.name] == u {
+	if u.removed && s.units[u.name] == u {
 		delete(s.units, u.name)
 	}
 }
 
-// largeMap is from how many entries on an emptied map is replaced: a map keeps the size that it once had,
+// largeMapSize is from how many entries on an emptied map is replaced: a map keeps the size that it once had,
 // and clearing it costs that size.
-const largeMap = 4096
+const largeMapSize = 4096
 
 // TakeRealised returns the units that came to have nothing pending since the last call, sorted.
 // A unit that was removed is named once its objects are gone.
@@ -376,7 +376,7 @@ func (s *Store) TakeRealised() []string {
 			names = append(names, n)
 		}
 	}
-	if len(s.realised) >= largeMap {
+	if len(s.realised) >= largeMapSize {
 		s.realised = map[string]bool{}
 	} else {
 		clear(s.realised)
@@ -413,8 +413,8 @@ func (s *Store) Objects(name string) []Object {
 	}
 	var objs []Object
 	for _, e := range sortedEntries(u.keys) {
-		if i := e.find(u); i >= 0 {
-			objs = append(objs, e.cands[i].obj)
+		if i := e.candidateIndex(u); i >= 0 {
+			objs = append(objs, e.candidates[i].obj)
 		}
 	}
 	return objs
@@ -446,7 +446,7 @@ func (s *Store) Waiting(name string) []Key {
 	}
 	var keys []Key
 	for _, e := range u.keys {
-		if i := e.find(u); i > 0 && !sameText(e.cands[i].obj, e.cands[0].obj) {
+		if i := e.candidateIndex(u); i > 0 && !sameText(e.candidates[i].obj, e.candidates[0].obj) {
 			keys = append(keys, e.key)
 		}
 	}
@@ -465,7 +465,7 @@ func (s *Store) Known(k Key) Object {
 // Placed reports whether an object is wanted for a key, and one is on the node or an op for it is in flight.
 func (s *Store) Placed(k Key) bool {
 	e := s.entries.get(k)
-	return e != nil && e.wanted() != nil && (e.flight || (e.state == isKnown && e.known != nil))
+	return e != nil && e.wanted() != nil && (e.inFlight || (e.state == isKnown && e.known != nil))
 }
 
 // Leaving reports whether no object is wanted for a key, and the deletion of one is not acknowledged yet.
@@ -516,13 +516,13 @@ func (s *Store) DesiredWhere(take func(Key) bool) []Object {
 // those in flight, those that take does not accept (nil accepts all), and objects that have to be read back first.
 func (s *Store) Pending(take func(Op) bool) []Op {
 	var ops []Op
-	for e := s.first; e != nil; e = e.next {
-		if e.flight || (e.state == notKnown && !e.effect) || (e.known == nil && len(e.cands) == 0) {
+	for e := s.pendingHead; e != nil; e = e.next {
+		if e.inFlight || (e.state == notKnown && !e.effect) || (e.known == nil && len(e.candidates) == 0) {
 			continue
 		}
 		if op := e.op(); take == nil || take(op) {
 			if ops == nil {
-				ops = make([]Op, 0, min(s.pending, maxPrepared))
+				ops = make([]Op, 0, min(s.pending, maxPreallocatedOps))
 			}
 			ops = append(ops, op)
 		}
@@ -530,16 +530,16 @@ func (s *Store) Pending(take func(Op) bool) []Op {
 	return ops
 }
 
-// maxPrepared is for how many ops Pending makes room at once.
-const maxPrepared = 1 << 20
+// maxPreallocatedOps is for how many ops Pending makes room at once.
+const maxPreallocatedOps = 1 << 20
 
 func (e *entry) op() Op {
 	op := Op{Old: e.known, New: e.wanted(), Unread: e.state == notKnown, Leftover: e.leftover, entry: e}
-	if len(e.cands) == 1 && len(e.leaving) == 0 {
-		op.Units = e.cands[0].unit.alone
+	if len(e.candidates) == 1 && len(e.leaving) == 0 {
+		op.Units = e.candidates[0].unit.nameSlice
 		return op
 	}
-	for _, c := range e.cands {
+	for _, c := range e.candidates {
 		op.Units = append(op.Units, c.unit.name)
 	}
 	for _, u := range e.leaving {
@@ -569,7 +569,7 @@ func (s *Store) UnitPending(name string, kinds ...Kind) bool {
 
 // Unknown reports whether any pending key of the kinds in group must be read back.
 func (s *Store) Unknown(group func(Kind) bool) bool {
-	for e := s.first; e != nil; e = e.next {
+	for e := s.pendingHead; e != nil; e = e.next {
 		if e.state == notKnown && group(e.key.Kind) {
 			return true
 		}
@@ -580,12 +580,12 @@ func (s *Store) Unknown(group func(Kind) bool) bool {
 // AllRendered tells the Store that every source was heard and every unit rendered once. Until then, a new effect may be
 // about something that had connections before the agent started, so that conntrack is read for it. From now on it is
 // about something new, which has none.
-func (s *Store) AllRendered() { s.entries.effects = isKnown }
+func (s *Store) AllRendered() { s.entries.newEffectState = isKnown }
 
 // Sent marks the keys of ops, which Pending returned, as in flight.
 func (s *Store) Sent(ops []Op) {
 	for _, op := range ops {
-		op.entry.flight = true
+		op.entry.inFlight = true
 		if s.reading != nil {
 			s.reading.written[op.entry.key] = true
 		}
@@ -598,10 +598,10 @@ func (s *Store) Sent(ops []Op) {
 
 // Answered takes the results of ops that were sent.
 func (s *Store) Answered(ops []Op, results []OpResult) {
-	s.answers++
+	s.resultCount++
 	for i, op := range ops {
 		e := op.entry
-		e.flight = false
+		e.inFlight = false
 		switch results[i].Outcome {
 		case Done:
 			e.known = op.New
@@ -620,6 +620,6 @@ func (s *Store) Answered(ops []Op, results []OpResult) {
 				e.known = op.Old
 			}
 		}
-		s.settle(e)
+		s.updatePending(e)
 	}
 }

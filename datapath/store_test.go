@@ -9,22 +9,22 @@ import (
 	"testing"
 )
 
-// thing is an object of a test.
-type thing struct{ kind, name, text string }
+// fakeObject is an object of a test.
+type fakeObject struct{ kind, name, text string }
 
-func (o thing) Kind() Kind     { return Kind(o.kind) }
-func (o thing) Key() Key       { return Key{Kind(o.kind), o.name} }
-func (o thing) String() string { return o.text }
+func (o fakeObject) Kind() Kind     { return Kind(o.kind) }
+func (o fakeObject) Key() Key       { return Key{Kind(o.kind), o.name} }
+func (o fakeObject) String() string { return o.text }
 
-// told is what a test knows that a Store should know: what each unit wants, and what is on the node.
-type told struct {
+// storeModel is what a test knows that a Store should know: what each unit wants, and what is on the node.
+type storeModel struct {
 	rank map[string]int64
-	want map[string]map[Key]thing
+	want map[string]map[Key]fakeObject
 	node map[Key]Object
 }
 
 // winner returns what is wanted for a key.
-func (m *told) winner(k Key) (Object, string) {
+func (m *storeModel) winner(k Key) (Object, string) {
 	best := ""
 	for _, unit := range slices.Sorted(maps.Keys(m.want)) {
 		if _, ok := m.want[unit][k]; ok && (best == "" || m.rank[unit] < m.rank[best]) {
@@ -37,14 +37,14 @@ func (m *told) winner(k Key) (Object, string) {
 	return m.want[best][k], best
 }
 
-func all(Kind) bool { return true }
+func allKinds(Kind) bool { return true }
 
-// draw has a unit want something else.
-func (m *told) draw(rng *rand.Rand, s *Store) {
+// setRandom has a unit want something else.
+func (m *storeModel) setRandom(rng *rand.Rand, s *Store) {
 	unit := fmt.Sprint("u", rng.IntN(4))
-	objs := map[Key]thing{}
+	objs := map[Key]fakeObject{}
 	for range rng.IntN(4) {
-		o := thing{[]string{"flow", "route"}[rng.IntN(2)], fmt.Sprint("k", rng.IntN(5)), fmt.Sprint("v", rng.IntN(3))}
+		o := fakeObject{[]string{"flow", "route"}[rng.IntN(2)], fmt.Sprint("k", rng.IntN(5)), fmt.Sprint("v", rng.IntN(3))}
 		objs[o.Key()] = o
 	}
 	m.want[unit], m.rank[unit] = objs, int64(rng.IntN(3))
@@ -55,8 +55,8 @@ func (m *told) draw(rng *rand.Rand, s *Store) {
 	s.Set(unit, Precedence{Age: m.rank[unit]}, list)
 }
 
-// answer has the ops of a Change end in some way each.
-func (m *told) answer(rng *rand.Rand, s *Store, ops []Op) {
+// answerRandomly has the ops of a Change end in some way each.
+func (m *storeModel) answerRandomly(rng *rand.Rand, s *Store, ops []Op) {
 	results := make([]OpResult, len(ops))
 	for i, op := range ops {
 		o := Outcome(rng.IntN(4))
@@ -71,7 +71,7 @@ func (m *told) answer(rng *rand.Rand, s *Store, ops []Op) {
 	s.Answered(ops, results)
 }
 
-func (m *told) apply(op Op) {
+func (m *storeModel) apply(op Op) {
 	if op.Delete() {
 		delete(m.node, op.Key())
 	} else {
@@ -80,14 +80,14 @@ func (m *told) apply(op Op) {
 }
 
 // dump returns what is on the node.
-func (m *told) dump() []Object {
+func (m *storeModel) dump() []Object {
 	objs := slices.Collect(maps.Values(m.node))
 	SortObjects(objs)
 	return objs
 }
 
 // check compares the Store with what was told to it.
-func (m *told) check(t *testing.T, s *Store) {
+func (m *storeModel) check(t *testing.T, s *Store) {
 	t.Helper()
 	for unit, objs := range m.want {
 		if got := s.Objects(unit); len(got) != len(objs) {
@@ -116,17 +116,17 @@ func TestStoreConverges(t *testing.T) {
 	for seed := range uint64(2000) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		s := NewStore()
-		m := &told{rank: map[string]int64{}, want: map[string]map[Key]thing{}, node: map[Key]Object{}}
+		m := &storeModel{rank: map[string]int64{}, want: map[string]map[Key]fakeObject{}, node: map[Key]Object{}}
 		if seed%2 == 1 {
 			s.entries.hash = func(k Key) uint64 { return uint64(len(k.Name)) } // many names with one hash
 		}
-		foreign := thing{"flow", "foreign", "v0"}
+		foreign := fakeObject{"flow", "foreign", "v0"}
 		m.node[foreign.Key()] = foreign
 		var flight []Op
 		for range 60 {
 			switch rng.IntN(6) {
 			case 0, 1:
-				m.draw(rng, s)
+				m.setRandom(rng, s)
 			case 2:
 				ops := s.Pending(func(Op) bool { return rng.IntN(3) > 0 })
 				for _, op := range ops {
@@ -138,17 +138,17 @@ func TestStoreConverges(t *testing.T) {
 				flight = append(flight, ops...)
 			case 3:
 				n := rng.IntN(len(flight) + 1)
-				m.answer(rng, s, flight[:n])
+				m.answerRandomly(rng, s, flight[:n])
 				flight = slices.Clone(flight[n:])
 			case 4:
-				s.Forget(all)
+				s.Forget(allKinds)
 			case 5:
-				s.Load(m.dump(), all)
+				s.Load(m.dump(), allKinds)
 			}
 			m.check(t, s)
 		}
-		m.answer(rng, s, flight)
-		s.Load(m.dump(), all)
+		m.answerRandomly(rng, s, flight)
+		s.Load(m.dump(), allKinds)
 		m.check(t, s)
 		if got := s.Orphans(); len(got) == 0 || !slices.ContainsFunc(got, func(o Object) bool { return Equal(o, foreign) }) {
 			t.Fatalf("seed %d: orphans %v, want %v among them", seed, got, foreign)
@@ -181,10 +181,10 @@ func TestStoreConverges(t *testing.T) {
 
 // A deletion that was refused waits until it is reclaimed and released, and is forgotten if somebody wants the key.
 func TestStoreWithholds(t *testing.T) {
-	a := thing{"route", "a", "v0"}
+	a := fakeObject{"route", "a", "v0"}
 	fresh := func() *Store {
 		s := NewStore()
-		s.Load([]Object{a}, all)
+		s.Load([]Object{a}, allKinds)
 		s.ReleaseOrphans(nil)
 		s.Withhold(a.Key())
 		return s
@@ -202,7 +202,7 @@ func TestStoreWithholds(t *testing.T) {
 		t.Fatal("a key that somebody wants is withheld")
 	}
 	s = fresh()
-	s.Load(nil, all)
+	s.Load(nil, allKinds)
 	if s.Reclaim(a.Key()) || s.Len() != 0 {
 		t.Fatal("what is gone is withheld")
 	}
@@ -210,10 +210,10 @@ func TestStoreWithholds(t *testing.T) {
 
 // An orphan that is given to a unit is an op of that unit, as if it had given it up.
 func TestStoreGivesOrphans(t *testing.T) {
-	old := thing{"flow", "old", "v0"}
-	now := thing{"flow", "now", "v0"}
+	old := fakeObject{"flow", "old", "v0"}
+	now := fakeObject{"flow", "now", "v0"}
 	s := NewStore()
-	s.Load([]Object{old}, all)
+	s.Load([]Object{old}, allKinds)
 	if s.GiveOrphan(old.Key(), "u") || s.GiveOrphan(now.Key(), "u") {
 		t.Fatal("given to a unit that there is not")
 	}
@@ -242,7 +242,7 @@ func TestStoreGivesUpInOrder(t *testing.T) {
 	s := NewStore()
 	var objs []Object
 	for _, name := range []string{"c", "a", "d", "b"} {
-		objs = append(objs, thing{"flow", name, "v0"})
+		objs = append(objs, fakeObject{"flow", name, "v0"})
 	}
 	s.Set("u", Precedence{}, objs)
 	ops := s.Pending(nil)
@@ -262,8 +262,8 @@ func TestStoreGivesUpInOrder(t *testing.T) {
 // after that a new one is known not to hold.
 func TestStoreEffects(t *testing.T) {
 	s := NewStore()
-	flow := thing{"flow", "f", "v0"}
-	effect := func(name, text string) thing { return thing{string(KindConntrack), name, text} }
+	flow := fakeObject{"flow", "f", "v0"}
+	effect := func(name, text string) fakeObject { return fakeObject{string(KindConntrack), name, text} }
 	answer := func(want string, o Outcome) {
 		t.Helper()
 		ops := s.Pending(func(op Op) bool { return IsEffect(op.Kind()) })

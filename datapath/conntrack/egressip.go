@@ -38,7 +38,7 @@ func (e *EgressIP) Outdated(datapath.Object) []datapath.Tuple { return nil }
 
 // Ended selects what leaves with the address.
 func (e *EgressIP) Ended() (tuples []datapath.Tuple) {
-	for _, proto := range withoutEnd(e.IP) {
+	for _, proto := range connectionlessProtocols(e.IP) {
 		tuples = append(tuples, datapath.Tuple{Proto: proto, As: e.IP})
 	}
 	if e.EndsTCP {
@@ -50,8 +50,8 @@ func (e *EgressIP) Ended() (tuples []datapath.Tuple) {
 // Allows returns true: who may leave with the address is said by the objects of the Pods.
 func (e *EgressIP) Allows(datapath.ConntrackEntry) bool { return true }
 
-// withoutEnd returns the protocols of an address's family whose connections have no end that conntrack could see.
-func withoutEnd(a netip.Addr) []uint8 {
+// connectionlessProtocols returns the protocols of an address's family whose connections have no end that conntrack could see.
+func connectionlessProtocols(a netip.Addr) []uint8 {
 	icmp := openflow.ProtoICMP
 	if a.Is6() {
 		icmp = openflow.ProtoICMPv6

@@ -77,7 +77,7 @@ func (s *Source) Outdated(old datapath.Object) []datapath.Tuple {
 	if old == nil || (old.(*Source).As == s.As && slices.Equal(old.(*Source).Routes, s.Routes)) {
 		return nil
 	}
-	return s.all()
+	return s.allTuples()
 }
 
 // Ended selects what left with an Egress IP: the Pod may still send while its Egress goes, too.
@@ -85,7 +85,7 @@ func (s *Source) Ended() []datapath.Tuple {
 	if !s.As.IsValid() && len(s.Routes) == 0 {
 		return nil
 	}
-	return s.all()
+	return s.allTuples()
 }
 
 // Allows reports whether an entry leaves as it should. What is not translated does not leave the cluster, and TCP
@@ -101,8 +101,8 @@ func (s *Source) Allows(e datapath.ConntrackEntry) bool {
 	return e.Mark&s.Mark == 0
 }
 
-func (s *Source) all() (tuples []datapath.Tuple) {
-	for _, proto := range withoutEnd(s.From) {
+func (s *Source) allTuples() (tuples []datapath.Tuple) {
+	for _, proto := range connectionlessProtocols(s.From) {
 		tuples = append(tuples, datapath.Tuple{Proto: proto, Source: s.From})
 		if s.Answered {
 			tuples = append(tuples, datapath.Tuple{Proto: proto, Frontend: netip.AddrPortFrom(s.From, 0)})

@@ -46,7 +46,7 @@ func NewAddress(a Address) (Address, error) {
 // ParseAddress reads the text of an Address.
 func ParseAddress(text string) (Address, error) {
 	var a Address
-	w := newWords(text)
+	w := newWordReader(text)
 	first := w.next()
 	p, err := parsePrefix(first)
 	if err != nil {

@@ -10,11 +10,11 @@ import (
 // rule as the caller holds it; spec is nil for one that cannot be parsed, which is somebody else's.
 func Arrange[T any](table, chain string, old []T, spec func(T) *RuleSpec, del map[string]bool, add []IPTables,
 	bind func(IPTables) T) []T {
-	type mine struct {
+	type ownRule struct {
 		o IPTables
 		r T
 	}
-	var ours []mine
+	var ours []ownRule
 	var foreign []T
 	seen := map[string]bool{}
 	for _, r := range old {
@@ -29,16 +29,16 @@ func Arrange[T any](table, chain string, old []T, spec func(T) *RuleSpec, del ma
 		}
 		if k := o.Key().Name; !del[k] && !seen[k] {
 			seen[k] = true
-			ours = append(ours, mine{o, r})
+			ours = append(ours, ownRule{o, r})
 		}
 	}
 	for _, o := range add {
 		if k := o.Key().Name; !seen[k] {
 			seen[k] = true
-			ours = append(ours, mine{o, bind(o)})
+			ours = append(ours, ownRule{o, bind(o)})
 		}
 	}
-	slices.SortStableFunc(ours, func(a, b mine) int { return a.o.Compare(b.o) })
+	slices.SortStableFunc(ours, func(a, b ownRule) int { return a.o.Compare(b.o) })
 	out := make([]T, 0, len(ours)+len(foreign))
 	var last []T
 	for _, m := range ours {
@@ -48,15 +48,15 @@ func Arrange[T any](table, chain string, old []T, spec func(T) *RuleSpec, del ma
 			out = append(out, m.r)
 		}
 	}
-	end := slices.IndexFunc(foreign, func(r T) bool { return spec(r).isFinal() })
+	end := slices.IndexFunc(foreign, func(r T) bool { return spec(r).blocksAll() })
 	if end < 0 {
 		end = len(foreign)
 	}
 	return slices.Concat(out, foreign[:end], last, foreign[end:])
 }
 
-// isFinal reports whether a rule drops or rejects every packet. A nil rule, which could not be parsed, does not.
-func (r *RuleSpec) isFinal() bool {
+// blocksAll reports whether a rule drops or rejects every packet. A nil rule, which could not be parsed, does not.
+func (r *RuleSpec) blocksAll() bool {
 	if r == nil {
 		return false
 	}
@@ -72,11 +72,11 @@ func (r *RuleSpec) isFinal() bool {
 // misplacedLast says what is wrong with the place of the i-th rule, which has the priority Last. It is "" if nothing
 // is.
 func misplacedLast(table, chain string, rules []*RuleSpec, i int) string {
-	if at := slices.IndexFunc(rules[:i], (*RuleSpec).isFinal); at >= 0 {
-		return rules[at].word()
+	if at := slices.IndexFunc(rules[:i], (*RuleSpec).blocksAll); at >= 0 {
+		return rules[at].targetName()
 	}
 	for _, later := range rules[i+1:] {
-		if later.isFinal() {
+		if later.blocksAll() {
 			break
 		}
 		if later == nil {
@@ -106,7 +106,7 @@ func DumpChain(table, chain string, rules []*RuleSpec) []IPTables {
 		o, ok := FromSpec(table, chain, spec)
 		if !ok {
 			if behind == "" {
-				behind = spec.word()
+				behind = spec.targetName()
 			}
 			continue
 		}
@@ -135,8 +135,8 @@ func DumpChain(table, chain string, rules []*RuleSpec) []IPTables {
 	return out
 }
 
-// word is how a rule is called in one word: where it jumps, or what it does.
-func (r *RuleSpec) word() string {
+// targetName is how a rule is called in one word: where it jumps, or what it does.
+func (r *RuleSpec) targetName() string {
 	if to := r.JumpsTo(); to != "" {
 		return to
 	}

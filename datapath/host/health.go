@@ -58,7 +58,7 @@ func NewHealth(h Health) (Health, error) {
 // ParseHealth reads the text of a Health.
 func ParseHealth(text string) (Health, error) {
 	var h Health
-	w := newWords(text)
+	w := newWordReader(text)
 	for !w.done() {
 		var err error
 		var n uint64

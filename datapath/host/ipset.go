@@ -59,7 +59,7 @@ func checkSetName(name string) error {
 // ParseIPSet reads the text of an IPSet.
 func ParseIPSet(text string) (IPSet, error) {
 	var s IPSet
-	w := newWords(text)
+	w := newWordReader(text)
 	if !w.accept("create") {
 		return s, fmt.Errorf("ipset %q: want create NAME TYPE family FAMILY", text)
 	}

@@ -291,15 +291,15 @@ func (t IPTables) String() string {
 	if t.Rule == "" {
 		return cmd + " -t " + t.Table + " -N " + t.Chain
 	}
-	s := cmd + " -t " + t.Table + " -A " + t.Chain + " " + t.commented()
+	s := cmd + " -t " + t.Table + " -A " + t.Chain + " " + t.ruleWithComment()
 	if t.Behind != "" {
 		s += " # behind " + t.Behind
 	}
 	return s
 }
 
-// commented returns the text of Spec. Where the target is plain to see, the rule is not parsed for it.
-func (t IPTables) commented() string {
+// ruleWithComment returns the text of Spec. Where the target is plain to see, the rule is not parsed for it.
+func (t IPTables) ruleWithComment() string {
 	if at := strings.Index(t.Rule, "-j "); at >= 0 && t.Priority != Unmarked && strings.Count(t.Rule, "-j") == 1 &&
 		(at == 0 || t.Rule[at-1] == ' ') && !strings.Contains(t.Rule, `"`) {
 		return t.Rule[:at] + "-m comment --comment " + commentPrefix + strconv.Itoa(t.Priority) + " " + t.Rule[at:]

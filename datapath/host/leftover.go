@@ -27,8 +27,8 @@ func IsAntreaLink(name string) bool {
 	return name == "antrea-egress0" || strings.HasPrefix(name, "antrea-ext.") || name == "antrea-wg0"
 }
 
-// nextHops are the addresses by which a host reaches Services.
-var nextHops = []string{"169.254.0.253", "fc01::aabb:ccdd:eeff"}
+// serviceNextHops are the addresses by which a host reaches Services.
+var serviceNextHops = []string{"169.254.0.253", "fc01::aabb:ccdd:eeff"}
 
 // antreaSets are its ipsets that have other names.
 var antreaSets = []string{
@@ -44,12 +44,12 @@ func isAntreaTable(name string) bool {
 // Leftovers returns what Antrea's agent left on a host with these links, in the order in which it can be removed: what
 // shows that there is something goes last. run runs a command there and returns what it prints.
 func Leftovers(links []string, families []Family, run func(command string) (string, error)) ([]Leftover, error) {
-	l := leftovers{run: run}
+	l := leftoverFinder{run: run}
 	var last []string
 	for _, f := range families {
-		last = append(last, l.chains(map[Family]string{V4: "iptables", V6: "ip6tables"}[f])...)
+		last = append(last, l.chainCommands(map[Family]string{V4: "iptables", V6: "ip6tables"}[f])...)
 	}
-	l.each("ipset save", func(w []string) {
+	l.forEachLine("ipset save", func(w []string) {
 		if len(w) > 1 && w[0] == "create" &&
 			(strings.HasPrefix(w[1], AntreaPrefix) || slices.Contains(antreaSets, w[1])) {
 			last = append(last, "ipset destroy "+w[1])
@@ -59,7 +59,7 @@ func Leftovers(links []string, families []Family, run func(command string) (stri
 		return nil, l.err
 	}
 	for _, f := range families {
-		l.routes(map[Family]string{V4: "ip", V6: "ip -6"}[f])
+		l.addRouting(map[Family]string{V4: "ip", V6: "ip -6"}[f])
 	}
 	for _, link := range links {
 		if IsAntreaLink(link) {
@@ -72,45 +72,45 @@ func Leftovers(links []string, families []Family, run func(command string) (stri
 	return l.list, l.err
 }
 
-// routes adds routes and what belongs to them.
-func (l *leftovers) routes(ip string) {
+// addRouting adds routes and what belongs to them.
+func (l *leftoverFinder) addRouting(ip string) {
 	after := func(w []string, word string) string {
 		if i := slices.Index(w, word); i >= 0 && i+1 < len(w) {
 			return w[i+1]
 		}
 		return ""
 	}
-	l.each(ip+" rule show", func(w []string) {
+	l.forEachLine(ip+" rule show", func(w []string) {
 		if table := after(w, "lookup"); isAntreaTable(table) && after(w, "fwmark") != "" {
 			l.add(ip + " rule del pref " + strings.TrimSuffix(w[0], ":"))
 			l.add(ip + " route flush table " + table)
 		}
 	})
-	l.each(ip+" route show", func(w []string) {
+	l.forEachLine(ip+" route show", func(w []string) {
 		if dev := after(w, "dev"); strings.HasPrefix(dev, "antrea-") && after(w, "proto") != "kernel" {
 			l.add(ip + " route del " + w[0] + " dev " + dev)
 		}
 	})
-	l.each(ip+" neigh show", func(w []string) {
+	l.forEachLine(ip+" neigh show", func(w []string) {
 		// The next hop of Services has the same address for our agent, which gives it another MAC.
-		if after(w, "lladdr") == antreaMAC && slices.Contains(w, "PERMANENT") && !slices.Contains(nextHops, w[0]) {
+		if after(w, "lladdr") == antreaMAC && slices.Contains(w, "PERMANENT") && !slices.Contains(serviceNextHops, w[0]) {
 			l.add(ip + " neigh del " + w[0] + " dev " + after(w, "dev"))
 		}
 	})
 }
 
-type leftovers struct {
+type leftoverFinder struct {
 	run  func(string) (string, error)
 	list []Leftover
 	err  error
 }
 
-func (l *leftovers) add(command string) {
+func (l *leftoverFinder) add(command string) {
 	l.list = append(l.list, Leftover{Order: len(l.list) + 1, Command: command})
 }
 
-// each calls f with the words of every line that a command prints.
-func (l *leftovers) each(command string, f func(words []string)) {
+// forEachLine calls f with the words of every line that a command prints.
+func (l *leftoverFinder) forEachLine(command string, f func(words []string)) {
 	if l.err != nil {
 		return
 	}
@@ -126,19 +126,19 @@ func (l *leftovers) each(command string, f func(words []string)) {
 	}
 }
 
-// chains returns what removes the chains of Antrea's agent: first what leads there, then their rules, then themselves.
-func (l *leftovers) chains(tool string) []string {
+// chainCommands returns what removes the chains of Antrea's agent: first what leads there, then their rules, then themselves.
+func (l *leftoverFinder) chainCommands(tool string) []string {
 	table := ""
 	var jumps, flushes, chains []string
-	l.each(tool+"-save", func(w []string) {
-		mine := len(w) > 1 && strings.HasPrefix(w[1], AntreaPrefix)
+	l.forEachLine(tool+"-save", func(w []string) {
+		inAntreaChain := len(w) > 1 && strings.HasPrefix(w[1], AntreaPrefix)
 		switch name, isChain := strings.CutPrefix(w[0], ":"); {
 		case strings.HasPrefix(w[0], "*"):
 			table = w[0][1:]
 		case isChain && strings.HasPrefix(name, AntreaPrefix):
 			flushes = append(flushes, fmt.Sprintf("%s -t %s -F %s", tool, table, name))
 			chains = append(chains, fmt.Sprintf("%s -t %s -X %s", tool, table, name))
-		case w[0] == "-A" && !mine && strings.Contains(strings.Join(w, " "), " -j "+AntreaPrefix):
+		case w[0] == "-A" && !inAntreaChain && strings.Contains(strings.Join(w, " "), " -j "+AntreaPrefix):
 			jumps = append(jumps, fmt.Sprintf("%s -t %s -D %s", tool, table, strings.Join(w[1:], " ")))
 		}
 	})

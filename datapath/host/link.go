@@ -91,9 +91,9 @@ func NewLink(l Link) (Link, error) {
 	if l.TxOff && l.Type != LinkDevice {
 		return bad(fmt.Errorf("type %s: checksum offload is turned off of a device only", l.Type))
 	}
-	if keeps := l.Type == LinkDevice && l.Alias == AliasUplink; keeps && l.MTU != 0 {
+	if keepsMTU := l.Type == LinkDevice && l.Alias == AliasUplink; keepsMTU && l.MTU != 0 {
 		return bad(fmt.Errorf("MTU %d: want none, as the device keeps its own", l.MTU))
-	} else if !keeps && (l.MTU < 68 || l.MTU > 65535) {
+	} else if !keepsMTU && (l.MTU < 68 || l.MTU > 65535) {
 		return bad(fmt.Errorf("MTU %d: want 68 to 65535", l.MTU))
 	}
 	if l.MAC[0]&1 == 1 {
@@ -121,7 +121,7 @@ func NewLink(l Link) (Link, error) {
 // ParseLink reads the text of a Link.
 func ParseLink(text string) (Link, error) {
 	var l Link
-	w := newWords(text)
+	w := newWordReader(text)
 	for !w.done() {
 		var err error
 		var n uint64

@@ -39,7 +39,7 @@ func NewNeighbour(n Neighbour) (Neighbour, error) {
 // ParseNeighbour reads the text of a Neighbour.
 func ParseNeighbour(text string) (Neighbour, error) {
 	var n Neighbour
-	w := newWords(text)
+	w := newWordReader(text)
 	n.Proxy = w.accept("proxy")
 	var err error
 	if n.IP, err = w.addr("neighbour"); err != nil {

@@ -8,20 +8,20 @@ import (
 
 // parsers has one for every kind of the host.
 var parsers = map[datapath.Kind]func(string) (datapath.Object, error){
-	datapath.KindLink:       parser(ParseLink),
-	datapath.KindSysctl:     parser(ParseSysctl),
-	datapath.KindAddress:    parser(ParseAddress),
-	datapath.KindNeighbour:  parser(ParseNeighbour),
-	datapath.KindRoute:      parser(ParseRoute),
-	datapath.KindRule:       parser(ParseRule),
-	datapath.KindIPSet:      parser(ParseIPSet),
-	datapath.KindIPSetEntry: parser(ParseIPSetEntry),
-	datapath.KindIPTables:   parser(ParseIPTables),
-	datapath.KindHealth:     parser(ParseHealth),
-	datapath.KindLeftover:   parser(ParseLeftover),
+	datapath.KindLink:       objectParser(ParseLink),
+	datapath.KindSysctl:     objectParser(ParseSysctl),
+	datapath.KindAddress:    objectParser(ParseAddress),
+	datapath.KindNeighbour:  objectParser(ParseNeighbour),
+	datapath.KindRoute:      objectParser(ParseRoute),
+	datapath.KindRule:       objectParser(ParseRule),
+	datapath.KindIPSet:      objectParser(ParseIPSet),
+	datapath.KindIPSetEntry: objectParser(ParseIPSetEntry),
+	datapath.KindIPTables:   objectParser(ParseIPTables),
+	datapath.KindHealth:     objectParser(ParseHealth),
+	datapath.KindLeftover:   objectParser(ParseLeftover),
 
-	datapath.KindWireGuardPeer: parser(ParseWireGuardPeer),
-	datapath.KindAllowedIP:     parser(ParseAllowedIP),
+	datapath.KindWireGuardPeer: objectParser(ParseWireGuardPeer),
+	datapath.KindAllowedIP:     objectParser(ParseAllowedIP),
 }
 
 func init() {
@@ -41,8 +41,8 @@ func Parse(kind datapath.Kind, text string) (datapath.Object, error) {
 	return nil, fmt.Errorf("%q: kind %s is not a host object", text, kind)
 }
 
-// parser makes the parser of one type one of objects; it returns a nil interface, not an empty object, with an error.
-func parser[T datapath.Object](parse func(string) (T, error)) func(string) (datapath.Object, error) {
+// objectParser makes the parser of one type one of objects; it returns a nil interface, not an empty object, with an error.
+func objectParser[T datapath.Object](parse func(string) (T, error)) func(string) (datapath.Object, error) {
 	return func(text string) (datapath.Object, error) {
 		o, err := parse(text)
 		if err != nil {

@@ -177,7 +177,7 @@ func (p Peer) String() string {
 // ParsePeer reads what String returned.
 func ParsePeer(text string) (Peer, error) {
 	var p Peer
-	w := newWords(text)
+	w := newWordReader(text)
 	for !w.done() {
 		var err error
 		switch s := w.next(); s {

@@ -104,7 +104,7 @@ func NewRoute(r Route) (Route, error) {
 // ParseRoute reads the text of a Route.
 func ParseRoute(text string) (Route, error) {
 	var r Route
-	w := newWords(text)
+	w := newWordReader(text)
 	if w.accept("blackhole") {
 		r.Type = RouteBlackhole
 	}

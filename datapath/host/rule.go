@@ -67,7 +67,7 @@ func NewRule(r Rule) (Rule, error) {
 // ParseRule reads the text of a Rule.
 func ParseRule(text string) (Rule, error) {
 	r := Rule{Family: V4}
-	w := newWords(text)
+	w := newWordReader(text)
 	if w.accept("-6") {
 		r.Family = V6
 	}

@@ -9,7 +9,7 @@ import (
 
 func (p *specParser) ports(opt string) error {
 	n := p.negated()
-	m, ok := last[MatchPorts](p)
+	m, ok := lastMatch[MatchPorts](p)
 	if !ok || p.module != protoName(m.Proto) {
 		// -p tcp --dport means -p tcp -m tcp --dport.
 		switch p.r.Proto {
@@ -208,7 +208,7 @@ func (p *specParser) set(opt string) error {
 
 func (p *specParser) conntrack(opt string) error {
 	n := p.negated()
-	m, ok := last[MatchConntrack](p)
+	m, ok := lastMatch[MatchConntrack](p)
 	if !ok || m.Legacy != (opt == "--state") {
 		return fmt.Errorf("%s needs -m conntrack (--state: -m state)", opt)
 	}
@@ -276,7 +276,7 @@ func (p *specParser) conntrack(opt string) error {
 }
 
 func (p *specParser) addrType(opt string) error {
-	m, ok := last[MatchAddrType](p)
+	m, ok := lastMatch[MatchAddrType](p)
 	if !ok {
 		return fmt.Errorf("%s needs -m addrtype", opt)
 	}

@@ -129,15 +129,15 @@ func (p *specParser) negated() bool {
 	return n
 }
 
-// once are the options that a rule has once at the most, by all their names.
-var once = map[string]string{
+// singleUseOptions are the options that a rule has once at the most, by all their names.
+var singleUseOptions = map[string]string{
 	"-s": "-s", "--source": "-s", "--src": "-s", "-d": "-d", "--destination": "-d", "--dst": "-d", "-i": "-i",
 	"--in-interface": "-i",
 	"-o":             "-o", "--out-interface": "-o", "-p": "-p", "--protocol": "-p", "--proto": "-p",
 }
 
 func (p *specParser) option(opt string) error {
-	if name := once[opt]; name != "" {
+	if name := singleUseOptions[opt]; name != "" {
 		if strings.Contains(p.seen, name) {
 			return fmt.Errorf("multiple %s flags not allowed", name)
 		}
@@ -227,8 +227,8 @@ func (p *specParser) net(opt string) (NetMatch, error) {
 
 func (p *specParser) add(m Match) { p.r.Matches = append(p.r.Matches, m) }
 
-// last returns the match that the options of the current module go to.
-func last[T Match](p *specParser) (T, bool) {
+// lastMatch returns the match that the options of the current module go to.
+func lastMatch[T Match](p *specParser) (T, bool) {
 	if n := len(p.r.Matches); n > 0 {
 		m, ok := p.r.Matches[n-1].(T)
 		return m, ok

@@ -46,10 +46,10 @@ func (r *RuleSpec) String() string {
 	return strings.Join(a, " ")
 }
 
-// builder collects arguments with their negations.
-type builder []string
+// argBuilder collects arguments with their negations.
+type argBuilder []string
 
-func (b *builder) opt(not bool, words ...string) {
+func (b *argBuilder) opt(not bool, words ...string) {
 	if not {
 		*b = append(*b, "!")
 	}
@@ -83,7 +83,7 @@ func formatFlags(f uint8) string {
 }
 
 func (m MatchPorts) args() []string {
-	b := builder{"-m", protoName(m.Proto)}
+	b := argBuilder{"-m", protoName(m.Proto)}
 	if m.Src.Set {
 		b.opt(m.Src.Not, "--sport", m.Src.String())
 	}
@@ -101,7 +101,7 @@ func (m MatchMultiport) args() []string {
 	for _, p := range m.Ports {
 		s = append(s, p.String())
 	}
-	b := builder{"-m", "multiport"}
+	b := argBuilder{"-m", "multiport"}
 	b.opt(m.Not, "--"+m.Side, strings.Join(s, ","))
 	return b
 }
@@ -110,13 +110,13 @@ func (m MatchMultiport) args() []string {
 type matchICMP6 MatchICMP
 
 func (m MatchICMP) args() []string {
-	b := builder{"-m", "icmp"}
+	b := argBuilder{"-m", "icmp"}
 	b.opt(m.Not, "--icmp-type", m.typeCode())
 	return b
 }
 
 func (m matchICMP6) args() []string {
-	b := builder{"-m", "icmp6"}
+	b := argBuilder{"-m", "icmp6"}
 	b.opt(m.Not, "--icmpv6-type", MatchICMP(m).typeCode())
 	return b
 }
@@ -140,13 +140,13 @@ func (m MatchICMP) typeCode() string {
 }
 
 func (m MatchSet) args() []string {
-	b := builder{"-m", "set"}
+	b := argBuilder{"-m", "set"}
 	b.opt(m.Not, "--match-set", m.Name, strings.Join(m.Dirs, ","))
 	return b
 }
 
 func (m MatchMark) args() []string {
-	b := builder{"-m", "mark"}
+	b := argBuilder{"-m", "mark"}
 	if m.Conn {
 		b[1] = "connmark"
 	}
@@ -155,7 +155,7 @@ func (m MatchMark) args() []string {
 }
 
 func (m MatchMAC) args() []string {
-	b := builder{"-m", "mac"}
+	b := argBuilder{"-m", "mac"}
 	b.opt(m.Not, "--mac-source", m.MAC.String())
 	return b
 }
@@ -173,11 +173,11 @@ func (s CTState) String() string {
 
 func (m MatchConntrack) args() []string {
 	if m.Legacy {
-		b := builder{"-m", "state"}
+		b := argBuilder{"-m", "state"}
 		b.opt(m.StatesNot, "--state", m.States.String())
 		return b
 	}
-	b := builder{"-m", "conntrack"}
+	b := argBuilder{"-m", "conntrack"}
 	if m.States != 0 {
 		b.opt(m.StatesNot, "--ctstate", m.States.String())
 	}
@@ -206,7 +206,7 @@ func (m MatchConntrack) args() []string {
 }
 
 func (m MatchAddrType) args() []string {
-	b := builder{"-m", "addrtype"}
+	b := argBuilder{"-m", "addrtype"}
 	if m.Src != "" {
 		b.opt(m.SrcNot, "--src-type", m.Src)
 	}
@@ -265,7 +265,7 @@ func (t TargetConnmark) targetArgs() []string {
 var natOptions = map[string]string{"SNAT": "--to-source", "DNAT": "--to-destination"}
 
 func (t TargetNAT) targetArgs() []string {
-	b := builder{"-j", t.Kind}
+	b := argBuilder{"-j", t.Kind}
 	ports := strings.ReplaceAll(t.Ports.String(), ":", "-")
 	switch {
 	case t.Kind == "MASQUERADE":
@@ -300,7 +300,7 @@ func (t TargetNAT) targetArgs() []string {
 func (TargetNotrack) targetArgs() []string { return []string{"-j", "CT", "--notrack"} }
 
 func (t TargetLog) targetArgs() []string {
-	b := builder{"-j", t.Name}
+	b := argBuilder{"-j", t.Name}
 	for _, a := range t.Args {
 		if strings.HasPrefix(a, "--") {
 			b.opt(false, a)

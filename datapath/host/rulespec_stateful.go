@@ -30,7 +30,7 @@ func (m MatchStatistic) args() []string {
 }
 
 func (m MatchRecent) args() []string {
-	b := builder{"-m", "recent", "--rcheck"}
+	b := argBuilder{"-m", "recent", "--rcheck"}
 	if m.Set {
 		b[2] = "--set"
 	}

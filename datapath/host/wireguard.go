@@ -51,7 +51,7 @@ func NewWireGuardPeer(p WireGuardPeer) (WireGuardPeer, error) {
 // ParseWireGuardPeer reads the text of a WireGuardPeer.
 func ParseWireGuardPeer(text string) (WireGuardPeer, error) {
 	var p WireGuardPeer
-	for w := newWords(text); !w.done(); {
+	for w := newWordReader(text); !w.done(); {
 		var err error
 		switch s := w.next(); s {
 		case "peer":
@@ -127,7 +127,7 @@ func NewAllowedIP(a AllowedIP) (AllowedIP, error) {
 // ParseAllowedIP reads the text of an AllowedIP.
 func ParseAllowedIP(text string) (AllowedIP, error) {
 	var a AllowedIP
-	w := newWords(text)
+	w := newWordReader(text)
 	var err error
 	a.Prefix, err = parsePrefix(w.next())
 	for err == nil && !w.done() {

@@ -24,18 +24,18 @@ const (
 // IsOurTable reports whether a route table is one of ours.
 func IsOurTable(t uint32) bool { return t >= FirstTable && t <= BlackholeTable }
 
-// words reads a text word by word.
-type words struct {
+// wordReader reads a text word by word.
+type wordReader struct {
 	text string
 	w    []string
 }
 
-func newWords(text string) *words { return &words{text, strings.Fields(text)} }
+func newWordReader(text string) *wordReader { return &wordReader{text, strings.Fields(text)} }
 
-func (w *words) done() bool { return len(w.w) == 0 }
+func (w *wordReader) done() bool { return len(w.w) == 0 }
 
 // next returns the next word, "" at the end.
-func (w *words) next() string {
+func (w *wordReader) next() string {
 	if len(w.w) == 0 {
 		return ""
 	}
@@ -45,7 +45,7 @@ func (w *words) next() string {
 }
 
 // accept consumes the next word if it is s.
-func (w *words) accept(s string) bool {
+func (w *wordReader) accept(s string) bool {
 	if len(w.w) > 0 && w.w[0] == s {
 		w.w = w.w[1:]
 		return true
@@ -54,14 +54,14 @@ func (w *words) accept(s string) bool {
 }
 
 // value returns the word after an option.
-func (w *words) value(option string) (string, error) {
+func (w *wordReader) value(option string) (string, error) {
 	if len(w.w) == 0 {
 		return "", fmt.Errorf("%q: nothing after %s", w.text, option)
 	}
 	return w.next(), nil
 }
 
-func (w *words) number(option string, bits int) (uint64, error) {
+func (w *wordReader) number(option string, bits int) (uint64, error) {
 	s, err := w.value(option)
 	if err != nil {
 		return 0, err
@@ -73,7 +73,7 @@ func (w *words) number(option string, bits int) (uint64, error) {
 	return n, nil
 }
 
-func (w *words) addr(option string) (netip.Addr, error) {
+func (w *wordReader) addr(option string) (netip.Addr, error) {
 	s, err := w.value(option)
 	if err != nil {
 		return netip.Addr{}, err
@@ -85,7 +85,7 @@ func (w *words) addr(option string) (netip.Addr, error) {
 	return a, nil
 }
 
-func (w *words) unknown(word string) error {
+func (w *wordReader) unknown(word string) error {
 	return fmt.Errorf("%q: unknown word %q", w.text, word)
 }
 

@@ -26,12 +26,12 @@ type Conn struct {
 	out    *stream.Writer
 	notify func(method string, params json.RawMessage)
 
-	mu      sync.Mutex // never held while anything is read or written
-	next    uint64
-	pending map[uint64]func(json.RawMessage, error)
-	heard   time.Time
-	err     error // why the connection ended
-	done    chan struct{}
+	mu           sync.Mutex // never held while anything is read or written
+	lastID       uint64
+	pending      map[uint64]func(json.RawMessage, error)
+	lastReceived time.Time
+	err          error // why the connection ended
+	done         chan struct{}
 }
 
 type message struct {
@@ -46,8 +46,8 @@ type message struct {
 // requests are answered.
 func New(c net.Conn, notify func(method string, params json.RawMessage)) *Conn {
 	conn := &Conn{c: c, notify: notify, pending: map[uint64]func(json.RawMessage, error){}, done: make(chan struct{}),
-		heard: time.Now()}
-	conn.out = stream.NewWriter(c, writeTimeout, nil, conn.end)
+		lastReceived: time.Now()}
+	conn.out = stream.NewWriter(c, writeTimeout, nil, conn.closeWithError)
 	go conn.read()
 	return conn
 }
@@ -67,8 +67,8 @@ func (c *Conn) Go(method string, params any, done func(json.RawMessage, error)) 
 		done(nil, err)
 		return
 	}
-	c.next++
-	id := c.next
+	c.lastID++
+	id := c.lastID
 	c.pending[id] = done
 	c.mu.Unlock()
 	c.write(message{Method: method, Params: p, ID: json.RawMessage(fmt.Sprint(id))})
@@ -89,7 +89,7 @@ func (c *Conn) Call(method string, params any) (json.RawMessage, error) {
 // CallWithin is Call with a limit. The connection is closed when that passes: what it would answer later is then
 // not known.
 func (c *Conn) CallWithin(limit time.Duration, method string, params any) (json.RawMessage, error) {
-	t := time.AfterFunc(limit, func() { c.end(fmt.Errorf("%s: no answer within %s", method, limit)) })
+	t := time.AfterFunc(limit, func() { c.closeWithError(fmt.Errorf("%s: no answer within %s", method, limit)) })
 	defer t.Stop()
 	return c.Call(method, params)
 }
@@ -107,13 +107,13 @@ func (c *Conn) KeepAlive(every time.Duration) {
 			case <-t.C:
 			}
 			c.mu.Lock()
-			silent := time.Since(c.heard)
+			idle := time.Since(c.lastReceived)
 			c.mu.Unlock()
-			if silent > 3*every {
-				c.end(fmt.Errorf("no answer for %s", silent.Round(time.Millisecond)))
+			if idle > 3*every {
+				c.closeWithError(fmt.Errorf("no answer for %s", idle.Round(time.Millisecond)))
 				return
 			}
-			if silent >= every {
+			if idle >= every {
 				c.Go("echo", []any{}, func(json.RawMessage, error) {})
 			}
 		}
@@ -121,7 +121,7 @@ func (c *Conn) KeepAlive(every time.Duration) {
 }
 
 // Close ends the connection; requests without an answer get an error.
-func (c *Conn) Close() { c.end(net.ErrClosed) }
+func (c *Conn) Close() { c.closeWithError(net.ErrClosed) }
 
 // Done is closed when the connection has ended.
 func (c *Conn) Done() <-chan struct{} { return c.done }
@@ -137,7 +137,7 @@ func (c *Conn) Err() error {
 func (c *Conn) write(m message) {
 	b, err := json.Marshal(m)
 	if err != nil {
-		c.end(err)
+		c.closeWithError(err)
 		return
 	}
 	_ = c.out.Send(func(q []byte) ([]byte, error) { return append(q, b...), nil }) // an error: it ended, and told so
@@ -151,11 +151,11 @@ func (c *Conn) read() {
 			if errors.Is(err, io.EOF) {
 				err = errors.New("the other side closed the connection")
 			}
-			c.end(err)
+			c.closeWithError(err)
 			return
 		}
 		c.mu.Lock()
-		c.heard = time.Now()
+		c.lastReceived = time.Now()
 		c.mu.Unlock()
 		c.handle(m)
 	}
@@ -189,7 +189,7 @@ func (c *Conn) handle(m message) {
 	}
 }
 
-func (c *Conn) end(err error) {
+func (c *Conn) closeWithError(err error) {
 	c.mu.Lock()
 	if c.err != nil {
 		c.mu.Unlock()

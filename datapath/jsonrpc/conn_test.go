@@ -11,8 +11,8 @@ import (
 	"towtank/datapath/jsonrpc"
 )
 
-// silent is a connection to a side that reads and never answers.
-func silent(t *testing.T) *jsonrpc.Conn {
+// dialSilentPeer is a connection to a side that reads and never answers.
+func dialSilentPeer(t *testing.T) *jsonrpc.Conn {
 	t.Helper()
 	near, far := net.Pipe()
 	t.Cleanup(func() { far.Close() })
@@ -27,8 +27,8 @@ func silent(t *testing.T) *jsonrpc.Conn {
 	return jsonrpc.New(near, nil)
 }
 
-func TestSilentSideIsGivenUp(t *testing.T) {
-	c := silent(t)
+func TestKeepAliveClosesSilentConnection(t *testing.T) {
+	c := dialSilentPeer(t)
 	c.KeepAlive(20 * time.Millisecond)
 	answer := make(chan error, 1)
 	c.Go("transact", []any{}, func(_ json.RawMessage, err error) { answer <- err })
@@ -43,7 +43,7 @@ func TestSilentSideIsGivenUp(t *testing.T) {
 }
 
 func TestCallHasALimit(t *testing.T) {
-	c := silent(t)
+	c := dialSilentPeer(t)
 	if _, err := c.CallWithin(20*time.Millisecond, "version", []string{}); err == nil || !strings.Contains(err.Error(), "version: no answer within") {
 		t.Errorf("the call ended with %v", err)
 	}

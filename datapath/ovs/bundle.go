@@ -7,28 +7,28 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// part is one message of a bundle.
-type part struct {
-	op     int // index in ops
-	c      openflow.Command
-	object datapath.Object
+// bundleMessage is one message of a bundle.
+type bundleMessage struct {
+	op      int // index in ops
+	command openflow.Command
+	object  datapath.Object
 }
 
-// parts returns the messages of a bundle in order. A flow that learns is never modified but deleted and
+// bundleMessages returns the messages of a bundle in order. A flow that learns is never modified but deleted and
 // added, so that what it learned goes with it.
-func parts(ops []datapath.Op) []part {
-	out := make([]part, 0, len(ops))
+func bundleMessages(ops []datapath.Op) []bundleMessage {
+	out := make([]bundleMessage, 0, len(ops))
 	for i, op := range ops {
 		switch old, isFlow := op.Old.(*openflow.Flow); {
 		case op.Delete():
-			out = append(out, part{i, openflow.Delete, op.Old})
+			out = append(out, bundleMessage{i, openflow.Delete, op.Old})
 		case isFlow && (old.Learns() || learns(op.New)) && old.String() != op.New.String():
-			out = append(out, part{i, openflow.Delete, op.Old}, part{i, openflow.Put, op.New})
+			out = append(out, bundleMessage{i, openflow.Delete, op.Old}, bundleMessage{i, openflow.Put, op.New})
 		default:
-			out = append(out, part{i, openflow.Put, op.New})
+			out = append(out, bundleMessage{i, openflow.Put, op.New})
 		}
 	}
-	return datapath.Arranged(out, func(p part) int { return ops[p.op].BundlePhase() })
+	return datapath.Arranged(out, func(p bundleMessage) int { return ops[p.op].BundlePhase() })
 }
 
 func learns(o datapath.Object) bool {
@@ -36,18 +36,18 @@ func learns(o datapath.Object) bool {
 	return ok && f.Learns()
 }
 
-func (p part) append(b []byte, xid, bundle uint32) ([]byte, error) {
+func (p bundleMessage) append(b []byte, xid, bundle uint32) ([]byte, error) {
 	switch o := p.object.(type) {
 	case *openflow.Flow:
-		return openflow.AppendBundleFlow(b, xid, bundle, p.c, o)
+		return openflow.AppendBundleFlow(b, xid, bundle, p.command, o)
 	case *openflow.Group:
-		c := p.c
+		c := p.command
 		if c == openflow.Put {
 			c = openflow.PutOrChange
 		}
 		return openflow.AppendBundleGroup(b, xid, bundle, c, o)
 	case openflow.Round:
-		if p.c == openflow.Delete {
+		if p.command == openflow.Delete {
 			return openflow.AppendBundleRound(b, xid, bundle, o)
 		}
 	}
@@ -58,39 +58,39 @@ func (p part) append(b []byte, xid, bundle uint32) ([]byte, error) {
 // switch has taken every message: a message that OVS refuses at once would otherwise be left out of the
 // bundle, and the rest committed.
 func (ch *channel) applyBundle(ops []datapath.Op, done func([]datapath.OpResult)) {
-	ch.size.Add(uint64(len(ops)))
+	ch.flowCount.Add(uint64(len(ops)))
 	ch.noteGroups(ops, nil)
 	ch.noteCookies(ops, nil)
-	b := &bundle{ch: ch, ops: ops, parts: parts(ops), done: func(results []datapath.OpResult) {
+	b := &bundle{ch: ch, ops: ops, messages: bundleMessages(ops), done: func(results []datapath.OpResult) {
 		ch.noteGroups(ops, results)
 		ch.noteCookies(ops, results)
 		done(results)
 	}}
-	b.first = ch.newBatch(len(b.parts), func(i int, e *openflow.Error) { b.refuse(b.parts[i].op, e) })
+	b.firstXID = ch.newBatch(len(b.messages), func(i int, e *openflow.Error) { b.refuse(b.messages[i].op, e) })
 	b.id = ch.newXIDs(4)
-	b.waitForAll()
+	b.registerHandlers()
 	b.sendStep(0, openflow.BundleOpen)
-	for from := 0; from < len(b.parts); from += piece {
-		if op, err := b.sendParts(from, min(from+piece, len(b.parts))); err != nil {
+	for from := 0; from < len(b.messages); from += messagesPerSend {
+		if op, err := b.sendMessages(from, min(from+messagesPerSend, len(b.messages))); err != nil {
 			b.sendStep(3, openflow.BundleDiscard)
-			ch.calls.Lock()
+			ch.callbackMu.Lock()
 			b.refuse(op, err)
 			b.finish(datapath.Skipped, nil)
-			ch.calls.Unlock()
+			ch.callbackMu.Unlock()
 			return
 		}
 	}
 	b.sendStep(1, openflow.BundleClose)
 }
 
-// piece is how many messages are sent at once: the switch reads them while the next are made.
-const piece = 256
+// messagesPerSend is how many messages are sent at once: the switch reads them while the next are made.
+const messagesPerSend = 256
 
-// sendParts sends some of the messages. An error is of the op whose message cannot be made.
-func (b *bundle) sendParts(from, to int) (op int, err error) {
+// sendMessages sends some of the messages. An error is of the op whose message cannot be made.
+func (b *bundle) sendMessages(from, to int) (op int, err error) {
 	_ = b.ch.send(func(buf []byte) ([]byte, error) {
-		for i, p := range b.parts[from:to] {
-			if buf, err = p.append(buf, b.first+uint32(from+i), b.id); err != nil {
+		for i, p := range b.messages[from:to] {
+			if buf, err = p.append(buf, b.firstXID+uint32(from+i), b.id); err != nil {
 				op = p.op
 				break
 			}
@@ -102,12 +102,12 @@ func (b *bundle) sendParts(from, to int) (op int, err error) {
 
 // bundle is a bundle under way. Its functions are called one after the other.
 type bundle struct {
-	ch    *channel
-	ops   []datapath.Op
-	parts []part
-	first uint32 // xid of the first part
-	id    uint32 // also the first of the xids of open, close, commit and discard
-	done  func([]datapath.OpResult)
+	ch       *channel
+	ops      []datapath.Op
+	messages []bundleMessage
+	firstXID uint32 // xid of the first part
+	id       uint32 // also the first of the xids of open, close, commit and discard
+	done     func([]datapath.OpResult)
 
 	refused map[int]error // by op
 }
@@ -119,9 +119,9 @@ func (b *bundle) finish(all datapath.Outcome, err error) {
 	if b.done == nil {
 		return
 	}
-	b.ch.forget(b.first)
+	b.ch.unregister(b.firstXID)
 	for i := range 4 {
-		b.ch.forget(b.stepXID(i))
+		b.ch.unregister(b.stepXID(i))
 	}
 	done := b.done
 	b.done = nil
@@ -145,21 +145,21 @@ func (b *bundle) refuse(op int, err error) {
 	}
 }
 
-func (b *bundle) waitForAll() {
-	b.step(0, func() {})
-	b.step(1, func() {
+func (b *bundle) registerHandlers() {
+	b.onStepReply(0, func() {})
+	b.onStepReply(1, func() {
 		if len(b.refused) > 0 {
 			b.sendStep(3, openflow.BundleDiscard)
 			b.finish(datapath.Skipped, nil)
 			return
 		}
-		b.step(2, func() { b.finish(datapath.Done, nil) })
+		b.onStepReply(2, func() { b.finish(datapath.Done, nil) })
 		b.sendStep(2, openflow.BundleCommit)
 	})
 }
 
-// step waits for the answer to a step of the bundle.
-func (b *bundle) step(i int, then func()) {
+// onStepReply waits for the answer to a step of the bundle.
+func (b *bundle) onStepReply(i int, then func()) {
 	b.ch.wait(b.stepXID(i), func(m openflow.Message, err error) {
 		e, refused := m.(*openflow.Error)
 		switch {

@@ -19,38 +19,38 @@ import (
 
 // Limits of the OpenFlow connection.
 const (
-	handshakeTimeout = 10 * time.Second
-	echoEvery        = 5 * time.Second
-	echoTimeout      = 3 * echoEvery // a switch that says nothing for so long is given up
-	readBuffer       = 256 << 10
-	packetOutQueue   = 1 << 20 // bytes that wait for the switch; behind more, packet-outs are dropped
+	handshakeTimeout    = 10 * time.Second
+	echoEvery           = 5 * time.Second
+	echoTimeout         = 3 * echoEvery // a switch that says nothing for so long is given up
+	readBuffer          = 256 << 10
+	maxPacketOutBacklog = 1 << 20 // bytes that wait for the switch; behind more, packet-outs are dropped
 )
 
 // channel is one OpenFlow connection. One goroutine reads all the time and another one writes. Open vSwitch
 // reads nothing while about a hundred of its answers wait for us, so whoever reads may not wait until it has
 // read what we write.
 type channel struct {
-	c         net.Conn
-	out       *stream.Writer
-	unsolicit func(openflow.Message) // packet-ins and port status, from the reading goroutine
-	calls     sync.Mutex             // held while a function that waited is called: never two at a time
-	done      chan struct{}
-	size      atomic.Uint64 // about how many flows the switch has: those of the last dump, and the ops since
+	c          net.Conn
+	out        *stream.Writer
+	onAsync    func(openflow.Message) // packet-ins and port status, from the reading goroutine
+	callbackMu sync.Mutex             // held while a function that waited is called: never two at a time
+	done       chan struct{}
+	flowCount  atomic.Uint64 // about how many flows the switch has: those of the last dump, and the ops since
 
 	mu      sync.Mutex // never held while anything is read or written
 	xid     uint32
-	waiting map[uint32]func(openflow.Message, error) // by xid, which grow; an answer may come in parts
-	// collecting has the waiters that take the parts of a multipart reply as bytes.
-	collecting map[uint32]func(raw []byte)
+	waiters map[uint32]func(openflow.Message, error) // by xid, which grow; an answer may come in parts
+	// collectors has the waiters that take the parts of a multipart reply as bytes.
+	collectors map[uint32]func(raw []byte)
 	// batches are by their first xid. There are a few at the most, however many messages they have.
-	batches map[uint32]batch
-	err     error
-	drained bool // nobody waits any more, and nobody may
-	heard   time.Time
+	batches       map[uint32]batch
+	err           error
+	waitersFailed bool // nobody waits any more, and nobody may
+	lastReceived  time.Time
 	// groups has the ids of the groups that were dumped or written, and not deleted. It is nil before the first dump.
 	groups map[uint32]bool
 	// cookies are those of the last audit, and of the bundles since. writes grows with each bundle.
-	cookies map[uint64]cookie
+	cookies map[uint64]cookieStats
 	writes  uint64
 }
 
@@ -73,9 +73,9 @@ func dialOpenFlow(ctx context.Context, network, address string, unsolicited func
 		return nil, fmt.Errorf("openflow: %w", err)
 	}
 	stop := context.AfterFunc(ctx, func() { c.Close() })
-	ch := &channel{c: c, unsolicit: unsolicited, waiting: map[uint32]func(openflow.Message, error){},
-		collecting: map[uint32]func([]byte){}, batches: map[uint32]batch{}, done: make(chan struct{}),
-		cookies: map[uint64]cookie{}, heard: time.Now()}
+	ch := &channel{c: c, onAsync: unsolicited, waiters: map[uint32]func(openflow.Message, error){},
+		collectors: map[uint32]func([]byte){}, batches: map[uint32]batch{}, done: make(chan struct{}),
+		cookies: map[uint64]cookieStats{}, lastReceived: time.Now()}
 	r := bufio.NewReaderSize(c, readBuffer)
 	err = ch.handshake(r)
 	if !stop() {
@@ -145,7 +145,7 @@ func readMessage(r *bufio.Reader) ([]byte, error) {
 }
 
 func (ch *channel) read(r *bufio.Reader) {
-	defer ch.drain()
+	defer ch.failWaiters()
 	for {
 		raw, err := readMessage(r)
 		if err != nil {
@@ -162,21 +162,21 @@ func (ch *channel) read(r *bufio.Reader) {
 			return
 		}
 		ch.mu.Lock()
-		ch.heard = time.Now()
+		ch.lastReceived = time.Now()
 		f := ch.waiter(h.XID, m)
 		ch.mu.Unlock()
 		switch m := m.(type) {
 		case openflow.EchoRequest:
 			_ = ch.send(func(b []byte) ([]byte, error) { return openflow.AppendEchoReply(b, h.XID, m.Data), nil })
 		case *openflow.PacketIn, openflow.PortStatus:
-			if ch.unsolicit != nil {
-				ch.unsolicit(m)
+			if ch.onAsync != nil {
+				ch.onAsync(m)
 			}
 		default:
 			if f != nil && m != nil {
-				ch.calls.Lock()
+				ch.callbackMu.Lock()
 				f(m, nil)
-				ch.calls.Unlock()
+				ch.callbackMu.Unlock()
 			}
 		}
 	}
@@ -186,7 +186,7 @@ func (ch *channel) read(r *bufio.Reader) {
 func (ch *channel) collect(xid uint32, f func(raw []byte)) {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
-	ch.collecting[xid] = f
+	ch.collectors[xid] = f
 }
 
 // collector returns the function that collects a message, or nil.
@@ -197,8 +197,8 @@ func (ch *channel) collector(raw []byte) func([]byte) {
 	}
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
-	ch.heard = time.Now()
-	return ch.collecting[h.XID]
+	ch.lastReceived = time.Now()
+	return ch.collectors[h.XID]
 }
 
 // waiter returns who waits for a message, nil if nobody does. The caller holds mu.
@@ -210,21 +210,21 @@ func (ch *channel) waiter(xid uint32, m openflow.Message) func(openflow.Message,
 			}
 		}
 	}
-	return ch.waiting[xid]
+	return ch.waiters[xid]
 }
 
-// drain tells everybody who waits that the connection ended, in the order in which they asked.
-func (ch *channel) drain() {
+// failWaiters tells everybody who waits that the connection ended, in the order in which they asked.
+func (ch *channel) failWaiters() {
 	ch.mu.Lock()
-	waiting := ch.waiting
+	waiting := ch.waiters
 	err := ch.err
-	ch.waiting = map[uint32]func(openflow.Message, error){}
-	ch.drained = true
+	ch.waiters = map[uint32]func(openflow.Message, error){}
+	ch.waitersFailed = true
 	ch.mu.Unlock()
 	for _, xid := range slices.Sorted(maps.Keys(waiting)) {
-		ch.calls.Lock()
+		ch.callbackMu.Lock()
 		waiting[xid](nil, err)
-		ch.calls.Unlock()
+		ch.callbackMu.Unlock()
 	}
 	close(ch.done)
 }
@@ -240,13 +240,13 @@ func (ch *channel) keepAlive() {
 		case <-t.C:
 		}
 		ch.mu.Lock()
-		silent := time.Since(ch.heard)
+		idle := time.Since(ch.lastReceived)
 		ch.mu.Unlock()
-		if silent > echoTimeout {
-			ch.close(fmt.Errorf("no answer for %s", silent.Round(time.Second)))
+		if idle > echoTimeout {
+			ch.close(fmt.Errorf("no answer for %s", idle.Round(time.Second)))
 			return
 		}
-		if silent > echoEvery {
+		if idle > echoEvery {
 			_ = ch.send(func(b []byte) ([]byte, error) { return openflow.AppendEchoRequest(b, 0), nil })
 		}
 	}
@@ -267,15 +267,15 @@ func (ch *channel) newXIDs(n int) uint32 {
 func (ch *channel) wait(xid uint32, f func(openflow.Message, error)) {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
-	if !ch.drained {
-		ch.waiting[xid] = f
+	if !ch.waitersFailed {
+		ch.waiters[xid] = f
 		return
 	}
 	err := ch.err
 	go func() {
-		ch.calls.Lock()
+		ch.callbackMu.Lock()
 		f(nil, err)
-		ch.calls.Unlock()
+		ch.callbackMu.Unlock()
 	}()
 }
 
@@ -289,11 +289,11 @@ func (ch *channel) newBatch(n int, refused func(i int, e *openflow.Error)) uint3
 	return first
 }
 
-func (ch *channel) forget(xid uint32) {
+func (ch *channel) unregister(xid uint32) {
 	ch.mu.Lock()
 	delete(ch.batches, xid)
-	delete(ch.waiting, xid)
-	delete(ch.collecting, xid)
+	delete(ch.waiters, xid)
+	delete(ch.collectors, xid)
 	ch.mu.Unlock()
 }
 
@@ -314,7 +314,7 @@ func (ch *channel) send(f func([]byte) ([]byte, error)) error {
 // behind that has not reached it.
 func (ch *channel) progress() {
 	ch.mu.Lock()
-	ch.heard = time.Now()
+	ch.lastReceived = time.Now()
 	ch.mu.Unlock()
 }
 
@@ -336,7 +336,7 @@ func (ch *channel) close(err error) {
 func (ch *channel) barrier(done func(error)) {
 	xid := ch.newXIDs(1)
 	ch.wait(xid, func(_ openflow.Message, err error) {
-		ch.forget(xid)
+		ch.unregister(xid)
 		done(err)
 	})
 	_ = ch.send(func(b []byte) ([]byte, error) { return openflow.AppendBarrierRequest(b, xid), nil })

@@ -13,8 +13,8 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// dropping is a channel to a switch that answers nothing, and closes the connection when it has read n messages.
-func dropping(t *testing.T, n int) *channel {
+// dialClosingSwitch is a channel to a switch that answers nothing, and closes the connection when it has read n messages.
+func dialClosingSwitch(t *testing.T, n int) *channel {
 	t.Helper()
 	l, err := net.Listen("unix", filepath.Join(t.TempDir(), "mgmt"))
 	if err != nil {
@@ -52,7 +52,7 @@ func dropping(t *testing.T, n int) *channel {
 	return ch
 }
 
-func within[T any](t *testing.T, c <-chan T) T {
+func receiveOrTimeout[T any](t *testing.T, c <-chan T) T {
 	t.Helper()
 	select {
 	case v := <-c:
@@ -74,31 +74,31 @@ func TestMetersOfALostConnection(t *testing.T) {
 		}
 		ops = append(ops, datapath.Op{New: m})
 	}
-	ch := dropping(t, len(ops)+1)
+	ch := dialClosingSwitch(t, len(ops)+1)
 	for _, what := range []string{"a connection that ends", "one that has ended"} {
 		results := make(chan []datapath.OpResult, 1)
 		ch.applyMeters(ops, func(r []datapath.OpResult) { results <- r })
-		for i, r := range within(t, results) {
+		for i, r := range receiveOrTimeout(t, results) {
 			if r.Outcome != datapath.Unknown || r.Err == nil {
 				t.Errorf("%s: meter %d: outcome %d: %v", what, i, r.Outcome, r.Err)
 			}
 		}
-		within(t, ch.done)
+		receiveOrTimeout(t, ch.done)
 	}
 }
 
 // Whoever waits when the connection ends is told in the order in which they asked.
 func TestOrderOfLostAnswers(t *testing.T) {
 	const n = 30
-	ch := dropping(t, n)
-	told := make(chan int, n)
+	ch := dialClosingSwitch(t, n)
+	failed := make(chan int, n)
 	for i := range n {
-		ch.barrier(func(error) { told <- i })
+		ch.barrier(func(error) { failed <- i })
 	}
-	within(t, ch.done)
+	receiveOrTimeout(t, ch.done)
 	var order []int
 	for range n {
-		order = append(order, within(t, told))
+		order = append(order, receiveOrTimeout(t, failed))
 	}
 	if !slices.IsSorted(order) {
 		t.Errorf("told in the order %v", order)

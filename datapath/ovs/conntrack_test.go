@@ -16,22 +16,22 @@ func TestConntrackEntryThatCannotBeRead(t *testing.T) {
 	l.cfg.Control = filepath.Join(l.server.Dir(), "control")
 	var strange []error
 	l.cfg.Strange = func(err error) { strange = append(strange, err) }
-	answerer(t, l.cfg.Control, func(c net.Conn) {
+	serveUnix(t, l.cfg.Control, func(c net.Conn) {
 		d := json.NewDecoder(c)
 		e := json.NewEncoder(c)
 		for {
-			var ask struct {
+			var req struct {
 				ID     json.RawMessage
 				Method string
 			}
-			if d.Decode(&ask) != nil {
+			if d.Decode(&req) != nil {
 				return
 			}
-			if ask.Method == "version" {
-				_ = e.Encode(map[string]any{"id": ask.ID, "error": nil, "result": "ovs-vswitchd (Open vSwitch) 3.1.0\n"})
+			if req.Method == "version" {
+				_ = e.Encode(map[string]any{"id": req.ID, "error": nil, "result": "ovs-vswitchd (Open vSwitch) 3.1.0\n"})
 				continue
 			}
-			_ = e.Encode(map[string]any{"id": ask.ID, "error": nil, "result": `
+			_ = e.Encode(map[string]any{"id": req.ID, "error": nil, "result": `
 carrier-pigeon,orig=(src=10.0.0.2,dst=10.0.0.1),reply=(src=10.0.0.1,dst=10.0.0.2),zone=5
 udp,orig=(src=10.0.0.2,dst=10.0.0.1,sport=8,dport=53),reply=(src=10.0.0.9,dst=10.0.0.2,sport=5353,dport=8),zone=5,mark=16
 `})

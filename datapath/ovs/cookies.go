@@ -10,12 +10,12 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Open vSwitch has an index for whole cookies, so a request for one needs no search. A round has about flowsAtOnce
+// Open vSwitch has an index for whole cookies, so a request for one needs no search. A round has about flowsPerRound
 // flows, and each request counts as one more.
-const flowsAtOnce = 200
+const flowsPerRound = 200
 
-// cookie is what a connection knows about the flows with one cookie.
-type cookie struct {
+// cookieStats is what a connection knows about the flows with one cookie.
+type cookieStats struct {
 	flows int // about how many there are
 	// written is the value of channel.writes when a bundle last had one of them.
 	written uint64
@@ -75,7 +75,7 @@ func (ch *channel) readByCookies(learned []uint8) (flows []openflow.FlowEntry, c
 			return nil, false, nil
 		}
 	}
-	ch.size.Store(uint64(total))
+	ch.flowCount.Store(uint64(total))
 	return flows, true, nil
 }
 
@@ -83,13 +83,13 @@ func (ch *channel) readByCookies(learned []uint8) (flows []openflow.FlowEntry, c
 func (ch *channel) cookieRounds(since uint64) (rounds [][]uint64, now uint64) {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
-	size := flowsAtOnce
+	size := flowsPerRound
 	for value, c := range ch.cookies {
 		if c.written < since {
 			continue
 		}
 		size += 1 + c.flows
-		if size > flowsAtOnce {
+		if size > flowsPerRound {
 			rounds = append(rounds, nil)
 			size = 1 + c.flows
 		}
@@ -108,7 +108,7 @@ func (ch *channel) noteCookies(ops []datapath.Op, results []datapath.OpResult) {
 			if results != nil {
 				change = 0
 			}
-			ch.cookies[f.Cookie()] = cookie{max(ch.cookies[f.Cookie()].flows+change, 0), ch.writes}
+			ch.cookies[f.Cookie()] = cookieStats{max(ch.cookies[f.Cookie()].flows+change, 0), ch.writes}
 		}
 	}
 	for _, op := range ops {
@@ -127,9 +127,9 @@ func (ch *channel) setCookies(flows []openflow.FlowEntry, learned []uint8, began
 	}
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
-	maps.DeleteFunc(ch.cookies, func(value uint64, c cookie) bool { return counts[value] == 0 && c.written <= began })
+	maps.DeleteFunc(ch.cookies, func(value uint64, c cookieStats) bool { return counts[value] == 0 && c.written <= began })
 	for value, n := range counts {
-		ch.cookies[value] = cookie{n, ch.cookies[value].written}
+		ch.cookies[value] = cookieStats{n, ch.cookies[value].written}
 	}
 }
 

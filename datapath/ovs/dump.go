@@ -23,12 +23,12 @@ type Tables struct {
 
 // Open vSwitch answers nothing else while it builds a reply, so a search asks for about flowsPerRequest flows at a
 // time, by the last bits of their cookies. It visits all flows for each request, which limits their number.
-const flowsPerRequest, mostRequests = 2000, 64
+const flowsPerRequest, maxSearchRequests = 2000, 64
 
-// No request selects some groups. So if the switch has more than fewGroups, an audit asks for those that the
-// connection knows by their ids, groupsAtOnce at a time. It then misses a group that somebody else has added, unless a
+// No request selects some groups. So if the switch has more than maxGroupsInOneDump, an audit asks for those that the
+// connection knows by their ids, groupsPerRound at a time. It then misses a group that somebody else has added, unless a
 // flow uses it.
-const fewGroups, groupsAtOnce = 1000, 50
+const maxGroupsInOneDump, groupsPerRound = 1000, 50
 
 // request appends a multipart request.
 type request = func(b []byte, xid uint32) []byte
@@ -50,7 +50,7 @@ func (ch *channel) readTables(audit bool, learned []uint8) (t Tables, err error)
 	ch.mu.Unlock()
 	var flows []openflow.FlowEntry
 	var complete bool
-	if audit && ch.size.Load() >= flowsPerRequest {
+	if audit && ch.flowCount.Load() >= flowsPerRequest {
 		flows, complete, err = ch.readByCookies(learned)
 	}
 	if err == nil && !complete {
@@ -65,14 +65,14 @@ func (ch *channel) readTables(audit bool, learned []uint8) (t Tables, err error)
 	t.add(openflow.FlowStats{Flows: flows})
 	known := ch.knownGroups(t.Flows)
 	rounds := [][]request{{openflow.AppendGroupDescRequest}}
-	if len(known) > fewGroups && audit {
+	if len(known) > maxGroupsInOneDump && audit {
 		var requests []request
 		for _, id := range known {
 			requests = append(requests, func(b []byte, xid uint32) []byte {
 				return openflow.AppendOneGroupRequest(b, xid, id)
 			})
 		}
-		rounds = slices.Collect(slices.Chunk(requests, groupsAtOnce))
+		rounds = slices.Collect(slices.Chunk(requests, groupsPerRound))
 	}
 	for _, requests := range append(rounds, []request{openflow.AppendMeterConfigRequest}) {
 		if err := ch.exchange(requests, func(_ []byte, m openflow.Message) { t.add(m) }); err != nil {
@@ -85,7 +85,7 @@ func (ch *channel) readTables(audit bool, learned []uint8) (t Tables, err error)
 
 // searchFlows returns all flows.
 func (ch *channel) searchFlows() (flows []openflow.FlowEntry, err error) {
-	parts := min(uint64(1)<<bits.Len64(ch.size.Load()/flowsPerRequest), mostRequests)
+	parts := min(uint64(1)<<bits.Len64(ch.flowCount.Load()/flowsPerRequest), maxSearchRequests)
 	for cookie := range parts {
 		part := func(b []byte, xid uint32) []byte { return openflow.AppendCookieDumpRequest(b, xid, cookie, parts-1) }
 		err := ch.exchange([]request{part}, func(_ []byte, m openflow.Message) {
@@ -96,7 +96,7 @@ func (ch *channel) searchFlows() (flows []openflow.FlowEntry, err error) {
 			return nil, err
 		}
 	}
-	ch.size.Store(uint64(len(flows)))
+	ch.flowCount.Store(uint64(len(flows)))
 	return flows, nil
 }
 
@@ -192,7 +192,7 @@ func (ch *channel) multipart(requests ...request) (replies [][]byte, err error) 
 	for i := range requests {
 		xid := first + uint32(i)
 		end := func(err error) {
-			ch.forget(xid)
+			ch.unregister(xid)
 			ended <- err
 		}
 		ch.collect(xid, func(raw []byte) {
@@ -241,7 +241,7 @@ func (ch *channel) flush(tuples []datapath.Tuple, done func(error)) {
 		return b, nil
 	})
 	ch.barrier(func(err error) {
-		ch.forget(first)
+		ch.unregister(first)
 		if err == nil {
 			err = refused
 		}

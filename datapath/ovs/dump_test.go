@@ -21,7 +21,7 @@ func TestAuditOfALargeSwitch(t *testing.T) {
 	for n := range 5000 {
 		all = append(all, numbered(n%3, n))
 	}
-	l.done(datapath.StageBundle, put(all...)...)
+	l.mustApply(datapath.StageBundle, put(all...)...)
 	g.Expect(l.CookiesSuffice()).To(BeTrue())
 	written := l.dump()
 	g.Expect(written).To(HaveLen(len(all)))
@@ -31,7 +31,7 @@ func TestAuditOfALargeSwitch(t *testing.T) {
 	other.Switch, err = ovs.Connect(l.cfg)
 	g.Expect(err).NotTo(HaveOccurred())
 	defer other.Close()
-	other.done(datapath.StageBundle, put(numbered(200, 9000))...)
+	other.mustApply(datapath.StageBundle, put(numbered(200, 9000))...)
 	g.Expect(l.CookiesSuffice()).To(BeTrue(), "learned flows are no reason to search")
 	g.Expect(l.dump()).To(Equal(written))
 
@@ -47,7 +47,7 @@ func TestAuditOfALargeSwitch(t *testing.T) {
 	// The number of flows stays the same, and the new one has a cookie that the first connection has never seen.
 	added := numbered(1, 6000)
 	deleted := all[1]
-	other.done(datapath.StageBundle, datapath.Op{New: added}, datapath.Op{Old: deleted})
+	other.mustApply(datapath.StageBundle, datapath.Op{New: added}, datapath.Op{Old: deleted})
 	g.Expect(l.CookiesSuffice()).To(BeFalse())
 	for range 2 {
 		g.Expect(l.dump()).To(And(HaveLen(len(all)), ContainElement("flow "+added.String()),

@@ -8,8 +8,8 @@ import (
 	"towtank/datapath/unixctl"
 )
 
-// flushesMost bounds the passes of one flush: entries also go by themselves. Each pass takes most of what is left.
-const flushesMost = 8
+// maxFlushPasses bounds the passes of one flush: entries also go by themselves. Each pass takes most of what is left.
+const maxFlushPasses = 8
 
 // FlushConntrack implements datapath.Switch: on the OpenFlow connection, so that it comes after the bundles
 // before it.
@@ -28,7 +28,7 @@ func (s *Switch) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
 		before := countConntrack(ctl)
 		for pass := 1; ; pass++ {
 			of.flush(tuples, func(err error) { result <- err })
-			if err := <-result; err != nil || before == 0 || pass == flushesMost {
+			if err := <-result; err != nil || before == 0 || pass == maxFlushPasses {
 				answer(err)
 				return
 			}

@@ -6,9 +6,9 @@ import (
 	"towtank/datapath/ovsdb/database"
 )
 
-// frontend are the fields by which learned flows belong together: address and port, of each family and protocol. Those
+// evictionGroupFields are the fields by which learned flows belong together: address and port, of each family and protocol. Those
 // that a flow lacks count as equal.
-var frontend = []any{"set", []any{
+var evictionGroupFields = []any{"set", []any{
 	"NXM_OF_IP_DST[]", "NXM_NX_IPV6_DST[]", "NXM_OF_TCP_DST[]", "NXM_OF_UDP_DST[]", "OXM_OF_SCTP_DST[]",
 }}
 
@@ -29,7 +29,7 @@ func limitLearned(db *database.Client, bridge string, tables []uint8, limit int)
 		name := fmt.Sprintf("table%d", t)
 		ops = append(ops,
 			map[string]any{"op": "insert", "table": "Flow_Table", "uuid-name": name,
-				"row": map[string]any{"flow_limit": limit, "overflow_policy": "evict", "groups": frontend}},
+				"row": map[string]any{"flow_limit": limit, "overflow_policy": "evict", "groups": evictionGroupFields}},
 			map[string]any{"op": "mutate", "table": "Bridge", "where": []any{[]any{"name", "==", bridge}},
 				"mutations": []any{
 					[]any{"flow_tables", "delete", []any{"set", []any{t}}},

@@ -13,11 +13,11 @@ import (
 // Forty clients dial one port of an address, and five another port of it. An agent that sets a limit finds more flows
 // than that, as an older one left them: those of the five stay. With the table full, a new client still gets through
 // and is remembered.
-func TestFloodOfClientsTakesNothingFromOthers(t *testing.T) {
+func TestClientFloodDoesNotEvictOtherServices(t *testing.T) {
 	const limit = 20
 	l := start(t)
 	l.addPort()
-	l.done(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=0,udp,actions=learn(table=200,"+
+	l.mustApply(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=0,udp,actions=learn(table=200,"+
 		"hard_timeout=10800,eth_type=0x800,nw_proto=17,NXM_OF_IP_SRC[],NXM_OF_IP_DST[],NXM_OF_UDP_DST[],"+
 		"load:1->NXM_NX_REG1[]),controller"))...)
 	// dial returns when the packets of all clients went on.

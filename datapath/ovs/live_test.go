@@ -20,8 +20,8 @@ import (
 	"towtank/e2e/vswitchd"
 )
 
-// live is a switch on an ovs-vswitchd of the test's own, with a loop.
-type live struct {
+// liveSwitch is a switch on an ovs-vswitchd of the test's own, with a loop.
+type liveSwitch struct {
 	*ovs.Switch
 	cfg     ovs.Config
 	t       *testing.T
@@ -33,7 +33,7 @@ type live struct {
 }
 
 // start needs Open vSwitch. With TOWTANK_OVS=1, as CI sets it, a machine without it fails.
-func start(t *testing.T) *live {
+func start(t *testing.T) *liveSwitch {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("part of make test-nodes")
@@ -52,7 +52,7 @@ func start(t *testing.T) *live {
 	if err := s.AddBridge("br-int"); err != nil {
 		t.Fatal(err)
 	}
-	l := &live{t: t, server: s, loop: make(chan func(), 10_000), packets: make(chan *openflow.PacketIn, 100)}
+	l := &liveSwitch{t: t, server: s, loop: make(chan func(), 10_000), packets: make(chan *openflow.PacketIn, 100)}
 	l.cfg = ovs.Config{
 		Bridge: "br-int", Database: s.Database(), OpenFlow: s.OpenFlow("br-int"), Control: s.Control(), RetryEvery: 10 * time.Millisecond, EchoEvery: time.Second,
 		Post: func(f func()) { l.loop <- f }, Port: func(e datapath.PortEvent) { l.ports = append(l.ports, e) },
@@ -68,18 +68,18 @@ func start(t *testing.T) *live {
 }
 
 // addPort adds p1, and returns when it has its number, 1.
-func (l *live) addPort() {
+func (l *liveSwitch) addPort() {
 	l.t.Helper()
 	p, err := ovsdb.ParsePort("p1 type=dummy ofport_request=1")
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	l.done(datapath.StagePortAdd, put(p)...)
+	l.mustApply(datapath.StagePortAdd, put(p)...)
 	l.until("the port number", func() bool { return len(l.ports) > 0 && l.ports[len(l.ports)-1].OFPort == 1 })
 }
 
 // until runs the loop until a condition holds.
-func (l *live) until(what string, holds func() bool) {
+func (l *liveSwitch) until(what string, holds func() bool) {
 	l.t.Helper()
 	end := time.After(20 * time.Second)
 	for !holds() {
@@ -92,7 +92,7 @@ func (l *live) until(what string, holds func() bool) {
 	}
 }
 
-func (l *live) apply(stage datapath.Stage, ops ...datapath.Op) []datapath.OpResult {
+func (l *liveSwitch) apply(stage datapath.Stage, ops ...datapath.Op) []datapath.OpResult {
 	l.t.Helper()
 	var res []datapath.OpResult
 	l.Apply(stage, ops, func(r []datapath.OpResult) { res = r })
@@ -100,7 +100,7 @@ func (l *live) apply(stage datapath.Stage, ops ...datapath.Op) []datapath.OpResu
 	return res
 }
 
-func (l *live) done(stage datapath.Stage, ops ...datapath.Op) {
+func (l *liveSwitch) mustApply(stage datapath.Stage, ops ...datapath.Op) {
 	l.t.Helper()
 	for i, r := range l.apply(stage, ops...) {
 		if r.Outcome != datapath.Done {
@@ -109,7 +109,7 @@ func (l *live) done(stage datapath.Stage, ops ...datapath.Op) {
 	}
 }
 
-func (l *live) dump() []string {
+func (l *liveSwitch) dump() []string {
 	l.t.Helper()
 	var out []string
 	ready := false
@@ -164,11 +164,11 @@ func TestObjectsComeBackAsTheyWereWritten(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		l.done(datapath.StageMeterAdd, put(m)...)
-		l.done(datapath.StageMeterAdd, put(m)...) // again: changed
+		l.mustApply(datapath.StageMeterAdd, put(m)...)
+		l.mustApply(datapath.StageMeterAdd, put(m)...) // again: changed
 	}
 	for _, id := range []string{"1", "2", "3", "4", "5", "6"} {
-		l.done(datapath.StageBundle, put(group(t, "group_id="+id+",type=select"))...)
+		l.mustApply(datapath.StageBundle, put(group(t, "group_id="+id+",type=select"))...)
 	}
 	n := 0
 	for line := range strings.Lines(string(data)) {
@@ -185,12 +185,12 @@ func TestObjectsComeBackAsTheyWereWritten(t *testing.T) {
 		default:
 			continue
 		}
-		l.done(datapath.StageBundle, put(o)...)
+		l.mustApply(datapath.StageBundle, put(o)...)
 		if want := f[0] + " " + o.String(); !slices.Contains(l.dump(), want) {
 			t.Errorf("written: %s\nnot in the dump", want)
 		}
 		if f[0] == "flow" {
-			l.done(datapath.StageBundle, datapath.Op{Old: o})
+			l.mustApply(datapath.StageBundle, datapath.Op{Old: o})
 		}
 		n++
 	}
@@ -235,8 +235,8 @@ func TestRefusedMessageRejectsTheBundle(t *testing.T) {
 	}
 	// The order of ops is not that of the messages: groups go first, and go last.
 	g := group(t, "group_id=77,type=select,bucket=output:1")
-	l.done(datapath.StageBundle, put(noGroup, g)...)
-	l.done(datapath.StageBundle, datapath.Op{Old: g}, datapath.Op{Old: noGroup})
+	l.mustApply(datapath.StageBundle, put(noGroup, g)...)
+	l.mustApply(datapath.StageBundle, datapath.Op{Old: g}, datapath.Op{Old: noGroup})
 	if d := l.dump(); len(d) != 0 {
 		t.Errorf("left: %v", d)
 	}
@@ -255,7 +255,7 @@ func TestPorts(t *testing.T) {
 		port("p1 type=dummy ofport_request=5 external_ids:towtank-unit=x"), port("p2 type=dummy mac=0a:00:00:00:00:01 tag=7 external_ids:towtank-unit=x"),
 		port("p3 type=dummy options:a=b external_ids:who=them"),
 	}
-	l.done(datapath.StagePortAdd, put(p...)...)
+	l.mustApply(datapath.StagePortAdd, put(p...)...)
 	number := map[string]uint32{}
 	l.until("three port numbers", func() bool {
 		for _, e := range l.ports {
@@ -267,8 +267,8 @@ func TestPorts(t *testing.T) {
 	if d := l.dump(); !slices.Equal(d, want) {
 		t.Errorf("dump\n%v\nwant\n%v", d, want)
 	}
-	l.done(datapath.StagePortAdd, datapath.Op{Old: p[0], New: port("p1 type=dummy ofport_request=5 external_ids:towtank-unit=y")})
-	l.done(datapath.StagePortDelete, datapath.Op{Old: p[1]}, datapath.Op{Old: p[2]})
+	l.mustApply(datapath.StagePortAdd, datapath.Op{Old: p[0], New: port("p1 type=dummy ofport_request=5 external_ids:towtank-unit=y")})
+	l.mustApply(datapath.StagePortDelete, datapath.Op{Old: p[1]}, datapath.Op{Old: p[2]})
 	l.until("two ports gone", func() bool {
 		for _, e := range l.ports {
 			number[e.Name] = e.OFPort
@@ -286,7 +286,7 @@ const frame = "in_port(1),eth(src=50:54:00:00:00:09,dst=50:54:00:00:00:0a),eth_t
 func TestPacketInAndConntrack(t *testing.T) {
 	l := start(t)
 	l.addPort()
-	l.done(datapath.StageBundle, put(
+	l.mustApply(datapath.StageBundle, put(
 		flow(t, "cookie=0x100000000000001,table=0,udp,actions=set_field:7->reg3,ct(commit,table=1,zone=5,nat(dst=10.0.0.9:5353),exec(set_field:0x10->ct_mark))"),
 		flow(t, "cookie=0x100000000000002,table=1,actions=controller(reason=no_match,userdata=01.02)"))...)
 	if _, err := l.server.Call("netdev-dummy/receive", "p1", frame); err != nil {
@@ -344,7 +344,7 @@ func TestPacketInAndConntrack(t *testing.T) {
 func TestFlushBySource(t *testing.T) {
 	l := start(t)
 	l.addPort()
-	l.done(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=0,ip,actions=ct(commit,zone=5)"))...)
+	l.mustApply(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=0,ip,actions=ct(commit,zone=5)"))...)
 	for _, src := range []string{"10.0.0.2", "10.0.0.3"} {
 		for _, l4 := range []string{"proto=17,tos=0,ttl=64,frag=no),udp(src=8,dst=53)",
 			"proto=1,tos=0,ttl=64,frag=no),icmp(type=8,code=0)",
@@ -399,7 +399,7 @@ func TestFlushOfMany(t *testing.T) {
 	const many = 300
 	l := start(t)
 	l.addPort()
-	l.done(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=0,ip,actions=ct(commit,zone=5)"))...)
+	l.mustApply(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=0,ip,actions=ct(commit,zone=5)"))...)
 	count := func() string {
 		text, err := l.server.Call("dpctl/ct-get-nconns")
 		if err != nil {
@@ -438,7 +438,7 @@ func TestFlushOfMany(t *testing.T) {
 // A killed vswitchd is told, and told again when it is back with nothing on it.
 func TestRestart(t *testing.T) {
 	l := start(t)
-	l.done(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=0,actions=drop"))...)
+	l.mustApply(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=0,actions=drop"))...)
 	if err := l.server.Kill(); err != nil {
 		t.Fatal(err)
 	}
@@ -453,7 +453,7 @@ func TestRestart(t *testing.T) {
 	if e := l.events[1]; !e.Connected || !e.Restarted {
 		t.Errorf("event %+v", e)
 	}
-	l.done(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=0,actions=drop"))...)
+	l.mustApply(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=0,actions=drop"))...)
 }
 
 // Open vSwitch answers each message that it refuses, and reads nothing while about a hundred answers wait for us:
@@ -487,7 +487,7 @@ func TestManyRefusedMessagesOfOneBundle(t *testing.T) {
 	if len(l.events) != 0 {
 		t.Errorf("the connection was lost: %v", l.events)
 	}
-	l.done(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=3,priority=5,ip,actions=drop"))...)
+	l.mustApply(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=3,priority=5,ip,actions=drop"))...)
 }
 
 // A database server that hangs (SIGSTOP) keeps its connections open and answers nothing.
@@ -535,7 +535,7 @@ func TestDatabaseThatHangs(t *testing.T) {
 	if e := l.events[1]; !e.Connected {
 		t.Errorf("event %+v", e)
 	}
-	l.done(datapath.StagePortAdd, put(p)...)
+	l.mustApply(datapath.StagePortAdd, put(p)...)
 }
 
 // Whoever closes at once, before or while connections are watched, hears of no disconnection.
@@ -558,7 +558,7 @@ func TestCloseAtOnce(t *testing.T) {
 }
 
 // Ports that went while the database was away are told as gone, before the switch is told to be back.
-func TestPortsThatWentWhileDisconnected(t *testing.T) {
+func TestPortsDeletedWhileDisconnected(t *testing.T) {
 	l := start(t)
 	file := filepath.Join(l.server.Dir(), "conf.db")
 	before, err := os.ReadFile(file)
@@ -569,7 +569,7 @@ func TestPortsThatWentWhileDisconnected(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.done(datapath.StagePortAdd, put(p)...)
+	l.mustApply(datapath.StagePortAdd, put(p)...)
 	known := func() uint32 { // of p1
 		n := uint32(0)
 		for _, e := range l.ports {
@@ -594,7 +594,7 @@ func TestPortsThatWentWhileDisconnected(t *testing.T) {
 }
 
 // The dummy devices take no flows, whatever the setting says.
-func TestOffloadThatDoesNotTake(t *testing.T) {
+func TestOffloadWithoutCapableDevice(t *testing.T) {
 	l := start(t)
 	l.cfg.Offload = true
 	sw, err := ovs.Connect(l.cfg)

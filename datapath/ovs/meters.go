@@ -13,10 +13,10 @@ import (
 func (ch *channel) applyMeters(ops []datapath.Op, done func([]datapath.OpResult)) {
 	const typeMeterMod, codeExists = 12, 1
 	res := make([]datapath.OpResult, len(ops))
-	var again []int
+	var existing []int
 	first := ch.newBatch(len(ops), func(i int, e *openflow.Error) {
 		if e.Type == typeMeterMod && e.Code == codeExists && !ops[i].Delete() {
-			again = append(again, i)
+			existing = append(existing, i)
 			return
 		}
 		res[i] = datapath.OpResult{Outcome: datapath.Refused, Err: fmt.Errorf("%s: %w", ops[i].Key(), e)}
@@ -28,12 +28,12 @@ func (ch *channel) applyMeters(ops []datapath.Op, done func([]datapath.OpResult)
 		return b, nil
 	})
 	ch.barrier(func(err error) {
-		ch.forget(first)
+		ch.unregister(first)
 		switch {
 		case err != nil:
 			done(datapath.AllResults(len(ops), datapath.Unknown, err))
-		case len(again) > 0:
-			ch.changeMeters(ops, again, res, done)
+		case len(existing) > 0:
+			ch.changeMeters(ops, existing, res, done)
 		default:
 			done(res)
 		}
@@ -53,7 +53,7 @@ func (ch *channel) changeMeters(ops []datapath.Op, which []int, res []datapath.O
 		return b, nil
 	})
 	ch.barrier(func(err error) {
-		ch.forget(first)
+		ch.unregister(first)
 		if err != nil {
 			done(datapath.AllResults(len(ops), datapath.Unknown, err))
 			return
@@ -90,7 +90,7 @@ func (s *Switch) MeterCounts(done func([]openflow.MeterCount, error)) {
 		}
 		all = append(all, stats.Meters...)
 		if !stats.More {
-			ch.forget(xid)
+			ch.unregister(xid)
 			s.cfg.Post(func() { done(all, err) })
 		}
 	})

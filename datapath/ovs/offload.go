@@ -31,11 +31,11 @@ func (s *Switch) Offloaded() string {
 	if err != nil {
 		return "not known: " + err.Error()
 	}
-	return offloaded(text)
+	return parseOffloadStatus(text)
 }
 
-// offloaded reads the answer to upcall/show, which has a count only if the device of some port takes flows.
-func offloaded(text string) string {
+// parseOffloadStatus reads the answer to upcall/show, which has a count only if the device of some port takes flows.
+func parseOffloadStatus(text string) string {
 	for line := range strings.Lines(text) {
 		if what, n, ok := strings.Cut(line, ":"); ok && strings.TrimSpace(what) == "offloaded flows" {
 			return "on, " + strings.TrimSpace(n) + " flows"

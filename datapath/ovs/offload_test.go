@@ -9,10 +9,10 @@ func TestOffloaded(t *testing.T) {
   dump duration : 1ms
   ufid enabled : true
 `
-	if got, want := offloaded(show), "on, 9 flows"; got != want {
+	if got, want := parseOffloadStatus(show), "on, 9 flows"; got != want {
 		t.Errorf("found %q, want %q", got, want)
 	}
-	if got, want := offloaded("system@ovs-system:\n  flows         : (current 14)\n"), "off: no port has a device that takes flows"; got != want {
+	if got, want := parseOffloadStatus("system@ovs-system:\n  flows         : (current 14)\n"), "off: no port has a device that takes flows"; got != want {
 		t.Errorf("found %q, want %q", got, want)
 	}
 }

@@ -16,8 +16,8 @@ import (
 	"towtank/datapath/ovsdb"
 )
 
-// answerer listens on a path and gives connections to f.
-func answerer(t *testing.T, path string, f func(net.Conn)) {
+// serveUnix listens on a path and gives connections to f.
+func serveUnix(t *testing.T, path string, f func(net.Conn)) {
 	t.Helper()
 	_ = os.Remove(path)
 	l, err := net.Listen("unix", path)
@@ -38,7 +38,7 @@ func answerer(t *testing.T, path string, f func(net.Conn)) {
 
 // vswitchd is down and the database is up: however often the connection is tried, ports that are as they were are
 // told of neither meanwhile nor afterwards. The caller renders every Service for an event of one of them.
-func TestPortsAreToldOnceHoweverOftenTheConnectionIsTried(t *testing.T) {
+func TestReconnectAttemptsDoNotRepeatPortEvents(t *testing.T) {
 	l := start(t)
 	var ports []datapath.Object
 	for _, text := range []string{"p1 type=dummy ofport_request=5", "p2 type=dummy ofport_request=6", "p3 type=none"} {
@@ -48,7 +48,7 @@ func TestPortsAreToldOnceHoweverOftenTheConnectionIsTried(t *testing.T) {
 		}
 		ports = append(ports, p)
 	}
-	l.done(datapath.StagePortAdd, put(ports...)...)
+	l.mustApply(datapath.StagePortAdd, put(ports...)...)
 	known := func() map[string]uint32 {
 		n := map[string]uint32{}
 		for _, e := range l.ports {
@@ -61,11 +61,11 @@ func TestPortsAreToldOnceHoweverOftenTheConnectionIsTried(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.until("the disconnection", func() bool { return len(l.events) == 1 })
-	told := len(l.ports)
+	reported := len(l.ports)
 	var tries atomic.Int32
 	hold := make(chan net.Conn, 10_000)
-	answerer(t, l.server.Control(), func(c net.Conn) { hold <- c })
-	answerer(t, l.server.OpenFlow("br-int"), func(c net.Conn) {
+	serveUnix(t, l.server.Control(), func(c net.Conn) { hold <- c })
+	serveUnix(t, l.server.OpenFlow("br-int"), func(c net.Conn) {
 		tries.Add(1)
 		_ = c.Close()
 	})
@@ -73,8 +73,8 @@ func TestPortsAreToldOnceHoweverOftenTheConnectionIsTried(t *testing.T) {
 		l.Barrier(func(error) {}) // the loop has something to do
 		return tries.Load() >= 10
 	})
-	if n := len(l.ports) - told; n != 0 {
-		t.Errorf("%d events of unchanged ports while vswitchd is down: %v", n, l.ports[told:])
+	if n := len(l.ports) - reported; n != 0 {
+		t.Errorf("%d events of unchanged ports while vswitchd is down: %v", n, l.ports[reported:])
 	}
 	if err := l.server.StartAgain(); err != nil {
 		t.Fatal(err)
@@ -127,9 +127,9 @@ func TestConnectionThatRefusesTheFirstDump(t *testing.T) {
 	l := start(t)
 	l.Close()
 	path := t.TempDir() + "/door"
-	doors := make(chan net.Conn, 10)
+	proxied := make(chan net.Conn, 10)
 	n := 0
-	answerer(t, path, func(c net.Conn) {
+	serveUnix(t, path, func(c net.Conn) {
 		far, err := net.Dial("unix", l.server.OpenFlow("br-int"))
 		if err != nil {
 			t.Error(err)
@@ -142,7 +142,7 @@ func TestConnectionThatRefusesTheFirstDump(t *testing.T) {
 			return
 		}
 		go func() { _, _ = io.Copy(far, c); _ = far.Close() }()
-		doors <- c
+		proxied <- c
 	})
 	l.cfg.OpenFlow = path
 	sw, err := ovs.Connect(l.cfg)
@@ -150,7 +150,7 @@ func TestConnectionThatRefusesTheFirstDump(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer sw.Close()
-	_ = (<-doors).Close()
+	_ = (<-proxied).Close()
 	l.until("the connection", func() bool { return len(l.events) > 0 && l.events[len(l.events)-1].Connected })
 }
 

@@ -70,26 +70,26 @@ type Config struct {
 }
 
 type Switch struct {
-	cfg   Config
-	life  context.Context // ends with Close
-	close context.CancelFunc
+	cfg      Config
+	lifetime context.Context // ends with Close
+	cancel   context.CancelFunc
 
-	telling sync.Mutex                    // held while a port is told of
-	told    map[string]datapath.PortEvent // what the caller knows of the ports that have a number
-	attempt int                           // the connection whose events count: what an older one says last is not told
+	portMu        sync.Mutex                    // held while a port is told of
+	reportedPorts map[string]datapath.PortEvent // what the caller knows of the ports that have a number
+	attempt       int                           // the connection whose events count: what an older one says last is not told
 
-	strange sync.Once // of Config.Strange
+	strangeOnce sync.Once // of Config.Strange
 
 	mu  sync.Mutex
 	of  *channel
 	db  *database.Client
 	ctl *unixctl.Client
 	// version is that of ovs-vswitchd.
-	version unixctl.Version
-	kind    string // datapath_type
-	// underlay is set if there is a bridge for the tunnels to leave by.
-	underlay bool
-	closed   bool
+	version      unixctl.Version
+	datapathType string // datapath_type
+	// hasUnderlay is set if there is a bridge for the tunnels to leave by.
+	hasUnderlay bool
+	closed      bool
 	// restored is the connection over which flow-restore-wait was cleared.
 	restored *database.Client
 }
@@ -101,16 +101,16 @@ func Connect(cfg Config) (*Switch, error) { return ConnectContext(context.Backgr
 
 // ConnectContext is Connect, with a context that ends the attempt; it is not used after that.
 func ConnectContext(ctx context.Context, cfg Config) (*Switch, error) {
-	s := &Switch{cfg: cfg, told: map[string]datapath.PortEvent{}}
-	s.life, s.close = context.WithCancel(context.Background())
+	s := &Switch{cfg: cfg, reportedPorts: map[string]datapath.PortEvent{}}
+	s.lifetime, s.cancel = context.WithCancel(context.Background())
 	if cfg.RetryEvery == 0 {
 		s.cfg.RetryEvery = time.Second
 	}
 	if err := s.connect(ctx); err != nil {
-		s.close()
+		s.cancel()
 		return nil, err
 	}
-	go s.keep()
+	go s.reconnectLoop()
 	return s, nil
 }
 
@@ -139,10 +139,10 @@ func (s *Switch) connect(ctx context.Context) (err error) {
 			of.close(err)
 		}
 	}()
-	s.telling.Lock()
+	s.portMu.Lock()
 	s.attempt++
-	attempt, before := s.attempt, slices.Collect(maps.Keys(s.told))
-	s.telling.Unlock()
+	attempt, before := s.attempt, slices.Collect(maps.Keys(s.reportedPorts))
+	s.portMu.Unlock()
 	db, err := database.Open(ctx, database.Config{
 		Network: "unix", Address: s.cfg.Database, Bridge: s.cfg.Bridge, Before: before, EchoEvery: s.cfg.EchoEvery,
 		Changed: func(e datapath.PortEvent) { s.portChanged(attempt, e) },
@@ -164,8 +164,8 @@ func (s *Switch) connect(ctx context.Context) (err error) {
 		db.Close()
 		return err
 	}
-	kind := cmp.Or(db.DatapathType(), "system")
-	if kind == "system" {
+	datapathType := cmp.Or(db.DatapathType(), "system")
+	if datapathType == "system" {
 		enlargeMaskCache(ctl)
 	}
 	s.mu.Lock()
@@ -177,8 +177,8 @@ func (s *Switch) connect(ctx context.Context) (err error) {
 	s.db = db
 	s.of = of
 	s.ctl = ctl
-	s.underlay = db.HasBridge(s.cfg.NeighbourBridge)
-	s.kind = kind
+	s.hasUnderlay = db.HasBridge(s.cfg.NeighbourBridge)
+	s.datapathType = datapathType
 	s.version = version
 	return nil
 }
@@ -186,16 +186,16 @@ func (s *Switch) connect(ctx context.Context) (err error) {
 // portChanged tells the caller of a port, unless that is what it was told last: a new connection to the database
 // brings all ports, and a caller that hears of one does work.
 func (s *Switch) portChanged(attempt int, e datapath.PortEvent) {
-	s.telling.Lock()
-	defer s.telling.Unlock()
-	before, known := s.told[e.Name]
+	s.portMu.Lock()
+	defer s.portMu.Unlock()
+	before, known := s.reportedPorts[e.Name]
 	if attempt != s.attempt || e == before || (e.OFPort == 0 && !known) {
 		return
 	}
 	if e.OFPort == 0 {
-		delete(s.told, e.Name)
+		delete(s.reportedPorts, e.Name)
 	} else {
-		s.told[e.Name] = e
+		s.reportedPorts[e.Name] = e
 	}
 	if s.cfg.Port != nil {
 		s.cfg.Post(func() { s.cfg.Port(e) })
@@ -213,41 +213,41 @@ func dialControl(path string) (*unixctl.Client, error) {
 	return unixctl.Dial(path)
 }
 
-// keep makes lost connections again. Any of the three that is lost takes the others with it: what was under
+// reconnectLoop makes lost connections again. Any of the three that is lost takes the others with it: what was under
 // way is then not known, on any of them.
-func (s *Switch) keep() {
+func (s *Switch) reconnectLoop() {
 	for {
 		of, db, ctl, err := s.conns()
 		if err != nil {
 			return // closed
 		}
 		select {
-		case <-s.life.Done():
+		case <-s.lifetime.Done():
 		case <-of.done:
 		case <-db.Done():
 		case <-ctl.Done():
 		}
-		if s.life.Err() != nil {
+		if s.lifetime.Err() != nil {
 			return
 		}
-		s.drop()
-		s.disconnected(datapath.DisconnectEvent{})
+		s.closeConns()
+		s.postDisconnectEvent(datapath.DisconnectEvent{})
 		for lost := time.Now(); ; {
 			select {
-			case <-s.life.Done():
+			case <-s.lifetime.Done():
 				return
 			case <-time.After(s.retryAfter(time.Since(lost))):
 			}
-			if s.connect(s.life) == nil && s.resume() == nil {
+			if s.connect(s.lifetime) == nil && s.reportReconnected() == nil {
 				break
 			}
-			s.drop()
+			s.closeConns()
 		}
 	}
 }
 
-// resume finds out whether the switch was restarted, and tells of the connection.
-func (s *Switch) resume() error {
+// reportReconnected finds out whether the switch was restarted, and tells of the connection.
+func (s *Switch) reportReconnected() error {
 	of, _, _, err := s.conns()
 	if err != nil {
 		return err
@@ -255,7 +255,7 @@ func (s *Switch) resume() error {
 	answer := make(chan error, 1)
 	of.dumpTables(func(t Tables, err error) {
 		if err == nil {
-			s.disconnected(datapath.DisconnectEvent{Connected: true, Restarted: !hasOurFlows(t)})
+			s.postDisconnectEvent(datapath.DisconnectEvent{Connected: true, Restarted: !hasOurFlows(t)})
 		}
 		answer <- err
 	})
@@ -264,18 +264,18 @@ func (s *Switch) resume() error {
 
 // retryAfter is how long to wait before the next attempt. Nothing is forwarded after a restart until this process is back,
 // so it waits for a tenth of the time that the connection was away.
-func (s *Switch) retryAfter(away time.Duration) time.Duration {
-	return min(max(away/10, 5*time.Millisecond), s.cfg.RetryEvery)
+func (s *Switch) retryAfter(downtime time.Duration) time.Duration {
+	return min(max(downtime/10, 5*time.Millisecond), s.cfg.RetryEvery)
 }
 
-func (s *Switch) disconnected(e datapath.DisconnectEvent) {
+func (s *Switch) postDisconnectEvent(e datapath.DisconnectEvent) {
 	if s.cfg.Disconnect != nil {
 		s.cfg.Post(func() { s.cfg.Disconnect(e) })
 	}
 }
 
-// drop closes the connections.
-func (s *Switch) drop() {
+// closeConns closes the connections.
+func (s *Switch) closeConns() {
 	s.mu.Lock()
 	of := s.of
 	db := s.db
@@ -300,8 +300,8 @@ func (s *Switch) Close() {
 	}
 	s.closed = true
 	s.mu.Unlock()
-	s.close()
-	s.drop()
+	s.cancel()
+	s.closeConns()
 }
 
 func (s *Switch) conns() (*channel, *database.Client, *unixctl.Client, error) {
@@ -317,11 +317,11 @@ func (s *Switch) conns() (*channel, *database.Client, *unixctl.Client, error) {
 func (s *Switch) Features() datapath.Features {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.kind == "system" {
+	if s.datapathType == "system" {
 		return datapath.Features{Datapath: "system", Recirculates: s.cfg.Offload || s.cfg.ChecksWindows}
 	}
 	f := datapath.Features{Datapath: "netdev", KeepsPorts: s.version.KeepsPorts()}
-	if link := s.cfg.NeighbourBridge; link != "" && !s.underlay {
+	if link := s.cfg.NeighbourBridge; link != "" && !s.hasUnderlay {
 		f.NoTunnels = "with the userspace datapath tunnels leave by bridges of Open vSwitch only, and " + link +
 			", which has the node's address, is none"
 	}
@@ -368,13 +368,13 @@ func (s *Switch) Dump(done func([]datapath.Object, error)) {
 		if hasOurFlows(t) {
 			s.endRestore(db, func() {})
 		}
-		objects := s.ours(t, db.Ports()) // not on the caller's loop, which has writes to make meanwhile
+		objects := s.ownedObjects(t, db.Ports()) // not on the caller's loop, which has writes to make meanwhile
 		s.cfg.Post(func() { done(objects, nil) })
 	})
 }
 
-// ours returns the objects that are the caller's, sorted by key.
-func (s *Switch) ours(t Tables, ports []*ovsdb.Port) []datapath.Object {
+// ownedObjects returns the objects that are the caller's, sorted by key.
+func (s *Switch) ownedObjects(t Tables, ports []*ovsdb.Port) []datapath.Object {
 	var list []datapath.Object
 	for _, r := range t.Rounds {
 		list = append(list, r)
@@ -447,13 +447,13 @@ func (s *Switch) DumpConntrack(zones []uint16, done func([]datapath.ConntrackEnt
 	go func() {
 		var all []datapath.ConntrackEntry
 		for _, z := range zones {
-			entries, strange, err := ctl.DumpConntrack(z)
+			entries, parseErr, err := ctl.DumpConntrack(z)
 			if err != nil {
 				s.cfg.Post(func() { done(nil, err) })
 				return
 			}
-			if strange != nil && s.cfg.Strange != nil {
-				s.strange.Do(func() { s.cfg.Strange(strange) })
+			if parseErr != nil && s.cfg.Strange != nil {
+				s.strangeOnce.Do(func() { s.cfg.Strange(parseErr) })
 			}
 			all = append(all, entries...)
 		}
@@ -496,7 +496,7 @@ func (s *Switch) PacketOut(inPort uint32, actions []openflow.Action, frame []byt
 	if err != nil {
 		return err
 	}
-	if n := of.out.Queued(); n > packetOutQueue {
+	if n := of.out.Queued(); n > maxPacketOutBacklog {
 		return fmt.Errorf("packet-out: %d bytes wait until the switch reads them", n)
 	}
 	xid := of.newXIDs(1)

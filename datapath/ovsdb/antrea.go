@@ -33,8 +33,8 @@ func (p *Port) Role() string {
 	return ""
 }
 
-// ofAntrea reports whether Antrea's agent made the port for a Pod, the host or other nodes: this agent takes it over.
-func (p *Port) ofAntrea() bool {
+// createdByAntrea reports whether Antrea's agent made the port for a Pod, the host or other nodes: this agent takes it over.
+func (p *Port) createdByAntrea() bool {
 	role := p.Role()
 	ids := p.spec.ExternalIDs
 	return role == RoleGateway || role == RoleTunnel || (ids[antreaContainer] != "" && ids[antreaMAC] != "")

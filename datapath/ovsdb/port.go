@@ -97,7 +97,7 @@ func (p *Port) Ours() bool {
 			return true
 		}
 	}
-	return p.ofAntrea()
+	return p.createdByAntrea()
 }
 
 // ExternalIDs returns a copy of the external ids.

@@ -9,11 +9,11 @@ import (
 	"time"
 )
 
-// chunk is the size of one write, in bytes: what a deadline is for.
-const chunk = 64 << 10
+// chunkSize is the size of one write, in bytes: what a deadline is for.
+const chunkSize = 64 << 10
 
-// scratches are buffers in which senders make their messages.
-var scratches = sync.Pool{New: func() any { return new([]byte) }}
+// scratchPool are buffers in which senders make their messages.
+var scratchPool = sync.Pool{New: func() any { return new([]byte) }}
 
 // Writer is a queue in front of a connection. A goroutine writes what was queued, so that nobody who sends, or
 // reads from the same connection, waits for the other side to read.
@@ -42,8 +42,8 @@ func NewWriter(c net.Conn, timeout time.Duration, progress func(), failed func(e
 // Send queues what f appends to its argument. An error of f queues nothing and is returned; after Stop nothing is
 // queued.
 func (w *Writer) Send(f func([]byte) ([]byte, error)) error {
-	scratch := scratches.Get().(*[]byte)
-	defer scratches.Put(scratch)
+	scratch := scratchPool.Get().(*[]byte)
+	defer scratchPool.Put(scratch)
 	b, err := f((*scratch)[:0])
 	if err != nil {
 		return err
@@ -54,7 +54,7 @@ func (w *Writer) Send(f func([]byte) ([]byte, error)) error {
 	if w.stopped {
 		return net.ErrClosed
 	}
-	if last := len(w.queue) - 1; last >= 0 && len(w.queue[last])+len(b) <= chunk {
+	if last := len(w.queue) - 1; last >= 0 && len(w.queue[last])+len(b) <= chunkSize {
 		w.queue[last] = append(w.queue[last], b...)
 	} else {
 		w.queue = append(w.queue, slices.Clone(b))
@@ -107,7 +107,7 @@ func (w *Writer) run() {
 func (w *Writer) write(pieces [][]byte) error {
 	written := 0
 	for _, piece := range pieces {
-		for b := range slices.Chunk(piece, chunk) {
+		for b := range slices.Chunk(piece, chunkSize) {
 			if err := w.c.SetWriteDeadline(time.Now().Add(w.timeout)); err != nil {
 				return err
 			}
@@ -118,7 +118,7 @@ func (w *Writer) write(pieces [][]byte) error {
 			w.queued -= len(b)
 			w.mu.Unlock()
 			written += len(b)
-			if written >= chunk && w.progress != nil {
+			if written >= chunkSize && w.progress != nil {
 				w.progress()
 			}
 		}

@@ -16,13 +16,13 @@ var protoNumbers = map[string]uint8{"icmp": 1, "igmp": 2, "tcp": 6, "udp": 17, "
 
 // DumpConntrack returns the entries of a zone, as dpctl/dump-conntrack prints them, and of ParseConntrack what is
 // wrong with those that it cannot read.
-func (c *Client) DumpConntrack(zone uint16) (entries []datapath.ConntrackEntry, strange, err error) {
+func (c *Client) DumpConntrack(zone uint16) (entries []datapath.ConntrackEntry, parseErr, err error) {
 	text, err := c.Call("dpctl/dump-conntrack", "zone="+strconv.Itoa(int(zone)))
 	if err != nil {
 		return nil, nil, err
 	}
-	entries, strange = ParseConntrack(text)
-	return entries, strange, nil
+	entries, parseErr = ParseConntrack(text)
+	return entries, parseErr, nil
 }
 
 // ParseConntrack parses the lines of dpctl/dump-conntrack, such as
@@ -31,7 +31,7 @@ func (c *Client) DumpConntrack(zone uint16) (entries []datapath.ConntrackEntry, 
 //
 // An entry of a protocol without ports has port 0. Labels and states are left out. A line that cannot be read is left
 // out, too, for whoever sends a packet decides what is in conntrack; strange is what is wrong with the first such line.
-func ParseConntrack(text string) (entries []datapath.ConntrackEntry, strange error) {
+func ParseConntrack(text string) (entries []datapath.ConntrackEntry, parseErr error) {
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
 		if line == "" {
@@ -39,18 +39,18 @@ func ParseConntrack(text string) (entries []datapath.ConntrackEntry, strange err
 		}
 		e, err := parseEntry(line)
 		if err != nil {
-			if strange == nil {
-				strange = fmt.Errorf("conntrack entry %.200q: %w", line, err)
+			if parseErr == nil {
+				parseErr = fmt.Errorf("conntrack entry %.200q: %w", line, err)
 			}
 			continue
 		}
 		entries = append(entries, e)
 	}
-	return entries, strange
+	return entries, parseErr
 }
 
 func parseEntry(line string) (e datapath.ConntrackEntry, err error) {
-	for i, item := range splitTop(line) {
+	for i, item := range splitTopLevel(line) {
 		name, val, _ := strings.Cut(item, "=")
 		switch {
 		case i == 0:
@@ -105,8 +105,8 @@ func parseTuple(s string) (src, dst netip.AddrPort, err error) {
 	return netip.AddrPortFrom(a, uint16(p)), netip.AddrPortFrom(b, uint16(q)), nil
 }
 
-// splitTop splits at commas outside parentheses.
-func splitTop(s string) []string {
+// splitTopLevel splits at commas outside parentheses.
+func splitTopLevel(s string) []string {
 	var out []string
 	depth := 0
 	start := 0

@@ -11,7 +11,7 @@ import (
 
 // Any Pod can make entries of any protocol, and a line may be one that nobody foresaw: the others are read.
 func TestConntrackOfEveryProtocol(t *testing.T) {
-	entries, strange := unixctl.ParseConntrack(`
+	entries, parseErr := unixctl.ParseConntrack(`
 icmp,orig=(src=10.0.0.2,dst=10.0.0.1,id=7,type=8,code=0),reply=(src=10.0.0.1,dst=10.0.0.2,id=7,type=0,code=0),zone=5
 igmp,orig=(src=10.0.0.2,dst=10.0.0.1,sport=0,dport=0),reply=(src=10.0.0.1,dst=10.0.0.2,sport=0,dport=0),zone=5
 tcp,orig=(src=10.0.0.2,dst=10.0.0.1,sport=8,dport=80),reply=(src=10.0.0.1,dst=10.0.0.2,sport=80,dport=8),zone=5,protoinfo=(state=SYN_SENT)
@@ -41,7 +41,7 @@ udp,orig=(src=10.0.0.2,dst=10.0.0.1,sport=8,dport=53),reply=(src=10.0.0.9,dst=10
 	if last := entries[len(entries)-1]; last != want {
 		t.Errorf("entry %+v\nwant  %+v", last, want)
 	}
-	if strange == nil || !strings.Contains(strange.Error(), "Unsupported address family") {
-		t.Errorf("of the line that cannot be read: %v", strange)
+	if parseErr == nil || !strings.Contains(parseErr.Error(), "Unsupported address family") {
+		t.Errorf("of the line that cannot be read: %v", parseErr)
 	}
 }

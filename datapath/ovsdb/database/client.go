@@ -51,7 +51,7 @@ type Client struct {
 
 	mu         sync.Mutex
 	rows       map[string]map[string]row // table, uuid
-	told       map[string]datapath.PortEvent
+	lastEvents map[string]datapath.PortEvent
 	curCfg     int64
 	cfgWaiters []cfgWaiter
 }
@@ -86,11 +86,11 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 		return nil, fmt.Errorf("ovsdb: %w", err)
 	}
 	c := &Client{bridge: cfg.Bridge, changed: cfg.Changed, rows: map[string]map[string]row{},
-		told: map[string]datapath.PortEvent{}}
+		lastEvents: map[string]datapath.PortEvent{}}
 	for _, name := range cfg.Before {
-		c.told[name] = datapath.PortEvent{} // differs from what is there: how it was is not known
+		c.lastEvents[name] = datapath.PortEvent{} // differs from what is there: how it was is not known
 	}
-	c.conn = jsonrpc.New(conn, c.notified)
+	c.conn = jsonrpc.New(conn, c.handleNotification)
 	columns := func(names ...string) any { return map[string]any{"columns": names} }
 	first := make(chan error, 1)
 	c.conn.Go("monitor", []any{Name, "", map[string]any{
@@ -137,7 +137,7 @@ func (c *Client) Close() { c.conn.Close() }
 // Done is closed when the connection has ended.
 func (c *Client) Done() <-chan struct{} { return c.conn.Done() }
 
-func (c *Client) notified(method string, params json.RawMessage) {
+func (c *Client) handleNotification(method string, params json.RawMessage) {
 	var p []json.RawMessage
 	if method != "update" || json.Unmarshal(params, &p) != nil || len(p) != 2 {
 		return
@@ -199,21 +199,21 @@ func (c *Client) bridgeRow() row {
 	return nil
 }
 
-// port is a port of the bridge as the copy has it.
-type port struct {
+// portRows is a port of the bridge as the copy has it.
+type portRows struct {
 	portID, ifaceID string
 	port, iface     row
 }
 
-func (c *Client) ports() map[string]port {
-	out := map[string]port{}
+func (c *Client) ports() map[string]portRows {
+	out := map[string]portRows{}
 	for _, id := range textsOf(c.bridgeRow()["ports"]) {
 		p := c.rows["Port"][id]
 		if p == nil {
 			continue
 		}
 		for _, i := range textsOf(p["interfaces"]) {
-			out[textOf(p["name"])] = port{id, i, p, c.rows["Interface"][i]}
+			out[textOf(p["name"])] = portRows{id, i, p, c.rows["Interface"][i]}
 		}
 	}
 	return out
@@ -233,17 +233,17 @@ func (c *Client) portEvents() []datapath.PortEvent {
 		now[name] = e
 	}
 	var events []datapath.PortEvent
-	for _, name := range slices.Sorted(maps.Keys(c.told)) {
+	for _, name := range slices.Sorted(maps.Keys(c.lastEvents)) {
 		if _, there := now[name]; !there {
 			events = append(events, datapath.PortEvent{Name: name})
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(now)) {
-		if e, old := now[name], c.told[name]; e != old {
+		if e, old := now[name], c.lastEvents[name]; e != old {
 			events = append(events, e)
 		}
 	}
-	c.told = now
+	c.lastEvents = now
 	return events
 }
 
@@ -277,7 +277,7 @@ func (c *Client) Ports() []*ovsdb.Port {
 func (c *Client) PortEvent(name string) (e datapath.PortEvent, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e, ok = c.told[name]
+	e, ok = c.lastEvents[name]
 	return e, ok
 }
 
@@ -305,11 +305,11 @@ func (c *Client) DatapathType() string {
 // or, without a connection, at once.
 func (c *Client) Apply(ops []datapath.Op, done func([]datapath.OpResult)) {
 	c.transact(ops, func(err error) {
-		var lost *jsonrpc.Error
+		var serverErr *jsonrpc.Error
 		switch {
 		case err == nil:
 			done(datapath.AllResults(len(ops), datapath.Done, nil))
-		case c.conn.Err() != nil && !errors.As(err, &lost):
+		case c.conn.Err() != nil && !errors.As(err, &serverErr):
 			done(datapath.AllResults(len(ops), datapath.Unknown, err))
 		case len(ops) == 1:
 			done(datapath.AllResults(1, datapath.Refused, err))
@@ -331,7 +331,7 @@ func (c *Client) applyEach(ops []datapath.Op, results []datapath.OpResult, done 
 func (c *Client) transact(ops []datapath.Op, done func(error)) {
 	params := []any{Name}
 	c.mu.Lock()
-	there := c.ports()
+	existing := c.ports()
 	hasBridge := c.bridgeRow() != nil
 	c.mu.Unlock()
 	if !hasBridge {
@@ -339,7 +339,7 @@ func (c *Client) transact(ops []datapath.Op, done func(error)) {
 		return
 	}
 	for i, op := range ops {
-		old, exists := there[op.Key().Name]
+		old, exists := existing[op.Key().Name]
 		switch p, isPort := op.New.(*ovsdb.Port); {
 		case op.Delete() && !exists:
 		case op.Delete():
@@ -348,7 +348,7 @@ func (c *Client) transact(ops []datapath.Op, done func(error)) {
 			done(fmt.Errorf("ovsdb: %s: not a port but %T", op.Key(), op.New))
 			return
 		default:
-			params = append(params, c.put(p, i, old, exists)...)
+			params = append(params, c.putOperations(p, i, old, exists)...)
 		}
 	}
 	c.conn.Go("transact", params, func(raw json.RawMessage, err error) {
@@ -366,7 +366,7 @@ func (c *Client) mutatePorts(how string, id any) any {
 	}
 }
 
-func (c *Client) put(p *ovsdb.Port, i int, old port, exists bool) []any {
+func (c *Client) putOperations(p *ovsdb.Port, i int, old portRows, exists bool) []any {
 	optional := func(present bool, v any) any {
 		if present {
 			return v
@@ -378,20 +378,20 @@ func (c *Client) put(p *ovsdb.Port, i int, old port, exists bool) []any {
 		"ofport_request": optional(p.OFPortRequest() != 0, p.OFPortRequest()), "mac": optional(p.MAC() != "",
 			p.MAC()), "mtu_request": optional(p.MTURequest() != 0, p.MTURequest()),
 	}
-	prow := map[string]any{"external_ids": wireMap(p.ExternalIDs()), "tag": optional(p.Tag() != 0, p.Tag())}
+	portRow := map[string]any{"external_ids": wireMap(p.ExternalIDs()), "tag": optional(p.Tag() != 0, p.Tag())}
 	if exists {
 		where := func(id string) any { return []any{[]any{"_uuid", "==", wireUUID(id)}} }
 		return []any{
 			map[string]any{"op": "update", "table": "Interface", "where": where(old.ifaceID), "row": iface},
-			map[string]any{"op": "update", "table": "Port", "where": where(old.portID), "row": prow},
+			map[string]any{"op": "update", "table": "Port", "where": where(old.portID), "row": portRow},
 		}
 	}
 	ifaceName := fmt.Sprintf("iface%d", i)
 	portName := fmt.Sprintf("port%d", i)
-	iface["name"], prow["name"], prow["interfaces"] = p.Name(), p.Name(), wireNamed(ifaceName)
+	iface["name"], portRow["name"], portRow["interfaces"] = p.Name(), p.Name(), wireNamed(ifaceName)
 	return []any{
 		map[string]any{"op": "insert", "table": "Interface", "row": iface, "uuid-name": ifaceName},
-		map[string]any{"op": "insert", "table": "Port", "row": prow, "uuid-name": portName},
+		map[string]any{"op": "insert", "table": "Port", "row": portRow, "uuid-name": portName},
 		c.mutatePorts("insert", wireNamed(portName)),
 	}
 }

@@ -10,12 +10,12 @@ import (
 
 // The connection ends while the answer to Sync is handled: those who waited for ovs-vswitchd were told before this one
 // begins to wait, and nobody comes to tell it.
-func TestWaiterOfAConnectionThatEnded(t *testing.T) {
+func TestAwaitFailsOnClosedConnection(t *testing.T) {
 	near, far := net.Pipe()
 	defer func() { _ = far.Close() }()
 	c := &Client{conn: jsonrpc.New(near, nil)}
 	go c.failWaiters()
-	told := func(what string, ch <-chan error) {
+	expectError := func(what string, ch <-chan error) {
 		t.Helper()
 		select {
 		case err := <-ch:
@@ -30,7 +30,7 @@ func TestWaiterOfAConnectionThatEnded(t *testing.T) {
 	late := make(chan error, 1)
 	c.await(1, func(err error) { early <- err })
 	c.Close()
-	told("who waited before", early)
+	expectError("who waited before", early)
 	c.await(2, func(err error) { late <- err })
-	told("who waits after", late)
+	expectError("who waits after", late)
 }
