@@ -5,20 +5,20 @@ import (
 	"fmt"
 )
 
-// Stage is a step of a Change. Stages run in order, and every prefix of them leaves the node safe:
-// what a later stage needs was made by an earlier one, and what is removed was let go of before.
+// Stage is a step of a Change. Stages run in order, and the node is safe if the agent stops after any of them: an
+// object is created before the objects that depend on it, and removed after them.
 type Stage int
 
 // The stages. Only StageBundle is atomic.
 const (
-	StageHostAdd     Stage = 1 + iota // host objects made or changed
-	StagePortAdd                      // OVSDB ports made or changed
-	StageMeterAdd                     // meters made or changed (they cannot be bundled)
-	StageBundle                       // groups and flows, one atomic OpenFlow bundle
-	StageMeterDelete                  // meters removed
-	StagePortDelete                   // OVSDB ports removed
-	StageHostDelete                   // host objects removed
-	StageEffects                      // what follows from the others: conntrack flushes
+	StageHostAdd     Stage = 1 + iota // creates or updates host objects
+	StagePortAdd                      // creates or updates OVSDB ports
+	StageMeterAdd                     // creates or updates meters (they cannot be bundled)
+	StageBundle                       // writes groups and flows in one atomic OpenFlow bundle
+	StageMeterDelete                  // removes meters
+	StagePortDelete                   // removes OVSDB ports
+	StageHostDelete                   // removes host objects
+	StageEffects                      // runs effects, such as conntrack flushes
 )
 
 var stageNames = map[Stage]string{
@@ -35,18 +35,19 @@ func (s Stage) String() string {
 	return fmt.Sprintf("stage(%d)", int(s))
 }
 
-// Op is the change of one object: put if New is set (Old is the version known to be there, nil if
-// none or not known), delete if New is nil (Old is what is deleted).
+// Op changes one object. If New is set, the op puts (creates or updates) New, and Old is the version known to be on the
+// node, or nil if there is none or it is not known. If New is nil, the op deletes Old.
 type Op struct {
 	Old, New Object
-	// Units are the owners of the object, for errors and the journal; the first is the one that
-	// the object is rendered for.
+	// Units names the units that want the object or are giving it up, for errors and the journal. If New is set, the
+	// first unit rendered it.
 	Units []string
-	// Unread is set for an effect of which it is not known whether it holds. Old is what was known or wanted last.
+	// Unread is set for an effect whose state is not known: conntrack may have entries that contradict it. Old is then
+	// the version that was last known or wanted.
 	Unread bool
 	// Leftover is set if Old was on the node before the agent started, and no unit has wanted it since.
 	Leftover bool
-	entry    *entry // of the Store that the op came from
+	entry    *entry // the Store entry that the op came from
 }
 
 // Key returns the key of the object that the op changes.
@@ -71,7 +72,7 @@ func (o Op) Delete() bool { return o.New == nil }
 // String returns the op as a diff line: "+ text", "- text" or "~ text" for a changed object.
 func (o Op) String() string { return string(o.AppendText(nil)) }
 
-// AppendText appends what String returns.
+// AppendText appends the result of String to b.
 func (o Op) AppendText(b []byte) []byte {
 	sign := "~ "
 	of := o.New
@@ -86,8 +87,8 @@ func (o Op) AppendText(b []byte) []byte {
 	return append(append(b, ' '), of.String()...)
 }
 
-// BundlePhase orders the ops of a bundle: groups before the flows that use them, flows deleted before their
-// groups.
+// BundlePhase returns the op's sort key within an OpenFlow bundle, from 0 to 3. Groups are put before the flows that
+// use them, and flows are deleted before their groups.
 func (o Op) BundlePhase() int {
 	isFlow := o.Kind() == KindFlow
 	switch {
@@ -101,7 +102,7 @@ func (o Op) BundlePhase() int {
 	return 3
 }
 
-// Outcome says what became of an op.
+// Outcome reports whether an op was applied.
 type Outcome int
 
 // The outcomes.
@@ -127,7 +128,7 @@ func (o Outcome) String() string {
 	return fmt.Sprintf("outcome(%d)", int(o))
 }
 
-// ErrNotOurs is why an object is refused that is there already, and somebody else's.
+// ErrNotOurs is the error for an object that already exists on the node and does not belong to Towtank.
 var ErrNotOurs = errors.New("it is there, and somebody else's")
 
 // OpResult is the result of one op. Err is set for Refused and Unknown.
@@ -136,7 +137,7 @@ type OpResult struct {
 	Err     error
 }
 
-// AllResults returns n equal results.
+// AllResults returns a slice of n results that all have outcome o and error err.
 func AllResults(n int, o Outcome, err error) []OpResult {
 	r := make([]OpResult, n)
 	for i := range r {

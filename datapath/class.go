@@ -1,15 +1,15 @@
 package datapath
 
-// Class is what a write to a node is counted, and in the simulator refused, as: writes of one class are made
-// together, by one bundle, one transaction or one restore.
+// Class is a category of writes to a node. Writes are counted by class, and the simulator injects faults by class.
+// Writes of one class are sent together, in one bundle, transaction or restore command.
 type Class string
 
-// The classes of writes to the two seams of a node.
+// The classes of writes to the Switch and the Host.
 const (
 	ClassSwitch   Class = "switch" // a bundle of groups and flows
 	ClassPorts    Class = "ports"
 	ClassMeters   Class = "meters"
-	ClassFlush    Class = "flush" // of conntrack
+	ClassFlush    Class = "flush" // conntrack flushes
 	ClassResolve  Class = "resolve"
 	ClassLink     Class = "link"
 	ClassAddress  Class = "address"
@@ -19,11 +19,12 @@ const (
 	ClassHealth   Class = "health"
 	ClassSysctl   Class = "sysctl"
 	ClassAnnounce Class = "announce"
-	// ClassDumpConntrack reads and writes nothing: only a fault of that name hits it, "any" does not.
+	// ClassDumpConntrack is a read, not a write. It is affected only by a fault that names it, not by the class "any".
 	ClassDumpConntrack Class = "dump-conntrack"
 )
 
-// Part splits ops where their class changes for the first time: part is one write.
+// Part splits ops before the first op whose class differs from the class of ops[0]. The ops in part can be sent as one
+// write.
 func Part(ops []Op) (part, rest []Op) {
 	if len(ops) == 0 {
 		return nil, nil

@@ -5,38 +5,41 @@ import (
 	"net/netip"
 )
 
-// Connections is an object that says where connections may lead which have no end that conntrack could see: those of
-// UDP, SCTP and ICMP. No node holds such an object. It is there as long as no entry of conntrack contradicts it: to put
-// it is to flush the entries that do.
+// Connections is an effect that declares which conntrack entries are valid. It covers UDP, SCTP and ICMP, for which
+// conntrack cannot see the end of a connection. The object is not stored on the node. It counts as installed while no
+// conntrack entry contradicts it, so putting it means flushing the entries that do.
 type Connections interface {
 	Object
-	// Zone is the zone of conntrack that it is about, 0 that of the kernel.
+	// Zone returns the conntrack zone that the object covers. Zone 0 is the host's.
 	Zone() uint16
-	// MadeByFlows reports whether flows alone decide which entries are made. What contradicts it is then flushed as soon
-	// as the flows are on the switch, and does not wait for what is removed from the host.
+	// MadeByFlows reports whether OpenFlow flows alone decide which entries are created. If so, stale entries are
+	// flushed as soon as the flows are on the switch, without waiting for the removal of host objects.
 	MadeByFlows() bool
-	// Outdated selects what must be flushed when it takes the place of old, for which the same entries were made
-	// before. If old is nil nothing was said of them.
+	// Outdated returns the tuples to flush when this object replaces old, the previous version with the same key. If
+	// old is nil, there was no previous version.
 	Outdated(old Object) []Tuple
-	// Ended selects what must be flushed when nothing takes its place.
+	// Ended returns the tuples to flush when the object is deleted.
 	Ended() []Tuple
-	// Allows reports whether an entry that it is about may stay.
+	// Allows reports whether e, an entry that the object covers, may stay in conntrack.
 	Allows(e ConntrackEntry) bool
 }
 
-// DestinationKey is the key of the object that is about the connections to an address and port.
+// DestinationKey returns the key of the Connections object that covers e's protocol and original destination (address
+// and port) in zone.
 func DestinationKey(zone uint16, e ConntrackEntry) Key {
 	return Key{KindConntrack, fmt.Sprintf("zone=%d proto=%d to=%s", zone, e.Proto, e.OrigDst)}
 }
 
-// RestKey is the key of the object that is about the connections of a zone which no other object is about.
+// RestKey returns the key of the catch-all Connections object of zone, which covers all destinations that have no
+// object of their own.
 func RestKey(zone uint16) Key { return Key{KindConntrack, fmt.Sprintf("zone=%d", zone)} }
 
-// SourceKey is the key of the object that is about the connections of a Pod's address in the kernel.
+// SourceKey returns the key of the Connections object that covers the host's conntrack entries from the Pod address
+// from.
 func SourceKey(from netip.Addr) Key { return Key{KindConntrack, "from=" + from.String()} }
 
-// Outdated returns what is to be flushed for ops of Connections, less what can only be told by the entries that there
-// are.
+// Outdated returns the tuples to flush for ops, which must be ops on Connections. It compares only old and new
+// versions. For the entries that only a conntrack dump can reveal, see Contradicting.
 func Outdated(ops []Op) (tuples []Tuple) {
 	for _, op := range ops {
 		switch {
@@ -51,8 +54,9 @@ func Outdated(ops []Op) (tuples []Tuple) {
 
 const protoTCP = 6
 
-// Contradicting returns what is to be flushed for the ops of Connections that are Unread, by the entries that there
-// are. Wanted tells what is wanted for a key: it is the object of the Store.
+// Contradicting returns the tuples to flush after a conntrack dump. They select the entries, other than TCP, that the
+// object of an Unread put in ops does not allow. The function wanted returns the Store's wanted object for a key, or
+// nil.
 func Contradicting(ops []Op, entries []ConntrackEntry, wanted func(Key) Object) (tuples []Tuple) {
 	unread := map[Key]Connections{}
 	for _, op := range ops {
@@ -69,7 +73,7 @@ func Contradicting(ops []Op, entries []ConntrackEntry, wanted func(Key) Object) 
 	}
 	for _, e := range entries {
 		if e.Proto == protoTCP {
-			continue // its ends see for themselves that it leads nowhere
+			continue // the endpoints of a TCP connection detect by themselves that it is broken
 		}
 		t := Tuple{Zone: e.Zone, Proto: e.Proto, Frontend: e.OrigDst, Backend: e.ReplySrc}
 		to := DestinationKey(e.Zone, e)
@@ -80,7 +84,7 @@ func Contradicting(ops []Op, entries []ConntrackEntry, wanted func(Key) Object) 
 		withoutSource := e
 		withoutSource.OrigSrc = (netip.AddrPort{})
 		if unread[to] != nil && unread[to].Allows(withoutSource) {
-			narrow.Source = e.OrigSrc.Addr() // only its source can be wrong
+			narrow.Source = e.OrigSrc.Addr() // the backend is valid, so flush only this client
 		}
 		selectIfStale(unread[to], e, narrow)
 		if e.Zone == 0 {

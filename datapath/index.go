@@ -6,13 +6,13 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// index finds entries by key. Its maps grow without a look at the keys: a map of keys hashes every name again whenever
-// it grows, and with a hundred thousand objects no name is in a cache.
+// index finds entries by key. It is keyed by a precomputed hash, because a map[Key] rehashes every name whenever it
+// grows, and with a hundred thousand objects each name is a CPU cache miss.
 type index struct {
 	byHash     map[uint64]*entry // by the hash of the key
-	collisions map[Key]*entry    // those whose hash was taken
+	collisions map[Key]*entry    // entries whose hash was already in use
 	hash       func(Key) uint64
-	// newEffectState is in which state an effect begins: not known, until entries of conntrack were read for the first time.
+	// newEffectState is the initial state of a new effect's entry. It is notKnown until Store.AllRendered is called.
 	newEffectState knownState
 }
 
@@ -22,7 +22,7 @@ func newIndex() index {
 
 func hashOf(k Key) uint64 { return xxhash.Sum64String(k.Name) + 31*xxhash.Sum64String(string(k.Kind)) }
 
-// get returns the entry of a key, nil if there is none.
+// get returns the entry for k, or nil if there is none.
 func (x *index) get(k Key) *entry {
 	if e := x.byHash[x.hash(k)]; e != nil && e.key == k {
 		return e
@@ -30,7 +30,7 @@ func (x *index) get(k Key) *entry {
 	return x.collisions[k]
 }
 
-// getOrCreate returns the entry of a key, an empty one if there was none.
+// getOrCreate returns the entry for k, and first adds an empty entry if there is none.
 func (x *index) getOrCreate(k Key) *entry {
 	h := x.hash(k)
 	at := x.byHash[h]
@@ -54,7 +54,7 @@ func (x *index) getOrCreate(k Key) *entry {
 	return e
 }
 
-// remove takes an entry out; it does nothing if the entry is not in.
+// remove deletes e from the index. It does nothing if e is not in the index.
 func (x *index) remove(e *entry) {
 	if h := x.hash(e.key); x.byHash[h] == e {
 		delete(x.byHash, h)
@@ -65,7 +65,7 @@ func (x *index) remove(e *entry) {
 
 func (x *index) len() int { return len(x.byHash) + len(x.collisions) }
 
-// all returns the entries in any order; the one that is given may be removed.
+// all iterates over the entries in unspecified order. The caller may remove the current entry.
 func (x *index) all() iter.Seq[*entry] {
 	return func(yield func(*entry) bool) {
 		//determinism:ignore the caller is told that the order is any

@@ -6,11 +6,12 @@ import (
 	"slices"
 )
 
-// Kind names a sort of object. All that is decided by the kind of an object is in its line below.
+// Kind is the type of an object, such as flow or route. The table below defines all properties of each kind.
 type Kind string
 
-// The kinds of objects: the stages in which one is put (made or changed) and deleted, and the class that its writes
-// belong to. Within a stage objects are put in the order of these lines, and deleted in the opposite one.
+// The kinds of objects. Each line gives the stage that puts (creates or updates) such an object, the stage that deletes
+// it, and the class of its writes. Within a stage, objects are put in the order of these lines, and deleted in the
+// reverse order.
 //
 // Flow, group and meter texts are in ovs-ofctl syntax, host texts in the syntax of ip, ipset, iptables-save and sysctl.
 var (
@@ -19,45 +20,49 @@ var (
 	KindAddress   = registerKind("address", StageHostAdd, StageHostDelete, ClassAddress) // IP address on a link
 	KindNeighbour = registerKind("neigh", StageHostAdd, StageHostDelete, ClassRoute)     // permanent neighbour entry
 
-	// A peer comes before its addresses, and those before the routes that lead packets to them.
+	// A WireGuard peer is put before its allowed IPs, and they are put before the routes to them.
 	KindWireGuardPeer = registerKind("wgpeer", StageHostAdd, StageHostDelete, ClassRoute)
 	KindAllowedIP     = registerKind("allowedip", StageHostAdd, StageHostDelete, ClassRoute)
 
-	KindRoute      = registerKind("route", StageHostAdd, StageHostDelete, ClassRoute)       // route
-	KindRule       = registerKind("rule", StageHostAdd, StageHostDelete, ClassRoute)        // policy routing rule
-	KindIPSet      = registerKind("ipset", StageHostAdd, StageHostDelete, ClassIPSet)       // ipset
-	KindIPSetEntry = registerKind("setentry", StageHostAdd, StageHostDelete, ClassIPSet)    // member of an ipset
-	KindIPTables   = registerKind("iptables", StageHostAdd, StageHostDelete, ClassIPTables) // one iptables or ip6tables rule
-	KindHealth     = registerKind("health", StageHostAdd, StageHostDelete, ClassHealth)     // health check listener of a Service
-	KindLeftover   = registerKind("leftover", StageHostAdd, StageHostDelete, ClassIPTables) // what Antrea left on the host
-	KindPort       = registerKind("port", StagePortAdd, StagePortDelete, ClassPorts)        // a row of OVSDB's Port and Interface
-	KindMeter      = registerKind("meter", StageMeterAdd, StageMeterDelete, ClassMeters)    // OpenFlow meter
-	KindGroup      = registerKind("group", StageBundle, StageBundle, ClassSwitch)           // OpenFlow group
-	KindFlow       = registerKind("flow", StageBundle, StageBundle, ClassSwitch)            // OpenFlow flow
-	KindRound      = registerKind("round", StageBundle, StageBundle, ClassSwitch)           // flows that Antrea left
-	KindConntrack  = registerKind("conntrack", StageEffects, StageEffects, ClassFlush)      // where connections may lead
+	KindRoute      = registerKind("route", StageHostAdd, StageHostDelete, ClassRoute)    // route
+	KindRule       = registerKind("rule", StageHostAdd, StageHostDelete, ClassRoute)     // policy routing rule
+	KindIPSet      = registerKind("ipset", StageHostAdd, StageHostDelete, ClassIPSet)    // ipset
+	KindIPSetEntry = registerKind("setentry", StageHostAdd, StageHostDelete, ClassIPSet) // member of an ipset
+	// iptables or ip6tables rule
+	KindIPTables = registerKind("iptables", StageHostAdd, StageHostDelete, ClassIPTables)
+	// a Service's health check
+	KindHealth = registerKind("health", StageHostAdd, StageHostDelete, ClassHealth)
+	// Antrea's leftovers on the host
+	KindLeftover = registerKind("leftover", StageHostAdd, StageHostDelete, ClassIPTables)
+	// OVSDB Port and Interface
+	KindPort      = registerKind("port", StagePortAdd, StagePortDelete, ClassPorts)
+	KindMeter     = registerKind("meter", StageMeterAdd, StageMeterDelete, ClassMeters) // OpenFlow meter
+	KindGroup     = registerKind("group", StageBundle, StageBundle, ClassSwitch)        // OpenFlow group
+	KindFlow      = registerKind("flow", StageBundle, StageBundle, ClassSwitch)         // OpenFlow flow
+	KindRound     = registerKind("round", StageBundle, StageBundle, ClassSwitch)        // flows that Antrea left
+	KindConntrack = registerKind("conntrack", StageEffects, StageEffects, ClassFlush)   // see Connections
 
 	KindAnnouncement    = registerKind("announce", StageEffects, StageEffects, ClassAnnounce) // gratuitous ARP
-	KindTunnelNeighbour = registerKind("resolve", StageEffects, StageEffects, ClassResolve)   // MAC of a tunnel's far end
+	KindTunnelNeighbour = registerKind("resolve", StageEffects, StageEffects, ClassResolve)   // MAC of a tunnel peer
 )
 
-// kindInfo is the line of a kind.
+// kindInfo holds the properties of a Kind.
 type kindInfo struct {
 	kind        Kind
 	put, delete Stage
 	class       Class
-	rank        int // the number of the line, from 1
+	rank        int // position in the table of kinds, from 1
 }
 
 var kinds = map[Kind]kindInfo{}
 
-// registerKind adds a line; it is only called above.
+// registerKind records the properties of a kind and returns its name. Only the table above calls it.
 func registerKind(name Kind, put, del Stage, class Class) Kind {
 	kinds[name] = kindInfo{kind: name, put: put, delete: del, class: class, rank: len(kinds) + 1}
 	return name
 }
 
-// info returns the line of a kind. A kind without one is a mistake in the program: there is no default to guess.
+// info returns the properties of k. It panics if k is not registered, which is a programming error.
 func (k Kind) info() kindInfo {
 	i, ok := kinds[k]
 	if !ok {
@@ -66,12 +71,12 @@ func (k Kind) info() kindInfo {
 	return i
 }
 
-// Kinds returns all kinds by their rank.
+// Kinds returns all kinds, sorted by Rank.
 func Kinds() []Kind {
 	return slices.SortedFunc(maps.Keys(kinds), func(a, b Kind) int { return Rank(a) - Rank(b) })
 }
 
-// StageOf returns the stage in which an object of the kind is put (made or changed) or deleted.
+// StageOf returns the stage that deletes objects of kind k if del is set, and otherwise the stage that puts them.
 func StageOf(k Kind, del bool) Stage {
 	if del {
 		return k.info().delete
@@ -79,10 +84,10 @@ func StageOf(k Kind, del bool) Stage {
 	return k.info().put
 }
 
-// Rank orders kinds inside a stage: an object is put after those of a lower rank and deleted before them.
+// Rank returns the order of k within a stage. An object is put after objects of a lower rank, and deleted before them.
 func Rank(k Kind) int { return k.info().rank }
 
-// ClassOf returns the class of writes of objects of a kind.
+// ClassOf returns the Class of the writes for objects of kind k.
 func ClassOf(k Kind) Class { return k.info().class }
 
 // OnSwitch reports whether objects of the kind are written to the Switch.
@@ -91,6 +96,6 @@ func OnSwitch(k Kind) bool { s := k.info().put; return StagePortAdd <= s && s <=
 // OnHost reports whether objects of the kind are written to the Host.
 func OnHost(k Kind) bool { return k.info().put == StageHostAdd }
 
-// IsEffect reports whether objects of the kind say what must follow from the others, as Connections do. No node holds
-// them, and a unit is realised without them.
+// IsEffect reports whether objects of kind k are effects. An effect is installed by an action, such as a conntrack
+// flush or a gratuitous ARP, and is not stored on the node. A unit is realised without waiting for its effects.
 func IsEffect(k Kind) bool { return k.info().put == StageEffects }

@@ -1,6 +1,8 @@
-// Package datapath holds what the agent wants on a node as plain data: objects with one canonical
-// text, the Store that knows which of them are desired and which are there, the staged Change that
-// takes the node from one to the other, and the two seams (Switch and Host) that a Change crosses.
+// Package datapath describes the network state of a node as plain data, and tracks which parts of it are installed.
+//
+// An Object is one flow, route or rule, with one canonical text. The Store records which objects are wanted and which
+// are on the node. It returns the differences as Ops, which the agent sends in Stages through the interfaces Switch and
+// Host. Start reading at Store, in store.go.
 package datapath
 
 import "strings"
@@ -26,7 +28,7 @@ func (k Key) Compare(o Key) int {
 // Object is a comparable value with one canonical text. The text is what the backend prints after
 // the object was written; it parses back to an equal object. Objects are immutable.
 type Object interface {
-	// Kind is the kind of its Key.
+	// Kind returns the same kind as Key().Kind.
 	Kind() Kind
 	// Key identifies the object.
 	Key() Key

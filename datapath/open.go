@@ -11,19 +11,22 @@ type OpenConnection struct {
 	Seconds uint32
 }
 
-// KernelConnections is the seam by which connections move between nodes. It covers all zones, so with the kernel
-// datapath it covers the switch too. Calls return at once; done is called later, as an event of the caller's loop.
+// KernelConnections reads and creates kernel conntrack entries, so that connections can move between nodes. It covers
+// all zones, so with the kernel datapath it covers the switch too. Calls return at once; done is called later, as an
+// event of the caller's loop.
 type KernelConnections interface {
-	// OpenConnections lists the entries.
+	// OpenConnections lists the entries of all open TCP and UDP connections.
 	OpenConnections(done func([]OpenConnection, error))
-	// RestoreConnections creates entries. Those of TCP count as replied, and accept any sequence number. Only their
-	// sources may be translated. Each replaces the entries that have one of its tuples. Calls may overtake each other.
+	// RestoreConnections creates a conntrack entry for each connection in list. TCP entries are marked as replied, and
+	// accept any sequence number. Only source NAT is supported. A new entry replaces existing entries that share one of
+	// its tuples. Concurrent calls may complete in any order.
 	RestoreConnections(list []OpenConnection, done func(error))
 }
 
-// NATUsage is how much the host's source translation is used.
+// NATUsage holds statistics about the host's source NAT.
 type NATUsage struct {
-	// Connections counts the entries that are translated to each address. One that has ended still takes up its port.
+	// Connections counts the conntrack entries by translated source address. It includes closed connections, because
+	// their entries still occupy a port.
 	Connections map[netip.Addr]int
 	// Clashes is conntrack's counter insert_failed. A packet is dropped and counted there if no source port is free.
 	Clashes uint64

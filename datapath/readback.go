@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// Forget makes everything of the kinds not known: it is read back before it is touched.
+// Forget marks the state of all keys as unknown if group accepts their kind. They must be read back from the node
+// before they are written again.
 func (s *Store) Forget(group func(Kind) bool) {
 	for _, e := range s.sortedEntriesOfKinds(group) {
 		e.state = notKnown
@@ -14,7 +15,7 @@ func (s *Store) Forget(group func(Kind) bool) {
 	}
 }
 
-// sortedEntriesOfKinds returns the entries of the kinds, sorted by key.
+// sortedEntriesOfKinds returns the entries whose kind group accepts, sorted by key.
 func (s *Store) sortedEntriesOfKinds(group func(Kind) bool) []*entry {
 	var list []*entry
 	for e := range s.entries.all() {
@@ -26,17 +27,19 @@ func (s *Store) sortedEntriesOfKinds(group func(Kind) bool) []*entry {
 	return list
 }
 
-// Load takes a dump of all objects of the kinds in group: what it names is known, and what it does
-// not name is known to be absent. Keys in flight are left alone: their result comes. Objects that no
-// unit wants become orphans. It returns the number of keys whose known version changed.
+// Load updates the Store from a complete dump of the kinds that group accepts. Objects in the dump become known, and
+// other keys of these kinds become known to be absent. Keys with an op in flight are skipped, because the op's result
+// will update them. Objects that are new to the Store become orphans. Load returns the number of keys whose known
+// version changed.
 func (s *Store) Load(dump []Object, group func(Kind) bool) int {
 	r := s.BeginReading()
 	r.Compare(dump)
 	return r.End(group)
 }
 
-// Withhold has an object that no unit wants, and whose deletion was refused, stay until Reclaim. A key that a unit
-// wants, or is giving up, is left alone.
+// Withhold suspends the deletion of the object with key k until Reclaim is called. The agent uses it to back off after
+// the node has refused to delete an object that belongs to no unit. It does nothing if a unit wants the key or is
+// giving it up.
 func (s *Store) Withhold(k Key) {
 	e := s.entries.get(k)
 	if e == nil || e.known == nil || len(e.candidates) > 0 || len(e.leaving) > 0 {
@@ -46,7 +49,8 @@ func (s *Store) Withhold(k Key) {
 	s.updatePending(e)
 }
 
-// Reclaim makes a withheld object an orphan again. It reports whether it is still there and nobody wants it.
+// Reclaim undoes Withhold: the object with key k becomes an orphan again, so that ReleaseOrphans can schedule its
+// deletion. It returns false if the object is gone or a unit now wants it.
 func (s *Store) Reclaim(k Key) bool {
 	e := s.entries.get(k)
 	if e == nil || !e.orphan || e.known == nil {
@@ -61,7 +65,7 @@ func (s *Store) isOrphan(e *entry) bool {
 	return is
 }
 
-// Orphans returns the objects that a dump showed and nobody wants, sorted by key.
+// Orphans returns the objects that a dump found and no unit wants, and that wait for ReleaseOrphans, sorted by key.
 func (s *Store) Orphans() []Object {
 	var objs []Object
 	for e := range s.orphans {
@@ -71,8 +75,8 @@ func (s *Store) Orphans() []Object {
 	return objs
 }
 
-// Unowned returns what is on the node and of no unit: orphans, what waits to be deleted, and what could not be. The
-// order is any.
+// Unowned returns the objects on the node that belong to no unit, in unspecified order. They are the orphans, the
+// released orphans that wait for deletion, and the objects whose deletion failed.
 func (s *Store) Unowned() []Object {
 	var objs []Object
 	//determinism:ignore the caller is told that the order is any
@@ -82,11 +86,12 @@ func (s *Store) Unowned() []Object {
 	return objs
 }
 
-// Answers counts the results and dumps that were taken in: as long as it is the same, so is what is known of the node.
+// Answers returns how many batches of op results and dumps the Store has processed. While this number stays the same,
+// the Store has learned nothing new about the node.
 func (s *Store) Answers() uint64 { return s.resultCount }
 
-// GiveOrphan makes an orphan something that a unit gave up: it goes with the unit's other changes, or waits with them.
-// It reports whether there is such an orphan and such a unit.
+// GiveOrphan assigns the orphan with key k to unit, as if the unit had given it up. The object is then deleted with the
+// unit's other changes, and is delayed if they are. It returns false if the orphan or the unit does not exist.
 func (s *Store) GiveOrphan(k Key, unit string) bool {
 	e := s.entries.get(k)
 	u := s.units[unit]
@@ -101,7 +106,8 @@ func (s *Store) GiveOrphan(k Key, unit string) bool {
 	return true
 }
 
-// ReleaseOrphans lets the orphans that take accepts be deleted; it returns how many.
+// ReleaseOrphans schedules the deletion of the orphans that take accepts, or of all orphans if take is nil. It returns
+// their number.
 func (s *Store) ReleaseOrphans(take func(Object) bool) int {
 	if len(s.orphans) == 0 {
 		return 0

@@ -2,18 +2,18 @@ package datapath
 
 import "slices"
 
-// Reading is a dump of the node that may cross writes. The dump shows any version of a key that is written meanwhile,
-// so only the result of that write counts.
+// Reading compares the Store with a dump of the node that runs concurrently with writes. The dump may show any version
+// of a key that is written meanwhile, so the Reading ignores such keys and relies on the results of the writes.
 type Reading struct {
 	store *Store
-	// written has the keys that were in flight at some time. They may have left the Store since.
+	// written holds the keys that were in flight at any time during the Reading. They may have left the Store since.
 	written map[Key]bool
-	// different has the objects of the dump that are not known like that, in the order of the dump.
+	// different holds the dumped objects that differ from the Store's known version, in the order of the dump.
 	different []Object
 	number    uint64 // see entry.read
 }
 
-// BeginReading must be called before the dump is requested. It cancels an earlier Reading.
+// BeginReading starts a Reading, and cancels any earlier one. Call it before you request the dump.
 func (s *Store) BeginReading() *Reading {
 	s.readingCount++
 	s.reading = &Reading{store: s, written: map[Key]bool{}, number: s.readingCount}
@@ -25,14 +25,15 @@ func (s *Store) BeginReading() *Reading {
 	return s.reading
 }
 
-// Cancel drops the Reading without changing what is known.
+// Cancel abandons the Reading without changing the Store's known state.
 func (r *Reading) Cancel() {
 	if r.store.reading == r {
 		r.store.reading = nil
 	}
 }
 
-// Compare takes a part of the dump. Nothing changes before End, so that all repairs are sent together.
+// Compare compares a part of the dump with the Store and records the differences. They are applied only by End, so that
+// all repairs are sent together.
 func (r *Reading) Compare(part []Object) {
 	for _, o := range part {
 		e := r.store.entries.get(o.Key())
@@ -45,8 +46,8 @@ func (r *Reading) Compare(part []Object) {
 	}
 }
 
-// End takes the parts as a dump of all objects of the kinds in group, see Store.Load. It does nothing if the Reading
-// was cancelled.
+// End applies the differences that Compare found, and returns the number of changed keys. Like Store.Load, it treats
+// the parts as a complete dump of the kinds that group accepts. It does nothing if the Reading was cancelled.
 func (r *Reading) End(group func(Kind) bool) (changed int) {
 	s := r.store
 	if s.reading != r {

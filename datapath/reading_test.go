@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// A Reading whose dump crosses writes undoes none of them, and still finds what was deleted by hand before it began.
+// A Reading that runs concurrently with writes undoes none of them, and still finds an object that was deleted by hand
+// before it began.
 func TestReadingConcurrentWithWrites(t *testing.T) {
 	for seed := range uint64(2000) {
 		rng := rand.New(rand.NewPCG(seed, 2))

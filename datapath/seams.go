@@ -2,16 +2,16 @@ package datapath
 
 import "net/netip"
 
-// Features is what a switch found out about itself when it was connected.
+// Features describes the capabilities of a switch, as detected when the agent connected to it.
 type Features struct {
 	// Datapath is "netdev" (userspace; pkt_mark does not survive the gateway tap, so the source MAC
 	// carries it) or "system" (kernel; pkt_mark is the skb mark).
 	Datapath string
-	// NoTunnels says why nothing leaves by a tunnel, "" if it does.
+	// NoTunnels is the reason why the switch cannot send tunnel traffic, or "" if it can.
 	NoTunnels string
-	// KeepsPorts is set if a connection must not be committed with a NAT that may change nothing, such as nat(src), which
-	// gives it another port only if its own is taken. Open vSwitch before 3.3 ends in userspace with a failed assertion
-	// when such a connection is over, and its ports are used again before conntrack was swept.
+	// KeepsPorts is set if a connection must not be committed with a NAT action that may change nothing, such as
+	// nat(src), which changes the source port only on a collision. Before 3.3, the userspace datapath of Open vSwitch
+	// crashes with a failed assertion if such a connection ends and its ports are reused before conntrack is swept.
 	KeepsPorts bool
 	// Recirculates is set if the kernel's flows must match the result of conntrack for every packet. Linux before 5.11
 	// does not translate a TCP packet outside the window, and network cards offload only such flows.
@@ -22,13 +22,13 @@ type Features struct {
 // whose reply direction comes from Backend. A zero Backend selects every backend.
 type Tuple struct {
 	Zone uint16
-	// Proto is the IP protocol number. ICMP selects nothing in Open vSwitch, which compares identifier, type and code,
-	// too. 0 selects all: on the host only, as Open vSwitch 3.1 crashes in userspace when it has flushed Pods like
-	// that.
+	// Proto is the IP protocol number. ICMP selects nothing in Open vSwitch, which also compares identifier, type and
+	// code. 0 selects all protocols. Use 0 only on the host, because the userspace datapath of Open vSwitch 3.1 crashes
+	// after a Pod's entries are flushed that way.
 	Proto    uint8
 	Frontend netip.AddrPort
 	Backend  netip.AddrPort
-	// Source, if set, limits the selection to entries whose original source address it is.
+	// Source, if set, selects only the entries with this original source address.
 	Source netip.Addr
 	// As, if set, limits the selection to entries whose source is translated to it.
 	As netip.Addr
@@ -43,21 +43,21 @@ type ConntrackEntry struct {
 	Mark               uint32
 }
 
-// Switch is the seam to Open vSwitch: OpenFlow and OVSDB of one bridge. Calls return at once; done
-// is called later, as an event of the caller's loop, exactly once.
+// Switch is the agent's interface to one Open vSwitch bridge, through OpenFlow and OVSDB. Calls return at once; done is
+// called later, as an event of the caller's loop, exactly once.
 type Switch interface {
-	// Features returns what was found out when the switch was connected.
+	// Features returns the capabilities that were detected when the switch was connected.
 	Features() Features
 	// Apply runs one stage of a Change. The results are in the order of ops. A bundle is atomic: if
 	// one op is refused, the others are Skipped.
 	Apply(stage Stage, ops []Op, done func([]OpResult))
-	// Dump returns the objects that carry our mark (cookie, external_ids), less learned flows.
+	// Dump returns the objects that carry our mark (cookie, external_ids), except learned flows.
 	Dump(done func([]Object, error))
 	// FlushConntrack deletes the entries that a tuple selects.
 	FlushConntrack(tuples []Tuple, done func(error))
 	// DumpConntrack returns the entries of the given zones.
 	DumpConntrack(zones []uint16, done func([]ConntrackEntry, error))
-	// ResolveTunnel has the tunnel neighbours of the peers known ahead of the first packet.
+	// ResolveTunnel gives the switch the next-hop MAC addresses of tunnel peers, before the first packet needs them.
 	ResolveTunnel(peers []netip.Addr, done func(error))
 }
 
@@ -67,7 +67,7 @@ type Announcement struct {
 	Link string
 }
 
-// Host is the seam to the node's kernel network. Calls return at once; done is called later, as an
+// Host is the agent's interface to the node's kernel network stack. Calls return at once; done is called later, as an
 // event of the caller's loop, exactly once.
 type Host interface {
 	// Apply runs one host stage of a Change. The results are in the order of ops.
@@ -75,49 +75,49 @@ type Host interface {
 	// Dump returns the objects that carry our mark (route and address protocol, chain and set names,
 	// link aliases).
 	Dump(done func([]Object, error))
-	// Announce tells the neighbours of a link where an address is now.
+	// Announce sends a gratuitous ARP or an unsolicited neighbour advertisement for each element of a.
 	Announce(a []Announcement, done func(error))
 	// FlushConntrack deletes the entries of the kernel's conntrack that a tuple selects (zone 0).
 	FlushConntrack(tuples []Tuple, done func(error))
 	// DumpConntrack returns the entries of the kernel's conntrack (zone 0).
 	DumpConntrack(done func([]ConntrackEntry, error))
-	// Check compares what cannot be dumped (the container side of a link) with the object, and
-	// returns what differs.
+	// Check verifies the parts of o that Dump cannot see (the container side of a link). It passes done an error that
+	// describes any difference.
 	Check(o Object, done func(error))
 }
 
-// PortEvent says that a port of the bridge appeared, changed or went.
+// PortEvent reports that a port of the bridge was added, changed or removed.
 type PortEvent struct {
 	Name   string
 	OFPort uint32 // 0 if the port is gone or has no number yet
 	Up     bool
 }
 
-// AddressEvent says that an address appeared on or went from the node.
+// AddressEvent reports that an IP address was added to or removed from the node.
 type AddressEvent struct {
 	Addr    netip.Addr
 	Link    string
 	Present bool
 }
 
-// LocalRoutesEvent says which destinations the node takes for its own though no link has such an address: those of the
-// routes of type local that somebody put into the table local.
+// LocalRoutesEvent lists the destinations that the node treats as local although no link has such an address. They come
+// from routes of type local that were added to the routing table "local".
 type LocalRoutesEvent struct{ Dsts []netip.Prefix }
 
-// LinkEvent says that a link appeared, changed state or went.
+// LinkEvent reports that a link was added, changed its state or was removed.
 type LinkEvent struct {
 	Name    string
 	Up      bool
 	Present bool
 }
 
-// GoneEvent says that an object of the host went, or that something else is in its place: a route, a policy rule, a
-// neighbour, a netfilter rule, forwarding, rp_filter. Links and addresses have their own events. Without a name it may
-// be any of the kind; without a kind, any object.
+// GoneEvent reports that a host object was deleted or replaced: a route, a policy rule, a neighbour, a netfilter rule,
+// or the sysctl for forwarding or rp_filter. Links and addresses have their own events. An empty Key.Name means any
+// object of the kind, and an empty Key.Kind means any object.
 type GoneEvent struct{ Key Key }
 
-// DisconnectEvent says that the connection to the switch was lost (Connected false) or is back; what
-// is on the switch is then not known.
+// DisconnectEvent reports that the connection to the switch was lost (Connected is false) or restored. In both cases
+// the state of the switch is unknown.
 type DisconnectEvent struct {
 	Connected bool
 	// Restarted is set if the switch lost its flows, groups, meters and conntrack.

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// SortObjects sorts objects by their keys, each of which is made once; objects of one key stay in order.
+// SortObjects sorts list by key. The sort is stable, and calls Key only once for each object.
 func SortObjects(list []Object) {
 	// Positions are sorted instead of the objects: they are cheaper to move.
 	keys := make([]Key, len(list))
@@ -28,7 +28,8 @@ func SortObjects(list []Object) {
 	}
 }
 
-// Arranged returns a list sorted by place as Arrange sorts indices; the list itself if it is in order.
+// Arranged returns the elements of list, stably sorted by place, which must return a value from 0 to 127. It returns
+// list itself if that is already sorted, and otherwise a copy.
 func Arranged[T any](list []T, place func(T) int) []T {
 	at := Arrange(len(list), func(i int) int { return place(list[i]) })
 	if at == nil {
@@ -41,8 +42,8 @@ func Arranged[T any](list []T, place func(T) int) []T {
 	return out
 }
 
-// Arrange returns the indices of n things by their places, from 0 to less than 128; things of one place stay in order.
-// It asks for the place of each thing once, in order, and returns nil if they are in order already.
+// Arrange returns the indices 0 to n-1, stably sorted by place(i), which must be from 0 to 127. It is a counting sort,
+// and calls place once for each index, in order. It returns nil if the indices are already sorted.
 func Arrange(n int, place func(i int) int) []int {
 	var few [64]uint8
 	places := few[:0]

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// Things are arranged as a stable sort arranges them, and not at all if they are in order.
+// Arrange gives the same order as a stable sort, and returns nil if the input is already sorted.
 func TestArrange(t *testing.T) {
 	for seed := range uint64(500) {
 		rng := rand.New(rand.NewPCG(seed, 1))

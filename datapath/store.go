@@ -6,92 +6,98 @@ import (
 	"strings"
 )
 
-// The Store knows, per key, what is wanted and what is there:
+// Store records, for each key, the object that units want and the object that is on the node:
 //
 //	unit A ──candidate──┐                     ┌── known: the acknowledged text, absent, or not known
 //	unit B ──candidate──┼──▶ entry (one key) ─┤
 //	unit C ──candidate──┘      first wins     └── pending: wanted differs from known
 //
-// Units that share an object are all candidates for its key: nobody counts references. A candidate whose text differs
-// from the winner's waits, and takes over when the winner goes. An entry that nobody wants and that is known to be
-// absent is forgotten.
+// Units that share an object are all candidates for its key, so no reference counts are needed. A candidate whose text
+// differs from the winner's waits, and takes over when the winner is removed. An entry is deleted when no unit wants it
+// and it is known to be absent.
 //
-// An op goes from known to wanted: Pending lists the ops, Sent marks them as in flight, Answered takes their results.
-// Without an answer an object is not known: it is read back (Load) before it is touched again. Effects, such as the
-// connections that must be flushed, go the same way, but no unit waits for them: see IsEffect.
+// An op changes a key from the known to the wanted version: Pending lists the ops, Sent marks them as in flight, and
+// Answered records their results. If an op gets no result, its key becomes unknown, and must be read back (Load) before
+// it is written again. Effects, such as conntrack flushes, follow the same steps, but no unit waits for them: see
+// IsEffect.
 type Store struct {
 	entries index
 	units   map[string]*unit
-	// pendingHead and last are the ends of the list of pending entries, in the order in which they became so.
+	// pendingHead and pendingTail are the ends of the list of pending entries, in the order in which they became
+	// pending.
 	pendingHead, pendingTail *entry
 	pending                  int
-	// orphans are entries that a dump showed and no unit ever wanted. They stay until ReleaseOrphans, which the loop
-	// calls when every source was heard: before that, the unit that wants them may just not be known yet.
+	// orphans holds the entries that a dump found and no unit ever wanted. They stay until ReleaseOrphans, which the
+	// loop calls when all sources have synced. Before that, a unit that wants them may still appear.
 	orphans map[*entry]struct{}
 	// unowned are all entries that are on the node and belong to no unit, the orphans among them.
 	unowned map[*entry]struct{}
-	// resultCount counts the results and dumps that came from the node.
+	// resultCount counts the batches of op results and the dumps that came from the node.
 	resultCount uint64
-	// reading is the dump that is under way, if any. readings counts them.
+	// reading is the Reading in progress, if any. readingCount counts the Readings that were started.
 	reading      *Reading
 	readingCount uint64
 	// realised collects, for TakeRealised, the units that have nothing pending any more.
 	realised map[string]bool
 }
 
-// Precedence orders the candidates for one key: the lowest Age wins, then the lowest unit name.
-// Age is a creation time in seconds; sandboxes use negative ages so that the newest wins.
+// Precedence orders the candidates for one key: the lowest Age wins, then the lowest unit name. Age is a creation time
+// in seconds; sandboxes use negative ages so that the newest wins.
 type Precedence struct {
 	Age int64
 }
 
+// candidate is the object that one unit wants for a key.
 type candidate struct {
 	unit *unit
 	obj  Object
 }
 
+// entry is the Store's state for one key.
 type entry struct {
 	key             Key
-	candidates      []candidate  // sorted by rank; the first is what is wanted
-	inlineCandidate [1]candidate // room for the one candidate that most entries have, to save an allocation
-	// leaving are the units that gave the key up and wait for that to be known.
+	candidates      []candidate  // sorted by Precedence; the first is the wanted object
+	inlineCandidate [1]candidate // backing array for the usual single candidate, to save an allocation
+	// leaving holds the units that gave the key up, until its deletion or replacement is acknowledged.
 	leaving     []*unit
-	known       Object // what is on the node; nil: nothing is, if state is isKnown
+	known       Object // the object on the node; nil means absent if state is isKnown
 	state       knownState
-	inFlight    bool // an op for the key is in a Change that has no result yet
-	orphan      bool // held back: no unit wants it, and not all sources were heard or its deletion was refused
+	inFlight    bool // an op for the key was sent and has no result yet
+	orphan      bool // not deleted yet: it waits for ReleaseOrphans, or is withheld
 	pending     bool
-	unowned     bool   // it is in the Store's unowned
+	unowned     bool   // the entry is in Store.unowned
 	stillWanted bool   // only during Set: the unit still wants the key
 	effect      bool   // see IsEffect
-	sent        Object // what the op in flight wants, if it is an effect
-	// superseded is set if an effect was changed or forgotten while its op was in flight: the answer does not settle
-	// it.
+	sent        Object // for an effect, the New object of the op in flight
+	// superseded is set if an effect was changed or forgotten while its op was in flight. The entry's state is then
+	// unknown even if the op succeeds.
 	superseded  bool
 	leftover    bool   // see Op.Leftover
-	lastReading uint64 // the number of the last Reading that has shown it
+	lastReading uint64 // the number of the last Reading that found the key
 	// prev and next are the neighbours in the list of pending entries.
 	prev, next *entry
 }
 
+// knownState records whether entry.known can be trusted.
 type knownState uint8
 
 const (
 	isKnown  knownState = iota
-	notKnown            // it may or may not be there: read back before the next op
+	notKnown            // the object may or may not exist: read it back before the next op
 )
 
+// unit is the Store's state for one unit.
 type unit struct {
 	name      string
-	nameSlice []string // just its name: Units of all ops that belong to no other unit, to save an allocation for each
+	nameSlice []string // []string{name}, shared as Op.Units by this unit's ops to save allocations
 	rank      Precedence
-	keys      []*entry // wanted
-	givenUp   []*entry // not wanted any more, but still on the node for the unit
+	keys      []*entry // the keys that the unit wants
+	givenUp   []*entry // keys that it no longer wants, but that are still on the node
 	pending   int
-	removed   bool // it wants nothing: it is forgotten when nothing is pending
+	removed   bool // it wants nothing, and is deleted when nothing is pending
 }
 
-// NewStore returns an empty Store: nothing wanted, nothing known to be there.
+// NewStore returns an empty Store.
 func NewStore() *Store {
 	return &Store{
 		entries: newIndex(), units: map[string]*unit{},
@@ -99,8 +105,8 @@ func NewStore() *Store {
 	}
 }
 
-// Set replaces what the unit wants. Objects with one key must not occur twice. It reports whether
-// anything changed for the unit.
+// Set replaces the objects that the named unit wants with objs, whose keys must be distinct. It reports whether the
+// unit's objects changed.
 func (s *Store) Set(name string, rank Precedence, objs []Object) bool {
 	u := s.units[name]
 	if u == nil {
@@ -146,10 +152,11 @@ func (s *Store) Set(name string, rank Precedence, objs []Object) bool {
 	return changed
 }
 
-// Remove makes the unit want nothing.
+// Remove withdraws all objects of the named unit. It reports whether the unit had any.
 func (s *Store) Remove(name string) bool { return s.Set(name, Precedence{}, nil) }
 
-// addCandidate records one candidate.
+// addCandidate records that u wants o for the key of e, and reports whether that is new or has a new text. The flag
+// reranked means that u's Precedence has changed.
 func (s *Store) addCandidate(u *unit, e *entry, o Object, reranked bool) bool {
 	if e.orphan {
 		e.orphan = false
@@ -159,7 +166,7 @@ func (s *Store) addCandidate(u *unit, e *entry, o Object, reranked bool) bool {
 	changed := true
 	if i := e.candidateIndex(u); i >= 0 {
 		changed = !sameText(e.candidates[i].obj, o)
-		// Also if the text is the same: an object can carry more than its text (the far side of a link).
+		// Store o even if the text is the same: an object can carry more than its text (the peer of a link).
 		e.candidates[i].obj = o
 		if !changed {
 			if reranked {
@@ -187,15 +194,15 @@ func (s *Store) addCandidate(u *unit, e *entry, o Object, reranked bool) bool {
 	return changed
 }
 
-// removeCandidate makes the unit give a key up. If the unit's object was the one on the node, the unit stays attached to the key
-// until the object is gone or replaced.
+// removeCandidate records that u no longer wants the key of e. If u was the winner, it stays attached to the key until
+// the object is deleted or replaced.
 func (s *Store) removeCandidate(e *entry, u *unit) {
 	i := e.candidateIndex(u)
 	if i < 0 {
 		return
 	}
 	if i == 0 && e.effect && e.state == notKnown && e.known == nil {
-		e.known = e.candidates[i].obj // says which connections are still to be read
+		e.known = e.candidates[i].obj // the delete op needs it to know which conntrack entries to check
 	}
 	wasWinner := i == 0
 	e.candidates = slices.Delete(e.candidates, i, i+1)
@@ -210,7 +217,7 @@ func (s *Store) removeCandidate(e *entry, u *unit) {
 	s.updatePending(e)
 }
 
-// addPending adds n to the pending keys of a unit, unless the key is an effect.
+// addPending adds n to u's count of pending keys, unless e is an effect.
 func (e *entry) addPending(u *unit, n int) {
 	if !e.effect {
 		u.pending += n
@@ -261,8 +268,8 @@ func sameText(a, b Object) bool {
 	return a == b || (a != nil && b != nil && a.String() == b.String())
 }
 
-// updatePending finds out whether an entry is pending, now that wanted or known may have changed, and counts that for its
-// units.
+// updatePending recomputes whether e is pending, after its wanted or known object may have changed. It updates the
+// pending list, the counts of e's units and Store.unowned, and deletes e if it is neither wanted nor on the node.
 func (s *Store) updatePending(e *entry) {
 	w := e.wanted()
 	e.superseded = e.superseded || (e.effect && e.inFlight && !sameText(w, e.sent))
@@ -317,7 +324,7 @@ func (s *Store) updatePending(e *entry) {
 	}
 }
 
-// linkPending appends an entry to the list of pending ones.
+// linkPending appends e to the list of pending entries.
 func (s *Store) linkPending(e *entry) {
 	e.pending = true
 	s.pending++
@@ -331,7 +338,7 @@ func (s *Store) linkPending(e *entry) {
 	s.pendingTail = e
 }
 
-// unlinkPending takes an entry out of the list of pending ones.
+// unlinkPending removes e from the list of pending entries.
 func (s *Store) unlinkPending(e *entry) {
 	e.pending = false
 	s.pending--
@@ -349,7 +356,7 @@ func (s *Store) unlinkPending(e *entry) {
 	e.next = nil
 }
 
-// noteRealised notes a unit that has nothing pending, and forgets one that wants nothing either.
+// noteRealised records u for TakeRealised if u has nothing pending. If u also wants no objects, it deletes u.
 func (s *Store) noteRealised(u *unit) {
 	if u.pending > 0 {
 		return
@@ -360,12 +367,12 @@ func (s *Store) noteRealised(u *unit) {
 	}
 }
 
-// largeMapSize is from how many entries on an emptied map is replaced: a map keeps the size that it once had,
-// and clearing it costs that size.
+// largeMapSize is the size from which a map is replaced instead of cleared. A map keeps its largest capacity, and each
+// later clear takes time in proportion to it.
 const largeMapSize = 4096
 
-// TakeRealised returns the units that came to have nothing pending since the last call, sorted.
-// A unit that was removed is named once its objects are gone.
+// TakeRealised returns the sorted names of the units that have become realised since the last call. A removed unit is
+// included once its objects are deleted.
 func (s *Store) TakeRealised() []string {
 	if len(s.realised) == 0 {
 		return nil
@@ -385,14 +392,14 @@ func (s *Store) TakeRealised() []string {
 	return names
 }
 
-// Realised reports whether everything that the unit wants is there, and what it gave up is gone.
-// A unit that the Store does not have is realised.
+// Realised reports whether the named unit has no pending keys, apart from effects: its objects are on the node, and the
+// objects that it gave up are gone. An unknown unit counts as realised.
 func (s *Store) Realised(name string) bool {
 	u := s.units[name]
 	return u == nil || u.pending == 0
 }
 
-// Has reports whether the unit wants or still holds anything.
+// Has reports whether the named unit wants any object, or still waits for the deletion of one.
 func (s *Store) Has(name string) bool { return s.units[name] != nil }
 
 // Units returns the names of all units, sorted.
@@ -405,7 +412,7 @@ func (s *Store) Units() []string {
 	return names
 }
 
-// Objects returns what the unit wants, sorted by key.
+// Objects returns the objects that the named unit wants, sorted by key.
 func (s *Store) Objects(name string) []Object {
 	u := s.units[name]
 	if u == nil {
@@ -420,8 +427,9 @@ func (s *Store) Objects(name string) []Object {
 	return objs
 }
 
-// OnNode returns, in any order, the objects that are on the node for a unit, as they are there: also old versions, and
-// what the unit has given up but is not deleted yet. For an object without an answer it is the version known last.
+// OnNode returns the installed versions of the named unit's objects, in unspecified order. They include outdated
+// versions, and objects that the unit has given up but that are not deleted yet. For a key whose state is unknown, it
+// returns the last known version.
 func (s *Store) OnNode(name string) []Object {
 	u := s.units[name]
 	if u == nil {
@@ -438,7 +446,7 @@ func (s *Store) OnNode(name string) []Object {
 	return objs
 }
 
-// Waiting returns the keys for which the unit is a candidate with another text than the winner's.
+// Waiting returns the sorted keys for which the named unit has lost to another unit whose object has a different text.
 func (s *Store) Waiting(name string) []Key {
 	u := s.units[name]
 	if u == nil {
@@ -462,13 +470,14 @@ func (s *Store) Known(k Key) Object {
 	return nil
 }
 
-// Placed reports whether an object is wanted for a key, and one is on the node or an op for it is in flight.
+// Placed reports whether a unit wants an object for k, and some version of it is on the node or in flight.
 func (s *Store) Placed(k Key) bool {
 	e := s.entries.get(k)
 	return e != nil && e.wanted() != nil && (e.inFlight || (e.state == isKnown && e.known != nil))
 }
 
-// Leaving reports whether no object is wanted for a key, and the deletion of one is not acknowledged yet.
+// Leaving reports whether the object with key k is being deleted: no unit wants it, and the deletion is not
+// acknowledged yet.
 func (s *Store) Leaving(k Key) bool {
 	e := s.entries.get(k)
 	return e != nil && e.pending && e.wanted() == nil
@@ -482,8 +491,8 @@ func (s *Store) Wanted(k Key) Object {
 	return nil
 }
 
-// Len returns the number of keys that are wanted, known to be there, or not settled. With nothing
-// pending and no orphans, that is the number of objects wanted.
+// Len returns the number of keys that are wanted, on the node or pending. With nothing pending and no orphans, that is
+// the number of wanted objects.
 func (s *Store) Len() int { return s.entries.len() }
 
 // Count returns how many objects of each kind are wanted.
@@ -497,7 +506,7 @@ func (s *Store) Count() map[Kind]int {
 	return n
 }
 
-// Desired returns everything wanted, sorted by key.
+// Desired returns all wanted objects, sorted by key.
 func (s *Store) Desired() []Object { return s.DesiredWhere(func(Key) bool { return true }) }
 
 // DesiredWhere returns the wanted objects whose keys satisfy a condition, sorted by key.
@@ -512,8 +521,8 @@ func (s *Store) DesiredWhere(take func(Key) bool) []Object {
 	return objs
 }
 
-// Pending returns the ops that lead from known to wanted, in the order in which they became pending. It leaves out
-// those in flight, those that take does not accept (nil accepts all), and objects that have to be read back first.
+// Pending returns the ops that bring the node to the wanted state, in the order in which their keys became pending. It
+// omits ops in flight, ops that take rejects (a nil take accepts all), and keys that must be read back first.
 func (s *Store) Pending(take func(Op) bool) []Op {
 	var ops []Op
 	for e := s.pendingHead; e != nil; e = e.next {
@@ -530,7 +539,7 @@ func (s *Store) Pending(take func(Op) bool) []Op {
 	return ops
 }
 
-// maxPreallocatedOps is for how many ops Pending makes room at once.
+// maxPreallocatedOps limits the initial capacity of the slice that Pending returns.
 const maxPreallocatedOps = 1 << 20
 
 func (e *entry) op() Op {
@@ -548,7 +557,7 @@ func (e *entry) op() Op {
 	return op
 }
 
-// PendingCount returns the number of keys that are pending, in flight and unknown ones included.
+// PendingCount returns the number of pending keys, including keys that are in flight or in an unknown state.
 func (s *Store) PendingCount() int { return s.pending }
 
 // UnitPending reports whether the unit has a pending key of one of the kinds.
@@ -577,9 +586,9 @@ func (s *Store) Unknown(group func(Kind) bool) bool {
 	return false
 }
 
-// AllRendered tells the Store that every source was heard and every unit rendered once. Until then, a new effect may be
-// about something that had connections before the agent started, so that conntrack is read for it. From now on it is
-// about something new, which has none.
+// AllRendered must be called when all sources have synced and every unit has been rendered once. Before the call, a new
+// effect may cover connections that predate the agent's start, so it is Unread and needs a conntrack dump. After the
+// call, a new effect is assumed to have no such connections.
 func (s *Store) AllRendered() { s.entries.newEffectState = isKnown }
 
 // Sent marks the keys of ops, which Pending returned, as in flight.
@@ -596,7 +605,7 @@ func (s *Store) Sent(ops []Op) {
 	}
 }
 
-// Answered takes the results of ops that were sent.
+// Answered records the results of ops that were passed to Sent; results[i] belongs to ops[i].
 func (s *Store) Answered(ops []Op, results []OpResult) {
 	s.resultCount++
 	for i, op := range ops {
@@ -613,7 +622,8 @@ func (s *Store) Answered(ops []Op, results []OpResult) {
 			e.state = notKnown
 		}
 		if e.effect && e.state == notKnown {
-			// It says which connections are still to be read, also if nobody wants it any more.
+			// Keep a version of the effect: it determines which conntrack entries to check, even if no unit wants it
+			// any more.
 			if op.New != nil {
 				e.known = op.New
 			} else if e.known == nil {

@@ -9,21 +9,21 @@ import (
 	"testing"
 )
 
-// fakeObject is an object of a test.
+// fakeObject is a minimal Object for tests.
 type fakeObject struct{ kind, name, text string }
 
 func (o fakeObject) Kind() Kind     { return Kind(o.kind) }
 func (o fakeObject) Key() Key       { return Key{Kind(o.kind), o.name} }
 func (o fakeObject) String() string { return o.text }
 
-// storeModel is what a test knows that a Store should know: what each unit wants, and what is on the node.
+// storeModel is a simple reference model of a Store: the objects that each unit wants, and the objects on the node.
 type storeModel struct {
 	rank map[string]int64
 	want map[string]map[Key]fakeObject
 	node map[Key]Object
 }
 
-// winner returns what is wanted for a key.
+// winner returns the wanted object for k, and the name of its unit.
 func (m *storeModel) winner(k Key) (Object, string) {
 	best := ""
 	for _, unit := range slices.Sorted(maps.Keys(m.want)) {
@@ -39,7 +39,7 @@ func (m *storeModel) winner(k Key) (Object, string) {
 
 func allKinds(Kind) bool { return true }
 
-// setRandom has a unit want something else.
+// setRandom gives a random unit a random set of objects, in both the model and s.
 func (m *storeModel) setRandom(rng *rand.Rand, s *Store) {
 	unit := fmt.Sprint("u", rng.IntN(4))
 	objs := map[Key]fakeObject{}
@@ -55,7 +55,7 @@ func (m *storeModel) setRandom(rng *rand.Rand, s *Store) {
 	s.Set(unit, Precedence{Age: m.rank[unit]}, list)
 }
 
-// answerRandomly has the ops of a Change end in some way each.
+// answerRandomly gives each op a random outcome, in both the model and s.
 func (m *storeModel) answerRandomly(rng *rand.Rand, s *Store, ops []Op) {
 	results := make([]OpResult, len(ops))
 	for i, op := range ops {
@@ -79,14 +79,14 @@ func (m *storeModel) apply(op Op) {
 	}
 }
 
-// dump returns what is on the node.
+// dump returns the objects on the node, sorted by key.
 func (m *storeModel) dump() []Object {
 	objs := slices.Collect(maps.Values(m.node))
 	SortObjects(objs)
 	return objs
 }
 
-// check compares the Store with what was told to it.
+// check compares s with the model.
 func (m *storeModel) check(t *testing.T, s *Store) {
 	t.Helper()
 	for unit, objs := range m.want {
@@ -110,8 +110,8 @@ func (m *storeModel) check(t *testing.T, s *Store) {
 	}
 }
 
-// A Store that is told of Changes with all outcomes, of dumps, and of connections that were lost ends with the node as
-// the units want it: nothing that is in flight is sent again, nothing that is not ours goes before it is released.
+// After random op outcomes, dumps and lost connections, the node ends up in the state that the units want. No op in
+// flight is sent again, and no orphan is deleted before it is released.
 func TestStoreConverges(t *testing.T) {
 	for seed := range uint64(2000) {
 		rng := rand.New(rand.NewPCG(seed, 1))
@@ -179,7 +179,7 @@ func TestStoreConverges(t *testing.T) {
 	}
 }
 
-// A deletion that was refused waits until it is reclaimed and released, and is forgotten if somebody wants the key.
+// A withheld object is deleted only after Reclaim and ReleaseOrphans, and is no longer withheld once a unit wants it.
 func TestStoreWithholds(t *testing.T) {
 	a := fakeObject{"route", "a", "v0"}
 	fresh := func() *Store {
@@ -208,7 +208,7 @@ func TestStoreWithholds(t *testing.T) {
 	}
 }
 
-// An orphan that is given to a unit is an op of that unit, as if it had given it up.
+// The deletion of an orphan that is given to a unit becomes an op of that unit.
 func TestStoreGivesOrphans(t *testing.T) {
 	old := fakeObject{"flow", "old", "v0"}
 	now := fakeObject{"flow", "now", "v0"}
@@ -237,7 +237,7 @@ func TestStoreGivesOrphans(t *testing.T) {
 	}
 }
 
-// What a unit gives up goes in the order of the keys, in whatever order it was wanted.
+// The objects that a unit gives up are deleted in key order, regardless of the order in which they were set.
 func TestStoreGivesUpInOrder(t *testing.T) {
 	s := NewStore()
 	var objs []Object
@@ -258,8 +258,8 @@ func TestStoreGivesUpInOrder(t *testing.T) {
 	}
 }
 
-// A unit is realised without its effects. They are to be read until one of them was, also if nobody wants them by then;
-// after that a new one is known not to hold.
+// A unit is realised without its effects. Effects from before AllRendered are Unread, even if no unit wants them any
+// more. Later effects are not Unread, unless an op has an unknown outcome.
 func TestStoreEffects(t *testing.T) {
 	s := NewStore()
 	flow := fakeObject{"flow", "f", "v0"}
@@ -289,7 +289,7 @@ func TestStoreEffects(t *testing.T) {
 	}
 	s.Set("u", Precedence{}, []Object{flow, effect("a", "a0")})
 	answer("+ conntrack a0 unread=true;- conntrack b0 unread=true;", Done)
-	s.AllRendered() // what comes from here on has no entries from before
+	s.AllRendered() // later effects have no earlier conntrack entries
 	s.Set("u", Precedence{}, []Object{flow, effect("a", "a1"), effect("c", "c0")})
 	answer("~ conntrack a1 unread=false;+ conntrack c0 unread=false;", Unknown)
 	answer("~ conntrack a1 unread=true;~ conntrack c0 unread=true;", Done)
@@ -299,7 +299,7 @@ func TestStoreEffects(t *testing.T) {
 		t.Errorf("%d keys are left, want that of the flow", n)
 	}
 
-	// Given up while it is sent off, and not answered: what it was about is read all the same.
+	// An effect is given up while in flight, and its outcome is unknown. Its conntrack entries must still be checked.
 	s.Set("v", Precedence{}, []Object{effect("d", "d0")})
 	ops = s.Pending(func(op Op) bool { return IsEffect(op.Kind()) })
 	s.Sent(ops)

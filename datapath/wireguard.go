@@ -2,8 +2,8 @@ package datapath
 
 import "time"
 
-// WireGuardEvent has the facts about the node's WireGuard link. It is sent at the start if there is such a link, and
-// after each change. The zero value says that the link is gone.
+// WireGuardEvent reports the state of the node's WireGuard link. It is sent at the start if there is such a link, and
+// after each change. The zero value means that the link is gone.
 type WireGuardEvent struct {
 	PublicKey string `json:"publicKey,omitempty"`
 	// Handshakes has the peers that have completed a handshake, sorted by key.

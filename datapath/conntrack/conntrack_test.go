@@ -39,7 +39,7 @@ func TestDestinationText(t *testing.T) {
 	}
 }
 
-// What is flushed when a Service changes: from what was wanted to what is.
+// Outdated selects the right tuples for each kind of change to a Service.
 func TestOutdated(t *testing.T) {
 	const a, b = "10.10.1.5:53", "10.10.2.7:53"
 	to := func(backend string) datapath.Tuple {
@@ -66,8 +66,7 @@ func TestOutdated(t *testing.T) {
 	}
 }
 
-// What is flushed when it is not known which entries there are: those that contradict what is wanted, of the objects in
-// question and no others.
+// Contradicting selects the entries that contradict an Unread object, and no others.
 func TestContradicting(t *testing.T) {
 	entry := func(zone uint16, proto uint8, to, from string, mark uint32) datapath.ConntrackEntry {
 		return datapath.ConntrackEntry{
@@ -126,7 +125,7 @@ func TestContradicting(t *testing.T) {
 	}
 }
 
-// A Pod's connections leave with the address that is effective now. What no Egress applies to is left alone.
+// A Pod's connections must use its current Egress IP. Connections to which no Egress applies are not flushed.
 func TestSource(t *testing.T) {
 	pod := netip.MustParseAddr("10.10.1.5")
 	node := netip.MustParseAddr("172.18.0.11")

@@ -1,4 +1,6 @@
-// Package conntrack has the objects that say where kept connections may lead: datapath.Connections.
+// Package conntrack implements datapath.Connections: the effects that declare which conntrack entries are valid, so
+// that the agent can flush stale ones. Destination and Rest cover Services; Source and EgressIP cover Egress. Start
+// reading at Destination.
 package conntrack
 
 import (
@@ -10,7 +12,7 @@ import (
 	"towtank/datapath"
 )
 
-// Destination says which backends the connections to an address and port may lead to.
+// Destination declares which backends are valid for the connections to one Service address and port.
 type Destination struct {
 	zone     uint16
 	proto    uint8 // IP protocol number
@@ -18,13 +20,13 @@ type Destination struct {
 	backends []netip.AddrPort
 	key      datapath.Key
 	text     string
-	// The connections of barredSources may not lead to barredBackends.
+	// Connections from barredSources to barredBackends are not valid.
 	barredSources  []netip.Addr
 	barredBackends []netip.AddrPort
 }
 
-// NewDestination returns the object for an address and port in a zone of conntrack; the order of backends does not
-// matter. No backends: no connection may be kept.
+// NewDestination returns the Destination for the address and port to in a conntrack zone. The order of backends does
+// not matter. With no backends, no connection is valid. It returns an error if to or proto is not set.
 func NewDestination(zone uint16, proto uint8, to netip.AddrPort, backends []netip.AddrPort) (*Destination, error) {
 	if !to.IsValid() || proto == 0 {
 		return nil, fmt.Errorf("connections to %s, protocol %d: want an address, a port and a protocol", to, proto)
@@ -44,7 +46,8 @@ func NewDestination(zone uint16, proto uint8, to netip.AddrPort, backends []neti
 	return d, nil
 }
 
-// Barring returns a copy under which the connections of some sources may not lead to some backends.
+// Barring returns a copy of d that also forbids connections from any of sources to any of backends. It returns d itself
+// if either list is empty.
 func (d *Destination) Barring(sources []netip.Addr, backends []netip.AddrPort) *Destination {
 	if len(sources) == 0 || len(backends) == 0 {
 		return d
@@ -64,20 +67,21 @@ func (d *Destination) bars(source netip.Addr, backend netip.AddrPort) bool {
 // Kind returns datapath.KindConntrack.
 func (d *Destination) Kind() datapath.Kind { return datapath.KindConntrack }
 
-// Key names zone, protocol and destination.
+// Key identifies d by its zone, protocol and destination.
 func (d *Destination) Key() datapath.Key { return d.key }
 
 // String returns zone=Z proto=P to=ADDRESS:PORT backends=ADDRESS:PORT,…
 func (d *Destination) String() string { return d.text }
 
-// Zone returns the zone of conntrack, 0 for the kernel's.
+// Zone returns the conntrack zone. Zone 0 is the host's.
 func (d *Destination) Zone() uint16 { return d.zone }
 
-// MadeByFlows returns false: rules of the host translate, too.
+// MadeByFlows returns false, because the host's iptables rules also translate destinations.
 func (d *Destination) MadeByFlows() bool { return false }
 
-// BarsMore reports whether it bars a connection that old did not. Old may be nil. Outdated does not select such
-// connections: there are rarely any, so the caller reads the entries and asks Allows.
+// BarsMore reports whether d forbids a pair of source and backend (see Barring) that old did not forbid. Old may be
+// nil. Outdated does not select such connections, because they are rare. Instead, the caller dumps conntrack and calls
+// Allows.
 func (d *Destination) BarsMore(old datapath.Object) bool {
 	was, _ := old.(*Destination)
 	for _, b := range d.barredBackends {
@@ -88,8 +92,8 @@ func (d *Destination) BarsMore(old datapath.Object) bool {
 	return false
 }
 
-// Outdated selects what leads to backends that are gone. Who sent to the address before it was served has an entry that
-// translates nothing: it would go on into nothing.
+// Outdated selects the connections to backends that old has and d lacks. If old is nil, it selects the untranslated
+// connections to d's address. Clients created them before the Service existed, and they would never reach a backend.
 func (d *Destination) Outdated(old datapath.Object) []datapath.Tuple {
 	if old == nil {
 		return []datapath.Tuple{d.leadingTo(d.to)}
@@ -103,12 +107,13 @@ func (d *Destination) Outdated(old datapath.Object) []datapath.Tuple {
 	return out
 }
 
-// Ended selects everything that leads from the address.
+// Ended selects all connections to d's address and port.
 func (d *Destination) Ended() []datapath.Tuple {
 	return []datapath.Tuple{d.leadingTo(netip.AddrPort{})}
 }
 
-// Allows reports whether an entry leads to a backend. In the kernel others may translate the address: that is theirs.
+// Allows reports whether e leads to one of d's backends and is not barred. In zone 0 it allows every entry with a
+// translated destination, because other software on the host may translate the same address.
 func (d *Destination) Allows(e datapath.ConntrackEntry) bool {
 	return (d.has(e.ReplySrc) && !d.bars(e.OrigSrc.Addr(), e.ReplySrc)) || (d.zone == 0 && e.ReplySrc != d.to)
 }

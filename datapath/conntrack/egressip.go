@@ -7,19 +7,21 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// EgressIP says that connections leave the cluster with an address that the node holds: those of its own Pods, and
-// those of other nodes' Pods, which this node does not know. The kernel would go on to use the address when it is gone.
+// EgressIP declares that this node holds an Egress IP. Local Pods use the address, and so do Pods of other nodes, which
+// this node does not know. Deleting the object flushes their connections, because the kernel would keep translating
+// them to the address after it is removed.
 type EgressIP struct {
 	IP netip.Addr
-	// EndsTCP is set if no handover replaces the entries of TCP when the address returns. Such an entry has missed the
-	// data in between, so the kernel would call the connection's packets invalid.
+	// EndsTCP makes Ended select TCP entries too. It is set if no handover replaces them when the address returns to
+	// this node. Such an entry has missed the data in between, so the kernel would treat the connection's packets as
+	// invalid.
 	EndsTCP bool
 }
 
 // Kind returns datapath.KindConntrack.
 func (e *EgressIP) Kind() datapath.Kind { return datapath.KindConntrack }
 
-// Key names the address.
+// Key identifies e by its address.
 func (e *EgressIP) Key() datapath.Key {
 	return datapath.Key{Kind: datapath.KindConntrack, Name: "as=" + e.IP.String()}
 }
@@ -27,16 +29,17 @@ func (e *EgressIP) Key() datapath.Key {
 // String returns as=ADDRESS.
 func (e *EgressIP) String() string { return e.Key().Name }
 
-// Zone returns 0: the kernel translates what leaves the cluster.
+// Zone returns 0, because the host translates the traffic that leaves the cluster.
 func (e *EgressIP) Zone() uint16 { return 0 }
 
-// MadeByFlows returns true: without the mark that a flow sets, nothing new leaves with the address.
+// MadeByFlows returns true, because a new connection gets the address only if a flow marks it.
 func (e *EgressIP) MadeByFlows() bool { return true }
 
-// Outdated selects nothing: nothing left with the address before.
+// Outdated selects nothing, because adding the address makes no connection stale.
 func (e *EgressIP) Outdated(datapath.Object) []datapath.Tuple { return nil }
 
-// Ended selects what leaves with the address.
+// Ended selects the UDP, SCTP and ICMP connections whose source is translated to the address, and with EndsTCP also the
+// TCP connections.
 func (e *EgressIP) Ended() (tuples []datapath.Tuple) {
 	for _, proto := range connectionlessProtocols(e.IP) {
 		tuples = append(tuples, datapath.Tuple{Proto: proto, As: e.IP})
@@ -47,10 +50,11 @@ func (e *EgressIP) Ended() (tuples []datapath.Tuple) {
 	return tuples
 }
 
-// Allows returns true: who may leave with the address is said by the objects of the Pods.
+// Allows always returns true. The Source objects of the Pods decide which connections may use the address.
 func (e *EgressIP) Allows(datapath.ConntrackEntry) bool { return true }
 
-// connectionlessProtocols returns the protocols of an address's family whose connections have no end that conntrack could see.
+// connectionlessProtocols returns the protocols for which conntrack cannot see the end of a connection: UDP, SCTP, and
+// the ICMP of a's IP family.
 func connectionlessProtocols(a netip.Addr) []uint8 {
 	icmp := openflow.ProtoICMP
 	if a.Is6() {

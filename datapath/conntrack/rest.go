@@ -10,16 +10,16 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Rest says that no connection of a zone which we translated is kept, but for those that a Destination is about:
-// nothing serves their address any more. TCP connections are left to their ends.
+// Rest is the catch-all for a conntrack zone. It covers the connections for which no Destination exists. If Towtank
+// translated such a connection, its Service is gone, and the entry is stale. TCP entries are not flushed.
 type Rest struct {
 	zone     uint16
 	mark     uint32
 	backends []netip.Prefix
 }
 
-// NewRest returns the object for a zone. Entries that we translated have a bit of mark in their ct_mark, or answers
-// come from one of the backends.
+// NewRest returns the Rest for zone. An entry counts as translated by Towtank if its ct_mark has any bit of mark, or if
+// its reply source is in one of backends.
 func NewRest(zone uint16, mark uint32, backends ...netip.Prefix) *Rest {
 	return &Rest{zone: zone, mark: mark, backends: backends}
 }
@@ -27,10 +27,10 @@ func NewRest(zone uint16, mark uint32, backends ...netip.Prefix) *Rest {
 // Kind returns datapath.KindConntrack.
 func (r *Rest) Kind() datapath.Kind { return datapath.KindConntrack }
 
-// Key names the zone.
+// Key identifies r by its zone.
 func (r *Rest) Key() datapath.Key { return datapath.RestKey(r.zone) }
 
-// String returns zone=Z mark=M ours=PREFIX,…: of what is translated in that way, nothing is kept.
+// String returns zone=Z mark=M ours=PREFIX,… with the arguments of NewRest.
 func (r *Rest) String() string {
 	ours := make([]string, len(r.backends))
 	for i, p := range r.backends {
@@ -39,19 +39,19 @@ func (r *Rest) String() string {
 	return fmt.Sprintf("%s mark=0x%x ours=%s", r.Key().Name, r.mark, strings.Join(ours, ","))
 }
 
-// Zone returns the zone of conntrack, 0 for the kernel's.
+// Zone returns the conntrack zone. Zone 0 is the host's.
 func (r *Rest) Zone() uint16 { return r.zone }
 
-// MadeByFlows returns false: rules of the host translate, too.
+// MadeByFlows returns false, because the host's iptables rules also translate destinations.
 func (r *Rest) MadeByFlows() bool { return false }
 
-// Outdated selects nothing: which addresses were served before is said by their own objects.
+// Outdated selects nothing, because each Destination flushes its own connections when it is deleted.
 func (r *Rest) Outdated(datapath.Object) []datapath.Tuple { return nil }
 
 // Ended selects nothing.
 func (r *Rest) Ended() []datapath.Tuple { return nil }
 
-// Allows reports whether an entry was not translated by us, or has an end of its own.
+// Allows reports whether e is a TCP entry or was not translated by Towtank.
 func (r *Rest) Allows(e datapath.ConntrackEntry) bool {
 	from := e.ReplySrc.Addr()
 	ours := e.Mark&r.mark != 0 || slices.ContainsFunc(r.backends, func(p netip.Prefix) bool { return p.Contains(from) })

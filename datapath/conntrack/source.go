@@ -9,25 +9,27 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Source says with which address a Pod's connections leave the cluster, in the kernel of its node.
+// Source declares the source address with which a Pod's connections leave the cluster. It covers the host conntrack
+// entries of the Pod's node.
 type Source struct {
 	// From is the Pod's address.
 	From netip.Addr
-	// As is the Egress IP, the zero Addr if the Pod leaves as its node.
+	// As is the Egress IP, or the zero Addr if the Pod uses its node's address.
 	As netip.Addr
-	// Routes are disjoint networks towards which the Pod leaves with another address than As.
+	// Routes overrides As for some destination networks, which must be disjoint.
 	Routes []Route
-	// Mark are the bits of ct_mark, any of which connections have that an Egress applied to.
+	// Mark is a mask of ct_mark. A connection to which an Egress applied has at least one of these bits.
 	Mark uint32
-	// Answered is set if the kernel may take an answer to the Pod for a connection to it, because it did not see the
-	// request. The Pod's next packet would then be an answer, which is not translated.
+	// Answered is set if the kernel may miss the Pod's request, and so mistake the reply for a new connection to the
+	// Pod. The Pod's next packet would then count as a reply and not be translated, so entries towards the Pod are
+	// flushed too.
 	Answered bool
-	// Except reports whether no Egress applies to a destination. It is no part of the text: it is the same for all
-	// Pods.
+	// Except reports whether a destination is exempt from all Egresses. It is not part of the text, because it is the
+	// same for all Pods.
 	Except func(netip.Addr) bool
 }
 
-// Route is the source address for a network, the zero Addr for that of the node.
+// Route sets the source address As for the destination network To. A zero As means the node's address.
 type Route struct {
 	To netip.Prefix
 	As netip.Addr
@@ -48,7 +50,7 @@ func (s *Source) Towards(to netip.Addr) netip.Addr {
 // Kind returns datapath.KindConntrack.
 func (s *Source) Kind() datapath.Kind { return datapath.KindConntrack }
 
-// Key names the Pod's address.
+// Key identifies s by the Pod's address.
 func (s *Source) Key() datapath.Key { return datapath.SourceKey(s.From) }
 
 // String returns from=ADDRESS as=ADDRESS, or as=node, and then NETWORK=ADDRESS for each route.
@@ -66,13 +68,14 @@ func (s *Source) String() string {
 	return strings.Join(words, " ")
 }
 
-// Zone returns 0: the kernel translates what leaves the cluster.
+// Zone returns 0, because the host translates the traffic that leaves the cluster.
 func (s *Source) Zone() uint16 { return 0 }
 
-// MadeByFlows returns true: a flow sets the mark that the kernel translates by.
+// MadeByFlows returns true, because a flow sets the mark that selects the host's SNAT rule.
 func (s *Source) MadeByFlows() bool { return true }
 
-// Outdated selects all connections of the Pod if it left with another address. A new Pod has none.
+// Outdated selects all UDP, SCTP and ICMP connections of the Pod if As or Routes differ from old. It selects nothing if
+// old is nil, because a new Pod has no connections.
 func (s *Source) Outdated(old datapath.Object) []datapath.Tuple {
 	if old == nil || (old.(*Source).As == s.As && slices.Equal(old.(*Source).Routes, s.Routes)) {
 		return nil
@@ -80,7 +83,8 @@ func (s *Source) Outdated(old datapath.Object) []datapath.Tuple {
 	return s.allTuples()
 }
 
-// Ended selects what left with an Egress IP: the Pod may still send while its Egress goes, too.
+// Ended selects all UDP, SCTP and ICMP connections of the Pod if s has an Egress IP or Routes, because the Pod may
+// still be sending while its Egress is removed.
 func (s *Source) Ended() []datapath.Tuple {
 	if !s.As.IsValid() && len(s.Routes) == 0 {
 		return nil
@@ -88,8 +92,8 @@ func (s *Source) Ended() []datapath.Tuple {
 	return s.allTuples()
 }
 
-// Allows reports whether an entry leaves as it should. What is not translated does not leave the cluster, and TCP
-// connections are left to their ends.
+// Allows reports whether e has the source address that Towards returns, or has no Egress mark if no Egress applies. It
+// always allows TCP entries, and untranslated entries, which do not leave the cluster.
 func (s *Source) Allows(e datapath.ConntrackEntry) bool {
 	as := e.ReplyDst.Addr()
 	if e.Proto == openflow.ProtoTCP || as == s.From {

@@ -14,7 +14,7 @@ type Address struct {
 	Link   string
 	// Proto is the address protocol number (IFA_PROTO); ours is ProtoTowtank. 0 means ProtoTowtank.
 	Proto uint8
-	// NoPrefixRoute keeps the kernel from making a route to the subnet.
+	// NoPrefixRoute stops the kernel from adding a route to the subnet.
 	NoPrefixRoute bool
 	// Deprecated (preferred lifetime 0) keeps the node from choosing an IPv6 address as its own source.
 	// Without it a /128 on the uplink wins over the node's address towards destinations that share
@@ -22,7 +22,7 @@ type Address struct {
 	Deprecated bool
 }
 
-// NewAddress checks a.
+// NewAddress validates a, and returns it with the default Proto filled in.
 func NewAddress(a Address) (Address, error) {
 	if err := checkPrefix("address", a.Prefix); err != nil {
 		return Address{}, err
@@ -43,7 +43,7 @@ func NewAddress(a Address) (Address, error) {
 	return a, nil
 }
 
-// ParseAddress reads the text of an Address.
+// ParseAddress parses the format of Address.String.
 func ParseAddress(text string) (Address, error) {
 	var a Address
 	w := newWordReader(text)
@@ -82,7 +82,7 @@ func ParseAddress(text string) (Address, error) {
 // Kind returns datapath.KindAddress.
 func (Address) Kind() datapath.Kind { return datapath.KindAddress }
 
-// Key is the address with its length, and the link.
+// Key identifies the address by its prefix and link.
 func (a Address) Key() datapath.Key {
 	return datapath.Key{Kind: datapath.KindAddress, Name: a.Prefix.String() + " dev " + a.Link}
 }

@@ -5,9 +5,12 @@ import (
 	"strings"
 )
 
-// Arrange returns the rules of a chain with ours changed: those whose key is in del are gone, those of
-// add are there. A chain of ours has our rules in their order; a built-in chain has ours first. T is a
-// rule as the caller holds it; spec is nil for one that cannot be parsed, which is somebody else's.
+// Arrange returns the new contents of an iptables chain whose current rules are old. It removes our rules whose key
+// name is in del, and adds the rules of add. Our rules come first, sorted, followed by foreign rules in their old
+// order. Rules with the priority Last are the exception: see Last.
+//
+// T is the caller's type for a rule. The function bind converts a new rule to T. The function spec returns the parsed
+// rule, or nil if it cannot be parsed; such a rule is foreign.
 func Arrange[T any](table, chain string, old []T, spec func(T) *RuleSpec, del map[string]bool, add []IPTables,
 	bind func(IPTables) T) []T {
 	type ownRule struct {
@@ -55,7 +58,8 @@ func Arrange[T any](table, chain string, old []T, spec func(T) *RuleSpec, del ma
 	return slices.Concat(out, foreign[:end], last, foreign[end:])
 }
 
-// blocksAll reports whether a rule drops or rejects every packet. A nil rule, which could not be parsed, does not.
+// blocksAll reports whether r drops or rejects every packet. It is false for a nil r, which stands for a rule that
+// could not be parsed.
 func (r *RuleSpec) blocksAll() bool {
 	if r == nil {
 		return false
@@ -69,8 +73,9 @@ func (r *RuleSpec) blocksAll() bool {
 	return text == "-j DROP" || strings.HasPrefix(text, "-j REJECT")
 }
 
-// misplacedLast says what is wrong with the place of the i-th rule, which has the priority Last. It is "" if nothing
-// is.
+// misplacedLast checks the position of rules[i], which has the priority Last, and returns the value for its Behind
+// field. That is the target of an earlier rule that blocks all packets, "too-few-rules" if a foreign rule that should
+// precede it comes later, or "" if the position is correct.
 func misplacedLast(table, chain string, rules []*RuleSpec, i int) string {
 	if at := slices.IndexFunc(rules[:i], (*RuleSpec).blocksAll); at >= 0 {
 		return rules[at].targetName()
@@ -89,8 +94,8 @@ func misplacedLast(table, chain string, rules []*RuleSpec, i int) string {
 	return ""
 }
 
-// DumpChain returns our rules among those of a chain, in their order; a nil one cannot be parsed. A
-// rule that is not in its place says behind what it is.
+// DumpChain returns our rules among the rules of a chain, in their order. A nil element of rules stands for a rule that
+// could not be parsed. A rule that is in the wrong position has its Behind field set.
 func DumpChain(table, chain string, rules []*RuleSpec) []IPTables {
 	var out []IPTables
 	behind := ""
@@ -135,7 +140,7 @@ func DumpChain(table, chain string, rules []*RuleSpec) []IPTables {
 	return out
 }
 
-// targetName is how a rule is called in one word: where it jumps, or what it does.
+// targetName returns the chain that r jumps to, or else its target, or "a-rule" if it has neither.
 func (r *RuleSpec) targetName() string {
 	if to := r.JumpsTo(); to != "" {
 		return to

@@ -1,8 +1,9 @@
-// Package host holds the objects of the node's kernel network: links, addresses, routes, policy
-// rules, neighbours, sysctls, ipsets, iptables rules and health listeners.
+// Package host defines the objects of the node's kernel network: links, addresses, routes, policy rules, neighbours,
+// sysctls, ipsets, iptables rules and health listeners. It only describes them; datapath/linux and the simulator apply
+// them. Start reading at Route, which is typical.
 //
-// Every object is a comparable plain struct with one canonical text, in the syntax of ip, ipset,
-// iptables-save or sysctl, that parses back to an equal object:
+// Every object is a comparable plain struct with one canonical text, in the syntax of ip, ipset, iptables-save or
+// sysctl, that parses back to an equal object:
 //
 //	object        text
 //	Link          dev web-1a2b3c type veth mtu 1450 up alias towtank:c1/eth0 guard
@@ -20,17 +21,16 @@
 //	              iptables -t nat -N TOWTANK-POSTROUTING
 //	Health        health 30500 service default/web local 2
 //
-// The constructors (NewLink, NewAddress, …) normalise as the kernel and its tools do (host bits of
-// prefixes, default scopes and metrics, mark arithmetic) and refuse what has no canonical form. Parse
-// reads any of the texts. How the node remembers that an object is ours:
+// The constructors (NewLink, NewAddress, …) normalise as the kernel and its tools do (host bits of prefixes, default
+// scopes and metrics, mark arithmetic) and reject values that have no canonical form. Parse parses any of the texts. On
+// the node, Towtank's objects are marked as follows:
 //
-//	Address, Neighbour, Route, Rule   protocol number ProtoTowtank; routes are in tables of ours (FirstTable)
-//	Link                              alias towtank:OWNER; if we made it, also group 11600
+//	Address, Neighbour, Route, Rule   protocol number ProtoTowtank; routes are in our tables (FirstTable)
+//	Link                              alias towtank:OWNER; if we created it, also group 11600
 //	WireGuardPeer, AllowedIP          their link is ours
 //	IPSet, IPSetEntry                 name of the set: TOWTANK-…
 //	IPTables                          name of the chain: TOWTANK-…; a comment towtank-PRIORITY
 //	Sysctl, Health                    the backend remembers what it set, until the next boot
 //
-// A parsed iptables rule is a RuleSpec; the simulator evaluates the same value that the constructor
-// normalised.
+// A parsed iptables rule is a RuleSpec; the simulator evaluates the same value that the constructor normalised.
 package host

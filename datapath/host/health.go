@@ -10,19 +10,19 @@ import (
 	"towtank/datapath"
 )
 
-// Health is the health check listener of a Service with policy Local: it answers 200 if LocalEndpoints
-// is over 0 and the node serves them, else 503 (Kubernetes, Service.spec.healthCheckNodePort).
+// Health is the health check listener of a Service with externalTrafficPolicy Local (Service.spec.healthCheckNodePort).
+// It responds with 200 if LocalEndpoints is positive and Unhealthy is not set, and otherwise with 503.
 type Health struct {
 	Port           uint16
 	Service        string // namespace/name
 	LocalEndpoints int
-	// Unhealthy says that the node does not serve what it should, whatever endpoints it has.
+	// Unhealthy is set if the node cannot serve traffic correctly, regardless of its endpoints.
 	Unhealthy bool
-	// Addrs limits the addresses that it listens on: sorted, joined by commas; "" is all.
+	// Addrs lists the addresses to listen on, sorted and joined by commas; "" means all addresses.
 	Addrs string
 }
 
-// NewHealth checks h and sorts its addresses.
+// NewHealth validates h, and returns it with its addresses sorted and deduplicated.
 func NewHealth(h Health) (Health, error) {
 	bad := func(format string, args ...any) (Health, error) {
 		return Health{}, fmt.Errorf("health %d: %w", h.Port, fmt.Errorf(format, args...))
@@ -55,7 +55,7 @@ func NewHealth(h Health) (Health, error) {
 	return h, nil
 }
 
-// ParseHealth reads the text of a Health.
+// ParseHealth parses the format of Health.String.
 func ParseHealth(text string) (Health, error) {
 	var h Health
 	w := newWordReader(text)
@@ -88,7 +88,7 @@ func ParseHealth(text string) (Health, error) {
 // Kind returns datapath.KindHealth.
 func (Health) Kind() datapath.Kind { return datapath.KindHealth }
 
-// Key is the port.
+// Key identifies the listener by its port.
 func (h Health) Key() datapath.Key {
 	return datapath.Key{Kind: datapath.KindHealth, Name: strconv.Itoa(int(h.Port))}
 }
@@ -105,10 +105,9 @@ func (h Health) String() string {
 	return s
 }
 
-// Answer returns what the listener answers: the status, the header fields and the body, as kube-proxy's does
-// (pkg/proxy/healthcheck).
+// Answer returns the listener's HTTP response, in the same form as kube-proxy (pkg/proxy/healthcheck).
 func (h Health) Answer() (status int, header map[string]string, body string) {
-	status = 200 // net/http would bring TLS into the web page
+	status = 200 // importing net/http would link TLS into the web page
 	if h.LocalEndpoints == 0 || h.Unhealthy {
 		status = 503
 	}

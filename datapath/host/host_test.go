@@ -65,7 +65,7 @@ func TestTextsParseBack(t *testing.T) {
 	}
 }
 
-// The rules are written as a person would and compared with what iptables-save 1.8.9 prints.
+// Rules in hand-written form must print exactly as iptables-save 1.8.9 prints them.
 func TestRuleSpecPrintsAsIptablesSave(t *testing.T) {
 	for in, want := range map[string]string{
 		"-m mark --mark 0x5/0xff -s 10.0.0.1 -p tcp --dport 80 -m comment --comment towtank-10 -j SNAT --to-source 1.2.3.4 --random-fully": "-s 10.0.0.1/32 -p tcp -m mark --mark 0x5/0xff -m tcp --dport 80 -m comment --comment towtank-10 -j SNAT --to-source 1.2.3.4 --random-fully",

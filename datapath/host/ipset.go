@@ -9,7 +9,7 @@ import (
 	"towtank/datapath"
 )
 
-// SetPrefix begins the name of every ipset, and of every iptables chain, that is ours.
+// SetPrefix is the name prefix of all of Towtank's ipsets and iptables chains.
 const SetPrefix = "TOWTANK-"
 
 // SetType is the type of an ipset.
@@ -18,7 +18,7 @@ type SetType string
 // The set types.
 const (
 	SetIP     SetType = "hash:ip"      // addresses
-	SetNet    SetType = "hash:net"     // prefixes, of length 1 up
+	SetNet    SetType = "hash:net"     // prefixes of length 1 or more
 	SetIPPort SetType = "hash:ip,port" // address, protocol and port
 )
 
@@ -30,7 +30,7 @@ type IPSet struct {
 	MaxElem uint32 // 0 means 65536, the default of ipset
 }
 
-// NewIPSet checks s.
+// NewIPSet validates s, and returns it with the default MaxElem filled in.
 func NewIPSet(s IPSet) (IPSet, error) {
 	if err := checkSetName(s.Name); err != nil {
 		return IPSet{}, err
@@ -56,7 +56,7 @@ func checkSetName(name string) error {
 	return checkWord("ipset", name, 31)
 }
 
-// ParseIPSet reads the text of an IPSet.
+// ParseIPSet parses the format of IPSet.String.
 func ParseIPSet(text string) (IPSet, error) {
 	var s IPSet
 	w := newWordReader(text)
@@ -96,11 +96,11 @@ func ParseIPSet(text string) (IPSet, error) {
 // Kind returns datapath.KindIPSet.
 func (IPSet) Kind() datapath.Kind { return datapath.KindIPSet }
 
-// Key is the name.
+// Key identifies the set by its name.
 func (s IPSet) Key() datapath.Key { return datapath.Key{Kind: datapath.KindIPSet, Name: s.Name} }
 
-// String returns the set as `ipset save` prints it, less what the kernel adjusts by itself
-// (hashsize, bucketsize, initval).
+// String returns the set as `ipset save` prints it, without the options that the kernel adjusts by itself (hashsize,
+// bucketsize, initval).
 func (s IPSet) String() string {
 	fam := "inet"
 	if s.Family == V6 {
@@ -116,8 +116,8 @@ type IPSetEntry struct {
 	Element string
 }
 
-// NewIPSetEntry normalises e: host bits of prefixes, full-length prefixes, protocol names. That the
-// element fits the type of its set is checked when it is applied.
+// NewIPSetEntry validates e and normalises its element: host bits of prefixes, full-length prefixes and protocol names.
+// Whether the element fits the type of its set is checked only when it is applied.
 func NewIPSetEntry(e IPSetEntry) (IPSetEntry, error) {
 	if err := checkSetName(e.Set); err != nil {
 		return IPSetEntry{}, err
@@ -130,17 +130,17 @@ func NewIPSetEntry(e IPSetEntry) (IPSetEntry, error) {
 	return e, nil
 }
 
-// NetEntry returns the member p of a hash:ip or hash:net.
+// NetEntry returns the entry for the prefix p in a set of type hash:ip or hash:net.
 func NetEntry(set string, p netip.Prefix) (IPSetEntry, error) {
 	return NewIPSetEntry(IPSetEntry{set, p.String()})
 }
 
-// PortEntry returns the member a,proto:port of a hash:ip,port; proto is an IP protocol number.
+// PortEntry returns the entry "a,proto:port" in a set of type hash:ip,port; proto is an IP protocol number.
 func PortEntry(set string, a netip.Addr, proto uint8, port uint16) (IPSetEntry, error) {
 	return NewIPSetEntry(IPSetEntry{set, Element{netip.PrefixFrom(a, a.BitLen()), proto, port}.String()})
 }
 
-// ParseIPSetEntry reads the text of an IPSetEntry.
+// ParseIPSetEntry parses the format of IPSetEntry.String.
 func ParseIPSetEntry(text string) (IPSetEntry, error) {
 	f := strings.Fields(text)
 	if len(f) != 3 || f[0] != "add" {
@@ -152,7 +152,7 @@ func ParseIPSetEntry(text string) (IPSetEntry, error) {
 // Kind returns datapath.KindIPSetEntry.
 func (IPSetEntry) Kind() datapath.Kind { return datapath.KindIPSetEntry }
 
-// Key is the set and the element.
+// Key identifies the entry by its set and element.
 func (e IPSetEntry) Key() datapath.Key {
 	return datapath.Key{Kind: datapath.KindIPSetEntry, Name: e.Set + " " + e.Element}
 }

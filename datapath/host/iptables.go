@@ -9,21 +9,20 @@ import (
 	"towtank/datapath"
 )
 
-// Unmarked is the Priority of a rule that a dump found in a chain of ours without our comment:
-// somebody typed it there. It is never desired.
+// Unmarked is the Priority of a rule that a dump found in one of our chains without our comment, such as a rule that
+// was added by hand. No unit ever wants such a rule.
 const Unmarked = -1
 
-// Last is the Priority of a rule in a built-in chain that comes after the rules of others. If one of those drops or
-// rejects every packet, it comes right before that one.
+// Last is the Priority of a rule in a built-in chain that must come after all foreign rules. If a foreign rule drops or
+// rejects every packet, our rule comes directly before the first such rule.
 const Last = 65535
 
-// IPTables is one rule of ours, or with an empty Rule the declaration of a chain of ours.
+// IPTables is one of Towtank's iptables rules or, if Rule is empty, the declaration of one of its chains.
 //
-// A chain of ours (TOWTANK-…) exists if and only if it is declared; a rule in an undeclared chain is
-// refused, and so is the deletion of a chain that still has rules or is jumped to. Its rules are
-// sorted by (Priority, Rule). In a built-in chain our rules are in front of all others, sorted the
-// same way, except those with the priority Last. The comment towtank-PRIORITY marks each rule and
-// carries its priority.
+// Our chains (TOWTANK-…) exist if and only if they are declared. A rule in an undeclared chain is refused, and so is
+// the deletion of a chain that still has rules or is jumped to. A chain's rules are sorted by (Priority, Rule). In a
+// built-in chain our rules come before all others, sorted the same way, except rules with the priority Last. The
+// comment towtank-PRIORITY marks each rule and carries its priority.
 type IPTables struct {
 	Family   Family
 	Table    string // raw, mangle, nat, filter
@@ -31,9 +30,9 @@ type IPTables struct {
 	Priority int    // 0 to 65535
 	// Rule is the rule as iptables-save prints it, without "-A CHAIN" and without our comment.
 	Rule string
-	// Behind is set in dumps for a rule of ours that is not in its place (behind a foreign rule in a
-	// built-in chain, out of order, or there twice): the target of the rule before it. It is never
-	// desired; putting the rule moves it.
+	// Behind is set only in dumps, for a rule that is in the wrong position: behind a foreign rule in a built-in chain,
+	// out of order, or duplicated. It names the offending rule's target, or the kind of problem. A wanted rule never
+	// has it, so the two texts differ, and putting the rule moves it.
 	Behind string
 }
 
@@ -45,14 +44,14 @@ var builtinChains = map[string][]string{
 	"filter": {"INPUT", "FORWARD", "OUTPUT"},
 }
 
-// Tables are the iptables tables, in the order in which a packet meets them.
+// Tables lists the iptables tables, in the order in which a packet traverses them.
 var Tables = []string{"raw", "mangle", "nat", "filter"}
 
 // BuiltinChains returns the built-in chains of a table, nil if there is no such table.
 func BuiltinChains(table string) []string { return slices.Clone(builtinChains[table]) }
 
-// NewIPTables normalises the rule as iptables-save prints it and checks it. The rule must not have
-// our comment: the constructor owns it.
+// NewIPTables validates t, and normalises its rule to the form that iptables-save prints. The rule must not contain the
+// comment towtank-PRIORITY, which Spec and String add.
 func NewIPTables(t IPTables) (IPTables, error) {
 	bad := func(format string, args ...any) (IPTables, error) {
 		return IPTables{}, fmt.Errorf("iptables %s %s %s: %w", t.Family, t.Table, t.Chain, fmt.Errorf(format, args...))
@@ -101,18 +100,18 @@ func NewIPTables(t IPTables) (IPTables, error) {
 	return t, nil
 }
 
-// NewChain returns the declaration of a chain of ours.
+// NewChain returns the object that declares one of Towtank's chains.
 func NewChain(f Family, table, chain string) (IPTables, error) {
 	return NewIPTables(IPTables{Family: f, Table: table, Chain: chain})
 }
 
-// NewJump returns the rule that sends a built-in chain to a chain of ours.
+// NewJump returns a rule in the built-in chain builtin that jumps to chain.
 func NewJump(f Family, table, builtin, chain string, priority int) (IPTables, error) {
 	return NewIPTables(IPTables{Family: f, Table: table, Chain: builtin, Priority: priority, Rule: "-j " + chain})
 }
 
-// CheckPlace reports a target or match that the table or chain does not allow, as the kernel does.
-// User chains are checked for the table only.
+// CheckPlace returns an error if the kernel would reject r's target or matches in the given table and chain. For a
+// user-defined chain, it checks only the table.
 func CheckPlace(r *RuleSpec, table, chain string) error {
 	in := func(chains ...string) error {
 		if slices.Contains(builtinChains[table], chain) && !slices.Contains(chains, chain) {
@@ -162,10 +161,10 @@ func CheckPlace(r *RuleSpec, table, chain string) error {
 	return nil
 }
 
-// commentPrefix begins the comment of each rule of ours.
+// commentPrefix is the prefix of the comment that marks each of our rules.
 const commentPrefix = "towtank-"
 
-// PriorityOf returns the priority that a comment of ours carries; ok is false for other comments.
+// PriorityOf parses a comment of the form towtank-PRIORITY; ok is false for other comments.
 func PriorityOf(comment string) (priority int, ok bool) {
 	digits, ours := strings.CutPrefix(comment, commentPrefix)
 	if !ours || (len(digits) > 1 && digits[0] == '0') {
@@ -178,21 +177,22 @@ func PriorityOf(comment string) (priority int, ok bool) {
 	return int(n), true
 }
 
-// Concerns reports whether a rule, as iptables-save prints it, may be ours, or stand before one of ours.
+// Concerns reports whether a line of iptables-save may matter to the agent: the rule is in one of our chains or in a
+// built-in chain, where it may precede our rules, or it contains our comment prefix.
 func Concerns(table, chain, rule string) bool {
 	return strings.HasPrefix(chain, SetPrefix) || slices.Contains(builtinChains[table], chain) ||
 		strings.Contains(rule, commentPrefix)
 }
 
-// Spec returns the rule as it is on the node: with our comment before the target. It is nil for a
-// chain.
+// Spec returns the parsed rule as it is installed on the node, with our comment before the target. It returns nil for a
+// chain declaration.
 func (t IPTables) Spec() *RuleSpec {
 	if t.Rule == "" {
 		return nil
 	}
 	spec, err := ParseRuleSpec(t.Family, t.Rule)
 	if err != nil {
-		return nil // not made by NewIPTables
+		return nil // t did not come from NewIPTables
 	}
 	if t.Priority != Unmarked {
 		spec.Matches = append(spec.Matches, MatchComment{commentPrefix + strconv.Itoa(t.Priority)})
@@ -200,7 +200,8 @@ func (t IPTables) Spec() *RuleSpec {
 	return spec
 }
 
-// FromSpec returns the object that a rule on the node is; ok is false if it is not ours.
+// FromSpec converts a rule found on the node to an IPTables object; ok is false if the rule neither has our comment nor
+// is in one of our chains.
 func FromSpec(table, chain string, spec *RuleSpec) (t IPTables, ok bool) {
 	t = IPTables{Family: spec.Family, Table: table, Chain: chain, Priority: Unmarked}
 	bare := *spec
@@ -218,7 +219,7 @@ func FromSpec(table, chain string, spec *RuleSpec) (t IPTables, ok bool) {
 	return t, t.Priority != Unmarked || strings.HasPrefix(chain, SetPrefix)
 }
 
-// Compare orders the rules of a chain.
+// Compare orders the rules of a chain by Priority, and then by text.
 func (t IPTables) Compare(o IPTables) int {
 	if c := t.Priority - o.Priority; c != 0 {
 		return c
@@ -226,7 +227,7 @@ func (t IPTables) Compare(o IPTables) int {
 	return strings.Compare(t.Rule, o.Rule)
 }
 
-// ParseIPTables reads the text of an IPTables.
+// ParseIPTables parses the format of IPTables.String.
 func ParseIPTables(text string) (IPTables, error) {
 	bad := func() (IPTables, error) {
 		return IPTables{}, fmt.Errorf("iptables %q: want iptables|ip6tables -t TABLE -A|-N CHAIN RULE", text)
@@ -272,8 +273,8 @@ func ParseIPTables(text string) (IPTables, error) {
 // Kind returns datapath.KindIPTables.
 func (IPTables) Kind() datapath.Kind { return datapath.KindIPTables }
 
-// Key is family, table and chain, and for a rule its priority and text: a changed rule is another
-// rule.
+// Key identifies a chain by its family, table and name. The key of a rule also has its priority and text, so a changed
+// rule is a different object.
 func (t IPTables) Key() datapath.Key {
 	if t.Rule == "" {
 		return datapath.Key{Kind: datapath.KindIPTables, Name: t.Family.String() + " " + t.Table + " " + t.Chain}
@@ -282,7 +283,7 @@ func (t IPTables) Key() datapath.Key {
 	return datapath.Key{Kind: datapath.KindIPTables, Name: name}
 }
 
-// String returns the command that makes the chain or appends the rule.
+// String returns the command that creates the chain or appends the rule.
 func (t IPTables) String() string {
 	cmd := "iptables"
 	if t.Family == V6 {
@@ -298,7 +299,8 @@ func (t IPTables) String() string {
 	return s
 }
 
-// ruleWithComment returns the text of Spec. Where the target is plain to see, the rule is not parsed for it.
+// ruleWithComment returns the same text as t.Spec().String(). It avoids parsing the rule if the position of "-j" is
+// unambiguous.
 func (t IPTables) ruleWithComment() string {
 	if at := strings.Index(t.Rule, "-j "); at >= 0 && t.Priority != Unmarked && strings.Count(t.Rule, "-j") == 1 &&
 		(at == 0 || t.Rule[at-1] == ' ') && !strings.Contains(t.Rule, `"`) {

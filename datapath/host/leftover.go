@@ -9,40 +9,42 @@ import (
 	"towtank/datapath"
 )
 
-// Leftover is something that Antrea's agent left on the host, by the command that removes it. It is only ever deleted:
-// once the agent has all of its own in place.
+// Leftover is a piece of host state that Antrea's agent left behind, represented by the command that removes it. The
+// agent only ever deletes a Leftover, after it has installed all of its own objects.
 type Leftover struct {
-	Order   int // in which they can be removed, from 1
+	Order   int // position in the order of removal, from 1
 	Command string
 }
 
-// AntreaPrefix begins the names of the chains and ipsets that Antrea's agent makes.
+// AntreaPrefix is the name prefix of the chains and ipsets that Antrea's agent creates.
 const AntreaPrefix = "ANTREA-"
 
-// antreaMAC is the address of what it reaches by the gateway.
+// antreaMAC is the virtual MAC address of Antrea's neighbour entries on the gateway.
 const antreaMAC = "aa:bb:cc:dd:ee:ff"
 
-// IsAntreaLink reports whether a link is one that only Antrea's agent needs: those of Egress IPs, and of WireGuard.
+// IsAntreaLink reports whether name is one of Antrea's Egress or WireGuard links, which Towtank does not take over.
 func IsAntreaLink(name string) bool {
 	return name == "antrea-egress0" || strings.HasPrefix(name, "antrea-ext.") || name == "antrea-wg0"
 }
 
-// serviceNextHops are the addresses by which a host reaches Services.
+// serviceNextHops are the virtual next hops through which the host reaches Services.
 var serviceNextHops = []string{"169.254.0.253", "fc01::aabb:ccdd:eeff"}
 
-// antreaSets are its ipsets that have other names.
+// antreaSets lists Antrea's ipsets whose names do not start with AntreaPrefix.
 var antreaSets = []string{
 	"LOCAL-FLEXIBLE-IPAM-POD-IP", "LOCAL-FLEXIBLE-IPAM-POD-IP6", "CLUSTER-NODE-IP", "CLUSTER-NODE-IP6",
 }
 
-// Route tables of Antrea's agent: of Egress IPs with a subnet of their own, and of answers to Pods of other nodes.
+// isAntreaTable reports whether name is the number of one of Antrea's route tables. They are for Egress IPs with their
+// own subnet, and for replies to Pods of other nodes.
 func isAntreaTable(name string) bool {
 	n, err := strconv.Atoi(name)
 	return err == nil && ((n >= 101 && n <= 120) || n == 141)
 }
 
-// Leftovers returns what Antrea's agent left on a host with these links, in the order in which it can be removed: what
-// shows that there is something goes last. run runs a command there and returns what it prints.
+// Leftovers finds the state that Antrea's agent left on a host that has the given links, and returns it in the order of
+// removal. The links, chains and ipsets come last, because they are how Leftovers detects Antrea. The function run
+// executes a command on the host and returns its output.
 func Leftovers(links []string, families []Family, run func(command string) (string, error)) ([]Leftover, error) {
 	l := leftoverFinder{run: run}
 	var last []string
@@ -72,7 +74,8 @@ func Leftovers(links []string, families []Family, run func(command string) (stri
 	return l.list, l.err
 }
 
-// addRouting adds routes and what belongs to them.
+// addRouting adds the commands that remove Antrea's policy rules, routes and neighbours. The argument ip is "ip" or "ip
+// -6".
 func (l *leftoverFinder) addRouting(ip string) {
 	after := func(w []string, word string) string {
 		if i := slices.Index(w, word); i >= 0 && i+1 < len(w) {
@@ -92,13 +95,14 @@ func (l *leftoverFinder) addRouting(ip string) {
 		}
 	})
 	l.forEachLine(ip+" neigh show", func(w []string) {
-		// The next hop of Services has the same address for our agent, which gives it another MAC.
+		// Keep the next hop of Services: our agent uses the same address, and gives it another MAC.
 		if after(w, "lladdr") == antreaMAC && slices.Contains(w, "PERMANENT") && !slices.Contains(serviceNextHops, w[0]) {
 			l.add(ip + " neigh del " + w[0] + " dev " + after(w, "dev"))
 		}
 	})
 }
 
+// leftoverFinder collects the result of Leftovers. After the first error it runs no more commands.
 type leftoverFinder struct {
 	run  func(string) (string, error)
 	list []Leftover
@@ -126,7 +130,8 @@ func (l *leftoverFinder) forEachLine(command string, f func(words []string)) {
 	}
 }
 
-// chainCommands returns what removes the chains of Antrea's agent: first what leads there, then their rules, then themselves.
+// chainCommands returns the commands that remove Antrea's chains with tool (iptables or ip6tables). They first delete
+// the jumps to the chains, then flush the chains, and then delete them.
 func (l *leftoverFinder) chainCommands(tool string) []string {
 	table := ""
 	var jumps, flushes, chains []string
@@ -145,7 +150,7 @@ func (l *leftoverFinder) chainCommands(tool string) []string {
 	return slices.Concat(jumps, flushes, chains)
 }
 
-// ParseLeftover reads the text of a Leftover.
+// ParseLeftover parses the format of Leftover.String.
 func ParseLeftover(text string) (Leftover, error) {
 	order, command, ok := strings.Cut(text, ": ")
 	n, err := strconv.Atoi(order)
@@ -158,10 +163,10 @@ func ParseLeftover(text string) (Leftover, error) {
 // Kind returns datapath.KindLeftover.
 func (Leftover) Kind() datapath.Kind { return datapath.KindLeftover }
 
-// Key sorts as the things can be removed.
+// Key starts with Order, so that keys sort in the order of removal.
 func (l Leftover) Key() datapath.Key {
 	return datapath.Key{Kind: datapath.KindLeftover, Name: fmt.Sprintf("%04d %s", l.Order, l.Command)}
 }
 
-// String returns order and command.
+// String returns "ORDER: COMMAND".
 func (l Leftover) String() string { return fmt.Sprintf("%d: %s", l.Order, l.Command) }

@@ -7,8 +7,8 @@ import (
 	"towtank/datapath/host"
 )
 
-// What the commands print on a node that Antrea's agent has left, with an Egress IP and one in a subnet of its own.
-// What others have there is not touched.
+// leftByAntrea maps commands to their output on a node where Antrea's agent ran with two Egress IPs, one of them in its
+// own subnet. It includes the state of other programs, which must not be removed.
 var leftByAntrea = map[string]string{
 	"iptables-save": `*raw
 :PREROUTING ACCEPT [0:0]

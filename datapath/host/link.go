@@ -8,17 +8,18 @@ import (
 	"towtank/datapath"
 )
 
-// AliasPrefix begins the alias of every link that is ours.
+// AliasPrefix is the prefix of the alias that marks a link as Towtank's.
 const AliasPrefix = "towtank:"
 
-// AliasLost is what a dump shows for a link that we made and that has no alias of ours. To put the link gives it one.
+// AliasLost is the alias that a dump reports for a link that Towtank created, but whose alias is missing or foreign.
+// Putting the link restores the alias.
 const AliasLost = AliasPrefix + "?"
 
-// AliasUplink is the alias of a device that leads from Open vSwitch to a network of others. It keeps the MTU that it has,
-// so that its Link has none.
+// AliasUplink is the alias of a device that connects Open vSwitch to an external network. The device keeps its existing
+// MTU, so Link.MTU must be 0.
 const AliasUplink = AliasPrefix + "segments"
 
-// LinkType says what a link is.
+// LinkType is the type of a network device.
 type LinkType string
 
 // The link types.
@@ -27,36 +28,39 @@ const (
 	LinkBridge LinkType = "bridge" // without ports: holds Egress IPs where dummy is missing
 	LinkDummy  LinkType = "dummy"  // holds Egress IPs
 	LinkVLAN   LinkType = "vlan"   // VLANID on Parent
-	// LinkWireGuard gets a private key when it is created. The key stays in the kernel, and is no part of the object.
+	// LinkWireGuard gets a private key when it is created. The key stays in the kernel, and is not part of the object.
 	LinkWireGuard LinkType = "wireguard"
-	// LinkDevice is a link that somebody else makes (an uplink, the gateway port of OVS): applying it
-	// sets MTU, alias, state and guard; it is refused while the device is missing. Deleting it takes
-	// alias and guard away and leaves the device. It may lead to a container (Peer), to which a device of
-	// the node was moved (a virtual function, whose representor the link is), or where somebody else made the interface:
-	// only MTU and transmit offload are set there then.
+	// LinkDevice is a link that the agent configures but does not create, such as an uplink or the gateway port of OVS.
+	// Putting it sets the MTU, alias, state and guard, and is refused while the device is missing. Deleting it removes
+	// the alias and the guard, and leaves the device.
+	//
+	// It may have a Peer in a container. The Peer is either a device that is moved there from the node (a virtual
+	// function, whose representor is this link), or an interface that another program created. For such an interface,
+	// only the MTU and transmit offload are set.
 	LinkDevice LinkType = "device"
 )
 
-// Link is a network device of the node. For a veth it also says what the container's side is like;
-// that side cannot be dumped, so it is outside the text and verified by Host.Check.
+// Link is a network device of the node. For a veth it also describes the container's side. That side cannot be dumped,
+// so it is not part of the text; Host.Check verifies it.
 type Link struct {
 	Name string // 1 to 15 bytes
 	Type LinkType
 	// MTU in bytes, 68 to 65535 (RFC 791, and ETH_MAX_MTU); 0 with AliasUplink.
 	MTU int
-	// MAC of this side; zero: the kernel draws one, and the text has none (addr_assign_type tells). Of a
-	// device: the backend remembers whether we set it, as it does for sysctls.
+	// MAC is the address of the node's side. If it is zero, the kernel picks a random address, which the text omits (a
+	// dump detects this from addr_assign_type). For a LinkDevice, the backend remembers whether it set the address, as
+	// it does for sysctls.
 	MAC    MAC
 	VLANID uint16 // 1 to 4094, of a vlan
 	Parent string // link that carries a vlan
 	Down   bool   // administratively down; an address on such a link is still local to the node
 	// Alias is AliasPrefix and the owner, at most 255 bytes without spaces.
 	Alias string
-	// Guard drops what the link receives before the node's own IP stack sees it (nftables, family
-	// netdev, hook ingress): for devices attached to a userspace OVS, which reads them first.
+	// Guard drops received packets before the node's own IP stack sees them (nftables, family netdev, hook ingress). It
+	// is for devices attached to a userspace OVS, which reads the packets first.
 	Guard bool
-	// TxOff turns transmit checksum offload off, of a device: a userspace OVS would get packets from it without
-	// checksums.
+	// TxOff turns off transmit checksum offload on a LinkDevice. Otherwise a userspace OVS would receive packets
+	// without checksums from it.
 	TxOff bool
 	// Peer is the text of the container's side of a veth or device, see Peer.String; "" if it is not known.
 	Peer string
@@ -64,7 +68,7 @@ type Link struct {
 	Port uint16
 }
 
-// NewLink normalises and checks l. A Peer, if any, must be a text that Peer.String returned.
+// NewLink validates and normalises l. If l.Peer is set, it must be in the format of Peer.String.
 func NewLink(l Link) (Link, error) {
 	bad := func(err error) (Link, error) { return Link{}, fmt.Errorf("link %s: %w", l.Name, err) }
 	if err := checkLinkName("name", l.Name); err != nil {
@@ -118,7 +122,7 @@ func NewLink(l Link) (Link, error) {
 	return l, nil
 }
 
-// ParseLink reads the text of a Link.
+// ParseLink parses the format of Link.String.
 func ParseLink(text string) (Link, error) {
 	var l Link
 	w := newWordReader(text)
@@ -174,10 +178,10 @@ func ParseLink(text string) (Link, error) {
 // Kind returns datapath.KindLink.
 func (Link) Kind() datapath.Kind { return datapath.KindLink }
 
-// Key is the link's name.
+// Key identifies the link by its name.
 func (l Link) Key() datapath.Key { return datapath.Key{Kind: datapath.KindLink, Name: l.Name} }
 
-// String returns what can be observed on the node; the peer is not part of it.
+// String returns the canonical text, with the attributes that a dump of the node can show. It omits Peer.
 func (l Link) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "dev %s type %s", l.Name, l.Type)
@@ -208,10 +212,10 @@ func (l Link) String() string {
 	return b.String()
 }
 
-// Owner returns the owner that the alias names.
+// Owner returns the alias without AliasPrefix.
 func (l Link) Owner() string { return strings.TrimPrefix(l.Alias, AliasPrefix) }
 
-// OnLink reports whether the kernel needs a link for an object.
+// OnLink reports whether o is the named link, or depends on it, as an address, route or sysctl of that link does.
 func OnLink(o datapath.Object, link string) bool {
 	switch o := o.(type) {
 	case Link:

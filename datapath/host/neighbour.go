@@ -8,8 +8,8 @@ import (
 	"towtank/datapath"
 )
 
-// Neighbour is a permanent neighbour entry, or with Proxy an address that the node answers
-// neighbour requests for.
+// Neighbour is a permanent neighbour entry. If Proxy is set, it is a proxy entry instead: the node replies to neighbour
+// requests for IP.
 type Neighbour struct {
 	IP    netip.Addr
 	Link  string
@@ -18,7 +18,7 @@ type Neighbour struct {
 	Proto uint8 // 0 means ProtoTowtank
 }
 
-// NewNeighbour checks n.
+// NewNeighbour validates n, and returns it with the default Proto filled in.
 func NewNeighbour(n Neighbour) (Neighbour, error) {
 	if err := checkAddr("neighbour", n.IP); err != nil {
 		return Neighbour{}, err
@@ -36,7 +36,7 @@ func NewNeighbour(n Neighbour) (Neighbour, error) {
 	return n, nil
 }
 
-// ParseNeighbour reads the text of a Neighbour.
+// ParseNeighbour parses the format of Neighbour.String.
 func ParseNeighbour(text string) (Neighbour, error) {
 	var n Neighbour
 	w := newWordReader(text)
@@ -75,7 +75,7 @@ func ParseNeighbour(text string) (Neighbour, error) {
 // Kind returns datapath.KindNeighbour.
 func (Neighbour) Kind() datapath.Kind { return datapath.KindNeighbour }
 
-// Key is the address and the link.
+// Key identifies the entry by its address and link, and by whether it is a proxy entry.
 func (n Neighbour) Key() datapath.Key {
 	name := n.IP.String() + " dev " + n.Link
 	if n.Proxy {

@@ -6,7 +6,7 @@ import (
 	"towtank/datapath"
 )
 
-// parsers has one for every kind of the host.
+// parsers maps each kind of host object to its parser.
 var parsers = map[datapath.Kind]func(string) (datapath.Object, error){
 	datapath.KindLink:       objectParser(ParseLink),
 	datapath.KindSysctl:     objectParser(ParseSysctl),
@@ -27,13 +27,13 @@ var parsers = map[datapath.Kind]func(string) (datapath.Object, error){
 func init() {
 	for _, k := range datapath.Kinds() {
 		if datapath.OnHost(k) && parsers[k] == nil {
-			// a new kind was forgotten above: no program starts
+			// A new kind is missing from parsers. Fail at start-up.
 			panic(fmt.Sprintf("datapath/host: kind %s has no parser", k))
 		}
 	}
 }
 
-// Parse reads the canonical text of a host object of the kind.
+// Parse parses the canonical text of a host object of the given kind.
 func Parse(kind datapath.Kind, text string) (datapath.Object, error) {
 	if parse := parsers[kind]; parse != nil {
 		return parse(text)
@@ -41,7 +41,7 @@ func Parse(kind datapath.Kind, text string) (datapath.Object, error) {
 	return nil, fmt.Errorf("%q: kind %s is not a host object", text, kind)
 }
 
-// objectParser makes the parser of one type one of objects; it returns a nil interface, not an empty object, with an error.
+// objectParser adapts parse to return a datapath.Object. On an error it returns a nil interface, not a zero T.
 func objectParser[T datapath.Object](parse func(string) (T, error)) func(string) (datapath.Object, error) {
 	return func(text string) (datapath.Object, error) {
 		o, err := parse(text)

@@ -8,24 +8,25 @@ import (
 	"strings"
 )
 
-// Peer is the container's side of a veth: what Apply makes inside the network namespace and Check
-// verifies there. A Link carries it as text, so that Link stays comparable.
+// Peer describes the container's side of a veth, which Host.Apply creates in the network namespace and Host.Check
+// verifies. A Link stores it as text, so that Link stays comparable.
 type Peer struct {
-	// Device is a device of the node that is moved there, and back when the link goes; "": the other side of a veth.
+	// Device names a device of the node that is moved into the namespace, and moved back when the link is deleted. It
+	// is "" for a veth.
 	Device    string
 	Netns     string         // path (or, in the simulator, name) of the network namespace
 	Name      string         // interface name in the container, such as eth0
-	MAC       MAC            // zero: the kernel draws one
+	MAC       MAC            // if zero, the kernel picks one
 	MTU       int            // bytes, 68 to 65535
 	Addresses []netip.Prefix // at most one of each family; v4 first
-	// Alone are those of Addresses whose networks are not on the link: there is no route to them.
+	// Alone lists the Addresses that get no route to their subnet (noprefixroute).
 	Alone []netip.Prefix
-	// Gateways are the next hops of the default routes, at most one of each family; v4 first. They are on the link,
-	// whatever the addresses' networks.
+	// Gateways are the next hops of the default routes, at most one of each family; v4 first. They are treated as
+	// on-link even if they are outside the subnets of Addresses.
 	Gateways []netip.Addr
-	Routes   []PeerRoute // others than the default routes
-	// TxOffload leaves transmit checksum offload on. It must be off towards a userspace OVS: packets
-	// without a checksum are +inv there.
+	Routes   []PeerRoute // routes other than the default routes
+	// TxOffload leaves transmit checksum offload on. It must be off with a userspace OVS, whose conntrack treats
+	// packets without a checksum as invalid.
 	TxOffload bool
 	// RouteMTU, unless 0, is the MTU of the default routes in bytes. It is set when a route is created and
 	// when the interface's MTU changes, and is not checked.
@@ -38,14 +39,15 @@ type PeerRoute struct {
 	Via netip.Addr
 }
 
-// Onlink reports whether a next hop is on the link though no route says so.
+// Onlink reports whether a route through via needs the onlink flag, because no subnet route of p's addresses covers
+// via.
 func (p Peer) Onlink(via netip.Addr) bool {
 	return via.IsValid() && !slices.ContainsFunc(p.Addresses, func(a netip.Prefix) bool {
 		return a.Contains(via) && !slices.Contains(p.Alone, a)
 	})
 }
 
-// AllRoutes returns the default routes and the others.
+// AllRoutes returns a default route for each of Gateways, followed by Routes.
 func (p Peer) AllRoutes() []PeerRoute {
 	var out []PeerRoute
 	for _, gw := range p.Gateways {
@@ -58,7 +60,7 @@ func (p Peer) AllRoutes() []PeerRoute {
 	return append(out, p.Routes...)
 }
 
-// NewPeer checks p and orders addresses and gateways by family.
+// NewPeer validates p, and returns it with addresses and gateways sorted by IP family.
 func NewPeer(p Peer) (Peer, error) {
 	bad := func(err error) (Peer, error) {
 		return Peer{}, fmt.Errorf("peer %s in %s: %w", p.Name, p.Netns, err)
@@ -174,7 +176,7 @@ func (p Peer) String() string {
 	return b.String()
 }
 
-// ParsePeer reads what String returned.
+// ParsePeer parses the format of Peer.String.
 func ParsePeer(text string) (Peer, error) {
 	var p Peer
 	w := newWordReader(text)

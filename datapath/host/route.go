@@ -9,13 +9,13 @@ import (
 	"towtank/datapath"
 )
 
-// Route tables that the kernel has (rtnetlink's RT_TABLE_*).
+// The kernel's built-in route tables (rtnetlink's RT_TABLE_*).
 const (
 	TableMain  = 254
 	TableLocal = 255
 )
 
-// RouteType says what a route does with a packet.
+// RouteType selects whether a route forwards packets or drops them.
 type RouteType string
 
 // The route types; "" is unicast.
@@ -32,10 +32,10 @@ type Route struct {
 	Dev  string
 	// Scope is "" (global) or "link". IPv4 only; without Via it defaults to link, as ip does.
 	Scope  string
-	Onlink bool       // Via is reachable on Dev whatever the other routes say
-	Src    netip.Addr // preferred source address of packets that the node makes
+	Onlink bool       // Via is reachable on Dev, regardless of other routes
+	Src    netip.Addr // preferred source address for locally generated packets
 	Table  uint32     // 0 means TableMain
-	// Metric: the lower wins. IPv6 has no 0: it means 1024, as in the kernel.
+	// Metric orders routes to one destination; the lowest wins. For IPv6, 0 means 1024, as in the kernel.
 	Metric uint32
 	Proto  uint8 // 0 means ProtoTowtank
 }
@@ -101,7 +101,7 @@ func NewRoute(r Route) (Route, error) {
 	return r, nil
 }
 
-// ParseRoute reads the text of a Route.
+// ParseRoute parses the format of Route.String.
 func ParseRoute(text string) (Route, error) {
 	var r Route
 	w := newWordReader(text)
@@ -158,7 +158,7 @@ func ParseRoute(text string) (Route, error) {
 // Kind returns datapath.KindRoute.
 func (Route) Kind() datapath.Kind { return datapath.KindRoute }
 
-// Key is table, destination and metric: what the kernel allows once.
+// Key identifies the route by its destination, table and metric, as the kernel does.
 func (r Route) Key() datapath.Key {
 	return datapath.Key{
 		Kind: datapath.KindRoute,

@@ -12,9 +12,9 @@ import (
 // Rule is a policy routing rule: packets that it selects are routed by its table.
 type Rule struct {
 	Family   Family
-	Priority uint32 // the lower is asked first; 0, 32766 and 32767 are the kernel's
+	Priority uint32 // lowest first; 0, 32766 and 32767 are the kernel's
 	From     netip.Prefix
-	IIF      string // the link that a packet came in by, or lo for packets that the node makes
+	IIF      string // the incoming link, or lo for locally generated packets
 	FwMark   uint32 // selects packets whose mark, under FwMask, is FwMark; mask 0: any packet
 	FwMask   uint32
 	Table    uint32
@@ -64,7 +64,7 @@ func NewRule(r Rule) (Rule, error) {
 	return r, nil
 }
 
-// ParseRule reads the text of a Rule.
+// ParseRule parses the format of Rule.String.
 func ParseRule(text string) (Rule, error) {
 	r := Rule{Family: V4}
 	w := newWordReader(text)
@@ -112,7 +112,7 @@ func ParseRule(text string) (Rule, error) {
 // Kind returns datapath.KindRule.
 func (Rule) Kind() datapath.Kind { return datapath.KindRule }
 
-// Key is the family and every selector: the kernel allows equal priorities.
+// Key identifies the rule by its family, priority and selectors, because the kernel allows rules with equal priorities.
 func (r Rule) Key() datapath.Key {
 	return datapath.Key{Kind: datapath.KindRule, Name: r.Family.String() + " " + r.selector()}
 }

@@ -10,7 +10,7 @@ type RuleSpec struct {
 	In, Out  LinkMatch
 	Proto    ProtoMatch
 	Matches  []Match
-	Target   Target // nil: the rule counts and goes on
+	Target   Target // if nil, the rule only counts packets
 }
 
 // NetMatch is -s or -d; an invalid Prefix matches everything.
@@ -19,7 +19,7 @@ type NetMatch struct {
 	Not    bool
 }
 
-// LinkMatch is -i or -o; "" matches every link, a trailing + any name that begins so.
+// LinkMatch is -i or -o. An empty Name matches every link, and a Name that ends in + is a prefix.
 type LinkMatch struct {
 	Name string
 	Not  bool
@@ -31,10 +31,10 @@ type ProtoMatch struct {
 	Not bool
 }
 
-// Match is one of the Match… types below (of -m).
+// Match is an iptables match extension (-m): one of the Match… types.
 type Match interface{ args() []string }
 
-// PortRange is FIRST:LAST; the zero value is no condition.
+// PortRange is a range of ports, FIRST:LAST. The zero value matches every port.
 type PortRange struct {
 	First, Last uint16
 	Set, Not    bool
@@ -98,8 +98,8 @@ const (
 
 var ctStateNames = []string{"INVALID", "NEW", "RELATED", "ESTABLISHED", "UNTRACKED", "SNAT", "DNAT"}
 
-// MatchConntrack is -m conntrack. States 0, Dir "" and unset parts are no condition. Legacy is set
-// for -m state --state, which means the same.
+// MatchConntrack is -m conntrack. Fields with a zero value match every packet. Legacy is set for the equivalent -m
+// state --state.
 type MatchConntrack struct {
 	States    CTState
 	StatesNot bool
@@ -114,23 +114,24 @@ type MatchConntrack struct {
 	Legacy    bool
 }
 
-// MatchAddrType is -m addrtype. Types are LOCAL, UNICAST, BROADCAST, MULTICAST; "" is no condition.
+// MatchAddrType is -m addrtype. Src and Dst are LOCAL, UNICAST, BROADCAST or MULTICAST; "" matches every address.
 type MatchAddrType struct {
 	Src, Dst          string
 	SrcNot, DstNot    bool
 	LimitIn, LimitOut bool
 }
 
-// MatchComment is -m comment: always true.
+// MatchComment is -m comment. It matches every packet.
 type MatchComment struct{ Text string }
 
-// Target is one of the Target… types below (of -j and -g).
+// Target is the action of an iptables rule (-j or -g): one of the Target… types.
 type Target interface{ targetArgs() []string }
 
 // TargetVerdict is ACCEPT, DROP or RETURN.
 type TargetVerdict struct{ Name string }
 
-// TargetJump goes on in a chain: -j CHAIN comes back at its end, -g CHAIN (Goto) does not.
+// TargetJump continues in another chain. With -j CHAIN, processing returns to this chain afterwards; with -g CHAIN
+// (Goto), it does not.
 type TargetJump struct {
 	Chain string
 	Goto  bool
@@ -163,7 +164,7 @@ type TargetNAT struct {
 // TargetNotrack is CT --notrack.
 type TargetNotrack struct{}
 
-// TargetLog is LOG or TRACE: no effect here. Args are its options as given.
+// TargetLog is LOG or TRACE, which do not affect the packet. Args holds the options, unparsed.
 type TargetLog struct {
 	Name string
 	Args []string

@@ -53,8 +53,8 @@ func SplitWords(s string) ([]string, error) {
 	return out, nil
 }
 
-// ParseRuleSpec reads a rule as one writes it after "iptables -A CHAIN". What the model has no
-// meaning for is an error that names the word.
+// ParseRuleSpec parses a rule as it is written after "iptables -A CHAIN". It returns an error that names any option,
+// match or target that RuleSpec does not model.
 func ParseRuleSpec(f Family, text string) (*RuleSpec, error) {
 	w, err := SplitWords(text)
 	if err != nil {
@@ -63,7 +63,7 @@ func ParseRuleSpec(f Family, text string) (*RuleSpec, error) {
 	return ParseRuleWords(f, w)
 }
 
-// ParseRuleWords is ParseRuleSpec for a text that is split already.
+// ParseRuleWords is like ParseRuleSpec, for a rule that is already split into words.
 func ParseRuleWords(f Family, w []string) (*RuleSpec, error) {
 	p := &specParser{w: w, r: &RuleSpec{Family: f}}
 	if err := p.parse(); err != nil {
@@ -72,12 +72,13 @@ func ParseRuleWords(f Family, w []string) (*RuleSpec, error) {
 	return p.r, nil
 }
 
+// specParser parses the remaining words w of an iptables rule into r.
 type specParser struct {
 	w    []string
 	r    *RuleSpec
 	not  bool
-	seen string // the options of once that came
-	// module is the match of the last -m; its options may follow.
+	seen string // the singleUseOptions seen so far, concatenated
+	// module is the name after the last -m; its options may follow.
 	module string
 }
 
@@ -122,14 +123,14 @@ func (p *specParser) parse() error {
 	return nil
 }
 
-// negated returns and clears the ! in front of the option.
+// negated reports whether a ! preceded the current option, and consumes it.
 func (p *specParser) negated() bool {
 	n := p.not
 	p.not = false
 	return n
 }
 
-// singleUseOptions are the options that a rule has once at the most, by all their names.
+// singleUseOptions maps each spelling of the options that may occur only once in a rule to the short spelling.
 var singleUseOptions = map[string]string{
 	"-s": "-s", "--source": "-s", "--src": "-s", "-d": "-d", "--destination": "-d", "--dst": "-d", "-i": "-i",
 	"--in-interface": "-i",
@@ -227,7 +228,7 @@ func (p *specParser) net(opt string) (NetMatch, error) {
 
 func (p *specParser) add(m Match) { p.r.Matches = append(p.r.Matches, m) }
 
-// lastMatch returns the match that the options of the current module go to.
+// lastMatch returns the most recently added match, if it has the type T. Options that follow a -m belong to that match.
 func lastMatch[T Match](p *specParser) (T, bool) {
 	if n := len(p.r.Matches); n > 0 {
 		m, ok := p.r.Matches[n-1].(T)

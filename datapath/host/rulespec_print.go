@@ -46,7 +46,7 @@ func (r *RuleSpec) String() string {
 	return strings.Join(a, " ")
 }
 
-// argBuilder collects arguments with their negations.
+// argBuilder collects iptables arguments, each optionally preceded by "!".
 type argBuilder []string
 
 func (b *argBuilder) opt(not bool, words ...string) {
@@ -64,7 +64,7 @@ func (p PortRange) String() string {
 	return fmt.Sprintf("%d:%d", p.First, p.Last)
 }
 
-// Contains reports whether a port is inside, not looking at Not; unset contains every port.
+// Contains reports whether port is in the range, ignoring Not. A range without Set contains every port.
 func (p PortRange) Contains(port uint16) bool { return !p.Set || (p.First <= port && port <= p.Last) }
 
 var tcpFlagNames = []string{"FIN", "SYN", "RST", "PSH", "ACK"}
@@ -106,7 +106,7 @@ func (m MatchMultiport) args() []string {
 	return b
 }
 
-// matchICMP6 is MatchICMP of IPv6, which iptables names otherwise.
+// matchICMP6 is MatchICMP for IPv6, for which iptables uses other module and option names.
 type matchICMP6 MatchICMP
 
 func (m MatchICMP) args() []string {
@@ -121,7 +121,7 @@ func (m matchICMP6) args() []string {
 	return b
 }
 
-// ICMP returns the ICMP or ICMPv6 condition that m is, if it is one.
+// ICMP returns m as a MatchICMP if it is an ICMP or ICMPv6 match, and otherwise false.
 func ICMP(m Match) (MatchICMP, bool) {
 	switch m := m.(type) {
 	case MatchICMP:
@@ -318,7 +318,7 @@ func quoteLog(s string) string {
 	return s
 }
 
-// protoNumbers are the protocols with a name; iptables prints the names of /etc/protocols.
+// protoNumbers lists the protocols that iptables prints by name, as in /etc/protocols.
 var protoNumbers = []struct {
 	name string
 	num  uint8
@@ -364,12 +364,13 @@ func parseProto(s string) (uint8, error) {
 	return uint8(n), nil
 }
 
-// Contains reports whether an address meets the condition.
+// Contains reports whether a satisfies the match, including its negation.
 func (m NetMatch) Contains(a netip.Addr) bool {
 	return !m.Prefix.IsValid() || m.Prefix.Contains(a) != m.Not
 }
 
-// Matches reports whether a link name meets the condition; "" is no link.
+// Matches reports whether the named link satisfies the match, including its negation. Pass "" for a packet that has no
+// such link.
 func (m LinkMatch) Matches(link string) bool {
 	if m.Name == "" {
 		return true
@@ -381,5 +382,5 @@ func (m LinkMatch) Matches(link string) bool {
 	return hit != m.Not
 }
 
-// Matches reports whether a protocol meets the condition.
+// Matches reports whether the IP protocol number proto satisfies the match, including its negation.
 func (m ProtoMatch) Matches(proto uint8) bool { return m.Num == 0 || (m.Num == proto) != m.Not }

@@ -103,7 +103,7 @@ func (p *specParser) reject() (Target, error) {
 	return TargetReject{with}, nil
 }
 
-// xmark computes value and mask of --set-xmark for the other ways to write it.
+// xmark converts a mark option, such as --or-mark, and its argument v to the equivalent value and mask of --set-xmark.
 func xmark(opt, v string) (value, mask uint32, err error) {
 	value, mask, err = parseMark(v)
 	if err != nil {

@@ -7,15 +7,15 @@ import (
 	"towtank/datapath"
 )
 
-// Sysctl is a setting under net. Deleting it restores the value that it had before.
+// Sysctl is a kernel setting whose name starts with "net.". Deleting the object restores the previous value.
 type Sysctl struct {
-	// Name as sysctl writes it; a dot inside an interface name is a slash, as in
+	// Name is in the notation of sysctl(8). A dot inside an interface name becomes a slash, as in
 	// net.ipv4.conf.ext/10.rp_filter.
 	Name  string
 	Value string
 }
 
-// NewSysctl checks s.
+// NewSysctl validates s, and returns it with the fields of Value separated by single tabs.
 func NewSysctl(s Sysctl) (Sysctl, error) {
 	if !strings.HasPrefix(s.Name, "net.") {
 		return Sysctl{}, fmt.Errorf("sysctl %q: want a name that begins with \"net.\"", s.Name)
@@ -52,7 +52,7 @@ func ParseSysctl(text string) (Sysctl, error) {
 // Kind returns datapath.KindSysctl.
 func (Sysctl) Kind() datapath.Kind { return datapath.KindSysctl }
 
-// Key is the name.
+// Key identifies the setting by its name.
 func (s Sysctl) Key() datapath.Key { return datapath.Key{Kind: datapath.KindSysctl, Name: s.Name} }
 
 // String returns "NAME = VALUE".

@@ -29,11 +29,12 @@ type WireGuardPeer struct {
 	Link      string
 	// Endpoint is where encrypted packets are sent. The kernel replaces it with the source of the peer's last packet.
 	Endpoint netip.AddrPort
-	// KeepaliveSeconds, unless 0, has the kernel start a handshake at once and keep the session alive without traffic.
+	// KeepaliveSeconds, unless 0, makes the kernel start a handshake at once and keep the session alive without
+	// traffic.
 	KeepaliveSeconds uint16
 }
 
-// NewWireGuardPeer checks p.
+// NewWireGuardPeer validates p and returns it.
 func NewWireGuardPeer(p WireGuardPeer) (WireGuardPeer, error) {
 	err := CheckPublicKey(p.PublicKey)
 	if err == nil {
@@ -48,7 +49,7 @@ func NewWireGuardPeer(p WireGuardPeer) (WireGuardPeer, error) {
 	return p, nil
 }
 
-// ParseWireGuardPeer reads the text of a WireGuardPeer.
+// ParseWireGuardPeer parses the format of WireGuardPeer.String.
 func ParseWireGuardPeer(text string) (WireGuardPeer, error) {
 	var p WireGuardPeer
 	for w := newWordReader(text); !w.done(); {
@@ -80,12 +81,12 @@ func ParseWireGuardPeer(text string) (WireGuardPeer, error) {
 // Kind returns datapath.KindWireGuardPeer.
 func (WireGuardPeer) Kind() datapath.Kind { return datapath.KindWireGuardPeer }
 
-// Key is the public key and the link.
+// Key identifies the peer by its public key and link.
 func (p WireGuardPeer) Key() datapath.Key {
 	return datapath.Key{Kind: datapath.KindWireGuardPeer, Name: p.PublicKey + " dev " + p.Link}
 }
 
-// String returns the peer in the words of wg(8).
+// String returns the canonical text, with the option names of wg(8).
 func (p WireGuardPeer) String() string {
 	s := "peer " + p.PublicKey + " dev " + p.Link
 	if p.Endpoint.IsValid() {
@@ -108,7 +109,7 @@ type AllowedIP struct {
 	PublicKey string
 }
 
-// NewAllowedIP normalises a (host bits of Prefix) and checks it.
+// NewAllowedIP validates a, and returns it with the host bits of Prefix cleared.
 func NewAllowedIP(a AllowedIP) (AllowedIP, error) {
 	err := checkPrefix("address", a.Prefix)
 	if err == nil {
@@ -124,7 +125,7 @@ func NewAllowedIP(a AllowedIP) (AllowedIP, error) {
 	return a, nil
 }
 
-// ParseAllowedIP reads the text of an AllowedIP.
+// ParseAllowedIP parses the format of AllowedIP.String.
 func ParseAllowedIP(text string) (AllowedIP, error) {
 	var a AllowedIP
 	w := newWordReader(text)
@@ -149,7 +150,7 @@ func ParseAllowedIP(text string) (AllowedIP, error) {
 // Kind returns datapath.KindAllowedIP.
 func (AllowedIP) Kind() datapath.Kind { return datapath.KindAllowedIP }
 
-// Key is the prefix and the link.
+// Key identifies the object by its prefix and link.
 func (a AllowedIP) Key() datapath.Key {
 	return datapath.Key{Kind: datapath.KindAllowedIP, Name: a.Prefix.String() + " dev " + a.Link}
 }

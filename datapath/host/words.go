@@ -7,16 +7,16 @@ import (
 	"strings"
 )
 
-// ProtoTowtank is the protocol number of our addresses, neighbours, routes and policy rules
-// (rtnetlink's RTPROT_*). It is one that rtnetlink.h and rt_protos give to nobody; routing daemons
-// sweep the numbers they know (186 to 197) when they start.
+// ProtoTowtank is the protocol number of our addresses, neighbours, routes and policy rules (rtnetlink's RTPROT_*). It
+// is unassigned in rtnetlink.h and rt_protos. That matters because routing daemons delete routes with the numbers they
+// know (186 to 197) when they start.
 const ProtoTowtank = 116
 
-// Route tables of ours. Whatever else is in them gives way to our routes.
+// Towtank's route tables. Our routes replace any conflicting foreign routes in them.
 const (
 	FirstTable = 11600
 	LastTable  = 11856
-	// WireGuardTable has the routes into WireGuard, and BlackholeTable only a blackhole.
+	// WireGuardTable holds the routes to the WireGuard link, and BlackholeTable holds only a blackhole route.
 	WireGuardTable = LastTable + 1
 	BlackholeTable = LastTable + 2
 )

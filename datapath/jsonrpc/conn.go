@@ -1,5 +1,5 @@
-// Package jsonrpc is JSON-RPC 1.0 over a stream, as Open vSwitch's database (RFC 7047) and its control
-// sockets speak it.
+// Package jsonrpc implements JSON-RPC 1.0 over a stream, as used by Open vSwitch's database (RFC 7047) and its control
+// sockets. Start reading at Conn.
 package jsonrpc
 
 import (
@@ -17,10 +17,11 @@ import (
 	"towtank/datapath/stream"
 )
 
-// writeTimeout is how long the other side may read nothing of what it is sent before it is given up.
+// writeTimeout is how long a write may block before the connection is closed.
 const writeTimeout = 15 * time.Second
 
-// Conn is a connection. One goroutine reads and calls the functions given to Go and New, another one writes.
+// Conn is a JSON-RPC connection. One goroutine reads, and calls the callbacks passed to Go and New. Another goroutine
+// writes.
 type Conn struct {
 	c      net.Conn
 	out    *stream.Writer
@@ -42,8 +43,8 @@ type message struct {
 	ID     json.RawMessage `json:"id"`
 }
 
-// New speaks on an open connection. notify, if not nil, hears notifications of the other side. Echo
-// requests are answered.
+// New starts JSON-RPC on the open connection c. It calls notify, if not nil, for each notification from the peer, and
+// replies to echo requests automatically.
 func New(c net.Conn, notify func(method string, params json.RawMessage)) *Conn {
 	conn := &Conn{c: c, notify: notify, pending: map[uint64]func(json.RawMessage, error){}, done: make(chan struct{}),
 		lastReceived: time.Now()}
@@ -52,8 +53,9 @@ func New(c net.Conn, notify func(method string, params json.RawMessage)) *Conn {
 	return conn
 }
 
-// Go queues a request and returns; done is called once, with the result from the reading goroutine, or with an
-// error from whichever goroutine ends the connection or, if it is down, at once.
+// Go queues a request without waiting for the reply. It calls done exactly once: on the reading goroutine with the
+// reply, or with an error on whichever goroutine closes the connection. If the connection is already closed, it calls
+// done at once.
 func (c *Conn) Go(method string, params any, done func(json.RawMessage, error)) {
 	p, err := json.Marshal(params)
 	if err != nil {
@@ -86,16 +88,16 @@ func (c *Conn) Call(method string, params any) (json.RawMessage, error) {
 	return r.result, r.err
 }
 
-// CallWithin is Call with a limit. The connection is closed when that passes: what it would answer later is then
-// not known.
+// CallWithin is Call with a timeout. If no reply arrives within limit, it closes the connection, and the outcome of the
+// request is unknown.
 func (c *Conn) CallWithin(limit time.Duration, method string, params any) (json.RawMessage, error) {
 	t := time.AfterFunc(limit, func() { c.closeWithError(fmt.Errorf("%s: no answer within %s", method, limit)) })
 	defer t.Stop()
 	return c.Call(method, params)
 }
 
-// KeepAlive asks the other side, after each silence of every, whether it is there, and ends the connection of one
-// that then says nothing until three times as long has passed. The other side must answer echo requests.
+// KeepAlive starts a goroutine that sends an echo request when nothing has been received for the duration every, and
+// closes the connection after three times as long. The peer must reply to echo requests.
 func (c *Conn) KeepAlive(every time.Duration) {
 	go func() {
 		t := time.NewTicker(every)
@@ -120,7 +122,7 @@ func (c *Conn) KeepAlive(every time.Duration) {
 	}()
 }
 
-// Close ends the connection; requests without an answer get an error.
+// Close closes the connection. Pending requests fail with an error.
 func (c *Conn) Close() { c.closeWithError(net.ErrClosed) }
 
 // Done is closed when the connection has ended.
@@ -140,7 +142,8 @@ func (c *Conn) write(m message) {
 		c.closeWithError(err)
 		return
 	}
-	_ = c.out.Send(func(q []byte) ([]byte, error) { return append(q, b...), nil }) // an error: it ended, and told so
+	// Send fails only if the connection is closed, and closeWithError has then failed the pending requests.
+	_ = c.out.Send(func(q []byte) ([]byte, error) { return append(q, b...), nil })
 }
 
 func (c *Conn) read() {
@@ -201,16 +204,16 @@ func (c *Conn) closeWithError(err error) {
 	c.mu.Unlock()
 	c.c.Close()
 	c.out.Stop()
-	for _, id := range slices.Sorted(maps.Keys(pending)) { // in the order in which they were asked
+	for _, id := range slices.Sorted(maps.Keys(pending)) { // in the order of the requests
 		pending[id](nil, c.err)
 	}
 	close(c.done)
 }
 
-// Error is an error that the other side answered with.
+// Error is an error reply from the peer.
 type Error struct{ Value json.RawMessage }
 
-// Error returns the text, without quotes if it is one.
+// Error returns the error's JSON value, without quotes if it is a string.
 func (e *Error) Error() string {
 	var s string
 	if json.Unmarshal(e.Value, &s) == nil {

@@ -11,7 +11,7 @@ import (
 	"towtank/datapath/jsonrpc"
 )
 
-// dialSilentPeer is a connection to a side that reads and never answers.
+// dialSilentPeer returns a connection to a peer that reads everything and never replies.
 func dialSilentPeer(t *testing.T) *jsonrpc.Conn {
 	t.Helper()
 	near, far := net.Pipe()
@@ -54,7 +54,7 @@ func TestCallHasALimit(t *testing.T) {
 	}
 }
 
-// A side that only answers echo requests is alive.
+// A peer that replies only to echo requests counts as alive.
 func TestEchoKeepsTheConnection(t *testing.T) { synctest.Test(t, echoKeepsTheConnection) }
 
 func echoKeepsTheConnection(t *testing.T) {

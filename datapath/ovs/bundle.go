@@ -7,15 +7,15 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// bundleMessage is one message of a bundle.
+// bundleMessage is one flow or group modification in a bundle.
 type bundleMessage struct {
 	op      int // index in ops
 	command openflow.Command
 	object  datapath.Object
 }
 
-// bundleMessages returns the messages of a bundle in order. A flow that learns is never modified but deleted and
-// added, so that what it learned goes with it.
+// bundleMessages converts ops to messages, sorted by BundlePhase. A flow with a learn action is deleted and added
+// instead of modified, so that the flows it has learned are deleted too.
 func bundleMessages(ops []datapath.Op) []bundleMessage {
 	out := make([]bundleMessage, 0, len(ops))
 	for i, op := range ops {
@@ -54,9 +54,8 @@ func (p bundleMessage) append(b []byte, xid, bundle uint32) ([]byte, error) {
 	return b, fmt.Errorf("not a flow or group to put or delete but %T", p.object)
 }
 
-// applyBundle sends all ops as one bundle and calls done once with the results. It commits only when the
-// switch has taken every message: a message that OVS refuses at once would otherwise be left out of the
-// bundle, and the rest committed.
+// applyBundle sends all ops as one bundle and calls done once with the results. It commits only after the switch has
+// accepted every message. Otherwise OVS would omit a message that it refuses immediately, and commit the rest.
 func (ch *channel) applyBundle(ops []datapath.Op, done func([]datapath.OpResult)) {
 	ch.flowCount.Add(uint64(len(ops)))
 	ch.noteGroups(ops, nil)
@@ -83,10 +82,11 @@ func (ch *channel) applyBundle(ops []datapath.Op, done func([]datapath.OpResult)
 	b.sendStep(1, openflow.BundleClose)
 }
 
-// messagesPerSend is how many messages are sent at once: the switch reads them while the next are made.
+// messagesPerSend is how many messages are queued at a time, so that the switch reads them while the next are encoded.
 const messagesPerSend = 256
 
-// sendMessages sends some of the messages. An error is of the op whose message cannot be made.
+// sendMessages encodes and queues b.messages[from:to]. If a message cannot be encoded, it queues none of them, and
+// returns the error and the index of that message's op.
 func (b *bundle) sendMessages(from, to int) (op int, err error) {
 	_ = b.ch.send(func(buf []byte) ([]byte, error) {
 		for i, p := range b.messages[from:to] {
@@ -100,21 +100,22 @@ func (b *bundle) sendMessages(from, to int) (op int, err error) {
 	return op, err
 }
 
-// bundle is a bundle under way. Its functions are called one after the other.
+// bundle is an OpenFlow bundle in progress. Its callbacks never run concurrently.
 type bundle struct {
 	ch       *channel
 	ops      []datapath.Op
 	messages []bundleMessage
-	firstXID uint32 // xid of the first part
+	firstXID uint32 // xid of the first message
 	id       uint32 // also the first of the xids of open, close, commit and discard
 	done     func([]datapath.OpResult)
 
-	refused map[int]error // by op
+	refused map[int]error // by index in ops
 }
 
 func (b *bundle) stepXID(i int) uint32 { return b.id + uint32(i) }
 
-// finish reports, once: the refused ops if there are any, else the outcome of all.
+// finish calls b.done, unless it was called before. Every op gets the outcome all, with err. But if the switch refused
+// some ops and all is not Unknown, these ops are Refused and the others are Skipped.
 func (b *bundle) finish(all datapath.Outcome, err error) {
 	if b.done == nil {
 		return
@@ -145,6 +146,8 @@ func (b *bundle) refuse(op int, err error) {
 	}
 }
 
+// registerHandlers handles the replies to the open and close requests. After the close, it commits the bundle, or
+// discards it if a message was refused.
 func (b *bundle) registerHandlers() {
 	b.onStepReply(0, func() {})
 	b.onStepReply(1, func() {
@@ -158,7 +161,8 @@ func (b *bundle) registerHandlers() {
 	})
 }
 
-// onStepReply waits for the answer to a step of the bundle.
+// onStepReply registers then to be called when step i succeeds (0 is open, 1 close, 2 commit). If the step fails, it
+// finishes the bundle.
 func (b *bundle) onStepReply(i int, then func()) {
 	b.ch.wait(b.stepXID(i), func(m openflow.Message, err error) {
 		e, refused := m.(*openflow.Error)

@@ -21,49 +21,49 @@ import (
 const (
 	handshakeTimeout    = 10 * time.Second
 	echoEvery           = 5 * time.Second
-	echoTimeout         = 3 * echoEvery // a switch that says nothing for so long is given up
+	echoTimeout         = 3 * echoEvery // the connection is closed after this much silence
 	readBuffer          = 256 << 10
-	maxPacketOutBacklog = 1 << 20 // bytes that wait for the switch; behind more, packet-outs are dropped
+	maxPacketOutBacklog = 1 << 20 // queued bytes above which packet-outs are dropped
 )
 
-// channel is one OpenFlow connection. One goroutine reads all the time and another one writes. Open vSwitch
-// reads nothing while about a hundred of its answers wait for us, so whoever reads may not wait until it has
-// read what we write.
+// channel is one OpenFlow connection. One goroutine reads continuously and another one writes. Open vSwitch stops
+// reading while about a hundred of its replies are unread, so the reading goroutine must never wait for a write.
 type channel struct {
 	c          net.Conn
 	out        *stream.Writer
-	onAsync    func(openflow.Message) // packet-ins and port status, from the reading goroutine
-	callbackMu sync.Mutex             // held while a function that waited is called: never two at a time
+	onAsync    func(openflow.Message) // receives packet-ins and port status on the reading goroutine
+	callbackMu sync.Mutex             // held while a waiter runs, so that waiters never overlap
 	done       chan struct{}
-	flowCount  atomic.Uint64 // about how many flows the switch has: those of the last dump, and the ops since
+	flowCount  atomic.Uint64 // estimate: the flows of the last dump plus the ops since
 
 	mu      sync.Mutex // never held while anything is read or written
 	xid     uint32
-	waiters map[uint32]func(openflow.Message, error) // by xid, which grow; an answer may come in parts
-	// collectors has the waiters that take the parts of a multipart reply as bytes.
+	waiters map[uint32]func(openflow.Message, error) // by xid; a reply may have several parts
+	// collectors holds, by xid, the callbacks that receive the parts of a multipart reply undecoded.
 	collectors map[uint32]func(raw []byte)
-	// batches are by their first xid. There are a few at the most, however many messages they have.
+	// batches is keyed by the first xid of each batch. There are only a few batches, however many messages they have.
 	batches       map[uint32]batch
 	err           error
-	waitersFailed bool // nobody waits any more, and nobody may
+	waitersFailed bool // failWaiters has run, so no waiter may be added
 	lastReceived  time.Time
 	// groups has the ids of the groups that were dumped or written, and not deleted. It is nil before the first dump.
 	groups map[uint32]bool
-	// cookies are those of the last audit, and of the bundles since. writes grows with each bundle.
+	// cookies holds the flow cookies of the last audit and of the bundles since. The counter writes grows with each
+	// bundle.
 	cookies map[uint64]cookieStats
 	writes  uint64
 }
 
-// batch is a run of messages of which the switch answers only those that it refuses.
+// batch is a sequence of messages with consecutive xids, to which the switch replies only with errors.
 type batch struct {
 	size    uint32
 	refused func(i int, e *openflow.Error)
 }
 
-// errLost is the error of everything that was not answered when the connection ended.
+// errLost is the error for all requests that had no reply when the connection ended.
 var errLost = errors.New("the OpenFlow connection was lost")
 
-// dialOpenFlow connects to a bridge's management socket and speaks the handshake.
+// dialOpenFlow connects to a bridge's management socket and performs the OpenFlow handshake.
 func dialOpenFlow(ctx context.Context, network, address string, unsolicited func(openflow.Message)) (*channel, error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
@@ -158,7 +158,7 @@ func (ch *channel) read(r *bufio.Reader) {
 		}
 		h, m, err := openflow.Decode(raw)
 		if err != nil {
-			ch.close(err) // what follows cannot be trusted
+			ch.close(err) // later messages cannot be trusted
 			return
 		}
 		ch.mu.Lock()
@@ -182,14 +182,15 @@ func (ch *channel) read(r *bufio.Reader) {
 	}
 }
 
-// collect has f called on the reading goroutine with each part of a multipart reply, in place of the waiter.
+// collect registers f to receive each part of the multipart reply to xid, instead of the waiter. It is called on the
+// reading goroutine.
 func (ch *channel) collect(xid uint32, f func(raw []byte)) {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
 	ch.collectors[xid] = f
 }
 
-// collector returns the function that collects a message, or nil.
+// collector returns the callback that collect registered for the message raw, or nil.
 func (ch *channel) collector(raw []byte) func([]byte) {
 	h, err := openflow.DecodeHeader(raw)
 	if err != nil || h.Type != openflow.TypeMultipartReply {
@@ -201,7 +202,7 @@ func (ch *channel) collector(raw []byte) func([]byte) {
 	return ch.collectors[h.XID]
 }
 
-// waiter returns who waits for a message, nil if nobody does. The caller holds mu.
+// waiter returns the callback for the reply m with the given xid, or nil if there is none. The caller holds mu.
 func (ch *channel) waiter(xid uint32, m openflow.Message) func(openflow.Message, error) {
 	if e, ok := m.(*openflow.Error); ok {
 		for first, b := range ch.batches {
@@ -213,7 +214,7 @@ func (ch *channel) waiter(xid uint32, m openflow.Message) func(openflow.Message,
 	return ch.waiters[xid]
 }
 
-// failWaiters tells everybody who waits that the connection ended, in the order in which they asked.
+// failWaiters calls all waiters with the connection's error, in the order of their requests, and then closes ch.done.
 func (ch *channel) failWaiters() {
 	ch.mu.Lock()
 	waiting := ch.waiters
@@ -229,7 +230,7 @@ func (ch *channel) failWaiters() {
 	close(ch.done)
 }
 
-// keepAlive asks a silent switch whether it is there, and ends the connection of one that is not.
+// keepAlive sends echo requests while the switch is silent, and closes the connection after echoTimeout of silence.
 func (ch *channel) keepAlive() {
 	t := time.NewTicker(echoEvery)
 	defer t.Stop()
@@ -252,7 +253,7 @@ func (ch *channel) keepAlive() {
 	}
 }
 
-// newXIDs reserves n transaction ids.
+// newXIDs reserves n consecutive transaction ids, and returns the first.
 func (ch *channel) newXIDs(n int) uint32 {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
@@ -261,9 +262,9 @@ func (ch *channel) newXIDs(n int) uint32 {
 	return first
 }
 
-// wait has f called with every answer to the message, and with an error when the connection ends; never by the caller's
-// goroutine. If it has ended already, those who wait are told in any order. It must be called before the message is
-// sent; forget ends it.
+// wait registers f to receive every reply to xid, and an error when the connection ends. Call wait before sending the
+// request, and unregister afterwards. The callback never runs on the caller's goroutine. If the connection has already
+// ended, such callbacks run in unspecified order.
 func (ch *channel) wait(xid uint32, f func(openflow.Message, error)) {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
@@ -279,8 +280,8 @@ func (ch *channel) wait(xid uint32, f func(openflow.Message, error)) {
 	}()
 }
 
-// newBatch reserves transaction ids for n messages, and returns the first. Until that is forgotten, refused is called
-// for each of them that the switch refuses.
+// newBatch reserves transaction ids for n messages, and returns the first. Until that id is passed to unregister,
+// refused is called with the index of each message that the switch refuses.
 func (ch *channel) newBatch(n int, refused func(i int, e *openflow.Error)) uint32 {
 	first := ch.newXIDs(max(n, 1))
 	ch.mu.Lock()
@@ -297,9 +298,8 @@ func (ch *channel) unregister(xid uint32) {
 	ch.mu.Unlock()
 }
 
-// send queues what f appends, behind what was sent before, and returns at once. An error of f queues nothing and
-// is returned. When the connection ends, those who wait for an answer are told; send itself tells only that it
-// has ended already.
+// send queues the bytes that f appends, and returns at once. It returns an error, and queues nothing, if f fails or the
+// connection has already ended. A later failure of the connection is reported only to the waiters.
 func (ch *channel) send(f func([]byte) ([]byte, error)) error {
 	ch.mu.Lock()
 	err := ch.err
@@ -310,15 +310,15 @@ func (ch *channel) send(f func([]byte) ([]byte, error)) error {
 	return ch.out.Send(f)
 }
 
-// progress is called when the switch has taken a part of something long: it lives, though the echo request
-// behind that has not reached it.
+// progress is called when the switch has read part of a long write. That proves that the switch is alive, although an
+// echo request queued behind the write has not reached it.
 func (ch *channel) progress() {
 	ch.mu.Lock()
 	ch.lastReceived = time.Now()
 	ch.mu.Unlock()
 }
 
-// close ends the connection; the reading goroutine tells those who wait.
+// close closes the connection with the reason err. The reading goroutine then fails the waiters.
 func (ch *channel) close(err error) {
 	ch.mu.Lock()
 	first := ch.err == nil
@@ -332,7 +332,7 @@ func (ch *channel) close(err error) {
 	}
 }
 
-// barrier has done called when the switch has done everything that was sent before.
+// barrier sends a barrier request, and calls done when the switch has processed all earlier messages.
 func (ch *channel) barrier(done func(error)) {
 	xid := ch.newXIDs(1)
 	ch.wait(xid, func(_ openflow.Message, err error) {

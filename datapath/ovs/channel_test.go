@@ -13,7 +13,8 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// dialClosingSwitch is a channel to a switch that answers nothing, and closes the connection when it has read n messages.
+// dialClosingSwitch returns a channel to a fake switch that never replies, and closes the connection after it has read
+// n messages.
 func dialClosingSwitch(t *testing.T, n int) *channel {
 	t.Helper()
 	l, err := net.Listen("unix", filepath.Join(t.TempDir(), "mgmt"))
@@ -63,8 +64,8 @@ func receiveOrTimeout[T any](t *testing.T, c <-chan T) T {
 	}
 }
 
-// The connection ends between the meters and the answer to the barrier behind them, or has ended before: of no meter
-// is anything known. The results are read as soon as they come (run with -race).
+// If the connection ends before the reply to the barrier, or has already ended, the outcome for every meter is Unknown.
+// The results are read as soon as they arrive (run with -race).
 func TestMetersOfALostConnection(t *testing.T) {
 	var ops []datapath.Op
 	for i := range uint32(20) {
@@ -87,7 +88,7 @@ func TestMetersOfALostConnection(t *testing.T) {
 	}
 }
 
-// Whoever waits when the connection ends is told in the order in which they asked.
+// When the connection ends, waiters fail in the order of their requests.
 func TestOrderOfLostAnswers(t *testing.T) {
 	const n = 30
 	ch := dialClosingSwitch(t, n)

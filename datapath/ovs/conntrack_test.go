@@ -10,7 +10,7 @@ import (
 	"towtank/datapath/ovs"
 )
 
-// An entry that cannot be read is left out and told of once; the others are there.
+// An entry that cannot be parsed is skipped and reported once. The other entries are returned.
 func TestConntrackEntryThatCannotBeRead(t *testing.T) {
 	l := start(t)
 	l.cfg.Control = filepath.Join(l.server.Dir(), "control")

@@ -10,22 +10,22 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Open vSwitch has an index for whole cookies, so a request for one needs no search. A round has about flowsPerRound
-// flows, and each request counts as one more.
+// flowsPerRound is about how many flows an audit requests at a time; each request counts as one more flow. An audit
+// requests flows by exact cookie, for which Open vSwitch has an index and needs no search.
 const flowsPerRound = 200
 
-// cookieStats is what a connection knows about the flows with one cookie.
+// cookieStats describes the flows that have one cookie value.
 type cookieStats struct {
-	flows int // about how many there are
-	// written is the value of channel.writes when a bundle last had one of them.
+	flows int // approximate number of flows
+	// written is the value of channel.writes when a bundle last contained such a flow.
 	written uint64
 }
 
-// hiddenTable has flows of Open vSwitch itself. Only a request for their cookie, which is 0, returns them.
+// hiddenTable holds Open vSwitch's internal flows. Only a request for their cookie, which is 0, returns them.
 const hiddenTable = 254
 
-// readByCookies returns the flows with the cookies that the connection knows. It reports false if the switch has others
-// outside the tables of learned flows, or if too many have changed meanwhile.
+// readByCookies reads the flows whose cookies are in ch.cookies. The result is not complete if the switch has other
+// flows outside the tables listed in learned, or if too many flows were written during the read.
 func (ch *channel) readByCookies(learned []uint8) (flows []openflow.FlowEntry, complete bool, err error) {
 	found := map[uint64][]openflow.FlowEntry{}
 	var sizes [256]int // by table
@@ -53,7 +53,7 @@ func (ch *channel) readByCookies(learned []uint8) (flows []openflow.FlowEntry, c
 			return nil, false, err
 		}
 	}
-	// What was written meanwhile is read again, together with the sizes of the tables.
+	// Read the cookies that were written meanwhile again, together with the table sizes.
 	rounds, _ = ch.cookieRounds(began + 1)
 	if len(rounds) > 1 {
 		return nil, false, nil
@@ -79,7 +79,8 @@ func (ch *channel) readByCookies(learned []uint8) (flows []openflow.FlowEntry, c
 	return flows, true, nil
 }
 
-// cookieRounds returns the cookies that were written at or after a value of ch.writes, and its present value.
+// cookieRounds returns the cookies that were written at or after the value since of ch.writes, split into rounds of
+// about flowsPerRound flows. It also returns the current value of ch.writes.
 func (ch *channel) cookieRounds(since uint64) (rounds [][]uint64, now uint64) {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
@@ -98,7 +99,8 @@ func (ch *channel) cookieRounds(since uint64) (rounds [][]uint64, now uint64) {
 	return rounds, ch.writes
 }
 
-// noteCookies is called before a bundle is sent, and again with its results.
+// noteCookies records the cookies of the flows in ops as written. It is called before a bundle is sent, with nil
+// results, and again with the results. Only the first call adjusts the flow counts.
 func (ch *channel) noteCookies(ops []datapath.Op, results []datapath.OpResult) {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
@@ -117,7 +119,8 @@ func (ch *channel) noteCookies(ops []datapath.Op, results []datapath.OpResult) {
 	}
 }
 
-// setCookies replaces the known cookies with those of a dump. It keeps those that were written after the dump began.
+// setCookies replaces ch.cookies with the cookies of the dumped flows, ignoring our flows in the tables listed in
+// learned. It keeps the cookies that were written after began, the value of ch.writes at the start of the dump.
 func (ch *channel) setCookies(flows []openflow.FlowEntry, learned []uint8, began uint64) {
 	counts := map[uint64]int{}
 	for _, f := range flows {
@@ -141,7 +144,8 @@ func appendTableStatsRequest(b []byte, xid uint32) []byte {
 	return append(binary.BigEndian.AppendUint32(b, xid), 0, multipartTableStats, 0, 0, 0, 0, 0, 0)
 }
 
-// readTableSizes takes the number of flows in each table from a reply to that request. It ignores other replies.
+// readTableSizes stores the flow count of each table in sizes, if reply is a table statistics reply. It ignores other
+// replies.
 func readTableSizes(reply []byte, sizes *[256]int) {
 	const headerSize, entrySize = 16, 24
 	if len(reply) < headerSize || binary.BigEndian.Uint16(reply[8:]) != multipartTableStats {

@@ -10,27 +10,28 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Tables is what is on a bridge besides ports.
+// Tables holds the flows, groups and meters of a bridge.
 type Tables struct {
 	Flows  []*openflow.Flow
 	Groups []*openflow.Group
 	Meters []*openflow.Meter
-	// Strange are objects with parts that this package does not know; they are somebody else's.
+	// Strange holds an error for each flow or group that could not be decoded. Such objects belong to other programs.
 	Strange []error
-	// Rounds are the runs of Antrea's agent of which there are flows.
+	// Rounds lists the runs of Antrea's agent that have left flows on the bridge.
 	Rounds []openflow.Round
 }
 
-// Open vSwitch answers nothing else while it builds a reply, so a search asks for about flowsPerRequest flows at a
-// time, by the last bits of their cookies. It visits all flows for each request, which limits their number.
+// Open vSwitch handles no other request while it builds a reply, so searchFlows requests about flowsPerRequest flows at
+// a time, selected by the low bits of their cookies. Each request makes the switch scan all flows, so there are at most
+// maxSearchRequests of them.
 const flowsPerRequest, maxSearchRequests = 2000, 64
 
-// No request selects some groups. So if the switch has more than maxGroupsInOneDump, an audit asks for those that the
-// connection knows by their ids, groupsPerRound at a time. It then misses a group that somebody else has added, unless a
-// flow uses it.
+// OpenFlow can request one group or all groups, but not a subset. With more than maxGroupsInOneDump groups, an audit
+// requests the known groups by id, groupsPerRound at a time. It then misses a group that another program has added,
+// unless a flow uses it.
 const maxGroupsInOneDump, groupsPerRound = 1000, 50
 
-// request appends a multipart request.
+// request appends an encoded multipart request with the given xid to b.
 type request = func(b []byte, xid uint32) []byte
 
 // dumpTables reads all flows, groups and meters.
@@ -38,8 +39,8 @@ func (ch *channel) dumpTables(done func(Tables, error)) {
 	go func() { done(ch.readTables(false, nil)) }()
 }
 
-// auditTables is dumpTables in short requests, which delay other messages less. It may leave out our flows in the
-// tables of learned flows.
+// auditTables is like dumpTables, but uses short requests, which delay other messages less. It may omit our flows in
+// the tables listed in learned.
 func (ch *channel) auditTables(learned []uint8, done func(Tables, error)) {
 	go func() { done(ch.readTables(true, learned)) }()
 }
@@ -83,7 +84,7 @@ func (ch *channel) readTables(audit bool, learned []uint8) (t Tables, err error)
 	return t, nil
 }
 
-// searchFlows returns all flows.
+// searchFlows reads all flows from the switch. On a large switch it splits the dump by the low bits of the cookies.
 func (ch *channel) searchFlows() (flows []openflow.FlowEntry, err error) {
 	parts := min(uint64(1)<<bits.Len64(ch.flowCount.Load()/flowsPerRequest), maxSearchRequests)
 	for cookie := range parts {
@@ -100,7 +101,7 @@ func (ch *channel) searchFlows() (flows []openflow.FlowEntry, err error) {
 	return flows, nil
 }
 
-// exchange sends requests together, and visits the messages of their replies.
+// exchange sends requests together, waits for all replies, and calls visit with each reply message.
 func (ch *channel) exchange(requests []request, visit func(raw []byte, m openflow.Message)) error {
 	replies, err := ch.multipart(requests...)
 	if err != nil {
@@ -109,7 +110,7 @@ func (ch *channel) exchange(requests []request, visit func(raw []byte, m openflo
 	for _, raw := range replies {
 		_, m, err := openflow.Decode(raw)
 		if err != nil {
-			ch.close(err) // what follows cannot be trusted
+			ch.close(err) // later messages cannot be trusted
 			return err
 		}
 		visit(raw, m)
@@ -117,8 +118,8 @@ func (ch *channel) exchange(requests []request, visit func(raw []byte, m openflo
 	return nil
 }
 
-// knownGroups returns the ids of the groups that the connection has seen or written, and of those that flows use. There
-// are none before the first dump.
+// knownGroups returns the sorted ids of the groups that this connection has dumped or written, and of the groups that
+// flows use. It returns nil if ch.groups is empty, as it is before the first dump.
 func (ch *channel) knownGroups(flows []*openflow.Flow) []uint32 {
 	ch.mu.Lock()
 	ids := slices.Collect(maps.Keys(ch.groups))
@@ -144,7 +145,8 @@ func (ch *channel) addGroups(groups []*openflow.Group) {
 	}
 }
 
-// noteGroups is called before a bundle is sent, and again with its results.
+// noteGroups adds the groups that ops put to ch.groups, and removes the groups whose deletion succeeded. It is called
+// before a bundle is sent, with nil results, and again with the results.
 func (ch *channel) noteGroups(ops []datapath.Op, results []datapath.OpResult) {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
@@ -183,8 +185,8 @@ func (t *Tables) add(m openflow.Message) {
 	}
 }
 
-// multipart sends requests, and returns the messages of their replies. They are not decoded, because that would keep
-// the reading goroutine from the replies behind them.
+// multipart sends requests, and waits for the messages of their replies. It returns them undecoded, because decoding on
+// the reading goroutine would delay other replies.
 func (ch *channel) multipart(requests ...request) (replies [][]byte, err error) {
 	const flagsEnd, replyMore = 12, 1 // OpenFlow 1.5, section 7.3.5
 	first := ch.newXIDs(len(requests))

@@ -8,11 +8,12 @@ import (
 	"towtank/datapath/unixctl"
 )
 
-// maxFlushPasses bounds the passes of one flush: entries also go by themselves. Each pass takes most of what is left.
+// maxFlushPasses limits how often a flush is repeated, since the entry count also falls when entries expire. Each pass
+// deletes most of the remaining entries.
 const maxFlushPasses = 8
 
-// FlushConntrack implements datapath.Switch: on the OpenFlow connection, so that it comes after the bundles
-// before it.
+// FlushConntrack implements datapath.Switch. It uses the OpenFlow connection, so that the flush runs after all earlier
+// bundles.
 //
 // The userspace datapath deletes entries while it walks their table, and misses some when the table shrinks meanwhile.
 // So the flush is repeated as long as the number of entries falls.
@@ -42,7 +43,8 @@ func (s *Switch) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
 	}()
 }
 
-// countConntrack returns how many entries the userspace datapath has. It is 0 for the kernel's, which does not tell.
+// countConntrack returns the number of conntrack entries in the userspace datapath. It returns 0 on an error, and for
+// the kernel datapath, which does not report the number.
 func countConntrack(ctl *unixctl.Client) int {
 	text, err := ctl.Call("dpctl/ct-get-nconns")
 	if err != nil {

@@ -6,18 +6,18 @@ import (
 	"towtank/datapath/ovsdb/database"
 )
 
-// evictionGroupFields are the fields by which learned flows belong together: address and port, of each family and protocol. Those
-// that a flow lacks count as equal.
+// evictionGroupFields are the fields by which OVS groups learned flows for eviction: the destination address and port,
+// for each IP family and protocol. Fields that a flow does not match count as equal.
 var evictionGroupFields = []any{"set", []any{
 	"NXM_OF_IP_DST[]", "NXM_NX_IPV6_DST[]", "NXM_OF_TCP_DST[]", "NXM_OF_UDP_DST[]", "OXM_OF_SCTP_DST[]",
 }}
 
-// limitLearned has each table of learned flows hold at most so many (ovs-vswitchd.conf.db, Flow_Table). In a full table
-// a new flow takes the place of another: of the address and port that has most, the one that ends first. So a flood to
-// one Service takes nothing from the others.
+// limitLearned limits each of tables to limit flows, or removes the limit if it is 0 (ovs-vswitchd.conf.db,
+// Flow_Table). In a full table, a new flow evicts the flow that expires first among those of the destination with the
+// most flows. So a flood to one Service does not evict the flows of other Services.
 //
-// The limit that learn has itself (limit=N) would cost more and do less: Open vSwitch counts the flows anew for each
-// that it learns, 2 ms with 14,000, and once there are N it remembers no new client.
+// The learn action's own limit=N would be slower and worse. Open vSwitch recounts the flows each time it learns one,
+// which takes 2 ms with 14,000 flows, and at N flows it stops learning new clients.
 func limitLearned(db *database.Client, bridge string, tables []uint8, limit int) error {
 	var ops []any
 	for _, t := range tables {

@@ -10,9 +10,9 @@ import (
 	"towtank/datapath/ovs"
 )
 
-// Forty clients dial one port of an address, and five another port of it. An agent that sets a limit finds more flows
-// than that, as an older one left them: those of the five stay. With the table full, a new client still gets through
-// and is remembered.
+// Forty clients connect to one port of an address, and five to another port. A new agent then sets a limit below the
+// number of learned flows, and the flows of the five clients must stay. With the table full, a new client still gets
+// through and is learned.
 func TestClientFloodDoesNotEvictOtherServices(t *testing.T) {
 	const limit = 20
 	l := start(t)
@@ -20,7 +20,7 @@ func TestClientFloodDoesNotEvictOtherServices(t *testing.T) {
 	l.mustApply(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=0,udp,actions=learn(table=200,"+
 		"hard_timeout=10800,eth_type=0x800,nw_proto=17,NXM_OF_IP_SRC[],NXM_OF_IP_DST[],NXM_OF_UDP_DST[],"+
 		"load:1->NXM_NX_REG1[]),controller"))...)
-	// dial returns when the packets of all clients went on.
+	// dial sends a packet from each client, and waits until all of them have reached the controller.
 	dial := func(port, first, clients int) {
 		t.Helper()
 		args := []string{"p1"}
@@ -40,7 +40,7 @@ func TestClientFloodDoesNotEvictOtherServices(t *testing.T) {
 			}
 		}
 	}
-	// expect returns when the two ports have so many flows.
+	// expect waits until port 80 has good flows, and port 81 has flooded flows.
 	expect := func(good, flooded int) (flows string) {
 		t.Helper()
 		for end := time.Now().Add(20 * time.Second); ; time.Sleep(10 * time.Millisecond) {

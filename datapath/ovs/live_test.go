@@ -20,7 +20,7 @@ import (
 	"towtank/e2e/vswitchd"
 )
 
-// liveSwitch is a switch on an ovs-vswitchd of the test's own, with a loop.
+// liveSwitch is a Switch connected to an ovs-vswitchd that the test started, with an event loop.
 type liveSwitch struct {
 	*ovs.Switch
 	cfg     ovs.Config
@@ -32,7 +32,8 @@ type liveSwitch struct {
 	packets chan *openflow.PacketIn
 }
 
-// start needs Open vSwitch. With TOWTANK_OVS=1, as CI sets it, a machine without it fails.
+// start starts Open vSwitch and connects to it. If it is not installed, the test is skipped, or fails if TOWTANK_OVS=1,
+// as in CI.
 func start(t *testing.T) *liveSwitch {
 	t.Helper()
 	if testing.Short() {
@@ -152,7 +153,7 @@ func group(t *testing.T, text string) *openflow.Group {
 	return g
 }
 
-// Every object of the corpus is written to the switch by our bytes, and read back as it was.
+// Every object of the corpus is written to the switch by our encoder, and read back unchanged.
 func TestObjectsComeBackAsTheyWereWritten(t *testing.T) {
 	l := start(t)
 	data, err := os.ReadFile("../openflow/testdata/wire.txt")
@@ -233,7 +234,7 @@ func TestRefusedMessageRejectsTheBundle(t *testing.T) {
 	if d := l.dump(); len(d) != 0 {
 		t.Errorf("something was applied: %v", d)
 	}
-	// The order of ops is not that of the messages: groups go first, and go last.
+	// Messages are reordered: groups are added first and deleted last.
 	g := group(t, "group_id=77,type=select,bucket=output:1")
 	l.mustApply(datapath.StageBundle, put(noGroup, g)...)
 	l.mustApply(datapath.StageBundle, datapath.Op{Old: g}, datapath.Op{Old: noGroup})
@@ -263,7 +264,7 @@ func TestPorts(t *testing.T) {
 		}
 		return number["p1"] == 5 && number["p2"] != 0 && number["p3"] != 0
 	})
-	want := []string{"port " + p[0].String(), "port " + p[1].String()} // the third is somebody else's
+	want := []string{"port " + p[0].String(), "port " + p[1].String()} // the third port is foreign
 	if d := l.dump(); !slices.Equal(d, want) {
 		t.Errorf("dump\n%v\nwant\n%v", d, want)
 	}
@@ -282,7 +283,7 @@ func TestPorts(t *testing.T) {
 
 const frame = "in_port(1),eth(src=50:54:00:00:00:09,dst=50:54:00:00:00:0a),eth_type(0x0800),ipv4(src=10.0.0.2,dst=10.0.0.1,proto=17,tos=0,ttl=64,frag=no),udp(src=8,dst=53)"
 
-// A packet goes to the controller and makes a connection; the connection is flushed by its tuple only.
+// A packet goes to the controller and creates a connection. Only a matching tuple flushes the connection.
 func TestPacketInAndConntrack(t *testing.T) {
 	l := start(t)
 	l.addPort()
@@ -339,8 +340,8 @@ func TestPacketInAndConntrack(t *testing.T) {
 	}
 }
 
-// A flush finds the connections of an address by their protocol. One for ICMP finds none of them: Open vSwitch wants to
-// know their identifier, type and code, too.
+// A flush selects the connections of a source address by protocol. A flush for ICMP selects none, because Open vSwitch
+// also compares identifier, type and code.
 func TestFlushBySource(t *testing.T) {
 	l := start(t)
 	l.addPort()
@@ -394,7 +395,7 @@ func TestFlushBySource(t *testing.T) {
 	}
 }
 
-// A flush takes all of many connections. One pass of Open vSwitch 3.1 leaves some.
+// A flush deletes all of many connections, although one pass of Open vSwitch 3.1 leaves some.
 func TestFlushOfMany(t *testing.T) {
 	const many = 300
 	l := start(t)
@@ -435,7 +436,7 @@ func TestFlushOfMany(t *testing.T) {
 	}
 }
 
-// A killed vswitchd is told, and told again when it is back with nothing on it.
+// Killing ovs-vswitchd causes a DisconnectEvent. Starting it again causes another one, with Restarted set.
 func TestRestart(t *testing.T) {
 	l := start(t)
 	l.mustApply(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=0,actions=drop"))...)
@@ -456,8 +457,8 @@ func TestRestart(t *testing.T) {
 	l.mustApply(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=0,actions=drop"))...)
 }
 
-// Open vSwitch answers each message that it refuses, and reads nothing while about a hundred answers wait for us:
-// whoever reads the answers may not wait for the rest of the bundle to be written.
+// Open vSwitch replies to each message that it refuses, and stops reading while about a hundred replies are unread. So
+// the reading goroutine must not wait until the rest of the bundle is written.
 func TestManyRefusedMessagesOfOneBundle(t *testing.T) {
 	l := start(t)
 	if _, err := l.server.Call("dpif/set-dp-features", "br-int", "ct_state_nat", "false"); err != nil {
@@ -538,7 +539,7 @@ func TestDatabaseThatHangs(t *testing.T) {
 	l.mustApply(datapath.StagePortAdd, put(p)...)
 }
 
-// Whoever closes at once, before or while connections are watched, hears of no disconnection.
+// Closing a Switch immediately, before or after reconnectLoop has started, posts no DisconnectEvent.
 func TestCloseAtOnce(t *testing.T) {
 	l := start(t)
 	for range 50 {
@@ -548,7 +549,7 @@ func TestCloseAtOnce(t *testing.T) {
 		}
 		s.Close()
 	}
-	time.Sleep(50 * time.Millisecond) // for what must not happen
+	time.Sleep(50 * time.Millisecond) // leaves time for a wrong event
 	for len(l.loop) > 0 {
 		(<-l.loop)()
 	}
@@ -557,7 +558,7 @@ func TestCloseAtOnce(t *testing.T) {
 	}
 }
 
-// Ports that went while the database was away are told as gone, before the switch is told to be back.
+// Ports that were deleted while the database was down are reported as removed before the reconnection is reported.
 func TestPortsDeletedWhileDisconnected(t *testing.T) {
 	l := start(t)
 	file := filepath.Join(l.server.Dir(), "conf.db")
@@ -593,7 +594,7 @@ func TestPortsDeletedWhileDisconnected(t *testing.T) {
 	}
 }
 
-// The dummy devices take no flows, whatever the setting says.
+// Dummy devices do not support offload, even if the setting is on.
 func TestOffloadWithoutCapableDevice(t *testing.T) {
 	l := start(t)
 	l.cfg.Offload = true

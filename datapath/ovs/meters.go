@@ -7,9 +7,9 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// applyMeters puts and deletes meters; each by itself, for they cannot be bundled. A meter that is there
-// already is changed, one that is not is added, whatever was thought of it. The switch answers only what it refuses:
-// without an answer to the barrier behind them nothing is known of any.
+// applyMeters puts and deletes meters, with one message each, because meters cannot be bundled. It first tries to add
+// each meter, and modifies it if it already exists. The switch replies only with errors, so all outcomes are Unknown if
+// the barrier after the messages gets no reply.
 func (ch *channel) applyMeters(ops []datapath.Op, done func([]datapath.OpResult)) {
 	const typeMeterMod, codeExists = 12, 1
 	res := make([]datapath.OpResult, len(ops))

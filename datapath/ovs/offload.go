@@ -7,8 +7,8 @@ import (
 	"towtank/datapath/ovsdb/database"
 )
 
-// turnOnOffload writes other_config:hw-offload, if it has another value. ovs-vswitchd begins to give flows to cards at once;
-// it would end that only with a restart.
+// turnOnOffload sets other_config:hw-offload to true. ovs-vswitchd starts to offload flows to network cards at once,
+// and only a restart can turn that off.
 func turnOnOffload(db *database.Client) error {
 	const key = "hw-offload"
 	err := db.Transact(map[string]any{"op": "mutate", "table": "Open_vSwitch", "where": []any{}, "mutations": []any{
@@ -21,7 +21,8 @@ func turnOnOffload(db *database.Client) error {
 	return nil
 }
 
-// Offloaded says whether network cards take flows: what a setting and a driver promise, a port may still refuse.
+// Offloaded returns a description of the hardware offload status, such as "on, 9 flows". It queries ovs-vswitchd,
+// because a port may refuse offload even if the setting and the driver allow it.
 func (s *Switch) Offloaded() string {
 	_, _, ctl, err := s.conns()
 	if err != nil {
@@ -34,7 +35,8 @@ func (s *Switch) Offloaded() string {
 	return parseOffloadStatus(text)
 }
 
-// parseOffloadStatus reads the answer to upcall/show, which has a count only if the device of some port takes flows.
+// parseOffloadStatus converts the output of upcall/show to the text that Offloaded returns. The output has a count of
+// offloaded flows only if some port's device supports offload.
 func parseOffloadStatus(text string) string {
 	for line := range strings.Lines(text) {
 		if what, n, ok := strings.Cut(line, ":"); ok && strings.TrimSpace(what) == "offloaded flows" {

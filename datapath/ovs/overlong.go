@@ -5,7 +5,8 @@ import (
 	"encoding/binary"
 )
 
-// skipOverlong discards the next message if it is a packet-in of more than 65,535 bytes, whose header is given.
+// skipOverlong discards the next message in r if it is a packet-in of more than 65,535 bytes. The caller has peeked at
+// its header.
 //
 // The kernel reassembles datagrams of nearly that size, and Open vSwitch sends them whole, with its metadata. The
 // length in the header then wraps around. Without this, any Pod could break the agent's connection to the switch.

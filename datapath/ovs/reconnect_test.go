@@ -16,7 +16,7 @@ import (
 	"towtank/datapath/ovsdb"
 )
 
-// serveUnix listens on a path and gives connections to f.
+// serveUnix listens on the Unix socket path, and calls f with each connection.
 func serveUnix(t *testing.T, path string, f func(net.Conn)) {
 	t.Helper()
 	_ = os.Remove(path)
@@ -36,8 +36,8 @@ func serveUnix(t *testing.T, path string, f func(net.Conn)) {
 	}()
 }
 
-// vswitchd is down and the database is up: however often the connection is tried, ports that are as they were are
-// told of neither meanwhile nor afterwards. The caller renders every Service for an event of one of them.
+// While ovs-vswitchd is down and the database is up, attempts to reconnect must not report unchanged ports, either then
+// or afterwards. A port event can make the caller render every Service.
 func TestReconnectAttemptsDoNotRepeatPortEvents(t *testing.T) {
 	l := start(t)
 	var ports []datapath.Object
@@ -92,7 +92,7 @@ func TestReconnectAttemptsDoNotRepeatPortEvents(t *testing.T) {
 	}
 }
 
-// A switch that was restarted has no flows. It is not left alone for as long as one that is off.
+// A restarted switch has no flows, so the first attempts to reconnect must come much sooner than RetryEvery.
 func TestConnectsAtOnceAfterARestart(t *testing.T) {
 	server := start(t).server
 	events := make(chan datapath.DisconnectEvent, 10)
@@ -119,10 +119,10 @@ func TestConnectsAtOnceAfterARestart(t *testing.T) {
 	}
 }
 
-// Open vSwitch is connected anew, and refuses to say which flows it has. The caller is told of the connection once it
-// has: until then it would wait for it.
+// After a reconnection, Open vSwitch refuses the first flow dump. The Switch must try again and report the connection,
+// or the caller would wait forever.
 //
-//	Switch ──▶ door ──▶ ovs-vswitchd     1st connection: passes; 2nd: errors for an answer; 3rd: passes
+//	Switch ──▶ proxy ──▶ ovs-vswitchd     connections 1 and 3 are forwarded; connection 2 gets errors
 func TestConnectionThatRefusesTheFirstDump(t *testing.T) {
 	l := start(t)
 	l.Close()
@@ -154,7 +154,7 @@ func TestConnectionThatRefusesTheFirstDump(t *testing.T) {
 	l.until("the connection", func() bool { return len(l.events) > 0 && l.events[len(l.events)-1].Connected })
 }
 
-// refuseRequests passes on what a client says, but for multipart requests: they are answered with an error.
+// refuseRequests forwards messages from c to far, but replies to multipart requests with an error.
 func refuseRequests(c, far net.Conn) {
 	const errorType, multipartRequest, badRequest = 1, 18, 1
 	head := make([]byte, 8)

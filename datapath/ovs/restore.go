@@ -12,10 +12,11 @@ func hasOurFlows(t Tables) bool {
 }
 
 // endRestore clears other_config:flow-restore-wait, once for each connection, and then calls next. An ovs-vswitchd that
-// starts with it leaves the kernel's cached flows alone, and forwards nothing else, until it is cleared.
+// starts with this setting keeps the kernel's cached flows, and forwards nothing else, until it is cleared.
 // deploy/towtank-ovs and Antrea's container set it before each start.
 //
-// If the write fails the connection is given up: the caller is then not ready, and the next connection tries again.
+// If the write fails, endRestore closes the connection. The caller is then not ready, and the next connection tries
+// again.
 func (s *Switch) endRestore(db *database.Client, next func()) {
 	s.mu.Lock()
 	done := s.restored == db

@@ -15,8 +15,8 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Open vSwitch is asked which endpoint it picks for each value of the hash's lowest bits, so the shares are exact.
-// A megaflow without the source port and the higher bits serves all connections that have the value.
+// The test traces which endpoint Open vSwitch picks for each value of the hash's lowest bits, so the shares are exact.
+// A megaflow that matches neither the source port nor the higher bits serves all connections with that value.
 func TestSharesOfEndpoints(t *testing.T) {
 	megaflow := regexp.MustCompile(`Megaflow: .*`)
 	picked := regexp.MustCompile(`set_field:(\w+)->reg3`)
@@ -34,7 +34,7 @@ func TestSharesOfEndpoints(t *testing.T) {
 			}
 			list := &pipeline.List{}
 			(&pipeline.Node{Cfg: &config.Config{}}).ServiceFlows(list, s)
-			// Without the translations a trace ends with the pick.
+			// Without the DNAT flows, a trace ends when the endpoint is selected.
 			objects := slices.DeleteFunc(list.Objects(), func(o datapath.Object) bool {
 				f, ok := o.(*openflow.Flow)
 				return ok && f.Table() == pipeline.TableEndpointDNAT

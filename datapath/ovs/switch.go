@@ -1,11 +1,12 @@
-// Package ovs is datapath.Switch on a real Open vSwitch: one persistent OpenFlow connection and one to the
-// database for each bridge, and the control socket for what neither offers. It runs no ovs-* program.
+// Package ovs implements datapath.Switch for a real Open vSwitch. For each bridge it keeps one OpenFlow connection, one
+// database connection, and one connection to the control socket. It runs no ovs-* program. Start reading at Connect and
+// Switch.Apply.
 //
 //	caller's loop ──Apply──▶ Switch ──bundle──▶ channel (OpenFlow 1.5) ──▶ ovs-vswitchd
-//	      ▲                    ├─────ports───▶ ovsdb.Client (RFC 7047) ──▶ ovsdb-server
+//	      ▲                    ├─────ports───▶ database.Client (RFC 7047) ──▶ ovsdb-server
 //	      └─────── Post ◀──────┴─────dump────▶ unixctl.Client
 //
-// All goroutines are in here. Results and events reach the caller by Config.Post only.
+// The package runs its own goroutines. Results and events reach the caller's loop only through Config.Post.
 package ovs
 
 import (
@@ -28,66 +29,67 @@ import (
 	"towtank/datapath/unixctl"
 )
 
-// Config says where a bridge is and who hears of it.
+// Config configures a Switch: the sockets of the bridge, and the callbacks for its events.
 type Config struct {
 	Bridge   string
 	Database string // path of ovsdb-server's socket
 	OpenFlow string // path of the bridge's management socket, RUNDIR/BRIDGE.mgmt
-	// Control is the path of ovs-vswitchd's control socket; or of its pid file (….pid), beside which the
-	// socket is under a name that changes with every start.
+	// Control is the path of ovs-vswitchd's control socket. If it ends in ".pid", it is the pid file instead, and the
+	// socket's name, which changes with every start, is derived from the pid.
 	Control string
 
 	// Post runs a function in the caller's loop. Required.
 	Post func(func())
-	// Port, Disconnect and PacketIn hear of events, by Post; nil: nobody does. PacketIn is called from the
-	// reading goroutine, without Post: the refusal of packets does not enter the loop.
+	// Port, Disconnect and PacketIn receive events, and may be nil. Port and Disconnect are called through Post.
+	// PacketIn is called directly on the reading goroutine, so that rejecting packets does not involve the loop.
 	Port       func(datapath.PortEvent)
 	Disconnect func(datapath.DisconnectEvent)
 	PacketIn   func(*openflow.PacketIn)
 
-	// Strange hears, once, of an entry of conntrack that DumpConntrack cannot read and leaves out; nil: nobody does.
-	// It is called without Post.
+	// Strange, if not nil, is called once, for the first conntrack entry that DumpConntrack cannot parse and skips. It
+	// is not called through Post.
 	Strange func(error)
 
-	// LearnedTables are tables in which all flows were learned: they are left out of Dump.
+	// LearnedTables lists the tables that hold only learned flows. Dump omits them.
 	LearnedTables []uint8
-	// MostLearned is how many flows each of them may have, 0: no limit. See limitLearned.
+	// MostLearned is the maximum number of flows in each of LearnedTables; 0 means no limit. See limitLearned.
 	MostLearned int
-	// Neighbour returns the Ethernet address by which a node's tunnel end is reached, and whose that is, if the host
-	// knows it. nil: never.
+	// Neighbour returns the IP and MAC address of the next hop towards a tunnel peer, or false if the host does not
+	// know them. If Neighbour is nil, no next hop is known.
 	Neighbour func(netip.Addr) (netip.Addr, openflow.MAC, bool)
-	// NeighbourBridge is the bridge that tunnels leave by.
+	// NeighbourBridge is the bridge through which tunnel traffic leaves the node.
 	NeighbourBridge string
-	// Offload has ovs-vswitchd give flows to network cards that take some, see Switch.Offloaded.
+	// Offload makes ovs-vswitchd offload flows to network cards that support it. See Switch.Offloaded.
 	Offload bool
 	// ChecksWindows is set if the kernel's datapath treats TCP packets outside the window as invalid.
 	ChecksWindows bool
-	// RetryEvery is how long a lost connection waits before each attempt at the most; 0: a second. See retryAfter.
+	// RetryEvery is the longest delay between attempts to reconnect; 0 means a second. See retryAfter.
 	RetryEvery time.Duration
-	// EchoEvery is how long the database server may be silent until it is asked whether it is there; it is given
-	// up after three times as long. 0: 5 s, which is also what OpenFlow connections have.
+	// EchoEvery is how long the database server may be silent before it is sent an echo request. The connection is
+	// closed after three times as long. 0 means 5 s, the interval that OpenFlow connections use.
 	EchoEvery time.Duration
 }
 
+// Switch implements datapath.Switch for one bridge of a running Open vSwitch. It reconnects automatically.
 type Switch struct {
 	cfg      Config
 	lifetime context.Context // ends with Close
 	cancel   context.CancelFunc
 
-	portMu        sync.Mutex                    // held while a port is told of
-	reportedPorts map[string]datapath.PortEvent // what the caller knows of the ports that have a number
-	attempt       int                           // the connection whose events count: what an older one says last is not told
+	portMu        sync.Mutex                    // held while a port event is posted
+	reportedPorts map[string]datapath.PortEvent // the last event for each port that has a number
+	attempt       int                           // the current connection; port events of older ones are dropped
 
-	strangeOnce sync.Once // of Config.Strange
+	strangeOnce sync.Once // limits Config.Strange to one call
 
 	mu  sync.Mutex
 	of  *channel
 	db  *database.Client
 	ctl *unixctl.Client
-	// version is that of ovs-vswitchd.
+	// version is the version of ovs-vswitchd.
 	version      unixctl.Version
 	datapathType string // datapath_type
-	// hasUnderlay is set if there is a bridge for the tunnels to leave by.
+	// hasUnderlay is set if Config.NeighbourBridge exists.
 	hasUnderlay bool
 	closed      bool
 	// restored is the connection over which flow-restore-wait was cleared.
@@ -96,10 +98,10 @@ type Switch struct {
 
 var errNotConnected = errors.New("not connected to Open vSwitch")
 
-// Connect connects to the bridge. A connection that is lost later is made again until Close.
+// Connect connects to the bridge. If the connection is lost later, the Switch reconnects until Close is called.
 func Connect(cfg Config) (*Switch, error) { return ConnectContext(context.Background(), cfg) }
 
-// ConnectContext is Connect, with a context that ends the attempt; it is not used after that.
+// ConnectContext is like Connect, but ctx can cancel the first attempt. The context is not used after that.
 func ConnectContext(ctx context.Context, cfg Config) (*Switch, error) {
 	s := &Switch{cfg: cfg, reportedPorts: map[string]datapath.PortEvent{}}
 	s.lifetime, s.cancel = context.WithCancel(context.Background())
@@ -114,8 +116,9 @@ func ConnectContext(ctx context.Context, cfg Config) (*Switch, error) {
 	return s, nil
 }
 
-// connect makes all three connections. The database comes last: it tells of ports, and while vswitchd is down every
-// attempt fails. Ports that were told of before and are not there any more are told as gone.
+// connect opens the control, OpenFlow and database connections. The database comes last, because opening it reports
+// ports, and every attempt fails while ovs-vswitchd is down. Ports that were reported earlier and no longer exist are
+// reported as removed.
 func (s *Switch) connect(ctx context.Context) (err error) {
 	ctl, err := dialControl(s.cfg.Control)
 	if err != nil {
@@ -183,8 +186,8 @@ func (s *Switch) connect(ctx context.Context) (err error) {
 	return nil
 }
 
-// portChanged tells the caller of a port, unless that is what it was told last: a new connection to the database
-// brings all ports, and a caller that hears of one does work.
+// portChanged posts e to the caller, unless e comes from an old connection or repeats the port's last event. A new
+// database connection reports all ports, and each event causes work for the caller.
 func (s *Switch) portChanged(attempt int, e datapath.PortEvent) {
 	s.portMu.Lock()
 	defer s.portMu.Unlock()
@@ -213,8 +216,8 @@ func dialControl(path string) (*unixctl.Client, error) {
 	return unixctl.Dial(path)
 }
 
-// reconnectLoop makes lost connections again. Any of the three that is lost takes the others with it: what was under
-// way is then not known, on any of them.
+// reconnectLoop reconnects after each lost connection, until Close. If one of the three connections is lost, it closes
+// the other two, so requests in flight on any of them have an unknown outcome.
 func (s *Switch) reconnectLoop() {
 	for {
 		of, db, ctl, err := s.conns()
@@ -246,7 +249,8 @@ func (s *Switch) reconnectLoop() {
 	}
 }
 
-// reportReconnected finds out whether the switch was restarted, and tells of the connection.
+// reportReconnected dumps the flows to detect whether the switch has restarted, and then posts a DisconnectEvent with
+// Connected set.
 func (s *Switch) reportReconnected() error {
 	of, _, _, err := s.conns()
 	if err != nil {
@@ -262,8 +266,8 @@ func (s *Switch) reportReconnected() error {
 	return <-answer
 }
 
-// retryAfter is how long to wait before the next attempt. Nothing is forwarded after a restart until this process is back,
-// so it waits for a tenth of the time that the connection was away.
+// retryAfter returns the delay before the next attempt to connect: a tenth of downtime, between 5 ms and RetryEvery.
+// The delay starts short because a restarted switch forwards nothing until the agent has reconnected.
 func (s *Switch) retryAfter(downtime time.Duration) time.Duration {
 	return min(max(downtime/10, 5*time.Millisecond), s.cfg.RetryEvery)
 }
@@ -274,7 +278,7 @@ func (s *Switch) postDisconnectEvent(e datapath.DisconnectEvent) {
 	}
 }
 
-// closeConns closes the connections.
+// closeConns closes the three connections, if they are open.
 func (s *Switch) closeConns() {
 	s.mu.Lock()
 	of := s.of
@@ -291,7 +295,7 @@ func (s *Switch) closeConns() {
 	}
 }
 
-// Close ends the connections for good. No event is posted after it but those that are under way.
+// Close closes the connections and stops reconnecting. Only events that are already in progress are posted afterwards.
 func (s *Switch) Close() {
 	s.mu.Lock()
 	if s.closed {
@@ -313,7 +317,7 @@ func (s *Switch) conns() (*channel, *database.Client, *unixctl.Client, error) {
 	return s.of, s.db, s.ctl, nil
 }
 
-// Features implements datapath.Switch. The dummy datapath is the userspace one.
+// Features implements datapath.Switch. It reports the dummy datapath as "netdev".
 func (s *Switch) Features() datapath.Features {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -328,6 +332,7 @@ func (s *Switch) Features() datapath.Features {
 	return f
 }
 
+// Apply implements datapath.Switch. Without a connection, all outcomes are Unknown.
 func (s *Switch) Apply(stage datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
 	answer := func(r []datapath.OpResult) { s.cfg.Post(func() { done(r) }) }
 	of, db, _, err := s.conns()
@@ -353,6 +358,7 @@ func (s *Switch) Apply(stage datapath.Stage, ops []datapath.Op, done func([]data
 	}
 }
 
+// Dump implements datapath.Switch.
 func (s *Switch) Dump(done func([]datapath.Object, error)) {
 	of, db, _, err := s.conns()
 	if err != nil {
@@ -364,16 +370,18 @@ func (s *Switch) Dump(done func([]datapath.Object, error)) {
 			s.cfg.Post(func() { done(nil, err) })
 			return
 		}
-		// An agent may have ended between its bundle and what follows it: then there is nothing to write.
+		// The previous agent may have died between its bundle and endRestore. This agent then has no bundle to write,
+		// so the setting must be cleared here.
 		if hasOurFlows(t) {
 			s.endRestore(db, func() {})
 		}
-		objects := s.ownedObjects(t, db.Ports()) // not on the caller's loop, which has writes to make meanwhile
+		objects := s.ownedObjects(t, db.Ports()) // outside the caller's loop, to avoid delaying its writes
 		s.cfg.Post(func() { done(objects, nil) })
 	})
 }
 
-// ownedObjects returns the objects that are the caller's, sorted by key.
+// ownedObjects returns the objects that Dump reports, sorted by key: our flows outside LearnedTables, our ports, all
+// groups and meters, and Antrea's rounds.
 func (s *Switch) ownedObjects(t Tables, ports []*ovsdb.Port) []datapath.Object {
 	var list []datapath.Object
 	for _, r := range t.Rounds {
@@ -399,7 +407,7 @@ func (s *Switch) ownedObjects(t Tables, ports []*ovsdb.Port) []datapath.Object {
 	return list
 }
 
-// DumpAll returns everything on the bridge: learned flows and what is somebody else's as well.
+// DumpAll passes everything on the bridge to done, including learned flows and the objects of other programs.
 func (s *Switch) DumpAll(done func(Tables, []*ovsdb.Port, error)) {
 	of, db, _, err := s.conns()
 	if err != nil {
@@ -426,7 +434,7 @@ func (s *Switch) Ports() []*ovsdb.Port {
 	return db.Ports()
 }
 
-// SyncPorts has done called when ovs-vswitchd has taken in all that was written to the database before.
+// SyncPorts calls done when ovs-vswitchd has applied all earlier writes to the database.
 func (s *Switch) SyncPorts(done func(error)) {
 	answer := func(err error) { s.cfg.Post(func() { done(err) }) }
 	_, db, _, err := s.conns()
@@ -437,7 +445,7 @@ func (s *Switch) SyncPorts(done func(error)) {
 	db.Sync(answer)
 }
 
-// DumpConntrack implements datapath.Switch. Entries that it cannot read are left out.
+// DumpConntrack implements datapath.Switch. It skips entries that it cannot parse.
 func (s *Switch) DumpConntrack(zones []uint16, done func([]datapath.ConntrackEntry, error)) {
 	_, _, ctl, err := s.conns()
 	if err != nil {
@@ -461,8 +469,8 @@ func (s *Switch) DumpConntrack(zones []uint16, done func([]datapath.ConntrackEnt
 	}()
 }
 
-// ResolveTunnel implements datapath.Switch: it tells OVS the Ethernet addresses that the host knows. A peer
-// that the host does not know yet is an error.
+// ResolveTunnel implements datapath.Switch. It copies the next hop of each peer from Config.Neighbour to the tunnel
+// neighbour cache of OVS. It reports an error for each peer whose next hop is not known yet.
 func (s *Switch) ResolveTunnel(peers []netip.Addr, done func(error)) {
 	_, _, ctl, err := s.conns()
 	if err != nil {
@@ -489,8 +497,8 @@ func (s *Switch) ResolveTunnel(peers []netip.Addr, done func(error)) {
 	}()
 }
 
-// PacketOut has the switch pass a frame through actions as if it came from inPort. It is an error if much is
-// waiting already until the switch reads it.
+// PacketOut makes the switch apply actions to frame, as if the frame had arrived on inPort. It returns an error if more
+// than 1 MiB is already queued for the switch.
 func (s *Switch) PacketOut(inPort uint32, actions []openflow.Action, frame []byte) error {
 	of, _, _, err := s.conns()
 	if err != nil {
@@ -503,8 +511,8 @@ func (s *Switch) PacketOut(inPort uint32, actions []openflow.Action, frame []byt
 	return of.send(func(b []byte) ([]byte, error) { return openflow.AppendPacketOut(b, xid, inPort, actions, frame) })
 }
 
-// Barrier has done called when the switch has done everything that was sent before, and the packet-ins that
-// it had for us are here.
+// Barrier calls done when the switch has processed all earlier messages, and the packet-ins that it had queued have
+// been received.
 func (s *Switch) Barrier(done func(error)) {
 	answer := func(err error) { s.cfg.Post(func() { done(err) }) }
 	of, _, _, err := s.conns()

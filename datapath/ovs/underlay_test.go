@@ -7,7 +7,7 @@ import (
 	"towtank/datapath/ovs"
 )
 
-// Tunnels of the userspace datapath leave by bridges: without one for the node's address the switch says so.
+// With the userspace datapath, tunnels need a bridge that has the node's address. Without it, NoTunnels is set.
 func TestTunnelsNeedABridge(t *testing.T) {
 	l := start(t)
 	if err := l.server.AddPlainBridge("uplink0", nil); err != nil {

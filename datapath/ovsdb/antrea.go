@@ -11,14 +11,15 @@ const (
 	RoleTunnel  = "tunnel"
 )
 
-// External ids of the ports that Antrea's agent makes. Its first versions have no type.
+// External ids of the ports that Antrea's agent creates. Early versions of Antrea do not set antrea-type.
 const (
 	antreaType      = "antrea-type"
 	antreaContainer = "container-id"
 	antreaMAC       = "attached-mac"
 )
 
-// Role returns what a port of ours or of Antrea's is for, "" if it is neither's or does not say.
+// Role returns the port's role, such as RoleGateway, from Towtank's or Antrea's external ids, or else from Antrea's
+// default port names. It returns "" if the port has none.
 func (p *Port) Role() string {
 	switch ids := p.spec.ExternalIDs; {
 	case ids[OurExternalID+"type"] != "":
@@ -33,14 +34,15 @@ func (p *Port) Role() string {
 	return ""
 }
 
-// createdByAntrea reports whether Antrea's agent made the port for a Pod, the host or other nodes: this agent takes it over.
+// createdByAntrea reports whether the port is a gateway, tunnel or Pod port as Antrea's agent creates them. Towtank
+// takes such ports over.
 func (p *Port) createdByAntrea() bool {
 	role := p.Role()
 	ids := p.spec.ExternalIDs
 	return role == RoleGateway || role == RoleTunnel || (ids[antreaContainer] != "" && ids[antreaMAC] != "")
 }
 
-// AntreaPod is a Pod's interface as Antrea's agent describes it by the external ids of its port.
+// AntreaPod describes a Pod's interface, as Antrea's agent records it in the external ids of the port.
 type AntreaPod struct {
 	Container, Ifname string
 	Namespace, Name   string
@@ -48,7 +50,8 @@ type AntreaPod struct {
 	IPs               []netip.Addr
 }
 
-// AntreaPod returns the interface that a port of Antrea's is for; false if it is none of a Pod, or not whole.
+// AntreaPod returns the Pod interface that Antrea recorded in the port's external ids. It returns false if the port is
+// not a Pod's port, or the ids are incomplete.
 func (p *Port) AntreaPod() (AntreaPod, bool) {
 	ids := p.spec.ExternalIDs
 	a := AntreaPod{Container: ids[antreaContainer], Ifname: ids["if-dev"], Namespace: ids["pod-namespace"],

@@ -1,5 +1,5 @@
-// Package ovsdb holds what the agent keeps in Open vSwitch's database: ports of the bridge with their
-// interface.
+// Package ovsdb defines Port, the object that the agent stores in Open vSwitch's database. The client for that database
+// is in the subpackage database.
 package ovsdb
 
 import (
@@ -23,7 +23,7 @@ type Port struct {
 	text string
 }
 
-// PortSpec says what a port is.
+// PortSpec holds the configuration of a Port, for NewPort.
 type PortSpec struct {
 	Name          string            // of the port and its interface, 1 to 15 bytes
 	Type          string            // of the interface: "" (a device of the system), internal, geneve, vxlan, …
@@ -32,12 +32,12 @@ type PortSpec struct {
 	OFPortRequest uint16            // 1 to 65279; 0: OVS picks one
 	MAC           string            // of an internal interface, in colon notation; "": OVS picks one
 	Tag           uint16            // VLAN of an access port, 1 to 4094; 0: none
-	// MTURequest is the MTU of an internal interface, in bytes, 68 to 65535; 0: OVS sets the least of the
-	// bridge's ports, anew whenever those change.
+	// MTURequest is the MTU of an internal interface, in bytes, 68 to 65535. With 0, OVS uses the smallest MTU of the
+	// bridge's ports, and updates it whenever they change.
 	MTURequest uint16
 }
 
-// NewPort returns the port, or an error that names it if the database would refuse it.
+// NewPort validates s and returns the Port. It returns an error, with the port's name, if s is not valid.
 func NewPort(s PortSpec) (*Port, error) {
 	if len(s.Name) == 0 || len(s.Name) > 15 || strings.ContainsAny(s.Name, " \t\n,=\"/") {
 		return nil, fmt.Errorf("port %q: want a name of 1 to 15 bytes without blanks, commas, quotes and slashes",
@@ -86,11 +86,11 @@ func (p *Port) Option(key string) string { return p.spec.Options[key] }
 // ExternalID returns an external id of the port, "" if it is not set.
 func (p *Port) ExternalID(key string) string { return p.spec.ExternalIDs[key] }
 
-// OurExternalID is how the keys of external_ids begin that mark a port as the agent's.
+// OurExternalID is the prefix of the external_ids keys that mark a port as the agent's.
 const OurExternalID = "towtank-"
 
-// Ours reports whether the port is the agent's: it has an external id of ours, or is one of Antrea's that the agent
-// takes over.
+// Ours reports whether the agent manages the port: it has an external id with the prefix OurExternalID, or it is an
+// Antrea port that the agent takes over.
 func (p *Port) Ours() bool {
 	for k := range p.spec.ExternalIDs {
 		if strings.HasPrefix(k, OurExternalID) {
@@ -124,7 +124,7 @@ func (*Port) Kind() datapath.Kind { return datapath.KindPort }
 // Key identifies the port by its name.
 func (p *Port) Key() datapath.Key { return datapath.Key{Kind: datapath.KindPort, Name: p.spec.Name} }
 
-// String returns the text, in the columns' names as ovs-vsctl has them.
+// String returns the canonical text of the port, with the column names that ovs-vsctl uses.
 func (p *Port) String() string { return p.text }
 
 func (p *Port) format() string {
@@ -155,7 +155,7 @@ func (p *Port) format() string {
 	return b.String()
 }
 
-// quote leaves simple values as they are.
+// quote returns s in Go's quoted form if it is empty or has blanks or special characters, and otherwise s itself.
 func quote(s string) string {
 	if s == "" || strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r == '"' || r == '\\' || r >= 0x7f }) {
 		return strconv.Quote(s)

@@ -1,4 +1,4 @@
-// Package stream writes to connections whose other side may stop reading.
+// Package stream provides Writer, a send queue for a connection whose peer may stop reading.
 package stream
 
 import (
@@ -9,14 +9,14 @@ import (
 	"time"
 )
 
-// chunkSize is the size of one write, in bytes: what a deadline is for.
+// chunkSize is the maximum size of one write, in bytes. Each write has its own deadline.
 const chunkSize = 64 << 10
 
-// scratchPool are buffers in which senders make their messages.
+// scratchPool holds the buffers in which Send builds messages.
 var scratchPool = sync.Pool{New: func() any { return new([]byte) }}
 
-// Writer is a queue in front of a connection. A goroutine writes what was queued, so that nobody who sends, or
-// reads from the same connection, waits for the other side to read.
+// Writer is a send queue for a connection. A goroutine writes the queued bytes, so that neither senders nor the
+// connection's reader block when the peer is slow to read.
 type Writer struct {
 	c        net.Conn
 	timeout  time.Duration
@@ -24,23 +24,22 @@ type Writer struct {
 	failed   func(error)
 	wake     chan struct{}
 
-	mu      sync.Mutex // never held while a message is made or written
+	mu      sync.Mutex // never held while a message is built or written
 	queue   [][]byte   // in pieces, so that a long queue is not copied when it grows
 	queued  int        // bytes that are not written yet
 	stopped bool
 }
 
-// NewWriter starts the goroutine; it ends with Stop or after failed was called, once, because the other side did
-// not read for longer than timeout or the connection broke. progress, if not nil, is called when the other side
-// has taken 64 KiB of something longer.
+// NewWriter starts a Writer for c. If a write fails or blocks for longer than timeout, the Writer calls failed once and
+// stops writing. During a long write it calls progress, if not nil, after each chunk from the first 64 KiB on.
 func NewWriter(c net.Conn, timeout time.Duration, progress func(), failed func(error)) *Writer {
 	w := &Writer{c: c, timeout: timeout, progress: progress, failed: failed, wake: make(chan struct{}, 1)}
 	go w.run()
 	return w
 }
 
-// Send queues what f appends to its argument. An error of f queues nothing and is returned; after Stop nothing is
-// queued.
+// Send calls f with an empty buffer, and queues the bytes that f appends. If f fails, Send queues nothing and returns
+// the error. After Stop it returns net.ErrClosed.
 func (w *Writer) Send(f func([]byte) ([]byte, error)) error {
 	scratch := scratchPool.Get().(*[]byte)
 	defer scratchPool.Put(scratch)
@@ -64,14 +63,14 @@ func (w *Writer) Send(f func([]byte) ([]byte, error)) error {
 	return nil
 }
 
-// Queued returns how many bytes the other side has not taken yet.
+// Queued returns the number of bytes that are not yet written to the connection.
 func (w *Writer) Queued() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.queued
 }
 
-// Stop drops what is queued and ends the goroutine. A write under way ends when the connection is closed.
+// Stop discards the queue and ends the goroutine. A write in progress ends when the caller closes the connection.
 func (w *Writer) Stop() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -83,7 +82,7 @@ func (w *Writer) Stop() {
 func (w *Writer) signal() {
 	select {
 	case w.wake <- struct{}{}:
-	default: // it will look anyway
+	default: // a wake-up is already pending
 	}
 }
 

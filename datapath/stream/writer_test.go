@@ -21,7 +21,7 @@ func TestSendDoesNotWaitForTheOtherSide(t *testing.T) {
 	failed := make(chan error, 1)
 	w := stream.NewWriter(near, 50*time.Millisecond, nil, func(err error) { failed <- err })
 	for range 100 {
-		if err := w.Send(text("x")); err != nil { // comes back though nobody reads
+		if err := w.Send(text("x")); err != nil { // returns although the peer does not read
 			t.Fatal(err)
 		}
 	}

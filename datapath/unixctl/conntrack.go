@@ -9,13 +9,13 @@ import (
 	"towtank/datapath"
 )
 
-// protoNumbers are the protocols that Open vSwitch prints the names of (ct_dpif_format_ipproto in lib/ct-dpif.c); of
-// every other one it prints the number.
+// protoNumbers maps the protocol names that Open vSwitch prints (ct_dpif_format_ipproto in lib/ct-dpif.c) to their
+// numbers. It prints other protocols as numbers.
 var protoNumbers = map[string]uint8{"icmp": 1, "igmp": 2, "tcp": 6, "udp": 17, "dccp": 33, "icmpv6": 58, "sctp": 132,
 	"udplite": 136}
 
-// DumpConntrack returns the entries of a zone, as dpctl/dump-conntrack prints them, and of ParseConntrack what is
-// wrong with those that it cannot read.
+// DumpConntrack runs dpctl/dump-conntrack and returns the entries of zone. It skips lines that it cannot parse, and
+// returns the error for the first of them as parseErr.
 func (c *Client) DumpConntrack(zone uint16) (entries []datapath.ConntrackEntry, parseErr, err error) {
 	text, err := c.Call("dpctl/dump-conntrack", "zone="+strconv.Itoa(int(zone)))
 	if err != nil {
@@ -25,12 +25,13 @@ func (c *Client) DumpConntrack(zone uint16) (entries []datapath.ConntrackEntry, 
 	return entries, parseErr, nil
 }
 
-// ParseConntrack parses the lines of dpctl/dump-conntrack, such as
+// ParseConntrack parses the output of dpctl/dump-conntrack, which has one line for each entry (wrapped here):
 //
-//	tcp,orig=(src=10.0.0.2,dst=10.0.0.1,sport=8,dport=80),reply=(src=…,dst=…,sport=80,dport=8),zone=5,mark=5,protoinfo=(state=SYN_SENT)
+//	tcp,orig=(src=10.0.0.2,dst=10.0.0.1,sport=8,dport=80),reply=(src=…,dst=…,sport=80,dport=8),
+//	zone=5,mark=5,protoinfo=(state=SYN_SENT)
 //
-// An entry of a protocol without ports has port 0. Labels and states are left out. A line that cannot be read is left
-// out, too, for whoever sends a packet decides what is in conntrack; strange is what is wrong with the first such line.
+// An entry of a protocol without ports has port 0. Labels and states are ignored. A line that cannot be parsed is
+// skipped, because any sender of packets can create unexpected entries; parseErr is the error for the first such line.
 func ParseConntrack(text string) (entries []datapath.ConntrackEntry, parseErr error) {
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)

@@ -9,7 +9,7 @@ import (
 	"towtank/datapath/unixctl"
 )
 
-// Any Pod can make entries of any protocol, and a line may be one that nobody foresaw: the others are read.
+// Any Pod can create entries of any protocol. An unexpected line must not prevent the other lines from being parsed.
 func TestConntrackOfEveryProtocol(t *testing.T) {
 	entries, parseErr := unixctl.ParseConntrack(`
 icmp,orig=(src=10.0.0.2,dst=10.0.0.1,id=7,type=8,code=0),reply=(src=10.0.0.1,dst=10.0.0.2,id=7,type=0,code=0),zone=5

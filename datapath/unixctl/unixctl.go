@@ -1,6 +1,6 @@
-// Package unixctl talks to the control socket of ovs-vswitchd and ovsdb-server, as ovs-appctl does. It is
-// for what neither OpenFlow nor the database offers: conntrack dumps, tunnel neighbours, and the clock and
-// ports of the dummy datapath.
+// Package unixctl is a client for the control sockets of ovs-vswitchd and ovsdb-server, like ovs-appctl. It provides
+// features that OpenFlow and the database lack: conntrack dumps, tunnel neighbours, and the clock and ports of the
+// dummy datapath.
 package unixctl
 
 import (
@@ -13,7 +13,7 @@ import (
 	"towtank/datapath/jsonrpc"
 )
 
-// callTimeout is how long a command may take. The longest are dumps of conntrack, of seconds.
+// callTimeout is how long a command may take. The slowest commands, conntrack dumps, take seconds.
 const callTimeout = time.Minute
 
 // Client is a connection to a control socket.
@@ -28,8 +28,8 @@ func Dial(path string) (*Client, error) {
 	return &Client{jsonrpc.New(c, nil)}, nil
 }
 
-// Call runs a command, such as "dpctl/dump-conntrack", and returns what it prints. One that is not answered within
-// a minute ends the connection.
+// Call runs a command, such as "dpctl/dump-conntrack", and returns its output. If there is no reply within a minute, it
+// closes the connection.
 func (c *Client) Call(command string, args ...string) (string, error) {
 	if args == nil {
 		args = []string{}

@@ -2,18 +2,19 @@ package unixctl
 
 import "fmt"
 
-// Version is that of a program of Open vSwitch.
+// Version is a release number of Open vSwitch.
 type Version struct{ Major, Minor int }
 
-// KeepsPorts is datapath.Features.KeepsPorts of the userspace datapath.
+// KeepsPorts reports whether the userspace datapath of this version needs the workaround that
+// datapath.Features.KeepsPorts describes.
 func (v Version) KeepsPorts() bool { return v.Before(3, 3) }
 
-// Before reports whether a version is older than another.
+// Before reports whether v is older than major.minor.
 func (v Version) Before(major, minor int) bool {
 	return v.Major < major || (v.Major == major && v.Minor < minor)
 }
 
-// Version asks the program for its version.
+// Version requests the version of ovs-vswitchd.
 func (c *Client) Version() (v Version, err error) {
 	text, err := c.Call("version")
 	if err != nil {
@@ -22,7 +23,7 @@ func (c *Client) Version() (v Version, err error) {
 	return ParseVersion(text)
 }
 
-// ParseVersion reads what ovs-vswitchd says of itself: "ovs-vswitchd (Open vSwitch) 3.1.0".
+// ParseVersion parses the version text of ovs-vswitchd, such as "ovs-vswitchd (Open vSwitch) 3.1.0".
 func ParseVersion(text string) (v Version, err error) {
 	if _, err := fmt.Sscanf(text, "ovs-vswitchd (Open vSwitch) %d.%d", &v.Major, &v.Minor); err != nil {
 		return v, fmt.Errorf("version %q of Open vSwitch: %w", text, err)

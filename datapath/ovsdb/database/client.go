@@ -23,51 +23,52 @@ import (
 const Name = "Open_vSwitch"
 
 const (
-	dialTimeout = 10 * time.Second // until the ports are known
+	dialTimeout = 10 * time.Second // includes the first list of ports
 	echoEvery   = 5 * time.Second
 )
 
-// Config says which database and bridge a Client is for, and who hears of its ports.
+// Config configures a Client.
 type Config struct {
 	Network, Address string // "unix", PATH or "tcp", HOST:PORT
 	Bridge           string
-	// Before are the ports that were told of over an earlier connection: Changed hears first of those that are
-	// not there any more, and then of all that are, changed or not.
+	// Before lists the ports that were reported over an earlier connection. Changed is first called for each of them
+	// that no longer exists, and then for the existing ports, even if they are unchanged.
 	Before []string
-	// Changed hears of every port whose number or link changed: of those that are there before Open returns, and
-	// from then on from the reading goroutine. nil: nobody does.
+	// Changed, if not nil, is called on the reading goroutine for every port whose number or link state has changed. It
+	// is called for the existing ports before Open returns.
 	Changed func(datapath.PortEvent)
-	// EchoEvery is how long the server may be silent until it is asked whether it is there; it is given up after
-	// three times as long. 0: 5 s.
+	// EchoEvery is how long the server may be silent before the client sends an echo request. The connection is closed
+	// after three times as long. 0 means 5 s.
 	EchoEvery time.Duration
 }
 
-// Client is a connection to the database, with a copy of the ports of one bridge that the server keeps up to
-// date. It answers the server's echo requests. A connection that ended is not used again: dial anew.
+// Client is a connection to the database, with a cache of the ports of one bridge that the server keeps up to date. It
+// replies to the server's echo requests. A Client does not reconnect: open a new one after the connection ends.
 type Client struct {
 	bridge  string
 	changed func(datapath.PortEvent)
 	conn    *jsonrpc.Conn
 
 	mu         sync.Mutex
-	rows       map[string]map[string]row // table, uuid
+	rows       map[string]map[string]row // the cache, by table and UUID
 	lastEvents map[string]datapath.PortEvent
 	curCfg     int64
 	cfgWaiters []cfgWaiter
 }
 
-// row has its columns decoded: each update looks at all ports.
+// row maps column names to decoded values. Rows are cached in decoded form, because each update scans all ports.
 type row map[string]any
 
+// cfgWaiter is a callback that waits until ovs-vswitchd's cur_cfg reaches cfg.
 type cfgWaiter struct {
 	cfg  int64
 	done func(error)
 }
 
-// ErrNoBridge says that the database does not have the bridge.
+// ErrNoBridge is the error for a write to a bridge that is not in the database.
 var ErrNoBridge = errors.New("the bridge is not in the database")
 
-// Dial opens a connection to the ports of a bridge.
+// Dial is shorthand for Open with a background context and a Config made from the arguments.
 func Dial(network, address, bridge string, changed func(datapath.PortEvent)) (*Client, error) {
 	return Open(context.Background(), Config{Network: network, Address: address, Bridge: bridge, Changed: changed})
 }
@@ -88,7 +89,8 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 	c := &Client{bridge: cfg.Bridge, changed: cfg.Changed, rows: map[string]map[string]row{},
 		lastEvents: map[string]datapath.PortEvent{}}
 	for _, name := range cfg.Before {
-		c.lastEvents[name] = datapath.PortEvent{} // differs from what is there: how it was is not known
+		// the last state is unknown; any port with a number differs from this
+		c.lastEvents[name] = datapath.PortEvent{}
 	}
 	c.conn = jsonrpc.New(conn, c.handleNotification)
 	columns := func(names ...string) any { return map[string]any{"columns": names} }
@@ -119,7 +121,7 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 	return c, nil
 }
 
-// failWaiters tells those who wait for vswitchd that the connection ended.
+// failWaiters blocks until the connection ends, and then fails all callbacks that wait for ovs-vswitchd.
 func (c *Client) failWaiters() {
 	<-c.conn.Done()
 	c.mu.Lock()
@@ -147,7 +149,8 @@ func (c *Client) handleNotification(method string, params json.RawMessage) {
 	}
 }
 
-// update takes in a table-updates object.
+// update applies a table-updates object (RFC 7047) to the cache. It then reports port changes, and calls the waiters
+// whose configuration ovs-vswitchd has applied.
 func (c *Client) update(raw json.RawMessage) error {
 	var tables map[string]map[string]struct{ New row }
 	if err := json.Unmarshal(raw, &tables); err != nil {
@@ -189,7 +192,7 @@ func (c *Client) update(raw json.RawMessage) error {
 	return nil
 }
 
-// bridgeRow returns the bridge, nil if it is not there.
+// bridgeRow returns the cached row of the bridge, or nil if the bridge does not exist.
 func (c *Client) bridgeRow() row {
 	for _, r := range c.rows["Bridge"] {
 		if textOf(r["name"]) == c.bridge {
@@ -199,7 +202,7 @@ func (c *Client) bridgeRow() row {
 	return nil
 }
 
-// portRows is a port of the bridge as the copy has it.
+// portRows holds the cached Port and Interface rows of one port, with their UUIDs.
 type portRows struct {
 	portID, ifaceID string
 	port, iface     row
@@ -219,7 +222,8 @@ func (c *Client) ports() map[string]portRows {
 	return out
 }
 
-// portEvents returns what is new about ports; those that went come first.
+// portEvents returns an event for each port that has changed since the last call, with the removed ports first. The
+// caller holds mu.
 func (c *Client) portEvents() []datapath.PortEvent {
 	now := map[string]datapath.PortEvent{}
 	for name, p := range c.ports() {
@@ -273,7 +277,7 @@ func (c *Client) Ports() []*ovsdb.Port {
 	return out
 }
 
-// PortEvent returns what was told of a port last; ok is false if it is not there.
+// PortEvent returns the latest state of the named port; ok is false if the port does not exist.
 func (c *Client) PortEvent(name string) (e datapath.PortEvent, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -300,9 +304,9 @@ func (c *Client) DatapathType() string {
 	return textOf(c.bridgeRow()["datapath_type"])
 }
 
-// Apply puts and deletes ports, in one transaction. If that is refused and has more than one port, each is
-// tried in one of its own, so that the one at fault is found. done is called once, from another goroutine
-// or, without a connection, at once.
+// Apply puts and deletes ports in one transaction. If a transaction with several ops is refused, Apply retries each op
+// in its own transaction, to find the op at fault. It calls done once, usually from another goroutine, but at once if
+// the transaction cannot be sent.
 func (c *Client) Apply(ops []datapath.Op, done func([]datapath.OpResult)) {
 	c.transact(ops, func(err error) {
 		var serverErr *jsonrpc.Error
@@ -396,7 +400,7 @@ func (c *Client) putOperations(p *ovsdb.Port, i int, old portRows, exists bool) 
 	}
 }
 
-// Transact runs operations of RFC 7047, 5.2 in one transaction and waits.
+// Transact runs ops (RFC 7047, section 5.2) in one transaction, and waits for the result.
 func (c *Client) Transact(ops ...any) error {
 	raw, err := c.conn.Call("transact", append([]any{Name}, ops...))
 	if err != nil {
@@ -406,7 +410,7 @@ func (c *Client) Transact(ops ...any) error {
 	return err
 }
 
-// Sync has done called when ovs-vswitchd has taken in everything that was written before.
+// Sync calls done when ovs-vswitchd has applied all earlier writes to the database.
 func (c *Client) Sync(done func(error)) {
 	c.conn.Go("transact", []any{
 		Name,
@@ -432,10 +436,11 @@ func (c *Client) Sync(done func(error)) {
 	})
 }
 
-// await has done called when ovs-vswitchd has taken in a configuration, or when the connection has ended.
+// await calls done when ovs-vswitchd's cur_cfg has reached cfg, or with an error when the connection has ended.
 func (c *Client) await(cfg int64, done func(error)) {
 	c.mu.Lock()
-	// An answer may be handled while the connection ends: those who wait then were told already.
+	// A reply may be handled while the connection is closing. failWaiters may have run already, so check the connection
+	// before adding a waiter.
 	err := c.conn.Err()
 	if err == nil && c.curCfg < cfg {
 		c.cfgWaiters = append(c.cfgWaiters, cfgWaiter{cfg, done})

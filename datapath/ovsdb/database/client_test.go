@@ -8,8 +8,8 @@ import (
 	"towtank/datapath/jsonrpc"
 )
 
-// The connection ends while the answer to Sync is handled: those who waited for ovs-vswitchd were told before this one
-// begins to wait, and nobody comes to tell it.
+// The connection can end while the reply to Sync is handled. A waiter that is added after failWaiters has run must
+// still get an error.
 func TestAwaitFailsOnClosedConnection(t *testing.T) {
 	near, far := net.Pipe()
 	defer func() { _ = far.Close() }()

@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// Values as RFC 7047, 5.1 writes them.
+// This file encodes and decodes values in the JSON notation of RFC 7047, section 5.1.
 
 func wireMap(m map[string]string) any {
 	pairs := [][2]string{}
@@ -27,7 +27,7 @@ func wireSet(values ...any) any {
 func wireUUID(id string) any    { return []any{"uuid", id} }
 func wireNamed(name string) any { return []any{"named-uuid", name} }
 
-// atoms returns the values of a column: of a set, or the only one; a uuid is its text.
+// atoms returns the elements of a column that holds a set or a single value. A UUID is returned as a string.
 func atoms(column any) []any {
 	list, ok := column.([]any)
 	if !ok {
@@ -105,8 +105,8 @@ type opResult struct {
 	Count   int    `json:"count"`
 }
 
-// txnError returns the first error of a transaction's results with the index of its operation; the index is
-// the number of operations if the commit failed.
+// txnError returns the first error in a transaction's results, and the index of the operation that failed. If the
+// commit itself failed, the index is the number of operations.
 func txnError(raw json.RawMessage) (int, error) {
 	var results []*opResult
 	if err := json.Unmarshal(raw, &results); err != nil {
