@@ -24,18 +24,15 @@ var (
 	KindWireGuardPeer = registerKind("wgpeer", StageHostAdd, StageHostDelete, ClassRoute)
 	KindAllowedIP     = registerKind("allowedip", StageHostAdd, StageHostDelete, ClassRoute)
 
-	KindRoute      = registerKind("route", StageHostAdd, StageHostDelete, ClassRoute)    // route
-	KindRule       = registerKind("rule", StageHostAdd, StageHostDelete, ClassRoute)     // policy routing rule
-	KindIPSet      = registerKind("ipset", StageHostAdd, StageHostDelete, ClassIPSet)    // ipset
-	KindIPSetEntry = registerKind("setentry", StageHostAdd, StageHostDelete, ClassIPSet) // member of an ipset
-	// iptables or ip6tables rule
-	KindIPTables = registerKind("iptables", StageHostAdd, StageHostDelete, ClassIPTables)
-	// a Service's health check
-	KindHealth = registerKind("health", StageHostAdd, StageHostDelete, ClassHealth)
-	// Antrea's leftovers on the host
-	KindLeftover = registerKind("leftover", StageHostAdd, StageHostDelete, ClassIPTables)
-	// OVSDB Port and Interface
-	KindPort      = registerKind("port", StagePortAdd, StagePortDelete, ClassPorts)
+	KindRoute      = registerKind("route", StageHostAdd, StageHostDelete, ClassRoute)       // route
+	KindRule       = registerKind("rule", StageHostAdd, StageHostDelete, ClassRoute)        // policy routing rule
+	KindIPSet      = registerKind("ipset", StageHostAdd, StageHostDelete, ClassIPSet)       // ipset
+	KindIPSetEntry = registerKind("setentry", StageHostAdd, StageHostDelete, ClassIPSet)    // member of an ipset
+	KindIPTables   = registerKind("iptables", StageHostAdd, StageHostDelete, ClassIPTables) // iptables rule or chain
+	KindHealth     = registerKind("health", StageHostAdd, StageHostDelete, ClassHealth)     // Service health check
+	KindLeftover   = registerKind("leftover", StageHostAdd, StageHostDelete, ClassIPTables) // host state from Antrea
+
+	KindPort      = registerKind("port", StagePortAdd, StagePortDelete, ClassPorts)     // OVSDB Port and Interface
 	KindMeter     = registerKind("meter", StageMeterAdd, StageMeterDelete, ClassMeters) // OpenFlow meter
 	KindGroup     = registerKind("group", StageBundle, StageBundle, ClassSwitch)        // OpenFlow group
 	KindFlow      = registerKind("flow", StageBundle, StageBundle, ClassSwitch)         // OpenFlow flow

@@ -272,8 +272,10 @@ func sameText(a, b Object) bool {
 // pending list, the counts of e's units and Store.unowned, and deletes e if it is neither wanted nor on the node.
 func (s *Store) updatePending(e *entry) {
 	w := e.wanted()
-	e.superseded = e.superseded || (e.effect && e.inFlight && !sameText(w, e.sent))
-	pending := e.inFlight || e.state != isKnown || (w == nil) != (e.known == nil) || (w != nil && !sameText(w, e.known))
+	if e.effect && e.inFlight && !sameText(w, e.sent) {
+		e.superseded = true
+	}
+	pending := e.inFlight || e.state != isKnown || !sameText(w, e.known)
 	if e.orphan {
 		pending = false
 	}
@@ -473,7 +475,10 @@ func (s *Store) Known(k Key) Object {
 // Placed reports whether a unit wants an object for k, and some version of it is on the node or in flight.
 func (s *Store) Placed(k Key) bool {
 	e := s.entries.get(k)
-	return e != nil && e.wanted() != nil && (e.inFlight || (e.state == isKnown && e.known != nil))
+	if e == nil || e.wanted() == nil {
+		return false
+	}
+	return e.inFlight || (e.state == isKnown && e.known != nil)
 }
 
 // Leaving reports whether the object with key k is being deleted: no unit wants it, and the deletion is not
@@ -526,7 +531,9 @@ func (s *Store) DesiredWhere(take func(Key) bool) []Object {
 func (s *Store) Pending(take func(Op) bool) []Op {
 	var ops []Op
 	for e := s.pendingHead; e != nil; e = e.next {
-		if e.inFlight || (e.state == notKnown && !e.effect) || (e.known == nil && len(e.candidates) == 0) {
+		needsReadBack := e.state == notKnown && !e.effect
+		nothingToWrite := e.known == nil && len(e.candidates) == 0
+		if e.inFlight || needsReadBack || nothingToWrite {
 			continue
 		}
 		if op := e.op(); take == nil || take(op) {

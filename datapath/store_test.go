@@ -44,7 +44,8 @@ func (m *storeModel) setRandom(rng *rand.Rand, s *Store) {
 	unit := fmt.Sprint("u", rng.IntN(4))
 	objs := map[Key]fakeObject{}
 	for range rng.IntN(4) {
-		o := fakeObject{[]string{"flow", "route"}[rng.IntN(2)], fmt.Sprint("k", rng.IntN(5)), fmt.Sprint("v", rng.IntN(3))}
+		kind := []string{"flow", "route"}[rng.IntN(2)]
+		o := fakeObject{kind, fmt.Sprint("k", rng.IntN(5)), fmt.Sprint("v", rng.IntN(3))}
 		objs[o.Key()] = o
 	}
 	m.want[unit], m.rank[unit] = objs, int64(rng.IntN(3))
@@ -150,7 +151,8 @@ func TestStoreConverges(t *testing.T) {
 		m.answerRandomly(rng, s, flight)
 		s.Load(m.dump(), allKinds)
 		m.check(t, s)
-		if got := s.Orphans(); len(got) == 0 || !slices.ContainsFunc(got, func(o Object) bool { return Equal(o, foreign) }) {
+		isForeign := func(o Object) bool { return Equal(o, foreign) }
+		if got := s.Orphans(); len(got) == 0 || !slices.ContainsFunc(got, isForeign) {
 			t.Fatalf("seed %d: orphans %v, want %v among them", seed, got, foreign)
 		}
 		s.ReleaseOrphans(func(o Object) bool { return !Equal(o, foreign) })
@@ -173,7 +175,8 @@ func TestStoreConverges(t *testing.T) {
 		}
 		for unit, objs := range m.want {
 			if !s.Realised(unit) || s.Has(unit) != (len(objs) > 0) {
-				t.Fatalf("seed %d: unit %s: realised %t, has %t; it wants %v", seed, unit, s.Realised(unit), s.Has(unit), objs)
+				t.Fatalf("seed %d: unit %s: realised %t, has %t; it wants %v",
+					seed, unit, s.Realised(unit), s.Has(unit), objs)
 			}
 		}
 	}
@@ -222,7 +225,8 @@ func TestStoreGivesOrphans(t *testing.T) {
 		t.Fatalf("not given once: orphans %v", s.Orphans())
 	}
 	ops := s.Pending(nil)
-	if len(ops) != 2 || !slices.Equal(ops[0].Units, []string{"u"}) || !slices.Equal(ops[1].Units, []string{"u"}) || s.Realised("u") {
+	onlyU := []string{"u"}
+	if len(ops) != 2 || !slices.Equal(ops[0].Units, onlyU) || !slices.Equal(ops[1].Units, onlyU) || s.Realised("u") {
 		t.Fatalf("ops %v, of %v", ops, ops[1].Units)
 	}
 	s.Sent(ops)

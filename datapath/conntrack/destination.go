@@ -115,7 +115,9 @@ func (d *Destination) Ended() []datapath.Tuple {
 // Allows reports whether e leads to one of d's backends and is not barred. In zone 0 it allows every entry with a
 // translated destination, because other software on the host may translate the same address.
 func (d *Destination) Allows(e datapath.ConntrackEntry) bool {
-	return (d.has(e.ReplySrc) && !d.bars(e.OrigSrc.Addr(), e.ReplySrc)) || (d.zone == 0 && e.ReplySrc != d.to)
+	toValidBackend := d.has(e.ReplySrc) && !d.bars(e.OrigSrc.Addr(), e.ReplySrc)
+	translatedOnHost := d.zone == 0 && e.ReplySrc != d.to
+	return toValidBackend || translatedOnHost
 }
 
 func (d *Destination) has(b netip.AddrPort) bool {

@@ -116,5 +116,6 @@ func (h Health) Answer() (status int, header map[string]string, body string) {
 		"Content-Type": "application/json", "X-Content-Type-Options": "nosniff",
 		"X-Load-Balancing-Endpoint-Weight": strconv.Itoa(h.LocalEndpoints),
 	}
-	return status, header, fmt.Sprintf("{\"service\":{\"namespace\":%q,\"name\":%q},\"localEndpoints\":%d,\"serviceProxyHealthy\":%t}", ns, name, h.LocalEndpoints, !h.Unhealthy)
+	const format = `{"service":{"namespace":%q,"name":%q},"localEndpoints":%d,"serviceProxyHealthy":%t}`
+	return status, header, fmt.Sprintf(format, ns, name, h.LocalEndpoints, !h.Unhealthy)
 }

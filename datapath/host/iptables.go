@@ -79,7 +79,9 @@ func NewIPTables(t IPTables) (IPTables, error) {
 		}
 		return t, nil
 	}
-	if (t.Priority < 0 || t.Priority > 65535) && (t.Priority != Unmarked || !ours) {
+	inRange := 0 <= t.Priority && t.Priority <= 65535
+	unmarkedInOurChain := t.Priority == Unmarked && ours
+	if !inRange && !unmarkedInOurChain {
 		return bad("priority %d: want 0 to 65535", t.Priority)
 	}
 	spec, err := ParseRuleSpec(t.Family, t.Rule)
@@ -302,8 +304,9 @@ func (t IPTables) String() string {
 // ruleWithComment returns the same text as t.Spec().String(). It avoids parsing the rule if the position of "-j" is
 // unambiguous.
 func (t IPTables) ruleWithComment() string {
-	if at := strings.Index(t.Rule, "-j "); at >= 0 && t.Priority != Unmarked && strings.Count(t.Rule, "-j") == 1 &&
-		(at == 0 || t.Rule[at-1] == ' ') && !strings.Contains(t.Rule, `"`) {
+	at := strings.Index(t.Rule, "-j ")
+	startsWord := at == 0 || (at > 0 && t.Rule[at-1] == ' ')
+	if startsWord && t.Priority != Unmarked && strings.Count(t.Rule, "-j") == 1 && !strings.Contains(t.Rule, `"`) {
 		return t.Rule[:at] + "-m comment --comment " + commentPrefix + strconv.Itoa(t.Priority) + " " + t.Rule[at:]
 	}
 	if spec := t.Spec(); spec != nil {

@@ -95,8 +95,9 @@ func (l *leftoverFinder) addRouting(ip string) {
 		}
 	})
 	l.forEachLine(ip+" neigh show", func(w []string) {
+		fromAntrea := after(w, "lladdr") == antreaMAC && slices.Contains(w, "PERMANENT")
 		// Keep the next hop of Services: our agent uses the same address, and gives it another MAC.
-		if after(w, "lladdr") == antreaMAC && slices.Contains(w, "PERMANENT") && !slices.Contains(serviceNextHops, w[0]) {
+		if fromAntrea && !slices.Contains(serviceNextHops, w[0]) {
 			l.add(ip + " neigh del " + w[0] + " dev " + after(w, "dev"))
 		}
 	})

@@ -59,8 +59,10 @@ func TestLeftovers(t *testing.T) {
 	want := []string{
 		"ip rule del pref 100", "ip route flush table 101", "ip route del 10.10.2.0/24 dev antrea-gw0",
 		"ip neigh del 10.10.9.1 dev antrea-gw0", "ip link del antrea-egress0", "ip link del antrea-ext.20",
-		`iptables -t raw -D PREROUTING -m comment --comment "Antrea: jump to Antrea prerouting rules" -j ANTREA-PREROUTING`,
-		`iptables -t nat -D POSTROUTING -m comment --comment "Antrea: jump to Antrea postrouting rules" -j ANTREA-POSTROUTING`,
+		`iptables -t raw -D PREROUTING ` +
+			`-m comment --comment "Antrea: jump to Antrea prerouting rules" -j ANTREA-PREROUTING`,
+		`iptables -t nat -D POSTROUTING ` +
+			`-m comment --comment "Antrea: jump to Antrea postrouting rules" -j ANTREA-POSTROUTING`,
 		"iptables -t raw -F ANTREA-PREROUTING", "iptables -t nat -F ANTREA-POSTROUTING",
 		"iptables -t raw -X ANTREA-PREROUTING", "iptables -t nat -X ANTREA-POSTROUTING", "ipset destroy ANTREA-POD-IP",
 	}

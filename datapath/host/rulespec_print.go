@@ -227,7 +227,9 @@ func (m MatchComment) args() []string { return []string{"-m", "comment", "--comm
 // quote prints a string as xtables does: bare if it has only letters, digits, '_' and '-'.
 func quote(s string) string {
 	for _, r := range s {
-		if (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && r != '_' && r != '-' {
+		isLetter := ('a' <= r && r <= 'z') || ('A' <= r && r <= 'Z')
+		isDigit := '0' <= r && r <= '9'
+		if !isLetter && !isDigit && r != '_' && r != '-' {
 			return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`, `'`, `\'`).Replace(s) + `"`
 		}
 	}

@@ -130,7 +130,8 @@ func xmark(opt, v string) (value, mask uint32, err error) {
 
 func (p *specParser) mark() (Target, error) {
 	if len(p.w) != 2 {
-		return nil, fmt.Errorf("want one of --set-xmark, --set-mark, --or-mark, --and-mark, --xor-mark and a value; found %q", strings.Join(p.w, " "))
+		const options = "--set-xmark, --set-mark, --or-mark, --and-mark, --xor-mark"
+		return nil, fmt.Errorf("want one of %s and a value; found %q", options, strings.Join(p.w, " "))
 	}
 	opt := p.w[0]
 	v := p.w[1]
@@ -215,8 +216,8 @@ func (p *specParser) nat(kind string) (Target, error) {
 		switch {
 		case opt == "--to-ports" && kind == "MASQUERADE":
 			t.Ports, err = parsePorts(v, "-")
-		case (opt == "--to-source" || opt == "--to") && kind == "SNAT", (opt == "--to-destination" || opt == "--to") &&
-			kind == "DNAT":
+		case (opt == "--to-source" || opt == "--to") && kind == "SNAT",
+			(opt == "--to-destination" || opt == "--to") && kind == "DNAT":
 			t.Addr, t.Ports, err = parseNATTo(v)
 			if err == nil && t.Addr.IsValid() && FamilyOf(t.Addr) != p.r.Family {
 				err = fmt.Errorf("%s %s: not of family %s", opt, v, p.r.Family)
@@ -256,7 +257,8 @@ func parseNATTo(s string) (netip.Addr, PortRange, error) {
 	if host != "" {
 		var err error
 		if a, err = netip.ParseAddr(host); err != nil || checkAddr("address", a) != nil {
-			return a, none, fmt.Errorf("address %q: want one address with an optional port (ranges of addresses are not modelled)", s)
+			const want = "one address with an optional port (ranges of addresses are not modelled)"
+			return a, none, fmt.Errorf("address %q: want %s", s, want)
 		}
 	}
 	if port == "" {

@@ -44,7 +44,8 @@ func TestKeepAliveClosesSilentConnection(t *testing.T) {
 
 func TestCallHasALimit(t *testing.T) {
 	c := dialSilentPeer(t)
-	if _, err := c.CallWithin(20*time.Millisecond, "version", []string{}); err == nil || !strings.Contains(err.Error(), "version: no answer within") {
+	_, err := c.CallWithin(20*time.Millisecond, "version", []string{})
+	if err == nil || !strings.Contains(err.Error(), "version: no answer within") {
 		t.Errorf("the call ended with %v", err)
 	}
 	select {

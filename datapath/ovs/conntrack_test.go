@@ -28,7 +28,8 @@ func TestConntrackEntryThatCannotBeRead(t *testing.T) {
 				return
 			}
 			if req.Method == "version" {
-				_ = e.Encode(map[string]any{"id": req.ID, "error": nil, "result": "ovs-vswitchd (Open vSwitch) 3.1.0\n"})
+				const version = "ovs-vswitchd (Open vSwitch) 3.1.0\n"
+				_ = e.Encode(map[string]any{"id": req.ID, "error": nil, "result": version})
 				continue
 			}
 			_ = e.Encode(map[string]any{"id": req.ID, "error": nil, "result": `

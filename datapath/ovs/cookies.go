@@ -130,7 +130,9 @@ func (ch *channel) setCookies(flows []openflow.FlowEntry, learned []uint8, began
 	}
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
-	maps.DeleteFunc(ch.cookies, func(value uint64, c cookieStats) bool { return counts[value] == 0 && c.written <= began })
+	maps.DeleteFunc(ch.cookies, func(value uint64, c cookieStats) bool {
+		return counts[value] == 0 && c.written <= began
+	})
 	for value, n := range counts {
 		ch.cookies[value] = cookieStats{n, ch.cookies[value].written}
 	}

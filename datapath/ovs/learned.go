@@ -23,7 +23,8 @@ func limitLearned(db *database.Client, bridge string, tables []uint8, limit int)
 	for _, t := range tables {
 		if limit == 0 {
 			ops = append(ops, map[string]any{"op": "mutate", "table": "Bridge",
-				"where": []any{[]any{"name", "==", bridge}}, "mutations": []any{[]any{"flow_tables", "delete", []any{"set", []any{t}}}}})
+				"where":     []any{[]any{"name", "==", bridge}},
+				"mutations": []any{[]any{"flow_tables", "delete", []any{"set", []any{t}}}}})
 			continue
 		}
 		name := fmt.Sprintf("table%d", t)

@@ -55,7 +55,8 @@ func start(t *testing.T) *liveSwitch {
 	}
 	l := &liveSwitch{t: t, server: s, loop: make(chan func(), 10_000), packets: make(chan *openflow.PacketIn, 100)}
 	l.cfg = ovs.Config{
-		Bridge: "br-int", Database: s.Database(), OpenFlow: s.OpenFlow("br-int"), Control: s.Control(), RetryEvery: 10 * time.Millisecond, EchoEvery: time.Second,
+		Bridge: "br-int", Database: s.Database(), OpenFlow: s.OpenFlow("br-int"), Control: s.Control(),
+		RetryEvery: 10 * time.Millisecond, EchoEvery: time.Second,
 		Post: func(f func()) { l.loop <- f }, Port: func(e datapath.PortEvent) { l.ports = append(l.ports, e) },
 		Disconnect: func(e datapath.DisconnectEvent) { l.events = append(l.events, e) },
 		PacketIn:   func(p *openflow.PacketIn) { l.packets <- p }, LearnedTables: []uint8{200},
@@ -213,7 +214,8 @@ func TestRefusedMessageRejectsTheBundle(t *testing.T) {
 	noGroup := flow(t, "cookie=0x100000000000001,table=3,priority=6,ip,actions=group:77")
 	for _, bad := range []*openflow.Flow{noGroup} {
 		res := l.apply(datapath.StageBundle, put(good, bad)...)
-		if res[0].Outcome != datapath.Skipped || res[1].Outcome != datapath.Refused || !strings.Contains(res[1].Err.Error(), "OFPBAC_BAD_OUT_GROUP") {
+		if res[0].Outcome != datapath.Skipped || res[1].Outcome != datapath.Refused ||
+			!strings.Contains(res[1].Err.Error(), "OFPBAC_BAD_OUT_GROUP") {
 			t.Errorf("results %v", res)
 		}
 	}
@@ -221,14 +223,16 @@ func TestRefusedMessageRejectsTheBundle(t *testing.T) {
 	spec.ID = 9
 	spec.Type = openflow.GroupSelect
 	for i := range 3000 {
-		spec.Buckets = append(spec.Buckets, openflow.Bucket{ID: uint32(i), Weight: 1, Actions: []openflow.Action{openflow.Resubmit(33)}})
+		bucket := openflow.Bucket{ID: uint32(i), Weight: 1, Actions: []openflow.Action{openflow.Resubmit(33)}}
+		spec.Buckets = append(spec.Buckets, bucket)
 	}
 	long, err := openflow.NewGroup(spec)
 	if err != nil {
 		t.Fatal(err)
 	}
 	res := l.apply(datapath.StageBundle, put(good, long)...)
-	if res[0].Outcome != datapath.Skipped || res[1].Outcome != datapath.Refused || !strings.Contains(res[1].Err.Error(), "65535") {
+	if res[0].Outcome != datapath.Skipped || res[1].Outcome != datapath.Refused ||
+		!strings.Contains(res[1].Err.Error(), "65535") {
 		t.Errorf("results %v", res)
 	}
 	if d := l.dump(); len(d) != 0 {
@@ -253,7 +257,8 @@ func TestPorts(t *testing.T) {
 		return p
 	}
 	p := []datapath.Object{
-		port("p1 type=dummy ofport_request=5 external_ids:towtank-unit=x"), port("p2 type=dummy mac=0a:00:00:00:00:01 tag=7 external_ids:towtank-unit=x"),
+		port("p1 type=dummy ofport_request=5 external_ids:towtank-unit=x"),
+		port("p2 type=dummy mac=0a:00:00:00:00:01 tag=7 external_ids:towtank-unit=x"),
 		port("p3 type=dummy options:a=b external_ids:who=them"),
 	}
 	l.mustApply(datapath.StagePortAdd, put(p...)...)
@@ -268,7 +273,8 @@ func TestPorts(t *testing.T) {
 	if d := l.dump(); !slices.Equal(d, want) {
 		t.Errorf("dump\n%v\nwant\n%v", d, want)
 	}
-	l.mustApply(datapath.StagePortAdd, datapath.Op{Old: p[0], New: port("p1 type=dummy ofport_request=5 external_ids:towtank-unit=y")})
+	changed := port("p1 type=dummy ofport_request=5 external_ids:towtank-unit=y")
+	l.mustApply(datapath.StagePortAdd, datapath.Op{Old: p[0], New: changed})
 	l.mustApply(datapath.StagePortDelete, datapath.Op{Old: p[1]}, datapath.Op{Old: p[2]})
 	l.until("two ports gone", func() bool {
 		for _, e := range l.ports {
@@ -281,21 +287,24 @@ func TestPorts(t *testing.T) {
 	}
 }
 
-const frame = "in_port(1),eth(src=50:54:00:00:00:09,dst=50:54:00:00:00:0a),eth_type(0x0800),ipv4(src=10.0.0.2,dst=10.0.0.1,proto=17,tos=0,ttl=64,frag=no),udp(src=8,dst=53)"
+const frame = "in_port(1),eth(src=50:54:00:00:00:09,dst=50:54:00:00:00:0a),eth_type(0x0800)," +
+	"ipv4(src=10.0.0.2,dst=10.0.0.1,proto=17,tos=0,ttl=64,frag=no),udp(src=8,dst=53)"
 
 // A packet goes to the controller and creates a connection. Only a matching tuple flushes the connection.
 func TestPacketInAndConntrack(t *testing.T) {
 	l := start(t)
 	l.addPort()
 	l.mustApply(datapath.StageBundle, put(
-		flow(t, "cookie=0x100000000000001,table=0,udp,actions=set_field:7->reg3,ct(commit,table=1,zone=5,nat(dst=10.0.0.9:5353),exec(set_field:0x10->ct_mark))"),
+		flow(t, "cookie=0x100000000000001,table=0,udp,actions=set_field:7->reg3,"+
+			"ct(commit,table=1,zone=5,nat(dst=10.0.0.9:5353),exec(set_field:0x10->ct_mark))"),
 		flow(t, "cookie=0x100000000000002,table=1,actions=controller(reason=no_match,userdata=01.02)"))...)
 	if _, err := l.server.Call("netdev-dummy/receive", "p1", frame); err != nil {
 		t.Fatal(err)
 	}
 	select {
 	case in := <-l.packets:
-		if in.Cookie != 0x100000000000002 || string(in.Userdata) != "\x01\x02" || in.Get(openflow.Reg(3)).Lo != 7 || in.Get(openflow.CTMark).Lo != 0x10 {
+		if in.Cookie != 0x100000000000002 || string(in.Userdata) != "\x01\x02" ||
+			in.Get(openflow.Reg(3)).Lo != 7 || in.Get(openflow.CTMark).Lo != 0x10 {
 			t.Errorf("packet-in %+v", in)
 		}
 	case <-time.After(10 * time.Second):
@@ -314,7 +323,8 @@ func TestPacketInAndConntrack(t *testing.T) {
 		return all
 	}
 	want := datapath.ConntrackEntry{
-		Zone: 5, Proto: 17, OrigSrc: netip.MustParseAddrPort("10.0.0.2:8"), OrigDst: netip.MustParseAddrPort("10.0.0.1:53"),
+		Zone: 5, Proto: 17,
+		OrigSrc: netip.MustParseAddrPort("10.0.0.2:8"), OrigDst: netip.MustParseAddrPort("10.0.0.1:53"),
 		ReplySrc: netip.MustParseAddrPort("10.0.0.9:5353"), ReplyDst: netip.MustParseAddrPort("10.0.0.2:8"), Mark: 0x10,
 	}
 	if e := entries(); len(e) != 1 || e[0] != want {
@@ -382,7 +392,8 @@ func TestFlushBySource(t *testing.T) {
 		left  int
 	}{{1, 6}, {17, 5}, {132, 4}} {
 		done := false
-		l.FlushConntrack([]datapath.Tuple{{Zone: 5, Proto: c.proto, Source: netip.MustParseAddr("10.0.0.2")}}, func(err error) {
+		bySource := datapath.Tuple{Zone: 5, Proto: c.proto, Source: netip.MustParseAddr("10.0.0.2")}
+		l.FlushConntrack([]datapath.Tuple{bySource}, func(err error) {
 			done = true
 			if err != nil {
 				t.Error(err)
@@ -444,7 +455,8 @@ func TestRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.until("the disconnection", func() bool { return len(l.events) == 1 })
-	if r := l.apply(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=0,actions=drop"))...); r[0].Outcome != datapath.Unknown {
+	r := l.apply(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=0,actions=drop"))...)
+	if r[0].Outcome != datapath.Unknown {
 		t.Errorf("result without a switch: %v", r)
 	}
 	if err := l.server.StartAgain(); err != nil {
@@ -466,7 +478,8 @@ func TestManyRefusedMessagesOfOneBundle(t *testing.T) {
 	}
 	var ops []datapath.Op
 	for i := range 3000 {
-		ops = append(ops, put(flow(t, fmt.Sprintf("cookie=0x100000000000001,table=3,priority=%d,ip,actions=ct(commit,zone=5,nat(dst=10.0.0.9))", i+1)))...)
+		const format = "cookie=0x100000000000001,table=3,priority=%d,ip,actions=ct(commit,zone=5,nat(dst=10.0.0.9))"
+		ops = append(ops, put(flow(t, fmt.Sprintf(format, i+1)))...)
 	}
 	var res []datapath.OpResult
 	returned := make(chan struct{})
@@ -603,7 +616,8 @@ func TestOffloadWithoutCapableDevice(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer sw.Close()
-	out, err := exec.Command("ovs-vsctl", "--db=unix:"+l.server.Database(), "get", "Open_vSwitch", ".", "other_config:hw-offload").CombinedOutput()
+	db := "--db=unix:" + l.server.Database()
+	out, err := exec.Command("ovs-vsctl", db, "get", "Open_vSwitch", ".", "other_config:hw-offload").CombinedOutput()
 	if err != nil || strings.TrimSpace(string(out)) != `"true"` {
 		t.Errorf("the setting is %s, %v", out, err)
 	}

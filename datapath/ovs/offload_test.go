@@ -12,7 +12,8 @@ func TestOffloaded(t *testing.T) {
 	if got, want := parseOffloadStatus(show), "on, 9 flows"; got != want {
 		t.Errorf("found %q, want %q", got, want)
 	}
-	if got, want := parseOffloadStatus("system@ovs-system:\n  flows         : (current 14)\n"), "off: no port has a device that takes flows"; got != want {
+	const showWithoutOffload = "system@ovs-system:\n  flows         : (current 14)\n"
+	if got, want := parseOffloadStatus(showWithoutOffload), "off: no port has a device that takes flows"; got != want {
 		t.Errorf("found %q, want %q", got, want)
 	}
 }

@@ -98,7 +98,8 @@ func TestConnectsAtOnceAfterARestart(t *testing.T) {
 	events := make(chan datapath.DisconnectEvent, 10)
 	s, err := ovs.Connect(ovs.Config{
 		Bridge: "br-int", Database: server.Database(), OpenFlow: server.OpenFlow("br-int"), Control: server.Control(),
-		RetryEvery: time.Hour, Post: func(f func()) { f() }, Disconnect: func(e datapath.DisconnectEvent) { events <- e },
+		RetryEvery: time.Hour, Post: func(f func()) { f() },
+		Disconnect: func(e datapath.DisconnectEvent) { events <- e },
 	})
 	if err != nil {
 		t.Fatal(err)

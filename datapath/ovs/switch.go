@@ -96,6 +96,9 @@ type Switch struct {
 	restored *database.Client
 }
 
+// kernelDatapath is the datapath_type of the kernel datapath.
+const kernelDatapath = "system"
+
 var errNotConnected = errors.New("not connected to Open vSwitch")
 
 // Connect connects to the bridge. If the connection is lost later, the Switch reconnects until Close is called.
@@ -167,8 +170,8 @@ func (s *Switch) connect(ctx context.Context) (err error) {
 		db.Close()
 		return err
 	}
-	datapathType := cmp.Or(db.DatapathType(), "system")
-	if datapathType == "system" {
+	datapathType := cmp.Or(db.DatapathType(), kernelDatapath)
+	if datapathType == kernelDatapath {
 		enlargeMaskCache(ctl)
 	}
 	s.mu.Lock()
@@ -192,7 +195,8 @@ func (s *Switch) portChanged(attempt int, e datapath.PortEvent) {
 	s.portMu.Lock()
 	defer s.portMu.Unlock()
 	before, known := s.reportedPorts[e.Name]
-	if attempt != s.attempt || e == before || (e.OFPort == 0 && !known) {
+	unchanged := e == before || (e.OFPort == 0 && !known)
+	if attempt != s.attempt || unchanged {
 		return
 	}
 	if e.OFPort == 0 {
@@ -321,8 +325,8 @@ func (s *Switch) conns() (*channel, *database.Client, *unixctl.Client, error) {
 func (s *Switch) Features() datapath.Features {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.datapathType == "system" {
-		return datapath.Features{Datapath: "system", Recirculates: s.cfg.Offload || s.cfg.ChecksWindows}
+	if s.datapathType == kernelDatapath {
+		return datapath.Features{Datapath: kernelDatapath, Recirculates: s.cfg.Offload || s.cfg.ChecksWindows}
 	}
 	f := datapath.Features{Datapath: "netdev", KeepsPorts: s.version.KeepsPorts()}
 	if link := s.cfg.NeighbourBridge; link != "" && !s.hasUnderlay {

@@ -13,7 +13,8 @@ func TestTunnelsNeedABridge(t *testing.T) {
 	if err := l.server.AddPlainBridge("uplink0", nil); err != nil {
 		t.Fatal(err)
 	}
-	for link, want := range map[string]string{"": "", "uplink0": "", "eth0": "eth0, which has the node's address, is none"} {
+	wantByLink := map[string]string{"": "", "uplink0": "", "eth0": "eth0, which has the node's address, is none"}
+	for link, want := range wantByLink {
 		cfg := l.cfg
 		cfg.NeighbourBridge = link
 		s, err := ovs.Connect(cfg)

@@ -39,7 +39,8 @@ func (p *Port) Role() string {
 func (p *Port) createdByAntrea() bool {
 	role := p.Role()
 	ids := p.spec.ExternalIDs
-	return role == RoleGateway || role == RoleTunnel || (ids[antreaContainer] != "" && ids[antreaMAC] != "")
+	isPodPort := ids[antreaContainer] != "" && ids[antreaMAC] != ""
+	return role == RoleGateway || role == RoleTunnel || isPodPort
 }
 
 // AntreaPod describes a Pod's interface, as Antrea's agent records it in the external ids of the port.

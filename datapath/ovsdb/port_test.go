@@ -17,7 +17,10 @@ func TestPortTextParsesBack(t *testing.T) {
 		},
 		{
 			Name: "web-1a2b3c", Tag: 12,
-			ExternalIDs: map[string]string{"towtank-unit": "sandbox/1a2b/eth0", "ip-address": "10.10.1.2,fd00::2", "note": `a "b" c\d`, "empty": ""},
+			ExternalIDs: map[string]string{
+				"towtank-unit": "sandbox/1a2b/eth0", "ip-address": "10.10.1.2,fd00::2",
+				"note": `a "b" c\d`, "empty": "",
+			},
 		},
 	} {
 		p, err := NewPort(s)
@@ -37,11 +40,13 @@ func TestPortTextParsesBack(t *testing.T) {
 }
 
 func TestPortTextIsCanonical(t *testing.T) {
-	p, err := ParsePort(`p1 external_ids:b=2 options:y=2 tag=5 external_ids:a="x y" type=system options:x=1 ofport_request=7 mac=0A:00:00:00:00:01`)
+	p, err := ParsePort(`p1 external_ids:b=2 options:y=2 tag=5 external_ids:a="x y" ` +
+		`type=system options:x=1 ofport_request=7 mac=0A:00:00:00:00:01`)
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := `p1 mac=0a:00:00:00:00:01 ofport_request=7 tag=5 options:x=1 options:y=2 external_ids:a="x y" external_ids:b=2`
+	want := `p1 mac=0a:00:00:00:00:01 ofport_request=7 tag=5 ` +
+		`options:x=1 options:y=2 external_ids:a="x y" external_ids:b=2`
 	if p.String() != want {
 		t.Errorf("\n got %s\nwant %s", p, want)
 	}

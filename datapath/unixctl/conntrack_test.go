@@ -35,7 +35,8 @@ udp,orig=(src=10.0.0.2,dst=10.0.0.1,sport=8,dport=53),reply=(src=10.0.0.9,dst=10
 		t.FailNow()
 	}
 	want := datapath.ConntrackEntry{
-		Zone: 5, Proto: 17, OrigSrc: netip.MustParseAddrPort("10.0.0.2:8"), OrigDst: netip.MustParseAddrPort("10.0.0.1:53"),
+		Zone: 5, Proto: 17,
+		OrigSrc: netip.MustParseAddrPort("10.0.0.2:8"), OrigDst: netip.MustParseAddrPort("10.0.0.1:53"),
 		ReplySrc: netip.MustParseAddrPort("10.0.0.9:5353"), ReplyDst: netip.MustParseAddrPort("10.0.0.2:8"), Mark: 16,
 	}
 	if last := entries[len(entries)-1]; last != want {

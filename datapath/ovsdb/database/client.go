@@ -264,11 +264,14 @@ func (c *Client) Ports() []*ovsdb.Port {
 			continue
 		}
 		made, err := ovsdb.NewPort(ovsdb.PortSpec{
-			Name: name, Type: strings.TrimSuffix(textOf(p.iface["type"]),
-				"system"), Options: mapOf(p.iface["options"]), ExternalIDs: mapOf(p.port["external_ids"]),
-			OFPortRequest: uint16(numberOf(p.iface["ofport_request"])), MAC: textOf(p.iface["mac"]),
-			Tag:        uint16(numberOf(p.port["tag"])),
-			MTURequest: uint16(numberOf(p.iface["mtu_request"])),
+			Name:          name,
+			Type:          strings.TrimSuffix(textOf(p.iface["type"]), "system"),
+			Options:       mapOf(p.iface["options"]),
+			ExternalIDs:   mapOf(p.port["external_ids"]),
+			OFPortRequest: uint16(numberOf(p.iface["ofport_request"])),
+			MAC:           textOf(p.iface["mac"]),
+			Tag:           uint16(numberOf(p.port["tag"])),
+			MTURequest:    uint16(numberOf(p.iface["mtu_request"])),
 		})
 		if err == nil {
 			out = append(out, made)
@@ -378,9 +381,11 @@ func (c *Client) putOperations(p *ovsdb.Port, i int, old portRows, exists bool) 
 		return wireSet()
 	}
 	iface := map[string]any{
-		"type": p.Type(), "options": wireMap(p.Options()),
-		"ofport_request": optional(p.OFPortRequest() != 0, p.OFPortRequest()), "mac": optional(p.MAC() != "",
-			p.MAC()), "mtu_request": optional(p.MTURequest() != 0, p.MTURequest()),
+		"type":           p.Type(),
+		"options":        wireMap(p.Options()),
+		"ofport_request": optional(p.OFPortRequest() != 0, p.OFPortRequest()),
+		"mac":            optional(p.MAC() != "", p.MAC()),
+		"mtu_request":    optional(p.MTURequest() != 0, p.MTURequest()),
 	}
 	portRow := map[string]any{"external_ids": wireMap(p.ExternalIDs()), "tag": optional(p.Tag() != 0, p.Tag())}
 	if exists {
@@ -392,7 +397,9 @@ func (c *Client) putOperations(p *ovsdb.Port, i int, old portRows, exists bool) 
 	}
 	ifaceName := fmt.Sprintf("iface%d", i)
 	portName := fmt.Sprintf("port%d", i)
-	iface["name"], portRow["name"], portRow["interfaces"] = p.Name(), p.Name(), wireNamed(ifaceName)
+	iface["name"] = p.Name()
+	portRow["name"] = p.Name()
+	portRow["interfaces"] = wireNamed(ifaceName)
 	return []any{
 		map[string]any{"op": "insert", "table": "Interface", "row": iface, "uuid-name": ifaceName},
 		map[string]any{"op": "insert", "table": "Port", "row": portRow, "uuid-name": portName},
