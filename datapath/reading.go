@@ -10,7 +10,7 @@ type Reading struct {
 	written map[Key]bool
 	// different holds the dumped objects that differ from the Store's known version, in the order of the dump.
 	different []Object
-	number    uint64 // see entry.read
+	number    uint64 // see entry.lastReading
 }
 
 // BeginReading starts a Reading, and cancels any earlier one. Call it before you request the dump.
