@@ -6,15 +6,17 @@ import (
 	"strings"
 )
 
-// SortObjects sorts objects by their keys, each of which is made once; objects of one key stay in order.
+// SortObjects sorts list by key. The sort is stable, and calls Key only once for each object.
 func SortObjects(list []Object) {
 	// Positions are sorted instead of the objects: they are cheaper to move.
-	keys, order := make([]Key, len(list)), make([]int32, len(list))
+	keys := make([]Key, len(list))
+	order := make([]int32, len(list))
 	for i, o := range list {
 		keys[i], order[i] = o.Key(), int32(i)
 	}
 	slices.SortFunc(order, func(a, b int32) int {
-		x, y := &keys[a], &keys[b]
+		x := &keys[a]
+		y := &keys[b]
 		if x.Kind != y.Kind {
 			return cmp.Compare(x.Kind, y.Kind)
 		}
@@ -26,7 +28,8 @@ func SortObjects(list []Object) {
 	}
 }
 
-// Arranged returns a list sorted by place as Arrange sorts indices; the list itself if it is in order.
+// Arranged returns the elements of list, stably sorted by place, which must return a value from 0 to 127. It returns
+// list itself if that is already sorted, and otherwise a copy.
 func Arranged[T any](list []T, place func(T) int) []T {
 	at := Arrange(len(list), func(i int) int { return place(list[i]) })
 	if at == nil {
@@ -39,20 +42,20 @@ func Arranged[T any](list []T, place func(T) int) []T {
 	return out
 }
 
-// Arrange returns the indices of n things by their places, from 0 to less than 128; things of one place stay in order.
-// It asks for the place of each thing once, in order, and returns nil if they are in order already.
+// Arrange returns the indices 0 to n-1, stably sorted by place(i), which must be from 0 to 127. It is a counting sort,
+// and calls place once for each index, in order. It returns nil if the indices are already sorted.
 func Arrange(n int, place func(i int) int) []int {
 	var few [64]uint8
-	of := few[:0]
+	places := few[:0]
 	if n > len(few) {
-		of = make([]uint8, 0, n)
+		places = make([]uint8, 0, n)
 	}
 	var starts [128 + 1]int
 	sorted := true
 	for i := range n {
 		p := place(i)
-		sorted = sorted && (i == 0 || int(of[i-1]) <= p)
-		of = append(of, uint8(p))
+		sorted = sorted && (i == 0 || int(places[i-1]) <= p)
+		places = append(places, uint8(p))
 		starts[p+1]++
 	}
 	if sorted {
@@ -62,7 +65,7 @@ func Arrange(n int, place func(i int) int) []int {
 		starts[p+1] += starts[p]
 	}
 	out := make([]int, n)
-	for i, p := range of {
+	for i, p := range places {
 		out[starts[p]] = i
 		starts[p]++
 	}

@@ -6,92 +6,98 @@ import (
 	"strings"
 )
 
-// The Store knows, per key, what is wanted and what is there:
+// Store records, for each key, the object that units want and the object that is on the node:
 //
 //	unit A ──candidate──┐                     ┌── known: the acknowledged text, absent, or not known
 //	unit B ──candidate──┼──▶ entry (one key) ─┤
 //	unit C ──candidate──┘      first wins     └── pending: wanted differs from known
 //
-// Units that share an object are all candidates for its key: nobody counts references. A candidate whose text differs
-// from the winner's waits, and takes over when the winner goes. An entry that nobody wants and that is known to be
-// absent is forgotten.
+// Units that share an object are all candidates for its key, so no reference counts are needed. A candidate whose text
+// differs from the winner's waits, and takes over when the winner is removed. An entry is deleted when no unit wants it
+// and it is known to be absent.
 //
-// An op goes from known to wanted: Pending lists the ops, Sent marks them as in flight, Answered takes their results.
-// Without an answer an object is not known: it is read back (Load) before it is touched again. Effects, such as the
-// connections that must be flushed, go the same way, but no unit waits for them: see IsEffect.
+// An op changes a key from the known to the wanted version: Pending lists the ops, Sent marks them as in flight, and
+// Answered records their results. If an op gets no result, its key becomes unknown, and must be read back (Load) before
+// it is written again. Effects, such as conntrack flushes, follow the same steps, but no unit waits for them: see
+// IsEffect.
 type Store struct {
 	entries index
 	units   map[string]*unit
-	// first and last are the ends of the list of pending entries, in the order in which they became so.
-	first, last *entry
-	pending     int
-	// orphans are entries that a dump showed and no unit ever wanted. They stay until ReleaseOrphans, which the loop
-	// calls when every source was heard: before that, the unit that wants them may just not be known yet.
+	// pendingHead and pendingTail are the ends of the list of pending entries, in the order in which they became
+	// pending.
+	pendingHead, pendingTail *entry
+	pending                  int
+	// orphans holds the entries that a dump found and no unit ever wanted. They stay until ReleaseOrphans, which the
+	// loop calls when all sources have synced. Before that, a unit that wants them may still appear.
 	orphans map[*entry]struct{}
 	// unowned are all entries that are on the node and belong to no unit, the orphans among them.
 	unowned map[*entry]struct{}
-	// answers counts the results and dumps that came from the node.
-	answers uint64
-	// reading is the dump that is under way, if any. readings counts them.
-	reading  *Reading
-	readings uint64
+	// resultCount counts the batches of op results and the dumps that came from the node.
+	resultCount uint64
+	// reading is the Reading in progress, if any. readingCount counts the Readings that were started.
+	reading      *Reading
+	readingCount uint64
 	// realised collects, for TakeRealised, the units that have nothing pending any more.
 	realised map[string]bool
 }
 
-// Precedence orders the candidates for one key: the lowest Age wins, then the lowest unit name.
-// Age is a creation time in seconds; sandboxes use negative ages so that the newest wins.
+// Precedence orders the candidates for one key: the lowest Age wins, then the lowest unit name. Age is a creation time
+// in seconds; sandboxes use negative ages so that the newest wins.
 type Precedence struct {
 	Age int64
 }
 
+// candidate is the object that one unit wants for a key.
 type candidate struct {
 	unit *unit
 	obj  Object
 }
 
+// entry is the Store's state for one key.
 type entry struct {
-	key   Key
-	cands []candidate  // sorted by rank; the first is what is wanted
-	one   [1]candidate // room for the one candidate that most entries have, to save an allocation
-	// leaving are the units that gave the key up and wait for that to be known.
-	leaving []*unit
-	known   Object // what is on the node; nil: nothing is, if state is isKnown
-	state   knownState
-	flight  bool // an op for the key is in a Change that has no result yet
-	orphan  bool // held back: no unit wants it, and not all sources were heard or its deletion was refused
-	pending bool
-	unowned bool   // it is in the Store's unowned
-	named   bool   // only during Set: the unit still wants the key
-	effect  bool   // see IsEffect
-	sent    Object // what the op in flight wants, if it is an effect
-	// superseded is set if an effect was changed or forgotten while its op was in flight: the answer does not settle
-	// it.
-	superseded bool
-	leftover   bool   // see Op.Leftover
-	read       uint64 // the number of the last Reading that has shown it
+	key             Key
+	candidates      []candidate  // sorted by Precedence; the first is the wanted object
+	inlineCandidate [1]candidate // backing array for the usual single candidate, to save an allocation
+	// leaving holds the units that gave the key up, until its deletion or replacement is acknowledged.
+	leaving     []*unit
+	known       Object // the object on the node; nil means absent if state is isKnown
+	state       knownState
+	inFlight    bool // an op for the key was sent and has no result yet
+	orphan      bool // not deleted yet: it waits for ReleaseOrphans, or is withheld
+	pending     bool
+	unowned     bool   // the entry is in Store.unowned
+	stillWanted bool   // only during Set: the unit still wants the key
+	effect      bool   // see IsEffect
+	sent        Object // for an effect, the New object of the op in flight
+	// superseded is set if an effect was changed or forgotten while its op was in flight. The entry's state is then
+	// unknown even if the op succeeds.
+	superseded  bool
+	leftover    bool   // see Op.Leftover
+	lastReading uint64 // the number of the last Reading that found the key
 	// prev and next are the neighbours in the list of pending entries.
 	prev, next *entry
 }
 
+// knownState records whether entry.known can be trusted.
 type knownState uint8
 
 const (
 	isKnown  knownState = iota
-	notKnown            // it may or may not be there: read back before the next op
+	notKnown            // the object may or may not exist: read it back before the next op
 )
 
+// unit is the Store's state for one unit.
 type unit struct {
-	name    string
-	alone   []string // just its name: Units of all ops that belong to no other unit, to save an allocation for each
-	rank    Precedence
-	keys    []*entry // wanted
-	givenUp []*entry // not wanted any more, but still on the node for the unit
-	pending int
-	gone    bool // it wants nothing: it is forgotten when nothing is pending
+	name      string
+	nameSlice []string // []string{name}, shared as Op.Units by this unit's ops to save allocations
+	rank      Precedence
+	keys      []*entry // the keys that the unit wants
+	givenUp   []*entry // keys that it no longer wants, but that are still on the node
+	pending   int
+	removed   bool // it wants nothing, and is deleted when nothing is pending
 }
 
-// NewStore returns an empty Store: nothing wanted, nothing known to be there.
+// NewStore returns an empty Store.
 func NewStore() *Store {
 	return &Store{
 		entries: newIndex(), units: map[string]*unit{},
@@ -99,8 +105,8 @@ func NewStore() *Store {
 	}
 }
 
-// Set replaces what the unit wants. Objects with one key must not occur twice. It reports whether
-// anything changed for the unit.
+// Set replaces the objects that the named unit wants with objs, whose keys must be distinct. It reports whether the
+// unit's objects changed.
 func (s *Store) Set(name string, rank Precedence, objs []Object) bool {
 	u := s.units[name]
 	if u == nil {
@@ -108,135 +114,136 @@ func (s *Store) Set(name string, rank Precedence, objs []Object) bool {
 			s.realised[name] = true
 			return false
 		}
-		u = &unit{name: name, alone: []string{name}}
+		u = &unit{name: name, nameSlice: []string{name}}
 		s.units[name] = u
 	}
 	reranked := u.rank != rank
 	u.rank = rank
-	u.gone = false
+	u.removed = false
 	next := make([]*entry, len(objs))
 	for i, o := range objs {
-		next[i] = s.entries.getOrMake(o.Key())
-		next[i].named = true
+		next[i] = s.entries.getOrCreate(o.Key())
+		next[i].stillWanted = true
 	}
 	var dropped []*entry
 	for _, e := range u.keys {
-		if !e.named {
+		if !e.stillWanted {
 			dropped = append(dropped, e)
 		}
 	}
 	for _, e := range next {
-		e.named = false
+		e.stillWanted = false
 	}
 	slices.SortFunc(dropped, compareEntries)
 	for _, e := range dropped {
-		s.drop(e, u)
+		s.removeCandidate(e, u)
 	}
 	changed := len(dropped) > 0
 	u.keys = next
 	for i, o := range objs {
-		if s.want(u, next[i], o, reranked) {
+		if s.addCandidate(u, next[i], o, reranked) {
 			changed = true
 		}
 	}
 	if len(u.keys) == 0 {
-		u.gone = true
+		u.removed = true
 	}
 	s.noteRealised(u)
 	return changed
 }
 
-// Remove makes the unit want nothing.
+// Remove withdraws all objects of the named unit. It reports whether the unit had any.
 func (s *Store) Remove(name string) bool { return s.Set(name, Precedence{}, nil) }
 
-// want records one candidate.
-func (s *Store) want(u *unit, e *entry, o Object, reranked bool) bool {
+// addCandidate records that u wants o for the key of e, and reports whether that is new or has a new text. The flag
+// reranked means that u's Precedence has changed.
+func (s *Store) addCandidate(u *unit, e *entry, o Object, reranked bool) bool {
 	if e.orphan {
 		e.orphan = false
 		delete(s.orphans, e)
 	}
 	e.leftover = false
 	changed := true
-	if i := e.find(u); i >= 0 {
-		changed = !sameText(e.cands[i].obj, o)
-		// Also if the text is the same: an object can carry more than its text (the far side of a link).
-		e.cands[i].obj = o
+	if i := e.candidateIndex(u); i >= 0 {
+		changed = !sameText(e.candidates[i].obj, o)
+		// Store o even if the text is the same: an object can carry more than its text (the peer of a link).
+		e.candidates[i].obj = o
 		if !changed {
 			if reranked {
-				e.sort()
-				s.settle(e)
+				e.sortCandidates()
+				s.updatePending(e)
 			}
 			return false
 		}
-		e.sort()
+		e.sortCandidates()
 	} else {
 		if l := slices.Index(e.leaving, u); l >= 0 {
 			e.leaving = slices.Delete(e.leaving, l, l+1)
-			u.settled(e)
+			u.removeGivenUp(e)
 			if e.pending {
-				e.count(u, -1)
+				e.addPending(u, -1)
 			}
 		}
-		e.cands = append(e.cands, candidate{u, o})
+		e.candidates = append(e.candidates, candidate{u, o})
 		if e.pending {
-			e.count(u, 1)
+			e.addPending(u, 1)
 		}
-		e.sort()
+		e.sortCandidates()
 	}
-	s.settle(e)
+	s.updatePending(e)
 	return changed
 }
 
-// drop makes the unit give a key up. If the unit's object was the one on the node, the unit stays attached to the key
-// until the object is gone or replaced.
-func (s *Store) drop(e *entry, u *unit) {
-	i := e.find(u)
+// removeCandidate records that u no longer wants the key of e. If u was the winner, it stays attached to the key until
+// the object is deleted or replaced.
+func (s *Store) removeCandidate(e *entry, u *unit) {
+	i := e.candidateIndex(u)
 	if i < 0 {
 		return
 	}
 	if i == 0 && e.effect && e.state == notKnown && e.known == nil {
-		e.known = e.cands[i].obj // says which connections are still to be read
+		e.known = e.candidates[i].obj // the delete op needs it to know which conntrack entries to check
 	}
 	wasWinner := i == 0
-	e.cands = slices.Delete(e.cands, i, i+1)
+	e.candidates = slices.Delete(e.candidates, i, i+1)
 	if !wasWinner {
 		if e.pending {
-			e.count(u, -1)
+			e.addPending(u, -1)
 		}
 		return
 	}
 	e.leaving = append(e.leaving, u)
 	u.givenUp = append(u.givenUp, e)
-	s.settle(e)
+	s.updatePending(e)
 }
 
-// count adds n to the pending keys of a unit, unless the key is an effect.
-func (e *entry) count(u *unit, n int) {
+// addPending adds n to u's count of pending keys, unless e is an effect.
+func (e *entry) addPending(u *unit, n int) {
 	if !e.effect {
 		u.pending += n
 	}
 }
 
-func (u *unit) settled(e *entry) {
+func (u *unit) removeGivenUp(e *entry) {
 	if i := slices.Index(u.givenUp, e); i >= 0 {
 		u.givenUp = slices.Delete(u.givenUp, i, i+1)
 	}
 }
 
-func (e *entry) find(u *unit) int {
-	for i := range e.cands {
-		if e.cands[i].unit == u {
+func (e *entry) candidateIndex(u *unit) int {
+	for i := range e.candidates {
+		if e.candidates[i].unit == u {
 			return i
 		}
 	}
 	return -1
 }
 
-func (e *entry) sort() {
-	if len(e.cands) < 2 {
+func (e *entry) sortCandidates() {
+	if len(e.candidates) < 2 {
 		return
 	}
-	slices.SortFunc(e.cands, func(a, b candidate) int {
+	slices.SortFunc(e.candidates, func(a, b candidate) int {
 		if c := cmp.Compare(a.unit.rank.Age, b.unit.rank.Age); c != 0 {
 			return c
 		}
@@ -251,41 +258,43 @@ func sortedEntries(list []*entry) []*entry {
 }
 
 func (e *entry) wanted() Object {
-	if len(e.cands) == 0 {
+	if len(e.candidates) == 0 {
 		return nil
 	}
-	return e.cands[0].obj
+	return e.candidates[0].obj
 }
 
 func sameText(a, b Object) bool {
 	return a == b || (a != nil && b != nil && a.String() == b.String())
 }
 
-// settle finds out whether an entry is pending, now that wanted or known may have changed, and counts that for its
-// units.
-func (s *Store) settle(e *entry) {
+// updatePending recomputes whether e is pending, after its wanted or known object may have changed. It updates the
+// pending list, the counts of e's units and Store.unowned, and deletes e if it is neither wanted nor on the node.
+func (s *Store) updatePending(e *entry) {
 	w := e.wanted()
-	e.superseded = e.superseded || e.effect && e.flight && !sameText(w, e.sent)
-	p := e.flight || e.state != isKnown || (w == nil) != (e.known == nil) || (w != nil && !sameText(w, e.known))
-	if e.orphan {
-		p = false
+	if e.effect && e.inFlight && !sameText(w, e.sent) {
+		e.superseded = true
 	}
-	if p && !e.pending {
-		s.link(e)
-		for _, c := range e.cands {
-			e.count(c.unit, 1)
+	pending := e.inFlight || e.state != isKnown || !sameText(w, e.known)
+	if e.orphan {
+		pending = false
+	}
+	if pending && !e.pending {
+		s.linkPending(e)
+		for _, c := range e.candidates {
+			e.addPending(c.unit, 1)
 		}
 		for _, u := range e.leaving {
-			e.count(u, 1)
+			e.addPending(u, 1)
 		}
 	}
-	if !p {
-		was := e.pending
-		if was {
-			s.unlink(e)
+	if !pending {
+		wasPending := e.pending
+		if wasPending {
+			s.unlinkPending(e)
 		}
-		for _, c := range e.cands {
-			if was && !e.effect {
+		for _, c := range e.candidates {
+			if wasPending && !e.effect {
 				c.unit.pending--
 				s.noteRealised(c.unit)
 			}
@@ -293,11 +302,11 @@ func (s *Store) settle(e *entry) {
 		leaving := e.leaving
 		e.leaving = nil
 		for _, u := range leaving {
-			u.settled(e)
+			u.removeGivenUp(e)
 			if e.effect {
 				continue
 			}
-			if was {
+			if wasPending {
 				u.pending--
 			}
 			s.noteRealised(u)
@@ -307,9 +316,9 @@ func (s *Store) settle(e *entry) {
 			delete(s.orphans, e)
 		}
 	}
-	if nobody := e.known != nil && len(e.cands) == 0 && len(e.leaving) == 0; nobody != e.unowned {
-		e.unowned = nobody
-		if nobody {
+	if unowned := e.known != nil && len(e.candidates) == 0 && len(e.leaving) == 0; unowned != e.unowned {
+		e.unowned = unowned
+		if unowned {
 			s.unowned[e] = struct{}{}
 		} else {
 			delete(s.unowned, e)
@@ -317,53 +326,55 @@ func (s *Store) settle(e *entry) {
 	}
 }
 
-// link appends an entry to the list of pending ones.
-func (s *Store) link(e *entry) {
+// linkPending appends e to the list of pending entries.
+func (s *Store) linkPending(e *entry) {
 	e.pending = true
 	s.pending++
-	e.prev, e.next = s.last, nil
-	if s.last == nil {
-		s.first = e
+	e.prev = s.pendingTail
+	e.next = nil
+	if s.pendingTail == nil {
+		s.pendingHead = e
 	} else {
-		s.last.next = e
+		s.pendingTail.next = e
 	}
-	s.last = e
+	s.pendingTail = e
 }
 
-// unlink takes an entry out of the list of pending ones.
-func (s *Store) unlink(e *entry) {
+// unlinkPending removes e from the list of pending entries.
+func (s *Store) unlinkPending(e *entry) {
 	e.pending = false
 	s.pending--
 	if e.prev == nil {
-		s.first = e.next
+		s.pendingHead = e.next
 	} else {
 		e.prev.next = e.next
 	}
 	if e.next == nil {
-		s.last = e.prev
+		s.pendingTail = e.prev
 	} else {
 		e.next.prev = e.prev
 	}
-	e.prev, e.next = nil, nil
+	e.prev = nil
+	e.next = nil
 }
 
-// noteRealised notes a unit that has nothing pending, and forgets one that wants nothing either.
+// noteRealised records u for TakeRealised if u has nothing pending. If u also wants no objects, it deletes u.
 func (s *Store) noteRealised(u *unit) {
 	if u.pending > 0 {
 		return
 	}
 	s.realised[u.name] = true
-	if u.gone && s.units[u.name] == u {
+	if u.removed && s.units[u.name] == u {
 		delete(s.units, u.name)
 	}
 }
 
-// largeMap is from how many entries on an emptied map is replaced: a map keeps the size that it once had,
-// and clearing it costs that size.
-const largeMap = 4096
+// largeMapSize is the size from which a map is replaced instead of cleared. A map keeps its largest capacity, and each
+// later clear takes time in proportion to it.
+const largeMapSize = 4096
 
-// TakeRealised returns the units that came to have nothing pending since the last call, sorted.
-// A unit that was removed is named once its objects are gone.
+// TakeRealised returns the sorted names of the units that have become realised since the last call. A removed unit is
+// included once its objects are deleted.
 func (s *Store) TakeRealised() []string {
 	if len(s.realised) == 0 {
 		return nil
@@ -374,7 +385,7 @@ func (s *Store) TakeRealised() []string {
 			names = append(names, n)
 		}
 	}
-	if len(s.realised) >= largeMap {
+	if len(s.realised) >= largeMapSize {
 		s.realised = map[string]bool{}
 	} else {
 		clear(s.realised)
@@ -383,14 +394,14 @@ func (s *Store) TakeRealised() []string {
 	return names
 }
 
-// Realised reports whether everything that the unit wants is there, and what it gave up is gone.
-// A unit that the Store does not have is realised.
+// Realised reports whether the named unit has no pending keys, apart from effects: its objects are on the node, and the
+// objects that it gave up are gone. An unknown unit counts as realised.
 func (s *Store) Realised(name string) bool {
 	u := s.units[name]
 	return u == nil || u.pending == 0
 }
 
-// Has reports whether the unit wants or still holds anything.
+// Has reports whether the named unit wants any object, or still waits for the deletion of one.
 func (s *Store) Has(name string) bool { return s.units[name] != nil }
 
 // Units returns the names of all units, sorted.
@@ -403,7 +414,7 @@ func (s *Store) Units() []string {
 	return names
 }
 
-// Objects returns what the unit wants, sorted by key.
+// Objects returns the objects that the named unit wants, sorted by key.
 func (s *Store) Objects(name string) []Object {
 	u := s.units[name]
 	if u == nil {
@@ -411,15 +422,16 @@ func (s *Store) Objects(name string) []Object {
 	}
 	var objs []Object
 	for _, e := range sortedEntries(u.keys) {
-		if i := e.find(u); i >= 0 {
-			objs = append(objs, e.cands[i].obj)
+		if i := e.candidateIndex(u); i >= 0 {
+			objs = append(objs, e.candidates[i].obj)
 		}
 	}
 	return objs
 }
 
-// OnNode returns, in any order, the objects that are on the node for a unit, as they are there: also old versions, and
-// what the unit has given up but is not deleted yet. For an object without an answer it is the version known last.
+// OnNode returns the installed versions of the named unit's objects, in unspecified order. They include outdated
+// versions, and objects that the unit has given up but that are not deleted yet. For a key whose state is unknown, it
+// returns the last known version.
 func (s *Store) OnNode(name string) []Object {
 	u := s.units[name]
 	if u == nil {
@@ -436,7 +448,7 @@ func (s *Store) OnNode(name string) []Object {
 	return objs
 }
 
-// Waiting returns the keys for which the unit is a candidate with another text than the winner's.
+// Waiting returns the sorted keys for which the named unit has lost to another unit whose object has a different text.
 func (s *Store) Waiting(name string) []Key {
 	u := s.units[name]
 	if u == nil {
@@ -444,7 +456,7 @@ func (s *Store) Waiting(name string) []Key {
 	}
 	var keys []Key
 	for _, e := range u.keys {
-		if i := e.find(u); i > 0 && !sameText(e.cands[i].obj, e.cands[0].obj) {
+		if i := e.candidateIndex(u); i > 0 && !sameText(e.candidates[i].obj, e.candidates[0].obj) {
 			keys = append(keys, e.key)
 		}
 	}
@@ -460,13 +472,17 @@ func (s *Store) Known(k Key) Object {
 	return nil
 }
 
-// Placed reports whether an object is wanted for a key, and one is on the node or an op for it is in flight.
+// Placed reports whether a unit wants an object for k, and some version of it is on the node or in flight.
 func (s *Store) Placed(k Key) bool {
 	e := s.entries.get(k)
-	return e != nil && e.wanted() != nil && (e.flight || e.state == isKnown && e.known != nil)
+	if e == nil || e.wanted() == nil {
+		return false
+	}
+	return e.inFlight || (e.state == isKnown && e.known != nil)
 }
 
-// Leaving reports whether no object is wanted for a key, and the deletion of one is not acknowledged yet.
+// Leaving reports whether the object with key k is being deleted: no unit wants it, and the deletion is not
+// acknowledged yet.
 func (s *Store) Leaving(k Key) bool {
 	e := s.entries.get(k)
 	return e != nil && e.pending && e.wanted() == nil
@@ -480,8 +496,8 @@ func (s *Store) Wanted(k Key) Object {
 	return nil
 }
 
-// Len returns the number of keys that are wanted, known to be there, or not settled. With nothing
-// pending and no orphans, that is the number of objects wanted.
+// Len returns the number of keys that are wanted, on the node or pending. With nothing pending and no orphans, that is
+// the number of wanted objects.
 func (s *Store) Len() int { return s.entries.len() }
 
 // Count returns how many objects of each kind are wanted.
@@ -495,7 +511,7 @@ func (s *Store) Count() map[Kind]int {
 	return n
 }
 
-// Desired returns everything wanted, sorted by key.
+// Desired returns all wanted objects, sorted by key.
 func (s *Store) Desired() []Object { return s.DesiredWhere(func(Key) bool { return true }) }
 
 // DesiredWhere returns the wanted objects whose keys satisfy a condition, sorted by key.
@@ -510,17 +526,19 @@ func (s *Store) DesiredWhere(take func(Key) bool) []Object {
 	return objs
 }
 
-// Pending returns the ops that lead from known to wanted, in the order in which they became pending. It leaves out
-// those in flight, those that take does not accept (nil accepts all), and objects that have to be read back first.
+// Pending returns the ops that bring the node to the wanted state, in the order in which their keys became pending. It
+// omits ops in flight, ops that take rejects (a nil take accepts all), and keys that must be read back first.
 func (s *Store) Pending(take func(Op) bool) []Op {
 	var ops []Op
-	for e := s.first; e != nil; e = e.next {
-		if e.flight || (e.state == notKnown && !e.effect) || (e.known == nil && len(e.cands) == 0) {
+	for e := s.pendingHead; e != nil; e = e.next {
+		needsReadBack := e.state == notKnown && !e.effect
+		nothingToWrite := e.known == nil && len(e.candidates) == 0
+		if e.inFlight || needsReadBack || nothingToWrite {
 			continue
 		}
 		if op := e.op(); take == nil || take(op) {
 			if ops == nil {
-				ops = make([]Op, 0, min(s.pending, maxPrepared))
+				ops = make([]Op, 0, min(s.pending, maxPreallocatedOps))
 			}
 			ops = append(ops, op)
 		}
@@ -528,16 +546,16 @@ func (s *Store) Pending(take func(Op) bool) []Op {
 	return ops
 }
 
-// maxPrepared is for how many ops Pending makes room at once.
-const maxPrepared = 1 << 20
+// maxPreallocatedOps limits the initial capacity of the slice that Pending returns.
+const maxPreallocatedOps = 1 << 20
 
 func (e *entry) op() Op {
 	op := Op{Old: e.known, New: e.wanted(), Unread: e.state == notKnown, Leftover: e.leftover, entry: e}
-	if len(e.cands) == 1 && len(e.leaving) == 0 {
-		op.Units = e.cands[0].unit.alone
+	if len(e.candidates) == 1 && len(e.leaving) == 0 {
+		op.Units = e.candidates[0].unit.nameSlice
 		return op
 	}
-	for _, c := range e.cands {
+	for _, c := range e.candidates {
 		op.Units = append(op.Units, c.unit.name)
 	}
 	for _, u := range e.leaving {
@@ -546,7 +564,7 @@ func (e *entry) op() Op {
 	return op
 }
 
-// PendingCount returns the number of keys that are pending, in flight and unknown ones included.
+// PendingCount returns the number of pending keys, including keys that are in flight or in an unknown state.
 func (s *Store) PendingCount() int { return s.pending }
 
 // UnitPending reports whether the unit has a pending key of one of the kinds.
@@ -567,7 +585,7 @@ func (s *Store) UnitPending(name string, kinds ...Kind) bool {
 
 // Unknown reports whether any pending key of the kinds in group must be read back.
 func (s *Store) Unknown(group func(Kind) bool) bool {
-	for e := s.first; e != nil; e = e.next {
+	for e := s.pendingHead; e != nil; e = e.next {
 		if e.state == notKnown && group(e.key.Kind) {
 			return true
 		}
@@ -575,47 +593,50 @@ func (s *Store) Unknown(group func(Kind) bool) bool {
 	return false
 }
 
-// AllRendered tells the Store that every source was heard and every unit rendered once. Until then, a new effect may be
-// about something that had connections before the agent started, so that conntrack is read for it. From now on it is
-// about something new, which has none.
-func (s *Store) AllRendered() { s.entries.effects = isKnown }
+// AllRendered must be called when all sources have synced and every unit has been rendered once. Before the call, a new
+// effect may cover connections that predate the agent's start, so it is Unread and needs a conntrack dump. After the
+// call, a new effect is assumed to have no such connections.
+func (s *Store) AllRendered() { s.entries.newEffectState = isKnown }
 
 // Sent marks the keys of ops, which Pending returned, as in flight.
 func (s *Store) Sent(ops []Op) {
 	for _, op := range ops {
-		op.entry.flight = true
+		op.entry.inFlight = true
 		if s.reading != nil {
 			s.reading.written[op.entry.key] = true
 		}
 		if op.entry.effect {
-			op.entry.sent, op.entry.superseded = op.New, false
+			op.entry.sent = op.New
+			op.entry.superseded = false
 		}
 	}
 }
 
-// Answered takes the results of ops that were sent.
+// Answered records the results of ops that were passed to Sent; results[i] belongs to ops[i].
 func (s *Store) Answered(ops []Op, results []OpResult) {
-	s.answers++
+	s.resultCount++
 	for i, op := range ops {
 		e := op.entry
-		e.flight = false
+		e.inFlight = false
 		switch results[i].Outcome {
 		case Done:
 			e.known = op.New
-			if e.state = isKnown; e.superseded {
+			e.state = isKnown
+			if e.superseded {
 				e.state = notKnown
 			}
 		case Unknown:
 			e.state = notKnown
 		}
 		if e.effect && e.state == notKnown {
-			// It says which connections are still to be read, also if nobody wants it any more.
+			// Keep a version of the effect: it determines which conntrack entries to check, even if no unit wants it
+			// any more.
 			if op.New != nil {
 				e.known = op.New
 			} else if e.known == nil {
 				e.known = op.Old
 			}
 		}
-		s.settle(e)
+		s.updatePending(e)
 	}
 }

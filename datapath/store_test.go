@@ -9,22 +9,22 @@ import (
 	"testing"
 )
 
-// thing is an object of a test.
-type thing struct{ kind, name, text string }
+// fakeObject is a minimal Object for tests.
+type fakeObject struct{ kind, name, text string }
 
-func (o thing) Kind() Kind     { return Kind(o.kind) }
-func (o thing) Key() Key       { return Key{Kind(o.kind), o.name} }
-func (o thing) String() string { return o.text }
+func (o fakeObject) Kind() Kind     { return Kind(o.kind) }
+func (o fakeObject) Key() Key       { return Key{Kind(o.kind), o.name} }
+func (o fakeObject) String() string { return o.text }
 
-// told is what a test knows that a Store should know: what each unit wants, and what is on the node.
-type told struct {
+// storeModel is a simple reference model of a Store: the objects that each unit wants, and the objects on the node.
+type storeModel struct {
 	rank map[string]int64
-	want map[string]map[Key]thing
+	want map[string]map[Key]fakeObject
 	node map[Key]Object
 }
 
-// winner returns what is wanted for a key.
-func (m *told) winner(k Key) (Object, string) {
+// winner returns the wanted object for k, and the name of its unit.
+func (m *storeModel) winner(k Key) (Object, string) {
 	best := ""
 	for _, unit := range slices.Sorted(maps.Keys(m.want)) {
 		if _, ok := m.want[unit][k]; ok && (best == "" || m.rank[unit] < m.rank[best]) {
@@ -37,14 +37,15 @@ func (m *told) winner(k Key) (Object, string) {
 	return m.want[best][k], best
 }
 
-func all(Kind) bool { return true }
+func allKinds(Kind) bool { return true }
 
-// draw has a unit want something else.
-func (m *told) draw(rng *rand.Rand, s *Store) {
+// setRandom gives a random unit a random set of objects, in both the model and s.
+func (m *storeModel) setRandom(rng *rand.Rand, s *Store) {
 	unit := fmt.Sprint("u", rng.IntN(4))
-	objs := map[Key]thing{}
+	objs := map[Key]fakeObject{}
 	for range rng.IntN(4) {
-		o := thing{[]string{"flow", "route"}[rng.IntN(2)], fmt.Sprint("k", rng.IntN(5)), fmt.Sprint("v", rng.IntN(3))}
+		kind := []string{"flow", "route"}[rng.IntN(2)]
+		o := fakeObject{kind, fmt.Sprint("k", rng.IntN(5)), fmt.Sprint("v", rng.IntN(3))}
 		objs[o.Key()] = o
 	}
 	m.want[unit], m.rank[unit] = objs, int64(rng.IntN(3))
@@ -55,8 +56,8 @@ func (m *told) draw(rng *rand.Rand, s *Store) {
 	s.Set(unit, Precedence{Age: m.rank[unit]}, list)
 }
 
-// answer has the ops of a Change end in some way each.
-func (m *told) answer(rng *rand.Rand, s *Store, ops []Op) {
+// answerRandomly gives each op a random outcome, in both the model and s.
+func (m *storeModel) answerRandomly(rng *rand.Rand, s *Store, ops []Op) {
 	results := make([]OpResult, len(ops))
 	for i, op := range ops {
 		o := Outcome(rng.IntN(4))
@@ -64,14 +65,14 @@ func (m *told) answer(rng *rand.Rand, s *Store, ops []Op) {
 		if o == Refused || o == Unknown {
 			results[i].Err = errors.New("drawn")
 		}
-		if o == Done || o == Unknown && rng.IntN(2) == 0 {
+		if o == Done || (o == Unknown && rng.IntN(2) == 0) {
 			m.apply(op)
 		}
 	}
 	s.Answered(ops, results)
 }
 
-func (m *told) apply(op Op) {
+func (m *storeModel) apply(op Op) {
 	if op.Delete() {
 		delete(m.node, op.Key())
 	} else {
@@ -79,15 +80,15 @@ func (m *told) apply(op Op) {
 	}
 }
 
-// dump returns what is on the node.
-func (m *told) dump() []Object {
+// dump returns the objects on the node, sorted by key.
+func (m *storeModel) dump() []Object {
 	objs := slices.Collect(maps.Values(m.node))
 	SortObjects(objs)
 	return objs
 }
 
-// check compares the Store with what was told to it.
-func (m *told) check(t *testing.T, s *Store) {
+// check compares s with the model.
+func (m *storeModel) check(t *testing.T, s *Store) {
 	t.Helper()
 	for unit, objs := range m.want {
 		if got := s.Objects(unit); len(got) != len(objs) {
@@ -110,22 +111,23 @@ func (m *told) check(t *testing.T, s *Store) {
 	}
 }
 
-// A Store that is told of Changes with all outcomes, of dumps, and of connections that were lost ends with the node as
-// the units want it: nothing that is in flight is sent again, nothing that is not ours goes before it is released.
+// After random op outcomes, dumps and lost connections, the node ends up in the state that the units want. No op in
+// flight is sent again, and no orphan is deleted before it is released.
 func TestStoreConverges(t *testing.T) {
 	for seed := range uint64(2000) {
 		rng := rand.New(rand.NewPCG(seed, 1))
-		s, m := NewStore(), &told{rank: map[string]int64{}, want: map[string]map[Key]thing{}, node: map[Key]Object{}}
+		s := NewStore()
+		m := &storeModel{rank: map[string]int64{}, want: map[string]map[Key]fakeObject{}, node: map[Key]Object{}}
 		if seed%2 == 1 {
 			s.entries.hash = func(k Key) uint64 { return uint64(len(k.Name)) } // many names with one hash
 		}
-		foreign := thing{"flow", "foreign", "v0"}
+		foreign := fakeObject{"flow", "foreign", "v0"}
 		m.node[foreign.Key()] = foreign
 		var flight []Op
 		for range 60 {
 			switch rng.IntN(6) {
 			case 0, 1:
-				m.draw(rng, s)
+				m.setRandom(rng, s)
 			case 2:
 				ops := s.Pending(func(Op) bool { return rng.IntN(3) > 0 })
 				for _, op := range ops {
@@ -137,19 +139,20 @@ func TestStoreConverges(t *testing.T) {
 				flight = append(flight, ops...)
 			case 3:
 				n := rng.IntN(len(flight) + 1)
-				m.answer(rng, s, flight[:n])
+				m.answerRandomly(rng, s, flight[:n])
 				flight = slices.Clone(flight[n:])
 			case 4:
-				s.Forget(all)
+				s.Forget(allKinds)
 			case 5:
-				s.Load(m.dump(), all)
+				s.Load(m.dump(), allKinds)
 			}
 			m.check(t, s)
 		}
-		m.answer(rng, s, flight)
-		s.Load(m.dump(), all)
+		m.answerRandomly(rng, s, flight)
+		s.Load(m.dump(), allKinds)
 		m.check(t, s)
-		if got := s.Orphans(); len(got) == 0 || !slices.ContainsFunc(got, func(o Object) bool { return Equal(o, foreign) }) {
+		isForeign := func(o Object) bool { return Equal(o, foreign) }
+		if got := s.Orphans(); len(got) == 0 || !slices.ContainsFunc(got, isForeign) {
 			t.Fatalf("seed %d: orphans %v, want %v among them", seed, got, foreign)
 		}
 		s.ReleaseOrphans(func(o Object) bool { return !Equal(o, foreign) })
@@ -172,18 +175,19 @@ func TestStoreConverges(t *testing.T) {
 		}
 		for unit, objs := range m.want {
 			if !s.Realised(unit) || s.Has(unit) != (len(objs) > 0) {
-				t.Fatalf("seed %d: unit %s: realised %t, has %t; it wants %v", seed, unit, s.Realised(unit), s.Has(unit), objs)
+				t.Fatalf("seed %d: unit %s: realised %t, has %t; it wants %v",
+					seed, unit, s.Realised(unit), s.Has(unit), objs)
 			}
 		}
 	}
 }
 
-// A deletion that was refused waits until it is reclaimed and released, and is forgotten if somebody wants the key.
+// A withheld object is deleted only after Reclaim and ReleaseOrphans, and is no longer withheld once a unit wants it.
 func TestStoreWithholds(t *testing.T) {
-	a := thing{"route", "a", "v0"}
+	a := fakeObject{"route", "a", "v0"}
 	fresh := func() *Store {
 		s := NewStore()
-		s.Load([]Object{a}, all)
+		s.Load([]Object{a}, allKinds)
 		s.ReleaseOrphans(nil)
 		s.Withhold(a.Key())
 		return s
@@ -201,17 +205,18 @@ func TestStoreWithholds(t *testing.T) {
 		t.Fatal("a key that somebody wants is withheld")
 	}
 	s = fresh()
-	s.Load(nil, all)
+	s.Load(nil, allKinds)
 	if s.Reclaim(a.Key()) || s.Len() != 0 {
 		t.Fatal("what is gone is withheld")
 	}
 }
 
-// An orphan that is given to a unit is an op of that unit, as if it had given it up.
+// The deletion of an orphan that is given to a unit becomes an op of that unit.
 func TestStoreGivesOrphans(t *testing.T) {
-	old, now := thing{"flow", "old", "v0"}, thing{"flow", "now", "v0"}
+	old := fakeObject{"flow", "old", "v0"}
+	now := fakeObject{"flow", "now", "v0"}
 	s := NewStore()
-	s.Load([]Object{old}, all)
+	s.Load([]Object{old}, allKinds)
 	if s.GiveOrphan(old.Key(), "u") || s.GiveOrphan(now.Key(), "u") {
 		t.Fatal("given to a unit that there is not")
 	}
@@ -220,7 +225,8 @@ func TestStoreGivesOrphans(t *testing.T) {
 		t.Fatalf("not given once: orphans %v", s.Orphans())
 	}
 	ops := s.Pending(nil)
-	if len(ops) != 2 || !slices.Equal(ops[0].Units, []string{"u"}) || !slices.Equal(ops[1].Units, []string{"u"}) || s.Realised("u") {
+	onlyU := []string{"u"}
+	if len(ops) != 2 || !slices.Equal(ops[0].Units, onlyU) || !slices.Equal(ops[1].Units, onlyU) || s.Realised("u") {
 		t.Fatalf("ops %v, of %v", ops, ops[1].Units)
 	}
 	s.Sent(ops)
@@ -235,12 +241,12 @@ func TestStoreGivesOrphans(t *testing.T) {
 	}
 }
 
-// What a unit gives up goes in the order of the keys, in whatever order it was wanted.
+// The objects that a unit gives up are deleted in key order, regardless of the order in which they were set.
 func TestStoreGivesUpInOrder(t *testing.T) {
 	s := NewStore()
 	var objs []Object
 	for _, name := range []string{"c", "a", "d", "b"} {
-		objs = append(objs, thing{"flow", name, "v0"})
+		objs = append(objs, fakeObject{"flow", name, "v0"})
 	}
 	s.Set("u", Precedence{}, objs)
 	ops := s.Pending(nil)
@@ -256,12 +262,12 @@ func TestStoreGivesUpInOrder(t *testing.T) {
 	}
 }
 
-// A unit is realised without its effects. They are to be read until one of them was, also if nobody wants them by then;
-// after that a new one is known not to hold.
+// A unit is realised without its effects. Effects from before AllRendered are Unread, even if no unit wants them any
+// more. Later effects are not Unread, unless an op has an unknown outcome.
 func TestStoreEffects(t *testing.T) {
 	s := NewStore()
-	flow := thing{"flow", "f", "v0"}
-	effect := func(name, text string) thing { return thing{string(KindConntrack), name, text} }
+	flow := fakeObject{"flow", "f", "v0"}
+	effect := func(name, text string) fakeObject { return fakeObject{string(KindConntrack), name, text} }
 	answer := func(want string, o Outcome) {
 		t.Helper()
 		ops := s.Pending(func(op Op) bool { return IsEffect(op.Kind()) })
@@ -287,7 +293,7 @@ func TestStoreEffects(t *testing.T) {
 	}
 	s.Set("u", Precedence{}, []Object{flow, effect("a", "a0")})
 	answer("+ conntrack a0 unread=true;- conntrack b0 unread=true;", Done)
-	s.AllRendered() // what comes from here on has no entries from before
+	s.AllRendered() // later effects have no earlier conntrack entries
 	s.Set("u", Precedence{}, []Object{flow, effect("a", "a1"), effect("c", "c0")})
 	answer("~ conntrack a1 unread=false;+ conntrack c0 unread=false;", Unknown)
 	answer("~ conntrack a1 unread=true;~ conntrack c0 unread=true;", Done)
@@ -297,7 +303,7 @@ func TestStoreEffects(t *testing.T) {
 		t.Errorf("%d keys are left, want that of the flow", n)
 	}
 
-	// Given up while it is sent off, and not answered: what it was about is read all the same.
+	// An effect is given up while in flight, and its outcome is unknown. Its conntrack entries must still be checked.
 	s.Set("v", Precedence{}, []Object{effect("d", "d0")})
 	ops = s.Pending(func(op Op) bool { return IsEffect(op.Kind()) })
 	s.Sent(ops)

@@ -25,7 +25,8 @@ func dns(t *testing.T, backends ...string) *Destination {
 }
 
 func TestDestinationText(t *testing.T) {
-	a, b := dns(t, "10.10.2.7:53", "10.10.1.5:53"), dns(t, "10.10.1.5:53", "10.10.2.7:53")
+	a := dns(t, "10.10.2.7:53", "10.10.1.5:53")
+	b := dns(t, "10.10.1.5:53", "10.10.2.7:53")
 	want := "zone=5 proto=17 to=10.96.0.10:53 backends=10.10.1.5:53,10.10.2.7:53"
 	if a.String() != want || b.String() != want {
 		t.Errorf("%s and %s, want %s", a, b, want)
@@ -38,7 +39,7 @@ func TestDestinationText(t *testing.T) {
 	}
 }
 
-// What is flushed when a Service changes: from what was wanted to what is.
+// Outdated selects the right tuples for each kind of change to a Service.
 func TestOutdated(t *testing.T) {
 	const a, b = "10.10.1.5:53", "10.10.2.7:53"
 	to := func(backend string) datapath.Tuple {
@@ -65,8 +66,7 @@ func TestOutdated(t *testing.T) {
 	}
 }
 
-// What is flushed when it is not known which entries there are: those that contradict what is wanted, of the objects in
-// question and no others.
+// Contradicting selects the entries that contradict an Unread object, and no others.
 func TestContradicting(t *testing.T) {
 	entry := func(zone uint16, proto uint8, to, from string, mark uint32) datapath.ConntrackEntry {
 		return datapath.ConntrackEntry{
@@ -125,13 +125,15 @@ func TestContradicting(t *testing.T) {
 	}
 }
 
-// A Pod's connections leave with the address that is effective now. What no Egress applies to is left alone.
+// A Pod's connections must use its current Egress IP. Connections to which no Egress applies are not flushed.
 func TestSource(t *testing.T) {
-	pod, node := netip.MustParseAddr("10.10.1.5"), netip.MustParseAddr("172.18.0.11")
+	pod := netip.MustParseAddr("10.10.1.5")
+	node := netip.MustParseAddr("172.18.0.11")
 	ip := netip.MustParseAddr("172.18.0.50")
 	except := func(to netip.Addr) bool { return to == netip.MustParseAddr("172.18.0.12") }
 	leaves := func(as netip.Addr) *Source { return &Source{From: pod, As: as, Mark: 0xff, Except: except} }
-	got, want := leaves(netip.Addr{}).String()+", "+leaves(ip).String(), "from=10.10.1.5 as=node, from=10.10.1.5 as=172.18.0.50"
+	got := leaves(netip.Addr{}).String() + ", " + leaves(ip).String()
+	want := "from=10.10.1.5 as=node, from=10.10.1.5 as=172.18.0.50"
 	if got != want {
 		t.Errorf("the texts are %s, want %s", got, want)
 	}
@@ -180,7 +182,8 @@ func TestSource(t *testing.T) {
 
 // Only the entry of a barred source is flushed, not those of other clients of the same backend.
 func TestBarring(t *testing.T) {
-	strict, backend := at("10.10.1.2:4000"), at("10.96.0.51:53")
+	strict := at("10.10.1.2:4000")
+	backend := at("10.96.0.51:53")
 	open := dns(t, backend.String())
 	barred := open.Barring([]netip.Addr{strict.Addr()}, []netip.AddrPort{backend})
 	if !barred.BarsMore(open) || !barred.BarsMore(nil) || barred.BarsMore(barred) || open.BarsMore(barred) {
@@ -194,7 +197,8 @@ func TestBarring(t *testing.T) {
 		[]datapath.ConntrackEntry{entry(at("10.10.1.3:4000")), entry(strict)},
 		func(datapath.Key) datapath.Object { return barred })
 	want := open.leadingTo(backend)
-	if want.Source = strict.Addr(); !reflect.DeepEqual(got, []datapath.Tuple{want}) {
+	want.Source = strict.Addr()
+	if !reflect.DeepEqual(got, []datapath.Tuple{want}) {
 		t.Errorf("flushed are %v, want %v", got, want)
 	}
 }

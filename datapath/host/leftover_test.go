@@ -7,8 +7,8 @@ import (
 	"towtank/datapath/host"
 )
 
-// What the commands print on a node that Antrea's agent has left, with an Egress IP and one in a subnet of its own.
-// What others have there is not touched.
+// leftByAntrea maps commands to their output on a node where Antrea's agent ran with two Egress IPs, one of them in its
+// own subnet. It includes the state of other programs, which must not be removed.
 var leftByAntrea = map[string]string{
 	"iptables-save": `*raw
 :PREROUTING ACCEPT [0:0]
@@ -59,8 +59,10 @@ func TestLeftovers(t *testing.T) {
 	want := []string{
 		"ip rule del pref 100", "ip route flush table 101", "ip route del 10.10.2.0/24 dev antrea-gw0",
 		"ip neigh del 10.10.9.1 dev antrea-gw0", "ip link del antrea-egress0", "ip link del antrea-ext.20",
-		`iptables -t raw -D PREROUTING -m comment --comment "Antrea: jump to Antrea prerouting rules" -j ANTREA-PREROUTING`,
-		`iptables -t nat -D POSTROUTING -m comment --comment "Antrea: jump to Antrea postrouting rules" -j ANTREA-POSTROUTING`,
+		`iptables -t raw -D PREROUTING ` +
+			`-m comment --comment "Antrea: jump to Antrea prerouting rules" -j ANTREA-PREROUTING`,
+		`iptables -t nat -D POSTROUTING ` +
+			`-m comment --comment "Antrea: jump to Antrea postrouting rules" -j ANTREA-POSTROUTING`,
 		"iptables -t raw -F ANTREA-PREROUTING", "iptables -t nat -F ANTREA-POSTROUTING",
 		"iptables -t raw -X ANTREA-PREROUTING", "iptables -t nat -X ANTREA-POSTROUTING", "ipset destroy ANTREA-POD-IP",
 	}

@@ -6,34 +6,34 @@ import (
 	"towtank/datapath"
 )
 
-// parsers has one for every kind of the host.
+// parsers maps each kind of host object to its parser.
 var parsers = map[datapath.Kind]func(string) (datapath.Object, error){
-	datapath.KindLink:       parser(ParseLink),
-	datapath.KindSysctl:     parser(ParseSysctl),
-	datapath.KindAddress:    parser(ParseAddress),
-	datapath.KindNeighbour:  parser(ParseNeighbour),
-	datapath.KindRoute:      parser(ParseRoute),
-	datapath.KindRule:       parser(ParseRule),
-	datapath.KindIPSet:      parser(ParseIPSet),
-	datapath.KindIPSetEntry: parser(ParseIPSetEntry),
-	datapath.KindIPTables:   parser(ParseIPTables),
-	datapath.KindHealth:     parser(ParseHealth),
-	datapath.KindLeftover:   parser(ParseLeftover),
+	datapath.KindLink:       objectParser(ParseLink),
+	datapath.KindSysctl:     objectParser(ParseSysctl),
+	datapath.KindAddress:    objectParser(ParseAddress),
+	datapath.KindNeighbour:  objectParser(ParseNeighbour),
+	datapath.KindRoute:      objectParser(ParseRoute),
+	datapath.KindRule:       objectParser(ParseRule),
+	datapath.KindIPSet:      objectParser(ParseIPSet),
+	datapath.KindIPSetEntry: objectParser(ParseIPSetEntry),
+	datapath.KindIPTables:   objectParser(ParseIPTables),
+	datapath.KindHealth:     objectParser(ParseHealth),
+	datapath.KindLeftover:   objectParser(ParseLeftover),
 
-	datapath.KindWireGuardPeer: parser(ParseWireGuardPeer),
-	datapath.KindAllowedIP:     parser(ParseAllowedIP),
+	datapath.KindWireGuardPeer: objectParser(ParseWireGuardPeer),
+	datapath.KindAllowedIP:     objectParser(ParseAllowedIP),
 }
 
 func init() {
 	for _, k := range datapath.Kinds() {
 		if datapath.OnHost(k) && parsers[k] == nil {
-			// a new kind was forgotten above: no program starts
+			// A new kind is missing from parsers. Fail at start-up.
 			panic(fmt.Sprintf("datapath/host: kind %s has no parser", k))
 		}
 	}
 }
 
-// Parse reads the canonical text of a host object of the kind.
+// Parse parses the canonical text of a host object of the given kind.
 func Parse(kind datapath.Kind, text string) (datapath.Object, error) {
 	if parse := parsers[kind]; parse != nil {
 		return parse(text)
@@ -41,8 +41,8 @@ func Parse(kind datapath.Kind, text string) (datapath.Object, error) {
 	return nil, fmt.Errorf("%q: kind %s is not a host object", text, kind)
 }
 
-// parser makes the parser of one type one of objects; it returns a nil interface, not an empty object, with an error.
-func parser[T datapath.Object](parse func(string) (T, error)) func(string) (datapath.Object, error) {
+// objectParser adapts parse to return a datapath.Object. On an error it returns a nil interface, not a zero T.
+func objectParser[T datapath.Object](parse func(string) (T, error)) func(string) (datapath.Object, error) {
 	return func(text string) (datapath.Object, error) {
 		o, err := parse(text)
 		if err != nil {

@@ -13,7 +13,8 @@ func SplitWords(s string) ([]string, error) {
 	}
 	var out []string
 	var cur strings.Builder
-	in, quoted := false, rune(0)
+	in := false
+	quoted := rune(0)
 	esc := false
 	for _, r := range s {
 		switch {
@@ -21,7 +22,8 @@ func SplitWords(s string) ([]string, error) {
 			cur.WriteRune(r)
 			esc = false
 		case r == '\\' && quoted != '\'':
-			esc, in = true, true
+			esc = true
+			in = true
 		case quoted != 0:
 			if r == quoted {
 				quoted = 0
@@ -29,7 +31,8 @@ func SplitWords(s string) ([]string, error) {
 				cur.WriteRune(r)
 			}
 		case r == '"' || r == '\'':
-			quoted, in = r, true
+			quoted = r
+			in = true
 		case r == ' ' || r == '\t' || r == '\n':
 			if in {
 				out = append(out, cur.String())
@@ -50,8 +53,8 @@ func SplitWords(s string) ([]string, error) {
 	return out, nil
 }
 
-// ParseRuleSpec reads a rule as one writes it after "iptables -A CHAIN". What the model has no
-// meaning for is an error that names the word.
+// ParseRuleSpec parses a rule as it is written after "iptables -A CHAIN". It returns an error that names any option,
+// match or target that RuleSpec does not model.
 func ParseRuleSpec(f Family, text string) (*RuleSpec, error) {
 	w, err := SplitWords(text)
 	if err != nil {
@@ -60,7 +63,7 @@ func ParseRuleSpec(f Family, text string) (*RuleSpec, error) {
 	return ParseRuleWords(f, w)
 }
 
-// ParseRuleWords is ParseRuleSpec for a text that is split already.
+// ParseRuleWords is like ParseRuleSpec, for a rule that is already split into words.
 func ParseRuleWords(f Family, w []string) (*RuleSpec, error) {
 	p := &specParser{w: w, r: &RuleSpec{Family: f}}
 	if err := p.parse(); err != nil {
@@ -69,12 +72,13 @@ func ParseRuleWords(f Family, w []string) (*RuleSpec, error) {
 	return p.r, nil
 }
 
+// specParser parses the remaining words w of an iptables rule into r.
 type specParser struct {
 	w    []string
 	r    *RuleSpec
 	not  bool
-	seen string // the options of once that came
-	// module is the match of the last -m; its options may follow.
+	seen string // the singleUseOptions seen so far, concatenated
+	// module is the name after the last -m; its options may follow.
 	module string
 }
 
@@ -119,22 +123,22 @@ func (p *specParser) parse() error {
 	return nil
 }
 
-// negated returns and clears the ! in front of the option.
+// negated reports whether a ! preceded the current option, and consumes it.
 func (p *specParser) negated() bool {
 	n := p.not
 	p.not = false
 	return n
 }
 
-// once are the options that a rule has once at the most, by all their names.
-var once = map[string]string{
+// singleUseOptions maps each spelling of the options that may occur only once in a rule to the short spelling.
+var singleUseOptions = map[string]string{
 	"-s": "-s", "--source": "-s", "--src": "-s", "-d": "-d", "--destination": "-d", "--dst": "-d", "-i": "-i",
 	"--in-interface": "-i",
 	"-o":             "-o", "--out-interface": "-o", "-p": "-p", "--protocol": "-p", "--proto": "-p",
 }
 
 func (p *specParser) option(opt string) error {
-	if name := once[opt]; name != "" {
+	if name := singleUseOptions[opt]; name != "" {
 		if strings.Contains(p.seen, name) {
 			return fmt.Errorf("multiple %s flags not allowed", name)
 		}
@@ -224,8 +228,8 @@ func (p *specParser) net(opt string) (NetMatch, error) {
 
 func (p *specParser) add(m Match) { p.r.Matches = append(p.r.Matches, m) }
 
-// last returns the match that the options of the current module go to.
-func last[T Match](p *specParser) (T, bool) {
+// lastMatch returns the most recently added match, if it has the type T. Options that follow a -m belong to that match.
+func lastMatch[T Match](p *specParser) (T, bool) {
 	if n := len(p.r.Matches); n > 0 {
 		m, ok := p.r.Matches[n-1].(T)
 		return m, ok
@@ -246,7 +250,8 @@ func (p *specParser) matchModule(name string) error {
 		}
 		p.add(MatchPorts{Proto: num})
 	case "icmp", "icmp6":
-		num, six := uint8(1), name == "icmp6"
+		num := uint8(1)
+		six := name == "icmp6"
 		if six {
 			num = 58
 		}

@@ -46,10 +46,10 @@ func (r *RuleSpec) String() string {
 	return strings.Join(a, " ")
 }
 
-// builder collects arguments with their negations.
-type builder []string
+// argBuilder collects iptables arguments, each optionally preceded by "!".
+type argBuilder []string
 
-func (b *builder) opt(not bool, words ...string) {
+func (b *argBuilder) opt(not bool, words ...string) {
 	if not {
 		*b = append(*b, "!")
 	}
@@ -64,8 +64,8 @@ func (p PortRange) String() string {
 	return fmt.Sprintf("%d:%d", p.First, p.Last)
 }
 
-// Contains reports whether a port is inside, not looking at Not; unset contains every port.
-func (p PortRange) Contains(port uint16) bool { return !p.Set || p.First <= port && port <= p.Last }
+// Contains reports whether port is in the range, ignoring Not. A range without Set contains every port.
+func (p PortRange) Contains(port uint16) bool { return !p.Set || (p.First <= port && port <= p.Last) }
 
 var tcpFlagNames = []string{"FIN", "SYN", "RST", "PSH", "ACK"}
 
@@ -83,7 +83,7 @@ func formatFlags(f uint8) string {
 }
 
 func (m MatchPorts) args() []string {
-	b := builder{"-m", protoName(m.Proto)}
+	b := argBuilder{"-m", protoName(m.Proto)}
 	if m.Src.Set {
 		b.opt(m.Src.Not, "--sport", m.Src.String())
 	}
@@ -101,27 +101,27 @@ func (m MatchMultiport) args() []string {
 	for _, p := range m.Ports {
 		s = append(s, p.String())
 	}
-	b := builder{"-m", "multiport"}
+	b := argBuilder{"-m", "multiport"}
 	b.opt(m.Not, "--"+m.Side, strings.Join(s, ","))
 	return b
 }
 
-// matchICMP6 is MatchICMP of IPv6, which iptables names otherwise.
+// matchICMP6 is MatchICMP for IPv6, for which iptables uses other module and option names.
 type matchICMP6 MatchICMP
 
 func (m MatchICMP) args() []string {
-	b := builder{"-m", "icmp"}
+	b := argBuilder{"-m", "icmp"}
 	b.opt(m.Not, "--icmp-type", m.typeCode())
 	return b
 }
 
 func (m matchICMP6) args() []string {
-	b := builder{"-m", "icmp6"}
+	b := argBuilder{"-m", "icmp6"}
 	b.opt(m.Not, "--icmpv6-type", MatchICMP(m).typeCode())
 	return b
 }
 
-// ICMP returns the ICMP or ICMPv6 condition that m is, if it is one.
+// ICMP returns m as a MatchICMP if it is an ICMP or ICMPv6 match, and otherwise false.
 func ICMP(m Match) (MatchICMP, bool) {
 	switch m := m.(type) {
 	case MatchICMP:
@@ -140,13 +140,13 @@ func (m MatchICMP) typeCode() string {
 }
 
 func (m MatchSet) args() []string {
-	b := builder{"-m", "set"}
+	b := argBuilder{"-m", "set"}
 	b.opt(m.Not, "--match-set", m.Name, strings.Join(m.Dirs, ","))
 	return b
 }
 
 func (m MatchMark) args() []string {
-	b := builder{"-m", "mark"}
+	b := argBuilder{"-m", "mark"}
 	if m.Conn {
 		b[1] = "connmark"
 	}
@@ -155,7 +155,7 @@ func (m MatchMark) args() []string {
 }
 
 func (m MatchMAC) args() []string {
-	b := builder{"-m", "mac"}
+	b := argBuilder{"-m", "mac"}
 	b.opt(m.Not, "--mac-source", m.MAC.String())
 	return b
 }
@@ -173,11 +173,11 @@ func (s CTState) String() string {
 
 func (m MatchConntrack) args() []string {
 	if m.Legacy {
-		b := builder{"-m", "state"}
+		b := argBuilder{"-m", "state"}
 		b.opt(m.StatesNot, "--state", m.States.String())
 		return b
 	}
-	b := builder{"-m", "conntrack"}
+	b := argBuilder{"-m", "conntrack"}
 	if m.States != 0 {
 		b.opt(m.StatesNot, "--ctstate", m.States.String())
 	}
@@ -206,7 +206,7 @@ func (m MatchConntrack) args() []string {
 }
 
 func (m MatchAddrType) args() []string {
-	b := builder{"-m", "addrtype"}
+	b := argBuilder{"-m", "addrtype"}
 	if m.Src != "" {
 		b.opt(m.SrcNot, "--src-type", m.Src)
 	}
@@ -227,7 +227,9 @@ func (m MatchComment) args() []string { return []string{"-m", "comment", "--comm
 // quote prints a string as xtables does: bare if it has only letters, digits, '_' and '-'.
 func quote(s string) string {
 	for _, r := range s {
-		if (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && r != '_' && r != '-' {
+		isLetter := ('a' <= r && r <= 'z') || ('A' <= r && r <= 'Z')
+		isDigit := '0' <= r && r <= '9'
+		if !isLetter && !isDigit && r != '_' && r != '-' {
 			return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`, `'`, `\'`).Replace(s) + `"`
 		}
 	}
@@ -265,7 +267,7 @@ func (t TargetConnmark) targetArgs() []string {
 var natOptions = map[string]string{"SNAT": "--to-source", "DNAT": "--to-destination"}
 
 func (t TargetNAT) targetArgs() []string {
-	b := builder{"-j", t.Kind}
+	b := argBuilder{"-j", t.Kind}
 	ports := strings.ReplaceAll(t.Ports.String(), ":", "-")
 	switch {
 	case t.Kind == "MASQUERADE":
@@ -300,7 +302,7 @@ func (t TargetNAT) targetArgs() []string {
 func (TargetNotrack) targetArgs() []string { return []string{"-j", "CT", "--notrack"} }
 
 func (t TargetLog) targetArgs() []string {
-	b := builder{"-j", t.Name}
+	b := argBuilder{"-j", t.Name}
 	for _, a := range t.Args {
 		if strings.HasPrefix(a, "--") {
 			b.opt(false, a)
@@ -318,7 +320,7 @@ func quoteLog(s string) string {
 	return s
 }
 
-// protoNumbers are the protocols with a name; iptables prints the names of /etc/protocols.
+// protoNumbers lists the protocols that iptables prints by name, as in /etc/protocols.
 var protoNumbers = []struct {
 	name string
 	num  uint8
@@ -364,12 +366,13 @@ func parseProto(s string) (uint8, error) {
 	return uint8(n), nil
 }
 
-// Contains reports whether an address meets the condition.
+// Contains reports whether a satisfies the match, including its negation.
 func (m NetMatch) Contains(a netip.Addr) bool {
 	return !m.Prefix.IsValid() || m.Prefix.Contains(a) != m.Not
 }
 
-// Matches reports whether a link name meets the condition; "" is no link.
+// Matches reports whether the named link satisfies the match, including its negation. Pass "" for a packet that has no
+// such link.
 func (m LinkMatch) Matches(link string) bool {
 	if m.Name == "" {
 		return true
@@ -381,5 +384,5 @@ func (m LinkMatch) Matches(link string) bool {
 	return hit != m.Not
 }
 
-// Matches reports whether a protocol meets the condition.
+// Matches reports whether the IP protocol number proto satisfies the match, including its negation.
 func (m ProtoMatch) Matches(proto uint8) bool { return m.Num == 0 || (m.Num == proto) != m.Not }

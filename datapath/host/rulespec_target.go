@@ -76,7 +76,8 @@ func (p *specParser) reject() (Target, error) {
 	names := rejectNames4
 	with := "icmp-port-unreachable"
 	if p.r.Family == V6 {
-		names, with = rejectNames6, "icmp6-port-unreachable"
+		names = rejectNames6
+		with = "icmp6-port-unreachable"
 	}
 	for len(p.w) > 0 {
 		opt := p.w[0]
@@ -102,7 +103,7 @@ func (p *specParser) reject() (Target, error) {
 	return TargetReject{with}, nil
 }
 
-// xmark computes value and mask of --set-xmark for the other ways to write it.
+// xmark converts a mark option, such as --or-mark, and its argument v to the equivalent value and mask of --set-xmark.
 func xmark(opt, v string) (value, mask uint32, err error) {
 	value, mask, err = parseMark(v)
 	if err != nil {
@@ -129,9 +130,11 @@ func xmark(opt, v string) (value, mask uint32, err error) {
 
 func (p *specParser) mark() (Target, error) {
 	if len(p.w) != 2 {
-		return nil, fmt.Errorf("want one of --set-xmark, --set-mark, --or-mark, --and-mark, --xor-mark and a value; found %q", strings.Join(p.w, " "))
+		const options = "--set-xmark, --set-mark, --or-mark, --and-mark, --xor-mark"
+		return nil, fmt.Errorf("want one of %s and a value; found %q", options, strings.Join(p.w, " "))
 	}
-	opt, v := p.w[0], p.w[1]
+	opt := p.w[0]
+	v := p.w[1]
 	p.w = nil
 	switch opt {
 	case "--set-xmark", "--set-mark", "--or-mark", "--and-mark", "--xor-mark":
@@ -171,7 +174,7 @@ func (p *specParser) connmark() (Target, error) {
 			t.NFMask = 0
 		case "--nfmask", "--ctmask", "--mask":
 			m, err := strconv.ParseUint(v, 0, 32)
-			if err != nil || t.Op != "save" && t.Op != "restore" {
+			if err != nil || (t.Op != "save" && t.Op != "restore") {
 				return nil, fmt.Errorf("%s %q: want a mask of 32 bits, after --save-mark or --restore-mark", opt, v)
 			}
 			if opt != "--ctmask" {
@@ -213,8 +216,8 @@ func (p *specParser) nat(kind string) (Target, error) {
 		switch {
 		case opt == "--to-ports" && kind == "MASQUERADE":
 			t.Ports, err = parsePorts(v, "-")
-		case (opt == "--to-source" || opt == "--to") && kind == "SNAT", (opt == "--to-destination" || opt == "--to") &&
-			kind == "DNAT":
+		case (opt == "--to-source" || opt == "--to") && kind == "SNAT",
+			(opt == "--to-destination" || opt == "--to") && kind == "DNAT":
 			t.Addr, t.Ports, err = parseNATTo(v)
 			if err == nil && t.Addr.IsValid() && FamilyOf(t.Addr) != p.r.Family {
 				err = fmt.Errorf("%s %s: not of family %s", opt, v, p.r.Family)
@@ -238,11 +241,12 @@ func (p *specParser) nat(kind string) (Target, error) {
 // parseNATTo reads ADDR, ADDR:PORT, ADDR:FIRST-LAST, [ADDR6]:PORT or :PORT.
 func parseNATTo(s string) (netip.Addr, PortRange, error) {
 	var none PortRange
-	host, port := s, ""
+	host := s
+	port := ""
 	switch {
 	case strings.HasPrefix(s, "["):
 		h, rest, ok := strings.Cut(s[1:], "]")
-		if !ok || rest != "" && !strings.HasPrefix(rest, ":") {
+		if !ok || (rest != "" && !strings.HasPrefix(rest, ":")) {
 			return netip.Addr{}, none, fmt.Errorf("address %q: want [ADDRESS]:PORT", s)
 		}
 		host, port = h, strings.TrimPrefix(rest, ":")
@@ -253,7 +257,8 @@ func parseNATTo(s string) (netip.Addr, PortRange, error) {
 	if host != "" {
 		var err error
 		if a, err = netip.ParseAddr(host); err != nil || checkAddr("address", a) != nil {
-			return a, none, fmt.Errorf("address %q: want one address with an optional port (ranges of addresses are not modelled)", s)
+			const want = "one address with an optional port (ranges of addresses are not modelled)"
+			return a, none, fmt.Errorf("address %q: want %s", s, want)
 		}
 	}
 	if port == "" {

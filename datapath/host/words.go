@@ -7,16 +7,16 @@ import (
 	"strings"
 )
 
-// ProtoTowtank is the protocol number of our addresses, neighbours, routes and policy rules
-// (rtnetlink's RTPROT_*). It is one that rtnetlink.h and rt_protos give to nobody; routing daemons
-// sweep the numbers they know (186 to 197) when they start.
+// ProtoTowtank is the protocol number of our addresses, neighbours, routes and policy rules (rtnetlink's RTPROT_*). It
+// is unassigned in rtnetlink.h and rt_protos. That matters because routing daemons delete routes with the numbers they
+// know (186 to 197) when they start.
 const ProtoTowtank = 116
 
-// Route tables of ours. Whatever else is in them gives way to our routes.
+// Towtank's route tables. Our routes replace any conflicting foreign routes in them.
 const (
 	FirstTable = 11600
 	LastTable  = 11856
-	// WireGuardTable has the routes into WireGuard, and BlackholeTable only a blackhole.
+	// WireGuardTable holds the routes to the WireGuard link, and BlackholeTable holds only a blackhole route.
 	WireGuardTable = LastTable + 1
 	BlackholeTable = LastTable + 2
 )
@@ -24,18 +24,18 @@ const (
 // IsOurTable reports whether a route table is one of ours.
 func IsOurTable(t uint32) bool { return t >= FirstTable && t <= BlackholeTable }
 
-// words reads a text word by word.
-type words struct {
+// wordReader reads a text word by word.
+type wordReader struct {
 	text string
 	w    []string
 }
 
-func newWords(text string) *words { return &words{text, strings.Fields(text)} }
+func newWordReader(text string) *wordReader { return &wordReader{text, strings.Fields(text)} }
 
-func (w *words) done() bool { return len(w.w) == 0 }
+func (w *wordReader) done() bool { return len(w.w) == 0 }
 
 // next returns the next word, "" at the end.
-func (w *words) next() string {
+func (w *wordReader) next() string {
 	if len(w.w) == 0 {
 		return ""
 	}
@@ -45,7 +45,7 @@ func (w *words) next() string {
 }
 
 // accept consumes the next word if it is s.
-func (w *words) accept(s string) bool {
+func (w *wordReader) accept(s string) bool {
 	if len(w.w) > 0 && w.w[0] == s {
 		w.w = w.w[1:]
 		return true
@@ -54,14 +54,14 @@ func (w *words) accept(s string) bool {
 }
 
 // value returns the word after an option.
-func (w *words) value(option string) (string, error) {
+func (w *wordReader) value(option string) (string, error) {
 	if len(w.w) == 0 {
 		return "", fmt.Errorf("%q: nothing after %s", w.text, option)
 	}
 	return w.next(), nil
 }
 
-func (w *words) number(option string, bits int) (uint64, error) {
+func (w *wordReader) number(option string, bits int) (uint64, error) {
 	s, err := w.value(option)
 	if err != nil {
 		return 0, err
@@ -73,7 +73,7 @@ func (w *words) number(option string, bits int) (uint64, error) {
 	return n, nil
 }
 
-func (w *words) addr(option string) (netip.Addr, error) {
+func (w *wordReader) addr(option string) (netip.Addr, error) {
 	s, err := w.value(option)
 	if err != nil {
 		return netip.Addr{}, err
@@ -85,7 +85,7 @@ func (w *words) addr(option string) (netip.Addr, error) {
 	return a, nil
 }
 
-func (w *words) unknown(word string) error {
+func (w *wordReader) unknown(word string) error {
 	return fmt.Errorf("%q: unknown word %q", w.text, word)
 }
 

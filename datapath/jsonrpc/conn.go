@@ -1,5 +1,5 @@
-// Package jsonrpc is JSON-RPC 1.0 over a stream, as Open vSwitch's database (RFC 7047) and its control
-// sockets speak it.
+// Package jsonrpc implements JSON-RPC 1.0 over a stream, as used by Open vSwitch's database (RFC 7047) and its control
+// sockets. Start reading at Conn.
 package jsonrpc
 
 import (
@@ -17,21 +17,22 @@ import (
 	"towtank/datapath/stream"
 )
 
-// writeTimeout is how long the other side may read nothing of what it is sent before it is given up.
+// writeTimeout is how long a write may block before the connection is closed.
 const writeTimeout = 15 * time.Second
 
-// Conn is a connection. One goroutine reads and calls the functions given to Go and New, another one writes.
+// Conn is a JSON-RPC connection. One goroutine reads, and calls the callbacks passed to Go and New. Another goroutine
+// writes.
 type Conn struct {
 	c      net.Conn
 	out    *stream.Writer
 	notify func(method string, params json.RawMessage)
 
-	mu      sync.Mutex // never held while anything is read or written
-	next    uint64
-	pending map[uint64]func(json.RawMessage, error)
-	heard   time.Time
-	err     error // why the connection ended
-	done    chan struct{}
+	mu           sync.Mutex // never held while anything is read or written
+	lastID       uint64
+	pending      map[uint64]func(json.RawMessage, error)
+	lastReceived time.Time
+	err          error // why the connection ended
+	done         chan struct{}
 }
 
 type message struct {
@@ -42,18 +43,19 @@ type message struct {
 	ID     json.RawMessage `json:"id"`
 }
 
-// New speaks on an open connection. notify, if not nil, hears notifications of the other side. Echo
-// requests are answered.
+// New starts JSON-RPC on the open connection c. It calls notify, if not nil, for each notification from the peer, and
+// replies to echo requests automatically.
 func New(c net.Conn, notify func(method string, params json.RawMessage)) *Conn {
 	conn := &Conn{c: c, notify: notify, pending: map[uint64]func(json.RawMessage, error){}, done: make(chan struct{}),
-		heard: time.Now()}
-	conn.out = stream.NewWriter(c, writeTimeout, nil, conn.end)
+		lastReceived: time.Now()}
+	conn.out = stream.NewWriter(c, writeTimeout, nil, conn.closeWithError)
 	go conn.read()
 	return conn
 }
 
-// Go queues a request and returns; done is called once, with the result from the reading goroutine, or with an
-// error from whichever goroutine ends the connection or, if it is down, at once.
+// Go queues a request without waiting for the reply. It calls done exactly once: on the reading goroutine with the
+// reply, or with an error on whichever goroutine closes the connection. If the connection is already closed, it calls
+// done at once.
 func (c *Conn) Go(method string, params any, done func(json.RawMessage, error)) {
 	p, err := json.Marshal(params)
 	if err != nil {
@@ -67,8 +69,8 @@ func (c *Conn) Go(method string, params any, done func(json.RawMessage, error)) 
 		done(nil, err)
 		return
 	}
-	c.next++
-	id := c.next
+	c.lastID++
+	id := c.lastID
 	c.pending[id] = done
 	c.mu.Unlock()
 	c.write(message{Method: method, Params: p, ID: json.RawMessage(fmt.Sprint(id))})
@@ -86,16 +88,16 @@ func (c *Conn) Call(method string, params any) (json.RawMessage, error) {
 	return r.result, r.err
 }
 
-// CallWithin is Call with a limit. The connection is closed when that passes: what it would answer later is then
-// not known.
+// CallWithin is Call with a timeout. If no reply arrives within limit, it closes the connection, and the outcome of the
+// request is unknown.
 func (c *Conn) CallWithin(limit time.Duration, method string, params any) (json.RawMessage, error) {
-	t := time.AfterFunc(limit, func() { c.end(fmt.Errorf("%s: no answer within %s", method, limit)) })
+	t := time.AfterFunc(limit, func() { c.closeWithError(fmt.Errorf("%s: no answer within %s", method, limit)) })
 	defer t.Stop()
 	return c.Call(method, params)
 }
 
-// KeepAlive asks the other side, after each silence of every, whether it is there, and ends the connection of one
-// that then says nothing until three times as long has passed. The other side must answer echo requests.
+// KeepAlive starts a goroutine that sends an echo request when nothing has been received for the duration every, and
+// closes the connection after three times as long. The peer must reply to echo requests.
 func (c *Conn) KeepAlive(every time.Duration) {
 	go func() {
 		t := time.NewTicker(every)
@@ -107,21 +109,21 @@ func (c *Conn) KeepAlive(every time.Duration) {
 			case <-t.C:
 			}
 			c.mu.Lock()
-			silent := time.Since(c.heard)
+			idle := time.Since(c.lastReceived)
 			c.mu.Unlock()
-			if silent > 3*every {
-				c.end(fmt.Errorf("no answer for %s", silent.Round(time.Millisecond)))
+			if idle > 3*every {
+				c.closeWithError(fmt.Errorf("no answer for %s", idle.Round(time.Millisecond)))
 				return
 			}
-			if silent >= every {
+			if idle >= every {
 				c.Go("echo", []any{}, func(json.RawMessage, error) {})
 			}
 		}
 	}()
 }
 
-// Close ends the connection; requests without an answer get an error.
-func (c *Conn) Close() { c.end(net.ErrClosed) }
+// Close closes the connection. Pending requests fail with an error.
+func (c *Conn) Close() { c.closeWithError(net.ErrClosed) }
 
 // Done is closed when the connection has ended.
 func (c *Conn) Done() <-chan struct{} { return c.done }
@@ -137,10 +139,11 @@ func (c *Conn) Err() error {
 func (c *Conn) write(m message) {
 	b, err := json.Marshal(m)
 	if err != nil {
-		c.end(err)
+		c.closeWithError(err)
 		return
 	}
-	_ = c.out.Send(func(q []byte) ([]byte, error) { return append(q, b...), nil }) // an error: it ended, and told so
+	// Send fails only if the connection is closed, and closeWithError has then failed the pending requests.
+	_ = c.out.Send(func(q []byte) ([]byte, error) { return append(q, b...), nil })
 }
 
 func (c *Conn) read() {
@@ -151,11 +154,11 @@ func (c *Conn) read() {
 			if errors.Is(err, io.EOF) {
 				err = errors.New("the other side closed the connection")
 			}
-			c.end(err)
+			c.closeWithError(err)
 			return
 		}
 		c.mu.Lock()
-		c.heard = time.Now()
+		c.lastReceived = time.Now()
 		c.mu.Unlock()
 		c.handle(m)
 	}
@@ -189,7 +192,7 @@ func (c *Conn) handle(m message) {
 	}
 }
 
-func (c *Conn) end(err error) {
+func (c *Conn) closeWithError(err error) {
 	c.mu.Lock()
 	if c.err != nil {
 		c.mu.Unlock()
@@ -201,16 +204,16 @@ func (c *Conn) end(err error) {
 	c.mu.Unlock()
 	c.c.Close()
 	c.out.Stop()
-	for _, id := range slices.Sorted(maps.Keys(pending)) { // in the order in which they were asked
+	for _, id := range slices.Sorted(maps.Keys(pending)) { // in the order of the requests
 		pending[id](nil, c.err)
 	}
 	close(c.done)
 }
 
-// Error is an error that the other side answered with.
+// Error is an error reply from the peer.
 type Error struct{ Value json.RawMessage }
 
-// Error returns the text, without quotes if it is one.
+// Error returns the error's JSON value, without quotes if it is a string.
 func (e *Error) Error() string {
 	var s string
 	if json.Unmarshal(e.Value, &s) == nil {

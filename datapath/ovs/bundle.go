@@ -7,28 +7,28 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// part is one message of a bundle.
-type part struct {
-	op     int // index in ops
-	c      openflow.Command
-	object datapath.Object
+// bundleMessage is one flow or group modification in a bundle.
+type bundleMessage struct {
+	op      int // index in ops
+	command openflow.Command
+	object  datapath.Object
 }
 
-// parts returns the messages of a bundle in order. A flow that learns is never modified but deleted and
-// added, so that what it learned goes with it.
-func parts(ops []datapath.Op) []part {
-	out := make([]part, 0, len(ops))
+// bundleMessages converts ops to messages, sorted by BundlePhase. A flow with a learn action is deleted and added
+// instead of modified, so that the flows it has learned are deleted too.
+func bundleMessages(ops []datapath.Op) []bundleMessage {
+	out := make([]bundleMessage, 0, len(ops))
 	for i, op := range ops {
 		switch old, isFlow := op.Old.(*openflow.Flow); {
 		case op.Delete():
-			out = append(out, part{i, openflow.Delete, op.Old})
+			out = append(out, bundleMessage{i, openflow.Delete, op.Old})
 		case isFlow && (old.Learns() || learns(op.New)) && old.String() != op.New.String():
-			out = append(out, part{i, openflow.Delete, op.Old}, part{i, openflow.Put, op.New})
+			out = append(out, bundleMessage{i, openflow.Delete, op.Old}, bundleMessage{i, openflow.Put, op.New})
 		default:
-			out = append(out, part{i, openflow.Put, op.New})
+			out = append(out, bundleMessage{i, openflow.Put, op.New})
 		}
 	}
-	return datapath.Arranged(out, func(p part) int { return ops[p.op].BundlePhase() })
+	return datapath.Arranged(out, func(p bundleMessage) int { return ops[p.op].BundlePhase() })
 }
 
 func learns(o datapath.Object) bool {
@@ -36,61 +36,61 @@ func learns(o datapath.Object) bool {
 	return ok && f.Learns()
 }
 
-func (p part) append(b []byte, xid, bundle uint32) ([]byte, error) {
+func (p bundleMessage) append(b []byte, xid, bundle uint32) ([]byte, error) {
 	switch o := p.object.(type) {
 	case *openflow.Flow:
-		return openflow.AppendBundleFlow(b, xid, bundle, p.c, o)
+		return openflow.AppendBundleFlow(b, xid, bundle, p.command, o)
 	case *openflow.Group:
-		c := p.c
+		c := p.command
 		if c == openflow.Put {
 			c = openflow.PutOrChange
 		}
 		return openflow.AppendBundleGroup(b, xid, bundle, c, o)
 	case openflow.Round:
-		if p.c == openflow.Delete {
+		if p.command == openflow.Delete {
 			return openflow.AppendBundleRound(b, xid, bundle, o)
 		}
 	}
 	return b, fmt.Errorf("not a flow or group to put or delete but %T", p.object)
 }
 
-// applyBundle sends all ops as one bundle and calls done once with the results. It commits only when the
-// switch has taken every message: a message that OVS refuses at once would otherwise be left out of the
-// bundle, and the rest committed.
+// applyBundle sends all ops as one bundle and calls done once with the results. It commits only after the switch has
+// accepted every message. Otherwise OVS would omit a message that it refuses immediately, and commit the rest.
 func (ch *channel) applyBundle(ops []datapath.Op, done func([]datapath.OpResult)) {
-	ch.size.Add(uint64(len(ops)))
+	ch.flowCount.Add(uint64(len(ops)))
 	ch.noteGroups(ops, nil)
 	ch.noteCookies(ops, nil)
-	b := &bundle{ch: ch, ops: ops, parts: parts(ops), done: func(results []datapath.OpResult) {
+	b := &bundle{ch: ch, ops: ops, messages: bundleMessages(ops), done: func(results []datapath.OpResult) {
 		ch.noteGroups(ops, results)
 		ch.noteCookies(ops, results)
 		done(results)
 	}}
-	b.first = ch.newBatch(len(b.parts), func(i int, e *openflow.Error) { b.refuse(b.parts[i].op, e) })
+	b.firstXID = ch.newBatch(len(b.messages), func(i int, e *openflow.Error) { b.refuse(b.messages[i].op, e) })
 	b.id = ch.newXIDs(4)
-	b.waitForAll()
+	b.registerHandlers()
 	b.sendStep(0, openflow.BundleOpen)
-	for from := 0; from < len(b.parts); from += piece {
-		if op, err := b.sendParts(from, min(from+piece, len(b.parts))); err != nil {
+	for from := 0; from < len(b.messages); from += messagesPerSend {
+		if op, err := b.sendMessages(from, min(from+messagesPerSend, len(b.messages))); err != nil {
 			b.sendStep(3, openflow.BundleDiscard)
-			ch.calls.Lock()
+			ch.callbackMu.Lock()
 			b.refuse(op, err)
 			b.finish(datapath.Skipped, nil)
-			ch.calls.Unlock()
+			ch.callbackMu.Unlock()
 			return
 		}
 	}
 	b.sendStep(1, openflow.BundleClose)
 }
 
-// piece is how many messages are sent at once: the switch reads them while the next are made.
-const piece = 256
+// messagesPerSend is how many messages are queued at a time, so that the switch reads them while the next are encoded.
+const messagesPerSend = 256
 
-// sendParts sends some of the messages. An error is of the op whose message cannot be made.
-func (b *bundle) sendParts(from, to int) (op int, err error) {
+// sendMessages encodes and queues b.messages[from:to]. If a message cannot be encoded, it queues none of them, and
+// returns the error and the index of that message's op.
+func (b *bundle) sendMessages(from, to int) (op int, err error) {
 	_ = b.ch.send(func(buf []byte) ([]byte, error) {
-		for i, p := range b.parts[from:to] {
-			if buf, err = p.append(buf, b.first+uint32(from+i), b.id); err != nil {
+		for i, p := range b.messages[from:to] {
+			if buf, err = p.append(buf, b.firstXID+uint32(from+i), b.id); err != nil {
 				op = p.op
 				break
 			}
@@ -100,28 +100,29 @@ func (b *bundle) sendParts(from, to int) (op int, err error) {
 	return op, err
 }
 
-// bundle is a bundle under way. Its functions are called one after the other.
+// bundle is an OpenFlow bundle in progress. Its callbacks never run concurrently.
 type bundle struct {
-	ch    *channel
-	ops   []datapath.Op
-	parts []part
-	first uint32 // xid of the first part
-	id    uint32 // also the first of the xids of open, close, commit and discard
-	done  func([]datapath.OpResult)
+	ch       *channel
+	ops      []datapath.Op
+	messages []bundleMessage
+	firstXID uint32 // xid of the first message
+	id       uint32 // also the first of the xids of open, close, commit and discard
+	done     func([]datapath.OpResult)
 
-	refused map[int]error // by op
+	refused map[int]error // by index in ops
 }
 
 func (b *bundle) stepXID(i int) uint32 { return b.id + uint32(i) }
 
-// finish reports, once: the refused ops if there are any, else the outcome of all.
+// finish calls b.done, unless it was called before. Every op gets the outcome all, with err. But if the switch refused
+// some ops and all is not Unknown, these ops are Refused and the others are Skipped.
 func (b *bundle) finish(all datapath.Outcome, err error) {
 	if b.done == nil {
 		return
 	}
-	b.ch.forget(b.first)
+	b.ch.unregister(b.firstXID)
 	for i := range 4 {
-		b.ch.forget(b.stepXID(i))
+		b.ch.unregister(b.stepXID(i))
 	}
 	done := b.done
 	b.done = nil
@@ -145,21 +146,24 @@ func (b *bundle) refuse(op int, err error) {
 	}
 }
 
-func (b *bundle) waitForAll() {
-	b.step(0, func() {})
-	b.step(1, func() {
+// registerHandlers handles the replies to the open and close requests. After the close, it commits the bundle, or
+// discards it if a message was refused.
+func (b *bundle) registerHandlers() {
+	b.onStepReply(0, func() {})
+	b.onStepReply(1, func() {
 		if len(b.refused) > 0 {
 			b.sendStep(3, openflow.BundleDiscard)
 			b.finish(datapath.Skipped, nil)
 			return
 		}
-		b.step(2, func() { b.finish(datapath.Done, nil) })
+		b.onStepReply(2, func() { b.finish(datapath.Done, nil) })
 		b.sendStep(2, openflow.BundleCommit)
 	})
 }
 
-// step waits for the answer to a step of the bundle.
-func (b *bundle) step(i int, then func()) {
+// onStepReply registers then to be called when step i succeeds (0 is open, 1 close, 2 commit). If the step fails, it
+// finishes the bundle.
+func (b *bundle) onStepReply(i int, then func()) {
 	b.ch.wait(b.stepXID(i), func(m openflow.Message, err error) {
 		e, refused := m.(*openflow.Error)
 		switch {

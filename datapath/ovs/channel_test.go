@@ -13,8 +13,9 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// dropping is a channel to a switch that answers nothing, and closes the connection when it has read n messages.
-func dropping(t *testing.T, n int) *channel {
+// dialClosingSwitch returns a channel to a fake switch that never replies, and closes the connection after it has read
+// n messages.
+func dialClosingSwitch(t *testing.T, n int) *channel {
 	t.Helper()
 	l, err := net.Listen("unix", filepath.Join(t.TempDir(), "mgmt"))
 	if err != nil {
@@ -52,7 +53,7 @@ func dropping(t *testing.T, n int) *channel {
 	return ch
 }
 
-func within[T any](t *testing.T, c <-chan T) T {
+func receiveOrTimeout[T any](t *testing.T, c <-chan T) T {
 	t.Helper()
 	select {
 	case v := <-c:
@@ -63,8 +64,8 @@ func within[T any](t *testing.T, c <-chan T) T {
 	}
 }
 
-// The connection ends between the meters and the answer to the barrier behind them, or has ended before: of no meter
-// is anything known. The results are read as soon as they come (run with -race).
+// If the connection ends before the reply to the barrier, or has already ended, the outcome for every meter is Unknown.
+// The results are read as soon as they arrive (run with -race).
 func TestMetersOfALostConnection(t *testing.T) {
 	var ops []datapath.Op
 	for i := range uint32(20) {
@@ -74,31 +75,31 @@ func TestMetersOfALostConnection(t *testing.T) {
 		}
 		ops = append(ops, datapath.Op{New: m})
 	}
-	ch := dropping(t, len(ops)+1)
+	ch := dialClosingSwitch(t, len(ops)+1)
 	for _, what := range []string{"a connection that ends", "one that has ended"} {
 		results := make(chan []datapath.OpResult, 1)
 		ch.applyMeters(ops, func(r []datapath.OpResult) { results <- r })
-		for i, r := range within(t, results) {
+		for i, r := range receiveOrTimeout(t, results) {
 			if r.Outcome != datapath.Unknown || r.Err == nil {
 				t.Errorf("%s: meter %d: outcome %d: %v", what, i, r.Outcome, r.Err)
 			}
 		}
-		within(t, ch.done)
+		receiveOrTimeout(t, ch.done)
 	}
 }
 
-// Whoever waits when the connection ends is told in the order in which they asked.
+// When the connection ends, waiters fail in the order of their requests.
 func TestOrderOfLostAnswers(t *testing.T) {
 	const n = 30
-	ch := dropping(t, n)
-	told := make(chan int, n)
+	ch := dialClosingSwitch(t, n)
+	failed := make(chan int, n)
 	for i := range n {
-		ch.barrier(func(error) { told <- i })
+		ch.barrier(func(error) { failed <- i })
 	}
-	within(t, ch.done)
+	receiveOrTimeout(t, ch.done)
 	var order []int
 	for range n {
-		order = append(order, within(t, told))
+		order = append(order, receiveOrTimeout(t, failed))
 	}
 	if !slices.IsSorted(order) {
 		t.Errorf("told in the order %v", order)

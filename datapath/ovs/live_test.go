@@ -20,8 +20,8 @@ import (
 	"towtank/e2e/vswitchd"
 )
 
-// live is a switch on an ovs-vswitchd of the test's own, with a loop.
-type live struct {
+// liveSwitch is a Switch connected to an ovs-vswitchd that the test started, with an event loop.
+type liveSwitch struct {
 	*ovs.Switch
 	cfg     ovs.Config
 	t       *testing.T
@@ -32,8 +32,9 @@ type live struct {
 	packets chan *openflow.PacketIn
 }
 
-// start needs Open vSwitch. With TOWTANK_OVS=1, as CI sets it, a machine without it fails.
-func start(t *testing.T) *live {
+// start starts Open vSwitch and connects to it. If it is not installed, the test is skipped, or fails if TOWTANK_OVS=1,
+// as in CI.
+func start(t *testing.T) *liveSwitch {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("part of make test-nodes")
@@ -52,9 +53,10 @@ func start(t *testing.T) *live {
 	if err := s.AddBridge("br-int"); err != nil {
 		t.Fatal(err)
 	}
-	l := &live{t: t, server: s, loop: make(chan func(), 10_000), packets: make(chan *openflow.PacketIn, 100)}
+	l := &liveSwitch{t: t, server: s, loop: make(chan func(), 10_000), packets: make(chan *openflow.PacketIn, 100)}
 	l.cfg = ovs.Config{
-		Bridge: "br-int", Database: s.Database(), OpenFlow: s.OpenFlow("br-int"), Control: s.Control(), RetryEvery: 10 * time.Millisecond, EchoEvery: time.Second,
+		Bridge: "br-int", Database: s.Database(), OpenFlow: s.OpenFlow("br-int"), Control: s.Control(),
+		RetryEvery: 10 * time.Millisecond, EchoEvery: time.Second,
 		Post: func(f func()) { l.loop <- f }, Port: func(e datapath.PortEvent) { l.ports = append(l.ports, e) },
 		Disconnect: func(e datapath.DisconnectEvent) { l.events = append(l.events, e) },
 		PacketIn:   func(p *openflow.PacketIn) { l.packets <- p }, LearnedTables: []uint8{200},
@@ -68,18 +70,18 @@ func start(t *testing.T) *live {
 }
 
 // addPort adds p1, and returns when it has its number, 1.
-func (l *live) addPort() {
+func (l *liveSwitch) addPort() {
 	l.t.Helper()
 	p, err := ovsdb.ParsePort("p1 type=dummy ofport_request=1")
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	l.done(datapath.StagePortAdd, put(p)...)
+	l.mustApply(datapath.StagePortAdd, put(p)...)
 	l.until("the port number", func() bool { return len(l.ports) > 0 && l.ports[len(l.ports)-1].OFPort == 1 })
 }
 
 // until runs the loop until a condition holds.
-func (l *live) until(what string, holds func() bool) {
+func (l *liveSwitch) until(what string, holds func() bool) {
 	l.t.Helper()
 	end := time.After(20 * time.Second)
 	for !holds() {
@@ -92,7 +94,7 @@ func (l *live) until(what string, holds func() bool) {
 	}
 }
 
-func (l *live) apply(stage datapath.Stage, ops ...datapath.Op) []datapath.OpResult {
+func (l *liveSwitch) apply(stage datapath.Stage, ops ...datapath.Op) []datapath.OpResult {
 	l.t.Helper()
 	var res []datapath.OpResult
 	l.Apply(stage, ops, func(r []datapath.OpResult) { res = r })
@@ -100,7 +102,7 @@ func (l *live) apply(stage datapath.Stage, ops ...datapath.Op) []datapath.OpResu
 	return res
 }
 
-func (l *live) done(stage datapath.Stage, ops ...datapath.Op) {
+func (l *liveSwitch) mustApply(stage datapath.Stage, ops ...datapath.Op) {
 	l.t.Helper()
 	for i, r := range l.apply(stage, ops...) {
 		if r.Outcome != datapath.Done {
@@ -109,7 +111,7 @@ func (l *live) done(stage datapath.Stage, ops ...datapath.Op) {
 	}
 }
 
-func (l *live) dump() []string {
+func (l *liveSwitch) dump() []string {
 	l.t.Helper()
 	var out []string
 	ready := false
@@ -152,7 +154,7 @@ func group(t *testing.T, text string) *openflow.Group {
 	return g
 }
 
-// Every object of the corpus is written to the switch by our bytes, and read back as it was.
+// Every object of the corpus is written to the switch by our encoder, and read back unchanged.
 func TestObjectsComeBackAsTheyWereWritten(t *testing.T) {
 	l := start(t)
 	data, err := os.ReadFile("../openflow/testdata/wire.txt")
@@ -164,11 +166,11 @@ func TestObjectsComeBackAsTheyWereWritten(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		l.done(datapath.StageMeterAdd, put(m)...)
-		l.done(datapath.StageMeterAdd, put(m)...) // again: changed
+		l.mustApply(datapath.StageMeterAdd, put(m)...)
+		l.mustApply(datapath.StageMeterAdd, put(m)...) // again: changed
 	}
 	for _, id := range []string{"1", "2", "3", "4", "5", "6"} {
-		l.done(datapath.StageBundle, put(group(t, "group_id="+id+",type=select"))...)
+		l.mustApply(datapath.StageBundle, put(group(t, "group_id="+id+",type=select"))...)
 	}
 	n := 0
 	for line := range strings.Lines(string(data)) {
@@ -185,12 +187,12 @@ func TestObjectsComeBackAsTheyWereWritten(t *testing.T) {
 		default:
 			continue
 		}
-		l.done(datapath.StageBundle, put(o)...)
+		l.mustApply(datapath.StageBundle, put(o)...)
 		if want := f[0] + " " + o.String(); !slices.Contains(l.dump(), want) {
 			t.Errorf("written: %s\nnot in the dump", want)
 		}
 		if f[0] == "flow" {
-			l.done(datapath.StageBundle, datapath.Op{Old: o})
+			l.mustApply(datapath.StageBundle, datapath.Op{Old: o})
 		}
 		n++
 	}
@@ -212,30 +214,34 @@ func TestRefusedMessageRejectsTheBundle(t *testing.T) {
 	noGroup := flow(t, "cookie=0x100000000000001,table=3,priority=6,ip,actions=group:77")
 	for _, bad := range []*openflow.Flow{noGroup} {
 		res := l.apply(datapath.StageBundle, put(good, bad)...)
-		if res[0].Outcome != datapath.Skipped || res[1].Outcome != datapath.Refused || !strings.Contains(res[1].Err.Error(), "OFPBAC_BAD_OUT_GROUP") {
+		if res[0].Outcome != datapath.Skipped || res[1].Outcome != datapath.Refused ||
+			!strings.Contains(res[1].Err.Error(), "OFPBAC_BAD_OUT_GROUP") {
 			t.Errorf("results %v", res)
 		}
 	}
 	var spec openflow.GroupSpec
-	spec.ID, spec.Type = 9, openflow.GroupSelect
+	spec.ID = 9
+	spec.Type = openflow.GroupSelect
 	for i := range 3000 {
-		spec.Buckets = append(spec.Buckets, openflow.Bucket{ID: uint32(i), Weight: 1, Actions: []openflow.Action{openflow.Resubmit(33)}})
+		bucket := openflow.Bucket{ID: uint32(i), Weight: 1, Actions: []openflow.Action{openflow.Resubmit(33)}}
+		spec.Buckets = append(spec.Buckets, bucket)
 	}
 	long, err := openflow.NewGroup(spec)
 	if err != nil {
 		t.Fatal(err)
 	}
 	res := l.apply(datapath.StageBundle, put(good, long)...)
-	if res[0].Outcome != datapath.Skipped || res[1].Outcome != datapath.Refused || !strings.Contains(res[1].Err.Error(), "65535") {
+	if res[0].Outcome != datapath.Skipped || res[1].Outcome != datapath.Refused ||
+		!strings.Contains(res[1].Err.Error(), "65535") {
 		t.Errorf("results %v", res)
 	}
 	if d := l.dump(); len(d) != 0 {
 		t.Errorf("something was applied: %v", d)
 	}
-	// The order of ops is not that of the messages: groups go first, and go last.
+	// Messages are reordered: groups are added first and deleted last.
 	g := group(t, "group_id=77,type=select,bucket=output:1")
-	l.done(datapath.StageBundle, put(noGroup, g)...)
-	l.done(datapath.StageBundle, datapath.Op{Old: g}, datapath.Op{Old: noGroup})
+	l.mustApply(datapath.StageBundle, put(noGroup, g)...)
+	l.mustApply(datapath.StageBundle, datapath.Op{Old: g}, datapath.Op{Old: noGroup})
 	if d := l.dump(); len(d) != 0 {
 		t.Errorf("left: %v", d)
 	}
@@ -251,10 +257,11 @@ func TestPorts(t *testing.T) {
 		return p
 	}
 	p := []datapath.Object{
-		port("p1 type=dummy ofport_request=5 external_ids:towtank-unit=x"), port("p2 type=dummy mac=0a:00:00:00:00:01 tag=7 external_ids:towtank-unit=x"),
+		port("p1 type=dummy ofport_request=5 external_ids:towtank-unit=x"),
+		port("p2 type=dummy mac=0a:00:00:00:00:01 tag=7 external_ids:towtank-unit=x"),
 		port("p3 type=dummy options:a=b external_ids:who=them"),
 	}
-	l.done(datapath.StagePortAdd, put(p...)...)
+	l.mustApply(datapath.StagePortAdd, put(p...)...)
 	number := map[string]uint32{}
 	l.until("three port numbers", func() bool {
 		for _, e := range l.ports {
@@ -262,12 +269,13 @@ func TestPorts(t *testing.T) {
 		}
 		return number["p1"] == 5 && number["p2"] != 0 && number["p3"] != 0
 	})
-	want := []string{"port " + p[0].String(), "port " + p[1].String()} // the third is somebody else's
+	want := []string{"port " + p[0].String(), "port " + p[1].String()} // the third port is foreign
 	if d := l.dump(); !slices.Equal(d, want) {
 		t.Errorf("dump\n%v\nwant\n%v", d, want)
 	}
-	l.done(datapath.StagePortAdd, datapath.Op{Old: p[0], New: port("p1 type=dummy ofport_request=5 external_ids:towtank-unit=y")})
-	l.done(datapath.StagePortDelete, datapath.Op{Old: p[1]}, datapath.Op{Old: p[2]})
+	changed := port("p1 type=dummy ofport_request=5 external_ids:towtank-unit=y")
+	l.mustApply(datapath.StagePortAdd, datapath.Op{Old: p[0], New: changed})
+	l.mustApply(datapath.StagePortDelete, datapath.Op{Old: p[1]}, datapath.Op{Old: p[2]})
 	l.until("two ports gone", func() bool {
 		for _, e := range l.ports {
 			number[e.Name] = e.OFPort
@@ -279,21 +287,24 @@ func TestPorts(t *testing.T) {
 	}
 }
 
-const frame = "in_port(1),eth(src=50:54:00:00:00:09,dst=50:54:00:00:00:0a),eth_type(0x0800),ipv4(src=10.0.0.2,dst=10.0.0.1,proto=17,tos=0,ttl=64,frag=no),udp(src=8,dst=53)"
+const frame = "in_port(1),eth(src=50:54:00:00:00:09,dst=50:54:00:00:00:0a),eth_type(0x0800)," +
+	"ipv4(src=10.0.0.2,dst=10.0.0.1,proto=17,tos=0,ttl=64,frag=no),udp(src=8,dst=53)"
 
-// A packet goes to the controller and makes a connection; the connection is flushed by its tuple only.
+// A packet goes to the controller and creates a connection. Only a matching tuple flushes the connection.
 func TestPacketInAndConntrack(t *testing.T) {
 	l := start(t)
 	l.addPort()
-	l.done(datapath.StageBundle, put(
-		flow(t, "cookie=0x100000000000001,table=0,udp,actions=set_field:7->reg3,ct(commit,table=1,zone=5,nat(dst=10.0.0.9:5353),exec(set_field:0x10->ct_mark))"),
+	l.mustApply(datapath.StageBundle, put(
+		flow(t, "cookie=0x100000000000001,table=0,udp,actions=set_field:7->reg3,"+
+			"ct(commit,table=1,zone=5,nat(dst=10.0.0.9:5353),exec(set_field:0x10->ct_mark))"),
 		flow(t, "cookie=0x100000000000002,table=1,actions=controller(reason=no_match,userdata=01.02)"))...)
 	if _, err := l.server.Call("netdev-dummy/receive", "p1", frame); err != nil {
 		t.Fatal(err)
 	}
 	select {
 	case in := <-l.packets:
-		if in.Cookie != 0x100000000000002 || string(in.Userdata) != "\x01\x02" || in.Get(openflow.Reg(3)).Lo != 7 || in.Get(openflow.CTMark).Lo != 0x10 {
+		if in.Cookie != 0x100000000000002 || string(in.Userdata) != "\x01\x02" ||
+			in.Get(openflow.Reg(3)).Lo != 7 || in.Get(openflow.CTMark).Lo != 0x10 {
 			t.Errorf("packet-in %+v", in)
 		}
 	case <-time.After(10 * time.Second):
@@ -305,13 +316,15 @@ func TestPacketInAndConntrack(t *testing.T) {
 			if err != nil {
 				t.Error(err)
 			}
-			all, ready = e, true
+			all = e
+			ready = true
 		})
 		l.until("conntrack", func() bool { return ready })
 		return all
 	}
 	want := datapath.ConntrackEntry{
-		Zone: 5, Proto: 17, OrigSrc: netip.MustParseAddrPort("10.0.0.2:8"), OrigDst: netip.MustParseAddrPort("10.0.0.1:53"),
+		Zone: 5, Proto: 17,
+		OrigSrc: netip.MustParseAddrPort("10.0.0.2:8"), OrigDst: netip.MustParseAddrPort("10.0.0.1:53"),
 		ReplySrc: netip.MustParseAddrPort("10.0.0.9:5353"), ReplyDst: netip.MustParseAddrPort("10.0.0.2:8"), Mark: 0x10,
 	}
 	if e := entries(); len(e) != 1 || e[0] != want {
@@ -337,12 +350,12 @@ func TestPacketInAndConntrack(t *testing.T) {
 	}
 }
 
-// A flush finds the connections of an address by their protocol. One for ICMP finds none of them: Open vSwitch wants to
-// know their identifier, type and code, too.
+// A flush selects the connections of a source address by protocol. A flush for ICMP selects none, because Open vSwitch
+// also compares identifier, type and code.
 func TestFlushBySource(t *testing.T) {
 	l := start(t)
 	l.addPort()
-	l.done(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=0,ip,actions=ct(commit,zone=5)"))...)
+	l.mustApply(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=0,ip,actions=ct(commit,zone=5)"))...)
 	for _, src := range []string{"10.0.0.2", "10.0.0.3"} {
 		for _, l4 := range []string{"proto=17,tos=0,ttl=64,frag=no),udp(src=8,dst=53)",
 			"proto=1,tos=0,ttl=64,frag=no),icmp(type=8,code=0)",
@@ -379,8 +392,10 @@ func TestFlushBySource(t *testing.T) {
 		left  int
 	}{{1, 6}, {17, 5}, {132, 4}} {
 		done := false
-		l.FlushConntrack([]datapath.Tuple{{Zone: 5, Proto: c.proto, Source: netip.MustParseAddr("10.0.0.2")}}, func(err error) {
-			if done = true; err != nil {
+		bySource := datapath.Tuple{Zone: 5, Proto: c.proto, Source: netip.MustParseAddr("10.0.0.2")}
+		l.FlushConntrack([]datapath.Tuple{bySource}, func(err error) {
+			done = true
+			if err != nil {
 				t.Error(err)
 			}
 		})
@@ -391,12 +406,12 @@ func TestFlushBySource(t *testing.T) {
 	}
 }
 
-// A flush takes all of many connections. One pass of Open vSwitch 3.1 leaves some.
+// A flush deletes all of many connections, although one pass of Open vSwitch 3.1 leaves some.
 func TestFlushOfMany(t *testing.T) {
 	const many = 300
 	l := start(t)
 	l.addPort()
-	l.done(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=0,ip,actions=ct(commit,zone=5)"))...)
+	l.mustApply(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=0,ip,actions=ct(commit,zone=5)"))...)
 	count := func() string {
 		text, err := l.server.Call("dpctl/ct-get-nconns")
 		if err != nil {
@@ -421,7 +436,8 @@ func TestFlushOfMany(t *testing.T) {
 	done := false
 	all := datapath.Tuple{Zone: 5, Proto: 17, Frontend: netip.MustParseAddrPort("10.0.0.1:53")}
 	l.FlushConntrack([]datapath.Tuple{all}, func(err error) {
-		if done = true; err != nil {
+		done = true
+		if err != nil {
 			t.Error(err)
 		}
 	})
@@ -431,15 +447,16 @@ func TestFlushOfMany(t *testing.T) {
 	}
 }
 
-// A killed vswitchd is told, and told again when it is back with nothing on it.
+// Killing ovs-vswitchd causes a DisconnectEvent. Starting it again causes another one, with Restarted set.
 func TestRestart(t *testing.T) {
 	l := start(t)
-	l.done(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=0,actions=drop"))...)
+	l.mustApply(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=0,actions=drop"))...)
 	if err := l.server.Kill(); err != nil {
 		t.Fatal(err)
 	}
 	l.until("the disconnection", func() bool { return len(l.events) == 1 })
-	if r := l.apply(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=0,actions=drop"))...); r[0].Outcome != datapath.Unknown {
+	r := l.apply(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=0,actions=drop"))...)
+	if r[0].Outcome != datapath.Unknown {
 		t.Errorf("result without a switch: %v", r)
 	}
 	if err := l.server.StartAgain(); err != nil {
@@ -449,11 +466,11 @@ func TestRestart(t *testing.T) {
 	if e := l.events[1]; !e.Connected || !e.Restarted {
 		t.Errorf("event %+v", e)
 	}
-	l.done(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=0,actions=drop"))...)
+	l.mustApply(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=0,actions=drop"))...)
 }
 
-// Open vSwitch answers each message that it refuses, and reads nothing while about a hundred answers wait for us:
-// whoever reads the answers may not wait for the rest of the bundle to be written.
+// Open vSwitch replies to each message that it refuses, and stops reading while about a hundred replies are unread. So
+// the reading goroutine must not wait until the rest of the bundle is written.
 func TestManyRefusedMessagesOfOneBundle(t *testing.T) {
 	l := start(t)
 	if _, err := l.server.Call("dpif/set-dp-features", "br-int", "ct_state_nat", "false"); err != nil {
@@ -461,7 +478,8 @@ func TestManyRefusedMessagesOfOneBundle(t *testing.T) {
 	}
 	var ops []datapath.Op
 	for i := range 3000 {
-		ops = append(ops, put(flow(t, fmt.Sprintf("cookie=0x100000000000001,table=3,priority=%d,ip,actions=ct(commit,zone=5,nat(dst=10.0.0.9))", i+1)))...)
+		const format = "cookie=0x100000000000001,table=3,priority=%d,ip,actions=ct(commit,zone=5,nat(dst=10.0.0.9))"
+		ops = append(ops, put(flow(t, fmt.Sprintf(format, i+1)))...)
 	}
 	var res []datapath.OpResult
 	returned := make(chan struct{})
@@ -483,7 +501,7 @@ func TestManyRefusedMessagesOfOneBundle(t *testing.T) {
 	if len(l.events) != 0 {
 		t.Errorf("the connection was lost: %v", l.events)
 	}
-	l.done(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=3,priority=5,ip,actions=drop"))...)
+	l.mustApply(datapath.StageBundle, put(flow(t, "cookie=0x100000000000001,table=3,priority=5,ip,actions=drop"))...)
 }
 
 // A database server that hangs (SIGSTOP) keeps its connections open and answers nothing.
@@ -531,10 +549,10 @@ func TestDatabaseThatHangs(t *testing.T) {
 	if e := l.events[1]; !e.Connected {
 		t.Errorf("event %+v", e)
 	}
-	l.done(datapath.StagePortAdd, put(p)...)
+	l.mustApply(datapath.StagePortAdd, put(p)...)
 }
 
-// Whoever closes at once, before or while connections are watched, hears of no disconnection.
+// Closing a Switch immediately, before or after reconnectLoop has started, posts no DisconnectEvent.
 func TestCloseAtOnce(t *testing.T) {
 	l := start(t)
 	for range 50 {
@@ -544,7 +562,7 @@ func TestCloseAtOnce(t *testing.T) {
 		}
 		s.Close()
 	}
-	time.Sleep(50 * time.Millisecond) // for what must not happen
+	time.Sleep(50 * time.Millisecond) // leaves time for a wrong event
 	for len(l.loop) > 0 {
 		(<-l.loop)()
 	}
@@ -553,8 +571,8 @@ func TestCloseAtOnce(t *testing.T) {
 	}
 }
 
-// Ports that went while the database was away are told as gone, before the switch is told to be back.
-func TestPortsThatWentWhileDisconnected(t *testing.T) {
+// Ports that were deleted while the database was down are reported as removed before the reconnection is reported.
+func TestPortsDeletedWhileDisconnected(t *testing.T) {
 	l := start(t)
 	file := filepath.Join(l.server.Dir(), "conf.db")
 	before, err := os.ReadFile(file)
@@ -565,7 +583,7 @@ func TestPortsThatWentWhileDisconnected(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.done(datapath.StagePortAdd, put(p)...)
+	l.mustApply(datapath.StagePortAdd, put(p)...)
 	known := func() uint32 { // of p1
 		n := uint32(0)
 		for _, e := range l.ports {
@@ -589,8 +607,8 @@ func TestPortsThatWentWhileDisconnected(t *testing.T) {
 	}
 }
 
-// The dummy devices take no flows, whatever the setting says.
-func TestOffloadThatDoesNotTake(t *testing.T) {
+// Dummy devices do not support offload, even if the setting is on.
+func TestOffloadWithoutCapableDevice(t *testing.T) {
 	l := start(t)
 	l.cfg.Offload = true
 	sw, err := ovs.Connect(l.cfg)
@@ -598,7 +616,8 @@ func TestOffloadThatDoesNotTake(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer sw.Close()
-	out, err := exec.Command("ovs-vsctl", "--db=unix:"+l.server.Database(), "get", "Open_vSwitch", ".", "other_config:hw-offload").CombinedOutput()
+	db := "--db=unix:" + l.server.Database()
+	out, err := exec.Command("ovs-vsctl", db, "get", "Open_vSwitch", ".", "other_config:hw-offload").CombinedOutput()
 	if err != nil || strings.TrimSpace(string(out)) != `"true"` {
 		t.Errorf("the setting is %s, %v", out, err)
 	}

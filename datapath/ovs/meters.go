@@ -7,16 +7,16 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// applyMeters puts and deletes meters; each by itself, for they cannot be bundled. A meter that is there
-// already is changed, one that is not is added, whatever was thought of it. The switch answers only what it refuses:
-// without an answer to the barrier behind them nothing is known of any.
+// applyMeters puts and deletes meters, with one message each, because meters cannot be bundled. It first tries to add
+// each meter, and modifies it if it already exists. The switch replies only with errors, so all outcomes are Unknown if
+// the barrier after the messages gets no reply.
 func (ch *channel) applyMeters(ops []datapath.Op, done func([]datapath.OpResult)) {
 	const typeMeterMod, codeExists = 12, 1
 	res := make([]datapath.OpResult, len(ops))
-	var again []int
+	var existing []int
 	first := ch.newBatch(len(ops), func(i int, e *openflow.Error) {
 		if e.Type == typeMeterMod && e.Code == codeExists && !ops[i].Delete() {
-			again = append(again, i)
+			existing = append(existing, i)
 			return
 		}
 		res[i] = datapath.OpResult{Outcome: datapath.Refused, Err: fmt.Errorf("%s: %w", ops[i].Key(), e)}
@@ -28,12 +28,12 @@ func (ch *channel) applyMeters(ops []datapath.Op, done func([]datapath.OpResult)
 		return b, nil
 	})
 	ch.barrier(func(err error) {
-		ch.forget(first)
+		ch.unregister(first)
 		switch {
 		case err != nil:
 			done(datapath.AllResults(len(ops), datapath.Unknown, err))
-		case len(again) > 0:
-			ch.changeMeters(ops, again, res, done)
+		case len(existing) > 0:
+			ch.changeMeters(ops, existing, res, done)
 		default:
 			done(res)
 		}
@@ -53,7 +53,7 @@ func (ch *channel) changeMeters(ops []datapath.Op, which []int, res []datapath.O
 		return b, nil
 	})
 	ch.barrier(func(err error) {
-		ch.forget(first)
+		ch.unregister(first)
 		if err != nil {
 			done(datapath.AllResults(len(ops), datapath.Unknown, err))
 			return
@@ -65,7 +65,8 @@ func (ch *channel) changeMeters(ops []datapath.Op, which []int, res []datapath.O
 func appendMeter(b []byte, xid uint32, op datapath.Op, c openflow.Command) []byte {
 	o := op.New
 	if op.Delete() {
-		o, c = op.Old, openflow.Delete
+		o = op.Old
+		c = openflow.Delete
 	}
 	if m, ok := o.(*openflow.Meter); ok {
 		return openflow.AppendMeterMod(b, xid, c, m)
@@ -87,8 +88,9 @@ func (s *Switch) MeterCounts(done func([]openflow.MeterCount, error)) {
 		if e, refused := m.(*openflow.Error); refused {
 			err = e
 		}
-		if all = append(all, stats.Meters...); !stats.More {
-			ch.forget(xid)
+		all = append(all, stats.Meters...)
+		if !stats.More {
+			ch.unregister(xid)
 			s.cfg.Post(func() { done(all, err) })
 		}
 	})

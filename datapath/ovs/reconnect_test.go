@@ -16,8 +16,8 @@ import (
 	"towtank/datapath/ovsdb"
 )
 
-// answerer listens on a path and gives connections to f.
-func answerer(t *testing.T, path string, f func(net.Conn)) {
+// serveUnix listens on the Unix socket path, and calls f with each connection.
+func serveUnix(t *testing.T, path string, f func(net.Conn)) {
 	t.Helper()
 	_ = os.Remove(path)
 	l, err := net.Listen("unix", path)
@@ -36,9 +36,9 @@ func answerer(t *testing.T, path string, f func(net.Conn)) {
 	}()
 }
 
-// vswitchd is down and the database is up: however often the connection is tried, ports that are as they were are
-// told of neither meanwhile nor afterwards. The caller renders every Service for an event of one of them.
-func TestPortsAreToldOnceHoweverOftenTheConnectionIsTried(t *testing.T) {
+// While ovs-vswitchd is down and the database is up, attempts to reconnect must not report unchanged ports, either then
+// or afterwards. A port event can make the caller render every Service.
+func TestReconnectAttemptsDoNotRepeatPortEvents(t *testing.T) {
 	l := start(t)
 	var ports []datapath.Object
 	for _, text := range []string{"p1 type=dummy ofport_request=5", "p2 type=dummy ofport_request=6", "p3 type=none"} {
@@ -48,7 +48,7 @@ func TestPortsAreToldOnceHoweverOftenTheConnectionIsTried(t *testing.T) {
 		}
 		ports = append(ports, p)
 	}
-	l.done(datapath.StagePortAdd, put(ports...)...)
+	l.mustApply(datapath.StagePortAdd, put(ports...)...)
 	known := func() map[string]uint32 {
 		n := map[string]uint32{}
 		for _, e := range l.ports {
@@ -61,11 +61,11 @@ func TestPortsAreToldOnceHoweverOftenTheConnectionIsTried(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.until("the disconnection", func() bool { return len(l.events) == 1 })
-	told := len(l.ports)
+	reported := len(l.ports)
 	var tries atomic.Int32
 	hold := make(chan net.Conn, 10_000)
-	answerer(t, l.server.Control(), func(c net.Conn) { hold <- c })
-	answerer(t, l.server.OpenFlow("br-int"), func(c net.Conn) {
+	serveUnix(t, l.server.Control(), func(c net.Conn) { hold <- c })
+	serveUnix(t, l.server.OpenFlow("br-int"), func(c net.Conn) {
 		tries.Add(1)
 		_ = c.Close()
 	})
@@ -73,8 +73,8 @@ func TestPortsAreToldOnceHoweverOftenTheConnectionIsTried(t *testing.T) {
 		l.Barrier(func(error) {}) // the loop has something to do
 		return tries.Load() >= 10
 	})
-	if n := len(l.ports) - told; n != 0 {
-		t.Errorf("%d events of unchanged ports while vswitchd is down: %v", n, l.ports[told:])
+	if n := len(l.ports) - reported; n != 0 {
+		t.Errorf("%d events of unchanged ports while vswitchd is down: %v", n, l.ports[reported:])
 	}
 	if err := l.server.StartAgain(); err != nil {
 		t.Fatal(err)
@@ -92,13 +92,14 @@ func TestPortsAreToldOnceHoweverOftenTheConnectionIsTried(t *testing.T) {
 	}
 }
 
-// A switch that was restarted has no flows. It is not left alone for as long as one that is off.
+// A restarted switch has no flows, so the first attempts to reconnect must come much sooner than RetryEvery.
 func TestConnectsAtOnceAfterARestart(t *testing.T) {
 	server := start(t).server
 	events := make(chan datapath.DisconnectEvent, 10)
 	s, err := ovs.Connect(ovs.Config{
 		Bridge: "br-int", Database: server.Database(), OpenFlow: server.OpenFlow("br-int"), Control: server.Control(),
-		RetryEvery: time.Hour, Post: func(f func()) { f() }, Disconnect: func(e datapath.DisconnectEvent) { events <- e },
+		RetryEvery: time.Hour, Post: func(f func()) { f() },
+		Disconnect: func(e datapath.DisconnectEvent) { events <- e },
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -119,17 +120,17 @@ func TestConnectsAtOnceAfterARestart(t *testing.T) {
 	}
 }
 
-// Open vSwitch is connected anew, and refuses to say which flows it has. The caller is told of the connection once it
-// has: until then it would wait for it.
+// After a reconnection, Open vSwitch refuses the first flow dump. The Switch must try again and report the connection,
+// or the caller would wait forever.
 //
-//	Switch ──▶ door ──▶ ovs-vswitchd     1st connection: passes; 2nd: errors for an answer; 3rd: passes
+//	Switch ──▶ proxy ──▶ ovs-vswitchd     connections 1 and 3 are forwarded; connection 2 gets errors
 func TestConnectionThatRefusesTheFirstDump(t *testing.T) {
 	l := start(t)
 	l.Close()
 	path := t.TempDir() + "/door"
-	doors := make(chan net.Conn, 10)
+	proxied := make(chan net.Conn, 10)
 	n := 0
-	answerer(t, path, func(c net.Conn) {
+	serveUnix(t, path, func(c net.Conn) {
 		far, err := net.Dial("unix", l.server.OpenFlow("br-int"))
 		if err != nil {
 			t.Error(err)
@@ -142,7 +143,7 @@ func TestConnectionThatRefusesTheFirstDump(t *testing.T) {
 			return
 		}
 		go func() { _, _ = io.Copy(far, c); _ = far.Close() }()
-		doors <- c
+		proxied <- c
 	})
 	l.cfg.OpenFlow = path
 	sw, err := ovs.Connect(l.cfg)
@@ -150,11 +151,11 @@ func TestConnectionThatRefusesTheFirstDump(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer sw.Close()
-	_ = (<-doors).Close()
+	_ = (<-proxied).Close()
 	l.until("the connection", func() bool { return len(l.events) > 0 && l.events[len(l.events)-1].Connected })
 }
 
-// refuseRequests passes on what a client says, but for multipart requests: they are answered with an error.
+// refuseRequests forwards messages from c to far, but replies to multipart requests with an error.
 func refuseRequests(c, far net.Conn) {
 	const errorType, multipartRequest, badRequest = 1, 18, 1
 	head := make([]byte, 8)

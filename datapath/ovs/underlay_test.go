@@ -7,13 +7,14 @@ import (
 	"towtank/datapath/ovs"
 )
 
-// Tunnels of the userspace datapath leave by bridges: without one for the node's address the switch says so.
+// With the userspace datapath, tunnels need a bridge that has the node's address. Without it, NoTunnels is set.
 func TestTunnelsNeedABridge(t *testing.T) {
 	l := start(t)
 	if err := l.server.AddPlainBridge("uplink0", nil); err != nil {
 		t.Fatal(err)
 	}
-	for link, want := range map[string]string{"": "", "uplink0": "", "eth0": "eth0, which has the node's address, is none"} {
+	wantByLink := map[string]string{"": "", "uplink0": "", "eth0": "eth0, which has the node's address, is none"}
+	for link, want := range wantByLink {
 		cfg := l.cfg
 		cfg.NeighbourBridge = link
 		s, err := ovs.Connect(cfg)

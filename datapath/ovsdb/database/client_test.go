@@ -8,14 +8,14 @@ import (
 	"towtank/datapath/jsonrpc"
 )
 
-// The connection ends while the answer to Sync is handled: those who waited for ovs-vswitchd were told before this one
-// begins to wait, and nobody comes to tell it.
-func TestWaiterOfAConnectionThatEnded(t *testing.T) {
+// The connection can end while the reply to Sync is handled. A waiter that is added after failWaiters has run must
+// still get an error.
+func TestAwaitFailsOnClosedConnection(t *testing.T) {
 	near, far := net.Pipe()
 	defer func() { _ = far.Close() }()
 	c := &Client{conn: jsonrpc.New(near, nil)}
 	go c.failWaiters()
-	told := func(what string, ch <-chan error) {
+	expectError := func(what string, ch <-chan error) {
 		t.Helper()
 		select {
 		case err := <-ch:
@@ -26,10 +26,11 @@ func TestWaiterOfAConnectionThatEnded(t *testing.T) {
 			t.Fatalf("%s: waits on", what)
 		}
 	}
-	early, late := make(chan error, 1), make(chan error, 1)
+	early := make(chan error, 1)
+	late := make(chan error, 1)
 	c.await(1, func(err error) { early <- err })
 	c.Close()
-	told("who waited before", early)
+	expectError("who waited before", early)
 	c.await(2, func(err error) { late <- err })
-	told("who waits after", late)
+	expectError("who waits after", late)
 }
