@@ -43,7 +43,8 @@ func (h *Host) announce(to datapath.Announcement) error {
 	if to.IP.Is4() {
 		frame = gratuitousARP(mac, to.IP)
 	} else {
-		frame, proto = neighbourAdvertisement(mac, to.IP), unix.ETH_P_IPV6
+		frame = neighbourAdvertisement(mac, to.IP)
+		proto = unix.ETH_P_IPV6
 	}
 	if err := h.openPackets(); err != nil {
 		return fmt.Errorf("packet socket: %w", err)
@@ -75,7 +76,8 @@ func gratuitousARP(mac [6]byte, ip netip.Addr) []byte {
 
 // neighbourAdvertisement is unsolicited, to all nodes, with the override flag (RFC 4861, section 7.2.6).
 func neighbourAdvertisement(mac [6]byte, ip netip.Addr) []byte {
-	src, dst := ip.As16(), netip.IPv6LinkLocalAllNodes().As16()
+	src := ip.As16()
+	dst := netip.IPv6LinkLocalAllNodes().As16()
 	body := append([]byte{136, 0, 0, 0, 0x20, 0, 0, 0}, src[:]...)
 	body = append(append(body, 2, 1), mac[:]...)
 	binary.BigEndian.PutUint16(body[2:], checksum.Pseudo(ip, netip.AddrFrom16(dst), 58, len(body)).Add(body).Fold())

@@ -23,7 +23,7 @@ type matcher []datapath.Tuple
 // its backend, the port of either.
 func (m matcher) selects(e datapath.ConntrackEntry) bool {
 	is := func(have, want netip.AddrPort) bool {
-		return !want.Addr().IsValid() || have.Addr() == want.Addr() && (want.Port() == 0 || have.Port() == want.Port())
+		return !want.Addr().IsValid() || (have.Addr() == want.Addr() && (want.Port() == 0 || have.Port() == want.Port()))
 	}
 	for _, t := range m {
 		if t.Zone == e.Zone && (t.Proto == 0 || t.Proto == e.Proto) &&

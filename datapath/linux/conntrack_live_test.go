@@ -68,7 +68,8 @@ func TestFlushConntrack(t *testing.T) {
 			}
 			done := false
 			n.FlushConntrack(c.by, func(err error) {
-				if done = true; err != nil {
+				done = true
+				if err != nil {
 					t.Error(err)
 				}
 			})
@@ -92,7 +93,9 @@ func TestPortsOfSCTP(t *testing.T) {
 	done := false
 	n.FlushConntrack([]datapath.Tuple{{Proto: 132, Frontend: netip.MustParseAddrPort("10.96.0.9:80")}}, func(err error) {
 		n.DumpConntrack(func(list []datapath.ConntrackEntry, errDump error) {
-			if left, done = list, true; err != nil || errDump != nil {
+			left = list
+			done = true
+			if err != nil || errDump != nil {
 				t.Error(err, errDump)
 			}
 		})
@@ -114,7 +117,8 @@ func TestFlushesAtOnce(t *testing.T) {
 	answers := 0
 	for i := range pods {
 		n.FlushConntrack([]datapath.Tuple{{Source: netip.AddrFrom4([4]byte{10, 10, 1, byte(i)})}}, func(err error) {
-			if answers++; err != nil {
+			answers++
+			if err != nil {
 				t.Error(err)
 			}
 		})
@@ -135,7 +139,8 @@ func TestFlushOfAZone(t *testing.T) {
 	done := false
 	n.FlushConntrack([]datapath.Tuple{{Zone: 65520, Proto: 17, Source: netip.MustParseAddr("10.10.1.2")}},
 		func(err error) {
-			if done = true; err != nil {
+			done = true
+			if err != nil {
 				t.Error(err)
 			}
 		})
@@ -159,7 +164,8 @@ func (n *node) conntrack() []string {
 	var out []string
 	done := false
 	n.DumpConntrack(func(entries []datapath.ConntrackEntry, err error) {
-		if done = true; err != nil {
+		done = true
+		if err != nil {
 			n.t.Error(err)
 		}
 		for _, e := range entries {

@@ -93,7 +93,8 @@ func tupleOf(attrs []byte) (proto uint8, src, dst netip.AddrPort) {
 func eachAttribute(attrs []byte) iter.Seq2[uint16, []byte] {
 	return func(yield func(uint16, []byte) bool) {
 		for rest := attrs; len(rest) >= unix.SizeofNlAttr; {
-			length, kind := int(binary.NativeEndian.Uint16(rest)), binary.NativeEndian.Uint16(rest[2:])
+			length := int(binary.NativeEndian.Uint16(rest))
+			kind := binary.NativeEndian.Uint16(rest[2:])
 			if length < unix.SizeofNlAttr || length > len(rest) ||
 				!yield(kind&nl.NLA_TYPE_MASK, rest[unix.SizeofNlAttr:length]) {
 				return

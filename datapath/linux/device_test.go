@@ -49,7 +49,10 @@ func TestInterfaceOfAnotherPlugin(t *testing.T) {
 	}
 	check := func() (err error) {
 		done := false
-		n.Check(link, func(e error) { err, done = e, true })
+		n.Check(link, func(e error) {
+			err = e
+			done = true
+		})
 		n.until("check", func() bool { return done })
 		return err
 	}

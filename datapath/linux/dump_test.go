@@ -38,7 +38,8 @@ func TestWritesDoNotWaitForIPTablesSave(t *testing.T) {
 
 	var dump []datapath.Object
 	n.Dump(func(objects []datapath.Object, err error) {
-		if dump = objects; err != nil {
+		dump = objects
+		if err != nil {
 			t.Fatal(err)
 		}
 	})

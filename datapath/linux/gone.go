@@ -119,7 +119,8 @@ func (h *Host) goneByRoute(m syscall.NetlinkMessage) (datapath.Key, bool) {
 		}
 		return 0
 	}
-	fam, bits := m.Data[0], int(m.Data[1])
+	fam := m.Data[0]
+	bits := int(m.Data[1])
 	prefix := func(attr uint16, bits int) netip.Prefix {
 		if a, ok := netip.AddrFromSlice(at[attr]); ok {
 			return netip.PrefixFrom(a, bits)
@@ -155,7 +156,7 @@ func (h *Host) goneByRoute(m syscall.NetlinkMessage) (datapath.Key, bool) {
 	case unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:
 		p, ip := at[attrNeighbourProto], prefix(unix.NDA_DST, 0).Addr()
 		permanent := binary.NativeEndian.Uint16(m.Data[8:])&unix.NUD_PERMANENT != 0
-		if len(p) != 1 || p[0] != host.ProtoTowtank || m.Header.Type == unix.RTM_NEWNEIGH && permanent {
+		if len(p) != 1 || p[0] != host.ProtoTowtank || (m.Header.Type == unix.RTM_NEWNEIGH && permanent) {
 			return none, false
 		}
 		link, _ := h.nameOf(int(binary.NativeEndian.Uint32(m.Data[4:])))
@@ -183,7 +184,8 @@ func (h *Host) goneSysctl(data []byte) (datapath.Key, bool) {
 		return datapath.Key{}, false
 	}
 	index := int(int32(binary.NativeEndian.Uint32(at[netconfIndex])))
-	on, filter := at[netconfForwarding], at[netconfRPFilter]
+	on := at[netconfForwarding]
+	filter := at[netconfRPFilter]
 	switch {
 	case index == netconfAll && len(on) == 4:
 		name := "net.ipv4.ip_forward"
@@ -205,7 +207,7 @@ func (h *Host) goneByFilter(m syscall.NetlinkMessage, touched *bool) (datapath.K
 	has := func(text string) bool { return bytes.Contains(m.Data, []byte(text)) }
 	switch m.Header.Type & 0xff {
 	case unix.NFT_MSG_DELRULE, unix.NFT_MSG_DELCHAIN:
-		*touched = *touched || has(host.SetPrefix) || has("towtank-") && !has(guardTable)
+		*touched = *touched || has(host.SetPrefix) || (has("towtank-") && !has(guardTable))
 	case unix.NFT_MSG_NEWGEN: // ends a transaction
 		was := *touched
 		*touched = false

@@ -58,7 +58,8 @@ func readTables(f host.Family, text string) map[string]liveTable {
 		line = strings.TrimSpace(line)
 		switch {
 		case strings.HasPrefix(line, "*"):
-			name, t = line[1:], liveTable{}
+			name = line[1:]
+			t = liveTable{}
 			out[name] = t
 		case strings.HasPrefix(line, ":"):
 			if name, _, ok := strings.Cut(line[1:], " "); ok && t != nil {
@@ -307,7 +308,8 @@ func rewrite(table, chain string, old, want []liveRule) (lines []string, handles
 		case !gone[r.text]:
 			left = append(left, r)
 		case r.handle != 0:
-			left, handles = append(left, r), append(handles, r.handle)
+			left = append(left, r)
+			handles = append(handles, r.handle)
 		default:
 			lines = append(lines, fmt.Sprintf("-D %s %s", chain, r.text))
 		}
@@ -315,9 +317,11 @@ func rewrite(table, chain string, old, want []liveRule) (lines []string, handles
 	index := 0
 	for _, r := range want {
 		for len(left) > 0 && gone[left[0].text] {
-			left, index = left[1:], index+1
+			left = left[1:]
+			index = index + 1
 		}
-		if index++; len(left) > 0 && left[0].text == r.text {
+		index++
+		if len(left) > 0 && left[0].text == r.text {
 			left = left[1:]
 			continue
 		}
@@ -329,7 +333,8 @@ func rewrite(table, chain string, old, want []liveRule) (lines []string, handles
 // misplaced returns the texts of our rules that cannot stay: they are not wanted, or would have to pass another rule.
 // Of two with one text, the text cannot say which is meant, so both go.
 func misplaced(table, chain string, old, want []liveRule) map[string]bool {
-	gone, foreign := map[string]bool{}, map[string]bool{}
+	gone := map[string]bool{}
+	foreign := map[string]bool{}
 	for _, r := range old {
 		foreign[r.text] = !ours(table, chain, r)
 	}

@@ -46,7 +46,8 @@ func (h *Host) dumpLinks(links []netlink.Link, names map[int]string) ([]datapath
 		o := host.Link{Name: a.Name, Type: typeOf(l), MTU: a.MTU, Down: a.Flags&net.FlagUp == 0, Alias: aliasOf(l),
 			Guard: guards[a.Name]}
 		if alias, device := strings.CutSuffix(a.Alias, deviceSuffix); device {
-			o.Type, o.Alias = host.LinkDevice, alias
+			o.Type = host.LinkDevice
+			o.Alias = alias
 			if alias == host.AliasUplink {
 				o.MTU = 0
 			}
@@ -57,7 +58,8 @@ func (h *Host) dumpLinks(links []netlink.Link, names map[int]string) ([]datapath
 			o.TxOff = !on
 		}
 		if o.Type == host.LinkVLAN {
-			o.VLANID, o.Parent = uint16(l.(*netlink.Vlan).VlanId), names[a.ParentIndex]
+			o.VLANID = uint16(l.(*netlink.Vlan).VlanId)
+			o.Parent = names[a.ParentIndex]
 		}
 		if _, set := h.state.MACs[a.Name]; set && len(a.HardwareAddr) == 6 {
 			o.MAC = host.MAC(a.HardwareAddr)
@@ -228,7 +230,9 @@ func makeLink(o host.Link, peer host.Peer) (netlink.Link, error) {
 
 func addLink(o host.Link, peer host.Peer) error {
 	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.MTU, attrs.Group = o.Name, o.MTU, linkGroup
+	attrs.Name = o.Name
+	attrs.MTU = o.MTU
+	attrs.Group = linkGroup
 	if o.MAC != (host.MAC{}) {
 		attrs.HardwareAddr = o.MAC[:]
 	}
@@ -244,7 +248,9 @@ func addLink(o host.Link, peer host.Peer) error {
 		}
 		defer func() { _ = ns.Close() }()
 		v := netlink.NewVeth(attrs)
-		v.PeerName, v.PeerMTU, v.PeerNamespace = peer.Name, uint32(peer.MTU), netlink.NsFd(int(ns))
+		v.PeerName = peer.Name
+		v.PeerMTU = uint32(peer.MTU)
+		v.PeerNamespace = netlink.NsFd(int(ns))
 		if peer.MAC != (host.MAC{}) {
 			v.PeerHardwareAddr = peer.MAC[:]
 		}
@@ -323,7 +329,8 @@ func bringUpPort(a *netlink.LinkAttrs, userspace bool) error {
 		return err
 	}
 	msg := nl.NewIfInfomsg(unix.AF_UNSPEC)
-	msg.Index, msg.Flags = int32(a.Index), unix.IFF_UP
+	msg.Index = int32(a.Index)
+	msg.Flags = unix.IFF_UP
 	if userspace {
 		msg.Flags |= unix.IFF_PROMISC
 	}

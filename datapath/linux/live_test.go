@@ -50,7 +50,9 @@ func TestCorpusDumpsBackEqual(t *testing.T) {
 		n.run("ip", "link", "add", "ext.20", "type", "veth", "peer", "name", "ext.20-far")
 		for i, o := range objects {
 			if l, ok := o.(host.Link); ok && l.Type == host.LinkVLAN {
-				l.Type, l.VLANID, l.Parent = host.LinkDevice, 0, ""
+				l.Type = host.LinkDevice
+				l.VLANID = 0
+				l.Parent = ""
 				objects[i] = l
 			}
 		}
@@ -215,7 +217,10 @@ func TestAnnouncementIsSeenOnTheWire(t *testing.T) {
 		var failed error
 		done := false
 		n.Announce([]datapath.Announcement{{IP: netip.MustParseAddr("172.18.0.50"), Link: link}},
-			func(err error) { failed, done = err, true })
+			func(err error) {
+				failed = err
+				done = true
+			})
 		n.until("announced", func() bool { return done })
 		if fails != (failed != nil) {
 			t.Errorf("announced on %s: %v", link, failed)
@@ -277,7 +282,8 @@ func TestManyAnnouncements(t *testing.T) {
 	told := 0
 	for range many {
 		n.Announce([]datapath.Announcement{{IP: netip.MustParseAddr("172.18.0.50"), Link: "eth0"}}, func(err error) {
-			if told++; err != nil {
+			told++
+			if err != nil {
 				t.Error(err)
 			}
 		})
@@ -292,7 +298,8 @@ func TestManyAnnouncements(t *testing.T) {
 // for is seen: a rule of ours that another has put there.
 func TestKernelWithoutIPv6(t *testing.T) {
 	n := start(t)
-	v4, v6 := "100 from 10.0.0.0/8 lookup 100 proto 116", "100 from fd00::/8 lookup 100 proto 116"
+	v4 := "100 from 10.0.0.0/8 lookup 100 proto 116"
+	v6 := "100 from fd00::/8 lookup 100 proto 116"
 	n.run("ip", "rule", "add", "pref", "100", "from", "10.0.0.0/8", "lookup", "100", "proto", "116")
 	n.run("ip", "-6", "rule", "add", "pref", "100", "from", "fd00::/8", "lookup", "100", "proto", "116")
 	n.run("ip", "-6", "route", "add", "blackhole", "fd00:99::/64", "proto", "116")
@@ -317,7 +324,8 @@ func TestLinkIsOursFromTheFirstMoment(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = ns.Close() }()
-	updates, end := make(chan netlink.LinkUpdate, 1000), make(chan struct{})
+	updates := make(chan netlink.LinkUpdate, 1000)
+	end := make(chan struct{})
 	defer close(end)
 	if err := netlink.LinkSubscribeWithOptions(updates, end, netlink.LinkSubscribeOptions{Namespace: &ns}); err != nil {
 		t.Fatal(err)
@@ -389,7 +397,8 @@ func TestKernelWithoutProtocolOfAddresses(t *testing.T) {
 	if !dumped() {
 		t.Error("the next agent does not know the address as its own")
 	}
-	if n.must(del(ours)); there() {
+	n.must(del(ours))
+	if there() {
 		t.Error("it was not deleted")
 	}
 	n.must(put(ours))
@@ -399,7 +408,8 @@ func TestKernelWithoutProtocolOfAddresses(t *testing.T) {
 	if r := n.apply(put(ours)); r[0].Outcome != datapath.Refused || dumped() {
 		t.Errorf("somebody else's address is taken for ours: %v", r[0])
 	}
-	if n.must(del(ours)); !there() {
+	n.must(del(ours))
+	if !there() {
 		t.Error("somebody else's address was deleted")
 	}
 }

@@ -55,8 +55,8 @@ func saveChains(f host.Family, program, table string, handles map[chainOf][]uint
 		at := chainOf{nftText(c[unix.NFTA_CHAIN_TABLE]), nftText(c[unix.NFTA_CHAIN_NAME])}
 		builtin := slices.Contains(host.BuiltinChains(table), at.chain)
 		if at.table != table ||
-			!builtin && !strings.HasPrefix(at.chain, host.SetPrefix) &&
-				!strings.HasPrefix(at.chain, host.AntreaPrefix) {
+			(!builtin && !strings.HasPrefix(at.chain, host.SetPrefix) &&
+				!strings.HasPrefix(at.chain, host.AntreaPrefix)) {
 			continue
 		}
 		text, err := command("", program, "-t", table, "-S", at.chain)
@@ -91,7 +91,8 @@ func saveJumps(f host.Family, at chainOf) (text string, handles []uint64, err er
 			}
 			rule = "-m comment --comment " + comment + " -j " + to
 		}
-		text, handles = text+"-A "+at.chain+" "+rule+"\n", append(handles, handle)
+		text = text + "-A " + at.chain + " " + rule + "\n"
+		handles = append(handles, handle)
 	}
 	return text, handles, nil
 }
@@ -107,7 +108,8 @@ func readJump(expressions []byte) (comment, to string, more bool) {
 	}
 	list, err := nl.ParseRouteAttr(expressions)
 	for _, e := range list {
-		name, data := nftText(inside(e.Value, unix.NFTA_EXPR_NAME)), inside(e.Value, unix.NFTA_EXPR_DATA)
+		name := nftText(inside(e.Value, unix.NFTA_EXPR_NAME))
+		data := inside(e.Value, unix.NFTA_EXPR_DATA)
 		switch {
 		case name == "counter":
 		case name == "match" && nftText(inside(data, unix.NFTA_MATCH_NAME)) == "comment":

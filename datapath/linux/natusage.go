@@ -13,7 +13,8 @@ import (
 
 // NATUsage reads the whole of conntrack, and waits for that. Any goroutine may call it.
 func (h *Host) NATUsage() (datapath.NATUsage, error) {
-	usage, done := datapath.NATUsage{Connections: map[netip.Addr]int{}}, make(chan error)
+	usage := datapath.NATUsage{Connections: map[netip.Addr]int{}}
+	done := make(chan error)
 	go func() {
 		err := h.enterForGood()
 		if err == nil {

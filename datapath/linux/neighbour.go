@@ -40,7 +40,8 @@ func entryOfNeighbour(m []byte) (e neighbourEntry, err error) {
 	e.proxy = m[10]&netlink.NTF_PROXY != 0
 	e.ip, _ = netip.AddrFromSlice(at[unix.NDA_DST])
 	mac := at[unix.NDA_LLADDR]
-	if e.hwLen = len(mac); e.hwLen == len(e.mac) {
+	e.hwLen = len(mac)
+	if e.hwLen == len(e.mac) {
 		e.mac = host.MAC(mac)
 	}
 	if p := at[attrNeighbourProto]; len(p) > 0 {
@@ -69,7 +70,7 @@ func getNeighbour(sockets map[int]*nl.SocketHandle, link int, ip netip.Addr, pro
 	req.AddData(hdr)
 	req.AddData(nl.NewRtAttr(unix.NDA_DST, ip.AsSlice()))
 	msgs, err := req.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWNEIGH)
-	if errors.Is(err, unix.ENOENT) || err == nil && len(msgs) == 0 {
+	if errors.Is(err, unix.ENOENT) || (err == nil && len(msgs) == 0) {
 		return e, false, nil
 	}
 	if err == nil {

@@ -202,7 +202,10 @@ func (n *node) apply(ops ...datapath.Op) []datapath.OpResult {
 	n.t.Helper()
 	var res []datapath.OpResult
 	done := false
-	n.Apply(datapath.StageHostAdd, ops, func(r []datapath.OpResult) { res, done = r, true })
+	n.Apply(datapath.StageHostAdd, ops, func(r []datapath.OpResult) {
+		res = r
+		done = true
+	})
 	n.until("results", func() bool { return done })
 	return res
 }

@@ -88,9 +88,10 @@ func openConnectionOf(e datapath.ConntrackEntry, attrs []byte) (c datapath.OpenC
 			c.Seconds = number(value)
 		}
 	}
-	c.ConntrackEntry, c.Closing = e, state >= nl.TCP_CONNTRACK_FIN_WAIT
+	c.ConntrackEntry = e
+	c.Closing = state >= nl.TCP_CONNTRACK_FIN_WAIT
 	ended := state == nl.TCP_CONNTRACK_TIME_WAIT || state == nl.TCP_CONNTRACK_CLOSE
-	return c, e.Proto == unix.IPPROTO_UDP || e.Proto == unix.IPPROTO_TCP && !ended
+	return c, e.Proto == unix.IPPROTO_UDP || (e.Proto == unix.IPPROTO_TCP && !ended)
 }
 
 // eachEntryAs is eachEntry for the entries whose replies go to an address. Kernels before 5.8 ignore the filter.
@@ -210,7 +211,8 @@ func (b *requests) remove(direction uint16, c datapath.OpenConnection, src, dst 
 }
 
 func (b *requests) request(operation, flags uint16, number int, c datapath.OpenConnection, attributes func()) {
-	start, native := len(b.data), binary.NativeEndian
+	start := len(b.data)
+	native := binary.NativeEndian
 	b.data = append(b.data, make([]byte, unix.SizeofNlMsghdr)...)
 	b.data = append(b.data, byte(family(c.OrigSrc.Addr())), nl.NFNETLINK_V0, 0, 0)
 	if c.Zone != 0 {

@@ -14,7 +14,8 @@ import (
 // Restored entries read back as they were given, in both families and in any zone. The second round takes each port
 // from another entry, so it has to replace both.
 func TestRestoreConnections(t *testing.T) {
-	n, g := withConntrack(t), NewWithT(t)
+	n := withConntrack(t)
+	g := NewWithT(t)
 	const count = 50
 	for round := range uint16(2) {
 		var want, got []datapath.OpenConnection
@@ -25,7 +26,8 @@ func TestRestoreConnections(t *testing.T) {
 					Proto: []uint8{6, 17}[i%2], Mark: 7, OrigSrc: end(0, 3000+i), OrigDst: end(1, 443),
 					ReplySrc: end(1, 443), ReplyDst: end(2, 3000+i+2*round),
 				}}
-				c.Replied, c.Closing = i%4 != 1, i%4 == 2
+				c.Replied = i%4 != 1
+				c.Closing = i%4 == 2
 				want = append(want, c)
 				c.Zone, c.ReplyDst = 65520, c.OrigSrc
 				want = append(want, c)

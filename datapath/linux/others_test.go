@@ -184,7 +184,8 @@ func TestReadWhileAddressesComeAndGo(t *testing.T) {
 	if err := batch(many.String()); err != nil {
 		t.Fatal(err)
 	}
-	end, ended := make(chan struct{}), make(chan error)
+	end := make(chan struct{})
+	ended := make(chan error)
 	go func() {
 		for {
 			select {
@@ -227,7 +228,8 @@ func TestAddressThatIsTakenOver(t *testing.T) {
 		n.run("ip", "addr", "add", prefix, "dev", "taken0")
 		n.must(put(a))
 		n.Close()
-		if n.open(); !strings.Contains(strings.Join(n.dump(), "\n"), a.String()) {
+		n.open()
+		if !strings.Contains(strings.Join(n.dump(), "\n"), a.String()) {
 			t.Errorf("the next agent does not know %s as its own", prefix)
 		}
 	}

@@ -305,7 +305,8 @@ func routes(fam int, names map[int]string) ([]host.Route, error) {
 			o.Scope = "link"
 		}
 		if r.Type == unix.RTN_BLACKHOLE {
-			o.Type, o.Dev = host.RouteBlackhole, ""
+			o.Type = host.RouteBlackhole
+			o.Dev = ""
 		}
 		out = append(out, o)
 	}
@@ -330,7 +331,8 @@ func deleteRoute(o host.Route) error {
 	if err != nil {
 		return err
 	}
-	r.Src, r.Flags = nil, 0
+	r.Src = nil
+	r.Flags = 0
 	if err := netlink.RouteDel(r); err != nil && !errors.Is(err, unix.ESRCH) {
 		return err
 	}
@@ -359,14 +361,17 @@ func dumpRoutes(names map[int]string) ([]datapath.Object, error) {
 
 func kernelRule(o host.Rule) *netlink.Rule {
 	r := netlink.NewRule()
-	r.Priority, r.Table, r.Protocol = int(o.Priority), int(o.Table), o.Proto
+	r.Priority = int(o.Priority)
+	r.Table = int(o.Table)
+	r.Protocol = o.Proto
 	r.Family = netlink.FAMILY_V4
 	if o.Family == host.V6 {
 		r.Family = netlink.FAMILY_V6
 	}
 	if o.FwMask != 0 {
 		mask := o.FwMask
-		r.Mark, r.Mask = o.FwMark, &mask
+		r.Mark = o.FwMark
+		r.Mask = &mask
 	}
 	if o.From.IsValid() {
 		r.Src = ipNet(o.From)

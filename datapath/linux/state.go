@@ -78,7 +78,8 @@ func (s *state) noteAddress(key string, proto uint8) error {
 	}
 	s.Addresses = map[string]uint8{}
 	maps.Copy(s.Addresses, was)
-	if s.Addresses[key] = proto; proto == 0 {
+	s.Addresses[key] = proto
+	if proto == 0 {
 		delete(s.Addresses, key)
 	}
 	err := s.save()

@@ -25,7 +25,8 @@ func (h *Host) watch(before *watched) error {
 	}
 	defer ns.Close()
 	end := make(chan struct{})
-	addrs, links := make(chan netlink.AddrUpdate, 64), make(chan netlink.LinkUpdate, 64)
+	addrs := make(chan netlink.AddrUpdate, 64)
+	links := make(chan netlink.LinkUpdate, 64)
 	if err := netlink.AddrSubscribeWithOptions(addrs, end, netlink.AddrSubscribeOptions{Namespace: &ns}); err != nil {
 		return fmt.Errorf("watch addresses: %w", err)
 	}

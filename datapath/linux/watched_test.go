@@ -68,7 +68,8 @@ func TestAddressWithTwoPrefixLengths(t *testing.T) {
 	var got []datapath.AddressEvent
 	w := newWatched(nil, func(e datapath.AddressEvent) { got = append(got, e) }, func(datapath.LinkEvent) {})
 	w.link(&netlink.LinkAttrs{Index: 7, Name: "v"}, true)
-	long, short := netip.MustParsePrefix("172.18.0.50/32"), netip.MustParsePrefix("172.18.0.50/24")
+	long := netip.MustParsePrefix("172.18.0.50/32")
+	short := netip.MustParsePrefix("172.18.0.50/24")
 	w.address(7, long, true)
 	w.address(7, short, true)
 	told := len(got)
@@ -100,7 +101,8 @@ func TestWhatWentWhileNobodyListened(t *testing.T) {
 		}, func(e datapath.LinkEvent) { got = append(got, fmt.Sprintf("%s %t", e.Name, e.Present)) })
 	}
 	p := netip.MustParsePrefix
-	before, now := w(), w()
+	before := w()
+	now := w()
 	for i, name := range []string{"gone", "anew", "same"} {
 		before.link(&netlink.LinkAttrs{Index: i, Name: name}, true)
 	}

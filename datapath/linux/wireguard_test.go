@@ -23,7 +23,8 @@ func TestAllowedIPs(t *testing.T) {
 	if !hasWireGuard() {
 		t.Skip("the kernel has no WireGuard: make test-encryption runs this in a guest")
 	}
-	a, b := strings.Repeat("a", 42)+"A=", strings.Repeat("b", 42)+"A="
+	a := strings.Repeat("a", 42) + "A="
+	b := strings.Repeat("b", 42) + "A="
 	link := parse(t, datapath.KindLink, "dev wg type wireguard listen-port 10354 mtu 1500 up alias towtank:test")
 	allowed := func(prefix, key string) datapath.Object {
 		return parse(t, datapath.KindAllowedIP, prefix+" dev wg peer "+key)

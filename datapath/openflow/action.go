@@ -278,7 +278,8 @@ func (a SetFieldAction) check(c *context) error {
 	info := &fields[a.Field]
 	width := info.bits
 	if a.Field == VLANVID {
-		if width++; a.Value.Lo&0x1000 == 0 || a.Mask != Ones(12) && a.Mask != Ones(13) {
+		width++
+		if a.Value.Lo&0x1000 == 0 || (a.Mask != Ones(12) && a.Mask != Ones(13)) {
 			return fmt.Errorf("%s: want a whole VLAN id with bit 0x1000 set (OFPBAC_BAD_SET_ARGUMENT)", ActionText(a))
 		}
 	}

@@ -173,7 +173,8 @@ func (r *reader) message(t Type) Message {
 }
 
 func (r *reader) multipartReply() Message {
-	kind, more := r.u16(), r.u16()&1 != 0
+	kind := r.u16()
+	more := r.u16()&1 != 0
 	r.take(4)
 	switch kind {
 	case multipartFlow:
@@ -369,7 +370,8 @@ func (r *reader) meterEntry() *Meter {
 	if len(e.b) > 0 {
 		// Ours have one band that drops. Of others nobody wants to know more.
 		_, band := e.property(false)
-		if m.Rate, m.BurstSize = band.u32(), band.u32(); band.err != nil {
+		m.Rate, m.BurstSize = band.u32(), band.u32()
+		if band.err != nil {
 			e.fail("meter %d: %w", m.ID, band.err)
 		}
 		if !m.Burst {
@@ -423,7 +425,8 @@ func (r *reader) port() PortInfo {
 	copy(p.MAC[:], e.take(6))
 	e.take(2)
 	p.Name, _, _ = strings.Cut(string(e.take(16)), "\x00")
-	config, state := e.u32(), e.u32()
+	config := e.u32()
+	state := e.u32()
 	p.Up = (config|state)&down == 0
 	return p
 }

@@ -27,7 +27,8 @@ func decodeActions(b []byte, depth int) ([]Action, error) {
 func (r *reader) action(kind uint16, depth int) Action {
 	switch kind {
 	case actOutput:
-		port, n := r.u32(), r.u16()
+		port := r.u32()
+		n := r.u16()
 		if port == PortController {
 			return Controller{MaxLen: n}
 		}
@@ -55,7 +56,9 @@ func (r *reader) action(kind uint16, depth int) Action {
 		}
 		return SetFieldAction{f, v, mask}
 	case actCopyField:
-		bits, from, to := r.u16(), r.u16(), r.u16()
+		bits := r.u16()
+		from := r.u16()
+		to := r.u16()
 		r.take(2)
 		return MoveAction{r.rangeOf(from, bits), r.rangeOf(to, bits)}
 	case actExperiment:
@@ -129,7 +132,8 @@ func (r *reader) controller2() Action {
 		kind, p := r.property(true)
 		switch kind {
 		case ctrlMaxLen:
-			if a.MaxLen = p.u16(); a.MaxLen == 0xffff {
+			a.MaxLen = p.u16()
+			if a.MaxLen == 0xffff {
 				a.MaxLen = 0
 			}
 		case ctrlID:
@@ -160,7 +164,10 @@ func (a natAction) wireLen() int               { return len(a.nat.appendWire(nil
 
 func (r *reader) ct() Action {
 	var a CT
-	flags, src, zone, table := r.u16(), r.u32(), r.u16(), r.u8()
+	flags := r.u16()
+	src := r.u32()
+	zone := r.u16()
+	table := r.u8()
 	r.take(3)
 	if alg := r.u16(); alg != 0 {
 		r.fail("ct: alg %d is not supported", alg)
@@ -168,13 +175,15 @@ func (r *reader) ct() Action {
 	if flags&^(nxCTCommit|nxCTForce) != 0 {
 		r.fail("ct: flags %#x are not supported", flags)
 	}
-	a.Commit, a.Force = flags&nxCTCommit != 0, flags&nxCTForce != 0
+	a.Commit = flags&nxCTCommit != 0
+	a.Force = flags&nxCTForce != 0
 	if src == 0 {
 		a.Zone = zone
 	} else {
 		lo, bits := splitOfsBits(zone)
 		h := reader{b: be.AppendUint32(nil, src)}
-		if a.ZoneFrom = h.rangeOf(lo, bits); h.err != nil {
+		a.ZoneFrom = h.rangeOf(lo, bits)
+		if h.err != nil {
 			r.fail("ct: zone: %w", h.err)
 		}
 	}

@@ -67,7 +67,8 @@ func wireTerm(f Field, v, mask Value) Term {
 	full := mask == Ones(8*uint(fieldBytes(f)))
 	switch f {
 	case CTState:
-		if mask = mask.And(Num(0xff)); mask.Lo == 0xff {
+		mask = mask.And(Num(0xff))
+		if mask.Lo == 0xff {
 			mask = Ones(32)
 		}
 	case IPFrag:

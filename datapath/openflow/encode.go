@@ -169,12 +169,14 @@ func AppendFlowMod(b []byte, xid uint32, c Command, f *Flow) ([]byte, error) {
 func appendFlowMod(b []byte, xid uint32, c Command, f *Flow) []byte {
 	const modifyStrict, deleteStrict = 2, 4
 	b = header(b, TypeFlowMod, xid)
-	cookie, command := f.cookie, byte(0)
+	cookie := f.cookie
+	command := byte(0)
 	switch c {
 	case Change:
 		command = modifyStrict
 	case Delete:
-		cookie, command = 0, deleteStrict
+		cookie = 0
+		command = deleteStrict
 	}
 	start := len(b) - headerLen
 	b = be.AppendUint64(be.AppendUint64(b, cookie), 0)
@@ -203,7 +205,8 @@ func appendInstructions(b []byte, actions []Action) []byte {
 	var next Action
 	if last > 0 {
 		if g, ok := actions[last-1].(GotoAction); ok {
-			last, next = last-1, g
+			last = last - 1
+			next = g
 		}
 	}
 	if last > 0 {

@@ -88,7 +88,9 @@ func (a OutputRegAction) appendWire(b []byte) []byte {
 var controllerReasons = map[string]uint8{"no_match": 0, "": 1, "action": 1, "invalid_ttl": 2}
 
 func (a Controller) appendWire(b []byte) []byte {
-	start, n, reason := len(b), a.MaxLen, controllerReasons[a.Reason]
+	start := len(b)
+	n := a.MaxLen
+	reason := controllerReasons[a.Reason]
 	if n == 0 {
 		n = 0xffff
 	}
@@ -221,10 +223,12 @@ func (n *NAT) appendWire(b []byte) []byte {
 		}
 		if addr.Is4() {
 			a4 := addr.As4()
-			present, b = present|x.bit4, append(b, a4[:]...)
+			present = present | x.bit4
+			b = append(b, a4[:]...)
 		} else {
 			a16 := addr.As16()
-			present, b = present|x.bit6, append(b, a16[:]...)
+			present = present | x.bit6
+			b = append(b, a16[:]...)
 		}
 	}
 	if n.Port != 0 {

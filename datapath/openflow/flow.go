@@ -109,7 +109,8 @@ type Builder struct {
 // NewFlow starts a flow. Match and Actions add to it, Build ends it.
 func NewFlow(table uint8, priority uint16, cookie uint64) *Builder {
 	f := &Flow{table: table, priority: priority, cookie: cookie}
-	f.actions, f.match.fields = f.one[:0], f.few[:0]
+	f.actions = f.one[:0]
+	f.match.fields = f.few[:0]
 	return &Builder{f: f}
 }
 
@@ -131,7 +132,8 @@ func (b *Builder) Actions(actions ...Action) *Builder {
 
 // Timeouts sets the idle and the hard timeout in seconds; 0: none.
 func (b *Builder) Timeouts(idle, hard uint16) *Builder {
-	b.f.idleTimeout, b.f.hardTimeout = idle, hard
+	b.f.idleTimeout = idle
+	b.f.hardTimeout = hard
 	return b
 }
 

@@ -161,7 +161,7 @@ func badBucketID(buckets []Bucket) (id uint32, bad bool) {
 	}
 	slices.Sort(ids)
 	for i, id := range ids {
-		if id > maxBucketID || i > 0 && id == ids[i-1] {
+		if id > maxBucketID || (i > 0 && id == ids[i-1]) {
 			return id, true
 		}
 	}
@@ -188,7 +188,7 @@ func (g *Group) check() error {
 		return errors.New("fields may be given with selection_method=hash only")
 	}
 	for i, f := range s.HashFields {
-		if f == FieldNone || f >= numFields || i > 0 && f == s.HashFields[i-1] {
+		if f == FieldNone || f >= numFields || (i > 0 && f == s.HashFields[i-1]) {
 			return fmt.Errorf("fields: %s is no field or is there twice", f)
 		}
 	}

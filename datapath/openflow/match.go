@@ -138,7 +138,7 @@ func (f Field) IsMAC(m MAC) Term {
 }
 
 func addrFits(f Field, a netip.Addr) bool {
-	return a.Is4() && f.Bits() == 32 || a.Is6() && !a.Is4In6() && f.Bits() == 128
+	return (a.Is4() && f.Bits() == 32) || (a.Is6() && !a.Is4In6() && f.Bits() == 128)
 }
 
 // Is matches the bits of the range with a number.

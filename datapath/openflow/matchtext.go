@@ -33,7 +33,8 @@ var protoNames = []struct {
 // shorthand returns the name that stands for the match's Ethernet type, "" if there is none, and
 // whether it says the protocol too.
 func (m Match) shorthand() (name string, withProto bool) {
-	eth, proto := m.Get(EthType), m.Get(IPProto)
+	eth := m.Get(EthType)
+	proto := m.Get(IPProto)
 	if eth.Mask.IsZero() {
 		return "", false
 	}
@@ -60,8 +61,10 @@ func (m Match) appendText(b []byte) []byte {
 	rest := m.fields
 	if n := len(rest) - 1; n >= 0 && rest[n].Field == ConjID { // sorted last, printed after pkt_mark
 		conj := rest[n]
-		if rest = rest[:n]; n > 0 && rest[0].Field == PktMark {
-			b, rest = append(rest[0].appendText(b), ','), rest[1:]
+		rest = rest[:n]
+		if n > 0 && rest[0].Field == PktMark {
+			b = append(rest[0].appendText(b), ',')
+			rest = rest[1:]
 		}
 		b = append(conj.appendText(b), ',')
 	}
@@ -138,7 +141,8 @@ func (m FieldMatch) appendText(b []byte) []byte {
 }
 
 func appendTCI(b []byte, v, mask uint16) []byte {
-	vid, pcp := mask&0xfff, mask>>13
+	vid := mask & 0xfff
+	pcp := mask >> 13
 	if mask&v&0x1000 != 0 && (vid == 0 || vid == 0xfff) && (pcp == 0 || pcp == 7) && vid|pcp != 0 {
 		if vid != 0 {
 			b = strconv.AppendUint(append(b, "dl_vlan="...), uint64(v&0xfff), 10)

@@ -98,9 +98,13 @@ func TestErrorsNameTheFlowAndTheCause(t *testing.T) {
 }
 
 func TestBuilder(t *testing.T) {
-	epState, rewrite, source := Reg(4).Range(16, 18), Reg(0).Range(9, 9), Reg(0).Range(0, 3)
-	vip, ep := netip.MustParseAddr("10.96.0.10"), netip.MustParseAddr("10.10.1.11")
-	vip6, ep6 := netip.MustParseAddr("fd00:96::10"), netip.MustParseAddr("fd00:10:1::12")
+	epState := Reg(4).Range(16, 18)
+	rewrite := Reg(0).Range(9, 9)
+	source := Reg(0).Range(0, 3)
+	vip := netip.MustParseAddr("10.96.0.10")
+	ep := netip.MustParseAddr("10.10.1.11")
+	vip6 := netip.MustParseAddr("fd00:96::10")
+	ep6 := netip.MustParseAddr("fd00:10:1::12")
 	gw := MAC{0x0e, 0, 0, 0, 1, 1}
 	for _, c := range []struct {
 		b    *Builder

@@ -95,7 +95,8 @@ func cutActions(s string) (head, actions string, err error) {
 // Empty items are left out.
 func splitItems(s string, spaces bool) []string {
 	var items []string
-	depth, start := 0, 0
+	depth := 0
+	start := 0
 	flush := func(end int) {
 		if t := strings.TrimSpace(s[start:end]); t != "" {
 			items = append(items, t)
@@ -108,7 +109,7 @@ func splitItems(s string, spaces bool) []string {
 			depth++
 		case c == ')' || c == ']':
 			depth--
-		case depth == 0 && (c == ',' || spaces && (c == ' ' || c == '\t' || c == '\n')):
+		case depth == 0 && (c == ',' || (spaces && (c == ' ' || c == '\t' || c == '\n'))):
 			flush(i)
 		}
 	}
@@ -131,7 +132,8 @@ func ParseGroup(s string) (*Group, error) {
 func parseGroup(s string) (*Group, error) {
 	var spec GroupSpec
 	parts := splitBuckets(s)
-	typed, numbered := false, false
+	typed := false
+	numbered := false
 	for _, item := range splitItems(parts[0], true) {
 		name, val, _ := strings.Cut(item, "=")
 		switch {
@@ -140,11 +142,13 @@ func parseGroup(s string) (*Group, error) {
 			if err != nil {
 				return nil, err
 			}
-			spec.ID, numbered = uint32(n), true
+			spec.ID = uint32(n)
+			numbered = true
 		case name == "type":
 			for i, t := range groupTypeNames {
 				if t == val {
-					spec.Type, typed = GroupType(i), true
+					spec.Type = GroupType(i)
+					typed = true
 				}
 			}
 			if !typed {
@@ -181,7 +185,8 @@ func parseGroup(s string) (*Group, error) {
 // splitBuckets splits at "bucket=" outside parentheses.
 func splitBuckets(s string) []string {
 	var parts []string
-	depth, start := 0, 0
+	depth := 0
+	start := 0
 	for i := 0; i < len(s); i++ {
 		switch s[i] {
 		case '(':
@@ -258,7 +263,8 @@ func ParseMeter(s string) (*Meter, error) {
 func parseMeter(s string) (*Meter, error) {
 	var m Meter
 	s = strings.NewReplacer("bands=", "", "band=", "").Replace(s)
-	bands, unit := 0, ""
+	bands := 0
+	unit := ""
 	for _, item := range splitItems(s, true) {
 		name, val, _ := strings.Cut(item, "=")
 		var dst *uint32
@@ -273,12 +279,14 @@ func parseMeter(s string) (*Meter, error) {
 			if unit != "" && unit != name {
 				return nil, errors.New("kbps and pktps exclude each other")
 			}
-			unit, m.PktPS = name, name == "pktps"
+			unit = name
+			m.PktPS = name == "pktps"
 		case "burst":
 			m.Burst = true
 		case "stats":
 		case "type":
-			if bands++; val != "drop" || bands > 1 {
+			bands++
+			if val != "drop" || bands > 1 {
 				return nil, errors.New("one band of type=drop is supported")
 			}
 		default:

@@ -11,7 +11,7 @@ import (
 // parseActions parses a list of actions that follow a match of context c, in a flow of the table.
 func parseActions(s string, c *context, table uint8) ([]Action, error) {
 	items := splitItems(s, false)
-	if len(items) == 0 || len(items) == 1 && items[0] == "drop" {
+	if len(items) == 0 || (len(items) == 1 && items[0] == "drop") {
 		return nil, nil
 	}
 	list := make([]Action, 0, len(items))
@@ -179,7 +179,8 @@ func parseResubmit(args string, paren bool) (Action, error) {
 		if err != nil {
 			return nil, err
 		}
-		a.SetPort, a.InPort = true, p
+		a.SetPort = true
+		a.InPort = p
 	}
 	if table != "" {
 		if !paren {
@@ -192,7 +193,8 @@ func parseResubmit(args string, paren bool) (Action, error) {
 		a.Table = uint8(n)
 	}
 	if strings.EqualFold(port, "in_port") && a.Table == 255 {
-		a.SetPort, a.InPort = true, PortInPort
+		a.SetPort = true
+		a.InPort = PortInPort
 	}
 	return a, nil
 }
@@ -312,7 +314,8 @@ func parseNAT(s string) (*NAT, error) {
 		if val == "" {
 			continue
 		}
-		addrs, ports := val, ""
+		addrs := val
+		ports := ""
 		switch {
 		case strings.HasPrefix(val, "["):
 			i := strings.LastIndexByte(val, ']')

@@ -202,7 +202,7 @@ func parseMACValue(s string) (Value, error) {
 
 func parseAddrValue(s string, f format) (Value, error) {
 	a, err := netip.ParseAddr(s)
-	if err != nil || f == fmtIP4 && !a.Is4() || f == fmtIP6 && (!a.Is6() || a.Zone() != "") {
+	if err != nil || (f == fmtIP4 && !a.Is4()) || (f == fmtIP6 && (!a.Is6() || a.Zone() != "")) {
 		want := "IPv4"
 		if f == fmtIP6 {
 			want = "IPv6"
@@ -225,9 +225,11 @@ func parseAddrMask(s string, info *fieldInfo) (Value, error) {
 
 // parseRange parses reg4[16..18], NXM_NX_REG4[], reg4 and ip_dst.
 func parseRange(s string) (Range, error) {
-	name, bits := s, "]"
+	name := s
+	bits := "]"
 	if i := strings.IndexByte(s, '['); i >= 0 {
-		name, bits = s[:i], s[i+1:]
+		name = s[:i]
+		bits = s[i+1:]
 		if !strings.HasSuffix(bits, "]") {
 			return Range{}, fmt.Errorf("%q: missing ]", s)
 		}

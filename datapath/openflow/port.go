@@ -45,7 +45,7 @@ func appendPort(b []byte, p uint32) []byte {
 
 // portValue returns the 16-bit number that the field in_port has for a port.
 func portValue(p uint32) (uint64, error) {
-	if p >= PortMax && p < PortInPort || p == 0xffffffff {
+	if (p >= PortMax && p < PortInPort) || p == 0xffffffff {
 		return 0, fmt.Errorf("port %d: want 0 to %d or a reserved port", p, PortMax-1)
 	}
 	return uint64(p & 0xffff), nil

@@ -16,7 +16,7 @@ func TestRoundOf(t *testing.T) {
 		0:                "", 0x2a: "", 0x177f8cc7eaf4d6f: "", 0x5f30000000000: "", 0x100030000000000: "",
 	} {
 		r, is := openflow.RoundOf(cookie)
-		if is != (want != "") || is && (r.String() != want || !r.Has(cookie)) {
+		if is != (want != "") || (is && (r.String() != want || !r.Has(cookie))) {
 			t.Errorf("%#x: got %s, %t, want %q", cookie, r, is, want)
 		}
 	}

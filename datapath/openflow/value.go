@@ -201,14 +201,16 @@ func (m MAC) String() string { return string(appendMAC(make([]byte, 0, 17), m)) 
 // ParseMAC parses colon notation; a byte may have one digit.
 func ParseMAC(s string) (MAC, error) {
 	var m MAC
-	i, digits := 0, 0
+	i := 0
+	digits := 0
 	for k := 0; k < len(s); k++ {
 		c := s[k]
 		if c == ':' {
 			if digits == 0 || i == 5 {
 				return MAC{}, badMAC(s)
 			}
-			i, digits = i+1, 0
+			i = i + 1
+			digits = 0
 			continue
 		}
 		var d byte
@@ -222,7 +224,8 @@ func ParseMAC(s string) (MAC, error) {
 		default:
 			return MAC{}, badMAC(s)
 		}
-		if digits++; digits > 2 {
+		digits++
+		if digits > 2 {
 			return MAC{}, badMAC(s)
 		}
 		m[i] = m[i]<<4 | d
