@@ -16,7 +16,7 @@ import (
 )
 
 func (h *Host) Announce(list []datapath.Announcement, done func(error)) {
-	h.do(func() {
+	h.enqueue(func() {
 		var errs []error
 		for _, a := range list {
 			if err := h.announce(a); err != nil {
@@ -46,21 +46,21 @@ func (h *Host) announce(to datapath.Announcement) error {
 		frame = neighbourAdvertisement(mac, to.IP)
 		proto = unix.ETH_P_IPV6
 	}
-	if err := h.openPackets(); err != nil {
+	if err := h.openPacketSocket(); err != nil {
 		return fmt.Errorf("packet socket: %w", err)
 	}
 	dst := &unix.SockaddrLinklayer{Protocol: proto<<8 | proto>>8, Ifindex: a.Index, Halen: 6}
 	copy(dst.Addr[:], frame[:6])
-	return unix.Sendto(h.packets, frame, 0, dst)
+	return unix.Sendto(h.packetSocket, frame, 0, dst)
 }
 
-// openPackets opens the socket that sends frames. It stays open: closing one takes the kernel up to some 10 ms, and
+// openPacketSocket opens the socket that sends frames. It stays open: closing one takes the kernel up to some 10 ms, and
 // this worker does nothing else meanwhile. With a new socket for each of 1,000 Egress IPs that was 19 s in which no
 // Pod could start.
-func (h *Host) openPackets() (err error) {
-	if h.packets == 0 {
+func (h *Host) openPacketSocket() (err error) {
+	if h.packetSocket == 0 {
 		// Protocol 0: it receives nothing.
-		h.packets, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0)
+		h.packetSocket, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0)
 	}
 	return err
 }

@@ -16,12 +16,12 @@ import (
 	"towtank/datapath"
 )
 
-// matcher selects entries by tuples.
-type matcher []datapath.Tuple
+// tupleMatcher selects entries by tuples.
+type tupleMatcher []datapath.Tuple
 
-// selects reports whether a tuple selects an entry. What a tuple leaves out it selects whatever it is: its frontend,
+// matches reports whether a tuple selects an entry. What a tuple leaves out it selects whatever it is: its frontend,
 // its backend, the port of either.
-func (m matcher) selects(e datapath.ConntrackEntry) bool {
+func (m tupleMatcher) matches(e datapath.ConntrackEntry) bool {
 	is := func(have, want netip.AddrPort) bool {
 		return !want.Addr().IsValid() || (have.Addr() == want.Addr() && (want.Port() == 0 || have.Port() == want.Port()))
 	}
@@ -35,11 +35,11 @@ func (m matcher) selects(e datapath.ConntrackEntry) bool {
 	return false
 }
 
-// flushes are the calls of FlushConntrack that wait.
-type flushes struct {
+// flushQueue are the calls of FlushConntrack that wait.
+type flushQueue struct {
 	tuples  []datapath.Tuple
 	done    []func(error)
-	reading bool // or about to
+	running bool // or about to
 }
 
 // FlushConntrack implements datapath.Host, also for other zones than 0. A flush reads the kernel's whole table. So it
@@ -47,18 +47,18 @@ type flushes struct {
 // that wait for the last one to end.
 func (h *Host) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
 	h.mu.Lock()
-	idle := !h.flushes.reading
-	h.flushes = flushes{append(h.flushes.tuples, tuples...), append(h.flushes.done, done), true}
+	idle := !h.flushes.running
+	h.flushes = flushQueue{append(h.flushes.tuples, tuples...), append(h.flushes.done, done), true}
 	h.mu.Unlock()
 	if idle {
 		h.cfg.Post(func() { go h.flushAll() })
 	}
 }
 
-// enterForGood moves the calling goroutine into the node's namespace. Its thread stays there, and ends with it.
-func (h *Host) enterForGood() error {
+// enterNodeNetns moves the calling goroutine into the node's namespace. Its thread stays there, and ends with it.
+func (h *Host) enterNodeNetns() error {
 	runtime.LockOSThread()
-	ns, err := h.namespace()
+	ns, err := h.dupNetns()
 	if err != nil {
 		return err
 	}
@@ -67,18 +67,18 @@ func (h *Host) enterForGood() error {
 
 // flushAll flushes until no call waits.
 func (h *Host) flushAll() {
-	entered := h.enterForGood()
+	enterErr := h.enterNodeNetns()
 	for {
 		h.mu.Lock()
 		all := h.flushes
-		h.flushes = flushes{reading: len(all.done) > 0}
+		h.flushes = flushQueue{running: len(all.done) > 0}
 		h.mu.Unlock()
 		if len(all.done) == 0 {
 			return
 		}
-		err := entered
+		err := enterErr
 		if err == nil {
-			err = uninterrupted(func() error { return flush(all.tuples) })
+			err = retryInterruptedDump(func() error { return flush(all.tuples) })
 		}
 		for _, done := range all.done {
 			h.cfg.Post(func() { done(err) })
@@ -88,7 +88,7 @@ func (h *Host) flushAll() {
 
 func flush(tuples []datapath.Tuple) error {
 	var errs []error
-	byFamily := map[int]matcher{}
+	byFamily := map[int]tupleMatcher{}
 	for _, t := range tuples {
 		fam := family(cmp.Or(t.Frontend.Addr(), t.Backend.Addr(), t.Source, t.As))
 		byFamily[fam] = append(byFamily[fam], t)
@@ -97,13 +97,13 @@ func flush(tuples []datapath.Tuple) error {
 		if len(byFamily[fam]) == 0 {
 			continue
 		}
-		var doomed [][]byte
+		var toDelete [][]byte
 		err := eachEntry(fam, func(e datapath.ConntrackEntry, attrs []byte) {
-			if byFamily[fam].selects(e) {
-				doomed = append(doomed, slices.Clone(attrs))
+			if byFamily[fam].matches(e) {
+				toDelete = append(toDelete, slices.Clone(attrs))
 			}
 		})
-		for _, attrs := range doomed {
+		for _, attrs := range toDelete {
 			err = cmp.Or(err, deleteEntry(fam, attrs))
 		}
 		if err != nil {
@@ -114,7 +114,7 @@ func flush(tuples []datapath.Tuple) error {
 }
 
 func (h *Host) DumpConntrack(done func([]datapath.ConntrackEntry, error)) {
-	h.do(func() {
+	h.enqueue(func() {
 		var out []datapath.ConntrackEntry
 		var errs []error
 		for _, fam := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {

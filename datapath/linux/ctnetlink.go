@@ -24,11 +24,11 @@ func conntrackRequest(operation, flags, family int) *nl.NetlinkRequest {
 
 // eachEntry visits the entries of a family, with the attributes that each was read from.
 func eachEntry(family int, visit func(e datapath.ConntrackEntry, attrs []byte)) error {
-	return eachSelected(family, nil, visit)
+	return eachFilteredEntry(family, nil, visit)
 }
 
-// eachSelected is eachEntry with the attributes of a filter.
-func eachSelected(family int, filter []byte, visit func(e datapath.ConntrackEntry, attrs []byte)) error {
+// eachFilteredEntry is eachEntry with the attributes of a filter.
+func eachFilteredEntry(family int, filter []byte, visit func(e datapath.ConntrackEntry, attrs []byte)) error {
 	r := conntrackRequest(nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP, family)
 	r.AddRawData(filter)
 	return r.ExecuteIter(unix.NETLINK_NETFILTER, 0, func(m []byte) bool {
@@ -57,9 +57,9 @@ func entryOf(attrs []byte) (e datapath.ConntrackEntry) {
 		case nl.CTA_TUPLE_REPLY:
 			_, e.ReplySrc, e.ReplyDst = tupleOf(value)
 		case nl.CTA_ZONE:
-			e.Zone = uint16(number(value))
+			e.Zone = uint16(bigEndianValue(value))
 		case nl.CTA_MARK:
-			e.Mark = number(value)
+			e.Mark = bigEndianValue(value)
 		}
 	}
 	return e
@@ -79,11 +79,11 @@ func tupleOf(attrs []byte) (proto uint8, src, dst netip.AddrPort) {
 	for kind, value := range eachAttribute(attribute(attrs, nl.CTA_TUPLE_PROTO)) {
 		switch kind {
 		case nl.CTA_PROTO_NUM:
-			proto = uint8(number(value))
+			proto = uint8(bigEndianValue(value))
 		case nl.CTA_PROTO_SRC_PORT:
-			fromPort = number(value)
+			fromPort = bigEndianValue(value)
 		case nl.CTA_PROTO_DST_PORT:
-			toPort = number(value)
+			toPort = bigEndianValue(value)
 		}
 	}
 	return proto, netip.AddrPortFrom(from, uint16(fromPort)), netip.AddrPortFrom(to, uint16(toPort))
@@ -114,8 +114,8 @@ func attribute(attrs []byte, kind uint16) []byte {
 	return nil
 }
 
-// number reads a value in network byte order; none is 0.
-func number(value []byte) (n uint32) {
+// bigEndianValue reads a value in network byte order; none is 0.
+func bigEndianValue(value []byte) (n uint32) {
 	for _, b := range value {
 		n = n<<8 | uint32(b)
 	}

@@ -40,7 +40,7 @@ func TestInterfaceOfAnotherPlugin(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n.must(put(link))
+	n.mustApply(put(link))
 	if now := routes(); now != before {
 		t.Errorf("addresses and routes were\n%s\nand are\n%s", before, now)
 	}
@@ -66,7 +66,7 @@ func TestInterfaceOfAnotherPlugin(t *testing.T) {
 	inside("ip", "addr", "add", "10.20.0.2/24", "dev", "eth0")
 	inside("ip", "route", "add", "default", "via", "10.20.0.1")
 
-	n.must(del(link))
+	n.mustApply(del(link))
 	if now := routes(); now != before {
 		t.Errorf("addresses and routes were\n%s\nand are\n%s", before, now)
 	}
@@ -99,8 +99,8 @@ func TestDeviceInContainer(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, gone := range []bool{false, true} {
-		n.must(put(link))
-		n.must(put(link)) // as after an answer that was lost
+		n.mustApply(put(link))
+		n.mustApply(put(link)) // as after an answer that was lost
 		if s := inside("ip", "-o", "addr", "show", "dev", "eth0") + inside("ip", "route"); !strings.Contains(s, "10.10.1.5/24") ||
 			!strings.Contains(s, "default via 10.10.1.1") {
 			t.Errorf("the container has\n%s", s)
@@ -120,7 +120,7 @@ func TestDeviceInContainer(t *testing.T) {
 			inside("ip", "link", "set", "eth0", "down")
 			inside("ip", "link", "set", "eth0", "netns", n.name, "name", "dev17")
 		}
-		n.must(del(link))
+		n.mustApply(del(link))
 		s := n.run("ip", "-d", "link", "show", "dev", "vf0")
 		if !strings.Contains(s, "mtu 1500") || strings.Contains(s, "alias") {
 			t.Errorf("the node has the device back as %s", s)
@@ -150,14 +150,14 @@ func TestInterfaceThatItsPodRenamed(t *testing.T) {
 		}
 		return link
 	}
-	n.must(put(veth(1450)))
+	n.mustApply(put(veth(1450)))
 	if s := n.run("ip", "-6", "addr", "show", "a-1"); s != "" {
 		t.Errorf("the node's side has an IPv6 address, and with that routes:\n%s", s)
 	}
 	inside := []string{"ip", "-n", pod, "link", "set"}
 	n.run(append(inside, "eth0", "down")...)
 	n.run(append(inside, "eth0", "name", "nic0", "up")...)
-	n.must(put(veth(1400)))
+	n.mustApply(put(veth(1400)))
 	if s := n.run("ip", "-n", pod, "link"); !strings.Contains(s, "nic0@") || strings.Contains(s, "eth0@") {
 		t.Errorf("the Pod's interface nic0 was replaced:\n%s", s)
 	}
@@ -177,12 +177,12 @@ func TestUplinkIsLeftAsItWas(t *testing.T) {
 	isUp := func() bool { return strings.Contains(n.run("ip", "link", "show", "spare", "up"), "spare") }
 	for _, before := range []string{"down", "up"} {
 		n.run("ip", "link", "set", "spare", before)
-		n.must(put(link))
-		n.must(put(link))
+		n.mustApply(put(link))
+		n.mustApply(put(link))
 		if !isUp() {
 			t.Error("it is down while it is used")
 		}
-		n.must(del(link))
+		n.mustApply(del(link))
 		if isUp() != (before == "up") {
 			t.Errorf("it was %s, and is not any more", before)
 		}
@@ -198,7 +198,7 @@ func TestGuardOfAnEarlierLinkIsReplaced(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n.must(put(link))
+	n.mustApply(put(link))
 	if s := n.run("nft", "list", "table", "netdev", "towtank-guard-spare"); !strings.Contains(s, "policy drop") {
 		t.Errorf("the guard drops nothing:\n%s", s)
 	}
@@ -213,7 +213,7 @@ func TestGuardGoesAfterItsLink(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		n.must(put(link))
+		n.mustApply(put(link))
 	}
 	n.run("ip", "link", "del", "goes")
 	n.dump()

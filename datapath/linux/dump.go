@@ -13,17 +13,17 @@ import (
 // Dump implements datapath.Host. It shows all writes that were requested before it, and may show later ones. Those do
 // not wait while it reads netfilter, which takes seconds beside a kube-proxy with many Services.
 func (h *Host) Dump(done func([]datapath.Object, error)) {
-	h.do(func() {
+	h.enqueue(func() {
 		go func() {
-			var filters netfilter
-			err := h.enterForGood()
+			var filters netfilterDump
+			err := h.enterNodeNetns()
 			if err == nil {
 				filters, err = readNetfilter()
 			}
-			h.do(func() {
+			h.enqueue(func() {
 				var objects []datapath.Object
 				if err == nil {
-					err = uninterrupted(func() (err error) {
+					err = retryInterruptedDump(func() (err error) {
 						objects, err = h.dump(filters)
 						return err
 					})
@@ -34,13 +34,13 @@ func (h *Host) Dump(done func([]datapath.Object, error)) {
 	})
 }
 
-// netfilter is the part of a dump that only other programs can read.
-type netfilter struct {
+// netfilterDump is the part of a dump that only other programs can read.
+type netfilterDump struct {
 	rules []datapath.Object
 	sets  map[string]*liveSet
 }
 
-func readNetfilter() (n netfilter, err error) {
+func readNetfilter() (n netfilterDump, err error) {
 	if n.rules, err = dumpTables(); err == nil {
 		n.sets, err = readSets()
 	}
@@ -61,7 +61,7 @@ func linkList() ([]netlink.Link, map[int]string, error) {
 }
 
 // dump reads the rest of the host. Only the worker calls it.
-func (h *Host) dump(filters netfilter) ([]datapath.Object, error) {
+func (h *Host) dump(filters netfilterDump) ([]datapath.Object, error) {
 	var out []datapath.Object
 	links, names, err := linkList()
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 func TestWritesDoNotWaitForIPTablesSave(t *testing.T) {
 	n := start(t)
 	chain := parse(t, datapath.KindIPTables, "iptables -t nat -N TOWTANK-A")
-	n.must(put(chain))
+	n.mustApply(put(chain))
 	n.dump() // the first one also looks for leftovers
 
 	save, err := exec.LookPath("iptables-save")
@@ -48,7 +48,7 @@ func TestWritesDoNotWaitForIPTablesSave(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer held.Close()
-	n.must(put(parse(t, datapath.KindSysctl, "net.ipv4.ip_forward=1")))
+	n.mustApply(put(parse(t, datapath.KindSysctl, "net.ipv4.ip_forward=1")))
 	if dump != nil {
 		t.Fatal("the dump has ended before iptables-save")
 	}

@@ -25,7 +25,7 @@ import (
 // netfilter rules, of which the kernel does not say enough to tell.
 func (h *Host) watchGone() error {
 	here := netns.None()
-	ns, err := h.namespace()
+	ns, err := h.dupNetns()
 	if err != nil {
 		return err
 	}
@@ -42,33 +42,33 @@ func (h *Host) watchGone() error {
 		return fmt.Errorf("watch netfilter: %w", err)
 	}
 	for _, s := range []*nl.NetlinkSocket{routes, filter} {
-		_ = s.SetReceiveBufferSize(watchBuffer, true) // without the right to that it is as large as others
+		_ = s.SetReceiveBufferSize(watchBufferSize, true) // without the right to that it is as large as others
 	}
 	go func() {
 		<-h.quit
 		routes.Close()
 		filter.Close()
 	}()
-	if err := h.tellLocalRoutes(); err != nil {
+	if err := h.postLocalRoutes(); err != nil {
 		return err
 	}
-	go h.hear(routes, func(m syscall.NetlinkMessage) (datapath.Key, bool) {
+	go h.receiveLoop(routes, func(m syscall.NetlinkMessage) (datapath.Key, bool) {
 		if isLocalRoute(m) {
 			h.localRoutesChanged()
 		}
-		return h.goneByRoute(m)
+		return h.goneFromRtnetlink(m)
 	})
 	touched := false
-	go h.hear(filter, func(m syscall.NetlinkMessage) (datapath.Key, bool) { return h.goneByFilter(m, &touched) })
+	go h.receiveLoop(filter, func(m syscall.NetlinkMessage) (datapath.Key, bool) { return h.goneFromNftables(m, &touched) })
 	return nil
 }
 
-// watchBuffer is how many bytes of messages the kernel keeps for us. If they are more, some are lost, and the whole
+// watchBufferSize is how many bytes of messages the kernel keeps for us. If they are more, some are lost, and the whole
 // node has to be read again. The usual 200 KB are too few for a transaction with the rules of some hundred Egress IPs.
-const watchBuffer = 16 << 20
+const watchBufferSize = 16 << 20
 
-// hear reads messages until the socket is closed. If there were more than the kernel keeps, anything may be gone.
-func (h *Host) hear(s *nl.NetlinkSocket, gone func(syscall.NetlinkMessage) (datapath.Key, bool)) {
+// receiveLoop reads messages until the socket is closed. If there were more than the kernel keeps, anything may be gone.
+func (h *Host) receiveLoop(s *nl.NetlinkSocket, gone func(syscall.NetlinkMessage) (datapath.Key, bool)) {
 	for {
 		msgs, _, err := s.Receive()
 		switch {
@@ -81,7 +81,7 @@ func (h *Host) hear(s *nl.NetlinkSocket, gone func(syscall.NetlinkMessage) (data
 			select {
 			case <-h.quit:
 				return
-			case <-time.After(rewatchAfter):
+			case <-time.After(resubscribeDelay):
 			}
 		}
 		for _, m := range msgs {
@@ -98,18 +98,18 @@ func (h *Host) postGone(k datapath.Key) {
 	}
 }
 
-// rtnlHeader is the length of struct rtmsg, fib_rule_hdr and ndmsg alike.
-const rtnlHeader = 12
+// rtnlHeaderLen is the length of struct rtmsg, fib_rule_hdr and ndmsg alike.
+const rtnlHeaderLen = 12
 
-func (h *Host) goneByRoute(m syscall.NetlinkMessage) (datapath.Key, bool) {
+func (h *Host) goneFromRtnetlink(m syscall.NetlinkMessage) (datapath.Key, bool) {
 	none := datapath.Key{}
 	if m.Header.Type == unix.RTM_NEWNETCONF {
-		return h.goneSysctl(m.Data)
+		return h.goneFromNetconf(m.Data)
 	}
-	if len(m.Data) < rtnlHeader {
+	if len(m.Data) < rtnlHeaderLen {
 		return none, false
 	}
-	at, err := attributes(m.Data[rtnlHeader:])
+	at, err := parseAttributes(m.Data[rtnlHeaderLen:])
 	if err != nil {
 		return none, false
 	}
@@ -159,7 +159,7 @@ func (h *Host) goneByRoute(m syscall.NetlinkMessage) (datapath.Key, bool) {
 		if len(p) != 1 || p[0] != host.ProtoTowtank || (m.Header.Type == unix.RTM_NEWNEIGH && permanent) {
 			return none, false
 		}
-		link, _ := h.nameOf(int(binary.NativeEndian.Uint32(m.Data[4:])))
+		link, _ := h.linkName(int(binary.NativeEndian.Uint32(m.Data[4:])))
 		return host.Neighbour{IP: ip, Link: link, Proxy: m.Data[10]&unix.NTF_PROXY != 0}.Key(), link != ""
 	}
 	return none, false
@@ -173,13 +173,13 @@ const (
 	netconfAll        = -1
 )
 
-// goneSysctl reads whether the node has stopped forwarding, or a link has lost our rp_filter.
-func (h *Host) goneSysctl(data []byte) (datapath.Key, bool) {
+// goneFromNetconf reads whether the node has stopped forwarding, or a link has lost our rp_filter.
+func (h *Host) goneFromNetconf(data []byte) (datapath.Key, bool) {
 	const header = 4 // struct netconfmsg is one byte, and padded
 	if len(data) < header {
 		return datapath.Key{}, false
 	}
-	at, err := attributes(data[header:])
+	at, err := parseAttributes(data[header:])
 	if err != nil || len(at[netconfIndex]) != 4 {
 		return datapath.Key{}, false
 	}
@@ -194,7 +194,7 @@ func (h *Host) goneSysctl(data []byte) (datapath.Key, bool) {
 		}
 		return host.Sysctl{Name: name}.Key(), binary.NativeEndian.Uint32(on) == 0
 	case len(filter) == 4 && on == nil: // a message with all settings only announces a new link
-		link, _ := h.nameOf(index)
+		link, _ := h.linkName(index)
 		name := host.SysctlName("ipv4", link, "rp_filter")
 		known, ours := h.sysctls.Load(name)
 		return host.Sysctl{Name: name}.Key(), ours && known != fmt.Sprint(binary.NativeEndian.Uint32(filter))
@@ -202,25 +202,25 @@ func (h *Host) goneSysctl(data []byte) (datapath.Key, bool) {
 	return datapath.Key{}, false
 }
 
-// goneByFilter reads whether a transaction removed rules or chains of ours, while we had none made.
-func (h *Host) goneByFilter(m syscall.NetlinkMessage, touched *bool) (datapath.Key, bool) {
+// goneFromNftables reads whether a transaction removed rules or chains of ours, while we had none made.
+func (h *Host) goneFromNftables(m syscall.NetlinkMessage, touched *bool) (datapath.Key, bool) {
 	has := func(text string) bool { return bytes.Contains(m.Data, []byte(text)) }
 	switch m.Header.Type & 0xff {
 	case unix.NFT_MSG_DELRULE, unix.NFT_MSG_DELCHAIN:
-		*touched = *touched || has(host.SetPrefix) || (has("towtank-") && !has(guardTable))
+		*touched = *touched || has(host.SetPrefix) || (has("towtank-") && !has(guardTablePrefix))
 	case unix.NFT_MSG_NEWGEN: // ends a transaction
 		was := *touched
 		*touched = false
 		return datapath.Key{Kind: datapath.KindIPTables}, was &&
-			sinceStart()-time.Duration(h.restored.Load()) > ownRestore
+			sinceStart()-time.Duration(h.lastRestoreEnd.Load()) > ownRestoreGrace
 	}
 	return datapath.Key{}, false
 }
 
-var start = time.Now()
+var processStart = time.Now()
 
 // sinceStart is a time that goes on also when somebody sets the clock.
-func sinceStart() time.Duration { return time.Since(start) }
+func sinceStart() time.Duration { return time.Since(processStart) }
 
-// ownRestore is for how long after our last restore its messages may come.
-const ownRestore = 300 * time.Millisecond
+// ownRestoreGrace is for how long after our last restore its messages may come.
+const ownRestoreGrace = 300 * time.Millisecond

@@ -19,8 +19,8 @@ import (
 // Readers of AF_PACKET, such as the userspace datapath, get it before. Every Pod has one there. The program nft reads
 // all tables before it adds one, so that 100 Pods at once took half a minute: this asks the kernel itself.
 
-// guardTable begins the name of such a table.
-const guardTable = "towtank-guard-"
+// guardTablePrefix begins the name of such a table.
+const guardTablePrefix = "towtank-guard-"
 
 // guardPriority is before all that others have there.
 const guardPriority = -500
@@ -28,8 +28,8 @@ const guardPriority = -500
 // nfDrop is NF_DROP of linux/netfilter.h.
 const nfDrop = 0
 
-// guards returns the links that have a guard. It asks the kernel, because nft list tables reads all rules too.
-func guards() (map[string]bool, error) {
+// guardedLinks returns the links that have a guard. It asks the kernel, because nft list tables reads all rules too.
+func guardedLinks() (map[string]bool, error) {
 	req := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_GETTABLE, unix.NLM_F_DUMP)
 	req.AddData(&nl.Nfgenmsg{NfgenFamily: unix.NFPROTO_NETDEV, Version: unix.NFNETLINK_V0})
 	tables, err := req.Execute(unix.NETLINK_NETFILTER, 0)
@@ -42,15 +42,15 @@ func guards() (map[string]bool, error) {
 		if err != nil {
 			return nil, fmt.Errorf("listing the tables of nftables: %w", err)
 		}
-		if link, ok := strings.CutPrefix(unix.ByteSliceToString(attrs[unix.NFTA_TABLE_NAME].Value), guardTable); ok {
+		if link, ok := strings.CutPrefix(unix.ByteSliceToString(attrs[unix.NFTA_TABLE_NAME].Value), guardTablePrefix); ok {
 			out[link] = true
 		}
 	}
 	return out, nil
 }
 
-// sweepAtOnce is how many guards one transaction removes: the kernel's answers have to fit into the socket.
-const sweepAtOnce = 50
+// sweepBatchSize is how many guards one transaction removes: the kernel's answers have to fit into the socket.
+const sweepBatchSize = 50
 
 // sweepGuards removes the guards of links that are gone. A veth goes with the namespace of its Pod, and no op
 // deletes a link that a dump has shown to be gone.
@@ -61,11 +61,11 @@ func sweepGuards(guarded map[string]bool, links []netlink.Link) {
 	}
 	var messages [][]byte
 	for link := range left {
-		table := nl.NewRtAttr(unix.NFTA_TABLE_NAME, nl.ZeroTerminated(guardTable+link))
+		table := nl.NewRtAttr(unix.NFTA_TABLE_NAME, nl.ZeroTerminated(guardTablePrefix+link))
 		messages = append(messages, nftMessage(unix.NFT_MSG_DELTABLE, table))
 	}
-	for some := range slices.Chunk(messages, sweepAtOnce) {
-		_ = nftCommit(some...) // no reason to hold up the node: the next audit finds them again
+	for chunk := range slices.Chunk(messages, sweepBatchSize) {
+		_ = nftCommit(chunk...) // no reason to hold up the node: the next audit finds them again
 	}
 }
 
@@ -73,11 +73,11 @@ func sweepGuards(guarded map[string]bool, links []netlink.Link) {
 // After a transaction that removes something, or fails, the kernel waits for all processors. That takes longer than all
 // else that a new Pod needs.
 func setGuard(link string, on bool) error {
-	name := nl.ZeroTerminated(guardTable + link)
+	name := nl.ZeroTerminated(guardTablePrefix + link)
 	table := nl.NewRtAttr(unix.NFTA_TABLE_NAME, name)
 	var messages [][]byte
-	there, err := hasTable(table)
-	if there { // also if one is wanted: it may be left of an earlier link of that name, and guard nothing
+	exists, err := hasTable(table)
+	if exists { // also if one is wanted: it may be left of an earlier link of that name, and guard nothing
 		messages = append(messages, nftMessage(unix.NFT_MSG_DELTABLE, table))
 	}
 	if on {
@@ -107,29 +107,29 @@ func hasTable(name *nl.RtAttr) (bool, error) {
 // guardChain is the message that makes the chain of a guard.
 func guardChain(table []byte, link string) []byte {
 	hook := nl.NewRtAttr(unix.NFTA_CHAIN_HOOK|unix.NLA_F_NESTED, nil)
-	hook.AddRtAttr(unix.NFTA_HOOK_HOOKNUM, big(unix.NF_NETDEV_INGRESS))
-	hook.AddRtAttr(unix.NFTA_HOOK_PRIORITY, big(guardPriority))
+	hook.AddRtAttr(unix.NFTA_HOOK_HOOKNUM, bigEndian32(unix.NF_NETDEV_INGRESS))
+	hook.AddRtAttr(unix.NFTA_HOOK_PRIORITY, bigEndian32(guardPriority))
 	hook.AddRtAttr(unix.NFTA_HOOK_DEV, nl.ZeroTerminated(link))
 	return nftMessage(unix.NFT_MSG_NEWCHAIN,
 		nl.NewRtAttr(unix.NFTA_CHAIN_TABLE, table), nl.NewRtAttr(unix.NFTA_CHAIN_NAME, nl.ZeroTerminated("ingress")),
-		hook, nl.NewRtAttr(unix.NFTA_CHAIN_POLICY, big(nfDrop)),
+		hook, nl.NewRtAttr(unix.NFTA_CHAIN_POLICY, bigEndian32(nfDrop)),
 		nl.NewRtAttr(unix.NFTA_CHAIN_TYPE, nl.ZeroTerminated("filter")))
 }
 
-func big(v int32) []byte { return binary.BigEndian.AppendUint32(nil, uint32(v)) }
+func bigEndian32(v int32) []byte { return binary.BigEndian.AppendUint32(nil, uint32(v)) }
 
 // nftMessage is a message about the family netdev.
-func nftMessage(what int, attrs ...*nl.RtAttr) []byte {
+func nftMessage(msgType int, attrs ...*nl.RtAttr) []byte {
 	body := []byte{unix.NFPROTO_NETDEV, unix.NFNETLINK_V0, 0, 0}
 	for _, a := range attrs {
 		body = append(body, a.Serialize()...)
 	}
-	return netlinkMessage(unix.NFNL_SUBSYS_NFTABLES<<8|what, unix.NLM_F_CREATE|unix.NLM_F_ACK, body)
+	return netlinkMessage(unix.NFNL_SUBSYS_NFTABLES<<8|msgType, unix.NLM_F_CREATE|unix.NLM_F_ACK, body)
 }
 
-func netlinkMessage(what, flags int, body []byte) []byte {
+func netlinkMessage(msgType, flags int, body []byte) []byte {
 	b := binary.NativeEndian.AppendUint32(nil, uint32(unix.SizeofNlMsghdr+len(body)))
-	b = binary.NativeEndian.AppendUint16(b, uint16(what))
+	b = binary.NativeEndian.AppendUint16(b, uint16(msgType))
 	b = binary.NativeEndian.AppendUint16(b, uint16(flags|unix.NLM_F_REQUEST))
 	return append(append(b, 0, 0, 0, 0, 0, 0, 0, 0), body...) // any sequence number, any port
 }
@@ -145,22 +145,22 @@ func nftCommit(messages ...[]byte) error {
 	if err := unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &limit); err != nil {
 		return err
 	}
-	edge := []byte{unix.AF_UNSPEC, unix.NFNETLINK_V0, 0, unix.NFNL_SUBSYS_NFTABLES}
-	batch := netlinkMessage(unix.NFNL_MSG_BATCH_BEGIN, 0, edge)
+	batchHeader := []byte{unix.AF_UNSPEC, unix.NFNETLINK_V0, 0, unix.NFNL_SUBSYS_NFTABLES}
+	batch := netlinkMessage(unix.NFNL_MSG_BATCH_BEGIN, 0, batchHeader)
 	for _, m := range messages {
 		batch = append(batch, m...)
 	}
-	batch = append(batch, netlinkMessage(unix.NFNL_MSG_BATCH_END, 0, edge)...)
+	batch = append(batch, netlinkMessage(unix.NFNL_MSG_BATCH_END, 0, batchHeader)...)
 	if err := unix.Sendto(fd, batch, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
 		return err
 	}
 	buffer := make([]byte, unix.Getpagesize())
-	for answers := 0; answers < len(messages); {
+	for acks := 0; acks < len(messages); {
 		n, _, err := unix.Recvfrom(fd, buffer, 0)
 		if err != nil {
 			return err
 		}
-		for b := buffer[:n]; len(b) >= unix.SizeofNlMsgerr; answers++ {
+		for b := buffer[:n]; len(b) >= unix.SizeofNlMsgerr; acks++ {
 			if e := int32(binary.NativeEndian.Uint32(b[unix.SizeofNlMsghdr:])); e != 0 {
 				return unix.Errno(-e)
 			}

@@ -42,9 +42,9 @@ func (s *healthServer) close() {
 	}
 }
 
-// anywhere also listens on addresses that the node does not have (yet): a Node may name those that a cloud translates,
+// freeBind also listens on addresses that the node does not have (yet): a Node may name those that a cloud translates,
 // and a new IPv6 address is not there before the kernel has looked for others that have it.
-var anywhere = net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
+var freeBind = net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
 	var set error
 	err := c.Control(func(fd uintptr) { set = unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_FREEBIND, 1) })
 	return errors.Join(err, set)
@@ -65,7 +65,7 @@ func (h *Host) putHealth(o host.Health) error {
 		addrs = strings.Split(o.Addrs, ",")
 	}
 	for _, a := range addrs {
-		l, err := anywhere.Listen(context.Background(), "tcp", net.JoinHostPort(a, strconv.Itoa(int(o.Port))))
+		l, err := freeBind.Listen(context.Background(), "tcp", net.JoinHostPort(a, strconv.Itoa(int(o.Port))))
 		if err != nil {
 			s.close()
 			return err

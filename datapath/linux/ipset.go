@@ -23,7 +23,7 @@ func isSet(o datapath.Object) bool {
 // setLine is the line of ipset restore for an op. Putting what is there and deleting what is not is no
 // error.
 func setLine(op datapath.Op) string {
-	switch o := object(op).(type) {
+	switch o := objectOf(op).(type) {
 	case host.IPSet:
 		if op.Delete() {
 			return "destroy " + o.Name
@@ -58,7 +58,7 @@ func applySets(ops []datapath.Op, errs []error) {
 	var steps []step
 	for i, op := range ops {
 		lines := setLine(op) + "\n"
-		switch o := object(op).(type) {
+		switch o := objectOf(op).(type) {
 		case host.IPSet:
 			have := live[o.Name]
 			switch {
@@ -97,7 +97,7 @@ func applySets(ops []datapath.Op, errs []error) {
 	for _, s := range steps {
 		all.WriteString(s.lines)
 	}
-	_, err = command(all.String(), "ipset", "restore")
+	_, err = runCommand(all.String(), "ipset", "restore")
 	if err == nil {
 		return
 	}
@@ -106,36 +106,36 @@ func applySets(ops []datapath.Op, errs []error) {
 		return
 	}
 	for _, s := range steps {
-		_, errs[s.op] = command(s.lines, "ipset", "restore")
+		_, errs[s.op] = runCommand(s.lines, "ipset", "restore")
 	}
 }
 
 // liveSet is a set with a name of ours as ipset save prints it.
 type liveSet struct {
-	text    string     // less what the kernel adjusts by itself
-	set     host.IPSet // zero if foreign
-	foreign bool       // of a type or with an option that a host.IPSet cannot express
-	members []host.IPSetEntry
-	strange []string // members that a host.IPSetEntry cannot express
+	text           string     // less what the kernel adjusts by itself
+	set            host.IPSet // zero if foreign
+	foreign        bool       // of a type or with an option that a host.IPSet cannot express
+	members        []host.IPSetEntry
+	foreignMembers []string // members that a host.IPSetEntry cannot express
 }
 
 // replace makes another set of the name, with the members that we know of. A set that something refers to cannot be
 // destroyed, so it stays as it is.
 func (s *liveSet) replace(o host.IPSet) error {
-	if _, err := command("", "ipset", "destroy", o.Name); err != nil {
+	if _, err := runCommand("", "ipset", "destroy", o.Name); err != nil {
 		return err
 	}
 	lines := o.String() + "\n"
 	for _, m := range s.members {
 		lines += m.String() + " -exist\n"
 	}
-	_, err := command(lines, "ipset", "restore")
+	_, err := runCommand(lines, "ipset", "restore")
 	return err
 }
 
 // readSets reads what ipset save prints of sets with names of ours.
 func readSets() (map[string]*liveSet, error) {
-	text, err := command("", "ipset", "save")
+	text, err := runCommand("", "ipset", "save")
 	if err != nil {
 		return nil, err
 	}
@@ -168,7 +168,7 @@ func readSets() (map[string]*liveSet, error) {
 			if m, err := host.ParseIPSetEntry(line); err == nil {
 				s.members = append(s.members, m)
 			} else {
-				s.strange = append(s.strange, strings.Join(w, " "))
+				s.foreignMembers = append(s.foreignMembers, strings.Join(w, " "))
 			}
 		}
 	}
@@ -181,24 +181,24 @@ func (h *Host) ownSets(live map[string]*liveSet) []datapath.Object {
 	for _, name := range slices.Sorted(maps.Keys(live)) {
 		s := live[name]
 		if s.foreign {
-			h.foreign(s.text)
+			h.reportForeign(s.text)
 			continue
 		}
 		out = append(out, s.set)
 		for _, m := range s.members {
 			out = append(out, m)
 		}
-		for _, text := range s.strange {
-			h.foreign(text)
+		for _, text := range s.foreignMembers {
+			h.reportForeign(text)
 		}
 	}
 	return out
 }
 
-// foreign tells of what has our name and is not ours, once.
-func (h *Host) foreign(what string) {
-	if h.cfg.Foreign != nil && !h.told[what] {
-		h.told[what] = true
-		h.cfg.Foreign(what)
+// reportForeign tells of what has our name and is not ours, once.
+func (h *Host) reportForeign(text string) {
+	if h.cfg.Foreign != nil && !h.reportedForeign[text] {
+		h.reportedForeign[text] = true
+		h.cfg.Foreign(text)
 	}
 }

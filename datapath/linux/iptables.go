@@ -13,8 +13,8 @@ import (
 	"towtank/datapath/host"
 )
 
-// tool is the name of iptables of a family; it has a -save and a -restore.
-func tool(f host.Family) string {
+// iptablesProgram is the name of iptables of a family; it has a -save and a -restore.
+func iptablesProgram(f host.Family) string {
 	if f == host.V6 {
 		return "ip6tables"
 	}
@@ -33,13 +33,13 @@ type liveRule struct {
 // liveTable holds the chains of a table and their rules.
 type liveTable map[string][]liveRule
 
-// save reads all tables of a family with a program, or the one that the arguments name.
-func save(f host.Family, program string, args ...string) (map[string]liveTable, error) {
+// loadTables reads all tables of a family with a program, or the one that the arguments name.
+func loadTables(f host.Family, program string, args ...string) (map[string]liveTable, error) {
 	text, handles, err := saveText(f, program, args...)
 	if err != nil {
 		return nil, err
 	}
-	tables := readTables(f, text)
+	tables := parseTables(f, text)
 	for at, list := range handles {
 		for i, handle := range list {
 			tables[at.table][at.chain][i].handle = handle
@@ -48,9 +48,9 @@ func save(f host.Family, program string, args ...string) (map[string]liveTable, 
 	return tables, nil
 }
 
-// readTables reads what iptables-save prints. A kube-proxy may have a hundred thousand rules: those are not taken
+// parseTables reads what iptables-save prints. A kube-proxy may have a hundred thousand rules: those are not taken
 // apart.
-func readTables(f host.Family, text string) map[string]liveTable {
+func parseTables(f host.Family, text string) map[string]liveTable {
 	out := map[string]liveTable{}
 	name := ""
 	var t liveTable
@@ -82,7 +82,7 @@ func readTables(f host.Family, text string) map[string]liveTable {
 func dumpTables() ([]datapath.Object, error) {
 	var out []datapath.Object
 	for _, f := range families() {
-		tables, err := save(f, tool(f))
+		tables, err := loadTables(f, iptablesProgram(f))
 		if err != nil {
 			return nil, err
 		}
@@ -93,7 +93,7 @@ func dumpTables() ([]datapath.Object, error) {
 				return nil, err
 			}
 			if legacy != nil {
-				objects = inBoth(objects, legacy.objects(f, name))
+				objects = mergeLegacyCopy(objects, legacy.objects(f, name))
 			}
 			for _, o := range objects {
 				out = append(out, o)
@@ -125,7 +125,7 @@ type tableBatch struct {
 	ops    []int
 }
 
-func batch(list []*tableBatch, o host.IPTables, op int) []*tableBatch {
+func addToBatch(list []*tableBatch, o host.IPTables, op int) []*tableBatch {
 	for _, b := range list {
 		if b.family == o.Family && b.table == o.Table {
 			b.ops = append(b.ops, op)
@@ -147,7 +147,7 @@ func (b *tableBatch) apply(ops []datapath.Op, errs []error) {
 		return
 	}
 	order := slices.Clone(b.ops)
-	slices.SortStableFunc(order, func(i, j int) int { return turn(ops[i]) - turn(ops[j]) })
+	slices.SortStableFunc(order, func(i, j int) int { return dependencyOrder(ops[i]) - dependencyOrder(ops[j]) })
 	for _, i := range order {
 		if errs[i] == nil {
 			errs[i] = b.restore(ops, errs, []int{i})
@@ -155,9 +155,9 @@ func (b *tableBatch) apply(ops []datapath.Op, errs []error) {
 	}
 }
 
-// turn orders ops that depend on each other.
-func turn(op datapath.Op) int {
-	chain := object(op).(host.IPTables).Rule == ""
+// dependencyOrder orders ops that depend on each other.
+func dependencyOrder(op datapath.Op) int {
+	chain := objectOf(op).(host.IPTables).Rule == ""
 	switch {
 	case chain && !op.Delete():
 		return 0
@@ -171,11 +171,11 @@ func turn(op datapath.Op) int {
 
 // restore applies the given ops, also to the table of iptables-legacy if that has a say.
 func (b *tableBatch) restore(ops []datapath.Op, errs []error, list []int) error {
-	tables, err := save(b.family, tool(b.family), "-t", b.table)
+	tables, err := loadTables(b.family, iptablesProgram(b.family), "-t", b.table)
 	if err != nil {
 		return err
 	}
-	if err := b.write(tool(b.family), tables[b.table], ops, errs, list); err != nil {
+	if err := b.write(iptablesProgram(b.family), tables[b.table], ops, errs, list); err != nil {
 		return err
 	}
 	legacy, err := legacyTable(b.family, b.table)
@@ -183,25 +183,25 @@ func (b *tableBatch) restore(ops []datapath.Op, errs []error, list []int) error 
 		return err
 	}
 	// It may have come into use after our chains were made.
-	var done []datapath.Op
+	var legacyOps []datapath.Op
 	for _, o := range tables[b.table].objects(b.family, b.table) {
 		deletes := func(i int) bool { return ops[i].Delete() && ops[i].Key() == o.Key() }
 		if o.Rule == "" && !slices.ContainsFunc(list, deletes) {
-			done = append(done, datapath.Op{New: o})
+			legacyOps = append(legacyOps, datapath.Op{New: o})
 		}
 	}
 	for _, i := range list {
 		if errs[i] == nil {
-			done = append(done, ops[i])
+			legacyOps = append(legacyOps, ops[i])
 		}
 	}
-	all := make([]int, len(done))
+	all := make([]int, len(legacyOps))
 	for i := range all {
 		all[i] = i
 	}
-	wrong := make([]error, len(done))
-	err = b.write(legacyTool(b.family), legacy, done, wrong, all)
-	return errors.Join(err, errors.Join(wrong...))
+	legacyErrs := make([]error, len(legacyOps))
+	err = b.write(legacyProgram(b.family), legacy, legacyOps, legacyErrs, all)
+	return errors.Join(err, errors.Join(legacyErrs...))
 }
 
 // write makes one transaction of the given ops. What can be told to be wrong without the kernel is
@@ -218,7 +218,7 @@ func (b *tableBatch) write(program string, live liveTable, ops []datapath.Op, er
 	add := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
 	var chains, gone []string
 	for _, i := range list {
-		if o := object(ops[i]).(host.IPTables); o.Rule == "" {
+		if o := objectOf(ops[i]).(host.IPTables); o.Rule == "" {
 			switch {
 			case !ops[i].Delete() && !exists[o.Chain]:
 				exists[o.Chain] = true
@@ -267,10 +267,10 @@ func (b *tableBatch) write(program string, live liveTable, ops []datapath.Op, er
 		want := host.Arrange(b.table, chain, live[chain], func(r liveRule) *host.RuleSpec { return r.spec }, c.del,
 			c.add,
 			func(o host.IPTables) liveRule { return liveRule{text: o.Spec().String(), spec: o.Spec()} })
-		more, handles := rewrite(b.table, chain, live[chain], want)
+		more, handles := diffChain(b.table, chain, live[chain], want)
 		lines = append(lines, more...)
 		for _, handle := range handles {
-			removals = append(removals, deleteByHandle(b.family, chainOf{b.table, chain}, handle))
+			removals = append(removals, deleteByHandle(b.family, chainRef{b.table, chain}, handle))
 		}
 	}
 	for _, c := range gone {
@@ -286,7 +286,7 @@ func (b *tableBatch) write(program string, live liveTable, ops []datapath.Op, er
 	}
 	text.WriteString("COMMIT\n")
 	if len(lines) > 0 || len(chains) > 0 {
-		if _, err := command(text.String(), program+"-restore", "--noflush", "--wait"); err != nil {
+		if _, err := runCommand(text.String(), program+"-restore", "--noflush", "--wait"); err != nil {
 			return err
 		}
 	}
@@ -296,12 +296,12 @@ func (b *tableBatch) write(program string, live liveTable, ops []datapath.Op, er
 	return nftCommit(removals...) // last: a jump that moves is never missing
 }
 
-// rewrite returns the lines that take a chain from one list of rules to another. Both have the same rules of others, in
+// diffChain returns the lines that take a chain from one list of rules to another. Both have the same rules of others, in
 // the same order. Others write to the chain, too, between our reading and our writing: what goes is named by its text,
 // so that it is never somebody else's, and indexes only say where ours are put. Rules with a handle go by that, after
 // the lines have been applied.
-func rewrite(table, chain string, old, want []liveRule) (lines []string, handles []uint64) {
-	gone := misplaced(table, chain, old, want)
+func diffChain(table, chain string, old, want []liveRule) (lines []string, handles []uint64) {
+	gone := rulesToDelete(table, chain, old, want)
 	var left []liveRule // what the chain has while ours are inserted
 	for _, r := range old {
 		switch {
@@ -330,13 +330,13 @@ func rewrite(table, chain string, old, want []liveRule) (lines []string, handles
 	return lines, handles
 }
 
-// misplaced returns the texts of our rules that cannot stay: they are not wanted, or would have to pass another rule.
+// rulesToDelete returns the texts of our rules that cannot stay: they are not wanted, or would have to pass another rule.
 // Of two with one text, the text cannot say which is meant, so both go.
-func misplaced(table, chain string, old, want []liveRule) map[string]bool {
+func rulesToDelete(table, chain string, old, want []liveRule) map[string]bool {
 	gone := map[string]bool{}
 	foreign := map[string]bool{}
 	for _, r := range old {
-		foreign[r.text] = !ours(table, chain, r)
+		foreign[r.text] = !isOurRule(table, chain, r)
 	}
 	for _, r := range old {
 		at := slices.IndexFunc(want, func(w liveRule) bool { return w.text == r.text || foreign[w.text] })
@@ -349,7 +349,7 @@ func misplaced(table, chain string, old, want []liveRule) map[string]bool {
 	return gone
 }
 
-func ours(table, chain string, r liveRule) bool {
+func isOurRule(table, chain string, r liveRule) bool {
 	if r.spec == nil {
 		return false
 	}

@@ -32,7 +32,7 @@ func kubeProxy(services int) string {
 
 // Our rules and what stands before them are taken apart; what is in chains of others is only kept.
 func TestReadTables(t *testing.T) {
-	nat := readTables(host.V4, kubeProxy(2))["nat"]
+	nat := parseTables(host.V4, kubeProxy(2))["nat"]
 	if got := nat["PREROUTING"]; len(got) != 2 || got[0].spec == nil || got[1].spec == nil {
 		t.Errorf("PREROUTING has %v", got)
 	}
@@ -45,7 +45,7 @@ func TestReadTables(t *testing.T) {
 func BenchmarkReadTablesOfKubeProxy(b *testing.B) {
 	text := kubeProxy(30_000)
 	for b.Loop() {
-		readTables(host.V4, text)
+		parseTables(host.V4, text)
 	}
 }
 
@@ -66,14 +66,14 @@ func TestRewriteKeepsAJumpLast(t *testing.T) {
 			want: []string{"-D FORWARD " + last, "-I FORWARD 2 " + last}},
 		"deleted afterwards": {old: []string{first, last, drop}, handles: true, want: []string{"-I FORWARD 4 " + last}},
 	} {
-		old := readTables(host.V4, "*filter\n-A FORWARD "+strings.Join(c.old, "\n-A FORWARD "))["filter"]["FORWARD"]
+		old := parseTables(host.V4, "*filter\n-A FORWARD "+strings.Join(c.old, "\n-A FORWARD "))["filter"]["FORWARD"]
 		for i := range old {
 			if c.handles {
 				old[i].handle = uint64(i + 1)
 			}
 		}
 		want := host.Arrange("filter", "FORWARD", old, func(r liveRule) *host.RuleSpec { return r.spec }, nil, nil, nil)
-		if got, _ := rewrite("filter", "FORWARD", old, want); !slices.Equal(got, c.want) {
+		if got, _ := diffChain("filter", "FORWARD", old, want); !slices.Equal(got, c.want) {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}

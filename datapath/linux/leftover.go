@@ -12,22 +12,22 @@ import (
 
 // dumpLeftovers returns what Antrea's agent left. Once there is nothing it does not look again: nobody makes it anew.
 func (h *Host) dumpLeftovers(names map[int]string) ([]datapath.Object, error) {
-	if h.tidy {
+	if h.noLeftovers {
 		return nil, nil
 	}
 	list, err := host.Leftovers(slices.Sorted(maps.Values(names)), families(), func(line string) (string, error) {
 		for _, f := range families() {
-			if line == tool(f)+"-save" {
-				text, _, err := saveText(f, tool(f))
+			if line == iptablesProgram(f)+"-save" {
+				text, _, err := saveText(f, iptablesProgram(f))
 				return text, err
 			}
 		}
-		return shell(line)
+		return runShell(line)
 	})
 	if err != nil {
 		return nil, err
 	}
-	h.tidy = len(list) == 0
+	h.noLeftovers = len(list) == 0
 	var out []datapath.Object
 	for _, l := range list {
 		out = append(out, l)
@@ -35,5 +35,5 @@ func (h *Host) dumpLeftovers(names map[int]string) ([]datapath.Object, error) {
 	return out, nil
 }
 
-// shell runs a command line in the namespace of the calling thread, which must be locked.
-func shell(line string) (string, error) { return command("", "sh", "-c", line) }
+// runShell runs a command line in the namespace of the calling thread, which must be locked.
+func runShell(line string) (string, error) { return runCommand("", "sh", "-c", line) }

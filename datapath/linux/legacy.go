@@ -17,11 +17,11 @@ import (
 // gets a copy of our table filter. The other tables get none: an agent that is rolled back would leave it there, with
 // marks that stand for other Egress IPs by then.
 
-func legacyTool(f host.Family) string { return tool(f) + "-legacy" }
+func legacyProgram(f host.Family) string { return iptablesProgram(f) + "-legacy" }
 
-// toolIsLegacy reports whether the program iptables is iptables-legacy itself.
-var toolIsLegacy = sync.OnceValue(func() bool {
-	version, err := command("", "iptables", "--version")
+// iptablesIsLegacy reports whether the program iptables is iptables-legacy itself.
+var iptablesIsLegacy = sync.OnceValue(func() bool {
+	version, err := runCommand("", "iptables", "--version")
 	return err == nil && !strings.Contains(version, "nf_tables")
 })
 
@@ -31,41 +31,41 @@ func legacyTable(f host.Family, table string) (liveTable, error) {
 		return nil, nil
 	}
 	// To ask the program would load the table.
-	names, err := os.ReadFile("/proc/thread-self/net/" + strings.TrimSuffix(tool(f), "tables") + "_tables_names")
+	names, err := os.ReadFile("/proc/thread-self/net/" + strings.TrimSuffix(iptablesProgram(f), "tables") + "_tables_names")
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
-	if !slices.Contains(strings.Fields(string(names)), table) || toolIsLegacy() {
+	if !slices.Contains(strings.Fields(string(names)), table) || iptablesIsLegacy() {
 		return nil, nil
 	}
-	text, err := command("", legacyTool(f)+"-save", "-t", table)
+	text, err := runCommand("", legacyProgram(f)+"-save", "-t", table)
 	inUse := strings.Contains(text, "\n-A ") || strings.Contains(text, " DROP [") ||
 		strings.Contains(text, "\n:"+host.SetPrefix)
 	if !inUse {
 		return nil, err
 	}
-	return readTables(f, text)[table], nil
+	return parseTables(f, text)[table], nil
 }
 
-// inBoth returns the objects of a table and of its copy. A rule that only one of them has is not in its place: it is
+// mergeLegacyCopy returns the objects of a table and of its copy. A rule that only one of them has is not in its place: it is
 // put again, or deleted.
-func inBoth(first, copied []host.IPTables) []host.IPTables {
-	const half = "iptables-legacy"
+func mergeLegacyCopy(primary, copied []host.IPTables) []host.IPTables {
+	const legacyMarker = "iptables-legacy"
 	left := map[datapath.Key]host.IPTables{}
 	for _, o := range copied {
 		left[o.Key()] = o
 	}
-	for i, o := range first {
+	for i, o := range primary {
 		if o.Rule != "" && o.Behind == "" && left[o.Key()] != o {
-			first[i].Behind = half
+			primary[i].Behind = legacyMarker
 		}
 		delete(left, o.Key())
 	}
 	for _, o := range copied {
 		if _, only := left[o.Key()]; only && o.Rule != "" {
-			o.Behind = half
-			first = append(first, o)
+			o.Behind = legacyMarker
+			primary = append(primary, o)
 		}
 	}
-	return first
+	return primary
 }

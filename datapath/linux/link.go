@@ -32,7 +32,7 @@ func typeOf(l netlink.Link) host.LinkType {
 const deviceSuffix = "!device"
 
 func (h *Host) dumpLinks(links []netlink.Link, names map[int]string) ([]datapath.Object, error) {
-	guards, err := guards()
+	guards, err := guardedLinks()
 	if err != nil {
 		return nil, err
 	}
@@ -40,7 +40,7 @@ func (h *Host) dumpLinks(links []netlink.Link, names map[int]string) ([]datapath
 	var out []datapath.Object
 	for _, l := range links {
 		a := l.Attrs()
-		if !ourAlias(aliasOf(l)) {
+		if !isOurAlias(aliasOf(l)) {
 			continue
 		}
 		o := host.Link{Name: a.Name, Type: typeOf(l), MTU: a.MTU, Down: a.Flags&net.FlagUp == 0, Alias: aliasOf(l),
@@ -103,22 +103,22 @@ func (h *Host) putLink(o host.Link) error {
 			}
 		}
 		o.Alias += deviceSuffix
-		if err := h.configure(l, o); err != nil || o.Peer == "" {
+		if err := h.configureLink(l, o); err != nil || o.Peer == "" {
 			return err
 		}
 		if peer.Device == "" {
-			return h.within(peer.Netns, func() error { return adaptPeer(peer) })
+			return h.inNetns(peer.Netns, func() error { return adaptPeer(peer) })
 		}
 		if err := h.moveIn(o.Name, peer); err != nil {
 			return err
 		}
-		return h.within(peer.Netns, func() error { return configurePeer(peer) })
+		return h.inNetns(peer.Netns, func() error { return configurePeer(peer) })
 	}
-	if l != nil && (!ourAlias(aliasOf(l)) || strings.HasSuffix(l.Attrs().Alias, deviceSuffix)) {
+	if l != nil && (!isOurAlias(aliasOf(l)) || strings.HasSuffix(l.Attrs().Alias, deviceSuffix)) {
 		return fmt.Errorf("a %s is there that is not ours (alias %q)", l.Type(), l.Attrs().Alias)
 	}
 	if l != nil {
-		same, err := h.same(l, o, peer)
+		same, err := h.canReuseLink(l, o, peer)
 		if err != nil {
 			return err
 		}
@@ -130,14 +130,14 @@ func (h *Host) putLink(o host.Link) error {
 		}
 	}
 	if l == nil {
-		if l, err = makeLink(o, peer); err != nil {
+		if l, err = createLink(o, peer); err != nil {
 			return err
 		}
 	}
 	if o.Peer != "" {
-		other, err := h.otherSide(l, peer)
+		other, err := h.vethPeerName(l, peer)
 		if err == nil && other == peer.Name { // one that the Pod has renamed is its own
-			err = h.within(peer.Netns, func() error { return configurePeer(peer) })
+			err = h.inNetns(peer.Netns, func() error { return configurePeer(peer) })
 		}
 		if err != nil {
 			return err
@@ -148,32 +148,32 @@ func (h *Host) putLink(o host.Link) error {
 			return err
 		}
 	}
-	return h.configure(l, o)
+	return h.configureLink(l, o)
 }
 
-// same reports whether a link of our name is the one that is wanted, rather than another to replace.
-func (h *Host) same(l netlink.Link, o host.Link, peer host.Peer) (bool, error) {
+// canReuseLink reports whether a link of our name is the one that is wanted, rather than another to replace.
+func (h *Host) canReuseLink(l netlink.Link, o host.Link, peer host.Peer) (bool, error) {
 	if typeOf(l) != o.Type {
 		return false, nil
 	}
 	switch {
 	case o.Type == host.LinkVLAN:
-		parent, err := indexIfAny(o.Parent)
+		parent, err := linkIndexOrZero(o.Parent)
 		return l.Attrs().ParentIndex == parent && l.(*netlink.Vlan).VlanId == int(o.VLANID), err
 	case o.Peer != "":
-		other, err := h.otherSide(l, peer)
+		other, err := h.vethPeerName(l, peer)
 		return other != "", err
 	}
 	return true, nil
 }
 
-// otherSide returns the name that the other side of a veth has in the namespace where it belongs, "" if it is not there.
-func (h *Host) otherSide(l netlink.Link, peer host.Peer) (name string, err error) {
+// vethPeerName returns the name that the other side of a veth has in the namespace where it belongs, "" if it is not there.
+func (h *Host) vethPeerName(l netlink.Link, peer host.Peer) (name string, err error) {
 	other, err := netlink.VethPeerIndex(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: l.Attrs().Name}})
 	if err != nil {
 		return "", err
 	}
-	err = h.within(peer.Netns, func() error {
+	err = h.inNetns(peer.Netns, func() error {
 		p, err := netlink.LinkByIndex(other)
 		var none netlink.LinkNotFoundError
 		if errors.As(err, &none) {
@@ -189,7 +189,7 @@ func (h *Host) otherSide(l netlink.Link, peer host.Peer) (name string, err error
 
 // checkPair tells whether the other side of a veth is where it belongs, with its name.
 func (h *Host) checkPair(l netlink.Link, peer host.Peer) error {
-	switch other, err := h.otherSide(l, peer); {
+	switch other, err := h.vethPeerName(l, peer); {
 	case err != nil:
 		return err
 	case other == "":
@@ -207,13 +207,13 @@ const linkGroup = 11600
 // have been killed before it set one, or somebody has changed it.
 func aliasOf(l netlink.Link) string {
 	a := l.Attrs()
-	if a.Group == linkGroup && !ourAlias(a.Alias) && typeOf(l) != host.LinkDevice {
+	if a.Group == linkGroup && !isOurAlias(a.Alias) && typeOf(l) != host.LinkDevice {
 		return host.AliasLost
 	}
 	return a.Alias
 }
 
-func makeLink(o host.Link, peer host.Peer) (netlink.Link, error) {
+func createLink(o host.Link, peer host.Peer) (netlink.Link, error) {
 	if err := addLink(o, peer); err != nil {
 		return nil, err
 	}
@@ -256,7 +256,7 @@ func addLink(o host.Link, peer host.Peer) error {
 		}
 		l = v
 	case host.LinkVLAN:
-		i, err := index(o.Parent)
+		i, err := linkIndex(o.Parent)
 		if err != nil {
 			return err
 		}
@@ -272,8 +272,8 @@ func addLink(o host.Link, peer host.Peer) error {
 	return netlink.LinkAdd(l)
 }
 
-// configure brings what can be changed of a link to the object.
-func (h *Host) configure(l netlink.Link, o host.Link) error {
+// configureLink brings what can be changed of a link to the object.
+func (h *Host) configureLink(l netlink.Link, o host.Link) error {
 	a := l.Attrs()
 	if a.Alias != o.Alias {
 		if err := netlink.LinkSetAlias(l, o.Alias); err != nil {
@@ -346,10 +346,10 @@ func (h *Host) deleteLink(o host.Link) error {
 	var none netlink.LinkNotFoundError
 	switch {
 	case errors.As(err, &none):
-		return errors.Join(setGuard(o.Name, false), h.moveBack(o.Name), h.forget(o.Name))
+		return errors.Join(setGuard(o.Name, false), h.moveBack(o.Name), h.forgetLink(o.Name))
 	case err != nil:
 		return err
-	case !ourAlias(aliasOf(l)):
+	case !isOurAlias(aliasOf(l)):
 		return nil
 	}
 	device := strings.HasSuffix(l.Attrs().Alias, deviceSuffix)
@@ -372,10 +372,10 @@ func (h *Host) deleteLink(o host.Link) error {
 	} else {
 		err = netlink.LinkDel(l)
 	}
-	return errors.Join(err, h.forget(o.Name))
+	return errors.Join(err, h.forgetLink(o.Name))
 }
 
-func (h *Host) forget(link string) error {
+func (h *Host) forgetLink(link string) error {
 	if _, ok := h.state.MACs[link]; !ok && !slices.Contains(h.state.Raised, link) {
 		return nil
 	}

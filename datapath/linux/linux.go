@@ -58,30 +58,30 @@ type Config struct {
 const commandTimeout = 30 * time.Second
 
 type Host struct {
-	cfg    Config
-	ns     netns.NsHandle
-	state  *state
-	health map[uint16]*healthServer // worker only
-	tidy   bool                     // there is nothing of Antrea's agent; worker only
-	told   map[string]bool          // what Foreign heard; worker only
-	// packets is the socket that Egress IPs are announced by, 0 before the first; worker only.
-	packets int
-	quit    chan struct{}
-	ended   chan struct{}
-	// restored is until when iptables-restore ran last for us, or may run, as sinceStart.
-	restored atomic.Int64
-	sysctls  sync.Map    // the values of our sysctls by name, as last written or dumped
-	localDue atomic.Bool // the worker is to read the local routes
+	cfg             Config
+	ns              netns.NsHandle
+	state           *state
+	health          map[uint16]*healthServer // worker only
+	noLeftovers     bool                     // there is nothing of Antrea's agent; worker only
+	reportedForeign map[string]bool          // what Foreign heard; worker only
+	// packetSocket is the socket that Egress IPs are announced by, 0 before the first; worker only.
+	packetSocket int
+	quit         chan struct{}
+	workerDone   chan struct{}
+	// lastRestoreEnd is until when iptables-restore ran last for us, or may run, as sinceStart.
+	lastRestoreEnd   atomic.Int64
+	sysctls          sync.Map    // the values of our sysctls by name, as last written or dumped
+	localRoutesDirty atomic.Bool // the worker is to read the local routes
 
 	mu      sync.Mutex
 	wake    *sync.Cond
 	work    []func()
-	flushes flushes
-	stop    bool
+	flushes flushQueue
+	closed  bool
 
 	wireGuard wireGuard
 
-	tagsAddresses bool // the kernel was seen to keep the protocol of an address; only the worker uses it
+	keepsAddressProto bool // the kernel was seen to keep the protocol of an address; only the worker uses it
 }
 
 // Open starts the worker in the namespace.
@@ -95,18 +95,18 @@ func Open(cfg Config) (*Host, error) {
 		_ = ns.Close()
 		return nil, err
 	}
-	h := &Host{cfg: cfg, ns: ns, state: st, health: map[uint16]*healthServer{}, told: map[string]bool{},
-		quit: make(chan struct{}), ended: make(chan struct{})}
+	h := &Host{cfg: cfg, ns: ns, state: st, health: map[uint16]*healthServer{}, reportedForeign: map[string]bool{},
+		quit: make(chan struct{}), workerDone: make(chan struct{})}
 	h.wake = sync.NewCond(&h.mu)
 	h.wireGuard.h = h
 	entered := make(chan error)
-	go h.run(entered)
+	go h.runWorker(entered)
 	if err := <-entered; err != nil {
 		_ = ns.Close()
 		return nil, err
 	}
-	h.do(func() { entered <- uninterrupted(h.wireGuard.start) })
-	if err := errors.Join(<-entered, uninterrupted(func() error { return h.watch(nil) }), h.watchGone()); err != nil {
+	h.enqueue(func() { entered <- retryInterruptedDump(h.wireGuard.start) })
+	if err := errors.Join(<-entered, retryInterruptedDump(func() error { return h.watch(nil) }), h.watchGone()); err != nil {
 		h.Close()
 		return nil, err
 	}
@@ -131,12 +131,12 @@ func openNetns(name string) (netns.NsHandle, error) {
 	return h, nil
 }
 
-// namespace returns a handle of the node's namespace for a goroutine that may go on while the Host is closed. The
+// dupNetns returns a handle of the node's namespace for a goroutine that may go on while the Host is closed. The
 // caller closes it.
-func (h *Host) namespace() (netns.NsHandle, error) {
+func (h *Host) dupNetns() (netns.NsHandle, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.stop {
+	if h.closed {
 		return netns.None(), os.ErrClosed
 	}
 	fd, err := unix.FcntlInt(uintptr(h.ns), unix.F_DUPFD_CLOEXEC, 0)
@@ -149,28 +149,28 @@ func (h *Host) namespace() (netns.NsHandle, error) {
 // Close ends the worker after what it was given, and the health listeners.
 func (h *Host) Close() {
 	h.mu.Lock()
-	if h.stop {
+	if h.closed {
 		h.mu.Unlock()
 		return
 	}
-	h.stop = true
+	h.closed = true
 	h.mu.Unlock()
 	h.wake.Signal()
-	<-h.ended
+	<-h.workerDone
 	close(h.quit)
 	h.wireGuard.close()
 	for _, s := range h.health {
 		s.close()
 	}
-	if h.packets != 0 {
-		_ = unix.Close(h.packets)
+	if h.packetSocket != 0 {
+		_ = unix.Close(h.packetSocket)
 	}
 	_ = h.ns.Close()
 }
 
-// run is the worker. Its thread stays in the namespace, so it ends with the goroutine.
-func (h *Host) run(entered chan<- error) {
-	defer close(h.ended)
+// runWorker is the worker. Its thread stays in the namespace, so it ends with the goroutine.
+func (h *Host) runWorker(entered chan<- error) {
+	defer close(h.workerDone)
 	runtime.LockOSThread()
 	if err := netns.Set(h.ns); err != nil {
 		entered <- fmt.Errorf("enter network namespace %s: %w", h.cfg.Netns, err)
@@ -179,7 +179,7 @@ func (h *Host) run(entered chan<- error) {
 	entered <- nil
 	for {
 		h.mu.Lock()
-		for len(h.work) == 0 && !h.stop {
+		for len(h.work) == 0 && !h.closed {
 			h.wake.Wait()
 		}
 		if len(h.work) == 0 {
@@ -193,18 +193,18 @@ func (h *Host) run(entered chan<- error) {
 	}
 }
 
-// do gives the worker something to do. After Close it does nothing.
-func (h *Host) do(f func()) {
+// enqueue gives the worker something to do. After Close it does nothing.
+func (h *Host) enqueue(f func()) {
 	h.mu.Lock()
-	if !h.stop {
+	if !h.closed {
 		h.work = append(h.work, f)
 	}
 	h.mu.Unlock()
 	h.wake.Signal()
 }
 
-// within runs f on this thread in another namespace and comes back.
-func (h *Host) within(name string, f func() error) error {
+// inNetns runs f on this thread in another namespace and comes back.
+func (h *Host) inNetns(name string, f func() error) error {
 	if name == "" {
 		return f()
 	}
@@ -217,15 +217,15 @@ func (h *Host) within(name string, f func() error) error {
 		return fmt.Errorf("enter network namespace %s: %w", name, err)
 	}
 	err = f()
-	if back := netns.Set(h.ns); back != nil {
+	if returnErr := netns.Set(h.ns); returnErr != nil {
 		// What this thread did next for the node it would do to the Pod. A new process begins in the right namespace.
-		panic(fmt.Sprintf("leave network namespace %s: %v", name, back))
+		panic(fmt.Sprintf("leave network namespace %s: %v", name, returnErr))
 	}
 	return err
 }
 
-// command runs a program in the namespace of the calling thread, which must be locked.
-func command(stdin, name string, args ...string) (string, error) {
+// runCommand runs a program in the namespace of the calling thread, which must be locked.
+func runCommand(stdin, name string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, name, args...)
@@ -245,7 +245,7 @@ func command(stdin, name string, args ...string) (string, error) {
 // Apply implements datapath.Host. All iptables ops of a family and table take effect together, at the
 // first of them; so do all members of ipsets in a row. One that is refused does not hold up the others.
 func (h *Host) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
-	h.do(func() {
+	h.enqueue(func() {
 		results := make([]datapath.OpResult, len(ops))
 		for i, err := range h.apply(ops) {
 			if err != nil {
@@ -260,41 +260,41 @@ func (h *Host) apply(ops []datapath.Op) []error {
 	errs := make([]error, len(ops))
 	var tables []*tableBatch
 	for i, op := range ops {
-		if t, ok := object(op).(host.IPTables); ok {
-			tables = batch(tables, t, i)
+		if t, ok := objectOf(op).(host.IPTables); ok {
+			tables = addToBatch(tables, t, i)
 		}
 	}
 	tablesDone := false
 	for i := 0; i < len(ops); i++ {
-		switch object(ops[i]).(type) {
+		switch objectOf(ops[i]).(type) {
 		case nil:
 			errs[i] = fmt.Errorf("an op without object")
 		case host.IPTables:
 			if !tablesDone {
 				tablesDone = true
-				h.restored.Store(int64(sinceStart() + commandTimeout))
+				h.lastRestoreEnd.Store(int64(sinceStart() + commandTimeout))
 				for _, b := range tables {
 					b.apply(ops, errs)
 				}
-				h.restored.Store(int64(sinceStart()))
+				h.lastRestoreEnd.Store(int64(sinceStart()))
 			}
 		case host.IPSet, host.IPSetEntry:
 			j := i
-			for j < len(ops) && isSet(object(ops[j])) {
+			for j < len(ops) && isSet(objectOf(ops[j])) {
 				j++
 			}
 			applySets(ops[i:j], errs[i:j])
 			i = j - 1
 		default:
-			errs[i] = uninterrupted(func() error { return h.one(ops[i]) })
+			errs[i] = retryInterruptedDump(func() error { return h.applyOne(ops[i]) })
 		}
 	}
 	return errs
 }
 
-// uninterrupted does something that reads lists of the kernel's. If something changes while it sends one, netlink says
+// retryInterruptedDump does something that reads lists of the kernel's. If something changes while it sends one, netlink says
 // that the list may have gaps, and all is done again.
-func uninterrupted(f func() error) error {
+func retryInterruptedDump(f func() error) error {
 	err := f()
 	for wait := time.Millisecond; errors.Is(err, netlink.ErrDumpInterrupted) && wait < time.Second; wait *= 2 {
 		time.Sleep(wait)
@@ -303,17 +303,17 @@ func uninterrupted(f func() error) error {
 	return err
 }
 
-func object(op datapath.Op) datapath.Object {
+func objectOf(op datapath.Op) datapath.Object {
 	if op.New != nil {
 		return op.New
 	}
 	return op.Old
 }
 
-// one applies an op that stands for itself.
-func (h *Host) one(op datapath.Op) error {
+// applyOne applies an op that stands for itself.
+func (h *Host) applyOne(op datapath.Op) error {
 	del := op.Delete()
-	switch o := object(op).(type) {
+	switch o := objectOf(op).(type) {
 	case host.Link:
 		if del {
 			return h.deleteLink(o)
@@ -356,10 +356,10 @@ func (h *Host) one(op datapath.Op) error {
 		return h.putHealth(o)
 	case host.Leftover:
 		if del {
-			_, err := shell(o.Command)
+			_, err := runShell(o.Command)
 			return err
 		}
 		return errors.New("it is only ever deleted")
 	}
-	return fmt.Errorf("kind %s is not a host object", object(op).Kind())
+	return fmt.Errorf("kind %s is not a host object", objectOf(op).Kind())
 }

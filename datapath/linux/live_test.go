@@ -76,10 +76,10 @@ func TestCorpusDumpsBackEqual(t *testing.T) {
 		dels = append([]datapath.Op{del(objects[i])}, dels...)
 	}
 	before := n.run("iptables-save") + n.run("ip", "-d", "addr")
-	n.must(puts...)
+	n.mustApply(puts...)
 	slices.Sort(want)
 	compare(t, "after the first time", want, n.dump())
-	n.must(puts...)
+	n.mustApply(puts...)
 	compare(t, "after the second time", want, n.dump())
 	for _, o := range objects {
 		n.Check(o, func(err error) {
@@ -95,7 +95,7 @@ func TestCorpusDumpsBackEqual(t *testing.T) {
 	n.open()
 	// The listeners went with the process.
 	compare(t, "after a restart", slices.DeleteFunc(slices.Clone(want), func(s string) bool { return strings.HasPrefix(s, "health ") }), n.dump())
-	n.must(dels...)
+	n.mustApply(dels...)
 	compare(t, "after all was deleted", nil, n.dump())
 	if after := n.run("iptables-save"); strings.Contains(after, "TOWTANK") {
 		t.Errorf("left behind:\n%s\nbefore:\n%s", after, before)
@@ -230,10 +230,10 @@ func TestAnnouncementIsSeenOnTheWire(t *testing.T) {
 
 func TestEvents(t *testing.T) {
 	n := start(t)
-	n.must(put(parse(t, datapath.KindAddress, "172.18.0.50/32 dev eth0 proto 116")))
+	n.mustApply(put(parse(t, datapath.KindAddress, "172.18.0.50/32 dev eth0 proto 116")))
 	want := datapath.AddressEvent{Addr: netip.MustParseAddr("172.18.0.50"), Link: "eth0", Present: true}
 	n.until("address", func() bool { return slices.Contains(n.addrs, want) })
-	n.must(del(parse(t, datapath.KindAddress, "172.18.0.50/32 dev eth0 proto 116")))
+	n.mustApply(del(parse(t, datapath.KindAddress, "172.18.0.50/32 dev eth0 proto 116")))
 	want.Present = false
 	n.until("address gone", func() bool { return slices.Contains(n.addrs, want) })
 	n.run("ip", "link", "set", "eth0", "down")
@@ -242,7 +242,7 @@ func TestEvents(t *testing.T) {
 	n.until("link gone", func() bool { return slices.Contains(n.links, datapath.LinkEvent{Name: "gw0"}) })
 
 	// A link that is renamed takes its addresses with it.
-	n.must(put(parse(t, datapath.KindAddress, "172.18.0.51/32 dev eth0 proto 116")))
+	n.mustApply(put(parse(t, datapath.KindAddress, "172.18.0.51/32 dev eth0 proto 116")))
 	n.run("ip", "link", "set", "eth0", "name", "eth5")
 	at := func(link string, present bool) datapath.AddressEvent {
 		return datapath.AddressEvent{Addr: netip.MustParseAddr("172.18.0.51"), Link: link, Present: present}
@@ -264,7 +264,7 @@ func TestManyRulesAtOnce(t *testing.T) {
 			"-m comment --comment towtank-100 -j SNAT --to-source 172.18.%d.%d", i+1, 2+i/200, i%200)
 		ops = append(ops, put(parse(t, datapath.KindIPTables, rule)))
 	}
-	n.must(ops...)
+	n.mustApply(ops...)
 	// Nobody makes anything now, so that this is told of, and after all that was before.
 	time.Sleep(time.Second) // as long as messages of the own transaction are waited for, and more
 	n.run("iptables", "-t", "nat", "-F", "TOWTANK-POSTROUTING")
@@ -279,16 +279,16 @@ func TestManyRulesAtOnce(t *testing.T) {
 func TestManyAnnouncements(t *testing.T) {
 	n := start(t)
 	const many = 1000
-	told := 0
+	completed := 0
 	for range many {
 		n.Announce([]datapath.Announcement{{IP: netip.MustParseAddr("172.18.0.50"), Link: "eth0"}}, func(err error) {
-			told++
+			completed++
 			if err != nil {
 				t.Error(err)
 			}
 		})
 	}
-	n.until("announcements", func() bool { return told == many })
+	n.until("announcements", func() bool { return completed == many })
 	if sockets := n.run("tail", "-n", "+2", "/proc/net/packet"); len(strings.Split(sockets, " 0000 ")) != 2 {
 		t.Errorf("after %d announcements, want one packet socket that stays open, got:\n%s", many, sockets)
 	}
@@ -338,7 +338,7 @@ func TestLinkIsOursFromTheFirstMoment(t *testing.T) {
 	}
 	l := parse(t, datapath.KindLink, "dev pod0 type veth mtu 1450 up alias towtank:x").(host.Link)
 	l.Peer = p.String()
-	n.must(put(l))
+	n.mustApply(put(l))
 	n.until("the event of the link", func() bool {
 		return slices.Contains(n.links, datapath.LinkEvent{Name: "pod0", Up: true, Present: true})
 	})
@@ -372,8 +372,8 @@ func TestLinkIsOursFromTheFirstMoment(t *testing.T) {
 	if len(lost) != 2 || !strings.Contains(lost[0], "dev half ") || !strings.Contains(lost[1], "dev pod0 ") {
 		t.Errorf("links without an alias in the dump: %q, want half and pod0", lost)
 	}
-	n.must(del(parse(t, datapath.KindLink, "dev half type veth mtu 1500 down alias "+host.AliasLost)))
-	n.must(put(l))
+	n.mustApply(del(parse(t, datapath.KindLink, "dev half type veth mtu 1500 down alias "+host.AliasLost)))
+	n.mustApply(put(l))
 	if s := n.run("ip", "-o", "link", "show", "pod0"); !strings.HasPrefix(s, index+":") ||
 		!strings.Contains(s, "alias towtank:x") {
 		t.Errorf("want link %s with its alias again:\n%s", index, s)
@@ -391,24 +391,24 @@ func TestKernelWithoutProtocolOfAddresses(t *testing.T) {
 	ours := host.Address{Prefix: netip.MustParsePrefix("172.18.0.50/32"), Link: "eth0", Proto: 116}
 	dumped := func() bool { return strings.Contains(strings.Join(n.dump(), "\n"), ours.String()) }
 	there := func() bool { return strings.Contains(n.run("ip", "addr"), "172.18.0.50") }
-	n.must(put(ours))
+	n.mustApply(put(ours))
 	n.Close()
 	n.open()
 	if !dumped() {
 		t.Error("the next agent does not know the address as its own")
 	}
-	n.must(del(ours))
+	n.mustApply(del(ours))
 	if there() {
 		t.Error("it was not deleted")
 	}
-	n.must(put(ours))
+	n.mustApply(put(ours))
 	n.run("ip", "addr", "del", "172.18.0.50/32", "dev", "eth0")
 	n.dump()
 	n.run("ip", "addr", "add", "172.18.0.50/32", "dev", "eth0")
 	if r := n.apply(put(ours)); r[0].Outcome != datapath.Refused || dumped() {
 		t.Errorf("somebody else's address is taken for ours: %v", r[0])
 	}
-	n.must(del(ours))
+	n.mustApply(del(ours))
 	if !there() {
 		t.Error("somebody else's address was deleted")
 	}

@@ -16,28 +16,28 @@ import (
 // isLocalRoute reports whether a message is about a route of datapath.LocalRoutesEvent.
 func isLocalRoute(m syscall.NetlinkMessage) bool {
 	const table, protocol, kind = 4, 5, 7 // in struct rtmsg
-	return (m.Header.Type == unix.RTM_NEWROUTE || m.Header.Type == unix.RTM_DELROUTE) && len(m.Data) >= rtnlHeader &&
+	return (m.Header.Type == unix.RTM_NEWROUTE || m.Header.Type == unix.RTM_DELROUTE) && len(m.Data) >= rtnlHeaderLen &&
 		m.Data[table] == unix.RT_TABLE_LOCAL && m.Data[kind] == unix.RTN_LOCAL && m.Data[protocol] != unix.RTPROT_KERNEL
 }
 
 // localRoutesChanged has the worker read them again, until that works.
 func (h *Host) localRoutesChanged() {
-	if h.localDue.Swap(true) {
+	if h.localRoutesDirty.Swap(true) {
 		return
 	}
-	h.do(func() {
-		h.localDue.Store(false)
-		if h.tellLocalRoutes() != nil {
+	h.enqueue(func() {
+		h.localRoutesDirty.Store(false)
+		if h.postLocalRoutes() != nil {
 			time.AfterFunc(time.Second, h.localRoutesChanged)
 		}
 	})
 }
 
-func (h *Host) tellLocalRoutes() error {
+func (h *Host) postLocalRoutes() error {
 	if h.cfg.LocalRoutes == nil {
 		return nil
 	}
-	ns, err := h.namespace()
+	ns, err := h.dupNetns()
 	if err != nil {
 		return err
 	}
@@ -48,7 +48,7 @@ func (h *Host) tellLocalRoutes() error {
 	}
 	defer kernel.Close()
 	var list []netlink.Route
-	err = uninterrupted(func() (err error) {
+	err = retryInterruptedDump(func() (err error) {
 		list, err = kernel.RouteListFiltered(netlink.FAMILY_ALL,
 			&netlink.Route{Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_LOCAL},
 			netlink.RT_FILTER_TABLE|netlink.RT_FILTER_TYPE)

@@ -20,7 +20,7 @@ func TestThreadThatCannotReturnEndsTheProcess(t *testing.T) {
 	if name := os.Getenv(lost); name != "" {
 		runtime.LockOSThread()
 		h := &Host{ns: netns.NsHandle(-1)}
-		err := h.within(name, func() error { return nil })
+		err := h.inNetns(name, func() error { return nil })
 		fmt.Println("went on with", err)
 		return
 	}

@@ -16,9 +16,9 @@ import (
 // in the state file, and in its alias: if the container's namespace goes first, the kernel brings it back by itself, under
 // any name.
 
-// movedAlias begins the alias of a device that is in a container. It is none of host.AliasPrefix: the device itself is no
+// movedAliasPrefix begins the alias of a device that is in a container. It is none of host.AliasPrefix: the device itself is no
 // object of the agent.
-const movedAlias = "towtank-device:"
+const movedAliasPrefix = "towtank-device:"
 
 // moveIn moves the device of a peer into the container behind a link, unless it is there.
 func (h *Host) moveIn(link string, p host.Peer) error {
@@ -32,7 +32,7 @@ func (h *Host) moveIn(link string, p host.Peer) error {
 			return fmt.Errorf("move %s to %s: %w", p.Device, p.Netns, err)
 		}
 	}
-	return h.within(p.Netns, func() error {
+	return h.inNetns(p.Netns, func() error {
 		l, err := findMoved(p.Device)
 		switch {
 		case err != nil:
@@ -52,11 +52,11 @@ func (h *Host) move(l netlink.Link, link string, p host.Peer) error {
 		return err
 	}
 	defer func() { _ = ns.Close() }()
-	h.state.Moved[link] = moved{Device: p.Device, Netns: p.Netns, Name: p.Name, MTU: l.Attrs().MTU}
+	h.state.Moved[link] = movedDevice{Device: p.Device, Netns: p.Netns, Name: p.Name, MTU: l.Attrs().MTU}
 	if err := h.state.save(); err != nil {
 		return err
 	}
-	if err := netlink.LinkSetAlias(l, movedAlias+p.Device); err != nil {
+	if err := netlink.LinkSetAlias(l, movedAliasPrefix+p.Device); err != nil {
 		return err
 	}
 	return errors.Join(netlink.LinkSetDown(l), netlink.LinkSetNsFd(l, int(ns)))
@@ -77,7 +77,7 @@ func (h *Host) moveBack(link string) error {
 	if !ok {
 		return nil
 	}
-	err := h.within(m.Netns, func() error {
+	err := h.inNetns(m.Netns, func() error {
 		l, err := findMoved(m.Device)
 		if err != nil || l == nil {
 			return err
@@ -112,7 +112,7 @@ func findMoved(device string) (netlink.Link, error) {
 		return nil, fmt.Errorf("links: %w", err)
 	}
 	for _, l := range links {
-		if l.Attrs().Alias == movedAlias+device {
+		if l.Attrs().Alias == movedAliasPrefix+device {
 			return l, nil
 		}
 	}

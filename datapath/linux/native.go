@@ -19,19 +19,19 @@ import (
 // Of a table with one native nftables rule, iptables-save prints a comment and nothing else. Such a table is read chain
 // by chain. Of a built-in chain that has such a rule itself, the kernel tells which rules are our jumps.
 
-var incompatible = regexp.MustCompile("(?m)^# Table `(\\w+)' is incompatible")
+var incompatibleTable = regexp.MustCompile("(?m)^# Table `(\\w+)' is incompatible")
 
-// chainOf names a chain of a table.
-type chainOf struct{ table, chain string }
+// chainRef names a chain of a table.
+type chainRef struct{ table, chain string }
 
 // saveText returns what the -save of a program prints, and the tables that it leaves out, as far as they concern us.
 // handles are those of all rules of the chains that the program cannot read.
-func saveText(f host.Family, program string, args ...string) (text string, handles map[chainOf][]uint64, err error) {
-	if text, err = command("", program+"-save", args...); err != nil {
+func saveText(f host.Family, program string, args ...string) (text string, handles map[chainRef][]uint64, err error) {
+	if text, err = runCommand("", program+"-save", args...); err != nil {
 		return "", nil, err
 	}
-	handles = map[chainOf][]uint64{}
-	for _, m := range incompatible.FindAllStringSubmatch(text, -1) {
+	handles = map[chainRef][]uint64{}
+	for _, m := range incompatibleTable.FindAllStringSubmatch(text, -1) {
 		if !slices.Contains(host.Tables, m[1]) {
 			continue
 		}
@@ -45,21 +45,21 @@ func saveText(f host.Family, program string, args ...string) (text string, handl
 }
 
 // saveChains returns the built-in chains of a table, ours and Antrea's, as iptables-save would print them.
-func saveChains(f host.Family, program, table string, handles map[chainOf][]uint64) (string, error) {
+func saveChains(f host.Family, program, table string, handles map[chainRef][]uint64) (string, error) {
 	chains, err := nftList(f, unix.NFT_MSG_GETCHAIN)
 	if err != nil {
 		return "", err
 	}
 	var names, rules strings.Builder
 	for _, c := range chains {
-		at := chainOf{nftText(c[unix.NFTA_CHAIN_TABLE]), nftText(c[unix.NFTA_CHAIN_NAME])}
+		at := chainRef{nftText(c[unix.NFTA_CHAIN_TABLE]), nftText(c[unix.NFTA_CHAIN_NAME])}
 		builtin := slices.Contains(host.BuiltinChains(table), at.chain)
 		if at.table != table ||
 			(!builtin && !strings.HasPrefix(at.chain, host.SetPrefix) &&
 				!strings.HasPrefix(at.chain, host.AntreaPrefix)) {
 			continue
 		}
-		text, err := command("", program, "-t", table, "-S", at.chain)
+		text, err := runCommand("", program, "-t", table, "-S", at.chain)
 		if err != nil && builtin {
 			text, handles[at], err = saveJumps(f, at)
 		}
@@ -73,7 +73,7 @@ func saveChains(f host.Family, program, table string, handles map[chainOf][]uint
 }
 
 // saveJumps returns a line and a handle for each rule of a chain. Rules of others are only named.
-func saveJumps(f host.Family, at chainOf) (text string, handles []uint64, err error) {
+func saveJumps(f host.Family, at chainRef) (text string, handles []uint64, err error) {
 	rules, err := nftList(f, unix.NFT_MSG_GETRULE, at.attributes()...)
 	if err != nil {
 		return "", nil, err
@@ -101,7 +101,7 @@ func saveJumps(f host.Family, at chainOf) (text string, handles []uint64, err er
 func readJump(expressions []byte) (comment, to string, more bool) {
 	inside := func(b []byte, path ...uint16) []byte {
 		for _, attr := range path {
-			all, _ := attributes(b) // what cannot be read is not there
+			all, _ := parseAttributes(b) // what cannot be read is not there
 			b = all[attr]
 		}
 		return b
@@ -124,7 +124,7 @@ func readJump(expressions []byte) (comment, to string, more bool) {
 }
 
 // deleteByHandle is the message that deletes a rule.
-func deleteByHandle(f host.Family, at chainOf, handle uint64) []byte {
+func deleteByHandle(f host.Family, at chainRef, handle uint64) []byte {
 	m := nftMessage(unix.NFT_MSG_DELRULE,
 		append(at.attributes(), nl.NewRtAttr(unix.NFTA_RULE_HANDLE, binary.BigEndian.AppendUint64(nil, handle)))...)
 	m[unix.SizeofNlMsghdr] = nftFamily(f)
@@ -132,18 +132,18 @@ func deleteByHandle(f host.Family, at chainOf, handle uint64) []byte {
 }
 
 // attributes name the chain in a message about rules.
-func (at chainOf) attributes() []*nl.RtAttr {
+func (at chainRef) attributes() []*nl.RtAttr {
 	return []*nl.RtAttr{nl.NewRtAttr(unix.NFTA_RULE_TABLE, nl.ZeroTerminated(at.table)),
 		nl.NewRtAttr(unix.NFTA_RULE_CHAIN, nl.ZeroTerminated(at.chain))}
 }
 
 // nftList returns the attributes of each chain or rule of a family.
-func nftList(f host.Family, what int, narrow ...*nl.RtAttr) (list []map[uint16][]byte, err error) {
+func nftList(f host.Family, msgType int, filter ...*nl.RtAttr) (list []map[uint16][]byte, err error) {
 	var messages [][]byte
-	err = uninterrupted(func() (err error) {
-		req := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_NFTABLES<<8|what, unix.NLM_F_DUMP)
+	err = retryInterruptedDump(func() (err error) {
+		req := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_NFTABLES<<8|msgType, unix.NLM_F_DUMP)
 		req.AddData(&nl.Nfgenmsg{NfgenFamily: nftFamily(f), Version: unix.NFNETLINK_V0})
-		for _, a := range narrow {
+		for _, a := range filter {
 			req.AddData(a)
 		}
 		messages, err = req.Execute(unix.NETLINK_NETFILTER, 0)
@@ -153,7 +153,7 @@ func nftList(f host.Family, what int, narrow ...*nl.RtAttr) (list []map[uint16][
 		return nil, err
 	}
 	for _, m := range messages {
-		all, err := attributes(m[nl.SizeofNfgenmsg:])
+		all, err := parseAttributes(m[nl.SizeofNfgenmsg:])
 		if err != nil {
 			return nil, err
 		}

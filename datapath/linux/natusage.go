@@ -16,7 +16,7 @@ func (h *Host) NATUsage() (datapath.NATUsage, error) {
 	usage := datapath.NATUsage{Connections: map[netip.Addr]int{}}
 	done := make(chan error)
 	go func() {
-		err := h.enterForGood()
+		err := h.enterNodeNetns()
 		if err == nil {
 			err = readNATUsage(&usage)
 		}
@@ -30,7 +30,7 @@ func readNATUsage(usage *datapath.NATUsage) error {
 	const getStatsOfCPUs, insertFailed = 4, 9 // linux/netfilter/nfnetlink_conntrack.h
 	stats := conntrackRequest(getStatsOfCPUs, unix.NLM_F_DUMP, unix.AF_UNSPEC)
 	err := stats.ExecuteIter(unix.NETLINK_NETFILTER, 0, func(m []byte) bool {
-		usage.Clashes += uint64(number(attribute(m[nl.SizeofNfgenmsg:], insertFailed)))
+		usage.Clashes += uint64(bigEndianValue(attribute(m[nl.SizeofNfgenmsg:], insertFailed)))
 		return true
 	})
 	if err != nil {

@@ -28,11 +28,11 @@ type neighbourEntry struct {
 	proto uint8
 }
 
-func entryOfNeighbour(m []byte) (e neighbourEntry, err error) {
+func parseNeighbour(m []byte) (e neighbourEntry, err error) {
 	if len(m) < unix.SizeofNdMsg {
 		return e, fmt.Errorf("a message of %d bytes", len(m))
 	}
-	at, err := attributes(m[unix.SizeofNdMsg:])
+	at, err := parseAttributes(m[unix.SizeofNdMsg:])
 	if err != nil {
 		return e, err
 	}
@@ -74,7 +74,7 @@ func getNeighbour(sockets map[int]*nl.SocketHandle, link int, ip netip.Addr, pro
 		return e, false, nil
 	}
 	if err == nil {
-		e, err = entryOfNeighbour(msgs[0])
+		e, err = parseNeighbour(msgs[0])
 	}
 	if err != nil {
 		return e, false, fmt.Errorf("neighbour %s: %w", ip, err)
@@ -132,7 +132,7 @@ func neighbours(names map[int]string, proxy bool) ([]host.Neighbour, error) {
 	}
 	var out []host.Neighbour
 	for _, m := range msgs {
-		e, err := entryOfNeighbour(m)
+		e, err := parseNeighbour(m)
 		if err != nil {
 			return nil, fmt.Errorf("neighbours: %w", err)
 		}
@@ -144,7 +144,7 @@ func neighbours(names map[int]string, proxy bool) ([]host.Neighbour, error) {
 }
 
 func putNeighbour(o host.Neighbour) error {
-	i, err := index(o.Link)
+	i, err := linkIndex(o.Link)
 	if err != nil {
 		return err
 	}
@@ -152,7 +152,7 @@ func putNeighbour(o host.Neighbour) error {
 }
 
 func deleteNeighbour(o host.Neighbour) error {
-	i, err := indexIfAny(o.Link)
+	i, err := linkIndexOrZero(o.Link)
 	if err != nil || i == 0 {
 		return err
 	}

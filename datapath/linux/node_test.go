@@ -38,15 +38,15 @@ type node struct {
 	foreign []string
 }
 
-// told returns what was told of as not ours.
-func (n *node) told() []string {
+// reportedForeign returns what was told of as not ours.
+func (n *node) reportedForeign() []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return slices.Clone(n.foreign)
 }
 
-// need wants root and the tools. With TOWTANK_ROOT=1, as CI sets it, a machine without them fails.
-func need(t *testing.T) {
+// requireRootAndTools wants root and the tools. With TOWTANK_ROOT=1, as CI sets it, a machine without them fails.
+func requireRootAndTools(t *testing.T) {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("part of make test-nodes")
@@ -88,11 +88,11 @@ var nodes atomic.Uint64
 
 func start(t *testing.T) *node {
 	t.Helper()
-	need(t)
+	requireRootAndTools(t)
 	n := &node{t: t, name: fmt.Sprintf("towtank-test-%d-%d", os.Getpid(), nodes.Add(1)), loop: make(chan func(), 1000)}
 	n.state = filepath.Join(t.TempDir(), "state.json")
 	namespace(t, n.name)
-	n.at(func(h *netlink.Handle) error {
+	n.withHandle(func(h *netlink.Handle) error {
 		for _, name := range []string{"eth0", "gw0"} {
 			attrs := netlink.NewLinkAttrs()
 			attrs.Name = name
@@ -134,8 +134,8 @@ func (n *node) open() {
 	n.Host = h
 }
 
-// at runs f with a handle in the namespace.
-func (n *node) at(f func(*netlink.Handle) error) {
+// withHandle runs f with a handle in the namespace.
+func (n *node) withHandle(f func(*netlink.Handle) error) {
 	n.t.Helper()
 	ns, err := netns.GetFromName(n.name)
 	if err != nil {
@@ -158,7 +158,7 @@ func (n *node) at(f func(*netlink.Handle) error) {
 func (n *node) hasVLAN() bool {
 	n.t.Helper()
 	has := false
-	n.at(func(h *netlink.Handle) error {
+	n.withHandle(func(h *netlink.Handle) error {
 		parent, err := h.LinkByName("eth0")
 		if err != nil {
 			return err
@@ -185,10 +185,10 @@ func (n *node) run(args ...string) string {
 	return string(out)
 }
 
-func (n *node) until(what string, holds func() bool) {
+func (n *node) until(what string, condition func() bool) {
 	n.t.Helper()
 	end := time.After(20 * time.Second)
-	for !holds() {
+	for !condition() {
 		select {
 		case f := <-n.loop:
 			f()
@@ -210,8 +210,8 @@ func (n *node) apply(ops ...datapath.Op) []datapath.OpResult {
 	return res
 }
 
-// must applies ops that nothing may refuse.
-func (n *node) must(ops ...datapath.Op) {
+// mustApply applies ops that nothing may refuse.
+func (n *node) mustApply(ops ...datapath.Op) {
 	n.t.Helper()
 	for _, r := range n.apply(ops...) {
 		if r.Outcome != datapath.Done {

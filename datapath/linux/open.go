@@ -29,10 +29,10 @@ const (
 	tcpAnySequence            = 0x08
 )
 
-// aside runs a long task on a thread of its own, so that it delays no write.
-func (h *Host) aside(task func() error, done func(error)) {
+// runInBackground runs a long task on a thread of its own, so that it delays no write.
+func (h *Host) runInBackground(task func() error, done func(error)) {
 	go func() {
-		err := h.enterForGood()
+		err := h.enterNodeNetns()
 		if err == nil {
 			err = task()
 		}
@@ -45,8 +45,8 @@ func (h *Host) OpenConnections(done func([]datapath.OpenConnection, error)) {
 	h.OpenConnectionsAs(nil, done)
 }
 
-// filteredMost is the number of addresses up to which the kernel filters. It walks its whole table for each one.
-const filteredMost = 4
+// maxKernelFilters is the number of addresses up to which the kernel filters. It walks its whole table for each one.
+const maxKernelFilters = 4
 
 // OpenConnectionsAs lists the entries whose sources are translated to some addresses. It may list others too.
 func (h *Host) OpenConnectionsAs(as []netip.Addr, done func([]datapath.OpenConnection, error)) {
@@ -61,13 +61,13 @@ func (h *Host) OpenConnectionsAs(as []netip.Addr, done func([]datapath.OpenConne
 		}
 		list = append(list, c)
 	}
-	h.aside(func() error {
+	h.runInBackground(func() error {
 		// Some kernels invert the filter for IPv6 addresses.
-		if len(as) == 0 || len(as) > filteredMost || slices.ContainsFunc(as, netip.Addr.Is6) {
+		if len(as) == 0 || len(as) > maxKernelFilters || slices.ContainsFunc(as, netip.Addr.Is6) {
 			return eachEntry(unix.AF_UNSPEC, add)
 		}
 		for _, ip := range as {
-			if err := eachEntryAs(ip, add); err != nil {
+			if err := eachEntryWithReplyDst(ip, add); err != nil {
 				return err
 			}
 		}
@@ -81,11 +81,11 @@ func openConnectionOf(e datapath.ConntrackEntry, attrs []byte) (c datapath.OpenC
 	for kind, value := range eachAttribute(attrs) {
 		switch kind {
 		case nl.CTA_PROTOINFO:
-			state = number(attribute(attribute(value, nl.CTA_PROTOINFO_TCP), nl.CTA_PROTOINFO_TCP_STATE))
+			state = bigEndianValue(attribute(attribute(value, nl.CTA_PROTOINFO_TCP), nl.CTA_PROTOINFO_TCP_STATE))
 		case nl.CTA_STATUS:
-			c.Replied = number(value)&statusReplied != 0
+			c.Replied = bigEndianValue(value)&statusReplied != 0
 		case nl.CTA_TIMEOUT:
-			c.Seconds = number(value)
+			c.Seconds = bigEndianValue(value)
 		}
 	}
 	c.ConntrackEntry = e
@@ -94,15 +94,15 @@ func openConnectionOf(e datapath.ConntrackEntry, attrs []byte) (c datapath.OpenC
 	return c, e.Proto == unix.IPPROTO_UDP || (e.Proto == unix.IPPROTO_TCP && !ended)
 }
 
-// eachEntryAs is eachEntry for the entries whose replies go to an address. Kernels before 5.8 ignore the filter.
-func eachEntryAs(ip netip.Addr, visit func(e datapath.ConntrackEntry, attrs []byte)) error {
+// eachEntryWithReplyDst is eachEntry for the entries whose replies go to an address. Kernels before 5.8 ignore the filter.
+func eachEntryWithReplyDst(ip netip.Addr, visit func(e datapath.ConntrackEntry, attrs []byte)) error {
 	const ctaFilter, ctaFilterReplyFlags, byDestination = 25, 2, 1 << 1
-	var b requests
+	var b conntrackBatch
 	b.nest(nl.CTA_TUPLE_REPLY, func() {
 		b.nest(nl.CTA_TUPLE_IP, func() { b.address(nl.CTA_IP_V4_DST, nl.CTA_IP_V6_DST, ip) })
 	})
 	b.nest(ctaFilter, func() { b.bytes(ctaFilterReplyFlags, binary.NativeEndian.AppendUint32(nil, byDestination)...) })
-	return eachSelected(family(ip), b.data, func(e datapath.ConntrackEntry, attrs []byte) {
+	return eachFilteredEntry(family(ip), b.data, func(e datapath.ConntrackEntry, attrs []byte) {
 		if e.ReplyDst.Addr() == ip {
 			visit(e, attrs)
 		}
@@ -111,7 +111,7 @@ func eachEntryAs(ip netip.Addr, visit func(e datapath.ConntrackEntry, attrs []by
 
 // RestoreConnections implements datapath.KernelConnections. It goes on after an entry is refused.
 func (h *Host) RestoreConnections(list []datapath.OpenConnection, done func(error)) {
-	h.aside(func() error {
+	h.runInBackground(func() error {
 		fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_NETFILTER)
 		if err != nil {
 			return fmt.Errorf("restore conntrack: %w", err)
@@ -119,36 +119,36 @@ func (h *Host) RestoreConnections(list []datapath.OpenConnection, done func(erro
 		defer func() { _ = unix.Close(fd) }()
 		// The socket's buffer must have room for three errors for each entry of a batch.
 		const batchSize = 32
-		b := &requests{fd: fd}
-		for some := range slices.Chunk(list, batchSize) {
-			for i, c := range some {
+		b := &conntrackBatch{fd: fd}
+		for chunk := range slices.Chunk(list, batchSize) {
+			for i, c := range chunk {
 				b.create(i, c)
 			}
 			for _, i := range b.send() {
-				b.remove(nl.CTA_TUPLE_ORIG, some[i], some[i].OrigSrc, some[i].OrigDst)
-				b.remove(nl.CTA_TUPLE_REPLY, some[i], some[i].ReplySrc, some[i].ReplyDst)
-				b.create(i, some[i])
+				b.remove(nl.CTA_TUPLE_ORIG, chunk[i], chunk[i].OrigSrc, chunk[i].OrigDst)
+				b.remove(nl.CTA_TUPLE_REPLY, chunk[i], chunk[i].ReplySrc, chunk[i].ReplyDst)
+				b.create(i, chunk[i])
 			}
 			b.send() // an entry that exists again was created by a packet of its connection
 		}
-		if b.err != nil {
-			return fmt.Errorf("restore conntrack: %w", b.err)
+		if b.firstErr != nil {
+			return fmt.Errorf("restore conntrack: %w", b.firstErr)
 		}
 		return nil
 	}, done)
 }
 
-// requests go to conntrack in one system call. The netlink library waits for a reply to each request, and
+// conntrackBatch go to conntrack in one system call. The netlink library waits for a reply to each request, and
 // cannot create an entry with NAT.
-type requests struct {
-	fd   int
-	data []byte
-	err  error // the first
+type conntrackBatch struct {
+	fd       int
+	data     []byte
+	firstErr error // the first
 }
 
 // send returns the numbers of the requests whose entries exist. The kernel replies only to requests that fail, and does
 // so before the system call returns.
-func (b *requests) send() (existing []int) {
+func (b *conntrackBatch) send() (existing []int) {
 	if len(b.data) == 0 {
 		return nil
 	}
@@ -163,16 +163,16 @@ func (b *requests) send() (existing []int) {
 		case unix.EEXIST:
 			existing = append(existing, int(binary.NativeEndian.Uint32(reply[8:])))
 		default:
-			b.err = cmp.Or(b.err, error(code))
+			b.firstErr = cmp.Or(b.firstErr, error(code))
 		}
 	}
 	if !errors.Is(err, unix.EAGAIN) {
-		b.err = cmp.Or(b.err, err)
+		b.firstErr = cmp.Or(b.firstErr, err)
 	}
 	return existing
 }
 
-func (b *requests) create(number int, c datapath.OpenConnection) {
+func (b *conntrackBatch) create(number int, c datapath.OpenConnection) {
 	b.request(nl.IPCTNL_MSG_CT_NEW, unix.NLM_F_CREATE|unix.NLM_F_EXCL, number, c, func() {
 		b.tuple(nl.CTA_TUPLE_ORIG, c.Proto, c.OrigSrc, c.OrigDst)
 		b.tuple(nl.CTA_TUPLE_REPLY, c.Proto, c.OrigDst, c.OrigSrc) // the kernel applies the NAT to it
@@ -193,7 +193,7 @@ func (b *requests) create(number int, c datapath.OpenConnection) {
 	})
 }
 
-func (b *requests) tcpState(closing bool) {
+func (b *conntrackBatch) tcpState(closing bool) {
 	const flags = tcpAnySequence | tcpSelectiveAcks
 	state := byte(nl.TCP_CONNTRACK_ESTABLISHED) // the packets of a handshake pass in this state too
 	if closing {
@@ -206,11 +206,11 @@ func (b *requests) tcpState(closing bool) {
 	})
 }
 
-func (b *requests) remove(direction uint16, c datapath.OpenConnection, src, dst netip.AddrPort) {
+func (b *conntrackBatch) remove(direction uint16, c datapath.OpenConnection, src, dst netip.AddrPort) {
 	b.request(nl.IPCTNL_MSG_CT_DELETE, 0, 0, c, func() { b.tuple(direction, c.Proto, src, dst) })
 }
 
-func (b *requests) request(operation, flags uint16, number int, c datapath.OpenConnection, attributes func()) {
+func (b *conntrackBatch) request(operation, flags uint16, number int, c datapath.OpenConnection, attributes func()) {
 	start := len(b.data)
 	native := binary.NativeEndian
 	b.data = append(b.data, make([]byte, unix.SizeofNlMsghdr)...)
@@ -226,7 +226,7 @@ func (b *requests) request(operation, flags uint16, number int, c datapath.OpenC
 	native.PutUint32(header[8:], uint32(number))
 }
 
-func (b *requests) tuple(direction uint16, proto uint8, src, dst netip.AddrPort) {
+func (b *conntrackBatch) tuple(direction uint16, proto uint8, src, dst netip.AddrPort) {
 	b.nest(direction, func() {
 		b.nest(nl.CTA_TUPLE_IP, func() {
 			b.address(nl.CTA_IP_V4_SRC, nl.CTA_IP_V6_SRC, src.Addr())
@@ -240,14 +240,14 @@ func (b *requests) tuple(direction uint16, proto uint8, src, dst netip.AddrPort)
 	})
 }
 
-func (b *requests) nest(kind uint16, attributes func()) {
+func (b *conntrackBatch) nest(kind uint16, attributes func()) {
 	start := len(b.data)
 	b.bytes(kind | unix.NLA_F_NESTED)
 	attributes()
 	binary.NativeEndian.PutUint16(b.data[start:], uint16(len(b.data)-start))
 }
 
-func (b *requests) address(v4, v6 uint16, a netip.Addr) {
+func (b *conntrackBatch) address(v4, v6 uint16, a netip.Addr) {
 	if all := a.As16(); a.Is4() {
 		b.bytes(v4, all[12:]...)
 	} else {
@@ -255,13 +255,13 @@ func (b *requests) address(v4, v6 uint16, a netip.Addr) {
 	}
 }
 
-func (b *requests) uint16(kind, v uint16) { b.bytes(kind, byte(v>>8), byte(v)) }
+func (b *conntrackBatch) uint16(kind, v uint16) { b.bytes(kind, byte(v>>8), byte(v)) }
 
-func (b *requests) uint32(kind uint16, v uint32) {
+func (b *conntrackBatch) uint32(kind uint16, v uint32) {
 	b.bytes(kind, byte(v>>24), byte(v>>16), byte(v>>8), byte(v))
 }
 
-func (b *requests) bytes(kind uint16, value ...byte) {
+func (b *conntrackBatch) bytes(kind uint16, value ...byte) {
 	b.data = binary.NativeEndian.AppendUint16(b.data, uint16(unix.SizeofNlAttr+len(value)))
 	b.data = append(binary.NativeEndian.AppendUint16(b.data, kind), value...)
 	b.data = append(b.data, make([]byte, -len(value)&3)...)

@@ -36,7 +36,7 @@ func TestForeignObjectsStay(t *testing.T) {
 	for _, o := range jump {
 		ops = append(ops, put(o))
 	}
-	n.must(ops...)
+	n.mustApply(ops...)
 	rules := n.run("iptables", "-t", "nat", "-S", "POSTROUTING")
 	lines := strings.Split(strings.TrimSpace(rules), "\n")
 	if len(lines) != 4 || !strings.Contains(lines[1], "TOWTANK-POSTROUTING") ||
@@ -55,7 +55,7 @@ func TestForeignObjectsStay(t *testing.T) {
 		if r := n.apply(put(o)); r[0].Outcome != datapath.Refused {
 			t.Errorf("%s: want Refused, it is somebody else's; got %v", o, r[0].Outcome)
 		}
-		n.must(del(o))
+		n.mustApply(del(o))
 	}
 	if s := n.run("ip", "addr", "show", "dev", "eth0"); !strings.Contains(s, "172.18.0.50/32") {
 		t.Errorf("something foreign went:\n%s", s)
@@ -80,11 +80,11 @@ func TestForeignSets(t *testing.T) {
 	for range 2 {
 		compare(t, "among foreign sets", mine, n.dump())
 	}
-	told := n.told()
+	reported := n.reportedForeign()
 	for _, s := range []string{"TOWTANK-IFACE", "TOWTANK-LIST", "TOWTANK-TIMEOUT", "TOWTANK-COUNTERS",
 		"10.1.0.0/16 nomatch"} {
-		if c := strings.Count(strings.Join(told, "\n"), s); c != 1 {
-			t.Errorf("%s was told %d times: %q", s, c, told)
+		if c := strings.Count(strings.Join(reported, "\n"), s); c != 1 {
+			t.Errorf("%s was told %d times: %q", s, c, reported)
 		}
 	}
 	// Nothing refers to TOWTANK-TIMEOUT; TOWTANK-IFACE is in a list.
@@ -99,8 +99,8 @@ func TestForeignSets(t *testing.T) {
 	}
 	// A set of ours that becomes another keeps its members.
 	larger := parse(t, datapath.KindIPSet, "create TOWTANK-NET hash:net family inet maxelem 131072")
-	n.must(datapath.Op{Old: set, New: larger})
-	n.must(del(parse(t, datapath.KindIPSet, "create TOWTANK-COUNTERS hash:ip family inet maxelem 65536")))
+	n.mustApply(datapath.Op{Old: set, New: larger})
+	n.mustApply(del(parse(t, datapath.KindIPSet, "create TOWTANK-COUNTERS hash:ip family inet maxelem 65536")))
 	if text := n.run("ipset", "save"); !strings.Contains(text, "maxelem 131072") ||
 		!strings.Contains(text, "add TOWTANK-NET 10.2.0.0/16") ||
 		!strings.Contains(text, "create TOWTANK-COUNTERS") ||
@@ -121,7 +121,7 @@ func TestRuleInsertedMeanwhileStays(t *testing.T) {
 		o := parse(t, datapath.KindIPTables, s)
 		ops, dels = append(ops, put(o)), append([]datapath.Op{del(o)}, dels...)
 	}
-	n.must(ops...)
+	n.mustApply(ops...)
 	real, err := exec.LookPath("iptables-restore")
 	if err != nil {
 		t.Fatal(err)
@@ -132,7 +132,7 @@ func TestRuleInsertedMeanwhileStays(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
-	n.must(dels...)
+	n.mustApply(dels...)
 	if rules := n.run("iptables", "-t", "nat", "-S"); !strings.Contains(rules, "10.9.9.9") ||
 		strings.Contains(rules, "TOWTANK") {
 		t.Errorf("want somebody else's rule and none of ours:\n%s", rules)
@@ -140,7 +140,7 @@ func TestRuleInsertedMeanwhileStays(t *testing.T) {
 }
 
 // However often rules of ours are there, and wherever they were moved, they are put in order and others stay.
-func TestRulesOfOursInDisorder(t *testing.T) {
+func TestMisorderedRulesAreRepaired(t *testing.T) {
 	n := start(t)
 	var ops []datapath.Op
 	for _, s := range []string{
@@ -150,7 +150,7 @@ func TestRulesOfOursInDisorder(t *testing.T) {
 	} {
 		ops = append(ops, put(parse(t, datapath.KindIPTables, s)))
 	}
-	n.must(ops...)
+	n.mustApply(ops...)
 	want := n.dump()
 	for i, target := range []string{"TOWTANK-A", "TOWTANK-B", "TOWTANK-A"} {
 		n.run("iptables", "-t", "nat", "-A", "POSTROUTING", "-s", fmt.Sprintf("10.9.9.%d", i), "-j", "RETURN")
@@ -158,7 +158,7 @@ func TestRulesOfOursInDisorder(t *testing.T) {
 			i%2), "-j", target)
 	}
 	n.run("iptables", "-t", "nat", "-D", "POSTROUTING", "1")
-	n.must(ops...)
+	n.mustApply(ops...)
 	compare(t, "put in order", want, n.dump())
 	rules := strings.Split(strings.TrimSpace(n.run("iptables", "-t", "nat", "-S", "POSTROUTING")), "\n")
 	for i, part := range []string{"-P", "TOWTANK-A", "TOWTANK-B", "10.9.9.0", "10.9.9.1", "10.9.9.2"} {
@@ -208,7 +208,7 @@ func TestReadWhileAddressesComeAndGo(t *testing.T) {
 		}
 		h.Close()
 		n.dump()
-		n.must(put(host.Address{Prefix: netip.MustParsePrefix("172.18.0.50/32"), Link: "eth0", Proto: 116}))
+		n.mustApply(put(host.Address{Prefix: netip.MustParsePrefix("172.18.0.50/32"), Link: "eth0", Proto: 116}))
 	}
 	close(end)
 	if err := <-ended; err != nil {
@@ -220,13 +220,13 @@ func TestReadWhileAddressesComeAndGo(t *testing.T) {
 // address that it has: internal/real/guest/exec runs this test there.
 func TestAddressThatIsTakenOver(t *testing.T) {
 	n := start(t)
-	n.must(put(host.Address{Prefix: netip.MustParsePrefix("172.18.0.50/32"), Link: "eth0", Proto: 116}))
+	n.mustApply(put(host.Address{Prefix: netip.MustParsePrefix("172.18.0.50/32"), Link: "eth0", Proto: 116}))
 	n.run("ip", "link", "add", "taken0", "type", "veth", "peer", "name", "taken1")
 	n.run("ip", "link", "set", "taken0", "alias", "towtank:x")
 	for _, prefix := range []string{"10.77.0.1/24", "fd00:77::1/64"} {
 		a := host.Address{Prefix: netip.MustParsePrefix(prefix), Link: "taken0", Proto: 116}
 		n.run("ip", "addr", "add", prefix, "dev", "taken0")
-		n.must(put(a))
+		n.mustApply(put(a))
 		n.Close()
 		n.open()
 		if !strings.Contains(strings.Join(n.dump(), "\n"), a.String()) {

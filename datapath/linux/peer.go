@@ -168,8 +168,8 @@ func ethtool(link string, cmd, value uint32) (uint32, error) {
 }
 
 func (h *Host) Check(o datapath.Object, done func(error)) {
-	h.do(func() {
-		err := uninterrupted(func() error { return h.check(o) })
+	h.enqueue(func() {
+		err := retryInterruptedDump(func() error { return h.check(o) })
 		h.cfg.Post(func() { done(err) })
 	})
 }
@@ -212,7 +212,7 @@ func (h *Host) check(o datapath.Object) error {
 			return fmt.Errorf("check link %s: %w", want.Name, err)
 		}
 	}
-	return h.within(peer.Netns, func() error {
+	return h.inNetns(peer.Netns, func() error {
 		if peer.Device != "" {
 			if err := checkMoved(peer); err != nil {
 				return err

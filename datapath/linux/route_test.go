@@ -14,13 +14,13 @@ import (
 
 // Ours are in tables of ours: what somebody else put there in the place of a route gives way, and what is in the main
 // table is left alone.
-func TestRouteTakesItsPlace(t *testing.T) {
+func TestRouteReplacesForeignRouteInOurTable(t *testing.T) {
 	n := start(t)
 	n.run("ip", "addr", "add", "172.18.0.11/16", "dev", "eth0")
 	for _, table := range []string{"main", "11600"} {
 		n.run("ip", "route", "add", "10.96.0.0/16", "via", "172.18.0.9", "table", table)
 	}
-	n.must(put(parse(t, datapath.KindRoute, "10.96.0.0/16 via 172.18.0.8 dev eth0 table 11600 proto 116")))
+	n.mustApply(put(parse(t, datapath.KindRoute, "10.96.0.0/16 via 172.18.0.8 dev eth0 table 11600 proto 116")))
 	if s := n.run("ip", "route", "show", "table", "11600"); !strings.Contains(s, "via 172.18.0.8") || strings.Contains(s, "172.18.0.9") {
 		t.Errorf("our table:\n%s", s)
 	}
@@ -32,7 +32,7 @@ func TestRouteTakesItsPlace(t *testing.T) {
 // One entry of the neighbour table is asked for by its address.
 func TestNeighbourByAddress(t *testing.T) {
 	n := start(t)
-	n.must(put(parse(t, datapath.KindNeighbour, "172.18.0.9 lladdr 0a:00:00:00:00:09 dev eth0 proto 116")))
+	n.mustApply(put(parse(t, datapath.KindNeighbour, "172.18.0.9 lladdr 0a:00:00:00:00:09 dev eth0 proto 116")))
 	n.run("ip", "neigh", "replace", "172.18.0.8", "lladdr", "0a:00:00:00:00:08", "dev", "eth0", "nud", "stale")
 	n.run("ip", "neigh", "replace", "fd00::8", "lladdr", "0a:00:00:00:00:68", "dev", "eth0")
 	link := strings.SplitN(n.run("ip", "-o", "link", "show", "eth0"), ":", 2)[0]

@@ -26,7 +26,7 @@ const attrNeighbourProto = 12
 // state.Addresses stands in for it there; a test pretends that.
 var attrAddressProto uint16 = 11
 
-func index(link string) (int, error) {
+func linkIndex(link string) (int, error) {
 	l, err := netlink.LinkByName(link)
 	if err != nil {
 		return 0, fmt.Errorf("link %s: %w", link, err)
@@ -34,9 +34,9 @@ func index(link string) (int, error) {
 	return l.Attrs().Index, nil
 }
 
-// indexIfAny returns 0 if there is no such link.
-func indexIfAny(link string) (int, error) {
-	i, err := index(link)
+// linkIndexOrZero returns 0 if there is no such link.
+func linkIndexOrZero(link string) (int, error) {
+	i, err := linkIndex(link)
 	var none netlink.LinkNotFoundError
 	if errors.As(err, &none) {
 		return 0, nil
@@ -66,10 +66,10 @@ func addrOf(ip net.IP) netip.Addr {
 	return a.Unmap()
 }
 
-func u32(v uint32) []byte { return binary.NativeEndian.AppendUint32(nil, v) }
+func nativeEndian32(v uint32) []byte { return binary.NativeEndian.AppendUint32(nil, v) }
 
-// attributes splits what comes after the header of a message.
-func attributes(b []byte) (map[uint16][]byte, error) {
+// parseAttributes splits what comes after the header of a message.
+func parseAttributes(b []byte) (map[uint16][]byte, error) {
 	list, err := nl.ParseRouteAttr(b)
 	if err != nil {
 		return nil, err
@@ -87,7 +87,7 @@ func lifetimes(deprecated bool) []byte {
 	if deprecated {
 		preferred = 0
 	}
-	return append(append(u32(preferred), u32(0xffffffff)...), make([]byte, 8)...)
+	return append(append(nativeEndian32(preferred), nativeEndian32(0xffffffff)...), make([]byte, 8)...)
 }
 
 // addresses returns all addresses, whoever made them.
@@ -101,7 +101,7 @@ func (h *Host) addresses(names map[int]string) ([]host.Address, error) {
 	var out []host.Address
 	for _, m := range msgs {
 		hdr := nl.DeserializeIfAddrmsg(m)
-		at, err := attributes(m[hdr.Len():])
+		at, err := parseAttributes(m[hdr.Len():])
 		if err != nil {
 			return nil, fmt.Errorf("addresses: %w", err)
 		}
@@ -116,7 +116,7 @@ func (h *Host) addresses(names map[int]string) ([]host.Address, error) {
 		o := host.Address{Prefix: netip.PrefixFrom(a, int(hdr.Prefixlen)), Link: names[int(hdr.Index)]}
 		if p := at[attrAddressProto]; len(p) > 0 {
 			o.Proto = p[0]
-			h.tagsAddresses = h.tagsAddresses || o.Proto == host.ProtoTowtank
+			h.keepsAddressProto = h.keepsAddressProto || o.Proto == host.ProtoTowtank
 		}
 		if o.Proto == 0 {
 			o.Proto = h.state.Addresses[o.Key().Name]
@@ -157,7 +157,7 @@ func (h *Host) putAddress(o host.Address) error {
 		return err
 	case have == o:
 		return nil
-	case found && have.Proto != o.Proto && !ourAlias(aliasOf(link)):
+	case found && have.Proto != o.Proto && !isOurAlias(aliasOf(link)):
 		return fmt.Errorf("%w (protocol %d)", datapath.ErrNotOurs, have.Proto)
 	case found && have.NoPrefixRoute != o.NoPrefixRoute:
 		if err := changeAddress(unix.RTM_DELADDR, 0, i, have); err != nil {
@@ -165,11 +165,11 @@ func (h *Host) putAddress(o host.Address) error {
 		}
 	}
 	// In Linux 6.1 an IPv4 address that is replaced keeps its protocol: the gateway's, in a takeover, stays without.
-	if h.tagsAddresses && (!found || have.Proto == o.Proto) {
+	if h.keepsAddressProto && (!found || have.Proto == o.Proto) {
 		return changeAddress(unix.RTM_NEWADDR, unix.NLM_F_CREATE|unix.NLM_F_REPLACE, i, o)
 	}
 	// The version does not tell whether a kernel keeps the protocol: distributions port it back.
-	if err := h.state.noteAddress(o.Key().Name, o.Proto); err != nil {
+	if err := h.state.saveAddressProto(o.Key().Name, o.Proto); err != nil {
 		return err
 	}
 	if err := changeAddress(unix.RTM_NEWADDR, unix.NLM_F_CREATE|unix.NLM_F_REPLACE, i, o); err != nil {
@@ -180,7 +180,7 @@ func (h *Host) putAddress(o host.Address) error {
 }
 
 func (h *Host) deleteAddress(o host.Address) error {
-	i, err := indexIfAny(o.Link)
+	i, err := linkIndexOrZero(o.Link)
 	if err != nil || i == 0 {
 		return err
 	}
@@ -191,7 +191,7 @@ func (h *Host) deleteAddress(o host.Address) error {
 	if err := changeAddress(unix.RTM_DELADDR, 0, i, have); err != nil {
 		return err
 	}
-	return h.state.noteAddress(o.Key().Name, 0)
+	return h.state.saveAddressProto(o.Key().Name, 0)
 }
 
 func changeAddress(msg, flags, i int, o host.Address) error {
@@ -210,7 +210,7 @@ func changeAddress(msg, flags, i int, o host.Address) error {
 		if o.NoPrefixRoute {
 			flags |= unix.IFA_F_NOPREFIXROUTE
 		}
-		req.AddData(nl.NewRtAttr(unix.IFA_FLAGS, u32(flags)))
+		req.AddData(nl.NewRtAttr(unix.IFA_FLAGS, nativeEndian32(flags)))
 		req.AddData(nl.NewRtAttr(unix.IFA_CACHEINFO, lifetimes(o.Deprecated)))
 		req.AddData(nl.NewRtAttr(int(attrAddressProto), []byte{o.Proto}))
 		if ip.Is4() && o.Prefix.Bits() < 31 {
@@ -239,7 +239,7 @@ func (h *Host) dumpAddresses(names map[int]string) ([]datapath.Object, error) {
 		}
 	}
 	for key := range gone { // whoever adds it again is not us
-		if err := h.state.noteAddress(key, 0); err != nil {
+		if err := h.state.saveAddressProto(key, 0); err != nil {
 			return nil, err
 		}
 	}
@@ -258,7 +258,7 @@ func kernelRoute(o host.Route) (*netlink.Route, error) {
 		r.Type = unix.RTN_BLACKHOLE
 		return r, nil
 	}
-	i, err := index(o.Dev)
+	i, err := linkIndex(o.Dev)
 	if err != nil {
 		return nil, err
 	}
@@ -437,17 +437,17 @@ func putRule(o host.Rule) error {
 	if err != nil {
 		return err
 	}
-	there := false
+	exists := false
 	for _, r := range have {
 		if r == o {
-			there = true
+			exists = true
 			continue
 		}
 		if err := netlink.RuleDel(kernelRule(r)); err != nil {
 			return err
 		}
 	}
-	if there {
+	if exists {
 		return nil
 	}
 	return netlink.RuleAdd(kernelRule(o))
@@ -480,6 +480,6 @@ func dumpRules(map[int]string) ([]datapath.Object, error) {
 	return out, nil
 }
 
-func ourAlias(alias string) bool {
+func isOurAlias(alias string) bool {
 	return len(alias) > len(host.AliasPrefix) && strings.HasPrefix(alias, host.AliasPrefix)
 }

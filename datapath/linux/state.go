@@ -23,7 +23,7 @@ type state struct {
 	// MACs holds the links whose address we set.
 	MACs map[string]string `json:"macs"`
 	// Moved holds the devices that were moved to containers, by the link that leads there.
-	Moved map[string]moved `json:"moved,omitempty"`
+	Moved map[string]movedDevice `json:"moved,omitempty"`
 	// Raised holds the uplinks that were down until we took them.
 	Raised []string `json:"raised,omitempty"`
 	// Addresses holds the protocol of ours, by key, for kernels that do not keep it.
@@ -34,8 +34,8 @@ type state struct {
 // without harm, so a file of any version opens, as does one without.
 const stateVersion = 2
 
-// moved is a device of the node in a container.
-type moved struct {
+// movedDevice is a device of the node in a container.
+type movedDevice struct {
 	Device string `json:"device"` // its name on the node
 	Netns  string `json:"netns"`
 	Name   string `json:"name"` // there
@@ -43,7 +43,7 @@ type moved struct {
 }
 
 func openState(path string) (*state, error) {
-	s := &state{path: path, Sysctls: map[string]string{}, MACs: map[string]string{}, Moved: map[string]moved{}}
+	s := &state{path: path, Sysctls: map[string]string{}, MACs: map[string]string{}, Moved: map[string]movedDevice{}}
 	if path == "" {
 		return nil, errors.New("no state file")
 	}
@@ -65,13 +65,13 @@ func openState(path string) (*state, error) {
 		s.MACs = map[string]string{}
 	}
 	if s.Moved == nil {
-		s.Moved = map[string]moved{}
+		s.Moved = map[string]movedDevice{}
 	}
 	return s, nil
 }
 
-// noteAddress saves the protocol of an address; 0 forgets it.
-func (s *state) noteAddress(key string, proto uint8) error {
+// saveAddressProto saves the protocol of an address; 0 forgets it.
+func (s *state) saveAddressProto(key string, proto uint8) error {
 	was := s.Addresses
 	if was[key] == proto {
 		return nil

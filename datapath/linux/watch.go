@@ -13,13 +13,13 @@ import (
 	"towtank/datapath"
 )
 
-// rewatchAfter is how long to wait before watching again, after the kernel had more to tell than was read.
-const rewatchAfter = 100 * time.Millisecond
+// resubscribeDelay is how long to wait before watching again, after the kernel had more to tell than was read.
+const resubscribeDelay = 100 * time.Millisecond
 
 // watch posts the addresses and links that there are, and then what changes, until Close. When it returns,
 // what there is has been posted, and what of before is gone; nil: nothing was told of before.
-func (h *Host) watch(before *watched) error {
-	ns, err := h.namespace()
+func (h *Host) watch(before *linkTracker) error {
+	ns, err := h.dupNetns()
 	if err != nil {
 		return err
 	}
@@ -34,21 +34,21 @@ func (h *Host) watch(before *watched) error {
 		close(end)
 		return fmt.Errorf("watch links: %w", err)
 	}
-	w, err := h.tellAll()
+	w, err := h.postInitialState()
 	if err != nil {
 		close(end)
 		return err
 	}
 	if before != nil {
-		w.wentSince(before)
+		w.postRemovedSince(before)
 	}
-	go h.tell(w, addrs, links, end)
+	go h.postUpdates(w, addrs, links, end)
 	return nil
 }
 
-// tellAll posts what there is.
-func (h *Host) tellAll() (*watched, error) {
-	ns, err := h.namespace()
+// postInitialState posts what there is.
+func (h *Host) postInitialState() (*linkTracker, error) {
+	ns, err := h.dupNetns()
 	if err != nil {
 		return nil, err
 	}
@@ -67,19 +67,19 @@ func (h *Host) tellAll() (*watched, error) {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
 	// Nothing is posted before both are known: of what is told in vain nobody would hear that it went.
-	w := newWatched(h.nameOf, h.postAddress, h.postLink)
+	w := newLinkTracker(h.linkName, h.postAddress, h.postLink)
 	for _, l := range links {
-		w.link(l.Attrs(), true)
+		w.onLink(l.Attrs(), true)
 	}
 	for _, a := range list {
-		w.address(a.LinkIndex, prefixOf(a.IPNet), true)
+		w.onAddress(a.LinkIndex, prefixOf(a.IPNet), true)
 	}
 	return w, nil
 }
 
-// nameOf asks the kernel for the name of a link, "" if it does not answer.
-func (h *Host) nameOf(index int) (name string, there bool) {
-	ns, err := h.namespace()
+// linkName asks the kernel for the name of a link, "" if it does not answer.
+func (h *Host) linkName(index int) (name string, exists bool) {
+	ns, err := h.dupNetns()
 	if err != nil {
 		return "", true
 	}
@@ -100,8 +100,8 @@ func (h *Host) nameOf(index int) (name string, there bool) {
 	return l.Attrs().Name, true
 }
 
-// tell posts changes. When a subscription breaks it makes both again, and posts everything and what went meanwhile.
-func (h *Host) tell(w *watched, addrs chan netlink.AddrUpdate, links chan netlink.LinkUpdate, end chan struct{}) {
+// postUpdates posts changes. When a subscription breaks it makes both again, and posts everything and what went meanwhile.
+func (h *Host) postUpdates(w *linkTracker, addrs chan netlink.AddrUpdate, links chan netlink.LinkUpdate, end chan struct{}) {
 	defer close(end)
 	for {
 		select {
@@ -109,27 +109,27 @@ func (h *Host) tell(w *watched, addrs chan netlink.AddrUpdate, links chan netlin
 			return
 		case u, ok := <-addrs:
 			if !ok {
-				h.watchAgain(w)
+				h.resubscribe(w)
 				return
 			}
-			w.address(u.LinkIndex, prefixOf(&u.LinkAddress), u.NewAddr)
+			w.onAddress(u.LinkIndex, prefixOf(&u.LinkAddress), u.NewAddr)
 		case u, ok := <-links:
 			if !ok {
-				h.watchAgain(w)
+				h.resubscribe(w)
 				return
 			}
-			w.link(u.Attrs(), u.Header.Type != unix.RTM_DELLINK)
+			w.onLink(u.Attrs(), u.Header.Type != unix.RTM_DELLINK)
 		}
 	}
 }
 
-func (h *Host) watchAgain(before *watched) {
+func (h *Host) resubscribe(before *linkTracker) {
 	go func() {
 		for {
 			select {
 			case <-h.quit:
 				return
-			case <-time.After(rewatchAfter):
+			case <-time.After(resubscribeDelay):
 			}
 			if h.watch(before) == nil {
 				return

@@ -35,7 +35,7 @@ func TestAddressesOfALink(t *testing.T) {
 		var got []string
 		sign := map[bool]string{true: "+", false: "-"}
 		kernel := "none"
-		w := newWatched(func(int) (string, bool) {
+		w := newLinkTracker(func(int) (string, bool) {
 			if kernel == "silent" {
 				return "", true
 			}
@@ -48,13 +48,13 @@ func TestAddressesOfALink(t *testing.T) {
 			switch step[0] {
 			case "link":
 				last = step[1]
-				w.link(&netlink.LinkAttrs{Index: 7, Name: step[1], Flags: net.FlagUp}, true)
+				w.onLink(&netlink.LinkAttrs{Index: 7, Name: step[1], Flags: net.FlagUp}, true)
 			case "kernel":
 				kernel = step[1]
 			case "add", "del":
-				w.address(7, p, step[0] == "add")
+				w.onAddress(7, p, step[0] == "add")
 			case "gone":
-				w.link(&netlink.LinkAttrs{Index: 7, Name: last}, false)
+				w.onLink(&netlink.LinkAttrs{Index: 7, Name: last}, false)
 			}
 		}
 		if !slices.Equal(got, c.want) {
@@ -66,18 +66,18 @@ func TestAddressesOfALink(t *testing.T) {
 // One address may be there with several prefix lengths.
 func TestAddressWithTwoPrefixLengths(t *testing.T) {
 	var got []datapath.AddressEvent
-	w := newWatched(nil, func(e datapath.AddressEvent) { got = append(got, e) }, func(datapath.LinkEvent) {})
-	w.link(&netlink.LinkAttrs{Index: 7, Name: "v"}, true)
+	w := newLinkTracker(nil, func(e datapath.AddressEvent) { got = append(got, e) }, func(datapath.LinkEvent) {})
+	w.onLink(&netlink.LinkAttrs{Index: 7, Name: "v"}, true)
 	long := netip.MustParsePrefix("172.18.0.50/32")
 	short := netip.MustParsePrefix("172.18.0.50/24")
-	w.address(7, long, true)
-	w.address(7, short, true)
-	told := len(got)
-	w.address(7, short, false)
-	if len(got) != told {
-		t.Errorf("told of %v while the address is there", got[told:])
+	w.onAddress(7, long, true)
+	w.onAddress(7, short, true)
+	posted := len(got)
+	w.onAddress(7, short, false)
+	if len(got) != posted {
+		t.Errorf("told of %v while the address is there", got[posted:])
 	}
-	w.address(7, long, false)
+	w.onAddress(7, long, false)
 	if want := (datapath.AddressEvent{Addr: long.Addr(), Link: "v"}); got[len(got)-1] != want {
 		t.Errorf("told of %v at last, want %v", got[len(got)-1], want)
 	}
@@ -93,10 +93,10 @@ func fields(steps string) (out [][2]string) {
 
 // The kernel had more to tell than was read, and the subscriptions were made anew. Meanwhile one link went, another one
 // was made anew without one of its addresses, and a third is as it was.
-func TestWhatWentWhileNobodyListened(t *testing.T) {
+func TestRemovalsDuringResubscribeAreReported(t *testing.T) {
 	var got []string
-	w := func() *watched {
-		return newWatched(nil, func(e datapath.AddressEvent) {
+	w := func() *linkTracker {
+		return newLinkTracker(nil, func(e datapath.AddressEvent) {
 			got = append(got, fmt.Sprintf("%s@%s %t", e.Addr, e.Link, e.Present))
 		}, func(e datapath.LinkEvent) { got = append(got, fmt.Sprintf("%s %t", e.Name, e.Present)) })
 	}
@@ -104,18 +104,18 @@ func TestWhatWentWhileNobodyListened(t *testing.T) {
 	before := w()
 	now := w()
 	for i, name := range []string{"gone", "anew", "same"} {
-		before.link(&netlink.LinkAttrs{Index: i, Name: name}, true)
+		before.onLink(&netlink.LinkAttrs{Index: i, Name: name}, true)
 	}
-	before.address(0, p("172.18.0.50/32"), true)
-	before.address(1, p("172.18.0.51/32"), true)
-	before.address(1, p("172.18.0.52/32"), true)
-	before.address(2, p("172.18.0.53/32"), true)
-	now.link(&netlink.LinkAttrs{Index: 7, Name: "anew"}, true)
-	now.link(&netlink.LinkAttrs{Index: 2, Name: "same"}, true)
-	now.address(7, p("172.18.0.52/24"), true)
-	now.address(2, p("172.18.0.53/32"), true)
+	before.onAddress(0, p("172.18.0.50/32"), true)
+	before.onAddress(1, p("172.18.0.51/32"), true)
+	before.onAddress(1, p("172.18.0.52/32"), true)
+	before.onAddress(2, p("172.18.0.53/32"), true)
+	now.onLink(&netlink.LinkAttrs{Index: 7, Name: "anew"}, true)
+	now.onLink(&netlink.LinkAttrs{Index: 2, Name: "same"}, true)
+	now.onAddress(7, p("172.18.0.52/24"), true)
+	now.onAddress(2, p("172.18.0.53/32"), true)
 	got = nil
-	now.wentSince(before)
+	now.postRemovedSince(before)
 	if want := []string{"172.18.0.50@gone false", "gone false", "172.18.0.51@anew false"}; !slices.Equal(got, want) {
 		t.Errorf("told %q, want %q", got, want)
 	}

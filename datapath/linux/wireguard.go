@@ -22,19 +22,19 @@ import (
 
 // The kernel reports no handshakes, so the link is polled: soon after a write, and then less and less often.
 const (
-	pollSoonest = 20 * time.Millisecond
-	pollLatest  = 5 * time.Second
+	minPollDelay = 20 * time.Millisecond
+	maxPollDelay = 5 * time.Second
 )
 
 // wireGuard configures the WireGuard link and reports its facts. Only the worker uses it. The private key is generated
 // here and handed to the kernel; it is never stored, returned or printed.
 type wireGuard struct {
-	h      *Host
-	client *wgctrl.Client // nil until it is needed
-	link   string         // that is polled, "" if there is none
-	told   datapath.WireGuardEvent
-	delay  time.Duration
-	timer  *time.Timer
+	h         *Host
+	client    *wgctrl.Client // nil until it is needed
+	link      string         // that is polled, "" if there is none
+	lastEvent datapath.WireGuardEvent
+	delay     time.Duration
+	timer     *time.Timer
 }
 
 func (w *wireGuard) open() (err error) {
@@ -74,7 +74,7 @@ func (w *wireGuard) configure(link string, c wgtypes.Config) error {
 		return fmt.Errorf("WireGuard link %s: %w", link, err)
 	}
 	w.link = link
-	w.pollAfter(pollSoonest)
+	w.pollAfter(minPollDelay)
 	return nil
 }
 
@@ -96,7 +96,7 @@ func (w *wireGuard) putLink(o host.Link) error {
 	if err := w.configure(o.Name, c); err != nil {
 		return err
 	}
-	return w.read() // the new key is reported before the result, so that an earlier one is not published
+	return w.postIfChanged() // the new key is reported before the result, so that an earlier one is not published
 }
 
 func (w *wireGuard) applyPeer(o host.WireGuardPeer, del bool) error {
@@ -174,34 +174,34 @@ func (w *wireGuard) start() error {
 		return err
 	}
 	i := slices.IndexFunc(links, func(l netlink.Link) bool {
-		return typeOf(l) == host.LinkWireGuard && ourAlias(aliasOf(l))
+		return typeOf(l) == host.LinkWireGuard && isOurAlias(aliasOf(l))
 	})
 	if i < 0 {
 		return nil
 	}
 	w.link = links[i].Attrs().Name
-	w.pollAfter(pollSoonest)
-	return w.read()
+	w.pollAfter(minPollDelay)
+	return w.postIfChanged()
 }
 
 func (w *wireGuard) pollAfter(delay time.Duration) {
 	w.delay = delay
 	if w.timer == nil {
-		w.timer = time.AfterFunc(delay, func() { w.h.do(w.poll) })
+		w.timer = time.AfterFunc(delay, func() { w.h.enqueue(w.poll) })
 	} else {
 		w.timer.Reset(delay)
 	}
 }
 
 func (w *wireGuard) poll() {
-	_ = w.read() // the next poll tries again, and a dump reports the error
+	_ = w.postIfChanged() // the next poll tries again, and a dump reports the error
 	if w.link != "" {
-		w.pollAfter(min(2*w.delay, pollLatest))
+		w.pollAfter(min(2*w.delay, maxPollDelay))
 	}
 }
 
-// read posts the facts of the link if they have changed.
-func (w *wireGuard) read() error {
+// postIfChanged posts the facts of the link if they have changed.
+func (w *wireGuard) postIfChanged() error {
 	if w.link == "" {
 		return nil
 	}
@@ -214,12 +214,12 @@ func (w *wireGuard) read() error {
 	case d.PrivateKey != wgtypes.Key{}:
 		now = factsOf(d)
 	}
-	if now.PublicKey == w.told.PublicKey && slices.Equal(now.Handshakes, w.told.Handshakes) {
+	if now.PublicKey == w.lastEvent.PublicKey && slices.Equal(now.Handshakes, w.lastEvent.Handshakes) {
 		return nil
 	}
-	w.told = now
-	if hear := w.h.cfg.WireGuard; hear != nil {
-		w.h.cfg.Post(func() { hear(now) })
+	w.lastEvent = now
+	if handler := w.h.cfg.WireGuard; handler != nil {
+		w.h.cfg.Post(func() { handler(now) })
 	}
 	return nil
 }

@@ -34,15 +34,15 @@ func TestAllowedIPs(t *testing.T) {
 		parse(t, datapath.KindWireGuardPeer, "peer "+b+" dev wg"),
 		allowed("192.0.2.1/32", a), allowed("2001:db8::1/128", a), allowed("192.0.2.2/32", b),
 	}
-	n.must(put(link), put(objects[3]), put(objects[4]),
+	n.mustApply(put(link), put(objects[3]), put(objects[4]),
 		put(allowed("192.0.2.2/32", a)), put(allowed("192.0.2.3/32", a)))
-	n.must(put(objects[5]), del(allowed("192.0.2.3/32", a)))
+	n.mustApply(put(objects[5]), del(allowed("192.0.2.3/32", a)))
 	var want []string
 	for _, o := range objects {
 		want = append(want, string(o.Kind())+" "+o.String())
 	}
 	slices.Sort(want)
 	compare(t, "after one address has moved and one has gone", want, n.dump())
-	n.must(del(link), del(objects[1]), del(objects[3]))
+	n.mustApply(del(link), del(objects[1]), del(objects[3]))
 	compare(t, "without the link", nil, n.dump())
 }

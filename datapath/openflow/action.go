@@ -12,7 +12,7 @@ type Action interface {
 	// appendText appends the canonical text.
 	appendText(b []byte) []byte
 	// check says what is wrong with the action after a match of the context.
-	check(c *context) error
+	check(c *matchContext) error
 	// appendWire appends the action as in an OpenFlow 1.5 message.
 	appendWire(b []byte) []byte
 	// wireLen is the length in an OpenFlow 1.5 message, in bytes.
@@ -26,7 +26,7 @@ func ActionText(a Action) string { return string(a.appendText(nil)) }
 type invalidAction struct{ err error }
 
 func (a invalidAction) appendText(b []byte) []byte { return append(b, "invalid"...) }
-func (a invalidAction) check(*context) error       { return a.err }
+func (a invalidAction) check(*matchContext) error  { return a.err }
 func (a invalidAction) wireLen() int               { return 0 }
 
 // OutputAction sends the packet out of a port, or of a reserved one: IN_PORT, NORMAL, FLOOD, ALL, LOCAL.
@@ -54,7 +54,7 @@ func (a OutputAction) appendText(b []byte) []byte {
 	return appendPort(b, a.Port)
 }
 
-func (a OutputAction) check(*context) error {
+func (a OutputAction) check(*matchContext) error {
 	if a.Port == PortController {
 		return errors.New("output to the controller is the action controller")
 	}
@@ -73,8 +73,8 @@ func OutputReg(src Range) Action { return OutputRegAction{src} }
 func (a OutputRegAction) appendText(b []byte) []byte {
 	return a.Src.appendText(append(b, "output:"...))
 }
-func (a OutputRegAction) check(c *context) error { return c.checkSource(a.Src) }
-func (a OutputRegAction) wireLen() int           { return 24 }
+func (a OutputRegAction) check(c *matchContext) error { return c.checkSource(a.Src) }
+func (a OutputRegAction) wireLen() int                { return 24 }
 
 // Controller sends the packet to the controller. The action is printed as OVS does: CONTROLLER:N if
 // nothing but the length is set.
@@ -131,7 +131,7 @@ func (a Controller) appendText(b []byte) []byte {
 	return append(b, ')')
 }
 
-func (a Controller) check(*context) error {
+func (a Controller) check(*matchContext) error {
 	switch a.Reason {
 	case "", "action", "no_match", "invalid_ttl":
 		return nil
@@ -159,8 +159,8 @@ func ToGroup(id uint32) Action { return GroupAction{id} }
 func (a GroupAction) appendText(b []byte) []byte {
 	return strconv.AppendUint(append(b, "group:"...), uint64(a.ID), 10)
 }
-func (a GroupAction) check(*context) error { return checkGroupID(a.ID) }
-func (a GroupAction) wireLen() int         { return 8 }
+func (a GroupAction) check(*matchContext) error { return checkGroupID(a.ID) }
+func (a GroupAction) wireLen() int              { return 8 }
 
 // ResubmitAction looks the packet up in another table, then goes on with the next action.
 type ResubmitAction struct {
@@ -195,7 +195,7 @@ func (a ResubmitAction) appendText(b []byte) []byte {
 	return append(b, ')')
 }
 
-func (a ResubmitAction) check(*context) error {
+func (a ResubmitAction) check(*matchContext) error {
 	if !a.SetPort && a.Table == 255 {
 		return errors.New("resubmit: no table and no port is given")
 	}
@@ -216,8 +216,8 @@ func Goto(table uint8) Action { return GotoAction{table} }
 func (a GotoAction) appendText(b []byte) []byte {
 	return strconv.AppendUint(append(b, "goto_table:"...), uint64(a.Table), 10)
 }
-func (a GotoAction) check(*context) error { return nil }
-func (a GotoAction) wireLen() int         { return 8 }
+func (a GotoAction) check(*matchContext) error { return nil }
+func (a GotoAction) wireLen() int              { return 8 }
 
 // SetFieldAction sets the bits of Mask in a field.
 type SetFieldAction struct {
@@ -271,7 +271,7 @@ func (a SetFieldAction) appendText(b []byte) []byte {
 	return append(append(b, "->"...), fields[a.Field].name...)
 }
 
-func (a SetFieldAction) check(c *context) error {
+func (a SetFieldAction) check(c *matchContext) error {
 	if a.Field == FieldNone || a.Field >= numFields {
 		return errors.New("set_field: no such field")
 	}
@@ -284,7 +284,7 @@ func (a SetFieldAction) check(c *context) error {
 		}
 	}
 	switch {
-	case info.fixed:
+	case info.readOnly:
 		return fmt.Errorf("%s: %s is read-only", ActionText(a), a.Field)
 	case a.Value.Len() > int(width) || a.Mask.Len() > int(width):
 		return fmt.Errorf("%s: value or mask does not fit into %d bits", ActionText(a), width)
@@ -293,8 +293,8 @@ func (a SetFieldAction) check(c *context) error {
 	case a.Field != VLANVID && !a.Value.AndNot(a.Mask).IsZero():
 		return fmt.Errorf("%s: the value has bits outside the mask (OFPBMC_BAD_WILDCARDS)", ActionText(a))
 	}
-	if !c.mayTarget(a.Field) {
-		return c.targetError(a.Field, a)
+	if !c.canSet(a.Field) {
+		return c.setError(a.Field, a)
 	}
 	return nil
 }
@@ -318,7 +318,7 @@ func (a MoveAction) appendText(b []byte) []byte {
 	return a.Dst.appendText(append(b, "->"...))
 }
 
-func (a MoveAction) check(c *context) error {
+func (a MoveAction) check(c *matchContext) error {
 	if err := c.checkSource(a.Src); err != nil {
 		return err
 	}
@@ -328,11 +328,11 @@ func (a MoveAction) check(c *context) error {
 	if a.Src.Bits() != a.Dst.Bits() {
 		return fmt.Errorf("%s: the source has %d bits, the destination %d", ActionText(a), a.Src.Bits(), a.Dst.Bits())
 	}
-	if fields[a.Dst.Field].fixed {
+	if fields[a.Dst.Field].readOnly {
 		return fmt.Errorf("%s: %s is read-only", ActionText(a), a.Dst.Field)
 	}
-	if !c.mayTarget(a.Dst.Field) {
-		return c.targetError(a.Dst.Field, a)
+	if !c.canSet(a.Dst.Field) {
+		return c.setError(a.Dst.Field, a)
 	}
 	return nil
 }
@@ -344,9 +344,9 @@ type DecTTLAction struct{}
 // DecTTL takes one from the TTL or hop limit; a packet whose TTL was 1 or 0 is dropped.
 func DecTTL() Action { return DecTTLAction{} }
 
-func (a DecTTLAction) appendText(b []byte) []byte { return append(b, "dec_ttl"...) }
-func (a DecTTLAction) check(c *context) error     { return c.require(preIP, "dec_ttl") }
-func (a DecTTLAction) wireLen() int               { return 8 }
+func (a DecTTLAction) appendText(b []byte) []byte  { return append(b, "dec_ttl"...) }
+func (a DecTTLAction) check(c *matchContext) error { return c.require(preIP, "dec_ttl") }
+func (a DecTTLAction) wireLen() int                { return 8 }
 
 // MeterAction passes the packet through a meter; it must be the first action of a flow.
 type MeterAction struct{ ID uint32 }
@@ -357,8 +357,8 @@ func ToMeter(id uint32) Action { return MeterAction{id} }
 func (a MeterAction) appendText(b []byte) []byte {
 	return strconv.AppendUint(append(b, "meter:"...), uint64(a.ID), 10)
 }
-func (a MeterAction) check(*context) error { return checkMeterID(a.ID) }
-func (a MeterAction) wireLen() int         { return 8 }
+func (a MeterAction) check(*matchContext) error { return checkMeterID(a.ID) }
+func (a MeterAction) wireLen() int              { return 8 }
 
 // maxTags is how many VLAN tags OVS handles (FLOW_MAX_VLAN_HEADERS).
 const maxTags = 2
@@ -370,8 +370,8 @@ type PushVLANAction struct{}
 func PushVLAN() Action { return PushVLANAction{} }
 
 func (a PushVLANAction) appendText(b []byte) []byte { return append(b, "push_vlan:0x8100"...) }
-func (a PushVLANAction) check(c *context) error {
-	if c.tags == maxTags && !c.unconfirmed {
+func (a PushVLANAction) check(c *matchContext) error {
+	if c.tags == maxTags && !c.inBucket {
 		return fmt.Errorf("push_vlan: a third tag (OFPBAC_BAD_TAG)")
 	}
 	c.tags++
@@ -386,7 +386,7 @@ type PopVLANAction struct{}
 func PopVLAN() Action { return PopVLANAction{} }
 
 func (a PopVLANAction) appendText(b []byte) []byte { return append(b, "pop_vlan"...) }
-func (a PopVLANAction) check(c *context) error {
+func (a PopVLANAction) check(c *matchContext) error {
 	if err := c.require(preVLAN, "pop_vlan"); err != nil {
 		return err
 	}
@@ -402,17 +402,17 @@ type CTClearAction struct{}
 func CTClear() Action { return CTClearAction{} }
 
 func (a CTClearAction) appendText(b []byte) []byte { return append(b, "ct_clear"...) }
-func (a CTClearAction) check(*context) error       { return nil }
+func (a CTClearAction) check(*matchContext) error  { return nil }
 func (a CTClearAction) wireLen() int               { return 16 }
 
-func (c *context) require(p prereq, what string) error {
+func (c *matchContext) require(p prereq, what string) error {
 	if c.allows(p) {
 		return nil
 	}
 	return fmt.Errorf("%s: needs a match on %s (OFPBAC_MATCH_INCONSISTENT)", what, prereqNames[p])
 }
 
-func (c *context) checkSource(r Range) error {
+func (c *matchContext) checkSource(r Range) error {
 	if err := r.check(); err != nil {
 		return err
 	}
@@ -422,14 +422,14 @@ func (c *context) checkSource(r Range) error {
 	return c.require(fields[r.Field].pre, r.String())
 }
 
-// mayTarget reports whether an action may set f. It is apart from targetError, which makes texts: this runs for
+// canSet reports whether an action may set f. It is apart from targetError, which makes texts: this runs for
 // every action.
-func (c *context) mayTarget(f Field) bool {
+func (c *matchContext) canSet(f Field) bool {
 	return fields[f].ctField == c.inCT && c.allows(fields[f].pre)
 }
 
-// targetError says why a may not set f.
-func (c *context) targetError(f Field, a Action) error {
+// setError says why a may not set f.
+func (c *matchContext) setError(f Field, a Action) error {
 	switch {
 	case fields[f].ctField && !c.inCT:
 		return fmt.Errorf("%s: connection tracking fields are set inside ct(commit,exec(…)) only (OFPBAC_BAD_SET_ARGUMENT)", ActionText(a))

@@ -25,9 +25,9 @@ func (a Conjunction) appendText(b []byte) []byte {
 	return append(b, ')')
 }
 
-func (a Conjunction) check(c *context) error {
+func (a Conjunction) check(c *matchContext) error {
 	switch {
-	case c.unconfirmed:
+	case c.inBucket:
 		return fmt.Errorf("%s: only a flow can be a clause", ActionText(a))
 	case a.Clauses < 2 || a.Clauses > maxClauses:
 		return fmt.Errorf("%s: want 2 to %d clauses (NXBAC_BAD_CONJUNCTION)", ActionText(a), maxClauses)
@@ -40,7 +40,7 @@ func (a Conjunction) check(c *context) error {
 // appendWire counts the clause from 0, as the wire does.
 func (a Conjunction) appendWire(b []byte) []byte {
 	start := len(b)
-	b = append(nicira(b, nxConjunction), a.Clause-1, a.Clauses)
+	b = append(appendNiciraHeader(b, nxConjunction), a.Clause-1, a.Clauses)
 	return endAction(be.AppendUint32(b, a.ID), start)
 }
 

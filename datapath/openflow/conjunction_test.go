@@ -41,7 +41,7 @@ func TestFlowThatFitsNoDumpIsRefused(t *testing.T) {
 		t.Error(err)
 	}
 	_, err := clauseFlow(4088).Build()
-	if err == nil || !strings.Contains(err.Error(), "4088 actions") || len(err.Error()) > 2*shortText {
+	if err == nil || !strings.Contains(err.Error(), "4088 actions") || len(err.Error()) > 2*maxQuotedText {
 		t.Errorf("error %v, want a short one that counts the actions", err)
 	}
 }

@@ -132,8 +132,8 @@ func (n *NAT) appendText(b []byte) []byte {
 	return append(b, ')')
 }
 
-func (a CT) check(c *context) error {
-	if err := a.problem(c); err != nil {
+func (a CT) check(c *matchContext) error {
+	if err := a.checkArguments(c); err != nil {
 		return fmt.Errorf("%s: %w", ActionText(a), err)
 	}
 	inner := *c
@@ -146,8 +146,8 @@ func (a CT) check(c *context) error {
 	return nil
 }
 
-// problem returns what is wrong with the action itself.
-func (a *CT) problem(c *context) error {
+// checkArguments returns what is wrong with the action itself.
+func (a *CT) checkArguments(c *matchContext) error {
 	if !c.allows(preIP) {
 		return errors.New("needs a match on ip or ipv6 (OFPBAC_MATCH_INCONSISTENT)")
 	}
@@ -186,7 +186,7 @@ func (a *CT) problem(c *context) error {
 	return nil
 }
 
-func (n *NAT) check(c *context) error {
+func (n *NAT) check(c *matchContext) error {
 	switch {
 	case n.Kind > NATDst:
 		return errors.New("nat: no such kind")

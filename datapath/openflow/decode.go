@@ -212,17 +212,17 @@ func (r *reader) multipartReply() Message {
 }
 
 // entry returns the part that begins with its length in two bytes.
-func (r *reader) entry(least int) reader {
+func (r *reader) entry(minLen int) reader {
 	if len(r.b) < 2 {
 		r.fail("an entry of a dump has %d bytes", len(r.b))
 		return reader{err: r.err}
 	}
 	n := int(be.Uint16(r.b))
-	if n < least || n > len(r.b) {
+	if n < minLen || n > len(r.b) {
 		r.fail("an entry of a dump says that it has %d bytes, %d are there", n, len(r.b))
 		return reader{err: r.err}
 	}
-	e := r.part(n)
+	e := r.subReader(n)
 	e.take(2)
 	return e
 }
@@ -292,7 +292,7 @@ func (r *reader) groupEntry() GroupEntry {
 
 // finishGroup reads n bytes of buckets and the properties after them.
 func (r *reader) finishGroup(s GroupSpec, n int) (*Group, error) {
-	buckets := r.part(n)
+	buckets := r.subReader(n)
 	for len(buckets.b) > 0 && buckets.err == nil {
 		s.Buckets = append(s.Buckets, buckets.bucket(s.Type))
 	}
@@ -334,7 +334,7 @@ func (r *reader) bucket(t GroupType) Bucket {
 	}
 	n := int(e.u16())
 	k := Bucket{ID: e.u32()}
-	actions := e.part(n)
+	actions := e.subReader(n)
 	var err error
 	if k.Actions, err = decodeActions(actions.b, 0); err != nil {
 		r.fail("%w", err)
@@ -419,7 +419,7 @@ func (r *reader) port() PortInfo {
 		r.fail("a port says that it has %d bytes, %d are there", n, len(r.b))
 		return PortInfo{}
 	}
-	e := r.part(n)
+	e := r.subReader(n)
 	p := PortInfo{Number: e.u32()}
 	e.take(4)
 	copy(p.MAC[:], e.take(6))

@@ -158,7 +158,7 @@ func (r *reader) controller2() Action {
 type natAction struct{ nat *NAT }
 
 func (a natAction) appendText(b []byte) []byte { return a.nat.appendText(b) }
-func (a natAction) check(*context) error       { return fmt.Errorf("nat is allowed in ct only") }
+func (a natAction) check(*matchContext) error  { return fmt.Errorf("nat is allowed in ct only") }
 func (a natAction) appendWire(b []byte) []byte { return a.nat.appendWire(b) }
 func (a natAction) wireLen() int               { return len(a.nat.appendWire(nil)) }
 

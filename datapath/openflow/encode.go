@@ -97,7 +97,7 @@ const (
 // The Append functions append one message to b and return the longer slice. They fail only if the message
 // would be longer than MaxMessage; b is then returned as it was.
 
-func header(b []byte, t Type, xid uint32) []byte {
+func appendHeader(b []byte, t Type, xid uint32) []byte {
 	return be.AppendUint32(append(b, Version, byte(t), 0, 0), xid)
 }
 
@@ -110,8 +110,8 @@ func finish(b []byte, start int) ([]byte, error) {
 	return b, nil
 }
 
-// short sets the length of a message that is always short enough.
-func short(b []byte, start int) []byte {
+// finishShort sets the length of a message that is always short enough.
+func finishShort(b []byte, start int) []byte {
 	be.PutUint16(b[start+2:], uint16(len(b)-start))
 	return b
 }
@@ -119,45 +119,45 @@ func short(b []byte, start int) []byte {
 // AppendHello appends a hello that offers OpenFlow 1.5 only.
 func AppendHello(b []byte, xid uint32) []byte {
 	start := len(b)
-	return short(append(header(b, TypeHello, xid), 0, 1, 0, 8, 0, 0, 0, 1<<Version), start)
+	return finishShort(append(appendHeader(b, TypeHello, xid), 0, 1, 0, 8, 0, 0, 0, 1<<Version), start)
 }
 
 // AppendEchoReply appends the answer to an echo request with the same data.
 func AppendEchoReply(b []byte, xid uint32, data []byte) []byte {
 	start := len(b)
-	return short(append(header(b, TypeEchoReply, xid), data[:min(len(data), MaxMessage-headerLen)]...), start)
+	return finishShort(append(appendHeader(b, TypeEchoReply, xid), data[:min(len(data), MaxMessage-headerLen)]...), start)
 }
 
 // AppendEchoRequest appends an echo request without data.
 func AppendEchoRequest(b []byte, xid uint32) []byte {
-	return short(header(b, TypeEchoRequest, xid), len(b))
+	return finishShort(appendHeader(b, TypeEchoRequest, xid), len(b))
 }
 
 // AppendFeaturesRequest appends a request for the switch's features.
 func AppendFeaturesRequest(b []byte, xid uint32) []byte {
-	return short(header(b, TypeFeaturesRequest, xid), len(b))
+	return finishShort(appendHeader(b, TypeFeaturesRequest, xid), len(b))
 }
 
 // AppendBarrierRequest appends a barrier: its reply comes after those of all messages before it.
 func AppendBarrierRequest(b []byte, xid uint32) []byte {
-	return short(header(b, TypeBarrierRequest, xid), len(b))
+	return finishShort(appendHeader(b, TypeBarrierRequest, xid), len(b))
 }
 
 // AppendSetConfig appends the number of bytes of a packet that a packet-in carries. OVS sends no packet-ins
 // before it is set to more than 0.
 func AppendSetConfig(b []byte, xid uint32, missSendLen uint16) []byte {
 	start := len(b)
-	return short(be.AppendUint16(append(header(b, TypeSetConfig, xid), 0, 0), missSendLen), start)
+	return finishShort(be.AppendUint16(append(appendHeader(b, TypeSetConfig, xid), 0, 0), missSendLen), start)
 }
 
-func experimenter(b []byte, xid, subtype uint32) []byte {
-	return be.AppendUint32(be.AppendUint32(header(b, TypeExperimenter, xid), vendorNicira), subtype)
+func appendExperimenterHeader(b []byte, xid, subtype uint32) []byte {
+	return be.AppendUint32(be.AppendUint32(appendHeader(b, TypeExperimenter, xid), vendorNicira), subtype)
 }
 
 // AppendSetPacketInFormat asks for packet-ins as NXT_PACKET_IN2, with userdata and connection tracking fields.
 func AppendSetPacketInFormat(b []byte, xid uint32) []byte {
 	start := len(b)
-	return short(be.AppendUint32(experimenter(b, xid, nxtSetPacketInFormat), 2), start)
+	return finishShort(be.AppendUint32(appendExperimenterHeader(b, xid, nxtSetPacketInFormat), 2), start)
 }
 
 // AppendFlowMod appends a flow_mod. Delete is strict: of the flow with this table, priority and match.
@@ -168,7 +168,7 @@ func AppendFlowMod(b []byte, xid uint32, c Command, f *Flow) ([]byte, error) {
 
 func appendFlowMod(b []byte, xid uint32, c Command, f *Flow) []byte {
 	const modifyStrict, deleteStrict = 2, 4
-	b = header(b, TypeFlowMod, xid)
+	b = appendHeader(b, TypeFlowMod, xid)
 	cookie := f.cookie
 	command := byte(0)
 	switch c {
@@ -232,7 +232,7 @@ func AppendGroupMod(b []byte, xid uint32, c Command, g *Group) ([]byte, error) {
 func appendGroupMod(b []byte, xid uint32, c Command, g *Group) []byte {
 	const allBuckets = 0xffffffff
 	start := len(b)
-	b = be.AppendUint16(header(b, TypeGroupMod, xid), uint16(c))
+	b = be.AppendUint16(appendHeader(b, TypeGroupMod, xid), uint16(c))
 	t := g.spec.Type
 	if c == Delete {
 		t = GroupAll
@@ -304,41 +304,41 @@ func AppendMeterMod(b []byte, xid uint32, c Command, m *Meter) []byte {
 	if c == Delete {
 		flags = 0
 	}
-	b = be.AppendUint16(be.AppendUint16(header(b, TypeMeterMod, xid), uint16(c)), flags)
+	b = be.AppendUint16(be.AppendUint16(appendHeader(b, TypeMeterMod, xid), uint16(c)), flags)
 	b = be.AppendUint32(b, m.ID)
 	if c != Delete {
 		b = be.AppendUint32(append(b, 0, 1, 0, 16), m.Rate)
 		b = append(be.AppendUint32(b, m.BurstSize), 0, 0, 0, 0)
 	}
-	return short(b, start)
+	return finishShort(b, start)
 }
 
 // AppendBundleControl appends a step of an atomic, ordered bundle.
 func AppendBundleControl(b []byte, xid, bundle uint32, s BundleStep) []byte {
 	start := len(b)
-	b = be.AppendUint16(be.AppendUint32(header(b, TypeBundleControl, xid), bundle), uint16(s))
-	return short(append(b, 0, bundleFlags), start)
+	b = be.AppendUint16(be.AppendUint32(appendHeader(b, TypeBundleControl, xid), bundle), uint16(s))
+	return finishShort(append(b, 0, bundleFlags), start)
 }
 
-func bundleAdd(b []byte, xid, bundle uint32) []byte {
-	b = be.AppendUint32(header(b, TypeBundleAdd, xid), bundle)
+func appendBundleAddHeader(b []byte, xid, bundle uint32) []byte {
+	b = be.AppendUint32(appendHeader(b, TypeBundleAdd, xid), bundle)
 	return append(b, 0, 0, 0, bundleFlags)
 }
 
 // AppendBundleFlow appends the flow_mod of a flow as part of a bundle. Message and flow_mod have the same xid.
 func AppendBundleFlow(b []byte, xid, bundle uint32, c Command, f *Flow) ([]byte, error) {
 	start := len(b)
-	return finish(appendFlowMod(bundleAdd(b, xid, bundle), xid, c, f), start)
+	return finish(appendFlowMod(appendBundleAddHeader(b, xid, bundle), xid, c, f), start)
 }
 
 // AppendBundleGroup appends the group_mod of a group as part of a bundle.
 func AppendBundleGroup(b []byte, xid, bundle uint32, c Command, g *Group) ([]byte, error) {
 	start := len(b)
-	return finish(appendGroupMod(bundleAdd(b, xid, bundle), xid, c, g), start)
+	return finish(appendGroupMod(appendBundleAddHeader(b, xid, bundle), xid, c, g), start)
 }
 
-func multipart(b []byte, xid uint32, t uint16) []byte {
-	return append(be.AppendUint16(header(b, TypeMultipartRequest, xid), t), 0, 0, 0, 0, 0, 0)
+func appendMultipartHeader(b []byte, xid uint32, t uint16) []byte {
+	return append(be.AppendUint16(appendHeader(b, TypeMultipartRequest, xid), t), 0, 0, 0, 0, 0, 0)
 }
 
 // AppendFlowDumpRequest asks for all flows.
@@ -347,10 +347,10 @@ func AppendFlowDumpRequest(b []byte, xid uint32) []byte { return AppendCookieDum
 // AppendCookieDumpRequest asks for the flows whose cookies have the given bits under a mask.
 func AppendCookieDumpRequest(b []byte, xid uint32, cookie, mask uint64) []byte {
 	start := len(b)
-	b = append(multipart(b, xid, multipartFlow), allTables, 0, 0, 0)
+	b = append(appendMultipartHeader(b, xid, multipartFlow), allTables, 0, 0, 0)
 	b = be.AppendUint32(be.AppendUint32(b, anyPort), anyGroup)
 	b = be.AppendUint64(be.AppendUint64(append(b, 0, 0, 0, 0), cookie), mask)
-	return short(Match{}.appendWire(b), start)
+	return finishShort(Match{}.appendWire(b), start)
 }
 
 // AppendGroupDescRequest asks for all groups.
@@ -361,31 +361,31 @@ func AppendGroupDescRequest(b []byte, xid uint32) []byte {
 // AppendOneGroupRequest asks for the group with an id. The reply is empty if there is none.
 func AppendOneGroupRequest(b []byte, xid, id uint32) []byte {
 	start := len(b)
-	return short(append(be.AppendUint32(multipart(b, xid, multipartGroupDesc), id), 0, 0, 0, 0), start)
+	return finishShort(append(be.AppendUint32(appendMultipartHeader(b, xid, multipartGroupDesc), id), 0, 0, 0, 0), start)
 }
 
 // AppendMeterStatsRequest asks for the counters of all meters.
 func AppendMeterStatsRequest(b []byte, xid uint32) []byte {
 	start := len(b)
-	return short(append(be.AppendUint32(multipart(b, xid, multipartMeterStats), anyMeter), 0, 0, 0, 0), start)
+	return finishShort(append(be.AppendUint32(appendMultipartHeader(b, xid, multipartMeterStats), anyMeter), 0, 0, 0, 0), start)
 }
 
 // AppendMeterConfigRequest asks for all meters.
 func AppendMeterConfigRequest(b []byte, xid uint32) []byte {
 	start := len(b)
-	return short(append(be.AppendUint32(multipart(b, xid, multipartMeterConfig), anyMeter), 0, 0, 0, 0), start)
+	return finishShort(append(be.AppendUint32(appendMultipartHeader(b, xid, multipartMeterConfig), anyMeter), 0, 0, 0, 0), start)
 }
 
 // AppendPortDescRequest asks for all ports.
 func AppendPortDescRequest(b []byte, xid uint32) []byte {
 	start := len(b)
-	return short(append(be.AppendUint32(multipart(b, xid, multipartPortDesc), anyPort), 0, 0, 0, 0), start)
+	return finishShort(append(be.AppendUint32(appendMultipartHeader(b, xid, multipartPortDesc), anyPort), 0, 0, 0, 0), start)
 }
 
 // AppendPacketOut appends a packet that the switch passes through actions, as if it came from inPort.
 func AppendPacketOut(b []byte, xid, inPort uint32, actions []Action, packet []byte) ([]byte, error) {
 	start := len(b)
-	b = be.AppendUint32(header(b, TypePacketOut, xid), noBuffer)
+	b = be.AppendUint32(appendHeader(b, TypePacketOut, xid), noBuffer)
 	at := len(b)
 	b = append(b, 0, 0, 0, 0)
 	b = append(be.AppendUint32(append(b, 0, 1, 0, 12), oxmInPort), 0, 0, 0, 0, 0, 0, 0, 0)
@@ -408,11 +408,11 @@ type CTTuple struct {
 func AppendCTFlush(b []byte, xid uint32, zone uint16, proto uint8, orig, reply CTTuple) []byte {
 	const propOrig, propReply, propZone = 0, 1, 2
 	start := len(b)
-	b = append(experimenter(b, xid, nxtCTFlush), proto, 0, 0, 0, 0, 0, 0, 0)
+	b = append(appendExperimenterHeader(b, xid, nxtCTFlush), proto, 0, 0, 0, 0, 0, 0, 0)
 	b = orig.appendWire(b, propOrig)
 	b = reply.appendWire(b, propReply)
 	b = append(be.AppendUint16(append(b, 0, propZone, 0, 8), zone), 0, 0)
-	return short(b, start)
+	return finishShort(b, start)
 }
 
 func (t CTTuple) appendWire(b []byte, kind byte) []byte {

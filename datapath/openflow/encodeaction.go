@@ -54,8 +54,8 @@ const (
 	natPortMax
 )
 
-// nicira appends the header of a Nicira action; the length is set by endAction.
-func nicira(b []byte, subtype uint16) []byte {
+// appendNiciraHeader appends the header of a Nicira action; the length is set by endAction.
+func appendNiciraHeader(b []byte, subtype uint16) []byte {
 	b = append(b, 0xff, 0xff, 0, 0)
 	return be.AppendUint16(be.AppendUint32(b, vendorNicira), subtype)
 }
@@ -80,7 +80,7 @@ func (a OutputAction) appendWire(b []byte) []byte { return appendOutput(b, a.Por
 
 func (a OutputRegAction) appendWire(b []byte) []byte {
 	start := len(b)
-	b = be.AppendUint16(nicira(b, nxOutputReg), ofsBits(a.Src))
+	b = be.AppendUint16(appendNiciraHeader(b, nxOutputReg), ofsBits(a.Src))
 	b = be.AppendUint32(b, wireHeaders[a.Src.Field])
 	return endAction(append(b, 0xff, 0xff, 0, 0, 0, 0, 0, 0), start)
 }
@@ -98,10 +98,10 @@ func (a Controller) appendWire(b []byte) []byte {
 		if reason == 1 && a.ID == 0 {
 			return appendOutput(b, PortController, n)
 		}
-		b = be.AppendUint16(be.AppendUint16(nicira(b, nxController), n), a.ID)
+		b = be.AppendUint16(be.AppendUint16(appendNiciraHeader(b, nxController), n), a.ID)
 		return endAction(append(b, reason, 0), start)
 	}
-	b = append(nicira(b, nxController2), 0, 0, 0, 0, 0, 0)
+	b = append(appendNiciraHeader(b, nxController2), 0, 0, 0, 0, 0, 0)
 	if n != 0xffff {
 		b = append(be.AppendUint16(append(b, 0, ctrlMaxLen, 0, 8), n), 0, 0)
 	}
@@ -132,7 +132,7 @@ func (a ResubmitAction) appendWire(b []byte) []byte {
 		port = uint16(a.InPort)
 	}
 	start := len(b)
-	b = be.AppendUint16(nicira(b, nxResubmitTable), port)
+	b = be.AppendUint16(appendNiciraHeader(b, nxResubmitTable), port)
 	return endAction(append(b, a.Table), start)
 }
 
@@ -171,7 +171,7 @@ func (a PopVLANAction) appendWire(b []byte) []byte {
 
 func (a CTClearAction) appendWire(b []byte) []byte {
 	start := len(b)
-	return endAction(nicira(b, nxCTClear), start)
+	return endAction(appendNiciraHeader(b, nxCTClear), start)
 }
 
 func (a CT) appendWire(b []byte) []byte {
@@ -183,7 +183,7 @@ func (a CT) appendWire(b []byte) []byte {
 	if a.Force {
 		flags |= nxCTForce
 	}
-	b = be.AppendUint16(nicira(b, nxCT), flags)
+	b = be.AppendUint16(appendNiciraHeader(b, nxCT), flags)
 	if a.ZoneFrom.Field != FieldNone {
 		b = be.AppendUint16(be.AppendUint32(b, wireHeaders[a.ZoneFrom.Field]), ofsBits(a.ZoneFrom))
 	} else {
@@ -205,7 +205,7 @@ func (a CT) appendWire(b []byte) []byte {
 
 func (n *NAT) appendWire(b []byte) []byte {
 	start := len(b)
-	b = be.AppendUint16(append(nicira(b, nxNAT), 0, 0), uint16(n.Kind))
+	b = be.AppendUint16(append(appendNiciraHeader(b, nxNAT), 0, 0), uint16(n.Kind))
 	var present uint16
 	b = append(b, 0, 0)
 	at := len(b) - 2
@@ -243,7 +243,7 @@ func (n *NAT) appendWire(b []byte) []byte {
 
 func (a Learn) appendWire(b []byte) []byte {
 	start := len(b)
-	b = nicira(b, nxLearn)
+	b = appendNiciraHeader(b, nxLearn)
 	for _, n := range [...]uint16{a.IdleTimeout, a.HardTimeout, a.Priority} {
 		b = be.AppendUint16(b, n)
 	}

@@ -170,40 +170,40 @@ var prereqNames = [...]string{
 }
 
 type fieldInfo struct {
-	name    string // in set_field and learn
-	match   string // in a match, if different
-	nxm     string // in move, output and learn
-	bits    uint
-	format  format
-	pre     prereq
-	fixed   bool // read-only for actions
-	exact   bool // no masks
-	ctField bool // may be set inside ct(exec(…)) only
+	name     string // in set_field and learn
+	match    string // in a match, if different
+	nxm      string // in move, output and learn
+	bits     uint
+	format   format
+	pre      prereq
+	readOnly bool // read-only for actions
+	noMask   bool // no masks
+	ctField  bool // may be set inside ct(exec(…)) only
 }
 
 var fields = [numFields]fieldInfo{
 	PktMark:    {name: "pkt_mark", nxm: "NXM_NX_PKT_MARK", bits: 32, format: fmtHex},
-	DPHash:     {name: "dp_hash", nxm: "NXM_NX_DP_HASH", bits: 32, format: fmtHex, fixed: true},
-	ConjID:     {name: "conj_id", nxm: "NXM_NX_CONJ_ID", bits: 32, fixed: true, exact: true},
-	CTState:    {name: "ct_state", nxm: "NXM_NX_CT_STATE", bits: 32, format: fmtCTState, fixed: true},
-	CTZone:     {name: "ct_zone", nxm: "NXM_NX_CT_ZONE", bits: 16, fixed: true, exact: true},
+	DPHash:     {name: "dp_hash", nxm: "NXM_NX_DP_HASH", bits: 32, format: fmtHex, readOnly: true},
+	ConjID:     {name: "conj_id", nxm: "NXM_NX_CONJ_ID", bits: 32, readOnly: true, noMask: true},
+	CTState:    {name: "ct_state", nxm: "NXM_NX_CT_STATE", bits: 32, format: fmtCTState, readOnly: true},
+	CTZone:     {name: "ct_zone", nxm: "NXM_NX_CT_ZONE", bits: 16, readOnly: true, noMask: true},
 	CTMark:     {name: "ct_mark", nxm: "NXM_NX_CT_MARK", bits: 32, format: fmtHex, ctField: true},
 	CTLabel:    {name: "ct_label", nxm: "NXM_NX_CT_LABEL", bits: 128, format: fmtHex, ctField: true},
-	CTNwSrc:    {name: "ct_nw_src", nxm: "NXM_NX_CT_NW_SRC", bits: 32, format: fmtIP4, pre: preCTv4, fixed: true},
-	CTNwDst:    {name: "ct_nw_dst", nxm: "NXM_NX_CT_NW_DST", bits: 32, format: fmtIP4, pre: preCTv4, fixed: true},
-	CTIPv6Src:  {name: "ct_ipv6_src", nxm: "NXM_NX_CT_IPV6_SRC", bits: 128, format: fmtIP6, pre: preCTv6, fixed: true},
-	CTIPv6Dst:  {name: "ct_ipv6_dst", nxm: "NXM_NX_CT_IPV6_DST", bits: 128, format: fmtIP6, pre: preCTv6, fixed: true},
-	CTNwProto:  {name: "ct_nw_proto", nxm: "NXM_NX_CT_NW_PROTO", bits: 8, pre: preCT, fixed: true, exact: true},
-	CTTpSrc:    {name: "ct_tp_src", nxm: "NXM_NX_CT_TP_SRC", bits: 16, pre: preCT, fixed: true},
-	CTTpDst:    {name: "ct_tp_dst", nxm: "NXM_NX_CT_TP_DST", bits: 16, pre: preCT, fixed: true},
-	EthType:    {name: "eth_type", match: "dl_type", nxm: "NXM_OF_ETH_TYPE", bits: 16, format: fmtHex, fixed: true, exact: true},
+	CTNwSrc:    {name: "ct_nw_src", nxm: "NXM_NX_CT_NW_SRC", bits: 32, format: fmtIP4, pre: preCTv4, readOnly: true},
+	CTNwDst:    {name: "ct_nw_dst", nxm: "NXM_NX_CT_NW_DST", bits: 32, format: fmtIP4, pre: preCTv4, readOnly: true},
+	CTIPv6Src:  {name: "ct_ipv6_src", nxm: "NXM_NX_CT_IPV6_SRC", bits: 128, format: fmtIP6, pre: preCTv6, readOnly: true},
+	CTIPv6Dst:  {name: "ct_ipv6_dst", nxm: "NXM_NX_CT_IPV6_DST", bits: 128, format: fmtIP6, pre: preCTv6, readOnly: true},
+	CTNwProto:  {name: "ct_nw_proto", nxm: "NXM_NX_CT_NW_PROTO", bits: 8, pre: preCT, readOnly: true, noMask: true},
+	CTTpSrc:    {name: "ct_tp_src", nxm: "NXM_NX_CT_TP_SRC", bits: 16, pre: preCT, readOnly: true},
+	CTTpDst:    {name: "ct_tp_dst", nxm: "NXM_NX_CT_TP_DST", bits: 16, pre: preCT, readOnly: true},
+	EthType:    {name: "eth_type", match: "dl_type", nxm: "NXM_OF_ETH_TYPE", bits: 16, format: fmtHex, readOnly: true, noMask: true},
 	TunID:      {name: "tun_id", nxm: "NXM_NX_TUN_ID", bits: 64, format: fmtHex},
 	TunSrc:     {name: "tun_src", nxm: "NXM_NX_TUN_IPV4_SRC", bits: 32, format: fmtIP4},
 	TunDst:     {name: "tun_dst", nxm: "NXM_NX_TUN_IPV4_DST", bits: 32, format: fmtIP4},
 	TunIPv6Src: {name: "tun_ipv6_src", nxm: "NXM_NX_TUN_IPV6_SRC", bits: 128, format: fmtIP6},
 	TunIPv6Dst: {name: "tun_ipv6_dst", nxm: "NXM_NX_TUN_IPV6_DST", bits: 128, format: fmtIP6},
 	Metadata:   {name: "metadata", nxm: "OXM_OF_METADATA", bits: 64, format: fmtHex},
-	InPort:     {name: "in_port", nxm: "NXM_OF_IN_PORT", bits: 16, format: fmtPort, exact: true},
+	InPort:     {name: "in_port", nxm: "NXM_OF_IN_PORT", bits: 16, format: fmtPort, noMask: true},
 	VLANTCI:    {name: "vlan_tci", nxm: "NXM_OF_VLAN_TCI", bits: 16, format: fmtHex},
 	EthSrc:     {name: "eth_src", match: "dl_src", nxm: "NXM_OF_ETH_SRC", bits: 48, format: fmtMAC},
 	EthDst:     {name: "eth_dst", match: "dl_dst", nxm: "NXM_OF_ETH_DST", bits: 48, format: fmtMAC},
@@ -213,17 +213,17 @@ var fields = [numFields]fieldInfo{
 	ARPTPA:     {name: "arp_tpa", nxm: "NXM_OF_ARP_TPA", bits: 32, format: fmtIP4, pre: preARP},
 	IPSrc:      {name: "ip_src", match: "nw_src", nxm: "NXM_OF_IP_SRC", bits: 32, format: fmtIP4, pre: preIPv4},
 	IPDst:      {name: "ip_dst", match: "nw_dst", nxm: "NXM_OF_IP_DST", bits: 32, format: fmtIP4, pre: preIPv4},
-	ARPOp:      {name: "arp_op", nxm: "NXM_OF_ARP_OP", bits: 16, pre: preARP, exact: true},
-	IPProto:    {name: "nw_proto", nxm: "NXM_OF_IP_PROTO", bits: 8, pre: preIP, fixed: true, exact: true},
+	ARPOp:      {name: "arp_op", nxm: "NXM_OF_ARP_OP", bits: 16, pre: preARP, noMask: true},
+	IPProto:    {name: "nw_proto", nxm: "NXM_OF_IP_PROTO", bits: 8, pre: preIP, readOnly: true, noMask: true},
 	ARPSHA:     {name: "arp_sha", nxm: "NXM_NX_ARP_SHA", bits: 48, format: fmtMAC, pre: preARP},
 	ARPTHA:     {name: "arp_tha", nxm: "NXM_NX_ARP_THA", bits: 48, format: fmtMAC, pre: preARP},
-	IPTOS:      {name: "nw_tos", nxm: "NXM_OF_IP_TOS", bits: 8, pre: preIP, exact: true},
-	IPTTL:      {name: "nw_ttl", nxm: "NXM_NX_IP_TTL", bits: 8, pre: preIP, exact: true},
-	IPFrag:     {name: "ip_frag", match: "nw_frag", nxm: "NXM_NX_IP_FRAG", bits: 8, format: fmtFrag, pre: preIP, fixed: true},
-	ICMPType:   {name: "icmp_type", nxm: "NXM_OF_ICMP_TYPE", bits: 8, pre: preICMP, exact: true},
-	ICMPCode:   {name: "icmp_code", nxm: "NXM_OF_ICMP_CODE", bits: 8, pre: preICMP, exact: true},
-	ICMPv6Type: {name: "icmpv6_type", match: "icmp_type", nxm: "NXM_NX_ICMPV6_TYPE", bits: 8, pre: preICMPv6, exact: true},
-	ICMPv6Code: {name: "icmpv6_code", match: "icmp_code", nxm: "NXM_NX_ICMPV6_CODE", bits: 8, pre: preICMPv6, exact: true},
+	IPTOS:      {name: "nw_tos", nxm: "NXM_OF_IP_TOS", bits: 8, pre: preIP, noMask: true},
+	IPTTL:      {name: "nw_ttl", nxm: "NXM_NX_IP_TTL", bits: 8, pre: preIP, noMask: true},
+	IPFrag:     {name: "ip_frag", match: "nw_frag", nxm: "NXM_NX_IP_FRAG", bits: 8, format: fmtFrag, pre: preIP, readOnly: true},
+	ICMPType:   {name: "icmp_type", nxm: "NXM_OF_ICMP_TYPE", bits: 8, pre: preICMP, noMask: true},
+	ICMPCode:   {name: "icmp_code", nxm: "NXM_OF_ICMP_CODE", bits: 8, pre: preICMP, noMask: true},
+	ICMPv6Type: {name: "icmpv6_type", match: "icmp_type", nxm: "NXM_NX_ICMPV6_TYPE", bits: 8, pre: preICMPv6, noMask: true},
+	ICMPv6Code: {name: "icmpv6_code", match: "icmp_code", nxm: "NXM_NX_ICMPV6_CODE", bits: 8, pre: preICMPv6, noMask: true},
 	NDTarget:   {name: "nd_target", nxm: "NXM_NX_ND_TARGET", bits: 128, format: fmtIP6, pre: preND},
 	NDSLL:      {name: "nd_sll", nxm: "NXM_NX_ND_SLL", bits: 48, format: fmtMAC, pre: preNS},
 	NDTLL:      {name: "nd_tll", nxm: "NXM_NX_ND_TLL", bits: 48, format: fmtMAC, pre: preNA},
@@ -233,11 +233,11 @@ var fields = [numFields]fieldInfo{
 	UDPDst:     {name: "udp_dst", match: "tp_dst", nxm: "NXM_OF_UDP_DST", bits: 16, pre: preUDP},
 	SCTPSrc:    {name: "sctp_src", match: "tp_src", nxm: "OXM_OF_SCTP_SRC", bits: 16, pre: preSCTP},
 	SCTPDst:    {name: "sctp_dst", match: "tp_dst", nxm: "OXM_OF_SCTP_DST", bits: 16, pre: preSCTP},
-	TCPFlags:   {name: "tcp_flags", nxm: "NXM_NX_TCP_FLAGS", bits: 12, format: fmtTCPFlags, pre: preTCP, fixed: true},
+	TCPFlags:   {name: "tcp_flags", nxm: "NXM_NX_TCP_FLAGS", bits: 12, format: fmtTCPFlags, pre: preTCP, readOnly: true},
 	VLANVID:    {name: "vlan_vid", nxm: "OXM_OF_VLAN_VID", bits: 12, pre: preVLAN},
-	VLANPCP:    {name: "vlan_pcp", nxm: "OXM_OF_VLAN_PCP", bits: 3, pre: preVLAN, exact: true},
-	IPDSCP:     {name: "ip_dscp", nxm: "OXM_OF_IP_DSCP", bits: 6, pre: preIP, exact: true},
-	IPECN:      {name: "nw_ecn", nxm: "NXM_NX_IP_ECN", bits: 2, pre: preIP, exact: true},
+	VLANPCP:    {name: "vlan_pcp", nxm: "OXM_OF_VLAN_PCP", bits: 3, pre: preVLAN, noMask: true},
+	IPDSCP:     {name: "ip_dscp", nxm: "OXM_OF_IP_DSCP", bits: 6, pre: preIP, noMask: true},
+	IPECN:      {name: "nw_ecn", nxm: "NXM_NX_IP_ECN", bits: 2, pre: preIP, noMask: true},
 }
 
 // fieldByName finds a field by any of its names: that of set_field, that of a match, or NXM.

@@ -26,9 +26,9 @@ type Flow struct {
 	match       Match
 	actions     []Action
 	key, text   string
-	// one and few are what actions and match have of most flows, so that a flow is one object and its texts.
-	one [1]Action
-	few [6]FieldMatch
+	// inlineActions and few are what actions and match have of most flows, so that a flow is one object and its texts.
+	inlineActions [1]Action
+	inlineFields  [6]FieldMatch
 }
 
 // Table returns the table, 0 to 253.
@@ -109,8 +109,8 @@ type Builder struct {
 // NewFlow starts a flow. Match and Actions add to it, Build ends it.
 func NewFlow(table uint8, priority uint16, cookie uint64) *Builder {
 	f := &Flow{table: table, priority: priority, cookie: cookie}
-	f.actions = f.one[:0]
-	f.match.fields = f.few[:0]
+	f.actions = f.inlineActions[:0]
+	f.match.fields = f.inlineFields[:0]
 	return &Builder{f: f}
 }
 
@@ -145,18 +145,18 @@ func (b *Builder) Build() (*Flow, error) {
 		return nil, errors.New("flow: Build was called twice")
 	}
 	b.f = nil
-	scratch := scratches.Get().(*[]byte)
-	defer scratches.Put(scratch)
+	scratch := scratchPool.Get().(*[]byte)
+	defer scratchPool.Put(scratch)
 	text, match := f.appendText((*scratch)[:0])
 	if b.err == nil {
 		b.err = f.check()
 	}
-	if b.err == nil && len(text) > shortText {
+	if b.err == nil && len(text) > maxQuotedText {
 		b.err = f.checkLen()
 	}
 	if b.err != nil {
-		if len(text) > shortText {
-			return nil, fmt.Errorf("flow %s…: %w", text[:shortText], b.err)
+		if len(text) > maxQuotedText {
+			return nil, fmt.Errorf("flow %s…: %w", text[:maxQuotedText], b.err)
 		}
 		return nil, fmt.Errorf("flow %s: %w", text, b.err)
 	}
@@ -172,11 +172,11 @@ func (b *Builder) Build() (*Flow, error) {
 	return f, nil
 }
 
-// shortText is how many bytes of a flow's text an error quotes. A flow with no more is far from filling a message.
-const shortText = 2048
+// maxQuotedText is how many bytes of a flow's text an error quotes. A flow with no more is far from filling a message.
+const maxQuotedText = 2048
 
-// scratches are buffers in which texts are put together: what is kept is a copy of the right size.
-var scratches = sync.Pool{New: func() any { return new([]byte) }}
+// scratchPool are buffers in which texts are put together: what is kept is a copy of the right size.
+var scratchPool = sync.Pool{New: func() any { return new([]byte) }}
 
 // Must is Build for flows whose parts cannot be wrong. It panics with Build's error.
 func (b *Builder) Must() *Flow {

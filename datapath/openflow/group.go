@@ -62,10 +62,10 @@ func NewGroup(s GroupSpec) (*Group, error) {
 	if err := g.check(); err != nil {
 		return nil, fmt.Errorf("group group_id=%d: %w", s.ID, err)
 	}
-	scratch := scratches.Get().(*[]byte)
+	scratch := scratchPool.Get().(*[]byte)
 	*scratch = g.appendText((*scratch)[:0])
 	g.text = string(*scratch)
-	scratches.Put(scratch)
+	scratchPool.Put(scratch)
 	g.key = g.text[:strings.IndexByte(g.text, ',')] // the text begins with it
 	return g, nil
 }
@@ -143,13 +143,13 @@ func (g *Group) appendText(b []byte) []byte {
 // maxBucketID is the largest id of a bucket (OpenFlow OFPG_BUCKET_MAX).
 const maxBucketID = 0xffffff00
 
-// badBucketID returns an id that is there twice or too large.
-func badBucketID(buckets []Bucket) (id uint32, bad bool) {
-	rising := true
-	for i := 1; i < len(buckets) && rising; i++ {
-		rising = buckets[i-1].ID < buckets[i].ID
+// findBadBucketID returns an id that is there twice or too large.
+func findBadBucketID(buckets []Bucket) (id uint32, bad bool) {
+	ascending := true
+	for i := 1; i < len(buckets) && ascending; i++ {
+		ascending = buckets[i-1].ID < buckets[i].ID
 	}
-	if n := len(buckets); rising {
+	if n := len(buckets); ascending {
 		if n == 0 || buckets[n-1].ID <= maxBucketID {
 			return 0, false
 		}
@@ -195,16 +195,16 @@ func (g *Group) check() error {
 	if s.Type == GroupIndirect && len(s.Buckets) != 1 {
 		return fmt.Errorf("an indirect group has one bucket, not %d", len(s.Buckets))
 	}
-	if id, bad := badBucketID(s.Buckets); bad {
+	if id, bad := findBadBucketID(s.Buckets); bad {
 		return fmt.Errorf("bucket_id %d is there twice or over 4294967040 (OFPGMFC_BAD_BUCKET)", id)
 	}
-	var c context
+	var c matchContext
 	for i := range s.Buckets {
 		k := &s.Buckets[i]
 		if s.Type != GroupSelect && k.Weight > 1 {
 			return fmt.Errorf("bucket %d: only select groups can have bucket weights", k.ID)
 		}
-		c = context{unconfirmed: true}
+		c = matchContext{inBucket: true}
 		for _, a := range k.Actions {
 			if a == nil {
 				return fmt.Errorf("bucket %d: an action is nil", k.ID)

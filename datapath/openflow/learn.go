@@ -111,11 +111,11 @@ func (a Learn) appendText(b []byte) []byte {
 
 // check follows OVS: the source of a spec needs its prerequisites in the flow that learns, the
 // destination needs them in the match that was specified before it.
-func (a Learn) check(c *context) error {
+func (a Learn) check(c *matchContext) error {
 	if a.Table >= 254 {
 		return fmt.Errorf("learn: table %d: want 0 to 253", a.Table)
 	}
-	learned := context{icmp: -1, code: -1}
+	learned := matchContext{icmpType: -1, icmpCode: -1}
 	for _, s := range a.Specs {
 		if err := s.check(c, &learned); err != nil {
 			return fmt.Errorf("learn: %w", err)
@@ -124,7 +124,7 @@ func (a Learn) check(c *context) error {
 	return nil
 }
 
-func (s LearnSpec) check(c, learned *context) error {
+func (s LearnSpec) check(c, learned *matchContext) error {
 	text := func() string { return string(s.appendText(nil)) }
 	imm := s.Src.Field == FieldNone
 	if s.Kind > LearnKindOutput {
@@ -155,7 +155,7 @@ func (s LearnSpec) check(c, learned *context) error {
 	}
 	if s.Kind == LearnKindLoad {
 		switch info := &fields[s.Dst.Field]; {
-		case info.fixed:
+		case info.readOnly:
 			return fmt.Errorf("%s: %s is read-only", text(), s.Dst.Field)
 		case info.ctField:
 			return fmt.Errorf("%s: connection tracking fields are set inside ct(commit,exec(…)) only", text())
@@ -169,9 +169,9 @@ func (s LearnSpec) check(c, learned *context) error {
 		case IPProto:
 			learned.proto = uint8(s.Value.Lo)
 		case ICMPv6Type:
-			learned.icmp = int(s.Value.Lo)
+			learned.icmpType = int(s.Value.Lo)
 		case ICMPv6Code:
-			learned.code = int(s.Value.Lo)
+			learned.icmpCode = int(s.Value.Lo)
 		case CTState:
 			learned.ctState = uint32(s.Value.Lo)
 		}

@@ -284,7 +284,7 @@ func (m *Match) add(t Term) error {
 	}
 	f := t.m
 	info := &fields[f.Field]
-	if info.exact && !f.Mask.IsZero() && !f.Exact() {
+	if info.noMask && !f.Mask.IsZero() && !f.Exact() {
 		return fmt.Errorf("match %s: the field cannot be masked", f.Field)
 	}
 	if info.format == fmtFrag && f.Mask.Lo > FragAny|FragLater {
@@ -351,19 +351,19 @@ func (m Match) check() error {
 
 func fieldText(f FieldMatch) string { return string(f.appendText(nil)) }
 
-// context is what is known of a packet that matched, for prerequisites.
-type context struct {
-	eth         uint16
-	proto       uint8
-	icmp, code  int    // -1: any
-	tags        int    // VLAN tags that are there for certain
-	ctState     uint32 // set bits
-	inCT        bool   // inside ct(exec(…))
-	unconfirmed bool   // nothing is known: all is allowed (a group's bucket)
+// matchContext is what is known of a packet that matched, for prerequisites.
+type matchContext struct {
+	eth                uint16
+	proto              uint8
+	icmpType, icmpCode int    // -1: any
+	tags               int    // VLAN tags that are there for certain
+	ctState            uint32 // set bits
+	inCT               bool   // inside ct(exec(…))
+	inBucket           bool   // nothing is known: all is allowed (a group's bucket)
 }
 
-func (m Match) context() context {
-	c := context{icmp: -1, code: -1}
+func (m Match) context() matchContext {
+	c := matchContext{icmpType: -1, icmpCode: -1}
 	for _, f := range m.fields {
 		switch f.Field {
 		case EthType:
@@ -371,9 +371,9 @@ func (m Match) context() context {
 		case IPProto:
 			c.proto = uint8(f.Value.Lo)
 		case ICMPv6Type:
-			c.icmp = int(f.Value.Lo)
+			c.icmpType = int(f.Value.Lo)
 		case ICMPv6Code:
-			c.code = int(f.Value.Lo)
+			c.icmpCode = int(f.Value.Lo)
 		case VLANTCI:
 			c.tags = int(f.Value.Lo >> 12 & 1)
 		case CTState:
@@ -383,10 +383,10 @@ func (m Match) context() context {
 	return c
 }
 
-func (c context) ip() bool { return c.eth == EthTypeIPv4 || c.eth == EthTypeIPv6 }
+func (c matchContext) isIP() bool { return c.eth == EthTypeIPv4 || c.eth == EthTypeIPv6 }
 
-func (c context) allows(p prereq) bool {
-	if c.unconfirmed {
+func (c matchContext) allows(p prereq) bool {
+	if c.inBucket {
 		return true
 	}
 	tracked := c.ctState&CTTrk != 0 && c.ctState&(CTNew|CTEst|CTRel|CTRpl) != 0
@@ -397,25 +397,25 @@ func (c context) allows(p prereq) bool {
 	case preIPv6:
 		return c.eth == EthTypeIPv6
 	case preIP:
-		return c.ip()
+		return c.isIP()
 	case preARP:
 		return c.eth == EthTypeARP
 	case preTCP:
-		return c.ip() && c.proto == ProtoTCP
+		return c.isIP() && c.proto == ProtoTCP
 	case preUDP:
-		return c.ip() && c.proto == ProtoUDP
+		return c.isIP() && c.proto == ProtoUDP
 	case preSCTP:
-		return c.ip() && c.proto == ProtoSCTP
+		return c.isIP() && c.proto == ProtoSCTP
 	case preICMP:
 		return c.eth == EthTypeIPv4 && c.proto == ProtoICMP
 	case preICMPv6:
 		return icmp6
 	case preND:
-		return icmp6 && (c.icmp == 135 || c.icmp == 136) && c.code <= 0
+		return icmp6 && (c.icmpType == 135 || c.icmpType == 136) && c.icmpCode <= 0
 	case preNS:
-		return icmp6 && c.icmp == 135 && c.code <= 0
+		return icmp6 && c.icmpType == 135 && c.icmpCode <= 0
 	case preNA:
-		return icmp6 && c.icmp == 136 && c.code <= 0
+		return icmp6 && c.icmpType == 136 && c.icmpCode <= 0
 	case preVLAN:
 		return c.tags > 0
 	case preCTv4:
@@ -423,7 +423,7 @@ func (c context) allows(p prereq) bool {
 	case preCTv6:
 		return c.eth == EthTypeIPv6 && tracked
 	case preCT:
-		return c.ip() && tracked
+		return c.isIP() && tracked
 	}
 	return true
 }

@@ -132,8 +132,8 @@ func ParseGroup(s string) (*Group, error) {
 func parseGroup(s string) (*Group, error) {
 	var spec GroupSpec
 	parts := splitBuckets(s)
-	typed := false
-	numbered := false
+	hasType := false
+	hasID := false
 	for _, item := range splitItems(parts[0], true) {
 		name, val, _ := strings.Cut(item, "=")
 		switch {
@@ -143,15 +143,15 @@ func parseGroup(s string) (*Group, error) {
 				return nil, err
 			}
 			spec.ID = uint32(n)
-			numbered = true
+			hasID = true
 		case name == "type":
 			for i, t := range groupTypeNames {
 				if t == val {
 					spec.Type = GroupType(i)
-					typed = true
+					hasType = true
 				}
 			}
-			if !typed {
+			if !hasType {
 				return nil, fmt.Errorf("type %q: want all, select or indirect", val)
 			}
 		case name == "selection_method":
@@ -169,7 +169,7 @@ func parseGroup(s string) (*Group, error) {
 			return nil, fmt.Errorf("%q is not supported", item)
 		}
 	}
-	if !numbered || !typed {
+	if !hasID || !hasType {
 		return nil, errors.New("group_id and type must be given")
 	}
 	for i, part := range parts[1:] {
@@ -247,7 +247,7 @@ func parseBucket(s string, id uint32, t GroupType) (Bucket, error) {
 	if err != nil {
 		actions = strings.Join(rest, ",")
 	}
-	k.Actions, err = parseActions(strings.TrimRight(actions, ", "), &context{unconfirmed: true}, 255)
+	k.Actions, err = parseActions(strings.TrimRight(actions, ", "), &matchContext{inBucket: true}, 255)
 	return k, err
 }
 

@@ -9,7 +9,7 @@ import (
 )
 
 // parseActions parses a list of actions that follow a match of context c, in a flow of the table.
-func parseActions(s string, c *context, table uint8) ([]Action, error) {
+func parseActions(s string, c *matchContext, table uint8) ([]Action, error) {
 	items := splitItems(s, false)
 	if len(items) == 0 || (len(items) == 1 && items[0] == "drop") {
 		return nil, nil
@@ -37,7 +37,7 @@ func cutName(s string) (name, args string, paren bool) {
 	return s[:i], s[i+1:], false
 }
 
-func parseAction(s string, c *context, table uint8) (Action, error) {
+func parseAction(s string, c *matchContext, table uint8) (Action, error) {
 	name, args, paren := cutName(s)
 	if paren && !strings.HasSuffix(s, ")") {
 		return nil, errors.New("missing )")
@@ -200,7 +200,7 @@ func parseResubmit(args string, paren bool) (Action, error) {
 }
 
 // actionField resolves names that stand for another field of each protocol.
-func actionField(name string, c *context) (Field, error) {
+func actionField(name string, c *matchContext) (Field, error) {
 	d := Field(0)
 	if strings.HasSuffix(name, "dst") || strings.HasSuffix(name, "code") {
 		d = 1
@@ -219,7 +219,7 @@ func actionField(name string, c *context) (Field, error) {
 	return f, nil
 }
 
-func parseSetField(args string, c *context) (Action, error) {
+func parseSetField(args string, c *matchContext) (Action, error) {
 	val, name, ok := strings.Cut(args, "->")
 	if !ok {
 		return nil, errors.New("want set_field:VALUE[/MASK]->FIELD")
@@ -259,7 +259,7 @@ func parseLoad(args string) (Action, error) {
 	return a, nil
 }
 
-func parseCT(args string, c *context, table uint8) (Action, error) {
+func parseCT(args string, c *matchContext, table uint8) (Action, error) {
 	var a CT
 	for _, item := range splitItems(args, true) {
 		name, val, paren := cutName(item)

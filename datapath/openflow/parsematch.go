@@ -69,7 +69,7 @@ func parseProto(item string) (t Term, ok bool, err error) {
 }
 
 // parseTerm parses one item of a match; c says which protocol it is of.
-func parseTerm(item string, c *context) (Term, error) {
+func parseTerm(item string, c *matchContext) (Term, error) {
 	name, val, hasVal := strings.Cut(item, "=")
 	if !hasVal {
 		return Term{}, fmt.Errorf("match: %q is no protocol and no field=value", item)
@@ -109,7 +109,7 @@ func parseTerm(item string, c *context) (Term, error) {
 		case c.eth == EthTypeIPv6 && c.proto == ProtoICMPv6:
 			f = ICMPv6Type + d
 		}
-		if f == FieldNone || !c.ip() {
+		if f == FieldNone || !c.isIP() {
 			return Term{}, fmt.Errorf("match %s: needs a match on tcp, udp or sctp as well", item)
 		}
 		return termOf(f, val)

@@ -49,8 +49,8 @@ func (r *reader) value(n int) Value {
 	return Num(r.uint(n))
 }
 
-// part returns a reader of the next n bytes, of which the caller has read those before.
-func (r *reader) part(n int) reader {
+// subReader returns a reader of the next n bytes, of which the caller has read those before.
+func (r *reader) subReader(n int) reader {
 	b := r.take(n)
 	return reader{b: b, err: r.err}
 }

@@ -40,9 +40,9 @@ func (r Round) Has(cookie uint64) bool { return cookie&roundMask == r.cookie() }
 func AppendBundleRound(b []byte, xid, bundle uint32, r Round) ([]byte, error) {
 	const deleteAll = 3
 	outer := len(b)
-	b = bundleAdd(b, xid, bundle)
+	b = appendBundleAddHeader(b, xid, bundle)
 	start := len(b)
-	b = be.AppendUint64(be.AppendUint64(header(b, TypeFlowMod, xid), r.cookie()), roundMask)
+	b = be.AppendUint64(be.AppendUint64(appendHeader(b, TypeFlowMod, xid), r.cookie()), roundMask)
 	b = append(b, allTables, deleteAll, 0, 0, 0, 0, 0, 0)
 	for _, n := range [...]uint32{noBuffer, anyPort, anyGroup} {
 		b = be.AppendUint32(b, n)

@@ -9,7 +9,7 @@ const MaxMessage = 65535
 // bytes.
 func (f *Flow) WireLen() int {
 	var match [512]byte
-	n := bundleHeader + 48 + len(f.match.appendWire(match[:0]))
+	n := bundleHeaderLen + 48 + len(f.match.appendWire(match[:0]))
 	apply := 0
 	for _, a := range f.actions {
 		switch a.(type) {
@@ -25,13 +25,13 @@ func (f *Flow) WireLen() int {
 	return n
 }
 
-// dumpExtra is how much longer a dump of one flow is than the message that adds it. It has ofp_multipart_reply (16
+// dumpOverhead is how much longer a dump of one flow is than the message that adds it. It has ofp_multipart_reply (16
 // bytes), ofp_flow_desc (24) and statistics (56) in place of ofp_bundle_add_msg and ofp_flow_mod (48).
-const dumpExtra = 16 + 24 + 56 - bundleHeader - 48
+const dumpOverhead = 16 + 24 + 56 - bundleHeaderLen - 48
 
 // checkLen refuses a flow that fits no dump. OVS accepts some of them, and then its flows cannot be read back.
 func (f *Flow) checkLen() error {
-	if n := f.WireLen() + dumpExtra; n > MaxMessage {
+	if n := f.WireLen() + dumpOverhead; n > MaxMessage {
 		return fmt.Errorf("with its %d actions a dump of it would have %d bytes, OpenFlow allows %d", len(f.actions), n,
 			MaxMessage)
 	}
@@ -40,7 +40,7 @@ func (f *Flow) checkLen() error {
 
 // WireLen returns the length of the group's OpenFlow 1.5 group_mod inside a bundle_add message, in bytes.
 func (g *Group) WireLen() int {
-	n := bundleHeader + 24
+	n := bundleHeaderLen + 24
 	for i := range g.spec.Buckets {
 		k := &g.spec.Buckets[i]
 		n += 8
@@ -61,5 +61,5 @@ func (g *Group) WireLen() int {
 	return n
 }
 
-// bundleHeader is the length of ofp_bundle_add_msg before the message that it carries.
-const bundleHeader = 16
+// bundleHeaderLen is the length of ofp_bundle_add_msg before the message that it carries.
+const bundleHeaderLen = 16

@@ -53,7 +53,7 @@ func encode(t *testing.T, kind, text string) []byte {
 }
 
 // What we send for an object is, to the byte, what ovs-ofctl sends for its text.
-func TestEncodingIsThatOfOVS(t *testing.T) {
+func TestEncodingMatchesOVS(t *testing.T) {
 	for _, l := range wireLines(t) {
 		if got := encode(t, l.kind, l.text); !bytes.Equal(got, l.bytes) {
 			t.Errorf("%s\n got: %x\nwant: %x", l.text, got, l.bytes)
@@ -62,7 +62,7 @@ func TestEncodingIsThatOfOVS(t *testing.T) {
 }
 
 // What ovs-ofctl sends for a text is read as the object of the text.
-func TestDecodingIsThatOfOVS(t *testing.T) {
+func TestDecodingMatchesOVS(t *testing.T) {
 	for _, l := range wireLines(t) {
 		_, o, err := DecodeMod(l.bytes)
 		if err != nil {
@@ -90,8 +90,8 @@ func TestWireLenIsTheLengthSent(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if w, ok := o.(interface{ WireLen() int }); ok && w.WireLen() != len(l.bytes)+bundleHeader {
-			t.Errorf("%s: WireLen %d, sent are %d bytes", l.text, w.WireLen(), len(l.bytes)+bundleHeader)
+		if w, ok := o.(interface{ WireLen() int }); ok && w.WireLen() != len(l.bytes)+bundleHeaderLen {
+			t.Errorf("%s: WireLen %d, sent are %d bytes", l.text, w.WireLen(), len(l.bytes)+bundleHeaderLen)
 		}
 	}
 }
