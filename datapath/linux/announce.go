@@ -15,6 +15,8 @@ import (
 	"towtank/internal/ground/checksum"
 )
 
+// Announce implements datapath.Host. It sends a gratuitous ARP request or an unsolicited neighbour advertisement for
+// each address in list.
 func (h *Host) Announce(list []datapath.Announcement, done func(error)) {
 	h.enqueue(func() {
 		var errs []error
@@ -27,7 +29,7 @@ func (h *Host) Announce(list []datapath.Announcement, done func(error)) {
 	})
 }
 
-// announce sends one frame.
+// announce sends the ARP or NDP frame for one announcement. It does nothing on a link without an Ethernet address.
 func (h *Host) announce(to datapath.Announcement) error {
 	l, err := netlink.LinkByName(to.Link)
 	if err != nil {
@@ -35,7 +37,7 @@ func (h *Host) announce(to datapath.Announcement) error {
 	}
 	a := l.Attrs()
 	if len(a.HardwareAddr) != 6 {
-		return nil // nobody on lo or a tun device asks for addresses
+		return nil // lo and tun devices have no neighbours that resolve addresses
 	}
 	mac := [6]byte(a.HardwareAddr)
 	var frame []byte
@@ -54,9 +56,8 @@ func (h *Host) announce(to datapath.Announcement) error {
 	return unix.Sendto(h.packetSocket, frame, 0, dst)
 }
 
-// openPacketSocket opens the socket that sends frames. It stays open: closing one takes the kernel up to some 10 ms, and
-// this worker does nothing else meanwhile. With a new socket for each of 1,000 Egress IPs that was 19 s in which no
-// Pod could start.
+// openPacketSocket opens h.packetSocket unless it is already open. The socket is reused, because closing one blocks the
+// worker for 10 ms or more. With a new socket for each of 1,000 Egress IPs, no Pod could start for about 19 s.
 func (h *Host) openPacketSocket() (err error) {
 	if h.packetSocket == 0 {
 		// Protocol 0: it receives nothing.
@@ -65,7 +66,8 @@ func (h *Host) openPacketSocket() (err error) {
 	return err
 }
 
-// gratuitousARP is an ARP request for the sender's own address, to everybody (RFC 5227, section 3).
+// gratuitousARP returns a broadcast Ethernet frame with an ARP request for the sender's own address (RFC 5227, section
+// 3).
 func gratuitousARP(mac [6]byte, ip netip.Addr) []byte {
 	a := ip.As4()
 	b := append([]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}, mac[:]...)
@@ -74,7 +76,8 @@ func gratuitousARP(mac [6]byte, ip netip.Addr) []byte {
 	return append(append(b, 0, 0, 0, 0, 0, 0), a[:]...)
 }
 
-// neighbourAdvertisement is unsolicited, to all nodes, with the override flag (RFC 4861, section 7.2.6).
+// neighbourAdvertisement returns an Ethernet frame with an unsolicited neighbour advertisement for ip. It is addressed
+// to all nodes and has the override flag (RFC 4861, section 7.2.6).
 func neighbourAdvertisement(mac [6]byte, ip netip.Addr) []byte {
 	src := ip.As16()
 	dst := netip.IPv6LinkLocalAllNodes().As16()

@@ -16,11 +16,11 @@ import (
 	"towtank/datapath"
 )
 
-// tupleMatcher selects entries by tuples.
+// tupleMatcher is a list of tuples that selects the conntrack entries to flush.
 type tupleMatcher []datapath.Tuple
 
-// matches reports whether a tuple selects an entry. What a tuple leaves out it selects whatever it is: its frontend,
-// its backend, the port of either.
+// matches reports whether any of the tuples selects the entry e. The zone must be equal. Any other field of a tuple is
+// a wildcard if it is zero, including the port of the frontend or backend.
 func (m tupleMatcher) matches(e datapath.ConntrackEntry) bool {
 	is := func(have, want netip.AddrPort) bool {
 		return !want.Addr().IsValid() || (have.Addr() == want.Addr() && (want.Port() == 0 || have.Port() == want.Port()))
@@ -35,16 +35,18 @@ func (m tupleMatcher) matches(e datapath.ConntrackEntry) bool {
 	return false
 }
 
-// flushQueue are the calls of FlushConntrack that wait.
+// flushQueue holds the tuples and callbacks of the pending FlushConntrack calls.
 type flushQueue struct {
 	tuples  []datapath.Tuple
 	done    []func(error)
-	running bool // or about to
+	running bool // flushAll is running or scheduled
 }
 
-// FlushConntrack implements datapath.Host, also for other zones than 0. A flush reads the kernel's whole table. So it
-// has a thread of its own, and the calls of one event of the caller's loop share a reading, and its error, with all
-// that wait for the last one to end.
+// FlushConntrack implements datapath.Host, and also supports zones other than 0.
+//
+// A flush reads the kernel's whole conntrack table, so it runs on a separate thread and calls are batched. Calls that
+// are made during one event of the caller's loop, or while an earlier flush is running, share one read of the table and
+// receive the same error.
 func (h *Host) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
 	h.mu.Lock()
 	idle := !h.flushes.running
@@ -55,7 +57,8 @@ func (h *Host) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
 	}
 }
 
-// enterNodeNetns moves the calling goroutine into the node's namespace. Its thread stays there, and ends with it.
+// enterNodeNetns locks the calling goroutine to its thread and moves the thread into the node's namespace. The thread
+// is never unlocked, so it exits with the goroutine.
 func (h *Host) enterNodeNetns() error {
 	runtime.LockOSThread()
 	ns, err := h.dupNetns()
@@ -65,7 +68,7 @@ func (h *Host) enterNodeNetns() error {
 	return errors.Join(netns.Set(ns), ns.Close())
 }
 
-// flushAll flushes until no call waits.
+// flushAll serves the pending FlushConntrack calls in batches, and returns when the queue is empty.
 func (h *Host) flushAll() {
 	enterErr := h.enterNodeNetns()
 	for {
@@ -86,6 +89,7 @@ func (h *Host) flushAll() {
 	}
 }
 
+// flush deletes the conntrack entries that tuples select, in the namespace of the calling thread.
 func flush(tuples []datapath.Tuple) error {
 	var errs []error
 	byFamily := map[int]tupleMatcher{}
@@ -113,6 +117,7 @@ func flush(tuples []datapath.Tuple) error {
 	return errors.Join(errs...)
 }
 
+// DumpConntrack implements datapath.Host. It returns the IPv4 and IPv6 entries of zone 0.
 func (h *Host) DumpConntrack(done func([]datapath.ConntrackEntry, error)) {
 	h.enqueue(func() {
 		var out []datapath.ConntrackEntry

@@ -14,8 +14,8 @@ import (
 	"towtank/datapath"
 )
 
-// Entries are selected by what a tuple names, and by nothing else: by the source alone of a Pod whose address outside
-// is another one now, by the frontend alone of a Service port that went. Those beside it stay.
+// A flush deletes exactly the entries that match the fields set in a tuple. For example, the agent flushes by source
+// alone when a Pod's Egress IP changes, and by frontend alone when a Service port is removed.
 func TestFlushConntrack(t *testing.T) {
 	n := withConntrack(t)
 	const udp, icmp, icmp6 = 17, 1, 58
@@ -32,7 +32,7 @@ func TestFlushConntrack(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name string
-		gone []int // of entries
+		gone []int // indexes into entries
 		by   []datapath.Tuple
 	}{
 		{"source", []int{0, 1}, []datapath.Tuple{{Proto: udp, Source: source("10.10.1.2")}}},
@@ -106,7 +106,7 @@ func TestPortsOfSCTP(t *testing.T) {
 	}
 }
 
-// Flushes that wait together share one reading of the table. Each still removes its entries, and is answered.
+// Concurrent flushes share one read of the table. Each still deletes its entries and gets its callback.
 func TestFlushesAtOnce(t *testing.T) {
 	n := withConntrack(t)
 	const pods = 20
@@ -129,7 +129,7 @@ func TestFlushesAtOnce(t *testing.T) {
 	}
 }
 
-// The zones of the kernel's datapath are in the same table, and are flushed each by itself.
+// The kernel datapath's zones share one conntrack table. A flush of one zone leaves the others alone.
 func TestFlushOfAZone(t *testing.T) {
 	n := withConntrack(t)
 	for _, zone := range []string{"0", "65520", "65521"} {

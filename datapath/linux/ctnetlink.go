@@ -14,7 +14,7 @@ import (
 	"towtank/datapath"
 )
 
-// The kernel's conntrack is read here and not by the netlink library, which leaves out the ports of SCTP.
+// This file parses conntrack messages itself, because the netlink library omits the ports of SCTP entries.
 
 func conntrackRequest(operation, flags, family int) *nl.NetlinkRequest {
 	r := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_CTNETLINK<<8|operation, flags)
@@ -22,12 +22,13 @@ func conntrackRequest(operation, flags, family int) *nl.NetlinkRequest {
 	return r
 }
 
-// eachEntry visits the entries of a family, with the attributes that each was read from.
+// eachEntry calls visit for each conntrack entry of an address family. attrs holds the entry's raw netlink attributes.
 func eachEntry(family int, visit func(e datapath.ConntrackEntry, attrs []byte)) error {
 	return eachFilteredEntry(family, nil, visit)
 }
 
-// eachFilteredEntry is eachEntry with the attributes of a filter.
+// eachFilteredEntry is like eachEntry, but adds the raw netlink attributes in filter to the dump request, so that the
+// kernel can filter the entries.
 func eachFilteredEntry(family int, filter []byte, visit func(e datapath.ConntrackEntry, attrs []byte)) error {
 	r := conntrackRequest(nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP, family)
 	r.AddRawData(filter)
@@ -39,7 +40,8 @@ func eachFilteredEntry(family int, filter []byte, visit func(e datapath.Conntrac
 	})
 }
 
-// deleteEntry deletes the entry that has these attributes, unless it is gone.
+// deleteEntry deletes the conntrack entry that the raw netlink attributes attrs identify. A missing entry is not an
+// error.
 func deleteEntry(family int, attrs []byte) error {
 	r := conntrackRequest(nl.IPCTNL_MSG_CT_DELETE, unix.NLM_F_ACK, family)
 	r.AddRawData(attrs)
@@ -89,7 +91,8 @@ func tupleOf(attrs []byte) (proto uint8, src, dst netip.AddrPort) {
 	return proto, netip.AddrPortFrom(from, uint16(fromPort)), netip.AddrPortFrom(to, uint16(toPort))
 }
 
-// eachAttribute yields the kinds and values of attributes. It allocates nothing: a table may have a million entries.
+// eachAttribute iterates over the types and values of the netlink attributes in attrs, and stops at a malformed
+// attribute. It does not allocate, because a conntrack table may have a million entries.
 func eachAttribute(attrs []byte) iter.Seq2[uint16, []byte] {
 	return func(yield func(uint16, []byte) bool) {
 		for rest := attrs; len(rest) >= unix.SizeofNlAttr; {
@@ -104,7 +107,7 @@ func eachAttribute(attrs []byte) iter.Seq2[uint16, []byte] {
 	}
 }
 
-// attribute returns the value of one attribute, nil if there is none.
+// attribute returns the value of the first netlink attribute of type kind in attrs, or nil if there is none.
 func attribute(attrs []byte, kind uint16) []byte {
 	for k, value := range eachAttribute(attrs) {
 		if k == kind {
@@ -114,7 +117,7 @@ func attribute(attrs []byte, kind uint16) []byte {
 	return nil
 }
 
-// bigEndianValue reads a value in network byte order; none is 0.
+// bigEndianValue decodes an unsigned integer in network byte order. It returns 0 for an empty value.
 func bigEndianValue(value []byte) (n uint32) {
 	for _, b := range value {
 		n = n<<8 | uint32(b)

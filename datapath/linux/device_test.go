@@ -10,8 +10,8 @@ import (
 	"towtank/datapath/host"
 )
 
-// Another plugin has made a container's interface, with addresses and routes on both sides. The agent uses it as a
-// device, and leaves it as it was: only the MTU stays smaller.
+// Another plugin has created a container's interface, with addresses and routes on both sides. The agent uses the link
+// as a host.LinkDevice, and does not change those addresses and routes. The lowered MTU is not restored.
 func TestInterfaceOfAnotherPlugin(t *testing.T) {
 	n := start(t)
 	pod := namespace(t, n.name+"-pod")
@@ -78,8 +78,9 @@ func TestInterfaceOfAnotherPlugin(t *testing.T) {
 	}
 }
 
-// A virtual function becomes the interface of a container, and the node's again when its representor's link goes: whether
-// the container is still there, or the kernel has brought the device back before. A pair of links stands in for the two.
+// A virtual function is moved into a container, and returned to the node when its representor's link is deleted. This
+// also works if the kernel has already returned the device. A veth pair stands in for the virtual function and its
+// representor.
 func TestDeviceInContainer(t *testing.T) {
 	n := start(t)
 	pod := namespace(t, n.name+"-pod")
@@ -100,7 +101,7 @@ func TestDeviceInContainer(t *testing.T) {
 	}
 	for _, gone := range []bool{false, true} {
 		n.mustApply(put(link))
-		n.mustApply(put(link)) // as after an answer that was lost
+		n.mustApply(put(link)) // a retry, as after a lost result
 		if s := inside("ip", "-o", "addr", "show", "dev", "eth0") + inside("ip", "route"); !strings.Contains(s, "10.10.1.5/24") ||
 			!strings.Contains(s, "default via 10.10.1.1") {
 			t.Errorf("the container has\n%s", s)
@@ -131,7 +132,7 @@ func TestDeviceInContainer(t *testing.T) {
 	}
 }
 
-// A Pod has renamed its interface, as KubeVirt does: another MTU replaces nothing, and leaves its side alone.
+// If a Pod has renamed its interface, as KubeVirt does, an MTU change does not replace the veth.
 func TestInterfaceThatItsPodRenamed(t *testing.T) {
 	n := start(t)
 	pod := namespace(t, n.name+"-pod")
@@ -189,7 +190,8 @@ func TestUplinkIsLeftAsItWas(t *testing.T) {
 	}
 }
 
-// The table of a guard outlives its link, and on some kernels its chain does not. A new link of that name is guarded.
+// A guard's table outlives its link, but on some kernels the chain does not. A new link with the same name must still
+// get a working guard.
 func TestGuardOfAnEarlierLinkIsReplaced(t *testing.T) {
 	n := start(t)
 	n.run("nft", "add table netdev towtank-guard-spare; add chain netdev towtank-guard-spare ingress")
@@ -204,7 +206,8 @@ func TestGuardOfAnEarlierLinkIsReplaced(t *testing.T) {
 	}
 }
 
-// A veth goes with the namespace of its Pod, also before a DEL. Its guard goes when the node is read; others stay.
+// A veth can disappear with its Pod's namespace before the CNI DEL. The next dump removes its guard, and keeps the
+// guards of other links.
 func TestGuardGoesAfterItsLink(t *testing.T) {
 	n := start(t)
 	for _, name := range []string{"stays", "goes"} {

@@ -10,8 +10,9 @@ import (
 	"towtank/datapath"
 )
 
-// Dump implements datapath.Host. It shows all writes that were requested before it, and may show later ones. Those do
-// not wait while it reads netfilter, which takes seconds beside a kube-proxy with many Services.
+// Dump implements datapath.Host. The result reflects all writes that were requested before the call, and may reflect
+// later ones. It reads iptables and ipsets on a separate thread, so that writes do not have to wait: the read takes
+// seconds on a node where kube-proxy has many Services.
 func (h *Host) Dump(done func([]datapath.Object, error)) {
 	h.enqueue(func() {
 		go func() {
@@ -34,7 +35,7 @@ func (h *Host) Dump(done func([]datapath.Object, error)) {
 	})
 }
 
-// netfilterDump is the part of a dump that only other programs can read.
+// netfilterDump holds the iptables rules and ipsets for a dump. They are read by running external programs.
 type netfilterDump struct {
 	rules []datapath.Object
 	sets  map[string]*liveSet
@@ -60,7 +61,8 @@ func linkList() ([]netlink.Link, map[int]string, error) {
 	return links, names, nil
 }
 
-// dump reads the rest of the host. Only the worker calls it.
+// dump returns all of Towtank's host objects. It takes the iptables rules and ipsets from filters, and reads the other
+// kinds itself. Only the worker may call it.
 func (h *Host) dump(filters netfilterDump) ([]datapath.Object, error) {
 	var out []datapath.Object
 	links, names, err := linkList()

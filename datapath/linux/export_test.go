@@ -6,15 +6,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// WithoutIPv6 has this package take the kernel for one without IPv6, until the function that it returns is called.
+// WithoutIPv6 simulates a kernel without IPv6 until undo is called.
 func WithoutIPv6() (undo func()) {
 	was := probeIPv6
 	probeIPv6 = func() error { return unix.EAFNOSUPPORT }
 	return func() { probeIPv6 = was }
 }
 
-// Before518 has the kernel ignore the protocol of addresses, as Linux before 5.18 does, until the function that it
-// returns is called.
+// Before518 simulates Linux before 5.18, which ignores the protocol of addresses, until undo is called.
 func Before518() (undo func()) {
 	was := attrAddressProto
 	attrAddressProto = 200 // an attribute that no kernel knows

@@ -20,9 +20,13 @@ import (
 	"towtank/datapath/host"
 )
 
-// watchGone posts what goes of our routes, policy rules, neighbours, netfilter rules, forwarding and rp_filter, until
-// Close. What we remove ourselves is told of, too: the caller does not want that any more. The only exception are
-// netfilter rules, of which the kernel does not say enough to tell.
+// watchGone subscribes to kernel notifications. Until Close, it posts a GoneEvent whenever one of our routes, policy
+// rules, neighbours or netfilter rules is removed, forwarding is turned off, or our rp_filter setting changes. It also
+// posts the local routes, now and after each change.
+//
+// Our own deletions are reported too, which is harmless because the caller no longer wants those objects. Netfilter
+// rules are the exception: the kernel's messages do not identify the rule well enough, so they are ignored around our
+// own updates.
 func (h *Host) watchGone() error {
 	here := netns.None()
 	ns, err := h.dupNetns()
@@ -42,7 +46,7 @@ func (h *Host) watchGone() error {
 		return fmt.Errorf("watch netfilter: %w", err)
 	}
 	for _, s := range []*nl.NetlinkSocket{routes, filter} {
-		_ = s.SetReceiveBufferSize(watchBufferSize, true) // without the right to that it is as large as others
+		_ = s.SetReceiveBufferSize(watchBufferSize, true) // without the privilege, the buffer keeps its default size
 	}
 	go func() {
 		<-h.quit
@@ -63,11 +67,14 @@ func (h *Host) watchGone() error {
 	return nil
 }
 
-// watchBufferSize is how many bytes of messages the kernel keeps for us. If they are more, some are lost, and the whole
-// node has to be read again. The usual 200 KB are too few for a transaction with the rules of some hundred Egress IPs.
+// watchBufferSize is the receive buffer size of the notification sockets, in bytes. If a buffer overflows, messages are
+// lost and the whole node must be read again. The default of 200 KB is too small for a transaction with the rules of
+// several hundred Egress IPs.
 const watchBufferSize = 16 << 20
 
-// receiveLoop reads messages until the socket is closed. If there were more than the kernel keeps, anything may be gone.
+// receiveLoop reads messages from s until it is closed, and posts a GoneEvent for each message for which gone returns
+// true. If the receive buffer has overflowed, any object may be gone, so it posts an event with an empty key and reads
+// the local routes again.
 func (h *Host) receiveLoop(s *nl.NetlinkSocket, gone func(syscall.NetlinkMessage) (datapath.Key, bool)) {
 	for {
 		msgs, _, err := s.Receive()
@@ -98,9 +105,11 @@ func (h *Host) postGone(k datapath.Key) {
 	}
 }
 
-// rtnlHeaderLen is the length of struct rtmsg, fib_rule_hdr and ndmsg alike.
+// rtnlHeaderLen is the length of struct rtmsg, struct fib_rule_hdr and struct ndmsg, in bytes.
 const rtnlHeaderLen = 12
 
+// goneFromRtnetlink reports whether the rtnetlink message m means that one of our routes, policy rules, neighbours or
+// sysctl values was removed or replaced. If so, it returns the key of that object.
 func (h *Host) goneFromRtnetlink(m syscall.NetlinkMessage) (datapath.Key, bool) {
 	none := datapath.Key{}
 	if m.Header.Type == unix.RTM_NEWNETCONF {
@@ -135,7 +144,7 @@ func (h *Host) goneFromRtnetlink(m syscall.NetlinkMessage) (datapath.Key, bool) 
 		o := host.Route{Dst: prefix(unix.RTA_DST, bits), Table: number(unix.RTA_TABLE),
 			Metric: number(unix.RTA_PRIORITY), Proto: m.Data[5]}
 		ours := o.Proto == host.ProtoTowtank
-		// A route that takes the place of another is told of as a new one.
+		// If a foreign route replaces ours, the kernel sends only RTM_NEWROUTE.
 		return o.Key(), host.IsOurTable(o.Table) && ours == (m.Header.Type == unix.RTM_DELROUTE)
 	case unix.RTM_DELRULE:
 		if p := at[nl.FRA_PROTOCOL]; len(p) != 1 || p[0] != host.ProtoTowtank {
@@ -173,7 +182,8 @@ const (
 	netconfAll        = -1
 )
 
-// goneFromNetconf reads whether the node has stopped forwarding, or a link has lost our rp_filter.
+// goneFromNetconf reports whether the RTM_NEWNETCONF message in data means that forwarding was turned off, or that a
+// link's rp_filter no longer has our value. If so, it returns the key of that sysctl.
 func (h *Host) goneFromNetconf(data []byte) (datapath.Key, bool) {
 	const header = 4 // struct netconfmsg is one byte, and padded
 	if len(data) < header {
@@ -202,7 +212,9 @@ func (h *Host) goneFromNetconf(data []byte) (datapath.Key, bool) {
 	return datapath.Key{}, false
 }
 
-// goneFromNftables reads whether a transaction removed rules or chains of ours, while we had none made.
+// goneFromNftables reports whether the message m ends an nftables transaction in which another program removed our
+// rules or chains. *touched records such a removal between the messages of one transaction. Transactions during our own
+// iptables update, or within ownRestoreGrace after it, are treated as our own.
 func (h *Host) goneFromNftables(m syscall.NetlinkMessage, touched *bool) (datapath.Key, bool) {
 	has := func(text string) bool { return bytes.Contains(m.Data, []byte(text)) }
 	switch m.Header.Type & 0xff {
@@ -219,8 +231,9 @@ func (h *Host) goneFromNftables(m syscall.NetlinkMessage, touched *bool) (datapa
 
 var processStart = time.Now()
 
-// sinceStart is a time that goes on also when somebody sets the clock.
+// sinceStart returns the monotonic time since the process started. Changes to the wall clock do not affect it.
 func sinceStart() time.Duration { return time.Since(processStart) }
 
-// ownRestoreGrace is for how long after our last restore its messages may come.
+// ownRestoreGrace is how long after our last iptables update the nftables notifications are still attributed to that
+// update.
 const ownRestoreGrace = 300 * time.Millisecond

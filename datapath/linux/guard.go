@@ -15,20 +15,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A guard is an nftables table (family netdev) of its own for one link, whose chain drops all that the link receives.
-// Readers of AF_PACKET, such as the userspace datapath, get it before. Every Pod has one there. The program nft reads
-// all tables before it adds one, so that 100 Pods at once took half a minute: this asks the kernel itself.
+// A link guard is a separate nftables table (family netdev) whose ingress chain drops every packet that one link
+// receives. AF_PACKET readers, such as the OVS userspace datapath, see the packets before they are dropped. With that
+// datapath, every Pod's link has a guard.
+//
+// This file uses netlink directly. The nft program reads all tables before it adds one, which takes half a minute if
+// 100 Pods start at once.
 
-// guardTablePrefix begins the name of such a table.
+// guardTablePrefix is followed by the link's name to form the name of a guard's table.
 const guardTablePrefix = "towtank-guard-"
 
-// guardPriority is before all that others have there.
+// guardPriority is the hook priority of a guard's chain. It is low so that the chain runs before other programs'
+// chains.
 const guardPriority = -500
 
 // nfDrop is NF_DROP of linux/netfilter.h.
 const nfDrop = 0
 
-// guardedLinks returns the links that have a guard. It asks the kernel, because nft list tables reads all rules too.
+// guardedLinks returns the set of link names that have a guard table. It uses netlink, because "nft list tables" also
+// reads all rules.
 func guardedLinks() (map[string]bool, error) {
 	req := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_GETTABLE, unix.NLM_F_DUMP)
 	req.AddData(&nl.Nfgenmsg{NfgenFamily: unix.NFPROTO_NETDEV, Version: unix.NFNETLINK_V0})
@@ -49,11 +54,12 @@ func guardedLinks() (map[string]bool, error) {
 	return out, nil
 }
 
-// sweepBatchSize is how many guards one transaction removes: the kernel's answers have to fit into the socket.
+// sweepBatchSize is the number of guards that sweepGuards removes in one transaction. It is limited because the
+// kernel's replies must fit into the socket buffer.
 const sweepBatchSize = 50
 
-// sweepGuards removes the guards of links that are gone. A veth goes with the namespace of its Pod, and no op
-// deletes a link that a dump has shown to be gone.
+// sweepGuards removes the guard of each link that is in guarded but not in links. Nothing else would remove it: a veth
+// disappears with its Pod's namespace, and the agent sends no delete op for a link that is missing from a dump.
 func sweepGuards(guarded map[string]bool, links []netlink.Link) {
 	left := maps.Clone(guarded)
 	for _, l := range links {
@@ -65,19 +71,19 @@ func sweepGuards(guarded map[string]bool, links []netlink.Link) {
 		messages = append(messages, nftMessage(unix.NFT_MSG_DELTABLE, table))
 	}
 	for chunk := range slices.Chunk(messages, sweepBatchSize) {
-		_ = nftCommit(chunk...) // no reason to hold up the node: the next audit finds them again
+		_ = nftCommit(chunk...) // an error must not block the node; the next audit tries again
 	}
 }
 
-// setGuard adds or removes the guard of a link, in the namespace of the thread. It looks first whether there is one.
-// After a transaction that removes something, or fails, the kernel waits for all processors. That takes longer than all
-// else that a new Pod needs.
+// setGuard adds or removes the guard of a link, in the namespace of the calling thread. It first checks whether the
+// guard exists, to avoid a needless deletion. After a transaction that deletes something or fails, the kernel waits for
+// all CPUs, which takes longer than the rest of a Pod's setup.
 func setGuard(link string, on bool) error {
 	name := nl.ZeroTerminated(guardTablePrefix + link)
 	table := nl.NewRtAttr(unix.NFTA_TABLE_NAME, name)
 	var messages [][]byte
 	exists, err := hasTable(table)
-	if exists { // also if one is wanted: it may be left of an earlier link of that name, and guard nothing
+	if exists { // even if on is set: a table left from an earlier link of this name may drop nothing
 		messages = append(messages, nftMessage(unix.NFT_MSG_DELTABLE, table))
 	}
 	if on {
@@ -92,19 +98,19 @@ func setGuard(link string, on bool) error {
 	return nil
 }
 
-// hasTable reports whether the family netdev has a table of a name.
+// hasTable reports whether nftables has a table in the netdev family with the given name attribute.
 func hasTable(name *nl.RtAttr) (bool, error) {
 	req := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_GETTABLE, 0)
 	req.AddData(&nl.Nfgenmsg{NfgenFamily: unix.NFPROTO_NETDEV, Version: unix.NFNETLINK_V0})
 	req.AddData(name)
 	_, err := req.Execute(unix.NETLINK_NETFILTER, 0)
-	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EINVAL) { // the second from a kernel without nftables
+	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EINVAL) { // EINVAL: the kernel has no nftables
 		return false, nil
 	}
 	return err == nil, err
 }
 
-// guardChain is the message that makes the chain of a guard.
+// guardChain returns the netlink message that creates the ingress chain, with policy drop, for link in table.
 func guardChain(table []byte, link string) []byte {
 	hook := nl.NewRtAttr(unix.NFTA_CHAIN_HOOK|unix.NLA_F_NESTED, nil)
 	hook.AddRtAttr(unix.NFTA_HOOK_HOOKNUM, bigEndian32(unix.NF_NETDEV_INGRESS))
@@ -118,7 +124,7 @@ func guardChain(table []byte, link string) []byte {
 
 func bigEndian32(v int32) []byte { return binary.BigEndian.AppendUint32(nil, uint32(v)) }
 
-// nftMessage is a message about the family netdev.
+// nftMessage returns an nftables netlink message for the netdev family that requests an acknowledgement.
 func nftMessage(msgType int, attrs ...*nl.RtAttr) []byte {
 	body := []byte{unix.NFPROTO_NETDEV, unix.NFNETLINK_V0, 0, 0}
 	for _, a := range attrs {
@@ -134,7 +140,8 @@ func netlinkMessage(msgType, flags int, body []byte) []byte {
 	return append(append(b, 0, 0, 0, 0, 0, 0, 0, 0), body...) // any sequence number, any port
 }
 
-// nftCommit sends messages as one transaction and returns what the kernel says to the first that it refuses.
+// nftCommit sends messages to nftables as one transaction. It returns the error of the first message that the kernel
+// rejects.
 func nftCommit(messages ...[]byte) error {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_NETFILTER)
 	if err != nil {

@@ -21,7 +21,7 @@ import (
 	"towtank/internal/ground/httplimit"
 )
 
-// healthServer answers on the port of a health check.
+// healthServer serves the HTTP response of one host.Health object, on each of its addresses.
 type healthServer struct {
 	host.Health
 	servers []*http.Server
@@ -42,16 +42,16 @@ func (s *healthServer) close() {
 	}
 }
 
-// freeBind also listens on addresses that the node does not have (yet): a Node may name those that a cloud translates,
-// and a new IPv6 address is not there before the kernel has looked for others that have it.
+// freeBind sets IP_FREEBIND, so that a listener can bind to an address that the node does not have. A Node may list
+// addresses that a cloud translates, and a new IPv6 address is unusable until duplicate address detection has finished.
 var freeBind = net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
 	var set error
 	err := c.Control(func(fd uintptr) { set = unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_FREEBIND, 1) })
 	return errors.Join(err, set)
 }}
 
-// putHealth opens the listeners from the worker's thread: they belong to the namespace of the thread
-// that made the socket.
+// putHealth starts the health check listeners for o, and replaces any different ones on the same port. It must run on
+// the worker, because a socket belongs to the namespace of the thread that creates it.
 func (h *Host) putHealth(o host.Health) error {
 	if old := h.health[o.Port]; old != nil {
 		if old.Health == o {
@@ -70,7 +70,7 @@ func (h *Host) putHealth(o host.Health) error {
 			s.close()
 			return err
 		}
-		srv := httplimit.Server(s) // Pods reach it, too
+		srv := httplimit.Server(s) // with limits, because Pods can reach this port too
 		s.servers = append(s.servers, srv)
 		go func() {
 			if err := srv.Serve(l); err != nil && !errors.Is(err, http.ErrServerClosed) {

@@ -20,8 +20,8 @@ func isSet(o datapath.Object) bool {
 	return false
 }
 
-// setLine is the line of ipset restore for an op. Putting what is there and deleting what is not is no
-// error.
+// setLine returns the "ipset restore" line for op. The line uses -exist, except to destroy a set, so that creating an
+// existing set, adding an existing member or deleting a missing member succeeds.
 func setLine(op datapath.Op) string {
 	switch o := objectOf(op).(type) {
 	case host.IPSet:
@@ -38,11 +38,12 @@ func setLine(op datapath.Op) string {
 	return ""
 }
 
-// applySets applies ops on sets in one run; if one is refused, each for itself.
+// applySets applies ops on ipsets and their members in one run of "ipset restore". If that fails, it applies them one
+// at a time. The error of ops[i] is stored in errs[i].
 //
-// A set with a name of ours that is another one, be it of a type or with an option that we never make, was made by
-// another version of us or by hand. If one is wanted by this name it is replaced, unless something refers to it: then
-// the kernel keeps it, and the op, and those on its members, are refused. What nobody wants is left alone.
+// An existing set may have a wanted name but a different type or options, for example because another Towtank version
+// or a user created it. applySets replaces such a set. If the set is in use, the kernel keeps it and the op fails; if
+// it is a foreign set, so do ops that add members to it. A foreign set that no op replaces is left alone.
 func applySets(ops []datapath.Op, errs []error) {
 	live, err := readSets()
 	if err != nil {
@@ -110,17 +111,17 @@ func applySets(ops []datapath.Op, errs []error) {
 	}
 }
 
-// liveSet is a set with a name of ours as ipset save prints it.
+// liveSet is an ipset in the kernel whose name has Towtank's prefix, parsed from the output of "ipset save".
 type liveSet struct {
-	text           string     // less what the kernel adjusts by itself
+	text           string     // the create line, without options that the kernel adjusts
 	set            host.IPSet // zero if foreign
 	foreign        bool       // of a type or with an option that a host.IPSet cannot express
 	members        []host.IPSetEntry
 	foreignMembers []string // members that a host.IPSetEntry cannot express
 }
 
-// replace makes another set of the name, with the members that we know of. A set that something refers to cannot be
-// destroyed, so it stays as it is.
+// replace destroys the set and creates o in its place, with the members in s.members. If the set is in use, it cannot
+// be destroyed, and replace returns an error without changing it.
 func (s *liveSet) replace(o host.IPSet) error {
 	if _, err := runCommand("", "ipset", "destroy", o.Name); err != nil {
 		return err
@@ -133,7 +134,7 @@ func (s *liveSet) replace(o host.IPSet) error {
 	return err
 }
 
-// readSets reads what ipset save prints of sets with names of ours.
+// readSets runs "ipset save" and returns the sets whose names have Towtank's prefix, by name.
 func readSets() (map[string]*liveSet, error) {
 	text, err := runCommand("", "ipset", "save")
 	if err != nil {
@@ -150,7 +151,7 @@ func readSets() (map[string]*liveSet, error) {
 			keep := w[:3:3]
 			for i := 3; i < len(w); i++ {
 				switch w[i] {
-				case "hashsize", "bucketsize", "initval": // the kernel's own
+				case "hashsize", "bucketsize", "initval": // chosen by the kernel
 					i++
 				default:
 					keep = append(keep, w[i])
@@ -175,7 +176,8 @@ func readSets() (map[string]*liveSet, error) {
 	return out, nil
 }
 
-// ownSets returns our sets and their members, and reports what only has a name of ours.
+// ownSets returns Towtank's sets in live and their members. Foreign sets and members are passed to reportForeign
+// instead.
 func (h *Host) ownSets(live map[string]*liveSet) []datapath.Object {
 	var out []datapath.Object
 	for _, name := range slices.Sorted(maps.Keys(live)) {
@@ -195,7 +197,7 @@ func (h *Host) ownSets(live map[string]*liveSet) []datapath.Object {
 	return out
 }
 
-// reportForeign tells of what has our name and is not ours, once.
+// reportForeign passes the text of a foreign ipset or member to Config.Foreign, once for each text.
 func (h *Host) reportForeign(text string) {
 	if h.cfg.Foreign != nil && !h.reportedForeign[text] {
 		h.reportedForeign[text] = true

@@ -13,7 +13,7 @@ import (
 	"towtank/datapath/host"
 )
 
-// iptablesProgram is the name of iptables of a family; it has a -save and a -restore.
+// iptablesProgram returns "iptables" or "ip6tables" for the family f. Callers may append "-save" or "-restore".
 func iptablesProgram(f host.Family) string {
 	if f == host.V6 {
 		return "ip6tables"
@@ -21,19 +21,21 @@ func iptablesProgram(f host.Family) string {
 	return "iptables"
 }
 
-// liveRule is a rule as iptables-save prints it, without "-A CHAIN". spec is nil if it has what we have
-// no words for: then it is somebody else's.
+// liveRule is a rule in the kernel. text is the rule as iptables-save prints it, without "-A CHAIN". spec is nil for a
+// foreign rule that was skipped or that host.RuleSpec cannot express.
 type liveRule struct {
 	text string
 	spec *host.RuleSpec
-	// handle is set in a chain that iptables cannot read: it cannot delete the rule by its text, either.
+	// handle is the rule's nftables handle. It is set only in a chain that iptables cannot read, where the rule cannot
+	// be deleted by its text.
 	handle uint64
 }
 
-// liveTable holds the chains of a table and their rules.
+// liveTable maps each chain of an iptables table to its rules in the kernel.
 type liveTable map[string][]liveRule
 
-// loadTables reads all tables of a family with a program, or the one that the arguments name.
+// loadTables runs the -save command of program with args, and returns the parsed tables by name. Without args, it reads
+// all tables of the family.
 func loadTables(f host.Family, program string, args ...string) (map[string]liveTable, error) {
 	text, handles, err := saveText(f, program, args...)
 	if err != nil {
@@ -48,8 +50,8 @@ func loadTables(f host.Family, program string, args ...string) (map[string]liveT
 	return tables, nil
 }
 
-// parseTables reads what iptables-save prints. A kube-proxy may have a hundred thousand rules: those are not taken
-// apart.
+// parseTables parses the output of iptables-save into tables by name. It parses a rule into a RuleSpec only if
+// host.Concerns selects the rule, because kube-proxy may have a hundred thousand rules.
 func parseTables(f host.Family, text string) map[string]liveTable {
 	out := map[string]liveTable{}
 	name := ""
@@ -103,7 +105,7 @@ func dumpTables() ([]datapath.Object, error) {
 	return out, nil
 }
 
-// objects returns our chains and rules.
+// objects returns Towtank's chains and rules in the table, ordered by chain name.
 func (t liveTable) objects(f host.Family, table string) (out []host.IPTables) {
 	for _, chain := range slices.Sorted(maps.Keys(t)) {
 		if strings.HasPrefix(chain, host.SetPrefix) {
@@ -118,13 +120,15 @@ func (t liveTable) objects(f host.Family, table string) (out []host.IPTables) {
 	return out
 }
 
-// tableBatch is the ops on one table.
+// tableBatch lists the ops of one Apply call that affect one iptables table, by their index.
 type tableBatch struct {
 	family host.Family
 	table  string
 	ops    []int
 }
 
+// addToBatch adds the index op to the batch for the family and table of o, creates that batch if necessary, and returns
+// the updated list.
 func addToBatch(list []*tableBatch, o host.IPTables, op int) []*tableBatch {
 	for _, b := range list {
 		if b.family == o.Family && b.table == o.Table {
@@ -135,8 +139,8 @@ func addToBatch(list []*tableBatch, o host.IPTables, op int) []*tableBatch {
 	return append(list, &tableBatch{o.Family, o.Table, []int{op}})
 }
 
-// apply applies the ops in one transaction; if the kernel refuses it, each for itself, chains before
-// rules and removals last, to find those that it refuses.
+// apply applies the batch's ops in one transaction. If that fails, it applies them one at a time in dependency order,
+// to find the ops that fail. The error of ops[i] is stored in errs[i].
 func (b *tableBatch) apply(ops []datapath.Op, errs []error) {
 	err := b.restore(ops, errs, b.ops)
 	if err == nil {
@@ -155,7 +159,8 @@ func (b *tableBatch) apply(ops []datapath.Op, errs []error) {
 	}
 }
 
-// dependencyOrder orders ops that depend on each other.
+// dependencyOrder returns the sort key of an iptables op. Chains are added first, then rules are added, then rules are
+// deleted, and chains are deleted last.
 func dependencyOrder(op datapath.Op) int {
 	chain := objectOf(op).(host.IPTables).Rule == ""
 	switch {
@@ -169,7 +174,8 @@ func dependencyOrder(op datapath.Op) int {
 	return 1
 }
 
-// restore applies the given ops, also to the table of iptables-legacy if that has a say.
+// restore applies the ops whose indexes are in list. It also applies them to the iptables-legacy table, if that table
+// is in use (see legacyTable).
 func (b *tableBatch) restore(ops []datapath.Op, errs []error, list []int) error {
 	tables, err := loadTables(b.family, iptablesProgram(b.family), "-t", b.table)
 	if err != nil {
@@ -182,7 +188,7 @@ func (b *tableBatch) restore(ops []datapath.Op, errs []error, list []int) error 
 	if legacy == nil {
 		return err
 	}
-	// It may have come into use after our chains were made.
+	// The legacy table may have come into use after our chains were created, so declare those chains there too.
 	var legacyOps []datapath.Op
 	for _, o := range tables[b.table].objects(b.family, b.table) {
 		deletes := func(i int) bool { return ops[i].Delete() && ops[i].Key() == o.Key() }
@@ -204,8 +210,9 @@ func (b *tableBatch) restore(ops []datapath.Op, errs []error, list []int) error 
 	return errors.Join(err, errors.Join(legacyErrs...))
 }
 
-// write makes one transaction of the given ops. What can be told to be wrong without the kernel is
-// written to errs and left out.
+// write applies the ops whose indexes are in list to the table live, in one run of the -restore command of program.
+// Rules with an nftables handle are deleted afterwards. An op that is invalid is skipped, and its error is stored in
+// errs.
 func (b *tableBatch) write(program string, live liveTable, ops []datapath.Op, errs []error, list []int) error {
 	exists := map[string]bool{}
 	for _, c := range host.BuiltinChains(b.table) {
@@ -293,16 +300,18 @@ func (b *tableBatch) write(program string, live liveTable, ops []datapath.Op, er
 	if len(removals) == 0 {
 		return nil
 	}
-	return nftCommit(removals...) // last: a jump that moves is never missing
+	return nftCommit(removals...) // last, so that a jump that moves is never missing
 }
 
-// diffChain returns the lines that take a chain from one list of rules to another. Both have the same rules of others, in
-// the same order. Others write to the chain, too, between our reading and our writing: what goes is named by its text,
-// so that it is never somebody else's, and indexes only say where ours are put. Rules with a handle go by that, after
-// the lines have been applied.
+// diffChain returns the iptables-restore lines that change a chain's rules from old to want. Both lists must contain
+// the same foreign rules in the same order.
+//
+// Other programs may change the chain between our read and our write. So rules are deleted by their text, which cannot
+// hit a foreign rule, and positions are used only to insert our rules. Rules that have an nftables handle are returned
+// in handles instead; the caller deletes them after it has applied the lines.
 func diffChain(table, chain string, old, want []liveRule) (lines []string, handles []uint64) {
 	gone := rulesToDelete(table, chain, old, want)
-	var left []liveRule // what the chain has while ours are inserted
+	var left []liveRule // the rules that are in the chain while ours are inserted
 	for _, r := range old {
 		switch {
 		case !gone[r.text]:
@@ -330,8 +339,9 @@ func diffChain(table, chain string, old, want []liveRule) (lines []string, handl
 	return lines, handles
 }
 
-// rulesToDelete returns the texts of our rules that cannot stay: they are not wanted, or would have to pass another rule.
-// Of two with one text, the text cannot say which is meant, so both go.
+// rulesToDelete returns the texts of our rules in old that must be deleted, because they are not in want or are in the
+// wrong position relative to other rules. If one of two rules with the same text must be deleted, both are, because the
+// text cannot distinguish them.
 func rulesToDelete(table, chain string, old, want []liveRule) map[string]bool {
 	gone := map[string]bool{}
 	foreign := map[string]bool{}

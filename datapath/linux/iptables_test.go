@@ -11,8 +11,8 @@ import (
 	"towtank/datapath/host"
 )
 
-// kubeProxy is what iptables-save prints on a node on which kube-proxy serves that many Services, each with one
-// endpoint.
+// kubeProxy returns the iptables-save output of a node where kube-proxy serves the given number of Services, each with
+// one endpoint.
 func kubeProxy(services int) string {
 	var b strings.Builder
 	b.WriteString("*nat\n:PREROUTING ACCEPT [0:0]\n:KUBE-SERVICES - [0:0]\n")
@@ -30,7 +30,7 @@ func kubeProxy(services int) string {
 	return b.String() + "COMMIT\n"
 }
 
-// Our rules and what stands before them are taken apart; what is in chains of others is only kept.
+// Rules in a built-in chain that we use are parsed. For rules in foreign chains, only the text is kept.
 func TestReadTables(t *testing.T) {
 	nat := parseTables(host.V4, kubeProxy(2))["nat"]
 	if got := nat["PREROUTING"]; len(got) != 2 || got[0].spec == nil || got[1].spec == nil {

@@ -10,7 +10,8 @@ import (
 	"towtank/datapath/host"
 )
 
-// dumpLeftovers returns what Antrea's agent left. Once there is nothing it does not look again: nobody makes it anew.
+// dumpLeftovers returns the host objects that Antrea's agent left behind. Once it finds none, it stops searching,
+// because nothing creates them again.
 func (h *Host) dumpLeftovers(names map[int]string) ([]datapath.Object, error) {
 	if h.noLeftovers {
 		return nil, nil
@@ -35,5 +36,5 @@ func (h *Host) dumpLeftovers(names map[int]string) ([]datapath.Object, error) {
 	return out, nil
 }
 
-// runShell runs a command line in the namespace of the calling thread, which must be locked.
+// runShell runs a shell command line in the namespace of the calling thread, which must be locked.
 func runShell(line string) (string, error) { return runCommand("", "sh", "-c", line) }

@@ -13,24 +13,26 @@ import (
 	"towtank/datapath/host"
 )
 
-// A packet has to pass the filters of both nftables and iptables-legacy. So where somebody filters with the second, it
-// gets a copy of our table filter. The other tables get none: an agent that is rolled back would leave it there, with
-// marks that stand for other Egress IPs by then.
+// A packet must pass the filters of both nftables and iptables-legacy. So if another program filters with
+// iptables-legacy, we copy our rules in the filter table there. The other tables are not copied: an agent that is
+// rolled back would leave the copies behind, with marks that later stand for other Egress IPs.
 
 func legacyProgram(f host.Family) string { return iptablesProgram(f) + "-legacy" }
 
-// iptablesIsLegacy reports whether the program iptables is iptables-legacy itself.
+// iptablesIsLegacy reports whether the iptables program uses the legacy backend instead of nf_tables.
 var iptablesIsLegacy = sync.OnceValue(func() bool {
 	version, err := runCommand("", "iptables", "--version")
 	return err == nil && !strings.Contains(version, "nf_tables")
 })
 
-// legacyTable returns a table of iptables-legacy if it is to have our rules, else nil.
+// legacyTable returns the iptables-legacy table if it needs a copy of our rules, and nil otherwise. Only the filter
+// table needs a copy, and only if iptables itself uses nf_tables and the legacy table has a rule, a DROP policy or one
+// of our chains.
 func legacyTable(f host.Family, table string) (liveTable, error) {
 	if table != "filter" {
 		return nil, nil
 	}
-	// To ask the program would load the table.
+	// Check /proc first, because running iptables-legacy-save would load the table.
 	names, err := os.ReadFile("/proc/thread-self/net/" + strings.TrimSuffix(iptablesProgram(f), "tables") + "_tables_names")
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
@@ -47,8 +49,9 @@ func legacyTable(f host.Family, table string) (liveTable, error) {
 	return parseTables(f, text)[table], nil
 }
 
-// mergeLegacyCopy returns the objects of a table and of its copy. A rule that only one of them has is not in its place: it is
-// put again, or deleted.
+// mergeLegacyCopy merges our objects in a table (primary) with those in its iptables-legacy copy. A rule that is
+// missing or different on one side gets its Behind field set, which marks it as misplaced, so that the agent writes it
+// again or deletes it.
 func mergeLegacyCopy(primary, copied []host.IPTables) []host.IPTables {
 	const legacyMarker = "iptables-legacy"
 	left := map[datapath.Key]host.IPTables{}

@@ -18,7 +18,8 @@ import (
 	"towtank/datapath/host"
 )
 
-// typeOf is the type of a link as the kernel has it. What we do not make is a device.
+// typeOf returns the host.LinkType for the kernel's type of l. It returns host.LinkDevice for types that Towtank never
+// creates.
 func typeOf(l netlink.Link) host.LinkType {
 	switch t := host.LinkType(l.Type()); t {
 	case host.LinkVeth, host.LinkBridge, host.LinkDummy, host.LinkVLAN, host.LinkWireGuard:
@@ -27,10 +28,12 @@ func typeOf(l netlink.Link) host.LinkType {
 	return host.LinkDevice
 }
 
-// deviceSuffix ends the alias of a device that somebody else made, if its type does not tell: a veth may
-// be a Pod's or an uplink.
+// deviceSuffix is appended to the alias of a link that Towtank uses but did not create. The link's type is not enough
+// to show this: a veth may be one that we created for a Pod, or an uplink.
 const deviceSuffix = "!device"
 
+// dumpLinks returns the links that have a Towtank alias, with the peers and allowed IPs of a WireGuard link. It also
+// removes the guards of links that no longer exist.
 func (h *Host) dumpLinks(links []netlink.Link, names map[int]string) ([]datapath.Object, error) {
 	guards, err := guardedLinks()
 	if err != nil {
@@ -77,6 +80,8 @@ func (h *Host) dumpLinks(links []netlink.Link, names map[int]string) ([]datapath
 	return out, nil
 }
 
+// putLink creates, replaces or updates the link o. It fails if a link of that name exists that Towtank did not create,
+// unless o is a host.LinkDevice.
 func (h *Host) putLink(o host.Link) error {
 	l, err := netlink.LinkByName(o.Name)
 	var none netlink.LinkNotFoundError
@@ -136,7 +141,7 @@ func (h *Host) putLink(o host.Link) error {
 	}
 	if o.Peer != "" {
 		other, err := h.vethPeerName(l, peer)
-		if err == nil && other == peer.Name { // one that the Pod has renamed is its own
+		if err == nil && other == peer.Name { // if the Pod has renamed its interface, leave that alone
 			err = h.inNetns(peer.Netns, func() error { return configurePeer(peer) })
 		}
 		if err != nil {
@@ -151,7 +156,8 @@ func (h *Host) putLink(o host.Link) error {
 	return h.configureLink(l, o)
 }
 
-// canReuseLink reports whether a link of our name is the one that is wanted, rather than another to replace.
+// canReuseLink reports whether the existing link l can be updated to o instead of being replaced. The type must match,
+// and so must the parent and ID of a VLAN link. The peer of a veth must be in peer.Netns.
 func (h *Host) canReuseLink(l netlink.Link, o host.Link, peer host.Peer) (bool, error) {
 	if typeOf(l) != o.Type {
 		return false, nil
@@ -167,7 +173,7 @@ func (h *Host) canReuseLink(l netlink.Link, o host.Link, peer host.Peer) (bool, 
 	return true, nil
 }
 
-// vethPeerName returns the name that the other side of a veth has in the namespace where it belongs, "" if it is not there.
+// vethPeerName returns the current name of the peer of the veth l, or "" if that peer is not in peer.Netns.
 func (h *Host) vethPeerName(l netlink.Link, peer host.Peer) (name string, err error) {
 	other, err := netlink.VethPeerIndex(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: l.Attrs().Name}})
 	if err != nil {
@@ -187,7 +193,7 @@ func (h *Host) vethPeerName(l netlink.Link, peer host.Peer) (name string, err er
 	return name, err
 }
 
-// checkPair tells whether the other side of a veth is where it belongs, with its name.
+// checkPair returns an error unless the peer of the veth l is in peer.Netns and is named peer.Name.
 func (h *Host) checkPair(l netlink.Link, peer host.Peer) error {
 	switch other, err := h.vethPeerName(l, peer); {
 	case err != nil:
@@ -200,11 +206,11 @@ func (h *Host) checkPair(l netlink.Link, peer host.Peer) error {
 	return nil
 }
 
-// linkGroup is the group of links that we make.
+// linkGroup is the link group (IFLA_GROUP) that marks the links that Towtank creates.
 const linkGroup = 11600
 
-// aliasOf returns the alias of a link. One that we made is ours by its group, whatever its alias is: the process may
-// have been killed before it set one, or somebody has changed it.
+// aliasOf returns the alias of l, or host.AliasLost if l is in linkGroup but lacks a Towtank alias. Such a link is
+// still ours: the agent was killed before it set the alias, or another program changed the alias.
 func aliasOf(l netlink.Link) string {
 	a := l.Attrs()
 	if a.Group == linkGroup && !isOurAlias(a.Alias) && typeOf(l) != host.LinkDevice {
@@ -272,7 +278,8 @@ func addLink(o host.Link, peer host.Peer) error {
 	return netlink.LinkAdd(l)
 }
 
-// configureLink brings what can be changed of a link to the object.
+// configureLink sets the alias, MAC address, MTU, guard, checksum offload and up or down state of the existing link l,
+// as o specifies.
 func (h *Host) configureLink(l netlink.Link, o host.Link) error {
 	a := l.Attrs()
 	if a.Alias != o.Alias {
@@ -320,9 +327,9 @@ func (h *Host) configureLink(l netlink.Link, o host.Link) error {
 	return netlink.LinkSetUp(l)
 }
 
-// bringUpPort has a veth go up that is a port of Open vSwitch. Whenever a link, an address or a route of the node
-// changes, vswitchd looks at all ports or routes again: so the veth has no IPv6 address, and is promiscuous at once if
-// vswitchd would make it so.
+// bringUpPort brings up a veth that is an OVS port. ovs-vswitchd rescans all ports or routes whenever a link, address
+// or route of the node changes. To avoid such changes, bringUpPort disables IPv6 on the veth. For the userspace
+// datapath, it also sets promiscuous mode in the same request, which ovs-vswitchd would otherwise do later.
 func bringUpPort(a *netlink.LinkAttrs, userspace bool) error {
 	err := writeSysctl("net.ipv6.conf."+strings.ReplaceAll(a.Name, ".", "/")+".disable_ipv6", "1")
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // no IPv6 in this kernel
@@ -341,6 +348,8 @@ func bringUpPort(a *netlink.LinkAttrs, userspace bool) error {
 	return err
 }
 
+// deleteLink deletes a link that Towtank created. For a host.LinkDevice, it keeps the link, removes the guard and the
+// alias, and sets the link down if Towtank brought it up. Foreign links are left alone.
 func (h *Host) deleteLink(o host.Link) error {
 	l, err := netlink.LinkByName(o.Name)
 	var none netlink.LinkNotFoundError
@@ -375,6 +384,7 @@ func (h *Host) deleteLink(o host.Link) error {
 	return errors.Join(err, h.forgetLink(o.Name))
 }
 
+// forgetLink removes link from the MACs and Raised entries of the state file.
 func (h *Host) forgetLink(link string) error {
 	if _, ok := h.state.MACs[link]; !ok && !slices.Contains(h.state.Raised, link) {
 		return nil

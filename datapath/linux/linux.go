@@ -1,14 +1,16 @@
 //go:build linux
 
-// Package linux is datapath.Host on the kernel of a network namespace: links, addresses, routes, rules
-// and neighbours over rtnetlink, iptables and ipsets by atomic restore, and what else Package host has.
+// Package linux implements datapath.Host on the kernel of one network namespace. It configures links, addresses,
+// routes, policy rules and neighbours over rtnetlink, iptables rules and ipsets with the restore programs, and the
+// other objects of package host. Start reading at Open and Host.Apply.
 //
 //	caller's loop ──Apply, Dump, …──▶ queue ──▶ worker (one OS thread, inside the namespace)
 //	      ▲                                       ├── rtnetlink, conntrack, AF_PACKET
 //	      └────────────── Post ◀──────────────────┴── iptables-restore, ipset
 //
-// It deletes only what carries our mark (see package host). What the kernel cannot carry a mark on, the
-// former values of sysctls and the MACs that were set, is in Config.StateFile until the next boot.
+// The package deletes only objects that are marked as Towtank's (see package host). State that the kernel cannot mark,
+// such as the original values of sysctls and the MAC addresses that Towtank set, is kept in Config.StateFile until the
+// next boot.
 package linux
 
 import (
@@ -32,46 +34,54 @@ import (
 	"towtank/datapath/host"
 )
 
-// Config says which node a Host is and who hears of it.
+// Config selects the network namespace that a Host manages, and the callbacks that receive its events.
 type Config struct {
-	// Netns is the path or the name (below /run/netns) of the network namespace; "" is the one of the process.
+	// Netns is the path of the network namespace, or its name below /run/netns. If it is empty, the Host uses the
+	// current namespace.
 	Netns string
-	// StateFile remembers what the kernel cannot, until the next boot: put it below /run. Required.
+	// StateFile is the path of the file for state that the kernel cannot store. The file must not survive a reboot, so
+	// put it below /run. Required.
 	StateFile string
 	// Post runs a function in the caller's loop. Required.
 	Post func(func())
-	// Address and Link hear of changes, by Post; nil: nobody does.
+	// Address and Link are called through Post for each existing address or link, and then for each change. They may be
+	// nil.
 	Address func(datapath.AddressEvent)
 	Link    func(datapath.LinkEvent)
-	// LocalRoutes hears, by Post, of the local routes at the start and after each change; nil: nobody does.
+	// LocalRoutes is called through Post with the local routes, at the start and after each change. It may be nil.
 	LocalRoutes func(datapath.LocalRoutesEvent)
-	// Gone hears, by Post, of other objects that went, whoever removed them; nil: nobody does.
+	// Gone is called through Post when an object other than a link or an address is removed, whether by this Host or by
+	// another program. It may be nil.
 	Gone func(datapath.GoneEvent)
-	// WireGuard hears, by Post, of the WireGuard link's public key and handshakes; nil: nobody does.
+	// WireGuard is called through Post when the WireGuard link's public key or handshakes change. It may be nil.
 	WireGuard func(datapath.WireGuardEvent)
-	// Foreign hears, from the worker, of ipsets and members that have a name of ours and are not what we make: they are
-	// left alone, see applySets. Each text once. nil: nobody does.
+	// Foreign is called with the text of each ipset or member that has a Towtank name, but a type or option that
+	// Towtank never uses. Such sets are left alone unless they must be replaced; see applySets. Foreign is called once
+	// for each text, on the worker and not through Post. It may be nil.
 	Foreign func(what string)
 }
 
-// commandTimeout ends a program that hangs.
+// commandTimeout limits how long an external program may run, and how long nftCommit waits for a reply.
 const commandTimeout = 30 * time.Second
 
+// Host implements datapath.Host for one network namespace. Writes run in order on a worker goroutine whose thread is
+// locked in that namespace. Results and events reach the caller through Config.Post.
 type Host struct {
 	cfg             Config
 	ns              netns.NsHandle
 	state           *state
-	health          map[uint16]*healthServer // worker only
-	noLeftovers     bool                     // there is nothing of Antrea's agent; worker only
-	reportedForeign map[string]bool          // what Foreign heard; worker only
-	// packetSocket is the socket that Egress IPs are announced by, 0 before the first; worker only.
+	health          map[uint16]*healthServer // by port; worker only
+	noLeftovers     bool                     // Antrea's agent has left nothing; worker only
+	reportedForeign map[string]bool          // texts already passed to Config.Foreign; worker only
+	// packetSocket is the AF_PACKET socket for announcing IPs, or 0 until the first announcement. Worker only.
 	packetSocket int
 	quit         chan struct{}
 	workerDone   chan struct{}
-	// lastRestoreEnd is until when iptables-restore ran last for us, or may run, as sinceStart.
+	// lastRestoreEnd is the time, as given by sinceStart, at which our last iptables update ended. During an update, it
+	// is commandTimeout after the update's start.
 	lastRestoreEnd   atomic.Int64
-	sysctls          sync.Map    // the values of our sysctls by name, as last written or dumped
-	localRoutesDirty atomic.Bool // the worker is to read the local routes
+	sysctls          sync.Map    // last written or dumped value of each of our sysctls, by name
+	localRoutesDirty atomic.Bool // a read of the local routes is queued for the worker
 
 	mu      sync.Mutex
 	wake    *sync.Cond
@@ -81,10 +91,10 @@ type Host struct {
 
 	wireGuard wireGuard
 
-	keepsAddressProto bool // the kernel was seen to keep the protocol of an address; only the worker uses it
+	keepsAddressProto bool // the kernel was seen to store IFA_PROTO for addresses; worker only
 }
 
-// Open starts the worker in the namespace.
+// Open returns a Host for the namespace in cfg. It starts the worker and the watches for kernel events.
 func Open(cfg Config) (*Host, error) {
 	ns, err := openNetns(cfg.Netns)
 	if err != nil {
@@ -113,7 +123,7 @@ func Open(cfg Config) (*Host, error) {
 	return h, nil
 }
 
-// openNetns opens a namespace by its path or its name, "" for the one of the process.
+// openNetns opens a network namespace by its path or its name. An empty name selects the current namespace.
 func openNetns(name string) (netns.NsHandle, error) {
 	var h netns.NsHandle
 	var err error
@@ -131,8 +141,8 @@ func openNetns(name string) (netns.NsHandle, error) {
 	return h, nil
 }
 
-// dupNetns returns a handle of the node's namespace for a goroutine that may go on while the Host is closed. The
-// caller closes it.
+// dupNetns returns a duplicate handle of the node's namespace, which stays valid if the Host is closed meanwhile. The
+// caller must close the handle. After Close, dupNetns returns os.ErrClosed.
 func (h *Host) dupNetns() (netns.NsHandle, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -146,7 +156,7 @@ func (h *Host) dupNetns() (netns.NsHandle, error) {
 	return netns.NsHandle(fd), nil
 }
 
-// Close ends the worker after what it was given, and the health listeners.
+// Close waits for the worker to finish the queued work. Then it stops the watches and the health check listeners.
 func (h *Host) Close() {
 	h.mu.Lock()
 	if h.closed {
@@ -168,7 +178,8 @@ func (h *Host) Close() {
 	_ = h.ns.Close()
 }
 
-// runWorker is the worker. Its thread stays in the namespace, so it ends with the goroutine.
+// runWorker enters the node's namespace, sends the result on entered, and runs queued functions until Close. It never
+// unlocks its thread, so the thread exits with the goroutine and is not reused in the wrong namespace.
 func (h *Host) runWorker(entered chan<- error) {
 	defer close(h.workerDone)
 	runtime.LockOSThread()
@@ -193,7 +204,7 @@ func (h *Host) runWorker(entered chan<- error) {
 	}
 }
 
-// enqueue gives the worker something to do. After Close it does nothing.
+// enqueue queues f to run on the worker. After Close, f is dropped.
 func (h *Host) enqueue(f func()) {
 	h.mu.Lock()
 	if !h.closed {
@@ -203,7 +214,8 @@ func (h *Host) enqueue(f func()) {
 	h.wake.Signal()
 }
 
-// inNetns runs f on this thread in another namespace and comes back.
+// inNetns runs f on the calling thread inside the named namespace, and then returns to the node's namespace. It panics
+// if it cannot return. If name is empty, f runs without a switch.
 func (h *Host) inNetns(name string, f func() error) error {
 	if name == "" {
 		return f()
@@ -218,13 +230,14 @@ func (h *Host) inNetns(name string, f func() error) error {
 	}
 	err = f()
 	if returnErr := netns.Set(h.ns); returnErr != nil {
-		// What this thread did next for the node it would do to the Pod. A new process begins in the right namespace.
+		// Continuing would apply the node's changes to the Pod. A restarted process begins in the right namespace.
 		panic(fmt.Sprintf("leave network namespace %s: %v", name, returnErr))
 	}
 	return err
 }
 
-// runCommand runs a program in the namespace of the calling thread, which must be locked.
+// runCommand runs a program in the namespace of the calling thread, which must be locked, and returns its standard
+// output. If the program fails, the error contains its standard error.
 func runCommand(stdin, name string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
@@ -242,8 +255,9 @@ func runCommand(stdin, name string, args ...string) (string, error) {
 	return out.String(), nil
 }
 
-// Apply implements datapath.Host. All iptables ops of a family and table take effect together, at the
-// first of them; so do all members of ipsets in a row. One that is refused does not hold up the others.
+// Apply implements datapath.Host. All iptables ops for one family and table form one transaction, which runs at the
+// position of the first iptables op. Consecutive ipset ops are also applied together. An op that fails does not block
+// the other ops.
 func (h *Host) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
 	h.enqueue(func() {
 		results := make([]datapath.OpResult, len(ops))
@@ -256,6 +270,7 @@ func (h *Host) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath.O
 	})
 }
 
+// apply applies ops on the worker and returns the error of each op, in the same order.
 func (h *Host) apply(ops []datapath.Op) []error {
 	errs := make([]error, len(ops))
 	var tables []*tableBatch
@@ -292,8 +307,9 @@ func (h *Host) apply(ops []datapath.Op) []error {
 	return errs
 }
 
-// retryInterruptedDump does something that reads lists of the kernel's. If something changes while it sends one, netlink says
-// that the list may have gaps, and all is done again.
+// retryInterruptedDump calls f, and retries with exponential backoff for about a second while f returns
+// netlink.ErrDumpInterrupted. That error means that the kernel's state changed during a dump, so the list may be
+// incomplete.
 func retryInterruptedDump(f func() error) error {
 	err := f()
 	for wait := time.Millisecond; errors.Is(err, netlink.ErrDumpInterrupted) && wait < time.Second; wait *= 2 {
@@ -303,6 +319,7 @@ func retryInterruptedDump(f func() error) error {
 	return err
 }
 
+// objectOf returns the new object of op, or the old object if op is a deletion.
 func objectOf(op datapath.Op) datapath.Object {
 	if op.New != nil {
 		return op.New
@@ -310,7 +327,7 @@ func objectOf(op datapath.Op) datapath.Object {
 	return op.Old
 }
 
-// applyOne applies an op that stands for itself.
+// applyOne applies an op of a kind that is not batched, which is every kind except iptables and ipsets.
 func (h *Host) applyOne(op datapath.Op) error {
 	del := op.Delete()
 	switch o := objectOf(op).(type) {

@@ -24,11 +24,12 @@ func TestCorpusDumpsBackEqual(t *testing.T) {
 	pod := namespace(t, n.name+"-pod")
 	n.run("ip", "addr", "add", "172.18.0.11/16", "dev", "eth0")
 	n.run("ip", "addr", "add", "fd00:18::11/64", "dev", "eth0", "nodad")
-	n.run("ip", "addr", "add", "172.20.0.1/16", "dev", "gw0") // whose /16 makes next hops known
+	n.run("ip", "addr", "add", "172.20.0.1/16", "dev", "gw0") // the /16 makes the next hops reachable
 	n.run("ip", "route", "add", "172.18.1.145", "dev", "eth0")
-	n.run("ip", "link", "add", "mgmt", "type", "veth", "peer", "name", "mgmt-far") // a user's own device, to which a route of ours leads
+	// one of our routes uses this foreign device
+	n.run("ip", "link", "add", "mgmt", "type", "veth", "peer", "name", "mgmt-far")
 	n.run("ip", "link", "set", "mgmt", "up")
-	// As the agent puts them: a route by a gateway comes after the one that leads there.
+	// Use the agent's order: a route via a gateway comes after the route to that gateway.
 	objects := datapath.Arranged(corpus(t), func(o datapath.Object) int {
 		if r, ok := o.(host.Route); ok && r.Via.IsValid() {
 			return 1
@@ -36,7 +37,7 @@ func TestCorpusDumpsBackEqual(t *testing.T) {
 		return 0
 	})
 	for i, o := range objects {
-		// A user, another plugin or a driver has made it.
+		// Create the devices that a user, another plugin or a driver would provide.
 		if l, ok := o.(host.Link); ok && l.Type == host.LinkDevice && l.Guard {
 			n.run("ip", "link", "add", l.Name, "type", "veth", "peer", "name", fmt.Sprint("made-", i))
 		}
@@ -93,7 +94,7 @@ func TestCorpusDumpsBackEqual(t *testing.T) {
 		(<-n.loop)()
 	}
 	n.open()
-	// The listeners went with the process.
+	// The health check listeners were closed with the Host.
 	compare(t, "after a restart", slices.DeleteFunc(slices.Clone(want), func(s string) bool { return strings.HasPrefix(s, "health ") }), n.dump())
 	n.mustApply(dels...)
 	compare(t, "after all was deleted", nil, n.dump())
@@ -116,7 +117,7 @@ func compare(t *testing.T, when string, want, have []string) {
 	}
 }
 
-// TestOneRefusedDoesNotHoldUpOthers has the kernel refuse one of several ops of a transaction.
+// If one op of an iptables or ipset batch is rejected, the other ops are still applied.
 func TestOneRefusedDoesNotHoldUpOthers(t *testing.T) {
 	n := start(t)
 	texts := []string{
@@ -179,7 +180,7 @@ func TestAnnouncementIsSeenOnTheWire(t *testing.T) {
 	if err := h.LinkSetUp(l); err != nil {
 		t.Fatal(err)
 	}
-	// A neighbour that knows another address learns the new one from the announcement.
+	// A neighbour with a stale MAC address learns the new one from the announcement.
 	old, _ := net.ParseMAC("0a:00:00:00:00:99")
 	for _, ip := range []string{"172.18.0.50", "fd00:18::50"} {
 		if err := h.NeighSet(&netlink.Neigh{LinkIndex: l.Attrs().Index, IP: net.ParseIP(ip), HardwareAddr: old, State: netlink.NUD_STALE}); err != nil {
@@ -213,7 +214,8 @@ func TestAnnouncementIsSeenOnTheWire(t *testing.T) {
 			})
 		n.until("announced", func() bool { return done })
 	}
-	for link, fails := range map[string]bool{"none0": true, "lo": false} { // lo has no neighbours to tell
+	// lo has no neighbours, which is not an error
+	for link, fails := range map[string]bool{"none0": true, "lo": false} {
 		var failed error
 		done := false
 		n.Announce([]datapath.Announcement{{IP: netip.MustParseAddr("172.18.0.50"), Link: link}},
@@ -254,8 +256,8 @@ func TestEvents(t *testing.T) {
 	n.until("address gone with its link", func() bool { return slices.Contains(n.addrs, at("eth5", false)) })
 }
 
-// Many rules made at once are not more than the kernel keeps to tell of: nothing is heard of as gone, which would
-// have the whole node read again. What goes after that is heard of.
+// Adding many rules at once does not overflow the notification socket. An overflow would post a GoneEvent with an empty
+// key, and the agent would read the whole node again. A later removal is still reported.
 func TestManyRulesAtOnce(t *testing.T) {
 	n := start(t)
 	ops := []datapath.Op{put(parse(t, datapath.KindIPTables, "iptables -t nat -N TOWTANK-POSTROUTING"))}
@@ -265,8 +267,8 @@ func TestManyRulesAtOnce(t *testing.T) {
 		ops = append(ops, put(parse(t, datapath.KindIPTables, rule)))
 	}
 	n.mustApply(ops...)
-	// Nobody makes anything now, so that this is told of, and after all that was before.
-	time.Sleep(time.Second) // as long as messages of the own transaction are waited for, and more
+	// Flush the chain while the Host is idle. The resulting event arrives after any events from the transaction above.
+	time.Sleep(time.Second) // longer than ownRestoreGrace
 	n.run("iptables", "-t", "nat", "-F", "TOWTANK-POSTROUTING")
 	n.until("rules gone", func() bool { return len(n.gone) > 0 })
 	if want := []datapath.Key{{Kind: datapath.KindIPTables}}; !slices.Equal(n.gone, want) {
@@ -274,8 +276,7 @@ func TestManyRulesAtOnce(t *testing.T) {
 	}
 }
 
-// The worker does nothing else while it announces, so one socket serves for a thousand Egress IPs: the kernel waits for
-// 10 ms or more when one is closed.
+// A thousand announcements share one packet socket, because closing a socket blocks the worker for 10 ms or more.
 func TestManyAnnouncements(t *testing.T) {
 	n := start(t)
 	const many = 1000
@@ -294,8 +295,8 @@ func TestManyAnnouncements(t *testing.T) {
 	}
 }
 
-// A kernel without IPv6 (ipv6.disable=1) cannot be asked for anything of it. This one has it, so what would be asked
-// for is seen: a rule of ours that another has put there.
+// On a kernel without IPv6 (ipv6.disable=1), a dump must not request IPv6 objects. The test kernel has IPv6, so the
+// test adds IPv6 objects with our mark, and checks that the dump omits them.
 func TestKernelWithoutIPv6(t *testing.T) {
 	n := start(t)
 	v4 := "100 from 10.0.0.0/8 lookup 100 proto 116"
@@ -313,9 +314,10 @@ func TestKernelWithoutIPv6(t *testing.T) {
 	}
 }
 
-// A process may be killed at any time: a link is known as ours from the first moment, by its group. Else it would be
-// somebody else's for good. One without its alias is in the dump, to be put again or deleted. The node hears of a link
-// twice, that it is there and that it is up: each time vswitchd looks at all of its ports.
+// A link is marked as ours by its group when it is created. Otherwise, an agent that is killed before it sets the alias
+// would leave a link that looks foreign forever. A link without its alias appears in the dump, and can be written again
+// or deleted. The kernel sends only two notifications until a link is up, which matters because ovs-vswitchd rescans
+// all ports after each one.
 func TestLinkIsOursFromTheFirstMoment(t *testing.T) {
 	n := start(t)
 	pod := namespace(t, n.name+"-pod")
@@ -384,7 +386,8 @@ func TestLinkIsOursFromTheFirstMoment(t *testing.T) {
 	}
 }
 
-// Linux 5.10 keeps no protocol of addresses. A later agent must still know its own, and leave those of others alone.
+// Linux 5.10 does not store the protocol of addresses. A restarted agent must still recognise its own addresses, and
+// leave foreign ones alone.
 func TestKernelWithoutProtocolOfAddresses(t *testing.T) {
 	defer linux.Before518()()
 	n := start(t)

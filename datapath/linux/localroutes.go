@@ -13,14 +13,16 @@ import (
 	"towtank/datapath"
 )
 
-// isLocalRoute reports whether a message is about a route of datapath.LocalRoutesEvent.
+// isLocalRoute reports whether m adds or deletes a route of type local in the local table that the kernel did not
+// create itself. These are the routes that datapath.LocalRoutesEvent lists.
 func isLocalRoute(m syscall.NetlinkMessage) bool {
 	const table, protocol, kind = 4, 5, 7 // in struct rtmsg
 	return (m.Header.Type == unix.RTM_NEWROUTE || m.Header.Type == unix.RTM_DELROUTE) && len(m.Data) >= rtnlHeaderLen &&
 		m.Data[table] == unix.RT_TABLE_LOCAL && m.Data[kind] == unix.RTN_LOCAL && m.Data[protocol] != unix.RTPROT_KERNEL
 }
 
-// localRoutesChanged has the worker read them again, until that works.
+// localRoutesChanged queues a read of the local routes on the worker, unless one is already queued. A failed read is
+// retried every second.
 func (h *Host) localRoutesChanged() {
 	if h.localRoutesDirty.Swap(true) {
 		return
@@ -33,6 +35,7 @@ func (h *Host) localRoutesChanged() {
 	})
 }
 
+// postLocalRoutes lists the local routes that the kernel did not create itself, and posts them to Config.LocalRoutes.
 func (h *Host) postLocalRoutes() error {
 	if h.cfg.LocalRoutes == nil {
 		return nil

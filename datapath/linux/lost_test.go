@@ -13,8 +13,8 @@ import (
 	"towtank/internal/real/namespace"
 )
 
-// A worker that cannot come back from a Pod's namespace would do to the Pod what is meant for the node. So the process
-// ends. The test is the parent of one that loses its way.
+// A worker that cannot return from a Pod's namespace would apply the node's changes to the Pod, so the process must
+// panic. The test runs itself as a child process with an invalid handle for the node's namespace.
 func TestThreadThatCannotReturnEndsTheProcess(t *testing.T) {
 	const lost = "TOWTANK_TEST_LOST"
 	if name := os.Getenv(lost); name != "" {

@@ -12,15 +12,16 @@ import (
 	"towtank/datapath/host"
 )
 
-// A virtual function of a network card is a device of the node that becomes a container's interface. It has its old name
-// in the state file, and in its alias: if the container's namespace goes first, the kernel brings it back by itself, under
-// any name.
+// This file moves a device of the node, such as an SR-IOV virtual function, into a container and back. The device's
+// original name is kept in the state file and in its alias. The alias is needed because, if the container's namespace
+// is deleted first, the kernel returns the device to the node under an arbitrary name.
 
-// movedAliasPrefix begins the alias of a device that is in a container. It is none of host.AliasPrefix: the device itself is no
-// object of the agent.
+// movedAliasPrefix is followed by the original name in the alias of a device that was moved into a container. It
+// differs from host.AliasPrefix, because the device is not one of the agent's objects.
 const movedAliasPrefix = "towtank-device:"
 
-// moveIn moves the device of a peer into the container behind a link, unless it is there.
+// moveIn moves the node's device p.Device into the namespace p.Netns, unless it is already there, and renames it to
+// p.Name. link is the node's link to that container, and the key of the record in the state file.
 func (h *Host) moveIn(link string, p host.Peer) error {
 	l, err := netlink.LinkByName(p.Device)
 	var none netlink.LinkNotFoundError
@@ -62,7 +63,7 @@ func (h *Host) move(l netlink.Link, link string, p host.Peer) error {
 	return errors.Join(netlink.LinkSetDown(l), netlink.LinkSetNsFd(l, int(ns)))
 }
 
-// checkMoved returns an error if a container does not have its device, in the namespace of the thread.
+// checkMoved returns an error unless the device p.Device is in the namespace of the calling thread and is named p.Name.
 func checkMoved(p host.Peer) error {
 	l, err := findMoved(p.Device)
 	if err == nil && (l == nil || l.Attrs().Name != p.Name) {
@@ -71,7 +72,8 @@ func checkMoved(p host.Peer) error {
 	return err
 }
 
-// moveBack gives the node the device back that is in the container behind a link.
+// moveBack undoes moveIn for link: it returns the device from the container to the node, restores its name and MTU, and
+// clears its alias. It does nothing if no device is recorded for link.
 func (h *Host) moveBack(link string) error {
 	m, ok := h.state.Moved[link]
 	if !ok {
@@ -82,13 +84,14 @@ func (h *Host) moveBack(link string) error {
 		if err != nil || l == nil {
 			return err
 		}
-		// The node may have a device with the name that it has in the container.
+		// Rename the device first, because its name in the container may be in use on the node.
 		if err := errors.Join(netlink.LinkSetDown(l), netlink.LinkSetName(l, m.Device)); err != nil {
 			return err
 		}
 		return netlink.LinkSetNsFd(l, int(h.ns))
 	})
-	if err != nil && !errors.Is(err, unix.ENOENT) { // else the namespace is gone, and the device on the node
+	// ENOENT: the namespace is gone, and the kernel returned the device
+	if err != nil && !errors.Is(err, unix.ENOENT) {
 		return fmt.Errorf("move %s back from %s: %w", m.Device, m.Netns, err)
 	}
 	l, err := findMoved(m.Device)
@@ -105,7 +108,8 @@ func (h *Host) moveBack(link string) error {
 	return h.state.save()
 }
 
-// findMoved returns a device that was moved, by its old name, in the namespace of the thread; nil if it is not there.
+// findMoved finds a moved device in the namespace of the calling thread by its alias, given its original name. It
+// returns nil if the device is not there.
 func findMoved(device string) (netlink.Link, error) {
 	links, err := netlink.LinkList()
 	if err != nil {

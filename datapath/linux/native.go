@@ -16,16 +16,18 @@ import (
 	"towtank/datapath/host"
 )
 
-// Of a table with one native nftables rule, iptables-save prints a comment and nothing else. Such a table is read chain
-// by chain. Of a built-in chain that has such a rule itself, the kernel tells which rules are our jumps.
+// If a table contains even one native nftables rule, iptables-save prints only a comment for that table. This file
+// reads such a table chain by chain. If a built-in chain itself contains a native rule, our jump rules in that chain
+// are read over netlink.
 
 var incompatibleTable = regexp.MustCompile("(?m)^# Table `(\\w+)' is incompatible")
 
-// chainRef names a chain of a table.
+// chainRef identifies an iptables chain by its table and name.
 type chainRef struct{ table, chain string }
 
-// saveText returns what the -save of a program prints, and the tables that it leaves out, as far as they concern us.
-// handles are those of all rules of the chains that the program cannot read.
+// saveText returns the output of the -save command of program. If that output omits one of the tables that Towtank
+// uses, because it has native nftables rules, saveText appends the result of saveChains for the table. handles has the
+// nftables handles of all rules in the chains that program cannot read.
 func saveText(f host.Family, program string, args ...string) (text string, handles map[chainRef][]uint64, err error) {
 	if text, err = runCommand("", program+"-save", args...); err != nil {
 		return "", nil, err
@@ -44,7 +46,8 @@ func saveText(f host.Family, program string, args ...string) (text string, handl
 	return text, handles, nil
 }
 
-// saveChains returns the built-in chains of a table, ours and Antrea's, as iptables-save would print them.
+// saveChains returns the built-in chains, Towtank's chains and Antrea's chains of a table in the format of
+// iptables-save. For a built-in chain that program cannot read, it stores the handles of the rules in handles.
 func saveChains(f host.Family, program, table string, handles map[chainRef][]uint64) (string, error) {
 	chains, err := nftList(f, unix.NFT_MSG_GETCHAIN)
 	if err != nil {
@@ -72,7 +75,8 @@ func saveChains(f host.Family, program, table string, handles map[chainRef][]uin
 	return "*" + table + "\n" + names.String() + rules.String() + "COMMIT\n", nil
 }
 
-// saveJumps returns a line and a handle for each rule of a chain. Rules of others are only named.
+// saveJumps reads a chain over netlink, and returns an iptables-save line and the nftables handle for each rule. Our
+// jump rules are printed in full. A foreign rule gets the placeholder "handle N".
 func saveJumps(f host.Family, at chainRef) (text string, handles []uint64, err error) {
 	rules, err := nftList(f, unix.NFT_MSG_GETRULE, at.attributes()...)
 	if err != nil {
@@ -97,11 +101,12 @@ func saveJumps(f host.Family, at chainRef) (text string, handles []uint64, err e
 	return text, handles, nil
 }
 
-// readJump returns the comment of a rule, the chain that it jumps to, and whether there is more to it.
+// readJump parses the expressions of an nftables rule, and returns its comment and the chain that it jumps to. more is
+// true if the expressions cannot be parsed, or include any other than a comment, a counter or an immediate verdict.
 func readJump(expressions []byte) (comment, to string, more bool) {
 	inside := func(b []byte, path ...uint16) []byte {
 		for _, attr := range path {
-			all, _ := parseAttributes(b) // what cannot be read is not there
+			all, _ := parseAttributes(b) // treat malformed attributes as missing
 			b = all[attr]
 		}
 		return b
@@ -123,7 +128,7 @@ func readJump(expressions []byte) (comment, to string, more bool) {
 	return comment, to, more || err != nil
 }
 
-// deleteByHandle is the message that deletes a rule.
+// deleteByHandle returns the netlink message that deletes the nftables rule with the given handle from a chain.
 func deleteByHandle(f host.Family, at chainRef, handle uint64) []byte {
 	m := nftMessage(unix.NFT_MSG_DELRULE,
 		append(at.attributes(), nl.NewRtAttr(unix.NFTA_RULE_HANDLE, binary.BigEndian.AppendUint64(nil, handle)))...)
@@ -131,13 +136,14 @@ func deleteByHandle(f host.Family, at chainRef, handle uint64) []byte {
 	return m
 }
 
-// attributes name the chain in a message about rules.
+// attributes returns the netlink attributes that identify the table and the chain in an nftables rule message.
 func (at chainRef) attributes() []*nl.RtAttr {
 	return []*nl.RtAttr{nl.NewRtAttr(unix.NFTA_RULE_TABLE, nl.ZeroTerminated(at.table)),
 		nl.NewRtAttr(unix.NFTA_RULE_CHAIN, nl.ZeroTerminated(at.chain))}
 }
 
-// nftList returns the attributes of each chain or rule of a family.
+// nftList sends an nftables dump request of type msgType, such as NFT_MSG_GETCHAIN, with the attributes in filter. It
+// returns the attributes of each listed chain or rule, by type.
 func nftList(f host.Family, msgType int, filter ...*nl.RtAttr) (list []map[uint16][]byte, err error) {
 	var messages [][]byte
 	err = retryInterruptedDump(func() (err error) {

@@ -11,7 +11,8 @@ import (
 	"towtank/datapath"
 )
 
-// NATUsage reads the whole of conntrack, and waits for that. Any goroutine may call it.
+// NATUsage returns the number of source-translated connections in zone 0 for each translated address, and the number of
+// failed conntrack insertions. It blocks while it reads the whole conntrack table. Any goroutine may call it.
 func (h *Host) NATUsage() (datapath.NATUsage, error) {
 	usage := datapath.NATUsage{Connections: map[netip.Addr]int{}}
 	done := make(chan error)

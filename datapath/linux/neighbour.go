@@ -22,9 +22,9 @@ type neighbourEntry struct {
 	link  int
 	state uint16
 	proxy bool
-	ip    netip.Addr // of IPv4 or IPv6; entries of bridges have none
+	ip    netip.Addr // invalid for bridge forwarding entries
 	mac   host.MAC
-	hwLen int // how many bytes the link-layer address has; 0: none is known
+	hwLen int // length of the link-layer address; 0 if it is unknown
 	proto uint8
 }
 
@@ -58,7 +58,8 @@ func (e neighbourEntry) object(link string) host.Neighbour {
 	return o
 }
 
-// getNeighbour asks for one entry. sockets are those to ask by; nil: one of the namespace of the calling thread.
+// getNeighbour looks up the neighbour entry, or the proxy entry, for ip on the link with the given index. It uses the
+// netlink sockets in sockets, or a new socket in the calling thread's namespace if sockets is nil.
 func getNeighbour(sockets map[int]*nl.SocketHandle, link int, ip netip.Addr, proxy bool) (e neighbourEntry, found bool,
 	err error) {
 	req := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, 0)
@@ -82,11 +83,11 @@ func getNeighbour(sockets map[int]*nl.SocketHandle, link int, ip netip.Addr, pro
 	return e, true, nil
 }
 
-// NeighbourTable asks the kernel of a network namespace for entries of its neighbour table, one by one: a node has as
-// many as it has neighbours, and all are more than whoever waits for one wants to read.
+// NeighbourTable looks up single entries in the kernel's neighbour table of a network namespace. This is cheaper than a
+// dump for a caller that waits for one entry, because a node may have many neighbours.
 type NeighbourTable struct{ sockets map[int]*nl.SocketHandle }
 
-// OpenNeighbours opens the table of a network namespace, named as in Config.Netns.
+// OpenNeighbours opens the neighbour table of a network namespace. name has the same form as Config.Netns.
 func OpenNeighbours(name string) (*NeighbourTable, error) {
 	ns, err := openNetns(name)
 	if err != nil {
@@ -104,21 +105,22 @@ func OpenNeighbours(name string) (*NeighbourTable, error) {
 	return &NeighbourTable{map[int]*nl.SocketHandle{unix.NETLINK_ROUTE: {Socket: s}}}, nil
 }
 
-// Close ends asking.
+// Close closes the table's netlink socket.
 func (t *NeighbourTable) Close() {
 	for _, s := range t.sockets {
 		s.Close()
 	}
 }
 
-// Get returns the Ethernet address of a neighbour and the state of its entry (NUD_…); ok is false if there is no entry,
-// or it has no such address.
+// Get returns the MAC address and the state (NUD_…) of the neighbour ip on the link with the given index. ok is false
+// if there is no entry, or if the entry has no MAC address.
 func (t *NeighbourTable) Get(link int, ip netip.Addr) (mac host.MAC, state int, ok bool, err error) {
 	e, found, err := getNeighbour(t.sockets, link, ip, false)
 	return e.mac, int(e.state), found && e.hwLen == len(e.mac), err
 }
 
-// neighbours returns the permanent entries, or the proxies, whoever made them.
+// neighbours lists all permanent neighbour entries, or all proxy entries if proxy is set, including foreign ones. names
+// maps link indexes to names.
 func neighbours(names map[int]string, proxy bool) ([]host.Neighbour, error) {
 	req := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, unix.NLM_F_DUMP)
 	hdr := &netlink.Ndmsg{}

@@ -38,14 +38,15 @@ type node struct {
 	foreign []string
 }
 
-// reportedForeign returns what was told of as not ours.
+// reportedForeign returns the texts that Config.Foreign has received.
 func (n *node) reportedForeign() []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return slices.Clone(n.foreign)
 }
 
-// requireRootAndTools wants root and the tools. With TOWTANK_ROOT=1, as CI sets it, a machine without them fails.
+// requireRootAndTools skips the test in short mode, or without root or the netfilter tools. With TOWTANK_ROOT=1, which
+// CI sets, missing root or tools fail the test instead.
 func requireRootAndTools(t *testing.T) {
 	t.Helper()
 	if testing.Short() {
@@ -69,7 +70,7 @@ func requireRootAndTools(t *testing.T) {
 	}
 }
 
-// namespace makes a named network namespace that goes with the test.
+// namespace creates a named network namespace that is deleted when the test ends.
 func namespace(t *testing.T, name string) string {
 	t.Helper()
 	if err := testns.Add(name); err != nil {
@@ -83,7 +84,7 @@ func namespace(t *testing.T, name string) string {
 	return name
 }
 
-// nodes counts the namespaces of this process: each test has one of its own name.
+// nodes counts the test nodes of this process, to give each namespace a unique name.
 var nodes atomic.Uint64
 
 func start(t *testing.T) *node {
@@ -115,7 +116,7 @@ func start(t *testing.T) *node {
 	return n
 }
 
-// open starts the agent's side, again after a crash.
+// open opens a new Host on the node's namespace and state file, as an agent does when it starts or restarts.
 func (n *node) open() {
 	n.t.Helper()
 	h, err := linux.Open(linux.Config{
@@ -134,7 +135,7 @@ func (n *node) open() {
 	n.Host = h
 }
 
-// withHandle runs f with a handle in the namespace.
+// withHandle runs f with a netlink handle in the node's namespace.
 func (n *node) withHandle(f func(*netlink.Handle) error) {
 	n.t.Helper()
 	ns, err := netns.GetFromName(n.name)
@@ -210,7 +211,7 @@ func (n *node) apply(ops ...datapath.Op) []datapath.OpResult {
 	return res
 }
 
-// mustApply applies ops that nothing may refuse.
+// mustApply applies ops, and fails the test if any op does not succeed.
 func (n *node) mustApply(ops ...datapath.Op) {
 	n.t.Helper()
 	for _, r := range n.apply(ops...) {
@@ -251,7 +252,7 @@ func put(o datapath.Object) datapath.Op { return datapath.Op{New: o} }
 
 func del(o datapath.Object) datapath.Op { return datapath.Op{Old: o} }
 
-// corpus returns the host objects that the scenarios ever want.
+// corpus returns the host objects that the scenarios render, one for each key, in the order in which to apply them.
 func corpus(t *testing.T) []datapath.Object {
 	t.Helper()
 	data, err := os.ReadFile("../../scenarios/testdata/corpus.txt")
@@ -267,7 +268,7 @@ func corpus(t *testing.T) []datapath.Object {
 			continue
 		}
 		o := parse(t, k, text)
-		if seen[o.Key()] { // another version of one that is there
+		if seen[o.Key()] { // another version of an object in out
 			continue
 		}
 		seen[o.Key()] = true
@@ -280,7 +281,7 @@ func corpus(t *testing.T) []datapath.Object {
 	return out
 }
 
-// order is the rank, with the settings of links behind the links.
+// order returns the sort key of o for corpus: the rank of its kind, except that per-link sysctls rank with the links.
 func order(o datapath.Object) int {
 	if r := datapath.Rank(o.Kind()); r > datapath.Rank(datapath.KindSysctl) {
 		return r

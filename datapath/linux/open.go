@@ -29,7 +29,8 @@ const (
 	tcpAnySequence            = 0x08
 )
 
-// runInBackground runs a long task on a thread of its own, so that it delays no write.
+// runInBackground runs task on a new thread in the node's namespace, so that a long task does not delay the worker's
+// writes. Then it posts done with the result.
 func (h *Host) runInBackground(task func() error, done func(error)) {
 	go func() {
 		err := h.enterNodeNetns()
@@ -45,10 +46,12 @@ func (h *Host) OpenConnections(done func([]datapath.OpenConnection, error)) {
 	h.OpenConnectionsAs(nil, done)
 }
 
-// maxKernelFilters is the number of addresses up to which the kernel filters. It walks its whole table for each one.
+// maxKernelFilters is the largest number of addresses for which OpenConnectionsAs lets the kernel filter conntrack
+// entries. The kernel scans its whole table once for each address.
 const maxKernelFilters = 4
 
-// OpenConnectionsAs lists the entries whose sources are translated to some addresses. It may list others too.
+// OpenConnectionsAs lists the open connections whose source is translated to one of the addresses in as. The list may
+// contain other connections too. If as is empty, it contains all open connections.
 func (h *Host) OpenConnectionsAs(as []netip.Addr, done func([]datapath.OpenConnection, error)) {
 	var list []datapath.OpenConnection
 	add := func(e datapath.ConntrackEntry, attrs []byte) {
@@ -75,7 +78,8 @@ func (h *Host) OpenConnectionsAs(as []netip.Addr, done func([]datapath.OpenConne
 	}, func(err error) { done(list, err) })
 }
 
-// openConnectionOf reports false unless an entry is of UDP, or of a TCP connection that has not ended.
+// openConnectionOf adds the state and timeout from the netlink attributes attrs to the conntrack entry e. open is true
+// for UDP, and for TCP in any state but TIME_WAIT and CLOSE.
 func openConnectionOf(e datapath.ConntrackEntry, attrs []byte) (c datapath.OpenConnection, open bool) {
 	var state uint32
 	for kind, value := range eachAttribute(attrs) {
@@ -94,7 +98,8 @@ func openConnectionOf(e datapath.ConntrackEntry, attrs []byte) (c datapath.OpenC
 	return c, e.Proto == unix.IPPROTO_UDP || (e.Proto == unix.IPPROTO_TCP && !ended)
 }
 
-// eachEntryWithReplyDst is eachEntry for the entries whose replies go to an address. Kernels before 5.8 ignore the filter.
+// eachEntryWithReplyDst calls visit for each conntrack entry whose reply destination is ip. Kernels before 5.8 ignore
+// the filter in the request, so the address is also compared here.
 func eachEntryWithReplyDst(ip netip.Addr, visit func(e datapath.ConntrackEntry, attrs []byte)) error {
 	const ctaFilter, ctaFilterReplyFlags, byDestination = 25, 2, 1 << 1
 	var b conntrackBatch
@@ -109,7 +114,8 @@ func eachEntryWithReplyDst(ip netip.Addr, visit func(e datapath.ConntrackEntry, 
 	})
 }
 
-// RestoreConnections implements datapath.KernelConnections. It goes on after an entry is refused.
+// RestoreConnections implements datapath.KernelConnections. If the kernel rejects an entry, it continues with the other
+// entries and reports the first error.
 func (h *Host) RestoreConnections(list []datapath.OpenConnection, done func(error)) {
 	h.runInBackground(func() error {
 		fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_NETFILTER)
@@ -138,16 +144,17 @@ func (h *Host) RestoreConnections(list []datapath.OpenConnection, done func(erro
 	}, done)
 }
 
-// conntrackBatch go to conntrack in one system call. The netlink library waits for a reply to each request, and
-// cannot create an entry with NAT.
+// conntrackBatch collects conntrack netlink requests and sends them in one system call. The netlink library is not
+// used, because it waits for a reply to each request and cannot create an entry with NAT.
 type conntrackBatch struct {
 	fd       int
 	data     []byte
-	firstErr error // the first
+	firstErr error
 }
 
-// send returns the numbers of the requests whose entries exist. The kernel replies only to requests that fail, and does
-// so before the system call returns.
+// send writes the collected requests to the kernel, and returns the sequence numbers of the requests that failed with
+// EEXIST. It ignores ENOENT, and records other errors in b.firstErr. The kernel replies only to requests that fail, and
+// does so before the write returns.
 func (b *conntrackBatch) send() (existing []int) {
 	if len(b.data) == 0 {
 		return nil
@@ -172,6 +179,7 @@ func (b *conntrackBatch) send() (existing []int) {
 	return existing
 }
 
+// create adds a request that creates the conntrack entry for c, with number as its sequence number.
 func (b *conntrackBatch) create(number int, c datapath.OpenConnection) {
 	b.request(nl.IPCTNL_MSG_CT_NEW, unix.NLM_F_CREATE|unix.NLM_F_EXCL, number, c, func() {
 		b.tuple(nl.CTA_TUPLE_ORIG, c.Proto, c.OrigSrc, c.OrigDst)
@@ -206,6 +214,7 @@ func (b *conntrackBatch) tcpState(closing bool) {
 	})
 }
 
+// remove adds a request that deletes the entry whose tuple in the given direction goes from src to dst.
 func (b *conntrackBatch) remove(direction uint16, c datapath.OpenConnection, src, dst netip.AddrPort) {
 	b.request(nl.IPCTNL_MSG_CT_DELETE, 0, 0, c, func() { b.tuple(direction, c.Proto, src, dst) })
 }
@@ -240,6 +249,7 @@ func (b *conntrackBatch) tuple(direction uint16, proto uint8, src, dst netip.Add
 	})
 }
 
+// nest appends a nested attribute whose content is appended by the function attributes.
 func (b *conntrackBatch) nest(kind uint16, attributes func()) {
 	start := len(b.data)
 	b.bytes(kind | unix.NLA_F_NESTED)

@@ -11,8 +11,8 @@ import (
 	"towtank/datapath"
 )
 
-// Restored entries read back as they were given, in both families and in any zone. The second round takes each port
-// from another entry, so it has to replace both.
+// Restored entries read back unchanged, in both families and in any zone. In the second round, each entry uses the
+// translated port of another entry, so it must replace two existing entries.
 func TestRestoreConnections(t *testing.T) {
 	n := withConntrack(t)
 	g := NewWithT(t)

@@ -62,8 +62,8 @@ func TestForeignObjectsStay(t *testing.T) {
 	}
 }
 
-// Sets that have a name of ours and are not what we make do not stop a dump. They are told, left alone if nobody
-// wants them, and replaced if one is wanted and nothing refers to them.
+// Foreign ipsets with a Towtank name do not make a dump fail. Each is reported once. It is left alone unless a set of
+// that name is wanted, and then it is replaced if it is not in use.
 func TestForeignSets(t *testing.T) {
 	n := start(t)
 	n.run("ipset", "create", "TOWTANK-IFACE", "hash:net,iface")
@@ -97,7 +97,7 @@ func TestForeignSets(t *testing.T) {
 			t.Errorf("op %d: %v %v, want %v", i, res[i].Outcome, res[i].Err, want)
 		}
 	}
-	// A set of ours that becomes another keeps its members.
+	// When one of our sets is replaced, it keeps its members.
 	larger := parse(t, datapath.KindIPSet, "create TOWTANK-NET hash:net family inet maxelem 131072")
 	n.mustApply(datapath.Op{Old: set, New: larger})
 	n.mustApply(del(parse(t, datapath.KindIPSet, "create TOWTANK-COUNTERS hash:ip family inet maxelem 65536")))
@@ -139,7 +139,7 @@ func TestRuleInsertedMeanwhileStays(t *testing.T) {
 	}
 }
 
-// However often rules of ours are there, and wherever they were moved, they are put in order and others stay.
+// Duplicated and moved rules of ours are put back in order, and foreign rules stay.
 func TestMisorderedRulesAreRepaired(t *testing.T) {
 	n := start(t)
 	var ops []datapath.Op
@@ -168,8 +168,8 @@ func TestMisorderedRulesAreRepaired(t *testing.T) {
 	}
 }
 
-// Addresses come and go all the time. Linux then interrupts lists that are longer than one message, which is no reason
-// to refuse anything, or not to start.
+// While addresses keep changing, Linux interrupts dumps that are longer than one message. This must not make Open, Dump
+// or Apply fail.
 func TestReadWhileAddressesComeAndGo(t *testing.T) {
 	n := start(t)
 	var many strings.Builder
@@ -216,8 +216,8 @@ func TestReadWhileAddressesComeAndGo(t *testing.T) {
 	}
 }
 
-// The gateway's address is there when a node is taken over. Linux 6.1 keeps protocols, but gives none to an IPv4
-// address that it has: internal/real/guest/exec runs this test there.
+// The gateway address already exists when Towtank takes over a node. Linux 6.1 stores the protocol of addresses, but
+// does not set it on an existing IPv4 address. internal/real/guest/exec runs this test on that kernel.
 func TestAddressThatIsTakenOver(t *testing.T) {
 	n := start(t)
 	n.mustApply(put(host.Address{Prefix: netip.MustParsePrefix("172.18.0.50/32"), Link: "eth0", Proto: 116}))

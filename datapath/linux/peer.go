@@ -17,7 +17,8 @@ import (
 	"towtank/datapath/host"
 )
 
-// adaptPeer sets what Open vSwitch needs of a container's side that somebody else made, in the namespace of the thread.
+// adaptPeer sets the MTU and the transmit checksum offload of a container's interface, which OVS requires even if
+// another plugin created the interface. It must run in the container's namespace.
 func adaptPeer(p host.Peer) error {
 	l, err := netlink.LinkByName(p.Name)
 	if err != nil {
@@ -31,8 +32,9 @@ func adaptPeer(p host.Peer) error {
 	return setTxOffload(p.Name, p.TxOffload)
 }
 
-// configurePeer makes the container's side as the object says, in the namespace of the thread. What the Pod or another
-// plugin has added or changed there since is left alone.
+// configurePeer brings up a container's interface, and gives it the MTU, MAC address, IP addresses and routes in p. It
+// leaves alone addresses and routes that the Pod or another plugin has added or changed since the first call. It must
+// run in the container's namespace.
 func configurePeer(p host.Peer) error {
 	l, err := netlink.LinkByName(p.Name)
 	if err != nil {
@@ -63,7 +65,7 @@ func configurePeer(p host.Peer) error {
 		return slices.ContainsFunc(have, func(a netlink.Addr) bool { return prefixOf(a.IPNet) == p })
 	})
 	var before []host.Route
-	if len(missing) == 0 { // not the first time
+	if len(missing) == 0 { // the interface was configured before
 		for _, fam := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
 			list, err := routes(fam, nil)
 			if err != nil {
@@ -111,7 +113,7 @@ func configurePeer(p host.Peer) error {
 	return nil
 }
 
-// peerAddresses returns a link's addresses, less the link-local ones that the kernel makes.
+// peerAddresses returns the addresses of l, except IPv6 link-local addresses, which the kernel adds by itself.
 func peerAddresses(l netlink.Link) ([]netlink.Addr, error) {
 	list, err := netlink.AddrList(l, netlink.FAMILY_ALL)
 	if err != nil {
@@ -122,7 +124,7 @@ func peerAddresses(l netlink.Link) ([]netlink.Addr, error) {
 	}), nil
 }
 
-// txOffload reports whether a link leaves checksums of what it transmits to be computed later.
+// txOffload reports whether transmit checksum offload is enabled on a link.
 func txOffload(link string) (bool, error) {
 	on, err := ethtool(link, unix.ETHTOOL_GTXCSUM, 0)
 	return on != 0, err
@@ -141,8 +143,8 @@ func setTxOffload(link string, on bool) error {
 	return err
 }
 
-// ethtool asks for or sets a number of a link, in the namespace of the thread. Every Pod needs that several times: the
-// program ethtool takes a hundred times as long.
+// ethtool gets or sets a 32-bit setting of a link with the SIOCETHTOOL ioctl, in the namespace of the calling thread.
+// Every Pod needs this several times, and running the ethtool program takes a hundred times as long.
 func ethtool(link string, cmd, value uint32) (uint32, error) {
 	fail := func(err error) (uint32, error) { return 0, fmt.Errorf("checksum offload of %s: %w", link, err) }
 	if len(link) >= unix.IFNAMSIZ {
@@ -167,6 +169,8 @@ func ethtool(link string, cmd, value uint32) (uint32, error) {
 	return data.value, nil
 }
 
+// Check implements datapath.Host. It reports an error if o is missing from the node or differs. For a link with a peer,
+// it also checks the container's interface.
 func (h *Host) Check(o datapath.Object, done func(error)) {
 	h.enqueue(func() {
 		err := retryInterruptedDump(func() error { return h.check(o) })
@@ -222,7 +226,9 @@ func (h *Host) check(o datapath.Object) error {
 	})
 }
 
-// checkPeer returns every difference of the container's side, in the namespace of the thread.
+// checkPeer compares a container's interface with want, and returns the differences as one joined error. It checks that
+// the interface is up, and its MAC address, checksum offload, addresses and routes. It must run in the container's
+// namespace.
 func checkPeer(want host.Peer) error {
 	var errs []error
 	bad := func(format string, args ...any) {

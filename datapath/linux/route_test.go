@@ -12,8 +12,7 @@ import (
 	"towtank/datapath/linux"
 )
 
-// Ours are in tables of ours: what somebody else put there in the place of a route gives way, and what is in the main
-// table is left alone.
+// Our route replaces a foreign route to the same destination in Towtank's table, and leaves the main table alone.
 func TestRouteReplacesForeignRouteInOurTable(t *testing.T) {
 	n := start(t)
 	n.run("ip", "addr", "add", "172.18.0.11/16", "dev", "eth0")
@@ -29,7 +28,7 @@ func TestRouteReplacesForeignRouteInOurTable(t *testing.T) {
 	}
 }
 
-// One entry of the neighbour table is asked for by its address.
+// NeighbourTable.Get looks up a single entry by its IP address.
 func TestNeighbourByAddress(t *testing.T) {
 	n := start(t)
 	n.mustApply(put(parse(t, datapath.KindNeighbour, "172.18.0.9 lladdr 0a:00:00:00:00:09 dev eth0 proto 116")))

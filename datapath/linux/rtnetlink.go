@@ -19,11 +19,12 @@ import (
 	"towtank/datapath/host"
 )
 
-// attrNeighbourProto is NDA_PROTOCOL (linux/neighbour.h), which the library does not have: who made a neighbour.
+// attrNeighbourProto is NDA_PROTOCOL (linux/neighbour.h), which identifies the creator of a neighbour entry. The
+// netlink library does not define it.
 const attrNeighbourProto = 12
 
-// attrAddressProto is IFA_PROTO (linux/if_addr.h): who made an address. Linux before 5.18 ignores it, and
-// state.Addresses stands in for it there; a test pretends that.
+// attrAddressProto is IFA_PROTO (linux/if_addr.h), which identifies the creator of an address. Linux before 5.18
+// ignores it, and state.Addresses is used instead. It is a variable so that a test can simulate such a kernel.
 var attrAddressProto uint16 = 11
 
 func linkIndex(link string) (int, error) {
@@ -34,7 +35,7 @@ func linkIndex(link string) (int, error) {
 	return l.Attrs().Index, nil
 }
 
-// linkIndexOrZero returns 0 if there is no such link.
+// linkIndexOrZero returns the interface index of the named link, or 0 and no error if the link does not exist.
 func linkIndexOrZero(link string) (int, error) {
 	i, err := linkIndex(link)
 	var none netlink.LinkNotFoundError
@@ -68,7 +69,7 @@ func addrOf(ip net.IP) netip.Addr {
 
 func nativeEndian32(v uint32) []byte { return binary.NativeEndian.AppendUint32(nil, v) }
 
-// parseAttributes splits what comes after the header of a message.
+// parseAttributes parses the netlink attributes in b, and returns their values by type.
 func parseAttributes(b []byte) (map[uint16][]byte, error) {
 	list, err := nl.ParseRouteAttr(b)
 	if err != nil {
@@ -81,7 +82,8 @@ func parseAttributes(b []byte) (map[uint16][]byte, error) {
 	return m, nil
 }
 
-// lifetimes is struct ifa_cacheinfo: preferred and valid in seconds, then two time stamps.
+// lifetimes returns the struct ifa_cacheinfo for an address that never expires. The preferred lifetime is 0 if
+// deprecated is set, and infinite otherwise.
 func lifetimes(deprecated bool) []byte {
 	preferred := uint32(0xffffffff)
 	if deprecated {
@@ -90,7 +92,7 @@ func lifetimes(deprecated bool) []byte {
 	return append(append(nativeEndian32(preferred), nativeEndian32(0xffffffff)...), make([]byte, 8)...)
 }
 
-// addresses returns all addresses, whoever made them.
+// addresses lists all IP addresses of the node, including foreign ones. names maps link indexes to names.
 func (h *Host) addresses(names map[int]string) ([]host.Address, error) {
 	req := nl.NewNetlinkRequest(unix.RTM_GETADDR, unix.NLM_F_DUMP)
 	req.AddData(nl.NewIfAddrmsg(unix.AF_UNSPEC))
@@ -164,18 +166,19 @@ func (h *Host) putAddress(o host.Address) error {
 			return err
 		}
 	}
-	// In Linux 6.1 an IPv4 address that is replaced keeps its protocol: the gateway's, in a takeover, stays without.
+	// In Linux 6.1, replacing an IPv4 address does not change its protocol. So the gateway address that we take over
+	// from Antrea stays without one, and must be recorded in the state file.
 	if h.keepsAddressProto && (!found || have.Proto == o.Proto) {
 		return changeAddress(unix.RTM_NEWADDR, unix.NLM_F_CREATE|unix.NLM_F_REPLACE, i, o)
 	}
-	// The version does not tell whether a kernel keeps the protocol: distributions port it back.
+	// The kernel version does not show whether IFA_PROTO is supported, because distributions backport it.
 	if err := h.state.saveAddressProto(o.Key().Name, o.Proto); err != nil {
 		return err
 	}
 	if err := changeAddress(unix.RTM_NEWADDR, unix.NLM_F_CREATE|unix.NLM_F_REPLACE, i, o); err != nil {
 		return err
 	}
-	_, _, err = h.findAddress(o, i) // it learns from this one
+	_, _, err = h.findAddress(o, i) // reading the address back sets h.keepsAddressProto
 	return err
 }
 
@@ -238,7 +241,7 @@ func (h *Host) dumpAddresses(names map[int]string) ([]datapath.Object, error) {
 			out = append(out, a)
 		}
 	}
-	for key := range gone { // whoever adds it again is not us
+	for key := range gone { // if this address appears again, another program added it
 		if err := h.state.saveAddressProto(key, 0); err != nil {
 			return nil, err
 		}
@@ -275,7 +278,7 @@ func kernelRoute(o host.Route) (*netlink.Route, error) {
 	return r, nil
 }
 
-// routes returns all routes of a family, whoever made them.
+// routes lists the routes of an address family in all tables, including foreign ones. names maps link indexes to names.
 func routes(fam int, names map[int]string) ([]host.Route, error) {
 	list, err := netlink.RouteListFiltered(fam, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
 	if err != nil {
@@ -313,7 +316,8 @@ func routes(fam int, names map[int]string) ([]host.Route, error) {
 	return out, nil
 }
 
-// putRoute puts a route in the place of any other to its destination: ours are in tables of ours.
+// putRoute adds the route o, and replaces any route with the same table, destination and metric. This is safe because
+// our routes are in Towtank's own tables.
 func putRoute(o host.Route) error {
 	r, err := kernelRoute(o)
 	if err != nil {
@@ -380,7 +384,8 @@ func kernelRule(o host.Rule) *netlink.Rule {
 	return r
 }
 
-// probeIPv6 makes an IPv6 socket; a test has it fail.
+// probeIPv6 opens and closes an IPv6 socket, to check that the kernel supports IPv6. It is a variable so that a test
+// can make it fail.
 var probeIPv6 = func() error {
 	fd, err := unix.Socket(unix.AF_INET6, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err == nil {
@@ -389,8 +394,8 @@ var probeIPv6 = func() error {
 	return err
 }
 
-// families returns the families that the kernel has. One that was booted with ipv6.disable=1 answers a dump of IPv6
-// with EAFNOSUPPORT, or with IPv4.
+// families returns the IP families that the kernel supports. Callers must not dump IPv6 objects without support: a
+// kernel booted with ipv6.disable=1 replies with EAFNOSUPPORT or with IPv4 objects.
 func families() []host.Family {
 	if errors.Is(probeIPv6(), unix.EAFNOSUPPORT) {
 		return []host.Family{host.V4}
@@ -398,7 +403,7 @@ func families() []host.Family {
 	return []host.Family{host.V4, host.V6}
 }
 
-// rules returns all rules that a host.Rule can express.
+// rules lists all routing policy rules, including foreign ones. It drops selectors that host.Rule lacks.
 func rules() ([]host.Rule, error) {
 	var out []host.Rule
 	for _, fam := range families() {

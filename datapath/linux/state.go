@@ -12,34 +12,35 @@ import (
 	"path/filepath"
 )
 
-// state is what the kernel has no place for. It is written before the kernel is changed: after a crash it
-// claims at most what is found to be the same anyway.
+// state is the content of Config.StateFile: the ownership and original values that the kernel cannot store. An entry is
+// saved before the kernel is changed, so a crash can leave an entry for a change that was not made, but not an
+// unrecorded change.
 type state struct {
 	path string
-	// Version is that of the format, see stateVersion.
+	// Version is the version of the file format; see stateVersion.
 	Version int `json:"version"`
-	// Sysctls holds the value that each of ours had before.
+	// Sysctls maps the name of each sysctl that Towtank manages to its original value.
 	Sysctls map[string]string `json:"sysctls"`
-	// MACs holds the links whose address we set.
+	// MACs maps a link's name to the MAC address that Towtank set on it.
 	MACs map[string]string `json:"macs"`
-	// Moved holds the devices that were moved to containers, by the link that leads there.
+	// Moved holds the devices that were moved into containers, by the name of the node's link to the container.
 	Moved map[string]movedDevice `json:"moved,omitempty"`
-	// Raised holds the uplinks that were down until we took them.
+	// Raised lists the uplinks that were down until Towtank brought them up.
 	Raised []string `json:"raised,omitempty"`
-	// Addresses holds the protocol of ours, by key, for kernels that do not keep it.
+	// Addresses maps the key of each of our addresses to its protocol, for kernels that do not store IFA_PROTO.
 	Addresses map[string]uint8 `json:"addresses,omitempty"`
 }
 
-// stateVersion is the format that is written. Keys are only added, and those that an agent does not know are left out
-// without harm, so a file of any version opens, as does one without.
+// stateVersion is the version of the file format that save writes. New versions only add keys, and an agent can safely
+// ignore keys that it does not know. So a file of any version can be opened, as can a file without a version.
 const stateVersion = 2
 
-// movedDevice is a device of the node in a container.
+// movedDevice records a device that was moved from the node into a container.
 type movedDevice struct {
-	Device string `json:"device"` // its name on the node
+	Device string `json:"device"` // the original name on the node
 	Netns  string `json:"netns"`
-	Name   string `json:"name"` // there
-	MTU    int    `json:"mtu"`  // on the node
+	Name   string `json:"name"` // the name in the container
+	MTU    int    `json:"mtu"`  // the original MTU on the node
 }
 
 func openState(path string) (*state, error) {
@@ -70,7 +71,8 @@ func openState(path string) (*state, error) {
 	return s, nil
 }
 
-// saveAddressProto saves the protocol of an address; 0 forgets it.
+// saveAddressProto records the protocol of the address with the given key in the state file. A proto of 0 removes the
+// record. If the file cannot be saved, s is left unchanged.
 func (s *state) saveAddressProto(key string, proto uint8) error {
 	was := s.Addresses
 	if was[key] == proto {
@@ -89,7 +91,7 @@ func (s *state) saveAddressProto(key string, proto uint8) error {
 	return err
 }
 
-// save replaces the file: a process that is killed leaves the old one or the new one.
+// save replaces the state file atomically, so that a killed process leaves either the old or the new content.
 func (s *state) save() error {
 	s.Version = stateVersion
 	data, err := json.Marshal(s)

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// A state file of each release opens, and is written again with all that it had.
+// The state file of each release can be opened, and saving it keeps all known keys.
 func TestStateOfEveryRelease(t *testing.T) {
 	const first = `"sysctls":{"net.ipv4.ip_forward":"0"},"macs":{"gw0":"02:00:00:00:00:01"}`
 	const second = first + `,"moved":{"pod1":{"device":"vf0","netns":"/run/netns/a","name":"eth0","mtu":9000}},` +

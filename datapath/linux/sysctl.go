@@ -15,7 +15,8 @@ import (
 	"towtank/datapath/host"
 )
 
-// sysctlPath turns net.ipv4.conf.ext/10.rp_filter into a path; a slash of the name is a dot of a file.
+// sysctlPath returns the path below /proc/sys for a sysctl name such as net.ipv4.conf.ext/10.rp_filter. A slash in the
+// name stands for a dot in the file name.
 func sysctlPath(name string) string {
 	parts := strings.Split(name, ".")
 	for i, p := range parts {
@@ -33,6 +34,7 @@ func writeSysctl(name, value string) error {
 	return os.WriteFile(sysctlPath(name), []byte(value), 0)
 }
 
+// putSysctl sets a sysctl. The first time, it saves the original value in the state file.
 func (h *Host) putSysctl(o host.Sysctl) error {
 	old, err := readSysctl(o.Name)
 	if err != nil {
@@ -57,6 +59,7 @@ func (h *Host) putSysctl(o host.Sysctl) error {
 	return nil
 }
 
+// restoreSysctl writes back the original value that putSysctl saved, if there is one.
 func (h *Host) restoreSysctl(o host.Sysctl) error {
 	old, ok := h.state.Sysctls[o.Name]
 	if !ok {

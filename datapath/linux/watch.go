@@ -13,11 +13,13 @@ import (
 	"towtank/datapath"
 )
 
-// resubscribeDelay is how long to wait before watching again, after the kernel had more to tell than was read.
+// resubscribeDelay is how long to wait before retrying after a netlink subscription has failed, for example because its
+// buffer overflowed.
 const resubscribeDelay = 100 * time.Millisecond
 
-// watch posts the addresses and links that there are, and then what changes, until Close. When it returns,
-// what there is has been posted, and what of before is gone; nil: nothing was told of before.
+// watch posts an event for each existing link and address before it returns, and then posts changes in the background
+// until Close. before is the tracker of the previous subscription, or nil for the first one. watch also posts the
+// removal of the links and addresses in before that no longer exist.
 func (h *Host) watch(before *linkTracker) error {
 	ns, err := h.dupNetns()
 	if err != nil {
@@ -46,7 +48,7 @@ func (h *Host) watch(before *linkTracker) error {
 	return nil
 }
 
-// postInitialState posts what there is.
+// postInitialState posts an event for each existing link and address, and returns a tracker that contains them.
 func (h *Host) postInitialState() (*linkTracker, error) {
 	ns, err := h.dupNetns()
 	if err != nil {
@@ -66,7 +68,8 @@ func (h *Host) postInitialState() (*linkTracker, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
-	// Nothing is posted before both are known: of what is told in vain nobody would hear that it went.
+	// Post only after both lists were read. After a failure the tracker is discarded, so the removal of anything
+	// already posted would never be reported.
 	w := newLinkTracker(h.linkName, h.postAddress, h.postLink)
 	for _, l := range links {
 		w.onLink(l.Attrs(), true)
@@ -77,7 +80,8 @@ func (h *Host) postInitialState() (*linkTracker, error) {
 	return w, nil
 }
 
-// linkName asks the kernel for the name of a link, "" if it does not answer.
+// linkName returns the name of the link with the given index. exists is false only if the kernel reports that there is
+// no such link. After any other error, name is empty and exists is true.
 func (h *Host) linkName(index int) (name string, exists bool) {
 	ns, err := h.dupNetns()
 	if err != nil {
@@ -100,7 +104,8 @@ func (h *Host) linkName(index int) (name string, exists bool) {
 	return l.Attrs().Name, true
 }
 
-// postUpdates posts changes. When a subscription breaks it makes both again, and posts everything and what went meanwhile.
+// postUpdates passes address and link updates to w, which posts the events, until Close. If either subscription fails,
+// it ends both and calls resubscribe.
 func (h *Host) postUpdates(w *linkTracker, addrs chan netlink.AddrUpdate, links chan netlink.LinkUpdate, end chan struct{}) {
 	defer close(end)
 	for {
@@ -123,6 +128,7 @@ func (h *Host) postUpdates(w *linkTracker, addrs chan netlink.AddrUpdate, links 
 	}
 }
 
+// resubscribe retries watch in the background until it succeeds or the Host is closed.
 func (h *Host) resubscribe(before *linkTracker) {
 	go func() {
 		for {

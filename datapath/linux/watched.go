@@ -13,17 +13,19 @@ import (
 	"towtank/datapath"
 )
 
-// linkTracker is what was told of links and their addresses. The kernel tells of links in order, and of addresses, but not
-// of both in one order: an address may be heard of before its link, or after the link is gone.
+// linkTracker turns netlink updates into link and address events, and remembers the current links and their addresses.
+// Link updates and address updates are each ordered, but not relative to each other: an address update may arrive
+// before its link appears, or after the link is gone.
 type linkTracker struct {
-	lookupName  func(index int) (name string, exists bool) // asks the kernel; "" if it does not answer
+	lookupName  func(index int) (name string, exists bool) // see Host.linkName
 	postAddress func(datapath.AddressEvent)
 	postLink    func(datapath.LinkEvent)
 
 	links map[int]*trackedLink // by index
 }
 
-// trackedLink is a link that there is. While its name is not known, nobody is told of its addresses.
+// trackedLink is an existing link and its addresses. While its name is unknown (empty), no events are posted for its
+// addresses.
 type trackedLink struct {
 	name      string
 	addresses map[netip.Prefix]bool
@@ -34,7 +36,7 @@ func newLinkTracker(lookupName func(int) (string, bool), postAddress func(datapa
 	return &linkTracker{lookupName: lookupName, postAddress: postAddress, postLink: postLink, links: map[int]*trackedLink{}}
 }
 
-// onLink hears of a link.
+// onLink records that a link was added or changed, or removed if present is false, and posts the resulting events.
 func (w *linkTracker) onLink(a *netlink.LinkAttrs, present bool) {
 	if !present {
 		w.removeLink(a)
@@ -52,7 +54,8 @@ func (w *linkTracker) onLink(a *netlink.LinkAttrs, present bool) {
 		Present: true})
 }
 
-// rename tells of the addresses under a new name. Those under the old one go last, so that none is away meanwhile.
+// rename changes the name of l and posts its addresses under the new name. Only then does it post the removal of the
+// addresses and the link under the old name, so that no address appears to be missing in between.
 func (w *linkTracker) rename(l *trackedLink, name string) {
 	old := l.name
 	l.name = name
@@ -77,8 +80,8 @@ func (w *linkTracker) removeLink(a *netlink.LinkAttrs) {
 	w.postLink(datapath.LinkEvent{Name: l.name})
 }
 
-// postRemovedSince tells of what was there before, and is not any more, though nobody heard that it went. A link that was made
-// anew has its name still.
+// postRemovedSince posts removal events for the links and addresses that are in before but not in w. These were removed
+// while there was no subscription. Links are compared by name, because a recreated link has a new index.
 func (w *linkTracker) postRemovedSince(before *linkTracker) {
 	linksByName := map[string]*trackedLink{}
 	for _, l := range w.links {
@@ -101,7 +104,7 @@ func (w *linkTracker) postRemovedSince(before *linkTracker) {
 	}
 }
 
-// has reports whether the link has an address, with whatever prefix length.
+// has reports whether the link has the address a, with any prefix length.
 func (l *trackedLink) has(a netip.Addr) bool {
 	for p := range l.addresses {
 		if p.Addr() == a {
@@ -117,14 +120,15 @@ func (w *linkTracker) postAddresses(l *trackedLink, name string, present bool) {
 	}
 }
 
-// onAddress hears of an address of a link.
+// onAddress records that the address p was added to or removed from the link with the given index, and posts an event
+// where needed. If the link of a new address is not known yet, it looks up the link's name.
 func (w *linkTracker) onAddress(index int, p netip.Prefix, present bool) {
 	l := w.links[index]
 	if present && (l == nil || l.name == "") {
 		name, exists := w.lookupName(index)
 		switch {
 		case !exists:
-			return // it is gone, and its addresses with it
+			return // the link is gone, and so are its addresses
 		case l == nil:
 			l = &trackedLink{name: name, addresses: map[netip.Prefix]bool{}}
 			w.links[index] = l
@@ -133,7 +137,7 @@ func (w *linkTracker) onAddress(index int, p netip.Prefix, present bool) {
 		}
 	}
 	if l == nil {
-		return // its addresses were told of as gone when it was
+		return // the removal of its addresses was posted when the link was removed
 	}
 	if present {
 		l.addresses[p] = true
@@ -141,10 +145,10 @@ func (w *linkTracker) onAddress(index int, p netip.Prefix, present bool) {
 		delete(l.addresses, p)
 	}
 	if l.name == "" {
-		return // told of when it has its name
+		return // the addresses are posted once the name is known
 	}
 	if !present && l.has(p.Addr()) {
-		return // it is there still, with another prefix length
+		return // the link still has the address with another prefix length
 	}
 	w.postAddress(datapath.AddressEvent{Addr: p.Addr(), Link: l.name, Present: present})
 }

@@ -15,12 +15,13 @@ import (
 	"towtank/datapath"
 )
 
-// Links and addresses are told of by two subscriptions, so that either may come first. A link of index 7 gets an
-// address, and goes: whatever the order, the caller hears of the address under the link's name, and that it is gone.
+// Link and address updates come from two subscriptions, so either may arrive first. In each case, link 7 gets an
+// address and is removed. In any order, address events must carry the link's name, and each reported address must later
+// be reported as removed.
 func TestAddressesOfALink(t *testing.T) {
 	p := netip.MustParsePrefix("172.18.0.50/24")
 	for _, c := range []struct {
-		steps string // link NAME, kernel NAME (what it answers), add, del, gone
+		steps string // link:NAME, kernel:NAME (the result of a name lookup), add, del, gone
 		want  []string
 	}{
 		{"link:v kernel:v add del gone", []string{"+v", "+172.18.0.50@v", "-172.18.0.50@v", "-v"}},
@@ -29,7 +30,7 @@ func TestAddressesOfALink(t *testing.T) {
 		{"link:v gone kernel:none add del", []string{"+v", "-v"}},
 		{"kernel:silent add link:v del gone", []string{"+172.18.0.50@v", "+v", "-172.18.0.50@v", "-v"}},
 		{"kernel:silent add del link:v gone", []string{"+v", "-v"}},
-		// Somebody renames a link.
+		// The link is renamed.
 		{"link:a kernel:a add link:b gone", []string{"+a", "+172.18.0.50@a", "+172.18.0.50@b", "-172.18.0.50@a", "-a", "+b", "-172.18.0.50@b", "-b"}},
 	} {
 		var got []string
@@ -63,7 +64,7 @@ func TestAddressesOfALink(t *testing.T) {
 	}
 }
 
-// One address may be there with several prefix lengths.
+// An address with several prefix lengths is reported as removed only when the last of them is removed.
 func TestAddressWithTwoPrefixLengths(t *testing.T) {
 	var got []datapath.AddressEvent
 	w := newLinkTracker(nil, func(e datapath.AddressEvent) { got = append(got, e) }, func(datapath.LinkEvent) {})
@@ -91,8 +92,8 @@ func fields(steps string) (out [][2]string) {
 	return out
 }
 
-// The kernel had more to tell than was read, and the subscriptions were made anew. Meanwhile one link went, another one
-// was made anew without one of its addresses, and a third is as it was.
+// While the subscriptions were broken, one link was removed, one was recreated without one of its addresses, and a
+// third did not change. Only the missing link and addresses are reported.
 func TestRemovalsDuringResubscribeAreReported(t *testing.T) {
 	var got []string
 	w := func() *linkTracker {

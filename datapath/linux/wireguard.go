@@ -20,18 +20,19 @@ import (
 	"towtank/datapath/host"
 )
 
-// The kernel reports no handshakes, so the link is polled: soon after a write, and then less and less often.
+// These bound the exponential backoff for polling the WireGuard link, which restarts after each write. Polling is
+// necessary because the kernel sends no notification of handshakes.
 const (
 	minPollDelay = 20 * time.Millisecond
 	maxPollDelay = 5 * time.Second
 )
 
-// wireGuard configures the WireGuard link and reports its facts. Only the worker uses it. The private key is generated
-// here and handed to the kernel; it is never stored, returned or printed.
+// wireGuard configures the WireGuard link, and reports its public key and handshakes. Only the worker uses it. The
+// private key is generated here and passed to the kernel; it is never stored, returned or printed.
 type wireGuard struct {
 	h         *Host
 	client    *wgctrl.Client // nil until it is needed
-	link      string         // that is polled, "" if there is none
+	link      string         // the name of the polled link, or "" if there is none
 	lastEvent datapath.WireGuardEvent
 	delay     time.Duration
 	timer     *time.Timer
@@ -44,7 +45,7 @@ func (w *wireGuard) open() (err error) {
 	return err
 }
 
-// close is called after the worker has ended.
+// close stops polling and closes the WireGuard client. It must be called after the worker has exited.
 func (w *wireGuard) close() {
 	if w.timer != nil {
 		w.timer.Stop()
@@ -78,7 +79,7 @@ func (w *wireGuard) configure(link string, c wgtypes.Config) error {
 	return nil
 }
 
-// putLink sets the port of a link, and gives it a private key unless it has one.
+// putLink sets the listen port of the WireGuard link o, and generates a private key if the link has none.
 func (w *wireGuard) putLink(o host.Link) error {
 	d, err := w.device(o.Name)
 	if err != nil {
@@ -96,7 +97,7 @@ func (w *wireGuard) putLink(o host.Link) error {
 	if err := w.configure(o.Name, c); err != nil {
 		return err
 	}
-	return w.postIfChanged() // the new key is reported before the result, so that an earlier one is not published
+	return w.postIfChanged() // post the new key before the op's result, so that the agent does not publish an old key
 }
 
 func (w *wireGuard) applyPeer(o host.WireGuardPeer, del bool) error {
@@ -129,7 +130,8 @@ func (w *wireGuard) applyAllowedIP(o host.AllowedIP, del bool) error {
 	return w.write(o.Link, del, wgtypes.PeerConfig{PublicKey: key, AllowedIPs: addresses})
 }
 
-// write changes peers. What is to be deleted may have gone with its link.
+// write applies peer changes to a WireGuard link. If del is set, a missing link is not an error, because the peers were
+// removed with it.
 func (w *wireGuard) write(link string, del bool, peers ...wgtypes.PeerConfig) error {
 	err := w.configure(link, wgtypes.Config{Peers: peers})
 	if del && errors.Is(err, os.ErrNotExist) {
@@ -138,7 +140,8 @@ func (w *wireGuard) write(link string, del bool, peers ...wgtypes.PeerConfig) er
 	return err
 }
 
-// dump completes the object of a link, and returns it with the link's peers and their addresses.
+// dump returns the WireGuard link o with its listen port filled in, followed by its peers and their allowed IPs. It
+// returns nothing if the link no longer exists.
 func (w *wireGuard) dump(o host.Link) ([]datapath.Object, error) {
 	d, err := w.device(o.Name)
 	if errors.Is(err, os.ErrNotExist) {
@@ -167,7 +170,8 @@ func (w *wireGuard) dump(o host.Link) ([]datapath.Object, error) {
 	return out, nil
 }
 
-// start reports the link that an earlier process has left, if there is one.
+// start looks for a Towtank WireGuard link that an earlier agent created. If there is one, it posts the link's state
+// and starts polling.
 func (w *wireGuard) start() error {
 	links, _, err := linkList()
 	if err != nil {
@@ -200,7 +204,8 @@ func (w *wireGuard) poll() {
 	}
 }
 
-// postIfChanged posts the facts of the link if they have changed.
+// postIfChanged reads the WireGuard link, and posts a WireGuardEvent if its public key or handshakes differ from the
+// last event. If the link is gone, the event is empty and polling stops.
 func (w *wireGuard) postIfChanged() error {
 	if w.link == "" {
 		return nil

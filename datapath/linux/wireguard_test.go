@@ -17,7 +17,7 @@ func hasWireGuard() bool {
 	return err == nil
 }
 
-// An allowed address moves and goes without touching the others, and no trace of the driver's helper peer stays.
+// Moving or deleting an allowed IP does not affect the others, and leaves no temporary peer behind.
 func TestAllowedIPs(t *testing.T) {
 	n := start(t)
 	if !hasWireGuard() {
