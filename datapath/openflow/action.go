@@ -7,33 +7,33 @@ import (
 	"strconv"
 )
 
-// Action is one of the action types of this package. Actions are values and immutable.
+// Action is an OpenFlow action. Only the types in this package implement it. Actions are immutable values.
 type Action interface {
 	// appendText appends the canonical text.
 	appendText(b []byte) []byte
-	// check says what is wrong with the action after a match of the context.
+	// check returns an error if the action is invalid, or if c does not meet its prerequisites.
 	check(c *matchContext) error
-	// appendWire appends the action as in an OpenFlow 1.5 message.
+	// appendWire appends the action's OpenFlow 1.5 encoding.
 	appendWire(b []byte) []byte
-	// wireLen is the length in an OpenFlow 1.5 message, in bytes.
+	// wireLen returns the length of the action's OpenFlow 1.5 encoding, in bytes.
 	wireLen() int
 }
 
 // ActionText returns the canonical text of an action.
 func ActionText(a Action) string { return string(a.appendText(nil)) }
 
-// invalidAction carries the error of a constructor to Build.
+// invalidAction is returned by an action constructor whose arguments are invalid. It makes Build fail with err.
 type invalidAction struct{ err error }
 
 func (a invalidAction) appendText(b []byte) []byte { return append(b, "invalid"...) }
 func (a invalidAction) check(*matchContext) error  { return a.err }
 func (a invalidAction) wireLen() int               { return 0 }
 
-// OutputAction sends the packet out of a port, or of a reserved one: IN_PORT, NORMAL, FLOOD, ALL, LOCAL.
+// OutputAction sends the packet out of a port, which may be a reserved port: IN_PORT, NORMAL, FLOOD, ALL or LOCAL.
 type OutputAction struct{ Port uint32 }
 
-// Output sends the packet out of a port. A packet does not go back to the port it came from: use
-// OutputInPort for that.
+// Output returns an action that sends the packet out of a port. The switch does not send a packet out of its own input
+// port this way; use OutputInPort for that.
 func Output(port uint32) Action {
 	if port == PortController {
 		return Controller{}
@@ -67,7 +67,7 @@ func (a OutputAction) wireLen() int { return 16 }
 // OutputRegAction sends the packet out of the port whose number is in a field.
 type OutputRegAction struct{ Src Range }
 
-// OutputReg sends the packet out of the port whose number is in the range.
+// OutputReg returns an action that sends the packet out of the port whose number is stored in the bits src.
 func OutputReg(src Range) Action { return OutputRegAction{src} }
 
 func (a OutputRegAction) appendText(b []byte) []byte {
@@ -76,10 +76,10 @@ func (a OutputRegAction) appendText(b []byte) []byte {
 func (a OutputRegAction) check(c *matchContext) error { return c.checkSource(a.Src) }
 func (a OutputRegAction) wireLen() int                { return 24 }
 
-// Controller sends the packet to the controller. The action is printed as OVS does: CONTROLLER:N if
-// nothing but the length is set.
+// Controller is the action that sends the packet to the OpenFlow controller. As in OVS, its text is CONTROLLER:N if no
+// field but MaxLen is set.
 type Controller struct {
-	MaxLen   uint16 // bytes of the packet; 0 stands for all, as 65535
+	MaxLen   uint16 // how many bytes of the packet to send; 0 and 65535 mean all
 	Userdata []byte
 	MeterID  uint32 // 0: none
 	Reason   string // "" or "action", "no_match", "invalid_ttl"
@@ -150,10 +150,10 @@ func (a Controller) wireLen() int {
 	return n
 }
 
-// GroupAction hands the packet to a group.
+// GroupAction sends the packet to the OpenFlow group with the given ID.
 type GroupAction struct{ ID uint32 }
 
-// ToGroup hands the packet to a group.
+// ToGroup returns an action that sends the packet to the OpenFlow group with the given id.
 func ToGroup(id uint32) Action { return GroupAction{id} }
 
 func (a GroupAction) appendText(b []byte) []byte {
@@ -162,17 +162,18 @@ func (a GroupAction) appendText(b []byte) []byte {
 func (a GroupAction) check(*matchContext) error { return checkGroupID(a.ID) }
 func (a GroupAction) wireLen() int              { return 8 }
 
-// ResubmitAction looks the packet up in another table, then goes on with the next action.
+// ResubmitAction looks the packet up in a table and runs the matching flow, then continues with the next action.
 type ResubmitAction struct {
-	Table   uint8  // 255: the current one
+	Table   uint8  // 255 means the current table
 	InPort  uint32 // with SetPort: looked up as if the packet came from this port
 	SetPort bool
 }
 
-// Resubmit looks the packet up in a table and then goes on with the next action.
+// Resubmit returns an action that looks the packet up in table and runs the matching flow, then continues with the next
+// action.
 func Resubmit(table uint8) Action { return resubmits[table] }
 
-// resubmits has the action for each table, once: tens of thousands of flows share a few of them.
+// resubmits caches the resubmit action for each table, so that tens of thousands of flows can share a few values.
 var resubmits = func() (all [256]Action) {
 	for i := range all {
 		all[i] = ResubmitAction{Table: uint8(i)}
@@ -207,10 +208,10 @@ func (a ResubmitAction) check(*matchContext) error {
 }
 func (a ResubmitAction) wireLen() int { return 16 }
 
-// GotoAction goes on in a later table; it is the last action.
+// GotoAction is the goto_table instruction, which continues processing in a later table. It must be the last action.
 type GotoAction struct{ Table uint8 }
 
-// Goto goes on in a later table. It must be the last action.
+// Goto returns the goto_table instruction, which continues processing in a later table. It must be the last action.
 func Goto(table uint8) Action { return GotoAction{table} }
 
 func (a GotoAction) appendText(b []byte) []byte {
@@ -219,16 +220,17 @@ func (a GotoAction) appendText(b []byte) []byte {
 func (a GotoAction) check(*matchContext) error { return nil }
 func (a GotoAction) wireLen() int              { return 8 }
 
-// SetFieldAction sets the bits of Mask in a field.
+// SetFieldAction is the set_field action. It copies the bits that Mask selects from Value into Field.
 type SetFieldAction struct {
 	Field       Field
 	Value, Mask Value
 }
 
-// Set sets the whole field to a number.
+// Set returns an action that sets the whole field to n.
 func (f Field) Set(n uint64) Action { return f.SetMasked(Num(n), Ones(f.Bits())) }
 
-// SetMasked sets the bits of mask.
+// SetMasked returns an action that copies the bits that mask selects from v into the field. For VLANVID, it also sets
+// the "tag present" bit in v.
 func (f Field) SetMasked(v, mask Value) Action {
 	if f == VLANVID {
 		v = v.Or(Num(0x1000))
@@ -236,7 +238,7 @@ func (f Field) SetMasked(v, mask Value) Action {
 	return SetFieldAction{f, v, mask}
 }
 
-// SetAddr sets an address field, or a register, to an address of the field's width.
+// SetAddr returns an action that sets an address field or a register to a. The field must be as wide as the address.
 func (f Field) SetAddr(a netip.Addr) Action {
 	if !addrFits(f, a) {
 		return invalidAction{fmt.Errorf("set %s: address %s is not of the field's width of %d bits", f, a, f.Bits())}
@@ -244,7 +246,7 @@ func (f Field) SetAddr(a netip.Addr) Action {
 	return SetFieldAction{f, AddrValue(a), Ones(f.Bits())}
 }
 
-// SetMAC sets an Ethernet address field.
+// SetMAC returns an action that sets a 48-bit field to the Ethernet address m.
 func (f Field) SetMAC(m MAC) Action {
 	if f.Bits() != 48 {
 		return invalidAction{fmt.Errorf("set %s: %s is an Ethernet address, the field has %d bits", f, m, f.Bits())}
@@ -252,10 +254,10 @@ func (f Field) SetMAC(m MAC) Action {
 	return SetFieldAction{f, MACValue(m), Ones(48)}
 }
 
-// Set sets the bits of the range to a number.
+// Set returns an action that sets the bits of the range to n, which must fit into the range.
 func (r Range) Set(n uint64) Action { return r.SetValue(Num(n)) }
 
-// SetValue sets the bits of the range.
+// SetValue returns an action that sets the bits of the range to v, which must fit into the range.
 func (r Range) SetValue(v Value) Action {
 	if err := r.check(); err != nil {
 		return invalidAction{err}
@@ -310,7 +312,7 @@ func (a SetFieldAction) wireLen() int {
 // MoveAction copies bits from one field to another.
 type MoveAction struct{ Src, Dst Range }
 
-// Move copies the bits of src to dst, which must be as many.
+// Move returns an action that copies the bits of src to dst. Both ranges must have the same width.
 func Move(src, dst Range) Action { return MoveAction{src, dst} }
 
 func (a MoveAction) appendText(b []byte) []byte {
@@ -338,10 +340,10 @@ func (a MoveAction) check(c *matchContext) error {
 }
 func (a MoveAction) wireLen() int { return 24 }
 
-// DecTTLAction takes one from the TTL; at 0 the packet is dropped.
+// DecTTLAction decrements the TTL or hop limit, and drops the packet if it reaches 0.
 type DecTTLAction struct{}
 
-// DecTTL takes one from the TTL or hop limit; a packet whose TTL was 1 or 0 is dropped.
+// DecTTL returns an action that decrements the TTL or hop limit. A packet whose TTL was 1 or 0 is dropped.
 func DecTTL() Action { return DecTTLAction{} }
 
 func (a DecTTLAction) appendText(b []byte) []byte  { return append(b, "dec_ttl"...) }
@@ -363,7 +365,8 @@ func (a MeterAction) wireLen() int              { return 8 }
 // maxTags is how many VLAN tags OVS handles (FLOW_MAX_VLAN_HEADERS).
 const maxTags = 2
 
-// PushVLANAction adds a tag with VLAN id 0; a flow's actions may not add a third to what its match says is there.
+// PushVLANAction adds an 802.1Q tag with VLAN ID 0. Build rejects a flow whose match and actions together imply more
+// than two tags.
 type PushVLANAction struct{}
 
 // PushVLAN adds an 802.1Q tag with VLAN id 0.
@@ -379,10 +382,10 @@ func (a PushVLANAction) check(c *matchContext) error {
 }
 func (a PushVLANAction) wireLen() int { return 8 }
 
-// PopVLANAction removes the tag.
+// PopVLANAction removes the outermost VLAN tag.
 type PopVLANAction struct{}
 
-// PopVLAN removes the tag.
+// PopVLAN returns an action that removes the outermost VLAN tag.
 func PopVLAN() Action { return PopVLANAction{} }
 
 func (a PopVLANAction) appendText(b []byte) []byte { return append(b, "pop_vlan"...) }
@@ -395,10 +398,10 @@ func (a PopVLANAction) check(c *matchContext) error {
 }
 func (a PopVLANAction) wireLen() int { return 8 }
 
-// CTClearAction forgets what ct found.
+// CTClearAction is the ct_clear action, which clears the packet's connection tracking fields.
 type CTClearAction struct{}
 
-// CTClear forgets ct_state, ct_mark and the other fields that ct set.
+// CTClear returns an action that clears ct_state, ct_mark and the other fields that a ct action set on the packet.
 func CTClear() Action { return CTClearAction{} }
 
 func (a CTClearAction) appendText(b []byte) []byte { return append(b, "ct_clear"...) }
@@ -422,13 +425,14 @@ func (c *matchContext) checkSource(r Range) error {
 	return c.require(fields[r.Field].pre, r.String())
 }
 
-// canSet reports whether an action may set f. It is apart from targetError, which makes texts: this runs for
-// every action.
+// canSet reports whether an action may set the field f in this context. The prerequisites of f must be met, conntrack
+// fields must be set inside ct(exec), and other fields outside it. This runs for every action, so building the error
+// text is left to setError.
 func (c *matchContext) canSet(f Field) bool {
 	return fields[f].ctField == c.inCT && c.allows(fields[f].pre)
 }
 
-// setError says why a may not set f.
+// setError returns the error that explains why the action a may not set the field f. Call it if canSet is false.
 func (c *matchContext) setError(f Field, a Action) error {
 	switch {
 	case fields[f].ctField && !c.inCT:
@@ -455,7 +459,7 @@ func checkMeterID(id uint32) error {
 
 func pad8(n int) int { return (n + 7) &^ 7 }
 
-// fieldBytes is the length of a field's value on the wire.
+// fieldBytes returns the length of a value of the field f on the wire, in bytes.
 func fieldBytes(f Field) int { return int(f.Bits()+7) / 8 }
 
 func appendActions(b []byte, actions []Action) []byte {

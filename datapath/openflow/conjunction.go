@@ -10,9 +10,10 @@ import (
 // maxClauses is how many clauses OVS allows in a conjunction.
 const maxClauses = 64
 
-// Conjunction makes its flow a part of clause number Clause, counted from 1, of a conjunctive match with 2 to 64
-// Clauses. If a packet matches a flow of each clause, all of one priority, the table is searched again with ConjID
-// set to ID. A flow may have many such actions, but no others beside them.
+// Conjunction is the action that adds its flow to a conjunctive match. The match has between 2 and 64 clauses
+// (Clauses), and the flow belongs to the clause numbered Clause, counted from 1. If a packet matches one flow of each
+// clause, all with the same priority, OVS searches the table again with ConjID set to ID. A flow may have many
+// Conjunction actions, but cannot mix them with other actions.
 type Conjunction struct {
 	ID              uint32
 	Clause, Clauses uint8
@@ -37,7 +38,7 @@ func (a Conjunction) check(c *matchContext) error {
 	return nil
 }
 
-// appendWire counts the clause from 0, as the wire does.
+// appendWire appends the action's encoding, in which clauses are numbered from 0.
 func (a Conjunction) appendWire(b []byte) []byte {
 	start := len(b)
 	b = append(appendNiciraHeader(b, nxConjunction), a.Clause-1, a.Clauses)

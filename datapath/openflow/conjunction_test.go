@@ -35,7 +35,7 @@ func clauseFlow(actions int) *Builder {
 	return b
 }
 
-// e2e/fidelity has Open vSwitch dump the longest one.
+// The test in e2e/fidelity checks that a real OVS can dump the longest flow that Build accepts.
 func TestFlowThatFitsNoDumpIsRefused(t *testing.T) {
 	if _, err := clauseFlow(4087).Build(); err != nil {
 		t.Error(err)

@@ -1,11 +1,11 @@
 package openflow
 
-// MaxCookieKind is the highest kind of unit that Cookie takes.
+// MaxCookieKind is the highest unit kind that the top 8 bits of a Towtank flow's cookie can hold; see OurCookie.
 const MaxCookieKind = 7
 
-// OurCookie reports whether a flow with the cookie is ours: its uppermost 8 bits are the kind of the unit
-// that made it, 1 to MaxCookieKind. Everybody else's flows have 0 there, but for those of somebody who draws
-// all 64 bits.
+// OurCookie reports whether cookie marks a flow as Towtank's. In such a cookie, the top 8 bits hold the kind of the
+// unit that rendered the flow, from 1 to MaxCookieKind. Other programs leave these bits 0, unless they use all 64 bits
+// for random cookies.
 func OurCookie(cookie uint64) bool {
 	kind := cookie >> 56
 	return kind >= 1 && kind <= MaxCookieKind

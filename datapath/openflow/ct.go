@@ -7,19 +7,20 @@ import (
 	"strconv"
 )
 
-// Next names the table in which a packet goes on after ct; the zero value: none.
+// Next is the optional table argument of a ct action, where the tracked packet continues. The zero value means no
+// table. Use ToTable to create other values.
 type Next uint16
 
-// ToTable goes on in a table after connection tracking.
+// ToTable returns the CT.Table value that makes the packet continue in table n after connection tracking.
 func ToTable(n uint8) Next { return Next(n) + 1 }
 
-// Table returns the table; ok is false if there is none.
+// Table returns the table number. ok is false if n is the zero value, which means no table.
 func (n Next) Table() (table uint8, ok bool) { return uint8(n - 1), n != 0 }
 
-// NATKind says which way a NAT translates.
+// NATKind selects source NAT, destination NAT, or the translation that is stored with the connection.
 type NATKind uint8
 
-// The kinds.
+// The kinds of NAT.
 const (
 	NATStored NATKind = iota // as stored with the connection: plain nat
 	NATSrc
@@ -29,31 +30,33 @@ const (
 // NAT is the nat argument of ct.
 type NAT struct {
 	Kind NATKind
-	// range of addresses; Max zero for a single one; both zero: the address stays, and the source port gives way to other connections
+	// Addr to Max is the range of addresses. Max is zero for a single address. If both are zero, the address is kept,
+	// and the source port changes only if it clashes with another connection.
 	Addr, Max     netip.Addr
-	Port, MaxPort uint16 // range of ports; 0: the packet's, or any free one
+	Port, MaxPort uint16 // range of ports; 0 keeps the packet's port if it is free
 }
 
 // SNAT translates the source to addr, keeping the port if it is free.
 func SNAT(addr netip.Addr) *NAT { return &NAT{Kind: NATSrc, Addr: addr} }
 
-// FreePort gives the source another port if another connection would have the same answers, and translates nothing
-// else.
+// FreePort returns a source NAT that keeps the address. It changes the source port only if the reply tuple would clash
+// with another connection.
 func FreePort() *NAT { return &NAT{Kind: NATSrc} }
 
-// DNAT translates the destination to addr:port; port 0 keeps the packet's.
+// DNAT translates the destination to addr:port. If port is 0, the packet's destination port is kept.
 func DNAT(addr netip.Addr, port uint16) *NAT { return &NAT{Kind: NATDst, Addr: addr, Port: port} }
 
-// StoredNAT translates as stored with the connection, in either direction.
+// StoredNAT returns the plain nat argument, which applies the translation that is stored with the connection, in either
+// direction.
 func StoredNAT() *NAT { return &NAT{} }
 
-// CT hands the packet to connection tracking. With Table it goes on there with the ct fields set (its
-// copy goes on with the next action untouched).
+// CT is the ct action, which sends the packet to connection tracking. If Table is set, a copy of the packet continues
+// in that table with the ct fields set, while the original continues with the next action, untracked.
 type CT struct {
 	Commit bool
-	Force  bool // with Commit: the direction of the packet becomes the original one
+	Force  bool // with Commit: make this packet's direction the connection's original direction
 	Zone   uint16
-	// ZoneFrom, if its field is set, takes the zone from 16 bits of a field.
+	// ZoneFrom, if its Field is set, is a 16-bit range from which the zone is read. Zone must then be 0.
 	ZoneFrom Range
 	Table    Next
 	NAT      *NAT
@@ -146,7 +149,8 @@ func (a CT) check(c *matchContext) error {
 	return nil
 }
 
-// checkArguments returns what is wrong with the action itself.
+// checkArguments returns an error if the arguments of the ct action are inconsistent, or if c does not meet its
+// prerequisites. For the actions in Exec, it checks only their types.
 func (a *CT) checkArguments(c *matchContext) error {
 	if !c.allows(preIP) {
 		return errors.New("needs a match on ip or ipv6 (OFPBAC_MATCH_INCONSISTENT)")

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Header is the header of a message.
+// Header is the 8-byte header of an OpenFlow message.
 type Header struct {
 	Version uint8
 	Type    Type
@@ -14,7 +14,7 @@ type Header struct {
 	XID     uint32
 }
 
-// DecodeHeader reads the first 8 bytes of a message.
+// DecodeHeader parses the OpenFlow header in the first 8 bytes of b.
 func DecodeHeader(b []byte) (Header, error) {
 	if len(b) < headerLen {
 		return Header{}, fmt.Errorf("an OpenFlow header has %d bytes, %d are there", headerLen, len(b))
@@ -26,62 +26,64 @@ func DecodeHeader(b []byte) (Header, error) {
 	return h, nil
 }
 
-// Message is one of the message types below, or nil for a type that is not looked into.
+// Message is a decoded OpenFlow message, such as Hello, FlowStats, *PacketIn or *Error. It is nil for a message type
+// that Decode does not parse. DecodeMod uses it for a *Flow, *Group or *Meter.
 type Message any
 
 // The messages that Decode returns. Slices in them are copies.
 type (
 	// Hello is the first message of a connection; its header has the highest version of the switch.
 	Hello struct{}
-	// EchoRequest wants its data back.
+	// EchoRequest is a keepalive. The receiver must send Data back in an echo reply.
 	EchoRequest struct{ Data []byte }
-	// EchoReply answers an echo request.
+	// EchoReply is the reply to an echo request.
 	EchoReply struct{ Data []byte }
-	// BarrierReply says that everything before the barrier is done.
+	// BarrierReply confirms that the switch has processed all messages before the barrier request.
 	BarrierReply struct{}
-	// FeaturesReply tells of the switch.
+	// FeaturesReply reports the switch's datapath ID and number of tables.
 	FeaturesReply struct {
 		DatapathID uint64
 		Tables     uint8
 	}
-	// BundleReply answers a step of a bundle.
+	// BundleReply is the reply to a bundle control message, such as open or commit.
 	BundleReply struct {
 		Bundle uint32
 		Step   BundleStep
 	}
-	// FlowStats is a part of the answer to a flow dump; More says that others follow.
+	// FlowStats is one part of the reply to a flow dump. More is true if further parts follow.
 	FlowStats struct {
 		More  bool
 		Flows []FlowEntry
 	}
-	// GroupDesc is a part of the answer to a group dump.
+	// GroupDesc is one part of the reply to a group dump.
 	GroupDesc struct {
 		More   bool
 		Groups []GroupEntry
 	}
-	// MeterConfig is a part of the answer to a meter dump.
+	// MeterConfig is one part of the reply to a meter dump.
 	MeterConfig struct {
 		More   bool
 		Meters []*Meter
 	}
-	// MeterStats is a part of the answer to a request for the counters of meters.
+	// MeterStats is one part of the reply to a request for meter counters.
 	MeterStats struct {
 		More   bool
 		Meters []MeterCount
 	}
-	// PortDesc is a part of the answer to a port dump.
+	// PortDesc is one part of the reply to a port dump.
 	PortDesc struct {
 		More  bool
 		Ports []PortInfo
 	}
-	// PortStatus says that a port was added, deleted or changed.
+	// PortStatus reports that a port was added, deleted or changed.
 	PortStatus struct {
 		Reason PortReason
 		Port   PortInfo
 	}
 )
 
-// FlowEntry is a flow of a dump. Flow is nil and Err set if it has parts that are not supported.
+// FlowEntry is one flow in a dump. If the flow uses features that this package does not support, Flow is nil and Err is
+// set.
 type FlowEntry struct {
 	Cookie uint64
 	Flow   *Flow
@@ -89,14 +91,15 @@ type FlowEntry struct {
 	Table  uint8
 }
 
-// GroupEntry is a group of a dump. Group is nil and Err set if it has parts that are not supported.
+// GroupEntry is one group in a dump. If the group uses features that this package does not support, Group is nil and
+// Err is set.
 type GroupEntry struct {
 	ID    uint32
 	Group *Group
 	Err   error
 }
 
-// PortInfo tells of a port.
+// PortInfo describes a port of the switch.
 type PortInfo struct {
 	Number uint32
 	Name   string
@@ -104,17 +107,18 @@ type PortInfo struct {
 	Up     bool // neither the port nor its link is down
 }
 
-// PortReason is why a port status was sent.
+// PortReason is the kind of change that a PortStatus message reports.
 type PortReason uint8
 
-// The reasons.
+// The reasons for a PortStatus message.
 const (
 	PortAdded PortReason = iota
 	PortDeleted
 	PortModified
 )
 
-// Decode reads one whole message. The message is nil if the type is none of those that are looked into.
+// Decode parses b, which must hold exactly one OpenFlow message. For a message type that this package does not parse,
+// it returns the header and a nil Message.
 func Decode(b []byte) (Header, Message, error) {
 	h, err := DecodeHeader(b)
 	if err != nil {
@@ -211,7 +215,8 @@ func (r *reader) multipartReply() Message {
 	return nil
 }
 
-// entry returns the part that begins with its length in two bytes.
+// entry consumes a dump entry that starts with its own 16-bit length, which must be at least minLen. It returns a
+// reader for the entry's bytes after the length.
 func (r *reader) entry(minLen int) reader {
 	if len(r.b) < 2 {
 		r.fail("an entry of a dump has %d bytes", len(r.b))
@@ -246,7 +251,7 @@ func (r *reader) flowEntry() FlowEntry {
 	return entry
 }
 
-// finishFlow reads the instructions and builds the flow.
+// finishFlow decodes the remaining bytes of r as instructions, adds their actions to b, and builds the flow.
 func (r *reader) finishFlow(b *Builder) (*Flow, error) {
 	for len(r.b) > 0 && r.err == nil {
 		kind, body := r.property(false)
@@ -260,7 +265,7 @@ func (r *reader) finishFlow(b *Builder) (*Flow, error) {
 				r.fail("%w", err)
 			}
 			b.Actions(list...)
-		case 6: // meter, of older versions
+		case 6: // the meter instruction of older OpenFlow versions
 			b.f.actions = append([]Action{MeterAction{body.u32()}}, b.f.actions...)
 		default:
 			r.fail("instruction %d is not supported", kind)
@@ -290,7 +295,7 @@ func (r *reader) groupEntry() GroupEntry {
 	return entry
 }
 
-// finishGroup reads n bytes of buckets and the properties after them.
+// finishGroup decodes n bytes of buckets and the group properties that follow them into s, and builds the group.
 func (r *reader) finishGroup(s GroupSpec, n int) (*Group, error) {
 	buckets := r.subReader(n)
 	for len(buckets.b) > 0 && buckets.err == nil {
@@ -368,7 +373,7 @@ func (r *reader) meterEntry() *Meter {
 	flags := e.u16()
 	m := &Meter{ID: e.u32(), PktPS: flags&meterPktps != 0, Burst: flags&meterBurst != 0}
 	if len(e.b) > 0 {
-		// Ours have one band that drops. Of others nobody wants to know more.
+		// Our meters have one drop band. For foreign meters, further bands do not matter and are ignored.
 		_, band := e.property(false)
 		m.Rate, m.BurstSize = band.u32(), band.u32()
 		if band.err != nil {
@@ -384,7 +389,7 @@ func (r *reader) meterEntry() *Meter {
 	return m
 }
 
-// MeterCount has the packets that came to a meter, and those of them that it dropped.
+// MeterCount holds the counters of one meter: the packets that it received, and the packets that it dropped.
 type MeterCount struct {
 	ID               uint32
 	Packets, Dropped uint64
@@ -431,7 +436,8 @@ func (r *reader) port() PortInfo {
 	return p
 }
 
-// DecodeMod reads a flow_mod, group_mod or meter_mod, in a bundle_add or not, and returns the object.
+// DecodeMod parses a flow_mod, group_mod or meter_mod message, which may be wrapped in a bundle_add. It returns the
+// command and the *Flow, *Group or *Meter.
 func DecodeMod(b []byte) (c Command, o Message, err error) {
 	h, err := DecodeHeader(b)
 	if err != nil {

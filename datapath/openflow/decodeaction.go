@@ -6,7 +6,8 @@ import (
 	"slices"
 )
 
-// decodeActions reads a list of actions to its end. depth limits ct inside ct.
+// decodeActions decodes all of b as a list of actions. depth is 1 inside a ct action and 0 elsewhere: ct is allowed
+// only at depth 0, and nat only inside ct.
 func decodeActions(b []byte, depth int) ([]Action, error) {
 	r := reader{b: b}
 	var list []Action
@@ -154,7 +155,7 @@ func (r *reader) controller2() Action {
 	return a
 }
 
-// natAction stands in the list of ct's actions only.
+// natAction represents a nat action while the actions nested in ct are decoded. The decoder then moves it to CT.NAT.
 type natAction struct{ nat *NAT }
 
 func (a natAction) appendText(b []byte) []byte { return a.nat.appendText(b) }

@@ -5,13 +5,14 @@ import (
 	"slices"
 )
 
-// Error is an error message of the switch. The header's xid is that of the message that it refused.
+// Error is an OpenFlow error message from the switch. The XID in its header identifies the rejected request.
 type Error struct {
 	Type, Code uint16
-	Data       []byte // the beginning of the refused message
+	Data       []byte // the first bytes of the rejected request
 }
 
-// errorNames has the errors that the messages of this package can meet (OpenFlow 1.5, 7.5.4).
+// errorNames maps an error's type and code to its name in OpenFlow 1.5, 7.5.4. It covers the errors that this package's
+// messages can cause.
 var errorNames = map[[2]uint16]string{
 	{0, 0}: "OFPHFC_INCOMPATIBLE", {0, 1}: "OFPHFC_EPERM",
 	{1, 0}: "OFPBRC_BAD_VERSION", {1, 1}: "OFPBRC_BAD_TYPE", {1, 2}: "OFPBRC_BAD_MULTIPART", {1, 3}: "OFPBRC_BAD_EXPERIMENTER", {1, 4}: "OFPBRC_BAD_EXP_TYPE",
@@ -32,7 +33,7 @@ var errorNames = map[[2]uint16]string{
 	{17, 8}: "OFPBFC_MSG_UNSUP", {17, 10}: "OFPBFC_MSG_TOO_MANY", {17, 11}: "OFPBFC_MSG_FAILED", {17, 12}: "OFPBFC_TIMEOUT",
 }
 
-// Error returns the name of the error in the specification, or its numbers.
+// Error returns the error's name in the OpenFlow specification, or its type and code if the name is unknown.
 func (e *Error) Error() string {
 	if n, ok := errorNames[[2]uint16{e.Type, e.Code}]; ok {
 		return n
@@ -40,7 +41,8 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("OpenFlow error type %d code %d", e.Type, e.Code)
 }
 
-// BundleFailed reports whether the error says that another message of the bundle was refused.
+// BundleFailed reports whether e is OFPBFC_MSG_FAILED, which means that a bundle failed because the switch rejected one
+// of its messages.
 func (e *Error) BundleFailed() bool { return e.Type == 17 && e.Code == 11 }
 
 func (r *reader) errorMessage() Message {

@@ -27,7 +27,7 @@ func decodeOXMs(b []byte) ([]Term, error) {
 	return terms, r.err
 }
 
-// oxm reads header, value and mask of a field.
+// oxm reads one OXM entry and returns its field, value and mask. If the entry has no mask, all bits of mask are set.
 func (r *reader) oxm() (f Field, v, mask Value) {
 	h := r.u32()
 	if r.err != nil {
@@ -62,7 +62,8 @@ func (r *reader) oxm() (f Field, v, mask Value) {
 	return f, v, mask
 }
 
-// wireTerm makes the term of a match; what OVS sends with more bits than the field has is cut.
+// wireTerm converts a decoded OXM entry to a match term. If OVS encodes a field with more bits than the field has,
+// wireTerm narrows the mask. VLAN ID and priority become terms on VLANTCI.
 func wireTerm(f Field, v, mask Value) Term {
 	full := mask == Ones(8*uint(fieldBytes(f)))
 	switch f {
@@ -75,7 +76,7 @@ func wireTerm(f Field, v, mask Value) Term {
 		if full {
 			mask = Num(FragAny | FragLater)
 		}
-	case VLANVID: // bit 12 says that a tag is present
+	case VLANVID: // bit 12 means that a tag is present
 		if full {
 			mask = Num(0x1fff)
 		}
@@ -96,7 +97,8 @@ func wireTerm(f Field, v, mask Value) Term {
 	return f.IsMasked(v, mask)
 }
 
-// rangeOf reads the 4-byte header of a field and makes the range of bits from lo.
+// rangeOf reads a 4-byte OXM header, and returns the range of that field that starts at bit lo and has the given number
+// of bits.
 func (r *reader) rangeOf(lo, bits uint16) Range {
 	h := r.u32()
 	if r.err != nil {

@@ -5,19 +5,20 @@ import (
 	"slices"
 )
 
-// PacketIn is a packet that the action controller handed up (NXT_PACKET_IN2).
+// PacketIn is a packet that a controller action sent to the controller (NXT_PACKET_IN2).
 type PacketIn struct {
 	Packet   []byte
-	TotalLen uint32 // of the packet; more than len(Packet) if max_len cut it
+	TotalLen uint32 // the original length; more than len(Packet) if max_len truncated the packet
 	Table    uint8
 	Cookie   uint64
 	Reason   uint8 // 0: no_match, 1: action, 2: invalid_ttl
 	Userdata []byte
-	// Metadata has registers, in_port, the tunnel's and connection tracking's fields, as the packet had them.
+	// Metadata holds the packet's registers, in_port, tunnel fields and connection tracking fields.
 	Metadata []FieldMatch
 }
 
-// TunnelPeer returns the other end of the tunnel that the packet came by, invalid if it came by none.
+// TunnelPeer returns the source address of the tunnel through which the packet arrived, or the zero Addr if it did not
+// arrive through a tunnel.
 func (p *PacketIn) TunnelPeer() netip.Addr {
 	if v := p.Get(TunSrc); !v.IsZero() {
 		return v.Addr4()
@@ -28,7 +29,8 @@ func (p *PacketIn) TunnelPeer() netip.Addr {
 	return netip.Addr{}
 }
 
-// Get returns what the packet had in a metadata field; 0 if it is not told, which is the same.
+// Get returns the packet's value of the metadata field f. It returns 0 for a missing field, because OVS omits fields
+// that are 0.
 func (p *PacketIn) Get(f Field) Value {
 	for _, m := range p.Metadata {
 		if m.Field == f {
@@ -82,7 +84,7 @@ func (r *reader) packetIn2() Message {
 	return p
 }
 
-// metadata reads what is known of the fields; those that are not supported are left out.
+// metadata decodes the OXM entries in a packet-in's metadata, and skips fields that this package does not support.
 func (r *reader) metadata() []FieldMatch {
 	var m Match
 	for len(r.b) >= 4 && r.err == nil {

@@ -11,7 +11,7 @@ const Version = 6
 // Type is the type of a message (OpenFlow 1.5, 7.1.1).
 type Type uint8
 
-// The types that are sent or understood.
+// The OpenFlow message types that this package knows.
 const (
 	TypeHello            Type = 0
 	TypeError            Type = 1
@@ -52,21 +52,21 @@ const (
 	nxtCTFlush           = 32
 )
 
-// Command says what a mod message does with its object.
+// Command is the operation of a flow_mod, group_mod or meter_mod message.
 type Command uint16
 
-// The commands. Put adds the object or replaces one with the same key; OpenFlow tells an added from a
-// changed group and meter, so for these Put is of a new one and Change of one that is there.
+// The commands. For a flow, Put adds it or replaces the flow with the same key. For a group or meter, OpenFlow
+// distinguishes the two cases: use Put for a new one, and Change for an existing one.
 const (
 	Put Command = iota
 	Change
 	Delete
 )
 
-// PutOrChange puts a group whether it is there or not (an extension of OVS).
+// PutOrChange adds a group, or modifies it if it exists. It is an OVS extension.
 const PutOrChange Command = 0x8000
 
-// BundleStep is a step of a bundle.
+// BundleStep is the type of a bundle control message: a request to open, close, commit or discard, or the reply.
 type BundleStep uint16
 
 // The steps of a bundle, and the replies to them (OpenFlow 1.5, 7.3.9).
@@ -81,7 +81,7 @@ const (
 	BundleGone    BundleStep = 7
 )
 
-// bundleFlags are atomic and ordered.
+// bundleFlags is OFPBF_ATOMIC | OFPBF_ORDERED, which all our bundles use.
 const bundleFlags = 3
 
 const (
@@ -94,13 +94,16 @@ const (
 	anyMeter  = 0xffffffff
 )
 
-// The Append functions append one message to b and return the longer slice. They fail only if the message
-// would be longer than MaxMessage; b is then returned as it was.
+// The Append functions append one message to b and return the extended slice. They fail only if the message would be
+// longer than MaxMessage, and then return b with its original length.
 
+// appendHeader appends an OpenFlow header with length 0. The caller sets the length when the message is complete.
 func appendHeader(b []byte, t Type, xid uint32) []byte {
 	return be.AppendUint32(append(b, Version, byte(t), 0, 0), xid)
 }
 
+// finish sets the length field of the message that begins at b[start]. If the message is longer than MaxMessage, it
+// returns b[:start] and an error.
 func finish(b []byte, start int) ([]byte, error) {
 	n := len(b) - start
 	if n > MaxMessage {
@@ -110,7 +113,8 @@ func finish(b []byte, start int) ([]byte, error) {
 	return b, nil
 }
 
-// finishShort sets the length of a message that is always short enough.
+// finishShort sets the length field of the message that begins at b[start]. Use it for messages that cannot exceed
+// MaxMessage.
 func finishShort(b []byte, start int) []byte {
 	be.PutUint16(b[start+2:], uint16(len(b)-start))
 	return b
@@ -122,7 +126,7 @@ func AppendHello(b []byte, xid uint32) []byte {
 	return finishShort(append(appendHeader(b, TypeHello, xid), 0, 1, 0, 8, 0, 0, 0, 1<<Version), start)
 }
 
-// AppendEchoReply appends the answer to an echo request with the same data.
+// AppendEchoReply appends an echo reply that carries data, the payload of the echo request.
 func AppendEchoReply(b []byte, xid uint32, data []byte) []byte {
 	start := len(b)
 	return finishShort(append(appendHeader(b, TypeEchoReply, xid), data[:min(len(data), MaxMessage-headerLen)]...), start)
@@ -138,13 +142,13 @@ func AppendFeaturesRequest(b []byte, xid uint32) []byte {
 	return finishShort(appendHeader(b, TypeFeaturesRequest, xid), len(b))
 }
 
-// AppendBarrierRequest appends a barrier: its reply comes after those of all messages before it.
+// AppendBarrierRequest appends a barrier request. The switch replies after it has processed all earlier messages.
 func AppendBarrierRequest(b []byte, xid uint32) []byte {
 	return finishShort(appendHeader(b, TypeBarrierRequest, xid), len(b))
 }
 
-// AppendSetConfig appends the number of bytes of a packet that a packet-in carries. OVS sends no packet-ins
-// before it is set to more than 0.
+// AppendSetConfig appends a set_config message that sets missSendLen, the number of bytes of a packet that a packet-in
+// carries. OVS sends no packet-ins until this is greater than 0.
 func AppendSetConfig(b []byte, xid uint32, missSendLen uint16) []byte {
 	start := len(b)
 	return finishShort(be.AppendUint16(append(appendHeader(b, TypeSetConfig, xid), 0, 0), missSendLen), start)
@@ -154,13 +158,15 @@ func appendExperimenterHeader(b []byte, xid, subtype uint32) []byte {
 	return be.AppendUint32(be.AppendUint32(appendHeader(b, TypeExperimenter, xid), vendorNicira), subtype)
 }
 
-// AppendSetPacketInFormat asks for packet-ins as NXT_PACKET_IN2, with userdata and connection tracking fields.
+// AppendSetPacketInFormat appends a request to send packet-ins as NXT_PACKET_IN2, which includes userdata and
+// connection tracking fields.
 func AppendSetPacketInFormat(b []byte, xid uint32) []byte {
 	start := len(b)
 	return finishShort(be.AppendUint32(appendExperimenterHeader(b, xid, nxtSetPacketInFormat), 2), start)
 }
 
-// AppendFlowMod appends a flow_mod. Delete is strict: of the flow with this table, priority and match.
+// AppendFlowMod appends a flow_mod message that applies c to f. Change and Delete are strict: they affect only the flow
+// with the same table, priority and match.
 func AppendFlowMod(b []byte, xid uint32, c Command, f *Flow) ([]byte, error) {
 	start := len(b)
 	return finish(appendFlowMod(b, xid, c, f), start)
@@ -194,7 +200,8 @@ func appendFlowMod(b []byte, xid uint32, c Command, f *Flow) []byte {
 	return putLength(b, start)
 }
 
-// putLength sets the length of the message inside another one; the outer finish tells if it is too long.
+// putLength sets the length field of the message that begins at b[start], which may be nested in a bundle_add. It does
+// not check the size; the caller does that with finish.
 func putLength(b []byte, start int) []byte {
 	be.PutUint16(b[start+2:], uint16(len(b)-start))
 	return b
@@ -313,7 +320,7 @@ func AppendMeterMod(b []byte, xid uint32, c Command, m *Meter) []byte {
 	return finishShort(b, start)
 }
 
-// AppendBundleControl appends a step of an atomic, ordered bundle.
+// AppendBundleControl appends a bundle control message, such as open or commit, for an atomic and ordered bundle.
 func AppendBundleControl(b []byte, xid, bundle uint32, s BundleStep) []byte {
 	start := len(b)
 	b = be.AppendUint16(be.AppendUint32(appendHeader(b, TypeBundleControl, xid), bundle), uint16(s))
@@ -325,13 +332,13 @@ func appendBundleAddHeader(b []byte, xid, bundle uint32) []byte {
 	return append(b, 0, 0, 0, bundleFlags)
 }
 
-// AppendBundleFlow appends the flow_mod of a flow as part of a bundle. Message and flow_mod have the same xid.
+// AppendBundleFlow appends a bundle_add message that wraps the flow_mod for f. Both messages have the same xid.
 func AppendBundleFlow(b []byte, xid, bundle uint32, c Command, f *Flow) ([]byte, error) {
 	start := len(b)
 	return finish(appendFlowMod(appendBundleAddHeader(b, xid, bundle), xid, c, f), start)
 }
 
-// AppendBundleGroup appends the group_mod of a group as part of a bundle.
+// AppendBundleGroup appends a bundle_add message that wraps the group_mod for g.
 func AppendBundleGroup(b []byte, xid, bundle uint32, c Command, g *Group) ([]byte, error) {
 	start := len(b)
 	return finish(appendGroupMod(appendBundleAddHeader(b, xid, bundle), xid, c, g), start)
@@ -341,10 +348,10 @@ func appendMultipartHeader(b []byte, xid uint32, t uint16) []byte {
 	return append(be.AppendUint16(appendHeader(b, TypeMultipartRequest, xid), t), 0, 0, 0, 0, 0, 0)
 }
 
-// AppendFlowDumpRequest asks for all flows.
+// AppendFlowDumpRequest appends a request to dump all flows.
 func AppendFlowDumpRequest(b []byte, xid uint32) []byte { return AppendCookieDumpRequest(b, xid, 0, 0) }
 
-// AppendCookieDumpRequest asks for the flows whose cookies have the given bits under a mask.
+// AppendCookieDumpRequest appends a request to dump the flows whose cookies equal cookie in the bits of mask.
 func AppendCookieDumpRequest(b []byte, xid uint32, cookie, mask uint64) []byte {
 	start := len(b)
 	b = append(appendMultipartHeader(b, xid, multipartFlow), allTables, 0, 0, 0)
@@ -353,36 +360,37 @@ func AppendCookieDumpRequest(b []byte, xid uint32, cookie, mask uint64) []byte {
 	return finishShort(Match{}.appendWire(b), start)
 }
 
-// AppendGroupDescRequest asks for all groups.
+// AppendGroupDescRequest appends a request to dump all groups.
 func AppendGroupDescRequest(b []byte, xid uint32) []byte {
 	return AppendOneGroupRequest(b, xid, allGroups)
 }
 
-// AppendOneGroupRequest asks for the group with an id. The reply is empty if there is none.
+// AppendOneGroupRequest appends a request to dump the group with the given id. The reply is empty if the group does not
+// exist.
 func AppendOneGroupRequest(b []byte, xid, id uint32) []byte {
 	start := len(b)
 	return finishShort(append(be.AppendUint32(appendMultipartHeader(b, xid, multipartGroupDesc), id), 0, 0, 0, 0), start)
 }
 
-// AppendMeterStatsRequest asks for the counters of all meters.
+// AppendMeterStatsRequest appends a request for the counters of all meters.
 func AppendMeterStatsRequest(b []byte, xid uint32) []byte {
 	start := len(b)
 	return finishShort(append(be.AppendUint32(appendMultipartHeader(b, xid, multipartMeterStats), anyMeter), 0, 0, 0, 0), start)
 }
 
-// AppendMeterConfigRequest asks for all meters.
+// AppendMeterConfigRequest appends a request to dump all meters.
 func AppendMeterConfigRequest(b []byte, xid uint32) []byte {
 	start := len(b)
 	return finishShort(append(be.AppendUint32(appendMultipartHeader(b, xid, multipartMeterConfig), anyMeter), 0, 0, 0, 0), start)
 }
 
-// AppendPortDescRequest asks for all ports.
+// AppendPortDescRequest appends a request to dump all ports.
 func AppendPortDescRequest(b []byte, xid uint32) []byte {
 	start := len(b)
 	return finishShort(append(be.AppendUint32(appendMultipartHeader(b, xid, multipartPortDesc), anyPort), 0, 0, 0, 0), start)
 }
 
-// AppendPacketOut appends a packet that the switch passes through actions, as if it came from inPort.
+// AppendPacketOut appends a packet_out message. The switch applies actions to packet as if it had arrived on inPort.
 func AppendPacketOut(b []byte, xid, inPort uint32, actions []Action, packet []byte) ([]byte, error) {
 	start := len(b)
 	b = be.AppendUint32(appendHeader(b, TypePacketOut, xid), noBuffer)
@@ -398,13 +406,13 @@ func AppendPacketOut(b []byte, xid, inPort uint32, actions []Action, packet []by
 	return finish(append(b, packet...), start)
 }
 
-// CTTuple selects connections of one direction; zero values select any.
+// CTTuple selects connections by their source and destination in one direction. A zero address or port matches any.
 type CTTuple struct {
 	Src, Dst netip.AddrPort
 }
 
-// AppendCTFlush appends NXT_CT_FLUSH: the connections of a zone and protocol whose original and reply
-// directions are as given are deleted.
+// AppendCTFlush appends an NXT_CT_FLUSH message. It deletes the conntrack entries of zone and proto that match orig in
+// the original direction and reply in the reply direction.
 func AppendCTFlush(b []byte, xid uint32, zone uint16, proto uint8, orig, reply CTTuple) []byte {
 	const propOrig, propReply, propZone = 0, 1, 2
 	start := len(b)

@@ -44,7 +44,7 @@ const (
 	ctrlMeter
 )
 
-// Bits of a NAT action that say what follows.
+// Flags in an encoded NAT action that indicate which bounds of the address and port ranges are present.
 const (
 	natIPv4Min = 1 << iota
 	natIPv4Max
@@ -54,7 +54,7 @@ const (
 	natPortMax
 )
 
-// appendNiciraHeader appends the header of a Nicira action; the length is set by endAction.
+// appendNiciraHeader appends the header of a Nicira extension action. endAction sets its length later.
 func appendNiciraHeader(b []byte, subtype uint16) []byte {
 	b = append(b, 0xff, 0xff, 0, 0)
 	return be.AppendUint16(be.AppendUint32(b, vendorNicira), subtype)
@@ -136,7 +136,7 @@ func (a ResubmitAction) appendWire(b []byte) []byte {
 	return endAction(append(b, a.Table), start)
 }
 
-// appendWire appends the instruction; it stands after the actions.
+// appendWire appends the goto_table instruction, which must follow the apply_actions instruction.
 func (a GotoAction) appendWire(b []byte) []byte { return append(b, 0, 1, 0, 8, a.Table, 0, 0, 0) }
 
 func (a SetFieldAction) appendWire(b []byte) []byte {
@@ -281,7 +281,8 @@ func (s LearnSpec) appendWire(b []byte) []byte {
 	return b
 }
 
-// learnHeader returns the header that OVS uses in learn: NXM's if the field has one.
+// learnHeader returns the field header that OVS uses for f in a learn action. This is the NXM header if f has one, and
+// the OXM header otherwise.
 func learnHeader(f Field) uint32 {
 	if a := wireAliases[f]; len(a) > 0 && f != InPort {
 		return a[0]

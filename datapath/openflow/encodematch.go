@@ -4,7 +4,7 @@ import "encoding/binary"
 
 var be = binary.BigEndian
 
-// appendWireValue appends the low n bytes of a value, n at most 16.
+// appendWireValue appends the low n bytes of v in big-endian order. n must be at most 16.
 func appendWireValue(b []byte, v Value, n int) []byte {
 	for i := n - 1; i >= 0; i-- {
 		if i >= 8 {
@@ -16,7 +16,7 @@ func appendWireValue(b []byte, v Value, n int) []byte {
 	return b
 }
 
-// appendOXM appends header and value, and the mask unless the field is exact.
+// appendOXM appends an OXM entry with the header h and the value v. It includes mask unless exact is set.
 func appendOXM(b []byte, h uint32, v, mask Value, exact bool) []byte {
 	n := int(h & 0xff)
 	if exact {
@@ -99,7 +99,7 @@ func (m FieldMatch) appendWire(b []byte) []byte {
 	return appendOXM(b, h, m.Value, m.Mask, m.Exact())
 }
 
-// padTo8 appends zeros until the part that begins at start is a multiple of 8 long.
+// padTo8 appends zeros until the length of b[start:] is a multiple of 8.
 func padTo8(b []byte, start int) []byte {
 	for (len(b)-start)%8 != 0 {
 		b = append(b, 0)

@@ -9,7 +9,8 @@ import (
 // order in which ovs-ofctl prints a match.
 type Field uint8
 
-// The fields that a match is stored as. Names in ovs-ofctl's syntax are in the field table below.
+// The fields. A Match stores its conditions on these, and not on the views further down. The table named fields has
+// their names in ovs-ofctl's syntax.
 const (
 	FieldNone Field = iota
 	PktMark
@@ -64,7 +65,7 @@ const (
 	IPTOS
 	IPTTL
 	IPFrag
-	ICMPType // of ICMP; ICMPv6 has its own
+	ICMPType // ICMPv4 only; see ICMPv6Type
 	ICMPCode
 	ICMPv6Type
 	ICMPv6Code
@@ -79,7 +80,7 @@ const (
 	SCTPDst
 	TCPFlags
 
-	// Views of other fields: a match on one is stored as a match on the field under it.
+	// Views are parts or combinations of other fields. A match on a view is stored as a match on the underlying fields.
 	VLANVID // bits 0..12 of vlan_tci (bit 12: a tag is present)
 	VLANPCP // bits 13..15 of vlan_tci
 	IPDSCP  // bits 2..7 of nw_tos
@@ -97,18 +98,18 @@ const (
 	XXReg2
 	XXReg3
 
-	// DPHash is the datapath's hash of the connection: 0 until a select group has had it computed. Actions can read it,
-	// but OVS refuses a match on it.
+	// DPHash is the datapath's hash of the connection. It is 0 until a select group has caused it to be computed.
+	// Actions can read it, but OVS rejects a match on it.
 	DPHash
 
-	// ConjID is the ID of the Conjunction that the packet has matched, during the second lookup, and else 0. It is
-	// printed after PktMark.
+	// ConjID holds the ID of the Conjunction that the packet matched, during the second table lookup. Otherwise it is
+	// 0. In the text of a match, it follows PktMark.
 	ConjID
 
 	numFields
 )
 
-// Reg returns the field of register n, 0 to 15; FieldNone for another n.
+// Reg returns the field for register n, or FieldNone if n is not between 0 and 15.
 func Reg(n int) Field {
 	if n < 0 || n > 15 {
 		return FieldNone
@@ -116,7 +117,8 @@ func Reg(n int) Field {
 	return Reg0 + Field(n)
 }
 
-// XXReg returns the 128-bit view n, 0 to 3, of four registers (xxreg3 is reg12 to reg15).
+// XXReg returns the 128-bit field xxreg<n>, which spans four registers: xxreg3 is reg12 to reg15. It returns FieldNone
+// if n is not between 0 and 3.
 func XXReg(n int) Field {
 	if n < 0 || n > 3 {
 		return FieldNone
@@ -124,6 +126,7 @@ func XXReg(n int) Field {
 	return XXReg0 + Field(n)
 }
 
+// format is the notation of a field's value in ovs-ofctl's syntax.
 type format uint8
 
 const (
@@ -138,7 +141,7 @@ const (
 	fmtPort
 )
 
-// prereq is what a match must say before a field may be used (OpenFlow 1.5, 7.2.3.6).
+// prereq is a prerequisite: a condition that a flow must match before it may use a field (OpenFlow 1.5, 7.2.3.6).
 type prereq uint8
 
 const (
@@ -169,6 +172,7 @@ var prereqNames = [...]string{
 	preCT: "ip or ipv6 and a tracked ct_state",
 }
 
+// fieldInfo describes a field's names, width and restrictions.
 type fieldInfo struct {
 	name     string // in set_field and learn
 	match    string // in a match, if different
@@ -176,8 +180,8 @@ type fieldInfo struct {
 	bits     uint
 	format   format
 	pre      prereq
-	readOnly bool // read-only for actions
-	noMask   bool // no masks
+	readOnly bool // actions cannot set the field
+	noMask   bool // a match must compare all bits
 	ctField  bool // may be set inside ct(exec(…)) only
 }
 
@@ -240,9 +244,8 @@ var fields = [numFields]fieldInfo{
 	IPECN:      {name: "nw_ecn", nxm: "NXM_NX_IP_ECN", bits: 2, pre: preIP, noMask: true},
 }
 
-// fieldByName finds a field by any of its names: that of set_field, that of a match, or NXM.
-// Names that mean different fields for different protocols (tp_src, icmp_type of ICMPv6) are resolved
-// where the match is known.
+// fieldByName maps the names that a field has in set_field, in a match and in NXM notation to the field. The parsers
+// resolve names that depend on the protocol, such as tp_src, and icmp_type for ICMPv6.
 var fieldByName = map[string]Field{
 	"dl_src": EthSrc, "dl_dst": EthDst, "dl_type": EthType, "nw_src": IPSrc, "nw_dst": IPDst, "ip_proto": IPProto, "nw_frag": IPFrag,
 	"ip_ecn": IPECN, "ttl": IPTTL, "OXM_OF_IN_PORT": InPort, "OXM_OF_ETH_SRC": EthSrc, "OXM_OF_ETH_DST": EthDst, "OXM_OF_ETH_TYPE": EthType,
@@ -281,10 +284,10 @@ func (f Field) Name() string {
 	return fields[f].name
 }
 
-// String returns the name.
+// String returns the field's name, as Name does.
 func (f Field) String() string { return f.Name() }
 
-// Bits returns the width of the field.
+// Bits returns the width of the field in bits, or 0 for an invalid field.
 func (f Field) Bits() uint {
 	if f >= numFields {
 		return 0
@@ -292,15 +295,15 @@ func (f Field) Bits() uint {
 	return fields[f].bits
 }
 
-// FieldByName returns the field of an ovs-ofctl or NXM name.
+// FieldByName returns the field with the given ovs-ofctl or NXM name, and whether there is one.
 func FieldByName(name string) (Field, bool) {
 	f, ok := fieldByName[name]
 	return f, ok
 }
 
-// Base returns the field that f is a view of and the position of f's lowest bit in it; f itself and 0
-// for a field that is no view. The 64-bit and 128-bit views span registers: Base returns the first of
-// them and -1.
+// Base returns the field that underlies the view f, and the offset of f's lowest bit in that field. For example,
+// VLANPCP gives VLANTCI and 13. For an xreg or xxreg, which spans several registers, it returns the first register and
+// -1. If f is not a view, it returns f and 0.
 func (f Field) Base() (Field, int) {
 	switch {
 	case f == VLANVID:
@@ -319,22 +322,22 @@ func (f Field) Base() (Field, int) {
 	return f, 0
 }
 
-// Range is a run of bits of a field, Lo to Hi inclusive: reg4[16..18].
+// Range selects the bits Lo to Hi, inclusive, of a field, as in reg4[16..18].
 type Range struct {
 	Field  Field
 	Lo, Hi uint8
 }
 
-// All returns all bits of the field.
+// All returns the Range that covers the whole field.
 func (f Field) All() Range { return Range{f, 0, uint8(max(f.Bits(), 1) - 1)} }
 
 // Range returns bits lo to hi of the field, inclusive.
 func (f Field) Range(lo, hi uint8) Range { return Range{f, lo, hi} }
 
-// Bits returns the number of bits.
+// Bits returns the number of bits in the range.
 func (r Range) Bits() uint { return uint(r.Hi) - uint(r.Lo) + 1 }
 
-// Mask returns the bits of the range in the field.
+// Mask returns a mask for the field in which the bits Lo to Hi are set.
 func (r Range) Mask() Value { return Ones(r.Bits()).Shl(uint(r.Lo)) }
 
 func (r Range) check() error {

@@ -9,10 +9,10 @@ import (
 	"towtank/datapath"
 )
 
-// DefaultPriority is the priority of a flow that does not name one (OpenFlow OFP_DEFAULT_PRIORITY).
+// DefaultPriority is the priority of a flow that does not specify one (OpenFlow OFP_DEFAULT_PRIORITY).
 const DefaultPriority uint16 = 32768
 
-// MaxTable is the last table that a flow can be in; OVS keeps 254 for itself and 255 means any.
+// MaxTable is the highest table number for a flow. OVS reserves table 254, and 255 means all tables.
 const MaxTable uint8 = 253
 
 // Flow is an OpenFlow flow. Its identity is table, priority and match (OpenFlow's strict match).
@@ -26,7 +26,8 @@ type Flow struct {
 	match       Match
 	actions     []Action
 	key, text   string
-	// inlineActions and few are what actions and match have of most flows, so that a flow is one object and its texts.
+	// inlineActions and inlineFields are the initial backing arrays of actions and match.fields. They are large enough
+	// for most flows, which saves two allocations.
 	inlineActions [1]Action
 	inlineFields  [6]FieldMatch
 }
@@ -40,10 +41,10 @@ func (f *Flow) Priority() uint16 { return f.priority }
 // Cookie returns the cookie.
 func (f *Flow) Cookie() uint64 { return f.cookie }
 
-// IdleTimeout returns the seconds without a packet after which the flow goes; 0: never.
+// IdleTimeout returns the number of seconds without a packet after which the flow expires, or 0 for no timeout.
 func (f *Flow) IdleTimeout() uint16 { return f.idleTimeout }
 
-// HardTimeout returns the seconds after which the flow goes; 0: never.
+// HardTimeout returns the number of seconds after which the flow expires, or 0 for no timeout.
 func (f *Flow) HardTimeout() uint16 { return f.hardTimeout }
 
 // Match returns the match.
@@ -61,7 +62,7 @@ func (f *Flow) Key() datapath.Key { return datapath.Key{Kind: datapath.KindFlow,
 // String returns the text as "cookie=0x…, table=T, priority=P,match actions=…".
 func (f *Flow) String() string { return f.text }
 
-// Learns reports whether an action of the flow learns other flows.
+// Learns reports whether the flow has a learn action.
 func (f *Flow) Learns() bool {
 	for _, a := range f.actions {
 		if _, ok := a.(Learn); ok {
@@ -71,10 +72,10 @@ func (f *Flow) Learns() bool {
 	return false
 }
 
-// Groups appends the groups that the flow's actions use.
+// Groups appends the IDs of the groups that the flow's actions refer to, and returns the extended slice.
 func (f *Flow) Groups(ids []uint32) []uint32 { return usedGroups(ids, f.actions) }
 
-// Meters appends the meters that the flow's actions use.
+// Meters appends the IDs of the meters that the flow's actions refer to, and returns the extended slice.
 func (f *Flow) Meters(ids []uint32) []uint32 { return usedMeters(ids, f.actions) }
 
 func usedGroups(ids []uint32, actions []Action) []uint32 {
@@ -106,7 +107,7 @@ type Builder struct {
 	err error
 }
 
-// NewFlow starts a flow. Match and Actions add to it, Build ends it.
+// NewFlow returns a Builder for a flow. Call Match and Actions to add to the flow, and Build to finish it.
 func NewFlow(table uint8, priority uint16, cookie uint64) *Builder {
 	f := &Flow{table: table, priority: priority, cookie: cookie}
 	f.actions = f.inlineActions[:0]
@@ -124,7 +125,7 @@ func (b *Builder) Match(terms ...Term) *Builder {
 	return b
 }
 
-// Actions adds actions. No action at all is drop.
+// Actions appends actions to the flow. A flow without actions drops the packet.
 func (b *Builder) Actions(actions ...Action) *Builder {
 	b.f.actions = append(b.f.actions, actions...)
 	return b
@@ -137,8 +138,8 @@ func (b *Builder) Timeouts(idle, hard uint16) *Builder {
 	return b
 }
 
-// Build returns the flow, or an error that names it if it has no canonical form or if OVS would
-// refuse it whatever else is on the switch, or could not dump it.
+// Build returns the flow, and may be called only once. It returns an error that quotes the flow if the flow has no
+// canonical form, is too large to dump, or would be rejected by OVS regardless of the switch's other contents.
 func (b *Builder) Build() (*Flow, error) {
 	f := b.f
 	if f == nil {
@@ -160,7 +161,7 @@ func (b *Builder) Build() (*Flow, error) {
 		}
 		return nil, fmt.Errorf("flow %s: %w", text, b.err)
 	}
-	// Behind the text comes the key, in one string with it. match is a part of the text.
+	// Append the key to the text, so that both share one allocation. match is a slice of text.
 	all := strconv.AppendUint(append(text, "table="...), uint64(f.table), 10)
 	all = strconv.AppendUint(append(all, ",priority="...), uint64(f.priority), 10)
 	if len(match) > 0 {
@@ -172,22 +173,24 @@ func (b *Builder) Build() (*Flow, error) {
 	return f, nil
 }
 
-// maxQuotedText is how many bytes of a flow's text an error quotes. A flow with no more is far from filling a message.
+// maxQuotedText is the maximum number of bytes of a flow's text that an error quotes. Build also skips the size check
+// for shorter flows, which are far below the message size limit.
 const maxQuotedText = 2048
 
-// scratchPool are buffers in which texts are put together: what is kept is a copy of the right size.
+// scratchPool holds temporary buffers for building the texts of flows and groups. The finished text is copied into a
+// string of the exact size.
 var scratchPool = sync.Pool{New: func() any { return new([]byte) }}
 
-// Must is Build for flows whose parts cannot be wrong. It panics with Build's error.
+// Must is like Build, but panics on an error. Use it only for flows that are known to be valid.
 func (b *Builder) Must() *Flow {
 	f, err := b.Build()
 	if err != nil {
-		panic(err) // a mistake in the program: whoever cannot be sure of the parts calls Build
+		panic(err) // a programming error; callers with unchecked input use Build
 	}
 	return f
 }
 
-// appendText appends the text and returns with it the part that is the match.
+// appendText appends the flow's canonical text to b. It also returns the part of that text that is the match.
 func (f *Flow) appendText(b []byte) (text, match []byte) {
 	b = appendHex(append(b, "cookie="...), Num(f.cookie))
 	b = strconv.AppendUint(append(b, ", table="...), uint64(f.table), 10)

@@ -13,7 +13,7 @@ import (
 // GroupType is the type of a group.
 type GroupType uint8
 
-// The types that are supported.
+// The supported group types.
 const (
 	GroupAll      GroupType = iota // every bucket gets a copy
 	GroupSelect                    // one bucket gets the packet
@@ -30,15 +30,16 @@ func (t GroupType) String() string {
 	return fmt.Sprintf("type(%d)", uint8(t))
 }
 
-// Bucket is one action list of a group. Weight counts in select groups; 1 if it is not given.
+// Bucket is one action list of a group. Weight applies only to select groups, where ParseGroup defaults it to 1.
 type Bucket struct {
 	ID      uint32
 	Weight  uint16
 	Actions []Action
 }
 
-// GroupSpec says what a group is. SelectionMethod is "" (OVS's own choice: it does not hash UDP
-// ports), "dp_hash" or "hash"; HashFields go with "hash" and are kept sorted as OVS prints them.
+// GroupSpec describes a group for NewGroup. SelectionMethod is "dp_hash", "hash", or "" for the OVS default, which does
+// not hash UDP ports. HashFields are allowed only with "hash"; NewGroup sorts them in the order in which OVS prints
+// them.
 type GroupSpec struct {
 	ID              uint32
 	Type            GroupType
@@ -53,8 +54,8 @@ type Group struct {
 	key, text string
 }
 
-// NewGroup returns the group, or an error that names it if OVS would refuse it. The buckets are the group's from
-// then on: the caller must not change them.
+// NewGroup returns the group that s describes, or an error if OVS would reject it. The group takes ownership of
+// s.Buckets, which the caller must not change afterwards.
 func NewGroup(s GroupSpec) (*Group, error) {
 	s.HashFields = slices.Clone(s.HashFields)
 	slices.Sort(s.HashFields)
@@ -66,7 +67,7 @@ func NewGroup(s GroupSpec) (*Group, error) {
 	*scratch = g.appendText((*scratch)[:0])
 	g.text = string(*scratch)
 	scratchPool.Put(scratch)
-	g.key = g.text[:strings.IndexByte(g.text, ',')] // the text begins with it
+	g.key = g.text[:strings.IndexByte(g.text, ',')] // the text begins with "group_id=N,"
 	return g, nil
 }
 
@@ -96,7 +97,7 @@ func (g *Group) Key() datapath.Key {
 // String returns the text as ovs-ofctl dump-groups prints it.
 func (g *Group) String() string { return g.text }
 
-// Groups appends the groups that the buckets use.
+// Groups appends the IDs of the groups that the buckets refer to, and returns the extended slice.
 func (g *Group) Groups(ids []uint32) []uint32 {
 	for i := range g.spec.Buckets {
 		ids = usedGroups(ids, g.spec.Buckets[i].Actions)
@@ -104,7 +105,7 @@ func (g *Group) Groups(ids []uint32) []uint32 {
 	return ids
 }
 
-// Meters appends the meters that the buckets use.
+// Meters appends the IDs of the meters that the buckets refer to, and returns the extended slice.
 func (g *Group) Meters(ids []uint32) []uint32 {
 	for i := range g.spec.Buckets {
 		ids = usedMeters(ids, g.spec.Buckets[i].Actions)
@@ -143,7 +144,7 @@ func (g *Group) appendText(b []byte) []byte {
 // maxBucketID is the largest id of a bucket (OpenFlow OFPG_BUCKET_MAX).
 const maxBucketID = 0xffffff00
 
-// findBadBucketID returns an id that is there twice or too large.
+// findBadBucketID returns a bucket ID that is duplicated or exceeds maxBucketID, and whether it found one.
 func findBadBucketID(buckets []Bucket) (id uint32, bad bool) {
 	ascending := true
 	for i := 1; i < len(buckets) && ascending; i++ {

@@ -6,30 +6,33 @@ import (
 	"strconv"
 )
 
-// Learn adds or refreshes a flow in a table when a packet meets it.
+// Learn is the learn action, which adds or refreshes a flow in Table. Specs define the match and the actions of the
+// learned flow from the current packet.
 type Learn struct {
 	Table          uint8
 	Priority       uint16
 	IdleTimeout    uint16 // seconds without a packet, 0: none
 	HardTimeout    uint16 // seconds, 0: none
-	FinIdleTimeout uint16 // seconds, taken once a FIN or RST was seen, 0: none
+	FinIdleTimeout uint16 // seconds; applies once a FIN or RST was seen; 0: none
 	FinHardTimeout uint16
 	Cookie         uint64
-	DeleteLearned  bool // the learned flows of the same cookie and table go with the last flow that learns them
-	Specs          []LearnSpec
+	// delete the learned flows when the last flow that learns into this table with this cookie is deleted
+	DeleteLearned bool
+	Specs         []LearnSpec
 }
 
-// LearnKind is what a LearnSpec makes of its source.
+// LearnKind selects whether a LearnSpec adds a match, a load action or an output action to the learned flow.
 type LearnKind uint8
 
-// The kinds.
+// The kinds of LearnSpec.
 const (
 	LearnKindMatch  LearnKind = iota // the learned flow matches Dst with the source
 	LearnKindLoad                    // the learned flow sets Dst to the source
 	LearnKindOutput                  // the learned flow outputs to the port in the source
 )
 
-// LearnSpec is one part of a learned flow. The source is Src, or Value if Src has no field.
+// LearnSpec defines one match condition or action of a learned flow. Its source is the bits Src of the current packet,
+// or the constant Value if Src.Field is FieldNone.
 type LearnSpec struct {
 	Kind  LearnKind
 	Dst   Range
@@ -37,26 +40,26 @@ type LearnSpec struct {
 	Value Value
 }
 
-// LearnMatch has the learned flow match the field with the value that the packet has in it.
+// LearnMatch makes the learned flow match the field f against its value in the current packet.
 func LearnMatch(f Field) LearnSpec { return LearnSpec{Dst: f.All(), Src: f.All()} }
 
-// LearnMatchFrom has the learned flow match dst with what the packet has in src.
+// LearnMatchFrom makes the learned flow match dst against the value of src in the current packet.
 func LearnMatchFrom(dst, src Range) LearnSpec { return LearnSpec{Dst: dst, Src: src} }
 
-// LearnMatchValue has the learned flow match dst with a number.
+// LearnMatchValue makes the learned flow match dst against the constant n.
 func LearnMatchValue(dst Range, n uint64) LearnSpec { return LearnSpec{Dst: dst, Value: Num(n)} }
 
-// LearnLoad has the learned flow set dst to a number.
+// LearnLoad makes the learned flow set dst to the constant n.
 func LearnLoad(dst Range, n uint64) LearnSpec {
 	return LearnSpec{Kind: LearnKindLoad, Dst: dst, Value: Num(n)}
 }
 
-// LearnLoadFrom has the learned flow set dst to what the packet has in src now.
+// LearnLoadFrom makes the learned flow set dst to the value of src in the current packet.
 func LearnLoadFrom(dst, src Range) LearnSpec {
 	return LearnSpec{Kind: LearnKindLoad, Dst: dst, Src: src}
 }
 
-// LearnOutput has the learned flow output to the port that src holds now.
+// LearnOutput makes the learned flow output to the port whose number is in src in the current packet.
 func LearnOutput(src Range) LearnSpec { return LearnSpec{Kind: LearnKindOutput, Src: src} }
 
 func (s LearnSpec) appendText(b []byte) []byte {
@@ -109,8 +112,8 @@ func (a Learn) appendText(b []byte) []byte {
 	return append(b, ')')
 }
 
-// check follows OVS: the source of a spec needs its prerequisites in the flow that learns, the
-// destination needs them in the match that was specified before it.
+// check validates the learn action as OVS does. The prerequisites of a spec's source must be met by c, the match of the
+// flow with this action. The prerequisites of its destination must be met by the earlier match specs.
 func (a Learn) check(c *matchContext) error {
 	if a.Table >= 254 {
 		return fmt.Errorf("learn: table %d: want 0 to 253", a.Table)

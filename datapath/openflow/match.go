@@ -47,11 +47,11 @@ type FieldMatch struct {
 // Exact reports whether all bits of the field are compared.
 func (m FieldMatch) Exact() bool { return m.Mask == Ones(m.Field.Bits()) }
 
-// Term is a part of a match, made by the constructors below. A term with an error makes the flow's
-// Build fail.
+// Term is one condition of a match, created by a function such as Field.Is or Src. If the function's arguments are
+// invalid, the Term carries the error, and Build fails with it.
 type Term struct {
 	m     FieldMatch
-	proto uint32 // with m.Field None: Ethernet type<<16 | protocol<<8 | 1 if the protocol is set
+	proto uint32 // if m.Field is FieldNone: Ethernet type<<16 | protocol<<8 | 1 if the protocol is set
 	err   error
 }
 
@@ -78,7 +78,7 @@ func protoTerm(eth uint16, proto ...uint8) Term {
 	return t
 }
 
-// IPFamily is ip for v6 false, else ipv6.
+// IPFamily returns the term IPv6 if v6 is true, and IP otherwise.
 func IPFamily(v6 bool) Term {
 	if v6 {
 		return IPv6
@@ -86,8 +86,8 @@ func IPFamily(v6 bool) Term {
 	return IP
 }
 
-// L4 is the shorthand of an IP protocol in a family: tcp, tcp6, udp, …; for a protocol without
-// shorthand it is ip or ipv6 with nw_proto.
+// L4 returns a term that matches the IP protocol proto, in IPv6 if v6 is true and in IPv4 otherwise. It is printed as a
+// shorthand such as tcp or tcp6 if there is one, and with nw_proto otherwise.
 func L4(v6 bool, proto uint8) Term {
 	if v6 {
 		return protoTerm(EthTypeIPv6, proto)
@@ -95,10 +95,10 @@ func L4(v6 bool, proto uint8) Term {
 	return protoTerm(EthTypeIPv4, proto)
 }
 
-// Is matches the whole field with a number.
+// Is returns a term that matches if the whole field equals n.
 func (f Field) Is(n uint64) Term { return f.IsMasked(Num(n), Ones(f.Bits())) }
 
-// IsMasked matches the bits of mask.
+// IsMasked returns a term that matches if the field equals v in the bits of mask. v must have no bits outside mask.
 func (f Field) IsMasked(v, mask Value) Term {
 	t := Term{m: FieldMatch{f, v, mask}}
 	if w := f.Bits(); v.Len() > int(w) || mask.Len() > int(w) {
@@ -110,7 +110,8 @@ func (f Field) IsMasked(v, mask Value) Term {
 	return t
 }
 
-// IsAddr matches an address field, or a register that holds an address, with an address of its width.
+// IsAddr returns a term that matches if an address field or a register equals a. The field must be as wide as the
+// address.
 func (f Field) IsAddr(a netip.Addr) Term {
 	if !addrFits(f, a) {
 		return Term{err: fmt.Errorf("match %s: address %s is not of the field's width of %d bits", f, a, f.Bits())}
@@ -129,7 +130,7 @@ func (f Field) IsPrefix(p netip.Prefix) Term {
 	return f.IsMasked(AddrValue(p.Addr()).And(mask), mask)
 }
 
-// IsMAC matches an Ethernet address field.
+// IsMAC returns a term that matches if a 48-bit field equals the Ethernet address m.
 func (f Field) IsMAC(m MAC) Term {
 	if f.Bits() != 48 {
 		return Term{err: fmt.Errorf("match %s: %s is an Ethernet address, the field has %d bits", f, m, f.Bits())}
@@ -141,7 +142,7 @@ func addrFits(f Field, a netip.Addr) bool {
 	return (a.Is4() && f.Bits() == 32) || (a.Is6() && !a.Is4In6() && f.Bits() == 128)
 }
 
-// Is matches the bits of the range with a number.
+// Is returns a term that matches if the bits of the range equal n.
 func (r Range) Is(n uint64) Term {
 	if err := r.check(); err != nil {
 		return Term{err: err}
@@ -161,17 +162,17 @@ func InPortIs(port uint32) Term {
 	return InPort.Is(v)
 }
 
-// Src matches the source address with a single address or prefix, in the field of its family. The
-// Ethernet type must be matched as well.
+// Src matches the source address against the prefix p, in nw_src or ipv6_src depending on the family of p. The flow
+// must also match the Ethernet type.
 func Src(p netip.Prefix) Term { return familyField(p.Addr(), IPSrc, IPv6Src).IsPrefix(p) }
 
-// Dst matches the destination address with a prefix, in the field of its family.
+// Dst matches the destination address against the prefix p, in nw_dst or ipv6_dst depending on the family of p.
 func Dst(p netip.Prefix) Term { return familyField(p.Addr(), IPDst, IPv6Dst).IsPrefix(p) }
 
-// SrcAddr matches the source address, in the field of its family.
+// SrcAddr matches the source address a, in nw_src or ipv6_src depending on its family.
 func SrcAddr(a netip.Addr) Term { return familyField(a, IPSrc, IPv6Src).IsAddr(a) }
 
-// DstAddr matches the destination address, in the field of its family.
+// DstAddr matches the destination address a, in nw_dst or ipv6_dst depending on its family.
 func DstAddr(a netip.Addr) Term { return familyField(a, IPDst, IPv6Dst).IsAddr(a) }
 
 func familyField(a netip.Addr, v4, v6 Field) Field {
@@ -181,12 +182,13 @@ func familyField(a netip.Addr, v4, v6 Field) Field {
 	return v4
 }
 
-// SrcPort matches the source port of the protocol (6, 17 or 132), which must be matched as well.
+// SrcPort matches the source port of proto, which is TCP, UDP or SCTP. The flow must also match that protocol.
 func SrcPort(proto uint8, port uint16) Term { return portField(proto, 0).Is(uint64(port)) }
 
-// DstPort matches the destination port of the protocol (6, 17 or 132).
+// DstPort matches the destination port of proto, which is TCP, UDP or SCTP. The flow must also match that protocol.
 func DstPort(proto uint8, port uint16) Term { return portField(proto, 1).Is(uint64(port)) }
 
+// portField returns the source port field of proto if dst is 0, and the destination port field if dst is 1.
 func portField(proto uint8, dst Field) Field {
 	switch proto {
 	case ProtoTCP:
@@ -199,13 +201,13 @@ func portField(proto uint8, dst Field) Field {
 	return FieldNone
 }
 
-// DstPortField returns the field of the destination port of the protocol, FieldNone if it has none.
+// DstPortField returns the destination port field of proto, or FieldNone unless proto is TCP, UDP or SCTP.
 func DstPortField(proto uint8) Field { return portField(proto, 1) }
 
-// SrcPortField returns the field of the source port of the protocol, FieldNone if it has none.
+// SrcPortField returns the source port field of proto, or FieldNone unless proto is TCP, UDP or SCTP.
 func SrcPortField(proto uint8) Field { return portField(proto, 0) }
 
-// CTStateIs matches ct_state: set are the bits that must be set, clear those that must not.
+// CTStateIs matches packets whose ct_state has all bits of set, and no bits of clear.
 func CTStateIs(set, clear uint32) Term {
 	if set&clear != 0 {
 		return Term{err: fmt.Errorf("match ct_state: a bit cannot be set and clear: %#x", set&clear)}
@@ -222,7 +224,7 @@ func CTStateText(s string) Term {
 	return CTState.IsMasked(v, m)
 }
 
-// VLANIs matches a tag with VLAN id n.
+// VLANIs matches packets that are tagged with the VLAN ID n.
 func VLANIs(n uint16) Term {
 	if n > 0xfff {
 		return Term{err: fmt.Errorf("match dl_vlan: %d is not in 0 to 4095", n)}
@@ -230,20 +232,21 @@ func VLANIs(n uint16) Term {
 	return VLANTCI.IsMasked(Num(0x1000|uint64(n)), Num(0x1fff))
 }
 
-// VLANTagged matches any tag, NoVLAN packets without one.
+// VLANTagged matches packets with any VLAN tag.
 func VLANTagged() Term { return VLANTCI.IsMasked(Num(0x1000), Num(0x1000)) }
 
-// NoVLAN matches packets without a tag.
+// NoVLAN matches packets without a VLAN tag.
 func NoVLAN() Term { return VLANTCI.IsMasked(Num(0), Num(0x1fff)) }
 
-// Match is a conjunction of field matches in canonical form: sorted by field, each field once, views
-// resolved, no condition that is always true.
+// Match is the set of conditions that a packet must meet to match a flow. It is in canonical form: sorted by field,
+// with one condition for each field, and without conditions that are always true. Views such as VLANVID are replaced by
+// their underlying fields.
 type Match struct{ fields []FieldMatch }
 
 // Fields returns the conditions in order. The caller must not change them.
 func (m Match) Fields() []FieldMatch { return m.fields }
 
-// Get returns the condition on a field; one with a zero mask if there is none.
+// Get returns the condition on the field f. If there is none, the result has a zero Mask.
 func (m Match) Get(f Field) FieldMatch {
 	for _, t := range m.fields {
 		if t.Field == f {
@@ -253,8 +256,8 @@ func (m Match) Get(f Field) FieldMatch {
 	return FieldMatch{Field: f}
 }
 
-// NewMatch builds a match and checks that it has a canonical form: prerequisites are there, and no two
-// terms contradict each other.
+// NewMatch builds a Match from terms. It returns an error if a term is invalid, a prerequisite is missing, or two terms
+// contradict each other.
 func NewMatch(terms ...Term) (Match, error) {
 	var m Match
 	for _, t := range terms {
@@ -297,7 +300,7 @@ func (m *Match) add(t Term) error {
 	switch {
 	case shift >= 0 && base != f.Field:
 		g := FieldMatch{base, f.Value.Shl(uint(shift)), f.Mask.Shl(uint(shift))}
-		if base == VLANTCI { // a match on a part of a tag says that there is one
+		if base == VLANTCI { // a match on a part of a tag implies that the tag is present
 			g.Value, g.Mask = g.Value.Or(Num(0x1000)), g.Mask.Or(Num(0x1000))
 		}
 		return m.put(g)
@@ -315,14 +318,15 @@ func (m *Match) add(t Term) error {
 	return m.put(f)
 }
 
-// put adds a condition on a stored field, merging it with one that is there.
+// put adds the condition f, whose field must not be a view. It merges f with any existing condition on that field, and
+// returns an error if the two contradict each other.
 func (m *Match) put(f FieldMatch) error {
 	if f.Mask.IsZero() {
 		return nil
 	}
 	if f.Field == VLANTCI && f.Value.Lo&0x1000 == 0 && f.Mask.Lo&0x1000 != 0 && f.Value.IsZero() &&
 		f.Mask.Lo != 0x1000 {
-		f.Mask = Num(0x1fff) // no tag: OVS compares what is left of the mask in OpenFlow 1.2 and later
+		f.Mask = Num(0x1fff) // untagged: in OpenFlow 1.2 and later, OVS compares the other VLAN ID bits too
 	}
 	i, found := slices.BinarySearchFunc(m.fields, f.Field,
 		func(a FieldMatch, b Field) int { return int(a.Field) - int(b) })
@@ -351,15 +355,16 @@ func (m Match) check() error {
 
 func fieldText(f FieldMatch) string { return string(f.appendText(nil)) }
 
-// matchContext is what is known of a packet that matched, for prerequisites.
+// matchContext holds the facts that a flow's match guarantees about a packet. The prerequisites of fields and actions
+// are checked against it.
 type matchContext struct {
 	eth                uint16
 	proto              uint8
-	icmpType, icmpCode int    // -1: any
-	tags               int    // VLAN tags that are there for certain
-	ctState            uint32 // set bits
+	icmpType, icmpCode int    // for ICMPv6; -1 means any
+	tags               int    // the number of VLAN tags that are known to be present
+	ctState            uint32 // the bits that are known to be set
 	inCT               bool   // inside ct(exec(…))
-	inBucket           bool   // nothing is known: all is allowed (a group's bucket)
+	inBucket           bool   // in a group's bucket, which has no match: all prerequisites count as met
 }
 
 func (m Match) context() matchContext {
@@ -385,6 +390,7 @@ func (m Match) context() matchContext {
 
 func (c matchContext) isIP() bool { return c.eth == EthTypeIPv4 || c.eth == EthTypeIPv6 }
 
+// allows reports whether the prerequisite p is met.
 func (c matchContext) allows(p prereq) bool {
 	if c.inBucket {
 		return true

@@ -30,8 +30,8 @@ var protoNames = []struct {
 	{EthTypeARP, 0, "arp"},
 }
 
-// shorthand returns the name that stands for the match's Ethernet type, "" if there is none, and
-// whether it says the protocol too.
+// shorthand returns the ovs-ofctl shorthand for the match, such as "ip" or "tcp6", or "" if there is none. withProto
+// reports whether the shorthand covers the IP protocol as well as the Ethernet type.
 func (m Match) shorthand() (name string, withProto bool) {
 	eth := m.Get(EthType)
 	proto := m.Get(IPProto)
@@ -95,7 +95,7 @@ func (m Match) appendText(b []byte) []byte {
 	return b
 }
 
-// String returns the condition as in a match.
+// String returns the condition in ovs-ofctl's match syntax.
 func (m FieldMatch) String() string { return string(m.appendText(nil)) }
 
 func (m FieldMatch) appendText(b []byte) []byte {
@@ -235,7 +235,8 @@ func appendFlagList(b []byte, v uint64, names []string) []byte {
 	return b
 }
 
-// parseFlags parses "+new-est", "new|trk" (exact) and "value/mask" in numbers.
+// parseFlags parses the value of a flags field, such as ct_state, whose bits have the given names. It accepts a masked
+// match ("+new-est"), an exact match ("new|trk"), and numbers ("value/mask").
 func parseFlags(s string, names []string, width uint) (v, mask Value, err error) {
 	if s == "" {
 		return v, mask, fmt.Errorf("no flags")

@@ -8,16 +8,16 @@ import (
 	"towtank/datapath"
 )
 
-// Meter is an OpenFlow meter with one band that drops what is over the rate. It is comparable.
+// Meter is an OpenFlow meter with one band, which drops the traffic that exceeds Rate. It is comparable.
 type Meter struct {
 	ID        uint32
-	PktPS     bool   // rate in packets a second; else kilobits a second
-	Burst     bool   // BurstSize is given; else OVS uses one second's worth
+	PktPS     bool   // Rate is in packets per second instead of kilobits per second
+	Burst     bool   // BurstSize is set; otherwise OVS allows one second of traffic
 	Rate      uint32 // packets/s or kbit/s, at least 1
 	BurstSize uint32 // packets or kilobits
 }
 
-// NewMeter returns the meter if OVS would take it.
+// NewMeter returns a pointer to a copy of m, or an error if OVS would reject the meter.
 func NewMeter(m Meter) (*Meter, error) {
 	if err := checkMeterID(m.ID); err != nil {
 		return nil, err

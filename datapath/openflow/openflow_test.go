@@ -9,7 +9,7 @@ import (
 	"towtank/datapath"
 )
 
-// canonical returns the non-empty lines of a file without comments.
+// lines returns the lines of a file, except empty lines and comments.
 func lines(t testing.TB, file string) []string {
 	t.Helper()
 	data, err := os.ReadFile(file)
@@ -25,7 +25,7 @@ func lines(t testing.TB, file string) []string {
 	return out
 }
 
-// Each line was written to an OVS 3.1 and is what dump-flows, dump-groups or dump-meters printed then.
+// Each line of the test data is the output of dump-flows, dump-groups or dump-meters in OVS 3.1.
 func TestCanonicalTextIsWhatOVSPrints(t *testing.T) {
 	for _, l := range lines(t, "testdata/canonical.txt") {
 		kind, text, _ := strings.Cut(l, " ")
@@ -43,7 +43,7 @@ func TestCanonicalTextIsWhatOVSPrints(t *testing.T) {
 	}
 }
 
-// normaliseDump adds what dump-flows leaves out: a zero cookie, table 0, the default priority.
+// normaliseDump adds the zero cookie and table 0, which dump-flows omits.
 func normaliseDump(s string) string {
 	if !strings.HasPrefix(s, "cookie=") {
 		s = "cookie=0x0, " + s
@@ -79,7 +79,7 @@ func TestAliasesAreNormalised(t *testing.T) {
 	}
 }
 
-// Each line is a flow that OVS 3.1 refused whatever else was on the switch.
+// Each line is a flow that OVS 3.1 rejected regardless of the switch's other contents.
 func TestRefusedFlows(t *testing.T) {
 	for _, l := range lines(t, "testdata/refused.txt") {
 		if f, err := ParseFlow(l); err == nil {
@@ -212,7 +212,7 @@ func TestGroupRefusals(t *testing.T) {
 	}
 }
 
-// The lengths are those of the messages that ovs-ofctl 3.1 sent.
+// The expected lengths were measured on the messages that ovs-ofctl 3.1 sent.
 func TestWireLen(t *testing.T) {
 	for text, want := range map[string]int{
 		"table=33,priority=1,reg4=0x20000/0x70000,actions=goto_table:35":                                                                                     96,

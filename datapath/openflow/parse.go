@@ -73,7 +73,7 @@ func parseFlow(s string) (*Flow, error) {
 	return b.Actions(list...).Build()
 }
 
-// cutActions splits a flow or bucket at "actions=".
+// cutActions splits the text of a flow or bucket into the parts before and after "actions=".
 func cutActions(s string) (head, actions string, err error) {
 	for _, key := range []string{"actions=", "action="} {
 		for i := 0; ; {
@@ -182,7 +182,8 @@ func parseGroup(s string) (*Group, error) {
 	return NewGroup(spec)
 }
 
-// splitBuckets splits at "bucket=" outside parentheses.
+// splitBuckets splits the text of a group at each "bucket=" outside parentheses. The first part holds the group's own
+// properties.
 func splitBuckets(s string) []string {
 	var parts []string
 	depth := 0

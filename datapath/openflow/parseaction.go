@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// parseActions parses a list of actions that follow a match of context c, in a flow of the table.
+// parseActions parses a comma-separated list of actions. c describes the flow's match, which resolves names such as
+// tp_dst. table is the flow's table, or 255 for a bucket.
 func parseActions(s string, c *matchContext, table uint8) ([]Action, error) {
 	items := splitItems(s, false)
 	if len(items) == 0 || (len(items) == 1 && items[0] == "drop") {
@@ -25,7 +26,7 @@ func parseActions(s string, c *matchContext, table uint8) ([]Action, error) {
 	return list, nil
 }
 
-// cutName splits "name(args)" and "name:args".
+// cutName splits "name(args)", "name:args" or "name=args". paren is true for the first form.
 func cutName(s string) (name, args string, paren bool) {
 	i := strings.IndexAny(s, "(:=")
 	switch {
@@ -199,7 +200,7 @@ func parseResubmit(args string, paren bool) (Action, error) {
 	return a, nil
 }
 
-// actionField resolves names that stand for another field of each protocol.
+// actionField returns the field with the given name. It resolves tp_src and tp_dst by the protocol in c.
 func actionField(name string, c *matchContext) (Field, error) {
 	d := Field(0)
 	if strings.HasSuffix(name, "dst") || strings.HasSuffix(name, "code") {
@@ -332,7 +333,7 @@ func parseNAT(s string) (*NAT, error) {
 			return nil, fmt.Errorf("%q is not an address", lo)
 		}
 		if n.Addr.IsUnspecified() && n.Kind == NATSrc && !two && ports == "" {
-			n.Addr = netip.Addr{} // ovs-ofctl sends the one for the other
+			n.Addr = netip.Addr{} // ovs-ofctl encodes an unspecified source address as no address
 		}
 		if two && hi != lo {
 			if n.Max, err = netip.ParseAddr(hi); err != nil {

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// parseTerms parses the items of a match. Items that mean another field for each protocol are
-// resolved after the protocol is known.
+// parseTerms parses the items of a match. It parses the Ethernet type and the IP protocol first, because the meaning of
+// names such as tp_src depends on them.
 func parseTerms(items []string) ([]Term, error) {
 	terms := make([]Term, 0, len(items))
 	var probe Match
@@ -40,7 +40,8 @@ func parseTerms(items []string) ([]Term, error) {
 	return terms, nil
 }
 
-// parseProto parses a shorthand, dl_type or nw_proto.
+// parseProto parses item if it is a protocol shorthand such as "tcp", or a match on dl_type or nw_proto. ok is false
+// for any other item.
 func parseProto(item string) (t Term, ok bool, err error) {
 	name, val, hasVal := strings.Cut(item, "=")
 	if !hasVal {
@@ -68,7 +69,7 @@ func parseProto(item string) (t Term, ok bool, err error) {
 	return t, false, nil
 }
 
-// parseTerm parses one item of a match; c says which protocol it is of.
+// parseTerm parses one "field=value" item of a match. c provides the protocol, which resolves names such as tp_src.
 func parseTerm(item string, c *matchContext) (Term, error) {
 	name, val, hasVal := strings.Cut(item, "=")
 	if !hasVal {
@@ -223,7 +224,7 @@ func parseAddrMask(s string, info *fieldInfo) (Value, error) {
 	return parseAddrValue(s, info.format)
 }
 
-// parseRange parses reg4[16..18], NXM_NX_REG4[], reg4 and ip_dst.
+// parseRange parses a bit range such as reg4[16..18], or a whole field such as NXM_NX_REG4[], reg4 or ip_dst.
 func parseRange(s string) (Range, error) {
 	name := s
 	bits := "]"

@@ -8,7 +8,7 @@ import (
 
 // Reserved port numbers (OpenFlow 1.5, 7.2.1).
 const (
-	PortMax        uint32 = 0xff00 // OVS keeps 16 bits: ordinary ports are below
+	PortMax        uint32 = 0xff00 // OVS uses 16 bits; ordinary port numbers are below this
 	PortInPort     uint32 = 0xfffffff8
 	PortTable      uint32 = 0xfffffff9
 	PortNormal     uint32 = 0xfffffffa
@@ -31,7 +31,7 @@ var reservedPorts = []struct {
 	{PortLocal, "LOCAL"},
 }
 
-// PortName returns the number, or the name of a reserved port.
+// PortName returns the name of p if it is a reserved port, and its decimal number otherwise.
 func PortName(p uint32) string { return string(appendPort(nil, p)) }
 
 func appendPort(b []byte, p uint32) []byte {
@@ -43,7 +43,8 @@ func appendPort(b []byte, p uint32) []byte {
 	return strconv.AppendUint(b, uint64(p), 10)
 }
 
-// portValue returns the 16-bit number that the field in_port has for a port.
+// portValue converts a 32-bit OpenFlow port number to the 16-bit value of the in_port field. It fails if p is neither
+// an ordinary nor a reserved port.
 func portValue(p uint32) (uint64, error) {
 	if (p >= PortMax && p < PortInPort) || p == 0xffffffff {
 		return 0, fmt.Errorf("port %d: want 0 to %d or a reserved port", p, PortMax-1)
@@ -51,7 +52,7 @@ func portValue(p uint32) (uint64, error) {
 	return uint64(p & 0xffff), nil
 }
 
-// portNumber is the inverse of portValue.
+// portNumber converts a 16-bit in_port value to a 32-bit OpenFlow port number. It is the inverse of portValue.
 func portNumber(v uint64) uint32 {
 	if v >= 0xfff8 {
 		return uint32(v) | 0xffff0000

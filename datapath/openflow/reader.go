@@ -2,8 +2,8 @@ package openflow
 
 import "fmt"
 
-// reader takes numbers off the front of a message. After the first one that is missing, it gives zeros and
-// keeps the error.
+// reader consumes big-endian values from the front of b. After the first error, such as a short read, it keeps that
+// error in err and all reads return zero.
 type reader struct {
 	b   []byte
 	err error
@@ -16,7 +16,7 @@ func (r *reader) fail(format string, args ...any) {
 	r.b = nil
 }
 
-// take returns the next n bytes, nil if there are not as many.
+// take consumes and returns the next n bytes. If fewer remain, it records an error and returns nil.
 func (r *reader) take(n int) []byte {
 	if n < 0 || n > len(r.b) {
 		r.fail("%d more bytes are needed, %d are there", n, len(r.b))
@@ -40,7 +40,7 @@ func (r *reader) u16() uint16 { return uint16(r.uint(2)) }
 func (r *reader) u32() uint32 { return uint32(r.uint(4)) }
 func (r *reader) u64() uint64 { return r.uint(8) }
 
-// value reads n bytes, at most 16.
+// value reads a big-endian Value of n bytes. n must be at most 16.
 func (r *reader) value(n int) Value {
 	if n > 8 {
 		hi := r.uint(n - 8)
@@ -49,14 +49,14 @@ func (r *reader) value(n int) Value {
 	return Num(r.uint(n))
 }
 
-// subReader returns a reader of the next n bytes, of which the caller has read those before.
+// subReader consumes the next n bytes and returns a reader for them, which inherits any error of r.
 func (r *reader) subReader(n int) reader {
 	b := r.take(n)
 	return reader{b: b, err: r.err}
 }
 
-// property reads a property or action: type, length, body. Padding to 8 bytes is skipped if pad is set, and
-// may be missing at the end.
+// property reads a type-length-value item, such as a property or an action, and returns its type and a reader for its
+// body. If pad is set, it also skips the padding to a multiple of 8 bytes, which may be missing after the last item.
 func (r *reader) property(pad bool) (kind uint16, body reader) {
 	if len(r.b) < 4 {
 		r.fail("%d bytes are left, a property has 4 or more", len(r.b))

@@ -6,17 +6,20 @@ import (
 	"towtank/datapath"
 )
 
-// Round stands for all flows that one run of Antrea's agent has left, whatever they match and do. It is there to be
-// deleted: in the bundle that makes our own flows, so that packets meet the ones or the others.
+// Round represents all flows that one run of Antrea's agent left on the switch, identified by their cookies. It exists
+// only to be deleted. The deletion goes into the bundle that adds Towtank's flows, so that a packet sees either
+// Antrea's flows or Towtank's.
 //
-// In Antrea's cookies the uppermost 16 bits are the number of the run, counted from 1. Then come 8 bits for the kind of
-// flow, of which the upper 4 are 0, and 8 unused ones. From run 256 on such a cookie looks like one of ours.
+// In Antrea's cookies, the top 16 bits are the number of the run, counted from 1. They are followed by 8 bits for the
+// kind of flow, of which the upper 4 are 0, and by 8 unused bits. From run 256 on, such a cookie looks like a Towtank
+// cookie.
 type Round struct{ number uint8 }
 
-// roundMask are the bits of a cookie that tell a Round.
+// roundMask selects the cookie bits that are the same in all flows of a Round.
 const roundMask = 0xfffff0ff00000000
 
-// RoundOf returns the run of Antrea's agent that a flow with the cookie is of, false if it is of none.
+// RoundOf returns the Round that a flow with this cookie belongs to. It returns false unless the cookie has Antrea's
+// format, with a run number from 1 to 255.
 func RoundOf(cookie uint64) (Round, bool) {
 	r := Round{uint8(cookie >> 48)}
 	return r, r.number != 0 && cookie&roundMask == r.cookie()
@@ -27,13 +30,13 @@ func (r Round) cookie() uint64 { return uint64(r.number) << 48 }
 // Kind returns datapath.KindRound.
 func (Round) Kind() datapath.Kind { return datapath.KindRound }
 
-// Key is the text.
+// Key identifies the Round by the text that String returns.
 func (r Round) Key() datapath.Key { return datapath.Key{Kind: datapath.KindRound, Name: r.String()} }
 
-// String returns what selects the flows in ovs-ofctl del-flows.
+// String returns the cookie and mask that select the Round's flows in ovs-ofctl del-flows.
 func (r Round) String() string { return fmt.Sprintf("cookie=%#x/%#x", r.cookie(), uint64(roundMask)) }
 
-// Has reports whether a flow with the cookie is one of them.
+// Has reports whether a flow with this cookie belongs to the Round.
 func (r Round) Has(cookie uint64) bool { return cookie&roundMask == r.cookie() }
 
 // AppendBundleRound appends the flow_mod that deletes all flows of a Round as part of a bundle.

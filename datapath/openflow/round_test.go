@@ -6,8 +6,8 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// A cookie of Antrea's has the number of its agent's run, the kind of flow, and an id. Ours, and those that people
-// give, are none of a run.
+// Antrea's cookies consist of the agent's run number, the kind of flow, and an ID. Towtank's cookies and hand-picked
+// ones belong to no Round.
 func TestRoundOf(t *testing.T) {
 	for cookie, want := range map[uint64]string{
 		0x5030000000000:  "cookie=0x5000000000000/0xfffff0ff00000000",

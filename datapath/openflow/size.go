@@ -25,11 +25,13 @@ func (f *Flow) WireLen() int {
 	return n
 }
 
-// dumpOverhead is how much longer a dump of one flow is than the message that adds it. It has ofp_multipart_reply (16
-// bytes), ofp_flow_desc (24) and statistics (56) in place of ofp_bundle_add_msg and ofp_flow_mod (48).
+// dumpOverhead is how many bytes longer a flow is in a dump reply than in the message that adds it. The reply has an
+// ofp_multipart_reply (16 bytes), an ofp_flow_desc (24) and statistics (56), instead of an ofp_bundle_add_msg and an
+// ofp_flow_mod (48).
 const dumpOverhead = 16 + 24 + 56 - bundleHeaderLen - 48
 
-// checkLen refuses a flow that fits no dump. OVS accepts some of them, and then its flows cannot be read back.
+// checkLen returns an error if the flow would not fit into one dump reply. OVS accepts some such flows, but then its
+// flows can no longer be dumped.
 func (f *Flow) checkLen() error {
 	if n := f.WireLen() + dumpOverhead; n > MaxMessage {
 		return fmt.Errorf("with its %d actions a dump of it would have %d bytes, OpenFlow allows %d", len(f.actions), n,
@@ -61,5 +63,5 @@ func (g *Group) WireLen() int {
 	return n
 }
 
-// bundleHeaderLen is the length of ofp_bundle_add_msg before the message that it carries.
+// bundleHeaderLen is the length in bytes of an ofp_bundle_add_msg, without the message that it wraps.
 const bundleHeaderLen = 16

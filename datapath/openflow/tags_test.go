@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// Open vSwitch refuses a third VLAN tag, as far as the match says what is there; in a group's bucket it does not look.
+// OVS rejects a third VLAN tag, counting the tag that the match implies. It does not check this in a group's bucket.
 func TestThirdTagIsRefused(t *testing.T) {
 	const push = "push_vlan:0x8100,set_field:4101->vlan_vid"
 	for _, c := range []struct {

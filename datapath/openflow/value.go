@@ -11,11 +11,10 @@ import (
 // Value is an unsigned number of up to 128 bits: the content of a field, right-aligned.
 type Value struct{ Hi, Lo uint64 }
 
-// Num returns the value of a number.
+// Num returns n as a Value.
 func Num(n uint64) Value { return Value{Lo: n} }
 
-// AddrValue returns the value of an IPv4 (32 bits) or IPv6 (128 bits) address; an invalid address
-// gives 0.
+// AddrValue returns an IPv4 address (32 bits) or an IPv6 address (128 bits) as a Value. An invalid address gives 0.
 func AddrValue(a netip.Addr) Value {
 	switch {
 	case a.Is4():
@@ -28,7 +27,7 @@ func AddrValue(a netip.Addr) Value {
 	return Value{}
 }
 
-// MACValue returns the value of an Ethernet address (48 bits).
+// MACValue returns an Ethernet address (48 bits) as a Value.
 func MACValue(m MAC) Value {
 	return Value{Lo: uint64(m[0])<<40 | uint64(m[1])<<32 | uint64(m[2])<<24 | uint64(m[3])<<16 | uint64(m[4])<<8 | uint64(m[5])}
 }
@@ -53,13 +52,13 @@ func (v Value) MAC() MAC {
 	return MAC{byte(v.Lo >> 40), byte(v.Lo >> 32), byte(v.Lo >> 24), byte(v.Lo >> 16), byte(v.Lo >> 8), byte(v.Lo)}
 }
 
-// And, Or and AndNot are the bitwise operations.
+// And returns the bitwise AND of v and o.
 func (v Value) And(o Value) Value { return Value{v.Hi & o.Hi, v.Lo & o.Lo} }
 
-// Or returns the union of the bits.
+// Or returns the bitwise OR of v and o.
 func (v Value) Or(o Value) Value { return Value{v.Hi | o.Hi, v.Lo | o.Lo} }
 
-// AndNot clears the bits of o.
+// AndNot returns v with the bits of o cleared.
 func (v Value) AndNot(o Value) Value { return Value{v.Hi &^ o.Hi, v.Lo &^ o.Lo} }
 
 // IsZero reports whether no bit is set.
@@ -87,7 +86,7 @@ func (v Value) Shr(n uint) Value {
 	return Value{v.Hi >> n, v.Lo>>n | v.Hi<<(64-n)}
 }
 
-// Ones returns a value of n set bits at the low end, n at most 128.
+// Ones returns a Value whose lowest n bits are set. n must be at most 128.
 func Ones(n uint) Value {
 	switch {
 	case n >= 128:
@@ -108,7 +107,7 @@ func (v Value) Len() int {
 	return bits.Len64(v.Lo)
 }
 
-// prefixLen returns the length of a mask that is a prefix of width bits, or -1.
+// prefixLen returns the prefix length of the netmask v in a field of width bits, or -1 if v is not a prefix mask.
 func (v Value) prefixLen(width uint) int {
 	ones := bits.OnesCount64(v.Hi) + bits.OnesCount64(v.Lo)
 	if v == Ones(width).AndNot(Ones(width-uint(ones))) {
@@ -119,7 +118,7 @@ func (v Value) prefixLen(width uint) int {
 
 const hexDigits = "0123456789abcdef"
 
-// appendHex appends 0x and the value without leading zeros.
+// appendHex appends v in hexadecimal, with the prefix 0x and without leading zeros.
 func appendHex(b []byte, v Value) []byte {
 	b = append(b, '0', 'x')
 	if v.Hi == 0 {
@@ -180,7 +179,7 @@ func parseNum(s string) (Value, error) {
 	return Num(n), nil
 }
 
-// parseUint parses a number of at most width bits.
+// parseUint parses s as a decimal or hexadecimal number of at most width bits. what names the number in errors.
 func parseUint(what, s string, width int) (uint64, error) {
 	v, err := parseNum(s)
 	if err != nil {
@@ -198,7 +197,7 @@ type MAC [6]byte
 // String returns the address in lower-case colon notation.
 func (m MAC) String() string { return string(appendMAC(make([]byte, 0, 17), m)) }
 
-// ParseMAC parses colon notation; a byte may have one digit.
+// ParseMAC parses an Ethernet address in colon notation. Each byte has one or two hexadecimal digits.
 func ParseMAC(s string) (MAC, error) {
 	var m MAC
 	i := 0

@@ -52,7 +52,7 @@ func encode(t *testing.T, kind, text string) []byte {
 	return b
 }
 
-// What we send for an object is, to the byte, what ovs-ofctl sends for its text.
+// The encoding of an object equals, byte for byte, the message that ovs-ofctl sends for its text.
 func TestEncodingMatchesOVS(t *testing.T) {
 	for _, l := range wireLines(t) {
 		if got := encode(t, l.kind, l.text); !bytes.Equal(got, l.bytes) {
@@ -61,7 +61,7 @@ func TestEncodingMatchesOVS(t *testing.T) {
 	}
 }
 
-// What ovs-ofctl sends for a text is read as the object of the text.
+// The message that ovs-ofctl sends for a text decodes to the same object as the text parses to.
 func TestDecodingMatchesOVS(t *testing.T) {
 	for _, l := range wireLines(t) {
 		_, o, err := DecodeMod(l.bytes)
@@ -83,7 +83,7 @@ func TestDecodingMatchesOVS(t *testing.T) {
 	}
 }
 
-// WireLen is the length of what is sent.
+// WireLen equals the length of the encoded message inside a bundle_add.
 func TestWireLenIsTheLengthSent(t *testing.T) {
 	for _, l := range wireLines(t) {
 		o, err := parseObject(l.kind, l.text)
@@ -136,7 +136,7 @@ func TestTooLongMessageIsRefused(t *testing.T) {
 	}
 }
 
-// The fixed messages are those that ovs-ofctl sent.
+// The expected bytes were recorded from ovs-ofctl.
 func TestOtherMessages(t *testing.T) {
 	orig := CTTuple{Src: netip.AddrPortFrom(netip.MustParseAddr("10.0.0.1"), 0), Dst: netip.MustParseAddrPort("10.0.0.2:53")}
 	reply := CTTuple{Src: netip.AddrPortFrom(netip.MustParseAddr("10.0.0.3"), 0)}

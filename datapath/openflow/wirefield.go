@@ -10,7 +10,7 @@ const (
 	classPktReg = 0x8001 // OXM_OF_PKT_REG
 )
 
-// oxm returns the header of a field without mask: class, number and length of the value in bytes.
+// oxm returns the OXM header of an unmasked field, from its class, its number and the length of its value in bytes.
 func oxm(class, number, bytes uint32) uint32 { return class<<16 | number<<9 | bytes }
 
 const (
@@ -18,8 +18,8 @@ const (
 	oxmInPort = classOXM<<16 | 4 // 32 bits; NXM_OF_IN_PORT has 16
 )
 
-// wireHeaders has the header with which OVS sends a field in OpenFlow 1.5. Two fields are sent otherwise in
-// a match: in_port with 32 bits, vlan_tci as VLAN_VID and VLAN_PCP.
+// wireHeaders maps each field to the header that OVS uses for it in OpenFlow 1.5. A match encodes some fields
+// differently: in_port with 32 bits, vlan_tci as VLAN_VID and VLAN_PCP, nw_tos as DSCP and ECN, and registers in pairs.
 var wireHeaders = [numFields]uint32{
 	PktMark:    oxm(classNXM1, 33, 4),
 	DPHash:     oxm(classNXM1, 35, 4),
@@ -79,7 +79,8 @@ var wireHeaders = [numFields]uint32{
 	IPECN:      oxm(classOXM, 9, 1),
 }
 
-// wireAliases are the older headers of the same fields; they are understood, not sent.
+// wireAliases maps fields to their alternative headers, mostly from the older NXM format. The decoder accepts them, and
+// learn actions are encoded with them (see learnHeader).
 var wireAliases = map[Field][]uint32{
 	EthDst: {oxm(classNXM0, 1, 6)}, EthSrc: {oxm(classNXM0, 2, 6)}, EthType: {oxm(classNXM0, 3, 2)}, IPProto: {oxm(classNXM0, 6, 1)},
 	IPSrc: {oxm(classNXM0, 7, 4)}, IPDst: {oxm(classNXM0, 8, 4)}, TCPSrc: {oxm(classNXM0, 9, 2)}, TCPDst: {oxm(classNXM0, 10, 2)},
@@ -110,7 +111,7 @@ func init() {
 	}
 }
 
-// fieldOfWire returns the field of a header without mask bit.
+// fieldOfWire returns the field for the unmasked OXM header h, or an error if the field is not supported.
 func fieldOfWire(h uint32) (Field, error) {
 	f, ok := fieldOfHeader[h]
 	if !ok {
