@@ -22,13 +22,18 @@ type tupleMatcher []datapath.Tuple
 // matches reports whether any of the tuples selects the entry e. The zone must be equal. Any other field of a tuple is
 // a wildcard if it is zero, including the port of the frontend or backend.
 func (m tupleMatcher) matches(e datapath.ConntrackEntry) bool {
-	is := func(have, want netip.AddrPort) bool {
-		return !want.Addr().IsValid() || (have.Addr() == want.Addr() && (want.Port() == 0 || have.Port() == want.Port()))
+	addrMatches := func(have, want netip.Addr) bool { return !want.IsValid() || have == want }
+	endpointMatches := func(have, want netip.AddrPort) bool {
+		if !want.Addr().IsValid() {
+			return true
+		}
+		return have.Addr() == want.Addr() && (want.Port() == 0 || have.Port() == want.Port())
 	}
 	for _, t := range m {
-		if t.Zone == e.Zone && (t.Proto == 0 || t.Proto == e.Proto) &&
-			is(e.OrigDst, t.Frontend) && is(e.ReplySrc, t.Backend) &&
-			(!t.Source.IsValid() || t.Source == e.OrigSrc.Addr()) && (!t.As.IsValid() || t.As == e.ReplyDst.Addr()) {
+		protoMatches := t.Proto == 0 || t.Proto == e.Proto
+		if t.Zone == e.Zone && protoMatches &&
+			endpointMatches(e.OrigDst, t.Frontend) && endpointMatches(e.ReplySrc, t.Backend) &&
+			addrMatches(e.OrigSrc.Addr(), t.Source) && addrMatches(e.ReplyDst.Addr(), t.As) {
 			return true
 		}
 	}

@@ -22,13 +22,35 @@ func TestFlushConntrack(t *testing.T) {
 	source := func(s string) netip.Addr { return netip.MustParseAddr(s) }
 	to := netip.MustParseAddrPort
 	entries := [][]string{
-		{"-p", "udp", "-s", "10.10.1.2", "-d", "172.18.0.101", "--sport", "40000", "--dport", "8080", "-r", "172.18.0.101", "-q", "172.18.0.50", "--reply-port-src", "8080", "--reply-port-dst", "40000"},
-		{"-p", "udp", "-s", "10.10.1.2", "-d", "172.18.0.102", "--sport", "40000", "--dport", "53", "-r", "172.18.0.102", "-q", "172.18.0.11", "--reply-port-src", "53", "--reply-port-dst", "40000"},
-		{"-p", "udp", "-s", "10.10.1.3", "-d", "172.18.0.101", "--sport", "40000", "--dport", "8080", "-r", "172.18.0.101", "-q", "172.18.0.11", "--reply-port-src", "8080", "--reply-port-dst", "40000"},
-		{"-p", "icmp", "-s", "10.10.1.2", "-d", "172.18.0.101", "--icmp-type", "8", "--icmp-code", "0", "--icmp-id", "7"},
-		{"-p", "tcp", "-s", "10.10.1.2", "-d", "172.18.0.101", "--sport", "40000", "--dport", "8080", "-r", "172.18.0.101", "-q", "172.18.0.50", "--reply-port-src", "8080", "--reply-port-dst", "40000", "--state", "ESTABLISHED"},
-		{"-p", "udp", "-s", "fd00:10:1::2", "-d", "fd00:18::101", "--sport", "40000", "--dport", "8080", "-r", "fd00:18::101", "-q", "fd00:18::50", "--reply-port-src", "8080", "--reply-port-dst", "40000"},
-		{"-p", "icmpv6", "-s", "fd00:10:1::2", "-d", "fd00:18::101", "--icmpv6-type", "128", "--icmpv6-code", "0", "--icmpv6-id", "7"},
+		{
+			"-p", "udp", "-s", "10.10.1.2", "-d", "172.18.0.101", "--sport", "40000", "--dport", "8080",
+			"-r", "172.18.0.101", "-q", "172.18.0.50", "--reply-port-src", "8080", "--reply-port-dst", "40000",
+		},
+		{
+			"-p", "udp", "-s", "10.10.1.2", "-d", "172.18.0.102", "--sport", "40000", "--dport", "53",
+			"-r", "172.18.0.102", "-q", "172.18.0.11", "--reply-port-src", "53", "--reply-port-dst", "40000",
+		},
+		{
+			"-p", "udp", "-s", "10.10.1.3", "-d", "172.18.0.101", "--sport", "40000", "--dport", "8080",
+			"-r", "172.18.0.101", "-q", "172.18.0.11", "--reply-port-src", "8080", "--reply-port-dst", "40000",
+		},
+		{
+			"-p", "icmp", "-s", "10.10.1.2", "-d", "172.18.0.101",
+			"--icmp-type", "8", "--icmp-code", "0", "--icmp-id", "7",
+		},
+		{
+			"-p", "tcp", "-s", "10.10.1.2", "-d", "172.18.0.101", "--sport", "40000", "--dport", "8080",
+			"-r", "172.18.0.101", "-q", "172.18.0.50", "--reply-port-src", "8080", "--reply-port-dst", "40000",
+			"--state", "ESTABLISHED",
+		},
+		{
+			"-p", "udp", "-s", "fd00:10:1::2", "-d", "fd00:18::101", "--sport", "40000", "--dport", "8080",
+			"-r", "fd00:18::101", "-q", "fd00:18::50", "--reply-port-src", "8080", "--reply-port-dst", "40000",
+		},
+		{
+			"-p", "icmpv6", "-s", "fd00:10:1::2", "-d", "fd00:18::101",
+			"--icmpv6-type", "128", "--icmpv6-code", "0", "--icmpv6-id", "7",
+		},
 	}
 	for _, c := range []struct {
 		name string
@@ -38,15 +60,24 @@ func TestFlushConntrack(t *testing.T) {
 		{"source", []int{0, 1}, []datapath.Tuple{{Proto: udp, Source: source("10.10.1.2")}}},
 		{"source of every protocol", []int{0, 1, 3, 4}, []datapath.Tuple{{Source: source("10.10.1.2")}}},
 		{"source, ICMP", []int{3}, []datapath.Tuple{{Proto: icmp, Source: source("10.10.1.2")}}},
-		{"source of both families", []int{0, 1, 5}, []datapath.Tuple{{Proto: udp, Source: source("10.10.1.2")}, {Proto: udp, Source: source("fd00:10:1::2")}}},
+		{"source of both families", []int{0, 1, 5}, []datapath.Tuple{
+			{Proto: udp, Source: source("10.10.1.2")},
+			{Proto: udp, Source: source("fd00:10:1::2")},
+		}},
 		{"source, ICMPv6", []int{6}, []datapath.Tuple{{Proto: icmp6, Source: source("fd00:10:1::2")}}},
 		{"frontend", []int{0, 2}, []datapath.Tuple{{Proto: udp, Frontend: to("172.18.0.101:8080")}}},
 		{"frontend of any port", []int{0, 2}, []datapath.Tuple{{Proto: udp, Frontend: to("172.18.0.101:0")}}},
-		{"frontend and source", []int{0}, []datapath.Tuple{{Proto: udp, Frontend: to("172.18.0.101:8080"), Source: source("10.10.1.2")}}},
-		{"frontend and backend", []int{1}, []datapath.Tuple{{Proto: udp, Frontend: to("172.18.0.102:53"), Backend: to("172.18.0.102:53")}}},
+		{"frontend and source", []int{0}, []datapath.Tuple{
+			{Proto: udp, Frontend: to("172.18.0.101:8080"), Source: source("10.10.1.2")},
+		}},
+		{"frontend and backend", []int{1}, []datapath.Tuple{
+			{Proto: udp, Frontend: to("172.18.0.102:53"), Backend: to("172.18.0.102:53")},
+		}},
 		{"backend", []int{0, 2}, []datapath.Tuple{{Proto: udp, Backend: to("172.18.0.101:0")}}},
 		{"backend, IPv6", []int{5}, []datapath.Tuple{{Proto: udp, Backend: to("[fd00:18::101]:0")}}},
-		{"another backend", nil, []datapath.Tuple{{Proto: udp, Frontend: to("172.18.0.102:53"), Backend: to("172.18.0.103:53")}}},
+		{"another backend", nil, []datapath.Tuple{
+			{Proto: udp, Frontend: to("172.18.0.102:53"), Backend: to("172.18.0.103:53")},
+		}},
 		{"another source", nil, []datapath.Tuple{{Proto: udp, Source: source("10.10.1.9")}}},
 		{"as an Egress IP", []int{0}, []datapath.Tuple{{Proto: udp, As: source("172.18.0.50")}}},
 		{"as an Egress IP, IPv6", []int{5}, []datapath.Tuple{{Proto: udp, As: source("fd00:18::50")}}},
@@ -91,7 +122,8 @@ func TestPortsOfSCTP(t *testing.T) {
 	}
 	var left []datapath.ConntrackEntry
 	done := false
-	n.FlushConntrack([]datapath.Tuple{{Proto: 132, Frontend: netip.MustParseAddrPort("10.96.0.9:80")}}, func(err error) {
+	tuple := datapath.Tuple{Proto: 132, Frontend: netip.MustParseAddrPort("10.96.0.9:80")}
+	n.FlushConntrack([]datapath.Tuple{tuple}, func(err error) {
 		n.DumpConntrack(func(list []datapath.ConntrackEntry, errDump error) {
 			left = list
 			done = true

@@ -35,7 +35,8 @@ func TestInterfaceOfAnotherPlugin(t *testing.T) {
 		t.Fatal(err)
 	}
 	link, err := host.NewLink(host.Link{
-		Name: "veth1", Type: host.LinkDevice, MTU: 1400, Alias: host.AliasPrefix + "c1/eth0", Guard: true, Peer: peer.String(),
+		Name: "veth1", Type: host.LinkDevice, MTU: 1400, Alias: host.AliasPrefix + "c1/eth0", Guard: true,
+		Peer: peer.String(),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -87,14 +88,16 @@ func TestDeviceInContainer(t *testing.T) {
 	n.run("ip", "link", "add", "vf0", "mtu", "1500", "type", "veth", "peer", "name", "rep0")
 	inside := func(args ...string) string { return n.run(append([]string{"ip", "netns", "exec", pod}, args...)...) }
 	peer, err := host.NewPeer(host.Peer{
-		Device: "vf0", Netns: pod, Name: "eth0", MTU: 1400, Addresses: []netip.Prefix{netip.MustParsePrefix("10.10.1.5/24")},
-		Gateways: []netip.Addr{netip.MustParseAddr("10.10.1.1")},
+		Device: "vf0", Netns: pod, Name: "eth0", MTU: 1400,
+		Addresses: []netip.Prefix{netip.MustParsePrefix("10.10.1.5/24")},
+		Gateways:  []netip.Addr{netip.MustParseAddr("10.10.1.1")},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	link, err := host.NewLink(host.Link{
-		Name: "rep0", Type: host.LinkDevice, MTU: 1400, Alias: host.AliasPrefix + "c1/eth0", Guard: true, Peer: peer.String(),
+		Name: "rep0", Type: host.LinkDevice, MTU: 1400, Alias: host.AliasPrefix + "c1/eth0", Guard: true,
+		Peer: peer.String(),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -102,9 +105,9 @@ func TestDeviceInContainer(t *testing.T) {
 	for _, gone := range []bool{false, true} {
 		n.mustApply(put(link))
 		n.mustApply(put(link)) // a retry, as after a lost result
-		if s := inside("ip", "-o", "addr", "show", "dev", "eth0") + inside("ip", "route"); !strings.Contains(s, "10.10.1.5/24") ||
-			!strings.Contains(s, "default via 10.10.1.1") {
-			t.Errorf("the container has\n%s", s)
+		config := inside("ip", "-o", "addr", "show", "dev", "eth0") + inside("ip", "route")
+		if !strings.Contains(config, "10.10.1.5/24") || !strings.Contains(config, "default via 10.10.1.1") {
+			t.Errorf("the container has\n%s", config)
 		}
 		n.Check(link, func(err error) {
 			if err != nil {

@@ -63,7 +63,9 @@ func (h *Host) watchGone() error {
 		return h.goneFromRtnetlink(m)
 	})
 	touched := false
-	go h.receiveLoop(filter, func(m syscall.NetlinkMessage) (datapath.Key, bool) { return h.goneFromNftables(m, &touched) })
+	go h.receiveLoop(filter, func(m syscall.NetlinkMessage) (datapath.Key, bool) {
+		return h.goneFromNftables(m, &touched)
+	})
 	return nil
 }
 
@@ -165,7 +167,9 @@ func (h *Host) goneFromRtnetlink(m syscall.NetlinkMessage) (datapath.Key, bool) 
 	case unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:
 		p, ip := at[attrNeighbourProto], prefix(unix.NDA_DST, 0).Addr()
 		permanent := binary.NativeEndian.Uint16(m.Data[8:])&unix.NUD_PERMANENT != 0
-		if len(p) != 1 || p[0] != host.ProtoTowtank || (m.Header.Type == unix.RTM_NEWNEIGH && permanent) {
+		ours := len(p) == 1 && p[0] == host.ProtoTowtank
+		stillPermanent := m.Header.Type == unix.RTM_NEWNEIGH && permanent
+		if !ours || stillPermanent {
 			return none, false
 		}
 		link, _ := h.linkName(int(binary.NativeEndian.Uint32(m.Data[4:])))
@@ -223,8 +227,8 @@ func (h *Host) goneFromNftables(m syscall.NetlinkMessage, touched *bool) (datapa
 	case unix.NFT_MSG_NEWGEN: // ends a transaction
 		was := *touched
 		*touched = false
-		return datapath.Key{Kind: datapath.KindIPTables}, was &&
-			sinceStart()-time.Duration(h.lastRestoreEnd.Load()) > ownRestoreGrace
+		byOtherProgram := was && sinceStart()-time.Duration(h.lastRestoreEnd.Load()) > ownRestoreGrace
+		return datapath.Key{Kind: datapath.KindIPTables}, byOtherProgram
 	}
 	return datapath.Key{}, false
 }

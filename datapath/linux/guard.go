@@ -47,7 +47,8 @@ func guardedLinks() (map[string]bool, error) {
 		if err != nil {
 			return nil, fmt.Errorf("listing the tables of nftables: %w", err)
 		}
-		if link, ok := strings.CutPrefix(unix.ByteSliceToString(attrs[unix.NFTA_TABLE_NAME].Value), guardTablePrefix); ok {
+		name := unix.ByteSliceToString(attrs[unix.NFTA_TABLE_NAME].Value)
+		if link, ok := strings.CutPrefix(name, guardTablePrefix); ok {
 			out[link] = true
 		}
 	}

@@ -327,7 +327,7 @@ func diffChain(table, chain string, old, want []liveRule) (lines []string, handl
 	for _, r := range want {
 		for len(left) > 0 && gone[left[0].text] {
 			left = left[1:]
-			index = index + 1
+			index++
 		}
 		index++
 		if len(left) > 0 && left[0].text == r.text {

@@ -33,7 +33,8 @@ func legacyTable(f host.Family, table string) (liveTable, error) {
 		return nil, nil
 	}
 	// Check /proc first, because running iptables-legacy-save would load the table.
-	names, err := os.ReadFile("/proc/thread-self/net/" + strings.TrimSuffix(iptablesProgram(f), "tables") + "_tables_names")
+	path := "/proc/thread-self/net/" + strings.TrimSuffix(iptablesProgram(f), "tables") + "_tables_names"
+	names, err := os.ReadFile(path)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}

@@ -98,26 +98,7 @@ func (h *Host) putLink(o host.Link) error {
 		}
 	}
 	if o.Type == host.LinkDevice {
-		if l == nil {
-			return fmt.Errorf("device %s does not exist", o.Name)
-		}
-		if o.Alias == host.AliasUplink && l.Attrs().Flags&net.FlagUp == 0 && !slices.Contains(h.state.Raised, o.Name) {
-			h.state.Raised = append(h.state.Raised, o.Name)
-			if err := h.state.save(); err != nil {
-				return err
-			}
-		}
-		o.Alias += deviceSuffix
-		if err := h.configureLink(l, o); err != nil || o.Peer == "" {
-			return err
-		}
-		if peer.Device == "" {
-			return h.inNetns(peer.Netns, func() error { return adaptPeer(peer) })
-		}
-		if err := h.moveIn(o.Name, peer); err != nil {
-			return err
-		}
-		return h.inNetns(peer.Netns, func() error { return configurePeer(peer) })
+		return h.putDevice(l, o, peer)
 	}
 	if l != nil && (!isOurAlias(aliasOf(l)) || strings.HasSuffix(l.Attrs().Alias, deviceSuffix)) {
 		return fmt.Errorf("a %s is there that is not ours (alias %q)", l.Type(), l.Attrs().Alias)
@@ -154,6 +135,31 @@ func (h *Host) putLink(o host.Link) error {
 		}
 	}
 	return h.configureLink(l, o)
+}
+
+// putDevice configures the link l, which Towtank did not create, as o specifies. It then sets up the container's
+// interface if o has a peer. l is nil if the link does not exist, which is an error.
+func (h *Host) putDevice(l netlink.Link, o host.Link, peer host.Peer) error {
+	if l == nil {
+		return fmt.Errorf("device %s does not exist", o.Name)
+	}
+	if o.Alias == host.AliasUplink && l.Attrs().Flags&net.FlagUp == 0 && !slices.Contains(h.state.Raised, o.Name) {
+		h.state.Raised = append(h.state.Raised, o.Name)
+		if err := h.state.save(); err != nil {
+			return err
+		}
+	}
+	o.Alias += deviceSuffix
+	if err := h.configureLink(l, o); err != nil || o.Peer == "" {
+		return err
+	}
+	if peer.Device == "" {
+		return h.inNetns(peer.Netns, func() error { return adaptPeer(peer) })
+	}
+	if err := h.moveIn(o.Name, peer); err != nil {
+		return err
+	}
+	return h.inNetns(peer.Netns, func() error { return configurePeer(peer) })
 }
 
 // canReuseLink reports whether the existing link l can be updated to o instead of being replaced. The type must match,

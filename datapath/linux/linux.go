@@ -116,7 +116,9 @@ func Open(cfg Config) (*Host, error) {
 		return nil, err
 	}
 	h.enqueue(func() { entered <- retryInterruptedDump(h.wireGuard.start) })
-	if err := errors.Join(<-entered, retryInterruptedDump(func() error { return h.watch(nil) }), h.watchGone()); err != nil {
+	wireGuardErr := <-entered
+	watchErr := retryInterruptedDump(func() error { return h.watch(nil) })
+	if err := errors.Join(wireGuardErr, watchErr, h.watchGone()); err != nil {
 		h.Close()
 		return nil, err
 	}

@@ -64,7 +64,10 @@ func TestCorpusDumpsBackEqual(t *testing.T) {
 		want = append(want, string(o.Kind())+" "+o.String())
 		if l, ok := o.(host.Link); ok && l.Type == host.LinkVeth {
 			p, err := host.NewPeer(host.Peer{
-				Netns: pod, Name: "eth0", MTU: 1450, Addresses: []netip.Prefix{netip.MustParsePrefix("10.10.1.5/24"), netip.MustParsePrefix("fd00:10:1::5/64")},
+				Netns: pod, Name: "eth0", MTU: 1450,
+				Addresses: []netip.Prefix{
+					netip.MustParsePrefix("10.10.1.5/24"), netip.MustParsePrefix("fd00:10:1::5/64"),
+				},
 				Gateways: []netip.Addr{netip.MustParseAddr("10.10.1.1"), netip.MustParseAddr("fd00:10:1::1")},
 			})
 			if err != nil {
@@ -95,7 +98,8 @@ func TestCorpusDumpsBackEqual(t *testing.T) {
 	}
 	n.open()
 	// The health check listeners were closed with the Host.
-	compare(t, "after a restart", slices.DeleteFunc(slices.Clone(want), func(s string) bool { return strings.HasPrefix(s, "health ") }), n.dump())
+	isHealth := func(s string) bool { return strings.HasPrefix(s, "health ") }
+	compare(t, "after a restart", slices.DeleteFunc(slices.Clone(want), isHealth), n.dump())
 	n.mustApply(dels...)
 	compare(t, "after all was deleted", nil, n.dump())
 	if after := n.run("iptables-save"); strings.Contains(after, "TOWTANK") {
@@ -122,7 +126,8 @@ func TestOneRefusedDoesNotHoldUpOthers(t *testing.T) {
 	n := start(t)
 	texts := []string{
 		"iptables -t nat -N TOWTANK-OUTPUT",
-		"iptables -t nat -A TOWTANK-OUTPUT -m set --match-set TOWTANK-NONE dst,dst -m comment --comment towtank-1 -j RETURN",
+		"iptables -t nat -A TOWTANK-OUTPUT -m set --match-set TOWTANK-NONE dst,dst " +
+			"-m comment --comment towtank-1 -j RETURN",
 		"iptables -t nat -A TOWTANK-OUTPUT -d 10.0.0.1/32 -m comment --comment towtank-2 -j RETURN",
 		"iptables -t nat -A TOWTANK-MISSING -d 10.0.0.1/32 -m comment --comment towtank-2 -j RETURN",
 	}
@@ -151,7 +156,8 @@ func TestOneRefusedDoesNotHoldUpOthers(t *testing.T) {
 func TestAnnouncementIsSeenOnTheWire(t *testing.T) {
 	n := start(t)
 	far := namespace(t, n.name+"-far")
-	n.run("ip", "link", "add", "up0", "address", "0a:00:00:00:00:01", "type", "veth", "peer", "name", "far0", "netns", far)
+	n.run("ip", "link", "add", "up0", "address", "0a:00:00:00:00:01",
+		"type", "veth", "peer", "name", "far0", "netns", far)
 	n.run("ip", "link", "set", "up0", "up")
 	ns, err := netns.GetFromName(far)
 	if err != nil {
@@ -183,7 +189,10 @@ func TestAnnouncementIsSeenOnTheWire(t *testing.T) {
 	// A neighbour with a stale MAC address learns the new one from the announcement.
 	old, _ := net.ParseMAC("0a:00:00:00:00:99")
 	for _, ip := range []string{"172.18.0.50", "fd00:18::50"} {
-		if err := h.NeighSet(&netlink.Neigh{LinkIndex: l.Attrs().Index, IP: net.ParseIP(ip), HardwareAddr: old, State: netlink.NUD_STALE}); err != nil {
+		stale := &netlink.Neigh{
+			LinkIndex: l.Attrs().Index, IP: net.ParseIP(ip), HardwareAddr: old, State: netlink.NUD_STALE,
+		}
+		if err := h.NeighSet(stale); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -205,13 +214,16 @@ func TestAnnouncementIsSeenOnTheWire(t *testing.T) {
 			t.Fatalf("%d of 2 neighbours learned the address", learned())
 		}
 		done := false
-		n.Announce([]datapath.Announcement{{IP: netip.MustParseAddr("172.18.0.50"), Link: "up0"}, {IP: netip.MustParseAddr("fd00:18::50"), Link: "up0"}},
-			func(err error) {
-				if err != nil {
-					t.Fatal(err)
-				}
-				done = true
-			})
+		announcements := []datapath.Announcement{
+			{IP: netip.MustParseAddr("172.18.0.50"), Link: "up0"},
+			{IP: netip.MustParseAddr("fd00:18::50"), Link: "up0"},
+		}
+		n.Announce(announcements, func(err error) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			done = true
+		})
 		n.until("announced", func() bool { return done })
 	}
 	// lo has no neighbours, which is not an error
@@ -239,7 +251,8 @@ func TestEvents(t *testing.T) {
 	want.Present = false
 	n.until("address gone", func() bool { return slices.Contains(n.addrs, want) })
 	n.run("ip", "link", "set", "eth0", "down")
-	n.until("link down", func() bool { return slices.Contains(n.links, datapath.LinkEvent{Name: "eth0", Present: true}) })
+	down := datapath.LinkEvent{Name: "eth0", Present: true}
+	n.until("link down", func() bool { return slices.Contains(n.links, down) })
 	n.run("ip", "link", "del", "gw0")
 	n.until("link gone", func() bool { return slices.Contains(n.links, datapath.LinkEvent{Name: "gw0"}) })
 
@@ -333,7 +346,8 @@ func TestLinkIsOursFromTheFirstMoment(t *testing.T) {
 		t.Fatal(err)
 	}
 	p, err := host.NewPeer(host.Peer{
-		Netns: pod, Name: "eth0", MTU: 1450, Addresses: []netip.Prefix{netip.MustParsePrefix("10.10.1.5/24")}, Gateways: []netip.Addr{netip.MustParseAddr("10.10.1.1")},
+		Netns: pod, Name: "eth0", MTU: 1450, Addresses: []netip.Prefix{netip.MustParsePrefix("10.10.1.5/24")},
+		Gateways: []netip.Addr{netip.MustParseAddr("10.10.1.1")},
 	})
 	if err != nil {
 		t.Fatal(err)

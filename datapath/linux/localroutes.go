@@ -17,7 +17,8 @@ import (
 // create itself. These are the routes that datapath.LocalRoutesEvent lists.
 func isLocalRoute(m syscall.NetlinkMessage) bool {
 	const table, protocol, kind = 4, 5, 7 // in struct rtmsg
-	return (m.Header.Type == unix.RTM_NEWROUTE || m.Header.Type == unix.RTM_DELROUTE) && len(m.Data) >= rtnlHeaderLen &&
+	isRoute := m.Header.Type == unix.RTM_NEWROUTE || m.Header.Type == unix.RTM_DELROUTE
+	return isRoute && len(m.Data) >= rtnlHeaderLen &&
 		m.Data[table] == unix.RT_TABLE_LOCAL && m.Data[kind] == unix.RTN_LOCAL && m.Data[protocol] != unix.RTPROT_KERNEL
 }
 

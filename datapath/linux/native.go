@@ -57,9 +57,8 @@ func saveChains(f host.Family, program, table string, handles map[chainRef][]uin
 	for _, c := range chains {
 		at := chainRef{nftText(c[unix.NFTA_CHAIN_TABLE]), nftText(c[unix.NFTA_CHAIN_NAME])}
 		builtin := slices.Contains(host.BuiltinChains(table), at.chain)
-		if at.table != table ||
-			(!builtin && !strings.HasPrefix(at.chain, host.SetPrefix) &&
-				!strings.HasPrefix(at.chain, host.AntreaPrefix)) {
+		oursOrAntreas := strings.HasPrefix(at.chain, host.SetPrefix) || strings.HasPrefix(at.chain, host.AntreaPrefix)
+		if at.table != table || (!builtin && !oursOrAntreas) {
 			continue
 		}
 		text, err := runCommand("", program, "-t", table, "-S", at.chain)
@@ -95,7 +94,7 @@ func saveJumps(f host.Family, at chainRef) (text string, handles []uint64, err e
 			}
 			rule = "-m comment --comment " + comment + " -j " + to
 		}
-		text = text + "-A " + at.chain + " " + rule + "\n"
+		text += "-A " + at.chain + " " + rule + "\n"
 		handles = append(handles, handle)
 	}
 	return text, handles, nil

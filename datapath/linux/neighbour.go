@@ -138,7 +138,8 @@ func neighbours(names map[int]string, proxy bool) ([]host.Neighbour, error) {
 		if err != nil {
 			return nil, fmt.Errorf("neighbours: %w", err)
 		}
-		if e.ip.IsValid() && e.proxy == proxy && (proxy || e.state&netlink.NUD_PERMANENT != 0) {
+		permanent := e.state&netlink.NUD_PERMANENT != 0
+		if e.ip.IsValid() && e.proxy == proxy && (proxy || permanent) {
 			out = append(out, e.object(names[e.link]))
 		}
 	}
@@ -159,8 +160,12 @@ func deleteNeighbour(o host.Neighbour) error {
 		return err
 	}
 	e, found, err := getNeighbour(nil, i, o.IP, o.Proxy)
-	if err != nil || !found || e.proto != o.Proto || (!o.Proxy && e.state&netlink.NUD_PERMANENT == 0) {
+	if err != nil || !found {
 		return err
+	}
+	permanent := e.state&netlink.NUD_PERMANENT != 0
+	if e.proto != o.Proto || (!o.Proxy && !permanent) {
+		return nil // the entry is not ours
 	}
 	return changeNeighbour(unix.RTM_DELNEIGH, 0, i, e.object(o.Link))
 }

@@ -121,8 +121,9 @@ func (n *node) open() {
 	n.t.Helper()
 	h, err := linux.Open(linux.Config{
 		Netns: n.name, StateFile: n.state, Post: func(f func()) { n.loop <- f },
-		Address: func(e datapath.AddressEvent) { n.addrs = append(n.addrs, e) }, Link: func(e datapath.LinkEvent) { n.links = append(n.links, e) },
-		Gone: func(e datapath.GoneEvent) { n.gone = append(n.gone, e.Key) },
+		Address: func(e datapath.AddressEvent) { n.addrs = append(n.addrs, e) },
+		Link:    func(e datapath.LinkEvent) { n.links = append(n.links, e) },
+		Gone:    func(e datapath.GoneEvent) { n.gone = append(n.gone, e.Key) },
 		Foreign: func(what string) {
 			n.mu.Lock()
 			n.foreign = append(n.foreign, what)

@@ -20,7 +20,9 @@ func TestRestoreConnections(t *testing.T) {
 	for round := range uint16(2) {
 		var want, got []datapath.OpenConnection
 		for _, a := range [][3]string{{"10.10.1.2", "192.0.2.1", "172.18.0.50"}, {"fd00::2", "fd01::1", "fd02::50"}} {
-			end := func(i int, port uint16) netip.AddrPort { return netip.AddrPortFrom(netip.MustParseAddr(a[i]), port) }
+			end := func(i int, port uint16) netip.AddrPort {
+				return netip.AddrPortFrom(netip.MustParseAddr(a[i]), port)
+			}
 			for i := range uint16(count) {
 				c := datapath.OpenConnection{Seconds: 1000, ConntrackEntry: datapath.ConntrackEntry{
 					Proto: []uint8{6, 17}[i%2], Mark: 7, OrigSrc: end(0, 3000+i), OrigDst: end(1, 443),

@@ -20,8 +20,9 @@ func TestRouteReplacesForeignRouteInOurTable(t *testing.T) {
 		n.run("ip", "route", "add", "10.96.0.0/16", "via", "172.18.0.9", "table", table)
 	}
 	n.mustApply(put(parse(t, datapath.KindRoute, "10.96.0.0/16 via 172.18.0.8 dev eth0 table 11600 proto 116")))
-	if s := n.run("ip", "route", "show", "table", "11600"); !strings.Contains(s, "via 172.18.0.8") || strings.Contains(s, "172.18.0.9") {
-		t.Errorf("our table:\n%s", s)
+	ours := n.run("ip", "route", "show", "table", "11600")
+	if !strings.Contains(ours, "via 172.18.0.8") || strings.Contains(ours, "172.18.0.9") {
+		t.Errorf("our table:\n%s", ours)
 	}
 	if s := n.run("ip", "route"); !strings.Contains(s, "10.96.0.0/16 via 172.18.0.9") {
 		t.Errorf("the main table:\n%s", s)

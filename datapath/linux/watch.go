@@ -106,7 +106,9 @@ func (h *Host) linkName(index int) (name string, exists bool) {
 
 // postUpdates passes address and link updates to w, which posts the events, until Close. If either subscription fails,
 // it ends both and calls resubscribe.
-func (h *Host) postUpdates(w *linkTracker, addrs chan netlink.AddrUpdate, links chan netlink.LinkUpdate, end chan struct{}) {
+func (h *Host) postUpdates(
+	w *linkTracker, addrs chan netlink.AddrUpdate, links chan netlink.LinkUpdate, end chan struct{},
+) {
 	defer close(end)
 	for {
 		select {

@@ -33,7 +33,9 @@ type trackedLink struct {
 
 func newLinkTracker(lookupName func(int) (string, bool), postAddress func(datapath.AddressEvent),
 	postLink func(datapath.LinkEvent)) *linkTracker {
-	return &linkTracker{lookupName: lookupName, postAddress: postAddress, postLink: postLink, links: map[int]*trackedLink{}}
+	return &linkTracker{
+		lookupName: lookupName, postAddress: postAddress, postLink: postLink, links: map[int]*trackedLink{},
+	}
 }
 
 // onLink records that a link was added or changed, or removed if present is false, and posts the resulting events.

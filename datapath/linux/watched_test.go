@@ -31,7 +31,9 @@ func TestAddressesOfALink(t *testing.T) {
 		{"kernel:silent add link:v del gone", []string{"+172.18.0.50@v", "+v", "-172.18.0.50@v", "-v"}},
 		{"kernel:silent add del link:v gone", []string{"+v", "-v"}},
 		// The link is renamed.
-		{"link:a kernel:a add link:b gone", []string{"+a", "+172.18.0.50@a", "+172.18.0.50@b", "-172.18.0.50@a", "-a", "+b", "-172.18.0.50@b", "-b"}},
+		{"link:a kernel:a add link:b gone", []string{
+			"+a", "+172.18.0.50@a", "+172.18.0.50@b", "-172.18.0.50@a", "-a", "+b", "-172.18.0.50@b", "-b",
+		}},
 	} {
 		var got []string
 		sign := map[bool]string{true: "+", false: "-"}

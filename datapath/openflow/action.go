@@ -436,7 +436,9 @@ func (c *matchContext) canSet(f Field) bool {
 func (c *matchContext) setError(f Field, a Action) error {
 	switch {
 	case fields[f].ctField && !c.inCT:
-		return fmt.Errorf("%s: connection tracking fields are set inside ct(commit,exec(…)) only (OFPBAC_BAD_SET_ARGUMENT)", ActionText(a))
+		return fmt.Errorf(
+			"%s: connection tracking fields are set inside ct(commit,exec(…)) only (OFPBAC_BAD_SET_ARGUMENT)",
+			ActionText(a))
 	case !fields[f].ctField && c.inCT:
 		return fmt.Errorf("%s: ct(exec(…)) sets ct_mark and ct_label only", ActionText(a))
 	}

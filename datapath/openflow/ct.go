@@ -161,7 +161,8 @@ func (a *CT) checkArguments(c *matchContext) error {
 	if a.Force && !a.Commit {
 		return errors.New("force needs commit")
 	}
-	if !a.Commit && (len(a.Exec) > 0 || (a.NAT != nil && a.NAT.Kind != NATStored)) {
+	setsNAT := a.NAT != nil && a.NAT.Kind != NATStored
+	if !a.Commit && (len(a.Exec) > 0 || setsNAT) {
 		return errors.New("exec, and nat with src or dst, need commit (OFPBAC_BAD_ARGUMENT)")
 	}
 	if t, ok := a.Table.Table(); ok && t == 255 {

@@ -129,7 +129,8 @@ func AppendHello(b []byte, xid uint32) []byte {
 // AppendEchoReply appends an echo reply that carries data, the payload of the echo request.
 func AppendEchoReply(b []byte, xid uint32, data []byte) []byte {
 	start := len(b)
-	return finishShort(append(appendHeader(b, TypeEchoReply, xid), data[:min(len(data), MaxMessage-headerLen)]...), start)
+	data = data[:min(len(data), MaxMessage-headerLen)]
+	return finishShort(append(appendHeader(b, TypeEchoReply, xid), data...), start)
 }
 
 // AppendEchoRequest appends an echo request without data.
@@ -212,7 +213,7 @@ func appendInstructions(b []byte, actions []Action) []byte {
 	var next Action
 	if last > 0 {
 		if g, ok := actions[last-1].(GotoAction); ok {
-			last = last - 1
+			last--
 			next = g
 		}
 	}
@@ -369,25 +370,29 @@ func AppendGroupDescRequest(b []byte, xid uint32) []byte {
 // exist.
 func AppendOneGroupRequest(b []byte, xid, id uint32) []byte {
 	start := len(b)
-	return finishShort(append(be.AppendUint32(appendMultipartHeader(b, xid, multipartGroupDesc), id), 0, 0, 0, 0), start)
+	b = appendMultipartHeader(b, xid, multipartGroupDesc)
+	return finishShort(append(be.AppendUint32(b, id), 0, 0, 0, 0), start)
 }
 
 // AppendMeterStatsRequest appends a request for the counters of all meters.
 func AppendMeterStatsRequest(b []byte, xid uint32) []byte {
 	start := len(b)
-	return finishShort(append(be.AppendUint32(appendMultipartHeader(b, xid, multipartMeterStats), anyMeter), 0, 0, 0, 0), start)
+	b = appendMultipartHeader(b, xid, multipartMeterStats)
+	return finishShort(append(be.AppendUint32(b, anyMeter), 0, 0, 0, 0), start)
 }
 
 // AppendMeterConfigRequest appends a request to dump all meters.
 func AppendMeterConfigRequest(b []byte, xid uint32) []byte {
 	start := len(b)
-	return finishShort(append(be.AppendUint32(appendMultipartHeader(b, xid, multipartMeterConfig), anyMeter), 0, 0, 0, 0), start)
+	b = appendMultipartHeader(b, xid, multipartMeterConfig)
+	return finishShort(append(be.AppendUint32(b, anyMeter), 0, 0, 0, 0), start)
 }
 
 // AppendPortDescRequest appends a request to dump all ports.
 func AppendPortDescRequest(b []byte, xid uint32) []byte {
 	start := len(b)
-	return finishShort(append(be.AppendUint32(appendMultipartHeader(b, xid, multipartPortDesc), anyPort), 0, 0, 0, 0), start)
+	b = appendMultipartHeader(b, xid, multipartPortDesc)
+	return finishShort(append(be.AppendUint32(b, anyPort), 0, 0, 0, 0), start)
 }
 
 // AppendPacketOut appends a packet_out message. The switch applies actions to packet as if it had arrived on inPort.

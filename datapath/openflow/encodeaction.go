@@ -223,18 +223,20 @@ func (n *NAT) appendWire(b []byte) []byte {
 		}
 		if addr.Is4() {
 			a4 := addr.As4()
-			present = present | x.bit4
+			present |= x.bit4
 			b = append(b, a4[:]...)
 		} else {
 			a16 := addr.As16()
-			present = present | x.bit6
+			present |= x.bit6
 			b = append(b, a16[:]...)
 		}
 	}
 	if n.Port != 0 {
-		present, b = present|natPortMin, be.AppendUint16(b, n.Port)
+		present |= natPortMin
+		b = be.AppendUint16(b, n.Port)
 		if n.MaxPort != 0 {
-			present, b = present|natPortMax, be.AppendUint16(b, n.MaxPort)
+			present |= natPortMax
+			b = be.AppendUint16(b, n.MaxPort)
 		}
 	}
 	be.PutUint16(b[at:], present)

@@ -143,7 +143,9 @@ func (m FieldMatch) appendText(b []byte) []byte {
 func appendTCI(b []byte, v, mask uint16) []byte {
 	vid := mask & 0xfff
 	pcp := mask >> 13
-	if mask&v&0x1000 != 0 && (vid == 0 || vid == 0xfff) && (pcp == 0 || pcp == 7) && vid|pcp != 0 {
+	tagged := mask&v&0x1000 != 0
+	noPartialMask := (vid == 0 || vid == 0xfff) && (pcp == 0 || pcp == 7)
+	if tagged && noPartialMask && vid|pcp != 0 {
 		if vid != 0 {
 			b = strconv.AppendUint(append(b, "dl_vlan="...), uint64(v&0xfff), 10)
 		}

@@ -118,27 +118,35 @@ func TestBuilder(t *testing.T) {
 		},
 		{
 			NewFlow(12, 200, 1).Match(TCP6, Reg(4).Range(0, 18).Is(2<<16|80), XXReg(3).IsAddr(ep6)).
-				Actions(CT{Commit: true, Zone: 65510, Table: ToTable(17), NAT: DNAT(ep6, 80), Exec: []Action{CTMark.Range(4, 4).Set(1), Move(source, CTMark.Range(0, 3))}}),
-			"cookie=0x1, table=12, priority=200,tcp6,reg4=0x20050/0x7ffff,reg12=0xfd000010,reg13=0x10000,reg14=0,reg15=0x12 " +
-				"actions=ct(commit,table=17,zone=65510,nat(dst=[fd00:10:1::12]:80),exec(set_field:0x10/0x10->ct_mark,move:NXM_NX_REG0[0..3]->NXM_NX_CT_MARK[0..3]))",
+				Actions(CT{
+					Commit: true, Zone: 65510, Table: ToTable(17), NAT: DNAT(ep6, 80),
+					Exec: []Action{CTMark.Range(4, 4).Set(1), Move(source, CTMark.Range(0, 3))},
+				}),
+			"cookie=0x1, table=12, priority=200,tcp6,reg4=0x20050/0x7ffff," +
+				"reg12=0xfd000010,reg13=0x10000,reg14=0,reg15=0x12 " +
+				"actions=ct(commit,table=17,zone=65510,nat(dst=[fd00:10:1::12]:80)," +
+				"exec(set_field:0x10/0x10->ct_mark,move:NXM_NX_REG0[0..3]->NXM_NX_CT_MARK[0..3]))",
 		},
 		{
 			NewFlow(11, 190, 7).Match(TCP, epState.Is(3), source.Is(3), rewrite.Is(1)).Actions(Learn{
 				Table: 10, Priority: 200, HardTimeout: 10800, Cookie: 7, DeleteLearned: true,
 				Specs: []LearnSpec{
-					LearnMatchValue(EthType.All(), 0x800), LearnMatchValue(IPProto.All(), 6), LearnMatch(TCPDst), LearnMatch(IPDst), LearnMatch(IPSrc),
+					LearnMatchValue(EthType.All(), 0x800), LearnMatchValue(IPProto.All(), 6),
+					LearnMatch(TCPDst), LearnMatch(IPDst), LearnMatch(IPSrc),
 					LearnLoadFrom(Reg(3).All(), Reg(3).All()), LearnLoad(epState, 2),
 				},
 			}, Goto(12)),
 			"cookie=0x7, table=11, priority=190,tcp,reg0=0x203/0x20f,reg4=0x30000/0x70000 " +
-				"actions=learn(table=10,hard_timeout=10800,priority=200,delete_learned,cookie=0x7,eth_type=0x800,nw_proto=6,NXM_OF_TCP_DST[],NXM_OF_IP_DST[],NXM_OF_IP_SRC[]," +
+				"actions=learn(table=10,hard_timeout=10800,priority=200,delete_learned,cookie=0x7," +
+				"eth_type=0x800,nw_proto=6,NXM_OF_TCP_DST[],NXM_OF_IP_DST[],NXM_OF_IP_SRC[]," +
 				"load:NXM_NX_REG3[]->NXM_NX_REG3[],load:0x2->NXM_NX_REG4[16..18]),goto_table:12",
 		},
 		{
 			NewFlow(17, 200, 1).Match(IPv6, Dst(netip.MustParsePrefix("fd00:10:2::7/64")), CTStateText("-rpl+trk")).
 				Actions(EthSrc.SetMAC(gw), TunDst.SetAddr(ep), TunID.Set(5), DecTTL(), Goto(22)),
 			"cookie=0x1, table=17, priority=200,ct_state=-rpl+trk,ipv6,ipv6_dst=fd00:10:2::/64 " +
-				"actions=set_field:0e:00:00:00:01:01->eth_src,set_field:10.10.1.11->tun_dst,set_field:0x5->tun_id,dec_ttl,goto_table:22",
+				"actions=set_field:0e:00:00:00:01:01->eth_src,set_field:10.10.1.11->tun_dst," +
+				"set_field:0x5->tun_id,dec_ttl,goto_table:22",
 		},
 		{
 			NewFlow(0, 0, 1).Match(IP, Dst(netip.MustParsePrefix("0.0.0.0/0"))),
@@ -197,38 +205,47 @@ func TestKeyIsTheStrictIdentity(t *testing.T) {
 }
 
 func TestGroupRefusals(t *testing.T) {
-	for in, want := range map[string]string{
-		"group_id=5,type=select,bucket=bucket_id:1,actions=drop,bucket=bucket_id:1,actions=drop": "BAD_BUCKET",
-		"group_id=5,type=select,bucket=goto_table:5":                                             "not allowed in a bucket",
-		"group_id=5,type=all,bucket=weight:5,output:1":                                           "bucket weights",
-		"group_id=5,type=select,selection_method=dp_hash,fields(ip_src),bucket=output:1":         "selection_method=hash only",
-		"group_id=5,type=ff,bucket=watch_port:1,output:1":                                        "want all, select or indirect",
-		"group_id=4294967041,type=select":                                                        "OFPG_MAX",
-		"type=select":                                                                            "must be given",
+	for _, c := range []struct{ in, want string }{
+		{"group_id=5,type=select,bucket=bucket_id:1,actions=drop,bucket=bucket_id:1,actions=drop", "BAD_BUCKET"},
+		{"group_id=5,type=select,bucket=goto_table:5", "not allowed in a bucket"},
+		{"group_id=5,type=all,bucket=weight:5,output:1", "bucket weights"},
+		{
+			"group_id=5,type=select,selection_method=dp_hash,fields(ip_src),bucket=output:1",
+			"selection_method=hash only",
+		},
+		{"group_id=5,type=ff,bucket=watch_port:1,output:1", "want all, select or indirect"},
+		{"group_id=4294967041,type=select", "OFPG_MAX"},
+		{"type=select", "must be given"},
 	} {
-		if g, err := ParseGroup(in); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: got %v, %v; want an error with %q", in, g, err, want)
+		if g, err := ParseGroup(c.in); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s: got %v, %v; want an error with %q", c.in, g, err, c.want)
 		}
 	}
 }
 
 // The expected lengths were measured on the messages that ovs-ofctl 3.1 sent.
 func TestWireLen(t *testing.T) {
-	for text, want := range map[string]int{
-		"table=33,priority=1,reg4=0x20000/0x70000,actions=goto_table:35":                                                                                     96,
-		"table=70,priority=200,reg0=0x200000/0x200000,actions=output:reg1[]":                                                                                 120,
-		"table=40,priority=195,ip,nw_dst=10.10.1.0/24,actions=drop":                                                                                          88,
-		"table=30,priority=200,ipv6,actions=set_field:0x10000/0x70000->reg4,resubmit(,31),resubmit(,32),resubmit(,33)":                                       152,
-		"table=61,ct_state=+new+trk,ct_mark=0/0x20,ipv6,actions=ct(commit,table=70,zone=65510,exec(move:NXM_NX_REG0[0..3]->NXM_NX_CT_MARK[0..3]))":           160,
-		"table=2,priority=200,ipv6,in_port=32769,actions=NORMAL":                                                                                             112,
-		"table=35,tcp6,reg4=0x20050/0x7ffff,reg7=9,xxreg3=7,actions=ct(commit,table=40,zone=65510,nat(dst=[fd00::7]:80),exec(set_field:0x10/0x10->ct_mark))": 232,
+	for _, c := range []struct {
+		text string
+		want int
+	}{
+		{"table=33,priority=1,reg4=0x20000/0x70000,actions=goto_table:35", 96},
+		{"table=70,priority=200,reg0=0x200000/0x200000,actions=output:reg1[]", 120},
+		{"table=40,priority=195,ip,nw_dst=10.10.1.0/24,actions=drop", 88},
+		{"table=30,priority=200,ipv6," +
+			"actions=set_field:0x10000/0x70000->reg4,resubmit(,31),resubmit(,32),resubmit(,33)", 152},
+		{"table=61,ct_state=+new+trk,ct_mark=0/0x20,ipv6," +
+			"actions=ct(commit,table=70,zone=65510,exec(move:NXM_NX_REG0[0..3]->NXM_NX_CT_MARK[0..3]))", 160},
+		{"table=2,priority=200,ipv6,in_port=32769,actions=NORMAL", 112},
+		{"table=35,tcp6,reg4=0x20050/0x7ffff,reg7=9,xxreg3=7," +
+			"actions=ct(commit,table=40,zone=65510,nat(dst=[fd00::7]:80),exec(set_field:0x10/0x10->ct_mark))", 232},
 	} {
-		f, err := ParseFlow(text)
+		f, err := ParseFlow(c.text)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if n := f.WireLen(); n != want {
-			t.Errorf("%s: %d bytes, want %d", text, n, want)
+		if n := f.WireLen(); n != c.want {
+			t.Errorf("%s: %d bytes, want %d", c.text, n, c.want)
 		}
 	}
 	spec := GroupSpec{ID: 9, Type: GroupSelect, SelectionMethod: "hash", HashFields: []Field{IPv6Src, UDPSrc, TCPSrc}}

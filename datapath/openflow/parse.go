@@ -104,12 +104,14 @@ func splitItems(s string, spaces bool) []string {
 		start = end + 1
 	}
 	for i := 0; i < len(s); i++ {
-		switch c := s[i]; {
+		c := s[i]
+		isSpace := c == ' ' || c == '\t' || c == '\n'
+		switch {
 		case c == '(' || c == '[':
 			depth++
 		case c == ')' || c == ']':
 			depth--
-		case depth == 0 && (c == ',' || (spaces && (c == ' ' || c == '\t' || c == '\n'))):
+		case depth == 0 && (c == ',' || (spaces && isSpace)):
 			flush(i)
 		}
 	}
@@ -195,7 +197,8 @@ func splitBuckets(s string) []string {
 		case ')':
 			depth--
 		}
-		if depth == 0 && strings.HasPrefix(s[i:], "bucket=") && (i == 0 || s[i-1] == ',' || s[i-1] == ' ') {
+		startsItem := i == 0 || s[i-1] == ',' || s[i-1] == ' '
+		if depth == 0 && startsItem && strings.HasPrefix(s[i:], "bucket=") {
 			parts = append(parts, s[start:i])
 			i += len("bucket=") - 1
 			start = i + 1

@@ -233,7 +233,8 @@ func parseSetField(args string, c *matchContext) (Action, error) {
 	if err != nil {
 		return nil, err
 	}
-	if v != v.And(m) && !m.IsZero() && (fields[f].format == fmtIP4 || fields[f].format == fmtIP6) {
+	isAddress := fields[f].format == fmtIP4 || fields[f].format == fmtIP6
+	if isAddress && v != v.And(m) && !m.IsZero() {
 		v = v.And(m)
 	}
 	return SetFieldAction{f, v, m}, nil

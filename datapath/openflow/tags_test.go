@@ -31,7 +31,8 @@ func TestThirdTagIsRefused(t *testing.T) {
 			t.Errorf("%v: want the error's OpenFlow name", err)
 		}
 	}
-	if _, err := ParseGroup("group_id=1,type=all,bucket=bucket_id:0,actions=" + push + "," + push + "," + push); err != nil {
+	group := "group_id=1,type=all,bucket=bucket_id:0,actions=" + push + "," + push + "," + push
+	if _, err := ParseGroup(group); err != nil {
 		t.Errorf("in a bucket: %v", err)
 	}
 }

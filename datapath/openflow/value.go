@@ -29,7 +29,9 @@ func AddrValue(a netip.Addr) Value {
 
 // MACValue returns an Ethernet address (48 bits) as a Value.
 func MACValue(m MAC) Value {
-	return Value{Lo: uint64(m[0])<<40 | uint64(m[1])<<32 | uint64(m[2])<<24 | uint64(m[3])<<16 | uint64(m[4])<<8 | uint64(m[5])}
+	high := uint64(m[0])<<16 | uint64(m[1])<<8 | uint64(m[2])
+	low := uint64(m[3])<<16 | uint64(m[4])<<8 | uint64(m[5])
+	return Value{Lo: high<<24 | low}
 }
 
 // Addr4 returns the low 32 bits as an IPv4 address.
@@ -208,7 +210,7 @@ func ParseMAC(s string) (MAC, error) {
 			if digits == 0 || i == 5 {
 				return MAC{}, badMAC(s)
 			}
-			i = i + 1
+			i++
 			digits = 0
 			continue
 		}

@@ -77,8 +77,9 @@ func TestDecodingMatchesOVS(t *testing.T) {
 			t.Errorf("\n got: %s\nwant: %s", got, want)
 		}
 		f, isFlow := want.(*Flow)
-		if isFlow && !cmp.Equal(o.(*Flow).actions, f.actions, cmp.AllowUnexported(CT{}), cmp.Comparer(func(a, b netip.Addr) bool { return a == b })) {
-			t.Errorf("%s: the actions differ inside:\n%s", l.text, cmp.Diff(f.actions, o.(*Flow).actions, cmp.AllowUnexported(CT{}), cmp.Comparer(func(a, b netip.Addr) bool { return a == b })))
+		opts := cmp.Options{cmp.AllowUnexported(CT{}), cmp.Comparer(func(a, b netip.Addr) bool { return a == b })}
+		if isFlow && !cmp.Equal(o.(*Flow).actions, f.actions, opts) {
+			t.Errorf("%s: the actions differ inside:\n%s", l.text, cmp.Diff(f.actions, o.(*Flow).actions, opts))
 		}
 	}
 }
@@ -122,7 +123,8 @@ func TestBundleAddIsRead(t *testing.T) {
 func TestTooLongMessageIsRefused(t *testing.T) {
 	spec := GroupSpec{ID: 9, Type: GroupSelect}
 	for i := range 2000 {
-		spec.Buckets = append(spec.Buckets, Bucket{ID: uint32(i), Weight: 1, Actions: []Action{Reg(4).Set(80), Resubmit(33)}})
+		actions := []Action{Reg(4).Set(80), Resubmit(33)}
+		spec.Buckets = append(spec.Buckets, Bucket{ID: uint32(i), Weight: 1, Actions: actions})
 	}
 	g, err := NewGroup(spec)
 	if err != nil {
@@ -138,7 +140,10 @@ func TestTooLongMessageIsRefused(t *testing.T) {
 
 // The expected bytes were recorded from ovs-ofctl.
 func TestOtherMessages(t *testing.T) {
-	orig := CTTuple{Src: netip.AddrPortFrom(netip.MustParseAddr("10.0.0.1"), 0), Dst: netip.MustParseAddrPort("10.0.0.2:53")}
+	orig := CTTuple{
+		Src: netip.AddrPortFrom(netip.MustParseAddr("10.0.0.1"), 0),
+		Dst: netip.MustParseAddrPort("10.0.0.2:53"),
+	}
 	reply := CTTuple{Src: netip.AddrPortFrom(netip.MustParseAddr("10.0.0.3"), 0)}
 	out, err := AppendPacketOut(nil, 6, 8, []Action{ResubmitAction{Table: 0}}, []byte{0x50, 0x54})
 	if err != nil {
@@ -154,16 +159,19 @@ func TestOtherMessages(t *testing.T) {
 		{"set config", AppendSetConfig(nil, 3, 0xffff), "0609000c000000030000ffff"},
 		{"packet-in format", AppendSetPacketInFormat(nil, 5), "0604001400000005000023200000001000000002"},
 		{"barrier", AppendBarrierRequest(nil, 7), "0614000800000007"},
-		{"flow dump", AppendFlowDumpRequest(nil, 2), "06120038000000020001000000000000ff000000ffffffffffffffff00000000000000000000000000000000000000000001000400000000"},
+		{"flow dump", AppendFlowDumpRequest(nil, 2), "06120038000000020001000000000000" +
+			"ff000000ffffffffffffffff00000000000000000000000000000000000000000001000400000000"},
 		{"group dump", AppendGroupDescRequest(nil, 2), "06120018000000020007000000000000fffffffc00000000"},
 		{"meter dump", AppendMeterConfigRequest(nil, 2), "0612001800000002000a000000000000ffffffff00000000"},
 		{"port dump", AppendPortDescRequest(nil, 4), "0612001800000004000d000000000000ffffffff00000000"},
 		{"bundle open", AppendBundleControl(nil, 9, 0, BundleOpen), "06210010000000090000000000000003"},
 		{"meter delete", AppendMeterMod(nil, 2, Delete, &Meter{ID: 5}), "061d0010000000020002000000000005"},
-		{"packet-out", out, "060d003200000006ffffffff001000000001000c800000040000000800000000ffff001000002320000efff8000000005054"},
+		{"packet-out", out, "060d003200000006" +
+			"ffffffff001000000001000c800000040000000800000000ffff001000002320000efff8000000005054"},
 		{
 			"conntrack flush", AppendCTFlush(nil, 2, 5, 17, orig, reply),
-			"06040080000000020000232000000020110000000000000000000040000000000000001400000000000000000000ffff0a000001000000000001001400000000000000000000ffff0a0000020000000000030008003500000001002000000000" +
+			"06040080000000020000232000000020110000000000000000000040000000000000001400000000000000000000ffff0a000001" +
+				"000000000001001400000000000000000000ffff0a0000020000000000030008003500000001002000000000" +
 				"0000001400000000000000000000ffff0a000003000000000002000800050000",
 		},
 	} {
@@ -221,10 +229,15 @@ func TestRepliesAreRead(t *testing.T) {
 			in = m
 		}
 	}
-	flow := "cookie=0x123456789abcdef, table=3, priority=200,tcp,reg0=0x1/0xf,reg4=0x10000/0x70000,reg5=0x7,in_port=5,nw_dst=10.0.0.0/24,tp_dst=80 actions=meter:5,set_field:0x5->reg3,resubmit(,4)"
+	flow := "cookie=0x123456789abcdef, table=3, priority=200,tcp,reg0=0x1/0xf,reg4=0x10000/0x70000,reg5=0x7," +
+		"in_port=5,nw_dst=10.0.0.0/24,tp_dst=80 actions=meter:5,set_field:0x5->reg3,resubmit(,4)"
 	for _, c := range [][2][]string{
-		{flows, {flow, flow, "cookie=0x0, table=4, priority=32768,ip actions=ct(commit,zone=5,nat(src=1.2.3.4)),goto_table:6"}},
-		{groups, {"group_id=7,type=select,selection_method=hash,fields(ip_src,tcp_src,udp_src),bucket=bucket_id:0,weight:50,actions=resubmit(,5)"}},
+		{flows, {
+			flow, flow,
+			"cookie=0x0, table=4, priority=32768,ip actions=ct(commit,zone=5,nat(src=1.2.3.4)),goto_table:6",
+		}},
+		{groups, {"group_id=7,type=select,selection_method=hash,fields(ip_src,tcp_src,udp_src)," +
+			"bucket=bucket_id:0,weight:50,actions=resubmit(,5)"}},
 		{meters, {"meter=5 pktps burst bands=type=drop rate=10 burst_size=10"}},
 		{ports, {"p1", "br-int"}},
 		{errs, {"OFPBAC_BAD_OUT_GROUP", "OFPMMFC_UNKNOWN_METER"}},
@@ -236,11 +249,13 @@ func TestRepliesAreRead(t *testing.T) {
 	if in == nil {
 		t.Fatal("the packet-in is missing")
 	}
-	if in.Cookie != 0x77 || in.Table != 1 || in.Reason != 0 || !bytes.Equal(in.Userdata, []byte{1, 2, 3}) || len(in.Packet) != 54 {
+	hasUserdata := bytes.Equal(in.Userdata, []byte{1, 2, 3})
+	if in.Cookie != 0x77 || in.Table != 1 || in.Reason != 0 || !hasUserdata || len(in.Packet) != 54 {
 		t.Errorf("packet-in %+v", in)
 	}
 	for f, want := range map[Field]Value{
-		InPort: Num(1), Reg(3): Num(7), CTMark: Num(5), CTZone: Num(5), CTNwProto: Num(6), CTTpDst: Num(80), CTNwDst: AddrValue(netip.MustParseAddr("10.0.0.1")),
+		InPort: Num(1), Reg(3): Num(7), CTMark: Num(5), CTZone: Num(5), CTNwProto: Num(6), CTTpDst: Num(80),
+		CTNwDst: AddrValue(netip.MustParseAddr("10.0.0.1")),
 	} {
 		if got := in.Get(f); got != want {
 			t.Errorf("packet-in: %s is %v, want %v", f, got, want)
@@ -296,7 +311,9 @@ func FuzzDecode(f *testing.F) {
 }
 
 func TestEncodingAllocatesLittle(t *testing.T) {
-	f, err := ParseFlow("table=11,priority=200,tcp,reg4=0x10000/0x70000,nw_dst=10.96.0.10,tp_dst=80,actions=set_field:0x200/0x200->reg0,ct(commit,table=5,nat(dst=1.2.3.4:80),exec(set_field:1->ct_mark)),group:5")
+	f, err := ParseFlow("table=11,priority=200,tcp,reg4=0x10000/0x70000,nw_dst=10.96.0.10,tp_dst=80," +
+		"actions=set_field:0x200/0x200->reg0," +
+		"ct(commit,table=5,nat(dst=1.2.3.4:80),exec(set_field:1->ct_mark)),group:5")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -306,7 +323,8 @@ func TestEncodingAllocatesLittle(t *testing.T) {
 }
 
 func BenchmarkAppendBundleFlow(b *testing.B) {
-	f := NewFlow(11, 200, 0x123).Match(TCP, DstAddr(netip.MustParseAddr("10.96.0.10")), DstPort(ProtoTCP, 80), Reg(4).Range(16, 18).Is(1)).
+	vip := netip.MustParseAddr("10.96.0.10")
+	f := NewFlow(11, 200, 0x123).Match(TCP, DstAddr(vip), DstPort(ProtoTCP, 80), Reg(4).Range(16, 18).Is(1)).
 		Actions(Reg(0).Range(9, 9).Set(1), Reg(4).Range(16, 18).Set(2), Reg(7).Set(5), ToGroup(5)).Must()
 	b.ReportAllocs()
 	buf := make([]byte, 0, 1024)

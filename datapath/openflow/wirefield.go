@@ -82,13 +82,34 @@ var wireHeaders = [numFields]uint32{
 // wireAliases maps fields to their alternative headers, mostly from the older NXM format. The decoder accepts them, and
 // learn actions are encoded with them (see learnHeader).
 var wireAliases = map[Field][]uint32{
-	EthDst: {oxm(classNXM0, 1, 6)}, EthSrc: {oxm(classNXM0, 2, 6)}, EthType: {oxm(classNXM0, 3, 2)}, IPProto: {oxm(classNXM0, 6, 1)},
-	IPSrc: {oxm(classNXM0, 7, 4)}, IPDst: {oxm(classNXM0, 8, 4)}, TCPSrc: {oxm(classNXM0, 9, 2)}, TCPDst: {oxm(classNXM0, 10, 2)},
-	UDPSrc: {oxm(classNXM0, 11, 2)}, UDPDst: {oxm(classNXM0, 12, 2)}, ICMPType: {oxm(classNXM0, 13, 1)}, ICMPCode: {oxm(classNXM0, 14, 1)},
-	ARPOp: {oxm(classNXM0, 15, 2)}, ARPSPA: {oxm(classNXM0, 16, 4)}, ARPTPA: {oxm(classNXM0, 17, 4)}, TunID: {oxm(classNXM1, 16, 8)},
-	ARPSHA: {oxm(classNXM1, 17, 6)}, ARPTHA: {oxm(classNXM1, 18, 6)}, IPv6Src: {oxm(classNXM1, 19, 16)}, IPv6Dst: {oxm(classNXM1, 20, 16)},
-	ICMPv6Type: {oxm(classNXM1, 21, 1)}, ICMPv6Code: {oxm(classNXM1, 22, 1)}, NDTarget: {oxm(classNXM1, 23, 16)}, NDSLL: {oxm(classNXM1, 24, 6)},
-	NDTLL: {oxm(classNXM1, 25, 6)}, IPECN: {oxm(classNXM1, 28, 1)}, TCPFlags: {oxm(classNXM1, 34, 2)}, InPort: {oxmInPort},
+	EthDst:     {oxm(classNXM0, 1, 6)},
+	EthSrc:     {oxm(classNXM0, 2, 6)},
+	EthType:    {oxm(classNXM0, 3, 2)},
+	IPProto:    {oxm(classNXM0, 6, 1)},
+	IPSrc:      {oxm(classNXM0, 7, 4)},
+	IPDst:      {oxm(classNXM0, 8, 4)},
+	TCPSrc:     {oxm(classNXM0, 9, 2)},
+	TCPDst:     {oxm(classNXM0, 10, 2)},
+	UDPSrc:     {oxm(classNXM0, 11, 2)},
+	UDPDst:     {oxm(classNXM0, 12, 2)},
+	ICMPType:   {oxm(classNXM0, 13, 1)},
+	ICMPCode:   {oxm(classNXM0, 14, 1)},
+	ARPOp:      {oxm(classNXM0, 15, 2)},
+	ARPSPA:     {oxm(classNXM0, 16, 4)},
+	ARPTPA:     {oxm(classNXM0, 17, 4)},
+	TunID:      {oxm(classNXM1, 16, 8)},
+	ARPSHA:     {oxm(classNXM1, 17, 6)},
+	ARPTHA:     {oxm(classNXM1, 18, 6)},
+	IPv6Src:    {oxm(classNXM1, 19, 16)},
+	IPv6Dst:    {oxm(classNXM1, 20, 16)},
+	ICMPv6Type: {oxm(classNXM1, 21, 1)},
+	ICMPv6Code: {oxm(classNXM1, 22, 1)},
+	NDTarget:   {oxm(classNXM1, 23, 16)},
+	NDSLL:      {oxm(classNXM1, 24, 6)},
+	NDTLL:      {oxm(classNXM1, 25, 6)},
+	IPECN:      {oxm(classNXM1, 28, 1)},
+	TCPFlags:   {oxm(classNXM1, 34, 2)},
+	InPort:     {oxmInPort},
 }
 
 var fieldOfHeader = map[uint32]Field{}
@@ -115,7 +136,8 @@ func init() {
 func fieldOfWire(h uint32) (Field, error) {
 	f, ok := fieldOfHeader[h]
 	if !ok {
-		return FieldNone, fmt.Errorf("field %#08x (class %#04x, number %d, %d bytes) is not supported", h, h>>16, h>>9&0x7f, h&0xff)
+		return FieldNone, fmt.Errorf("field %#08x (class %#04x, number %d, %d bytes) is not supported",
+			h, h>>16, h>>9&0x7f, h&0xff)
 	}
 	return f, nil
 }
