@@ -16,69 +16,77 @@ import (
 	"towtank/datapath"
 )
 
-// matcher selects entries by tuples.
-type matcher []datapath.Tuple
+// tupleMatcher is a list of tuples that selects the conntrack entries to flush.
+type tupleMatcher []datapath.Tuple
 
-// selects reports whether a tuple selects an entry. What a tuple leaves out it selects whatever it is: its frontend,
-// its backend, the port of either.
-func (m matcher) selects(e datapath.ConntrackEntry) bool {
-	is := func(have, want netip.AddrPort) bool {
-		return !want.Addr().IsValid() || have.Addr() == want.Addr() && (want.Port() == 0 || have.Port() == want.Port())
+// matches reports whether any of the tuples selects the entry e. The zone must be equal. Any other field of a tuple is
+// a wildcard if it is zero, including the port of the frontend or backend.
+func (m tupleMatcher) matches(e datapath.ConntrackEntry) bool {
+	addrMatches := func(have, want netip.Addr) bool { return !want.IsValid() || have == want }
+	endpointMatches := func(have, want netip.AddrPort) bool {
+		if !want.Addr().IsValid() {
+			return true
+		}
+		return have.Addr() == want.Addr() && (want.Port() == 0 || have.Port() == want.Port())
 	}
 	for _, t := range m {
-		if t.Zone == e.Zone && (t.Proto == 0 || t.Proto == e.Proto) &&
-			is(e.OrigDst, t.Frontend) && is(e.ReplySrc, t.Backend) &&
-			(!t.Source.IsValid() || t.Source == e.OrigSrc.Addr()) && (!t.As.IsValid() || t.As == e.ReplyDst.Addr()) {
+		protoMatches := t.Proto == 0 || t.Proto == e.Proto
+		if t.Zone == e.Zone && protoMatches &&
+			endpointMatches(e.OrigDst, t.Frontend) && endpointMatches(e.ReplySrc, t.Backend) &&
+			addrMatches(e.OrigSrc.Addr(), t.Source) && addrMatches(e.ReplyDst.Addr(), t.As) {
 			return true
 		}
 	}
 	return false
 }
 
-// flushes are the calls of FlushConntrack that wait.
-type flushes struct {
+// flushQueue holds the tuples and callbacks of the pending FlushConntrack calls.
+type flushQueue struct {
 	tuples  []datapath.Tuple
 	done    []func(error)
-	reading bool // or about to
+	running bool // flushAll is running or scheduled
 }
 
-// FlushConntrack implements datapath.Host, also for other zones than 0. A flush reads the kernel's whole table. So it
-// has a thread of its own, and the calls of one event of the caller's loop share a reading, and its error, with all
-// that wait for the last one to end.
+// FlushConntrack implements datapath.Host, and also supports zones other than 0.
+//
+// A flush reads the kernel's whole conntrack table, so it runs on a separate thread and calls are batched. Calls that
+// are made during one event of the caller's loop, or while an earlier flush is running, share one read of the table and
+// receive the same error.
 func (h *Host) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
 	h.mu.Lock()
-	idle := !h.flushes.reading
-	h.flushes = flushes{append(h.flushes.tuples, tuples...), append(h.flushes.done, done), true}
+	idle := !h.flushes.running
+	h.flushes = flushQueue{append(h.flushes.tuples, tuples...), append(h.flushes.done, done), true}
 	h.mu.Unlock()
 	if idle {
 		h.cfg.Post(func() { go h.flushAll() })
 	}
 }
 
-// enterForGood moves the calling goroutine into the node's namespace. Its thread stays there, and ends with it.
-func (h *Host) enterForGood() error {
+// enterNodeNetns locks the calling goroutine to its thread and moves the thread into the node's namespace. The thread
+// is never unlocked, so it exits with the goroutine.
+func (h *Host) enterNodeNetns() error {
 	runtime.LockOSThread()
-	ns, err := h.namespace()
+	ns, err := h.dupNetns()
 	if err != nil {
 		return err
 	}
 	return errors.Join(netns.Set(ns), ns.Close())
 }
 
-// flushAll flushes until no call waits.
+// flushAll serves the pending FlushConntrack calls in batches, and returns when the queue is empty.
 func (h *Host) flushAll() {
-	entered := h.enterForGood()
+	enterErr := h.enterNodeNetns()
 	for {
 		h.mu.Lock()
 		all := h.flushes
-		h.flushes = flushes{reading: len(all.done) > 0}
+		h.flushes = flushQueue{running: len(all.done) > 0}
 		h.mu.Unlock()
 		if len(all.done) == 0 {
 			return
 		}
-		err := entered
+		err := enterErr
 		if err == nil {
-			err = uninterrupted(func() error { return flush(all.tuples) })
+			err = retryInterruptedDump(func() error { return flush(all.tuples) })
 		}
 		for _, done := range all.done {
 			h.cfg.Post(func() { done(err) })
@@ -86,9 +94,10 @@ func (h *Host) flushAll() {
 	}
 }
 
+// flush deletes the conntrack entries that tuples select, in the namespace of the calling thread.
 func flush(tuples []datapath.Tuple) error {
 	var errs []error
-	byFamily := map[int]matcher{}
+	byFamily := map[int]tupleMatcher{}
 	for _, t := range tuples {
 		fam := family(cmp.Or(t.Frontend.Addr(), t.Backend.Addr(), t.Source, t.As))
 		byFamily[fam] = append(byFamily[fam], t)
@@ -97,13 +106,13 @@ func flush(tuples []datapath.Tuple) error {
 		if len(byFamily[fam]) == 0 {
 			continue
 		}
-		var doomed [][]byte
+		var toDelete [][]byte
 		err := eachEntry(fam, func(e datapath.ConntrackEntry, attrs []byte) {
-			if byFamily[fam].selects(e) {
-				doomed = append(doomed, slices.Clone(attrs))
+			if byFamily[fam].matches(e) {
+				toDelete = append(toDelete, slices.Clone(attrs))
 			}
 		})
-		for _, attrs := range doomed {
+		for _, attrs := range toDelete {
 			err = cmp.Or(err, deleteEntry(fam, attrs))
 		}
 		if err != nil {
@@ -113,8 +122,9 @@ func flush(tuples []datapath.Tuple) error {
 	return errors.Join(errs...)
 }
 
+// DumpConntrack implements datapath.Host. It returns the IPv4 and IPv6 entries of zone 0.
 func (h *Host) DumpConntrack(done func([]datapath.ConntrackEntry, error)) {
-	h.do(func() {
+	h.enqueue(func() {
 		var out []datapath.ConntrackEntry
 		var errs []error
 		for _, fam := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {

@@ -14,39 +14,70 @@ import (
 	"towtank/datapath"
 )
 
-// Entries are selected by what a tuple names, and by nothing else: by the source alone of a Pod whose address outside
-// is another one now, by the frontend alone of a Service port that went. Those beside it stay.
+// A flush deletes exactly the entries that match the fields set in a tuple. For example, the agent flushes by source
+// alone when a Pod's Egress IP changes, and by frontend alone when a Service port is removed.
 func TestFlushConntrack(t *testing.T) {
 	n := withConntrack(t)
 	const udp, icmp, icmp6 = 17, 1, 58
 	source := func(s string) netip.Addr { return netip.MustParseAddr(s) }
 	to := netip.MustParseAddrPort
 	entries := [][]string{
-		{"-p", "udp", "-s", "10.10.1.2", "-d", "172.18.0.101", "--sport", "40000", "--dport", "8080", "-r", "172.18.0.101", "-q", "172.18.0.50", "--reply-port-src", "8080", "--reply-port-dst", "40000"},
-		{"-p", "udp", "-s", "10.10.1.2", "-d", "172.18.0.102", "--sport", "40000", "--dport", "53", "-r", "172.18.0.102", "-q", "172.18.0.11", "--reply-port-src", "53", "--reply-port-dst", "40000"},
-		{"-p", "udp", "-s", "10.10.1.3", "-d", "172.18.0.101", "--sport", "40000", "--dport", "8080", "-r", "172.18.0.101", "-q", "172.18.0.11", "--reply-port-src", "8080", "--reply-port-dst", "40000"},
-		{"-p", "icmp", "-s", "10.10.1.2", "-d", "172.18.0.101", "--icmp-type", "8", "--icmp-code", "0", "--icmp-id", "7"},
-		{"-p", "tcp", "-s", "10.10.1.2", "-d", "172.18.0.101", "--sport", "40000", "--dport", "8080", "-r", "172.18.0.101", "-q", "172.18.0.50", "--reply-port-src", "8080", "--reply-port-dst", "40000", "--state", "ESTABLISHED"},
-		{"-p", "udp", "-s", "fd00:10:1::2", "-d", "fd00:18::101", "--sport", "40000", "--dport", "8080", "-r", "fd00:18::101", "-q", "fd00:18::50", "--reply-port-src", "8080", "--reply-port-dst", "40000"},
-		{"-p", "icmpv6", "-s", "fd00:10:1::2", "-d", "fd00:18::101", "--icmpv6-type", "128", "--icmpv6-code", "0", "--icmpv6-id", "7"},
+		{
+			"-p", "udp", "-s", "10.10.1.2", "-d", "172.18.0.101", "--sport", "40000", "--dport", "8080",
+			"-r", "172.18.0.101", "-q", "172.18.0.50", "--reply-port-src", "8080", "--reply-port-dst", "40000",
+		},
+		{
+			"-p", "udp", "-s", "10.10.1.2", "-d", "172.18.0.102", "--sport", "40000", "--dport", "53",
+			"-r", "172.18.0.102", "-q", "172.18.0.11", "--reply-port-src", "53", "--reply-port-dst", "40000",
+		},
+		{
+			"-p", "udp", "-s", "10.10.1.3", "-d", "172.18.0.101", "--sport", "40000", "--dport", "8080",
+			"-r", "172.18.0.101", "-q", "172.18.0.11", "--reply-port-src", "8080", "--reply-port-dst", "40000",
+		},
+		{
+			"-p", "icmp", "-s", "10.10.1.2", "-d", "172.18.0.101",
+			"--icmp-type", "8", "--icmp-code", "0", "--icmp-id", "7",
+		},
+		{
+			"-p", "tcp", "-s", "10.10.1.2", "-d", "172.18.0.101", "--sport", "40000", "--dport", "8080",
+			"-r", "172.18.0.101", "-q", "172.18.0.50", "--reply-port-src", "8080", "--reply-port-dst", "40000",
+			"--state", "ESTABLISHED",
+		},
+		{
+			"-p", "udp", "-s", "fd00:10:1::2", "-d", "fd00:18::101", "--sport", "40000", "--dport", "8080",
+			"-r", "fd00:18::101", "-q", "fd00:18::50", "--reply-port-src", "8080", "--reply-port-dst", "40000",
+		},
+		{
+			"-p", "icmpv6", "-s", "fd00:10:1::2", "-d", "fd00:18::101",
+			"--icmpv6-type", "128", "--icmpv6-code", "0", "--icmpv6-id", "7",
+		},
 	}
 	for _, c := range []struct {
 		name string
-		gone []int // of entries
+		gone []int // indexes into entries
 		by   []datapath.Tuple
 	}{
 		{"source", []int{0, 1}, []datapath.Tuple{{Proto: udp, Source: source("10.10.1.2")}}},
 		{"source of every protocol", []int{0, 1, 3, 4}, []datapath.Tuple{{Source: source("10.10.1.2")}}},
 		{"source, ICMP", []int{3}, []datapath.Tuple{{Proto: icmp, Source: source("10.10.1.2")}}},
-		{"source of both families", []int{0, 1, 5}, []datapath.Tuple{{Proto: udp, Source: source("10.10.1.2")}, {Proto: udp, Source: source("fd00:10:1::2")}}},
+		{"source of both families", []int{0, 1, 5}, []datapath.Tuple{
+			{Proto: udp, Source: source("10.10.1.2")},
+			{Proto: udp, Source: source("fd00:10:1::2")},
+		}},
 		{"source, ICMPv6", []int{6}, []datapath.Tuple{{Proto: icmp6, Source: source("fd00:10:1::2")}}},
 		{"frontend", []int{0, 2}, []datapath.Tuple{{Proto: udp, Frontend: to("172.18.0.101:8080")}}},
 		{"frontend of any port", []int{0, 2}, []datapath.Tuple{{Proto: udp, Frontend: to("172.18.0.101:0")}}},
-		{"frontend and source", []int{0}, []datapath.Tuple{{Proto: udp, Frontend: to("172.18.0.101:8080"), Source: source("10.10.1.2")}}},
-		{"frontend and backend", []int{1}, []datapath.Tuple{{Proto: udp, Frontend: to("172.18.0.102:53"), Backend: to("172.18.0.102:53")}}},
+		{"frontend and source", []int{0}, []datapath.Tuple{
+			{Proto: udp, Frontend: to("172.18.0.101:8080"), Source: source("10.10.1.2")},
+		}},
+		{"frontend and backend", []int{1}, []datapath.Tuple{
+			{Proto: udp, Frontend: to("172.18.0.102:53"), Backend: to("172.18.0.102:53")},
+		}},
 		{"backend", []int{0, 2}, []datapath.Tuple{{Proto: udp, Backend: to("172.18.0.101:0")}}},
 		{"backend, IPv6", []int{5}, []datapath.Tuple{{Proto: udp, Backend: to("[fd00:18::101]:0")}}},
-		{"another backend", nil, []datapath.Tuple{{Proto: udp, Frontend: to("172.18.0.102:53"), Backend: to("172.18.0.103:53")}}},
+		{"another backend", nil, []datapath.Tuple{
+			{Proto: udp, Frontend: to("172.18.0.102:53"), Backend: to("172.18.0.103:53")},
+		}},
 		{"another source", nil, []datapath.Tuple{{Proto: udp, Source: source("10.10.1.9")}}},
 		{"as an Egress IP", []int{0}, []datapath.Tuple{{Proto: udp, As: source("172.18.0.50")}}},
 		{"as an Egress IP, IPv6", []int{5}, []datapath.Tuple{{Proto: udp, As: source("fd00:18::50")}}},
@@ -68,7 +99,8 @@ func TestFlushConntrack(t *testing.T) {
 			}
 			done := false
 			n.FlushConntrack(c.by, func(err error) {
-				if done = true; err != nil {
+				done = true
+				if err != nil {
 					t.Error(err)
 				}
 			})
@@ -90,9 +122,12 @@ func TestPortsOfSCTP(t *testing.T) {
 	}
 	var left []datapath.ConntrackEntry
 	done := false
-	n.FlushConntrack([]datapath.Tuple{{Proto: 132, Frontend: netip.MustParseAddrPort("10.96.0.9:80")}}, func(err error) {
+	tuple := datapath.Tuple{Proto: 132, Frontend: netip.MustParseAddrPort("10.96.0.9:80")}
+	n.FlushConntrack([]datapath.Tuple{tuple}, func(err error) {
 		n.DumpConntrack(func(list []datapath.ConntrackEntry, errDump error) {
-			if left, done = list, true; err != nil || errDump != nil {
+			left = list
+			done = true
+			if err != nil || errDump != nil {
 				t.Error(err, errDump)
 			}
 		})
@@ -103,7 +138,7 @@ func TestPortsOfSCTP(t *testing.T) {
 	}
 }
 
-// Flushes that wait together share one reading of the table. Each still removes its entries, and is answered.
+// Concurrent flushes share one read of the table. Each still deletes its entries and gets its callback.
 func TestFlushesAtOnce(t *testing.T) {
 	n := withConntrack(t)
 	const pods = 20
@@ -114,7 +149,8 @@ func TestFlushesAtOnce(t *testing.T) {
 	answers := 0
 	for i := range pods {
 		n.FlushConntrack([]datapath.Tuple{{Source: netip.AddrFrom4([4]byte{10, 10, 1, byte(i)})}}, func(err error) {
-			if answers++; err != nil {
+			answers++
+			if err != nil {
 				t.Error(err)
 			}
 		})
@@ -125,7 +161,7 @@ func TestFlushesAtOnce(t *testing.T) {
 	}
 }
 
-// The zones of the kernel's datapath are in the same table, and are flushed each by itself.
+// The kernel datapath's zones share one conntrack table. A flush of one zone leaves the others alone.
 func TestFlushOfAZone(t *testing.T) {
 	n := withConntrack(t)
 	for _, zone := range []string{"0", "65520", "65521"} {
@@ -135,7 +171,8 @@ func TestFlushOfAZone(t *testing.T) {
 	done := false
 	n.FlushConntrack([]datapath.Tuple{{Zone: 65520, Proto: 17, Source: netip.MustParseAddr("10.10.1.2")}},
 		func(err error) {
-			if done = true; err != nil {
+			done = true
+			if err != nil {
 				t.Error(err)
 			}
 		})
@@ -159,7 +196,8 @@ func (n *node) conntrack() []string {
 	var out []string
 	done := false
 	n.DumpConntrack(func(entries []datapath.ConntrackEntry, err error) {
-		if done = true; err != nil {
+		done = true
+		if err != nil {
 			n.t.Error(err)
 		}
 		for _, e := range entries {

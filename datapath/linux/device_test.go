@@ -10,8 +10,8 @@ import (
 	"towtank/datapath/host"
 )
 
-// Another plugin has made a container's interface, with addresses and routes on both sides. The agent uses it as a
-// device, and leaves it as it was: only the MTU stays smaller.
+// Another plugin has created a container's interface, with addresses and routes on both sides. The agent uses the link
+// as a host.LinkDevice, and does not change those addresses and routes. The lowered MTU is not restored.
 func TestInterfaceOfAnotherPlugin(t *testing.T) {
 	n := start(t)
 	pod := namespace(t, n.name+"-pod")
@@ -35,12 +35,13 @@ func TestInterfaceOfAnotherPlugin(t *testing.T) {
 		t.Fatal(err)
 	}
 	link, err := host.NewLink(host.Link{
-		Name: "veth1", Type: host.LinkDevice, MTU: 1400, Alias: host.AliasPrefix + "c1/eth0", Guard: true, Peer: peer.String(),
+		Name: "veth1", Type: host.LinkDevice, MTU: 1400, Alias: host.AliasPrefix + "c1/eth0", Guard: true,
+		Peer: peer.String(),
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	n.must(put(link))
+	n.mustApply(put(link))
 	if now := routes(); now != before {
 		t.Errorf("addresses and routes were\n%s\nand are\n%s", before, now)
 	}
@@ -49,7 +50,10 @@ func TestInterfaceOfAnotherPlugin(t *testing.T) {
 	}
 	check := func() (err error) {
 		done := false
-		n.Check(link, func(e error) { err, done = e, true })
+		n.Check(link, func(e error) {
+			err = e
+			done = true
+		})
 		n.until("check", func() bool { return done })
 		return err
 	}
@@ -63,7 +67,7 @@ func TestInterfaceOfAnotherPlugin(t *testing.T) {
 	inside("ip", "addr", "add", "10.20.0.2/24", "dev", "eth0")
 	inside("ip", "route", "add", "default", "via", "10.20.0.1")
 
-	n.must(del(link))
+	n.mustApply(del(link))
 	if now := routes(); now != before {
 		t.Errorf("addresses and routes were\n%s\nand are\n%s", before, now)
 	}
@@ -75,32 +79,35 @@ func TestInterfaceOfAnotherPlugin(t *testing.T) {
 	}
 }
 
-// A virtual function becomes the interface of a container, and the node's again when its representor's link goes: whether
-// the container is still there, or the kernel has brought the device back before. A pair of links stands in for the two.
+// A virtual function is moved into a container, and returned to the node when its representor's link is deleted. This
+// also works if the kernel has already returned the device. A veth pair stands in for the virtual function and its
+// representor.
 func TestDeviceInContainer(t *testing.T) {
 	n := start(t)
 	pod := namespace(t, n.name+"-pod")
 	n.run("ip", "link", "add", "vf0", "mtu", "1500", "type", "veth", "peer", "name", "rep0")
 	inside := func(args ...string) string { return n.run(append([]string{"ip", "netns", "exec", pod}, args...)...) }
 	peer, err := host.NewPeer(host.Peer{
-		Device: "vf0", Netns: pod, Name: "eth0", MTU: 1400, Addresses: []netip.Prefix{netip.MustParsePrefix("10.10.1.5/24")},
-		Gateways: []netip.Addr{netip.MustParseAddr("10.10.1.1")},
+		Device: "vf0", Netns: pod, Name: "eth0", MTU: 1400,
+		Addresses: []netip.Prefix{netip.MustParsePrefix("10.10.1.5/24")},
+		Gateways:  []netip.Addr{netip.MustParseAddr("10.10.1.1")},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	link, err := host.NewLink(host.Link{
-		Name: "rep0", Type: host.LinkDevice, MTU: 1400, Alias: host.AliasPrefix + "c1/eth0", Guard: true, Peer: peer.String(),
+		Name: "rep0", Type: host.LinkDevice, MTU: 1400, Alias: host.AliasPrefix + "c1/eth0", Guard: true,
+		Peer: peer.String(),
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, gone := range []bool{false, true} {
-		n.must(put(link))
-		n.must(put(link)) // as after an answer that was lost
-		if s := inside("ip", "-o", "addr", "show", "dev", "eth0") + inside("ip", "route"); !strings.Contains(s, "10.10.1.5/24") ||
-			!strings.Contains(s, "default via 10.10.1.1") {
-			t.Errorf("the container has\n%s", s)
+		n.mustApply(put(link))
+		n.mustApply(put(link)) // a retry, as after a lost result
+		config := inside("ip", "-o", "addr", "show", "dev", "eth0") + inside("ip", "route")
+		if !strings.Contains(config, "10.10.1.5/24") || !strings.Contains(config, "default via 10.10.1.1") {
+			t.Errorf("the container has\n%s", config)
 		}
 		n.Check(link, func(err error) {
 			if err != nil {
@@ -117,7 +124,7 @@ func TestDeviceInContainer(t *testing.T) {
 			inside("ip", "link", "set", "eth0", "down")
 			inside("ip", "link", "set", "eth0", "netns", n.name, "name", "dev17")
 		}
-		n.must(del(link))
+		n.mustApply(del(link))
 		s := n.run("ip", "-d", "link", "show", "dev", "vf0")
 		if !strings.Contains(s, "mtu 1500") || strings.Contains(s, "alias") {
 			t.Errorf("the node has the device back as %s", s)
@@ -128,7 +135,7 @@ func TestDeviceInContainer(t *testing.T) {
 	}
 }
 
-// A Pod has renamed its interface, as KubeVirt does: another MTU replaces nothing, and leaves its side alone.
+// If a Pod has renamed its interface, as KubeVirt does, an MTU change does not replace the veth.
 func TestInterfaceThatItsPodRenamed(t *testing.T) {
 	n := start(t)
 	pod := namespace(t, n.name+"-pod")
@@ -147,14 +154,14 @@ func TestInterfaceThatItsPodRenamed(t *testing.T) {
 		}
 		return link
 	}
-	n.must(put(veth(1450)))
+	n.mustApply(put(veth(1450)))
 	if s := n.run("ip", "-6", "addr", "show", "a-1"); s != "" {
 		t.Errorf("the node's side has an IPv6 address, and with that routes:\n%s", s)
 	}
 	inside := []string{"ip", "-n", pod, "link", "set"}
 	n.run(append(inside, "eth0", "down")...)
 	n.run(append(inside, "eth0", "name", "nic0", "up")...)
-	n.must(put(veth(1400)))
+	n.mustApply(put(veth(1400)))
 	if s := n.run("ip", "-n", pod, "link"); !strings.Contains(s, "nic0@") || strings.Contains(s, "eth0@") {
 		t.Errorf("the Pod's interface nic0 was replaced:\n%s", s)
 	}
@@ -174,19 +181,20 @@ func TestUplinkIsLeftAsItWas(t *testing.T) {
 	isUp := func() bool { return strings.Contains(n.run("ip", "link", "show", "spare", "up"), "spare") }
 	for _, before := range []string{"down", "up"} {
 		n.run("ip", "link", "set", "spare", before)
-		n.must(put(link))
-		n.must(put(link))
+		n.mustApply(put(link))
+		n.mustApply(put(link))
 		if !isUp() {
 			t.Error("it is down while it is used")
 		}
-		n.must(del(link))
+		n.mustApply(del(link))
 		if isUp() != (before == "up") {
 			t.Errorf("it was %s, and is not any more", before)
 		}
 	}
 }
 
-// The table of a guard outlives its link, and on some kernels its chain does not. A new link of that name is guarded.
+// A guard's table outlives its link, but on some kernels the chain does not. A new link with the same name must still
+// get a working guard.
 func TestGuardOfAnEarlierLinkIsReplaced(t *testing.T) {
 	n := start(t)
 	n.run("nft", "add table netdev towtank-guard-spare; add chain netdev towtank-guard-spare ingress")
@@ -195,13 +203,14 @@ func TestGuardOfAnEarlierLinkIsReplaced(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n.must(put(link))
+	n.mustApply(put(link))
 	if s := n.run("nft", "list", "table", "netdev", "towtank-guard-spare"); !strings.Contains(s, "policy drop") {
 		t.Errorf("the guard drops nothing:\n%s", s)
 	}
 }
 
-// A veth goes with the namespace of its Pod, also before a DEL. Its guard goes when the node is read; others stay.
+// A veth can disappear with its Pod's namespace before the CNI DEL. The next dump removes its guard, and keeps the
+// guards of other links.
 func TestGuardGoesAfterItsLink(t *testing.T) {
 	n := start(t)
 	for _, name := range []string{"stays", "goes"} {
@@ -210,7 +219,7 @@ func TestGuardGoesAfterItsLink(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		n.must(put(link))
+		n.mustApply(put(link))
 	}
 	n.run("ip", "link", "del", "goes")
 	n.dump()

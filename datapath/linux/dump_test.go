@@ -18,7 +18,7 @@ import (
 func TestWritesDoNotWaitForIPTablesSave(t *testing.T) {
 	n := start(t)
 	chain := parse(t, datapath.KindIPTables, "iptables -t nat -N TOWTANK-A")
-	n.must(put(chain))
+	n.mustApply(put(chain))
 	n.dump() // the first one also looks for leftovers
 
 	save, err := exec.LookPath("iptables-save")
@@ -38,7 +38,8 @@ func TestWritesDoNotWaitForIPTablesSave(t *testing.T) {
 
 	var dump []datapath.Object
 	n.Dump(func(objects []datapath.Object, err error) {
-		if dump = objects; err != nil {
+		dump = objects
+		if err != nil {
 			t.Fatal(err)
 		}
 	})
@@ -47,7 +48,7 @@ func TestWritesDoNotWaitForIPTablesSave(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer held.Close()
-	n.must(put(parse(t, datapath.KindSysctl, "net.ipv4.ip_forward=1")))
+	n.mustApply(put(parse(t, datapath.KindSysctl, "net.ipv4.ip_forward=1")))
 	if dump != nil {
 		t.Fatal("the dump has ended before iptables-save")
 	}

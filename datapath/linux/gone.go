@@ -20,12 +20,16 @@ import (
 	"towtank/datapath/host"
 )
 
-// watchGone posts what goes of our routes, policy rules, neighbours, netfilter rules, forwarding and rp_filter, until
-// Close. What we remove ourselves is told of, too: the caller does not want that any more. The only exception are
-// netfilter rules, of which the kernel does not say enough to tell.
+// watchGone subscribes to kernel notifications. Until Close, it posts a GoneEvent whenever one of our routes, policy
+// rules, neighbours or netfilter rules is removed, forwarding is turned off, or our rp_filter setting changes. It also
+// posts the local routes, now and after each change.
+//
+// Our own deletions are reported too, which is harmless because the caller no longer wants those objects. Netfilter
+// rules are the exception: the kernel's messages do not identify the rule well enough, so they are ignored around our
+// own updates.
 func (h *Host) watchGone() error {
 	here := netns.None()
-	ns, err := h.namespace()
+	ns, err := h.dupNetns()
 	if err != nil {
 		return err
 	}
@@ -42,33 +46,38 @@ func (h *Host) watchGone() error {
 		return fmt.Errorf("watch netfilter: %w", err)
 	}
 	for _, s := range []*nl.NetlinkSocket{routes, filter} {
-		_ = s.SetReceiveBufferSize(watchBuffer, true) // without the right to that it is as large as others
+		_ = s.SetReceiveBufferSize(watchBufferSize, true) // without the privilege, the buffer keeps its default size
 	}
 	go func() {
 		<-h.quit
 		routes.Close()
 		filter.Close()
 	}()
-	if err := h.tellLocalRoutes(); err != nil {
+	if err := h.postLocalRoutes(); err != nil {
 		return err
 	}
-	go h.hear(routes, func(m syscall.NetlinkMessage) (datapath.Key, bool) {
+	go h.receiveLoop(routes, func(m syscall.NetlinkMessage) (datapath.Key, bool) {
 		if isLocalRoute(m) {
 			h.localRoutesChanged()
 		}
-		return h.goneByRoute(m)
+		return h.goneFromRtnetlink(m)
 	})
 	touched := false
-	go h.hear(filter, func(m syscall.NetlinkMessage) (datapath.Key, bool) { return h.goneByFilter(m, &touched) })
+	go h.receiveLoop(filter, func(m syscall.NetlinkMessage) (datapath.Key, bool) {
+		return h.goneFromNftables(m, &touched)
+	})
 	return nil
 }
 
-// watchBuffer is how many bytes of messages the kernel keeps for us. If they are more, some are lost, and the whole
-// node has to be read again. The usual 200 KB are too few for a transaction with the rules of some hundred Egress IPs.
-const watchBuffer = 16 << 20
+// watchBufferSize is the receive buffer size of the notification sockets, in bytes. If a buffer overflows, messages are
+// lost and the whole node must be read again. The default of 200 KB is too small for a transaction with the rules of
+// several hundred Egress IPs.
+const watchBufferSize = 16 << 20
 
-// hear reads messages until the socket is closed. If there were more than the kernel keeps, anything may be gone.
-func (h *Host) hear(s *nl.NetlinkSocket, gone func(syscall.NetlinkMessage) (datapath.Key, bool)) {
+// receiveLoop reads messages from s until it is closed, and posts a GoneEvent for each message for which gone returns
+// true. If the receive buffer has overflowed, any object may be gone, so it posts an event with an empty key and reads
+// the local routes again.
+func (h *Host) receiveLoop(s *nl.NetlinkSocket, gone func(syscall.NetlinkMessage) (datapath.Key, bool)) {
 	for {
 		msgs, _, err := s.Receive()
 		switch {
@@ -81,7 +90,7 @@ func (h *Host) hear(s *nl.NetlinkSocket, gone func(syscall.NetlinkMessage) (data
 			select {
 			case <-h.quit:
 				return
-			case <-time.After(rewatchAfter):
+			case <-time.After(resubscribeDelay):
 			}
 		}
 		for _, m := range msgs {
@@ -98,18 +107,20 @@ func (h *Host) postGone(k datapath.Key) {
 	}
 }
 
-// rtnlHeader is the length of struct rtmsg, fib_rule_hdr and ndmsg alike.
-const rtnlHeader = 12
+// rtnlHeaderLen is the length of struct rtmsg, struct fib_rule_hdr and struct ndmsg, in bytes.
+const rtnlHeaderLen = 12
 
-func (h *Host) goneByRoute(m syscall.NetlinkMessage) (datapath.Key, bool) {
+// goneFromRtnetlink reports whether the rtnetlink message m means that one of our routes, policy rules, neighbours or
+// sysctl values was removed or replaced. If so, it returns the key of that object.
+func (h *Host) goneFromRtnetlink(m syscall.NetlinkMessage) (datapath.Key, bool) {
 	none := datapath.Key{}
 	if m.Header.Type == unix.RTM_NEWNETCONF {
-		return h.goneSysctl(m.Data)
+		return h.goneFromNetconf(m.Data)
 	}
-	if len(m.Data) < rtnlHeader {
+	if len(m.Data) < rtnlHeaderLen {
 		return none, false
 	}
-	at, err := attributes(m.Data[rtnlHeader:])
+	at, err := parseAttributes(m.Data[rtnlHeaderLen:])
 	if err != nil {
 		return none, false
 	}
@@ -119,7 +130,8 @@ func (h *Host) goneByRoute(m syscall.NetlinkMessage) (datapath.Key, bool) {
 		}
 		return 0
 	}
-	fam, bits := m.Data[0], int(m.Data[1])
+	fam := m.Data[0]
+	bits := int(m.Data[1])
 	prefix := func(attr uint16, bits int) netip.Prefix {
 		if a, ok := netip.AddrFromSlice(at[attr]); ok {
 			return netip.PrefixFrom(a, bits)
@@ -134,7 +146,7 @@ func (h *Host) goneByRoute(m syscall.NetlinkMessage) (datapath.Key, bool) {
 		o := host.Route{Dst: prefix(unix.RTA_DST, bits), Table: number(unix.RTA_TABLE),
 			Metric: number(unix.RTA_PRIORITY), Proto: m.Data[5]}
 		ours := o.Proto == host.ProtoTowtank
-		// A route that takes the place of another is told of as a new one.
+		// If a foreign route replaces ours, the kernel sends only RTM_NEWROUTE.
 		return o.Key(), host.IsOurTable(o.Table) && ours == (m.Header.Type == unix.RTM_DELROUTE)
 	case unix.RTM_DELRULE:
 		if p := at[nl.FRA_PROTOCOL]; len(p) != 1 || p[0] != host.ProtoTowtank {
@@ -155,10 +167,12 @@ func (h *Host) goneByRoute(m syscall.NetlinkMessage) (datapath.Key, bool) {
 	case unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:
 		p, ip := at[attrNeighbourProto], prefix(unix.NDA_DST, 0).Addr()
 		permanent := binary.NativeEndian.Uint16(m.Data[8:])&unix.NUD_PERMANENT != 0
-		if len(p) != 1 || p[0] != host.ProtoTowtank || m.Header.Type == unix.RTM_NEWNEIGH && permanent {
+		ours := len(p) == 1 && p[0] == host.ProtoTowtank
+		stillPermanent := m.Header.Type == unix.RTM_NEWNEIGH && permanent
+		if !ours || stillPermanent {
 			return none, false
 		}
-		link, _ := h.nameOf(int(binary.NativeEndian.Uint32(m.Data[4:])))
+		link, _ := h.linkName(int(binary.NativeEndian.Uint32(m.Data[4:])))
 		return host.Neighbour{IP: ip, Link: link, Proxy: m.Data[10]&unix.NTF_PROXY != 0}.Key(), link != ""
 	}
 	return none, false
@@ -172,18 +186,20 @@ const (
 	netconfAll        = -1
 )
 
-// goneSysctl reads whether the node has stopped forwarding, or a link has lost our rp_filter.
-func (h *Host) goneSysctl(data []byte) (datapath.Key, bool) {
+// goneFromNetconf reports whether the RTM_NEWNETCONF message in data means that forwarding was turned off, or that a
+// link's rp_filter no longer has our value. If so, it returns the key of that sysctl.
+func (h *Host) goneFromNetconf(data []byte) (datapath.Key, bool) {
 	const header = 4 // struct netconfmsg is one byte, and padded
 	if len(data) < header {
 		return datapath.Key{}, false
 	}
-	at, err := attributes(data[header:])
+	at, err := parseAttributes(data[header:])
 	if err != nil || len(at[netconfIndex]) != 4 {
 		return datapath.Key{}, false
 	}
 	index := int(int32(binary.NativeEndian.Uint32(at[netconfIndex])))
-	on, filter := at[netconfForwarding], at[netconfRPFilter]
+	on := at[netconfForwarding]
+	filter := at[netconfRPFilter]
 	switch {
 	case index == netconfAll && len(on) == 4:
 		name := "net.ipv4.ip_forward"
@@ -192,7 +208,7 @@ func (h *Host) goneSysctl(data []byte) (datapath.Key, bool) {
 		}
 		return host.Sysctl{Name: name}.Key(), binary.NativeEndian.Uint32(on) == 0
 	case len(filter) == 4 && on == nil: // a message with all settings only announces a new link
-		link, _ := h.nameOf(index)
+		link, _ := h.linkName(index)
 		name := host.SysctlName("ipv4", link, "rp_filter")
 		known, ours := h.sysctls.Load(name)
 		return host.Sysctl{Name: name}.Key(), ours && known != fmt.Sprint(binary.NativeEndian.Uint32(filter))
@@ -200,25 +216,28 @@ func (h *Host) goneSysctl(data []byte) (datapath.Key, bool) {
 	return datapath.Key{}, false
 }
 
-// goneByFilter reads whether a transaction removed rules or chains of ours, while we had none made.
-func (h *Host) goneByFilter(m syscall.NetlinkMessage, touched *bool) (datapath.Key, bool) {
+// goneFromNftables reports whether the message m ends an nftables transaction in which another program removed our
+// rules or chains. *touched records such a removal between the messages of one transaction. Transactions during our own
+// iptables update, or within ownRestoreGrace after it, are treated as our own.
+func (h *Host) goneFromNftables(m syscall.NetlinkMessage, touched *bool) (datapath.Key, bool) {
 	has := func(text string) bool { return bytes.Contains(m.Data, []byte(text)) }
 	switch m.Header.Type & 0xff {
 	case unix.NFT_MSG_DELRULE, unix.NFT_MSG_DELCHAIN:
-		*touched = *touched || has(host.SetPrefix) || has("towtank-") && !has(guardTable)
+		*touched = *touched || has(host.SetPrefix) || (has("towtank-") && !has(guardTablePrefix))
 	case unix.NFT_MSG_NEWGEN: // ends a transaction
 		was := *touched
 		*touched = false
-		return datapath.Key{Kind: datapath.KindIPTables}, was &&
-			sinceStart()-time.Duration(h.restored.Load()) > ownRestore
+		byOtherProgram := was && sinceStart()-time.Duration(h.lastRestoreEnd.Load()) > ownRestoreGrace
+		return datapath.Key{Kind: datapath.KindIPTables}, byOtherProgram
 	}
 	return datapath.Key{}, false
 }
 
-var start = time.Now()
+var processStart = time.Now()
 
-// sinceStart is a time that goes on also when somebody sets the clock.
-func sinceStart() time.Duration { return time.Since(start) }
+// sinceStart returns the monotonic time since the process started. Changes to the wall clock do not affect it.
+func sinceStart() time.Duration { return time.Since(processStart) }
 
-// ownRestore is for how long after our last restore its messages may come.
-const ownRestore = 300 * time.Millisecond
+// ownRestoreGrace is how long after our last iptables update the nftables notifications are still attributed to that
+// update.
+const ownRestoreGrace = 300 * time.Millisecond

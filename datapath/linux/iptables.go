@@ -13,33 +13,35 @@ import (
 	"towtank/datapath/host"
 )
 
-// tool is the name of iptables of a family; it has a -save and a -restore.
-func tool(f host.Family) string {
+// iptablesProgram returns "iptables" or "ip6tables" for the family f. Callers may append "-save" or "-restore".
+func iptablesProgram(f host.Family) string {
 	if f == host.V6 {
 		return "ip6tables"
 	}
 	return "iptables"
 }
 
-// liveRule is a rule as iptables-save prints it, without "-A CHAIN". spec is nil if it has what we have
-// no words for: then it is somebody else's.
+// liveRule is a rule in the kernel. text is the rule as iptables-save prints it, without "-A CHAIN". spec is nil for a
+// foreign rule that was skipped or that host.RuleSpec cannot express.
 type liveRule struct {
 	text string
 	spec *host.RuleSpec
-	// handle is set in a chain that iptables cannot read: it cannot delete the rule by its text, either.
+	// handle is the rule's nftables handle. It is set only in a chain that iptables cannot read, where the rule cannot
+	// be deleted by its text.
 	handle uint64
 }
 
-// liveTable holds the chains of a table and their rules.
+// liveTable maps each chain of an iptables table to its rules in the kernel.
 type liveTable map[string][]liveRule
 
-// save reads all tables of a family with a program, or the one that the arguments name.
-func save(f host.Family, program string, args ...string) (map[string]liveTable, error) {
+// loadTables runs the -save command of program with args, and returns the parsed tables by name. Without args, it reads
+// all tables of the family.
+func loadTables(f host.Family, program string, args ...string) (map[string]liveTable, error) {
 	text, handles, err := saveText(f, program, args...)
 	if err != nil {
 		return nil, err
 	}
-	tables := readTables(f, text)
+	tables := parseTables(f, text)
 	for at, list := range handles {
 		for i, handle := range list {
 			tables[at.table][at.chain][i].handle = handle
@@ -48,9 +50,9 @@ func save(f host.Family, program string, args ...string) (map[string]liveTable, 
 	return tables, nil
 }
 
-// readTables reads what iptables-save prints. A kube-proxy may have a hundred thousand rules: those are not taken
-// apart.
-func readTables(f host.Family, text string) map[string]liveTable {
+// parseTables parses the output of iptables-save into tables by name. It parses a rule into a RuleSpec only if
+// host.Concerns selects the rule, because kube-proxy may have a hundred thousand rules.
+func parseTables(f host.Family, text string) map[string]liveTable {
 	out := map[string]liveTable{}
 	name := ""
 	var t liveTable
@@ -58,7 +60,8 @@ func readTables(f host.Family, text string) map[string]liveTable {
 		line = strings.TrimSpace(line)
 		switch {
 		case strings.HasPrefix(line, "*"):
-			name, t = line[1:], liveTable{}
+			name = line[1:]
+			t = liveTable{}
 			out[name] = t
 		case strings.HasPrefix(line, ":"):
 			if name, _, ok := strings.Cut(line[1:], " "); ok && t != nil {
@@ -81,7 +84,7 @@ func readTables(f host.Family, text string) map[string]liveTable {
 func dumpTables() ([]datapath.Object, error) {
 	var out []datapath.Object
 	for _, f := range families() {
-		tables, err := save(f, tool(f))
+		tables, err := loadTables(f, iptablesProgram(f))
 		if err != nil {
 			return nil, err
 		}
@@ -92,7 +95,7 @@ func dumpTables() ([]datapath.Object, error) {
 				return nil, err
 			}
 			if legacy != nil {
-				objects = inBoth(objects, legacy.objects(f, name))
+				objects = mergeLegacyCopy(objects, legacy.objects(f, name))
 			}
 			for _, o := range objects {
 				out = append(out, o)
@@ -102,7 +105,7 @@ func dumpTables() ([]datapath.Object, error) {
 	return out, nil
 }
 
-// objects returns our chains and rules.
+// objects returns Towtank's chains and rules in the table, ordered by chain name.
 func (t liveTable) objects(f host.Family, table string) (out []host.IPTables) {
 	for _, chain := range slices.Sorted(maps.Keys(t)) {
 		if strings.HasPrefix(chain, host.SetPrefix) {
@@ -117,14 +120,16 @@ func (t liveTable) objects(f host.Family, table string) (out []host.IPTables) {
 	return out
 }
 
-// tableBatch is the ops on one table.
+// tableBatch lists the ops of one Apply call that affect one iptables table, by their index.
 type tableBatch struct {
 	family host.Family
 	table  string
 	ops    []int
 }
 
-func batch(list []*tableBatch, o host.IPTables, op int) []*tableBatch {
+// addToBatch adds the index op to the batch for the family and table of o, creates that batch if necessary, and returns
+// the updated list.
+func addToBatch(list []*tableBatch, o host.IPTables, op int) []*tableBatch {
 	for _, b := range list {
 		if b.family == o.Family && b.table == o.Table {
 			b.ops = append(b.ops, op)
@@ -134,8 +139,8 @@ func batch(list []*tableBatch, o host.IPTables, op int) []*tableBatch {
 	return append(list, &tableBatch{o.Family, o.Table, []int{op}})
 }
 
-// apply applies the ops in one transaction; if the kernel refuses it, each for itself, chains before
-// rules and removals last, to find those that it refuses.
+// apply applies the batch's ops in one transaction. If that fails, it applies them one at a time in dependency order,
+// to find the ops that fail. The error of ops[i] is stored in errs[i].
 func (b *tableBatch) apply(ops []datapath.Op, errs []error) {
 	err := b.restore(ops, errs, b.ops)
 	if err == nil {
@@ -146,7 +151,7 @@ func (b *tableBatch) apply(ops []datapath.Op, errs []error) {
 		return
 	}
 	order := slices.Clone(b.ops)
-	slices.SortStableFunc(order, func(i, j int) int { return turn(ops[i]) - turn(ops[j]) })
+	slices.SortStableFunc(order, func(i, j int) int { return dependencyOrder(ops[i]) - dependencyOrder(ops[j]) })
 	for _, i := range order {
 		if errs[i] == nil {
 			errs[i] = b.restore(ops, errs, []int{i})
@@ -154,9 +159,10 @@ func (b *tableBatch) apply(ops []datapath.Op, errs []error) {
 	}
 }
 
-// turn orders ops that depend on each other.
-func turn(op datapath.Op) int {
-	chain := object(op).(host.IPTables).Rule == ""
+// dependencyOrder returns the sort key of an iptables op. Chains are added first, then rules are added, then rules are
+// deleted, and chains are deleted last.
+func dependencyOrder(op datapath.Op) int {
+	chain := objectOf(op).(host.IPTables).Rule == ""
 	switch {
 	case chain && !op.Delete():
 		return 0
@@ -168,43 +174,45 @@ func turn(op datapath.Op) int {
 	return 1
 }
 
-// restore applies the given ops, also to the table of iptables-legacy if that has a say.
+// restore applies the ops whose indexes are in list. It also applies them to the iptables-legacy table, if that table
+// is in use (see legacyTable).
 func (b *tableBatch) restore(ops []datapath.Op, errs []error, list []int) error {
-	tables, err := save(b.family, tool(b.family), "-t", b.table)
+	tables, err := loadTables(b.family, iptablesProgram(b.family), "-t", b.table)
 	if err != nil {
 		return err
 	}
-	if err := b.write(tool(b.family), tables[b.table], ops, errs, list); err != nil {
+	if err := b.write(iptablesProgram(b.family), tables[b.table], ops, errs, list); err != nil {
 		return err
 	}
 	legacy, err := legacyTable(b.family, b.table)
 	if legacy == nil {
 		return err
 	}
-	// It may have come into use after our chains were made.
-	var done []datapath.Op
+	// The legacy table may have come into use after our chains were created, so declare those chains there too.
+	var legacyOps []datapath.Op
 	for _, o := range tables[b.table].objects(b.family, b.table) {
 		deletes := func(i int) bool { return ops[i].Delete() && ops[i].Key() == o.Key() }
 		if o.Rule == "" && !slices.ContainsFunc(list, deletes) {
-			done = append(done, datapath.Op{New: o})
+			legacyOps = append(legacyOps, datapath.Op{New: o})
 		}
 	}
 	for _, i := range list {
 		if errs[i] == nil {
-			done = append(done, ops[i])
+			legacyOps = append(legacyOps, ops[i])
 		}
 	}
-	all := make([]int, len(done))
+	all := make([]int, len(legacyOps))
 	for i := range all {
 		all[i] = i
 	}
-	wrong := make([]error, len(done))
-	err = b.write(legacyTool(b.family), legacy, done, wrong, all)
-	return errors.Join(err, errors.Join(wrong...))
+	legacyErrs := make([]error, len(legacyOps))
+	err = b.write(legacyProgram(b.family), legacy, legacyOps, legacyErrs, all)
+	return errors.Join(err, errors.Join(legacyErrs...))
 }
 
-// write makes one transaction of the given ops. What can be told to be wrong without the kernel is
-// written to errs and left out.
+// write applies the ops whose indexes are in list to the table live, in one run of the -restore command of program.
+// Rules with an nftables handle are deleted afterwards. An op that is invalid is skipped, and its error is stored in
+// errs.
 func (b *tableBatch) write(program string, live liveTable, ops []datapath.Op, errs []error, list []int) error {
 	exists := map[string]bool{}
 	for _, c := range host.BuiltinChains(b.table) {
@@ -217,7 +225,7 @@ func (b *tableBatch) write(program string, live liveTable, ops []datapath.Op, er
 	add := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
 	var chains, gone []string
 	for _, i := range list {
-		if o := object(ops[i]).(host.IPTables); o.Rule == "" {
+		if o := objectOf(ops[i]).(host.IPTables); o.Rule == "" {
 			switch {
 			case !ops[i].Delete() && !exists[o.Chain]:
 				exists[o.Chain] = true
@@ -266,10 +274,10 @@ func (b *tableBatch) write(program string, live liveTable, ops []datapath.Op, er
 		want := host.Arrange(b.table, chain, live[chain], func(r liveRule) *host.RuleSpec { return r.spec }, c.del,
 			c.add,
 			func(o host.IPTables) liveRule { return liveRule{text: o.Spec().String(), spec: o.Spec()} })
-		more, handles := rewrite(b.table, chain, live[chain], want)
+		more, handles := diffChain(b.table, chain, live[chain], want)
 		lines = append(lines, more...)
 		for _, handle := range handles {
-			removals = append(removals, deleteByHandle(b.family, chainOf{b.table, chain}, handle))
+			removals = append(removals, deleteByHandle(b.family, chainRef{b.table, chain}, handle))
 		}
 	}
 	for _, c := range gone {
@@ -285,29 +293,32 @@ func (b *tableBatch) write(program string, live liveTable, ops []datapath.Op, er
 	}
 	text.WriteString("COMMIT\n")
 	if len(lines) > 0 || len(chains) > 0 {
-		if _, err := command(text.String(), program+"-restore", "--noflush", "--wait"); err != nil {
+		if _, err := runCommand(text.String(), program+"-restore", "--noflush", "--wait"); err != nil {
 			return err
 		}
 	}
 	if len(removals) == 0 {
 		return nil
 	}
-	return nftCommit(removals...) // last: a jump that moves is never missing
+	return nftCommit(removals...) // last, so that a jump that moves is never missing
 }
 
-// rewrite returns the lines that take a chain from one list of rules to another. Both have the same rules of others, in
-// the same order. Others write to the chain, too, between our reading and our writing: what goes is named by its text,
-// so that it is never somebody else's, and indexes only say where ours are put. Rules with a handle go by that, after
-// the lines have been applied.
-func rewrite(table, chain string, old, want []liveRule) (lines []string, handles []uint64) {
-	gone := misplaced(table, chain, old, want)
-	var left []liveRule // what the chain has while ours are inserted
+// diffChain returns the iptables-restore lines that change a chain's rules from old to want. Both lists must contain
+// the same foreign rules in the same order.
+//
+// Other programs may change the chain between our read and our write. So rules are deleted by their text, which cannot
+// hit a foreign rule, and positions are used only to insert our rules. Rules that have an nftables handle are returned
+// in handles instead; the caller deletes them after it has applied the lines.
+func diffChain(table, chain string, old, want []liveRule) (lines []string, handles []uint64) {
+	gone := rulesToDelete(table, chain, old, want)
+	var left []liveRule // the rules that are in the chain while ours are inserted
 	for _, r := range old {
 		switch {
 		case !gone[r.text]:
 			left = append(left, r)
 		case r.handle != 0:
-			left, handles = append(left, r), append(handles, r.handle)
+			left = append(left, r)
+			handles = append(handles, r.handle)
 		default:
 			lines = append(lines, fmt.Sprintf("-D %s %s", chain, r.text))
 		}
@@ -315,9 +326,11 @@ func rewrite(table, chain string, old, want []liveRule) (lines []string, handles
 	index := 0
 	for _, r := range want {
 		for len(left) > 0 && gone[left[0].text] {
-			left, index = left[1:], index+1
+			left = left[1:]
+			index++
 		}
-		if index++; len(left) > 0 && left[0].text == r.text {
+		index++
+		if len(left) > 0 && left[0].text == r.text {
 			left = left[1:]
 			continue
 		}
@@ -326,12 +339,14 @@ func rewrite(table, chain string, old, want []liveRule) (lines []string, handles
 	return lines, handles
 }
 
-// misplaced returns the texts of our rules that cannot stay: they are not wanted, or would have to pass another rule.
-// Of two with one text, the text cannot say which is meant, so both go.
-func misplaced(table, chain string, old, want []liveRule) map[string]bool {
-	gone, foreign := map[string]bool{}, map[string]bool{}
+// rulesToDelete returns the texts of our rules in old that must be deleted, because they are not in want or are in the
+// wrong position relative to other rules. If one of two rules with the same text must be deleted, both are, because the
+// text cannot distinguish them.
+func rulesToDelete(table, chain string, old, want []liveRule) map[string]bool {
+	gone := map[string]bool{}
+	foreign := map[string]bool{}
 	for _, r := range old {
-		foreign[r.text] = !ours(table, chain, r)
+		foreign[r.text] = !isOurRule(table, chain, r)
 	}
 	for _, r := range old {
 		at := slices.IndexFunc(want, func(w liveRule) bool { return w.text == r.text || foreign[w.text] })
@@ -344,7 +359,7 @@ func misplaced(table, chain string, old, want []liveRule) map[string]bool {
 	return gone
 }
 
-func ours(table, chain string, r liveRule) bool {
+func isOurRule(table, chain string, r liveRule) bool {
 	if r.spec == nil {
 		return false
 	}

@@ -18,7 +18,8 @@ import (
 	"towtank/datapath/host"
 )
 
-// typeOf is the type of a link as the kernel has it. What we do not make is a device.
+// typeOf returns the host.LinkType for the kernel's type of l. It returns host.LinkDevice for types that Towtank never
+// creates.
 func typeOf(l netlink.Link) host.LinkType {
 	switch t := host.LinkType(l.Type()); t {
 	case host.LinkVeth, host.LinkBridge, host.LinkDummy, host.LinkVLAN, host.LinkWireGuard:
@@ -27,12 +28,14 @@ func typeOf(l netlink.Link) host.LinkType {
 	return host.LinkDevice
 }
 
-// deviceSuffix ends the alias of a device that somebody else made, if its type does not tell: a veth may
-// be a Pod's or an uplink.
+// deviceSuffix is appended to the alias of a link that Towtank uses but did not create. The link's type is not enough
+// to show this: a veth may be one that we created for a Pod, or an uplink.
 const deviceSuffix = "!device"
 
+// dumpLinks returns the links that have a Towtank alias, with the peers and allowed IPs of a WireGuard link. It also
+// removes the guards of links that no longer exist.
 func (h *Host) dumpLinks(links []netlink.Link, names map[int]string) ([]datapath.Object, error) {
-	guards, err := guards()
+	guards, err := guardedLinks()
 	if err != nil {
 		return nil, err
 	}
@@ -40,13 +43,14 @@ func (h *Host) dumpLinks(links []netlink.Link, names map[int]string) ([]datapath
 	var out []datapath.Object
 	for _, l := range links {
 		a := l.Attrs()
-		if !ourAlias(aliasOf(l)) {
+		if !isOurAlias(aliasOf(l)) {
 			continue
 		}
 		o := host.Link{Name: a.Name, Type: typeOf(l), MTU: a.MTU, Down: a.Flags&net.FlagUp == 0, Alias: aliasOf(l),
 			Guard: guards[a.Name]}
 		if alias, device := strings.CutSuffix(a.Alias, deviceSuffix); device {
-			o.Type, o.Alias = host.LinkDevice, alias
+			o.Type = host.LinkDevice
+			o.Alias = alias
 			if alias == host.AliasUplink {
 				o.MTU = 0
 			}
@@ -57,7 +61,8 @@ func (h *Host) dumpLinks(links []netlink.Link, names map[int]string) ([]datapath
 			o.TxOff = !on
 		}
 		if o.Type == host.LinkVLAN {
-			o.VLANID, o.Parent = uint16(l.(*netlink.Vlan).VlanId), names[a.ParentIndex]
+			o.VLANID = uint16(l.(*netlink.Vlan).VlanId)
+			o.Parent = names[a.ParentIndex]
 		}
 		if _, set := h.state.MACs[a.Name]; set && len(a.HardwareAddr) == 6 {
 			o.MAC = host.MAC(a.HardwareAddr)
@@ -75,6 +80,8 @@ func (h *Host) dumpLinks(links []netlink.Link, names map[int]string) ([]datapath
 	return out, nil
 }
 
+// putLink creates, replaces or updates the link o. It fails if a link of that name exists that Towtank did not create,
+// unless o is a host.LinkDevice.
 func (h *Host) putLink(o host.Link) error {
 	l, err := netlink.LinkByName(o.Name)
 	var none netlink.LinkNotFoundError
@@ -91,32 +98,13 @@ func (h *Host) putLink(o host.Link) error {
 		}
 	}
 	if o.Type == host.LinkDevice {
-		if l == nil {
-			return fmt.Errorf("device %s does not exist", o.Name)
-		}
-		if o.Alias == host.AliasUplink && l.Attrs().Flags&net.FlagUp == 0 && !slices.Contains(h.state.Raised, o.Name) {
-			h.state.Raised = append(h.state.Raised, o.Name)
-			if err := h.state.save(); err != nil {
-				return err
-			}
-		}
-		o.Alias += deviceSuffix
-		if err := h.configure(l, o); err != nil || o.Peer == "" {
-			return err
-		}
-		if peer.Device == "" {
-			return h.within(peer.Netns, func() error { return adaptPeer(peer) })
-		}
-		if err := h.moveIn(o.Name, peer); err != nil {
-			return err
-		}
-		return h.within(peer.Netns, func() error { return configurePeer(peer) })
+		return h.putDevice(l, o, peer)
 	}
-	if l != nil && (!ourAlias(aliasOf(l)) || strings.HasSuffix(l.Attrs().Alias, deviceSuffix)) {
+	if l != nil && (!isOurAlias(aliasOf(l)) || strings.HasSuffix(l.Attrs().Alias, deviceSuffix)) {
 		return fmt.Errorf("a %s is there that is not ours (alias %q)", l.Type(), l.Attrs().Alias)
 	}
 	if l != nil {
-		same, err := h.same(l, o, peer)
+		same, err := h.canReuseLink(l, o, peer)
 		if err != nil {
 			return err
 		}
@@ -128,14 +116,14 @@ func (h *Host) putLink(o host.Link) error {
 		}
 	}
 	if l == nil {
-		if l, err = makeLink(o, peer); err != nil {
+		if l, err = createLink(o, peer); err != nil {
 			return err
 		}
 	}
 	if o.Peer != "" {
-		other, err := h.otherSide(l, peer)
-		if err == nil && other == peer.Name { // one that the Pod has renamed is its own
-			err = h.within(peer.Netns, func() error { return configurePeer(peer) })
+		other, err := h.vethPeerName(l, peer)
+		if err == nil && other == peer.Name { // if the Pod has renamed its interface, leave that alone
+			err = h.inNetns(peer.Netns, func() error { return configurePeer(peer) })
 		}
 		if err != nil {
 			return err
@@ -146,32 +134,58 @@ func (h *Host) putLink(o host.Link) error {
 			return err
 		}
 	}
-	return h.configure(l, o)
+	return h.configureLink(l, o)
 }
 
-// same reports whether a link of our name is the one that is wanted, rather than another to replace.
-func (h *Host) same(l netlink.Link, o host.Link, peer host.Peer) (bool, error) {
+// putDevice configures the link l, which Towtank did not create, as o specifies. It then sets up the container's
+// interface if o has a peer. l is nil if the link does not exist, which is an error.
+func (h *Host) putDevice(l netlink.Link, o host.Link, peer host.Peer) error {
+	if l == nil {
+		return fmt.Errorf("device %s does not exist", o.Name)
+	}
+	if o.Alias == host.AliasUplink && l.Attrs().Flags&net.FlagUp == 0 && !slices.Contains(h.state.Raised, o.Name) {
+		h.state.Raised = append(h.state.Raised, o.Name)
+		if err := h.state.save(); err != nil {
+			return err
+		}
+	}
+	o.Alias += deviceSuffix
+	if err := h.configureLink(l, o); err != nil || o.Peer == "" {
+		return err
+	}
+	if peer.Device == "" {
+		return h.inNetns(peer.Netns, func() error { return adaptPeer(peer) })
+	}
+	if err := h.moveIn(o.Name, peer); err != nil {
+		return err
+	}
+	return h.inNetns(peer.Netns, func() error { return configurePeer(peer) })
+}
+
+// canReuseLink reports whether the existing link l can be updated to o instead of being replaced. The type must match,
+// and so must the parent and ID of a VLAN link. The peer of a veth must be in peer.Netns.
+func (h *Host) canReuseLink(l netlink.Link, o host.Link, peer host.Peer) (bool, error) {
 	if typeOf(l) != o.Type {
 		return false, nil
 	}
 	switch {
 	case o.Type == host.LinkVLAN:
-		parent, err := indexIfAny(o.Parent)
+		parent, err := linkIndexOrZero(o.Parent)
 		return l.Attrs().ParentIndex == parent && l.(*netlink.Vlan).VlanId == int(o.VLANID), err
 	case o.Peer != "":
-		other, err := h.otherSide(l, peer)
+		other, err := h.vethPeerName(l, peer)
 		return other != "", err
 	}
 	return true, nil
 }
 
-// otherSide returns the name that the other side of a veth has in the namespace where it belongs, "" if it is not there.
-func (h *Host) otherSide(l netlink.Link, peer host.Peer) (name string, err error) {
+// vethPeerName returns the current name of the peer of the veth l, or "" if that peer is not in peer.Netns.
+func (h *Host) vethPeerName(l netlink.Link, peer host.Peer) (name string, err error) {
 	other, err := netlink.VethPeerIndex(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: l.Attrs().Name}})
 	if err != nil {
 		return "", err
 	}
-	err = h.within(peer.Netns, func() error {
+	err = h.inNetns(peer.Netns, func() error {
 		p, err := netlink.LinkByIndex(other)
 		var none netlink.LinkNotFoundError
 		if errors.As(err, &none) {
@@ -185,9 +199,9 @@ func (h *Host) otherSide(l netlink.Link, peer host.Peer) (name string, err error
 	return name, err
 }
 
-// checkPair tells whether the other side of a veth is where it belongs, with its name.
+// checkPair returns an error unless the peer of the veth l is in peer.Netns and is named peer.Name.
 func (h *Host) checkPair(l netlink.Link, peer host.Peer) error {
-	switch other, err := h.otherSide(l, peer); {
+	switch other, err := h.vethPeerName(l, peer); {
 	case err != nil:
 		return err
 	case other == "":
@@ -198,20 +212,20 @@ func (h *Host) checkPair(l netlink.Link, peer host.Peer) error {
 	return nil
 }
 
-// linkGroup is the group of links that we make.
+// linkGroup is the link group (IFLA_GROUP) that marks the links that Towtank creates.
 const linkGroup = 11600
 
-// aliasOf returns the alias of a link. One that we made is ours by its group, whatever its alias is: the process may
-// have been killed before it set one, or somebody has changed it.
+// aliasOf returns the alias of l, or host.AliasLost if l is in linkGroup but lacks a Towtank alias. Such a link is
+// still ours: the agent was killed before it set the alias, or another program changed the alias.
 func aliasOf(l netlink.Link) string {
 	a := l.Attrs()
-	if a.Group == linkGroup && !ourAlias(a.Alias) && typeOf(l) != host.LinkDevice {
+	if a.Group == linkGroup && !isOurAlias(a.Alias) && typeOf(l) != host.LinkDevice {
 		return host.AliasLost
 	}
 	return a.Alias
 }
 
-func makeLink(o host.Link, peer host.Peer) (netlink.Link, error) {
+func createLink(o host.Link, peer host.Peer) (netlink.Link, error) {
 	if err := addLink(o, peer); err != nil {
 		return nil, err
 	}
@@ -228,7 +242,9 @@ func makeLink(o host.Link, peer host.Peer) (netlink.Link, error) {
 
 func addLink(o host.Link, peer host.Peer) error {
 	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.MTU, attrs.Group = o.Name, o.MTU, linkGroup
+	attrs.Name = o.Name
+	attrs.MTU = o.MTU
+	attrs.Group = linkGroup
 	if o.MAC != (host.MAC{}) {
 		attrs.HardwareAddr = o.MAC[:]
 	}
@@ -244,13 +260,15 @@ func addLink(o host.Link, peer host.Peer) error {
 		}
 		defer func() { _ = ns.Close() }()
 		v := netlink.NewVeth(attrs)
-		v.PeerName, v.PeerMTU, v.PeerNamespace = peer.Name, uint32(peer.MTU), netlink.NsFd(int(ns))
+		v.PeerName = peer.Name
+		v.PeerMTU = uint32(peer.MTU)
+		v.PeerNamespace = netlink.NsFd(int(ns))
 		if peer.MAC != (host.MAC{}) {
 			v.PeerHardwareAddr = peer.MAC[:]
 		}
 		l = v
 	case host.LinkVLAN:
-		i, err := index(o.Parent)
+		i, err := linkIndex(o.Parent)
 		if err != nil {
 			return err
 		}
@@ -266,8 +284,9 @@ func addLink(o host.Link, peer host.Peer) error {
 	return netlink.LinkAdd(l)
 }
 
-// configure brings what can be changed of a link to the object.
-func (h *Host) configure(l netlink.Link, o host.Link) error {
+// configureLink sets the alias, MAC address, MTU, guard, checksum offload and up or down state of the existing link l,
+// as o specifies.
+func (h *Host) configureLink(l netlink.Link, o host.Link) error {
 	a := l.Attrs()
 	if a.Alias != o.Alias {
 		if err := netlink.LinkSetAlias(l, o.Alias); err != nil {
@@ -314,16 +333,17 @@ func (h *Host) configure(l netlink.Link, o host.Link) error {
 	return netlink.LinkSetUp(l)
 }
 
-// bringUpPort has a veth go up that is a port of Open vSwitch. Whenever a link, an address or a route of the node
-// changes, vswitchd looks at all ports or routes again: so the veth has no IPv6 address, and is promiscuous at once if
-// vswitchd would make it so.
+// bringUpPort brings up a veth that is an OVS port. ovs-vswitchd rescans all ports or routes whenever a link, address
+// or route of the node changes. To avoid such changes, bringUpPort disables IPv6 on the veth. For the userspace
+// datapath, it also sets promiscuous mode in the same request, which ovs-vswitchd would otherwise do later.
 func bringUpPort(a *netlink.LinkAttrs, userspace bool) error {
 	err := writeSysctl("net.ipv6.conf."+strings.ReplaceAll(a.Name, ".", "/")+".disable_ipv6", "1")
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // no IPv6 in this kernel
 		return err
 	}
 	msg := nl.NewIfInfomsg(unix.AF_UNSPEC)
-	msg.Index, msg.Flags = int32(a.Index), unix.IFF_UP
+	msg.Index = int32(a.Index)
+	msg.Flags = unix.IFF_UP
 	if userspace {
 		msg.Flags |= unix.IFF_PROMISC
 	}
@@ -334,15 +354,17 @@ func bringUpPort(a *netlink.LinkAttrs, userspace bool) error {
 	return err
 }
 
+// deleteLink deletes a link that Towtank created. For a host.LinkDevice, it keeps the link, removes the guard and the
+// alias, and sets the link down if Towtank brought it up. Foreign links are left alone.
 func (h *Host) deleteLink(o host.Link) error {
 	l, err := netlink.LinkByName(o.Name)
 	var none netlink.LinkNotFoundError
 	switch {
 	case errors.As(err, &none):
-		return errors.Join(setGuard(o.Name, false), h.moveBack(o.Name), h.forget(o.Name))
+		return errors.Join(setGuard(o.Name, false), h.moveBack(o.Name), h.forgetLink(o.Name))
 	case err != nil:
 		return err
-	case !ourAlias(aliasOf(l)):
+	case !isOurAlias(aliasOf(l)):
 		return nil
 	}
 	device := strings.HasSuffix(l.Attrs().Alias, deviceSuffix)
@@ -365,10 +387,11 @@ func (h *Host) deleteLink(o host.Link) error {
 	} else {
 		err = netlink.LinkDel(l)
 	}
-	return errors.Join(err, h.forget(o.Name))
+	return errors.Join(err, h.forgetLink(o.Name))
 }
 
-func (h *Host) forget(link string) error {
+// forgetLink removes link from the MACs and Raised entries of the state file.
+func (h *Host) forgetLink(link string) error {
 	if _, ok := h.state.MACs[link]; !ok && !slices.Contains(h.state.Raised, link) {
 		return nil
 	}

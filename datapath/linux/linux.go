@@ -1,14 +1,16 @@
 //go:build linux
 
-// Package linux is datapath.Host on the kernel of a network namespace: links, addresses, routes, rules
-// and neighbours over rtnetlink, iptables and ipsets by atomic restore, and what else Package host has.
+// Package linux implements datapath.Host on the kernel of one network namespace. It configures links, addresses,
+// routes, policy rules and neighbours over rtnetlink, iptables rules and ipsets with the restore programs, and the
+// other objects of package host. Start reading at Open and Host.Apply.
 //
 //	caller's loop ──Apply, Dump, …──▶ queue ──▶ worker (one OS thread, inside the namespace)
 //	      ▲                                       ├── rtnetlink, conntrack, AF_PACKET
 //	      └────────────── Post ◀──────────────────┴── iptables-restore, ipset
 //
-// It deletes only what carries our mark (see package host). What the kernel cannot carry a mark on, the
-// former values of sysctls and the MACs that were set, is in Config.StateFile until the next boot.
+// The package deletes only objects that are marked as Towtank's (see package host). State that the kernel cannot mark,
+// such as the original values of sysctls and the MAC addresses that Towtank set, is kept in Config.StateFile until the
+// next boot.
 package linux
 
 import (
@@ -32,59 +34,67 @@ import (
 	"towtank/datapath/host"
 )
 
-// Config says which node a Host is and who hears of it.
+// Config selects the network namespace that a Host manages, and the callbacks that receive its events.
 type Config struct {
-	// Netns is the path or the name (below /run/netns) of the network namespace; "" is the one of the process.
+	// Netns is the path of the network namespace, or its name below /run/netns. If it is empty, the Host uses the
+	// current namespace.
 	Netns string
-	// StateFile remembers what the kernel cannot, until the next boot: put it below /run. Required.
+	// StateFile is the path of the file for state that the kernel cannot store. The file must not survive a reboot, so
+	// put it below /run. Required.
 	StateFile string
 	// Post runs a function in the caller's loop. Required.
 	Post func(func())
-	// Address and Link hear of changes, by Post; nil: nobody does.
+	// Address and Link are called through Post for each existing address or link, and then for each change. They may be
+	// nil.
 	Address func(datapath.AddressEvent)
 	Link    func(datapath.LinkEvent)
-	// LocalRoutes hears, by Post, of the local routes at the start and after each change; nil: nobody does.
+	// LocalRoutes is called through Post with the local routes, at the start and after each change. It may be nil.
 	LocalRoutes func(datapath.LocalRoutesEvent)
-	// Gone hears, by Post, of other objects that went, whoever removed them; nil: nobody does.
+	// Gone is called through Post when an object other than a link or an address is removed, whether by this Host or by
+	// another program. It may be nil.
 	Gone func(datapath.GoneEvent)
-	// WireGuard hears, by Post, of the WireGuard link's public key and handshakes; nil: nobody does.
+	// WireGuard is called through Post when the WireGuard link's public key or handshakes change. It may be nil.
 	WireGuard func(datapath.WireGuardEvent)
-	// Foreign hears, from the worker, of ipsets and members that have a name of ours and are not what we make: they are
-	// left alone, see applySets. Each text once. nil: nobody does.
+	// Foreign is called with the text of each ipset or member that has a Towtank name, but a type or option that
+	// Towtank never uses. Such sets are left alone unless they must be replaced; see applySets. Foreign is called once
+	// for each text, on the worker and not through Post. It may be nil.
 	Foreign func(what string)
 }
 
-// commandTimeout ends a program that hangs.
+// commandTimeout limits how long an external program may run, and how long nftCommit waits for a reply.
 const commandTimeout = 30 * time.Second
 
+// Host implements datapath.Host for one network namespace. Writes run in order on a worker goroutine whose thread is
+// locked in that namespace. Results and events reach the caller through Config.Post.
 type Host struct {
-	cfg    Config
-	ns     netns.NsHandle
-	state  *state
-	health map[uint16]*healthServer // worker only
-	tidy   bool                     // there is nothing of Antrea's agent; worker only
-	told   map[string]bool          // what Foreign heard; worker only
-	// packets is the socket that Egress IPs are announced by, 0 before the first; worker only.
-	packets int
-	quit    chan struct{}
-	ended   chan struct{}
-	// restored is until when iptables-restore ran last for us, or may run, as sinceStart.
-	restored atomic.Int64
-	sysctls  sync.Map    // the values of our sysctls by name, as last written or dumped
-	localDue atomic.Bool // the worker is to read the local routes
+	cfg             Config
+	ns              netns.NsHandle
+	state           *state
+	health          map[uint16]*healthServer // by port; worker only
+	noLeftovers     bool                     // Antrea's agent has left nothing; worker only
+	reportedForeign map[string]bool          // texts already passed to Config.Foreign; worker only
+	// packetSocket is the AF_PACKET socket for announcing IPs, or 0 until the first announcement. Worker only.
+	packetSocket int
+	quit         chan struct{}
+	workerDone   chan struct{}
+	// lastRestoreEnd is the time, as given by sinceStart, at which our last iptables update ended. During an update, it
+	// is commandTimeout after the update's start.
+	lastRestoreEnd   atomic.Int64
+	sysctls          sync.Map    // last written or dumped value of each of our sysctls, by name
+	localRoutesDirty atomic.Bool // a read of the local routes is queued for the worker
 
 	mu      sync.Mutex
 	wake    *sync.Cond
 	work    []func()
-	flushes flushes
-	stop    bool
+	flushes flushQueue
+	closed  bool
 
 	wireGuard wireGuard
 
-	tagsAddresses bool // the kernel was seen to keep the protocol of an address; only the worker uses it
+	keepsAddressProto bool // the kernel was seen to store IFA_PROTO for addresses; worker only
 }
 
-// Open starts the worker in the namespace.
+// Open returns a Host for the namespace in cfg. It starts the worker and the watches for kernel events.
 func Open(cfg Config) (*Host, error) {
 	ns, err := openNetns(cfg.Netns)
 	if err != nil {
@@ -95,25 +105,27 @@ func Open(cfg Config) (*Host, error) {
 		_ = ns.Close()
 		return nil, err
 	}
-	h := &Host{cfg: cfg, ns: ns, state: st, health: map[uint16]*healthServer{}, told: map[string]bool{},
-		quit: make(chan struct{}), ended: make(chan struct{})}
+	h := &Host{cfg: cfg, ns: ns, state: st, health: map[uint16]*healthServer{}, reportedForeign: map[string]bool{},
+		quit: make(chan struct{}), workerDone: make(chan struct{})}
 	h.wake = sync.NewCond(&h.mu)
 	h.wireGuard.h = h
 	entered := make(chan error)
-	go h.run(entered)
+	go h.runWorker(entered)
 	if err := <-entered; err != nil {
 		_ = ns.Close()
 		return nil, err
 	}
-	h.do(func() { entered <- uninterrupted(h.wireGuard.start) })
-	if err := errors.Join(<-entered, uninterrupted(func() error { return h.watch(nil) }), h.watchGone()); err != nil {
+	h.enqueue(func() { entered <- retryInterruptedDump(h.wireGuard.start) })
+	wireGuardErr := <-entered
+	watchErr := retryInterruptedDump(func() error { return h.watch(nil) })
+	if err := errors.Join(wireGuardErr, watchErr, h.watchGone()); err != nil {
 		h.Close()
 		return nil, err
 	}
 	return h, nil
 }
 
-// openNetns opens a namespace by its path or its name, "" for the one of the process.
+// openNetns opens a network namespace by its path or its name. An empty name selects the current namespace.
 func openNetns(name string) (netns.NsHandle, error) {
 	var h netns.NsHandle
 	var err error
@@ -131,12 +143,12 @@ func openNetns(name string) (netns.NsHandle, error) {
 	return h, nil
 }
 
-// namespace returns a handle of the node's namespace for a goroutine that may go on while the Host is closed. The
-// caller closes it.
-func (h *Host) namespace() (netns.NsHandle, error) {
+// dupNetns returns a duplicate handle of the node's namespace, which stays valid if the Host is closed meanwhile. The
+// caller must close the handle. After Close, dupNetns returns os.ErrClosed.
+func (h *Host) dupNetns() (netns.NsHandle, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.stop {
+	if h.closed {
 		return netns.None(), os.ErrClosed
 	}
 	fd, err := unix.FcntlInt(uintptr(h.ns), unix.F_DUPFD_CLOEXEC, 0)
@@ -146,31 +158,32 @@ func (h *Host) namespace() (netns.NsHandle, error) {
 	return netns.NsHandle(fd), nil
 }
 
-// Close ends the worker after what it was given, and the health listeners.
+// Close waits for the worker to finish the queued work. Then it stops the watches and the health check listeners.
 func (h *Host) Close() {
 	h.mu.Lock()
-	if h.stop {
+	if h.closed {
 		h.mu.Unlock()
 		return
 	}
-	h.stop = true
+	h.closed = true
 	h.mu.Unlock()
 	h.wake.Signal()
-	<-h.ended
+	<-h.workerDone
 	close(h.quit)
 	h.wireGuard.close()
 	for _, s := range h.health {
 		s.close()
 	}
-	if h.packets != 0 {
-		_ = unix.Close(h.packets)
+	if h.packetSocket != 0 {
+		_ = unix.Close(h.packetSocket)
 	}
 	_ = h.ns.Close()
 }
 
-// run is the worker. Its thread stays in the namespace, so it ends with the goroutine.
-func (h *Host) run(entered chan<- error) {
-	defer close(h.ended)
+// runWorker enters the node's namespace, sends the result on entered, and runs queued functions until Close. It never
+// unlocks its thread, so the thread exits with the goroutine and is not reused in the wrong namespace.
+func (h *Host) runWorker(entered chan<- error) {
+	defer close(h.workerDone)
 	runtime.LockOSThread()
 	if err := netns.Set(h.ns); err != nil {
 		entered <- fmt.Errorf("enter network namespace %s: %w", h.cfg.Netns, err)
@@ -179,7 +192,7 @@ func (h *Host) run(entered chan<- error) {
 	entered <- nil
 	for {
 		h.mu.Lock()
-		for len(h.work) == 0 && !h.stop {
+		for len(h.work) == 0 && !h.closed {
 			h.wake.Wait()
 		}
 		if len(h.work) == 0 {
@@ -193,18 +206,19 @@ func (h *Host) run(entered chan<- error) {
 	}
 }
 
-// do gives the worker something to do. After Close it does nothing.
-func (h *Host) do(f func()) {
+// enqueue queues f to run on the worker. After Close, f is dropped.
+func (h *Host) enqueue(f func()) {
 	h.mu.Lock()
-	if !h.stop {
+	if !h.closed {
 		h.work = append(h.work, f)
 	}
 	h.mu.Unlock()
 	h.wake.Signal()
 }
 
-// within runs f on this thread in another namespace and comes back.
-func (h *Host) within(name string, f func() error) error {
+// inNetns runs f on the calling thread inside the named namespace, and then returns to the node's namespace. It panics
+// if it cannot return. If name is empty, f runs without a switch.
+func (h *Host) inNetns(name string, f func() error) error {
 	if name == "" {
 		return f()
 	}
@@ -217,20 +231,23 @@ func (h *Host) within(name string, f func() error) error {
 		return fmt.Errorf("enter network namespace %s: %w", name, err)
 	}
 	err = f()
-	if back := netns.Set(h.ns); back != nil {
-		// What this thread did next for the node it would do to the Pod. A new process begins in the right namespace.
-		panic(fmt.Sprintf("leave network namespace %s: %v", name, back))
+	if returnErr := netns.Set(h.ns); returnErr != nil {
+		// Continuing would apply the node's changes to the Pod. A restarted process begins in the right namespace.
+		panic(fmt.Sprintf("leave network namespace %s: %v", name, returnErr))
 	}
 	return err
 }
 
-// command runs a program in the namespace of the calling thread, which must be locked.
-func command(stdin, name string, args ...string) (string, error) {
+// runCommand runs a program in the namespace of the calling thread, which must be locked, and returns its standard
+// output. If the program fails, the error contains its standard error.
+func runCommand(stdin, name string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, name, args...)
 	var out, errs bytes.Buffer
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(stdin), &out, &errs
+	cmd.Stdin = strings.NewReader(stdin)
+	cmd.Stdout = &out
+	cmd.Stderr = &errs
 	if err := cmd.Run(); err != nil {
 		if text := strings.TrimSpace(errs.String()); text != "" {
 			return "", fmt.Errorf("%s: %s", name, strings.Join(strings.Fields(text), " "))
@@ -240,10 +257,11 @@ func command(stdin, name string, args ...string) (string, error) {
 	return out.String(), nil
 }
 
-// Apply implements datapath.Host. All iptables ops of a family and table take effect together, at the
-// first of them; so do all members of ipsets in a row. One that is refused does not hold up the others.
+// Apply implements datapath.Host. All iptables ops for one family and table form one transaction, which runs at the
+// position of the first iptables op. Consecutive ipset ops are also applied together. An op that fails does not block
+// the other ops.
 func (h *Host) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
-	h.do(func() {
+	h.enqueue(func() {
 		results := make([]datapath.OpResult, len(ops))
 		for i, err := range h.apply(ops) {
 			if err != nil {
@@ -254,45 +272,47 @@ func (h *Host) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath.O
 	})
 }
 
+// apply applies ops on the worker and returns the error of each op, in the same order.
 func (h *Host) apply(ops []datapath.Op) []error {
 	errs := make([]error, len(ops))
 	var tables []*tableBatch
 	for i, op := range ops {
-		if t, ok := object(op).(host.IPTables); ok {
-			tables = batch(tables, t, i)
+		if t, ok := objectOf(op).(host.IPTables); ok {
+			tables = addToBatch(tables, t, i)
 		}
 	}
 	tablesDone := false
 	for i := 0; i < len(ops); i++ {
-		switch object(ops[i]).(type) {
+		switch objectOf(ops[i]).(type) {
 		case nil:
 			errs[i] = fmt.Errorf("an op without object")
 		case host.IPTables:
 			if !tablesDone {
 				tablesDone = true
-				h.restored.Store(int64(sinceStart() + commandTimeout))
+				h.lastRestoreEnd.Store(int64(sinceStart() + commandTimeout))
 				for _, b := range tables {
 					b.apply(ops, errs)
 				}
-				h.restored.Store(int64(sinceStart()))
+				h.lastRestoreEnd.Store(int64(sinceStart()))
 			}
 		case host.IPSet, host.IPSetEntry:
 			j := i
-			for j < len(ops) && isSet(object(ops[j])) {
+			for j < len(ops) && isSet(objectOf(ops[j])) {
 				j++
 			}
 			applySets(ops[i:j], errs[i:j])
 			i = j - 1
 		default:
-			errs[i] = uninterrupted(func() error { return h.one(ops[i]) })
+			errs[i] = retryInterruptedDump(func() error { return h.applyOne(ops[i]) })
 		}
 	}
 	return errs
 }
 
-// uninterrupted does something that reads lists of the kernel's. If something changes while it sends one, netlink says
-// that the list may have gaps, and all is done again.
-func uninterrupted(f func() error) error {
+// retryInterruptedDump calls f, and retries with exponential backoff for about a second while f returns
+// netlink.ErrDumpInterrupted. That error means that the kernel's state changed during a dump, so the list may be
+// incomplete.
+func retryInterruptedDump(f func() error) error {
 	err := f()
 	for wait := time.Millisecond; errors.Is(err, netlink.ErrDumpInterrupted) && wait < time.Second; wait *= 2 {
 		time.Sleep(wait)
@@ -301,17 +321,18 @@ func uninterrupted(f func() error) error {
 	return err
 }
 
-func object(op datapath.Op) datapath.Object {
+// objectOf returns the new object of op, or the old object if op is a deletion.
+func objectOf(op datapath.Op) datapath.Object {
 	if op.New != nil {
 		return op.New
 	}
 	return op.Old
 }
 
-// one applies an op that stands for itself.
-func (h *Host) one(op datapath.Op) error {
+// applyOne applies an op of a kind that is not batched, which is every kind except iptables and ipsets.
+func (h *Host) applyOne(op datapath.Op) error {
 	del := op.Delete()
-	switch o := object(op).(type) {
+	switch o := objectOf(op).(type) {
 	case host.Link:
 		if del {
 			return h.deleteLink(o)
@@ -354,10 +375,10 @@ func (h *Host) one(op datapath.Op) error {
 		return h.putHealth(o)
 	case host.Leftover:
 		if del {
-			_, err := shell(o.Command)
+			_, err := runShell(o.Command)
 			return err
 		}
 		return errors.New("it is only ever deleted")
 	}
-	return fmt.Errorf("kind %s is not a host object", object(op).Kind())
+	return fmt.Errorf("kind %s is not a host object", objectOf(op).Kind())
 }

@@ -24,11 +24,12 @@ func TestCorpusDumpsBackEqual(t *testing.T) {
 	pod := namespace(t, n.name+"-pod")
 	n.run("ip", "addr", "add", "172.18.0.11/16", "dev", "eth0")
 	n.run("ip", "addr", "add", "fd00:18::11/64", "dev", "eth0", "nodad")
-	n.run("ip", "addr", "add", "172.20.0.1/16", "dev", "gw0") // whose /16 makes next hops known
+	n.run("ip", "addr", "add", "172.20.0.1/16", "dev", "gw0") // the /16 makes the next hops reachable
 	n.run("ip", "route", "add", "172.18.1.145", "dev", "eth0")
-	n.run("ip", "link", "add", "mgmt", "type", "veth", "peer", "name", "mgmt-far") // a user's own device, to which a route of ours leads
+	// one of our routes uses this foreign device
+	n.run("ip", "link", "add", "mgmt", "type", "veth", "peer", "name", "mgmt-far")
 	n.run("ip", "link", "set", "mgmt", "up")
-	// As the agent puts them: a route by a gateway comes after the one that leads there.
+	// Use the agent's order: a route via a gateway comes after the route to that gateway.
 	objects := datapath.Arranged(corpus(t), func(o datapath.Object) int {
 		if r, ok := o.(host.Route); ok && r.Via.IsValid() {
 			return 1
@@ -36,7 +37,7 @@ func TestCorpusDumpsBackEqual(t *testing.T) {
 		return 0
 	})
 	for i, o := range objects {
-		// A user, another plugin or a driver has made it.
+		// Create the devices that a user, another plugin or a driver would provide.
 		if l, ok := o.(host.Link); ok && l.Type == host.LinkDevice && l.Guard {
 			n.run("ip", "link", "add", l.Name, "type", "veth", "peer", "name", fmt.Sprint("made-", i))
 		}
@@ -50,7 +51,9 @@ func TestCorpusDumpsBackEqual(t *testing.T) {
 		n.run("ip", "link", "add", "ext.20", "type", "veth", "peer", "name", "ext.20-far")
 		for i, o := range objects {
 			if l, ok := o.(host.Link); ok && l.Type == host.LinkVLAN {
-				l.Type, l.VLANID, l.Parent = host.LinkDevice, 0, ""
+				l.Type = host.LinkDevice
+				l.VLANID = 0
+				l.Parent = ""
 				objects[i] = l
 			}
 		}
@@ -61,7 +64,10 @@ func TestCorpusDumpsBackEqual(t *testing.T) {
 		want = append(want, string(o.Kind())+" "+o.String())
 		if l, ok := o.(host.Link); ok && l.Type == host.LinkVeth {
 			p, err := host.NewPeer(host.Peer{
-				Netns: pod, Name: "eth0", MTU: 1450, Addresses: []netip.Prefix{netip.MustParsePrefix("10.10.1.5/24"), netip.MustParsePrefix("fd00:10:1::5/64")},
+				Netns: pod, Name: "eth0", MTU: 1450,
+				Addresses: []netip.Prefix{
+					netip.MustParsePrefix("10.10.1.5/24"), netip.MustParsePrefix("fd00:10:1::5/64"),
+				},
 				Gateways: []netip.Addr{netip.MustParseAddr("10.10.1.1"), netip.MustParseAddr("fd00:10:1::1")},
 			})
 			if err != nil {
@@ -74,10 +80,10 @@ func TestCorpusDumpsBackEqual(t *testing.T) {
 		dels = append([]datapath.Op{del(objects[i])}, dels...)
 	}
 	before := n.run("iptables-save") + n.run("ip", "-d", "addr")
-	n.must(puts...)
+	n.mustApply(puts...)
 	slices.Sort(want)
 	compare(t, "after the first time", want, n.dump())
-	n.must(puts...)
+	n.mustApply(puts...)
 	compare(t, "after the second time", want, n.dump())
 	for _, o := range objects {
 		n.Check(o, func(err error) {
@@ -91,9 +97,10 @@ func TestCorpusDumpsBackEqual(t *testing.T) {
 		(<-n.loop)()
 	}
 	n.open()
-	// The listeners went with the process.
-	compare(t, "after a restart", slices.DeleteFunc(slices.Clone(want), func(s string) bool { return strings.HasPrefix(s, "health ") }), n.dump())
-	n.must(dels...)
+	// The health check listeners were closed with the Host.
+	isHealth := func(s string) bool { return strings.HasPrefix(s, "health ") }
+	compare(t, "after a restart", slices.DeleteFunc(slices.Clone(want), isHealth), n.dump())
+	n.mustApply(dels...)
 	compare(t, "after all was deleted", nil, n.dump())
 	if after := n.run("iptables-save"); strings.Contains(after, "TOWTANK") {
 		t.Errorf("left behind:\n%s\nbefore:\n%s", after, before)
@@ -114,12 +121,13 @@ func compare(t *testing.T, when string, want, have []string) {
 	}
 }
 
-// TestOneRefusedDoesNotHoldUpOthers has the kernel refuse one of several ops of a transaction.
+// If one op of an iptables or ipset batch is rejected, the other ops are still applied.
 func TestOneRefusedDoesNotHoldUpOthers(t *testing.T) {
 	n := start(t)
 	texts := []string{
 		"iptables -t nat -N TOWTANK-OUTPUT",
-		"iptables -t nat -A TOWTANK-OUTPUT -m set --match-set TOWTANK-NONE dst,dst -m comment --comment towtank-1 -j RETURN",
+		"iptables -t nat -A TOWTANK-OUTPUT -m set --match-set TOWTANK-NONE dst,dst " +
+			"-m comment --comment towtank-1 -j RETURN",
 		"iptables -t nat -A TOWTANK-OUTPUT -d 10.0.0.1/32 -m comment --comment towtank-2 -j RETURN",
 		"iptables -t nat -A TOWTANK-MISSING -d 10.0.0.1/32 -m comment --comment towtank-2 -j RETURN",
 	}
@@ -148,7 +156,8 @@ func TestOneRefusedDoesNotHoldUpOthers(t *testing.T) {
 func TestAnnouncementIsSeenOnTheWire(t *testing.T) {
 	n := start(t)
 	far := namespace(t, n.name+"-far")
-	n.run("ip", "link", "add", "up0", "address", "0a:00:00:00:00:01", "type", "veth", "peer", "name", "far0", "netns", far)
+	n.run("ip", "link", "add", "up0", "address", "0a:00:00:00:00:01",
+		"type", "veth", "peer", "name", "far0", "netns", far)
 	n.run("ip", "link", "set", "up0", "up")
 	ns, err := netns.GetFromName(far)
 	if err != nil {
@@ -177,10 +186,13 @@ func TestAnnouncementIsSeenOnTheWire(t *testing.T) {
 	if err := h.LinkSetUp(l); err != nil {
 		t.Fatal(err)
 	}
-	// A neighbour that knows another address learns the new one from the announcement.
+	// A neighbour with a stale MAC address learns the new one from the announcement.
 	old, _ := net.ParseMAC("0a:00:00:00:00:99")
 	for _, ip := range []string{"172.18.0.50", "fd00:18::50"} {
-		if err := h.NeighSet(&netlink.Neigh{LinkIndex: l.Attrs().Index, IP: net.ParseIP(ip), HardwareAddr: old, State: netlink.NUD_STALE}); err != nil {
+		stale := &netlink.Neigh{
+			LinkIndex: l.Attrs().Index, IP: net.ParseIP(ip), HardwareAddr: old, State: netlink.NUD_STALE,
+		}
+		if err := h.NeighSet(stale); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -202,20 +214,27 @@ func TestAnnouncementIsSeenOnTheWire(t *testing.T) {
 			t.Fatalf("%d of 2 neighbours learned the address", learned())
 		}
 		done := false
-		n.Announce([]datapath.Announcement{{IP: netip.MustParseAddr("172.18.0.50"), Link: "up0"}, {IP: netip.MustParseAddr("fd00:18::50"), Link: "up0"}},
-			func(err error) {
-				if err != nil {
-					t.Fatal(err)
-				}
-				done = true
-			})
+		announcements := []datapath.Announcement{
+			{IP: netip.MustParseAddr("172.18.0.50"), Link: "up0"},
+			{IP: netip.MustParseAddr("fd00:18::50"), Link: "up0"},
+		}
+		n.Announce(announcements, func(err error) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			done = true
+		})
 		n.until("announced", func() bool { return done })
 	}
-	for link, fails := range map[string]bool{"none0": true, "lo": false} { // lo has no neighbours to tell
+	// lo has no neighbours, which is not an error
+	for link, fails := range map[string]bool{"none0": true, "lo": false} {
 		var failed error
 		done := false
 		n.Announce([]datapath.Announcement{{IP: netip.MustParseAddr("172.18.0.50"), Link: link}},
-			func(err error) { failed, done = err, true })
+			func(err error) {
+				failed = err
+				done = true
+			})
 		n.until("announced", func() bool { return done })
 		if fails != (failed != nil) {
 			t.Errorf("announced on %s: %v", link, failed)
@@ -225,19 +244,20 @@ func TestAnnouncementIsSeenOnTheWire(t *testing.T) {
 
 func TestEvents(t *testing.T) {
 	n := start(t)
-	n.must(put(parse(t, datapath.KindAddress, "172.18.0.50/32 dev eth0 proto 116")))
+	n.mustApply(put(parse(t, datapath.KindAddress, "172.18.0.50/32 dev eth0 proto 116")))
 	want := datapath.AddressEvent{Addr: netip.MustParseAddr("172.18.0.50"), Link: "eth0", Present: true}
 	n.until("address", func() bool { return slices.Contains(n.addrs, want) })
-	n.must(del(parse(t, datapath.KindAddress, "172.18.0.50/32 dev eth0 proto 116")))
+	n.mustApply(del(parse(t, datapath.KindAddress, "172.18.0.50/32 dev eth0 proto 116")))
 	want.Present = false
 	n.until("address gone", func() bool { return slices.Contains(n.addrs, want) })
 	n.run("ip", "link", "set", "eth0", "down")
-	n.until("link down", func() bool { return slices.Contains(n.links, datapath.LinkEvent{Name: "eth0", Present: true}) })
+	down := datapath.LinkEvent{Name: "eth0", Present: true}
+	n.until("link down", func() bool { return slices.Contains(n.links, down) })
 	n.run("ip", "link", "del", "gw0")
 	n.until("link gone", func() bool { return slices.Contains(n.links, datapath.LinkEvent{Name: "gw0"}) })
 
 	// A link that is renamed takes its addresses with it.
-	n.must(put(parse(t, datapath.KindAddress, "172.18.0.51/32 dev eth0 proto 116")))
+	n.mustApply(put(parse(t, datapath.KindAddress, "172.18.0.51/32 dev eth0 proto 116")))
 	n.run("ip", "link", "set", "eth0", "name", "eth5")
 	at := func(link string, present bool) datapath.AddressEvent {
 		return datapath.AddressEvent{Addr: netip.MustParseAddr("172.18.0.51"), Link: link, Present: present}
@@ -249,8 +269,8 @@ func TestEvents(t *testing.T) {
 	n.until("address gone with its link", func() bool { return slices.Contains(n.addrs, at("eth5", false)) })
 }
 
-// Many rules made at once are not more than the kernel keeps to tell of: nothing is heard of as gone, which would
-// have the whole node read again. What goes after that is heard of.
+// Adding many rules at once does not overflow the notification socket. An overflow would post a GoneEvent with an empty
+// key, and the agent would read the whole node again. A later removal is still reported.
 func TestManyRulesAtOnce(t *testing.T) {
 	n := start(t)
 	ops := []datapath.Op{put(parse(t, datapath.KindIPTables, "iptables -t nat -N TOWTANK-POSTROUTING"))}
@@ -259,9 +279,9 @@ func TestManyRulesAtOnce(t *testing.T) {
 			"-m comment --comment towtank-100 -j SNAT --to-source 172.18.%d.%d", i+1, 2+i/200, i%200)
 		ops = append(ops, put(parse(t, datapath.KindIPTables, rule)))
 	}
-	n.must(ops...)
-	// Nobody makes anything now, so that this is told of, and after all that was before.
-	time.Sleep(time.Second) // as long as messages of the own transaction are waited for, and more
+	n.mustApply(ops...)
+	// Flush the chain while the Host is idle. The resulting event arrives after any events from the transaction above.
+	time.Sleep(time.Second) // longer than ownRestoreGrace
 	n.run("iptables", "-t", "nat", "-F", "TOWTANK-POSTROUTING")
 	n.until("rules gone", func() bool { return len(n.gone) > 0 })
 	if want := []datapath.Key{{Kind: datapath.KindIPTables}}; !slices.Equal(n.gone, want) {
@@ -269,30 +289,31 @@ func TestManyRulesAtOnce(t *testing.T) {
 	}
 }
 
-// The worker does nothing else while it announces, so one socket serves for a thousand Egress IPs: the kernel waits for
-// 10 ms or more when one is closed.
+// A thousand announcements share one packet socket, because closing a socket blocks the worker for 10 ms or more.
 func TestManyAnnouncements(t *testing.T) {
 	n := start(t)
 	const many = 1000
-	told := 0
+	completed := 0
 	for range many {
 		n.Announce([]datapath.Announcement{{IP: netip.MustParseAddr("172.18.0.50"), Link: "eth0"}}, func(err error) {
-			if told++; err != nil {
+			completed++
+			if err != nil {
 				t.Error(err)
 			}
 		})
 	}
-	n.until("announcements", func() bool { return told == many })
+	n.until("announcements", func() bool { return completed == many })
 	if sockets := n.run("tail", "-n", "+2", "/proc/net/packet"); len(strings.Split(sockets, " 0000 ")) != 2 {
 		t.Errorf("after %d announcements, want one packet socket that stays open, got:\n%s", many, sockets)
 	}
 }
 
-// A kernel without IPv6 (ipv6.disable=1) cannot be asked for anything of it. This one has it, so what would be asked
-// for is seen: a rule of ours that another has put there.
+// On a kernel without IPv6 (ipv6.disable=1), a dump must not request IPv6 objects. The test kernel has IPv6, so the
+// test adds IPv6 objects with our mark, and checks that the dump omits them.
 func TestKernelWithoutIPv6(t *testing.T) {
 	n := start(t)
-	v4, v6 := "100 from 10.0.0.0/8 lookup 100 proto 116", "100 from fd00::/8 lookup 100 proto 116"
+	v4 := "100 from 10.0.0.0/8 lookup 100 proto 116"
+	v6 := "100 from fd00::/8 lookup 100 proto 116"
 	n.run("ip", "rule", "add", "pref", "100", "from", "10.0.0.0/8", "lookup", "100", "proto", "116")
 	n.run("ip", "-6", "rule", "add", "pref", "100", "from", "fd00::/8", "lookup", "100", "proto", "116")
 	n.run("ip", "-6", "route", "add", "blackhole", "fd00:99::/64", "proto", "116")
@@ -306,9 +327,10 @@ func TestKernelWithoutIPv6(t *testing.T) {
 	}
 }
 
-// A process may be killed at any time: a link is known as ours from the first moment, by its group. Else it would be
-// somebody else's for good. One without its alias is in the dump, to be put again or deleted. The node hears of a link
-// twice, that it is there and that it is up: each time vswitchd looks at all of its ports.
+// A link is marked as ours by its group when it is created. Otherwise, an agent that is killed before it sets the alias
+// would leave a link that looks foreign forever. A link without its alias appears in the dump, and can be written again
+// or deleted. The kernel sends only two notifications until a link is up, which matters because ovs-vswitchd rescans
+// all ports after each one.
 func TestLinkIsOursFromTheFirstMoment(t *testing.T) {
 	n := start(t)
 	pod := namespace(t, n.name+"-pod")
@@ -317,20 +339,22 @@ func TestLinkIsOursFromTheFirstMoment(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = ns.Close() }()
-	updates, end := make(chan netlink.LinkUpdate, 1000), make(chan struct{})
+	updates := make(chan netlink.LinkUpdate, 1000)
+	end := make(chan struct{})
 	defer close(end)
 	if err := netlink.LinkSubscribeWithOptions(updates, end, netlink.LinkSubscribeOptions{Namespace: &ns}); err != nil {
 		t.Fatal(err)
 	}
 	p, err := host.NewPeer(host.Peer{
-		Netns: pod, Name: "eth0", MTU: 1450, Addresses: []netip.Prefix{netip.MustParsePrefix("10.10.1.5/24")}, Gateways: []netip.Addr{netip.MustParseAddr("10.10.1.1")},
+		Netns: pod, Name: "eth0", MTU: 1450, Addresses: []netip.Prefix{netip.MustParsePrefix("10.10.1.5/24")},
+		Gateways: []netip.Addr{netip.MustParseAddr("10.10.1.1")},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	l := parse(t, datapath.KindLink, "dev pod0 type veth mtu 1450 up alias towtank:x").(host.Link)
 	l.Peer = p.String()
-	n.must(put(l))
+	n.mustApply(put(l))
 	n.until("the event of the link", func() bool {
 		return slices.Contains(n.links, datapath.LinkEvent{Name: "pod0", Up: true, Present: true})
 	})
@@ -364,8 +388,8 @@ func TestLinkIsOursFromTheFirstMoment(t *testing.T) {
 	if len(lost) != 2 || !strings.Contains(lost[0], "dev half ") || !strings.Contains(lost[1], "dev pod0 ") {
 		t.Errorf("links without an alias in the dump: %q, want half and pod0", lost)
 	}
-	n.must(del(parse(t, datapath.KindLink, "dev half type veth mtu 1500 down alias "+host.AliasLost)))
-	n.must(put(l))
+	n.mustApply(del(parse(t, datapath.KindLink, "dev half type veth mtu 1500 down alias "+host.AliasLost)))
+	n.mustApply(put(l))
 	if s := n.run("ip", "-o", "link", "show", "pod0"); !strings.HasPrefix(s, index+":") ||
 		!strings.Contains(s, "alias towtank:x") {
 		t.Errorf("want link %s with its alias again:\n%s", index, s)
@@ -376,30 +400,33 @@ func TestLinkIsOursFromTheFirstMoment(t *testing.T) {
 	}
 }
 
-// Linux 5.10 keeps no protocol of addresses. A later agent must still know its own, and leave those of others alone.
+// Linux 5.10 does not store the protocol of addresses. A restarted agent must still recognise its own addresses, and
+// leave foreign ones alone.
 func TestKernelWithoutProtocolOfAddresses(t *testing.T) {
 	defer linux.Before518()()
 	n := start(t)
 	ours := host.Address{Prefix: netip.MustParsePrefix("172.18.0.50/32"), Link: "eth0", Proto: 116}
 	dumped := func() bool { return strings.Contains(strings.Join(n.dump(), "\n"), ours.String()) }
 	there := func() bool { return strings.Contains(n.run("ip", "addr"), "172.18.0.50") }
-	n.must(put(ours))
+	n.mustApply(put(ours))
 	n.Close()
 	n.open()
 	if !dumped() {
 		t.Error("the next agent does not know the address as its own")
 	}
-	if n.must(del(ours)); there() {
+	n.mustApply(del(ours))
+	if there() {
 		t.Error("it was not deleted")
 	}
-	n.must(put(ours))
+	n.mustApply(put(ours))
 	n.run("ip", "addr", "del", "172.18.0.50/32", "dev", "eth0")
 	n.dump()
 	n.run("ip", "addr", "add", "172.18.0.50/32", "dev", "eth0")
 	if r := n.apply(put(ours)); r[0].Outcome != datapath.Refused || dumped() {
 		t.Errorf("somebody else's address is taken for ours: %v", r[0])
 	}
-	if n.must(del(ours)); !there() {
+	n.mustApply(del(ours))
+	if !there() {
 		t.Error("somebody else's address was deleted")
 	}
 }

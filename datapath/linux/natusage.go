@@ -11,11 +11,13 @@ import (
 	"towtank/datapath"
 )
 
-// NATUsage reads the whole of conntrack, and waits for that. Any goroutine may call it.
+// NATUsage returns the number of source-translated connections in zone 0 for each translated address, and the number of
+// failed conntrack insertions. It blocks while it reads the whole conntrack table. Any goroutine may call it.
 func (h *Host) NATUsage() (datapath.NATUsage, error) {
-	usage, done := datapath.NATUsage{Connections: map[netip.Addr]int{}}, make(chan error)
+	usage := datapath.NATUsage{Connections: map[netip.Addr]int{}}
+	done := make(chan error)
 	go func() {
-		err := h.enterForGood()
+		err := h.enterNodeNetns()
 		if err == nil {
 			err = readNATUsage(&usage)
 		}
@@ -29,7 +31,7 @@ func readNATUsage(usage *datapath.NATUsage) error {
 	const getStatsOfCPUs, insertFailed = 4, 9 // linux/netfilter/nfnetlink_conntrack.h
 	stats := conntrackRequest(getStatsOfCPUs, unix.NLM_F_DUMP, unix.AF_UNSPEC)
 	err := stats.ExecuteIter(unix.NETLINK_NETFILTER, 0, func(m []byte) bool {
-		usage.Clashes += uint64(number(attribute(m[nl.SizeofNfgenmsg:], insertFailed)))
+		usage.Clashes += uint64(bigEndianValue(attribute(m[nl.SizeofNfgenmsg:], insertFailed)))
 		return true
 	})
 	if err != nil {

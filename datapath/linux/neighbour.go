@@ -22,17 +22,17 @@ type neighbourEntry struct {
 	link  int
 	state uint16
 	proxy bool
-	ip    netip.Addr // of IPv4 or IPv6; entries of bridges have none
+	ip    netip.Addr // invalid for bridge forwarding entries
 	mac   host.MAC
-	hwLen int // how many bytes the link-layer address has; 0: none is known
+	hwLen int // length of the link-layer address; 0 if it is unknown
 	proto uint8
 }
 
-func entryOfNeighbour(m []byte) (e neighbourEntry, err error) {
+func parseNeighbour(m []byte) (e neighbourEntry, err error) {
 	if len(m) < unix.SizeofNdMsg {
 		return e, fmt.Errorf("a message of %d bytes", len(m))
 	}
-	at, err := attributes(m[unix.SizeofNdMsg:])
+	at, err := parseAttributes(m[unix.SizeofNdMsg:])
 	if err != nil {
 		return e, err
 	}
@@ -40,7 +40,8 @@ func entryOfNeighbour(m []byte) (e neighbourEntry, err error) {
 	e.proxy = m[10]&netlink.NTF_PROXY != 0
 	e.ip, _ = netip.AddrFromSlice(at[unix.NDA_DST])
 	mac := at[unix.NDA_LLADDR]
-	if e.hwLen = len(mac); e.hwLen == len(e.mac) {
+	e.hwLen = len(mac)
+	if e.hwLen == len(e.mac) {
 		e.mac = host.MAC(mac)
 	}
 	if p := at[attrNeighbourProto]; len(p) > 0 {
@@ -57,7 +58,8 @@ func (e neighbourEntry) object(link string) host.Neighbour {
 	return o
 }
 
-// getNeighbour asks for one entry. sockets are those to ask by; nil: one of the namespace of the calling thread.
+// getNeighbour looks up the neighbour entry, or the proxy entry, for ip on the link with the given index. It uses the
+// netlink sockets in sockets, or a new socket in the calling thread's namespace if sockets is nil.
 func getNeighbour(sockets map[int]*nl.SocketHandle, link int, ip netip.Addr, proxy bool) (e neighbourEntry, found bool,
 	err error) {
 	req := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, 0)
@@ -69,11 +71,11 @@ func getNeighbour(sockets map[int]*nl.SocketHandle, link int, ip netip.Addr, pro
 	req.AddData(hdr)
 	req.AddData(nl.NewRtAttr(unix.NDA_DST, ip.AsSlice()))
 	msgs, err := req.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWNEIGH)
-	if errors.Is(err, unix.ENOENT) || err == nil && len(msgs) == 0 {
+	if errors.Is(err, unix.ENOENT) || (err == nil && len(msgs) == 0) {
 		return e, false, nil
 	}
 	if err == nil {
-		e, err = entryOfNeighbour(msgs[0])
+		e, err = parseNeighbour(msgs[0])
 	}
 	if err != nil {
 		return e, false, fmt.Errorf("neighbour %s: %w", ip, err)
@@ -81,11 +83,11 @@ func getNeighbour(sockets map[int]*nl.SocketHandle, link int, ip netip.Addr, pro
 	return e, true, nil
 }
 
-// NeighbourTable asks the kernel of a network namespace for entries of its neighbour table, one by one: a node has as
-// many as it has neighbours, and all are more than whoever waits for one wants to read.
+// NeighbourTable looks up single entries in the kernel's neighbour table of a network namespace. This is cheaper than a
+// dump for a caller that waits for one entry, because a node may have many neighbours.
 type NeighbourTable struct{ sockets map[int]*nl.SocketHandle }
 
-// OpenNeighbours opens the table of a network namespace, named as in Config.Netns.
+// OpenNeighbours opens the neighbour table of a network namespace. name has the same form as Config.Netns.
 func OpenNeighbours(name string) (*NeighbourTable, error) {
 	ns, err := openNetns(name)
 	if err != nil {
@@ -103,21 +105,22 @@ func OpenNeighbours(name string) (*NeighbourTable, error) {
 	return &NeighbourTable{map[int]*nl.SocketHandle{unix.NETLINK_ROUTE: {Socket: s}}}, nil
 }
 
-// Close ends asking.
+// Close closes the table's netlink socket.
 func (t *NeighbourTable) Close() {
 	for _, s := range t.sockets {
 		s.Close()
 	}
 }
 
-// Get returns the Ethernet address of a neighbour and the state of its entry (NUD_…); ok is false if there is no entry,
-// or it has no such address.
+// Get returns the MAC address and the state (NUD_…) of the neighbour ip on the link with the given index. ok is false
+// if there is no entry, or if the entry has no MAC address.
 func (t *NeighbourTable) Get(link int, ip netip.Addr) (mac host.MAC, state int, ok bool, err error) {
 	e, found, err := getNeighbour(t.sockets, link, ip, false)
 	return e.mac, int(e.state), found && e.hwLen == len(e.mac), err
 }
 
-// neighbours returns the permanent entries, or the proxies, whoever made them.
+// neighbours lists all permanent neighbour entries, or all proxy entries if proxy is set, including foreign ones. names
+// maps link indexes to names.
 func neighbours(names map[int]string, proxy bool) ([]host.Neighbour, error) {
 	req := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, unix.NLM_F_DUMP)
 	hdr := &netlink.Ndmsg{}
@@ -131,11 +134,12 @@ func neighbours(names map[int]string, proxy bool) ([]host.Neighbour, error) {
 	}
 	var out []host.Neighbour
 	for _, m := range msgs {
-		e, err := entryOfNeighbour(m)
+		e, err := parseNeighbour(m)
 		if err != nil {
 			return nil, fmt.Errorf("neighbours: %w", err)
 		}
-		if e.ip.IsValid() && e.proxy == proxy && (proxy || e.state&netlink.NUD_PERMANENT != 0) {
+		permanent := e.state&netlink.NUD_PERMANENT != 0
+		if e.ip.IsValid() && e.proxy == proxy && (proxy || permanent) {
 			out = append(out, e.object(names[e.link]))
 		}
 	}
@@ -143,7 +147,7 @@ func neighbours(names map[int]string, proxy bool) ([]host.Neighbour, error) {
 }
 
 func putNeighbour(o host.Neighbour) error {
-	i, err := index(o.Link)
+	i, err := linkIndex(o.Link)
 	if err != nil {
 		return err
 	}
@@ -151,13 +155,17 @@ func putNeighbour(o host.Neighbour) error {
 }
 
 func deleteNeighbour(o host.Neighbour) error {
-	i, err := indexIfAny(o.Link)
+	i, err := linkIndexOrZero(o.Link)
 	if err != nil || i == 0 {
 		return err
 	}
 	e, found, err := getNeighbour(nil, i, o.IP, o.Proxy)
-	if err != nil || !found || e.proto != o.Proto || (!o.Proxy && e.state&netlink.NUD_PERMANENT == 0) {
+	if err != nil || !found {
 		return err
+	}
+	permanent := e.state&netlink.NUD_PERMANENT != 0
+	if e.proto != o.Proto || (!o.Proxy && !permanent) {
+		return nil // the entry is not ours
 	}
 	return changeNeighbour(unix.RTM_DELNEIGH, 0, i, e.object(o.Link))
 }

@@ -38,15 +38,16 @@ type node struct {
 	foreign []string
 }
 
-// told returns what was told of as not ours.
-func (n *node) told() []string {
+// reportedForeign returns the texts that Config.Foreign has received.
+func (n *node) reportedForeign() []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return slices.Clone(n.foreign)
 }
 
-// need wants root and the tools. With TOWTANK_ROOT=1, as CI sets it, a machine without them fails.
-func need(t *testing.T) {
+// requireRootAndTools skips the test in short mode, or without root or the netfilter tools. With TOWTANK_ROOT=1, which
+// CI sets, missing root or tools fail the test instead.
+func requireRootAndTools(t *testing.T) {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("part of make test-nodes")
@@ -69,7 +70,7 @@ func need(t *testing.T) {
 	}
 }
 
-// namespace makes a named network namespace that goes with the test.
+// namespace creates a named network namespace that is deleted when the test ends.
 func namespace(t *testing.T, name string) string {
 	t.Helper()
 	if err := testns.Add(name); err != nil {
@@ -83,16 +84,16 @@ func namespace(t *testing.T, name string) string {
 	return name
 }
 
-// nodes counts the namespaces of this process: each test has one of its own name.
+// nodes counts the test nodes of this process, to give each namespace a unique name.
 var nodes atomic.Uint64
 
 func start(t *testing.T) *node {
 	t.Helper()
-	need(t)
+	requireRootAndTools(t)
 	n := &node{t: t, name: fmt.Sprintf("towtank-test-%d-%d", os.Getpid(), nodes.Add(1)), loop: make(chan func(), 1000)}
 	n.state = filepath.Join(t.TempDir(), "state.json")
 	namespace(t, n.name)
-	n.at(func(h *netlink.Handle) error {
+	n.withHandle(func(h *netlink.Handle) error {
 		for _, name := range []string{"eth0", "gw0"} {
 			attrs := netlink.NewLinkAttrs()
 			attrs.Name = name
@@ -115,13 +116,14 @@ func start(t *testing.T) *node {
 	return n
 }
 
-// open starts the agent's side, again after a crash.
+// open opens a new Host on the node's namespace and state file, as an agent does when it starts or restarts.
 func (n *node) open() {
 	n.t.Helper()
 	h, err := linux.Open(linux.Config{
 		Netns: n.name, StateFile: n.state, Post: func(f func()) { n.loop <- f },
-		Address: func(e datapath.AddressEvent) { n.addrs = append(n.addrs, e) }, Link: func(e datapath.LinkEvent) { n.links = append(n.links, e) },
-		Gone: func(e datapath.GoneEvent) { n.gone = append(n.gone, e.Key) },
+		Address: func(e datapath.AddressEvent) { n.addrs = append(n.addrs, e) },
+		Link:    func(e datapath.LinkEvent) { n.links = append(n.links, e) },
+		Gone:    func(e datapath.GoneEvent) { n.gone = append(n.gone, e.Key) },
 		Foreign: func(what string) {
 			n.mu.Lock()
 			n.foreign = append(n.foreign, what)
@@ -134,8 +136,8 @@ func (n *node) open() {
 	n.Host = h
 }
 
-// at runs f with a handle in the namespace.
-func (n *node) at(f func(*netlink.Handle) error) {
+// withHandle runs f with a netlink handle in the node's namespace.
+func (n *node) withHandle(f func(*netlink.Handle) error) {
 	n.t.Helper()
 	ns, err := netns.GetFromName(n.name)
 	if err != nil {
@@ -158,7 +160,7 @@ func (n *node) at(f func(*netlink.Handle) error) {
 func (n *node) hasVLAN() bool {
 	n.t.Helper()
 	has := false
-	n.at(func(h *netlink.Handle) error {
+	n.withHandle(func(h *netlink.Handle) error {
 		parent, err := h.LinkByName("eth0")
 		if err != nil {
 			return err
@@ -185,10 +187,10 @@ func (n *node) run(args ...string) string {
 	return string(out)
 }
 
-func (n *node) until(what string, holds func() bool) {
+func (n *node) until(what string, condition func() bool) {
 	n.t.Helper()
 	end := time.After(20 * time.Second)
-	for !holds() {
+	for !condition() {
 		select {
 		case f := <-n.loop:
 			f()
@@ -202,13 +204,16 @@ func (n *node) apply(ops ...datapath.Op) []datapath.OpResult {
 	n.t.Helper()
 	var res []datapath.OpResult
 	done := false
-	n.Apply(datapath.StageHostAdd, ops, func(r []datapath.OpResult) { res, done = r, true })
+	n.Apply(datapath.StageHostAdd, ops, func(r []datapath.OpResult) {
+		res = r
+		done = true
+	})
 	n.until("results", func() bool { return done })
 	return res
 }
 
-// must applies ops that nothing may refuse.
-func (n *node) must(ops ...datapath.Op) {
+// mustApply applies ops, and fails the test if any op does not succeed.
+func (n *node) mustApply(ops ...datapath.Op) {
 	n.t.Helper()
 	for _, r := range n.apply(ops...) {
 		if r.Outcome != datapath.Done {
@@ -248,7 +253,7 @@ func put(o datapath.Object) datapath.Op { return datapath.Op{New: o} }
 
 func del(o datapath.Object) datapath.Op { return datapath.Op{Old: o} }
 
-// corpus returns the host objects that the scenarios ever want.
+// corpus returns the host objects that the scenarios render, one for each key, in the order in which to apply them.
 func corpus(t *testing.T) []datapath.Object {
 	t.Helper()
 	data, err := os.ReadFile("../../scenarios/testdata/corpus.txt")
@@ -264,7 +269,7 @@ func corpus(t *testing.T) []datapath.Object {
 			continue
 		}
 		o := parse(t, k, text)
-		if seen[o.Key()] { // another version of one that is there
+		if seen[o.Key()] { // another version of an object in out
 			continue
 		}
 		seen[o.Key()] = true
@@ -277,7 +282,7 @@ func corpus(t *testing.T) []datapath.Object {
 	return out
 }
 
-// order is the rank, with the settings of links behind the links.
+// order returns the sort key of o for corpus: the rank of its kind, except that per-link sysctls rank with the links.
 func order(o datapath.Object) int {
 	if r := datapath.Rank(o.Kind()); r > datapath.Rank(datapath.KindSysctl) {
 		return r

@@ -12,27 +12,27 @@ import (
 	"towtank/datapath/linux"
 )
 
-// Ours are in tables of ours: what somebody else put there in the place of a route gives way, and what is in the main
-// table is left alone.
-func TestRouteTakesItsPlace(t *testing.T) {
+// Our route replaces a foreign route to the same destination in Towtank's table, and leaves the main table alone.
+func TestRouteReplacesForeignRouteInOurTable(t *testing.T) {
 	n := start(t)
 	n.run("ip", "addr", "add", "172.18.0.11/16", "dev", "eth0")
 	for _, table := range []string{"main", "11600"} {
 		n.run("ip", "route", "add", "10.96.0.0/16", "via", "172.18.0.9", "table", table)
 	}
-	n.must(put(parse(t, datapath.KindRoute, "10.96.0.0/16 via 172.18.0.8 dev eth0 table 11600 proto 116")))
-	if s := n.run("ip", "route", "show", "table", "11600"); !strings.Contains(s, "via 172.18.0.8") || strings.Contains(s, "172.18.0.9") {
-		t.Errorf("our table:\n%s", s)
+	n.mustApply(put(parse(t, datapath.KindRoute, "10.96.0.0/16 via 172.18.0.8 dev eth0 table 11600 proto 116")))
+	ours := n.run("ip", "route", "show", "table", "11600")
+	if !strings.Contains(ours, "via 172.18.0.8") || strings.Contains(ours, "172.18.0.9") {
+		t.Errorf("our table:\n%s", ours)
 	}
 	if s := n.run("ip", "route"); !strings.Contains(s, "10.96.0.0/16 via 172.18.0.9") {
 		t.Errorf("the main table:\n%s", s)
 	}
 }
 
-// One entry of the neighbour table is asked for by its address.
+// NeighbourTable.Get looks up a single entry by its IP address.
 func TestNeighbourByAddress(t *testing.T) {
 	n := start(t)
-	n.must(put(parse(t, datapath.KindNeighbour, "172.18.0.9 lladdr 0a:00:00:00:00:09 dev eth0 proto 116")))
+	n.mustApply(put(parse(t, datapath.KindNeighbour, "172.18.0.9 lladdr 0a:00:00:00:00:09 dev eth0 proto 116")))
 	n.run("ip", "neigh", "replace", "172.18.0.8", "lladdr", "0a:00:00:00:00:08", "dev", "eth0", "nud", "stale")
 	n.run("ip", "neigh", "replace", "fd00::8", "lladdr", "0a:00:00:00:00:68", "dev", "eth0")
 	link := strings.SplitN(n.run("ip", "-o", "link", "show", "eth0"), ":", 2)[0]

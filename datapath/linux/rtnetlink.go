@@ -19,14 +19,15 @@ import (
 	"towtank/datapath/host"
 )
 
-// attrNeighbourProto is NDA_PROTOCOL (linux/neighbour.h), which the library does not have: who made a neighbour.
+// attrNeighbourProto is NDA_PROTOCOL (linux/neighbour.h), which identifies the creator of a neighbour entry. The
+// netlink library does not define it.
 const attrNeighbourProto = 12
 
-// attrAddressProto is IFA_PROTO (linux/if_addr.h): who made an address. Linux before 5.18 ignores it, and
-// state.Addresses stands in for it there; a test pretends that.
+// attrAddressProto is IFA_PROTO (linux/if_addr.h), which identifies the creator of an address. Linux before 5.18
+// ignores it, and state.Addresses is used instead. It is a variable so that a test can simulate such a kernel.
 var attrAddressProto uint16 = 11
 
-func index(link string) (int, error) {
+func linkIndex(link string) (int, error) {
 	l, err := netlink.LinkByName(link)
 	if err != nil {
 		return 0, fmt.Errorf("link %s: %w", link, err)
@@ -34,9 +35,9 @@ func index(link string) (int, error) {
 	return l.Attrs().Index, nil
 }
 
-// indexIfAny returns 0 if there is no such link.
-func indexIfAny(link string) (int, error) {
-	i, err := index(link)
+// linkIndexOrZero returns the interface index of the named link, or 0 and no error if the link does not exist.
+func linkIndexOrZero(link string) (int, error) {
+	i, err := linkIndex(link)
 	var none netlink.LinkNotFoundError
 	if errors.As(err, &none) {
 		return 0, nil
@@ -66,10 +67,10 @@ func addrOf(ip net.IP) netip.Addr {
 	return a.Unmap()
 }
 
-func u32(v uint32) []byte { return binary.NativeEndian.AppendUint32(nil, v) }
+func nativeEndian32(v uint32) []byte { return binary.NativeEndian.AppendUint32(nil, v) }
 
-// attributes splits what comes after the header of a message.
-func attributes(b []byte) (map[uint16][]byte, error) {
+// parseAttributes parses the netlink attributes in b, and returns their values by type.
+func parseAttributes(b []byte) (map[uint16][]byte, error) {
 	list, err := nl.ParseRouteAttr(b)
 	if err != nil {
 		return nil, err
@@ -81,16 +82,17 @@ func attributes(b []byte) (map[uint16][]byte, error) {
 	return m, nil
 }
 
-// lifetimes is struct ifa_cacheinfo: preferred and valid in seconds, then two time stamps.
+// lifetimes returns the struct ifa_cacheinfo for an address that never expires. The preferred lifetime is 0 if
+// deprecated is set, and infinite otherwise.
 func lifetimes(deprecated bool) []byte {
 	preferred := uint32(0xffffffff)
 	if deprecated {
 		preferred = 0
 	}
-	return append(append(u32(preferred), u32(0xffffffff)...), make([]byte, 8)...)
+	return append(append(nativeEndian32(preferred), nativeEndian32(0xffffffff)...), make([]byte, 8)...)
 }
 
-// addresses returns all addresses, whoever made them.
+// addresses lists all IP addresses of the node, including foreign ones. names maps link indexes to names.
 func (h *Host) addresses(names map[int]string) ([]host.Address, error) {
 	req := nl.NewNetlinkRequest(unix.RTM_GETADDR, unix.NLM_F_DUMP)
 	req.AddData(nl.NewIfAddrmsg(unix.AF_UNSPEC))
@@ -101,7 +103,7 @@ func (h *Host) addresses(names map[int]string) ([]host.Address, error) {
 	var out []host.Address
 	for _, m := range msgs {
 		hdr := nl.DeserializeIfAddrmsg(m)
-		at, err := attributes(m[hdr.Len():])
+		at, err := parseAttributes(m[hdr.Len():])
 		if err != nil {
 			return nil, fmt.Errorf("addresses: %w", err)
 		}
@@ -116,7 +118,7 @@ func (h *Host) addresses(names map[int]string) ([]host.Address, error) {
 		o := host.Address{Prefix: netip.PrefixFrom(a, int(hdr.Prefixlen)), Link: names[int(hdr.Index)]}
 		if p := at[attrAddressProto]; len(p) > 0 {
 			o.Proto = p[0]
-			h.tagsAddresses = h.tagsAddresses || o.Proto == host.ProtoTowtank
+			h.keepsAddressProto = h.keepsAddressProto || o.Proto == host.ProtoTowtank
 		}
 		if o.Proto == 0 {
 			o.Proto = h.state.Addresses[o.Key().Name]
@@ -157,30 +159,31 @@ func (h *Host) putAddress(o host.Address) error {
 		return err
 	case have == o:
 		return nil
-	case found && have.Proto != o.Proto && !ourAlias(aliasOf(link)):
+	case found && have.Proto != o.Proto && !isOurAlias(aliasOf(link)):
 		return fmt.Errorf("%w (protocol %d)", datapath.ErrNotOurs, have.Proto)
 	case found && have.NoPrefixRoute != o.NoPrefixRoute:
 		if err := changeAddress(unix.RTM_DELADDR, 0, i, have); err != nil {
 			return err
 		}
 	}
-	// In Linux 6.1 an IPv4 address that is replaced keeps its protocol: the gateway's, in a takeover, stays without.
-	if h.tagsAddresses && (!found || have.Proto == o.Proto) {
+	// In Linux 6.1, replacing an IPv4 address does not change its protocol. So the gateway address that we take over
+	// from Antrea stays without one, and must be recorded in the state file.
+	if h.keepsAddressProto && (!found || have.Proto == o.Proto) {
 		return changeAddress(unix.RTM_NEWADDR, unix.NLM_F_CREATE|unix.NLM_F_REPLACE, i, o)
 	}
-	// The version does not tell whether a kernel keeps the protocol: distributions port it back.
-	if err := h.state.noteAddress(o.Key().Name, o.Proto); err != nil {
+	// The kernel version does not show whether IFA_PROTO is supported, because distributions backport it.
+	if err := h.state.saveAddressProto(o.Key().Name, o.Proto); err != nil {
 		return err
 	}
 	if err := changeAddress(unix.RTM_NEWADDR, unix.NLM_F_CREATE|unix.NLM_F_REPLACE, i, o); err != nil {
 		return err
 	}
-	_, _, err = h.findAddress(o, i) // it learns from this one
+	_, _, err = h.findAddress(o, i) // reading the address back sets h.keepsAddressProto
 	return err
 }
 
 func (h *Host) deleteAddress(o host.Address) error {
-	i, err := indexIfAny(o.Link)
+	i, err := linkIndexOrZero(o.Link)
 	if err != nil || i == 0 {
 		return err
 	}
@@ -191,7 +194,7 @@ func (h *Host) deleteAddress(o host.Address) error {
 	if err := changeAddress(unix.RTM_DELADDR, 0, i, have); err != nil {
 		return err
 	}
-	return h.state.noteAddress(o.Key().Name, 0)
+	return h.state.saveAddressProto(o.Key().Name, 0)
 }
 
 func changeAddress(msg, flags, i int, o host.Address) error {
@@ -210,7 +213,7 @@ func changeAddress(msg, flags, i int, o host.Address) error {
 		if o.NoPrefixRoute {
 			flags |= unix.IFA_F_NOPREFIXROUTE
 		}
-		req.AddData(nl.NewRtAttr(unix.IFA_FLAGS, u32(flags)))
+		req.AddData(nl.NewRtAttr(unix.IFA_FLAGS, nativeEndian32(flags)))
 		req.AddData(nl.NewRtAttr(unix.IFA_CACHEINFO, lifetimes(o.Deprecated)))
 		req.AddData(nl.NewRtAttr(int(attrAddressProto), []byte{o.Proto}))
 		if ip.Is4() && o.Prefix.Bits() < 31 {
@@ -238,8 +241,8 @@ func (h *Host) dumpAddresses(names map[int]string) ([]datapath.Object, error) {
 			out = append(out, a)
 		}
 	}
-	for key := range gone { // whoever adds it again is not us
-		if err := h.state.noteAddress(key, 0); err != nil {
+	for key := range gone { // if this address appears again, another program added it
+		if err := h.state.saveAddressProto(key, 0); err != nil {
 			return nil, err
 		}
 	}
@@ -258,7 +261,7 @@ func kernelRoute(o host.Route) (*netlink.Route, error) {
 		r.Type = unix.RTN_BLACKHOLE
 		return r, nil
 	}
-	i, err := index(o.Dev)
+	i, err := linkIndex(o.Dev)
 	if err != nil {
 		return nil, err
 	}
@@ -275,7 +278,7 @@ func kernelRoute(o host.Route) (*netlink.Route, error) {
 	return r, nil
 }
 
-// routes returns all routes of a family, whoever made them.
+// routes lists the routes of an address family in all tables, including foreign ones. names maps link indexes to names.
 func routes(fam int, names map[int]string) ([]host.Route, error) {
 	list, err := netlink.RouteListFiltered(fam, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
 	if err != nil {
@@ -305,14 +308,16 @@ func routes(fam int, names map[int]string) ([]host.Route, error) {
 			o.Scope = "link"
 		}
 		if r.Type == unix.RTN_BLACKHOLE {
-			o.Type, o.Dev = host.RouteBlackhole, ""
+			o.Type = host.RouteBlackhole
+			o.Dev = ""
 		}
 		out = append(out, o)
 	}
 	return out, nil
 }
 
-// putRoute puts a route in the place of any other to its destination: ours are in tables of ours.
+// putRoute adds the route o, and replaces any route with the same table, destination and metric. This is safe because
+// our routes are in Towtank's own tables.
 func putRoute(o host.Route) error {
 	r, err := kernelRoute(o)
 	if err != nil {
@@ -330,7 +335,8 @@ func deleteRoute(o host.Route) error {
 	if err != nil {
 		return err
 	}
-	r.Src, r.Flags = nil, 0
+	r.Src = nil
+	r.Flags = 0
 	if err := netlink.RouteDel(r); err != nil && !errors.Is(err, unix.ESRCH) {
 		return err
 	}
@@ -359,14 +365,17 @@ func dumpRoutes(names map[int]string) ([]datapath.Object, error) {
 
 func kernelRule(o host.Rule) *netlink.Rule {
 	r := netlink.NewRule()
-	r.Priority, r.Table, r.Protocol = int(o.Priority), int(o.Table), o.Proto
+	r.Priority = int(o.Priority)
+	r.Table = int(o.Table)
+	r.Protocol = o.Proto
 	r.Family = netlink.FAMILY_V4
 	if o.Family == host.V6 {
 		r.Family = netlink.FAMILY_V6
 	}
 	if o.FwMask != 0 {
 		mask := o.FwMask
-		r.Mark, r.Mask = o.FwMark, &mask
+		r.Mark = o.FwMark
+		r.Mask = &mask
 	}
 	if o.From.IsValid() {
 		r.Src = ipNet(o.From)
@@ -375,7 +384,8 @@ func kernelRule(o host.Rule) *netlink.Rule {
 	return r
 }
 
-// probeIPv6 makes an IPv6 socket; a test has it fail.
+// probeIPv6 opens and closes an IPv6 socket, to check that the kernel supports IPv6. It is a variable so that a test
+// can make it fail.
 var probeIPv6 = func() error {
 	fd, err := unix.Socket(unix.AF_INET6, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err == nil {
@@ -384,8 +394,8 @@ var probeIPv6 = func() error {
 	return err
 }
 
-// families returns the families that the kernel has. One that was booted with ipv6.disable=1 answers a dump of IPv6
-// with EAFNOSUPPORT, or with IPv4.
+// families returns the IP families that the kernel supports. Callers must not dump IPv6 objects without support: a
+// kernel booted with ipv6.disable=1 replies with EAFNOSUPPORT or with IPv4 objects.
 func families() []host.Family {
 	if errors.Is(probeIPv6(), unix.EAFNOSUPPORT) {
 		return []host.Family{host.V4}
@@ -393,7 +403,7 @@ func families() []host.Family {
 	return []host.Family{host.V4, host.V6}
 }
 
-// rules returns all rules that a host.Rule can express.
+// rules lists all routing policy rules, including foreign ones. It drops selectors that host.Rule lacks.
 func rules() ([]host.Rule, error) {
 	var out []host.Rule
 	for _, fam := range families() {
@@ -432,17 +442,17 @@ func putRule(o host.Rule) error {
 	if err != nil {
 		return err
 	}
-	there := false
+	exists := false
 	for _, r := range have {
 		if r == o {
-			there = true
+			exists = true
 			continue
 		}
 		if err := netlink.RuleDel(kernelRule(r)); err != nil {
 			return err
 		}
 	}
-	if there {
+	if exists {
 		return nil
 	}
 	return netlink.RuleAdd(kernelRule(o))
@@ -475,6 +485,6 @@ func dumpRules(map[int]string) ([]datapath.Object, error) {
 	return out, nil
 }
 
-func ourAlias(alias string) bool {
+func isOurAlias(alias string) bool {
 	return len(alias) > len(host.AliasPrefix) && strings.HasPrefix(alias, host.AliasPrefix)
 }

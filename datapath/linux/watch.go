@@ -13,19 +13,22 @@ import (
 	"towtank/datapath"
 )
 
-// rewatchAfter is how long to wait before watching again, after the kernel had more to tell than was read.
-const rewatchAfter = 100 * time.Millisecond
+// resubscribeDelay is how long to wait before retrying after a netlink subscription has failed, for example because its
+// buffer overflowed.
+const resubscribeDelay = 100 * time.Millisecond
 
-// watch posts the addresses and links that there are, and then what changes, until Close. When it returns,
-// what there is has been posted, and what of before is gone; nil: nothing was told of before.
-func (h *Host) watch(before *watched) error {
-	ns, err := h.namespace()
+// watch posts an event for each existing link and address before it returns, and then posts changes in the background
+// until Close. before is the tracker of the previous subscription, or nil for the first one. watch also posts the
+// removal of the links and addresses in before that no longer exist.
+func (h *Host) watch(before *linkTracker) error {
+	ns, err := h.dupNetns()
 	if err != nil {
 		return err
 	}
 	defer ns.Close()
 	end := make(chan struct{})
-	addrs, links := make(chan netlink.AddrUpdate, 64), make(chan netlink.LinkUpdate, 64)
+	addrs := make(chan netlink.AddrUpdate, 64)
+	links := make(chan netlink.LinkUpdate, 64)
 	if err := netlink.AddrSubscribeWithOptions(addrs, end, netlink.AddrSubscribeOptions{Namespace: &ns}); err != nil {
 		return fmt.Errorf("watch addresses: %w", err)
 	}
@@ -33,21 +36,21 @@ func (h *Host) watch(before *watched) error {
 		close(end)
 		return fmt.Errorf("watch links: %w", err)
 	}
-	w, err := h.tellAll()
+	w, err := h.postInitialState()
 	if err != nil {
 		close(end)
 		return err
 	}
 	if before != nil {
-		w.wentSince(before)
+		w.postRemovedSince(before)
 	}
-	go h.tell(w, addrs, links, end)
+	go h.postUpdates(w, addrs, links, end)
 	return nil
 }
 
-// tellAll posts what there is.
-func (h *Host) tellAll() (*watched, error) {
-	ns, err := h.namespace()
+// postInitialState posts an event for each existing link and address, and returns a tracker that contains them.
+func (h *Host) postInitialState() (*linkTracker, error) {
+	ns, err := h.dupNetns()
 	if err != nil {
 		return nil, err
 	}
@@ -65,20 +68,22 @@ func (h *Host) tellAll() (*watched, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
-	// Nothing is posted before both are known: of what is told in vain nobody would hear that it went.
-	w := newWatched(h.nameOf, h.postAddress, h.postLink)
+	// Post only after both lists were read. After a failure the tracker is discarded, so the removal of anything
+	// already posted would never be reported.
+	w := newLinkTracker(h.linkName, h.postAddress, h.postLink)
 	for _, l := range links {
-		w.link(l.Attrs(), true)
+		w.onLink(l.Attrs(), true)
 	}
 	for _, a := range list {
-		w.address(a.LinkIndex, prefixOf(a.IPNet), true)
+		w.onAddress(a.LinkIndex, prefixOf(a.IPNet), true)
 	}
 	return w, nil
 }
 
-// nameOf asks the kernel for the name of a link, "" if it does not answer.
-func (h *Host) nameOf(index int) (name string, there bool) {
-	ns, err := h.namespace()
+// linkName returns the name of the link with the given index. exists is false only if the kernel reports that there is
+// no such link. After any other error, name is empty and exists is true.
+func (h *Host) linkName(index int) (name string, exists bool) {
+	ns, err := h.dupNetns()
 	if err != nil {
 		return "", true
 	}
@@ -99,8 +104,11 @@ func (h *Host) nameOf(index int) (name string, there bool) {
 	return l.Attrs().Name, true
 }
 
-// tell posts changes. When a subscription breaks it makes both again, and posts everything and what went meanwhile.
-func (h *Host) tell(w *watched, addrs chan netlink.AddrUpdate, links chan netlink.LinkUpdate, end chan struct{}) {
+// postUpdates passes address and link updates to w, which posts the events, until Close. If either subscription fails,
+// it ends both and calls resubscribe.
+func (h *Host) postUpdates(
+	w *linkTracker, addrs chan netlink.AddrUpdate, links chan netlink.LinkUpdate, end chan struct{},
+) {
 	defer close(end)
 	for {
 		select {
@@ -108,27 +116,28 @@ func (h *Host) tell(w *watched, addrs chan netlink.AddrUpdate, links chan netlin
 			return
 		case u, ok := <-addrs:
 			if !ok {
-				h.watchAgain(w)
+				h.resubscribe(w)
 				return
 			}
-			w.address(u.LinkIndex, prefixOf(&u.LinkAddress), u.NewAddr)
+			w.onAddress(u.LinkIndex, prefixOf(&u.LinkAddress), u.NewAddr)
 		case u, ok := <-links:
 			if !ok {
-				h.watchAgain(w)
+				h.resubscribe(w)
 				return
 			}
-			w.link(u.Attrs(), u.Header.Type != unix.RTM_DELLINK)
+			w.onLink(u.Attrs(), u.Header.Type != unix.RTM_DELLINK)
 		}
 	}
 }
 
-func (h *Host) watchAgain(before *watched) {
+// resubscribe retries watch in the background until it succeeds or the Host is closed.
+func (h *Host) resubscribe(before *linkTracker) {
 	go func() {
 		for {
 			select {
 			case <-h.quit:
 				return
-			case <-time.After(rewatchAfter):
+			case <-time.After(resubscribeDelay):
 			}
 			if h.watch(before) == nil {
 				return

@@ -7,33 +7,33 @@ import (
 	"strconv"
 )
 
-// Action is one of the action types of this package. Actions are values and immutable.
+// Action is an OpenFlow action. Only the types in this package implement it. Actions are immutable values.
 type Action interface {
 	// appendText appends the canonical text.
 	appendText(b []byte) []byte
-	// check says what is wrong with the action after a match of the context.
-	check(c *context) error
-	// appendWire appends the action as in an OpenFlow 1.5 message.
+	// check returns an error if the action is invalid, or if c does not meet its prerequisites.
+	check(c *matchContext) error
+	// appendWire appends the action's OpenFlow 1.5 encoding.
 	appendWire(b []byte) []byte
-	// wireLen is the length in an OpenFlow 1.5 message, in bytes.
+	// wireLen returns the length of the action's OpenFlow 1.5 encoding, in bytes.
 	wireLen() int
 }
 
 // ActionText returns the canonical text of an action.
 func ActionText(a Action) string { return string(a.appendText(nil)) }
 
-// invalidAction carries the error of a constructor to Build.
+// invalidAction is returned by an action constructor whose arguments are invalid. It makes Build fail with err.
 type invalidAction struct{ err error }
 
 func (a invalidAction) appendText(b []byte) []byte { return append(b, "invalid"...) }
-func (a invalidAction) check(*context) error       { return a.err }
+func (a invalidAction) check(*matchContext) error  { return a.err }
 func (a invalidAction) wireLen() int               { return 0 }
 
-// OutputAction sends the packet out of a port, or of a reserved one: IN_PORT, NORMAL, FLOOD, ALL, LOCAL.
+// OutputAction sends the packet out of a port, which may be a reserved port: IN_PORT, NORMAL, FLOOD, ALL or LOCAL.
 type OutputAction struct{ Port uint32 }
 
-// Output sends the packet out of a port. A packet does not go back to the port it came from: use
-// OutputInPort for that.
+// Output returns an action that sends the packet out of a port. The switch does not send a packet out of its own input
+// port this way; use OutputInPort for that.
 func Output(port uint32) Action {
 	if port == PortController {
 		return Controller{}
@@ -54,7 +54,7 @@ func (a OutputAction) appendText(b []byte) []byte {
 	return appendPort(b, a.Port)
 }
 
-func (a OutputAction) check(*context) error {
+func (a OutputAction) check(*matchContext) error {
 	if a.Port == PortController {
 		return errors.New("output to the controller is the action controller")
 	}
@@ -67,19 +67,19 @@ func (a OutputAction) wireLen() int { return 16 }
 // OutputRegAction sends the packet out of the port whose number is in a field.
 type OutputRegAction struct{ Src Range }
 
-// OutputReg sends the packet out of the port whose number is in the range.
+// OutputReg returns an action that sends the packet out of the port whose number is stored in the bits src.
 func OutputReg(src Range) Action { return OutputRegAction{src} }
 
 func (a OutputRegAction) appendText(b []byte) []byte {
 	return a.Src.appendText(append(b, "output:"...))
 }
-func (a OutputRegAction) check(c *context) error { return c.checkSource(a.Src) }
-func (a OutputRegAction) wireLen() int           { return 24 }
+func (a OutputRegAction) check(c *matchContext) error { return c.checkSource(a.Src) }
+func (a OutputRegAction) wireLen() int                { return 24 }
 
-// Controller sends the packet to the controller. The action is printed as OVS does: CONTROLLER:N if
-// nothing but the length is set.
+// Controller is the action that sends the packet to the OpenFlow controller. As in OVS, its text is CONTROLLER:N if no
+// field but MaxLen is set.
 type Controller struct {
-	MaxLen   uint16 // bytes of the packet; 0 stands for all, as 65535
+	MaxLen   uint16 // how many bytes of the packet to send; 0 and 65535 mean all
 	Userdata []byte
 	MeterID  uint32 // 0: none
 	Reason   string // "" or "action", "no_match", "invalid_ttl"
@@ -131,7 +131,7 @@ func (a Controller) appendText(b []byte) []byte {
 	return append(b, ')')
 }
 
-func (a Controller) check(*context) error {
+func (a Controller) check(*matchContext) error {
 	switch a.Reason {
 	case "", "action", "no_match", "invalid_ttl":
 		return nil
@@ -150,29 +150,30 @@ func (a Controller) wireLen() int {
 	return n
 }
 
-// GroupAction hands the packet to a group.
+// GroupAction sends the packet to the OpenFlow group with the given ID.
 type GroupAction struct{ ID uint32 }
 
-// ToGroup hands the packet to a group.
+// ToGroup returns an action that sends the packet to the OpenFlow group with the given id.
 func ToGroup(id uint32) Action { return GroupAction{id} }
 
 func (a GroupAction) appendText(b []byte) []byte {
 	return strconv.AppendUint(append(b, "group:"...), uint64(a.ID), 10)
 }
-func (a GroupAction) check(*context) error { return checkGroupID(a.ID) }
-func (a GroupAction) wireLen() int         { return 8 }
+func (a GroupAction) check(*matchContext) error { return checkGroupID(a.ID) }
+func (a GroupAction) wireLen() int              { return 8 }
 
-// ResubmitAction looks the packet up in another table, then goes on with the next action.
+// ResubmitAction looks the packet up in a table and runs the matching flow, then continues with the next action.
 type ResubmitAction struct {
-	Table   uint8  // 255: the current one
+	Table   uint8  // 255 means the current table
 	InPort  uint32 // with SetPort: looked up as if the packet came from this port
 	SetPort bool
 }
 
-// Resubmit looks the packet up in a table and then goes on with the next action.
+// Resubmit returns an action that looks the packet up in table and runs the matching flow, then continues with the next
+// action.
 func Resubmit(table uint8) Action { return resubmits[table] }
 
-// resubmits has the action for each table, once: tens of thousands of flows share a few of them.
+// resubmits caches the resubmit action for each table, so that tens of thousands of flows can share a few values.
 var resubmits = func() (all [256]Action) {
 	for i := range all {
 		all[i] = ResubmitAction{Table: uint8(i)}
@@ -195,7 +196,7 @@ func (a ResubmitAction) appendText(b []byte) []byte {
 	return append(b, ')')
 }
 
-func (a ResubmitAction) check(*context) error {
+func (a ResubmitAction) check(*matchContext) error {
 	if !a.SetPort && a.Table == 255 {
 		return errors.New("resubmit: no table and no port is given")
 	}
@@ -207,28 +208,29 @@ func (a ResubmitAction) check(*context) error {
 }
 func (a ResubmitAction) wireLen() int { return 16 }
 
-// GotoAction goes on in a later table; it is the last action.
+// GotoAction is the goto_table instruction, which continues processing in a later table. It must be the last action.
 type GotoAction struct{ Table uint8 }
 
-// Goto goes on in a later table. It must be the last action.
+// Goto returns the goto_table instruction, which continues processing in a later table. It must be the last action.
 func Goto(table uint8) Action { return GotoAction{table} }
 
 func (a GotoAction) appendText(b []byte) []byte {
 	return strconv.AppendUint(append(b, "goto_table:"...), uint64(a.Table), 10)
 }
-func (a GotoAction) check(*context) error { return nil }
-func (a GotoAction) wireLen() int         { return 8 }
+func (a GotoAction) check(*matchContext) error { return nil }
+func (a GotoAction) wireLen() int              { return 8 }
 
-// SetFieldAction sets the bits of Mask in a field.
+// SetFieldAction is the set_field action. It copies the bits that Mask selects from Value into Field.
 type SetFieldAction struct {
 	Field       Field
 	Value, Mask Value
 }
 
-// Set sets the whole field to a number.
+// Set returns an action that sets the whole field to n.
 func (f Field) Set(n uint64) Action { return f.SetMasked(Num(n), Ones(f.Bits())) }
 
-// SetMasked sets the bits of mask.
+// SetMasked returns an action that copies the bits that mask selects from v into the field. For VLANVID, it also sets
+// the "tag present" bit in v.
 func (f Field) SetMasked(v, mask Value) Action {
 	if f == VLANVID {
 		v = v.Or(Num(0x1000))
@@ -236,7 +238,7 @@ func (f Field) SetMasked(v, mask Value) Action {
 	return SetFieldAction{f, v, mask}
 }
 
-// SetAddr sets an address field, or a register, to an address of the field's width.
+// SetAddr returns an action that sets an address field or a register to a. The field must be as wide as the address.
 func (f Field) SetAddr(a netip.Addr) Action {
 	if !addrFits(f, a) {
 		return invalidAction{fmt.Errorf("set %s: address %s is not of the field's width of %d bits", f, a, f.Bits())}
@@ -244,7 +246,7 @@ func (f Field) SetAddr(a netip.Addr) Action {
 	return SetFieldAction{f, AddrValue(a), Ones(f.Bits())}
 }
 
-// SetMAC sets an Ethernet address field.
+// SetMAC returns an action that sets a 48-bit field to the Ethernet address m.
 func (f Field) SetMAC(m MAC) Action {
 	if f.Bits() != 48 {
 		return invalidAction{fmt.Errorf("set %s: %s is an Ethernet address, the field has %d bits", f, m, f.Bits())}
@@ -252,10 +254,10 @@ func (f Field) SetMAC(m MAC) Action {
 	return SetFieldAction{f, MACValue(m), Ones(48)}
 }
 
-// Set sets the bits of the range to a number.
+// Set returns an action that sets the bits of the range to n, which must fit into the range.
 func (r Range) Set(n uint64) Action { return r.SetValue(Num(n)) }
 
-// SetValue sets the bits of the range.
+// SetValue returns an action that sets the bits of the range to v, which must fit into the range.
 func (r Range) SetValue(v Value) Action {
 	if err := r.check(); err != nil {
 		return invalidAction{err}
@@ -271,19 +273,20 @@ func (a SetFieldAction) appendText(b []byte) []byte {
 	return append(append(b, "->"...), fields[a.Field].name...)
 }
 
-func (a SetFieldAction) check(c *context) error {
+func (a SetFieldAction) check(c *matchContext) error {
 	if a.Field == FieldNone || a.Field >= numFields {
 		return errors.New("set_field: no such field")
 	}
 	info := &fields[a.Field]
 	width := info.bits
 	if a.Field == VLANVID {
-		if width++; a.Value.Lo&0x1000 == 0 || a.Mask != Ones(12) && a.Mask != Ones(13) {
+		width++
+		if a.Value.Lo&0x1000 == 0 || (a.Mask != Ones(12) && a.Mask != Ones(13)) {
 			return fmt.Errorf("%s: want a whole VLAN id with bit 0x1000 set (OFPBAC_BAD_SET_ARGUMENT)", ActionText(a))
 		}
 	}
 	switch {
-	case info.fixed:
+	case info.readOnly:
 		return fmt.Errorf("%s: %s is read-only", ActionText(a), a.Field)
 	case a.Value.Len() > int(width) || a.Mask.Len() > int(width):
 		return fmt.Errorf("%s: value or mask does not fit into %d bits", ActionText(a), width)
@@ -292,8 +295,8 @@ func (a SetFieldAction) check(c *context) error {
 	case a.Field != VLANVID && !a.Value.AndNot(a.Mask).IsZero():
 		return fmt.Errorf("%s: the value has bits outside the mask (OFPBMC_BAD_WILDCARDS)", ActionText(a))
 	}
-	if !c.mayTarget(a.Field) {
-		return c.targetError(a.Field, a)
+	if !c.canSet(a.Field) {
+		return c.setError(a.Field, a)
 	}
 	return nil
 }
@@ -309,7 +312,7 @@ func (a SetFieldAction) wireLen() int {
 // MoveAction copies bits from one field to another.
 type MoveAction struct{ Src, Dst Range }
 
-// Move copies the bits of src to dst, which must be as many.
+// Move returns an action that copies the bits of src to dst. Both ranges must have the same width.
 func Move(src, dst Range) Action { return MoveAction{src, dst} }
 
 func (a MoveAction) appendText(b []byte) []byte {
@@ -317,7 +320,7 @@ func (a MoveAction) appendText(b []byte) []byte {
 	return a.Dst.appendText(append(b, "->"...))
 }
 
-func (a MoveAction) check(c *context) error {
+func (a MoveAction) check(c *matchContext) error {
 	if err := c.checkSource(a.Src); err != nil {
 		return err
 	}
@@ -327,25 +330,25 @@ func (a MoveAction) check(c *context) error {
 	if a.Src.Bits() != a.Dst.Bits() {
 		return fmt.Errorf("%s: the source has %d bits, the destination %d", ActionText(a), a.Src.Bits(), a.Dst.Bits())
 	}
-	if fields[a.Dst.Field].fixed {
+	if fields[a.Dst.Field].readOnly {
 		return fmt.Errorf("%s: %s is read-only", ActionText(a), a.Dst.Field)
 	}
-	if !c.mayTarget(a.Dst.Field) {
-		return c.targetError(a.Dst.Field, a)
+	if !c.canSet(a.Dst.Field) {
+		return c.setError(a.Dst.Field, a)
 	}
 	return nil
 }
 func (a MoveAction) wireLen() int { return 24 }
 
-// DecTTLAction takes one from the TTL; at 0 the packet is dropped.
+// DecTTLAction decrements the TTL or hop limit, and drops the packet if it reaches 0.
 type DecTTLAction struct{}
 
-// DecTTL takes one from the TTL or hop limit; a packet whose TTL was 1 or 0 is dropped.
+// DecTTL returns an action that decrements the TTL or hop limit. A packet whose TTL was 1 or 0 is dropped.
 func DecTTL() Action { return DecTTLAction{} }
 
-func (a DecTTLAction) appendText(b []byte) []byte { return append(b, "dec_ttl"...) }
-func (a DecTTLAction) check(c *context) error     { return c.require(preIP, "dec_ttl") }
-func (a DecTTLAction) wireLen() int               { return 8 }
+func (a DecTTLAction) appendText(b []byte) []byte  { return append(b, "dec_ttl"...) }
+func (a DecTTLAction) check(c *matchContext) error { return c.require(preIP, "dec_ttl") }
+func (a DecTTLAction) wireLen() int                { return 8 }
 
 // MeterAction passes the packet through a meter; it must be the first action of a flow.
 type MeterAction struct{ ID uint32 }
@@ -356,21 +359,22 @@ func ToMeter(id uint32) Action { return MeterAction{id} }
 func (a MeterAction) appendText(b []byte) []byte {
 	return strconv.AppendUint(append(b, "meter:"...), uint64(a.ID), 10)
 }
-func (a MeterAction) check(*context) error { return checkMeterID(a.ID) }
-func (a MeterAction) wireLen() int         { return 8 }
+func (a MeterAction) check(*matchContext) error { return checkMeterID(a.ID) }
+func (a MeterAction) wireLen() int              { return 8 }
 
 // maxTags is how many VLAN tags OVS handles (FLOW_MAX_VLAN_HEADERS).
 const maxTags = 2
 
-// PushVLANAction adds a tag with VLAN id 0; a flow's actions may not add a third to what its match says is there.
+// PushVLANAction adds an 802.1Q tag with VLAN ID 0. Build rejects a flow whose match and actions together imply more
+// than two tags.
 type PushVLANAction struct{}
 
 // PushVLAN adds an 802.1Q tag with VLAN id 0.
 func PushVLAN() Action { return PushVLANAction{} }
 
 func (a PushVLANAction) appendText(b []byte) []byte { return append(b, "push_vlan:0x8100"...) }
-func (a PushVLANAction) check(c *context) error {
-	if c.tags == maxTags && !c.unconfirmed {
+func (a PushVLANAction) check(c *matchContext) error {
+	if c.tags == maxTags && !c.inBucket {
 		return fmt.Errorf("push_vlan: a third tag (OFPBAC_BAD_TAG)")
 	}
 	c.tags++
@@ -378,14 +382,14 @@ func (a PushVLANAction) check(c *context) error {
 }
 func (a PushVLANAction) wireLen() int { return 8 }
 
-// PopVLANAction removes the tag.
+// PopVLANAction removes the outermost VLAN tag.
 type PopVLANAction struct{}
 
-// PopVLAN removes the tag.
+// PopVLAN returns an action that removes the outermost VLAN tag.
 func PopVLAN() Action { return PopVLANAction{} }
 
 func (a PopVLANAction) appendText(b []byte) []byte { return append(b, "pop_vlan"...) }
-func (a PopVLANAction) check(c *context) error {
+func (a PopVLANAction) check(c *matchContext) error {
 	if err := c.require(preVLAN, "pop_vlan"); err != nil {
 		return err
 	}
@@ -394,24 +398,24 @@ func (a PopVLANAction) check(c *context) error {
 }
 func (a PopVLANAction) wireLen() int { return 8 }
 
-// CTClearAction forgets what ct found.
+// CTClearAction is the ct_clear action, which clears the packet's connection tracking fields.
 type CTClearAction struct{}
 
-// CTClear forgets ct_state, ct_mark and the other fields that ct set.
+// CTClear returns an action that clears ct_state, ct_mark and the other fields that a ct action set on the packet.
 func CTClear() Action { return CTClearAction{} }
 
 func (a CTClearAction) appendText(b []byte) []byte { return append(b, "ct_clear"...) }
-func (a CTClearAction) check(*context) error       { return nil }
+func (a CTClearAction) check(*matchContext) error  { return nil }
 func (a CTClearAction) wireLen() int               { return 16 }
 
-func (c *context) require(p prereq, what string) error {
+func (c *matchContext) require(p prereq, what string) error {
 	if c.allows(p) {
 		return nil
 	}
 	return fmt.Errorf("%s: needs a match on %s (OFPBAC_MATCH_INCONSISTENT)", what, prereqNames[p])
 }
 
-func (c *context) checkSource(r Range) error {
+func (c *matchContext) checkSource(r Range) error {
 	if err := r.check(); err != nil {
 		return err
 	}
@@ -421,17 +425,20 @@ func (c *context) checkSource(r Range) error {
 	return c.require(fields[r.Field].pre, r.String())
 }
 
-// mayTarget reports whether an action may set f. It is apart from targetError, which makes texts: this runs for
-// every action.
-func (c *context) mayTarget(f Field) bool {
+// canSet reports whether an action may set the field f in this context. The prerequisites of f must be met, conntrack
+// fields must be set inside ct(exec), and other fields outside it. This runs for every action, so building the error
+// text is left to setError.
+func (c *matchContext) canSet(f Field) bool {
 	return fields[f].ctField == c.inCT && c.allows(fields[f].pre)
 }
 
-// targetError says why a may not set f.
-func (c *context) targetError(f Field, a Action) error {
+// setError returns the error that explains why the action a may not set the field f. Call it if canSet is false.
+func (c *matchContext) setError(f Field, a Action) error {
 	switch {
 	case fields[f].ctField && !c.inCT:
-		return fmt.Errorf("%s: connection tracking fields are set inside ct(commit,exec(…)) only (OFPBAC_BAD_SET_ARGUMENT)", ActionText(a))
+		return fmt.Errorf(
+			"%s: connection tracking fields are set inside ct(commit,exec(…)) only (OFPBAC_BAD_SET_ARGUMENT)",
+			ActionText(a))
 	case !fields[f].ctField && c.inCT:
 		return fmt.Errorf("%s: ct(exec(…)) sets ct_mark and ct_label only", ActionText(a))
 	}
@@ -454,7 +461,7 @@ func checkMeterID(id uint32) error {
 
 func pad8(n int) int { return (n + 7) &^ 7 }
 
-// fieldBytes is the length of a field's value on the wire.
+// fieldBytes returns the length of a value of the field f on the wire, in bytes.
 func fieldBytes(f Field) int { return int(f.Bits()+7) / 8 }
 
 func appendActions(b []byte, actions []Action) []byte {

@@ -35,13 +35,13 @@ func clauseFlow(actions int) *Builder {
 	return b
 }
 
-// e2e/fidelity has Open vSwitch dump the longest one.
+// The test in e2e/fidelity checks that a real OVS can dump the longest flow that Build accepts.
 func TestFlowThatFitsNoDumpIsRefused(t *testing.T) {
 	if _, err := clauseFlow(4087).Build(); err != nil {
 		t.Error(err)
 	}
 	_, err := clauseFlow(4088).Build()
-	if err == nil || !strings.Contains(err.Error(), "4088 actions") || len(err.Error()) > 2*shortText {
+	if err == nil || !strings.Contains(err.Error(), "4088 actions") || len(err.Error()) > 2*maxQuotedText {
 		t.Errorf("error %v, want a short one that counts the actions", err)
 	}
 }

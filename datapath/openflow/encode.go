@@ -11,7 +11,7 @@ const Version = 6
 // Type is the type of a message (OpenFlow 1.5, 7.1.1).
 type Type uint8
 
-// The types that are sent or understood.
+// The OpenFlow message types that this package knows.
 const (
 	TypeHello            Type = 0
 	TypeError            Type = 1
@@ -52,21 +52,21 @@ const (
 	nxtCTFlush           = 32
 )
 
-// Command says what a mod message does with its object.
+// Command is the operation of a flow_mod, group_mod or meter_mod message.
 type Command uint16
 
-// The commands. Put adds the object or replaces one with the same key; OpenFlow tells an added from a
-// changed group and meter, so for these Put is of a new one and Change of one that is there.
+// The commands. For a flow, Put adds it or replaces the flow with the same key. For a group or meter, OpenFlow
+// distinguishes the two cases: use Put for a new one, and Change for an existing one.
 const (
 	Put Command = iota
 	Change
 	Delete
 )
 
-// PutOrChange puts a group whether it is there or not (an extension of OVS).
+// PutOrChange adds a group, or modifies it if it exists. It is an OVS extension.
 const PutOrChange Command = 0x8000
 
-// BundleStep is a step of a bundle.
+// BundleStep is the type of a bundle control message: a request to open, close, commit or discard, or the reply.
 type BundleStep uint16
 
 // The steps of a bundle, and the replies to them (OpenFlow 1.5, 7.3.9).
@@ -81,7 +81,7 @@ const (
 	BundleGone    BundleStep = 7
 )
 
-// bundleFlags are atomic and ordered.
+// bundleFlags is OFPBF_ATOMIC | OFPBF_ORDERED, which all our bundles use.
 const bundleFlags = 3
 
 const (
@@ -94,13 +94,16 @@ const (
 	anyMeter  = 0xffffffff
 )
 
-// The Append functions append one message to b and return the longer slice. They fail only if the message
-// would be longer than MaxMessage; b is then returned as it was.
+// The Append functions append one message to b and return the extended slice. They fail only if the message would be
+// longer than MaxMessage, and then return b with its original length.
 
-func header(b []byte, t Type, xid uint32) []byte {
+// appendHeader appends an OpenFlow header with length 0. The caller sets the length when the message is complete.
+func appendHeader(b []byte, t Type, xid uint32) []byte {
 	return be.AppendUint32(append(b, Version, byte(t), 0, 0), xid)
 }
 
+// finish sets the length field of the message that begins at b[start]. If the message is longer than MaxMessage, it
+// returns b[:start] and an error.
 func finish(b []byte, start int) ([]byte, error) {
 	n := len(b) - start
 	if n > MaxMessage {
@@ -110,8 +113,9 @@ func finish(b []byte, start int) ([]byte, error) {
 	return b, nil
 }
 
-// short sets the length of a message that is always short enough.
-func short(b []byte, start int) []byte {
+// finishShort sets the length field of the message that begins at b[start]. Use it for messages that cannot exceed
+// MaxMessage.
+func finishShort(b []byte, start int) []byte {
 	be.PutUint16(b[start+2:], uint16(len(b)-start))
 	return b
 }
@@ -119,48 +123,51 @@ func short(b []byte, start int) []byte {
 // AppendHello appends a hello that offers OpenFlow 1.5 only.
 func AppendHello(b []byte, xid uint32) []byte {
 	start := len(b)
-	return short(append(header(b, TypeHello, xid), 0, 1, 0, 8, 0, 0, 0, 1<<Version), start)
+	return finishShort(append(appendHeader(b, TypeHello, xid), 0, 1, 0, 8, 0, 0, 0, 1<<Version), start)
 }
 
-// AppendEchoReply appends the answer to an echo request with the same data.
+// AppendEchoReply appends an echo reply that carries data, the payload of the echo request.
 func AppendEchoReply(b []byte, xid uint32, data []byte) []byte {
 	start := len(b)
-	return short(append(header(b, TypeEchoReply, xid), data[:min(len(data), MaxMessage-headerLen)]...), start)
+	data = data[:min(len(data), MaxMessage-headerLen)]
+	return finishShort(append(appendHeader(b, TypeEchoReply, xid), data...), start)
 }
 
 // AppendEchoRequest appends an echo request without data.
 func AppendEchoRequest(b []byte, xid uint32) []byte {
-	return short(header(b, TypeEchoRequest, xid), len(b))
+	return finishShort(appendHeader(b, TypeEchoRequest, xid), len(b))
 }
 
 // AppendFeaturesRequest appends a request for the switch's features.
 func AppendFeaturesRequest(b []byte, xid uint32) []byte {
-	return short(header(b, TypeFeaturesRequest, xid), len(b))
+	return finishShort(appendHeader(b, TypeFeaturesRequest, xid), len(b))
 }
 
-// AppendBarrierRequest appends a barrier: its reply comes after those of all messages before it.
+// AppendBarrierRequest appends a barrier request. The switch replies after it has processed all earlier messages.
 func AppendBarrierRequest(b []byte, xid uint32) []byte {
-	return short(header(b, TypeBarrierRequest, xid), len(b))
+	return finishShort(appendHeader(b, TypeBarrierRequest, xid), len(b))
 }
 
-// AppendSetConfig appends the number of bytes of a packet that a packet-in carries. OVS sends no packet-ins
-// before it is set to more than 0.
+// AppendSetConfig appends a set_config message that sets missSendLen, the number of bytes of a packet that a packet-in
+// carries. OVS sends no packet-ins until this is greater than 0.
 func AppendSetConfig(b []byte, xid uint32, missSendLen uint16) []byte {
 	start := len(b)
-	return short(be.AppendUint16(append(header(b, TypeSetConfig, xid), 0, 0), missSendLen), start)
+	return finishShort(be.AppendUint16(append(appendHeader(b, TypeSetConfig, xid), 0, 0), missSendLen), start)
 }
 
-func experimenter(b []byte, xid, subtype uint32) []byte {
-	return be.AppendUint32(be.AppendUint32(header(b, TypeExperimenter, xid), vendorNicira), subtype)
+func appendExperimenterHeader(b []byte, xid, subtype uint32) []byte {
+	return be.AppendUint32(be.AppendUint32(appendHeader(b, TypeExperimenter, xid), vendorNicira), subtype)
 }
 
-// AppendSetPacketInFormat asks for packet-ins as NXT_PACKET_IN2, with userdata and connection tracking fields.
+// AppendSetPacketInFormat appends a request to send packet-ins as NXT_PACKET_IN2, which includes userdata and
+// connection tracking fields.
 func AppendSetPacketInFormat(b []byte, xid uint32) []byte {
 	start := len(b)
-	return short(be.AppendUint32(experimenter(b, xid, nxtSetPacketInFormat), 2), start)
+	return finishShort(be.AppendUint32(appendExperimenterHeader(b, xid, nxtSetPacketInFormat), 2), start)
 }
 
-// AppendFlowMod appends a flow_mod. Delete is strict: of the flow with this table, priority and match.
+// AppendFlowMod appends a flow_mod message that applies c to f. Change and Delete are strict: they affect only the flow
+// with the same table, priority and match.
 func AppendFlowMod(b []byte, xid uint32, c Command, f *Flow) ([]byte, error) {
 	start := len(b)
 	return finish(appendFlowMod(b, xid, c, f), start)
@@ -168,13 +175,15 @@ func AppendFlowMod(b []byte, xid uint32, c Command, f *Flow) ([]byte, error) {
 
 func appendFlowMod(b []byte, xid uint32, c Command, f *Flow) []byte {
 	const modifyStrict, deleteStrict = 2, 4
-	b = header(b, TypeFlowMod, xid)
-	cookie, command := f.cookie, byte(0)
+	b = appendHeader(b, TypeFlowMod, xid)
+	cookie := f.cookie
+	command := byte(0)
 	switch c {
 	case Change:
 		command = modifyStrict
 	case Delete:
-		cookie, command = 0, deleteStrict
+		cookie = 0
+		command = deleteStrict
 	}
 	start := len(b) - headerLen
 	b = be.AppendUint64(be.AppendUint64(b, cookie), 0)
@@ -192,7 +201,8 @@ func appendFlowMod(b []byte, xid uint32, c Command, f *Flow) []byte {
 	return putLength(b, start)
 }
 
-// putLength sets the length of the message inside another one; the outer finish tells if it is too long.
+// putLength sets the length field of the message that begins at b[start], which may be nested in a bundle_add. It does
+// not check the size; the caller does that with finish.
 func putLength(b []byte, start int) []byte {
 	be.PutUint16(b[start+2:], uint16(len(b)-start))
 	return b
@@ -203,7 +213,8 @@ func appendInstructions(b []byte, actions []Action) []byte {
 	var next Action
 	if last > 0 {
 		if g, ok := actions[last-1].(GotoAction); ok {
-			last, next = last-1, g
+			last--
+			next = g
 		}
 	}
 	if last > 0 {
@@ -229,7 +240,7 @@ func AppendGroupMod(b []byte, xid uint32, c Command, g *Group) ([]byte, error) {
 func appendGroupMod(b []byte, xid uint32, c Command, g *Group) []byte {
 	const allBuckets = 0xffffffff
 	start := len(b)
-	b = be.AppendUint16(header(b, TypeGroupMod, xid), uint16(c))
+	b = be.AppendUint16(appendHeader(b, TypeGroupMod, xid), uint16(c))
 	t := g.spec.Type
 	if c == Delete {
 		t = GroupAll
@@ -301,88 +312,93 @@ func AppendMeterMod(b []byte, xid uint32, c Command, m *Meter) []byte {
 	if c == Delete {
 		flags = 0
 	}
-	b = be.AppendUint16(be.AppendUint16(header(b, TypeMeterMod, xid), uint16(c)), flags)
+	b = be.AppendUint16(be.AppendUint16(appendHeader(b, TypeMeterMod, xid), uint16(c)), flags)
 	b = be.AppendUint32(b, m.ID)
 	if c != Delete {
 		b = be.AppendUint32(append(b, 0, 1, 0, 16), m.Rate)
 		b = append(be.AppendUint32(b, m.BurstSize), 0, 0, 0, 0)
 	}
-	return short(b, start)
+	return finishShort(b, start)
 }
 
-// AppendBundleControl appends a step of an atomic, ordered bundle.
+// AppendBundleControl appends a bundle control message, such as open or commit, for an atomic and ordered bundle.
 func AppendBundleControl(b []byte, xid, bundle uint32, s BundleStep) []byte {
 	start := len(b)
-	b = be.AppendUint16(be.AppendUint32(header(b, TypeBundleControl, xid), bundle), uint16(s))
-	return short(append(b, 0, bundleFlags), start)
+	b = be.AppendUint16(be.AppendUint32(appendHeader(b, TypeBundleControl, xid), bundle), uint16(s))
+	return finishShort(append(b, 0, bundleFlags), start)
 }
 
-func bundleAdd(b []byte, xid, bundle uint32) []byte {
-	b = be.AppendUint32(header(b, TypeBundleAdd, xid), bundle)
+func appendBundleAddHeader(b []byte, xid, bundle uint32) []byte {
+	b = be.AppendUint32(appendHeader(b, TypeBundleAdd, xid), bundle)
 	return append(b, 0, 0, 0, bundleFlags)
 }
 
-// AppendBundleFlow appends the flow_mod of a flow as part of a bundle. Message and flow_mod have the same xid.
+// AppendBundleFlow appends a bundle_add message that wraps the flow_mod for f. Both messages have the same xid.
 func AppendBundleFlow(b []byte, xid, bundle uint32, c Command, f *Flow) ([]byte, error) {
 	start := len(b)
-	return finish(appendFlowMod(bundleAdd(b, xid, bundle), xid, c, f), start)
+	return finish(appendFlowMod(appendBundleAddHeader(b, xid, bundle), xid, c, f), start)
 }
 
-// AppendBundleGroup appends the group_mod of a group as part of a bundle.
+// AppendBundleGroup appends a bundle_add message that wraps the group_mod for g.
 func AppendBundleGroup(b []byte, xid, bundle uint32, c Command, g *Group) ([]byte, error) {
 	start := len(b)
-	return finish(appendGroupMod(bundleAdd(b, xid, bundle), xid, c, g), start)
+	return finish(appendGroupMod(appendBundleAddHeader(b, xid, bundle), xid, c, g), start)
 }
 
-func multipart(b []byte, xid uint32, t uint16) []byte {
-	return append(be.AppendUint16(header(b, TypeMultipartRequest, xid), t), 0, 0, 0, 0, 0, 0)
+func appendMultipartHeader(b []byte, xid uint32, t uint16) []byte {
+	return append(be.AppendUint16(appendHeader(b, TypeMultipartRequest, xid), t), 0, 0, 0, 0, 0, 0)
 }
 
-// AppendFlowDumpRequest asks for all flows.
+// AppendFlowDumpRequest appends a request to dump all flows.
 func AppendFlowDumpRequest(b []byte, xid uint32) []byte { return AppendCookieDumpRequest(b, xid, 0, 0) }
 
-// AppendCookieDumpRequest asks for the flows whose cookies have the given bits under a mask.
+// AppendCookieDumpRequest appends a request to dump the flows whose cookies equal cookie in the bits of mask.
 func AppendCookieDumpRequest(b []byte, xid uint32, cookie, mask uint64) []byte {
 	start := len(b)
-	b = append(multipart(b, xid, multipartFlow), allTables, 0, 0, 0)
+	b = append(appendMultipartHeader(b, xid, multipartFlow), allTables, 0, 0, 0)
 	b = be.AppendUint32(be.AppendUint32(b, anyPort), anyGroup)
 	b = be.AppendUint64(be.AppendUint64(append(b, 0, 0, 0, 0), cookie), mask)
-	return short(Match{}.appendWire(b), start)
+	return finishShort(Match{}.appendWire(b), start)
 }
 
-// AppendGroupDescRequest asks for all groups.
+// AppendGroupDescRequest appends a request to dump all groups.
 func AppendGroupDescRequest(b []byte, xid uint32) []byte {
 	return AppendOneGroupRequest(b, xid, allGroups)
 }
 
-// AppendOneGroupRequest asks for the group with an id. The reply is empty if there is none.
+// AppendOneGroupRequest appends a request to dump the group with the given id. The reply is empty if the group does not
+// exist.
 func AppendOneGroupRequest(b []byte, xid, id uint32) []byte {
 	start := len(b)
-	return short(append(be.AppendUint32(multipart(b, xid, multipartGroupDesc), id), 0, 0, 0, 0), start)
+	b = appendMultipartHeader(b, xid, multipartGroupDesc)
+	return finishShort(append(be.AppendUint32(b, id), 0, 0, 0, 0), start)
 }
 
-// AppendMeterStatsRequest asks for the counters of all meters.
+// AppendMeterStatsRequest appends a request for the counters of all meters.
 func AppendMeterStatsRequest(b []byte, xid uint32) []byte {
 	start := len(b)
-	return short(append(be.AppendUint32(multipart(b, xid, multipartMeterStats), anyMeter), 0, 0, 0, 0), start)
+	b = appendMultipartHeader(b, xid, multipartMeterStats)
+	return finishShort(append(be.AppendUint32(b, anyMeter), 0, 0, 0, 0), start)
 }
 
-// AppendMeterConfigRequest asks for all meters.
+// AppendMeterConfigRequest appends a request to dump all meters.
 func AppendMeterConfigRequest(b []byte, xid uint32) []byte {
 	start := len(b)
-	return short(append(be.AppendUint32(multipart(b, xid, multipartMeterConfig), anyMeter), 0, 0, 0, 0), start)
+	b = appendMultipartHeader(b, xid, multipartMeterConfig)
+	return finishShort(append(be.AppendUint32(b, anyMeter), 0, 0, 0, 0), start)
 }
 
-// AppendPortDescRequest asks for all ports.
+// AppendPortDescRequest appends a request to dump all ports.
 func AppendPortDescRequest(b []byte, xid uint32) []byte {
 	start := len(b)
-	return short(append(be.AppendUint32(multipart(b, xid, multipartPortDesc), anyPort), 0, 0, 0, 0), start)
+	b = appendMultipartHeader(b, xid, multipartPortDesc)
+	return finishShort(append(be.AppendUint32(b, anyPort), 0, 0, 0, 0), start)
 }
 
-// AppendPacketOut appends a packet that the switch passes through actions, as if it came from inPort.
+// AppendPacketOut appends a packet_out message. The switch applies actions to packet as if it had arrived on inPort.
 func AppendPacketOut(b []byte, xid, inPort uint32, actions []Action, packet []byte) ([]byte, error) {
 	start := len(b)
-	b = be.AppendUint32(header(b, TypePacketOut, xid), noBuffer)
+	b = be.AppendUint32(appendHeader(b, TypePacketOut, xid), noBuffer)
 	at := len(b)
 	b = append(b, 0, 0, 0, 0)
 	b = append(be.AppendUint32(append(b, 0, 1, 0, 12), oxmInPort), 0, 0, 0, 0, 0, 0, 0, 0)
@@ -395,21 +411,21 @@ func AppendPacketOut(b []byte, xid, inPort uint32, actions []Action, packet []by
 	return finish(append(b, packet...), start)
 }
 
-// CTTuple selects connections of one direction; zero values select any.
+// CTTuple selects connections by their source and destination in one direction. A zero address or port matches any.
 type CTTuple struct {
 	Src, Dst netip.AddrPort
 }
 
-// AppendCTFlush appends NXT_CT_FLUSH: the connections of a zone and protocol whose original and reply
-// directions are as given are deleted.
+// AppendCTFlush appends an NXT_CT_FLUSH message. It deletes the conntrack entries of zone and proto that match orig in
+// the original direction and reply in the reply direction.
 func AppendCTFlush(b []byte, xid uint32, zone uint16, proto uint8, orig, reply CTTuple) []byte {
 	const propOrig, propReply, propZone = 0, 1, 2
 	start := len(b)
-	b = append(experimenter(b, xid, nxtCTFlush), proto, 0, 0, 0, 0, 0, 0, 0)
+	b = append(appendExperimenterHeader(b, xid, nxtCTFlush), proto, 0, 0, 0, 0, 0, 0, 0)
 	b = orig.appendWire(b, propOrig)
 	b = reply.appendWire(b, propReply)
 	b = append(be.AppendUint16(append(b, 0, propZone, 0, 8), zone), 0, 0)
-	return short(b, start)
+	return finishShort(b, start)
 }
 
 func (t CTTuple) appendWire(b []byte, kind byte) []byte {

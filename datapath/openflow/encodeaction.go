@@ -44,7 +44,7 @@ const (
 	ctrlMeter
 )
 
-// Bits of a NAT action that say what follows.
+// Flags in an encoded NAT action that indicate which bounds of the address and port ranges are present.
 const (
 	natIPv4Min = 1 << iota
 	natIPv4Max
@@ -54,8 +54,8 @@ const (
 	natPortMax
 )
 
-// nicira appends the header of a Nicira action; the length is set by endAction.
-func nicira(b []byte, subtype uint16) []byte {
+// appendNiciraHeader appends the header of a Nicira extension action. endAction sets its length later.
+func appendNiciraHeader(b []byte, subtype uint16) []byte {
 	b = append(b, 0xff, 0xff, 0, 0)
 	return be.AppendUint16(be.AppendUint32(b, vendorNicira), subtype)
 }
@@ -80,7 +80,7 @@ func (a OutputAction) appendWire(b []byte) []byte { return appendOutput(b, a.Por
 
 func (a OutputRegAction) appendWire(b []byte) []byte {
 	start := len(b)
-	b = be.AppendUint16(nicira(b, nxOutputReg), ofsBits(a.Src))
+	b = be.AppendUint16(appendNiciraHeader(b, nxOutputReg), ofsBits(a.Src))
 	b = be.AppendUint32(b, wireHeaders[a.Src.Field])
 	return endAction(append(b, 0xff, 0xff, 0, 0, 0, 0, 0, 0), start)
 }
@@ -88,7 +88,9 @@ func (a OutputRegAction) appendWire(b []byte) []byte {
 var controllerReasons = map[string]uint8{"no_match": 0, "": 1, "action": 1, "invalid_ttl": 2}
 
 func (a Controller) appendWire(b []byte) []byte {
-	start, n, reason := len(b), a.MaxLen, controllerReasons[a.Reason]
+	start := len(b)
+	n := a.MaxLen
+	reason := controllerReasons[a.Reason]
 	if n == 0 {
 		n = 0xffff
 	}
@@ -96,10 +98,10 @@ func (a Controller) appendWire(b []byte) []byte {
 		if reason == 1 && a.ID == 0 {
 			return appendOutput(b, PortController, n)
 		}
-		b = be.AppendUint16(be.AppendUint16(nicira(b, nxController), n), a.ID)
+		b = be.AppendUint16(be.AppendUint16(appendNiciraHeader(b, nxController), n), a.ID)
 		return endAction(append(b, reason, 0), start)
 	}
-	b = append(nicira(b, nxController2), 0, 0, 0, 0, 0, 0)
+	b = append(appendNiciraHeader(b, nxController2), 0, 0, 0, 0, 0, 0)
 	if n != 0xffff {
 		b = append(be.AppendUint16(append(b, 0, ctrlMaxLen, 0, 8), n), 0, 0)
 	}
@@ -130,11 +132,11 @@ func (a ResubmitAction) appendWire(b []byte) []byte {
 		port = uint16(a.InPort)
 	}
 	start := len(b)
-	b = be.AppendUint16(nicira(b, nxResubmitTable), port)
+	b = be.AppendUint16(appendNiciraHeader(b, nxResubmitTable), port)
 	return endAction(append(b, a.Table), start)
 }
 
-// appendWire appends the instruction; it stands after the actions.
+// appendWire appends the goto_table instruction, which must follow the apply_actions instruction.
 func (a GotoAction) appendWire(b []byte) []byte { return append(b, 0, 1, 0, 8, a.Table, 0, 0, 0) }
 
 func (a SetFieldAction) appendWire(b []byte) []byte {
@@ -169,7 +171,7 @@ func (a PopVLANAction) appendWire(b []byte) []byte {
 
 func (a CTClearAction) appendWire(b []byte) []byte {
 	start := len(b)
-	return endAction(nicira(b, nxCTClear), start)
+	return endAction(appendNiciraHeader(b, nxCTClear), start)
 }
 
 func (a CT) appendWire(b []byte) []byte {
@@ -181,7 +183,7 @@ func (a CT) appendWire(b []byte) []byte {
 	if a.Force {
 		flags |= nxCTForce
 	}
-	b = be.AppendUint16(nicira(b, nxCT), flags)
+	b = be.AppendUint16(appendNiciraHeader(b, nxCT), flags)
 	if a.ZoneFrom.Field != FieldNone {
 		b = be.AppendUint16(be.AppendUint32(b, wireHeaders[a.ZoneFrom.Field]), ofsBits(a.ZoneFrom))
 	} else {
@@ -203,7 +205,7 @@ func (a CT) appendWire(b []byte) []byte {
 
 func (n *NAT) appendWire(b []byte) []byte {
 	start := len(b)
-	b = be.AppendUint16(append(nicira(b, nxNAT), 0, 0), uint16(n.Kind))
+	b = be.AppendUint16(append(appendNiciraHeader(b, nxNAT), 0, 0), uint16(n.Kind))
 	var present uint16
 	b = append(b, 0, 0)
 	at := len(b) - 2
@@ -221,16 +223,20 @@ func (n *NAT) appendWire(b []byte) []byte {
 		}
 		if addr.Is4() {
 			a4 := addr.As4()
-			present, b = present|x.bit4, append(b, a4[:]...)
+			present |= x.bit4
+			b = append(b, a4[:]...)
 		} else {
 			a16 := addr.As16()
-			present, b = present|x.bit6, append(b, a16[:]...)
+			present |= x.bit6
+			b = append(b, a16[:]...)
 		}
 	}
 	if n.Port != 0 {
-		present, b = present|natPortMin, be.AppendUint16(b, n.Port)
+		present |= natPortMin
+		b = be.AppendUint16(b, n.Port)
 		if n.MaxPort != 0 {
-			present, b = present|natPortMax, be.AppendUint16(b, n.MaxPort)
+			present |= natPortMax
+			b = be.AppendUint16(b, n.MaxPort)
 		}
 	}
 	be.PutUint16(b[at:], present)
@@ -239,7 +245,7 @@ func (n *NAT) appendWire(b []byte) []byte {
 
 func (a Learn) appendWire(b []byte) []byte {
 	start := len(b)
-	b = nicira(b, nxLearn)
+	b = appendNiciraHeader(b, nxLearn)
 	for _, n := range [...]uint16{a.IdleTimeout, a.HardTimeout, a.Priority} {
 		b = be.AppendUint16(b, n)
 	}
@@ -277,7 +283,8 @@ func (s LearnSpec) appendWire(b []byte) []byte {
 	return b
 }
 
-// learnHeader returns the header that OVS uses in learn: NXM's if the field has one.
+// learnHeader returns the field header that OVS uses for f in a learn action. This is the NXM header if f has one, and
+// the OXM header otherwise.
 func learnHeader(f Field) uint32 {
 	if a := wireAliases[f]; len(a) > 0 && f != InPort {
 		return a[0]

@@ -9,7 +9,8 @@ import (
 // order in which ovs-ofctl prints a match.
 type Field uint8
 
-// The fields that a match is stored as. Names in ovs-ofctl's syntax are in the field table below.
+// The fields. A Match stores its conditions on these, and not on the views further down. The table named fields has
+// their names in ovs-ofctl's syntax.
 const (
 	FieldNone Field = iota
 	PktMark
@@ -64,7 +65,7 @@ const (
 	IPTOS
 	IPTTL
 	IPFrag
-	ICMPType // of ICMP; ICMPv6 has its own
+	ICMPType // ICMPv4 only; see ICMPv6Type
 	ICMPCode
 	ICMPv6Type
 	ICMPv6Code
@@ -79,7 +80,7 @@ const (
 	SCTPDst
 	TCPFlags
 
-	// Views of other fields: a match on one is stored as a match on the field under it.
+	// Views are parts or combinations of other fields. A match on a view is stored as a match on the underlying fields.
 	VLANVID // bits 0..12 of vlan_tci (bit 12: a tag is present)
 	VLANPCP // bits 13..15 of vlan_tci
 	IPDSCP  // bits 2..7 of nw_tos
@@ -97,18 +98,18 @@ const (
 	XXReg2
 	XXReg3
 
-	// DPHash is the datapath's hash of the connection: 0 until a select group has had it computed. Actions can read it,
-	// but OVS refuses a match on it.
+	// DPHash is the datapath's hash of the connection. It is 0 until a select group has caused it to be computed.
+	// Actions can read it, but OVS rejects a match on it.
 	DPHash
 
-	// ConjID is the ID of the Conjunction that the packet has matched, during the second lookup, and else 0. It is
-	// printed after PktMark.
+	// ConjID holds the ID of the Conjunction that the packet matched, during the second table lookup. Otherwise it is
+	// 0. In the text of a match, it follows PktMark.
 	ConjID
 
 	numFields
 )
 
-// Reg returns the field of register n, 0 to 15; FieldNone for another n.
+// Reg returns the field for register n, or FieldNone if n is not between 0 and 15.
 func Reg(n int) Field {
 	if n < 0 || n > 15 {
 		return FieldNone
@@ -116,7 +117,8 @@ func Reg(n int) Field {
 	return Reg0 + Field(n)
 }
 
-// XXReg returns the 128-bit view n, 0 to 3, of four registers (xxreg3 is reg12 to reg15).
+// XXReg returns the 128-bit field xxreg<n>, which spans four registers: xxreg3 is reg12 to reg15. It returns FieldNone
+// if n is not between 0 and 3.
 func XXReg(n int) Field {
 	if n < 0 || n > 3 {
 		return FieldNone
@@ -124,6 +126,7 @@ func XXReg(n int) Field {
 	return XXReg0 + Field(n)
 }
 
+// format is the notation of a field's value in ovs-ofctl's syntax.
 type format uint8
 
 const (
@@ -138,7 +141,7 @@ const (
 	fmtPort
 )
 
-// prereq is what a match must say before a field may be used (OpenFlow 1.5, 7.2.3.6).
+// prereq is a prerequisite: a condition that a flow must match before it may use a field (OpenFlow 1.5, 7.2.3.6).
 type prereq uint8
 
 const (
@@ -162,48 +165,69 @@ const (
 )
 
 var prereqNames = [...]string{
-	preIPv4: "ip", preIPv6: "ipv6", preIP: "ip or ipv6", preARP: "arp", preTCP: "tcp or tcp6", preUDP: "udp or udp6",
-	preSCTP: "sctp or sctp6", preICMP: "icmp", preICMPv6: "icmp6", preND: "icmp6 with icmp_type 135 or 136 and icmp_code 0",
-	preNS: "icmp6 with icmp_type 135 and icmp_code 0", preNA: "icmp6 with icmp_type 136 and icmp_code 0",
-	preVLAN: "a VLAN tag", preCTv4: "ip and a tracked ct_state", preCTv6: "ipv6 and a tracked ct_state",
-	preCT: "ip or ipv6 and a tracked ct_state",
+	preIPv4:   "ip",
+	preIPv6:   "ipv6",
+	preIP:     "ip or ipv6",
+	preARP:    "arp",
+	preTCP:    "tcp or tcp6",
+	preUDP:    "udp or udp6",
+	preSCTP:   "sctp or sctp6",
+	preICMP:   "icmp",
+	preICMPv6: "icmp6",
+	preND:     "icmp6 with icmp_type 135 or 136 and icmp_code 0",
+	preNS:     "icmp6 with icmp_type 135 and icmp_code 0",
+	preNA:     "icmp6 with icmp_type 136 and icmp_code 0",
+	preVLAN:   "a VLAN tag",
+	preCTv4:   "ip and a tracked ct_state",
+	preCTv6:   "ipv6 and a tracked ct_state",
+	preCT:     "ip or ipv6 and a tracked ct_state",
 }
 
+// fieldInfo describes a field's names, width and restrictions.
 type fieldInfo struct {
-	name    string // in set_field and learn
-	match   string // in a match, if different
-	nxm     string // in move, output and learn
-	bits    uint
-	format  format
-	pre     prereq
-	fixed   bool // read-only for actions
-	exact   bool // no masks
-	ctField bool // may be set inside ct(exec(…)) only
+	name     string // in set_field and learn
+	match    string // in a match, if different
+	nxm      string // in move, output and learn
+	bits     uint
+	format   format
+	pre      prereq
+	readOnly bool // actions cannot set the field
+	noMask   bool // a match must compare all bits
+	ctField  bool // may be set inside ct(exec(…)) only
 }
 
 var fields = [numFields]fieldInfo{
-	PktMark:    {name: "pkt_mark", nxm: "NXM_NX_PKT_MARK", bits: 32, format: fmtHex},
-	DPHash:     {name: "dp_hash", nxm: "NXM_NX_DP_HASH", bits: 32, format: fmtHex, fixed: true},
-	ConjID:     {name: "conj_id", nxm: "NXM_NX_CONJ_ID", bits: 32, fixed: true, exact: true},
-	CTState:    {name: "ct_state", nxm: "NXM_NX_CT_STATE", bits: 32, format: fmtCTState, fixed: true},
-	CTZone:     {name: "ct_zone", nxm: "NXM_NX_CT_ZONE", bits: 16, fixed: true, exact: true},
-	CTMark:     {name: "ct_mark", nxm: "NXM_NX_CT_MARK", bits: 32, format: fmtHex, ctField: true},
-	CTLabel:    {name: "ct_label", nxm: "NXM_NX_CT_LABEL", bits: 128, format: fmtHex, ctField: true},
-	CTNwSrc:    {name: "ct_nw_src", nxm: "NXM_NX_CT_NW_SRC", bits: 32, format: fmtIP4, pre: preCTv4, fixed: true},
-	CTNwDst:    {name: "ct_nw_dst", nxm: "NXM_NX_CT_NW_DST", bits: 32, format: fmtIP4, pre: preCTv4, fixed: true},
-	CTIPv6Src:  {name: "ct_ipv6_src", nxm: "NXM_NX_CT_IPV6_SRC", bits: 128, format: fmtIP6, pre: preCTv6, fixed: true},
-	CTIPv6Dst:  {name: "ct_ipv6_dst", nxm: "NXM_NX_CT_IPV6_DST", bits: 128, format: fmtIP6, pre: preCTv6, fixed: true},
-	CTNwProto:  {name: "ct_nw_proto", nxm: "NXM_NX_CT_NW_PROTO", bits: 8, pre: preCT, fixed: true, exact: true},
-	CTTpSrc:    {name: "ct_tp_src", nxm: "NXM_NX_CT_TP_SRC", bits: 16, pre: preCT, fixed: true},
-	CTTpDst:    {name: "ct_tp_dst", nxm: "NXM_NX_CT_TP_DST", bits: 16, pre: preCT, fixed: true},
-	EthType:    {name: "eth_type", match: "dl_type", nxm: "NXM_OF_ETH_TYPE", bits: 16, format: fmtHex, fixed: true, exact: true},
+	PktMark: {name: "pkt_mark", nxm: "NXM_NX_PKT_MARK", bits: 32, format: fmtHex},
+	DPHash:  {name: "dp_hash", nxm: "NXM_NX_DP_HASH", bits: 32, format: fmtHex, readOnly: true},
+	ConjID:  {name: "conj_id", nxm: "NXM_NX_CONJ_ID", bits: 32, readOnly: true, noMask: true},
+	CTState: {name: "ct_state", nxm: "NXM_NX_CT_STATE", bits: 32, format: fmtCTState, readOnly: true},
+	CTZone:  {name: "ct_zone", nxm: "NXM_NX_CT_ZONE", bits: 16, readOnly: true, noMask: true},
+	CTMark:  {name: "ct_mark", nxm: "NXM_NX_CT_MARK", bits: 32, format: fmtHex, ctField: true},
+	CTLabel: {name: "ct_label", nxm: "NXM_NX_CT_LABEL", bits: 128, format: fmtHex, ctField: true},
+	CTNwSrc: {name: "ct_nw_src", nxm: "NXM_NX_CT_NW_SRC", bits: 32, format: fmtIP4, pre: preCTv4, readOnly: true},
+	CTNwDst: {name: "ct_nw_dst", nxm: "NXM_NX_CT_NW_DST", bits: 32, format: fmtIP4, pre: preCTv4, readOnly: true},
+	CTIPv6Src: {
+		name: "ct_ipv6_src", nxm: "NXM_NX_CT_IPV6_SRC",
+		bits: 128, format: fmtIP6, pre: preCTv6, readOnly: true,
+	},
+	CTIPv6Dst: {
+		name: "ct_ipv6_dst", nxm: "NXM_NX_CT_IPV6_DST",
+		bits: 128, format: fmtIP6, pre: preCTv6, readOnly: true,
+	},
+	CTNwProto: {name: "ct_nw_proto", nxm: "NXM_NX_CT_NW_PROTO", bits: 8, pre: preCT, readOnly: true, noMask: true},
+	CTTpSrc:   {name: "ct_tp_src", nxm: "NXM_NX_CT_TP_SRC", bits: 16, pre: preCT, readOnly: true},
+	CTTpDst:   {name: "ct_tp_dst", nxm: "NXM_NX_CT_TP_DST", bits: 16, pre: preCT, readOnly: true},
+	EthType: {
+		name: "eth_type", match: "dl_type", nxm: "NXM_OF_ETH_TYPE",
+		bits: 16, format: fmtHex, readOnly: true, noMask: true,
+	},
 	TunID:      {name: "tun_id", nxm: "NXM_NX_TUN_ID", bits: 64, format: fmtHex},
 	TunSrc:     {name: "tun_src", nxm: "NXM_NX_TUN_IPV4_SRC", bits: 32, format: fmtIP4},
 	TunDst:     {name: "tun_dst", nxm: "NXM_NX_TUN_IPV4_DST", bits: 32, format: fmtIP4},
 	TunIPv6Src: {name: "tun_ipv6_src", nxm: "NXM_NX_TUN_IPV6_SRC", bits: 128, format: fmtIP6},
 	TunIPv6Dst: {name: "tun_ipv6_dst", nxm: "NXM_NX_TUN_IPV6_DST", bits: 128, format: fmtIP6},
 	Metadata:   {name: "metadata", nxm: "OXM_OF_METADATA", bits: 64, format: fmtHex},
-	InPort:     {name: "in_port", nxm: "NXM_OF_IN_PORT", bits: 16, format: fmtPort, exact: true},
+	InPort:     {name: "in_port", nxm: "NXM_OF_IN_PORT", bits: 16, format: fmtPort, noMask: true},
 	VLANTCI:    {name: "vlan_tci", nxm: "NXM_OF_VLAN_TCI", bits: 16, format: fmtHex},
 	EthSrc:     {name: "eth_src", match: "dl_src", nxm: "NXM_OF_ETH_SRC", bits: 48, format: fmtMAC},
 	EthDst:     {name: "eth_dst", match: "dl_dst", nxm: "NXM_OF_ETH_DST", bits: 48, format: fmtMAC},
@@ -213,45 +237,88 @@ var fields = [numFields]fieldInfo{
 	ARPTPA:     {name: "arp_tpa", nxm: "NXM_OF_ARP_TPA", bits: 32, format: fmtIP4, pre: preARP},
 	IPSrc:      {name: "ip_src", match: "nw_src", nxm: "NXM_OF_IP_SRC", bits: 32, format: fmtIP4, pre: preIPv4},
 	IPDst:      {name: "ip_dst", match: "nw_dst", nxm: "NXM_OF_IP_DST", bits: 32, format: fmtIP4, pre: preIPv4},
-	ARPOp:      {name: "arp_op", nxm: "NXM_OF_ARP_OP", bits: 16, pre: preARP, exact: true},
-	IPProto:    {name: "nw_proto", nxm: "NXM_OF_IP_PROTO", bits: 8, pre: preIP, fixed: true, exact: true},
+	ARPOp:      {name: "arp_op", nxm: "NXM_OF_ARP_OP", bits: 16, pre: preARP, noMask: true},
+	IPProto:    {name: "nw_proto", nxm: "NXM_OF_IP_PROTO", bits: 8, pre: preIP, readOnly: true, noMask: true},
 	ARPSHA:     {name: "arp_sha", nxm: "NXM_NX_ARP_SHA", bits: 48, format: fmtMAC, pre: preARP},
 	ARPTHA:     {name: "arp_tha", nxm: "NXM_NX_ARP_THA", bits: 48, format: fmtMAC, pre: preARP},
-	IPTOS:      {name: "nw_tos", nxm: "NXM_OF_IP_TOS", bits: 8, pre: preIP, exact: true},
-	IPTTL:      {name: "nw_ttl", nxm: "NXM_NX_IP_TTL", bits: 8, pre: preIP, exact: true},
-	IPFrag:     {name: "ip_frag", match: "nw_frag", nxm: "NXM_NX_IP_FRAG", bits: 8, format: fmtFrag, pre: preIP, fixed: true},
-	ICMPType:   {name: "icmp_type", nxm: "NXM_OF_ICMP_TYPE", bits: 8, pre: preICMP, exact: true},
-	ICMPCode:   {name: "icmp_code", nxm: "NXM_OF_ICMP_CODE", bits: 8, pre: preICMP, exact: true},
-	ICMPv6Type: {name: "icmpv6_type", match: "icmp_type", nxm: "NXM_NX_ICMPV6_TYPE", bits: 8, pre: preICMPv6, exact: true},
-	ICMPv6Code: {name: "icmpv6_code", match: "icmp_code", nxm: "NXM_NX_ICMPV6_CODE", bits: 8, pre: preICMPv6, exact: true},
-	NDTarget:   {name: "nd_target", nxm: "NXM_NX_ND_TARGET", bits: 128, format: fmtIP6, pre: preND},
-	NDSLL:      {name: "nd_sll", nxm: "NXM_NX_ND_SLL", bits: 48, format: fmtMAC, pre: preNS},
-	NDTLL:      {name: "nd_tll", nxm: "NXM_NX_ND_TLL", bits: 48, format: fmtMAC, pre: preNA},
-	TCPSrc:     {name: "tcp_src", match: "tp_src", nxm: "NXM_OF_TCP_SRC", bits: 16, pre: preTCP},
-	TCPDst:     {name: "tcp_dst", match: "tp_dst", nxm: "NXM_OF_TCP_DST", bits: 16, pre: preTCP},
-	UDPSrc:     {name: "udp_src", match: "tp_src", nxm: "NXM_OF_UDP_SRC", bits: 16, pre: preUDP},
-	UDPDst:     {name: "udp_dst", match: "tp_dst", nxm: "NXM_OF_UDP_DST", bits: 16, pre: preUDP},
-	SCTPSrc:    {name: "sctp_src", match: "tp_src", nxm: "OXM_OF_SCTP_SRC", bits: 16, pre: preSCTP},
-	SCTPDst:    {name: "sctp_dst", match: "tp_dst", nxm: "OXM_OF_SCTP_DST", bits: 16, pre: preSCTP},
-	TCPFlags:   {name: "tcp_flags", nxm: "NXM_NX_TCP_FLAGS", bits: 12, format: fmtTCPFlags, pre: preTCP, fixed: true},
-	VLANVID:    {name: "vlan_vid", nxm: "OXM_OF_VLAN_VID", bits: 12, pre: preVLAN},
-	VLANPCP:    {name: "vlan_pcp", nxm: "OXM_OF_VLAN_PCP", bits: 3, pre: preVLAN, exact: true},
-	IPDSCP:     {name: "ip_dscp", nxm: "OXM_OF_IP_DSCP", bits: 6, pre: preIP, exact: true},
-	IPECN:      {name: "nw_ecn", nxm: "NXM_NX_IP_ECN", bits: 2, pre: preIP, exact: true},
+	IPTOS:      {name: "nw_tos", nxm: "NXM_OF_IP_TOS", bits: 8, pre: preIP, noMask: true},
+	IPTTL:      {name: "nw_ttl", nxm: "NXM_NX_IP_TTL", bits: 8, pre: preIP, noMask: true},
+	IPFrag: {
+		name: "ip_frag", match: "nw_frag", nxm: "NXM_NX_IP_FRAG",
+		bits: 8, format: fmtFrag, pre: preIP, readOnly: true,
+	},
+	ICMPType: {name: "icmp_type", nxm: "NXM_OF_ICMP_TYPE", bits: 8, pre: preICMP, noMask: true},
+	ICMPCode: {name: "icmp_code", nxm: "NXM_OF_ICMP_CODE", bits: 8, pre: preICMP, noMask: true},
+	ICMPv6Type: {
+		name: "icmpv6_type", match: "icmp_type", nxm: "NXM_NX_ICMPV6_TYPE",
+		bits: 8, pre: preICMPv6, noMask: true,
+	},
+	ICMPv6Code: {
+		name: "icmpv6_code", match: "icmp_code", nxm: "NXM_NX_ICMPV6_CODE",
+		bits: 8, pre: preICMPv6, noMask: true,
+	},
+	NDTarget: {name: "nd_target", nxm: "NXM_NX_ND_TARGET", bits: 128, format: fmtIP6, pre: preND},
+	NDSLL:    {name: "nd_sll", nxm: "NXM_NX_ND_SLL", bits: 48, format: fmtMAC, pre: preNS},
+	NDTLL:    {name: "nd_tll", nxm: "NXM_NX_ND_TLL", bits: 48, format: fmtMAC, pre: preNA},
+	TCPSrc:   {name: "tcp_src", match: "tp_src", nxm: "NXM_OF_TCP_SRC", bits: 16, pre: preTCP},
+	TCPDst:   {name: "tcp_dst", match: "tp_dst", nxm: "NXM_OF_TCP_DST", bits: 16, pre: preTCP},
+	UDPSrc:   {name: "udp_src", match: "tp_src", nxm: "NXM_OF_UDP_SRC", bits: 16, pre: preUDP},
+	UDPDst:   {name: "udp_dst", match: "tp_dst", nxm: "NXM_OF_UDP_DST", bits: 16, pre: preUDP},
+	SCTPSrc:  {name: "sctp_src", match: "tp_src", nxm: "OXM_OF_SCTP_SRC", bits: 16, pre: preSCTP},
+	SCTPDst:  {name: "sctp_dst", match: "tp_dst", nxm: "OXM_OF_SCTP_DST", bits: 16, pre: preSCTP},
+	TCPFlags: {
+		name: "tcp_flags", nxm: "NXM_NX_TCP_FLAGS",
+		bits: 12, format: fmtTCPFlags, pre: preTCP, readOnly: true,
+	},
+	VLANVID: {name: "vlan_vid", nxm: "OXM_OF_VLAN_VID", bits: 12, pre: preVLAN},
+	VLANPCP: {name: "vlan_pcp", nxm: "OXM_OF_VLAN_PCP", bits: 3, pre: preVLAN, noMask: true},
+	IPDSCP:  {name: "ip_dscp", nxm: "OXM_OF_IP_DSCP", bits: 6, pre: preIP, noMask: true},
+	IPECN:   {name: "nw_ecn", nxm: "NXM_NX_IP_ECN", bits: 2, pre: preIP, noMask: true},
 }
 
-// fieldByName finds a field by any of its names: that of set_field, that of a match, or NXM.
-// Names that mean different fields for different protocols (tp_src, icmp_type of ICMPv6) are resolved
-// where the match is known.
+// fieldByName maps the names that a field has in set_field, in a match and in NXM notation to the field. The parsers
+// resolve names that depend on the protocol, such as tp_src, and icmp_type for ICMPv6.
 var fieldByName = map[string]Field{
-	"dl_src": EthSrc, "dl_dst": EthDst, "dl_type": EthType, "nw_src": IPSrc, "nw_dst": IPDst, "ip_proto": IPProto, "nw_frag": IPFrag,
-	"ip_ecn": IPECN, "ttl": IPTTL, "OXM_OF_IN_PORT": InPort, "OXM_OF_ETH_SRC": EthSrc, "OXM_OF_ETH_DST": EthDst, "OXM_OF_ETH_TYPE": EthType,
-	"OXM_OF_IPV4_SRC": IPSrc, "OXM_OF_IPV4_DST": IPDst, "OXM_OF_IPV6_SRC": IPv6Src, "OXM_OF_IPV6_DST": IPv6Dst, "OXM_OF_IP_PROTO": IPProto,
-	"OXM_OF_TCP_SRC": TCPSrc, "OXM_OF_TCP_DST": TCPDst, "OXM_OF_UDP_SRC": UDPSrc, "OXM_OF_UDP_DST": UDPDst,
-	"OXM_OF_ICMPV4_TYPE": ICMPType, "OXM_OF_ICMPV4_CODE": ICMPCode, "OXM_OF_ICMPV6_TYPE": ICMPv6Type, "OXM_OF_ICMPV6_CODE": ICMPv6Code,
-	"OXM_OF_IPV6_ND_TARGET": NDTarget, "OXM_OF_IPV6_ND_SLL": NDSLL, "OXM_OF_IPV6_ND_TLL": NDTLL, "OXM_OF_ARP_OP": ARPOp,
-	"OXM_OF_ARP_SPA": ARPSPA, "OXM_OF_ARP_TPA": ARPTPA, "OXM_OF_ARP_SHA": ARPSHA, "OXM_OF_ARP_THA": ARPTHA, "OXM_OF_TUNNEL_ID": TunID,
-	"tunnel_id": TunID, "OXM_OF_IP_ECN": IPECN, "OXM_OF_TCP_FLAGS": TCPFlags, "OXM_OF_PKT_REG0": XReg0, "dl_vlan_pcp": VLANPCP,
+	"dl_src":                EthSrc,
+	"dl_dst":                EthDst,
+	"dl_type":               EthType,
+	"nw_src":                IPSrc,
+	"nw_dst":                IPDst,
+	"ip_proto":              IPProto,
+	"nw_frag":               IPFrag,
+	"ip_ecn":                IPECN,
+	"ttl":                   IPTTL,
+	"OXM_OF_IN_PORT":        InPort,
+	"OXM_OF_ETH_SRC":        EthSrc,
+	"OXM_OF_ETH_DST":        EthDst,
+	"OXM_OF_ETH_TYPE":       EthType,
+	"OXM_OF_IPV4_SRC":       IPSrc,
+	"OXM_OF_IPV4_DST":       IPDst,
+	"OXM_OF_IPV6_SRC":       IPv6Src,
+	"OXM_OF_IPV6_DST":       IPv6Dst,
+	"OXM_OF_IP_PROTO":       IPProto,
+	"OXM_OF_TCP_SRC":        TCPSrc,
+	"OXM_OF_TCP_DST":        TCPDst,
+	"OXM_OF_UDP_SRC":        UDPSrc,
+	"OXM_OF_UDP_DST":        UDPDst,
+	"OXM_OF_ICMPV4_TYPE":    ICMPType,
+	"OXM_OF_ICMPV4_CODE":    ICMPCode,
+	"OXM_OF_ICMPV6_TYPE":    ICMPv6Type,
+	"OXM_OF_ICMPV6_CODE":    ICMPv6Code,
+	"OXM_OF_IPV6_ND_TARGET": NDTarget,
+	"OXM_OF_IPV6_ND_SLL":    NDSLL,
+	"OXM_OF_IPV6_ND_TLL":    NDTLL,
+	"OXM_OF_ARP_OP":         ARPOp,
+	"OXM_OF_ARP_SPA":        ARPSPA,
+	"OXM_OF_ARP_TPA":        ARPTPA,
+	"OXM_OF_ARP_SHA":        ARPSHA,
+	"OXM_OF_ARP_THA":        ARPTHA,
+	"OXM_OF_TUNNEL_ID":      TunID,
+	"tunnel_id":             TunID,
+	"OXM_OF_IP_ECN":         IPECN,
+	"OXM_OF_TCP_FLAGS":      TCPFlags,
+	"OXM_OF_PKT_REG0":       XReg0,
+	"dl_vlan_pcp":           VLANPCP,
 }
 
 func init() {
@@ -281,10 +348,10 @@ func (f Field) Name() string {
 	return fields[f].name
 }
 
-// String returns the name.
+// String returns the field's name, as Name does.
 func (f Field) String() string { return f.Name() }
 
-// Bits returns the width of the field.
+// Bits returns the width of the field in bits, or 0 for an invalid field.
 func (f Field) Bits() uint {
 	if f >= numFields {
 		return 0
@@ -292,15 +359,15 @@ func (f Field) Bits() uint {
 	return fields[f].bits
 }
 
-// FieldByName returns the field of an ovs-ofctl or NXM name.
+// FieldByName returns the field with the given ovs-ofctl or NXM name, and whether there is one.
 func FieldByName(name string) (Field, bool) {
 	f, ok := fieldByName[name]
 	return f, ok
 }
 
-// Base returns the field that f is a view of and the position of f's lowest bit in it; f itself and 0
-// for a field that is no view. The 64-bit and 128-bit views span registers: Base returns the first of
-// them and -1.
+// Base returns the field that underlies the view f, and the offset of f's lowest bit in that field. For example,
+// VLANPCP gives VLANTCI and 13. For an xreg or xxreg, which spans several registers, it returns the first register and
+// -1. If f is not a view, it returns f and 0.
 func (f Field) Base() (Field, int) {
 	switch {
 	case f == VLANVID:
@@ -319,22 +386,22 @@ func (f Field) Base() (Field, int) {
 	return f, 0
 }
 
-// Range is a run of bits of a field, Lo to Hi inclusive: reg4[16..18].
+// Range selects the bits Lo to Hi, inclusive, of a field, as in reg4[16..18].
 type Range struct {
 	Field  Field
 	Lo, Hi uint8
 }
 
-// All returns all bits of the field.
+// All returns the Range that covers the whole field.
 func (f Field) All() Range { return Range{f, 0, uint8(max(f.Bits(), 1) - 1)} }
 
 // Range returns bits lo to hi of the field, inclusive.
 func (f Field) Range(lo, hi uint8) Range { return Range{f, lo, hi} }
 
-// Bits returns the number of bits.
+// Bits returns the number of bits in the range.
 func (r Range) Bits() uint { return uint(r.Hi) - uint(r.Lo) + 1 }
 
-// Mask returns the bits of the range in the field.
+// Mask returns a mask for the field in which the bits Lo to Hi are set.
 func (r Range) Mask() Value { return Ones(r.Bits()).Shl(uint(r.Lo)) }
 
 func (r Range) check() error {

@@ -30,10 +30,11 @@ var protoNames = []struct {
 	{EthTypeARP, 0, "arp"},
 }
 
-// shorthand returns the name that stands for the match's Ethernet type, "" if there is none, and
-// whether it says the protocol too.
+// shorthand returns the ovs-ofctl shorthand for the match, such as "ip" or "tcp6", or "" if there is none. withProto
+// reports whether the shorthand covers the IP protocol as well as the Ethernet type.
 func (m Match) shorthand() (name string, withProto bool) {
-	eth, proto := m.Get(EthType), m.Get(IPProto)
+	eth := m.Get(EthType)
+	proto := m.Get(IPProto)
 	if eth.Mask.IsZero() {
 		return "", false
 	}
@@ -60,8 +61,10 @@ func (m Match) appendText(b []byte) []byte {
 	rest := m.fields
 	if n := len(rest) - 1; n >= 0 && rest[n].Field == ConjID { // sorted last, printed after pkt_mark
 		conj := rest[n]
-		if rest = rest[:n]; n > 0 && rest[0].Field == PktMark {
-			b, rest = append(rest[0].appendText(b), ','), rest[1:]
+		rest = rest[:n]
+		if n > 0 && rest[0].Field == PktMark {
+			b = append(rest[0].appendText(b), ',')
+			rest = rest[1:]
 		}
 		b = append(conj.appendText(b), ',')
 	}
@@ -92,7 +95,7 @@ func (m Match) appendText(b []byte) []byte {
 	return b
 }
 
-// String returns the condition as in a match.
+// String returns the condition in ovs-ofctl's match syntax.
 func (m FieldMatch) String() string { return string(m.appendText(nil)) }
 
 func (m FieldMatch) appendText(b []byte) []byte {
@@ -138,8 +141,11 @@ func (m FieldMatch) appendText(b []byte) []byte {
 }
 
 func appendTCI(b []byte, v, mask uint16) []byte {
-	vid, pcp := mask&0xfff, mask>>13
-	if mask&v&0x1000 != 0 && (vid == 0 || vid == 0xfff) && (pcp == 0 || pcp == 7) && vid|pcp != 0 {
+	vid := mask & 0xfff
+	pcp := mask >> 13
+	tagged := mask&v&0x1000 != 0
+	noPartialMask := (vid == 0 || vid == 0xfff) && (pcp == 0 || pcp == 7)
+	if tagged && noPartialMask && vid|pcp != 0 {
 		if vid != 0 {
 			b = strconv.AppendUint(append(b, "dl_vlan="...), uint64(v&0xfff), 10)
 		}
@@ -231,7 +237,8 @@ func appendFlagList(b []byte, v uint64, names []string) []byte {
 	return b
 }
 
-// parseFlags parses "+new-est", "new|trk" (exact) and "value/mask" in numbers.
+// parseFlags parses the value of a flags field, such as ct_state, whose bits have the given names. It accepts a masked
+// match ("+new-est"), an exact match ("new|trk"), and numbers ("value/mask").
 func parseFlags(s string, names []string, width uint) (v, mask Value, err error) {
 	if s == "" {
 		return v, mask, fmt.Errorf("no flags")

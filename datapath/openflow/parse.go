@@ -73,7 +73,7 @@ func parseFlow(s string) (*Flow, error) {
 	return b.Actions(list...).Build()
 }
 
-// cutActions splits a flow or bucket at "actions=".
+// cutActions splits the text of a flow or bucket into the parts before and after "actions=".
 func cutActions(s string) (head, actions string, err error) {
 	for _, key := range []string{"actions=", "action="} {
 		for i := 0; ; {
@@ -95,7 +95,8 @@ func cutActions(s string) (head, actions string, err error) {
 // Empty items are left out.
 func splitItems(s string, spaces bool) []string {
 	var items []string
-	depth, start := 0, 0
+	depth := 0
+	start := 0
 	flush := func(end int) {
 		if t := strings.TrimSpace(s[start:end]); t != "" {
 			items = append(items, t)
@@ -103,12 +104,14 @@ func splitItems(s string, spaces bool) []string {
 		start = end + 1
 	}
 	for i := 0; i < len(s); i++ {
-		switch c := s[i]; {
+		c := s[i]
+		isSpace := c == ' ' || c == '\t' || c == '\n'
+		switch {
 		case c == '(' || c == '[':
 			depth++
 		case c == ')' || c == ']':
 			depth--
-		case depth == 0 && (c == ',' || spaces && (c == ' ' || c == '\t' || c == '\n')):
+		case depth == 0 && (c == ',' || (spaces && isSpace)):
 			flush(i)
 		}
 	}
@@ -131,7 +134,8 @@ func ParseGroup(s string) (*Group, error) {
 func parseGroup(s string) (*Group, error) {
 	var spec GroupSpec
 	parts := splitBuckets(s)
-	typed, numbered := false, false
+	hasType := false
+	hasID := false
 	for _, item := range splitItems(parts[0], true) {
 		name, val, _ := strings.Cut(item, "=")
 		switch {
@@ -140,14 +144,16 @@ func parseGroup(s string) (*Group, error) {
 			if err != nil {
 				return nil, err
 			}
-			spec.ID, numbered = uint32(n), true
+			spec.ID = uint32(n)
+			hasID = true
 		case name == "type":
 			for i, t := range groupTypeNames {
 				if t == val {
-					spec.Type, typed = GroupType(i), true
+					spec.Type = GroupType(i)
+					hasType = true
 				}
 			}
-			if !typed {
+			if !hasType {
 				return nil, fmt.Errorf("type %q: want all, select or indirect", val)
 			}
 		case name == "selection_method":
@@ -165,7 +171,7 @@ func parseGroup(s string) (*Group, error) {
 			return nil, fmt.Errorf("%q is not supported", item)
 		}
 	}
-	if !numbered || !typed {
+	if !hasID || !hasType {
 		return nil, errors.New("group_id and type must be given")
 	}
 	for i, part := range parts[1:] {
@@ -178,10 +184,12 @@ func parseGroup(s string) (*Group, error) {
 	return NewGroup(spec)
 }
 
-// splitBuckets splits at "bucket=" outside parentheses.
+// splitBuckets splits the text of a group at each "bucket=" outside parentheses. The first part holds the group's own
+// properties.
 func splitBuckets(s string) []string {
 	var parts []string
-	depth, start := 0, 0
+	depth := 0
+	start := 0
 	for i := 0; i < len(s); i++ {
 		switch s[i] {
 		case '(':
@@ -189,7 +197,8 @@ func splitBuckets(s string) []string {
 		case ')':
 			depth--
 		}
-		if depth == 0 && strings.HasPrefix(s[i:], "bucket=") && (i == 0 || s[i-1] == ',' || s[i-1] == ' ') {
+		startsItem := i == 0 || s[i-1] == ',' || s[i-1] == ' '
+		if depth == 0 && startsItem && strings.HasPrefix(s[i:], "bucket=") {
 			parts = append(parts, s[start:i])
 			i += len("bucket=") - 1
 			start = i + 1
@@ -242,7 +251,7 @@ func parseBucket(s string, id uint32, t GroupType) (Bucket, error) {
 	if err != nil {
 		actions = strings.Join(rest, ",")
 	}
-	k.Actions, err = parseActions(strings.TrimRight(actions, ", "), &context{unconfirmed: true}, 255)
+	k.Actions, err = parseActions(strings.TrimRight(actions, ", "), &matchContext{inBucket: true}, 255)
 	return k, err
 }
 
@@ -258,7 +267,8 @@ func ParseMeter(s string) (*Meter, error) {
 func parseMeter(s string) (*Meter, error) {
 	var m Meter
 	s = strings.NewReplacer("bands=", "", "band=", "").Replace(s)
-	bands, unit := 0, ""
+	bands := 0
+	unit := ""
 	for _, item := range splitItems(s, true) {
 		name, val, _ := strings.Cut(item, "=")
 		var dst *uint32
@@ -273,12 +283,14 @@ func parseMeter(s string) (*Meter, error) {
 			if unit != "" && unit != name {
 				return nil, errors.New("kbps and pktps exclude each other")
 			}
-			unit, m.PktPS = name, name == "pktps"
+			unit = name
+			m.PktPS = name == "pktps"
 		case "burst":
 			m.Burst = true
 		case "stats":
 		case "type":
-			if bands++; val != "drop" || bands > 1 {
+			bands++
+			if val != "drop" || bands > 1 {
 				return nil, errors.New("one band of type=drop is supported")
 			}
 		default:

@@ -8,10 +8,11 @@ import (
 	"strings"
 )
 
-// parseActions parses a list of actions that follow a match of context c, in a flow of the table.
-func parseActions(s string, c *context, table uint8) ([]Action, error) {
+// parseActions parses a comma-separated list of actions. c describes the flow's match, which resolves names such as
+// tp_dst. table is the flow's table, or 255 for a bucket.
+func parseActions(s string, c *matchContext, table uint8) ([]Action, error) {
 	items := splitItems(s, false)
-	if len(items) == 0 || len(items) == 1 && items[0] == "drop" {
+	if len(items) == 0 || (len(items) == 1 && items[0] == "drop") {
 		return nil, nil
 	}
 	list := make([]Action, 0, len(items))
@@ -25,7 +26,7 @@ func parseActions(s string, c *context, table uint8) ([]Action, error) {
 	return list, nil
 }
 
-// cutName splits "name(args)" and "name:args".
+// cutName splits "name(args)", "name:args" or "name=args". paren is true for the first form.
 func cutName(s string) (name, args string, paren bool) {
 	i := strings.IndexAny(s, "(:=")
 	switch {
@@ -37,7 +38,7 @@ func cutName(s string) (name, args string, paren bool) {
 	return s[:i], s[i+1:], false
 }
 
-func parseAction(s string, c *context, table uint8) (Action, error) {
+func parseAction(s string, c *matchContext, table uint8) (Action, error) {
 	name, args, paren := cutName(s)
 	if paren && !strings.HasSuffix(s, ")") {
 		return nil, errors.New("missing )")
@@ -179,7 +180,8 @@ func parseResubmit(args string, paren bool) (Action, error) {
 		if err != nil {
 			return nil, err
 		}
-		a.SetPort, a.InPort = true, p
+		a.SetPort = true
+		a.InPort = p
 	}
 	if table != "" {
 		if !paren {
@@ -192,13 +194,14 @@ func parseResubmit(args string, paren bool) (Action, error) {
 		a.Table = uint8(n)
 	}
 	if strings.EqualFold(port, "in_port") && a.Table == 255 {
-		a.SetPort, a.InPort = true, PortInPort
+		a.SetPort = true
+		a.InPort = PortInPort
 	}
 	return a, nil
 }
 
-// actionField resolves names that stand for another field of each protocol.
-func actionField(name string, c *context) (Field, error) {
+// actionField returns the field with the given name. It resolves tp_src and tp_dst by the protocol in c.
+func actionField(name string, c *matchContext) (Field, error) {
 	d := Field(0)
 	if strings.HasSuffix(name, "dst") || strings.HasSuffix(name, "code") {
 		d = 1
@@ -217,7 +220,7 @@ func actionField(name string, c *context) (Field, error) {
 	return f, nil
 }
 
-func parseSetField(args string, c *context) (Action, error) {
+func parseSetField(args string, c *matchContext) (Action, error) {
 	val, name, ok := strings.Cut(args, "->")
 	if !ok {
 		return nil, errors.New("want set_field:VALUE[/MASK]->FIELD")
@@ -230,7 +233,8 @@ func parseSetField(args string, c *context) (Action, error) {
 	if err != nil {
 		return nil, err
 	}
-	if v != v.And(m) && !m.IsZero() && (fields[f].format == fmtIP4 || fields[f].format == fmtIP6) {
+	isAddress := fields[f].format == fmtIP4 || fields[f].format == fmtIP6
+	if isAddress && v != v.And(m) && !m.IsZero() {
 		v = v.And(m)
 	}
 	return SetFieldAction{f, v, m}, nil
@@ -257,7 +261,7 @@ func parseLoad(args string) (Action, error) {
 	return a, nil
 }
 
-func parseCT(args string, c *context, table uint8) (Action, error) {
+func parseCT(args string, c *matchContext, table uint8) (Action, error) {
 	var a CT
 	for _, item := range splitItems(args, true) {
 		name, val, paren := cutName(item)
@@ -312,7 +316,8 @@ func parseNAT(s string) (*NAT, error) {
 		if val == "" {
 			continue
 		}
-		addrs, ports := val, ""
+		addrs := val
+		ports := ""
 		switch {
 		case strings.HasPrefix(val, "["):
 			i := strings.LastIndexByte(val, ']')
@@ -329,7 +334,7 @@ func parseNAT(s string) (*NAT, error) {
 			return nil, fmt.Errorf("%q is not an address", lo)
 		}
 		if n.Addr.IsUnspecified() && n.Kind == NATSrc && !two && ports == "" {
-			n.Addr = netip.Addr{} // ovs-ofctl sends the one for the other
+			n.Addr = netip.Addr{} // ovs-ofctl encodes an unspecified source address as no address
 		}
 		if two && hi != lo {
 			if n.Max, err = netip.ParseAddr(hi); err != nil {

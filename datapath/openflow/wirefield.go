@@ -10,7 +10,7 @@ const (
 	classPktReg = 0x8001 // OXM_OF_PKT_REG
 )
 
-// oxm returns the header of a field without mask: class, number and length of the value in bytes.
+// oxm returns the OXM header of an unmasked field, from its class, its number and the length of its value in bytes.
 func oxm(class, number, bytes uint32) uint32 { return class<<16 | number<<9 | bytes }
 
 const (
@@ -18,8 +18,8 @@ const (
 	oxmInPort = classOXM<<16 | 4 // 32 bits; NXM_OF_IN_PORT has 16
 )
 
-// wireHeaders has the header with which OVS sends a field in OpenFlow 1.5. Two fields are sent otherwise in
-// a match: in_port with 32 bits, vlan_tci as VLAN_VID and VLAN_PCP.
+// wireHeaders maps each field to the header that OVS uses for it in OpenFlow 1.5. A match encodes some fields
+// differently: in_port with 32 bits, vlan_tci as VLAN_VID and VLAN_PCP, nw_tos as DSCP and ECN, and registers in pairs.
 var wireHeaders = [numFields]uint32{
 	PktMark:    oxm(classNXM1, 33, 4),
 	DPHash:     oxm(classNXM1, 35, 4),
@@ -79,15 +79,37 @@ var wireHeaders = [numFields]uint32{
 	IPECN:      oxm(classOXM, 9, 1),
 }
 
-// wireAliases are the older headers of the same fields; they are understood, not sent.
+// wireAliases maps fields to their alternative headers, mostly from the older NXM format. The decoder accepts them, and
+// learn actions are encoded with them (see learnHeader).
 var wireAliases = map[Field][]uint32{
-	EthDst: {oxm(classNXM0, 1, 6)}, EthSrc: {oxm(classNXM0, 2, 6)}, EthType: {oxm(classNXM0, 3, 2)}, IPProto: {oxm(classNXM0, 6, 1)},
-	IPSrc: {oxm(classNXM0, 7, 4)}, IPDst: {oxm(classNXM0, 8, 4)}, TCPSrc: {oxm(classNXM0, 9, 2)}, TCPDst: {oxm(classNXM0, 10, 2)},
-	UDPSrc: {oxm(classNXM0, 11, 2)}, UDPDst: {oxm(classNXM0, 12, 2)}, ICMPType: {oxm(classNXM0, 13, 1)}, ICMPCode: {oxm(classNXM0, 14, 1)},
-	ARPOp: {oxm(classNXM0, 15, 2)}, ARPSPA: {oxm(classNXM0, 16, 4)}, ARPTPA: {oxm(classNXM0, 17, 4)}, TunID: {oxm(classNXM1, 16, 8)},
-	ARPSHA: {oxm(classNXM1, 17, 6)}, ARPTHA: {oxm(classNXM1, 18, 6)}, IPv6Src: {oxm(classNXM1, 19, 16)}, IPv6Dst: {oxm(classNXM1, 20, 16)},
-	ICMPv6Type: {oxm(classNXM1, 21, 1)}, ICMPv6Code: {oxm(classNXM1, 22, 1)}, NDTarget: {oxm(classNXM1, 23, 16)}, NDSLL: {oxm(classNXM1, 24, 6)},
-	NDTLL: {oxm(classNXM1, 25, 6)}, IPECN: {oxm(classNXM1, 28, 1)}, TCPFlags: {oxm(classNXM1, 34, 2)}, InPort: {oxmInPort},
+	EthDst:     {oxm(classNXM0, 1, 6)},
+	EthSrc:     {oxm(classNXM0, 2, 6)},
+	EthType:    {oxm(classNXM0, 3, 2)},
+	IPProto:    {oxm(classNXM0, 6, 1)},
+	IPSrc:      {oxm(classNXM0, 7, 4)},
+	IPDst:      {oxm(classNXM0, 8, 4)},
+	TCPSrc:     {oxm(classNXM0, 9, 2)},
+	TCPDst:     {oxm(classNXM0, 10, 2)},
+	UDPSrc:     {oxm(classNXM0, 11, 2)},
+	UDPDst:     {oxm(classNXM0, 12, 2)},
+	ICMPType:   {oxm(classNXM0, 13, 1)},
+	ICMPCode:   {oxm(classNXM0, 14, 1)},
+	ARPOp:      {oxm(classNXM0, 15, 2)},
+	ARPSPA:     {oxm(classNXM0, 16, 4)},
+	ARPTPA:     {oxm(classNXM0, 17, 4)},
+	TunID:      {oxm(classNXM1, 16, 8)},
+	ARPSHA:     {oxm(classNXM1, 17, 6)},
+	ARPTHA:     {oxm(classNXM1, 18, 6)},
+	IPv6Src:    {oxm(classNXM1, 19, 16)},
+	IPv6Dst:    {oxm(classNXM1, 20, 16)},
+	ICMPv6Type: {oxm(classNXM1, 21, 1)},
+	ICMPv6Code: {oxm(classNXM1, 22, 1)},
+	NDTarget:   {oxm(classNXM1, 23, 16)},
+	NDSLL:      {oxm(classNXM1, 24, 6)},
+	NDTLL:      {oxm(classNXM1, 25, 6)},
+	IPECN:      {oxm(classNXM1, 28, 1)},
+	TCPFlags:   {oxm(classNXM1, 34, 2)},
+	InPort:     {oxmInPort},
 }
 
 var fieldOfHeader = map[uint32]Field{}
@@ -110,11 +132,12 @@ func init() {
 	}
 }
 
-// fieldOfWire returns the field of a header without mask bit.
+// fieldOfWire returns the field for the unmasked OXM header h, or an error if the field is not supported.
 func fieldOfWire(h uint32) (Field, error) {
 	f, ok := fieldOfHeader[h]
 	if !ok {
-		return FieldNone, fmt.Errorf("field %#08x (class %#04x, number %d, %d bytes) is not supported", h, h>>16, h>>9&0x7f, h&0xff)
+		return FieldNone, fmt.Errorf("field %#08x (class %#04x, number %d, %d bytes) is not supported",
+			h, h>>16, h>>9&0x7f, h&0xff)
 	}
 	return f, nil
 }

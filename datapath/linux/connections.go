@@ -29,10 +29,11 @@ const (
 	tcpAnySequence            = 0x08
 )
 
-// aside runs a long task on a thread of its own, so that it delays no write.
-func (h *Host) aside(task func() error, done func(error)) {
+// runInBackground runs task on a new thread in the node's namespace, so that a long task does not delay the worker's
+// writes. Then it posts done with the result.
+func (h *Host) runInBackground(task func() error, done func(error)) {
 	go func() {
-		err := h.enterForGood()
+		err := h.enterNodeNetns()
 		if err == nil {
 			err = task()
 		}
@@ -45,10 +46,12 @@ func (h *Host) OpenConnections(done func([]datapath.OpenConnection, error)) {
 	h.OpenConnectionsAs(nil, done)
 }
 
-// filteredMost is the number of addresses up to which the kernel filters. It walks its whole table for each one.
-const filteredMost = 4
+// maxKernelFilters is the largest number of addresses for which OpenConnectionsAs lets the kernel filter conntrack
+// entries. The kernel scans its whole table once for each address.
+const maxKernelFilters = 4
 
-// OpenConnectionsAs lists the entries whose sources are translated to some addresses. It may list others too.
+// OpenConnectionsAs lists the open connections whose source is translated to one of the addresses in as. The list may
+// contain other connections too. If as is empty, it contains all open connections.
 func (h *Host) OpenConnectionsAs(as []netip.Addr, done func([]datapath.OpenConnection, error)) {
 	var list []datapath.OpenConnection
 	add := func(e datapath.ConntrackEntry, attrs []byte) {
@@ -61,13 +64,13 @@ func (h *Host) OpenConnectionsAs(as []netip.Addr, done func([]datapath.OpenConne
 		}
 		list = append(list, c)
 	}
-	h.aside(func() error {
+	h.runInBackground(func() error {
 		// Some kernels invert the filter for IPv6 addresses.
-		if len(as) == 0 || len(as) > filteredMost || slices.ContainsFunc(as, netip.Addr.Is6) {
+		if len(as) == 0 || len(as) > maxKernelFilters || slices.ContainsFunc(as, netip.Addr.Is6) {
 			return eachEntry(unix.AF_UNSPEC, add)
 		}
 		for _, ip := range as {
-			if err := eachEntryAs(ip, add); err != nil {
+			if err := eachEntryWithReplyDst(ip, add); err != nil {
 				return err
 			}
 		}
@@ -75,42 +78,46 @@ func (h *Host) OpenConnectionsAs(as []netip.Addr, done func([]datapath.OpenConne
 	}, func(err error) { done(list, err) })
 }
 
-// openConnectionOf reports false unless an entry is of UDP, or of a TCP connection that has not ended.
+// openConnectionOf adds the state and timeout from the netlink attributes attrs to the conntrack entry e. open is true
+// for UDP, and for TCP in any state but TIME_WAIT and CLOSE.
 func openConnectionOf(e datapath.ConntrackEntry, attrs []byte) (c datapath.OpenConnection, open bool) {
 	var state uint32
 	for kind, value := range eachAttribute(attrs) {
 		switch kind {
 		case nl.CTA_PROTOINFO:
-			state = number(attribute(attribute(value, nl.CTA_PROTOINFO_TCP), nl.CTA_PROTOINFO_TCP_STATE))
+			state = bigEndianValue(attribute(attribute(value, nl.CTA_PROTOINFO_TCP), nl.CTA_PROTOINFO_TCP_STATE))
 		case nl.CTA_STATUS:
-			c.Replied = number(value)&statusReplied != 0
+			c.Replied = bigEndianValue(value)&statusReplied != 0
 		case nl.CTA_TIMEOUT:
-			c.Seconds = number(value)
+			c.Seconds = bigEndianValue(value)
 		}
 	}
-	c.ConntrackEntry, c.Closing = e, state >= nl.TCP_CONNTRACK_FIN_WAIT
+	c.ConntrackEntry = e
+	c.Closing = state >= nl.TCP_CONNTRACK_FIN_WAIT
 	ended := state == nl.TCP_CONNTRACK_TIME_WAIT || state == nl.TCP_CONNTRACK_CLOSE
-	return c, e.Proto == unix.IPPROTO_UDP || e.Proto == unix.IPPROTO_TCP && !ended
+	return c, e.Proto == unix.IPPROTO_UDP || (e.Proto == unix.IPPROTO_TCP && !ended)
 }
 
-// eachEntryAs is eachEntry for the entries whose replies go to an address. Kernels before 5.8 ignore the filter.
-func eachEntryAs(ip netip.Addr, visit func(e datapath.ConntrackEntry, attrs []byte)) error {
+// eachEntryWithReplyDst calls visit for each conntrack entry whose reply destination is ip. Kernels before 5.8 ignore
+// the filter in the request, so the address is also compared here.
+func eachEntryWithReplyDst(ip netip.Addr, visit func(e datapath.ConntrackEntry, attrs []byte)) error {
 	const ctaFilter, ctaFilterReplyFlags, byDestination = 25, 2, 1 << 1
-	var b requests
+	var b conntrackBatch
 	b.nest(nl.CTA_TUPLE_REPLY, func() {
 		b.nest(nl.CTA_TUPLE_IP, func() { b.address(nl.CTA_IP_V4_DST, nl.CTA_IP_V6_DST, ip) })
 	})
 	b.nest(ctaFilter, func() { b.bytes(ctaFilterReplyFlags, binary.NativeEndian.AppendUint32(nil, byDestination)...) })
-	return eachSelected(family(ip), b.data, func(e datapath.ConntrackEntry, attrs []byte) {
+	return eachFilteredEntry(family(ip), b.data, func(e datapath.ConntrackEntry, attrs []byte) {
 		if e.ReplyDst.Addr() == ip {
 			visit(e, attrs)
 		}
 	})
 }
 
-// RestoreConnections implements datapath.KernelConnections. It goes on after an entry is refused.
+// RestoreConnections implements datapath.KernelConnections. If the kernel rejects an entry, it continues with the other
+// entries and reports the first error.
 func (h *Host) RestoreConnections(list []datapath.OpenConnection, done func(error)) {
-	h.aside(func() error {
+	h.runInBackground(func() error {
 		fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_NETFILTER)
 		if err != nil {
 			return fmt.Errorf("restore conntrack: %w", err)
@@ -118,36 +125,37 @@ func (h *Host) RestoreConnections(list []datapath.OpenConnection, done func(erro
 		defer func() { _ = unix.Close(fd) }()
 		// The socket's buffer must have room for three errors for each entry of a batch.
 		const batchSize = 32
-		b := &requests{fd: fd}
-		for some := range slices.Chunk(list, batchSize) {
-			for i, c := range some {
+		b := &conntrackBatch{fd: fd}
+		for chunk := range slices.Chunk(list, batchSize) {
+			for i, c := range chunk {
 				b.create(i, c)
 			}
 			for _, i := range b.send() {
-				b.remove(nl.CTA_TUPLE_ORIG, some[i], some[i].OrigSrc, some[i].OrigDst)
-				b.remove(nl.CTA_TUPLE_REPLY, some[i], some[i].ReplySrc, some[i].ReplyDst)
-				b.create(i, some[i])
+				b.remove(nl.CTA_TUPLE_ORIG, chunk[i], chunk[i].OrigSrc, chunk[i].OrigDst)
+				b.remove(nl.CTA_TUPLE_REPLY, chunk[i], chunk[i].ReplySrc, chunk[i].ReplyDst)
+				b.create(i, chunk[i])
 			}
 			b.send() // an entry that exists again was created by a packet of its connection
 		}
-		if b.err != nil {
-			return fmt.Errorf("restore conntrack: %w", b.err)
+		if b.firstErr != nil {
+			return fmt.Errorf("restore conntrack: %w", b.firstErr)
 		}
 		return nil
 	}, done)
 }
 
-// requests go to conntrack in one system call. The netlink library waits for a reply to each request, and
-// cannot create an entry with NAT.
-type requests struct {
-	fd   int
-	data []byte
-	err  error // the first
+// conntrackBatch collects conntrack netlink requests and sends them in one system call. The netlink library is not
+// used, because it waits for a reply to each request and cannot create an entry with NAT.
+type conntrackBatch struct {
+	fd       int
+	data     []byte
+	firstErr error
 }
 
-// send returns the numbers of the requests whose entries exist. The kernel replies only to requests that fail, and does
-// so before the system call returns.
-func (b *requests) send() (existing []int) {
+// send writes the collected requests to the kernel, and returns the sequence numbers of the requests that failed with
+// EEXIST. It ignores ENOENT, and records other errors in b.firstErr. The kernel replies only to requests that fail, and
+// does so before the write returns.
+func (b *conntrackBatch) send() (existing []int) {
 	if len(b.data) == 0 {
 		return nil
 	}
@@ -162,16 +170,17 @@ func (b *requests) send() (existing []int) {
 		case unix.EEXIST:
 			existing = append(existing, int(binary.NativeEndian.Uint32(reply[8:])))
 		default:
-			b.err = cmp.Or(b.err, error(code))
+			b.firstErr = cmp.Or(b.firstErr, error(code))
 		}
 	}
 	if !errors.Is(err, unix.EAGAIN) {
-		b.err = cmp.Or(b.err, err)
+		b.firstErr = cmp.Or(b.firstErr, err)
 	}
 	return existing
 }
 
-func (b *requests) create(number int, c datapath.OpenConnection) {
+// create adds a request that creates the conntrack entry for c, with number as its sequence number.
+func (b *conntrackBatch) create(number int, c datapath.OpenConnection) {
 	b.request(nl.IPCTNL_MSG_CT_NEW, unix.NLM_F_CREATE|unix.NLM_F_EXCL, number, c, func() {
 		b.tuple(nl.CTA_TUPLE_ORIG, c.Proto, c.OrigSrc, c.OrigDst)
 		b.tuple(nl.CTA_TUPLE_REPLY, c.Proto, c.OrigDst, c.OrigSrc) // the kernel applies the NAT to it
@@ -192,7 +201,7 @@ func (b *requests) create(number int, c datapath.OpenConnection) {
 	})
 }
 
-func (b *requests) tcpState(closing bool) {
+func (b *conntrackBatch) tcpState(closing bool) {
 	const flags = tcpAnySequence | tcpSelectiveAcks
 	state := byte(nl.TCP_CONNTRACK_ESTABLISHED) // the packets of a handshake pass in this state too
 	if closing {
@@ -205,12 +214,14 @@ func (b *requests) tcpState(closing bool) {
 	})
 }
 
-func (b *requests) remove(direction uint16, c datapath.OpenConnection, src, dst netip.AddrPort) {
+// remove adds a request that deletes the entry whose tuple in the given direction goes from src to dst.
+func (b *conntrackBatch) remove(direction uint16, c datapath.OpenConnection, src, dst netip.AddrPort) {
 	b.request(nl.IPCTNL_MSG_CT_DELETE, 0, 0, c, func() { b.tuple(direction, c.Proto, src, dst) })
 }
 
-func (b *requests) request(operation, flags uint16, number int, c datapath.OpenConnection, attributes func()) {
-	start, native := len(b.data), binary.NativeEndian
+func (b *conntrackBatch) request(operation, flags uint16, number int, c datapath.OpenConnection, attributes func()) {
+	start := len(b.data)
+	native := binary.NativeEndian
 	b.data = append(b.data, make([]byte, unix.SizeofNlMsghdr)...)
 	b.data = append(b.data, byte(family(c.OrigSrc.Addr())), nl.NFNETLINK_V0, 0, 0)
 	if c.Zone != 0 {
@@ -224,7 +235,7 @@ func (b *requests) request(operation, flags uint16, number int, c datapath.OpenC
 	native.PutUint32(header[8:], uint32(number))
 }
 
-func (b *requests) tuple(direction uint16, proto uint8, src, dst netip.AddrPort) {
+func (b *conntrackBatch) tuple(direction uint16, proto uint8, src, dst netip.AddrPort) {
 	b.nest(direction, func() {
 		b.nest(nl.CTA_TUPLE_IP, func() {
 			b.address(nl.CTA_IP_V4_SRC, nl.CTA_IP_V6_SRC, src.Addr())
@@ -238,14 +249,15 @@ func (b *requests) tuple(direction uint16, proto uint8, src, dst netip.AddrPort)
 	})
 }
 
-func (b *requests) nest(kind uint16, attributes func()) {
+// nest appends a nested attribute whose content is appended by the function attributes.
+func (b *conntrackBatch) nest(kind uint16, attributes func()) {
 	start := len(b.data)
 	b.bytes(kind | unix.NLA_F_NESTED)
 	attributes()
 	binary.NativeEndian.PutUint16(b.data[start:], uint16(len(b.data)-start))
 }
 
-func (b *requests) address(v4, v6 uint16, a netip.Addr) {
+func (b *conntrackBatch) address(v4, v6 uint16, a netip.Addr) {
 	if all := a.As16(); a.Is4() {
 		b.bytes(v4, all[12:]...)
 	} else {
@@ -253,13 +265,13 @@ func (b *requests) address(v4, v6 uint16, a netip.Addr) {
 	}
 }
 
-func (b *requests) uint16(kind, v uint16) { b.bytes(kind, byte(v>>8), byte(v)) }
+func (b *conntrackBatch) uint16(kind, v uint16) { b.bytes(kind, byte(v>>8), byte(v)) }
 
-func (b *requests) uint32(kind uint16, v uint32) {
+func (b *conntrackBatch) uint32(kind uint16, v uint32) {
 	b.bytes(kind, byte(v>>24), byte(v>>16), byte(v>>8), byte(v))
 }
 
-func (b *requests) bytes(kind uint16, value ...byte) {
+func (b *conntrackBatch) bytes(kind uint16, value ...byte) {
 	b.data = binary.NativeEndian.AppendUint16(b.data, uint16(unix.SizeofNlAttr+len(value)))
 	b.data = append(binary.NativeEndian.AppendUint16(b.data, kind), value...)
 	b.data = append(b.data, make([]byte, -len(value)&3)...)
