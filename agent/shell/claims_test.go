@@ -19,8 +19,11 @@ import (
 // claim of its successor before it stops being isolated.
 func TestGossipOfAnIsolatedNode(t *testing.T) {
 	onNetwork(t, 3, func(w *network) {
-		g, cfg := NewWithT(w.t), shell.MembersConfig{Rejoin: time.Hour}
-		n1, n2, n3 := w.start("n1", cfg), w.start("n2", cfg), w.start("n3", cfg)
+		g := NewWithT(w.t)
+		cfg := shell.MembersConfig{Rejoin: time.Hour}
+		n1 := w.start("n1", cfg)
+		n2 := w.start("n2", cfg)
+		n3 := w.start("n3", cfg)
 		time.Sleep(time.Second) // virtual time, so this cannot flake: the agents join
 		first := boundary.Claim{IP: netip.MustParseAddr("10.0.0.50"), Holder: "n1", Term: 1}
 		n1.Claim([]boundary.Claim{first})

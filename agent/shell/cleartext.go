@@ -12,7 +12,9 @@ import (
 // learns nothing: whatever clear text says of other nodes is dropped, and nobody reads its list.
 func newCleartext(m *Members) (*memberlist.Memberlist, error) {
 	c := m.config(cleartextTransport{m.port.cleartext})
-	c.ProbeInterval, c.GossipInterval, c.PushPullInterval = 0, 0, 0
+	c.ProbeInterval = 0
+	c.GossipInterval = 0
+	c.PushPullInterval = 0
 	c.Alive = only(m.cfg.Node)
 	return memberlist.Create(c)
 }

@@ -89,7 +89,8 @@ func Connect(kubeconfig, component, host string) (*Clients, error) {
 	if c.Config, err = clientcmd.BuildConfigFromFlags("", kubeconfig); err != nil {
 		return nil, fmt.Errorf("API server: %w", err)
 	}
-	c.Config.QPS, c.Config.Burst = apiQPS, apiBurst
+	c.Config.QPS = apiQPS
+	c.Config.Burst = apiBurst
 	c.Config.Dial = (&net.Dialer{Timeout: dialTimeout, KeepAlive: pingAfter}).DialContext
 	c.Config.Wrap(func(next http.RoundTripper) http.RoundTripper { return bufferedWatches{next} })
 	if err := pingSoon(); err != nil {

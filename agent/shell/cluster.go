@@ -179,7 +179,8 @@ func (t told) Replace(list []any, resourceVersion string) error {
 		if first {
 			c.known[t.kind] = make(map[string]knownObject, len(list))
 		}
-		known, missing := c.known[t.kind], map[string]bool{}
+		known := c.known[t.kind]
+		missing := map[string]bool{}
 		for key := range known {
 			missing[key] = true
 		}
@@ -232,7 +233,8 @@ func (t told) slim(whole any) object {
 // noteAllocated corrects v1beta1.AnnotationAllocated by the managers of an Egress's addresses. Earlier controllers and
 // Antrea's do not write the annotation. And a user may have pinned a chosen address with server-side apply.
 func noteAllocated(eg *v1beta1.Egress) {
-	byController, byUser := false, false
+	byController := false
+	byUser := false
 	for _, f := range eg.ManagedFields {
 		if f.Subresource == "" && f.FieldsV1 != nil && bytes.Contains(f.FieldsV1.GetRawBytes(), []byte(`"f:egressIP`)) {
 			byController = byController || f.Manager == "towtank-controller" || f.Manager == "antrea-controller"

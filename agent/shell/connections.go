@@ -57,7 +57,8 @@ func (c *Connections) Hold(in *openflow.PacketIn, send func([]openflow.Action)) 
 func (c *Connections) CountLosses(ctx context.Context, read func(done func([]openflow.MeterCount, error))) {
 	var reading, known, observed bool // the queue's goroutine has them
 	done := func(meters []openflow.MeterCount, err error) {
-		if reading = false; err != nil {
+		reading = false
+		if err != nil {
 			return // the switch is down, and the next reading shows the same losses
 		}
 		c.Inbox.CountLosses(meters)
@@ -113,7 +114,8 @@ func writeLog(w io.Writer, all bool, next func(seen.Query) (seen.Page, bool)) {
 		if !all {
 			p.Lost = 0
 		}
-		if lost += p.LostSince(&last); lost > 0 {
+		lost += p.LostSince(&last)
+		if lost > 0 {
 			_ = lines.Encode(seen.Loss{Time: p.Now, Node: p.Node, Lost: lost}) // Flush returns the error
 		}
 		for i := range p.Records {

@@ -15,7 +15,8 @@ type failing struct {
 }
 
 func (f *failing) Write(b []byte) (int, error) {
-	if f.writes++; f.writes == 2 {
+	f.writes++
+	if f.writes == 2 {
 		return 0, errors.New("no space left on device")
 	}
 	return f.Builder.Write(b)
@@ -39,12 +40,14 @@ func TestFlowLogResumes(t *testing.T) {
 			{Next: 44, Records: []seen.Record{record(4, seen.Dropped)}, Overwritten: 40, Lost: 5, LostDenied: 2},
 			{Next: 44, Lost: 5, LostDenied: 2},
 		}
-		out, after := &failing{}, uint64(0)
+		out := &failing{}
+		after := uint64(0)
 		writeLog(out, c.all, func(q seen.Query) (p seen.Page, more bool) {
 			if q.After != after {
 				t.Errorf("the log asks for the records after %d, want %d", q.After, after)
 			}
-			if more = len(pages) > 0; more {
+			more = len(pages) > 0
+			if more {
 				p, pages, after = pages[0], pages[1:], pages[0].Next
 			}
 			return p, more

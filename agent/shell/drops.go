@@ -43,7 +43,8 @@ type Drop struct {
 // Print writes a drop for people.
 func (d *Drop) Print(w io.Writer) {
 	end := func(a netip.Addr, pod string) string { return strings.TrimSuffix(a.String()+" ("+pod+")", " ()") }
-	what, port := "dropped", "another protocol"
+	what := "dropped"
+	port := "another protocol"
 	if d.Audit {
 		what = "would drop"
 	}
@@ -109,13 +110,20 @@ func (d *Drops) note(key rule.Drop, now time.Time) {
 		Direction: key.Direction.String(), From: key.From, To: key.To, Protocol: rule.ProtocolName(key.Proto),
 		Port: key.Port, Audit: env.Cfg.NetworkPolicy == config.PolicyAudit,
 	})
-	if delete(d.older, key); d.recent[key] == nil && len(d.recent) == mostDrops {
+	delete(d.older, key)
+	if d.recent[key] == nil && len(d.recent) == mostDrops {
 		d.recent, d.older = map[rule.Drop]*Drop{}, d.recent
 	}
-	d.recent[key], x.Last, x.Packets = x, now, x.Packets+1
+	d.recent[key] = x
+	x.Last = now
+	x.Packets = x.Packets + 1
 	if now.Sub(x.explained) >= explainAnew {
 		r := judge.Explain(key)
-		x.FromPod, x.ToPod, x.Policies, x.Why, x.explained = r.From, r.To, r.Policies, r.Why, now
+		x.FromPod = r.From
+		x.ToPod = r.To
+		x.Policies = r.Policies
+		x.Why = r.Why
+		x.explained = now
 		x.Name = r.Name
 		env.Log.V(2).Info("Policies deny a connection", "audit", x.Audit, "direction", x.Direction, "from", x.From,
 			"to", x.To, "protocol", x.Protocol, "port", x.Port, "policies", x.Policies, "why", x.Why)

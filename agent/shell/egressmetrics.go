@@ -49,7 +49,9 @@ func (u *NATUsage) sample(s *sample, held []netip.Addr) {
 
 // sampleEgresses counts the Egresses that lack a holder, and notes the Egress IPs of this node for NATUsage.
 func sampleEgresses(s *sample, loop *agent.Loop) {
-	env, without, ofEgress := loop.Env(), 0, map[netip.Addr]bool{}
+	env := loop.Env()
+	without := 0
+	ofEgress := map[netip.Addr]bool{}
 	for _, eg := range env.Egresses {
 		if serviceip.IsService(eg) {
 			continue

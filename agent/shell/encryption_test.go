@@ -22,7 +22,8 @@ func (f fixed) Collect(out chan<- prometheus.Metric) {
 func TestPeerWithoutHandshakeIsShown(t *testing.T) {
 	e := &agent.Encryption{Mode: "required", Peers: []agent.EncryptionPeer{{Node: "n2", State: agent.PeerNoHandshake}}}
 	var text strings.Builder
-	if printEncryption(&text, e); !strings.Contains(text.String(), "n2: no-handshake") {
+	printEncryption(&text, e)
+	if !strings.Contains(text.String(), "n2: no-handshake") {
 		t.Errorf("the status is %q", text.String())
 	}
 	s, registry := &sample{prefix: AgentMetrics}, prometheus.NewRegistry()

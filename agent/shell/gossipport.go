@@ -92,7 +92,8 @@ func (p *gossipPort) accept(c net.Conn) {
 		_ = c.Close()
 		return
 	}
-	from, to := hostOf(c.RemoteAddr().String()), p.members
+	from := hostOf(c.RemoteAddr().String())
+	to := p.members
 	go p.m.calledBy(from)
 	switch {
 	case first[0] == greeting:

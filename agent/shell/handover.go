@@ -57,7 +57,8 @@ func isPacked(h boundary.Handover) bool { return h.Step == boundary.Answer && h.
 func encodeHandover(h boundary.Handover) ([]byte, error) {
 	var packed []boundary.EgressConnection
 	if isPacked(h) {
-		packed, h.Connections = h.Connections, nil
+		packed = h.Connections
+		h.Connections = nil
 	}
 	b := bytes.NewBufferString(handoverPrefix)
 	err := gob.NewEncoder(b).Encode(h)

@@ -40,7 +40,8 @@ func collect(t *testing.T, ipam *shell.IPAM, free int) {
 		}
 		return a.got[0]
 	}
-	kept, lost := add("kept"), add("lost")
+	kept := add("kept")
+	lost := add("lost")
 	collected := make(chan error, 1)
 	ipam.GC(nil, []netip.Addr{kept.Addr()}, func(err error) { collected <- err })
 	if err := <-collected; err != nil {

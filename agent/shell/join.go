@@ -33,8 +33,11 @@ func (m *Members) SetPeers(peers map[string]netip.Addr) {
 		named[addr] = append(named[addr], name)
 	}
 	m.mu.Lock()
-	before, joined := m.peers, m.joined
-	m.peers, m.named, m.owed = maps.Clone(peers), named, m.owed || joined
+	before := m.peers
+	joined := m.joined
+	m.peers = maps.Clone(peers)
+	m.named = named
+	m.owed = m.owed || joined
 	m.detector.SetPeers(m.peers)
 	for name, addr := range before {
 		if now, known := peers[name]; !known && !m.members[name] {
@@ -96,14 +99,15 @@ func (m *Members) tryPeers() {
 // strangers, the detector must find that out. The caller holds mu.
 func (m *Members) begin() {
 	done := func() {
-		m.joined, m.owed = true, true
+		m.joined = true
+		m.owed = true
 		m.tell()
 	}
 	informed := false
 	for name := range m.members {
-		informed = informed || name != m.cfg.Node && m.readiness[name] == boundary.Ready
+		informed = informed || (name != m.cfg.Node && m.readiness[name] == boundary.Ready)
 	}
-	if m.joined || informed && len(m.strangers) == 0 {
+	if m.joined || (informed && len(m.strangers) == 0) {
 		done()
 		return
 	}
@@ -156,9 +160,10 @@ func (m *Members) join() bool {
 	peers := len(m.peers)
 	m.mu.Unlock()
 	var answered atomic.Int32
-	ended, running := make(chan struct{}, len(names)), 0
+	ended := make(chan struct{}, len(names))
+	running := 0
 	for _, name := range names {
-		if m.stopped() || answered.Load() >= joinLeast && m.isMember(name) {
+		if m.stopped() || (answered.Load() >= joinLeast && m.isMember(name)) {
 			continue
 		}
 		running++

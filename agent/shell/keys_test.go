@@ -19,7 +19,8 @@ func TestGossipKeysAreReplaced(t *testing.T) {
 	onNetwork(t, 2, func(w *network) {
 		dir := t.TempDir()
 		put(t, dir, "0", []byte("too short"))
-		n1, n2 := w.start("n1", shell.MembersConfig{Keys: dir}), w.startFirstRelease("n2", key(1))
+		n1 := w.start("n1", shell.MembersConfig{Keys: dir})
+		n2 := w.startFirstRelease("n2", key(1))
 		understood := func(when string, want bool) {
 			t.Helper()
 			time.Sleep(30 * time.Second)
@@ -52,7 +53,8 @@ func TestGossipKeysAreReplaced(t *testing.T) {
 // is missed at once when it leaves: a stranger would be waited for.
 func TestGossipUnderstandsAllKeys(t *testing.T) {
 	onNetwork(t, 2, func(w *network) {
-		first, second := t.TempDir(), t.TempDir()
+		first := t.TempDir()
+		second := t.TempDir()
 		put(t, first, "2", key(2))
 		put(t, second, "1", key(1))
 		put(t, second, "2", key(2))

@@ -141,7 +141,8 @@ func (m *Members) start() (err error) {
 	go m.port.serve()
 	c := m.config(m.port.members)
 	detect(c)
-	c.Events, c.Delegate = notify{m, c}, metadata{m}
+	c.Events = notify{m, c}
+	c.Delegate = metadata{m}
 	// A node that comes back under another address takes its name back at once.
 	c.DeadNodeReclaimTime = 10 * time.Millisecond
 	if m.keys != nil {
@@ -170,8 +171,11 @@ func (m *Members) config(t memberlist.Transport) *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
 	c.Name = m.cfg.Node
 	c.BindAddr, c.BindPort = m.cfg.Bind.Addr().String(), int(m.cfg.Bind.Port())
-	c.AdvertiseAddr, c.AdvertisePort = c.BindAddr, c.BindPort
-	c.LogOutput, c.Transport, c.TCPTimeout = io.Discard, t, streamTimeout
+	c.AdvertiseAddr = c.BindAddr
+	c.AdvertisePort = c.BindPort
+	c.LogOutput = io.Discard
+	c.Transport = t
+	c.TCPTimeout = streamTimeout
 	return c
 }
 
@@ -190,8 +194,10 @@ func (cfg *MembersConfig) timeout() time.Duration {
 // grows with the logarithm of their number.
 func detect(c *memberlist.Config) {
 	const probe = 150 * time.Millisecond
-	c.ProbeInterval, c.ProbeTimeout = probe, probe/2
-	c.SuspicionMult, c.SuspicionMaxTimeoutMult = 1, 1
+	c.ProbeInterval = probe
+	c.ProbeTimeout = probe / 2
+	c.SuspicionMult = 1
+	c.SuspicionMaxTimeoutMult = 1
 	c.GossipInterval = probe / 3
 }
 

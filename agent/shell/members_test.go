@@ -36,7 +36,8 @@ func TestGossipWaitsForPeersThatStart(t *testing.T) {
 func TestGossipDoesNotMissAReplacedMember(t *testing.T) {
 	onNetwork(t, 2, func(w *network) {
 		cfg := shell.MembersConfig{Timeout: 2 * time.Second}
-		n1, n2 := w.start("n1", cfg), w.start("n2", cfg)
+		n1 := w.start("n1", cfg)
+		n2 := w.start("n2", cfg)
 		time.Sleep(time.Second)
 		n2.Close()
 		n2 = w.start("n2", cfg)
@@ -53,7 +54,8 @@ func TestGossipDoesNotMissAReplacedMember(t *testing.T) {
 func TestGossipNoticesADeadNodeAtOnce(t *testing.T) {
 	onNetwork(t, 3, func(w *network) {
 		cfg := shell.MembersConfig{}
-		n1, n2 := w.start("n1", cfg), w.start("n2", cfg)
+		n1 := w.start("n1", cfg)
+		n2 := w.start("n2", cfg)
 		w.start("n3", cfg)
 		time.Sleep(time.Second)
 		n2.Close()
@@ -69,7 +71,8 @@ func TestGossipNoticesADeadNodeAtOnce(t *testing.T) {
 func TestGossipWithANodeThatAnswersPingsLater(t *testing.T) {
 	onNetwork(t, 2, func(w *network) {
 		w.answersPings("n2", false)
-		n1, n2 := w.start("n1", shell.MembersConfig{Timeout: time.Minute}), w.start("n2", shell.MembersConfig{})
+		n1 := w.start("n1", shell.MembersConfig{Timeout: time.Minute})
+		n2 := w.start("n2", shell.MembersConfig{})
 		time.Sleep(500 * time.Millisecond)
 		w.answersPings("n2", true)
 		time.Sleep(2 * time.Second)
@@ -85,7 +88,8 @@ func TestGossipWithANodeThatAnswersPingsLater(t *testing.T) {
 func TestGossipRejoinsOnRequest(t *testing.T) {
 	onNetwork(t, 2, func(w *network) {
 		cfg := shell.MembersConfig{Rejoin: time.Hour}
-		n1, n2 := w.start("n1", cfg), w.start("n2", cfg)
+		n1 := w.start("n1", cfg)
+		n2 := w.start("n2", cfg)
 		time.Sleep(time.Second)
 		w.plug("n2", false)
 		time.Sleep(16 * time.Minute)
@@ -114,7 +118,10 @@ func TestMembersOnLoopback(t *testing.T) {
 		peers[name] = netip.AddrFrom4([4]byte{127, 0, 0, byte(i + 1)})
 	}
 	c := memberlist.DefaultLANConfig()
-	c.Name, c.BindAddr, c.BindPort, c.LogOutput = "n4", "127.0.0.4", int(port), io.Discard
+	c.Name = "n4"
+	c.BindAddr = "127.0.0.4"
+	c.BindPort = int(port)
+	c.LogOutput = io.Discard
 	c.AdvertisePort = c.BindPort
 	cleartext, err := memberlist.Create(c)
 	if err != nil {

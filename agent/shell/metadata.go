@@ -46,7 +46,8 @@ func (m *Members) SetReadiness(r boundary.Readiness) {
 // noteReadiness reads the metadata of a member. The caller holds mu.
 func (m *Members) noteReadiness(name, meta string) {
 	if its, readiness, reported := strings.Cut(meta, ":"); reported {
-		m.readiness[name], m.claimless[name] = boundary.Readiness(readiness), its == levelClaimless
+		m.readiness[name] = boundary.Readiness(readiness)
+		m.claimless[name] = its == levelClaimless
 	} else if meta != leaving {
 		delete(m.readiness, name)
 	}

@@ -56,7 +56,9 @@ func TestGossipSpreadsReadiness(t *testing.T) {
 func TestGossipAuthenticatesHandovers(t *testing.T) {
 	onNetwork(t, 3, func(w *network) {
 		withKey := func(b byte) shell.MembersConfig { return shell.MembersConfig{Key: bytes.Repeat([]byte{b}, 32)} }
-		n1, n2, n3 := w.start("n1", withKey(1)), w.start("n2", withKey(1)), w.start("n3", withKey(2))
+		n1 := w.start("n1", withKey(1))
+		n2 := w.start("n2", withKey(1))
+		n3 := w.start("n3", withKey(2))
 		time.Sleep(4 * time.Second)
 		end := netip.MustParseAddrPort("[2001:db8::1]:443")
 		c := boundary.EgressConnection{Proto: 6, Replied: true, Pod: end, Server: end, As: end}

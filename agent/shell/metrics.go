@@ -85,7 +85,8 @@ type sample struct {
 func (s *sample) desc(name, help string, labels []string) (d *prometheus.Desc, values []string) {
 	var names []string
 	for i := 0; i+1 < len(labels); i += 2 {
-		names, values = append(names, labels[i]), append(values, labels[i+1])
+		names = append(names, labels[i])
+		values = append(values, labels[i+1])
 	}
 	return prometheus.NewDesc(s.prefix+"_"+name, help, names, nil), values
 }

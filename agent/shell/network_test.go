@@ -119,7 +119,8 @@ func (w *network) startFirstRelease(name string, key []byte) *memberlist.Memberl
 	w.t.Helper()
 	c := memberlist.DefaultLANConfig()
 	c.Name, c.SecretKey, c.Transport, c.LogOutput = name, key, w.listen(name), io.Discard
-	c.SuspicionMult, c.SuspicionMaxTimeoutMult = 12, 1
+	c.SuspicionMult = 12
+	c.SuspicionMaxTimeoutMult = 1
 	list, err := memberlist.Create(c)
 	if err != nil {
 		w.t.Fatal(err)

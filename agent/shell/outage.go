@@ -68,7 +68,8 @@ func (o *outage) ends(kind string) {
 		close(o.back)
 		o.back = nil
 	}
-	if delete(o.away, kind); known && len(o.away) == 0 {
+	delete(o.away, kind)
+	if known && len(o.away) == 0 {
 		o.log.Info("The API server answers again", "after", time.Since(was.Since).Round(time.Second))
 	}
 }
@@ -84,7 +85,8 @@ var untilWell = wait.Backoff{Duration: 200 * time.Millisecond, Factor: 2, Jitter
 
 // answered repeats a call until the API server answers it, with an error or without.
 func answered[T any](ctx context.Context, o *outage, kind string, call func() (T, error)) (T, error) {
-	unanswered, unwell := untilAnswered, untilWell
+	unanswered := untilAnswered
+	unwell := untilWell
 	for {
 		v, err := call()
 		if err == nil || isAnswer(err) {

@@ -46,7 +46,8 @@ func TestAnswered(t *testing.T) {
 	} {
 		calls := 0
 		_, err := answered(t.Context(), o, "Egress", func() (int, error) {
-			if calls++; calls > 1 {
+			calls++
+			if calls > 1 {
 				return 0, nil
 			}
 			return 0, says
@@ -75,11 +76,13 @@ func TestFailingServerIsAskedLessAndLess(t *testing.T) {
 			o := &outage{log: klog.Background()}
 			var calls atomic.Int32
 			var well atomic.Bool
-			kinds, back := boundary.AgentKinds(false), make(chan time.Time)
+			kinds := boundary.AgentKinds(false)
+			back := make(chan time.Time)
 			for _, kind := range kinds {
 				go func() {
 					_, _ = answered(t.Context(), o, kind, func() (int, error) {
-						if calls.Add(1); well.Load() {
+						calls.Add(1)
+						if well.Load() {
 							return 0, nil
 						}
 						return 0, says

@@ -22,7 +22,8 @@ func packedSize(addressSize int) int { return 6 + 3*(addressSize+2) }
 // pack appends connections. The addresses of each must be of one family.
 func pack(b []byte, list []boundary.EgressConnection) []byte {
 	for i := range list {
-		c, from := &list[i], 12
+		c := &list[i]
+		from := 12
 		var flags byte
 		if c.Replied {
 			flags |= packedReplied
@@ -31,7 +32,8 @@ func pack(b []byte, list []boundary.EgressConnection) []byte {
 			flags |= packedClosing
 		}
 		if c.As.Addr().Is6() {
-			flags, from = flags|packedIPv6, 0
+			flags = flags | packedIPv6
+			from = 0
 		}
 		b = binary.BigEndian.AppendUint32(append(b, flags, c.Proto), c.Seconds)
 		for _, end := range []*netip.AddrPort{&c.Pod, &c.Server, &c.As} {

@@ -12,7 +12,8 @@ import (
 )
 
 func TestEncodingsOfAHandover(t *testing.T) {
-	g, end := NewWithT(t), netip.MustParseAddrPort
+	g := NewWithT(t)
+	end := netip.MustParseAddrPort
 	h := boundary.Handover{Step: boundary.Answer, From: "n1", ID: 7, Connections: []boundary.EgressConnection{
 		{Proto: 6, Pod: end("10.10.1.2:4000"), Server: end("192.0.2.1:443"), As: end("172.18.0.50:1024"),
 			Replied: true, Seconds: 86400},
@@ -29,7 +30,9 @@ func TestEncodingsOfAHandover(t *testing.T) {
 	g.Expect(released).To(Equal(h), "an agent that sends no Attempt knows only gob")
 	g.Expect(decodeHandover(encode())).To(Equal(h))
 
-	h.Attempt, h.Part, h.Parts = 2, 1, 3
+	h.Attempt = 2
+	h.Part = 1
+	h.Parts = 3
 	packed := encode()
 	g.Expect(decodeHandover(packed)).To(Equal(h))
 	_, err := decodeHandover(packed[:len(packed)-1])

@@ -24,7 +24,8 @@ import (
 func TestPeersAreListedInPages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const total = 2*peersPerPage + 7
-		kube, expired := fake.NewClientset(), false
+		kube := fake.NewClientset()
+		expired := false
 		kube.PrependReactor("list", "pods", func(a k8stesting.Action) (bool, runtime.Object, error) {
 			o := a.(k8stesting.ListActionImpl).ListOptions
 			from, _ := strconv.Atoi(o.Continue)
@@ -32,7 +33,8 @@ func TestPeersAreListedInPages(t *testing.T) {
 				expired = true
 				return true, nil, apierrors.NewResourceExpired("the token is too old")
 			}
-			page, to := &corev1.PodList{ListMeta: metav1.ListMeta{ResourceVersion: "77"}}, total
+			page := &corev1.PodList{ListMeta: metav1.ListMeta{ResourceVersion: "77"}}
+			to := total
 			if o.Limit > 0 && o.ResourceVersion != "0" && from+int(o.Limit) < total {
 				to = from + int(o.Limit)
 				page.Continue = strconv.Itoa(to)
@@ -49,7 +51,9 @@ func TestPeersAreListedInPages(t *testing.T) {
 		})
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		q, pods, listed := NewQueue(), map[string]bool{}, make(chan uint64)
+		q := NewQueue()
+		pods := map[string]bool{}
+		listed := make(chan uint64)
 		go q.Run(ctx)
 		c := NewCluster(q, kube, nil, nil, func(ev any) {
 			if e, ok := ev.(boundary.ObjectEvent); ok {

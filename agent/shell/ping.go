@@ -19,9 +19,15 @@ const (
 
 // Ping reports whether a node answers an echo request within 200 ms. It needs the right to open raw sockets.
 func Ping(to netip.Addr) bool {
-	network, proto, request, reply := "ip4:icmp", 1, icmp.Type(ipv4.ICMPTypeEcho), icmp.Type(ipv4.ICMPTypeEchoReply)
+	network := "ip4:icmp"
+	proto := 1
+	request := icmp.Type(ipv4.ICMPTypeEcho)
+	reply := icmp.Type(ipv4.ICMPTypeEchoReply)
 	if to.Is6() {
-		network, proto, request, reply = "ip6:ipv6-icmp", 58, ipv6.ICMPTypeEchoRequest, ipv6.ICMPTypeEchoReply
+		network = "ip6:ipv6-icmp"
+		proto = 58
+		request = ipv6.ICMPTypeEchoRequest
+		reply = ipv6.ICMPTypeEchoReply
 	}
 	message, err := (&icmp.Message{Type: request, Body: &icmp.Echo{ID: pingID}}).Marshal(nil)
 	if err != nil {

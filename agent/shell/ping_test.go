@@ -26,7 +26,8 @@ func TestPingsHaveOneID(t *testing.T) {
 		}
 	}
 	_ = c.SetReadDeadline(time.Now().Add(time.Minute))
-	ids, b := map[int]bool{}, make([]byte, 1500)
+	ids := map[int]bool{}
+	b := make([]byte, 1500)
 	for seen := 0; seen < pings; {
 		n, _, err := c.ReadFrom(b)
 		if err != nil {

@@ -27,7 +27,8 @@ func (c *Cluster) WatchPolicies(ctx context.Context, client dynamic.Interface) (
 	stop := func() {}
 	return func(on bool) {
 		stop()
-		if delete(c.known, boundary.KindPeerPod); !on {
+		delete(c.known, boundary.KindPeerPod)
+		if !on {
 			return
 		}
 		var watching context.Context

@@ -41,7 +41,8 @@ func TestClusterPoliciesAreInstalledLater(t *testing.T) {
 			})
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			q, heard := NewQueue(), make(chan any, 10)
+			q := NewQueue()
+			heard := make(chan any, 10)
 			go q.Run(ctx)
 			NewCluster(q, nil, nil, nil, func(ev any) { heard <- ev }, klog.Background()).WatchPolicies(ctx, client)
 			if ev := <-heard; ev != (boundary.SyncedEvent{Kind: boundary.KindClusterNetworkPolicy}) {

@@ -65,7 +65,8 @@ func (i *Inspector) notServing(ctx context.Context, draining bool) (why string, 
 			why = i.Subject.Unready()
 			return
 		}
-		if why = loop.NotServing(); why != "" || !draining {
+		why = loop.NotServing()
+		if why != "" || !draining {
 			return
 		}
 		node := loop.Env().ThisNode()

@@ -30,7 +30,8 @@ func TestProxyHealth(t *testing.T) {
 	address := kubeProxy.Addr().String()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	q, subject := shell.NewQueue(), &starting{why: "waiting for EndpointSlices to sync"}
+	q := shell.NewQueue()
+	subject := &starting{why: "waiting for EndpointSlices to sync"}
 	go q.Run(ctx)
 	i := &shell.Inspector{Queue: q, Subject: subject}
 	ended := make(chan struct{})

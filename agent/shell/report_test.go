@@ -109,13 +109,16 @@ func TestJournal(t *testing.T) {
 	for range 30_000 {
 		j.Cluster(noCluster{}).UpdateStatus(egress, func(runtime.Object, error) {})
 	}
-	if writes, complete = j.After(1); complete || len(writes) < 10_000 || writes[len(writes)-1].Number != 30_001 {
+	writes, complete = j.After(1)
+	if complete || len(writes) < 10_000 || writes[len(writes)-1].Number != 30_001 {
 		t.Errorf("after 30,000: %d writes, complete %v", len(writes), complete)
 	}
-	if writes, complete = j.After(30_000); !complete || len(writes) != 1 {
+	writes, complete = j.After(30_000)
+	if !complete || len(writes) != 1 {
 		t.Errorf("the last: %+v, %v", writes, complete)
 	}
-	if writes, complete = j.After(50_000); !complete || len(writes) != 0 {
+	writes, complete = j.After(50_000)
+	if !complete || len(writes) != 0 {
 		t.Errorf("those to come: %+v, %v", writes, complete)
 	}
 }

@@ -14,7 +14,9 @@ import (
 )
 
 func TestWatchIsNotResumedAfterARestore(t *testing.T) {
-	g, lists, version := NewWithT(t), 0, "100"
+	g := NewWithT(t)
+	lists := 0
+	version := "100"
 	var down error
 	start := resumeIfCurrent(func(context.Context, metav1.ListOptions) (runtime.Object, error) {
 		lists++
@@ -34,6 +36,7 @@ func TestWatchIsNotResumedAfterARestore(t *testing.T) {
 
 	down = syscall.ECONNREFUSED
 	g.Expect(resume()).To(MatchError(down))
-	down, version = nil, "40"
+	down = nil
+	version = "40"
 	g.Expect(resume()).To(Satisfy(apierrors.IsResourceExpired))
 }

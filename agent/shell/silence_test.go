@@ -25,7 +25,8 @@ func TestPingsAreNotAllLost(t *testing.T) {
 	}
 	random := rand.New(rand.NewPCG(1, 2))
 	const silences, lossPercent = 2000, 10
-	moves, most := 0, 0
+	moves := 0
+	most := 0
 	for range hours * silences {
 		tries := 0
 		if !answers(func() bool {

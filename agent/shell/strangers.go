@@ -169,7 +169,7 @@ func (m *Members) absent() map[string]netip.Addr {
 func (m *Members) calledBy(from netip.Addr) {
 	m.mu.Lock()
 	callers := slices.DeleteFunc(slices.Clone(m.named[from]), func(name string) bool {
-		return m.members[name] || m.strangers[name].kind != noStranger && !m.detector.IsWatched(name)
+		return m.members[name] || (m.strangers[name].kind != noStranger && !m.detector.IsWatched(name))
 	})
 	m.mu.Unlock()
 	for _, name := range callers {

@@ -28,7 +28,8 @@ func keepsCounting(t *testing.T, lists map[string]*memberlist.Memberlist, length
 			for _, n := range list.Members() {
 				alive = append(alive, n.Name)
 			}
-			if slices.Sort(alive); strings.Join(alive, " ") != four {
+			slices.Sort(alive)
+			if strings.Join(alive, " ") != four {
 				t.Fatalf("%s, of the first release, counts %v", name, alive)
 			}
 		}
@@ -46,7 +47,8 @@ func TestGossipInARollingUpdate(t *testing.T) {
 func rollOutAndBack(t *testing.T, cfg shell.MembersConfig) {
 	onNetwork(t, 4, func(w *network) {
 		t, names, shipped := w.t, strings.Fields(four), cfg.Keys != ""
-		old, updated := map[string]*memberlist.Memberlist{}, map[string]*member{}
+		old := map[string]*memberlist.Memberlist{}
+		updated := map[string]*member{}
 		for _, name := range names {
 			old[name] = w.startFirstRelease(name, cfg.Key)
 		}
@@ -89,7 +91,8 @@ func TestGossipDoesNotBelieveClearText(t *testing.T) {
 		n1.told = nil
 		for _, claims := range []string{"n2", "n4"} {
 			c := memberlist.DefaultLANConfig()
-			c.Name, c.LogOutput = claims, io.Discard
+			c.Name = claims
+			c.LogOutput = io.Discard
 			c.Transport = w.listenAt(netip.MustParseAddr("10.0.9.9"))
 			liar, err := memberlist.Create(c)
 			if err != nil {
@@ -153,7 +156,8 @@ func TestGossipYieldsToDeafAgents(t *testing.T) {
 		cfg := shell.MembersConfig{Key: key(1)}
 		n3 := w.startFirstRelease("n3", key(1))
 		deaf := w.startFirstRelease("n4", key(2))
-		n1, n2 := w.start("n1", cfg), w.start("n2", shell.MembersConfig{Key: key(1), Keys: t.TempDir()})
+		n1 := w.start("n1", cfg)
+		n2 := w.start("n2", shell.MembersConfig{Key: key(1), Keys: t.TempDir()})
 		time.Sleep(20 * time.Second)
 		_ = deaf.Shutdown()
 		time.Sleep(5 * time.Second)

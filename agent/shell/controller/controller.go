@@ -53,7 +53,9 @@ type Options struct {
 
 func (o *Options) defaults() {
 	if o.LeaseDuration == 0 {
-		o.LeaseDuration, o.RenewDeadline, o.RetryPeriod = 15*time.Second, 10*time.Second, 2*time.Second
+		o.LeaseDuration = 15 * time.Second
+		o.RenewDeadline = 10 * time.Second
+		o.RetryPeriod = 2 * time.Second
 	}
 	if o.GossipPeriod == 0 {
 		o.GossipPeriod = 10 * time.Second
@@ -89,7 +91,8 @@ func Run(ctx context.Context, o Options) error {
 			c.handle(ev)
 		}
 	}, o.Log)
-	clock, journal := shell.NewClock(c.q), shell.NewJournal(func(string) []string { return nil })
+	clock := shell.NewClock(c.q)
+	journal := shell.NewJournal(func(string) []string { return nil })
 	seams := pools.Seams{Cluster: journal.Cluster(c.cluster), Clock: clock, Post: c.q.Post, Log: o.Log}
 	c.pools, c.owners = pools.New(seams), pools.NewOwners(seams)
 	if o.Groups {

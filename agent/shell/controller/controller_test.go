@@ -159,7 +159,11 @@ func TestAllocates(t *testing.T) {
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
-	p := c.start(t, sim.ControllerName, func(o *controller.Options) { o.Elect, o.StatusSocket, o.MetricsAddress = false, socket, address })
+	p := c.start(t, sim.ControllerName, func(o *controller.Options) {
+		o.Elect = false
+		o.StatusSocket = socket
+		o.MetricsAddress = address
+	})
 	settled := func() bool {
 		var r shell.Report
 		return shell.Ask(t.Context(), socket, "/status", &r) == nil && r.Settled &&
@@ -278,7 +282,10 @@ kind: Pod
 metadata: {name: web, namespace: default}
 spec: {nodeName: n1, containers: [{name: c, image: c}]}
 `)
-	p := c.start(t, sim.ControllerName, func(o *controller.Options) { o.Elect, o.Groups = false, true })
+	p := c.start(t, sim.ControllerName, func(o *controller.Options) {
+		o.Elect = false
+		o.Groups = true
+	})
 	eventually(t, "the group has the Pod", func() bool {
 		var g *v1beta1.EgressGroup
 		c.Do(func(k *kube.Cluster) {

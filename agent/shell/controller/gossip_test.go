@@ -52,7 +52,8 @@ func TestGossipKeyComesLate(t *testing.T) {
 	var silent atomic.Bool
 	silent.Store(true)
 	c.start(t, "one", func(o *controller.Options) {
-		o.Kube, o.GossipPeriod = c.silentAt(t, "one", "/secrets/", &silent), 200*time.Millisecond
+		o.Kube = c.silentAt(t, "one", "/secrets/", &silent)
+		o.GossipPeriod = 200 * time.Millisecond
 	})
 	c.hasAddress(t, "a", "172.18.0.50") // it leads
 	time.AfterFunc(500*time.Millisecond, func() { silent.Store(false) })

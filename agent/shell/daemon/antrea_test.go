@@ -40,7 +40,8 @@ func TestTakeoverWaitsForTheSetting(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			g, node := NewWithT(t), newNode(t, "takeover")
+			g := NewWithT(t)
+			node := newNode(t, "takeover")
 			ofctl := func(args ...string) string {
 				return node.run(t, append([]string{"ovs-ofctl", "-O", "OpenFlow15", "--no-stats", args[0],
 					"unix:" + node.options.OpenFlow}, args[1:]...)...)

@@ -33,8 +33,11 @@ func newAudits(node *realNode, other wrapper) *audits {
 	a := &audits{ended: make(chan time.Time, 1)}
 	node.options.Settings.AuditEvery = auditEvery.String()
 	node.options.Wrap = func(ctx context.Context, q *shell.Queue, s agent.Seams, h func(any)) (agent.Seams, func(any)) {
-		a.queue, a.Clock, a.Host = q, s.Clock, s.Host
-		s.Clock, s.Host = a, a
+		a.queue = q
+		a.Clock = s.Clock
+		a.Host = s.Host
+		s.Clock = a
+		s.Host = a
 		return other(ctx, q, s, h)
 	}
 	return a

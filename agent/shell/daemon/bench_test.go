@@ -53,7 +53,8 @@ func (b *bundles) Apply(stage datapath.Stage, ops []datapath.Op, done func([]dat
 	b.Switch.Apply(stage, ops, func(r []datapath.OpResult) {
 		if stage == datapath.StageBundle {
 			b.mu.Lock()
-			b.last, b.ops = time.Now(), b.ops+len(ops)
+			b.last = time.Now()
+			b.ops = b.ops + len(ops)
 			b.mu.Unlock()
 			select {
 			case b.done <- ops:
@@ -405,7 +406,8 @@ func coldStart(b *testing.B, program string, args func(node *realNode, kubeconfi
 	}
 	slices.Sort(took)
 	b.ReportMetric(took[len(took)/2].Seconds(), "s-median")
-	if slices.Sort(floor); len(floor) > 0 {
+	slices.Sort(floor)
+	if len(floor) > 0 {
 		b.ReportMetric(floor[len(floor)/2].Seconds(), "floor-s")
 		b.ReportMetric(took[len(took)/2].Seconds()/floor[len(floor)/2].Seconds(), "cold/floor")
 	}
@@ -423,7 +425,8 @@ func sameBundle(tb testing.TB, of, to *realNode) time.Duration {
 		tb.Cleanup(sw.Close)
 		return sw
 	}
-	read, sw := make(chan ovs.Tables), connect(to)
+	read := make(chan ovs.Tables)
+	sw := connect(to)
 	connect(of).DumpTables(func(t ovs.Tables, _ error) { read <- t })
 	tables := <-read
 	var ops []datapath.Op

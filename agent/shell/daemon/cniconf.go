@@ -41,7 +41,8 @@ func tellOfRuntime(ctx context.Context, o Options, lacks *shell.Lacks) {
 			continue
 		}
 		var message string
-		if found, message = configFound(node); message != "" {
+		found, message = configFound(node)
+		if message != "" {
 			lacks.Say("CNIConfigNotFound", "The container runtime does not find the network configuration of Towtank: "+
 				"it looks into another directory. Write that into the DaemonSet towtank-agent, as the hostPath of the "+
 				"volume cni-conf. The kubelet says: "+message)

@@ -35,7 +35,8 @@ func TestRuntimeFindsNoConfiguration(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			kube, recorder := fake.NewClientset(ready(corev1.ConditionFalse, message)), record.NewFakeRecorder(100)
+			kube := fake.NewClientset(ready(corev1.ConditionFalse, message))
+			recorder := record.NewFakeRecorder(100)
 			o := Options{Node: "n1", CNIConfDir: t.TempDir(), Kube: kube}
 			go tellOfRuntime(ctx, o, shell.NewLacks(recorder, "n1"))
 			// Sleep until it is looked at again; by synctest's clock that takes no time.

@@ -29,7 +29,8 @@ func TestSetConntrack(t *testing.T) {
 		{"one failure does not stop the rest", 2, "many 16384 432000 60", "many 32768 86400 3600", true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			g, dir := gomega.NewWithT(t), t.TempDir()
+			g := gomega.NewWithT(t)
+			dir := t.TempDir()
 			path := func(i int) string { return filepath.Join(dir, "nf_conntrack_"+names[i]) }
 			for i, value := range strings.Fields(c.have) {
 				g.Expect(os.WriteFile(path(i), []byte(value+"\n"), 0o600)).To(gomega.Succeed())
@@ -45,7 +46,9 @@ func TestSetConntrack(t *testing.T) {
 }
 
 func TestProcessorsOfTheNode(t *testing.T) {
-	g, dir, online := gomega.NewWithT(t), t.TempDir(), runtime.NumCPU()+3
+	g := gomega.NewWithT(t)
+	dir := t.TempDir()
+	online := runtime.NumCPU() + 3
 	for i := range online {
 		g.Expect(os.MkdirAll(filepath.Join(dir, fmt.Sprint("cpu", i), "topology"), 0o700)).To(gomega.Succeed())
 	}

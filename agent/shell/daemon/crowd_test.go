@@ -37,7 +37,8 @@ import (
 // second. The time is that of this process, so it has the API server's and the other members' answers in it.
 func BenchmarkStartAmongNodes(b *testing.B) {
 	for b.Loop() {
-		few, many := startAmong(b, 500), startAmong(b, 5000)
+		few := startAmong(b, 500)
+		many := startAmong(b, 5000)
 		ratio := many.cpu.Seconds() / few.cpu.Seconds()
 		b.ReportMetric(few.cpu.Seconds(), "500-cpu-s")
 		b.ReportMetric(many.cpu.Seconds(), "5000-cpu-s")
@@ -101,7 +102,8 @@ func startAmong(b *testing.B, nodes int) (cost startCost) {
 		return s, handle
 	}
 	goruntime.GC()
-	began, before := time.Now(), processorTime(b)
+	began := time.Now()
+	before := processorTime(b)
 	defer start(b, node.options)()
 	// Sleep and ask again, as kubelet does. The status costs as much as there are units: it is asked for last.
 	for r := (shell.Report{}); !r.Settled; time.Sleep(20 * time.Millisecond) {
@@ -124,7 +126,8 @@ func startAmong(b *testing.B, nodes int) (cost startCost) {
 	}
 	cost.wall, cost.cpu = time.Since(began), processorTime(b)-before
 	cost.streams, cost.streamed = float64(own.dialled.Load()), float64(own.streamed.Load())
-	packets, sent := own.packets.Load(), own.sent.Load()
+	packets := own.packets.Load()
+	sent := own.sent.Load()
 	time.Sleep(2 * time.Second) // to count for
 	cost.packets, cost.sent = float64(own.packets.Load()-packets)/2, float64(own.sent.Load()-sent)/2
 	return cost
@@ -154,14 +157,24 @@ type crowd struct {
 }
 
 func newCrowd(b *testing.B, members map[string]netip.Addr) *crowd {
-	c, first := &crowd{}, ""
+	c := &crowd{}
+	first := ""
 	for name, addr := range members {
-		p, cfg := c.listen(addr), memberlist.DefaultLANConfig()
-		cfg.Name, cfg.Transport, cfg.SecretKey, cfg.LogOutput, cfg.Delegate = name, p, crowdKey, io.Discard, current{}
-		cfg.ProbeInterval, cfg.GossipInterval, cfg.PushPullInterval, cfg.ProbeTimeout = 0, 0, 0, time.Millisecond
+		p := c.listen(addr)
+		cfg := memberlist.DefaultLANConfig()
+		cfg.Name = name
+		cfg.Transport = p
+		cfg.SecretKey = crowdKey
+		cfg.LogOutput = io.Discard
+		cfg.Delegate = current{}
+		cfg.ProbeInterval = 0
+		cfg.GossipInterval = 0
+		cfg.PushPullInterval = 0
+		cfg.ProbeTimeout = time.Millisecond
 		if first == "" {
 			first, c.first = name, p
-			p.in, cfg.HandoffQueueDepth = make(chan *memberlist.Packet, len(members)), len(members)
+			p.in = make(chan *memberlist.Packet, len(members))
+			cfg.HandoffQueueDepth = len(members)
 		} else {
 			cfg.Alive = only(name)
 		}

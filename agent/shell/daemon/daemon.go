@@ -103,7 +103,8 @@ func Run(ctx context.Context, o Options) error {
 		runs: make(chan struct{}), nodeVersion: nodeVersion}
 	loop := func() *agent.Loop { return n.loop }
 	n.connections = shell.NewConnections(n.q, loop)
-	n.connections.Drops, n.connections.Inbox.Encryption = shell.NewDrops(n.q, loop), cfg.Encryption
+	n.connections.Drops = shell.NewDrops(n.q, loop)
+	n.connections.Inbox.Encryption = cfg.Encryption
 	defer n.close()
 	defer context.AfterFunc(told, func() {
 		n.leave()
@@ -296,8 +297,11 @@ func (n *node) assemble(ctx context.Context, cfg *config.Config) (err error) {
 		PacketOut: n.packetOut, Random: unguessable,
 	}
 	if gossip, ok := n.members.(*shell.Members); ok {
-		seams.SetReadiness, seams.SendHandover, seams.Connections = gossip.SetReadiness, gossip.SendHandover, n.kernel
-		seams.Rejoin, seams.Claim = gossip.Rejoin, gossip.Claim
+		seams.SetReadiness = gossip.SetReadiness
+		seams.SendHandover = gossip.SendHandover
+		seams.Connections = n.kernel
+		seams.Rejoin = gossip.Rejoin
+		seams.Claim = gossip.Claim
 	}
 	if cfg.HasPolicies() {
 		seams.WatchPeers = n.cluster.WatchPolicies(ctx, n.o.Dynamic)
@@ -419,7 +423,9 @@ func unguessable() uint32 {
 
 // membership joins the others; end stops the gossip without telling them.
 func (n *node) membership(cfg *config.Config) (m boundary.Members, end func(), err error) {
-	o, q, handle := n.o, n.q, n.handle
+	o := n.o
+	q := n.q
+	handle := n.handle
 	if o.GossipPort == 0 {
 		return alone(func() {
 			q.Post(func() {

@@ -294,7 +294,9 @@ const endpointSlice = "---\napiVersion: discovery"
 // in userspace, and has the packets of real Pods decide.
 func TestPodsOnRealOVS(t *testing.T) {
 	node := newNode(t, "pods")
-	name, api, options := node.name, node.api, node.options
+	name := node.name
+	api := node.api
+	options := node.options
 	admin, _ := clients(t, api.RESTConfig("admin", node.url))
 	_, slice, _ := strings.Cut(objects, endpointSlice)
 	stop := start(t, options)
@@ -371,7 +373,8 @@ func TestPodsOnRealOVS(t *testing.T) {
 	refused := error(nil)
 	for end := time.Now().Add(2 * time.Minute); !errors.Is(refused, syscall.ECONNREFUSED) && time.Now().Before(end); {
 		var c net.Conn
-		if c, _, refused = pods["client"].dial("10.96.0.10:80"); refused == nil {
+		c, _, refused = pods["client"].dial("10.96.0.10:80")
+		if refused == nil {
 			_ = c.Close()
 		}
 	}
@@ -482,7 +485,8 @@ func available() error {
 func start(t testing.TB, o daemon.Options) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
-	ready, ended := make(chan struct{}), make(chan error, 1)
+	ready := make(chan struct{})
+	ended := make(chan error, 1)
 	o.Ready = func() { close(ready) }
 	go func() { ended <- daemon.Run(ctx, o) }()
 	select {
@@ -560,7 +564,8 @@ func TestProxyAllTunesConntrack(t *testing.T) {
 		tune     *bool
 		want     string
 	}{{false, nil, "432000 60"}, {true, new(false), "432000 60"}, {true, nil, "86400 3600"}} {
-		node.options.Settings.ProxyAll, node.options.Settings.TuneConntrack = c.proxyAll, c.tune
+		node.options.Settings.ProxyAll = c.proxyAll
+		node.options.Settings.TuneConntrack = c.tune
 		start(t, node.options)()
 		got := strings.Fields(node.run(t, "cat", prefix+"established", prefix+"close_wait"))
 		if strings.Join(got, " ") != c.want {

@@ -32,7 +32,7 @@ func TestKubeProxyLeftovers(t *testing.T) {
 			recorder := record.NewFakeRecorder(10)
 			reportKubeProxy(t.Context(), list, shell.NewLacks(recorder, "n1"), klog.Background())
 			close(recorder.Events)
-			if got := <-recorder.Events; !strings.HasSuffix(got, want) || want == "" && got != "" {
+			if got := <-recorder.Events; !strings.HasSuffix(got, want) || (want == "" && got != "") {
 				t.Errorf("tables %q: the Event is %q, want it to end in %q", tables, got, want)
 			}
 		})

@@ -80,7 +80,7 @@ func checksWindows() bool {
 		return true
 	}
 	_, err := fmt.Sscanf(unix.ByteSliceToString(u.Release[:]), "%d.%d", &major, &minor)
-	return err != nil || major < 5 || major == 5 && minor < 11
+	return err != nil || major < 5 || (major == 5 && minor < 11)
 }
 
 // datapathLacks says what the kernel lacks for the tunnels of its own datapath. Without settings, the defaults count.
@@ -94,7 +94,8 @@ func datapathLacks(s *Settings, f datapath.Features) error {
 			return fmt.Errorf("encryption %s: %w", c.Encryption, err)
 		}
 	}
-	if c.Defaults(); f.Datapath != "system" || !c.HasTunnel() {
+	c.Defaults()
+	if f.Datapath != "system" || !c.HasTunnel() {
 		return nil
 	}
 	return errors.Join(notrack.lacking(), tunnelLacking(c.Tunnel))
@@ -114,7 +115,7 @@ func encryptionLacks(f datapath.Features) error {
 // checkRelease refuses a release of Linux that is too old. One that cannot be read may try.
 func checkRelease(release string) error {
 	var major, minor int
-	if _, err := fmt.Sscanf(release, "%d.%d", &major, &minor); err == nil && (major < 5 || major == 5 && minor < 10) {
+	if _, err := fmt.Sscanf(release, "%d.%d", &major, &minor); err == nil && (major < 5 || (major == 5 && minor < 10)) {
 		return fmt.Errorf("found Linux %s, need 5.10 or later", release)
 	}
 	return nil

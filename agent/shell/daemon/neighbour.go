@@ -51,7 +51,8 @@ func (n *neighbours) find(ip netip.Addr) (hop netip.Addr, mac openflow.MAC, foun
 	index := link.Attrs().Index
 	trusted := netlink.NUD_PERMANENT | netlink.NUD_NOARP
 	if router, ok := routerTo(h, ip); ok {
-		ip, trusted = router, usable
+		ip = router
+		trusted = usable
 	}
 	if mac, ok := known(table, index, ip, trusted); ok {
 		return ip, mac, true
@@ -62,7 +63,8 @@ func (n *neighbours) find(ip netip.Addr) (hop netip.Addr, mac openflow.MAC, foun
 	}
 	if mac, ok := known(table, index, ip, usable); ok {
 		probe := entry
-		probe.State, probe.HardwareAddr = netlink.NUD_PROBE, mac[:]
+		probe.State = netlink.NUD_PROBE
+		probe.HardwareAddr = mac[:]
 		if h.NeighSet(&probe) == nil {
 			// A reply or a gratuitous ARP ends the probe.
 			if mac, ok := await(table, index, ip, usable&^netlink.NUD_PROBE, confirmWait); ok {

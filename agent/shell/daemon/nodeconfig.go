@@ -37,7 +37,8 @@ func nodeConfig(ctx context.Context, o Options, lacks *shell.Lacks) (*config.Con
 		if err == nil {
 			var c *config.Config
 			if c, err = configOf(o.Settings, node, o.find); err == nil {
-				c.ServiceCIDRs, c.Thresholds = cidrs, o.Thresholds
+				c.ServiceCIDRs = cidrs
+				c.Thresholds = o.Thresholds
 				return c, boundary.VersionOf(node), nil
 			}
 		} else if apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err) {

@@ -132,7 +132,7 @@ func TestOutdated(t *testing.T) {
 		{"another address", event(nodeOf(v4, "172.18.0.17")), "not 172.18.0.11 any more"},
 	} {
 		err := outdated(c, x.ev, nil)
-		if (err == nil) != (x.want == "") || err != nil && !strings.Contains(err.Error(), x.want) {
+		if (err == nil) != (x.want == "") || (err != nil && !strings.Contains(err.Error(), x.want)) {
 			t.Errorf("%s: %v, want %q", x.name, err, x.want)
 		}
 	}

@@ -76,7 +76,8 @@ func (node *realNode) createPolicies(tb testing.TB, pods, policies int) {
 				if i == 0 && n < podsOnNode {
 					pod.Spec.NodeName = "n1"
 				}
-				if must(c.Create(pod)); pod.Spec.NodeName == "n2" {
+				must(c.Create(pod))
+				if pod.Spec.NodeName == "n2" {
 					ip := netip.AddrFrom4([4]byte{10, byte(100 + n>>8), byte(n), byte(i)})
 					must(nil, c.SetPodIPs(ns, pod.Name, []netip.Addr{ip}))
 				}

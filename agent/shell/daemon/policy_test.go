@@ -52,7 +52,8 @@ spec:
 `)
 	node.withPolicies("audit")
 	stop := start(t, node.options)
-	pods, ips := map[string]*thread{}, map[string]string{}
+	pods := map[string]*thread{}
+	ips := map[string]string{}
 	for _, pod := range []string{"client", "web"} {
 		pods[pod] = namespace(t, node.name+"-"+pod)
 		a := call(node.options.Socket, "ADD", pods[pod], pod, nil)

@@ -52,7 +52,8 @@ func (u *uncalled) observe(ev any) {
 func (u *uncalled) report(ctx context.Context, lacks *shell.Lacks) {
 	for sleep(ctx, time.Minute) {
 		u.mu.Lock()
-		works, waiting := u.works, len(u.waiting)
+		works := u.works
+		waiting := len(u.waiting)
 		u.mu.Unlock()
 		if works {
 			return

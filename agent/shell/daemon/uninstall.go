@@ -53,7 +53,8 @@ func Uninstall(ctx context.Context, o Options) error {
 			return errors.Join(empty(o.StateDir), empty(o.AddressDir))
 		}
 		o.Log.Info("Removing what is on the node", "objects", len(objs))
-		if failed = n.remove(ctx, objs); failed != nil && !wait(ctx) {
+		failed = n.remove(ctx, objs)
+		if failed != nil && !wait(ctx) {
 			break
 		}
 	}

@@ -64,7 +64,10 @@ func TestUninstallWithoutOpenVSwitch(t *testing.T) {
 	settled(t, node.options.StatusSocket, node.api)
 	stop()
 	o := node.options
-	o.Settings, o.Database, o.OpenFlow, o.Control = nil, "/nowhere/db.sock", "/nowhere/br-int.mgmt", "/nowhere/vswitchd.ctl"
+	o.Settings = nil
+	o.Database = "/nowhere/db.sock"
+	o.OpenFlow = "/nowhere/br-int.mgmt"
+	o.Control = "/nowhere/vswitchd.ctl"
 	if err := daemon.Uninstall(t.Context(), o); err != nil {
 		t.Fatal(err)
 	}

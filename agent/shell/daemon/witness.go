@@ -53,10 +53,11 @@ func (w *witnesses) watchRouters(ctx context.Context) {
 	for missed := 0; ; {
 		replied := slices.ContainsFunc(w.routers(), shell.Ping)
 		w.mu.Lock()
-		if missed++; replied || w.isolated {
+		missed++
+		if replied || w.isolated {
 			missed = 0
 		}
-		w.routerReplies = replied || w.routerReplies && missed < mostMissed
+		w.routerReplies = replied || (w.routerReplies && missed < mostMissed)
 		w.mu.Unlock()
 		if !sleep(ctx, routerEvery) {
 			return
@@ -72,7 +73,7 @@ func (w *witnesses) observe(ev any) {
 		w.mu.Unlock()
 	}
 	e, ok := ev.(boundary.ObjectEvent)
-	if !ok || e.Kind != boundary.KindNode && (e.Kind != boundary.KindEndpointSlice || e.Key != "default/kubernetes") {
+	if !ok || (e.Kind != boundary.KindNode && (e.Kind != boundary.KindEndpointSlice || e.Key != "default/kubernetes")) {
 		return
 	}
 	w.mu.Lock()
@@ -96,7 +97,8 @@ func (w *witnesses) observe(ev any) {
 
 // ask is shell.MembersConfig.Witness.
 func (w *witnesses) ask() shell.Witnesses {
-	routers, servers := w.routers(), w.outsideServers()
+	routers := w.routers()
+	servers := w.outsideServers()
 	replies := make(chan bool, len(routers)+len(servers))
 	for _, router := range routers {
 		go func() { replies <- shell.Ping(router) }()
